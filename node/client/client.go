@@ -34,6 +34,8 @@ type Options struct {
 	// Once disables retries, for benchmarks. Each call makes one attempt, at the endpoints in turn, and writes get no
 	// automatic Idempotency-Key.
 	Once bool
+	// Direct, with Once, sends row requests over HTTP to the endpoint of the table's owner, which saves a hop.
+	Direct bool
 	// Streams multiplexes row requests over one connection per node, and sends them directly to the table's owner once
 	// that is known. The client uses HTTP for other requests, and if no stream is available.
 	Streams bool
@@ -58,6 +60,7 @@ type Client struct {
 	chosen    atomic.Pointer[[]string] // result of Choose
 	choosing  chan struct{}            // semaphore held by Choose
 	slow      sync.Once                // notifies Options.Slow
+	owners    ownerCache               // for Options.Direct
 	dial      dialer
 }
 

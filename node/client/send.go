@@ -28,6 +28,7 @@ const (
 type call struct {
 	method string
 	path   string // escaped, with its query
+	table  string // of a row request
 	body   []byte
 	header http.Header
 	// idempotent marks a call that is safe to repeat, by nature or through its Idempotency-Key.
@@ -118,10 +119,14 @@ func (c *Client) callEndpoint(ctx context.Context, endpoint string, q call, to a
 	return decode(a.body, to)
 }
 
-// attempt makes one attempt at the next endpoint in round-robin order.
+// attempt makes one attempt at the next endpoint in round-robin order, or at the owner.
 func (c *Client) attempt(ctx context.Context, q call, t *attempts) (*answer, error) {
 	endpoint := c.endpoints[uint64(c.preferred.Add(1))%uint64(len(c.endpoints))]
+	endpoint = c.owners.endpoint(q.table, endpoint)
 	a, err := c.send(ctx, endpoint, q)
+	if c.o.Direct && q.table != "" {
+		c.owners.learn(q.table, endpoint, a)
+	}
 	if err != nil {
 		t.failed(endpoint, q, err)
 		return nil, t.final(ctx, err)

@@ -46,6 +46,7 @@ func BenchCommand(sh shell.App) *cli.Command {
 			&cli.Float64Flag{Name: "rate", Usage: "send `N` requests a second in total", DefaultText: "unlimited"},
 			&cli.StringFlag{Name: "for", Usage: "`DURATION` of the measurement", Value: "10s"},
 			&cli.StringFlag{Name: "warmup", Usage: "`DURATION` of the load before the measurement", Value: "2s"},
+			&cli.BoolFlag{Name: "direct", Usage: "send each HTTP request to its table's owner, instead of to the nodes in turn"},
 			&cli.BoolFlag{Name: "native", Usage: "use one stream per node, routed to the owners, instead of one HTTP connection per client and node"},
 			consistencyFlag(),
 		),
@@ -65,7 +66,8 @@ type benchPlan struct {
 	Size     int     `json:"size"`
 	Rate     float64 `json:"rate,omitempty"` // 0: a closed loop
 	Local    bool    `json:"local_reads"`
-	Native   bool    `json:"native"` // over streams
+	Native   bool    `json:"native"`           // over streams
+	Direct   bool    `json:"direct,omitempty"` // to the owners
 
 	length, warmup time.Duration
 }
@@ -81,6 +83,7 @@ func benchPlanOf(c *cli.Context) (benchPlan, error) {
 	p := benchPlan{
 		Writers: c.Int("writers"), Readers: c.Int("readers"), Mixed: c.Int("clients"), Reads: c.Float64("reads"),
 		Tables: c.Int("tables"), Replicas: c.Int("replicas"), Keys: c.Int("keys"), Rate: c.Float64("rate"), Native: c.Bool("native"),
+		Direct: c.Bool("direct"),
 	}
 	roles := c.IsSet("writers") || c.IsSet("readers")
 	if roles && (c.IsSet("clients") || c.IsSet("reads")) {
@@ -155,7 +158,7 @@ func (a *app) bench(c *cli.Context) error {
 	}
 	defer control.Close()
 	a.Notef("cluster %s", t)
-	load, err := t.ConnectWith(client.Options{Once: true, Conns: plan.workers(), Streams: plan.Native})
+	load, err := t.ConnectWith(client.Options{Once: true, Conns: plan.workers(), Streams: plan.Native, Direct: plan.Direct})
 	if err != nil {
 		return err
 	}
