@@ -3,6 +3,7 @@ package api
 import (
 	"bytes"
 	"encoding/base64"
+	"encoding/binary"
 	"fmt"
 	"unicode/utf16"
 	"unicode/utf8"
@@ -210,8 +211,8 @@ func (p *batchParser) string(what string) ([]byte, *Error) {
 	if !p.next('"') {
 		return nil, badLine("%s is not a string, or the line is cut off", what)
 	}
-	for i, ch := range p.b {
-		switch {
+	for i := plainPrefix(p.b); i < len(p.b); i++ {
+		switch ch := p.b[i]; {
 		case ch == '"':
 			s := p.b[:i:i]
 			p.b = p.b[i+1:]
@@ -223,6 +224,20 @@ func (p *batchParser) string(what string) ([]byte, *Error) {
 		}
 	}
 	return nil, badLine("%s does not end, or the line is cut off", what)
+}
+
+// plainPrefix returns the length of a prefix without quotes, backslashes and control characters. It tests eight
+// bytes at a time: subtracting n from each byte sets the top bit of those below n.
+func plainPrefix(b []byte) (n int) {
+	const ones, tops = 0x0101010101010101, 0x8080808080808080
+	for ; len(b) >= 8; b, n = b[8:], n+8 {
+		x := binary.LittleEndian.Uint64(b)
+		quotes, backslashes := x^(ones*'"'), x^(ones*'\\')
+		if ((x-ones*' ')|(quotes-ones)|(backslashes-ones))&^x&tops != 0 {
+			break
+		}
+	}
+	return n
 }
 
 // escaped reads a string whose first escape sequence is at offset i.
