@@ -18,10 +18,11 @@ import (
 // etcd's client package retries. etcd has one raft group: tables are prefixes.
 type etcdStore struct {
 	procs
-	bin   string
-	urls  []string
-	conns []*grpc.ClientConn
-	web   *http.Client
+	bin    string
+	urls   []string
+	conns  []*grpc.ClientConn
+	web    *http.Client
+	leader int
 }
 
 func newEtcd(bin string) store { return &etcdStore{bin: bin} }
@@ -63,11 +64,19 @@ func (s *etcdStore) start(ctx context.Context, dir string, _ int) error {
 		}
 		s.conns = append(s.conns, conn)
 	}
+	return s.findLeader(ctx)
+}
+
+// findLeader waits until every member knows the leader.
+func (s *etcdStore) findLeader(ctx context.Context) error {
 	for i := range nodes {
 		if err := s.until(ctx, "etcd is not ready", func(ctx context.Context) error {
 			st, err := pb.NewMaintenanceClient(s.conns[i]).Status(ctx, &pb.StatusRequest{}, grpc.WaitForReady(true))
 			if err == nil && st.Leader == 0 {
 				err = fmt.Errorf("%s knows no leader", name(i))
+			}
+			if err == nil && st.Leader == st.Header.MemberId {
+				s.leader = i
 			}
 			return err
 		}); err != nil {
@@ -77,9 +86,14 @@ func (s *etcdStore) start(ctx context.Context, dir string, _ int) error {
 	return nil
 }
 
-func (s *etcdStore) can(o op) bool { return o == write || o == read || o == batch || o == restart }
+func (s *etcdStore) can(o op) bool {
+	return o == write || o == read || o == batch || o == restart || o == mixed
+}
 
 func (s *etcdStore) do(ctx context.Context, o op, r request) error {
+	if r.direct {
+		r.node = s.leader
+	}
 	kv := pb.NewKVClient(s.conns[r.node])
 	key := fmt.Appendf(nil, "t%d/%s", r.table, r.key)
 	switch o {
@@ -100,7 +114,7 @@ func (s *etcdStore) do(ctx context.Context, o op, r request) error {
 }
 
 func (s *etcdStore) restart(ctx context.Context, i int) (time.Duration, error) {
-	return s.again(ctx, i, func(ctx context.Context) error {
+	took, err := s.again(ctx, i, func(ctx context.Context) error {
 		req, err := http.NewRequestWithContext(ctx, http.MethodGet, s.urls[i]+"/readyz", http.NoBody)
 		if err != nil {
 			return err
@@ -114,6 +128,7 @@ func (s *etcdStore) restart(ctx context.Context, i int) (time.Duration, error) {
 		}
 		return errors.Join(err, res.Body.Close())
 	})
+	return took, errors.Join(err, s.findLeader(ctx))
 }
 
 func (s *etcdStore) stop() {

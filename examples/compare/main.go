@@ -37,6 +37,12 @@ type contender struct {
 	cells map[string][]cell // by test
 }
 
+// record adds a result, and prints it as progress.
+func (c *contender) record(test string, got cell) {
+	fmt.Fprintf(os.Stderr, "%-6s %-48s %s\n", c.name, test, got)
+	c.cells[test] = append(c.cells[test], got)
+}
+
 // test is a named workload.
 type test struct {
 	name string
@@ -48,6 +54,7 @@ const (
 	writes      = "writes"
 	reads       = "reads"
 	overStreams = " over streams"
+	atOwner     = " at the owner"
 	oneClient   = ", one client"
 	batches     = "rows in batches of 100, 16 clients"
 	restarts    = "restart with 100,000 rows"
@@ -60,15 +67,28 @@ func tests(l load) []test {
 		t.op, t.clients = o, clients
 		return t
 	}
+	direct := func(t test) test { t.direct = true; return t }
+	steady := as("writes at 2,000 a second", write, l.clients)
+	steady.rate = 2000
+	grown := as("80 % reads on 1,000,000 rows"+many(l), mixed, l.clients)
+	grown.keys *= 10
+	large := as("rows of 6 KB in batches of 100, 8 clients", batch, 8)
+	large.bytes = largeRow
 	return []test{
 		as(restarts, restart, 1), // first, while the store holds only the initial rows
 		as(writes+many(l), write, l.clients),
+		direct(as(writes+atOwner+many(l), write, l.clients)),
 		as(writes+overStreams+many(l), streamWrite, l.clients),
 		as(writes+oneClient, write, 1),
+		direct(as(writes+atOwner+oneClient, write, 1)),
+		steady,
 		as(reads+many(l), read, l.clients),
+		direct(as(reads+atOwner+many(l), read, l.clients)),
 		as(reads+overStreams+many(l), streamRead, l.clients),
 		as(batches, batch, 16),
 		as(batches+overStreams, streamBatch, 16),
+		grown,
+		large,
 	}
 }
 
@@ -76,7 +96,7 @@ func tests(l load) []test {
 func many(l load) string { return fmt.Sprintf(", %d clients", l.clients) }
 
 func main() {
-	var l load
+	l := load{keys: keySpace}
 	tidal := flag.String("tidal", "", "the tidal binary")
 	etcd := flag.String("etcd", "", "the etcd binary; without it etcd is left out")
 	nats := flag.String("nats", "", "the nats-server binary; without it NATS is left out")
@@ -86,7 +106,8 @@ func main() {
 	flag.IntVar(&l.bytes, "bytes", 128, "bytes of a value")
 	flag.IntVar(&l.tables, "tables", 6, "tables (tidal), key prefixes (etcd), streams (NATS)")
 	flag.DurationVar(&l.length, "d", 3*time.Second, "length of a measurement, after a fifth of that to warm up")
-	only := flag.String("test", "", "run only tests whose name contains this text: writes, streams, one client, reads, restart")
+	only := flag.String("test", "", "run only tests whose name contains this text: writes, streams, one client, reads, restart, bulk")
+	rows := flag.Int("rows", 200_000, "rows of 6 KB in tidal's bulk load")
 	flag.Parse()
 
 	var all []*contender
@@ -106,7 +127,11 @@ func main() {
 	defer cancel()
 	list := slices.DeleteFunc(tests(l), func(t test) bool { return !strings.Contains(t.name, *only) })
 	began := time.Now()
-	err := run(ctx, all, list, *dir, *rounds)
+	if !strings.Contains(bulkLoad, *only) {
+		*rows = 0
+	}
+	err := run(ctx, all, list, *dir, *rounds, *rows)
+	list = append(list, test{name: beforeBulk}, test{name: bulkLoad}, test{name: afterBulk}, test{name: duringRoll})
 	report(os.Stdout, all, list) // partial results too
 	figures(os.Stdout, all, many(l))
 	fmt.Fprintf(os.Stderr, "%d rounds took %s\n", *rounds, time.Since(began).Round(time.Second))
@@ -117,7 +142,7 @@ func main() {
 }
 
 // run measures every contender once per round, rotating their order. It continues after a failure unless ctx ends.
-func run(ctx context.Context, all []*contender, list []test, dir string, rounds int) error {
+func run(ctx context.Context, all []*contender, list []test, dir string, rounds, bulkRows int) error {
 	tmp, err := os.MkdirTemp(dir, "compare-")
 	if err != nil {
 		return err
@@ -128,6 +153,9 @@ func run(ctx context.Context, all []*contender, list []test, dir string, rounds 
 		for i := range all {
 			c := all[(i+round)%len(all)]
 			err := measure(ctx, c, list, filepath.Join(tmp, fmt.Sprintf("%s-%d", c.name, round)))
+			if s, is := c.fresh().(*tidalStore); is && bulkRows > 0 {
+				err = errors.Join(err, measureBulk(ctx, c, s, bulkRows, filepath.Join(tmp, "bulk")))
+			}
 			if err != nil {
 				failed = errors.Join(failed, fmt.Errorf("%s, round %d: %w", c.name, round+1, err))
 			}
@@ -141,6 +169,9 @@ func run(ctx context.Context, all []*contender, list []test, dir string, rounds 
 
 // measure starts a store in an empty folder, runs the tests and stops it. A failed test records no result.
 func measure(ctx context.Context, c *contender, list []test, dir string) error {
+	if len(list) == 0 {
+		return nil
+	}
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
@@ -150,23 +181,24 @@ func measure(ctx context.Context, c *contender, list []test, dir string) error {
 	if err := s.start(ctx, dir, list[0].tables); err != nil {
 		return err
 	}
-	if s.can(batch) {
-		if err := fill(ctx, s, list[0].load); err != nil {
-			return fmt.Errorf("write the rows: %w", err)
-		}
-	}
+	filled := 0
 	var failed error
 	for _, t := range list {
-		if !s.can(t.op) {
+		if !s.can(t.op) || t.direct && !s.can(read) { // NATS has neither reads nor direct requests
 			continue
+		}
+		if s.can(batch) && filled < t.keys {
+			if err := fill(ctx, s, t.load); err != nil {
+				return fmt.Errorf("write the rows: %w", err)
+			}
+			filled = t.keys
 		}
 		got, err := t.measure(ctx, s)
 		if err != nil {
 			failed = errors.Join(failed, fmt.Errorf("%s: %w", t.name, err))
 			continue
 		}
-		fmt.Fprintf(os.Stderr, "%-6s %-48s %s\n", c.name, t.name, got)
-		c.cells[t.name] = append(c.cells[t.name], got)
+		c.record(t.name, got)
 	}
 	return failed
 }
@@ -185,7 +217,7 @@ func (t test) measure(ctx context.Context, s store) (cell, error) {
 
 // fill writes every row, so that reads find them.
 func fill(ctx context.Context, s store, l load) error {
-	l.op, l.each, l.clients = batch, true, 16
+	l.op, l.each, l.clients, l.rate = batch, true, 16, 0
 	c, err := l.run(ctx, s)
 	if err == nil && c.failed > 0 {
 		err = fmt.Errorf("%.0f failed: %s", c.failed, c.failure)
@@ -204,7 +236,7 @@ func (t test) restarts(ctx context.Context, s store) (cell, error) {
 		took = append(took, float64(d.Microseconds())/1000)
 	}
 	slices.Sort(took)
-	return cell{p50: took[len(took)/2], p99: took[len(took)-1], loadAvg: loadAverage()}, nil
+	return cell{p50: took[len(took)/2], p99: took[len(took)-1], longest: took[len(took)-1], loadAvg: loadAverage()}, nil
 }
 
 // report prints the medians of each test and tidal's ratios to the other stores. Stream tests are compared with tidal
@@ -246,7 +278,7 @@ func ratio(a, b float64) string {
 	return fmt.Sprintf("%.2f", a/b)
 }
 
-// median returns the median of each field.
+// median returns the median of each field, but the maximum of failures and elections.
 func median(cells []cell) cell {
 	mid := func(get func(cell) float64) float64 {
 		var v []float64
@@ -256,12 +288,21 @@ func median(cells []cell) cell {
 		slices.Sort(v)
 		return (v[(len(v)-1)/2] + v[len(v)/2]) / 2
 	}
+	worst := func(get func(cell) float64) (most float64) {
+		for _, c := range cells {
+			most = max(most, get(c))
+		}
+		return most
+	}
 	return cell{
 		perSecond: mid(func(c cell) float64 { return c.perSecond }),
 		p50:       mid(func(c cell) float64 { return c.p50 }),
 		p99:       mid(func(c cell) float64 { return c.p99 }),
 		cpu:       mid(func(c cell) float64 { return c.cpu }),
-		failed:    mid(func(c cell) float64 { return c.failed }),
+		failed:    worst(failures),
+		elections: worst(elections),
+		longest:   mid(longest),
+		written:   mid(written),
 		loadAvg:   mid(func(c cell) float64 { return c.loadAvg }),
 	}
 }

@@ -4,12 +4,14 @@ import (
 	"bytes"
 	"context"
 	"crypto/tls"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"sync/atomic"
 	"time"
 
 	"tidal/node/api"
@@ -23,12 +25,15 @@ type tidalStore struct {
 	addrs  []string
 	client *http.Client
 	native *client.Client // over streams
+	owners []atomic.Int64 // by table, from the header Tidal-Owner
 }
+
+var errOverloaded = errors.New("overloaded")
 
 func newTidal(bin string) store { return &tidalStore{bin: bin} }
 
 func (s *tidalStore) start(ctx context.Context, dir string, tables int) (err error) {
-	s.dir = dir
+	s.dir, s.owners = dir, make([]atomic.Int64, tables)
 	if s.addrs, err = freePorts(nodes); err != nil {
 		return err
 	}
@@ -99,11 +104,28 @@ func (s *tidalStore) config(i int) string {
 	return b.String()
 }
 
-// call makes one attempt. The body is wrapped so that net/http cannot replay it.
+// row makes a request for a row below path, and remembers the table's owner.
+func (s *tidalStore) row(ctx context.Context, r request, method, path string, body []byte) error {
+	if r.direct {
+		r.node = int(s.owners[r.table].Load())
+	}
+	header, err := s.exchange(ctx, r.node, method, path+"/"+r.key, body)
+	if owner := header.Get(api.HeaderOwner); owner != "" {
+		s.owners[r.table].Store(int64(owner[1] - '0')) // see name
+	}
+	return err
+}
+
 func (s *tidalStore) call(ctx context.Context, node int, method, path string, body []byte) error {
+	_, err := s.exchange(ctx, node, method, path, body)
+	return err
+}
+
+// exchange makes one attempt. The body is wrapped so that net/http cannot replay it.
+func (s *tidalStore) exchange(ctx context.Context, node int, method, path string, body []byte) (http.Header, error) {
 	req, err := http.NewRequestWithContext(ctx, method, "https://"+s.addrs[node]+path, io.NopCloser(bytes.NewReader(body)))
 	if err != nil {
-		return err
+		return nil, err
 	}
 	req.ContentLength = int64(len(body))
 	if len(body) == 0 {
@@ -111,14 +133,17 @@ func (s *tidalStore) call(ctx context.Context, node int, method, path string, bo
 	}
 	res, err := s.client.Do(req)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer func() { _ = res.Body.Close() }()
 	b, err := io.ReadAll(res.Body)
 	if err == nil && res.StatusCode/100 != 2 {
 		err = fmt.Errorf("%s: %s", res.Status, bytes.TrimSpace(b))
 	}
-	return err
+	if res.StatusCode == http.StatusTooManyRequests {
+		err = fmt.Errorf("%w: %w", errOverloaded, err)
+	}
+	return res.Header, err
 }
 
 func (s *tidalStore) can(o op) bool { return true }
@@ -128,9 +153,9 @@ func (s *tidalStore) do(ctx context.Context, o op, r request) (err error) {
 	path := "/v1/tables/" + table + "/rows"
 	switch o {
 	case write:
-		return s.call(ctx, r.node, http.MethodPut, path+"/"+r.key, r.value)
+		return s.row(ctx, r, http.MethodPut, path, r.value)
 	case read:
-		return s.call(ctx, r.node, http.MethodGet, path+"/"+r.key, nil)
+		return s.row(ctx, r, http.MethodGet, path, nil)
 	case streamWrite:
 		_, err = s.native.Put(ctx, table, r.key, r.value, client.WriteOptions{})
 	case streamRead:
