@@ -50,6 +50,7 @@ func (n *node) build() error {
 		MayWrite:     func(id api.TableID) error { return n.cluster.Peers.MayWrite(id) },
 		DedupFull:    func(id api.TableID, keyed bool) string { return n.cluster.Peers.DedupFull(id, keyed) },
 		Sound:        func(id api.TableID, node string) bool { return n.cluster.Peers.Intact(id, node) },
+		Backlog:      func(id api.TableID) (bool, bool) { return n.cluster.Peers.Backlog(id) },
 		OnQuarantine: n.onQuarantine,
 	})
 	p := peer.Options{
@@ -75,7 +76,7 @@ func (n *node) build() error {
 	n.cluster = cluster.New(cluster.Options{
 		Node: c.Node.ID, Name: c.Cluster.Name, Members: c.Cluster.Members, Join: c.JoinURLs(), Advertise: c.Node.Advertise,
 		Zone: c.Node.Zone, Version: n.o.Version, Levels: n.o.Levels, Identity: n.identity,
-		OnFeatureLevel: func(level uint64) error { return store.WriteNote(n.o.Disk, levelFile(c), level) },
+		OnFeatureLevel: n.onFeatureLevel,
 		DB:             n.db, Host: n.host, Tables: n.tables, Net: n.net, Log: n.log,
 		Receiving: n.receiver.Progress, Events: n.events.emit,
 		DedupFull: n.tables.DedupFull, Quarantined: n.quarantined,
@@ -130,7 +131,7 @@ func (n *node) buildFront() {
 		snapshotMeters(n.outbox, n.receiver, n.pace), tableMeters(n.tables), spaceMeters(n.space), scaleMeters(n.cluster.View),
 	)...)
 	n.server.Configure(server.Options{
-		Node: self.Node, Rows: data, State: status, Nodes: orders, Certs: n.certs, Watch: watch{n.overview, n.events},
+		Node: self.Node, Rows: data, Admit: n.router.Admit, State: status, Nodes: orders, Certs: n.certs, Watch: watch{n.overview, n.events},
 		Tables: n.admin, Members: n.admin, Rolls: n.admin, Level: n.admin, Scale: n.scale,
 		Programs: programs{self: self, program: n.o.Program, plaintext: n.keys == nil, log: n.log},
 		TableID:  n.cluster.Metadata.TableID, CheckTable: n.checker.CheckTable, Export: export.exportTable,
@@ -171,6 +172,17 @@ func (n *node) observeGroup(e rafthost.Event) {
 	n.tables.Observe(e)
 	n.cluster.Observe(e)
 	n.meters.group(e)
+}
+
+// onFeatureLevel records the cluster's feature level, and enables the storage formats that it allows.
+func (n *node) onFeatureLevel(level uint64) error {
+	if err := store.WriteNote(n.o.Disk, levelFile(n.o.Config), level); err != nil {
+		return err
+	}
+	if err := n.db.Upgrade(level); err != nil {
+		return err
+	}
+	return store.WriteNote(n.o.Disk, formatFile(n.o.Config), n.db.Format())
 }
 
 // onQuarantine emits the event for a quarantined local replica.

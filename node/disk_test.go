@@ -232,6 +232,13 @@ func TestSlowDisk(t *testing.T) {
 		t.Errorf("a read: %d %s", code, body)
 	}
 	c.ready("a") // while it pushes back
+	small := 0
+	for code := 0; code != http.StatusTooManyRequests && small < 2000; small++ {
+		code, _, _ = c.do(http.MethodPut, "a", "/v1/tables/t/rows/small", row[:30_000])
+	}
+	if small < 2 || small == 2000 {
+		t.Errorf("%d smaller writes were sent until a refusal: they must be refused too, but later", small)
+	}
 	open()
 	c.await("writes are taken again", func() (bool, string) {
 		code, body, _ := c.do(http.MethodPut, "a", "/v1/tables/t/rows/after", row)

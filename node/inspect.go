@@ -1,7 +1,6 @@
 package node
 
 import (
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -19,7 +18,6 @@ import (
 	"tidal/node/internal/meta"
 	"tidal/node/internal/rafthost"
 	"tidal/node/internal/raftlog"
-	"tidal/node/internal/raftwire"
 	"tidal/node/internal/store"
 	"tidal/node/internal/table"
 	"tidal/node/internal/wire"
@@ -106,13 +104,8 @@ func (s *Stopped) Identity() (DiskIdentity, error) {
 		return DiskIdentity{}, err
 	}
 	out := DiskIdentity{
-		Node: id.Incarnation.Node, Disk: id.Disk, Start: id.Incarnation.Start, Pass: id.Pass, ReadsUpTo: store.Format,
+		Node: id.Incarnation.Node, Disk: id.Disk, Start: id.Incarnation.Start, Pass: id.Pass, Format: s.db.Format(), ReadsUpTo: store.Format,
 	}
-	v, _, err := s.db.Get(store.NodeKey(store.NodeFormat))
-	if err != nil {
-		return DiskIdentity{}, err
-	}
-	out.Format, _ = binary.Uvarint(v)
 	if f := id.Formation; f != nil {
 		out.Cluster, out.ClusterID = f.Cluster, &f.ClusterID
 		for _, m := range f.Members {
@@ -205,7 +198,7 @@ func (s *Stopped) Log(group string, from uint64, limit int) ([]api.DiskEntry, er
 		if len(out) == limit {
 			return store.ErrStop
 		}
-		e, bad := raftwire.DecodeEntry(binary.BigEndian.Uint64(key[len(key)-8:]), value)
+		e, bad := raftlog.ReadEntry(s.db, key, value)
 		if bad != nil {
 			return bad
 		}

@@ -59,7 +59,7 @@ func TestStopped(t *testing.T) {
 		t.Fatal(err)
 	}
 	id, err := s.Identity()
-	if err != nil || id.Node != "a" || id.Cluster != "test" || id.Start != 1 || id.Pass < 5 || id.Format != 1 || len(id.Founders) != 1 {
+	if err != nil || id.Node != "a" || id.Cluster != "test" || id.Start != 1 || id.Pass < 5 || id.Format != 2 || len(id.Founders) != 1 {
 		t.Errorf("identity: %+v, %v", id, err)
 	}
 	state, err := s.State()

@@ -150,7 +150,7 @@ func raftMeters(host *rafthost.Host, db *store.DB, dog *watchdog) []prometheus.C
 		gaugeFunc("tidal_raft_log_bytes", "Bytes that the logs of all groups take on the disk, roughly.", func() float64 { return float64(host.LogBytes()) }),
 		gaugeFunc("tidal_raft_groups_awake", "Raft groups on this node that are not quiet.", func() float64 { return float64(host.Awake()) }),
 		gaugeFunc("tidal_disk_load", "How far the database is behind its disk: 0 not, 1 no more writes are taken, 2 the raft loop waits.",
-			func() float64 { return float64(db.Load()) }),
+			func() float64 { return float64(max(db.Load()-store.LoadBusy, 0)) }),
 		gaugeFunc("tidal_raft_stalled_seconds", "Duration of the raft loop's current stall; 0 without one.", func() float64 {
 			if stalledFor, stalled := dog.stall(); stalled {
 				return stalledFor.Seconds()

@@ -111,6 +111,7 @@ func Run(ctx context.Context, stopNow <-chan struct{}, o Options) error {
 	g.Go(func() error { return n.certs.watch(run, n.o.Reload, n.reload) })
 	g.Go(func() error { return n.space.watch(run, n.lock, n.cluster.Drain.SetDiskFull, n.reportFatal) })
 	g.Go(func() error { return n.db.WatchLoad(run, n.host.Wake) })
+	g.Go(func() error { return n.db.RunSweeps(run) })
 	g.Go(func() error { return n.lifecycle(ctx, run, g) })
 	g.Go(func() error {
 		select {
@@ -220,7 +221,7 @@ func (n *node) prepare(ctx context.Context) error {
 		return err
 	}
 	n.db, err = store.Open(filepath.Join(c.Node.Data, databaseFolder), store.Options{
-		FS: n.o.Disk, Log: n.log, Fatal: n.reportFatal, NoSpace: n.space.onNoSpace,
+		FS: n.o.Disk, Log: n.log, Fatal: n.reportFatal, NoSpace: n.space.onNoSpace, Paced: true,
 		Opening: func(file string, offset int64) {
 			n.port.report(fmt.Sprintf("opening its database, at byte %d of %s", offset, file))
 		},
@@ -235,7 +236,7 @@ func (n *node) prepare(ctx context.Context) error {
 	if n.identity, err = identity.Load(n.db, c.Cluster.Name, c.Node.ID, newDisk(), suffix); err != nil {
 		return err
 	}
-	if err = store.WriteFormat(n.o.Disk, formatFile(c)); err != nil {
+	if err = store.WriteNote(n.o.Disk, formatFile(c), n.db.Format()); err != nil {
 		return err
 	}
 	n.log = n.log.With("incarnation", n.identity.Incarnation.String())

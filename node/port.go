@@ -73,7 +73,8 @@ func (n *node) listen(ctx context.Context) error {
 	n.listener = newInheritableListener(bound)
 	var l net.Listener = n.listener
 	if n.keys != nil {
-		l = &tlsListener{Listener: l, conf: n.keys.ServerTLS(), handshake: func(c *tls.Conn) {
+		conf := pacedTLS(n.keys.ServerTLS()) //nolint:contextcheck // each handshake has its own
+		l = &tlsListener{Listener: l, conf: conf, handshake: func(c *tls.Conn) {
 			_ = c.HandshakeContext(ctx) // the server gets the same error, and closes the connection
 			n.server.HandshakeDone(c)
 		}}

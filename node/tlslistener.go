@@ -7,6 +7,9 @@ import (
 	"runtime"
 	"sync"
 	"sync/atomic"
+	"time"
+
+	"tidal/node/internal/pace"
 )
 
 // servedConn records the certificate that this node presented on a connection.
@@ -33,6 +36,20 @@ func (s *servedConn) Served() *x509.Certificate { return s.leaf.Load() }
 // handshakesPerGC is the number of handshakes between forced collections. Each leaves about 35 KB
 // of garbage, which accumulates once many connections have raised the heap target.
 const handshakesPerGC = 256
+
+// handshakeDelay is the longest wait of a handshake for its turn. It then proceeds anyway.
+const handshakeDelay = 5 * time.Second
+
+// pacedTLS makes handshakes take turns. A thousand clients that connect at once need a second of processor time, which
+// must not delay heartbeats. conf must have GetConfigForClient.
+func pacedTLS(conf *tls.Config) *tls.Config {
+	turnstile, next := pace.NewTurnstile(2), conf.GetConfigForClient
+	conf.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
+		turnstile.Pass(hello.Context(), handshakeDelay)
+		return next(hello)
+	}
+	return conf
+}
 
 // tlsListener runs each TLS handshake on a short-lived goroutine. A handshake needs a deep stack, which
 // would otherwise cost the serving goroutine 16 KB for the life of the connection: 80 MB of the 200

@@ -13,9 +13,10 @@ import (
 
 // Delays between hand-overs.
 const (
-	moveCooldown  = 10 * time.Second       // minimum time between two hand-overs of a table by this node
-	returnAfter   = time.Minute            // uptime that a crashed node needs before it gets tables
-	drainCooldown = 500 * time.Millisecond // replaces moveCooldown in a drain, so that two draining nodes do not bounce a table
+	moveCooldown   = 10 * time.Second       // minimum time between two hand-overs of a table by this node
+	returnAfter    = time.Minute            // uptime that a failed node needs before it gets tables
+	electionWindow = 2 * time.Second        // after an outage, in which the election that it caused may end
+	drainCooldown  = 500 * time.Millisecond // replaces moveCooldown in a drain, so that two draining nodes do not bounce a table
 )
 
 // Placement hands owned tables to their places, and moves their replicas as the metadata records.
@@ -31,6 +32,7 @@ type Placement struct {
 	mu struct {
 		sync.Mutex
 		moved    map[api.TableID]time.Time     // this node's last hand-over of each table
+		outages  map[api.TableID]time.Time     // last outage of a table's place while this node owned the table
 		returned map[api.Incarnation]time.Time // return of each node that had crashed
 	}
 }
@@ -65,7 +67,11 @@ func (pl *Placement) moveOnce(ctx context.Context) bool {
 	tried := false
 	for _, id := range owned {
 		to := places[id]
-		if to == "" || to == pl.o.Node || !pl.mayMove(id) || (crashed[to] || pinned[id] || pl.copying(id)) && !pl.draining.Load() {
+		if to == "" || to == pl.o.Node {
+			continue
+		}
+		stays := pl.lostByOutage(id, to, time.Now()) || crashed[to] || pl.peers.backlogs.of(to) || pinned[id] || pl.copying(id)
+		if !pl.mayMove(id) || stays && !pl.draining.Load() {
 			continue
 		}
 		tried = true
@@ -101,6 +107,21 @@ func (pl *Placement) recentlyCrashed(now time.Time) map[string]bool {
 	return out
 }
 
+// lostByOutage reports whether an owned table's place was stalled or silent less than ReturnAfter ago. The table
+// stays here meanwhile, because its load may have been the cause.
+func (pl *Placement) lostByOutage(id api.TableID, place string, now time.Time) bool {
+	recovered := pl.peers.detector.RecoveredSince(place, now.Add(-electionWindow))
+	pl.mu.Lock()
+	defer pl.mu.Unlock()
+	if recovered {
+		if pl.mu.outages == nil {
+			pl.mu.outages = map[api.TableID]time.Time{}
+		}
+		pl.mu.outages[id] = now
+	}
+	return now.Sub(pl.mu.outages[id]) < pl.o.ReturnAfter
+}
+
 // mayMove reports whether the cooldown since this node last handed the table over has passed.
 func (pl *Placement) mayMove(id api.TableID) bool {
 	pl.mu.Lock()
@@ -115,7 +136,7 @@ func (pl *Placement) mayMove(id api.TableID) bool {
 
 // handOver transfers a table to a node. During a drain it falls back to any other holder.
 func (pl *Placement) handOver(ctx context.Context, id api.TableID, to string) {
-	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+	ctx, cancel := context.WithTimeout(ctx, 4*time.Second) // raft gives up after 1 s, or 3 s under overload
 	defer cancel()
 	err := pl.o.Tables.HandOver(ctx, id, to)
 	if err != nil && pl.draining.Load() {
@@ -175,4 +196,5 @@ func (pl *Placement) forgetMove(id api.TableID) {
 	pl.mu.Lock()
 	defer pl.mu.Unlock()
 	delete(pl.mu.moved, id)
+	delete(pl.mu.outages, id)
 }

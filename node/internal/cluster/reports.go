@@ -69,6 +69,31 @@ func (ps *Peers) DedupFull(id api.TableID, keyed bool) string { //nolint:revive 
 	return ""
 }
 
+// Backlog reports whether a live peer with a voter of the table has a database that is behind, and whether every quorum
+// includes such a peer.
+func (ps *Peers) Backlog(id api.TableID) (some, quorum bool) {
+	t, ok := ps.View().Table(id)
+	if !ok || !ps.backlogs.any.Load() {
+		return false, false
+	}
+	voters, quick := 0, 0
+	for _, r := range t.Replicas {
+		if !r.Voter {
+			continue
+		}
+		switch voters++; {
+		case r.Node == ps.o.Node:
+			quick++
+		case ps.DownText(r.Node) != "":
+		case ps.backlogs.of(r.Node):
+			some = true
+		default:
+			quick++
+		}
+	}
+	return some, some && quick <= voters/2
+}
+
 // Intact reports whether a node's replica of a table is free of quarantine, as far as known here.
 func (ps *Peers) Intact(id api.TableID, node string) bool {
 	switch {

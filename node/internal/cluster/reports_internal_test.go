@@ -51,3 +51,22 @@ func TestDedupFullPeers(t *testing.T) {
 		t.Error("all have room, and somebody has not")
 	}
 }
+
+func TestBacklogOfPeers(t *testing.T) {
+	w := newWorld(t)
+	w.do(wire.MetaCommand{Kind: wire.MetaCreateTable, Name: "t", Nodes: []string{"a", "b", "c"}})
+	ps := idleCluster(w.state.View()).Peers
+	for _, step := range []struct {
+		node                  string
+		backlog, some, quorum bool
+	}{{"d", true, false, false}, {"b", true, true, false}, {"c", true, true, true}, {"b", false, true, false}} {
+		hb, err := wire.DecodeHeartbeat(wire.AppendHeartbeat(nil, &wire.Heartbeat{Backlog: step.backlog}))
+		if err != nil {
+			t.Fatal(err)
+		}
+		ps.backlogs.set(step.node, true, !hb.Backlog)
+		if some, quorum := ps.Backlog(w.state.View().Tables[0].ID); some != step.some || quorum != step.quorum {
+			t.Errorf("%+v: some %t, quorum %t", step, some, quorum)
+		}
+	}
+}

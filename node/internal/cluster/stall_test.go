@@ -15,8 +15,8 @@ func (r *running) halt() (resume func()) {
 	gate, ended := make(chan struct{}), make(chan struct{})
 	go func() {
 		defer close(ended)
-		_ = r.host.Add(r.ctx, rafthost.GroupOptions{ // fails harmlessly for lack of a machine
-			Group: 1 << 40, Replica: 1, Voters: []uint64{1}, First: func(*store.Batch) { <-gate },
+		_ = r.host.Add(r.ctx, rafthost.GroupOptions{ // not a voter, so it applies nothing and needs no machine
+			Group: 1 << 40, Replica: 1, Voters: []uint64{2}, First: func(*store.Batch) { <-gate },
 		})
 	}()
 	return func() { close(gate); <-ended }
@@ -88,5 +88,8 @@ func TestLoopStandsStill(t *testing.T) {
 			r, ok := still.cluster.Peers.Find("new")
 			return !there && ok && r.Owner != "" && still.cluster.Metadata.Elsewhere() == ""
 		})
+		owns := func() bool { return still.cluster.Placement.Owned() > 0 }
+		b.never(50*time.Second, lead+" is given tables soon after its stall", owns)
+		b.within(20*time.Second, lead+" owns tables again", owns)
 	})
 }

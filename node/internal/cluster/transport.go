@@ -7,6 +7,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/internal/apierr"
+	"tidal/node/internal/store"
 	"tidal/node/internal/wire"
 )
 
@@ -48,6 +49,7 @@ func (c *Cluster) Heartbeat(from api.Incarnation, hb *wire.Heartbeat) {
 	}
 	c.Peers.quarantined.set(from.Node, hb.Quarantined, len(hb.Quarantined) == 0)
 	c.Peers.dedup.set(from.Node, dedupState{made: hb.DedupFullMade, keyed: hb.DedupFullKeyed}, !hb.DedupFullMade && !hb.DedupFullKeyed)
+	c.Peers.backlogs.set(from.Node, true, !hb.Backlog)
 	if others, changed := c.Peers.fullDisks.setPeer(from.Node, hb.DiskFull); changed {
 		c.o.Host.SetFullPeers(others)
 		c.changed.Fire()
@@ -63,6 +65,7 @@ func (c *Cluster) Beat(peer string, full bool) *wire.Heartbeat { //nolint:revive
 	hb := &wire.Heartbeat{
 		Pass: c.o.Host.Synced(), Full: full, Hears: c.Peers.detector.Up(), Age: c.o.Host.Idle(), DiskFull: c.Peers.fullDisks.own.Load(),
 		DedupFullMade: c.o.DedupFull(false), DedupFullKeyed: c.o.DedupFull(true), Quarantined: c.o.Quarantined(),
+		Backlog: c.o.DB.Load() >= store.LoadBusy && c.View().Level >= wire.BacklogLevel,
 	}
 	c.directory.FillHeartbeat(peer, hb, func(id api.TableID) uint64 {
 		l, _ := c.o.Tables.Local(id)

@@ -8,13 +8,17 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"tidal/node/api"
+	"tidal/node/internal/rafthost"
+	"tidal/node/internal/store"
 )
 
 const (
-	bulkBytes   = 32 << 10        // minimum size of a write that needs admission
-	bulkWindow  = 6 << 20         // bytes of such writes that a node replicates at a time
-	bulkWait    = 2 * time.Second // longest wait for admission
-	bulkOverdue = 2 * time.Second // a slower write counts against its table, not the window
+	bulkBytes    = 32 << 10              // minimum size of a write that needs admission
+	bulkWindow   = 6 << 20               // bytes of such writes that a node replicates at a time
+	bulkWait     = 2 * time.Second       // longest wait for admission
+	busyPoll     = 10 * time.Millisecond // between checks of the backlog
+	minorityWait = time.Second           // longest wait for a replica that the quorum does not need
+	bulkOverdue  = 2 * time.Second       // a slower write counts against its table, not the window
 )
 
 // admission bounds the large writes that a node has in replication. A write that waits here can
@@ -24,10 +28,13 @@ type admission struct{ window *semaphore.Weighted }
 
 func newAdmission() admission { return admission{semaphore.NewWeighted(bulkWindow)} }
 
+// backlog reports whether the database of any replica of a table is behind, and whether a write depends on one.
+type backlog func() (some, needed bool)
+
 // admit waits for space in the window, in order of arrival, and returns the function that ends the write.
 // overdue counts the table's overdue writes: a stuck table is refused, which leaves the window to the
 // others.
-func (a admission) admit(ctx context.Context, overdue *atomic.Int32, bytes int) (done func(), ok bool) {
+func (a admission) admit(ctx context.Context, overdue *atomic.Int32, bytes int, behind backlog) (done func(), ok bool) {
 	if bytes < bulkBytes {
 		return func() {}, true
 	}
@@ -37,7 +44,7 @@ func (a admission) admit(ctx context.Context, overdue *atomic.Int32, bytes int) 
 	if a.window.Acquire(ctx, n) != nil {
 		return nil, false
 	}
-	if overdue.Load() > 0 {
+	if overdue.Load() > 0 || !awaitDisks(ctx, behind) {
 		a.window.Release(n)
 		return nil, false
 	}
@@ -54,11 +61,39 @@ func (a admission) admit(ctx context.Context, overdue *atomic.Int32, bytes int) 
 	}, true
 }
 
-// writeBytes returns the size of a write's keys and values.
-func writeBytes(req *api.Request) int {
-	n := len(req.Key) + len(req.Value)
-	for i := range req.Changes {
-		n += len(req.Changes[i].Key) + len(req.Changes[i].Value)
+// awaitDisks waits until the replicas' databases have no backlog, and reports false if ctx ends first. Large writes
+// thus do not drive a replica to the point at which it refuses all entries. A slow minority only delays them.
+func awaitDisks(ctx context.Context, behind backlog) bool {
+	for begun := time.Now(); ; {
+		if some, needed := behind(); !needed && (!some || time.Since(begun) >= minorityWait) {
+			return true
+		}
+		select {
+		case <-time.After(busyPoll):
+		case <-ctx.Done():
+			return false
+		}
 	}
-	return n
+}
+
+// backlog is the backlog of a table that this node owns.
+func (t *Tables) backlog(id api.TableID) (some, needed bool) {
+	if own := t.o.DB.Load() >= store.LoadBusy; own || t.o.Backlog == nil {
+		return own, own
+	}
+	return t.o.Backlog(id)
+}
+
+// notAdmitted returns the refusal of a large write, with its cause.
+func (t *Tables) notAdmitted(r *replica) error {
+	switch some, _ := t.backlog(r.info.ID); {
+	case t.o.DB.Load() >= store.LoadBusy:
+		return t.refusal(r, rafthost.ErrSlowDisk)
+	case some:
+		return &api.Error{
+			Code: api.CodeTooMany, RetryAfter: bulkWait,
+			Message: "the disk of another replica of table " + r.info.Name + " does not keep up with the writes",
+		}
+	}
+	return t.refusal(r, rafthost.ErrBusy)
 }

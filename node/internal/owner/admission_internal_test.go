@@ -11,15 +11,23 @@ func TestAdmission(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a := newAdmission()
 		var stuck, other atomic.Int32
+		var some, needed atomic.Bool
+		behind := func() (bool, bool) { return some.Load(), needed.Load() }
 		expect := func(what string, table *atomic.Int32, bytes int, want bool, after time.Duration) func() {
 			t.Helper()
 			begun := time.Now()
-			done, ok := a.admit(t.Context(), table, bytes)
+			done, ok := a.admit(t.Context(), table, bytes, behind)
 			if ok != want || time.Since(begun) != after {
 				t.Fatalf("%s: admitted %t after %v, want %t after %v", what, ok, time.Since(begun), want, after)
 			}
 			return done
 		}
+		some.Store(true)
+		expect("with a slow minority", &other, bulkBytes, true, minorityWait)()
+		needed.Store(true)
+		expect("with a slow quorum", &other, bulkBytes, false, bulkWait)
+		time.AfterFunc(busyPoll/2, func() { some.Store(false); needed.Store(false) })
+		expect("after the backlog", &other, bulkBytes, true, busyPoll)()
 		time.AfterFunc(time.Second, expect("larger than the window", &other, 2*bulkWindow, true, 0))
 		expect("a small write", &other, bulkBytes-1, true, 0)()
 		unstick := expect("behind a full window", &stuck, bulkWindow, true, time.Second)
@@ -28,7 +36,7 @@ func TestAdmission(t *testing.T) {
 		expect("behind its own table's", &stuck, bulkBytes, false, 0)
 		unstick()
 		time.AfterFunc(time.Second, expect("after that one's end", &stuck, bulkWindow, true, 0))
-		go a.admit(t.Context(), &other, bulkWindow)
+		go a.admit(t.Context(), &other, bulkWindow, behind)
 		synctest.Wait()
 		expect("behind a long queue", &stuck, bulkBytes, false, bulkWait)
 	})

@@ -37,6 +37,9 @@ type Options struct {
 	// DedupFull returns a peer that holds a replica of the table and whose dedup cache of that kind is full,
 	// or "". It may be nil.
 	DedupFull func(id api.TableID, keyed bool) string
+	// Backlog reports whether the database of any other replica of a table is behind, and whether every quorum includes
+	// one. It may be nil.
+	Backlog func(api.TableID) (some, quorum bool)
 	// MayWrite returns an error if full disks prevent writes to a table. It may be nil.
 	MayWrite func(api.TableID) error
 	// OnQuarantine is called when a local replica is quarantined. It may be nil.
@@ -441,9 +444,9 @@ func (t *Tables) write(ctx context.Context, r *replica, req *api.Request) (*api.
 	if err := t.checkDedupSpace(ctx, r, req); err != nil {
 		return nil, err
 	}
-	done, admitted := t.admission.admit(ctx, &r.overdue, writeBytes(req))
+	done, admitted := t.admission.admit(ctx, &r.overdue, req.Size(), func() (bool, bool) { return t.backlog(r.info.ID) })
 	if !admitted {
-		return nil, t.refusal(r, rafthost.ErrBusy)
+		return nil, t.notAdmitted(r)
 	}
 	defer done()
 	c := wire.Command{

@@ -1,5 +1,5 @@
-// Package pace limits the rate of bulk copies, and lowers it while the node's clients wait
-// longer than they did before the copy.
+// Package pace keeps work from crowding out a node's other work. Limiter slows bulk copies while clients wait longer
+// than before, and Turnstile admits requests at the rate that the processors can take.
 //
 // It imports node/api and the standard library.
 package pace

@@ -69,7 +69,7 @@ func (c *caller) do(ctx context.Context, method wire.Method, payload []byte) ([]
 	}
 	defer c.remove(id)
 	frame := appendCall(ctx, id, method, payload)
-	if err := c.send(ctx, item{kind: wire.FrameCall, payload: frame, call: req}); err != nil {
+	if err := c.send(ctx, item{kind: wire.FrameCall, payload: frame, call: req, control: !method.ForClient()}); err != nil {
 		return nil, req.abandon(node, err)
 	}
 	select {

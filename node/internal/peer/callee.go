@@ -35,7 +35,7 @@ func (c *callee) receive(ctx context.Context, kind wire.FrameKind, payload []byt
 	if err != nil {
 		return err
 	}
-	if c.inFlight.Load() >= maxCalls {
+	if n := c.inFlight.Load(); n >= maxCalls+controlCalls || n >= maxCalls && req.Method.ForClient() {
 		busy := &api.Error{
 			Code:       api.CodeTooMany,
 			Message:    "too many calls from this node are in progress",
@@ -58,7 +58,7 @@ func (c *callee) worker(ctx context.Context, req wire.Call) {
 	for ok := true; ok; {
 		if reply, answered := c.answer(ctx, req); answered {
 			// send fails only on a closed connection, where the call has already failed.
-			_ = c.send(ctx, item{kind: wire.FrameReply, payload: wire.AppendReply(nil, reply)})
+			_ = c.send(ctx, item{kind: wire.FrameReply, payload: wire.AppendReply(nil, reply), control: !req.Method.ForClient()})
 		}
 		c.inFlight.Add(-1)
 		if c.idleWorkers.Add(1) > maxIdleWorkers {

@@ -1,6 +1,11 @@
 package peer
 
-import "testing"
+import (
+	"errors"
+	"testing"
+
+	"tidal/node/internal/wire"
+)
 
 func TestParseAddress(t *testing.T) {
 	good := map[string]target{
@@ -18,5 +23,21 @@ func TestParseAddress(t *testing.T) {
 		if got, err := parseAddress(address); err == nil {
 			t.Errorf("%q is read as %+v", address, got)
 		}
+	}
+}
+
+// TestControlFramesOvertake: a lease renewal neither waits behind forwarded rows nor for room among them.
+func TestControlFramesOvertake(t *testing.T) {
+	var q queue
+	rows := item{kind: wire.FrameCall, payload: make([]byte, maxQueue-wire.FrameHeader)}
+	err := q.push(rows)
+	var want []byte
+	for _, text := range []string{"first", "second"} {
+		err = errors.Join(err, q.push(item{kind: wire.FrameCall, payload: []byte(text), control: true}))
+		want = wire.AppendFrame(want, wire.FrameCall, []byte(text))
+	}
+	want = wire.AppendFrameHeader(want, wire.FrameCall, len(rows.payload))
+	if frames, tail := q.take(nil, writeChunk, wire.MaxFrame); err != nil || string(frames) != string(want) || len(tail) != len(rows.payload) {
+		t.Errorf("%q and %d bytes, %v", frames, len(tail), err)
 	}
 }

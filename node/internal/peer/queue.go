@@ -3,6 +3,7 @@ package peer
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync"
 
 	"tidal/node/internal/wire"
@@ -18,6 +19,9 @@ const (
 	maxUnheard = 64 << 10
 )
 
+// controlQueue is the room beyond maxQueue for small control frames, in bytes.
+const controlQueue = 1 << 20
+
 var (
 	errFull   = errors.New("the send queue is full")
 	errClosed = errors.New("the connection is closed")
@@ -28,6 +32,7 @@ type item struct {
 	kind    wire.FrameKind
 	payload []byte
 	call    *call // set for a call frame, which is skipped if the call was dropped
+	control bool  // not a row request: if small, it overtakes those, so that they cannot delay a lease
 }
 
 // queue holds the outgoing frames of a connection, bounded in bytes.
@@ -59,16 +64,23 @@ func (q *queue) push(it item) error {
 // that is closed when there is room again. An empty queue takes any frame.
 func (q *queue) pushLocked(it item) (<-chan struct{}, error) {
 	n := wire.FrameHeader + len(it.payload)
+	at, limit := len(q.mu.items), maxQueue
+	if it.control && n <= maxDirect {
+		at, limit = q.mu.head, maxQueue+controlQueue
+		for at < len(q.mu.items) && q.mu.items[at].control {
+			at++
+		}
+	}
 	switch {
 	case q.mu.closed:
 		return nil, errClosed
-	case q.mu.size > 0 && q.mu.size+n > maxQueue:
+	case q.mu.size > 0 && q.mu.size+n > limit:
 		if q.mu.room == nil {
 			q.mu.room = make(chan struct{})
 		}
 		return q.mu.room, errFull
 	}
-	q.mu.items = append(q.mu.items, it)
+	q.mu.items = slices.Insert(q.mu.items, at, it)
 	q.mu.size += n
 	return nil, nil
 }
@@ -96,6 +108,13 @@ func (q *queue) pushWait(ctx context.Context, it item) (isWriter bool, err error
 			return false, ctx.Err()
 		}
 	}
+}
+
+// size returns the bytes of the unwritten frames.
+func (q *queue) size() int {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.mu.size
 }
 
 // acquireWriter takes the writer role if it is free and frames are queued.
@@ -127,17 +146,21 @@ func (q *queue) releaseWriter(more bool) (kept bool) { //nolint:revive // the fl
 
 // take appends queued frames to buf until the queue is empty, the next payload exceeds longest, or
 // buf reaches limit bytes. Remaining frames wake the writer again, so it can send heartbeats in
-// between.
-func (q *queue) take(buf []byte, limit, longest int) []byte {
+// between. A large payload is not copied: it is returned as tail, to be written after frames.
+func (q *queue) take(buf []byte, limit, longest int) (frames, tail []byte) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	m := &q.mu
-	for m.head < len(m.items) && len(buf) < limit && len(m.items[m.head].payload) <= longest {
+	for tail == nil && m.head < len(m.items) && len(buf) < limit && len(m.items[m.head].payload) <= longest {
 		it := m.items[m.head]
 		m.items[m.head] = item{}
 		m.head++
 		m.size -= wire.FrameHeader + len(it.payload)
-		if it.call == nil || it.call.markSent() {
+		switch {
+		case it.call != nil && !it.call.markSent():
+		case len(it.payload) >= writeChunk:
+			buf, tail = wire.AppendFrameHeader(buf, it.kind, len(it.payload)), it.payload
+		default:
 			buf = wire.AppendFrame(buf, it.kind, it.payload)
 		}
 	}
@@ -150,7 +173,7 @@ func (q *queue) take(buf []byte, limit, longest int) []byte {
 		notify(q.wake)
 	}
 	q.freeLocked()
-	return buf
+	return buf, tail
 }
 
 // close drops the queued frames and refuses new ones.

@@ -20,7 +20,6 @@ import (
 const (
 	writeChunk    = 256 << 10       // bytes of one write
 	writeTimeout  = 5 * time.Second // of one write
-	keepBuffer    = 1 << 20         // a larger write buffer is released
 	readBuffer    = 64 << 10
 	pingInterval  = time.Second
 	dialSilence   = 3  // ping intervals without a byte after which the dialling side closes
@@ -180,12 +179,11 @@ func unexpected(kind wire.FrameKind) error {
 }
 
 // send queues a frame on a call connection. If the writer role is free, it writes the queue
-// itself, which saves a goroutine wake-up per frame. It yields first, so that runnable goroutines
-// can add frames to the same write.
+// itself, which saves a goroutine wake-up per frame.
 func (s *session) send(ctx context.Context, it item) error {
 	isWriter, err := s.queue.pushWait(ctx, it)
 	if isWriter {
-		runtime.Gosched()
+		s.gather()
 		for round := 1; ; round++ {
 			wrote := s.drain(maxUnheard-s.unheard(), maxDirect)
 			if !s.queue.releaseWriter(wrote > 0 && round < directRounds) {
@@ -196,18 +194,24 @@ func (s *session) send(ctx context.Context, it item) error {
 	return err
 }
 
+// gather yields, so that runnable goroutines can add frames to the next write. A backlog is written at once, because
+// each yield takes long under overload.
+func (s *session) gather() {
+	if s.queue.size() < maxDirect {
+		runtime.Gosched()
+	}
+}
+
 // drain writes about limit bytes of the queue and returns the count. The caller must hold the
 // writer role. A write error closes the session.
 func (s *session) drain(limit, longest int) int {
-	buf := s.queue.take(s.wbuf[:0], limit, longest)
-	s.sent = s.unheard() + len(buf)
-	if err := s.writeAll(buf); err != nil {
+	buf, tail := s.queue.take(s.wbuf[:0], limit, longest)
+	s.sent = s.unheard() + len(buf) + len(tail)
+	if err := s.writeFrames(buf, tail); err != nil {
 		s.close(err)
 	}
-	if s.wbuf = buf; cap(buf) > keepBuffer {
-		s.wbuf = nil
-	}
-	return len(buf)
+	s.wbuf = buf
+	return len(buf) + len(tail)
 }
 
 // unheard returns the bytes written since data last arrived from the peer.
@@ -249,7 +253,7 @@ func (s *session) write(p timing) error {
 			}
 			return s.flush(buf)
 		case <-s.queue.wake:
-			runtime.Gosched() // as send does
+			s.gather()
 			buf = beats.due(buf)
 		case <-p.alignBeat:
 			if beats.soon() {
@@ -282,12 +286,16 @@ func (s *session) ping(p timing, buf []byte) []byte {
 
 // writeQueue writes buf followed by queued frames, and returns an empty buffer.
 func (s *session) writeQueue(buf []byte) ([]byte, error) {
-	buf = s.queue.take(buf, writeChunk, wire.MaxFrame)
-	err := s.writeAll(buf)
-	if buf = buf[:0]; cap(buf) > keepBuffer {
-		buf = nil
+	buf, tail := s.queue.take(buf, writeChunk, wire.MaxFrame)
+	return buf[:0], s.writeFrames(buf, tail)
+}
+
+// writeFrames writes the results of queue.take.
+func (s *session) writeFrames(frames, tail []byte) error {
+	if err := s.writeAll(frames); err != nil {
+		return err
 	}
-	return buf, err
+	return s.writeAll(tail)
 }
 
 // checkAlive returns an error if the remote has timed out or its certificate has expired.
@@ -304,10 +312,11 @@ func (s *session) checkAlive(quiet *silence, now time.Time) error {
 // flush writes the remaining queue of a replaced connection, and returns errRenewed.
 func (s *session) flush(buf []byte) error {
 	for {
-		if buf = s.queue.take(buf[:0], writeChunk, wire.MaxFrame); len(buf) == 0 {
+		frames, tail := s.queue.take(buf[:0], writeChunk, wire.MaxFrame)
+		if len(frames) == 0 {
 			return errRenewed
 		}
-		if err := s.writeAll(buf); err != nil {
+		if err := s.writeFrames(frames, tail); err != nil {
 			return err
 		}
 	}

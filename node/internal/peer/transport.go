@@ -41,6 +41,7 @@ const (
 	handshakeTimeout   = 5 * time.Second        // from connecting, or accepting, to the verdicts
 	maxHandshakes      = 64                     // inbound, at once
 	maxQueue           = 16 << 20               // bytes waiting to be written to a connection
+	controlCalls       = 1024                   // allowed beyond maxCalls, unless they are row requests
 	maxCalls           = 4096                   // in flight on an inbound connection
 	refusalLogInterval = time.Minute            // between warnings for the same refusal reason
 	maxLoggedRefusals  = 64                     // reasons tracked for that rate limit

@@ -204,8 +204,10 @@ func TestTooManyCalls(t *testing.T) {
 		defer a.stop()
 		defer b.stop()
 		release := make(chan struct{})
-		b.call = func(context.Context, wire.Hello, wire.Method, []byte) ([]byte, error) {
-			<-release
+		b.call = func(_ context.Context, _ wire.Hello, m wire.Method, _ []byte) ([]byte, error) {
+			if m == wire.MethodForward {
+				<-release
+			}
 			return nil, nil
 		}
 		join(a, b)
@@ -215,7 +217,7 @@ func TestTooManyCalls(t *testing.T) {
 		var wg sync.WaitGroup
 		for range 4100 {
 			wg.Go(func() {
-				_, err := a.Call(t.Context(), "b", wire.MethodStatus, nil)
+				_, err := a.Call(t.Context(), "b", wire.MethodForward, nil)
 				mu.Lock()
 				defer mu.Unlock()
 				switch {
@@ -229,6 +231,9 @@ func TestTooManyCalls(t *testing.T) {
 			})
 		}
 		settle()
+		if _, err := a.Call(t.Context(), "b", wire.MethodRenew, nil); err != nil {
+			t.Errorf("a lease renewal: %v", err)
+		}
 		close(release)
 		wg.Wait()
 		if refused != 4 || well != 4096 {

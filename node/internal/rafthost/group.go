@@ -353,7 +353,7 @@ func (g *group) progress() Progress {
 			if id != g.state.Replica {
 				p.Peers = append(p.Peers, Peer{
 					Replica: id, Node: g.nodes[id], Voter: typ == raft.ProgressTypePeer,
-					Match: pr.Match, Active: pr.RecentActive,
+					Match: pr.Match, Active: pr.RecentActive, Lacks: max(g.log.SizeAfter(pr.Match)-g.log.SizeAfter(p.Commit), 0),
 				})
 			}
 		})

@@ -17,6 +17,7 @@ import (
 const (
 	maxInboxBytes = 64 << 20 // for raft batches (excess is dropped) and again for proposals (ErrBusy)
 	maxInboxCalls = 64 << 10 // proposals, reads and other calls; excess gets ErrBusy
+	gatherItems   = 64       // enough for a pass
 )
 
 // Host runs a Stepper in one loop, fed by an inbox and a ticker. Ticks that a busy loop missed count as
@@ -81,17 +82,17 @@ func (h *Host) Run(ctx context.Context) (err error) {
 	defer t.Stop()
 	due := time.NewTimer(h.tick)
 	defer due.Stop()
+	var rate tickRate
 	for {
 		ticked := false
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-t.C:
-			ticked = true
+		case at := <-t.C:
+			ticked = rate.due(time.Since(at), h.tick)
 		case <-due.C:
 		case <-h.wake:
-			// Let runnable goroutines add their requests, so that they share this pass's sync.
-			runtime.Gosched()
+			h.gather()
 		}
 		load := h.stepper.o.DB.Load()
 		h.stepper.Slow(load >= store.LoadHeavy)
@@ -111,6 +112,17 @@ func (h *Host) Run(ctx context.Context) (err error) {
 		if at, waits := h.stepper.NextCampaign(); waits {
 			due.Reset(at - h.Clock())
 		}
+	}
+}
+
+// gather yields, so that runnable goroutines can add their requests to the next pass and share its sync. A backlog is
+// processed at once, because each yield takes long under overload.
+func (h *Host) gather() {
+	h.mu.Lock()
+	backlog := len(h.mu.items) >= gatherItems || h.mu.batchBytes+h.mu.callBytes >= maxMessage
+	h.mu.Unlock()
+	if !backlog {
+		runtime.Gosched()
 	}
 }
 
@@ -349,14 +361,14 @@ func (h *Host) Progress(ctx context.Context, group uint64) (Progress, error) {
 }
 
 // Level returns the id of node's voter in a group led here, if that voter is active and at most reach
-// entries behind, and otherwise 0. It fails like Progress.
+// entries and twice maxInflight bytes behind, and otherwise 0. It fails like Progress.
 func (h *Host) Level(ctx context.Context, group uint64, node string, reach uint64) (uint64, error) {
 	p, err := h.Progress(ctx, group)
 	if err != nil {
 		return 0, err
 	}
 	for _, x := range p.Peers {
-		if x.Node == node && x.Voter && x.Active && x.Match+reach >= p.Last {
+		if x.Node == node && x.Voter && x.Active && x.Match+reach >= p.Last && x.Lacks <= 2*maxInflight {
 			return x.Replica, nil
 		}
 	}

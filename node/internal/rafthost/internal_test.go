@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math"
 	"testing"
+	"time"
 
 	"tidal/node/internal/store"
 )
@@ -69,5 +70,28 @@ func TestVitalGroupsAreNotPushedBack(t *testing.T) {
 		if s.refusesProposals(1) || s.refusesProposals(2) != slow {
 			t.Errorf("slow is %t: a vital group pushes back: %t, another: %t", slow, s.refusesProposals(1), s.refusesProposals(2))
 		}
+	}
+}
+
+func TestLateLoopTicksSlower(t *testing.T) {
+	var rate tickRate
+	given := func(ticks int, late time.Duration) (n int) {
+		for range ticks {
+			if rate.due(late, 100*time.Millisecond) {
+				n++
+			}
+		}
+		return n
+	}
+	if n := given(1, time.Minute) + given(29, time.Millisecond); n != 30 {
+		t.Errorf("%d of 30 ticks after a single stall", n)
+	}
+	given(30, time.Second)
+	if n := given(30, time.Second); n != 10 {
+		t.Errorf("%d of 30 ticks under overload", n)
+	}
+	given(100, time.Millisecond)
+	if n := given(30, time.Millisecond); n != 30 {
+		t.Errorf("%d of 30 ticks 10 s after the overload", n)
 	}
 }

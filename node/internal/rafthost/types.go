@@ -134,7 +134,8 @@ type Peer struct {
 	Node    string
 	Voter   bool
 	Match   uint64
-	Active  bool // has answered within the last election timeout
+	Lacks   int64 // approximate bytes of the committed entries after Match
+	Active  bool  // has answered within the last election timeout
 }
 
 // Sender sends a batch of raft messages to a node. It must drop the batch rather than block.

@@ -158,9 +158,10 @@ func (l *Log) loadLast() error {
 	l.sizes.reset(l.last)
 	lo, hi := store.GroupKey(l.group, store.SubEntry), store.GroupEnd(l.group, store.SubEntry)
 	err := l.db.Scan(lo, hi, func(key, value []byte) error {
-		l.last = binary.BigEndian.Uint64(key[len(key)-8:])
-		l.sizes.add(l.last, entrySize(len(value)))
-		return nil
+		size, err := l.storedSize(value)
+		l.last = entryIndex(key)
+		l.sizes.add(l.last, entrySize(size))
+		return err
 	})
 	if err != nil {
 		return err
@@ -249,9 +250,7 @@ func (l *Log) Append(b *store.Batch, entries []*pb.Entry) error {
 	l.sizes.dropSuffix(first)
 	var buf []byte
 	for _, e := range entries {
-		buf = raftwire.AppendEntry(buf[:0], e)
-		l.sizes.add(e.GetIndex(), entrySize(len(buf)))
-		b.Set(store.EntryKey(l.group, e.GetIndex()), buf)
+		buf = l.writeEntry(b, e, buf)
 	}
 	last := entries[len(entries)-1].GetIndex()
 	if l.last > last {
@@ -325,18 +324,19 @@ func (l *Log) Entries(lo, hi, maxSize uint64) ([]*pb.Entry, error) {
 	out := make([]*pb.Entry, 0, min(hi-lo, 1024))
 	size := uint64(0)
 	err := l.db.Scan(store.EntryKey(l.group, lo), store.EntryKey(l.group, hi), func(key, value []byte) error {
-		index := binary.BigEndian.Uint64(key[len(key)-8:])
-		if index != lo+uint64(len(out)) {
+		if entryIndex(key) != lo+uint64(len(out)) {
 			return missing(l.group, lo+uint64(len(out)))
 		}
-		e, err := raftwire.DecodeEntry(index, append([]byte(nil), value...))
+		e, err := ReadEntry(l.db, key, value)
 		if err != nil {
 			return err
 		}
 		if size += uint64(proto.Size(e)); size > maxSize && len(out) > 0 {
 			return store.ErrStop
 		}
-		out = append(out, e)
+		if out = append(out, e); size >= maxSize {
+			return store.ErrStop // without reading another large entry
+		}
 		return nil
 	})
 	if err != nil {

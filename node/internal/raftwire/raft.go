@@ -102,8 +102,8 @@ type raftEntry struct {
 	term, index uint64
 }
 
-// DecodeRaft calls f for each message of a batch. The messages do not alias b:
-// their entries live on in logs and caches, and must not hold whole batches.
+// DecodeRaft calls f for each message of a batch. Entries live on in caches and must not
+// pin a much larger batch, so they alias b only if they fill most of a large one.
 func DecodeRaft(b []byte, f func(RaftMessage)) error {
 	r := wire.NewReader(b)
 	if v := r.Byte("version of a raft batch"); r.Err() == nil && v != raftVersion {
@@ -114,14 +114,15 @@ func DecodeRaft(b []byte, f func(RaftMessage)) error {
 			readPass(r)
 			continue
 		}
-		if m := decodeMessage(r); r.Err() == nil {
+		if m := decodeMessage(r, max(len(b)-len(b)/4, MaxRaftBatch)); r.Err() == nil {
 			f(m)
 		}
 	}
 	return r.Err()
 }
 
-func decodeMessage(r *wire.Reader) RaftMessage {
+// decodeMessage copies a message's entries unless they have at least aliasFrom bytes.
+func decodeMessage(r *wire.Reader, aliasFrom int) RaftMessage {
 	kind := r.Byte("raft message type")
 	if kind == leaderHeartbeat || kind == followerHeartbeat {
 		return decodeWord(r, kind)
@@ -153,7 +154,7 @@ func decodeMessage(r *wire.Reader) RaftMessage {
 		k.m.Context = append([]byte(nil), r.Bytes("raft message context", 1<<10)...)
 	}
 	if flags&raftEntries != 0 {
-		k.m.Entries = decodeEntries(r)
+		k.m.Entries = decodeEntries(r, aliasFrom)
 	}
 	return RaftMessage{Group: group, Message: &k.m}
 }
@@ -161,7 +162,7 @@ func decodeMessage(r *wire.Reader) RaftMessage {
 // minEntry is the smallest encoded entry: type, term, index and length.
 const minEntry = 4
 
-func decodeEntries(r *wire.Reader) []*pb.Entry {
+func decodeEntries(r *wire.Reader, aliasFrom int) []*pb.Entry {
 	n := r.Count("number of raft entries", minEntry)
 	if r.Err() != nil {
 		return nil
@@ -182,6 +183,9 @@ func decodeEntries(r *wire.Reader) []*pb.Entry {
 	}
 	if r.Err() != nil {
 		return nil
+	}
+	if total >= aliasFrom {
+		return out
 	}
 	data := make([]byte, 0, total)
 	for i := range block {

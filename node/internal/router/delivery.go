@@ -38,6 +38,7 @@ type delivery struct {
 	last        *api.Error // error of the last attempt
 	unknown     *api.Error // error of an attempt that may have been applied; only the table's result replaces it
 
+	ticket     ticket      // held until the request ends or waits for an owner
 	roundTimer *time.Timer // starts the next round; nil until the request waits
 	held       int64       // bytes counted as waiting
 	attempts   int
@@ -253,10 +254,12 @@ func (d *delivery) reserve() bool {
 		return false
 	}
 	d.held = n
+	d.ticket.release()
 	return true
 }
 
 func (d *delivery) release() {
+	d.ticket.release()
 	d.r.waiting.Add(-d.held)
 	if d.roundTimer != nil {
 		d.roundTimer.Stop()

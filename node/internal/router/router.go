@@ -82,6 +82,8 @@ type Router struct {
 	o         Options
 	waiting   atomic.Int64 // bytes of the requests that wait
 	positions positions
+	// Forwarded requests have their own budgets: they have already cost another node work.
+	entering, forwarded *admission
 }
 
 // New returns a router.
@@ -98,7 +100,7 @@ func New(o Options) *Router {
 	if o.Observe == nil {
 		o.Observe = func(Event) {}
 	}
-	return &Router{o: o}
+	return &Router{o: o, entering: newAdmission(), forwarded: newAdmission()}
 }
 
 // Waiting returns the bytes of the requests that wait for an owner now.
@@ -115,12 +117,20 @@ func (r *Router) Do(ctx context.Context, req *api.Request) (*api.Response, error
 	}
 	ctx, cancel := context.WithDeadline(ctx, req.Deadline)
 	defer cancel()
-	d := delivery{r: r, req: req, clientBorn: req.Born.Index != 0}
+	d := delivery{r: r, req: req, clientBorn: req.Born.Index != 0, ticket: r.entering.ticket(req.Op, req.Table, req.Size())}
 	defer d.release()
-	resp, err := d.run(ctx)
+	var resp *api.Response
+	err := d.ticket.hold(ctx, r.o.Node)
+	if err == nil {
+		resp, err = d.run(ctx)
+	}
+	took := time.Since(start)
+	if err == nil {
+		d.ticket.budget.observe(took - d.waited)
+	}
 	r.o.Observe(Event{
 		Op: req.Op, Table: req.Table, Code: api.CodeOf(err),
-		Took: time.Since(start), Waited: d.waited, Attempts: d.attempts,
+		Took: took, Waited: d.waited, Attempts: d.attempts,
 	})
 	return resp, err
 }
@@ -132,7 +142,16 @@ func (r *Router) Serve(ctx context.Context, req *api.Request) (*api.Response, er
 	if err != nil {
 		return nil, err
 	}
-	return r.executeLocal(ctx, route, req)
+	start, t := time.Now(), r.forwarded.ticket(req.Op, req.Table, req.Size())
+	if err = t.hold(ctx, r.o.Node); err != nil {
+		return nil, err
+	}
+	defer t.release()
+	resp, err := r.executeLocal(ctx, route, req)
+	if err == nil {
+		t.budget.observe(time.Since(start))
+	}
+	return resp, err
 }
 
 // Relay passes a request to the owner for a node that cannot reach the owner. Only relayed

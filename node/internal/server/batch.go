@@ -13,7 +13,7 @@ func (x *exchange) postRows() error {
 	if err != nil {
 		return err
 	}
-	body, err := x.body(api.MaxBatch, "the batch")
+	body, err := x.writeBody(req, api.MaxBatch, "the batch")
 	if err != nil {
 		return err
 	}

@@ -53,7 +53,11 @@ func (x *exchange) release() { x.s.bodies.held.Add(-x.held) }
 
 // grow enlarges a full buffer, up to maximum bytes.
 func (x *exchange) grow(buf []byte, maximum int) ([]byte, error) {
-	size := min(max(2*cap(buf), bodyStep), maximum)
+	factor := 2
+	if cap(buf) >= bodyChunk {
+		factor = 12 // the client has shown that it sends, and each step copies the buffer
+	}
+	size := min(max(factor*cap(buf), bodyStep), maximum)
 	if err := x.reserve(size - cap(buf)); err != nil {
 		return nil, err
 	}

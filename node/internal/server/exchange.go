@@ -47,6 +47,7 @@ type exchange struct {
 	route, method string // for the event
 	status        int
 	code          api.Code
+	bodyRead      bool  // the request's body was read to its end
 	wrote         bool  // the response has begun
 	held          int64 // bytes reserved in the body budget
 }
@@ -113,6 +114,9 @@ func (x *exchange) fail(err error) {
 	if err != nil {
 		x.s.o.Log.Error("cannot encode an error response", "error", err)
 	}
+	if kind.Code == api.CodeTooMany {
+		x.discardBody() // keeps the connection: a new one would cost the overloaded node a handshake
+	}
 	if kind.Code != api.CodeTooLarge {
 		x.write(kind.Status, "application/problem+json", body)
 		return
@@ -133,11 +137,14 @@ const (
 
 // discardBody drains the body of a refused request.
 func (x *exchange) discardBody() {
-	if x.r.Body == nil || len(x.r.Header["Expect"]) > 0 { // the client waits for 100 Continue
+	if x.r.Body == nil || x.r.ContentLength == 0 || x.bodyRead {
+		return
+	}
+	if len(x.r.Header["Expect"]) > 0 && x.held == 0 { // the client waits for 100 Continue
 		return
 	}
 	_ = http.NewResponseController(x.w).SetReadDeadline(time.Now().Add(discardFor))
-	_, _ = io.CopyN(io.Discard, x.r.Body, maxDiscard) // the response is already sent
+	_, _ = io.CopyN(io.Discard, x.r.Body, maxDiscard) // after an error, net/http closes the connection
 }
 
 // json answers with a JSON document.
@@ -259,6 +266,7 @@ func (x *exchange) body(limit int, what string) ([]byte, error) {
 	if len(buf) > limit {
 		return nil, tooLarge(what, limit)
 	}
+	x.bodyRead = true
 	return buf, nil
 }
 

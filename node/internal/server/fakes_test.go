@@ -284,6 +284,7 @@ func newRig(t *testing.T) *rig {
 	g.Server = server.New(server.Options{
 		Node: "a", Rows: g.backend, Tables: g.backend, State: g.backend, Nodes: g.backend, Members: g.backend, Certs: g.backend, Watch: g.backend, Rolls: g.backend, Level: g.backend, Scale: g.backend, Programs: g.backend, TableID: g.tableID, CheckTable: g.checkTable,
 		Export:   exportThree,
+		Admit:    admitWrite,
 		Identify: identify,
 		NewID:    func() api.RequestID { return api.RequestID{0xee} },
 		Observe: func(e server.Event) {

@@ -62,10 +62,25 @@ func (x *exchange) putRow() error {
 	if len(x.r.Header["Content-Range"]) > 0 {
 		return badRequest("header Content-Range: the body of a PUT is the row's whole value, and never a part of it")
 	}
-	if req.Value, err = x.body(api.MaxValue, "the row's value"); err != nil {
+	if req.Value, err = x.writeBody(req, api.MaxValue, "the row's value"); err != nil {
 		return err
 	}
 	return x.writeRow(req)
+}
+
+// writeBody reads the body of a write. An overloaded node refuses a large one before buffering it, or at least before
+// parsing it.
+func (x *exchange) writeBody(req *api.Request, limit int, what string) ([]byte, error) {
+	if n := x.r.ContentLength; n >= bodyChunk && n <= int64(limit) {
+		if err := x.s.o.Admit(req.Op, req.Table, int(n)); err != nil {
+			return nil, err
+		}
+	}
+	body, err := x.body(limit, what)
+	if len(body) >= bodyChunk {
+		err = x.s.o.Admit(req.Op, req.Table, len(body))
+	}
+	return body, err
 }
 
 // deleteRow answers a DELETE of a row.

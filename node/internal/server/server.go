@@ -62,7 +62,7 @@ type Event struct {
 	Cut    bool // the node aborted the response
 }
 
-// Options configure a Server. All are required except Observe, Metrics and Peer.
+// Options configure a Server. All are required except Admit, Observe, Metrics and Peer.
 type Options struct {
 	Node    string // own id
 	Rows    Rows
@@ -77,6 +77,8 @@ type Options struct {
 	Scale   Scale
 
 	Programs Programs
+	// Admit returns an *api.Error if the node is too busy for a write of that size.
+	Admit func(op api.Op, table string, bytes int) error
 	// TableID resolves a table's name. Its errors are *api.Error.
 	TableID func(ctx context.Context, name string) (api.TableID, error)
 	// CheckTable compares the replicas of a table. Its errors are *api.Error.
@@ -130,6 +132,9 @@ func newServer(node string, log *slog.Logger) *Server {
 func (s *Server) Configure(o Options) {
 	if o.Observe == nil {
 		o.Observe = func(Event) {}
+	}
+	if o.Admit == nil {
+		o.Admit = func(api.Op, string, int) error { return nil }
 	}
 	s.o = o
 	s.routes = newRoutes(allEndpoints(o))

@@ -137,6 +137,20 @@ func (f *file) Write(p []byte) (int, error) {
 	return n + m, err
 }
 
+// WriteAt implements vfs.File. It tears the payloads of sideloaded entries, the only writes that are not at offset 0.
+func (f *file) WriteAt(p []byte, offset int64) (int, error) {
+	if offset == 0 {
+		return f.File.WriteAt(p, offset)
+	}
+	if cut, point := f.disk.beforeWrite(len(p)); point != nil {
+		if _, err := f.File.WriteAt(p[:cut], offset); err != nil {
+			return 0, err
+		}
+		f.disk.setImage(f.disk.crash(point.synced))
+	}
+	return f.File.WriteAt(p, offset)
+}
+
 // Sync implements vfs.File.
 func (f *file) Sync() error {
 	f.crashBefore()

@@ -32,6 +32,7 @@
 //	TIDAL_SIM_DEFECT   the number of a rafthost.Defect for that replay
 //	TIDAL_SIM_RESHAPE  sets Options.Reshape for that replay
 //	TIDAL_SIM_ELASTIC  sets Options.Elastic for that replay
+//	TIDAL_SIM_SIDELOAD sets Options.Sideload for that replay
 //	TIDAL_SIM_SEARCH   the seeds that the defect tests search for ones that detect each defect
 //
 // It may import node/api, wire, store, place, meta, balance, table, raftlog, rafthost, raftpb and

@@ -11,9 +11,11 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/internal/rafthost"
+	"tidal/node/internal/raftlog"
 	"tidal/node/internal/raftwire"
 	"tidal/node/internal/store"
 	"tidal/node/internal/table"
+	"tidal/node/internal/wire"
 )
 
 // node is a simulated machine: a disk and, while it is up, a database and a Stepper.
@@ -94,12 +96,20 @@ func (n *node) start() {
 	n.wake()
 }
 
+// sideloadBytes lies among the sizes of the clients' entries, so that a log has both formats.
+const sideloadBytes = 64
+
 func (n *node) open() (err error) {
 	n.db, err = store.Open("db", store.Options{
-		FS:         n.disk,
-		CacheBytes: 1 << 20,
-		Fatal:      func(err error) { panic(err) }, //nolint:forbidigo // no disk fails here: the simulator is wrong
+		FS:            n.disk,
+		CacheBytes:    1 << 20,
+		SideloadBytes: sideloadBytes,
+		Defect:        n.w.o.Store,
+		Fatal:         func(err error) { panic(err) }, //nolint:forbidigo // no disk fails here: the simulator is wrong
 	})
+	if err == nil && n.w.o.Sideload && n.incarnation > 1 {
+		err = n.db.Upgrade(wire.Levels().Max)
+	}
 	if err != nil {
 		return err
 	}
@@ -175,9 +185,9 @@ func (n *node) record(group uint64, m *table.Machine) *recorder {
 // checkLog checks a replica's stored log.
 func (n *node) checkLog(group uint64) error {
 	var terms []uint64
-	err := n.db.Scan(store.GroupKey(group, store.SubEntry), store.GroupEnd(group, store.SubEntry), func(_, v []byte) error {
-		t, err := raftwire.EntryTerm(v)
-		terms = append(terms, t)
+	err := n.db.Scan(store.GroupKey(group, store.SubEntry), store.GroupEnd(group, store.SubEntry), func(k, v []byte) error {
+		e, err := raftlog.ReadEntry(n.db, k, v)
+		terms = append(terms, e.GetTerm())
 		return err
 	})
 	n.w.history.checkLog(replicaOf{group, n.w.replica(group, n)}, terms)
@@ -257,7 +267,12 @@ func (n *node) pass(incarnation int) {
 	}
 	n.due = false
 	n.w.report.Passes++
-	err := n.guard(func() error { return n.stepper.Pass(n.w.clock() - n.started) })
+	err := n.guard(func() error {
+		if err := n.stepper.Pass(n.w.clock() - n.started); err != nil || n.w.report.Passes%16 != 0 {
+			return err
+		}
+		return n.db.Sweep()
+	})
 	synctest.Wait() // pebble's background writes belong to this pass
 	if err != nil {
 		n.w.history.violation("node %s: pass: %v", n.name, err)

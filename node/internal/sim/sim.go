@@ -16,6 +16,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/internal/balance"
 	"tidal/node/internal/rafthost"
+	"tidal/node/internal/store"
 	"tidal/node/internal/table"
 )
 
@@ -38,6 +39,9 @@ type Options struct {
 	Seed   uint64
 	Defect rafthost.Defect
 	Table  table.Defect
+	// Sideload raises the storage format at each node's second start, after which the longer entries are sideloaded.
+	Sideload bool
+	Store    store.Defect
 	// Loose is a defect: conditions are evaluated when a request arrives, not when it is applied.
 	Loose bool
 	// Reshape adds nodes, tables of one to five replicas, replica moves and the permanent loss of a node.

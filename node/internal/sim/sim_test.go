@@ -12,6 +12,7 @@ import (
 
 	"tidal/node/internal/rafthost"
 	"tidal/node/internal/sim"
+	"tidal/node/internal/store"
 	"tidal/node/internal/table"
 )
 
@@ -44,6 +45,9 @@ func replay(o sim.Options) string {
 	if o.Reshape {
 		how += " TIDAL_SIM_RESHAPE=1"
 	}
+	if o.Sideload {
+		how += " TIDAL_SIM_SIDELOAD=1"
+	}
 	if o.Elastic {
 		how += " TIDAL_SIM_ELASTIC=1"
 	}
@@ -66,7 +70,7 @@ func runSeeds(t *testing.T, short string, o sim.Options) (sum sim.Report) {
 	}
 	from, to := seeds(t, text)
 	for seed := from; seed <= to; seed++ {
-		o.Seed = seed
+		o.Seed, o.Sideload = seed, seed%3 != 0
 		r := run(t, o)
 		if len(r.Findings) > 0 {
 			t.Errorf("seed %d: %s\n%s", seed, strings.Join(r.Findings, "\n"), replay(o))
@@ -111,7 +115,7 @@ func TestSeed(t *testing.T) {
 		}
 	}
 	r := run(t, sim.Options{
-		Seed: seed, Defect: rafthost.Defect(defect), Trace: t.Output(),
+		Seed: seed, Defect: rafthost.Defect(defect), Trace: t.Output(), Sideload: os.Getenv("TIDAL_SIM_SIDELOAD") != "",
 		Reshape: os.Getenv("TIDAL_SIM_RESHAPE") != "", Elastic: os.Getenv("TIDAL_SIM_ELASTIC") != "",
 	})
 	if len(r.Findings) > 0 {
@@ -124,8 +128,8 @@ func TestSeed(t *testing.T) {
 // different run.
 func TestReplay(t *testing.T) {
 	var first, second bytes.Buffer
-	a := run(t, sim.Options{Seed: 1, Trace: &first})
-	b := run(t, sim.Options{Seed: 1, Trace: &second})
+	a := run(t, sim.Options{Seed: 1, Sideload: true, Trace: &first})
+	b := run(t, sim.Options{Seed: 1, Sideload: true, Trace: &second})
 	if a.Hash != b.Hash || !bytes.Equal(first.Bytes(), second.Bytes()) {
 		t.Errorf("one seed gave two runs: %+v and %+v", a, b)
 	}
@@ -151,6 +155,9 @@ func TestDefects(t *testing.T) {
 		{"cut above applied", sim.Options{Defect: rafthost.CutAboveApplied}, []uint64{1, 2, 3, 4}},
 		{"request ids missing from a snapshot", sim.Options{Defect: rafthost.LossySnapshot}, []uint64{1, 2, 3, 4}},
 		{"log cut behind a snapshot on its way", sim.Options{Defect: rafthost.CutBehindSnapshot}, []uint64{4, 9, 14, 19}},
+		{"sideloaded entry not synced", sim.Options{Sideload: true, Store: store.SideloadNotSynced}, []uint64{1, 2, 3}},
+		{"sideloaded file not linked", sim.Options{Sideload: true, Store: store.SideloadNotLinked}, []uint64{1, 2, 3}},
+		{"sideloaded file freed early", sim.Options{Sideload: true, Store: store.SideloadFreedEarly}, []uint64{93}},
 		{"commit not capped", sim.Options{Defect: rafthost.CommitNotCapped}, []uint64{8, 1, 2, 3}},
 		{"quiet without leader", sim.Options{Defect: rafthost.QuietWithoutLeader}, []uint64{47, 60}},
 		{"an appended write is called undone", sim.Options{Defect: rafthost.StaleAppended}, []uint64{16, 4, 17, 18}},
@@ -185,7 +192,7 @@ func hunt(t *testing.T, o sim.Options, recorded []uint64, sound map[uint64]bool)
 		if sound[seed] {
 			return
 		}
-		if r := run(t, sim.Options{Seed: seed, Reshape: o.Reshape, Elastic: o.Elastic}); len(r.Findings) > 0 {
+		if r := run(t, sim.Options{Seed: seed, Reshape: o.Reshape, Elastic: o.Elastic, Sideload: o.Sideload}); len(r.Findings) > 0 {
 			t.Errorf("seed %d fails without the defect too: %s", seed, r.Findings[0])
 		}
 		sound[seed] = true

@@ -60,6 +60,7 @@ func (e *events) reportFatal(err error) {
 func (e *events) backgroundError(err error) {
 	diskErr, ok := errors.AsType[*DiskError](err)
 	switch {
+	case errors.Is(err, errPostponed):
 	case ok:
 		e.reportFatal(diskErr)
 	case pebble.IsCorruptionError(err):

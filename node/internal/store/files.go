@@ -103,6 +103,8 @@ func (f *File) Close() error {
 // Ingest atomically and durably replaces the range [lo, hi) with the content of files. Their keys must lie in the range
 // and not overlap. On success the files are removed.
 func (d *DB) Ingest(lo, hi []byte, files []string) error {
+	d.pacer.urgent.Add(1)
+	defer d.pacer.urgent.Add(-1)
 	ctx := context.Background() //nolint:forbidigo // an ingest that began is not given up
 	_, err := d.db.IngestAndExcise(ctx, files, nil, nil, pebble.KeyRange{Start: lo, End: hi})
 	if err != nil {

@@ -1,6 +1,7 @@
 package store
 
 import (
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
@@ -11,6 +12,57 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
+// Versions of the layout. A database starts with the first, so that older releases can read it: see Upgrade.
+const (
+	firstFormat    = 1
+	sideloadFormat = 2 // large log entries are in files of their own
+
+	// Format is the newest version that this binary reads.
+	Format = sideloadFormat
+)
+
+// sideloadLevel is the feature level that allows sideloadFormat.
+const sideloadLevel = 2
+
+// Format returns the version of the database's layout.
+func (d *DB) Format() uint64 { return d.format.Load() }
+
+// Upgrade raises the format to the newest one that a feature level allows. Stored data stays as it is.
+func (d *DB) Upgrade(level uint64) error {
+	if level < sideloadLevel || d.Format() >= sideloadFormat {
+		return nil
+	}
+	return d.setFormat(sideloadFormat)
+}
+
+func (d *DB) setFormat(n uint64) error {
+	b := d.NewBatch()
+	b.Set(NodeKey(NodeFormat), binary.AppendUvarint(nil, n))
+	if err := b.Commit(true); err != nil {
+		return err
+	}
+	d.format.Store(n)
+	return nil
+}
+
+func (d *DB) checkFormat(readOnly bool) error {
+	v, found, err := d.Get(NodeKey(NodeFormat))
+	switch {
+	case err != nil:
+		return fmt.Errorf("read the format's version: %w", err)
+	case !found && readOnly:
+		return errors.New("the format's version is not on the disk: a first start was cut short")
+	case !found:
+		return d.setFormat(firstFormat)
+	}
+	n, w := binary.Uvarint(v)
+	if w <= 0 {
+		return fmt.Errorf("the format's version on disk is damaged: %x", v)
+	}
+	d.format.Store(n)
+	return readable(n)
+}
+
 // NewerError reports a data format that is newer than this binary supports.
 type NewerError uint64
 
@@ -19,11 +71,8 @@ func (e NewerError) Error() string {
 	return fmt.Sprintf("the data is of format %d, this binary reads up to format %d: run the release that wrote it, or a newer one", uint64(e), Format)
 }
 
-// WriteFormat records the database's format in a file at path, so that a new binary can check it while the node still
-// has the database open. The database stores the number too.
-func WriteFormat(disk vfs.FS, path string) error { return WriteNote(disk, path, Format) }
-
-// CheckFormat returns an error if the format recorded at path is too new. A missing file is accepted.
+// CheckFormat returns an error if the format recorded at path is too new. A missing file is accepted. The file
+// lets a new binary check the format while the node still has the database open.
 func CheckFormat(disk vfs.FS, path string) error {
 	n, found, err := ReadNote(disk, path)
 	if err != nil || !found {
@@ -32,8 +81,11 @@ func CheckFormat(disk vfs.FS, path string) error {
 	return readable(n)
 }
 
-// WriteNote atomically writes a file that holds one number.
+// WriteNote atomically writes a file that holds one number, unless it holds that number already.
 func WriteNote(disk vfs.FS, path string, n uint64) error {
+	if was, found, _ := ReadNote(disk, path); found && was == n { // a damaged file is replaced
+		return nil
+	}
 	return WriteFile(disk, path, fmt.Appendf(nil, "%d\n", n))
 }
 

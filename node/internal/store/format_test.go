@@ -18,7 +18,7 @@ func TestNotedFormat(t *testing.T) {
 		t.Errorf("of an empty directory: %v", err)
 	}
 	for range 2 {
-		if err := store.WriteFormat(disk, "FORMAT"); err != nil {
+		if err := store.WriteNote(disk, "FORMAT", store.Format); err != nil {
 			t.Fatal(err)
 		}
 		if err := store.CheckFormat(disk, "FORMAT"); err != nil {

@@ -12,6 +12,7 @@ type Load int32
 // Load levels. They apply backpressure before pebble stalls writes at stopMemtables or stopSublevels.
 const (
 	LoadLight Load = iota
+	LoadBusy       // large writes should wait
 	LoadHeavy      // admit no new work
 	LoadFull       // the next batch might stall
 )
@@ -19,9 +20,11 @@ const (
 // Thresholds for unflushed memtable bytes and for L0 sublevels, which flushes add and compactions remove.
 const (
 	memtableBytes  = 16 << 20
-	heavyBytes     = 4 * memtableBytes
-	fullBytes      = 6 * memtableBytes
-	stopMemtables  = 10
+	busyBytes      = 3 * memtableBytes
+	heavyBytes     = 5 * memtableBytes
+	fullBytes      = 7 * memtableBytes
+	stopMemtables  = 11
+	busySublevels  = 10
 	heavySublevels = 20
 	fullSublevels  = 26
 	stopSublevels  = 32
@@ -66,6 +69,7 @@ func (d *DB) WatchLoad(ctx context.Context, eased func()) error {
 	t.Stop()
 	defer t.Stop()
 	defer notes.Stop()
+	var sampled time.Time
 	for was := LoadLight; ; {
 		select {
 		case <-ctx.Done():
@@ -81,6 +85,10 @@ func (d *DB) WatchLoad(ctx context.Context, eased func()) error {
 		d.load.unsampled.Store(0)
 		now := d.measure()
 		d.load.sampled.Store(int32(now))
+		if now > LoadLight || time.Since(sampled) < calmInterval {
+			d.pacer.busyAt.Store(new(time.Now()))
+		}
+		sampled = time.Now()
 		switch {
 		case now < was:
 			eased()
@@ -103,6 +111,8 @@ func (d *DB) measure() Load {
 		return LoadFull
 	case m.MemTable.Size >= heavyBytes || deep >= heavySublevels:
 		return LoadHeavy
+	case m.MemTable.Size >= busyBytes || deep >= busySublevels:
+		return LoadBusy
 	}
 	return LoadLight
 }

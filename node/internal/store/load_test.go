@@ -102,11 +102,11 @@ func TestLoadComesBeforeAStall(t *testing.T) {
 	const pass = 56 << 20 // the most that one pass of the raft loop writes, in two batches
 	l := newLoaded(t)
 	l.watch()
-	for l.db.Load() == store.LoadLight {
+	for l.db.Load() < store.LoadHeavy {
 		l.write()
 	}
 	heavy := l.n
-	for l.db.Load() == store.LoadHeavy {
+	for l.db.Load() < store.LoadFull {
 		l.write()
 	}
 	full := l.n

@@ -32,7 +32,7 @@ func (d *DB) recordManifest(b *Batch) *extent {
 // backgroundSync syncs the manifest's length, any unsynced batches and the mark. This limits what a power loss can take
 // to one interval.
 func (d *DB) backgroundSync() error {
-	if d.Load() != LoadLight {
+	if d.Load() >= LoadHeavy {
 		return nil
 	}
 	var err error

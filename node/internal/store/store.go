@@ -15,19 +15,12 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// Format is the version of the layout that this binary writes and the newest
-// that it reads.
-const Format = 1
-
 // pebbleFormat is pinned rather than pebble's newest, so that a downgraded release can still read the data. It may rise
 // only with the cluster's feature level.
 const pebbleFormat = pebble.FormatWALSyncChunks
 
 // filterBits is the size of the Bloom filters, in bits per key.
 const filterBits = 10
-
-// retainedBatch is the largest buffer that a batch leaves to the next one. It holds a full batch of rows.
-const retainedBatch = 8 << 20
 
 // ErrStop ends a Scan early without an error.
 var ErrStop = errors.New("stop the scan")
@@ -45,7 +38,24 @@ type Options struct {
 	NoSpace func()
 	// Opening receives the progress of Open through the manifest and the logs; it may be nil.
 	Opening func(file string, offset int64)
+	// Paced spreads flushes, compactions and deletions over time while few writes arrive, and keeps compactions
+	// from delaying Open and Close. It needs WatchLoad.
+	Paced bool
+	// SideloadBytes is the smallest payload that Batch.Sideload accepts; 0: 256 KiB.
+	SideloadBytes int
+	Defect        Defect
 }
+
+// Defect injects a deliberate bug that a test must detect. The zero value injects none.
+type Defect uint8
+
+// The defects.
+const (
+	Sound              Defect = iota
+	SideloadNotSynced         // a sideloaded payload is not synced
+	SideloadNotLinked         // the directory entry of its file is not synced
+	SideloadFreedEarly        // its file is reused before the deletion of its key is synced
+)
 
 // DB is a node's database. It is safe for concurrent use.
 type DB struct {
@@ -54,6 +64,9 @@ type DB struct {
 	fs       vfs.FS
 	load     load
 	bulk     *bulkSpans
+	pacer    *pacer
+	side     *sideFiles
+	format   atomic.Uint64
 	recorded atomic.Pointer[extent] // the manifest length last recorded in the database
 	unsynced atomic.Bool            // there are commits since the last synced batch
 	mark     *mark                  // nil: the database is read only
@@ -80,20 +93,10 @@ func Open(dir string, o Options) (*DB, error) {
 	}
 	cache := pebble.NewCache(size)
 	defer cache.Unref()
-	po := &pebble.Options{
-		Cache:                       cache,
-		FS:                          bufferedFS{ev.disk},
-		FormatMajorVersion:          pebbleFormat,
-		ReadOnly:                    o.ReadOnly,
-		Logger:                      ev,
-		MemTableSize:                memtableBytes,
-		MemTableStopWritesThreshold: stopMemtables,
-		L0CompactionThreshold:       4,
-		L0StopWritesThreshold:       stopSublevels,
-		MaxOpenFiles:                4096,
-	}
-	for i := range po.Levels {
-		po.Levels[i].FilterPolicy = bloom.FilterPolicy(filterBits)
+	po, pace := pebbleOptions(o), &pacer{}
+	po.Cache, po.FS, po.Logger = cache, bufferedFS{ev.disk}, ev
+	if o.Paced {
+		po.FS = bufferedFS{pacedFS{ev.disk, pace}}
 	}
 	po.EventListener = ev.listener()
 	bulk := &bulkSpans{}
@@ -107,19 +110,45 @@ func Open(dir string, o Options) (*DB, error) {
 		return nil, fmt.Errorf("open the database in %s: %w", dir, err)
 	}
 	ev.disk.opened.Store(true)
-	d := &DB{db: pdb, events: ev, fs: bufferedFS{ev.disk}, bulk: bulk, load: load{wake: make(chan struct{}, 1)}}
-	if err := d.checkManifest(dir, whole); err != nil {
-		return nil, errors.Join(err, pdb.Close())
-	}
-	if err := d.checkFormat(o.ReadOnly); err != nil {
-		return nil, errors.Join(err, pdb.Close())
-	}
-	if !o.ReadOnly {
-		if err := d.checkMark(dir); err != nil {
-			return nil, errors.Join(err, d.Close())
-		}
+	pace.opened.Store(true)
+	d := &DB{db: pdb, events: ev, fs: bufferedFS{ev.disk}, bulk: bulk, pacer: pace, load: load{wake: make(chan struct{}, 1)}}
+	if err := d.check(dir, whole, o); err != nil {
+		return nil, errors.Join(err, d.Close())
 	}
 	return d, nil
+}
+
+// pebbleOptions returns the format and the tuning of the database.
+func pebbleOptions(o Options) *pebble.Options {
+	po := &pebble.Options{
+		FormatMajorVersion:          pebbleFormat,
+		ReadOnly:                    o.ReadOnly,
+		MemTableSize:                memtableBytes,
+		MemTableStopWritesThreshold: stopMemtables,
+		L0CompactionThreshold:       4,
+		L0StopWritesThreshold:       stopSublevels,
+		MaxOpenFiles:                4096,
+		// Each file costs a sync and time at the start; larger ones make longer compactions.
+		TargetFileSizes: [...]int64{8 << 20, 8 << 20, 8 << 20, 16 << 20, 32 << 20, 64 << 20, 128 << 20},
+	}
+	for i := range po.Levels {
+		po.Levels[i].FilterPolicy = bloom.FilterPolicy(filterBits)
+	}
+	return po
+}
+
+// check reads the files that are not pebble's, and refuses a database that is incomplete or too new.
+func (d *DB) check(dir string, manifest *extent, o Options) (err error) {
+	if d.side, err = listSideFiles(d.fs, dir, o); err != nil {
+		return fmt.Errorf("list the sideloaded entries: %w", err)
+	}
+	if err = d.checkManifest(dir, manifest); err != nil {
+		return err
+	}
+	if err = d.checkFormat(o.ReadOnly); err != nil || o.ReadOnly {
+		return err
+	}
+	return d.checkMark(dir)
 }
 
 // openPebble opens pebble, and reports corruption and panics on unexpected data as ErrDamaged. Pebble does not name the
@@ -144,25 +173,6 @@ func openPebble(dir string, o *pebble.Options, disk *watchedFS) (db *pebble.DB, 
 		return db, damaged(err)
 	}
 	return db, err
-}
-
-func (d *DB) checkFormat(readOnly bool) error {
-	v, found, err := d.Get(NodeKey(NodeFormat))
-	switch {
-	case err != nil:
-		return fmt.Errorf("read the format's version: %w", err)
-	case !found && readOnly:
-		return errors.New("the format's version is not on the disk: a first start was cut short")
-	case !found:
-		b := d.NewBatch()
-		b.Set(NodeKey(NodeFormat), binary.AppendUvarint(nil, Format))
-		return b.Commit(true)
-	}
-	n, w := binary.Uvarint(v)
-	if w <= 0 {
-		return fmt.Errorf("the format's version on disk is damaged: %x", v)
-	}
-	return readable(n)
 }
 
 // Get returns a copy of key's value, and whether the key exists.
@@ -236,8 +246,9 @@ func (d *DB) Flush() (done <-chan struct{}, err error) {
 	return done, nil
 }
 
-// Close flushes and closes the database. All batches and scans must have ended.
+// Close closes the database. All batches and scans must have ended.
 func (d *DB) Close() error {
+	d.pacer.closing.Store(true)
 	err := d.db.Close()
 	if d.mark != nil {
 		err = errors.Join(err, d.mark.file.Close())
@@ -247,87 +258,3 @@ func (d *DB) Close() error {
 	}
 	return nil
 }
-
-// Batch is an atomic set of changes. It is not safe for concurrent use, and must end with Commit or Close.
-type Batch struct {
-	db   *DB
-	b    *pebble.Batch
-	pass uint64 // see SetPass; 0: it has no number
-	err  error
-}
-
-// NewBatch returns an empty batch.
-func (d *DB) NewBatch() *Batch {
-	return &Batch{db: d, b: d.db.NewBatch(pebble.WithMaxRetainedSizeBytes(retainedBatch))}
-}
-
-// Set gives key a value. Both are copied.
-func (b *Batch) Set(key, value []byte) {
-	if len(value) >= bulkValue {
-		b.db.bulk.mark(key)
-	}
-	if b.err == nil {
-		b.err = b.b.Set(key, value, nil)
-	}
-}
-
-// Delete removes key. It is copied.
-func (b *Batch) Delete(key []byte) {
-	if b.err == nil {
-		b.err = b.b.Delete(key, nil)
-	}
-}
-
-// DeleteRange removes the keys in [lo, hi). Both are copied.
-func (b *Batch) DeleteRange(lo, hi []byte) {
-	if b.err == nil {
-		b.err = b.b.DeleteRange(lo, hi, nil)
-	}
-}
-
-// Empty reports whether the batch has no changes.
-func (b *Batch) Empty() bool { return b.b.Empty() }
-
-// Commit applies and releases the batch. With sync, it returns once this and all earlier batches are durable. Without,
-// a crash may lose this and all later batches. It also returns any deferred error of Set, Delete or DeleteRange.
-func (b *Batch) Commit(sync bool) error { //nolint:revive // two methods would hide what they share
-	if b.err != nil {
-		return errors.Join(fmt.Errorf("fill a batch: %w", b.err), b.b.Close())
-	}
-	how, note := pebble.NoSync, (*extent)(nil)
-	if sync {
-		how, note = pebble.Sync, b.db.recordManifest(b)
-		b.db.unsynced.Store(false) // clear first: this sync may not cover concurrent commits
-	}
-	b.db.load.wrote(b.b.Len())
-	err := b.b.Commit(how)
-	if err == nil && sync && b.pass != 0 {
-		err = b.db.mark.set(b.pass)
-	}
-	if err != nil {
-		return errors.Join(fmt.Errorf("commit a batch: %w", err), b.b.Close())
-	}
-	if note != nil {
-		b.db.recorded.Store(note)
-	}
-	if !sync {
-		b.db.unsynced.Store(true)
-	}
-	if err := b.b.Close(); err != nil {
-		return fmt.Errorf("end a batch: %w", err)
-	}
-	return nil
-}
-
-// Cut commits the changes so far without a sync, and leaves the batch empty and usable.
-func (b *Batch) Cut() error {
-	if err := b.Commit(false); err != nil {
-		b.b = b.db.db.NewBatch() // for Close
-		return err
-	}
-	b.b = b.db.db.NewBatch()
-	return nil
-}
-
-// Close drops the batch unapplied.
-func (b *Batch) Close() error { return b.b.Close() }

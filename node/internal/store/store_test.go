@@ -82,8 +82,8 @@ func TestFormat(t *testing.T) {
 		want  string // "": it opens
 	}{
 		{"its own", nil, ""},
-		{"newer", binary.AppendUvarint(nil, store.Format+1), "the data is of format 2, this binary reads up to format 1"},
-		{"much newer", binary.AppendUvarint(nil, 1<<40), "the data is of format 1099511627776, this binary reads up to format 1"},
+		{"newer", binary.AppendUvarint(nil, store.Format+1), "the data is of format 3, this binary reads up to format 2"},
+		{"much newer", binary.AppendUvarint(nil, 1<<40), "the data is of format 1099511627776, this binary reads up to format 2"},
 		{"damaged", []byte{0x80}, "the format's version on disk is damaged: 80"},
 		{"empty", []byte{}, "damaged"},
 	} {

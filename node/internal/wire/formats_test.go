@@ -29,11 +29,11 @@ func someHello() wire.Hello {
 func someHeartbeat() *wire.Heartbeat {
 	return &wire.Heartbeat{
 		Seq: 5, Pass: 99, Full: true,
-		Owned:    []wire.Owned{{Table: 2, Term: 7, Replica: 12}, {Table: 1 << 60, Term: 1, Replica: 1 << 40}},
-		Gone:     []api.TableID{3, 4},
-		Hears:    []string{"b", "c"},
-		Age:      1300 * time.Millisecond,
-		DiskFull: true, DedupFullMade: true, DedupFullKeyed: true, Quarantined: []api.TableID{2, 1 << 50},
+		Owned:   []wire.Owned{{Table: 2, Term: 7, Replica: 12}, {Table: 1 << 60, Term: 1, Replica: 1 << 40}},
+		Gone:    []api.TableID{3, 4},
+		Hears:   []string{"b", "c"},
+		Age:     1300 * time.Millisecond,
+		Backlog: true, DiskFull: true, DedupFullMade: true, DedupFullKeyed: true, Quarantined: []api.TableID{2, 1 << 50},
 	}
 }
 
@@ -150,7 +150,7 @@ func TestAllFieldsTravel(t *testing.T) {
 				if name == "call" && cut == len(b)-1 {
 					continue // its payload may have any length
 				}
-				if name == "hello" && cut == len(b)-len(hello.Address)-1 {
+				if name == "hello" && cut == len(b)-len(hello.Address)-1 || name == "heartbeat" && cut == len(b)-1 {
 					continue // release 0.1.0 ends there
 				}
 				if _, err := s.decode(b[:cut]); !errors.Is(err, wire.ErrMalformed) {

@@ -37,9 +37,12 @@ const readStep = 64 << 10
 
 // AppendFrame appends a whole frame.
 func AppendFrame(dst []byte, kind FrameKind, payload []byte) []byte {
-	dst = binary.BigEndian.AppendUint32(dst, uint32(len(payload)))
-	dst = append(dst, byte(kind))
-	return append(dst, payload...)
+	return append(AppendFrameHeader(dst, kind, len(payload)), payload...)
+}
+
+// AppendFrameHeader appends the header of a frame whose payload has size bytes.
+func AppendFrameHeader(dst []byte, kind FrameKind, size int) []byte {
+	return append(binary.BigEndian.AppendUint32(dst, uint32(size)), byte(kind))
 }
 
 // FinishFrame writes the header into the first FrameHeader bytes of b. The rest of b is the payload.
@@ -99,7 +102,7 @@ func readPayload(r io.Reader, n int) ([]byte, error) {
 		if have == n {
 			return payload, nil
 		}
-		longer := make([]byte, min(n, 8*have))
+		longer := make([]byte, min(n, 64*have))
 		copy(longer, payload)
 		payload = longer
 	}

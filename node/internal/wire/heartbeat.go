@@ -8,6 +8,9 @@ import (
 
 const heartbeatFormat = 1
 
+// BacklogLevel is the feature level from which heartbeats have the field Backlog.
+const BacklogLevel = 2
+
 // Owned is a table that the sender of a heartbeat owns.
 type Owned struct {
 	Table   api.TableID
@@ -36,6 +39,9 @@ type Heartbeat struct {
 	DedupFullMade, DedupFullKeyed bool
 	// Quarantined lists the tables whose replicas on the sender are quarantined.
 	Quarantined []api.TableID
+	// Backlog means that the sender's database is behind with flushes or compactions. It is a trailing field, which is
+	// omitted if false.
+	Backlog bool
 }
 
 // AppendHeartbeat appends h.
@@ -63,6 +69,9 @@ func AppendHeartbeat(dst []byte, h *Heartbeat) []byte {
 	dst = AppendUvarint(AppendBool(AppendBool(dst, h.DedupFullMade), h.DedupFullKeyed), uint64(len(h.Quarantined)))
 	for _, t := range h.Quarantined {
 		dst = AppendUvarint(dst, uint64(t))
+	}
+	if h.Backlog {
+		dst = append(dst, 1)
 	}
 	return dst
 }
@@ -105,6 +114,7 @@ func DecodeHeartbeat(b []byte) (*Heartbeat, error) {
 	for i := range h.Quarantined {
 		h.Quarantined[i] = api.TableID(r.Uvarint("fenced table"))
 	}
+	h.Backlog = len(r.Rest()) > 0 && r.Rest()[0] == 1
 	if r.Err() != nil {
 		return nil, r.Err()
 	}

@@ -35,6 +35,10 @@ const (
 	MethodUsage                        // free disk space and the sizes of replicas
 )
 
+// ForClient reports whether a method carries a client's row request. The others keep the cluster running, and take
+// precedence under overload.
+func (m Method) ForClient() bool { return m == MethodForward || m == MethodRelay }
+
 // Call is one call's frame.
 type Call struct {
 	ID      uint64 // of the call, within its connection

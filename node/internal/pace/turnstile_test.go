@@ -1,0 +1,49 @@
+package pace_test
+
+import (
+	"context"
+	"runtime"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"tidal/node/internal/pace"
+)
+
+// TestTurnstileKeepsTheRunQueueShort: a goroutine that yields must get many turns while a crowd passes.
+func TestTurnstileKeepsTheRunQueueShort(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
+	const crowd = 4000
+	turnstile, start := pace.NewTurnstile(4), make(chan struct{})
+	var passed atomic.Int64
+	var g sync.WaitGroup
+	for range crowd {
+		g.Go(func() {
+			<-start
+			turnstile.Pass(t.Context(), time.Hour)
+			passed.Add(1)
+		})
+	}
+	turns := 0
+	for close(start); passed.Load() < crowd; turns++ {
+		runtime.Gosched()
+	}
+	if g.Wait(); turns < 200 || turnstile.InUse() {
+		t.Errorf("%d turns beside %d goroutines; in use: %t", turns, crowd, turnstile.InUse())
+	}
+}
+
+func TestTurnstileGivesUp(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		closed, begun := pace.NewTurnstile(0), time.Now()
+		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
+		defer cancel()
+		for _, want := range []time.Duration{2 * time.Second, 3 * time.Second} {
+			if closed.Pass(ctx, 2*time.Second) || time.Since(begun) != want {
+				t.Errorf("it returned after %v, want false after %v", time.Since(begun), want)
+			}
+		}
+	})
+}

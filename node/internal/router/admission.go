@@ -1,0 +1,135 @@
+package router
+
+import (
+	"context"
+	"fmt"
+	"hash/maphash"
+	"sync/atomic"
+	"time"
+
+	"tidal/node/api"
+	"tidal/node/internal/pace"
+)
+
+// Budgets of the requests in progress at a node, in bytes. Each is a second or two of work on a small machine, so an
+// admitted request ends well within api.Patience.
+const (
+	readBudget  = 16 << 20
+	writeBudget = 16 << 20
+	bulkBudget  = 32 << 20
+
+	bulkBytes   = 32 << 10 // size from which a write is a large one
+	requestCost = 4 << 10  // a request costs about as much processor time as this many bytes
+	tableShare  = 3        // a table may use this multiple of the budget that is still free
+	tableSlots  = 256      // tables share counters by the hash of their names
+
+	pacedFrom = 64 * requestCost // use of a budget from which small requests pass the turnstile
+	perRound  = 8                // requests that it admits, for each processor
+	maxDelay  = 2 * time.Second  // longest wait at the turnstile
+)
+
+// admission refuses the requests that a node could not finish in time. Reads, small writes and large writes have
+// separate budgets, so that a flood of one kind does not exclude the others.
+type admission struct {
+	seed                maphash.Seed
+	reads, writes, bulk budget
+}
+
+// budget counts one kind of requests. Concurrent requests can exceed it slightly.
+type budget struct {
+	kind      string
+	turnstile pace.Turnstile // nil for large writes, which are few
+	limit     int64
+	used      atomic.Int64
+	tables    [tableSlots]atomic.Int64
+	latency   atomic.Int64 // moving average in nanoseconds
+}
+
+// ticket is one request's share of a budget.
+type ticket struct {
+	budget *budget
+	table  *atomic.Int64
+	cost   int64
+	held   bool
+}
+
+func newAdmission() *admission {
+	return &admission{
+		seed:   maphash.MakeSeed(),
+		reads:  budget{kind: "reads", limit: readBudget, turnstile: pace.NewTurnstile(perRound)},
+		writes: budget{kind: "writes", limit: writeBudget, turnstile: pace.NewTurnstile(perRound)},
+		bulk:   budget{kind: "large writes", limit: bulkBudget},
+	}
+}
+
+// ticket returns a ticket that is not held yet.
+func (a *admission) ticket(op api.Op, table string, bytes int) ticket {
+	b := &a.reads
+	switch {
+	case op.Writes() && bytes >= bulkBytes:
+		b = &a.bulk
+	case op.Writes():
+		b = &a.writes
+	}
+	return ticket{budget: b, table: &b.tables[maphash.String(a.seed, table)%tableSlots], cost: int64(bytes) + requestCost}
+}
+
+// check returns too-many-requests if the budget has no room for the ticket's table. A busy or stuck table leaves room
+// for the others. The request's own size does not count, because small requests would starve large ones.
+func (t *ticket) check(node string) error {
+	b := t.budget
+	if t.table.Load() < tableShare*(b.limit-b.used.Load()) {
+		return nil
+	}
+	return b.refusal(node)
+}
+
+// refusal asks the client to wait for the average latency, after which the requests in progress are done.
+func (b *budget) refusal(node string) error {
+	took := time.Duration(b.latency.Load())
+	return &api.Error{
+		Code:       api.CodeTooMany,
+		Message:    fmt.Sprintf("node %s is overloaded: it has too many %s in progress, and they take %v", node, b.kind, took.Round(time.Millisecond)),
+		Hint:       "the request had no effect: retry it later, and send fewer at a time",
+		RetryAfter: max(took, retryAfter),
+	}
+}
+
+// hold waits for processor time and takes the share, or returns too-many-requests.
+func (t *ticket) hold(ctx context.Context, node string) error {
+	b := t.budget
+	crowded := b.turnstile != nil && (b.used.Load() >= pacedFrom || b.turnstile.InUse())
+	if crowded && !b.turnstile.Pass(ctx, maxDelay) {
+		return b.refusal(node)
+	}
+	if err := t.check(node); err != nil {
+		return err
+	}
+	t.held = true
+	t.budget.used.Add(t.cost)
+	t.table.Add(t.cost)
+	return nil
+}
+
+// release returns the share, if it is held.
+func (t *ticket) release() {
+	if t.held {
+		t.held = false
+		t.budget.used.Add(-t.cost)
+		t.table.Add(-t.cost)
+	}
+}
+
+// observe adds a successful request to the average latency.
+func (b *budget) observe(took time.Duration) { b.latency.Add((int64(took) - b.latency.Load()) / 8) }
+
+// Admit returns the error with which Do would refuse a request of that size, or nil. It lets the server refuse a
+// write before its body is read.
+func (r *Router) Admit(op api.Op, table string, bytes int) error {
+	t := r.entering.ticket(op, table, bytes)
+	err := t.check(r.o.Node)
+	if err != nil {
+		r.o.Observe(Event{Op: op, Table: table, Code: api.CodeOf(err)})
+	}
+	return err
+}

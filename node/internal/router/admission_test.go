@@ -1,0 +1,68 @@
+package router_test
+
+import (
+	"context"
+	"fmt"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"tidal/node/api"
+)
+
+func largePut() *api.Request {
+	req := put()
+	req.Value = make([]byte, 1<<20)
+	return req
+}
+
+// TestAdmission floods one table with large writes that take 3 s, from clients and from another node.
+func TestAdmission(t *testing.T) {
+	for _, forwarded := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			g := newRig(t, nil)
+			g.dir.own("a", 1)
+			g.cluster.answer = func(context.Context, call) error { <-time.After(3 * time.Second); return nil }
+			do := g.Do
+			if forwarded {
+				do = g.Serve
+			}
+			for _, retryAfter := range []time.Duration{time.Second, 3 * time.Second} {
+				before := len(g.cluster.calls())
+				for range 40 {
+					go func() { _, _ = do(t.Context(), largePut()) }()
+					<-time.After(time.Millisecond)
+				}
+				_, err := do(t.Context(), largePut())
+				if n := len(g.cluster.calls()) - before; n != 24 || api.CodeOf(err) != api.CodeTooMany || api.AsError(err).RetryAfter.Round(time.Second) != retryAfter {
+					t.Errorf("forwarded %t: %d writes were admitted, then %#v", forwarded, n, err)
+				}
+				if _, err = do(t.Context(), put()); err != nil {
+					t.Errorf("a small write: %v", err)
+				}
+			}
+		})
+	}
+}
+
+// TestAdmit: a stuck table is refused early and leaves room for others, but not while it merely waits for an owner.
+func TestAdmit(t *testing.T) {
+	for owner, want := range map[string]api.Code{"a": api.CodeTooMany, "": ""} {
+		synctest.Test(t, func(t *testing.T) {
+			g := newRig(t, nil)
+			g.dir.own(owner, 1)
+			g.cluster.answer = func(ctx context.Context, _ call) error { <-ctx.Done(); return nil }
+			others := 0
+			for i := range 60 {
+				go func() { _, _ = g.Do(t.Context(), largePut()) }()
+				if synctest.Wait(); g.Admit(api.OpPut, fmt.Sprint("other", i), 1<<20) == nil {
+					others++
+				}
+			}
+			if err := g.Admit(api.OpBatch, "t", 1<<20); api.CodeOf(err) != want || others < 50 { // names can share a counter
+				t.Errorf("owner %q: %v; %d of 60 other tables were admitted", owner, err, others)
+			}
+			<-time.After(time.Minute)
+		})
+	}
+}

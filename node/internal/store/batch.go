@@ -1,0 +1,101 @@
+package store
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/cockroachdb/pebble/v2"
+)
+
+// retainedBatch is the largest buffer that a batch leaves to the next one. It holds a full batch of rows.
+const retainedBatch = 8 << 20
+
+// Batch is an atomic set of changes. It is not safe for concurrent use, and must end with Commit or Close.
+type Batch struct {
+	db   *DB
+	b    *pebble.Batch
+	pass uint64 // see SetPass; 0: it has no number
+	err  error
+
+	sideloaded []*sideFile
+}
+
+// NewBatch returns an empty batch.
+func (d *DB) NewBatch() *Batch {
+	return &Batch{db: d, b: d.db.NewBatch(pebble.WithMaxRetainedSizeBytes(retainedBatch))}
+}
+
+// Set gives key a value. Both are copied.
+func (b *Batch) Set(key, value []byte) {
+	if len(value) >= bulkValue {
+		b.db.bulk.mark(key)
+	}
+	if b.err == nil {
+		b.err = b.b.Set(key, value, nil)
+	}
+}
+
+// Delete removes key. It is copied.
+func (b *Batch) Delete(key []byte) {
+	if b.err == nil {
+		b.err = b.b.Delete(key, nil)
+	}
+}
+
+// DeleteRange removes the keys in [lo, hi). Both are copied.
+func (b *Batch) DeleteRange(lo, hi []byte) {
+	if b.err == nil {
+		b.err = b.b.DeleteRange(lo, hi, nil)
+	}
+}
+
+// Empty reports whether the batch has no changes.
+func (b *Batch) Empty() bool { return b.b.Empty() }
+
+// Commit applies and releases the batch. With sync, it returns once this and all earlier batches are durable. Without,
+// a crash may lose this and all later batches. It also returns any deferred error of Set, Delete or DeleteRange.
+func (b *Batch) Commit(sync bool) error { //nolint:revive // two methods would hide what they share
+	if b.err != nil {
+		return errors.Join(fmt.Errorf("fill a batch: %w", b.err), b.b.Close())
+	}
+	how, note := pebble.NoSync, (*extent)(nil)
+	if sync {
+		how, note = pebble.Sync, b.db.recordManifest(b)
+		b.db.unsynced.Store(false) // clear first: this sync may not cover concurrent commits
+	}
+	b.db.load.wrote(b.b.Len())
+	err := b.b.Commit(how)
+	if err == nil && sync && b.pass != 0 {
+		err = b.db.mark.set(b.pass)
+	}
+	if err != nil {
+		return errors.Join(fmt.Errorf("commit a batch: %w", err), b.b.Close())
+	}
+	if note != nil {
+		b.db.recorded.Store(note)
+	}
+	if !sync {
+		b.db.unsynced.Store(true)
+	}
+	if err := b.Close(); err != nil {
+		return fmt.Errorf("end a batch: %w", err)
+	}
+	return nil
+}
+
+// Cut commits the changes so far without a sync, and leaves the batch empty and usable.
+func (b *Batch) Cut() error {
+	if err := b.Commit(false); err != nil {
+		b.b = b.db.db.NewBatch() // for Close
+		return err
+	}
+	b.b = b.db.db.NewBatch()
+	return nil
+}
+
+// Close drops the batch unapplied.
+func (b *Batch) Close() error {
+	b.db.side.adopt(b.sideloaded)
+	b.sideloaded = nil
+	return b.b.Close()
+}

@@ -1,0 +1,93 @@
+package store_test
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
+
+	"tidal/node/internal/store"
+)
+
+// writeRandom overwrites the same 4 MiB of rows.
+func writeRandom(t *testing.T, db *store.DB) {
+	t.Helper()
+	random, value := rand.NewChaCha8([32]byte{}), make([]byte, 64<<10)
+	for i := range 64 {
+		_, _ = random.Read(value)
+		set(t, db, fmt.Sprint("k", i), string(value))
+		synctest.Wait()
+	}
+}
+
+func timeFlush(t *testing.T, db *store.DB) time.Duration {
+	t.Helper()
+	begun := time.Now()
+	done, err := db.Flush()
+	check(t, err)
+	<-done
+	return time.Since(begun)
+}
+
+func TestFlushIsPacedOnlyWhenCalm(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		db, err := store.Open("db", store.Options{FS: vfs.NewMem(), Paced: true})
+		check(t, err)
+		ctx, stop := context.WithCancel(t.Context())
+		ended := make(chan error)
+		go func() { ended <- db.WatchLoad(ctx, func() {}) }()
+		writeRandom(t, db)
+		if took := timeFlush(t, db); took > 0 {
+			t.Errorf("a flush during writes was delayed by %v", took)
+		}
+		writeRandom(t, db)
+		<-time.After(time.Second)
+		if took := timeFlush(t, db); took < 100*time.Millisecond {
+			t.Errorf("a flush of an idle database took %v", took)
+		}
+		stop()
+		check(t, <-ended)
+		check(t, db.Close())
+	})
+}
+
+// TestRestartDoesNotWaitForCompactions counts the writes to sstables while a database with a due compaction closes and opens.
+func TestRestartDoesNotWaitForCompactions(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var writes atomic.Int64
+		o := store.Options{Paced: true, Fatal: func(err error) { t.Error(err) }}
+		o.FS = errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(func(op errorfs.Op) error {
+			if op.Kind == errorfs.OpFileWrite && strings.HasSuffix(op.Path, ".sst") {
+				writes.Add(1)
+			}
+			return nil
+		}))
+		db, err := store.Open("db", o)
+		check(t, err)
+		for range 2 {
+			writeRandom(t, db)
+			timeFlush(t, db)
+		}
+		synctest.Wait()
+		writes.Store(0)
+		check(t, db.Close())
+		db, err = store.Open("db", o)
+		check(t, err)
+		during := writes.Swap(0)
+		<-time.After(time.Minute)
+		if during > 16 || writes.Load() < 16 {
+			t.Errorf("%d writes during the restart and %d after it; the compaction needs about 32", during, writes.Load())
+		}
+		if value, _, _ := db.Get([]byte("k63")); len(value) != 64<<10 {
+			t.Errorf("a row has %d bytes", len(value))
+		}
+		check(t, db.Close())
+	})
+}
