@@ -37,6 +37,7 @@ help:
 	@echo 'make ready N=20        nodes that come back to an idle cluster, of each kind N: ready when level, and not before'
 	@echo 'make planned N=10      restarts by SIGTERM and in place, of three and five nodes, N times each: the longest waits'
 	@echo 'make moved N=100       kill the owner of a table at the moment at which a replica has left it, N times'
+	@echo 'make overload          five times the load that the cluster can take, for MINUTES=30, with a roll in the middle'
 	@echo 'make badlink           a follower gets a table of 500 MB over a link that resets every 8 s'
 	@echo 'make scale N=10        3 to 5 to 3 nodes under writers, N times; MB=20 of rows in TABLES=10; KILLS=1 kills nodes meanwhile'
 	@echo 'make scalecases        dead nodes, a cancelled removal, the upgrade from release 0.1.0 and back; builds that from git'
@@ -60,7 +61,7 @@ help:
 	@echo 'make pages             the commands of README.md and of pages in docs, as printed'
 	@echo 'make fuzz T=10m        each fuzz target for so long; F=NAME one of them'
 	@echo 'make bench             the benchmarks of the packages'
-	@echo 'make figures N=3       tidal beside etcd and nats-server on this machine, N rounds; builds both'
+	@echo 'make figures N=3       tidal beside etcd and nats-server on this machine, N rounds; builds both; ARGS go to examples/compare'
 	@echo 'make clean             remove what the targets above made'
 
 build:
@@ -182,6 +183,10 @@ planned:
 	GRACEFUL_RUNS=$(N) GRACEFUL_NODES=5 $(GO) test -count=1 -timeout 120m -v -run '^TestGraceful$$' $(PROCTEST)
 	GRACEFUL_RUNS=$(N) $(GO) test -count=1 -timeout 120m -v -run '^TestGracefulTwice$$' $(PROCTEST)
 
+.PHONY: overload
+overload:
+	OVERLOAD_MINUTES=$(or $(MINUTES),30) $(GO) test -count=1 -timeout 240m -v -run '^TestOverload$$' $(PROCTEST)
+
 .PHONY: moved
 moved:
 	MOVED_RUNS=$(N) $(GO) test -count=1 -timeout 60m -v -run '^TestOwnerKilledAfterMove$$' $(PROCTEST)
@@ -246,7 +251,7 @@ interop: .interop/etcd .interop/etcdctl .interop/nats-server .interop/deno
 	TIDAL_INTEROP=$(CURDIR)/.interop $(GO) test -count=1 -timeout 15m -v -run 'TakesOurCertificates$$|^TestRoll(SSH|Etcd|EtcdTooMany)$$' $(PROCTEST)
 
 figures: build .interop/etcd .interop/nats-server
-	cd examples/compare && $(GO) run . -rounds $(N) -tidal $(CURDIR)/bin/tidal -etcd $(CURDIR)/.interop/etcd -nats $(CURDIR)/.interop/nats-server
+	cd examples/compare && $(GO) run . -rounds $(N) $(ARGS) -tidal $(CURDIR)/bin/tidal -etcd $(CURDIR)/.interop/etcd -nats $(CURDIR)/.interop/nats-server
 
 .interop/etcd:
 	.ci/foreign go.etcd.io/etcd/server/v3 $(ETCD) . $@
