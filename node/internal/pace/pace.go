@@ -19,9 +19,10 @@ const (
 	idleAfter   = 2 * time.Second       // without a Wait, the copy counts as ended
 	maxBurst    = 10 * time.Millisecond // unused time that a copy may make up for
 
-	baselineLeast = 100             // requests that a p99 needs
-	baselineKept  = 400             // requests below which the baseline does not age
-	halfLife      = 5 * time.Second // of a request in the baseline
+	baselineLeast = 100              // requests that a p99 needs
+	baselineKept  = 400              // requests below which the baseline does not age
+	bestKept      = 10 * time.Minute // age at which the lowest p99 is forgotten
+	halfLife      = 5 * time.Second  // of a request in the baseline
 )
 
 // Limiter paces the copies of one node. Its methods may be called from any goroutine.
@@ -95,7 +96,7 @@ func (l *Limiter) reserve(now time.Time, bytes int) time.Duration {
 	m := &l.mu
 	switch {
 	case l.idleLocked(now):
-		m.rate, m.target = l.highest, m.baseline.p99()*3/2
+		m.rate, m.target = l.highest, m.baseline.usual(now)*3/2
 		if m.target > 0 {
 			m.rate /= floorShare
 		}
@@ -121,6 +122,9 @@ type histogram struct {
 	buckets [api.RequestBuckets]float32
 	total   float32
 	halved  time.Time
+
+	best   time.Duration // lowest p99 at a halving
+	bestAt time.Time
 }
 
 func (h *histogram) add(now time.Time, took time.Duration) {
@@ -128,10 +132,21 @@ func (h *histogram) add(now time.Time, took time.Duration) {
 	if h.total++; h.total < baselineKept || now.Sub(h.halved) < halfLife {
 		return
 	}
+	if p := h.p99(); p <= h.usual(now) {
+		h.best, h.bestAt = p, now
+	}
 	h.total, h.halved = h.total/2, now
 	for i := range h.buckets {
 		h.buckets[i] /= 2
 	}
+}
+
+// usual returns the lowest recent p99. The current one may be raised by a stall, or by a copy between other nodes.
+func (h *histogram) usual(now time.Time) time.Duration {
+	if now.Sub(h.bestAt) > bestKept {
+		return h.p99()
+	}
+	return min(h.best, h.p99())
 }
 
 // p99 returns the 99th percentile, or 0 if there are too few samples.

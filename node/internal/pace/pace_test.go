@@ -27,7 +27,7 @@ func copyFor(t *testing.T, l *pace.Limiter, latency time.Duration) int {
 func TestRateFollowsLatency(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := pace.New(0)
-		for _, latency := range []time.Duration{time.Second, 3 * time.Millisecond} { // the older one is forgotten
+		for _, latency := range []time.Duration{time.Second, 3 * time.Millisecond, 20 * time.Millisecond} { // the lowest counts
 			for range 6000 { // a minute
 				<-time.After(10 * time.Millisecond)
 				l.Observe(time.Now(), latency)

@@ -128,6 +128,8 @@ func pebbleOptions(o Options) *pebble.Options {
 		L0CompactionThreshold:       4,
 		L0StopWritesThreshold:       stopSublevels,
 		MaxOpenFiles:                4096,
+		// Open replays the manifest. Pebble keeps a longer one until its edits outweigh the list of files.
+		MaxManifestFileSize: 64 << 10,
 		// Each file costs a sync and time at the start; larger ones make longer compactions.
 		TargetFileSizes: [...]int64{8 << 20, 8 << 20, 8 << 20, 16 << 20, 32 << 20, 64 << 20, 128 << 20},
 	}

@@ -82,7 +82,7 @@ func (w *watchedFS) fail(e *DiskError) {
 	}
 }
 
-// open opens or creates a file. Pebble exits if it cannot create a new WAL, so that is retried until it succeeds;
+// open opens or creates a file. Pebble exits if it cannot create a new WAL or manifest, so that is retried until it succeeds;
 // commits wait meanwhile, bounded by the node's watchdog. Other failures are only delayed, because pebble retries them
 // without a pause.
 func (w *watchedFS) open(name string, open func() (vfs.File, error)) (vfs.File, error) {
@@ -91,7 +91,7 @@ func (w *watchedFS) open(name string, open func() (vfs.File, error)) (vfs.File, 
 		return f, err
 	}
 	time.Sleep(openRetryPause)
-	if !isLog(name) {
+	if !isLog(name) && !strings.Contains(w.PathBase(name), manifestPrefix) { // a marker has its manifest's name
 		return nil, err
 	}
 	w.log.Error("the database cannot begin a new log: it tries again", "file", name, "error", err)
