@@ -56,9 +56,6 @@ func (d *DB) DiskUsage(lo, hi []byte) (uint64, error) {
 	return n, nil
 }
 
-// writeBackBytes is the interval at which a File is written back. Syncing a whole file at once would delay WAL syncs.
-const writeBackBytes = 256 << 10
-
 // File is an sstable being written for Ingest. It is not safe for concurrent use.
 type File struct {
 	w    *sstable.Writer
@@ -71,7 +68,7 @@ func (d *DB) CreateFile(path string) (*File, error) {
 	if err != nil {
 		return nil, fmt.Errorf("create %s: %w", path, err)
 	}
-	f = vfs.NewSyncingFile(f, vfs.SyncingFileOptions{BytesPerSync: writeBackBytes})
+	f = &syncedFile{File: f}
 	o := sstable.WriterOptions{
 		TableFormat: pebbleFormat.MaxTableFormat(), FilterPolicy: bloom.FilterPolicy(filterBits), FilterType: sstable.TableFilter,
 	}

@@ -14,7 +14,7 @@ const (
 	flushOutput      vfs.DiskWriteCategory = "pebble-memtable-flush"
 	compactionOutput vfs.DiskWriteCategory = "pebble-compaction"
 
-	flushPause      = 6 * time.Millisecond   // for each tableBuffer: a memtable takes under a second
+	flushPause      = 5 * time.Millisecond   // for each tableBuffer: a memtable takes under a second
 	compactionPause = 16 * time.Millisecond  // likewise: at most 8 MiB a second
 	deletionPause   = 20 * time.Millisecond  // for each file
 	calmInterval    = 500 * time.Millisecond // pacing needs this long between two samples: less than 2 MiB of commits a second
@@ -53,7 +53,7 @@ func (fs pacedFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error)
 	if err != nil || c != flushOutput && c != compactionOutput {
 		return f, err
 	}
-	return &pacedFile{File: f, pacer: fs.pacer, category: c}, nil
+	return &pacedFile{File: f, synced: syncedFile{File: f}, pacer: fs.pacer, category: c}, nil
 }
 
 // Remove implements vfs.FS. Freeing many blocks at once delays syncs. Pebble can pace deletions too, but its Close then
@@ -76,6 +76,7 @@ type pacedFile struct {
 	vfs.File
 
 	pacer    *pacer
+	synced   syncedFile // the same file, for paced writes
 	category vfs.DiskWriteCategory
 }
 
@@ -85,10 +86,11 @@ func (f *pacedFile) Write(p []byte) (int, error) {
 	case f.category == compactionOutput && f.pacer.closing.Load():
 		return 0, errPostponed
 	case len(p) < tableBuffer || !f.pacer.calm():
+		return f.File.Write(p)
 	case f.category == compactionOutput:
 		time.Sleep(compactionPause)
 	default:
 		time.Sleep(flushPause)
 	}
-	return f.File.Write(p)
+	return f.synced.Write(p)
 }

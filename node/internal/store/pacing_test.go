@@ -91,3 +91,31 @@ func TestRestartDoesNotWaitForCompactions(t *testing.T) {
 		check(t, db.Close())
 	})
 }
+
+// TestStagedFileIsSyncedInSteps writes 4 MiB to a fast and to a slow disk.
+func TestStagedFileIsSyncedInSteps(t *testing.T) {
+	for syncTime, want := range map[time.Duration][2]int64{0: {12, 17}, time.Second: {1, 2}} {
+		synctest.Test(t, func(t *testing.T) {
+			var syncs atomic.Int64
+			db := open(t, errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(func(op errorfs.Op) error {
+				if op.Kind == errorfs.OpFileSyncData && op.Path == "staged.sst" {
+					syncs.Add(1)
+					<-time.After(syncTime)
+				}
+				return nil
+			})))
+			f, err := db.CreateFile("staged.sst")
+			check(t, err)
+			random, value := rand.NewChaCha8([32]byte{}), make([]byte, 16<<10)
+			for i := range 256 {
+				_, _ = random.Read(value)
+				check(t, f.Set([]byte{byte(i)}, value))
+			}
+			check(t, f.Close())
+			if n := syncs.Load(); n < want[0] || n > want[1] {
+				t.Errorf("syncs of %v: %d of them, want %v", syncTime, n, want)
+			}
+			check(t, db.Close())
+		})
+	}
+}
