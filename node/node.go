@@ -221,7 +221,7 @@ func (n *node) prepare(ctx context.Context) error {
 		return err
 	}
 	n.db, err = store.Open(filepath.Join(c.Node.Data, databaseFolder), store.Options{
-		FS: n.o.Disk, Log: n.log, Fatal: n.reportFatal, NoSpace: n.space.onNoSpace, Paced: true,
+		FS: n.o.Disk, Log: n.log, Fatal: n.reportFatal, NoSpace: n.space.onNoSpace, Paced: true, SideloadBytes: n.o.Limits.SideloadBytes,
 		Opening: func(file string, offset int64) {
 			n.port.report(fmt.Sprintf("opening its database, at byte %d of %s", offset, file))
 		},

@@ -66,9 +66,10 @@ type Program interface {
 
 // Limits bound the resources spent on lagging replicas, and the duration of stalls. Zero means the default.
 type Limits struct {
-	LogBytes     int64 // log that one table retains for a lagging replica; 64 MiB
-	NodeLogBytes int64 // of all logs together; 1 GiB
-	SnapshotRate int64 // maximum snapshot traffic in bytes a second; 64 MiB
+	LogBytes      int64 // log that one table retains for a lagging replica; 64 MiB
+	NodeLogBytes  int64 // of all logs together; 1 GiB
+	SnapshotRate  int64 // maximum snapshot traffic in bytes a second; 64 MiB
+	SideloadBytes int   // size from which a log entry gets a file of its own; 256 KiB
 
 	CompareEvery time.Duration // interval between comparisons of a table's replicas; 1 h
 

@@ -134,7 +134,7 @@ func badValues() map[string][]wrong {
 		"--interval": durations("interval", "1ms", "2m"), "--read-only": text, "--theme": each("no theme", "pink"), "--ascii": text,
 		"--clients": each("--clients", "-1", "10001"), "--writers": each("--writers", "-1", "10001"), "--readers": each("--readers", "-1", "10001"),
 		"--reads": each("--reads", "-1", "101", "NaN", "Inf"), "--tables": each("--tables", "0", "10001"), "--keys": each("--keys", "0", "1000000001"),
-		"--size": each("--size", "-1", "1.5", "2MiB", "1KB", "x"), "--rate": each("--rate", "0", "-1", "NaN", "Inf", "1e300"), "--warmup": durations("warmup"), "--native": text,
+		"--size": each("--size", "-1", "1.5", "2MiB", "1KB", "x"), "--rate": each("--rate", "0", "-1", "NaN", "Inf", "1e300"), "--warmup": durations("warmup"), "--native": text, "--direct": text,
 		"--describe": text,
 	}
 	for key := range badKeys() {

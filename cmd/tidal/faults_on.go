@@ -56,6 +56,8 @@ func (a *app) faults(o *node.Options) error {
 			f.NeverQuiet = true
 		case "no-frontier":
 			f.NoFrontier = true
+		case "sideload-bytes":
+			o.Limits.SideloadBytes, err = strconv.Atoi(value)
 		case "snapshot-rate":
 			o.Limits.SnapshotRate, err = strconv.ParseInt(value, 10, 64)
 		case "log-bytes":

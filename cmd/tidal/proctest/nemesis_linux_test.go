@@ -41,7 +41,8 @@ const (
 func TestNemesis(t *testing.T) {
 	for i := range runs(t, "NEMESIS_RUNS", 0) {
 		t.Run(strconv.Itoa(i+1), func(t *testing.T) {
-			k := newNemesis(t, "")
+			// In every second run, the longer entries are sideloaded.
+			k := newNemesis(t, [...]string{"", "sideload-bytes=54"}[i%2])
 			k.run(t, k.kinds(), nemesisFor(t))
 			k.demand(t)
 		})
