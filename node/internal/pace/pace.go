@@ -96,7 +96,7 @@ func (l *Limiter) reserve(now time.Time, bytes int) time.Duration {
 	m := &l.mu
 	switch {
 	case l.idleLocked(now):
-		m.rate, m.target = l.highest, m.baseline.usual(now)*3/2
+		m.rate, m.target = l.highest, m.baseline.usual(now)*5/4
 		if m.target > 0 {
 			m.rate /= floorShare
 		}
@@ -107,7 +107,7 @@ func (l *Limiter) reserve(now time.Time, bytes int) time.Duration {
 			m.rate = l.highest
 		case 100*m.slow > m.requests:
 			m.rate = max(m.rate-m.rate/4, l.highest/floorShare)
-		default:
+		case 200*m.slow <= m.requests:
 			m.rate = min(m.rate+l.highest/raiseShare, l.highest)
 		}
 		m.adjusted, m.requests, m.slow = now, 0, 0

@@ -39,7 +39,7 @@ func TestRateFollowsLatency(t *testing.T) {
 		for _, step := range []struct {
 			latency time.Duration
 			want    int
-		}{{4 * time.Millisecond, 64}, {5 * time.Millisecond, 21}, {3 * time.Millisecond, 64}} {
+		}{{3500 * time.Microsecond, 64}, {4 * time.Millisecond, 21}, {3 * time.Millisecond, 64}} {
 			if got := copyFor(t, l, step.latency); got != step.want || l.Rate()>>20 != int64(got) {
 				t.Errorf("at a latency of %v: %d MiB a second, limit %d; want %d MiB", step.latency, got, l.Rate(), step.want)
 			}

@@ -32,8 +32,8 @@ var (
 	errNoCheckpoint  = errors.New("the snapshot cannot resume at the receiver's position")
 )
 
-// maxCheckpoints bounds the parts that may be lost with a connection: 256 MiB.
-const maxCheckpoints = 1024
+// maxCheckpoints bounds the parts that may be lost with a connection: 224 MiB.
+const maxCheckpoints = 4096
 
 // ExportOptions configure an Export.
 type ExportOptions struct {

@@ -32,7 +32,7 @@ const ResumableLevel = 2
 
 // SnapshotPart is the size at which a part is cut, in bytes. One pair alone may
 // make a larger one.
-const SnapshotPart = 256 << 10
+const SnapshotPart = 56 << 10
 
 const (
 	maxConf        = 64 << 10
