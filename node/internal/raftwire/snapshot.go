@@ -31,7 +31,7 @@ const (
 const ResumableLevel = 2
 
 // SnapshotPart is the size at which a part is cut, in bytes. One pair alone may
-// make a larger one.
+// make a larger one. Parts are small because requests wait while one is processed.
 const SnapshotPart = 56 << 10
 
 const (
