@@ -148,7 +148,7 @@ func TestScaleAfterUpgrade(t *testing.T) {
 
 	c.nodes[1].kill()
 	c.nodes[1].program = old
-	ends(t, c.nodes[1], 3, "level 2")
+	ends(t, c.nodes[1], 3, "the data is of format 2")
 }
 
 // TestScaleWhileAway starts a node after every member that it knows was removed.
