@@ -42,7 +42,7 @@ func TestNemesis(t *testing.T) {
 	for i := range runs(t, "NEMESIS_RUNS", 0) {
 		t.Run(strconv.Itoa(i+1), func(t *testing.T) {
 			// In every second run, the longer entries are sideloaded.
-			k := newNemesis(t, [...]string{"", "sideload-bytes=54"}[i%2])
+			k := newNemesis(t, [...]string{"", "sideload-bytes=56"}[i%2])
 			k.run(t, k.kinds(), nemesisFor(t))
 			k.demand(t)
 		})
