@@ -37,9 +37,9 @@ func TestOverload(t *testing.T) {
 	t.Logf("before: %v; the cluster takes %.0f requests a second", before, capacity)
 
 	flooded := make(chan []floodResult, 1)
-	rate := 1.1 * overloadFactor * capacity // makes up for skipped requests
+	rate := 1.2 * overloadFactor * capacity // makes up for skipped requests
 	go func() { flooded <- f.openLoop(t.Context(), rate, api.MaxBatch, length) }()
-	<-time.After(length / 2)
+	f.logProgress(t, capacity, length/2)
 	c.checkPeakMemory(t) // a restart resets the peak
 	middle, begun := c.leadership(t), time.Now()
 	out, err := c.command(t, c.asAdmin("roll", "--yes", "--settle", "2s", "--max-refusals", "1000000000")...).CombinedOutput()
@@ -60,6 +60,23 @@ func TestOverload(t *testing.T) {
 	c.checkPeakMemory(t)
 	f.checkAnswers(t, results, capacity*length.Seconds())
 	f.checkRows(t)
+}
+
+// logProgress logs the answers of each half minute, for a length of time.
+func (f *flood) logProgress(t *testing.T, capacity float64, length time.Duration) {
+	t.Helper()
+	const step = 30 * time.Second
+	results := func() []floodResult {
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		return f.results
+	}
+	for range length / step {
+		first := len(results())
+		<-time.After(step)
+		recent := results()[first:]
+		t.Logf("%.1f times the capacity: %v", float64(len(recent))/capacity/step.Seconds(), f.summary(recent, ""))
+	}
 }
 
 // checkAnswers checks that the load was an overload, and that each request succeeded or got 429.
