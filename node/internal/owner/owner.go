@@ -68,7 +68,7 @@ type Tables struct {
 	swept       atomic.Int64 // window in which idle histograms were last freed; -1: never
 	budget      *table.Budget
 	meter       meter
-	admission   admission
+	bulk        bulkWindow
 	quarantined atomic.Int64 // number of quarantined replicas
 	mu          struct {
 		sync.RWMutex
@@ -95,7 +95,7 @@ type replica struct {
 
 	opened        time.Duration // time of Open, on the host's clock
 	clockAdvanced atomic.Int64  // Unix nanoseconds of the last entry from advanceClock
-	overdue       atomic.Int32  // large writes that take too long: see admission
+	overdue       atomic.Int32  // large writes that take too long: see bulkWindow
 }
 
 // placement is an immutable record of the nodes that hold a table's replicas.
@@ -117,7 +117,7 @@ func (r *replica) node(id uint64) string { return r.placement.Load().nodes[id] }
 
 // New returns Tables without open replicas.
 func New(o Options) *Tables {
-	t := &Tables{admission: newAdmission(), o: o, created: time.Now()}
+	t := &Tables{bulk: newBulkWindow(), o: o, created: time.Now()}
 	t.swept.Store(-1)
 	t.budget = table.NewBudget(cmp.Or(o.NodeMadeBytes, table.NodeMadeBytes), cmp.Or(o.NodeKeyedBytes, table.NodeKeyedBytes))
 	t.mu.open = map[api.TableID]*replica{}
@@ -444,7 +444,7 @@ func (t *Tables) write(ctx context.Context, r *replica, req *api.Request) (*api.
 	if err := t.checkDedupSpace(ctx, r, req); err != nil {
 		return nil, err
 	}
-	done, admitted := t.admission.admit(ctx, &r.overdue, req.Size(), func() (bool, bool) { return t.backlog(r.info.ID) })
+	done, admitted := t.bulk.admit(ctx, &r.overdue, req.Size(), func() (bool, bool) { return t.backlog(r.info.ID) })
 	if !admitted {
 		return nil, t.notAdmitted(r)
 	}

@@ -7,16 +7,16 @@ import (
 	"time"
 )
 
-func TestAdmission(t *testing.T) {
+func TestBulkWindow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a := newAdmission()
+		w := newBulkWindow()
 		var stuck, other atomic.Int32
 		var some, needed atomic.Bool
 		behind := func() (bool, bool) { return some.Load(), needed.Load() }
 		expect := func(what string, table *atomic.Int32, bytes int, want bool, after time.Duration) func() {
 			t.Helper()
 			begun := time.Now()
-			done, ok := a.admit(t.Context(), table, bytes, behind)
+			done, ok := w.admit(t.Context(), table, bytes, behind)
 			if ok != want || time.Since(begun) != after {
 				t.Fatalf("%s: admitted %t after %v, want %t after %v", what, ok, time.Since(begun), want, after)
 			}
@@ -28,15 +28,15 @@ func TestAdmission(t *testing.T) {
 		expect("with a slow quorum", &other, bulkBytes, false, bulkWait)
 		time.AfterFunc(busyPoll/2, func() { some.Store(false); needed.Store(false) })
 		expect("after the backlog", &other, bulkBytes, true, busyPoll)()
-		time.AfterFunc(time.Second, expect("larger than the window", &other, 2*bulkWindow, true, 0))
+		time.AfterFunc(time.Second, expect("larger than the window", &other, 2*windowBytes, true, 0))
 		expect("a small write", &other, bulkBytes-1, true, 0)()
-		unstick := expect("behind a full window", &stuck, bulkWindow, true, time.Second)
+		unstick := expect("behind a full window", &stuck, windowBytes, true, time.Second)
 		<-time.After(time.Second)
 		expect("behind another table's overdue write", &other, bulkBytes, true, time.Second)()
 		expect("behind its own table's", &stuck, bulkBytes, false, 0)
 		unstick()
-		time.AfterFunc(time.Second, expect("after that one's end", &stuck, bulkWindow, true, 0))
-		go a.admit(t.Context(), &other, bulkWindow, behind)
+		time.AfterFunc(time.Second, expect("after that one's end", &stuck, windowBytes, true, 0))
+		go w.admit(t.Context(), &other, windowBytes, behind)
 		synctest.Wait()
 		expect("behind a long queue", &stuck, bulkBytes, false, bulkWait)
 	})

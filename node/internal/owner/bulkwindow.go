@@ -14,19 +14,19 @@ import (
 
 const (
 	bulkBytes    = 32 << 10              // minimum size of a write that needs admission
-	bulkWindow   = 6 << 20               // bytes of such writes that a node replicates at a time
+	windowBytes  = 6 << 20               // bytes of such writes that a node replicates at a time
 	bulkWait     = 2 * time.Second       // longest wait for admission
 	busyPoll     = 10 * time.Millisecond // between checks of the backlog
 	minorityWait = time.Second           // longest wait for a replica that the quorum does not need
 	bulkOverdue  = 2 * time.Second       // a slower write counts against its table, not the window
 )
 
-// admission bounds the large writes that a node has in replication. A write that waits here can
+// bulkWindow bounds the large writes that a node has in replication. A write that waits here can
 // still be refused with a known outcome; in the log it can only time out, and it delays the
 // small writes and raft messages behind it.
-type admission struct{ window *semaphore.Weighted }
+type bulkWindow struct{ free *semaphore.Weighted }
 
-func newAdmission() admission { return admission{semaphore.NewWeighted(bulkWindow)} }
+func newBulkWindow() bulkWindow { return bulkWindow{semaphore.NewWeighted(windowBytes)} }
 
 // backlog reports whether the database of any replica of a table is behind, and whether a write depends on one.
 type backlog func() (some, needed bool)
@@ -34,27 +34,27 @@ type backlog func() (some, needed bool)
 // admit waits for space in the window, in order of arrival, and returns the function that ends the write.
 // overdue counts the table's overdue writes: a stuck table is refused, which leaves the window to the
 // others.
-func (a admission) admit(ctx context.Context, overdue *atomic.Int32, bytes int, behind backlog) (done func(), ok bool) {
+func (w bulkWindow) admit(ctx context.Context, overdue *atomic.Int32, bytes int, behind backlog) (done func(), ok bool) {
 	if bytes < bulkBytes {
 		return func() {}, true
 	}
 	ctx, cancel := context.WithTimeout(ctx, bulkWait)
 	defer cancel()
-	n := int64(min(bytes, bulkWindow))
-	if a.window.Acquire(ctx, n) != nil {
+	n := int64(min(bytes, windowBytes))
+	if w.free.Acquire(ctx, n) != nil {
 		return nil, false
 	}
 	if overdue.Load() > 0 || !awaitDisks(ctx, behind) {
-		a.window.Release(n)
+		w.free.Release(n)
 		return nil, false
 	}
 	timer := time.AfterFunc(bulkOverdue, func() {
 		overdue.Add(1)
-		a.window.Release(n)
+		w.free.Release(n)
 	})
 	return func() {
 		if timer.Stop() {
-			a.window.Release(n)
+			w.free.Release(n)
 		} else {
 			overdue.Add(-1)
 		}
