@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"hash/maphash"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -26,6 +27,9 @@ const (
 	pacedFrom = 64 * requestCost // use of a budget from which small requests pass the turnstile
 	perRound  = 8                // requests that it admits, for each processor
 	maxDelay  = 2 * time.Second  // longest wait at the turnstile
+
+	congestedFrom = 250 * time.Millisecond // average latency of small requests at which large writes give way
+	congestedBulk = 2 << 20                // their budget meanwhile
 )
 
 // admission refuses the requests that a node could not finish in time. Reads, small writes and large writes have
@@ -40,6 +44,7 @@ type budget struct {
 	kind      string
 	turnstile pace.Turnstile // nil for large writes, which are few
 	limit     int64
+	yieldsTo  []*budget // budgets whose congestion lowers the limit
 	used      atomic.Int64
 	tables    [tableSlots]atomic.Int64
 	latency   atomic.Int64 // moving average in nanoseconds
@@ -54,12 +59,14 @@ type ticket struct {
 }
 
 func newAdmission() *admission {
-	return &admission{
+	a := &admission{
 		seed:   maphash.MakeSeed(),
 		reads:  budget{kind: "reads", limit: readBudget, turnstile: pace.NewTurnstile(perRound)},
 		writes: budget{kind: "writes", limit: writeBudget, turnstile: pace.NewTurnstile(perRound)},
 		bulk:   budget{kind: "large writes", limit: bulkBudget},
 	}
+	a.bulk.yieldsTo = []*budget{&a.reads, &a.writes}
+	return a
 }
 
 // ticket returns a ticket that is not held yet.
@@ -78,10 +85,23 @@ func (a *admission) ticket(op api.Op, table string, bytes int) ticket {
 // for the others. The request's own size does not count, because small requests would starve large ones.
 func (t *ticket) check(node string) error {
 	b := t.budget
-	if t.table.Load() < tableShare*(b.limit-b.used.Load()) {
+	if t.table.Load() < tableShare*b.free() {
 		return nil
 	}
 	return b.refusal(node)
+}
+
+// free returns the unused bytes of the budget. A congested node admits few large writes: it would parse and forward
+// them only for the owner to refuse most, and they would delay the small requests on the same connection.
+func (b *budget) free() int64 {
+	if slices.ContainsFunc(b.yieldsTo, (*budget).congested) {
+		return congestedBulk - b.used.Load()
+	}
+	return b.limit - b.used.Load()
+}
+
+func (b *budget) congested() bool {
+	return b.used.Load() >= pacedFrom && time.Duration(b.latency.Load()) >= congestedFrom
 }
 
 // refusal asks the client to wait for the average latency, after which the requests in progress are done.

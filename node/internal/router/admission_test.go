@@ -66,3 +66,33 @@ func TestAdmit(t *testing.T) {
 		})
 	}
 }
+
+// TestCongestion: large writes give way only while small ones are both many and slow.
+func TestCongestion(t *testing.T) {
+	for _, c := range []struct {
+		small   int
+		latency time.Duration
+		want    int
+	}{{100, time.Second, 2}, {50, time.Second, 24}, {100, 100 * time.Millisecond, 24}} {
+		synctest.Test(t, func(t *testing.T) {
+			g := newRig(t, nil)
+			g.dir.own("a", 1)
+			g.cluster.answer = func(context.Context, call) error { <-time.After(c.latency); return nil }
+			admitted := func(count int, request func() *api.Request) int {
+				before := len(g.cluster.calls())
+				for range count {
+					go func() { _, _ = g.Do(t.Context(), request()) }()
+					synctest.Wait()
+				}
+				return len(g.cluster.calls()) - before
+			}
+			admitted(c.small, put)
+			<-time.After(2 * c.latency)
+			admitted(c.small, put)
+			if got := admitted(40, largePut); got != c.want {
+				t.Errorf("%+v: %d large writes were admitted", c, got)
+			}
+			<-time.After(time.Minute)
+		})
+	}
+}
