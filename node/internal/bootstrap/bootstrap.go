@@ -117,13 +117,23 @@ const logInterval = 10 * time.Second
 // an empty disk and the same list. The lowest id then proposes the cluster, and each member stores
 // its single acceptance before it responds. While a member is missing, Run waits and logs its name.
 func (bs *Bootstrap) Run(ctx context.Context) error {
+	// The proposal can arrive during a request for admission, which the cluster cannot answer without this node's vote.
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	go func() {
+		select {
+		case <-bs.formed:
+			cancel()
+		case <-ctx.Done():
+		}
+	}()
 	for !bs.Formed() {
 		why, err := bs.formOrJoin(ctx)
-		if err != nil {
+		if err != nil || bs.Formed() {
 			return err
 		}
 		bs.setWaiting(why)
-		if notify.Sleep(ctx, 500*time.Millisecond, bs.formed) {
+		if notify.Sleep(ctx, 500*time.Millisecond, nil) {
 			return nil
 		}
 	}
