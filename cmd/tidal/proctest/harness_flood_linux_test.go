@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"math/rand/v2"
+	"net"
 	"net/http"
 	"slices"
 	"strconv"
@@ -21,7 +22,7 @@ import (
 const (
 	floodCycle     = 50_000 // requests after which large rows are overwritten, which bounds the data at 2.9 GB
 	floodBatchRows = 200
-	floodInFlight  = 1500
+	floodInFlight  = 2000
 	floodDigits    = 10 // a value begins with the number of its request
 )
 
@@ -68,7 +69,7 @@ func newFlood(c *cluster, tables []string) *flood {
 	f := &flood{c: c, tables: tables, noise: base64.StdEncoding.AppendEncode(nil, random)}
 	f.client = &http.Client{Timeout: 30 * time.Second, Transport: &http.Transport{
 		TLSClientConfig: c.tls, MaxIdleConnsPerHost: floodInFlight,
-		IdleConnTimeout: time.Minute,
+		IdleConnTimeout: time.Minute, WriteBufferSize: 16 << 10,
 	}}
 	for _, k := range floodKinds() {
 		f.mix = append(f.mix, slices.Repeat([]floodKind{k}, k.percent)...)
@@ -97,22 +98,21 @@ func (f *flood) rows(n int, each func(key string, size int)) {
 	}
 }
 
-func (f *flood) appendValue(b []byte, n, size int) []byte {
-	return append(fmt.Appendf(b, "%0*d", floodDigits, n), f.noise[n*7919%(1<<20):][:size-floodDigits]...)
+// value returns a value in pieces. Copying the large ones would take processor time from the nodes.
+func (f *flood) value(n, size int) net.Buffers {
+	return net.Buffers{fmt.Appendf(nil, "%0*d", floodDigits, n), f.noise[n*7919%(1<<20):][:size-floodDigits]}
 }
 
 // send makes the request with a number, and records the result.
 func (f *flood) send(n int) {
 	k, path := f.kind(n), fmt.Sprintf("/small-%09d", n/2)
-	var body []byte
-	if k.method == http.MethodPost {
-		path, body = "", make([]byte, 0, floodBatchRows*(k.bytes+64))
-	}
+	var body net.Buffers
 	f.rows(n, func(key string, size int) {
 		if k.method == http.MethodPost {
-			body = append(f.appendValue(append(body, `{"key":"`+key+`","value":"`...), n, size), "\"}\n"...)
+			body = append(append(body, []byte(`{"key":"`+key+`","value":"`)), f.value(n, size)...)
+			path, body = "", append(body, []byte("\"}\n"))
 		} else {
-			path, body = "/"+key, f.appendValue(nil, n, size)
+			path, body = "/"+key, f.value(n, size)
 		}
 	})
 	begun := time.Now()
@@ -125,8 +125,8 @@ func (f *flood) send(n int) {
 	}
 }
 
-func (f *flood) exchange(method, url string, body []byte) (status int, text string) {
-	req, err := http.NewRequest(method, url, bytes.NewReader(body))
+func (f *flood) exchange(method, url string, body net.Buffers) (status int, text string) {
+	req, err := floodRequest(method, url, body)
 	if err != nil {
 		return 0, err.Error()
 	}
@@ -145,6 +145,22 @@ func (f *flood) exchange(method, url string, body []byte) (status int, text stri
 		return http.StatusOK, ""
 	}
 	return res.StatusCode, string(answer)
+}
+
+func floodRequest(method, url string, body net.Buffers) (*http.Request, error) {
+	if method != http.MethodPost {
+		return http.NewRequest(method, url, bytes.NewReader(slices.Concat(body...)))
+	}
+	req, err := http.NewRequest(method, url, new(slices.Clone(body)))
+	if err != nil {
+		return nil, err
+	}
+	for _, piece := range body {
+		req.ContentLength += int64(len(piece))
+	}
+	// As for a bytes.Reader: net/http takes another connection if it could write nothing.
+	req.GetBody = func() (io.ReadCloser, error) { return io.NopCloser(new(slices.Clone(body))), nil }
+	return req, nil
 }
 
 func (r floodResult) done() bool    { return r.status/100 == 2 }
@@ -251,7 +267,7 @@ func (f *flood) verify(t *testing.T, table string, rows func(func(api.Row, error
 			t.Fatal(err)
 		}
 		n, _ := strconv.Atoi(string(row.Value[:floodDigits]))
-		if n < acked[row.Key] || refused[n] || !bytes.Equal(row.Value, f.appendValue(nil, n, len(row.Value))) {
+		if n < acked[row.Key] || refused[n] || !bytes.Equal(row.Value, slices.Concat(f.value(n, len(row.Value))...)) {
 			t.Fatalf("table %s, row %s: holds write %d (refused: %t), and write %d was acknowledged", table, row.Key, n, refused[n], acked[row.Key])
 		}
 		delete(acked, row.Key)

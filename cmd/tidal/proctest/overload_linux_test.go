@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"os"
+	"runtime/debug"
 	"strings"
 	"testing"
 	"time"
@@ -21,6 +22,7 @@ const (
 // TestOverload sends five times the load that the cluster can take for OVERLOAD_MINUTES, and rolls it in the middle.
 func TestOverload(t *testing.T) {
 	length := time.Duration(runs(t, "OVERLOAD_MINUTES", 0)) * time.Minute
+	defer debug.SetGCPercent(debug.SetGCPercent(300)) // the clients share the processors with the nodes
 	c := newCluster(t, clusterOptions{direct: true})
 	c.startAll(t)
 	f := newFlood(c, c.createTables(t, 6))
