@@ -74,7 +74,7 @@ func (n *node) listen(ctx context.Context) error {
 	var l net.Listener = n.listener
 	if n.keys != nil {
 		conf := pacedTLS(n.keys.ServerTLS()) //nolint:contextcheck // each handshake has its own
-		l = &tlsListener{Listener: l, conf: conf, handshake: func(c *tls.Conn) {
+		l = &tlsListener{Listener: l, conf: conf, spare: n.server.Spare, handshake: func(c *tls.Conn) {
 			_ = c.HandshakeContext(ctx) // the server gets the same error, and closes the connection
 			n.server.HandshakeDone(c)
 		}}

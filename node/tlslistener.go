@@ -3,28 +3,41 @@ package node
 import (
 	"crypto/tls"
 	"crypto/x509"
+	"errors"
 	"net"
+	"os"
 	"runtime"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"tidal/node/internal/pace"
+	"tidal/node/internal/server"
 )
 
-// servedConn records the certificate that this node presented on a connection.
+// servedConn is the connection under TLS. It records the certificate that this node presented.
 type servedConn struct {
 	net.Conn
 
 	leaf  atomic.Pointer[x509.Certificate]
 	reads chan struct{} // closed at the first read
 	first sync.Once
+
+	silent atomic.Bool // nothing has arrived since the handshake
+	spare  func() bool
 }
 
-// Read implements net.Conn.
+// Read implements net.Conn. net/http closes a connection whose first request is not there within the header timeout.
+// Client pools keep unused connections for longer, and a request that crosses the close fails. A spare connection
+// therefore gets the idle timeout.
 func (s *servedConn) Read(p []byte) (int, error) {
 	s.first.Do(func() { close(s.reads) })
-	return s.Conn.Read(p)
+	n, err := s.Conn.Read(p)
+	if s.silent.Swap(false) && errors.Is(err, os.ErrDeadlineExceeded) && s.spare() {
+		_ = s.SetReadDeadline(time.Now().Add(server.IdleTimeout)) // fails only on a closed connection
+		return s.Conn.Read(p)
+	}
+	return n, err
 }
 
 // Show implements pki.Shown.
@@ -58,8 +71,9 @@ type tlsListener struct {
 	net.Listener
 
 	conf      *tls.Config
-	handshake func(*tls.Conn) // performs the handshake
-	count     atomic.Uint64   // finished handshakes
+	handshake func(*tls.Conn)      // performs the handshake
+	spare     func(*tls.Conn) bool // see server.Server.Spare
+	count     atomic.Uint64        // finished handshakes
 }
 
 // Accept implements net.Listener. The server's own Handshake call waits for the running handshake
@@ -71,8 +85,10 @@ func (l *tlsListener) Accept() (net.Conn, error) {
 	}
 	s := &servedConn{Conn: c, reads: make(chan struct{})}
 	conn := tls.Server(s, l.conf)
+	s.spare = func() bool { return l.spare(conn) }
 	go func() { // ends with the handshake, or with the connection
 		l.handshake(conn)
+		s.silent.Store(true)
 		if l.count.Add(1)%handshakesPerGC == 0 {
 			runtime.GC()
 		}

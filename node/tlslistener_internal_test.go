@@ -2,8 +2,11 @@ package node
 
 import (
 	"crypto/tls"
+	"io"
 	"net"
 	"testing"
+	"testing/synctest"
+	"time"
 )
 
 // TestTLSListener: tlsListener completes a handshake before the connection is served.
@@ -28,6 +31,35 @@ func TestTLSListener(t *testing.T) {
 	}
 	if _, err := l.Accept(); err == nil {
 		t.Error("a listener that is closed accepted")
+	}
+}
+
+// TestSpareTimeout: only a spare connection that has sent nothing outlives the header timeout.
+func TestSpareTimeout(t *testing.T) {
+	for _, c := range []struct {
+		spare, drips bool
+		want         time.Duration
+	}{{true, false, 130 * time.Second}, {true, true, 10 * time.Second}, {false, false, 10 * time.Second}} {
+		synctest.Test(t, func(t *testing.T) {
+			here, there := net.Pipe()
+			l := &tlsListener{Listener: &once{conn: there}, spare: func(*tls.Conn) bool { return c.spare }, handshake: func(c *tls.Conn) {
+				_, _ = c.NetConn().Read(make([]byte, 1))
+			}}
+			conn, err := l.Accept()
+			if err != nil {
+				t.Fatal(err)
+			}
+			_, _ = here.Write([]byte{22})
+			if synctest.Wait(); c.drips {
+				go func() { _, _ = here.Write([]byte{23}) }()
+			}
+			begun := time.Now()
+			_ = conn.SetReadDeadline(begun.Add(10 * time.Second))
+			secure, _ := conn.(*tls.Conn)
+			if _, err = io.ReadAll(secure.NetConn()); time.Since(begun) != c.want {
+				t.Errorf("%+v: %v after %v", c, err, time.Since(begun))
+			}
+		})
 	}
 }
 

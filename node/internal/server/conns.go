@@ -10,6 +10,9 @@ import (
 	"time"
 )
 
+// IdleTimeout is the time without a request after which a connection is closed.
+const IdleTimeout = 2 * time.Minute
+
 // staleIdleTimeout is the idle time after which a stale connection, one that predates a certificate
 // change, is closed. Closing it while idle races with its reuse, so the server waits this long for one
 // more request and closes after the response.
@@ -44,7 +47,7 @@ type conn struct {
 	handshaking bool                 // the TLS handshake is in progress
 	stale       bool                 // certificates changed after the handshake
 	lastActive  time.Time            // last start or end of a request or of the handshake
-	tls         *tls.ConnectionState // nil before the first request, and in plaintext
+	tls         *tls.ConnectionState // nil during the handshake, and in plaintext
 	stream      *stream              // nil unless upgraded to a stream
 	lane        *lane                // nil unless a lane serves the connection
 	handedBack  bool                 // a lane has returned the connection to net/http for good
@@ -116,12 +119,24 @@ func (c *conns) track(nc net.Conn, state http.ConnState) {
 }
 
 // HandshakeDone records the end of a connection's TLS handshake, successful or not.
-func (s *Server) HandshakeDone(nc net.Conn) {
+func (s *Server) HandshakeDone(nc *tls.Conn) {
+	cs := nc.ConnectionState()
 	s.conns.mu.Lock()
 	defer s.conns.mu.Unlock()
 	if entry := s.conns.open[nc]; entry != nil && entry.handshaking {
 		entry.handshaking, entry.lastActive = false, time.Now()
+		if cs.HandshakeComplete {
+			entry.tls = &cs
+		}
 	}
+}
+
+// Spare reports whether a connection has a client certificate and has not been used yet.
+func (s *Server) Spare(nc *tls.Conn) bool {
+	s.conns.mu.Lock()
+	defer s.conns.mu.Unlock()
+	entry := s.conns.open[nc]
+	return entry != nil && !entry.used && entry.stream == nil && entry.tls != nil && len(entry.tls.PeerCertificates) > 0
 }
 
 // awaitsFirstRequest reports whether an unused connection may be about to send a request: it is in
@@ -330,7 +345,7 @@ type Conn struct {
 	Peer *tls.ConnectionState
 }
 
-// Conns lists the connections of clients that have made a request over TLS.
+// Conns lists the TLS connections of clients.
 func (s *Server) Conns() []Conn {
 	s.conns.mu.Lock()
 	defer s.conns.mu.Unlock()

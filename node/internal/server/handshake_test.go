@@ -2,6 +2,8 @@ package server_test
 
 import (
 	"crypto/tls"
+	"errors"
+	"io"
 	"net"
 	"testing"
 	"testing/synctest"
@@ -15,7 +17,7 @@ func TestShaken(t *testing.T) {
 		g := newRig(t)
 		p := g.listen(t, nil)
 		conf := &tls.Config{Certificates: []tls.Certificate{shortLivedCert(t, time.Hour)}}
-		dial := func() (client, server net.Conn) {
+		dial := func() (client net.Conn, server *tls.Conn) {
 			here, there := net.Pipe()
 			t.Cleanup(func() { _ = here.Close() })
 			server = tls.Server(there, conf)
@@ -46,5 +48,35 @@ func TestShaken(t *testing.T) {
 		closable("another shakes no hands", false)
 		<-time.After(100 * time.Millisecond)
 		closable("and has not for long", true)
+	})
+}
+
+// TestSpare: an unused connection with a client certificate is spare, and a revocation closes it.
+func TestSpare(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newRig(t)
+		p, certs := g.listen(t, nil), []tls.Certificate{shortLivedCert(t, time.Hour)}
+		dial := func(certificates []tls.Certificate) (client, server *tls.Conn) {
+			here, there := net.Pipe()
+			t.Cleanup(func() { _ = here.Close() })
+			server = tls.Server(there, &tls.Config{Certificates: certs, ClientAuth: tls.RequestClientCert})
+			p.conns <- server
+			client = tls.Client(here, &tls.Config{Certificates: certificates, InsecureSkipVerify: true})
+			go func() { _, _ = io.Copy(io.Discard, client) }()
+			synctest.Wait()
+			g.HandshakeDone(server)
+			return client, server
+		}
+		_, unused := dial(certs)
+		_, anonymous := dial(nil)
+		client, used := dial(certs)
+		_, _ = io.WriteString(client, "GET /health HTTP/1.1\r\nHost: a\r\n\r\n")
+		if synctest.Wait(); !g.Spare(unused) || g.Spare(anonymous) || g.Spare(used) {
+			t.Errorf("spare: unused %t, anonymous %t, used %t", g.Spare(unused), g.Spare(anonymous), g.Spare(used))
+		}
+		g.CloseIf(func(*tls.ConnectionState) error { return errors.New("revoked") })
+		if synctest.Wait(); g.Connections() != 0 {
+			t.Errorf("%d connections are open after the revocation", g.Connections())
+		}
 	})
 }

@@ -17,7 +17,6 @@ import (
 const (
 	laneBytes  = 4 << 10          // largest request on a lane, including its body
 	laneBuffer = 8 << 10          // bytes of a response that are buffered
-	laneIdle   = 2 * time.Minute  // idle time after which a lane closes
 	laneSlack  = 10 * time.Second // added to deadlines, so that they are rarely reset
 	laneWrite  = 5 * time.Minute  // time limit of a response
 	// laneWatchDelay is the time after which a request starts watching for a disconnect. Most requests
@@ -201,8 +200,8 @@ func (l *lane) fill(n int, timeout time.Duration) ([]byte, error) {
 
 // await waits for the first bytes of a request.
 func (l *lane) await() error {
-	if now := time.Now(); l.readBy.Sub(now) < laneIdle {
-		l.readBy = now.Add(laneIdle + laneSlack)
+	if now := time.Now(); l.readBy.Sub(now) < IdleTimeout {
+		l.readBy = now.Add(IdleTimeout + laneSlack)
 		if err := l.nc.SetReadDeadline(l.readBy); err != nil {
 			return err
 		}
