@@ -117,6 +117,7 @@ func (s *Stepper) Remove(id uint64) error {
 	if err := s.sync(b); err != nil {
 		return err
 	}
+	s.o.DB.Reclaim(store.GroupRange(id))
 	g := s.groups[id]
 	if g == nil {
 		return nil

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/bloom"
@@ -100,6 +101,7 @@ func (f *File) Close() error {
 // Ingest atomically and durably replaces the range [lo, hi) with the content of files. Their keys must lie in the range
 // and not overlap. On success the files are removed.
 func (d *DB) Ingest(lo, hi []byte, files []string) error {
+	d.pacer.forcedAt.Store(new(time.Now()))
 	d.pacer.urgent.Add(1)
 	defer d.pacer.urgent.Add(-1)
 	ctx := context.Background() //nolint:forbidigo // an ingest that began is not given up
@@ -108,6 +110,21 @@ func (d *DB) Ingest(lo, hi []byte, files []string) error {
 		return fmt.Errorf("ingest %d files: %w", len(files), err)
 	}
 	return nil
+}
+
+// reclaimBytes is the size from which a deleted range is worth a flush of its own.
+const reclaimBytes = 8 << 20
+
+// Reclaim frees the files of the range [lo, hi), whose deletion must be durable. Otherwise they stay until a memtable
+// fills up, and compactions then read them. It does nothing for a small range, or while flushes queue up.
+func (d *DB) Reclaim(lo, hi []byte) {
+	size, err := d.DiskUsage(lo, hi)
+	if size >= reclaimBytes && d.Load() == LoadLight && d.db.Metrics().MemTable.Count <= 2 {
+		err = d.db.Excise(context.Background(), pebble.KeyRange{Start: lo, End: hi}) //nolint:forbidigo // as in Ingest
+	}
+	if err != nil {
+		d.events.backgroundError(err)
+	}
 }
 
 // MakeFolder makes a folder beside the database, with its parents.

@@ -14,10 +14,16 @@ const (
 	flushOutput      vfs.DiskWriteCategory = "pebble-memtable-flush"
 	compactionOutput vfs.DiskWriteCategory = "pebble-compaction"
 
-	flushPause      = 5 * time.Millisecond   // for each tableBuffer: a memtable takes under a second
-	compactionPause = 16 * time.Millisecond  // likewise: at most 8 MiB a second
-	deletionPause   = 20 * time.Millisecond  // for each file
-	calmInterval    = 500 * time.Millisecond // pacing needs this long between two samples: less than 2 MiB of commits a second
+	// Rates while the database is calm, in bytes a second.
+	flushRate      = 3 << 20  // above the rate of commits
+	forcedRate     = 24 << 20 // of a flush that Flush or Ingest has forced: a memtable takes under a second
+	compactionRate = 4 << 20
+	deletionRate   = 32 << 20
+
+	forcedFor    = 2 * time.Second        // duration of forcedRate
+	ampleSpace   = 16 << 30               // free bytes below which deletions are not paced
+	pauseStep    = 8 * time.Millisecond   // interval at which a pause checks whether it must end
+	calmInterval = 500 * time.Millisecond // pacing needs this long between two samples: less than 2 MiB of commits a second
 )
 
 // errPostponed fails the compactions for which pebble's Open or Close would wait. Pebble repeats them later.
@@ -26,15 +32,25 @@ var errPostponed = errors.New("the compaction is postponed")
 // pacer slows flushes and compactions down while few writes arrive. At full speed they take a processor and the disk
 // from requests, although no write waits for them.
 type pacer struct {
-	opened  atomic.Bool
-	urgent  atomic.Int32 // operations that wait for a flush
-	closing atomic.Bool
-	busyAt  atomic.Pointer[time.Time] // last sample that found many writes or a backlog
+	opened   atomic.Bool
+	urgent   atomic.Int32 // operations that wait for a flush
+	closing  atomic.Bool
+	busyAt   atomic.Pointer[time.Time] // last sample that found many writes or a backlog
+	forcedAt atomic.Pointer[time.Time] // last forced flush
 }
 
+func within(at *time.Time, d time.Duration) bool { return at != nil && time.Since(*at) <= d }
+
 func (p *pacer) calm() bool {
-	at := p.busyAt.Load()
-	return p.opened.Load() && p.urgent.Load() == 0 && !p.closing.Load() && (at == nil || time.Since(*at) > calmInterval)
+	return p.opened.Load() && p.urgent.Load() == 0 && !p.closing.Load() && !within(p.busyAt.Load(), calmInterval)
+}
+
+// pause waits for the time that bytes take at a rate, or until the calm ends.
+func (p *pacer) pause(bytes, rate int64) {
+	end := time.Now().Add(time.Duration(bytes) * time.Second / time.Duration(rate))
+	for p.calm() && time.Until(end) > 0 {
+		time.Sleep(min(time.Until(end), pauseStep))
+	}
 }
 
 // pacedFS applies a pacer to the output of flushes and compactions.
@@ -59,14 +75,23 @@ func (fs pacedFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error)
 // Remove implements vfs.FS. Freeing many blocks at once delays syncs. Pebble can pace deletions too, but its Close then
 // waits for all of them. Here they are left to the next Open, which finds the obsolete files again.
 func (fs pacedFS) Remove(name string) error {
-	switch {
-	case !strings.HasSuffix(name, ".sst") || !fs.pacer.opened.Load():
-	case fs.pacer.closing.Load():
+	if !strings.HasSuffix(name, ".sst") {
+		return fs.FS.Remove(name)
+	}
+	if fs.pacer.calm() && fs.hasAmpleSpace(name) {
+		if info, err := fs.Stat(name); err == nil {
+			fs.pacer.pause(info.Size(), deletionRate)
+		}
+	}
+	if fs.pacer.closing.Load() {
 		return nil
-	case fs.pacer.calm():
-		time.Sleep(deletionPause)
 	}
 	return fs.FS.Remove(name)
+}
+
+func (fs pacedFS) hasAmpleSpace(name string) bool {
+	usage, err := fs.GetDiskUsage(fs.PathDir(name))
+	return err == nil && usage.AvailBytes >= ampleSpace
 }
 
 // Unwrap implements vfs.FS.
@@ -88,9 +113,11 @@ func (f *pacedFile) Write(p []byte) (int, error) {
 	case len(p) < tableBuffer || !f.pacer.calm():
 		return f.File.Write(p)
 	case f.category == compactionOutput:
-		time.Sleep(compactionPause)
+		f.pacer.pause(int64(len(p)), compactionRate)
+	case within(f.pacer.forcedAt.Load(), forcedFor):
+		f.pacer.pause(int64(len(p)), forcedRate)
 	default:
-		time.Sleep(flushPause)
+		f.pacer.pause(int64(len(p)), flushRate)
 	}
 	return f.synced.Write(p)
 }

@@ -49,7 +49,7 @@ func TestFlushIsPacedOnlyWhenCalm(t *testing.T) {
 		}
 		writeRandom(t, db)
 		<-time.After(time.Second)
-		if took := timeFlush(t, db); took < 100*time.Millisecond {
+		if took := timeFlush(t, db); took < 100*time.Millisecond || took > 500*time.Millisecond {
 			t.Errorf("a flush of an idle database took %v", took)
 		}
 		stop()

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"syscall"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/bloom"
@@ -241,6 +242,7 @@ func (d *DB) Groups() ([]uint64, error) {
 // Flush starts flushing the memtables, so that the next Open has little WAL to replay. It blocks only if a Commit
 // would. The channel is closed on completion, and never if the disk fails.
 func (d *DB) Flush() (done <-chan struct{}, err error) {
+	d.pacer.forcedAt.Store(new(time.Now()))
 	done, err = d.db.AsyncFlush()
 	if err != nil {
 		return nil, fmt.Errorf("flush the database: %w", err)
