@@ -24,9 +24,10 @@ const (
 	tableShare  = 3        // a table may use this multiple of the budget that is still free
 	tableSlots  = 256      // tables share counters by the hash of their names
 
-	pacedFrom = 64 * requestCost // use of a budget from which small requests pass the turnstile
-	perRound  = 8                // requests that it admits, for each processor
-	maxDelay  = 2 * time.Second  // longest wait at the turnstile
+	pacedFrom      = 64 * requestCost // use of a budget from which small requests pass the turnstile
+	perRound       = 8                // requests that it admits, for each processor
+	bodiesPerRound = 2                // likewise for large bodies
+	maxDelay       = 2 * time.Second  // longest wait at the turnstile
 
 	congestedFrom = 250 * time.Millisecond // average latency of small requests at which large writes give way
 	congestedBulk = 2 << 20                // their budget meanwhile
@@ -37,12 +38,13 @@ const (
 type admission struct {
 	seed                maphash.Seed
 	reads, writes, bulk budget
+	bodies              pace.Turnstile // for reading or parsing a large body
 }
 
 // budget counts one kind of requests. Concurrent requests can exceed it slightly.
 type budget struct {
 	kind      string
-	turnstile pace.Turnstile // nil for large writes, which are few
+	turnstile pace.Turnstile // nil for large writes, which take their turns in Admit
 	limit     int64
 	yieldsTo  []*budget // budgets whose congestion lowers the limit
 	used      atomic.Int64
@@ -60,6 +62,7 @@ type ticket struct {
 
 func newAdmission() *admission {
 	a := &admission{
+		bodies: pace.NewTurnstile(bodiesPerRound),
 		seed:   maphash.MakeSeed(),
 		reads:  budget{kind: "reads", limit: readBudget, turnstile: pace.NewTurnstile(perRound)},
 		writes: budget{kind: "writes", limit: writeBudget, turnstile: pace.NewTurnstile(perRound)},
@@ -144,8 +147,9 @@ func (t *ticket) release() {
 func (b *budget) observe(took time.Duration) { b.latency.Add((int64(took) - b.latency.Load()) / 8) }
 
 // Admit returns the error with which Do would refuse a request of that size, or nil. It lets the server refuse a
-// write before its body is read.
-func (r *Router) Admit(op api.Op, table string, bytes int) error {
+// write before its body is read. Callers take turns, since a hundred bodies that are read at once would delay heartbeats.
+func (r *Router) Admit(ctx context.Context, op api.Op, table string, bytes int) error {
+	r.entering.bodies.Pass(ctx, maxDelay) // a refused body must be read too
 	t := r.entering.ticket(op, table, bytes)
 	err := t.check(r.o.Node)
 	if err != nil {

@@ -1,6 +1,7 @@
 package server_test
 
 import (
+	"context"
 	"fmt"
 	"net/http"
 	"testing"
@@ -10,7 +11,7 @@ import (
 )
 
 // admitWrite refuses the table "busy".
-func admitWrite(_ api.Op, table string, _ int) error {
+func admitWrite(_ context.Context, _ api.Op, table string, _ int) error {
 	if table == "busy" {
 		return &api.Error{Code: api.CodeTooMany, Message: "overloaded"}
 	}

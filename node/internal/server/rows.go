@@ -72,13 +72,13 @@ func (x *exchange) putRow() error {
 // parsing it.
 func (x *exchange) writeBody(req *api.Request, limit int, what string) ([]byte, error) {
 	if n := x.r.ContentLength; n >= bodyChunk && n <= int64(limit) {
-		if err := x.s.o.Admit(req.Op, req.Table, int(n)); err != nil {
+		if err := x.s.o.Admit(x.r.Context(), req.Op, req.Table, int(n)); err != nil {
 			return nil, err
 		}
 	}
 	body, err := x.body(limit, what)
 	if len(body) >= bodyChunk {
-		err = x.s.o.Admit(req.Op, req.Table, len(body))
+		err = x.s.o.Admit(x.r.Context(), req.Op, req.Table, len(body))
 	}
 	return body, err
 }

@@ -78,7 +78,7 @@ type Options struct {
 
 	Programs Programs
 	// Admit returns an *api.Error if the node is too busy for a write of that size.
-	Admit func(op api.Op, table string, bytes int) error
+	Admit func(ctx context.Context, op api.Op, table string, bytes int) error
 	// TableID resolves a table's name. Its errors are *api.Error.
 	TableID func(ctx context.Context, name string) (api.TableID, error)
 	// CheckTable compares the replicas of a table. Its errors are *api.Error.
@@ -134,7 +134,7 @@ func (s *Server) Configure(o Options) {
 		o.Observe = func(Event) {}
 	}
 	if o.Admit == nil {
-		o.Admit = func(api.Op, string, int) error { return nil }
+		o.Admit = func(context.Context, api.Op, string, int) error { return nil }
 	}
 	s.o = o
 	s.routes = newRoutes(allEndpoints(o))
