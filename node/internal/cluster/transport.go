@@ -65,7 +65,9 @@ func (c *Cluster) Beat(peer string, full bool) *wire.Heartbeat { //nolint:revive
 	hb := &wire.Heartbeat{
 		Pass: c.o.Host.Synced(), Full: full, Hears: c.Peers.detector.Up(), Age: c.o.Host.Idle(), DiskFull: c.Peers.fullDisks.own.Load(),
 		DedupFullMade: c.o.DedupFull(false), DedupFullKeyed: c.o.DedupFull(true), Quarantined: c.o.Quarantined(),
-		Backlog: c.o.DB.Load() >= store.LoadBusy && c.View().Level >= wire.BacklogLevel,
+	}
+	if c.View().Level >= wire.LoadLevel {
+		hb.Backlog, hb.Overloaded = c.o.DB.Load() >= store.LoadBusy, c.Peers.detector.Overloaded()
 	}
 	c.directory.FillHeartbeat(peer, hb, func(id api.TableID) uint64 {
 		l, _ := c.o.Tables.Local(id)

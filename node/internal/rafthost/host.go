@@ -33,6 +33,7 @@ type Host struct {
 	logBytes atomic.Int64 // bytes of all logs
 	awake    atomic.Int64
 	turned   atomic.Int64 // Clock at the end of the last loop iteration
+	rate     tickRate
 
 	mu struct {
 		sync.Mutex
@@ -82,14 +83,13 @@ func (h *Host) Run(ctx context.Context) (err error) {
 	defer t.Stop()
 	due := time.NewTimer(h.tick)
 	defer due.Stop()
-	var rate tickRate
 	for {
 		ticked := false
 		select {
 		case <-ctx.Done():
 			return nil
 		case at := <-t.C:
-			ticked = rate.due(time.Since(at), h.tick)
+			ticked = h.rate.due(time.Since(at), h.tick)
 		case <-due.C:
 		case <-h.wake:
 			h.gather()

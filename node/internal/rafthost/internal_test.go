@@ -94,4 +94,8 @@ func TestLateLoopTicksSlower(t *testing.T) {
 	if n := given(30, time.Millisecond); n != 30 {
 		t.Errorf("%d of 30 ticks 10 s after the overload", n)
 	}
+	rate.overloaded.Store(true)
+	if n := given(30, time.Millisecond); n != 10 {
+		t.Errorf("%d of 30 ticks while a peer is overloaded", n)
+	}
 }

@@ -8,8 +8,14 @@ import (
 
 const heartbeatFormat = 1
 
-// BacklogLevel is the feature level from which heartbeats have the field Backlog.
-const BacklogLevel = 2
+// LoadLevel is the feature level from which heartbeats have the fields Backlog and Overloaded.
+const LoadLevel = 2
+
+// Flags in a heartbeat's trailing byte, which is omitted if it is 0.
+const (
+	flagBacklog = 1 << iota
+	flagOverloaded
+)
 
 // Owned is a table that the sender of a heartbeat owns.
 type Owned struct {
@@ -39,9 +45,10 @@ type Heartbeat struct {
 	DedupFullMade, DedupFullKeyed bool
 	// Quarantined lists the tables whose replicas on the sender are quarantined.
 	Quarantined []api.TableID
-	// Backlog means that the sender's database is behind with flushes or compactions. It is a trailing field, which is
-	// omitted if false.
+	// Backlog means that the sender's database is behind with flushes or compactions.
 	Backlog bool
+	// Overloaded means that the sender's processors are saturated, so that its messages may be late.
+	Overloaded bool
 }
 
 // AppendHeartbeat appends h.
@@ -70,8 +77,15 @@ func AppendHeartbeat(dst []byte, h *Heartbeat) []byte {
 	for _, t := range h.Quarantined {
 		dst = AppendUvarint(dst, uint64(t))
 	}
+	var flags byte
 	if h.Backlog {
-		dst = append(dst, 1)
+		flags |= flagBacklog
+	}
+	if h.Overloaded {
+		flags |= flagOverloaded
+	}
+	if flags != 0 {
+		dst = append(dst, flags)
 	}
 	return dst
 }
@@ -114,7 +128,9 @@ func DecodeHeartbeat(b []byte) (*Heartbeat, error) {
 	for i := range h.Quarantined {
 		h.Quarantined[i] = api.TableID(r.Uvarint("fenced table"))
 	}
-	h.Backlog = len(r.Rest()) > 0 && r.Rest()[0] == 1
+	if rest := r.Rest(); len(rest) > 0 {
+		h.Backlog, h.Overloaded = rest[0]&flagBacklog != 0, rest[0]&flagOverloaded != 0
+	}
 	if r.Err() != nil {
 		return nil, r.Err()
 	}
