@@ -26,15 +26,17 @@ var errExpired = errors.New("the other side's certificate expired")
 type Inbound struct {
 	s       *session
 	silence time.Duration
+	part    []byte     // the last part, whose buffer is reused
 	writing sync.Mutex // serializes pings, Ready and the verdict
 }
 
-// Next returns the next part, which the caller owns. It times out after Options.SnapshotSilence.
+// Next returns the next part, which is valid until the next call. It times out after Options.SnapshotSilence.
 func (in *Inbound) Next() ([]byte, error) {
 	if err := in.s.conn.SetReadDeadline(time.Now().Add(in.silence)); err != nil {
 		return nil, err
 	}
-	kind, payload, err := wire.ReadFrame(in.s.br, wire.MaxFrame)
+	kind, payload, err := wire.ReadFrameInto(in.part, in.s.br, wire.MaxFrame)
+	in.part = payload
 	if errors.Is(err, io.EOF) {
 		return nil, errClosedByPeer
 	}

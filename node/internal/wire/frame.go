@@ -56,6 +56,11 @@ func FinishFrame(b []byte, kind FrameKind) []byte {
 // payload is a buffer of its own, never reused. The error is io.EOF only if the
 // stream ends before the frame begins.
 func ReadFrame(r io.Reader, limit int) (FrameKind, []byte, error) {
+	return ReadFrameInto(nil, r, limit)
+}
+
+// ReadFrameInto is ReadFrame with a buffer, which holds the payload if its capacity suffices.
+func ReadFrameInto(buf []byte, r io.Reader, limit int) (FrameKind, []byte, error) {
 	n, kind, err := readHeader(r)
 	if err != nil {
 		return 0, nil, err
@@ -63,7 +68,7 @@ func ReadFrame(r io.Reader, limit int) (FrameKind, []byte, error) {
 	if uint64(n) > uint64(limit) {
 		return 0, nil, fmt.Errorf("%w: a frame of %d bytes, the limit is %d", ErrMalformed, n, limit)
 	}
-	payload, err := readPayload(r, int(n))
+	payload, err := readPayload(buf, r, int(n))
 	return kind, payload, err
 }
 
@@ -89,8 +94,11 @@ func readHeader(r io.Reader) (n uint32, kind FrameKind, err error) {
 
 // readPayload reads n bytes. The buffer grows as data arrives, so that a length field alone cannot
 // cause a large allocation.
-func readPayload(r io.Reader, n int) ([]byte, error) {
-	payload := make([]byte, min(n, readStep))
+func readPayload(buf []byte, r io.Reader, n int) ([]byte, error) {
+	payload := buf[:min(n, cap(buf))]
+	if buf == nil || len(payload) < n {
+		payload = make([]byte, min(n, readStep))
+	}
 	for have := 0; ; {
 		k, err := io.ReadFull(r, payload[have:])
 		if have += k; err != nil {
