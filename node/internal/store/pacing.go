@@ -2,8 +2,10 @@ package store
 
 import (
 	"errors"
+	"os"
 	"strings"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -18,9 +20,10 @@ const (
 	flushRate      = 3 << 20  // above the rate of commits
 	forcedRate     = 24 << 20 // of a flush that Flush or Ingest has forced: a memtable takes under a second
 	compactionRate = 4 << 20
-	deletionRate   = 32 << 20
+	deletionRate   = 16 << 20
 
 	forcedFor    = 2 * time.Second        // duration of forcedRate
+	deletionStep = 512 << 10              // bytes that one truncation frees
 	ampleSpace   = 16 << 30               // free bytes below which deletions are not paced
 	pauseStep    = 8 * time.Millisecond   // interval at which a pause checks whether it must end
 	calmInterval = 500 * time.Millisecond // pacing needs this long between two samples: less than 2 MiB of commits a second
@@ -79,14 +82,29 @@ func (fs pacedFS) Remove(name string) error {
 		return fs.FS.Remove(name)
 	}
 	if fs.pacer.calm() && fs.hasAmpleSpace(name) {
-		if info, err := fs.Stat(name); err == nil {
-			fs.pacer.pause(info.Size(), deletionRate)
-		}
+		fs.shrink(name)
 	}
 	if fs.pacer.closing.Load() {
 		return nil
 	}
 	return fs.FS.Remove(name)
+}
+
+// shrink truncates a file in paced steps while the calm lasts. A disk that discards a whole sstable blocks for
+// milliseconds. A file with another hard link, such as an ingested one, must keep its content.
+func (fs pacedFS) shrink(name string) {
+	info, err := fs.Stat(name)
+	if err != nil {
+		return
+	}
+	if stat, onDisk := info.Sys().(*syscall.Stat_t); !onDisk || stat.Nlink != 1 {
+		return
+	}
+	for size := info.Size(); size > 0 && err == nil && fs.pacer.calm(); {
+		fs.pacer.pause(deletionStep, deletionRate)
+		size = (size - 1) / deletionStep * deletionStep
+		err = os.Truncate(name, size)
+	}
 }
 
 func (fs pacedFS) hasAmpleSpace(name string) bool {

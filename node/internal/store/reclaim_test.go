@@ -3,6 +3,8 @@ package store_test
 import (
 	"fmt"
 	"math/rand/v2"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -63,18 +65,37 @@ func sstableBytes(t *testing.T, disk vfs.FS) (bytes int64) {
 // TestReclaim: an idle database frees a deleted range, gradually unless space is short.
 func TestReclaim(t *testing.T) {
 	for free, gradual := range map[uint64]bool{1 << 30: false, 100 << 30: true} {
+		t.Chdir(t.TempDir())
 		synctest.Test(t, func(t *testing.T) {
-			disk := sizedFS{vfs.NewMem(), free}
+			disk := sizedFS{vfs.Default, free}
 			db := openReclaimed(t, disk, 0)
 			<-time.After(200 * time.Millisecond)
 			soon := sstableBytes(t, disk)
 			<-time.After(time.Second)
-			if later := sstableBytes(t, disk); (soon > 1<<20) != gradual || later > 1<<20 {
+			if later := sstableBytes(t, disk); (soon > 1<<20) != gradual || soon > 10<<20 || later > 1<<20 {
 				t.Errorf("%d bytes free: sstables have %d bytes, and later %d", free, soon, later)
 			}
 			check(t, db.Close())
 		})
 	}
+}
+
+// TestDeletionKeepsHardLinks: a copy that an operator has made with hard links stays whole.
+func TestDeletionKeepsHardLinks(t *testing.T) {
+	t.Chdir(t.TempDir())
+	synctest.Test(t, func(t *testing.T) {
+		db := openReclaimed(t, sizedFS{vfs.Default, 100 << 30}, 1<<20) // the deletion waits for the flush
+		names, err := filepath.Glob("db/*.sst")
+		check(t, err)
+		check(t, os.Link(names[0], "copy"))
+		<-time.After(time.Minute)
+		info, err := os.Stat("copy")
+		check(t, err)
+		if _, err = os.Stat(names[0]); err == nil || info.Size() == 0 {
+			t.Errorf("the copy has %d bytes; the original: %v", info.Size(), err)
+		}
+		check(t, db.Close())
+	})
 }
 
 // TestReclaimCrash: a crash before or after the flush keeps the neighbours of the range and later writes to it.
