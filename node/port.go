@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/internal/pace"
 	"tidal/node/internal/ready"
 	"tidal/node/internal/server"
 )
@@ -73,7 +74,8 @@ func (n *node) listen(ctx context.Context) error {
 	n.listener = newInheritableListener(bound)
 	var l net.Listener = n.listener
 	if n.keys != nil {
-		conf := pacedTLS(n.keys.ServerTLS()) //nolint:contextcheck // each handshake has its own
+		clients, peers := pace.NewTurnstile(handshakesPerRound), pace.NewTurnstile(handshakesPerRound)
+		conf := pacedTLS(n.keys.ServerTLS(), clients, peers) //nolint:contextcheck // each handshake has its own
 		l = &tlsListener{Listener: l, conf: conf, spare: n.server.Spare, handshake: func(c *tls.Conn) {
 			_ = c.HandshakeContext(ctx) // the server gets the same error, and closes the connection
 			n.server.HandshakeDone(c)

@@ -191,17 +191,24 @@ func (n *node) drainForRestart(stop, run context.Context, next restartTarget) bo
 	waits, ended := context.WithCancel(run)
 	defer ended()
 	defer context.AfterFunc(stop, ended)()
-	// Do the slow work while the port still accepts, so that no client waits for it.
-	flushed := n.flush()
-	n.server.DrainExisting()
-	n.await(waits, oldConnsTimeout, func(silence time.Duration) bool { return flushed() && n.server.Settled(silence) })
-	n.server.Draining()
-	n.await(waits, settleTimeout, n.server.Settled)
+	n.settleConnections(waits)
 	if stop.Err() != nil {
 		return n.stopInstead(ctx, port, nil)
 	}
 	n.shutPort(waits, port)
 	return true
+}
+
+// settleConnections does the slow work of a restart while the port still accepts, so that no client waits for it. It
+// gives up if the reconnecting clients queue up, because the queue must be empty within endTimeout.
+func (n *node) settleConnections(ctx context.Context) {
+	flushed := n.flush()
+	n.server.DrainExisting()
+	n.await(ctx, oldConnsTimeout, func(silence time.Duration) bool {
+		return flushed() && n.server.Settled(silence) || n.server.HandshakesQueue()
+	})
+	n.server.Draining()
+	n.await(ctx, settleTimeout, func(silence time.Duration) bool { return n.server.Settled(silence) || n.server.HandshakesQueue() })
 }
 
 // stopInstead turns a restart in place into a stop. It always returns true.

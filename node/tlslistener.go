@@ -7,11 +7,13 @@ import (
 	"net"
 	"os"
 	"runtime"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"tidal/node/internal/pace"
+	"tidal/node/internal/peer"
 	"tidal/node/internal/server"
 )
 
@@ -50,15 +52,28 @@ func (s *servedConn) Served() *x509.Certificate { return s.leaf.Load() }
 // of garbage, which accumulates once many connections have raised the heap target.
 const handshakesPerGC = 256
 
-// handshakeDelay is the longest wait of a handshake for its turn. It then proceeds anyway.
-const handshakeDelay = 5 * time.Second
+const (
+	handshakesPerRound = 2                // for each processor
+	handshakeDelay     = 30 * time.Second // longest wait of a handshake for its turn
+	handshakeTimeout   = 10 * time.Second // for the handshake after that
+)
+
+var errNoTurn = errors.New("too many handshakes are waiting")
 
 // pacedTLS makes handshakes take turns. A thousand clients that connect at once need a second of processor time, which
-// must not delay heartbeats. conf must have GetConfigForClient.
-func pacedTLS(conf *tls.Config) *tls.Config {
-	turnstile, next := pace.NewTurnstile(2), conf.GetConfigForClient
+// must not delay heartbeats. Peers have a queue of their own, because a restarted node can answer no client without
+// them. conf must have GetConfigForClient.
+func pacedTLS(conf *tls.Config, clients, peers pace.Turnstile) *tls.Config {
+	next := conf.GetConfigForClient
 	conf.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
-		turnstile.Pass(hello.Context(), handshakeDelay)
+		turnstile := clients
+		if slices.Contains(hello.SupportedProtos, peer.HelloMark) {
+			turnstile = peers
+		}
+		if !turnstile.Pass(hello.Context(), handshakeDelay) {
+			return nil, errNoTurn
+		}
+		_ = hello.Conn.SetDeadline(time.Now().Add(handshakeTimeout)) // net/http clears it after the handshake
 		return next(hello)
 	}
 	return conf

@@ -2,11 +2,15 @@ package node
 
 import (
 	"crypto/tls"
+	"errors"
 	"io"
 	"net"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"tidal/node/internal/pace"
+	"tidal/node/internal/peer"
 )
 
 // TestTLSListener: tlsListener completes a handshake before the connection is served.
@@ -58,6 +62,23 @@ func TestSpareTimeout(t *testing.T) {
 			secure, _ := conn.(*tls.Conn)
 			if _, err = io.ReadAll(secure.NetConn()); time.Since(begun) != c.want {
 				t.Errorf("%+v: %v after %v", c, err, time.Since(begun))
+			}
+		})
+	}
+}
+
+// TestPeerHandshakesOvertake: a peer gets its turn while the clients' queue does not move.
+func TestPeerHandshakesOvertake(t *testing.T) {
+	errTurn := errors.New("it had its turn")
+	for protocol, want := range map[string]error{peer.HelloMark: errTurn, "http/1.1": errNoTurn} {
+		synctest.Test(t, func(t *testing.T) {
+			here, there := net.Pipe()
+			conf := &tls.Config{GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) { return nil, errTurn }}
+			client := tls.Client(here, &tls.Config{ServerName: "a", NextProtos: []string{protocol}})
+			go func() { _ = client.HandshakeContext(t.Context()) }()
+			server := tls.Server(there, pacedTLS(conf, pace.NewTurnstile(0), pace.NewTurnstile(1)))
+			if err := server.HandshakeContext(t.Context()); !errors.Is(err, want) {
+				t.Errorf("%s: %v", protocol, err)
 			}
 		})
 	}

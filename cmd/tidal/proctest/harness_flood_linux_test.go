@@ -11,6 +11,7 @@ import (
 	"net/http"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -117,6 +118,9 @@ func (f *flood) send(n int) {
 	})
 	begun := time.Now()
 	status, text := f.exchange(k.method, "https://"+f.c.nodes[rand.IntN(len(f.c.nodes))].listen+"/v1/tables/"+f.table(n)+"/rows"+path, body)
+	if strings.HasSuffix(text, "http: idle connection timeout") {
+		return // the client's own timer closed the connection that it had just taken
+	}
 	r := floodResult{n, status, time.Since(begun)}
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -150,6 +150,10 @@ func (t *Transport) dialHandshake(ctx context.Context, conn net.Conn, to target,
 	return s, t.establish(s, &local)
 }
 
+// HelloMark is an ALPN protocol that peers offer and no node selects. It identifies a peer's handshake before the
+// certificates do, and proves nothing.
+const HelloMark = "tidal-peer"
+
 // clientTLS returns the configuration for dialling a node at a host name. The handshake stores the
 // presented client certificate in own.
 func (t *Transport) clientTLS(node, name string, own **x509.Certificate) *tls.Config {
@@ -157,7 +161,7 @@ func (t *Transport) clientTLS(node, name string, own **x509.Certificate) *tls.Co
 	if c.ServerName == "" {
 		c.ServerName = name
 	}
-	c.NextProtos = []string{"http/1.1"}
+	c.NextProtos = []string{"http/1.1", HelloMark}
 	c.DynamicRecordSizingDisabled = true // a partial frame is useless, so small records gain nothing
 	if choose := c.GetClientCertificate; choose != nil {
 		c.GetClientCertificate = func(r *tls.CertificateRequestInfo) (*tls.Certificate, error) {

@@ -131,6 +131,12 @@ func (s *Server) HandshakeDone(nc *tls.Conn) {
 	}
 }
 
+// HandshakesQueue reports whether connections arrive faster than their handshakes end.
+func (s *Server) HandshakesQueue() bool {
+	const many, late = 32, 500 * time.Millisecond
+	return len(s.connsWhere(func(entry *conn) bool { return entry.handshaking && time.Since(entry.accepted) >= late })) >= many
+}
+
 // Spare reports whether a connection has a client certificate and has not been used yet.
 func (s *Server) Spare(nc *tls.Conn) bool {
 	s.conns.mu.Lock()

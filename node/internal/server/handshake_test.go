@@ -80,3 +80,23 @@ func TestSpare(t *testing.T) {
 		}
 	})
 }
+
+// TestHandshakesQueue: neither a burst of handshakes nor a few slow ones are a queue.
+func TestHandshakesQueue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newRig(t)
+		p := g.listen(t, nil)
+		for _, want := range []bool{false, true} {
+			for range 20 {
+				here, there := net.Pipe()
+				t.Cleanup(func() { _ = here.Close() })
+				p.conns <- tls.Server(there, &tls.Config{})
+			}
+			synctest.Wait()
+			atOnce := g.HandshakesQueue()
+			if <-time.After(time.Second); atOnce || g.HandshakesQueue() != want {
+				t.Errorf("%d handshakes: a queue at once: %t, later: %t", g.Connections(), atOnce, g.HandshakesQueue())
+			}
+		}
+	})
+}
