@@ -338,7 +338,7 @@ func (h *Host) Add(ctx context.Context, o GroupOptions) error {
 
 // Remove deletes a replica permanently.
 func (h *Host) Remove(ctx context.Context, group uint64) error {
-	_, err := h.wait(ctx, ErrStopped, func(s *Stepper, done func(any, error)) { done(nil, s.Remove(group)) })
+	_, err := h.wait(ctx, ErrStopped, func(s *Stepper, done func(any, error)) { done(nil, s.Remove(group)) }) //nolint:contextcheck // a started removal must finish
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	delete(h.mu.abandon, group) // the loop answers any remaining waiters
