@@ -3,6 +3,7 @@ package store
 import (
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 )
@@ -17,7 +18,8 @@ type Batch struct {
 	pass uint64 // see SetPass; 0: it has no number
 	err  error
 
-	sideloaded []*sideFile
+	sideloaded    []*sideFile
+	firstSideload time.Time
 }
 
 // NewBatch returns an empty batch.

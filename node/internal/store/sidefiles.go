@@ -29,6 +29,7 @@ type sideFiles struct {
 	fs       vfs.FS
 	dir      string
 	minBytes int
+	timed    bool // sideloadTime applies
 	defect   Defect
 
 	mu struct {
@@ -50,7 +51,7 @@ type sideFile struct {
 
 // listSideFiles finds the files of earlier runs.
 func listSideFiles(disk vfs.FS, dir string, o Options) (*sideFiles, error) {
-	s := &sideFiles{fs: disk, dir: dir, minBytes: cmp.Or(o.SideloadBytes, sideloadBytes), defect: o.Defect}
+	s := &sideFiles{fs: disk, dir: dir, minBytes: cmp.Or(o.SideloadBytes, sideloadBytes), timed: o.Paced, defect: o.Defect}
 	s.mu.used = map[uint32]*sideFile{}
 	names, err := disk.List(dir)
 	for _, name := range names {

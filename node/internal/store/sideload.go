@@ -9,6 +9,7 @@ import (
 	"io"
 	"io/fs"
 	"slices"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
@@ -23,6 +24,9 @@ const (
 	sideloadBytes   = 256 << 10 // smallest payload that is worth a sync of its own
 	sideloadVersion = 1
 	referenceBytes  = 12
+	// sideloadTime bounds the time that a batch spends on files. Each takes several blocking calls, which are slow on an
+	// overloaded node; in the batch, all payloads share one sync.
+	sideloadTime = 100 * time.Millisecond
 )
 
 // reference locates a sideloaded payload. It ends the value of the payload's key.
@@ -52,10 +56,15 @@ func checksum(payload []byte) uint32 {
 
 // Sideload writes a payload durably to a file, and sets key to prefix followed by a reference to it. The key has at most
 // 255 bytes. Sideload returns false, and leaves the batch unchanged, if the payload is small, the database has
-// format 1, or no file can be opened.
+// format 1, the batch has used up sideloadTime, or no file can be opened.
 func (b *Batch) Sideload(key, prefix, payload []byte) bool {
 	d := b.db
 	if len(payload) < d.side.minBytes || d.Format() < sideloadFormat || b.err != nil {
+		return false
+	}
+	if len(b.sideloaded) == 0 {
+		b.firstSideload = time.Now()
+	} else if d.side.timed && time.Since(b.firstSideload) > sideloadTime {
 		return false
 	}
 	file := d.side.acquire(key, len(payload))

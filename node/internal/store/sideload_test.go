@@ -9,6 +9,8 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
@@ -170,5 +172,20 @@ func FuzzSideFile(f *testing.F) {
 		if err := readEntry(db, 1); !errors.Is(err, store.ErrDamaged) {
 			check(t, err)
 		}
+	})
+}
+
+func TestSlowBatchStopsSideloading(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		db, err := store.Open("db", store.Options{FS: vfs.NewMem(), SideloadBytes: 16, Paced: true})
+		check(t, err)
+		check(t, db.Upgrade(2))
+		b := db.NewBatch()
+		for i, want := range []bool{true, true, false} {
+			if <-time.After(60 * time.Millisecond); b.Sideload(store.EntryKey(7, uint64(i)), nil, payloadOf(1)) != want {
+				t.Errorf("entry %d: sideloaded: %t", i, !want)
+			}
+		}
+		check(t, errors.Join(b.Close(), db.Close()))
 	})
 }

@@ -40,7 +40,7 @@ type Options struct {
 	// Opening receives the progress of Open through the manifest and the logs; it may be nil.
 	Opening func(file string, offset int64)
 	// Paced spreads flushes, compactions and deletions over time while few writes arrive, and keeps compactions
-	// from delaying Open and Close. It needs WatchLoad.
+	// from delaying Open and Close. It also bounds the time of sideloading. It needs WatchLoad.
 	Paced bool
 	// SideloadBytes is the smallest payload that Batch.Sideload accepts; 0: 256 KiB.
 	SideloadBytes int
