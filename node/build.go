@@ -115,7 +115,7 @@ func (n *node) buildFront() {
 	self := n.identity.Incarnation
 	n.router = router.New(router.Options{
 		Node: self.Node, Directory: routes{n.cluster.Metadata, n.cluster.Peers}, Local: n.tables, Remote: remote{n.cluster.Peers},
-		NoPatience: n.o.Faults.NoPatience, Observe: n.observeRow,
+		NoPatience: n.o.Faults.NoPatience, Observe: n.observeRow, Brake: n.cluster.Peers.LoopStarves,
 	})
 	data := rows{gate: n.cluster.Gate, router: n.router, pace: n.pace}
 	orders := &nodes{self: self, phase: &n.phase, cluster: n.cluster, admin: n.admin, net: n.net, certs: n.certs, restart: n.orderRestart}

@@ -74,7 +74,7 @@ func (n *node) listen(ctx context.Context) error {
 	n.listener = newInheritableListener(bound)
 	var l net.Listener = n.listener
 	if n.keys != nil {
-		clients, peers := pace.NewTurnstile(handshakesPerRound), pace.NewTurnstile(handshakesPerRound)
+		clients, peers := pace.NewTurnstile(handshakesPerRound, n.brakeHandshakes), pace.NewTurnstile(handshakesPerRound, nil)
 		conf := pacedTLS(n.keys.ServerTLS(), clients, peers) //nolint:contextcheck // each handshake has its own
 		l = &tlsListener{Listener: l, conf: conf, spare: n.server.Spare, handshake: func(c *tls.Conn) {
 			_ = c.HandshakeContext(ctx) // the server gets the same error, and closes the connection
@@ -108,4 +108,10 @@ func (n *node) setBaseContext(run context.Context, web *http.Server) {
 	var clients context.Context
 	clients, n.cancelRequests = context.WithCancelCause(run)
 	web.BaseContext = func(net.Listener) context.Context { return clients }
+}
+
+// brakeHandshakes reports whether the clients' handshakes must wait for the raft loop. Earlier phases may have no loop,
+// and later ones must finish their connections.
+func (n *node) brakeHandshakes() bool {
+	return *n.phase.Load() == ready.Serving && n.cluster.Peers.LoopStarves()
 }

@@ -63,7 +63,7 @@ var errNoTurn = errors.New("too many handshakes are waiting")
 // pacedTLS makes handshakes take turns. A thousand clients that connect at once need a second of processor time, which
 // must not delay heartbeats. Peers have a queue of their own, because a restarted node can answer no client without
 // them. conf must have GetConfigForClient.
-func pacedTLS(conf *tls.Config, clients, peers pace.Turnstile) *tls.Config {
+func pacedTLS(conf *tls.Config, clients, peers *pace.Turnstile) *tls.Config {
 	next := conf.GetConfigForClient
 	conf.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 		turnstile := clients

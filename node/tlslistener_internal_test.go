@@ -76,7 +76,7 @@ func TestPeerHandshakesOvertake(t *testing.T) {
 			conf := &tls.Config{GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) { return nil, errTurn }}
 			client := tls.Client(here, &tls.Config{ServerName: "a", NextProtos: []string{protocol}})
 			go func() { _ = client.HandshakeContext(t.Context()) }()
-			server := tls.Server(there, pacedTLS(conf, pace.NewTurnstile(0), pace.NewTurnstile(1)))
+			server := tls.Server(there, pacedTLS(conf, pace.NewTurnstile(0, nil), pace.NewTurnstile(1, nil)))
 			if err := server.HandshakeContext(t.Context()); !errors.Is(err, want) {
 				t.Errorf("%s: %v", protocol, err)
 			}

@@ -481,7 +481,7 @@ func (t *Tables) write(ctx context.Context, r *replica, req *api.Request) (*api.
 func (t *Tables) refusal(r *replica, err error) error {
 	switch {
 	case errors.Is(err, rafthost.ErrUnknown):
-		return &api.Error{Code: api.CodeOutcomeUnknown, Message: "the owner lost the table before the outcome of the write was known"}
+		return &api.Error{Code: api.CodeOutcomeUnknown, Message: "the write was not committed in time, or the owner lost the table meanwhile: it may still be applied"}
 	case errors.Is(err, rafthost.ErrBusy):
 		return &api.Error{
 			Code: api.CodeTooMany, Message: "node " + t.o.Node + " has too many pending writes for table " + r.info.Name,

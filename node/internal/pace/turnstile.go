@@ -9,20 +9,29 @@ import (
 // Turnstile admits a fixed number of goroutines for each round of the Go scheduler's run queue. With idle processors
 // that takes no time. Under overload the excess waits here instead of in the run queue, where it would delay heartbeats
 // and every step of the work that is already admitted.
-type Turnstile chan struct{}
+type Turnstile struct {
+	slots chan struct{}
+	brake func() bool
+}
 
-// NewTurnstile returns a Turnstile that admits so many goroutines a round for each processor.
-func NewTurnstile(perProcessor int) Turnstile {
-	return make(Turnstile, perProcessor*runtime.GOMAXPROCS(0))
+const (
+	brakePoll = 10 * time.Millisecond
+	maxBraked = 200 * time.Millisecond // for each goroutine, so that the turnstile never stops
+)
+
+// NewTurnstile returns a Turnstile that admits so many goroutines a round for each processor. While brake returns true
+// it admits very few, which leaves the processors to more urgent work: Go has no priorities. brake may be nil.
+func NewTurnstile(perProcessor int, brake func() bool) *Turnstile {
+	return &Turnstile{slots: make(chan struct{}, perProcessor*runtime.GOMAXPROCS(0)), brake: brake}
 }
 
 // Pass waits for the caller's turn, in order of arrival. It returns false if the limit passes or ctx ends first.
-func (t Turnstile) Pass(ctx context.Context, limit time.Duration) bool {
+func (t *Turnstile) Pass(ctx context.Context, limit time.Duration) bool {
 	select {
-	case t <- struct{}{}:
+	case t.slots <- struct{}{}:
 	default:
 		select {
-		case t <- struct{}{}:
+		case t.slots <- struct{}{}:
 		case <-time.After(limit):
 			return false
 		case <-ctx.Done():
@@ -30,9 +39,12 @@ func (t Turnstile) Pass(ctx context.Context, limit time.Duration) bool {
 		}
 	}
 	runtime.Gosched() // to the end of the run queue
-	<-t
+	for braked := time.Duration(0); t.brake != nil && braked < maxBraked && t.brake(); braked += brakePoll {
+		time.Sleep(brakePoll)
+	}
+	<-t.slots
 	return true
 }
 
 // InUse reports whether a goroutine is passing.
-func (t Turnstile) InUse() bool { return len(t) > 0 }
+func (t *Turnstile) InUse() bool { return len(t.slots) > 0 }

@@ -16,7 +16,7 @@ import (
 func TestTurnstileKeepsTheRunQueueShort(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	const crowd = 4000
-	turnstile, start := pace.NewTurnstile(4), make(chan struct{})
+	turnstile, start := pace.NewTurnstile(4, nil), make(chan struct{})
 	var passed atomic.Int64
 	var g sync.WaitGroup
 	for range crowd {
@@ -37,12 +37,24 @@ func TestTurnstileKeepsTheRunQueueShort(t *testing.T) {
 
 func TestTurnstileGivesUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		closed, begun := pace.NewTurnstile(0), time.Now()
+		closed, begun := pace.NewTurnstile(0, nil), time.Now()
 		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
 		defer cancel()
 		for _, want := range []time.Duration{2 * time.Second, 3 * time.Second} {
 			if closed.Pass(ctx, 2*time.Second) || time.Since(begun) != want {
 				t.Errorf("it returned after %v, want false after %v", time.Since(begun), want)
+			}
+		}
+	})
+}
+
+func TestTurnstileBrake(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		begun := time.Now()
+		turnstile := pace.NewTurnstile(1, func() bool { return time.Since(begun) < 250*time.Millisecond })
+		for _, want := range []int64{200, 250, 250} {
+			if !turnstile.Pass(t.Context(), time.Second) || time.Since(begun).Milliseconds() != want {
+				t.Errorf("it returned after %v, want true after %d ms", time.Since(begun), want)
 			}
 		}
 	})

@@ -38,13 +38,13 @@ const (
 type admission struct {
 	seed                maphash.Seed
 	reads, writes, bulk budget
-	bodies              pace.Turnstile // for reading or parsing a large body
+	bodies              *pace.Turnstile // for reading or parsing a large body
 }
 
 // budget counts one kind of requests. Concurrent requests can exceed it slightly.
 type budget struct {
 	kind      string
-	turnstile pace.Turnstile // nil for large writes, which take their turns in Admit
+	turnstile *pace.Turnstile // nil for large writes, which take their turns in Admit
 	limit     int64
 	yieldsTo  []*budget // budgets whose congestion lowers the limit
 	used      atomic.Int64
@@ -60,12 +60,12 @@ type ticket struct {
 	held   bool
 }
 
-func newAdmission() *admission {
+func newAdmission(brake func() bool) *admission {
 	a := &admission{
-		bodies: pace.NewTurnstile(bodiesPerRound),
+		bodies: pace.NewTurnstile(bodiesPerRound, brake),
 		seed:   maphash.MakeSeed(),
-		reads:  budget{kind: "reads", limit: readBudget, turnstile: pace.NewTurnstile(perRound)},
-		writes: budget{kind: "writes", limit: writeBudget, turnstile: pace.NewTurnstile(perRound)},
+		reads:  budget{kind: "reads", limit: readBudget, turnstile: pace.NewTurnstile(perRound, brake)},
+		writes: budget{kind: "writes", limit: writeBudget, turnstile: pace.NewTurnstile(perRound, brake)},
 		bulk:   budget{kind: "large writes", limit: bulkBudget},
 	}
 	a.bulk.yieldsTo = []*budget{&a.reads, &a.writes}

@@ -62,7 +62,7 @@ type Event struct {
 	Attempts int           // number of executions and forwards
 }
 
-// Options configure a Router. Zero values of Patience, Look and MaxWaiting mean the defaults; Observe
+// Options configure a Router. Zero values of Patience, Look and MaxWaiting mean the defaults; Brake and Observe
 // may be nil.
 type Options struct {
 	Node       string // own id
@@ -73,6 +73,7 @@ type Options struct {
 	Look       time.Duration // retry interval; default 250 ms
 	MaxWaiting int64         // bytes of waiting requests; default 64 MiB
 	NoPatience bool          // a fault for tests: the first routing error is final
+	Brake      func() bool   // reports that a crowd of requests must leave the processors to other work
 	Observe    func(Event)   // called once for each request that entered here
 }
 
@@ -100,7 +101,7 @@ func New(o Options) *Router {
 	if o.Observe == nil {
 		o.Observe = func(Event) {}
 	}
-	return &Router{o: o, entering: newAdmission(), forwarded: newAdmission()}
+	return &Router{o: o, entering: newAdmission(o.Brake), forwarded: newAdmission(o.Brake)}
 }
 
 // Waiting returns the bytes of the requests that wait for an owner now.
