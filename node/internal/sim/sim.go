@@ -223,7 +223,7 @@ func (w *world) groupConverged(group uint64) bool {
 		if p.Owns {
 			leaders++
 		}
-		if p.Applied != p.Last || last > 0 && p.Last != last || !r.matches(&p) {
+		if p.Last == 0 || p.Applied != p.Last || last > 0 && p.Last != last || !r.matches(&p) {
 			return false
 		}
 		last = p.Last
