@@ -69,7 +69,7 @@ func (d *DB) CreateFile(path string) (*File, error) {
 	if err != nil {
 		return nil, fmt.Errorf("create %s: %w", path, err)
 	}
-	f = &syncedFile{File: f}
+	f = &syncedFile{File: f, uncached: true}
 	o := sstable.WriterOptions{
 		TableFormat: pebbleFormat.MaxTableFormat(), FilterPolicy: bloom.FilterPolicy(filterBits), FilterType: sstable.TableFilter,
 	}

@@ -14,6 +14,7 @@ const writeBackBytes = 256 << 10
 type syncedFile struct {
 	vfs.File
 
+	uncached bool // synced data leaves the page cache, where it would displace the rows that clients read
 	unsynced int
 	next     time.Time // earliest next sync; a slow disk spends at most half of the time on them
 }
@@ -25,7 +26,9 @@ func (f *syncedFile) Write(p []byte) (int, error) {
 	if f.unsynced += n; err != nil || f.unsynced < writeBackBytes || begun.Before(f.next) {
 		return n, err
 	}
-	err = f.SyncData()
+	if err = f.SyncData(); f.uncached {
+		evict(f.File)
+	}
 	f.unsynced, f.next = 0, begun.Add(2*time.Since(begun))
 	return n, err
 }
