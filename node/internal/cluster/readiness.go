@@ -99,8 +99,8 @@ func (rp *Replicas) behind() []api.TableID {
 // Ready fills in the cluster's part of the readiness input.
 func (rp *Replicas) Ready(in *ready.Input) {
 	v := rp.View()
-	in.Formed, in.Members = rp.Formed(), len(v.Members)
-	in.Heard = 1 + len(rp.peers.contacts())
+	in.Formed = rp.Formed()
+	in.Heard, in.Members = countHeard(v.Members, append(rp.peers.contacts(), rp.o.Node))
 	in.Leased = rp.lease.Held()
 	in.Draining = rp.drain.claims.Requested(time.Now())
 	rp.metadata.fillReady(in)
@@ -123,6 +123,20 @@ func (rp *Replicas) Ready(in *ready.Input) {
 		r.Snapshot, r.Receives = rp.o.Receiving(uint64(l.ID))
 		in.Tables = append(in.Tables, r)
 	}
+}
+
+// countHeard returns how many members are among the contacts, and how many should be. Retired members shut down
+// before they are forgotten, so they do not count.
+func countHeard(members []wire.Member, contacts []string) (heard, expected int) {
+	for _, m := range members {
+		if m.Retired {
+			continue
+		}
+		if expected++; slices.Contains(contacts, m.Node) {
+			heard++
+		}
+	}
+	return heard, expected
 }
 
 // mayLead reports whether any of the nodes holds a voter of a table.

@@ -29,7 +29,7 @@ type Input struct {
 	Formed      bool          // the node belongs to a cluster
 	Leased      bool          // the lease is granted and not known to have ended
 	Draining    bool          // drained by an operator; a stop shows in Phase
-	Members     int           // number of members
+	Members     int           // number of members that are not retired
 	Heard       int           // members heard recently, including this node
 	Full        string        // description of the free space if the disk is full; else ""
 	Quarantined []string      // tables whose local replicas are quarantined
