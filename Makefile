@@ -96,8 +96,10 @@ demo: build
 # The tests of real processes have a run of their own, since they measure time: the other
 # packages must not take the processor from them, nor the race detector. Those that run side by
 # side wait most of the time. The simulator has one goroutine: the race detector would only slow it.
+# The race detector needs -cpu 1. Go 1.26 runs all timers of a synctest bubble in one race context,
+# and the detector crashes when two threads run timers at once.
 test:
-	@race=; if .ci/has-cc "$$($(GO) env CC)"; then race=-race; \
+	@race=; if .ci/has-cc "$$($(GO) env CC)"; then race='-race -cpu 1'; \
 	else echo 'no C compiler works here: testing without the race detector'; fi; \
 	$(TESTED) $$race -timeout 10m $$($(GO) list -f '{{if not (eq .ImportPath "$(PROCTEST)" "$(SIM)")}}{{.ImportPath}}{{end}}' ./...)
 	CGO_ENABLED=0 GOGC=800 $(TESTED) -timeout 10m $(SIM)
