@@ -111,6 +111,7 @@ func TestJoinAndMove(t *testing.T) {
 		d.kill()
 		d.start()
 		b.leased("d")
+		b.within(5*time.Second, "d is ready again", func() bool { return len(d.run.reasons()) == 0 })
 
 		before, _ := b.at("a").holdsReplica("t0")
 		_, err := b.at("c").admin.MoveReplica(b.Context(), "t0", "a", "d")
