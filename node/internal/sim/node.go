@@ -102,7 +102,6 @@ const sideloadBytes = 64
 func (n *node) open() (err error) {
 	n.db, err = store.Open("db", store.Options{
 		FS:            n.disk,
-		CacheBytes:    1 << 20,
 		SideloadBytes: sideloadBytes,
 		Defect:        n.w.o.Store,
 		Fatal:         func(err error) { panic(err) }, //nolint:forbidigo // no disk fails here: the simulator is wrong
