@@ -31,7 +31,7 @@ type Options struct {
 	FS    vfs.FS       // nil: the real disk
 	Log   *slog.Logger // nil: nothing is logged
 	Fatal func(error)  // called once when the disk can no longer be trusted, mostly with a *DiskError; nil: ignored
-	// CacheBytes bounds the cache of table blocks; 0: 64 MiB.
+	// CacheBytes bounds the cache of table blocks; 0: 64 MiB. Pebble subtracts the memtables from it.
 	CacheBytes int64
 	ReadOnly   bool // open an existing database without writing
 	// NoSpace, if set, is called to free space when a write finds the disk full. All writes wait for it, and the failed

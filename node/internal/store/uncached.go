@@ -1,0 +1,63 @@
+package store
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+)
+
+// uncachedChunk is the size and alignment of an uncached read. The kernel drops each page that such a read brings in, so
+// reads of single blocks would fetch pages twice.
+const uncachedChunk = 256 << 10
+
+// Open implements vfs.FS. Pebble opens an sstable a second time for a compaction or a long scan, such as a snapshot's.
+// While the database is calm, these reads add nothing to the page cache, where they would displace the rows that clients
+// read. Under load, the kernel's readahead is worth more.
+func (fs pacedFS) Open(name string, o ...vfs.OpenOption) (vfs.File, error) {
+	f, err := fs.FS.Open(name, o...)
+	if err != nil || !strings.HasSuffix(name, ".sst") || !slices.Contains(o, vfs.SequentialReadsOption) || !fs.pacer.calm() {
+		return f, err
+	}
+	vfs.RandomReadsOption.Apply(f) // no readahead beyond the chunk
+	return &uncachedFile{File: f, pacer: fs.pacer, chunk: make([]byte, 0, uncachedChunk)}, nil
+}
+
+// uncachedFile reads a file in chunks. It is not safe for concurrent use, like the read handle that owns it.
+type uncachedFile struct {
+	vfs.File
+
+	pacer *pacer
+	chunk []byte // nil once the file has fallen back to ordinary reads
+	start int64  // offset of chunk
+}
+
+// ReadAt implements vfs.File.
+func (f *uncachedFile) ReadAt(p []byte, offset int64) (n int, err error) {
+	for n < len(p) {
+		at := offset + int64(n)
+		if !f.load(at) {
+			rest, err := f.File.ReadAt(p[n:], at)
+			return n + rest, err
+		}
+		n += copy(p[n:], f.chunk[at-f.start:])
+	}
+	return n, nil
+}
+
+// load reads the chunk that holds an offset. After any failure the file uses ordinary reads, which report disk errors.
+func (f *uncachedFile) load(offset int64) bool {
+	holds := func() bool { return offset >= f.start && offset < f.start+int64(len(f.chunk)) }
+	if f.chunk == nil || holds() {
+		return f.chunk != nil
+	}
+	if f.pacer.calm() {
+		f.start = offset - offset%uncachedChunk
+		f.chunk = f.chunk[:readUncached(f.File, f.chunk[:uncachedChunk], f.start)]
+	}
+	if !holds() {
+		f.chunk = nil
+		vfs.SequentialReadsOption.Apply(f.File)
+	}
+	return f.chunk != nil
+}
