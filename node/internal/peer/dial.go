@@ -50,11 +50,13 @@ func parseAddress(address string) (target, error) {
 // dial connects to a peer at an address or its override, and performs the handshake. ctx covers
 // only the dial and the handshake.
 func (t *Transport) dial(ctx context.Context, address, node string, kind wire.ConnKind) (*session, error) {
-	if to, err := parseAddress(address); err == nil && t.checkFenced() == nil {
-		if host := t.overrideOf(to.host); host != "" {
-			if s, wrong := t.connect(ctx, to.at(host), node, kind); wrong == nil {
-				return s, nil
-			}
+	to, err := parseAddress(address)
+	if host := t.overrideOf(to.host); host != "" && err == nil && t.checkFenced() == nil {
+		if s, wrong := t.connect(ctx, to.at(host), node, kind); wrong == nil {
+			return s, nil
+		}
+		// An aborted attempt proves nothing, and no search would restore the override while the other link is connected.
+		if ctx.Err() == nil && !t.connected(node) {
 			t.dropOverride(to.host)
 		}
 	}

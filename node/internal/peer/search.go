@@ -164,12 +164,12 @@ func (t *Transport) redirect(ctx context.Context, node string, c *candidate) {
 	if ls == nil || t.connected(node) {
 		return
 	}
+	t.o.Log.InfoContext(ctx, "peer found at another address", "peer", node, "address", c.address, "host", c.host)
 	if to, err := parseAddress(c.address); err == nil && c.host != "" {
 		t.mu.Lock()
 		t.mu.overrides[to.host] = override{node, c.host}
 		t.mu.Unlock()
 	}
-	t.o.Log.InfoContext(ctx, "peer found at another address", "peer", node, "address", c.address, "host", c.host)
 	ls.raft.move(c.address)
 	ls.call.move(c.address)
 }

@@ -1,10 +1,12 @@
 package peer_test
 
 import (
+	"bytes"
 	"context"
 	"net"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"testing/synctest"
@@ -105,22 +107,32 @@ func TestNewAddressEndsAnAttempt(t *testing.T) {
 // peer is dialled at its source IP address, under its host name.
 func TestNameWithAnOldAnswer(t *testing.T) {
 	var mu sync.Mutex
-	names := map[string]string{} // host:port to dial; "": refused
+	names := map[string]string{} // host:port to dial
 	answer := func(name, address string) {
 		mu.Lock()
 		defer mu.Unlock()
 		names[name] = address
 	}
+	failOnce := "" // address
+	var marked atomic.Pointer[markedConn]
 	dial := func(ctx context.Context, network, address string) (net.Conn, error) {
 		mu.Lock()
 		if to, known := names[address]; known {
 			address = to
 		}
-		mu.Unlock()
-		if address == "" {
-			return nil, &net.OpError{Op: "dial", Net: network, Err: syscall.ECONNREFUSED}
+		fails := address == failOnce
+		if fails {
+			failOnce = ""
 		}
-		return (&net.Dialer{}).DialContext(ctx, network, address)
+		mu.Unlock()
+		if fails {
+			return nil, &net.OpError{Op: "dial", Net: network, Err: syscall.ECONNRESET}
+		}
+		conn, err := (&net.Dialer{}).DialContext(ctx, network, address)
+		if err != nil {
+			return nil, err
+		}
+		return &markedConn{conn, &marked}, nil
 	}
 	start := func(id string) *node {
 		l, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", "127.0.0.1:0")
@@ -146,6 +158,35 @@ func TestNameWithAnOldAnswer(t *testing.T) {
 	if !strings.Contains(a.log.String(), "peer found at another address") {
 		t.Errorf("the log does not say so:\n%s", a.log)
 	}
+
+	// No search runs while one of the two links is connected, so a failed dial of the other must keep the IP address.
+	eventually(t, "a calls b", func() bool {
+		_, err := a.Call(t.Context(), "b", wire.MethodStatus, nil)
+		return err == nil
+	})
+	eventually(t, "a raft frame", func() bool { return a.SendRaft("b", []byte(connMark)) && marked.Load() != nil })
+	mu.Lock()
+	failOnce = b.address
+	mu.Unlock()
+	broken := marked.Load()
+	_ = broken.Close()
+	eventually(t, "a new raft connection", func() bool { return a.SendRaft("b", []byte(connMark)) && marked.Load() != broken })
+}
+
+const connMark = "marks a connection"
+
+// markedConn stores itself in marked when it sends connMark.
+type markedConn struct {
+	net.Conn
+
+	marked *atomic.Pointer[markedConn]
+}
+
+func (c *markedConn) Write(p []byte) (int, error) {
+	if bytes.Contains(p, []byte(connMark)) {
+		c.marked.Store(c)
+	}
+	return c.Conn.Write(p)
 }
 
 func eventually(t *testing.T, what string, f func() bool) {
