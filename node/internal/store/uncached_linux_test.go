@@ -2,6 +2,7 @@ package store_test
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"os"
@@ -9,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 	"golang.org/x/sys/unix"
 
 	"tidal/node/internal/store"
@@ -17,7 +19,7 @@ import (
 const scannedRows, scannedRow = 1000, 6001 // blocks cross the chunks' borders
 
 // openScanned returns a paced database with flushed rows, and a function that scans and verifies them.
-func openScanned(t *testing.T, disk vfs.FS, dir string) (scan func()) {
+func openScanned(t *testing.T, disk vfs.FS, dir string) (scan func() error) {
 	t.Helper()
 	db, err := store.Open(dir, store.Options{FS: disk, Paced: true, CacheBytes: 1 << 20})
 	check(t, err)
@@ -30,20 +32,34 @@ func openScanned(t *testing.T, disk vfs.FS, dir string) (scan func()) {
 	}
 	check(t, b.Commit(false))
 	timeFlush(t, db)
-	return func() {
+	return func() error {
 		var read []byte
-		check(t, db.Scan([]byte("k"), []byte("l"), func(_, value []byte) error {
+		err := db.Scan([]byte("k"), []byte("l"), func(_, value []byte) error {
 			read = append(read, value...)
 			return nil
-		}))
-		if !bytes.Equal(read, values) {
+		})
+		if err == nil && !bytes.Equal(read, values) {
 			t.Errorf("the scan read %d bytes that differ from the %d written", len(read), len(values))
 		}
+		return err
 	}
 }
 
 // TestScanWithoutUncachedReads uses a file system that has no file descriptors.
-func TestScanWithoutUncachedReads(t *testing.T) { openScanned(t, vfs.NewMem(), "db")() }
+func TestScanWithoutUncachedReads(t *testing.T) { check(t, openScanned(t, vfs.NewMem(), "db")()) }
+
+// TestScanReportsFailedRead fails a read in the middle of the file, where pebble has switched to sequential reads.
+func TestScanReportsFailedRead(t *testing.T) {
+	disk := errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(func(op errorfs.Op) error {
+		if op.Kind == errorfs.OpFileReadAt && op.Offset > 3<<20 && op.Offset < 4<<20 {
+			return unix.EIO
+		}
+		return nil
+	}))
+	if err := openScanned(t, disk, "db")(); !errors.Is(err, unix.EIO) {
+		t.Errorf("the scan returned %v, want the disk's error", err)
+	}
+}
 
 func TestScanLeavesThePageCacheAlone(t *testing.T) {
 	dir := t.TempDir()
@@ -60,7 +76,7 @@ func TestScanLeavesThePageCacheAlone(t *testing.T) {
 		t.Skipf("needs RWF_DONTCACHE: %v", err)
 	}
 	check(t, unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED))
-	scan()
+	check(t, scan())
 	var stat unix.Cachestat_t
 	if err := unix.Cachestat(uint(f.Fd()), &unix.CachestatRange{}, &stat, 0); err != nil {
 		t.Skipf("needs cachestat: %v", err)
