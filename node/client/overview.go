@@ -33,7 +33,7 @@ func (c *Client) Overview(ctx context.Context, q api.TableQuery) (*api.Overview,
 
 // Look returns an overview of the cluster. It requests the status from the endpoints, and from the members named in
 // responses, 200 ms apart, until a node in contact with a quorum and the metadata leader responds. Failing that, it
-// uses the best response. It then fetches each member's local status. The query's limit may exceed api.MaxWindow.
+// uses the best response. Refusals of the responding nodes are kept. It then fetches each member's local status. The query's limit may exceed api.MaxWindow.
 func Look(ctx context.Context, src Source, q api.TableQuery) (*api.Overview, error) {
 	s, at, err := bestStatus(ctx, src, q)
 	if err != nil {
@@ -95,40 +95,46 @@ func bestStatus(ctx context.Context, src Source, q api.TableQuery) (*api.Status,
 	}
 	first := q
 	first.Limit = min(q.Limit, api.MaxWindow)
-	a, err := leaderStatus(ctx, src, first)
+	a, refusals, err := firstStatus(ctx, src, first)
 	if err != nil {
 		return nil, time.Time{}, err
+	}
+	a = leaderStatus(ctx, src, first, a)
+	for _, r := range refusals { // a node lists only the refusals that it takes part in
+		same := func(x api.Refusal) bool { return x.Incarnation == r.Incarnation && x.By == r.By }
+		if !slices.ContainsFunc(a.status.Refusals, same) {
+			a.status.Refusals = append(a.status.Refusals, r)
+		}
 	}
 	return &a.status, a.at, moreTables(ctx, src, a, q)
 }
 
-func leaderStatus(ctx context.Context, src Source, q api.TableQuery) (*statusAnswer, error) {
-	best, err := firstStatus(ctx, src, q)
-	if err != nil {
-		return nil, err
-	}
+// leaderStatus returns the status of the metadata leader that best names, or best if that is not available.
+func leaderStatus(ctx context.Context, src Source, q api.TableQuery, best *statusAnswer) *statusAnswer {
 	if knowledge(&best.status) == knowsLeader {
 		for i := range best.status.Members {
 			if m := &best.status.Members[i]; m.Node == best.status.MetaLeader {
 				call, end := context.WithTimeout(ctx, localLimit)
 				defer end()
 				if s, err := src.Window(call, addressOf(m), q); err == nil && knowledge(&s) == knowsAll && s.ClusterID == best.status.ClusterID {
-					return &statusAnswer{from: addressOf(m), status: s, at: time.Now()}, nil
+					return &statusAnswer{from: addressOf(m), status: s, at: time.Now()}
 				}
 			}
 		}
 	}
-	return best, nil
+	return best
 }
 
 // firstStatus returns the first response from a node in contact with the metadata leader, or else the best response.
-func firstStatus(ctx context.Context, src Source, q api.TableQuery) (*statusAnswer, error) {
+// It also returns the refusals of the nodes that responded.
+func firstStatus(ctx context.Context, src Source, q api.TableQuery) (*statusAnswer, []api.Refusal, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*statusLimit)
 	defer cancel()
 	var (
 		queue        = slices.Clone(src.Endpoints())
 		answers      = make(chan statusAnswer)
 		best         *statusAnswer
+		refusals     []api.Refusal
 		failed       []error
 		asked, ended int
 		enough       <-chan time.Time
@@ -150,22 +156,23 @@ func firstStatus(ctx context.Context, src Source, q api.TableQuery) (*statusAnsw
 				failed = append(failed, a.err)
 				continue
 			}
+			refusals = append(refusals, ownRefusals(&a.status)...)
 			if best == nil {
 				enough = time.After(betterLimit)
 			}
 			if best = better(best, &a); knowledge(&best.status) >= knowsLeader {
-				return best, nil
+				return best, refusals, nil
 			}
 			queue = withMembers(queue, &best.status)
 		case <-enough:
-			return best, nil
+			return best, refusals, nil
 		case <-ctx.Done():
 		}
 	}
 	if best == nil {
-		return nil, noStatus(ctx, failed)
+		return nil, nil, noStatus(ctx, failed)
 	}
-	return best, nil
+	return best, refusals, nil
 }
 
 // better returns the response of the better-informed node. It ignores a node of another cluster that has taken over a
@@ -217,10 +224,14 @@ const (
 	knowsAll           // the node leads the metadata
 )
 
+// ownRefusals returns the refusals of the node that gave the status.
+func ownRefusals(s *api.Status) []api.Refusal {
+	return slices.DeleteFunc(slices.Clone(s.Refusals), func(r api.Refusal) bool { return r.Node != s.Node })
+}
+
 func knowledge(s *api.Status) int {
-	refused := slices.ContainsFunc(s.Refusals, func(r api.Refusal) bool { return r.Node == s.Node })
 	switch {
-	case s.Waiting != "" || len(s.Members) == 0 || refused:
+	case s.Waiting != "" || len(s.Members) == 0 || len(ownRefusals(s)) > 0:
 		return knowsLittle
 	case !s.HearsQuorum():
 		return knowsSome

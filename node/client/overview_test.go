@@ -3,6 +3,7 @@ package client_test
 import (
 	"context"
 	"errors"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -16,9 +17,10 @@ import (
 type fakeCluster struct {
 	endpoints []string
 	leader    string
-	dead      string // ids of nodes whose process is gone
-	frozen    string // ids of nodes that never respond
-	apart     string // ids of partitioned nodes
+	dead      string      // ids of nodes whose process is gone
+	frozen    string      // ids of nodes that never respond
+	apart     string      // ids of partitioned nodes
+	refusal   api.Refusal // listed by its two nodes
 	tables    int
 	slow      time.Duration // added to the time of a status
 }
@@ -51,6 +53,9 @@ func (t *fakeCluster) Window(ctx context.Context, endpoint string, q api.TableQu
 		return api.Status{}, ctx.Err()
 	}
 	s := api.Status{Cluster: "prod", ClusterID: api.ClusterID{1}, Node: endpoint, MetaLeader: t.leader, Window: &api.Window{Matched: t.tables}}
+	if endpoint == t.refusal.Node || endpoint == t.refusal.By {
+		s.Refusals = []api.Refusal{t.refusal}
+	}
 	gone := t.dead + t.frozen + t.apart
 	if strings.Contains(t.apart, endpoint) {
 		s.MetaLeader, gone = "", "abcde"
@@ -124,6 +129,22 @@ func TestLook(t *testing.T) {
 					t.Errorf("it took %v, want at most %v", took, c.within)
 				}
 			})
+		})
+	}
+}
+
+// TestLookAtRefusedNode: the overview lists the endpoint's refusal once, whichever member refuses it.
+func TestLookAtRefusedNode(t *testing.T) {
+	for _, by := range []string{"a", "b", "c"} {
+		synctest.Test(t, func(t *testing.T) {
+			refusal := api.Refusal{Node: "e", Incarnation: incarnation("e"), By: by, Reason: "it is a copy"}
+			o, err := client.Look(t.Context(), &fakeCluster{endpoints: []string{"e"}, leader: "b", refusal: refusal}, api.TableQuery{})
+			if err != nil {
+				t.Fatal(err)
+			}
+			if o.Status.Node != "b" || !slices.Equal(o.Status.Refusals, []api.Refusal{refusal}) || !api.Degraded(o.Findings()) {
+				t.Errorf("refused by %s: the status of %s lists %+v", by, o.Status.Node, o.Status.Refusals)
+			}
 		})
 	}
 }
