@@ -158,25 +158,29 @@ func TestInPlaceSlowClient(t *testing.T) {
 	}
 	defer func() { _ = slow.Close() }()
 	_, err = io.WriteString(slow, "PUT /v1/tables/t0/rows/slow HTTP/1.1\r\nHost: a\r\nContent-Length: 1048576\r\n\r\n")
-	go drip(slow, "v", time.Minute, err) // until it is cut
+	cut := make(chan time.Time, 1)
+	go func() {
+		drip(slow, "v", time.Minute, err)
+		cut <- time.Now()
+	}()
 	if a := c.must(t, 0, http.MethodPost, "/v1/node/restart", "", nil); a.status != http.StatusAccepted {
 		t.Fatalf("restart in place: %s", a)
 	}
-	longest, now := time.Duration(0), was
-	for i, began := 0, time.Now(); now == was; i++ {
+	var asked time.Time // of the request that waited for the restart
+	for i, now, began := 0, was, time.Now(); now == was; i++ {
 		if time.Since(began) > 40*time.Second {
 			t.Fatalf("still %s", was)
 		}
-		asked := time.Now()
-		a := c.must(t, 0, http.MethodPut, fmt.Sprintf("/v1/tables/t0/rows/n%d", i), "v", nil)
-		now = c.local(t, 0).Incarnation
-		if longest = max(longest, time.Since(asked)); a.status/100 != 2 {
+		asked = time.Now()
+		if a := c.must(t, 0, http.MethodPut, fmt.Sprintf("/v1/tables/t0/rows/n%d", i), "v", nil); a.status/100 != 2 {
 			t.Errorf("after %v: %s", time.Since(began), a)
 		}
+		now = c.local(t, 0).Incarnation
 	}
-	t.Logf("the longest wait was %v", longest)
-	if longest > api.Patience {
-		t.Errorf("a newcomer waited %v", longest)
+	// The wait after the cut depends on the disk, so it does not count.
+	held := (<-cut).Sub(asked)
+	if t.Logf("the slow client held a newcomer up for %v", held); held > api.Patience {
+		t.Errorf("want at most %v", api.Patience)
 	}
 	if !n.running() || n.cmd.Process.Pid != pid {
 		t.Error("the process is another one, or none")
