@@ -4,8 +4,10 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -21,7 +23,7 @@ type lies struct {
 	resend  int  // applied twice, and answered by the second try
 	garble  int  // stored with another value
 	hide    int  // missing from n2's local replica
-	invent  int  // rows that no client sent
+	invent  bool // each write also stores its writer's next row
 	refuse  int  // answered 503
 	apply   bool // refused writes are stored anyway
 	hang    int  // applied, then the connection breaks
@@ -42,11 +44,11 @@ type fake struct {
 }
 
 type fakeRow struct {
-	value string
-	etag  string
-	since time.Time
-	n     int // the row's sequence number
-	hung  bool
+	value   string
+	version api.Version
+	since   time.Time
+	n       int // the row's sequence number
+	hung    bool
 }
 
 // targets starts the fake's three servers.
@@ -74,7 +76,7 @@ func (f *fake) serve(node int, w http.ResponseWriter, r *http.Request) {
 	case r.Method == http.MethodPut:
 		f.put(w, r)
 	default:
-		f.get(node, w, r)
+		f.scan(node, w, r)
 	}
 }
 
@@ -100,7 +102,7 @@ func (f *fake) put(w http.ResponseWriter, r *http.Request) {
 	}
 	f.mu.index++
 	n := f.mu.index
-	row := fakeRow{value: string(body), etag: fmt.Sprintf(`"2-%x"`, n), since: time.Now().Add(f.lag), n: n}
+	row := fakeRow{value: string(body), version: api.Version{Table: 2, Index: uint64(n)}, since: time.Now().Add(f.lag), n: n}
 	if every(n, f.garble) {
 		row.value = "x" + row.value[1:]
 	}
@@ -120,33 +122,46 @@ func (f *fake) put(w http.ResponseWriter, r *http.Request) {
 		problem(w, api.Code("precondition-failed"), "the row is there")
 		return
 	}
-	w.Header().Set("ETag", row.etag)
+	w.Header().Set("ETag", api.ETag(row.version))
 	w.WriteHeader(http.StatusNoContent)
 	if every(n, f.double) {
-		row.etag += "again"
+		row.version.Index++
 	}
 	if !every(n, f.lose) {
 		f.mu.rows[r.URL.Path] = row
 	}
+	if f.invent {
+		table, key, _ := strings.Cut(strings.TrimPrefix(r.URL.Path, "/v1/tables/"), "/rows/")
+		var by writer
+		var seq int
+		if _, err := fmt.Sscanf(key, "w%d-%d", &by.id, &seq); err == nil {
+			key = by.key(seq + 1)
+			f.mu.rows["/v1/tables/"+table+"/rows/"+key] = fakeRow{value: string(rowValue(table, key))}
+		}
+	}
 }
 
-func (f *fake) get(node int, w http.ResponseWriter, r *http.Request) {
+// scan answers with short pages, so that the checker must follow them.
+func (f *fake) scan(node int, w http.ResponseWriter, r *http.Request) {
+	const pageRows = 50
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	local := r.URL.Query().Get("consistency") == "local"
-	row, found := f.mu.rows[r.URL.Path]
-	if !found && f.invent > 0 {
-		f.invent--
-		table, key, _ := strings.Cut(strings.TrimPrefix(r.URL.Path, "/v1/tables/"), "/rows/")
-		row, found = fakeRow{value: string(rowValue(table, key)), etag: `"2-0"`}, true
+	local, after := r.URL.Query().Get("consistency") == "local", r.URL.Query().Get("after")
+	var page api.Page
+	for _, path := range slices.Sorted(maps.Keys(f.mu.rows)) {
+		row := f.mu.rows[path]
+		key, inTable := strings.CutPrefix(path, r.URL.Path+"/")
+		hidden := every(row.n, f.hide) && node == 1 || row.hung && f.differ && node == 2 || time.Now().Before(row.since)
+		if !inTable || key <= after || local && hidden {
+			continue
+		}
+		if len(page.Rows) == pageRows {
+			page.Next = page.Rows[pageRows-1].Key
+			break
+		}
+		page.Rows = append(page.Rows, api.Row{Key: key, Version: row.version, Value: []byte(row.value)})
 	}
-	if local && (every(row.n, f.hide) && node == 1 || row.hung && f.differ && node == 2 || time.Now().Before(row.since)) {
-		found = false
+	if err := json.NewEncoder(w).Encode(page); err != nil {
+		panic(http.ErrAbortHandler)
 	}
-	if !found {
-		problem(w, api.CodeRowNotFound, "no such row")
-		return
-	}
-	w.Header().Set("ETag", row.etag)
-	_, _ = io.WriteString(w, row.value)
 }

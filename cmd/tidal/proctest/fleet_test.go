@@ -15,7 +15,7 @@ func drive(t *testing.T, f *fake) (*fleet, []target, *report) {
 	t.Helper()
 	targets := f.targets(t)
 	fl := launch(t, targets, fleetOptions{tables: []string{"t0", "t1"}, perTable: 4, rate: 400})
-	pause(300 * time.Millisecond)
+	fl.awaitAcked(t, 240)
 	lasted := time.Since(fl.began)
 	fl.stop()
 	return fl, targets, summarise(fl.writes(), lasted)
@@ -59,7 +59,7 @@ func TestCheckFinds(t *testing.T) {
 		{"applied twice under one answer", lies{resend: 20}, "applied twice"},
 		{"garbled", lies{garble: 20}, "value is"},
 		{"missing from one replica", lies{hide: 20}, "n2: local: "},
-		{"invented", lies{invent: 3}, "never sent, and there"},
+		{"invented", lies{invent: true}, "never sent, and there"},
 		{"refused and applied", lies{refuse: 20, apply: true}, "refused as not applied"},
 		{"replicas differ", lies{hang: 20, differ: true}, "replicas differ"},
 	} {

@@ -6,9 +6,8 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/url"
 	"slices"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	"tidal/node/api"
@@ -52,9 +51,6 @@ func (r *row) judge(s seen) string {
 // followerLag is the time limit for a follower to apply the last writes.
 const followerLag = 5 * time.Second
 
-// readers limits the concurrent reads.
-const readers = 64
-
 // readBack reads every row of a stopped fleet from every node: linearizably, and then from the local
 // replica, which may lag by late. It returns the faults, and the number of unknown writes that were
 // applied.
@@ -65,7 +61,7 @@ func readBack(targets []target, writes []write, late time.Duration) (wrong []str
 	}
 	sound := rows // the rows that were correct so far
 	for _, tg := range targets {
-		for _, r := range pass(tg, "", sound) {
+		for _, r := range pass(tg, "linearizable", sound) {
 			wrong = append(wrong, fmt.Sprintf("%s: %s/%s: %s", tg.name, r.table, r.key, r.wrong))
 		}
 		sound = slices.DeleteFunc(slices.Clone(sound), func(r *row) bool { return r.wrong != "" })
@@ -73,7 +69,7 @@ func readBack(targets []target, writes []write, late time.Duration) (wrong []str
 	for _, tg := range targets {
 		bad := sound
 		_ = poll(late, func() error {
-			if bad = pass(tg, "?consistency=local", bad); len(bad) > 0 {
+			if bad = pass(tg, "local", bad); len(bad) > 0 {
 				return fmt.Errorf("%d rows", len(bad))
 			}
 			return nil
@@ -90,36 +86,62 @@ func readBack(targets []target, writes []write, late time.Duration) (wrong []str
 	return wrong, applied
 }
 
-// pass reads rows from one node and returns those that are wrong.
-func pass(tg target, query string, rows []*row) []*row {
+// pass scans the tables of the rows on one node, and returns the rows that are wrong.
+func pass(tg target, consistency string, rows []*row) []*row {
 	tr := transport(tg.tls)
 	defer tr.CloseIdleConnections()
 	client := &http.Client{Transport: tr, Timeout: 20 * time.Second}
-	var next atomic.Int64
-	var wg sync.WaitGroup
-	for range min(readers, len(rows)) {
-		wg.Go(func() {
-			for i := next.Add(1) - 1; i < int64(len(rows)); i = next.Add(1) - 1 {
-				r := rows[i]
-				s, err := get(client, tg.base+"/v1/tables/"+r.table+"/rows/"+r.key+query)
-				if err != nil {
-					r.wrong = "read refused: " + err.Error()
-					continue
-				}
-				if r.outcome == unknown && r.truth == nil {
-					r.truth = &s
-				}
-				r.wrong = r.judge(s)
-			}
-		})
+	tables := map[string][]*row{}
+	for _, r := range rows {
+		tables[r.table] = append(tables[r.table], r)
 	}
-	wg.Wait()
+	for table, expected := range tables {
+		stored, err := scanAll(client, tg.base+"/v1/tables/"+table+"/rows?consistency="+consistency)
+		for _, r := range expected {
+			if err != nil {
+				r.wrong = "read refused: " + err.Error()
+				continue
+			}
+			s := stored[r.key]
+			if r.outcome == unknown && r.truth == nil {
+				r.truth = &s
+			}
+			r.wrong = r.judge(s)
+		}
+	}
 	return slices.DeleteFunc(slices.Clone(rows), func(r *row) bool { return r.wrong == "" })
 }
 
+// scanAll reads every page of a scan, and returns the rows by key.
+func scanAll(client *http.Client, scan string) (map[string]seen, error) {
+	all := map[string]seen{}
+	for next := scan; ; {
+		res, err := client.Get(next)
+		if err != nil {
+			return nil, err
+		}
+		body, err := io.ReadAll(res.Body)
+		_ = res.Body.Close()
+		if err != nil {
+			return nil, err
+		}
+		var page api.Page
+		if res.StatusCode != http.StatusOK || json.Unmarshal(body, &page) != nil {
+			return nil, fmt.Errorf("%d %.200s", res.StatusCode, bytes.TrimSpace(body))
+		}
+		for _, r := range page.Rows {
+			all[r.Key] = seen{found: true, etag: api.ETag(r.Version), value: r.Value}
+		}
+		if page.Next == "" {
+			return all, nil
+		}
+		next = scan + "&after=" + url.QueryEscape(page.Next)
+	}
+}
+
 // get reads one row. A missing table is an error; a missing row is not.
-func get(client *http.Client, url string) (seen, error) {
-	res, err := client.Get(url)
+func get(client *http.Client, address string) (seen, error) {
+	res, err := client.Get(address)
 	if err != nil {
 		return seen{}, err
 	}
