@@ -89,7 +89,7 @@ func (o *Overview) memberState(v *MemberView) (MemberState, string) {
 		return MemberNotReady, "its disk is full"
 	case v.Leaving:
 		return MemberDraining, "it is leaving the cluster"
-	case v.Lease != nil && v.Lease.Draining:
+	case v.Lease != nil && v.Lease.Draining, v.Local != nil && v.Local.hasReason("draining"): // the lease shows it later
 		if v.Local != nil && v.Local.Claim != nil {
 			return MemberDraining, "claimed by " + v.Local.Claim.By + ", ends in " + v.Local.Claim.EndsIn
 		}

@@ -27,3 +27,13 @@ func TestNeverHeardIsDown(t *testing.T) {
 		t.Errorf("it is %s", v.State)
 	}
 }
+
+// TestDrainsBeforeItsLease: a node drains before the metadata has recorded that in its lease.
+func TestDrainsBeforeItsLease(t *testing.T) {
+	o := api.Overview{Status: api.Status{ClusterID: api.ClusterID{1}, Node: "a", MetaLeader: "a"}}
+	local := &api.LocalStatus{Reasons: []api.Reason{{Code: "draining"}}}
+	v := o.View(&api.Member{Node: "b", Live: true, Lease: &api.Lease{}}, local, "")
+	if o.Members = append(o.Members, v); v.State != api.MemberDraining || api.Degraded(o.Findings()) {
+		t.Errorf("%s, findings %+v", v.State, o.Findings())
+	}
+}
