@@ -24,7 +24,8 @@ type campaignState struct {
 	suspect   uint64        // the suspected replica, which gets no turn; raft.None if there is none
 	waited    int           // leaderless ticks towards campaignAfterTicks; negative during the backoff
 
-	leaderless int // consecutive ticks without a leader; campaigns do not reset it
+	leaderless int    // consecutive ticks without a leader; campaigns do not reset it
+	ledTerm    uint64 // term of the last tick with a leader; 0: none
 
 	preVote     *pb.Message // the latest pre-vote request ignored because this replica had a leader
 	preVoteTick int         // Stepper.ticks at its arrival
@@ -32,7 +33,7 @@ type campaignState struct {
 
 // reset returns the state without its schedule.
 func (r campaignState) reset() campaignState {
-	return campaignState{preVote: r.preVote, preVoteTick: r.preVoteTick, leaderless: r.leaderless}
+	return campaignState{preVote: r.preVote, preVoteTick: r.preVoteTick, leaderless: r.leaderless, ledTerm: r.ledTerm}
 }
 
 // suspect schedules a campaign if the replica has no leader or follows the given one, which it then
@@ -145,14 +146,19 @@ func (s *Stepper) rank(g *group, suspect uint64) (rank, count int) {
 	return rank, len(candidates)
 }
 
+// SetOverloaded sets whether any node is overloaded.
+func (s *Stepper) SetOverloaded(overloaded bool) { s.overloaded = overloaded }
+
 // tickLeaderless counts leaderless ticks and schedules a campaign after campaignAfterTicks, so that a
-// failed election or hand-over does not cost a full election timeout.
+// failed election or hand-over does not cost a full election timeout. Under overload the votes for a leader's
+// successor can take longer than that, so that term is left to raft's timeout.
 func (s *Stepper) tickLeaderless(g *group) {
 	if g.campaign.leaderless++; g.state.Lead != raft.None {
-		g.campaign.leaderless = 0
+		g.campaign.leaderless, g.campaign.ledTerm = 0, g.state.Term
 	}
+	slowVotes := s.overloaded && g.campaign.ledTerm != 0 && g.state.Term == g.campaign.ledTerm+1
 	switch {
-	case g.state.Lead != raft.None || g.campaign.active:
+	case g.state.Lead != raft.None || g.campaign.active || slowVotes:
 		g.campaign.waited = 0
 		return
 	case g.campaign.waited < campaignAfterTicks:

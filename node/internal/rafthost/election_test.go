@@ -370,3 +370,28 @@ func TestAloneStands(t *testing.T) {
 		}
 	}
 }
+
+// TestSlowVotesUnderOverload: only under overload do replicas leave the term of a hand-over to raft's timeout.
+func TestSlowVotesUnderOverload(t *testing.T) {
+	for _, overloaded := range []bool{true, false} {
+		f := newFabric(t, 1)
+		lead := f.elect(1)
+		f.markAllAlive()
+		for _, n := range f.nodes {
+			n.stepper.SetOverloaded(overloaded)
+		}
+		f.tick()
+		next := lead.state[1].Term + 1
+		f.drop = func(_, _ string, m raftwire.RaftMessage) bool { return m.GetType() == pb.MsgVoteResp }
+		lead.transfer(1, f.nodes[1])
+		f.settle()
+		for range electionTicks - 1 {
+			f.tick()
+		}
+		if term := lead.state[1].Term; term == next != overloaded {
+			t.Errorf("overloaded: %t; the hand-over began term %d, and now it is %d", overloaded, next, term)
+		}
+		f.drop = nil
+		f.another(1, nil)
+	}
+}

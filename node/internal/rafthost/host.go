@@ -103,6 +103,7 @@ func (h *Host) Run(ctx context.Context) (err error) {
 			continue
 		}
 		if ticked {
+			h.stepper.SetOverloaded(h.rate.overloaded.Load())
 			h.stepper.Tick()
 		}
 		if err := h.turn(); err != nil { //nolint:contextcheck // a started pass must finish

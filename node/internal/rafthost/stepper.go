@@ -30,6 +30,8 @@ type Stepper struct {
 	pressure  backpressure
 	out       batcher
 
+	overloaded bool // see SetOverloaded
+
 	ticks    int           // calls of Tick so far
 	pass     uint64        // number of the last synced batch; continues across restarts
 	now      time.Duration // start of the current pass, on the node's monotonic clock
