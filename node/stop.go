@@ -203,6 +203,13 @@ func (n *node) drainForRestart(stop, run context.Context, next restartTarget) bo
 // gives up if the reconnecting clients queue up, because the queue must be empty within endTimeout.
 func (n *node) settleConnections(ctx context.Context) {
 	flushed := n.flush()
+	if n.router.Congested() {
+		// Its clients would queue up twice to reconnect, and a large write could outlast endTimeout.
+		n.router.RefuseLargeWrites()
+		n.await(ctx, oldConnsTimeout, func(time.Duration) bool { return flushed() })
+		n.server.Draining()
+		return
+	}
 	n.server.DrainExisting()
 	n.await(ctx, oldConnsTimeout, func(silence time.Duration) bool {
 		return flushed() && n.server.Settled(silence) || n.server.HandshakesQueue()

@@ -47,6 +47,7 @@ type budget struct {
 	turnstile *pace.Turnstile // nil for large writes, which take their turns in Admit
 	limit     int64
 	yieldsTo  []*budget // budgets whose congestion lowers the limit
+	closed    atomic.Bool
 	used      atomic.Int64
 	tables    [tableSlots]atomic.Int64
 	latency   atomic.Int64 // moving average in nanoseconds
@@ -97,11 +98,16 @@ func (t *ticket) check(node string) error {
 // free returns the unused bytes of the budget. A congested node admits few large writes: it would parse and forward
 // them only for the owner to refuse most, and they would delay the small requests on the same connection.
 func (b *budget) free() int64 {
-	if slices.ContainsFunc(b.yieldsTo, (*budget).congested) {
+	switch {
+	case b.closed.Load():
+		return 0
+	case b.yields():
 		return congestedBulk - b.used.Load()
 	}
 	return b.limit - b.used.Load()
 }
+
+func (b *budget) yields() bool { return slices.ContainsFunc(b.yieldsTo, (*budget).congested) }
 
 func (b *budget) congested() bool {
 	return b.used.Load() >= pacedFrom && time.Duration(b.latency.Load()) >= congestedFrom
@@ -145,6 +151,12 @@ func (t *ticket) release() {
 
 // observe adds a successful request to the average latency.
 func (b *budget) observe(took time.Duration) { b.latency.Add((int64(took) - b.latency.Load()) / 8) }
+
+// Congested reports whether many small requests that entered here are in progress, and are slow.
+func (r *Router) Congested() bool { return r.entering.bulk.yields() }
+
+// RefuseLargeWrites makes the router refuse the large writes of this node's clients from now on.
+func (r *Router) RefuseLargeWrites() { r.entering.bulk.closed.Store(true) }
 
 // Admit returns the error with which Do would refuse a request of that size, or nil. It lets the server refuse a
 // write before its body is read. Callers take turns, since a hundred bodies that are read at once would delay heartbeats.

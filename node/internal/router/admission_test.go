@@ -89,10 +89,25 @@ func TestCongestion(t *testing.T) {
 			admitted(c.small, put)
 			<-time.After(2 * c.latency)
 			admitted(c.small, put)
-			if got := admitted(40, largePut); got != c.want {
-				t.Errorf("%+v: %d large writes were admitted", c, got)
+			if got := admitted(40, largePut); got != c.want || g.Congested() != (c.want == 2) {
+				t.Errorf("%+v: %d large writes were admitted; congested: %t", c, got, g.Congested())
 			}
 			<-time.After(time.Minute)
 		})
 	}
+}
+
+func TestRefuseLargeWrites(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newRig(t, nil)
+		g.dir.own("a", 1)
+		g.cluster.answer = func(context.Context, call) error { return nil }
+		g.RefuseLargeWrites()
+		if _, err := g.Do(t.Context(), largePut()); api.CodeOf(err) != api.CodeTooMany {
+			t.Errorf("a large write: %v", err)
+		}
+		if _, err := g.Do(t.Context(), put()); err != nil {
+			t.Errorf("a small write: %v", err)
+		}
+	})
 }
