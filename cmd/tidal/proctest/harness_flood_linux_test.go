@@ -24,7 +24,9 @@ const (
 	floodCycle     = 50_000 // requests after which large rows are overwritten, which bounds the data at 2.9 GB
 	floodBatchRows = 200
 	floodInFlight  = 2000
-	floodDigits    = 10 // a value begins with the number of its request
+	floodConns     = 700              // to each node; without a limit, net/http dials once for every request that waits
+	floodRamp      = 20 * time.Second // in which the senders start; their handshakes would starve each other
+	floodDigits    = 10               // a value begins with the number of its request
 )
 
 // floodKind is a kind of request, with its share of the mix.
@@ -69,7 +71,7 @@ func newFlood(c *cluster, tables []string) *flood {
 	_, _ = rand.NewChaCha8([32]byte{}).Read(random)
 	f := &flood{c: c, tables: tables, noise: base64.StdEncoding.AppendEncode(nil, random)}
 	f.client = &http.Client{Timeout: 30 * time.Second, Transport: &http.Transport{
-		TLSClientConfig: c.tls, MaxIdleConnsPerHost: floodInFlight,
+		TLSClientConfig: c.tls, MaxIdleConnsPerHost: floodConns, MaxConnsPerHost: floodConns,
 		IdleConnTimeout: time.Minute, WriteBufferSize: 16 << 10,
 	}}
 	for _, k := range floodKinds() {
@@ -192,10 +194,14 @@ func (f *flood) openLoop(ctx context.Context, rate float64, maxBytes int, length
 	first, begun := len(f.results), time.Now()
 	tick := time.NewTicker(5 * time.Millisecond)
 	defer tick.Stop()
-	due := make(chan int)
+	due, ended := make(chan int), make(chan struct{})
 	var g sync.WaitGroup
-	for range floodInFlight {
+	for i := range floodInFlight {
 		g.Go(func() {
+			select {
+			case <-time.After(floodRamp * time.Duration(i) / floodInFlight):
+			case <-ended:
+			}
 			for n := range due {
 				f.send(n)
 			}
@@ -210,6 +216,7 @@ func (f *flood) openLoop(ctx context.Context, rate float64, maxBytes int, length
 		}
 	}
 	close(due)
+	close(ended)
 	g.Wait()
 	return f.results[first:]
 }
