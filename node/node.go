@@ -67,6 +67,7 @@ type node struct {
 	server         *server.Server
 	cancelRequests context.CancelCauseFunc // cuts off the remaining client requests
 	port           port
+	handshakes     *pace.Turnstile      // for the TLS handshakes of clients
 	listener       *inheritableListener // nil until the port is bound
 	drained        time.Time            // start of the drain of a serving node; only lifecycle's goroutine uses it
 	meters         *meters
@@ -92,6 +93,7 @@ func Run(ctx context.Context, stopNow <-chan struct{}, o Options) error {
 	}
 	n := &node{o: o, log: o.Log.With("node", o.Config.Node.ID), fatal: make(chan error, 1), started: time.Now(), watchdog: newWatchdog(o.Limits)}
 	n.restart = restart{wanted: make(chan restartTarget, 1), timedOut: make(chan struct{})}
+	n.handshakes = pace.NewTurnstile(handshakesPerRound, n.brakeHandshakes)
 	n.enter(ready.Prepare)
 	start, begun := until(ctx, stopNow)
 	defer begun()
@@ -222,6 +224,7 @@ func (n *node) prepare(ctx context.Context) error {
 	}
 	n.db, err = store.Open(filepath.Join(c.Node.Data, databaseFolder), store.Options{
 		FS: n.o.Disk, Log: n.log, Fatal: n.reportFatal, NoSpace: n.space.onNoSpace, Paced: true, SideloadBytes: n.o.Limits.SideloadBytes,
+		Yield: n.handshakes.Crowded, // until they are connected, clients open ever more connections
 		Opening: func(file string, offset int64) {
 			n.port.report(fmt.Sprintf("opening its database, at byte %d of %s", offset, file))
 		},

@@ -74,8 +74,7 @@ func (n *node) listen(ctx context.Context) error {
 	n.listener = newInheritableListener(bound)
 	var l net.Listener = n.listener
 	if n.keys != nil {
-		clients, peers := pace.NewTurnstile(handshakesPerRound, n.brakeHandshakes), pace.NewTurnstile(handshakesPerRound, nil)
-		conf := pacedTLS(n.keys.ServerTLS(), clients, peers) //nolint:contextcheck // each handshake has its own
+		conf := pacedTLS(n.keys.ServerTLS(), n.handshakes, pace.NewTurnstile(handshakesPerRound, nil)) //nolint:contextcheck // each handshake has its own
 		l = &tlsListener{Listener: l, conf: conf, spare: n.server.Spare, handshake: func(c *tls.Conn) {
 			_ = c.HandshakeContext(ctx) // the server gets the same error, and closes the connection
 			n.server.HandshakeDone(c)

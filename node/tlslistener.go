@@ -53,7 +53,7 @@ func (s *servedConn) Served() *x509.Certificate { return s.leaf.Load() }
 const handshakesPerGC = 256
 
 const (
-	handshakesPerRound = 2                // for each processor
+	handshakesPerRound = 4                // for each processor
 	handshakeDelay     = 30 * time.Second // longest wait of a handshake for its turn
 	handshakeTimeout   = 10 * time.Second // for the handshake after that
 )

@@ -21,6 +21,8 @@ const (
 	bulkOverdue  = 2 * time.Second       // a slower write counts against its table, not the window
 )
 
+const backlogHint = "retry later; that node's disk is slow, or many clients are connecting to it"
+
 // bulkWindow bounds the large writes that a node has in replication. A write that waits here can
 // still be refused with a known outcome; in the log it can only time out, and it delays the
 // small writes and raft messages behind it.
@@ -91,8 +93,8 @@ func (t *Tables) notAdmitted(r *replica) error {
 		return t.refusal(r, rafthost.ErrSlowDisk)
 	case some:
 		return &api.Error{
-			Code: api.CodeTooMany, RetryAfter: bulkWait,
-			Message: "the disk of another replica of table " + r.info.Name + " does not keep up with the writes",
+			Code: api.CodeTooMany, RetryAfter: bulkWait, Hint: backlogHint,
+			Message: "the database of another replica of table " + r.info.Name + " does not keep up with the writes",
 		}
 	}
 	return t.refusal(r, rafthost.ErrBusy)

@@ -489,8 +489,8 @@ func (t *Tables) refusal(r *replica, err error) error {
 		}
 	case errors.Is(err, rafthost.ErrSlowDisk):
 		return &api.Error{
-			Code: api.CodeTooMany, Message: "the disk of node " + t.o.Node + ", which owns table " + r.info.Name + ", does not keep up with the writes",
-			RetryAfter: time.Second,
+			Code: api.CodeTooMany, Message: "the database of node " + t.o.Node + ", which owns table " + r.info.Name + ", does not keep up with the writes",
+			Hint: backlogHint, RetryAfter: time.Second,
 		}
 	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled):
 		return &api.Error{Code: api.CodeNoOwner, Message: "node " + t.o.Node + " could not reach a quorum of table " + r.info.Name + " in time"}

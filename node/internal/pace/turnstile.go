@@ -3,6 +3,7 @@ package pace
 import (
 	"context"
 	"runtime"
+	"sync/atomic"
 	"time"
 )
 
@@ -12,11 +13,18 @@ import (
 type Turnstile struct {
 	slots chan struct{}
 	brake func() bool
+
+	waiting   atomic.Int64
+	crowdedAt atomic.Pointer[time.Time] // last time at which a goroutine left a long queue after a long wait
 }
 
 const (
 	brakePoll = 10 * time.Millisecond
 	maxBraked = 200 * time.Millisecond // for each goroutine, so that the turnstile never stops
+
+	crowdSize = 32                     // goroutines that make a long queue
+	crowdWait = 250 * time.Millisecond // a long wait
+	crowdKept = time.Second            // bridges the gaps between rounds
 )
 
 // NewTurnstile returns a Turnstile that admits so many goroutines a round for each processor. While brake returns true
@@ -30,11 +38,7 @@ func (t *Turnstile) Pass(ctx context.Context, limit time.Duration) bool {
 	select {
 	case t.slots <- struct{}{}:
 	default:
-		select {
-		case t.slots <- struct{}{}:
-		case <-time.After(limit):
-			return false
-		case <-ctx.Done():
+		if !t.wait(ctx, limit) {
 			return false
 		}
 	}
@@ -44,6 +48,28 @@ func (t *Turnstile) Pass(ctx context.Context, limit time.Duration) bool {
 	}
 	<-t.slots
 	return true
+}
+
+// wait queues for a slot, and reports whether it got one.
+func (t *Turnstile) wait(ctx context.Context, limit time.Duration) (got bool) {
+	begun := time.Now()
+	t.waiting.Add(1)
+	select {
+	case t.slots <- struct{}{}:
+		got = true
+	case <-time.After(limit):
+	case <-ctx.Done():
+	}
+	if t.waiting.Add(-1) >= crowdSize && time.Since(begun) >= crowdWait {
+		t.crowdedAt.Store(new(time.Now()))
+	}
+	return got
+}
+
+// Crowded reports whether many goroutines have recently waited long for their turn.
+func (t *Turnstile) Crowded() bool {
+	at := t.crowdedAt.Load()
+	return at != nil && time.Since(*at) < crowdKept
 }
 
 // InUse reports whether a goroutine is passing.

@@ -59,3 +59,26 @@ func TestTurnstileBrake(t *testing.T) {
 		}
 	})
 }
+
+// TestTurnstileCrowded: only a queue that is both long and slow counts, and only for a second.
+func TestTurnstileCrowded(t *testing.T) {
+	for _, c := range []struct {
+		waiters int
+		wait    time.Duration
+		want    bool
+	}{{100, time.Second, true}, {10, time.Second, false}, {100, 100 * time.Millisecond, false}} {
+		synctest.Test(t, func(t *testing.T) {
+			closed := pace.NewTurnstile(0, nil)
+			var g sync.WaitGroup
+			for range c.waiters {
+				g.Go(func() { closed.Pass(t.Context(), c.wait) })
+			}
+			if g.Wait(); closed.Crowded() != c.want {
+				t.Errorf("%+v: crowded is %t", c, !c.want)
+			}
+			if <-time.After(time.Second); closed.Crowded() {
+				t.Errorf("%+v: it stays crowded", c)
+			}
+		})
+	}
+}

@@ -59,6 +59,8 @@ func (d *DB) Load() Load {
 		return LoadFull
 	case n >= memtableBytes:
 		return max(seen, LoadHeavy)
+	case d.pacer.yields():
+		return max(seen, LoadBusy)
 	}
 	return seen
 }
@@ -85,6 +87,7 @@ func (d *DB) WatchLoad(ctx context.Context, eased func()) error {
 		d.load.unsampled.Store(0)
 		now := d.measure()
 		d.load.sampled.Store(int32(now))
+		d.pacer.heavy.Store(now >= LoadHeavy)
 		if now > LoadLight || time.Since(sampled) < calmInterval {
 			d.pacer.busyAt.Store(new(time.Now()))
 		}

@@ -26,6 +26,7 @@ const (
 	deletionStep = 512 << 10              // bytes that one truncation frees
 	ampleSpace   = 16 << 30               // free bytes below which deletions are not paced
 	pauseStep    = 8 * time.Millisecond   // interval at which a pause checks whether it must end
+	maxYield     = time.Second            // for each write, so that a compaction never stops
 	calmInterval = 500 * time.Millisecond // pacing needs this long between two samples: less than 2 MiB of commits a second
 )
 
@@ -35,6 +36,8 @@ var errPostponed = errors.New("the compaction is postponed")
 // pacer slows flushes and compactions down while few writes arrive. At full speed they take a processor and the disk
 // from requests, although no write waits for them.
 type pacer struct {
+	yield    func() bool // see Options.Yield; may be nil
+	heavy    atomic.Bool // the last sample found a heavy load
 	opened   atomic.Bool
 	urgent   atomic.Int32 // operations that wait for a flush
 	closing  atomic.Bool
@@ -53,6 +56,15 @@ func (p *pacer) pause(bytes, rate int64) {
 	end := time.Now().Add(time.Duration(bytes) * time.Second / time.Duration(rate))
 	for p.calm() && time.Until(end) > 0 {
 		time.Sleep(min(time.Until(end), pauseStep))
+	}
+}
+
+func (p *pacer) yields() bool { return p.yield != nil && p.yield() }
+
+// giveWay pauses a compaction while more urgent work needs the processors.
+func (p *pacer) giveWay() {
+	for begun := time.Now(); p.yields() && !p.heavy.Load() && !p.closing.Load() && time.Since(begun) < maxYield; {
+		time.Sleep(pauseStep)
 	}
 }
 
@@ -125,6 +137,9 @@ type pacedFile struct {
 
 // Write implements vfs.File.
 func (f *pacedFile) Write(p []byte) (int, error) {
+	if f.category == compactionOutput && len(p) >= tableBuffer {
+		f.pacer.giveWay()
+	}
 	switch {
 	case f.category == compactionOutput && f.pacer.closing.Load():
 		return 0, errPostponed

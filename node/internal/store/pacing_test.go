@@ -27,6 +27,15 @@ func writeRandom(t *testing.T, db *store.DB) {
 	}
 }
 
+func countTableWrites(writes *atomic.Int64) vfs.FS {
+	return errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(func(op errorfs.Op) error {
+		if op.Kind == errorfs.OpFileWrite && strings.HasSuffix(op.Path, ".sst") {
+			writes.Add(1)
+		}
+		return nil
+	}))
+}
+
 func timeFlush(t *testing.T, db *store.DB) time.Duration {
 	t.Helper()
 	begun := time.Now()
@@ -62,13 +71,7 @@ func TestFlushIsPacedOnlyWhenCalm(t *testing.T) {
 func TestRestartDoesNotWaitForCompactions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var writes atomic.Int64
-		o := store.Options{Paced: true, Fatal: func(err error) { t.Error(err) }}
-		o.FS = errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(func(op errorfs.Op) error {
-			if op.Kind == errorfs.OpFileWrite && strings.HasSuffix(op.Path, ".sst") {
-				writes.Add(1)
-			}
-			return nil
-		}))
+		o := store.Options{Paced: true, Fatal: func(err error) { t.Error(err) }, FS: countTableWrites(&writes)}
 		db, err := store.Open("db", o)
 		check(t, err)
 		for range 2 {
@@ -118,4 +121,32 @@ func TestStagedFileIsSyncedInSteps(t *testing.T) {
 			check(t, db.Close())
 		})
 	}
+}
+
+// TestCompactionYields counts the writes of a due compaction in 5 s. Without Yield it needs about 32.
+func TestCompactionYields(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var writes atomic.Int64
+		var urgent atomic.Bool
+		db, err := store.Open("db", store.Options{Paced: true, Yield: urgent.Load, FS: countTableWrites(&writes)})
+		check(t, err)
+		for range 2 {
+			writeRandom(t, db)
+			timeFlush(t, db)
+		}
+		urgent.Store(true)
+		synctest.Wait()
+		writes.Store(0)
+		<-time.After(5 * time.Second)
+		during, load := writes.Swap(0), db.Load()
+		urgent.Store(false)
+		<-time.After(5 * time.Second)
+		if during == 0 || during > 8 || writes.Load() < 16 {
+			t.Errorf("%d writes while it yields, and %d afterwards", during, writes.Load())
+		}
+		if load != store.LoadBusy || db.Load() != store.LoadLight {
+			t.Errorf("the load is %d while it yields, and %d afterwards", load, db.Load())
+		}
+		check(t, db.Close())
+	})
 }

@@ -42,6 +42,9 @@ type Options struct {
 	// Paced spreads flushes, compactions and deletions over time while few writes arrive, and keeps compactions
 	// from delaying Open and Close. It also bounds the time of sideloading. It needs WatchLoad.
 	Paced bool
+	// Yield, if set, reports whether more urgent work needs the processors. Meanwhile compactions pause, unless the load
+	// is heavy, and the load counts as busy. It needs Paced.
+	Yield func() bool
 	// SideloadBytes is the smallest payload that Batch.Sideload accepts; 0: 256 KiB.
 	SideloadBytes int
 	Defect        Defect
@@ -94,7 +97,7 @@ func Open(dir string, o Options) (*DB, error) {
 	}
 	cache := pebble.NewCache(size)
 	defer cache.Unref()
-	po, pace := pebbleOptions(o), &pacer{}
+	po, pace := pebbleOptions(o), &pacer{yield: o.Yield}
 	po.Cache, po.FS, po.Logger = cache, bufferedFS{ev.disk}, ev
 	if o.Paced {
 		po.FS = bufferedFS{pacedFS{ev.disk, pace}}
