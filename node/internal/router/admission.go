@@ -31,6 +31,7 @@ const (
 
 	congestedFrom = 250 * time.Millisecond // average latency of small requests at which large writes give way
 	congestedBulk = 2 << 20                // their budget meanwhile
+	congestedKept = 10 * time.Second       // for Router.Congested; congestion comes in waves
 )
 
 // admission refuses the requests that a node could not finish in time. Reads, small writes and large writes have
@@ -51,6 +52,8 @@ type budget struct {
 	used      atomic.Int64
 	tables    [tableSlots]atomic.Int64
 	latency   atomic.Int64 // moving average in nanoseconds
+
+	congestedAt atomic.Pointer[time.Time] // last answer during a congestion
 }
 
 // ticket is one request's share of a budget.
@@ -101,13 +104,11 @@ func (b *budget) free() int64 {
 	switch {
 	case b.closed.Load():
 		return 0
-	case b.yields():
+	case slices.ContainsFunc(b.yieldsTo, (*budget).congested):
 		return congestedBulk - b.used.Load()
 	}
 	return b.limit - b.used.Load()
 }
-
-func (b *budget) yields() bool { return slices.ContainsFunc(b.yieldsTo, (*budget).congested) }
 
 func (b *budget) congested() bool {
 	return b.used.Load() >= pacedFrom && time.Duration(b.latency.Load()) >= congestedFrom
@@ -150,10 +151,19 @@ func (t *ticket) release() {
 }
 
 // observe adds a successful request to the average latency.
-func (b *budget) observe(took time.Duration) { b.latency.Add((int64(took) - b.latency.Load()) / 8) }
+func (b *budget) observe(took time.Duration) {
+	if b.latency.Add((int64(took) - b.latency.Load()) / 8); b.congested() {
+		b.congestedAt.Store(new(time.Now()))
+	}
+}
 
-// Congested reports whether many small requests that entered here are in progress, and are slow.
-func (r *Router) Congested() bool { return r.entering.bulk.yields() }
+// Congested reports whether the small requests of this node's clients have recently been both many and slow.
+func (r *Router) Congested() bool {
+	return slices.ContainsFunc(r.entering.bulk.yieldsTo, func(b *budget) bool {
+		at := b.congestedAt.Load()
+		return at != nil && time.Since(*at) < congestedKept
+	})
+}
 
 // RefuseLargeWrites makes the router refuse the large writes of this node's clients from now on.
 func (r *Router) RefuseLargeWrites() { r.entering.bulk.closed.Store(true) }

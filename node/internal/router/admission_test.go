@@ -92,7 +92,9 @@ func TestCongestion(t *testing.T) {
 			if got := admitted(40, largePut); got != c.want || g.Congested() != (c.want == 2) {
 				t.Errorf("%+v: %d large writes were admitted; congested: %t", c, got, g.Congested())
 			}
-			<-time.After(time.Minute)
+			if <-time.After(time.Minute); g.Congested() {
+				t.Errorf("%+v: the congestion does not end", c)
+			}
 		})
 	}
 }
