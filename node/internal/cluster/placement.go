@@ -1,7 +1,9 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
+	"slices"
 	"sync"
 	"time"
 
@@ -70,18 +72,28 @@ func (pl *Placement) moveOnce(ctx context.Context) bool {
 		if to == "" || to == pl.o.Node {
 			continue
 		}
-		stays := pl.lostByOutage(id, to, time.Now()) || crashed[to] || pl.peers.backlogs.of(to) || pinned[id] || pl.copying(id)
+		slow := pl.peers.backlogs.of(to) || pl.peers.detector.Sluggish(to, time.Now()) > 0
+		stays := pl.lostByOutage(id, to, time.Now()) || crashed[to] || slow || pinned[id] || pl.copying(id)
 		if !pl.mayMove(id) || stays && !pl.draining.Load() {
 			continue
 		}
 		tried = true
 		g.Go(func() error {
-			pl.handOver(ctx, id, to)
+			pl.handOver(ctx, id, pl.quickest(id, to))
 			return nil
 		})
 	}
 	_ = g.Wait() // the functions return no errors
 	return tried
+}
+
+// quickest returns a table's place, unless another holder is less sluggish. A sluggish target may campaign after the
+// hand-over has timed out, which deposes the owner.
+func (pl *Placement) quickest(id api.TableID, place string) string {
+	now := time.Now()
+	return slices.MinFunc(append([]string{place}, pl.holders(id)...), func(a, b string) int {
+		return cmp.Compare(pl.peers.detector.Sluggish(a, now), pl.peers.detector.Sluggish(b, now))
+	})
 }
 
 // recentlyCrashed returns the nodes that returned from a crash less than ReturnAfter ago. They get no tables

@@ -9,6 +9,10 @@ const (
 	overloadedFrom  = 20 * time.Millisecond  // average delay of the checks
 	maxDelay        = 100 * time.Millisecond // a longer delay counts as this, so that a single pause is no overload
 	overloadKept    = 30 * time.Second       // load comes in waves
+
+	slowPass      = 400 * time.Millisecond // a hand-over takes several passes of its target, and times out after 3 s
+	slowKept      = 10 * time.Second
+	saturatedKept = 5 * time.Second // the first part of overloadKept
 )
 
 // delays measures how late this node's checks run.
@@ -38,6 +42,26 @@ func (d *Detector) AnyOverloaded() bool {
 		}
 	}
 	return d.Overloaded()
+}
+
+// noteSluggishLocked marks an overloaded peer that is in a slow pass. It also marks a peer that restarts while this
+// node is saturated, because the clients that wait for it have not reached it yet.
+func (d *Detector) noteSluggishLocked(p *peer, now time.Time) {
+	saturated := d.mu.delays.until.Sub(now) > overloadKept-saturatedKept
+	if p.overloaded && p.stalled >= slowPass || p.restarted && saturated {
+		p.slowAt = now
+	}
+	p.restarted = false
+}
+
+// Sluggish returns how much longer a peer counts as too slow to take a group over; 0: it does not.
+func (d *Detector) Sluggish(node string, now time.Time) time.Duration {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if p := d.mu.peers[node]; p != nil {
+		return max(p.slowAt.Add(slowKept).Sub(now), 0)
+	}
+	return 0
 }
 
 // timeout returns a timeout as it applies to a peer. Overload never revives a peer that is down.

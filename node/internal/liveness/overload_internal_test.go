@@ -39,3 +39,39 @@ func TestOwnOverload(t *testing.T) {
 		t.Error("the overload does not end")
 	}
 }
+
+func TestSluggishPeer(t *testing.T) {
+	p := watching(t)
+	for _, step := range []struct {
+		beat   wire.Heartbeat
+		checks int
+		want   time.Duration
+	}{
+		{wire.Heartbeat{Age: 500 * time.Millisecond}, 1, 0},
+		{wire.Heartbeat{Age: 300 * time.Millisecond, Overloaded: true}, 1, 0},
+		{wire.Heartbeat{Age: 500 * time.Millisecond, Overloaded: true}, 1, 10 * time.Second},
+		{wire.Heartbeat{Overloaded: true}, 20, 9 * time.Second},
+		{wire.Heartbeat{Overloaded: true}, 200, 0},
+	} {
+		p.Heartbeat(p.inc, &step.beat)
+		p.runChecks(step.checks, 50*time.Millisecond)
+		if got := p.Sluggish("b", p.now); got != step.want {
+			t.Errorf("%+v: sluggish for %v", step, got)
+		}
+	}
+}
+
+// TestRestartUnderOverload: a new incarnation is sluggish only if this node was saturated in the last seconds.
+func TestRestartUnderOverload(t *testing.T) {
+	for calmChecks, want := range map[int]time.Duration{0: 10 * time.Second, 200: 0} {
+		p := watching(t)
+		p.runChecks(5, 200*time.Millisecond)
+		p.runChecks(calmChecks, 50*time.Millisecond)
+		before := p.Sluggish("b", p.now)
+		p.Hello(inc("b", 5))
+		p.runChecks(1, 50*time.Millisecond)
+		if got := p.Sluggish("b", p.now); before != 0 || got != want {
+			t.Errorf("after %d calm checks: sluggish for %v before the restart, and for %v after it", calmChecks, before, got)
+		}
+	}
+}
