@@ -196,3 +196,27 @@ func holdersOf(t api.Table) string {
 	}
 	return s
 }
+
+// TestSluggishNodeGetsNoTables: a drain passes a sluggish node over, and tables return to a node 10 s after it has recovered.
+func TestSluggishNodeGetsNoTables(t *testing.T) {
+	inBubble(t, func(b *harness) {
+		b.up()
+		b.create(6)
+		owned := func(id string) int { return b.at(id).cluster.Placement.Owned() }
+		b.within(15*time.Second, "two tables on each node", func() bool { return owned("a") == 2 && owned("b") == 2 && owned("c") == 2 })
+		b.nodes["b"].sluggish.Store(true)
+		<-time.After(time.Second)
+		if err := b.at("c").cluster.Drain.Acquire(api.NodeOrder{By: "ann"}, 10*time.Second); err != nil {
+			b.Fatal(err)
+		}
+		b.never(5*time.Second, "b is given a table", func() bool { return owned("b") > 2 })
+		if owned("c") > 0 {
+			t.Fatal("c has not drained")
+		}
+		b.nodes["c"].sluggish.Store(true)
+		<-time.After(10 * time.Second)
+		b.nodes["c"].sluggish.Store(false)
+		b.never(9*time.Second, "c is given a table", func() bool { return owned("c") > 0 })
+		b.within(5*time.Second, "c owns two tables again", func() bool { return owned("c") == 2 })
+	})
+}

@@ -59,6 +59,7 @@ type node struct {
 	unproven  bool        // the proof of the address is switched off
 	part      bool        // a cluster without some members has the others alone as voters
 	mute      atomic.Bool // it sends no heartbeats
+	sluggish  atomic.Bool // its heartbeats report overload and a slow pass
 	lenient   bool        // it lets older disks in
 	starts    uint32
 	fs        *vfs.MemFS
@@ -429,6 +430,9 @@ func (r *running) beat(ctx context.Context) error {
 				to.cluster.Up(r.cluster.Gate.Hello(wire.ConnRaft))
 			}
 			hb := r.cluster.Beat(id, full)
+			if r.n.sluggish.Load() {
+				hb.Overloaded, hb.Age = true, 500*time.Millisecond
+			}
 			// Drop messages sent after the crash.
 			if !r.n.mute.Load() && r.n.bed.reach(r.n.id, id, 0) == to {
 				to.hear(r.who.Incarnation, hb)
