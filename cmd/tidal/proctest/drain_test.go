@@ -66,7 +66,7 @@ func TestTwoStops(t *testing.T) {
 func TestDrainEndsWithItsOperator(t *testing.T) {
 	t.Parallel()
 	const ttl = 3 * time.Second
-	c := newCluster(t, clusterOptions{})
+	c := newCluster(t, clusterOptions{faults: quickReturn})
 	c.startAll(t)
 	c.createTables(t, gracefulTables)
 	eventually(t, 20*time.Second, func() error { return c.owns(t, 0, 2) })
@@ -100,6 +100,10 @@ func TestDrainEndsWithItsOperator(t *testing.T) {
 	t.Logf("n1 owns its tables again %v after its operator was killed; the claim was of %v", time.Since(began).Round(time.Millisecond), ttl)
 	eventually(t, 5*time.Second, func() error { return c.health(0) })
 }
+
+// quickReturn is for tests that wait until tables are at their places. After a stall of the machine, a table
+// would otherwise stay away for a minute.
+const quickReturn = "return-after=2s"
 
 // owns returns an error unless node i owns want tables.
 func (c *cluster) owns(t *testing.T, i, want int) error {

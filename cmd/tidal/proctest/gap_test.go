@@ -41,7 +41,7 @@ type drained struct {
 
 func gapRun(t *testing.T) time.Duration {
 	t.Helper()
-	c := newCluster(t, clusterOptions{delay: linkDelay})
+	c := newCluster(t, clusterOptions{delay: linkDelay, faults: quickReturn})
 	c.startAll(t)
 	tables := c.createTables(t, gracefulTables)
 	// Each node has a writer for each table. Those on undrained nodes measure the gap.

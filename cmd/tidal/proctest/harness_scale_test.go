@@ -21,7 +21,7 @@ import (
 
 const (
 	// quickBalancer shortens the balancer's wait after a node has started or stopped.
-	quickBalancer = "settle-after=1s,return-after=2s"
+	quickBalancer = "settle-after=1s," + quickReturn
 	scalePatience = 2 * time.Minute
 )
 

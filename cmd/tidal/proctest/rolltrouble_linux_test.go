@@ -37,7 +37,7 @@ func TestRollTrouble(t *testing.T) {
 		{"never level", clusterOptions{}, rollNeverLevel},
 		{"flaps", clusterOptions{}, rollFlaps},
 		{"partial view", clusterOptions{}, rollPartialView},
-		{"cut off", clusterOptions{apart: true, visitor: true, faults: "handover-hold=2s"}, rollCutOff},
+		{"cut off", clusterOptions{apart: true, visitor: true, faults: "handover-hold=2s," + quickReturn}, rollCutOff},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			c := &rollTrouble{cluster: newCluster(t, tc.options)}
