@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -257,6 +258,7 @@ func (b *harness) create(n int) {
 			}
 		}
 	}
+	synctest.Wait() // a node routes to a table before it has opened its own replica
 }
 
 // owners counts the tables of each owner as a node sees it.
