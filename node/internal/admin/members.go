@@ -22,7 +22,7 @@ func (ad *Admin) MoveReplica(ctx context.Context, table, from, to string) (api.T
 
 // ReplaceNode declares a member's disk lost. The node may then return with an empty disk and gets new replicas.
 func (ad *Admin) ReplaceNode(ctx context.Context, node string) error {
-	return ad.cluster.Metadata.Propose(ctx, &wire.MetaCommand{Kind: wire.MetaReplaceDisk, Node: node})
+	return ad.cluster.Metadata.ReplaceDisk(ctx, node)
 }
 
 // Level returns the cluster's feature level and the levels that its members support. The read is linearizable.

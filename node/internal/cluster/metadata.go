@@ -32,6 +32,7 @@ type Metadata struct {
 
 	// State of the leader.
 	exitLock chan struct{} // capacity 1: held while a stop is approved or a disk replaced
+	newDisks newDisks      // guarded by exitLock
 	rolls    rollContact
 	loads    loads
 

@@ -99,15 +99,7 @@ func (md *Metadata) proposeAsLeader(ctx context.Context, cmd *wire.MetaCommand) 
 		}
 	}
 	if cmd.Kind == wire.MetaReplaceDisk {
-		select {
-		case md.exitLock <- struct{}{}: // the next check must see this command's effect
-			defer func() { <-md.exitLock }()
-		case <-ctx.Done():
-			return wire.MetaAnswer{}, ctx.Err()
-		}
-		if err := md.mayReplace(ctx, cmd.Node); err != nil {
-			return wire.MetaAnswer{}, err
-		}
+		return md.replaceAsLeader(ctx, cmd)
 	}
 	return md.commit(ctx, cmd)
 }

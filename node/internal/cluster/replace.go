@@ -19,16 +19,66 @@ import (
 const (
 	confTimeout    = time.Second // for nodes to report their replicas' configurations
 	confirmTimeout = 500 * time.Millisecond
-	commitSpread   = time.Second // time for an owner's heartbeats to bring a commit to the voters
+	commitSpread   = time.Second     // time for an owner's heartbeats to bring a commit to the voters
+	firstLeaseWait = 5 * time.Second // for a node on a newly admitted disk to get its lease
 )
+
+// ReplaceDisk retires a member's disk, so that the node can return with an empty one.
+func (md *Metadata) ReplaceDisk(ctx context.Context, node string) error {
+	m, _ := md.View().Member(node)
+	err := md.Propose(ctx, &wire.MetaCommand{Kind: wire.MetaReplaceDisk, Node: node})
+	if md.View().Dead(m.Disk) {
+		return nil // an error is that of a retry, which found the node alive on its new disk
+	}
+	return err
+}
+
+// replaceAsLeader validates and commits a replacement. The command names no disk, and a waiting node is admitted
+// right after it. A second copy in the log would therefore retire the new disk.
+func (md *Metadata) replaceAsLeader(ctx context.Context, cmd *wire.MetaCommand) (wire.MetaAnswer, error) {
+	select {
+	case md.exitLock <- struct{}{}: // the next check must see this command's effect
+		defer func() { <-md.exitLock }()
+	case <-ctx.Done():
+		return wire.MetaAnswer{}, ctx.Err()
+	}
+	m, known := md.View().Member(cmd.Node)
+	switch {
+	case !known || m.Leaving:
+		return md.commit(ctx, cmd) // which refuses it
+	case m.Disk.IsZero():
+		return wire.MetaAnswer{}, nil
+	case m.Last.IsZero() && md.newDisks.age(m.Disk, time.Now()) < firstLeaseWait:
+		return wire.MetaAnswer{}, &api.Error{Code: api.CodeNotReady, Message: "node " + m.Node + " may be starting on a new disk"}
+	}
+	// A copy whose caller gave up may still be uncommitted. This entry changes nothing, and is applied after it.
+	barrier := &wire.MetaCommand{Kind: wire.MetaExpireLease, ID: newID()}
+	if _, err := md.commit(ctx, barrier); err != nil || md.View().Dead(m.Disk) {
+		return wire.MetaAnswer{}, err
+	}
+	if err := md.mayReplace(ctx, cmd.Node); err != nil {
+		return wire.MetaAnswer{}, err
+	}
+	return md.commit(ctx, cmd)
+}
+
+// newDisks has the time of the first attempt to replace each disk that has never had a lease.
+type newDisks map[api.DiskID]time.Time
+
+// age returns the time since the first call for a disk.
+func (d newDisks) age(disk api.DiskID, now time.Time) time.Duration {
+	if _, seen := d[disk]; !seen {
+		d[disk] = now
+	}
+	return now.Sub(d[disk])
+}
 
 // mayReplace returns a conflict if replacing a node's disk would cost a moving table its quorum
 // permanently. It runs on the metadata leader. The metadata knows the voters of other tables, but
 // those of a moving table must be read from its group.
 func (md *Metadata) mayReplace(ctx context.Context, node string) error {
-	_, lives := md.View().Lease(node)
-	if m, _ := md.View().Member(node); lives || m.Disk.IsZero() {
-		return nil // the command will be refused, or is a duplicate
+	if _, lives := md.View().Lease(node); lives {
+		return nil // the command will be refused
 	}
 	var moving []*wire.Table
 	for _, t := range movingTables(md.View()) {

@@ -1,6 +1,7 @@
 package cluster_test
 
 import (
+	"context"
 	"slices"
 	"strings"
 	"testing"
@@ -100,5 +101,79 @@ func TestReplaceAsksTheOwner(t *testing.T) {
 		b.start(free[0])
 		b.put("t0", "another")
 		b.check(b.at(lead).admin.ReplaceNode(b.Context(), holders[2]))
+	})
+}
+
+// TestRepeatedReplaceSparesTheNewDisk: the node is admitted with its new disk between two copies of the command.
+func TestRepeatedReplaceSparesTheNewDisk(t *testing.T) {
+	// wiped returns the leader, another node, and a node with an empty disk that can be admitted, but gets no lease.
+	wiped := func(b *harness) (lead, entry string, lost *node) {
+		b.up()
+		lead = b.metaLeader()
+		entry, lost = b.others(lead)[0], b.nodes[b.others(lead)[1]]
+		b.goes(lost.id)
+		b.block(func(from, _ string, m wire.Method) bool { return from == lost.id && m == wire.MethodRenew })
+		lost.wipe()
+		lost.start()
+		return lead, entry, lost
+	}
+	// admitted waits until the metadata has the node's current disk.
+	admitted := func(b *harness, lead string, n *node) {
+		b.within(10*time.Second, "the new disk is admitted", func() bool {
+			m, _ := b.at(lead).cluster.View().Member(n.id)
+			return m.Disk == api.DiskID{n.id[0], n.wiped}
+		})
+	}
+	t.Run("the first answer is lost", func(t *testing.T) {
+		inBubble(t, func(b *harness) {
+			lead, entry, lost := wiped(b)
+			b.lose(func(from string, m wire.Method) bool { return from == entry && m == wire.MethodPropose })
+			done := make(chan error, 1)
+			go func() { done <- b.at(entry).admin.ReplaceNode(b.Context(), lost.id) }()
+			admitted(b, lead, lost)
+			b.lose(nil)
+			b.never(3*time.Second, "the new disk is retired", func() bool {
+				return b.at(lead).cluster.View().Dead(api.DiskID{lost.id[0], lost.wiped})
+			})
+			b.block(nil)
+			b.leased(lost.id)
+			b.check(<-done)
+		})
+	})
+	t.Run("the first copy is not committed yet", func(t *testing.T) {
+		inBubble(t, func(b *harness) {
+			lead, entry, lost := wiped(b)
+			lost.kill()
+			md := b.at(lead).cluster.Metadata
+			disk := api.DiskID{lost.id[0], lost.wiped}
+			b.isolate(entry)
+			for _, cmd := range []wire.MetaCommand{
+				{Kind: wire.MetaReplaceDisk, Node: lost.id},
+				{Kind: wire.MetaAdmitNode, Joiner: wire.Founder{Node: lost.id, Disk: disk, Address: lost.advertise}},
+			} {
+				cmd.ID[0] = byte(cmd.Kind)
+				ctx, cancel := context.WithTimeout(b.Context(), time.Millisecond)
+				_, _ = b.at(lead).host.Propose(ctx, uint64(api.MetaGroup), cmd.ID, wire.AppendMetaCommand(nil, &cmd)) // stays in the log
+				cancel()
+			}
+			time.AfterFunc(time.Millisecond, func() { b.block(nil) })
+			b.check(b.at(lead).admin.ReplaceNode(b.Context(), lost.id))
+			if m, _ := md.View().Member(lost.id); m.Disk != disk {
+				b.Errorf("the member's disk is %s, want %s", m.Disk, disk)
+			}
+		})
+	})
+	t.Run("the new disk is lost too", func(t *testing.T) {
+		inBubble(t, func(b *harness) {
+			lead, entry, lost := wiped(b)
+			b.check(b.at(entry).admin.ReplaceNode(b.Context(), lost.id))
+			admitted(b, lead, lost)
+			lost.kill()
+			b.block(nil)
+			lost.wipe()
+			lost.start()
+			b.check(b.at(entry).admin.ReplaceNode(b.Context(), lost.id))
+			b.leased(lost.id)
+		})
 	})
 }
