@@ -53,14 +53,11 @@ func (ck *checker) CheckTable(ctx context.Context, name string) (api.TableCheck,
 func (ck *checker) checkTable(ctx context.Context, info *wire.Table, idle bool) (api.TableCheck, uint64, error) {
 	var found []digestResult
 	for range checkTries {
-		route, ok := ck.cluster.Peers.Find(info.Name)
-		if !ok || route.Owner == "" {
-			return api.TableCheck{}, 0, &api.Error{
-				Code: api.CodeNoOwner, Message: "the table " + info.Name + " has no owner now: its replicas cannot be compared", RetryAfter: time.Second,
-			}
+		var err error
+		if found, err = ck.markedDigests(ctx, info, idle); api.CodeOf(err) == api.CodeNoOwner {
+			return api.TableCheck{}, 0, err
 		}
-		found = ck.digests(ctx, info, route.Owner, idle)
-		if sameMark(found) || ctx.Err() != nil {
+		if err != nil || sameMark(found) || ctx.Err() != nil {
 			break
 		}
 	}
@@ -79,8 +76,19 @@ type digestResult struct {
 	err    error
 }
 
+// markedDigests repeats digests until an owner confirms the mark, so that a hand-over does not fail the check.
+func (ck *checker) markedDigests(ctx context.Context, info *wire.Table, idle bool) ([]digestResult, error) {
+	for began := time.Now(); ; {
+		found, err := ck.digests(ctx, info, idle)
+		if err == nil || ctx.Err() != nil || time.Since(began) > api.Patience {
+			return found, err
+		}
+	}
+}
+
 // digests requests a digest from all replicas, then has the owner append the mark at which they compute it.
-func (ck *checker) digests(ctx context.Context, info *wire.Table, leader string, idle bool) []digestResult {
+// It also returns the error of the mark, after which some replicas may still have a digest.
+func (ck *checker) digests(ctx context.Context, info *wire.Table, idle bool) ([]digestResult, error) {
 	out := make([]digestResult, len(info.Replicas))
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -97,11 +105,24 @@ func (ck *checker) digests(ctx context.Context, info *wire.Table, leader string,
 	case <-timer.C:
 	case <-ctx.Done():
 	}
-	if _, err := ck.askDigest(ctx, leader, wire.DigestCall{Kind: wire.DigestMark, Table: info.ID}); err != nil {
+	err := ck.mark(ctx, info)
+	if err != nil {
 		cancel(fmt.Errorf("no mark: %w", err)) // release the waiting replicas
 	}
 	_ = g.Wait() // the functions return no errors
-	return out
+	return out, err
+}
+
+// mark has a table's current owner append a mark.
+func (ck *checker) mark(ctx context.Context, info *wire.Table) error {
+	route, ok := ck.cluster.Peers.Find(info.Name)
+	if !ok || route.Owner == "" {
+		return &api.Error{
+			Code: api.CodeNoOwner, Message: "the table " + info.Name + " has no owner now: its replicas cannot be compared", RetryAfter: time.Second,
+		}
+	}
+	_, err := ck.askDigest(ctx, route.Owner, wire.DigestCall{Kind: wire.DigestMark, Table: info.ID})
+	return err
 }
 
 // askDigest sends a digest call to a node, which may be this one.

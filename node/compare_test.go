@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/http"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -86,4 +87,33 @@ func TestReplicaThatDiffersIsFenced(t *testing.T) {
 		code, body, _ := c.do(http.MethodGet, "c", "/v1/tables/t/rows/k", nil)
 		return code == http.StatusOK && string(body) == "value", fmt.Sprint(code, string(body))
 	})
+}
+
+// TestCheckDuringHandOver: a check compares all replicas, although its mark meets a hand-over.
+func TestCheckDuringHandOver(t *testing.T) {
+	const markAfter = 200 * time.Millisecond // as in the checker
+	ids := []string{"a", "b", "c"}
+	c := newTrio(t, ids...)
+	for _, id := range ids {
+		c.start(id)
+	}
+	for _, id := range ids {
+		c.ready(id)
+	}
+	if code, body, _ := c.do(http.MethodPut, "a", "/v1/tables/t", nil); code/100 != 2 {
+		t.Fatalf("create the table: %d %s", code, body)
+	}
+	for i := range 9 {
+		var wg sync.WaitGroup
+		wg.Add(1)
+		time.AfterFunc(markAfter-time.Duration(i)*500*time.Microsecond, func() {
+			defer wg.Done()
+			c.do(http.MethodPut, "a", "/v1/tables/t/owner", fmt.Appendf(nil, `{"to":%q}`, ids[i%len(ids)]))
+		})
+		code, body, _ := c.do(http.MethodPost, "a", "/v1/tables/t/check", nil)
+		wg.Wait()
+		if code != http.StatusOK || strings.Count(string(body), `"state":"same"`) != len(ids) {
+			t.Errorf("check %d: %d %s", i, code, body)
+		}
+	}
 }
