@@ -269,7 +269,7 @@ func TestTop(t *testing.T) {
 
 	since := x.written()
 	x.keys("2j") // early keystrokes are not lost
-	x.sees(since, 5*time.Second, "REPLICAS")
+	x.sees(since, 5*time.Second, "▸ t1 ") // the rows arrive after the header
 	x.keys("o")
 	x.sees(since, 5*time.Second, "hand over table t1")
 	x.keys("\ty")
