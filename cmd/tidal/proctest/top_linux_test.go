@@ -268,7 +268,7 @@ func TestTop(t *testing.T) {
 	x.sees(0, 10*time.Second, "nodes 5/5")
 
 	since := x.written()
-	x.keys("2j") // early keystrokes are not lost
+	x.keys("2j")                          // early keystrokes are not lost
 	x.sees(since, 5*time.Second, "▸ t1 ") // the rows arrive after the header
 	x.keys("o")
 	x.sees(since, 5*time.Second, "hand over table t1")
