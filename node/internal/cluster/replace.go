@@ -47,7 +47,7 @@ func (md *Metadata) replaceAsLeader(ctx context.Context, cmd *wire.MetaCommand) 
 	case !known || m.Leaving:
 		return md.commit(ctx, cmd) // which refuses it
 	case m.Disk.IsZero():
-		return wire.MetaAnswer{}, nil
+		return wire.MetaAnswer{}, nil // already replaced, and the log may hold the new disk's admission
 	case m.Last.IsZero() && md.newDisks.age(m.Disk, time.Now()) < firstLeaseWait:
 		return wire.MetaAnswer{}, &api.Error{Code: api.CodeNotReady, Message: "node " + m.Node + " may be starting on a new disk"}
 	}

@@ -147,20 +147,25 @@ func TestRepeatedReplaceSparesTheNewDisk(t *testing.T) {
 			md := b.at(lead).cluster.Metadata
 			disk := api.DiskID{lost.id[0], lost.wiped}
 			b.isolate(entry)
-			for _, cmd := range []wire.MetaCommand{
-				{Kind: wire.MetaReplaceDisk, Node: lost.id},
-				{Kind: wire.MetaAdmitNode, Joiner: wire.Founder{Node: lost.id, Disk: disk, Address: lost.advertise}},
-			} {
-				cmd.ID[0] = byte(cmd.Kind)
-				ctx, cancel := context.WithTimeout(b.Context(), time.Millisecond)
-				_, _ = b.at(lead).host.Propose(ctx, uint64(api.MetaGroup), cmd.ID, wire.AppendMetaCommand(nil, &cmd)) // stays in the log
-				cancel()
-			}
+			uncommitted(b, lead, &wire.MetaCommand{Kind: wire.MetaReplaceDisk, Node: lost.id})
+			uncommitted(b, lead, admission(lost))
 			time.AfterFunc(time.Millisecond, func() { b.block(nil) })
 			b.check(b.at(lead).admin.ReplaceNode(b.Context(), lost.id))
 			if m, _ := md.View().Member(lost.id); m.Disk != disk {
 				b.Errorf("the member's disk is %s, want %s", m.Disk, disk)
 			}
+		})
+	})
+	t.Run("the admission is not committed yet", func(t *testing.T) {
+		inBubble(t, func(b *harness) {
+			lead, entry, lost := wiped(b)
+			lost.kill()
+			b.check(b.at(lead).admin.ReplaceNode(b.Context(), lost.id))
+			b.isolate(entry)
+			uncommitted(b, lead, admission(lost))
+			time.AfterFunc(time.Millisecond, func() { b.block(nil) })
+			b.check(b.at(lead).admin.ReplaceNode(b.Context(), lost.id))
+			admitted(b, lead, lost)
 		})
 	})
 	t.Run("the new disk is lost too", func(t *testing.T) {
@@ -176,4 +181,17 @@ func TestRepeatedReplaceSparesTheNewDisk(t *testing.T) {
 			b.leased(lost.id)
 		})
 	})
+}
+
+// admission returns the command that admits a node with its current disk.
+func admission(n *node) *wire.MetaCommand {
+	return &wire.MetaCommand{Kind: wire.MetaAdmitNode, Joiner: wire.Founder{Node: n.id, Disk: api.DiskID{n.id[0], n.wiped}, Address: n.advertise}}
+}
+
+// uncommitted appends a command to the log of a metadata leader that reaches no quorum.
+func uncommitted(b *harness, lead string, cmd *wire.MetaCommand) {
+	cmd.ID[0] = byte(cmd.Kind)
+	ctx, cancel := context.WithTimeout(b.Context(), time.Millisecond)
+	defer cancel()
+	_, _ = b.at(lead).host.Propose(ctx, uint64(api.MetaGroup), cmd.ID, wire.AppendMetaCommand(nil, cmd)) // it times out
 }
