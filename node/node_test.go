@@ -7,13 +7,12 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"maps"
 	"math/rand/v2"
 	"net"
 	"net/http"
 	"os"
 	"path/filepath"
-	"slices"
+	"strconv"
 	"sync"
 	"testing"
 	"time"
@@ -113,26 +112,39 @@ func (c *trio) clear() {
 	}
 }
 
-// port finds a node a port. It lies below the range that kernels give to outgoing
-// connections: a node that is away for a moment finds its port free again. The tests of
-// cmd/tidal and proctest, which may run at the same time, use higher ones.
+// port reserves a port for a node until the test ends. It lies below the ranges of proctest, tidal dev and outgoing
+// connections. The reservation is the UDP port of the same number: without it, another test could take the port of a
+// stopped node, and answer this test's clients.
 func (c *trio) port(id string) {
 	c.t.Helper()
 	for range 1000 {
 		address := fmt.Sprintf("127.0.0.1:%d", 10_000+rand.IntN(5_000))
-		l, err := (&net.ListenConfig{}).Listen(c.t.Context(), "tcp", address)
+		reservation, err := net.ListenPacket("udp", address)
 		if err != nil {
 			continue
 		}
-		if err := l.Close(); err != nil {
-			c.t.Fatal(err)
-		}
-		if !slices.Contains(slices.Collect(maps.Values(c.ports)), address) {
+		c.t.Cleanup(func() { _ = reservation.Close() })
+		if l, err := net.Listen("tcp", address); err == nil && l.Close() == nil {
 			c.ports[id] = address
 			return
 		}
 	}
 	c.t.Fatal("no free port on 127.0.0.1")
+}
+
+// TestPortsAreReserved gives ports to the nodes of two clusters, none of which listens.
+func TestPortsAreReserved(t *testing.T) {
+	t.Parallel()
+	taken := map[string]bool{}
+	for _, c := range []*trio{newTrio(t), newTrio(t)} {
+		for i := range 250 {
+			id := strconv.Itoa(i)
+			if c.port(id); taken[c.ports[id]] {
+				t.Fatalf("two nodes got %s", c.ports[id])
+			}
+			taken[c.ports[id]] = true
+		}
+	}
 }
 
 func (c *trio) start(id string) { c.startWith(id, func(*config.Config) {}) }

@@ -11,13 +11,13 @@ import (
 )
 
 // freePorts reserves n loopback addresses until the test ends. The ports lie below the
-// ephemeral range, so a node that restarts finds its port free. The reservation is the UDP
-// port of the same number: it also holds against tests in other processes.
+// ranges of tidal dev and of outgoing connections, so a node that restarts finds its port free.
+// The reservation is the UDP port of the same number: it also holds against other processes' tests.
 func freePorts(t *testing.T, n int) []string {
 	t.Helper()
 	var addrs []string
 	for try := 0; len(addrs) < n && try < 1000; try++ {
-		port := 20_000 + rand.IntN(12_000)
+		port := 15_000 + rand.IntN(5_000)
 		addr := fmt.Sprintf("127.0.0.1:%d", port)
 		reservation, err := net.ListenPacket("udp", addr)
 		if err != nil {
