@@ -14,6 +14,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"tidal/node/api"
@@ -69,6 +70,24 @@ func (p *played) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 	}
 	_, _ = fmt.Fprintf(w, "# a page\nstart %d\n", p.count("restart "+parts[1]))
+}
+
+// RoundTrip answers without a socket.
+func (p *played) RoundTrip(r *http.Request) (*http.Response, error) {
+	w := httptest.NewRecorder()
+	p.ServeHTTP(w, r)
+	return w.Result(), nil
+}
+
+// inBubble runs f with an operator whose clock stands still during commands and file operations. A slow machine
+// then never looks like a stalled roll.
+func (p *played) inBubble(t *testing.T, s *generic.Settings, f func(*testing.T, *operator)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		o := newOperator(t, s)
+		o.cluster.HTTP = &http.Client{Transport: p}
+		f(t, o)
+	})
 }
 
 func (p *played) play(page func(node, what string) (int, string, bool)) {
@@ -263,7 +282,6 @@ func TestPauses(t *testing.T) {
 			return after(p, func(node, _ string) (int, string, bool) { return 502, "", node == "n3" })
 		}},
 		{name: "its drain fails", told: nil, why: "its drain failed: exit 3: not while …", change: func(s *generic.Settings) { s.Drain = "echo not while 12:00:01; exit 3" }},
-		{name: "its drain has no end", told: nil, why: "its drain failed: it did not end within 200ms", change: func(s *generic.Settings) { s.Drain, s.Limit = "exec sleep 60", "200ms" }},
 		{name: "it is never drained", told: nil, why: "it is not drained: exit 1", change: func(s *generic.Settings) { s.Drained = []any{"false"} }},
 		{name: "it leads still", told: nil, why: "its drain is done, but it still leads", change: func(s *generic.Settings) {
 			s.Leader = map[string]any{"command": []any{"echo", "{node}"}, "find": "^n1$"}
@@ -279,7 +297,6 @@ func TestPauses(t *testing.T) {
 			if tc.page != nil {
 				p.play(tc.page(p))
 			}
-			o := newOperator(t, s)
 			options := roll.Options{Stall: 250 * time.Millisecond, Settle: 30 * time.Millisecond}
 			switch tc.name {
 			case "it leads still":
@@ -287,19 +304,39 @@ func TestPauses(t *testing.T) {
 			case "the view is partial": // n3 itself would come first, since it is not ready
 				options.Only = []string{"n1", "n2"}
 			}
-			o.begin(t, options)
-			report, err := o.runner.Run(t.Context())
-			trouble, ok := errors.AsType[*roll.TroubleError](err)
-			if !ok || !strings.Contains(trouble.Why, tc.why) || report.Status != "paused" {
-				t.Fatalf("%v, want %q", err, tc.why)
-			}
+			p.inBubble(t, s, func(t *testing.T, o *operator) {
+				t.Helper()
+				o.pauses(t, options, tc.why)
+			})
 			if got := p.restarted(); !slices.Equal(got, tc.told) {
 				t.Errorf("restarted were %v", got)
 			}
-			if r, err := o.journal.Roll(t.Context(), 0); err != nil || r.Status != api.RollPaused || r.Why != trouble.Why {
-				t.Errorf("the journal says %s %q, %v", r.Status, r.Why, err)
-			}
 		})
+	}
+}
+
+// TestEndlessDrain needs the real clock, which advances while a command runs.
+func TestEndlessDrain(t *testing.T) {
+	t.Parallel()
+	p, s := newPlayed(t)
+	s.Drain, s.Limit = "exec sleep 60", "200ms"
+	newOperator(t, s).pauses(t, roll.Options{Stall: 3 * time.Second}, "its drain failed: it did not end within 200ms")
+	if got := p.restarted(); len(got) > 0 {
+		t.Errorf("restarted were %v", got)
+	}
+}
+
+// pauses runs a roll that must pause for a reason.
+func (o *operator) pauses(t *testing.T, options roll.Options, why string) {
+	t.Helper()
+	o.begin(t, options)
+	report, err := o.runner.Run(t.Context())
+	trouble, ok := errors.AsType[*roll.TroubleError](err)
+	if !ok || !strings.Contains(trouble.Why, why) || report.Status != "paused" {
+		t.Fatalf("%v, want %q", err, why)
+	}
+	if r, err := o.journal.Roll(t.Context(), 0); err != nil || r.Status != api.RollPaused || r.Why != trouble.Why {
+		t.Errorf("the journal says %s %q, %v", r.Status, r.Why, err)
 	}
 }
 

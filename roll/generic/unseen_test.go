@@ -23,19 +23,22 @@ func TestOneAnswerMissed(t *testing.T) {
 	t.Parallel()
 	for _, times := range []int64{1, 1 << 30} {
 		p, s := newPlayed(t)
-		o := newOperator(t, s)
 		var missed atomic.Int64
 		missed.Store(1 << 30)
 		p.play(func(node, what string) (int, string, bool) {
 			return http.StatusBadGateway, "", node == "n2" && what == "run" && missed.Add(1) <= times
 		})
-		o.begin(t, roll.Options{Stall: 300 * time.Millisecond})
-		o.runner.Say = func(e roll.Event) {
-			if e.Node == "n2" && e.State == roll.StateCheck {
-				missed.Store(0)
+		var err error
+		p.inBubble(t, s, func(t *testing.T, o *operator) {
+			t.Helper()
+			o.begin(t, roll.Options{Stall: 300 * time.Millisecond})
+			o.runner.Say = func(e roll.Event) {
+				if e.Node == "n2" && e.State == roll.StateCheck {
+					missed.Store(0)
+				}
 			}
-		}
-		_, err := o.runner.Run(t.Context())
+			_, err = o.runner.Run(t.Context())
+		})
 		if times == 1 {
 			want := []string{"drain n1", "restart n1 1", "undrain n1", "drain n2", "restart n2 1", "undrain n2", "drain n3", "restart n3 1", "undrain n3"}
 			if got := p.log(); err != nil || !slices.Equal(got, want) {
@@ -217,13 +220,10 @@ func TestAnswerInOtherIDs(t *testing.T) {
 		text := "request 7f3a-" + strings.Repeat("0", 6) + string(rune('a'+id%6)) + string(rune('a'+id/6%6)) + string(rune('a'+id/36%6)) + ": not yet"
 		return http.StatusServiceUnavailable, text, node == "n1" && what == "ready" && p.count("restart n1") > 0
 	})
-	o := newOperator(t, s)
-	o.begin(t, roll.Options{Stall: 300 * time.Millisecond})
-	_, err := o.runner.Run(t.Context())
-	trouble, ok := errors.AsType[*roll.TroubleError](err)
-	if !ok || !strings.Contains(trouble.Why, "request …: not yet") {
-		t.Error(err)
-	}
+	p.inBubble(t, s, func(t *testing.T, o *operator) {
+		t.Helper()
+		o.pauses(t, roll.Options{Stall: 300 * time.Millisecond}, "request …: not yet")
+	})
 }
 
 // TestDrainedComesFirst: a node that a dead operator left drained is rolled first.
