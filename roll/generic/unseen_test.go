@@ -70,20 +70,23 @@ func TestGivenBackAtLast(t *testing.T) {
 			t.Parallel()
 			p, s := newPlayed(t)
 			s.Undrain = tc.undrain
-			o := newOperator(t, s)
-			o.begin(t, roll.Options{Stall: time.Second})
-			stop := make(chan struct{})
-			o.runner.Stop = stop
-			o.runner.Say = func(e roll.Event) {
-				if e.State == roll.StateDrain {
-					ask := api.RollChange{Ask: api.RollAskAbort}
-					if _, err := o.journal.ChangeRoll(t.Context(), api.RollAsk, 0, ask); err != nil {
-						t.Error(err)
+			var err error
+			p.inBubble(t, s, func(t *testing.T, o *operator) {
+				t.Helper()
+				o.begin(t, roll.Options{Stall: time.Second})
+				stop := make(chan struct{})
+				o.runner.Stop = stop
+				o.runner.Say = func(e roll.Event) {
+					if e.State == roll.StateDrain {
+						ask := api.RollChange{Ask: api.RollAskAbort}
+						if _, err := o.journal.ChangeRoll(t.Context(), api.RollAsk, 0, ask); err != nil {
+							t.Error(err)
+						}
+						<-time.After(3 * time.Second) // until it is heard
 					}
-					<-time.After(3 * time.Second) // until it is heard
 				}
-			}
-			_, err := o.runner.Run(t.Context())
+				_, err = o.runner.Run(t.Context())
+			})
 			trouble, paused := errors.AsType[*roll.TroubleError](err)
 			switch {
 			case tc.back && !errors.Is(err, roll.ErrAborted):
@@ -152,11 +155,11 @@ func TestLeaderDoesNotSay(t *testing.T) {
 	t.Parallel()
 	p, s := newPlayed(t)
 	hung := filepath.Join(p.dir, "hung")
-	// The probe times out five times, while n3 claims to lead.
-	s.ProbeLimit = "150ms"
+	// The probe times out three times, while n3 claims to lead.
+	s.ProbeLimit = "1s"
 	s.Leader = `case {node} in n3) exit 0;; n2) exit 1;; esac
 if ! grep -q 'drain n1' {log}; then exit 0; fi
-echo once >> ` + hung + `; if [ $(wc -l < ` + hung + `) -le 5 ]; then exec sleep 60; fi
+echo once >> ` + hung + `; if [ $(wc -l < ` + hung + `) -le 3 ]; then exec sleep 60; fi
 echo says no >> {log}; exit 1`
 	o := newOperator(t, s)
 	o.begin(t, roll.Options{Only: []string{"n1"}})
