@@ -168,6 +168,7 @@ func (n *node) drainForRestart(stop, run context.Context, next restartTarget) bo
 	defer cancel()
 	err = n.handOver(ctx, func() error {
 		if stop.Err() == nil {
+			n.releaseMemory()
 			return n.o.Program.Prepare(next.binary, next.checked)
 		}
 		n.linger(ctx)
@@ -202,6 +203,7 @@ func (n *node) drainForRestart(stop, run context.Context, next restartTarget) bo
 // settleConnections does the slow work of a restart while the port still accepts, so that no client waits for it. It
 // gives up if the reconnecting clients queue up, because the queue must be empty within endTimeout.
 func (n *node) settleConnections(ctx context.Context) {
+	n.db.PrepareClose()
 	flushed := n.flush()
 	if n.router.Congested() {
 		// Its clients would queue up twice to reconnect, and a large write could outlast endTimeout.

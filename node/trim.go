@@ -40,3 +40,11 @@ func trim(ctx context.Context, host *rafthost.Host) error {
 // shouldTrim reports whether the node is idle and has enough free memory to release. The metadata group is
 // always awake.
 func shouldTrim(awake int, free uint64) bool { return awake <= 1 && free >= trimFree }
+
+// releaseMemory returns free memory to the system before a restart in place. Exec would unmap it while clients wait,
+// which takes time in proportion to its size.
+func (n *node) releaseMemory() {
+	if !n.router.Congested() {
+		debug.FreeOSMemory()
+	}
+}

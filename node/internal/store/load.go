@@ -88,6 +88,9 @@ func (d *DB) WatchLoad(ctx context.Context, eased func()) error {
 		now := d.measure()
 		d.load.sampled.Store(int32(now))
 		d.pacer.heavy.Store(now >= LoadHeavy)
+		if now > LoadLight {
+			d.pacer.scheduler.release()
+		}
 		if now > LoadLight || time.Since(sampled) < calmInterval {
 			d.pacer.busyAt.Store(new(time.Now()))
 		}

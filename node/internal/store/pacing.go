@@ -27,35 +27,56 @@ const (
 	ampleSpace   = 16 << 30               // free bytes below which deletions are not paced
 	pauseStep    = 8 * time.Millisecond   // interval at which a pause checks whether it must end
 	maxYield     = time.Second            // for each write, so that a compaction never stops
+	startHold    = time.Second            // after Open, for compactions and deletions: a restarted node's clients are waiting
+	maxHeld      = 5 * time.Second        // longest wait of one deletion for the end of a hold
 	calmInterval = 500 * time.Millisecond // pacing needs this long between two samples: less than 2 MiB of commits a second
 )
 
-// errPostponed fails the compactions for which pebble's Open or Close would wait. Pebble repeats them later.
+// errPostponed fails a compaction for which pebble's Close would wait. Pebble repeats it later.
 var errPostponed = errors.New("the compaction is postponed")
 
 // pacer slows flushes and compactions down while few writes arrive. At full speed they take a processor and the disk
 // from requests, although no write waits for them.
 type pacer struct {
+	scheduler scheduler     // while it holds compactions back, deletions wait too
+	closed    chan struct{} // closed when Close begins
+
 	yield    func() bool // see Options.Yield; may be nil
 	heavy    atomic.Bool // the last sample found a heavy load
 	opened   atomic.Bool
-	urgent   atomic.Int32 // operations that wait for a flush
-	closing  atomic.Bool
+	urgent   atomic.Int32              // operations that wait for a flush
 	busyAt   atomic.Pointer[time.Time] // last sample that found many writes or a backlog
 	forcedAt atomic.Pointer[time.Time] // last forced flush
 }
 
 func within(at *time.Time, d time.Duration) bool { return at != nil && time.Since(*at) <= d }
 
+func (p *pacer) closing() bool {
+	select {
+	case <-p.closed:
+		return true
+	default:
+		return false
+	}
+}
+
+// sleep waits for a duration, or until Close begins.
+func (p *pacer) sleep(d time.Duration) {
+	select {
+	case <-p.closed:
+	case <-time.After(d):
+	}
+}
+
 func (p *pacer) calm() bool {
-	return p.opened.Load() && p.urgent.Load() == 0 && !p.closing.Load() && !within(p.busyAt.Load(), calmInterval)
+	return p.opened.Load() && p.urgent.Load() == 0 && !p.closing() && !within(p.busyAt.Load(), calmInterval)
 }
 
 // pause waits for the time that bytes take at a rate, or until the calm ends.
 func (p *pacer) pause(bytes, rate int64) {
 	end := time.Now().Add(time.Duration(bytes) * time.Second / time.Duration(rate))
 	for p.calm() && time.Until(end) > 0 {
-		time.Sleep(min(time.Until(end), pauseStep))
+		p.sleep(min(time.Until(end), pauseStep))
 	}
 }
 
@@ -63,8 +84,24 @@ func (p *pacer) yields() bool { return p.yield != nil && p.yield() }
 
 // giveWay pauses a compaction while more urgent work needs the processors.
 func (p *pacer) giveWay() {
-	for begun := time.Now(); p.yields() && !p.heavy.Load() && !p.closing.Load() && time.Since(begun) < maxYield; {
-		time.Sleep(pauseStep)
+	for begun := time.Now(); p.yields() && !p.heavy.Load() && !p.closing() && time.Since(begun) < maxYield; {
+		p.sleep(pauseStep)
+	}
+}
+
+// awaitRelease delays a deletion during a hold. The wait is bounded, because a failed flush deletes its output
+// while Open waits for it.
+func (p *pacer) awaitRelease() {
+	for begun := time.Now(); p.scheduler.held() && p.urgent.Load() == 0 && !p.closing() && time.Since(begun) < maxHeld; {
+		p.sleep(pauseStep)
+	}
+}
+
+// PrepareClose abandons the running compaction, and holds further ones and deletions back, so that they delay neither
+// Close nor the next Open. A backlog ends the hold. It needs Options.Paced.
+func (d *DB) PrepareClose() {
+	if d.Load() == LoadLight {
+		d.pacer.scheduler.hold()
 	}
 }
 
@@ -77,9 +114,6 @@ type pacedFS struct {
 
 // Create implements vfs.FS.
 func (fs pacedFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
-	if c == compactionOutput && !fs.pacer.opened.Load() {
-		return nil, errPostponed
-	}
 	f, err := fs.FS.Create(name, c)
 	if err != nil || c != flushOutput && c != compactionOutput {
 		return f, err
@@ -90,13 +124,11 @@ func (fs pacedFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error)
 // Remove implements vfs.FS. Freeing many blocks at once delays syncs. Pebble can pace deletions too, but its Close then
 // waits for all of them. Here they are left to the next Open, which finds the obsolete files again.
 func (fs pacedFS) Remove(name string) error {
-	if !strings.HasSuffix(name, ".sst") {
-		return fs.FS.Remove(name)
-	}
-	if fs.pacer.calm() && fs.hasAmpleSpace(name) {
+	table := strings.HasSuffix(name, ".sst")
+	if (table || isLog(name)) && fs.hasAmpleSpace(name) {
 		fs.shrink(name)
 	}
-	if fs.pacer.closing.Load() {
+	if table && fs.pacer.closing() { // a WAL is deleted in any case, because each Open leaves one
 		return nil
 	}
 	return fs.FS.Remove(name)
@@ -105,6 +137,7 @@ func (fs pacedFS) Remove(name string) error {
 // shrink truncates a file in paced steps while the calm lasts. A disk that discards a whole sstable blocks for
 // milliseconds. A file with another hard link, such as an ingested one, must keep its content.
 func (fs pacedFS) shrink(name string) {
+	fs.pacer.awaitRelease()
 	info, err := fs.Stat(name)
 	if err != nil {
 		return
@@ -116,6 +149,7 @@ func (fs pacedFS) shrink(name string) {
 		fs.pacer.pause(deletionStep, deletionRate)
 		size = (size - 1) / deletionStep * deletionStep
 		err = os.Truncate(name, size)
+		fs.pacer.awaitRelease()
 	}
 }
 
@@ -141,7 +175,7 @@ func (f *pacedFile) Write(p []byte) (int, error) {
 		f.pacer.giveWay()
 	}
 	switch {
-	case f.category == compactionOutput && f.pacer.closing.Load():
+	case f.category == compactionOutput && (f.pacer.closing() || f.pacer.scheduler.held()):
 		return 0, errPostponed
 	case len(p) < tableBuffer || !f.pacer.calm():
 		return f.File.Write(p)

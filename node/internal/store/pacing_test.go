@@ -67,22 +67,32 @@ func TestFlushIsPacedOnlyWhenCalm(t *testing.T) {
 	})
 }
 
-// TestRestartDoesNotWaitForCompactions counts the writes to sstables while a database with a due compaction closes and opens.
+// openCompacting returns a new database in which a compaction of about 32 writes has just begun.
+func openCompacting(t *testing.T, o store.Options) *store.DB {
+	t.Helper()
+	db, err := store.Open("db", o)
+	check(t, err)
+	<-time.After(time.Minute)
+	for range 2 {
+		writeRandom(t, db)
+		timeFlush(t, db)
+	}
+	synctest.Wait()
+	return db
+}
+
+// TestRestartDoesNotWaitForCompactions counts the writes to sstables while a database with a due compaction closes, opens
+// and serves its first requests.
 func TestRestartDoesNotWaitForCompactions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var writes atomic.Int64
 		o := store.Options{Paced: true, Fatal: func(err error) { t.Error(err) }, FS: countTableWrites(&writes)}
-		db, err := store.Open("db", o)
-		check(t, err)
-		for range 2 {
-			writeRandom(t, db)
-			timeFlush(t, db)
-		}
-		synctest.Wait()
+		db := openCompacting(t, o)
 		writes.Store(0)
 		check(t, db.Close())
-		db, err = store.Open("db", o)
+		db, err := store.Open("db", o)
 		check(t, err)
+		<-time.After(900 * time.Millisecond)
 		during := writes.Swap(0)
 		<-time.After(time.Minute)
 		if during > 16 || writes.Load() < 16 {
@@ -93,6 +103,58 @@ func TestRestartDoesNotWaitForCompactions(t *testing.T) {
 		}
 		check(t, db.Close())
 	})
+}
+
+// TestPrepareClose: the hold ends the running compaction, but never stalls writes.
+func TestPrepareClose(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var writes atomic.Int64
+		db := openCompacting(t, store.Options{Paced: true, Fatal: func(err error) { t.Error(err) }, FS: countTableWrites(&writes)})
+		ctx, stop := context.WithCancel(t.Context())
+		ended := make(chan error)
+		go func() { ended <- db.WatchLoad(ctx, func() {}) }()
+		db.PrepareClose()
+		writes.Store(0)
+		<-time.After(time.Minute)
+		if n := writes.Load(); n > 8 {
+			t.Errorf("%d writes to sstables during the hold", n)
+		}
+		for i := range 24 { // each adds a sublevel, and 10 are a backlog
+			writeRandom(t, db)
+			timeFlush(t, db)
+			if <-time.After(time.Minute); db.Load() != store.LoadLight {
+				t.Errorf("the load is %d a minute after flush %d", db.Load(), i)
+				break
+			}
+		}
+		stop()
+		check(t, <-ended)
+		check(t, db.Close())
+	})
+}
+
+// TestOpenDelaysDeletions: the last run's WAL is deleted after the first second, unless space is short.
+func TestOpenDelaysDeletions(t *testing.T) {
+	for free, delayed := range map[uint64]bool{1 << 30: false, 100 << 30: true} {
+		synctest.Test(t, func(t *testing.T) {
+			o := store.Options{Paced: true, FS: sizedFS{vfs.NewMem(), free}}
+			db, err := store.Open("db", o)
+			check(t, err)
+			set(t, db, "k", "v")
+			check(t, db.Close())
+			db, err = store.Open("db", o)
+			check(t, err)
+			exists := func(after time.Duration) bool {
+				<-time.After(after)
+				_, err := o.FS.Stat("db/000002.log")
+				return err == nil
+			}
+			if soon, later := exists(900*time.Millisecond), exists(time.Second); soon != delayed || later {
+				t.Errorf("%d bytes free: the old WAL exists at first: %t, and later: %t", free, soon, later)
+			}
+			check(t, db.Close())
+		})
+	}
 }
 
 // TestStagedFileIsSyncedInSteps writes 4 MiB to a fast and to a slow disk.
@@ -128,12 +190,7 @@ func TestCompactionYields(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var writes atomic.Int64
 		var urgent atomic.Bool
-		db, err := store.Open("db", store.Options{Paced: true, Yield: urgent.Load, FS: countTableWrites(&writes)})
-		check(t, err)
-		for range 2 {
-			writeRandom(t, db)
-			timeFlush(t, db)
-		}
+		db := openCompacting(t, store.Options{Paced: true, Yield: urgent.Load, FS: countTableWrites(&writes)})
 		urgent.Store(true)
 		synctest.Wait()
 		writes.Store(0)

@@ -39,8 +39,8 @@ type Options struct {
 	NoSpace func()
 	// Opening receives the progress of Open through the manifest and the logs; it may be nil.
 	Opening func(file string, offset int64)
-	// Paced spreads flushes, compactions and deletions over time while few writes arrive, and keeps compactions
-	// from delaying Open and Close. It also bounds the time of sideloading. It needs WatchLoad.
+	// Paced spreads flushes, compactions and deletions over time while few writes arrive, and keeps the
+	// latter two from delaying a restart. It also bounds the time of sideloading. It needs WatchLoad.
 	Paced bool
 	// Yield, if set, reports whether more urgent work needs the processors. Meanwhile compactions pause, unless the load
 	// is heavy, and the load counts as busy. It needs Paced.
@@ -97,10 +97,12 @@ func Open(dir string, o Options) (*DB, error) {
 	}
 	cache := pebble.NewCache(size)
 	defer cache.Unref()
-	po, pace := pebbleOptions(o), &pacer{yield: o.Yield}
+	po, pace := pebbleOptions(o), &pacer{yield: o.Yield, closed: make(chan struct{})}
 	po.Cache, po.FS, po.Logger = cache, bufferedFS{ev.disk}, ev
 	if o.Paced {
 		po.FS = bufferedFS{pacedFS{ev.disk, pace}}
+		po.Experimental.CompactionScheduler = &pace.scheduler
+		pace.scheduler.hold()
 	}
 	po.EventListener = ev.listener()
 	bulk := &bulkSpans{}
@@ -115,6 +117,9 @@ func Open(dir string, o Options) (*DB, error) {
 	}
 	ev.disk.opened.Store(true)
 	pace.opened.Store(true)
+	if o.Paced {
+		time.AfterFunc(startHold, pace.scheduler.release)
+	}
 	d := &DB{db: pdb, events: ev, fs: bufferedFS{ev.disk}, bulk: bulk, pacer: pace, load: load{wake: make(chan struct{}, 1)}}
 	if err := d.check(dir, whole, o); err != nil {
 		return nil, errors.Join(err, d.Close())
@@ -255,7 +260,7 @@ func (d *DB) Flush() (done <-chan struct{}, err error) {
 
 // Close closes the database. All batches and scans must have ended.
 func (d *DB) Close() error {
-	d.pacer.closing.Store(true)
+	close(d.pacer.closed)
 	err := d.db.Close()
 	if d.mark != nil {
 		err = errors.Join(err, d.mark.file.Close())
