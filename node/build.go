@@ -59,7 +59,7 @@ func (n *node) build() error {
 		Admit:   func(h wire.Hello) error { return n.cluster.Gate.Admit(h) },
 		Fenced:  func(by api.Incarnation, why *api.Error) { n.cluster.Gate.Fenced(by, why) },
 		Refused: func(h wire.Hello, why *api.Error) { n.cluster.Gate.Refused(h, why) },
-		Dial:    n.o.Dial,
+		Dial:    n.dial,
 		Beat:    func(to string, full bool) *wire.Heartbeat { return n.cluster.Beat(to, full) },
 		Handler: &n.handler, // filled in by buildFront
 		Log:     n.log,

@@ -7,6 +7,8 @@ import (
 	"os"
 	"sync"
 	"time"
+
+	"tidal/node/internal/socket"
 )
 
 // inheritableListener can stop accepting while its socket stays open. New connections then wait in the backlog for
@@ -29,7 +31,7 @@ func newInheritableListener(l net.Listener) *inheritableListener {
 func (d *inheritableListener) Accept() (net.Conn, error) {
 	c, err := d.Listener.Accept()
 	if err == nil {
-		return c, nil
+		return socket.Direct(c), nil
 	}
 	select {
 	case <-d.stopped:

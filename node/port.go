@@ -14,6 +14,7 @@ import (
 	"tidal/node/internal/pace"
 	"tidal/node/internal/ready"
 	"tidal/node/internal/server"
+	"tidal/node/internal/socket"
 )
 
 // startupHold bounds the time from the start in which requests wait for storage to open.
@@ -88,6 +89,15 @@ func (n *node) listen(ctx context.Context) error {
 	}()
 	n.log.InfoContext(ctx, "listening", "address", l.Addr().String(), "advertise", n.o.Config.Node.Advertise)
 	return nil
+}
+
+// dial connects to a peer.
+func (n *node) dial(ctx context.Context, network, address string) (net.Conn, error) {
+	c, err := n.o.Dial(ctx, network, address)
+	if err != nil {
+		return nil, err
+	}
+	return socket.Direct(c), nil
 }
 
 // listenEarly binds the port before the disk is touched. If the port is in use, the wait comes
