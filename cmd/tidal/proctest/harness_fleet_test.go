@@ -32,7 +32,7 @@ type target struct {
 func transport(conf *tls.Config) *http.Transport {
 	return &http.Transport{
 		TLSClientConfig:       conf.Clone(),
-		DialContext:           (&net.Dialer{Timeout: 2 * time.Second}).DialContext,
+		DialContext:           (&net.Dialer{Timeout: 10 * time.Second}).DialContext, // includes the wait for a busy processor
 		MaxIdleConnsPerHost:   256,
 		DisableCompression:    true,
 		ResponseHeaderTimeout: 15 * time.Second, // well over the 8 s that a node may take
