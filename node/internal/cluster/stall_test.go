@@ -12,13 +12,14 @@ import (
 
 // halt stalls a node's raft loop until the returned function is called.
 func (r *running) halt() (resume func()) {
-	gate, ended := make(chan struct{}), make(chan struct{})
+	halted, gate, ended := make(chan struct{}), make(chan struct{}), make(chan struct{})
 	go func() {
 		defer close(ended)
 		_ = r.host.Add(r.ctx, rafthost.GroupOptions{ // not a voter, so it applies nothing and needs no machine
-			Group: 1 << 40, Replica: 1, Voters: []uint64{2}, First: func(*store.Batch) { <-gate },
+			Group: 1 << 40, Replica: 1, Voters: []uint64{2}, First: func(*store.Batch) { close(halted); <-gate },
 		})
 	}()
+	<-halted
 	return func() { close(gate); <-ended }
 }
 
