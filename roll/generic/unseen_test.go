@@ -79,8 +79,8 @@ func TestGivenBackAtLast(t *testing.T) {
 				o.runner.Say = func(e roll.Event) {
 					if e.State == roll.StateDrain {
 						ask := api.RollChange{Ask: api.RollAskAbort}
-						if _, err := o.journal.ChangeRoll(t.Context(), api.RollAsk, 0, ask); err != nil {
-							t.Error(err)
+						if _, failed := o.journal.ChangeRoll(t.Context(), api.RollAsk, 0, ask); failed != nil {
+							t.Error(failed)
 						}
 						<-time.After(3 * time.Second) // until it is heard
 					}
