@@ -289,12 +289,14 @@ func TestStreamLimits(t *testing.T) {
 		if _, e := s.do(q); e != nil {
 			t.Error(e)
 		}
+		synctest.Wait() // a call's bytes are released after its reply
 		g.resp.Value = make([]byte, 1<<20+1)
 		if _, e := s.do(q); e == nil || e.Code != api.CodeTooMany {
 			t.Errorf("past the bound: %v", e)
 		}
 		// A partly received frame counts too.
 		_, _ = conn.Write(append([]byte{0, 0x40, 0, 0, byte(wire.FrameCall)}, make([]byte, 3<<20)...))
+		synctest.Wait()
 		if _, err := br.ReadByte(); !errors.Is(err, io.EOF) || g.Bodies() != 0 {
 			t.Errorf("in the middle of a frame of 4 MiB: %v, %d bytes are held", err, g.Bodies())
 		}
