@@ -98,23 +98,25 @@ func (rp *Replicas) behind() []api.TableID {
 
 // Ready fills in the cluster's part of the readiness input.
 func (rp *Replicas) Ready(in *ready.Input) {
-	v := rp.View()
+	rp.metadata.fillReady(in)
+	v := rp.View() // after the latch, so that the view of a level replica lists all tables
 	in.Formed = rp.Formed()
 	in.Heard, in.Members = countHeard(v.Members, append(rp.peers.contacts(), rp.o.Node))
 	in.Leased = rp.lease.Held()
 	in.Draining = rp.drain.claims.Requested(time.Now())
-	rp.metadata.fillReady(in)
 	rp.mu.Lock()
 	defer rp.mu.Unlock()
 	if rp.mu.wasLevel {
-		// Replicas added later do not affect readiness. Otherwise creating a table would make all nodes unready at once.
 		return
 	}
 	open := rp.o.Tables.All()
 	unheard := rp.directory.Unreported(v.Leases)
 	delete(unheard, rp.o.Node)
-	in.Tables = unopened(v, rp.o.Node, open)
+	in.Tables = rp.unopenedLocked(v, open)
 	for _, l := range open {
+		if rp.addedLaterLocked(l.ID) {
+			continue
+		}
 		r := ready.Replica{Table: l.Name, Applied: l.Applied, Unpromoted: rp.unpromoted(l.ID)}
 		r.HasLeader = l.State.Lead != 0 || !rp.directory.Claim(l.ID).By.IsZero() || mayLead(v, l.ID, unheard)
 		if latch := rp.mu.level[l.ID]; latch != nil {
@@ -123,6 +125,19 @@ func (rp *Replicas) Ready(in *ready.Input) {
 		r.Snapshot, r.Receives = rp.o.Receiving(uint64(l.ID))
 		in.Tables = append(in.Tables, r)
 	}
+	if rp.mu.firstReady == nil && in.Leased && ready.CaughtUp(in) {
+		rp.mu.firstReady = v
+	}
+}
+
+// addedLaterLocked reports whether the node got its replica of a table after it was first ready. Such
+// a replica does not affect readiness. Otherwise creating a table would make all nodes unready at once.
+func (rp *Replicas) addedLaterLocked(id api.TableID) bool {
+	if rp.mu.firstReady == nil {
+		return false
+	}
+	_, held := ownReplicaOf(rp.mu.firstReady, id, rp.o.Node)
+	return !held
 }
 
 // countHeard returns how many members are among the contacts, and how many should be. Retired members shut down
@@ -145,15 +160,15 @@ func mayLead(v *meta.View, id api.TableID, nodes map[string]bool) bool {
 	return exists && slices.ContainsFunc(t.Replicas, func(r wire.Replica) bool { return r.Voter && nodes[r.Node] })
 }
 
-// unopened returns the replicas assigned to a node that it has not opened yet.
-func unopened(v *meta.View, node string, open []owner.Local) []ready.Replica {
+// unopenedLocked returns the replicas that affect readiness and are not open yet.
+func (rp *Replicas) unopenedLocked(v *meta.View, open []owner.Local) []ready.Replica {
 	here := make(map[api.TableID]bool, len(open))
 	for i := range open {
 		here[open[i].ID] = true
 	}
 	var out []ready.Replica
 	for _, t := range v.Tables {
-		if r, holds := t.Replica(node); holds && !v.Lost(r) && !here[t.ID] {
+		if r, holds := t.Replica(rp.o.Node); holds && !v.Lost(r) && !here[t.ID] && !rp.addedLaterLocked(t.ID) {
 			out = append(out, ready.Replica{Table: t.Name, HasLeader: true})
 		}
 	}

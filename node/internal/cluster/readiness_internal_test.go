@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -122,5 +123,44 @@ func TestUnsetFrontier(t *testing.T) {
 	}
 	if !level(true) {
 		t.Error("not level with the fault: this test cannot find it")
+	}
+}
+
+// TestStaysReadyWithNewReplica: a node is ready before maintain finds all of its replicas level, for
+// example while one has no leader. A replica that the node gets in that time does not make it unready.
+func TestStaysReadyWithNewReplica(t *testing.T) {
+	for _, tt := range []struct {
+		name                         string
+		leased, metaLevel, oldBehind bool
+		want                         []string
+	}{
+		{"ready", true, true, false, []string{"old"}},
+		{"no lease", false, true, false, []string{"new", "old"}},
+		{"metadata behind", true, false, false, []string{"new", "old"}},
+		{"table behind", true, true, true, []string{"new", "old"}},
+	} {
+		w := newWorld(t)
+		w.do(wire.MetaCommand{Kind: wire.MetaCreateTable, Name: "old", Nodes: []string{"a", "b", "c"}})
+		c := idleCluster(w.state.View())
+		old, _ := c.Metadata.TableID(t.Context(), "old")
+		here := &holder{open: true, replica: owner.Local{Name: "old", ID: old}}
+		c.o.Tables, c.o.Node, c.Lease.mu.lease.granted = here, "a", tt.leased
+		if tt.metaLevel {
+			c.Metadata.mu.meta.Lead()
+		}
+		if tt.oldBehind {
+			here.State.Lead = 2
+		}
+		readiness(c)
+
+		w.do(wire.MetaCommand{Kind: wire.MetaCreateTable, Name: "new", Nodes: []string{"a", "b", "c"}})
+		c.view.Store(w.state.View())
+		var got []string
+		for _, r := range readiness(c).Tables {
+			got = append(got, r.Table)
+		}
+		if !slices.Equal(got, tt.want) {
+			t.Errorf("%s: readiness depends on %v, want %v", tt.name, got, tt.want)
+		}
 	}
 }

@@ -30,6 +30,9 @@ type Replicas struct {
 		level    map[api.TableID]*ready.Latch
 		behind   map[api.TableID]bool // tables whose latch is not set
 		wasLevel bool                 // all replicas were level once in this run
+		// firstReady is the view with which the node first reported that it had caught up, or nil.
+		// That can be before wasLevel: maintain runs later, and also waits for leaderless tables.
+		firstReady *meta.View
 	}
 }
 

@@ -131,6 +131,9 @@ func quarantined(tables []string) []api.Reason {
 	return reasons
 }
 
+// CaughtUp reports whether no replica keeps the node from being ready.
+func CaughtUp(in *Input) bool { return in.Meta.Latch.Level() && len(tablesBehind(in.Tables)) == 0 }
+
 // tablesBehind returns a reason for each table that has not caught up. A table without a known
 // leader is skipped, because no other node could serve it either.
 func tablesBehind(replicas []Replica) []api.Reason {
