@@ -25,31 +25,42 @@ const (
 // not survive a restart.
 type pins struct {
 	mu sync.Mutex
-	of map[api.TableID]pin
+	of map[pinKey]*pin
+}
+
+// pinKey identifies a pin. During a hand-over, a table may have pins for its owner and for the target.
+type pinKey struct {
+	table api.TableID
+	node  string
 }
 
 // pin keeps a table at an owner that an operator chose.
 type pin struct {
-	to    string
 	by    string
 	since time.Time
 	until time.Time
 }
 
-func (s *pins) note(id api.TableID, x pin) {
+func (s *pins) note(key pinKey, x *pin) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.of[id] = x
+	s.of[key] = x
 }
 
-// by returns the operator who pinned a table to a node, or "".
-func (s *pins) by(id api.TableID, to string) string {
+// find returns a pin, or nil.
+func (s *pins) find(key pinKey) *pin {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if x, ok := s.of[id]; ok && x.to == to {
-		return x.by
+	return s.of[key]
+}
+
+// remove deletes a pin, unless a newer one has replaced it.
+func (s *pins) remove(key pinKey, x *pin) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.of[key] == x {
+		delete(s.of, key)
 	}
-	return ""
 }
 
 // pinned returns the owned tables that are pinned to this node. It deletes pins that have expired,
@@ -63,14 +74,14 @@ func (pl *Placement) pinned(owned []api.TableID, now time.Time) map[api.TableID]
 	}
 	out := map[api.TableID]bool{}
 	for _, id := range owned {
-		x, ok := s.of[id]
-		if t, known := pl.View().Table(id); ok && known && x.to == pl.o.Node && now.Before(x.until) && hasStableVoter(t, pl.o.Node) {
+		x, ok := s.of[pinKey{id, pl.o.Node}]
+		if t, known := pl.View().Table(id); ok && known && now.Before(x.until) && hasStableVoter(t, pl.o.Node) {
 			out[id] = true
 		}
 	}
-	for id, x := range s.of {
-		if !out[id] && now.Sub(x.since) > pinArrival {
-			delete(s.of, id)
+	for key, x := range s.of {
+		if holds := key.node == pl.o.Node && out[key.table]; !holds && now.Sub(x.since) > pinArrival {
+			delete(s.of, key)
 		}
 	}
 	return out
@@ -209,7 +220,7 @@ func (pl *Placement) answerHandOver(ctx context.Context, payload []byte) ([]byte
 // pinTable pins a table to the target of a hand-over.
 func (pl *Placement) pinTable(w *wire.HandOver) {
 	now := time.Now()
-	pl.pins.note(w.Table, pin{to: w.To, by: w.By, since: now, until: now.Add(w.TTL)})
+	pl.pins.note(pinKey{w.Table, w.To}, &pin{by: w.By, since: now, until: now.Add(w.TTL)})
 }
 
 // transfer hands an owned table to the node named in the order, or else to the first node that accepts
@@ -275,6 +286,8 @@ func (pl *Placement) transferTo(ctx context.Context, t *wire.Table, w *wire.Hand
 		return &api.Error{Code: api.CodeNotReady, Message: "node " + node + " does not answer, or runs a release without hand-over orders", RetryAfter: time.Second}
 	}
 	pl.pinTable(&pinOrder) // so that the event names the operator
+	here := pinKey{t.ID, pl.o.Node}
+	own := pl.pins.find(here)
 	if err := pl.o.Tables.HandOver(ctx, t.ID, node); err != nil {
 		pl.o.Log.DebugContext(ctx, "table not handed over", "table", t.Name, "to", node, "error", err)
 		return &api.Error{
@@ -283,9 +296,15 @@ func (pl *Placement) transferTo(ctx context.Context, t *wire.Table, w *wire.Hand
 		}
 	}
 	pl.noteMoved(t.ID)
+	pl.pins.remove(here, own)
 	pl.o.Log.InfoContext(ctx, "table handed over", "table", t.Name, "table_id", t.ID.String(), "to", node, "by", w.By, "for", w.TTL)
 	return nil
 }
 
 // PinnedBy returns the operator who handed a table to a node, or "".
-func (pl *Placement) PinnedBy(id api.TableID, node string) string { return pl.pins.by(id, node) }
+func (pl *Placement) PinnedBy(id api.TableID, node string) string {
+	if x := pl.pins.find(pinKey{id, node}); x != nil {
+		return x.by
+	}
+	return ""
+}

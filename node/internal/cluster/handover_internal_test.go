@@ -1,0 +1,55 @@
+package cluster
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"tidal/node/api"
+	"tidal/node/internal/owner"
+	"tidal/node/internal/wire"
+)
+
+// handing is Tables whose hand-over calls a function.
+type handing struct {
+	holder
+	handOver func() error
+}
+
+func (h *handing) HandOver(context.Context, api.TableID, string) error { return h.handOver() }
+
+// TestPinEndsWithHandOver: an order to hand a pinned table on ends the pin only when it has succeeded.
+// Otherwise the table would go to its place meanwhile.
+func TestPinEndsWithHandOver(t *testing.T) {
+	w := newWorld(t)
+	w.do(wire.MetaCommand{Kind: wire.MetaCreateTable, Name: "t", Nodes: []string{"a", "b", "c"}})
+	c := idleCluster(w.state.View())
+	table, _ := c.View().TableNamed("t")
+	tables, pl := &handing{}, c.Placement
+	c.o.Tables = tables
+	c.o.Net = &peers{calls: map[string]func(context.Context) error{"b": func(context.Context) error { return nil }}}
+	order := &wire.HandOver{Table: table.ID, To: "a", TTL: time.Hour, By: "ann"}
+	pinned := func() bool { return pl.pinned([]api.TableID{table.ID}, time.Now())[table.ID] }
+	pl.pinTable(order)
+
+	tables.handOver = func() error {
+		if !pinned() || pl.PinnedBy(table.ID, "b") != "ann" {
+			t.Error("during the hand-over: want pins for the owner and the target")
+		}
+		return owner.ErrBehind
+	}
+	if err := pl.transferTo(t.Context(), table, order, "b"); err == nil || !pinned() {
+		t.Errorf("after a failed hand-over: error %v, pinned %t", err, pinned())
+	}
+	tables.handOver = func() error {
+		pl.pinTable(order)
+		return nil
+	}
+	if err := pl.transferTo(t.Context(), table, order, "b"); err != nil || !pinned() {
+		t.Errorf("after an order to take the table back: error %v, pinned %t", err, pinned())
+	}
+	tables.handOver = func() error { return nil }
+	if err := pl.transferTo(t.Context(), table, order, "b"); err != nil || pinned() {
+		t.Errorf("after the hand-over: error %v, pinned %t", err, pinned())
+	}
+}
