@@ -24,9 +24,10 @@ type node struct {
 	member  *proxy   // the member list names it; the same as proxy but in tests that tell them apart
 	enter   []string // command prefix that enters the node's namespace
 
-	cmd  *exec.Cmd
-	gone chan struct{} // closed when the process has been waited for
-	took time.Duration // duration of the last stop
+	cmd    *exec.Cmd
+	gone   chan struct{} // closed when the process has been waited for
+	took   time.Duration // duration of the last stop
+	exited time.Time     // end of the last process; valid once gone is closed
 }
 
 // reached returns the address that peers dial: its own port if there is no proxy.
@@ -62,6 +63,7 @@ func (n *node) start(t *testing.T, faults string) {
 	n.cmd, n.gone = cmd, gone
 	go func() { // owned by end, which waits for it
 		_ = cmd.Wait() // the state is read from cmd.ProcessState
+		n.exited = time.Now()
 		close(gone)
 	}()
 }

@@ -216,6 +216,7 @@ func (k *nemesis) turn(l *lane) {
 }
 
 // look restarts nodes that exited by themselves, and checks that a disk fault explains each exit.
+// It goes by the time of the exit, because another fault may keep the node reserved for seconds after it.
 func (k *nemesis) look() {
 	for i, n := range k.nodes {
 		if k.busy[i] || n.running() {
@@ -223,7 +224,7 @@ func (k *nemesis) look() {
 		}
 		code := n.cmd.ProcessState.ExitCode()
 		slow := strings.Contains(n.tail(5), "closing took too long for a restart in place")
-		if disk := code == 3 && time.Since(k.excused[i]) < excuseFor; !disk && !slow {
+		if disk := code == 3 && n.exited.Sub(k.excused[i]) < excuseFor; !disk && !slow {
 			k.problem(fmt.Errorf("%s ended by itself: %s\n%s", n.id, n.cmd.ProcessState, n.tail(30)))
 		}
 		n.start(k.t, k.o.faults)
