@@ -38,6 +38,10 @@ func (n *node) strace(what string) (end func(), err error) {
 		return func() {}, err
 	}
 	end = func() {
+		// If the node exits meanwhile, strace may wait forever for its main thread, which the kernel
+		// reports only after the other traced threads. Killing strace releases them.
+		stuck := time.AfterFunc(2*time.Second, func() { _ = cmd.Process.Kill() })
+		defer stuck.Stop()
 		_ = cmd.Process.Signal(os.Interrupt) // it detaches
 		_ = cmd.Wait()                       // an interrupted strace exits with an error
 	}
