@@ -99,7 +99,7 @@ demo: build
 # The race detector needs -cpu 1. Go 1.26 runs all timers of a synctest bubble in one race context,
 # and the detector crashes when two threads run timers at once.
 test:
-	@race=; if .ci/has-cc "$$($(GO) env CC)"; then race='-race -cpu 1'; \
+	@race=; if .ci/has-cc "$$($(GO) env CC)"; then race='-race -cpu 1'; export CGO_ENABLED=1; \
 	else echo 'no C compiler works here: testing without the race detector'; fi; \
 	$(TESTED) $$race -timeout 10m $$($(GO) list -f '{{if not (eq .ImportPath "$(PROCTEST)" "$(SIM)")}}{{.ImportPath}}{{end}}' ./...)
 	CGO_ENABLED=0 GOGC=800 $(TESTED) -timeout 10m $(SIM)
