@@ -19,11 +19,12 @@ import (
 type leftBehind struct {
 	Answers map[string]any    // by path
 	Again   map[string]string // ETags of writes by path, with the path as Idempotency-Key and value
+	Removed []string          // former members, whose directories are in the archive too
 }
 
 // TestReleasedData starts nodes on data that each release has left, of nodes that were
 // stopped and of some that were killed, which all had other addresses. They have every row,
-// table, roll and revoked certificate, know which writes were done, and take others.
+// table, roll and revoked certificate, know which writes were done, and take others. Removed nodes stay out.
 func TestReleasedData(t *testing.T) {
 	t.Parallel()
 	archives, err := filepath.Glob("../cmd/tidal/testdata/released/*/cluster-*.zip")
@@ -42,16 +43,42 @@ func TestReleasedData(t *testing.T) {
 			if err = json.Unmarshal(text, &left); err != nil {
 				t.Fatal(err)
 			}
+			members := slices.Sorted(maps.Keys(c.ports))
+			for _, id := range left.Removed { // they are founders, so every configuration still lists them
+				c.port(id)
+			}
 			c.secure()
-			for id := range c.ports {
+			for _, id := range members {
 				c.start(id)
 			}
-			for id := range c.ports {
+			for _, id := range members {
 				c.ready(id)
 			}
-			c.remembers(&left)
+			for _, id := range left.Removed {
+				c.staysRemoved(id)
+			}
+			c.remembers(members, &left)
 		})
 	}
+}
+
+// staysRemoved starts a former member, which must report its removal: as it ends, or as the reason why it is not ready.
+func (c *trio) staysRemoved(id string) {
+	c.t.Helper()
+	c.start(id)
+	defer c.kill(id)
+	done := c.ctl[id].done
+	c.await(id+" reports its removal", func() (bool, string) {
+		_, body, _ := c.do(http.MethodGet, id, "/health", nil)
+		said := string(body)
+		select {
+		case err := <-done:
+			said = fmt.Sprint(err)
+			done <- err // for kill
+		default:
+		}
+		return strings.Contains(said, "node "+id+" was removed from cluster test"), said
+	})
 }
 
 func unpack(t *testing.T, path, dir string) {
@@ -66,10 +93,10 @@ func unpack(t *testing.T, path, dir string) {
 	}
 }
 
-// remembers checks that every node gives the recorded responses.
-func (c *trio) remembers(left *leftBehind) {
+// remembers checks that every member gives the recorded responses.
+func (c *trio) remembers(members []string, left *leftBehind) {
 	c.t.Helper()
-	for id := range c.ports {
+	for _, id := range members {
 		for _, path := range slices.Sorted(maps.Keys(left.Answers)) {
 			c.await(path+" on "+id, func() (bool, string) {
 				code, body, _ := c.do(http.MethodGet, id, path, nil)
@@ -88,7 +115,7 @@ func (c *trio) remembers(left *leftBehind) {
 			}
 		}
 	}
-	for id := range c.ports {
+	for _, id := range members {
 		for _, table := range []string{"rows", "moved", "again"} {
 			path := "/v1/tables/" + table + "/rows/of-today-" + id
 			if code, body, _ := c.do(http.MethodPut, id, path, []byte("x")); code/100 != 2 {
@@ -126,7 +153,7 @@ func lacks(at string, was, now any) string {
 		return ""
 	}
 	if was != now {
-		return fmt.Sprintf("%s is %v, and was %v", at, now, was)
+		return fmt.Sprintf("%s is %.200s, and was %.200s", at, fmt.Sprint(now), fmt.Sprint(was))
 	}
 	return ""
 }

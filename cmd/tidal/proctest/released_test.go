@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -23,18 +24,21 @@ var record = flag.String("record", "", "write what this release leaves on disks 
 type leftBehind struct {
 	Answers map[string]json.RawMessage `json:"answers"` // by path
 	Again   map[string]string          `json:"again"`   // ETags of writes by path, with the path as Idempotency-Key and value
+	Removed []string                   `json:"removed"` // former members, whose directories are in the archive too
 }
 
-// TestReleasedData records a release's data: the directories of three nodes after a graceful stop, and
-// again after a kill. It runs with `-record VERSION`. TIDAL_BIN selects the binary of another release.
+// TestReleasedData records a release's data: the directories of three members and two removed nodes after a
+// graceful stop, and again after a kill. It runs with `-record VERSION`. TIDAL_BIN selects the binary of another release.
 func TestReleasedData(t *testing.T) {
 	if *record == "" {
 		t.Skip("on demand: -record VERSION, at a release")
 	}
-	c := newCluster(t, clusterOptions{direct: true})
+	c := newCluster(t, clusterOptions{nodes: 5, direct: true})
 	c.startAll(t)
 	left := &leftBehind{Again: map[string]string{}}
+	c.removeTwo(t, left)
 	c.useAll(t, left)
+	c.recordBackups(t)
 	left.ask(t, c)
 	c.stopAll(t)
 	c.pack(t, "cluster-stopped", left)
@@ -42,11 +46,64 @@ func TestReleasedData(t *testing.T) {
 	c.startAll(t)
 	c.writeKeyed(t, left, "/v1/tables/rows/rows/after", "/v1/tables/moved/rows/after")
 	left.ask(t, c)
+	c.killWithSideloaded(t, left)
+	c.pack(t, "cluster-killed", left)
+	c.needsSideloaded(t, c.nodes[:2])
+	operatorsFiles(t)
+}
+
+// removeTwo removes n4 while it runs, so that its disk records the removal, and n5 while it is dead, so that only
+// the cluster does. The balancer is then off, because later releases must find the replicas where they were.
+func (c *cluster) removeTwo(t *testing.T, left *leftBehind) {
+	t.Helper()
+	c.admin(t, 0, "tables create large")
+	c.admin(t, 0, "tables replicas large 5")
+	c.admin(t, 0, "rows put large small value")
+	c.admin(t, 0, "tables replicas large 3")
+	c.admin(t, 0, "node remove n4 --timeout 2m")
+	c.nodes[3].exitsCleanly(t)
+	c.nodes[4].kill()
+	c.awaitDown(t, c.nodes[4])
+	c.admin(t, 0, "node remove n5 --dead --timeout 2m")
+	c.admin(t, 0, "cluster balance --wait --timeout 2m --repair-after 1h")
+	c.admin(t, 0, "cluster balance off")
+	c.nodes, left.Removed = c.nodes[:3], []string{"n4", "n5"}
+}
+
+// killWithSideloaded kills n3, writes a row that is large enough to be sideloaded, and kills the others. Their logs
+// keep the entry for n3.
+func (c *cluster) killWithSideloaded(t *testing.T, left *leftBehind) {
+	t.Helper()
+	c.nodes[2].kill()
+	eventually(t, time.Minute, func() error {
+		a, err := c.call(0, http.MethodPut, "/v1/tables/large/rows/sideloaded", strings.Repeat("sideloaded  ", 25_000), nil)
+		if err == nil && a.status/100 != 2 {
+			err = errors.New(a.String())
+		}
+		return err
+	})
+	left.answer(t, c, "/v1/tables/large/rows")
+	left.Answers["/v1/tables/large/rows?consistency=local"] = left.Answers["/v1/tables/large/rows"]
 	for _, n := range c.nodes {
 		n.kill()
 	}
-	c.pack(t, "cluster-killed", left)
-	operatorsFiles(t)
+}
+
+// needsSideloaded proves that the logs of stopped nodes refer to sideloaded entries: without the files, they do not start.
+func (c *cluster) needsSideloaded(t *testing.T, nodes []*node) {
+	t.Helper()
+	for _, n := range nodes {
+		files, err := filepath.Glob(filepath.Join(c.data(n.id), "db", "*.entry"))
+		if err != nil || len(files) == 0 {
+			t.Fatalf("%s has no sideloaded entry: %v", n.id, err)
+		}
+		for _, file := range files {
+			if err = os.Remove(file); err != nil {
+				t.Fatal(err)
+			}
+		}
+		ends(t, n, 3, ".entry")
+	}
 }
 
 // stopAll stops all nodes gracefully, at once.
@@ -132,15 +189,21 @@ func (l *leftBehind) ask(t *testing.T, c *cluster) {
 	t.Helper()
 	l.Answers = map[string]json.RawMessage{}
 	for _, path := range []string{
-		"/v1/tables", "/v1/tables/rows/rows", "/v1/tables/moved/rows", "/v1/tables/again/rows",
+		"/v1/tables", "/v1/tables/rows/rows", "/v1/tables/moved/rows", "/v1/tables/again/rows", "/v1/tables/large/rows",
 		"/v1/rolls", "/v1/rolls/1", "/v1/certs/revoked", "/v1/certs/rotation", "/v1/cluster/level",
 	} {
-		a := c.must(t, 0, http.MethodGet, path, "", nil)
-		if a.status != http.StatusOK {
-			t.Fatalf("GET %s: %s", path, a)
-		}
-		l.Answers[path] = a.body
+		l.answer(t, c, path)
 	}
+	l.Answers["/v1/cluster/balance"] = json.RawMessage(`{"enabled":false,"repair_after":"1h0m0s","nodes":[{"node":"n1"},{"node":"n2"},{"node":"n3"}]}`)
+}
+
+func (l *leftBehind) answer(t *testing.T, c *cluster, path string) {
+	t.Helper()
+	a := c.must(t, 0, http.MethodGet, path, "", nil)
+	if a.status != http.StatusOK {
+		t.Fatalf("GET %s: %s", path, a)
+	}
+	l.Answers[path] = a.body
 }
 
 // pack writes the nodes' directories into an archive of the release's record, without the
@@ -155,11 +218,15 @@ func (c *cluster) pack(t *testing.T, name string, left *leftBehind) {
 	if err = os.WriteFile(filepath.Join(dir, "left.json"), text, 0o600); err != nil {
 		t.Fatal(err)
 	}
+	ids := slices.Clone(left.Removed)
 	for _, n := range c.nodes {
-		if err = os.CopyFS(filepath.Join(dir, n.id), os.DirFS(filepath.Join(c.dir, n.id))); err != nil {
+		ids = append(ids, n.id)
+	}
+	for _, id := range ids {
+		if err = os.CopyFS(filepath.Join(dir, id), os.DirFS(c.data(id))); err != nil {
 			t.Fatal(err)
 		}
-		if err = os.Remove(filepath.Join(dir, n.id, "BALLAST")); err != nil {
+		if err = os.RemoveAll(filepath.Join(dir, id, "BALLAST")); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -1,0 +1,24 @@
+package kube
+
+import (
+	"context"
+	"net"
+	"tidal/roll"
+)
+
+func Forwarded(endpoints []string) bool
+func NewDriver(c *roll.Tidal, env func(string) (string, bool)) *Driver
+func NewTunnel(kubeContext string) *Tunnel
+
+type Driver struct {
+}
+
+func (*Driver) CheckPods(ctx context.Context, nodes []roll.Node) roll.Check
+func (*Driver) Restart(ctx context.Context, n roll.Node, h roll.Hold) error
+
+type Tunnel struct {
+}
+
+func (*Tunnel) Open(ctx context.Context, urls []string)
+func (*Tunnel) DialContext(ctx context.Context, network string, address string) (net.Conn, error)
+func (*Tunnel) Close()
