@@ -3,7 +3,7 @@ package api
 import "fmt"
 
 // Levels is the range of feature levels that a release supports. A level versions all stored and
-// sent formats. Consecutive releases share at least one.
+// sent formats. Every release supports all earlier levels.
 type Levels struct {
 	Min uint64 `json:"min"`
 	Max uint64 `json:"max"`

@@ -54,7 +54,7 @@ func LevelError(node, version string, speaks api.Levels, level uint64) *api.Erro
 		Hint:    "run the release that it ran before, or a newer one: older releases cannot read what the cluster writes since `tidal cluster finalize`",
 	}
 	if speaks.Min > level {
-		e.Hint = "upgrade all nodes to a release in between and `tidal cluster finalize`, then go on to this one"
+		e.Hint = "every release supports all earlier levels: replace this binary with a released one"
 	}
 	return e
 }

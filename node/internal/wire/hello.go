@@ -8,8 +8,7 @@ import (
 
 // Levels returns the feature levels that this release supports. One number versions all stored and
 // peer formats. A level's formats are written only after the metadata has reached that level;
-// until then every member can be downgraded. A release supports at most two levels, and its lower
-// level is the highest of the previous release.
+// until then every member can be downgraded. Every release supports all earlier levels, so Min stays 1.
 func Levels() api.Levels { return api.Levels{Min: 1, Max: LevelScale} }
 
 // ConnKind is the purpose of a connection between nodes. Numbers are on the wire: append only.
@@ -109,7 +108,7 @@ func Common(local, remote *Hello) (uint64, error) {
 			Code: api.CodeForbidden,
 			Message: fmt.Sprintf("the releases are too far apart: node %s runs %s and speaks %s, node %s runs %s and speaks %s",
 				local.Incarnation.Node, local.Version, local.Levels(), remote.Incarnation.Node, remote.Version, remote.Levels()),
-			Hint: "run a release in between on all nodes and `tidal cluster finalize`, then go on to the newer one",
+			Hint: "every release supports all earlier levels: replace the binary that does not with a released one",
 		}
 	}
 	return v, nil
