@@ -29,6 +29,7 @@ func (f *forward) run(ctx context.Context, k *kubectl, o object, port string) er
 		return err
 	}
 	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...) //nolint:gosec // objectOf has checked the names
+	cmd.Env = append(cmd.Environ(), noPreferences)
 	out, err := cmd.StdoutPipe()
 	if err != nil {
 		return err

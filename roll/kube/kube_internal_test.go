@@ -125,3 +125,19 @@ exec sleep 600
 		conn.Close()
 	}
 }
+
+// TestDeleteIgnoresKuberc has a script that behaves as kubectl does with `interactive` in its kuberc.
+func TestDeleteIgnoresKuberc(t *testing.T) {
+	dir := t.TempDir()
+	t.Setenv("PATH", dir+":"+os.Getenv("PATH"))
+	t.Setenv("KUBERC", filepath.Join(dir, "kuberc"))
+	write(t, dir, "kubectl", `#!/bin/sh
+if [ "$KUBERC" != off ]; then echo 'deletion is cancelled'; elif [ "$3" = delete ]; then touch "$0.deleted"; fi
+`)
+	if err := new(kubectl).delete(t.Context(), object{kindPod, "prod", "db-0"}); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := os.Stat(filepath.Join(dir, "kubectl.deleted")); err != nil {
+		t.Errorf("the pod was not deleted: %v", err)
+	}
+}

@@ -13,6 +13,10 @@ import (
 // callLimit bounds one call of the API server.
 const callLimit = 20 * time.Second
 
+// noPreferences makes kubectl ignore the user's kuberc. With `interactive` in that file, a delete
+// without stdin does nothing and exits with 0.
+const noPreferences = "KUBERC=off"
+
 // kubectl calls the API server through the program of that name.
 type kubectl struct {
 	context atomic.Pointer[string] // nil until the first command
@@ -22,7 +26,7 @@ type kubectl struct {
 // another during a roll.
 func (k *kubectl) command(ctx context.Context, verb string, o object, args ...string) ([]string, error) {
 	if k.context.Load() == nil {
-		out, err := roll.Process{Argv: []string{"kubectl", "config", "current-context"}, Limit: callLimit}.Run(ctx)
+		out, err := roll.Process{Argv: []string{"kubectl", "config", "current-context"}, Env: []string{noPreferences}, Limit: callLimit}.Run(ctx)
 		if err != nil {
 			return nil, fmt.Errorf("find the Kubernetes cluster of %s: %w", o, err)
 		}
@@ -36,7 +40,7 @@ func (k *kubectl) run(ctx context.Context, verb string, o object, args ...string
 	if err != nil {
 		return nil, err
 	}
-	out, err := roll.Process{Argv: argv, Limit: callLimit}.Run(ctx)
+	out, err := roll.Process{Argv: argv, Env: []string{noPreferences}, Limit: callLimit}.Run(ctx)
 	return []byte(out), err
 }
 
