@@ -7,7 +7,6 @@ import (
 	"os"
 	"os/exec"
 	"strings"
-	"syscall"
 	"time"
 )
 
@@ -72,16 +71,14 @@ func (p Process) Run(ctx context.Context) (string, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, p.Limit, fmt.Errorf("it did not end within %s", p.Limit))
 	defer cancel()
 	var out, errOutput lastBytes
-	cmd := exec.CommandContext(ctx, p.Argv[0], p.Argv[1:]...) //nolint:gosec // the operator's own command
+	cmd := groupCommand(ctx, p.Argv)
 	cmd.Stdout, cmd.Stderr, cmd.Env = &out, &errOutput, append(os.Environ(), p.Env...)
 	cmd.WaitDelay = killDelay // also bounds the wait for children that keep the pipes open
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGTERM) }
 	err := cmd.Run()
 	if ctx.Err() != nil {
 		err = context.Cause(ctx)
 		if cmd.Process != nil {
-			_ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) // fails if the group is gone
+			killGroup(cmd.Process)
 		}
 	}
 	if err == nil || errors.Is(err, exec.ErrWaitDelay) {

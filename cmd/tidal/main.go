@@ -17,5 +17,5 @@ func main() {
 	// After the first signal the next one has its default effect again, except
 	// in serve, which listens for it.
 	context.AfterFunc(ctx, stop)
-	os.Exit(run(ctx, os.Args, os.Stdin, os.Stdout, os.Stderr, os.LookupEnv))
+	os.Exit(run(ctx, os.Args, os.Stdin, os.Stdout, os.Stderr, lookupEnv))
 }

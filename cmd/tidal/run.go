@@ -13,9 +13,7 @@ import (
 	"tidal/cmd/tidal/admin"
 	"tidal/cmd/tidal/certs"
 	"tidal/cmd/tidal/data"
-	"tidal/cmd/tidal/dev"
 	"tidal/cmd/tidal/rolls"
-	"tidal/cmd/tidal/serve"
 	"tidal/cmd/tidal/shell"
 )
 
@@ -77,10 +75,14 @@ func (a *app) root() *cli.App {
 	}
 }
 
+// serverCommands are the commands that run a node or read its files.
+type serverCommands struct{ serve, dev, config, debug *cli.Command }
+
 func (a *app) commands() []*cli.Command {
+	server := a.serverCommands()
 	all := []*cli.Command{
-		serve.Command(a.App, a.faults),
-		dev.Command(a.App),
+		server.serve,
+		server.dev,
 		admin.TablesCommand(a.App),
 		data.RowsCommand(a.App),
 		admin.StatusCommand(a.App),
@@ -93,8 +95,8 @@ func (a *app) commands() []*cli.Command {
 		data.BenchCommand(a.App),
 		admin.WaitCommand(a.App),
 		certs.Command(a.App),
-		serve.ConfigCommand(a.App),
-		serve.DebugCommand(a.App),
+		server.config,
+		server.debug,
 		a.completionCommand(),
 		a.completeCommand(),
 		a.manualCommand(),

@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"runtime"
 
 	"tidal/node/client"
 )
@@ -39,6 +40,9 @@ func CreateFile(ctx context.Context, cl *client.Client, path string, o CreateOpt
 }
 
 func syncDir(path string) error {
+	if runtime.GOOS == "windows" { // it cannot sync a directory
+		return nil
+	}
 	dir, err := os.Open(path)
 	if err != nil {
 		return err

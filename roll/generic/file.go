@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"time"
 
@@ -259,6 +260,9 @@ func replace(path string, text []byte) error {
 }
 
 func syncDir(dir string) error {
+	if runtime.GOOS == "windows" { // it cannot sync a directory
+		return nil
+	}
 	d, err := os.Open(dir)
 	if err != nil {
 		return err

@@ -2,12 +2,10 @@ package kube
 
 import (
 	"context"
-	"errors"
 	"net"
 	"net/url"
 	"slices"
 	"sync"
-	"syscall"
 	"time"
 )
 
@@ -58,7 +56,7 @@ func (t *Tunnel) Open(ctx context.Context, urls []string) {
 }
 
 // DialContext connects to HOST:PORT. The user's own port-forward ends with its pod, as in every
-// roll: a refused connection on loopback therefore goes to another pod, if one is known.
+// roll: a failed connect on loopback therefore goes to another pod, if one is known.
 func (t *Tunnel) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
 	dialer := net.Dialer{Timeout: dialLimit}
 	if f := t.forwardTo(ctx, address); f != nil {
@@ -68,7 +66,7 @@ func (t *Tunnel) DialContext(ctx context.Context, network, address string) (net.
 		return dialer.DialContext(ctx, network, f.local)
 	}
 	conn, err := dialer.DialContext(ctx, network, address)
-	if host, _, _ := net.SplitHostPort(address); errors.Is(err, syscall.ECONNREFUSED) && loopback(host) {
+	if host, _, _ := net.SplitHostPort(address); err != nil && loopback(host) {
 		if f := t.anyForward(); f != nil {
 			return dialer.DialContext(ctx, network, f.local)
 		}

@@ -63,7 +63,7 @@ func (a *topApp) top(c *cli.Context) error {
 	}
 	out, screen := a.Stdout.(*os.File)
 	screen = screen && shell.Format(c) == shell.FormatTable && !c.Bool("once") && term.IsTerminal(int(out.Fd()))
-	if screen && !IsScreen(a.Env) {
+	if screen && screenProcess && !IsScreen(a.Env) {
 		return a.watchScreen(c.Context, out)
 	}
 	t, err := a.Target(c)

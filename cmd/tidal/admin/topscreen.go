@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"os/signal"
+	"runtime"
 	"runtime/debug"
 	"strconv"
 	"strings"
@@ -34,6 +35,9 @@ const (
 	maxCrashBytes = 64 << 10 // limit for the printed crash output
 )
 
+// screenProcess is false on Windows, which passes no further pipes to a child: there one process does all.
+const screenProcess = runtime.GOOS != "windows"
+
 // ErrReported marks an error that the screen process has already printed.
 var ErrReported = errors.New("reported already")
 
@@ -45,6 +49,9 @@ func IsScreen(env func(string) (string, bool)) bool {
 
 // asScreen redirects crash output to the parent. The returned context ends at the parent's request.
 func asScreen(ctx context.Context) (context.Context, error) {
+	if !screenProcess {
+		return ctx, nil
+	}
 	syscall.CloseOnExec(screenCrash)
 	syscall.CloseOnExec(screenLife)
 	crash, life := os.NewFile(screenCrash, "crash"), os.NewFile(screenLife, "life")
