@@ -1,16 +1,18 @@
 # `make help` lists the targets. They need Go, make and coreutils; a C compiler adds the
-# race detector to the tests, and git stamps the version.
+# race detector to the tests, and git adds the commit to the version.
 
 GO      ?= go
 N       ?= 1
 SEEDS   ?= 500
-VERSION := $(shell git describe --tags --always --dirty 2>/dev/null)
+# Empty: the version in cmd/tidal/version.go.
+VERSION :=
+REVISION := $(shell git describe --always --dirty --exclude '*' 2>/dev/null)
 
 # Go needs a home directory for its caches.
 export HOME := $(or $(HOME),$(CURDIR)/.home)
 
 TOOLS    = $(GO) tool -modfile=.ci/tools/go.mod
-BUILD    = CGO_ENABLED=0 $(GO) build -buildvcs=false -ldflags '-X main.stamped=$(VERSION)'
+BUILD    = CGO_ENABLED=0 $(GO) build -buildvcs=false -ldflags '-X main.stamped=$(VERSION) -X main.commit=$(REVISION)'
 PROCTEST = tidal/cmd/tidal/proctest
 SIM      = tidal/node/internal/sim
 TESTED   = $(GO) run ./.ci/tested $(GO)
@@ -113,13 +115,14 @@ check: lint
 	$(GO) mod tidy -diff
 	GOOS=linux GOARCH=amd64 $(GO) build -buildvcs=false ./...
 	GOOS=darwin GOARCH=arm64 $(GO) build -buildvcs=false ./...
+	GOOS=windows GOARCH=amd64 $(GO) build -buildvcs=false -o /dev/null ./cmd/tidal
 	@sha256sum --check --quiet --strict .ci/goreleaser.sum || \
 		{ echo 'goreleaser.yaml is not as it was last checked: run make release-check'; exit 1; }
 
 # goreleaser takes minutes to build from nothing, and its file seldom changes: what CI looks at
 # is whether it is the one that goreleaser accepted.
 release-check:
-	$(TOOLS) goreleaser check
+	$(GORELEASER) check
 	sha256sum goreleaser.yaml >.ci/goreleaser.sum
 
 lint:

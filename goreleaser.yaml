@@ -16,7 +16,7 @@ builds:
       - -trimpath
     ldflags:
       - -s -w -X main.stamped=v{{ .Version }}
-    goos: [linux, darwin]
+    goos: [linux, darwin, windows] # Windows has the client commands only
     goarch: [amd64, arm64]
     mod_timestamp: "{{ .CommitTimestamp }}"
     hooks:
@@ -26,6 +26,8 @@ builds:
 archives:
   - id: tidal
     formats: [tar.gz]
+    format_overrides:
+      - {goos: windows, formats: [zip]}
     name_template: "{{ .ProjectName }}_{{ .Version }}_{{ .Os }}_{{ .Arch }}"
     files:
       - LICENSE
@@ -41,8 +43,12 @@ nfpms:
   - id: tidal
     formats: [deb, rpm]
     file_name_template: "{{ .ProjectName }}_{{ .Version }}_{{ .Os }}_{{ .Arch }}"
-    maintainer: The tidal authors
-    description: Replicated key-value store that keeps serving during restarts and upgrades
+    maintainer: The tidal authors <tidal@example.com> # dpkg needs an address: who publishes packages sets their own
+    description: |-
+      Replicated key-value store that keeps serving during restarts
+      tidal keeps tables of rows on several nodes, and serves them over HTTPS.
+      It refuses no request while it is restarted, upgraded or scaled.
+      This package has the node, its systemd units and the operator's commands.
     license: Apache-2.0
     section: database
     mtime: "{{ .CommitDate }}"
@@ -54,7 +60,9 @@ nfpms:
       - {src: bin/share/completions/tidal.fish, dst: /usr/share/fish/vendor_completions.d/tidal.fish}
       - {src: bin/share/completions/tidal.zsh, dst: /usr/share/zsh/vendor-completions/_tidal, packager: deb}
       - {src: bin/share/completions/tidal.zsh, dst: /usr/share/zsh/site-functions/_tidal, packager: rpm}
-      - {src: LICENSE, dst: /usr/share/doc/tidal/copyright, packager: deb}
+      - {src: .ci/package/copyright, dst: /usr/share/doc/tidal/copyright, packager: deb}
+      - {src: bin/share/changelog.gz, dst: /usr/share/doc/tidal/changelog.gz, packager: deb}
+      - {src: .ci/package/lintian-overrides, dst: /usr/share/lintian/overrides/tidal, packager: deb}
       - {src: LICENSE, dst: /usr/share/doc/tidal/LICENSE}
       - {src: ./*.md, dst: /usr/share/doc/tidal/}
       - {src: docs, dst: /usr/share/doc/tidal/docs, type: tree}
@@ -75,7 +83,8 @@ checksum:
     - glob: dist/*.image.tar
 
 snapshot:
-  version_template: "{{ incpatch .Version }}-devel.{{ .Timestamp }}" # a later build is an upgrade for apt and dnf
+  # The version of cmd/tidal/version.go. With the time, a later build is an upgrade for apt and dnf.
+  version_template: "0.3.0-devel.{{ .Timestamp }}"
 
 changelog:
   disable: true # CHANGELOG.md is written by hand

@@ -1,9 +1,11 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"runtime"
 	"runtime/debug"
+	"strings"
 
 	"github.com/urfave/cli/v2"
 
@@ -11,18 +13,50 @@ import (
 	"tidal/node/api"
 )
 
-// stamped is set by the linker: -ldflags "-X main.stamped=v0.1.0".
-var stamped string //nolint:gochecknoglobals // the linker can set nothing else
+// release is the version of this source tree. It does not come from a git tag, which a checkout may
+// lack. goreleaser.yaml repeats it.
+const release = "0.3.0-devel"
 
-// version returns the stamped version, else the module's version, else "devel".
+// The linker may set these, as in -ldflags "-X main.stamped=v0.1.0".
+//
+//nolint:gochecknoglobals // the linker can set nothing else
+var (
+	stamped string // the whole version
+	commit  string // for a build without Go's own record of it
+)
+
+// version returns the stamped version, else that of the source tree.
 func version() string {
 	if stamped != "" {
 		return stamped
 	}
-	if info, ok := debug.ReadBuildInfo(); ok && info.Main.Version != "" && info.Main.Version != "(devel)" {
-		return info.Main.Version
+	return sourceVersion(release, cmp.Or(commit, recordedCommit()))
+}
+
+// sourceVersion adds the commit to a development version, since many builds share that.
+func sourceVersion(number, revision string) string {
+	if revision == "" || !strings.Contains(number, "-") {
+		return "v" + number
 	}
-	return "devel"
+	return "v" + number + "+" + revision
+}
+
+// recordedCommit returns the commit that `go build` has recorded, as `git describe` prints it, or "".
+func recordedCommit() string {
+	info, ok := debug.ReadBuildInfo()
+	if !ok {
+		return ""
+	}
+	var hash, dirty string
+	for _, s := range info.Settings {
+		switch {
+		case s.Key == "vcs.revision":
+			hash = fmt.Sprintf("%.7s", s.Value)
+		case s.Key == "vcs.modified" && s.Value == "true":
+			dirty = "-dirty"
+		}
+	}
+	return hash + dirty
 }
 
 func (a *app) versionCommand() *cli.Command {
@@ -42,7 +76,11 @@ func (a *app) versionCommand() *cli.Command {
 			if shell.Format(c) == shell.FormatJSON {
 				return a.WriteJSON(v)
 			}
-			_, err = fmt.Fprintf(a.Stdout, "tidal %s (%s, %s/%s; feature %s)\n", v.Version, v.Go, v.OS, v.Arch, v.Levels)
+			runs := "feature " + levels.String()
+			if levels == (api.Levels{}) {
+				runs = "client commands only"
+			}
+			_, err = fmt.Fprintf(a.Stdout, "tidal %s (%s, %s/%s; %s)\n", v.Version, v.Go, v.OS, v.Arch, runs)
 			return err
 		},
 	}
