@@ -37,11 +37,12 @@ func (a *app) manualCommand() *cli.Command {
 func manPages(root *cli.App) map[string]string {
 	pages := map[string]string{}
 	var index strings.Builder
-	fmt.Fprintf(&index, "%s%s\n.SH COMMANDS\n", manHead("tidal", root.Usage), roff(root.UsageText))
+	fmt.Fprintf(&index, "%s%s\n.SH DESCRIPTION\n%s\n.SH COMMANDS\n", manHead("tidal", root.Usage), roff(root.UsageText),
+		roff("tidal is "+root.Usage+". One binary runs the nodes and operates the cluster."))
 	for _, c := range root.VisibleCommands() {
 		name := "tidal-" + c.Name
 		fmt.Fprintf(&index, ".TP\n.BR %s (1)\n%s\n", roff(name), roff(c.Usage))
-		pages[name] = manHead(name, c.Usage) + manCommand(c, "tidal") + ".SH SEE ALSO\n.BR tidal (1)\n"
+		pages[name] = manHead(name, c.Usage) + manCommand(c) + ".SH SEE ALSO\n.BR tidal (1)\n"
 	}
 	index.WriteString(".SH EXIT STATUS\n")
 	for _, m := range shell.ExitMeanings() {
@@ -58,20 +59,56 @@ func manHead(name, summary string) string {
 	return fmt.Sprintf(".TH %s 1 \"\" \"tidal %s\"\n.nh\n.ad l\n.SH NAME\n%s \\- %s\n.SH SYNOPSIS\n", strings.ToUpper(name), version(), name, roff(summary))
 }
 
-// manCommand describes a command, and each subcommand in a section of its own.
-func manCommand(c *cli.Command, parent string) string {
-	var b strings.Builder
-	b.WriteString(strings.ReplaceAll(roff(c.UsageText), "\n", "\n.br\n") + "\n")
-	if c.Description != "" {
-		fmt.Fprintf(&b, ".PP\n%s\n", roff(c.Description))
+// manCommand describes a command, and each command below it in a subsection.
+func manCommand(c *cli.Command) string {
+	page := manSynopsis(c) + ".SH DESCRIPTION\n" + manDescription(c)
+	if options := manOptions(c); options != "" {
+		page += ".SH OPTIONS\n" + options
 	}
+	if commands := manSubcommands(c, "tidal "+c.Name); commands != "" {
+		page += ".SH COMMANDS\n" + commands
+	}
+	return page
+}
+
+func manSubcommands(c *cli.Command, path string) string {
+	var b strings.Builder
+	for _, sub := range c.VisibleCommands() {
+		name := path + " " + sub.Name
+		fmt.Fprintf(&b, ".SS %s\n%s.PP\n%s%s%s", roff(name), manSynopsis(sub), manDescription(sub), manOptions(sub), manSubcommands(sub, name))
+	}
+	return b.String()
+}
+
+func manSynopsis(c *cli.Command) string {
+	return strings.ReplaceAll(roff(c.UsageText), "\n", "\n.br\n") + "\n"
+}
+
+// manDescription returns the summary as a sentence, and the description. Indented lines stay lines of their own.
+func manDescription(c *cli.Command) string {
+	var b strings.Builder
+	b.WriteString(roff(strings.ToUpper(c.Usage[:1])+c.Usage[1:]+".") + "\n")
+	for paragraph := range strings.SplitSeq(c.Description, "\n\n") {
+		if paragraph == "" {
+			continue
+		}
+		b.WriteString(".PP\n")
+		for line := range strings.SplitSeq(paragraph, "\n") {
+			if strings.HasPrefix(line, " ") {
+				fmt.Fprintf(&b, ".br\n%s\n.br\n", roff(line))
+			} else {
+				b.WriteString(roff(line) + "\n")
+			}
+		}
+	}
+	return b.String()
+}
+
+func manOptions(c *cli.Command) string {
+	var b strings.Builder
 	for _, f := range c.VisibleFlags() {
 		names, usage, _ := strings.Cut(f.String(), "\t")
 		fmt.Fprintf(&b, ".TP\n\\fB%s\\fR\n%s\n", roff(names), roff(usage))
-	}
-	path := parent + " " + c.Name
-	for _, sub := range c.VisibleCommands() {
-		fmt.Fprintf(&b, ".SH %s\n%s\n.PP\n%s", strings.ToUpper(path+" "+sub.Name), roff(sub.Usage), manCommand(sub, path))
 	}
 	return b.String()
 }
