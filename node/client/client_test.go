@@ -158,7 +158,7 @@ func TestRows(t *testing.T) {
 	if h := got[3].header; h.Get("If-Match") != `"2-12"` || h.Get(api.HeaderIdempotency) != "mine" {
 		t.Errorf("headers of the delete: %v", h)
 	}
-	if d, err := time.ParseDuration(got[0].header.Get(api.HeaderTimeout)); err != nil || d > time.Minute || d < 10*time.Second {
+	if d, err := time.ParseDuration(got[0].header.Get(api.HeaderTimeout)); err != nil || d > time.Minute || d < 8*time.Second { // the longest wait for an owner
 		t.Errorf("the server was told to wait %v, %v", d, err)
 	}
 }

@@ -84,12 +84,16 @@ func (p *port) Network() string { return "tcp" }
 // String implements net.Addr.
 func (p *port) String() string { return p.address }
 
+// connKey is the key of the connection in the context of a request in the network.
+type connKey struct{}
+
 // server returns a server on the network, or on loopback if w is nil.
 func (w *network) server(h http.Handler) *httptest.Server {
 	if w == nil {
 		return httptest.NewServer(h)
 	}
 	s := &httptest.Server{Listener: w.listen(), Config: &http.Server{Handler: h}}
+	s.Config.ConnContext = func(ctx context.Context, c net.Conn) context.Context { return context.WithValue(ctx, connKey{}, c) }
 	s.Start()
 	return s
 }

@@ -134,9 +134,7 @@ func (c *Client) rowByHTTP(ctx context.Context, q *wire.ClientRequest, t *attemp
 		path += "?consistency=local"
 	}
 	t.silent = nil // stream failures do not count against the HTTP endpoints
-	// A write gets the whole timeout at one node. If it waits in vain for an owner, that node reports a definite
-	// failure; abandoning the attempt early would leave its outcome unknown.
-	ask := call{method: rowMethod(q.Op), path: path, table: q.Table, body: q.Value, header: rowHeader(q), idempotent: true, writes: q.Op.Writes(), fullTimeout: q.Op.Writes()}
+	ask := call{method: rowMethod(q.Op), path: path, table: q.Table, body: q.Value, header: rowHeader(q), idempotent: true, writes: q.Op.Writes()}
 	a, err := c.doAfter(ctx, ask, t)
 	if err != nil {
 		return r, err

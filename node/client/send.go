@@ -8,9 +8,11 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"net"
 	"net/http"
 	"net/http/httptrace"
 	"net/url"
+	"slices"
 	"strconv"
 	"time"
 
@@ -22,6 +24,18 @@ const (
 	maxAnswer = 64 << 20
 	// retryPause is the delay before a retry if the response has no Retry-After.
 	retryPause = 100 * time.Millisecond
+
+	// A client with fewer than manyEndpoints may be behind a load balancer, which picks a node for each
+	// connection. It makes balancedAttempts before it concludes that no node answers.
+	manyEndpoints    = 3
+	balancedAttempts = 5
+
+	// A node answers a row request within 8 s, also without an owner. After maxSilence the connection is lost.
+	maxSilence = 10 * time.Second
+	// minSilence is the least time that a row request gets at its first node, so that it outlasts an election.
+	minSilence = 2 * time.Second
+	// slowUpload is the rate, in bytes a second, at which a body still arrives before its attempt is abandoned.
+	slowUpload = 64 << 10
 )
 
 // call is one request of the API.
@@ -35,7 +49,6 @@ type call struct {
 	idempotent    bool
 	writes        bool
 	timeout       time.Duration // replaces the client's timeout if it is longer
-	fullTimeout   bool          // a single attempt may use the whole timeout
 	headerTimeout time.Duration // limit for the response header; 0: the call's timeout
 }
 
@@ -66,7 +79,7 @@ func (c *Client) doAfter(ctx context.Context, q call, t *attempts) (*answer, err
 	route, first := c.route(), int(c.preferred.Load())
 	for n := 0; ; n++ {
 		i := (first + n) % len(route)
-		q.headerTimeout = attemptTimeout(ctx, q, len(route)-n%len(route))
+		q.headerTimeout = attemptTimeout(ctx, q, n, len(route))
 		trying(route[i], t.refusal)
 		a, err := c.send(ctx, route[i], q)
 		if err == nil {
@@ -75,8 +88,8 @@ func (c *Client) doAfter(ctx context.Context, q call, t *attempts) (*answer, err
 		}
 		wait, again := t.failed(route[i], q, err)
 		if len(t.silent) > 0 && len(t.silent)%len(route) == 0 {
-			// No endpoint responded. Give up, unless a write's outcome is unknown: then retry until the timeout.
-			again = again && t.unknown != nil
+			// No endpoint responded. A write whose outcome is unknown is retried until the timeout.
+			again = again && (t.unknown != nil || t.mayReachAnotherNode(len(route)))
 			wait = retryPause
 		}
 		if !again || !sleep(ctx, wait) {
@@ -85,14 +98,29 @@ func (c *Client) doAfter(ctx context.Context, q call, t *attempts) (*answer, err
 	}
 }
 
-// attemptTimeout divides the remaining time among the remaining endpoints, so that one hung node cannot use all of it.
-// 0 means no separate limit.
-func attemptTimeout(ctx context.Context, q call, left int) time.Duration {
+// attemptTimeout limits attempt n of a call, from 0, so that one hung node or lost connection cannot use all of its
+// time. 0 means no separate limit.
+func attemptTimeout(ctx context.Context, q call, n, endpoints int) time.Duration {
 	deadline, ok := ctx.Deadline()
-	if !ok || !q.idempotent || q.fullTimeout || q.timeout > 0 || left == 1 {
+	if !ok || !q.idempotent || q.timeout > 0 {
 		return 0
 	}
-	return max(time.Until(deadline)/time.Duration(left), time.Millisecond)
+	left, row := time.Until(deadline), q.table != ""
+	limit := left / time.Duration(endpoints-n%endpoints)
+	if row && q.writes {
+		limit = left // a write that is abandoned has an unknown outcome, so only silence ends it
+	}
+	if row {
+		silence := maxSilence
+		if n == 0 {
+			silence = min(max(left/2, minSilence), maxSilence)
+		}
+		limit = min(limit, silence+time.Duration(len(q.body))*time.Second/slowUpload)
+	}
+	if limit == left {
+		return 0
+	}
+	return max(limit, time.Millisecond)
 }
 
 // doJSON sends a call with a JSON body, and decodes the response into to unless that is nil.
@@ -169,6 +197,25 @@ func (t *attempts) failed(endpoint string, q call, err error) (time.Duration, bo
 	return 0, false
 }
 
+// mayReachAnotherNode reports whether endpoints that have all failed are worth another round.
+func (t *attempts) mayReachAnotherNode(endpoints int) bool {
+	return endpoints < manyEndpoints && len(t.silent) < balancedAttempts &&
+		slices.ContainsFunc(t.silent, func(e *EndpointError) bool {
+			dns, lookup := errors.AsType[*net.DNSError](e.Err)
+			return !errors.Is(e.Err, ErrTLS) && (!lookup || !dns.IsNotFound)
+		})
+}
+
+// causes returns the first failure of each endpoint. A later one may only tell that the time ran out.
+func (t *attempts) causes() (first []*EndpointError) {
+	for _, e := range t.silent {
+		if !slices.ContainsFunc(first, func(f *EndpointError) bool { return f.Endpoint == e.Endpoint }) {
+			first = append(first, e)
+		}
+	}
+	return first
+}
+
 // final is the call's error after the last attempt.
 func (t *attempts) final(ctx context.Context, last error) error {
 	var e *api.Error
@@ -181,7 +228,7 @@ func (t *attempts) final(ctx context.Context, last error) error {
 	case errors.Is(ctx.Err(), context.Canceled):
 		return ctx.Err()
 	case len(t.silent) > 0 && t.refusal == nil:
-		return &UnreachableError{Causes: t.silent}
+		return &UnreachableError{Causes: t.causes()}
 	case t.refusal != nil:
 		return t.refusal
 	}
@@ -244,6 +291,9 @@ func (c *Client) exchange(ctx context.Context, endpoint string, q call) (*answer
 		if late, ok := errors.AsType[*timeoutError](context.Cause(ctx)); ok {
 			err = late
 		}
+		if late, ok := errors.AsType[net.Error](err); ok && late.Timeout() && sent {
+			web.http.CloseIdleConnections() // a lost machine leaves all its connections silent
+		}
 		return nil, (&transportError{err: err, sent: sent}).classify()
 	}
 	body, err := io.ReadAll(io.LimitReader(resp.Body, maxAnswer))
@@ -288,13 +338,20 @@ func refusal(endpoint, method string, a *answer) error {
 	if v, err := api.ParseETag(a.header.Get("ETag")); err == nil {
 		e.At = v
 	}
-	if method == http.MethodHead {
+	// A proxy that reports a failure of the node may have passed the request on.
+	proxy := a.status >= http.StatusBadGateway && a.status <= http.StatusGatewayTimeout &&
+		a.header.Get("Content-Type") != "application/problem+json" && a.header.Get(api.HeaderRouteError) == ""
+	if method == http.MethodHead && !proxy {
 		e.Message = endpoint + " answered " + status
 		return e
 	}
 	var p api.Problem
 	if err := json.Unmarshal(a.body, &p); err != nil || p.Code == "" {
-		return fmt.Errorf("%s answered %s, which is not a tidal response: %.200q", endpoint, status, a.body)
+		foreign := fmt.Errorf("%s answered %s, which is not a tidal response: %.200q", endpoint, status, a.body)
+		if proxy {
+			return &transportError{err: foreign, sent: true}
+		}
+		return foreign
 	}
 	e.Code, e.Message, e.Hint, e.Owner = p.Code, p.Detail, p.Hint, p.Owner
 	return e
