@@ -98,7 +98,7 @@ func Run(ctx context.Context, stopNow <-chan struct{}, o Options) error {
 	start, begun := until(ctx, stopNow)
 	defer begun()
 	defer n.closePort()
-	if failed, err := n.guarded(func() error { return n.prepare(start) }); err != nil {
+	if failed, err := n.guarded(func() error { return whileAlive(n.alive, func() error { return n.prepare(start) }) }); err != nil {
 		if failed {
 			return err // closing a failed database may block forever
 		}

@@ -37,7 +37,7 @@ type Options struct {
 	Notice func(Notice)
 	// Status receives the reason that the start is delayed. Optional.
 	Status func(text string)
-	// Alive is called several times a second while the node makes progress. Optional.
+	// Alive is called several times a second while the node starts or makes progress. Optional.
 	Alive func()
 	// Reload triggers an immediate reload of the certificate files, which are also polled every few
 	// seconds. Optional.

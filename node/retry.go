@@ -66,7 +66,6 @@ func (n *node) retryTransient(ctx context.Context, f func() error) error {
 			n.log.WarnContext(ctx, "the start is delayed", "error", err, "hint", hint)
 			n.status("start delayed: " + err.Error())
 		}
-		n.alive()
 		select {
 		case <-t.C:
 		case <-ctx.Done():

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"log/slog"
 	"runtime"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -107,6 +108,28 @@ func (w *watchdog) watch(done <-chan struct{}, host *rafthost.Host, log *slog.Lo
 			alive()
 		}
 	}
+}
+
+// whileAlive runs a step of the start, and calls alive at each poll meanwhile. systemd does not watch a start, but it
+// does watch a restart in place, which must have the same time for a slow disk.
+func whileAlive(alive func(), step func() error) error {
+	done := make(chan struct{})
+	var feeder sync.WaitGroup
+	defer feeder.Wait()
+	defer close(done)
+	feeder.Go(func() {
+		t := time.NewTicker(watchdogPoll)
+		defer t.Stop()
+		for {
+			alive()
+			select {
+			case <-done:
+				return
+			case <-t.C:
+			}
+		}
+	})
+	return step()
 }
 
 // stacks returns the stack traces of all goroutines.
