@@ -80,7 +80,7 @@ GORELEASER ?= $(TOOLS) goreleaser
 .PHONY: package installed server kubernetes manifests monitoring
 package:
 	mkdir -p bin
-	sed "s/goos: .*/goos: [linux]/; s/goarch: .*/goarch: [$$($(GO) env GOARCH)]/" goreleaser.yaml >bin/goreleaser.yaml
+	sed "s/goos: \[.*/goos: [linux]/; s/goarch: .*/goarch: [$$($(GO) env GOARCH)]/" goreleaser.yaml >bin/goreleaser.yaml
 	$(GORELEASER) release --snapshot --clean --config bin/goreleaser.yaml
 
 installed server kubernetes: package
