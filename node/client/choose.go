@@ -37,6 +37,7 @@ type Hints struct {
 	Cluster api.ClusterID        `json:"cluster_id"`
 	Members []string             `json:"members,omitempty"` // advertised addresses
 	Silent  map[string]time.Time `json:"silent,omitempty"`  // unresponsive endpoints, with the time of the failure
+	Former  []FormerCluster      `json:"former,omitempty"`  // the oldest first
 }
 
 // HintStore keeps Hints between clients. Hints may be lost, so it reports no errors.
@@ -46,9 +47,10 @@ type HintStore interface {
 }
 
 // Choose probes the endpoints and orders them, ready nodes first. Calls run it automatically. It does nothing without
-// Options.Choose, or after a run in which a node responded. It returns a *MixedClustersError or the error of ctx.
+// Options.Choose, or after a run in which a node responded. It returns a *MixedClustersError, a *ChangedClusterError or
+// the error of ctx.
 func (c *Client) Choose(ctx context.Context) error {
-	if !c.o.Choose || len(c.endpoints) == 1 && c.o.Hints == nil || c.chosen.Load() != nil {
+	if !c.o.Choose || len(c.endpoints) == 1 && c.o.Hints == nil && c.o.Cluster.IsZero() || c.chosen.Load() != nil {
 		return nil
 	}
 	select {
@@ -64,21 +66,42 @@ func (c *Client) Choose(ctx context.Context) error {
 	if c.o.Hints != nil {
 		ch.old = c.o.Hints.Load()
 	}
-	ch.hints = Hints{Cluster: ch.old.Cluster, Members: ch.old.Members, Silent: map[string]time.Time{}}
-	for e, at := range ch.old.Silent {
-		if time.Since(at).Abs() < silentFor {
-			ch.hints.Silent[e] = at
-		}
-	}
+	ch.hints = currentHints(ch.old, c.o.Cluster)
 	if err := ch.run(ctx); err != nil {
 		return err
 	}
+	if ch.changed && ctx.Err() != nil {
+		return ctx.Err() // the former members had too little time to answer
+	}
+	ch.keepIdentity()
 	if order := ch.order(); ch.ranks[order[0]] > rankFailed {
 		c.chosen.Store(&order)
 		c.preferred.Store(0)
 		ch.save()
 	}
+	if ch.changed && c.o.Changed != nil {
+		c.o.Changed(ch.old.Cluster, ch.hints.Cluster)
+	}
 	return nil
+}
+
+// currentHints returns the hints that still hold. An expected cluster id overrides them.
+func currentHints(old Hints, expected api.ClusterID) Hints {
+	h := Hints{Cluster: cmp.Or(expected, old.Cluster), Silent: map[string]time.Time{}}
+	if h.Cluster == old.Cluster {
+		h.Members = old.Members
+	}
+	for e, at := range old.Silent {
+		if time.Since(at).Abs() < silentFor {
+			h.Silent[e] = at
+		}
+	}
+	for _, f := range old.Former {
+		if expected.IsZero() && time.Since(f.Left) < formerFor {
+			h.Former = append(h.Former, f)
+		}
+	}
+	return h
 }
 
 // route returns the addresses that calls try, in order. The caller must not change them.
@@ -128,6 +151,8 @@ type choice struct {
 	ranks      map[string]int // of every probed address
 	first      *probe         // first answer of an endpoint that is in a cluster
 	members    []probe        // responses from fallback members
+	identified []probe        // all responses with a cluster id
+	changed    bool           // the endpoints answer with another id than in the last run
 	late       bool           // nextAfter has passed
 	overdue    bool           // chooseLimit has passed
 	answers    chan probe
@@ -142,14 +167,15 @@ func (ch *choice) run(ctx context.Context) error {
 	ch.ask(ctx, ch.c.endpoints)
 	soon, limit := time.After(nextAfter), time.After(chooseLimit)
 	for {
-		if ch.late || len(ch.awaited()) == 0 {
+		ch.ask(ctx, ch.witnesses())
+		if (ch.late || len(ch.awaited()) == 0) && !ch.awaitsWitness() {
 			// A refusal concerns the client's role: other nodes would refuse too.
 			if best := ch.ranks[ch.order()[0]]; best == rankReady || best == rankRefused {
 				return nil
 			}
 			ch.ask(ctx, ch.fallbacks())
 		}
-		if !ch.worthWaiting() {
+		if !ch.worthWaiting() && !ch.awaitsWitness() {
 			return nil
 		}
 		select {
@@ -167,12 +193,12 @@ func (ch *choice) run(ctx context.Context) error {
 	}
 }
 
-// worthWaiting reports whether a pending response can change the choice. After chooseLimit it waits only for fallback
-// members, and only if no node has responded: calls try the endpoints anyway.
+// worthWaiting reports whether a pending response can change the choice. After chooseLimit it waits only if no node has
+// responded, and for an endpoint only if its cluster id must be compared: calls try the endpoints anyway.
 func (ch *choice) worthWaiting() bool {
 	answered := ch.ranks[ch.order()[0]] > rankFailed
 	for address, rank := range ch.ranks {
-		if rank == rankSilent && (!ch.overdue || !answered && !slices.Contains(ch.c.endpoints, address)) {
+		if rank == rankSilent && (!ch.overdue || !answered && (!ch.hints.Cluster.IsZero() || !slices.Contains(ch.c.endpoints, address))) {
 			return true
 		}
 	}
@@ -207,15 +233,19 @@ func (ch *choice) awaited() []string {
 	})
 }
 
-// fallbacks returns the members' addresses that may replace the endpoints. They must have the
-// same scheme, so that no hint turns TLS off.
+// fallbacks returns the members' addresses that may replace the endpoints.
 func (ch *choice) fallbacks() []string {
 	if ch.c.o.Hints == nil {
 		return nil
 	}
+	return ch.usable(ch.hints.Members)
+}
+
+// usable returns the addresses that have the scheme of the endpoints, so that no hint turns TLS off.
+func (ch *choice) usable(addresses []string) []string {
 	scheme, _, _ := strings.Cut(ch.c.endpoints[0], ":")
 	var out []string
-	for _, m := range ch.hints.Members {
+	for _, m := range addresses {
 		if address, err := checkEndpoint(m); err == nil && strings.HasPrefix(address, scheme+":") {
 			out = append(out, address)
 		}
@@ -235,7 +265,9 @@ func (ch *choice) record(p *probe) error {
 		ch.members = append(ch.members, *p)
 	case ch.first == nil:
 		if ch.first = p; id != ch.hints.Cluster {
-			ch.hints.Cluster, ch.hints.Members = id, nil
+			if err := ch.follow(p); err != nil {
+				return err
+			}
 		}
 	case id != ch.hints.Cluster:
 		return &MixedClustersError{Endpoints: [2]string{ch.first.address, p.address}, Clusters: [2]api.ClusterID{ch.hints.Cluster, id}}
@@ -243,7 +275,8 @@ func (ch *choice) record(p *probe) error {
 	if id == ch.hints.Cluster && len(p.status.Members) > 0 && (p.status.Ready || len(ch.hints.Members) == 0) {
 		ch.hints.Members = p.status.Members
 	}
-	return nil
+	ch.identified = append(ch.identified, *p)
+	return ch.checkFormer()
 }
 
 // order returns the endpoints, and the members that answered for the same cluster, the best first.
@@ -263,8 +296,13 @@ func (ch *choice) save() {
 	for _, e := range ch.awaited() {
 		ch.hints.Silent[e] = time.Now()
 	}
+	for _, w := range ch.witnesses() {
+		if _, known := ch.hints.Silent[w]; !known && ch.ranks[w] == rankSilent {
+			ch.hints.Silent[w] = time.Now()
+		}
+	}
 	h, old := ch.hints, ch.old
-	same := h.Cluster == old.Cluster && slices.Equal(h.Members, old.Members) && maps.EqualFunc(h.Silent, old.Silent, time.Time.Equal)
+	same := h.Cluster == old.Cluster && len(h.Former) == len(old.Former) && slices.Equal(h.Members, old.Members) && maps.EqualFunc(h.Silent, old.Silent, time.Time.Equal)
 	if ch.c.o.Hints != nil && !same {
 		ch.c.o.Hints.Save(h)
 	}

@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -15,10 +16,11 @@ import (
 
 // trio is three nodes, a to c, and the hints that their clients share.
 type trio struct {
-	w     *network
-	urls  []string
-	hints client.Hints
-	fault sync.Map // node to "frozen", "slow", "isolated" or "foreign"
+	w      *network
+	urls   []string
+	hints  client.Hints
+	writes atomic.Int32
+	fault  sync.Map // node to "frozen", "slow", "isolated" or "foreign"
 }
 
 func (x *trio) Load() client.Hints  { return x.hints }
@@ -32,6 +34,9 @@ func withTrio(t *testing.T, f func(t *testing.T, x *trio)) {
 		for _, id := range []string{"a", "b", "c"} {
 			srv := w.server(http.HandlerFunc(func(out http.ResponseWriter, r *http.Request) {
 				s := api.LocalStatus{Node: id, Incarnation: incarnation(id), ClusterID: api.ClusterID{1}, Ready: true, Members: x.urls}
+				if r.Method != http.MethodGet {
+					x.writes.Add(1)
+				}
 				switch fault, _ := x.fault.Load(id); fault {
 				case "frozen":
 					<-r.Context().Done()
@@ -39,6 +44,9 @@ func withTrio(t *testing.T, f func(t *testing.T, x *trio)) {
 					<-time.After(2 * time.Second)
 				case "isolated":
 					s.Ready, s.Reasons = false, []api.Reason{{Code: "isolated"}}
+				case "slow and foreign":
+					<-time.After(6 * time.Second)
+					fallthrough
 				case "foreign":
 					s.ClusterID = api.ClusterID{2}
 				}

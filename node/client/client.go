@@ -14,6 +14,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"tidal/node/api"
 )
 
 // DefaultTimeout is the default time limit of a whole call.
@@ -44,6 +46,11 @@ type Options struct {
 	// Hints, with Choose, keeps the members' addresses and the silent endpoints for the next
 	// client. Members are used when no endpoint is ready. nil: calls use the endpoints only.
 	Hints HintStore
+	// Cluster, with Choose, is the id that the endpoints must answer with. Zero: the id in Hints, which may change.
+	Cluster api.ClusterID
+	// Changed is notified when the endpoints answer with another cluster id than Hints has, and no member answers with
+	// the former one. It may be nil.
+	Changed func(from, to api.ClusterID)
 	// Slow is notified, once and from another goroutine, when a call has taken 3 s. It may be nil.
 	Slow func(reason string)
 	// Dial connects to a node; nil: by TCP.
@@ -58,6 +65,7 @@ type Client struct {
 	preferred atomic.Int64             // index of the endpoint that answered last
 	streams   *streams                 // nil without Options.Streams
 	chosen    atomic.Pointer[[]string] // result of Choose
+	identity  atomic.Pointer[identity] // of the chosen cluster; nil if none is known
 	choosing  chan struct{}            // semaphore held by Choose
 	slow      sync.Once                // notifies Options.Slow
 	owners    ownerCache               // for Options.Direct
@@ -168,7 +176,7 @@ func checkEndpoint(text string) (string, error) {
 	u, err := url.Parse(text)
 	switch {
 	case err != nil:
-		return "", fmt.Errorf("endpoint %q is not a URL", text)
+		return "", fmt.Errorf("endpoint %q is not a URL: want https://HOST:PORT", text)
 	case u.Scheme != "https" && u.Scheme != "http", u.Hostname() == "", !portOK(u.Port()):
 		return "", fmt.Errorf("endpoint %q: want https://HOST:PORT", text)
 	case strings.Trim(u.Path, "/") != "" || u.RawQuery != "" || u.Fragment != "" || u.User != nil:

@@ -81,7 +81,7 @@ func (c *Client) doAfter(ctx context.Context, q call, t *attempts) (*answer, err
 		i := (first + n) % len(route)
 		q.headerTimeout = attemptTimeout(ctx, q, n, len(route))
 		trying(route[i], t.refusal)
-		a, err := c.send(ctx, route[i], q)
+		a, err := c.sendVerified(ctx, route[i], q)
 		if err == nil {
 			c.preferred.Store(int64(i))
 			return a, nil
