@@ -145,3 +145,24 @@ func FuzzParseChanges(f *testing.F) {
 		}
 	})
 }
+
+// FuzzParseChangeArray: an array that is accepted is JSON, and has the changes that its elements have as lines.
+func FuzzParseChangeArray(f *testing.F) {
+	f.Add([]byte("[{\"key\":\"k\",\n\"value\":\"\\u00e9\"}, {\"key\":\"l\",\"delete\":true}]"))
+	f.Fuzz(func(t *testing.T, body []byte) {
+		got, err := api.ParseChangeArray(bytes.Clone(body), 1)
+		if err != nil {
+			return
+		}
+		var rows []json.RawMessage
+		if err = json.Unmarshal(body, &rows); err != nil || len(rows) != len(got) {
+			t.Fatalf("%q was accepted as %d changes: %v", body, len(got), err)
+		}
+		for i, row := range rows {
+			want, err := api.ParseChanges(bytes.ReplaceAll(row, []byte("\n"), nil), 1)
+			if err != nil || !bytes.Equal(api.AppendChange(nil, &want[0]), api.AppendChange(nil, &got[i])) {
+				t.Fatalf("%q: %+v, %v", row, got[i], err)
+			}
+		}
+	})
+}

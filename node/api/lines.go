@@ -13,7 +13,7 @@ import (
 // which makes it several times faster than a general JSON decoder. Unknown fields, duplicate
 // fields and invalid UTF-8 are errors.
 type batchParser struct {
-	b     []byte // rest of the current line
+	b     []byte // rest of the current line or array
 	arena []byte // storage for unescaped and base64-decoded values; never reallocated
 }
 
@@ -29,18 +29,14 @@ func ParseChanges(body []byte, first int) ([]Change, error) {
 			continue
 		}
 		if len(changes) == MaxChanges {
-			return nil, &Error{
-				Code: CodeTooLarge, Message: fmt.Sprintf("line %d: a batch has up to %d changes", n, MaxChanges),
-				Hint: "send several batches",
-			}
+			return nil, tooManyChanges().inLine(n)
 		}
-		c, err := p.change()
+		c, err := p.line()
 		if err != nil && bytes.HasPrefix(line, []byte("\xef\xbb\xbf")) {
 			err.Message = "it begins with a byte order mark, which no JSON has: save the file as UTF-8 without one"
 		}
 		if err != nil {
-			err.Message = fmt.Sprintf("line %d: %s", n, err.Message)
-			return nil, err
+			return nil, err.inLine(n)
 		}
 		changes = append(changes, c)
 	}
@@ -48,6 +44,62 @@ func ParseChanges(body []byte, first int) ([]Change, error) {
 		return nil, badLine("a batch has at least one line")
 	}
 	return changes, nil
+}
+
+// ParseChangeArray is ParseChanges for a batch that is a JSON array of changes.
+func ParseChangeArray(body []byte, first int) ([]Change, error) {
+	p := batchParser{b: body, arena: make([]byte, 0, ParseBytes(body))}
+	changes, err := p.array()
+	if err != nil {
+		return nil, err.inLine(first + bytes.Count(body[:len(body)-len(p.b)], []byte{'\n'}))
+	}
+	return changes, nil
+}
+
+// array reads a JSON array of changes. After an error the rest of the input begins at its place.
+func (p *batchParser) array() (changes []Change, _ *Error) {
+	if !p.next('[') {
+		return nil, badLine("it is not a JSON array")
+	}
+	for !p.next(']') {
+		switch {
+		case len(changes) > 0 && !p.next(','):
+			return nil, badLine("a comma or ] is missing, or the array is cut off")
+		case len(changes) == MaxChanges:
+			return nil, tooManyChanges()
+		}
+		p.space()
+		start := p.b
+		c, seen, err := p.object()
+		if err != nil {
+			return nil, err
+		}
+		if err = checkChange(&c, seen); !utf8.Valid(start[:len(start)-len(p.b)]) {
+			err = badLine("it is not UTF-8")
+		}
+		if err != nil {
+			p.b = start
+			return nil, err
+		}
+		changes = append(changes, c)
+	}
+	if p.space(); len(p.b) > 0 {
+		return nil, badLine("unexpected data follows the JSON array")
+	}
+	if len(changes) == 0 {
+		return nil, badLine("a batch has at least one change")
+	}
+	return changes, nil
+}
+
+func tooManyChanges() *Error {
+	return &Error{Code: CodeTooLarge, Message: fmt.Sprintf("a batch has up to %d changes", MaxChanges), Hint: "send several batches"}
+}
+
+// inLine puts the number of a line before the message.
+func (e *Error) inLine(n int) *Error {
+	e.Message = fmt.Sprintf("line %d: %s", n, e.Message)
+	return e
 }
 
 // ParseBytes returns how many bytes ParseChanges allocates for values at most.
@@ -84,40 +136,50 @@ const (
 	hasVersion
 )
 
-// change reads the object on a line.
-func (p *batchParser) change() (Change, *Error) {
-	var c Change
-	if !utf8.Valid(p.b) {
-		return c, badLine("it is not UTF-8")
-	}
-	if p.next('[') {
-		return c, badLine("it is a JSON array: send one object on each line, or use tidal rows load")
-	}
+// object reads the fields of a change.
+func (p *batchParser) object() (c Change, seen field, _ *Error) {
 	if !p.next('{') {
-		return c, badLine("it is not a JSON object")
+		return c, 0, badLine("it is not a JSON object")
 	}
-	var seen field
 	for first := true; !p.next('}'); first = false {
 		if !first && !p.next(',') {
-			return c, badLine("a comma or } is missing, or the line is cut off")
+			return c, 0, badLine("a comma or } is missing, or the line is cut off")
 		}
 		if !first && p.next('}') {
-			return c, badLine("a comma follows the last field")
+			return c, 0, badLine("a comma follows the last field")
 		}
 		f, err := p.field(&c)
 		if err != nil {
-			return c, err
+			return c, 0, err
 		}
 		if seen&f != 0 {
-			return c, badLine("a field appears twice")
+			return c, 0, badLine("a field appears twice")
 		}
 		seen |= f
+	}
+	return c, seen, nil
+}
+
+// line reads the change on a line.
+func (p *batchParser) line() (Change, *Error) {
+	if bytes.HasPrefix(p.b, []byte("\x1f\x8b")) {
+		return Change{}, badLine("it is compressed with gzip: decompress it, or use tidal rows load")
+	}
+	if !utf8.Valid(p.b) {
+		return Change{}, badLine("it is not UTF-8")
+	}
+	if p.next('[') {
+		return Change{}, badLine("it is a JSON array, which cannot be mixed with lines")
+	}
+	c, seen, err := p.object()
+	if err != nil {
+		return c, err
 	}
 	if len(p.b) > 0 && p.b[0] == '\r' {
 		return c, badLine("it ends with a carriage return alone: save the file with LF or CRLF")
 	}
 	if p.next('{') {
-		err := badLine("another JSON object follows: each has a line of its own")
+		err = badLine("another JSON object follows: each has a line of its own")
 		err.Hint = "curl -d removes line breaks; use --data-binary"
 		return c, err
 	}
@@ -191,7 +253,7 @@ func (p *batchParser) field(c *Change) (field, *Error) {
 
 // space skips JSON whitespace.
 func (p *batchParser) space() {
-	for len(p.b) > 0 && (p.b[0] == ' ' || p.b[0] == '\t' || p.b[0] == '\r') {
+	for len(p.b) > 0 && (p.b[0] == ' ' || p.b[0] == '\t' || p.b[0] == '\r' || p.b[0] == '\n') {
 		p.b = p.b[1:]
 	}
 }
@@ -209,7 +271,7 @@ func (p *batchParser) next(c byte) bool {
 // string reads a JSON string, which aliases the line or the arena. what names it in errors.
 func (p *batchParser) string(what string) ([]byte, *Error) {
 	if !p.next('"') {
-		return nil, badLine("%s is not a string, or the line is cut off", what)
+		return nil, p.noString(what)
 	}
 	for i := plainPrefix(p.b); i < len(p.b); i++ {
 		switch ch := p.b[i]; {
@@ -224,6 +286,33 @@ func (p *batchParser) string(what string) ([]byte, *Error) {
 		}
 	}
 	return nil, badLine("%s does not end, or the line is cut off", what)
+}
+
+// noString describes what stands in the place of a string.
+func (p *batchParser) noString(what string) *Error {
+	if len(p.b) == 0 {
+		return badLine("%s is missing: the line is cut off", what)
+	}
+	var kind string
+	switch ch := p.b[0]; {
+	case ch == '{':
+		kind = "an object"
+	case ch == '[':
+		kind = "an array"
+	case ch == '-' || ch >= '0' && ch <= '9':
+		kind = "a number"
+	case bytes.HasPrefix(p.b, []byte("null")):
+		kind = "null"
+	case bytes.HasPrefix(p.b, []byte("true")) || bytes.HasPrefix(p.b, []byte("false")):
+		kind = "a boolean"
+	default:
+		return badLine("%s is not a string in double quotes", what)
+	}
+	err := badLine("%s is not a string, but %s", what, kind)
+	if what == fieldValue {
+		err.Hint = "a value is text, so JSON in it must be quoted: jq -c '.value |= tojson' does that"
+	}
+	return err
 }
 
 // plainPrefix returns the length of a prefix without quotes, backslashes and control characters. It tests eight

@@ -134,13 +134,13 @@ func ETag(v Version) string { return `"` + v.String() + `"` }
 func ParseETag(s string) (Version, error) {
 	inner, opened := strings.CutPrefix(strings.TrimPrefix(s, "W/"), `"`)
 	inner, closed := strings.CutSuffix(inner, `"`)
-	if v, ok := ParsePosition(inner); ok && opened && closed {
+	if v, ok := ParsePosition(inner); ok && opened == closed && (opened || inner == s) { // a scan has versions without quotes
 		return v, nil
 	}
 	return Version{}, &Error{
 		Code:    CodeBadRequest,
 		Message: fmt.Sprintf("entity tag %s is not one that this server gave", clip(s)),
-		Hint:    `send back the ETag header of an earlier answer, with its quotes`,
+		Hint:    `send back the ETag header or the version of an earlier answer`,
 	}
 }
 

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"bytes"
 	"net/http"
 	"time"
 
@@ -21,7 +22,11 @@ func (x *exchange) postRows() error {
 	if err = x.reserve(api.ParseBytes(body)); err != nil {
 		return err
 	}
-	if req.Changes, err = api.ParseChanges(body, 1); err != nil {
+	parse := api.ParseChanges
+	if bytes.HasPrefix(bytes.TrimLeft(body, " \t\r\n"), []byte("[")) {
+		parse = api.ParseChangeArray
+	}
+	if req.Changes, err = parse(body, 1); err != nil {
 		return err
 	}
 	if err = x.assignID(req); err != nil {

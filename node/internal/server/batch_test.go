@@ -35,6 +35,28 @@ func TestBatch(t *testing.T) {
 	}
 }
 
+func TestBatchMayBeAJSONArray(t *testing.T) {
+	g := newRig(t)
+	w := g.ask("POST", rowsT, "\n[\n {\"key\": \"a\",\n  \"value\": \"1\"},\n {\"key\":\"c\",\"delete\":true}\n]\n")
+	if want := []api.Change{{Key: "a", Value: []byte("1")}, {Key: "c", Delete: true}}; w.Code != http.StatusOK || !reflect.DeepEqual(g.req.Changes, want) {
+		t.Fatalf("%d %s", w.Code, w.Body)
+	}
+	const row = `{"key":"a","value":"1"}`
+	for body, want := range map[string]string{
+		"[]":                                   "at least one change",
+		"[" + row:                              "cut off",
+		"[" + row + ",]":                       "not a JSON object",
+		"[" + row + "]\n[" + row + "]":         "line 2: unexpected data",
+		"[" + row + ",\n{\"k\":1}]":            `line 2: unknown field "k"`,
+		"[{\"key\":\"a\",\"value\":\"\xff\"}]": "not UTF-8",
+	} {
+		g = newRig(t)
+		if p := problemOf(t, g.ask("POST", rowsT, body)); !strings.Contains(p.Detail, want) || g.req != nil {
+			t.Errorf("%q: %+v, want %q", body, p, want)
+		}
+	}
+}
+
 // TestBatchOnce: an Idempotency-Key covers a batch as it does a row.
 func TestBatchOnce(t *testing.T) {
 	g := newRig(t)

@@ -253,7 +253,7 @@ func anyTag(lists []string, tag string) bool {
 	for _, list := range lists {
 		for t := range strings.SplitSeq(list, ",") {
 			t = strings.TrimSpace(t)
-			if strings.TrimPrefix(t, "W/") == tag {
+			if strings.TrimPrefix(t, "W/") == tag || t == strings.Trim(tag, `"`) {
 				return true
 			}
 		}

@@ -132,6 +132,7 @@ func TestPutConditions(t *testing.T) {
 		{lines: nil},
 		{lines: []string{`If-None-Match: *`}, absent: true},
 		{lines: []string{`If-Match: *`}, exists: true},
+		{lines: []string{`If-Match: 2-12`}, tags: []api.Version{{Table: 2, Index: 18}}},     // as a scan has it
 		{lines: []string{`If-Match: W/"2-12"`}, tags: []api.Version{{Table: 2, Index: 18}}}, // by way of a proxy that compresses
 		{lines: []string{`If-Match: "2-12", "2-13"`}, tags: []api.Version{{Table: 2, Index: 18}, {Table: 2, Index: 19}}},
 		{lines: []string{`If-Match: "2-12"`, `If-Match: "7-13"`}, tags: []api.Version{{Table: 2, Index: 18}, {Table: 7, Index: 19}}},
@@ -156,7 +157,7 @@ func TestPutConditions(t *testing.T) {
 		{"PUT", []string{`If-Match: *`, `If-Match: "2-12"`}},
 		{"PUT", []string{`If-Match: "2-12",`}},
 		{"PUT", []string{`If-Match: ` + strings.Repeat(`"2-12", `, api.MaxTags) + `"2-12"`}},
-		{"PUT", []string{`If-Match: 2-12`}},
+		{"PUT", []string{`If-Match: "2-12`}},
 		{"PUT", []string{`If-Match: W/2-12`}},
 		{"DELETE", []string{`If-None-Match: "2-12"`}},
 		{"GET", []string{`If-Match: "2-12"`}},
