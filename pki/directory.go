@@ -245,7 +245,7 @@ func makeDir(dir string) error {
 
 // appendFile appends lines to a file. It first terminates a partial line left by a killed run.
 func appendFile(path string, data []byte, mode fs.FileMode) error {
-	old, err := os.ReadFile(path)
+	old, err := readRegular(path, anyMode, maxSerials)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}

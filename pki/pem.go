@@ -7,12 +7,16 @@ import (
 	"io/fs"
 	"os"
 	"strings"
+	"syscall"
 
 	"tidal/pki/internal/pemfile"
 )
 
 // maxPEM limits the size of a PEM file, in bytes, so that a wrong path cannot exhaust memory.
 const maxPEM = 4 << 20
+
+// maxSerials limits the size of the list of signed certificates, in bytes: some 250,000 of them.
+const maxSerials = 64 << 20
 
 func readCerts(path string) ([]*x509.Certificate, error) {
 	return parseFile(path, anyMode, pemfile.Certificates)
@@ -45,9 +49,12 @@ func parseFile[T any](path string, check modeCheck, parse func([]byte) (T, error
 	return parsed, err
 }
 
-// readPEM returns the content of a regular file of at most maxPEM bytes.
-func readPEM(path string, check modeCheck) ([]byte, error) {
-	f, err := os.Open(path)
+// readPEM returns the content of a file of certificates or of a key.
+func readPEM(path string, check modeCheck) ([]byte, error) { return readRegular(path, check, maxPEM) }
+
+// readRegular returns the content of a regular file of at most limit bytes.
+func readRegular(path string, check modeCheck, limit int64) ([]byte, error) {
+	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0) // opening a pipe must not wait for a writer
 	if err != nil {
 		return nil, fileError(path, err)
 	}
@@ -59,15 +66,14 @@ func readPEM(path string, check modeCheck) ([]byte, error) {
 	if !info.Mode().IsRegular() {
 		return nil, badFile(path, "", "is not a regular file")
 	}
-	if info.Size() > maxPEM {
-		return nil, badFile(path, "", "has %d bytes, and certificates and keys have at most %d", info.Size(), maxPEM)
+	if info.Size() > limit {
+		return nil, badFile(path, "", "has %d bytes, and such a file has at most %d", info.Size(), limit)
 	}
 	if err = check(path, info); err != nil {
 		return nil, err
 	}
 	data := make([]byte, info.Size())
-	n, err := f.ReadAt(data, 0)
-	if n < len(data) {
+	if n, err := f.ReadAt(data, 0); n < len(data) {
 		return nil, badFile(path, "", "cannot be read: %s", reason(err))
 	}
 	return data, nil

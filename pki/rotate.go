@@ -1,7 +1,6 @@
 package pki
 
 import (
-	"bufio"
 	"bytes"
 	"context"
 	"crypto/x509"
@@ -328,20 +327,17 @@ func (t Rotation) OldSerials(dir string, undo bool) (map[string]bool, error) { /
 	if undo {
 		key = t.newKey
 	}
-	path := directory{path: dir}.join(serialsFile)
-	f, err := os.Open(path)
+	text, err := readRegular(directory{path: dir}.join(serialsFile), anyMode, maxSerials)
 	if err != nil {
-		return nil, fileError(path, err)
+		return nil, err
 	}
-	defer f.Close() //nolint:errcheck // only read
 	out := map[string]bool{}
-	lines := bufio.NewScanner(f)
-	for lines.Scan() {
+	for line := range bytes.Lines(text) {
 		var s serialRecord
 		// Skip partial lines from killed runs: their certificates were never written.
-		if json.Unmarshal(lines.Bytes(), &s) == nil && s.Issuer == hex.EncodeToString(key) {
+		if json.Unmarshal(line, &s) == nil && s.Issuer == hex.EncodeToString(key) {
 			out[s.Serial] = true
 		}
 	}
-	return out, lines.Err()
+	return out, nil
 }

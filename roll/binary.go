@@ -8,9 +8,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
-	"io"
 	"maps"
-	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -18,6 +16,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"tidal/node/api"
+	"tidal/node/limited"
 )
 
 // Binary is a tidal executable for the nodes to run.
@@ -30,19 +29,12 @@ type Binary struct {
 
 // ReadBinary reads a binary from a file.
 func ReadBinary(path string) (*Binary, error) {
-	f, err := os.Open(path)
+	content, err := limited.ReadFile(path, api.MaxProgram)
 	if err != nil {
-		return nil, fmt.Errorf("read the binary: %w", err)
-	}
-	content, err := io.ReadAll(io.LimitReader(f, api.MaxProgram+1))
-	if err = errors.Join(err, f.Close()); err != nil {
 		return nil, fmt.Errorf("read the binary: %w", err)
 	}
 	if len(content) == 0 {
 		return nil, fmt.Errorf("%s is empty", path)
-	}
-	if len(content) > api.MaxProgram {
-		return nil, fmt.Errorf("%s is too large for a binary: the limit is %d bytes", path, api.MaxProgram)
 	}
 	sum := sha256.Sum256(content)
 	return &Binary{Name: path, SHA256: hex.EncodeToString(sum[:]), Platform: platform(content), Content: content}, nil

@@ -4,6 +4,9 @@ package config
 func Nearest(name string, known []string) string {
 	best, bestAt := "", max(1, len(name)/3)+1
 	for _, k := range known {
+		if len(name)-len(k) >= bestAt {
+			continue // the name may be a whole file long
+		}
 		if d := distance(name, k); d < bestAt {
 			best, bestAt = k, d
 		}

@@ -4,28 +4,66 @@ import (
 	"bytes"
 	"fmt"
 	"reflect"
+	"slices"
 	"strings"
 	"unicode/utf8"
 
 	"github.com/pelletier/go-toml/v2/unstable"
 )
 
+// maxEntries limits the keys and list elements of a file. The TOML library compares each key with all earlier ones.
+const maxEntries = 20_000
+
 // CheckSpelling returns an error for the first TOML key that matches a field of t only if case is ignored. The TOML
-// library accepts such keys, so ID would silently override id. The error begins with line and column. Syntax errors are
-// not reported.
+// library accepts such keys, so ID would silently override id. It also refuses more than 20,000 keys and list elements.
+// The error begins with line and column. Syntax errors are not reported.
 func CheckSpelling(text []byte, t reflect.Type) error {
+	w := walker{text: text}
+	if problem := w.walk(t); problem != nil {
+		return problem
+	}
+	return nil
+}
+
+// walker compares the keys of a TOML text with a type, in one pass.
+type walker struct {
+	text    []byte
+	entries int
+	offset  int // of the last key
+	unknown []unknownKey
+}
+
+type unknownKey struct {
+	key    []string
+	offset int
+}
+
+// scope is a place in the file. Its type is nil below an unknown key.
+type scope struct {
+	t    reflect.Type
+	path []string
+}
+
+func (w *walker) problem(offset int, format string, args ...any) *KeyError {
+	line, column := position(w.text, offset)
+	return &KeyError{Key: fmt.Sprintf("%d:%d", line, column), Text: fmt.Sprintf(format, args...)}
+}
+
+func (w *walker) walk(t reflect.Type) *KeyError {
+	// The parser builds a whole value before it returns it, with a large node for each element.
+	if n := bytes.Count(w.text, []byte(",")) + bytes.Count(w.text, []byte(".")); n > 25*maxEntries {
+		return w.tooMany()
+	}
 	var p unstable.Parser
-	p.Reset(text)
-	section := t
-	for p.NextExpression() {
-		e := p.Expression()
-		from := section
-		if e.Kind == unstable.Table || e.Kind == unstable.ArrayTable {
-			from = t
+	section := scope{t: t}
+	for p.Reset(w.text); p.NextExpression(); {
+		e, from := p.Expression(), section
+		if e.Kind != unstable.KeyValue {
+			from = scope{t: t}
 		}
-		to, err := checkKeys(text, e, from)
-		if err != nil {
-			return err
+		to, problem := w.keys(e, from)
+		if problem != nil {
+			return problem
 		}
 		if e.Kind != unstable.KeyValue {
 			section = to
@@ -34,35 +72,67 @@ func CheckSpelling(text []byte, t reflect.Type) error {
 	return nil
 }
 
-// checkKeys checks the keys of an expression, starting at type t. It returns the type that they select, or nil for
-// unknown keys.
-func checkKeys(text []byte, e *unstable.Node, t reflect.Type) (reflect.Type, error) {
+func (w *walker) tooMany() *KeyError {
+	return w.problem(w.offset, "the file is too large: the limit is %d keys and list elements", maxEntries)
+}
+
+// keys checks the keys of an expression and its value. It returns the scope that they select.
+func (w *walker) keys(e *unstable.Node, s scope) (scope, *KeyError) {
+	s.path = slices.Clip(s.path)
+	unknown, first := false, -1
 	for keys := e.Key(); keys.Next(); {
-		k := keys.Node()
-		next, right := field(t, string(k.Data))
+		name := string(keys.Node().Data)
+		if w.offset = int(keys.Node().Raw.Offset); first < 0 {
+			first = w.offset
+		}
+		if w.entries++; w.entries > maxEntries {
+			return s, w.tooMany()
+		}
+		next, right := field(s.t, name)
 		if right != "" {
-			line, column := position(text, int(k.Raw.Offset))
-			return nil, fmt.Errorf("%d:%d: the key %s is written %s", line, column, k.Data, right)
+			return s, w.problem(w.offset, "the key %s is written %s", name, right)
 		}
-		t = next
+		if s.t != nil || unknown {
+			s.path = append(s.path, name)
+		}
+		unknown = unknown || next == nil && s.t != nil && indirect(s.t).Kind() == reflect.Struct
+		s.t = next
 	}
-	if e.Kind == unstable.KeyValue && e.Value().Kind == unstable.InlineTable {
-		for parts := e.Value().Children(); parts.Next(); {
-			if _, err := checkKeys(text, parts.Node(), t); err != nil {
-				return nil, err
-			}
+	if unknown {
+		w.unknown = append(w.unknown, unknownKey{s.path, first})
+		s.path = nil
+	}
+	if e.Kind == unstable.KeyValue {
+		return s, w.value(e.Value(), s)
+	}
+	return s, nil
+}
+
+// value checks the keys and counts the elements inside a value.
+func (w *walker) value(v *unstable.Node, s scope) (problem *KeyError) {
+	for parts := v.Children(); problem == nil && parts.Next(); {
+		if v.Kind == unstable.InlineTable {
+			_, problem = w.keys(parts.Node(), s)
+		} else if w.entries++; w.entries > maxEntries {
+			problem = w.tooMany()
+		} else {
+			problem = w.value(parts.Node(), s)
 		}
 	}
-	return t, nil
+	return problem
+}
+
+func indirect(t reflect.Type) reflect.Type {
+	for t != nil && t.Kind() == reflect.Pointer {
+		t = t.Elem()
+	}
+	return t
 }
 
 // field returns the type of the field with a TOML name, or nil. If only the case differs, right is the correct
 // spelling.
 func field(t reflect.Type, name string) (next reflect.Type, right string) {
-	for t != nil && t.Kind() == reflect.Pointer {
-		t = t.Elem()
-	}
-	switch {
+	switch t = indirect(t); {
 	case t == nil:
 		return nil, ""
 	case t.Kind() == reflect.Map:

@@ -45,8 +45,14 @@ func (e *Effective) Validate() error {
 	v.addresses()
 	v.tls()
 	v.metrics()
+	if more := len(v.problems) - maxProblems; more > 0 {
+		v.problems = append(v.problems[:maxProblems], fmt.Errorf("and %d more", more))
+	}
 	return errors.Join(v.problems...)
 }
+
+// maxProblems is the number of problems that Validate names.
+const maxProblems = 20
 
 type validator struct {
 	c        Config
@@ -55,7 +61,7 @@ type validator struct {
 }
 
 func (v *validator) add(key, hint, format string, args ...any) {
-	text := fmt.Sprintf(format, args...)
+	text := clip(fmt.Sprintf(format, args...))
 	if variable, ok := strings.CutPrefix(v.origin[key], fromEnvironment); ok {
 		text += ", from the environment variable " + variable
 	}
@@ -138,11 +144,13 @@ func (v *validator) members() {
 // joins checks cluster.join.
 func (v *validator) joins() {
 	urls := v.c.Cluster.Join
-	for i, address := range urls {
+	seen := map[string]bool{}
+	for _, address := range urls {
 		v.url("cluster.join", "", address)
-		if slices.Contains(urls[:i], address) {
+		if seen[address] {
 			v.add("cluster.join", "list each address once", "%s is named twice", address)
 		}
+		seen[address] = true
 		if own := v.c.Node.Advertise; own != "" && HostPort(address) == HostPort(own) {
 			v.add("cluster.join", "name other nodes, which are members already", "%s is this node's own address", address)
 		}

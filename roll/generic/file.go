@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/limited"
 )
 
 const (
@@ -63,8 +64,14 @@ func (f *File) Close() {
 	}
 }
 
+// maxJournal is the size limit of a journal, in bytes. A journal keeps only the last rolls.
+const maxJournal = 64 << 20
+
 func (f *File) read() (*history, error) {
-	text, err := os.ReadFile(f.path)
+	if info, err := os.Stat(f.path); err == nil && !info.Mode().IsRegular() { // a pipe would block
+		return nil, fmt.Errorf("read the journal %s: it is not a regular file", f.path)
+	}
+	text, err := limited.ReadFile(f.path, maxJournal)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("read the journal: %w", err)
 	}

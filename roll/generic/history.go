@@ -3,6 +3,7 @@ package generic
 import (
 	"bytes"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -30,6 +31,9 @@ func readHistory(text []byte) (*history, error) {
 	b := &history{Format: journalFormat}
 	if len(text) == 0 {
 		return b, nil
+	}
+	if bytes.Count(text, []byte("{")) > 200_000 { // each may take a hundred times its size in memory
+		return nil, errors.New("it is not a journal of rolls: it has more than 200,000 objects")
 	}
 	d := json.NewDecoder(bytes.NewReader(text))
 	if err := d.Decode(b); err != nil {

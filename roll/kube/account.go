@@ -9,10 +9,10 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"os"
 	"path/filepath"
 	"strings"
 
+	"tidal/node/limited"
 	"tidal/roll"
 )
 
@@ -43,13 +43,16 @@ func (a account) delete(ctx context.Context, o object) error {
 	return nil
 }
 
+// maxCredential is the size limit of the account's token and of its authorities, in bytes.
+const maxCredential = 4 << 20
+
 // call reads the token each time, since the kubelet rotates it.
 func (a account) call(ctx context.Context, method string, o object, query string) ([]byte, error) {
-	token, err := os.ReadFile(filepath.Join(a.dir, "token"))
+	token, err := limited.ReadFile(filepath.Join(a.dir, "token"), maxCredential)
 	if err != nil {
 		return nil, fmt.Errorf("this pod has no service account: %w", err)
 	}
-	authority, err := os.ReadFile(filepath.Join(a.dir, "ca.crt"))
+	authority, err := limited.ReadFile(filepath.Join(a.dir, "ca.crt"), maxCredential)
 	if err != nil {
 		return nil, err
 	}

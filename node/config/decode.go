@@ -1,0 +1,109 @@
+package config
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"reflect"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/pelletier/go-toml/v2"
+)
+
+// MaxFile is the size limit of a TOML file, in bytes.
+const MaxFile = 4 << 20
+
+// Decode decodes a TOML text into the struct that to points to. It returns the problems, at most eleven, with
+// "LINE:COLUMN" as their Key. suggest returns the known key that is nearest to an unknown one, or "".
+func Decode(text []byte, to any, suggest func(key []string) string) []*KeyError {
+	text = bytes.TrimPrefix(text, []byte(byteOrderMark))
+	if !utf8.Valid(text) {
+		return []*KeyError{{Key: "1:1", Text: "the file is not UTF-8"}}
+	}
+	// The library's search for unknown keys reads the whole text again for each.
+	w := walker{text: text}
+	if problem := w.walk(reflect.TypeOf(to)); problem != nil {
+		return []*KeyError{problem}
+	}
+	if err := toml.Unmarshal(text, to); err != nil {
+		return []*KeyError{explain(text, reflect.TypeOf(to), err)}
+	}
+	var problems []*KeyError
+	for i, u := range w.unknown {
+		if i == maxUnknown {
+			return append(problems, w.problem(u.offset, "%d more keys are unknown", len(w.unknown)-i))
+		}
+		p := w.problem(u.offset, "unknown key %s", clip(strings.Join(u.key, ".")))
+		if near := suggest(u.key); near != "" {
+			p.Hint = "did you mean " + near + "?"
+		}
+		problems = append(problems, p)
+	}
+	return problems
+}
+
+const (
+	byteOrderMark = "\xef\xbb\xbf"
+	maxUnknown    = 10 // keys that are named
+)
+
+// explain rewrites a TOML decoding error without library or Go terms.
+func explain(file []byte, t reflect.Type, err error) *KeyError {
+	at, ok := errors.AsType[*toml.DecodeError](err)
+	if !ok {
+		return &KeyError{Key: "1:1", Text: clip(strings.TrimPrefix(err.Error(), "toml: "))}
+	}
+	line, column := at.Position()
+	if where, odd, found := strings.Cut(OddCharacter(file, line), ": "); found {
+		return &KeyError{Key: where, Text: odd}
+	}
+	text := strings.TrimPrefix(at.Error(), "toml: ")
+	if what, _, ok := strings.Cut(text, " into "); ok && strings.HasPrefix(what, "cannot decode TOML ") {
+		for _, name := range at.Key() {
+			if next, _ := field(t, name); next != nil {
+				t = next
+			}
+		}
+		text = fmt.Sprintf("%s where %s belongs", withArticle(strings.TrimPrefix(what, "cannot decode TOML ")), expectedType(t))
+	}
+	if key := strings.Join(at.Key(), "."); key != "" {
+		text = clip(key) + ": " + text
+	}
+	return &KeyError{Key: fmt.Sprintf("%d:%d", line, column), Text: clip(text)}
+}
+
+// expectedType describes the TOML value that decodes into t.
+func expectedType(t reflect.Type) string {
+	switch t.Kind() {
+	case reflect.String:
+		return "a string"
+	case reflect.Bool:
+		return "true or false"
+	case reflect.Int, reflect.Uint64:
+		return "a whole number"
+	case reflect.Slice:
+		return "a list of URLs"
+	default:
+		if t == reflect.TypeFor[map[string]string]() {
+			return "a section of ID = \"URL\""
+		}
+		return "a section"
+	}
+}
+
+func withArticle(noun string) string {
+	if strings.ContainsAny(noun[:1], "aeiou") {
+		return "an " + noun
+	}
+	return "a " + noun
+}
+
+// clip shortens text from a file for a message.
+func clip(text string) string {
+	const most = 300
+	if len(text) <= most {
+		return text
+	}
+	return strings.ToValidUTF8(text[:most], "") + "…"
+}
