@@ -295,7 +295,7 @@ func TestBadArguments(t *testing.T) {
 		}
 		line := func(args ...string) []string { return slices.Concat(strings.Fields(called), flags, args) }
 		says, variadic := takesMany()[called]
-		if len(args) > 0 {
+		if len(args) > 0 && !strings.HasSuffix(c.UsageText, "[CONTEXT]") {
 			if !variadic {
 				says = called + ": argument "
 			}
@@ -332,7 +332,7 @@ func cmpCode(code shell.ExitCode) shell.ExitCode {
 func TestBadTogether(t *testing.T) {
 	g := newBadRig(t)
 	eachCommand(func(called string, c *cli.Command) {
-		if c.Action == nil || !slices.Contains(shell.FlagNames(c.Flags), "endpoint") {
+		if c.Action == nil || !slices.Contains(shell.FlagNames(c.Flags), "endpoint") || called == "context add" {
 			return
 		}
 		line := strings.Fields(called + " " + goodLines()[called])

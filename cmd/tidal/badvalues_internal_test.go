@@ -10,6 +10,9 @@ import (
 func goodLines() map[string]string {
 	const self = "certs/nodes/a/tls.crt"
 	return map[string]string{
+		"context list": "", "context show": "dev", "context use": "dev", "context delete": "dev", "context forget": "dev",
+		"context add": "new --endpoint=https://127.0.0.1:1",
+
 		"serve": "--check --config=node.toml", "dev": "--dir=dev", "dev stop": "--dir=dev", "config example": "", "config check": "node.toml", "__manual": ".", "config explain": "--config=node.toml",
 		"tables list": "", "tables create": "t", "tables describe": "t", "tables move": "t --from=a --to=b", "tables handover": "t",
 		"tables check": "t", "tables drop": "t --yes",
@@ -115,6 +118,8 @@ func badValues() map[string][]wrong {
 		"--members": each("--members", "a,a", "A,b", "a,,b", ","),
 
 		// backups
+		"--kube-context": nil, "--cluster-id": {{value: "12", says: "not 32 hexadecimal digits", code: shell.ExitConfig}}, "--use": nil,
+
 		"--table": each("--table", "T", "a b"), "--as": each("--as", "T", "a,b"), "backup create --rate": each("--rate", "0", "63KiB", "1MB", "fast"),
 		"--since": {{value: "nowhere", says: "nowhere", code: shell.ExitConfig}, {value: "text", says: "not a tidal backup", code: shell.ExitConfig}},
 

@@ -12,6 +12,7 @@ import (
 
 	"tidal/cmd/tidal/admin"
 	"tidal/cmd/tidal/certs"
+	"tidal/cmd/tidal/contexts"
 	"tidal/cmd/tidal/data"
 	"tidal/cmd/tidal/rolls"
 	"tidal/cmd/tidal/shell"
@@ -95,6 +96,7 @@ func (a *app) commands() []*cli.Command {
 		data.BenchCommand(a.App),
 		admin.WaitCommand(a.App),
 		certs.Command(a.App),
+		contexts.Command(a.App),
 		server.config,
 		server.debug,
 		a.completionCommand(),
@@ -102,6 +104,8 @@ func (a *app) commands() []*cli.Command {
 		a.manualCommand(),
 		a.versionCommand(),
 	}
+	create := find(find(all, "backup").Subcommands, "create")
+	create.Action = a.RefuseEmptyStranger(create.Action)
 	for _, c := range all {
 		prepare(c, "tidal")
 	}

@@ -16,6 +16,9 @@ import (
 	"tidal/node/client"
 )
 
+// rowFlags returns the flags of every rows command.
+func rowFlags() []cli.Flag { return append(shell.ConnectFlags(), shell.RequestTimeoutFlag()) }
+
 func consistencyFlag() cli.Flag {
 	return &cli.StringFlag{
 		Name:  "consistency",
@@ -48,7 +51,7 @@ func RowsCommand(sh shell.App) *cli.Command {
 				Usage:       "write a row",
 				UsageText:   "tidal rows put TABLE KEY VALUE|-",
 				Description: "Prints the row's new version. If VALUE is -, the value is read from stdin unchanged.\n\n" + conditionsText,
-				Flags:       append(append(shell.ConnectFlags(), shell.OutputFlag()), conditionFlags()...),
+				Flags:       append(append(rowFlags(), shell.OutputFlag()), conditionFlags()...),
 				Action:      a.rowsPut,
 			},
 			{
@@ -57,14 +60,14 @@ func RowsCommand(sh shell.App) *cli.Command {
 				UsageText: "tidal rows get TABLE KEY [-o wide|json] [--consistency local]",
 				Description: "-o wide and -o json add the row's version, for --if-match. A binary value is then quoted, or base64 in\n" +
 					"JSON.",
-				Flags:  append(shell.ConnectFlags(), consistencyFlag(), shell.FormatFlag(shell.FormatTable, shell.FormatWide, shell.FormatJSON)),
+				Flags:  append(rowFlags(), consistencyFlag(), shell.FormatFlag(shell.FormatTable, shell.FormatWide, shell.FormatJSON)),
 				Action: a.rowsGet,
 			},
 			{
 				Name:      "head",
 				Usage:     "print a row's version and size",
 				UsageText: "tidal rows head TABLE KEY [--consistency local]",
-				Flags:     append(shell.ConnectFlags(), consistencyFlag(), shell.OutputFlag()),
+				Flags:     append(rowFlags(), consistencyFlag(), shell.OutputFlag()),
 				Action:    a.rowsHead,
 			},
 			{
@@ -72,7 +75,7 @@ func RowsCommand(sh shell.App) *cli.Command {
 				Usage:       "delete a row; a missing row is no error",
 				UsageText:   "tidal rows delete TABLE KEY",
 				Description: conditionsText,
-				Flags:       append(shell.ConnectFlags(), conditionFlags()...),
+				Flags:       append(rowFlags(), conditionFlags()...),
 				Action:      a.rowsDelete,
 			},
 			a.rowsListCommand(),
@@ -125,13 +128,14 @@ func writeOptions(c *cli.Context) (o client.WriteOptions, err error) {
 
 // rowOut is the output of put, get and head.
 type rowOut struct {
-	Table string  `json:"table"`
-	Key   string  `json:"key"`
-	ETag  string  `json:"etag"`
-	Size  *int64  `json:"size,omitempty"`
-	Node  string  `json:"node,omitempty"`
-	Owner string  `json:"owner,omitempty"`
-	Lag   *uint64 `json:"lag,omitempty"`
+	Table   string  `json:"table"`
+	Key     string  `json:"key"`
+	ETag    string  `json:"etag"`
+	Version string  `json:"version"` // the ETag without its quotes, as in the HTTP API
+	Size    *int64  `json:"size,omitempty"`
+	Node    string  `json:"node,omitempty"`
+	Owner   string  `json:"owner,omitempty"`
+	Lag     *uint64 `json:"lag,omitempty"`
 
 	Value  *string `json:"value,omitempty"`        // for valid UTF-8
 	Base64 []byte  `json:"value_base64,omitempty"` // for other values
@@ -148,7 +152,7 @@ func (r *rowOut) setValue(value []byte) {
 
 // newRowOut describes a row that was read.
 func newRowOut(table, key string, row *client.Row) rowOut {
-	out := rowOut{Table: table, Key: key, ETag: api.ETag(row.Version), Node: row.Node, Owner: row.Owner}
+	out := rowOut{Table: table, Key: key, ETag: api.ETag(row.Version), Version: row.Version.String(), Node: row.Node, Owner: row.Owner}
 	if row.Size >= 0 {
 		out.Size = &row.Size
 	}
@@ -182,7 +186,7 @@ func (a *app) rowsPut(c *cli.Context) error {
 	}
 	value := []byte(args[2])
 	if args[2] == "-" {
-		if value, err = io.ReadAll(io.LimitReader(a.Stdin, api.MaxValue+1)); err != nil {
+		if value, err = io.ReadAll(io.LimitReader(interruptible(c.Context, a.Stdin), api.MaxValue+1)); err != nil {
 			return fmt.Errorf("read the value from stdin: %w", err)
 		}
 	}
@@ -203,7 +207,7 @@ func (a *app) rowsPut(c *cli.Context) error {
 		return fmt.Errorf("put %s/%s: %w", args[0], args[1], err)
 	}
 	if shell.Format(c) == shell.FormatJSON {
-		return a.WriteJSON(rowOut{Table: args[0], Key: args[1], ETag: api.ETag(v)})
+		return a.WriteJSON(rowOut{Table: args[0], Key: args[1], ETag: api.ETag(v), Version: v.String()})
 	}
 	_, err = io.WriteString(a.Stdout, api.ETag(v)+"\n")
 	return err

@@ -7,89 +7,156 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"regexp"
 
-	"tidal/cmd/tidal/shell"
+	"tidal/node/api"
 )
 
-// linesOf returns a reader of a load's lines, without the byte order mark that some editors
-// put first. A JSON array of rows, or a page of a scan with such an array in "rows", is read
-// as one line for each row.
-func linesOf(r io.Reader) (*bufio.Reader, error) {
-	in := bufio.NewReaderSize(r, loadBytes)
-	if mark, err := in.Peek(len(shell.ByteOrderMark)); err == nil && string(mark) == shell.ByteOrderMark {
-		if _, err = in.Discard(len(mark)); err != nil {
-			return nil, err
-		}
-	}
-	head, err := in.Peek(4096)
-	if err != nil && !errors.Is(err, io.EOF) {
-		return nil, err
-	}
-	head = bytes.TrimSpace(head)
-	page, isPage := bytes.CutPrefix(head, []byte("{"))
-	isPage = isPage && bytes.HasPrefix(bytes.TrimSpace(page), []byte(`"rows"`))
-	if !isPage && !bytes.HasPrefix(head, []byte("[")) {
-		return in, nil
-	}
-	rows := &rowArray{in: json.NewDecoder(in), page: isPage}
-	for opened := json.Token(nil); opened != json.Delim('['); {
-		if opened, err = rows.in.Token(); err != nil {
-			return nil, fmt.Errorf("the JSON array of rows: %w", err)
-		}
-	}
-	return bufio.NewReaderSize(rows, loadBytes), nil
+// rowArray reads rows that are not written one on each line, and returns them as lines: the elements of a JSON array,
+// or a series of indented objects. Unlike a JSON decoder it holds no more than one row of a bounded size.
+type rowArray struct {
+	in     *bufio.Reader
+	page   bool // the array is the field "rows" of an object
+	series bool // there is no array
+	line   int  // of the next byte
+	n      int  // rows that were read
+	row    []byte
+	out    bytes.Buffer
+	end    error // returned after the last row
 }
 
-// rowArray reads the elements of a JSON array as lines.
-type rowArray struct {
-	in   *json.Decoder
-	line bytes.Buffer
-	n    int   // elements that were read
-	page bool  // the array is a field of an object
-	end  error // returned after the last row
+// openArray returns a rowArray if the input begins as one, and otherwise nil.
+func openArray(in *bufio.Reader, head []byte) (*rowArray, error) {
+	m := regexp.MustCompile(`^\s*(?:(\[)|(\{\s*"rows"\s*:\s*)(\[)?|\{[ \t\r]*\n)`).FindSubmatch(head)
+	if m == nil {
+		return nil, nil
+	}
+	a := &rowArray{in: in, line: 1, page: m[2] != nil, series: m[1] == nil && m[2] == nil}
+	if a.series {
+		return a, nil
+	}
+	if a.line += bytes.Count(m[0], []byte{'\n'}); a.page && m[3] == nil {
+		return nil, fmt.Errorf("line %d: the field rows is not a JSON array", a.line)
+	}
+	_, err := in.Discard(len(m[0]))
+	return a, err
 }
 
 // Read implements io.Reader.
 func (a *rowArray) Read(p []byte) (int, error) {
-	for a.line.Len() == 0 {
-		if a.end == nil && !a.in.More() {
-			a.end = a.finish()
-		}
+	for a.out.Len() == 0 {
 		if a.end != nil {
 			return 0, a.end
 		}
-		a.n++
-		var row json.RawMessage
-		if err := a.in.Decode(&row); err != nil {
-			return 0, fmt.Errorf("row %d of the JSON array: %w", a.n, noEOF(err))
-		}
-		if err := json.Compact(&a.line, row); err != nil {
-			return 0, fmt.Errorf("row %d of the JSON array: %w", a.n, err)
-		}
-		a.line.WriteByte('\n')
+		a.end = a.next()
 	}
-	return a.line.Read(p)
+	return a.out.Read(p)
 }
 
-// finish reads the input after the last row. It returns io.EOF if no further rows can be there.
+// next reads a row into out. It returns io.EOF after the last.
+func (a *rowArray) next() error {
+	ch, err := a.peek()
+	switch {
+	case errors.Is(err, io.EOF) && !a.series:
+		return fmt.Errorf("the JSON array ends after row %d without a ]", a.n)
+	case err != nil:
+		return err
+	case ch == ']' && !a.series:
+		return a.finish()
+	case a.n > 0 && !a.series:
+		if ch != ',' {
+			return fmt.Errorf("line %d: a comma or ] is missing after row %d", a.line, a.n)
+		}
+		_, _ = a.in.Discard(1) // it was peeked
+		if ch, err = a.peek(); err != nil {
+			return fmt.Errorf("the JSON array ends after row %d without a ]", a.n)
+		}
+	}
+	a.n++
+	if ch == ']' && !a.series {
+		return fmt.Errorf("line %d: a comma follows the last row", a.line)
+	}
+	if ch != '{' {
+		return fmt.Errorf("line %d: row %d is not a JSON object", a.line, a.n)
+	}
+	return a.convert()
+}
+
+// convert validates the object that follows, and writes it to out as a line.
+func (a *rowArray) convert() error {
+	cut := a.readObject()
+	if cut != nil && !errors.Is(cut, io.EOF) {
+		return cut
+	}
+	row := a.row[1:]
+	blankOutput(row)
+	if cut == nil {
+		a.row = append(a.row, ']')
+	}
+	if _, err := api.ParseChangeArray(a.row, a.line); err != nil {
+		return fmt.Errorf("row %d: %w", a.n, err)
+	}
+	a.line += bytes.Count(row, []byte{'\n'})
+	if err := json.Compact(&a.out, row); err != nil {
+		return fmt.Errorf("row %d: %w", a.n, err)
+	}
+	return a.out.WriteByte('\n')
+}
+
+// readObject sets row to "[" and the object that follows. A row has no nested objects, so it ends at the first brace
+// outside a string; the parser refuses whatever else that may be.
+func (a *rowArray) readObject() error {
+	a.row = append(a.row[:0], '[')
+	for quoted, escaped := false, false; len(a.row) <= api.MaxBatch; {
+		ch, err := a.in.ReadByte()
+		if err != nil {
+			return err
+		}
+		switch a.row = append(a.row, ch); {
+		case escaped:
+			escaped = false
+		case quoted && ch == '\n', !quoted && ch == '}':
+			return nil
+		case ch == '"':
+			quoted = !quoted
+		default:
+			escaped = quoted && ch == '\\'
+		}
+	}
+	return fmt.Errorf("line %d: row %d exceeds the batch limit of %d bytes", a.line, a.n, api.MaxBatch)
+}
+
+// peek skips white space, and returns the next byte without consuming it.
+func (a *rowArray) peek() (byte, error) {
+	for {
+		ch, err := a.in.ReadByte()
+		switch {
+		case err != nil:
+			return 0, err
+		case ch == '\n':
+			a.line++
+		case ch != ' ' && ch != '\t' && ch != '\r':
+			return ch, a.in.UnreadByte()
+		}
+	}
+}
+
+// finish reads the input from the array's end. It returns io.EOF if no further rows can be there.
 func (a *rowArray) finish() error {
-	token, err := a.in.Token()
+	const most = 64 << 10 // the other fields of a page
+	opening := "["
+	if a.page {
+		opening = `{"rows":[`
+	}
+	rest, err := io.ReadAll(io.LimitReader(a.in, most))
 	if err != nil {
-		return fmt.Errorf("the JSON array ends after row %d without a ]: %w", a.n, noEOF(err))
+		return err
 	}
-	for a.page && err == nil && token != json.Delim('}') {
-		token, err = a.in.Token()
+	if _, err = a.peek(); err != nil && !errors.Is(err, io.EOF) {
+		return err
 	}
-	if _, err = a.in.Token(); !errors.Is(err, io.EOF) {
-		return fmt.Errorf("more text follows the JSON array after row %d: load each array or page by itself", a.n)
+	if err == nil || !json.Valid(append([]byte(opening), rest...)) || bytes.Contains(rest, []byte(`"rows":`)) {
+		return fmt.Errorf("more text follows the JSON array after row %d, or its end is missing: load each array or page by itself", a.n)
 	}
 	return io.EOF
-}
-
-// noEOF turns io.EOF into an error, so that a truncated array fails the load.
-func noEOF(err error) error {
-	if errors.Is(err, io.EOF) {
-		return io.ErrUnexpectedEOF
-	}
-	return err
 }

@@ -21,7 +21,7 @@ func (a *app) rowsListCommand() *cli.Command {
 		Description: "Rows are read in pages; each page is a consistent snapshot. -o ndjson prints the input format of `tidal\n" +
 			"rows load`. The table format shortens long values, and -o wide does not. Binary keys and values are\n" +
 			"quoted; in JSON, binary values are base64.",
-		Flags: append(shell.ConnectFlags(), consistencyFlag(), shell.FormatFlag(shell.FormatTable, shell.FormatWide, shell.FormatJSON, shell.FormatLines),
+		Flags: append(rowFlags(), consistencyFlag(), shell.FormatFlag(shell.FormatTable, shell.FormatWide, shell.FormatJSON, shell.FormatLines),
 			&cli.StringFlag{Name: "prefix", Usage: "only keys that begin with `P`"},
 			&cli.StringFlag{Name: "from", Usage: "only keys from `KEY` on"},
 			&cli.StringFlag{Name: "to", Usage: "only keys before `KEY`"},
@@ -86,7 +86,7 @@ func (l *rowLister) add(row *api.Row) error {
 		return err
 	case shell.FormatJSON:
 		size := int64(len(row.Value))
-		out := rowOut{Table: l.table, Key: row.Key, ETag: api.ETag(row.Version), Size: &size}
+		out := rowOut{Table: l.table, Key: row.Key, ETag: api.ETag(row.Version), Version: row.Version.String(), Size: &size}
 		out.setValue(row.Value)
 		l.rows = append(l.rows, out)
 		return nil

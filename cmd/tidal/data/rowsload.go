@@ -26,12 +26,13 @@ func (a *app) rowsLoadCommand() *cli.Command {
 		Usage:     "write rows from a file of JSON lines",
 		UsageText: "tidal rows load TABLE FILE|- [--whole]",
 		Description: `A line is {"key":"k","value":"text"}, {"key":"k","value_base64":"…"} or {"key":"k","delete":true}.` +
-			"\nA JSON array of such objects, or rows from the HTTP API, work too. A file is validated first, and then\n" +
-			"sent in order, in atomic batches. If a batch fails, the error names the first line that was not applied.\n" +
+			"\nA JSON array of such objects, a page from the HTTP API and the JSON of `tidal rows list` work too, also in\n" +
+			"gzip. A file is validated first; a pipe is validated as it is sent. The rows are sent in order, in atomic\n" +
+			"batches. If a batch fails, the error names the first line that was not applied.\n" +
 			"With --whole, all lines form one batch of up to " +
 			strconv.Itoa(api.MaxChanges) + " lines and 8 MiB.\n" +
 			"With --idempotency-key, the same file can be loaded again within 15 minutes; each batch is applied once.",
-		Flags: append(shell.ConnectFlags(), shell.OutputFlag(),
+		Flags: append(rowFlags(), shell.OutputFlag(),
 			&cli.IntFlag{Name: "batch", Usage: "send `N` lines in each batch, up to " + strconv.Itoa(api.MaxChanges), Value: 1000},
 			&cli.BoolFlag{Name: "whole", Usage: "apply all lines or none"},
 			&cli.StringFlag{Name: "idempotency-key", Usage: "`KEY` that makes this load safe to repeat for 15 minutes"},
@@ -63,7 +64,7 @@ func (a *app) rowsLoad(c *cli.Context) error {
 	if room := api.MaxIdem - len("/") - 19; len(l.key) > room {
 		return shell.Usagef("--idempotency-key of a load has 1 to %d bytes", room)
 	}
-	in, done, err := a.loadFrom(&l)
+	in, done, err := a.loadFrom(c.Context, &l)
 	if err != nil {
 		return err
 	}
@@ -73,8 +74,13 @@ func (a *app) rowsLoad(c *cli.Context) error {
 	}
 	defer l.client.Close()
 	l.out.Table = l.table
-	if err := l.each(in, func(body []byte, first int) error { return l.send(c.Context, body, first) }); err != nil {
-		return fmt.Errorf("load %s: %w", l.name, err)
+	progress := a.NewProgressLine()
+	err = l.each(interruptible(c.Context, in), func(body []byte) error {
+		defer func() { progress.Show(l.table, int64(l.out.Changes)) }()
+		return l.send(c.Context, body)
+	})
+	if progress.End(); err != nil {
+		return fmt.Errorf("load %s: %s: %w", l.name, l.reached(err), err)
 	}
 	if shell.Format(c) == shell.FormatJSON {
 		return a.WriteJSON(l.out)
@@ -83,32 +89,48 @@ func (a *app) rowsLoad(c *cli.Context) error {
 		[][]string{{l.table, strconv.Itoa(l.out.Changes), strconv.Itoa(l.out.Batches), shell.OrDash(l.out.Version)}})
 }
 
-// loadFrom opens the input. A file is validated completely first.
-func (a *app) loadFrom(l *load) (in io.Reader, done func(), err error) {
+// loadFrom opens the input. A regular file is validated completely first.
+func (a *app) loadFrom(ctx context.Context, l *load) (in io.Reader, done func(), err error) {
 	if l.name == "-" {
 		l.name = "stdin"
 		return a.Stdin, func() {}, nil
 	}
-	f, err := os.Open(l.name)
+	f, err := shell.Interruptible(ctx, func() (*os.File, error) {
+		f, bad := os.Open(l.name)
+		return f, shell.WithCode(shell.ExitUsage, bad)
+	})
 	if err != nil {
-		return nil, nil, shell.WithCode(shell.ExitUsage, err)
+		return nil, nil, err
 	}
 	done = func() { _ = f.Close() } // it was only read
-	check := func(body []byte, first int) error {
-		_, bad := api.ParseChanges(body, first)
-		return bad
+	if info, bad := f.Stat(); bad == nil && info.Mode()&(os.ModeNamedPipe|os.ModeSocket|os.ModeCharDevice) != 0 && l.name != os.DevNull {
+		return f, done, nil // it can be read only once
 	}
-	if err = l.each(f, check); err == nil && !l.any {
-		err = shell.WithHint(errors.New("it has no lines"), `a line is {"key":"k","value":"text"}`)
-	}
-	if err == nil {
-		_, err = f.Seek(0, io.SeekStart)
-	}
-	if err != nil {
+	if err = a.validate(ctx, l, f); err != nil {
 		done()
 		return nil, nil, shell.WithHint(fmt.Errorf("%s, and nothing was sent: %w", l.name, err), shell.HintOf(err))
 	}
 	return f, done, nil
+}
+
+// validate parses a whole file, and returns to its start.
+func (a *app) validate(ctx context.Context, l *load, f *os.File) error {
+	progress, rows := a.NewProgressLine(), 0
+	defer progress.End()
+	err := l.each(interruptible(ctx, f), func(body []byte) error {
+		changes, bad := api.ParseChanges(body, l.first)
+		rows += len(changes)
+		progress.Show(l.table+", checking the file", int64(rows))
+		return bad
+	})
+	if err != nil {
+		return err
+	}
+	if !l.any {
+		return shell.WithHint(errors.New("it has no lines"), `a line is {"key":"k","value":"text"}`)
+	}
+	_, err = f.Seek(0, io.SeekStart)
+	return err
 }
 
 // load is one run of `tidal rows load`.
@@ -119,51 +141,54 @@ type load struct {
 	key         string
 	client      *client.Client
 	out         loadOut
-	any         bool // the input is not empty
+	any         bool   // the input is not empty
+	first       int    // number of the current batch's first line
+	unit        string // of first
 }
 
-// each calls f with each batch and the number of its first line.
-func (l *load) each(r io.Reader, f func(body []byte, first int) error) error {
+// each calls f with each batch.
+func (l *load) each(r io.Reader, f func(body []byte) error) error {
+	l.first = 1
 	in, err := linesOf(r)
 	if err != nil {
 		return err
 	}
-	for first := 1; ; {
-		body, n, err := l.batch(in, first)
+	for l.unit = in.unit; ; {
+		body, n, err := l.batch(in.Reader)
 		end := errors.Is(err, io.EOF)
 		if err != nil && !end {
 			return err
 		}
 		if len(bytes.TrimSpace(body)) > 0 {
 			l.any = true
-			if err = f(body, first); err != nil {
+			if err = f(body); err != nil {
 				return err
 			}
 		}
 		if end {
 			return nil
 		}
-		first += n
+		l.first += n
 	}
 }
 
 // batch reads the next batch and counts its lines. It returns io.EOF with the last batch.
-func (l *load) batch(in *bufio.Reader, first int) (body []byte, n int, err error) {
-	for {
+func (l *load) batch(in *bufio.Reader) (body []byte, n int, err error) {
+	for line := 0; ; {
 		part, err := in.ReadSlice('\n')
 		if body = append(body, part...); len(body) > api.MaxBatch {
 			if l.whole {
 				return nil, 0, fmt.Errorf("the input exceeds the batch limit of %d bytes: load it without --whole", api.MaxBatch)
 			}
-			return nil, 0, fmt.Errorf("line %d exceeds the batch limit of %d bytes", first+n, api.MaxBatch)
+			return nil, 0, fmt.Errorf("%s %d exceeds the batch limit of %d bytes", l.unit, l.first+n, api.MaxBatch)
 		}
 		if errors.Is(err, bufio.ErrBufferFull) {
 			continue
 		}
-		if err != nil {
+		if blankOutput(body[line:]); err != nil {
 			return body, n, err
 		}
-		n++
+		n, line = n+1, len(body)
 		if !l.whole && (n == l.lines || len(body) >= loadBytes) {
 			return body, n, nil
 		}
@@ -171,18 +196,18 @@ func (l *load) batch(in *bufio.Reader, first int) (body []byte, n int, err error
 }
 
 // send sends a batch.
-func (l *load) send(ctx context.Context, body []byte, first int) error {
-	changes, err := api.ParseChanges(body, first)
+func (l *load) send(ctx context.Context, body []byte) error {
+	changes, err := api.ParseChanges(body, l.first)
 	if err != nil {
-		return l.stopped(first, err)
+		return err
 	}
 	o := client.BatchOptions{}
 	if l.key != "" {
-		o.Key = l.key + "/" + strconv.Itoa(first)
+		o.Key = l.key + "/" + strconv.Itoa(l.first)
 	}
 	v, err := l.client.BatchLines(ctx, l.table, body, o)
 	if err != nil {
-		return l.stopped(first, err)
+		return err
 	}
 	l.out.Changes += len(changes)
 	l.out.Batches++
@@ -190,14 +215,17 @@ func (l *load) send(ctx context.Context, body []byte, first int) error {
 	return nil
 }
 
-// stopped adds the progress of the load to an error.
-func (l *load) stopped(first int, err error) error {
-	what := "nothing was done"
-	if first > 1 {
-		what = fmt.Sprintf("%d changes were done, and nothing from line %d on", l.out.Changes, first)
+// reached describes how far the load had come when err ended it.
+func (l *load) reached(err error) string {
+	done := strconv.Itoa(l.out.Changes) + " changes were done"
+	if l.out.Changes == 1 {
+		done = "1 change was done"
 	}
-	if api.CodeOf(err) == api.CodeOutcomeUnknown {
-		what = fmt.Sprintf("%d changes were done; the outcome of the batch from line %d on is unknown", l.out.Changes, first)
+	switch {
+	case api.CodeOf(err) == api.CodeOutcomeUnknown:
+		return fmt.Sprintf("%s; the outcome of the batch from %s %d on is unknown", done, l.unit, l.first)
+	case l.first > 1:
+		return fmt.Sprintf("%s, and nothing from %s %d on", done, l.unit, l.first)
 	}
-	return fmt.Errorf("%s: %w", what, err)
+	return "nothing was done"
 }

@@ -19,6 +19,7 @@ import (
 
 	"tidal/cmd/tidal/shell"
 	"tidal/node/config"
+	"tidal/node/limited"
 	"tidal/pki"
 )
 
@@ -129,7 +130,7 @@ func lockFolder(dir string) (*os.File, error) {
 // readFleet reads the list of nodes without locking the folder.
 func readFleet(dir string) (*fleet, error) {
 	path := filepath.Join(dir, "dev.json")
-	text, err := os.ReadFile(path)
+	text, err := limited.ReadFile(path, config.MaxFile)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, shell.WithHint(shell.WithCode(shell.ExitConfig, fmt.Errorf("there is no cluster in %s: %w", dir, fs.ErrNotExist)),
 			fmt.Sprintf("`tidal dev --dir %s` makes one", dir))
@@ -141,7 +142,7 @@ func readFleet(dir string) (*fleet, error) {
 	if err := json.Unmarshal(text, &f.state); err != nil {
 		return nil, shell.WithCode(shell.ExitConfig, fmt.Errorf("%s: %w", path, err))
 	}
-	if f.state.Version != 1 || len(f.state.Nodes) == 0 {
+	if f.state.Version != 1 || len(f.state.Nodes) == 0 || len(f.state.Nodes) > config.MaxMembers {
 		return nil, shell.WithCode(shell.ExitConfig, fmt.Errorf("%s: version %d is not supported by this release", path, f.state.Version))
 	}
 	return f, nil

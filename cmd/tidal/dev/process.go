@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"slices"
@@ -44,13 +45,21 @@ func (e processEnd) text() string {
 
 // tail returns the log's path and the last lines of this run.
 func (p *process) tail() string {
-	const lines = 15
-	text, err := os.ReadFile(p.log)
+	const lines, most = 15, 64 << 10
+	f, err := os.Open(p.log)
 	if err != nil {
 		return err.Error()
 	}
-	text = bytes.TrimSpace(text[min(p.logStart, int64(len(text))):])
-	all := bytes.Split(text, []byte("\n"))
+	defer f.Close() //nolint:errcheck // only read
+	size, err := f.Seek(0, io.SeekEnd)
+	if err != nil {
+		return err.Error()
+	}
+	text, err := io.ReadAll(io.NewSectionReader(f, max(p.logStart, size-most), most))
+	if err != nil {
+		return err.Error()
+	}
+	all := bytes.Split(bytes.TrimSpace(text), []byte("\n"))
 	all = all[max(0, len(all)-lines):]
 	return fmt.Sprintf("the end of %s:\n  %s", p.log, bytes.Join(all, []byte("\n  ")))
 }

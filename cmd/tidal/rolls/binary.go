@@ -25,9 +25,12 @@ func readBinary(c *cli.Context, o *roll.Options) (*roll.Binary, error) {
 		return nil, shell.WithHint(shell.Usagef("%s: --binary goes with --driver inplace, and not with %s", c.Command.HelpName, o.Driver),
 			"install the new binary on every node, and roll with --upgrade-to")
 	}
-	b, err := roll.ReadBinary(path)
+	b, err := shell.Interruptible(c.Context, func() (*roll.Binary, error) {
+		b, err := roll.ReadBinary(path)
+		return b, shell.WithHint(shell.WithCode(shell.ExitConfig, err), "--binary takes the tidal executable of the new release")
+	})
 	if err != nil {
-		return nil, shell.WithHint(shell.WithCode(shell.ExitConfig, err), "--binary takes the tidal executable of the new release")
+		return nil, err
 	}
 	o.Binary = b.SHA256
 	return b, nil

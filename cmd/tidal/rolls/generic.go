@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -17,6 +16,7 @@ import (
 
 	"tidal/cmd/tidal/shell"
 	"tidal/node/api"
+	"tidal/node/limited"
 	"tidal/roll"
 	"tidal/roll/generic"
 )
@@ -55,7 +55,7 @@ func (a *app) openGeneric(t shell.Target, format string) (*session, error) {
 func probeClient(t shell.Target) (*http.Client, error) {
 	conf := &tls.Config{MinVersion: tls.VersionTLS12}
 	if t.CA != "" {
-		text, err := os.ReadFile(t.CA)
+		text, err := limited.ReadFile(t.CA, maxPEM)
 		if err != nil {
 			return nil, shell.WithCode(shell.ExitConfig, fmt.Errorf("read the trusted authorities: %w", err))
 		}
@@ -65,13 +65,29 @@ func probeClient(t shell.Target) (*http.Client, error) {
 		}
 	}
 	if t.Cert != "" || t.Key != "" {
-		pair, err := tls.LoadX509KeyPair(t.Cert, t.Key)
+		pair, err := readPair(t.Cert, t.Key)
 		if err != nil {
 			return nil, shell.WithCode(shell.ExitConfig, fmt.Errorf("read the client certificate: %w", err))
 		}
 		conf.Certificates = []tls.Certificate{pair}
 	}
 	return &http.Client{Transport: &http.Transport{TLSClientConfig: conf, DisableKeepAlives: true}}, nil
+}
+
+// maxPEM is the size limit of a file of certificates or of a key, in bytes.
+const maxPEM = 4 << 20
+
+// readPair reads a certificate of any system, to which pki's rules for tidal's do not apply.
+func readPair(certPath, keyPath string) (tls.Certificate, error) {
+	cert, err := limited.ReadFile(certPath, maxPEM)
+	if err != nil {
+		return tls.Certificate{}, err
+	}
+	key, err := limited.ReadFile(keyPath, maxPEM)
+	if err != nil {
+		return tls.Certificate{}, err
+	}
+	return tls.X509KeyPair(cert, key)
 }
 
 func (g genericCluster) fitOptions(c *cli.Context, o roll.Options) (roll.Options, error) {

@@ -57,12 +57,12 @@ func (a *app) journalOf(t shell.Target, conf *generic.Config) (namedJournal, err
 	if err != nil {
 		return nil, err
 	}
-	in, ok := file.Clusters[name]
-	if !ok || table == "" {
+	in, err := a.ContextTarget(path, file, name)
+	if err != nil || table == "" {
 		return nil, shell.WithHint(shell.WithCode(shell.ExitConfig, fmt.Errorf("cluster %s: its journal is %q, and %s has no cluster %q", t.Name, conf.Journal, path, name)),
 			"want a file, or tidal:CLUSTER/TABLE with one of "+strings.Join(slices.Sorted(maps.Keys(file.Clusters)), ", "))
 	}
-	cl, err := shell.Target{Name: name, ClusterContext: in}.Connect()
+	cl, err := in.Connect()
 	if err != nil {
 		return nil, err
 	}

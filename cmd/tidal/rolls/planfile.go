@@ -12,6 +12,9 @@ import (
 	"tidal/roll"
 )
 
+// maxPlan is the size limit of a saved plan, in bytes.
+const maxPlan = 16 << 20
+
 // parsePlan decodes a saved plan, with or without a byte order mark. Errors name the line where
 // the decoder reports a position.
 func parsePlan(text []byte) (*roll.Plan, error) {
@@ -21,6 +24,9 @@ func parsePlan(text []byte) (*roll.Plan, error) {
 		return nil, errors.New("the file is not UTF-8")
 	case len(bytes.TrimSpace(text)) == 0:
 		return nil, errors.New("the file is empty")
+	}
+	if bytes.Count(text, []byte(",")) > 500_000 { // each may take a hundred times its size in memory
+		return nil, errors.New("the file has more than 500,000 values")
 	}
 	var p roll.Plan
 	err := json.Unmarshal(text, &p)

@@ -5,13 +5,13 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"os"
 	"time"
 
 	"github.com/urfave/cli/v2"
 
 	"tidal/cmd/tidal/shell"
 	"tidal/node/api"
+	"tidal/node/limited"
 	"tidal/roll"
 )
 
@@ -147,9 +147,12 @@ func (w *session) choosePlan(c *cli.Context, o roll.Options, b *roll.Binary) (*r
 	if path == "" {
 		return w.plan(c.Context, o, b)
 	}
-	text, err := os.ReadFile(path)
+	text, err := shell.Interruptible(c.Context, func() ([]byte, error) {
+		text, err := limited.ReadFile(path, maxPlan)
+		return text, shell.WithCode(shell.ExitConfig, err)
+	})
 	if err != nil {
-		return nil, shell.WithCode(shell.ExitConfig, fmt.Errorf("read the plan: %w", err))
+		return nil, fmt.Errorf("read the plan: %w", err)
 	}
 	saved, err := parsePlan(text)
 	if err != nil {

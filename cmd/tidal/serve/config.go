@@ -27,15 +27,23 @@ func configFlags() []cli.Flag {
 
 // loadConfig reads a node's configuration without validating it. Errors have exit code 3.
 func (a *app) loadConfig(c *cli.Context) (config.Effective, error) {
-	e, err := config.Load(config.Sources{
+	e, err := a.load(c, config.Sources{
 		File: c.String("config"),
-		Env:  a.Env,
 		Flag: func(name string) (string, bool) {
 			return c.String(name), c.IsSet(name)
 		},
 		Single: c.Bool("single"),
 	})
-	return e, shell.WithHint(shell.WithCode(shell.ExitConfig, err), "`tidal config example` prints a whole file, `tidal serve --help` lists the keys")
+	return e, err
+}
+
+// load reads a configuration from the sources and the environment.
+func (a *app) load(c *cli.Context, s config.Sources) (config.Effective, error) {
+	s.Env = a.Env
+	return shell.Interruptible(c.Context, func() (config.Effective, error) {
+		e, err := config.Load(s)
+		return e, shell.WithHint(shell.WithCode(shell.ExitConfig, err), "`tidal config example` prints a whole file, `tidal serve --help` lists the keys")
+	})
 }
 
 // ConfigCommand returns `tidal config`.

@@ -27,11 +27,11 @@ func (a *app) checkConfig(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	e, err := config.Load(config.Sources{File: args[0], Env: a.Env})
-	if err == nil {
-		err = wrongConfig(e.Config.Validate())
-	}
+	e, err := a.load(c, config.Sources{File: args[0]})
 	if err != nil {
+		return err
+	}
+	if err = wrongConfig(e.Validate()); err != nil {
 		return shell.WithHint(shell.WithCode(shell.ExitConfig, err), "`tidal config example` prints a whole file")
 	}
 	if !c.Bool("file-only") {

@@ -27,25 +27,14 @@ func (a *App) Confirm(c *cli.Context, what, word string) error {
 	return nil
 }
 
-// readLine reads a line from stdin. A read cannot be cancelled, so it runs in a goroutine,
-// which may last until the process exits.
+// readLine reads a line from stdin.
 func (a *App) readLine(ctx context.Context) (string, error) {
-	var line string
-	done := make(chan error, 1)
-	go func() {
-		var err error
-		line, err = bufio.NewReader(io.LimitReader(a.Stdin, 1<<10)).ReadString('\n')
-		done <- err
-	}()
-	select {
-	case err := <-done:
-		if err != nil && !errors.Is(err, io.EOF) {
-			return "", fmt.Errorf("read the confirmation: %w", err)
-		}
-	case <-ctx.Done():
-	}
-	if ctx.Err() != nil { // an interrupt overrides the input
+	line, err := Interruptible(ctx, func() (string, error) { return bufio.NewReader(io.LimitReader(a.Stdin, 1<<10)).ReadString('\n') })
+	switch {
+	case ctx.Err() != nil:
 		return "", WithHint(WithCode(ExitInterrupted, errors.New("interrupted before it was confirmed: nothing was done")), "--yes skips the confirmation")
+	case err != nil && !errors.Is(err, io.EOF):
+		return "", fmt.Errorf("read the confirmation: %w", err)
 	}
 	return line, nil
 }

@@ -1,7 +1,10 @@
 package shell
 
 import (
+	"errors"
 	"fmt"
+	"io/fs"
+	"strings"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -41,12 +44,31 @@ func (a *App) Connect(c *cli.Context) (*client.Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	return t.ConnectWith(client.Options{Slow: a.NoteSlow})
+	return t.ConnectWith(a.requestOptions(c))
 }
 
 // NoteSlow prints the reason for a slow request.
-func (a *App) NoteSlow(reason string) {
-	a.Notef("still trying, for up to %s: %s", client.DefaultTimeout, reason)
+func (a *App) NoteSlow(reason string) { a.noteSlow(client.DefaultTimeout, reason) }
+
+func (a *App) noteSlow(limit time.Duration, reason string) {
+	a.Notef("still trying, for up to %s: %s", limit, reason)
+}
+
+// requestTimeoutUsage tells RequestTimeoutFlag from the --timeout of commands that wait for something.
+const requestTimeoutUsage = "time limit of each request, with its retries"
+
+// RequestTimeoutFlag returns a --timeout that Connect and ConnectToChange apply to each request.
+func RequestTimeoutFlag() cli.Flag { return TimeoutFlag(requestTimeoutUsage, client.DefaultTimeout) }
+
+// requestOptions returns the client options of a command.
+func (a *App) requestOptions(c *cli.Context) client.Options {
+	limit := client.DefaultTimeout
+	for _, f := range c.Command.Flags {
+		if f, ok := f.(*cli.StringFlag); ok && strings.HasPrefix(f.Usage, requestTimeoutUsage) {
+			limit = Timeout(c)
+		}
+	}
+	return client.Options{Timeout: limit, Slow: func(reason string) { a.noteSlow(limit, reason) }}
 }
 
 // ConnectToChange is Connect for a command that changes the cluster. It prints the cluster's
@@ -56,7 +78,7 @@ func (a *App) ConnectToChange(c *cli.Context) (*client.Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	cl, err := t.ConnectWith(client.Options{Slow: a.NoteSlow})
+	cl, err := t.ConnectWith(a.requestOptions(c))
 	if err == nil {
 		a.Notef("cluster %s", t)
 	}
@@ -71,9 +93,16 @@ func (t Target) ConnectWith(o client.Options) (*client.Client, error) {
 	if t.Kind == roll.KindGeneric {
 		return nil, WithHint(Usagef("cluster %s is not a tidal cluster: its kind is %s", t.Name, t.Kind), "`tidal roll` can restart its nodes")
 	}
-	o.Endpoints, o.Choose, o.Hints = t.Endpoints, true, t.hints
+	o.Endpoints, o.Choose = t.Endpoints, true
+	if err := t.expectCluster(&o); err != nil {
+		return nil, err
+	}
 	if t.Files() != (pki.Files{}) {
 		pair, err := pki.LoadClient(t.Files(), time.Now())
+		if t.Name != "" && errors.Is(err, fs.ErrNotExist) {
+			return nil, WithHint(fmt.Errorf("context %s: %w", t.Name, err),
+				"if that cluster is gone, `tidal context delete "+t.Name+"`; `tidal context list` shows the others")
+		}
 		if err != nil {
 			return nil, err
 		}

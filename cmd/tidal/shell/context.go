@@ -1,19 +1,15 @@
 package shell
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
 	"path/filepath"
 	"reflect"
 	"strings"
-	"unicode/utf8"
-
-	"github.com/pelletier/go-toml/v2"
 
 	"tidal/node/config"
+	"tidal/node/limited"
 	"tidal/roll"
 	"tidal/roll/generic"
 )
@@ -34,6 +30,7 @@ type ClusterContext struct {
 	Cert      string   `toml:"cert"`
 	Key       string   `toml:"key"`
 
+	ClusterID   string `toml:"cluster_id"`   // the only id that the endpoints may answer with; "": any
 	KubeContext string `toml:"kube_context"` // kubectl context for port-forwards to pods and Services
 
 	Roll RollDefaults `toml:"roll"`
@@ -62,7 +59,7 @@ func (a *App) ContextsPath() (string, error) {
 
 // ReadContexts reads the operator's file. A missing file counts as empty.
 func ReadContexts(path string) (Contexts, error) {
-	text, err := os.ReadFile(path)
+	text, err := limited.ReadFile(path, config.MaxFile)
 	if errors.Is(err, fs.ErrNotExist) {
 		return Contexts{Version: contextsVersion}, nil
 	}
@@ -92,17 +89,11 @@ func ReadContexts(path string) (Contexts, error) {
 // column.
 func parseContexts(text []byte) (Contexts, error) {
 	var file Contexts
-	text = bytes.TrimPrefix(text, []byte(ByteOrderMark))
-	if !utf8.Valid(text) {
-		return file, errors.New("1:1: the file is not UTF-8")
+	suggest := func(key []string) string {
+		return config.Nearest(key[len(key)-1], contextKeys(reflect.TypeFor[Contexts]()))
 	}
-	err := config.CheckSpelling(text, reflect.TypeFor[Contexts]())
-	if err != nil {
-		return file, err
-	}
-	err = toml.NewDecoder(bytes.NewReader(text)).DisallowUnknownFields().Decode(&file)
-	if err != nil {
-		return file, contextsError(text, err)
+	if problems := config.Decode(text, &file, suggest); len(problems) > 0 {
+		return file, problems[0]
 	}
 	if file.Version == 0 {
 		return file, fmt.Errorf("1:1: version is missing: begin the file with version = %d", contextsVersion)
@@ -111,6 +102,23 @@ func parseContexts(text []byte) (Contexts, error) {
 		return file, fmt.Errorf("1:1: version is %d: this program knows %d", file.Version, contextsVersion)
 	}
 	return file, nil
+}
+
+// contextKeys returns all TOML keys of a type, including nested keys.
+func contextKeys(t reflect.Type) (names []string) {
+	for t.Kind() == reflect.Map || t.Kind() == reflect.Pointer || t.Kind() == reflect.Slice {
+		t = t.Elem()
+	}
+	if t.Kind() != reflect.Struct {
+		return nil
+	}
+	for f := range t.Fields() {
+		if name, _, _ := strings.Cut(f.Tag.Get("toml"), ","); name != "" {
+			names = append(names, name)
+		}
+		names = append(names, contextKeys(f.Type)...)
+	}
+	return names
 }
 
 // kindTidal is the default kind of a cluster.

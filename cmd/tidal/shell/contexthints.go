@@ -6,6 +6,8 @@ import (
 	"slices"
 
 	"tidal/node/client"
+	"tidal/node/config"
+	"tidal/node/limited"
 )
 
 // hintsSuffix is appended to the path of the operator's file to name its cache.
@@ -33,11 +35,14 @@ type contextHints struct {
 	endpoints  []string
 }
 
-// read returns the cache. A missing or damaged file is an empty cache.
+// read returns the cache. A missing, damaged or oversized file is an empty cache.
 func (s contextHints) read() hintsFile {
 	var file hintsFile
-	text, err := os.ReadFile(s.path)
-	if err != nil || json.Unmarshal(text, &file) != nil || file.Version != hintsVersion || file.Contexts == nil {
+	var text []byte
+	if info, err := os.Stat(s.path); err == nil && info.Mode().IsRegular() { // a pipe would block
+		text, _ = limited.ReadFile(s.path, config.MaxFile)
+	}
+	if json.Unmarshal(text, &file) != nil || file.Version != hintsVersion || file.Contexts == nil {
 		return hintsFile{Version: hintsVersion, Contexts: map[string]hintsEntry{}}
 	}
 	return file
@@ -55,7 +60,26 @@ func (s contextHints) Load() client.Hints {
 func (s contextHints) Save(h client.Hints) {
 	file := s.read()
 	file.Contexts[s.name] = hintsEntry{Hints: h, Endpoints: s.endpoints}
-	if text, err := json.Marshal(file); err == nil {
-		_ = ReplaceFile(s.path, text) // in a read-only directory commands work without the cache
+	_ = s.write(file) // in a read-only directory commands work without the cache
+}
+
+func (s contextHints) write(file hintsFile) error {
+	text, err := json.Marshal(file)
+	if err != nil {
+		return err
 	}
+	return ReplaceFile(s.path, text)
+}
+
+// Remembered returns the cache of the target's context.
+func (t Target) Remembered() client.Hints { return t.hints.Load() }
+
+// Forget deletes the cache of the target's context.
+func (t Target) Forget() error {
+	file := t.hints.read()
+	if _, there := file.Contexts[t.Name]; !there {
+		return nil
+	}
+	delete(file.Contexts, t.Name)
+	return WithCode(ExitConfig, t.hints.write(file))
 }

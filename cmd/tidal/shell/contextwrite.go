@@ -2,6 +2,7 @@ package shell
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -13,30 +14,41 @@ import (
 	"strings"
 
 	"github.com/pelletier/go-toml/v2/unstable"
+
+	"tidal/node/config"
+	"tidal/node/limited"
 )
 
 // WriteContext stores a cluster in the operator's file, and makes it current if no cluster is.
 // All other bytes of the file are preserved. It reports whether the cluster is current.
 func WriteContext(path, name string, c ClusterContext) (current bool, _ error) {
+	file, err := changeContexts(path, "write context "+name+" into", func(old []byte) ([]byte, error) { return editContexts(old, name, c) })
+	return file.Current == name, err
+}
+
+// changeContexts applies edit to the text of the operator's file, and returns the new content. what begins its errors.
+func changeContexts(path, what string, edit func(old []byte) ([]byte, error)) (Contexts, error) {
 	if resolved, err := filepath.EvalSymlinks(path); err == nil {
 		path = resolved // a linked file stays linked
 	}
-	old, err := os.ReadFile(path)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return false, WithCode(ExitConfig, fmt.Errorf("read the contexts: %w", err))
+	if info, err := os.Stat(path); err == nil && !info.Mode().IsRegular() {
+		return Contexts{}, WithHint(WithCode(ExitConfig, fmt.Errorf("%s %s: it is not a regular file", what, path)), "set TIDAL_CONFIG to another")
 	}
-	text, err := editContexts(old, name, c)
+	old, err := limited.ReadFile(path, config.MaxFile)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return Contexts{}, WithCode(ExitConfig, fmt.Errorf("read the contexts: %w", err))
+	}
+	text, err := edit(old)
 	if err != nil {
-		return false, WithHint(WithCode(ExitConfig, fmt.Errorf("write context %s into %s: %w", name, path, err)),
+		return Contexts{}, WithHint(WithCode(ExitConfig, fmt.Errorf("%s %s: %w", what, path, err)),
 			"nothing was changed; correct the file, or set TIDAL_CONFIG to another")
 	}
 	if !bytes.Equal(text, old) {
 		if err = ReplaceFile(path, text); err != nil {
-			return false, WithCode(ExitConfig, fmt.Errorf("write the contexts: %w", err))
+			return Contexts{}, WithCode(ExitConfig, fmt.Errorf("write the contexts: %w", err))
 		}
 	}
-	file, err := parseContexts(text)
-	return file.Current == name, err
+	return parseContexts(text)
 }
 
 // editContexts returns the file's text with the cluster set. It rewrites only changed values,
@@ -52,6 +64,8 @@ func editContexts(old []byte, name string, c ClusterContext) ([]byte, error) {
 	text := string(old)
 	bom := strings.HasPrefix(text, ByteOrderMark)
 	text = strings.TrimPrefix(text, ByteOrderMark)
+	c.KubeContext = cmp.Or(c.KubeContext, before.Clusters[name].KubeContext)
+	c.ClusterID = cmp.Or(c.ClusterID, before.Clusters[name].ClusterID)
 	if s, found := findSection(text, name); found {
 		text = s.set(text, before.Clusters[name], c)
 	} else {
@@ -61,8 +75,7 @@ func editContexts(old []byte, name string, c ClusterContext) ([]byte, error) {
 		text += fmt.Sprintf("\n[clusters.%s]\n", name) + section{}.missing(c)
 	}
 	if before.Current == "" {
-		// Top-level keys must precede the sections.
-		text = "current = " + strconv.Quote(name) + "\n" + text
+		text = withCurrent(text, name)
 	}
 	if bom {
 		text = ByteOrderMark + text
@@ -79,7 +92,14 @@ func settings(c ClusterContext) []setting {
 	for i, e := range c.Endpoints {
 		quoted[i] = strconv.Quote(e)
 	}
-	all := []setting{{"endpoints", "[" + strings.Join(quoted, ", ") + "]"}, {"ca", c.CA}, {"cert", c.Cert}, {"key", c.Key}}
+	all := []setting{
+		{"endpoints", "[" + strings.Join(quoted, ", ") + "]"},
+		{"ca", c.CA},
+		{"cert", c.Cert},
+		{"key", c.Key},
+		{"kube_context", c.KubeContext},
+		{"cluster_id", c.ClusterID},
+	}
 	for i, s := range all[1:] {
 		if s.value != "" {
 			all[i+1].value = strconv.Quote(s.value)
@@ -93,42 +113,65 @@ type span struct{ from, to int }
 
 // section is the location of a cluster's keys in the text.
 type section struct {
-	end  int             // of its last key's line, or of its heading
-	keys map[string]span // of whole settings, up to the end of the value
-	vals map[string]span
+	end   int             // of its last key's line, or of its heading
+	lines map[string]span // of whole settings
+	vals  map[string]span
 }
 
 // findSection looks for the section [clusters.NAME].
 func findSection(text, name string) (section, bool) {
-	s := section{keys: map[string]span{}, vals: map[string]span{}}
+	s := section{lines: map[string]span{}, vals: map[string]span{}}
 	found, inside := false, false
-	var p unstable.Parser
-	p.Reset([]byte(text))
-	for p.NextExpression() {
-		e := p.Expression()
-		var path []string
-		last := 0
-		for it := e.Key(); it.Next(); {
-			path = append(path, string(it.Node().Data))
-			last = int(it.Node().Raw.Offset + it.Node().Raw.Length)
-		}
+	for _, e := range expressions(text) {
 		switch {
-		case e.Kind != unstable.KeyValue:
-			inside = e.Kind == unstable.Table && slices.Equal(path, []string{"clusters", name})
-			if inside {
-				found, s.end = true, lineEnd(text, last)
+		case e.heading:
+			if inside = slices.Equal(e.path, []string{"clusters", name}); inside {
+				found, s.end = true, e.lines.to
 			}
 		case inside:
-			to := int(e.Raw.Offset + e.Raw.Length)
-			s.end = lineEnd(text, to)
-			if len(path) == 1 {
-				value := last + strings.IndexByte(text[last:], '=') + 1
-				value += len(text[value:]) - len(strings.TrimLeft(text[value:], " \t"))
-				s.keys[path[0]], s.vals[path[0]] = span{int(e.Raw.Offset), to}, span{value, to}
+			s.end = e.lines.to
+			if len(e.path) == 3 {
+				s.lines[e.path[2]], s.vals[e.path[2]] = e.lines, e.value
 			}
 		}
 	}
-	return s, found && p.Error() == nil
+	return s, found
+}
+
+// expression is a heading or a setting of a TOML text.
+type expression struct {
+	heading bool
+	path    []string // from the top of the file
+	lines   span
+	value   span // of a setting
+}
+
+// expressions locates the headings and settings of a valid text.
+func expressions(text string) (all []expression) {
+	var p unstable.Parser
+	var under []string
+	for p.Reset([]byte(text)); p.NextExpression(); {
+		node := p.Expression()
+		e := expression{heading: node.Kind != unstable.KeyValue}
+		if !e.heading {
+			e.path = slices.Clone(under)
+		}
+		last := 0
+		for it := node.Key(); it.Next(); {
+			e.path = append(e.path, string(it.Node().Data))
+			last = int(it.Node().Raw.Offset + it.Node().Raw.Length)
+		}
+		e.lines = span{strings.LastIndexByte(text[:last], '\n') + 1, lineEnd(text, last)}
+		if e.heading {
+			under = e.path
+		} else {
+			e.value = span{last + strings.IndexByte(text[last:], '=') + 1, int(node.Raw.Offset + node.Raw.Length)}
+			e.value.from += len(text[e.value.from:]) - len(strings.TrimLeft(text[e.value.from:], " \t"))
+			e.lines.to = lineEnd(text, e.value.to)
+		}
+		all = append(all, e)
+	}
+	return all
 }
 
 // lineEnd returns the offset of the next line.
@@ -157,8 +200,7 @@ func (s section) set(text string, before, c ClusterContext) string {
 		switch {
 		case !there || now.value == was[i].value:
 		case now.value == "":
-			from := strings.LastIndexByte(text[:s.keys[now.key].from], '\n') + 1
-			edits = append(edits, edit{span{from, lineEnd(text, at.to)}, ""})
+			edits = append(edits, edit{span{s.lines[now.key].from, lineEnd(text, at.to)}, ""})
 		default:
 			edits = append(edits, edit{at, now.value})
 		}
@@ -201,6 +243,7 @@ func verifyEdit(text, old []byte, name string, c ClusterContext) error {
 	}
 	mine := want.Clusters[name] // keeps the unmanaged keys
 	mine.Endpoints, mine.CA, mine.Cert, mine.Key = c.Endpoints, c.CA, c.Cert, c.Key
+	mine.KubeContext, mine.ClusterID = c.KubeContext, c.ClusterID
 	want.Clusters[name] = mine
 	if !reflect.DeepEqual(got, want) {
 		return fmt.Errorf("the section clusters.%s is written in a way that this program cannot edit", name)

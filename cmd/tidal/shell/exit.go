@@ -134,6 +134,9 @@ func codeOfKind(err error) ExitCode {
 	if _, ok := errors.AsType[*client.MixedClustersError](err); ok {
 		return ExitConfig
 	}
+	if _, ok := errors.AsType[*client.ChangedClusterError](err); ok {
+		return ExitRefused
+	}
 	switch code := api.CodeOf(err); {
 	case code == api.CodeUnauthorized || code == api.CodeForbidden:
 		return ExitAuth
@@ -175,6 +178,9 @@ func HintOf(err error) string {
 	if _, ok := errors.AsType[*generic.SilentError](err); ok {
 		return "do the nodes answer this machine? their probes are in the operator's file"
 	}
+	if e, ok := errors.AsType[*client.ChangedClusterError](err); ok {
+		return changedHint(e)
+	}
 	if errors.Is(err, client.ErrUnreachable) && !errors.Is(err, client.ErrTLS) {
 		return "is a node running there, and is that its address? --endpoint and --cluster name others"
 	}
@@ -208,11 +214,21 @@ func Report(stderr io.Writer, err error) {
 	if CodeOf(err) == ExitInterrupted {
 		text = strings.ReplaceAll(text, context.Canceled.Error(), "interrupted")
 	}
+	text = shorten(text)
 	if hint := HintOf(err); hint != "" {
-		text += "\nhint: " + hint
+		text += "\nhint: " + shorten(hint)
 	}
 	// A failed write to stderr cannot be reported.
 	_, _ = fmt.Fprintf(stderr, "tidal: %s\n", CleanLines(text))
+}
+
+// shorten takes the middle out of a message that quotes too much input.
+func shorten(text string) string {
+	const half = 8 << 10
+	if len(text) <= 2*half {
+		return text
+	}
+	return strings.ToValidUTF8(text[:half]+" … "+text[len(text)-half:], "")
 }
 
 // replaceLast replaces the last occurrence of old in s.

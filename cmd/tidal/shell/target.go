@@ -2,6 +2,7 @@ package shell
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"maps"
 	"slices"
@@ -9,7 +10,6 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/node/client"
 	"tidal/node/config"
 	"tidal/pki"
 	"tidal/roll"
@@ -17,8 +17,9 @@ import (
 
 // Target is the cluster that a command talks to.
 type Target struct {
-	Name  string           // of the context; "" with --endpoint
-	hints client.HintStore // nil without a context
+	Name  string                           // of the context; "" with --endpoint
+	hints *contextHints                    // nil without a context
+	notef func(format string, args ...any) // nil without a context
 	ClusterContext
 }
 
@@ -53,7 +54,7 @@ func (a *App) Target(c *cli.Context) (Target, error) {
 		if c.IsSet("cluster") {
 			return Target{}, Usagef("--cluster and --endpoint exclude each other")
 		}
-		return a.directTarget(direct)
+		return a.directTarget(c.Context, direct)
 	}
 	if c.IsSet("ca") || c.IsSet("cert") || c.IsSet("key") {
 		return Target{}, WithHint(Usagef("--ca, --cert and --key go with --endpoint"), "name a node with --endpoint https://HOST:8433")
@@ -62,7 +63,7 @@ func (a *App) Target(c *cli.Context) (Target, error) {
 	if err != nil {
 		return Target{}, err
 	}
-	file, err := ReadContexts(path)
+	file, err := Interruptible(c.Context, func() (Contexts, error) { return ReadContexts(path) })
 	if err != nil {
 		return Target{}, err
 	}
@@ -76,23 +77,32 @@ func (a *App) Target(c *cli.Context) (Target, error) {
 	}
 	if name == "" {
 		return Target{}, WithHint(Usagef("no cluster to talk to"),
-			fmt.Sprintf("use --endpoint URL, or --cluster with a name from %s; `tidal dev` makes one", path))
+			fmt.Sprintf("`tidal context use NAME` selects a context of %s, `tidal context add` and `tidal dev` make one", path))
 	}
-	known, ok := file.Clusters[name]
+	t, err := a.ContextTarget(path, file, name)
+	if err != nil {
+		return Target{}, err
+	}
+	return t, t.checkKind(name, path)
+}
+
+// ContextTarget returns the target of a context in the operator's file at path.
+func (a *App) ContextTarget(path string, file Contexts, name string) (Target, error) {
+	c, ok := file.Clusters[name]
 	if !ok {
 		origin := ""
-		if name == fromEnv {
+		if fromEnv, _ := a.Env("TIDAL_CLUSTER"); name == fromEnv {
 			origin = ", which TIDAL_CLUSTER names"
 		}
 		return Target{}, WithHint(Usagef("%s has no cluster %q%s", path, name, origin), knownClusters(name, file))
 	}
-	hints := contextHints{path: path + hintsSuffix, name: name, endpoints: known.Endpoints}
-	return Target{Name: name, hints: hints, ClusterContext: known}, known.checkKind(name, path)
+	hints := &contextHints{path: path + hintsSuffix, name: name, endpoints: c.Endpoints}
+	return Target{Name: name, hints: hints, notef: a.Notef, ClusterContext: c}, nil
 }
 
 // directTarget returns the target of --endpoint. Its certificates default to those of the
 // current context.
-func (a *App) directTarget(direct ClusterContext) (Target, error) {
+func (a *App) directTarget(ctx context.Context, direct ClusterContext) (Target, error) {
 	plain := !slices.ContainsFunc(direct.Endpoints, func(e string) bool { return strings.HasPrefix(e, "https:") })
 	if plain || direct.CA != "" || direct.Cert != "" || direct.Key != "" {
 		return Target{ClusterContext: direct}, nil
@@ -101,7 +111,7 @@ func (a *App) directTarget(direct ClusterContext) (Target, error) {
 	if err != nil {
 		return Target{ClusterContext: direct}, nil //nolint:nilerr // without a home there are no contexts
 	}
-	file, err := ReadContexts(path)
+	file, err := Interruptible(ctx, func() (Contexts, error) { return ReadContexts(path) })
 	if err != nil {
 		return Target{}, err
 	}

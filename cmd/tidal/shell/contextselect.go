@@ -1,0 +1,81 @@
+package shell
+
+import (
+	"errors"
+	"reflect"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// UseContext makes a context of the operator's file the current one.
+func UseContext(path, name string) error {
+	return rewriteContexts(path, "select context "+name+" in",
+		func(text string) string { return withCurrent(text, name) },
+		func(file *Contexts) { file.Current = name })
+}
+
+// DeleteContext removes a context from the operator's file. If it was the current one, none is current afterwards.
+func DeleteContext(path, name string) error {
+	return rewriteContexts(path, "delete context "+name+" from",
+		func(text string) string {
+			if file, _ := parseContexts([]byte(text)); file.Current == name {
+				text = without(text, "current")
+			}
+			return without(text, "clusters", name)
+		},
+		func(file *Contexts) {
+			if delete(file.Clusters, name); file.Current == name {
+				file.Current = ""
+			}
+		})
+}
+
+// rewriteContexts edits the text of the operator's file, if that changes its content exactly as change does.
+func rewriteContexts(path, what string, edit func(text string) string, change func(*Contexts)) error {
+	_, err := changeContexts(path, what, func(old []byte) ([]byte, error) {
+		want, err := parseContexts(old)
+		if err != nil {
+			return nil, err
+		}
+		change(&want)
+		body := strings.TrimPrefix(string(old), ByteOrderMark)
+		text := append(slices.Clone(old[:len(old)-len(body)]), edit(body)...)
+		got, err := parseContexts(text)
+		if len(got.Clusters)+len(want.Clusters) == 0 {
+			got.Clusters = want.Clusters // empty or absent
+		}
+		if err != nil || !reflect.DeepEqual(got, want) {
+			return nil, errors.New("it is written in a way that this program cannot edit")
+		}
+		return text, nil
+	})
+	return err
+}
+
+// withCurrent returns the text with the key current set.
+func withCurrent(text, name string) string {
+	for _, e := range expressions(text) {
+		if slices.Equal(e.path, []string{"current"}) {
+			return text[:e.value.from] + strconv.Quote(name) + text[e.value.to:]
+		}
+	}
+	return "current = " + strconv.Quote(name) + "\n" + text // top-level keys must precede the sections
+}
+
+// without returns the text without the lines of the headings and settings at or below path. Comments on lines of their
+// own stay.
+func without(text string, path ...string) string {
+	var out []byte
+	at := 0
+	for _, e := range expressions(text) {
+		if len(e.path) >= len(path) && slices.Equal(e.path[:len(path)], path) {
+			kept := text[at:e.lines.from]
+			if e.heading && (kept == "\n" || strings.HasSuffix(kept, "\n\n")) {
+				kept = kept[:len(kept)-1] // the empty line above a section
+			}
+			out, at = append(out, kept...), e.lines.to
+		}
+	}
+	return string(out) + text[at:]
+}
