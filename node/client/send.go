@@ -87,6 +87,7 @@ func (c *Client) doAfter(ctx context.Context, q call, t *attempts) (*answer, err
 			return a, nil
 		}
 		wait, again := t.failed(route[i], q, err)
+		trying(route[i], t.refusal) // the wait may outlast slowAfter
 		if len(t.silent) > 0 && len(t.silent)%len(route) == 0 {
 			// No endpoint responded. A write whose outcome is unknown is retried until the timeout.
 			again = again && (t.unknown != nil || t.mayReachAnotherNode(len(route)))
