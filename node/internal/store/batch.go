@@ -18,6 +18,7 @@ type Batch struct {
 	pass uint64 // see SetPass; 0: it has no number
 	err  error
 
+	changes       []change
 	sideloaded    []*sideFile
 	firstSideload time.Time
 }
@@ -32,6 +33,7 @@ func (b *Batch) Set(key, value []byte) {
 	if len(value) >= bulkValue {
 		b.db.bulk.mark(key)
 	}
+	b.noteRow(key, change{sets: 1, bytes: int64(len(value))})
 	if b.err == nil {
 		b.err = b.b.Set(key, value, nil)
 	}
@@ -39,6 +41,7 @@ func (b *Batch) Set(key, value []byte) {
 
 // Delete removes key. It is copied.
 func (b *Batch) Delete(key []byte) {
+	b.noteRow(key, change{deletes: 1})
 	if b.err == nil {
 		b.err = b.b.Delete(key, nil)
 	}
@@ -46,6 +49,7 @@ func (b *Batch) Delete(key []byte) {
 
 // DeleteRange removes the keys in [lo, hi). Both are copied.
 func (b *Batch) DeleteRange(lo, hi []byte) {
+	b.noteRange(lo, hi)
 	if b.err == nil {
 		b.err = b.b.DeleteRange(lo, hi, nil)
 	}
@@ -73,6 +77,7 @@ func (b *Batch) Commit(sync bool) error { //nolint:revive // two methods would h
 	if err != nil {
 		return errors.Join(fmt.Errorf("commit a batch: %w", err), b.b.Close())
 	}
+	b.db.changes.add(b.changes)
 	if note != nil {
 		b.db.recorded.Store(note)
 	}
@@ -98,6 +103,6 @@ func (b *Batch) Cut() error {
 // Close drops the batch unapplied.
 func (b *Batch) Close() error {
 	b.db.side.adopt(b.sideloaded)
-	b.sideloaded = nil
+	b.sideloaded, b.changes = nil, nil
 	return b.b.Close()
 }

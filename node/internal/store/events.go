@@ -79,9 +79,6 @@ func (e *events) listener() *pebble.EventListener {
 		DataCorruption: func(i pebble.DataCorruptionInfo) {
 			e.reportFatal(&DiskError{Op: "check", Path: i.Path, Offset: -1, Err: fmt.Errorf("%w: %w", ErrDamaged, i.Details)})
 		},
-		DiskSlow: func(i pebble.DiskSlowInfo) {
-			e.log.Warn("slow disk", "operation", i.OpType.String(), "file", i.Path, "duration", i.Duration)
-		},
 		WriteStallBegin: func(i pebble.WriteStallBeginInfo) { e.log.Warn("writes stall", "reason", i.Reason) },
 		WriteStallEnd:   func() { e.log.Info("writes go on") },
 	}

@@ -109,18 +109,20 @@ func (d *DB) Ingest(lo, hi []byte, files []string) error {
 	if err != nil {
 		return fmt.Errorf("ingest %d files: %w", len(files), err)
 	}
+	d.changes.excised.Add(1)
 	return nil
 }
 
 // reclaimBytes is the size from which a deleted range is worth a flush of its own.
 const reclaimBytes = 8 << 20
 
-// Reclaim frees the files of the range [lo, hi), whose deletion must be durable. Otherwise they stay until a memtable
-// fills up, and compactions then read them. It does nothing for a small range, or while flushes queue up.
+// Reclaim frees the files of the range [lo, hi), whose deletion must be durable, without reading them. It leaves a small
+// range to RunReclaim, and any range while flushes queue up.
 func (d *DB) Reclaim(lo, hi []byte) {
 	size, err := d.DiskUsage(lo, hi)
 	if size >= reclaimBytes && d.Load() == LoadLight && d.db.Metrics().MemTable.Count <= 2 {
 		err = d.db.Excise(context.Background(), pebble.KeyRange{Start: lo, End: hi}) //nolint:forbidigo // as in Ingest
+		d.changes.excised.Add(1)
 	}
 	if err != nil {
 		d.events.backgroundError(err)

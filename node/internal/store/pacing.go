@@ -42,6 +42,8 @@ type pacer struct {
 	closed    chan struct{} // closed when Close begins
 
 	yield    func() bool // see Options.Yield; may be nil
+	full     func() bool // see Options.Full; may be nil
+	noSpace  func()      // see Options.NoSpace; may be nil
 	heavy    atomic.Bool // the last sample found a heavy load
 	opened   atomic.Bool
 	urgent   atomic.Int32              // operations that wait for a flush
@@ -69,8 +71,10 @@ func (p *pacer) sleep(d time.Duration) {
 }
 
 func (p *pacer) calm() bool {
-	return p.opened.Load() && p.urgent.Load() == 0 && !p.closing() && !within(p.busyAt.Load(), calmInterval)
+	return p.opened.Load() && p.urgent.Load() == 0 && !p.closing() && !within(p.busyAt.Load(), calmInterval) && !p.diskFull()
 }
+
+func (p *pacer) diskFull() bool { return p.full != nil && p.full() }
 
 // pause waits for the time that bytes take at a rate, or until the calm ends.
 func (p *pacer) pause(bytes, rate int64) {
@@ -115,8 +119,14 @@ type pacedFS struct {
 // Create implements vfs.FS.
 func (fs pacedFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
 	f, err := fs.FS.Create(name, c)
+	if err == nil && isLog(name) {
+		return walFile{f, fs.FS, fs.PathDir(name)}, nil
+	}
 	if err != nil || c != flushOutput && c != compactionOutput {
 		return f, err
+	}
+	if c == compactionOutput {
+		f = &boundedFile{File: f, disk: fs.FS, dir: fs.PathDir(name), noSpace: fs.pacer.noSpace}
 	}
 	return &pacedFile{File: f, synced: syncedFile{File: f}, pacer: fs.pacer, category: c}, nil
 }

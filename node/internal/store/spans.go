@@ -22,6 +22,7 @@ type bulkSpans struct {
 	mu struct {
 		sync.Mutex
 		groups []bulkGroup // by ascending id
+		cuts   [][]byte    // further keys at which files end, ascending: see DB.cutFiles
 	}
 }
 
@@ -59,16 +60,32 @@ func (s *bulkSpans) flushed(pebble.FlushInfo) {
 	s.mu.groups = slices.DeleteFunc(s.mu.groups, func(g bulkGroup) bool { return g.age > bulkFlushes })
 }
 
+func (s *bulkSpans) setCuts(cuts [][]byte) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.mu.cuts = cuts
+}
+
 // policy is a pebble.SpanPolicyFunc: a file that begins at start ends before the returned key.
 func (s *bulkSpans) policy(start []byte) (pebble.SpanPolicy, []byte, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	end := s.bulkEndLocked(start)
+	i := slices.IndexFunc(s.mu.cuts, func(cut []byte) bool { return bytes.Compare(start, cut) < 0 })
+	if i >= 0 && (end == nil || bytes.Compare(s.mu.cuts[i], end) < 0) {
+		end = s.mu.cuts[i]
+	}
+	return pebble.SpanPolicy{}, end, nil
+}
+
+// bulkEndLocked returns the first boundary of a marked group's keyspaces after start, or nil.
+func (s *bulkSpans) bulkEndLocked(start []byte) []byte {
 	for _, g := range s.mu.groups {
 		for _, sub := range [...]byte{SubEntry, SubState, SubState + 1} {
 			if end := GroupKey(g.id, sub); bytes.Compare(start, end) < 0 {
-				return pebble.SpanPolicy{}, end, nil
+				return end
 			}
 		}
 	}
-	return pebble.SpanPolicy{}, nil, nil
+	return nil
 }

@@ -45,6 +45,8 @@ type Options struct {
 	// Yield, if set, reports whether more urgent work needs the processors. Meanwhile compactions pause, unless the load
 	// is heavy, and the load counts as busy. It needs Paced.
 	Yield func() bool
+	// Full, if set, reports whether the disk is full. Meanwhile nothing is paced, and RunReclaim takes small gains too.
+	Full func() bool
 	// SideloadBytes is the smallest payload that Batch.Sideload accepts; 0: 256 KiB.
 	SideloadBytes int
 	Defect        Defect
@@ -68,6 +70,8 @@ type DB struct {
 	fs       vfs.FS
 	load     load
 	bulk     *bulkSpans
+	changes  changeLog
+	dir      string
 	pacer    *pacer
 	side     *sideFiles
 	format   atomic.Uint64
@@ -97,7 +101,7 @@ func Open(dir string, o Options) (*DB, error) {
 	}
 	cache := pebble.NewCache(size)
 	defer cache.Unref()
-	po, pace := pebbleOptions(o), &pacer{yield: o.Yield, closed: make(chan struct{})}
+	po, pace := pebbleOptions(o), &pacer{yield: o.Yield, full: o.Full, noSpace: o.NoSpace, closed: make(chan struct{})}
 	po.Cache, po.FS, po.Logger = cache, bufferedFS{ev.disk}, ev
 	if o.Paced {
 		po.FS = bufferedFS{pacedFS{ev.disk, pace}}
@@ -120,7 +124,7 @@ func Open(dir string, o Options) (*DB, error) {
 	if o.Paced {
 		time.AfterFunc(startHold, pace.scheduler.release)
 	}
-	d := &DB{db: pdb, events: ev, fs: bufferedFS{ev.disk}, bulk: bulk, pacer: pace, load: load{wake: make(chan struct{}, 1)}}
+	d := &DB{db: pdb, dir: dir, events: ev, fs: bufferedFS{ev.disk}, bulk: bulk, pacer: pace, load: load{wake: make(chan struct{}, 1)}}
 	if err := d.check(dir, whole, o); err != nil {
 		return nil, errors.Join(err, d.Close())
 	}

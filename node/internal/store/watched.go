@@ -43,6 +43,9 @@ func (e *DiskError) Unwrap() error { return e.Err }
 // openRetryPause is the delay after a failure to open a file.
 const openRetryPause = 100 * time.Millisecond
 
+// slowSync is the duration from which a sync is logged. It is the time after which peers count the node as stalled.
+const slowSync = time.Second
+
 // watchedFS is a file system that detects I/O errors.
 //
 // A failed read, sync or WAL write is fatal at once, because a later success does not prove that no data was lost.
@@ -55,10 +58,11 @@ type watchedFS struct {
 
 	log      *slog.Logger
 	report   func(*DiskError)
-	opening  func(string, int64)    // Options.Opening
-	hasFatal bool                   // Options.Fatal is set and ends the process
-	opened   atomic.Bool            // Open has finished, so failures to create a WAL must be retried
-	manifest atomic.Pointer[extent] // synced length of the manifest
+	opening  func(string, int64)       // Options.Opening
+	hasFatal bool                      // Options.Fatal is set and ends the process
+	opened   atomic.Bool               // Open has finished, so failures to create a WAL must be retried
+	manifest atomic.Pointer[extent]    // synced length of the manifest
+	warned   atomic.Pointer[time.Time] // last warning about a slow sync
 	mu       struct {
 		sync.Mutex
 		read extent // position of the last sequential read
@@ -260,18 +264,23 @@ func (f *watchedFile) afterWrite(at int64, err error) error {
 }
 
 // Sync implements vfs.File.
-func (f *watchedFile) Sync() error { return f.afterSync(f.File.Sync()) }
+func (f *watchedFile) Sync() error { return f.afterSync(time.Now(), f.File.Sync()) }
 
 // SyncData implements vfs.File.
-func (f *watchedFile) SyncData() error { return f.afterSync(f.File.SyncData()) }
+func (f *watchedFile) SyncData() error { return f.afterSync(time.Now(), f.File.SyncData()) }
 
 // SyncTo implements vfs.File.
 func (f *watchedFile) SyncTo(length int64) (whole bool, err error) {
+	begun := time.Now()
 	whole, err = f.File.SyncTo(length)
-	return whole, f.afterSync(err)
+	return whole, f.afterSync(begun, err)
 }
 
-func (f *watchedFile) afterSync(err error) error {
+func (f *watchedFile) afterSync(begun time.Time, err error) error {
+	if took := time.Since(begun); took >= slowSync && !within(f.fs.warned.Load(), warnInterval) {
+		f.fs.warned.Store(new(time.Now()))
+		f.fs.log.Warn("slow disk", "operation", "sync", "file", f.name, "duration", took)
+	}
 	if err != nil {
 		f.fs.fail(&DiskError{Op: "sync", Path: f.name, Offset: f.at.Load(), Err: err})
 	} else if name := f.fs.PathBase(f.name); strings.HasPrefix(name, manifestPrefix) {

@@ -1,0 +1,282 @@
+package store
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2"
+)
+
+// Pebble frees obsolete data as a side effect of further writes: it flushes a full memtable, and compacts a full level.
+// After deletes there may be no further writes, and a full disk takes none. The reclaimer flushes and compacts where
+// that frees enough. It judges by the files, so it also finds what a restart or a failure has left.
+
+const (
+	reclaimPoll = time.Second
+	quietAfter  = 3 * time.Second // without a write to a row, the database is quiet
+	maxBackoff  = 2 * time.Minute // after a flush that has freed nothing
+	failedPause = 30 * time.Second
+	readRate    = 64 << 20 // bytes a second; a compaction that drops all rows has no output to pace
+	scarceSpace = 1 << 30  // free bytes below which files are always cut: see cutFiles
+	dropBytes   = 1 << 20  // least size of a removed group: Reclaim may have taken its files, and a WAL may have its rows
+	maxChanges  = 16 << 10 // keyspaces in the changeLog that force a flush
+)
+
+// effort holds the thresholds of a round of the reclaimer.
+type effort struct {
+	interval time.Duration // least time since the last round
+	flush    int64         // least bytes that a flush must make obsolete
+	gain     int64         // least bytes that a compaction must free
+	ratio    int64         // most bytes that a compaction may read for each one that it frees
+}
+
+func fullEffort() effort  { return effort{time.Second, 64 << 10, 64 << 10, 256} }
+func quietEffort() effort { return effort{3 * time.Second, 1 << 20, 1 << 20, 8} }
+func busyEffort() effort  { return effort{30 * time.Second, 8 << 20, 1 << 20, 8} }
+
+func (e effort) worth(g garbage) bool { return g.gain >= e.gain && g.gain*e.ratio >= g.cost }
+
+// reclaimer is the state of RunReclaim.
+type reclaimer struct {
+	db      *DB
+	ended   time.Time     // of the last round
+	flushed time.Time     // of the last flush
+	backoff time.Duration // time since then in which only deletes cause another, unless the disk is full
+	owed    bool          // the files may hold garbage that no entry of the changeLog points to
+	seen    reclaimInput  // of the last complete round
+	failed  time.Time     // of the last compaction that failed
+	cutAt   uint64        // commits at the last cutFiles for scarce space; 0: space is not scarce
+}
+
+// reclaimInput tells rounds apart: another one with the same input would find nothing.
+type reclaimInput struct {
+	effort           effort
+	commits, excised uint64
+	backingOff       bool
+}
+
+// RunReclaim frees the space of deleted and overwritten data until ctx ends. Unless the disk is full, it works only
+// while few writes arrive. It needs Options.Paced.
+func (d *DB) RunReclaim(ctx context.Context) error {
+	r := &reclaimer{db: d, ended: time.Now(), owed: true}
+	for wait(ctx, reclaimPoll) {
+		if err := errors.Join(r.watchSpace(), r.poll(ctx)); err != nil && ctx.Err() == nil {
+			d.events.backgroundError(err)
+		}
+	}
+	return nil
+}
+
+// wait waits for a duration, and returns false if ctx ends first.
+func wait(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-ctx.Done():
+		return false
+	case <-time.After(d):
+		return true
+	}
+}
+
+func (r *reclaimer) free() int64 {
+	if s, known, _ := SpaceOf(r.db.fs, r.db.dir); known { // the node's own check logs the error
+		return s.Free
+	}
+	return math.MaxInt64
+}
+
+// watchSpace keeps files narrow while space is scarce, so that their compactions still fit when the disk is full.
+func (r *reclaimer) watchSpace() error {
+	free, commits := r.free(), r.db.changes.commits.Load()+1
+	if free >= scarceSpace {
+		r.cutAt = 0
+		r.db.bulk.setCuts(nil)
+		return nil
+	}
+	if commits == r.cutAt {
+		return nil
+	}
+	l, err := r.db.levels()
+	if err == nil {
+		r.cutAt = commits
+		r.db.cutFiles(l, free)
+	}
+	return err
+}
+
+// effort returns the thresholds that apply now, or false if other work comes first.
+func (r *reclaimer) effort() (effort, bool) {
+	switch p := r.db.pacer; {
+	case p.scheduler.held() || r.db.Load() >= LoadHeavy:
+		return effort{}, false
+	case p.diskFull():
+		return fullEffort(), true
+	case within(r.db.changes.rowAt.Load(), quietAfter):
+		return busyEffort(), p.calm()
+	default:
+		return quietEffort(), p.calm()
+	}
+}
+
+func (r *reclaimer) backingOff() bool {
+	return time.Since(r.flushed) < r.backoff && !r.db.pacer.diskFull()
+}
+
+// poll runs a round if one is due.
+func (r *reclaimer) poll(ctx context.Context) error {
+	e, may := r.effort()
+	in := reclaimInput{e, r.db.changes.commits.Load(), r.db.changes.excised.Load(), r.backingOff()}
+	retry := !r.failed.IsZero() && time.Since(r.failed) >= failedPause
+	if !may || time.Since(r.ended) < e.interval || in == r.seen && !retry {
+		return nil
+	}
+	r.owed = r.owed || retry || in.excised != r.seen.excised
+	r.failed = time.Time{}
+	complete, err := r.round(ctx, e)
+	if r.ended, r.owed = time.Now(), !complete; complete {
+		r.seen = in
+	}
+	return err
+}
+
+// round flushes if that frees enough, and then compacts. It reports whether it has left nothing out.
+func (r *reclaimer) round(ctx context.Context, e effort) (complete bool, err error) {
+	d := r.db
+	l, err := d.levels()
+	if err != nil {
+		return false, err
+	}
+	before := sizeOf(l.from(0))
+	deleted, other, err := r.unflushedGarbage(l, e)
+	if err != nil {
+		return false, err
+	}
+	flush := deleted >= e.flush || deleted+other >= e.flush && !r.backingOff() || d.changes.len() > maxChanges
+	if !flush && !r.owed && e == busyEffort() {
+		return true, nil
+	}
+	d.cutFiles(l, r.free())
+	excised := slices.DeleteFunc(d.excisedGarbage(l), func(g garbage) bool { return !e.worth(g) })
+	if flush = flush || len(excised) > 0; flush {
+		obsolete := d.walFiles()
+		if err = r.flush(ctx, excised); err != nil {
+			return false, err
+		}
+		if e == fullEffort() && deleted >= dropBytes {
+			d.removeWALs(obsolete)
+		}
+	}
+	for _, g := range excised {
+		if !r.compact(ctx, g) {
+			return false, nil
+		}
+	}
+	if l, complete, err = r.compactAll(ctx, e); complete && flush {
+		// A set may overwrite nothing, so a steady workload could cause a useless flush in every round.
+		if r.backoff = min(max(2*r.backoff, e.interval), maxBackoff); before-sizeOf(l.from(0)) >= e.flush {
+			r.backoff = 0
+		}
+	}
+	return complete, err
+}
+
+// unflushedGarbage estimates the bytes that the changes since the reclaimer's last flush have made obsolete: by
+// deleting rows and groups, and by overwriting rows and truncating logs. While writes go on, their own size is
+// subtracted, because pebble's compactions keep up with data that does not shrink.
+func (r *reclaimer) unflushedGarbage(l levels, e effort) (deleted, other int64, err error) {
+	for _, c := range r.db.changes.list() {
+		if c.sub == SubState {
+			c.lo, c.hi = GroupKey(c.group, c.sub), GroupEnd(c.group, c.sub)
+		}
+		usage, err := r.db.DiskUsage(c.lo, c.hi)
+		if err != nil {
+			return 0, 0, err
+		}
+		if e != busyEffort() {
+			c.bytes = 0
+		}
+		switch stored := int64(usage); c.sub {
+		case 0:
+			deleted += max(stored, dropBytes)
+		case SubState:
+			files := l.overlapping(0, c.lo, c.hi)
+			byDeletes := max(min(stored, shadowed(c.deletes, files))-c.bytes, 0)
+			deleted += byDeletes
+			other += max(min(stored, shadowed(c.deletes+c.sets, files))-c.bytes-byDeletes, 0)
+		default:
+			other += stored
+		}
+	}
+	return deleted, other, nil
+}
+
+// flush writes the memtables to files, with a deletion of each key of the garbage.
+func (r *reclaimer) flush(ctx context.Context, excised []garbage) error {
+	for _, g := range excised {
+		if err := r.db.db.Delete(g.key, pebble.NoSync); err != nil {
+			return fmt.Errorf("mark a file for compaction: %w", err)
+		}
+	}
+	r.db.changes.clear()
+	r.flushed = time.Now()
+	done, err := r.db.db.AsyncFlush()
+	if err != nil {
+		return fmt.Errorf("flush the database: %w", err)
+	}
+	select {
+	case <-done:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// compactAll compacts the files that are worth it, the most profitable first, and returns the files that remain. It
+// ignores those of later flushes, so that it ends.
+func (r *reclaimer) compactAll(ctx context.Context, e effort) (l levels, complete bool, err error) {
+	var newest pebble.SeqNum
+	for tried := map[filePlace]bool{}; ; {
+		if l, err = r.db.levels(); err != nil {
+			return nil, false, err
+		}
+		if len(tried) == 0 {
+			for _, f := range l.from(0) {
+				newest = max(newest, f.LargestSeqNum)
+			}
+		}
+		all, known := l.garbage(newest)
+		if !known && len(tried) == 0 {
+			// With the statistics, pebble drops the files that a deleted range covers without reading them.
+			return l, false, nil
+		}
+		if all = slices.DeleteFunc(all, func(g garbage) bool { return tried[g.file] || !e.worth(g) }); len(all) == 0 {
+			return l, known, nil
+		}
+		best := slices.MaxFunc(all, func(a, b garbage) int {
+			return cmp.Compare(float64(a.gain)/float64(a.cost), float64(b.gain)/float64(b.cost))
+		})
+		tried[best.file] = true
+		if now, _ := r.effort(); e == fullEffort() && now != e || !r.compact(ctx, best) {
+			return l, false, nil
+		}
+	}
+}
+
+// compact compacts the files that hold the key of some garbage, down to the last level. It returns false if the round
+// must end. After a failure, which pebble reports, the round goes on: other compactions may make room for this one.
+func (r *reclaimer) compact(ctx context.Context, g garbage) bool {
+	if _, may := r.effort(); !may {
+		return false
+	}
+	if r.db.db.Compact(ctx, g.key, append(slices.Clip(g.key), 0), false) != nil {
+		r.failed = time.Now()
+	}
+	if r.db.pacer.diskFull() {
+		return ctx.Err() == nil
+	}
+	return wait(ctx, min(time.Duration(g.cost/(readRate/1000))*time.Millisecond, reclaimPoll))
+}
