@@ -31,7 +31,7 @@ type Node struct {
 	Down  time.Duration // time without a lease
 	Heard bool          // its process still sends heartbeats
 	Full  bool          // its disk takes no rows
-	Room  int64         // bytes that its disk can take
+	Room  int64         // bytes that its disk can take, beside the snapshots that wait for space
 	// Silent means that it did not report its disk space: it may be down and still have a lease.
 	Silent bool
 }

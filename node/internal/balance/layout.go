@@ -44,7 +44,9 @@ type node struct {
 
 	live, usable, dead, full bool
 	room                     int64
-	small, large             int // tables that it is receiving
+	capacity                 int64 // its room and its replicas, before any move
+	freeing                  int64 // bytes of the replicas that leave it
+	small, large             int   // tables that it is receiving
 }
 
 type table struct {
@@ -64,7 +66,7 @@ func newLayout(in *Input, s scope) *layout {
 	for i, m := range v.Members {
 		n := &node{
 			Member: &v.Members[i], live: v.Live(m.Node), usable: in.usable(&m), dead: in.downFor(m.Node, in.RepairAfter()),
-			full: in.Nodes[m.Node].Full, room: in.Nodes[m.Node].Room,
+			full: in.Nodes[m.Node].Full, room: in.Nodes[m.Node].Room, capacity: min(in.Nodes[m.Node].Room, maxRoom),
 		}
 		l.nodes, byName[m.Node] = append(l.nodes, n), n
 		if n.usable {
@@ -95,6 +97,12 @@ func (l *layout) add(t *table, byName map[string]*node) {
 		n, counts := byName[r.Node], !r.Leaving
 		if counts {
 			t.holders = append(t.holders, n)
+		}
+		if r.Voter {
+			n.capacity += t.bytes
+		}
+		if r.Voter && r.Leaving && copying {
+			n.freeing += t.bytes
 		}
 		if counts && !r.Voter && copying {
 			n.receive(t)
@@ -166,6 +174,7 @@ func (l *layout) assign(t *table, holders []*node, reason wire.Reason) bool {
 	}
 	for _, n := range without(t.holders, holders...) {
 		n.carry(t, -1)
+		n.freeing += t.bytes
 	}
 	for _, n := range added {
 		n.carry(t, 1)
@@ -177,14 +186,18 @@ func (l *layout) assign(t *table, holders []*node, reason wire.Reason) bool {
 	return true
 }
 
-// target returns the best node for one more replica beside some holders, or nil.
-func (l *layout) target(t *table, holders []*node, except *node) *node {
+// target returns the best node for one more replica beside some holders, among the eligible ones, or nil.
+func (l *layout) target(t *table, holders []*node, eligible func(*node) bool) *node {
 	var best *node
 	for _, n := range l.nodes {
-		if n == except || slices.Contains(holders, n) || !l.accepts(t, n) {
+		if slices.Contains(holders, n) || !l.accepts(t, n) || !eligible(n) {
 			continue
 		}
-		if best == nil || cmp.Or(cmp.Compare(inZone(holders, n), inZone(holders, best)), cmp.Compare(n.pressure(t), best.pressure(t))) < 0 {
+		if best == nil || cmp.Or(
+			cmp.Compare(inZone(holders, n), inZone(holders, best)),
+			first(l.hasAmpleRoom(t, n), l.hasAmpleRoom(t, best)),
+			cmp.Compare(n.pressure(t), best.pressure(t)),
+		) < 0 {
 			best = n
 		}
 	}
@@ -194,7 +207,7 @@ func (l *layout) target(t *table, holders []*node, except *node) *node {
 // fill adds holders up to a count, as far as nodes accept the table.
 func (l *layout) fill(t *table, holders []*node, count int) []*node {
 	for len(holders) < count {
-		n := l.target(t, holders, nil)
+		n := l.target(t, holders, func(*node) bool { return true })
 		if n == nil {
 			break
 		}
@@ -213,6 +226,7 @@ func (l *layout) trim(t *table, holders []*node, count int) []*node {
 				first(fenced(a), fenced(b)),
 				first(!l.votes(t, a), !l.votes(t, b)),
 				first(!a.usable, !b.usable),
+				first(l.hasNoRoom(a), l.hasNoRoom(b)),
 				cmp.Compare(inZone(holders, b), inZone(holders, a)),
 				cmp.Compare(b.pressure(t), a.pressure(t)),
 			)

@@ -30,6 +30,9 @@ func (l *layout) improve() bool {
 	members := len(l.in.View.Staying())
 	for _, t := range slices.Concat(degraded, others) {
 		holders, reason := l.evacuate(t)
+		if holders == nil && l.repairs {
+			holders, reason = l.leaveFull(t), wire.ReasonRepair
+		}
 		if holders == nil && l.optional {
 			holders, reason = l.grow(t, t.wanted(members)), wire.ReasonCount
 		}
@@ -42,7 +45,7 @@ func (l *layout) improve() bool {
 		return changed
 	}
 	for _, t := range others {
-		changed = l.spread(t) || changed
+		changed = l.leaveCrowded(t) || l.spread(t) || changed
 	}
 	return changed
 }
@@ -52,7 +55,7 @@ func (l *layout) improve() bool {
 func (l *layout) evacuate(t *table) ([]*node, wire.Reason) {
 	var unfit []*node
 	for _, n := range t.holders {
-		if n.Leaving || l.repairs && (n.dead || n.full && !l.votes(t, n)) {
+		if n.Leaving || l.repairs && (n.dead || (n.full || l.hasNoRoom(n)) && !l.votes(t, n)) {
 			unfit = append(unfit, n)
 		}
 	}
@@ -106,7 +109,7 @@ func (l *layout) spread(t *table) bool {
 	bestZones, bestGain := 0, l.margin(t)
 	for _, from := range t.holders {
 		rest := without(t.holders, from)
-		to := l.target(t, rest, from)
+		to := l.target(t, rest, func(n *node) bool { return n != from && l.hasAmpleRoom(t, n) })
 		if to == nil {
 			return false
 		}
