@@ -33,7 +33,7 @@ func (n *node) build() error {
 		defect = rafthost.AckBeforeSync
 	}
 	n.stepper, err = rafthost.NewStepper(rafthost.Options{
-		DB: n.db, Events: n.observeGroup, Shipper: n.outbox,
+		DB: n.db, Events: n.observeGroup, Shipper: n.outbox, Spare: n.space.Spare,
 		Sender:   sender(func(to string, batch []byte) { n.net.SendRaft(to, batch) }),
 		Memo:     func(b *store.Batch) { n.cluster.Roster.WriteProgress(b) },
 		Clock:    func() time.Duration { return n.host.Clock() },
@@ -84,7 +84,7 @@ func (n *node) build() error {
 		AdvertiseMember: f.AdvertiseMember, NoAddressProof: f.NoAddressProof, NoFrontier: f.NoFrontier,
 		UnsetFrontier: f.UnsetFrontier, AdmitOlder: f.AdmitOlder,
 	})
-	n.cluster.Drain.SetDiskFull(n.space.full.Load())
+	n.cluster.Drain.SetDiskFull(n.space.Full())
 	n.buildServices()
 	n.buildFront()
 	return nil
@@ -172,6 +172,9 @@ func (n *node) observeGroup(e rafthost.Event) {
 	n.tables.Observe(e)
 	n.cluster.Observe(e)
 	n.meters.group(e)
+	if e.State.Replica == 0 { // the replica was removed
+		n.space.Forget(api.TableID(e.Group))
+	}
 }
 
 // onFeatureLevel records the cluster's feature level, and enables the storage formats that it allows.

@@ -12,6 +12,7 @@ import (
 	"tidal/node/internal/owner"
 	"tidal/node/internal/ready"
 	"tidal/node/internal/server"
+	"tidal/node/internal/space"
 )
 
 // liveAfter is the stall duration at which the liveness probe fails. A failed probe restarts the
@@ -27,7 +28,7 @@ type state struct {
 	cluster  *cluster.Cluster
 	tables   *owner.Tables
 	server   *server.Server
-	space    *space
+	space    *space.Monitor
 	watchdog *watchdog
 	certs    *certs
 	requests *requests
@@ -44,12 +45,12 @@ func (s *state) Local(tables bool) api.LocalStatus { //nolint:revive // the flag
 	reasons := s.reasons()
 	out := api.LocalStatus{
 		Ready: len(reasons) == 0, Reasons: reasons, Started: s.started.UTC(), Claim: s.cluster.Drain.Claim(),
-		Owned: s.cluster.Placement.Owned(), Held: s.tables.Len(), Space: s.space.report(), Requests: s.Requests().Total,
+		Owned: s.cluster.Placement.Owned(), Held: s.tables.Len(), Space: s.space.Report(), Requests: s.Requests().Total,
 		Node: s.identity.Incarnation.Node, Incarnation: s.identity.Incarnation, Disk: s.identity.Disk,
 		Version: s.version, Draining: s.cluster.Draining(), Phase: string(*s.phase.Load()),
 		ClusterID: s.cluster.ID(), Tables: []api.LocalTable{},
 		Certificates: s.certs.report(), Connections: s.certs.connections(),
-		Process: processUsage(s.server.Connections()), Members: s.cluster.Roster.MemberAddresses(),
+		Process: processUsage(s.server.Connections()), Members: s.cluster.Roster.MemberAddresses(), WaitingSnapshots: s.space.Waiting(),
 	}
 	if s.certs.keys != nil {
 		expires := s.certs.keys.Leaf().NotAfter.UTC()
@@ -95,7 +96,7 @@ func (s *state) reasons() []api.Reason {
 	if stalledFor, stalled := s.watchdog.stall(); stalled {
 		in.Stalled = stalledFor
 	}
-	in.Full = s.space.fullReason()
+	in.Full = s.space.FullReason()
 	for _, l := range s.tables.Quarantined() {
 		in.Quarantined = append(in.Quarantined, l.Name)
 	}
@@ -103,6 +104,7 @@ func (s *state) reasons() []api.Reason {
 	if len(out) == 0 {
 		return nil
 	}
+	s.space.Explain(out)
 	explain(out, s.cluster.Lease.Waiting())
 	for _, why := range s.cluster.Gate.RefusedBy() {
 		out = append(out, api.Reason{Code: "refused", Detail: why})

@@ -26,6 +26,7 @@ import (
 	"tidal/node/internal/router"
 	"tidal/node/internal/scale"
 	"tidal/node/internal/server"
+	"tidal/node/internal/space"
 	"tidal/node/internal/store"
 	"tidal/pki"
 )
@@ -48,7 +49,7 @@ type node struct {
 	phase    atomic.Pointer[ready.Phase]
 	fatal    chan error // receives the error of a failed disk
 	watchdog *watchdog
-	space    *space
+	space    *space.Monitor
 
 	restart        restart
 	lock           *directoryLock
@@ -111,9 +112,10 @@ func Run(ctx context.Context, stopNow <-chan struct{}, o Options) error {
 	g.Go(func() error { return n.watchdog.loop(run, n.host, disarm) })
 	g.Go(func() error { return trim(run, n.host) })
 	g.Go(func() error { return n.certs.watch(run, n.o.Reload, n.reload) })
-	g.Go(func() error { return n.space.watch(run, n.lock, n.cluster.Drain.SetDiskFull, n.reportFatal) })
+	g.Go(func() error { return n.watchSpace(run) })
 	g.Go(func() error { return n.db.WatchLoad(run, n.host.Wake) })
 	g.Go(func() error { return n.db.RunSweeps(run) })
+	g.Go(func() error { return n.db.RunReclaim(run) })
 	g.Go(func() error { return n.lifecycle(ctx, run, g) })
 	g.Go(func() error {
 		select {
@@ -214,8 +216,7 @@ func (n *node) prepare(ctx context.Context) error {
 		return err
 	}
 	n.port.report("opening its database")
-	n.space = newSpace(c, n.o.Disk, n.log)
-	n.space.full.Store(n.space.check())
+	n.space = space.New(c, n.o.Disk, n.log)
 	// Check the format first: a later release's database may not even open. A damaged format file is
 	// rewritten below.
 	err = store.CheckFormat(n.o.Disk, formatFile(c))
@@ -223,7 +224,8 @@ func (n *node) prepare(ctx context.Context) error {
 		return err
 	}
 	n.db, err = store.Open(filepath.Join(c.Node.Data, databaseFolder), store.Options{
-		FS: n.o.Disk, Log: n.log, Fatal: n.reportFatal, NoSpace: n.space.onNoSpace, Paced: true, SideloadBytes: n.o.Limits.SideloadBytes,
+		FS: n.o.Disk, Log: n.log, Fatal: n.reportFatal, NoSpace: n.space.OnNoSpace, Paced: true, SideloadBytes: n.o.Limits.SideloadBytes,
+		Full:  n.space.Full,
 		Yield: n.handshakes.Crowded, // until they are connected, clients open ever more connections
 		Opening: func(file string, offset int64) {
 			n.port.report(fmt.Sprintf("opening its database, at byte %d of %s", offset, file))
@@ -243,7 +245,7 @@ func (n *node) prepare(ctx context.Context) error {
 		return err
 	}
 	n.log = n.log.With("incarnation", n.identity.Incarnation.String())
-	n.space.log = n.log
+	n.space.SetLog(n.log)
 	return n.build()
 }
 

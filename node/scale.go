@@ -1,32 +1,25 @@
 package node
 
 import (
-	"math"
-
 	"github.com/prometheus/client_golang/prometheus"
 
 	"tidal/node/api"
 	"tidal/node/internal/meta"
 	"tidal/node/internal/rafthost"
+	"tidal/node/internal/space"
 	"tidal/node/internal/store"
 	"tidal/node/internal/wire"
 )
 
 // replicaDisk shows this node's storage to the balancer.
 type replicaDisk struct {
-	space    *space
+	space    *space.Monitor
 	db       *store.DB
 	receiver *rafthost.Receiver
 }
 
 // Room implements scale.Disk.
-func (d replicaDisk) Room() int64 {
-	s := d.space
-	if s.total.Load() == 0 { // the file system reports no size
-		return math.MaxInt64
-	}
-	return max(s.free.Load()-s.reserve.Load(), 0)
-}
+func (d replicaDisk) Room() int64 { return d.space.Room() }
 
 // Size implements scale.Disk. The log does not count: it does not move with a replica.
 func (d replicaDisk) Size(id api.TableID) (int64, error) {

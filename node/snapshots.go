@@ -28,7 +28,7 @@ func (n *node) buildSnapshots() (err error) {
 	})
 	n.receiver, err = rafthost.NewReceiver(rafthost.ReceiverOptions{
 		DB: n.db, Dir: filepath.Join(n.o.Config.Node.Data, stagingFolder), Log: n.log,
-		Room: n.space.admitSnapshot, Pace: n.pace.Wait,
+		Room: n.admitSnapshot, Pace: n.pace.Wait,
 	})
 	return err
 }
@@ -36,8 +36,11 @@ func (n *node) buildSnapshots() (err error) {
 // sendSnapshot is the outbox's rafthost.Carrier.
 func (n *node) sendSnapshot(ctx context.Context, to string, next func() ([]byte, error), ready func(uint64) error) error {
 	err := n.net.Ship(ctx, to, next, ready)
-	if errors.Is(err, peer.ErrUnreachable) || errors.Is(err, peer.ErrBroken) {
+	switch {
+	case errors.Is(err, peer.ErrUnreachable) || errors.Is(err, peer.ErrBroken):
 		return fmt.Errorf("%w: %w", rafthost.ErrInterrupted, err)
+	case api.CodeOf(err) == api.CodeDiskFull:
+		return fmt.Errorf("%w: %w", rafthost.ErrNoRoom, err)
 	}
 	return err
 }

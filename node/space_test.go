@@ -57,7 +57,7 @@ func (c *trio) owned(id string) int {
 
 // TestFullDisk takes the space from one node, from two, and from all, and gives it
 // back: a node that is full owns nothing if another can, and forwards; without a
-// quorum that has space writes are refused with 507 and reads go on; with space
+// quorum that has space puts are refused with 507 and reads and deletes go on; with space
 // back everything works again by itself.
 func TestFullDisk(t *testing.T) {
 	const plenty, little = 1 << 39, 32 << 20 // the reserve is 64 MiB
@@ -126,6 +126,20 @@ func TestFullDisk(t *testing.T) {
 	})
 	write(507, "while all are full")
 	read("while all are full")
+	for _, id := range ids {
+		for i := range 6 {
+			rows := fmt.Sprintf("/v1/tables/t%d/rows", i)
+			if code, body, _ := c.do(http.MethodDelete, id, rows+"/2-"+id, nil); code != http.StatusNoContent {
+				t.Fatalf("a delete on %s while all are full: %d %s", id, code, body)
+			}
+			deletes := `{"key":"x","delete":true}` + "\n"
+			for batch, want := range map[string]int{deletes: http.StatusOK, deletes + `{"key":"y","value":"v"}`: http.StatusInsufficientStorage} {
+				if code, body, _ := c.do(http.MethodPost, id, rows, []byte(batch)); code != want {
+					t.Fatalf("the batch %q on %s while all are full: %d %s", batch, id, code, body)
+				}
+			}
+		}
+	}
 	c.await("b sees that three disks are full", func() (bool, string) {
 		_, body, _ := c.do(http.MethodGet, "b", "/cluster/status", nil)
 		return strings.Count(string(body), `"disk_full":true`) == 3, string(body)

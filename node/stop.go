@@ -265,7 +265,7 @@ func (n *node) resumeServing() {
 // flush starts flushing the memtables so that the next run opens faster, and returns a function that
 // reports completion. It skips a full or overloaded disk.
 func (n *node) flush() (done func() bool) {
-	if n.space.full.Load() || n.db.Load() >= store.LoadHeavy {
+	if n.space.Full() || n.db.Load() >= store.LoadHeavy {
 		return func() bool { return true }
 	}
 	flushed, err := n.db.Flush()

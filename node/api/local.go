@@ -8,3 +8,9 @@ type Space struct {
 	Ballast   uint64 `json:"ballast"`        // size of the ballast file; 0 after it was deleted
 	Full      bool   `json:"full,omitempty"` // the node refuses row writes
 }
+
+// WaitingSnapshot is a snapshot for which its receiver's disk has no room.
+type WaitingSnapshot struct {
+	Table string `json:"table"`
+	Bytes uint64 `json:"bytes"` // estimated size on disk
+}

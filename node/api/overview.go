@@ -224,10 +224,23 @@ func (v *MemberView) findings(now time.Time) []Finding {
 	if free, low, _ := v.FreeSpace(); low {
 		out = append(out, Finding{Severe: free < lowSpace/2, Text: fmt.Sprintf("the disk of node %s has %.0f %% free", v.Node, 100*free)})
 	}
+	if v.Local != nil && v.Local.Space != nil && len(v.Local.WaitingSnapshots) > 0 {
+		out = append(out, Finding{Text: "node " + v.Node + " " + v.Local.Space.shortage(v.Local.WaitingSnapshots)})
+	}
 	for i := range out {
 		out[i].Node = v.Node
 	}
 	return out
+}
+
+// shortage describes the snapshots that wait for space.
+func (s *Space) shortage(waiting []WaitingSnapshot) string {
+	var names []string
+	for _, w := range waiting[:min(len(waiting), NamedTables)] {
+		names = append(names, w.Table)
+	}
+	return fmt.Sprintf("has no disk space to copy %s: a snapshot needs %d MiB, and %d MiB are free above the reserve",
+		nameTables(len(waiting), names), waiting[0].Bytes>>20, (s.Available-min(s.Available, s.Reserve))>>20)
 }
 
 // roughly writes a duration in its largest unit.

@@ -122,6 +122,8 @@ type LocalStatus struct {
 	Held        int          `json:"tables_held"`
 	Claim       *Claim       `json:"claim,omitempty"`      // claim on the node's drain
 	Space       *Space       `json:"disk_space,omitempty"` // of the data directory; absent if unknown
+	// WaitingSnapshots are those that the node has refused for lack of disk space, the largest first.
+	WaitingSnapshots []WaitingSnapshot `json:"waiting_snapshots,omitempty"`
 	// Certificate is the expiry of the node's own certificate; absent in a plaintext cluster.
 	Certificate *time.Time    `json:"certificate_expires,omitempty"`
 	Requests    RequestCounts `json:"requests"` // of this run

@@ -62,7 +62,7 @@ func (ps *Peers) DiskFull(node string) bool {
 	return ps.fullDisks.peerFull(node)
 }
 
-// MayWrite returns an error if full disks block writes to a table that this node owns: no quorum of
+// MayWrite returns an error if full disks block puts to a table that this node owns: no quorum of
 // its voters has space, or this node is full and has yet to hand the table over. A voter that is
 // down is no error: the write waits for its return.
 func (ps *Peers) MayWrite(id api.TableID) error {
@@ -87,8 +87,8 @@ func (ps *Peers) MayWrite(id api.TableID) error {
 	case full > 0 && voters-full < quorum:
 		return &api.Error{
 			Code: api.CodeDiskFull, RetryAfter: 5 * time.Second,
-			Message: fmt.Sprintf("table %s takes no writes: the disks of %d of its %d voters are full, and a write needs %d with space", t.Name, full, voters, quorum),
-			Hint:    "make room on the nodes that /cluster/status shows as disk_full; reads go on",
+			Message: fmt.Sprintf("table %s takes only deletes: the disks of %d of its %d voters are full, and a put needs %d with space", t.Name, full, voters, quorum),
+			Hint:    "delete rows, drop a table, enlarge the disks or add nodes; `tidal status` names the full disks",
 		}
 	case ps.fullDisks.own.Load():
 		return &api.Error{Code: api.CodeNoOwner, Message: "the disk of node " + ps.o.Node + " is full, and table " + t.Name + " is being handed over"}

@@ -40,7 +40,7 @@ type Options struct {
 	// Backlog reports whether the database of any other replica of a table is behind, and whether every quorum includes
 	// one. It may be nil.
 	Backlog func(api.TableID) (some, quorum bool)
-	// MayWrite returns an error if full disks prevent writes to a table. It may be nil.
+	// MayWrite returns an error if full disks prevent writes to a table. Deletes do not ask. It may be nil.
 	MayWrite func(api.TableID) error
 	// OnQuarantine is called when a local replica is quarantined. It may be nil.
 	OnQuarantine func(table string)
@@ -159,7 +159,7 @@ func (t *Tables) Open(ctx context.Context, info *wire.Table) error {
 	}
 	g := rafthost.GroupOptions{
 		Group: uint64(info.ID), Replica: own.ID, Nodes: r.placement.Load().nodes, Voters: info.First,
-		Machine: machine{m, r, t.o.DB}, Gauge: &r.gauge,
+		Machine: machine{m, r, t.o.DB}, Gauge: &r.gauge, Frees: wire.OnlyDeletes,
 		Arrive: func() rafthost.SnapshotSink { return t.arrive(r) },
 	}
 	m.Join(t.budget)
@@ -436,7 +436,7 @@ func (t *Tables) read(r *replica, req *api.Request) (*api.Response, error) {
 }
 
 func (t *Tables) write(ctx context.Context, r *replica, req *api.Request) (*api.Response, error) {
-	if t.o.MayWrite != nil {
+	if t.o.MayWrite != nil && addsRows(req) {
 		if err := t.o.MayWrite(r.info.ID); err != nil {
 			return nil, err
 		}
@@ -475,6 +475,11 @@ func (t *Tables) write(ctx context.Context, r *replica, req *api.Request) (*api.
 		return nil, err
 	}
 	return &api.Response{Found: true, Version: api.Version{Table: r.info.ID, Index: a.Version}}, nil
+}
+
+// addsRows reports whether a write contains a put.
+func addsRows(req *api.Request) bool {
+	return req.Op == api.OpPut || slices.ContainsFunc(req.Changes, func(c api.Change) bool { return !c.Delete })
 }
 
 // refusal converts an error of the host into an *api.Error for the router.

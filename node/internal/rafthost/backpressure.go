@@ -1,6 +1,9 @@
 package rafthost
 
 import (
+	"encoding/binary"
+	"math"
+
 	pb "go.etcd.io/raft/v3/raftpb"
 )
 
@@ -10,53 +13,101 @@ type backpressure struct {
 	slowDisk  bool            // the database is behind with flushes or compactions
 	diskFull  bool            // the disk is nearly full
 	fullPeers map[string]bool // the peers whose disks are nearly full
-	backlog   int             // bytes of older terms accepted since the disk filled; at most maxBacklog
+	backlog   int             // bytes of rows accepted for a quorum's sake since the disk filled; at most maxBacklog
 }
 
-// maxBacklog limits the bytes of older terms' entries that a node accepts while its disk is full.
+// maxBacklog limits the bytes of rows that a full disk accepts beyond Options.Spare, because a quorum may wait for them.
 const maxBacklog = 16 << 20
 
-// refuses reports whether a message must be dropped. It may shorten an append instead. Entries without
-// data are accepted: they cost nothing, and reads need the leader's first entry.
-func (p *backpressure) refuses(g *group, m *pb.Message) bool {
-	if g.vital || !p.diskFull && !p.slowDisk {
+// refuses reports whether a message must be dropped. It may shorten an append instead.
+func (s *Stepper) refuses(g *group, m *pb.Message) bool {
+	if g.vital || !s.pressure.diskFull && !s.pressure.slowDisk {
 		return false
 	}
 	switch m.GetType() { //nolint:exhaustive // the others carry no entries
 	case pb.MsgTimeoutNow:
-		return p.diskFull
+		return s.pressure.diskFull
 	case pb.MsgApp:
 		entries := m.GetEntries()
-		n := p.admit(g, m.GetTerm(), entries)
+		n := s.admit(g, m)
 		m.Entries = entries[:n]
 		return n == 0 && len(entries) > 0 // an emptied append would be acknowledged and resent at once
 	}
 	return false
 }
 
-// admit returns how many leading entries of an append in term are accepted. On a full disk these are
-// entries of older terms, up to maxBacklog, because the leader's first entry follows them and reads need
-// it. The first data entry of the leader's own term ends the prefix; the leader sees a shorter append.
-func (p *backpressure) admit(g *group, term uint64, entries []*pb.Entry) int {
-	last, _ := g.log.LastIndex() // never fails
-	for i, e := range entries {
-		size := len(e.GetData())
+// admit returns how many leading entries of an append are accepted; the leader sees a shorter append. Entries
+// without a command cost nothing. A full disk also takes deletes, and the rows that precede an entry that it needs:
+// those up to the leader's required index, and those of older terms, which precede the leader's first entry.
+func (s *Stepper) admit(g *group, m *pb.Message) int {
+	p := &s.pressure
+	required, _ := binary.Uvarint(m.GetContext()) // 0 from a leader that sends none
+	for i, e := range m.GetEntries() {
+		data, size := command(e), len(e.GetData())
+		older, needed := e.GetTerm() < m.GetTerm(), e.GetIndex() <= required
 		switch {
-		case e.GetType() != pb.EntryNormal || size == 0:
-			continue
-		case p.slowDisk || e.GetTerm() == term:
+		case len(data) == 0:
+		case p.slowDisk:
 			return i
-		case e.GetIndex() <= last: // already stored, or overwrites an entry
-			continue
-		case p.backlog+size > maxBacklog:
+		case g.frees(data):
+		case e.GetIndex() <= g.log.Last(): // already stored, or overwrites an entry
+		case needed && s.o.Spare(size):
+		case (older || needed && e.GetIndex() > m.GetCommit()) && p.backlog+size <= maxBacklog:
+			p.backlog += size
+		default:
 			return i
 		}
-		p.backlog += size
 	}
-	return len(entries)
+	return len(m.GetEntries())
 }
 
-// SetDiskFull sets whether the disk is nearly full. Except in vital groups, the node then refuses entries and
+// command returns the data that was proposed for an entry, which is empty in raft's own entries.
+func command(e *pb.Entry) []byte {
+	if e.GetType() != pb.EntryNormal || len(e.GetData()) == 0 {
+		return nil
+	}
+	_, data, err := Unstamp(e.GetData())
+	if err != nil {
+		return e.GetData() // applying it reports the error
+	}
+	return data
+}
+
+// noteDeletes records the last delete among appended entries.
+func (g *group) noteDeletes(entries []*pb.Entry) {
+	for _, e := range entries {
+		if data := command(e); len(data) > 0 && g.frees(data) {
+			g.lastDelete = e.GetIndex()
+		}
+	}
+}
+
+// requiredIndex returns, on a leader, the index up to which followers with full disks need the log. Deletes and
+// configuration changes are the ways out of a full disk, so no row may block them. If the voters with space are no
+// quorum, the whole log is needed: the owner then admits no more rows, and those in flight must end.
+func (s *Stepper) requiredIndex(g *group) uint64 {
+	hasSpace := func(id uint64) bool {
+		if id == g.state.Replica {
+			return !s.pressure.diskFull
+		}
+		// Writes wait for an absent node with space. An election does not, because reads wait with it.
+		return !s.pressure.fullPeers[g.nodes[id]] && (g.state.Owns || !s.peers.isDown(g.nodes[id]))
+	}
+	if !g.quorum(hasSpace) {
+		return math.MaxUint64
+	}
+	return max(g.lastDelete, g.lastConfIndex) // the latter covers the log of an earlier run
+}
+
+// addRequiredIndex adds the required index to an append for a full disk. It uses the field Context, which raft
+// and older releases ignore in appends.
+func (s *Stepper) addRequiredIndex(g *group, m *pb.Message) {
+	if m.GetType() == pb.MsgApp && s.pressure.fullPeers[g.nodes[m.GetTo()]] {
+		m.Context = binary.AppendUvarint(nil, s.requiredIndex(g))
+	}
+}
+
+// SetDiskFull sets whether the disk is nearly full. Except in vital groups, the node then refuses rows and
 // hand-overs, and leaves elections to other voters.
 func (s *Stepper) SetDiskFull(full bool) { //nolint:revive // a setter
 	if s.pressure.diskFull = full; !full {
@@ -64,7 +115,7 @@ func (s *Stepper) SetDiskFull(full bool) { //nolint:revive // a setter
 	}
 }
 
-// SetFullPeers sets the peers whose disks are nearly full. They get snapshots of vital groups only.
+// SetFullPeers sets the peers whose disks are nearly full.
 func (s *Stepper) SetFullPeers(nodes map[string]bool) { s.pressure.fullPeers = nodes }
 
 // Slow sets whether the database is overloaded. Meanwhile the node drops appends, which leaders resend.

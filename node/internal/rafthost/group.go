@@ -46,6 +46,7 @@ type group struct {
 	rn      *raft.RawNode
 	machine Machine
 	arrive  func() SnapshotSink
+	frees   func(data []byte) bool // GroupOptions.Frees
 	gauge   *Gauge
 	nodes   map[uint64]string // node of each replica id
 	state   State             // as of the last call of observe; raft may be ahead
@@ -67,6 +68,7 @@ type group struct {
 	settleAfter uint64
 	// lastConfIndex is an upper bound on the index of any configuration change in the log.
 	lastConfIndex uint64
+	lastDelete    uint64          // index of the last delete appended in this run
 	install       *pendingInstall // a staged snapshot, from Install to the next pass
 
 	replicatedIndex uint64 // all replicas are known to have the entries up to this index
@@ -75,6 +77,7 @@ type group struct {
 	lastScanned     uint64 // last index at the previous scan; unchanged means an idle log
 
 	catchUps map[uint64]*catchUp // leader: by replica id
+	backoffs map[uint64]backoff  // leader: the replicas that had no room for a snapshot
 
 	// Time and term of the last entry stamped here, from which Entry.Elapsed is measured.
 	stamped     time.Duration
@@ -142,12 +145,15 @@ func openGroup(o Options, cache *raftlog.Cache, g GroupOptions, sync func(*store
 	}
 	gauge.Commit.Store(log.Hard().Commit)
 	gauge.Applied.Store(log.Applied().Index)
+	if g.Frees == nil {
+		g.Frees = func([]byte) bool { return false }
+	}
 	lostAs := ErrUnknown
 	if o.Defect == StaleAppended {
 		lostAs = ErrNotLeader
 	}
 	return &group{
-		id: g.Group, log: log, rn: rn, machine: g.Machine, arrive: g.Arrive, gauge: gauge, nodes: g.Nodes,
+		id: g.Group, log: log, rn: rn, machine: g.Machine, arrive: g.Arrive, frees: g.Frees, gauge: gauge, nodes: g.Nodes,
 		state:    State{Replica: g.Replica, Term: log.Hard().Term},
 		appended: map[[16]byte][]proposal{}, deposedErr: lostAs,
 		neverQuiesce: g.NeverQuiesce, vital: g.Vital, defect: o.Defect, lastConfIndex: log.Last(),
@@ -285,7 +291,7 @@ func (g *group) failPending(appendedErr error) {
 		g.transfer.done(nil)
 		g.transfer = nil
 	}
-	g.catchUps = nil
+	g.catchUps, g.backoffs = nil, nil
 	g.abortConf()
 }
 

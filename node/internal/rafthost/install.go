@@ -100,7 +100,7 @@ func (s *Stepper) ingest(g *group, m *pb.Message) error {
 // sendSnapshot passes raft's MsgSnap to the Shipper. Raft pauses the follower until ReportSnapshot.
 func (s *Stepper) sendSnapshot(g *group, m *pb.Message) {
 	to, node := m.GetTo(), g.nodes[m.GetTo()]
-	if node == "" || s.o.Shipper == nil || s.pressure.fullPeers[node] && !g.vital {
+	if node == "" || s.o.Shipper == nil || s.withholdsSnapshot(g, to) {
 		g.rn.ReportSnapshot(to, raft.SnapshotFailure)
 		s.markActive(g)
 		return
@@ -117,6 +117,7 @@ func (s *Stepper) ReportSnapshot(sh Shipment, taken bool) { //nolint:revive // t
 	status := raft.SnapshotFailure
 	if taken {
 		status = raft.SnapshotFinish
+		delete(g.backoffs, sh.To)
 	} else {
 		delete(g.catchUps, sh.To)
 	}

@@ -1,6 +1,7 @@
 package rafthost_test
 
 import (
+	"bytes"
 	"encoding/binary"
 	"fmt"
 	"slices"
@@ -50,6 +51,7 @@ type node struct {
 	owed     []rafthost.Shipment
 	passing  bool
 	hosted   bool // a host makes its passes
+	spare    bool // the answer of rafthost.Options.Spare
 }
 
 type parcel struct {
@@ -164,6 +166,7 @@ func (n *node) options(group uint64) rafthost.GroupOptions {
 	o := rafthost.GroupOptions{
 		Group: group, Replica: replica(group, n.at), Nodes: map[uint64]string{},
 		Machine: n.machines[group], Gauge: n.gauges[group], NeverQuiesce: n.f.restless, Vital: n.f.vital,
+		Frees:  func(data []byte) bool { return bytes.Contains(data, []byte("delete")) },
 		Arrive: func() rafthost.SnapshotSink { return &arriving{n: n, m: &machine{group: group}} },
 	}
 	for at := 1; at <= 3; at++ {
@@ -181,6 +184,7 @@ func (n *node) open() {
 	n.f.check(err)
 	n.stepper, err = rafthost.NewStepper(rafthost.Options{
 		DB: n.db, Sender: n, Defect: n.f.defect, Shipper: n, LogBytes: n.f.logBytes, Prefer: n.f.prefer,
+		Spare: func(int) bool { return n.spare },
 		Events: func(e rafthost.Event) {
 			n.events = append(n.events, e)
 			n.state[e.Group] = e.State

@@ -136,6 +136,9 @@ func (b *Outbox) Run(ctx context.Context, h *Host) error {
 			b.failed.Add(1)
 		}
 		b.log(ctx, s, err)
+		if errors.Is(err, ErrNoRoom) {
+			h.notify(func(stepper *Stepper) { stepper.DelaySnapshots(s) })
+		}
 		if b.report(ctx, h, s, err == nil) {
 			return nil
 		}

@@ -19,8 +19,8 @@ type ReceiverOptions struct {
 	DB  *store.DB
 	Dir string // used only for staging; on the file system of the database
 	Log *slog.Logger
-	// Room returns an error if the disk has no space for that many bytes of a group's snapshot; nil: no check.
-	Room func(group uint64, bytes int64) error
+	// Room returns an error if the disk has no space for the rest of a group's snapshot; nil: no check.
+	Room func(group uint64, received, total int64) error
 	Pace Pacer
 }
 
@@ -46,7 +46,7 @@ type progress struct{ received, total uint64 }
 // NewReceiver returns a Receiver, and removes files staged by an earlier run.
 func NewReceiver(o ReceiverOptions) (*Receiver, error) {
 	if o.Room == nil {
-		o.Room = func(uint64, int64) error { return nil }
+		o.Room = func(uint64, int64, int64) error { return nil }
 	}
 	r := &Receiver{o: o, slots: make(chan struct{}, snapshotsAtOnce)}
 	r.mu.receiving = map[uint64]progress{}
@@ -148,7 +148,7 @@ func (r *Receiver) receive(ctx context.Context, from string, h *Host, t *recepti
 		err = errors.Join(err, stage.Drop())
 		r.log(ctx, from, stage, err)
 	}()
-	if err := r.o.Room(stage.head.Group, int64(stage.head.Bytes)); err != nil {
+	if err := r.o.Room(stage.head.Group, 0, int64(stage.head.Bytes)); err != nil {
 		return err
 	}
 	r.setProgress(stage.head.Group, stage.progress())
@@ -178,12 +178,13 @@ func (r *Receiver) stageParts(ctx context.Context, h *Host, t *reception, stage 
 		if err != nil {
 			return err
 		}
-		r.setProgress(stage.head.Group, stage.progress())
+		at := stage.progress()
+		r.setProgress(stage.head.Group, at)
 		if whole {
 			return nil
 		}
 		// The announced size may be too low, and others write to the disk too.
-		if err := errors.Join(r.o.Room(stage.head.Group, 0), r.o.Pace(ctx, len(part))); err != nil {
+		if err := errors.Join(r.o.Room(stage.head.Group, int64(at.received), int64(at.total)), r.o.Pace(ctx, len(part))); err != nil {
 			return err
 		}
 	}

@@ -61,6 +61,9 @@ func NewStepper(o Options) (*Stepper, error) {
 	if o.Memo == nil {
 		o.Memo = func(*store.Batch) {}
 	}
+	if o.Spare == nil {
+		o.Spare = func(int) bool { return false }
+	}
 	if o.Events == nil {
 		o.Events = func(Event) {}
 	}
@@ -177,7 +180,7 @@ func (s *Stepper) Receive(from string, m raftwire.RaftMessage) {
 	default:
 		return // nothing else travels between nodes
 	}
-	if s.pressure.refuses(g, m.Message) {
+	if s.refuses(g, m.Message) {
 		return
 	}
 	if m.GroupHeartbeat != nil {
@@ -341,6 +344,7 @@ func (s *Stepper) ready(g *group) work {
 		case raft.LocalAppendThread:
 			w.appendMsg, w.appendResps = m, m.GetResponses()
 			g.confAppended(m.GetEntries())
+			g.noteDeletes(m.GetEntries())
 			if m.Term != nil { // the message has a hard state
 				term = m.GetTerm()
 				g.gauge.Commit.Store(m.GetCommit())
@@ -505,5 +509,6 @@ func (s *Stepper) step(g *group, resps []*pb.Message) {
 
 func (s *Stepper) send(g *group, m *pb.Message) {
 	g.addCommitHint(m)
+	s.addRequiredIndex(g, m)
 	s.out.add(g, m.GetTo(), s.pass, func(b []byte) []byte { return raftwire.AppendRaft(b, g.id, m) })
 }

@@ -79,6 +79,8 @@ type GroupOptions struct {
 	Voters []uint64
 	First  func(b *store.Batch)
 	Gauge  *Gauge // may be nil
+	// Frees reports whether proposed data only deletes, so that a full disk takes it; nil: none does.
+	Frees func(data []byte) bool
 	// Vital exempts the group from back-pressure, such as that of a full disk. It is for the few groups
 	// without which the node cannot work.
 	Vital bool
@@ -182,6 +184,10 @@ type Options struct {
 	// Memo adds this node's record of its peers' progress to each batch, so that no write depends on an
 	// acknowledgement that the disk does not remember. The loop calls it; may be nil.
 	Memo func(b *store.Batch)
+
+	// Spare reports whether a full disk can take that many more bytes of rows, and counts them as used. The loop calls
+	// it; nil: it can take none.
+	Spare func(bytes int) bool
 
 	// Shipper sends snapshots; nil: none are sent.
 	Shipper Shipper

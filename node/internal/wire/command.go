@@ -123,3 +123,21 @@ func DecodeCommand(b []byte) (Command, error) {
 	}
 	return c, nil
 }
+
+// OnlyDeletes reports whether an encoded command is a delete, or a batch of nothing but deletes.
+func OnlyDeletes(b []byte) bool {
+	if len(b) < 2 || api.Op(b[1]) == api.OpPut { // every appended entry is checked, and most are puts
+		return false
+	}
+	c, err := DecodeCommand(b)
+	if err != nil || c.Op != api.OpBatch {
+		return c.Op == api.OpDelete
+	}
+	each := ReadChanges(c.Value)
+	for each.Next() {
+		if !each.Delete {
+			return false
+		}
+	}
+	return each.Err() == nil
+}

@@ -123,3 +123,21 @@ func FuzzDecodeCommand(f *testing.F) {
 		}
 	})
 }
+
+func TestOnlyDeletes(t *testing.T) {
+	del, put := api.Change{Key: "k", Delete: true}, api.Change{Key: "k"}
+	for name, x := range map[string]struct {
+		command wire.Command
+		want    bool
+	}{
+		"put":                {wire.Command{Op: api.OpPut, Key: "k"}, false},
+		"conditional delete": {wire.Command{Op: api.OpDelete, Key: "k", IfExists: true, Keyed: true}, true},
+		"batch of deletes":   {wire.Command{Op: api.OpBatch, Value: wire.AppendChanges(nil, []api.Change{del, del})}, true},
+		"batch with a put":   {wire.Command{Op: api.OpBatch, Value: wire.AppendChanges(nil, []api.Change{del, put})}, false},
+	} {
+		b := wire.AppendCommand(nil, &x.command)
+		if wire.OnlyDeletes(b) != x.want || wire.OnlyDeletes(b[:len(b)-1]) {
+			t.Errorf("%s: want %t, and false if it is cut", name, x.want)
+		}
+	}
+}

@@ -1,8 +1,8 @@
-package node
+package space
 
 import "testing"
 
-// TestVerdict checks spacePolicy with a reserve of 1,000 bytes and a ballast of 200.
+// TestVerdict checks policy with a reserve of 1,000 bytes and a ballast of 200.
 func TestVerdict(t *testing.T) {
 	for _, x := range []struct {
 		free                  int64
@@ -19,7 +19,7 @@ func TestVerdict(t *testing.T) {
 		{free: 249, was: true, full: true, drop: true},
 		{free: 0, full: true, drop: true},
 	} {
-		full, drop, fill := spacePolicy(x.free, 1000, 200, x.was)
+		full, drop, fill := policy(x.free, 1000, 200, x.was)
 		if full != x.full || drop != x.drop || fill != x.fill {
 			t.Errorf("%d free, full before: %t: full %t, drop %t, fill %t", x.free, x.was, full, drop, fill)
 		}
