@@ -75,7 +75,7 @@ func (n *node) build() error {
 	n.events = newEvents(n.identity.Incarnation, n.log, n.meters.events)
 	n.cluster = cluster.New(cluster.Options{
 		Node: c.Node.ID, Name: c.Cluster.Name, Members: c.Cluster.Members, Join: c.JoinURLs(), Advertise: c.Node.Advertise,
-		Zone: c.Node.Zone, Version: n.o.Version, Levels: n.o.Levels, Identity: n.identity,
+		Zone: c.Node.Zone, Version: n.o.Version, Levels: n.o.Levels, Identity: n.identity, Predecessor: n.o.Predecessor,
 		OnFeatureLevel: n.onFeatureLevel,
 		DB:             n.db, Host: n.host, Tables: n.tables, Net: n.net, Log: n.log,
 		Receiving: n.receiver.Progress, Events: n.events.emit,

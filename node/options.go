@@ -25,6 +25,9 @@ type Options struct {
 	Dial   func(ctx context.Context, network, address string) (net.Conn, error)
 	// Disk holds the node's files, except the directory lock; nil means the real file system.
 	Disk vfs.FS
+	// Predecessor is the id of the cluster that this node's new cluster replaces; package recovery sets it.
+	// Nodes of that cluster stop serving when they reach the new one.
+	Predecessor api.ClusterID
 	// Lock is the directory lock inherited in a restart in place, or nil.
 	Lock *os.File
 	// PortInherited means that Listen returns a socket that was open before this process: requests

@@ -81,7 +81,7 @@ func (p *Plan) build(ctx context.Context, work string, o Options) error {
 	running, stop := context.WithCancel(ctx)
 	g.Go(func() error {
 		return node.Run(running, ctx.Done(), node.Options{
-			Config: conf, Version: o.Version, Levels: o.Levels, Log: slog.New(slog.DiscardHandler), Dial: socket.dial,
+			Config: conf, Version: o.Version, Levels: o.Levels, Predecessor: p.view.Formation.ClusterID, Log: slog.New(slog.DiscardHandler), Dial: socket.dial,
 			Listen: func(context.Context, string, string) (net.Listener, error) { return listener, nil },
 			Notice: func(n node.Notice) {
 				if n == node.NoticeReady {

@@ -55,7 +55,11 @@ func (ad *Admin) DropTable(ctx context.Context, name string) error {
 }
 
 // awaitLoop waits while this node's raft loop is stalled, since the node cannot see metadata changes then.
+// It fails at once on a fenced node.
 func (ad *Admin) awaitLoop(ctx context.Context) error {
+	if err := ad.cluster.Gate.Fence(); err != nil {
+		return err
+	}
 	for ad.cluster.Peers.Stalled(ad.node) {
 		if notify.Sleep(ctx, 100*time.Millisecond, nil) {
 			return &api.Error{
@@ -68,7 +72,8 @@ func (ad *Admin) awaitLoop(ctx context.Context) error {
 }
 
 // awaitRoutes waits until every live node has added or removed a table's route. It skips stalled
-// nodes, which relay requests for unknown tables to their peers.
+// nodes, which relay requests for unknown tables to their peers, and nodes behind a broken link, which
+// refresh their metadata when they are asked for one.
 func (ad *Admin) awaitRoutes(ctx context.Context, name string, id api.TableID, present bool) error {
 	payload := wire.AppendBool(wire.AppendUvarint(wire.AppendString(nil, name), uint64(id)), present)
 	if err := ad.answerAwait(ctx, payload); err != nil {
@@ -79,7 +84,7 @@ func (ad *Admin) awaitRoutes(ctx context.Context, name string, id api.TableID, p
 			if _, live := ad.cluster.View().Lease(m.Node); !live {
 				break // it reads the tables before it serves
 			}
-			if ad.cluster.Peers.Stalled(m.Node) {
+			if ad.cluster.Peers.Stalled(m.Node) || ad.cluster.Peers.Detour(m.Node) != "" {
 				break
 			}
 			_, err := ad.cluster.Peers.Ask(ctx, m.Node, wire.MethodAwait, payload)
@@ -110,13 +115,20 @@ func (ad *Admin) answerAwait(ctx context.Context, payload []byte) error {
 		change := ad.cluster.Changed()
 		route, ok := ad.cluster.Peers.Find(name)
 		is := ok && route.Table == id
-		if is && route.Owner != "" && present || !is && !present {
+		if is && present && (route.Owner != "" || ad.ownerMayBeHidden(id)) || !is && !present {
 			return nil
 		}
 		if notify.Sleep(ctx, 250*time.Millisecond, change) {
 			return &api.Error{Code: api.CodeNotReady, Message: fmt.Sprintf("node %s does not see the change of table %s yet", ad.node, name)}
 		}
 	}
+}
+
+// ownerMayBeHidden reports whether a broken link separates this node from a holder of a table. Requests
+// are relayed then, and this node may never hear the owner.
+func (ad *Admin) ownerMayBeHidden(id api.TableID) bool {
+	t, exists := ad.cluster.View().Table(id)
+	return exists && slices.ContainsFunc(t.Replicas, func(r wire.Replica) bool { return ad.cluster.Peers.Detour(r.Node) != "" })
 }
 
 // Table describes a table.

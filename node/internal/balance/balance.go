@@ -32,6 +32,8 @@ type Node struct {
 	Heard bool          // its process still sends heartbeats
 	Full  bool          // its disk takes no rows
 	Room  int64         // bytes that its disk can take, beside the snapshots that wait for space
+	// Running means that some node hears its raft loop. It is not down then, even without a lease.
+	Running bool
 	// Silent means that it did not report its disk space: it may be down and still have a lease.
 	Silent bool
 }
@@ -79,6 +81,8 @@ func (in *Input) Paused() string {
 		switch l, live := v.Lease(m.Node); {
 		case m.Leaving:
 			return "node " + m.Node + " is leaving"
+		case !live && in.Nodes[m.Node].Running:
+			return "node " + m.Node + " runs without a lease"
 		case !live && !in.downFor(m.Node, in.RepairAfter()):
 			return fmt.Sprintf("node %s is down, and counts as dead in %s", m.Node, seconds(in.RepairAfter()-in.Nodes[m.Node].Down))
 		case l.Draining && !in.Nodes[m.Node].Full:

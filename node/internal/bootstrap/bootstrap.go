@@ -35,29 +35,34 @@ type Options struct {
 	DB        *store.DB
 	Net       Net
 	Log       *slog.Logger
+	// Predecessor is the cluster that the new one is recovered from, or zero.
+	Predecessor api.ClusterID
 
 	PartVoters bool // a defect for tests: absent founders are not voters
 }
 
 // Bootstrap makes this node a member of a cluster, once. It is safe for concurrent use.
 type Bootstrap struct {
-	o      Options
-	formed chan struct{} // closed once the node is a member
+	o        Options
+	formed   chan struct{}   // closed once the node is a member
+	suspects chan wire.Hello // capacity 1: a caller from another cluster of this name
+	agreed   agreement       // only Run uses it
 
 	mu struct {
 		sync.Mutex
-		formation   *wire.Formation   // nil until then
-		replica     uint64            // raft id in the meta group of a node that was admitted later; else 0
-		waiting     string            // the reason that the node is no member yet
-		undelivered map[string]string // by founder: the reason that it lacks the formation
-		logged      time.Time         // last log line about either
+		formation   *wire.Formation       // nil until then
+		replica     uint64                // raft id in the meta group of a node that was admitted later; else 0
+		waiting     string                // the reason that the node is no member yet
+		undelivered map[string]string     // by founder: the reason that it lacks the formation
+		logged      time.Time             // last log line about either
+		callers     map[string]wire.Hello // by node: the members of a cluster that called before this node had one
 	}
 }
 
 // New returns a Bootstrap that starts from the stored identity.
 func New(o Options) *Bootstrap {
-	bs := &Bootstrap{o: o, formed: make(chan struct{})}
-	bs.mu.undelivered = map[string]string{}
+	bs := &Bootstrap{o: o, formed: make(chan struct{}), suspects: make(chan wire.Hello, 1)}
+	bs.mu.undelivered, bs.mu.callers = map[string]string{}, map[string]wire.Hello{}
 	if f := o.Identity.Formation; f != nil {
 		bs.mu.formation, bs.mu.replica = f, o.Identity.Replica
 		close(bs.formed)
@@ -114,8 +119,9 @@ func (bs *Bootstrap) Replica() uint64 {
 const logInterval = 10 * time.Second
 
 // Run makes this node a member of a cluster. To form a new one, every listed member must answer with
-// an empty disk and the same list. The lowest id then proposes the cluster, and each member stores
-// its single acceptance before it responds. While a member is missing, Run waits and logs its name.
+// an empty disk and the same list, and no existing cluster may call any of them. The lowest id then
+// proposes the cluster, and each member stores its single acceptance before it responds. While a
+// member is missing, Run waits and logs its name.
 func (bs *Bootstrap) Run(ctx context.Context) error {
 	// The proposal can arrive during a request for admission, which the cluster cannot answer without this node's vote.
 	ctx, cancel := context.WithCancel(ctx)
@@ -133,7 +139,7 @@ func (bs *Bootstrap) Run(ctx context.Context) error {
 			return err
 		}
 		bs.setWaiting(why)
-		if notify.Sleep(ctx, 500*time.Millisecond, nil) {
+		if notify.Sleep(ctx, 250*time.Millisecond, nil) {
 			return nil
 		}
 	}
@@ -144,7 +150,7 @@ func (bs *Bootstrap) Run(ctx context.Context) error {
 // because dial errors contain a different port each time.
 func (bs *Bootstrap) setWaiting(why string) {
 	bs.mu.Lock()
-	due := why != "" && time.Since(bs.mu.logged) > logInterval
+	due := why != "" && why != listening && time.Since(bs.mu.logged) > logInterval
 	if due {
 		bs.mu.logged = time.Now()
 	}

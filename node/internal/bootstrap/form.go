@@ -2,26 +2,31 @@ package bootstrap
 
 import (
 	"context"
-	"crypto/rand"
 	"fmt"
 	"maps"
 	"slices"
 	"strings"
 	"time"
 
-	"tidal/node/api"
 	"tidal/node/internal/apierr"
+	"tidal/node/internal/identity"
 	"tidal/node/internal/meta"
 	"tidal/node/internal/notify"
 	"tidal/node/internal/wire"
 )
+
+// probeTimeout limits a probe or the delivery of a proposal.
+const probeTimeout = 2 * time.Second
+
+// listening is the reason for waiting during listenTime.
+const listening = "the founders agree, and listen for calls from an existing cluster of this name before they form one"
 
 // tryForm probes all members, and proposes the cluster if they agree and this node has the lowest
 // id. Otherwise it returns the reason for waiting.
 func (bs *Bootstrap) tryForm(ctx context.Context) (string, error) {
 	ids := slices.Sorted(maps.Keys(bs.o.Members))
 	found := bs.probeAll(ctx)
-	f := &wire.Formation{Cluster: bs.o.Name, ClusterID: newClusterID(), Level: bs.commonLevel(found)}
+	f := &wire.Formation{Cluster: bs.o.Name, ClusterID: identity.NewClusterID(bs.o.Predecessor), Level: bs.commonLevel(found)}
 	var missing []string
 	for _, id := range ids {
 		m, p := wire.Founder{Node: id, Address: bs.o.Members[id], Disk: found[id].hello.Disk}, found[id]
@@ -33,24 +38,24 @@ func (bs *Bootstrap) tryForm(ctx context.Context) (string, error) {
 		}
 		f.Members = append(f.Members, m)
 	}
-	switch {
+	switch why := bs.outgrown(); {
+	case why != "":
+		return why, nil
 	case len(missing) > 0:
+		bs.agreed = agreement{}
 		return strings.Join(missing, "; "), nil
 	case ids[0] != bs.o.Node:
 		return "node " + ids[0] + " has the lowest id and is to propose the cluster", nil
+	case bs.o.Predecessor.IsZero() && bs.agreed.lasted(found, time.Now()) < listenTime: // a recovery has no port
+		return listening, nil
 	}
 	return "", bs.becomeMember(f, 0)
-}
-
-func newClusterID() (id api.ClusterID) {
-	_, _ = rand.Read(id[:]) // never fails
-	return id
 }
 
 // probe asks a listed member whether it could form this cluster. If the member refuses, its hello is
 // returned with the error.
 func (bs *Bootstrap) probe(ctx context.Context, id string) (wire.Hello, error) {
-	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	url := bs.o.Members[id]
 	remote, _, err := bs.o.Net.CallAddress(ctx, url, wire.MethodFormProbe, wire.AppendString(nil, bs.list()))
@@ -81,6 +86,9 @@ func (bs *Bootstrap) AnswerProbe(payload []byte) ([]byte, error) {
 	}
 	if f := bs.Formation(); f != nil {
 		return nil, apierr.Forbidden("node %s belongs to cluster id %s already: a node with an empty disk must be admitted to it", bs.o.Node, f.ClusterID)
+	}
+	if why := bs.outgrown(); why != "" {
+		return nil, apierr.Forbidden("%s", why)
 	}
 	if list != bs.list() {
 		return nil, apierr.Forbidden("node %s has another member list: %snot %s", bs.o.Node, bs.list(), list)
@@ -148,7 +156,7 @@ func (bs *Bootstrap) deliverTo(ctx context.Context, v *meta.View, m wire.Founder
 	if now, ok := v.Member(m.Node); !ok || !now.Last.IsZero() {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	_, _, err := bs.o.Net.CallAddress(ctx, m.Address, wire.MethodFormAccept, payload)
 	return err

@@ -9,6 +9,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/internal/apierr"
+	"tidal/node/internal/identity"
 	"tidal/node/internal/wire"
 )
 
@@ -90,6 +91,9 @@ func (bs *Bootstrap) mayFound(named []string) error {
 	if len(bs.o.Join) > 0 {
 		return apierr.Conflict("node %s is to join a running cluster: its configuration has cluster.join", bs.o.Node)
 	}
+	if why := bs.outgrown(); why != "" {
+		return apierr.Conflict("%s", why)
+	}
 	if len(named) == 0 {
 		return apierr.Conflict("no member is named")
 	}
@@ -108,7 +112,7 @@ func (bs *Bootstrap) mayFound(named []string) error {
 // others are absent.
 func (bs *Bootstrap) proposeCluster(ctx context.Context, named []string) (*wire.Formation, error) {
 	found := bs.probeAll(ctx)
-	f := &wire.Formation{Cluster: bs.o.Name, ClusterID: newClusterID(), Level: bs.commonLevel(found)}
+	f := &wire.Formation{Cluster: bs.o.Name, ClusterID: identity.NewClusterID(bs.o.Predecessor), Level: bs.commonLevel(found)}
 	var missing []string
 	for _, id := range slices.Sorted(maps.Keys(bs.o.Members)) {
 		m, p := wire.Founder{Node: id, Address: bs.o.Members[id]}, found[id]

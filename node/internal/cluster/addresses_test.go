@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/internal/wire"
 )
 
 // move gives a stopped node a new address, and updates the member lists of the named nodes only.
@@ -256,8 +255,8 @@ func TestWithoutTheLeaderOthersHave(t *testing.T) {
 		b.up()
 		b.soon(b.ids...)
 		b.lead("a")
-		apart := func(x, y string) bool { return x == "a" && y == "c" || x == "c" && y == "a" }
-		b.block(func(from, to string, _ wire.Method) bool { return apart(from, to) })
+		b.at("b").cluster.Drain.SetDiskFull(true) // it drains, and so takes no leadership
+		b.cut("a", "c")
 		b.within(20*time.Second, "c says that it misses the leader", func() bool {
 			for _, r := range b.at("c").reasons() {
 				if r.Code == "meta-behind" && strings.Contains(r.Detail, "though node b knows one") {
@@ -267,6 +266,6 @@ func TestWithoutTheLeaderOthersHave(t *testing.T) {
 			return false
 		})
 		b.block(nil)
-		b.soon(b.ids...)
+		b.soon("a", "c")
 	})
 }

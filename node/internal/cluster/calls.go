@@ -37,7 +37,7 @@ func (ps *Peers) Detour(node string) string {
 		return ps.detour(node)
 	}
 	for _, m := range ps.View().Members {
-		if via := ps.detour(m.Node); m.Node != ps.o.Node && via != "" {
+		if via := ps.detour(m.Node); via != "" {
 			return via
 		}
 	}
@@ -45,8 +45,14 @@ func (ps *Peers) Detour(node string) string {
 }
 
 func (ps *Peers) detour(node string) string {
-	if l := ps.detector.Session(node); l != nil && l.Err() == nil {
+	if node == ps.o.Node || ps.up(node) {
 		return ""
 	}
 	return ps.detector.Via(node)
+}
+
+// up reports whether a peer is connected, heard and not stalled.
+func (ps *Peers) up(node string) bool {
+	l := ps.detector.Session(node)
+	return l != nil && l.Err() == nil
 }

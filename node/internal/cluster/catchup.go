@@ -18,6 +18,9 @@ const (
 	maxRosterRetry = 2 * time.Second
 )
 
+// followCheck is the time between two checks that the leader is still heard: silence fires no change.
+const followCheck = time.Second
+
 // noteFrontier records the commit index that the metadata leader announced.
 func (md *Metadata) noteFrontier(f ready.Frontier) {
 	if md.o.NoFrontier {
@@ -44,9 +47,7 @@ func (md *Metadata) fillReady(in *ready.Input) {
 	defer md.mu.Unlock()
 	in.Meta = ready.Replica{HasLeader: md.leader() != "", Applied: md.gauge.Applied.Load(), Latch: md.mu.meta}
 	in.Meta.Snapshot, in.Meta.Receives = md.o.Receiving(uint64(api.MetaGroup))
-	if !in.Meta.HasLeader {
-		in.Leaderless = md.mu.leaderless.reason(time.Now())
-	}
+	in.Leaderless = md.mu.leaderless.reason(time.Now())
 }
 
 // metaLevel reports whether the replica of the meta group was level in this run.
@@ -56,9 +57,33 @@ func (md *Metadata) metaLevel() bool {
 	return md.mu.meta.Level()
 }
 
-// follows reports whether changes of the metadata reach this node: its replica was level in
-// this run, and knows its leader.
-func (md *Metadata) follows() bool { return md.metaLevel() && md.leader() != "" }
+// follows reports whether changes of the metadata reach this node: its replica was level in this run,
+// it hears the leader, and the leader renews its lease.
+func (md *Metadata) follows() bool {
+	md.mu.Lock()
+	level, renewed := md.mu.meta.Level(), md.mu.renewed
+	md.mu.Unlock()
+	return level && md.hearsLeader() && (renewed.IsZero() || time.Since(renewed) <= leaseTTL+leaseSkew)
+}
+
+// hearsLeader reports whether this node leads the metadata, or the leader of its replica confirms that
+// role in current heartbeats. The replica alone proves nothing: a learner has no election timeout, and
+// keeps a deposed leader for as long as that node is up.
+func (md *Metadata) hearsLeader() bool {
+	leader, term := md.RaftLeader()
+	if leader == md.o.Node {
+		return md.leader() == leader
+	}
+	claim := md.directory.Claim(api.MetaGroup)
+	return leader != "" && claim.By.Node == leader && claim.Term == term && md.peers.inContact(leader)
+}
+
+// noteRenewal records the time at which the leader last renewed this node's lease; zero: it holds none.
+func (md *Metadata) noteRenewal(at time.Time) {
+	md.mu.Lock()
+	defer md.mu.Unlock()
+	md.mu.renewed = at
+}
 
 // catchUp requests the other members' rosters while this node does not follow the metadata leader.
 // Usually the leader makes contact before the first request.
@@ -69,7 +94,7 @@ func (md *Metadata) catchUp(ctx context.Context) error {
 		if md.follows() {
 			ask, delay = false, rosterRetry
 			md.setLeaderless(false)
-			notify.Sleep(ctx, time.Minute, change)
+			notify.Sleep(ctx, followCheck, change)
 			continue
 		}
 		md.setLeaderless(true)
@@ -126,7 +151,7 @@ func (md *Metadata) askRoster(ctx context.Context, url string) {
 }
 
 // answerRoster returns the members with their newest addresses. The term is that of the
-// metadata leader that this node follows, 0 without one; the index is set by the leader
+// metadata leader that this node hears, 0 without one; the index is set by the leader
 // alone.
 func (md *Metadata) answerRoster() []byte {
 	v := md.View()
@@ -134,7 +159,7 @@ func (md *Metadata) answerRoster() []byte {
 	for i := range r.Members {
 		r.Members[i].Address = md.roster.addressOf(&r.Members[i])
 	}
-	if s := md.state.Load(); s.Lead != 0 {
+	if s := md.state.Load(); md.hearsLeader() {
 		r.Term = s.Term
 		if s.Owns {
 			r.Index = md.gauge.Commit.Load()

@@ -1,6 +1,7 @@
 package cluster_test
 
 import (
+	"cmp"
 	"math/rand/v2"
 	"os"
 	"slices"
@@ -180,17 +181,20 @@ func (b *harness) led() int {
 	return len(ids)
 }
 
-// TestFoundOnce: concurrent founding requests yield exactly one cluster with a leader.
-// TIDAL_FOUND_SEEDS sets the number of runs.
-func TestFoundOnce(t *testing.T) {
-	seeds := uint64(3)
-	if s := os.Getenv("TIDAL_FOUND_SEEDS"); s != "" {
-		var err error
-		if seeds, err = strconv.ParseUint(s, 10, 64); err != nil {
-			t.Fatal(err)
-		}
+// memberSeeds returns the number of runs of a simulation of the membership.
+func memberSeeds(t *testing.T) uint64 {
+	t.Helper()
+	seeds, err := strconv.ParseUint(cmp.Or(os.Getenv("TIDAL_MEMBER_SEEDS"), "3"), 10, 64)
+	if err != nil {
+		t.Fatal(err)
 	}
-	for seed := range seeds {
+	return seeds
+}
+
+// TestFoundOnce: concurrent founding requests yield exactly one cluster with a leader.
+// TIDAL_MEMBER_SEEDS sets the number of runs.
+func TestFoundOnce(t *testing.T) {
+	for seed := range memberSeeds(t) {
 		if led := foundings(t, seed); led != 1 {
 			t.Errorf("seed %d: %d clusters are led", seed, led)
 		}

@@ -58,13 +58,15 @@ func (gt *Gate) Admit(remote wire.Hello) error {
 	}
 	switch {
 	case f == nil || remote.ClusterID.IsZero():
+		if !remote.ClusterID.IsZero() {
+			gt.boot.NoteCaller(&remote)
+		}
 		if remote.Kind == wire.ConnRaft {
 			return apierr.Forbidden("node %s or node %s does not belong to a cluster yet", gt.o.Node, node)
 		}
 		return nil // calls to form or join a cluster
 	case remote.ClusterID != f.ClusterID:
-		return apierr.Forbidden("node %s belongs to cluster id %s, node %s to %s, both named %q: one of the two data directories is another cluster's",
-			node, remote.ClusterID, gt.o.Node, f.ClusterID, gt.o.Name)
+		return gt.refuseOtherCluster(&remote, f)
 	}
 	m, known := gt.roster.member(node)
 	switch {
@@ -124,7 +126,7 @@ func wrongDisk(node, format string, args ...any) *api.Error {
 func (gt *Gate) deadDisk(remote *wire.Hello) *api.Error {
 	node := remote.Incarnation.Node
 	if gt.View().Removed(node) {
-		return &api.Error{Code: api.CodeWrongDisk, Message: "node " + node + " was removed from cluster " + gt.o.Name, Hint: "stop it and " + rejoinHint}
+		return &api.Error{Code: api.CodeWrongDisk, Message: "node " + node + " was removed from cluster " + gt.o.Name, Hint: rejoinHint}
 	}
 	return &api.Error{
 		Code: api.CodeWrongDisk, Message: fmt.Sprintf("disk %s of node %s was replaced, and is dead for ever", remote.Disk, node),

@@ -50,19 +50,21 @@ type harness struct {
 
 // node is one node, running or not.
 type node struct {
-	bed       *harness
-	id        string
-	members   map[string]string
-	advertise string
-	join      []string
-	wiped     byte        // number of lost disks
-	unproven  bool        // the proof of the address is switched off
-	part      bool        // a cluster without some members has the others alone as voters
-	mute      atomic.Bool // it sends no heartbeats
-	sluggish  atomic.Bool // its heartbeats report overload and a slow pass
-	lenient   bool        // it lets older disks in
-	starts    uint32
-	fs        *vfs.MemFS
+	bed         *harness
+	id          string
+	members     map[string]string
+	advertise   string
+	join        []string
+	wiped       byte        // number of lost disks
+	unproven    bool        // the proof of the address is switched off
+	part        bool        // a cluster without some members has the others alone as voters
+	mute        atomic.Bool // it sends no heartbeats
+	sluggish    atomic.Bool // its heartbeats report overload and a slow pass
+	lenient     bool        // it lets older disks in
+	frozen      atomic.Bool // it reaches nobody, and measures no silence
+	predecessor api.ClusterID
+	starts      uint32
+	fs          *vfs.MemFS
 
 	run *running // nil while it does not run
 }
@@ -160,7 +162,7 @@ func (n *node) start() {
 	r.host = rafthost.NewHost(s, 0)
 	r.tables = owner.New(owner.Options{Node: n.id, DB: r.db, Host: r.host})
 	r.cluster = cluster.New(cluster.Options{
-		Node: n.id, Name: "prod", Members: n.members, Join: n.join, Advertise: n.advertise, Version: "test", Identity: r.who,
+		Node: n.id, Name: "prod", Members: n.members, Join: n.join, Advertise: n.advertise, Version: "test", Identity: r.who, Predecessor: n.predecessor,
 		DB: r.db, Host: r.host, Tables: r.tables, Net: network{r},
 		Quarantined: func() (fenced []api.TableID) {
 			for _, l := range r.tables.Quarantined() {
@@ -227,7 +229,7 @@ func (n *node) kill() {
 func (b *harness) reach(from, to string, m wire.Method) *running {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.mu.block != nil && b.mu.block(from, to, m) {
+	if b.mu.block != nil && b.mu.block(from, to, m) || b.nodes[from].frozen.Load() || b.nodes[to].frozen.Load() {
 		return nil
 	}
 	at, there := b.nodes[from].run, b.nodes[to].run
@@ -283,12 +285,17 @@ type network struct{ r *running }
 func (r *running) meet(to *running, kind wire.ConnKind) error {
 	if err := to.judge(r.cluster.Gate.Hello(kind)); err != nil {
 		r.heed(to, err)
-		return err
+		return refusal{err}
 	}
 	err := r.judge(to.cluster.Gate.Hello(kind))
 	to.heed(r, err)
 	return err
 }
+
+// refusal is the error of a hello that the remote has refused.
+type refusal struct{ error }
+
+func (r refusal) Verdict() *api.Error { return api.AsError(r.error) }
 
 // outcast is a member's report that fences a node.
 type outcast struct {
@@ -396,6 +403,9 @@ func (w network) Nudge() {
 func (w network) Heard(id string) (api.Incarnation, time.Time) {
 	w.r.mu.Lock()
 	defer w.r.mu.Unlock()
+	if w.r.n.frozen.Load() && !w.r.mu.heard[id].IsZero() {
+		w.r.mu.heard[id] = time.Now()
+	}
 	return w.r.mu.met[id], w.r.mu.heard[id]
 }
 

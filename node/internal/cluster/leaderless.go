@@ -12,9 +12,9 @@ const (
 	reportTTL       = 2 * maxRosterRetry // validity of a member's report of a leader
 )
 
-// leaderless tracks a period without a known metadata leader, and other members' reports of one.
+// leaderless tracks a period in which this node follows no metadata leader, and other members' reports of one.
 type leaderless struct {
-	since    time.Time // zero: this node knows the leader
+	since    time.Time // zero: this node follows the leader
 	reporter string    // member that last reported a leader
 	reported time.Time
 	leader   string // member that last reported itself as leader

@@ -66,10 +66,12 @@ func (ls *Lease) renewLease(ctx context.Context) error {
 		r, err := ls.renewOnce(ctx)
 		switch code := api.CodeOf(err); {
 		case err == nil:
+			ls.metadata.noteRenewal(time.Now())
 			ls.setLease(leaseState{granted: true})
 			ls.metadata.noteFrontier(ready.Frontier{Term: r.Term, Index: r.Index})
 		case code == api.CodeNotReady || code == api.CodeBadRequest:
 			// Only the leader's refusal revokes the lease. An unreachable leader does not.
+			ls.metadata.noteRenewal(time.Time{})
 			ls.setLease(leaseState{why: err.Error()})
 		default:
 			ls.setLeaseCause(err.Error())
@@ -127,7 +129,7 @@ func (ls *Lease) setLeaseCause(why string) {
 
 func (ls *Lease) renewOnce(ctx context.Context) (wire.Renewal, error) {
 	if why := ls.fenced.Load(); why != nil {
-		return wire.Renewal{}, &api.Error{Code: api.CodeNotReady, Message: why.Message}
+		return wire.Renewal{}, &api.Error{Code: api.CodeNotReady, Message: why.Message, Hint: why.Hint}
 	}
 	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
 	defer cancel()

@@ -10,7 +10,6 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/internal/meta"
-	"tidal/node/internal/notify"
 	"tidal/node/internal/rafthost"
 	"tidal/node/internal/ready"
 	"tidal/node/internal/store"
@@ -40,6 +39,7 @@ type Metadata struct {
 		sync.Mutex
 		meta       ready.Latch
 		leaderless leaderless
+		renewed    time.Time // last renewal of this node's lease; zero while it holds none
 	}
 }
 
@@ -142,6 +142,12 @@ func (md *Metadata) Peer(node string) (leads, heard, full bool) {
 	return md.leader() == node, node == md.o.Node || md.peers.inContact(node), md.peers.DiskFull(node)
 }
 
+// Running reports whether this node, or a peer that it hears, counts a member as up. A member can run
+// without a lease, as when only its link to the metadata leader is broken.
+func (md *Metadata) Running(node string) bool {
+	return md.peers.up(node) || md.peers.Detour(node) != ""
+}
+
 // Elsewhere returns a live peer to resolve table names while this node's raft loop is stalled. It
 // returns "" if the loop runs or no peer is known.
 func (md *Metadata) Elsewhere() string {
@@ -153,28 +159,6 @@ func (md *Metadata) Elsewhere() string {
 		return leader
 	}
 	return living[0]
-}
-
-// transferLeadership makes a live, level voter the metadata leader.
-func (md *Metadata) transferLeadership(ctx context.Context) {
-	for ctx.Err() == nil && md.state.Load().Leads {
-		change := md.changed.Wait()
-		v, found := md.View(), false
-		for _, m := range v.Members {
-			if l, live := v.Lease(m.Node); !live || l.Draining || !m.Voter || m.Falling || m.Node == md.o.Node {
-				continue
-			}
-			found = true
-			to, err := md.o.Host.Level(ctx, uint64(api.MetaGroup), m.Node, 0)
-			if err == nil && to != 0 && md.o.Host.Transfer(ctx, uint64(api.MetaGroup), to) == nil {
-				md.o.Log.InfoContext(ctx, "meta group handed over", "to", m.Node)
-				return
-			}
-		}
-		if !found || notify.Sleep(ctx, 50*time.Millisecond, change) {
-			return
-		}
-	}
 }
 
 // Opened returns a channel that is closed once the replica is open.

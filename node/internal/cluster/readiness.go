@@ -101,7 +101,7 @@ func (rp *Replicas) Ready(in *ready.Input) {
 	rp.metadata.fillReady(in)
 	v := rp.View() // after the latch, so that the view of a level replica lists all tables
 	in.Formed = rp.Formed()
-	in.Heard, in.Members = countHeard(v.Members, append(rp.peers.contacts(), rp.o.Node))
+	in.Members, in.Voters = countHeard(v.Members, append(rp.peers.contacts(), rp.o.Node))
 	in.Leased = rp.lease.Held()
 	in.Draining = rp.drain.claims.Requested(time.Now())
 	rp.mu.Lock()
@@ -140,18 +140,23 @@ func (rp *Replicas) addedLaterLocked(id api.TableID) bool {
 	return !held
 }
 
-// countHeard returns how many members are among the contacts, and how many should be. Retired members shut down
-// before they are forgotten, so they do not count.
-func countHeard(members []wire.Member, contacts []string) (heard, expected int) {
-	for _, m := range members {
-		if m.Retired {
-			continue
-		}
-		if expected++; slices.Contains(contacts, m.Node) {
-			heard++
+// countHeard counts the members and the metadata's voters, and those of each that are among the contacts.
+// Retired members shut down before they are forgotten, so they do not count.
+func countHeard(members []wire.Member, contacts []string) (all, voters ready.Contact) {
+	count := func(c *ready.Contact, node string) {
+		if c.Total++; slices.Contains(contacts, node) {
+			c.Heard++
 		}
 	}
-	return heard, expected
+	for _, m := range members {
+		if !m.Retired {
+			count(&all, m.Node)
+		}
+		if m.Voter {
+			count(&voters, m.Node)
+		}
+	}
+	return all, voters
 }
 
 // mayLead reports whether any of the nodes holds a voter of a table.

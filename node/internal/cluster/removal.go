@@ -10,7 +10,8 @@ import (
 	"tidal/node/internal/notify"
 )
 
-const rejoinHint = "delete its data directory; to add the node again, start it with an empty one and cluster.join"
+const rejoinHint = "disable its service first, then delete its data directory: founders that start empty can found a second cluster; " +
+	"to add the node again, start it with an empty directory and cluster.join"
 
 // Removed returns a channel that is closed once the cluster has retired this node and the data
 // directory is marked. The node must then stop.

@@ -23,6 +23,9 @@ func (r *RefusalError) Error() string {
 	return fmt.Sprintf("%s refuses this node: %s", r.By, r.Reason)
 }
 
+// Verdict returns the remote's reason.
+func (r *RefusalError) Verdict() *api.Error { return r.Reason }
+
 // hello returns this node's hello.
 func (t *Transport) hello(kind wire.ConnKind) wire.Hello {
 	h := t.o.Hello(kind)

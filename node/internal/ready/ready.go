@@ -29,8 +29,8 @@ type Input struct {
 	Formed      bool          // the node belongs to a cluster
 	Leased      bool          // the lease is granted and not known to have ended
 	Draining    bool          // drained by an operator; a stop shows in Phase
-	Members     int           // number of members that are not retired
-	Heard       int           // members heard recently, including this node
+	Members     Contact       // with the members that are not retired
+	Voters      Contact       // with the voters of the metadata
 	Full        string        // description of the free space if the disk is full; else ""
 	Quarantined []string      // tables whose local replicas are quarantined
 	Stalled     time.Duration // duration of a stall of the raft loop; 0 if it is not stalled
@@ -38,6 +38,11 @@ type Input struct {
 	Meta        Replica
 	Tables      []Replica // local replicas
 }
+
+// Contact counts a set of nodes, and those of them that were heard recently. A node hears itself.
+type Contact struct{ Heard, Total int }
+
+func (c Contact) minority() bool { return 2*c.Heard < c.Total }
 
 // Replica is one replica on this node.
 type Replica struct {
@@ -100,10 +105,12 @@ func serving(in Input) []api.Reason {
 	if in.Draining {
 		reasons = append(reasons, api.Reason{Code: "draining", Detail: "the node was ordered to hand over its tables"})
 	}
-	if 2*in.Heard < in.Members {
+	// Dead learners cost no quorum, and tables outlive the loss of the metadata's voters.
+	if in.Members.minority() && in.Voters.minority() {
 		reasons = append(reasons, api.Reason{
-			Code:   "isolated",
-			Detail: fmt.Sprintf("the node hears %d of %d members", in.Heard, in.Members),
+			Code: "isolated",
+			Detail: fmt.Sprintf("the node hears %d of %d members, and %d of the metadata's %d voters",
+				in.Members.Heard, in.Members.Total, in.Voters.Heard, in.Voters.Total),
 		})
 	}
 	reasons = append(reasons, quarantined(in.Quarantined)...)

@@ -57,7 +57,7 @@ func to(index uint64) ready.Latch {
 
 func serving() ready.Input {
 	return ready.Input{
-		Phase: ready.Serving, Formed: true, Leased: true, Members: 3, Heard: 3,
+		Phase: ready.Serving, Formed: true, Leased: true, Members: heard(3, 3), Voters: heard(3, 3),
 		Meta:   ready.Replica{Latch: level(), HasLeader: true},
 		Tables: []ready.Replica{{Table: "t1", Latch: level(), HasLeader: true}},
 	}
@@ -95,10 +95,12 @@ func TestReasons(t *testing.T) {
 		{"stops", func(in *ready.Input) { in.Phase = ready.Stop }, "stopping: the node is stopping"},
 		{"lease gone", func(in *ready.Input) { in.Leased = false }, "no-lease: the node's lease is not granted"},
 		{"operator's drain", func(in *ready.Input) { in.Draining = true }, "draining: the node was ordered to hand over its tables"},
-		{"hears two of three", func(in *ready.Input) { in.Heard = 2 }, ""},
-		{"hears one of three", func(in *ready.Input) { in.Heard = 1 }, "isolated: the node hears 1 of 3 members"},
-		{"hears half", func(in *ready.Input) { in.Heard, in.Members = 2, 4 }, ""},
-		{"the only one", func(in *ready.Input) { in.Heard, in.Members = 1, 1 }, ""},
+		{"hears two of three", func(in *ready.Input) { in.Members, in.Voters = heard(2, 3), heard(2, 3) }, ""},
+		{"hears one of three", func(in *ready.Input) { in.Members, in.Voters = heard(1, 3), heard(1, 3) }, "isolated: " + hearsOne},
+		{"hears the voters and no learner", func(in *ready.Input) { in.Members, in.Voters = heard(3, 7), heard(3, 3) }, ""},
+		{"hears most members and few voters", func(in *ready.Input) { in.Members, in.Voters = heard(4, 7), heard(2, 5) }, ""},
+		{"hears half", func(in *ready.Input) { in.Members, in.Voters = heard(2, 4), heard(1, 3) }, ""},
+		{"the only one", func(in *ready.Input) { in.Members, in.Voters = heard(1, 1), heard(1, 1) }, ""},
 		{"meta behind", func(in *ready.Input) { in.Meta = ready.Replica{Latch: to(9), Applied: 4} }, "meta-behind: has applied 4 of 9 entries [ lag 5]"},
 		{"meta unknown", func(in *ready.Input) { in.Meta.Latch = ready.Latch{} }, "meta-behind: no leader has announced a commit index yet"},
 		{"table behind", func(in *ready.Input) {
@@ -120,8 +122,8 @@ func TestReasons(t *testing.T) {
 		}, ""},
 		{"level once, leader back, behind now", func(in *ready.Input) { in.Tables[0].Applied = 0 }, ""},
 		{"all at once", func(in *ready.Input) {
-			*in = ready.Input{Phase: ready.Serving, Formed: true, Members: 3, Heard: 1, Tables: []ready.Replica{{Table: "t1", HasLeader: true}}}
-		}, "no-lease: the node's lease is not granted; isolated: the node hears 1 of 3 members; " +
+			*in = ready.Input{Phase: ready.Serving, Formed: true, Members: heard(1, 3), Voters: heard(1, 3), Tables: []ready.Replica{{Table: "t1", HasLeader: true}}}
+		}, "no-lease: the node's lease is not granted; isolated: " + hearsOne + "; " +
 			"meta-behind: no leader has announced a commit index yet; table-behind: no leader has announced a commit index yet [t1 lag 0]"},
 	} {
 		in := serving()
@@ -154,7 +156,7 @@ func TestCodes(t *testing.T) {
 	seen := map[string]bool{}
 	for _, phase := range []ready.Phase{ready.Prepare, ready.Start, ready.Serving, ready.Drain, ready.Stop} {
 		for _, formed := range []bool{false, true} {
-			in := ready.Input{Phase: phase, Formed: formed, Members: 3, Tables: []ready.Replica{{HasLeader: true}}}
+			in := ready.Input{Phase: phase, Formed: formed, Members: heard(0, 3), Voters: heard(0, 3), Tables: []ready.Replica{{HasLeader: true}}}
 			for _, r := range ready.Reasons(in) {
 				seen[r.Code] = true
 				if !slices.Contains(known, r.Code) {
@@ -167,3 +169,7 @@ func TestCodes(t *testing.T) {
 		t.Errorf("only %v were seen", seen)
 	}
 }
+
+const hearsOne = "the node hears 1 of 3 members, and 1 of the metadata's 3 voters"
+
+func heard(n, of int) ready.Contact { return ready.Contact{Heard: n, Total: of} }

@@ -33,6 +33,8 @@ type Cluster interface {
 	// Peer reports whether a member, this node too, leads the metadata, sends heartbeats, and
 	// has a full disk.
 	Peer(node string) (leads, heard, full bool)
+	// Running reports whether any node within reach counts a member as up.
+	Running(node string) bool
 }
 
 // Options of a Controller.
@@ -136,8 +138,8 @@ func (c *Controller) input() *balance.Input {
 		if leads {
 			in.Leader = m.Node
 		}
-		n := balance.Node{Heard: heard, Full: full}
-		if key := (outage{m.Replica, m.Last}); !v.Live(m.Node) {
+		n := balance.Node{Heard: heard, Full: full, Running: c.o.Cluster.Running(m.Node)}
+		if key := (outage{m.Replica, m.Last}); !v.Live(m.Node) && !n.Running {
 			downSince[key] = cmp.Or(c.mu.downSince[key], now)
 			n.Down = now.Sub(downSince[key])
 		}

@@ -24,6 +24,7 @@ type bed struct {
 	mu      sync.Mutex
 	state   *meta.State
 	leader  string
+	running string   // node that its peers hear
 	events  []string // of node b
 	overrun func()   // runs once, before the next proposal
 }
@@ -94,6 +95,12 @@ func (b *bed) after(d time.Duration, want ...string) {
 		b.t.Errorf("events %q, want %q", b.events, want)
 	}
 	b.events = nil
+}
+
+func (b *bed) Running(node string) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return node == b.running
 }
 
 func (b *bed) View() *meta.View {
@@ -208,4 +215,25 @@ func TestPauseAfterManualMove(t *testing.T) {
 		b.after(9 * time.Minute)
 		b.after(2*time.Minute, "table t: replicas moving from a to c: uneven load")
 	})
+}
+
+func TestNodeThatRunsWithoutALeaseIsNotRepaired(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBed(t)
+		b.locked(func() { b.running = "a" })
+		b.expire("a")
+		b.after(time.Hour)
+		if got, err := b.nodes["c"].Balance(t.Context()); err != nil || got.Paused != "node a runs without a lease" {
+			t.Errorf("%+v, %v", got, err)
+		}
+		b.locked(func() { b.running = "" })
+		b.after(9 * time.Minute)
+		b.after(63*time.Second, "table t: replicas moving from a to d: a node is dead or full")
+	})
+}
+
+func (b *bed) locked(f func()) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	f()
 }
