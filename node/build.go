@@ -101,8 +101,9 @@ func (n *node) buildServices() {
 	n.cluster.Handle(wire.MethodPositions, n.overview.AnswerPositions)
 	n.scale = scale.New(scale.Options{
 		Node: c.Node.ID, Cluster: n.cluster.Metadata, Ask: n.cluster.Peers.Ask, Disk: replicaDisk{n.space, n.db, n.receiver},
-		Events: n.events.emit, Log: n.log, Sound: n.cluster.Peers.Intact, SettleAfter: f.SettleAfter,
+		Events: n.events.emit, Log: n.log, Sound: n.cluster.Peers.Intact, Waits: n.cluster.Placement.Waits, SettleAfter: f.SettleAfter,
 	})
+	n.cluster.Handle(wire.MethodWaits, n.scale.AnswerWaits)
 	n.certs = &certs{
 		Admin: n.admin, node: c.Node.ID, cluster: c.Cluster.Name, keys: n.keys, server: n.server, net: n.net, log: n.log, cutOnChange: f.CertsCut,
 	}
@@ -117,7 +118,7 @@ func (n *node) buildFront() {
 		Node: self.Node, Directory: routes{n.cluster.Metadata, n.cluster.Peers}, Local: n.tables, Remote: remote{n.cluster.Peers},
 		NoPatience: n.o.Faults.NoPatience, Observe: n.observeRow, Brake: n.cluster.Peers.LoopStarves,
 	})
-	data := rows{gate: n.cluster.Gate, router: n.router, pace: n.pace}
+	data := rows{gate: n.cluster.Gate, peers: n.cluster.Peers, router: n.router, pace: n.pace}
 	orders := &nodes{self: self, phase: &n.phase, cluster: n.cluster, admin: n.admin, net: n.net, certs: n.certs, restart: n.orderRestart}
 	export := &exporter{node: self.Node, cluster: n.cluster, tables: n.tables, host: n.host, db: n.db}
 	status := &state{

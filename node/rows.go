@@ -13,6 +13,7 @@ import (
 // rows serves row requests through the router.
 type rows struct {
 	gate   *cluster.Gate
+	peers  *cluster.Peers
 	router *router.Router
 	pace   *pace.Limiter
 }
@@ -23,7 +24,11 @@ func (r rows) Do(ctx context.Context, req *api.Request) (*api.Response, error) {
 		return nil, err
 	}
 	defer r.observeLatency(time.Now())
-	return r.router.Do(ctx, req)
+	resp, err := r.router.Do(ctx, req)
+	if err != nil {
+		return nil, r.peers.Explain(req.Table, err)
+	}
+	return resp, nil
 }
 
 // observeLatency reports a row request to the pacer of snapshots.

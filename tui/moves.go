@@ -3,6 +3,7 @@ package tui
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"tidal/node/api"
@@ -69,6 +70,9 @@ func (p *Picture) moves() []api.Finding {
 			size = fmt.Sprintf("%.0f%% of %s at %s/s", 100**m.Progress, size, bytesText(float64(m.Rate)))
 		}
 		add("", "table %s moves %s, %s: %s", m.Table, m.Route(), size, m.Reason.Text())
+		if m.Waiting != "" && !slices.Contains(b.Blocked, m.Waiting) {
+			add("", "%s", m.Waiting)
+		}
 	}
 	for _, n := range b.Nodes {
 		if b.Enabled && b.Moving > 0 && n.PlannedReplicas > n.Replicas {

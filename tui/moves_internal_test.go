@@ -18,11 +18,12 @@ func TestMovesAreShown(t *testing.T) {
 		},
 		Moves: []api.Transfer{
 			{Table: "orders", From: []string{"a"}, To: []string{"d"}, Reason: api.MoveRemoval, Bytes: 6.1e9, Progress: new(0.37), Rate: 41e6},
+			{Table: "jobs", To: []string{"d"}, Reason: api.MoveRepair, Waiting: "table jobs waits for its turn"},
 		},
 	}
 	m := screenOf(t, f, "none", true, 140, 60)
 	m.press("!")
 	m.matches(t, "node a drains: it is leaving the cluster", "node c drains: it is removed", "node a has 12 replicas left, 3.1GB",
 		"table orders moves from a to d, 37% of 6.1GB at 41.0MB/s: a node is leaving", "node d fills: 2 of 6 replicas, 1.0GB of 3.0GB",
-		"blocked: table carts waits[^\x1b]")
+		"blocked: table carts waits[^\x1b]", "table jobs waits for its turn")
 }

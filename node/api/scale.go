@@ -152,6 +152,8 @@ type Transfer struct {
 	// Progress is the part of the snapshot that has arrived, from 0 to 1; absent while none is sent.
 	Progress *float64 `json:"progress,omitempty"`
 	Rate     int64    `json:"bytes_per_second,omitempty"`
+	// Waiting names what a move without progress waits for; absent while it progresses.
+	Waiting string `json:"waiting,omitempty"`
 }
 
 // Route returns the nodes of a transfer in words, as "from a to d".
@@ -167,9 +169,9 @@ func route(from, to string) string {
 	return "from " + from + " to " + to
 }
 
-// Rescaling reports whether a node is leaving or a replica may be moving, also outside the window.
+// Rescaling reports whether a node is leaving, a repair may be due, or a replica may be moving, also outside the window.
 func (s *Status) Rescaling() bool {
 	return s.Window != nil && s.Window.Total > len(s.Tables) && s.Window.States[TableMoving]+s.Window.States[TableDegraded] > 0 ||
-		slices.ContainsFunc(s.Members, func(m Member) bool { return m.Leaving }) ||
+		slices.ContainsFunc(s.Members, func(m Member) bool { return m.Leaving || s.MetaLeader != "" && (!m.Live || m.DiskFull) }) ||
 		slices.ContainsFunc(s.Tables, func(t Table) bool { return t.Moving != "" })
 }

@@ -158,8 +158,12 @@ func (a *app) printTransfers(heading string, moves []api.Transfer, total int) er
 	}
 	rows := make([][]string, 0, len(moves)+1)
 	for _, m := range moves {
+		reason := m.Reason.Text()
+		if m.Waiting != "" {
+			reason += "; " + strings.TrimPrefix(m.Waiting, "table "+m.Table+" ")
+		}
 		rows = append(rows, []string{
-			m.Table, shell.OrDash(strings.Join(m.From, ",")), shell.OrDash(strings.Join(m.To, ",")), cmp.Or(copyText(&m), shell.ByteSize(m.Bytes)), m.Reason.Text(),
+			m.Table, shell.OrDash(strings.Join(m.From, ",")), shell.OrDash(strings.Join(m.To, ",")), cmp.Or(copyText(&m), shell.ByteSize(m.Bytes)), reason,
 		})
 	}
 	if total > len(moves) {

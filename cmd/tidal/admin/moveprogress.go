@@ -1,9 +1,11 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -62,10 +64,25 @@ func moveDetails(b *api.Balance) []string {
 			break
 		}
 	}
-	if len(b.Blocked) > 0 {
-		out = append(out, "blocked: "+b.Blocked[0])
+	if why := mainObstacle(b); why != "" {
+		out = append(out, why)
 	}
 	return out
+}
+
+// mainObstacle returns the first cause that holds a listed move up, or else that of any other change.
+func mainObstacle(b *api.Balance) string {
+	waiting := ""
+	for _, m := range b.Moves {
+		if slices.Contains(b.Blocked, m.Waiting) {
+			return "blocked: " + m.Waiting
+		}
+		waiting = cmp.Or(waiting, m.Waiting)
+	}
+	if len(b.Blocked) > 0 {
+		return "blocked: " + b.Blocked[0]
+	}
+	return waiting
 }
 
 // copyText returns the progress of a move's snapshot, or "" if none is sent.

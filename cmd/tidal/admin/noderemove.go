@@ -14,17 +14,21 @@ import (
 	"tidal/node/client"
 )
 
+// disableFirst covers the case that no message can reach: the cluster never calls a removed node.
+const disableFirst = "disable the service of a removed node before you delete its data directory: founders that start empty form a second cluster of the same name"
+
 func (a *app) nodeRemoveCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "remove",
 		Usage:     "move all replicas off nodes and take the nodes out of the cluster",
-		UsageText: "tidal node remove NODE... [--dead | --cancel] [--no-wait] [--timeout 1h]",
+		UsageText: "tidal node remove NODE... [--dead | --cancel] [--yes] [--no-wait] [--timeout 1h]",
 		Description: "A removal that cannot finish is refused before anything moves. Each replica is copied before the old one is dropped.\n" +
 			"At the end the node marks its data directory as removed and exits with code 0. The removal continues if this command\n" +
 			"is interrupted; run it again to follow the progress.",
 		Flags: append(shell.ConnectFlags(), copyTimeoutFlag(),
 			&cli.BoolFlag{Name: "dead", Usage: "the nodes are down and will not return"},
 			&cli.BoolFlag{Name: "cancel", Usage: "keep nodes whose removal has not finished"},
+			&cli.BoolFlag{Name: "yes", Usage: "skip the confirmation, which is asked for only on a terminal"},
 			&cli.BoolFlag{Name: "no-wait", Usage: "return once the removal has started"}),
 		Action: a.nodeRemove,
 	}
@@ -49,6 +53,12 @@ func (a *app) nodeRemove(c *cli.Context) error {
 		return fmt.Errorf("ask for the members: %w", err)
 	}
 	nodes := strings.Join(r.Nodes, ", ")
+	if !r.Cancel && shell.IsTerminal(a.Stdin) { // scripts for release 0.2.0 pass no --yes
+		what := fmt.Sprintf("Cluster %s gives up %s and the data there permanently.", s.Cluster, nodes)
+		if err = a.Confirm(c, what, strings.Join(r.Nodes, " ")); err != nil {
+			return err
+		}
+	}
 	switch err = cl.RemoveNodes(c.Context, r); {
 	case err != nil && r.Cancel:
 		return fmt.Errorf("cancel the removal of %s: %w", nodes, err)
@@ -59,6 +69,7 @@ func (a *app) nodeRemove(c *cli.Context) error {
 		return nil
 	case c.Bool("no-wait"):
 		a.Notef("removing %s: `tidal cluster balance` shows the progress", nodes)
+		a.Notef("%s", disableFirst)
 		return nil
 	}
 	return a.awaitRemoval(c, s.Members, r.Nodes, shell.Timeout(c))
@@ -84,6 +95,7 @@ func (a *app) awaitRemoval(c *cli.Context, members []api.Member, nodes []string,
 		return err
 	}
 	a.Notef("removed from the cluster: %s", strings.Join(nodes, ", "))
+	a.Notef("%s", disableFirst)
 	return nil
 }
 

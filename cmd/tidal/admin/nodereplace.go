@@ -1,8 +1,11 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"strconv"
+	"strings"
 
 	"github.com/urfave/cli/v2"
 
@@ -46,7 +49,22 @@ func (a *app) nodeReplace(c *cli.Context) error {
 	}
 	a.adviseOnReplacedDisk(c.Context, cl, node)
 	a.Notef("node %s may rejoin with an empty disk: start it; `tidal status` shows when it is live", node)
+	a.adviseOnJoin(c.Context, cl, node)
 	return nil
+}
+
+// adviseOnJoin prints the setting that keeps a founder from forming a second cluster where the members cannot call it.
+func (a *app) adviseOnJoin(ctx context.Context, cl *client.Client, id string) {
+	var urls []string
+	if s, err := cl.Status(ctx); err == nil { // the advice holds without the addresses
+		for _, m := range s.Members {
+			if m.Live && !m.Leaving && m.Node != id {
+				urls = append(urls, strconv.Quote(m.Address))
+			}
+		}
+	}
+	a.Notef("if the members cannot reach node %s at its old address when it starts, first set cluster.join = [%s] in its configuration: "+
+		"otherwise it may found a second cluster", id, cmp.Or(strings.Join(urls, ", "), "URL, ..."))
 }
 
 // adviseOnReplacedDisk prints whether the old data of a replaced node may be deleted.

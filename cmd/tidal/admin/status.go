@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"math"
+	"slices"
 	"strconv"
 	"time"
 
@@ -24,7 +25,7 @@ func StatusCommand(sh shell.App) *cli.Command {
 		Name:  "status",
 		Usage: "show a cluster's nodes, tables and problems",
 		Description: "If the cluster is degraded, the exit code is 10 and the reasons are listed. Warnings about certificates\n" +
-			"go to stderr.",
+			"and about tables with one replica go to stderr.",
 		Flags:  append(shell.ConnectFlags(), shell.OutputFlag()),
 		Action: a.status,
 	}
@@ -76,7 +77,21 @@ func (a *app) status(c *cli.Context) error {
 	for _, w := range certs.Warnings(nodes, time.Now()) {
 		a.Notef("warning: %s", w)
 	}
+	if names := withOneReplica(r.Tables); len(names) > 0 {
+		a.Notef("warning: the loss of one disk loses the tables that have one replica: %s", shell.FirstFew(names))
+	}
 	return shell.WithCode(shell.ExitDegraded, degraded(found))
+}
+
+// withOneReplica returns the names of the tables that have one complete copy, as all have after a recovery.
+func withOneReplica(tables []api.Table) []string {
+	var names []string
+	for _, t := range tables {
+		if len(slices.DeleteFunc(slices.Clone(t.Replicas), func(r api.Replica) bool { return !r.Voter })) == 1 {
+			names = append(names, t.Name)
+		}
+	}
+	return names
 }
 
 func (a *app) printStatus(r *statusReport) error {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -80,7 +81,7 @@ func (a *app) awaitMove(ctx context.Context, cl *client.Client, table api.Table,
 	t := time.NewTicker(moveInterval)
 	defer t.Stop()
 	for !moved(table, m) {
-		if now := progressOf(table, m.to); now != printed {
+		if now := progressOf(table, m.to) + waitOf(ctx, cl, name); now != printed {
 			a.Notef("table %s: %s", name, now)
 			printed = now
 		}
@@ -113,6 +114,21 @@ func moved(t api.Table, m replicaMove) bool {
 		there = there || r.Node == m.to && r.Voter && !r.Leaving
 	}
 	return there
+}
+
+// waitOf returns the cause, after a semicolon, if a table's move makes no progress, and otherwise "".
+func waitOf(ctx context.Context, cl *client.Client, table string) string {
+	b, err := cl.Balance(ctx)
+	switch {
+	case api.CodeOf(err) == api.CodeNotReady:
+		return "; " + api.AsError(err).Message
+	case err != nil: // release 0.1.0 has no balance, and the next poll of the table reports other errors
+		return ""
+	}
+	if i := slices.IndexFunc(b.Moves, func(m api.Transfer) bool { return m.Table == table && m.Waiting != "" }); i >= 0 {
+		return "; " + b.Moves[i].Waiting
+	}
+	return ""
 }
 
 // progressOf describes the progress of the new replica.

@@ -23,7 +23,11 @@ type Input struct {
 	Unsettled time.Duration
 	// Manual is the time left of the pause after an operator has moved a replica.
 	Manual time.Duration
-	Defect Defect
+	// Stalls has the moves without progress, and a stalled change of voters under api.MetaGroup.
+	Stalls map[api.TableID]Stall
+	// Unchanged is the time since a member or a move last changed in the metadata.
+	Unchanged time.Duration
+	Defect    Defect
 }
 
 // Node holds the facts about a member that the metadata lacks.

@@ -2,6 +2,7 @@ package balance_test
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -166,5 +167,17 @@ func TestResize(t *testing.T) {
 	c.down("a", 0)
 	if _, err := balance.Resize(&c.Input, 2, 1); api.CodeOf(err) != api.CodeConflict {
 		t.Errorf("without a quorum: %v", err)
+	}
+}
+
+func TestStalledMoveDoesNotOccupyItsReceiver(t *testing.T) {
+	c := grown(t, 4, gigabyte, "d")
+	c.decide()
+	moving := c.View.Tables[slices.IndexFunc(c.View.Tables, (*wire.Table).Moving)].ID
+	if c.Stalls = map[api.TableID]balance.Stall{moving: {For: "its turn", Queued: true}}; c.decide() {
+		t.Error("a second large table moves behind a queued one")
+	}
+	if c.Stalls[moving] = (balance.Stall{For: "a quorum"}); !c.decide() {
+		t.Error("a stalled move holds up the next")
 	}
 }

@@ -116,17 +116,6 @@ func (l *layout) add(t *table, byName map[string]*node) {
 	}
 }
 
-// stalled returns why a table's move makes no progress, or "".
-func (l *layout) stalled(t *table) string {
-	v := l.in.View
-	for _, r := range t.Replicas {
-		if !r.Voter && !r.Leaving && !v.Live(r.Node) {
-			return fmt.Sprintf("table %s waits for node %s, which is down", t.Name, r.Node)
-		}
-	}
-	return v.NoQuorum(t.Table)
-}
-
 func (n *node) carry(t *table, replicas float64) {
 	n.count += replicas
 	n.size += replicas * t.size
@@ -244,7 +233,7 @@ func (l *layout) shortage(t *table, holders []*node, count int) string {
 		case n.Leaving:
 			state = "is leaving"
 		case !n.live:
-			state = "is down"
+			state = l.in.absence(n.Node)
 		case l.in.Nodes[n.Node].Silent:
 			state = "does not answer"
 		case !n.usable && !n.full:

@@ -1,6 +1,7 @@
 package balance
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -26,12 +27,18 @@ func Report(in *Input) api.Balance {
 	if blocked != "" {
 		out.Blocked = append(out.Blocked, blocked)
 	}
+	if why := in.waiting(api.MetaGroup, "the metadata"); why != "" {
+		out.Blocked = append(out.Blocked, why)
+	}
 	out.Nodes = l.loads(voters)
 	for _, t := range l.tables {
 		if t.Moving() {
 			from, to := t.Route()
-			out.Moves = append(out.Moves, api.Transfer{Table: t.Name, From: from, To: to, Reason: t.Reason.Public(), Bytes: t.bytes})
-			if why := l.stalled(t); why != "" {
+			why := l.stalled(t)
+			out.Moves = append(out.Moves, api.Transfer{
+				Table: t.Name, From: from, To: to, Reason: t.Reason.Public(), Bytes: t.bytes, Waiting: cmp.Or(why, in.waiting(t.ID, "table "+t.Name)),
+			})
+			if why != "" {
 				out.Blocked = append(out.Blocked, why)
 			}
 		}
@@ -42,6 +49,9 @@ func Report(in *Input) api.Balance {
 	out.Moving, out.Planned = len(out.Moves), len(out.Plan)
 	out.Moves, out.Plan = out.Moves[:min(out.Moving, api.MaxListedMoves)], out.Plan[:min(out.Planned, api.MaxListedMoves)]
 	out.Blocked = append(out.Blocked, l.blocked...)
+	if out.Moving == 0 && len(out.Blocked) == 0 && in.Unchanged >= StalledAfter {
+		out.Blocked = in.notStarted(out.Plan)
+	}
 	if more := len(out.Blocked) - blockedMost; more > 0 {
 		out.Blocked = append(out.Blocked[:blockedMost], fmt.Sprintf("%d more tables", more))
 	}

@@ -51,6 +51,9 @@ func (ps *Peers) detour(node string) string {
 	return ps.detector.Via(node)
 }
 
+// running reports whether this node, or a peer that it hears, counts another member as up.
+func (ps *Peers) running(node string) bool { return ps.up(node) || ps.detour(node) != "" }
+
 // up reports whether a peer is connected, heard and not stalled.
 func (ps *Peers) up(node string) bool {
 	l := ps.detector.Session(node)

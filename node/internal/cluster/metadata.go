@@ -145,7 +145,7 @@ func (md *Metadata) Peer(node string) (leads, heard, full bool) {
 // Running reports whether this node, or a peer that it hears, counts a member as up. A member can run
 // without a lease, as when only its link to the metadata leader is broken.
 func (md *Metadata) Running(node string) bool {
-	return md.peers.up(node) || md.peers.Detour(node) != ""
+	return md.peers.running(node)
 }
 
 // Elsewhere returns a live peer to resolve table names while this node's raft loop is stalled. It

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"maps"
 	"sync"
 
@@ -16,23 +17,26 @@ func (md *Metadata) chooseNodes(cmd *wire.MetaCommand) ([]string, error) {
 	v := md.View()
 	held := md.loads.get(v)
 	var nodes []place.Candidate
-	for _, l := range v.Leases {
-		if m, _ := v.Member(l.Incarnation.Node); !l.Draining && !m.Leaving {
-			n := l.Incarnation.Node
-			nodes = append(nodes, place.Candidate{Node: n, Zone: l.Zone, Load: held[n]})
+	for _, m := range v.Members {
+		if !m.Leaving {
+			nodes = append(nodes, place.Candidate{Node: m.Node, Zone: m.Zone, Load: held[m.Node], State: md.fitness(v, m.Node)})
 		}
 	}
-	n := cmd.Wanted
-	if n == 0 {
-		// The default counts members, not live nodes: a table created during a restart must still get its third replica.
-		n = min(api.DefaultReplicas, len(v.Staying()))
-		for _, m := range v.Members {
-			if _, live := v.Lease(m.Node); !live && !m.Leaving && len(nodes) < n {
-				nodes = append(nodes, place.Candidate{Node: m.Node, Zone: m.Zone, Load: held[m.Node]})
-			}
-		}
+	// Nodes that are draining or down count: a table created during a roll must still get its third replica.
+	return place.Choose(nodes, cmp.Or(cmd.Wanted, min(api.DefaultReplicas, len(nodes))), cmd.Name)
+}
+
+func (md *Metadata) fitness(v *meta.View, node string) place.State {
+	l, live := v.Lease(node)
+	switch {
+	case !live && node != md.o.Node && !md.peers.up(node):
+		return place.Down
+	case md.peers.DiskFull(node):
+		return place.DiskFull
+	case !live || l.Draining: // a node that is up without a lease is starting or stopping
+		return place.Draining
 	}
-	return place.Choose(nodes, n, cmd.Name)
+	return place.Serving
 }
 
 // loads counts the replicas of each node, incrementally from view to view.

@@ -29,6 +29,7 @@ type Placement struct {
 	peers    *Peers
 
 	cache placeCache
+	waits moveWaits
 	pins  pins // tables that operators have pinned
 
 	mu struct {

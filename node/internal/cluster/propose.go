@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/internal/apierr"
 	"tidal/node/internal/notify"
 	"tidal/node/internal/wire"
 )
@@ -47,11 +46,7 @@ func (md *Metadata) propose(ctx context.Context, cmd *wire.MetaCommand) (wire.Me
 			return a, err
 		}
 		if notify.Sleep(ctx, 100*time.Millisecond, change) {
-			return a, &api.Error{
-				Code:    api.CodeNotReady,
-				Message: "the meta group did not answer in time, and the change may still take effect: " + apierr.Message(err),
-				Hint:    "see whether a quorum of the nodes is up: tidal status",
-			}
+			return a, md.unanswered("the meta group did not answer in time, and the change may still take effect", err)
 		}
 	}
 }

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/internal/apierr"
 	"tidal/node/internal/notify"
 	"tidal/node/internal/wire"
 )
@@ -32,10 +31,7 @@ func (md *Metadata) Read(ctx context.Context, epoch uint64) (wire.MetaRead, erro
 			break
 		}
 		if notify.Sleep(ctx, 100*time.Millisecond, change) {
-			return read, &api.Error{
-				Code: api.CodeNotReady, Message: "the meta group has no leader that a quorum confirms: " + apierr.Message(err),
-				Hint: "see whether a quorum of the nodes is up: tidal status",
-			}
+			return read, md.unanswered("the meta group has no leader that a quorum confirms", err)
 		}
 	}
 	for md.gauge.Applied.Load() < read.Index {

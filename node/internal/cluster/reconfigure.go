@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -39,6 +40,14 @@ func (pl *Placement) reconfigure(ctx context.Context) error {
 				change, delay = nil, reconfigurePoll
 			}
 		}
+		pl.waits.keep(func(id api.TableID) bool {
+			if id == api.MetaGroup {
+				return pl.metadata.leads() && metaDone.view != seen
+			}
+			t, exists := seen.Table(id)
+			l, _ := pl.o.Tables.Local(id)
+			return exists && t.Moving() && l.State.Owns
+		})
 		switch pl.reconfigureTables(ctx, moving) {
 		case soon:
 			change, delay = nil, reconfigurePoll
@@ -135,9 +144,11 @@ func (pl *Placement) reconfigureTable(ctx context.Context, t *wire.Table) {
 	if err != nil || !p.Owns {
 		return
 	}
-	g := groupOf(&p)
+	holders := pl.holders(t.ID)
+	g := groupOf(&p, holders)
 	g.WantTable(t)
 	step := place.Next(g)
+	pl.noteWait(t.ID, &p, &g, &step)
 	if step.IsZero() || pl.metadata.Fresh(ctx) != nil {
 		return
 	}
@@ -155,7 +166,7 @@ func (pl *Placement) reconfigureTable(ctx context.Context, t *wire.Table) {
 		return
 	}
 	if step.HandOver {
-		for _, to := range pl.holders(t.ID) {
+		for _, to := range holders {
 			pl.handOver(ctx, t.ID, to)
 			if l, _ := pl.o.Tables.Local(t.ID); !l.State.Leads {
 				return
@@ -174,9 +185,10 @@ func (pl *Placement) reconfigureMeta(ctx context.Context, v *meta.View) bool {
 	if err != nil || !p.Owns {
 		return false
 	}
-	g := groupOf(&p)
+	g := groupOf(&p, pl.metadata.successors())
 	g.WantMembers(v.Members)
 	step := place.Next(g)
+	pl.noteWait(api.MetaGroup, &p, &g, &step)
 	switch {
 	case v != pl.View(): // v may be from before this node led
 	case step.Report:
@@ -194,14 +206,18 @@ func (pl *Placement) reconfigureMeta(ctx context.Context, v *meta.View) bool {
 	return false
 }
 
-// groupOf converts raft progress to a place.Group without a target.
-func groupOf(p *rafthost.Progress) place.Group {
+// groupOf converts raft progress to a place.Group without a target. successors are the nodes that a
+// hand-over would try.
+func groupOf(p *rafthost.Progress, successors []string) place.Group {
 	g := place.Group{
 		Leader: p.Replica, Voters: p.Conf.Voters, Learners: p.Conf.Learners, Joint: p.Conf.Joint, Applied: p.Applied, Settled: p.Conf.Settled,
 	}
 	for _, x := range p.Peers {
 		if x.Active && x.Match > 0 && x.Match+maxLevelLag >= p.Last {
 			g.Level = append(g.Level, x.Replica)
+		}
+		if !slices.Contains(successors, x.Node) {
+			g.Unfit = append(g.Unfit, x.Replica)
 		}
 	}
 	return g

@@ -1,6 +1,7 @@
 package cluster_test
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -39,9 +40,9 @@ func (b *harness) plan(at string, kind wire.MetaKind, nodes ...string) {
 // setVoters makes exactly these nodes the voters of the metadata.
 func (b *harness) setVoters(voters ...string) {
 	b.Helper()
-	b.plan(voters[0], wire.MetaSetVoters, voters...)
+	b.plan(voters[0], wire.MetaSetVoters, slices.Sorted(slices.Values(voters))...)
 	b.within(30*time.Second, "the voters are "+strings.Join(voters, ", "), func() bool {
-		return strings.Join(b.at(voters[0]).cluster.View().MetaVoters(), "") == strings.Join(voters, "")
+		return slices.Equal(b.at(voters[0]).cluster.View().MetaVoters(), slices.Sorted(slices.Values(voters)))
 	})
 }
 

@@ -49,6 +49,17 @@ func (s *State) Apply(index uint64, cmd []byte) (Result, error) {
 	return r, nil
 }
 
+// Try returns the view that a command would lead to, or the command's refusal. The view is v itself if
+// the command changes nothing.
+func (v *View) Try(c *wire.MetaCommand) (*View, error) {
+	d := &draft{View: *v}
+	answer := d.execute(c)
+	if len(d.changes) == 0 {
+		return v, answer.Err()
+	}
+	return &d.View, answer.Err()
+}
+
 func (d *draft) execute(c *wire.MetaCommand) wire.MetaAnswer {
 	switch c.Kind {
 	case wire.MetaGrantLease:

@@ -11,16 +11,37 @@ import (
 
 // Candidate is a node that may hold replicas of a new table.
 type Candidate struct {
-	Node string
-	Zone string // "" is a zone like any other
-	Load int    // replicas it holds
+	Node  string
+	Zone  string // "" is a zone like any other
+	Load  int    // replicas it holds
+	State State
 }
 
-// Choose returns n nodes for a new table's replicas. It prefers zone diversity, then low load, then the hash order for
-// seed. It fails with api.CodeNotEnoughNodes.
+// State is the fitness of a node for a new replica, the best first.
+type State uint8
+
+// The states.
+const (
+	Serving State = iota
+	Draining
+	DiskFull
+	Down
+)
+
+// Choose returns n nodes for a new table's replicas. It prefers the better state, then zone diversity, then low load,
+// then the hash order for seed. It fails with api.CodeNotEnoughNodes if there are too few nodes, or if the table would have no
+// quorum of nodes that are up.
 func Choose(nodes []Candidate, n int, seed string) ([]string, error) {
 	if n > len(nodes) {
 		return nil, notEnough(nodes, n)
+	}
+	if down := names(nodes, func(c Candidate) bool { return c.State == Down }); len(down) > 0 && len(nodes)-len(down) <= n/2 {
+		return nil, &api.Error{
+			Code: api.CodeNotEnoughNodes,
+			Message: fmt.Sprintf("no quorum: a table of %d replicas needs %d nodes that are up, and the cluster has %d (down: %s)",
+				n, n/2+1, len(nodes)-len(down), strings.Join(down, ", ")),
+			Hint: "start those nodes, or ask for fewer replicas",
+		}
 	}
 	left := slices.Clone(nodes)
 	inZone := map[string]int{}
@@ -41,6 +62,7 @@ func Choose(nodes []Candidate, n int, seed string) ([]string, error) {
 
 func better(a, b Candidate, inZone map[string]int, seed string) bool {
 	return cmp.Or(
+		cmp.Compare(a.State, b.State),
 		cmp.Compare(inZone[a.Zone], inZone[b.Zone]),
 		cmp.Compare(a.Load, b.Load),
 		cmp.Compare(score(hash(seed), hash(b.Node)), score(hash(seed), hash(a.Node))),
@@ -49,20 +71,27 @@ func better(a, b Candidate, inZone map[string]int, seed string) bool {
 }
 
 func notEnough(nodes []Candidate, n int) error {
-	names := make([]string, len(nodes))
-	for i, c := range nodes {
-		names[i] = c.Node
-	}
-	slices.Sort(names)
-	have := "there are none"
-	if len(names) > 0 {
-		have = fmt.Sprintf("there are %d (%s)", len(names), strings.Join(names, ", "))
+	have := "none"
+	if len(nodes) > 0 {
+		have = fmt.Sprintf("%d (%s)", len(nodes), strings.Join(names(nodes, func(Candidate) bool { return true }), ", "))
 	}
 	return &api.Error{
 		Code:    api.CodeNotEnoughNodes,
-		Message: fmt.Sprintf("%d replicas need %d nodes that are live and not draining, and %s", n, n, have),
-		Hint:    fmt.Sprintf("add %d nodes, or ask for fewer replicas", n-len(names)),
+		Message: fmt.Sprintf("%d replicas need %d nodes that are not leaving, and the cluster has %s", n, n, have),
+		Hint:    "add nodes, or ask for fewer replicas",
 	}
+}
+
+// names returns the sorted ids of the matching nodes.
+func names(nodes []Candidate, match func(Candidate) bool) []string {
+	var out []string
+	for _, c := range nodes {
+		if match(c) {
+			out = append(out, c.Node)
+		}
+	}
+	slices.Sort(out)
+	return out
 }
 
 // Input is the data from which ownership is computed.

@@ -21,10 +21,10 @@ func TestChoose(t *testing.T) {
 		want  []string // sorted
 	}{
 		{"all there is", []c{{Node: "a"}, {Node: "b"}}, 2, []string{"a", "b"}},
-		{"a node in each zone", []c{{"a", "1", 0}, {"b", "1", 0}, {"c", "2", 9}, {"d", "3", 9}}, 3, []string{"?", "c", "d"}},
-		{"the least loaded of a zone", []c{{"a", "1", 5}, {"b", "1", 4}, {"c", "2", 9}, {"d", "2", 9}, {"e", "2", 8}}, 2, []string{"b", "e"}},
-		{"two zones take turns", []c{{"a", "1", 0}, {"b", "1", 1}, {"c", "1", 2}, {"d", "2", 50}, {"e", "2", 60}}, 4, []string{"a", "b", "d", "e"}},
-		{"no zones", []c{{"a", "", 3}, {"b", "", 1}, {"c", "", 2}}, 2, []string{"b", "c"}},
+		{"a node in each zone", []c{{"a", "1", 0, place.Serving}, {"b", "1", 0, place.Serving}, {"c", "2", 9, place.Serving}, {"d", "3", 9, place.Serving}}, 3, []string{"?", "c", "d"}},
+		{"the least loaded of a zone", []c{{"a", "1", 5, place.Serving}, {"b", "1", 4, place.Serving}, {"c", "2", 9, place.Serving}, {"d", "2", 9, place.Serving}, {"e", "2", 8, place.Serving}}, 2, []string{"b", "e"}},
+		{"two zones take turns", []c{{"a", "1", 0, place.Serving}, {"b", "1", 1, place.Serving}, {"c", "1", 2, place.Serving}, {"d", "2", 50, place.Serving}, {"e", "2", 60, place.Serving}}, 4, []string{"a", "b", "d", "e"}},
+		{"no zones", []c{{"a", "", 3, place.Serving}, {"b", "", 1, place.Serving}, {"c", "", 2, place.Serving}}, 2, []string{"b", "c"}},
 		{"none asked", nil, 0, []string{}},
 	} {
 		before := slices.Clone(test.nodes)
@@ -64,11 +64,11 @@ func TestChooseSpreads(t *testing.T) {
 
 func TestChooseRefuses(t *testing.T) {
 	_, err := place.Choose([]place.Candidate{{Node: "b"}, {Node: "a"}}, 3, "t")
-	want := "3 replicas need 3 nodes that are live and not draining, and there are 2 (a, b) (not-enough-nodes): add 1 nodes, or ask for fewer replicas"
+	want := "3 replicas need 3 nodes that are not leaving, and the cluster has 2 (a, b) (not-enough-nodes): add nodes, or ask for fewer replicas"
 	if api.CodeOf(err) != api.CodeNotEnoughNodes || err.Error() != want {
 		t.Errorf("got %v", err)
 	}
-	if _, err := place.Choose(nil, 1, "t"); err == nil || !strings.Contains(err.Error(), "there are none") {
+	if _, err := place.Choose(nil, 1, "t"); err == nil || !strings.Contains(err.Error(), "the cluster has none") {
 		t.Errorf("got %v", err)
 	}
 }
@@ -299,5 +299,21 @@ func BenchmarkOwners(b *testing.B) {
 	}
 	for b.Loop() {
 		place.Owners(in)
+	}
+}
+
+func TestChooseTakesUnfitNodesLast(t *testing.T) {
+	nodes := []place.Candidate{
+		{Node: "a", State: place.Down}, {Node: "b", State: place.DiskFull}, {Node: "c", State: place.Draining}, {Node: "d", Load: 100},
+	}
+	if got, err := place.Choose(nodes, 4, "t"); err != nil || strings.Join(got, "") != "dcba" {
+		t.Errorf("got %v, %v", got, err)
+	}
+}
+
+func TestChooseRefusesATableWithoutAQuorum(t *testing.T) {
+	nodes := []place.Candidate{{Node: "a"}, {Node: "b", State: place.Down}, {Node: "c", State: place.Down}}
+	if _, err := place.Choose(nodes, 3, "t"); api.CodeOf(err) != api.CodeNotEnoughNodes || !strings.Contains(err.Error(), "(down: b, c)") {
+		t.Errorf("got %v", err)
 	}
 }

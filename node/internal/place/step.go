@@ -18,6 +18,7 @@ type Group struct {
 	Applied  uint64   // index of the last applied entry
 	Settled  bool     // a majority of the voters knows the configuration for certain
 	Level    []uint64 // replicas that respond and are nearly caught up
+	Unfit    []uint64 // replicas that may not take over, as on a node that is draining or down
 
 	Record       []Replica
 	RecordedAt   uint64 // Applied of the last report that changed the record
@@ -43,8 +44,8 @@ func (s *Step) IsZero() bool {
 // Next returns the next step towards a group's desired configuration. The result of each step is reported to the
 // metadata before the next, and only once it has settled, because nodes delete replicas based on that report. New
 // replicas join as learners. Once all have caught up, one change promotes them and removes the leaving voters, so the
-// group never stays at the wrong size. A leader hands over before its removal; a sole voter first promotes its
-// successor.
+// group never stays at the wrong size. A leader hands over before its removal; if no remaining voter can take
+// over, it first promotes a successor.
 func Next(g Group) Step {
 	switch {
 	case g.Joint:
@@ -57,7 +58,7 @@ func Next(g Group) Step {
 			return Step{AddLearner: id}
 		}
 	}
-	var rising, leaving, idle []uint64
+	var rising, leaving, successors []uint64
 	for _, id := range g.WantVoters {
 		if slices.Contains(g.Learners, id) {
 			if !slices.Contains(g.Level, id) {
@@ -70,8 +71,8 @@ func Next(g Group) Step {
 	for _, id := range g.Voters {
 		switch {
 		case slices.Contains(g.WantVoters, id):
-			if id != g.Leader {
-				idle = append(idle, id)
+			if id != g.Leader && !slices.Contains(g.Unfit, id) {
+				successors = append(successors, id)
 			}
 		case id == g.Leader:
 			leaderGoes = true
@@ -80,10 +81,10 @@ func Next(g Group) Step {
 		}
 	}
 	switch {
-	case leaderGoes && len(idle) > 0:
+	case leaderGoes && len(successors) > 0:
 		return Step{HandOver: true}
 	case leaderGoes && len(rising) == 0:
-		return Step{} // it is the last copy and stays
+		return Step{} // it stays until a voter can take over
 	case leaderGoes:
 		// Promote one successor, in exchange for a leaving voter if there is one.
 		return exchange(&g, rising[:1], leaving[:min(1, len(leaving))])

@@ -27,6 +27,10 @@ func TestNext(t *testing.T) {
 			place.Group{Leader: 2, Voters: ids(1, 2, 3), Learners: ids(4), Level: ids(4), WantVoters: ids(2, 3, 4)},
 			place.Step{AddVoters: ids(4), Remove: ids(1)},
 		},
+		"the voter that stays cannot take over": {
+			place.Group{Leader: 1, Voters: ids(1, 2, 3), Learners: ids(4, 5), Level: ids(2, 4, 5), Unfit: ids(3), WantVoters: ids(3, 4, 5)},
+			place.Step{AddVoters: ids(4), Remove: ids(2)},
+		},
 		"a voter becomes a learner": {
 			place.Group{Leader: 2, Voters: ids(1, 2, 3), Learners: ids(4), Level: ids(4), WantVoters: ids(2, 3, 4), WantLearners: ids(1)},
 			place.Step{AddVoters: ids(4), Demote: ids(1)},

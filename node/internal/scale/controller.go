@@ -44,6 +44,7 @@ type Options struct {
 	Ask     func(ctx context.Context, node string, method wire.Method, payload []byte) ([]byte, error) // calls another node
 	Disk    Disk
 	Sound   func(id api.TableID, node string) bool // false for a fenced replica
+	Waits   func() []wire.MoveWait                 // the moves that this node carries out
 	Events  func(api.Event)                        // must not block
 	Log     *slog.Logger
 	// SettleAfter is the time for which leases must be stable before optional moves start; 0: 30 s.
@@ -61,6 +62,7 @@ type Controller struct {
 		leasesSince time.Time
 		manualUntil time.Time
 		downSince   map[outage]time.Time
+		changes     changes
 	}
 }
 
@@ -131,6 +133,8 @@ func (c *Controller) input() *balance.Input {
 	} else if slices.ContainsFunc(v.Tables, movedByOperator) {
 		c.mu.manualUntil = now.Add(manualPause)
 	}
+	c.mu.changes.track(v, now)
+	in.Unchanged = now.Sub(c.mu.changes.last)
 	in.Manual = c.mu.manualUntil.Sub(now)
 	downSince := map[outage]time.Time{}
 	for _, m := range v.Members {
@@ -169,6 +173,10 @@ func (c *Controller) measured(ctx context.Context, maxAge time.Duration) (*balan
 		n.Room, n.Silent = room, !answered
 		in.Nodes[node] = n
 	}
+	c.mu.Lock()
+	overdue := c.mu.changes.overdue(u.at) // the survey knows nothing of later moves
+	c.mu.Unlock()
+	in.Stalls = u.stalls(in, overdue)
 	return in, u
 }
 

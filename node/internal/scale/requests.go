@@ -2,6 +2,7 @@ package scale
 
 import (
 	"context"
+	"time"
 
 	"tidal/node/api"
 	"tidal/node/internal/balance"
@@ -55,9 +56,29 @@ func (c *Controller) RemoveNodes(ctx context.Context, r api.Removal) error {
 		kind = wire.MetaKeepNodes
 	}
 	return c.submit(ctx, kind, func(cmd *wire.MetaCommand) error {
-		cmd.Nodes, cmd.Dead = r.Nodes, r.Dead
-		return nil
+		if cmd.Nodes, cmd.Dead = r.Nodes, r.Dead; r.Cancel {
+			return nil
+		}
+		return c.checkRemoval(ctx, cmd)
 	})
+}
+
+// undrainTime is the time for the end of a drain to reach the metadata, as after a cancelled removal.
+const undrainTime = 2 * time.Second
+
+// checkRemoval refuses a removal that the metadata would accept and the balancer could not carry out.
+func (c *Controller) checkRemoval(ctx context.Context, cmd *wire.MetaCommand) error {
+	for end := time.Now().Add(undrainTime); ; wait(ctx, roundLeast, nil) {
+		in, _ := c.measured(ctx, surveyFresh)
+		cmd.Layout = in.View.Layout()
+		after, err := in.View.Try(cmd)
+		if err != nil || after == in.View {
+			return nil //nolint:nilerr // the leader's view decides
+		}
+		if err = balance.CheckRemoval(*in, after); err == nil || time.Now().After(end) || ctx.Err() != nil {
+			return err
+		}
+	}
 }
 
 // SetReplicas starts to change the replica count of a table. Errors: bad-request,

@@ -2,6 +2,7 @@ package scale_test
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"slices"
 	"sync"
@@ -21,17 +22,21 @@ type bed struct {
 	t     *testing.T
 	nodes map[string]*scale.Controller
 
-	mu      sync.Mutex
-	state   *meta.State
-	leader  string
-	running string   // node that its peers hear
-	events  []string // of node b
-	overrun func()   // runs once, before the next proposal
+	mu       sync.Mutex
+	state    *meta.State
+	leader   string
+	silent   string // node that answers no call
+	room     int64
+	received func() float64  // part of each arriving snapshot; nil: none arrives
+	waits    []wire.MoveWait // of node a
+	running  string          // node that its peers hear
+	events   []string        // of node b
+	overrun  func()          // runs once, before the next proposal
 }
 
 func newBed(t *testing.T) *bed {
 	t.Helper()
-	b := &bed{t: t, nodes: map[string]*scale.Controller{}, leader: "b"}
+	b := &bed{t: t, nodes: map[string]*scale.Controller{}, leader: "b", room: 1e12, received: func() float64 { return 0.25 }}
 	var all []wire.Founder
 	for _, n := range []string{"a", "b", "c", "d"} {
 		all = append(all, wire.Founder{Node: n, Disk: api.DiskID{n[0]}, Address: n})
@@ -48,6 +53,12 @@ func newBed(t *testing.T) *bed {
 			Ask:  b.Ask,
 			Node: f.Node, Cluster: b, Disk: b, Log: slog.New(slog.DiscardHandler),
 			Sound: func(_ api.TableID, node string) bool { return node != "c" },
+			Waits: func() (waits []wire.MoveWait) {
+				if f.Node == "a" {
+					b.locked(func() { waits = slices.Clone(b.waits) })
+				}
+				return waits
+			},
 			Events: func(e api.Event) {
 				b.mu.Lock()
 				defer b.mu.Unlock()
@@ -129,15 +140,35 @@ func (b *bed) Peer(node string) (leads, heard, full bool) {
 	return node == b.leader, true, false
 }
 
-func (b *bed) Ask(_ context.Context, node string, _ wire.Method, _ []byte) ([]byte, error) {
+func (b *bed) Ask(ctx context.Context, node string, m wire.Method, _ []byte) ([]byte, error) {
+	var silent bool
+	b.locked(func() { silent = node == b.silent })
+	switch {
+	case silent:
+		return nil, errors.New("no answer")
+	case m == wire.MethodWaits:
+		return b.nodes[node].AnswerWaits(ctx, nil)
+	}
 	return b.nodes[node].AnswerUsage()
 }
 
-func (*bed) Changed() <-chan struct{}              { return nil }
-func (*bed) Fresh(context.Context) error           { return nil }
-func (*bed) Room() int64                           { return 1e12 }
-func (*bed) Size(api.TableID) (int64, error)       { return 4e9, nil }
-func (*bed) Receiving(api.TableID) (float64, bool) { return 0.25, true }
+func (*bed) Changed() <-chan struct{}        { return nil }
+func (*bed) Fresh(context.Context) error     { return nil }
+func (*bed) Size(api.TableID) (int64, error) { return 4e9, nil }
+
+func (b *bed) Room() (room int64) {
+	b.locked(func() { room = b.room })
+	return room
+}
+
+func (b *bed) Receiving(api.TableID) (float64, bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.received == nil {
+		return 0, false
+	}
+	return b.received(), true
+}
 
 func TestRepairAfterTenMinutes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -34,10 +34,16 @@ type localUsage struct {
 	node     string
 	disk     Disk
 	sizes    atomic.Pointer[sizes]
-	arrivals atomic.Pointer[map[api.TableID]time.Time] // when each arriving snapshot was noticed
+	arrivals atomic.Pointer[map[api.TableID]arrival]
 
 	view     *meta.View // track's own
 	incoming []api.TableID
+}
+
+// arrival is a snapshot that this node receives.
+type arrival struct {
+	noticed, advanced time.Time
+	part              float64 // from 0 to 1
 }
 
 type sizes struct {
@@ -55,16 +61,22 @@ func (l *localUsage) track(v *meta.View) {
 			}
 		}
 	}
-	before, now := l.arriving(), map[api.TableID]time.Time{}
+	before, now := l.arriving(), map[api.TableID]arrival{}
 	for _, id := range l.incoming {
-		if _, arriving := l.disk.Receiving(id); arriving {
-			now[id] = cmp.Or(before[id], time.Now())
+		part, arriving := l.disk.Receiving(id)
+		if !arriving {
+			continue
 		}
+		a := before[id]
+		if a.noticed.IsZero() || part != a.part {
+			a = arrival{noticed: cmp.Or(a.noticed, time.Now()), advanced: time.Now(), part: part}
+		}
+		now[id] = a
 	}
 	l.arrivals.Store(&now)
 }
 
-func (l *localUsage) arriving() map[api.TableID]time.Time {
+func (l *localUsage) arriving() map[api.TableID]arrival {
 	if a := l.arrivals.Load(); a != nil {
 		return *a
 	}
@@ -97,9 +109,9 @@ func (c *Controller) AnswerUsage() ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	for id, since := range c.local.arriving() {
+	for id, a := range c.local.arriving() {
 		if part, arriving := c.o.Disk.Receiving(id); arriving {
-			replicas = append(replicas, wire.ReplicaUsage{Table: id, Received: int64(1000 * part), Elapsed: max(time.Since(since), roundMost)})
+			replicas = append(replicas, wire.ReplicaUsage{Table: id, Received: int64(1000 * part), Elapsed: max(time.Since(a.noticed), roundMost)})
 		}
 	}
 	return wire.AppendUsage(nil, &wire.Usage{Room: c.o.Disk.Room(), Replicas: replicas}), nil
@@ -111,6 +123,7 @@ type usage struct {
 	room     map[string]int64                  // of the nodes that answered
 	bytes    map[api.TableID]int64             // median over the replicas, which compact at different times
 	arriving map[api.TableID]wire.ReplicaUsage // the snapshot that is furthest behind
+	waits    map[api.TableID][]wire.MoveWait   // by group
 }
 
 // covers reports whether every live node has answered.
@@ -142,11 +155,18 @@ func (c *Controller) usage(ctx context.Context, maxAge time.Duration) *usage {
 	return c.survey.last
 }
 
+// answer is one node's part of a survey.
+type answer struct {
+	wire.Usage
+
+	waits []wire.MoveWait
+}
+
 // askUsage returns the answer of the holder of each lease, nil where there is none.
-func (c *Controller) askUsage(ctx context.Context, v *meta.View) []*wire.Usage {
+func (c *Controller) askUsage(ctx context.Context, v *meta.View) []*answer {
 	ctx, cancel := context.WithTimeout(ctx, surveyLimit)
 	defer cancel()
-	answers := make([]*wire.Usage, len(v.Leases))
+	answers := make([]*answer, len(v.Leases))
 	var wg sync.WaitGroup
 	for i, l := range v.Leases {
 		wg.Go(func() {
@@ -155,7 +175,7 @@ func (c *Controller) askUsage(ctx context.Context, v *meta.View) []*wire.Usage {
 				c.o.Log.DebugContext(ctx, "disk usage not reported", "peer", l.Incarnation.Node, "error", err)
 				return
 			}
-			answers[i] = &u
+			answers[i] = &answer{u, c.waitsOf(ctx, l.Incarnation.Node)}
 		})
 	}
 	wg.Wait()
@@ -176,14 +196,18 @@ func (c *Controller) usageOf(ctx context.Context, node string) (wire.Usage, erro
 	return wire.DecodeUsage(b)
 }
 
-func merge(v *meta.View, answers []*wire.Usage) *usage {
+func merge(v *meta.View, answers []*answer) *usage {
 	u := &usage{at: time.Now(), room: map[string]int64{}, bytes: map[api.TableID]int64{}, arriving: map[api.TableID]wire.ReplicaUsage{}}
+	u.waits = map[api.TableID][]wire.MoveWait{}
 	all := map[api.TableID][]int64{}
 	for i, a := range answers {
 		if a == nil {
 			continue
 		}
 		u.room[v.Leases[i].Incarnation.Node] = a.Room
+		for _, w := range a.waits {
+			u.waits[w.Table] = append(u.waits[w.Table], w)
+		}
 		for _, r := range a.Replicas {
 			if r.Elapsed == 0 {
 				all[r.Table] = append(all[r.Table], r.Bytes)

@@ -47,6 +47,8 @@ func metaCodecs() []codec {
 			wire.Member{Node: "a", Disk: api.DiskID{1}, Address: "https://a", Zone: "z", Replica: 1, Voter: true, Rising: true, Last: inc, Left: true, Levels: api.Levels{Min: 3, Max: 4}},
 			wire.Member{Node: "b"}, wire.Member{Node: "c", Falling: true}, wire.Member{Node: "d", Leaving: true, Retired: true}),
 		codecOf("balancer settings", wire.AppendBalancing, wire.DecodeBalancing, wire.Balancing{Off: true, RepairAfter: time.Hour}),
+		codecOf("waiting moves", wire.AppendMoveWaits, wire.DecodeMoveWaits,
+			[]wire.MoveWait{{Table: 9, For: time.Minute, What: "a quorum"}, {Table: 1, Receiver: "d"}}),
 		codecOf("usage", wire.AppendUsage, wire.DecodeUsage,
 			wire.Usage{Room: 1 << 40, Replicas: []wire.ReplicaUsage{{Table: 9, Bytes: 1 << 33, Received: 370, Elapsed: time.Minute}}}),
 		codecOf("table", wire.AppendTable, wire.DecodeTable, wire.Table{Name: "u", Reason: wire.ReasonLoad}, wire.Table{

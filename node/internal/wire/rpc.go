@@ -33,6 +33,7 @@ const (
 	MethodHandOver                     // hand a table over, or pin it on its new owner
 	MethodConfs                        // the configurations that replicas of some tables have applied
 	MethodUsage                        // free disk space and the sizes of replicas
+	MethodWaits                        // what the moves on the callee wait for
 )
 
 // ForClient reports whether a method carries a client's row request. The others keep the cluster running, and take
