@@ -13,6 +13,7 @@ import (
 
 	"tidal/node"
 	"tidal/node/api"
+	"tidal/node/internal/identity"
 	"tidal/node/recovery"
 )
 
@@ -63,8 +64,8 @@ func TestRecoverTakesNewestCopies(t *testing.T) {
 	result, err := p.Execute(t.Context(), recovery.Options{})
 	p.Close()
 	d.check(err)
-	if result.ClusterID == p.ClusterID {
-		t.Error("the cluster kept its id")
+	if !identity.RecoveredFrom(result.ClusterID, p.ClusterID) {
+		t.Errorf("id %s does not show its predecessor %s", result.ClusterID, p.ClusterID)
 	}
 	d.start(stale)
 	d.ready(stale)

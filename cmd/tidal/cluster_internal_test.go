@@ -177,9 +177,9 @@ func TestClusterCommands(t *testing.T) {
 		},
 		{line: "tables move t --from a", code: shell.ExitUsage, stderr: `--to is "": want a node id`},
 
-		{line: "node replace b", stdin: "b\n", asks: "POST /v1/nodes/b/replace\nGET /cluster/status?consistency=linearizable\nGET /v1/tables/t/rows?limit=1", stderr: "node b may rejoin with an empty disk"},
+		{line: "node replace b", stdin: "b\n", asks: "POST /v1/nodes/b/replace\nGET /cluster/status?consistency=linearizable\nGET /v1/tables/t/rows?limit=1\nGET /cluster/status", stderr: `first set cluster.join = [`},
 		{line: "node replace b", stdin: "y\n", code: shell.ExitRefused, stderr: "not confirmed"},
-		{line: "node replace b --yes", asks: "POST /v1/nodes/b/replace\nGET /cluster/status?consistency=linearizable\nGET /v1/tables/t/rows?limit=1", stderr: says},
+		{line: "node replace b --yes", asks: "POST /v1/nodes/b/replace\nGET /cluster/status?consistency=linearizable\nGET /v1/tables/t/rows?limit=1\nGET /cluster/status", stderr: says},
 		{line: "node replace c --yes", asks: "POST /v1/nodes/c/replace", code: shell.ExitRefused, stderr: "node c is alive (conflict)"},
 		{line: "node replace B", code: shell.ExitUsage, stderr: `"B" is not a node id`},
 
@@ -257,6 +257,7 @@ func TestClusterCommands(t *testing.T) {
 
 		{line: "status", asks: every + "\n" + local, stdout: "a     serving   1       leader   http://127.0.0.1:"},
 		{line: "status", asks: every + "\n" + local, stdout: "b     draining  0       learner"},
+		{line: "status", asks: every + "\n" + local, stdout: "TABLE", stderr: "loses the tables that have one replica: t\n"},
 		{line: "status -o json", asks: every + "\n" + local, stdout: `"meta_leader": "a"`},
 	}
 	for _, tt := range tests {

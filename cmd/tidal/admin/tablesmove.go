@@ -17,6 +17,9 @@ import (
 // moveInterval is the interval for polling the progress of a move.
 const moveInterval = 300 * time.Millisecond
 
+// quickMove is the time for which the command asks for no cause of a delay: that makes all nodes report.
+const quickMove = 5 * time.Second
+
 // moveTimeout is the default timeout of a move: it copies a table.
 const moveTimeout = 10 * time.Minute
 
@@ -77,13 +80,17 @@ type replicaMove struct {
 func (a *app) awaitMove(ctx context.Context, cl *client.Client, table api.Table, m replicaMove) (api.Table, error) {
 	ctx, cancel := context.WithTimeout(ctx, m.wait)
 	defer cancel()
-	name, printed := table.Name, ""
+	name, printed, began := table.Name, "", time.Now()
 	t := time.NewTicker(moveInterval)
 	defer t.Stop()
 	for !moved(table, m) {
-		if now := progressOf(table, m.to) + waitOf(ctx, cl, name); now != printed {
-			a.Notef("table %s: %s", name, now)
-			printed = now
+		progress := progressOf(table, m.to)
+		if time.Since(began) > quickMove {
+			progress += waitOf(ctx, cl, name)
+		}
+		if progress != printed {
+			a.Notef("table %s: %s", name, progress)
+			printed = progress
 		}
 		select {
 		case <-t.C:

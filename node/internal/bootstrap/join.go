@@ -31,7 +31,7 @@ func (bs *Bootstrap) formOrJoin(ctx context.Context) (string, error) {
 }
 
 // askAll asks for admission at the configured addresses and at those of the callers, until it
-// succeeds. It returns the reasons for the failures. The listed addresses are left to tryForm.
+// succeeds. It returns the distinct reasons for the failures. The listed addresses are left to tryForm.
 func (bs *Bootstrap) askAll(ctx context.Context) ([]string, error) {
 	urls := slices.Clone(bs.o.Join)
 	for _, h := range bs.callers() {
@@ -46,7 +46,10 @@ func (bs *Bootstrap) askAll(ctx context.Context) ([]string, error) {
 		if err != nil || bs.Formed() {
 			return nil, err
 		}
-		refusals = append(refusals, why)
+		_, answer, _ := strings.Cut(why, url)
+		if !slices.ContainsFunc(refusals, func(earlier string) bool { return strings.HasSuffix(earlier, answer) }) {
+			refusals = append(refusals, why)
+		}
 	}
 	return refusals, nil
 }

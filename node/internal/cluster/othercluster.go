@@ -44,7 +44,7 @@ func (gt *Gate) yieldToRival(ctx context.Context) error {
 	if why := gt.boot.AwaitRival(ctx); why != nil {
 		gt.lease.fenced.Store(why)
 		gt.o.Log.ErrorContext(ctx, "this node has founded a second cluster and stops serving", "reason", why.Message, "hint", why.Hint)
-		gt.lease.setLease(leaseState{why: why.Message})
+		gt.lease.setLease(leaseState{why: why.Error()})
 	}
 	return nil
 }
