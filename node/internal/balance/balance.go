@@ -166,7 +166,11 @@ func Resize(in *Input, id api.TableID, n int) (wire.Placement, error) {
 	if n > len(holders) {
 		holders = slices.DeleteFunc(holders, func(h *node) bool { return h.Leaving })
 	}
-	if holders = l.fill(t, l.trim(t, holders, n), n); len(holders) < n {
+	holders = l.fill(t, l.trim(t, holders, n), n)
+	for _, x := range l.nodes { // draining nodes come last, as for a new table
+		x.usable = x.live && !x.Leaving && !x.full
+	}
+	if holders = l.fill(t, holders, n); len(holders) < n {
 		return wire.Placement{}, &api.Error{Code: api.CodeNotEnoughNodes, Message: l.shortage(t, holders, n), Hint: "add nodes, or ask for fewer replicas"}
 	}
 	return wire.Placement{Table: id, Wanted: n, Nodes: names(holders)}, nil

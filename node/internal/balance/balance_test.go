@@ -181,3 +181,14 @@ func TestStalledMoveDoesNotOccupyItsReceiver(t *testing.T) {
 		t.Error("a stalled move holds up the next")
 	}
 }
+
+func TestResizeTakesADrainingNodeLast(t *testing.T) {
+	c := newCluster(t, "a", "b", "c")
+	c.create(1, "c", 0)
+	c.must(wire.MetaCommand{Kind: wire.MetaDrainLease, Incarnation: c.View.Leases[0].Incarnation, Draining: true})
+	for n, want := range map[int]string{2: "bc", 3: "abc"} {
+		if p, err := balance.Resize(&c.Input, c.View.Tables[0].ID, n); err != nil || strings.Join(p.Nodes, "") != want {
+			t.Errorf("%d replicas: %v, %v; want %s", n, p.Nodes, err, want)
+		}
+	}
+}

@@ -83,7 +83,7 @@ func CheckRemoval(in Input, after *meta.View) error {
 	}
 	future := in
 	future.View = after
-	s := scope{forecast: true}
+	s := scope{repairs: !after.Balancing.Off, forecast: true}
 	l := newLayout(&future, s)
 	for more := true; more; {
 		more = l.improve()
