@@ -1,6 +1,7 @@
 package node
 
 import (
+	"context"
 	crand "crypto/rand"
 	"slices"
 	"time"
@@ -8,6 +9,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/internal/admin"
 	"tidal/node/internal/cluster"
+	"tidal/node/internal/export"
 	"tidal/node/internal/overview"
 	"tidal/node/internal/owner"
 	"tidal/node/internal/peer"
@@ -108,6 +110,8 @@ func (n *node) buildServices() {
 		Admin: n.admin, node: c.Node.ID, cluster: c.Cluster.Name, keys: n.keys, server: n.server, net: n.net, log: n.log, cutOnChange: f.CertsCut,
 	}
 	n.checker = &checker{node: c.Node.ID, cluster: n.cluster, tables: n.tables, net: n.net, log: n.log, differ: n.meters.differ}
+	n.exporter = export.New(export.Options{Node: c.Node.ID, Cluster: n.cluster, Tables: n.tables, Host: n.host, DB: n.db})
+	n.cluster.Handle(wire.MethodExport, n.exporter.Answer)
 	n.requests = newRequests(n.identity.Incarnation, c.Node.Data, n.log)
 }
 
@@ -120,7 +124,6 @@ func (n *node) buildFront() {
 	})
 	data := rows{gate: n.cluster.Gate, peers: n.cluster.Peers, router: n.router, pace: n.pace}
 	orders := &nodes{self: self, phase: &n.phase, cluster: n.cluster, admin: n.admin, net: n.net, certs: n.certs, restart: n.orderRestart}
-	export := &exporter{node: self.Node, cluster: n.cluster, tables: n.tables, host: n.host, db: n.db}
 	status := &state{
 		identity: n.identity, version: n.o.Version, started: n.started, phase: &n.phase,
 		cluster: n.cluster, tables: n.tables, server: n.server, space: n.space, watchdog: n.watchdog, certs: n.certs, requests: n.requests,
@@ -135,9 +138,14 @@ func (n *node) buildFront() {
 		Node: self.Node, Rows: data, Admit: n.router.Admit, State: status, Nodes: orders, Certs: n.certs, Watch: watch{n.overview, n.events},
 		Tables: n.admin, Members: n.admin, Rolls: n.admin, Level: n.admin, Scale: n.scale,
 		Programs: programs{self: self, program: n.o.Program, plaintext: n.keys == nil, log: n.log},
-		TableID:  n.cluster.Metadata.TableID, CheckTable: n.checker.CheckTable, Export: export.exportTable,
+		TableID:  n.cluster.Metadata.TableID, CheckTable: n.checker.CheckTable, Export: n.exportTable,
 		Identify: n.certs.principal, NewID: newRequest, Observe: n.observeHTTP, Metrics: n.meters.handler(), Peer: n.net, Log: n.log,
 	})
+}
+
+// exportTable implements server.Options.Export.
+func (n *node) exportTable(ctx context.Context, name string, local bool) (api.Export, server.Snapshot, error) {
+	return n.exporter.Open(ctx, name, local)
 }
 
 // watch implements server.Watch.

@@ -26,7 +26,13 @@ func (r remote) Relay(ctx context.Context, node string, req *api.Request) (*api.
 }
 
 func (r remote) ask(ctx context.Context, node string, m wire.Method, req *api.Request) (*api.Response, error) {
-	b, err := r.peers.Ask(ctx, node, m, wire.AppendRequest(nil, req, time.Now()))
+	var prefix []byte
+	if req.Op == api.OpBatch && req.IfNoneMatch { // a batch travels without conditions, so the method stands for this one
+		batch := *req
+		batch.IfNoneMatch = false
+		m, prefix, req = wire.MethodImport, []byte{byte(m)}, &batch
+	}
+	b, err := r.peers.Ask(ctx, node, m, wire.AppendRequest(prefix, req, time.Now()))
 	if err == nil {
 		return wire.DecodeResponse(b)
 	}
@@ -42,10 +48,15 @@ func (r remote) ask(ctx context.Context, node string, m wire.Method, req *api.Re
 
 // answerForwarded serves a row request that another node has forwarded or relayed.
 func (r rows) answerForwarded(ctx context.Context, m wire.Method, payload []byte) ([]byte, error) {
+	imports := m == wire.MethodImport
+	if imports && len(payload) > 0 {
+		m, payload = wire.Method(payload[0]), payload[1:]
+	}
 	req, err := wire.DecodeRequest(payload, time.Now())
 	if err != nil {
 		return nil, err
 	}
+	req.IfNoneMatch = req.IfNoneMatch || imports
 	if err = checkRole(req); err != nil {
 		return nil, err
 	}

@@ -16,6 +16,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/internal/admin"
 	"tidal/node/internal/cluster"
+	"tidal/node/internal/export"
 	"tidal/node/internal/identity"
 	"tidal/node/internal/overview"
 	"tidal/node/internal/owner"
@@ -79,6 +80,7 @@ type node struct {
 	requests *requests
 	certs    *certs
 	checker  *checker
+	exporter *export.Exporter
 	handler  peerHandler
 
 	receiver *rafthost.Receiver
@@ -299,6 +301,7 @@ func (n *node) join(run context.Context, g *errgroup.Group) {
 	g.Go(func() error { return n.scale.Run(run) })
 	g.Go(func() error { return n.events.run(run, n.cluster.Drain, n.outbox, n.receiver) })
 	g.Go(func() error { return n.tables.Keep(run) })
+	g.Go(func() error { return n.exporter.Run(run) })
 	g.Go(func() error { return n.checker.run(run, n.o.Limits.CompareEvery) })
 }
 

@@ -49,7 +49,7 @@ func (h *peerHandler) Call(ctx context.Context, from wire.Hello, m wire.Method, 
 		return h.nodes.answerOrder(ctx, from, payload)
 	case wire.MethodDigest:
 		return h.checker.answerDigest(ctx, from, payload)
-	case wire.MethodForward, wire.MethodRelay, wire.MethodUsage:
+	case wire.MethodForward, wire.MethodRelay, wire.MethodImport, wire.MethodUsage:
 	default:
 		return h.cluster.Call(ctx, from, m, payload)
 	}

@@ -180,7 +180,7 @@ type Request struct {
 	// Preconditions of a write. The state machine evaluates them when it applies the write.
 	IfMatch     []Version // only if the row's version is one of these; empty: no condition
 	IfExists    bool      // only if there is such a row
-	IfNoneMatch bool      // only if there is no such row
+	IfNoneMatch bool      // only if there is no such row; it makes a batch an import, which the owner evaluates
 
 	Deadline  time.Time // time at which the client stops waiting
 	Born      Position  // highest committed position of the table known to the client, or else to the entry node

@@ -2,6 +2,8 @@ package client
 
 import (
 	"context"
+	"crypto/rand"
+	"net/http"
 
 	"tidal/node/api"
 )
@@ -30,3 +32,19 @@ func (c *Client) BatchLines(ctx context.Context, table string, body []byte, o Ba
 }
 
 func rowsPath(table string) string { return tablePath(table) + "/rows" }
+
+// Import is BatchLines with a condition: the table must have no row from the lowest to the highest key of the changes.
+// Otherwise nothing is written, and the error has code api.CodePreconditionFailed. Releases up to 0.2.0 refuse it with
+// api.CodeNotFound or api.CodeBadRequest.
+func (c *Client) Import(ctx context.Context, table string, body []byte) (api.Version, error) {
+	a, err := c.do(ctx, call{
+		method: http.MethodPost, path: tablePath(table) + "/import", body: body, header: http.Header{api.HeaderIdempotency: {rand.Text()}},
+		table: table, idempotent: true, writes: true,
+	})
+	if err != nil {
+		return api.Version{}, err
+	}
+	var answer api.BatchAnswer
+	err = decode(a.body, &answer)
+	return answer.Version, err
+}

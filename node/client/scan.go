@@ -24,11 +24,32 @@ type Page struct {
 	api.Page
 	Lag  uint64 // of a local read: entries that the replica lacks, or api.UnknownLag
 	Node string // the node that responded
+	// Position is a position of the table that was committed before the response, or zero if unknown.
+	Position api.Position
 }
 
 // Page reads rows in bytewise key order. It may return fewer than the limit even if more follow. To continue, pass Next
 // as After.
 func (c *Client) Page(ctx context.Context, table string, o ScanOptions) (Page, error) {
+	a, err := c.do(ctx, scanCall(table, o))
+	if err != nil {
+		return Page{}, err
+	}
+	return pageOf(a, o)
+}
+
+// PageAt is Page with one attempt at one endpoint.
+func (c *Client) PageAt(ctx context.Context, endpoint, table string, o ScanOptions) (Page, error) {
+	ctx, cancel := context.WithTimeout(ctx, c.o.Timeout)
+	defer cancel()
+	a, err := c.send(ctx, endpoint, scanCall(table, o))
+	if err != nil {
+		return Page{}, asUnreachable(endpoint, err)
+	}
+	return pageOf(a, o)
+}
+
+func scanCall(table string, o ScanOptions) call {
 	q := url.Values{}
 	for name, v := range map[string]string{"prefix": o.Prefix, "from": o.From, "to": o.To, "after": o.After} {
 		if v != "" {
@@ -45,11 +66,12 @@ func (c *Client) Page(ctx context.Context, table string, o ScanOptions) (Page, e
 	if len(q) > 0 {
 		path += "?" + q.Encode()
 	}
-	a, err := c.do(ctx, call{method: http.MethodGet, path: path, idempotent: true})
-	if err != nil {
-		return Page{}, err
-	}
-	p := Page{Node: a.header.Get(api.HeaderNode)}
+	return call{method: http.MethodGet, path: path, idempotent: true}
+}
+
+func pageOf(a *answer, o ScanOptions) (p Page, err error) {
+	p.Node = a.header.Get(api.HeaderNode)
+	p.Position, _ = api.ParsePosition(a.header.Get(api.HeaderPosition)) // zero without the header
 	if p.Lag, err = lagOf(a.header, o.Local); err != nil {
 		return Page{}, err
 	}

@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"net/url"
 	"strconv"
+	"strings"
 	"time"
 
 	"tidal/node/api"
@@ -24,18 +25,33 @@ type Export struct {
 	lines    *bufio.Scanner
 }
 
-// Export starts reading a table from the replica at an endpoint, at a rate in bytes per second; 0 is
-// api.DefaultExportRate. The rows include every write acknowledged before the call. The client's timeout applies to
-// each read, not to the whole export.
+// ExportOptions are the options of an export.
+type ExportOptions struct {
+	Rate  int64         // bytes per second; 0: api.DefaultExportRate
+	Local bool          // read a replica without a quorum; it may be stale
+	Wait  time.Duration // limits the node's wait for a current replica; 0: api.Patience
+}
+
+// Export is ExportWith for a rate alone.
 func (c *Client) Export(ctx context.Context, endpoint, table string, rate int64) (*Export, error) {
-	address := endpoint + tablePath(table) + "/export"
-	if rate != 0 {
-		address += "?rate=" + strconv.FormatInt(rate, 10)
+	return c.ExportWith(ctx, endpoint, table, ExportOptions{Rate: rate})
+}
+
+// ExportWith starts reading a table through an endpoint. The rows include every write acknowledged before the call,
+// unless the export is local. The client's timeout applies to each read, not to the whole export.
+func (c *Client) ExportWith(ctx context.Context, endpoint, table string, o ExportOptions) (*Export, error) {
+	q := url.Values{}
+	if o.Rate != 0 {
+		q.Set("rate", strconv.FormatInt(o.Rate, 10))
 	}
+	if o.Local {
+		q.Set("consistency", "local")
+	}
+	address := strings.TrimSuffix(endpoint+tablePath(table)+"/export?"+q.Encode(), "?")
 	ctx, cancel := context.WithCancelCause(ctx)
 	timer := time.AfterFunc(c.o.Timeout, func() { cancel(&timeoutError{c.o.Timeout}) })
 	defer timer.Stop()
-	body, err := c.openBody(ctx, endpoint, address)
+	body, err := c.openBody(ctx, endpoint, address, o.Wait)
 	if err != nil {
 		cancel(nil)
 		return nil, err
@@ -55,10 +71,13 @@ func (c *Client) Export(ctx context.Context, endpoint, table string, rate int64)
 }
 
 // openBody returns the body of a successful GET.
-func (c *Client) openBody(ctx context.Context, endpoint, address string) (io.ReadCloser, error) {
+func (c *Client) openBody(ctx context.Context, endpoint, address string, wait time.Duration) (io.ReadCloser, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, address, http.NoBody)
 	if err != nil {
 		return nil, fmt.Errorf("make a request for %s: %w", endpoint, err)
+	}
+	if wait > 0 {
+		req.Header.Set(api.HeaderTimeout, wait.String())
 	}
 	resp, err := c.currentPool().http.Do(req)
 	if err != nil {

@@ -54,7 +54,7 @@ func (c *Client) Events(ctx context.Context, endpoint, after string, f func(api.
 	if after != "" {
 		path += "?after=" + url.QueryEscape(after)
 	}
-	body, err := c.openBody(ctx, endpoint, endpoint+path)
+	body, err := c.openBody(ctx, endpoint, endpoint+path, 0)
 	if err != nil {
 		return err
 	}

@@ -463,9 +463,9 @@ func (t *Tables) write(ctx context.Context, r *replica, req *api.Request) (*api.
 		c.ID = api.RequestID{}
 	}
 	c.Hash = c.RequestHash(r.info.ID)
-	answer, err := t.o.Host.Propose(ctx, uint64(r.info.ID), c.ID, wire.AppendCommand(nil, &c))
+	answer, err := t.propose(ctx, r, &c, req.Changes)
 	if err != nil {
-		return nil, t.refusal(r, err)
+		return nil, err
 	}
 	a, ok := answer.(*table.Answer)
 	if !ok {

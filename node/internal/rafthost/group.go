@@ -24,6 +24,8 @@ type proposal struct {
 	id   [16]byte
 	data []byte
 	done func(answer any, err error)
+	// condition, if set, is evaluated on the state to which the entry will be applied: see ProposeIf.
+	condition func() error
 }
 
 // readWait is a set of reads that one read index answers.
@@ -172,9 +174,13 @@ func (g *group) propose(now time.Duration) {
 	case g.confChanging() || g.throttled():
 		return
 	}
+	count, size := g.proposable()
+	if count == 0 {
+		return
+	}
 	at := g.stamped
-	entries := make([]*pb.Entry, len(g.queued))
-	for i := range g.queued {
+	entries := make([]*pb.Entry, count)
+	for i := range entries {
 		ms := uint64(0)
 		if i == 0 && g.state.Term != g.stampedTerm {
 			at = now
@@ -191,12 +197,15 @@ func (g *group) propose(now time.Duration) {
 		// maxUncommitted, and the proposals wait while maxQueued applies back-pressure.
 		return
 	}
-	g.spendCredit(g.queuedBytes)
+	g.spendCredit(size)
 	g.stamped, g.stampedTerm = at, g.state.Term
-	for _, p := range g.queued {
+	for _, p := range g.queued[:count] {
 		g.appended[p.id] = append(g.appended[p.id], p)
 	}
-	g.queued, g.queuedBytes = nil, 0
+	g.queued, g.queuedBytes = slices.Delete(g.queued, 0, count), g.queuedBytes-size
+	if len(g.queued) == 0 {
+		g.queued = nil // an idle group keeps no memory
+	}
 }
 
 // stamp puts the header in front of an entry's data.

@@ -300,6 +300,11 @@ func (h *Host) AbandonWaiters(group uint64) {
 // answer. Errors: ErrNoGroup, ErrNotLeader, ErrBusy, ErrSlowDisk and ErrStopped
 // (nothing was done), ErrUnknown (it may have been, or may still be).
 func (h *Host) Propose(ctx context.Context, group uint64, id [16]byte, data []byte) (any, error) {
+	return h.ProposeIf(ctx, group, id, data, nil)
+}
+
+// ProposeIf is Propose with the condition of Stepper.ProposeIf. The condition runs in the loop, so it must be quick.
+func (h *Host) ProposeIf(ctx context.Context, group uint64, id [16]byte, data []byte, condition func() error) (any, error) {
 	if h.stepper.o.DB.Load() == store.LoadFull {
 		return nil, ErrSlowDisk
 	}
@@ -308,7 +313,7 @@ func (h *Host) Propose(ctx context.Context, group uint64, id [16]byte, data []by
 			done(nil, ErrSlowDisk)
 			return
 		}
-		s.Propose(group, id, data, done)
+		s.ProposeIf(group, id, data, condition, done)
 	})
 }
 

@@ -201,6 +201,13 @@ func (s *Stepper) Receive(from string, m raftwire.RaftMessage) {
 // from here: with the machine's answer, or with one of ErrNoGroup, ErrNotLeader
 // and ErrBusy (nothing was done) or ErrUnknown.
 func (s *Stepper) Propose(group uint64, id [16]byte, data []byte, done func(answer any, err error)) {
+	s.ProposeIf(group, id, data, nil, done)
+}
+
+// ProposeIf is Propose with a condition, which may be nil. The condition is called from Pass once all earlier
+// proposals are applied, and later ones wait meanwhile. If it returns an error, nothing is done and done gets that
+// error.
+func (s *Stepper) ProposeIf(group uint64, id [16]byte, data []byte, condition func() error, done func(answer any, err error)) {
 	g := s.groups[group]
 	if g == nil {
 		done(nil, ErrNoGroup)
@@ -210,7 +217,7 @@ func (s *Stepper) Propose(group uint64, id [16]byte, data []byte, done func(answ
 		done(nil, ErrBusy)
 		return
 	}
-	g.queued = append(g.queued, proposal{id: id, data: data, done: done})
+	g.queued = append(g.queued, proposal{id: id, data: data, done: done, condition: condition})
 	g.queuedBytes += len(data)
 	s.markActive(g)
 }

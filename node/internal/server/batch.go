@@ -14,6 +14,21 @@ func (x *exchange) postRows() error {
 	if err != nil {
 		return err
 	}
+	return x.writeBatch(req)
+}
+
+// importRows answers POST /v1/tables/{table}/import.
+func (x *exchange) importRows() error {
+	req, err := x.batchRequest()
+	if err != nil {
+		return err
+	}
+	req.IfNoneMatch = true
+	return x.writeBatch(req)
+}
+
+// writeBatch reads the changes of a batch and executes it.
+func (x *exchange) writeBatch(req *api.Request) error {
 	body, err := x.writeBody(req, api.MaxBatch, "the batch")
 	if err != nil {
 		return err

@@ -52,6 +52,7 @@ func parameters() map[string]object {
 
 		"consistency":          enum("Read consistency. local reads this node's replica, which may be stale.", "linearizable", "local"),
 		"consistency (status)": {"in": "query", "description": "Includes all changes committed before the request.", "schema": object{"type": "string", "enum": []string{"linearizable"}}},
+		"consistency (export)": enum("local needs no quorum, and may be stale.", "linearizable", "local"),
 		"prefix":               keyed("query", "Only keys with this prefix."),
 		"from":                 keyed("query", "Lower bound of the keys, inclusive."),
 		"to":                   keyed("query", "Upper bound of the keys, exclusive."),

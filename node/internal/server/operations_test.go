@@ -127,9 +127,15 @@ func tableOperations() map[string]operation {
 			codes: routing(api.CodeNodeNotFound, api.CodeConflict, api.CodePreconditionFailed, api.CodeTooLarge),
 		},
 		"GET " + one + "/export": {
-			does: "Streams a table as this node's replica has it at one moment.", takes: []string{"table", "rate", api.HeaderTimeout},
+			does: "Streams a table as one replica has it at one moment.", takes: []string{"table", "rate", "consistency (export)", api.HeaderTimeout},
 			answers: ok("a line about the table, a line for each row, and a line with their number", raw("application/x-ndjson")),
 			codes:   []api.Code{api.CodeTableNotFound, api.CodeTooMany, api.CodeStaleOwner, api.CodeNoOwner, api.CodeNotReady, api.CodeWrongDisk},
+		},
+		"POST " + one + "/import": {
+			does:  "Writes a batch, unless the table has a row from its lowest to its highest key.",
+			takes: []string{"table", api.HeaderTimeout, api.HeaderIdempotency, api.HeaderPosition}, body: raw("application/x-ndjson"),
+			answers: ok("the batch is on the disks of a quorum", api.BatchAnswer{}, api.HeaderOwner, api.HeaderPosition),
+			codes:   writing(api.CodePreconditionFailed),
 		},
 		"POST " + one + "/check": {
 			does: "Compares the replicas of a table.", takes: []string{"table", api.HeaderTimeout}, answers: ok("the result for each replica", api.TableCheck{}),

@@ -45,6 +45,7 @@ func apiEndpoints() []endpoint {
 		{"PUT", "/v1/tables/{table}/replicas", needAdmin, (*exchange).setReplicas},
 		{"PUT", "/v1/tables/{table}/owner", needAdmin, (*exchange).handTable},
 		{"GET", "/v1/tables/{table}/export", needReader, (*exchange).exportTable},
+		{"POST", "/v1/tables/{table}/import", needWriter, (*exchange).importRows},
 		{"POST", checkPath, needAdmin, (*exchange).checkTable},
 
 		{"GET", "/cluster/status", needReader, (*exchange).clusterStatus},

@@ -5,7 +5,9 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"iter"
 	"net/http"
+	"net/url"
 	"strconv"
 	"sync"
 	"time"
@@ -24,9 +26,9 @@ const (
 
 // Snapshot is a table's rows at one moment.
 type Snapshot interface {
-	// Rows yields the rows in key order.
-	Rows(yield func(api.Change, error) bool)
-	Close() error
+	// Rows returns the rows in key order, once.
+	Rows(ctx context.Context) iter.Seq2[api.Change, error]
+	Close(ctx context.Context)
 }
 
 // exportTable answers GET /v1/tables/{table}/export.
@@ -35,7 +37,15 @@ func (x *exchange) exportTable() error {
 	if err != nil {
 		return err
 	}
-	rate, err := x.exportRate()
+	q, err := x.query("rate", "consistency")
+	if err != nil {
+		return err
+	}
+	var read api.Request
+	if err = x.readOptions(&read, q); err != nil {
+		return err
+	}
+	rate, err := exportRate(q)
 	if err != nil {
 		return err
 	}
@@ -44,15 +54,15 @@ func (x *exchange) exportTable() error {
 		return &api.Error{Code: api.CodeTooMany, Message: fmt.Sprintf("node %s runs %d exports already", x.s.o.Node, maxExports), RetryAfter: time.Second}
 	}
 	if x.s.draining.Load() {
-		return &api.Error{Code: api.CodeNotReady, Message: "node " + x.s.o.Node + " is stopping", Hint: "ask another node that holds a replica"}
+		return &api.Error{Code: api.CodeNotReady, Message: "node " + x.s.o.Node + " is stopping", Hint: "ask another node"}
 	}
 	ctx, cancel := x.contextWithin(api.Patience)
 	defer cancel()
-	head, snapshot, err := x.s.o.Export(ctx, name)
+	head, snapshot, err := x.s.o.Export(ctx, name, read.Local)
 	if err != nil {
 		return err
 	}
-	defer func() { _ = snapshot.Close() }() // Rows has reported its error
+	defer snapshot.Close(x.r.Context())
 	x.w.Header().Set("Content-Type", ndjson)
 	x.w.Header().Set("Cache-Control", "no-store")
 	x.writeHeader(http.StatusOK)
@@ -66,10 +76,9 @@ func (x *exchange) exportTable() error {
 	return nil
 }
 
-func (x *exchange) exportRate() (int64, error) {
-	q, err := x.query("rate")
-	if err != nil || !q.Has("rate") {
-		return api.DefaultExportRate, err
+func exportRate(q url.Values) (int64, error) {
+	if !q.Has("rate") {
+		return api.DefaultExportRate, nil
 	}
 	rate, err := strconv.ParseInt(q.Get("rate"), 10, 64)
 	if err != nil || rate < api.MinExportRate {
@@ -86,7 +95,7 @@ func (x *exchange) streamExport(head *api.Export, snapshot Snapshot, rate int64)
 	defer watcher.Wait()
 	ctx, cancel := context.WithCancel(x.r.Context())
 	defer cancel()
-	watcher.Go(func() { x.s.onDrain(ctx, func() { _ = paced.control.SetWriteDeadline(time.Now()) }) })
+	watcher.Go(func() { x.s.onDrain(ctx, func() { cancel(); _ = paced.control.SetWriteDeadline(time.Now()) }) })
 
 	out := bufio.NewWriterSize(paced, exportChunk)
 	if err := json.NewEncoder(out).Encode(head); err != nil {
@@ -94,7 +103,7 @@ func (x *exchange) streamExport(head *api.Export, snapshot Snapshot, rate int64)
 	}
 	var line []byte
 	var end api.ExportEnd
-	for row, err := range snapshot.Rows {
+	for row, err := range snapshot.Rows(ctx) {
 		if err != nil {
 			return err
 		}

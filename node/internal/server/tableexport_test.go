@@ -2,6 +2,7 @@ package server_test
 
 import (
 	"context"
+	"iter"
 	"net/http"
 	"strings"
 	"sync"
@@ -16,7 +17,9 @@ import (
 // threeRows takes three seconds at the lowest rate.
 type threeRows struct{}
 
-func (threeRows) Rows(yield func(api.Change, error) bool) {
+func (r threeRows) Rows(context.Context) iter.Seq2[api.Change, error] { return r.rows }
+
+func (threeRows) rows(yield func(api.Change, error) bool) {
 	for _, key := range []string{"a", "b", "c"} {
 		if !yield(api.Change{Key: key, Value: []byte(strings.Repeat("v", api.MinExportRate))}, nil) {
 			return
@@ -24,9 +27,9 @@ func (threeRows) Rows(yield func(api.Change, error) bool) {
 	}
 }
 
-func (threeRows) Close() error { return nil }
+func (threeRows) Close(context.Context) {}
 
-func exportThree(_ context.Context, name string) (api.Export, server.Snapshot, error) {
+func exportThree(_ context.Context, name string, _ bool) (api.Export, server.Snapshot, error) {
 	return api.Export{Table: name}, threeRows{}, nil
 }
 
@@ -41,6 +44,7 @@ func TestExportLimits(t *testing.T) {
 			}
 		}
 		refused("?rate=65535", api.CodeBadRequest)
+		refused("?consistency=stale", api.CodeBadRequest)
 		var exports sync.WaitGroup
 		for range 4 {
 			exports.Go(func() {

@@ -79,6 +79,8 @@ func forms() []form {
 		formOf("roll's node", nil, byPointer(wire.AppendRollNode), wire.DecodeRollNode),
 		formOf("digest call", nil, byValue(wire.AppendDigestCall), wire.DecodeDigestCall),
 		formOf("digest", nil, byValue(wire.AppendDigest), wire.DecodeDigest),
+		formOf("export call", wire.AppendExportCall(nil, wire.ExportCall{Table: 2, Local: true}), byValue(wire.AppendExportCall), wire.DecodeExportCall),
+		formOf("part of an export", wire.AppendExportPart(nil, wire.ExportPart{Cursor: 1, Index: 300, Rows: []api.Change{{Key: "k", Value: []byte("v")}}}), byValue(wire.AppendExportPart), wire.DecodeExportPart),
 		formOf("list of tables", wire.AppendTableIDs(nil, []api.TableID{2, 300}), byValue(wire.AppendTableIDs), wire.DecodeTableIDs),
 		formOf("configurations", wire.AppendConfs(nil, []wire.Conf{{Table: 2, Index: 300, Current: true, Voters: []uint64{1, 2}}}), byValue(wire.AppendConfs), wire.DecodeConfs),
 	}

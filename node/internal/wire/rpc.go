@@ -34,11 +34,15 @@ const (
 	MethodConfs                        // the configurations that replicas of some tables have applied
 	MethodUsage                        // free disk space and the sizes of replicas
 	MethodWaits                        // what the moves on the callee wait for
+	MethodImport                       // MethodForward or MethodRelay, in one byte, and its request, which is an import
+	MethodExport                       // a part of an export, for a node that relays it
 )
 
-// ForClient reports whether a method carries a client's row request. The others keep the cluster running, and take
+// ForClient reports whether a method carries a client's rows. The others keep the cluster running, and take
 // precedence under overload.
-func (m Method) ForClient() bool { return m == MethodForward || m == MethodRelay }
+func (m Method) ForClient() bool {
+	return m == MethodForward || m == MethodRelay || m == MethodImport || m == MethodExport
+}
 
 // Call is one call's frame.
 type Call struct {
