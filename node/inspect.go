@@ -3,11 +3,9 @@ package node
 import (
 	"errors"
 	"fmt"
-	"io/fs"
-	"os"
+	"io"
 	"path/filepath"
 	"strconv"
-	"syscall"
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
@@ -23,13 +21,17 @@ import (
 	"tidal/node/internal/wire"
 )
 
+// ErrNoDataDirectory is wrapped by errors about a path on which no node has run.
+var ErrNoDataDirectory = errors.New("no data directory of a node")
+
 // Stopped gives read-only access to the data directory of a stopped node.
 type Stopped struct {
-	lock *directoryLock
-	db   *store.DB
+	lock     io.Closer // may be nil
+	db       *store.DB
+	readOnly error
 }
 
-// OpenStopped opens a data directory to be read. Its error wraps ErrLocked if a
+// OpenStopped opens a data directory to be read, which needs no write access. Its error wraps ErrLocked if a
 // node runs on it.
 func OpenStopped(dir string) (*Stopped, error) {
 	s := &Stopped{}
@@ -39,21 +41,23 @@ func OpenStopped(dir string) (*Stopped, error) {
 	return s, nil
 }
 
-func (s *Stopped) open(dir string) error {
-	f, err := os.Open(filepath.Join(dir, lockFile))
-	if errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("%s is no data directory of a node: it has no file %s", dir, lockFile)
-	}
-	if err != nil {
-		return fmt.Errorf("lock the data directory: %w", err)
-	}
-	s.lock = &directoryLock{f: f}
-	if err = syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); err != nil {
-		return heldBy(f, dir, err)
+func (s *Stopped) open(dir string) (err error) {
+	switch s.lock, s.readOnly = LockStopped(dir); {
+	case s.readOnly == nil:
+		s.readOnly = checkDataDirectory(dir)
+	case errors.Is(s.readOnly, ErrLocked):
+		return s.readOnly
+	default:
+		if s.lock, err = lockShared(dir); err != nil {
+			return err
+		}
 	}
 	s.db, err = store.Open(filepath.Join(dir, databaseFolder), store.Options{ReadOnly: true})
 	return err
 }
+
+// CheckWritable returns nil if the caller may change the directory until Close, and otherwise the reason.
+func (s *Stopped) CheckWritable() error { return s.readOnly }
 
 // Close closes the database and unlocks the directory.
 func (s *Stopped) Close() error {

@@ -5,6 +5,7 @@ package node
 import (
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -50,8 +51,8 @@ func lockDirectory(dir string, inherited *os.File) (*directoryLock, error) {
 	if err != nil {
 		return nil, fmt.Errorf("lock the data directory: %w", err)
 	}
-	if err = syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); err != nil {
-		return nil, errors.Join(heldBy(f, dir, err), f.Close())
+	if err = flock(f, dir, syscall.LOCK_EX); err != nil {
+		return nil, errors.Join(err, f.Close())
 	}
 	err = errors.Join(f.Truncate(0), writePID(f))
 	if err != nil {
@@ -64,11 +65,51 @@ func lockDirectory(dir string, inherited *os.File) (*directoryLock, error) {
 	return &directoryLock{f, held}, nil
 }
 
-// heldBy returns ErrLocked with the holder's process id.
-func heldBy(f *os.File, dir string, why error) error {
-	holder := make([]byte, 32)
-	n, _ := f.Read(holder) // the process id is optional
-	return fmt.Errorf("%w: %s by process %s: %w", ErrLocked, dir, holder[:n], why)
+// LockStopped locks the data directory of a stopped node, in order to change it. The error wraps ErrLocked if a node
+// runs on it.
+func LockStopped(dir string) (io.Closer, error) { return lockExisting(dir, os.O_RDWR, syscall.LOCK_EX) }
+
+// lockExisting locks a data directory without writing to it. On NFS, an exclusive lock needs a file that is open for
+// writing.
+func lockExisting(dir string, flag, how int) (io.Closer, error) {
+	f, err := os.OpenFile(filepath.Join(dir, lockFile), flag, 0) //nolint:forbidigo // the lock is the kernel's, not the store's
+	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR) {
+		return nil, fmt.Errorf("%s is %w: it has no file %s", dir, ErrNoDataDirectory, lockFile)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("lock the data directory: %w", err)
+	}
+	if err = flock(f, dir, how); err != nil {
+		return nil, errors.Join(err, f.Close())
+	}
+	return &directoryLock{f: f}, nil
+}
+
+// lockShared keeps nodes out of a directory that cannot be written. The lock is nil on a file system without locks,
+// where no node can run.
+func lockShared(dir string) (io.Closer, error) {
+	lock, err := lockExisting(dir, os.O_RDONLY, syscall.LOCK_SH)
+	if errors.Is(err, errNoLocks) {
+		return nil, nil //nolint:nilnil // there is nothing to release
+	}
+	return lock, err
+}
+
+// errNoLocks is wrapped by errors of flock(2) that do not mean another holder.
+var errNoLocks = errors.New("its file system refuses locks")
+
+// flock takes a lock without waiting. If another process holds it, the error wraps ErrLocked and has the process id.
+func flock(f *os.File, dir string, how int) error {
+	switch err := syscall.Flock(int(f.Fd()), how|syscall.LOCK_NB); {
+	case err == nil:
+		return nil
+	case errors.Is(err, syscall.EWOULDBLOCK), errors.Is(err, syscall.EACCES): // SMB answers the latter
+		holder := make([]byte, 32)
+		n, _ := f.Read(holder) // the process id is optional
+		return fmt.Errorf("%w: %s by process %s: %w", ErrLocked, dir, holder[:n], err)
+	default:
+		return fmt.Errorf("lock the data directory %s: %w: %w", dir, errNoLocks, err)
+	}
 }
 
 // openLock opens the lock file, or returns inherited if that is the same file.

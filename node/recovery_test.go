@@ -14,6 +14,8 @@ import (
 	"tidal/node"
 	"tidal/node/api"
 	"tidal/node/internal/identity"
+	"tidal/node/internal/store"
+	"tidal/node/internal/table"
 	"tidal/node/recovery"
 )
 
@@ -79,9 +81,9 @@ func TestRecoverTakesNewestCopies(t *testing.T) {
 func TestRecoverAfterInterruptions(t *testing.T) {
 	t.Parallel()
 	d := newDataset(t, "a")
-	for _, table := range []string{"t", "u"} {
-		d.create(table, 0)
-		d.put(table, "k", "v")
+	for _, name := range []string{"t", "u"} {
+		d.create(name, 0)
+		d.put(name, "k", "v")
 	}
 	d.kill("a")
 	dir := filepath.Join(d.dir, "a")
@@ -131,4 +133,32 @@ func TestRecoverAfterInterruptions(t *testing.T) {
 	d.start("a")
 	d.ready("a")
 	d.expect("u", map[string]string{"k": "v"})
+}
+
+// TestRecoverSkipsDamagedCopy damages the newest copy of one table.
+func TestRecoverSkipsDamagedCopy(t *testing.T) {
+	t.Parallel()
+	d := newDataset(t, "a", "b", "c")
+	var id api.TableID
+	for _, name := range []string{"u", "t"} {
+		id = d.create(name, 0).ID
+		d.put(name, "k", "v")
+		_, err := d.cl.CheckTable(t.Context(), name) // every disk has the row
+		d.check(err)
+	}
+	d.kill("b")
+	d.put("t", "later", "v")
+	d.kill("c")
+	d.kill("a")
+	db, err := store.Open(filepath.Join(d.dir, "a", "db"), store.Options{})
+	d.check(err)
+	b := db.NewBatch()
+	b.Set(append(store.GroupKey(uint64(id), table.SubRow), "damaged"...), nil)
+	d.check(errors.Join(b.Commit(true), db.Close()))
+
+	p := d.plan("a", "b")
+	defer p.Close()
+	if got := p.Tables[0]; len(got.Unreadable) != 1 || got.Copy == nil || got.Copy.Node != "b" || p.Tables[1].Copy.Rows != 1 {
+		t.Errorf("the tables are %+v", p.Tables)
+	}
 }

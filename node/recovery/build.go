@@ -34,42 +34,38 @@ type Result struct {
 	Node      string        `json:"node"`
 	ClusterID api.ClusterID `json:"cluster_id"`
 	Kept      string        `json:"kept"` // data directory with the node's old database
+	// Warning describes an error after the recovery was complete.
+	Warning string `json:"warning,omitempty"`
 }
 
 // Execute makes the first survivor the only node of a new cluster. Tables get the default
 // number of replicas. Revoked certificates stay revoked.
 func (p *Plan) Execute(ctx context.Context, o Options) (Result, error) {
+	if err := p.CheckWritable(); err != nil {
+		return Result{}, err
+	}
 	dir := p.Survivors[0].Data
 	work := filepath.Join(dir, workFolder)
 	if err := os.RemoveAll(work); err != nil { // left by an interrupted build
-		return Result{}, err
+		return Result{}, changeError(err)
 	}
 	if err := p.build(ctx, work, o); err != nil {
-		return Result{}, errors.Join(fmt.Errorf("%s is unchanged: build the new cluster: %w", dir, err), os.RemoveAll(work))
+		return Result{}, changeError(errors.Join(fmt.Errorf("%s is unchanged: build the new cluster: %w", dir, err), os.RemoveAll(work)))
 	}
 	result, err := identify(dir)
 	if err == nil {
 		err = retire(dir, result.Kept)
 	}
 	if err != nil {
-		return Result{}, err
+		return Result{}, changeError(err)
 	}
-	return result, install(dir)
+	return install(dir, result)
 }
 
 // build runs a node in work until it has all rows.
 func (p *Plan) build(ctx context.Context, work string, o Options) error {
-	private, err := os.MkdirTemp("", "tidal-")
-	if err != nil {
-		return err
-	}
-	defer func() { _ = os.RemoveAll(private) }() // it holds only the socket
-	socket := unixSocket(filepath.Join(private, "s"))
-	listener, err := new(net.ListenConfig).Listen(ctx, "unix", string(socket))
-	if err != nil {
-		return err
-	}
-	defer func() { _ = listener.Close() }() // the node has closed it, unless it failed before
+	socket := newPipeListener()
+	defer func() { _ = socket.Close() }() // the node has closed it, unless it failed before
 	conf := p.config(work)
 	cl, err := client.New(client.Options{Endpoints: []string{conf.Node.Advertise}, Dial: socket.dial})
 	if err != nil {
@@ -82,7 +78,7 @@ func (p *Plan) build(ctx context.Context, work string, o Options) error {
 	g.Go(func() error {
 		return node.Run(running, ctx.Done(), node.Options{
 			Config: conf, Version: o.Version, Levels: o.Levels, Predecessor: p.view.Formation.ClusterID, Log: slog.New(slog.DiscardHandler), Dial: socket.dial,
-			Listen: func(context.Context, string, string) (net.Listener, error) { return listener, nil },
+			Listen: func(context.Context, string, string) (net.Listener, error) { return socket, nil },
 			Notice: func(n node.Notice) {
 				if n == node.NoticeReady {
 					markReady()
@@ -123,11 +119,4 @@ func (p *Plan) fill(ctx context.Context, cl *client.Client, progress backup.Prog
 	}
 	_, err := backup.Restore(ctx, cl, p.sources, progress)
 	return err
-}
-
-// unixSocket is the path of a socket that stands in for every address.
-type unixSocket string
-
-func (s unixSocket) dial(ctx context.Context, _, _ string) (net.Conn, error) {
-	return new(net.Dialer).DialContext(ctx, "unix", string(s))
 }

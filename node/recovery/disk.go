@@ -35,14 +35,14 @@ type disk struct {
 func openDisk(dir string) (*disk, error) {
 	stopped, err := node.OpenStopped(dir)
 	if err != nil {
-		return nil, err
+		return nil, readError(dir, err)
 	}
 	d := &disk{Survivor: Survivor{Data: dir}, stopped: stopped, db: stopped.Database()}
 	if err = d.readMetadata(); err == nil {
 		err = d.readLastContact()
 	}
 	if err != nil {
-		return nil, errors.Join(fmt.Errorf("%s: %w", dir, err), stopped.Close())
+		return nil, readError(dir, errors.Join(fmt.Errorf("%s: %w", dir, err), stopped.Close()))
 	}
 	return d, nil
 }
@@ -54,7 +54,7 @@ func (d *disk) readMetadata() error {
 	}
 	log, err := raftlog.Open(d.db, uint64(api.MetaGroup), raftlog.NewCache(0))
 	if errors.Is(err, raftlog.ErrNoReplica) {
-		return errors.New("its node never joined a cluster, so it holds no data")
+		return errNeverJoined
 	}
 	if err != nil {
 		return err

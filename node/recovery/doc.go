@@ -2,7 +2,7 @@
 // first node of a new cluster.
 //
 // The survivors are only read. An ordinary node founds the new cluster in a subdirectory,
-// reachable only through a private Unix socket, and the rows are restored into it as from a
+// reachable only within the process, and the rows are restored into it as from a
 // backup. The databases are exchanged once the new one is complete, and the old one is kept.
 //
 // It may import node, node/backup, node/client, node/config, node/api, and the packages that

@@ -30,6 +30,8 @@ type Table struct {
 	Replicas int      `json:"replicas"`       // the old setting; 0: the default
 	Holders  []string `json:"holders"`        // nodes that had a replica
 	Copy     *Copy    `json:"copy,omitempty"` // the newest copy; nil if no survivor has one
+	// Unreadable has the errors of damaged copies that may be newer than Copy.
+	Unreadable []string `json:"unreadable,omitempty"`
 }
 
 // Copy is a survivor's replica of a table.
@@ -81,6 +83,29 @@ func (p *Plan) Close() {
 	}
 }
 
+// CheckWritable returns an error unless the first survivor's directory can be changed.
+func (p *Plan) CheckWritable() error {
+	if err := p.disks[0].stopped.CheckWritable(); err != nil {
+		return &Error{
+			Err: fmt.Errorf("the new cluster cannot be built in %s: %w", p.Survivors[0].Data, err),
+			Hint: "the first --data must be writable for this user: name such a directory first, " +
+				"or copy this one to a local disk; the others may be read-only",
+		}
+	}
+	return nil
+}
+
+// OldNodes returns the sorted members of the old cluster, except for the first survivor.
+func (p *Plan) OldNodes() (nodes []string) {
+	for _, m := range p.view.Members {
+		if m.Node != p.Survivors[0].Node {
+			nodes = append(nodes, m.Node)
+		}
+	}
+	slices.Sort(nodes)
+	return slices.Compact(nodes)
+}
+
 func (p *Plan) open(dirs []string, levels api.Levels) error {
 	if len(dirs) == 0 {
 		return errors.New("no data directory to recover")
@@ -92,10 +117,13 @@ func (p *Plan) open(dirs []string, levels api.Levels) error {
 		}
 		p.disks, p.Survivors = append(p.disks, d), append(p.Survivors, d.Survivor)
 		if first, id := p.disks[0].view.Formation.ClusterID, d.view.Formation.ClusterID; id != first {
-			return fmt.Errorf("%s belongs to cluster id %s, and %s to %s", dirs[0], first, dir, id)
+			return &Error{
+				Err:  fmt.Errorf("%s belongs to cluster id %s, and %s to %s", dirs[0], first, dir, id),
+				Hint: "name the directories of one cluster; `tidal debug identity --data DIRECTORY` shows a directory's cluster",
+			}
 		}
 		if !levels.Speaks(d.view.Level) {
-			return fmt.Errorf("%s is at feature level %d, which this release does not support", dir, d.view.Level)
+			return &Error{Err: fmt.Errorf("%s is at feature level %d, which this release does not support", dir, d.view.Level), Hint: hintNewer}
 		}
 	}
 	return nil
@@ -118,7 +146,8 @@ func (p *Plan) survey(ctx context.Context) error {
 	return nil
 }
 
-// addTable reads all of a table's newest copy, so that damage shows before the confirmation.
+// addTable reads all of a table's newest copy, so that damage shows before the confirmation. A damaged copy gives way to
+// the next.
 func (p *Plan) addTable(ctx context.Context, info *wire.Table) error {
 	t := Table{Name: info.Name, Replicas: info.Wanted}
 	for _, r := range info.Replicas {
@@ -126,37 +155,49 @@ func (p *Plan) addTable(ctx context.Context, info *wire.Table) error {
 	}
 	slices.Sort(t.Holders)
 	t.Holders = slices.Compact(t.Holders)
-	r, d, err := p.newest(info.ID)
-	if err != nil {
-		return err
-	}
-	if r != nil {
+	for _, r := range p.copies(&t, info.ID) {
+		rows, err := r.count(ctx)
+		if ctx.Err() != nil {
+			return ctx.Err()
+		}
+		if err != nil {
+			t.Unreadable = append(t.Unreadable, fmt.Sprintf("%s: %v", r.disk.Data, err))
+			continue
+		}
 		t.Copy = &Copy{
-			Node: d.Node, Data: d.Data, Filling: !r.log.Whole(), Fenced: r.fenced,
+			Node: r.disk.Node, Data: r.disk.Data, Rows: rows, Fenced: r.fenced,
+			// A table's first replicas start from the empty table, so they can only be behind.
+			Filling:    !r.log.Whole() && !slices.Contains(info.First, r.log.Replica()),
 			CompleteTo: api.Version{Table: info.ID, Index: committed(r.log)}, Unconfirmed: r.log.Last() - committed(r.log),
 		}
-		for _, err := range r.rows {
-			if err = cmp.Or(err, ctx.Err()); err != nil {
-				return fmt.Errorf("%s: %w", d.Data, err)
-			}
-			t.Copy.Rows++
-		}
 		p.sources = append(p.sources, backup.Source{Name: t.Name, Rows: r.rows})
+		break
 	}
 	p.Tables = append(p.Tables, t)
 	return nil
 }
 
-// newest returns the best copy of a table and its disk; nil if there is none.
-func (p *Plan) newest(id api.TableID) (best *replica, on *disk, _ error) {
+// diskReplica is a copy of a table with its disk.
+type diskReplica struct {
+	*replica
+
+	disk *disk
+}
+
+// copies returns the copies of a table, the best first. It records those that do not open in t.
+func (p *Plan) copies(t *Table, id api.TableID) (all []diskReplica) {
 	for _, d := range p.disks {
 		switch r, err := openReplica(d.db, id); {
 		case errors.Is(err, raftlog.ErrNoReplica):
 		case err != nil:
-			return nil, nil, fmt.Errorf("%s: %w", d.Data, err)
-		case best == nil || r.betterThan(best):
-			best, on = r, d
+			t.Unreadable = append(t.Unreadable, fmt.Sprintf("%s: %v", d.Data, err))
+		default:
+			at := 0
+			for at < len(all) && !r.betterThan(all[at].replica) {
+				at++
+			}
+			all = slices.Insert(all, at, diskReplica{r, d})
 		}
 	}
-	return best, on, nil
+	return all
 }

@@ -5,6 +5,7 @@ package recovery
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"errors"
 	"maps"
 	"slices"
@@ -80,6 +81,17 @@ func (r *replica) rows(yield func(api.Change, error) bool) {
 	}
 	defer func() { _ = snapshot.Close() }() // Rows has reported its error
 	backup.Apply(snapshot.Rows, tail.sorted)(yield)
+}
+
+// count reads all rows and returns their number.
+func (r *replica) count(ctx context.Context) (rows int64, _ error) {
+	for _, err := range r.rows {
+		if err = cmp.Or(err, ctx.Err()); err != nil {
+			return 0, err
+		}
+		rows++
+	}
+	return rows, nil
 }
 
 // unapplied returns the effect of the entries after the applied one. The table's state

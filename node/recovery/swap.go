@@ -31,22 +31,19 @@ func Interrupted(dir string) bool {
 
 // Resume completes a recovery for which Interrupted is true. The error wraps node.ErrLocked if a node runs on dir.
 func Resume(dir string) (Result, error) {
-	lock, err := os.Open(filepath.Join(dir, node.DataLayout().Lock))
+	lock, err := node.LockStopped(dir)
 	if err != nil {
-		return Result{}, fmt.Errorf("lock the data directory: %w", err)
+		return Result{}, changeError(err)
 	}
 	defer func() { _ = lock.Close() }() // releases the lock
-	if err = syscall.Flock(int(lock.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); err != nil {
-		return Result{}, fmt.Errorf("%w: %s: %w", node.ErrLocked, dir, err)
-	}
 	result, err := identify(dir)
 	if err == nil {
 		err = displace(dir, result.Kept)
 	}
 	if err != nil {
-		return Result{}, err
+		return Result{}, changeError(err)
 	}
-	return result, install(dir)
+	return install(dir, result)
 }
 
 // displace moves the empty database of a refused start, if any, into kept. An interrupted Resume may have put
@@ -68,8 +65,9 @@ func identify(dir string) (Result, error) {
 	if err != nil {
 		return Result{}, err
 	}
+	defer func() { _ = built.Close() }() // it was only read
 	id, err := built.Identity()
-	if err = errors.Join(err, built.Close()); err != nil {
+	if err != nil {
 		return Result{}, err
 	}
 	if id.ClusterID == nil {
@@ -96,17 +94,20 @@ func retire(dir, kept string) error {
 }
 
 // install moves the new format and level files, and then the new database, into the data directory.
-func install(dir string) error {
+// That completes the recovery: later errors become the result's warning.
+func install(dir string, result Result) (Result, error) {
 	layout, work := node.DataLayout(), filepath.Join(dir, workFolder)
 	for _, name := range append(layout.Notes, layout.Database) {
 		if err := renameIfExists(filepath.Join(work, name), filepath.Join(dir, name)); err != nil {
-			return fmt.Errorf("install the new database: %w", err)
+			return Result{}, changeError(fmt.Errorf("install the new database: %w", err))
 		}
 	}
 	if err := syncDir(dir); err != nil {
-		return err
+		result.Warning = "the data directory could not be synced, so run sync before the node starts: " + err.Error()
+	} else if err = os.RemoveAll(work); err != nil {
+		result.Warning = work + " is not needed any more, and could not be removed: " + err.Error()
 	}
-	return os.RemoveAll(work)
+	return result, nil
 }
 
 // copyOwner gives a tree the owner of model, so that the node's user can open a database

@@ -55,3 +55,10 @@ func TestResumeAfterAnInterruptedResume(t *testing.T) {
 	must(t, err)
 	must(t, installed.Close())
 }
+
+func TestBuildNeedsNoTemporaryDirectory(t *testing.T) {
+	work := t.TempDir()
+	t.Setenv("TMPDIR", filepath.Join(work, "absent"))
+	p := &Plan{Cluster: "prod", Survivors: []Survivor{{Node: "a"}}, view: &meta.View{}}
+	must(t, p.build(t.Context(), work, Options{}))
+}

@@ -3,6 +3,7 @@ package serve
 import (
 	"errors"
 	"fmt"
+	"io/fs"
 	"strconv"
 	"strings"
 
@@ -20,9 +21,10 @@ func DebugCommand(sh shell.App) *cli.Command {
 		return append([]cli.Flag{&cli.StringFlag{Name: "data", Usage: "data `DIRECTORY` of a stopped node"}, shell.OutputFlag()}, more...)
 	}
 	return &cli.Command{
-		Name:        "debug",
-		Usage:       "inspect the data directory of a stopped node",
-		Description: "The directory is only read. The exit code is 9 if a node is using it, and 3 if its data is unreadable.",
+		Name:  "debug",
+		Usage: "inspect the data directory of a stopped node",
+		Description: "The directory is only read, and may be on a read-only mount.\n" +
+			"The exit code is 9 if a node is using it, and 3 if its data is unreadable.",
 		Subcommands: []*cli.Command{
 			{
 				Name: "identity", Usage: "show the ids of node, disk and cluster, the number of starts, and the last synced pass",
@@ -60,10 +62,15 @@ func (a *app) inspect(c *cli.Context, f func(s *node.Stopped, format string) err
 	switch {
 	case errors.Is(err, node.ErrLocked):
 		return shell.WithHint(shell.WithCode(shell.ExitLocked, err), "stop the node first; for a running node, use `tidal status` or /cluster/status/local")
-	case err != nil:
+	case errors.Is(err, node.ErrNoDataDirectory):
 		return shell.WithHint(shell.WithCode(shell.ExitConfig, err), "--data takes node.data from the node's configuration")
+	case errors.Is(err, fs.ErrPermission):
+		return shell.WithHint(shell.WithCode(shell.ExitConfig, err), "run the command as the node's user, or as root")
+	case err != nil:
+		return shell.WithCode(shell.ExitConfig, err)
 	}
-	return errors.Join(shell.WithCode(shell.ExitConfig, f(s, shell.Format(c))), s.Close())
+	defer func() { _ = s.Close() }() // it was only read
+	return shell.WithCode(shell.ExitConfig, f(s, shell.Format(c)))
 }
 
 func (a *app) debugIdentity(c *cli.Context) error {

@@ -33,7 +33,7 @@ type Options struct {
 	Fatal func(error)  // called once when the disk can no longer be trusted, mostly with a *DiskError; nil: ignored
 	// CacheBytes bounds the cache of table blocks; 0: 64 MiB. Pebble subtracts the memtables from it.
 	CacheBytes int64
-	ReadOnly   bool // open an existing database without writing
+	ReadOnly   bool // open an existing database without writing or locking: the caller keeps writers out
 	// NoSpace, if set, is called to free space when a write finds the disk full. All writes wait for it, and the failed
 	// one is retried once.
 	NoSpace func()
@@ -88,6 +88,9 @@ func Open(dir string, o Options) (*DB, error) {
 	}
 	ev := &events{log: o.Log, fatal: o.Fatal}
 	disk := o.FS
+	if o.ReadOnly {
+		disk = unlockedFS{disk}
+	}
 	if o.NoSpace != nil {
 		disk = vfs.OnDiskFull(disk, o.NoSpace)
 	}
