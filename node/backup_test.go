@@ -5,9 +5,16 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"maps"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -239,5 +246,100 @@ func TestRestoreResumesAndOverwritesNothing(t *testing.T) {
 	d.expect("raced", map[string]string{first: want[first], "c": "mine"})
 	if _, err := d.cl.Table(t.Context(), "new"); api.CodeOf(err) != api.CodeTableNotFound {
 		t.Errorf("a refused restore created a table: %v", err)
+	}
+}
+
+// through returns a client that can reach only one URL.
+func (d dataset) through(endpoint string) *client.Client {
+	d.t.Helper()
+	cl, err := client.New(client.Options{Endpoints: []string{endpoint}, Dial: func(ctx context.Context, network, address string) (net.Conn, error) {
+		if "http://"+address != endpoint {
+			<-ctx.Done()
+			return nil, ctx.Err()
+		}
+		return new(net.Dialer).DialContext(ctx, network, address)
+	}})
+	d.check(err)
+	d.t.Cleanup(cl.Close)
+	return cl
+}
+
+// nodeOtherThan returns a node of a, b and c that is not the given one.
+func nodeOtherThan(node string) string {
+	if node == "a" {
+		return "b"
+	}
+	return "a"
+}
+
+func TestBackupThroughNodeWithoutReplica(t *testing.T) {
+	t.Parallel()
+	d := newDataset(t, "a", "b", "c")
+	holder := d.create("t", 1).Owner
+	want := map[string]string{}
+	for _, key := range []string{"1", "2", "3", "4", "5"} { // several parts
+		want[key] = strings.Repeat(key, 200<<10)
+		d.put("t", key, want[key])
+	}
+	d.cl = d.through(d.url(nodeOtherThan(holder)))
+	table, source := d.backUp(backup.CreateOptions{Rate: 1 << 30})
+	if table.Node != holder || table.Scanned {
+		t.Errorf("the table was not exported by node %s: %+v", holder, table)
+	}
+	source.Name = "copy"
+	_, err := backup.Restore(t.Context(), d.cl, []backup.Source{source}, nil)
+	d.check(err)
+	d.expect("copy", want)
+}
+
+func TestStaleBackupNeedsNoQuorum(t *testing.T) {
+	t.Parallel()
+	d := newDataset(t, "a", "b", "c")
+	survivor := d.create("t", 0).Owner
+	d.put("t", "k", "v")
+	d.await("the survivor has the row", func() (bool, string) {
+		code, body, _ := d.do(http.MethodGet, survivor, "/v1/tables/t/rows/k?consistency=local", nil)
+		return code == http.StatusOK, string(body)
+	})
+	for _, id := range []string{"a", "b", "c"} {
+		if id != survivor {
+			d.kill(id)
+		}
+	}
+	got, err := backup.Create(t.Context(), d.cl, io.Discard, backup.CreateOptions{AllowStale: true})
+	if err != nil || got.Tables[0].Rows != 1 || len(got.Stale) != 2 || got.Stale[0].Table != "t" || got.Stale[1].Table != backup.TableList {
+		t.Errorf("the backup is %+v: %v", got, err)
+	}
+}
+
+// TestRestoreKeepsRowWrittenAtTheLastMoment writes a row between the restore's check and its write.
+func TestRestoreKeepsRowWrittenAtTheLastMoment(t *testing.T) {
+	t.Parallel()
+	d := newDataset(t, "a", "b", "c")
+	rows := func(yield func(api.Change, error) bool) {
+		_ = yield(api.Change{Key: "j", Value: []byte("backup")}, nil) && yield(api.Change{Key: "k", Value: []byte("backup")}, nil)
+	}
+	for _, table := range []string{"imported", "older-release"} {
+		entry, err := url.Parse(d.url(nodeOtherThan(d.create(table, 0).Owner)))
+		d.check(err)
+		var intrude sync.Once
+		proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if r.Method != http.MethodGet {
+				intrude.Do(func() { _, _ = d.cl.Put(r.Context(), table, "k", []byte("mine"), client.WriteOptions{}) })
+			}
+			if table == "older-release" {
+				r.URL.Path = strings.Replace(r.URL.Path, "/import", "/unknown", 1)
+			}
+			httputil.NewSingleHostReverseProxy(entry).ServeHTTP(w, r)
+		}))
+		defer proxy.Close()
+		cl := d.through(proxy.URL)
+		_, err = backup.Restore(t.Context(), cl, []backup.Source{{Name: table, Rows: rows}}, nil)
+		if row, failed := d.cl.Get(t.Context(), table, "k", client.ReadOptions{}); !errors.Is(err, backup.ErrOccupied) || string(row.Value) != "mine" {
+			t.Errorf("table %s: the restore ended with %v, and the row is %q, %v", table, err, row.Value, failed)
+		}
+		_, err = backup.Restore(t.Context(), cl, []backup.Source{{Name: table + "-alone", Rows: rows}}, nil)
+		d.check(err)
+		d.expect(table+"-alone", map[string]string{"j": "backup", "k": "backup"})
 	}
 }

@@ -121,6 +121,7 @@ func badValues() map[string][]wrong {
 		"--kube-context": nil, "--cluster-id": {{value: "12", says: "not 32 hexadecimal digits", code: shell.ExitConfig}}, "--use": nil,
 
 		"--table": each("--table", "T", "a b"), "--as": each("--as", "T", "a,b"), "backup create --rate": each("--rate", "0", "63KiB", "1MB", "fast"),
+		"--exclude": each("--exclude", "T", "a b"), "--allow-stale": text,
 		"--since": {{value: "nowhere", says: "nowhere", code: shell.ExitConfig}, {value: "text", says: "not a tidal backup", code: shell.ExitConfig}},
 
 		// rolls

@@ -3,6 +3,7 @@ package backup
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 )
 
@@ -42,7 +43,7 @@ func (c Chain) Sources(names []string) ([]Source, error) {
 	}
 	for _, name := range names {
 		if !c.has(name) {
-			return nil, fmt.Errorf("%s has no table %s", c.last().Name, name)
+			return nil, c.lacks(name)
 		}
 	}
 	var sources []Source
@@ -52,6 +53,44 @@ func (c Chain) Sources(names []string) ([]Source, error) {
 		}
 	}
 	return sources, nil
+}
+
+// lacks returns the error for a table that the chain does not have.
+func (c Chain) lacks(name string) error {
+	for _, gap := range slices.Concat(c.last().Missing, c.LeftOut()) {
+		if gap.Table == name {
+			return fmt.Errorf("%s has no table %s: %s", c.last().Name, name, gap.Reason)
+		}
+	}
+	return fmt.Errorf("%s has no table %s", c.last().Name, name)
+}
+
+// LeftOut returns the tables that the chain mentions and does not restore, besides the missing ones of its last file.
+func (c Chain) LeftOut() []Gap {
+	if len(c) == 0 {
+		return nil
+	}
+	reasons := map[string]string{}
+	for _, name := range c.last().Excluded {
+		reasons[name] = "not selected for " + c.last().Name
+	}
+	for i, f := range c[:len(c)-1] {
+		// Release 0.2.0 did not record the selection.
+		reason := fmt.Sprintf("dropped before %s, or not selected for it; the chain up to %s restores the older rows", c[i+1].Name, f.Name)
+		for _, t := range f.Tables {
+			reasons[t.Name] = reason
+		}
+	}
+	for _, gap := range c.last().Missing {
+		delete(reasons, gap.Table)
+	}
+	var gaps []Gap
+	for _, name := range slices.Sorted(maps.Keys(reasons)) {
+		if !c.has(name) {
+			gaps = append(gaps, Gap{name, reasons[name]})
+		}
+	}
+	return gaps
 }
 
 // Close closes all files.

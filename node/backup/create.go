@@ -1,7 +1,6 @@
 package backup
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,187 +13,166 @@ import (
 	"tidal/node/client"
 )
 
-const (
-	// exportRounds is the number of attempts per replica. Together the rounds outlast an election.
-	exportRounds = 8
-	roundPause   = 250 * time.Millisecond // multiplied by the number of failed rounds
-	// progressBytes is the interval between progress reports, in bytes of keys and values.
-	progressBytes = 64 << 10
+// Errors of a backup that lacks tables. They are wrapped by a *GapError.
+var (
+	ErrPartial     = errors.New("the backup is partial")
+	ErrNothingRead = errors.New("no table can be read")
 )
 
 // CreateOptions select the content of a backup. The zero value is a full backup of all tables.
 type CreateOptions struct {
-	Tables   []string // none: all
-	Since    Chain    // the base of an incremental backup
-	Rate     int64    // bytes per second, before compression; 0: api.DefaultExportRate
-	SpoolDir string   // holds one compressed table at a time; "": the directory for temporary files
-	Progress Progress
+	Tables  []string // none: all
+	Exclude []string // tables to leave out
+	// Since is the base of an incremental backup. Its tables that are not selected, or cannot be read, are carried over.
+	Since      Chain
+	AllowStale bool   // read a table that has no quorum from its newest reachable replica
+	Rate       int64  // bytes per second, before compression; 0: api.DefaultExportRate
+	SpoolDir   string // holds one compressed table at a time, if it can; "": the directory for temporary files
+	Progress   Progress
+	Warn       func(message string) // receives problems that do not fail the backup; it may be nil
 }
 
-// Create writes a backup to out. Each table is read at one moment, from a follower if one
-// answers, and contains every write that was acknowledged before the call. After an error
-// out has a truncated backup.
+func (o *CreateOptions) warn(format string, args ...any) {
+	if o.Warn != nil {
+		o.Warn(fmt.Sprintf(format, args...))
+	}
+}
+
+// Create writes a backup to out. Each table is read at one moment, from a follower if one answers, and contains every
+// write that was acknowledged before the call; Contents records the exceptions.
+//
+// If some tables cannot be read, out has a valid backup of the others, and the error wraps ErrPartial. After any other
+// error out has a truncated backup.
 func Create(ctx context.Context, cl *client.Client, out io.Writer, o CreateOptions) (Contents, error) {
 	if err := o.Since.Check(); err != nil {
 		return Contents{}, err
 	}
-	c := &creation{cl: cl, o: o, failures: map[string]int{}}
-	if err := c.refresh(ctx); err != nil {
-		return Contents{}, err
+	ctx, cancel := context.WithCancel(ctx)
+	c := &creation{cl: cl, o: o, view: newView(cl), givenUp: map[string]bool{}}
+	defer c.view.probes.Wait()
+	defer cancel()
+	if err := c.view.load(ctx); err != nil {
+		return Contents{}, fmt.Errorf("list the tables: %w", err)
 	}
-	names, err := c.selection()
+	excluded, err := c.excluded()
 	if err != nil {
 		return Contents{}, err
 	}
-	h := Header{Cluster: c.status.Cluster, ClusterID: c.status.ClusterID, Created: time.Now().UTC()}
+	h := Header{Cluster: c.view.status.Cluster, ClusterID: c.view.status.ClusterID, Created: time.Now().UTC()}
 	if len(o.Since) > 0 {
 		h.Base = o.Since.last().SHA256
 	}
 	spool, err := newSpool(o.SpoolDir)
-	if err != nil {
+	if err == nil { // the writer can do without
+		defer func() { _ = spool.Close() }() // its content is not needed
+	}
+	if c.w, err = newWriter(out, spool, h, excluded...); err != nil {
 		return Contents{}, err
 	}
-	defer func() { _ = spool.Close() }() // its content is not needed
-	if c.w, err = newWriter(out, spool, h); err != nil {
-		return Contents{}, err
-	}
-	for _, name := range names {
-		if err := c.copyTable(ctx, name); err != nil {
+	for _, name := range slices.Sorted(maps.Keys(c.view.tables)) {
+		if _, skipped := slices.BinarySearch(excluded, name); skipped {
+			err = c.carry(name)
+		} else {
+			err = c.copyTable(ctx, name)
+		}
+		if err != nil {
 			return Contents{}, fmt.Errorf("table %s: %w", name, err)
 		}
 	}
-	return c.w.finish()
+	return c.finish()
 }
 
 // creation is a backup in progress.
 type creation struct {
-	cl       *client.Client
-	o        CreateOptions
-	w        *writer
-	status   api.Status
-	tables   map[string]api.Table // status.Tables by name
-	failures map[string]int       // connection failures by address
+	cl   *client.Client
+	o    CreateOptions
+	w    *writer
+	view *view
+	// givenUp has the view.dependency of each table that could not be read, so that the same wait is not repeated.
+	givenUp map[string]bool
 }
 
-// refresh reads the current tables and members.
-func (c *creation) refresh(ctx context.Context) (err error) {
-	if c.status, err = c.cl.FreshStatus(ctx); err != nil {
-		return fmt.Errorf("list the tables: %w", err)
-	}
-	c.tables = make(map[string]api.Table, len(c.status.Tables))
-	for _, t := range c.status.Tables {
-		c.tables[t.Name] = t
-	}
-	return nil
-}
-
-// selection returns the sorted names of the tables to copy, or an error if a requested one
-// does not exist.
-func (c *creation) selection() ([]string, error) {
-	if len(c.o.Tables) == 0 {
-		return slices.Sorted(maps.Keys(c.tables)), nil
-	}
+// excluded returns the sorted names of the tables that are not selected, or an error if a requested one does not exist.
+func (c *creation) excluded() (names []string, _ error) {
 	for _, name := range c.o.Tables {
-		if _, exists := c.tables[name]; !exists {
+		if _, exists := c.view.tables[name]; !exists {
 			return nil, &api.Error{Code: api.CodeTableNotFound, Message: "there is no table " + name}
 		}
 	}
-	return slices.Compact(slices.Sorted(slices.Values(c.o.Tables))), nil
+	for _, name := range c.o.Exclude {
+		if _, exists := c.view.tables[name]; !exists {
+			c.o.warn("there is no table %s to exclude", name)
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(c.view.tables)) {
+		if slices.Contains(c.o.Exclude, name) || len(c.o.Tables) > 0 && !slices.Contains(c.o.Tables, name) {
+			names = append(names, name)
+		}
+	}
+	return names, nil
 }
 
-// copyTable copies a table from the first replica that exports all of it.
+// copyTable writes a table, or the reason why it is missing.
 func (c *creation) copyTable(ctx context.Context, name string) error {
-	for round := 1; ; round++ {
-		t, exists := c.tables[name]
-		if !exists { // dropped meanwhile, which is an error only for a requested table
-			_, err := c.selection()
-			return err
+	err := c.copyCurrent(ctx, name)
+	if api.CodeOf(err) == api.CodeTableNotFound && !slices.Contains(c.o.Tables, name) {
+		return nil // dropped meanwhile
+	}
+	current, unavailable := errors.AsType[*unavailableError](err)
+	if !unavailable {
+		return err
+	}
+	if c.o.AllowStale {
+		if err = c.copyStale(ctx, name); err == nil {
+			return c.w.remark(remark{Stale: name, Reason: current.reason})
 		}
-		var failures []error
-		for _, address := range c.addresses(&t) {
-			retry, err := c.copyFrom(ctx, address, name)
-			if ctx.Err() != nil || !retry {
-				return cmp.Or(ctx.Err(), err)
-			}
-			if api.CodeOf(err) == "" {
-				c.failures[address]++
-			}
-			failures = append(failures, err)
-		}
-		if round == exportRounds {
-			return fmt.Errorf("no replica can be read:\n%w", errors.Join(failures...))
-		}
-		select {
-		case <-time.After(time.Duration(round) * roundPause):
-		case <-ctx.Done():
-		}
-		if err := c.refresh(ctx); err != nil {
+		if _, unavailable = errors.AsType[*unavailableError](err); !unavailable {
 			return err
 		}
 	}
+	if err = c.carry(name); err != nil {
+		return err
+	}
+	return c.w.remark(remark{Missing: name, Reason: current.reason})
 }
 
-// addresses returns the sources of a table, best first: followers, the owner, then the client's endpoints in case the
-// advertised addresses are unreachable. Addresses that have failed come last.
-func (c *creation) addresses(t *api.Table) []string {
-	var followers, owner []string
-	for _, m := range c.status.Members {
-		switch {
-		case m.Lease == nil:
-		case m.Node == t.Owner:
-			owner = append(owner, m.Lease.Address)
-		case slices.ContainsFunc(t.Replicas, func(r api.Replica) bool { return r.Node == m.Node }):
-			followers = append(followers, m.Lease.Address)
-		}
+// carry keeps a table that is not read in the chain, as the base has it.
+func (c *creation) carry(name string) error {
+	if !c.o.Since.has(name) {
+		return nil
 	}
-	all := slices.Concat(followers, owner)
-	for _, endpoint := range c.cl.Endpoints() {
-		if !slices.Contains(all, endpoint) {
-			all = append(all, endpoint)
-		}
+	base := c.o.Since.last()
+	h := base.table(name).TableHeader
+	h.Incremental, h.Carried = true, true
+	unchanged := func(func(api.Change, error) bool) {}
+	err := c.w.table(h, unchanged)
+	if errors.Is(err, errSpoolFailed) {
+		err = c.w.table(h, unchanged)
 	}
-	slices.SortStableFunc(all, func(a, b string) int { return cmp.Compare(c.failures[a], c.failures[b]) })
-	return all
+	if i := slices.IndexFunc(base.Stale, func(g Gap) bool { return g.Table == name }); err == nil && i >= 0 {
+		err = c.w.remark(remark{Stale: name, Reason: base.Stale[i].Reason})
+	}
+	return err
 }
 
-// copyFrom copies a table from one node. retry reports that the node caused the error.
-func (c *creation) copyFrom(ctx context.Context, address, name string) (retry bool, err error) {
-	export, err := c.cl.Export(ctx, address, name, c.o.Rate)
-	if api.CodeOf(err) == api.CodeNotFound {
-		return true, fmt.Errorf("%s runs a release without backups: upgrade it", address)
-	}
-	if err != nil {
-		return true, err
-	}
-	defer export.Close()
-	if export.ClusterID != c.w.contents.ClusterID {
-		return true, fmt.Errorf("%s belongs to another cluster, with id %s", address, export.ClusterID)
-	}
-	h := TableHeader{
-		Name: name, Replicas: export.Replicas, Position: export.Position, Node: export.Node, Time: export.Time,
-		Incremental: c.o.Since.has(name),
-	}
-	rows := c.reporting(name, export.Rows)
-	if h.Incremental {
-		rows = diff(c.o.Since.rows(name), rows)
-	}
-	err = c.w.table(h, rows)
-	_, retry = errors.AsType[*client.EndpointError](err)
-	return retry, err
-}
-
-// reporting reports the progress through rows.
-func (c *creation) reporting(table string, rows Rows) Rows {
-	return func(yield func(api.Change, error) bool) {
-		count, unreported := int64(0), progressBytes
-		for row, err := range rows {
-			if unreported += len(row.Key) + len(row.Value); unreported >= progressBytes {
-				c.o.Progress.report(table, count)
-				unreported = 0
-			}
-			if count++; !yield(row, err) {
-				return
-			}
+// finish completes the backup, unless it would consist of gaps.
+func (c *creation) finish() (Contents, error) {
+	if c.view.unconfirmed != "" && len(c.o.Tables) == 0 {
+		r := remark{Missing: TableList, Reason: c.view.unconfirmed}
+		if c.o.AllowStale {
+			r.Missing, r.Stale = "", TableList
+		}
+		if err := c.w.remark(r); err != nil {
+			return Contents{}, err
 		}
 	}
+	missing := c.w.contents.Missing
+	if len(missing) > 0 && !slices.ContainsFunc(c.w.contents.Tables, func(t Table) bool { return !t.Carried }) {
+		return Contents{}, &GapError{Err: ErrNothingRead, Missing: missing}
+	}
+	contents, err := c.w.finish()
+	if err == nil && len(missing) > 0 {
+		err = &GapError{Err: ErrPartial, Missing: missing}
+	}
+	return contents, err
 }

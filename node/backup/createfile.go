@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,35 +9,50 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"syscall"
 
 	"tidal/node/client"
 )
 
-// CreateFile is Create into a new file that only its owner can read. The file appears once
-// it is complete and synced. The error wraps fs.ErrExist if path is taken.
+// CreateFile is Create into a new file that only its owner can read. The file appears once it is synced, and is kept
+// if the error wraps ErrPartial. The error wraps fs.ErrExist if path is taken.
 func CreateFile(ctx context.Context, cl *client.Client, path string, o CreateOptions) (Contents, error) {
 	if err := checkUnused(path); err != nil {
 		return Contents{}, err
 	}
 	dir := filepath.Dir(path)
-	partial, err := os.CreateTemp(dir, "."+filepath.Base(path)+".partial-*")
+	hidden, err := os.CreateTemp(dir, fmt.Sprintf(".%.50s.partial-*", filepath.Base(path)))
+	if failed, ok := errors.AsType[*fs.PathError](err); ok { // the user does not know the hidden name
+		return Contents{}, fmt.Errorf("%s: directory %s: %w", path, dir, failed.Err)
+	}
 	if err != nil {
 		return Contents{}, err
 	}
-	if o.SpoolDir == "" {
-		o.SpoolDir = dir
+	o.SpoolDir = cmp.Or(o.SpoolDir, dir)
+	contents, result := Create(ctx, cl, hidden, o)
+	if err = result; result == nil || errors.Is(result, ErrPartial) {
+		err = errors.Join(syncFile(hidden, &o), checkUnused(path))
 	}
-	contents, err := Create(ctx, cl, partial, o)
-	if err == nil {
-		err = errors.Join(partial.Sync(), checkUnused(path))
-	}
-	if err = errors.Join(err, partial.Close()); err == nil {
-		err = os.Rename(partial.Name(), path)
+	if err = errors.Join(err, hidden.Close()); err == nil {
+		err = os.Rename(hidden.Name(), path)
 	}
 	if err != nil {
-		return Contents{}, errors.Join(err, os.Remove(partial.Name()))
+		return Contents{}, errors.Join(err, os.Remove(hidden.Name()))
 	}
-	return contents, syncDir(dir)
+	if err = syncDir(dir); err != nil {
+		o.warn("%s is written, but its directory could not be synced, so a power loss may remove it: %v", path, err)
+	}
+	return contents, result
+}
+
+// syncFile syncs a file, unless its file system cannot.
+func syncFile(f *os.File, o *CreateOptions) error {
+	err := f.Sync()
+	if errors.Is(err, errors.ErrUnsupported) || errors.Is(err, syscall.EINVAL) {
+		o.warn("the file system cannot sync files, so a power loss may damage the backup")
+		return nil
+	}
+	return err
 }
 
 func syncDir(path string) error {

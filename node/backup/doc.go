@@ -6,5 +6,8 @@
 // streams. A restore writes rows in order, so an interrupted one leaves a prefix of the
 // table, which the next run recognizes without any state of its own.
 //
+// Create assumes nothing about the cluster's health: it reads through the nodes that answer, and records the tables
+// that it cannot read.
+//
 // It may import node/api and node/client.
 package backup

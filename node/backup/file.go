@@ -1,10 +1,12 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"os"
 	"slices"
 	"strings"
@@ -18,48 +20,78 @@ type File struct {
 
 	Name string `json:"file"`
 
-	data   *os.File
-	parser *parser // positioned after the last read; nil: at the start
+	data   io.ReaderAt // nil after Verify
+	closer io.Closer   // may be nil
+	parser *parser     // positioned after the last read; nil: at the start
 }
 
-// Open reads and verifies the whole backup at path.
+// Open reads and verifies the whole backup at path, which may be a pipe: see OpenStream.
 func Open(ctx context.Context, path string) (*File, error) {
 	data, err := os.Open(path)
 	if err != nil {
 		return nil, err
 	}
-	if info, err := data.Stat(); err == nil && info.Mode().IsRegular() {
-		return newFile(ctx, path, data, data)
+	f, err := OpenStream(ctx, path, data)
+	if err == nil && f.closer == nil { // it reads data again
+		f.closer = data
+	} else {
+		_ = data.Close() // it was only read
 	}
-	defer func() { _ = data.Close() }() // it was only read
-	return OpenStream(ctx, path, data)
+	return f, err
 }
 
-// OpenStream is Open for a backup that can be read only once. It keeps a copy in the
-// directory for temporary files.
+// OpenStream is Open for a reader. A regular file must stay open until Close. Of anything else it keeps a copy, in the
+// directory for temporary files or else in memory; the error wraps ErrNoRoom if that does not fit.
 func OpenStream(ctx context.Context, name string, r io.Reader) (*File, error) {
-	spool, err := newSpool("")
+	if section := restOfFile(r); section != nil {
+		f, err := Verify(ctx, name, section)
+		if err == nil {
+			f.data = section
+		}
+		return f, err
+	}
+	kept := newCopy()
+	f, err := Verify(ctx, name, io.TeeReader(r, kept))
 	if err != nil {
+		_ = kept.Close() // its content is not needed
 		return nil, err
 	}
-	return newFile(ctx, name, io.TeeReader(r, spool), spool)
+	f.data, f.closer = kept, kept
+	return f, nil
 }
 
-// newFile verifies r. Once r is consumed, data must hold the same bytes and be positioned at their end.
-func newFile(ctx context.Context, name string, r io.Reader, data *os.File) (*File, error) {
-	contents, err := verify(readerFunc(func(p []byte) (int, error) {
-		if ctx.Err() != nil {
-			return 0, ctx.Err()
-		}
-		return r.Read(p)
-	}))
-	if err == nil {
-		contents.Size, err = data.Seek(0, io.SeekCurrent)
+// restOfFile returns the unread part of r if that is a regular file, and otherwise nil.
+func restOfFile(r io.Reader) *io.SectionReader {
+	file, ok := r.(*os.File)
+	if !ok {
+		return nil
 	}
+	if info, err := file.Stat(); err != nil || !info.Mode().IsRegular() {
+		return nil
+	}
+	at, err := file.Seek(0, io.SeekCurrent)
 	if err != nil {
-		return nil, errors.Join(fmt.Errorf("%s: %w", name, err), data.Close())
+		return nil
 	}
-	return &File{Contents: contents, Name: name, data: data}, nil
+	return io.NewSectionReader(file, at, math.MaxInt64-at)
+}
+
+// Verify is OpenStream without a copy, so the rows of the result cannot be read.
+func Verify(ctx context.Context, name string, r io.Reader) (*File, error) {
+	var size int64
+	var failed error // the parser may read on after an error
+	contents, err := verify(readerFunc(func(p []byte) (n int, _ error) {
+		if failed = cmp.Or(failed, ctx.Err()); failed == nil {
+			n, failed = r.Read(p)
+		}
+		size += int64(n)
+		return n, failed
+	}))
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", name, err)
+	}
+	contents.Size = size
+	return &File{Contents: contents, Name: name}, nil
 }
 
 type readerFunc func([]byte) (int, error)
@@ -67,7 +99,11 @@ type readerFunc func([]byte) (int, error)
 func (f readerFunc) Read(p []byte) (int, error) { return f(p) }
 
 // Close releases the file.
-func (f *File) Close() { _ = f.data.Close() } // nothing in it remains to be saved
+func (f *File) Close() {
+	if f.closer != nil {
+		_ = f.closer.Close() // nothing in it remains to be saved
+	}
+}
 
 // table returns the named table, or nil.
 func (f *File) table(name string) *Table {
@@ -89,14 +125,17 @@ func (f *File) rows(table string) Rows {
 }
 
 func (f *File) read(table string, yield func(api.Change, error) bool) error {
-	if f.parser == nil || f.parser.table.Name >= table {
+	if f.data == nil {
+		return errors.New("the backup was only verified")
+	}
+	if f.parser == nil || f.parser.last >= table {
 		p, err := newParser(io.NewSectionReader(f.data, 0, f.Size))
 		if err != nil {
 			return err
 		}
 		f.parser = p
 	}
-	for f.parser.table.Name != table {
+	for f.parser.table.Name != table || f.parser.discarded[table] < f.table(table).discarded {
 		switch more, err := f.parser.nextTable(); {
 		case err != nil:
 			return err

@@ -22,6 +22,13 @@ type Header struct {
 	Base      string        `json:"base,omitempty"` // checksum of the backup that an incremental one follows
 }
 
+// firstLine is the header as it is stored.
+type firstLine struct {
+	Header
+
+	Excluded []string `json:"excluded,omitempty"`
+}
+
 // TableHeader is the line before a table's rows.
 type TableHeader struct {
 	Name     string       `json:"table"`
@@ -31,6 +38,27 @@ type TableHeader struct {
 	Time     time.Time    `json:"time"`
 	// Incremental marks the lines as changes to the same table of the base.
 	Incremental bool `json:"incremental,omitempty"`
+	// Carried marks an incremental table that was not read. It has no changes, and the position and time of the base.
+	Carried bool `json:"carried,omitempty"`
+	// Scanned marks a table whose pages were read at different moments, all after Position.
+	Scanned bool `json:"scanned,omitempty"`
+}
+
+// remark is a line that release 0.2.0 refuses, and so cannot take the backup for a complete one. It has one name.
+type remark struct {
+	Missing string `json:"missing,omitempty"`
+	Stale   string `json:"stale,omitempty"`
+	Discard string `json:"discard,omitempty"` // the table before this line broke off, and does not count
+	Reason  string `json:"reason,omitempty"`
+}
+
+// TableList stands for the list of tables in a Gap: no quorum confirmed it, so it may lack the newest tables.
+const TableList = "*"
+
+// Gap names a table that a backup lacks, or has only in an older state.
+type Gap struct {
+	Table  string `json:"table"` // or TableList
+	Reason string `json:"reason"`
 }
 
 // trailer is the last line of a backup.
@@ -45,6 +73,8 @@ type Table struct {
 	Rows    int64 `json:"rows"`    // of an incremental table: the new and changed ones
 	Deleted int64 `json:"deleted"` // rows deleted since the base
 	Bytes   int64 `json:"bytes"`   // of keys and values
+
+	discarded int // earlier attempts at this table in the file
 }
 
 func (t *Table) count(c *api.Change) {
@@ -63,6 +93,21 @@ type Contents struct {
 	Tables []Table `json:"tables"` // sorted by name
 	SHA256 string  `json:"sha256"` // identifies the backup
 	Size   int64   `json:"size"`   // bytes of the file
+
+	Missing  []Gap    `json:"missing,omitempty"`  // tables that could not be read; they make the backup partial
+	Stale    []Gap    `json:"stale,omitempty"`    // tables that were read without a quorum
+	Excluded []string `json:"excluded,omitempty"` // tables of the cluster that were not selected
+	Trailing int64    `json:"trailing,omitempty"` // bytes after the backup's end, which are ignored
+}
+
+// record adds a remark about a missing or stale table.
+func (c *Contents) record(r remark) {
+	if r.Missing != "" {
+		c.Missing = append(c.Missing, Gap{r.Missing, r.Reason})
+	}
+	if r.Stale != "" {
+		c.Stale = append(c.Stale, Gap{r.Stale, r.Reason})
+	}
 }
 
 // Progress periodically receives the number of completed rows of a table. It may be nil.

@@ -77,11 +77,54 @@ func TestMalformedFiles(t *testing.T) {
 		"incremental in a full backup": seal(head + `{"table":"t","incremental":true}` + "\n"),
 		"contains a deletion":          seal(head + table + `{"key":"k","delete":true}` + "\n"),
 		"data follows":                 seal(head) + seal(head),
+		"does not name one table":      seal(head + `{"missing":"t","stale":"u"}` + "\n"),
+		"does not precede it":          seal(head + table + `{"discard":"u"}` + "\n"),
+		"line 4: a row precedes":       seal(head + table + `{"missing":"u"}` + "\n" + row),
 		"longer than":                  head + strings.Repeat("x", api.MaxRowLine+1),
 	} {
 		if _, err := verify(strings.NewReader(file)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %q", err, want)
 		}
+	}
+}
+
+func TestBytesAfterTheEndAreIgnored(t *testing.T) {
+	zipped := released("full.gz")
+	for _, file := range [][]byte{zipped, unzip(zipped)} {
+		for _, rest := range []string{"\n", "full backup of cluster prod\n", strings.Repeat("\x00", 1<<17)} {
+			if got, err := verify(bytes.NewReader(slices.Concat(file, []byte(rest)))); err != nil || got.Trailing != int64(len(rest)) {
+				t.Errorf("after %.30q: %d bytes are ignored, %v", rest, got.Trailing, err)
+			}
+			if _, err := verify(bytes.NewReader(slices.Concat(file, []byte(rest), file))); !errors.Is(err, ErrSeveral) {
+				t.Errorf("a second backup after %.30q: %v", rest, err)
+			}
+		}
+	}
+}
+
+func TestFullSpoolIsGivenUp(t *testing.T) {
+	spool := must(newSpool(t.TempDir()))
+	spool.Close() // every write fails
+	var file bytes.Buffer
+	w, rows := must(newWriter(&file, spool, Header{})), sorted(map[string]string{"k": "v"})
+	if first, second := w.table(TableHeader{Name: "t"}, rows), w.table(TableHeader{Name: "t"}, rows); !errors.Is(first, errSpoolFailed) || second != nil {
+		t.Fatalf("the first attempt: %v; the next: %v", first, second)
+	}
+	must(w.finish())
+	if got := must(verify(&file)); len(got.Tables) != 1 || got.Tables[0].Rows != 1 {
+		t.Errorf("the backup has %+v", got.Tables)
+	}
+}
+
+func TestCopyInMemoryIsBounded(t *testing.T) {
+	c, want := &pipeCopy{noFile: os.ErrNotExist}, bytes.Repeat([]byte("0123456"), blockSize/3)
+	must(c.Write(want))
+	if got := must(io.ReadAll(io.NewSectionReader(c, 5, 1<<40))); !bytes.Equal(got, want[5:]) {
+		t.Error("the copy differs")
+	}
+	c.blocks = slices.Repeat(c.blocks[:1], maxInMemory/blockSize)
+	if _, err := c.Write([]byte{0}); !errors.Is(err, ErrNoRoom) {
+		t.Errorf("a byte beyond the limit: %v", err)
 	}
 }
 
@@ -157,6 +200,14 @@ func FuzzBackup(f *testing.F) {
 		f.Add(released(name))
 		f.Add(lines)
 	}
+	f.Add([]byte(`{"tidal_backup":1}
+{"table":"t"}
+{"key":"k","value":""}
+{"discard":"t"}
+{"table":"t"}
+{"stale":"t"}
+{"missing":"u"}
+`))
 	f.Fuzz(func(t *testing.T, data []byte) {
 		for _, file := range []string{string(data), seal(string(data))} {
 			contents, err := verify(strings.NewReader(file))

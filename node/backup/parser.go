@@ -3,6 +3,7 @@ package backup
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"compress/flate"
 	"compress/gzip"
 	"crypto/sha256"
@@ -12,13 +13,15 @@ import (
 	"fmt"
 	"hash"
 	"io"
+	"slices"
 
 	"tidal/node/api"
 )
 
 const (
 	bufferSize = 64 << 10
-	gzipMagic  = "\x1f\x8b"
+	// maxTrailing bounds what is read after the end of a backup: a device or a pipe may never end.
+	maxTrailing = 16 << 20
 )
 
 // Errors of a file that cannot be restored.
@@ -27,16 +30,23 @@ var (
 	ErrTruncated = errors.New("the backup is truncated")
 	ErrDamaged   = errors.New("the backup is damaged")
 	ErrNewer     = errors.New("the backup needs a newer release of tidal")
+	ErrSeveral   = errors.New("the file holds a second backup")
 )
 
 // parser reads a backup from its start. After an error it must not be used.
 type parser struct {
-	header   Header
-	table    TableHeader // the current one
-	checksum string      // set once the trailer is verified
+	header    firstLine
+	table     TableHeader    // the current one; zero after a remark
+	remarks   []remark       // so far
+	discarded map[string]int // attempts so far, by table
+	checksum  string         // set once the trailer is verified
+	trailing  int64          // bytes after the trailer
 
-	in      *bufio.Reader
-	sum     hash.Hash // of the lines before line
+	last, before string // names of the last two tables
+
+	raw     *bufio.Reader // the file
+	in      *bufio.Reader // its lines
+	sum     hash.Hash     // of the lines before line
 	line    []byte
 	number  int    // line number
 	pending bool   // line is read, and not yet parsed
@@ -45,13 +55,10 @@ type parser struct {
 
 // newParser reads the header of a backup, which may have been decompressed.
 func newParser(r io.Reader) (*parser, error) {
-	p := &parser{in: bufio.NewReaderSize(r, bufferSize), sum: sha256.New()}
-	if start, _ := p.in.Peek(len(gzipMagic)); string(start) == gzipMagic { // the next Peek reports an error
-		zip, err := gzip.NewReader(p.in)
-		if err != nil {
-			return nil, p.readError(err)
-		}
-		p.in = bufio.NewReaderSize(zip, bufferSize)
+	p := &parser{raw: bufio.NewReaderSize(r, bufferSize), sum: sha256.New(), discarded: map[string]int{}}
+	p.in = p.raw
+	if start, _ := p.raw.Peek(len(gzipMagic)); string(start) == gzipMagic { // the next Peek reports an error
+		p.in = bufio.NewReaderSize(&members{raw: p.raw}, bufferSize)
 	}
 	switch start, err := p.in.Peek(len(magic)); {
 	case err != nil && !errors.Is(err, io.EOF):
@@ -79,32 +86,65 @@ func newParser(r io.Reader) (*parser, error) {
 
 // nextTable skips the rest of the current table. It returns false after the trailer.
 func (p *parser) nextTable() (bool, error) {
-	for _, err := range p.rows {
-		if err != nil {
+	for {
+		for _, err := range p.rows {
+			if err != nil {
+				return false, err
+			}
+		}
+		p.pending = false
+		var record struct {
+			TableHeader
+			remark
+			trailer
+		}
+		err := json.Unmarshal(p.line, &record)
+		switch {
+		case err != nil:
+			return false, p.damaged("%v", err)
+		case record.SHA256 != "":
+			return false, p.finish(record.SHA256)
+		case record.remark == remark{}:
+			err = p.begin(&record.TableHeader)
+			return err == nil, err
+		}
+		if err = p.note(record.remark); err != nil {
 			return false, err
 		}
 	}
-	p.pending = false
-	var record struct {
-		TableHeader
-		trailer
+}
+
+// begin makes h the current table.
+func (p *parser) begin(h *TableHeader) error {
+	switch {
+	case api.CheckTable(h.Name) != nil:
+		return p.damaged("it is neither a row, a table nor the checksum")
+	case h.Name <= p.last:
+		return p.damaged("table %s follows table %s", h.Name, p.last)
+	case h.Replicas < 0 || h.Replicas > api.MaxReplicas:
+		return p.damaged("table %s has %d replicas", h.Name, h.Replicas)
+	case h.Incremental && p.header.Base == "":
+		return p.damaged("table %s is incremental in a full backup", h.Name)
 	}
-	switch err := json.Unmarshal(p.line, &record); {
-	case err != nil:
-		return false, p.damaged("%v", err)
-	case record.SHA256 != "":
-		return false, p.finish(record.SHA256)
-	case api.CheckTable(record.Name) != nil:
-		return false, p.damaged("it is neither a row, a table nor the checksum")
-	case record.Name <= p.table.Name:
-		return false, p.damaged("table %s follows table %s", record.Name, p.table.Name)
-	case record.Replicas < 0 || record.Replicas > api.MaxReplicas:
-		return false, p.damaged("table %s has %d replicas", record.Name, record.Replicas)
-	case record.Incremental && p.header.Base == "":
-		return false, p.damaged("table %s is incremental in a full backup", record.Name)
+	p.table, p.key, p.last, p.before = *h, "", h.Name, p.last
+	return nil
+}
+
+// note records a remark, which ends the current table.
+func (p *parser) note(r remark) error {
+	switch name := cmp.Or(r.Discard, r.Missing, r.Stale); {
+	case name != r.Discard+r.Missing+r.Stale, name != TableList && api.CheckTable(name) != nil:
+		return p.damaged("it does not name one table")
+	case r.Discard == "":
+		p.remarks = append(p.remarks, r)
+	case name != p.table.Name:
+		return p.damaged("it discards table %s, which does not precede it", name)
+	default:
+		p.discarded[name]++
+		p.last = p.before
 	}
-	p.table, p.key = record.TableHeader, ""
-	return true, nil
+	p.table = TableHeader{}
+	return nil
 }
 
 // rows yields the remaining rows of the current table.
@@ -141,18 +181,24 @@ func (p *parser) parseRow() (api.Change, error) {
 	return row, nil
 }
 
-// finish verifies the checksum, and that nothing follows it.
+// finish verifies the checksum, and skips what follows it, such as padding or a message of the writing command.
 func (p *parser) finish(want string) error {
 	if got := hex.EncodeToString(p.sum.Sum(nil)); got != want {
 		return p.damaged("the content has the checksum %.12s, not %.12s", got, want)
 	}
-	switch _, err := p.in.ReadByte(); {
-	case err == nil:
-		return p.damaged("data follows the checksum")
-	case !errors.Is(err, io.EOF):
+	rest, err := io.ReadAll(io.LimitReader(p.in, maxTrailing))
+	if err == nil || errors.Is(err, errNoMember) {
+		var more []byte
+		more, err = io.ReadAll(io.LimitReader(p.raw, maxTrailing-int64(len(rest))))
+		rest = append(rest, more...)
+	}
+	switch {
+	case bytes.Contains(rest, []byte(magic)) || bytes.Contains(rest, []byte(memberStart)):
+		return fmt.Errorf("%w: its data follows the checksum of the first", ErrSeveral)
+	case err != nil:
 		return p.readError(err)
 	}
-	p.checksum = want
+	p.checksum, p.trailing = want, int64(len(rest))
 	return nil
 }
 
@@ -179,7 +225,7 @@ func (p *parser) readError(err error) error {
 	switch {
 	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
 		return fmt.Errorf("%w: it ends in line %d", ErrTruncated, max(p.number, 1))
-	case corrupt, errors.Is(err, gzip.ErrChecksum), errors.Is(err, gzip.ErrHeader):
+	case corrupt, errors.Is(err, gzip.ErrChecksum), errors.Is(err, gzip.ErrHeader), errors.Is(err, errNoMember):
 		return p.damaged("%v", err)
 	}
 	return err
@@ -195,13 +241,16 @@ func verify(r io.Reader) (Contents, error) {
 	if err != nil {
 		return Contents{}, err
 	}
-	c := Contents{Header: p.header, Tables: []Table{}}
+	c := Contents{Header: p.header.Header, Excluded: p.header.Excluded, Tables: []Table{}}
 	for {
-		if more, err := p.nextTable(); !more {
-			c.SHA256 = p.checksum
-			return c, err
+		more, err := p.nextTable()
+		if err != nil {
+			return Contents{}, err
 		}
-		t := Table{TableHeader: p.table}
+		if !more {
+			break
+		}
+		t := Table{TableHeader: p.table, discarded: p.discarded[p.table.Name]}
 		for row, err := range p.rows {
 			if err != nil {
 				return Contents{}, err
@@ -210,4 +259,10 @@ func verify(r io.Reader) (Contents, error) {
 		}
 		c.Tables = append(c.Tables, t)
 	}
+	c.Tables = slices.DeleteFunc(c.Tables, func(t Table) bool { return t.discarded < p.discarded[t.Name] })
+	for _, r := range p.remarks {
+		c.record(r)
+	}
+	c.SHA256, c.Trailing = p.checksum, p.trailing
+	return c, nil
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 
 	"tidal/node/api"
 	"tidal/node/client"
@@ -12,6 +13,10 @@ import (
 
 // batchBytes is the size at which a restore sends a batch. Even with one more line it is below api.MaxBatch.
 const batchBytes = 512 << 10
+
+// concurrentPuts is the number of puts in flight when rows are written one by one. A client keeps as many
+// connections by default.
+const concurrentPuts = 64
 
 // ErrOccupied is wrapped by errors about a table that a restore would overwrite.
 var ErrOccupied = errors.New("it holds other data")
@@ -32,7 +37,7 @@ type Restored struct {
 
 // Restore creates and fills tables. A table may exist if it is empty or holds exactly the
 // first rows of its source, as an interrupted restore leaves it. All tables are checked
-// before the first write.
+// before the first write. A row that another client writes meanwhile is never overwritten.
 func Restore(ctx context.Context, cl *client.Client, sources []Source, progress Progress) ([]Restored, error) {
 	status, err := cl.FreshStatus(ctx)
 	if err != nil {
@@ -67,6 +72,7 @@ type loader struct {
 	cl               *client.Client
 	progress         Progress
 	exists           bool
+	rowByRow         bool   // a node of an older release has refused an import
 	last             string // highest key in the table
 	present, written int64
 }
@@ -136,21 +142,79 @@ type batch struct {
 	last  string // key
 }
 
-// write appends a batch to the table. Batches take no conditions, so it first checks that
-// no other client has written to the keys that remain.
+// write appends a batch to the table, unless another client has written to the keys that remain.
 func (l *loader) write(ctx context.Context, b batch) error {
 	page, err := l.cl.Page(ctx, l.Name, client.ScanOptions{After: l.last, Limit: 1})
 	if err != nil {
 		return err
 	}
 	if len(page.Rows) > 0 {
-		return fmt.Errorf("%w: another client wrote row %q during the restore", ErrOccupied, page.Rows[0].Key)
+		return occupiedBy(page.Rows[0].Key)
 	}
-	if _, err := l.cl.BatchLines(ctx, l.Name, b.lines, client.BatchOptions{}); err != nil {
+	if !l.rowByRow {
+		err = l.importLines(ctx, b.lines)
+		l.rowByRow = api.CodeOf(err) == api.CodeNotFound || api.CodeOf(err) == api.CodeBadRequest
+	}
+	if l.rowByRow {
+		err = l.putEach(ctx, b.lines)
+	}
+	if err != nil {
 		return err
 	}
 	l.last = b.last
 	l.written += b.rows
 	l.progress.report(l.Name, l.present+l.written)
 	return nil
+}
+
+func occupiedBy(key string) error {
+	return fmt.Errorf("%w: another client wrote row %q during the restore", ErrOccupied, key)
+}
+
+// importLines writes rows atomically, unless the table has a row among them.
+func (l *loader) importLines(ctx context.Context, lines []byte) error {
+	_, err := l.cl.Import(ctx, l.Name, lines)
+	if api.CodeOf(err) == api.CodePreconditionFailed {
+		return fmt.Errorf("%w: another client wrote to it during the restore: %s", ErrOccupied, api.AsError(err).Message)
+	}
+	return err
+}
+
+// putEach writes rows by conditional puts, which every release has. The puts that have begun are completed even if ctx
+// ends, so that the table holds the first rows of the backup without a gap.
+func (l *loader) putEach(ctx context.Context, lines []byte) error {
+	rows, err := api.ParseChanges(lines, 1)
+	if err != nil {
+		return err
+	}
+	var puts sync.WaitGroup
+	slots := make(chan struct{}, concurrentPuts)
+	going, stop := context.WithCancelCause(ctx)
+	defer stop(nil)
+	for _, row := range rows {
+		if slots <- struct{}{}; going.Err() != nil {
+			break
+		}
+		puts.Go(func() {
+			if err := l.put(ctx, &row); err != nil {
+				stop(err)
+			}
+			<-slots
+		})
+	}
+	puts.Wait()
+	return context.Cause(going)
+}
+
+// put writes a row unless it exists.
+func (l *loader) put(ctx context.Context, row *api.Change) error {
+	for {
+		_, err := l.cl.Put(context.WithoutCancel(ctx), l.Name, row.Key, row.Value, client.WriteOptions{IfAbsent: true})
+		switch code := api.CodeOf(err); {
+		case code == api.CodePreconditionFailed:
+			return occupiedBy(row.Key)
+		case code != api.CodeTooMany || ctx.Err() != nil: // millions of rows fill the dedup cache for some minutes
+			return err
+		}
+	}
 }

@@ -1,8 +1,6 @@
 package data
 
 import (
-	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strconv"
@@ -25,12 +23,16 @@ func BackupCommand(sh shell.App) *cli.Command {
 			a.backupCreateCommand(),
 			{
 				Name: "list", Usage: "list the tables in a backup", UsageText: "tidal backup list FILE|-",
+				Description: "Shows the rows, position and time of each table, and names the tables that are missing. No cluster is needed.\n\n" +
+					"Examples:\n  tidal backup list full.gz\n  ssh vault cat full.gz | tidal backup list - -o json",
 				Flags: []cli.Flag{shell.OutputFlag()}, Action: a.backupList,
 			},
 			{
 				Name: "verify", Usage: "check that a backup is complete and undamaged", UsageText: "tidal backup verify FILE|- [INCREMENTAL…]",
 				Description: "Reads every row and compares the checksum. Several files must form a chain: a full backup, then its\n" +
-					"incremental backups, oldest first. No cluster is needed. A bad file ends with exit code 3.",
+					"incremental backups, oldest first. No cluster is needed. A bad file ends with exit code 3, and a backup that\n" +
+					"lacks a table with 10.\n\n" +
+					"Examples:\n  tidal backup verify full.gz\n  tidal backup verify full.gz monday.gz tuesday.gz\n  aws s3 cp s3://backups/full.gz - | tidal backup verify -",
 				Flags: []cli.Flag{shell.OutputFlag()}, Action: a.backupVerify,
 			},
 			a.backupRestoreCommand(),
@@ -43,7 +45,7 @@ func (a *app) backupList(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	files, err := a.openBackups(c.Context, paths)
+	files, err := a.openBackups(c.Context, paths, verifyBackup)
 	if err != nil {
 		return err
 	}
@@ -53,6 +55,8 @@ func (a *app) backupList(c *cli.Context) error {
 		return a.WriteJSON(f)
 	}
 	a.Notef("%s", describeBackup(&f.Contents))
+	a.noteGaps("missing", f.Missing)
+	a.noteLimits(files)
 	var rows [][]string
 	for _, t := range f.Tables {
 		replicas := "default"
@@ -71,7 +75,7 @@ func (a *app) backupVerify(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	files, err := a.openBackups(c.Context, paths)
+	files, err := a.openBackups(c.Context, paths, verifyBackup)
 	if err != nil {
 		return err
 	}
@@ -79,11 +83,26 @@ func (a *app) backupVerify(c *cli.Context) error {
 	if err = files.Check(); err != nil && len(files) > 1 {
 		return backupError(err)
 	}
-	if shell.Format(c) == shell.FormatJSON {
+	if err = a.writeVerified(files, shell.Format(c)); err != nil {
+		return err
+	}
+	a.noteLimits(files)
+	if last := files[len(files)-1]; len(last.Missing) > 0 {
+		return partialError(last.Name, last.Missing)
+	}
+	return nil
+}
+
+func (a *app) writeVerified(files backup.Chain, format string) error {
+	if format == shell.FormatJSON {
 		return a.WriteJSON(map[string]backup.Chain{"backups": files})
 	}
 	for _, f := range files {
-		if _, err := fmt.Fprintln(a.Stdout, shell.CleanLines(f.Name+": ok: "+describeBackup(&f.Contents))); err != nil {
+		verdict := ": ok: "
+		if len(f.Missing) > 0 {
+			verdict = ": undamaged: "
+		}
+		if _, err := fmt.Fprintln(a.Stdout, shell.CleanLines(f.Name+verdict+describeBackup(&f.Contents))); err != nil {
 			return err
 		}
 	}
@@ -95,64 +114,12 @@ func backupPaths(c *cli.Context) ([]string, error) {
 	return shell.Args(c, slices.Repeat([]string{"FILE|-"}, max(1, c.NArg()))...)
 }
 
-// selectedTables returns the values of --table.
-func selectedTables(c *cli.Context) ([]string, error) {
-	for _, name := range c.StringSlice("table") {
+// tableNames returns the values of a flag that names tables.
+func tableNames(c *cli.Context, flag string) ([]string, error) {
+	for _, name := range c.StringSlice(flag) {
 		if err := api.CheckTable(name); err != nil {
-			return nil, shell.Usagef("--table: %w", err)
+			return nil, shell.Usagef("--%s: %w", flag, err)
 		}
 	}
-	return c.StringSlice("table"), nil
-}
-
-// openBackups opens and verifies backups; "-" is stdin.
-func (a *app) openBackups(ctx context.Context, paths []string) (backup.Chain, error) {
-	var files backup.Chain
-	for _, path := range paths {
-		var f *backup.File
-		var err error
-		switch {
-		case path != "-":
-			f, err = backup.Open(ctx, path)
-		case shell.IsTerminal(a.Stdin):
-			err = errors.New("stdin is a terminal: pipe a backup into it, or name a file")
-		default:
-			f, err = backup.OpenStream(ctx, "stdin", a.Stdin)
-		}
-		if err != nil {
-			files.Close()
-			if ctx.Err() != nil {
-				return nil, err
-			}
-			return nil, shell.WithCode(shell.ExitConfig, backupError(err))
-		}
-		files = append(files, f)
-	}
-	return files, nil
-}
-
-// backupError adds the hint to an error about backup files.
-func backupError(err error) error {
-	switch {
-	case errors.Is(err, backup.ErrChain):
-		return shell.WithHint(shell.WithCode(shell.ExitConfig, err), "name the full backup first, then its incremental backups, oldest first; `tidal backup list` shows checksums")
-	case errors.Is(err, backup.ErrNotBackup):
-		return shell.WithHint(err, "`tidal backup create` writes backups; decrypt or unpack the file first if it was stored that way")
-	case errors.Is(err, backup.ErrTruncated), errors.Is(err, backup.ErrDamaged):
-		return shell.WithHint(err, "fetch the file again, or use another backup")
-	}
-	return err
-}
-
-func describeBackup(c *backup.Contents) string {
-	var rows int64
-	for _, t := range c.Tables {
-		rows += t.Rows + t.Deleted
-	}
-	kind, unit, base := "full", "row", ""
-	if c.Base != "" {
-		kind, unit, base = "incremental", "change", fmt.Sprintf(", needs base %.12s", c.Base)
-	}
-	return fmt.Sprintf("%s backup of cluster %s from %s: %s, %s, %s, checksum %.12s%s",
-		kind, c.Cluster, c.Created.Format(time.RFC3339), shell.Quantity(len(c.Tables), "table"), shell.Quantity(rows, unit), shell.ByteSize(c.Size), c.SHA256, base)
+	return c.StringSlice(flag), nil
 }

@@ -19,7 +19,12 @@ func (a *app) backupRestoreCommand() *cli.Command {
 		UsageText: "tidal backup restore FILE|- [INCREMENTAL…] [--table NAME] [--as NAME] [--replicas N]",
 		Description: "All files and all target tables are checked before the first write. A table that holds other data is refused\n" +
 			"with exit code 7. After an interruption, the same command continues. Keep clients away from a table until it\n" +
-			"is restored. Rows get new versions.",
+			"is restored: their rows are never overwritten, and may stop the restore. Rows get new versions. If the backup\n" +
+			"lacks a table, the others are restored and the exit code is 10.\n\n" +
+			"Examples:\n" +
+			"  tidal backup restore full.gz monday.gz\n" +
+			"  tidal backup restore full.gz --table orders --as orders-yesterday\n" +
+			"  aws s3 cp s3://backups/full.gz - | tidal backup restore -",
 		Flags: append(shell.ConnectFlags(), shell.OutputFlag(),
 			&cli.StringSliceFlag{Name: "table", Usage: "restore only the table `NAME` (may be repeated)"},
 			&cli.StringFlag{Name: "as", Usage: "restore a single table under another `NAME`"},
@@ -41,7 +46,7 @@ func (a *app) backupRestore(c *cli.Context) error {
 		return err
 	}
 	defer cl.Close()
-	files, err := a.openBackups(c.Context, paths)
+	files, err := a.openBackups(c.Context, paths, openBackup)
 	if err != nil {
 		return err
 	}
@@ -50,6 +55,8 @@ func (a *app) backupRestore(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+	selected := c.StringSlice("table")
+	a.noteLimits(files, selected...)
 	progress := a.NewProgressLine()
 	restored, err := backup.Restore(c.Context, cl, sources, progress.Show)
 	took := progress.End()
@@ -57,11 +64,28 @@ func (a *app) backupRestore(c *cli.Context) error {
 		return restoreError(fmt.Errorf("restore: %w", err))
 	}
 	a.Notef("restored %s in %s", shell.Quantity(len(restored), "table"), took)
-	if shell.Format(c) == shell.FormatJSON {
-		return a.WriteJSON(map[string][]backup.Restored{"tables": restored})
+	last := files[len(files)-1]
+	out := restoreOut{Tables: restored, Missing: gapsOf(last.Missing, selected), Stale: gapsOf(last.Stale, selected), LeftOut: gapsOf(files.LeftOut(), selected)}
+	if err = a.writeRestored(&out, shell.Format(c)); err != nil || len(out.Missing) == 0 {
+		return err
+	}
+	return partialError(last.Name, out.Missing)
+}
+
+// restoreOut is the JSON output of restore.
+type restoreOut struct {
+	Tables  []backup.Restored `json:"tables"`
+	Missing []backup.Gap      `json:"missing,omitempty"`
+	Stale   []backup.Gap      `json:"stale,omitempty"`
+	LeftOut []backup.Gap      `json:"left_out,omitempty"`
+}
+
+func (a *app) writeRestored(out *restoreOut, format string) error {
+	if format == shell.FormatJSON {
+		return a.WriteJSON(out)
 	}
 	var rows [][]string
-	for _, r := range restored {
+	for _, r := range out.Tables {
 		rows = append(rows, []string{r.Table, shell.Number(uint64(r.Written)), shell.Number(uint64(r.Present))})
 	}
 	return a.WriteTable([]string{"TABLE", "ROWS WRITTEN", "ALREADY PRESENT"}, rows)
@@ -74,7 +98,7 @@ func checkRestoreFlags(c *cli.Context) error {
 	if err := api.CheckTable(c.String("as")); c.IsSet("as") && err != nil {
 		return shell.Usagef("--as: %w", err)
 	}
-	_, err := selectedTables(c)
+	_, err := tableNames(c, "table")
 	return err
 }
 

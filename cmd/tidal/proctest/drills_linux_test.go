@@ -146,12 +146,12 @@ func (d *drill) mustShell(on *node, line string) string {
 
 func (d *drill) shell(on *node, line string) (string, error) {
 	switch {
-	case strings.HasPrefix(line, "systemctl start"):
+	case strings.HasPrefix(line, "systemctl start"), strings.HasPrefix(line, "systemctl enable --now"):
 		on.start(d.t, "")
 		return "", nil
 	case strings.HasPrefix(line, "systemctl stop") && on.running():
 		return "", on.stop(time.Minute)
-	case strings.HasPrefix(line, "systemctl stop"):
+	case strings.HasPrefix(line, "systemctl stop"), strings.HasPrefix(line, "systemctl disable"):
 		return "", nil
 	}
 	line = strings.NewReplacer(
@@ -161,6 +161,11 @@ func (d *drill) shell(on *node, line string) (string, error) {
 	if strings.Contains(line, " /") || strings.Contains(line, "systemctl") {
 		return "", fmt.Errorf("%q would reach outside the test's directory", line)
 	}
+	return d.bash(line)
+}
+
+// bash runs a line in the cluster's directory, with the command tidal.
+func (d *drill) bash(line string) (string, error) {
 	cmd := exec.Command("bash", "-o", "pipefail", "-ec", `tidal() { "$0" "$@"; }; `+line, binary(d.t))
 	cmd.Dir, cmd.Env = d.dir, append(cleanEnv(), "TIDAL_CONFIG=operator.toml")
 	out, err := cmd.CombinedOutput()

@@ -1,0 +1,146 @@
+package backup_test
+
+import (
+	"context"
+	"encoding/json"
+	"maps"
+	"net"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+
+	"tidal/node/api"
+	"tidal/node/client"
+)
+
+// cluster is a fake of nodes a, b and c, for a synctest bubble. Node a owns the tables that it holds.
+type cluster struct {
+	t       *testing.T
+	conns   chan net.Conn
+	ended   chan struct{}
+	holders map[string]string // by table: a letter for each node
+	keys    []string          // of every table; the value is the key
+	old     bool              // release 0.1.0: no exports
+	down    string            // nodes that have no lease and accept no connection
+	frozen  string            // nodes that accept connections, and never answer
+	// breaks is called in the middle of each export, and returns whether that breaks off.
+	breaks func(node string) bool
+
+	mu sync.Mutex // guards frozen
+}
+
+func newCluster(t *testing.T, holders map[string]string) *cluster {
+	t.Helper()
+	c := &cluster{t: t, conns: make(chan net.Conn), ended: make(chan struct{}), holders: holders, keys: []string{"1", "2", "3"}}
+	mux := http.NewServeMux()
+	mux.HandleFunc("/cluster/status", c.status)
+	mux.HandleFunc("/cluster/status/local", func(w http.ResponseWriter, r *http.Request) {
+		json.NewEncoder(w).Encode(api.LocalStatus{Node: r.Host, ClusterID: api.ClusterID{1}, Ready: true})
+	})
+	mux.HandleFunc("/v1/tables/{table}/export", c.export)
+	mux.HandleFunc("/v1/tables/{table}/rows", c.scan)
+	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		c.hangIfFrozen(r.Host)
+		mux.ServeHTTP(w, r)
+	})}
+	go server.Serve(c)
+	t.Cleanup(func() { server.Close() })
+	return c
+}
+
+func (c *cluster) Accept() (net.Conn, error) {
+	select {
+	case conn := <-c.conns:
+		return conn, nil
+	case <-c.ended:
+		return nil, net.ErrClosed
+	}
+}
+
+func (c *cluster) Close() error   { close(c.ended); return nil }
+func (c *cluster) Addr() net.Addr { return &net.TCPAddr{} }
+
+// client returns a client whose endpoint is node a.
+func (c *cluster) client() *client.Client {
+	cl, err := client.New(client.Options{Endpoints: []string{"http://a"}, Dial: func(_ context.Context, _, address string) (net.Conn, error) {
+		if strings.Contains(c.down, address[:1]) {
+			return nil, &net.OpError{Op: "dial", Err: net.ErrClosed}
+		}
+		near, far := net.Pipe()
+		c.conns <- far
+		return near, nil
+	}})
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	c.t.Cleanup(cl.Close)
+	return cl
+}
+
+func (c *cluster) freeze(nodes string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.frozen = nodes
+}
+
+func (c *cluster) hangIfFrozen(node string) {
+	c.mu.Lock()
+	frozen := strings.Contains(c.frozen, node)
+	c.mu.Unlock()
+	if frozen {
+		<-c.ended
+	}
+}
+
+func refuse(w http.ResponseWriter, code api.Code) {
+	w.WriteHeader(api.KindOf(code).Status)
+	json.NewEncoder(w).Encode(api.Problem{Code: code, Detail: string(code)})
+}
+
+func (c *cluster) status(w http.ResponseWriter, r *http.Request) {
+	s := api.Status{Cluster: "fake", ClusterID: api.ClusterID{1}, Node: r.Host}
+	for node := range strings.SplitSeq("abc", "") {
+		s.Members = append(s.Members, api.Member{Node: node, Address: "http://" + node, Voter: true, Live: !strings.Contains(c.down, node)})
+	}
+	for _, name := range slices.Sorted(maps.Keys(c.holders)) {
+		t := api.Table{Name: name, Owner: c.holders[name][:1]}
+		for node := range strings.SplitSeq(c.holders[name], "") {
+			t.Replicas = append(t.Replicas, api.Replica{Node: node, Voter: true})
+		}
+		s.Tables = append(s.Tables, t)
+	}
+	json.NewEncoder(w).Encode(s)
+}
+
+func (c *cluster) export(w http.ResponseWriter, r *http.Request) {
+	switch {
+	case c.old:
+		refuse(w, api.CodeNotFound)
+		return
+	case strings.Contains(c.down, c.holders[r.PathValue("table")]):
+		refuse(w, api.CodeNoOwner)
+		return
+	}
+	json.NewEncoder(w).Encode(api.Export{ClusterID: api.ClusterID{1}, Node: r.Host})
+	for i, key := range c.keys {
+		w.Write(api.AppendChange(nil, &api.Change{Key: key, Value: []byte(key)}))
+		http.NewResponseController(w).Flush()
+		if i == 1 && c.breaks != nil && c.breaks(r.Host) {
+			c.hangIfFrozen(r.Host)
+			return
+		}
+	}
+	json.NewEncoder(w).Encode(api.ExportEnd{Rows: int64(len(c.keys))})
+}
+
+// scan answers with one row on each page.
+func (c *cluster) scan(w http.ResponseWriter, r *http.Request) {
+	i := slices.Index(c.keys, r.FormValue("after")) + 1
+	page := api.Page{Rows: []api.Row{{Key: c.keys[i], Value: []byte(c.keys[i])}}}
+	if i+1 < len(c.keys) {
+		page.Next = c.keys[i]
+	}
+	json.NewEncoder(w).Encode(page)
+}

@@ -1,0 +1,140 @@
+package backup_test
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"tidal/node/backup"
+)
+
+// backUp creates a backup within a time limit, and returns it as it is read back.
+func (c *cluster) backUp(o backup.CreateOptions, limit time.Duration, want error) *backup.File {
+	c.t.Helper()
+	var out bytes.Buffer
+	began := time.Now()
+	if _, err := backup.Create(c.t.Context(), c.client(), &out, o); !errors.Is(err, want) || time.Since(began) > limit {
+		c.t.Fatalf("the backup ended after %v with %v; want %v within %v", time.Since(began), err, want, limit)
+	}
+	f, err := backup.OpenStream(c.t.Context(), fmt.Sprint("file", len(o.Since)), &out)
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	c.t.Cleanup(f.Close)
+	return f
+}
+
+// expect compares the keys of the tables that a chain restores.
+func (c *cluster) expect(chain backup.Chain, want map[string]string) {
+	c.t.Helper()
+	sources, err := chain.Sources(nil)
+	got := map[string]string{}
+	for _, s := range sources {
+		for row, failed := range s.Rows {
+			got[s.Name], err = got[s.Name]+row.Key, errors.Join(err, failed)
+		}
+	}
+	if err != nil || !maps.Equal(got, want) {
+		c.t.Errorf("the backup has %v, want %v: %v", got, want, err)
+	}
+}
+
+func TestFrozenNodesDoNotDelayBackup(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, map[string]string{"t": "abc", "u": "abc"})
+		c.freeze("bc")
+		c.expect(backup.Chain{c.backUp(backup.CreateOptions{}, time.Second/2, nil)}, map[string]string{"t": "123", "u": "123"})
+	})
+}
+
+func TestBackupLeavesNodeThatFreezesHalfway(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, map[string]string{"t": "ab", "u": "ab"})
+		c.breaks = func(node string) bool { c.freeze("b"); return node == "b" }
+		c.expect(backup.Chain{c.backUp(backup.CreateOptions{}, 4*time.Second, nil)}, map[string]string{"t": "123", "u": "123"})
+	})
+}
+
+func TestBackupScansReleaseWithoutExports(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, map[string]string{"single": "a", "t": "abc"})
+		c.old = true
+		f := c.backUp(backup.CreateOptions{}, time.Second, nil)
+		c.expect(backup.Chain{f}, map[string]string{"single": "123", "t": "123"})
+		if !f.Tables[1].Scanned || f.Tables[0].Replicas != 1 || f.Tables[1].Replicas != 0 {
+			t.Errorf("the tables are %+v", f.Tables)
+		}
+	})
+}
+
+func TestUnavailableTablesDoNotCostTheOthers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, map[string]string{"z": "abc"})
+		for i := range 50 {
+			c.holders[fmt.Sprint("cache", i)] = "c"
+		}
+		c.down = "c"
+		f := c.backUp(backup.CreateOptions{}, 3*time.Second, backup.ErrPartial)
+		c.expect(backup.Chain{f}, map[string]string{"z": "123"})
+		if len(f.Missing) != 50 || !strings.Contains(f.Missing[49].Reason, "node c is down") {
+			t.Fatalf("the file calls these missing: %v", f.Missing)
+		}
+		if _, err := (backup.Chain{f}).Sources([]string{"cache7"}); err == nil || !strings.Contains(err.Error(), "node c is down") {
+			t.Errorf("the restore of a missing table: %v", err)
+		}
+		dir := t.TempDir()
+		_, partial := backup.CreateFile(t.Context(), c.client(), filepath.Join(dir, "partial"), backup.CreateOptions{})
+		_, empty := backup.CreateFile(t.Context(), c.client(), filepath.Join(dir, "empty"), backup.CreateOptions{Exclude: []string{"z"}})
+		if files, _ := os.ReadDir(dir); !errors.Is(partial, backup.ErrPartial) || !errors.Is(empty, backup.ErrNothingRead) || len(files) != 1 || files[0].Name() != "partial" {
+			t.Errorf("after %.30v and %.30v the files are %v", partial, empty, files)
+		}
+	})
+}
+
+func TestChainKeepsOrNamesEveryTable(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, map[string]string{"down": "c", "dropped": "a", "excluded": "a", "other": "a", "selected": "a"})
+		chain := backup.Chain{c.backUp(backup.CreateOptions{Exclude: []string{"excluded"}}, time.Second, nil)}
+		delete(c.holders, "dropped")
+		c.keys, c.down = []string{"2", "4"}, "c"
+		chain = append(chain, c.backUp(backup.CreateOptions{Since: chain, Tables: []string{"selected", "down"}}, time.Minute, backup.ErrPartial))
+		c.expect(chain, map[string]string{"down": "123", "other": "123", "selected": "24"})
+		var leftOut []string
+		for _, gap := range chain.LeftOut() {
+			leftOut = append(leftOut, gap.Table)
+		}
+		if !slices.Equal(leftOut, []string{"dropped", "excluded"}) {
+			t.Errorf("the chain names %v as left out", leftOut)
+		}
+		c.down = ""
+		chain = append(chain, c.backUp(backup.CreateOptions{Since: chain}, time.Second, nil))
+		c.expect(chain, map[string]string{"down": "24", "excluded": "24", "other": "24", "selected": "24"})
+	})
+}
+
+func TestPipesNeedNoTemporaryDirectory(t *testing.T) {
+	t.Setenv("TMPDIR", filepath.Join(t.TempDir(), "absent"))
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, map[string]string{"t": "abc", "u": "abc"})
+		var exports atomic.Int32
+		c.breaks = func(string) bool { return exports.Add(1) != 3 && exports.Load() != 5 }
+		c.expect(backup.Chain{c.backUp(backup.CreateOptions{}, time.Second, nil)}, map[string]string{"t": "123", "u": "123"})
+	})
+}
+
+func TestMissingDirectoryIsNamed(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "absent")
+	_, err := backup.CreateFile(t.Context(), nil, filepath.Join(dir, "x.gz"), backup.CreateOptions{})
+	if err == nil || !strings.Contains(err.Error(), "directory "+dir+":") || strings.Contains(err.Error(), "partial") {
+		t.Error(err)
+	}
+}

@@ -1,0 +1,80 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"tidal/node/api"
+	"tidal/node/client"
+)
+
+// reading is a table as one source delivers it.
+type reading struct {
+	header TableHeader
+	rows   Rows
+	close  func()
+}
+
+// export begins to read a table at one moment.
+func (c *creation) export(ctx context.Context, address string, a attempt) (reading, error) {
+	e, err := c.cl.ExportWith(ctx, address, a.table, client.ExportOptions{Rate: c.o.Rate, Local: a.local, Wait: a.wait})
+	if err != nil {
+		return reading{}, err
+	}
+	if e.ClusterID != c.w.contents.ClusterID {
+		e.Close()
+		return reading{}, fmt.Errorf("%s belongs to another cluster, with id %s", address, e.ClusterID)
+	}
+	return reading{TableHeader{Name: a.table, Replicas: e.Replicas, Position: e.Position, Node: e.Node, Time: e.Time}, e.Rows, e.Close}, nil
+}
+
+// scan begins to read a table page by page, which every release can serve.
+func (c *creation) scan(ctx context.Context, address string, a attempt) (reading, error) {
+	// Only a small page can have the short time limit.
+	limited, cancel := context.WithTimeout(ctx, cmp.Or(a.wait, api.Patience))
+	defer cancel()
+	if _, err := c.cl.PageAt(limited, address, a.table, client.ScanOptions{Limit: 1, Local: a.local}); err != nil {
+		return reading{}, err
+	}
+	began, o := time.Now(), client.ScanOptions{Limit: api.MaxRows, Local: a.local}
+	first, err := c.cl.PageAt(ctx, address, a.table, o)
+	if err != nil {
+		return reading{}, err
+	}
+	h := TableHeader{
+		Name: a.table, Replicas: c.view.replicasOf(a.table), Position: first.Position, Node: first.Node, Time: began.UTC(), Scanned: first.Next != "",
+	}
+	return reading{h, c.pages(ctx, address, a.table, o, first), func() {}}, nil
+}
+
+// pages returns the rows of a scan from its first page on, at the backup's rate.
+func (c *creation) pages(ctx context.Context, address, table string, o client.ScanOptions, page client.Page) Rows {
+	return func(yield func(api.Change, error) bool) {
+		var id api.TableID
+		for due := time.Now(); ; {
+			size := int64(0)
+			for _, row := range page.Rows {
+				if id = cmp.Or(id, row.Version.Table); id != row.Version.Table {
+					yield(api.Change{}, errors.New("the table was dropped and created again"))
+					return
+				}
+				if size += int64(len(row.Key) + len(row.Value)); !yield(api.Change{Key: row.Key, Value: row.Value}, nil) {
+					return
+				}
+			}
+			if o.After = page.Next; o.After == "" {
+				return
+			}
+			pause(ctx, time.Until(due.Add(time.Duration(size*int64(time.Second)/cmp.Or(c.o.Rate, api.DefaultExportRate)))))
+			due = time.Now()
+			var err error
+			if page, err = c.cl.PageAt(ctx, address, table, o); err != nil {
+				yield(api.Change{}, err)
+				return
+			}
+		}
+	}
+}
