@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"tidal/node/api"
 	"tidal/node/internal/wire"
 )
 
@@ -52,17 +53,17 @@ func (bs *Bootstrap) outgrown() string {
 
 // agreement tracks the time for which the same runs of all founders have agreed to form a cluster.
 type agreement struct {
-	founders string
+	founders map[string]api.Incarnation
 	since    time.Time
 }
 
 // lasted records that the probed founders agree, and returns for how long they have.
 func (a *agreement) lasted(found map[string]probeResult, now time.Time) time.Duration {
-	founders := ""
-	for _, id := range slices.Sorted(maps.Keys(found)) {
-		founders += found[id].hello.Incarnation.String() + " "
+	founders := map[string]api.Incarnation{}
+	for id, p := range found {
+		founders[id] = p.hello.Incarnation
 	}
-	if founders != a.founders {
+	if !maps.Equal(founders, a.founders) {
 		a.founders, a.since = founders, now
 	}
 	return now.Sub(a.since)

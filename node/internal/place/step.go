@@ -58,7 +58,7 @@ func Next(g Group) Step {
 			return Step{AddLearner: id}
 		}
 	}
-	var rising, leaving, successors []uint64
+	var rising []uint64
 	for _, id := range g.WantVoters {
 		if slices.Contains(g.Learners, id) {
 			if !slices.Contains(g.Level, id) {
@@ -67,6 +67,12 @@ func Next(g Group) Step {
 			rising = append(rising, id)
 		}
 	}
+	return changeVoters(&g, rising)
+}
+
+// changeVoters returns the next step once all new replicas have caught up.
+func changeVoters(g *Group, rising []uint64) Step {
+	var leaving, successors []uint64
 	leaderGoes := false
 	for _, id := range g.Voters {
 		switch {
@@ -87,10 +93,10 @@ func Next(g Group) Step {
 		return Step{} // it stays until a voter can take over
 	case leaderGoes:
 		// Promote one successor, in exchange for a leaving voter if there is one.
-		return exchange(&g, rising[:1], leaving[:min(1, len(leaving))])
+		return exchange(g, rising[:1], leaving[:min(1, len(leaving))])
 	}
-	step := exchange(&g, rising, leaving)
-	step.Remove = append(step.Remove, superfluous(g)...)
+	step := exchange(g, rising, leaving)
+	step.Remove = append(step.Remove, superfluous(*g)...)
 	return step
 }
 
