@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/KimMachineGun/automemlimit/memlimit"
 	"github.com/urfave/cli/v2"
 
 	"tidal/cmd/tidal/shell"
@@ -81,6 +82,7 @@ func (a *app) serve(c *cli.Context, faults func(*node.Options) error) error {
 	stopNow, done := secondSignal()
 	defer done()
 	defer paceGC(a.Env)()
+	defer limitHeap(c.Context, a.Env, memlimit.FromCgroup, log)()
 	o := node.Options{
 		Config:  conf,
 		Version: a.Version,
