@@ -131,7 +131,7 @@ func (n *node) buildFront() {
 	n.handler = peerHandler{cluster: n.cluster, host: n.host, scale: n.scale, nodes: orders, checker: n.checker, rows: data}
 	n.meters.registry.MustRegister(newCertMeters(n.certs), newClusterMeters(n.cluster.View, n.overview))
 	n.meters.registry.MustRegister(slices.Concat(
-		memberMeters(n.cluster, status.reasons), frontMeters(n.server, n.router), raftMeters(n.host, n.db, n.watchdog),
+		memberMeters(n.cluster, status.reasons), frontMeters(n.server, n.router, n.files), raftMeters(n.host, n.db, n.watchdog),
 		snapshotMeters(n.outbox, n.receiver, n.pace), tableMeters(n.tables), spaceMeters(n.space), scaleMeters(n.cluster.View),
 	)...)
 	n.server.Configure(server.Options{

@@ -136,9 +136,12 @@ func memberMeters(c *cluster.Cluster, reasons func() []api.Reason) []prometheus.
 }
 
 // frontMeters returns the metrics of connections and of requests in flight.
-func frontMeters(s *server.Server, r *router.Router) []prometheus.Collector {
+func frontMeters(s *server.Server, r *router.Router, files descriptors) []prometheus.Collector {
 	return []prometheus.Collector{
 		gaugeFunc("tidal_connections", "Open connections of clients and operators.", func() float64 { return float64(s.Connections()) }),
+		gaugeFunc("tidal_connections_limit", "Client connections that the limit of open files allows.", func() float64 { return float64(files.connections) }),
+		prometheus.NewCounterFunc(prometheus.CounterOpts{Name: "tidal_connections_shed_total", Help: "Client connections closed or refused at the limit."},
+			func() float64 { return float64(s.ConnectionsShed()) }),
 		gaugeFunc("tidal_body_bytes", "Bytes of the bodies that clients send or read now.", func() float64 { return float64(s.Bodies()) }),
 		gaugeFunc("tidal_waiting_bytes", "Bytes of the requests that wait here for an owner.", func() float64 { return float64(r.Waiting()) }),
 	}

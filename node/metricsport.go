@@ -5,15 +5,13 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"slices"
 	"sync"
 	"time"
-
-	"golang.org/x/net/netutil"
 )
 
 // Limits of the metrics port, whose clients are not authenticated.
 const (
-	metricsConnections = 32
 	metricsTimeout     = 10 * time.Second
 	metricsHeaderBytes = 16 << 10
 )
@@ -39,23 +37,42 @@ func (n *node) serveMetricsAt(ctx context.Context, address string) error {
 	}
 	mux := http.NewServeMux()
 	mux.Handle("GET /metrics", n.meters.handler())
-	var open sync.WaitGroup
-	defer open.Wait()
+	open := &scrapers{limit: n.files.metrics}
+	defer open.served.Wait()
 	web := &http.Server{
 		Handler: mux, ReadTimeout: metricsTimeout, WriteTimeout: metricsTimeout, MaxHeaderBytes: metricsHeaderBytes,
-		ErrorLog: slog.NewLogLogger(n.log.Handler(), slog.LevelDebug),
-		ConnState: func(_ net.Conn, state http.ConnState) {
-			switch state {
-			case http.StateNew:
-				open.Add(1)
-			case http.StateClosed:
-				open.Done()
-			default:
-			}
-		},
+		ErrorLog:  slog.NewLogLogger(n.log.Handler(), slog.LevelDebug),
+		ConnState: open.track,
 	}
 	web.SetKeepAlivesEnabled(false) // an idle scraper would hold one of the few connections
 	defer context.AfterFunc(ctx, func() { _ = web.Close() })()
 	n.log.InfoContext(ctx, "serving metrics", "address", l.Addr().String())
-	return web.Serve(netutil.LimitListener(l, metricsConnections))
+	return web.Serve(l)
+}
+
+// scrapers are the connections of the metrics port. Beyond the limit the oldest is closed, so idle ones delay no scrape.
+type scrapers struct {
+	limit  int
+	served sync.WaitGroup
+
+	mu   sync.Mutex
+	open []net.Conn // oldest first
+}
+
+// track implements http.Server.ConnState.
+func (s *scrapers) track(c net.Conn, state http.ConnState) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	switch state {
+	case http.StateNew:
+		s.served.Add(1)
+		if s.open = append(s.open, c); len(s.open) > s.limit {
+			_ = s.open[0].Close() // it may be closed already
+			s.open = slices.Delete(s.open, 0, 1)
+		}
+	case http.StateClosed:
+		s.open = slices.DeleteFunc(s.open, func(other net.Conn) bool { return other == c })
+		s.served.Done()
+	default:
+	}
 }

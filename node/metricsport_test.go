@@ -5,6 +5,7 @@ import (
 	"net"
 	"net/http"
 	"testing"
+	"time"
 
 	"tidal/node/config"
 )
@@ -33,5 +34,26 @@ func TestMetricsPort(t *testing.T) {
 	c.leave("a")
 	if code, _, _ := scraper.do(http.MethodGet, "metrics", "/metrics", nil); code != 0 {
 		t.Errorf("the port of a stopped node answers %d", code)
+	}
+}
+
+func TestIdleConnectionsDoNotDelayScrapes(t *testing.T) {
+	c, scraper := newTrio(t, "a"), newTrio(t, "metrics")
+	c.startWith("a", func(cfg *config.Config) { cfg.Metrics.Listen = scraper.ports["metrics"] })
+	scraped := func() (bool, string) {
+		code, body, _ := scraper.do(http.MethodGet, "metrics", "/metrics", nil)
+		return code == http.StatusOK, string(body)
+	}
+	c.await("metrics", scraped)
+	for range 120 { // served 32 at a time until each times out, they would take 30 s
+		conn, err := net.Dial("tcp", scraper.ports["metrics"])
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer conn.Close()
+	}
+	scraper.web = &http.Client{Timeout: 20 * time.Second}
+	if ok, why := scraped(); !ok {
+		t.Error(why)
 	}
 }

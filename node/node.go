@@ -51,6 +51,7 @@ type node struct {
 	fatal    chan error // receives the error of a failed disk
 	watchdog *watchdog
 	space    *space.Monitor
+	files    descriptors
 
 	restart        restart
 	lock           *directoryLock
@@ -96,6 +97,7 @@ func Run(ctx context.Context, stopNow <-chan struct{}, o Options) error {
 	}
 	n := &node{o: o, log: o.Log.With("node", o.Config.Node.ID), fatal: make(chan error, 1), started: time.Now(), watchdog: newWatchdog(o.Limits)}
 	n.restart = restart{wanted: make(chan restartTarget, 1), timedOut: make(chan struct{})}
+	n.files = divideDescriptors(openFileLimit())
 	n.handshakes = pace.NewTurnstile(handshakesPerRound, n.brakeHandshakes)
 	n.enter(ready.Prepare)
 	start, begun := until(ctx, stopNow)
@@ -227,7 +229,7 @@ func (n *node) prepare(ctx context.Context) error {
 	}
 	n.db, err = store.Open(filepath.Join(c.Node.Data, databaseFolder), store.Options{
 		FS: n.o.Disk, Log: n.log, Fatal: n.reportFatal, NoSpace: n.space.OnNoSpace, Paced: true, SideloadBytes: n.o.Limits.SideloadBytes,
-		Full:  n.space.Full,
+		Full: n.space.Full, OpenFiles: n.files.database,
 		Yield: n.handshakes.Crowded, // until they are connected, clients open ever more connections
 		Opening: func(file string, offset int64) {
 			n.port.report(fmt.Sprintf("opening its database, at byte %d of %s", offset, file))

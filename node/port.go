@@ -48,7 +48,9 @@ func (n *node) newServer() *server.Server {
 	if !n.o.PortInherited {
 		o.Hold = startupHold
 	}
-	return server.NewStarting(o)
+	s := server.NewStarting(o)
+	s.LimitConnections(n.files.connections)
+	return s
 }
 
 // startupHealth answers probes until storage is open. The node counts as live however long
@@ -87,7 +89,8 @@ func (n *node) listen(ctx context.Context) error {
 		defer close(n.port.served)
 		n.port.err = n.port.web.Serve(l)
 	}()
-	n.log.InfoContext(ctx, "listening", "address", l.Addr().String(), "advertise", n.o.Config.Node.Advertise)
+	n.log.InfoContext(ctx, "listening", "address", l.Addr().String(), "advertise", n.o.Config.Node.Advertise,
+		"max_connections", n.files.connections, "max_open_files", n.files.limit)
 	return nil
 }
 

@@ -33,6 +33,7 @@ const handshakeGrace = 3 * time.Second
 type conns struct {
 	mu              sync.Mutex
 	open            map[net.Conn]*conn
+	budget          connBudget
 	drainExistingAt time.Time      // last call of DrainExisting; zero: never
 	drainAllAt      time.Time      // last call of Draining; zero: never
 	streams         sync.WaitGroup // running streams and lanes
@@ -41,6 +42,7 @@ type conns struct {
 
 // conn is the state of one client connection.
 type conn struct {
+	standing    standing
 	active      bool // a request is under way
 	used        bool // at least one request has begun
 	accepted    time.Time
@@ -88,7 +90,7 @@ func connContext(ctx context.Context, c net.Conn) context.Context {
 	return context.WithValue(ctx, connKey{}, c)
 }
 
-// track implements http.Server.ConnState.
+// track records a change of a connection's state.
 func (c *conns) track(nc net.Conn, state http.ConnState) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -96,7 +98,7 @@ func (c *conns) track(nc net.Conn, state http.ConnState) {
 	switch state {
 	case http.StateHijacked, http.StateClosed:
 		if entry := c.open[nc]; entry == nil || entry.lane == nil {
-			delete(c.open, nc)
+			c.forget(nc)
 		}
 		return
 	default:
@@ -108,7 +110,7 @@ func (c *conns) track(nc net.Conn, state http.ConnState) {
 	if entry == nil {
 		_, secure := nc.(*tls.Conn)
 		entry = &conn{accepted: now, handshaking: secure}
-		c.open[nc] = entry
+		c.add(nc, entry)
 	}
 	entry.active, entry.lastActive = state == http.StateActive, now
 	entry.used = entry.used || entry.active
@@ -159,17 +161,26 @@ func (c *conn) awaitsFirstRequest(quietPeriod time.Duration) bool {
 	return time.Since(c.accepted) < quietPeriod
 }
 
-// closing reports whether the connection must close after its next response, whether the client's
-// certificate has expired, and whether the connection is exempt from DrainExisting.
-func (c *conns) closing(nc net.Conn, now time.Time) (last, expired, exempt bool) {
+// terms are the conditions under which a connection's next request is served.
+type terms struct {
+	last    bool // the connection must close after the response
+	expired bool // the client's certificate has expired
+	exempt  bool // from DrainExisting
+	waiting bool // the connection is not admitted
+}
+
+func (c *conns) termsOf(nc net.Conn, now time.Time) terms {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	entry := c.open[nc]
 	if entry == nil {
-		return false, false, false
+		return terms{}
 	}
-	expired = entry.expired(now)
-	return entry.stale || expired, expired, !c.drainExistingAt.IsZero() && c.drainAllAt.IsZero() && entry.accepted.After(c.drainExistingAt)
+	expired := entry.expired(now)
+	return terms{
+		last: entry.stale || expired, expired: expired, waiting: entry.standing != admitted,
+		exempt: !c.drainExistingAt.IsZero() && c.drainAllAt.IsZero() && entry.accepted.After(c.drainExistingAt),
+	}
 }
 
 // addStream tracks an upgraded connection. It returns false after EndStreams.
@@ -180,7 +191,8 @@ func (c *conns) addStream(nc net.Conn, st *stream, cs *tls.ConnectionState) bool
 		return false
 	}
 	c.streams.Add(1)
-	c.open[nc] = &conn{accepted: time.Now(), tls: cs, stream: st}
+	st.touch() // or it would count as the longest idle
+	c.add(nc, &conn{standing: admitted, accepted: time.Now(), tls: cs, stream: st})
 	return true
 }
 
@@ -202,9 +214,9 @@ func (c *conns) handBack(nc, wrapped net.Conn) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	entry := c.open[nc]
-	delete(c.open, nc)
+	c.forget(nc)
 	entry.lane, entry.handedBack, entry.active = nil, true, true
-	c.open[wrapped] = entry
+	c.add(wrapped, entry)
 }
 
 // removeLane stops tracking a finished lane.
@@ -212,7 +224,7 @@ func (c *conns) removeLane(nc net.Conn, l *lane) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if entry := c.open[nc]; entry != nil && entry.lane == l {
-		delete(c.open, nc)
+		c.forget(nc)
 	}
 	c.streams.Done()
 }
@@ -230,7 +242,7 @@ func (c *conns) setActive(entry *conn, active bool) time.Time {
 func (c *conns) removeStream(nc net.Conn) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	delete(c.open, nc)
+	c.forget(nc)
 	c.streams.Done()
 }
 

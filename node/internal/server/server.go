@@ -153,7 +153,7 @@ func (s *Server) HTTPServer() *http.Server {
 		WriteTimeout:      5 * time.Minute,
 		IdleTimeout:       IdleTimeout,
 		MaxHeaderBytes:    64 << 10,
-		ConnState:         s.conns.track,
+		ConnState:         s.trackConn,
 		ConnContext:       connContext,
 		TLSNextProto:      map[string]func(*http.Server, *tls.Conn, http.Handler){},
 		// OPTIONS * gets the usual 404.
@@ -223,12 +223,11 @@ func (s *Server) handle(w http.ResponseWriter, r *http.Request) (x *exchange) {
 	defer x.finish() //nolint:contextcheck // it has the context of its request
 	h := w.Header()
 	h[api.HeaderNode] = s.nodeHeader
-	var last, exempt bool
-	if nc, ok := r.Context().Value(connKey{}).(net.Conn); ok {
-		last, x.expired, exempt = s.conns.closing(nc, x.start)
-	}
+	nc, _ := r.Context().Value(connKey{}).(net.Conn)
+	link := s.conns.termsOf(nc, x.start)
+	x.expired = link.expired
 	rt, param, key := s.routes.match(r)
-	if last || s.draining.Load() && (!exempt || !rt.isRow()) {
+	if link.last || s.draining.Load() && (!link.exempt || !rt.isRow()) {
 		h["Connection"] = []string{"close"}
 	}
 	if rt == nil {
@@ -256,11 +255,14 @@ func (s *Server) handle(w http.ResponseWriter, r *http.Request) (x *exchange) {
 		return x
 	}
 	x.method = r.Method
-	if err := x.authorize(e.needs); err != nil {
+	err := x.authorize(e.needs)
+	if err == nil && link.waiting && e.needs != needNothing {
+		err = x.admitConn(nc)
+	}
+	if err != nil {
 		x.fail(err)
 		return x
 	}
-	var err error
 	if x.timeout, err = x.parseTimeout(); err == nil { // on every route, so that a bad header is never ignored
 		err = e.handle(x)
 	}

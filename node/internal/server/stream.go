@@ -104,7 +104,6 @@ func (x *exchange) stream() error {
 func (st *stream) run(ctx context.Context) {
 	stop := context.AfterFunc(ctx, st.close)
 	defer stop()
-	st.touch()
 	err := st.push(nil)       // sends the upgrade response
 	if st.s.draining.Load() { // draining may have begun before the stream was tracked
 		st.goAway()

@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -34,6 +35,7 @@ type Options struct {
 	// CacheBytes bounds the cache of table blocks; 0: 64 MiB. Pebble subtracts the memtables from it.
 	CacheBytes int64
 	ReadOnly   bool // open an existing database without writing or locking: the caller keeps writers out
+	OpenFiles  int  // bounds the sstables that are kept open; 0: 4096
 	// NoSpace, if set, is called to free space when a write finds the disk full. All writes wait for it, and the failed
 	// one is retried once.
 	NoSpace func()
@@ -143,7 +145,7 @@ func pebbleOptions(o Options) *pebble.Options {
 		MemTableStopWritesThreshold: stopMemtables,
 		L0CompactionThreshold:       4,
 		L0StopWritesThreshold:       stopSublevels,
-		MaxOpenFiles:                4096,
+		MaxOpenFiles:                cmp.Or(o.OpenFiles, 4096),
 		// Open replays the manifest. Pebble keeps a longer one until its edits outweigh the list of files.
 		MaxManifestFileSize: 64 << 10,
 		// Each file costs a sync and time at the start; larger ones make longer compactions.

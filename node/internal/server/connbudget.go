@@ -1,0 +1,185 @@
+package server
+
+import (
+	"fmt"
+	"net"
+	"net/http"
+	"slices"
+	"time"
+
+	"tidal/node/api"
+)
+
+// A connection is pending until its first authorized request, and admitted from then on. Admitted connections may take
+// 7/8 of the budget, and a new connection displaces only pending ones. So health checks and peers, which stay pending,
+// always get in, and connections without a certificate never displace a working client.
+type standing uint8
+
+const (
+	pending standing = iota
+	admitted
+	evicted // closed, and tracked until its goroutine notices
+)
+
+const (
+	// minEvictIdle is the idle time from which an admitted connection may be closed. A busier one is probably about to
+	// send a request, which would fail with an unknown outcome.
+	minEvictIdle = 100 * time.Millisecond
+	// evictShare is the part of the budget that one eviction frees, since each sorts all connections.
+	evictShare      = 64
+	shedLogInterval = time.Minute
+)
+
+// connBudget bounds the connections. conns.mu guards it.
+type connBudget struct {
+	limit    int              // 0: none
+	count    [evicted + 1]int // by standing
+	shed     uint64           // connections closed or refused
+	nextScan time.Time        // before it, no admitted connection is worth looking for
+	nextLog  time.Time
+}
+
+// LimitConnections bounds the open connections. Call it before the server accepts any.
+func (s *Server) LimitConnections(limit int) { s.conns.budget.limit = limit }
+
+// ConnectionsShed returns the number of connections that were closed or refused because of the limit.
+func (s *Server) ConnectionsShed() uint64 {
+	s.conns.mu.Lock()
+	defer s.conns.mu.Unlock()
+	return s.conns.budget.shed
+}
+
+// add starts tracking a connection. The caller holds mu, as for forget, setStanding and evict.
+func (c *conns) add(nc net.Conn, entry *conn) {
+	c.forget(nc)
+	c.open[nc] = entry
+	c.budget.count[entry.standing]++
+}
+
+func (c *conns) forget(nc net.Conn) {
+	if entry := c.open[nc]; entry != nil {
+		c.budget.count[entry.standing]--
+		delete(c.open, nc)
+	}
+}
+
+func (c *conns) setStanding(entry *conn, to standing) {
+	c.budget.count[entry.standing]--
+	c.budget.count[to]++
+	entry.standing = to
+}
+
+// evict marks the matching connections that were inactive for longest, and returns them for closing.
+func (c *conns) evict(match func(*conn) bool) (victims []net.Conn) {
+	type candidate struct {
+		nc    net.Conn
+		since time.Time
+	}
+	var all []candidate
+	for nc, entry := range c.open {
+		if match(entry) {
+			_, since := entry.busy()
+			all = append(all, candidate{nc, since})
+		}
+	}
+	slices.SortFunc(all, func(a, b candidate) int { return a.since.Compare(b.since) })
+	for _, v := range all[:min(len(all), max(c.budget.limit/evictShare, 1))] {
+		c.setStanding(c.open[v.nc], evicted)
+		victims = append(victims, v.nc)
+	}
+	return victims
+}
+
+// trackConn implements http.Server.ConnState. For a new connection it runs in the accept loop, so the next one is
+// accepted only when there is room.
+func (s *Server) trackConn(nc net.Conn, state http.ConnState) {
+	c := &s.conns
+	c.track(nc, state)
+	if state != http.StateNew || c.budget.limit == 0 {
+		return
+	}
+	c.mu.Lock()
+	var victims []net.Conn
+	if c.budget.count[pending]+c.budget.count[admitted] > c.budget.limit {
+		// Also one with a request in progress: a client without a certificate can make that last.
+		victims = c.evict(func(entry *conn) bool { return entry.standing == pending && entry != c.open[nc] })
+	}
+	c.mu.Unlock()
+	s.closeEvicted(victims)
+}
+
+// admitConn admits the connection of an authorized request, or refuses the request and closes the connection.
+func (x *exchange) admitConn(nc net.Conn) error {
+	s := x.s
+	if s.tryAdmit(nc) {
+		return nil
+	}
+	select { // after a burst, the connections are idle but not for long enough
+	case <-time.After(2 * minEvictIdle):
+		if s.tryAdmit(nc) {
+			return nil
+		}
+	case <-x.r.Context().Done():
+	}
+	s.countShed(1)
+	x.w.Header()["Connection"] = []string{"close"}
+	return &api.Error{
+		Code: api.CodeTooMany, RetryAfter: time.Second,
+		Message: fmt.Sprintf("node %s has as many busy connections as its limit of open files allows", s.o.Node),
+		Hint:    "use fewer connections, or raise the node's limit (LimitNOFILE, ulimit -n)",
+	}
+}
+
+// tryAdmit reports whether the connection got a place, if necessary that of an idle one.
+func (s *Server) tryAdmit(nc net.Conn) bool {
+	c, now := &s.conns, time.Now()
+	b := &c.budget
+	var victims []net.Conn
+	defer func() { s.closeEvicted(victims) }()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	entry := c.open[nc]
+	if entry == nil || entry.standing != pending {
+		return entry == nil || entry.standing == admitted
+	}
+	if b.limit != 0 && b.count[admitted] >= b.limit*7/8 {
+		if now.Before(b.nextScan) {
+			return false
+		}
+		victims = c.evict(func(other *conn) bool {
+			active, since := other.busy()
+			return other.standing == admitted && !active && now.Sub(since) >= minEvictIdle
+		})
+		if len(victims) == 0 {
+			b.nextScan = now.Add(minEvictIdle / 2)
+			return false
+		}
+	}
+	c.setStanding(entry, admitted)
+	return true
+}
+
+func (s *Server) closeEvicted(victims []net.Conn) {
+	for _, nc := range victims {
+		_ = rawConn(nc).Close() // it may be closed already
+	}
+	if len(victims) > 0 {
+		s.countShed(len(victims))
+	}
+}
+
+// countShed counts connections that were closed or refused, and logs that at intervals.
+func (s *Server) countShed(n int) {
+	b, now := &s.conns.budget, time.Now()
+	s.conns.mu.Lock()
+	b.shed += uint64(n)
+	total, due := b.shed, !now.Before(b.nextLog)
+	if due {
+		b.nextLog = now.Add(shedLogInterval)
+	}
+	s.conns.mu.Unlock()
+	if due {
+		s.log.Warn("too many client connections: closing the longest idle ones, and refusing new ones if none is idle",
+			"limit", b.limit, "shed", total, "hint", "look for a client that leaks connections, or raise the limit of open files")
+	}
+}
