@@ -202,6 +202,9 @@ func (b *binaries) describe(ctx context.Context, path string) (api.Program, erro
 		return p, nil
 	}
 	answer, err := runProgram(ctx, path, b.environ, "version", "-o", "json")
+	if errors.Is(err, errCheckTimeout) || errors.Is(err, context.Canceled) {
+		return p, err
+	}
 	if err != nil {
 		if at, ok := errors.AsType[*fs.PathError](err); ok {
 			err = at.Err // the temporary path means nothing to the sender

@@ -1,6 +1,7 @@
 package serve
 
 import (
+	"context"
 	"crypto/sha256"
 	"encoding/hex"
 	"errors"
@@ -222,4 +223,17 @@ func TestBinariesAreAskedOnce(t *testing.T) {
 		}
 	}
 	wantFile(t, asked, "\n")
+}
+
+func TestSlowBinaryIsReportedAsTimeout(t *testing.T) {
+	x := &binaries{path: filepath.Join(t.TempDir(), "tidal"), args: []string{"tidal", "serve"}, environ: os.Environ()}
+	if err := os.WriteFile(x.path, []byte("#!/bin/sh\nexec sleep 60\n"), 0o755); err != nil {
+		t.Fatal(err)
+	}
+	x.mu.running = "another binary"
+	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+	defer cancel()
+	if _, err := x.Check(ctx, ""); err == nil || !strings.HasPrefix(err.Error(), "the binary did not finish in time") {
+		t.Error(err)
+	}
 }

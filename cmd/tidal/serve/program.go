@@ -3,6 +3,7 @@ package serve
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -16,6 +17,9 @@ const (
 	checkTimeout = 10 * time.Second // for one run of another binary
 	checkOutput  = 4 << 10          // bytes of its output that are shown
 )
+
+// errCheckTimeout says nothing about the binary: on a busy machine, a child process waits for the node.
+var errCheckTimeout = errors.New("the binary did not finish in time; the machine may be too busy")
 
 // ownProgram returns the path that started this process, so that a restart follows a changed
 // symbolic link. It falls back to the executable's own path.
@@ -57,6 +61,7 @@ func runProgram(ctx context.Context, program string, environ []string, args ...s
 	cmd.WaitDelay = time.Second
 	var answer, out bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &answer, &out
+	began := time.Now()
 	err := cmd.Start()
 	if err == nil {
 		_ = syscall.Setpriority(syscall.PRIO_PROCESS, cmd.Process.Pid, childNice) // fails if the child has exited
@@ -64,6 +69,12 @@ func runProgram(ctx context.Context, program string, environ []string, args ...s
 	}
 	if err == nil {
 		return answer.Bytes(), nil
+	}
+	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		return nil, fmt.Errorf("%w (stopped after %v)", errCheckTimeout, time.Since(began).Round(100*time.Millisecond))
+	}
+	if ctx.Err() != nil {
+		return nil, fmt.Errorf("the check was interrupted: %w", ctx.Err())
 	}
 	errOutput := strings.TrimPrefix(strings.TrimSpace(out.String()), "tidal: ")
 	if len(errOutput) > checkOutput {
