@@ -114,3 +114,18 @@ func outcomeUnknown(cause error) error {
 		Hint:    "check whether it was applied, or send it again with the same Idempotency-Key",
 	}, cause)
 }
+
+// explainOlderRelease rewords the errors with which a node rejects a path, a method or a forwarded call that it does not
+// know. This client sends only those of its own release. The code stays, since callers test it.
+func explainOlderRelease(endpoint string, e *api.Error) {
+	peer, _, unknownCall := strings.Cut(e.Message, " does not know method ")
+	switch {
+	case e.Code == api.CodeMethodNotAllowed, e.Code == api.CodeNotFound && e.Message == "there is nothing at this path":
+		e.Message = endpoint + ": this node runs an older release, which does not support the request"
+	case e.Code == api.CodeBadRequest && unknownCall && strings.HasPrefix(peer, "node "):
+		e.Message = peer + " runs an older release, which does not support the request"
+	default:
+		return
+	}
+	e.Hint = "upgrade all nodes with `tidal roll --binary FILE`; `tidal status` shows their releases"
+}

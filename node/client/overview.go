@@ -100,6 +100,7 @@ func bestStatus(ctx context.Context, src Source, q api.TableQuery) (*api.Status,
 		return nil, time.Time{}, err
 	}
 	a = leaderStatus(ctx, src, first, a)
+	a.status.Refusals = slices.DeleteFunc(a.status.Refusals, func(r api.Refusal) bool { return overcome(&r, &a.status) })
 	for _, r := range refusals { // a node lists only the refusals that it takes part in
 		same := func(x api.Refusal) bool { return x.Incarnation == r.Incarnation && x.By == r.By }
 		if !slices.ContainsFunc(a.status.Refusals, same) {
@@ -107,6 +108,15 @@ func bestStatus(ctx context.Context, src Source, q api.TableQuery) (*api.Status,
 		}
 	}
 	return &a.status, a.at, moreTables(ctx, src, a, q)
+}
+
+// overcome reports whether a refused incarnation has become a member, and is not being refused. Release 0.1.0 lists
+// such a refusal, which a race at the cluster's formation can cause, for another ten minutes.
+func overcome(r *api.Refusal, s *api.Status) bool {
+	const redialed = 3 * time.Second // a refused node tries again every second
+	return s.Time.Sub(r.Last) > redialed && slices.ContainsFunc(s.Members, func(m api.Member) bool {
+		return m.Live && m.Lease != nil && m.Lease.Incarnation == r.Incarnation && m.Disk == r.Disk
+	})
 }
 
 // leaderStatus returns the status of the metadata leader that best names, or best if that is not available.

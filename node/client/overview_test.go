@@ -15,14 +15,15 @@ import (
 
 // fakeCluster is a cluster of five nodes, as a source of overviews. An address is the id of its node.
 type fakeCluster struct {
-	endpoints []string
-	leader    string
-	dead      string      // ids of nodes whose process is gone
-	frozen    string      // ids of nodes that never respond
-	apart     string      // ids of partitioned nodes
-	refusal   api.Refusal // listed by its two nodes
-	tables    int
-	slow      time.Duration // added to the time of a status
+	endpoints  []string
+	leader     string
+	dead       string        // ids of nodes whose process is gone
+	frozen     string        // ids of nodes that never respond
+	apart      string        // ids of partitioned nodes
+	refusal    api.Refusal   // listed by its two nodes
+	refusedAgo time.Duration // since the last attempt
+	tables     int
+	slow       time.Duration // added to the time of a status
 }
 
 var errRefused = errors.New("connection refused")
@@ -52,9 +53,10 @@ func (t *fakeCluster) Window(ctx context.Context, endpoint string, q api.TableQu
 	case <-ctx.Done():
 		return api.Status{}, ctx.Err()
 	}
-	s := api.Status{Cluster: "prod", ClusterID: api.ClusterID{1}, Node: endpoint, MetaLeader: t.leader, Window: &api.Window{Matched: t.tables}}
+	s := api.Status{Cluster: "prod", ClusterID: api.ClusterID{1}, Node: endpoint, Time: time.Now(), MetaLeader: t.leader, Window: &api.Window{Matched: t.tables}}
 	if endpoint == t.refusal.Node || endpoint == t.refusal.By {
 		s.Refusals = []api.Refusal{t.refusal}
+		s.Refusals[0].Last = s.Time.Add(-t.refusedAgo)
 	}
 	gone := t.dead + t.frozen + t.apart
 	if strings.Contains(t.apart, endpoint) {
@@ -142,7 +144,8 @@ func TestLookAtRefusedNode(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if o.Status.Node != "b" || !slices.Equal(o.Status.Refusals, []api.Refusal{refusal}) || !api.Degraded(o.Findings()) {
+			same := func(a, b api.Refusal) bool { a.Last = b.Last; return a == b }
+			if o.Status.Node != "b" || !slices.EqualFunc(o.Status.Refusals, []api.Refusal{refusal}, same) || !api.Degraded(o.Findings()) {
 				t.Errorf("refused by %s: the status of %s lists %+v", by, o.Status.Node, o.Status.Refusals)
 			}
 		})
@@ -178,4 +181,24 @@ func TestLookAtManyTables(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestRefusalOfAnAdmittedNodeIsNotReported(t *testing.T) {
+	for name, test := range map[string]struct {
+		refused api.Incarnation
+		age     time.Duration
+		listed  int
+	}{
+		"admitted since":     {incarnation("b"), time.Minute, 0},
+		"still refused":      {incarnation("b"), time.Second, 1},
+		"a copy of its disk": {api.Incarnation{Node: "b", Start: 1, Suffix: 7}, time.Minute, 1},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			refusal := api.Refusal{Node: "b", Incarnation: test.refused, By: "a"}
+			o, err := client.Look(t.Context(), &fakeCluster{endpoints: []string{"a"}, leader: "a", refusal: refusal, refusedAgo: test.age}, api.TableQuery{})
+			if err != nil || len(o.Status.Refusals) != test.listed {
+				t.Errorf("%s: %+v, %v", name, o, err)
+			}
+		})
+	}
 }
