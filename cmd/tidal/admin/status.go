@@ -151,7 +151,11 @@ func (a *app) printRefusals(all []api.Refusal) error {
 		if i > 0 {
 			head = ""
 		}
-		if _, err := fmt.Fprintf(a.Stdout, "%s%s by %s, since %s: %s\n", head, r.Incarnation, r.By, r.Since.Format(time.RFC3339), r.Reason); err != nil {
+		refused := r.Incarnation.String()
+		if r.Incarnation.Start == 0 { // its certificate was refused, before it named its incarnation
+			refused = r.Node
+		}
+		if _, err := fmt.Fprintf(a.Stdout, "%s%s by %s, since %s: %s\n", head, refused, r.By, r.Since.Format(time.RFC3339), r.Reason); err != nil {
 			return err
 		}
 		if r.Hint == "" {

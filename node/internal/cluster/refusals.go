@@ -128,32 +128,42 @@ func (gt *Gate) Fence() error {
 	return nil
 }
 
-// refusedBy returns the current refusals of this node by its peers.
+// refusedBy returns the current refusals of this node by its peers, and of their certificates by this node.
 func (gt *Gate) refusedBy(now time.Time) []api.Refusal {
 	var out []api.Refusal
 	for _, m := range gt.roster.members() {
 		if m.Node == gt.o.Node {
 			continue
 		}
-		if why := gt.o.Net.Refusal(m.Node); why != nil {
-			out = append(out, api.Refusal{
-				Node: gt.o.Node, Incarnation: gt.o.Identity.Incarnation, Disk: gt.o.Identity.Disk, By: m.Node,
-				Reason: why.Message, Hint: why.Hint, Since: now, Last: now,
-			})
+		why := gt.o.Net.Refusal(m.Node)
+		if why == nil {
+			continue
 		}
+		x := api.Refusal{
+			Node: gt.o.Node, Incarnation: gt.o.Identity.Incarnation, Disk: gt.o.Identity.Disk, By: m.Node,
+			Reason: why.Message, Hint: why.Hint, Since: now, Last: now,
+		}
+		if why.Code == api.CodeUnauthorized { // the peer's incarnation is unknown, since it sent no hello
+			x.Node, x.Incarnation, x.Disk, x.By = m.Node, api.Incarnation{Node: m.Node}, api.DiskID{}, gt.o.Node
+		}
+		out = append(out, x)
 	}
 	return out
 }
 
-// RefusedBy returns one message for each reason for which peers refuse this node.
+// RefusedBy returns one message for each reason for which peers refuse this node, or this node their certificates.
 func (gt *Gate) RefusedBy() []string {
-	by := map[string][]string{} // reason to nodes
+	by, of := map[string][]string{}, map[string][]string{} // reason to the other nodes
 	for _, x := range gt.refusedBy(time.Time{}) {
 		reason := x.Reason
 		if x.Hint != "" {
 			reason += "; " + x.Hint
 		}
-		by[reason] = append(by[reason], x.By)
+		if x.By == gt.o.Node {
+			of[reason] = append(of[reason], x.Node)
+		} else {
+			by[reason] = append(by[reason], x.By)
+		}
 	}
 	var out []string
 	for _, reason := range slices.Sorted(maps.Keys(by)) {
@@ -162,6 +172,9 @@ func (gt *Gate) RefusedBy() []string {
 			who = "nodes " + strings.Join(n, ", ") + " refuse"
 		}
 		out = append(out, who+" this node: "+reason)
+	}
+	for _, reason := range slices.Sorted(maps.Keys(of)) {
+		out = append(out, "this node refuses the certificate of "+strings.Join(of[reason], ", ")+": "+reason)
 	}
 	return out
 }

@@ -2,9 +2,11 @@ package peer
 
 import (
 	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"io"
+	"strings"
 	"time"
 
 	"tidal/node/api"
@@ -78,12 +80,22 @@ func (t *Transport) reportUntrusted(node string, err error) {
 	}
 }
 
-// certificateRefusal returns a refusal if either side rejected the other's certificate; else nil.
+// certificateRefusal returns a refusal if either side rejected the other's certificate; else nil. Its code is
+// unauthorized if this node rejected the peer's, and forbidden if the peer rejected this node's.
 func certificateRefusal(err error) *api.Error {
-	if _, ok := errors.AsType[*tls.CertificateVerificationError](err); ok || errors.Is(err, errCertificate) {
-		return &api.Error{Code: api.CodeForbidden, Message: err.Error(), Hint: "the certificates of all nodes must come from one cluster and one authority: `tidal certs`"}
+	_, byUs := errors.AsType[*tls.CertificateVerificationError](err)
+	if !byUs && !errors.Is(err, errCertificate) {
+		return nil
 	}
-	return nil
+	e := &api.Error{Code: api.CodeForbidden, Message: err.Error(), Hint: "the certificates of all nodes must come from one cluster and one authority: `tidal certs`"}
+	if byUs {
+		e.Code = api.CodeUnauthorized
+	}
+	// Expired also means not yet valid. Package tls does not export its alerts.
+	if invalid, ok := errors.AsType[x509.CertificateInvalidError](err); ok && invalid.Reason == x509.Expired || strings.HasSuffix(e.Message, "tls: expired certificate") {
+		e.Hint = "check the clocks of both nodes; if they are right, renew the certificate: `tidal certs renew`"
+	}
+	return e
 }
 
 // fenceIfWrongDisk disconnects this node permanently if a member refused it with wrong-disk. One
@@ -123,7 +135,8 @@ func (t *Transport) checkFenced() error {
 }
 
 // Refusal returns the reason why a reachable peer is not connected: the peer refuses this node, or
-// either side rejects the other's certificate. It is nil for a connected or unreachable peer.
+// either side rejects the other's certificate. It is nil for a connected or unreachable peer. The code
+// is unauthorized only if this node is the one that refuses.
 func (t *Transport) Refusal(node string) *api.Error {
 	t.mu.Lock()
 	ls, fenced := t.mu.links[node], t.mu.fenced

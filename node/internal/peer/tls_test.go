@@ -18,6 +18,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"tidal/node/api"
 	"tidal/node/internal/peer"
 	"tidal/node/internal/wire"
 )
@@ -258,4 +259,34 @@ func TestConnectionEndsWithCertificate(t *testing.T) {
 			t.Error("the connection outlives the certificate")
 		}
 	})
+}
+
+func TestRefusalOverDatesPointsToTheClocks(t *testing.T) {
+	ca := newAuthority(t)
+	certA, certB := ca.issue(t, "a", time.Hour), ca.issue(t, "b", time.Hour)
+	late := func() time.Time { return time.Now().Add(2 * time.Hour) }
+	for name, test := range map[string]struct {
+		dialer, server func() time.Time
+		want           api.Code
+	}{
+		"own clock":    {dialer: late, want: api.CodeUnauthorized},
+		"peer's clock": {server: late, want: api.CodeForbidden},
+	} {
+		t.Run(name, func(t *testing.T) {
+			server := ca.server(certB)
+			server.Time = test.server
+			b := startTCP(t, "b", "127.0.0.1:0", server, ca.secure(certB))
+			a := startTCP(t, "a", "127.0.0.1:0", ca.server(certA), ca.secure(certA), func(o *peer.Options) {
+				o.TLS = func(string) *tls.Config {
+					return &tls.Config{RootCAs: ca.pool, Certificates: []tls.Certificate{certA}, Time: test.dialer}
+				}
+			})
+			a.SetPeers(map[string]string{"b": "https://localhost:" + port(b)})
+			var why *api.Error
+			wait(t, "a refusal", func() bool { why = a.Refusal("b"); return why != nil })
+			if why.Code != test.want || !strings.Contains(why.Hint, "clocks") {
+				t.Errorf("%v, want %s and a hint about clocks", why, test.want)
+			}
+		})
+	}
 }
