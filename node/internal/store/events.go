@@ -61,6 +61,7 @@ func (e *events) backgroundError(err error) {
 	diskErr, ok := errors.AsType[*DiskError](err)
 	switch {
 	case errors.Is(err, errPostponed):
+	case errors.Is(err, pebble.ErrCancelledCompaction): // a flush that an ingest or an excise interrupted
 	case ok:
 		e.reportFatal(diskErr)
 	case pebble.IsCorruptionError(err):
@@ -68,7 +69,7 @@ func (e *events) backgroundError(err error) {
 	default:
 		now := time.Now()
 		if last := e.lastWarning.Load(); (last == nil || now.Sub(*last) >= warnInterval) && e.lastWarning.CompareAndSwap(last, &now) {
-			e.log.Warn("the database could not do work in the background, and tries again", "error", err)
+			e.log.Warn("the database could not do work in the background, and tries again", "error", err.Error())
 		}
 	}
 }
