@@ -98,7 +98,7 @@ func ParseEventID(id string) (Incarnation, uint64, error) {
 func (e Event) String() string {
 	switch e.Kind {
 	case EventGap:
-		return fmt.Sprintf("%d events are not kept any more", e.Count)
+		return e.counted("event") + " discarded"
 	case EventLease:
 		return "node " + e.Member + " is live as " + e.incarnation()
 	case EventLeaseEnded:
@@ -128,9 +128,9 @@ func (e Event) String() string {
 		}
 		return "node " + e.Member + ": drain claimed by " + e.To
 	case EventSnapshot:
-		return fmt.Sprintf("node %s: %d snapshots %s", e.Member, e.Count, e.Why)
+		return fmt.Sprintf("node %s: %s %s", e.Member, e.counted("snapshot"), e.Why)
 	case EventRefused:
-		return fmt.Sprintf("node %s refused %d requests: %s%s", e.Member, e.Count, e.Why, e.ofTables())
+		return fmt.Sprintf("node %s refused %s: %s%s", e.Member, e.counted("request"), e.Why, e.ofTables())
 	case EventFenced:
 		return "node " + e.Member + ": " + e.tables() + ": the replica differs from most others, and serves nothing"
 	case EventNodeRefused:
@@ -178,10 +178,18 @@ func (e Event) metaLeader() string {
 	return fmt.Sprintf("metadata led by %s in term %d", e.To, e.Term)
 }
 
+// counted returns Count with its noun.
+func (e Event) counted(noun string) string {
+	if e.Count != 1 {
+		noun += "s"
+	}
+	return strconv.Itoa(e.Count) + " " + noun
+}
+
 func (e Event) tables() string {
 	switch {
 	case len(e.Tables) == 0:
-		return fmt.Sprintf("%d tables", e.Count)
+		return e.counted("table")
 	case e.Count <= 1:
 		return "table " + e.Tables[0]
 	case e.Count <= 3 && len(e.Tables) == e.Count:

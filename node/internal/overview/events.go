@@ -47,6 +47,9 @@ type observation struct {
 	leader string // of the metadata
 	term   uint64
 	owners map[api.TableID]directory.Owner
+	// unowned has the tables that were created under this node's eyes, and have had no owner yet. Any other table may
+	// have had its owner for long when this node first hears of it.
+	unowned map[api.TableID]bool
 }
 
 // emitChanges emits the differences between two observations. Tables in the first observation do not count as created.
@@ -58,7 +61,8 @@ func (ov *Overview) emitChanges(was, now *observation, first bool) { //nolint:re
 	if !first {
 		ov.emitTables(was.view, now.view)
 	}
-	ov.emitOwners(was, now, first)
+	ov.noteCreated(was, now)
+	ov.emitOwners(was, now)
 }
 
 func (ov *Overview) emitLeases(was, now *meta.View) {
@@ -120,8 +124,24 @@ func addTable(e *api.Event, name string) {
 	e.Count++
 }
 
+// noteCreated sets now.unowned. A node without a lease is catching up, and the tables that it learns of are not new.
+func (ov *Overview) noteCreated(was, now *observation) {
+	if now.unowned = was.unowned; now.unowned == nil {
+		now.unowned = map[api.TableID]bool{}
+	}
+	_, live := was.view.Lease(ov.o.Node)
+	_ = meta.EachChange(was.view, now.view, func(old, is *wire.Table) error { // f returns no errors
+		if old == nil && live {
+			now.unowned[is.ID] = true
+		} else if is == nil {
+			delete(now.unowned, old.ID)
+		}
+		return nil
+	})
+}
+
 // emitOwners emits changes of ownership, grouped by old owner, new owner and reason.
-func (ov *Overview) emitOwners(was, now *observation, first bool) { //nolint:revive // the flag is data
+func (ov *Overview) emitOwners(was, now *observation) {
 	type way struct{ from, to, why string }
 	moves := map[way]*api.Event{}
 	places, _ := ov.o.Placement.Places()
@@ -141,9 +161,10 @@ func (ov *Overview) emitOwners(was, now *observation, first bool) { //nolint:rev
 		if by := ov.o.Placement.PinnedBy(t.ID, owner.Node); by != "" {
 			w.why = "handed over by " + by
 		}
-		if first {
-			w = way{"", owner.Node, "found so"}
+		if old.Node == "" && !now.unowned[t.ID] {
+			w.why = "found so"
 		}
+		delete(now.unowned, t.ID)
 		e := moves[w]
 		if e == nil {
 			e = &api.Event{Kind: api.EventOwner, From: w.from, To: w.to, Why: w.why}

@@ -289,10 +289,35 @@ func TestEarlierOwnerIsNoNews(t *testing.T) {
 	was := &observation{view: c.View(), owners: map[api.TableID]directory.Owner{}}
 	for _, o := range []directory.Owner{{Node: "c", Term: 1}, {Node: "a", Term: 2}, {Node: "c", Term: 1}, {Node: "", Term: 0}, {Node: "a", Term: 3}, {Node: "c", Term: 4}} {
 		now := &observation{view: c.View(), owners: map[api.TableID]directory.Owner{id: o}}
-		c.emitOwners(was, now, false)
+		c.emitOwners(was, now)
 		was = now
 	}
 	if want := []string{">c", "c>a", "a>c"}; !slices.Equal(told, want) {
+		t.Errorf("it told %q, want %q", told, want)
+	}
+}
+
+func TestOnlyANewTableHadNoOwner(t *testing.T) {
+	c := manyTables(2)
+	var told []string
+	c.o.Events = func(e api.Event) {
+		if e.Kind == api.EventOwner {
+			told = append(told, e.Tables[0]+": "+e.Why)
+		}
+	}
+	started := *c.view
+	started.Tables = started.Tables[:1]
+	old, created, b := c.view.Tables[0].ID, c.view.Tables[1].ID, directory.Owner{Node: "b", Term: 4}
+	was := &observation{view: &meta.View{}}
+	for i, now := range []*observation{
+		{view: &started, owners: map[api.TableID]directory.Owner{}}, // no heartbeat has arrived yet
+		{view: c.view, owners: map[api.TableID]directory.Owner{old: b}},
+		{view: c.view, owners: map[api.TableID]directory.Owner{old: b, created: b}},
+	} {
+		c.emitChanges(was, now, i == 0)
+		was = now
+	}
+	if want := []string{"t00000: found so", "t00001: it had none"}; !slices.Equal(told, want) {
 		t.Errorf("it told %q, want %q", told, want)
 	}
 }
