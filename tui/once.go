@@ -80,8 +80,8 @@ func (r *Report) Write(w io.Writer) error {
 	var b strings.Builder
 	s := &r.Status
 	ready, all := m.ready()
-	fmt.Fprintf(&b, "cluster %s (%s) as node %s sees it: %d of %d nodes serve; metadata led by %s in term %d\n",
-		clean(s.Cluster), s.ClusterID, clean(s.Node), ready, all, orNone(clean(s.MetaLeader)), s.MetaTerm)
+	leader := api.Event{Kind: api.EventMetaLeader, To: clean(s.MetaLeader), Term: s.MetaTerm}
+	fmt.Fprintf(&b, "cluster %s (%s) as node %s sees it: %d of %d nodes serve; %s\n", clean(s.Cluster), s.ClusterID, clean(s.Node), ready, all, leader)
 	for _, p := range r.Problems {
 		fmt.Fprintf(&b, "! %s\n", p)
 	}

@@ -215,12 +215,26 @@ func (p *Picture) problems() []api.Finding {
 	found := o.Findings()
 	for i := range found {
 		found[i].Text = clean(found[i].Text)
+		if slices.ContainsFunc(o.Members, func(m api.MemberView) bool { return m.Node == found[i].Node && justJoined(&m, p.Now) }) {
+			found[i].Planned = !found[i].Severe
+		}
 	}
 	out = append(out, found...)
 	if x, open := p.rollProblem(); open {
 		out = append(out, x)
 	}
 	return append(out, p.moves()...)
+}
+
+// scaling reports whether replicas move, or a node joins or leaves.
+func (p *Picture) scaling() bool {
+	return len(p.moves()) > 0 || p.Status != nil && slices.ContainsFunc(p.overview().Members, func(m api.MemberView) bool { return m.Leaving || justJoined(&m, p.Now) })
+}
+
+// justJoined reports whether a node is a new member that has not become ready yet. Nothing depends on it so far.
+func justJoined(m *api.MemberView, now time.Time) bool {
+	starting := m.State == api.MemberJoining || m.State == api.MemberNotReady
+	return starting && !m.Voter && m.Local != nil && m.Local.Held == 0 && !m.Local.Apart() && !m.DiskFull && now.Sub(m.Local.Started) < 30*time.Second
 }
 
 func (p *Picture) rollProblem() (api.Finding, bool) {

@@ -99,6 +99,9 @@ func findingSymbol(f *api.Finding) (style, string) {
 	if f.Severe {
 		return bad, "!"
 	}
+	if f.Planned {
+		return draining, "-"
+	}
 	return moving, "?"
 }
 

@@ -68,6 +68,24 @@ func (rd renderer) rollDetail(w int) []line {
 	return slices.Concat([]line{{}, head}, nodes, rd.rollReport(r))
 }
 
+// rollHeadline returns the status of a roll and, while it runs, how far it is.
+func rollHeadline(r *api.Roll) string {
+	text := clean(string(r.Status))
+	if r.Status != api.RollRunning {
+		return text
+	}
+	done, at := 0, ""
+	for i := range r.Nodes {
+		if n := &r.Nodes[i]; n.State == "done" {
+			done++
+		} else if at == "" {
+			at = ", " + clean(n.Node) + ": " + clean(n.State)
+		}
+	}
+	rolled := slices.DeleteFunc(plannedNodes(r), func(p plannedNode) bool { return p.Skip != "" })
+	return fmt.Sprintf("%s %d/%d%s", text, done, len(rolled), at)
+}
+
 // plannedNodes returns the nodes of a roll in the order of its plan; without one, those of the journal.
 func plannedNodes(r *api.Roll) []plannedNode {
 	var plan struct {

@@ -36,6 +36,13 @@ func nodeColumns() []column {
 // nodeList renders the list of nodes.
 func (rd renderer) nodeList(w, h int, fill bool) []string {
 	cols, rows := nodeColumns(), rd.nodeRows()
+	if versions := rd.versions(); len(versions) > 1 { // an upgrade is under way
+		c := &cols[slices.IndexFunc(cols, func(c column) bool { return c.id == "version" })]
+		c.rank, c.width = 0, len(c.title)
+		for _, v := range versions {
+			c.width = min(max(c.width, width(v)), 24)
+		}
+	}
 	chosen, widths := choose(cols, w, rd.nameWidth(rows))
 	out := []string{rd.th.draw(rd.th.heading(cols, chosen, widths, rd.nodes.sort), w, fill)}
 	if len(rows) == 0 {
@@ -49,6 +56,16 @@ func (rd renderer) nodeList(w, h int, fill bool) []string {
 		out = append(out, rd.th.draw(l, w, fill))
 	}
 	return out
+}
+
+// versions returns the distinct versions of the nodes.
+func (vs *viewState) versions() (all []string) {
+	for _, r := range vs.p.nodes(&vs.th) {
+		if r.version != "" && !slices.Contains(all, r.version) {
+			all = append(all, r.version)
+		}
+	}
+	return all
 }
 
 // latest renders the most recent events, if there is room.
@@ -140,11 +157,17 @@ func stateText(r *nodeRow) string {
 	if r.state == api.MemberStale && r.member.Silent != nil && !strings.HasPrefix(r.why, "this is") {
 		return "stale " + span(time.Duration(*r.member.Silent)*time.Millisecond)
 	}
+	if r.leaving() {
+		return "leaving"
+	}
 	if !r.down.IsZero() {
 		return "down " + span(r.downFor)
 	}
 	return string(r.state)
 }
+
+// leaving reports whether the node is being removed, and nothing is wrong with it.
+func (r *nodeRow) leaving() bool { return r.member.Leaving && r.state == api.MemberDraining }
 
 func orNone(s string) string {
 	if s == "" {
@@ -307,6 +330,7 @@ func (vs *viewState) holders(t *api.Table) string {
 		}
 		out = append(out, name)
 	}
+	slices.Sort(out)
 	return strings.Join(out, " ")
 }
 

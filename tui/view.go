@@ -2,6 +2,7 @@ package tui
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"tidal/node/api"
@@ -122,7 +123,7 @@ func (rd renderer) verdict(problems []api.Finding) (style, string) {
 		return alarm, "TROUBLE"
 	case api.Degraded(problems):
 		return moving, "degraded"
-	case len(rd.p.moves()) > 0:
+	case rd.p.scaling():
 		return draining, "scaling"
 	case len(problems) > 0:
 		return draining, "draining"
@@ -182,9 +183,12 @@ func (rd renderer) headPieces() []line {
 		return &out[len(out)-1]
 	}
 	ready, all := rd.ready()
-	piece("nodes", strong, "%d/%d", ready, all)
+	leaving := len(slices.DeleteFunc(rd.p.nodes(&rd.th), func(r nodeRow) bool { return !r.leaving() }))
+	if n := piece("nodes", strong, "%d/%d", ready, all-leaving); leaving > 0 {
+		n.add(draining, " +%d leaving", leaving)
+	}
 	if r := rd.p.Roll; r != nil && r.Status.Open() {
-		piece("roll", moving, "%d %s", r.ID, clean(string(r.Status)))
+		piece("roll", moving, "%d %s", r.ID, rollHeadline(r))
 	}
 	w := rd.p.Status.Window
 	if w == nil {
