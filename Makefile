@@ -61,6 +61,7 @@ help:
 	@echo 'make rotate N=5        rotate the authority, killing the command and a node in every phase, N times'
 	@echo 'make interop           etcd, nats-server and Deno on our certificates, etcd and a real sshd under tidal roll; builds and installs them'
 	@echo 'make pages             the commands of README.md and of pages in docs, as printed'
+	@echo 'make openapi-client    generate a TypeScript client from docs/openapi.json and run it against a node; needs npm'
 	@echo 'make fuzz T=10m        each fuzz target for so long; F=NAME one of them'
 	@echo 'make bench             the benchmarks of the packages'
 	@echo 'make figures N=3       tidal beside etcd and nats-server on this machine, N rounds; builds both; ARGS go to examples/compare'
@@ -135,6 +136,10 @@ bench:
 .PHONY: pages fuzz
 pages:
 	TIDAL_PAGES=1 $(GO) test -count 1 -timeout 5m -run '^TestPages$$' -v ./cmd/tidal
+
+.PHONY: openapi-client
+openapi-client: build
+	.ci/openapi-client bin/tidal
 
 fuzz:
 	@.ci/fuzz $(GO) $(or $(T),1m) $(F)

@@ -74,11 +74,15 @@ func httpToday(t *testing.T) offer {
 				}
 			}
 			for media, body := range op.RequestBody.Content {
-				o[line+takes+"body"] = []string{media}
+				o[line+takes+"body"] = slices.Sorted(maps.Keys(op.RequestBody.Content))
 				if op.RequestBody.Required {
 					o[line+takes+"body"] = append(o[line+takes+"body"], "required")
 				}
-				s.fields(o, line+takes+"body ", "", body.Schema, s.accepted)
+				under := line + takes + "body "
+				if len(op.RequestBody.Content) > 1 { // the fields of one form are no demand on clients of another
+					under = line + " accepts " + media + " "
+				}
+				s.fields(o, under, "", body.Schema, s.accepted)
 			}
 			for status, r := range op.Responses {
 				delete(r.Content, "application/problem+json")

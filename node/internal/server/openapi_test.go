@@ -13,7 +13,6 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -72,7 +71,7 @@ func parameters() map[string]object {
 		api.HeaderTimeout:       str("header", "The client's timeout, with its unit, as 1.5s."),
 		api.HeaderIdempotency:   {"in": "header", "description": "Makes it safe to send the write again.", "schema": object{"type": "string", "minLength": 1, "maxLength": api.MaxIdem}},
 		api.HeaderPosition:      {"in": "header", "description": "A position from an earlier response for the table; requires an Idempotency-Key.", "schema": object{"type": "string", "pattern": "^[0-9a-f]+-[0-9a-f]+$"}},
-		"If-Match":              str("header", "Versions, one of which the row must have, or * for any."),
+		"If-Match":              str("header", "Versions, with or without quotes, one of which the row must have; or * for any."),
 		"If-None-Match":         str("header", "Versions for which the answer is 304."),
 		"If-None-Match (write)": {"in": "header", "description": "There must be no such row.", "schema": object{"type": "string", "const": "*"}},
 		"Accept":                str("header", "application/x-ndjson for a row on each line."),
@@ -283,6 +282,7 @@ func document(t *testing.T) []byte {
 		},
 		"servers":    []object{{"url": "https://localhost:8433"}},
 		"security":   []object{{"certificate": []string{}}},
+		"tags":       tags(),
 		"paths":      paths,
 		"components": object{"schemas": b.schemas, "securitySchemes": object{"certificate": object{"type": "mutualTLS", "description": "A client certificate of the cluster, with a role."}}},
 	}
@@ -314,7 +314,10 @@ func refused(op *operation, need string) []api.Code {
 
 func (b *schemaBuilder) operation(t *testing.T, line string, op operation, need string, problem object) object {
 	t.Helper()
-	out := object{"summary": op.does, "description": "Needs " + need + ".", "operationId": strings.Trim(regexp.MustCompile(`[^A-Za-z]+`).ReplaceAllString(line, "_"), "_")}
+	out := object{"summary": op.does, "description": "Needs " + need + ".", "operationId": operationID(line), "tags": []string{tagOf(line)}}
+	if tagOf(line) == "internal" {
+		out["x-internal"] = true
+	}
 	if need == "nothing" {
 		out["security"] = []object{}
 	}
@@ -380,8 +383,18 @@ func answerHeaders(names []string) object {
 }
 
 func (b *schemaBuilder) content(body any) object {
-	if media, isRaw := body.(raw); isRaw {
-		return object{string(media): object{}}
+	switch body := body.(type) {
+	case raw:
+		schema := object{"type": "string"}
+		if body == "application/octet-stream" {
+			schema["format"] = "binary"
+		}
+		return object{string(body): object{"schema": schema}}
+	case batchBody:
+		b.schemas["Change"] = changeSchema()
+		changes := object{"type": "array", "minItems": 1, "maxItems": api.MaxChanges, "items": object{"$ref": "#/components/schemas/Change"}}
+		lines := object{"type": "string", "description": "A Change in JSON on each line."}
+		return object{"application/json": object{"schema": changes}, "application/x-ndjson": object{"schema": lines}}
 	}
 	return object{"application/json": object{"schema": b.ref(body)}}
 }
@@ -389,7 +402,7 @@ func (b *schemaBuilder) content(body any) object {
 // strict is content of a request, in which an unknown field is an error.
 func (b *schemaBuilder) strict(body any) object {
 	c := b.content(body)
-	if one, isJSON := c["application/json"].(object); isJSON {
+	if one, isJSON := c["application/json"].(object); isJSON && body != (batchBody{}) {
 		one["schema"] = object{"allOf": []any{one["schema"]}, "unevaluatedProperties": false}
 	}
 	return c

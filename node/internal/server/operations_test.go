@@ -28,6 +28,9 @@ type answer struct {
 // raw is a body of bytes, by its media type.
 type raw string
 
+// batchBody is the body of a batch, in both of its forms.
+type batchBody struct{}
+
 // ok is the answer of most routes.
 func ok(does string, body any, has ...string) map[int]answer {
 	return map[int]answer{http.StatusOK: {does, body, has}}
@@ -92,9 +95,9 @@ func rowOperations() map[string]operation {
 			answers: ok("a page, and where the next one is; with Accept: application/x-ndjson a row on each line", api.Page{}, "Link", api.HeaderOwner, api.HeaderLag, api.HeaderPosition),
 		},
 		"POST " + many: {
-			does: "Writes rows, all or none: a change on each line of the body.", codes: writing(),
+			does: "Writes rows, all or none: the body is a JSON array of changes, or has one on each line.", codes: writing(),
 			takes:   []string{"table", api.HeaderTimeout, api.HeaderIdempotency, api.HeaderPosition},
-			body:    raw("application/x-ndjson"),
+			body:    batchBody{},
 			answers: ok("the batch is on the disks of a quorum", api.BatchAnswer{}, api.HeaderOwner, api.HeaderPosition),
 		},
 	}
