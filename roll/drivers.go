@@ -71,7 +71,7 @@ func RenewClaim(ctx context.Context, c Cluster, n Node, h Hold) error {
 			return NothingDone(err)
 		}
 		if owned > n.Owned { // the claim had expired, and the node has taken tables since
-			return &api.Error{Code: api.CodeClaimed, Message: fmt.Sprintf("node %s owns %d tables again", n.ID, owned)}
+			return &api.Error{Code: api.CodeClaimed, Message: fmt.Sprintf("node %s owns %s again", n.ID, quantity(owned, "table"))}
 		}
 	}
 	return nil

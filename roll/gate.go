@@ -62,7 +62,7 @@ func Blocked(all []Check) []Check {
 }
 
 func checkView(v *View, q Question) Check {
-	c := Check{Name: "view", Level: OK, Detail: fmt.Sprintf("of %d nodes, from a quorum", len(v.Nodes))}
+	c := Check{Name: "view", Level: OK, Detail: fmt.Sprintf("of %s, from a quorum", quantity(len(v.Nodes), "node"))}
 	if v.At.Before(q.After) || v.At.IsZero() {
 		c.Level, c.Detail = Block, "the view of the cluster is older than the previous step"
 	}
@@ -199,6 +199,9 @@ func checkTables(v *View, q Question) Check {
 		}
 	}
 	c.Detail = fmt.Sprintf("each of %d tables keeps its quorum", held)
+	if held == 1 {
+		c.Detail = "its one table keeps its quorum"
+	}
 	if len(lost) > 0 {
 		c.Level, c.Detail = Block, listed("table ", lost, "; ")
 		c.Hint = "bring the replicas back, or wait until they are level: tidal wait level; tidal tables describe NAME shows the lags"

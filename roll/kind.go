@@ -40,9 +40,9 @@ func tidalTraits() traits {
 		countsRequests: true,
 		checks:         tidalChecks,
 		checkRefused:   checkRefused,
-		drainNote:      func(owned int) string { return fmt.Sprintf("it owns %d tables", owned) },
+		drainNote:      func(owned int) string { return "it owns " + quantity(owned, "table") },
 		handOverStatus: func(owned int, leads bool) string {
-			return fmt.Sprintf("it owns %d tables, and leads the metadata: %t", owned, leads)
+			return fmt.Sprintf("it owns %s, and leads the metadata: %t", quantity(owned, "table"), leads)
 		},
 		oldIncarnation: "its peers still see incarnation %s, %s",
 		undrainFailed:  "its claim could not be released, and will expire: %v",
@@ -62,4 +62,12 @@ func genericTraits() traits {
 		oldIncarnation: "its incarnation is still %s, %s",
 		undrainFailed:  "it could not be undrained, and stays drained: %v",
 	}
+}
+
+// quantity returns a number with its noun: "1 table", "2 tables".
+func quantity[N int | uint64](n N, noun string) string {
+	if n != 1 {
+		noun += "s"
+	}
+	return fmt.Sprintf("%d %s", n, noun)
 }

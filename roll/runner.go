@@ -309,7 +309,7 @@ func (r *Runner) rollAll(ctx context.Context) error {
 		}
 		if most <= 0 {
 			return &TroubleError{
-				Why:  fmt.Sprintf("--pause-after: %d nodes are done, and %d are left", done, len(rest)),
+				Why:  fmt.Sprintf("--pause-after: %s done, %d left", quantity(done, "node"), len(rest)),
 				Hint: "continue with `tidal roll resume`",
 			}
 		}

@@ -507,14 +507,14 @@ func (r *Runner) awaitOwners(ctx context.Context, id string, d nodeData) error {
 		if least < 0 || away < least {
 			least, since = away, time.Now()
 		}
-		return away == 0 || time.Since(since) > ownersStall, fmt.Sprintf("%d tables have not returned yet", away), nil
+		return away == 0 || time.Since(since) > ownersStall, "it waits for " + quantity(away, "table") + " to return", nil
 	})
 	if err != nil {
 		return err
 	}
 	text := r.Plan.traits().ownersBackNote
 	if away > 0 {
-		text = fmt.Sprintf("%d tables stay where they are for now", away)
+		text = "it goes on without " + quantity(away, "table") + " for now"
 	}
 	return r.record(ctx, id, StateOwnersBack, d, text)
 }

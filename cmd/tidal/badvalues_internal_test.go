@@ -13,7 +13,7 @@ func goodLines() map[string]string {
 		"context list": "", "context show": "dev", "context use": "dev", "context delete": "dev", "context forget": "dev",
 		"context add": "new --endpoint=https://127.0.0.1:1",
 
-		"serve": "--check --config=node.toml", "dev": "--dir=dev", "dev stop": "--dir=dev", "config example": "", "config check": "node.toml", "__manual": ".", "config explain": "--config=node.toml",
+		"serve": "--check --config=node.toml", "dev": "--dir=dev", "dev stop": "--dir=dev", "dev status": "--dir=dev", "config example": "", "config check": "node.toml", "__manual": ".", "config explain": "--config=node.toml",
 		"tables list": "", "tables create": "t", "tables describe": "t", "tables move": "t --from=a --to=b", "tables handover": "t",
 		"tables check": "t", "tables drop": "t --yes",
 		"rows put": "t k v", "rows get": "t k", "rows head": "t k", "rows delete": "t k", "rows list": "t", "rows load": "t rows.ndjson",
@@ -120,7 +120,7 @@ func badValues() map[string][]wrong {
 		// backups
 		"--kube-context": nil, "--cluster-id": {{value: "12", says: "not 32 hexadecimal digits", code: shell.ExitConfig}}, "--use": nil,
 
-		"--table": each("--table", "T", "a b"), "--as": each("--as", "T", "a,b"), "backup create --rate": each("--rate", "0", "63KiB", "1MB", "fast"),
+		"--table": each("--table", "T", "a b"), "--as": each("--as", "T", "a,b"), "backup create --rate": each("--rate", "0", "63KiB", "1MBit", "fast"),
 		"--exclude": each("--exclude", "T", "a b"), "--allow-stale": text,
 		"--since": {{value: "nowhere", says: "nowhere", code: shell.ExitConfig}, {value: "text", says: "not a tidal backup", code: shell.ExitConfig}},
 
@@ -140,7 +140,7 @@ func badValues() map[string][]wrong {
 		"--interval": durations("interval", "1ms", "2m"), "--read-only": text, "--theme": each("no theme", "pink"), "--ascii": text,
 		"--clients": each("--clients", "-1", "10001"), "--writers": each("--writers", "-1", "10001"), "--readers": each("--readers", "-1", "10001"),
 		"--reads": each("--reads", "-1", "101", "NaN", "Inf"), "--tables": each("--tables", "0", "10001"), "--keys": each("--keys", "0", "1000000001"),
-		"--size": each("--size", "-1", "1.5", "2MiB", "1KB", "x"), "--rate": each("--rate", "0", "-1", "NaN", "Inf", "1e300"), "--warmup": durations("warmup"), "--native": text, "--direct": text,
+		"--size": each("--size", "-1", "1.5", "2MiB", "1KBit", "x"), "--rate": each("--rate", "0", "-1", "NaN", "Inf", "1e300"), "--warmup": durations("warmup"), "--native": text, "--direct": text,
 		"--describe": text,
 	}
 	for key := range badKeys() {

@@ -249,12 +249,29 @@ func (a *app) flagValues(ctx context.Context, u *partialLine) []candidate {
 			return nil
 		}
 		return a.nodeNames(ctx, u)
+	case "only", "skip":
+		return a.nodeNames(ctx, u)
 	case "output", "o":
-		return []candidate{{shell.FormatTable, ""}, {shell.FormatJSON, ""}}
+		return choices(shell.FormatTable, shell.FormatJSON)
 	case "consistency":
-		return []candidate{{"linearizable", ""}, {"local", ""}}
+		return choices("linearizable", "local")
+	case "driver":
+		return choices("inplace", "exec", "kubernetes", "manual")
+	case "theme":
+		return choices("auto", "dark", "light", "colour-blind", "mono")
+	case "log-level":
+		return choices("debug", "info", "warn", "error")
+	case "log-format":
+		return choices("text", "json")
 	}
 	return nil
+}
+
+func choices(words ...string) (all []candidate) {
+	for _, w := range words {
+		all = append(all, candidate{word: w})
+	}
+	return all
 }
 
 // argument returns the candidates for an argument, by its placeholder in the usage text.
@@ -265,12 +282,16 @@ func (a *app) argument(ctx context.Context, u *partialLine) []candidate {
 			names = append(names, w)
 		} else if strings.HasPrefix(w, "-") {
 			break // later placeholders belong to flags
+		} else if strings.Contains(w, "|") && len(names) == len(u.args) {
+			return choices(strings.Split(w, "|")...)
 		}
 	}
 	if len(u.args) >= len(names) {
 		return nil
 	}
 	switch name := names[len(u.args)]; {
+	case name == "CONTEXT":
+		return a.contextNames()
 	case name == "NODE":
 		return a.nodeNames(ctx, u)
 	case name == "TABLE", name == "NAME" && u.path[0] == "tables" && u.command.Name != "create":

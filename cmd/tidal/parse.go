@@ -115,7 +115,7 @@ func (l *commandLine) check(app *cli.App) error {
 		called = l.called(app.Name)
 	}
 	if len(commands) > 0 && len(l.args) > 0 {
-		return shell.WithHint(shell.Usagef("there is no command `%s %s`", called, l.args[0]), nearHint(l.args[0], commandNames(commands), called))
+		return shell.WithHint(shell.Usagef("there is no command `%s %s`", called, l.args[0]), commandHint(called, l.args, commands))
 	}
 	if l.help {
 		return nil
@@ -123,7 +123,7 @@ func (l *commandLine) check(app *cli.App) error {
 	known := shell.FlagNames(flags)
 	for _, n := range l.names {
 		if !slices.Contains(known, n) {
-			return shell.WithHint(shell.Usagef("unknown flag %s of `%s`", dashed(n), called), nearFlagHint(n, known, called))
+			return shell.WithHint(shell.Usagef("unknown flag %s of `%s`", dashed(n), called), flagHint(called, n, known))
 		}
 	}
 	for _, n := range l.empty {
@@ -204,18 +204,4 @@ func dashed(name string) string {
 		return "-" + name
 	}
 	return "--" + name
-}
-
-func nearFlagHint(name string, known []string, called string) string {
-	if near := config.Nearest(name, known); near != "" {
-		return "did you mean " + dashed(near) + "?"
-	}
-	return fmt.Sprintf("`%s --help` lists its flags; an argument that begins with a dash goes after --", called)
-}
-
-func nearHint(name string, known []string, called string) string {
-	if near := config.Nearest(name, known); near != "" {
-		return fmt.Sprintf("did you mean `%s %s`?", called, near)
-	}
-	return fmt.Sprintf("`%s --help` lists the commands", called)
 }

@@ -47,7 +47,16 @@ func (a *app) runLine(ctx context.Context, args []string) error {
 	if err != nil {
 		return err
 	}
+	// A node logs these warnings, and the screen of top is a second process.
+	if len(l.path) > 0 && !l.path[0].Hidden && l.path[0].Name != "serve" && !admin.IsScreen(a.Env) {
+		for _, text := range a.MisspeltVariables() {
+			a.Notef("warning: %s", text)
+		}
+	}
 	err = root.RunContext(ctx, l.words(root))
+	if err == nil && (l.help || len(l.path) == 0) {
+		return writeExamples(a.Stdout, l.called(root.Name))
+	}
 	if _, file := errors.AsType[*fs.PathError](err); !file && shell.CodeOf(err) == shell.ExitUsage && shell.HintOf(err) == "" {
 		err = shell.WithHint(err, "`"+l.called(root.Name)+" --help` shows the usage")
 	}
@@ -124,6 +133,7 @@ func prepare(c *cli.Command, under string) {
 	default:
 		c.UsageText = path
 	}
+	c.Flags = shell.OwnFlagsFirst(c.Flags)
 	c.HideHelpCommand = true
 	c.OnUsageError = func(c *cli.Context, err error, _ bool) error {
 		return flagError(c, err)

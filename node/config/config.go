@@ -31,7 +31,8 @@ type Node struct {
 	DrainDelay string `toml:"drain_delay,omitempty"`
 }
 
-// Disk configures the space kept free on the data directory's file system. Values are sizes (see ParseSize) or Auto.
+// Disk configures the space kept free on the data directory's file system. Values are sizes (see ParseSize), a
+// percentage of the file system, or Auto.
 type Disk struct {
 	Ballast string `toml:"ballast"` // size of a file that is deleted when the disk is full
 	Reserve string `toml:"reserve"` // free space below which the node refuses new rows

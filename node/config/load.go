@@ -3,6 +3,7 @@ package config
 import (
 	"errors"
 	"fmt"
+	"os"
 	"path/filepath"
 	"strings"
 )
@@ -125,8 +126,13 @@ func (k Key) makeAbsolute(c *Config, base string) error {
 	if p == "~" || strings.HasPrefix(p, "~/") {
 		return &KeyError{Key: k.Name, Text: p + " begins with ~, which only a shell replaces", Hint: "write the whole path"}
 	}
+	variable := strings.HasPrefix(p, "$")
 	if !filepath.IsAbs(p) {
 		p = filepath.Join(base, p)
+	}
+	// Earlier releases made a directory of that name, and a node may keep its data there.
+	if _, err := os.Stat(p); variable && err != nil {
+		return &KeyError{Key: k.Name, Text: *k.text(c) + " begins with a variable, which only a shell replaces", Hint: "write the whole path"}
 	}
 	abs, err := filepath.Abs(p)
 	if err != nil {

@@ -9,7 +9,8 @@ import (
 func TestParseSize(t *testing.T) {
 	for text, want := range map[string]int64{
 		"0": 0, "17": 17, "1024KiB": 1 << 20, "16MiB": 16 << 20, "16 MiB": 16 << 20, "2GiB": 2 << 30, "1TiB": 1 << 40,
-		"": -1, "MiB": -1, "-1MiB": -1, "1.5GiB": -1, "1MB": -1, "16mib": -1, "9999999TiB": -1, "auto": -1,
+		"1.5GiB": 3 << 29, "512MB": 512e6, "0.1 kb": 100, "16mib": 16 << 20, "2Gi": 2 << 30, "2G": 2 << 30, "010": 10, "7B": 7,
+		"": -1, "MiB": -1, "-1MiB": -1, "1.5": -1, "1,5GB": -1, "1e3MB": -1, "5%": -1, "9999999TiB": -1, "auto": -1,
 	} {
 		got, err := config.ParseSize(text)
 		if err != nil {
@@ -30,6 +31,7 @@ func TestDiskSizes(t *testing.T) {
 		{config.Default().Disk, 1 << 30, 1 << 30 / 100, 1 << 30 / 20},
 		{config.Default().Disk, 1 << 40, 1 << 30, 2 << 30},
 		{config.Disk{Ballast: "16MiB", Reserve: "64MiB"}, 1 << 40, 16 << 20, 64 << 20},
+		{config.Disk{Ballast: "0.5%", Reserve: "5 %"}, 1e9, 5e6, 5e7},
 		{config.Disk{Ballast: "0", Reserve: config.Auto}, 1 << 30, 0, 1 << 30 / 20},
 	} {
 		if ballast, reserve := x.disk.Sizes(x.total); ballast != x.ballast || reserve != x.reserve {

@@ -107,8 +107,8 @@ func (v *validator) node() {
 func (v *validator) disk() {
 	d := v.c.Disk
 	for _, x := range []struct{ key, value string }{{"disk.ballast", d.Ballast}, {"disk.reserve", d.Reserve}} {
-		if _, err := sizeOf(x.value, 0); err != nil {
-			v.add(x.key, "as auto, 512MiB or 2GiB", "%v", err)
+		if _, err := sizeOf(x.value, 0, 0); err != nil {
+			v.add(x.key, "as auto, 512MiB, 1.5GB or 5%", "%v", err)
 		}
 	}
 }

@@ -60,7 +60,7 @@ func TestValidate(t *testing.T) {
 		{"delay below zero", valid, func(c *config.Config) { c.Node.DrainDelay = "-1s" }, `node.drain_delay: "-1s" is not a duration`},
 		{"delay longer than a stop", valid, func(c *config.Config) { c.Node.DrainDelay = "1m" }, `node.drain_delay: "1m" is more than 15s`},
 		{"no delay", valid, func(c *config.Config) { c.Node.DrainDelay = "0s" }, ""},
-		{"disk in words", valid, func(c *config.Config) { c.Disk.Reserve = "some" }, `disk.reserve: "some" is not a size (as auto, 512MiB or 2GiB)`},
+		{"disk in words", valid, func(c *config.Config) { c.Disk.Reserve = "some" }, `disk.reserve: "some" is not a size (as auto, 512MiB, 1.5GB or 5%)`},
 		{"disk", valid, func(c *config.Config) { c.Disk = config.Disk{Ballast: "0", Reserve: "1GiB"} }, ""},
 		{"no name", valid, func(c *config.Config) { c.Cluster.Name = "" }, "cluster.name: it is missing"},
 		{"name with hyphen", valid, func(c *config.Config) { c.Cluster.Name = "prod-" }, "ends in a hyphen"},

@@ -24,7 +24,7 @@ func templateOf(v any) (Template, error) {
 		return Template{}, nil
 	case string:
 		if strings.TrimSpace(v) == "" {
-			return Template{}, errors.New("is empty: leave it out instead")
+			return Template{}, errors.New("is empty: give a command, or leave out an optional key")
 		}
 		return Template{words: []string{v}, shell: true}, nil
 	case []any:

@@ -115,11 +115,11 @@ func maxLag(r *tui.Report, most int64) condition {
 	case w == nil || w.MaxLag == nil && w.Total > 0:
 		x.Found = "no replica reports its lag"
 	case w.Unknown > 0:
-		x.Found = fmt.Sprintf("%d replicas do not report their lag", w.Unknown)
+		x.Found = "the lag of " + shell.Quantity(w.Unknown, "replica") + " is unknown"
 	case w.Total == 0:
 		x.Holds, x.Found = true, "there is no table"
 	default:
-		x.Holds, x.Found = *w.MaxLag <= most, fmt.Sprintf("the replica furthest behind lacks %d entries", *w.MaxLag)
+		x.Holds, x.Found = *w.MaxLag <= most, "the replica furthest behind lacks "+shell.Quantity(*w.MaxLag, "entry")
 	}
 	return x
 }

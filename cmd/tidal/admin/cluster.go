@@ -31,7 +31,7 @@ func (a *app) clusterInitCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "init",
 		Usage:     "form a cluster although some founding members are missing",
-		UsageText: "tidal cluster init --members NODE,NODE[,…] [--yes] [--timeout 30s]",
+		UsageText: "tidal cluster init --members NODE,NODE[,…] [--yes] [--timeout 1m]",
 		Description: "A cluster forms by itself once all listed members run. Use this command if some cannot start. Name the\n" +
 			"running members: they must be a majority of the list, and all must agree. The missing members remain\n" +
 			"voters, and join when they start.",

@@ -131,7 +131,7 @@ func (a *app) nodeDrain(c *cli.Context) error {
 	if err = d.renew(c.Context); err != nil {
 		return fmt.Errorf("drain node %s: %w", node, claimError(err))
 	}
-	a.Notef("node %s hands over its %d tables; %s", node, d.report.Owned, claimText(d.report.Claim))
+	a.Notef("node %s hands over its %s; %s", node, shell.Quantity(d.report.Owned, "table"), claimText(d.report.Claim))
 	if c.Bool("wait") || c.Bool("hold") {
 		if err = d.awaitEmpty(c.Context, shell.Timeout(c), ttl); err != nil {
 			return err
@@ -188,7 +188,7 @@ func (d *drain) awaitEmpty(ctx context.Context, timeout, ttl time.Duration) erro
 			return err
 		}
 		if d.report.Owned > 0 {
-			return fmt.Errorf("node %s still owns %d tables: no other node can take them now", d.node, d.report.Owned)
+			return fmt.Errorf("node %s still owns %s, which no other node can take now", d.node, shell.Quantity(d.report.Owned, "table"))
 		}
 		return nil
 	})

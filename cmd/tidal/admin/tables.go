@@ -125,7 +125,7 @@ func (a *app) tablesDescribe(c *cli.Context) error {
 		return err
 	}
 	var rows [][]string
-	for _, r := range table.Replicas {
+	for _, r := range slices.SortedFunc(slices.Values(table.Replicas), func(x, y api.Replica) int { return strings.Compare(x.Node, y.Node) }) {
 		lag := "-"
 		if r.Lag != nil {
 			lag = strconv.FormatInt(*r.Lag, 10)
@@ -190,6 +190,7 @@ func (a *app) writeTables(tables []api.Table) error {
 		for _, r := range t.Replicas {
 			nodes = append(nodes, r.Node)
 		}
+		slices.Sort(nodes)
 		row := []string{t.Name, shell.OrDash(t.Owner), shell.OrDash(t.Place), strconv.FormatUint(t.Term, 10), shell.OrDash(strings.Join(nodes, ","))}
 		if states {
 			row = slices.Insert(row, 1, shell.OrDash(string(t.State)))

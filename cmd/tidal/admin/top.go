@@ -88,7 +88,7 @@ func (a *topApp) top(c *cli.Context) error {
 	}
 	a.detectTerminal(&o)
 	o.In, o.Out, o.Fault = a.Stdin, out, a.fault()
-	r := rolls.NewTopRoller(a.App, c, cl)
+	r := rolls.NewTopRoller(a.App, c, cl, t.Operator())
 	o.Roller = r
 	return errors.Join(topError(tui.Run(ctx, o)), r.Leave(ctx))
 }

@@ -22,12 +22,12 @@ func (a *app) checkCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "check",
 		Usage:     "show when certificates expire, in files and on running nodes",
-		UsageText: "tidal certs check [DIR-OR-FILE …] [--cluster NAME | --endpoint URL …]",
+		UsageText: "tidal certs check [DIR-OR-FILE …] [--dir DIR] [--cluster NAME | --endpoint URL …]",
 		Description: "With --cluster or --endpoint, also fetches the certificate of every node and compares it with the files.\n" +
 			"The exit code is 10 if a certificate is due (less than a third of its lifetime is left), or if a node\n" +
 			"serves an older file or does not answer. It is 4 if no node answers, and 1 if a certificate is expired or\n" +
 			"unusable.",
-		Flags:  append(shell.ConnectFlags(), shell.OutputFlag()),
+		Flags:  append(shell.ConnectFlags(), shell.OutputFlag(), &cli.StringFlag{Name: "dir", Usage: "`DIR` of certificates, the same as an argument"}),
 		Action: a.check,
 	}
 }
@@ -43,14 +43,18 @@ type checkEntry struct {
 
 func (a *app) check(c *cli.Context) error {
 	live := c.IsSet("cluster") || c.IsSet("endpoint") || c.IsSet("ca") || c.IsSet("cert") || c.IsSet("key")
-	if c.NArg() == 0 && !live {
+	paths := c.Args().Slice()
+	if c.IsSet("dir") {
+		paths = append(paths, c.String("dir"))
+	}
+	if len(paths) == 0 && !live {
 		return shell.WithHint(shell.Usagef("certs check: no file, directory or cluster is given"), "usage: "+c.Command.UsageText)
 	}
 	if err := shell.RefuseEmptyArgs(c, "DIR-OR-FILE"); err != nil {
 		return err
 	}
 	var all []checkEntry
-	for _, path := range c.Args().Slice() {
+	for _, path := range paths {
 		entries, err := pki.Survey(path, time.Now())
 		if err != nil {
 			return err

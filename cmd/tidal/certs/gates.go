@@ -126,9 +126,9 @@ func (r *rotation) connections(ctx context.Context, undo bool) ([]string, error)
 		for _, conn := range m.Connections {
 			switch {
 			case old[conn.Own]:
-				return fmt.Sprintf("has %d connections with %s that were made with its old certificate", conn.Count, shell.OrDash(conn.Identity))
+				return fmt.Sprintf("has %s with %s, made with its old certificate", shell.Quantity(conn.Count, "connection"), shell.OrDash(conn.Identity))
 			case old[conn.Peer]:
-				return fmt.Sprintf("has %d connections with %s, which shows its old certificate: it needs its new one", conn.Count, conn.Identity)
+				return fmt.Sprintf("has %s with %s, which shows its old certificate: it needs its new one", shell.Quantity(conn.Count, "connection"), conn.Identity)
 			}
 		}
 		return ""

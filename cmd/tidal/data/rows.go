@@ -223,7 +223,7 @@ func (a *app) rowsGet(c *cli.Context) error {
 	case row.Lag == api.UnknownLag:
 		a.Notef("node %s follows no owner of table %s, so its lag is unknown", row.Node, args[0])
 	case row.Lag > 0:
-		a.Notef("node %s lacks %d entries of table %s", row.Node, row.Lag, args[0])
+		a.Notef("node %s lacks %s of table %s", row.Node, shell.Quantity(row.Lag, "entry"), args[0])
 	}
 	out := newRowOut(args[0], args[1], &row)
 	switch format {

@@ -4,7 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
+	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -35,7 +38,7 @@ func Command(sh shell.App) *cli.Command {
 	return &cli.Command{
 		Name:      "dev",
 		Usage:     "run a cluster on this machine to try things out",
-		UsageText: "tidal dev --dir DIR [--nodes 3] [--detach]\ntidal dev stop --dir DIR",
+		UsageText: "tidal dev --dir DIR [--nodes 3] [--detach]\ntidal dev status --dir DIR\ntidal dev stop --dir DIR",
 		Description: "Creates certificates, starts a process for each node, and creates the table sample and the context dev. A\n" +
 			"second run on the same DIR restarts the cluster with its data. Without --detach, the nodes run until\n" +
 			"Ctrl-C.",
@@ -46,6 +49,13 @@ func Command(sh shell.App) *cli.Command {
 		},
 		Action: a.dev,
 		Subcommands: []*cli.Command{{
+			Name:        "status",
+			Usage:       "print the address, process and log of each node, and start nothing",
+			UsageText:   "tidal dev status --dir DIR",
+			Description: "The exit code is 10 if a node is stopped.",
+			Flags:       []cli.Flag{dir, shell.OutputFlag()},
+			Action:      a.status,
+		}, {
 			Name:      "stop",
 			Usage:     "stop the cluster gracefully and keep its data",
 			UsageText: "tidal dev stop --dir DIR",
@@ -109,7 +119,7 @@ func (a *app) start(ctx context.Context, f *fleet) error {
 	if err := f.prepare(ctx); err != nil {
 		return err
 	}
-	a.Notef("starting %d nodes in %s", len(f.state.Nodes), f.dir)
+	a.Notef("starting %s in %s", shell.Quantity(len(f.state.Nodes)-len(f.runningPIDs()), "node"), f.dir)
 	err := f.start(ctx)
 	if err == nil {
 		err = a.setUp(ctx, f)
@@ -152,8 +162,11 @@ func (a *app) setUp(ctx context.Context, f *fleet) error {
 		return err
 	}
 	pick := ""
-	if !current {
+	if fromEnv, _ := a.Env("TIDAL_CLUSTER"); fromEnv != name && (fromEnv != "" || !current) {
 		pick = " --cluster " + name
+	}
+	if pick != "" {
+		a.Notef("warning: commands without%s go to another cluster; `export TIDAL_CLUSTER=%s` selects this one", pick, name)
 	}
 	a.Notef("table %s is there, and context %s in %s. Try:", sampleTable, name, path)
 	a.Notef("  tidal tables list%s\n  tidal rows get %s hello%s\n  tidal status%s", pick, sampleTable, pick, pick)
@@ -211,7 +224,7 @@ func (a *app) stop(c *cli.Context) error {
 	if err := f.stop(c.Context); err != nil {
 		return err
 	}
-	a.Notef("stopped %d nodes in %s; `tidal dev --dir %s` starts them again", n, dir, dir)
+	a.Notef("stopped %s in %s; `tidal dev --dir %s` starts the cluster again", shell.Quantity(n, "node"), dir, dir)
 	return nil
 }
 
@@ -224,8 +237,8 @@ func (a *app) printFleet(f *fleet) error {
 	return a.WriteTable([]string{"NODE", "URL", "PID", "LOG"}, rows)
 }
 
-// freeContext returns the cluster's existing context name, or the first unused name of dev,
-// dev-2, dev-3 and so on.
+// freeContext returns the cluster's existing context name, or the first of dev, dev-2, dev-3 and so on
+// that is unused or belongs to a cluster whose directory was deleted.
 func freeContext(file shell.Contexts, mine shell.ClusterContext) string {
 	for name, c := range file.Clusters {
 		if c.CA == mine.CA && strings.HasPrefix(name, contextName) {
@@ -234,9 +247,17 @@ func freeContext(file shell.Contexts, mine shell.ClusterContext) string {
 	}
 	name := contextName
 	for n := 2; ; n++ {
-		if _, taken := file.Clusters[name]; !taken {
+		if c, taken := file.Clusters[name]; !taken || abandoned(&c) {
 			return name
 		}
 		name = fmt.Sprintf("%s-%d", contextName, n)
 	}
+}
+
+// abandoned reports whether `tidal dev` wrote a context, for a directory that is gone.
+func abandoned(c *shell.ClusterContext) bool {
+	was := (&fleet{dir: filepath.Dir(filepath.Dir(c.CA))}).context()
+	remote := slices.ContainsFunc(c.Endpoints, func(e string) bool { return !strings.HasPrefix(e, "https://127.0.0.1:") })
+	_, err := os.Stat(c.CA)
+	return c.CA == was.CA && c.Key == was.Key && !remote && c.ClusterID == "" && errors.Is(err, fs.ErrNotExist)
 }

@@ -70,6 +70,7 @@ type session struct {
 	app      *app
 	format   string
 	title    string // of the cluster, for announce
+	operator string // this process, in the journal
 	defaults shell.RollDefaults
 	journal  rollJournal
 	cluster  cluster
@@ -88,7 +89,7 @@ func (a *app) openSession(c *cli.Context, args ...string) (*session, error) {
 	if err != nil {
 		return nil, err
 	}
-	w.defaults = t.Roll
+	w.defaults, w.operator = t.Roll, t.Operator()
 	return w, nil
 }
 

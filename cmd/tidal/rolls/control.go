@@ -49,7 +49,7 @@ func (a *app) resume(c *cli.Context) error {
 	if err != nil {
 		return w.notBegun(err)
 	}
-	r, err = w.journal.ChangeRoll(c.Context, api.RollTake, r.ID, api.RollChange{Epoch: r.Epoch, By: shell.Claimant(), Force: c.Bool("force")})
+	r, err = w.journal.ChangeRoll(c.Context, api.RollTake, r.ID, api.RollChange{Epoch: r.Epoch, By: w.operator, Force: c.Bool("force")})
 	if err != nil {
 		err = lockError(fmt.Errorf("resume the roll: %w", err))
 		if api.CodeOf(err) == api.CodeRollLocked {
@@ -131,7 +131,7 @@ func (w *session) askToAbort(ctx context.Context, r api.Roll) (api.Roll, error) 
 			return nil
 		}
 		// The takeover succeeds only if the operator is silent.
-		taken, err := w.journal.ChangeRoll(ctx, api.RollTake, r.ID, api.RollChange{Epoch: r.Epoch, By: shell.Claimant()})
+		taken, err := w.journal.ChangeRoll(ctx, api.RollTake, r.ID, api.RollChange{Epoch: r.Epoch, By: w.operator})
 		if err == nil {
 			r = taken
 			return nil
@@ -144,7 +144,7 @@ func (w *session) askToAbort(ctx context.Context, r api.Roll) (api.Roll, error) 
 // undo takes over an open roll, releases its claims and aborts it, keeping its report. The
 // roll stays paused if a claim that does not expire cannot be released.
 func (w *session) undo(ctx context.Context, r api.Roll) error {
-	by := shell.Claimant()
+	by := w.operator
 	if r.Status == api.RollPaused || r.By != by {
 		taken, err := w.journal.ChangeRoll(ctx, api.RollTake, r.ID, api.RollChange{Epoch: r.Epoch, By: by})
 		if err != nil {
@@ -192,11 +192,11 @@ func (a *app) unlock(c *cli.Context) error {
 	if err = a.Confirm(c, what, strconv.FormatUint(r.ID, 10)); err != nil {
 		return err
 	}
-	why := "unlocked by " + shell.Claimant()
+	why := "unlocked by " + w.operator
 	if reason := c.String("reason"); reason != "" {
 		why += ": " + reason
 	}
-	if r, err = w.journal.ChangeRoll(c.Context, api.RollUnlock, r.ID, api.RollChange{By: shell.Claimant(), Why: why}); err != nil {
+	if r, err = w.journal.ChangeRoll(c.Context, api.RollUnlock, r.ID, api.RollChange{By: w.operator, Why: why}); err != nil {
 		return lockError(fmt.Errorf("unlock: %w", err))
 	}
 	a.Notef("roll %d is aborted; %s", r.ID, w.cluster.claims().afterUnlock)

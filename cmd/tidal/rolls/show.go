@@ -165,10 +165,10 @@ func (w *session) printRolls(list []api.Roll) error {
 		}
 		rows = append(rows, []string{
 			strconv.FormatUint(r.ID, 10), status, r.By, strconv.FormatUint(r.Epoch, 10),
-			r.Began.Local().Format(time.DateTime), r.Changed.Local().Format(time.DateTime), shell.OrDash(r.Why),
+			r.Began.Local().Format(time.DateTime), r.Changed.Local().Format(time.DateTime), purposeOf(&r).String(), shell.OrDash(r.Why),
 		})
 	}
-	return w.app.WriteTable([]string{"ROLL", "STATUS", "BY", "EPOCH", "BEGAN", "CHANGED", "WHY"}, rows)
+	return w.app.WriteTable([]string{"ROLL", "STATUS", "BY", "EPOCH", "BEGAN", "CHANGED", "WHAT", "WHY"}, rows)
 }
 
 // reconcileReport replaces the stored report with that of roll.ReportOf, so that a resumed
@@ -194,7 +194,7 @@ func (a *app) history(c *cli.Context) error {
 	if err != nil {
 		return fmt.Errorf("list the rolls: %w", err)
 	}
-	return w.printRolls(list)
+	return w.printHistory(c.Context, list)
 }
 
 func (a *app) status(c *cli.Context) error {

@@ -122,8 +122,8 @@ func (w *session) start(c *cli.Context, b *roll.Binary, plan func() (*roll.Plan,
 		w.app.Notef("there is nothing to roll")
 		return w.notBegun(nil)
 	}
-	if err = w.app.Confirm(c, fmt.Sprintf("%d of %d nodes of cluster %s will be restarted, at most %d at a time.",
-		len(p.Rolled()), len(p.Nodes), p.Cluster, max(p.Options.MaxUnavailable, 1)), p.Cluster); err != nil {
+	if err = w.app.Confirm(c, fmt.Sprintf("%d of %s of cluster %s will be restarted, at most %d at a time.",
+		len(p.Rolled()), shell.Quantity(len(p.Nodes), "node"), p.Cluster, max(p.Options.MaxUnavailable, 1)), p.Cluster); err != nil {
 		return w.notBegun(err)
 	}
 	if err = w.cluster.stage(c.Context, p, b); err != nil {
@@ -133,7 +133,7 @@ func (w *session) start(c *cli.Context, b *roll.Binary, plan func() (*roll.Plan,
 	if err != nil {
 		return err
 	}
-	r, err := w.journal.ChangeRoll(c.Context, api.RollStart, 0, api.RollChange{By: shell.Claimant(), Data: data})
+	r, err := w.journal.ChangeRoll(c.Context, api.RollStart, 0, api.RollChange{By: w.operator, Data: data})
 	if err != nil {
 		return w.notBegun(lockError(fmt.Errorf("begin the roll: %w", err)))
 	}

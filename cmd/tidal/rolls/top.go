@@ -44,10 +44,10 @@ type topRun struct {
 }
 
 // NewTopRoller returns a roller for the cluster that the command line names.
-func NewTopRoller(sh shell.App, c *cli.Context, cl *client.Client) *TopRoller {
+func NewTopRoller(sh shell.App, c *cli.Context, cl *client.Client, operator string) *TopRoller {
 	a := &app{sh}
 	return &TopRoller{
-		w:     &session{app: a, format: shell.FormatTable, journal: cl, cluster: tidalCluster{&roll.Tidal{Client: cl}, a}},
+		w:     &session{app: a, format: shell.FormatTable, operator: operator, journal: cl, cluster: tidalCluster{&roll.Tidal{Client: cl}, a}},
 		flags: func() (roll.Options, error) { return a.defaultRoll(c) },
 	}
 }
@@ -116,7 +116,7 @@ func (t *TopRoller) Start(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	r, err := t.w.journal.ChangeRoll(ctx, api.RollStart, 0, api.RollChange{By: shell.Claimant(), Data: data})
+	r, err := t.w.journal.ChangeRoll(ctx, api.RollStart, 0, api.RollChange{By: t.w.operator, Data: data})
 	if err != nil {
 		return "", lockError(fmt.Errorf("begin the roll: %w", err))
 	}
@@ -137,7 +137,7 @@ func (t *TopRoller) Resume(ctx context.Context, id, epoch uint64) (string, error
 	if err = refuseManual(p.Options); err != nil {
 		return "", err
 	}
-	r, err = t.w.journal.ChangeRoll(ctx, api.RollTake, id, api.RollChange{Epoch: epoch, By: shell.Claimant()})
+	r, err = t.w.journal.ChangeRoll(ctx, api.RollTake, id, api.RollChange{Epoch: epoch, By: t.w.operator})
 	if err != nil {
 		return "", lockError(fmt.Errorf("resume the roll: %w", err))
 	}

@@ -34,7 +34,38 @@ func (a *app) loadConfig(c *cli.Context) (config.Effective, error) {
 		},
 		Single: c.Bool("single"),
 	})
-	return e, err
+	if err != nil || c.Command.Name != "serve" {
+		return e, err
+	}
+	if c.Bool("check") && e.Validate() == nil { // the caller reports the other errors
+		return e, shell.WithCode(shell.ExitConfig, wrongConfig(e.Check()))
+	}
+	log, err := a.logger(c)
+	if err != nil {
+		return e, err
+	}
+	for _, text := range append(a.MisspeltVariables(), warningsOf(&e)...) {
+		log.WarnContext(c.Context, "the configuration is probably wrong", "problem", text)
+	}
+	return e, nil
+}
+
+func warningsOf(e *config.Effective) (all []string) {
+	for _, w := range e.Warnings() {
+		all = append(all, w.Error())
+	}
+	return all
+}
+
+// checkValues returns the errors of a configuration. If it has none, it prints the warnings.
+func (a *app) checkValues(e *config.Effective) error {
+	if err := e.Check(); err != nil {
+		return shell.WithCode(shell.ExitConfig, wrongConfig(err))
+	}
+	for _, text := range warningsOf(e) {
+		a.Notef("warning: %s", text)
+	}
+	return nil
 }
 
 // load reads a configuration from the sources and the environment.
@@ -93,7 +124,7 @@ func (a *app) explainConfig(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	return shell.WithCode(shell.ExitConfig, wrongConfig(e.Validate()))
+	return a.checkValues(&e)
 }
 
 // wrongConfig adds a heading to the errors of Validate.

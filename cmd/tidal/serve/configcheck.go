@@ -31,8 +31,8 @@ func (a *app) checkConfig(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	if err = wrongConfig(e.Validate()); err != nil {
-		return shell.WithHint(shell.WithCode(shell.ExitConfig, err), "`tidal config example` prints a whole file")
+	if err = a.checkValues(&e); err != nil {
+		return shell.WithHint(err, "`tidal config example` prints a whole file")
 	}
 	if !c.Bool("file-only") {
 		if err = node.Check(e.Config, a.Version, node.Levels()); err != nil {

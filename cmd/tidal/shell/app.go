@@ -4,17 +4,32 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"os/user"
 
 	"tidal/node/api"
 )
 
-// Claimant identifies this process in claims and rolls, as HOST[PID].
+// Claimant identifies this process in claims and rolls, as USER@HOST[PID].
 func Claimant() string {
 	host, err := os.Hostname()
 	if err != nil {
 		host = "unknown"
 	}
+	if name := userName(); name != "" {
+		host = name + "@" + host
+	}
 	return fmt.Sprintf("%s[%d]", host, os.Getpid())
+}
+
+// userName returns the name of the person who runs the command, or "".
+func userName() string {
+	if name := os.Getenv("SUDO_USER"); name != "" {
+		return name
+	}
+	if u, err := user.Current(); err == nil {
+		return u.Username
+	}
+	return os.Getenv("USER")
 }
 
 // App is the commands' access to the process: its streams, environment and release.

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/urfave/cli/v2"
 
@@ -44,6 +45,26 @@ func ConnectFlags() []cli.Flag {
 		&cli.StringFlag{Name: "cert", Usage: "`FILE` of the client certificate, with --endpoint"},
 		&cli.StringFlag{Name: "key", Usage: "`FILE` of the client's private key, with --endpoint"},
 	}
+}
+
+// OwnFlagsFirst returns a command's flags with those of ConnectFlags at the end, for its help page.
+func OwnFlagsFirst(flags []cli.Flag) []cli.Flag {
+	const n = 5 // of ConnectFlags
+	at := slices.IndexFunc(flags, func(f cli.Flag) bool { return NamesOf(f)[0] == "endpoint" }) - 1
+	if at < 0 || at+n > len(flags) || NamesOf(flags[at])[0] != "cluster" {
+		return flags
+	}
+	return slices.Concat(flags[:at], flags[at+n:], flags[at:at+n])
+}
+
+// Operator identifies this process in rolls: as Claimant, with the name of the target's client certificate.
+func (t Target) Operator() string {
+	if t.Cert != "" && t.Kind != roll.KindGeneric {
+		if found, err := pki.Survey(t.Cert, time.Now()); err == nil && len(found) > 0 && found[0].Name != "" {
+			return Claimant() + " as " + found[0].Name
+		}
+	}
+	return Claimant()
 }
 
 // Target returns the selected cluster. Flags override the environment, which overrides the
@@ -129,7 +150,7 @@ func knownClusters(name string, file Contexts) string {
 	if len(known) == 0 {
 		return "no cluster is named there yet: `tidal dev` makes one, and --endpoint URL needs none"
 	}
-	return "it has " + strings.Join(known, ", ")
+	return "it has " + strings.ReplaceAll(FirstFew(known), ";", ",")
 }
 
 // Files returns the paths of the target's certificates.

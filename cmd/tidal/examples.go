@@ -1,0 +1,136 @@
+package main
+
+import (
+	"io"
+	"maps"
+	"slices"
+	"strings"
+)
+
+// writeExamples ends a help page with the examples of its command. A group without examples of its own shows the first
+// of each of its commands.
+func writeExamples(w io.Writer, called string) error {
+	all := examples()
+	lines := all[called]
+	if lines == nil {
+		for _, name := range slices.Sorted(maps.Keys(all)) {
+			if strings.HasPrefix(name, called+" ") {
+				lines = append(lines, all[name][0])
+			}
+		}
+	}
+	if lines == nil {
+		return nil
+	}
+	_, err := io.WriteString(w, "\nEXAMPLES:\n   "+strings.Join(lines, "\n   ")+"\n")
+	return err
+}
+
+// examples returns command lines by the full name of their command.
+func examples() map[string][]string {
+	all := dataExamples()
+	maps.Copy(all, clusterExamples())
+	maps.Copy(all, setupExamples())
+	return all
+}
+
+func dataExamples() map[string][]string {
+	return map[string][]string{
+		"tidal tables list":     {"tidal tables list", "tidal tables list -o json"},
+		"tidal tables create":   {"tidal tables create books", "tidal tables create scratch --replicas 1"},
+		"tidal tables describe": {"tidal tables describe books"},
+		"tidal tables move":     {"tidal tables move books --from a --to d"},
+		"tidal tables replicas": {"tidal tables replicas books 5"},
+		"tidal tables handover": {"tidal tables handover books --to b"},
+		"tidal tables check":    {"tidal tables check books"},
+		"tidal tables drop":     {"tidal tables drop scratch"},
+		"tidal rows put": {
+			"tidal rows put books moby-dick 'Call me Ishmael.'",
+			"tidal rows put books cover - <cover.jpg",
+			"tidal rows put locks leader me --if-none-match '*'",
+			"tidal rows put counters offset -- -5",
+		},
+		"tidal rows get":    {"tidal rows get books moby-dick", "tidal rows get books moby-dick -o json --timeout 2s"},
+		"tidal rows head":   {"tidal rows head books moby-dick"},
+		"tidal rows delete": {"tidal rows delete books moby-dick", "tidal rows delete locks leader --if-match 2-1f3"},
+		"tidal rows list":   {"tidal rows list books --prefix moby --limit 10", "tidal rows list books -o ndjson | gzip >books.ndjson.gz"},
+		"tidal rows load":   {"tidal rows load books books.ndjson.gz", "tidal rows list books -o json | tidal rows load copy -"},
+		"tidal backup create": {
+			"tidal backup create full.gz",
+			"tidal backup create hourly.gz --since full.gz",
+		},
+		"tidal backup list":    {"tidal backup list full.gz"},
+		"tidal backup verify":  {"tidal backup verify full.gz"},
+		"tidal backup restore": {"tidal backup restore full.gz hourly.gz", "tidal backup restore full.gz --table books --as books-restored"},
+		"tidal bench":          {"tidal bench --for 30s", "tidal bench --rate 200 --reads 90 --size 4KiB"},
+	}
+}
+
+func clusterExamples() map[string][]string {
+	return map[string][]string{
+		"tidal status":           {"tidal status", "tidal status --cluster prod -o json"},
+		"tidal top":              {"tidal top", "tidal top --once --sort=-lag --filter state!=serving"},
+		"tidal check":            {"tidal check", "tidal check --max-lag 1000 --min-ready 3 --cert-days 14"},
+		"tidal wait ready":       {"tidal wait ready --node c --timeout 5m"},
+		"tidal wait level":       {"tidal wait level --node c"},
+		"tidal node list":        {"tidal node list"},
+		"tidal node drain":       {"tidal node drain c --ttl 30m --wait"},
+		"tidal node undrain":     {"tidal node undrain c"},
+		"tidal node restart":     {"tidal node restart c --wait"},
+		"tidal node replace":     {"tidal node replace c"},
+		"tidal node remove":      {"tidal node remove d e", "tidal node remove d --dead", "tidal node remove d --cancel"},
+		"tidal cluster init":     {"tidal cluster init --members a,b"},
+		"tidal cluster balance":  {"tidal cluster balance", "tidal cluster balance plan", "tidal cluster balance on --repair-after 30m"},
+		"tidal cluster recover":  {"tidal cluster recover --data /var/lib/tidal/data --dry-run"},
+		"tidal cluster level":    {"tidal cluster level"},
+		"tidal cluster finalize": {"tidal cluster finalize"},
+		"tidal roll": {
+			"tidal roll plan",
+			"tidal roll",
+			"tidal roll --binary ./tidal-new --pause-after 1",
+			"tidal roll --driver exec --command systemd-ssh",
+		},
+		"tidal roll plan":     {"tidal roll plan", "tidal roll plan --only a --out plan.json"},
+		"tidal roll resume":   {"tidal roll resume"},
+		"tidal roll rollback": {"tidal roll rollback"},
+		"tidal roll stage":    {"tidal roll stage --binary ./tidal-new"},
+		"tidal roll history":  {"tidal roll history"},
+		"tidal roll show":     {"tidal roll show 7"},
+		"tidal roll unlock":   {"tidal roll unlock --reason 'operator unreachable'"},
+	}
+}
+
+func setupExamples() map[string][]string {
+	return map[string][]string{
+		"tidal": {
+			"tidal dev --dir ./dev --detach",
+			"tidal rows get sample hello --cluster dev",
+			"tidal top --cluster dev",
+			"tidal help rows put",
+		},
+		"tidal serve":      {"tidal serve --config /etc/tidal/tidal.toml", "tidal serve --single --node-data ./data"},
+		"tidal dev":        {"tidal dev --dir ./dev --detach", "tidal dev status --dir ./dev", "tidal dev stop --dir ./dev"},
+		"tidal dev status": {"tidal dev status --dir ./dev"},
+		"tidal dev stop":   {"tidal dev stop --dir ./dev"},
+		"tidal context add": {
+			"tidal context add prod --endpoint https://node-a:8433 --ca bundle.crt --cert tls.crt --key tls.key",
+			"tidal context add local --endpoint http://127.0.0.1:8433 --use",
+		},
+		"tidal context list":   {"tidal context list"},
+		"tidal context show":   {"tidal context show prod"},
+		"tidal context use":    {"tidal context use prod"},
+		"tidal context delete": {"tidal context delete dev"},
+		"tidal config example": {"tidal config example >tidal.toml"},
+		"tidal config check":   {"tidal config check /etc/tidal/tidal.toml"},
+		"tidal config explain": {"tidal config explain --config /etc/tidal/tidal.toml"},
+		"tidal certs gen":      {"tidal certs gen --dir certs --cluster prod --node a=node-a --node b=node-b --node c=node-c"},
+		"tidal certs issue":    {"tidal certs issue node d=node-d --dir certs", "tidal certs issue client shop=writer --dir certs"},
+		"tidal certs renew":    {"tidal certs renew --dir certs"},
+		"tidal certs check":    {"tidal certs check --dir certs", "tidal certs check --cluster prod"},
+		"tidal certs reload":   {"tidal certs reload"},
+		"tidal certs rotate":   {"tidal certs rotate --dir certs --dry-run"},
+		"tidal debug state":    {"tidal debug state --data /var/lib/tidal/data"},
+		"tidal completion":     {"tidal completion bash >~/.local/share/bash-completion/completions/tidal", "tidal completion fish | source"},
+		"tidal version":        {"tidal version"},
+	}
+}

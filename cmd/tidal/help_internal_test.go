@@ -1,0 +1,84 @@
+package main
+
+import (
+	"bytes"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/urfave/cli/v2"
+
+	"tidal/cmd/tidal/shell"
+)
+
+// said runs a command line that contacts no cluster, and returns all its output.
+func said(t *testing.T, line string, env map[string]string) string {
+	t.Helper()
+	var out bytes.Buffer
+	run(t.Context(), strings.Fields(line), strings.NewReader(""), &out, &out, func(name string) (string, bool) { v, ok := env[name]; return v, ok })
+	return out.String()
+}
+
+func TestHelpOfMainCommandsEndsWithValidExamples(t *testing.T) {
+	root := (&app{}).root()
+	for _, c := range root.VisibleCommands() {
+		if help := said(t, "tidal "+c.Name+" --help", nil); !strings.Contains(help, "\nEXAMPLES:\n   tidal "+c.Name) {
+			t.Errorf("tidal %s has no examples", c.Name)
+		}
+	}
+	for called, lines := range examples() {
+		if !strings.Contains(said(t, called+" --help", nil), "   "+lines[0]+"\n") {
+			t.Errorf("the help of %s lacks its examples", called)
+		}
+		for _, m := range regexp.MustCompile(`(?m)(?:^|\| )tidal ([^|>\n]*)`).FindAllStringSubmatch(strings.Join(lines, "\n"), -1) {
+			checkShown(t, root, "examples of "+called, m[1])
+		}
+	}
+}
+
+func TestConnectionFlagsComeLast(t *testing.T) {
+	last := shell.FlagNames(shell.ConnectFlags())
+	eachCommand(func(called string, c *cli.Command) {
+		names := shell.FlagNames(c.Flags)
+		if slices.Contains(names, "endpoint") && slices.Contains(names, "cluster") && !slices.Equal(names[len(names)-len(last):], last) {
+			t.Errorf("tidal %s: %v", called, names)
+		}
+	})
+}
+
+func TestCommonGuessesLeadToTheCommand(t *testing.T) {
+	for line, want := range map[string]string{
+		"get k": "rows get", "put k v": "rows put", "ls": "tables list", "rm k": "rows delete", "del k": "rows delete",
+		"tables delete t": "tables drop", "tables ls": "tables list", "rows rm t k": "rows delete", "member list": "node list",
+		"member add d": "--cluster-join", "node add d": "--cluster-join", "cluster status": "`tidal status`", "health": "tidal check",
+		"upgrade": "roll --binary", "events": "tidal top", "roll --dry-run": "roll plan", "certs list": "certs check",
+		"drain c": "node drain", "restore f": "backup restore", "contexts": "tidal context", "context rm x": "context delete",
+		"status --context x": "--cluster?", "rows put t n -5": "-- -5",
+	} {
+		if _, hint, _ := strings.Cut(said(t, "tidal "+line, nil), "\nhint: "); !strings.Contains(hint, want) {
+			t.Errorf("tidal %s: the hint is %q, want %q", line, hint, want)
+		}
+	}
+}
+
+func TestFixedChoicesAreCompleted(t *testing.T) {
+	for line, want := range map[string]string{"roll --driver k": "kubernetes\n", "cluster balance o": "on\noff\n"} {
+		if got := said(t, "tidal __complete -- "+line, nil); got != want {
+			t.Errorf("%s: %q, want %q", line, got, want)
+		}
+	}
+}
+
+func TestMisspeltVariableGetsAWarning(t *testing.T) {
+	for name, want := range map[string]string{
+		"TIDAL_NODE_LSTEN": "TIDAL_NODE_LISTEN?", "TIDAL_CLUSTR": "TIDAL_CLUSTER?", "TIDAL_DATA": "TIDAL_NODE_DATA?", "TIDAL_DISK_QUOTA": "serve --help",
+		"TIDAL_NODE_LISTEN": "", "TIDAL_NODE": "", "TIDAL_PORT": "", "TIDAL_METRICS_SERVICE_HOST": "", "TIDAL_PORT_8433_TCP_ADDR": "", "TIDAL_BIN": "",
+	} {
+		t.Setenv(name, "x")
+		got := said(t, "tidal version", map[string]string{name: "x"})
+		if strings.Contains(got, "warning") != (want != "") || !strings.Contains(got, want) {
+			t.Errorf("%s: %q, want %q", name, got, want)
+		}
+	}
+}
