@@ -1,12 +1,18 @@
 package main
 
 import (
+	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
+
+	"tidal/cmd/tidal/shell"
 )
 
 // page is a page of the docs whose commands run in order in one shell.
@@ -15,13 +21,15 @@ type page struct {
 	before, after string   // commands that make what the page takes for given, and that clean up
 	skip          []string // lines that have one of these; they want a terminal, a host name, hours or what the test itself is
 	instead       []string // old and new, in pairs: what is another's on the page
+	pasted        bool     // it starts a cluster of its own, and runs for a user whose current context is another
+	prints        string   // a pattern for its output
 }
 
 func pages() []page {
 	const cluster = "tidal dev --dir ./dev --detach\ntidal tables create orders\n"
 	return []page{
-		{name: "README.md", skip: []string{"make "}, after: "tidal dev stop --dir ./dev\n"},
-		{name: "docs/first-five-minutes.md"},
+		{name: "README.md", skip: []string{"make "}, after: "tidal dev stop --dir ./dev\n", pasted: true, prints: `roll 1 is done: 0 of \d{3,} requests were refused`},
+		{name: "docs/first-five-minutes.md", pasted: true},
 		{
 			name: "docs/certificates.md", before: "tidal certs gen --dir other --cluster other --node x\n",
 			skip: []string{"certs reload", "certs revoke", "certs rotate", "certs verify"},
@@ -65,10 +73,13 @@ func TestPages(t *testing.T) {
 			cmd := exec.CommandContext(t.Context(), "bash", "-xc", script)
 			cmd.Dir = dir
 			cmd.Env = append(os.Environ(), "HOME="+dir, "TIDAL_CONFIG=", "TIDAL_CLUSTER=", "KUBECONFIG=")
+			if p.pasted {
+				guardOtherClusters(t, dir)
+			}
 			out, err := cmd.CombinedOutput()
 			t.Logf("%s", out)
-			if err != nil {
-				t.Errorf("the commands of %s: %v", p.name, err)
+			if err != nil || !regexp.MustCompile(p.prints).Match(out) {
+				t.Errorf("the commands of %s: %v; their output must match %q", p.name, err, p.prints)
 			}
 			stop := exec.CommandContext(t.Context(), program, "dev", "stop", "--dir", filepath.Join(dir, "dev"))
 			if out, err := stop.CombinedOutput(); (err != nil || !strings.Contains(string(out), "nothing runs")) && strings.Contains(script, "tidal dev") {
@@ -76,6 +87,27 @@ func TestPages(t *testing.T) {
 			}
 		})
 	}
+}
+
+// guardOtherClusters gives the user at home a current context prod and another that is called dev. The test fails if
+// their endpoint gets a request, or their file changes.
+func guardOtherClusters(t *testing.T, home string) {
+	t.Helper()
+	prod := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		t.Errorf("another cluster got %s %s", r.Method, r.URL)
+		w.WriteHeader(http.StatusTeapot)
+	}))
+	path := filepath.Join(home, ".config", "tidal", "config.toml")
+	text := fmt.Sprintf("version = 1\ncurrent = 'prod'\n[clusters.prod]\nendpoints = [%[1]q]\n[clusters.dev]\nendpoints = [%[1]q]\n", prod.URL)
+	if err := shell.ReplaceFile(path, []byte(text)); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		prod.Close()
+		if now, err := os.ReadFile(path); string(now) != text {
+			t.Errorf("the user's contexts became %q: %v", now, err)
+		}
+	})
 }
 
 // runShell returns the commands of a page: lines that begin with $ on pages with output, or
