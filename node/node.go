@@ -116,10 +116,7 @@ func Run(ctx context.Context, stopNow <-chan struct{}, o Options) error {
 	g.Go(func() error { return n.watchdog.loop(run, n.host, disarm) })
 	g.Go(func() error { return trim(run, n.host) })
 	g.Go(func() error { return n.certs.watch(run, n.o.Reload, n.reload) })
-	g.Go(func() error { return n.watchSpace(run) })
-	g.Go(func() error { return n.db.WatchLoad(run, n.host.Wake) })
-	g.Go(func() error { return n.db.RunSweeps(run) })
-	g.Go(func() error { return n.db.RunReclaim(run) })
+	n.maintainDisk(run, g)
 	g.Go(func() error { return n.lifecycle(ctx, run, g) })
 	g.Go(func() error {
 		select {

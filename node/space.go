@@ -5,11 +5,20 @@ import (
 	"context"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"golang.org/x/sync/errgroup"
 
 	"tidal/node/api"
 	"tidal/node/internal/space"
 	"tidal/node/internal/store"
 )
+
+// maintainDisk starts the background work of the storage.
+func (n *node) maintainDisk(run context.Context, g *errgroup.Group) {
+	g.Go(func() error { return n.watchSpace(run) })
+	g.Go(func() error { return n.db.WatchLoad(run, n.host.Wake) })
+	g.Go(func() error { return n.db.RunSweeps(run) })
+	g.Go(func() error { return n.db.RunReclaim(run) })
+}
 
 // watchSpace tracks the free space until ctx ends. A replaced data directory is fatal.
 func (n *node) watchSpace(ctx context.Context) error {

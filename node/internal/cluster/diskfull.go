@@ -87,7 +87,7 @@ func (ps *Peers) MayWrite(id api.TableID) error {
 	case full > 0 && voters-full < quorum:
 		return &api.Error{
 			Code: api.CodeDiskFull, RetryAfter: 5 * time.Second,
-			Message: fmt.Sprintf("table %s takes only deletes: the disks of %d of its %d voters are full, and a put needs %d with space", t.Name, full, voters, quorum),
+			Message: fmt.Sprintf("table %s takes only deletes: %d of its %d voters have a full disk, and a put needs %d with space", t.Name, full, voters, quorum),
 			Hint:    "delete rows, drop a table, enlarge the disks or add nodes; `tidal status` names the full disks",
 		}
 	case ps.fullDisks.own.Load():

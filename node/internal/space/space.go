@@ -89,10 +89,13 @@ func (s *Monitor) Room() int64 {
 // recovers at 125% of the reserve. The ballast is dropped below 25%, and created again if that
 // leaves at least 125%.
 func policy(free, reserve, ballast int64, was bool) (full, drop, fill bool) {
-	back := reserve + reserve/4
+	back := recovery(reserve)
 	full = free < reserve || was && free < back
 	return full, free < reserve/4, !full && free >= back+ballast
 }
+
+// recovery returns the free bytes at which a full disk has space again.
+func recovery(reserve int64) int64 { return reserve + reserve/4 }
 
 // check calls measure and logs each new error once. An error is not fatal: the disk may well have space.
 func (s *Monitor) check() (full bool) {
@@ -213,7 +216,7 @@ func (s *Monitor) FullReason() string {
 	if !s.full.Load() {
 		return ""
 	}
-	return fmt.Sprintf("the disk has %d MiB left: below %d MiB the node hands its tables over and takes only deletes", s.free.Load()>>20, s.reserve.Load()>>20)
+	return fmt.Sprintf("the disk is full, with %d MiB left: the node takes only deletes until it has %d MiB", s.free.Load()>>20, recovery(s.reserve.Load())>>20)
 }
 
 // Report returns the figures for /cluster/status/local, or nil if the file system reports no size.

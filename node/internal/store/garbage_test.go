@@ -25,6 +25,18 @@ type quotaFS struct {
 	quota   atomic.Int64
 	lowest  atomic.Int64 // of the free bytes that it has reported
 	created atomic.Int64
+	writing atomic.Int64 // sstables that were created and not closed
+}
+
+type countedFile struct {
+	vfs.File
+
+	open *atomic.Int64
+}
+
+func (f countedFile) Close() error {
+	f.open.Add(-1)
+	return f.File.Close()
 }
 
 func (fs *quotaFS) used() int64 { return fs.sizeOf(".sst") }
@@ -46,10 +58,13 @@ func (fs *quotaFS) GetDiskUsage(string) (vfs.DiskUsage, error) {
 }
 
 func (fs *quotaFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
-	if strings.HasSuffix(name, ".sst") {
-		fs.created.Add(1)
+	f, err := fs.FS.Create(name, c)
+	if err != nil || !strings.HasSuffix(name, ".sst") {
+		return f, err
 	}
-	return fs.FS.Create(name, c)
+	fs.created.Add(1)
+	fs.writing.Add(1)
+	return countedFile{f, &fs.writing}, nil
 }
 
 // reclaiming is a database with a running reclaimer.
@@ -230,9 +245,10 @@ func TestReclaimOnFullDisk(t *testing.T) {
 		r.disk.quota.Store(used + 5*mib)
 		r.full.Store(true)
 		r.delete(1, 3072, 4)
+		before := r.disk.created.Load()
 		<-time.After(10 * time.Second)
-		if free := r.disk.lowest.Load(); free < 0 {
-			t.Errorf("a compaction took the disk to %d free bytes", free)
+		if free, tries, open := r.disk.lowest.Load(), r.disk.created.Load()-before, r.disk.writing.Load(); free < 0 || tries > 20 || open > 1 {
+			t.Errorf("compactions took the disk to %d free bytes, with %d files, of which %d are still open", free, tries, open)
 		}
 		r.disk.quota.Store(used + 12*mib)
 		r.expect(time.Minute, 38*mib, 1, 2304)

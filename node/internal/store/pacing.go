@@ -49,6 +49,7 @@ type pacer struct {
 	urgent   atomic.Int32              // operations that wait for a flush
 	busyAt   atomic.Pointer[time.Time] // last sample that found many writes or a backlog
 	forcedAt atomic.Pointer[time.Time] // last forced flush
+	noRoomAt atomic.Pointer[time.Time] // last compaction that did not fit
 }
 
 func within(at *time.Time, d time.Duration) bool { return at != nil && time.Since(*at) <= d }
@@ -126,7 +127,7 @@ func (fs pacedFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error)
 		return f, err
 	}
 	if c == compactionOutput {
-		f = &boundedFile{File: f, disk: fs.FS, dir: fs.PathDir(name), noSpace: fs.pacer.noSpace}
+		f = fs.bound(f, name)
 	}
 	return &pacedFile{File: f, synced: syncedFile{File: f}, pacer: fs.pacer, category: c}, nil
 }

@@ -170,10 +170,8 @@ func (r *reclaimer) round(ctx context.Context, e effort) (complete bool, err err
 			d.removeWALs(obsolete)
 		}
 	}
-	for _, g := range excised {
-		if !r.compact(ctx, g) {
-			return false, nil
-		}
+	if !r.compactEach(ctx, excised) {
+		return false, nil
 	}
 	if l, complete, err = r.compactAll(ctx, e); complete && flush {
 		// A set may overwrite nothing, so a steady workload could cause a useless flush in every round.
@@ -235,6 +233,16 @@ func (r *reclaimer) flush(ctx context.Context, excised []garbage) error {
 	}
 }
 
+// compactEach compacts some garbage in order, and returns false if the round must end.
+func (r *reclaimer) compactEach(ctx context.Context, all []garbage) bool {
+	for _, g := range all {
+		if !r.compact(ctx, g) {
+			return false
+		}
+	}
+	return true
+}
+
 // compactAll compacts the files that are worth it, the most profitable first, and returns the files that remain. It
 // ignores those of later flushes, so that it ends.
 func (r *reclaimer) compactAll(ctx context.Context, e effort) (l levels, complete bool, err error) {
@@ -260,10 +268,21 @@ func (r *reclaimer) compactAll(ctx context.Context, e effort) (l levels, complet
 			return cmp.Compare(float64(a.gain)/float64(a.cost), float64(b.gain)/float64(b.cost))
 		})
 		tried[best.file] = true
-		if now, _ := r.effort(); e == fullEffort() && now != e || !r.compact(ctx, best) {
+		if !r.compact(ctx, best) || r.outdated(l, e, best.cost) {
 			return l, false, nil
 		}
 	}
+}
+
+// outdated reports whether a round should begin again: the disk has filled or has space again, or more than some bytes
+// were deleted meanwhile, which further compactions would copy.
+func (r *reclaimer) outdated(l levels, e effort, bytes int64) bool {
+	now, _ := r.effort()
+	if now != e && (now == fullEffort() || e == fullEffort()) {
+		return true
+	}
+	deleted, _, err := r.unflushedGarbage(l, now)
+	return err != nil || now != busyEffort() && deleted > max(bytes, now.flush)
 }
 
 // compact compacts the files that hold the key of some garbage, down to the last level. It returns false if the round

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"syscall"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
@@ -22,43 +21,6 @@ func SpaceOf(disk vfs.FS, dir string) (s Space, known bool, err error) {
 		return Space{}, false, fmt.Errorf("look for free space at %s: %w", dir, err)
 	}
 	return Space{Free: int64(u.AvailBytes), Total: int64(u.TotalBytes)}, true, nil
-}
-
-// compactionMargin is the free space that a compaction leaves to the WAL and to flushes, which cannot be put off.
-const compactionMargin = 4 << 20
-
-// errNoRoom fails a compaction whose output does not fit. That loses nothing, and pebble repeats it later.
-var errNoRoom = errors.New("the disk has no room for the output of a compaction")
-
-// boundedFile is the output of a compaction. It fails before it exhausts the disk.
-type boundedFile struct {
-	vfs.File
-
-	disk    vfs.FS
-	dir     string
-	noSpace func() // may be nil
-}
-
-// Write implements vfs.File.
-func (f *boundedFile) Write(p []byte) (int, error) {
-	if len(p) >= tableBuffer && f.exhausts() { // a small output may be what frees the disk
-		if f.noSpace != nil {
-			f.noSpace()
-		}
-		if f.exhausts() {
-			return 0, errNoRoom
-		}
-	}
-	n, err := f.File.Write(p)
-	if errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) {
-		err = errNoRoom
-	}
-	return n, err
-}
-
-func (f *boundedFile) exhausts() bool {
-	s, known, _ := SpaceOf(f.disk, f.dir) // the write itself shows what is unknown
-	return known && s.Free < compactionMargin
 }
 
 // Ballast is a file that reserves disk space, to be deleted when the disk is full.
