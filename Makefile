@@ -55,7 +55,7 @@ help:
 	@echo 'make nemesis N=10      break processes, networks and disks at random under clients, and check the histories'
 	@echo 'make backup            back 1,000,000 rows up under writers and restore them; beside etcd if it is in PATH'
 	@echo 'make recover N=12      destroy two of three disks under load, N times: recover, and check the report'
-	@echo 'make drills            the drills of docs/backup.md, as printed'
+	@echo 'make drills            the drills of docs/backup.md and docs/troubleshooting.md, as printed'
 	@echo 'make torn              damage at every byte of a small database: each is noticed'
 	@echo 'make idle              CPU and memory of 10,000 idle tables'
 	@echo 'make rotate N=5        rotate the authority, killing the command and a node in every phase, N times'
@@ -175,7 +175,7 @@ recover:
 	RECOVER_RUNS=$(N) $(GO) test -count=1 -timeout 60m -v -run '^TestRecover$$' $(PROCTEST)
 
 drills:
-	TIDAL_DRILLS=1 $(GO) test -count=1 -timeout 20m -v -run '^TestDrills$$' $(PROCTEST)
+	TIDAL_DRILLS=1 $(GO) test -count=1 -timeout 20m -v -run '^TestDrills' $(PROCTEST)
 
 torn:
 	TIDAL_TORN=1 $(GO) test -count=1 -timeout 60m -v -run 'TestTornLog|TestFlippedBits|TestMissingFiles' ./node/internal/store
