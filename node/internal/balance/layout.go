@@ -66,7 +66,11 @@ func newLayout(in *Input, s scope) *layout {
 	for i, m := range v.Members {
 		n := &node{
 			Member: &v.Members[i], live: v.Live(m.Node), usable: in.usable(&m), dead: in.downFor(m.Node, in.RepairAfter()),
-			full: in.Nodes[m.Node].Full, room: in.Nodes[m.Node].Room, capacity: min(in.Nodes[m.Node].Room, maxRoom),
+			full: in.Nodes[m.Node].Full,
+		}
+		if !n.full { // the room of a full node may be from before it filled
+			n.room = in.Nodes[m.Node].Room
+			n.capacity = min(n.room, maxRoom)
 		}
 		l.nodes, byName[m.Node] = append(l.nodes, n), n
 		if n.usable {

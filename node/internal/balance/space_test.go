@@ -110,3 +110,12 @@ func TestFewerReplicasDropTheOneWithoutRoom(t *testing.T) {
 		}
 	}
 }
+
+func TestFullCountsBeforeItsRoomIsMeasured(t *testing.T) {
+	c := grown(t, 1, gigabyte, "d")
+	c.Unsettled = 1 << 40
+	c.Nodes["c"] = balance.Node{Full: true, Room: 100 * gigabyte}
+	if c.decide(); !c.View.Tables[0].Moving() {
+		t.Error("the replica stays")
+	}
+}
