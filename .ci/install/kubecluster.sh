@@ -10,9 +10,21 @@ declare -A daemons
 
 fetch_kubernetes() {
 	[ -x "$tools/bin/kubelet" ] || micromamba create -yq -p "$tools" -c conda-forge kubernetes=1.34 kubernetes-helm runc cni-plugins coredns etcd jq
-	[ ! -d "$tools/debian" ] || return 0
-	(cd "$work" && apt-get download containerd nftables libnftables1 libnftnl11 libmnl0 libjansson4 libxtables12)
+	[ ! -e "$tools/debian/bin/busybox" ] || return 0
+	(cd "$work" && apt-get download busybox-static containerd nftables libnftables1 libnftnl11 libmnl0 libjansson4 libxtables12)
 	for deb in "$work"/*.deb; do dpkg -x "$deb" "$tools/debian"; done
+}
+
+# pack_busybox NAME: makes an image of that name from Debian's busybox.
+pack_busybox() {
+	local dir=$(mktemp -dp "$work")
+	install -D "$tools/debian/bin/busybox" "$dir/bin/find"
+	ln -s find "$dir/bin/rm"
+	tar -cf "$dir/layer.tar" -C "$dir" bin
+	jq -n --arg arch "$(go env GOARCH)" --arg layer "sha256:$(sha256sum <"$dir/layer.tar" | cut -d' ' -f1)" \
+		'{architecture: $arch, os: "linux", config: {Env: ["PATH=/bin"]}, rootfs: {type: "layers", diff_ids: [$layer]}}' >"$dir/config.json"
+	jq -n --arg name "$1" '[{Config: "config.json", RepoTags: [$name], Layers: ["layer.tar"]}]' >"$dir/manifest.json"
+	tar -cf "$work/busybox.image.tar" -C "$dir" manifest.json config.json layer.tar
 }
 
 daemon() {
@@ -134,7 +146,14 @@ start_machine() {
 
 # create_volumes makes small file systems in memory: a node's ballast is a share of its volume.
 create_volumes() {
-	for n in {1..16}; do
+	kubectl create -f - <<-EOF
+		apiVersion: storage.k8s.io/v1
+		kind: StorageClass
+		metadata: {name: memory, annotations: {storageclass.kubernetes.io/is-default-class: "true"}}
+		provisioner: kubernetes.io/no-provisioner
+		allowVolumeExpansion: true
+	EOF
+	for n in {1..24}; do
 		mkdir "$work/volume-$n"
 		mount -t tmpfs -o size=1g,mode=755 tmpfs "$work/volume-$n"
 		cat <<-EOF
@@ -143,7 +162,8 @@ create_volumes() {
 			kind: PersistentVolume
 			metadata: {name: volume-$n}
 			spec:
-			  capacity: {storage: 10Gi}
+			  capacity: {storage: 20Gi}
+			  storageClassName: memory
 			  accessModes: [ReadWriteOnce]
 			  local: {path: $work/volume-$n}
 			  nodeAffinity: {required: {nodeSelectorTerms: [{matchExpressions: [{key: kubernetes.io/os, operator: Exists}]}]}}

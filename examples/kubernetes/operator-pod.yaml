@@ -37,8 +37,10 @@ spec:
       volumeMounts:
         - {name: config, mountPath: /etc/tidal}
         - {name: tls, mountPath: /tls}
+        - {name: tmp, mountPath: /tmp}
   volumes:
     - name: config
       configMap: {name: tidal-operator}
     - name: tls
       secret: {secretName: tidal-admin, defaultMode: 288} # 0440
+    - {name: tmp, emptyDir: {}}

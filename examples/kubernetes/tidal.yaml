@@ -70,6 +70,8 @@ metadata:
   name: tidal
   namespace: "tidal"
   labels: {app.kubernetes.io/name: tidal, app.kubernetes.io/instance: "tidal"}
+  annotations:
+    checksum/pod: cdd214b606552a25aa90e0e92f92ba78d45dc16712f116b2091f2ff286b6351e
 spec:
   # Before you lower this, run `tidal node remove` for the pods with the highest numbers.
   replicas: 3
@@ -155,13 +157,68 @@ spec:
             - {name: data, mountPath: /var/lib/tidal}
             - {name: config, mountPath: /etc/tidal, readOnly: true}
             - {name: tls, mountPath: /tls, readOnly: true}
+            - {name: tmp, mountPath: /tmp}
       volumes:
         - name: config
           configMap: {name: tidal}
         - name: tls
           secret: {secretName: tidal-tls, defaultMode: 288} # 0440
+        - {name: tmp, emptyDir: {}}
   volumeClaimTemplates:
     - metadata: {name: data}
       spec:
         accessModes: [ReadWriteOnce]
         resources: {requests: {storage: 10Gi}}
+
+---
+# Refuses changes of the StatefulSet that endanger a quorum, also from helm rollback and kubectl.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: tidal.tidal.tidal
+  labels: {app.kubernetes.io/name: tidal, app.kubernetes.io/instance: "tidal"}
+spec:
+  matchConstraints:
+    namespaceSelector:
+      matchLabels: {kubernetes.io/metadata.name: "tidal"}
+    resourceRules:
+      - {apiGroups: [apps], apiVersions: [v1], operations: [UPDATE], resources: [statefulsets], resourceNames: ["tidal"]}
+  variables:
+    # helm upgrade has looked at the pods of this generation, which tell more than the counts below.
+    - name: mark
+      expression: object.metadata.?annotations[?'tidal/checked'].orValue('')
+    - name: checked
+      expression: >-
+        variables.mark.startsWith(oldObject.metadata.uid + '/' + string(oldObject.metadata.generation) + '/') &&
+        variables.mark != oldObject.metadata.?annotations[?'tidal/checked'].orValue('')
+    - name: replacesPods
+      expression: >-
+        object.spec.updateStrategy.type == 'RollingUpdate' &&
+        (object.spec.template != oldObject.spec.template || oldObject.spec.updateStrategy.type != 'RollingUpdate')
+    - name: ready
+      expression: oldObject.status.?readyReplicas.orValue(0)
+    # An update is stuck at its first pod, which is also the first that the next update replaces.
+    - name: stuckAtFirst
+      expression: >-
+        oldObject.spec.updateStrategy.type == 'RollingUpdate' &&
+        oldObject.status.?updatedReplicas.orValue(0) == 1 && variables.ready == oldObject.spec.replicas - 1
+  validations:
+    - expression: variables.checked || object.spec.replicas >= oldObject.spec.replicas
+      message: >-
+        fewer replicas would stop members of the cluster, and tables could lose their quorum: keep the number,
+        or run `tidal node remove` and follow "Scale down" in docs/kubernetes.md
+    - expression: >-
+        variables.checked || !variables.replacesPods ||
+        variables.ready == 0 || variables.ready >= oldObject.spec.replicas || variables.stuckAtFirst
+      message: >-
+        this change would stop a ready pod while another is not ready, and tables could lose their quorum:
+        wait for `tidal wait ready`, or see "A pod is down" in docs/kubernetes.md
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: tidal.tidal.tidal
+  labels: {app.kubernetes.io/name: tidal, app.kubernetes.io/instance: "tidal"}
+spec:
+  policyName: tidal.tidal.tidal
+  validationActions: [Deny]

@@ -8,10 +8,15 @@ imagePullSecrets: []
 
 # Before you lower this, run `tidal node remove` for the pods with the highest numbers.
 replicas: 3
+# Removed nodes whose pods cannot start to report it, as in [tidal-4]. Clear the list after scaling down.
+removed: []
 # The first pods, which form the cluster; later pods join them. Do not change it afterwards.
 founders: 3
 # With OnDelete, `tidal roll --driver kubernetes` replaces the pods after an upgrade.
 updateStrategy: RollingUpdate
+# From Kubernetes 1.30: refuse a rollback or a kubectl command that endangers a quorum. Installing it needs the right to
+# create a ValidatingAdmissionPolicy and its binding, which belong to no namespace.
+admissionPolicy: true
 clusterDomain: cluster.local
 
 tls:
@@ -21,7 +26,7 @@ tls:
     issuerRef: {} # an issuer that fills in ca.crt; empty: the chart creates a private authority
 
 storage:
-  size: 10Gi
+  size: 10Gi # to change it, see "Grow the volumes" in docs/kubernetes.md
   className: "" # the default class
 
 resources:
@@ -43,6 +48,7 @@ env: {}
 metrics:
   enabled: false # /metrics on port 9433, over HTTP and without a certificate
   podMonitor: false # for the Prometheus operator
+  podMonitorLabels: {} # kube-prometheus-stack selects {release: ITS-RELEASE}
 
 # The service account RELEASE-operator, for a pod that runs `tidal roll --driver kubernetes`.
 # It may get and delete all pods of the namespace.

@@ -2,7 +2,10 @@
 {{- if not .Values.metrics.enabled }}{{ fail "metrics.podMonitor needs metrics.enabled" }}{{ end }}
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
-{{ include "tidal.metadata" (list . "") }}
+metadata:
+  name: {{ .Release.Name }}
+  namespace: {{ quote .Release.Namespace }}
+  labels: {{ toJson (merge (include "tidal.labels" . | print "labels: " | fromYaml).labels (.Values.metrics.podMonitorLabels | default dict)) }}
 spec:
   selector:
     matchLabels: {{ include "tidal.labels" . }}
