@@ -42,12 +42,21 @@ groups:
           description: "Check the process and its log."
 
       - alert: TidalClusterDown
-        expr: max by (job) (up{job=~"tidal.*"}) == 0
+        # A pod without an address is no target, and has no `up` at all.
+        expr: max by (job) (max_over_time(up{job=~"tidal.*"}[1d])) unless max by (job) (up{job=~"tidal.*"}) == 1
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: "No node of {{ $labels.job }} can be scraped"
           description: "Check the nodes, and the network and certificate of Prometheus."
+
+      - alert: TidalNotScraped
+        expr: absent(up{job=~"tidal.*"})
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: "Prometheus has no tidal node as a target"
+          description: "Check that the pods exist, and that Prometheus selects the labels of the PodMonitor."
 
       - alert: TidalNodeNotReady
         expr: tidal_ready == 0 unless tidal_drain_claimed == 1
@@ -103,3 +112,25 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot load its certificate files, and would not start again"
           description: "`tidal certs reload` prints the cause."
+
+      # These need the node exporter beside tidal-backup.service, or kube-state-metrics beside the CronJob.
+      - alert: TidalBackupOverdue
+        expr: >-
+          time() - (
+            tidal_backup_success_timestamp_seconds
+            or kube_cronjob_status_last_successful_time{cronjob=~"tidal.*backup"}
+            or kube_cronjob_created{cronjob=~"tidal.*backup"}
+          ) > 26 * 3600
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: "No backup has succeeded for {{ $value | humanizeDuration }}"
+          description: "Read `journalctl -u tidal-backup`, or the events and logs of the CronJob's last Job."
+
+      - alert: TidalBackupNotReported
+        expr: absent(tidal_backup_success_timestamp_seconds or kube_cronjob_created{cronjob=~"tidal.*backup"})
+        for: 26h
+        labels: {severity: warning}
+        annotations:
+          summary: "Prometheus sees no scheduled backup of tidal"
+          description: "Schedule backups as in docs/backup.md, and scrape their exporter as in docs/monitoring.md."

@@ -1,0 +1,48 @@
+# Tests of the rules that need a history or another exporter: promtool test rules alerts.test.yaml
+rule_files: [alerts.yaml]
+evaluation_interval: 5m
+
+tests:
+  - name: the pods of one cluster are gone, and then those of all
+    interval: 1m
+    input_series:
+      - {series: 'up{job="tidal/a/tidal",instance="tidal-0"}', values: 1x10 stale}
+      - {series: 'up{job="tidal/b/tidal",instance="tidal-0"}', values: 1x60 stale}
+    promql_expr_test:
+      - {expr: &firing 'count by (alertname, job, cronjob, instance) (ALERTS{alertstate="firing"})', eval_time: 10m, exp_samples: []}
+      - expr: *firing
+        eval_time: 20m
+        exp_samples: [{labels: '{alertname="TidalClusterDown",job="tidal/a/tidal"}', value: 1}]
+      - expr: *firing
+        eval_time: 25h30m
+        exp_samples: [{labels: '{alertname="TidalNotScraped"}', value: 1}]
+
+  - name: backups stop, or never succeed
+    interval: 5m
+    input_series:
+      - {series: 'up{job="tidal"}', values: 1x400}
+      - {series: 'tidal_backup_success_timestamp_seconds{instance="stopped"}', values: 0x400}
+      - {series: 'tidal_backup_success_timestamp_seconds{instance="working"}', values: 0+300x400}
+      - {series: 'kube_cronjob_created{namespace="never",cronjob="tidal-backup"}', values: 0x400}
+      - {series: 'kube_cronjob_created{namespace="stopped",cronjob="tidal-backup"}', values: 0x400}
+      - {series: 'kube_cronjob_status_last_successful_time{namespace="stopped",cronjob="tidal-backup"}', values: 60x400}
+      - {series: 'kube_cronjob_created{namespace="working",cronjob="tidal-backup"}', values: 0x400}
+      - {series: 'kube_cronjob_status_last_successful_time{namespace="working",cronjob="tidal-backup"}', values: 0+300x400}
+      - {series: 'kube_cronjob_created{namespace="stopped",cronjob="other"}', values: 0x400}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 25h, exp_samples: []}
+      - expr: *firing
+        eval_time: 27h
+        exp_samples:
+          - {labels: '{alertname="TidalBackupOverdue",instance="stopped"}', value: 1}
+          - {labels: '{alertname="TidalBackupOverdue",cronjob="tidal-backup"}', value: 2}
+
+  - name: nothing reports a backup
+    interval: 5m
+    input_series:
+      - {series: 'up{job="tidal"}', values: 1x400}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 25h, exp_samples: []}
+      - expr: *firing
+        eval_time: 27h
+        exp_samples: [{labels: '{alertname="TidalBackupNotReported"}', value: 1}]
