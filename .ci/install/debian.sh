@@ -5,10 +5,11 @@ declare -A booted # machine to the process of unshare
 declare -A addresses=([node-a]=10.0.0.1 [node-b]=10.0.0.2 [node-c]=10.0.0.3 [operator]=10.0.0.9)
 
 fetch_debian() {
-	[ ! -d "$cache/debian" ] || return 0
+	[ ! -x "$cache/debian/usr/bin/lintian" ] || return 0
+	rm -rf --one-file-system "$cache"/debian{,.part}
 	mkdir -p "$cache"
 	unshare --mount debootstrap --variant=minbase \
-		--include=systemd,systemd-sysv,dbus,iproute2,nftables,sudo,man-db,bash-completion,zsh,fish,openssh-server,rpm,curl,procps \
+		--include=systemd,systemd-sysv,dbus,iproute2,nftables,sudo,man-db,bash-completion,zsh,fish,openssh-server,rpm,curl,procps,haproxy,lintian,perl-openssl-defaults \
 		bookworm "$cache/debian.part"
 	mv "$cache/debian.part" "$cache/debian"
 }
@@ -26,6 +27,7 @@ create_machines() {
 		for other in "${!addresses[@]}"; do echo "${addresses[$other]} $other.example.com $other"; done >"$root/etc/hosts"
 		: >"$root/etc/resolv.conf"
 		ln -s /dev/null "$root/etc/systemd/system/timers.target"
+		rm "$root/etc/systemd/system/multi-user.target.wants/haproxy.service"
 		# The host key that debootstrap made serves as the operator's key too.
 		install -Dm 600 "$root/etc/ssh/ssh_host_ed25519_key" "$root/root/.ssh/id_ed25519"
 		cp "$root/etc/ssh/ssh_host_ed25519_key.pub" "$root/root/.ssh/authorized_keys"
