@@ -14,9 +14,9 @@ import (
 // batchBytes is the size at which a restore sends a batch. Even with one more line it is below api.MaxBatch.
 const batchBytes = 512 << 10
 
-// concurrentPuts is the number of puts in flight when rows are written one by one. A client keeps as many
-// connections by default.
-const concurrentPuts = 64
+// concurrentPuts is the number of puts in flight when rows are written one by one. client.Options.Streams
+// makes them cheaper.
+const concurrentPuts = 256
 
 // ErrOccupied is wrapped by errors about a table that a restore would overwrite.
 var ErrOccupied = errors.New("it holds other data")

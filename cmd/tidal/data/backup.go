@@ -56,7 +56,7 @@ func (a *app) backupList(c *cli.Context) error {
 	}
 	a.Notef("%s", describeBackup(&f.Contents))
 	a.noteGaps("missing", f.Missing)
-	a.noteLimits(files)
+	a.noteLimits(files, selection{})
 	var rows [][]string
 	for _, t := range f.Tables {
 		replicas := "default"
@@ -86,7 +86,7 @@ func (a *app) backupVerify(c *cli.Context) error {
 	if err = a.writeVerified(files, shell.Format(c)); err != nil {
 		return err
 	}
-	a.noteLimits(files)
+	a.noteLimits(files, selection{})
 	if last := files[len(files)-1]; len(last.Missing) > 0 {
 		return partialError(last.Name, last.Missing)
 	}
@@ -114,12 +114,31 @@ func backupPaths(c *cli.Context) ([]string, error) {
 	return shell.Args(c, slices.Repeat([]string{"FILE|-"}, max(1, c.NArg()))...)
 }
 
-// tableNames returns the values of a flag that names tables.
-func tableNames(c *cli.Context, flag string) ([]string, error) {
-	for _, name := range c.StringSlice(flag) {
-		if err := api.CheckTable(name); err != nil {
-			return nil, shell.Usagef("--%s: %w", flag, err)
+// selection is the tables that --table and --exclude select. The zero value selects all.
+type selection struct{ only, except []string }
+
+func readSelection(c *cli.Context) (selection, error) {
+	for _, flag := range []string{"table", "exclude"} {
+		for _, name := range c.StringSlice(flag) {
+			if err := api.CheckTable(name); err != nil {
+				return selection{}, shell.Usagef("--%s: %w", flag, err)
+			}
 		}
 	}
-	return c.StringSlice(flag), nil
+	s := selection{c.StringSlice("table"), c.StringSlice("exclude")}
+	for _, name := range s.only {
+		if !s.has(name) {
+			return selection{}, shell.Usagef("--table and --exclude both name table %s", name)
+		}
+	}
+	return s, nil
+}
+
+func (s selection) has(table string) bool {
+	return (len(s.only) == 0 || slices.Contains(s.only, table)) && !slices.Contains(s.except, table)
+}
+
+// gaps returns the gaps of the selected tables.
+func (s selection) gaps(all []backup.Gap) []backup.Gap {
+	return slices.DeleteFunc(slices.Clone(all), func(g backup.Gap) bool { return !s.has(g.Table) })
 }

@@ -8,7 +8,6 @@ import (
 	"io"
 	"io/fs"
 	"os"
-	"slices"
 	"strings"
 
 	"github.com/urfave/cli/v2"
@@ -95,7 +94,7 @@ func (a *app) createBackup(c *cli.Context) error {
 	} else {
 		a.Notef("%s; written in %s", describeBackup(&contents), took)
 	}
-	a.noteLimits(append(o.Since, &backup.File{Contents: contents, Name: "this backup"}))
+	a.noteLimits(append(o.Since, &backup.File{Contents: contents, Name: "this backup"}), selection{})
 	return createError(err, &o)
 }
 
@@ -132,16 +131,11 @@ func createError(err error, o *backup.CreateOptions) error {
 }
 
 func (a *app) createOptions(c *cli.Context) (o backup.CreateOptions, err error) {
-	o.AllowStale = c.Bool("allow-stale")
-	if o.Tables, err = tableNames(c, "table"); err != nil {
+	selected, err := readSelection(c)
+	if err != nil {
 		return o, err
 	}
-	if o.Exclude, err = tableNames(c, "exclude"); err != nil {
-		return o, err
-	}
-	if i := slices.IndexFunc(o.Tables, func(name string) bool { return slices.Contains(o.Exclude, name) }); i >= 0 {
-		return o, shell.Usagef("backup create: --table and --exclude both name table %s", o.Tables[i])
-	}
+	o.Tables, o.Exclude, o.AllowStale = selected.only, selected.except, c.Bool("allow-stale")
 	if o.Rate, err = config.ParseSize(c.String("rate")); err != nil || o.Rate < api.MinExportRate {
 		return o, shell.Usagef("backup create: --rate is %q: want a size such as 32MiB, at least %dKiB", c.String("rate"), api.MinExportRate>>10)
 	}

@@ -2,7 +2,6 @@ package data
 
 import (
 	"fmt"
-	"slices"
 	"time"
 
 	"tidal/cmd/tidal/shell"
@@ -28,9 +27,9 @@ func describeBackup(c *backup.Contents) string {
 		kind, c.Cluster, c.Created.Format(time.RFC3339), shell.Quantity(len(c.Tables), "table"), shell.Quantity(rows, unit), shell.ByteSize(c.Size), c.SHA256, base)
 }
 
-// noteLimits names the tables that a chain does not have at one moment of its last backup, except for the missing ones.
-// With a selection it names only those tables.
-func (a *app) noteLimits(files backup.Chain, selected ...string) {
+// noteLimits names the selected tables that a chain does not have at one moment of its last backup, except for the
+// missing ones.
+func (a *app) noteLimits(files backup.Chain, selected selection) {
 	last := files[len(files)-1]
 	var carried, scanned []backup.Gap
 	for _, t := range last.Tables {
@@ -41,21 +40,16 @@ func (a *app) noteLimits(files backup.Chain, selected ...string) {
 			scanned = append(scanned, backup.Gap{Table: t.Name, Reason: "read page by page, because a node ran an older release"})
 		}
 	}
-	a.noteGaps("possibly stale", gapsOf(last.Stale, selected))
-	a.noteGaps("from an earlier backup", gapsOf(carried, selected))
-	a.noteGaps("not at one moment", gapsOf(scanned, selected))
-	a.noteGaps("left out", gapsOf(files.LeftOut(), selected))
+	a.noteGaps("possibly stale", selected.gaps(last.Stale))
+	a.noteGaps("from an earlier backup", selected.gaps(carried))
+	a.noteGaps("not at one moment", selected.gaps(scanned))
+	a.noteGaps("left out", selected.gaps(files.LeftOut()))
 }
 
 func (a *app) noteGaps(label string, gaps []backup.Gap) {
 	for _, line := range backup.DescribeGaps(gaps) {
 		a.Notef("%s: %s", label, line)
 	}
-}
-
-// gapsOf returns the gaps of the selected tables; without a selection, all.
-func gapsOf(gaps []backup.Gap, selected []string) []backup.Gap {
-	return slices.DeleteFunc(slices.Clone(gaps), func(g backup.Gap) bool { return len(selected) > 0 && !slices.Contains(selected, g.Table) })
 }
 
 // partialError is the result of a command that has done its work with a partial backup.

@@ -4,19 +4,21 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/urfave/cli/v2"
 
 	"tidal/cmd/tidal/shell"
 	"tidal/node/api"
 	"tidal/node/backup"
+	"tidal/node/client"
 )
 
 func (a *app) backupRestoreCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "restore",
 		Usage:     "restore tables from a backup into a running cluster",
-		UsageText: "tidal backup restore FILE|- [INCREMENTAL…] [--table NAME] [--as NAME] [--replicas N]",
+		UsageText: "tidal backup restore FILE|- [INCREMENTAL…] [--table NAME] [--exclude NAME] [--as NAME] [--replicas N]",
 		Description: "All files and all target tables are checked before the first write. A table that holds other data is refused\n" +
 			"with exit code 7. After an interruption, the same command continues. Keep clients away from a table until it\n" +
 			"is restored: their rows are never overwritten, and may stop the restore. Rows get new versions. If the backup\n" +
@@ -27,6 +29,7 @@ func (a *app) backupRestoreCommand() *cli.Command {
 			"  aws s3 cp s3://backups/full.gz - | tidal backup restore -",
 		Flags: append(shell.ConnectFlags(), shell.OutputFlag(),
 			&cli.StringSliceFlag{Name: "table", Usage: "restore only the table `NAME` (may be repeated)"},
+			&cli.StringSliceFlag{Name: "exclude", Usage: "leave the table `NAME` out (may be repeated)"},
 			&cli.StringFlag{Name: "as", Usage: "restore a single table under another `NAME`"},
 			&cli.IntFlag{Name: "replicas", Usage: "create the tables with `N` replicas", DefaultText: "as in the backup"}),
 		Action: a.backupRestore,
@@ -38,25 +41,30 @@ func (a *app) backupRestore(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	if err = checkRestoreFlags(c); err != nil {
+	selected, err := readSelection(c)
+	if err = cmp.Or(err, checkRestoreFlags(c)); err != nil {
 		return err
 	}
-	cl, err := a.ConnectToChange(c)
+	target, err := a.Target(c)
+	if err != nil {
+		return err
+	}
+	cl, err := target.ConnectWith(client.Options{Slow: a.NoteSlow, Streams: true}) // for the puts that older releases need
 	if err != nil {
 		return err
 	}
 	defer cl.Close()
+	a.Notef("cluster %s", target)
 	files, err := a.openBackups(c.Context, paths, openBackup)
 	if err != nil {
 		return err
 	}
 	defer files.Close()
-	sources, err := restoreSources(c, files)
+	sources, err := restoreSources(c, files, selected)
 	if err != nil {
 		return err
 	}
-	selected := c.StringSlice("table")
-	a.noteLimits(files, selected...)
+	a.noteLimits(files, selected)
 	progress := a.NewProgressLine()
 	restored, err := backup.Restore(c.Context, cl, sources, progress.Show)
 	took := progress.End()
@@ -65,7 +73,7 @@ func (a *app) backupRestore(c *cli.Context) error {
 	}
 	a.Notef("restored %s in %s", shell.Quantity(len(restored), "table"), took)
 	last := files[len(files)-1]
-	out := restoreOut{Tables: restored, Missing: gapsOf(last.Missing, selected), Stale: gapsOf(last.Stale, selected), LeftOut: gapsOf(files.LeftOut(), selected)}
+	out := restoreOut{Tables: restored, Missing: selected.gaps(last.Missing), Stale: selected.gaps(last.Stale), LeftOut: selected.gaps(files.LeftOut())}
 	if err = a.writeRestored(&out, shell.Format(c)); err != nil || len(out.Missing) == 0 {
 		return err
 	}
@@ -98,16 +106,16 @@ func checkRestoreFlags(c *cli.Context) error {
 	if err := api.CheckTable(c.String("as")); c.IsSet("as") && err != nil {
 		return shell.Usagef("--as: %w", err)
 	}
-	_, err := tableNames(c, "table")
-	return err
+	return nil
 }
 
-// restoreSources applies --table, --as and --replicas.
-func restoreSources(c *cli.Context, files backup.Chain) ([]backup.Source, error) {
-	sources, err := files.Sources(c.StringSlice("table"))
+// restoreSources applies the selection, --as and --replicas.
+func restoreSources(c *cli.Context, files backup.Chain, selected selection) ([]backup.Source, error) {
+	sources, err := files.Sources(selected.only)
 	if err != nil {
 		return nil, backupError(shell.WithHint(err, "`tidal backup list` lists its tables"))
 	}
+	sources = slices.DeleteFunc(sources, func(s backup.Source) bool { return !selected.has(s.Name) })
 	if c.IsSet("as") && len(sources) != 1 {
 		return nil, shell.WithHint(shell.Usagef("backup restore: --as renames one table, and %d are selected", len(sources)), "select one with --table")
 	}
@@ -120,7 +128,7 @@ func restoreSources(c *cli.Context, files backup.Chain) ([]backup.Source, error)
 func restoreError(err error) error {
 	switch {
 	case errors.Is(err, backup.ErrOccupied):
-		return shell.WithHint(shell.WithCode(shell.ExitRefused, err), "restore it under another name with --table and --as, or drop it first with `tidal tables drop`")
+		return shell.WithHint(shell.WithCode(shell.ExitRefused, err), "restore it under another name with --table and --as, leave it out with --exclude, or drop it first with `tidal tables drop`")
 	case api.CodeOf(err) == api.CodeNotEnoughNodes:
 		return shell.WithHint(err, "start more nodes, or lower the count with --replicas")
 	case shell.HintOf(err) == "" && shell.CodeOf(err) != shell.ExitAuth:

@@ -4,6 +4,8 @@ import (
 	"os"
 	"os/exec"
 	"testing"
+
+	"tidal/node/api"
 )
 
 // TestBackupThroughPipes runs the backup commands with every form of pipe, and without a temporary directory.
@@ -16,6 +18,7 @@ func TestBackupThroughPipes(t *testing.T) {
 		{"tidal backup create >(cat >next.gz) --since <(cat full.gz); wait", "incremental backup"},
 		{"tidal backup create /dev/fd/3 --since - <full.gz 3>third.gz; tidal backup verify full.gz third.gz", "third.gz: ok"},
 		{"cat third.gz | tidal backup restore <(cat full.gz) - --as copy", "restored 1 table"},
+		{"tidal backup restore - --exclude orders <full.gz", "restored 0 tables"},
 		{"(cat full.gz; echo done) | tidal backup verify -", "after its end are ignored"},
 		{"cat full.gz third.gz | tidal backup restore - || echo exit $?", "a second backup"},
 		{"tidal backup verify - - <full.gz || echo exit $?", "exit 2"},
@@ -55,4 +58,25 @@ func (d *drill) script(line string) string {
 		d.t.Fatalf("%s: %v\n%s", line, err, out)
 	}
 	return out
+}
+
+// TestPartialBackupIsNamedByEveryCommand loses the only replica of one table.
+func TestPartialBackupIsNamedByEveryCommand(t *testing.T) {
+	t.Parallel()
+	d := newDrill(t)
+	cache, _, err := d.clientOf(t, d.nodes...).PutTable(t.Context(), "cache", api.TableSettings{Replicas: 1})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, n := range d.nodes {
+		if n.id == cache.Owner {
+			n.kill()
+		}
+	}
+	for _, command := range []string{"create part.gz", "verify part.gz", "restore part.gz --as copy", "create next.gz --since part.gz"} {
+		out := d.script("tidal backup " + command + " || echo exit $?")
+		d.expectText(out, "missing: table cache: node "+cache.Owner+" is down")
+		d.expectText(out, "exit 10")
+	}
+	d.expectText(d.script("tidal rows get copy row/00000002; tidal backup create rest.gz --exclude cache"), "left out: table cache")
 }
