@@ -265,8 +265,8 @@ func (d dataset) through(endpoint string) *client.Client {
 }
 
 // nodeOtherThan returns a node of a, b and c that is not the given one.
-func nodeOtherThan(node string) string {
-	if node == "a" {
+func nodeOtherThan(id string) string {
+	if id == "a" {
 		return "b"
 	}
 	return "a"

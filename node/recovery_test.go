@@ -150,15 +150,34 @@ func TestRecoverSkipsDamagedCopy(t *testing.T) {
 	d.put("t", "later", "v")
 	d.kill("c")
 	d.kill("a")
-	db, err := store.Open(filepath.Join(d.dir, "a", "db"), store.Options{})
-	d.check(err)
-	b := db.NewBatch()
-	b.Set(append(store.GroupKey(uint64(id), table.SubRow), "damaged"...), nil)
-	d.check(errors.Join(b.Commit(true), db.Close()))
+	d.setOnDisk("a", append(store.GroupKey(uint64(id), table.SubRow), "damaged"...))
 
 	p := d.plan("a", "b")
 	defer p.Close()
 	if got := p.Tables[0]; len(got.Unreadable) != 1 || got.Copy == nil || got.Copy.Node != "b" || p.Tables[1].Copy.Rows != 1 {
 		t.Errorf("the tables are %+v", p.Tables)
+	}
+}
+
+// setOnDisk gives a key an empty value in the database of a stopped node.
+func (d dataset) setOnDisk(id string, key []byte) {
+	d.t.Helper()
+	db, err := store.Open(filepath.Join(d.dir, id, "db"), store.Options{})
+	d.check(err)
+	b := db.NewBatch()
+	b.Set(key, nil)
+	d.check(errors.Join(b.Commit(true), db.Close()))
+}
+
+func TestFirstReplicaOfNewTableIsNotCalledUnfilled(t *testing.T) {
+	t.Parallel()
+	d := newDataset(t, "a")
+	id := d.create("t", 0).ID
+	d.kill("a")
+	d.setOnDisk("a", store.GroupKey(uint64(id), store.SubPartial)) // as before the owner's first heartbeat
+	p := d.plan("a")
+	defer p.Close()
+	if p.Tables[0].Copy.Filling {
+		t.Error("the report says that most rows may be missing")
 	}
 }

@@ -37,7 +37,7 @@ func newCluster(t *testing.T, holders map[string]string) *cluster {
 	mux := http.NewServeMux()
 	mux.HandleFunc("/cluster/status", c.status)
 	mux.HandleFunc("/cluster/status/local", func(w http.ResponseWriter, r *http.Request) {
-		json.NewEncoder(w).Encode(api.LocalStatus{Node: r.Host, ClusterID: api.ClusterID{1}, Ready: true})
+		writeJSON(w, api.LocalStatus{Node: r.Host, ClusterID: api.ClusterID{1}, Ready: true})
 	})
 	mux.HandleFunc("/v1/tables/{table}/export", c.export)
 	mux.HandleFunc("/v1/tables/{table}/rows", c.scan)
@@ -94,9 +94,15 @@ func (c *cluster) hangIfFrozen(node string) {
 	}
 }
 
+func writeJSON[T any](w http.ResponseWriter, v T) {
+	if err := json.NewEncoder(w).Encode(v); err != nil {
+		panic(http.ErrAbortHandler)
+	}
+}
+
 func refuse(w http.ResponseWriter, code api.Code) {
 	w.WriteHeader(api.KindOf(code).Status)
-	json.NewEncoder(w).Encode(api.Problem{Code: code, Detail: string(code)})
+	writeJSON(w, api.Problem{Code: code, Detail: string(code)})
 }
 
 func (c *cluster) status(w http.ResponseWriter, r *http.Request) {
@@ -111,7 +117,7 @@ func (c *cluster) status(w http.ResponseWriter, r *http.Request) {
 		}
 		s.Tables = append(s.Tables, t)
 	}
-	json.NewEncoder(w).Encode(s)
+	writeJSON(w, s)
 }
 
 func (c *cluster) export(w http.ResponseWriter, r *http.Request) {
@@ -123,7 +129,7 @@ func (c *cluster) export(w http.ResponseWriter, r *http.Request) {
 		refuse(w, api.CodeNoOwner)
 		return
 	}
-	json.NewEncoder(w).Encode(api.Export{ClusterID: api.ClusterID{1}, Node: r.Host})
+	writeJSON(w, api.Export{ClusterID: api.ClusterID{1}, Node: r.Host})
 	for i, key := range c.keys {
 		w.Write(api.AppendChange(nil, &api.Change{Key: key, Value: []byte(key)}))
 		http.NewResponseController(w).Flush()
@@ -132,7 +138,7 @@ func (c *cluster) export(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 	}
-	json.NewEncoder(w).Encode(api.ExportEnd{Rows: int64(len(c.keys))})
+	writeJSON(w, api.ExportEnd{Rows: int64(len(c.keys))})
 }
 
 // scan answers with one row on each page.
@@ -142,5 +148,5 @@ func (c *cluster) scan(w http.ResponseWriter, r *http.Request) {
 	if i+1 < len(c.keys) {
 		page.Next = c.keys[i]
 	}
-	json.NewEncoder(w).Encode(page)
+	writeJSON(w, page)
 }

@@ -65,6 +65,7 @@ type attempt struct {
 	scan  bool          // by pages instead of an export
 	local bool          // without a quorum
 	wait  time.Duration // for the node's first answer; 0: the node's own limit
+	last  bool          // no other round follows
 }
 
 // copyCurrent copies a table with all acknowledged writes. It tries the sources in rounds, until its patience ends.
@@ -78,7 +79,7 @@ func (c *creation) copyCurrent(ctx context.Context, name string) error {
 		}
 		began, last := time.Now(), waited >= limit || round == maxRounds
 		var err error
-		if failures, err = c.round(ctx, attempt{table: name, wait: time.Duration(round) * time.Second}, last); failures == nil {
+		if failures, err = c.round(ctx, attempt{table: name, wait: time.Duration(round) * time.Second, last: last}); failures == nil {
 			return err
 		}
 		if slices.ContainsFunc(failures, func(e *sourceError) bool { return e.brokeOff }) {
@@ -131,10 +132,10 @@ func (c *creation) explain(table string, failures []*sourceError) string {
 
 // round asks each source for an export. If only older releases stand in the way, or there will be no other round, it then
 // scans the table. The failures are nil if there is no need to go on.
-func (c *creation) round(ctx context.Context, a attempt, last bool) ([]*sourceError, error) {
+func (c *creation) round(ctx context.Context, a attempt) ([]*sourceError, error) {
 	failures, err := c.tryEach(ctx, c.view.sourcesOf(a.table), a)
 	refusedOtherwise := func(e *sourceError) bool { return !e.olderRelease() && api.CodeOf(e) != "" }
-	if !slices.ContainsFunc(failures, (*sourceError).olderRelease) || !last && slices.ContainsFunc(failures, refusedOtherwise) {
+	if !slices.ContainsFunc(failures, (*sourceError).olderRelease) || !a.last && slices.ContainsFunc(failures, refusedOtherwise) {
 		return failures, err
 	}
 	a.scan = true

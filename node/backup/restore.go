@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 
 	"tidal/node/api"
 	"tidal/node/client"
@@ -191,6 +192,7 @@ func (l *loader) putEach(ctx context.Context, lines []byte) error {
 	slots := make(chan struct{}, concurrentPuts)
 	going, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
+	var done atomic.Int64
 	for _, row := range rows {
 		if slots <- struct{}{}; going.Err() != nil {
 			break
@@ -198,11 +200,16 @@ func (l *loader) putEach(ctx context.Context, lines []byte) error {
 		puts.Go(func() {
 			if err := l.put(ctx, &row); err != nil {
 				stop(err)
+			} else {
+				done.Add(1)
 			}
 			<-slots
 		})
 	}
-	puts.Wait()
+	if puts.Wait(); done.Load() == int64(len(rows)) {
+		return nil
+	}
+	l.written += done.Load() // for the error's count
 	return context.Cause(going)
 }
 
