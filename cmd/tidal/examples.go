@@ -57,10 +57,12 @@ func dataExamples() map[string][]string {
 		"tidal rows load":   {"tidal rows load books books.ndjson.gz", "tidal rows list books -o json | tidal rows load copy -"},
 		"tidal backup create": {
 			"tidal backup create full.gz",
-			"tidal backup create hourly.gz --since full.gz",
+			"tidal backup create hourly.gz --since full.gz --exclude cache",
+			"tidal backup create - | aws s3 cp - s3://backups/full.gz",
+			"tidal backup create rescue.gz --allow-stale",
 		},
 		"tidal backup list":    {"tidal backup list full.gz"},
-		"tidal backup verify":  {"tidal backup verify full.gz"},
+		"tidal backup verify":  {"tidal backup verify full.gz", "tidal backup verify full.gz hourly.gz"},
 		"tidal backup restore": {"tidal backup restore full.gz hourly.gz", "tidal backup restore full.gz --table books --as books-restored"},
 		"tidal bench":          {"tidal bench --for 30s", "tidal bench --rate 200 --reads 90 --size 4KiB"},
 	}
@@ -81,7 +83,7 @@ func clusterExamples() map[string][]string {
 		"tidal node remove":      {"tidal node remove d e", "tidal node remove d --dead", "tidal node remove d --cancel"},
 		"tidal cluster init":     {"tidal cluster init --members a,b"},
 		"tidal cluster balance":  {"tidal cluster balance", "tidal cluster balance plan", "tidal cluster balance on --repair-after 30m"},
-		"tidal cluster recover":  {"tidal cluster recover --data /var/lib/tidal/data --dry-run"},
+		"tidal cluster recover":  {"tidal cluster recover --data /var/lib/tidal/data --dry-run", "tidal cluster recover --data /var/lib/tidal/data --data /mnt/snapshot"},
 		"tidal cluster level":    {"tidal cluster level"},
 		"tidal cluster finalize": {"tidal cluster finalize"},
 		"tidal roll": {

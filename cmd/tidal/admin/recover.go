@@ -28,10 +28,7 @@ func (a *app) clusterRecoverCommand() *cli.Command {
 			"directory then becomes the only node of a cluster with the same name and a new id, with the newest copy of each\n" +
 			"table. Its old database is kept beside the new one; the other directories are only read, and may be read-only.\n" +
 			"The other old nodes must never boot with their old data: together they would serve as a second cluster.\n" +
-			"If a majority of the nodes still works, use `tidal node replace` instead: it loses nothing.\n\n" +
-			"Examples:\n" +
-			"  tidal cluster recover --data /var/lib/tidal/data --dry-run\n" +
-			"  tidal cluster recover --data /var/lib/tidal/data --data /mnt/snapshot-of-b",
+			"If a majority of the nodes still works, use `tidal node replace` instead: it loses nothing.",
 		Flags: []cli.Flag{
 			&cli.StringSliceFlag{Name: "data", Usage: "data `DIRECTORY` of a stopped node (may be repeated)"},
 			&cli.BoolFlag{Name: "dry-run", Usage: "show the report and change nothing"},

@@ -23,16 +23,14 @@ func BackupCommand(sh shell.App) *cli.Command {
 			a.backupCreateCommand(),
 			{
 				Name: "list", Usage: "list the tables in a backup", UsageText: "tidal backup list FILE|-",
-				Description: "Shows the rows, position and time of each table, and names the tables that are missing. No cluster is needed.\n\n" +
-					"Examples:\n  tidal backup list full.gz\n  ssh vault cat full.gz | tidal backup list - -o json",
+				Description: "Shows the rows, position and time of each table, and names the tables that are missing. No cluster is needed.",
 				Flags: []cli.Flag{shell.OutputFlag()}, Action: a.backupList,
 			},
 			{
 				Name: "verify", Usage: "check that a backup is complete and undamaged", UsageText: "tidal backup verify FILE|- [INCREMENTAL…]",
 				Description: "Reads every row and compares the checksum. Several files must form a chain: a full backup, then its\n" +
 					"incremental backups, oldest first. No cluster is needed. A bad file ends with exit code 3, and a backup that\n" +
-					"lacks a table with 10.\n\n" +
-					"Examples:\n  tidal backup verify full.gz\n  tidal backup verify full.gz monday.gz tuesday.gz\n  aws s3 cp s3://backups/full.gz - | tidal backup verify -",
+					"lacks a table with 10.",
 				Flags: []cli.Flag{shell.OutputFlag()}, Action: a.backupVerify,
 			},
 			a.backupRestoreCommand(),

@@ -27,12 +27,7 @@ func (a *app) backupCreateCommand() *cli.Command {
 		Description: "Each table is read at one moment, from a replica other than its owner if one answers. The backup contains\n" +
 			"every write that was acknowledged before the command started. FILE must not exist, and appears once it is\n" +
 			"complete; it may be a pipe, and - is stdout. One reachable node and the role reader are enough. If a table\n" +
-			"cannot be read, the backup has the others, records what is missing, and the exit code is 10.\n\n" +
-			"Examples:\n" +
-			"  tidal backup create full.gz\n" +
-			"  tidal backup create monday.gz --since full.gz --exclude cache\n" +
-			"  tidal backup create - | aws s3 cp - s3://backups/full.gz\n" +
-			"  tidal backup create rescue.gz --allow-stale",
+			"cannot be read, the backup has the others, records what is missing, and the exit code is 10.",
 		Flags: append(shell.ConnectFlags(), shell.OutputFlag(),
 			&cli.StringSliceFlag{Name: "table", Usage: "back up only the table `NAME` (may be repeated)"},
 			&cli.StringSliceFlag{Name: "exclude", Usage: "leave the table `NAME` out (may be repeated)"},

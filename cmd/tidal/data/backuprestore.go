@@ -22,11 +22,7 @@ func (a *app) backupRestoreCommand() *cli.Command {
 		Description: "All files and all target tables are checked before the first write. A table that holds other data is refused\n" +
 			"with exit code 7. After an interruption, the same command continues. Keep clients away from a table until it\n" +
 			"is restored: their rows are never overwritten, and may stop the restore. Rows get new versions. If the backup\n" +
-			"lacks a table, the others are restored and the exit code is 10.\n\n" +
-			"Examples:\n" +
-			"  tidal backup restore full.gz monday.gz\n" +
-			"  tidal backup restore full.gz --table orders --as orders-yesterday\n" +
-			"  aws s3 cp s3://backups/full.gz - | tidal backup restore -",
+			"lacks a table, the others are restored and the exit code is 10.",
 		Flags: append(shell.ConnectFlags(), shell.OutputFlag(),
 			&cli.StringSliceFlag{Name: "table", Usage: "restore only the table `NAME` (may be repeated)"},
 			&cli.StringSliceFlag{Name: "exclude", Usage: "leave the table `NAME` out (may be repeated)"},
