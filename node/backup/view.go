@@ -56,6 +56,7 @@ func (v *view) load(ctx context.Context) (err error) {
 		if time.Since(began) > patience {
 			break
 		}
+		pause(ctx, roundPause)
 	}
 	for _, t := range v.status.Tables {
 		v.tables[t.Name] = t
