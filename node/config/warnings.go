@@ -35,8 +35,8 @@ func (e *Effective) Warnings() (all []*KeyError) {
 // unreachable returns the problem of a node that listens on loopback and advertises another host, or nil.
 func (e *Effective) unreachable() *KeyError {
 	n := e.Config.Node
-	u, err := url.Parse(n.Advertise)
-	if err != nil || u.Port() == "" || !loopback(n.Listen) || loopback(n.Advertise) || strings.HasSuffix(u.Hostname(), ".localhost") {
+	u, _ := url.Parse(n.Advertise) // Validate reports an error
+	if u == nil || u.Port() == "" || !loopback(n.Listen) || loopback(n.Advertise) || strings.HasSuffix(u.Hostname(), ".localhost") {
 		return nil
 	}
 	text := "it is " + n.Listen

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"compress/gzip"
 	"encoding/json"
+	"errors"
 	"io"
 	"strings"
 	"testing"
@@ -49,9 +50,12 @@ func readRows(r io.Reader) (string, error) {
 func TestLoadTakesTheOutputOfCommandsAndGzip(t *testing.T) {
 	const want = `{"key":"a","value":"} \"etag\""}` + "\n"
 	row := rowOut{Table: "t", Key: "a", ETag: `"1-2"`, Version: "1-2", Size: new(int64(8)), Node: "a", Value: new(`} "etag"`)}
-	line, _ := json.Marshal(row)
-	indented, _ := json.MarshalIndent(row, "", "  ")
-	list, _ := json.MarshalIndent(map[string][]rowOut{"rows": {row}}, "", "  ")
+	line, err1 := json.Marshal(row)
+	indented, err2 := json.MarshalIndent(row, "", "  ")
+	list, err3 := json.MarshalIndent(map[string][]rowOut{"rows": {row}}, "", "  ")
+	if err := errors.Join(err1, err2, err3); err != nil {
+		t.Fatal(err)
+	}
 	for _, text := range [][]byte{line, indented, list} {
 		var packed bytes.Buffer
 		w := gzip.NewWriter(&packed)

@@ -72,7 +72,7 @@ func (t Target) checkNotEmpty(ctx context.Context) error {
 	defer cl.Close()
 	s, err := cl.Status(ctx)
 	if err != nil || len(s.Tables) > 0 || s.ClusterID.IsZero() {
-		return nil //nolint:nilerr // the backup is written, and nothing speaks against it
+		return nil // the backup is written, and nothing speaks against it
 	}
 	if len(known.Former) == 0 {
 		return WithHint(WithCode(ExitRefused, errors.New("the backup is empty, and context "+t.Name+" cannot tell whether this is the right cluster: "+t.hints.path+" cannot be written")),
