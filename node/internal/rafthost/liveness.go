@@ -127,9 +127,9 @@ func (s *Stepper) PeerConnected(node string) {
 			return
 		}
 		s.wake(g)
-		g.announcesLeft = announceTimes // the replica may have missed a truncation
-		g.rn.ReportUnreachable(id)      // enter StateProbe
-		g.stepHeartbeatResp(id)         // send the probe now
+		s.repeatTruncation(g, id)
+		g.rn.ReportUnreachable(id) // enter StateProbe
+		g.stepHeartbeatResp(id)    // send the probe now
 		s.markDirty(g)
 	})
 }

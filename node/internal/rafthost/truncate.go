@@ -111,9 +111,21 @@ func (s *Stepper) announceTruncation(g *group) {
 		return
 	}
 	for _, to := range slices.Sorted(maps.Keys(g.nodes)) {
-		s.send(g, &pb.Message{Type: raftwire.MsgTruncate.Enum(), From: &g.state.Replica, To: &to, Term: &g.state.Term, Index: &g.replicatedIndex})
+		s.sendTruncation(g, to)
 	}
-	s.markDirty(g) // the next pass flushes the messages
+}
+
+// repeatTruncation sends the last announcement to a follower that may have missed it, if no other will follow: the
+// leader's log is empty.
+func (s *Stepper) repeatTruncation(g *group, to uint64) {
+	if g.announcesLeft == 0 && g.replicatedIndex != 0 && g.log.Last() == g.log.Start() {
+		s.sendTruncation(g, to)
+	}
+}
+
+func (s *Stepper) sendTruncation(g *group, to uint64) {
+	s.send(g, &pb.Message{Type: raftwire.MsgTruncate.Enum(), From: &g.state.Replica, To: &to, Term: &g.state.Term, Index: &g.replicatedIndex})
+	s.markDirty(g) // the next pass flushes the message
 }
 
 // handleTruncation records the index from a leader's announceTruncation.
