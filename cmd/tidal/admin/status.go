@@ -101,8 +101,12 @@ func (a *app) printStatus(r *statusReport) error {
 			serve++
 		}
 	}
-	if _, err := fmt.Fprintf(a.Stdout, "cluster %s (%s) as node %s sees it: %d of %d nodes serve; metadata led by %s in term %d\n\n",
-		r.Cluster, r.ClusterID, r.Node, serve, len(r.Nodes), shell.OrDash(r.MetaLeader), r.MetaTerm); err != nil {
+	metadata := "the metadata has no leader"
+	if r.MetaLeader != "" {
+		metadata = fmt.Sprintf("metadata led by %s in term %d", r.MetaLeader, r.MetaTerm)
+	}
+	if _, err := fmt.Fprintf(a.Stdout, "cluster %s (%s) as node %s sees it: %d of %d nodes serve; %s\n\n",
+		r.Cluster, r.ClusterID, r.Node, serve, len(r.Nodes), metadata); err != nil {
 		return err
 	}
 	rows := make([][]string, 0, len(r.Nodes))
