@@ -49,10 +49,10 @@ help:
 	@echo 'make truth             kill, freeze, fill, expel and cut off nodes: every command must report the facts; as root'
 	@echo 'make topcost           what tidal top costs with 10,000 tables, itself and the nodes that it asks'
 	@echo 'make roll N=10         roll clusters of three and of five nodes under writers, N times each'
-	@echo 'make upgrade N=3       roll three and five nodes from one release to the next and back under writers, N times; then there is no way back'
+	@echo 'make upgrade N=3       upgrade and roll back under writers: from 0.1.0 and 0.2.0, built from git, and N times with three and five nodes'
 	@echo 'make rolltrouble       operators that die or sleep, nodes that do not come back: minutes'
 	@echo 'make slowclients       5,000 connections that send a byte a second: closed, cheap, and other clients are unaffected'
-	@echo 'make nemesis N=10      break processes, networks and disks at random under clients, and check the histories'
+	@echo 'make nemesis N=10      break processes, networks and disks at random while members change, and check the histories'
 	@echo 'make backup            back 1,000,000 rows up under writers and restore them; beside etcd if it is in PATH'
 	@echo 'make recover N=12      destroy two of three disks under load, N times: recover, and check the report'
 	@echo 'make drills            the drills of docs/backup.md and docs/troubleshooting.md, as printed'
@@ -212,10 +212,12 @@ scale:
 scalecases: .interop/tidal-0.1.0
 	SCALE_CASES=1 SCALE_OLD=$(CURDIR)/$< $(GO) test -count=1 -timeout 30m -v -run '^TestScale.' $(PROCTEST)
 
-.interop/tidal-0.1.0:
+RELEASE_0.1.0 = a5fa1b1
+RELEASE_0.2.0 = fa88c48
+.interop/tidal-0.1.0 .interop/tidal-0.2.0: .interop/tidal-%:
 	mkdir -p $@.src
-	git archive a5fa1b1 | tar -x -C $@.src
-	cd $@.src && CGO_ENABLED=0 $(GO) build -buildvcs=false -ldflags '-X main.stamped=0.1.0' -o $(CURDIR)/$@ ./cmd/tidal
+	git archive $(RELEASE_$*) | tar -x -C $@.src
+	cd $@.src && CGO_ENABLED=0 $(GO) build -buildvcs=false -ldflags '-X main.stamped=$*' -o $(CURDIR)/$@ ./cmd/tidal
 	rm -rf $@.src
 
 gap:
@@ -241,7 +243,8 @@ roll:
 	ROLL_RUNS=$(N) ROLL_NODES=5 $(GO) test -count=1 -timeout 60m -v -run '^TestRoll$$' $(PROCTEST)
 
 .PHONY: upgrade
-upgrade:
+upgrade: .interop/tidal-0.1.0 .interop/tidal-0.2.0
+	UPGRADE_FROM='$(abspath $^)' $(GO) test -count=1 -timeout 30m -v -run '^TestUpgradeFromRelease$$' $(PROCTEST)
 	UPGRADE_RUNS=$(N) $(GO) test -count=1 -timeout 60m -v -run '^TestUpgrade$$' $(PROCTEST)
 	UPGRADE_RUNS=$(N) UPGRADE_NODES=5 $(GO) test -count=1 -timeout 90m -v -run '^TestUpgrade$$' $(PROCTEST)
 

@@ -337,7 +337,7 @@ func (c *cluster) must(t *testing.T, i int, method, path, body string, header ma
 	return a
 }
 
-// end kills the running nodes, and prints their logs if the test failed.
+// end kills the running nodes. If the test failed, it prints the ends of their logs and keeps the whole logs.
 func (c *cluster) end(t *testing.T) {
 	t.Helper()
 	for _, n := range c.nodes {
@@ -346,6 +346,23 @@ func (c *cluster) end(t *testing.T) {
 			t.Logf("end of %s's log:\n%s", n.id, n.tail(40))
 		}
 	}
+	if t.Failed() {
+		dir, err := c.keepLogs()
+		t.Logf("the nodes' logs are kept in %s (error: %v)", dir, err)
+	}
+}
+
+// keepLogs copies the nodes' logs into a directory that outlasts the test.
+func (c *cluster) keepLogs() (dir string, err error) {
+	if dir, err = os.MkdirTemp("", "tidal-failed-"); err != nil {
+		return dir, err
+	}
+	for _, n := range c.nodes {
+		if text, readErr := os.ReadFile(n.logFile); readErr == nil { // a node that never ran has none
+			err = errors.Join(err, os.WriteFile(filepath.Join(dir, n.id+".log"), text, 0o600))
+		}
+	}
+	return dir, err
 }
 
 // poll calls f every 20 ms until it succeeds. After patience it returns the last error.

@@ -90,6 +90,7 @@ func TestBackupsOfReleasesRestore(t *testing.T) {
 		dir, chains := unpackBackups(t, path)
 		for _, chain := range chains {
 			t.Run(filepath.Base(filepath.Dir(path))+"/"+strconv.Itoa(len(chain.Files)), func(t *testing.T) {
+				t.Parallel()
 				var files []string
 				for _, name := range chain.Files {
 					files = append(files, filepath.Join(dir, name))
