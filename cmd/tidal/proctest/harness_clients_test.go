@@ -209,13 +209,16 @@ func (c *crowd) note(a act, became outcome) {
 	}
 }
 
-// final reads every row through every node, after the faults have ended.
-func (c *crowd) final() (refusals []string) {
+// final reads every row through each of some nodes, after the faults have ended.
+func (c *crowd) final(nodes []int) (refusals []string) {
 	for _, key := range slices.Sorted(maps.Keys(c.rows())) {
-		for node := range c.targets {
+		for _, node := range nodes {
 			a := act{client: crowdKeys*crowdClients + node, key: key}
 			if c.ask(node, &a); !a.told.known {
 				refusals = append(refusals, fmt.Sprintf("%s at %s: %s", key, c.targets[node].name, a.why))
+			}
+			if len(refusals) == 10 { // each takes seconds
+				return refusals
 			}
 		}
 	}

@@ -77,14 +77,9 @@ func (c *cluster) awaitDown(t *testing.T, n *node) {
 // until they are ready.
 func (c *cluster) joinEmpty(t *testing.T, nodes ...*node) {
 	t.Helper()
-	var urls []string
-	for _, m := range c.runningNodes() {
-		urls = append(urls, fmt.Sprintf("%q", c.scheme()+m.reached(m.proxy)))
-	}
-	membership := regexp.MustCompile(`\n\[cluster.members\]\n(.+\n)+|join = .*\n`)
+	via := c.runningNodes()
 	for _, n := range nodes {
-		config := membership.ReplaceAllString(c.toml(n), "join = ["+strings.Join(urls, ", ")+"]\n")
-		if err := errors.Join(os.RemoveAll(filepath.Join(c.dir, n.id)), os.WriteFile(n.config, []byte(config), 0o600)); err != nil {
+		if err := errors.Join(os.RemoveAll(filepath.Join(c.dir, n.id)), c.configureJoin(n, via)); err != nil {
 			t.Fatal(err)
 		}
 		n.start(t, c.o.faults)
@@ -92,6 +87,16 @@ func (c *cluster) joinEmpty(t *testing.T, nodes ...*node) {
 	for _, n := range nodes {
 		eventually(t, scalePatience, func() error { return c.health(slices.Index(c.nodes, n)) })
 	}
+}
+
+// configureJoin rewrites a node's configuration, so that it joins the cluster through other nodes.
+func (c *cluster) configureJoin(n *node, via []*node) error {
+	var urls []string
+	for _, m := range via {
+		urls = append(urls, fmt.Sprintf("%q", c.scheme()+m.reached(m.proxy)))
+	}
+	membership := regexp.MustCompile(`\n\[cluster.members\]\n(.+\n)+|join = .*\n`)
+	return os.WriteFile(n.config, []byte(membership.ReplaceAllString(c.toml(n), "join = ["+strings.Join(urls, ", ")+"]\n")), 0o600)
 }
 
 // exitsCleanly waits until a node ends by itself, with code 0.

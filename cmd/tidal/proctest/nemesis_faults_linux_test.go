@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"syscall"
 	"time"
@@ -18,16 +19,25 @@ import (
 // fault is a temporary disruption by the nemesis.
 type fault struct {
 	name  string
-	nodes int           // number of nodes that it needs exclusively
+	nodes int           // number of nodes that it needs exclusively, or everyNode
 	long  time.Duration // maximum duration
 	begin func(who []int) (end func())
 }
 
+const everyNode = -1
+
+func howMany(nodes int) string {
+	if nodes == everyNode {
+		return "all"
+	}
+	return strconv.Itoa(nodes)
+}
+
 // kinds returns the faults available on this machine. One fault of each list is active at a time.
 func (k *nemesis) kinds() [][]fault {
-	processes := []fault{k.freeze(), k.kill(1), k.kill(nemesisNodes)}
+	processes := []fault{k.freeze(), k.kill(1), k.kill(everyNode)}
 	if k.net != nil {
-		processes = append(processes, k.powerCut(1), k.powerCut(nemesisNodes), k.frozenDisk(),
+		processes = append(processes, k.powerCut(1), k.powerCut(everyNode), k.frozenDisk(),
 			k.injected("slow fsync", "fsync,fdatasync:delay_enter=200000"), k.injected("failing fsync", "fsync,fdatasync:error=EIO:when=3+"), k.fullDisk())
 	}
 	return [][]fault{processes, k.partitions(), k.planned()}
@@ -44,7 +54,7 @@ func (k *nemesis) freeze() fault {
 
 // kill ends processes and starts them again.
 func (k *nemesis) kill(nodes int) fault {
-	return fault{fmt.Sprintf("kill -9 of %d", nodes), nodes, time.Second, func(who []int) func() {
+	return fault{"kill -9 of " + howMany(nodes), nodes, time.Second, func(who []int) func() {
 		k.killed(who)
 		return func() { k.again(who) }
 	}}
@@ -62,7 +72,7 @@ func (k *nemesis) again(who []int) {
 // during an ext4 shutdown, fsync may return 0 for lost data, and a real power cut leaves no time to
 // acknowledge that.
 func (k *nemesis) powerCut(nodes int) fault {
-	return fault{fmt.Sprintf("power cut of %d", nodes), nodes, time.Second, func(who []int) func() {
+	return fault{"power cut of " + howMany(nodes), nodes, time.Second, func(who []int) func() {
 		for _, i := range who {
 			k.problem(k.nodes[i].signal(syscall.SIGSTOP))
 		}
@@ -195,7 +205,7 @@ func (k *nemesis) partitions() []fault {
 			who := rand.IntN(len(k.nodes))
 			return k.split(pairs(all(who), []int{who}))
 		}},
-		{"two cut off from three", 0, long, func([]int) func() {
+		{"two cut off from the others", 0, long, func([]int) func() {
 			who := rand.Perm(len(k.nodes))
 			return k.split(append(pairs(who[:2], who[2:]), pairs(who[2:], who[:2])...))
 		}},

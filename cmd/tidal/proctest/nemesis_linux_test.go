@@ -13,6 +13,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -24,7 +25,7 @@ import (
 
 // Parameters and limits of a nemesis run.
 const (
-	nemesisNodes  = 5
+	nemesisNodes  = 6 // five founders and a spare
 	nemesisTables = 4
 	nemesisFaults = 10                     // minimum number of faults in a run
 	nemesisFull   = time.Minute            // length of a full run
@@ -36,14 +37,15 @@ const (
 )
 
 // TestNemesis injects concurrent random faults into processes, networks, disks and ownership, while
-// clients read and write shared rows. Each row's history must be linearizable. NEMESIS_RUNS sets the
+// clients read and write shared rows, and an operator adds, removes and replaces nodes and frees full disks.
+// Each row's history must be linearizable. NEMESIS_RUNS sets the
 // number of runs, NEMESIS_FOR their length. Namespace and file system faults need root.
 func TestNemesis(t *testing.T) {
 	for i := range runs(t, "NEMESIS_RUNS", 0) {
 		t.Run(strconv.Itoa(i+1), func(t *testing.T) {
 			// In every second run, the longer entries are sideloaded.
-			k := newNemesis(t, [...]string{"", "sideload-bytes=56"}[i%2])
-			k.run(t, k.kinds(), nemesisFor(t))
+			k := newNemesis(t, "settle-after=1s"+[...]string{"", ",sideload-bytes=56"}[i%2])
+			k.run(t, k.kinds(), k.operate, nemesisFor(t))
 			k.demand(t)
 		})
 	}
@@ -60,7 +62,7 @@ func TestControlStaleReads(t *testing.T) {
 func TestControlAckBeforeSync(t *testing.T) {
 	needRoot(t)
 	controlNemesis(t, "ack-before-sync", func(k *nemesis) [][]fault {
-		return [][]fault{{k.powerCut(nemesisNodes)}}
+		return [][]fault{{k.powerCut(everyNode)}}
 	})
 }
 
@@ -70,7 +72,7 @@ func controlNemesis(t *testing.T, faults string, kinds func(*nemesis) [][]fault)
 	for i := range runs(t, "TIDAL_CONTROLS", 0) {
 		t.Run(strconv.Itoa(i+1), func(t *testing.T) {
 			k := newNemesis(t, faults)
-			k.run(t, kinds(k), nemesisFor(t)/2)
+			k.run(t, kinds(k), func(time.Time) {}, nemesisFor(t)/2)
 			wrong := k.judge(t)
 			t.Logf("%s%s", k.report(), strings.Join(wrong, "\n"))
 			if len(wrong) == 0 {
@@ -99,13 +101,22 @@ type nemesis struct {
 	t      *testing.T
 	tables []api.Table
 	crowd  *crowd
-	long   time.Duration
+	long   time.Duration // minimum duration of the faults
+	lasted time.Duration // duration of the clients' requests
 
-	busy    []bool         // nodes reserved by an active fault
-	excused []time.Time    // end of each node's last disk fault; it may exit with 3 shortly after
-	count   map[string]int // faults injected, by name
-	asides  sync.WaitGroup // background requests
-	mu      struct {
+	clusterID api.ClusterID
+	joined    [nemesisNodes]bool // nodes whose configuration has cluster.join; only procedures use it
+	fills     int                // times that all disks were filled; likewise
+
+	schedule sync.Mutex              // guards the nodes' processes and the fields below
+	busy     [nemesisNodes]bool      // nodes reserved by an active fault
+	absent   [nemesisNodes]bool      // nodes that are no members, or that a procedure keeps down
+	leaving  [nemesisNodes]bool      // nodes that are being removed, and exit when that is done
+	excused  [nemesisNodes]time.Time // end of each node's last disk fault; it may exit with 3 shortly after
+	count    map[string]int          // faults injected and procedures completed, by name
+
+	asides sync.WaitGroup // background requests
+	mu     struct {
 		sync.Mutex
 		problems []string
 	}
@@ -123,15 +134,20 @@ func (k *nemesis) problem(err error) {
 func newNemesis(t *testing.T, faults string) *nemesis {
 	t.Helper()
 	apart := os.Geteuid() == 0
-	k := &nemesis{t: t, cluster: newCluster(t, clusterOptions{nodes: nemesisNodes, apart: apart, faults: faults})}
+	k := &nemesis{t: t, cluster: newCluster(t, clusterOptions{nodes: nemesisNodes, joiners: 1, apart: apart, faults: faults})}
 	if apart {
 		need(t, "mkfs.ext4", "fsfreeze", "mount", "umount", "strace")
 		for _, n := range k.nodes {
 			k.mountDisk(t, n)
 		}
 	}
-	k.busy, k.excused, k.count = make([]bool, nemesisNodes), make([]time.Time, nemesisNodes), map[string]int{}
+	k.count, k.absent[nemesisNodes-1] = map[string]int{}, true
 	k.startAll(t)
+	s, err := k.status(0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	k.clusterID = s.ClusterID
 	for _, name := range k.createTablesOf(t, nemesisTables, 3) {
 		k.tables = append(k.tables, k.table(t, 0, name))
 	}
@@ -147,8 +163,9 @@ type lane struct {
 	end    func()
 }
 
-// run injects faults for the given time, waits for the cluster to recover, and reads every row.
-func (k *nemesis) run(t *testing.T, kinds [][]fault, long time.Duration) {
+// run injects faults for the given time, and as long again while operate has not returned. It then waits for operate
+// and for the cluster to recover, and reads every row.
+func (k *nemesis) run(t *testing.T, kinds [][]fault, operate func(until time.Time), long time.Duration) {
 	t.Helper()
 	k.long = long
 	k.crowd = gather(t, k.targets(), k.tables)
@@ -156,23 +173,28 @@ func (k *nemesis) run(t *testing.T, kinds [][]fault, long time.Duration) {
 	for _, faults := range kinds {
 		lanes = append(lanes, &lane{faults: faults, at: time.Now().Add(time.Second)})
 	}
-	for began := time.Now(); time.Since(began) < long; pause(20 * time.Millisecond) {
-		for _, l := range lanes {
-			if time.Now().After(l.at) {
-				k.turn(l)
+	until := time.Now().Add(long)
+	var operated atomic.Bool
+	k.asides.Go(func() {
+		defer operated.Store(true)
+		operate(until)
+	})
+	active := func(l *lane) bool { return l.end != nil }
+	faulty := func() bool { return time.Now().Before(until) || !operated.Load() && time.Since(until) < long }
+	for ; faulty() || !operated.Load() || slices.ContainsFunc(lanes, active); pause(20 * time.Millisecond) {
+		k.locked(func() {
+			for _, l := range lanes {
+				if time.Now().After(l.at) && (active(l) || faulty()) {
+					k.turn(l)
+				}
 			}
-		}
-		k.look()
-	}
-	for _, l := range lanes {
-		if l.end != nil {
-			k.turn(l)
-		}
+			k.look()
+		})
 	}
 	k.asides.Wait()
-	k.look()
 	k.problem(poll(time.Minute, func() error {
-		for i := range k.nodes {
+		k.look()
+		for _, i := range k.present() {
 			if err := k.health(i); err != nil {
 				return err
 			}
@@ -180,10 +202,17 @@ func (k *nemesis) run(t *testing.T, kinds [][]fault, long time.Duration) {
 		return nil
 	}))
 	k.crowd.stop()
-	for _, why := range k.crowd.final() {
+	k.lasted = time.Since(k.crowd.began)
+	for _, why := range k.crowd.final(k.present()) {
 		k.problem(errors.New(why))
 	}
 	k.compare()
+	k.problem(k.oneCluster())
+}
+
+// present returns the nodes that are not absent, in random order.
+func (k *nemesis) present() []int {
+	return slices.DeleteFunc(rand.Perm(len(k.nodes)), func(i int) bool { return k.absent[i] })
 }
 
 // turn ends the fault of a lane, or begins its next one.
@@ -200,7 +229,11 @@ func (k *nemesis) turn(l *lane) {
 		rand.Shuffle(len(l.faults), func(i, j int) { l.faults[i], l.faults[j] = l.faults[j], l.faults[i] })
 	}
 	f := l.faults[l.next]
-	idle := slices.DeleteFunc(rand.Perm(len(k.nodes)), func(i int) bool { return k.busy[i] })
+	idle := k.present()
+	if f.nodes == everyNode {
+		f.nodes = len(idle)
+	}
+	idle = slices.DeleteFunc(idle, func(i int) bool { return k.busy[i] })
 	if len(idle) < f.nodes {
 		l.at = time.Now().Add(lullMin)
 		return
@@ -219,10 +252,14 @@ func (k *nemesis) turn(l *lane) {
 // It goes by the time of the exit, because another fault may keep the node reserved for seconds after it.
 func (k *nemesis) look() {
 	for i, n := range k.nodes {
-		if k.busy[i] || n.running() {
+		if k.busy[i] || k.absent[i] || n.running() {
 			continue
 		}
 		code := n.cmd.ProcessState.ExitCode()
+		if k.leaving[i] && (code == 0 || strings.Contains(n.tail(5), "was removed from cluster")) {
+			k.absent[i] = true
+			continue
+		}
 		slow := strings.Contains(n.tail(5), "closing took too long for a restart in place")
 		if disk := code == 3 && n.exited.Sub(k.excused[i]) < excuseFor; !disk && !slow {
 			k.problem(fmt.Errorf("%s ended by itself: %s\n%s", n.id, n.cmd.ProcessState, n.tail(30)))
@@ -235,7 +272,7 @@ func (k *nemesis) look() {
 func (k *nemesis) compare() {
 	for _, table := range k.tables {
 		k.problem(poll(30*time.Second, func() error {
-			a, err := k.call(0, http.MethodPost, "/v1/tables/"+table.Name+"/check", "", nil)
+			a, err := k.call(k.present()[0], http.MethodPost, "/v1/tables/"+table.Name+"/check", "", nil)
 			if err != nil {
 				return err
 			}
@@ -314,7 +351,7 @@ func (k *nemesis) report() string {
 	}
 	slices.Sort(took)
 	fmt.Fprintf(&b, "%d requests on %d rows answered in %v, of which %d conditions did not hold; %d writes of unknown outcome; p50 %v, p99 %v, longest %v\n",
-		known, len(k.crowd.rows()), k.long, failed, open, took[len(took)/2].Round(10*time.Microsecond),
+		known, len(k.crowd.rows()), k.lasted.Round(time.Second), failed, open, took[len(took)/2].Round(10*time.Microsecond),
 		took[len(took)*99/100].Round(time.Millisecond), took[len(took)-1].Round(time.Millisecond))
 	for _, name := range slices.Sorted(maps.Keys(k.count)) {
 		fmt.Fprintf(&b, "  %3d × %s\n", k.count[name], name)
