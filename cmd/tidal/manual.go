@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/urfave/cli/v2"
@@ -68,7 +69,19 @@ func manCommand(c *cli.Command) string {
 	if commands := manSubcommands(c, "tidal "+c.Name); commands != "" {
 		page += ".SH COMMANDS\n" + commands
 	}
+	if lines := exampleLines(c, "tidal "+c.Name, examples()); len(lines) > 0 {
+		page += ".SH EXAMPLES\n.nf\n" + roff(strings.Join(lines, "\n")) + "\n.fi\n"
+	}
 	return page
+}
+
+// exampleLines returns the examples of a command and of those below it.
+func exampleLines(c *cli.Command, path string, all map[string][]string) []string {
+	lines := all[path]
+	for _, sub := range c.VisibleCommands() {
+		lines = slices.Concat(lines, exampleLines(sub, path+" "+sub.Name, all))
+	}
+	return lines
 }
 
 func manSubcommands(c *cli.Command, path string) string {

@@ -12,7 +12,7 @@ func TestManPagesHaveTheUsualHeadings(t *testing.T) {
 			t.Errorf("%s lacks SYNOPSIS or DESCRIPTION", name)
 		}
 	}
-	for _, want := range []string{"\n.SH OPTIONS\n.TP\n", "\n.SH COMMANDS\n.SS \\&tidal roll "} {
+	for _, want := range []string{"\n.SH OPTIONS\n.TP\n", "\n.SH COMMANDS\n.SS \\&tidal roll ", "\n.SH EXAMPLES\n.nf\n\\&tidal roll"} {
 		if !strings.Contains(pages["tidal-roll"], want) {
 			t.Errorf("tidal-roll lacks %q", want)
 		}
