@@ -119,6 +119,9 @@ func (rp *Replicas) Ready(in *ready.Input) {
 		}
 		r := ready.Replica{Table: l.Name, Applied: l.Applied, Unpromoted: rp.unpromoted(l.ID)}
 		r.HasLeader = l.State.Lead != 0 || !rp.directory.Claim(l.ID).By.IsZero() || mayLead(v, l.ID, unheard)
+		if t, exists := v.Table(l.ID); exists && r.Unpromoted && v.NoQuorum(t) == "" {
+			r.HasLeader = true // it is between two owners
+		}
 		if latch := rp.mu.level[l.ID]; latch != nil {
 			r.Latch = *latch
 		}

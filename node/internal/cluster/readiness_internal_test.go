@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"tidal/node/api"
 	"tidal/node/internal/owner"
 	"tidal/node/internal/rafthost"
 	"tidal/node/internal/ready"
@@ -161,6 +162,32 @@ func TestStaysReadyWithNewReplica(t *testing.T) {
 		}
 		if !slices.Equal(got, tt.want) {
 			t.Errorf("%s: readiness depends on %v, want %v", tt.name, got, tt.want)
+		}
+	}
+}
+
+// TestReplacedNodeIsNotReadyBeforeItVotes covers two moments: the node has its lease before its own
+// metadata shows that, and the table is between two owners.
+func TestReplacedNodeIsNotReadyBeforeItVotes(t *testing.T) {
+	for name, lead := range map[string]uint64{"with an owner": 2, "during an election": 0} {
+		w := newWorld(t)
+		w.lease("b", 1)
+		w.lease("c", 1)
+		w.do(wire.MetaCommand{Kind: wire.MetaCreateTable, Name: "t", Nodes: []string{"a", "b", "c"}})
+		w.do(wire.MetaCommand{Kind: wire.MetaReplaceDisk, Node: "a"})
+		w.do(wire.MetaCommand{Kind: wire.MetaAdmitNode, Joiner: wire.Founder{Node: "a", Disk: api.DiskID{9}, Address: "http://a"}})
+		c := idleCluster(w.state.View())
+		table, _ := c.Metadata.TableID(t.Context(), "t")
+		c.o.Tables = &holder{open: true, replica: owner.Local{Name: "t", ID: table, Applied: 3, State: rafthost.State{Lead: lead}}}
+		c.o.Host, c.Replicas.reconciled, c.Lease.mu.lease.granted = &rafthost.Host{}, c.View(), true
+		c.Metadata.mu.meta.Lead()
+		c.Replicas.expect(table)
+		c.Replicas.mu.level[table].Lead()
+		c.directory.Heartbeat(inc("b", 1), &wire.Heartbeat{Full: true})
+		c.directory.Heartbeat(inc("c", 1), &wire.Heartbeat{Full: true})
+		c.Replicas.updateLevel()
+		if in := readiness(c); ready.CaughtUp(&in) {
+			t.Errorf("%s: the node is ready, and the table counts its lost voter", name)
 		}
 	}
 }

@@ -115,10 +115,11 @@ func (pl *Placement) reconfigureTables(ctx context.Context, moving []*wire.Table
 	return next
 }
 
-// learnersLive reports whether all incoming replicas are on nodes with a lease.
+// learnersLive reports whether all incoming replicas are on nodes with a lease. This node counts as
+// one: it gets its lease before its own metadata shows that.
 func (pl *Placement) learnersLive(t *wire.Table) bool {
 	for _, r := range t.Replicas {
-		if _, live := pl.View().Lease(r.Node); !live && !r.Voter && !r.Leaving {
+		if _, live := pl.View().Lease(r.Node); !live && r.Node != pl.o.Node && !r.Voter && !r.Leaving {
 			return false
 		}
 	}
