@@ -155,7 +155,7 @@ func (s *spec) check(method, path string, status int, body []byte, h http.Header
 		s.t.Errorf("%s, %d: the docs have no body of type %q", op, status, media)
 		return
 	}
-	if !strings.HasSuffix(media, "json") {
+	if media != "application/json" && !strings.HasSuffix(media, "+json") {
 		return
 	}
 	var v any
@@ -218,6 +218,8 @@ func TestOpenAPI(t *testing.T) {
 	ask("GET "+row, "?consistency=not", "", 400)
 	ask("POST "+rows, "", `{"key":"a","value":"1"}`+"\n"+`{"key":"b","value_base64":"/w=="}`+"\n"+`{"key":"c","delete":true}`, 200)
 	ask("POST "+rows, "", `{"key":"a"}`, 400)
+	ask("POST "+one+"/import", "", `[{"key":"x","value":"1"}]`, 200)
+	ask("POST "+one+"/import", "", `{"key":"x","value":"2"}`, 412)
 	ask("GET "+rows, "", "", 200)
 	ask("GET "+rows, "?limit=1&consistency=local", "", 200)
 	ask("GET "+rows, "?limit=0", "", 400)

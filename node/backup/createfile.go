@@ -31,7 +31,7 @@ func CreateFile(ctx context.Context, cl *client.Client, path string, o CreateOpt
 	o.SpoolDir = cmp.Or(o.SpoolDir, dir)
 	contents, result := Create(ctx, cl, hidden, o)
 	if err = result; result == nil || errors.Is(result, ErrPartial) {
-		err = errors.Join(syncFile(hidden, &o), checkUnused(path))
+		err = errors.Join(o.unlessUnsupported(hidden.Sync()), checkUnused(path))
 	}
 	if err = errors.Join(err, hidden.Close()); err == nil {
 		err = os.Rename(hidden.Name(), path)
@@ -45,9 +45,8 @@ func CreateFile(ctx context.Context, cl *client.Client, path string, o CreateOpt
 	return contents, result
 }
 
-// syncFile syncs a file, unless its file system cannot.
-func syncFile(f *os.File, o *CreateOptions) error {
-	err := f.Sync()
+// unlessUnsupported returns the error of a sync, or warns if the file system has no such call.
+func (o *CreateOptions) unlessUnsupported(err error) error {
 	if errors.Is(err, errors.ErrUnsupported) || errors.Is(err, syscall.EINVAL) {
 		o.warn("the file system cannot sync files, so a power loss may damage the backup")
 		return nil

@@ -63,7 +63,7 @@ func TestEveryCursorIsReleased(t *testing.T) {
 			abandoned = begin()
 		}
 		expect("beyond the limit", maxCursors)
-		time.Sleep(2 * cursorLife)
+		<-time.After(2 * cursorLife)
 		expect("after a long pause", 0)
 		if got := read(abandoned); got != "01 and an error" {
 			t.Errorf("an expired export has the rows %s", got)

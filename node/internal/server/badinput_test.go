@@ -123,12 +123,13 @@ func TestBadBodies(t *testing.T) {
 			return
 		}
 		limit := strings.Repeat(" ", 512<<10)
-		if op.body == raw("application/octet-stream") || op.body == raw("application/x-ndjson") {
+		holdsRows := op.body == raw("application/octet-stream") || op.body == batchBody{}
+		if holdsRows {
 			limit = strings.Repeat(" ", api.MaxBatch+1)
 		}
 		refuses(t, api.CodeTooLarge, "limit", method+" "+path, limit)
 		refuses(t, api.CodeTooLarge, "limit", method+" "+path, limit, func(r *http.Request) { r.ContentLength = -1 })
-		if _, isRaw := op.body.(raw); isRaw {
+		if holdsRows {
 			return
 		}
 		for body, says := range map[string]string{

@@ -136,7 +136,7 @@ func tableOperations() map[string]operation {
 		},
 		"POST " + one + "/import": {
 			does:  "Writes a batch, unless the table has a row from its lowest to its highest key.",
-			takes: []string{"table", api.HeaderTimeout, api.HeaderIdempotency, api.HeaderPosition}, body: raw("application/x-ndjson"),
+			takes: []string{"table", api.HeaderTimeout, api.HeaderIdempotency, api.HeaderPosition}, body: batchBody{},
 			answers: ok("the batch is on the disks of a quorum", api.BatchAnswer{}, api.HeaderOwner, api.HeaderPosition),
 			codes:   writing(api.CodePreconditionFailed),
 		},
