@@ -71,7 +71,7 @@ metadata:
   namespace: "tidal"
   labels: {app.kubernetes.io/name: tidal, app.kubernetes.io/instance: "tidal"}
   annotations:
-    checksum/pod: cdd214b606552a25aa90e0e92f92ba78d45dc16712f116b2091f2ff286b6351e
+    checksum/pod: 8345bc2384a7b1aac9bf747c0eaf96e7db1f878fe7bcbf2891caf3cfaa38a380
 spec:
   # Before you lower this, run `tidal node remove` for the pods with the highest numbers.
   replicas: 3
@@ -157,13 +157,12 @@ spec:
             - {name: data, mountPath: /var/lib/tidal}
             - {name: config, mountPath: /etc/tidal, readOnly: true}
             - {name: tls, mountPath: /tls, readOnly: true}
-            - {name: tmp, mountPath: /tmp}
+            - {name: data, mountPath: /tmp, subPath: tmp} # kubectl drain refuses a pod with an emptyDir
       volumes:
         - name: config
           configMap: {name: tidal}
         - name: tls
           secret: {secretName: tidal-tls, defaultMode: 288} # 0440
-        - {name: tmp, emptyDir: {}}
   volumeClaimTemplates:
     - metadata: {name: data}
       spec:

@@ -87,11 +87,10 @@ spec:
         - {name: data, mountPath: /var/lib/tidal}
         - {name: config, mountPath: /etc/tidal, readOnly: true}
         - {name: tls, mountPath: /tls, readOnly: true}
-        - {name: tmp, mountPath: /tmp}
+        - {name: data, mountPath: /tmp, subPath: tmp} # kubectl drain refuses a pod with an emptyDir
   volumes:
     - name: config
       configMap: {name: {{ .Release.Name }}}
     - name: tls
       secret: {secretName: {{ include "tidal.secret" . }}, defaultMode: 288} # 0440
-    - {name: tmp, emptyDir: {}}
 {{- end }}
