@@ -75,7 +75,10 @@ func (md *Metadata) hearsLeader() bool {
 		return md.leader() == leader
 	}
 	claim := md.directory.Claim(api.MetaGroup)
-	return leader != "" && claim.By.Node == leader && claim.Term == term && md.peers.inContact(leader)
+	confirmed := claim.By.Node == leader && claim.Term == term
+	// Release 0.1.0, which runs only at level 1, does not claim the metadata in its heartbeats.
+	exempt := md.View().Level <= 1 && claim.Term < term
+	return leader != "" && (confirmed || exempt) && md.peers.inContact(leader)
 }
 
 // noteRenewal records the time at which the leader last renewed this node's lease; zero: it holds none.
