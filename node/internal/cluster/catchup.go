@@ -76,7 +76,8 @@ func (md *Metadata) hearsLeader() bool {
 	}
 	claim := md.directory.Claim(api.MetaGroup)
 	confirmed := claim.By.Node == leader && claim.Term == term
-	// Release 0.1.0, which runs only at level 1, does not claim the metadata in its heartbeats.
+	// Release 0.1.0, which runs only at level 1, does not claim the metadata in its heartbeats. The
+	// renewals of the lease are the only evidence then.
 	exempt := md.View().Level <= 1 && claim.Term < term
 	return leader != "" && (confirmed || exempt) && md.peers.inContact(leader)
 }
@@ -154,7 +155,7 @@ func (md *Metadata) askRoster(ctx context.Context, url string) {
 }
 
 // answerRoster returns the members with their newest addresses. The term is that of the
-// metadata leader that this node hears, 0 without one; the index is set by the leader
+// metadata leader that this node follows, 0 without one; the index is set by the leader
 // alone.
 func (md *Metadata) answerRoster() []byte {
 	v := md.View()
@@ -162,7 +163,7 @@ func (md *Metadata) answerRoster() []byte {
 	for i := range r.Members {
 		r.Members[i].Address = md.roster.addressOf(&r.Members[i])
 	}
-	if s := md.state.Load(); md.hearsLeader() {
+	if s := md.state.Load(); md.leads() || md.follows() {
 		r.Term = s.Term
 		if s.Owns {
 			r.Index = md.gauge.Commit.Load()
