@@ -24,7 +24,7 @@ func BackupCommand(sh shell.App) *cli.Command {
 			{
 				Name: "list", Usage: "list the tables in a backup", UsageText: "tidal backup list FILE|-",
 				Description: "Shows the rows, position and time of each table, and names the tables that are missing. No cluster is needed.",
-				Flags: []cli.Flag{shell.OutputFlag()}, Action: a.backupList,
+				Flags:       []cli.Flag{shell.OutputFlag()}, Action: a.backupList,
 			},
 			{
 				Name: "verify", Usage: "check that a backup is complete and undamaged", UsageText: "tidal backup verify FILE|- [INCREMENTAL…]",

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"iter"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -13,7 +14,7 @@ import (
 )
 
 // threeParts is a snapshot that counts how many are open.
-type threeParts struct{ open *int }
+type threeParts struct{ open *atomic.Int64 }
 
 func (s threeParts) Rows(context.Context) iter.Seq2[api.Change, error] {
 	return func(yield func(api.Change, error) bool) {
@@ -22,17 +23,17 @@ func (s threeParts) Rows(context.Context) iter.Seq2[api.Change, error] {
 	}
 }
 
-func (s threeParts) Close(context.Context) { *s.open-- }
+func (s threeParts) Close(context.Context) { s.open.Add(-1) }
 
 func TestEveryCursorIsReleased(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		ex, open := New(Options{Node: "a"}), 0
+		ex, open := New(Options{Node: "a"}), new(atomic.Int64)
 		running, stop := context.WithCancel(t.Context())
 		go ex.Run(running)
 		begin := func() *relayed {
-			open++
+			open.Add(1)
 			r := &relayed{ask: func(ctx context.Context, _ string, _ wire.Method, b []byte) ([]byte, error) { return ex.Answer(ctx, b) }}
-			if first, err := ex.nextPart(t.Context(), newCursor(t.Context(), threeParts{&open}, 7)); err == nil {
+			if first, err := ex.nextPart(t.Context(), newCursor(t.Context(), threeParts{open}, 7)); err == nil {
 				r.part, _ = wire.DecodeExportPart(first)
 			}
 			return r
@@ -46,10 +47,10 @@ func TestEveryCursorIsReleased(t *testing.T) {
 			}
 			return keys
 		}
-		expect := func(when string, want int) {
+		expect := func(when string, want int64) {
 			t.Helper()
-			if synctest.Wait(); open != want {
-				t.Errorf("%s: %d snapshots are open, want %d", when, open, want)
+			if synctest.Wait(); open.Load() != want {
+				t.Errorf("%s: %d snapshots are open, want %d", when, open.Load(), want)
 			}
 		}
 		if got := read(begin()); got != "01234" {
