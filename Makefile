@@ -99,13 +99,14 @@ demo: build
 # The tests of real processes have a run of their own, since they measure time: the other
 # packages must not take the processor from them, nor the race detector. Those that run side by
 # side wait most of the time. The simulator has one goroutine: the race detector would only slow it.
+# Package store runs again beside it, with the tests that write too much for the race detector.
 # The race detector needs -cpu 1. Go 1.26 runs all timers of a synctest bubble in one race context,
 # and the detector crashes when two threads run timers at once.
 test:
 	@race=; if .ci/has-cc "$$($(GO) env CC)"; then race='-race -cpu 1'; export CGO_ENABLED=1; \
 	else echo 'no C compiler works here: testing without the race detector'; fi; \
 	$(TESTED) $$race -timeout 10m $$($(GO) list -f '{{if not (eq .ImportPath "$(PROCTEST)" "$(SIM)")}}{{.ImportPath}}{{end}}' ./...)
-	CGO_ENABLED=0 GOGC=800 $(TESTED) -timeout 10m $(SIM)
+	CGO_ENABLED=0 GOGC=800 $(TESTED) -timeout 10m $(SIM) tidal/node/internal/store
 	CGO_ENABLED=0 $(TESTED) -timeout 10m -parallel 4 $(PROCTEST)
 
 # Without cgo, as in a release: so everything here shares what is compiled.

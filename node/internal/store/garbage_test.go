@@ -1,3 +1,7 @@
+// These tests write hundreds of megabytes, which takes minutes with the race detector.
+
+//go:build !race
+
 package store_test
 
 import (
