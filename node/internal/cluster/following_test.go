@@ -19,6 +19,14 @@ func (r *running) notReadyBy(code string) bool {
 	return slices.ContainsFunc(r.reasons(), func(x api.Reason) bool { return x.Code == code })
 }
 
+// awaitAllLinks waits until all nodes hear each other. A table's creation does not wait for routes across a broken link.
+func (b *harness) awaitAllLinks() {
+	b.Helper()
+	b.within(5*time.Second, "all nodes hear each other", func() bool {
+		return !slices.ContainsFunc(b.ids, func(id string) bool { return b.at(id).cluster.Peers.Detour("") != "" })
+	})
+}
+
 // learner joins a node that gets no vote.
 func (b *harness) learner(id string) {
 	b.Helper()
@@ -39,6 +47,7 @@ func TestLearnerFindsALeaderThatJoinedInItsAbsence(t *testing.T) {
 			b.within(10*time.Second, "the lease of d runs out", func() bool { return !b.at("a").holds("d") })
 		})
 		b.within(10*time.Second, "d has a lease again", func() bool { return b.at("a").holds("d") })
+		b.awaitAllLinks()
 		b.create(1)
 		b.soon("d")
 	})
@@ -159,8 +168,9 @@ func (b *harness) absence(r *rand.Rand) {
 		l, live := there.Lease(away)
 		return live && l.Incarnation == b.at(away).who.Incarnation && here.NextReplica == there.NextReplica
 	})
-	b.create(1)
 	b.soon(b.ids...)
+	b.awaitAllLinks()
+	b.create(1)
 }
 
 // changeMembers adds a node that the absent one does not know, or knows with another disk, and moves
