@@ -12,6 +12,4 @@
 //
 // node.go has the startup, build.go the wiring, and stop.go the shutdown. Row requests enter
 // in rows.go, and travel between nodes in forward.go.
-//
-// It may import everything under node, and pki.
 package node

@@ -41,7 +41,7 @@ func (s *state) Status() api.Status { return s.cluster.Status() }
 func (s *state) Fresh(ctx context.Context) error { return s.cluster.Metadata.Fresh(ctx) }
 
 // Local implements server.State.
-func (s *state) Local(tables bool) api.LocalStatus { //nolint:revive // the flag is the client's
+func (s *state) Local(tables bool) api.LocalStatus {
 	reasons := s.reasons()
 	out := api.LocalStatus{
 		Ready: len(reasons) == 0, Reasons: reasons, Started: s.started.UTC(), Claim: s.cluster.Drain.Claim(),

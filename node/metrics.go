@@ -85,7 +85,7 @@ func refusalCodes() []api.Code {
 }
 
 // boolValue converts a condition to a gauge's value.
-func boolValue(b bool) float64 { //nolint:revive // the flag is the value
+func boolValue(b bool) float64 {
 	if b {
 		return 1
 	}

@@ -5,7 +5,4 @@
 // names are ignored. A tidal authority may sign only for its own cluster, and every verification in this package
 // enforces that. Signing is done by softcas. This package adds the checks of names, lifetimes, constraints and existing
 // files.
-//
-// It may import the standard library, github.com/smallstep/certificates/cas (softcas and apiv1), go.step.sm/crypto
-// (x509util, keyutil, pemutil) and its own internal/pemfile, but no other package of tidal.
 package pki

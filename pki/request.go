@@ -184,7 +184,7 @@ func SignRequest(ctx context.Context, dir, csrPath string, p Plan, now time.Time
 }
 
 // agreedNames checks a request against the plan and returns the names for its certificate.
-func agreedNames(csr *x509.CertificateRequest, path string, l leaf, listed bool) ([]Name, error) { //nolint:revive // a fact, not a mode
+func agreedNames(csr *x509.CertificateRequest, path string, l leaf, listed bool) ([]Name, error) {
 	if ids := uriTexts(csr.URIs); ids != "" && ids != l.id.String() {
 		return nil, &Error{
 			Kind: KindRefused, Message: fmt.Sprintf("%s: asks to be %s, and it is to be signed for %s", path, ids, l.id),

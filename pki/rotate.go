@@ -322,7 +322,7 @@ func (r *rotating) sign(by authority) error {
 
 // OldSerials returns all serial numbers ever signed in the directory by the outgoing authority: the old one or, with
 // undo, the new one.
-func (t Rotation) OldSerials(dir string, undo bool) (map[string]bool, error) { //nolint:revive // undo selects data, not behaviour
+func (t Rotation) OldSerials(dir string, undo bool) (map[string]bool, error) {
 	key := t.oldKey
 	if undo {
 		key = t.newKey

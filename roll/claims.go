@@ -29,7 +29,7 @@ func notYet(err error) bool {
 }
 
 // hold starts or stops the renewal of a node's claim.
-func (r *Runner) hold(node string, on bool) { //nolint:revive // the flag is the value
+func (r *Runner) hold(node string, on bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if on {

@@ -3,6 +3,4 @@
 // A feed polls the nodes concurrently and keeps their latest responses in a Picture. The model handles keys and updates
 // the viewState, which a renderer turns into lines a few times per second. Neither does any I/O, so tests can check
 // every screen. Stale data is marked as stale, and the program keeps running when the cluster is unreachable.
-//
-// It may import node/api and node/client, and bubbletea and lipgloss for the terminal.
 package tui

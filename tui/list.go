@@ -118,7 +118,7 @@ func (t *theme) heading(cols []column, chosen, widths []int, by string) line {
 }
 
 // row renders a row.
-func (t *theme) row(cols []column, cells []cell, chosen, widths []int, selected bool) line { //nolint:revive // selection is a property of the row
+func (t *theme) row(cols []column, cells []cell, chosen, widths []int, selected bool) line {
 	l := line{selected: selected}
 	mark := "  "
 	if selected {

@@ -15,7 +15,7 @@ const (
 )
 
 // svg renders a screen, with its SGR attributes, in a monospaced font.
-func svg(lines []string, columns int, light bool) string { //nolint:revive // the flag is the theme's
+func svg(lines []string, columns int, light bool) string {
 	back, fore := "#16181d", "#d7dae0"
 	if light {
 		back, fore = "#fdfdfb", "#24272e"

@@ -76,7 +76,7 @@ func cut(s string, w int) string {
 }
 
 // fit pads or truncates s to exactly w cells. Truncated text ends with mark.
-func fit(s string, w int, right bool, mark string) string { //nolint:revive // right is the alignment
+func fit(s string, w int, right bool, mark string) string {
 	if w <= 0 {
 		return ""
 	}

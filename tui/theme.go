@@ -67,7 +67,7 @@ func newTheme(name string, ascii bool) (theme, error) {
 }
 
 // paint writes text in a style.
-func (t *theme) paint(st style, selected bool, s string) string { //nolint:revive // selection is a property of the row
+func (t *theme) paint(st style, selected bool, s string) string {
 	sgr := t.sgr[st]
 	if selected && t.selected != "" {
 		if sgr != "" {
@@ -146,7 +146,7 @@ func (l *line) text() string {
 const narrowMark = 12
 
 // draw renders a line in at most w cells, or exactly w with fill. A truncated line ends with an ellipsis.
-func (t *theme) draw(l line, w int, fill bool) string { //nolint:revive // fill is a layout property
+func (t *theme) draw(l line, w int, fill bool) string {
 	var b strings.Builder
 	left, mark := w, ""
 	if w >= narrowMark && width(strings.TrimRight(l.text(), " ")) > w {

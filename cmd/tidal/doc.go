@@ -3,6 +3,4 @@
 // This package parses the command line, assembles the commands of the packages below it, and
 // turns an error into an exit code. Only main.go exits. Tests that run whole command lines
 // are here too.
-//
-// It may import the packages below it, node, node/api, node/client and node/config.
 package main

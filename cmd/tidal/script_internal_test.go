@@ -74,7 +74,7 @@ func stopFleets(t *testing.T, dir string) {
 }
 
 // exits runs a command and wants it to end with a code: exits CODE PROGRAM [ARGS].
-func exits(ts *testscript.TestScript, neg bool, args []string) { //nolint:revive // the signature is testscript's
+func exits(ts *testscript.TestScript, neg bool, args []string) {
 	if neg || len(args) < 2 {
 		ts.Fatalf("usage: exits CODE PROGRAM [ARGS]")
 	}

@@ -4,6 +4,4 @@
 //	go run ./examples/go-client -certs dev/certs -endpoints https://127.0.0.1:8433,https://127.0.0.1:8434
 //
 // with the addresses that `tidal dev` prints.
-//
-// It may import the standard library, node/api and node/client.
 package main

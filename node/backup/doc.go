@@ -8,6 +8,4 @@
 //
 // Create assumes nothing about the cluster's health: it reads through the nodes that answer, and records the tables
 // that it cannot read.
-//
-// It may import node/api and node/client.
 package backup

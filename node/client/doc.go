@@ -2,6 +2,4 @@
 //
 // It tries the endpoints in turn, and retries a request only if that is safe. Writes carry an Idempotency-Key, so a
 // retried write is applied once. With Options.Streams, row requests use multiplexed streams to the table's owner.
-//
-// It may import the standard library, node/api and, for the frames, wire.
 package client

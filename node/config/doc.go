@@ -3,6 +3,4 @@
 //
 // The order of precedence is flags, environment, file, defaults. Load reads the values and Validate checks them.
 // Neither accesses the network or any other file.
-//
-// It may import node/api, the standard library and the TOML library.
 package config

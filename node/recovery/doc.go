@@ -4,7 +4,4 @@
 // The survivors are only read. An ordinary node founds the new cluster in a subdirectory,
 // reachable only within the process, and the rows are restored into it as from a
 // backup. The databases are exchanged once the new one is complete, and the old one is kept.
-//
-// It may import node, node/backup, node/client, node/config, node/api, and the packages that
-// read a disk: cluster, rafthost, raftlog, meta, table, wire and store.
 package recovery

@@ -2,6 +2,4 @@
 // configuration, probes report readiness, command templates drain and restart, and the quorum
 // is a number of nodes. Checks of tables and owners are reported as unknown. The journal and
 // its lock are a file, or a row in a tidal cluster.
-//
-// It may import roll, node/api and node/client.
 package generic

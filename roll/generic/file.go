@@ -219,7 +219,7 @@ func (f *File) Holder() (alive bool, who string) {
 
 // hold takes the holder's lock, with force even from a running process. Changes are
 // serialized, so only readers compete for it.
-func (f *File) hold(ctx context.Context, by string, force bool) error { //nolint:revive // the flag --force
+func (f *File) hold(ctx context.Context, by string, force bool) error {
 	if f.holder != nil {
 		return nil
 	}

@@ -3,6 +3,4 @@
 // A node is mapped to its pod by its advertised host, POD.SERVICE.NAMESPACE.svc. Inside a pod the
 // package calls the API server with the service account. Elsewhere it runs kubectl, which brings the
 // user's contexts and credential plugins.
-//
-// It may import roll and node/api.
 package kube

@@ -175,7 +175,7 @@ func (a *app) printTransfers(heading string, moves []api.Transfer, total int) er
 	return a.WriteTable([]string{heading, "FROM", "TO", "SIZE", "REASON"}, rows)
 }
 
-func metaRole(voter bool) string { //nolint:revive // the flag is the value
+func metaRole(voter bool) string {
 	if voter {
 		return "voter"
 	}

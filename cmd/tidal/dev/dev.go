@@ -97,7 +97,7 @@ func (a *app) dev(c *cli.Context) (err error) {
 }
 
 // run runs the cluster until Ctrl-C, or, detached, until it is ready.
-func (a *app) run(ctx context.Context, f *fleet, detach bool) error { //nolint:revive // the flag of the command line
+func (a *app) run(ctx context.Context, f *fleet, detach bool) error {
 	if err := f.awaitStops(ctx); err != nil {
 		return err
 	}

@@ -6,6 +6,4 @@
 // library leaves a terminal alone if the variable CI is set, so this package sets it
 // before, and Restore takes it back. Go initialises a package without imports of ours
 // before those that need more.
-//
-// It may import os alone.
 package early

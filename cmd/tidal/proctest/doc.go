@@ -9,7 +9,5 @@
 //
 // Tests that measure rates or latencies run alone; the others run in parallel afterwards.
 //
-// Its tests may import the standard library and its extensions, the public packages (tidal/node/api,
-// tidal/node/client, tidal/pki, tidal/roll) and a linearizability checker. They observe everything else
-// through the binary.
+// Its tests use the public packages and observe everything else through the binary.
 package proctest

@@ -43,7 +43,7 @@ func TestReady(t *testing.T) {
 }
 
 // readyBehind kills each node in turn, writes rows, and waits for truncation and quiescence.
-func readyBehind(t *testing.T, n int, whole bool) { //nolint:revive // the short form is the same test
+func readyBehind(t *testing.T, n int, whole bool) {
 	t.Helper()
 	c := newCluster(t, clusterOptions{faults: shortLogs})
 	c.startAll(t)

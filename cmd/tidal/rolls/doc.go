@@ -1,5 +1,3 @@
 // Package rolls implements `tidal roll`, and the rolls that `tidal top` starts. Package roll
 // runs a roll; this package reads the flags, opens the cluster and prints the progress.
-//
-// It may import shell, node/api, node/client, roll and its packages, and tui.
 package rolls

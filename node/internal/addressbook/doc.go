@@ -3,6 +3,4 @@
 // Each hello announces its sender's address. Members therefore find a node that has moved before
 // it has a lease, and while the metadata has no leader. Addresses need no proof here: the transport
 // verifies the remote node, so a wrong address only costs a connection attempt.
-//
-// It may import api, wire, store and meta.
 package addressbook

@@ -1,4 +1,2 @@
 // Package apierr builds and reads the *api.Error values with which a node refuses a request.
-//
-// It may import api.
 package apierr

@@ -11,5 +11,5 @@
 // A move for load raises neither, and lowers by a margin the sum, over all nodes, of the squared
 // replica count and the squared bytes.
 //
-// It may import node/api, wire and meta. It has no clock, no disk and no network.
+// It has no clock, no disk and no network.
 package balance

@@ -1,5 +1,3 @@
 // Package bootstrap makes a node with an empty disk a member: it founds a cluster with the listed
 // members, or joins a running one. It keeps an outdated member list from founding a second cluster.
-//
-// It may import api, apierr, wire, store, meta, identity and notify.
 package bootstrap

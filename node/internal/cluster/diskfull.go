@@ -21,7 +21,7 @@ type fullDisks struct {
 }
 
 // setPeer records a peer's report. After a change it returns all peers with a full disk.
-func (r *fullDisks) setPeer(node string, full bool) (others map[string]bool, changed bool) { //nolint:revive // the flag is data
+func (r *fullDisks) setPeer(node string, full bool) (others map[string]bool, changed bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.mu.others[node] == full {

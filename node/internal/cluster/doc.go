@@ -3,7 +3,4 @@
 //
 // A Cluster is driven by its own loops (Run), by the host's events, and by messages from peers. It
 // calls peers through the Net interface.
-//
-// It may import api, apierr, wire, meta, place, ready, store, rafthost, owner, liveness, identity,
-// bootstrap, directory, claims, addressbook and notify.
 package cluster

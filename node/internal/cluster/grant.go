@@ -204,7 +204,7 @@ func (ls *Lease) recordDisks(ctx context.Context) {
 
 // worthRecording reports whether to record a disk's progress: rarely while its node runs, and
 // immediately once the node is gone.
-func worthRecording(v *meta.View, s wire.Sighting, running bool) bool { //nolint:revive // running is a fact, not a mode
+func worthRecording(v *meta.View, s wire.Sighting, running bool) bool {
 	if s.Incarnation.IsZero() || s.Pass == 0 {
 		return false
 	}

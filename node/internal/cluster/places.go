@@ -25,7 +25,7 @@ const placeShare = 10
 
 // get returns the places for a view, and their version. They may be slightly stale while many tables
 // are created or dropped. A change of leases always takes effect immediately.
-func (p *placeCache) get(v *meta.View, draining bool, owners func() map[api.TableID]string) (map[api.TableID]string, uint64) { //nolint:revive // the flag is part of the cache key
+func (p *placeCache) get(v *meta.View, draining bool, owners func() map[api.TableID]string) (map[api.TableID]string, uint64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	now := time.Now()

@@ -19,7 +19,7 @@ type reports[T any] struct {
 }
 
 // set stores a node's report, or deletes it if the node has nothing to report.
-func (s *reports[T]) set(node string, x T, nothing bool) { //nolint:revive // the flag is data
+func (s *reports[T]) set(node string, x T, nothing bool) {
 	if nothing && !s.any.Load() {
 		return
 	}
@@ -44,7 +44,7 @@ func (s *reports[T]) of(node string) T {
 // dedupState marks a node's full dedup caches: for generated request ids, and for client keys.
 type dedupState struct{ made, keyed bool }
 
-func (b dedupState) of(keyed bool) bool { //nolint:revive // keyed is data, not a mode
+func (b dedupState) of(keyed bool) bool {
 	if keyed {
 		return b.keyed
 	}
@@ -53,7 +53,7 @@ func (b dedupState) of(keyed bool) bool { //nolint:revive // keyed is data, not 
 
 // DedupFull returns a peer that holds a replica of the table and whose dedup cache is full, or "".
 // An owner accepts no write that a replica could not record. Silent peers are ignored.
-func (ps *Peers) DedupFull(id api.TableID, keyed bool) string { //nolint:revive // keyed is data, not a mode
+func (ps *Peers) DedupFull(id api.TableID, keyed bool) string {
 	if !ps.dedup.any.Load() {
 		return ""
 	}

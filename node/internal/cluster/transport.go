@@ -31,7 +31,7 @@ func (c *Cluster) Up(remote wire.Hello) {
 
 // Down handles the end of a connection; refused means that the redial found no listener. Ownership
 // claims remain until a newer incarnation or another owner replaces them.
-func (c *Cluster) Down(node string, inc api.Incarnation, refused bool, why error) { //nolint:revive // the flag is data
+func (c *Cluster) Down(node string, inc api.Incarnation, refused bool, why error) {
 	c.o.Log.Debug("peer connection ended", "peer", node, "peer_incarnation", inc.String(), "reason", why)
 	c.o.Host.Unreachable(node)
 	if refused {
@@ -58,7 +58,7 @@ func (c *Cluster) Heartbeat(from api.Incarnation, hb *wire.Heartbeat) {
 
 // Beat returns the next heartbeat for a peer. A connection's first heartbeat is full, and makes the
 // host announce the frontier of each group that it leads.
-func (c *Cluster) Beat(peer string, full bool) *wire.Heartbeat { //nolint:revive // the flag is the peer protocol's
+func (c *Cluster) Beat(peer string, full bool) *wire.Heartbeat {
 	if full {
 		c.o.Host.PeerConnected(peer)
 	}

@@ -1,5 +1,3 @@
 // Package identity stores the identity of a node's disk: its id, its count of starts, its cluster and
 // its fence. It also records the progress of other disks, to detect one that went back in time.
-//
-// It may import api, wire and store.
 package identity

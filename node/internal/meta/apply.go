@@ -163,7 +163,7 @@ func (d *draft) grantLease(l wire.Lease) wire.MetaAnswer {
 	return wire.MetaAnswer{Changed: true}
 }
 
-func (d *draft) drainLease(inc api.Incarnation, draining bool) wire.MetaAnswer { //nolint:revive // draining is data, not a mode
+func (d *draft) drainLease(inc api.Incarnation, draining bool) wire.MetaAnswer {
 	l, held := d.Lease(inc.Node)
 	if !held || l.Incarnation != inc || l.Draining == draining {
 		return wire.MetaAnswer{}

@@ -5,5 +5,5 @@
 // Apply returns the records to store, under readable keys, and Load rebuilds the state from them. Every
 // command is idempotent, so there is no dedup cache.
 //
-// It may import node/api and wire. It has no clock, no disk and no network.
+// It has no clock, no disk and no network.
 package meta

@@ -53,7 +53,7 @@ type observation struct {
 }
 
 // emitChanges emits the differences between two observations. Tables in the first observation do not count as created.
-func (ov *Overview) emitChanges(was, now *observation, first bool) { //nolint:revive // the flag is data
+func (ov *Overview) emitChanges(was, now *observation, first bool) {
 	if was.leader != now.leader {
 		ov.o.Events(api.Event{Kind: api.EventMetaLeader, From: was.leader, To: now.leader, Term: now.term})
 	}

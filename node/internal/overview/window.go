@@ -187,7 +187,7 @@ func (p *snapshot) addFaults(x *tableRow) {
 }
 
 // rowOrder returns the tables that match, sorted; ties are in the order of names.
-func (p *snapshot) rowOrder(names []int32, f api.Filter, column string, down bool) []int32 { //nolint:revive // the flag is the direction
+func (p *snapshot) rowOrder(names []int32, f api.Filter, column string, down bool) []int32 {
 	order := make([]int32, 0, len(names))
 	for _, i := range names {
 		x := &p.tables[i]
@@ -231,7 +231,7 @@ func (p *snapshotCache) byName(of *snapshot) []int32 {
 }
 
 // compareBy returns the comparison function of a column. Unknown values sort last.
-func compareBy(column string, down bool) func(a, b *tableRow) int { //nolint:revive // the flag is the direction
+func compareBy(column string, down bool) func(a, b *tableRow) int {
 	text := func(of func(*tableRow) string) func(a, b *tableRow) int {
 		return func(a, b *tableRow) int {
 			x, y := of(a), of(b)

@@ -47,7 +47,7 @@ func (t *Tables) DedupFull(keyed bool) bool { return t.budget.DedupFull(keyed) }
 func (t *Tables) Remembered(keyed bool) int64 { return t.budget.Bytes(keyed) }
 
 // dedupFullError returns the refusal for a full dedup cache. holder names a table or a node.
-func dedupFullError(holder string, keyed bool) *api.Error { //nolint:revive // keyed is data, not a mode
+func dedupFullError(holder string, keyed bool) *api.Error {
 	if keyed {
 		return &api.Error{
 			Code: api.CodeTooMany, Message: holder + " has a full " + api.HeaderIdempotency + " cache",

@@ -20,7 +20,7 @@ func TestNoRoomForAnswers(t *testing.T) {
 	}
 }
 
-func noRoom(t *testing.T, keyed bool) { //nolint:revive // keyed is data, not a mode
+func noRoom(t *testing.T, keyed bool) {
 	t.Helper()
 	o, keep := owner.Options{MadeBytes: 300}, tables.KeepMade
 	if keyed {

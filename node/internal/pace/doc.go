@@ -1,5 +1,3 @@
 // Package pace keeps work from crowding out a node's other work. Limiter slows bulk copies while clients wait longer
 // than before, and Turnstile admits requests at the rate that the processors can take.
-//
-// It imports node/api and the standard library.
 package pace

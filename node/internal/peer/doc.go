@@ -10,6 +10,4 @@
 // connection carries messages from the dialling side. A call connection carries the dialling
 // side's calls and their replies. A snapshot connection carries the first part, the receiver's
 // signal to continue, the remaining parts, and the receiver's verdict.
-//
-// It may import node/api, wire and the standard library.
 package peer

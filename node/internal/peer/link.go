@@ -270,7 +270,7 @@ func (l *link) dial(ctx context.Context) (*caller, error) {
 }
 
 // settle records the result of a dial. The error is errMoved after an abort.
-func (l *link) settle(s *session, err error, aborted bool) (*caller, error) { //nolint:revive // the flag is part of the result
+func (l *link) settle(s *session, err error, aborted bool) (*caller, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.mu.abort = nil

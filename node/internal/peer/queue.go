@@ -130,7 +130,7 @@ func (q *queue) acquireWriter() bool {
 
 // releaseWriter gives up the writer role, and wakes the session's writer if frames remain. If more
 // is set and frames remain, the caller keeps the role instead, and the result is true.
-func (q *queue) releaseWriter(more bool) (kept bool) { //nolint:revive // the flag must be evaluated under the lock
+func (q *queue) releaseWriter(more bool) (kept bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	left := q.mu.head < len(q.mu.items)

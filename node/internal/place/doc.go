@@ -4,6 +4,4 @@
 // All functions are pure, so nodes with the same view agree without communicating. Nodes are ranked by rendezvous
 // hashing: a table's preference for a node does not depend on the other nodes, so adding or removing a node moves
 // little more than its own share of the tables.
-//
-// It may import node/api and wire.
 package place

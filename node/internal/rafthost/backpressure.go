@@ -109,7 +109,7 @@ func (s *Stepper) addRequiredIndex(g *group, m *pb.Message) {
 
 // SetDiskFull sets whether the disk is nearly full. Except in vital groups, the node then refuses rows and
 // hand-overs, and leaves elections to other voters.
-func (s *Stepper) SetDiskFull(full bool) { //nolint:revive // a setter
+func (s *Stepper) SetDiskFull(full bool) {
 	if s.pressure.diskFull = full; !full {
 		s.pressure.backlog = 0
 	}

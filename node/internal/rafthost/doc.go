@@ -4,6 +4,4 @@
 // Stepper is the single-threaded core: its methods queue input, and Pass processes it in the order
 // described in DESIGN.md. Host drives a Stepper in production; the simulator drives it from one event
 // loop. The package knows replicas and entries, but not tables.
-//
-// It may import the standard library, wire, raftwire, store, raftlog and the raft library.
 package rafthost

@@ -11,7 +11,7 @@ import (
 )
 
 // checkGauge checks Whole and Current of the replica of group 1.
-func (n *node) checkGauge(when string, whole, current bool) { //nolint:revive // both flags are what is compared
+func (n *node) checkGauge(when string, whole, current bool) {
 	n.f.Helper()
 	if g := n.gauges[1]; g.Whole.Load() != whole || g.Current.Load() != current {
 		n.f.Errorf("%s %s is whole: %t, knows how far its group is: %t; want %t, %t", when, n.id, g.Whole.Load(), g.Current.Load(), whole, current)
@@ -132,7 +132,7 @@ func TestWhole(t *testing.T) {
 }
 
 // checkStoredWhole checks the stored whole flag of the replica of group 1.
-func (n *node) checkStoredWhole(whole bool) { //nolint:revive // the flag is what is compared
+func (n *node) checkStoredWhole(whole bool) {
 	n.f.Helper()
 	l, err := raftlog.Open(n.db, 1, raftlog.NewCache(0))
 	n.f.check(err)

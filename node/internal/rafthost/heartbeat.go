@@ -186,7 +186,7 @@ func (s *Stepper) sendHeartbeat(g *group, m *pb.Message) {
 }
 
 // sendHeartbeatResp queues a follower's coalesced response. A quiesced follower includes its last index.
-func (s *Stepper) sendHeartbeatResp(g *group, quiesced bool) { //nolint:revive // the flag is sent as it is
+func (s *Stepper) sendHeartbeatResp(g *group, quiesced bool) {
 	m := &pb.Message{Type: pb.MsgHeartbeatResp.Enum(), From: &g.state.Replica, To: &g.state.Lead, Term: &g.state.Term}
 	if quiesced {
 		last, _ := g.log.LastIndex()

@@ -109,7 +109,7 @@ func (s *Stepper) sendSnapshot(g *group, m *pb.Message) {
 }
 
 // ReportSnapshot reports the result of a shipment to raft.
-func (s *Stepper) ReportSnapshot(sh Shipment, taken bool) { //nolint:revive // the flag is the result
+func (s *Stepper) ReportSnapshot(sh Shipment, taken bool) {
 	g := s.groups[sh.Group]
 	if g == nil || !g.ownsShipment(sh) {
 		return // raft's progress was reset with the term

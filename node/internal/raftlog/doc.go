@@ -2,6 +2,4 @@
 // group of a node in the store, and serves them to raft.
 //
 // It hides the log's storage layout from other packages. Only the raft loop that owns a group may use its Log.
-//
-// It may import the standard library, wire, raftwire, store and the raft library.
 package raftlog

@@ -3,6 +3,4 @@
 // A replica is level (caught up) once it has applied a frontier that a leader announced. Latch
 // records this permanently, so that a busy table that is always a few entries behind does not make
 // the node unready. A replica that has received no frontier is never level, even if it is empty.
-//
-// It may import node/api.
 package ready

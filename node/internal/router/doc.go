@@ -2,5 +2,5 @@
 // locally or forwards it, and waits while the ownership moves.
 //
 // It reaches tables and the network only through the three interfaces in router.go. DESIGN.md has
-// its rules and their reasons. It may import the standard library, tidal/node/api and tidal/node/internal/pace.
+// its rules and their reasons.
 package router

@@ -4,6 +4,4 @@
 // Every node runs a Controller, which tracks how long members have been down and can answer
 // requests. Only the metadata leader's proposes the balancer's commands. Package balance makes
 // the decisions, and the owners of the tables move the replicas.
-//
-// It may import node/api, wire, meta and balance.
 package scale

@@ -9,5 +9,5 @@
 // net/http and parses further simple row requests itself. Both paths use the same handlers, and
 // FuzzLane checks that they behave alike.
 //
-// The package stores no data. It may import the standard library, node/api and wire.
+// The package stores no data.
 package server

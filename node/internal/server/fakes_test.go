@@ -147,7 +147,7 @@ func (b *backend) checkTable(ctx context.Context, name string) (api.TableCheck, 
 func (b *backend) Tables(context.Context) ([]api.Table, error) { return nil, b.err }
 func (b *backend) Status() api.Status                          { return api.Status{Cluster: "prod"} }
 
-func (b *backend) Local(tables bool) api.LocalStatus { //nolint:revive // the flag is the client's
+func (b *backend) Local(tables bool) api.LocalStatus {
 	s := api.LocalStatus{Node: "a", Phase: "serving"}
 	if tables {
 		s.Tables = []api.LocalTable{{Name: "t"}}

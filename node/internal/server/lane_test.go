@@ -102,7 +102,7 @@ type observed struct {
 }
 
 // observe sends a request as the first or the second one of a connection.
-func observe(t *testing.T, text string, second bool) (h observed, lane bool) { //nolint:revive // the flag is what the test is about
+func observe(t *testing.T, text string, second bool) (h observed, lane bool) {
 	t.Helper()
 	g := newRig(t)
 	g.resp.Value = []byte("value")

@@ -54,7 +54,7 @@ func (d *disk) image() *vfs.MemFS {
 
 // crash returns the image of a crash at this moment. Either all unsynced blocks survive or none: pebble
 // picks a subset in map order, which is not reproducible. Torn writes cover the partial cases.
-func (d *disk) crash(synced bool) *vfs.MemFS { //nolint:revive // the flag is drawn at random
+func (d *disk) crash(synced bool) *vfs.MemFS {
 	cfg := vfs.CrashCloneCfg{}
 	if !synced {
 		cfg = vfs.CrashCloneCfg{UnsyncedDataPercent: 100, RNG: rand.New(rand.NewPCG(0, 0))} //nolint:gosec // no draw matters

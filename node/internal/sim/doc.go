@@ -34,8 +34,4 @@
 //	TIDAL_SIM_ELASTIC  sets Options.Elastic for that replay
 //	TIDAL_SIM_SIDELOAD sets Options.Sideload for that replay
 //	TIDAL_SIM_SEARCH   the seeds that the defect tests search for ones that detect each defect
-//
-// It may import node/api, wire, store, place, meta, balance, table, raftlog, rafthost, raftpb and
-// pebble's vfs.
-// No production code may import it.
 package sim

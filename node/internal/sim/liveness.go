@@ -45,7 +45,7 @@ func (n *node) checkPeers() {
 
 // receiveHeartbeat handles a node heartbeat. The first of an incarnation arrives on a new connection, and
 // so may the first after a silence.
-func (n *node) receiveHeartbeat(from string, incarnation int, stalled bool) { //nolint:revive // the flag is part of the heartbeat
+func (n *node) receiveHeartbeat(from string, incarnation int, stalled bool) {
 	if n.stepper == nil || n.disk.image() != nil {
 		return
 	}

@@ -3,6 +3,4 @@
 // Package net announces each system call to the scheduler, which passes the processor to another thread if the call takes
 // more than 20 µs. A socket call never blocks, but often takes that long, because it also runs the network stack. The
 // wake-ups of threads then cost more than the request.
-//
-// It may import the standard library and x/sys.
 package socket

@@ -3,6 +3,4 @@
 //
 // Below the reserve the disk is full. The upper half of the reserve serves the ways out of that: rows that precede a
 // delete in a log, and a snapshot that replaces a larger copy. The rest is left to votes, the metadata and compactions.
-//
-// It may import node/api, node/config, store and pebble's vfs.
 package space

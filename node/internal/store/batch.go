@@ -60,7 +60,7 @@ func (b *Batch) Empty() bool { return b.b.Empty() }
 
 // Commit applies and releases the batch. With sync, it returns once this and all earlier batches are durable. Without,
 // a crash may lose this and all later batches. It also returns any deferred error of Set, Delete or DeleteRange.
-func (b *Batch) Commit(sync bool) error { //nolint:revive // two methods would hide what they share
+func (b *Batch) Commit(sync bool) error {
 	if b.err != nil {
 		return errors.Join(fmt.Errorf("fill a batch: %w", b.err), b.b.Close())
 	}

@@ -3,6 +3,4 @@
 //
 // There is one write-ahead log (WAL), so a crash preserves a prefix of the commits: no batch survives without those
 // before it. rafthost/DESIGN.md has the rules that rely on this.
-//
-// It may import the standard library and pebble.
 package store

@@ -65,7 +65,7 @@ func TestTornLogThatWasSynced(t *testing.T) {
 }
 
 // opens checks whether a database opens. It tries twice, because a retry must not bypass a refusal.
-func opens(t *testing.T, fs vfs.FS, what string, want bool) { //nolint:revive // what is expected is data
+func opens(t *testing.T, fs vfs.FS, what string, want bool) {
 	t.Helper()
 	for range 2 {
 		db, err := store.Open("db", store.Options{FS: fs})

@@ -36,7 +36,7 @@ func (b *Budget) DedupFull(keyed bool) bool {
 // Bytes returns the memory usage of a dedup class.
 func (b *Budget) Bytes(keyed bool) int64 { return b.of(keyed).used.Load() }
 
-func (b *Budget) of(keyed bool) *share { //nolint:revive // keyed is data, not a mode
+func (b *Budget) of(keyed bool) *share {
 	if keyed {
 		return &b.keyed
 	}

@@ -161,7 +161,7 @@ func (i *dedupIndex) nonEmpty() bool {
 func (i *dedupIndex) clear() { i.replace(map[api.RequestID]uint64{}) }
 
 // class returns the dedup class of idempotency keys or of node-generated ids.
-func (m *Machine) class(keyed bool) *dedupClass { //nolint:revive // keyed is data, not a mode
+func (m *Machine) class(keyed bool) *dedupClass {
 	if keyed {
 		return &m.keyed
 	}

@@ -15,6 +15,4 @@
 //
 // Preconditions are evaluated here, against the row after all earlier entries. A failed
 // precondition is cached like any other result.
-//
-// It may import node/api, wire and store.
 package table

@@ -147,7 +147,7 @@ func AppendString(dst []byte, s string) []byte {
 }
 
 // AppendBool appends 1 for true and 0 for false.
-func AppendBool(dst []byte, v bool) []byte { //nolint:revive // the flag is the value
+func AppendBool(dst []byte, v bool) []byte {
 	if v {
 		return append(dst, 1)
 	}

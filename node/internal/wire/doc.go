@@ -5,6 +5,4 @@
 // disk or a peer and trust none of them: they return an error that names the
 // field and wraps ErrMalformed, never panic, and never allocate for a length
 // that the input does not hold.
-//
-// It may import node/api.
 package wire

@@ -2,6 +2,4 @@
 //
 // It is stricter than encoding/pem, which skips damaged blocks silently. It also recognises common mistakes, such as
 // DER, PKCS #12, UTF-16 or lost line breaks, and suggests a conversion.
-//
-// It may import only the standard library.
 package pemfile
