@@ -419,10 +419,10 @@ func TestRefusals(t *testing.T) {
 			hello := o.Hello
 			o.Hello = func(k wire.ConnKind) wire.Hello {
 				h := hello(k)
-				h.Min, h.Max, h.Version = 3, 4, "9.0"
+				h.Min, h.Max, h.Version = 8, 9, "9.0"
 				return h
 			}
-		}, "the releases are too far apart: node b runs 9.0 and speaks levels 3 to 4, node a runs 1.0 and speaks levels 1 to 2"},
+		}, "the releases are too far apart: node b runs 9.0 and speaks levels 8 to 9, node a runs 1.0 and speaks " + wire.Levels().String()},
 		{"another node", elsewhere, "this is the address of node b, and node x answers there"},
 	}
 	for _, test := range tests {

@@ -9,7 +9,10 @@ import (
 // Levels returns the feature levels that this release supports. One number versions all stored and
 // peer formats. A level's formats are written only after the metadata has reached that level;
 // until then every member can be downgraded. Every release supports all earlier levels, so Min stays 1.
-func Levels() api.Levels { return api.Levels{Min: 1, Max: LevelScale} }
+func Levels() api.Levels { return api.Levels{Min: 1, Max: Level3} }
+
+// Level3 is the feature level of automatic certificates, history tables and access grants.
+const Level3 = 3
 
 // ConnKind is the purpose of a connection between nodes. Numbers are on the wire: append only.
 type ConnKind byte
