@@ -8,6 +8,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/internal/admin"
+	"tidal/node/internal/certwatch"
 	"tidal/node/internal/cluster"
 	"tidal/node/internal/export"
 	"tidal/node/internal/overview"
@@ -106,9 +107,9 @@ func (n *node) buildServices() {
 		Events: n.events.emit, Log: n.log, Sound: n.cluster.Peers.Intact, Waits: n.cluster.Placement.Waits, SettleAfter: f.SettleAfter,
 	})
 	n.cluster.Handle(wire.MethodWaits, n.scale.AnswerWaits)
-	n.certs = &certs{
-		Admin: n.admin, node: c.Node.ID, cluster: c.Cluster.Name, keys: n.keys, server: n.server, net: n.net, log: n.log, cutOnChange: f.CertsCut,
-	}
+	n.certs = certwatch.New(certwatch.Options{
+		Node: c.Node.ID, Cluster: c.Cluster.Name, Keys: n.keys, Metadata: n.admin, Clients: n.server, Peers: n.net, Log: n.log, CutOnChange: f.CertsCut,
+	})
 	n.checker = &checker{node: c.Node.ID, cluster: n.cluster, tables: n.tables, net: n.net, log: n.log, differ: n.meters.differ}
 	n.exporter = export.New(export.Options{Node: c.Node.ID, Cluster: n.cluster, Tables: n.tables, Host: n.host, DB: n.db})
 	n.cluster.Handle(wire.MethodExport, n.exporter.Answer)
@@ -129,7 +130,7 @@ func (n *node) buildFront() {
 		cluster: n.cluster, tables: n.tables, server: n.server, space: n.space, watchdog: n.watchdog, certs: n.certs, requests: n.requests,
 	}
 	n.handler = peerHandler{cluster: n.cluster, host: n.host, scale: n.scale, nodes: orders, checker: n.checker, rows: data}
-	n.meters.registry.MustRegister(newCertMeters(n.certs), newClusterMeters(n.cluster.View, n.overview))
+	n.meters.registry.MustRegister(n.certs.Collector(), newClusterMeters(n.cluster.View, n.overview))
 	n.meters.registry.MustRegister(slices.Concat(
 		memberMeters(n.cluster, status.reasons), frontMeters(n.server, n.router, n.files), raftMeters(n.host, n.db, n.watchdog),
 		snapshotMeters(n.outbox, n.receiver, n.pace), tableMeters(n.tables), spaceMeters(n.space), scaleMeters(n.cluster.View),
@@ -139,7 +140,7 @@ func (n *node) buildFront() {
 		Tables: n.admin, Members: n.admin, Rolls: n.admin, Level: n.admin, Scale: n.scale,
 		Programs: programs{self: self, program: n.o.Program, plaintext: n.keys == nil, log: n.log},
 		TableID:  n.cluster.Metadata.TableID, CheckTable: n.checker.CheckTable, Export: n.exportTable,
-		Identify: n.certs.principal, NewID: newRequest, Observe: n.observeHTTP, Metrics: n.meters.handler(), Peer: n.net, Log: n.log,
+		Identify: n.certs.Principal, NewID: newRequest, Observe: n.observeHTTP, Metrics: n.meters.handler(), Peer: n.net, Log: n.log,
 	})
 }
 

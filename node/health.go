@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/internal/certwatch"
 	"tidal/node/internal/cluster"
 	"tidal/node/internal/identity"
 	"tidal/node/internal/owner"
@@ -30,7 +31,7 @@ type state struct {
 	server   *server.Server
 	space    *space.Monitor
 	watchdog *watchdog
-	certs    *certs
+	certs    *certwatch.Watcher
 	requests *requests
 }
 
@@ -49,12 +50,8 @@ func (s *state) Local(tables bool) api.LocalStatus {
 		Node: s.identity.Incarnation.Node, Incarnation: s.identity.Incarnation, Disk: s.identity.Disk,
 		Version: s.version, Draining: s.cluster.Draining(), Phase: string(*s.phase.Load()),
 		ClusterID: s.cluster.ID(), Tables: []api.LocalTable{},
-		Certificates: s.certs.report(), Connections: s.certs.connections(),
+		Certificate: s.certs.Expiry(), Certificates: s.certs.Report(), Connections: s.certs.Connections(),
 		Process: processUsage(s.server.Connections()), Members: s.cluster.Roster.MemberAddresses(), WaitingSnapshots: s.space.Waiting(),
-	}
-	if s.certs.keys != nil {
-		expires := s.certs.keys.Leaf().NotAfter.UTC()
-		out.Certificate = &expires
 	}
 	if !tables {
 		return out

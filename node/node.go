@@ -15,6 +15,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/internal/admin"
+	"tidal/node/internal/certwatch"
 	"tidal/node/internal/cluster"
 	"tidal/node/internal/export"
 	"tidal/node/internal/identity"
@@ -79,7 +80,7 @@ type node struct {
 	identity       identity.Identity
 
 	requests *requests
-	certs    *certs
+	certs    *certwatch.Watcher
 	checker  *checker
 	exporter *export.Exporter
 	handler  peerHandler
@@ -115,7 +116,7 @@ func Run(ctx context.Context, stopNow <-chan struct{}, o Options) error {
 	defer disarm()
 	g.Go(func() error { return n.watchdog.loop(run, n.host, disarm) })
 	g.Go(func() error { return trim(run, n.host) })
-	g.Go(func() error { return n.certs.watch(run, n.o.Reload, n.reload) })
+	g.Go(func() error { return n.certs.Run(run, n.o.Reload, n.reload) })
 	n.maintainDisk(run, g)
 	g.Go(func() error { return n.lifecycle(ctx, run, g) })
 	g.Go(func() error {
@@ -261,7 +262,7 @@ func (n *node) lifecycle(ctx, run context.Context, g *errgroup.Group) error {
 		n.join(run, g)
 		n.awaitLease(ctx, run)
 	}
-	n.certs.refuseRevoked(run) // from the stored metadata
+	n.certs.RefuseRevoked(run) // from the stored metadata
 	pause(run, n.o.Faults.ListenDelay)
 	n.enter(ready.Listen)
 	start, begun := until(ctx, run.Done())
@@ -348,7 +349,7 @@ func (n *node) reload(ctx context.Context) {
 	if serves {
 		n.notice(NoticeReloading)
 	}
-	n.certs.reload(ctx)
+	n.certs.Reload(ctx)
 	if serves {
 		n.notice(NoticeReady)
 	}

@@ -10,6 +10,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/internal/admin"
+	"tidal/node/internal/certwatch"
 	"tidal/node/internal/cluster"
 	"tidal/node/internal/peer"
 	"tidal/node/internal/ready"
@@ -26,7 +27,7 @@ type nodes struct {
 	cluster *cluster.Cluster
 	admin   *admin.Admin
 	net     *peer.Transport
-	certs   *certs
+	certs   *certwatch.Watcher
 	restart func(context.Context, api.NodeOrder) error
 }
 
@@ -109,7 +110,7 @@ func (s *nodes) execute(ctx context.Context, w wire.Order) (api.NodeReport, erro
 	case api.NodeRestart:
 		err = s.restart(ctx, w.Order)
 	case api.NodeCerts:
-		err = s.certs.orderReload(ctx)
+		err = s.certs.OrderReload(ctx)
 	default:
 		err = &api.Error{Code: api.CodeBadRequest, Message: "node " + s.self.Node + " does not know the order " + w.Action.String()}
 	}
@@ -119,7 +120,7 @@ func (s *nodes) execute(ctx context.Context, w wire.Order) (api.NodeReport, erro
 	return api.NodeReport{
 		Node: s.self.Node, Incarnation: s.self, Phase: string(*s.phase.Load()),
 		Draining: s.cluster.Draining(), Owned: s.cluster.Placement.Owned(), Claim: s.cluster.Drain.Claim(),
-		Certificates: s.certs.report(),
+		Certificates: s.certs.Report(),
 	}, nil
 }
 

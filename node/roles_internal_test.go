@@ -5,7 +5,6 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/internal/wire"
-	"tidal/pki"
 )
 
 // The owner checks the client's role again, and does not rely on the forwarding node.
@@ -28,15 +27,5 @@ func TestForwardedRoles(t *testing.T) {
 		if api.CodeOf(err) != api.CodeForbidden {
 			t.Errorf("%s by a writer: %v", action, err)
 		}
-	}
-}
-
-// TestNobodyIsLocal: a client without a certificate is an admin in a plaintext cluster, and refused otherwise.
-func TestNobodyIsLocal(t *testing.T) {
-	if who, err := (&certs{}).principal(nil); err != nil || who.Role != api.RoleAdmin {
-		t.Errorf("in plaintext: %+v, %v", who, err)
-	}
-	if who, err := (&certs{keys: &pki.Keypair{}}).principal(nil); err == nil || who.Role != api.RoleNone {
-		t.Errorf("with certificates: %+v, %v", who, err)
 	}
 }

@@ -1,4 +1,4 @@
-package node
+package certwatch
 
 import (
 	"crypto/x509"
@@ -9,19 +9,20 @@ import (
 	"tidal/pki"
 )
 
-// certMeters collects the metrics of certificates, if there are any. Labels change with the files,
+// meters collects the metrics of certificates, if there are any. Labels change with the files,
 // so each scrape builds the metrics again.
-type certMeters struct {
-	certs                                  *certs
+type meters struct {
+	certs                                  *Watcher
 	ends, taken, failed, since, good, peer *prometheus.Desc
 }
 
-func newCertMeters(ct *certs) *certMeters {
+// Collector returns the metrics of the certificates.
+func (w *Watcher) Collector() prometheus.Collector {
 	d := func(name, help string, labels ...string) *prometheus.Desc {
 		return prometheus.NewDesc(name, help, labels, nil)
 	}
-	return &certMeters{
-		certs:  ct,
+	return &meters{
+		certs:  w,
 		ends:   d("tidal_cert_not_after_timestamp_seconds", "Expiry of the node's certificate, its issuers and the trusted roots.", "kind", "serial"),
 		taken:  d("tidal_cert_reloads_total", "Sets of certificate files that came into use, the one at the start included."),
 		failed: d("tidal_cert_reload_failures_total", "Reloads that found unusable certificate files."),
@@ -32,14 +33,14 @@ func newCertMeters(ct *certs) *certMeters {
 }
 
 // Describe implements prometheus.Collector.
-func (m *certMeters) Describe(out chan<- *prometheus.Desc) {
+func (m *meters) Describe(out chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{m.ends, m.taken, m.failed, m.since, m.good, m.peer} {
 		out <- d
 	}
 }
 
 // Collect implements prometheus.Collector.
-func (m *certMeters) Collect(out chan<- prometheus.Metric) {
+func (m *meters) Collect(out chan<- prometheus.Metric) {
 	k := m.certs.keys
 	if k == nil {
 		return
@@ -68,9 +69,13 @@ func (m *certMeters) Collect(out chan<- prometheus.Metric) {
 	out <- prometheus.MustNewConstMetric(m.taken, prometheus.CounterValue, float64(loads.Taken))
 	out <- prometheus.MustNewConstMetric(m.failed, prometheus.CounterValue, float64(loads.Failed))
 	gauge(m.since, seconds(loads.Since))
-	gauge(m.good, boolValue(loads.Problem == nil))
+	good := 0.0
+	if loads.Problem == nil {
+		good = 1
+	}
+	gauge(m.good, good)
 	var first time.Time
-	for _, c := range m.certs.connections() {
+	for _, c := range m.certs.Connections() {
 		if !c.NotAfter.IsZero() && (first.IsZero() || c.NotAfter.Before(first)) {
 			first = c.NotAfter
 		}
