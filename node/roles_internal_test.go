@@ -12,7 +12,7 @@ func TestForwardedRoles(t *testing.T) {
 	for _, op := range api.Ops() {
 		for _, role := range []api.Role{api.RoleNone, api.RoleReader, api.RoleWriter, api.RoleAdmin} {
 			need := api.RoleReader
-			if op == api.OpPut || op == api.OpDelete || op == api.OpBatch {
+			if op.Writes() {
 				need = api.RoleWriter
 			}
 			err := checkRole(&api.Request{Op: op, Principal: api.Principal{Name: "x", Role: role}})

@@ -44,6 +44,12 @@ const (
 	CodeRollLocked   Code = "roll-locked"
 	CodeStaleEpoch   Code = "stale-epoch"
 	CodeWrongDisk    Code = "wrong-disk"
+
+	CodeNoHistory      Code = "no-history"
+	CodeCompacted      Code = "compacted"
+	CodeFutureRevision Code = "future-revision"
+	CodeLeaseNotFound  Code = "lease-not-found"
+	CodeLeaseExists    Code = "lease-exists"
 )
 
 // Outcome is the effect of a failed request. The router uses it to decide on a retry.
@@ -96,6 +102,11 @@ func Kinds() []Kind {
 		{CodeRollLocked, http.StatusConflict, OutcomeDone, false},
 		{CodeStaleEpoch, http.StatusConflict, OutcomeDone, false},
 		{CodeWrongDisk, http.StatusServiceUnavailable, OutcomeNone, false},
+		{CodeNoHistory, http.StatusConflict, OutcomeDone, false},
+		{CodeCompacted, http.StatusGone, OutcomeDone, false},
+		{CodeFutureRevision, http.StatusBadRequest, OutcomeDone, false},
+		{CodeLeaseNotFound, http.StatusNotFound, OutcomeDone, false},
+		{CodeLeaseExists, http.StatusConflict, OutcomeDone, false},
 	}
 }
 

@@ -19,29 +19,38 @@ const (
 	OpDelete
 	OpBatch
 	OpScan
+
+	// The operations of history tables. Request.Value and Response.Value hold their encoded arguments and results.
+
+	OpTxn     // a transaction that may write
+	OpQuery   // a transaction that only reads
+	OpCompact // discards the history before a revision
+	OpGrant   // creates a lease
+	OpRevoke  // ends a lease and deletes its rows
+	OpRenew   // restarts a lease's TTL
+	OpLeases  // describes leases
+	OpPoll    // returns the changes from a revision on
 )
 
 // Ops returns all operations.
-func Ops() []Op { return []Op{OpGet, OpHead, OpPut, OpDelete, OpBatch, OpScan} }
+func Ops() []Op {
+	return []Op{OpGet, OpHead, OpPut, OpDelete, OpBatch, OpScan, OpTxn, OpQuery, OpCompact, OpGrant, OpRevoke, OpRenew, OpLeases, OpPoll}
+}
 
-// Writes reports whether the operation changes rows.
-func (o Op) Writes() bool { return o == OpPut || o == OpDelete || o == OpBatch }
+// Writes reports whether the operation changes the table.
+func (o Op) Writes() bool {
+	return o == OpPut || o == OpDelete || o == OpBatch || o == OpTxn || o == OpCompact || o == OpGrant || o == OpRevoke || o == OpRenew
+}
 
 // String returns the operation's name, as in metrics.
 func (o Op) String() string {
-	switch o {
-	case OpGet:
-		return "get"
-	case OpHead:
-		return "head"
-	case OpPut:
-		return "put"
-	case OpDelete:
-		return "delete"
-	case OpBatch:
-		return "batch"
-	case OpScan:
-		return "scan"
+	names := [...]string{
+		OpGet: "get", OpHead: "head", OpPut: "put", OpDelete: "delete", OpBatch: "batch", OpScan: "scan",
+		OpTxn: "txn", OpQuery: "query", OpCompact: "compact", OpGrant: "grant", OpRevoke: "revoke", OpRenew: "renew",
+		OpLeases: "leases", OpPoll: "poll",
+	}
+	if o != 0 && int(o) < len(names) {
+		return names[o]
 	}
 	return "op" + strconv.Itoa(int(o))
 }

@@ -96,7 +96,7 @@ func DecodeCommand(b []byte) (Command, error) {
 	switch {
 	case r.Err() != nil:
 		return Command{}, fmt.Errorf("command: %w", r.Err())
-	case !c.Op.Writes():
+	case c.Op != api.OpPut && c.Op != api.OpDelete && c.Op != api.OpBatch:
 		return Command{}, fmt.Errorf("command: op %d: %w", c.Op, ErrNewer)
 	case flags&^byte(flagsKnown) != 0:
 		return Command{}, fmt.Errorf("command: flags %#x: %w, which knows %#x", flags, ErrNewer, flagsKnown)

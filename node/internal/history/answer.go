@@ -1,0 +1,70 @@
+package history
+
+import "tidal/node/api"
+
+// Header is the state of a table at the time of an answer.
+type Header struct {
+	Table    api.TableID
+	Term     uint64 // raft term of the replica that answered
+	Revision int64
+}
+
+// Answer is the answer to any request of this package.
+type Answer struct {
+	Header
+
+	Result Result  // of a transaction
+	Leases []Lease // of a lease request
+
+	// Of a poll:
+	Floor  int64 // revision of the last compaction; if the poll began below it, there are no events
+	Events []Event
+	Next   Cursor // where the next poll begins: every wanted event before it has been returned
+}
+
+// LeaseID identifies a lease in its table. 0 is no lease.
+type LeaseID int64
+
+// LeaseRequest is the request of api.OpGrant, api.OpRevoke, api.OpRenew and api.OpLeases.
+type LeaseRequest struct {
+	ID   LeaseID
+	TTL  int64 // seconds, of a grant
+	Keys bool  // api.OpLeases returns the lease's keys
+	All  bool  // api.OpLeases returns every lease of the table, in the order of their deadlines
+}
+
+// Lease is a lease that exists. The answer to a renewal or a query of a missing lease has none.
+type Lease struct {
+	ID        LeaseID
+	TTL       int64 // seconds, as granted
+	Remaining int64 // whole seconds
+	Keys      []string
+}
+
+// Cursor is the place of a change: the N-th of its revision, from 0.
+type Cursor struct {
+	Revision int64
+	N        uint32
+}
+
+// Before reports whether c precedes d.
+func (c Cursor) Before(d Cursor) bool {
+	return c.Revision < d.Revision || c.Revision == d.Revision && c.N < d.N
+}
+
+// Event is one change of a row.
+type Event struct {
+	Row      Row // of a delete, only Key and Modified are set
+	Deleted  bool
+	Previous *Row // nil if the row is new, if the poll did not ask, or if that row is compacted
+}
+
+// Poll asks for a table's committed events, in order. The answer has about PollBytes, and may end within a revision:
+// Next.N is 0 only if it did not. An answer without events may still have moved Next.
+type Poll struct {
+	From     Cursor // the first place wanted; if its revision is 0, the answer is only a header and the floor
+	Span     Span
+	Previous bool // events have their previous rows
+	Confirm  bool // the owner first confirms its leadership, so that the header is current
+	Wait     bool // if nothing has happened from From on, the owner waits until it does, for at most PollWait
+}

@@ -1,0 +1,120 @@
+package history
+
+import (
+	"errors"
+	"reflect"
+	"strings"
+	"testing"
+
+	"tidal/node/api"
+)
+
+func put(key string) Op      { return Op{Put: &Put{Key: key}} }
+func del(from, to string) Op { return Op{Delete: &Delete{Span: Span{from, to}}} }
+func nest(then, or []Op) Op  { return Op{Txn: &Txn{Then: then, Else: or}} }
+func branch(ops ...Op) []Op  { return ops }
+func reads(n int) (ops []Op) {
+	for range n {
+		ops = append(ops, Op{Range: &Range{Span: Key("k")}})
+	}
+	return ops
+}
+
+func TestCheckRefusesInvalidTransactions(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		then []Op
+		want error
+	}{
+		"two puts of one key":                  {branch(put("a"), put("a")), ErrDuplicateKey},
+		"a put within a delete":                {branch(put("b"), del("a", "c")), ErrDuplicateKey},
+		"a put at the end of a delete":         {branch(put("c"), del("a", "c")), nil},
+		"a put within a delete without an end": {branch(put("b"), del("a", "")), nil},
+		"deletes that overlap":                 {branch(del("a", "c"), del("b", "d")), nil},
+		"one key in both nested branches":      {branch(nest(branch(put("a")), branch(put("a")))), nil},
+		"one key in two nested transactions":   {branch(nest(branch(put("a")), nil), nest(nil, branch(put("a")))), ErrDuplicateKey},
+		"a put within a nested delete":         {branch(put("a"), nest(nil, branch(del("a", "b")))), ErrDuplicateKey},
+		"an empty key":                         {branch(put("")), ErrEmptyKey},
+		"an empty operation":                   {branch(Op{}), ErrEmptyKey},
+		"a value that is kept":                 {branch(Op{Put: &Put{Key: "a", Value: []byte("v"), KeepValue: true}}), ErrValueProvided},
+		"a lease that is kept":                 {branch(Op{Put: &Put{Key: "a", Lease: 1, KeepLease: true}}), ErrLeaseProvided},
+		"the most operations":                  {reads(MaxOps), nil},
+		"one operation more":                   {reads(MaxOps + 1), ErrTooManyOps},
+		"nested operations count too":          {append(reads(64), nest(reads(64), nil)), ErrTooManyOps},
+		"a large nested value":                 {branch(nest(nil, branch(Op{Put: &Put{Key: "a", Value: make([]byte, MaxRequest)}}))), ErrRequestSize},
+	} {
+		err := (&Txn{Then: c.then}).Check()
+		if !errors.Is(err, c.want) || err != nil && api.CodeOf(err) == "" {
+			t.Errorf("%s: got %v, want %v as an API error", name, err, c.want)
+		}
+	}
+	if err := (&Txn{Else: branch(put(strings.Repeat("k", api.MaxKey+1)))}).Check(); api.CodeOf(err) != api.CodeBadRequest {
+		t.Errorf("a long key: %v", err)
+	}
+}
+
+func sampleTxn() *Txn {
+	return &Txn{
+		If: []Compare{{Span: Key("a\x00"), Field: FieldValue, Relation: NotEqual, Number: -3, Value: []byte("v")}},
+		Then: branch(
+			Op{Range: &Range{Span{"a", ""}, 7, 8, FieldCreated, true, false, true, Bounds{1, 2}, Bounds{3, 4}}},
+			Op{Put: &Put{Key: "\xff", Value: []byte("v"), Lease: -9, KeepLease: true}},
+		),
+		Else: branch(nest(branch(Op{Delete: &Delete{Span: Span{"a", "b"}, Previous: true}}), nil)),
+	}
+}
+
+func sampleAnswer() *Answer {
+	row := Row{Key: "k", Value: []byte("v"), Created: 1, Modified: 2, Writes: 3, Lease: -4}
+	return &Answer{
+		Header: Header{Table: 1, Term: 2, Revision: 3},
+		Result: Result{Revision: 3, Succeeded: true, Results: []Result{{Rows: []Row{row}, Count: 5, More: true}}},
+		Leases: []Lease{{ID: 1, TTL: 2, Remaining: 3, Keys: []string{"a", "b"}}},
+		Floor:  2, Next: Cursor{3, 1}, Events: []Event{{Row: row}, {Row: Row{Key: "k", Modified: 3}, Deleted: true, Previous: &row}},
+	}
+}
+
+func roundTrip[T any](t *testing.T, want T, encode func([]byte, T) []byte, decode func([]byte) (T, error)) {
+	t.Helper()
+	if got, err := decode(encode(nil, want)); err != nil || !reflect.DeepEqual(got, want) {
+		t.Errorf("got %+v, %v; want %+v", got, err, want)
+	}
+}
+
+func TestDecodersInvertEncoders(t *testing.T) {
+	t.Parallel()
+	roundTrip(t, sampleTxn(), AppendTxn, DecodeTxn)
+	roundTrip(t, sampleAnswer(), AppendAnswer, DecodeAnswer)
+	roundTrip(t, -1, AppendCompact, DecodeCompact)
+	roundTrip(t, LeaseRequest{ID: -1, TTL: 5, All: true}, AppendLeaseRequest, DecodeLeaseRequest)
+	roundTrip(t, Poll{From: Cursor{9, 2}, Span: Span{"a", "b"}, Previous: true, Wait: true}, AppendPoll, DecodePoll)
+}
+
+func FuzzDecodeRequests(f *testing.F) {
+	f.Add(AppendTxn(nil, sampleTxn()))
+	f.Add(AppendPoll(nil, Poll{Span: Key("a")}))
+	f.Fuzz(func(t *testing.T, b []byte) {
+		if txn, err := DecodeTxn(b); err == nil {
+			_ = txn.Check()
+			roundTrip(t, txn, AppendTxn, DecodeTxn)
+		}
+		if p, err := DecodePoll(b); err == nil {
+			roundTrip(t, p, AppendPoll, DecodePoll)
+		}
+		if q, err := DecodeLeaseRequest(b); err == nil {
+			roundTrip(t, q, AppendLeaseRequest, DecodeLeaseRequest)
+		}
+		if revision, err := DecodeCompact(b); err == nil {
+			roundTrip(t, revision, AppendCompact, DecodeCompact)
+		}
+	})
+}
+
+func FuzzDecodeAnswer(f *testing.F) {
+	f.Add(AppendAnswer(nil, sampleAnswer()))
+	f.Fuzz(func(t *testing.T, b []byte) {
+		if a, err := DecodeAnswer(b); err == nil {
+			roundTrip(t, a, AppendAnswer, DecodeAnswer)
+		}
+	})
+}
