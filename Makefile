@@ -91,7 +91,7 @@ manifests:
 	.ci/package/manifests >examples/kubernetes/tidal.yaml
 
 monitoring:
-	TIDAL_MONITORING=1 $(GO) test -count=1 -timeout 15m -v -run '^TestMonitoring$$' $(PROCTEST)
+	TIDAL_MONITORING=1 $(GO) test -count=1 -timeout 15m -v -run '^TestEachAlertFiresOnItsFault$$' $(PROCTEST)
 
 demo: build
 	@.ci/demo bin/tidal .demo
@@ -136,7 +136,7 @@ bench:
 
 .PHONY: pages fuzz
 pages:
-	TIDAL_PAGES=1 $(GO) test -count 1 -timeout 5m -run '^TestPages$$' -v ./cmd/tidal
+	TIDAL_PAGES=1 $(GO) test -count 1 -timeout 5m -run '^TestIntroductoryPagesRunAsPrinted$$' -v ./cmd/tidal
 
 .PHONY: openapi-client
 openapi-client: build
@@ -148,13 +148,13 @@ fuzz:
 sim: export GOGC = 800
 sim:
 	TIDAL_SIM_SEEDS=$(SEEDS) $(GO) test -count=1 -timeout 60m -v ./node/internal/sim
-	TIDAL_MEMBER_SEEDS=$(SEEDS) $(GO) test -count=1 -timeout 60m -v -run '^Test(FoundOnce|AbsentNodeFollowsAgain)$$' ./node/internal/cluster
+	TIDAL_MEMBER_SEEDS=$(SEEDS) $(GO) test -count=1 -timeout 60m -v -run '^Test(ConcurrentFoundingYieldsOneCluster|AbsentNodeFollowsAgain)$$' ./node/internal/cluster
 
 graceful:
-	GRACEFUL_RUNS=$(N) $(GO) test -count=1 -timeout 60m -v -run '^TestGraceful$$' $(PROCTEST)
+	GRACEFUL_RUNS=$(N) $(GO) test -count=1 -timeout 60m -v -run '^TestGracefulRestartsRefuseNothing$$' $(PROCTEST)
 
 failover:
-	FAILOVER_RUNS=$(N) $(GO) test -count=1 -timeout 60m -v -run '^Test(KillOwner|FreezeOwner|FreezeDisk)$$' $(PROCTEST)
+	FAILOVER_RUNS=$(N) $(GO) test -count=1 -timeout 60m -v -run '^Test(KilledOwnerIsReplacedWithoutRefusals|FrozenOwnerIsReplacedAndAnswersNothingStale|OwnerWithFrozenDiskIsReplaced)$$' $(PROCTEST)
 
 controls:
 	TIDAL_CONTROLS=$(N) $(GO) test -count=1 -timeout 120m -v -run '^TestControl' $(PROCTEST)
@@ -162,10 +162,10 @@ controls:
 # As root, for namespaces and file systems of its own.
 D ?= 60s
 nemesis:
-	NEMESIS_RUNS=$(N) NEMESIS_FOR=$(D) $(GO) test -count=1 -timeout 120m -v -run '^TestNemesis$$' $(PROCTEST)
+	NEMESIS_RUNS=$(N) NEMESIS_FOR=$(D) $(GO) test -count=1 -timeout 120m -v -run '^TestHistoriesStayLinearizableUnderRandomFaults$$' $(PROCTEST)
 
 slowclients:
-	TIDAL_SLOWCLIENTS=1 $(GO) test -count=1 -timeout 20m -v -run '^TestSlowClients$$' $(PROCTEST)
+	TIDAL_SLOWCLIENTS=1 $(GO) test -count=1 -timeout 20m -v -run '^TestSlowClientsAreClosedAndDelayNobody$$' $(PROCTEST)
 
 .PHONY: backup recover drills
 ROWS ?= 1000000
@@ -173,45 +173,45 @@ backup:
 	BACKUP_ROWS=$(ROWS) $(GO) test -count=1 -timeout 20m -v -run '^TestBackupScale' $(PROCTEST)
 
 recover:
-	RECOVER_RUNS=$(N) $(GO) test -count=1 -timeout 60m -v -run '^TestRecover$$' $(PROCTEST)
+	RECOVER_RUNS=$(N) $(GO) test -count=1 -timeout 60m -v -run '^TestRecoveryReportsExactlyWhatWasLost$$' $(PROCTEST)
 
 drills:
 	TIDAL_DRILLS=1 $(GO) test -count=1 -timeout 20m -v -run '^TestDrills' $(PROCTEST)
 
 torn:
-	TIDAL_TORN=1 $(GO) test -count=1 -timeout 60m -v -run 'TestTornLog|TestFlippedBits|TestMissingFiles' ./node/internal/store
+	TIDAL_TORN=1 $(GO) test -count=1 -timeout 60m -v -run '^Test(TornWAL|LossOfSyncedWAL|FlippedBits|DamagedSideFile|MissingFiles)' ./node/internal/store
 
 idle:
-	TIDAL_IDLE=1 $(GO) test -count=1 -timeout 20m -v -run '^TestIdle$$' $(PROCTEST)
+	TIDAL_IDLE=1 $(GO) test -count=1 -timeout 20m -v -run '^TestIdleTablesQuiesceAndCostLittle$$' $(PROCTEST)
 
 ready:
-	READY_RUNS=$(N) $(GO) test -count=1 -timeout 120m -v -run '^TestReady$$' $(PROCTEST)
+	READY_RUNS=$(N) $(GO) test -count=1 -timeout 120m -v -run '^TestNodeIsReadyOnlyOnceCaughtUp$$' $(PROCTEST)
 
 # Run it on an idle machine.
 planned:
-	INPLACE_RUNS=$(N) $(GO) test -count=1 -timeout 120m -v -run '^TestInPlace$$' $(PROCTEST)
-	INPLACE_RUNS=$(N) INPLACE_NODES=5 $(GO) test -count=1 -timeout 120m -v -run '^TestInPlace$$' $(PROCTEST)
-	GRACEFUL_RUNS=$(N) GRACEFUL_NODES=5 $(GO) test -count=1 -timeout 120m -v -run '^TestGraceful$$' $(PROCTEST)
-	GRACEFUL_RUNS=$(N) $(GO) test -count=1 -timeout 120m -v -run '^TestGracefulTwice$$' $(PROCTEST)
+	INPLACE_RUNS=$(N) $(GO) test -count=1 -timeout 120m -v -run '^TestInPlaceRestartsRefuseNothing$$' $(PROCTEST)
+	INPLACE_RUNS=$(N) INPLACE_NODES=5 $(GO) test -count=1 -timeout 120m -v -run '^TestInPlaceRestartsRefuseNothing$$' $(PROCTEST)
+	GRACEFUL_RUNS=$(N) GRACEFUL_NODES=5 $(GO) test -count=1 -timeout 120m -v -run '^TestGracefulRestartsRefuseNothing$$' $(PROCTEST)
+	GRACEFUL_RUNS=$(N) $(GO) test -count=1 -timeout 120m -v -run '^TestRepeatedRestartOfOneNodeRefusesNothing$$' $(PROCTEST)
 
 .PHONY: overload
 overload:
-	OVERLOAD_MINUTES=$(or $(MINUTES),30) $(GO) test -count=1 -timeout 240m -v -run '^TestOverload$$' $(PROCTEST)
+	OVERLOAD_MINUTES=$(or $(MINUTES),30) $(GO) test -count=1 -timeout 240m -v -run '^TestClusterSurvivesFivefoldLoadAndARoll$$' $(PROCTEST)
 
 .PHONY: moved
 moved:
-	MOVED_RUNS=$(N) $(GO) test -count=1 -timeout 60m -v -run '^TestOwnerKilledAfterMove$$' $(PROCTEST)
+	MOVED_RUNS=$(N) $(GO) test -count=1 -timeout 60m -v -run '^TestVoterTakesOverWhenOwnerDiesAfterMove$$' $(PROCTEST)
 
 .PHONY: badlink
 badlink:
-	BADLINK_MB=500 $(GO) test -count=1 -timeout 20m -v -run '^TestSnapshotOverBadLink$$' $(PROCTEST)
+	BADLINK_MB=500 $(GO) test -count=1 -timeout 20m -v -run '^TestSnapshotArrivesOverResettingLink$$' $(PROCTEST)
 
 .PHONY: scale scalecases
 scale:
-	SCALE_RUNS=$(N) SCALE_MB=$(MB) SCALE_TABLES=$(TABLES) SCALE_KILLS=$(KILLS) $(GO) test -count=1 -timeout 240m -v -run '^TestScale$$' $(PROCTEST)
+	SCALE_RUNS=$(N) SCALE_MB=$(MB) SCALE_TABLES=$(TABLES) SCALE_KILLS=$(KILLS) $(GO) test -count=1 -timeout 240m -v -run '^TestGrowingAndShrinkingRefusesNothing$$' $(PROCTEST)
 
 scalecases: .interop/tidal-0.1.0
-	SCALE_CASES=1 SCALE_OLD=$(CURDIR)/$< $(GO) test -count=1 -timeout 30m -v -run '^TestScale.' $(PROCTEST)
+	SCALE_CASES=1 SCALE_OLD=$(CURDIR)/$< $(GO) test -count=1 -timeout 30m -v -run '^TestScale' $(PROCTEST)
 
 RELEASE_0.1.0 = a5fa1b1
 RELEASE_0.2.0 = fa88c48
@@ -222,35 +222,35 @@ RELEASE_0.2.0 = fa88c48
 	rm -rf $@.src
 
 gap:
-	GAP_RUNS=$(N) $(GO) test -count=1 -timeout 60m -v -run '^TestHandOverGap$$' $(PROCTEST)
+	GAP_RUNS=$(N) $(GO) test -count=1 -timeout 60m -v -run '^TestHandOverGapIsShortAndRefusesNothing$$' $(PROCTEST)
 
 .PHONY: pictures
 pictures: build
 	.ci/pictures bin/tidal .pictures
 
 top:
-	TIDAL_TMUX=1 $(GO) test -count=1 -timeout 10m -run '^TestTmuxScreens$$' ./tui
-	TIDAL_TOP=60s $(GO) test -count=1 -timeout 20m -v -run '^TestTop($$|Rolls|Leaves|Ends)' $(PROCTEST)
+	TIDAL_TMUX=1 $(GO) test -count=1 -timeout 10m -run '^TestTmuxRendersGoldenScreens$$' ./tui
+	TIDAL_TOP=60s $(GO) test -count=1 -timeout 20m -v -run '^TestTop(Follows|Starts|Leaves|Ends)' $(PROCTEST)
 
 .PHONY: truth
 truth:
-	TIDAL_TRUTH=1 $(GO) test -count=1 -timeout 20m -v -run '^TestTruth$$' $(PROCTEST)
+	TIDAL_TRUTH=1 $(GO) test -count=1 -timeout 20m -v -run '^TestCommandsReportFactsAfterEachFault$$' $(PROCTEST)
 
 topcost:
-	TIDAL_TOP_COST=1 $(GO) test -count=1 -timeout 20m -v -run '^TestTopCost$$' $(PROCTEST)
+	TIDAL_TOP_COST=1 $(GO) test -count=1 -timeout 20m -v -run '^TestWatchingManyTablesCostsLittle$$' $(PROCTEST)
 
 roll:
-	ROLL_RUNS=$(N) $(GO) test -count=1 -timeout 60m -v -run '^TestRoll$$' $(PROCTEST)
-	ROLL_RUNS=$(N) ROLL_NODES=5 $(GO) test -count=1 -timeout 60m -v -run '^TestRoll$$' $(PROCTEST)
+	ROLL_RUNS=$(N) $(GO) test -count=1 -timeout 60m -v -run '^TestRollInPlaceRefusesNothing$$' $(PROCTEST)
+	ROLL_RUNS=$(N) ROLL_NODES=5 $(GO) test -count=1 -timeout 60m -v -run '^TestRollInPlaceRefusesNothing$$' $(PROCTEST)
 
 .PHONY: upgrade
 upgrade: .interop/tidal-0.1.0 .interop/tidal-0.2.0
-	UPGRADE_FROM='$(abspath $^)' $(GO) test -count=1 -timeout 30m -v -run '^TestUpgradeFromRelease$$' $(PROCTEST)
-	UPGRADE_RUNS=$(N) $(GO) test -count=1 -timeout 60m -v -run '^TestUpgrade$$' $(PROCTEST)
-	UPGRADE_RUNS=$(N) UPGRADE_NODES=5 $(GO) test -count=1 -timeout 90m -v -run '^TestUpgrade$$' $(PROCTEST)
+	UPGRADE_FROM='$(abspath $^)' $(GO) test -count=1 -timeout 30m -v -run '^TestUpgradeFromReleaseAndRollbackKeepData$$' $(PROCTEST)
+	UPGRADE_RUNS=$(N) $(GO) test -count=1 -timeout 60m -v -run '^TestUpgradeRollbackAndFinalizeRefuseNothing$$' $(PROCTEST)
+	UPGRADE_RUNS=$(N) UPGRADE_NODES=5 $(GO) test -count=1 -timeout 90m -v -run '^TestUpgradeRollbackAndFinalizeRefuseNothing$$' $(PROCTEST)
 
 rolltrouble:
-	ROLL_OPERATORS=1 ROLL_PAUSES=1 $(GO) test -count=1 -timeout 30m -v -run '^TestRoll(Operators|Pauses|Trouble|Exec)$$' $(PROCTEST)
+	ROLL_OPERATORS=1 ROLL_PAUSES=1 $(GO) test -count=1 -timeout 30m -v -run '^Test(RollAdmitsOneOperatorAtATime|RollPausesBeforeItRisksAQuorum|RollPausesAtEachFaultAndResumes|RollByCommandRefusesNothing)$$' $(PROCTEST)
 
 rotate:
 	TIDAL_ROTATE=$(N) $(GO) test -count=1 -timeout 60m -v -run '^TestCertsRotate' $(PROCTEST)
@@ -262,7 +262,7 @@ NATS ?= v2.15.2
 DENO ?= 2.9.6
 interop: .interop/etcd .interop/etcdctl .interop/nats-server .interop/deno
 	.ci/sshd
-	TIDAL_INTEROP=$(CURDIR)/.interop $(GO) test -count=1 -timeout 15m -v -run 'TakesOurCertificates$$|^TestRoll(SSH|Etcd|EtcdTooMany)$$' $(PROCTEST)
+	TIDAL_INTEROP=$(CURDIR)/.interop $(GO) test -count=1 -timeout 15m -v -run 'TakesOurCertificates$$|^Test(RollOverSSHRestartsNodesAndQuotesNames|RollOfEtcdStopsOneMemberAtATime|RollOfEtcdDetectsTwoMembersDown)$$' $(PROCTEST)
 
 figures: build .interop/etcd .interop/nats-server
 	cd examples/compare && $(GO) run . -rounds $(N) $(ARGS) -tidal $(CURDIR)/bin/tidal -etcd $(CURDIR)/.interop/etcd -nats $(CURDIR)/.interop/nats-server

@@ -26,8 +26,8 @@ func (c *trio) row(on, from, key string) {
 	}
 }
 
-// TestPortsChange changes one node's port in its own configuration only, and then the ports of all nodes.
-func TestPortsChange(t *testing.T) {
+// This test changes one node's port in its own configuration only, and then the ports of all nodes.
+func TestClusterSurvivesPortChanges(t *testing.T) {
 	c := newTrio(t, "a", "b", "c")
 	c.up()
 	c.leave("a")
@@ -82,9 +82,9 @@ func (n *names) age(ids ...string) {
 	}
 }
 
-// TestNameKeepsOldAnswer: DNS still returns a moved node's old address. Peers reach the node anyway,
+// DNS still returns a moved node's old address. Peers reach the node anyway,
 // and it counts for quorums. It gets its lease and becomes ready once DNS is updated.
-func TestNameKeepsOldAnswer(t *testing.T) {
+func TestMovedNodeIsReachedDespiteStaleDNS(t *testing.T) {
 	c := newTrio(t, "a", "b", "c")
 	dns := &names{}
 	c.dial = dns.dial

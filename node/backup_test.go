@@ -110,8 +110,8 @@ func (d dataset) backUp(o backup.CreateOptions) (backup.Table, backup.Source) {
 	return f.Tables[0], sources[0]
 }
 
-// TestBackupFormat1 restores files of the first format. They must never be rewritten.
-func TestBackupFormat1(t *testing.T) {
+// This test restores files of the first format. They must never be rewritten.
+func TestBackupFormat1StillRestores(t *testing.T) {
 	t.Parallel()
 	d := newDataset(t, "a")
 	var chain backup.Chain
@@ -272,7 +272,7 @@ func nodeOtherThan(id string) string {
 	return "a"
 }
 
-func TestBackupThroughNodeWithoutReplica(t *testing.T) {
+func TestBackupWorksThroughNodeWithoutReplica(t *testing.T) {
 	t.Parallel()
 	d := newDataset(t, "a", "b", "c")
 	holder := d.create("t", 1).Owner

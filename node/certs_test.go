@@ -78,10 +78,10 @@ func (c *trio) outdated(id string, now map[string]string) string {
 	return ""
 }
 
-// TestNewCertificatesWithoutARestart replaces key and certificate of every node
+// This test replaces key and certificate of every node
 // under requests: all are answered, and after a moment no connection is left
 // whose handshake was made with the old ones.
-func TestNewCertificatesWithoutARestart(t *testing.T) {
+func TestCertificatesAreReplacedWithoutRestart(t *testing.T) {
 	c := newTrio(t, "a", "b", "c")
 	c.secure()
 	for id := range c.ports {
@@ -124,8 +124,8 @@ func TestNewCertificatesWithoutARestart(t *testing.T) {
 	}
 }
 
-// TestSharedCertificate has two nodes share one certificate, each as itself.
-func TestSharedCertificate(t *testing.T) {
+// This test has two nodes share one certificate, each as itself.
+func TestNodesKeepTheirIdentityWithSharedCertificate(t *testing.T) {
 	c := newTrio(t, "a", "b")
 	c.secureBy(pki.Plan{Cluster: "test", SharedLeaf: true})
 	shared := pki.NodeFiles(c.certs, pki.Shared)

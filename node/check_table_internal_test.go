@@ -10,8 +10,8 @@ import (
 	"tidal/node/internal/wire"
 )
 
-// TestCompareDigests: each letter is a replica's digest. Lower case means an earlier mark, and - no answer.
-func TestCompareDigests(t *testing.T) {
+// Each letter is a replica's digest. Lower case means an earlier mark, and - no answer.
+func TestDigestComparisonNamesReplicasThatDiffer(t *testing.T) {
 	for answers, want := range map[string]string{
 		"AAA": "same same same", "AAB": "same same differs", "BAA": "differs same same", "ABC": "differs differs differs",
 		"AB": "differs differs", "A": "same", "A-": "same unchecked", "AA-": "same same unchecked", "AB-": "differs differs unchecked",

@@ -8,9 +8,9 @@ import (
 	"tidal/node/api"
 )
 
-// TestComparisonsAreSpread: each owned table is due once an hour at its own offset, unless it had no
+// Each owned table is due once an hour at its own offset, unless it had no
 // writes since its last match.
-func TestComparisonsAreSpread(t *testing.T) {
+func TestComparisonsAreSpreadOverTheHour(t *testing.T) {
 	c := comparisons{every: time.Hour, tables: map[api.TableID]comparison{}}
 	owned := map[api.TableID]uint64{}
 	for id := api.TableID(2); id < 1002; id++ {

@@ -13,10 +13,10 @@ import (
 	"tidal/node/api"
 )
 
-// TestReplicaThatDiffersIsFenced corrupts the values on one node. The periodic comparison
+// This test corrupts the values on one node. The periodic comparison
 // quarantines only that replica, the quarantine survives a restart, and no client reads the corrupt
 // values.
-func TestReplicaThatDiffersIsFenced(t *testing.T) {
+func TestReplicaThatDiffersIsQuarantined(t *testing.T) {
 	c := newTrio(t, "a", "b", "c")
 	c.limits.CompareEvery = time.Second
 	c.faults = map[string]node.Faults{"c": {FlipValues: true}}
@@ -89,8 +89,8 @@ func TestReplicaThatDiffersIsFenced(t *testing.T) {
 	})
 }
 
-// TestCheckDuringHandOver: a check compares all replicas, although its mark meets a hand-over.
-func TestCheckDuringHandOver(t *testing.T) {
+// A check compares all replicas, although its mark meets a hand-over.
+func TestCheckComparesAllReplicasDuringHandOver(t *testing.T) {
 	const markAfter = 200 * time.Millisecond // as in the checker
 	ids := []string{"a", "b", "c"}
 	c := newTrio(t, ids...)

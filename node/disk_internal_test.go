@@ -9,8 +9,8 @@ import (
 	"tidal/node/internal/store"
 )
 
-// TestCarry: after a fatal disk error, guarded returns that error whether the step hangs, fails or succeeds.
-func TestCarry(t *testing.T) {
+// After a fatal disk error, guarded returns that error whether the step hangs, fails or succeeds.
+func TestGuardedStepReturnsFatalDiskError(t *testing.T) {
 	fatal := &store.DiskError{Op: "sync", Path: "f", Offset: -1, Err: syscall.EIO}
 	own := errors.New("its own")
 	never := make(chan struct{})

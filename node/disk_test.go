@@ -104,9 +104,9 @@ func TestFailedSyncEndsTheNode(t *testing.T) {
 	}
 }
 
-// TestBallastGoesForAWrite fills the disk between two checks. The ballast is dropped and the write
+// This test fills the disk between two checks. The ballast is dropped and the write
 // succeeds. Without a ballast the node exits and names the file.
-func TestBallastGoesForAWrite(t *testing.T) {
+func TestBallastIsDroppedWhenWriteFindsDiskFull(t *testing.T) {
 	var brim, met atomic.Bool
 	var ballast atomic.Pointer[string]
 	c := newTrio(t, "a")
@@ -147,9 +147,9 @@ func TestBallastGoesForAWrite(t *testing.T) {
 	}
 }
 
-// TestStall blocks an fsync. The node reports the stall and recovers afterwards, or exits if the
+// This test blocks an fsync. The node reports the stall and recovers afterwards, or exits if the
 // stall lasts too long.
-func TestStall(t *testing.T) {
+func TestStalledDiskIsReportedAndEventuallyFatal(t *testing.T) {
 	var gate atomic.Pointer[chan struct{}]
 	c := newTrio(t, "a")
 	c.limits.StallAfter, c.limits.StallEnd = 300*time.Millisecond, 3*time.Second
@@ -194,9 +194,9 @@ func TestStall(t *testing.T) {
 	}
 }
 
-// TestSlowDisk blocks the database's flushes. The node refuses writes with 429 before its loop would
+// This test blocks the database's flushes. The node refuses writes with 429 before its loop would
 // block, keeps serving reads, and recovers with the disk.
-func TestSlowDisk(t *testing.T) {
+func TestSlowDiskRefusesWritesAndServesReads(t *testing.T) {
 	shut := make(chan struct{})
 	var slow atomic.Bool
 	c := newTrio(t, "a")
@@ -246,8 +246,7 @@ func TestSlowDisk(t *testing.T) {
 	})
 }
 
-// TestEmptiedDatabase: a directory that has lost its database is not treated as new.
-func TestEmptiedDatabase(t *testing.T) {
+func TestDirectoryThatLostItsDatabaseIsNotNew(t *testing.T) {
 	c := newTrio(t, "a")
 	c.start("a")
 	c.ready("a")

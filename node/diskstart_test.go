@@ -13,9 +13,9 @@ import (
 	"tidal/node"
 )
 
-// TestDiskFailsAtStart fails one sync during startup. Run returns and names the file, although the
+// This test fails one sync during startup. Run returns and names the file, although the
 // database blocks its callers.
-func TestDiskFailsAtStart(t *testing.T) {
+func TestFailedSyncAtStartEndsTheNode(t *testing.T) {
 	for suffix, of := range map[string]string{"/db": "its folder", "/MANIFEST-000001": "its list of files", ".log": "its log"} {
 		t.Run(of, func(t *testing.T) {
 			var failed atomic.Bool

@@ -10,8 +10,8 @@ import (
 	"tidal/node/config"
 )
 
-// TestDrainDelay: even an idle node accepts connections until the drain delay has passed.
-func TestDrainDelay(t *testing.T) {
+// Even an idle node accepts connections until the drain delay has passed.
+func TestIdleNodeAcceptsConnectionsDuringDrainDelay(t *testing.T) {
 	const delay = 2 * time.Second
 	c := newTrio(t, "a")
 	c.startWith("a", func(cfg *config.Config) { cfg.Node.DrainDelay = delay.String() })

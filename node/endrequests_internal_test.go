@@ -150,9 +150,9 @@ const (
 	askHalf  = "PUT /v1/tables/t/rows/k HTTP/1.1\r\nHost: a\r\nContent-Length: 9\r\n\r\nhalf"
 )
 
-// TestCutIsLeft: the saved counts list each request cut off by a graceful or immediate stop as
+// The saved counts list each request cut off by a graceful or immediate stop as
 // refused, once. Requests abandoned by clients do not count.
-func TestCutIsLeft(t *testing.T) {
+func TestSavedCountsListCutRequestsAsRefused(t *testing.T) {
 	for _, atOnce := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			f := newFront(t)
@@ -184,8 +184,7 @@ func TestCutIsLeft(t *testing.T) {
 	}
 }
 
-// TestAnsweredIsNotCut: a request answered at the last moment does not count as refused.
-func TestAnsweredIsNotCut(t *testing.T) {
+func TestRequestAnsweredAtLastMomentIsNotRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFront(t)
 		for range 20 {

@@ -8,8 +8,8 @@ import (
 	"tidal/node/internal/router"
 )
 
-// TestEventsThatAreGone: a subscriber that is too far behind gets a gap event, and then all retained events.
-func TestEventsThatAreGone(t *testing.T) {
+// A subscriber that is too far behind gets a gap event, and then all retained events.
+func TestLaggingSubscriberGetsGapEvent(t *testing.T) {
 	e := newEvents(api.Incarnation{Node: "a", Start: 3, Suffix: 9}, slog.New(slog.DiscardHandler), newMeters("").events)
 	list, last, more, err := e.After("")
 	if err != nil || len(list) != 0 || last != "a.3.00000009/0" {
@@ -42,8 +42,7 @@ func TestEventsThatAreGone(t *testing.T) {
 	}
 }
 
-// TestRefusalsAreCountedTogether: a thousand refusals are one event.
-func TestRefusalsAreCountedTogether(t *testing.T) {
+func TestManyRefusalsAreOneEvent(t *testing.T) {
 	e := newEvents(api.Incarnation{Node: "a", Start: 3, Suffix: 9}, slog.New(slog.DiscardHandler), newMeters("").events)
 	for range 1000 {
 		e.request(router.Event{Table: "t", Code: api.CodeNoOwner})

@@ -32,9 +32,9 @@ func tells(list []api.Event, what string) bool {
 	return slices.ContainsFunc(list, func(e api.Event) bool { return strings.Contains(e.String(), what) })
 }
 
-// TestEvents: a node emits events for its start, lease and tables. An event id resumes the stream;
+// A node emits events for its start, lease and tables. An event id resumes the stream;
 // an id of an earlier incarnation returns all events.
-func TestEvents(t *testing.T) {
+func TestEventsAreEmittedAndResumeByID(t *testing.T) {
 	c := newTrio(t, "a")
 	c.start("a")
 	c.ready("a")

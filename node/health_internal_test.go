@@ -6,8 +6,7 @@ import (
 	"tidal/node/api"
 )
 
-// TestExplain: the waiting message appears once, on the most relevant reason.
-func TestExplain(t *testing.T) {
+func TestWaitingMessageAppearsOnMostRelevantReason(t *testing.T) {
 	for _, test := range []struct {
 		codes []string
 		at    int

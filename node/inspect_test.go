@@ -32,8 +32,8 @@ func files(t *testing.T, dir string) map[string][32]byte {
 	return out
 }
 
-// TestStopped inspects the data directory of a killed node without changing it.
-func TestStopped(t *testing.T) {
+// This test inspects the data directory of a killed node without changing it.
+func TestInspectionLeavesDataDirectoryUnchanged(t *testing.T) {
 	c := newTrio(t, "a")
 	dir := filepath.Join(c.dir, "a")
 	if _, err := node.OpenStopped(dir); err == nil || !strings.HasPrefix(err.Error(), dir+" is no data directory of a node") {

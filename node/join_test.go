@@ -125,9 +125,9 @@ func (c *trio) has(id, key string) {
 	})
 }
 
-// TestJoinAndMove: a node joins three that are written to, and is given a replica:
+// A node joins three that are written to, and is given a replica:
 // nothing is refused, nothing is lost, and the replica takes no readiness from it.
-func TestJoinAndMove(t *testing.T) {
+func TestJoinAndReplicaMoveRefuseNothing(t *testing.T) {
 	c := newTrio(t, "a", "b", "c")
 	c.up()
 	c.port("d")
@@ -169,9 +169,9 @@ func TestJoinAndMove(t *testing.T) {
 	c.ready("d")
 }
 
-// TestReplaceDisk: a node with a lost disk is refused with a hint, and gets all its replicas back
+// A node with a lost disk is refused with a hint, and gets all its replicas back
 // after the replacement.
-func TestReplaceDisk(t *testing.T) {
+func TestReplacedDiskGetsAllReplicasBack(t *testing.T) {
 	c := newTrio(t, "a", "b", "c")
 	c.up()
 	w := c.write("a", "c")

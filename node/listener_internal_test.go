@@ -6,9 +6,9 @@ import (
 	"time"
 )
 
-// TestStopAcceptingWaits: stopAccepting waits until the last accepted connection has reached the
+// stopAccepting waits until the last accepted connection has reached the
 // server. Otherwise a restart would close it unserved.
-func TestStopAcceptingWaits(t *testing.T) {
+func TestStopAcceptingWaitsForLastAcceptedConnection(t *testing.T) {
 	l, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

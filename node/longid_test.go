@@ -11,9 +11,9 @@ import (
 	"tidal/node/config"
 )
 
-// TestUnlistedNodeWithLongID: a node joins with the founders' configuration, and an id of 63
+// A node joins with the founders' configuration, and an id of 63
 // characters stays out of the log until the cluster is at feature level 2.
-func TestUnlistedNodeWithLongID(t *testing.T) {
+func TestLongNodeIDNeedsFeatureLevel2(t *testing.T) {
 	long := strings.Repeat("p", api.MaxNode)
 	c := newTrio(t, "a", long)
 	c.secure()

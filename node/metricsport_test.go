@@ -10,9 +10,9 @@ import (
 	"tidal/node/config"
 )
 
-// TestMetricsPort: the port needs no certificate, serves nothing but /metrics, and does not hold up
+// The port needs no certificate, serves nothing but /metrics, and does not hold up
 // the start while it is taken.
-func TestMetricsPort(t *testing.T) {
+func TestMetricsPortServesOnlyMetricsWithoutCertificate(t *testing.T) {
 	c, scraper := newTrio(t, "a"), newTrio(t, "metrics")
 	taken, err := net.Listen("tcp", scraper.ports["metrics"])
 	if err != nil {

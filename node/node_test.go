@@ -132,8 +132,8 @@ func (c *trio) port(id string) {
 	c.t.Fatal("no free port on 127.0.0.1")
 }
 
-// TestPortsAreReserved gives ports to the nodes of two clusters, none of which listens.
-func TestPortsAreReserved(t *testing.T) {
+// This test gives ports to the nodes of two clusters, none of which listens.
+func TestHarnessGivesEachNodeItsOwnPort(t *testing.T) {
 	t.Parallel()
 	taken := map[string]bool{}
 	for _, c := range []*trio{newTrio(t), newTrio(t)} {
@@ -257,7 +257,7 @@ func (c *trio) ready(id string) {
 	})
 }
 
-func TestThreeNodesAnswer(t *testing.T) {
+func TestThreeNodesShareTablesAndServeAllRows(t *testing.T) {
 	c := newTrio(t, "a", "b", "c")
 	for id := range c.ports {
 		c.start(id)

@@ -166,9 +166,9 @@ func (s *spec) check(method, path string, status int, body []byte, h http.Header
 	}
 }
 
-// TestOpenAPI calls every operation of docs/openapi.json on a real node, and validates each
+// This test calls every operation of docs/openapi.json on a real node, and validates each
 // response's status, headers and fields.
-func TestOpenAPI(t *testing.T) {
+func TestOpenAPIDescribesResponsesOfRealNode(t *testing.T) {
 	c := newTrio(t, "a")
 	c.secure()
 	c.start("a")

@@ -22,7 +22,7 @@ func (d slowLogDisk) Open(name string, o ...vfs.OpenOption) (vfs.File, error) {
 	return d.FS.Open(name, o...)
 }
 
-func TestProbesWhileStorageOpens(t *testing.T) {
+func TestProbesAreAnsweredWhileStorageOpens(t *testing.T) {
 	c := newTrio(t, "a")
 	c.start("a")
 	c.ready("a")

@@ -60,9 +60,9 @@ func (k *cable) sever(a, b string) {
 	}
 }
 
-// TestRelay cuts the owner of a table off from one of the two other nodes. That one
+// This test cuts the owner of a table off from one of the two other nodes. That one
 // serves requests all the same, through the third, and the owner stays what it is.
-func TestRelay(t *testing.T) {
+func TestRequestsAreRelayedAroundBrokenLink(t *testing.T) {
 	c := newTrio(t, "a", "b", "c")
 	k := &cable{conns: map[net.Conn][2]string{}}
 	c.dial = k.dial

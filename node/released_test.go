@@ -14,7 +14,7 @@ import (
 	"testing"
 )
 
-// leftBehind is the last status of a released cluster: TestReleasedData of cmd/tidal/proctest writes
+// leftBehind is the last status of a released cluster: TestReleasedDataIsRecorded of cmd/tidal/proctest writes
 // it.
 type leftBehind struct {
 	Answers map[string]any    // by path
@@ -22,10 +22,10 @@ type leftBehind struct {
 	Removed []string          // former members, whose directories are in the archive too
 }
 
-// TestReleasedData starts nodes on data that each release has left, of nodes that were
+// This test starts nodes on data that each release has left, of nodes that were
 // stopped and of some that were killed, which all had other addresses. They have every row,
 // table, roll and revoked certificate, know which writes were done, and take others. Removed nodes stay out.
-func TestReleasedData(t *testing.T) {
+func TestReleasedDataStillOpens(t *testing.T) {
 	t.Parallel()
 	archives, err := filepath.Glob("../cmd/tidal/testdata/released/*/cluster-*.zip")
 	if err != nil || len(archives) == 0 {

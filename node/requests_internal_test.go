@@ -15,7 +15,7 @@ import (
 	"tidal/node/internal/store"
 )
 
-func TestRequestsCount(t *testing.T) {
+func TestRequestsAreCountedInTotalAndRecently(t *testing.T) {
 	var q requests
 	now := time.Unix(1_000_000, 0)
 	row := func(took time.Duration, status int, code api.Code) {
@@ -48,7 +48,7 @@ func TestRequestsCount(t *testing.T) {
 }
 
 // Only the directly following run shows the saved counts.
-func TestCountsAreLeft(t *testing.T) {
+func TestOnlyNextRunShowsSavedCounts(t *testing.T) {
 	disk := vfs.NewMem()
 	own := api.Incarnation{Node: "a", Start: 7, Suffix: 1}
 	now := time.Unix(1_000_000, 0)
@@ -73,7 +73,7 @@ func TestCountsAreLeft(t *testing.T) {
 }
 
 // A truncated file is rejected at any length.
-func TestCutCountsAreNone(t *testing.T) {
+func TestTruncatedCountsFileIsRejected(t *testing.T) {
 	disk := vfs.NewMem()
 	own := api.Incarnation{Node: "a", Start: 7, Suffix: 1}
 	left := savedCounts{Incarnation: api.Incarnation{Node: "a", Start: 6, Suffix: 9}, Shut: 1_000_000, Total: api.RequestCounts{Answered: 31}}

@@ -10,8 +10,7 @@ import (
 	"tidal/node/api"
 )
 
-// TestCutRequestCounts: the next run reports a request that shutdown cut off as refused.
-func TestCutRequestCounts(t *testing.T) {
+func TestNextRunReportsCutRequestAsRefused(t *testing.T) {
 	c := newTrio(t, "a")
 	c.start("a")
 	c.ready("a")

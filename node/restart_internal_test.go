@@ -6,9 +6,9 @@ import (
 	"tidal/node/api"
 )
 
-// TestOneRestartAtATime: while a restart is pending or running, an order for another binary is
+// While a restart is pending or running, an order for another binary is
 // refused and a repeated order is accepted.
-func TestOneRestartAtATime(t *testing.T) {
+func TestPendingRestartRefusesAnotherBinary(t *testing.T) {
 	n := &node{}
 	n.restart.wanted = make(chan restartTarget, 1)
 	orders := func(binary string, code api.Code) {

@@ -100,9 +100,9 @@ func (c *trio) becomes(id string) {
 	}
 }
 
-// TestRestartWithoutItsBinary: a failure to prepare the binary cancels the restart. After a later
+// A failure to prepare the binary cancels the restart. After a later
 // failure, the node restarts with the binary at its path.
-func TestRestartWithoutItsBinary(t *testing.T) {
+func TestRestartCopesWithMissingBinary(t *testing.T) {
 	gone := errors.New("it is gone")
 	p := &program{prepare: failing(gone, nil, gone), install: failing(gone)}
 	c := newTrio(t, "a")
@@ -139,9 +139,9 @@ func (s socket) File() (*os.File, error) {
 	return s.TCPListener.File()
 }
 
-// TestRestartWithoutItsPort: a node that cannot keep its port reports it and keeps serving. A
+// A node that cannot keep its port reports it and keeps serving. A
 // supervisor would not restart it after a clean exit.
-func TestRestartWithoutItsPort(t *testing.T) {
+func TestNodeKeepsServingIfItCannotKeepItsPort(t *testing.T) {
 	many := errors.New("too many open files")
 	file := failing(many, nil, many)
 	c := newTrio(t, "a")
@@ -170,8 +170,8 @@ func TestRestartWithoutItsPort(t *testing.T) {
 	c.becomes("a")
 }
 
-// TestRestartWithoutASocket: a port that is no socket cannot outlive the process.
-func TestRestartWithoutASocket(t *testing.T) {
+// A port that is no socket cannot outlive the process.
+func TestRestartInPlaceNeedsARealSocket(t *testing.T) {
 	c := newTrio(t, "a")
 	c.runs = &program{}
 	c.listen = func(ctx context.Context, network, address string) (net.Listener, error) {
@@ -186,8 +186,8 @@ func TestRestartWithoutASocket(t *testing.T) {
 	c.ready("a")
 }
 
-// TestStopDuringARestart: a stop does not wait for a restart in place that a slow client delays.
-func TestStopDuringARestart(t *testing.T) {
+// A stop does not wait for a restart in place that a slow client delays.
+func TestStopDoesNotWaitForDelayedRestart(t *testing.T) {
 	t.Parallel()
 	for _, when := range []string{"prepare", "install"} {
 		t.Run(when, func(t *testing.T) {
@@ -241,9 +241,9 @@ func stopDuring(t *testing.T, when string) time.Duration {
 	return time.Since(begun)
 }
 
-// TestClaimEndsDuringTheCheck: if a roll's claim expires while the binary is checked, the restart is
+// If a roll's claim expires while the binary is checked, the restart is
 // refused, since the node owns tables again.
-func TestClaimEndsDuringTheCheck(t *testing.T) {
+func TestRestartIsRefusedIfClaimExpiresDuringCheck(t *testing.T) {
 	c := newTrio(t, "a")
 	checked, told := make(chan struct{}), make(chan string, 1)
 	c.runs = &program{check: func() { <-checked }}

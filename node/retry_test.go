@@ -35,8 +35,8 @@ func (c *trio) waits(id string, told <-chan string, change func(*config.Config))
 	return ""
 }
 
-// TestWaitsForPort: a node whose port is in use starts once the port is free, and can be stopped before.
-func TestWaitsForPort(t *testing.T) {
+// A node whose port is in use starts once the port is free, and can be stopped before.
+func TestStartWaitsForPortInUse(t *testing.T) {
 	c := newTrio(t, "a")
 	told := c.waiting()
 	l, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", c.ports["a"])
@@ -55,9 +55,9 @@ func TestWaitsForPort(t *testing.T) {
 	}
 }
 
-// TestWaitsForCertificates starts a node whose certificate cannot be used yet: it starts
+// This test starts a node whose certificate cannot be used yet: it starts
 // once the files are right.
-func TestWaitsForCertificates(t *testing.T) {
+func TestStartWaitsForUsableCertificates(t *testing.T) {
 	hour := time.Hour
 	rewrite := func(c *trio, life time.Duration, now time.Time) {
 		t.Helper()
@@ -92,8 +92,8 @@ func TestWaitsForCertificates(t *testing.T) {
 	}
 }
 
-// TestWaitsForVolume starts a node whose data directory cannot be made yet.
-func TestWaitsForVolume(t *testing.T) {
+// This test starts a node whose data directory cannot be made yet.
+func TestStartWaitsForDataDirectory(t *testing.T) {
 	c := newTrio(t, "a")
 	told := c.waiting()
 	volume := filepath.Join(c.dir, "volume")
@@ -108,9 +108,9 @@ func TestWaitsForVolume(t *testing.T) {
 	c.ready("a")
 }
 
-// TestVolumeOverData mounts a volume over the directory in which a node runs: it ends, and
+// This test mounts a volume over the directory in which a node runs: it ends, and
 // writes nothing there.
-func TestVolumeOverData(t *testing.T) {
+func TestNodeEndsWhenVolumeHidesItsData(t *testing.T) {
 	c := newTrio(t, "a")
 	c.start("a")
 	c.ready("a")

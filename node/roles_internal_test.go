@@ -8,7 +8,7 @@ import (
 )
 
 // The owner checks the client's role again, and does not rely on the forwarding node.
-func TestForwardedRoles(t *testing.T) {
+func TestOwnerChecksRoleOfForwardedRequest(t *testing.T) {
 	for _, op := range api.Ops() {
 		for _, role := range []api.Role{api.RoleNone, api.RoleReader, api.RoleWriter, api.RoleAdmin} {
 			need := api.RoleReader

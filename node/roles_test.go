@@ -41,9 +41,9 @@ type someone struct {
 	may func(needs string) (bool, int)
 }
 
-// TestRoles requests every route as every kind of client, over real connections. Exactly the
+// This test requests every route as every kind of client, over real connections. Exactly the
 // unauthorized clients get 401, 403 or a failed handshake, without any effect.
-func TestRoles(t *testing.T) {
+func TestEveryRouteRefusesExactlyTheUnauthorized(t *testing.T) {
 	c := newTrio(t, "a")
 	c.secure()
 	other := filepath.Join(c.dir, "other")

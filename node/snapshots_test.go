@@ -30,10 +30,10 @@ func (c *trio) metric(id, name string) float64 {
 	return v
 }
 
-// TestFollowerGetsSnapshots stops a node until the logs of a table and of the metadata are
+// This test stops a node until the logs of a table and of the metadata are
 // truncated. In the then idle cluster it becomes level from snapshots alone, and reports their
 // progress.
-func TestFollowerGetsSnapshots(t *testing.T) {
+func TestFollowerCatchesUpFromSnapshotsAlone(t *testing.T) {
 	c := newTrio(t, "a", "b", "c")
 	// Slow enough that its health is seen while a snapshot is on its way.
 	c.limits = node.Limits{LogBytes: 1, SnapshotRate: 2 << 20}

@@ -55,11 +55,11 @@ func (c *trio) owned(id string) int {
 	return n
 }
 
-// TestFullDisk takes the space from one node, from two, and from all, and gives it
+// This test takes the space from one node, from two, and from all, and gives it
 // back: a node that is full owns nothing if another can, and forwards; without a
 // quorum that has space puts are refused with 507 and reads and deletes go on; with space
 // back everything works again by itself.
-func TestFullDisk(t *testing.T) {
+func TestFullDisksRefusePutsOnlyWithoutAQuorumWithSpace(t *testing.T) {
 	const plenty, little = 1 << 39, 32 << 20 // the reserve is 64 MiB
 	c := newTrio(t, "a", "b", "c")
 	g := &gauge{FS: vfs.Default, free: map[string]uint64{}}

@@ -10,8 +10,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 )
 
-// TestUnknownSpace: a node starts, serves and restarts although its free space is never readable.
-func TestUnknownSpace(t *testing.T) {
+// A node starts, serves and restarts although its free space is never readable.
+func TestNodeRunsWithUnreadableFreeSpace(t *testing.T) {
 	var looks atomic.Int64
 	c := newTrio(t, "a")
 	c.disk = errorfs.Wrap(vfs.Default, errorfs.InjectorFunc(func(op errorfs.Op) error {

@@ -13,9 +13,9 @@ import (
 	"tidal/node/internal/server"
 )
 
-// TestTheEndWaitsForAnswers: a request that is under way when the port is closed gets its
+// A request that is under way when the port is closed gets its
 // answer, and its connection lives until then.
-func TestTheEndWaitsForAnswers(t *testing.T) {
+func TestStopWaitsForRequestsInFlight(t *testing.T) {
 	log := slog.New(slog.DiscardHandler)
 	came, answer := make(chan struct{}), make(chan struct{})
 	n := &node{log: log, server: server.New(server.Options{

@@ -33,8 +33,7 @@ func (c *trio) streaming(who string, ids ...string) *client.Client {
 	return cl
 }
 
-// TestStreams checks routing, roles, graceful stops and revocation over streams.
-func TestStreams(t *testing.T) {
+func TestStreamsObeyRoutingRolesStopsAndRevocation(t *testing.T) {
 	c := newTrio(t, "a", "b", "c")
 	c.secure()
 	p := pki.Plan{Cluster: "test", Nodes: []pki.Node{{ID: "a"}, {ID: "b"}, {ID: "c"}}, Clients: []pki.Client{

@@ -13,8 +13,7 @@ import (
 	"tidal/node/internal/peer"
 )
 
-// TestTLSListener: tlsListener completes a handshake before the connection is served.
-func TestTLSListener(t *testing.T) {
+func TestTLSListenerCompletesHandshakeBeforeServing(t *testing.T) {
 	here, there := net.Pipe()
 	shook := make(chan error, 1)
 	l := &tlsListener{Listener: &once{conn: there}, conf: &tls.Config{MinVersion: tls.VersionTLS13}, handshake: func(c *tls.Conn) {
@@ -38,8 +37,7 @@ func TestTLSListener(t *testing.T) {
 	}
 }
 
-// TestSpareTimeout: only a spare connection that has sent nothing outlives the header timeout.
-func TestSpareTimeout(t *testing.T) {
+func TestOnlySilentSpareConnectionOutlivesHeaderTimeout(t *testing.T) {
 	for _, c := range []struct {
 		spare, drips bool
 		want         time.Duration
@@ -67,8 +65,8 @@ func TestSpareTimeout(t *testing.T) {
 	}
 }
 
-// TestPeerHandshakesOvertake: a peer gets its turn while the clients' queue does not move.
-func TestPeerHandshakesOvertake(t *testing.T) {
+// A peer gets its turn while the clients' queue does not move.
+func TestPeerHandshakesOvertakeQueuedClients(t *testing.T) {
 	errTurn := errors.New("it had its turn")
 	for protocol, want := range map[string]error{peer.HelloMark: errTurn, "http/1.1": errNoTurn} {
 		synctest.Test(t, func(t *testing.T) {

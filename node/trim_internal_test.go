@@ -2,7 +2,7 @@ package node
 
 import "testing"
 
-func TestIdle(t *testing.T) {
+func TestMemoryIsTrimmedOnlyWhenIdle(t *testing.T) {
 	for _, tc := range []struct {
 		name  string
 		awake int

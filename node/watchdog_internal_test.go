@@ -11,8 +11,8 @@ import (
 	"tidal/node/internal/server"
 )
 
-// TestStallCountsWhatWasSeen: a stall counts only observed time, not time in which the process was suspended.
-func TestStallCountsWhatWasSeen(t *testing.T) {
+// A stall counts only observed time, not time in which the process was suspended.
+func TestStallExcludesSuspendedTime(t *testing.T) {
 	const look = watchdogPoll
 	s := stallTimer{}
 	if stalledFor := s.update(look, 0); stalledFor != look {
@@ -29,8 +29,8 @@ func TestStallCountsWhatWasSeen(t *testing.T) {
 	}
 }
 
-// TestLiveIsPatient: a short stall does not fail the liveness probe, which would restart the node.
-func TestLiveIsPatient(t *testing.T) {
+// A short stall does not fail the liveness probe, which would restart the node.
+func TestShortStallPassesLivenessProbe(t *testing.T) {
 	n := &state{watchdog: newWatchdog(Limits{}), phase: new(atomic.Pointer[ready.Phase])}
 	n.phase.Store(new(ready.Serving))
 	for _, x := range []struct {
@@ -44,8 +44,8 @@ func TestLiveIsPatient(t *testing.T) {
 	}
 }
 
-// TestWatchdogRests: a clean exit of the loop is no stall, however long the shutdown takes.
-func TestWatchdogRests(t *testing.T) {
+// A clean exit of the loop is no stall, however long the shutdown takes.
+func TestCleanLoopExitIsNoStall(t *testing.T) {
 	n := &node{watchdog: newWatchdog(Limits{}), host: rafthost.NewHost(&rafthost.Stepper{}, 0)}
 	n.watchdog.stalledFor.Store(int64(stallAfter))
 	run, stop := context.WithCancel(t.Context())

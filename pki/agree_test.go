@@ -46,7 +46,7 @@ func agreed() map[string]bool {
 }
 
 // curl shows the admin's certificate to a node and agrees with Go about names.
-func TestCurlAgrees(t *testing.T) {
+func TestCurlAgreesWithGoAboutNames(t *testing.T) {
 	curl := program(t, "curl", "what it makes of the certificates")
 	dir := kube(t)
 	k, err := pki.LoadServer(pki.NodeFiles(dir, "tidal-0"), "prod", "tidal-0", time.Now())
@@ -91,7 +91,7 @@ func TestCurlAgrees(t *testing.T) {
 }
 
 // s_client dials a node, with Go as the server.
-func TestOpenSSLDials(t *testing.T) {
+func TestOpenSSLDialsNode(t *testing.T) {
 	openssl := program(t, "openssl", "dialling with s_client")
 	dir := kube(t)
 	k, err := pki.LoadServer(pki.NodeFiles(dir, "tidal-0"), "prod", "tidal-0", time.Now())
@@ -122,7 +122,7 @@ func TestOpenSSLDials(t *testing.T) {
 
 // s_server serves with a node's certificate, and Go dials it; with a client's it
 // is refused.
-func TestOpenSSLServes(t *testing.T) {
+func TestOpenSSLServesOnlyWithNodeCertificate(t *testing.T) {
 	openssl := program(t, "openssl", "serving with s_server")
 	dir := kube(t)
 	node := client(t, pki.NodeFiles(dir, "tidal-1"))

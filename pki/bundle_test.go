@@ -7,7 +7,7 @@ import (
 	"tidal/pki"
 )
 
-func TestBundle(t *testing.T) {
+func TestBundleAddsAndRemovesRoots(t *testing.T) {
 	dir, other := t.TempDir(), t.TempDir()
 	mustGen(t, dir, abc(), start())
 	mustGen(t, other, abc(), start())

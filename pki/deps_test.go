@@ -8,7 +8,7 @@ import (
 
 // The packages of smallstep that open databases, read a user's directory or
 // panic on environment variables must not come in by the back door.
-func TestWhatIsLinked(t *testing.T) {
+func TestHeavySmallstepPackagesAreNotLinked(t *testing.T) {
 	out, err := exec.CommandContext(t.Context(), "go", "list", "-deps", "tidal/pki").CombinedOutput()
 	if err != nil {
 		t.Fatalf("go list: %v\n%s", err, out)

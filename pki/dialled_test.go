@@ -7,8 +7,8 @@ import (
 	"tidal/pki"
 )
 
-// TestDialled checks that a node's certificate must cover its advertised host, at startup and on reload.
-func TestDialled(t *testing.T) {
+// A node's certificate must cover its advertised host, at startup and on reload.
+func TestCertificateMustCoverAdvertisedHost(t *testing.T) {
 	dir := t.TempDir()
 	mustGen(t, dir, abc(), start())
 	for _, tt := range []struct{ host, say string }{

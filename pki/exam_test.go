@@ -42,8 +42,8 @@ func exam(t *testing.T, address, host, node string, k *pki.Keypair, now time.Tim
 	return pki.Examine(ctx, conn, host, node, k, now)
 }
 
-// TestExamine checks the side at fault and the hint for each kind of failure.
-func TestExamine(t *testing.T) {
+// This test checks the side at fault and the hint for each kind of failure.
+func TestExamineNamesFaultySideAndHint(t *testing.T) {
 	dir, other := world(t), world(t)
 	b := server(t, dir, "b")
 	if _, err := pki.AddRoots(t.Context(), other, dir+"/ca/root.crt", time.Now()); err != nil {
@@ -115,7 +115,7 @@ func TestExamine(t *testing.T) {
 }
 
 // Examine explains the TLS alerts with which a server rejects client certificates.
-func TestExamineRefusals(t *testing.T) {
+func TestExamineExplainsTLSAlerts(t *testing.T) {
 	dir, staging := world(t), t.TempDir()
 	now := time.Now()
 	past := now.Add(-10 * time.Minute)
@@ -152,7 +152,7 @@ func TestExamineRefusals(t *testing.T) {
 	}
 }
 
-func TestExaminePlaintext(t *testing.T) {
+func TestExamineRecognizesPlaintextServer(t *testing.T) {
 	dir := world(t)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

@@ -174,7 +174,7 @@ func TestGenCompletesAKilledRun(t *testing.T) {
 	}
 }
 
-func TestGenEndsATornSerial(t *testing.T) {
+func TestGenRepairsTornSerialLog(t *testing.T) {
 	dir := t.TempDir()
 	mustGen(t, dir, abc(), start())
 	path := filepath.Join(dir, "serials.jsonl")
@@ -226,7 +226,7 @@ func TestGenOverwritesOnlyWhenAsked(t *testing.T) {
 	wantError(t, err, pki.KindRefused, "spiffe://prod/role/reader/x", "spiffe://prod/role/admin/x", "--overwrite")
 }
 
-func TestGenUsage(t *testing.T) {
+func TestRefusedGenCreatesNothing(t *testing.T) {
 	many := make([]pki.Node, 201)
 	for _, tt := range []struct {
 		name string
@@ -255,7 +255,7 @@ func TestGenUsage(t *testing.T) {
 	}
 }
 
-func TestLifetimes(t *testing.T) {
+func TestCertificatesNeverOutliveTheirIssuer(t *testing.T) {
 	dir := t.TempDir()
 	mustGen(t, dir, abc(), start())
 	root, inter := cert(t, dir+"/ca/root.crt"), cert(t, dir+"/ca/intermediate.crt")
@@ -317,7 +317,7 @@ func TestAuthoritiesHaveNamesOfTheirOwn(t *testing.T) {
 	}
 }
 
-func TestConstraints(t *testing.T) {
+func TestNamesOutsideConstraintsAreRefused(t *testing.T) {
 	for _, tt := range []struct {
 		name   string
 		first  []string

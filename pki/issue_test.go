@@ -18,7 +18,7 @@ func mustInit(t *testing.T, dir string, s pki.Scope) {
 	}
 }
 
-func TestInitCA(t *testing.T) {
+func TestInitCACreatesAuthorityOnce(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "certs")
 	mustInit(t, dir, pki.Scope{Allow: []string{"example.com", "203.0.113.0/24", "198.51.100.7"}})
 	before := tree(t, dir)
@@ -51,7 +51,7 @@ func TestInitCA(t *testing.T) {
 	}
 }
 
-func TestIssue(t *testing.T) {
+func TestIssueCreatesLeafAndReplacesNone(t *testing.T) {
 	dir := t.TempDir()
 	_, err := pki.Issue(t.Context(), dir, plan(pki.Node{ID: "a"}), start())
 	wantError(t, err, pki.KindFiles, "there is no authority", "tidal certs ca init")

@@ -52,7 +52,7 @@ func foreign(t *testing.T, key any, change func(*x509.Certificate)) string {
 	return path
 }
 
-func TestLint(t *testing.T) {
+func TestLintReportsEachCertificateDefect(t *testing.T) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		t.Fatal(err)
@@ -142,7 +142,7 @@ func TestLint(t *testing.T) {
 	}
 }
 
-func TestLintChains(t *testing.T) {
+func TestLintReportsBrokenChains(t *testing.T) {
 	dir, other := t.TempDir(), t.TempDir()
 	mustGen(t, dir, abc(), start())
 	mustGen(t, other, abc(), start())
@@ -180,14 +180,14 @@ func TestLintChains(t *testing.T) {
 	}
 }
 
-func TestLintNames(t *testing.T) {
+func TestLintReportsUnusableNames(t *testing.T) {
 	found := pki.LintNames([]string{"node-a.example.com", "10.0.0.1:5000", "fe80::1%eth0", "a.b."})
 	if len(found) != 3 || found[0].Severity != "error" || found[1].Fix == "" || found[2].Severity != "warning" {
 		t.Errorf("%+v", found)
 	}
 }
 
-func TestCovers(t *testing.T) {
+func TestCoversAgreesWithGo(t *testing.T) {
 	pods, err := pki.StatefulSet{Name: "tidal", Service: "tidal-peers", Namespace: "ns", Nodes: 1}.Expand()
 	if err != nil {
 		t.Fatal(err)
@@ -256,7 +256,7 @@ func answer(t *testing.T, config *tls.Config) string {
 }
 
 // rustls rejects the URI constraint of an authority from release 0.1.0. Lint reports it, and a rotation removes it.
-func TestWayOutOfConstraintOnURIs(t *testing.T) {
+func TestRotationRemovesURIConstraintOfFirstRelease(t *testing.T) {
 	dir := t.TempDir()
 	authorities()["0.1.0"](t, dir, "prod")
 	mustGen(t, dir, abc(), time.Now())

@@ -18,7 +18,7 @@ import (
 )
 
 // Keys and directories are private even with umask 0.
-func TestModes(t *testing.T) {
+func TestKeysArePrivateWithAnyUmask(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "certs")
 	old := syscall.Umask(0)
 	mustGen(t, dir, abc(), start())
@@ -50,7 +50,7 @@ func TestModes(t *testing.T) {
 	}
 }
 
-func TestKeyModes(t *testing.T) {
+func TestKeyReadableByOthersIsRefused(t *testing.T) {
 	dir := t.TempDir()
 	mustGen(t, dir, abc(), start())
 	f := pki.NodeFiles(dir, "a")
@@ -80,7 +80,7 @@ func TestKeyModes(t *testing.T) {
 	wantError(t, err, pki.KindFiles, "a group can use")
 }
 
-func TestGenIsLocked(t *testing.T) {
+func TestGenRespectsLockOfAnotherCommand(t *testing.T) {
 	dir := t.TempDir()
 	f, err := os.Open(dir)
 	if err != nil {

@@ -9,7 +9,7 @@ import (
 	"tidal/pki"
 )
 
-func TestParseName(t *testing.T) {
+func TestParseNameNormalizesOrExplains(t *testing.T) {
 	long := strings.Repeat("a", 64)
 	for _, tt := range []struct {
 		in   string
@@ -90,7 +90,7 @@ func TestParseName(t *testing.T) {
 	}
 }
 
-func TestExpand(t *testing.T) {
+func TestExpandGivesNamesOfEachPod(t *testing.T) {
 	nodes, err := pki.StatefulSet{Name: "tidal", Service: "tidal-peers", Namespace: "tidal-cluster", Nodes: 2}.Expand()
 	if err != nil {
 		t.Fatal(err)
@@ -124,7 +124,7 @@ func TestExpand(t *testing.T) {
 	}
 }
 
-func TestParseIdentity(t *testing.T) {
+func TestParseIdentityAcceptsOnlyValidURIs(t *testing.T) {
 	for _, s := range []string{"spiffe://prod/node/a", "spiffe://prod/node/*", "spiffe://prod-1/role/admin/ops.team", "spiffe://p/role/reader/x"} {
 		id, err := pki.ParseIdentity(s)
 		if err != nil || id.String() != s {

@@ -10,8 +10,8 @@ import (
 	"tidal/pki"
 )
 
-// TestOpenSSLAgrees has another implementation judge what Gen makes.
-func TestOpenSSLAgrees(t *testing.T) {
+// This test has another implementation judge what Gen makes.
+func TestOpenSSLVerifiesGeneratedCertificates(t *testing.T) {
 	openssl := program(t, "openssl", "its judgement of the certificates")
 	pods, err := pki.StatefulSet{Name: "tidal", Service: "tidal-peers", Namespace: "tidal-cluster", Nodes: 3}.Expand()
 	if err != nil {

@@ -92,7 +92,7 @@ func TestRekeyCompletesHalfAPair(t *testing.T) {
 }
 
 // A load during a rekey gets the old or the new pair, never a mismatch.
-func TestLoadWhileFilesChange(t *testing.T) {
+func TestLoadDuringRekeyGetsMatchingPair(t *testing.T) {
 	dir := t.TempDir()
 	mustGen(t, dir, abc(), start())
 	f := pki.NodeFiles(dir, "a")

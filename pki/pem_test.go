@@ -14,8 +14,8 @@ import (
 	"tidal/pki"
 )
 
-// TestPEMForms feeds a node's files in every form that people make of them.
-func TestPEMForms(t *testing.T) {
+// This test feeds a node's files in every form that people make of them.
+func TestUsualPEMFormsLoadOrAreExplained(t *testing.T) {
 	dir := t.TempDir()
 	mustGen(t, dir, abc(), start())
 	orig := pki.NodeFiles(dir, "a")
@@ -145,7 +145,7 @@ func wide(text string) string {
 	return b.String()
 }
 
-func TestMissingFiles(t *testing.T) {
+func TestMissingFilesAreNamed(t *testing.T) {
 	dir := t.TempDir()
 	mustGen(t, dir, abc(), start())
 	good := pki.NodeFiles(dir, "a")

@@ -87,7 +87,7 @@ func TestReloadKeepsTheLastGoodSet(t *testing.T) {
 }
 
 // Adding or removing a root takes effect at the next handshake, on a node and on a long-lived client configuration.
-func TestTrustIsLive(t *testing.T) {
+func TestChangedRootsApplyAtNextHandshake(t *testing.T) {
 	dir, other := world(t), world(t)
 	b := server(t, dir, "b")
 	listen := b.ServerTLS()
@@ -140,7 +140,7 @@ func TestTrustIsLive(t *testing.T) {
 	}
 }
 
-func TestRevoked(t *testing.T) {
+func TestRevokedCertificatesFailHandshake(t *testing.T) {
 	dir := world(t)
 	a, b := server(t, dir, "a"), server(t, dir, "b")
 	admin, app := client(t, pki.ClientFiles(dir, "admin")), client(t, pki.ClientFiles(dir, "app"))
@@ -179,7 +179,7 @@ func TestRevoked(t *testing.T) {
 	}
 }
 
-func TestValidUntil(t *testing.T) {
+func TestValidUntilIsEarliestExpiryOfChain(t *testing.T) {
 	dir := t.TempDir()
 	mustGen(t, dir, abc(), start())
 	leaf, inter := cert(t, dir+"/nodes/a/tls.crt"), cert(t, dir+"/ca/intermediate.crt")

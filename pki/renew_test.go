@@ -28,7 +28,7 @@ func renewed(r pki.Report) []string {
 	return all
 }
 
-func TestRenewDue(t *testing.T) {
+func TestRenewReplacesOnlyDueCertificates(t *testing.T) {
 	dir := t.TempDir()
 	mustGen(t, dir, abc(), start())
 	before := tree(t, dir)
@@ -65,7 +65,7 @@ func TestRenewDue(t *testing.T) {
 }
 
 // A certificate is due in the last third of its lifetime, however short. Backdating does not count.
-func TestDue(t *testing.T) {
+func TestCertificateIsDueInLastThirdOfLifetime(t *testing.T) {
 	for _, life := range []time.Duration{time.Minute, 10 * time.Minute, 2 * time.Hour, 90 * day} {
 		dir := t.TempDir()
 		p := abc()
@@ -96,7 +96,7 @@ func TestDue(t *testing.T) {
 
 // A certificate that has expired is renewed like any other: nothing of it need be
 // valid but its names. Its key may be elsewhere.
-func TestRenewExpired(t *testing.T) {
+func TestExpiredCertificateIsRenewed(t *testing.T) {
 	dir := t.TempDir()
 	mustGen(t, dir, abc(), start())
 	if err := os.Remove(dir + "/nodes/b/tls.key"); err != nil {
@@ -122,7 +122,7 @@ func TestRenewExpired(t *testing.T) {
 	wantError(t, err, pki.KindUsage, "some are named")
 }
 
-func TestRekey(t *testing.T) {
+func TestRekeyReplacesKeyAndCertificate(t *testing.T) {
 	dir := t.TempDir()
 	mustGen(t, dir, abc(), start())
 	before := tree(t, dir)
@@ -142,7 +142,7 @@ func TestRekey(t *testing.T) {
 }
 
 // The intermediate keeps its key, so old and new leaves are valid under the same root.
-func TestRenewIntermediate(t *testing.T) {
+func TestRenewedIntermediateKeepsItsKey(t *testing.T) {
 	dir := t.TempDir()
 	mustGen(t, dir, abc(), start())
 	late := start().Add(640 * day)

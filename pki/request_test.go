@@ -23,7 +23,7 @@ func nodeD(names ...string) pki.Plan {
 }
 
 // A key is made on one machine and certified on another, and never travels.
-func TestRequestAndSign(t *testing.T) {
+func TestKeyIsCertifiedWithoutLeavingItsMachine(t *testing.T) {
 	host, ca := t.TempDir(), t.TempDir()
 	mustGen(t, ca, abc(), start())
 	csr := host + "/nodes/d/tls.csr"
@@ -68,7 +68,7 @@ func TestRequestAndSign(t *testing.T) {
 	}
 }
 
-func TestSignRefuses(t *testing.T) {
+func TestSignRefusesInvalidRequestsWithoutEffect(t *testing.T) {
 	host, ca := t.TempDir(), t.TempDir()
 	mustGen(t, ca, abc(), start())
 	if _, err := pki.MakeRequest(t.Context(), host, nodeD("node-d.example.com"), start()); err != nil {
@@ -101,7 +101,7 @@ func TestSignRefuses(t *testing.T) {
 }
 
 // A foreign request gets only its names, which are validated as usual.
-func TestSignForeignRequests(t *testing.T) {
+func TestForeignRequestGetsOnlyItsNames(t *testing.T) {
 	ca := t.TempDir()
 	mustGen(t, ca, abc(), start())
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)

@@ -56,7 +56,7 @@ func save(t *testing.T, path string) string {
 	return to
 }
 
-func TestRotation(t *testing.T) {
+func TestRotationStepsKeepTrustAndAreIdempotent(t *testing.T) {
 	dir, now := t.TempDir(), start().Add(10*day)
 	mustGen(t, dir, abc(), start())
 	if err := os.Remove(dir + "/nodes/c/tls.key"); err != nil { // it is on its machine
@@ -147,7 +147,7 @@ func mustParse(t *testing.T, text string) *x509.Certificate {
 }
 
 // Undo restores the previous state after any step, except for serial numbers.
-func TestRotationUndone(t *testing.T) {
+func TestUndoRestoresStateAfterAnyRotationStep(t *testing.T) {
 	for steps := 1; steps <= 2; steps++ {
 		dir := t.TempDir()
 		mustGen(t, dir, abc(), start())
@@ -184,7 +184,7 @@ func TestRotationUndone(t *testing.T) {
 }
 
 // A rotation interrupted after any write or rename can be repeated, and certificates stay valid throughout.
-func TestRotationKilled(t *testing.T) {
+func TestInterruptedRotationCanBeRepeated(t *testing.T) {
 	for i := range rotated() {
 		for stop := 1; ; stop++ {
 			dir := t.TempDir()

@@ -28,7 +28,7 @@ func fields(t *testing.T, text []byte) map[string]string {
 	return out
 }
 
-func TestExportSecret(t *testing.T) {
+func TestExportSecretContainsFilesOfEachLeaf(t *testing.T) {
 	dir := t.TempDir()
 	mustGen(t, dir, abc(), start())
 	files := tree(t, dir)
@@ -67,7 +67,7 @@ func TestExportSecret(t *testing.T) {
 
 // All pods read a shared certificate by one name. The names of both commands of release 0.1.0
 // stay, for pods that mount them.
-func TestExportSharedSecret(t *testing.T) {
+func TestSharedSecretKeepsReleasedNames(t *testing.T) {
 	dir := t.TempDir()
 	p := abc()
 	p.SharedLeaf = true

@@ -11,9 +11,9 @@ import (
 	"tidal/pki"
 )
 
-// TestSharedLeaf checks that a shared certificate is valid for every node of its cluster only, and can be kept,
+// A shared certificate is valid for every node of its cluster only, and can be kept,
 // renewed, rotated and exported.
-func TestSharedLeaf(t *testing.T) {
+func TestSharedLeafIsValidForEveryNodeOfItsClusterOnly(t *testing.T) {
 	dir := t.TempDir()
 	p := abc()
 	p.SharedLeaf = true

@@ -44,7 +44,7 @@ func forged(t *testing.T, dir, id string) pki.Files {
 
 // An authority is valid only for its own cluster, even in another cluster's trust bundle: staging's key gives no access
 // to prod.
-func TestAuthoritySpeaksForItsClusterAlone(t *testing.T) {
+func TestAuthorityIsValidOnlyForItsCluster(t *testing.T) {
 	for release, makeAuthority := range authorities() {
 		t.Run(release, func(t *testing.T) {
 			prod, staging := t.TempDir(), t.TempDir()
@@ -114,7 +114,7 @@ func TestAuthoritySpeaksForItsClusterAlone(t *testing.T) {
 }
 
 // An external CA may sign for any cluster, regardless of its trust domain.
-func TestForeignAuthoritySignsForEverybody(t *testing.T) {
+func TestExternalAuthorityMaySignForAnyCluster(t *testing.T) {
 	dir := world(t)
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -132,7 +132,7 @@ func TestForeignAuthoritySignsForEverybody(t *testing.T) {
 }
 
 // For a cross-signed intermediate, a chain through another cluster's root does not bypass a revocation.
-func TestRevokedWithAnotherWay(t *testing.T) {
+func TestCrossSignedChainDoesNotBypassRevocation(t *testing.T) {
 	prod, staging := world(t), t.TempDir()
 	mustGen(t, staging, pki.Plan{Cluster: "staging", Nodes: []pki.Node{{ID: "a"}}}, time.Now())
 	b := server(t, prod, "b")

@@ -32,7 +32,7 @@ func survey(t *testing.T, path string, now time.Time) map[string]pki.Entry {
 	return out
 }
 
-func TestSurvey(t *testing.T) {
+func TestSurveyReportsStateOfEachCertificate(t *testing.T) {
 	dir := t.TempDir()
 	mustGen(t, dir, abc(), start())
 	for _, tt := range []struct {
@@ -119,7 +119,7 @@ func TestSurveyFindsWhatIsBroken(t *testing.T) {
 
 // On its machine a node has its files in one folder, named as the authority's directory has
 // them, or as a Kubernetes secret does.
-func TestSurveyNodeFolder(t *testing.T) {
+func TestSurveyReadsFolderOfOneNode(t *testing.T) {
 	dir := t.TempDir()
 	mustGen(t, dir, abc(), start())
 	for _, names := range [][3]string{{"bundle.crt", "tls.crt", "tls.key"}, {"ca.crt", "tls.crt", "tls.key"}, {"bundle.crt", "tidal-0.crt", "tidal-0.key"}, {"bundle.crt", "Server.PEM", "Server.key"}, {"", "tls.crt", ""}} {

@@ -100,7 +100,7 @@ func meet(t *testing.T, listen, dial *tls.Config, host string) meeting {
 	return m
 }
 
-func TestNodesMeet(t *testing.T) {
+func TestNodesAuthenticateEachOther(t *testing.T) {
 	dir := world(t)
 	a, b := server(t, dir, "a"), server(t, dir, "b")
 	for _, host := range []string{"node-b.example.com", "NODE-B.example.com", "localhost", "127.0.0.1", "::1"} {
@@ -129,7 +129,7 @@ func TestNodesMeet(t *testing.T) {
 	}
 }
 
-func TestClientsMeetNodes(t *testing.T) {
+func TestClientsAndNodesAuthenticateEachOther(t *testing.T) {
 	dir := world(t)
 	b := server(t, dir, "b")
 	for name, role := range map[string]string{"admin": "admin", "app": "writer"} {
@@ -161,7 +161,7 @@ func TestClientsMeetNodes(t *testing.T) {
 	}
 }
 
-func TestRefusedMeetings(t *testing.T) {
+func TestHandshakeRefusesWrongNodeHostOrAuthority(t *testing.T) {
 	dir, other := world(t), world(t)
 	a, b := server(t, dir, "a"), server(t, dir, "b")
 	m := meet(t, b.ServerTLS(), a.NodeTLS("c"), "localhost")
@@ -200,7 +200,7 @@ func TestRefusedMeetings(t *testing.T) {
 }
 
 // An unverified certificate gives no identity.
-func TestUnverifiedPeerIsNobody(t *testing.T) {
+func TestUnverifiedCertificateGivesNoIdentity(t *testing.T) {
 	dir := world(t)
 	cs := &tls.ConnectionState{PeerCertificates: []*x509.Certificate{server(t, dir, "a").Leaf()}}
 	if n, err := pki.PeerNode(cs, "prod"); !errors.Is(err, pki.ErrNoCertificate) {
@@ -245,7 +245,7 @@ func put(t *testing.T, dir, name string, data []byte, f pki.Files) pki.Files {
 	return f
 }
 
-func TestForeignCertificates(t *testing.T) {
+func TestForeignCertificatesNeedBothUsagesAndAnIdentity(t *testing.T) {
 	dir := world(t)
 	uri := func(s string) []*url.URL {
 		u, err := url.Parse(s)
@@ -289,7 +289,7 @@ func TestForeignCertificates(t *testing.T) {
 
 // The listener refuses a certificate of its authority without an identity of the
 // cluster, at the handshake.
-func TestHandshakeWantsAnIdentity(t *testing.T) {
+func TestHandshakeRefusesCertificateWithoutIdentity(t *testing.T) {
 	dir := world(t)
 	f := mint(t, dir, func(c *x509.Certificate) { c.URIs = nil })
 	pair, err := tls.LoadX509KeyPair(f.Cert, f.Key)
@@ -312,7 +312,7 @@ func TestHandshakeWantsAnIdentity(t *testing.T) {
 }
 
 // Reload updates a configuration in use, including its roots, and keeps the old files if the new ones are invalid.
-func TestLoadAgain(t *testing.T) {
+func TestReloadUpdatesConfigurationInUse(t *testing.T) {
 	dir, next := world(t), world(t)
 	b := server(t, dir, "b")
 	listen := b.ServerTLS()

@@ -48,8 +48,7 @@ func (s *stage) batches() string {
 	return strings.Join(out, " ")
 }
 
-// TestBatches: a batch is as large as the limit, the quorums and --by-zone allow.
-func TestBatches(t *testing.T) {
+func TestBatchesAreAsLargeAsLimitQuorumsAndZonesAllow(t *testing.T) {
 	zones := func(s *stage) {
 		for i, z := range []string{"y", "x", "y", "x", "y"} {
 			s.view.Nodes[i].Zone = z
@@ -84,8 +83,8 @@ func TestBatches(t *testing.T) {
 	}
 }
 
-// TestResumeBatch: a stopped batch is finished first, without a second restart.
-func TestResumeBatch(t *testing.T) {
+// A stopped batch is finished first, without a second restart.
+func TestResumeFinishesStoppedBatchFirst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := sized(5)
 		begun := func(id string, state roll.State, data map[string]string) {
@@ -114,8 +113,7 @@ func TestResumeBatch(t *testing.T) {
 	})
 }
 
-// TestPauseAfterBatch: --pause-after also limits the size of a batch.
-func TestPauseAfterBatch(t *testing.T) {
+func TestPauseAfterLimitsBatchSize(t *testing.T) {
 	for after, want := range map[int]string{1: "b", 3: "b+c d"} {
 		synctest.Test(t, func(t *testing.T) {
 			s := sized(5)
@@ -130,8 +128,7 @@ func TestPauseAfterBatch(t *testing.T) {
 	}
 }
 
-// TestAskedAtTheEnd: a stop request during the last node is reported as too late.
-func TestAskedAtTheEnd(t *testing.T) {
+func TestStopRequestDuringLastNodeIsTooLate(t *testing.T) {
 	for _, ask := range []string{api.RollAskPause, api.RollAskAbort} {
 		synctest.Test(t, func(t *testing.T) {
 			s := newStage()
@@ -160,8 +157,8 @@ func TestAskedAtTheEnd(t *testing.T) {
 	}
 }
 
-// TestSmallClusters: a single node is rolled with --allow-unavailable. A cluster of two is not rolled.
-func TestSmallClusters(t *testing.T) {
+// A single node is rolled with --allow-unavailable. A cluster of two is not rolled.
+func TestSingleNodeIsRolledOnRequestButNotTwo(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := sized(1)
 		s.views = func(s *stage) error {
@@ -187,9 +184,9 @@ func TestSmallClusters(t *testing.T) {
 	})
 }
 
-// TestManual: the operator is prompted once for each node, and a roll that paused meanwhile
+// The operator is prompted once for each node, and a roll that paused meanwhile
 // can be resumed.
-func TestManual(t *testing.T) {
+func TestManualDriverPromptsOncePerNode(t *testing.T) {
 	for _, late := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			s := newStage()

@@ -8,9 +8,9 @@ import (
 	"tidal/roll"
 )
 
-// TestAskOfNodesThatAreAway: each node that is silent or has no lease gets an error. The
+// Each node that is silent or has no lease gets an error. The
 // queries are concurrent: run with -race.
-func TestAskOfNodesThatAreAway(t *testing.T) {
+func TestBinaryQueryFailsForEachAbsentNode(t *testing.T) {
 	v := &roll.View{}
 	for i := range 100 {
 		n := roll.Node{ID: fmt.Sprintf("n%02d", i)}

@@ -12,9 +12,9 @@ import (
 	"tidal/roll"
 )
 
-// TestAskedWhileTheCanaryLooks: a pause request does not wait for the canary, before the first
+// A pause request does not wait for the canary, before the first
 // node or after the last.
-func TestAskedWhileTheCanaryLooks(t *testing.T) {
+func TestPauseRequestDoesNotWaitForCanary(t *testing.T) {
 	for _, tc := range []struct {
 		name   string
 		at     string // what the journal noted last, when the pause is asked for

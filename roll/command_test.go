@@ -9,8 +9,8 @@ import (
 	"tidal/roll"
 )
 
-// TestWarningIsNoAnswer: stderr appears in the error of a command, and not in its answer.
-func TestWarningIsNoAnswer(t *testing.T) {
+// stderr appears in the error of a command, and not in its answer.
+func TestStderrIsNotPartOfCommandAnswer(t *testing.T) {
 	const warns = "echo 'a host was added' >&2; echo 42; "
 	for end, fails := range map[string]bool{"exit 0": false, "exit 3": true} {
 		out, err := roll.Process{Argv: []string{"/bin/sh", "-c", warns + end}, Limit: 10 * time.Second}.Run(t.Context())

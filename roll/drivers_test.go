@@ -18,7 +18,7 @@ import (
 	"tidal/roll"
 )
 
-func TestExec(t *testing.T) {
+func TestExecRunsCommandOnlyUnderValidClaim(t *testing.T) {
 	s := newStage()
 	out := filepath.Join(t.TempDir(), "out")
 	d := &roll.Exec{Command: "echo {node} {host} {address} $TIDAL_ROLL > " + out, Cluster: s, Limit: 10 * time.Second}
@@ -80,8 +80,8 @@ type owning struct{ *stage }
 
 func (owning) Drain(context.Context, string, roll.Hold) (int, error) { return 1, nil }
 
-// TestExecWords: a placeholder accepts only values that stay one word in a local and a remote shell.
-func TestExecWords(t *testing.T) {
+// A placeholder accepts only values that stay one word in a local and a remote shell.
+func TestPlaceholdersAcceptOnlySingleShellWords(t *testing.T) {
 	out := filepath.Join(t.TempDir(), "out")
 	d := &roll.Exec{Command: "sh -c 'echo {node} {host} {label} {address}' > " + out, Cluster: newStage(), Limit: 10 * time.Second}
 	n := roll.Node{ID: "a", Address: "https://m1.vm.app.internal:8433"}
@@ -120,9 +120,9 @@ func TestExecWords(t *testing.T) {
 	}
 }
 
-// TestFlyPreset: the preset calls the API with the token and the machine's id, and fails
+// The preset calls the API with the token and the machine's id, and fails
 // without a 2xx.
-func TestFlyPreset(t *testing.T) {
+func TestFlyPresetCallsAPIAndNeedsSuccess(t *testing.T) {
 	if _, err := exec.LookPath("curl"); err != nil {
 		t.Skip("needs curl, which is not installed")
 	}
@@ -151,8 +151,8 @@ func TestFlyPreset(t *testing.T) {
 	}
 }
 
-// TestLimit: a timeout kills a command with its children, and keeps its last output.
-func TestLimit(t *testing.T) {
+// A timeout kills a command with its children, and keeps its last output.
+func TestTimeoutKillsCommandWithItsChildren(t *testing.T) {
 	pid := filepath.Join(t.TempDir(), "pid")
 	began := time.Now()
 	err := roll.Shell(t.Context(), 300*time.Millisecond, `trap '' TERM; sleep 61 & echo $! > "$OUT"; yes | head -c 200000; echo; echo here; wait; sleep 61`, "OUT="+pid)

@@ -71,9 +71,9 @@ func (m mortalView) ChangeRoll(ctx context.Context, a api.RollAction, id uint64,
 	return m.stage.ChangeRoll(ctx, a, id, c)
 }
 
-// TestReportOverPauses: the final report includes the runs before a pause, but not the pause
+// The final report includes the runs before a pause, but not the pause
 // itself. The check for refusals starts from zero.
-func TestReportOverPauses(t *testing.T) {
+func TestReportIncludesEarlierRunsButNotPauses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newStage()
 		s.recent["c"] = counted100()
@@ -116,9 +116,9 @@ func TestReportOverPauses(t *testing.T) {
 	})
 }
 
-// TestReportOfTheDead: the counts of a dead operator are reported as a gap, and the p99
+// The counts of a dead operator are reported as a gap, and the p99
 // baseline excludes the roll's first half.
-func TestReportOfTheDead(t *testing.T) {
+func TestCountsOfDeadOperatorAreReportedAsGap(t *testing.T) {
 	for _, tc := range []struct {
 		name   string
 		paused bool // before it was taken by who died
@@ -168,8 +168,8 @@ func TestReportOfTheDead(t *testing.T) {
 	}
 }
 
-// TestReportOfTheCanary: the canary's results add up over pauses, phase by phase.
-func TestReportOfTheCanary(t *testing.T) {
+// The canary's results add up over pauses, phase by phase.
+func TestCanaryResultsAddUpOverPauses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newStage()
 		run := func(o roll.Options, how string) (*roll.Report, error) {
@@ -205,9 +205,9 @@ func TestReportOfTheCanary(t *testing.T) {
 	})
 }
 
-// TestReportOf: a running roll has no report. A roll that was ended from outside keeps its
+// A running roll has no report. A roll that was ended from outside keeps its
 // figures, and names the gaps.
-func TestReportOf(t *testing.T) {
+func TestRollEndedFromOutsideKeepsItsFigures(t *testing.T) {
 	paused, err := json.Marshal(roll.Report{Event: "report", Roll: 7, Epoch: 4, Status: "paused", Why: "refused", Refused: 3, Nodes: []roll.NodeReport{{Node: "a", Refused: 3}}})
 	if err != nil {
 		t.Fatal(err)

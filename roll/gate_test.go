@@ -31,8 +31,8 @@ func table(name, owner string, nodes ...string) roll.Table {
 	return t
 }
 
-// TestGate: each check blocks, or warns, for its own reason, and the others let pass.
-func TestGate(t *testing.T) {
+// Each check blocks, or warns, for its own reason, and the others let pass.
+func TestEachCheckBlocksForItsOwnReason(t *testing.T) {
 	drains := func(v *roll.View, q *roll.Question) {
 		v.Nodes[2].Draining, v.Nodes[2].Wrong, q.MaxUnavailable = true, []string{"it drains"}, 2
 	}
@@ -131,8 +131,8 @@ func TestGate(t *testing.T) {
 	}
 }
 
-// TestHintOfSmallClusters: the hint for a healthy but small cluster does not mention missing nodes.
-func TestHintOfSmallClusters(t *testing.T) {
+// The hint for a healthy but small cluster does not mention missing nodes.
+func TestHintForSmallClusterNamesNoMissingNodes(t *testing.T) {
 	for voters, want := range map[int]string{1: "--allow-unavailable", 2: "add a third node", 3: "bring the other voters back"} {
 		v, q := world(), roll.Question{Nodes: []string{"b"}}
 		v.Nodes[0].MetaVoter, v.Nodes[2].MetaVoter = voters == 3, voters > 1
@@ -147,8 +147,8 @@ func TestHintOfSmallClusters(t *testing.T) {
 	}
 }
 
-// TestGateOfSets: two nodes may go together only where every quorum survives both.
-func TestGateOfSets(t *testing.T) {
+// Two nodes may go together only where every quorum survives both.
+func TestNodesStopTogetherOnlyIfEveryQuorumSurvives(t *testing.T) {
 	v := world()
 	for _, id := range []string{"d", "e"} {
 		v.Nodes = append(v.Nodes, roll.Node{ID: id, Incarnation: id + ".1.00000001", MetaVoter: true})
@@ -165,7 +165,7 @@ func TestGateOfSets(t *testing.T) {
 	}
 }
 
-func TestOrder(t *testing.T) {
+func TestUnreadyNodesGoFirstAndMetadataLeaderLast(t *testing.T) {
 	v := world()
 	v.Nodes[1].Owned, v.Nodes[2].Owned = 5, 2
 	if got := fmt.Sprint(roll.Order(v, v.IDs())); got != "[c b a]" {
@@ -177,7 +177,7 @@ func TestOrder(t *testing.T) {
 	}
 }
 
-func TestPlan(t *testing.T) {
+func TestPlanSelectsNodesAndDetectsChanges(t *testing.T) {
 	v := world()
 	v.Nodes[2].Version = "2.0"
 	p, err := roll.NewPlan(v, roll.Options{Version: "2.0", Skip: []string{"b"}, MaxUnavailable: 1})

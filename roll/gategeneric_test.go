@@ -14,9 +14,9 @@ func counted() *roll.View {
 	return v
 }
 
-// TestCountedGate: a generic cluster has the same checks, and those that cannot be evaluated
+// A generic cluster has the same checks, and those that cannot be evaluated
 // are unknown.
-func TestCountedGate(t *testing.T) {
+func TestGenericClusterReportsUnevaluableChecksAsUnknown(t *testing.T) {
 	for _, tc := range []struct {
 		name   string
 		change func(v *roll.View, q *roll.Question)

@@ -29,9 +29,9 @@ func (o *outdated) View(ctx context.Context) (*roll.View, error) {
 	return o.stage.View(ctx)
 }
 
-// TestCheckedAgain: if the checks fail or the view is stale after the drain, the node is
+// If the checks fail or the view is stale after the drain, the node is
 // undrained and not stopped.
-func TestCheckedAgain(t *testing.T) {
+func TestFailedRecheckUndrainsNode(t *testing.T) {
 	for _, tc := range []struct {
 		name   string
 		happen func(o *outdated, seen *roll.View) // under the lock
@@ -65,8 +65,8 @@ func TestCheckedAgain(t *testing.T) {
 	}
 }
 
-// TestNotStoppedIsGivenBack: a node that refuses to restart takes its tables back.
-func TestNotStoppedIsGivenBack(t *testing.T) {
+// A node that refuses to restart takes its tables back.
+func TestNodeThatRefusesRestartIsUndrained(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newStage()
 		_, err := s.run(t, roll.Options{}, func(r *roll.Runner) { r.Driver = refusing{} })
@@ -83,8 +83,7 @@ func (refusing) Restart(context.Context, roll.Node, roll.Hold) error {
 	return &api.Error{Code: api.CodeCheckFailed, Message: "its configuration is wrong"}
 }
 
-// TestLeadMovesFirst: a node that leads the metadata is not stopped before another does.
-func TestLeadMovesFirst(t *testing.T) {
+func TestMetadataLeadershipMovesBeforeStop(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newStage()
 		s.leads = 5
@@ -100,8 +99,7 @@ func TestLeadMovesFirst(t *testing.T) {
 	})
 }
 
-// TestTakenWhileItWaits: a takeover ends a long wait promptly.
-func TestTakenWhileItWaits(t *testing.T) {
+func TestTakeoverEndsLongWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newStage()
 		var taken time.Time
@@ -121,8 +119,8 @@ func TestTakenWhileItWaits(t *testing.T) {
 	})
 }
 
-// TestRefusedWhileItSettles: a refusal while the last node settles pauses the roll at once.
-func TestRefusedWhileItSettles(t *testing.T) {
+// A refusal while the last node settles pauses the roll at once.
+func TestRefusalDuringLastSettlePausesRoll(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newStage()
 		var refused time.Time

@@ -12,8 +12,7 @@ import (
 	"tidal/roll"
 )
 
-// TestNothingGoesOnUnnoted: the roll stops at any state that the journal cannot record.
-func TestNothingGoesOnUnnoted(t *testing.T) {
+func TestRollStopsAtStateJournalCannotRecord(t *testing.T) {
 	for i, state := range roll.States() {
 		synctest.Test(t, func(t *testing.T) {
 			s := newStage()
@@ -37,9 +36,9 @@ func TestNothingGoesOnUnnoted(t *testing.T) {
 	}
 }
 
-// TestNotedWithoutAnAnswer: a write with an unknown outcome is retried, and stops the roll
+// A write with an unknown outcome is retried, and stops the roll
 // only if it is never answered.
-func TestNotedWithoutAnAnswer(t *testing.T) {
+func TestJournalWriteWithUnknownOutcomeIsRetried(t *testing.T) {
 	lost := &api.Error{Code: api.CodeOutcomeUnknown, Message: "no answer came"}
 	for _, c := range []struct {
 		answer error
@@ -68,9 +67,9 @@ func TestNotedWithoutAnAnswer(t *testing.T) {
 	}
 }
 
-// TestPausedTooLate: a suspended operator that times out after losing its roll gets ErrTaken.
+// A suspended operator that times out after losing its roll gets ErrTaken.
 // A hint to resume would point at another operator's roll.
-func TestPausedTooLate(t *testing.T) {
+func TestSuspendedOperatorThatLostRollGetsErrTaken(t *testing.T) {
 	for _, code := range []api.Code{api.CodeStaleEpoch, api.CodeConflict, api.CodeRollNotFound} {
 		for _, first := range []api.RollAction{api.RollEnd, api.RollNote, api.RollRenew} {
 			synctest.Test(t, func(t *testing.T) {
@@ -105,9 +104,9 @@ func TestPausedTooLate(t *testing.T) {
 	}
 }
 
-// TestAnEndThatIsNotNoted: a failure to record the end is reported with a hint, since the lock
+// A failure to record the end is reported with a hint, since the lock
 // stays held.
-func TestAnEndThatIsNotNoted(t *testing.T) {
+func TestUnrecordedEndIsReportedWithHint(t *testing.T) {
 	for _, tc := range []struct {
 		ask  string
 		hint string

@@ -5,8 +5,7 @@ import (
 	"testing"
 )
 
-// TestKillTime: a stop timeout that is too short blocks the plan.
-func TestKillTime(t *testing.T) {
+func TestShortStopTimeoutBlocksPlan(t *testing.T) {
 	nodes := []Node{{ID: "a", Address: "https://a:1"}, {ID: "b", Address: "https://b:1"}}
 	for ask, want := range map[string]struct {
 		level Level

@@ -7,8 +7,8 @@ import (
 	"tidal/node/api"
 )
 
-// TestCounted: counts add up over incarnations, stale readings are ignored, and gaps are reported.
-func TestCounted(t *testing.T) {
+// Counts add up over incarnations, stale readings are ignored, and gaps are reported.
+func TestCountsAddUpOverIncarnations(t *testing.T) {
 	run := func(n uint64) api.Incarnation { return api.Incarnation{Node: "a", Start: n, Suffix: 1} }
 	counts := func(answered, refused uint64) api.RequestCounts {
 		c := api.RequestCounts{Answered: answered}

@@ -13,9 +13,9 @@ import (
 	"tidal/roll"
 )
 
-// TestResumeRightAway: a node that the operator restarted just before the resume does not
+// A node that the operator restarted just before the resume does not
 // count as flapping. A node that keeps restarting pauses the roll.
-func TestResumeRightAway(t *testing.T) {
+func TestNodeRestartedBeforeResumeIsNotFlapping(t *testing.T) {
 	for _, tc := range []struct {
 		name  string
 		views func(s *stage, since time.Duration)

@@ -212,8 +212,8 @@ func (s *stage) wantTouched(t *testing.T, want ...string) {
 	}
 }
 
-// TestRun: each node passes through all recorded states, one node at a time, the leader last.
-func TestRun(t *testing.T) {
+// Each node passes through all recorded states, one node at a time, the leader last.
+func TestRunTakesOneNodeAtATimeThroughAllStates(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newStage()
 		report, err := s.run(t, roll.Options{}, nil)
@@ -236,9 +236,9 @@ func TestRun(t *testing.T) {
 	})
 }
 
-// TestTrouble: any failure of a node pauses the roll with a reason and a hint, before another
+// Any failure of a node pauses the roll with a reason and a hint, before another
 // node is touched.
-func TestTrouble(t *testing.T) {
+func TestNodeFailurePausesRollBeforeNextNode(t *testing.T) {
 	back := func(after time.Duration, change func(n *roll.Node)) func(*stage, string) error {
 		return func(s *stage, id string) error {
 			s.away[id] = time.Now().Add(after)
@@ -357,8 +357,8 @@ func TestTrouble(t *testing.T) {
 	}
 }
 
-// TestPeersKnowBetter: the peers' view decides whether a node restarted, not the command's exit code.
-func TestPeersKnowBetter(t *testing.T) {
+// The peers' view decides whether a node restarted, not the command's exit code.
+func TestPeersDecideWhetherNodeRestarted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newStage()
 		if _, err := s.run(t, roll.Options{}, func(r *roll.Runner) { r.Driver = failing{s} }); err != nil {
@@ -375,8 +375,8 @@ func TestPeersKnowBetter(t *testing.T) {
 	})
 }
 
-// TestSlowIsNotStuck: a node that makes progress may take longer than the stall time.
-func TestSlowIsNotStuck(t *testing.T) {
+// A node that makes progress may take longer than the stall time.
+func TestProgressingNodeMayExceedStallTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newStage()
 		lag := 100
@@ -402,8 +402,8 @@ func TestSlowIsNotStuck(t *testing.T) {
 	})
 }
 
-// TestTaken: a runner whose roll is taken over does nothing more, wherever it is.
-func TestTaken(t *testing.T) {
+// A runner whose roll is taken over does nothing more, wherever it is.
+func TestRunnerStopsAfterTakeover(t *testing.T) {
 	for _, at := range roll.States()[:11] {
 		synctest.Test(t, func(t *testing.T) {
 			s := newStage()
@@ -429,9 +429,9 @@ func TestTaken(t *testing.T) {
 	}
 }
 
-// TestResume: a runner that dies in any state is followed by one that finishes, and
+// A runner that dies in any state is followed by one that finishes, and
 // restarts no node twice whose restart was begun.
-func TestResume(t *testing.T) {
+func TestResumeFinishesFromAnyStateWithoutSecondRestart(t *testing.T) {
 	for _, at := range roll.States() {
 		synctest.Test(t, func(t *testing.T) {
 			s := newStage()
@@ -487,9 +487,9 @@ func (m mortal) Restart(ctx context.Context, n roll.Node, h roll.Hold) error {
 	return m.stage.Restart(ctx, n, h)
 }
 
-// TestResumeTold: a restart that a dead operator has requested is not repeated, even while the
+// A restart that a dead operator has requested is not repeated, even while the
 // node still drains.
-func TestResumeTold(t *testing.T) {
+func TestResumeDoesNotRepeatRequestedRestart(t *testing.T) {
 	for _, away := range []time.Duration{time.Second, 20 * time.Second} {
 		synctest.Test(t, func(t *testing.T) {
 			s := newStage()
@@ -514,8 +514,8 @@ func TestResumeTold(t *testing.T) {
 	}
 }
 
-// TestResumeRefused: a resume repeats a restart that was refused or had no effect.
-func TestResumeRefused(t *testing.T) {
+// A resume repeats a restart that was refused or had no effect.
+func TestResumeRepeatsRefusedRestart(t *testing.T) {
 	for _, answer := range []error{&api.Error{Code: api.CodeCheckFailed, Message: "no such file"}, nil} {
 		synctest.Test(t, func(t *testing.T) {
 			s := newStage()
@@ -541,8 +541,7 @@ func TestResumeRefused(t *testing.T) {
 	}
 }
 
-// TestResumeWrongVersion: a resume finishes a node only once it runs the right version.
-func TestResumeWrongVersion(t *testing.T) {
+func TestResumeFinishesNodeOnlyAtRightVersion(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newStage()
 		o := roll.Options{Version: "2.0", Only: []string{"b"}, Stall: 30 * time.Second}
@@ -567,8 +566,7 @@ func TestResumeWrongVersion(t *testing.T) {
 	})
 }
 
-// TestAsked: a pause or abort undrains a node that was not stopped, and finishes a stopped node.
-func TestAsked(t *testing.T) {
+func TestPauseUndrainsRunningNodeAndFinishesStoppedOne(t *testing.T) {
 	for _, tc := range []struct {
 		at   roll.State
 		ask  string
@@ -608,8 +606,7 @@ func TestAsked(t *testing.T) {
 	}
 }
 
-// TestPauseAfter: the roll pauses, and a resume skips the finished nodes.
-func TestPauseAfter(t *testing.T) {
+func TestPauseAfterStopsAndResumeSkipsFinishedNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newStage()
 		var want []string
@@ -632,9 +629,9 @@ func TestPauseAfter(t *testing.T) {
 	})
 }
 
-// TestSettleLooksSeldom: a settling node is polled only once a second, since most of a roll is
+// A settling node is polled only once a second, since most of a roll is
 // spent there.
-func TestSettleLooksSeldom(t *testing.T) {
+func TestSettlingNodeIsPolledOnceASecond(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newStage()
 		looks := 0

@@ -11,9 +11,9 @@ import (
 	"tidal/roll"
 )
 
-// TestNotCountedIsSaid: the report names counts that could not be read. A graceful restart
+// The report names counts that could not be read. A graceful restart
 // leaves no gap.
-func TestNotCountedIsSaid(t *testing.T) {
+func TestReportNamesUnreadCounts(t *testing.T) {
 	for _, tc := range []struct {
 		name   string
 		happen func(s *stage)

@@ -53,9 +53,9 @@ func oneTable(owner string) []api.Table {
 	return []api.Table{{Name: "t", ID: 1, Owner: owner, Replicas: []api.Replica{{Node: "a", Voter: true}}}}
 }
 
-// TestViewOfATableOnItsWay: a table that changes its owner during View has level replicas. A
+// A table that changes its owner during View has level replicas. A
 // table without an owner has none.
-func TestViewOfATableOnItsWay(t *testing.T) {
+func TestTableChangingOwnerDuringViewHasCaughtUpReplicas(t *testing.T) {
 	for _, comes := range []bool{true, false} {
 		var looks atomic.Int64
 		c := loneNode(t, func() []api.Table {
@@ -74,8 +74,7 @@ func TestViewOfATableOnItsWay(t *testing.T) {
 	}
 }
 
-// TestViewWithoutTime: a timeout of View does not mark nodes as silent.
-func TestViewWithoutTime(t *testing.T) {
+func TestViewTimeoutMarksNoNodeSilent(t *testing.T) {
 	for _, looks := range []int64{0, 1} {
 		ctx, cancel := context.WithCancel(t.Context())
 		var asked atomic.Int64
@@ -96,8 +95,7 @@ func TestViewWithoutTime(t *testing.T) {
 	}
 }
 
-// TestRequestsBeforeAView: Requests works before the first View, as a resume requires.
-func TestRequestsBeforeAView(t *testing.T) {
+func TestRequestsWorksBeforeFirstView(t *testing.T) {
 	c := loneNode(t, func() []api.Table { return nil }, nil)
 	if r, err := c.Requests(t.Context(), "a"); err != nil || r.Node != "a" {
 		t.Errorf("%+v, %v", r, err)

@@ -10,9 +10,9 @@ import (
 	"tidal/roll"
 )
 
-// TestUnheard: a lost output pauses the roll. The pause is announced at once, and the journal
+// A lost output pauses the roll. The pause is announced at once, and the journal
 // has the reason.
-func TestUnheard(t *testing.T) {
+func TestLostOutputPausesRoll(t *testing.T) {
 	for _, tc := range []struct {
 		at   roll.State
 		told []string

@@ -15,8 +15,7 @@ import (
 	"tidal/roll"
 )
 
-// TestOneLookMissed: a node that misses one poll is still drained before its stop.
-func TestOneLookMissed(t *testing.T) {
+func TestNodeThatMissesOnePollIsStillDrained(t *testing.T) {
 	for _, at := range []roll.State{roll.StateCheck, roll.StatePeersAcked} {
 		synctest.Test(t, func(t *testing.T) {
 			s := newStage()
@@ -60,8 +59,8 @@ func (s *stage) epoch() uint64 {
 	return s.roll.Epoch
 }
 
-// TestPassedLongAgo: stale checks are repeated before the stop, whatever caused the delay.
-func TestPassedLongAgo(t *testing.T) {
+// Stale checks are repeated before the stop, whatever caused the delay.
+func TestStaleChecksAreRepeatedBeforeStop(t *testing.T) {
 	lose := func(s *stage) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -127,9 +126,9 @@ func (b busy) Restart(ctx context.Context, n roll.Node, h roll.Hold) error {
 	return b.stage.Restart(ctx, n, h)
 }
 
-// TestTakenOfADeadNode: the runner checks its epoch before calling the driver, since a dead
+// The runner checks its epoch before calling the driver, since a dead
 // node cannot.
-func TestTakenOfADeadNode(t *testing.T) {
+func TestEpochIsCheckedBeforeRestartOfDeadNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newStage()
 		s.nodeLocked("b").Incarnation = ""
@@ -150,8 +149,7 @@ func TestTakenOfADeadNode(t *testing.T) {
 	})
 }
 
-// TestResumeOfADeadNode: a resume restarts a node whose previous incarnation is unknown.
-func TestResumeOfADeadNode(t *testing.T) {
+func TestResumeRestartsNodeWithUnknownIncarnation(t *testing.T) {
 	for _, up := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			s := newStage()
@@ -171,9 +169,9 @@ func TestResumeOfADeadNode(t *testing.T) {
 	}
 }
 
-// TestCommandOfADeadNodeFails: a failed command pauses the roll if no known incarnation could
+// A failed command pauses the roll if no known incarnation could
 // prove the restart.
-func TestCommandOfADeadNodeFails(t *testing.T) {
+func TestFailedCommandForDeadNodePausesRoll(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newStage()
 		s.nodeLocked("b").Incarnation = ""
@@ -185,8 +183,8 @@ func TestCommandOfADeadNodeFails(t *testing.T) {
 	})
 }
 
-// TestOthersInOtherWords: changing error texts of another unhealthy node are no progress.
-func TestOthersInOtherWords(t *testing.T) {
+// Changing error texts of another unhealthy node are no progress.
+func TestChangingErrorTextsAreNoProgress(t *testing.T) {
 	for _, how := range []func(n *roll.Node, i int){
 		func(n *roll.Node, i int) { n.Silent = fmt.Sprintf("reset, attempt %x", 1<<40-i) },
 		func(n *roll.Node, i int) {
@@ -214,8 +212,8 @@ func TestOthersInOtherWords(t *testing.T) {
 	}
 }
 
-// TestNotToldInTheDark: no node is restarted while the journal cannot confirm the lock.
-func TestNotToldInTheDark(t *testing.T) {
+// No node is restarted while the journal cannot confirm the lock.
+func TestNoRestartWhileLockIsUnconfirmed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newStage()
 		var dark, told time.Time

@@ -14,8 +14,8 @@ import (
 	"tidal/roll"
 )
 
-// TestLongWhy: the reason for a pause reaches the journal even if it is too long or invalid UTF-8.
-func TestLongWhy(t *testing.T) {
+// The reason for a pause reaches the journal even if it is too long or invalid UTF-8.
+func TestLongOrInvalidPauseReasonReachesJournal(t *testing.T) {
 	for _, long := range []string{"ä", "…", "\U0001F525", "\xff"} {
 		for begin := range len(long) {
 			synctest.Test(t, func(t *testing.T) {
@@ -44,8 +44,7 @@ func TestLongWhy(t *testing.T) {
 	}
 }
 
-// TestWhyIsItsOwn: the failed command of one node does not appear in the error of another.
-func TestWhyIsItsOwn(t *testing.T) {
+func TestErrorOfNodeOmitsFailedCommandOfAnother(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newStage()
 		s.restarts = func(s *stage, id string) error {

@@ -40,9 +40,9 @@ func (r *roller) Pause(_ context.Context, id uint64) (string, error) {
 
 func (r *roller) Running() (id uint64, doing string) { return r.id, "node b: waits until it is level" }
 
-// TestHandOverIsBound checks that a hand-over applies to the table and owner shown in the dialog, even if rows have
+// A hand-over applies to the table and owner shown in the dialog, even if rows have
 // moved.
-func TestHandOverIsBound(t *testing.T) {
+func TestHandOverAppliesToTableInDialog(t *testing.T) {
 	o := &orders{}
 	f := newWorld(6)
 	m := screenOf(t, f, "none", true, 100, 30)
@@ -97,9 +97,9 @@ func TestHandOverIsBound(t *testing.T) {
 	m.shows(t, "choose a table (2)")
 }
 
-// TestRollFromHere: the same key starts a roll, pauses the one that runs and resumes
+// The same key starts a roll, pauses the one that runs and resumes
 // the one that is paused, each after a question that names it.
-func TestRollFromHere(t *testing.T) {
+func TestOneKeyStartsPausesAndResumesRoll(t *testing.T) {
 	f := newWorld(6)
 	m := screenOf(t, f, "none", true, 100, 30)
 	x := &roller{plan: RollPlan{Nodes: []string{"c", "b", "a"}, Notes: []string{"check owners: evil\x1b[2J"}}}

@@ -143,7 +143,7 @@ func within(t *testing.T, d time.Duration, what string, f func() bool) time.Dura
 	return time.Since(begun)
 }
 
-func TestFeedAsksWhoKnowsBest(t *testing.T) {
+func TestFeedAsksMetadataLeader(t *testing.T) {
 	withFeed(t, func(n *nodes, x *feed) {
 		now := func() Picture { return x.snapshot(time.Now()) }
 		within(t, time.Second, "the leader's answer", func() bool { return now().From == "http://a" })
@@ -181,8 +181,8 @@ func TestFeedLeavesANodeWithoutQuorum(t *testing.T) {
 	})
 }
 
-// TestFeedStays checks that the feed recovers after a minute without any node.
-func TestFeedStays(t *testing.T) {
+// The feed recovers after a minute without any node.
+func TestFeedRecoversAfterOutageOfAllNodes(t *testing.T) {
 	withFeed(t, func(n *nodes, x *feed) {
 		within(t, time.Second, "an answer", func() bool { return x.snapshot(time.Now()).Status != nil })
 		n.set(func() { n.down["http://a"], n.down["http://b"], n.down["http://c"] = true, true, true })
@@ -196,9 +196,9 @@ func TestFeedStays(t *testing.T) {
 	})
 }
 
-// TestFeedLooksSoonerAtWhoIsLate checks that overdue heartbeats speed up polling, so that an outage shows within a
+// Overdue heartbeats speed up polling, so that an outage shows within a
 // second.
-func TestFeedLooksSoonerAtWhoIsLate(t *testing.T) {
+func TestOverdueHeartbeatsSpeedUpPolling(t *testing.T) {
 	withFeed(t, func(n *nodes, x *feed) {
 		rate := func() int {
 			n.mu.Lock()
@@ -218,8 +218,8 @@ func TestFeedLooksSoonerAtWhoIsLate(t *testing.T) {
 	})
 }
 
-// TestFeedFollowsOneStream checks that no cluster event is lost or duplicated when the primary stream changes.
-func TestFeedFollowsOneStream(t *testing.T) {
+// No cluster event is lost or duplicated when the primary stream changes.
+func TestFeedLosesNoEventWhenStreamChanges(t *testing.T) {
 	withFeed(t, func(n *nodes, x *feed) {
 		within(t, 2*time.Second, "the streams", func() bool { return len(x.snapshot(time.Now()).Locals) == 3 })
 		<-time.After(time.Second)
@@ -264,8 +264,7 @@ func TestAmountsAreShort(t *testing.T) {
 	}
 }
 
-// TestLongInterval checks that data does not turn stale between two polls, and does after a missed poll.
-func TestLongInterval(t *testing.T) {
+func TestDataTurnsStaleOnlyAfterMissedPoll(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const interval = 10 * time.Second
 		n := newNodes()

@@ -51,8 +51,7 @@ func run(m *model, cmd tea.Cmd) {
 	}
 }
 
-// TestKeysThatComeTogether checks that keys batched by a slow connection act like single keys.
-func TestKeysThatComeTogether(t *testing.T) {
+func TestBatchedKeysActLikeSingleKeys(t *testing.T) {
 	m := screenOf(t, newWorld(40), "none", true, 80, 24)
 	m.press("2", "jjj")
 	if m.tables.index != 3 {
@@ -159,8 +158,7 @@ func TestActionsNameTheirTarget(t *testing.T) {
 	}
 }
 
-// TestNothingIsDoneToWhatNobodyKnows checks that no action is sent while the data is stale.
-func TestNothingIsDoneToWhatNobodyKnows(t *testing.T) {
+func TestNoActionIsSentOnStaleData(t *testing.T) {
 	o := &orders{}
 	f := newWorld(6)
 	m := screenOf(t, f, "none", true, 80, 24).byName()
@@ -174,8 +172,7 @@ func TestNothingIsDoneToWhatNobodyKnows(t *testing.T) {
 	}
 }
 
-// TestOldIsShownAsOld checks that stale data is marked.
-func TestOldIsShownAsOld(t *testing.T) {
+func TestStaleDataIsMarked(t *testing.T) {
 	f := newWorld(6)
 	f.p.At, f.p.Err, f.p.Tries = at.Add(-12*time.Second), "connection refused", 9
 	m := screenOf(t, f, "none", true, 120, 24)
@@ -195,8 +192,7 @@ func TestOldIsShownAsOld(t *testing.T) {
 	m.shows(t, "stale, was degraded")
 }
 
-// TestStates: each state of a node has its word, its symbol and its reason.
-func TestStates(t *testing.T) {
+func TestEachNodeStateHasWordSymbolAndReason(t *testing.T) {
 	m := screenOf(t, newWorld(6), "none", true, 160, 100)
 	for _, what := range []string{"* serving", "- draining", "x down", "? stale 1.8s", "+ not-ready", "node c is down: it has no lease", "receives a snapshot", "(+"} {
 		if what != "(+" {
@@ -209,8 +205,7 @@ func TestStates(t *testing.T) {
 	m.shows(t, "2.5s")
 }
 
-// TestPauseStandsStill checks that a frozen screen keeps its data and shows its age.
-func TestPauseStandsStill(t *testing.T) {
+func TestPausedScreenKeepsDataAndShowsAge(t *testing.T) {
 	f := newWorld(6)
 	m := screenOf(t, f, "none", true, 120, 24)
 	m.press("p")
@@ -225,7 +220,7 @@ func TestPauseStandsStill(t *testing.T) {
 	}
 }
 
-func TestCopy(t *testing.T) {
+func TestCopySendsSelectionToClipboard(t *testing.T) {
 	m := screenOf(t, newWorld(6), "none", true, 80, 24).byName()
 	var got string
 	m.copy = func(s string) error { got = s; return nil }
@@ -243,9 +238,9 @@ func TestCopy(t *testing.T) {
 	}
 }
 
-// TestUnknownIsLast checks that an unknown lag sorts last in both directions, and that a fixed scale keeps small values
+// An unknown lag sorts last in both directions, and that a fixed scale keeps small values
 // visible after a spike.
-func TestUnknownIsLast(t *testing.T) {
+func TestUnknownLagSortsLast(t *testing.T) {
 	m := screenOf(t, newWorld(6), "none", true, 160, 40)
 	for _, by := range []string{"lease", "-lease", "requests", "-p99"} {
 		m.nodes.sort = by
@@ -292,8 +287,7 @@ func TestHelpScrollsWhereThereIsLittleRoom(t *testing.T) {
 	}
 }
 
-// TestAFilterThatIsNone checks that an invalid filter stays editable, with its complete error.
-func TestAFilterThatIsNone(t *testing.T) {
+func TestInvalidFilterStaysEditable(t *testing.T) {
 	m := screenOf(t, newWorld(6), "none", true, 40, 24)
 	m.press("2", "/owne=a", "enter")
 	m.shows(t, "lag>1000, !web") // the end of a long line
@@ -324,8 +318,7 @@ func TestALongDetailScrolls(t *testing.T) {
 	m.shows(t, "node a")
 }
 
-// TestANoticeGoes checks that the next key dismisses a notice.
-func TestANoticeGoes(t *testing.T) {
+func TestNextKeyDismissesNotice(t *testing.T) {
 	m := screenOf(t, healthyWorld(), "none", true, 80, 24)
 	m.press("u")
 	m.shows(t, "node a is not drained")

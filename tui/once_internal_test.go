@@ -41,8 +41,8 @@ func (s *staticSource) Brief(_ context.Context, endpoint string) (api.LocalStatu
 	return api.LocalStatus{}, errAway
 }
 
-// TestOnce checks that the report lists all members, including unreachable ones, and the problems.
-func TestOnce(t *testing.T) {
+// The report lists all members, including unreachable ones, and the problems.
+func TestOnceListsAllMembersAndProblems(t *testing.T) {
 	src := &staticSource{p: newWorld(12).p}
 	r, err := Once(t.Context(), src, Options{Cluster: "prod"})
 	if err != nil {

@@ -37,9 +37,9 @@ func write(ctx context.Context, src *client.Client, table string, n int) {
 	}
 }
 
-// TestPictures draws the pictures of docs/top.md from a real cluster, as
+// This test draws the pictures of docs/top.md from a real cluster, as
 // `make pictures` starts it: TIDAL_PICTURES names its directory.
-func TestPictures(t *testing.T) {
+func TestPicturesAreDrawnFromRealCluster(t *testing.T) {
 	dir := os.Getenv("TIDAL_PICTURES")
 	if dir == "" {
 		t.Skip("on demand: make pictures")

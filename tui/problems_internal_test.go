@@ -52,7 +52,7 @@ func TestEnterOpensAProblem(t *testing.T) {
 	}
 }
 
-func TestUsageColumns(t *testing.T) {
+func TestUsageColumnsShowNodeAndTableFigures(t *testing.T) {
 	m := screenOf(t, newWorld(6), "none", true, 140, 40)
 	m.matches(t, `REFUSED +CPU +MEM +CONNS`, `serving .* 12 +37% +312MB +58 `)
 	m.press("2")
@@ -72,7 +72,7 @@ func TestTimesAreLocal(t *testing.T) {
 	m.shows(t, "2026-05-01 11:55:00")
 }
 
-func TestFollowARoll(t *testing.T) {
+func TestRollViewShowsProgressThenReport(t *testing.T) {
 	f := newWorld(6)
 	r := f.p.Roll
 	r.Status, r.Nodes = api.RollRunning, r.Nodes[:2]

@@ -28,8 +28,8 @@ func (h *hanging) DrainNode(ctx context.Context, _ string, _ api.NodeOrder) (api
 	return api.NodeReport{}, ctx.Err()
 }
 
-// TestInterruptedWhileNodesHang checks that Ctrl-C cancels pending actions and polls without waiting for a node.
-func TestInterruptedWhileNodesHang(t *testing.T) {
+// Ctrl-C cancels pending actions and polls without waiting for a node.
+func TestInterruptWaitsForNoNode(t *testing.T) {
 	t.Parallel()
 	in, keys, err := os.Pipe()
 	if err != nil {

@@ -33,8 +33,8 @@ func goldenViews() map[string][]string {
 	}
 }
 
-// TestGoldenScreens compares whole screens, including colours, with the golden files.
-func TestGoldenScreens(t *testing.T) {
+// This test compares whole screens, including colours, with the golden files.
+func TestScreensMatchGoldenFiles(t *testing.T) {
 	for look, l := range goldenLooks() {
 		for view, keys := range goldenViews() {
 			var all strings.Builder
@@ -78,9 +78,9 @@ func golden(t *testing.T, name, got string) {
 	}
 }
 
-// TestAnySize: at no size, in no view, does a screen have more lines or cells than the
+// At no size, in no view, does a screen have more lines or cells than the
 // terminal, or panic.
-func TestAnySize(t *testing.T) {
+func TestScreenFitsAnyTerminalSize(t *testing.T) {
 	widths := []int{0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 20, 40, 80, 120, 200}
 	heights := []int{0, 1, 2, 3, 4, 5, 6, 10, 24, 40}
 	worlds := map[string]func() world{
@@ -125,8 +125,8 @@ func check(t *testing.T, what, screen string, w, h int) {
 	}
 }
 
-// TestASCII: with --ascii the frame has no other characters; names keep theirs.
-func TestASCII(t *testing.T) {
+// With --ascii the frame has no other characters; names keep theirs.
+func TestASCIIModeDrawsOnlyASCIIFrames(t *testing.T) {
 	for _, keys := range [][]string{nil, {"3"}, {"4"}, {"!"}, {"enter"}, {"?"}, {"d"}} {
 		m := screenOf(t, newWorld(3), "none", true, 200, 50)
 		m.press(keys...)
@@ -138,8 +138,7 @@ func TestASCII(t *testing.T) {
 	}
 }
 
-// TestColumnsStand checks that columns stay aligned for any characters in names.
-func TestColumnsStand(t *testing.T) {
+func TestColumnsStayAlignedForAnyCharacters(t *testing.T) {
 	m := screenOf(t, newWorld(12), "none", false, 120, 40)
 	m.press("2")
 	lines := strings.Split(m.View(), "\n")
@@ -171,8 +170,8 @@ func TestColumnsStand(t *testing.T) {
 	}
 }
 
-// TestSelectedRowIsSeen also without colours, and without any attribute.
-func TestSelectedRowIsSeen(t *testing.T) {
+// This test also without colours, and without any attribute.
+func TestSelectedRowIsVisibleWithoutColours(t *testing.T) {
 	for _, theme := range []string{"dark", "light", "colour-blind", "mono", "none"} {
 		m := screenOf(t, newWorld(3), theme, true, 80, 24).byName()
 		m.press("j")

@@ -16,12 +16,12 @@ import (
 	tea "github.com/charmbracelet/bubbletea"
 )
 
-// inTmux is the environment variable that configures the child process of TestTmuxScreens.
+// inTmux is the environment variable that configures the child process of TestTmuxRendersGoldenScreens.
 const inTmux = "TIDAL_TUI_IN_TMUX"
 
-// TestTmuxScreens compares the golden screens, cell by cell, with their rendering by bubbletea in tmux. It tests a
+// This test compares the golden screens, cell by cell, with their rendering by bubbletea in tmux. It tests a
 // subset unless TIDAL_TMUX=1.
-func TestTmuxScreens(t *testing.T) {
+func TestTmuxRendersGoldenScreens(t *testing.T) {
 	t.Parallel()
 	if os.Getenv(inTmux) != "" {
 		showInTmux(t)
@@ -145,7 +145,7 @@ func (x *tmux) command(t *testing.T, args ...string) *exec.Cmd {
 func (x *tmux) open(t *testing.T, look string) *pane {
 	t.Helper()
 	p := &pane{t: t, x: x, name: look}
-	p.do("new-session", "-d", "-s", look, "-x", "80", "-y", "24", "-e", inTmux+"="+look, os.Args[0], "-test.run=^TestTmuxScreens$")
+	p.do("new-session", "-d", "-s", look, "-x", "80", "-y", "24", "-e", inTmux+"="+look, os.Args[0], "-test.run=^TestTmuxRendersGoldenScreens$")
 	return p
 }
 
@@ -285,8 +285,7 @@ func (a *attributes) set(sgr string) {
 	}
 }
 
-// TestCellsOf checks that only visible differences count.
-func TestCellsOf(t *testing.T) {
+func TestCellComparisonCountsOnlyVisibleDifferences(t *testing.T) {
 	for _, same := range [][2]string{
 		{"\x1b[1;38;5;81mab\x1b[0m  ", "\x1b[1m\x1b[38;5;81mab"},
 		{"\x1b[38;5;81ma b\x1b[0m", "\x1b[38;5;81ma\x1b[39m \x1b[38;5;81mb\x1b[39m"},

@@ -10,8 +10,7 @@ import (
 	"tidal/roll/generic"
 )
 
-// TestBadClusters: a key that does not belong to the cluster's kind is an error.
-func TestBadClusters(t *testing.T) {
+func TestKeyOfAnotherClusterKindIsAnError(t *testing.T) {
 	const whole = "kind = \"generic\"\njournal = \"rolls.json\"\nready = [\"true\"]\nincarnation = [\"true\"]\nrestart = [\"true\"]\nnodes = { a = { host = \"x\" } }\n"
 	for _, x := range []struct {
 		name, text, says string

@@ -50,9 +50,9 @@ func badFiles() []badFile {
 	return lines
 }
 
-// TestBadFiles gives each command a missing, unreadable, empty, foreign and truncated file,
+// This test gives each command a missing, unreadable, empty, foreign and truncated file,
 // and a directory.
-func TestBadFiles(t *testing.T) {
+func TestCommandsExplainUnusableFiles(t *testing.T) {
 	g := newBadRig(t)
 	bad := []string{"nowhere", "certs", "empty", "text", "cut", "text/x"}
 	if runtime.GOOS == "linux" {
@@ -81,8 +81,8 @@ func TestBadFiles(t *testing.T) {
 	g.unchanged("contexts")
 }
 
-// TestBadTOML checks that errors in both TOML files name the line and column.
-func TestBadTOML(t *testing.T) {
+// Errors in both TOML files name the line and column.
+func TestTOMLErrorsNameLineAndColumn(t *testing.T) {
 	g := newBadRig(t)
 	for _, f := range []struct {
 		good, name, key, near, section string

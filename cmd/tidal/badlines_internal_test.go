@@ -158,8 +158,7 @@ func eachCommand(f func(called string, c *cli.Command)) {
 	walk("", (&app{}).commands())
 }
 
-// TestBadNames misspells commands and flags.
-func TestBadNames(t *testing.T) {
+func TestMisspeltCommandsAndFlagsAreExplained(t *testing.T) {
 	root := (&app{}).root()
 	refuses := func(says, hint string, words ...string) {
 		t.Helper()
@@ -201,9 +200,9 @@ type wrong struct {
 	asks  bool           // only the cluster can tell
 }
 
-// TestBadFlags gives each flag the invalid values of its type and of badValues. Each flag
+// This test gives each flag the invalid values of its type and of badValues. Each flag
 // needs a row there.
-func TestBadFlags(t *testing.T) {
+func TestEveryFlagRefusesInvalidValues(t *testing.T) {
 	g := newBadRig(t)
 	values, lines := badValues(), goodLines()
 	used := map[string]bool{} // rows that were tried in full
@@ -273,8 +272,7 @@ func wrongForType(called string, c *cli.Command, f cli.Flag) []wrong {
 	return []wrong{empty}
 }
 
-// TestBadArguments gives each command too few arguments and too many.
-func TestBadArguments(t *testing.T) {
+func TestCommandsRefuseTooFewAndTooManyArguments(t *testing.T) {
 	g := newBadRig(t)
 	lines := goodLines()
 	eachCommand(func(called string, c *cli.Command) {
@@ -328,8 +326,8 @@ func cmpCode(code shell.ExitCode) shell.ExitCode {
 	return code
 }
 
-// TestBadTogether gives commands flags that exclude one another, or need one another.
-func TestBadTogether(t *testing.T) {
+// This test gives commands flags that exclude one another, or need one another.
+func TestCommandsRefuseInvalidFlagCombinations(t *testing.T) {
 	g := newBadRig(t)
 	eachCommand(func(called string, c *cli.Command) {
 		if c.Action == nil || !slices.Contains(shell.FlagNames(c.Flags), "endpoint") || called == "context add" {
@@ -345,8 +343,8 @@ func TestBadTogether(t *testing.T) {
 	g.unchanged("flags that go together")
 }
 
-// TestBadKeys sets invalid values for each configuration key, by flag and by environment variable.
-func TestBadKeys(t *testing.T) {
+// This test sets invalid values for each configuration key, by flag and by environment variable.
+func TestEveryConfigurationKeyRefusesInvalidValues(t *testing.T) {
 	g := newBadRig(t)
 	for _, k := range config.Keys() {
 		all, ok := badKeys()[k.Name]

@@ -91,7 +91,7 @@ func (n *benchNode) bench(ctx context.Context, t *testing.T, line string) (code 
 	return code, out, printed.String(), talk.String()
 }
 
-func TestBench(t *testing.T) {
+func TestBenchCountsItsReadsAndWrites(t *testing.T) {
 	n := newBenchNode(t)
 	code, out, _, stderr := n.bench(t.Context(), t, "--clients 4 --reads 50 --tables 2 --keys 20 --size 1KiB --for 100ms --warmup 0s -o json")
 	if code != shell.ExitOK || out.Write == nil || out.Read == nil {
@@ -143,8 +143,8 @@ func TestBenchCountsRefusals(t *testing.T) {
 	}
 }
 
-// TestBenchOpenLoop: with --rate, the wait for a free client counts as latency.
-func TestBenchOpenLoop(t *testing.T) {
+// With --rate, the wait for a free client counts as latency.
+func TestBenchWithRateCountsQueueingAsLatency(t *testing.T) {
 	n := newBenchNode(t)
 	_, out, _, _ := n.bench(t.Context(), t, "--writers 4 --rate 200 --tables 1 --for 250ms --warmup 0s -o json")
 	if out.Write == nil || out.Write.Requests < 30 || out.Write.Requests > 50 {
@@ -163,9 +163,9 @@ func TestBenchOpenLoop(t *testing.T) {
 	}
 }
 
-// TestBenchSeldom: a low rate is measured over the whole run, and a request due far in the
+// A low rate is measured over the whole run, and a request due far in the
 // future is not sent.
-func TestBenchSeldom(t *testing.T) {
+func TestBenchMeasuresLowRateOverWholeRun(t *testing.T) {
 	for rate, want := range map[string]int{"10": 3, "1e-300": 1} {
 		n := newBenchNode(t)
 		_, out, _, _ := n.bench(t.Context(), t, "--writers 4 --tables 1 --for 250ms --warmup 0s -o json --rate "+rate)
@@ -175,8 +175,8 @@ func TestBenchSeldom(t *testing.T) {
 	}
 }
 
-// TestBenchInterrupted: Ctrl-C prints the results so far and drops the tables.
-func TestBenchInterrupted(t *testing.T) {
+// Ctrl-C prints the results so far and drops the tables.
+func TestInterruptedBenchPrintsResultsAndDropsTables(t *testing.T) {
 	n := newBenchNode(t)
 	ctx, cancel := context.WithCancel(t.Context())
 	go func() {
@@ -190,7 +190,7 @@ func TestBenchInterrupted(t *testing.T) {
 	}
 }
 
-func TestBenchUsage(t *testing.T) {
+func TestBenchRefusesInvalidOptions(t *testing.T) {
 	for line, want := range map[string]string{
 		"--clients 0":             "no clients",
 		"--clients 1 --writers 1": "do not go with",

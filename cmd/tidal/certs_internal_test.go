@@ -23,7 +23,7 @@ func certsRun(t *testing.T, dir string, words ...string) (code int, stdout, stde
 	return code, out.String(), talk.String()
 }
 
-func TestCertsGen(t *testing.T) {
+func TestCertsGenCreatesOnlyMissingCertificates(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "certs")
 	line := []string{"--cluster", "prod", "--node", "a=10.0.0.1,Node-A.example.com", "--node", "b", "--name", "lb.example.com", "--client", "app=writer"}
 	code, stdout, stderr := certsRun(t, dir, line...)
@@ -51,7 +51,7 @@ func TestCertsGen(t *testing.T) {
 	}
 }
 
-func TestCertsGenForPods(t *testing.T) {
+func TestCertsGenNamesKubernetesPods(t *testing.T) {
 	dir := t.TempDir()
 	code, _, stderr := certsRun(t, dir, "--cluster", "prod", "--statefulset", "tidal", "--service", "peers", "--namespace", "ns", "--nodes", "2", "--cluster-domain", "k.example")
 	if code != 0 || !strings.Contains(stderr, "next: tidal certs export k8s tidal-tls --dir "+dir+" --namespace ns | kubectl apply -f -\n") {
@@ -66,7 +66,7 @@ func TestCertsGenForPods(t *testing.T) {
 	}
 }
 
-func TestCertsGenShared(t *testing.T) {
+func TestCertsGenCreatesSharedCertificate(t *testing.T) {
 	dir := t.TempDir()
 	code, stdout, stderr := certsRun(t, dir, "--cluster", "prod", "--node", "a=node-a.example.com", "--node", "b", "--shared-leaf")
 	if code != 0 || !strings.Contains(stdout, "node          _shared  made") || !strings.Contains(stderr, "next: take bundle.crt and nodes/_shared/tls.* to each node") {
@@ -75,7 +75,7 @@ func TestCertsGenShared(t *testing.T) {
 }
 
 // Due and expired certificates have their own exit codes, also in a node's own directory.
-func TestCertsCheck(t *testing.T) {
+func TestCertsCheckHasExitCodesForDueAndExpired(t *testing.T) {
 	for _, tt := range []struct {
 		days int
 		code shell.ExitCode
@@ -100,7 +100,7 @@ func TestCertsCheck(t *testing.T) {
 	}
 }
 
-func TestCertsGenErrors(t *testing.T) {
+func TestCertsGenErrorsHaveExitCodeAndCause(t *testing.T) {
 	dir := t.TempDir()
 	if code, _, stderr := certsRun(t, dir, "--cluster", "prod", "--node", "a"); code != 0 {
 		t.Fatalf("exit %d\n%s", code, stderr)

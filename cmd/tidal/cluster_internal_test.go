@@ -136,9 +136,9 @@ func (n *fakeNode) tidal(t *testing.T, stdin string, words ...string) (code int,
 	return code, out.String(), talk.String()
 }
 
-// TestClusterCommands checks the requests, output and exit code of each command for a cluster.
+// This test checks the requests, output and exit code of each command for a cluster.
 // The cases cannot run in parallel, since urfave/cli keeps its help flag in a global variable.
-func TestClusterCommands(t *testing.T) {
+func TestClusterCommandsSendRequestsAndPrintAnswers(t *testing.T) {
 	const (
 		says    = "cluster http://"
 		members = "GET /cluster/status?limit=0&offset=0"
@@ -281,8 +281,7 @@ func TestClusterCommands(t *testing.T) {
 	}
 }
 
-// TestDegraded: problems are listed, and have their own exit code.
-func TestDegraded(t *testing.T) {
+func TestDegradedClusterListsProblemsWithOwnExitCode(t *testing.T) {
 	for want, spoil := range map[string]func(*api.Status){
 		"the metadata has no leader":      func(s *api.Status) { s.MetaLeader = "" },
 		"node b is down: it has no lease": func(s *api.Status) { s.Members[1].Live, s.Members[1].Lease = false, nil },

@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// TestCompletionOfNames: names of tables and nodes come from the selected cluster.
-func TestCompletionOfNames(t *testing.T) {
+// Names of tables and nodes come from the selected cluster.
+func TestCompletionAsksSelectedClusterForNames(t *testing.T) {
 	for line, tt := range map[string]struct{ want, asks string }{
 		"tables describe ":            {"t", "GET /cluster/status?limit=200&offset=0"},
 		"rows get ":                   {"t", "GET /cluster/status?limit=200&offset=0"},

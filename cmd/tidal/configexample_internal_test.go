@@ -12,9 +12,9 @@ import (
 	"tidal/node/config"
 )
 
-// TestConfigExample: the printed file names every key, and can be used as it is and with its
+// The printed file names every key, and can be used as it is and with its
 // comments taken away.
-func TestConfigExample(t *testing.T) {
+func TestConfigExampleNamesEveryKeyAndLoads(t *testing.T) {
 	printed := func(line ...string) string {
 		var out, talk bytes.Buffer
 		if code := run(t.Context(), append([]string{"tidal", "config", "example"}, line...), strings.NewReader(""), &out, &talk, os.LookupEnv); code != 0 {

@@ -26,9 +26,9 @@ func (a *askedAt) Write(p []byte) (int, error) {
 	return a.Buffer.Write(p)
 }
 
-// TestConfirmInterrupted: a signal at the prompt ends the command without a change, even if
+// A signal at the prompt ends the command without a change, even if
 // the answer follows.
-func TestConfirmInterrupted(t *testing.T) {
+func TestSignalAtPromptChangesNothing(t *testing.T) {
 	silent, end := io.Pipe()
 	defer end.Close()
 	for name, x := range map[string]struct {

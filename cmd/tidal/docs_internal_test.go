@@ -73,9 +73,9 @@ func TestKeysAreDocumented(t *testing.T) {
 	}
 }
 
-// TestServeHasEveryKey proves that each key is a flag of the commands that read
+// Each key is a flag of the commands that read
 // the configuration.
-func TestServeHasEveryKey(t *testing.T) {
+func TestEveryConfigurationKeyIsAFlag(t *testing.T) {
 	names := shell.FlagNames(find((&app{}).commands(), "serve").Flags)
 	for _, k := range config.Keys() {
 		if !slices.Contains(names, k.Flag()) {
@@ -142,8 +142,8 @@ func checkShown(t *testing.T, root *cli.App, page, line string) {
 	}
 }
 
-// TestLinksLeadSomewhere follows the relative links between pages.
-func TestLinksLeadSomewhere(t *testing.T) {
+// This test follows the relative links between pages.
+func TestRelativeLinksInDocsResolve(t *testing.T) {
 	link := regexp.MustCompile(`\]\(([^)#:]+)(?:#[^)]*)?\)`)
 	var pages []string
 	for _, pattern := range []string{"*.md", "docs/*.md", "docs/adr/*.md"} {

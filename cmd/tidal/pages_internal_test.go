@@ -50,8 +50,8 @@ func pages() []page {
 	}
 }
 
-// TestPages runs the commands of the introductory pages.
-func TestPages(t *testing.T) {
+// This test runs the commands of the introductory pages.
+func TestIntroductoryPagesRunAsPrinted(t *testing.T) {
 	if testing.Short() || os.Getenv("TIDAL_PAGES") == "" {
 		t.Skip("on demand: make pages")
 	}

@@ -44,9 +44,9 @@ func subjects() []subject {
 	}
 }
 
-// TestReleased compares each release's record with the current program. To record a new
+// This test compares each release's record with the current program. To record a new
 // release, run `go test ./cmd/tidal -run TestReleased -record VERSION`.
-func TestReleased(t *testing.T) {
+func TestReleasedInterfacesAreKept(t *testing.T) {
 	for _, s := range subjects() {
 		t.Run(s.name, func(t *testing.T) {
 			today := s.today(t)
@@ -186,8 +186,7 @@ func allows(fact, old string) bool {
 	return err == nil && err2 == nil && (now > before) == (fact[0] == '<')
 }
 
-// TestBreaks checks that exactly the incompatible changes are detected.
-func TestBreaks(t *testing.T) {
+func TestOnlyIncompatibleInterfaceChangesAreDetected(t *testing.T) {
 	const was = `GET /rows: 200, needs reader
 GET /rows takes limit: integer, <=100, >=1
 GET /rows takes from: string

@@ -15,10 +15,10 @@ import (
 	"tidal/roll"
 )
 
-// TestReleasedFiles works with the files that commands of each release have left with an
+// This test works with the files that commands of each release have left with an
 // operator: contexts, a saved plan, journals of rolls, and certificates whose authority is
-// being rotated. TestReleasedData of proctest writes them.
-func TestReleasedFiles(t *testing.T) {
+// being rotated. TestReleasedDataIsRecorded of proctest writes them.
+func TestReleasedOperatorFilesStillWork(t *testing.T) {
 	if *record != "" {
 		t.Skip("on demand: without -record, since proctest may be writing them")
 	}

@@ -66,9 +66,9 @@ func treeOf(t *testing.T) *goTree {
 	return tree
 }
 
-// TestReleasedGo compares the exported names of each release with the current ones. The record
+// This test compares the exported names of each release with the current ones. The record
 // has a Go file for each package.
-func TestReleasedGo(t *testing.T) {
+func TestReleasedGoNamesAreKept(t *testing.T) {
 	tree := treeOf(t)
 	if *record != "" {
 		for _, path := range tree.exported {
@@ -102,9 +102,9 @@ func TestReleasedGo(t *testing.T) {
 	}
 }
 
-// TestReleasedPrograms compiles programs that users of each release could have written, the
+// This test compiles programs that users of each release could have written, the
 // example of its time among them.
-func TestReleasedPrograms(t *testing.T) {
+func TestReleasedProgramsStillCompile(t *testing.T) {
 	if *record != "" {
 		writeRecord(t, filepath.Join(*record, "programs", "go-client.go"), readDoc(t, "examples/go-client/main.go"))
 	}
@@ -300,8 +300,8 @@ func (d *declarer) underlying(of types.Type) string {
 	return b.String() + "}"
 }
 
-// TestGoBreaks checks that exactly the incompatible changes of exported names are detected.
-func TestGoBreaks(t *testing.T) {
+// Exactly the incompatible changes of exported names are detected.
+func TestOnlyIncompatibleGoChangesAreDetected(t *testing.T) {
 	const was = `package p
 const Word = "a"
 const Most = 10

@@ -11,7 +11,7 @@ import (
 	"tidal/cmd/tidal/shell"
 )
 
-func TestParse(t *testing.T) {
+func TestParseFindsCommandOrExplainsError(t *testing.T) {
 	root := &cli.App{Name: "tidal", Commands: []*cli.Command{
 		{Name: "top", Aliases: []string{"t"}, Flags: []cli.Flag{&cli.BoolFlag{Name: "once"}, shell.OutputFlag()}},
 		{Name: "rows", Subcommands: []*cli.Command{
@@ -83,9 +83,9 @@ func TestParse(t *testing.T) {
 	}
 }
 
-// TestFlagsMeanTheSame checks the assumptions of parse: a flag takes a value in every command
+// This test checks the assumptions of parse: a flag takes a value in every command
 // or in none, and no command has two flags of one name.
-func TestFlagsMeanTheSame(t *testing.T) {
+func TestFlagTakesAValueInAllCommandsOrNone(t *testing.T) {
 	takesValue := map[string]bool{}
 	var walk func(string, []*cli.Command)
 	walk = func(parent string, commands []*cli.Command) {
@@ -120,7 +120,7 @@ func TestFlagsMeanTheSame(t *testing.T) {
 	walk("tidal", (&app{}).commands())
 }
 
-func TestPanicIsInternal(t *testing.T) {
+func TestPanicExitsAsInternalError(t *testing.T) {
 	var stderr bytes.Buffer
 	code := run(t.Context(), []string{"tidal", "version"}, nil, panicking{}, &stderr, os.LookupEnv)
 	if code != int(shell.ExitInternal) || !strings.Contains(stderr.String(), "internal error: no paper") {

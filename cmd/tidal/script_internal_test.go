@@ -23,8 +23,8 @@ func TestMain(m *testing.M) {
 	testscript.Main(m, map[string]func(){"tidal": main})
 }
 
-// TestScript runs the command-line sessions in testdata/script/*.txtar.
-func TestScript(t *testing.T) {
+// This test runs the command-line sessions in testdata/script/*.txtar.
+func TestScriptedSessionsPrintExpectedOutput(t *testing.T) {
 	heedSignals(t)
 	testscript.Run(t, testscript.Params{
 		Dir:                 "testdata/script",

@@ -12,8 +12,8 @@ import (
 	"tidal/cmd/tidal/shell"
 )
 
-// TestHalfWrittenConfiguration changes the file while serve reads it. The final content counts.
-func TestHalfWrittenConfiguration(t *testing.T) {
+// This test changes the file while serve reads it. The final content counts.
+func TestServeReadsFinalContentOfChangingConfiguration(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "tidal.toml")
 	write := func(text string) {
 		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {

@@ -9,9 +9,9 @@ import (
 	"testing"
 )
 
-// TestWhatIsRenamedIsOnTheDisk: a function that creates and renames a file must sync it first.
+// A function that creates and renames a file must sync it first.
 // Otherwise a crash can leave an empty key or journal, which no ordinary test would show.
-func TestWhatIsRenamedIsOnTheDisk(t *testing.T) {
+func TestFilesAreSyncedBeforeRename(t *testing.T) {
 	seen := 0
 	for _, p := range packages(t) {
 		files, err := filepath.Glob(filepath.Join(root, p.room(), "*.go"))

@@ -13,7 +13,7 @@ import (
 	"tidal/node/api"
 )
 
-func TestParseChanges(t *testing.T) {
+func TestParseChangesAcceptsEachLineForm(t *testing.T) {
 	long := strings.Repeat("v", 3000)
 	for body, want := range map[string][]api.Change{
 		`{"key":"k","value":"v"}`:                                 {{Key: "k", Value: []byte("v")}},
@@ -36,7 +36,7 @@ func TestParseChanges(t *testing.T) {
 	}
 }
 
-func TestParseChangesRefuses(t *testing.T) {
+func TestParseChangesRefusesBadLinesByNumber(t *testing.T) {
 	const good = `{"key":"k","value":"v"}` + "\n"
 	for body, want := range map[string]string{
 		"":                                     "a batch has at least one line",

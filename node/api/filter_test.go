@@ -10,7 +10,7 @@ import (
 	"tidal/node/api"
 )
 
-func TestFilter(t *testing.T) {
+func TestFilterSelectsTablesAndRefusesBadSyntax(t *testing.T) {
 	fields := []string{"state", "owner", "lag", "node"}
 	row := func(f string) api.Field {
 		return map[string]api.Field{
@@ -83,7 +83,7 @@ func TestUnknownNumbersComeLast(t *testing.T) {
 	}
 }
 
-func TestSort(t *testing.T) {
+func TestSortKeyGivesColumnAndDirection(t *testing.T) {
 	q := api.TableQuery{Sort: "-lag"}
 	if column, down, err := q.SortKey(); err != nil || column != "lag" || !down {
 		t.Error(column, down, err)
@@ -98,7 +98,7 @@ func TestSort(t *testing.T) {
 	}
 }
 
-func TestEventID(t *testing.T) {
+func TestEventIDIsParsedStrictly(t *testing.T) {
 	inc := api.Incarnation{Node: "a", Start: 1<<63 + 1, Suffix: 0xabc}
 	got, n, err := api.ParseEventID(api.EventID(inc, 1<<60))
 	if err != nil || got != inc || n != 1<<60 {
@@ -111,8 +111,7 @@ func TestEventID(t *testing.T) {
 	}
 }
 
-// TestEventsSayWhatHappened: each kind has a sentence of its own.
-func TestEventsSayWhatHappened(t *testing.T) {
+func TestEachEventKindHasItsOwnSentence(t *testing.T) {
 	seen := map[string]api.EventKind{}
 	for _, k := range api.EventKinds() {
 		e := api.Event{Kind: k, Time: time.Unix(0, 0), Member: "c", From: "a", To: "b", Tables: []string{"t"}, Count: 1, Why: "x"}

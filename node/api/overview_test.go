@@ -6,9 +6,9 @@ import (
 	"tidal/node/api"
 )
 
-// TestFaultsAreNotPlanned: a node that drains or has no lease because of a fault is not ready,
+// A node that drains or has no lease because of a fault is not ready,
 // with the fault as the reason, and degrades the cluster.
-func TestFaultsAreNotPlanned(t *testing.T) {
+func TestNodeDrainedByFaultDegradesCluster(t *testing.T) {
 	for code, lease := range map[string]*api.Lease{"disk-full": {Draining: true}, "stalled": {Draining: true}, "refused": nil, "isolated": nil} {
 		o := api.Overview{Status: api.Status{ClusterID: api.ClusterID{1}, Node: "a", MetaLeader: "a"}}
 		local := &api.LocalStatus{Reasons: []api.Reason{{Code: "no-lease", Detail: "effect"}, {Code: code, Detail: "cause"}}}
@@ -19,17 +19,16 @@ func TestFaultsAreNotPlanned(t *testing.T) {
 	}
 }
 
-// TestNeverHeardIsDown: without a quorum leases do not end, and a node that has just started has
+// Without a quorum leases do not end, and a node that has just started has
 // no heartbeat to age.
-func TestNeverHeardIsDown(t *testing.T) {
+func TestNodeThatWasNeverHeardIsDown(t *testing.T) {
 	o := api.Overview{Status: api.Status{Node: "a"}}
 	if v := o.View(&api.Member{Node: "b", Live: true, Lease: &api.Lease{}}, nil, "connection refused"); v.State != api.MemberDown {
 		t.Errorf("it is %s", v.State)
 	}
 }
 
-// TestDrainsBeforeItsLease: a node drains before the metadata has recorded that in its lease.
-func TestDrainsBeforeItsLease(t *testing.T) {
+func TestNodeShowsAsDrainingBeforeItsLeaseDoes(t *testing.T) {
 	o := api.Overview{Status: api.Status{ClusterID: api.ClusterID{1}, Node: "a", MetaLeader: "a"}}
 	local := &api.LocalStatus{Reasons: []api.Reason{{Code: "draining"}}}
 	v := o.View(&api.Member{Node: "b", Live: true, Lease: &api.Lease{}}, local, "")

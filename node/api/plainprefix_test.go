@@ -8,8 +8,8 @@ import (
 	"tidal/node/api"
 )
 
-// TestEveryByteInALongValue compares the parser's scan of eight bytes at a time with encoding/json.
-func TestEveryByteInALongValue(t *testing.T) {
+// This test compares the parser's scan of eight bytes at a time with encoding/json.
+func TestFastScanAgreesWithJSONOnEveryByte(t *testing.T) {
 	for ch := range rune(256) {
 		for at := range 17 {
 			line := []byte(`{"key":"k","value":"` + strings.Repeat("n", at) + string(ch) + `nnnnnnnnnnnnnnnn"}`)

@@ -18,7 +18,7 @@ func counts(micros ...int64) api.RequestCounts {
 	return c
 }
 
-func TestBuckets(t *testing.T) {
+func TestLatencyFallsIntoItsBucket(t *testing.T) {
 	for _, m := range []int64{0, 1, 2, 99, 1000, 1 << 20, 16_000_000, 1 << 40} {
 		b := api.BucketOf(m)
 		if b < 0 || b >= api.RequestBuckets {
@@ -30,7 +30,7 @@ func TestBuckets(t *testing.T) {
 	}
 }
 
-func TestQuantile(t *testing.T) {
+func TestQuantileIsAccurateToABucket(t *testing.T) {
 	rnd := rand.New(rand.NewPCG(1, 2))
 	var all []int64
 	for range 5000 {
@@ -51,7 +51,7 @@ func TestQuantile(t *testing.T) {
 
 // Since returns the added counts. Its maximum is accurate to a bucket, even if earlier requests
 // were slower.
-func TestSince(t *testing.T) {
+func TestSinceReturnsAddedCounts(t *testing.T) {
 	before := counts(900_000, 1000)
 	before.Refused = map[api.Code]uint64{api.CodeNoOwner: 2}
 	more := counts(2000, 3000)

@@ -7,9 +7,9 @@ import (
 	"tidal/node/api"
 )
 
-// TestRollChangeCheck: an action takes its own fields only, none of them longer than
+// An action takes its own fields only, none of them longer than
 // the journal can hold.
-func TestRollChangeCheck(t *testing.T) {
+func TestRollChangeTakesOnlyItsOwnBoundedFields(t *testing.T) {
 	long := strings.Repeat("x", api.MaxRollText+1)
 	data := []byte(`"` + strings.Repeat("x", api.MaxRollData) + `"`)
 	plan := []byte(`"` + strings.Repeat("x", api.MaxRollPlan) + `"`)

@@ -43,7 +43,7 @@ func sorted(table map[string]string) Rows {
 	}
 }
 
-func TestDamageAtEveryByte(t *testing.T) {
+func TestDamageAtEveryByteIsDetected(t *testing.T) {
 	zipped := released("full.gz")
 	for _, file := range [][]byte{zipped, unzip(zipped)} {
 		want := must(verify(bytes.NewReader(file))).SHA256
@@ -62,7 +62,7 @@ func TestDamageAtEveryByte(t *testing.T) {
 	}
 }
 
-func TestMalformedFiles(t *testing.T) {
+func TestMalformedFilesAreRefusedWithCause(t *testing.T) {
 	const head, table, row = `{"tidal_backup":1}` + "\n", `{"table":"t"}` + "\n", `{"key":"k","value":""}` + "\n"
 	for want, file := range map[string]string{
 		"it is empty":                  "",
@@ -135,8 +135,7 @@ func TestLongestRowFits(t *testing.T) {
 	}
 }
 
-// TestRandomChains checks that each chain yields its last state and stores only changes.
-func TestRandomChains(t *testing.T) {
+func TestRandomChainsYieldLastStateAndStoreOnlyChanges(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	spool := must(newSpool(t.TempDir()))
 	defer spool.Close()

@@ -113,7 +113,7 @@ func TestHintsDoNotTurnTLSOff(t *testing.T) {
 	})
 }
 
-func TestMixedClusters(t *testing.T) {
+func TestEndpointsOfTwoClustersAreAnError(t *testing.T) {
 	withTrio(t, func(t *testing.T, x *trio) {
 		t.Helper()
 		x.fault.Store("c", "foreign")

@@ -103,7 +103,7 @@ func breakOff(w http.ResponseWriter) {
 	}
 }
 
-func TestNewRefuses(t *testing.T) {
+func TestNewRefusesInvalidEndpoints(t *testing.T) {
 	for _, e := range [][]string{nil, {""}, {"host:8433"}, {"ftp://h"}, {"https://h/path"}, {"https://u@h"}, {"https://h?x=1"}, {"https://"}} {
 		if _, err := client.New(client.Options{Endpoints: e}); err == nil {
 			t.Errorf("%q was taken", e)
@@ -111,7 +111,7 @@ func TestNewRefuses(t *testing.T) {
 	}
 }
 
-func TestRows(t *testing.T) {
+func TestRowCallsSendRequestsAndReadAnswers(t *testing.T) {
 	s := newNode(t, func(_ int, w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("ETag", `"2-12"`)
 		w.Header().Set(api.HeaderNode, "a")
@@ -163,7 +163,7 @@ func TestRows(t *testing.T) {
 	}
 }
 
-func TestTables(t *testing.T) {
+func TestTableCallsSendRequestsAndReadAnswers(t *testing.T) {
 	s := newNode(t, func(n int, w http.ResponseWriter, r *http.Request) {
 		table := api.Table{Name: "t", ID: 2, Owner: "a"}
 		switch {
@@ -218,8 +218,8 @@ func TestTables(t *testing.T) {
 	}
 }
 
-// TestNextEndpoint checks that an unreachable endpoint is skipped at once, and that later calls prefer the working one.
-func TestNextEndpoint(t *testing.T) {
+// An unreachable endpoint is skipped at once, and that later calls prefer the working one.
+func TestUnreachableEndpointIsSkipped(t *testing.T) {
 	s := newNode(t, func(_ int, w http.ResponseWriter, _ *http.Request) { written(w) })
 	c := newClient(t, gone(t), gone(t), s.URL)
 	for range 2 {
@@ -229,8 +229,8 @@ func TestNextEndpoint(t *testing.T) {
 	}
 }
 
-// TestEndpointThatStandsStill checks that a hung endpoint leaves time to retry an idempotent call elsewhere.
-func TestEndpointThatStandsStill(t *testing.T) {
+// A hung endpoint leaves time to retry an idempotent call elsewhere.
+func TestHungEndpointLeavesTimeForAnother(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *network) {
 		t.Helper()
 		still := w.node(t, func(_ int, _ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })
@@ -251,7 +251,7 @@ func TestEndpointThatStandsStill(t *testing.T) {
 	})
 }
 
-func TestUnreachable(t *testing.T) {
+func TestUnreachableErrorNamesEveryEndpoint(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *network) {
 		t.Helper()
 		c := w.client(t, client.Options{Endpoints: []string{"http://one:1", "http://two:2"}})
@@ -269,8 +269,8 @@ func TestUnreachable(t *testing.T) {
 	})
 }
 
-// TestResends has a row for each way in which an attempt can end.
-func TestResends(t *testing.T) {
+// This test has a row for each way in which an attempt can end.
+func TestRequestIsResentOnlyWhereOutcomeAllows(t *testing.T) {
 	t.Parallel()
 	put := func(ctx context.Context, c *client.Client) error {
 		_, err := c.Put(ctx, "t", "k", []byte("v"), client.WriteOptions{})
@@ -332,8 +332,7 @@ func TestResends(t *testing.T) {
 	}
 }
 
-// TestDoubtStays checks that a write with an unknown outcome is never reported as a definite failure.
-func TestDoubtStays(t *testing.T) {
+func TestUnknownOutcomeNeverBecomesDefiniteFailure(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *network) {
 		t.Helper()
 		s := w.node(t, func(n int, w http.ResponseWriter, _ *http.Request) {
@@ -351,9 +350,9 @@ func TestDoubtStays(t *testing.T) {
 	})
 }
 
-// TestDoubtIsWorthTheTime checks that, without responses, a read fails fast and a write with an unknown outcome is
+// Without responses, a read fails fast and a write with an unknown outcome is
 // retried.
-func TestDoubtIsWorthTheTime(t *testing.T) {
+func TestReadFailsFastButUnknownWriteIsRetried(t *testing.T) {
 	s := newNode(t, func(n int, w http.ResponseWriter, r *http.Request) {
 		if n < 3 || r.Method == http.MethodGet {
 			breakOff(w)
@@ -370,7 +369,7 @@ func TestDoubtIsWorthTheTime(t *testing.T) {
 	}
 }
 
-func TestRetryAfter(t *testing.T) {
+func TestRetryAfterIsObeyedWithinDeadline(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *network) {
 		t.Helper()
 		s := w.node(t, func(n int, w http.ResponseWriter, _ *http.Request) {
@@ -404,7 +403,7 @@ func TestRetryAfter(t *testing.T) {
 	})
 }
 
-func TestNotTidal(t *testing.T) {
+func TestForeignServerIsReported(t *testing.T) {
 	s := newNode(t, func(_ int, w http.ResponseWriter, _ *http.Request) {
 		http.Error(w, "nginx", http.StatusBadGateway)
 	})
@@ -414,7 +413,7 @@ func TestNotTidal(t *testing.T) {
 	}
 }
 
-func TestHeadErrors(t *testing.T) {
+func TestHeadErrorsGetCodeWithoutBody(t *testing.T) {
 	for _, code := range []api.Code{api.CodeRowNotFound, api.CodeForbidden, api.CodeBadRequest} {
 		s := newNode(t, func(_ int, w http.ResponseWriter, _ *http.Request) { problem(w, code) })
 		if _, err := newClient(t, s.URL).Head(t.Context(), "t", "k", client.ReadOptions{}); api.CodeOf(err) != code {
@@ -423,7 +422,7 @@ func TestHeadErrors(t *testing.T) {
 	}
 }
 
-func TestCanceled(t *testing.T) {
+func TestCanceledCallReturnsContextError(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	s := newNode(t, func(_ int, _ http.ResponseWriter, r *http.Request) {
 		cancel()

@@ -9,8 +9,8 @@ import (
 	"tidal/node/client"
 )
 
-// TestDirect: requests go to the owner once it is known, and elsewhere after it has failed.
-func TestDirect(t *testing.T) {
+// Requests go to the owner once it is known, and elsewhere after it has failed.
+func TestRequestsGoToKnownOwnerUntilItFails(t *testing.T) {
 	var owner atomic.Value
 	owner.Store("b")
 	start := func(name string) *node {

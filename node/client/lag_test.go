@@ -8,8 +8,7 @@ import (
 	"tidal/node/client"
 )
 
-// TestUnknownLag checks that a missing lag header means unknown, not zero.
-func TestUnknownLag(t *testing.T) {
+func TestMissingLagHeaderMeansUnknown(t *testing.T) {
 	s := newNode(t, func(_ int, w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("ETag", `"2-12"`)
 		if r.URL.Path == "/v1/tables/t/rows" {

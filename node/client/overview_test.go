@@ -86,8 +86,8 @@ func (t *fakeCluster) Brief(ctx context.Context, endpoint string) (api.LocalStat
 	return api.LocalStatus{Node: endpoint, Incarnation: incarnation(endpoint), Ready: !strings.Contains(t.apart, endpoint)}, nil
 }
 
-// TestLook checks that Look promptly uses a node with a quorum, in any endpoint order, and reports each node's state.
-func TestLook(t *testing.T) {
+// Look promptly uses a node with a quorum, in any endpoint order, and reports each node's state.
+func TestLookPrefersNodeWithQuorum(t *testing.T) {
 	for name, c := range map[string]struct {
 		fakeCluster fakeCluster
 		by          string        // node whose status it is
@@ -135,8 +135,8 @@ func TestLook(t *testing.T) {
 	}
 }
 
-// TestLookAtRefusedNode: the overview lists the endpoint's refusal once, whichever member refuses it.
-func TestLookAtRefusedNode(t *testing.T) {
+// The overview lists the endpoint's refusal once, whichever member refuses it.
+func TestLookListsRefusedNodeOnce(t *testing.T) {
 	for _, by := range []string{"a", "b", "c"} {
 		synctest.Test(t, func(t *testing.T) {
 			refusal := api.Refusal{Node: "e", Incarnation: incarnation("e"), By: by, Reason: "it is a copy"}
@@ -152,8 +152,8 @@ func TestLookAtRefusedNode(t *testing.T) {
 	}
 }
 
-// TestLookAtNobody: each endpoint is named with the reason why it gave no answer.
-func TestLookAtNobody(t *testing.T) {
+// Each endpoint is named with the reason why it gave no answer.
+func TestLookNamesWhyEachEndpointFailed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, err := client.Look(t.Context(), &fakeCluster{endpoints: []string{"a", "b"}, dead: "ab"}, api.TableQuery{})
 		if !errors.Is(err, client.ErrUnreachable) || !strings.Contains(err.Error(), "a: connection refused; b: connection refused") {
@@ -162,8 +162,7 @@ func TestLookAtNobody(t *testing.T) {
 	})
 }
 
-// TestLookAtManyTables checks that Look fetches tables beyond the first window.
-func TestLookAtManyTables(t *testing.T) {
+func TestLookFetchesTablesBeyondFirstWindow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		src := &fakeCluster{endpoints: []string{"a"}, leader: "a", tables: 2*api.MaxWindow + 7}
 		for _, limit := range []int{0, 5, api.MaxWindow + 1, 1 << 30} {

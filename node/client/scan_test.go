@@ -38,7 +38,7 @@ func pages(_ int, w http.ResponseWriter, r *http.Request) {
 	_, _ = fmt.Fprintf(w, `{"rows":[%s]%s}`, strings.Join(rows, ","), next)
 }
 
-func TestScan(t *testing.T) {
+func TestScanFollowsPages(t *testing.T) {
 	s := newNode(t, pages)
 	c := newClient(t, s.URL)
 	for _, tt := range []struct {
@@ -85,7 +85,7 @@ func TestScan(t *testing.T) {
 	}
 }
 
-func TestBatch(t *testing.T) {
+func TestBatchIsRetriedWithSameKey(t *testing.T) {
 	s := newNode(t, func(n int, w http.ResponseWriter, _ *http.Request) {
 		if n == 0 {
 			breakOff(w) // forces a retry

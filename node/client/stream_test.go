@@ -167,8 +167,8 @@ func put(t *testing.T, c *client.Client, table string) {
 	}
 }
 
-// TestStreamRows checks concurrent requests and responses on one connection.
-func TestStreamRows(t *testing.T) {
+// This test checks concurrent requests and responses on one connection.
+func TestStreamCarriesConcurrentRequests(t *testing.T) {
 	n := newStreamNode(t, "a", "a")
 	var mu sync.Mutex
 	var last *wire.ClientRequest
@@ -236,8 +236,8 @@ func TestStreamRows(t *testing.T) {
 	}
 }
 
-// TestStreamToOwner checks that requests go to the known owner, even if it is not among the endpoints.
-func TestStreamToOwner(t *testing.T) {
+// Requests go to the known owner, even if it is not among the endpoints.
+func TestStreamGoesToOwnerOutsideEndpoints(t *testing.T) {
 	a, b, c := newStreamNode(t, "a", "c"), newStreamNode(t, "b", "c"), newStreamNode(t, "c", "c")
 	answer := a.Config.Handler
 	a.Config.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -278,9 +278,9 @@ func TestStreamToOwner(t *testing.T) {
 	}
 }
 
-// TestStreamResends: a request is sent again exactly where its outcome allows that,
+// A request is sent again exactly where its outcome allows that,
 // with the same key.
-func TestStreamResends(t *testing.T) {
+func TestStreamResendsOnlyWhereOutcomeAllows(t *testing.T) {
 	n := newStreamNode(t, "a", "a")
 	var mu sync.Mutex
 	var keys []string
@@ -338,8 +338,7 @@ func TestStreamResends(t *testing.T) {
 	}
 }
 
-// TestStreamFallsBack checks the fallback to HTTP.
-func TestStreamFallsBack(t *testing.T) {
+func TestStreamFallsBackToHTTP(t *testing.T) {
 	n := newStreamNode(t, "a", "a")
 	n.none.Store(true)
 	c := streamClient(t, client.Options{}, n)
@@ -359,9 +358,9 @@ func TestStreamFallsBack(t *testing.T) {
 	}
 }
 
-// TestStreamDoubtStays: a request that was sent on a stream which broke, and was then refused
+// A request that was sent on a stream which broke, and was then refused
 // over HTTP, may have been done.
-func TestStreamDoubtStays(t *testing.T) {
+func TestBrokenStreamKeepsOutcomeUnknown(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *network) {
 		t.Helper()
 		doubt := w.streamNode(t, "b", "b")
@@ -385,8 +384,8 @@ func TestStreamDoubtStays(t *testing.T) {
 	})
 }
 
-// TestStreamLeaves checks that a renew frame drains the stream: pending calls complete, and new calls avoid it.
-func TestStreamLeaves(t *testing.T) {
+// A renew frame drains the stream: pending calls complete, and new calls avoid it.
+func TestRenewFrameDrainsStream(t *testing.T) {
 	n := newStreamNode(t, "a", "a")
 	c := streamClient(t, client.Options{}, n)
 	put(t, c, "t")
@@ -420,8 +419,7 @@ func TestStreamLeaves(t *testing.T) {
 	}
 }
 
-// TestStreamSilence checks that a call to an unresponsive node is retried at another node.
-func TestStreamSilence(t *testing.T) {
+func TestSilentStreamIsRetriedAtAnotherNode(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *network) {
 		t.Helper()
 		frozen, lives := w.streamNode(t, "a", "a"), w.streamNode(t, "b", "a")
@@ -438,8 +436,7 @@ func TestStreamSilence(t *testing.T) {
 	})
 }
 
-// TestStreamRenewed checks that a new certificate replaces the stream.
-func TestStreamRenewed(t *testing.T) {
+func TestNewCertificateReplacesStream(t *testing.T) {
 	n := newStreamNode(t, "a", "a")
 	var mu sync.Mutex
 	serial := uint64(1)
@@ -459,8 +456,7 @@ func TestStreamRenewed(t *testing.T) {
 	}
 }
 
-// TestStreamClose checks that Close stops all activity.
-func TestStreamClose(t *testing.T) {
+func TestCloseStopsAllStreams(t *testing.T) {
 	n := newStreamNode(t, "a", "a")
 	n.row = func(*served, uint64, *wire.ClientRequest) {}
 	c := streamClient(t, client.Options{Once: true}, n)
@@ -476,8 +472,7 @@ func TestStreamClose(t *testing.T) {
 	}
 }
 
-// TestStreamPatience checks that a call meets its deadline even if the node stops reading.
-func TestStreamPatience(t *testing.T) {
+func TestStreamCallMeetsDeadlineIfNodeStopsReading(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *network) {
 		t.Helper()
 		n := w.streamNode(t, "a", "a")

@@ -15,8 +15,7 @@ import (
 	"tidal/node/client"
 )
 
-// TestTLS checks that certificate failures are distinguished from unreachable nodes.
-func TestTLS(t *testing.T) {
+func TestCertificateFailureDiffersFromUnreachable(t *testing.T) {
 	answer := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		_, _ = io.WriteString(w, `{"tables":[{"name":"t"}]}`)
 	})

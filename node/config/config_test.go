@@ -60,7 +60,7 @@ func lookup(m map[string]string) func(string) (string, bool) {
 	}
 }
 
-func TestLoadFile(t *testing.T) {
+func TestLoadFileRecordsSourceOfEachKey(t *testing.T) {
 	t.Parallel()
 	variants := map[string]string{
 		"as is": good,
@@ -98,9 +98,9 @@ func TestLoadFile(t *testing.T) {
 	}
 }
 
-// TestEveryField proves that no field of the configuration is without a key, and
+// No field of the configuration is without a key, and
 // that each key is read from each of its sources, in the right order.
-func TestEveryField(t *testing.T) {
+func TestEveryFieldHasAKeyReadFromEachSourceInOrder(t *testing.T) {
 	t.Parallel()
 	var fields []string
 	sections := reflect.TypeFor[config.Config]()
@@ -166,7 +166,7 @@ func testSources(t *testing.T, k config.Key) {
 	check("flag", "flag --"+k.Flag())
 }
 
-func TestFileErrors(t *testing.T) {
+func TestFileErrorsNamePlaceAndCause(t *testing.T) {
 	t.Parallel()
 	tests := []struct{ name, text, want string }{
 		{"unknown key", "[node]\nid = 'a'\nadvertize = 'x'\n", ":3:1: unknown key node.advertize (did you mean node.advertise?)"},
@@ -204,7 +204,7 @@ func TestFileErrors(t *testing.T) {
 	}
 }
 
-func TestMembersText(t *testing.T) {
+func TestMembersAreParsedFromText(t *testing.T) {
 	t.Parallel()
 	load := func(text string) (config.Effective, error) {
 		return config.Load(config.Sources{Env: lookup(map[string]string{"TIDAL_CLUSTER_MEMBERS": text})})
@@ -226,7 +226,7 @@ func TestMembersText(t *testing.T) {
 	}
 }
 
-func TestEmptyEnvironmentSaysNothing(t *testing.T) {
+func TestEmptyVariableIsIgnored(t *testing.T) {
 	t.Parallel()
 	e, err := config.Load(config.Sources{Env: lookup(map[string]string{"TIDAL_NODE_LISTEN": "", "TIDAL_CLUSTER_MEMBERS": ""})})
 	if err != nil || e.Config.Node.Listen != "127.0.0.1:8433" || e.Origin["node.listen"] != "default" {
@@ -252,7 +252,7 @@ func FuzzFile(f *testing.F) {
 	})
 }
 
-func TestSingle(t *testing.T) {
+func TestSingleListsOnlyThisNode(t *testing.T) {
 	t.Parallel()
 	e, err := config.Load(config.Sources{Single: true, Flag: lookup(map[string]string{"node-data": "/d"})})
 	if err != nil {
@@ -274,7 +274,7 @@ func TestSingle(t *testing.T) {
 	}
 }
 
-func TestSingleRefusesOthers(t *testing.T) {
+func TestSingleRefusesLongerMemberList(t *testing.T) {
 	t.Parallel()
 	_, err := config.Load(config.Sources{Single: true, File: write(t, good)})
 	if err == nil || !strings.Contains(err.Error(), "--single") {
@@ -282,7 +282,7 @@ func TestSingleRefusesOthers(t *testing.T) {
 	}
 }
 
-func TestAdvertiseFromMembers(t *testing.T) {
+func TestAdvertiseDefaultsToMemberEntry(t *testing.T) {
 	t.Parallel()
 	e, err := config.Load(config.Sources{File: write(t, strings.ReplaceAll(good, "advertise", "#"))})
 	if err != nil {

@@ -6,7 +6,7 @@ import (
 	"tidal/node/config"
 )
 
-func TestParseSize(t *testing.T) {
+func TestParseSizeReadsUnitsAndRefusesOthers(t *testing.T) {
 	for text, want := range map[string]int64{
 		"0": 0, "17": 17, "1024KiB": 1 << 20, "16MiB": 16 << 20, "16 MiB": 16 << 20, "2GiB": 2 << 30, "1TiB": 1 << 40,
 		"1.5GiB": 3 << 29, "512MB": 512e6, "0.1 kb": 100, "16mib": 16 << 20, "2Gi": 2 << 30, "2G": 2 << 30, "010": 10, "7B": 7,
@@ -22,7 +22,7 @@ func TestParseSize(t *testing.T) {
 	}
 }
 
-func TestDiskSizes(t *testing.T) {
+func TestBallastAndReserveFollowDiskSize(t *testing.T) {
 	for _, x := range []struct {
 		disk             config.Disk
 		total            int64

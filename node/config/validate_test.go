@@ -27,7 +27,7 @@ func plain() config.Config {
 	}
 }
 
-func TestValidate(t *testing.T) {
+func TestValidateNamesEachProblemWithHint(t *testing.T) {
 	t.Parallel()
 	member := func(url string) func(*config.Config) {
 		return func(c *config.Config) { c.Cluster.Members["b"] = url }
@@ -150,7 +150,7 @@ func TestValidate(t *testing.T) {
 	}
 }
 
-func TestValidateReportsAll(t *testing.T) {
+func TestValidateReportsAllProblems(t *testing.T) {
 	t.Parallel()
 	err := config.Config{}.Validate()
 	for _, key := range []string{"node.id", "node.data", "node.listen", "cluster.name", "cluster.members"} {
@@ -160,14 +160,14 @@ func TestValidateReportsAll(t *testing.T) {
 	}
 }
 
-func TestHostPort(t *testing.T) {
+func TestHostPortStripsScheme(t *testing.T) {
 	t.Parallel()
 	if got := config.HostPort("https://[2001:db8::2]:8433"); got != "[2001:db8::2]:8433" {
 		t.Errorf("got %q", got)
 	}
 }
 
-func TestNearest(t *testing.T) {
+func TestNearestSuggestsSimilarName(t *testing.T) {
 	t.Parallel()
 	known := []string{"serve", "status", "tables", "rows", "version"}
 	for name, want := range map[string]string{

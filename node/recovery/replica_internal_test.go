@@ -65,7 +65,7 @@ func TestUnappliedEntriesAreRecovered(t *testing.T) {
 	}
 }
 
-func TestOrderOfCopies(t *testing.T) {
+func TestNewestCopyRanksFirst(t *testing.T) {
 	put := wire.Command{Op: api.OpPut, Key: "k"}
 	fenced := replicaWith(t, 3, put)
 	fenced.fenced = true

@@ -204,9 +204,9 @@ func (o *operator) resume(t *testing.T) {
 	o.runner.Plan, o.runner.Roll, o.runner.By = p, r, r.By
 }
 
-// TestWhole: each node is drained, restarted and undrained, the leader last. The journal is
+// Each node is drained, restarted and undrained, the leader last. The journal is
 // stored, and the plan lists commands and unknown checks.
-func TestWhole(t *testing.T) {
+func TestEachNodeIsDrainedRestartedAndUndrained(t *testing.T) {
 	t.Parallel()
 	p, s := newPlayed(t)
 	s.Leader = map[string]any{"command": []any{"echo", "{node}"}, "find": "^n1$"}
@@ -240,8 +240,8 @@ func TestWhole(t *testing.T) {
 	}
 }
 
-// TestPauses: any failure of a node pauses the roll with a reason, before another node is touched.
-func TestPauses(t *testing.T) {
+// Any failure of a node pauses the roll with a reason, before another node is touched.
+func TestNodeFailurePausesRollBeforeNextNode(t *testing.T) {
 	t.Parallel()
 	after := func(p *played, page func(node, what string) (int, string, bool)) func(string, string) (int, string, bool) {
 		return func(node, what string) (int, string, bool) {
@@ -315,8 +315,8 @@ func TestPauses(t *testing.T) {
 	}
 }
 
-// TestEndlessDrain needs the real clock, which advances while a command runs.
-func TestEndlessDrain(t *testing.T) {
+// This test needs the real clock, which advances while a command runs.
+func TestEndlessDrainPausesRoll(t *testing.T) {
 	t.Parallel()
 	p, s := newPlayed(t)
 	s.Drain, s.Limit = "exec sleep 60", "200ms"
@@ -340,9 +340,9 @@ func (o *operator) pauses(t *testing.T, options roll.Options, why string) {
 	}
 }
 
-// TestKilled: after the operator dies in any state, a successor finishes at once, and restarts
+// After the operator dies in any state, a successor finishes at once, and restarts
 // no node twice.
-func TestKilled(t *testing.T) {
+func TestSuccessorFinishesRollWithoutSecondRestart(t *testing.T) {
 	t.Parallel()
 	for _, at := range roll.States() {
 		t.Run(string(at), func(t *testing.T) {
@@ -392,8 +392,7 @@ func TestKilled(t *testing.T) {
 	}
 }
 
-// TestTakenByForce: a forced takeover stops a running operator.
-func TestTakenByForce(t *testing.T) {
+func TestForcedTakeoverStopsRunningOperator(t *testing.T) {
 	t.Parallel()
 	p, s := newPlayed(t)
 	first, second := newOperator(t, s), newOperator(t, s)
@@ -419,9 +418,9 @@ func TestTakenByForce(t *testing.T) {
 	}
 }
 
-// TestCanary: failures are reported by exit code and last line, and too many pause the roll. A
+// Failures are reported by exit code and last line, and too many pause the roll. A
 // canary that never succeeds blocks the start.
-func TestCanary(t *testing.T) {
+func TestCanaryFailuresAreReportedAndPauseRoll(t *testing.T) {
 	t.Parallel()
 	for _, tc := range []struct {
 		name    string
@@ -461,9 +460,9 @@ func TestCanary(t *testing.T) {
 	}
 }
 
-// TestRead: all problems of the settings are listed together, including values that are unsafe
+// All problems of the settings are listed together, including values that are unsafe
 // in a shell.
-func TestRead(t *testing.T) {
+func TestReadListsAllProblemsOfSettings(t *testing.T) {
 	t.Parallel()
 	_, err := generic.Read("db", &generic.Settings{
 		Quorum: 3,

@@ -9,9 +9,9 @@ import (
 	"tidal/roll"
 )
 
-// TestDrainedRunIsOver: a drain belongs to one incarnation. A node that restarts by itself is
+// A drain belongs to one incarnation. A node that restarts by itself is
 // drained again.
-func TestDrainedRunIsOver(t *testing.T) {
+func TestNodeThatRestartsItselfIsDrainedAgain(t *testing.T) {
 	t.Parallel()
 	p, s := newPlayed(t)
 	o := newOperator(t, s)

@@ -7,8 +7,7 @@ import (
 	"tidal/roll"
 )
 
-// TestOverIsOver: after a takeover or an unlock, the old operator cannot write the journal.
-func TestOverIsOver(t *testing.T) {
+func TestOldOperatorCannotWriteJournalAfterTakeover(t *testing.T) {
 	t.Parallel()
 	_, s := newPlayed(t)
 	o := newOperator(t, s)

@@ -24,8 +24,8 @@ func openJournal(t *testing.T, path string) *generic.File {
 	return f
 }
 
-// TestLockNotGivenUp: the wait for a suspended process's lock times out, and the error names the file.
-func TestLockNotGivenUp(t *testing.T) {
+// The wait for a suspended process's lock times out, and the error names the file.
+func TestWaitForHeldLockTimesOutAndNamesFile(t *testing.T) {
 	t.Parallel()
 	path := filepath.Join(t.TempDir(), "rolls.json")
 	f := openJournal(t, path)
@@ -47,9 +47,9 @@ func TestLockNotGivenUp(t *testing.T) {
 	})
 }
 
-// TestUnlockedHalf: an unlock that was killed before it broke the holder's lock does not block
+// An unlock that was killed before it broke the holder's lock does not block
 // the next roll.
-func TestUnlockedHalf(t *testing.T) {
+func TestInterruptedUnlockDoesNotBlockNextRoll(t *testing.T) {
 	t.Parallel()
 	path := filepath.Join(t.TempDir(), "rolls.json")
 	start := api.RollChange{By: "ann", Data: []byte(`{}`)}

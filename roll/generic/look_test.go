@@ -10,8 +10,8 @@ import (
 	"tidal/roll/generic"
 )
 
-// TestLooking: a test of the holder's lock neither blocks a takeover nor is mistaken for the holder.
-func TestLooking(t *testing.T) {
+// A test of the holder's lock neither blocks a takeover nor is mistaken for the holder.
+func TestLockProbeIsNotMistakenForHolder(t *testing.T) {
 	t.Parallel()
 	path := filepath.Join(t.TempDir(), "rolls.json")
 	open := func() *generic.File {

@@ -69,9 +69,9 @@ func (s *rows) written() uint64 {
 	return s.version
 }
 
-// TestRow: changes are compare-and-swap, a write with a lost answer is detected, and a holder
+// Changes are compare-and-swap, a write with a lost answer is detected, and a holder
 // is alive while it writes.
-func TestRow(t *testing.T) {
+func TestRowJournalUsesCompareAndSwap(t *testing.T) {
 	t.Parallel()
 	s := &rows{}
 	srv := httptest.NewServer(s)

@@ -17,9 +17,9 @@ import (
 	"tidal/roll"
 )
 
-// TestOneAnswerMissed: a node that misses one probe is still drained before its restart. A
+// A node that misses one probe is still drained before its restart. A
 // node that stays silent pauses the roll.
-func TestOneAnswerMissed(t *testing.T) {
+func TestNodeThatMissesOneProbeIsStillDrained(t *testing.T) {
 	t.Parallel()
 	for _, times := range []int64{1, 1 << 30} {
 		p, s := newPlayed(t)
@@ -56,8 +56,8 @@ func TestOneAnswerMissed(t *testing.T) {
 	}
 }
 
-// TestGivenBackAtLast: an abort retries the undrain, and pauses instead if that never succeeds.
-func TestGivenBackAtLast(t *testing.T) {
+// An abort retries the undrain, and pauses instead if that never succeeds.
+func TestAbortRetriesUndrain(t *testing.T) {
 	t.Parallel()
 	for _, tc := range []struct {
 		name, undrain string
@@ -101,8 +101,8 @@ func TestGivenBackAtLast(t *testing.T) {
 	}
 }
 
-// TestJournalOutOfReach: a short outage of the journal skips neither the restart nor the undrain.
-func TestJournalOutOfReach(t *testing.T) {
+// A short outage of the journal skips neither the restart nor the undrain.
+func TestShortJournalOutageSkipsNoStep(t *testing.T) {
 	t.Parallel()
 	p, s := newPlayed(t)
 	o := newOperator(t, s)
@@ -132,8 +132,8 @@ func TestJournalOutOfReach(t *testing.T) {
 	}
 }
 
-// TestVersionComesLater: a node whose new run is known before its version is waited for.
-func TestVersionComesLater(t *testing.T) {
+// A node whose new run is known before its version is waited for.
+func TestRollWaitsForVersionOfRestartedNode(t *testing.T) {
 	t.Parallel()
 	p, s := newPlayed(t)
 	asked := filepath.Join(p.dir, "asked")
@@ -149,9 +149,9 @@ if [ $(wc -l < ` + asked + `) -le 3 ]; then echo it starts; exit 1; fi; echo 2.0
 	}
 }
 
-// TestLeaderDoesNotSay: a leader whose probe gets no answer still counts as leader, even if
+// A leader whose probe gets no answer still counts as leader, even if
 // another node claims to lead.
-func TestLeaderDoesNotSay(t *testing.T) {
+func TestSilentLeaderStillCountsAsLeader(t *testing.T) {
 	t.Parallel()
 	p, s := newPlayed(t)
 	hung := filepath.Join(p.dir, "hung")
@@ -171,8 +171,7 @@ echo says no >> {log}; exit 1`
 	}
 }
 
-// TestProbeIsNotSentOn: a probe does not follow redirects.
-func TestProbeIsNotSentOn(t *testing.T) {
+func TestProbeFollowsNoRedirect(t *testing.T) {
 	t.Parallel()
 	_, s := newPlayed(t)
 	other := s.Ready.(string)
@@ -186,9 +185,9 @@ func TestProbeIsNotSentOn(t *testing.T) {
 	}
 }
 
-// TestCommandIsNotCutOff: after a forced takeover, the old operator finishes its running
+// After a forced takeover, the old operator finishes its running
 // command and starts no other.
-func TestCommandIsNotCutOff(t *testing.T) {
+func TestTakeoverLetsRunningCommandFinish(t *testing.T) {
 	t.Parallel()
 	p, s := newPlayed(t)
 	s.Restart = "echo down {node} >> {log}; sleep 4; echo restart {node} >> {log}"
@@ -213,8 +212,8 @@ func TestCommandIsNotCutOff(t *testing.T) {
 	}
 }
 
-// TestAnswerInOtherIDs: a changing id in the answer of an unready node is no progress.
-func TestAnswerInOtherIDs(t *testing.T) {
+// A changing id in the answer of an unready node is no progress.
+func TestChangingIDInAnswerIsNoProgress(t *testing.T) {
 	t.Parallel()
 	p, s := newPlayed(t)
 	var n atomic.Int64
@@ -229,8 +228,7 @@ func TestAnswerInOtherIDs(t *testing.T) {
 	})
 }
 
-// TestDrainedComesFirst: a node that a dead operator left drained is rolled first.
-func TestDrainedComesFirst(t *testing.T) {
+func TestNodeLeftDrainedIsRolledFirst(t *testing.T) {
 	t.Parallel()
 	p, s := newPlayed(t)
 	s.Quorum = 1

@@ -19,7 +19,7 @@ import (
 
 const podURL = "https://db-0.peers.prod.svc.cluster.local:8433"
 
-func TestObjectOf(t *testing.T) {
+func TestAddressGivesPodAndNamespace(t *testing.T) {
 	for host, want := range map[string]object{
 		"db-0.peers.prod.svc.cluster.local": {kindPod, "prod", "db-0"},
 		"db-0.peers.svc.svc":                {kindPod, "svc", "db-0"},
@@ -49,8 +49,8 @@ func write(t *testing.T, dir, name, text string) {
 	}
 }
 
-// TestDriverGuards: a plan deletes nothing, and a restart deletes only a pod that passes all checks.
-func TestDriverGuards(t *testing.T) {
+// A plan deletes nothing, and a restart deletes only a pod that passes all checks.
+func TestDriverDeletesOnlyPodThatPassesAllChecks(t *testing.T) {
 	const good = `{"metadata":{"ownerReferences":[{"kind":"StatefulSet"}]},"spec":{"terminationGracePeriodSeconds":60},"status":{"podIPs":[{"ip":"192.0.2.1"}]}}`
 	for name, c := range map[string]struct {
 		old, instead, blocks string
@@ -95,8 +95,8 @@ func TestDriverGuards(t *testing.T) {
 	}
 }
 
-// TestTunnel has a script in the place of kubectl; `make kubernetes` runs the real one.
-func TestTunnel(t *testing.T) {
+// This test has a script in the place of kubectl; `make kubernetes` runs the real one.
+func TestTunnelForwardsThroughKubectl(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

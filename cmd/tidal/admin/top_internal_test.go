@@ -8,8 +8,8 @@ import (
 	"tidal/tui"
 )
 
-// TestTopASCII: --ascii applies in a UTF-8 locale too.
-func TestTopASCII(t *testing.T) {
+// --ascii applies in a UTF-8 locale too.
+func TestTopASCIIFlagOverridesUTF8Locale(t *testing.T) {
 	a := &app{}
 	a.Env = func(name string) (string, bool) {
 		if name == "LANG" {

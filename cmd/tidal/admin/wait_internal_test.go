@@ -10,8 +10,7 @@ import (
 	"tidal/node/client"
 )
 
-// TestDrainingIsLevel: a node that drains is not ready, and is level.
-func TestDrainingIsLevel(t *testing.T) {
+func TestDrainingNodeIsCaughtUpButNotReady(t *testing.T) {
 	v := &api.MemberView{Local: &api.LocalStatus{Reasons: []api.Reason{{Code: "draining", Detail: "the node was told to hand over its tables"}}}}
 	v.Lease = &api.Lease{}
 	if why := lacksReady(v); why != "the node was told to hand over its tables" {

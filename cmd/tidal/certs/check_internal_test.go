@@ -15,7 +15,7 @@ import (
 )
 
 // The certificate of a silent server is unknown, not broken.
-func TestCheckOfSilentServers(t *testing.T) {
+func TestCheckReportsSilentServerAsUnknown(t *testing.T) {
 	dir := t.TempDir()
 	if _, err := pki.Gen(t.Context(), dir, pki.Plan{Cluster: "prod", Nodes: []pki.Node{{ID: "a"}}}, time.Now()); err != nil {
 		t.Fatal(err)

@@ -10,9 +10,9 @@ import (
 	"tidal/node/client"
 )
 
-// TestAwaitRefused starts with a node that has not applied the revocation. Its stale list must
+// This test starts with a node that has not applied the revocation. Its stale list must
 // not end the wait.
-func TestAwaitRefused(t *testing.T) {
+func TestRevokeWaitsForNodeWithStaleList(t *testing.T) {
 	const serial = "00112233445566778899aabbccddeeff"
 	lists, asked := 0, 0
 	mux := http.NewServeMux()

@@ -12,8 +12,8 @@ import (
 	"tidal/node/api"
 )
 
-// TestSoakAndTimeout checks that --timeout excludes the soak, so that a soak of any length can finish.
-func TestSoakAndTimeout(t *testing.T) {
+// --timeout excludes the soak, so that a soak of any length can finish.
+func TestRotationTimeoutExcludesSoak(t *testing.T) {
 	for _, tt := range []struct {
 		name       string
 		soak, most time.Duration

@@ -9,7 +9,7 @@ import (
 )
 
 // Each problem of a certificate causes a warning. A node without certificates causes none.
-func TestCertWarnings(t *testing.T) {
+func TestEachCertificateProblemCausesAWarning(t *testing.T) {
 	now := time.Now()
 	fine := func(node string) api.Node {
 		return api.Node{Member: api.Member{Node: node}, Certificates: &api.Certificates{

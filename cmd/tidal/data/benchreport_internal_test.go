@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-func TestHistogram(t *testing.T) {
+func TestHistogramGivesQuantilesToABucket(t *testing.T) {
 	var h histogram
 	var all []time.Duration
 	for range 20_000 {

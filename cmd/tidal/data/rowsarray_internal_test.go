@@ -13,8 +13,8 @@ import (
 	"tidal/node/api"
 )
 
-// TestLinesOf: rows are read as lines, in whichever of the usual forms they come.
-func TestLinesOf(t *testing.T) {
+// Rows are read as lines, in whichever of the usual forms they come.
+func TestRowsAreReadAsLinesFromEveryUsualForm(t *testing.T) {
 	const want = `{"key":"a","value":"[1, 2]"}` + "\n" + `{"key":"b","delete":true}` + "\n"
 	for _, text := range []string{
 		want,
@@ -121,7 +121,7 @@ func FuzzLoadArray(f *testing.F) {
 	})
 }
 
-func TestSavedRows(t *testing.T) {
+func TestMalformedSavedRowsAreRefused(t *testing.T) {
 	const row = `{"key":"a","value":"1"}`
 	for text, cause := range map[string]string{
 		row + row:                  "--data-binary",

@@ -10,8 +10,8 @@ import (
 	"tidal/cmd/tidal/shell"
 )
 
-// TestFreeContext: a dev cluster keeps its context, and takes none from another cluster.
-func TestFreeContext(t *testing.T) {
+// A dev cluster keeps its context, and takes none from another cluster.
+func TestDevClusterTakesNoContextOfAnother(t *testing.T) {
 	file := shell.Contexts{Clusters: map[string]shell.ClusterContext{"dev": {CA: "/a/ca"}, "dev-2": {CA: "/b/ca"}, "prod": {CA: "/p/ca"}}}
 	for ca, want := range map[string]string{"/a/ca": "dev", "/b/ca": "dev-2", "/c/ca": "dev-3", "/p/ca": "dev-3"} {
 		if got := freeContext(file, shell.ClusterContext{CA: ca}); got != want {
@@ -23,8 +23,8 @@ func TestFreeContext(t *testing.T) {
 	}
 }
 
-// TestReleasedFleet reads the dev.json of each release.
-func TestReleasedFleet(t *testing.T) {
+// This test reads the dev.json of each release.
+func TestReleasedDevStateStillLoads(t *testing.T) {
 	archives, err := filepath.Glob("../testdata/released/*/operator.zip")
 	if err != nil || len(archives) == 0 {
 		t.Fatalf("%d archives: %v", len(archives), err)

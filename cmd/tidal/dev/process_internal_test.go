@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// TestForeignProcess checks that a reused pid is not mistaken for a node, and so is never signalled.
-func TestForeignProcess(t *testing.T) {
+// A reused pid is not mistaken for a node, and so is never signalled.
+func TestReusedPidIsNeverSignalled(t *testing.T) {
 	f := &fleet{dir: t.TempDir(), state: devState{Nodes: []devNode{{ID: "a", PID: os.Getpid()}, {ID: "b"}}}}
 	if pids := f.runningPIDs(); len(pids) > 0 {
 		t.Errorf("processes %v are taken for nodes", pids)
@@ -23,7 +23,7 @@ func TestForeignProcess(t *testing.T) {
 	}
 }
 
-func TestNodeEnviron(t *testing.T) {
+func TestNodesInheritNoConfigurationVariables(t *testing.T) {
 	got := nodeEnviron([]string{"PATH=/bin", "TIDAL_NODE_ID=x", "TIDAL_TLS_CA=y", "TIDAL_FAULTS=z", "TIDAL_NODE_IDS=w"})
 	if want := []string{"PATH=/bin", "TIDAL_FAULTS=z", "TIDAL_NODE_IDS=w"}; !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)

@@ -16,8 +16,8 @@ func (c *cluster) reconfigure(t *testing.T, nodes ...*node) {
 	}
 }
 
-// TestNodesMove starts a node at a new address that only its own file has, and then all nodes at once.
-func TestNodesMove(t *testing.T) {
+// This test starts a node at a new address that only its own file has, and then all nodes at once.
+func TestClusterSurvivesAddressChanges(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, clusterOptions{direct: true})
 	c.startAll(t)

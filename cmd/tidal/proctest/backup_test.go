@@ -70,9 +70,9 @@ func expectMoment(t *testing.T, got, loaded map[string]string, writes []ledgerEn
 	t.Logf("all %d rows equal the table at %s, with %d writes before and %d after", len(got), at, len(writes)-later, later)
 }
 
-// TestBackup takes a full and an incremental backup under writers, destroys all disks, and
+// This test takes a full and an incremental backup under writers, destroys all disks, and
 // restores both moments.
-func TestBackup(t *testing.T) {
+func TestFullAndIncrementalBackupsRestoreTheirMoments(t *testing.T) {
 	t.Parallel()
 	const count = 5000
 	c := newCluster(t, clusterOptions{direct: true})

@@ -47,9 +47,9 @@ func costOf(t *testing.T, cmd *exec.Cmd, result any) (cost commandCost) {
 	return commandCost{time.Since(began), cost.peak >> 10}
 }
 
-// TestBackupScale backs a large table up under writers, restores it on empty disks, and
+// This test backs a large table up under writers, restores it on empty disks, and
 // measures the writers' latency and the commands' time and memory.
-func TestBackupScale(t *testing.T) {
+func TestBackupScaleMeasuresLargeTableUnderWriters(t *testing.T) {
 	count := runs(t, "BACKUP_ROWS", 0)
 	c := newCluster(t, clusterOptions{direct: true})
 	c.startAll(t)
@@ -106,8 +106,8 @@ func latenciesFrom(writes []ledgerEntry, from time.Time, span time.Duration) (al
 	return all
 }
 
-// TestBackupScaleEtcd measures etcd's snapshots of the same rows, on one idle member.
-func TestBackupScaleEtcd(t *testing.T) {
+// This test measures etcd's snapshots of the same rows, on one idle member.
+func TestBackupScaleMeasuresEtcdForComparison(t *testing.T) {
 	count := runs(t, "BACKUP_ROWS", 0)
 	need(t, "etcd", "etcdctl")
 	dir, ports := t.TempDir(), freePorts(t, 2)

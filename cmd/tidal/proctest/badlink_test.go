@@ -8,9 +8,9 @@ import (
 	"time"
 )
 
-// TestSnapshotOverBadLink brings a follower a table of BADLINK_MB megabytes, over a link of
+// This test brings a follower a table of BADLINK_MB megabytes, over a link of
 // 16 MiB a second whose connections are reset every 8 s.
-func TestSnapshotOverBadLink(t *testing.T) {
+func TestSnapshotArrivesOverResettingLink(t *testing.T) {
 	megabytes := runs(t, "BADLINK_MB", 0)
 	c := newCluster(t, clusterOptions{faults: fmt.Sprint("snapshot-rate=", 16<<20)})
 	c.startAll(t)

@@ -37,21 +37,21 @@ func (c *cluster) serials(t *testing.T) (now map[string]string, outdated error) 
 	return now, nil
 }
 
-// TestCertsUnderLoad renews every certificate and key under writers. No request is refused or interrupted,
+// This test renews every certificate and key under writers. No request is refused or interrupted,
 // and soon no connection uses an old serial. A corrupt file is reported and has no effect.
-func TestCertsUnderLoad(t *testing.T) {
+func TestCertificateRenewalRefusesNothing(t *testing.T) {
 	if r := certsRun(t, ""); r.refused > 0 {
 		t.Errorf("%d of %d writes were not answered 2xx", r.refused, r.total)
 	}
 }
 
-// TestControlCertsCut closes connections at once when certificates change, and the
+// This test closes connections at once when certificates change, and the
 // writers must notice.
-func TestControlCertsCut(t *testing.T) {
+func TestControlWritersNoticeConnectionsCutAtRenewal(t *testing.T) {
 	for i := range runs(t, "TIDAL_CONTROLS", 0) {
 		t.Run(strconv.Itoa(i+1), func(t *testing.T) {
 			if r := certsRun(t, "certs-cut"); r.refused == 0 {
-				t.Error("nothing was noticed: TestCertsUnderLoad cannot fail")
+				t.Error("nothing was noticed: TestCertificateRenewalRefusesNothing cannot fail")
 			}
 		})
 	}

@@ -24,11 +24,11 @@ const (
 	countersTable = 2
 )
 
-// TestCounters increments counters while connections of clients and peers break after the request was
+// This test increments counters while connections of clients and peers break after the request was
 // sent, tables are handed over and owners are killed. Each increment is retried until its outcome is
 // known. Every counter must equal its successful increments, every row must have its last acknowledged
 // version, and the replicas must be identical.
-func TestCounters(t *testing.T) {
+func TestIncrementsApplyExactlyOnceUnderFaults(t *testing.T) {
 	for i := range runs(t, "COUNTERS_RUNS", 1) {
 		t.Run(strconv.Itoa(i+1), func(t *testing.T) {
 			k := newCounters(t, "")
@@ -43,15 +43,15 @@ func TestCounters(t *testing.T) {
 	}
 }
 
-// TestControlNoRequestIDs disables deduplication, which the counters must detect.
-func TestControlNoRequestIDs(t *testing.T) {
+// This test disables deduplication, which the counters must detect.
+func TestControlCountersDetectMissingDeduplication(t *testing.T) {
 	for i := range runs(t, "TIDAL_CONTROLS", 0) {
 		t.Run(strconv.Itoa(i+1), func(t *testing.T) {
 			k := newCounters(t, "no-request-ids")
 			k.run(t)
 			t.Log(strings.Join(k.problems.list, "\n"))
 			if len(k.problems.list) == 0 {
-				t.Error("nothing was noticed: TestCounters cannot fail")
+				t.Error("nothing was noticed: TestIncrementsApplyExactlyOnceUnderFaults cannot fail")
 			}
 		})
 	}

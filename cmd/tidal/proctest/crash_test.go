@@ -6,10 +6,10 @@ import (
 	"time"
 )
 
-// TestCrash kills and restarts all three nodes at once under load, twice. Acknowledged writes must exist
+// This test kills and restarts all three nodes at once under load, twice. Acknowledged writes must exist
 // once and refused ones not at all. All replicas must agree on unknown outcomes, and batches must be
 // atomic.
-func TestCrash(t *testing.T) {
+func TestCrashOfAllNodesKeepsAcknowledgedWrites(t *testing.T) {
 	const rounds = 2
 	c := newCluster(t, clusterOptions{delay: linkDelay})
 	c.startAll(t)

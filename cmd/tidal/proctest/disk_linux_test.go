@@ -55,9 +55,9 @@ func (n *node) strace(what string) (end func(), err error) {
 	return end, nil
 }
 
-// TestFsyncFails makes a running node's fsyncs fail. The node exits with code 3 and names the file and a
+// This test makes a running node's fsyncs fail. The node exits with code 3 and names the file and a
 // remedy. On a healthy disk it restarts with all acknowledged writes.
-func TestFsyncFails(t *testing.T) {
+func TestFailedFsyncExitsNodeAndLosesNothing(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, clusterOptions{nodes: 1, plain: true})
 	n := c.nodes[0]

@@ -10,9 +10,9 @@ import (
 	"time"
 )
 
-// TestTwoStops signals two of three nodes to stop at once, and restarts each as soon as it exits. The
+// This test signals two of three nodes to stop at once, and restarts each as soon as it exits. The
 // quorum must survive, and no request may be refused.
-func TestTwoStops(t *testing.T) {
+func TestSimultaneousStopsKeepTheQuorum(t *testing.T) {
 	c := newCluster(t, clusterOptions{delay: linkDelay})
 	c.startAll(t)
 	tables := c.createTables(t, gracefulTables)

@@ -23,7 +23,7 @@ type drill struct {
 	rows map[string]string // of the table orders
 }
 
-func TestDrills(t *testing.T) {
+func TestDrillsRunAsPrinted(t *testing.T) {
 	onDemand(t, "TIDAL_DRILLS", "drills")
 	for name, run := range map[string]func(d *drill){
 		"one disk": func(d *drill) {

@@ -21,10 +21,10 @@ const (
 	freezeGap     = 2 * time.Second        // likewise, for a node whose disk hangs
 )
 
-// TestKillOwner sends SIGKILL to the node with the most tables, under load through the other two. They
+// This test sends SIGKILL to the node with the most tables, under load through the other two. They
 // must refuse nothing, and no table may stall for long. FAILOVER_RUNS repeats it and checks the median
 // gap.
-func TestKillOwner(t *testing.T) {
+func TestKilledOwnerIsReplacedWithoutRefusals(t *testing.T) {
 	n := runs(t, "FAILOVER_RUNS", 1)
 	var gaps []time.Duration
 	most := 1
@@ -77,9 +77,9 @@ func killOwner(t *testing.T) (gap time.Duration, quiet bool) {
 	return gap, true
 }
 
-// TestFreezeOwner sends SIGSTOP to the node with the most tables, for 2 s or, with FAILOVER_RUNS, 20 s.
+// This test sends SIGSTOP to the node with the most tables, for 2 s or, with FAILOVER_RUNS, 20 s.
 // The others take over. Requests sent to the frozen node must not get stale answers when it resumes.
-func TestFreezeOwner(t *testing.T) {
+func TestFrozenOwnerIsReplacedAndAnswersNothingStale(t *testing.T) {
 	long := 2 * time.Second
 	if runs(t, "FAILOVER_RUNS", 1) > 1 {
 		long = 20 * time.Second

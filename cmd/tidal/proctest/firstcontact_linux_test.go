@@ -13,7 +13,7 @@ import (
 	"tidal/node/api"
 )
 
-func TestCheckOfReadOnlyData(t *testing.T) {
+func TestCheckReportsReadOnlyDataDirectory(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, clusterOptions{nodes: 1, plain: true})
 	if err := syscall.Mount("", c.onTmpfs(t, c.nodes[0], 1<<20), "", syscall.MS_REMOUNT|syscall.MS_RDONLY, ""); err != nil {
@@ -24,9 +24,9 @@ func TestCheckOfReadOnlyData(t *testing.T) {
 	}
 }
 
-// TestRefusalEnds: a founder alone is not ready, and the cluster is healthy once it has formed and
+// A founder alone is not ready, and the cluster is healthy once it has formed and
 // once a refused node is let in.
-func TestRefusalEnds(t *testing.T) {
+func TestClusterIsHealthyOnceRefusedNodeIsAdmitted(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, clusterOptions{direct: true})
 	prints := func(want int, text string, args ...string) {
@@ -54,8 +54,8 @@ func TestRefusalEnds(t *testing.T) {
 	prints(0, "3 of 3", "status")
 }
 
-// TestAnswersForTools checks the parts of answers that caches, scrapers and tidal top read.
-func TestAnswersForTools(t *testing.T) {
+// This test checks the parts of answers that caches, scrapers and tidal top read.
+func TestResponsesCarryWhatCachesAndScrapersRead(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, clusterOptions{nodes: 1})
 	c.startAll(t)

@@ -21,8 +21,7 @@ func drive(t *testing.T, f *fake) (*fleet, []target, *report) {
 	return fl, targets, summarise(fl.writes(), lasted)
 }
 
-// TestCheckFindsNothing: the checker accepts a correct cluster.
-func TestCheckFindsNothing(t *testing.T) {
+func TestCheckerAcceptsCorrectCluster(t *testing.T) {
 	f := &fake{}
 	f.lag = late / 2 // a follower may apply later
 	fl, targets, r := drive(t, f)
@@ -46,8 +45,8 @@ func TestCheckFindsNothing(t *testing.T) {
 	}
 }
 
-// TestCheckFinds: the checker detects and names each fault of the fake.
-func TestCheckFinds(t *testing.T) {
+// The checker detects and names each fault of the fake.
+func TestCheckerNamesEachFault(t *testing.T) {
 	t.Parallel()
 	for _, tc := range []struct {
 		name string
@@ -74,8 +73,8 @@ func TestCheckFinds(t *testing.T) {
 	}
 }
 
-// TestUnknownIsNoError: a broken connection leaves a row that may be there, once.
-func TestUnknownIsNoError(t *testing.T) {
+// A broken connection leaves a row that may be there, once.
+func TestCheckerAllowsEitherOutcomeOfUnknownWrite(t *testing.T) {
 	fl, targets, r := drive(t, &fake{lies: lies{hang: 20}})
 	wrong, applied := readBack(targets, fl.writes(), late)
 	if len(wrong) > 0 || r.refused == 0 || applied != r.refused {
@@ -96,8 +95,8 @@ func TestRefusalsAreGrouped(t *testing.T) {
 	}
 }
 
-// TestNothingIsResent: net/http does not retry a write whose connection broke.
-func TestNothingIsResent(t *testing.T) {
+// net/http does not retry a write whose connection broke.
+func TestWritersNeverResendAfterBrokenConnection(t *testing.T) {
 	f := &fake{lies: lies{hang: 10}}
 	got := map[string]int{}
 	f.receive = func(key string) { got[key]++ } // called under the fake's lock
@@ -111,8 +110,7 @@ func TestNothingIsResent(t *testing.T) {
 	}
 }
 
-// TestRotation: a node that is not healthy gets no writes.
-func TestRotation(t *testing.T) {
+func TestWritersAvoidUnhealthyNode(t *testing.T) {
 	f := &fake{}
 	fl := launch(t, f.targets(t), fleetOptions{tables: []string{"t0"}, perTable: 4, rate: 400})
 	f.mu.Lock()

@@ -11,9 +11,9 @@ import (
 	"tidal/node/api"
 )
 
-// TestForming starts two of three listed members. They must wait for the third and report that, or the
+// This test starts two of three listed members. They must wait for the third and report that, or the
 // cluster could form twice. An operator can override the wait.
-func TestForming(t *testing.T) {
+func TestFormingWaitsForEveryListedMember(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, clusterOptions{})
 	for _, n := range c.nodes[:2] {

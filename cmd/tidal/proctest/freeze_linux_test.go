@@ -8,9 +8,9 @@ import (
 	"time"
 )
 
-// TestFreezeDisk freezes the file system of the node with the most tables. Its loop hangs in a sync while
+// This test freezes the file system of the node with the most tables. Its loop hangs in a sync while
 // its heartbeats continue, and the others take over. It needs FAILOVER_RUNS, and root for the mount.
-func TestFreezeDisk(t *testing.T) {
+func TestOwnerWithFrozenDiskIsReplaced(t *testing.T) {
 	runs(t, "FAILOVER_RUNS", 0)
 	needRoot(t)
 	need(t, "mkfs.ext4", "fsfreeze", "mount", "umount")

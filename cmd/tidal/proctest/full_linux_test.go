@@ -42,9 +42,9 @@ func leave(t *testing.T, file string, left int64) {
 	}
 }
 
-// TestFullDisk fills a node's file system with rows until writes are refused, and then almost completely
+// This test fills a node's file system with rows until writes are refused, and then almost completely
 // with other files. Reads continue, the node can restart, and writes resume once there is space.
-func TestFullDisk(t *testing.T) {
+func TestFullDiskRefusesWritesServesReadsAndRecovers(t *testing.T) {
 	t.Parallel()
 	const size = 256 << 20 // of which 64 MiB are the reserve, and 16 MiB the ballast
 	c := newCluster(t, clusterOptions{nodes: 1, plain: true})

@@ -12,8 +12,8 @@ import (
 	"time"
 )
 
-// TestDrillsOnFullDisks runs the commands of docs/troubleshooting.md on file systems that rows have filled.
-func TestDrillsOnFullDisks(t *testing.T) {
+// This test runs the commands of docs/troubleshooting.md on file systems that rows have filled.
+func TestDrillsFreeFullDisks(t *testing.T) {
 	onDemand(t, "TIDAL_DRILLS", "drills")
 	t.Run("delete", func(t *testing.T) {
 		d := newFullDrill(t, 3, 192, 192, 192)

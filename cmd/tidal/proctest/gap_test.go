@@ -16,10 +16,10 @@ const (
 	gapMost = 100 * time.Millisecond // limit on the median of many runs
 )
 
-// TestHandOverGap drains each node in turn, while closed-loop writers use the other nodes. The gap is the
+// This test drains each node in turn, while closed-loop writers use the other nodes. The gap is the
 // time from a table's last write under its old owner to the first under the new one, minus the usual
 // spacing of writes. No request may be refused. GAP_RUNS repeats it on new clusters.
-func TestHandOverGap(t *testing.T) {
+func TestHandOverGapIsShortAndRefusesNothing(t *testing.T) {
 	n := runs(t, "GAP_RUNS", 1)
 	var longest []time.Duration
 	for i := range n {

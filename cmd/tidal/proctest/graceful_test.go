@@ -23,16 +23,16 @@ const (
 	slowOpening     = "listen-delay=1.5s" // simulates a long recovery
 )
 
-// TestGraceful restarts nodes in turn by SIGTERM under load, which clients must not notice. GRACEFUL_RUNS
+// This test restarts nodes in turn by SIGTERM under load, which clients must not notice. GRACEFUL_RUNS
 // repeats it on new clusters; GRACEFUL_NODES sets the number of nodes. The default single run restarts its
 // first node twice.
-func TestGraceful(t *testing.T) {
+func TestGracefulRestartsRefuseNothing(t *testing.T) {
 	gracefulRuns(t, gracefulOptions{readBack: true, again: os.Getenv("GRACEFUL_RUNS") == ""})
 }
 
-// TestGracefulTwice is TestGraceful with the first node restarted twice. State left from its previous
+// This test is TestGracefulRestartsRefuseNothing with the first node restarted twice. State left from its previous
 // incarnation must not be attributed to the current one.
-func TestGracefulTwice(t *testing.T) {
+func TestRepeatedRestartOfOneNodeRefusesNothing(t *testing.T) {
 	runs(t, "GRACEFUL_RUNS", 0)
 	gracefulRuns(t, gracefulOptions{readBack: true, again: true})
 }
@@ -71,9 +71,9 @@ func demandWaits(t *testing.T, longest []time.Duration) {
 	}
 }
 
-// TestControlAdvertise is the baseline of the other controls. The member list's addresses stop working
+// This test is the baseline of the other controls. The member list's addresses stop working
 // after the first start, without effect, since each lease has its node's advertised address.
-func TestControlAdvertise(t *testing.T) {
+func TestControlBaselinePassesWithDeadMemberAddresses(t *testing.T) {
 	for i := range runs(t, "TIDAL_CONTROLS", 0) {
 		t.Run(strconv.Itoa(i+1), func(t *testing.T) {
 			demandGraceful(t, gracefulRun(t, gracefulOptions{deadMembers: true, readBack: true}))
@@ -81,22 +81,22 @@ func TestControlAdvertise(t *testing.T) {
 	}
 }
 
-// TestControlLeaseBeforeListen makes a starting node request its lease before it listens. The node never
+// This test makes a starting node request its lease before it listens. The node never
 // rejoins, because it learns the metadata leader and receives raft messages through that port. It gets no
 // requests either, so the run must detect its absence.
-func TestControlLeaseBeforeListen(t *testing.T) {
+func TestControlDetectsLeaseBeforeListen(t *testing.T) {
 	control(t, gracefulOptions{faults: "lease-before-listen,no-address-proof"})
 }
 
-// TestControlNoPatience answers the first routing error, while each hand-over
+// This test answers the first routing error, while each hand-over
 // leaves a table without an owner for 300 ms.
-func TestControlNoPatience(t *testing.T) {
+func TestControlDetectsRouterThatDoesNotWait(t *testing.T) {
 	control(t, gracefulOptions{faults: "no-patience,handover-hold=300ms,no-address-proof"})
 }
 
-// TestControlAdvertiseMember puts the member list's entry into the lease, and
+// This test puts the member list's entry into the lease, and
 // those entries are dead after the first start.
-func TestControlAdvertiseMember(t *testing.T) {
+func TestControlDetectsDeadAddressInLease(t *testing.T) {
 	control(t, gracefulOptions{faults: "advertise-member,no-address-proof", deadMembers: true})
 }
 

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// TestHangup: SIGHUP, from a closed terminal or a habitual reload, does not stop a node.
-func TestHangup(t *testing.T) {
+// SIGHUP, from a closed terminal or a habitual reload, does not stop a node.
+func TestHangupDoesNotStopNode(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, clusterOptions{})
 	c.startAll(t)

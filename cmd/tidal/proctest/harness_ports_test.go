@@ -47,8 +47,8 @@ func bindable(port int) bool {
 	return syscall.Close(fd) == nil && err == nil
 }
 
-// TestFreePortsWhileForking listens on fresh ports while other goroutines start processes.
-func TestFreePortsWhileForking(t *testing.T) {
+// This test listens on fresh ports while other goroutines start processes.
+func TestFreePortsStayFreeWhileForking(t *testing.T) {
 	var forks sync.WaitGroup
 	t.Cleanup(forks.Wait)
 	for range 4 {

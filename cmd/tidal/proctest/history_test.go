@@ -37,8 +37,8 @@ func history(t *testing.T, text string) (acts []act) {
 	return acts
 }
 
-// TestJudgeRow gives the checker legal and illegal histories.
-func TestJudgeRow(t *testing.T) {
+// This test gives the checker legal and illegal histories.
+func TestHistoryCheckerAcceptsOnlyLegalHistories(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
 		name, text string
@@ -89,9 +89,9 @@ func TestJudgeRow(t *testing.T) {
 	}
 }
 
-// TestJudgeRowOfManyUnknown: one of many unknown writes causes a failed condition. The checker must not
+// One of many unknown writes causes a failed condition. The checker must not
 // try all their orders.
-func TestJudgeRowOfManyUnknown(t *testing.T) {
+func TestHistoryCheckerIsFastWithManyUnknownWrites(t *testing.T) {
 	t.Parallel()
 	acts := history(t, "ab x done1")
 	for i := range 40 {

@@ -196,9 +196,9 @@ func (c *cluster) putRow(t *testing.T, key string) {
 	})
 }
 
-// TestWrongDisks starts nodes on each kind of invalid data directory. Each is refused, both sides report
+// This test starts nodes on each kind of invalid data directory. Each is refused, both sides report
 // the reason, and the suggested remedy works.
-func TestWrongDisks(t *testing.T) {
+func TestWrongDataDirectoriesAreRefusedWithRemedy(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, clusterOptions{plain: true})
 	c.startAll(t)
@@ -337,9 +337,9 @@ func isOK(n *node) error {
 	return err
 }
 
-// TestWrongAuthority runs a node with certificates of another authority that has the same names. Both
+// This test runs a node with certificates of another authority that has the same names. Both
 // sides report it, and the node rejoins with the right certificates.
-func TestWrongAuthority(t *testing.T) {
+func TestNodeOfAnotherAuthorityIsRefusedAndReported(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, clusterOptions{direct: true})
 	c.startAll(t)

@@ -25,10 +25,10 @@ const (
 	idlePatience = 5 * time.Minute // for all groups to quiesce
 )
 
-// TestIdle measures the cost of unused tables. With TIDAL_IDLE, as in `make idle`, it runs the full
+// This test measures the cost of unused tables. With TIDAL_IDLE, as in `make idle`, it runs the full
 // measurement and a control with quiescing disabled. Otherwise it only checks on a small cluster that all
 // groups quiesce.
-func TestIdle(t *testing.T) {
+func TestIdleTablesQuiesceAndCostLittle(t *testing.T) {
 	whole := os.Getenv("TIDAL_IDLE") != ""
 	c := newCluster(t, clusterOptions{plain: true})
 	c.startAll(t)

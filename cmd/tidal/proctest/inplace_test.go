@@ -21,10 +21,10 @@ const (
 	loyalThink   = 10 * time.Millisecond // at most, between an answer and the next write
 )
 
-// TestInPlace restarts every node in place, and the first one twice. Each writer is pinned to one node,
+// This test restarts every node in place, and the first one twice. Each writer is pinned to one node,
 // keeps its connection and cannot retry. INPLACE_RUNS repeats it on new clusters; INPLACE_NODES sets the
 // number of nodes.
-func TestInPlace(t *testing.T) {
+func TestInPlaceRestartsRefuseNothing(t *testing.T) {
 	var longest []time.Duration
 	for i := range runs(t, "INPLACE_RUNS", 1) {
 		t.Run(strconv.Itoa(i+1), func(t *testing.T) { longest = append(longest, inPlaceRun(t)) })
@@ -144,8 +144,8 @@ func (w *writer) stay(i int, think func() time.Duration) {
 	}
 }
 
-// TestInPlaceSlowClient: an endless request blocks neither the restart nor new clients.
-func TestInPlaceSlowClient(t *testing.T) {
+// An endless request blocks neither the restart nor new clients.
+func TestSlowClientDoesNotBlockRestartInPlace(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, clusterOptions{})
 	c.startAll(t)
@@ -187,8 +187,8 @@ func TestInPlaceSlowClient(t *testing.T) {
 	}
 }
 
-// TestInPlaceRefused: an invalid configuration makes the node refuse a restart, with the cause, and keep running.
-func TestInPlaceRefused(t *testing.T) {
+// An invalid configuration makes the node refuse a restart, with the cause, and keep running.
+func TestInvalidConfigurationRefusesRestartInPlace(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, clusterOptions{})
 	c.startAll(t)

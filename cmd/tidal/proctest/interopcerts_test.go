@@ -73,9 +73,9 @@ func TestDenoTakesOurCertificates(t *testing.T) {
 	}
 }
 
-// TestEtcdOnlyTakesOurCertificates: etcd admits any certificate of the authority, so an authority must
+// etcd admits any certificate of the authority, so an authority must
 // sign for only one cluster.
-func TestEtcdOnlyTakesOurCertificates(t *testing.T) {
+func TestEtcdRefusesOtherClustersAndTakesOurCertificates(t *testing.T) {
 	bin := foreign(t, "etcd")
 	dir, ours := genCerts(t)
 	other := filepath.Join(t.TempDir(), "other")

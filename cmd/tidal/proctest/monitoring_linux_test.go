@@ -17,9 +17,9 @@ import (
 	"time"
 )
 
-// TestMonitoring causes the fault of each alert in examples/monitoring, and has promtool evaluate
+// This test causes the fault of each alert in examples/monitoring, and has promtool evaluate
 // the rules on what the nodes then report at metrics.listen.
-func TestMonitoring(t *testing.T) {
+func TestEachAlertFiresOnItsFault(t *testing.T) {
 	onDemand(t, "TIDAL_MONITORING", "monitoring")
 	needRoot(t)
 	examples, err := filepath.Abs("../../../examples/monitoring")

@@ -19,9 +19,9 @@ const (
 	movedLook     = 200 * time.Microsecond // interval of polling the log; heartbeats come every 100 ms
 )
 
-// TestOwnerKilledAfterMove moves a replica of an idle table, and kills the owner for good just as the old
+// This test moves a replica of an idle table, and kills the owner for good just as the old
 // replica is dropped. One of the two remaining voters must take over. MOVED_RUNS sets the number of runs.
-func TestOwnerKilledAfterMove(t *testing.T) {
+func TestVoterTakesOverWhenOwnerDiesAfterMove(t *testing.T) {
 	n := runs(t, "MOVED_RUNS", 3)
 	t.Parallel()
 	c := newCluster(t, clusterOptions{nodes: 4, direct: true, plain: true})

@@ -36,11 +36,11 @@ const (
 	lullMax       = 1500 * time.Millisecond
 )
 
-// TestNemesis injects concurrent random faults into processes, networks, disks and ownership, while
+// This test injects concurrent random faults into processes, networks, disks and ownership, while
 // clients read and write shared rows, and an operator adds, removes and replaces nodes and frees full disks.
 // Each row's history must be linearizable. NEMESIS_RUNS sets the
 // number of runs, NEMESIS_FOR their length. Namespace and file system faults need root.
-func TestNemesis(t *testing.T) {
+func TestHistoriesStayLinearizableUnderRandomFaults(t *testing.T) {
 	for i := range runs(t, "NEMESIS_RUNS", 0) {
 		t.Run(strconv.Itoa(i+1), func(t *testing.T) {
 			// In every second run, the longer entries are sideloaded.
@@ -51,15 +51,15 @@ func TestNemesis(t *testing.T) {
 	}
 }
 
-// TestControlStaleReads makes owners serve reads without confirming their leadership, and partitions them.
-func TestControlStaleReads(t *testing.T) {
+// This test makes owners serve reads without confirming their leadership, and partitions them.
+func TestControlDetectsStaleReads(t *testing.T) {
 	controlNemesis(t, "stale-reads", func(k *nemesis) [][]fault {
 		return [][]fault{{k.freeze()}, k.partitions()[:1]}
 	})
 }
 
-// TestControlAckBeforeSync makes nodes acknowledge unsynced writes, and cuts the power of all.
-func TestControlAckBeforeSync(t *testing.T) {
+// This test makes nodes acknowledge unsynced writes, and cuts the power of all.
+func TestControlDetectsAckBeforeSync(t *testing.T) {
 	needRoot(t)
 	controlNemesis(t, "ack-before-sync", func(k *nemesis) [][]fault {
 		return [][]fault{{k.powerCut(everyNode)}}

@@ -19,8 +19,8 @@ const (
 	recoveryTime   = 10 * time.Second
 )
 
-// TestOverload sends five times the load that the cluster can take for OVERLOAD_MINUTES, and rolls it in the middle.
-func TestOverload(t *testing.T) {
+// This test sends five times the load that the cluster can take for OVERLOAD_MINUTES, and rolls it in the middle.
+func TestClusterSurvivesFivefoldLoadAndARoll(t *testing.T) {
 	length := time.Duration(runs(t, "OVERLOAD_MINUTES", 0)) * time.Minute
 	defer debug.SetGCPercent(debug.SetGCPercent(300)) // the clients share the processors with the nodes
 	c := newCluster(t, clusterOptions{direct: true})

@@ -11,8 +11,8 @@ import (
 	"testing"
 )
 
-// TestPlain runs a cluster without TLS, which is allowed only on loopback.
-func TestPlain(t *testing.T) {
+// This test runs a cluster without TLS, which is allowed only on loopback.
+func TestPlaintextClusterRunsOnLoopback(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, clusterOptions{plain: true})
 	c.startAll(t)
@@ -28,8 +28,8 @@ func TestPlain(t *testing.T) {
 	}
 }
 
-// TestPlainRefused checks that other addresses require TLS.
-func TestPlainRefused(t *testing.T) {
+// Other addresses require TLS.
+func TestPlaintextIsRefusedBeyondLoopback(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts real processes: not with -short")
 	}

@@ -94,7 +94,7 @@ func TestProxyIsTransparent(t *testing.T) {
 	}
 }
 
-func TestProxyIsLate(t *testing.T) {
+func TestProxyDelaysTraffic(t *testing.T) {
 	const delay = 20 * time.Millisecond
 	p := newProxy(t, "127.0.0.1:0", echo(t), delay)
 	c := dial(t, p.addr())
@@ -110,7 +110,7 @@ func TestProxyIsLate(t *testing.T) {
 	}
 }
 
-func TestProxyCuts(t *testing.T) {
+func TestProxyCutsOpenAndNewConnections(t *testing.T) {
 	p := newProxy(t, "127.0.0.1:0", echo(t), 0)
 	open := dial(t, p.addr())
 	if err := roundTrip(open, 5*time.Second); err != nil {
@@ -129,8 +129,8 @@ func TestProxyCuts(t *testing.T) {
 	}
 }
 
-// TestProxyIsDeaf: the request arrives, and the connection breaks at the response.
-func TestProxyIsDeaf(t *testing.T) {
+// The request arrives, and the connection breaks at the response.
+func TestProxyDeliversRequestAndDropsResponse(t *testing.T) {
 	p := newProxy(t, "127.0.0.1:0", echo(t), 0)
 	open := dial(t, p.addr())
 	if err := roundTrip(open, 5*time.Second); err != nil {
@@ -149,7 +149,7 @@ func TestProxyIsDeaf(t *testing.T) {
 	}
 }
 
-func TestProxySwallows(t *testing.T) {
+func TestProxySwallowsTrafficSilently(t *testing.T) {
 	p := newProxy(t, "127.0.0.1:0", echo(t), 0)
 	open := dial(t, p.addr())
 	if err := roundTrip(open, 5*time.Second); err != nil {
@@ -173,8 +173,7 @@ func TestProxySwallows(t *testing.T) {
 	}
 }
 
-// TestProxyOutlivesItsNode: connections are reset while the target is down.
-func TestProxyOutlivesItsNode(t *testing.T) {
+func TestProxyResetsConnectionsWhileNodeIsDown(t *testing.T) {
 	addr := freePorts(t, 1)[0]
 	p := newProxy(t, "127.0.0.1:0", addr, 0)
 	if err := isReset(tryOnce(p.addr())); err != nil {

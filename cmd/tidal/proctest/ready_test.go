@@ -24,11 +24,11 @@ const (
 	noLogs       = "log-bytes=1"          // likewise, for a log that holds only elections
 )
 
-// TestReady restarts nodes that need snapshots, in a cluster without requests. /health must answer 503
+// This test restarts nodes that need snapshots, in a cluster without requests. /health must answer 503
 // until the node has caught up, and 200 within two heartbeats afterwards. READY_RUNS, set by `make ready`,
 // repeats every scenario; by default the first runs once. As a control, the node finally returns with its
 // leaders' frontiers suppressed, and must stay unready.
-func TestReady(t *testing.T) {
+func TestNodeIsReadyOnlyOnceCaughtUp(t *testing.T) {
 	whole := os.Getenv("READY_RUNS") != ""
 	n := runs(t, "READY_RUNS", 1)
 	t.Run("behind the logs", func(t *testing.T) { readyBehind(t, n, whole) })

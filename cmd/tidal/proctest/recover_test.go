@@ -16,9 +16,9 @@ import (
 	"tidal/node/recovery"
 )
 
-// TestRecover ends three nodes under load at random moments, destroys two of the disks, and
+// This test ends three nodes under load at random moments, destroys two of the disks, and
 // compares the recovered cluster with the command's report and the acknowledged writes.
-func TestRecover(t *testing.T) {
+func TestRecoveryReportsExactlyWhatWasLost(t *testing.T) {
 	t.Parallel()
 	for seed := range runs(t, "RECOVER_RUNS", 1) {
 		t.Run(fmt.Sprint("seed", seed), func(t *testing.T) {

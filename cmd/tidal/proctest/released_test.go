@@ -27,9 +27,9 @@ type leftBehind struct {
 	Removed []string                   `json:"removed"` // former members, whose directories are in the archive too
 }
 
-// TestReleasedData records a release's data: the directories of three members and two removed nodes after a
+// This test records a release's data: the directories of three members and two removed nodes after a
 // graceful stop, and again after a kill. It runs with `-record VERSION`. TIDAL_BIN selects the binary of another release.
-func TestReleasedData(t *testing.T) {
+func TestReleasedDataIsRecorded(t *testing.T) {
 	if *record == "" {
 		t.Skip("on demand: -record VERSION, at a release")
 	}

@@ -10,9 +10,9 @@ import (
 	"tidal/node/api"
 )
 
-// TestRemoveFounders grows a cluster to five nodes and removes two founders under writers that
+// This test grows a cluster to five nodes and removes two founders under writers that
 // never retry. Then it kills the third: the two joined nodes serve rows and change the metadata.
-func TestRemoveFounders(t *testing.T) {
+func TestClusterOutlivesItsFounders(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, clusterOptions{nodes: 5, joiners: 2, direct: true, faults: quickBalancer})
 	c.startAll(t)
@@ -49,9 +49,9 @@ func TestRemoveFounders(t *testing.T) {
 	c.admin(t, 0, "cluster balance off", "balancer: off")
 }
 
-// TestScaleDeadNodes starts with one node. Its tables grow to three replicas, survive the death of
+// This test starts with one node. Its tables grow to three replicas, survive the death of
 // that node, and are repaired. Dead nodes are removed, and one of them returns.
-func TestScaleDeadNodes(t *testing.T) {
+func TestScaleRepairsAndRemovesDeadNodes(t *testing.T) {
 	onDemand(t, "SCALE_CASES", "scalecases")
 	c := newCluster(t, clusterOptions{nodes: 5, joiners: 4, direct: true, faults: quickBalancer})
 	c.startAll(t)
@@ -84,8 +84,8 @@ func TestScaleDeadNodes(t *testing.T) {
 	c.verifyReplicas(t, f, tables)
 }
 
-// TestScaleCancel cancels a removal that is blocked because the only other free node drains.
-func TestScaleCancel(t *testing.T) {
+// This test cancels a removal that is blocked because the only other free node drains.
+func TestScaleCancelsBlockedRemoval(t *testing.T) {
 	onDemand(t, "SCALE_CASES", "scalecases")
 	c := newCluster(t, clusterOptions{nodes: 4, joiners: 1, direct: true})
 	c.startAll(t)
@@ -104,9 +104,9 @@ func TestScaleCancel(t *testing.T) {
 	c.verifyReplicas(t, f, tables).refusedNothing(t)
 }
 
-// TestScaleAfterUpgrade takes a cluster of release 0.1.0, whose binary SCALE_OLD names, to this
+// This test takes a cluster of release 0.1.0, whose binary SCALE_OLD names, to this
 // release, back, and forward again, node by node under writers. It scales only once it is finalized.
-func TestScaleAfterUpgrade(t *testing.T) {
+func TestScaleNeedsFinalizedUpgrade(t *testing.T) {
 	onDemand(t, "SCALE_OLD", "scalecases")
 	old := os.Getenv("SCALE_OLD")
 	c := newCluster(t, clusterOptions{nodes: 4, joiners: 1, direct: true, faults: quickBalancer})
@@ -151,8 +151,8 @@ func TestScaleAfterUpgrade(t *testing.T) {
 	ends(t, c.nodes[1], 3, "the data is of format 2")
 }
 
-// TestScaleWhileAway starts a node after every member that it knows was removed.
-func TestScaleWhileAway(t *testing.T) {
+// This test starts a node after every member that it knows was removed.
+func TestScaleLetsNodeReturnAfterAllItsPeersLeft(t *testing.T) {
 	onDemand(t, "SCALE_CASES", "scalecases")
 	c := newCluster(t, clusterOptions{nodes: 3, joiners: 2, direct: true})
 	c.startAll(t)
@@ -172,9 +172,9 @@ func TestScaleWhileAway(t *testing.T) {
 	}
 }
 
-// TestScaleLostReplica replaces the disk of a node whose replica is leaving and still a voter. The
+// This test replaces the disk of a node whose replica is leaving and still a voter. The
 // new disk must not open an empty replica under that id.
-func TestScaleLostReplica(t *testing.T) {
+func TestScaleNeverReopensLostReplica(t *testing.T) {
 	onDemand(t, "SCALE_CASES", "scalecases")
 	c := newCluster(t, clusterOptions{nodes: 4, joiners: 1, direct: true})
 	c.startAll(t)

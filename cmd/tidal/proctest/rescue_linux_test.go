@@ -8,8 +8,8 @@ import (
 	"tidal/node/api"
 )
 
-// TestBackupThroughPipes runs the backup commands with every form of pipe, and without a temporary directory.
-func TestBackupThroughPipes(t *testing.T) {
+// This test runs the backup commands with every form of pipe, and without a temporary directory.
+func TestBackupCommandsWorkThroughPipes(t *testing.T) {
 	t.Parallel()
 	d := newDrill(t)
 	for _, step := range []struct{ line, want string }{
@@ -28,8 +28,8 @@ func TestBackupThroughPipes(t *testing.T) {
 	}
 }
 
-// TestRescueWithoutWriteAccess backs up into a directory that cannot be synced, and recovers from one that cannot be written.
-func TestRescueWithoutWriteAccess(t *testing.T) {
+// This test backs up into a directory that cannot be synced, and recovers from one that cannot be written.
+func TestBackupAndRecoveryWorkOnRestrictedDirectories(t *testing.T) {
 	t.Parallel()
 	plain := ""
 	if os.Geteuid() == 0 {

@@ -8,9 +8,9 @@ import (
 	"tidal/node/api"
 )
 
-// TestRetryKeyed retries writes like a client that lost a response: through another node, with the same
+// This test retries writes like a client that lost a response: through another node, with the same
 // Idempotency-Key.
-func TestRetryKeyed(t *testing.T) {
+func TestKeyedRetryThroughAnotherNodeAppliesOnce(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, clusterOptions{})
 	c.startAll(t)

@@ -27,10 +27,10 @@ const (
 	rollWarm = 500 * time.Millisecond // warm-up for handshakes and first writes, excluded from the baseline
 )
 
-// TestRoll rolls a cluster in place under sixteen writers that are pinned to their nodes and never retry.
+// This test rolls a cluster in place under sixteen writers that are pinned to their nodes and never retry.
 // They must not notice, and the roll's report must match their observations. ROLL_RUNS repeats it on new
 // clusters; ROLL_NODES sets the number of nodes.
-func TestRoll(t *testing.T) {
+func TestRollInPlaceRefusesNothing(t *testing.T) {
 	var all rollResults
 	for i := range runs(t, "ROLL_RUNS", 1) {
 		t.Run(strconv.Itoa(i+1), func(t *testing.T) { all = append(all, rollRun(t)) })
@@ -327,10 +327,10 @@ func (c *cluster) ended(t *testing.T, cmd *exec.Cmd) (code int, out string) {
 	return cmd.ProcessState.ExitCode(), string(b)
 }
 
-// TestRollOperators: a second operator is refused with the name of the lock's holder. When the first is
+// A second operator is refused with the name of the lock's holder. When the first is
 // killed, the drained node takes its tables back and another operator can resume. An operator that was
 // suspended meanwhile is locked out.
-func TestRollOperators(t *testing.T) {
+func TestRollAdmitsOneOperatorAtATime(t *testing.T) {
 	onDemand(t, "ROLL_OPERATORS", "rolltrouble")
 	c := newCluster(t, clusterOptions{})
 	c.startAll(t)
@@ -396,9 +396,9 @@ func TestRollOperators(t *testing.T) {
 	}
 }
 
-// TestRollPauses: a node that does not return pauses the roll before it touches another. A quorum at risk
+// A node that does not return pauses the roll before it touches another. A quorum at risk
 // blocks the roll and is named. A saved plan is refused after the cluster has changed.
-func TestRollPauses(t *testing.T) {
+func TestRollPausesBeforeItRisksAQuorum(t *testing.T) {
 	onDemand(t, "ROLL_PAUSES", "rolltrouble")
 	c := newCluster(t, clusterOptions{})
 	c.startAll(t)
@@ -445,9 +445,9 @@ func TestRollPauses(t *testing.T) {
 	showList(t, "read back", wrong)
 }
 
-// TestRollExec rolls by a command that ends the process, with a supervisor that
+// This test rolls by a command that ends the process, with a supervisor that
 // starts it again, under clients behind a load balancer.
-func TestRollExec(t *testing.T) {
+func TestRollByCommandRefusesNothing(t *testing.T) {
 	onDemand(t, "ROLL_PAUSES", "rolltrouble")
 	c := newCluster(t, clusterOptions{})
 	c.startAll(t)

@@ -18,9 +18,9 @@ import (
 // cancelledFlush ends release 0.1.0 if a snapshot arrives during a flush. docs/upgrade.md tells operators to start it again.
 const cancelledFlush = "compaction cancelled by a concurrent operation"
 
-// TestUpgradeFromRelease upgrades a cluster of each release whose binary UPGRADE_FROM lists, and rolls it back. A node
+// This test upgrades a cluster of each release whose binary UPGRADE_FROM lists, and rolls it back. A node
 // that was rolled back receives replicas from this release and from its own, while large rows keep it flushing.
-func TestUpgradeFromRelease(t *testing.T) {
+func TestUpgradeFromReleaseAndRollbackKeepData(t *testing.T) {
 	onDemand(t, "UPGRADE_FROM", "upgrade")
 	for old := range strings.FieldsSeq(os.Getenv("UPGRADE_FROM")) {
 		t.Run(filepath.Base(old), func(t *testing.T) { rollbackRun(t, old) })

@@ -235,9 +235,9 @@ func (e *etcds) moves(t *testing.T) []string {
 	return regexp.MustCompile(`(?m)^.* move-leader .*$`).FindAllString(string(b), -1)
 }
 
-// TestRollEtcdTooMany is the control for TestRollEtcd. Configured to need only one member, the roll stops
+// This test is the control for TestRollOfEtcdStopsOneMemberAtATime. Configured to need only one member, the roll stops
 // two at once, which both watchDown and the canary must detect.
-func TestRollEtcdTooMany(t *testing.T) {
+func TestRollOfEtcdDetectsTwoMembersDown(t *testing.T) {
 	e := newEtcds(t, 5*time.Second)
 	config := e.recipe(t)
 	text, err := os.ReadFile(config)
@@ -258,10 +258,10 @@ func TestRollEtcdTooMany(t *testing.T) {
 	t.Logf("canary: %+v", report.Canary)
 }
 
-// TestRollEtcd rolls three etcd members under writers, by the recipe in docs/rolling.md. No two are down
+// This test rolls three etcd members under writers, by the recipe in docs/rolling.md. No two are down
 // at once, a member that does not return pauses the roll, no acknowledged write is lost, and the report
 // has the canary's results.
-func TestRollEtcd(t *testing.T) {
+func TestRollOfEtcdStopsOneMemberAtATime(t *testing.T) {
 	e := newEtcds(t, 100*time.Millisecond)
 	config := e.recipe(t)
 	run := func(args ...string) (int, []byte, roll.Report) { return e.roll(t, config, args...) }

@@ -117,9 +117,9 @@ setsid -f %s serve --config $n.toml >> $n.log 2>&1 < /dev/null
 	return s
 }
 
-// TestRollSSH rolls a cluster with the preset systemd-ssh, through a real ssh and sshd, under clients
+// This test rolls a cluster with the preset systemd-ssh, through a real ssh and sshd, under clients
 // behind a load balancer. Untrusted names must not be executed as commands.
-func TestRollSSH(t *testing.T) {
+func TestRollOverSSHRestartsNodesAndQuotesNames(t *testing.T) {
 	foreign(t, "etcd") // where nothing may be skipped
 	c := newCluster(t, clusterOptions{direct: true, hosts: true})
 	c.startAll(t)

@@ -23,10 +23,10 @@ type rollTrouble struct {
 	first, second, last int // nodes in the roll's order
 }
 
-// TestRollTrouble: after any fault of its first node or of its view of the cluster, a roll pauses, prints
+// After any fault of its first node or of its view of the cluster, a roll pauses, prints
 // the cause and the next step, and leaves the second node alone. The other nodes keep serving, and resume
 // finishes the roll.
-func TestRollTrouble(t *testing.T) {
+func TestRollPausesAtEachFaultAndResumes(t *testing.T) {
 	onDemand(t, "ROLL_PAUSES", "rolltrouble")
 	for _, tc := range []struct {
 		name    string

@@ -66,9 +66,9 @@ func (c *cluster) oldAdmin(t *testing.T) (dial func() error) {
 	}
 }
 
-// TestCertsRotate replaces the authority under writers. No request is refused, and afterwards no
+// This test replaces the authority under writers. No request is refused, and afterwards no
 // connection uses an old serial and no node trusts the old root.
-func TestCertsRotate(t *testing.T) {
+func TestCertsRotateRefusesNothing(t *testing.T) {
 	for i := range runs(t, "TIDAL_ROTATE", 0) {
 		t.Run(strconv.Itoa(i+1), func(t *testing.T) {
 			if r := rotateRun(t, func(*cluster) {}); r.refused > 0 {
@@ -78,8 +78,8 @@ func TestCertsRotate(t *testing.T) {
 	}
 }
 
-// TestCertsRotateKilled kills the command and a node in each phase, and resumes.
-func TestCertsRotateKilled(t *testing.T) {
+// This test kills the command and a node in each phase, and resumes.
+func TestCertsRotateResumesAfterKillInEachPhase(t *testing.T) {
 	for i := range runs(t, "TIDAL_ROTATE", 0) {
 		t.Run(strconv.Itoa(i+1), func(t *testing.T) {
 			r := rotateRun(t, func(c *cluster) { c.rotateKilled(t) })

@@ -13,13 +13,13 @@ import (
 	"tidal/node/api"
 )
 
-// TestScale takes a cluster from 3 to 5 nodes and back, SCALE_RUNS times in a row, under writers
+// This test takes a cluster from 3 to 5 nodes and back, SCALE_RUNS times in a row, under writers
 // that never retry. The balancer makes all moves. Each round removes two random nodes, which join
 // again empty in the next. SCALE_MB of rows lie in SCALE_TABLES tables.
 //
 // With SCALE_KILLS=1 the metadata leader, senders, receivers and the operator's command are killed
 // at random moments. Only writes that were sent to a killed node may fail then.
-func TestScale(t *testing.T) {
+func TestGrowingAndShrinkingRefusesNothing(t *testing.T) {
 	rounds := runs(t, "SCALE_RUNS", 0)
 	c := newCluster(t, clusterOptions{nodes: 5, joiners: 2, direct: true, faults: quickBalancer})
 	c.startAll(t)
@@ -50,7 +50,7 @@ func TestScale(t *testing.T) {
 	s.judge(t)
 }
 
-// scaling is one run of TestScale.
+// scaling is one run of TestGrowingAndShrinkingRefusesNothing.
 type scaling struct {
 	c       *cluster
 	f       *fleet

@@ -21,10 +21,10 @@ const (
 	normalWait  = 2 * time.Second  // for a normal client meanwhile
 )
 
-// TestSlowClients opens 5,000 connections that send one byte a second: half in a header, half in a 1 MiB
-// body. They must be closed, use little memory, and not delay a normal client. server.TestDrips is the
+// This test opens 5,000 connections that send one byte a second: half in a header, half in a 1 MiB
+// body. They must be closed, use little memory, and not delay a normal client. server.TestTricklingConnectionsAreClosed is the
 // short form.
-func TestSlowClients(t *testing.T) {
+func TestSlowClientsAreClosedAndDelayNobody(t *testing.T) {
 	onDemand(t, "TIDAL_SLOWCLIENTS", "slowclients")
 	c := newCluster(t, clusterOptions{nodes: 1})
 	n := c.nodes[0]

@@ -9,8 +9,7 @@ import (
 	"time"
 )
 
-// TestSystemdUnits has systemd read the units of the examples.
-func TestSystemdUnits(t *testing.T) {
+func TestSystemdAcceptsExampleUnits(t *testing.T) {
 	t.Parallel()
 	need(t, "systemd-analyze")
 	dir := t.TempDir()
@@ -31,9 +30,9 @@ func TestSystemdUnits(t *testing.T) {
 	}
 }
 
-// TestSocketActivation runs a node on a socket that another process holds, as systemd does. A client that
+// This test runs a node on a socket that another process holds, as systemd does. A client that
 // connects before the node has started waits for it.
-func TestSocketActivation(t *testing.T) {
+func TestSocketActivationHoldsClientsUntilNodeStarts(t *testing.T) {
 	t.Parallel()
 	need(t, "systemd-socket-activate")
 	c := newCluster(t, clusterOptions{plain: true})

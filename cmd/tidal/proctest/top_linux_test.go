@@ -256,9 +256,9 @@ func roomy(t *testing.T) {
 	}
 }
 
-// TestTop watches a real cluster on a terminal. It hands over a table and drains a node from the screen,
+// This test watches a real cluster on a terminal. It hands over a table and drains a node from the screen,
 // freezes, kills and rolls nodes, and finally restarts all of them.
-func TestTop(t *testing.T) {
+func TestTopFollowsAndOperatesRealCluster(t *testing.T) {
 	roomy(t)
 	c := newCluster(t, clusterOptions{nodes: 5})
 	c.startAll(t)
@@ -381,8 +381,8 @@ func (c *cluster) rollUnder(t *testing.T, x *terminal) {
 	x.sees(since, 5*time.Second, "LEASE") // unchanged text is not redrawn
 }
 
-// TestTopRolls starts, pauses and resumes a roll from the screen, and leaves it.
-func TestTopRolls(t *testing.T) {
+// This test starts, pauses and resumes a roll from the screen, and leaves it.
+func TestTopStartsPausesAndResumesRoll(t *testing.T) {
 	onDemand(t, "TIDAL_TOP", "top")
 	roomy(t)
 	c := newCluster(t, clusterOptions{})

@@ -14,8 +14,8 @@ const (
 	topMeasured = 3 // measurements; the lowest counts, since the machine is shared
 )
 
-// TestTopCost measures the cost of watching 10,000 tables, sorted by a changing column.
-func TestTopCost(t *testing.T) {
+// This test measures the cost of watching 10,000 tables, sorted by a changing column.
+func TestWatchingManyTablesCostsLittle(t *testing.T) {
 	onDemand(t, "TIDAL_TOP_COST", "topcost")
 	c := newCluster(t, clusterOptions{plain: true})
 	c.startAll(t)

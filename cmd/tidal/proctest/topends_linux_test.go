@@ -137,9 +137,9 @@ func TestTopLeavesTheTerminalAsItWas(t *testing.T) {
 	}
 }
 
-// TestTopPanics: a defect in any goroutine leaves the terminal as it was and the place in
+// A defect in any goroutine leaves the terminal as it was and the place in
 // the program on it.
-func TestTopPanics(t *testing.T) {
+func TestPanicInTopRestoresTerminal(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, clusterOptions{nodes: 1, plain: true}) // that does not run
 	for fault, says := range map[string]string{
@@ -162,9 +162,9 @@ func TestTopPanics(t *testing.T) {
 	}
 }
 
-// TestControlTopAlone: without a process that waits for the screen, a panic leaves the
+// Without a process that waits for the screen, a panic leaves the
 // terminal as the screen had it.
-func TestControlTopAlone(t *testing.T) {
+func TestControlDetectsUnrestoredTerminal(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, clusterOptions{nodes: 1, plain: true}) // that does not run
 	r, w, err := os.Pipe()
@@ -180,9 +180,9 @@ func TestControlTopAlone(t *testing.T) {
 	}
 }
 
-// TestTopIsKilled: the screen ends, and leaves the terminal as it was, when who waits for
+// The screen ends, and leaves the terminal as it was, when who waits for
 // it is gone.
-func TestTopIsKilled(t *testing.T) {
+func TestKilledTopRestoresTerminal(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, clusterOptions{nodes: 1, plain: true}) // that does not run
 	// A shell runs it: a terminal whose first process is gone is of no use to anybody.
@@ -195,8 +195,8 @@ func TestTopIsKilled(t *testing.T) {
 	x.calms()
 }
 
-// TestTopIsInterruptedWhileItAsks: Ctrl-C waits for no answer.
-func TestTopIsInterruptedWhileItAsks(t *testing.T) {
+// Ctrl-C waits for no answer.
+func TestInterruptedTopWaitsForNoAnswer(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, clusterOptions{nodes: 1, plain: true})
 	l, err := net.Listen("tcp", c.nodes[0].listen) // takes calls, and says nothing

@@ -89,9 +89,9 @@ func (c *cluster) startForTruth(t *testing.T) int {
 	return slices.IndexFunc(c.nodes, func(n *node) bool { return n.id == s.MetaLeader })
 }
 
-// TestTruth compares every command, asked of every node, with the facts 1 s and 30 s after a fault.
+// This test compares every command, asked of every node, with the facts 1 s and 30 s after a fault.
 // No command gets a second attempt.
-func TestTruth(t *testing.T) {
+func TestCommandsReportFactsAfterEachFault(t *testing.T) {
 	onDemand(t, "TIDAL_TRUTH", "truth")
 	for _, o := range []outage{
 		{name: "kill", victims: 1, inflict: killNode, dead: true, cause: "has not heard it"},
@@ -123,9 +123,9 @@ func TestTruth(t *testing.T) {
 	}
 }
 
-// TestTruthSoon is the short form: it needs no root, and repeats the commands until they agree
+// This test is the short form: it needs no root, and repeats the commands until they agree
 // with the facts. The node that survives owns tables and leads the metadata.
-func TestTruthSoon(t *testing.T) {
+func TestCommandsSoonReportFactsAfterFault(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, clusterOptions{direct: true})
 	leader, f := c.startForTruth(t), &facts{c: c}

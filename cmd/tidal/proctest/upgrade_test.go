@@ -54,10 +54,10 @@ const (
 	versionC, levelsC = "proctest-release-C", "2-3"
 )
 
-// TestUpgrade rolls a cluster from release A to B, back, and to B again, under sixteen writers that never
+// This test rolls a cluster from release A to B, back, and to B again, under sixteen writers that never
 // retry. It then raises the feature level, which rules out a downgrade. UPGRADE_RUNS sets the number of
-// runs, UPGRADE_NODES that of nodes. TestRoll checks the latencies.
-func TestUpgrade(t *testing.T) {
+// runs, UPGRADE_NODES that of nodes. TestRollInPlaceRefusesNothing checks the latencies.
+func TestUpgradeRollbackAndFinalizeRefuseNothing(t *testing.T) {
 	var all rollResults
 	for i := range runs(t, "UPGRADE_RUNS", 0) {
 		t.Run(strconv.Itoa(i+1), func(t *testing.T) { all = append(all, upgradeRun(t)) })

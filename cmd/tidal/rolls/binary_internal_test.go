@@ -75,9 +75,9 @@ func upgradeTo(t *testing.T, m *machine, o roll.Options) (checks []roll.Check, s
 	return p.Checks, talk.String(), err
 }
 
-// TestUpgradeToIsChecked: installed binaries are checked before any node stops, and an
+// Installed binaries are checked before any node stops, and an
 // unchecked binary is reported.
-func TestUpgradeToIsChecked(t *testing.T) {
+func TestBinariesAreCheckedBeforeAnyNodeStops(t *testing.T) {
 	newer := func() *api.Program {
 		return &api.Program{SHA256: "new", Path: "/bin/tidal", Release: api.Release{Version: "1.1"}}
 	}
@@ -103,9 +103,9 @@ func TestUpgradeToIsChecked(t *testing.T) {
 	}
 }
 
-// TestUpgradeToByOthers: a missing binary blocks a restart in place, and is a warning for an
+// A missing binary blocks a restart in place, and is a warning for an
 // external driver, which may install it.
-func TestUpgradeToByOthers(t *testing.T) {
+func TestMissingBinaryOnlyWarnsForExternalDriver(t *testing.T) {
 	for driver, want := range map[string]roll.Level{roll.DriverInPlace: roll.Block, roll.DriverExec: roll.Warn, roll.DriverManual: roll.Warn} {
 		older := &machine{installed: &api.Program{SHA256: "old", Path: "/bin/tidal", Release: api.Release{Version: "1.0"}}}
 		checks, _, err := upgradeTo(t, older, roll.Options{Driver: driver, Command: "true"})

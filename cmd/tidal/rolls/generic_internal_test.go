@@ -10,8 +10,8 @@ import (
 	"tidal/roll/generic"
 )
 
-// TestCanaryOfNow: a resumed roll runs and counts the canary of the current operator's file.
-func TestCanaryOfNow(t *testing.T) {
+// A resumed roll runs and counts the canary of the current operator's file.
+func TestResumedRollUsesCurrentCanary(t *testing.T) {
 	for name, x := range map[string]struct{ was, now, says string }{
 		"the same":   {was: "/bin/sh -c 'ask {attempt}'", now: "ask {attempt}"},
 		"none":       {},

@@ -8,9 +8,9 @@ import (
 	"tidal/node/api"
 )
 
-// TestPausedByWhom: without a local journal, `roll pause` reports the operator's silence, and
+// Without a local journal, `roll pause` reports the operator's silence, and
 // fails if it is too long.
-func TestPausedByWhom(t *testing.T) {
+func TestPauseReportsSilentOperator(t *testing.T) {
 	w := &session{}
 	ms := func(n int64) *int64 { return &n }
 	for _, x := range []struct {

@@ -7,7 +7,7 @@ import (
 	"tidal/cmd/tidal/shell"
 )
 
-func TestSavedPlans(t *testing.T) {
+func TestSavedPlansLoadOrNameTheirDefect(t *testing.T) {
 	if p, err := parsePlan([]byte(shell.ByteOrderMark + "{\r\n\"cluster\": \"dev\"}\r\n")); err != nil || p.Cluster != "dev" {
 		t.Errorf("with a byte order mark: %+v, %v", p, err)
 	}

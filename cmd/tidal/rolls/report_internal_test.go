@@ -68,9 +68,9 @@ func TestAbortKeepsTheReport(t *testing.T) {
 	}
 }
 
-// TestNoReportOfBefore: a resumed roll does not show the report of its last pause as its own,
+// A resumed roll does not show the report of its last pause as its own,
 // in any output.
-func TestNoReportOfBefore(t *testing.T) {
+func TestResumedRollHidesReportOfLastPause(t *testing.T) {
 	for _, format := range []string{shell.FormatTable, shell.FormatJSON} {
 		w, r, out := rollPausedWith(t, format)
 		reports := func() bool { return strings.Contains(strings.ToLower(out.String()), "p99") }
@@ -101,9 +101,9 @@ func TestNoReportOfBefore(t *testing.T) {
 	}
 }
 
-// TestUntoldHasAHint: a roll whose end was not recorded keeps its exit code, and has a hint
+// A roll whose end was not recorded keeps its exit code, and has a hint
 // about the lock.
-func TestUntoldHasAHint(t *testing.T) {
+func TestUnrecordedEndKeepsExitCodeAndHintsAtLock(t *testing.T) {
 	untold := &roll.UntoldError{Err: errors.New("no quorum"), Hint: "resume it"}
 	for _, tc := range []struct {
 		err  error

@@ -30,8 +30,8 @@ func (j rolledBefore) Roll(_ context.Context, id uint64) (api.Roll, error) {
 	return api.Roll{ID: id, Plan: text}, err
 }
 
-// TestWayBackGoesOn: a second rollback continues an incomplete one, and reverses a complete one.
-func TestWayBackGoesOn(t *testing.T) {
+// A second rollback continues an incomplete one, and reverses a complete one.
+func TestSecondRollbackContinuesOrReversesTheFirst(t *testing.T) {
 	up, back, again := roll.Options{Binary: "new"}, roll.Options{Binary: "old", Back: true}, roll.Options{Binary: "new", Back: true}
 	for _, x := range []struct {
 		name string
@@ -58,9 +58,9 @@ func TestWayBackGoesOn(t *testing.T) {
 	}
 }
 
-// TestKeeps: a rollback finds the previous binary, even after the rollback of a node that
+// A rollback finds the previous binary, even after the rollback of a node that
 // shares the path.
-func TestKeeps(t *testing.T) {
+func TestRollbackFindsPreviousBinaryOnSharedPath(t *testing.T) {
 	older, newer := &api.Program{SHA256: "old"}, &api.Program{SHA256: "new"}
 	for name, x := range map[string]struct {
 		p    api.Programs

@@ -12,8 +12,8 @@ import (
 	"tidal/roll"
 )
 
-// TestWatchInOrder: `roll watch` prints the steps of all nodes in order, each once.
-func TestWatchInOrder(t *testing.T) {
+// `roll watch` prints the steps of all nodes in order, each once.
+func TestWatchPrintsEachStepOnceInOrder(t *testing.T) {
 	at := func(s int) api.RollStep { return api.RollStep{State: "done", At: time.Unix(int64(s), 0)} }
 	r, seen := &api.Roll{Nodes: []api.RollNode{
 		{Node: "a", Steps: []api.RollStep{at(3), at(4)}}, {Node: "b", Steps: []api.RollStep{at(1), at(2)}},
@@ -59,8 +59,8 @@ func (a *askedTerminal) Write(p []byte) (int, error) {
 	return a.Buffer.Write(p)
 }
 
-// TestToldBetweenEvents: a driver's message gets its own line while another goroutine prints an event.
-func TestToldBetweenEvents(t *testing.T) {
+// A driver's message gets its own line while another goroutine prints an event.
+func TestDriverMessageGetsItsOwnLine(t *testing.T) {
 	screen := &askedTerminal{}
 	shown := &display{session: &session{app: &app{shell.App{Stderr: screen}}}, terminal: true}
 	told := make(chan struct{})

@@ -7,8 +7,7 @@ import (
 	"tidal/roll"
 )
 
-// TestTopByHand: `tidal top` refuses a roll with the manual driver.
-func TestTopByHand(t *testing.T) {
+func TestTopRefusesManualDriver(t *testing.T) {
 	r := &TopRoller{w: &session{}, flags: func() (roll.Options, error) { return roll.Options{Driver: roll.DriverManual}, nil }}
 	if _, err := r.Plan(t.Context()); err == nil || !strings.Contains(err.Error(), "by hand") {
 		t.Errorf("plan: %v", err)

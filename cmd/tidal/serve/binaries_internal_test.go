@@ -40,9 +40,9 @@ func wantFile(t *testing.T, path, want string) {
 	}
 }
 
-// TestBinaries: a binary is staged, installed and rolled back, even where
+// A binary is staged, installed and rolled back, even where
 // fs.protected_hardlinks forbids links.
-func TestBinaries(t *testing.T) {
+func TestBinaryIsStagedInstalledAndRolledBack(t *testing.T) {
 	a, b := script("1.0", 0), script("1.1", 0)
 	for i := range 4 {
 		linked, copied := i&1 != 0, i&2 != 0
@@ -113,9 +113,9 @@ func TestBinaries(t *testing.T) {
 	}
 }
 
-// TestBinariesRefused: an upload is discarded if it has the wrong hash, does not run, is not
+// An upload is discarded if it has the wrong hash, does not run, is not
 // tidal or cannot run this node.
-func TestBinariesRefused(t *testing.T) {
+func TestUnusableUploadIsDiscarded(t *testing.T) {
 	dir := t.TempDir()
 	a := script("1.0", 0)
 	x := &binaries{path: filepath.Join(dir, "tidal"), args: []string{"tidal", "serve"}, environ: os.Environ()}
@@ -152,9 +152,9 @@ func TestBinariesRefused(t *testing.T) {
 	}
 }
 
-// TestBinariesArePrepared: a prepared binary is installed even without its staged file, and a
+// A prepared binary is installed even without its staged file, and a
 // changed one is not.
-func TestBinariesArePrepared(t *testing.T) {
+func TestOnlyUnchangedPreparedBinaryIsInstalled(t *testing.T) {
 	a, b, c := script("1.0", 0), script("1.1", 0), script("1.2", 0)
 	x := &binaries{path: filepath.Join(t.TempDir(), "tidal"), args: []string{"tidal", "serve"}, environ: os.Environ()}
 	if err := os.WriteFile(x.path, []byte(a), 0o755); err != nil {
@@ -183,8 +183,7 @@ func TestBinariesArePrepared(t *testing.T) {
 	wantFile(t, x.previous(), a)
 }
 
-// TestBinaryIsTheCheckedOne: an installed binary that has changed since its check is not run.
-func TestBinaryIsTheCheckedOne(t *testing.T) {
+func TestBinaryChangedSinceCheckIsNotRun(t *testing.T) {
 	x := &binaries{path: filepath.Join(t.TempDir(), "tidal"), args: []string{"tidal", "serve"}, environ: os.Environ()}
 	if err := os.WriteFile(x.path, []byte(script("1.0", 0)), 0o755); err != nil {
 		t.Fatal(err)
@@ -205,8 +204,7 @@ func TestBinaryIsTheCheckedOne(t *testing.T) {
 	}
 }
 
-// TestBinariesAreAskedOnce: the release of a binary is cached by its hash.
-func TestBinariesAreAskedOnce(t *testing.T) {
+func TestReleaseOfBinaryIsCachedByHash(t *testing.T) {
 	dir := t.TempDir()
 	asked := filepath.Join(dir, "asked")
 	a := strings.Replace(script("1.0", 0), "version) ", "version) echo >>"+asked+"; ", 1)

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-func TestPercentFor(t *testing.T) {
+func TestGCPercentFallsAsHeapGrows(t *testing.T) {
 	for live, want := range map[uint64]int{0: 400, 1 << 20: 400, 16 << 20: 400, 32 << 20: 200, 64 << 20: 100, 1 << 30: 100} {
 		if got := percentFor(live); got != want {
 			t.Errorf("%d bytes live: %d %%, want %d", live, got, want)
@@ -15,8 +15,8 @@ func TestPercentFor(t *testing.T) {
 	}
 }
 
-// TestPaceGC: the GC percentage follows the size of the heap, and is restored at the end.
-func TestPaceGC(t *testing.T) {
+// The GC percentage follows the size of the heap, and is restored at the end.
+func TestGCPercentFollowsHeapAndIsRestored(t *testing.T) {
 	percent := func() int {
 		p := debug.SetGCPercent(gcPercent)
 		debug.SetGCPercent(p)

@@ -28,9 +28,9 @@ func environment(entries ...string) func(string) (string, bool) {
 	}
 }
 
-// TestInherit: descriptors for another process are ignored, and invalid ones are errors.
+// Descriptors for another process are ignored, and invalid ones are errors.
 // proctest covers the exec itself.
-func TestInherit(t *testing.T) {
+func TestInheritedDescriptorsAreValidated(t *testing.T) {
 	pid := strconv.Itoa(os.Getpid())
 	for _, tc := range []struct {
 		env  []string
@@ -58,8 +58,8 @@ func TestInherit(t *testing.T) {
 	}
 }
 
-// TestInheritedPort: an inherited listener is used only for its own address.
-func TestInheritedPort(t *testing.T) {
+// An inherited listener is used only for its own address.
+func TestInheritedListenerServesOnlyItsAddress(t *testing.T) {
 	for _, tc := range []struct {
 		address string
 		systemd bool
@@ -111,8 +111,8 @@ func TestInheritedPort(t *testing.T) {
 	}
 }
 
-// TestNotify: state changes reach NOTIFY_SOCKET in systemd's format.
-func TestNotify(t *testing.T) {
+// State changes reach NOTIFY_SOCKET in systemd's format.
+func TestStateChangesReachSystemd(t *testing.T) {
 	if (&app{shell.App{Env: environment()}}).notifier(t.Context()) != nil {
 		t.Error("somebody is told without a socket")
 	}
@@ -147,7 +147,7 @@ func TestNotify(t *testing.T) {
 	}
 }
 
-func TestOwnProgram(t *testing.T) {
+func TestOwnProgramPathIsFoundHoweverItWasCalled(t *testing.T) {
 	self, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)

@@ -7,9 +7,9 @@ import (
 	"time"
 )
 
-// TestSecondSignal proves that it is the second signal that stops at once. It
+// It is the second signal that stops at once. It
 // is not parallel, since signals are the whole process's.
-func TestSecondSignal(t *testing.T) {
+func TestSecondSignalStopsAtOnce(t *testing.T) {
 	stopNow, done := secondSignal()
 	defer done()
 	for i := range 2 {

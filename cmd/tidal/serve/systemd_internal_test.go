@@ -50,8 +50,7 @@ func (s *supervisor) hears(t *testing.T) string {
 	return string(buf[:max(0, n)])
 }
 
-// TestFeeder: watchdog pings are sent only for this process, and are rate-limited.
-func TestFeeder(t *testing.T) {
+func TestWatchdogPingsAreRateLimitedAndForThisProcess(t *testing.T) {
 	s := newSupervisor(t)
 	own, socket := strconv.Itoa(os.Getpid()), "NOTIFY_SOCKET="+s.path
 	for _, env := range [][]string{
@@ -76,8 +75,8 @@ func TestFeeder(t *testing.T) {
 	}
 }
 
-// TestReloading: a reload notification has the timestamp that systemd requires.
-func TestReloading(t *testing.T) {
+// A reload notification has the timestamp that systemd requires.
+func TestReloadNotificationHasTimestamp(t *testing.T) {
 	s := newSupervisor(t)
 	a := &app{shell.App{Env: environment("NOTIFY_SOCKET=" + s.path), Stderr: t.Output()}}
 	last := int64(0)

@@ -14,7 +14,7 @@ import (
 	"tidal/node/client"
 )
 
-func TestEditContexts(t *testing.T) {
+func TestEditContextsKeepsTheRestOfTheFile(t *testing.T) {
 	dev := ClusterContext{Endpoints: []string{"https://127.0.0.1:1", "https://127.0.0.1:2"}, CA: "/d/bundle.crt", Cert: "/d/tls.crt", Key: "/d/tls.key"}
 	const devText = "[clusters.dev]\nendpoints = [\"https://127.0.0.1:1\", \"https://127.0.0.1:2\"]\n" +
 		"ca = \"/d/bundle.crt\"\ncert = \"/d/tls.crt\"\nkey = \"/d/tls.key\"\n"
@@ -78,8 +78,7 @@ func TestEditContexts(t *testing.T) {
 	}
 }
 
-// TestEditContextsTakesAway: an unset key is removed with its line.
-func TestEditContextsTakesAway(t *testing.T) {
+func TestEditContextsRemovesUnsetKey(t *testing.T) {
 	old := "version = 1\ncurrent = 'dev'\n[clusters.dev]\n  ca = 'x' # gone\n# stays\nendpoints = ['https://127.0.0.1:1']\nkey = 'k'"
 	got, err := editContexts([]byte(old), "dev", ClusterContext{Endpoints: []string{"https://127.0.0.1:1"}})
 	want := "version = 1\ncurrent = 'dev'\n[clusters.dev]\n# stays\nendpoints = ['https://127.0.0.1:1']\n"
@@ -119,7 +118,7 @@ func TestWriteContextKeepsLinkAndMode(t *testing.T) {
 	}
 }
 
-func TestTarget(t *testing.T) {
+func TestTargetCombinesFlagsEnvironmentAndContext(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "config.toml")
 	text := "version = 1\ncurrent = 'prod'\n[clusters.prod]\nendpoints = ['https://p:1']\nca = 'ca.crt'\n[clusters.dev]\nendpoints = ['http://127.0.0.1:1']\n"
 	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
@@ -163,8 +162,8 @@ func TestTarget(t *testing.T) {
 	}
 }
 
-// TestContextHints: a damaged cache is replaced, and hints are void for other endpoints.
-func TestContextHints(t *testing.T) {
+// A damaged cache is replaced, and hints are void for other endpoints.
+func TestContextHintsSurviveDamageAndIgnoreOtherEndpoints(t *testing.T) {
 	s := contextHints{path: filepath.Join(t.TempDir(), "cache"), name: "prod", endpoints: []string{"https://a"}}
 	if err := os.WriteFile(s.path, []byte(`{"version":1,"conte`), 0o600); err != nil {
 		t.Fatal(err)

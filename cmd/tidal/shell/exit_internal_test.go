@@ -12,7 +12,7 @@ import (
 	"tidal/pki"
 )
 
-func TestCodes(t *testing.T) {
+func TestErrorsMapToExitCodesAndHints(t *testing.T) {
 	base := errors.New("x")
 	tests := []struct {
 		name string
@@ -58,7 +58,7 @@ func TestCodes(t *testing.T) {
 	}
 }
 
-func TestReport(t *testing.T) {
+func TestReportPrintsErrorAndHint(t *testing.T) {
 	err := fmt.Errorf("put row: %w", &api.Error{Code: api.CodeTooLarge, Message: "the row is too large", Hint: "send less"})
 	var b bytes.Buffer
 	Report(&b, err)
@@ -67,7 +67,7 @@ func TestReport(t *testing.T) {
 	}
 }
 
-func TestInterruptedIsSaidSo(t *testing.T) {
+func TestInterruptionIsReportedAsSuch(t *testing.T) {
 	var b bytes.Buffer
 	Report(&b, fmt.Errorf("wait for the nodes: %w", context.Canceled))
 	if want := "tidal: wait for the nodes: interrupted\n"; b.String() != want {

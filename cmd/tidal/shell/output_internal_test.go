@@ -8,7 +8,7 @@ import (
 )
 
 // Reasons, keys and certificate names come from other users, and must not control the terminal.
-func TestOutputIsHarmless(t *testing.T) {
+func TestOutputCannotControlTerminal(t *testing.T) {
 	const title = "lost\x1b]0;you\x07 laptop\u009b2J\nand more"
 	var stdout, stderr bytes.Buffer
 	a := &App{Stdout: &stdout, Stderr: &stderr}

@@ -8,9 +8,9 @@ import (
 	"time"
 )
 
-// TestWaitKeepsTheReason: a poll just before the deadline has no time to reach a node, so the
+// A poll just before the deadline has no time to reach a node, so the
 // previous error is reported.
-func TestWaitKeepsTheReason(t *testing.T) {
+func TestWaitReportsLastRealErrorAtDeadline(t *testing.T) {
 	nobody, behind := errors.New("no answer within 1ms"), errors.New("node a is behind")
 	for _, tt := range []struct {
 		timeout time.Duration

@@ -13,8 +13,8 @@ import (
 	"tidal/node/internal/wire"
 )
 
-// TestStore checks that an announced address survives a restart only while the metadata lacks it.
-func TestStore(t *testing.T) {
+// An announced address survives a restart only while the metadata lacks it.
+func TestAddressIsStoredOnlyWhileMetadataLacksIt(t *testing.T) {
 	db, err := store.Open("db", store.Options{FS: vfs.NewMem()})
 	if err != nil {
 		t.Fatal(err)

@@ -52,7 +52,7 @@ func TestBytesAndCountsBothSpread(t *testing.T) {
 	}
 }
 
-func TestCopiesAtOnce(t *testing.T) {
+func TestConcurrentCopiesToOneNodeAreLimited(t *testing.T) {
 	for bytes, want := range map[int64]int{0: 4, gigabyte: 1} {
 		c := grown(t, 100, bytes, "d")
 		c.decide()
@@ -62,7 +62,7 @@ func TestCopiesAtOnce(t *testing.T) {
 	}
 }
 
-func TestNothingMoves(t *testing.T) {
+func TestNothingMovesWhileOffPausedOrWithoutRoom(t *testing.T) {
 	for name, x := range map[string]struct {
 		cause  func(*cluster)
 		paused string
@@ -88,7 +88,7 @@ func TestNothingMoves(t *testing.T) {
 
 var balancerOff = wire.MetaCommand{Kind: wire.MetaSetBalancing, Balancing: wire.Balancing{Off: true}}
 
-func TestDeadNode(t *testing.T) {
+func TestDeadNodeLosesReplicasOnlyToSubstitutes(t *testing.T) {
 	c := grown(t, 4, 0)
 	c.down("a", time.Hour)
 	c.expect("a4* b4* c4*") // nothing is dropped without a substitute
@@ -154,7 +154,7 @@ func TestRetiredNodeIsKeptWhileItRuns(t *testing.T) {
 	}
 }
 
-func TestResize(t *testing.T) {
+func TestResizeChoosesReplicasAndNeedsQuorum(t *testing.T) {
 	c := grown(t, 1, 0, "d", "e")
 	c.down("b", 0)
 	c.down("e", 0)

@@ -110,7 +110,7 @@ func misplaced(c *cluster) string {
 	return ""
 }
 
-func TestRandomClustersComeToRest(t *testing.T) {
+func TestRandomClustersConverge(t *testing.T) {
 	for seed := range uint64(propertySeeds) {
 		if why := violation(t, seed, balance.Sound); why != "" {
 			t.Errorf("seed %d: %s", seed, why)

@@ -111,7 +111,7 @@ func TestFewerReplicasDropTheOneWithoutRoom(t *testing.T) {
 	}
 }
 
-func TestFullCountsBeforeItsRoomIsMeasured(t *testing.T) {
+func TestFullDiskCountsBeforeItsSpaceIsMeasured(t *testing.T) {
 	c := grown(t, 1, gigabyte, "d")
 	c.Unsettled = 1 << 40
 	c.Nodes["c"] = balance.Node{Full: true, Room: 100 * gigabyte}

@@ -9,7 +9,7 @@ import (
 	"tidal/node/internal/claims"
 )
 
-func TestEpochs(t *testing.T) {
+func TestOnlyLaterEpochTakesOverClaim(t *testing.T) {
 	var s claims.State
 	now := time.Unix(1, 0)
 	for _, step := range []struct {
@@ -41,7 +41,7 @@ func TestEpochs(t *testing.T) {
 	}
 }
 
-func TestDrainWithoutClaim(t *testing.T) {
+func TestFullDiskStopAndRemovalDrainWithoutClaim(t *testing.T) {
 	var s claims.State
 	var draining atomic.Bool
 	now := time.Unix(1, 0)

@@ -39,8 +39,7 @@ func (b *harness) soon(ids ...string) {
 	}
 }
 
-// TestAddressesChange restarts nodes at new addresses.
-func TestAddressesChange(t *testing.T) {
+func TestNodesFindEachOtherAtNewAddresses(t *testing.T) {
 	for _, test := range []struct {
 		name  string
 		ids   []string
@@ -105,9 +104,9 @@ func TestAddressesChange(t *testing.T) {
 	}
 }
 
-// TestFoundersMoveAroundALearner: all voters move and lose each other. The only node that all can
+// All voters move and lose each other. The only node that all can
 // reach is a learner, which passes their addresses on.
-func TestFoundersMoveAroundALearner(t *testing.T) {
+func TestLearnerPassesOnAddressesOfMovedVoters(t *testing.T) {
 	inBubble(t, func(b *harness) {
 		b.up()
 		b.joiner("d", "http://a").start()
@@ -121,8 +120,8 @@ func TestFoundersMoveAroundALearner(t *testing.T) {
 	})
 }
 
-// TestJoinedNodeMoves moves a node that is in no member list.
-func TestJoinedNodeMoves(t *testing.T) {
+// This test moves a node that is in no member list.
+func TestJoinedNodeIsFoundAtNewAddress(t *testing.T) {
 	inBubble(t, func(b *harness) {
 		b.up()
 		d := b.joiner("d", "http://a")
@@ -135,8 +134,8 @@ func TestJoinedNodeMoves(t *testing.T) {
 	})
 }
 
-// TestJoinedNodeAsksWhereItJoined: all nodes have moved, and only cluster.join has a founder's new address.
-func TestJoinedNodeAsksWhereItJoined(t *testing.T) {
+// All nodes have moved, and only cluster.join has a founder's new address.
+func TestJoinedNodeFindsMovedClusterByJoinAddress(t *testing.T) {
 	inBubble(t, func(b *harness) {
 		b.up()
 		d := b.joiner("d", "http://a")
@@ -153,8 +152,8 @@ func TestJoinedNodeAsksWhereItJoined(t *testing.T) {
 	})
 }
 
-// TestReplacedNodeMoves: another machine takes a node's place, with an empty disk.
-func TestReplacedNodeMoves(t *testing.T) {
+// Another machine takes a node's place, with an empty disk.
+func TestReplacementIsFoundAtNewAddress(t *testing.T) {
 	inBubble(t, func(b *harness) {
 		b.up()
 		b.kill("c")
@@ -175,9 +174,9 @@ func TestReplacedNodeMoves(t *testing.T) {
 	})
 }
 
-// TestRemembersAddresses: the metadata records no address without a quorum. A node keeps announced
+// The metadata records no address without a quorum. A node keeps announced
 // addresses over a restart, even if it moves itself.
-func TestRemembersAddresses(t *testing.T) {
+func TestAnnouncedAddressesSurviveRestartWithoutQuorum(t *testing.T) {
 	inBubbleOf(t, []string{"a", "b", "c", "d", "e"}, func(b *harness) {
 		b.up()
 		b.kill(b.ids...)
@@ -211,9 +210,9 @@ func (b *harness) lead(id string) {
 	b.within(5*time.Second, id+" leads the meta group", func() bool { return b.at(id).cluster.Status().MetaLeader == id })
 }
 
-// TestAwayWhileADiskIsReplaced partitions a node while another returns with a new disk and becomes
+// This test partitions a node while another returns with a new disk and becomes
 // metadata leader. The first node must accept the unknown disk to learn of the change.
-func TestAwayWhileADiskIsReplaced(t *testing.T) {
+func TestReturningNodeAcceptsLeaderWithReplacedDisk(t *testing.T) {
 	for _, test := range []struct {
 		name     string
 		knowsOld bool // the cut comes after the old disk is given up
@@ -248,9 +247,9 @@ func TestAwayWhileADiskIsReplaced(t *testing.T) {
 	}
 }
 
-// TestWithoutTheLeaderOthersHave: a node that reaches every peer except the metadata leader misses
+// A node that reaches every peer except the metadata leader misses
 // changes, so it is not ready.
-func TestWithoutTheLeaderOthersHave(t *testing.T) {
+func TestNodeCutOffFromMetadataLeaderIsNotReady(t *testing.T) {
 	inBubble(t, func(b *harness) {
 		b.up()
 		b.soon(b.ids...)

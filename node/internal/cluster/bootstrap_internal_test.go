@@ -13,7 +13,7 @@ import (
 	"tidal/node/internal/wire"
 )
 
-func TestAcceptedOnce(t *testing.T) {
+func TestMemberAcceptsOneFormationDurably(t *testing.T) {
 	fs := vfs.NewCrashableMem()
 	db, err := store.Open("db", store.Options{FS: fs})
 	if err != nil {

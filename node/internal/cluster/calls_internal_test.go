@@ -13,8 +13,8 @@ type deaf struct{}
 func (deaf) Alive(string, uint64) {}
 func (deaf) Dead(string)          {}
 
-// TestDetour: the route to an unreachable node leads through a peer that reaches it.
-func TestDetour(t *testing.T) {
+// The route to an unreachable node leads through a peer that reaches it.
+func TestUnreachableNodeIsCalledThroughPeer(t *testing.T) {
 	w := newWorld(t)
 	c := idleCluster(w.state.View())
 	c.o.Node = "a"

@@ -12,8 +12,8 @@ import (
 	"tidal/node/internal/wire"
 )
 
-// TestEachChange compares views as they follow each other.
-func TestEachChange(t *testing.T) {
+// This test compares views as they follow each other.
+func TestEachChangeBetweenViewsIsReported(t *testing.T) {
 	w := newWorld(t)
 	before := &meta.View{}
 	is := func(what string, want ...string) {
@@ -65,7 +65,7 @@ func TestEachChange(t *testing.T) {
 	}
 }
 
-func TestLoads(t *testing.T) {
+func TestReplicaCountsPerNodeFollowTheView(t *testing.T) {
 	w := newWorld(t)
 	var l loads
 	is := func(want map[string]int) {
@@ -85,9 +85,9 @@ func TestLoads(t *testing.T) {
 	is(map[string]int{"b": 1, "c": 1})
 }
 
-// TestPlacesAreShared: places are computed once per view, and less often if only tables change.
+// Places are computed once per view, and less often if only tables change.
 // Leases and drains take effect immediately.
-func TestPlacesAreShared(t *testing.T) {
+func TestPlacesAreComputedOncePerView(t *testing.T) {
 	w := newWorld(t)
 	w.lease("b", 1)
 	var p placeCache

@@ -16,7 +16,7 @@ import (
 	"tidal/node/internal/wire"
 )
 
-func TestIdentity(t *testing.T) {
+func TestIdentityCountsStartsAndRefusesAnotherNode(t *testing.T) {
 	fs := vfs.NewCrashableMem()
 	load := func(fs *vfs.MemFS, node string, disk api.DiskID) (identity.Identity, error) {
 		db, err := store.Open("db", store.Options{FS: fs})
@@ -60,7 +60,7 @@ func TestIdentity(t *testing.T) {
 	}
 }
 
-func TestForming(t *testing.T) {
+func TestMembersFormOneCluster(t *testing.T) {
 	inBubble(t, func(b *harness) {
 		b.up()
 		id := b.at("a").cluster.Status().ClusterID
@@ -117,9 +117,9 @@ func TestFormingRefusesOtherLists(t *testing.T) {
 	}
 }
 
-// TestFormingHeals crashes the proposer when one member has taken its list and
+// This test crashes the proposer when one member has taken its list and
 // the other has not.
-func TestFormingHeals(t *testing.T) {
+func TestFormingCompletesAfterProposerCrash(t *testing.T) {
 	inBubble(t, func(b *harness) {
 		// c must not join either, which it could as soon as a and b have elected a leader.
 		b.block(func(_, to string, m wire.Method) bool {
@@ -184,7 +184,7 @@ func TestLeaseNeedsAnAddressThatAnswers(t *testing.T) {
 	})
 }
 
-func TestLeaseRunsOut(t *testing.T) {
+func TestLeaseOfDeadNodeExpires(t *testing.T) {
 	inBubble(t, func(b *harness) {
 		b.up()
 		dead := "c"
@@ -233,7 +233,7 @@ func TestLeasesOutliveTheirLeader(t *testing.T) {
 	})
 }
 
-func TestWithdraw(t *testing.T) {
+func TestWithdrawnLeaseEndsAtOnce(t *testing.T) {
 	inBubble(t, func(b *harness) {
 		b.up()
 		b.at("c").cluster.Lease.Withdraw(b.Context())
@@ -270,7 +270,7 @@ func (r *running) owners() map[string]int {
 	return out
 }
 
-func TestTables(t *testing.T) {
+func TestTablesAreCreatedAndDroppedOnAllNodes(t *testing.T) {
 	inBubble(t, func(b *harness) {
 		b.up()
 		b.create(6)
@@ -327,7 +327,7 @@ func TestTables(t *testing.T) {
 	})
 }
 
-func TestDrain(t *testing.T) {
+func TestDrainHandsOverTablesAndMetadata(t *testing.T) {
 	inBubble(t, func(b *harness) {
 		b.up()
 		b.create(6)
@@ -357,9 +357,9 @@ func TestDrain(t *testing.T) {
 	})
 }
 
-// TestReturn kills a node and has it come back: its tables are served meanwhile,
+// This test kills a node and has it come back: its tables are served meanwhile,
 // it becomes level by heartbeats alone, and gets its tables again.
-func TestReturn(t *testing.T) {
+func TestReturningNodeCatchesUpAndGetsItsTablesBack(t *testing.T) {
 	inBubble(t, func(b *harness) {
 		b.up()
 		b.create(6)

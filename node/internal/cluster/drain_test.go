@@ -8,9 +8,9 @@ import (
 	"tidal/node/api"
 )
 
-// TestClaimEnds: an operator claims a node's drain and dies. The node owns nothing
+// An operator claims a node's drain and dies. The node owns nothing
 // while the claim lasts, and takes its tables again by itself.
-func TestClaimEnds(t *testing.T) {
+func TestNodeTakesTablesBackWhenClaimExpires(t *testing.T) {
 	inBubble(t, func(b *harness) {
 		b.up()
 		b.create(6)
@@ -28,8 +28,7 @@ func TestClaimEnds(t *testing.T) {
 	})
 }
 
-// TestClaims checks the rules for acquiring, renewing and releasing a claim.
-func TestClaims(t *testing.T) {
+func TestClaimsAreAcquiredRenewedAndReleased(t *testing.T) {
 	inBubble(t, func(b *harness) {
 		b.up()
 		c := b.at("c").cluster

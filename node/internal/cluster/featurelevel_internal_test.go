@@ -10,9 +10,9 @@ import (
 	"tidal/node/internal/wire"
 )
 
-// TestAdmitLevels: a remote without the cluster's feature level is refused. A too new remote is
+// A remote without the cluster's feature level is refused. A too new remote is
 // refused only by a node with current metadata, since the level may have risen.
-func TestAdmitLevels(t *testing.T) {
+func TestPeerWithoutClusterFeatureLevelIsRefused(t *testing.T) {
 	for _, test := range []struct {
 		name          string
 		min, max      uint64
@@ -44,9 +44,9 @@ func TestAdmitLevels(t *testing.T) {
 	}
 }
 
-// TestRaisedTooFar: a member stops if the feature level exceeds what it supports, before it can
+// A member stops if the feature level exceeds what it supports, before it can
 // misread an entry. This backs up the rule that refuses such a rise.
-func TestRaisedTooFar(t *testing.T) {
+func TestMemberStopsAtUnsupportedFeatureLevel(t *testing.T) {
 	w := newWorld(t)
 	for _, n := range []string{"a", "b", "c"} {
 		m, _ := w.state.View().Member(n)

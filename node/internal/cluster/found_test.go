@@ -15,9 +15,9 @@ import (
 	"tidal/node/internal/wire"
 )
 
-// TestFound forms a cluster without its lowest or highest member. That member joins later as a
+// This test forms a cluster without its lowest or highest member. That member joins later as a
 // voter, so the cluster then tolerates another failure.
-func TestFound(t *testing.T) {
+func TestAbsentFounderJoinsLaterAsVoter(t *testing.T) {
 	for _, away := range []string{"a", "c"} {
 		t.Run(away, func(t *testing.T) {
 			inBubble(t, func(b *harness) {
@@ -59,7 +59,7 @@ func TestFound(t *testing.T) {
 	}
 }
 
-func TestFoundRefuses(t *testing.T) {
+func TestFoundingRefusesInvalidRequests(t *testing.T) {
 	for _, tt := range []struct {
 		name    string
 		start   []string
@@ -97,9 +97,9 @@ func TestFoundRefuses(t *testing.T) {
 	})
 }
 
-// TestFoundLoses proposes two lists at once. One gets a leader. A node that accepted the other
+// This test proposes two lists at once. One gets a leader. A node that accepted the other
 // reports it, and can join with an empty disk.
-func TestFoundLoses(t *testing.T) {
+func TestLoserOfConcurrentFoundingCanRejoin(t *testing.T) {
 	inBubble(t, func(b *harness) {
 		b.block(func(_, to string, _ wire.Method) bool { return to == "c" })
 		b.start("a", "b", "c")
@@ -191,9 +191,9 @@ func memberSeeds(t *testing.T) uint64 {
 	return seeds
 }
 
-// TestFoundOnce: concurrent founding requests yield exactly one cluster with a leader.
+// Concurrent founding requests yield exactly one cluster with a leader.
 // TIDAL_MEMBER_SEEDS sets the number of runs.
-func TestFoundOnce(t *testing.T) {
+func TestConcurrentFoundingYieldsOneCluster(t *testing.T) {
 	for seed := range memberSeeds(t) {
 		if led := foundings(t, seed); led != 1 {
 			t.Errorf("seed %d: %d clusters are led", seed, led)
@@ -201,9 +201,9 @@ func TestFoundOnce(t *testing.T) {
 	}
 }
 
-// TestFoundApart founds a cluster on each side of a partition. One side lacks a majority; with the
+// This test founds a cluster on each side of a partition. One side lacks a majority; with the
 // PartVoters defect both get a leader.
-func TestFoundApart(t *testing.T) {
+func TestFoundingAcrossPartitionElectsOneLeader(t *testing.T) {
 	for _, part := range []bool{false, true} {
 		want := map[bool]int{false: 1, true: 2}[part]
 		inBubbleOf(t, []string{"a", "b", "c", "d", "e"}, func(b *harness) {

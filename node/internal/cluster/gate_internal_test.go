@@ -10,7 +10,7 @@ import (
 	"tidal/node/internal/wire"
 )
 
-func TestAdmit(t *testing.T) {
+func TestGateAdmitsOnlyCurrentDisksOfMembers(t *testing.T) {
 	w := newWorld(t)
 	w.lease("b", 7)
 	w.do(wire.MetaCommand{Kind: wire.MetaNoteDisk, Seen: wire.Sighting{Disk: api.DiskID{2}, Incarnation: inc("b", 7), Pass: 50, At: time.Unix(1e9, 0)}})

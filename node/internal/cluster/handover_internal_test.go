@@ -18,9 +18,9 @@ type handing struct {
 
 func (h *handing) HandOver(context.Context, api.TableID, string) error { return h.handOver() }
 
-// TestPinEndsWithHandOver: an order to hand a pinned table on ends the pin only when it has succeeded.
+// An order to hand a pinned table on ends the pin only when it has succeeded.
 // Otherwise the table would go to its place meanwhile.
-func TestPinEndsWithHandOver(t *testing.T) {
+func TestPinEndsOnlyAfterSuccessfulHandOver(t *testing.T) {
 	w := newWorld(t)
 	w.do(wire.MetaCommand{Kind: wire.MetaCreateTable, Name: "t", Nodes: []string{"a", "b", "c"}})
 	c := idleCluster(w.state.View())

@@ -52,8 +52,8 @@ func (b *harness) atHome(table string) string {
 	return b.ownerOf(table)
 }
 
-// TestHandOverStays: an order through any node pins a table for its TTL. The table then returns to its place.
-func TestHandOverStays(t *testing.T) {
+// An order through any node pins a table for its TTL. The table then returns to its place.
+func TestHandOverPinsTableForItsTTL(t *testing.T) {
 	inBubble(t, func(b *harness) {
 		b.up()
 		b.create(3)
@@ -79,8 +79,8 @@ func TestHandOverStays(t *testing.T) {
 	})
 }
 
-// TestHandOverUnannounced is the control: without a pin, the new owner returns the table immediately.
-func TestHandOverUnannounced(t *testing.T) {
+// This test is the control: without a pin, the new owner returns the table immediately.
+func TestUnpinnedTableReturnsAtOnce(t *testing.T) {
 	inBubble(t, func(b *harness) {
 		b.up()
 		b.create(3)
@@ -95,8 +95,8 @@ func TestHandOverUnannounced(t *testing.T) {
 	})
 }
 
-// TestHandOverToAny goes to another node, and not to one that drains.
-func TestHandOverToAny(t *testing.T) {
+// This test goes to another node, and not to one that drains.
+func TestHandOverToAnyAvoidsDrainingNode(t *testing.T) {
 	inBubble(t, func(b *harness) {
 		b.up()
 		b.create(3)
@@ -115,8 +115,7 @@ func TestHandOverToAny(t *testing.T) {
 	})
 }
 
-// TestHandOverEndsWithADrain: a drain overrides a pin.
-func TestHandOverEndsWithADrain(t *testing.T) {
+func TestDrainOverridesPin(t *testing.T) {
 	inBubble(t, func(b *harness) {
 		b.up()
 		b.create(3)
@@ -127,8 +126,8 @@ func TestHandOverEndsWithADrain(t *testing.T) {
 	})
 }
 
-// TestHandOverRefusals: an invalid order is refused with its reason and has no effect.
-func TestHandOverRefusals(t *testing.T) {
+// An invalid order is refused with its reason and has no effect.
+func TestInvalidHandOverIsRefusedWithoutEffect(t *testing.T) {
 	inBubbleOf(t, []string{"a", "b", "c", "d"}, func(b *harness) {
 		b.up()
 		b.create(1)
@@ -165,9 +164,9 @@ func TestHandOverRefusals(t *testing.T) {
 	})
 }
 
-// TestHandOverToFenced: every node refuses a hand-over to a quarantined replica with that reason,
+// Every node refuses a hand-over to a quarantined replica with that reason,
 // instead of reporting lag.
-func TestHandOverToFenced(t *testing.T) {
+func TestHandOverToQuarantinedReplicaIsRefused(t *testing.T) {
 	inBubble(t, func(b *harness) {
 		b.up()
 		b.create(1)

@@ -92,7 +92,7 @@ func (b *harness) where(table string) string {
 	return strings.Join(nodes, ", ")
 }
 
-func TestJoinAndMove(t *testing.T) {
+func TestJoinedNodeReceivesAndReturnsReplica(t *testing.T) {
 	inBubble(t, func(b *harness) {
 		b.up()
 		b.create(3)
@@ -168,8 +168,8 @@ func TestSingleReplicaMoves(t *testing.T) {
 	})
 }
 
-// TestMoveOutlivesItsOwner kills the owner in the middle of a move.
-func TestMoveOutlivesItsOwner(t *testing.T) {
+// This test kills the owner in the middle of a move.
+func TestMoveCompletesAfterOwnerDies(t *testing.T) {
 	inBubble(t, func(b *harness) {
 		b.up()
 		b.create(1)
@@ -193,7 +193,7 @@ func TestMoveOutlivesItsOwner(t *testing.T) {
 	})
 }
 
-func TestReplace(t *testing.T) {
+func TestReplacedDiskRejoinsAndOldDiskStaysOut(t *testing.T) {
 	inBubble(t, func(b *harness) {
 		b.up()
 		b.create(3)
@@ -253,9 +253,9 @@ func TestReplace(t *testing.T) {
 	})
 }
 
-// TestFindsALeaderItDoesNotKnow has a node miss that another was replaced, whose
+// This test has a node miss that another was replaced, whose
 // new replica then leads the meta group: it knows neither the disk nor the replica.
-func TestFindsALeaderItDoesNotKnow(t *testing.T) {
+func TestNodeFindsLeaderWithUnknownDiskAndReplica(t *testing.T) {
 	inBubbleOf(t, []string{"a", "b", "c", "d", "e"}, func(b *harness) {
 		b.up()
 		b.nodes["c"].kill()
@@ -280,9 +280,9 @@ func TestFindsALeaderItDoesNotKnow(t *testing.T) {
 	})
 }
 
-// TestJoinsTwice: a duplicate join request from a running member is not listed as a refusal. A
+// A duplicate join request from a running member is not listed as a refusal. A
 // request from a copy of its disk is.
-func TestJoinsTwice(t *testing.T) {
+func TestRepeatedJoinIsRefusedOnlyFromCopiedDisk(t *testing.T) {
 	inBubble(t, func(b *harness) {
 		b.up()
 		d := b.joiner("d", "http://a")

@@ -14,8 +14,8 @@ func lagOn(x *api.Table, node string) *int64 {
 	return x.Replicas[i].Lag
 }
 
-// TestLagOfTheDead: a new owner reports a dead replica's lag as unknown, not as the whole log.
-func TestLagOfTheDead(t *testing.T) {
+// A new owner reports a dead replica's lag as unknown, not as the whole log.
+func TestLagOfDeadReplicaIsUnknown(t *testing.T) {
 	inBubble(t, func(b *harness) {
 		b.up()
 		b.create(1)
@@ -38,8 +38,8 @@ func TestLagOfTheDead(t *testing.T) {
 	})
 }
 
-// TestLagWithoutAnOwner: lag is unknown while no owner reports the frontier.
-func TestLagWithoutAnOwner(t *testing.T) {
+// Lag is unknown while no owner reports the frontier.
+func TestLagIsUnknownWithoutOwner(t *testing.T) {
 	inBubble(t, func(b *harness) {
 		b.up()
 		b.create(1)

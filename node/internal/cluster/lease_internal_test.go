@@ -28,9 +28,9 @@ func (onLog) Enabled(context.Context, slog.Level) bool { return true }
 // Handle implements slog.Handler.
 func (h onLog) Handle(context.Context, slog.Record) error { h.f(); return nil }
 
-// TestLeaseOfALeaderJustHeard: if a metadata leader appears between a failed attempt and the wait,
+// If a metadata leader appears between a failed attempt and the wait,
 // the node requests its lease immediately.
-func TestLeaseOfALeaderJustHeard(t *testing.T) {
+func TestLeaseIsRequestedAsSoonAsLeaderAppears(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		c := idleCluster(w.state.View())
@@ -56,8 +56,7 @@ func TestLeaseOfALeaderJustHeard(t *testing.T) {
 	})
 }
 
-// TestLeasesRunOut checks the time at which the metadata leader expires a lease.
-func TestLeasesRunOut(t *testing.T) {
+func TestLeaderExpiresLeaseOnTime(t *testing.T) {
 	start := time.Unix(1000, 0)
 	at := func(d time.Duration) time.Time { return start.Add(d) }
 	held := []wire.Lease{{Incarnation: inc("b", 1)}, {Incarnation: inc("c", 1)}}
@@ -114,9 +113,9 @@ func TestLeasesRunOut(t *testing.T) {
 	}
 }
 
-// TestOwnProofAsksWhoIsThere: the meta leader's own address is dialled by a peer,
+// The meta leader's own address is dialled by a peer,
 // and one that is frozen must not use up the time to ask another.
-func TestOwnProofAsksWhoIsThere(t *testing.T) {
+func TestFrozenPeerDoesNotDelayLeadersAddressCheck(t *testing.T) {
 	frozen := func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() }
 	fine := func(context.Context) error { return nil }
 	refused := func(context.Context) error { return &api.Error{Code: api.CodeNotReady, Message: "no answer there"} }
@@ -154,9 +153,9 @@ func TestOwnProofAsksWhoIsThere(t *testing.T) {
 	}
 }
 
-// TestNewcomerAsksForNoLeaseYet: an admitted node requests no lease, and so serves nothing, until it
+// An admitted node requests no lease, and so serves nothing, until it
 // has read the metadata.
-func TestNewcomerAsksForNoLeaseYet(t *testing.T) {
+func TestNewcomerReadsMetadataBeforeRequestingLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		c := idleCluster(w.state.View())

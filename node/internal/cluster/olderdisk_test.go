@@ -52,9 +52,9 @@ func (b *harness) refuses(node string, reason string, others ...string) {
 	}
 }
 
-// TestOlderDisk restores an old state of a disk. Peers refuse it, based on their own records or the
+// This test restores an old state of a disk. Peers refuse it, based on their own records or the
 // metadata, and the node rejoins with an empty disk.
-func TestOlderDisk(t *testing.T) {
+func TestOlderDiskStateIsRefused(t *testing.T) {
 	for _, test := range []struct {
 		name   string
 		forget bool // restart the peers, so that they rely on the metadata
@@ -124,8 +124,8 @@ func TestOlderDisk(t *testing.T) {
 	}
 }
 
-// TestTheLastAckIsRemembered: peers record a pass that came only with raft acknowledgements, not in a heartbeat.
-func TestTheLastAckIsRemembered(t *testing.T) {
+// Peers record a pass that came only with raft acknowledgements, not in a heartbeat.
+func TestPeersRecordPassOfLastAcknowledgement(t *testing.T) {
 	inBubble(t, func(b *harness) {
 		b.up()
 		b.create(3)
@@ -197,9 +197,9 @@ func (b *harness) putBack() {
 	b.start(b.ids...)
 }
 
-// TestAllEndAtOnce: after a crash of all nodes the metadata lacks the latest progress, but each node
+// After a crash of all nodes the metadata lacks the latest progress, but each node
 // has stored that of its peers.
-func TestAllEndAtOnce(t *testing.T) {
+func TestPeerProgressSurvivesCrashOfAllNodes(t *testing.T) {
 	inBubble(t, func(b *harness) {
 		b.putBack()
 		b.leased("a", "c")
@@ -217,8 +217,7 @@ func TestAllEndAtOnce(t *testing.T) {
 	})
 }
 
-// TestOlderDiskAdmitted is the control: with the AdmitOlder defect, the outdated disk gets in.
-func TestOlderDiskAdmitted(t *testing.T) {
+func TestAdmitOlderDefectLetsOutdatedDiskIn(t *testing.T) {
 	inBubble(t, func(b *harness) {
 		for _, n := range b.nodes {
 			n.lenient = true

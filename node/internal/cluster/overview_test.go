@@ -28,9 +28,9 @@ func (r *running) see() api.Status {
 	return s
 }
 
-// TestWindowShowsADeath: peers never show a dead owner's table as healthy, and emit events for the
+// Peers never show a dead owner's table as healthy, and emit events for the
 // table and the lease.
-func TestWindowShowsADeath(t *testing.T) {
+func TestWindowNeverShowsDeadOwnerAsHealthy(t *testing.T) {
 	inBubble(t, func(b *harness) {
 		b.up()
 		_, _, err := b.at("a").admin.CreateTable(b.Context(), "t", api.TableSettings{})
@@ -77,8 +77,7 @@ func TestWindowShowsADeath(t *testing.T) {
 	})
 }
 
-// TestWindowWithoutQuorum: a table without a quorum is shown in that state.
-func TestWindowWithoutQuorum(t *testing.T) {
+func TestWindowShowsTableWithoutQuorum(t *testing.T) {
 	inBubble(t, func(b *harness) {
 		b.up()
 		_, _, err := b.at("a").admin.CreateTable(b.Context(), "t", api.TableSettings{})
@@ -93,8 +92,7 @@ func TestWindowWithoutQuorum(t *testing.T) {
 	})
 }
 
-// TestEventsOfADrain: observers emit each event of a drain once.
-func TestEventsOfADrain(t *testing.T) {
+func TestEachDrainEventIsEmittedOnce(t *testing.T) {
 	inBubble(t, func(b *harness) {
 		b.up()
 		for _, name := range []string{"t1", "t2", "t3", "t4", "t5", "t6"} {

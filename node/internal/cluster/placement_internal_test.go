@@ -10,7 +10,7 @@ import (
 	"tidal/node/internal/wire"
 )
 
-func TestPlaces(t *testing.T) {
+func TestPlacesSpreadTablesAndAvoidDrainingNodes(t *testing.T) {
 	w := newWorld(t)
 	for _, n := range []string{"a", "b", "c"} {
 		w.lease(n, 1)
@@ -45,7 +45,7 @@ func TestPlaces(t *testing.T) {
 	}
 }
 
-func TestMayMove(t *testing.T) {
+func TestMovedTableRestsUnlessItsNodeDrains(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := idleCluster(&meta.View{})
 		if !c.Placement.mayMove(2) {

@@ -7,9 +7,9 @@ import (
 	"tidal/node/api"
 )
 
-// TestUnreadable: leader and followers refuse an undecodable command before it reaches the log,
+// Leader and followers refuse an undecodable command before it reaches the log,
 // where it would crash every replica at every start.
-func TestUnreadable(t *testing.T) {
+func TestUndecodableCommandNeverReachesLog(t *testing.T) {
 	inBubble(t, func(b *harness) {
 		b.up()
 		long := strings.Repeat("x", 5000)

@@ -30,8 +30,8 @@ func (b *harness) quiet(ids ...string) {
 
 func (b *harness) owned(by string) int { return b.at(by).cluster.Placement.Owned() }
 
-// TestIdleTablesAreQuiet: idle tables quiesce, and lease renewals and heartbeats do not wake them.
-func TestIdleTablesAreQuiet(t *testing.T) {
+// Idle tables quiesce, and lease renewals and heartbeats do not wake them.
+func TestIdleTablesStayQuiesced(t *testing.T) {
 	inBubble(t, func(b *harness) {
 		b.idle()
 		b.never(time.Minute, "a group wakes", func() bool {
@@ -40,8 +40,8 @@ func TestIdleTablesAreQuiet(t *testing.T) {
 	})
 }
 
-// TestSilentNodeIsMissed: a silent node loses its quiesced tables, even if its connections stay open.
-func TestSilentNodeIsMissed(t *testing.T) {
+// A silent node loses its quiesced tables, even if its connections stay open.
+func TestSilentNodeLosesQuiescedTables(t *testing.T) {
 	inBubble(t, func(b *harness) {
 		b.idle()
 		b.isolate("b")
@@ -51,8 +51,8 @@ func TestSilentNodeIsMissed(t *testing.T) {
 	})
 }
 
-// TestQuickRestartIsNoticed: a node loses its leaderships even if it restarts before peers detect a failure.
-func TestQuickRestartIsNoticed(t *testing.T) {
+// A node loses its leaderships even if it restarts before peers detect a failure.
+func TestQuickRestartEndsLeaderships(t *testing.T) {
 	inBubble(t, func(b *harness) {
 		b.idle()
 		b.nodes["b"].kill()
@@ -66,8 +66,8 @@ func TestQuickRestartIsNoticed(t *testing.T) {
 	})
 }
 
-// TestForgettingIsOneEntry: expiring a dedup cache takes one entry per table, and the tables quiesce again.
-func TestForgettingIsOneEntry(t *testing.T) {
+// Expiring a dedup cache takes one entry per table, and the tables quiesce again.
+func TestDedupExpiryTakesOneEntryPerTable(t *testing.T) {
 	inBubble(t, func(b *harness) {
 		b.idle()
 		remembered := func() (bytes int64, applied uint64) {

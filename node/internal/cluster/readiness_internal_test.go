@@ -12,9 +12,9 @@ import (
 	"tidal/node/internal/wire"
 )
 
-// TestReadyWithAllItsTables: a node whose metadata have just come, and whose tables
+// A node whose metadata have just come, and whose tables
 // are not open yet, is not ready, nor was it ever level.
-func TestReadyWithAllItsTables(t *testing.T) {
+func TestNodeIsNotReadyBeforeItsTablesAreOpen(t *testing.T) {
 	w := newWorld(t)
 	w.do(wire.MetaCommand{Kind: wire.MetaCreateTable, Name: "t", Nodes: []string{"a", "b", "c"}})
 	c := idleCluster(w.state.View())
@@ -51,8 +51,8 @@ func readiness(c *Cluster) (in ready.Input) {
 	return in
 }
 
-// TestFrontierOfTheLease: frontiers count only once the lease is granted, and then the newest applies.
-func TestFrontierOfTheLease(t *testing.T) {
+// Frontiers count only once the lease is granted, and then the newest applies.
+func TestFrontiersCountOnlyAfterLeaseIsGranted(t *testing.T) {
 	w := newWorld(t)
 	w.do(wire.MetaCommand{Kind: wire.MetaCreateTable, Name: "t", Nodes: []string{"a", "b", "c"}})
 	c := idleCluster(w.state.View())
@@ -76,9 +76,9 @@ func TestFrontierOfTheLease(t *testing.T) {
 	}
 }
 
-// TestSilenceIsNoLeaderless: a leaderless table does not block readiness, but a peer that has not
+// A leaderless table does not block readiness, but a peer that has not
 // reported its tables yet may be the leader.
-func TestSilenceIsNoLeaderless(t *testing.T) {
+func TestReadinessWaitsForPeerThatMayLead(t *testing.T) {
 	w := newWorld(t)
 	for _, n := range []string{"a", "b", "c"} {
 		w.lease(n, 1)
@@ -104,8 +104,8 @@ func TestSilenceIsNoLeaderless(t *testing.T) {
 	}
 }
 
-// TestUnsetFrontier: a replica without a known frontier is not level, however much it has applied.
-func TestUnsetFrontier(t *testing.T) {
+// A replica without a known frontier is not level, however much it has applied.
+func TestReplicaWithoutFrontierIsNotCaughtUp(t *testing.T) {
 	level := func(unset bool) bool {
 		w := newWorld(t)
 		w.do(wire.MetaCommand{Kind: wire.MetaCreateTable, Name: "t", Nodes: []string{"a", "b", "c"}})
@@ -127,9 +127,9 @@ func TestUnsetFrontier(t *testing.T) {
 	}
 }
 
-// TestStaysReadyWithNewReplica: a node is ready before maintain finds all of its replicas level, for
+// A node is ready before maintain finds all of its replicas level, for
 // example while one has no leader. A replica that the node gets in that time does not make it unready.
-func TestStaysReadyWithNewReplica(t *testing.T) {
+func TestNodeStaysReadyWithNewReplica(t *testing.T) {
 	for _, tt := range []struct {
 		name                         string
 		leased, metaLevel, oldBehind bool

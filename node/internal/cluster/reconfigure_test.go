@@ -9,10 +9,10 @@ import (
 	"tidal/node/internal/wire"
 )
 
-// TestOwnerDiesWhenAReplicaHasLeft has a table's owner die when it alone knows that a
+// This test has a table's owner die when it alone knows that a
 // replica has left the table. Two of the three voters live, and one of them takes over
 // while the dead one is away.
-func TestOwnerDiesWhenAReplicaHasLeft(t *testing.T) {
+func TestVoterTakesOverIfOnlyDeadOwnerKnewOfRemoval(t *testing.T) {
 	inBubble(t, func(b *harness) {
 		b.up()
 		b.create(1)

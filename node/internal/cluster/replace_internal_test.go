@@ -11,9 +11,9 @@ import (
 	"tidal/node/internal/wire"
 )
 
-// TestSettleFromFirstRelease: an owner of release 0.1.0 reports a removed replica immediately. The
+// An owner of release 0.1.0 reports a removed replica immediately. The
 // leader delays the report until heartbeats have informed the other voters.
-func TestSettleFromFirstRelease(t *testing.T) {
+func TestRemovalReportedByFirstReleaseIsDelayed(t *testing.T) {
 	unknown := &api.Error{Code: api.CodeBadRequest, Message: "node b does not know method 20"}
 	broken := errors.New("broken")
 	for _, test := range []struct {

@@ -55,9 +55,9 @@ func (b *harness) apart() (lead string, holders []string) {
 	return lead, holders
 }
 
-// TestReplaceCountsWhoVotes replaces two disks before the metadata knows that a replica has moved to
+// This test replaces two disks before the metadata knows that a replica has moved to
 // the first. The metadata shows a remaining majority, but the group would have only one voter.
-func TestReplaceCountsWhoVotes(t *testing.T) {
+func TestReplaceCountsActualVoters(t *testing.T) {
 	inBubble(t, func(b *harness) {
 		b.up()
 		b.create(1)
@@ -80,9 +80,9 @@ func TestReplaceCountsWhoVotes(t *testing.T) {
 	})
 }
 
-// TestReplaceAsksTheOwner replaces a disk during a move. The owner reports the voters; without an
+// This test replaces a disk during a move. The owner reports the voters; without an
 // owner the request is refused.
-func TestReplaceAsksTheOwner(t *testing.T) {
+func TestReplaceAsksTheOwnerForVotersDuringMove(t *testing.T) {
 	inBubbleOf(t, []string{"a", "b", "c", "d", "e"}, func(b *harness) {
 		b.up()
 		_, _, err := b.at("a").admin.CreateTable(b.Context(), "t0", api.TableSettings{Replicas: 3})

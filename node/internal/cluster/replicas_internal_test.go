@@ -12,8 +12,8 @@ import (
 	"tidal/node/internal/wire"
 )
 
-// TestDroppedIsForgotten: table ids are never reused, so the state of dropped tables must not accumulate.
-func TestDroppedIsForgotten(t *testing.T) {
+// Table ids are never reused, so the state of dropped tables must not accumulate.
+func TestDroppedTableLeavesNoState(t *testing.T) {
 	c := idleCluster(&meta.View{})
 	c.o.Tables = &holder{replica: owner.Local{ID: 9}}
 	c.Replicas.reconciled = &meta.View{Tables: []*wire.Table{{ID: 9, Name: "t"}}}
@@ -28,8 +28,7 @@ func TestDroppedIsForgotten(t *testing.T) {
 	}
 }
 
-// TestBusyHostEndsNoNode: a table that cannot be opened for load is opened later.
-func TestBusyHostEndsNoNode(t *testing.T) {
+func TestTableIsOpenedLaterIfHostIsBusy(t *testing.T) {
 	w := newWorld(t)
 	w.do(wire.MetaCommand{Kind: wire.MetaCreateTable, Name: "t", Nodes: []string{"a", "b", "c"}})
 	c := idleCluster(w.state.View())

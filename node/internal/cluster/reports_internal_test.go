@@ -18,9 +18,9 @@ type heardAt struct {
 // Heard implements Net.
 func (h heardAt) Heard(node string) (api.Incarnation, time.Time) { return inc(node, 1), h.nodes[node] }
 
-// TestDedupFullPeers: a peer's full dedup cache blocks only writes of that kind to its own tables, and
+// A peer's full dedup cache blocks only writes of that kind to its own tables, and
 // only while the peer is heard.
-func TestDedupFullPeers(t *testing.T) {
+func TestFullDedupCacheOfPeerBlocksOnlyItsTables(t *testing.T) {
 	w := newWorld(t)
 	w.do(wire.MetaCommand{Kind: wire.MetaCreateTable, Name: "t", Nodes: []string{"a", "b"}})
 	w.do(wire.MetaCommand{Kind: wire.MetaCreateTable, Name: "u", Nodes: []string{"a", "c"}})
@@ -52,7 +52,7 @@ func TestDedupFullPeers(t *testing.T) {
 	}
 }
 
-func TestBacklogOfPeers(t *testing.T) {
+func TestBacklogOfPeersIsReportedForAnyReplicaAndForQuorum(t *testing.T) {
 	w := newWorld(t)
 	w.do(wire.MetaCommand{Kind: wire.MetaCreateTable, Name: "t", Nodes: []string{"a", "b", "c"}})
 	ps := idleCluster(w.state.View()).Peers

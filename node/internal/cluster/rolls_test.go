@@ -29,9 +29,9 @@ func (r rolls) holds(id, epoch uint64, want api.Code) {
 	}
 }
 
-// TestRollLock: one roll runs at a time. An active holder keeps the lock across a leader change.
+// One roll runs at a time. An active holder keeps the lock across a leader change.
 // After its silence another may take over, and the old holder gets an error.
-func TestRollLock(t *testing.T) {
+func TestRollLockHasOneHolderAcrossLeaderChanges(t *testing.T) {
 	inBubble(t, func(b *harness) {
 		b.up()
 		ann, bob := rolls{b, "a"}, rolls{b, "b"}
@@ -74,8 +74,8 @@ func TestRollLock(t *testing.T) {
 	})
 }
 
-// TestHoldsIsLinearizable: a partitioned node does not confirm an epoch from its local replica.
-func TestHoldsIsLinearizable(t *testing.T) {
+// A partitioned node does not confirm an epoch from its local replica.
+func TestPartitionedNodeConfirmsNoRollEpoch(t *testing.T) {
 	inBubble(t, func(b *harness) {
 		b.up()
 		ann := rolls{b, "a"}
@@ -93,9 +93,9 @@ func TestHoldsIsLinearizable(t *testing.T) {
 	})
 }
 
-// TestClaimsOfRolls: a later epoch takes over a roll's claim, but not an operator's. A roll with an
+// A later epoch takes over a roll's claim, but not an operator's. A roll with an
 // expired claim cannot order a restart.
-func TestClaimsOfRolls(t *testing.T) {
+func TestLaterEpochTakesOverOnlyClaimOfRoll(t *testing.T) {
 	inBubble(t, func(b *harness) {
 		b.up()
 		c := b.at("c").cluster

@@ -8,8 +8,8 @@ import (
 	"tidal/node/internal/wire"
 )
 
-// TestNewIncarnationEndsClaims: a new incarnation's hello voids the node's earlier ownership.
-func TestNewIncarnationEndsClaims(t *testing.T) {
+// A new incarnation's hello voids the node's earlier ownership.
+func TestNewIncarnationVoidsEarlierOwnership(t *testing.T) {
 	w := newWorld(t)
 	w.do(wire.MetaCommand{Kind: wire.MetaCreateTable, Name: "t", Nodes: []string{"b", "c"}})
 	c := idleCluster(w.state.View())
@@ -32,9 +32,9 @@ func TestNewIncarnationEndsClaims(t *testing.T) {
 	}
 }
 
-// TestBorn: a write carries the highest position known from the local replica or the owner's
+// A write carries the highest position known from the local replica or the owner's
 // heartbeat. The table needs it to detect retries that come too late.
-func TestBorn(t *testing.T) {
+func TestWriteCarriesHighestKnownPosition(t *testing.T) {
 	w := newWorld(t)
 	w.do(wire.MetaCommand{Kind: wire.MetaCreateTable, Name: "t", Nodes: []string{"a", "b", "c"}})
 	c := idleCluster(w.state.View())

@@ -23,9 +23,9 @@ func (r *running) halt() (resume func()) {
 	return func() { close(gate); <-ended }
 }
 
-// TestLoopStandsStill stalls the node that leads the metadata and owns a table. After the failover
+// This test stalls the node that leads the metadata and owns a table. After the failover
 // it forwards new and pending requests, while tables are created and dropped.
-func TestLoopStandsStill(t *testing.T) {
+func TestNodeWithStalledLoopForwardsAfterFailover(t *testing.T) {
 	inBubble(t, func(b *harness) {
 		b.up()
 		b.create(6)

@@ -7,8 +7,8 @@ import (
 	"tidal/node/internal/wire"
 )
 
-// TestReplacedReplicaDoesNotLive: a replica lost with an old disk is not shown as live when its node returns.
-func TestReplacedReplicaDoesNotLive(t *testing.T) {
+// A replica lost with an old disk is not shown as live when its node returns.
+func TestReplicaOfReplacedDiskIsNotShownAsLive(t *testing.T) {
 	w := newWorld(t)
 	w.do(wire.MetaCommand{Kind: wire.MetaCreateTable, Name: "t", Nodes: []string{"a", "b", "c"}})
 	w.do(wire.MetaCommand{Kind: wire.MetaReplaceDisk, Node: "b"})

@@ -9,9 +9,9 @@ import (
 	"tidal/node/internal/wire"
 )
 
-// TestNeeded: a node stops without approval only if no group has a quorum with it. Groups that can
+// A node stops without approval only if no group has a quorum with it. Groups that can
 // never do without it are ignored.
-func TestNeeded(t *testing.T) {
+func TestStopNeedsApprovalWhileAGroupHasQuorum(t *testing.T) {
 	members := func(voters ...string) (out []wire.Member) {
 		for _, n := range voters {
 			out = append(out, wire.Member{Node: n, Voter: true})
@@ -50,8 +50,7 @@ func TestNeeded(t *testing.T) {
 	}
 }
 
-// TestLostWithoutSpace: a voter with a full disk does not count for the write quorum.
-func TestLostWithoutSpace(t *testing.T) {
+func TestFullVoterDoesNotCountForWriteQuorum(t *testing.T) {
 	v := &meta.View{Tables: []*wire.Table{{Name: "t"}}}
 	for _, n := range []string{"a", "b", "c"} {
 		v.Members = append(v.Members, wire.Member{Node: n, Voter: true})
@@ -68,9 +67,9 @@ func TestLostWithoutSpace(t *testing.T) {
 	}
 }
 
-// TestWritesWaitForWhoIsAway: full disks refuse a write, but absent voters do not. All peers are
+// Full disks refuse a write, but absent voters do not. All peers are
 // down in this test.
-func TestWritesWaitForWhoIsAway(t *testing.T) {
+func TestAbsentVotersDoNotRefuseWrites(t *testing.T) {
 	w := newWorld(t)
 	w.do(wire.MetaCommand{Kind: wire.MetaCreateTable, Name: "t", Nodes: []string{"a", "b", "c"}})
 	c := idleCluster(w.state.View())

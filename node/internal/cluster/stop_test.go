@@ -11,8 +11,8 @@ import (
 	"tidal/node/internal/wire"
 )
 
-// TestTwoLeaveAtOnce: of two nodes that stop simultaneously, the second waits until the first is back.
-func TestTwoLeaveAtOnce(t *testing.T) {
+// Of two nodes that stop simultaneously, the second waits until the first is back.
+func TestSecondStoppingNodeWaitsForTheFirst(t *testing.T) {
 	inBubble(t, func(b *harness) {
 		b.up()
 		b.create(6)
@@ -40,8 +40,8 @@ func TestTwoLeaveAtOnce(t *testing.T) {
 	})
 }
 
-// TestReadyNoMoreOnceItHasLeft: after an approved stop the node has no lease, even if it keeps running.
-func TestReadyNoMoreOnceItHasLeft(t *testing.T) {
+// After an approved stop the node has no lease, even if it keeps running.
+func TestApprovedStopEndsLease(t *testing.T) {
 	inBubble(t, func(b *harness) {
 		b.up()
 		c := b.at("c")
@@ -55,9 +55,9 @@ func TestReadyNoMoreOnceItHasLeft(t *testing.T) {
 	})
 }
 
-// TestStopApprovalLost: a node whose stop approval is lost still detects the withdrawal, instead
+// A node whose stop approval is lost still detects the withdrawal, instead
 // of waiting forever for a lease.
-func TestStopApprovalLost(t *testing.T) {
+func TestNodeDetectsWithdrawalIfApprovalIsLost(t *testing.T) {
 	inBubble(t, func(b *harness) {
 		b.up()
 		c := b.at("c").cluster
@@ -71,9 +71,9 @@ func TestStopApprovalLost(t *testing.T) {
 	})
 }
 
-// TestStopApprovalUnseen: a node that is partitioned before it sees its approval cancels the stop, and must
+// A node that is partitioned before it sees its approval cancels the stop, and must
 // end once it reconnects.
-func TestStopApprovalUnseen(t *testing.T) {
+func TestNodeEndsAfterMissingItsStopApproval(t *testing.T) {
 	inBubble(t, func(b *harness) {
 		b.up()
 		c := b.at("c").cluster
@@ -110,9 +110,9 @@ func TestStopApprovalUnseen(t *testing.T) {
 	})
 }
 
-// TestLeaveEndsAtTheDeadline: a node that a quorum needs waits until its deadline, and the error
+// A node that a quorum needs waits until its deadline, and the error
 // names the group.
-func TestLeaveEndsAtTheDeadline(t *testing.T) {
+func TestNeededNodeWaitsUntilStopDeadline(t *testing.T) {
 	inBubble(t, func(b *harness) {
 		b.up()
 		b.create(1)
@@ -125,8 +125,8 @@ func TestLeaveEndsAtTheDeadline(t *testing.T) {
 	})
 }
 
-// TestAllLeaveAtOnce: when the whole cluster stops, no node waits for another to return.
-func TestAllLeaveAtOnce(t *testing.T) {
+// When the whole cluster stops, no node waits for another to return.
+func TestStopOfWholeClusterWaitsForNobody(t *testing.T) {
 	inBubble(t, func(b *harness) {
 		b.up()
 		b.create(6)
@@ -146,8 +146,8 @@ func TestAllLeaveAtOnce(t *testing.T) {
 	})
 }
 
-// TestLastLeavesUnasked: the last node stops without approval, since no leader and no quorum are left.
-func TestLastLeavesUnasked(t *testing.T) {
+// The last node stops without approval, since no leader and no quorum are left.
+func TestLastNodeStopsWithoutApproval(t *testing.T) {
 	inBubble(t, func(b *harness) {
 		b.up()
 		b.create(6)
@@ -163,9 +163,9 @@ func TestLastLeavesUnasked(t *testing.T) {
 	})
 }
 
-// TestReleasedIsToldByEveryPeer: a peer that has not heard of the new owners has
+// A peer that has not heard of the new owners has
 // not released the node.
-func TestReleasedIsToldByEveryPeer(t *testing.T) {
+func TestNodeIsReleasedOnlyWhenEveryPeerKnowsNewOwners(t *testing.T) {
 	inBubble(t, func(b *harness) {
 		b.up()
 		b.create(6)

@@ -7,9 +7,9 @@ import (
 	"tidal/node/api"
 )
 
-// TestAwayWhileATableWasMade: a node with stale metadata never reports a table as missing, during or
+// A node with stale metadata never reports a table as missing, during or
 // after a partition.
-func TestAwayWhileATableWasMade(t *testing.T) {
+func TestStaleMetadataNeverReportsTableMissing(t *testing.T) {
 	inBubble(t, func(b *harness) {
 		b.up()
 		away := b.others(b.metaLeader())[0]

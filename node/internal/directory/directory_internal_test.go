@@ -13,7 +13,7 @@ import (
 
 func inc(node string, start uint64) api.Incarnation { return api.Incarnation{Node: node, Start: start} }
 
-func TestDirectory(t *testing.T) {
+func TestDirectoryKeepsOwnerOfLatestTerm(t *testing.T) {
 	d := New()
 	owned := func(table api.TableID, term, frontier uint64) wire.Owned {
 		return wire.Owned{Table: table, Term: term, Frontier: frontier}
@@ -116,9 +116,9 @@ func TestBeatsAreDeltasForEachPeer(t *testing.T) {
 	}
 }
 
-// TestNewDiskCountsAnew: a new disk's start counter begins at 1, and late heartbeats from the old
+// A new disk's start counter begins at 1, and late heartbeats from the old
 // disk are ignored.
-func TestNewDiskCountsAnew(t *testing.T) {
+func TestNewDiskRestartsStartCounter(t *testing.T) {
 	d := New()
 	hb := func(term uint64) *wire.Heartbeat {
 		return &wire.Heartbeat{Owned: []wire.Owned{{Table: 2, Term: term, Frontier: 9}}}

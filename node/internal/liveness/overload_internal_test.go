@@ -7,7 +7,7 @@ import (
 	"tidal/node/internal/wire"
 )
 
-func TestOverloadedPeer(t *testing.T) {
+func TestOverloadedPeerIsReportedOnlyWhileLive(t *testing.T) {
 	p := watching(t)
 	p.expect("b.4 lives")
 	p.Heartbeat(p.inc, &wire.Heartbeat{Age: 3 * time.Second, Overloaded: true})
@@ -21,7 +21,7 @@ func TestOverloadedPeer(t *testing.T) {
 	}
 }
 
-func TestOwnOverload(t *testing.T) {
+func TestRepeatedLateChecksMeanOverload(t *testing.T) {
 	p := watching(t)
 	p.runChecks(6, 50*time.Millisecond)
 	p.expect("b.4 lives", "b is dead")
@@ -40,7 +40,7 @@ func TestOwnOverload(t *testing.T) {
 	}
 }
 
-func TestSluggishPeer(t *testing.T) {
+func TestSluggishPeerIsRememberedForAWhile(t *testing.T) {
 	p := watching(t)
 	for _, step := range []struct {
 		beat   wire.Heartbeat
@@ -61,8 +61,8 @@ func TestSluggishPeer(t *testing.T) {
 	}
 }
 
-// TestRestartUnderOverload: a new incarnation is sluggish only if this node was saturated in the last seconds.
-func TestRestartUnderOverload(t *testing.T) {
+// A new incarnation is sluggish only if this node was saturated in the last seconds.
+func TestRestartedPeerIsSluggishOnlyAfterSaturation(t *testing.T) {
 	for calmChecks, want := range map[int]time.Duration{0: 10 * time.Second, 200: 0} {
 		p := watching(t)
 		p.runChecks(5, 200*time.Millisecond)

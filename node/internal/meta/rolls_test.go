@@ -80,7 +80,7 @@ func randomRoll(rnd *rand.Rand, v *meta.View) wire.RollCommand {
 }
 
 // The journal keeps only the latest rolls, and the latest steps.
-func TestRollsAreForgotten(t *testing.T) {
+func TestJournalKeepsOnlyLatestRollsAndSteps(t *testing.T) {
 	g := newGroup(t)
 	g.form("a", "b", "c")
 	for i := range 50 {

@@ -11,7 +11,7 @@ import (
 
 // scaleScript runs lines of "COMMAND" or "COMMAND => part of the refusal" on a cluster of level 1:
 // the voters a, b, c (raft ids 1 to 3), the learners d and e (4, 5), and table 2 on a, b, c (6 to
-// 8). Commands are those of TestState, and:
+// 8). Commands are those of TestStateFollowsScripts, and:
 //
 //	remove|remove-dead|keep|retire|forget|voters NODE...
 //	place|spread NODE...   of table 2, by an operator or for load
@@ -67,14 +67,14 @@ func parseScale(t *testing.T, words []string) wire.MetaCommand {
 	return wire.MetaCommand{Kind: kinds[words[0]], Nodes: words[1:], Dead: words[0] == "remove-dead", Placements: []wire.Placement{p}}
 }
 
-func TestScaleNeedsLevel2(t *testing.T) {
+func TestScaleNeedsFeatureLevel2(t *testing.T) {
 	scaleScript(t, `
 		remove d => needs feature level 2, and the cluster is at level 1
 		place a b d => needs feature level 2
 		voters a b d => needs feature level 2`)
 }
 
-func TestScale(t *testing.T) {
+func TestScaleCommandsFollowTheirScripts(t *testing.T) {
 	for name, script := range map[string]string{
 		"a removal from start to end": `
 			retire d => is not leaving

@@ -104,7 +104,7 @@ func (g *group) form(nodes ...string) {
 	g.store(changes)
 }
 
-// TestState runs the scripts in testdata. A cluster forms of nodes, a- being one that
+// This test runs the scripts in testdata. A cluster forms of nodes, a- being one that
 // is away. A command is a line:
 //
 //	grant INCARNATION [address=A] [zone=Z] [version=V] [disk=NODE] [levels=MIN-MAX] [draining]
@@ -120,7 +120,7 @@ func (g *group) form(nodes ...string) {
 //	rotate OLD NEW PHASE
 //	note INCARNATION PASS [disk=NODE]
 //	raise LEVEL
-func TestState(t *testing.T) {
+func TestStateFollowsScripts(t *testing.T) {
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
 		t.Helper()
 		g := newGroup(t)
@@ -498,7 +498,7 @@ func TestViewsNeverChange(t *testing.T) {
 	}
 }
 
-func TestViewFinds(t *testing.T) {
+func TestViewFindsMembersLeasesAndTables(t *testing.T) {
 	g := newGroup(t)
 	g.form("a", "b")
 	g.apply(parse(t, strings.Fields("create zebra a")))
@@ -528,7 +528,7 @@ func TestViewFinds(t *testing.T) {
 	}
 }
 
-func TestGenesisRefuses(t *testing.T) {
+func TestGenesisRefusesInvalidAndRepeatedFormation(t *testing.T) {
 	for name, f := range map[string]wire.Formation{
 		"no members":   formation(),
 		"six members":  formation("a", "b", "c", "d", "e", "f"),
@@ -551,7 +551,7 @@ func TestGenesisRefuses(t *testing.T) {
 	}
 }
 
-func TestStopsAtWhatItCannotRead(t *testing.T) {
+func TestApplyStopsAtUnreadableCommand(t *testing.T) {
 	g := newGroup(t)
 	if r, err := g.s.Apply(1, nil); err != nil || !reflect.DeepEqual(r, meta.Result{}) {
 		t.Errorf("raft's empty entry: %+v, %v", r, err)

@@ -41,9 +41,9 @@ func (c *fixed) DownText(string) string                   { return "" }
 func (c *fixed) Places() (map[api.TableID]string, uint64) { return nil, 1 }
 func (c *fixed) PinnedBy(api.TableID, string) string      { return "" }
 
-// TestStatesOfSilentReplicas: leases do not end while the metadata has no leader, so a table
+// Leases do not end while the metadata has no leader, so a table
 // whose replicas are mostly silent has no quorum, whatever the leases say.
-func TestStatesOfSilentReplicas(t *testing.T) {
+func TestTableWithSilentMajorityHasNoQuorum(t *testing.T) {
 	for silent, want := range map[string]api.TableState{
 		"": api.TableServing, "c": api.TableDegraded, "b": api.TableUnsure, "bc": api.TableNoQuorum,
 	} {
@@ -59,9 +59,9 @@ func TestStatesOfSilentReplicas(t *testing.T) {
 	}
 }
 
-// TestTolerance: the window counts the failures that writes survive, and names broken tables
+// The window counts the failures that writes survive, and names broken tables
 // that the query does not select.
-func TestTolerance(t *testing.T) {
+func TestWindowCountsToleratedFailures(t *testing.T) {
 	for _, tc := range []struct {
 		silent, full string
 		want         api.Tolerance
@@ -86,9 +86,9 @@ func TestTolerance(t *testing.T) {
 	}
 }
 
-// TestUsageInWindow: the size is the owner's, the reads are those of all replicas, and a table
+// The size is the owner's, the reads are those of all replicas, and a table
 // whose owner reports nothing comes last.
-func TestUsageInWindow(t *testing.T) {
+func TestWindowShowsOwnersSizeAndAllReads(t *testing.T) {
 	c := manyTables(3)
 	nodes := c.samples.last[len(c.samples.last)-1].nodes
 	nodes["a"] = nodeReport{usage: usages{2: {Bytes: 10}, 3: {Partial: true, Reads: new(2.0)}}}
@@ -197,8 +197,7 @@ func TestWindowAllocatesNothingPerTable(t *testing.T) {
 	}
 }
 
-// TestIndexFollows: the index follows changes of its sources.
-func TestIndexFollows(t *testing.T) {
+func TestIndexFollowsItsSources(t *testing.T) {
 	c := manyTables(3)
 	scan := func() []string {
 		t.Helper()
@@ -235,8 +234,8 @@ func TestIndexFollows(t *testing.T) {
 	is("c is back, and owns nothing", "t00000 by  in 0 on 3", "t00001 by  in 0 on 3")
 }
 
-// TestReportRoundTrip checks the round trip of a node's report.
-func TestReportRoundTrip(t *testing.T) {
+// This test checks the round trip of a node's report.
+func TestReportSurvivesRoundTrip(t *testing.T) {
 	s := nodeReport{
 		all:   []position{{table: 2, commit: 7, applied: 5}, {table: 1 << 60, commit: 1 << 50, applied: 1}},
 		p99:   map[api.TableID]time.Duration{2: 1500 * time.Microsecond, 1 << 60: time.Hour},
@@ -280,8 +279,8 @@ func BenchmarkStandings(b *testing.B) {
 	}
 }
 
-// TestEarlierOwnerIsNoNews: when an owner steps down, a stale claim of its predecessor causes no event.
-func TestEarlierOwnerIsNoNews(t *testing.T) {
+// When an owner steps down, a stale claim of its predecessor causes no event.
+func TestStaleOwnershipCausesNoEvent(t *testing.T) {
 	c := manyTables(1)
 	var told []string
 	c.o.Events = func(e api.Event) { told = append(told, e.From+">"+e.To) }

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-func TestBulkWindow(t *testing.T) {
+func TestBulkWindowDelaysOrRefusesLargeWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newBulkWindow()
 		var stuck, other atomic.Int32

@@ -10,9 +10,9 @@ import (
 	tables "tidal/node/internal/table"
 )
 
-// TestNoRoomForAnswers: a full dedup cache refuses only new writes of its kind, evicts nothing early, and
+// A full dedup cache refuses only new writes of its kind, evicts nothing early, and
 // accepts writes again after expiry, even on an otherwise idle table.
-func TestNoRoomForAnswers(t *testing.T) {
+func TestFullDedupCacheRefusesOnlyNewWritesOfItsKind(t *testing.T) {
 	for name, keyed := range map[string]bool{"made": false, "keyed": true} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { noRoom(t, keyed) })

@@ -44,9 +44,9 @@ func (c *trio) digests(ctx context.Context) (index map[string]uint64, hash map[s
 	return index, hash
 }
 
-// TestDigest compares replicas under writes. They match at the same mark, except one that was changed
+// This test compares replicas under writes. They match at the same mark, except one that was changed
 // outside raft.
-func TestDigest(t *testing.T) {
+func TestDigestsMatchAtSameMarkUnlessReplicaDiffers(t *testing.T) {
 	c := newTrio(t, 0)
 	a := c.open("a")
 	// Raft's own entry is no mark to a replica that has not applied it yet.
@@ -86,8 +86,7 @@ func TestDigest(t *testing.T) {
 	}
 }
 
-// TestDigestEnds: a cancelled Digest leaves no waiter behind.
-func TestDigestEnds(t *testing.T) {
+func TestCancelledDigestLeavesNoWaiter(t *testing.T) {
 	c := newTrio(t, 0)
 	a := c.open("a")
 	ctx, cancel := context.WithTimeoutCause(t.Context(), time.Millisecond, errors.New("over"))
@@ -106,8 +105,8 @@ func TestDigestEnds(t *testing.T) {
 	}
 }
 
-// TestPacerEnds: cancellation also ends a read that is slower than the rate limit.
-func TestPacerEnds(t *testing.T) {
+// Cancellation also ends a read that is slower than the rate limit.
+func TestCancellationEndsPacedRead(t *testing.T) {
 	ctx, cancel := context.WithCancelCause(t.Context())
 	pace := owner.Pacer(ctx, 1<<30)
 	if err := pace(1); err != nil {

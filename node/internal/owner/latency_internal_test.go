@@ -11,8 +11,8 @@ import (
 	"tidal/node/internal/wire"
 )
 
-// TestLateIsThe99thPercentile: the p99 covers the recent windows, with a precision of 12 %.
-func TestLateIsThe99thPercentile(t *testing.T) {
+// The p99 covers the recent windows, with a precision of 12 %.
+func TestLatencyIsP99OfRecentWindows(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	for _, scale := range []time.Duration{100 * time.Microsecond, 3 * time.Millisecond, time.Second} {
 		l := &histogram{}
@@ -37,7 +37,7 @@ func TestLateIsThe99thPercentile(t *testing.T) {
 	}
 }
 
-func TestLateBuckets(t *testing.T) {
+func TestLatencyFallsIntoItsBucket(t *testing.T) {
 	for us := int64(1); us < 40_000_000; us += 1 + us/50 {
 		d := time.Duration(us) * time.Microsecond
 		b := bucketOf(d)
@@ -47,8 +47,8 @@ func TestLateBuckets(t *testing.T) {
 	}
 }
 
-// TestLateIsBounded: the number of histograms is limited, and idle tables give theirs up.
-func TestLateIsBounded(t *testing.T) {
+// The number of histograms is limited, and idle tables give theirs up.
+func TestLatencyHistogramsAreBounded(t *testing.T) {
 	x := New(Options{Node: "a"})
 	for i := range 2 * maxHistograms {
 		r := &replica{info: wire.Table{ID: api.TableID(i + 1)}}

@@ -6,9 +6,9 @@ import (
 	"tidal/node/api"
 )
 
-// TestLocalReadsWhileFilled: a replica that has never caught up serves no rows, and one without an owner
+// A replica that has never caught up serves no rows, and one without an owner
 // reports an unknown lag.
-func TestLocalReadsWhileFilled(t *testing.T) {
+func TestReplicaServesNoLocalReadsBeforeCatchingUp(t *testing.T) {
 	c := newTrio(t, 0)
 	c.isolate("c")
 	for _, n := range c.nodes {

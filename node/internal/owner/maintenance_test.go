@@ -42,9 +42,9 @@ func (n *node) applied() uint64 {
 	return l.Applied
 }
 
-// TestIdleTablesForget: an idle table empties its dedup cache with exactly one entry, after the last
+// An idle table empties its dedup cache with exactly one entry, after the last
 // answer has expired. A later retry is not applied.
-func TestIdleTablesForget(t *testing.T) {
+func TestIdleTableEmptiesDedupCacheWithOneEntry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t, 0)
 		c.startMaintenance()
@@ -85,8 +85,8 @@ func TestIdleTablesForget(t *testing.T) {
 	})
 }
 
-// TestTableThatWasBusyForgets: occasional writes do not keep the expired answers of an earlier burst cached.
-func TestTableThatWasBusyForgets(t *testing.T) {
+// Occasional writes do not keep the expired answers of an earlier burst cached.
+func TestOccasionalWritesDoNotKeepExpiredAnswers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrio(t, 0)
 		c.startMaintenance()
@@ -120,9 +120,9 @@ func TestTableThatWasBusyForgets(t *testing.T) {
 	})
 }
 
-// TestNodeHasNoRoomForAnswers: the node's limit covers all dedup caches together. It also refuses tables
+// The node's limit covers all dedup caches together. It also refuses tables
 // below their own limit, and dropping a table frees its share.
-func TestNodeHasNoRoomForAnswers(t *testing.T) {
+func TestNodeLimitCoversAllDedupCaches(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTrioWith(t, owner.Options{NodeMadeBytes: 8 * idCost})
 		c.startMaintenance()
@@ -176,8 +176,8 @@ func TestNodeHasNoRoomForAnswers(t *testing.T) {
 	})
 }
 
-// TestOtherNodeHasNoRoomForAnswers: an owner refuses writes while a follower's node has a full dedup cache.
-func TestOtherNodeHasNoRoomForAnswers(t *testing.T) {
+// An owner refuses writes while a follower's node has a full dedup cache.
+func TestFullDedupCacheOfFollowerRefusesWrites(t *testing.T) {
 	spent := ""
 	c := newTrioWith(t, owner.Options{DedupFull: func(id api.TableID, keyed bool) string {
 		if id != table || keyed {

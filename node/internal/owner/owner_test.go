@@ -179,7 +179,7 @@ func (c *trio) code(what string, err error, want api.Code) *api.Error {
 	return e
 }
 
-func TestRows(t *testing.T) {
+func TestOwnerWritesAndReadsRows(t *testing.T) {
 	c := newTrio(t, 0)
 	n := c.open("a")
 	do := func(r *api.Request) (*api.Response, error) { return n.tables.Execute(t.Context(), table, r) }
@@ -234,8 +234,8 @@ func TestRows(t *testing.T) {
 	}
 }
 
-// TestBatch writes a batch, retries it, and sends an invalid one.
-func TestBatch(t *testing.T) {
+// This test writes a batch, retries it, and sends an invalid one.
+func TestBatchAppliesOnceAndInvalidOneIsRefused(t *testing.T) {
 	c := newTrio(t, 0)
 	a := c.open("a")
 	do := func(r *api.Request) (*api.Response, error) { return a.tables.Execute(t.Context(), table, r) }
@@ -273,7 +273,7 @@ func TestBatch(t *testing.T) {
 	c.code("a batch past its limit", err, api.CodeTooLarge)
 }
 
-func TestNotTheOwner(t *testing.T) {
+func TestFollowerRefusesAndNamesOwner(t *testing.T) {
 	c := newTrio(t, 0)
 	a := c.open("a")
 	for _, op := range []api.Op{api.OpGet, api.OpPut} {
@@ -293,8 +293,7 @@ func TestNotTheOwner(t *testing.T) {
 	}
 }
 
-// TestLocalReads: local reads return the replica's own state, with or without a leader.
-func TestLocalReads(t *testing.T) {
+func TestLocalReadsReturnReplicaStateWithoutLeader(t *testing.T) {
 	c := newTrio(t, 0)
 	a := c.open("a")
 	_, err := a.tables.Execute(t.Context(), table, request(api.OpPut, "k", "one"))
@@ -326,8 +325,8 @@ func TestLocalReads(t *testing.T) {
 	})
 }
 
-// TestWithoutAQuorum partitions the owner. An appended write has an unknown outcome; other requests are refused.
-func TestWithoutAQuorum(t *testing.T) {
+// This test partitions the owner. An appended write has an unknown outcome; other requests are refused.
+func TestPartitionedOwnerRefusesOrReportsUnknown(t *testing.T) {
 	c := newTrio(t, 0)
 	a := c.open("a")
 	c.isolate("a")
@@ -351,7 +350,7 @@ func TestWithoutAQuorum(t *testing.T) {
 	c.code("a write to a former owner", err, api.CodeStaleOwner)
 }
 
-func TestBusyAndStopped(t *testing.T) {
+func TestBusyOrStoppedHostRefusesRequests(t *testing.T) {
 	c := newTrio(t, 0)
 	a := c.open("a")
 	// A host that does not run queues calls up to its limit.
@@ -384,7 +383,7 @@ type blocked struct{ let chan struct{} }
 
 func (b blocked) Send(string, []byte) { <-b.let }
 
-func TestFullInboxIsTooMany(t *testing.T) {
+func TestFullInboxIsTooManyRequests(t *testing.T) {
 	c := newTrio(t, 0)
 	db, err := store.Open("db", store.Options{FS: vfs.NewMem()})
 	c.check(err)
@@ -416,7 +415,7 @@ func TestFullInboxIsTooMany(t *testing.T) {
 	c.check(db.Close())
 }
 
-func TestHandOver(t *testing.T) {
+func TestHandOverSucceedsOnlyToCaughtUpReplica(t *testing.T) {
 	c := newTrio(t, 0)
 	a := c.open("a")
 	if err := a.tables.HandOver(t.Context(), 99, "b"); !errors.Is(err, rafthost.ErrNoGroup) {
@@ -454,9 +453,9 @@ func TestHandOver(t *testing.T) {
 	}
 }
 
-// TestBehindIsNoTarget: a hand-over to a lagging replica is refused without affecting the table. Without
+// A hand-over to a lagging replica is refused without affecting the table. Without
 // that check, writes would wait until the hand-over failed.
-func TestBehindIsNoTarget(t *testing.T) {
+func TestHandOverToLaggingReplicaIsRefused(t *testing.T) {
 	waited := func(anyTarget bool) (wait time.Duration, err error) {
 		synctest.Test(t, func(t *testing.T) {
 			c := newTrioWith(t, owner.Options{AnyTarget: anyTarget})
@@ -484,8 +483,7 @@ func TestBehindIsNoTarget(t *testing.T) {
 	}
 }
 
-// TestHoldKeepsTheTableBack checks the fault Options.Hold.
-func TestHoldKeepsTheTableBack(t *testing.T) {
+func TestHoldFaultLeavesTableWithoutOwner(t *testing.T) {
 	c := newTrio(t, time.Hour)
 	a := c.open("a")
 	ctx, cancel := context.WithCancel(t.Context())
@@ -508,7 +506,7 @@ func TestHoldKeepsTheTableBack(t *testing.T) {
 	})
 }
 
-func TestDrop(t *testing.T) {
+func TestDroppedTableLeavesNothingAndStaysClosed(t *testing.T) {
 	c := newTrio(t, 0)
 	a := c.open("a")
 	_, err := a.tables.Execute(t.Context(), table, request(api.OpPut, "k", "v"))

@@ -13,9 +13,9 @@ import (
 	"tidal/node/internal/store"
 )
 
-// TestFence: a quarantined replica serves nothing, hands its table over and is no hand-over target. Its
+// A quarantined replica serves nothing, hands its table over and is no hand-over target. Its
 // replacement is not quarantined.
-func TestFence(t *testing.T) {
+func TestQuarantinedReplicaServesNothing(t *testing.T) {
 	fenced, alone := "", true // no other may take the table
 	c := newTrioWith(t, owner.Options{Sound: func(_ api.TableID, node string) bool { return node != fenced && !alone }})
 	a := c.open("a")

@@ -14,9 +14,9 @@ import (
 	"tidal/node/internal/wire"
 )
 
-// TestMeasure: a large table is counted exactly over several steps and does not hold up a small
+// A large table is counted exactly over several steps and does not hold up a small
 // one, which is counted again after a write.
-func TestMeasure(t *testing.T) {
+func TestLargeTableIsMeasuredInStepsBesideSmallOne(t *testing.T) {
 	db, err := store.Open("db", store.Options{FS: vfs.NewMem()})
 	if err != nil {
 		t.Fatal(err)

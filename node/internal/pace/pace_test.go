@@ -55,8 +55,8 @@ func TestFullRateWithoutBaseline(t *testing.T) {
 	})
 }
 
-// TestSlowStart: a copy beside clients begins at the lowest rate, and leaves it if none asks.
-func TestSlowStart(t *testing.T) {
+// A copy beside clients begins at the lowest rate, and leaves it if none asks.
+func TestCopyBesideClientsStartsAtLowestRate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := pace.New(3 << 20)
 		for range 200 {

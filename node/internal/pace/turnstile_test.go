@@ -35,7 +35,7 @@ func TestTurnstileKeepsTheRunQueueShort(t *testing.T) {
 	}
 }
 
-func TestTurnstileGivesUp(t *testing.T) {
+func TestTurnstileGivesUpAtTimeoutOrCancellation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		closed, begun := pace.NewTurnstile(0, nil), time.Now()
 		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
@@ -48,7 +48,7 @@ func TestTurnstileGivesUp(t *testing.T) {
 	})
 }
 
-func TestTurnstileBrake(t *testing.T) {
+func TestTurnstileBrakeDelaysCallers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		begun := time.Now()
 		turnstile := pace.NewTurnstile(1, func() bool { return time.Since(begun) < 250*time.Millisecond })
@@ -60,8 +60,8 @@ func TestTurnstileBrake(t *testing.T) {
 	})
 }
 
-// TestTurnstileCrowded: only a queue that is both long and slow counts, and only for a second.
-func TestTurnstileCrowded(t *testing.T) {
+// Only a queue that is both long and slow counts, and only for a second.
+func TestTurnstileIsCrowdedOnlyWithLongSlowQueue(t *testing.T) {
 	for _, c := range []struct {
 		waiters int
 		wait    time.Duration

@@ -14,7 +14,7 @@ import (
 	"tidal/node/internal/wire"
 )
 
-func TestUnreachableOrBroken(t *testing.T) {
+func TestCallErrorTellsUnsentFromBroken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFabric()
 		a, b := f.start(t, "a", 1), f.start(t, "b", 1)
@@ -187,9 +187,9 @@ func TestQueueIsBounded(t *testing.T) {
 	})
 }
 
-// TestHeartbeatsOvertake shows that a heartbeat does not wait behind what is
+// A heartbeat does not wait behind what is
 // queued.
-func TestHeartbeatsOvertake(t *testing.T) {
+func TestHeartbeatsOvertakeQueuedFrames(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, a, b := connected(t)
 		held := make(chan struct{})
@@ -221,7 +221,7 @@ func TestHeartbeatsOvertake(t *testing.T) {
 	})
 }
 
-func TestSilentPeer(t *testing.T) {
+func TestSilentPeerIsDetectedByBothEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFabric()
 		a, b := f.start(t, "a", 1), f.start(t, "b", 1)
@@ -308,7 +308,7 @@ func TestStopEndsEverything(t *testing.T) {
 	})
 }
 
-func TestSetPeers(t *testing.T) {
+func TestSetPeersMovesAndClosesConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFabric()
 		a, b := f.start(t, "a", 1), f.start(t, "b", 1)
@@ -355,7 +355,7 @@ func TestSetPeers(t *testing.T) {
 	})
 }
 
-func TestCallAddress(t *testing.T) {
+func TestCallAddressReachesNodeOrNamesFailure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFabric()
 		a, b := f.start(t, "a", 1), f.start(t, "b", 5)

@@ -15,8 +15,8 @@ import (
 	"tidal/node/internal/wire"
 )
 
-// TestFence: one wrong-disk refusal ends all connections of a node, in both directions, and calls Fenced.
-func TestFence(t *testing.T) {
+// One wrong-disk refusal ends all connections of a node, in both directions, and calls Fenced.
+func TestWrongDiskRefusalEndsAllConnections(t *testing.T) {
 	for _, test := range []struct {
 		name   string
 		code   api.Code

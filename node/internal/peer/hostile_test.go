@@ -99,7 +99,7 @@ func helloOf(kind wire.ConnKind) []byte {
 	return wire.AppendFrame(nil, wire.FrameHello, wire.AppendHello(nil, &h))
 }
 
-func TestHostileHellos(t *testing.T) {
+func TestHostileHellosAreRefusedAndLogged(t *testing.T) {
 	tests := []struct {
 		name string
 		said []byte
@@ -133,7 +133,7 @@ func TestHostileHellos(t *testing.T) {
 	}
 }
 
-func TestHostileFrames(t *testing.T) {
+func TestHostileFramesCloseConnectionAndAreLogged(t *testing.T) {
 	tests := []struct {
 		name string
 		kind wire.ConnKind
@@ -170,9 +170,9 @@ func TestHostileFrames(t *testing.T) {
 	}
 }
 
-// TestFrameInPieces: fragmented frames are reassembled, and bytes directly after the upgrade
+// Fragmented frames are reassembled, and bytes directly after the upgrade
 // request are kept.
-func TestFrameInPieces(t *testing.T) {
+func TestFragmentedFramesAreReassembled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFabric()
 		b := f.start(t, "b", 1)
@@ -200,9 +200,9 @@ func TestFrameInPieces(t *testing.T) {
 	})
 }
 
-// TestNoCertificateNoHandshake: clients without a certificate take no handshake slots, so they
+// Clients without a certificate take no handshake slots, so they
 // cannot lock out nodes.
-func TestNoCertificateNoHandshake(t *testing.T) {
+func TestClientWithoutCertificateTakesNoHandshakeSlot(t *testing.T) {
 	b := newNode("b", 1, func(o *peer.Options) {
 		o.Names = func(*tls.ConnectionState, string) error { return nil }
 	})
@@ -264,7 +264,7 @@ func TestHandshakesAreBounded(t *testing.T) {
 	})
 }
 
-func TestPlainClientIsTold(t *testing.T) {
+func TestPlainHTTPClientGetsExplanation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFabric()
 		b := f.start(t, "b", 1)
@@ -292,8 +292,8 @@ func TestPlainClientIsTold(t *testing.T) {
 	})
 }
 
-// TestStrangersAnswer dials addresses where something else than a node answers.
-func TestStrangersAnswer(t *testing.T) {
+// This test dials addresses where something else than a node answers.
+func TestDialReportsServerThatIsNoNode(t *testing.T) {
 	tests := []struct{ name, answer, want string }{
 		{"web server", "HTTP/1.1 404 Not Found\r\nContent-Length: 9\r\n\r\nnot here\n", `no tidal node answers there: 404 Not Found: "not here"`},
 		{"other protocol", "SSH-2.0-OpenSSH_9.2\r\n", "malformed HTTP"},

@@ -7,7 +7,7 @@ import (
 	"tidal/node/internal/wire"
 )
 
-func TestParseAddress(t *testing.T) {
+func TestParseAddressAcceptsOnlyValidForms(t *testing.T) {
 	good := map[string]target{
 		"https://node-a:8433":         {secure: true, host: "node-a:8433", name: "node-a"},
 		"http://127.0.0.1:1":          {host: "127.0.0.1:1", name: "127.0.0.1"},
@@ -26,8 +26,8 @@ func TestParseAddress(t *testing.T) {
 	}
 }
 
-// TestControlFramesOvertake: a lease renewal neither waits behind forwarded rows nor for room among them.
-func TestControlFramesOvertake(t *testing.T) {
+// A lease renewal neither waits behind forwarded rows nor for room among them.
+func TestControlFramesOvertakeForwardedRows(t *testing.T) {
 	var q queue
 	rows := item{kind: wire.FrameCall, payload: make([]byte, maxQueue-wire.FrameHeader)}
 	err := q.push(rows)

@@ -89,9 +89,9 @@ func old(n *node, own, other *changing) (total, outdated int) {
 	return total, outdated
 }
 
-// TestRenew changes a node's certificate under load. All connections are replaced, no call fails,
+// This test changes a node's certificate under load. All connections are replaced, no call fails,
 // and Down is never called.
-func TestRenew(t *testing.T) {
+func TestRenewReplacesConnectionsWithoutFailingCalls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, ca := newFabric(), newAuthority(t)
 		a, ca1 := renewing(t, f, ca, "a")
@@ -182,7 +182,7 @@ func TestRenew(t *testing.T) {
 }
 
 // A peer that cannot be dialled keeps its connection, and gets another once it can.
-func TestRenewKeepsWhatStands(t *testing.T) {
+func TestRenewKeepsConnectionToUndiallablePeer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, ca := newFabric(), newAuthority(t)
 		a, ca1 := renewing(t, f, ca, "a")
@@ -208,7 +208,7 @@ func TestRenewKeepsWhatStands(t *testing.T) {
 	})
 }
 
-func TestCloseIf(t *testing.T) {
+func TestCloseIfClosesMatchingConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, ca := newFabric(), newAuthority(t)
 		a, _ := renewing(t, f, ca, "a")
@@ -230,9 +230,9 @@ func TestCloseIf(t *testing.T) {
 	})
 }
 
-// TestRenewedBreaks: a replacement connection breaks while a long call is pending on the old one.
+// A replacement connection breaks while a long call is pending on the old one.
 // The long call succeeds and does not delay the next call.
-func TestRenewedBreaks(t *testing.T) {
+func TestLongCallSurvivesBreakOfReplacementConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, ca := newFabric(), newAuthority(t)
 		a, _ := renewing(t, f, ca, "a")
@@ -276,8 +276,8 @@ func TestRenewedBreaks(t *testing.T) {
 	})
 }
 
-// TestRevokedWhileShaking: a certificate that is revoked between the two verdicts is refused.
-func TestRevokedWhileShaking(t *testing.T) {
+// A certificate that is revoked between the two verdicts is refused.
+func TestCertificateRevokedDuringHandshakeIsRefused(t *testing.T) {
 	fault := func(*tls.ConnectionState) error { return errors.New("revoked") }
 	for name, revoke := range map[string]func(*node, *atomic.Bool){
 		"closed":       func(b *node, _ *atomic.Bool) { b.CloseIf(fault) },

@@ -103,9 +103,9 @@ func TestNewAddressEndsAnAttempt(t *testing.T) {
 	})
 }
 
-// TestNameWithAnOldAnswer: DNS returns a peer's old address, which another node has taken. The
+// DNS returns a peer's old address, which another node has taken. The
 // peer is dialled at its source IP address, under its host name.
-func TestNameWithAnOldAnswer(t *testing.T) {
+func TestPeerIsDialledAtSourceAddressDespiteStaleDNS(t *testing.T) {
 	var mu sync.Mutex
 	names := map[string]string{} // host:port to dial
 	answer := func(name, address string) {

@@ -52,9 +52,9 @@ func readAll(in *peer.Inbound, n int) (parts []string, err error) {
 	return parts, nil
 }
 
-// TestShip carries snapshots: whole, refused at once and in the middle, and to
+// This test carries snapshots: whole, refused at once and in the middle, and to
 // nodes that are not there or take none.
-func TestShip(t *testing.T) {
+func TestShipDeliversSnapshotOrReportsRefusal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFabric()
 		var got []string
@@ -124,8 +124,8 @@ func TestShip(t *testing.T) {
 	})
 }
 
-// TestShipEnds breaks snapshots off: each side learns of it in bounded time.
-func TestShipEnds(t *testing.T) {
+// This test breaks snapshots off: each side learns of it in bounded time.
+func TestBothSidesDetectBrokenSnapshot(t *testing.T) {
 	const silence = 20 * time.Second
 	for _, test := range []struct {
 		name   string
@@ -193,8 +193,8 @@ func TestShipEnds(t *testing.T) {
 	}
 }
 
-// TestShipToDeafNode: the sender times out if the receiver stops reading or dies silently.
-func TestShipToDeafNode(t *testing.T) {
+// The sender times out if the receiver stops reading or dies silently.
+func TestShipTimesOutIfReceiverStopsReading(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFabric()
 		hold := make(chan struct{})

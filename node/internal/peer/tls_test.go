@@ -141,7 +141,7 @@ func port(n *node) string {
 	return p
 }
 
-func TestOverTLS(t *testing.T) {
+func TestCallsWorkOverTLSWithEachAddressForm(t *testing.T) {
 	ca := newAuthority(t)
 	for _, test := range []struct{ name, listen, host string }{
 		{"v4", "127.0.0.1:0", "127.0.0.1"},
@@ -189,7 +189,7 @@ func wait(t *testing.T, what string, so func() bool) {
 	}
 }
 
-func TestCertificates(t *testing.T) {
+func TestWrongCertificatesAreRefused(t *testing.T) {
 	ca, other := newAuthority(t), newAuthority(t)
 	certA, certB := ca.issue(t, "a", time.Hour), ca.issue(t, "b", time.Hour)
 	tests := []struct {

@@ -26,7 +26,7 @@ func advance(d time.Duration) {
 	synctest.Wait()
 }
 
-func TestRaftAndHeartbeats(t *testing.T) {
+func TestRaftFramesAndHeartbeatsAreDelivered(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFabric()
 		a, b := f.start(t, "a", 1), f.start(t, "b", 7)
@@ -88,9 +88,9 @@ func TestRaftAndHeartbeats(t *testing.T) {
 	})
 }
 
-// TestHeartbeatsRideAlong: a heartbeat that is due soon goes out with a frame that
+// A heartbeat that is due soon goes out with a frame that
 // goes out anyway, as do those for other nodes, and none is sent on its own then.
-func TestHeartbeatsRideAlong(t *testing.T) {
+func TestHeartbeatsAreSentWithOtherFrames(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFabric()
 		a, b, c := f.start(t, "a", 1), f.start(t, "b", 1), f.start(t, "c", 1)
@@ -124,7 +124,7 @@ func TestHeartbeatsRideAlong(t *testing.T) {
 	})
 }
 
-func TestCalls(t *testing.T) {
+func TestCallsRunConcurrentlyAndCarryErrors(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFabric()
 		a, b := f.start(t, "a", 1), f.start(t, "b", 1)
@@ -197,7 +197,7 @@ func TestCalls(t *testing.T) {
 	})
 }
 
-func TestTooManyCalls(t *testing.T) {
+func TestTooManyCallsAreRefusedButNotLeaseRenewals(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFabric()
 		a, b := f.start(t, "a", 1), f.start(t, "b", 1)
@@ -352,9 +352,9 @@ func TestNewIncarnationEndsOldConnections(t *testing.T) {
 	})
 }
 
-// TestStranger: a process with a member's id and certificate but no cluster, such as a second
+// A process with a member's id and certificate but no cluster, such as a second
 // start on another directory, may make calls. It does not disconnect the running member.
-func TestStranger(t *testing.T) {
+func TestProcessWithoutClusterDoesNotDisconnectMember(t *testing.T) {
 	belongs := func(o *peer.Options) {
 		hello := o.Hello
 		o.Hello = func(k wire.ConnKind) wire.Hello {
@@ -396,7 +396,7 @@ func TestStranger(t *testing.T) {
 	})
 }
 
-func TestRefusals(t *testing.T) {
+func TestRefusalsReachCallerAndLog(t *testing.T) {
 	elsewhere := func(o *peer.Options) {
 		o.Hello = func(wire.ConnKind) wire.Hello {
 			return wire.Hello{Incarnation: api.Incarnation{Node: "x", Start: 1}, Disk: diskOf("x")}
@@ -463,7 +463,7 @@ func TestRefusals(t *testing.T) {
 	}
 }
 
-func TestDiallingSideRefuses(t *testing.T) {
+func TestDiallingSideRefusesAndTellsThePeer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFabric()
 		a := f.start(t, "a", 1, func(o *peer.Options) {

@@ -12,7 +12,7 @@ import (
 	"tidal/node/internal/place"
 )
 
-func TestChoose(t *testing.T) {
+func TestChoosePrefersEmptyNodesAndOtherZones(t *testing.T) {
 	type c = place.Candidate
 	for _, test := range []struct {
 		name  string
@@ -43,7 +43,7 @@ func TestChoose(t *testing.T) {
 }
 
 // Equal nodes get equal shares.
-func TestChooseSpreads(t *testing.T) {
+func TestChooseSpreadsEvenly(t *testing.T) {
 	nodes := []place.Candidate{{Node: "a"}, {Node: "b"}, {Node: "c"}, {Node: "d"}, {Node: "e"}}
 	count := map[string]int{}
 	for i := range 1000 {
@@ -62,7 +62,7 @@ func TestChooseSpreads(t *testing.T) {
 	}
 }
 
-func TestChooseRefuses(t *testing.T) {
+func TestChooseRefusesImpossibleReplicaCounts(t *testing.T) {
 	_, err := place.Choose([]place.Candidate{{Node: "b"}, {Node: "a"}}, 3, "t")
 	want := "3 replicas need 3 nodes that are not leaving, and the cluster has 2 (a, b) (not-enough-nodes): add nodes, or ask for fewer replicas"
 	if api.CodeOf(err) != api.CodeNotEnoughNodes || err.Error() != want {
@@ -113,7 +113,7 @@ func loads(owners map[api.TableID]string) (count map[string]int, most int) {
 
 // Where each holder set is the whole cluster the bound is met exactly; elsewhere
 // it may be passed by a little.
-func TestOwnersAreLevel(t *testing.T) {
+func TestOwnersAreSpreadEvenly(t *testing.T) {
 	for _, w := range []struct{ nodes, tables, replicas, over int }{
 		{3, 6, 3, 0},
 		{3, 7, 3, 0},
@@ -172,7 +172,7 @@ func moved(a, b map[api.TableID]string) (n int) {
 }
 
 // Removing a node moves little more than its own tables, and adding it back restores them.
-func TestOwnersMoveLittle(t *testing.T) {
+func TestOwnersMoveLittleWhenANodeLeaves(t *testing.T) {
 	for _, w := range []struct {
 		nodes, tables int
 		extra         float64 // allowed fraction of additional moves
@@ -206,7 +206,7 @@ func TestOwnersMoveLittle(t *testing.T) {
 }
 
 // A new table moves few others.
-func TestOwnersOfNewTable(t *testing.T) {
+func TestNewTableMovesFewOwners(t *testing.T) {
 	for _, nodes := range []int{3, 5} {
 		total := 0
 		for n := 1; n < 200; n++ {
@@ -221,7 +221,7 @@ func TestOwnersOfNewTable(t *testing.T) {
 	}
 }
 
-func TestOwnersWithoutRoom(t *testing.T) {
+func TestOwnersExceedBoundWhereReplicasForceIt(t *testing.T) {
 	// All tables live on a and b; c holds one. The bound would be 2.
 	in := place.Input{Nodes: []string{"a", "b", "c"}}
 	for id := range api.TableID(5) {
@@ -235,7 +235,7 @@ func TestOwnersWithoutRoom(t *testing.T) {
 }
 
 // A node that holds nothing leaves room on the others.
-func TestOwnersBesideIdleNodes(t *testing.T) {
+func TestNodeWithoutReplicasRaisesBoundOfOthers(t *testing.T) {
 	in := world(t, 3, 100, 3)
 	want := place.Owners(in)
 	in.Nodes = append(in.Nodes, "idle1", "idle2", "idle3")
@@ -244,7 +244,7 @@ func TestOwnersBesideIdleNodes(t *testing.T) {
 	}
 }
 
-func TestOwnersOfTheDead(t *testing.T) {
+func TestTableWithoutLiveReplicaHasNoOwner(t *testing.T) {
 	in := place.Input{
 		Nodes: []string{"a", "unused"},
 		Tables: []place.Table{

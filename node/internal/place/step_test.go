@@ -11,7 +11,7 @@ import (
 	"tidal/node/internal/place"
 )
 
-func TestNext(t *testing.T) {
+func TestNextChoosesOneSafeStep(t *testing.T) {
 	ids := func(n ...uint64) []uint64 { return n }
 	moving := []place.Replica{{ID: 1, Voter: true}, {ID: 2, Voter: true}, {ID: 3, Voter: true, Leaving: true}, {ID: 4}}
 	for name, c := range map[string]struct {
@@ -86,7 +86,7 @@ func TestNext(t *testing.T) {
 
 // From any start, the steps lead to what is wanted; a leader is never removed, and
 // the number of voters never rests outside of what it was and what it is to be.
-func TestNextArrives(t *testing.T) {
+func TestStepsReachWantedConfigurationSafely(t *testing.T) {
 	for seed := range uint64(500) {
 		rnd := rand.New(rand.NewPCG(seed, 1))
 		draw := func(n int, from uint64) []uint64 {

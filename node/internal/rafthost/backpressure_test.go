@@ -31,9 +31,9 @@ func (n *node) last(group uint64) uint64 {
 	return p.Last
 }
 
-// TestHeldFollower: a follower with a full or slow disk refuses entries, still casts and stores votes, and
+// A follower with a full or slow disk refuses entries, still casts and stores votes, and
 // catches up afterwards.
-func TestHeldFollower(t *testing.T) {
+func TestHeldFollowerRefusesEntriesButVotes(t *testing.T) {
 	for name, hold := range map[string]func(*rafthost.Stepper, bool){
 		"full": (*rafthost.Stepper).SetDiskFull,
 		"slow": (*rafthost.Stepper).Slow,
@@ -102,9 +102,9 @@ func (f *fabric) settledReply(r *reply) *reply {
 	return r
 }
 
-// TestFullLeavesElectionsToOthers: of two survivors, the one with disk space leads. If both are full, one
+// Of two survivors, the one with disk space leads. If both are full, one
 // leads anyway, since reads need a leader.
-func TestFullLeavesElectionsToOthers(t *testing.T) {
+func TestReplicaWithSpaceWinsElection(t *testing.T) {
 	f := newFabric(t, 1)
 	f.markAllAlive()
 	leader, roomy, full := f.elect(1), f.nodes[1], f.nodes[2]
@@ -141,8 +141,8 @@ func TestFullLeavesElectionsToOthers(t *testing.T) {
 	f.checkReply("a read", f.settledReply(next.read(1)), nil)
 }
 
-// TestFullIsSentNoSnapshots: a leader tries again when there is space.
-func TestFullIsSentNoSnapshots(t *testing.T) {
+// A leader tries again when there is space.
+func TestFullReplicaGetsNoSnapshot(t *testing.T) {
 	f := (&fabric{T: t, groups: []uint64{1}, logBytes: 1}).start()
 	leader, away := f.elect(1), f.nodes[2]
 	f.isolate(away.id)
@@ -167,9 +167,9 @@ func TestFullIsSentNoSnapshots(t *testing.T) {
 	}
 }
 
-// TestFullStandsWhenNoOtherCanWin: the replica with the longest log has a full disk, and the one with
+// The replica with the longest log has a full disk, and the one with
 // space lacks committed entries.
-func TestFullStandsWhenNoOtherCanWin(t *testing.T) {
+func TestFullReplicaCampaignsIfNoOtherCanWin(t *testing.T) {
 	f := newFabric(t, 1)
 	f.markAllAlive()
 	leader, behind, full := f.elect(1), f.nodes[1], f.nodes[2]
@@ -193,9 +193,9 @@ func TestFullStandsWhenNoOtherCanWin(t *testing.T) {
 	}
 }
 
-// TestFullTakesWhatOlderTermsLeft: a full follower accepts entries of older terms, up to a limit, because
+// A full follower accepts entries of older terms, up to a limit, because
 // the new leader cannot own the group without them.
-func TestFullTakesWhatOlderTermsLeft(t *testing.T) {
+func TestFullFollowerAcceptsEntriesOfOlderTerms(t *testing.T) {
 	for name, c := range map[string]struct {
 		text string
 		n    int
@@ -232,8 +232,8 @@ func TestFullTakesWhatOlderTermsLeft(t *testing.T) {
 	}
 }
 
-// TestFullCutsMessages: of a mixed append, a full follower accepts only the entries of older terms.
-func TestFullCutsMessages(t *testing.T) {
+// Of a mixed append, a full follower accepts only the entries of older terms.
+func TestFullFollowerTrimsMixedAppend(t *testing.T) {
 	f := newFabric(t, 1)
 	f.elect(1)
 	full := f.nodes[2]

@@ -67,8 +67,8 @@ func (c *catchingUp) retains() bool {
 	return start <= c.index
 }
 
-// TestOneSnapshotIsEnough writes many times the log's bound while a snapshot travels.
-func TestOneSnapshotIsEnough(t *testing.T) {
+// This test writes many times the log's bound while a snapshot travels.
+func TestOneSnapshotIsEnoughUnderHeavyWrites(t *testing.T) {
 	for defect, wantOwed := range map[rafthost.Defect]int{rafthost.Sound: 0, rafthost.CutBehindSnapshot: 1} {
 		c := newCatchingUp(t, defect)
 		if written := c.run(60, 32<<10); written < 10*catchUpLog {
@@ -102,9 +102,9 @@ func TestCatchUpThrottlesWriters(t *testing.T) {
 	c.checkReply("a write behind a full queue", c.lead.propose(1, "more"), rafthost.ErrBusy)
 }
 
-// TestStalledCatchUp: a replica without progress holds up neither the writers nor, past its
+// A replica without progress holds up neither the writers nor, past its
 // bound, the log.
-func TestStalledCatchUp(t *testing.T) {
+func TestStalledCatchUpHoldsNeitherWritersNorLog(t *testing.T) {
 	c := newCatchingUp(t, rafthost.Sound)
 	c.run(22, 0)
 	if got := c.run(4, 0); got != 4*4*catchUpRow || !c.retains() {

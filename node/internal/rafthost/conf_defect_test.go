@@ -67,9 +67,9 @@ func swap(t *testing.T, defect rafthost.Defect) uint64 {
 	return 0
 }
 
-// TestVotersChangeThroughBoth: without a joint configuration, replacing two voters at once leaves two
+// Without a joint configuration, replacing two voters at once leaves two
 // disjoint quorums.
-func TestVotersChangeThroughBoth(t *testing.T) {
+func TestVoterChangeNeedsJointConfiguration(t *testing.T) {
 	if at := swap(t, rafthost.Sound); at != 0 {
 		t.Errorf("two entries are entry %d", at)
 	}

@@ -64,8 +64,8 @@ func (f *fabric) conf(n *node, voters, learners []uint64) {
 	}
 }
 
-// TestReplicaMoves adds a learner, lets it catch up, swaps it for a voter in one change, and makes it the leader.
-func TestReplicaMoves(t *testing.T) {
+// This test adds a learner, lets it catch up, swaps it for a voter in one change, and makes it the leader.
+func TestLearnerReplacesVoterAndLeads(t *testing.T) {
 	f := newFabric(t, 1)
 	lead := f.elect(1)
 	for i := range 20 {
@@ -139,7 +139,7 @@ func levelOf(n *node, to string) (uint64, error) {
 	return 0, nil
 }
 
-func TestRefusedChanges(t *testing.T) {
+func TestInvalidConfigurationChangesAreRefused(t *testing.T) {
 	f := newFabric(t, 1)
 	learner := rafthost.Change{Kind: rafthost.AddLearner, Replica: 99}
 	lead := f.elect(1)
@@ -161,9 +161,9 @@ func TestRefusedChanges(t *testing.T) {
 	lead.stepper.Stop()
 }
 
-// TestRaftRefusesAChange proposes a change to a leader that has not applied the earlier terms yet. Raft
+// This test proposes a change to a leader that has not applied the earlier terms yet. Raft
 // silently replaces it with an empty entry.
-func TestRaftRefusesAChange(t *testing.T) {
+func TestChangeThatRaftDropsIsReported(t *testing.T) {
 	f := newFabric(t, 1)
 	old := f.elect(1)
 	f.drop = func(_, _ string, m raftwire.RaftMessage) bool { return m.GetType() == pb.MsgAppResp }
@@ -200,8 +200,8 @@ func TestRaftRefusesAChange(t *testing.T) {
 	f.conf(lead, []uint64{11, 12, 13}, []uint64{99})
 }
 
-// TestRemovedReplicaIsNotHeard: a replica that missed its removal campaigns in a later term, and is ignored.
-func TestRemovedReplicaIsNotHeard(t *testing.T) {
+// A replica that missed its removal campaigns in a later term, and is ignored.
+func TestCampaignOfRemovedReplicaIsIgnored(t *testing.T) {
 	f := newFabric(t, 1)
 	lead := f.elect(1)
 	r := lead.change(1, rafthost.Change{Kind: rafthost.RemoveReplica, Replica: 13})
@@ -258,8 +258,8 @@ func countsStaleAck(t *testing.T, id uint64) bool {
 	return p.Peers[i].Match > own.Last
 }
 
-// TestReplicaIDsAreUsedOnce shows why replica ids are never reused.
-func TestReplicaIDsAreUsedOnce(t *testing.T) {
+// This test shows why replica ids are never reused.
+func TestReusedReplicaIDBreaksTheGroup(t *testing.T) {
 	if countsStaleAck(t, 99) {
 		t.Error("the leader believes that a new replica has what its former life had")
 	}

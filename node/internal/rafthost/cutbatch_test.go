@@ -6,9 +6,9 @@ import (
 	"testing"
 )
 
-// TestMachineLooks has a Cutter read the database in the middle of a pass's entries. It sees no later
+// This test has a Cutter read the database in the middle of a pass's entries. It sees no later
 // entry, other groups lose nothing, and a crash afterwards leaves a prefix.
-func TestMachineLooks(t *testing.T) {
+func TestCutterSeesNoLaterEntryOfItsPass(t *testing.T) {
 	f := newFabric(t, 1, 2)
 	lead := f.elect(1)
 	seen := map[string][][]string{}

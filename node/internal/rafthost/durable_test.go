@@ -51,9 +51,9 @@ func unsyncedPromises(n *node, batch []byte) []string {
 	return out
 }
 
-// TestPromisesLeaveAfterTheSync checks every outgoing response during elections and replication. As a
+// This test checks every outgoing response during elections and replication. As a
 // control, the check must detect both defects that violate it.
-func TestPromisesLeaveAfterTheSync(t *testing.T) {
+func TestVotesAndAcksAreSentAfterSync(t *testing.T) {
 	for _, test := range []struct {
 		name   string
 		defect rafthost.Defect
@@ -93,9 +93,9 @@ func TestPromisesLeaveAfterTheSync(t *testing.T) {
 	}
 }
 
-// TestAnswersAreDurable crashes nodes back to their synced data. Acknowledged entries are on a quorum's
+// This test crashes nodes back to their synced data. Acknowledged entries are on a quorum's
 // disks, and no replica has applied more than its log holds.
-func TestAnswersAreDurable(t *testing.T) {
+func TestAcknowledgedEntriesSurviveCrash(t *testing.T) {
 	f := newFabric(t, 1)
 	lead := f.elect(1)
 	var acked []string
@@ -130,9 +130,9 @@ func TestAnswersAreDurable(t *testing.T) {
 	}
 }
 
-// TestVotesSurvive crashes a voter after its answer left: it must not vote twice
+// This test crashes a voter after its answer left: it must not vote twice
 // in one term.
-func TestVotesSurvive(t *testing.T) {
+func TestVoteSurvivesCrash(t *testing.T) {
 	f := newFabric(t, 1)
 	f.settle()
 	voter := f.nodes[2]
@@ -169,8 +169,8 @@ func TestVotesSurvive(t *testing.T) {
 	voter.out = nil
 }
 
-// TestOneSyncAPass changes many groups in one pass: the disk is synced once.
-func TestOneSyncAPass(t *testing.T) {
+// This test changes many groups in one pass: the disk is synced once.
+func TestPassSyncsOnceForAllGroups(t *testing.T) {
 	groups := []uint64{1, 2, 3, 4, 5, 6, 7, 8}
 	f := newFabric(t, groups...)
 	lead := f.elect(1)
@@ -210,8 +210,8 @@ func TestOneSyncAPass(t *testing.T) {
 	}
 }
 
-// TestCommitMovesWithTheRows crashes right after an apply that an unrelated batch has synced.
-func TestCommitMovesWithTheRows(t *testing.T) {
+// This test crashes right after an apply that an unrelated batch has synced.
+func TestCommitIndexIsStoredWithRows(t *testing.T) {
 	for _, test := range []struct {
 		name   string
 		defect rafthost.Defect
@@ -252,9 +252,9 @@ func TestCommitMovesWithTheRows(t *testing.T) {
 	}
 }
 
-// TestFailedWriteIsTold: a failed synced batch returns an error to its caller and does not advance the
+// A failed synced batch returns an error to its caller and does not advance the
 // pass number.
-func TestFailedWriteIsTold(t *testing.T) {
+func TestFailedSyncedBatchReturnsErrorAndKeepsPassNumber(t *testing.T) {
 	f := newFabric(t, 1)
 	f.elect(1)
 	db, err := store.Open("db", store.Options{FS: f.nodes[0].fs.CrashClone(vfs.CrashCloneCfg{}), ReadOnly: true})

@@ -50,8 +50,7 @@ func electsWithoutTicks(t *testing.T, d rafthost.Defect) bool {
 	return f.owner(1, lead) != nil
 }
 
-// TestDeathElects: survivors need no timeout to replace a leader that is dead.
-func TestDeathElects(t *testing.T) {
+func TestDeadLeaderIsReplacedWithoutTimeout(t *testing.T) {
 	if !electsWithoutTicks(t, rafthost.Sound) {
 		t.Error("nobody was elected")
 	}
@@ -60,8 +59,8 @@ func TestDeathElects(t *testing.T) {
 	}
 }
 
-// TestTurns: the first survivor campaigns at once, and the second only if the first loses.
-func TestTurns(t *testing.T) {
+// The first survivor campaigns at once, and the second only if the first loses.
+func TestSurvivorsCampaignInTurn(t *testing.T) {
 	f := newFabric(t, 1)
 	lead := f.elect(1)
 	f.markAllAlive()
@@ -96,8 +95,8 @@ func (f *fabric) settled(r *reply) *reply {
 	return r
 }
 
-// TestAskedBefore: the first replica to suspect the leader wins as soon as a second does, without a new pre-vote.
-func TestAskedBefore(t *testing.T) {
+// The first replica to suspect the leader wins as soon as a second does, without a new pre-vote.
+func TestEarlyPreVoteIsAnsweredOnceLeaderIsSuspected(t *testing.T) {
 	f := newFabric(t, 1)
 	lead := f.elect(1)
 	f.markAllAlive()
@@ -114,8 +113,7 @@ func TestAskedBefore(t *testing.T) {
 	}
 }
 
-// TestTurnsByPreference: the preferred node campaigns first.
-func TestTurnsByPreference(t *testing.T) {
+func TestPreferredNodeCampaignsFirst(t *testing.T) {
 	f := &fabric{T: t, groups: []uint64{1}, prefer: func(_ uint64, node string) uint64 { return uint64(node[1]) }}
 	f.start()
 	lead := f.elect(1)
@@ -148,8 +146,8 @@ func partial(t *testing.T, d rafthost.Defect) (before, after uint64) {
 	return before, f.nodes[2].state[1].Term
 }
 
-// TestPartialPartition: a follower cut off from a healthy leader disrupts nothing.
-func TestPartialPartition(t *testing.T) {
+// A follower cut off from a healthy leader disrupts nothing.
+func TestCutOffFollowerDisruptsNothing(t *testing.T) {
 	if before, after := partial(t, rafthost.Sound); after != before {
 		t.Errorf("term %d became %d", before, after)
 	}
@@ -169,8 +167,8 @@ func obeysFollower(t *testing.T, d rafthost.Defect) bool {
 	return !lead.state[1].Leads
 }
 
-// TestOnlyTheLeaderOrders: a group is handed over by its leader alone.
-func TestOnlyTheLeaderOrders(t *testing.T) {
+// A group is handed over by its leader alone.
+func TestOnlyLeaderCanOrderTransfer(t *testing.T) {
 	if obeysFollower(t, rafthost.Sound) {
 		t.Error("the leader was deposed")
 	}
@@ -179,8 +177,8 @@ func TestOnlyTheLeaderOrders(t *testing.T) {
 	}
 }
 
-// TestTransferAfterAFalseAlarm: a hand-over succeeds although a follower briefly suspected the leader.
-func TestTransferAfterAFalseAlarm(t *testing.T) {
+// A hand-over succeeds although a follower briefly suspected the leader.
+func TestTransferSucceedsAfterFalseSuspicion(t *testing.T) {
 	f := newFabric(t, 1)
 	lead := f.elect(1)
 	f.markAllAlive()
@@ -230,8 +228,7 @@ func electsDespiteLateHeartbeats(t *testing.T, d rafthost.Defect) bool {
 	return f.owner(1, lead) != nil
 }
 
-// TestDeadFramesAreNotHeard: delayed messages of a leader that is considered down do not restore it.
-func TestDeadFramesAreNotHeard(t *testing.T) {
+func TestDelayedMessagesDoNotRestoreDeadLeader(t *testing.T) {
 	if !electsDespiteLateHeartbeats(t, rafthost.Sound) {
 		t.Error("nobody was elected")
 	}
@@ -240,9 +237,9 @@ func TestDeadFramesAreNotHeard(t *testing.T) {
 	}
 }
 
-// TestFramesOfALaterLife: messages of a later start are accepted and those of an earlier one dropped. A
+// Messages of a later start are accepted and those of an earlier one dropped. A
 // node considered down is accepted again after Alive.
-func TestFramesOfALaterLife(t *testing.T) {
+func TestOnlyMessagesOfLatestIncarnationAreAccepted(t *testing.T) {
 	f := newFabric(t, 1)
 	f.elect(1)
 	f.markAllAlive()
@@ -269,9 +266,9 @@ func TestFramesOfALaterLife(t *testing.T) {
 	}
 }
 
-// TestParked: a leader without a live quorum appends nothing. Parked proposals succeed when the quorum
+// A leader without a live quorum appends nothing. Parked proposals succeed when the quorum
 // returns, and are refused if another replica leads.
-func TestParked(t *testing.T) {
+func TestProposalsAreParkedWithoutLiveQuorum(t *testing.T) {
 	f := newFabric(t, 1)
 	lead := f.elect(1)
 	f.markAllAlive()
@@ -345,8 +342,7 @@ func deposed(t *testing.T, d rafthost.Defect) *reply {
 	return r
 }
 
-// TestAppendedIsUnknown: an appended write is never reported as not done.
-func TestAppendedIsUnknown(t *testing.T) {
+func TestAppendedWriteIsNeverReportedAsNotDone(t *testing.T) {
 	f := &fabric{T: t}
 	f.checkReply("a write that was appended", deposed(t, rafthost.Sound), rafthost.ErrUnknown)
 	if r := deposed(t, rafthost.StaleAppended); r.err != rafthost.ErrNotLeader { //nolint:errorlint // the very error
@@ -354,8 +350,8 @@ func TestAppendedIsUnknown(t *testing.T) {
 	}
 }
 
-// TestAloneStands: leaderless replicas with a live quorum campaign before raft's election timeout.
-func TestAloneStands(t *testing.T) {
+// Leaderless replicas with a live quorum campaign before raft's election timeout.
+func TestLeaderlessReplicasCampaignBeforeElectionTimeout(t *testing.T) {
 	for _, met := range []bool{true, false} {
 		f := newFabric(t, 1)
 		if met {
@@ -371,8 +367,8 @@ func TestAloneStands(t *testing.T) {
 	}
 }
 
-// TestSlowVotesUnderOverload: only under overload do replicas leave the term of a hand-over to raft's timeout.
-func TestSlowVotesUnderOverload(t *testing.T) {
+// Only under overload do replicas leave the term of a hand-over to raft's timeout.
+func TestOverloadLeavesTransferTermToElectionTimeout(t *testing.T) {
 	for _, overloaded := range []bool{true, false} {
 		f := newFabric(t, 1)
 		lead := f.elect(1)

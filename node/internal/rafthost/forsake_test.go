@@ -10,8 +10,8 @@ import (
 	"tidal/node/internal/rafthost"
 )
 
-// TestForsake: with a stalled loop, AbandonWaiters releases the callers of one group and leaves the others waiting.
-func TestForsake(t *testing.T) {
+// With a stalled loop, AbandonWaiters releases the callers of one group and leaves the others waiting.
+func TestAbandonWaitersReleasesOnlyOneGroup(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newLone(t, nowhere{})
 		h := rafthost.NewHost(l.stepper, 0)

@@ -24,9 +24,9 @@ func (n *node) lag() uint64 {
 	return max(g.Commit.Load(), g.Frontier.Load()) - g.Applied.Load()
 }
 
-// TestFrontierReachesWhoLacksEntries: the frontier reaches a replica that needs a snapshot, and one that
+// The frontier reaches a replica that needs a snapshot, and one that
 // refuses entries.
-func TestFrontierReachesWhoLacksEntries(t *testing.T) {
+func TestFrontierReachesReplicaThatLacksEntries(t *testing.T) {
 	f := newFabric(t, 1)
 	f.logBytes = 64 << 10
 	for _, n := range f.nodes {
@@ -63,8 +63,7 @@ func TestFrontierReachesWhoLacksEntries(t *testing.T) {
 	}
 }
 
-// TestNobodyTellsTheFrontier: a replica's lag is unknown until a leader has announced a frontier.
-func TestNobodyTellsTheFrontier(t *testing.T) {
+func TestLagIsUnknownUntilLeaderAnnouncesFrontier(t *testing.T) {
 	f := newFabric(t, 1)
 	for _, n := range f.nodes {
 		n.checkGauge("before there is a leader", false, false)
@@ -94,9 +93,9 @@ func TestNobodyTellsTheFrontier(t *testing.T) {
 	lead.checkGauge("deposed", true, false)
 }
 
-// TestWhole: a new replica is whole once it has applied its first frontier, even across a restart, or has
+// A new replica is whole once it has applied its first frontier, even across a restart, or has
 // installed a snapshot.
-func TestWhole(t *testing.T) {
+func TestNewReplicaIsWholeAfterFirstFrontierOrSnapshot(t *testing.T) {
 	f := newFabric(t, 1)
 	lead := f.elect(1)
 	for i := range 40 {

@@ -42,8 +42,8 @@ func TestPutInFlightEndsWhenDisksFill(t *testing.T) {
 	f.checkReply("the put", f.settledReply(put), nil)
 }
 
-// TestStuckPutBlocksNoWayOut: one follower is down and the other is full, so a put waits in the log.
-func TestStuckPutBlocksNoWayOut(t *testing.T) {
+// One follower is down and the other is full, so a put waits in the log.
+func TestStuckPutDoesNotBlockFreeingSpace(t *testing.T) {
 	for name, wayOut := range map[string]func(leader *node) *reply{
 		"delete": func(leader *node) *reply { return leader.propose(1, "delete k") },
 		"configuration change": func(leader *node) *reply {
@@ -105,7 +105,7 @@ func behindTheLog(t *testing.T) (f *fabric, leader, behind *node) {
 	return f, leader, behind
 }
 
-func TestFullIsOfferedASnapshotAfterADelete(t *testing.T) {
+func TestFullReplicaIsOfferedSnapshotAfterDelete(t *testing.T) {
 	f, leader, full := behindTheLog(t)
 	f.fill(full)
 	leader.propose(1, "delete x")
@@ -131,8 +131,8 @@ func TestSnapshotWithoutRoomBacksOff(t *testing.T) {
 	}
 }
 
-// TestReturningFollowerCutsItsLog: it was away while the leader of an idle group announced the truncation.
-func TestReturningFollowerCutsItsLog(t *testing.T) {
+// It was away while the leader of an idle group announced the truncation.
+func TestReturningFollowerTruncatesItsLog(t *testing.T) {
 	f := newFabric(t, 1)
 	f.markAllAlive()
 	leader, away := f.elect(1), f.nodes[2]

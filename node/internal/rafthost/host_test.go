@@ -81,7 +81,7 @@ func propose(ctx context.Context, h *rafthost.Host, text string) <-chan result {
 	return c
 }
 
-func TestHost(t *testing.T) {
+func TestHostServesProposalsReadsAndTransfers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newLone(t, nowhere{})
 		h := rafthost.NewHost(l.stepper, 0)
@@ -180,9 +180,9 @@ func TestInboxIsBounded(t *testing.T) {
 	l.check(l.db.Close())
 }
 
-// TestPanicEndsTheHost makes raft panic over acknowledged entries that the disk lacks. Run reports disk
+// This test makes raft panic over acknowledged entries that the disk lacks. Run reports disk
 // damage, and no caller hangs.
-func TestPanicEndsTheHost(t *testing.T) {
+func TestRaftPanicEndsTheHost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newLone(t, nowhere{})
 		h := rafthost.NewHost(l.stepper, 0)

@@ -10,8 +10,8 @@ import (
 	"tidal/node/internal/store"
 )
 
-// TestRaftPanics: panics caused by the disk carry store.ErrDamaged, and others do not.
-func TestRaftPanics(t *testing.T) {
+// Panics caused by the disk carry store.ErrDamaged, and others do not.
+func TestOnlyPanicsCausedByDiskReportDamage(t *testing.T) {
 	panicked := func(f string, v ...any) (what any) {
 		defer func() { what = recover() }()
 		raftLogger{group: 7}.Panicf(f, v...)
@@ -29,8 +29,8 @@ func TestRaftPanics(t *testing.T) {
 	}
 }
 
-// TestShare: the node's log budget shortens the longest logs most, and short logs not at all.
-func TestShare(t *testing.T) {
+// The node's log budget shortens the longest logs most, and short logs not at all.
+func TestLogBudgetShortensLongestLogsMost(t *testing.T) {
 	for _, test := range []struct {
 		sizes       []int64
 		each, total int64

@@ -151,8 +151,8 @@ func TestOutboxKeepsToItsRate(t *testing.T) {
 	})
 }
 
-// TestEveryEndIsReported fails shipments until one succeeds. Raft retries only after each failure is reported.
-func TestEveryEndIsReported(t *testing.T) {
+// This test fails shipments until one succeeds. Raft retries only after each failure is reported.
+func TestEveryShipmentOutcomeIsReportedToRaft(t *testing.T) {
 	f := newFabric(t, 1)
 	f.logBytes = 64 << 10
 	for _, n := range f.nodes {
@@ -238,8 +238,8 @@ func (i inbound) Next() ([]byte, error) { return i.next() }
 func (i inbound) Ready(uint64) error    { return i.ready() }
 func (inbound) Close()                  {}
 
-// TestReceiver: snapshots are received one at a time, with progress, and an aborted one leaves nothing behind.
-func TestReceiver(t *testing.T) {
+// Snapshots are received one at a time, with progress, and an aborted one leaves nothing behind.
+func TestReceiverTakesOneSnapshotAtATime(t *testing.T) {
 	r := newReceiving(t)
 	ctx, cancel := context.WithCancel(t.Context())
 	var wg sync.WaitGroup

@@ -8,9 +8,9 @@ import (
 	"tidal/node/internal/raftwire"
 )
 
-// TestPromisesCarryTheirPass: every message that promises durability comes with the number of a synced
+// Every message that promises durability comes with the number of a synced
 // pass, by which peers detect a disk that has lost the promised data.
-func TestPromisesCarryTheirPass(t *testing.T) {
+func TestVotesAndAcksCarryTheirPassNumber(t *testing.T) {
 	f := newFabric(t, 1)
 	lead := f.elect(1)
 	promised := map[string]uint64{}

@@ -70,8 +70,8 @@ func (f *fabric) count(run func()) map[string]int {
 	return out
 }
 
-// TestWordsReplaceHeartbeats: caught-up replicas exchange only coalesced heartbeats, which satisfy check-quorum.
-func TestWordsReplaceHeartbeats(t *testing.T) {
+// Caught-up replicas exchange only coalesced heartbeats, which satisfy check-quorum.
+func TestCoalescedHeartbeatsSatisfyCheckQuorum(t *testing.T) {
 	f := newFabric(t, 1) // no peer is reported as up, so nothing quiesces
 	lead := f.elect(1)
 	f.tick()
@@ -97,9 +97,9 @@ func TestWordsReplaceHeartbeats(t *testing.T) {
 	}
 }
 
-// TestFollowersStayActive: a responsive follower is active in every phase of check-quorum, and an absent
+// A responsive follower is active in every phase of check-quorum, and an absent
 // one becomes inactive in time.
-func TestFollowersStayActive(t *testing.T) {
+func TestOnlyResponsiveFollowersStayActive(t *testing.T) {
 	f := newFabric(t, 1)
 	lead := f.elect(1)
 	active := func() (n int) {
@@ -179,8 +179,7 @@ func TestCommitsTravelWithHeartbeats(t *testing.T) {
 	}
 }
 
-// TestLostAppendsAreFound: coalescing must not hide lost appends.
-func TestLostAppendsAreFound(t *testing.T) {
+func TestCoalescingDoesNotHideLostAppends(t *testing.T) {
 	f := newFabric(t, 1)
 	lead := f.elect(1)
 	f.tick()
@@ -198,8 +197,8 @@ func TestLostAppendsAreFound(t *testing.T) {
 	}
 }
 
-// TestQuiet: an unused group stays quiesced at no cost, and wakes on demand.
-func TestQuiet(t *testing.T) {
+// An unused group stays quiesced at no cost, and wakes on demand.
+func TestIdleGroupQuiescesAndWakesOnDemand(t *testing.T) {
 	f := newFabric(t, 1, 2)
 	lead := f.elect(1)
 	f.markAllAlive()
@@ -245,8 +244,8 @@ func TestQuiet(t *testing.T) {
 	}
 }
 
-// TestQuietFollowersAreActive: a group can be handed over after quiescing in any phase of check-quorum.
-func TestQuietFollowersAreActive(t *testing.T) {
+// A group can be handed over after quiescing in any phase of check-quorum.
+func TestQuiescedGroupCanBeTransferred(t *testing.T) {
 	f := newFabric(t, 1)
 	lead := f.elect(1)
 	f.markAllAlive()
@@ -266,8 +265,7 @@ func TestQuietFollowersAreActive(t *testing.T) {
 	}
 }
 
-// TestQuietNeedsAll covers each condition that keeps a group awake.
-func TestQuietNeedsAll(t *testing.T) {
+func TestEachConditionKeepsGroupAwake(t *testing.T) {
 	awake := func(f *fabric, what string) {
 		t.Helper()
 		for range 3 * electionTicks {
@@ -310,8 +308,7 @@ func TestQuietNeedsAll(t *testing.T) {
 	}
 }
 
-// TestQuietWithoutTheDead: a group quiesces with a voter down, but not without a quorum.
-func TestQuietWithoutTheDead(t *testing.T) {
+func TestGroupQuiescesWithVoterDownButNotWithoutQuorum(t *testing.T) {
 	f := newFabric(t, 1)
 	lead := f.elect(1)
 	f.markAllAlive()
@@ -334,8 +331,7 @@ func TestQuietWithoutTheDead(t *testing.T) {
 	}
 }
 
-// TestDeathWakes: the failure of its leader wakes a quiesced group.
-func TestDeathWakes(t *testing.T) {
+func TestLeaderFailureWakesQuiescedGroup(t *testing.T) {
 	f := newFabric(t, 1)
 	lead := f.elect(1)
 	f.markAllAlive()
@@ -376,8 +372,8 @@ func electsAfterRestart(t *testing.T, d rafthost.Defect) bool {
 	return false
 }
 
-// TestIncarnationIsADeath: a restart too short for the failure detector still ends the node's leaderships.
-func TestIncarnationIsADeath(t *testing.T) {
+// A restart too short for the failure detector still ends the node's leaderships.
+func TestNewIncarnationEndsLeaderships(t *testing.T) {
 	if !electsAfterRestart(t, rafthost.Sound) {
 		t.Error("nobody was elected")
 	}
@@ -386,9 +382,9 @@ func TestIncarnationIsADeath(t *testing.T) {
 	}
 }
 
-// TestReplacedDisk: the start counter begins again with a new disk. Otherwise the node would stay down,
+// The start counter begins again with a new disk. Otherwise the node would stay down,
 // and groups would quiesce without it.
-func TestReplacedDisk(t *testing.T) {
+func TestNodeWithReplacedDiskCountsAsLive(t *testing.T) {
 	f := newFabric(t, 1)
 	lead := f.elect(1)
 	f.markAllAlive()
@@ -438,7 +434,7 @@ func orphan(t *testing.T, d rafthost.Defect) bool {
 	return false
 }
 
-func TestNeverQuietWithoutLeader(t *testing.T) {
+func TestLeaderlessGroupNeverQuiesces(t *testing.T) {
 	if !orphan(t, rafthost.Sound) {
 		t.Error("nobody was elected")
 	}
@@ -470,8 +466,8 @@ func catchesUpOnReconnect(t *testing.T, d rafthost.Defect) bool {
 	return away.gauges[1].Applied.Load() == lead.gauges[1].Applied.Load()
 }
 
-// TestReturningFollowerIsTold: a new connection probes the followers of all groups, even quiesced ones.
-func TestReturningFollowerIsTold(t *testing.T) {
+// A new connection probes the followers of all groups, even quiesced ones.
+func TestNewConnectionProbesQuiescedFollowers(t *testing.T) {
 	if !catchesUpOnReconnect(t, rafthost.Sound) {
 		t.Error("the follower lacks the entry")
 	}
@@ -501,8 +497,7 @@ func diverged(t *testing.T, d rafthost.Defect) (texts []string) {
 	return old.machines[1].texts()
 }
 
-// TestCommitIsCapped: a heartbeat commits only entries that its receiver has.
-func TestCommitIsCapped(t *testing.T) {
+func TestHeartbeatCommitsOnlyEntriesItsReceiverHas(t *testing.T) {
 	if got := diverged(t, rafthost.Sound); len(got) != 0 {
 		t.Errorf("a deposed leader applied %q", got)
 	}

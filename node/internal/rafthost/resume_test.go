@@ -88,8 +88,8 @@ func (r *receiving) ship(carrier rafthost.Carrier) *rafthost.Outbox {
 	return box
 }
 
-// TestSnapshotResumes breaks the connection after every part, and loses the result too.
-func TestSnapshotResumes(t *testing.T) {
+// This test breaks the connection after every part, and loses the result too.
+func TestSnapshotResumesAfterBrokenConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newReceiving(t)
 		box := r.ship(r.carryOnePart)
@@ -102,8 +102,8 @@ func TestSnapshotResumes(t *testing.T) {
 	})
 }
 
-// TestSenderGivesUp has the receiver vanish after the head.
-func TestSenderGivesUp(t *testing.T) {
+// This test has the receiver vanish after the head.
+func TestSenderGivesUpOnVanishedReceiver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newReceiving(t)
 		attempts := 0

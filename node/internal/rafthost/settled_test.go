@@ -87,9 +87,9 @@ func survivesLeaderLoss(t *testing.T, d rafthost.Defect) bool {
 	return f.elects(f.nodes[1], comes)
 }
 
-// TestReplicaIsDroppedLate shows the need for Conf.Settled: while only the leader knows that the joint
+// This test shows the need for Conf.Settled: while only the leader knows that the joint
 // configuration was left, the others need both majorities.
-func TestReplicaIsDroppedLate(t *testing.T) {
+func TestReplicaIsDroppedOnlyAfterConfigurationSettles(t *testing.T) {
 	if !survivesLeaderLoss(t, rafthost.Sound) {
 		t.Error("two of three voters live, and nobody leads")
 	}
@@ -98,10 +98,10 @@ func TestReplicaIsDroppedLate(t *testing.T) {
 	}
 }
 
-// TestNextLeaderSettles has a leader die that alone knew that the joint configuration was
+// This test has a leader die that alone knew that the joint configuration was
 // left. The next one needs the replica that leaves for its election, and settles the
 // configuration before that replica may go.
-func TestNextLeaderSettles(t *testing.T) {
+func TestNextLeaderSettlesConfigurationOfDeadLeader(t *testing.T) {
 	f := newFabric(t, 1)
 	lead := f.elect(1)
 	comes, r := f.replace(lead)
@@ -158,9 +158,9 @@ func soleVoterRecovers(t *testing.T, d rafthost.Defect) bool {
 	return f.elects(next)
 }
 
-// TestLastVoterKnowsAfterACrash is TestReplicaIsDroppedLate with one voter, which is a
+// This test is TestReplicaIsDroppedOnlyAfterConfigurationSettles with one voter, which is a
 // majority by itself: it must know from its disk.
-func TestLastVoterKnowsAfterACrash(t *testing.T) {
+func TestSoleVoterKeepsSettledConfigurationAcrossCrash(t *testing.T) {
 	if !soleVoterRecovers(t, rafthost.Sound) {
 		t.Error("the only voter lives, and does not lead")
 	}
@@ -192,8 +192,8 @@ func staysJoint(t *testing.T, d rafthost.Defect) bool {
 	return p.Conf.Joint
 }
 
-// TestJointIsLeftWithoutWrites makes raft drop its proposal to leave a joint configuration.
-func TestJointIsLeftWithoutWrites(t *testing.T) {
+// This test makes raft drop its proposal to leave a joint configuration.
+func TestJointConfigurationIsLeftWithoutWrites(t *testing.T) {
 	if staysJoint(t, rafthost.Sound) {
 		t.Error("the group is between two configurations as long as nobody writes")
 	}
@@ -202,9 +202,9 @@ func TestJointIsLeftWithoutWrites(t *testing.T) {
 	}
 }
 
-// TestJointNeedsBoth kills the outgoing voters of a joint configuration. A majority of only the new voters
+// This test kills the outgoing voters of a joint configuration. A majority of only the new voters
 // is no quorum, so the leader parks proposals.
-func TestJointNeedsBoth(t *testing.T) {
+func TestJointConfigurationNeedsBothMajorities(t *testing.T) {
 	f := newFabric(t, 1)
 	lead := f.elect(1)
 	nodes := lead.options(1).Nodes
@@ -265,8 +265,8 @@ func (f *fabric) member(n *node) {
 	f.check(n.stepper.Add(o))
 }
 
-// TestReadsOutliveAVoter removes a voter whose confirmation a read is waiting for.
-func TestReadsOutliveAVoter(t *testing.T) {
+// This test removes a voter whose confirmation a read is waiting for.
+func TestPendingReadSurvivesRemovalOfVoter(t *testing.T) {
 	f := newFabric(t)
 	lead, other := f.pair()
 	r := lead.change(1, rafthost.Change{Kind: rafthost.RemoveReplica, Replica: 12})
@@ -282,10 +282,10 @@ func TestReadsOutliveAVoter(t *testing.T) {
 	f.check(other.stepper.Remove(1))
 }
 
-// TestNothingBehindAChange crashes a leader that is removing the other voter, just as a write is sent to
+// This test crashes a leader that is removing the other voter, just as a write is sent to
 // that voter. If only the removed voter had the write, it would reject the leader and never campaign
 // itself.
-func TestNothingBehindAChange(t *testing.T) {
+func TestNoWriteIsAppendedBehindPendingChange(t *testing.T) {
 	f := newFabric(t)
 	lead, other := f.pair()
 	f.awaitReply("a write before", lead.propose(1, "before"), nil)

@@ -164,9 +164,9 @@ func (f *fabric) behind(group uint64) (lead, follower *node, want []string) {
 	return lead, follower, want
 }
 
-// TestLogsAreCut: fully replicated entries are truncated everywhere without further writes. Entries that a
+// Fully replicated entries are truncated everywhere without further writes. Entries that a
 // dead replica lacks stay, up to the limit.
-func TestLogsAreCut(t *testing.T) {
+func TestReplicatedEntriesAreTruncatedWithoutWrites(t *testing.T) {
 	f := newFabric(t, 1)
 	f.logBytes = 128 << 10
 	for _, n := range f.nodes {
@@ -203,8 +203,7 @@ func TestLogsAreCut(t *testing.T) {
 	f.checkReply("a write on empty logs", w, nil)
 }
 
-// TestShortBoundKeepsAll: a log within its limit keeps the entries that a replica lacks.
-func TestShortBoundKeepsAll(t *testing.T) {
+func TestLogWithinLimitKeepsEntriesAReplicaLacks(t *testing.T) {
 	f := newFabric(t, 1)
 	lead, follower, want := f.behind(1)
 	if start, _ := lead.log(1); start > 2 {
@@ -219,9 +218,9 @@ func TestShortBoundKeepsAll(t *testing.T) {
 	}
 }
 
-// TestSnapshot restores a replica that has fallen behind the log, and checks that it continues from the
+// This test restores a replica that has fallen behind the log, and checks that it continues from the
 // snapshot, even after a crash right after its acknowledgement.
-func TestSnapshot(t *testing.T) {
+func TestSnapshotRestoresReplicaBehindTheLog(t *testing.T) {
 	f := newFabric(t, 1, 2)
 	f.logBytes = 64 << 10
 	for _, n := range f.nodes {
@@ -272,8 +271,8 @@ func TestSnapshot(t *testing.T) {
 	}
 }
 
-// TestSnapshotIsRefused offers unwanted and misaddressed snapshots. The replica stays unchanged and answers once.
-func TestSnapshotIsRefused(t *testing.T) {
+// This test offers unwanted and misaddressed snapshots. The replica stays unchanged and answers once.
+func TestUnwantedSnapshotIsRefused(t *testing.T) {
 	f := newFabric(t, 1)
 	lead := f.elect(1)
 	w := lead.propose(1, "x")
@@ -310,9 +309,9 @@ func TestSnapshotIsRefused(t *testing.T) {
 	}
 }
 
-// TestUnsoundShipsNothing: a quarantined replica sends no snapshot, and aborts one in progress. Its
+// A quarantined replica sends no snapshot, and aborts one in progress. Its
 // replacement does send them.
-func TestUnsoundShipsNothing(t *testing.T) {
+func TestQuarantinedReplicaSendsNoSnapshot(t *testing.T) {
 	f := newFabric(t, 1)
 	lead := f.elect(1)
 	w := lead.propose(1, "x")
@@ -343,8 +342,8 @@ func TestUnsoundShipsNothing(t *testing.T) {
 	lead.parts(s, rafthost.Sound)
 }
 
-// TestStageChecks damages a snapshot on its way.
-func TestStageChecks(t *testing.T) {
+// This test damages a snapshot on its way.
+func TestStagingDetectsDamagedSnapshot(t *testing.T) {
 	f := newFabric(t, 1)
 	lead := f.elect(1)
 	for i := range 100 {
@@ -404,9 +403,9 @@ func TestStageChecks(t *testing.T) {
 	}
 }
 
-// TestSnapshotDefects injects each defect of snapshots and truncation. Each check must detect its defect
+// This test injects each defect of snapshots and truncation. Each check must detect its defect
 // and pass without it.
-func TestSnapshotDefects(t *testing.T) {
+func TestSnapshotDefectsAreDetected(t *testing.T) {
 	for _, test := range []struct {
 		name   string
 		defect rafthost.Defect

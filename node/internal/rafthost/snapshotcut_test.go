@@ -7,9 +7,9 @@ import (
 	"tidal/node/internal/raftwire"
 )
 
-// TestSnapshotOverACut: a snapshot cancels a planned truncation. Otherwise the new log would start at the
+// A snapshot cancels a planned truncation. Otherwise the new log would start at the
 // old truncation point, with a hole up to the snapshot.
-func TestSnapshotOverACut(t *testing.T) {
+func TestSnapshotCancelsPlannedTruncation(t *testing.T) {
 	f := newFabric(t, 1)
 	f.logBytes = 64 << 10
 	for _, n := range f.nodes {

@@ -44,7 +44,7 @@ func TestProposalsAreAnsweredInOrder(t *testing.T) {
 	}
 }
 
-func TestRefusals(t *testing.T) {
+func TestRefusedProposalsAreNotApplied(t *testing.T) {
 	f := newFabric(t, 1)
 	lead := f.elect(1)
 	follower := f.nodes[1]
@@ -90,8 +90,8 @@ func TestFullQueueIsBusy(t *testing.T) {
 	f.checkReply("a proposal after the queue is empty", r, nil)
 }
 
-// TestLostLeaderDoesNotKnow cuts a leader off with a proposal under way.
-func TestLostLeaderDoesNotKnow(t *testing.T) {
+// This test cuts a leader off with a proposal under way.
+func TestProposalOfCutOffLeaderEndsAsUnknown(t *testing.T) {
 	for _, arrives := range []bool{false, true} {
 		f := newFabric(t, 1)
 		old := f.elect(1)
@@ -129,7 +129,7 @@ func TestLostLeaderDoesNotKnow(t *testing.T) {
 	}
 }
 
-func TestTransfer(t *testing.T) {
+func TestTransferMovesLeadershipAndAppliesNoRefusedProposal(t *testing.T) {
 	f := newFabric(t, 1)
 	old, next := f.elect(1), f.nodes[1]
 	before := old.propose(1, "before")
@@ -158,7 +158,7 @@ func TestTransfer(t *testing.T) {
 	}
 }
 
-func TestTransferToADeadNode(t *testing.T) {
+func TestTransferToDeadNodeKeepsLeader(t *testing.T) {
 	f := newFabric(t, 1)
 	lead, dead := f.elect(1), f.nodes[2]
 	f.isolate(dead.id)
@@ -208,9 +208,9 @@ func TestReadsWaitForTheLeadersOwnEntry(t *testing.T) {
 	}
 }
 
-// TestReadsOfOneVoterWaitToo crashes a sole voter after a write, so that its stored commit index is below
+// This test crashes a sole voter after a write, so that its stored commit index is below
 // the acknowledged one.
-func TestReadsOfOneVoterWaitToo(t *testing.T) {
+func TestReadsOfSoleVoterWaitForItsOwnEntry(t *testing.T) {
 	f := newFabric(t, 1)
 	n := f.nodes[0]
 	n.stepper, n.gauges[2], n.machines[2] = nil, &rafthost.Gauge{}, &machine{group: 2}
@@ -279,9 +279,9 @@ func TestReadsSeeWhatWasAcknowledged(t *testing.T) {
 	f.checkReply("the read with a quorum again", r, nil)
 }
 
-// TestElapsed checks Entry.Elapsed: 0 for a term's first entry, and then the leader's clock, with no
+// This test checks Entry.Elapsed: 0 for a term's first entry, and then the leader's clock, with no
 // fraction of a millisecond lost or counted twice.
-func TestElapsed(t *testing.T) {
+func TestElapsedFollowsLeadersClockWithoutDrift(t *testing.T) {
 	f := newFabric(t, 1)
 	f.now = time.Hour
 	lead := f.elect(1)
@@ -325,8 +325,8 @@ func TestElapsed(t *testing.T) {
 	}
 }
 
-// TestSameIDOtherData has two requests under one id: each gets its own answer.
-func TestSameIDOtherData(t *testing.T) {
+// This test has two requests under one id: each gets its own answer.
+func TestRequestsWithSameIDGetTheirOwnAnswers(t *testing.T) {
 	f := newFabric(t, 1)
 	lead := f.elect(1)
 	id := [16]byte{7}
@@ -339,7 +339,7 @@ func TestSameIDOtherData(t *testing.T) {
 	}
 }
 
-func TestTombstone(t *testing.T) {
+func TestTombstoneKeepsRemovedReplicaAway(t *testing.T) {
 	f := newFabric(t, 1, 2)
 	lead := f.elect(1)
 	p := lead.propose(1, "row")
@@ -384,7 +384,7 @@ func TestTombstone(t *testing.T) {
 	}
 }
 
-func TestAddRefuses(t *testing.T) {
+func TestAddRefusesExistingGroup(t *testing.T) {
 	f := newFabric(t, 1)
 	n := f.nodes[0]
 	if err := n.stepper.Add(n.options(1)); err == nil || !strings.Contains(err.Error(), "group 1 is open already") {
@@ -448,7 +448,7 @@ func TestForeignMessagesAreDropped(t *testing.T) {
 	}
 }
 
-func TestProgress(t *testing.T) {
+func TestProgressShowsMatchOnlyAtLeader(t *testing.T) {
 	f := newFabric(t, 1)
 	lead := f.elect(1)
 	f.isolate("n3")
@@ -475,8 +475,8 @@ func TestProgress(t *testing.T) {
 	}
 }
 
-// TestStopEndsAllThatWaits checks the error that Stop gives each kind of pending request.
-func TestStopEndsAllThatWaits(t *testing.T) {
+// This test checks the error that Stop gives each kind of pending request.
+func TestStopEndsEveryPendingRequest(t *testing.T) {
 	f := newFabric(t, 1)
 	lead := f.elect(1)
 	f.isolate(lead.id)

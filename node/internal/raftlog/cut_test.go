@@ -37,9 +37,9 @@ func (d *disk) entries() int {
 	return n
 }
 
-// TestCut checks that truncation removes only the prefix and keeps its last term, with and without a cache and after a
+// Truncation removes only the prefix and keeps its last term, with and without a cache and after a
 // restart.
-func TestCut(t *testing.T) {
+func TestTruncationRemovesPrefixAndKeepsItsTerm(t *testing.T) {
 	for _, limit := range []int{0, 1 << 20} {
 		d := newDisk(t, limit)
 		d.append(run(1, 10, 2)...)
@@ -101,8 +101,7 @@ func TestCut(t *testing.T) {
 	}
 }
 
-// TestCutAboveApplied checks that a log truncated beyond the applied index does not open.
-func TestCutAboveApplied(t *testing.T) {
+func TestLogTruncatedAboveAppliedDoesNotOpen(t *testing.T) {
 	d := newDisk(t, 0)
 	d.append(run(1, 10, 2)...)
 	d.apply(8, 2)
@@ -114,8 +113,8 @@ func TestCutAboveApplied(t *testing.T) {
 	}
 }
 
-// TestSize checks the size index, to within one step, across appends, overwrites, truncations and restarts.
-func TestSize(t *testing.T) {
+// This test checks the size index, to within one step, across appends, overwrites, truncations and restarts.
+func TestSizeIsAccurateToOneStep(t *testing.T) {
 	const each, slack = 10 << 10, 64<<10 + 10<<10
 	d := newDisk(t, 0)
 	value := strings.Repeat("x", each)
@@ -154,8 +153,7 @@ func TestSize(t *testing.T) {
 	look("after another cut")
 }
 
-// TestRestore opens a log from a snapshot's Records.
-func TestRestore(t *testing.T) {
+func TestLogOpensFromSnapshotRecords(t *testing.T) {
 	d := newDisk(t, 1<<20)
 	d.append(run(1, 10, 2)...)
 	d.apply(4, 2)

@@ -13,8 +13,8 @@ import (
 	"tidal/node/internal/store"
 )
 
-// TestSideloadedEntries mixes entries of both formats in one log.
-func TestSideloadedEntries(t *testing.T) {
+// This test mixes entries of both formats in one log.
+func TestSideloadedAndInlineEntriesMixInOneLog(t *testing.T) {
 	d := newDisk(t, 0)
 	var want []*pb.Entry
 	for i, size := range []int{1 << 20, 1 << 20, 10, 1 << 20} {

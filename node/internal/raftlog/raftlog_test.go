@@ -105,14 +105,14 @@ func same(a, b []*pb.Entry) bool {
 	return true
 }
 
-func TestOpenWithoutAReplica(t *testing.T) {
+func TestOpenFailsWithoutReplica(t *testing.T) {
 	d := newDisk(t, 0)
 	if _, err := raftlog.Open(d.db, group+1, d.cache); !errors.Is(err, raftlog.ErrNoReplica) {
 		t.Errorf("a group that was never created: %v", err)
 	}
 }
 
-func TestNewReplica(t *testing.T) {
+func TestNewReplicaStartsWithEmptyLog(t *testing.T) {
 	d := newDisk(t, 1<<20)
 	hard, conf, err := d.log.InitialState()
 	if err != nil || !raft.IsEmptyHardState(hard) || fmt.Sprint(conf.GetVoters()) != "[1 2 3]" {
@@ -131,8 +131,8 @@ func TestNewReplica(t *testing.T) {
 	}
 }
 
-// TestStorage checks the contract of raft.Storage with a fully cached, a partly cached and an uncached log.
-func TestStorage(t *testing.T) {
+// This test checks the contract of raft.Storage with a fully cached, a partly cached and an uncached log.
+func TestStorageMeetsRaftContractWithAnyCache(t *testing.T) {
 	for name, limit := range map[string]int{"memory": 1 << 20, "both": 400, "disk": 0} {
 		t.Run(name, func(t *testing.T) {
 			d := newDisk(t, limit)
@@ -221,7 +221,7 @@ func TestSuffixIsOverwritten(t *testing.T) {
 	}
 }
 
-func TestAppendRefuses(t *testing.T) {
+func TestAppendRefusesGapsAndAppliedEntries(t *testing.T) {
 	d := newDisk(t, 1<<20)
 	d.append(run(1, 5, 1)...)
 	b := d.db.NewBatch()
@@ -274,8 +274,7 @@ func TestApplyMovesTheStoredCommit(t *testing.T) {
 	}
 }
 
-// TestApplyWithoutCommit checks that the deliberate defect takes effect.
-func TestApplyWithoutCommit(t *testing.T) {
+func TestApplyWithoutCommitDefectTakesEffect(t *testing.T) {
 	d := newDisk(t, 0)
 	d.append(run(1, 9, 4)...)
 	b := d.db.NewBatch()
@@ -287,8 +286,8 @@ func TestApplyWithoutCommit(t *testing.T) {
 	}
 }
 
-// TestDamagedDisk deletes or corrupts one key of a replica at a time.
-func TestDamagedDisk(t *testing.T) {
+// This test deletes or corrupts one key of a replica at a time.
+func TestDamagedKeysAreDetected(t *testing.T) {
 	for _, test := range []struct {
 		name  string
 		key   []byte
@@ -340,8 +339,8 @@ func TestDamagedDisk(t *testing.T) {
 	}
 }
 
-// TestCache checks the limit of a cache shared by two logs, and that Close releases the memory.
-func TestCache(t *testing.T) {
+// This test checks the limit of a cache shared by two logs, and that Close releases the memory.
+func TestSharedCacheKeepsItsLimit(t *testing.T) {
 	d := newDisk(t, 10_000)
 	b := d.db.NewBatch()
 	d.check(raftlog.Create(b, group+1, 1, []uint64{1}))
@@ -406,8 +405,7 @@ func TestCacheChangesNoAnswer(t *testing.T) {
 	}
 }
 
-// TestReopen checks that the state survives a restart.
-func TestReopen(t *testing.T) {
+func TestStateSurvivesReopen(t *testing.T) {
 	d := newDisk(t, 1<<20)
 	d.append(run(1, 20, 3)...)
 	d.log.SetHard(raftlog.HardState{Term: 5, Vote: 2, Commit: 12})

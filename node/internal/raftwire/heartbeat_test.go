@@ -15,8 +15,8 @@ func word(t pb.MessageType, from, to, term, commit uint64) *pb.Message {
 	return &pb.Message{Type: t.Enum(), From: &from, To: &to, Term: &term, Commit: &commit}
 }
 
-// TestWordsTravel: group heartbeats share a batch with raft messages, and a truncated one is refused.
-func TestWordsTravel(t *testing.T) {
+// Group heartbeats share a batch with raft messages, and a truncated one is refused.
+func TestGroupHeartbeatsShareBatchWithRaftMessages(t *testing.T) {
 	type sample struct {
 		m *pb.Message
 		w raftwire.GroupHeartbeat
@@ -54,8 +54,8 @@ func TestWordsTravel(t *testing.T) {
 	}
 }
 
-// TestWordsAreNoRaftMessages: the pseudo types must not collide with raft's message types.
-func TestWordsAreNoRaftMessages(t *testing.T) {
+// The pseudo types must not collide with raft's message types.
+func TestPseudoTypesDoNotCollideWithRaftTypes(t *testing.T) {
 	for kind := range pb.MessageType_name {
 		if kind >= 0xF0 {
 			t.Errorf("raft has a message of type %d, which stands for a word", kind)

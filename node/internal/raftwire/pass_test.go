@@ -8,7 +8,7 @@ import (
 	"tidal/node/internal/raftwire"
 )
 
-func TestPass(t *testing.T) {
+func TestPassNumberSurvivesRoundTrip(t *testing.T) {
 	m := word(pb.MsgHeartbeat, 1, 2, 7, 300)
 	b := raftwire.AppendPass(raftwire.NewRaftBatch(), 1<<40)
 	b = raftwire.AppendGroupHeartbeat(b, 3, m, raftwire.GroupHeartbeat{Frontier: 301})

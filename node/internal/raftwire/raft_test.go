@@ -75,7 +75,7 @@ func decodeRaft(b []byte) ([]raftwire.RaftMessage, error) {
 	return out, err
 }
 
-func TestRaftMessagesTravel(t *testing.T) {
+func TestRaftMessagesSurviveRoundTrip(t *testing.T) {
 	all := raftwire.NewRaftBatch()
 	for i, m := range raftSamples() {
 		b := raftwire.AppendRaft(raftwire.NewRaftBatch(), uint64(i), m)
@@ -145,7 +145,7 @@ func TestRaftMessagesDoNotAliasTheFrame(t *testing.T) {
 	}
 }
 
-func TestHostileRaftBatches(t *testing.T) {
+func TestHostileRaftBatchesAreRefused(t *testing.T) {
 	head := []byte{1, byte(pb.MsgApp)}
 	huge := wire.AppendUvarint(nil, math.MaxUint64)
 	for _, test := range []struct {
@@ -171,9 +171,9 @@ func TestHostileRaftBatches(t *testing.T) {
 	}
 }
 
-// TestRaftEntriesAreNotBelieved has a list as long as the input could just hold,
+// This test has a list as long as the input could just hold,
 // which may cost a small multiple of the input and no more.
-func TestRaftEntriesAreNotBelieved(t *testing.T) {
+func TestEntryCountDoesNotInflateAllocation(t *testing.T) {
 	in := append([]byte{1, byte(pb.MsgApp), 1 << 2, 1, 2, 3, 4}, wire.AppendUvarint(nil, 1<<40)...)
 	in = append(in, make([]byte, 64<<10)...)
 	var before, after runtime.MemStats
@@ -216,7 +216,7 @@ func FuzzDecodeRaft(f *testing.F) {
 	})
 }
 
-func TestStoredEntries(t *testing.T) {
+func TestStoredEntriesSurviveRoundTrip(t *testing.T) {
 	for _, want := range []*pb.Entry{
 		raftEntry(5, 3, []byte("data")),
 		raftEntry(1<<60, math.MaxUint64, nil),

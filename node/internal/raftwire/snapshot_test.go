@@ -21,9 +21,9 @@ func someSnapshot() *raftwire.Snapshot {
 	}
 }
 
-// TestSnapshotHead reads the first part of a snapshot back, and refuses one that
+// This test reads the first part of a snapshot back, and refuses one that
 // ends early or makes no sense.
-func TestSnapshotHead(t *testing.T) {
+func TestSnapshotHeadSurvivesRoundTripAndRefusesDamage(t *testing.T) {
 	s := someSnapshot()
 	b, err := raftwire.AppendSnapshot(nil, s)
 	if err != nil {
@@ -67,8 +67,8 @@ func TestSnapshotHead(t *testing.T) {
 	}
 }
 
-// TestSnapshotParts reads pairs and the end back, and refuses what is cut off.
-func TestSnapshotParts(t *testing.T) {
+// This test reads pairs and the end back, and refuses what is cut off.
+func TestSnapshotPartsSurviveRoundTripAndRefuseTruncation(t *testing.T) {
 	b := raftwire.AppendPairsHeader(nil)
 	b = raftwire.AppendPair(b, []byte("key"), []byte("value"))
 	b = raftwire.AppendPair(b, []byte("other"), nil)
@@ -104,8 +104,8 @@ func TestSnapshotParts(t *testing.T) {
 	}
 }
 
-// TestCutTravels carries the host's own message among those of raft.
-func TestCutTravels(t *testing.T) {
+// This test carries the host's own message among those of raft.
+func TestTruncationMessageSharesBatchWithRaftMessages(t *testing.T) {
 	from, to, term, index := uint64(1), uint64(2), uint64(3), uint64(4)
 	m := &pb.Message{Type: raftwire.MsgTruncate.Enum(), From: &from, To: &to, Term: &term, Index: &index}
 	n := 0

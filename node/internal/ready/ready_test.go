@@ -10,7 +10,7 @@ import (
 	"tidal/node/internal/ready"
 )
 
-func TestLatch(t *testing.T) {
+func TestLatchHoldsOnceReplicaHasCaughtUp(t *testing.T) {
 	type f = ready.Frontier
 	for _, test := range []struct {
 		name  string
@@ -78,7 +78,7 @@ func say(reasons []api.Reason) string {
 	return strings.Join(out, "; ")
 }
 
-func TestReasons(t *testing.T) {
+func TestReasonsNameWhatKeepsNodeUnready(t *testing.T) {
 	for _, test := range []struct {
 		name string
 		set  func(in *ready.Input)
@@ -134,7 +134,7 @@ func TestReasons(t *testing.T) {
 	}
 }
 
-func TestManyTablesAreCounted(t *testing.T) {
+func TestReasonsOfManyTablesAreSummarized(t *testing.T) {
 	in := serving()
 	for i := range 100 {
 		in.Tables = append(in.Tables, ready.Replica{Table: fmt.Sprint("x", i), HasLeader: true})
@@ -151,7 +151,7 @@ func TestManyTablesAreCounted(t *testing.T) {
 }
 
 // Every code is one of the set that the API promises.
-func TestCodes(t *testing.T) {
+func TestEveryReasonCodeIsInTheAPI(t *testing.T) {
 	known := []string{"starting", "forming", "no-lease", "draining", "meta-behind", "table-behind", "isolated", "stopping"}
 	seen := map[string]bool{}
 	for _, phase := range []ready.Phase{ready.Prepare, ready.Start, ready.Serving, ready.Drain, ready.Stop} {

@@ -16,8 +16,8 @@ func largePut() *api.Request {
 	return req
 }
 
-// TestAdmission floods one table with large writes that take 3 s, from clients and from another node.
-func TestAdmission(t *testing.T) {
+// This test floods one table with large writes that take 3 s, from clients and from another node.
+func TestFloodOfLargeWritesStaysWithinBudget(t *testing.T) {
 	for _, forwarded := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			g := newRig(t, nil)
@@ -45,8 +45,8 @@ func TestAdmission(t *testing.T) {
 	}
 }
 
-// TestAdmit: a stuck table is refused early and leaves room for others, but not while it merely waits for an owner.
-func TestAdmit(t *testing.T) {
+// A stuck table is refused early and leaves room for others, but not while it merely waits for an owner.
+func TestStuckTableIsRefusedEarly(t *testing.T) {
 	for owner, want := range map[string]api.Code{"a": api.CodeTooMany, "": ""} {
 		synctest.Test(t, func(t *testing.T) {
 			g := newRig(t, nil)
@@ -67,8 +67,8 @@ func TestAdmit(t *testing.T) {
 	}
 }
 
-// TestCongestion: large writes give way only while small ones are both many and slow.
-func TestCongestion(t *testing.T) {
+// Large writes give way only while small ones are both many and slow.
+func TestLargeWritesYieldOnlyToManySlowSmallOnes(t *testing.T) {
 	for _, c := range []struct {
 		small   int
 		latency time.Duration
@@ -99,7 +99,7 @@ func TestCongestion(t *testing.T) {
 	}
 }
 
-func TestRefuseLargeWrites(t *testing.T) {
+func TestRefuseLargeWritesLetsSmallOnesPass(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newRig(t, nil)
 		g.dir.own("a", 1)

@@ -19,9 +19,9 @@ func forgetful(forgotten, now uint64) func(context.Context, call) error {
 	}
 }
 
-// TestAsksTheOwnerFirst: a node that is behind retries at once with the owner's position, and
+// A node that is behind retries at once with the owner's position, and
 // caches it for the next write.
-func TestAsksTheOwnerFirst(t *testing.T) {
+func TestLaggingNodeRetriesWithOwnersPosition(t *testing.T) {
 	for _, known := range []uint64{0, 100} {
 		synctest.Test(t, func(t *testing.T) {
 			g := newRig(t, nil)
@@ -42,8 +42,7 @@ func TestAsksTheOwnerFirst(t *testing.T) {
 	}
 }
 
-// TestAnswersTellPositions: responses of other nodes update the position cache.
-func TestAnswersTellPositions(t *testing.T) {
+func TestResponsesUpdatePositionCache(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newRig(t, nil)
 		g.dir.put(routeTo("b", 100))
@@ -67,8 +66,8 @@ func TestAnswersTellPositions(t *testing.T) {
 	})
 }
 
-// TestForgottenIsUnknown: behind after a possibly applied attempt ends the request as outcome-unknown.
-func TestForgottenIsUnknown(t *testing.T) {
+// Behind after a possibly applied attempt ends the request as outcome-unknown.
+func TestBehindAfterPossibleApplyIsUnknownOutcome(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newRig(t, nil)
 		g.dir.put(routeTo("b", 100))
@@ -87,9 +86,9 @@ func TestForgottenIsUnknown(t *testing.T) {
 	})
 }
 
-// TestPositionOfTheClient: a Born from the client never advances, because an earlier copy may be
+// A Born from the client never advances, because an earlier copy may be
 // in flight.
-func TestPositionOfTheClient(t *testing.T) {
+func TestBornOfClientNeverAdvances(t *testing.T) {
 	for _, tt := range []struct {
 		born uint64
 		want api.Code
@@ -112,9 +111,9 @@ func TestPositionOfTheClient(t *testing.T) {
 	}
 }
 
-// TestLearnsTogether: a position cached by another request also allows an immediate retry.
+// A position cached by another request also allows an immediate retry.
 // Repeated refusals do not cause a busy loop.
-func TestLearnsTogether(t *testing.T) {
+func TestPositionFromAnotherRequestAllowsImmediateRetry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newRig(t, nil)
 		g.dir.put(routeTo("b", 100))

@@ -17,9 +17,9 @@ func stalledRig(t *testing.T) *rig {
 	return g
 }
 
-// TestTableThatOthersKnow asks a node for a table that it cannot learn of: another one
+// This test asks a node for a table that it cannot learn of: another one
 // serves the request.
-func TestTableThatOthersKnow(t *testing.T) {
+func TestUnknownTableIsServedByNodeThatKnowsIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, req := range []*api.Request{put(), read()} {
 			g := stalledRig(t)
@@ -31,9 +31,9 @@ func TestTableThatOthersKnow(t *testing.T) {
 	})
 }
 
-// TestTableThatNobodyKnows: attempts without effect are retried until the deadline, or until the
+// Attempts without effect are retried until the deadline, or until the
 // directory recovers.
-func TestTableThatNobodyKnows(t *testing.T) {
+func TestUnresolvedTableIsRetriedUntilDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := stalledRig(t)
 		g.cluster.answer = failing(api.CodeNoOwner)
@@ -57,9 +57,9 @@ func TestTableThatNobodyKnows(t *testing.T) {
 	})
 }
 
-// TestUnpinnedIsSentOnce: a possibly applied write without a table id is not retried, because it
+// A possibly applied write without a table id is not retried, because it
 // could reach a recreated table.
-func TestUnpinnedIsSentOnce(t *testing.T) {
+func TestWriteWithoutTableIDIsNotRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := stalledRig(t)
 		g.cluster.answer = failing(api.CodeOutcomeUnknown)

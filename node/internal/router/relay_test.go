@@ -19,8 +19,7 @@ func unreachable(node string) func(context.Context, call) error {
 	}
 }
 
-// TestRelay: an unreachable owner is reached through a relay node.
-func TestRelay(t *testing.T) {
+func TestRelayReachesUnreachableOwner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newRig(t, nil)
 		g.dir.own("b", 3)
@@ -43,9 +42,9 @@ func TestRelay(t *testing.T) {
 	})
 }
 
-// TestRelayToWhoeverOwns: without a known owner, a relay to any unheard node is tried. If all
+// Without a known owner, a relay to any unheard node is tried. If all
 // nodes are heard, there is no relay.
-func TestRelayToWhoeverOwns(t *testing.T) {
+func TestRelayIsTriedForUnheardNodeWithoutKnownOwner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newRig(t, nil)
 		g.dir.own("", 3)
@@ -61,8 +60,7 @@ func TestRelayToWhoeverOwns(t *testing.T) {
 	})
 }
 
-// TestRelayOncePerLook: a failing relay is tried once per round, like the owner.
-func TestRelayOncePerLook(t *testing.T) {
+func TestFailingRelayIsTriedOncePerRound(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newRig(t, nil)
 		g.dir.own("b", 3)
@@ -79,8 +77,8 @@ func TestRelayOncePerLook(t *testing.T) {
 	})
 }
 
-// TestRelayed is the other end: the owner is asked once, and never by a second relay.
-func TestRelayed(t *testing.T) {
+// This test is the other end: the owner is asked once, and never by a second relay.
+func TestRelayedRequestIsNeverRelayedAgain(t *testing.T) {
 	for _, c := range []struct {
 		name, owner, detour string
 		nodes               string

@@ -15,7 +15,7 @@ import (
 // ms are milliseconds.
 func ms(n int) time.Duration { return time.Duration(n) * time.Millisecond }
 
-func TestServedHere(t *testing.T) {
+func TestOwnerServesRequestWithoutHop(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newRig(t, nil)
 		g.dir.own("a", 3)
@@ -43,7 +43,7 @@ func TestServedHere(t *testing.T) {
 	})
 }
 
-func TestForwarded(t *testing.T) {
+func TestRequestIsForwardedToOwner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newRig(t, nil)
 		g.dir.own("b", 3)
@@ -61,8 +61,8 @@ func TestForwarded(t *testing.T) {
 	})
 }
 
-// TestPatienceEnds has a row for each line of the table of routing errors.
-func TestPatienceEnds(t *testing.T) {
+// This test has a row for each line of the table of routing errors.
+func TestEachRoutingErrorEndsAtDeadlineWithItsCode(t *testing.T) {
 	tests := []struct {
 		name  string
 		req   func() *api.Request
@@ -107,7 +107,7 @@ func TestPatienceEnds(t *testing.T) {
 	}
 }
 
-func TestFinalAtOnce(t *testing.T) {
+func TestFinalErrorIsNotRetried(t *testing.T) {
 	for _, code := range []api.Code{
 		api.CodeTooMany, api.CodeIDReused, api.CodePreconditionFailed, api.CodeForbidden,
 		api.CodeTooLarge, api.CodeInternal, api.CodeNotReady,
@@ -127,7 +127,7 @@ func TestFinalAtOnce(t *testing.T) {
 	}
 }
 
-func TestUnknownTable(t *testing.T) {
+func TestUnknownTableIsConfirmedWithMetadata(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newRig(t, nil)
 		start := time.Now()
@@ -150,8 +150,7 @@ func TestUnknownTable(t *testing.T) {
 	})
 }
 
-// TestTableThatIsNewHere: an outdated directory does not cause table-not-found.
-func TestTableThatIsNewHere(t *testing.T) {
+func TestOutdatedDirectoryCausesNoTableNotFound(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newRig(t, nil)
 		late := routeTo("a", 100)
@@ -162,8 +161,8 @@ func TestTableThatIsNewHere(t *testing.T) {
 	})
 }
 
-// TestSentAgain: the next round retries without a directory change, with the same id and Born.
-func TestSentAgain(t *testing.T) {
+// The next round retries without a directory change, with the same id and Born.
+func TestRetryKeepsIDAndBorn(t *testing.T) {
 	for _, code := range []api.Code{
 		api.CodeStaleOwner, api.CodeNoOwner, api.CodeOwnerUnreachable, api.CodeBehind, api.CodeOutcomeUnknown,
 	} {
@@ -196,8 +195,7 @@ func TestSentAgain(t *testing.T) {
 	}
 }
 
-// TestWokenByChange: a new owner is asked in the moment the directory knows it.
-func TestWokenByChange(t *testing.T) {
+func TestNewOwnerIsAskedAsSoonAsKnown(t *testing.T) {
 	for _, first := range []string{"", "b"} {
 		synctest.Test(t, func(t *testing.T) {
 			g := newRig(t, nil)
@@ -229,8 +227,8 @@ func TestWokenByChange(t *testing.T) {
 	}
 }
 
-// TestHints: each node is tried once per round, even if the hints form a cycle.
-func TestHints(t *testing.T) {
+// Each node is tried once per round, even if the hints form a cycle.
+func TestCyclicHintsTryEachNodeOncePerRound(t *testing.T) {
 	hints := map[string]string{"b": "c", "c": "d", "d": "b", "a": "b"}
 	synctest.Test(t, func(t *testing.T) {
 		g := newRig(t, nil)
@@ -269,9 +267,9 @@ func TestHintBeatsDirectory(t *testing.T) {
 	})
 }
 
-// TestUnknownStaysUnknown: an attempt that may have been applied is not
+// An attempt that may have been applied is not
 // forgotten because later ones did nothing.
-func TestUnknownStaysUnknown(t *testing.T) {
+func TestUnknownOutcomeSurvivesLaterRefusals(t *testing.T) {
 	after := []struct {
 		name string
 		then func(g *rig)
@@ -312,8 +310,7 @@ func TestUnknownStaysUnknown(t *testing.T) {
 	}
 }
 
-// TestReadForgetsUnknown: a read does nothing, so only its last attempt counts.
-func TestReadForgetsUnknown(t *testing.T) {
+func TestOnlyLastAttemptOfReadCounts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newRig(t, nil)
 		g.dir.own("b", 1)
@@ -330,8 +327,7 @@ func TestReadForgetsUnknown(t *testing.T) {
 	})
 }
 
-// TestPinned: a write never reaches a recreated table.
-func TestPinned(t *testing.T) {
+func TestWriteNeverReachesRecreatedTable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newRig(t, nil)
 		g.dir.own("b", 1)
@@ -344,8 +340,8 @@ func TestPinned(t *testing.T) {
 	})
 }
 
-// TestDeadlinePassed: a request that was never sent fails with a code that means no effect.
-func TestDeadlinePassed(t *testing.T) {
+// A request that was never sent fails with a code that means no effect.
+func TestUnsentRequestFailsAsNotDone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newRig(t, nil)
 		g.dir.own("b", 1)
@@ -358,7 +354,7 @@ func TestDeadlinePassed(t *testing.T) {
 	})
 }
 
-func TestDeadline(t *testing.T) {
+func TestDeadlineShortensButNeverExtendsWaiting(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newRig(t, nil)
 		g.dir.own("", 1)
@@ -391,7 +387,7 @@ func TestDeadline(t *testing.T) {
 	})
 }
 
-func TestClientLeft(t *testing.T) {
+func TestDepartedClientIsNotCountedAsRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newRig(t, nil)
 		g.dir.own("", 1)
@@ -408,7 +404,7 @@ func TestClientLeft(t *testing.T) {
 	})
 }
 
-func TestLocalRead(t *testing.T) {
+func TestLocalReadIsNeverForwarded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newRig(t, nil)
 		g.dir.own("b", 1)
@@ -429,7 +425,7 @@ func TestLocalRead(t *testing.T) {
 	})
 }
 
-func TestServe(t *testing.T) {
+func TestServeNeverForwardsAndHintsAtOwner(t *testing.T) {
 	tests := []struct {
 		name   string
 		route  *router.Route
@@ -477,7 +473,7 @@ func TestServe(t *testing.T) {
 	}
 }
 
-func TestNoPatience(t *testing.T) {
+func TestNoPatienceDefectAnswersFirstError(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, owner := range []string{"", "b"} {
 			g := newRig(t, func(o *router.Options) { o.NoPatience = true })
@@ -492,8 +488,7 @@ func TestNoPatience(t *testing.T) {
 	})
 }
 
-// TestBound: the byte limit applies only to waiting requests.
-func TestBound(t *testing.T) {
+func TestByteLimitAppliesOnlyToWaitingRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newRig(t, func(o *router.Options) { o.MaxWaiting = 2 * (200 + 2) })
 		g.dir.own("", 1)

@@ -170,7 +170,7 @@ func (b *bed) Receiving(api.TableID) (float64, bool) {
 	return b.received(), true
 }
 
-func TestRepairAfterTenMinutes(t *testing.T) {
+func TestRepairStartsAfterTenMinutes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBed(t)
 		b.expire("a")
@@ -187,7 +187,7 @@ func TestRepairAfterTenMinutes(t *testing.T) {
 	})
 }
 
-func TestFillAfterSettling(t *testing.T) {
+func TestNewNodeIsFilledAfterSettling(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBed(t)
 		b.create("u")
@@ -203,7 +203,7 @@ func TestFillAfterSettling(t *testing.T) {
 	})
 }
 
-func TestShrinkDropsTheFencedReplica(t *testing.T) {
+func TestShrinkDropsQuarantinedReplica(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBed(t)
 		if err := b.nodes["d"].SetReplicas(t.Context(), 2, api.ReplicaCount{Replicas: 2}); err != nil {
@@ -227,7 +227,7 @@ func TestRequestIsPlannedAgainAfterAnotherChange(t *testing.T) {
 	})
 }
 
-func TestPauseAfterManualMove(t *testing.T) {
+func TestBalancerPausesAfterManualMove(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBed(t)
 		b.create("u")

@@ -109,8 +109,8 @@ var cuts = []struct {
 	}},
 }
 
-// TestCut: a request aborted by a shutdown is reported as Cut exactly once, in every stage.
-func TestCut(t *testing.T) {
+// A request aborted by a shutdown is reported as Cut exactly once, in every stage.
+func TestAbortedRequestIsReportedAsCutOnce(t *testing.T) {
 	for _, c := range cuts {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -129,8 +129,8 @@ func TestCut(t *testing.T) {
 	}
 }
 
-// TestLeftIsNotCut: a client that leaves before the node ends has not been refused.
-func TestLeftIsNotCut(t *testing.T) {
+// A client that leaves before the node ends has not been refused.
+func TestDepartedClientIsNotReportedAsCut(t *testing.T) {
 	for _, c := range cuts {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -148,8 +148,8 @@ func TestLeftIsNotCut(t *testing.T) {
 	}
 }
 
-// TestCutAnswers: an answer that comes too late is cut only if its connection is closed.
-func TestCutAnswers(t *testing.T) {
+// An answer that comes too late is cut only if its connection is closed.
+func TestLateAnswerIsCutOnlyOnClosedConnection(t *testing.T) {
 	for _, c := range cuts[:3] {
 		for _, closed := range []bool{true, false} {
 			t.Run(c.name, func(t *testing.T) {
@@ -186,8 +186,8 @@ type breaking struct{ *httptest.ResponseRecorder }
 // Write implements http.ResponseWriter.
 func (*breaking) Write([]byte) (int, error) { panic("for the test") }
 
-// TestCutByDefect: a response aborted by a panic counts as Cut even without a shutdown.
-func TestCutByDefect(t *testing.T) {
+// A response aborted by a panic counts as Cut even without a shutdown.
+func TestResponseAbortedByPanicCountsAsCut(t *testing.T) {
 	g := newRig(t)
 	g.resp.Value = []byte("v")
 	func() {

@@ -18,8 +18,8 @@ func admitWrite(_ context.Context, _ api.Op, table string, _ int) error {
 	return nil
 }
 
-// TestEarlyRefusal: a refused body is not buffered, and its connection stays open. A client that asks first sends none.
-func TestEarlyRefusal(t *testing.T) {
+// A refused body is not buffered, and its connection stays open. A client that asks first sends none.
+func TestEarlyRefusalBuffersNoBodyAndKeepsConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newRig(t)
 		conn, r := g.serve(t)

@@ -51,8 +51,8 @@ func refuses(t *testing.T, want api.Code, says, line, body string, change ...fun
 	}
 }
 
-// TestBadMethods sends each route every method that it does not allow.
-func TestBadMethods(t *testing.T) {
+// This test sends each route every method that it does not allow.
+func TestEveryRouteRefusesOtherMethods(t *testing.T) {
 	routes := map[string][]string{}
 	eachEndpoint(t, func(_, method, path string, _ operation) {
 		routes[path] = append(routes[path], method)
@@ -74,8 +74,8 @@ func TestBadMethods(t *testing.T) {
 	}
 }
 
-// TestBadNames puts invalid values into each variable of each path.
-func TestBadNames(t *testing.T) {
+// This test puts invalid values into each variable of each path.
+func TestEveryPathVariableRefusesInvalidValues(t *testing.T) {
 	bad := map[string][]string{
 		"{table}": {"T", "-t", "_t", "t%20", "t%00", "%C3%A9", "t.", strings.Repeat("t", 65), "t%2Ft"},
 		"{key}":   {"", strings.Repeat("k", 1025), "%FF", "a%ED%A0%80", strings.Repeat("%C3%A9", 513)},
@@ -106,8 +106,8 @@ func TestBadNames(t *testing.T) {
 	}
 }
 
-// TestBadHeaders sends an invalid timeout to each route, including those that never wait.
-func TestBadHeaders(t *testing.T) {
+// This test sends an invalid timeout to each route, including those that never wait.
+func TestEveryRouteRefusesInvalidTimeout(t *testing.T) {
 	eachEndpoint(t, func(_, method, path string, _ operation) {
 		for _, text := range []string{"", "soon", "5", "-1s", "0s", "1 s", "99999999999h"} {
 			refuses(t, api.CodeBadRequest, "Tidal-Timeout", method+" "+path, "", header(api.HeaderTimeout+": "+text))
@@ -116,10 +116,10 @@ func TestBadHeaders(t *testing.T) {
 	})
 }
 
-// TestBadBodies sends malformed objects and invalid fields to each route with a JSON body.
-func TestBadBodies(t *testing.T) {
+// This test sends malformed objects and invalid fields to each route with a JSON body.
+func TestEveryJSONRouteRefusesMalformedBodies(t *testing.T) {
 	eachEndpoint(t, func(_, method, path string, op operation) {
-		if op.body == nil || method+" "+path == "PUT /v1/node/binary" { // has a higher limit: see TestProgramTooLarge
+		if op.body == nil || method+" "+path == "PUT /v1/node/binary" { // has a higher limit: see TestEndlessUploadIsRefusedAtLimit
 			return
 		}
 		limit := strings.Repeat(" ", 512<<10)
@@ -152,13 +152,12 @@ func TestBadBodies(t *testing.T) {
 	})
 }
 
-// TestPartOfValue: a PUT with Content-Range is refused.
-func TestPartOfValue(t *testing.T) {
+func TestPutWithContentRangeIsRefused(t *testing.T) {
 	refuses(t, api.CodeBadRequest, "never a part", "PUT "+rowK, "v", header("Content-Range: bytes 0-0/9"))
 }
 
-// TestOptionsOfAll: OPTIONS * reaches the handler instead of net/http's default.
-func TestOptionsOfAll(t *testing.T) {
+// OPTIONS * reaches the handler instead of net/http's default.
+func TestOptionsStarReachesHandler(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newRig(t)
 		conn, r := g.serve(t)
@@ -170,8 +169,7 @@ func TestOptionsOfAll(t *testing.T) {
 	})
 }
 
-// TestCutBodies: a truncated or badly encoded body has no effect and leaks no budget.
-func TestCutBodies(t *testing.T) {
+func TestTruncatedBodyHasNoEffectAndLeaksNoBudget(t *testing.T) {
 	eachEndpoint(t, func(line, method, path string, op operation) {
 		if op.body == nil {
 			return

@@ -12,7 +12,7 @@ import (
 
 const rowsT = "/v1/tables/t/rows"
 
-func TestBatch(t *testing.T) {
+func TestBatchReachesBackendWithItsDeadline(t *testing.T) {
 	for _, chunked := range []bool{false, true} {
 		g := newRig(t)
 		body := `{"key":"a","value":"1"}` + "\n" + `{"key":"b","value_base64":"AP8="}` + "\n\n" + `{"key":"c","delete":true}` + "\n"
@@ -57,8 +57,7 @@ func TestBatchMayBeAJSONArray(t *testing.T) {
 	}
 }
 
-// TestBatchOnce: an Idempotency-Key covers a batch as it does a row.
-func TestBatchOnce(t *testing.T) {
+func TestIdempotencyKeyCoversBatch(t *testing.T) {
 	g := newRig(t)
 	g.born = api.Position{Table: 2, Index: 19}
 	const line = `{"key":"a","value":"1"}`
@@ -76,7 +75,7 @@ func TestBatchOnce(t *testing.T) {
 	}
 }
 
-func TestBatchRefuses(t *testing.T) {
+func TestInvalidBatchIsRefusedAndReleasesBudget(t *testing.T) {
 	const good = `{"key":"a","value":"1"}` + "\n"
 	for _, c := range []struct {
 		target, body, header string

@@ -83,8 +83,7 @@ func readResponse(t *testing.T, r *bufio.Reader) (status int, body string) {
 	return resp.StatusCode, string(b)
 }
 
-// TestSlowBody: a stalled body times out, and a slow body does not.
-func TestSlowBody(t *testing.T) {
+func TestStalledBodyTimesOutButSlowOneDoesNot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newRig(t)
 		conn, r := g.serve(t)
@@ -107,9 +106,9 @@ func TestSlowBody(t *testing.T) {
 	})
 }
 
-// TestLongWait: the body's deadline does not end a request that waits for its
+// The body's deadline does not end a request that waits for its
 // table long after the body came.
-func TestLongWait(t *testing.T) {
+func TestBodyDeadlineDoesNotEndWaitingRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newRig(t)
 		g.block, g.entered = make(chan struct{}), make(chan struct{}, 1)
@@ -122,9 +121,9 @@ func TestLongWait(t *testing.T) {
 	})
 }
 
-// TestUnreadBody: a request that is refused before its body is read does not
+// A request that is refused before its body is read does not
 // hold the connection for longer than the body's time.
-func TestUnreadBody(t *testing.T) {
+func TestUnreadBodyDoesNotHoldConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		conn, r := newRig(t).serve(t)
 		start := time.Now()
@@ -141,8 +140,7 @@ func TestUnreadBody(t *testing.T) {
 	})
 }
 
-// TestTooLargeAtOnce: the answer does not wait for the body.
-func TestTooLargeAtOnce(t *testing.T) {
+func TestTooLargeIsAnsweredBeforeBodyArrives(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		conn, r := newRig(t).serve(t)
 		_, _ = fmt.Fprintf(conn, "PUT %s HTTP/1.1\r\nHost: a\r\nContent-Length: %d\r\nExpect: 100-continue\r\n\r\n", rowK, api.MaxValue+1)
@@ -153,8 +151,8 @@ func TestTooLargeAtOnce(t *testing.T) {
 	})
 }
 
-// TestShortBody: a body that is cut off is not taken for a whole one.
-func TestShortBody(t *testing.T) {
+// A body that is cut off is not taken for a whole one.
+func TestTruncatedBodyIsNotTakenAsWhole(t *testing.T) {
 	for _, head := range []string{"Content-Length: 100", "Transfer-Encoding: chunked"} {
 		synctest.Test(t, func(t *testing.T) {
 			g := newRig(t)
@@ -177,8 +175,8 @@ func TestShortBody(t *testing.T) {
 	}
 }
 
-// TestClientLeft: a client's disconnect is not an error of the node.
-func TestClientLeft(t *testing.T) {
+// A client's disconnect is not an error of the node.
+func TestClientDisconnectIsNoError(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newRig(t)
 		g.block, g.entered = make(chan struct{}), make(chan struct{}, 1)
@@ -196,9 +194,9 @@ func TestClientLeft(t *testing.T) {
 	})
 }
 
-// TestNodeEnds: a request aborted by a shutdown gets no response, in particular not net/http's
+// A request aborted by a shutdown gets no response, in particular not net/http's
 // default 200.
-func TestNodeEnds(t *testing.T) {
+func TestRequestAbortedByShutdownGetsNoResponse(t *testing.T) {
 	for _, method := range []string{http.MethodGet, http.MethodPut, http.MethodDelete} {
 		synctest.Test(t, func(t *testing.T) {
 			g := newRig(t)
@@ -217,8 +215,8 @@ func TestNodeEnds(t *testing.T) {
 	}
 }
 
-// TestDrainingCloses: the answer is whole, and then the connection ends.
-func TestDrainingCloses(t *testing.T) {
+// The answer is whole, and then the connection ends.
+func TestDrainingClosesConnectionAfterWholeResponse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newRig(t)
 		conn, r := g.serve(t)
@@ -237,9 +235,9 @@ func TestDrainingCloses(t *testing.T) {
 	})
 }
 
-// TestThin: existing connections close after their next response. Later ones stay open until
+// Existing connections close after their next response. Later ones stay open until
 // Draining, but only for row requests. Draining does not restart the wait for idle connections.
-func TestThin(t *testing.T) {
+func TestThinClosesExistingConnectionsAfterNextResponse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newRig(t)
 		ask := func(conn net.Conn, r *bufio.Reader, path string, last bool) {
@@ -298,8 +296,8 @@ func TestThin(t *testing.T) {
 	})
 }
 
-// TestSlowTables: a change of tables that takes too long may still happen.
-func TestSlowTables(t *testing.T) {
+// A change of tables that takes too long may still happen.
+func TestTimedOutTableChangeHasUnknownOutcome(t *testing.T) {
 	for _, method := range []string{"PUT", "DELETE"} {
 		synctest.Test(t, func(t *testing.T) {
 			g := newRig(t)
@@ -319,8 +317,8 @@ func TestSlowTables(t *testing.T) {
 	}
 }
 
-// TestAskingOthers: table lookups and linearizable status requests respect the client's timeout.
-func TestAskingOthers(t *testing.T) {
+// Table lookups and linearizable status requests respect the client's timeout.
+func TestLookupsRespectClientTimeout(t *testing.T) {
 	const timeout = 2 * time.Second
 	hint, key := "Tidal-Timeout: "+timeout.String(), "Idempotency-Key: one"
 	took := func(t *testing.T, g *rig, ask func() api.Code) {

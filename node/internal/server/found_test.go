@@ -8,7 +8,7 @@ import (
 	"tidal/node/api"
 )
 
-func TestFound(t *testing.T) {
+func TestFoundingRouteValidatesAndCallsBackend(t *testing.T) {
 	g := newRig(t)
 	w := g.ask(http.MethodPost, "/v1/cluster/init", `{"members":["b","a"]}`)
 	if w.Code != http.StatusOK || !strings.Contains(w.Body.String(), `"proposer":"b"`) || g.name != "found b,a" || !g.deadline {

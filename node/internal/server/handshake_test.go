@@ -10,9 +10,9 @@ import (
 	"time"
 )
 
-// TestShaken: a stopping server waits for a slow handshake and for the first request after it, but
+// A stopping server waits for a slow handshake and for the first request after it, but
 // only for a few seconds.
-func TestShaken(t *testing.T) {
+func TestStopWaitsBrieflyForSlowHandshake(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newRig(t)
 		p := g.listen(t, nil)
@@ -51,8 +51,8 @@ func TestShaken(t *testing.T) {
 	})
 }
 
-// TestSpare: an unused connection with a client certificate is spare, and a revocation closes it.
-func TestSpare(t *testing.T) {
+// An unused connection with a client certificate is spare, and a revocation closes it.
+func TestUnusedConnectionIsSpareUntilRevoked(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newRig(t)
 		p, certs := g.listen(t, nil), []tls.Certificate{shortLivedCert(t, time.Hour)}
@@ -81,8 +81,8 @@ func TestSpare(t *testing.T) {
 	})
 }
 
-// TestHandshakesQueue: neither a burst of handshakes nor a few slow ones are a queue.
-func TestHandshakesQueue(t *testing.T) {
+// Neither a burst of handshakes nor a few slow ones are a queue.
+func TestBurstOrFewSlowHandshakesAreNoQueue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newRig(t)
 		p := g.listen(t, nil)

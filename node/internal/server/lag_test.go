@@ -7,8 +7,7 @@ import (
 	"tidal/node/api"
 )
 
-// TestUnknownLag: Tidal-Lag is omitted if the lag is unknown.
-func TestUnknownLag(t *testing.T) {
+func TestUnknownLagOmitsHeader(t *testing.T) {
 	g := newRig(t)
 	g.resp.Lag = api.UnknownLag
 	w := g.ask("GET", rowK+"?consistency=local", "")

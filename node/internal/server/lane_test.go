@@ -158,8 +158,8 @@ func assertClosed(t *testing.T, r *bufio.Reader) {
 	}
 }
 
-// TestLaneAnswers: a lane responds like net/http, and hands unusual requests back.
-func TestLaneAnswers(t *testing.T) {
+// A lane responds like net/http, and hands unusual requests back.
+func TestLaneAnswersLikeNetHTTP(t *testing.T) {
 	for _, c := range laneCases {
 		synctest.Test(t, func(t *testing.T) {
 			want, _ := observe(t, c.text, false)
@@ -174,8 +174,8 @@ func TestLaneAnswers(t *testing.T) {
 	}
 }
 
-// TestLaneAnswersErrors: backend errors give the same response on both paths.
-func TestLaneAnswersErrors(t *testing.T) {
+// Backend errors give the same response on both paths.
+func TestLaneAnswersErrorsLikeNetHTTP(t *testing.T) {
 	for _, e := range []error{
 		&api.Error{Code: api.CodeNoOwner, Message: "m", RetryAfter: 1500 * time.Millisecond},
 		&api.Error{Code: api.CodePreconditionFailed, Message: "m", At: api.Version{Table: 2, Index: 9}},
@@ -221,8 +221,8 @@ func responseText(t *testing.T, r *bufio.Reader) string {
 	return fmt.Sprint(answer.Status, answer.Close, answer.Header, string(body))
 }
 
-// TestLaneLargeValue: a value larger than the response buffer arrives intact, also for a slow reader.
-func TestLaneLargeValue(t *testing.T) {
+// A value larger than the response buffer arrives intact, also for a slow reader.
+func TestLaneDeliversLargeValueIntact(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newRig(t)
 		g.resp.Value = bytes.Repeat([]byte("v"), 300_000)
@@ -245,9 +245,9 @@ func TestLaneLargeValue(t *testing.T) {
 	})
 }
 
-// TestLanePipelined: requests that come in one piece are answered in their order, also
+// Requests that come in one piece are answered in their order, also
 // by net/http.
-func TestLanePipelined(t *testing.T) {
+func TestLaneAnswersPipelinedRequestsInOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newRig(t)
 		conn, r := g.serve(t)
@@ -266,8 +266,8 @@ func TestLanePipelined(t *testing.T) {
 	})
 }
 
-// TestLaneInPieces: a lane reassembles a fragmented request, with the header timeout of net/http.
-func TestLaneInPieces(t *testing.T) {
+// A lane reassembles a fragmented request, with the header timeout of net/http.
+func TestLaneReassemblesFragmentedRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newRig(t)
 		conn, r := g.serve(t)
@@ -298,8 +298,8 @@ func TestLaneInPieces(t *testing.T) {
 	})
 }
 
-// TestLaneBodyLater: a lane waits for a delayed body, and a missing body times out.
-func TestLaneBodyLater(t *testing.T) {
+// A lane waits for a delayed body, and a missing body times out.
+func TestLaneWaitsForDelayedBody(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newRig(t)
 		conn, r := g.serve(t)
@@ -324,8 +324,8 @@ func TestLaneBodyLater(t *testing.T) {
 	})
 }
 
-// TestLaneKeepsItsClient: the client's identity survives a hand-back to net/http.
-func TestLaneKeepsItsClient(t *testing.T) {
+// The client's identity survives a hand-back to net/http.
+func TestClientIdentitySurvivesLaneHandBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newRig(t)
 		raw, _ := g.many(t, &tls.Config{Certificates: []tls.Certificate{shortLivedCert(t, 100*time.Hour)}, ClientAuth: tls.RequireAnyClientCert})()
@@ -344,8 +344,8 @@ func TestLaneKeepsItsClient(t *testing.T) {
 	})
 }
 
-// TestLaneIdle: a lane without a request is closed after its time, and not before.
-func TestLaneIdle(t *testing.T) {
+// A lane without a request is closed after its time, and not before.
+func TestIdleLaneClosesOnTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newRig(t)
 		conn, r := g.serve(t)
@@ -371,8 +371,8 @@ func TestLaneIdle(t *testing.T) {
 	})
 }
 
-// TestLaneClientLeft: a disconnect cancels the request without an error. A pipelined request does not.
-func TestLaneClientLeft(t *testing.T) {
+// A disconnect cancels the request without an error. A pipelined request does not.
+func TestDisconnectCancelsLaneRequest(t *testing.T) {
 	for _, leaves := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
 			g := newRig(t)
@@ -413,9 +413,9 @@ func TestLaneClientLeft(t *testing.T) {
 	}
 }
 
-// TestLaneEnds: EndStreams closes idle lanes at once, closes busy lanes after their response or at
+// EndStreams closes idle lanes at once, closes busy lanes after their response or at
 // its deadline, and prevents new lanes.
-func TestLaneEnds(t *testing.T) {
+func TestEndStreamsClosesLanes(t *testing.T) {
 	for _, answered := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
 			g := newRig(t)
@@ -466,9 +466,9 @@ func TestLaneEnds(t *testing.T) {
 	}
 }
 
-// TestLaneIsQuiet: a lane counts as idle between requests, and closes after a response once
+// A lane counts as idle between requests, and closes after a response once
 // Draining was called.
-func TestLaneIsQuiet(t *testing.T) {
+func TestLaneCountsAsIdleBetweenRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newRig(t)
 		conn, r := g.serve(t)
@@ -495,8 +495,8 @@ func TestLaneIsQuiet(t *testing.T) {
 	})
 }
 
-// TestLanePanic: a handler that panics is answered 500, and the connection goes on.
-func TestLanePanic(t *testing.T) {
+// A handler that panics is answered 500, and the connection goes on.
+func TestLaneAnswersPanicWith500AndContinues(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newRig(t)
 		conn, r := g.serve(t)

@@ -7,7 +7,7 @@ import (
 	"tidal/node/api"
 )
 
-func TestLevel(t *testing.T) {
+func TestFeatureLevelRouteValidatesAndCallsBackend(t *testing.T) {
 	for _, tc := range []struct {
 		method, body, as string
 		err              error

@@ -10,7 +10,7 @@ import (
 	"tidal/node/api"
 )
 
-func TestMoveReplica(t *testing.T) {
+func TestMoveReplicaRouteValidatesAndCallsBackend(t *testing.T) {
 	g := newRig(t)
 	w := g.ask(http.MethodPost, "/v1/tables/orders/replicas", `{"from":"a","to":"d"}`)
 	if w.Code != http.StatusAccepted || !strings.Contains(w.Body.String(), `"name":"orders"`) || g.name != "orders from a to d" || !g.deadline {
@@ -27,7 +27,7 @@ func TestMoveReplica(t *testing.T) {
 	}
 }
 
-func TestReplaceNode(t *testing.T) {
+func TestReplaceNodeRouteValidatesAndCallsBackend(t *testing.T) {
 	g := newRig(t)
 	if w := g.ask(http.MethodPost, "/v1/nodes/b/replace", ""); w.Code != http.StatusNoContent || g.name != "replace b" || !g.deadline {
 		t.Errorf("%d %s, asked for %q with a deadline %t", w.Code, w.Body, g.name, g.deadline)
@@ -52,7 +52,7 @@ func TestReplaceNode(t *testing.T) {
 	}
 }
 
-func TestCheckTable(t *testing.T) {
+func TestCheckTableRouteValidatesAndCallsBackend(t *testing.T) {
 	g := newRig(t)
 	w := g.ask(http.MethodPost, "/v1/tables/orders/check", "")
 	if w.Code != http.StatusOK || !strings.Contains(w.Body.String(), `"table":"orders"`) || g.name != "check orders" || !g.deadline {

@@ -12,7 +12,7 @@ import (
 	"tidal/node/api"
 )
 
-func TestNodeOrders(t *testing.T) {
+func TestNodeOrdersNeedRoleAndReachBackend(t *testing.T) {
 	for _, tc := range []struct {
 		method, path, body, as string
 		status                 int
@@ -66,8 +66,7 @@ func TestNodeOrders(t *testing.T) {
 	}
 }
 
-// TestIdle: requests in progress and new unused connections prevent Idle.
-func TestIdle(t *testing.T) {
+func TestRequestsAndNewConnectionsPreventIdle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newRig(t)
 		g.block, g.entered = make(chan struct{}), make(chan struct{}, 1)
@@ -95,9 +94,9 @@ func TestIdle(t *testing.T) {
 	})
 }
 
-// TestQuiet: a busy, new or recently used connection prevents Quiet, as does a drain that has just
+// A busy, new or recently used connection prevents Quiet, as does a drain that has just
 // begun. Closed connections do not count.
-func TestQuiet(t *testing.T) {
+func TestRecentConnectionUsePreventsQuiet(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newRig(t)
 		g.block, g.entered = make(chan struct{}), make(chan struct{}, 1)

@@ -408,9 +408,9 @@ func (b *schemaBuilder) strict(body any) object {
 	return c
 }
 
-// TestOpenAPI: docs/openapi.json matches the routes and the types of package api. Regenerate it
+// docs/openapi.json matches the routes and the types of package api. Regenerate it
 // with `go test ./node/internal/server -run TestOpenAPI -rewrite`.
-func TestOpenAPI(t *testing.T) {
+func TestOpenAPIMatchesRoutesAndTypes(t *testing.T) {
 	want := document(t)
 	if *rewrite {
 		if err := os.WriteFile(openapiFile, want, 0o644); err != nil {

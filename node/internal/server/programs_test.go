@@ -8,7 +8,7 @@ import (
 	"tidal/node/api"
 )
 
-func TestPrograms(t *testing.T) {
+func TestBinaryRoutesNeedRoleAndReachBackend(t *testing.T) {
 	sha := strings.Repeat("5a", 32)
 	for _, tc := range []struct {
 		method, query, body, as string
@@ -42,8 +42,7 @@ func TestPrograms(t *testing.T) {
 	}
 }
 
-// TestProgramTooLarge: an endless upload is refused at the limit, regardless of its headers.
-func TestProgramTooLarge(t *testing.T) {
+func TestEndlessUploadIsRefusedAtLimit(t *testing.T) {
 	g := newRig(t)
 	long := func(r *http.Request) { r.Body, r.ContentLength = endless{}, -1 }
 	if w := g.ask("PUT", "/v1/node/binary?sha256="+strings.Repeat("5a", 32), "", as("admin"), long); w.Code != 413 || !strings.Contains(w.Body.String(), "the limit is 268435456 bytes") {

@@ -33,9 +33,9 @@ func (g *rig) many(t *testing.T, secure *tls.Config) (dial func() (net.Conn, *bu
 
 const getRow = "GET " + rowK + " HTTP/1.1\r\nHost: a\r\n\r\n"
 
-// TestRecycle: a stale connection closes after its next complete response, or after an idle time.
+// A stale connection closes after its next complete response, or after an idle time.
 // Newer connections are unaffected.
-func TestRecycle(t *testing.T) {
+func TestRecycleClosesOnlyStaleConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newRig(t)
 		dial := g.many(t, nil)
@@ -94,8 +94,8 @@ func TestRecycle(t *testing.T) {
 	})
 }
 
-// TestRecycleEndsStreams: a response on a stale connection gets a grace period, and is then aborted.
-func TestRecycleEndsStreams(t *testing.T) {
+// A response on a stale connection gets a grace period, and is then aborted.
+func TestRecycleAbortsResponseAfterGracePeriod(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newRig(t)
 		g.block, g.entered = make(chan struct{}), make(chan struct{}, 1)
@@ -138,9 +138,9 @@ func namedCert(t *testing.T, who string, life time.Duration) tls.Certificate {
 	return tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key}
 }
 
-// TestExpiry: a connection ends with the certificate that its client has shown: an
+// A connection ends with the certificate that its client has shown: an
 // idle one at once, and a request that comes first is answered 401.
-func TestExpiry(t *testing.T) {
+func TestConnectionEndsWithClientCertificate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newRig(t)
 		dial := g.many(t, &tls.Config{Certificates: []tls.Certificate{shortLivedCert(t, time.Hour)}, ClientAuth: tls.RequireAnyClientCert})
@@ -180,8 +180,7 @@ func TestExpiry(t *testing.T) {
 	})
 }
 
-// TestCloseIf: matching connections are closed, even during a request.
-func TestCloseIf(t *testing.T) {
+func TestCloseIfClosesMatchingConnectionsMidRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newRig(t)
 		dial := g.many(t, &tls.Config{Certificates: []tls.Certificate{shortLivedCert(t, time.Hour)}, ClientAuth: tls.RequestClientCert})

@@ -9,7 +9,7 @@ import (
 	"tidal/node/api"
 )
 
-func TestRolls(t *testing.T) {
+func TestRollRoutesNeedRoleAndReachBackend(t *testing.T) {
 	for _, tc := range []struct {
 		method, path, body, as string
 		status                 int
@@ -73,7 +73,7 @@ func TestRolls(t *testing.T) {
 	}
 }
 
-func TestFreshStatus(t *testing.T) {
+func TestLinearizableStatusNeedsQuorum(t *testing.T) {
 	for query, want := range map[string]string{"": "", "?consistency=linearizable": "fresh"} {
 		g := newRig(t)
 		if w := g.ask("GET", "/cluster/status"+query, ""); w.Code != 200 || g.name != want {

@@ -15,7 +15,7 @@ import (
 
 const rowK = "/v1/tables/t/rows/k"
 
-func TestGetRow(t *testing.T) {
+func TestGetRowReturnsValueAndHeaders(t *testing.T) {
 	g := newRig(t)
 	g.resp.Value = []byte{0, 1, 2, 0xff}
 	w := g.ask("GET", rowK, "", as("reader"), header("Tidal-Timeout: 1.5s"))
@@ -42,7 +42,7 @@ func TestGetRow(t *testing.T) {
 	}
 }
 
-func TestGetRowLocally(t *testing.T) {
+func TestOnlyLocalReadIsServedLocally(t *testing.T) {
 	g := newRig(t)
 	w := g.ask("GET", rowK+"?consistency=local", "")
 	if w.Code != http.StatusOK || !g.req.Local || w.Header().Get(api.HeaderLag) != "5" || w.Header().Get(api.HeaderOwner) != "" {
@@ -58,7 +58,7 @@ func TestGetRowLocally(t *testing.T) {
 	}
 }
 
-func TestHeadRow(t *testing.T) {
+func TestHeadRowReturnsHeadersWithoutBody(t *testing.T) {
 	g := newRig(t)
 	g.resp.Size = 77
 	w := g.ask("HEAD", rowK, "")
@@ -71,7 +71,7 @@ func TestHeadRow(t *testing.T) {
 	}
 }
 
-func TestConditionalGet(t *testing.T) {
+func TestConditionalGetComparesVersion(t *testing.T) {
 	tests := map[string]int{
 		`"2-12"`: 304, `W/"2-12"`: 304, `"2-11", "2-12"`: 304, `*`: 304, `"2-11"`: 200, `nonsense`: 200, `"a,*,b"`: 200, `"2-11", *`: 200,
 	}
@@ -85,7 +85,7 @@ func TestConditionalGet(t *testing.T) {
 	}
 }
 
-func TestPutRow(t *testing.T) {
+func TestPutRowReachesBackendAndReturnsVersion(t *testing.T) {
 	for _, chunked := range []bool{false, true} {
 		g := newRig(t)
 		value := strings.Repeat("\x00v", 50_000)
@@ -104,14 +104,14 @@ func TestPutRow(t *testing.T) {
 	}
 }
 
-func TestEmptyValue(t *testing.T) {
+func TestEmptyValueIsStored(t *testing.T) {
 	g := newRig(t)
 	if w := g.ask("PUT", rowK, ""); w.Code != http.StatusNoContent || len(g.req.Value) != 0 {
 		t.Errorf("%d, %+v", w.Code, g.req)
 	}
 }
 
-func TestDeleteRow(t *testing.T) {
+func TestDeleteRowReachesBackendWithCondition(t *testing.T) {
 	g := newRig(t)
 	w := g.ask("DELETE", rowK, "", header(`If-Match: "2-12"`))
 	if w.Code != http.StatusNoContent || w.Header().Get("ETag") != `"2-12"` || g.req.Op != api.OpDelete {
@@ -122,7 +122,7 @@ func TestDeleteRow(t *testing.T) {
 	}
 }
 
-func TestPutConditions(t *testing.T) {
+func TestPutConditionsAreParsedInEachForm(t *testing.T) {
 	for _, good := range []struct {
 		lines  []string
 		tags   []api.Version
@@ -180,8 +180,8 @@ func headers(lines []string) func(r *http.Request) {
 	}
 }
 
-// TestFailedCondition: the answer has the version that the row has, if there is one.
-func TestFailedCondition(t *testing.T) {
+// The answer has the version that the row has, if there is one.
+func TestFailedConditionReturnsCurrentVersion(t *testing.T) {
 	for index, want := range map[uint64]string{0: "", 18: `"2-12"`} {
 		g := newRig(t)
 		g.err = &api.Error{Code: api.CodePreconditionFailed, Message: "no", At: api.Version{Table: 2, Index: index}}
@@ -197,9 +197,9 @@ func TestFailedCondition(t *testing.T) {
 	}
 }
 
-// TestPosition: answers name a position that is committed, and a keyed write takes
+// Answers name a position that is committed, and a keyed write takes
 // the one that its client knew.
-func TestPosition(t *testing.T) {
+func TestPositionIsReturnedAndPassedOnWithKeyedWrite(t *testing.T) {
 	for _, method := range []string{"GET", "HEAD", "PUT", "DELETE"} {
 		for born, want := range map[uint64]string{17: "2-12", 18: "2-12", 19: "2-13"} {
 			g := newRig(t)
@@ -234,8 +234,8 @@ func TestPosition(t *testing.T) {
 	}
 }
 
-// TestIdempotencyKey: the request id depends only on the table id, the principal and the key.
-func TestIdempotencyKey(t *testing.T) {
+// The request id depends only on the table id, the principal and the key.
+func TestRequestIDDependsOnTablePrincipalAndKey(t *testing.T) {
 	id := func(target, role, key string) api.RequestID {
 		t.Helper()
 		g := newRig(t)
@@ -264,8 +264,8 @@ func TestIdempotencyKey(t *testing.T) {
 	}
 }
 
-// TestKeys: any bytes of UTF-8 are a key, exactly as the client meant them.
-func TestKeys(t *testing.T) {
+// Any bytes of UTF-8 are a key, exactly as the client meant them.
+func TestAnyUTF8KeyArrivesUnchanged(t *testing.T) {
 	keys := []string{
 		"a/b", "%", "%2F", "..", ".", "a//b", "/", "//", "/a", "a/", "../../health", "a/../b", "é", "日本", " ", " a b ",
 		"?", "a?b=c", "#", "+", "a+b", ";", "&", "\x00", "\n", "\\", "rows/", "rows", `"`, "~", "%41", ":", "@",
@@ -298,7 +298,7 @@ func TestKeys(t *testing.T) {
 	}
 }
 
-func TestBadRows(t *testing.T) {
+func TestInvalidRowRequestsNeverReachBackend(t *testing.T) {
 	tests := []struct {
 		method, target, body, line string
 		code                       api.Code
@@ -345,8 +345,8 @@ func TestBadRows(t *testing.T) {
 	}
 }
 
-// TestErrorsFromBelow: each code has its status, and routing codes their header.
-func TestErrorsFromBelow(t *testing.T) {
+// Each code has its status, and routing codes their header.
+func TestEachErrorCodeHasItsStatus(t *testing.T) {
 	for _, kind := range api.Kinds() {
 		g := newRig(t)
 		g.err = &api.Error{Code: kind.Code, Message: "so it is", Hint: "do this", RetryAfter: 1100 * time.Millisecond, Owner: "c"}
@@ -365,9 +365,9 @@ func TestErrorsFromBelow(t *testing.T) {
 	}
 }
 
-// TestPrivateCause: an error that is not the API's goes to the log and not to
+// An error that is not the API's goes to the log and not to
 // the client.
-func TestPrivateCause(t *testing.T) {
+func TestInternalErrorIsLoggedAndHiddenFromClient(t *testing.T) {
 	g := newRig(t)
 	g.err = errors.New("pebble: secret path")
 	w := g.ask("GET", rowK, "")
@@ -379,7 +379,7 @@ func TestPrivateCause(t *testing.T) {
 	}
 }
 
-func TestPanic(t *testing.T) {
+func TestPanicIsLoggedAndAnswered500(t *testing.T) {
 	g := newRig(t)
 	g.panics = true
 	w := g.ask("GET", rowK, "")

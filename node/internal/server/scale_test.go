@@ -28,7 +28,7 @@ func (b *backend) SetReplicas(_ context.Context, _ api.TableID, count api.Replic
 	return b.err
 }
 
-func TestScaleRoutes(t *testing.T) {
+func TestScaleRoutesNeedRoleAndReachBackend(t *testing.T) {
 	for _, tc := range []struct {
 		method, path, body, as string
 		status                 int

@@ -16,7 +16,7 @@ func someRows() []api.Row {
 	}
 }
 
-func TestScan(t *testing.T) {
+func TestScanReturnsRowsAndHeaders(t *testing.T) {
 	const rows = `{"key":"a/1","version":"2-11","value_base64":"b25l"},{"key":"é<&\"\n","version":"2-12","value_base64":""}`
 	g := newRig(t)
 	g.resp = api.Response{Owner: "b", Rows: someRows(), Lag: 5}
@@ -61,7 +61,7 @@ func TestScan(t *testing.T) {
 	}
 }
 
-func TestScanRange(t *testing.T) {
+func TestScanRangeIsParsedAndValidated(t *testing.T) {
 	for query, want := range map[string]api.Range{
 		"":                       {Limit: 1000},
 		"prefix=a%2F":            {From: "a/", To: "a0", Limit: 1000},

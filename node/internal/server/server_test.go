@@ -14,7 +14,7 @@ import (
 	"tidal/node/internal/server"
 )
 
-func TestTables(t *testing.T) {
+func TestTableRoutesReachBackend(t *testing.T) {
 	g := newRig(t)
 	if w := g.ask("GET", "/v1/tables", "", as("reader")); w.Code != http.StatusOK || w.Body.String() != `{"tables":[]}`+"\n" {
 		t.Errorf("list: %d %q", w.Code, w.Body)
@@ -39,7 +39,7 @@ func TestTables(t *testing.T) {
 	}
 }
 
-func TestTableSettings(t *testing.T) {
+func TestTableSettingsAreParsedAndValidated(t *testing.T) {
 	for _, body := range []string{"", " \n", "{}", `{"replicas":0}`, `{"replicas":7}`} {
 		if w := newRig(t).ask("PUT", "/v1/tables/t", body); w.Code != http.StatusOK {
 			t.Errorf("%q: %d %q", body, w.Code, w.Body)
@@ -84,7 +84,7 @@ func TestTableSettings(t *testing.T) {
 	}
 }
 
-func TestHealth(t *testing.T) {
+func TestHealthReportsReadinessByStatus(t *testing.T) {
 	for path, check := range map[string]server.Check{
 		"/health": server.CheckReady, "/readyz": server.CheckReady, "/health/startup": server.CheckStartup,
 		"/health/live": server.CheckLive, "/livez": server.CheckLive,
@@ -103,7 +103,7 @@ func TestHealth(t *testing.T) {
 	}
 }
 
-func TestStatus(t *testing.T) {
+func TestStatusRoutesReturnBackendState(t *testing.T) {
 	g := newRig(t)
 	for path, want := range map[string]string{
 		"/cluster/status": `"cluster":"prod"`, "/cluster/status/local": `"phase":"serving"`, "/metrics": "tidal_up 1",
@@ -117,8 +117,8 @@ func TestStatus(t *testing.T) {
 	}
 }
 
-// TestRoles checks each route's status for each role.
-func TestRoles(t *testing.T) {
+// This test checks each route's status for each role.
+func TestEachRouteRequiresItsRole(t *testing.T) {
 	const no, none = "403", "401"
 	tests := map[string]map[string]string{ // route: certificate: status
 		"GET /health":                {"": "200", "node": "200", "reader": "200"},
@@ -156,7 +156,7 @@ func TestRoles(t *testing.T) {
 	}
 }
 
-func TestUnknownPathsAndMethods(t *testing.T) {
+func TestUnknownPathsAndMethodsAreRefused(t *testing.T) {
 	for _, path := range []string{"/", "/v1", "/v2/tables", "/health/", "//health", "/v1/tables/t/", "/v1/../health", "/internal/peer/x", "/metrics/"} {
 		w := newRig(t).ask("GET", path, "")
 		if p := problemOf(t, w); p.Code != api.CodeNotFound || p.Hint == "" {
@@ -198,8 +198,8 @@ func TestUnknownPathsAndMethods(t *testing.T) {
 	}
 }
 
-// TestUnknownParameters: no route lets a misspelt parameter pass.
-func TestUnknownParameters(t *testing.T) {
+// No route lets a misspelt parameter pass.
+func TestUnknownParametersAreRefused(t *testing.T) {
 	for _, line := range newRig(t).Lines() {
 		method, path, _ := strings.Cut(line, " ")
 		if path == "/metrics" || path == "/internal/peer" {
@@ -213,7 +213,7 @@ func TestUnknownParameters(t *testing.T) {
 	}
 }
 
-func TestDraining(t *testing.T) {
+func TestDrainingAddsConnectionClose(t *testing.T) {
 	g := newRig(t)
 	if w := g.ask("GET", rowK, ""); w.Header().Get("Connection") != "" {
 		t.Errorf("connection: %q", w.Header().Get("Connection"))
@@ -226,7 +226,7 @@ func TestDraining(t *testing.T) {
 	}
 }
 
-func TestActivity(t *testing.T) {
+func TestActivityCountsRequestsButNotPolls(t *testing.T) {
 	g := newRig(t)
 	n, before := g.Activity()
 	if n != 0 {
@@ -260,8 +260,8 @@ func TestActivity(t *testing.T) {
 	}
 }
 
-// TestDocs compares docs/http-api.md with the routes, the codes and the headers.
-func TestDocs(t *testing.T) {
+// This test compares docs/http-api.md with the routes, the codes and the headers.
+func TestDocsMatchRoutesCodesAndHeaders(t *testing.T) {
 	raw, err := os.ReadFile("../../../docs/http-api.md")
 	if err != nil {
 		t.Fatal(err)

@@ -27,9 +27,9 @@ func (g *rig) dialer(t *testing.T) (dial func() net.Conn) {
 	}
 }
 
-// TestDrips: connections that send a byte a second are closed, in their headers and
+// Connections that send a byte a second are closed, in their headers and
 // in their bodies, while others are served.
-func TestDrips(t *testing.T) {
+func TestTricklingConnectionsAreClosed(t *testing.T) {
 	for name, test := range map[string]struct {
 		head string
 		most time.Duration
@@ -118,8 +118,7 @@ func TestBodiesAreBounded(t *testing.T) {
 	})
 }
 
-// TestSlowReader: a client that does not read is disconnected, and its budget is released.
-func TestSlowReader(t *testing.T) {
+func TestSlowReaderIsDisconnectedAndReleasesBudget(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newRig(t)
 		g.resp.Value = make([]byte, api.MaxValue)

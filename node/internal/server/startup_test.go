@@ -11,7 +11,7 @@ import (
 	"tidal/node/internal/server"
 )
 
-func TestRequestsDuringStartup(t *testing.T) {
+func TestRequestsDuringStartupWaitOrAreRefused(t *testing.T) {
 	for name, test := range map[string]struct {
 		hold, opens, wantAfter time.Duration
 		want                   int

@@ -92,9 +92,9 @@ func rowReq(op api.Op) wire.ClientRequest {
 	return q
 }
 
-// TestStream: requests on a stream reach the rows as those over HTTP do, and are
+// Requests on a stream reach the rows as those over HTTP do, and are
 // counted as those are.
-func TestStream(t *testing.T) {
+func TestStreamRequestsAreServedAndCountedLikeHTTP(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newRig(t)
 		conn, br := g.many(t, nil)()
@@ -168,8 +168,7 @@ func TestStream(t *testing.T) {
 	})
 }
 
-// TestStreamRefuses: a stream refuses the same requests as HTTP, without effect.
-func TestStreamRefuses(t *testing.T) {
+func TestStreamRefusesSameRequestsAsHTTP(t *testing.T) {
 	with := func(op api.Op, change func(*wire.ClientRequest)) wire.ClientRequest {
 		q := rowReq(op)
 		change(&q)
@@ -241,8 +240,7 @@ func (g *rig) secureStream(t *testing.T, who string, life time.Duration) *stream
 	return openStream(t, c, bufio.NewReader(c))
 }
 
-// TestStreamUpgrade: a stream needs the Upgrade header and a role.
-func TestStreamUpgrade(t *testing.T) {
+func TestStreamUpgradeNeedsHeaderAndRole(t *testing.T) {
 	g := newRig(t)
 	w := g.ask(http.MethodGet, "/v1/stream", "")
 	if p := problemOf(t, w); p.Code != api.CodeBadRequest || !strings.Contains(p.Detail, wire.ClientProtocol) {
@@ -258,8 +256,8 @@ func TestStreamUpgrade(t *testing.T) {
 	}
 }
 
-// TestStreamLimits: a client's calls in flight and its memory are bounded.
-func TestStreamLimits(t *testing.T) {
+// A client's calls in flight and its memory are bounded.
+func TestStreamLimitsCallsAndMemory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newRig(t)
 		g.block, g.entered = make(chan struct{}), make(chan struct{}, 2000)
@@ -309,8 +307,7 @@ func TestStreamLimits(t *testing.T) {
 	})
 }
 
-// TestStreamMalformed: a malformed frame closes the stream.
-func TestStreamMalformed(t *testing.T) {
+func TestMalformedFrameClosesStream(t *testing.T) {
 	for name, frame := range map[string][]byte{
 		"kind":    wire.AppendFrame(nil, wire.FrameHello, nil),
 		"call":    wire.AppendFrame(nil, wire.FrameCall, []byte{0xff}),
@@ -328,8 +325,7 @@ func TestStreamMalformed(t *testing.T) {
 	}
 }
 
-// TestStreamTimes: an idle stream and a stalled frame time out; a slow frame does not.
-func TestStreamTimes(t *testing.T) {
+func TestIdleStreamAndStalledFrameTimeOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newRig(t)
 		dial := g.many(t, nil)
@@ -360,8 +356,8 @@ func TestStreamTimes(t *testing.T) {
 	})
 }
 
-// TestStreamClientLeft: a disconnect cancels the calls without an error.
-func TestStreamClientLeft(t *testing.T) {
+// A disconnect cancels the calls without an error.
+func TestDisconnectCancelsStreamCalls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newRig(t)
 		g.block, g.entered = make(chan struct{}), make(chan struct{}, 1)
@@ -388,9 +384,9 @@ func (s *streamClient) renewed() {
 	}
 }
 
-// TestStreamDrains: a stopping node asks its clients to reconnect, keeps serving, and closes after
+// A stopping node asks its clients to reconnect, keeps serving, and closes after
 // the last reply.
-func TestStreamDrains(t *testing.T) {
+func TestStreamDrainsAndClosesAfterLastReply(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newRig(t)
 		conn, br := g.many(t, nil)()
@@ -449,9 +445,9 @@ func TestStreamDrains(t *testing.T) {
 	})
 }
 
-// TestStreamCertificates: a stream ends with the certificates that it was made with,
+// A stream ends with the certificates that it was made with,
 // as other connections do.
-func TestStreamCertificates(t *testing.T) {
+func TestStreamEndsWithItsCertificates(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newRig(t)
 		s := g.secureStream(t, "writer", 10*time.Second)

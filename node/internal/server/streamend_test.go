@@ -30,9 +30,9 @@ func (w *hijackHook) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 	return w.conn, bufio.NewReadWriter(bufio.NewReader(w.conn), bufio.NewWriter(w.conn)), nil
 }
 
-// TestStreamBeginsLate: a stream that opens just as draining begins gets FrameRenew after the
+// A stream that opens just as draining begins gets FrameRenew after the
 // upgrade response.
-func TestStreamBeginsLate(t *testing.T) {
+func TestStreamOpenedDuringDrainGetsRenewFrame(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newRig(t)
 		here, there := net.Pipe()
@@ -55,8 +55,8 @@ func TestStreamBeginsLate(t *testing.T) {
 	})
 }
 
-// TestStreamLeavesAlone: draining does not block on a slow client, which still gets its replies.
-func TestStreamLeavesAlone(t *testing.T) {
+// Draining does not block on a slow client, which still gets its replies.
+func TestDrainDoesNotBlockOnSlowStreamClient(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newRig(t)
 		dial := g.many(t, nil)
@@ -92,9 +92,9 @@ func TestStreamLeavesAlone(t *testing.T) {
 	})
 }
 
-// TestStreamCutIsNoAnswer: a call aborted by a shutdown gets no reply, so that the client retries
+// A call aborted by a shutdown gets no reply, so that the client retries
 // elsewhere.
-func TestStreamCutIsNoAnswer(t *testing.T) {
+func TestStreamCallAbortedByShutdownGetsNoReply(t *testing.T) {
 	for range 20 { // the close races with the forbidden replies
 		synctest.Test(t, cutShort)
 	}
@@ -126,9 +126,9 @@ func cutShort(t *testing.T) {
 	}
 }
 
-// TestStreamQueueCounts: replies count against the body budget until they are read or dropped.
+// Replies count against the body budget until they are read or dropped.
 // Their queue time is not part of a call's latency.
-func TestStreamQueueCounts(t *testing.T) {
+func TestQueuedRepliesCountAgainstBodyBudget(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newRig(t)
 		g.BoundBodies(4 << 20)
@@ -168,8 +168,8 @@ func TestStreamQueueCounts(t *testing.T) {
 	})
 }
 
-// TestStreamKeepsLittle: a stream releases large write buffers, because many streams may be idle.
-func TestStreamKeepsLittle(t *testing.T) {
+// A stream releases large write buffers, because many streams may be idle.
+func TestStreamReleasesLargeWriteBuffers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newRig(t)
 		g.resp.Value = make([]byte, 500_000)

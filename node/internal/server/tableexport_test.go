@@ -33,7 +33,7 @@ func exportThree(_ context.Context, name string, _ bool) (api.Export, server.Sna
 	return api.Export{Table: name}, threeRows{}, nil
 }
 
-func TestExportLimits(t *testing.T) {
+func TestExportsKeepToTheirLimits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const path = "/v1/tables/orders/export"
 		g, began := newRig(t), time.Now()

@@ -13,9 +13,9 @@ import (
 	"tidal/node/api"
 )
 
-// TestTooLargeIsRead: a client that sends the whole value before it reads gets the 413, also
+// A client that sends the whole value before it reads gets the 413, also
 // over TLS, where a connection that closes under it takes the answer away.
-func TestTooLargeIsRead(t *testing.T) {
+func TestClientThatSendsWholeValueGets413(t *testing.T) {
 	g := newRig(t)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

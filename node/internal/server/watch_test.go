@@ -12,7 +12,7 @@ import (
 	"tidal/node/api"
 )
 
-func TestWindowQuery(t *testing.T) {
+func TestWindowQueryReachesBackendAndNeedsCertificate(t *testing.T) {
 	g := newRig(t)
 	w := g.ask("GET", "/cluster/status?sort=-lag&filter=owner%3Da&offset=40&limit=20&follow=00000000000000ff", "", as("reader"))
 	q := g.query
@@ -36,7 +36,7 @@ func TestWindowQuery(t *testing.T) {
 	}
 }
 
-func TestEventsOnce(t *testing.T) {
+func TestEventsWithoutFollowReturnAtOnce(t *testing.T) {
 	g := newRig(t)
 	w := g.ask("GET", "/cluster/events?follow=false", "", as("reader"))
 	if w.Code != http.StatusOK || w.Header().Get("Content-Type") != "application/x-ndjson" || len(readEvents(t, w.Body.Bytes())) != 1 {
@@ -63,9 +63,9 @@ func readEvents(t *testing.T, lines []byte) []api.Event {
 	return all
 }
 
-// TestEventsFollow: the stream sends past events, new events and heartbeats, and ends when the
+// The stream sends past events, new events and heartbeats, and ends when the
 // node drains.
-func TestEventsFollow(t *testing.T) {
+func TestFollowedEventsStreamUntilDrain(t *testing.T) {
 	g := newRig(t)
 	g.more = make(chan struct{})
 	web := httptest.NewServer(g.Handler())

@@ -27,8 +27,8 @@
 //
 // The tests read these environment variables:
 //
-//	TIDAL_SIM_SEEDS    the seeds for TestSeeds: a count, or FROM-TO
-//	TIDAL_SIM_SEED     the seed that TestSeed replays with a trace
+//	TIDAL_SIM_SEEDS    the seeds for TestGuaranteesHoldUnderRandomFaults: a count, or FROM-TO
+//	TIDAL_SIM_SEED     the seed that TestGuaranteesHoldForChosenSeed replays with a trace
 //	TIDAL_SIM_DEFECT   the number of a rafthost.Defect for that replay
 //	TIDAL_SIM_RESHAPE  sets Options.Reshape for that replay
 //	TIDAL_SIM_ELASTIC  sets Options.Elastic for that replay

@@ -7,15 +7,15 @@ import (
 	"tidal/node/internal/sim"
 )
 
-// TestElasticSeeds is TestSeeds with nodes that join, leave and die, under the real balancer.
-func TestElasticSeeds(t *testing.T) {
+// This test is TestGuaranteesHoldUnderRandomFaults with nodes that join, leave and die, under the real balancer.
+func TestGuaranteesHoldWhileNodesJoinAndLeave(t *testing.T) {
 	if sum := runSeeds(t, shortElastic, sim.Options{Reshape: true, Elastic: true}); sum.Moves == 0 || sum.Removed == 0 {
 		t.Error("no replica moved or no node was removed in any run")
 	}
 }
 
-// TestElasticDefects is TestDefects for the balancer and the metadata.
-func TestElasticDefects(t *testing.T) {
+// This test is TestInjectedDefectsAreDetected for the balancer and the metadata.
+func TestElasticDefectsAreDetected(t *testing.T) {
 	sound := map[uint64]bool{}
 	for _, d := range []struct {
 		name   string

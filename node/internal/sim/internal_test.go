@@ -53,8 +53,8 @@ func planted() *history {
 	return h
 }
 
-// TestHistory violates each guarantee once, to show that its check can fail.
-func TestHistory(t *testing.T) {
+// This test violates each guarantee once, to show that its check can fail.
+func TestHistoryCheckDetectsEachViolation(t *testing.T) {
 	at := replicaOf{2, 1}
 	two, entry := put(2, 2, "k", "two")
 	row := table.Row{Version: 3, Value: []byte("three")}
@@ -163,9 +163,9 @@ func TestHistory(t *testing.T) {
 	}
 }
 
-// TestBatchHistory is TestHistory with two more entries. Entry 5 is a batch that writes two rows, one of
+// This test is TestHistoryCheckDetectsEachViolation with two more entries. Entry 5 is a batch that writes two rows, one of
 // them twice, and deletes one. Entry 6 writes one of them again.
-func TestBatchHistory(t *testing.T) {
+func TestHistoryCheckDetectsViolationsInBatches(t *testing.T) {
 	at := replicaOf{2, 1}
 	c := &wire.Command{Op: api.OpBatch, ID: api.RequestID{5}, Value: wire.AppendChanges(nil, []api.Change{
 		{Key: "a", Value: []byte("one")}, {Key: "b", Value: []byte("five")}, {Key: "k", Delete: true}, {Key: "a", Value: []byte("five")},
@@ -235,9 +235,9 @@ func TestBatchHistory(t *testing.T) {
 	}
 }
 
-// TestReshapingHistory is TestHistory for runs in which entries may be changes of the
+// This test is TestHistoryCheckDetectsEachViolation for runs in which entries may be changes of the
 // configuration, which no machine sees.
-func TestReshapingHistory(t *testing.T) {
+func TestHistoryCheckAllowsConfigurationEntries(t *testing.T) {
 	at, other := replicaOf{2, 1}, replicaOf{2, 2}
 	for _, c := range []struct {
 		name string
@@ -278,8 +278,8 @@ func TestReshapingHistory(t *testing.T) {
 	}
 }
 
-// TestDisk crashes a disk in the middle of a write and before a sync.
-func TestDisk(t *testing.T) {
+// This test crashes a disk in the middle of a write and before a sync.
+func TestDiskCrashLosesOnlyUnsyncedData(t *testing.T) {
 	for _, c := range []struct {
 		name  string
 		point crashPoint

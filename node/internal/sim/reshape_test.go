@@ -7,15 +7,14 @@ import (
 	"tidal/node/internal/sim"
 )
 
-// TestReshapingSeeds is TestSeeds with replicas that move.
-func TestReshapingSeeds(t *testing.T) {
+func TestGuaranteesHoldWhileReplicasMove(t *testing.T) {
 	if sum := runSeeds(t, shortReshaping, sim.Options{Reshape: true}); sum.Moves == 0 || sum.Snapshots == 0 || sum.Torn == 0 {
 		t.Error("of some kind nothing happened in any run")
 	}
 }
 
-// TestReshapingDefects is TestDefects with replicas that come and go.
-func TestReshapingDefects(t *testing.T) {
+// This test is TestInjectedDefectsAreDetected with replicas that come and go.
+func TestReshapingDefectsAreDetected(t *testing.T) {
 	sound := map[uint64]bool{}
 	for _, d := range []struct {
 		name   string

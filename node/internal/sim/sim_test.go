@@ -51,11 +51,11 @@ func replay(o sim.Options) string {
 	if o.Elastic {
 		how += " TIDAL_SIM_ELASTIC=1"
 	}
-	return "to replay it with a trace: " + how + " go test ./node/internal/sim -run 'TestSeed$' -v"
+	return "to replay it with a trace: " + how + " go test ./node/internal/sim -run 'TestGuaranteesHoldForChosenSeed$' -v"
 }
 
-// TestSeeds runs the short list, or the seeds that TIDAL_SIM_SEEDS gives.
-func TestSeeds(t *testing.T) {
+// This test runs the short list, or the seeds that TIDAL_SIM_SEEDS gives.
+func TestGuaranteesHoldUnderRandomFaults(t *testing.T) {
 	sum := runSeeds(t, shortList, sim.Options{})
 	if sum.Reads == 0 || sum.Batches == 0 || sum.Scans == 0 || sum.Resent == 0 || sum.Torn == 0 || sum.StartCrashes == 0 || sum.Failed == 0 || sum.Late == 0 || sum.Snapshots == 0 || sum.Quiescences == 0 {
 		t.Error("of some kind nothing happened in any run")
@@ -98,8 +98,8 @@ func runSeeds(t *testing.T, short string, o sim.Options) (sum sim.Report) {
 	return sum
 }
 
-// TestSeed replays the seed in TIDAL_SIM_SEED and prints its trace. The package comment lists its other variables.
-func TestSeed(t *testing.T) {
+// This test replays the seed in TIDAL_SIM_SEED and prints its trace. The package comment lists its other variables.
+func TestGuaranteesHoldForChosenSeed(t *testing.T) {
 	text := os.Getenv("TIDAL_SIM_SEED")
 	if text == "" {
 		t.Skip("on demand: TIDAL_SIM_SEED=N replays it")
@@ -124,9 +124,9 @@ func TestSeed(t *testing.T) {
 	t.Logf("%+v", r)
 }
 
-// TestReplay: a seed reproduces its run exactly, so that findings can be debugged. Another seed gives a
+// A seed reproduces its run exactly, so that findings can be debugged. Another seed gives a
 // different run.
-func TestReplay(t *testing.T) {
+func TestSeedReproducesItsRun(t *testing.T) {
 	var first, second bytes.Buffer
 	a := run(t, sim.Options{Seed: 1, Sideload: true, Trace: &first})
 	b := run(t, sim.Options{Seed: 1, Sideload: true, Trace: &second})
@@ -138,10 +138,10 @@ func TestReplay(t *testing.T) {
 	}
 }
 
-// TestDefects injects each defect, which must fail a seed that otherwise passes. Changes to the engine
+// This test injects each defect, which must fail a seed that otherwise passes. Changes to the engine
 // change the runs: if no recorded seed detects a defect any more, TIDAL_SIM_SEARCH=1-200 lists seeds that
 // do.
-func TestDefects(t *testing.T) {
+func TestInjectedDefectsAreDetected(t *testing.T) {
 	sound := map[uint64]bool{}
 	for _, d := range []struct {
 		name   string

@@ -101,8 +101,8 @@ func TestErrorsAreThoseOfNet(t *testing.T) {
 	}
 }
 
-// TestPartialWrite fills the buffers of a peer that does not read. Only an error may end a write early.
-func TestPartialWrite(t *testing.T) {
+// This test fills the buffers of a peer that does not read. Only an error may end a write early.
+func TestOnlyErrorEndsWriteEarly(t *testing.T) {
 	near, far := pair(t)
 	c, buf := socket.Direct(near), make([]byte, 60_000)
 	check(t, c.SetDeadline(time.Now().Add(100*time.Millisecond)))

@@ -2,8 +2,8 @@ package space
 
 import "testing"
 
-// TestVerdict checks policy with a reserve of 1,000 bytes and a ballast of 200.
-func TestVerdict(t *testing.T) {
+// This test checks policy with a reserve of 1,000 bytes and a ballast of 200.
+func TestVerdictFollowsReserveAndBallast(t *testing.T) {
 	for _, x := range []struct {
 		free                  int64
 		was, full, drop, fill bool

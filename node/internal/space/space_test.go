@@ -89,7 +89,7 @@ func TestSpareEndsAtTheFloor(t *testing.T) {
 	}
 }
 
-func TestRoomWithoutASize(t *testing.T) {
+func TestUnknownDiskSizeRefusesNoSnapshot(t *testing.T) {
 	m := space.New(configured("1000"), vfs.NewMem(), slog.New(slog.DiscardHandler))
 	if err := m.Admit(space.Snapshot{Total: 1 << 40}); err != nil || m.Room() != math.MaxInt64 || m.Full() {
 		t.Errorf("the room is %d, and a snapshot gets %v", m.Room(), err)

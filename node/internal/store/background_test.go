@@ -60,9 +60,9 @@ func (a *faultyDB) write(enough func(written int) bool) error {
 	return nil
 }
 
-// TestTroubleThatPasses checks that temporary failures that lose no data, such as a failed check of free space, are not
+// Temporary failures that lose no data, such as a failed check of free space, are not
 // fatal.
-func TestTroubleThatPasses(t *testing.T) {
+func TestHarmlessBackgroundErrorIsNotFatal(t *testing.T) {
 	for name, c := range map[string]struct {
 		kind errorfs.OpKind
 		file string
@@ -112,9 +112,9 @@ func TestTroubleThatPasses(t *testing.T) {
 	}
 }
 
-// TestTroubleThatStays fails writes and syncs of each kind of file. Fatal must get the operation and the file, without
+// This test fails writes and syncs of each kind of file. Fatal must get the operation and the file, without
 // a panic.
-func TestTroubleThatStays(t *testing.T) {
+func TestFailedBackgroundWriteIsFatal(t *testing.T) {
 	for _, c := range []struct {
 		op   string
 		kind errorfs.OpKind

@@ -38,9 +38,9 @@ func files(t *testing.T, db *store.DB, value string, keys ...string) []string {
 	return paths
 }
 
-// TestIngest checks that Ingest replaces a range atomically, in memtables and sstables and across crashes, and keeps
+// Ingest replaces a range atomically, in memtables and sstables and across crashes, and keeps
 // other keys.
-func TestIngest(t *testing.T) {
+func TestIngestReplacesRangeAtomically(t *testing.T) {
 	was := []string{"b=out", "c1=old", "c2=old", "c9=old", "d=out"}
 	want := []string{"b=out", "c0=new", "c2=new", "c5=new", "d=out"}
 	for _, flushed := range []bool{false, true} {
@@ -86,8 +86,8 @@ func TestIngest(t *testing.T) {
 	}
 }
 
-// TestIngestRefuses checks that invalid input changes nothing.
-func TestIngestRefuses(t *testing.T) {
+// Invalid input changes nothing.
+func TestIngestRefusesInvalidInputWithoutEffect(t *testing.T) {
 	db := open(t, vfs.NewMem())
 	set(t, db, "c1", "old")
 	for name, paths := range map[string][]string{
@@ -111,8 +111,8 @@ func TestIngestRefuses(t *testing.T) {
 	check(t, db.Close())
 }
 
-// TestViewStands checks that writes and ingests do not affect an open view.
-func TestViewStands(t *testing.T) {
+// Writes and ingests do not affect an open view.
+func TestViewIgnoresLaterWritesAndIngests(t *testing.T) {
 	db := open(t, vfs.NewMem())
 	for i := range 10 {
 		set(t, db, fmt.Sprint("c", i), "old")

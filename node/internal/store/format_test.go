@@ -12,7 +12,7 @@ import (
 	"tidal/node/internal/store"
 )
 
-func TestNotedFormat(t *testing.T) {
+func TestUnknownNotedFormatIsRefused(t *testing.T) {
 	disk := vfs.NewMem()
 	if err := store.CheckFormat(disk, "FORMAT"); err != nil {
 		t.Errorf("of an empty directory: %v", err)

@@ -237,9 +237,9 @@ func TestSmallWritesCauseNoCompactions(t *testing.T) {
 	}
 }
 
-// TestReclaimOnFullDisk: the rows that remain are much larger than the free space. A compaction that does not fit
+// The rows that remain are much larger than the free space. A compaction that does not fit
 // neither exhausts the disk nor ends the node, and is repeated.
-func TestReclaimOnFullDisk(t *testing.T) {
+func TestReclaimOnFullDiskNeverExhaustsIt(t *testing.T) {
 	withReclaimer(t, func(r *reclaiming) {
 		r.disk.quota.Store(512 * mib)
 		r.put(1, 3072, 16<<10)

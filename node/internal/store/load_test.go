@@ -96,9 +96,9 @@ func (l *loaded) until(want store.Load) {
 	}
 }
 
-// TestLoadComesBeforeAStall blocks flushes. The load must rise before pebble stalls, with headroom for writes in
+// This test blocks flushes. The load must rise before pebble stalls, with headroom for writes in
 // flight, and fall afterwards. A writer that ignores the load is stalled.
-func TestLoadComesBeforeAStall(t *testing.T) {
+func TestLoadRisesBeforePebbleStalls(t *testing.T) {
 	const pass = 56 << 20 // the most that one pass of the raft loop writes, in two batches
 	l := newLoaded(t)
 	l.watch()
@@ -142,8 +142,7 @@ func TestLoadComesBeforeAStall(t *testing.T) {
 	}
 }
 
-// TestLoadWithoutALook checks that written bytes count as load while the sampler is blocked.
-func TestLoadWithoutALook(t *testing.T) {
+func TestLoadCountsWritesWhileSamplerIsBlocked(t *testing.T) {
 	l := newLoaded(t)
 	defer close(l.gate)
 	for l.db.Load() != store.LoadFull {

@@ -31,9 +31,9 @@ func pass(t *testing.T, db *store.DB, size int) uint64 {
 	return last + 1
 }
 
-// TestTornLogThatWasSynced truncates the WAL within and after its last three synced batches. The database must open
+// This test truncates the WAL within and after its last three synced batches. The database must open
 // exactly if all three are intact. TIDAL_TORN tests every offset.
-func TestTornLogThatWasSynced(t *testing.T) {
+func TestLossOfSyncedWALIsRefused(t *testing.T) {
 	for _, size := range []int{10, 400} {
 		t.Run(fmt.Sprintf("rows of %d bytes", size), func(t *testing.T) {
 			fs := vfs.NewMem()
@@ -82,9 +82,9 @@ func opens(t *testing.T, fs vfs.FS, what string, want bool) {
 	}
 }
 
-// TestNoFalseRefusal crashes a database repeatedly, losing random unsynced data. It must always open with all synced
+// This test crashes a database repeatedly, losing random unsynced data. It must always open with all synced
 // data.
-func TestNoFalseRefusal(t *testing.T) {
+func TestLossOfUnsyncedDataIsNeverRefused(t *testing.T) {
 	seeds := uint64(3)
 	if os.Getenv("TIDAL_TORN") != "" {
 		seeds = 500
@@ -123,8 +123,8 @@ func TestNoFalseRefusal(t *testing.T) {
 	}
 }
 
-// TestDamagedMark corrupts, truncates and removes the mark. An intact database must open and write a new mark.
-func TestDamagedMark(t *testing.T) {
+// This test corrupts, truncates and removes the mark. An intact database must open and write a new mark.
+func TestDamagedMarkIsRewritten(t *testing.T) {
 	fs := vfs.NewMem()
 	db := open(t, fs)
 	for range 3 {
@@ -152,8 +152,8 @@ func TestDamagedMark(t *testing.T) {
 	}
 }
 
-// TestFormerRelease checks that writes by release 0.1.0, which has no mark, are not mistaken for a rollback.
-func TestFormerRelease(t *testing.T) {
+// Writes by release 0.1.0, which has no mark, are not mistaken for a rollback.
+func TestWritesOfFirstReleaseAreNoRollback(t *testing.T) {
 	fs := vfs.NewMem()
 	db := open(t, fs)
 	pass(t, db, 10)
@@ -170,8 +170,7 @@ func TestFormerRelease(t *testing.T) {
 	check(t, db.Close())
 }
 
-// TestRestIsSynced checks that the background sync makes unsynced writes and the mark durable.
-func TestRestIsSynced(t *testing.T) {
+func TestBackgroundSyncMakesWritesDurable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fs := vfs.NewCrashableMem()
 		db := open(t, fs)

@@ -67,9 +67,9 @@ func failsAs(op *errorfs.Op) string {
 	}
 }
 
-// TestOpenOnAFailingDisk fails each disk operation of Open in turn, for a new database and for one with a WAL. The
+// This test fails each disk operation of Open in turn, for a new database and for one with a WAL. The
 // error must not claim corruption, and must name a failed sync or read with its file.
-func TestOpenOnAFailingDisk(t *testing.T) {
+func TestOpenNamesFailedDiskOperation(t *testing.T) {
 	for _, state := range []string{"new", "log"} {
 		count := map[string]int{}
 		for at := int64(0); ; at++ {

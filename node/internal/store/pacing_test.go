@@ -105,8 +105,8 @@ func TestRestartDoesNotWaitForCompactions(t *testing.T) {
 	})
 }
 
-// TestPrepareClose: the hold ends the running compaction, but never stalls writes.
-func TestPrepareClose(t *testing.T) {
+// The hold ends the running compaction, but never stalls writes.
+func TestPrepareCloseEndsCompactionWithoutStallingWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var writes atomic.Int64
 		db := openCompacting(t, store.Options{Paced: true, Fatal: func(err error) { t.Error(err) }, FS: countTableWrites(&writes)})
@@ -185,8 +185,8 @@ func TestStagedFileIsSyncedInSteps(t *testing.T) {
 	}
 }
 
-// TestCompactionYields counts the writes of a due compaction in 5 s. Without Yield it needs about 32.
-func TestCompactionYields(t *testing.T) {
+// This test counts the writes of a due compaction in 5 s. Without Yield it needs about 32.
+func TestCompactionYieldsWhenAsked(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var writes atomic.Int64
 		var urgent atomic.Bool

@@ -62,8 +62,8 @@ func sstableBytes(t *testing.T, disk vfs.FS) (bytes int64) {
 	return bytes
 }
 
-// TestReclaim: an idle database frees a deleted range, gradually unless space is short.
-func TestReclaim(t *testing.T) {
+// An idle database frees a deleted range, gradually unless space is short.
+func TestIdleDatabaseFreesDeletedRange(t *testing.T) {
 	for free, gradual := range map[uint64]bool{1 << 30: false, 100 << 30: true} {
 		t.Chdir(t.TempDir())
 		synctest.Test(t, func(t *testing.T) {
@@ -98,8 +98,8 @@ func TestDeletionKeepsHardLinks(t *testing.T) {
 	})
 }
 
-// TestReclaimCrash: a crash before or after the flush keeps the neighbours of the range and later writes to it.
-func TestReclaimCrash(t *testing.T) {
+// A crash before or after the flush keeps the neighbours of the range and later writes to it.
+func TestCrashDuringReclaimKeepsOtherData(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		disk := vfs.NewCrashableMem()
 		db := openReclaimed(t, disk, 1<<20)

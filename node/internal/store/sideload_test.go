@@ -71,8 +71,8 @@ func countSideFiles(t *testing.T, fs vfs.FS) int {
 	return strings.Count(strings.Join(names, " "), ".entry")
 }
 
-// TestSideloadIsDeclined covers feature level 1, a small payload and the limit of open files.
-func TestSideloadIsDeclined(t *testing.T) {
+// This test covers feature level 1, a small payload and the limit of open files.
+func TestSideloadIsDeclinedAtFeatureLevel1OrBeyondLimits(t *testing.T) {
 	var exhausted atomic.Bool
 	db := open(t, errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(func(op errorfs.Op) error {
 		if exhausted.Load() && strings.HasSuffix(op.Path, ".entry") {
@@ -142,8 +142,8 @@ func sideloadedImage(t *testing.T) *crashImage {
 	return &crashImage{files: filesOf(t, fs)}
 }
 
-// TestFlippedBitsInSideFile flips a bit in each byte, truncates at each byte, and removes the file.
-func TestFlippedBitsInSideFile(t *testing.T) {
+// This test flips a bit in each byte, truncates at each byte, and removes the file.
+func TestDamagedSideFileIsDetected(t *testing.T) {
 	d := sideloadedImage(t)
 	missing := d.with(t, "", nil)
 	check(t, missing.Remove("db/"+sideFile))

@@ -40,8 +40,7 @@ func set(t *testing.T, db *store.DB, key, value string) {
 	check(t, b.Commit(true))
 }
 
-// TestFlush checks that flushed data survives a crash without a WAL replay.
-func TestFlush(t *testing.T) {
+func TestFlushedDataSurvivesCrashWithoutWAL(t *testing.T) {
 	value := strings.Repeat("v", 1<<10)
 	for _, flushes := range []bool{false, true} {
 		fs := vfs.NewCrashableMem()
@@ -75,7 +74,7 @@ func TestFlush(t *testing.T) {
 	}
 }
 
-func TestFormat(t *testing.T) {
+func TestUnknownFormatIsRefused(t *testing.T) {
 	for _, test := range []struct {
 		name  string
 		value []byte // nil: as it was written
@@ -113,7 +112,7 @@ func TestFormat(t *testing.T) {
 	}
 }
 
-func TestGet(t *testing.T) {
+func TestGetReturnsCopyAndTellsEmptyFromAbsent(t *testing.T) {
 	db := open(t, vfs.NewMem())
 	if v, found, err := db.Get([]byte("none")); v != nil || found || err != nil {
 		t.Errorf("a key that is not there: %q, %t, %v", v, found, err)
@@ -132,7 +131,7 @@ func TestGet(t *testing.T) {
 	check(t, db.Close())
 }
 
-func TestBatchCopies(t *testing.T) {
+func TestBatchCopiesItsArguments(t *testing.T) {
 	db := open(t, vfs.NewMem())
 	b := db.NewBatch()
 	key, value := []byte("key"), []byte("value")
@@ -158,7 +157,7 @@ func TestBatchCopies(t *testing.T) {
 	check(t, db.Close())
 }
 
-func TestScan(t *testing.T) {
+func TestScanVisitsRangeInOrder(t *testing.T) {
 	db := open(t, vfs.NewMem())
 	b := db.NewBatch()
 	for _, k := range []string{"a", "b", "ba", "c", "d"} {
@@ -210,8 +209,8 @@ func TestScan(t *testing.T) {
 	check(t, db.Close())
 }
 
-// TestKeyspaces checks that keyspaces do not overlap: one range deletion drops a replica, and must keep its tombstone.
-func TestKeyspaces(t *testing.T) {
+// Keyspaces do not overlap: one range deletion drops a replica, and must keep its tombstone.
+func TestKeyspacesDoNotOverlap(t *testing.T) {
 	groups := []uint64{0, 1, 2, 255, 256, 1<<32 - 1, 1 << 32, 1<<64 - 2}
 	for _, g := range groups {
 		lo, hi := store.GroupRange(g)

@@ -163,9 +163,9 @@ func (d *crashImage) read(t *testing.T, what string, fs *vfs.MemFS) outcome {
 	return outcome{-1, nil}
 }
 
-// TestTornLog truncates the WAL in its last three batches. Exactly the complete batches must remain. TIDAL_TORN tests
+// This test truncates the WAL in its last three batches. Exactly the complete batches must remain. TIDAL_TORN tests
 // every offset.
-func TestTornLog(t *testing.T) {
+func TestTornWALKeepsCompleteBatches(t *testing.T) {
 	d := makeCrashImage(t, shortRow)
 	name, log := logName(t, d.files), logOf(t, d.files)
 	end := len(bytes.TrimRight(log, "\x00"))
@@ -190,9 +190,9 @@ func TestTornLog(t *testing.T) {
 	}
 }
 
-// TestFlippedBits flips a bit in every region of every file. The state must be exact, or refused with the file's name,
+// This test flips a bit in every region of every file. The state must be exact, or refused with the file's name,
 // or rolled back with a lower pass number, which peers detect. TIDAL_TORN tests every byte.
-func TestFlippedBits(t *testing.T) {
+func TestFlippedBitsAreHarmlessOrDetected(t *testing.T) {
 	d := makeCrashImage(t, longRow)
 	last := len(d.states) - 1
 	for _, name := range slices.Sorted(maps.Keys(d.files)) {
@@ -232,9 +232,9 @@ func TestFlippedBits(t *testing.T) {
 	}
 }
 
-// TestMissingFiles removes one file at a time. The state must be exact, refused, or rolled back with a lower pass
+// This test removes one file at a time. The state must be exact, refused, or rolled back with a lower pass
 // number.
-func TestMissingFiles(t *testing.T) {
+func TestMissingFilesAreHarmlessOrDetected(t *testing.T) {
 	d := makeCrashImage(t, shortRow)
 	last := len(d.states) - 1
 	for _, name := range slices.Sorted(maps.Keys(d.files)) {
@@ -253,8 +253,8 @@ func TestMissingFiles(t *testing.T) {
 	}
 }
 
-// TestDamagedOptions corrupts pebble's OPTIONS file. The error must name the file, although pebble's does not.
-func TestDamagedOptions(t *testing.T) {
+// This test corrupts pebble's OPTIONS file. The error must name the file, although pebble's does not.
+func TestDamagedOptionsFileIsNamed(t *testing.T) {
 	d := makeCrashImage(t, shortRow)
 	names := slices.Sorted(maps.Keys(d.files))
 	for _, name := range slices.Backward(names) { // an older list may not have been deleted yet

@@ -45,8 +45,10 @@ func openScanned(t *testing.T, disk vfs.FS, dir string) (scan func() error) {
 	}
 }
 
-// TestScanWithoutUncachedReads uses a file system that has no file descriptors.
-func TestScanWithoutUncachedReads(t *testing.T) { check(t, openScanned(t, vfs.NewMem(), "db")()) }
+// This test uses a file system that has no file descriptors.
+func TestScanWorksWithoutFileDescriptors(t *testing.T) {
+	check(t, openScanned(t, vfs.NewMem(), "db")())
+}
 
 // TestScanReportsFailedRead fails a read in the middle of the file, where pebble has switched to sequential reads.
 func TestScanReportsFailedRead(t *testing.T) {

@@ -23,9 +23,9 @@ func (s *unreadable) Get([]byte) ([]byte, bool, error) {
 	return nil, false, errShut
 }
 
-// TestArrival: a machine built from snapshot pairs equals one opened from the database, without
+// A machine built from snapshot pairs equals one opened from the database, without
 // any read. The raft loop's work for a snapshot is thus independent of the dedup cache's size.
-func TestArrival(t *testing.T) {
+func TestMachineFromSnapshotEqualsMachineFromDatabase(t *testing.T) {
 	r := newReplica(t)
 	rnd := rand.New(rand.NewPCG(1, 1))
 	for range 200 {
@@ -58,9 +58,9 @@ func TestArrival(t *testing.T) {
 	}
 }
 
-// TestLasts: Lasts is the lifetime of the longest-lived non-empty dedup class. The records count
+// Lasts is the lifetime of the longest-lived non-empty dedup class. The records count
 // against the node's budget while the table is open.
-func TestLasts(t *testing.T) {
+func TestDedupTTLIsThatOfLongestLivedClass(t *testing.T) {
 	r := newReplica(t)
 	all := table.NewBudget(1<<20, 1<<20)
 	r.m.Join(all)

@@ -55,9 +55,9 @@ func (r *replica) crashed(part, of int) *replica {
 	return after
 }
 
-// TestBatchIsWhole crashes a replica at many log offsets after batches that rewrite the same rows.
+// This test crashes a replica at many log offsets after batches that rewrite the same rows.
 // All rows must come from one batch. An injected defect must be detected.
-func TestBatchIsWhole(t *testing.T) {
+func TestBatchIsAtomicAcrossCrashes(t *testing.T) {
 	const crashes = 24
 	for _, defect := range []table.Defect{table.Sound, table.BatchInParts} {
 		r := &replica{tb: t, fs: vfs.NewCrashableMem(), defect: defect}
@@ -88,7 +88,7 @@ func TestBatchIsWhole(t *testing.T) {
 	}
 }
 
-func TestDamagedBatch(t *testing.T) {
+func TestDamagedBatchIsAnError(t *testing.T) {
 	r := newReplica(t)
 	for says, value := range map[string][]byte{
 		"change: unknown: 2":              {1, 2, 1, 'k'},

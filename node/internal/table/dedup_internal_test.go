@@ -8,9 +8,9 @@ import (
 	"tidal/node/api"
 )
 
-// TestForgottenIDsGiveTheirRoomBack: the dedup index shrinks after a burst without becoming empty,
+// The dedup index shrinks after a burst without becoming empty,
 // and keeps its remaining ids.
-func TestForgottenIDsGiveTheirRoomBack(t *testing.T) {
+func TestDedupIndexShrinksAfterBurst(t *testing.T) {
 	const many, few, most = 1 << 18, 1000, 2 << 20
 	id := func(n uint64) (id api.RequestID) {
 		binary.BigEndian.PutUint64(id[:], n)

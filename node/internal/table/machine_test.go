@@ -104,11 +104,11 @@ func encode(c wire.Command) []byte {
 	return wire.AppendCommand(nil, &c)
 }
 
-// TestMachine runs the scripts in testdata. An entry is a line:
+// This test runs the scripts in testdata. An entry is a line:
 //
 //	put KEY VALUE | delete KEY | batch KEY=VALUE,-KEY,… | tick | empty
 //	[id=NAME] [keyed] [born=N] [if-match=N,TABLE:N] [if-absent] [if-exists] [after=DURATION]
-func TestMachine(t *testing.T) {
+func TestMachineFollowsScripts(t *testing.T) {
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
 		t.Helper()
 		r := newReplica(t)
@@ -116,9 +116,9 @@ func TestMachine(t *testing.T) {
 	})
 }
 
-// TestDefects runs the scripts with a machine that is broken on purpose: one of
+// This test runs the scripts with a machine that is broken on purpose: one of
 // them must see it.
-func TestDefects(t *testing.T) {
+func TestScriptsDetectInjectedDefects(t *testing.T) {
 	for name, defect := range map[string]table.Defect{
 		"born not compared": table.BornNotCompared, "hash not compared": table.HashNotCompared,
 		"forgotten early": table.ForgottenEarly, "answer of a failed condition not kept": table.AnswerNotKept,
@@ -324,7 +324,7 @@ func randomEntry(rnd *rand.Rand, index uint64) entry {
 }
 
 // Batch boundaries and restarts must not affect a replica's state or results.
-func TestSameEntriesSameState(t *testing.T) {
+func TestSameEntriesGiveSameState(t *testing.T) {
 	codes := map[api.Code]int{}
 	for seed := range uint64(8) {
 		rnd := rand.New(rand.NewPCG(seed, 1))
@@ -365,7 +365,7 @@ func TestSameEntriesSameState(t *testing.T) {
 }
 
 // Hash must see everything that a machine keeps.
-func TestHashSeesAll(t *testing.T) {
+func TestHashCoversAllState(t *testing.T) {
 	r := newReplica(t)
 	seen := map[[32]byte]string{r.hash(): "nothing"}
 	for _, step := range []struct {
@@ -393,7 +393,7 @@ func TestHashSeesAll(t *testing.T) {
 }
 
 // Another table's rows and answers are none of ours.
-func TestTablesAreApart(t *testing.T) {
+func TestTablesShareNoRowsOrAnswers(t *testing.T) {
 	r := newReplica(t)
 	r.apply(entry{data: encode(wire.Command{Op: api.OpPut, Key: "a", Value: []byte("1"), ID: api.RequestID{1}})})
 	before := r.hash()
@@ -415,7 +415,7 @@ func TestTablesAreApart(t *testing.T) {
 }
 
 // An entry can evict several ids, so that a burst drains too.
-func TestBurstIsForgotten(t *testing.T) {
+func TestBurstOfIDsIsEvicted(t *testing.T) {
 	r := newReplica(t)
 	write := func(id int, elapsed time.Duration) {
 		c := wire.Command{Op: api.OpPut, ID: api.RequestID{byte(id), byte(id >> 8), 1}, Key: "k", Born: r.index}
@@ -443,8 +443,7 @@ func TestBurstIsForgotten(t *testing.T) {
 	}
 }
 
-// TestManyAreForgotten: evictions per entry grow with the size of the dedup cache.
-func TestManyAreForgotten(t *testing.T) {
+func TestEvictionsPerEntryGrowWithCache(t *testing.T) {
 	r := newReplica(t)
 	const many = 20 * 1024
 	entries := make([]entry, many)
@@ -502,7 +501,7 @@ func TestOpenStopsAtWhatItCannotRead(t *testing.T) {
 }
 
 // A value is kept byte for byte, up to the limit.
-func TestValues(t *testing.T) {
+func TestValuesAreKeptByteForByte(t *testing.T) {
 	r := newReplica(t)
 	for _, v := range [][]byte{nil, {0}, bytes.Repeat([]byte{0xff}, api.MaxValue)} {
 		r.apply(entry{data: encode(wire.Command{Op: api.OpPut, Key: "k", Value: v})})
@@ -513,9 +512,9 @@ func TestValues(t *testing.T) {
 	}
 }
 
-// TestFull: each dedup class fills independently. Records stay until they expire, and the clock
+// Each dedup class fills independently. Records stay until they expire, and the clock
 // advances without writes.
-func TestFull(t *testing.T) {
+func TestDedupClassesFillIndependently(t *testing.T) {
 	for _, keyed := range []bool{false, true} {
 		keep := table.KeepMade
 		if keyed {
@@ -553,8 +552,8 @@ func TestFull(t *testing.T) {
 	}
 }
 
-// TestLateResend: a retry after its dedup record has expired is refused, also if it has no Born.
-func TestLateResend(t *testing.T) {
+// A retry after its dedup record has expired is refused, also if it has no Born.
+func TestRetryAfterDedupExpiryIsRefused(t *testing.T) {
 	for _, keyed := range []bool{false, true} {
 		r := newReplica(t)
 		for _, born := range []uint64{0, 1, 2} {

@@ -19,7 +19,7 @@ func pageText(rows []api.Row, more bool) string {
 	return fmt.Sprint(b.String(), more)
 }
 
-func TestPage(t *testing.T) {
+func TestPageReturnsRequestedRange(t *testing.T) {
 	r := newReplica(t)
 	for _, key := range []string{"b", "a", "a/1", "a/2", "a\x00", "é", "c"} {
 		r.apply(entry{data: encode(wire.Command{Op: api.OpPut, Key: key, Value: []byte(key)})})

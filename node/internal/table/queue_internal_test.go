@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// TestQueue compares the queue with a slice, over the borders of its pieces.
-func TestQueue(t *testing.T) {
+// This test compares the queue with a slice, over the borders of its pieces.
+func TestQueueBehavesLikeSlice(t *testing.T) {
 	rnd := rand.New(rand.NewPCG(1, 1))
 	var q queue
 	var want []uint64

@@ -11,14 +11,14 @@ import (
 )
 
 // The form is in logs on disk: a change of it must be a new operation.
-func TestChangesForm(t *testing.T) {
+func TestBatchEncodingNeverChanges(t *testing.T) {
 	want := []byte{3, 1, 3, 'k', '/', '1', 1, 'v', 0, 3, 'k', '/', '2', 1, 3, 'k', '/', '3', 1, 'w'}
 	if got := wire.AppendChanges(nil, someChanges()); !bytes.Equal(got, want) {
 		t.Errorf("got  %v\nwant %v", got, want)
 	}
 }
 
-func TestReadChanges(t *testing.T) {
+func TestReadChangesReturnsAllAndRefusesTruncation(t *testing.T) {
 	b := wire.AppendChanges(nil, someChanges())
 	c := wire.ReadChanges(b)
 	for i, want := range someChanges() {

@@ -16,8 +16,8 @@ func someClientRequest() *wire.ClientRequest {
 	}}
 }
 
-// TestClientFormats: only the client's fields are encoded. The node sets the principal and the deadline.
-func TestClientFormats(t *testing.T) {
+// Only the client's fields are encoded. The node sets the principal and the deadline.
+func TestClientRequestEncodesOnlyClientFields(t *testing.T) {
 	q := someClientRequest()
 	told := *q
 	told.ID, told.Keyed, told.Hops, told.Principal = api.RequestID{1}, true, 3, api.Principal{Name: "root", Role: api.RoleAdmin}

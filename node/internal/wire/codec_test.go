@@ -11,7 +11,7 @@ import (
 	"tidal/node/internal/wire"
 )
 
-func TestReader(t *testing.T) {
+func TestReaderDecodesEachType(t *testing.T) {
 	var b []byte
 	b = wire.AppendUvarint(b, math.MaxUint64)
 	b = append(b, 7)
@@ -57,7 +57,7 @@ func TestReader(t *testing.T) {
 	}
 }
 
-func TestReaderErrors(t *testing.T) {
+func TestReaderYieldsNothingAfterError(t *testing.T) {
 	tests := []struct {
 		name string
 		in   []byte

@@ -21,7 +21,7 @@ func commands() []wire.Command {
 	}
 }
 
-func TestCommandRoundTrip(t *testing.T) {
+func TestCommandSurvivesRoundTrip(t *testing.T) {
 	for _, want := range commands() {
 		got, err := wire.DecodeCommand(wire.AppendCommand(nil, &want))
 		if err != nil {
@@ -34,7 +34,7 @@ func TestCommandRoundTrip(t *testing.T) {
 }
 
 // The form is in logs on disk: a change of it must be a new version.
-func TestCommandForm(t *testing.T) {
+func TestCommandEncodingNeverChanges(t *testing.T) {
 	c := wire.Command{Op: api.OpPut, ID: api.RequestID{0: 1, 15: 2}, Keyed: true, Hash: [16]byte{0: 3, 15: 4}, Born: 300, IfMatch: []api.Version{{Table: 2, Index: 5}}, Key: "k", Value: []byte("v")}
 	want := []byte{1, 3, 3, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 2, 3, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 4, 0xac, 2, 1, 2, 5, 1, 'k', 1, 'v'}
 	if got := wire.AppendCommand(nil, &c); !bytes.Equal(got, want) {
@@ -42,7 +42,7 @@ func TestCommandForm(t *testing.T) {
 	}
 }
 
-func TestDecodeCommandRefuses(t *testing.T) {
+func TestDecodeCommandRefusesMalformedInput(t *testing.T) {
 	good := wire.AppendCommand(nil, &commands()[0])
 	change := func(at int, to byte) []byte {
 		b := bytes.Clone(good)
@@ -83,7 +83,7 @@ func conditional(n byte, tags []byte) []byte {
 	return append(append(b, tags...), 1, 'k', 0)
 }
 
-func TestRequestHash(t *testing.T) {
+func TestRequestHashCoversExactlyTheRequest(t *testing.T) {
 	base := wire.Command{Op: api.OpPut, Key: "k", Value: []byte("v")}
 	same := base
 	same.ID, same.Keyed, same.Born, same.Hash = api.RequestID{1}, true, 9, [16]byte{1}
@@ -124,7 +124,7 @@ func FuzzDecodeCommand(f *testing.F) {
 	})
 }
 
-func TestOnlyDeletes(t *testing.T) {
+func TestOnlyDeletesRecognizesCommandsWithoutPuts(t *testing.T) {
 	del, put := api.Change{Key: "k", Delete: true}, api.Change{Key: "k"}
 	for name, x := range map[string]struct {
 		command wire.Command

@@ -79,9 +79,9 @@ func someError() *api.Error {
 	return &api.Error{Code: api.CodeStaleOwner, Message: "not mine", Hint: "ask b", RetryAfter: 2 * time.Second, Owner: "b", At: api.Position{Table: 2, Index: 79}}
 }
 
-// TestAllFieldsTravel fails when a field of a format is added and its codec
+// This test fails when a field of a format is added and its codec
 // forgets it: every field of the samples is set, and must come back.
-func TestAllFieldsTravel(t *testing.T) {
+func TestAllFieldsSurviveRoundTrip(t *testing.T) {
 	hello := someHello()
 	samples := map[string]struct {
 		value  any
@@ -176,7 +176,7 @@ func value[T any](p *T) any {
 	return *p
 }
 
-func TestReplies(t *testing.T) {
+func TestRepliesSurviveRoundTrip(t *testing.T) {
 	for _, want := range []wire.Reply{
 		{ID: 1, Payload: []byte("answer")},
 		{ID: 2, Payload: []byte{}},
@@ -194,9 +194,9 @@ func TestReplies(t *testing.T) {
 	}
 }
 
-// TestLaterReleasesAreRead adds fields at the end, as later releases may to
+// This test adds fields at the end, as later releases may to
 // these two and to no other.
-func TestLaterReleasesAreRead(t *testing.T) {
+func TestTrailingFieldsOfLaterReleasesAreIgnored(t *testing.T) {
 	h := someHello()
 	got, err := wire.DecodeHello(append(wire.AppendHello(nil, &h), "more"...))
 	if err != nil || got != h {
@@ -226,7 +226,7 @@ func TestHelloNamesANode(t *testing.T) {
 	}
 }
 
-func TestCommon(t *testing.T) {
+func TestCommonVersionIsNegotiatedOrRefused(t *testing.T) {
 	tests := []struct{ min1, max1, min2, max2, want uint64 }{
 		{1, 1, 1, 1, 1},
 		{1, 2, 2, 3, 2},
@@ -252,9 +252,9 @@ func TestCommon(t *testing.T) {
 	}
 }
 
-// TestDeadlines: a deadline survives clock skew, an expired deadline stays a deadline, and an
+// A deadline survives clock skew, an expired deadline stays a deadline, and an
 // absent one stays absent.
-func TestDeadlines(t *testing.T) {
+func TestDeadlinesSurviveClockSkew(t *testing.T) {
 	there := now().Add(-72 * time.Hour)
 	for _, test := range []struct{ left, want time.Duration }{
 		{1500 * time.Millisecond, 1500 * time.Millisecond},
@@ -299,7 +299,7 @@ func TestLongErrorsAreCut(t *testing.T) {
 	}
 }
 
-func TestNumbersAreFixed(t *testing.T) {
+func TestProtocolNumbersNeverChange(t *testing.T) {
 	for got, want := range map[int]int{
 		int(wire.FrameHello): 1, int(wire.FrameVerdict): 2, int(wire.FramePing): 3, int(wire.FramePong): 4,
 		int(wire.FrameRaft): 5, int(wire.FrameHeartbeat): 6, int(wire.FrameCall): 7, int(wire.FrameReply): 8,

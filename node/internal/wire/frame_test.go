@@ -11,7 +11,7 @@ import (
 	"tidal/node/internal/wire"
 )
 
-func TestFrames(t *testing.T) {
+func TestFramesSurviveRoundTrip(t *testing.T) {
 	var stream []byte
 	payloads := [][]byte{nil, []byte("x"), bytes.Repeat([]byte("0123456789"), 500_000)}
 	for i, p := range payloads {
@@ -34,7 +34,7 @@ func TestFrames(t *testing.T) {
 	}
 }
 
-func TestFrameErrors(t *testing.T) {
+func TestTruncatedAndOversizedFramesAreRefused(t *testing.T) {
 	whole := wire.AppendFrame(nil, wire.FrameRaft, []byte("payload"))
 	for cut := 1; cut < len(whole); cut++ {
 		_, _, err := wire.ReadFrame(bytes.NewReader(whole[:cut]), wire.MaxFrame)

@@ -10,7 +10,7 @@ import (
 	"tidal/node/internal/wire"
 )
 
-func TestHandOvers(t *testing.T) {
+func TestHandOversSurviveRoundTrip(t *testing.T) {
 	for _, h := range []wire.HandOver{
 		{Table: 7},
 		{

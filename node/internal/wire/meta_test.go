@@ -107,7 +107,7 @@ func metaCodecs() []codec {
 
 // Each sample uses every field of its type: a field that the form forgets comes
 // back as zero.
-func TestMetaRoundTrip(t *testing.T) {
+func TestMetaRecordsSurviveRoundTrip(t *testing.T) {
 	for _, c := range metaCodecs() {
 		for _, b := range c.good {
 			v, err := c.decode(b)
@@ -127,7 +127,7 @@ func TestMetaRoundTrip(t *testing.T) {
 	}
 }
 
-func TestMetaRefuses(t *testing.T) {
+func TestMalformedOrNewerMetaRecordsAreRefused(t *testing.T) {
 	for _, c := range metaCodecs() {
 		for _, b := range c.good {
 			for n := range b {
@@ -165,7 +165,7 @@ func TestMetaRefuses(t *testing.T) {
 	}
 }
 
-func TestFormationProposer(t *testing.T) {
+func TestLowestIDProposesFormation(t *testing.T) {
 	f := wire.Formation{Members: []wire.Founder{{Node: "a"}, {Node: "b", Disk: api.DiskID{1}}, {Node: "c", Disk: api.DiskID{2}}}}
 	if p := f.Proposer(); p.Node != "b" {
 		t.Errorf("the proposer is %q, want b", p.Node)
@@ -175,7 +175,7 @@ func TestFormationProposer(t *testing.T) {
 	}
 }
 
-func TestFormationReplica(t *testing.T) {
+func TestFormationNumbersReplicasInOrder(t *testing.T) {
 	f := wire.Formation{Members: []wire.Founder{{Node: "a"}, {Node: "b"}}}
 	if a, b, c := f.Replica("a"), f.Replica("b"), f.Replica("c"); a != 1 || b != 2 || c != 0 {
 		t.Errorf("got %d %d %d, want 1 2 0", a, b, c)

@@ -8,7 +8,7 @@ import (
 	"tidal/node/internal/wire"
 )
 
-func TestRenewals(t *testing.T) {
+func TestRenewalsSurviveRoundTrip(t *testing.T) {
 	for _, want := range []wire.Renewal{{}, {Term: 3, Index: 70_000}, {Term: math.MaxUint64, Index: math.MaxUint64}} {
 		b := wire.AppendRenewal(nil, want)
 		if got, err := wire.DecodeRenewal(b); got != want || err != nil {

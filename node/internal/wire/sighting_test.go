@@ -9,7 +9,7 @@ import (
 	"tidal/node/internal/wire"
 )
 
-func TestSighting(t *testing.T) {
+func TestSightingSurvivesRoundTrip(t *testing.T) {
 	want := wire.Sighting{
 		Disk: api.DiskID{1, 2}, Incarnation: api.Incarnation{Node: "a", Start: 17, Suffix: 3}, Pass: 80211,
 		At: time.Date(2026, 1, 2, 3, 4, 5, 6e6, time.UTC),

@@ -1,0 +1,103 @@
+package main_test
+
+import (
+	"io/fs"
+	"os"
+	"path/filepath"
+	"regexp"
+	"regexp/syntax"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// projectFiles returns the text of the files whose names end in suffix, without test data and build output.
+func projectFiles(t *testing.T, suffix string) map[string]string {
+	t.Helper()
+	files := map[string]string{}
+	err := fs.WalkDir(os.DirFS(root), ".", func(path string, e fs.DirEntry, err error) error {
+		switch {
+		case err != nil:
+			return err
+		case e.IsDir() && path != "." && (e.Name()[0] == '.' || slices.Contains([]string{"testdata", "bin", "dist"}, e.Name())):
+			return fs.SkipDir
+		case !e.IsDir() && strings.HasSuffix(path, suffix):
+			text, err := os.ReadFile(filepath.Join(root, path))
+			files[path] = string(text)
+			return err
+		}
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return files
+}
+
+func testNames(t *testing.T) []string {
+	t.Helper()
+	declaration := regexp.MustCompile(`(?m)^func (Test\w+)\(`)
+	var names []string
+	for _, text := range projectFiles(t, "_test.go") {
+		for _, m := range declaration.FindAllStringSubmatch(text, -1) {
+			names = append(names, m[1])
+		}
+	}
+	return names
+}
+
+// The documents cite tests as evidence. A name after -run may be a prefix.
+func TestDocumentsCiteOnlyExistingTests(t *testing.T) {
+	names := testNames(t)
+	citation := regexp.MustCompile(`(-run '?\^?)?\b(Test[A-Z]\w+)`)
+	for path, text := range projectFiles(t, ".md") {
+		for _, m := range citation.FindAllStringSubmatch(text, -1) {
+			if !slices.ContainsFunc(names, func(n string) bool { return n == m[2] || m[1] != "" && strings.HasPrefix(n, m[2]) }) {
+				t.Errorf("%s cites %s, which does not exist", path, m[2])
+			}
+		}
+	}
+}
+
+// A pattern that selects nothing makes `go test` succeed, so a renamed test would leave its target green.
+func TestMakeTargetsSelectExistingTests(t *testing.T) {
+	names := testNames(t)
+	makefile := projectFiles(t, "Makefile")["Makefile"]
+	for _, m := range regexp.MustCompile(`-run '([^']*[A-Z][^']*)'`).FindAllStringSubmatch(makefile, -1) {
+		top, _, _ := strings.Cut(strings.ReplaceAll(m[1], "$$", "$"), "/")
+		parsed, err := syntax.Parse(top, syntax.Perl)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, pattern := range alternatives(parsed) {
+			if !slices.ContainsFunc(names, regexp.MustCompile(pattern).MatchString) {
+				t.Errorf("-run '%s' of the Makefile: no test matches %s", m[1], pattern)
+			}
+		}
+	}
+}
+
+// alternatives expands the alternations of a pattern: a(b|c) gives ab and ac.
+func alternatives(re *syntax.Regexp) []string {
+	var all []string
+	switch re.Op {
+	case syntax.OpAlternate, syntax.OpCapture:
+		for _, sub := range re.Sub {
+			all = append(all, alternatives(sub)...)
+		}
+	case syntax.OpConcat:
+		all = []string{""}
+		for _, sub := range re.Sub {
+			var longer []string
+			for _, head := range all {
+				for _, tail := range alternatives(sub) {
+					longer = append(longer, head+tail)
+				}
+			}
+			all = longer
+		}
+	default:
+		all = []string{re.String()}
+	}
+	return all
+}
