@@ -88,7 +88,7 @@ installed server kubernetes: package
 	.ci/install/$@
 
 manifests:
-	.ci/package/manifests >examples/kubernetes/tidal.yaml
+	cmd/tidal/packaging/manifests >examples/kubernetes/tidal.yaml
 
 monitoring:
 	TIDAL_MONITORING=1 $(GO) test -count=1 -timeout 15m -v -run '^TestEachAlertFiresOnItsFault$$' $(PROCTEST)

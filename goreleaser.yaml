@@ -4,7 +4,7 @@ project_name: tidal
 
 before:
   hooks:
-    - .ci/package/generate bin/share v{{ .Version }}
+    - cmd/tidal/packaging/generate bin/share v{{ .Version }}
 
 builds:
   - id: tidal
@@ -21,7 +21,7 @@ builds:
     mod_timestamp: "{{ .CommitTimestamp }}"
     hooks:
       post:
-        - .ci/package/image "{{ .Path }}" {{ .Os }} {{ .Arch }} {{ .Version }} {{ .CommitTimestamp }} dist
+        - cmd/tidal/packaging/image "{{ .Path }}" {{ .Os }} {{ .Arch }} {{ .Version }} {{ .CommitTimestamp }} dist
 
 archives:
   - id: tidal
@@ -60,17 +60,17 @@ nfpms:
       - {src: bin/share/completions/tidal.fish, dst: /usr/share/fish/vendor_completions.d/tidal.fish}
       - {src: bin/share/completions/tidal.zsh, dst: /usr/share/zsh/vendor-completions/_tidal, packager: deb}
       - {src: bin/share/completions/tidal.zsh, dst: /usr/share/zsh/site-functions/_tidal, packager: rpm}
-      - {src: .ci/package/copyright, dst: /usr/share/doc/tidal/copyright, packager: deb}
+      - {src: cmd/tidal/packaging/copyright, dst: /usr/share/doc/tidal/copyright, packager: deb}
       - {src: bin/share/changelog.gz, dst: /usr/share/doc/tidal/changelog.gz, packager: deb}
-      - {src: .ci/package/lintian-overrides, dst: /usr/share/lintian/overrides/tidal, packager: deb}
+      - {src: cmd/tidal/packaging/lintian-overrides, dst: /usr/share/lintian/overrides/tidal, packager: deb}
       - {src: LICENSE, dst: /usr/share/doc/tidal/LICENSE}
       - {src: ./*.md, dst: /usr/share/doc/tidal/}
       - {src: docs, dst: /usr/share/doc/tidal/docs, type: tree}
       - {src: examples, dst: /usr/share/doc/tidal/examples, type: tree}
     scripts:
-      postinstall: .ci/package/postinstall
-      preremove: .ci/package/preremove
-      postremove: .ci/package/postremove
+      postinstall: cmd/tidal/packaging/postinstall
+      preremove: cmd/tidal/packaging/preremove
+      postremove: cmd/tidal/packaging/postremove
     overrides:
       deb:
         dependencies: [passwd, procps]
