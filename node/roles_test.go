@@ -18,12 +18,16 @@ import (
 	"tidal/pki"
 )
 
-// documentedRoutes returns what docs/http-api.md says that each route needs.
+// documentedRoutes returns what the manual says that each route needs.
 func documentedRoutes(t *testing.T) map[string]string {
 	t.Helper()
-	b, err := os.ReadFile("../docs/http-api.md")
-	if err != nil {
-		t.Fatal(err)
+	var b []byte
+	for _, page := range []string{"http-api.md", "http-admin.md"} {
+		text, err := os.ReadFile("../docs/" + page)
+		if err != nil {
+			t.Fatal(err)
+		}
+		b = append(b, text...)
 	}
 	out := map[string]string{}
 	for _, m := range regexp.MustCompile("(?m)^\\| `([A-Z]+ /[^`]*)` \\| ([^|]*) \\|").FindAllStringSubmatch(string(b), -1) {

@@ -141,23 +141,3 @@ func checkShown(t *testing.T, root *cli.App, page, line string) {
 		t.Errorf("%s: tidal %s: no command", page, line)
 	}
 }
-
-// This test follows the relative links between pages.
-func TestRelativeLinksInDocsResolve(t *testing.T) {
-	link := regexp.MustCompile(`\]\(([^)#:]+)(?:#[^)]*)?\)`)
-	var pages []string
-	for _, pattern := range []string{"*.md", "docs/*.md", "docs/adr/*.md"} {
-		found, err := filepath.Glob(filepath.Join("../..", pattern))
-		if err != nil {
-			t.Fatal(err)
-		}
-		pages = append(pages, found...)
-	}
-	for _, page := range pages {
-		for _, m := range link.FindAllStringSubmatch(readDoc(t, strings.TrimPrefix(page, "../../")), -1) {
-			if _, err := os.Stat(filepath.Join(filepath.Dir(page), m[1])); err != nil {
-				t.Errorf("%s: %v", page, err)
-			}
-		}
-	}
-}

@@ -59,6 +59,34 @@ func TestDocumentsCiteOnlyExistingTests(t *testing.T) {
 	}
 }
 
+func TestRelativeLinksInDocsResolve(t *testing.T) {
+	pages := projectFiles(t, ".md")
+	link := regexp.MustCompile(`\]\(([^)#:\s]*)(?:#([^)]*))?\)`)
+	for page, text := range pages {
+		for _, m := range link.FindAllStringSubmatch(text, -1) {
+			target := page
+			if m[1] != "" {
+				target = filepath.ToSlash(filepath.Join(filepath.Dir(page), m[1]))
+			}
+			if _, err := os.Stat(filepath.Join(root, target)); err != nil {
+				t.Errorf("%s: %v", page, err)
+			} else if m[2] != "" && !slices.Contains(anchors(pages[target]), m[2]) {
+				t.Errorf("%s: %s has no heading #%s", page, target, m[2])
+			}
+		}
+	}
+}
+
+// anchors returns the fragments by which GitHub links to the headings of a page.
+func anchors(page string) []string {
+	dropped := regexp.MustCompile(`[^\w -]`)
+	var all []string
+	for _, m := range regexp.MustCompile(`(?m)^#+ (.*)`).FindAllStringSubmatch(page, -1) {
+		all = append(all, strings.ReplaceAll(dropped.ReplaceAllString(strings.ToLower(m[1]), ""), " ", "-"))
+	}
+	return all
+}
+
 // A pattern that selects nothing makes `go test` succeed, so a renamed test would leave its target green.
 func TestMakeTargetsSelectExistingTests(t *testing.T) {
 	names := testNames(t)

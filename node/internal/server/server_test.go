@@ -260,11 +260,15 @@ func TestActivityCountsRequestsButNotPolls(t *testing.T) {
 	}
 }
 
-// This test compares docs/http-api.md with the routes, the codes and the headers.
+// This test compares the two pages of the HTTP API with the routes, the codes and the headers.
 func TestDocsMatchRoutesCodesAndHeaders(t *testing.T) {
-	raw, err := os.ReadFile("../../../docs/http-api.md")
-	if err != nil {
-		t.Fatal(err)
+	var raw []byte
+	for _, page := range []string{"http-api.md", "http-admin.md"} {
+		text, err := os.ReadFile("../../../docs/" + page)
+		if err != nil {
+			t.Fatal(err)
+		}
+		raw = append(raw, text...)
 	}
 	var routes, codes []string
 	for line := range strings.Lines(string(raw)) {
