@@ -17,7 +17,8 @@ type Answer struct {
 	Leases []Lease // of a lease request
 
 	// Of a poll:
-	Floor  int64 // revision of the last compaction; if the poll began below it, there are no events
+	Floor  int64 // revision of the last compaction
+	Lost   bool  // events that the poll asked for have been trimmed, so it returns none
 	Events []Event
 	Next   Cursor // where the next poll begins: every wanted event before it has been returned
 }
@@ -61,6 +62,9 @@ type Event struct {
 
 // Poll asks for a table's committed events, in order. The answer has about PollBytes, and may end within a revision:
 // Next.N is 0 only if it did not. An answer without events may still have moved Next.
+//
+// A poll may begin below the floor as long as those events are not trimmed: a compaction must not cancel the watches
+// whose node is a moment behind.
 type Poll struct {
 	From     Cursor // the first place wanted; if its revision is 0, the answer is only a header and the floor
 	Span     Span

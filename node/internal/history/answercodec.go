@@ -49,7 +49,7 @@ func AppendAnswer(dst []byte, a *Answer) []byte {
 	for i := range a.Leases {
 		dst = appendLease(dst, &a.Leases[i])
 	}
-	dst = appendCursor(binary.AppendVarint(dst, a.Floor), a.Next)
+	dst = appendCursor(wire.AppendBool(binary.AppendVarint(dst, a.Floor), a.Lost), a.Next)
 	dst = wire.AppendUvarint(dst, uint64(len(a.Events)))
 	for i := range a.Events {
 		e := &a.Events[i]
@@ -66,7 +66,7 @@ func DecodeAnswer(b []byte) (*Answer, error) {
 	a := &Answer{Header: Header{Table: api.TableID(r.Uvarint("table")), Term: r.Uvarint("term"), Revision: r.number("revision")}}
 	a.Result = r.result(0)
 	a.Leases = list(r, "leases", 4, r.lease)
-	a.Floor, a.Next = r.number("floor"), r.cursor()
+	a.Floor, a.Lost, a.Next = r.number("floor"), r.Bool("lost"), r.cursor()
 	a.Events = list(r, "events", minRow, r.event)
 	if err := r.Done(); err != nil {
 		return nil, err

@@ -70,7 +70,7 @@ func sampleAnswer() *Answer {
 		Header: Header{Table: 1, Term: 2, Revision: 3},
 		Result: Result{Revision: 3, Succeeded: true, Results: []Result{{Rows: []Row{row}, Count: 5, More: true}}},
 		Leases: []Lease{{ID: 1, TTL: 2, Remaining: 3, Keys: []string{"a", "b"}}},
-		Floor:  2, Next: Cursor{3, 1}, Events: []Event{{Row: row}, {Row: Row{Key: "k", Modified: 3}, Deleted: true, Previous: &row}},
+		Floor:  2, Lost: true, Next: Cursor{3, 1}, Events: []Event{{Row: row}, {Row: Row{Key: "k", Modified: 3}, Deleted: true, Previous: &row}},
 	}
 }
 
