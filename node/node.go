@@ -300,7 +300,7 @@ func (n *node) join(run context.Context, g *errgroup.Group) {
 	g.Go(func() error { return n.overview.Run(run) })
 	g.Go(func() error { return n.scale.Run(run) })
 	g.Go(func() error { return n.events.run(run, n.cluster.Drain, n.outbox, n.receiver) })
-	g.Go(func() error { return n.tables.Keep(run) })
+	g.Go(func() error { return n.tables.Maintain(run) })
 	g.Go(func() error { return n.exporter.Run(run) })
 	g.Go(func() error { return n.checker.run(run, n.o.Limits.CompareEvery) })
 }

@@ -105,8 +105,8 @@ type Position struct {
 	Index uint64
 }
 
-// Version is the position of a row's last write, used as its ETag. It does not repeat in a
-// recreated table, because table ids are never reused.
+// Version identifies a row's last write, and is used as its ETag: the write's position, or its revision in a table
+// with history. It does not repeat in a recreated table, because table ids are never reused.
 type Version = Position
 
 // String returns the position as TABLE-INDEX in hex.
@@ -211,4 +211,16 @@ type Response struct {
 	Hops    uint8   // number of forwards
 	Rows    []Row   // of a scan
 	More    bool    // of a scan: more rows follow in the range
+
+	// Applied is a position of the table's log that was applied before the response. It is zero for a table without
+	// history, whose versions are positions. Read it with Committed.
+	Applied Position
+}
+
+// Committed returns a position of the table's log that is known to be committed.
+func (p *Response) Committed() Position {
+	if p.Applied != (Position{}) {
+		return p.Applied
+	}
+	return p.Version
 }

@@ -3,20 +3,15 @@
 package recovery
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
-	"maps"
-	"slices"
 
 	"tidal/node/api"
-	"tidal/node/backup"
 	"tidal/node/internal/rafthost"
 	"tidal/node/internal/raftlog"
 	"tidal/node/internal/store"
 	"tidal/node/internal/table"
-	"tidal/node/internal/wire"
 )
 
 // replica is one survivor's copy of a table.
@@ -66,21 +61,42 @@ func (r *replica) grade() int {
 	return 2
 }
 
-// rows yields the table's rows with the whole log applied. That includes entries not known to be committed here: this
-// replica may have been part of the quorum that acknowledged them.
+// read calls f with the table after the whole log. That includes entries not known to be committed here: this replica
+// may have been part of the quorum that acknowledged them. The table's state machine applies them to a batch that is
+// never committed, so the disk does not change.
+func (r *replica) read(f func(*table.Snapshot) error) (err error) {
+	machine, err := table.Open(r.db, r.id)
+	if err != nil {
+		return err
+	}
+	tail := r.db.NewBatch()
+	defer func() { err = errors.Join(err, tail.Close()) }()
+	err = replay(r.log, r.log.Last(), func(e rafthost.Entry) error {
+		_, _, failed := machine.Apply(tail, e.Index, e.Term, e.Elapsed, e.Data)
+		return failed
+	})
+	if err != nil {
+		return err
+	}
+	machine.Flush(tail)
+	snapshot, err := table.OpenSnapshot(tail, r.id)
+	if err != nil {
+		return err
+	}
+	return errors.Join(f(snapshot), snapshot.Close())
+}
+
+// rows yields the rows that read shows.
 func (r *replica) rows(yield func(api.Change, error) bool) {
-	tail, err := r.unapplied()
-	if err != nil {
+	opened := false
+	err := r.read(func(s *table.Snapshot) error {
+		opened = true
+		s.Rows(yield)
+		return nil
+	})
+	if !opened { // otherwise Rows has reported its error
 		yield(api.Change{}, err)
-		return
 	}
-	snapshot, err := table.OpenSnapshot(r.db, r.id)
-	if err != nil {
-		yield(api.Change{}, err)
-		return
-	}
-	defer func() { _ = snapshot.Close() }() // Rows has reported its error
-	backup.Apply(snapshot.Rows, tail.sorted)(yield)
 }
 
 // count reads all rows and returns their number.
@@ -92,53 +108,4 @@ func (r *replica) count(ctx context.Context) (rows int64, _ error) {
 		rows++
 	}
 	return rows, nil
-}
-
-// unapplied returns the effect of the entries after the applied one. The table's state
-// machine decides conditions and duplicates; its writes are discarded.
-func (r *replica) unapplied() (changes, error) {
-	machine, err := table.Open(r.db, r.id)
-	if err != nil {
-		return nil, err
-	}
-	tail := changes{}
-	return tail, replay(r.log, r.log.Last(), func(e rafthost.Entry) error {
-		discarded := r.db.NewBatch()
-		_, result, err := machine.Apply(discarded, e.Index, e.Term, e.Elapsed, e.Data)
-		if err = errors.Join(err, discarded.Close()); err != nil {
-			return err
-		}
-		if answer, ok := result.(*table.Answer); ok && answer.Code == "" && answer.Version == e.Index {
-			return tail.add(e.Data)
-		}
-		return nil
-	})
-}
-
-// changes holds the last change of each key.
-type changes map[string]api.Change
-
-func (c changes) add(command []byte) error {
-	cmd, err := wire.DecodeCommand(command)
-	if err != nil {
-		return err
-	}
-	if cmd.Op != api.OpBatch {
-		c[cmd.Key] = api.Change{Key: cmd.Key, Value: bytes.Clone(cmd.Value), Delete: cmd.Op == api.OpDelete}
-		return nil
-	}
-	each := wire.ReadChanges(cmd.Value)
-	for each.Next() {
-		key := string(each.Key)
-		c[key] = api.Change{Key: key, Value: bytes.Clone(each.Value), Delete: each.Delete}
-	}
-	return each.Err()
-}
-
-func (c changes) sorted(yield func(api.Change, error) bool) {
-	for _, key := range slices.Sorted(maps.Keys(c)) {
-		if !yield(c[key], nil) {
-			return
-		}
-	}
 }

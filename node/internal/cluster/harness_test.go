@@ -198,7 +198,7 @@ func (n *node) start() {
 	run(func(ctx context.Context) error { return outbox.Run(ctx, r.host) })
 	run(r.cluster.Run)
 	run(r.overview.Run)
-	run(r.tables.Keep)
+	run(r.tables.Maintain)
 	run(r.beat)
 	r.stop = func() {
 		cancel(errEnded)

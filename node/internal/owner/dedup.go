@@ -51,11 +51,11 @@ func dedupFullError(holder string, keyed bool) *api.Error {
 	if keyed {
 		return &api.Error{
 			Code: api.CodeTooMany, Message: holder + " has a full " + api.HeaderIdempotency + " cache",
-			Hint: "an answer is kept for " + table.KeepKeyed.String() + "; writes without the header are still accepted", RetryAfter: 10 * time.Second,
+			Hint: "an answer is kept for " + table.KeyedTTL.String() + "; writes without the header are still accepted", RetryAfter: 10 * time.Second,
 		}
 	}
 	return &api.Error{
-		Code: api.CodeTooMany, Message: holder + " has a full deduplication cache: too many writes in the last " + table.KeepMade.String(),
+		Code: api.CodeTooMany, Message: holder + " has a full deduplication cache: too many writes in the last " + table.GeneratedTTL.String(),
 		RetryAfter: time.Second,
 	}
 }

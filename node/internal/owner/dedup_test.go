@@ -22,9 +22,9 @@ func TestFullDedupCacheRefusesOnlyNewWritesOfItsKind(t *testing.T) {
 
 func noRoom(t *testing.T, keyed bool) {
 	t.Helper()
-	o, keep := owner.Options{MadeBytes: 300}, tables.KeepMade
+	o, keep := owner.Options{GeneratedBytes: 300}, tables.GeneratedTTL
 	if keyed {
-		o, keep = owner.Options{KeyedBytes: 300}, tables.KeepKeyed
+		o, keep = owner.Options{KeyedBytes: 300}, tables.KeyedTTL
 	}
 	c := newTrioWith(t, o)
 	a := c.open("a")

@@ -14,13 +14,13 @@ const (
 	expiryTimeout    = 2 * time.Second // for one entry
 )
 
-// Keep runs maintenance until ctx ends. It hands over the tables that quarantined replicas lead, and
+// Maintain runs maintenance until ctx ends. It hands over the tables that quarantined replicas lead, and
 // expires the dedup caches of idle tables owned here.
 //
 // An idle table's clock stands still. Once all its answers are due, one empty entry advances the clock and
 // drops them together. A table whose write rate has fallen gets empty entries until its backlog of expired
 // answers is gone. A table with an empty cache gets none.
-func (t *Tables) Keep(ctx context.Context) error {
+func (t *Tables) Maintain(ctx context.Context) error {
 	tick := time.NewTicker(maintainEvery)
 	defer tick.Stop()
 	for round := 1; ; round++ {
@@ -55,13 +55,13 @@ func (t *Tables) expireAnswers(ctx context.Context) {
 // has been idle for longer than all its answers are kept.
 func (t *Tables) needsExpiry(r *replica) bool {
 	m := r.table.Load()
-	lasts := m.Lasts()
+	ttl := m.DedupTTL()
 	switch {
-	case lasts == 0 || !r.state.Load().Owns:
+	case ttl == 0 || !r.state.Load().Owns:
 		return false
-	case m.Past():
+	case m.EvictionDue():
 		return true
 	}
 	moved := max(time.Duration(r.gauge.Moved.Load()), r.opened)
-	return t.o.Host.Clock()-moved >= lasts+expiryMargin
+	return t.o.Host.Clock()-moved >= ttl+expiryMargin
 }

@@ -21,7 +21,7 @@ func (c *trio) startMaintenance() {
 	for _, n := range c.nodes {
 		ctx, cancel := context.WithCancel(c.Context())
 		done := make(chan error, 1)
-		go func() { done <- n.tables.Keep(ctx) }()
+		go func() { done <- n.tables.Maintain(ctx) }()
 		c.Cleanup(func() {
 			cancel()
 			c.check(<-done)
@@ -67,13 +67,13 @@ func TestIdleTableEmptiesDedupCacheWithOneEntry(t *testing.T) {
 		for c.remembered() > 0 && time.Since(began) < time.Hour {
 			<-wait.C
 		}
-		if took := time.Since(began); took < tables.KeepMade || took > tables.KeepMade+10*time.Second {
-			t.Errorf("all is forgotten after %s, want it a little after %s", took, tables.KeepMade)
+		if took := time.Since(began); took < tables.GeneratedTTL || took > tables.GeneratedTTL+10*time.Second {
+			t.Errorf("all is forgotten after %s, want it a little after %s", took, tables.GeneratedTTL)
 		}
 		if n := a.applied() - wrote; n != 1 {
 			t.Errorf("that took %d entries, want 1", n)
 		}
-		for end := time.Since(began) + 2*tables.KeepMade; time.Since(began) < end; {
+		for end := time.Since(began) + 2*tables.GeneratedTTL; time.Since(began) < end; {
 			<-wait.C
 		}
 		if n := a.applied() - wrote; n != 1 {
@@ -103,7 +103,7 @@ func TestOccasionalWritesDoNotKeepExpiredAnswers(t *testing.T) {
 			write()
 		}
 		for range 2 { // the second write comes after the burst has expired
-			<-time.After(tables.KeepMade/2 + time.Second)
+			<-time.After(tables.GeneratedTTL/2 + time.Second)
 			write()
 		}
 		<-time.After(10 * time.Second)
@@ -124,7 +124,7 @@ func TestOccasionalWritesDoNotKeepExpiredAnswers(t *testing.T) {
 // below their own limit, and dropping a table frees its share.
 func TestNodeLimitCoversAllDedupCaches(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newTrioWith(t, owner.Options{NodeMadeBytes: 8 * idCost})
+		c := newTrioWith(t, owner.Options{NodeGeneratedBytes: 8 * idCost})
 		c.startMaintenance()
 		a := c.open("a")
 		const other = api.TableID(3)
@@ -159,7 +159,7 @@ func TestNodeLimitCoversAllDedupCaches(t *testing.T) {
 		for a.tables.DedupFull(false) && time.Since(began) < time.Hour {
 			<-wait.C
 		}
-		if took := time.Since(began); took < 20*time.Second || took > tables.KeepMade+10*time.Second {
+		if took := time.Since(began); took < 20*time.Second || took > tables.GeneratedTTL+10*time.Second {
 			t.Errorf("there is room after %s", took)
 		}
 		r := request(api.OpPut, "k", "x")

@@ -29,11 +29,11 @@ type Options struct {
 	Node string // this node's id
 	DB   *store.DB
 	Host *rafthost.Host
-	// MadeBytes and KeyedBytes limit a table's two dedup caches, for generated request ids and for
-	// idempotency keys. NodeMadeBytes and NodeKeyedBytes limit the caches of all tables together. 0
+	// GeneratedBytes and KeyedBytes limit a table's two dedup caches, for generated request ids and for
+	// idempotency keys. NodeGeneratedBytes and NodeKeyedBytes limit the caches of all tables together. 0
 	// selects the default of package table.
-	MadeBytes, KeyedBytes         int64
-	NodeMadeBytes, NodeKeyedBytes int64
+	GeneratedBytes, KeyedBytes         int64
+	NodeGeneratedBytes, NodeKeyedBytes int64
 	// DedupFull returns a peer that holds a replica of the table and whose dedup cache of that kind is full,
 	// or "". It may be nil.
 	DedupFull func(id api.TableID, keyed bool) string
@@ -119,7 +119,7 @@ func (r *replica) node(id uint64) string { return r.placement.Load().nodes[id] }
 func New(o Options) *Tables {
 	t := &Tables{bulk: newBulkWindow(), o: o, created: time.Now()}
 	t.swept.Store(-1)
-	t.budget = table.NewBudget(cmp.Or(o.NodeMadeBytes, table.NodeMadeBytes), cmp.Or(o.NodeKeyedBytes, table.NodeKeyedBytes))
+	t.budget = table.NewBudget(cmp.Or(o.NodeGeneratedBytes, table.NodeGeneratedBytes), cmp.Or(o.NodeKeyedBytes, table.NodeKeyedBytes))
 	t.mu.open = map[api.TableID]*replica{}
 	return t
 }
@@ -183,8 +183,8 @@ func (t *Tables) openMachine(id api.TableID) (*table.Machine, error) {
 }
 
 func (t *Tables) configure(m *table.Machine) {
-	m.Bound(t.o.MadeBytes, t.o.KeyedBytes)
-	m.Break(t.o.Defect)
+	m.Bound(t.o.GeneratedBytes, t.o.KeyedBytes)
+	m.InjectDefect(t.o.Defect)
 }
 
 // Cut implements rafthost.Cutter.
@@ -198,25 +198,25 @@ func (m machine) Committed() {
 
 // arriving builds a table's state machine from an incoming snapshot.
 type arriving struct {
-	*table.Arrival
+	*table.SnapshotLoader
 
 	t *Tables
 	r *replica
 }
 
 func (t *Tables) arrive(r *replica) rafthost.SnapshotSink {
-	return arriving{table.Arrive(t.o.DB, r.info.ID), t, r}
+	return arriving{table.NewSnapshotLoader(t.o.DB, r.info.ID), t, r}
 }
 
 // Done implements rafthost.SnapshotSink.
 func (a arriving) Done() error {
-	a.t.configure(a.Arrival.Machine())
+	a.t.configure(a.SnapshotLoader.Machine())
 	return nil
 }
 
 // Machine implements rafthost.SnapshotSink.
 func (a arriving) Machine() (rafthost.Machine, error) {
-	m := a.Arrival.Machine()
+	m := a.SnapshotLoader.Machine()
 	a.r.table.Load().Leave()
 	m.Join(a.t.budget)
 	a.r.table.Store(m)
@@ -449,20 +449,13 @@ func (t *Tables) write(ctx context.Context, r *replica, req *api.Request) (*api.
 		return nil, t.notAdmitted(r)
 	}
 	defer done()
-	c := wire.Command{
-		Op: req.Op, ID: req.ID, Keyed: req.Keyed, Born: req.Born.Index,
-		IfMatch: req.IfMatch, IfAbsent: req.IfNoneMatch, IfExists: req.IfExists, Key: req.Key, Value: req.Value,
-	}
-	if req.Op == api.OpBatch {
-		c.Value = wire.AppendChanges(nil, req.Changes)
-		if len(c.Value) > api.MaxBatch {
-			return nil, &api.Error{Code: api.CodeTooLarge, Message: fmt.Sprintf("the batch is too large: the limit is %d bytes", api.MaxBatch)}
-		}
+	c := wire.CommandOf(r.info.ID, req)
+	if len(c.Value) > api.MaxBatch {
+		return nil, &api.Error{Code: api.CodeTooLarge, Message: fmt.Sprintf("the batch is too large: the limit is %d bytes", api.MaxBatch)}
 	}
 	if t.o.NoIDs {
 		c.ID = api.RequestID{}
 	}
-	c.Hash = c.RequestHash(r.info.ID)
 	answer, err := t.propose(ctx, r, &c, req.Changes)
 	if err != nil {
 		return nil, err

@@ -66,6 +66,23 @@ func TestResponsesUpdatePositionCache(t *testing.T) {
 	})
 }
 
+// A revision above the log's index would disable the check of Born.
+func TestRevisionIsNotTakenAsPosition(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newRig(t, nil)
+		g.dir.put(routeTo("b", 100))
+		g.cluster.version, g.cluster.applied = api.Version{Table: 7, Index: 1e9}, api.Position{Table: 7, Index: 300}
+		for range 2 {
+			if _, err := g.Do(t.Context(), put()); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if got := g.cluster.calls()[1].req.Born; got != g.cluster.applied {
+			t.Errorf("the second write is born %v, want %v", got, g.cluster.applied)
+		}
+	})
+}
+
 // Behind after a possibly applied attempt ends the request as outcome-unknown.
 func TestBehindAfterPossibleApplyIsUnknownOutcome(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

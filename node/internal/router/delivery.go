@@ -167,7 +167,7 @@ func (d *delivery) send(ctx context.Context, route Route, to target) (*api.Respo
 	if err != nil {
 		return nil, err
 	}
-	d.r.positions.observe(resp.Version)
+	d.r.positions.observe(resp.Committed())
 	return resp, nil
 }
 

@@ -122,6 +122,8 @@ type cluster struct {
 	answer func(ctx context.Context, c call) error // nil: it is served
 	// version is the row version in all answers.
 	version api.Version
+	// applied is their applied position: zero unless the table has history.
+	applied api.Position
 
 	mu struct {
 		sync.Mutex
@@ -154,7 +156,7 @@ func (c *cluster) take(ctx context.Context, one call) (*api.Response, error) {
 	if err := c.answer(ctx, one); err != nil {
 		return nil, err
 	}
-	return &api.Response{Found: true, Value: []byte(one.node), Version: c.version}, nil
+	return &api.Response{Found: true, Value: []byte(one.node), Version: c.version, Applied: c.applied}, nil
 }
 
 func (c *cluster) calls() []call {

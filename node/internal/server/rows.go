@@ -159,8 +159,8 @@ func (x *exchange) setPosition(req *api.Request, resp *api.Response) {
 // committedPosition returns the table's highest position that the request knows to be committed.
 func committedPosition(req *api.Request, resp *api.Response) api.Position {
 	at := req.Born
-	if resp.Version.Table == at.Table {
-		at.Index = max(at.Index, resp.Version.Index)
+	if served := resp.Committed(); served.Table == at.Table {
+		at.Index = max(at.Index, served.Index)
 	}
 	return at
 }

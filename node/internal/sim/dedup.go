@@ -45,7 +45,7 @@ func (x *dedupWorkload) startClockJumps(w *world) {
 		if w.healed {
 			return
 		}
-		pauses := [...]time.Duration{2 * time.Second, table.KeepMade + time.Second, table.KeepKeyed + time.Second}
+		pauses := [...]time.Duration{2 * time.Second, table.GeneratedTTL + time.Second, table.KeyedTTL + time.Second}
 		pause := pauses[x.rng.IntN(len(pauses))]
 		w.trace("stand still for %s", pause)
 		x.skipped += pause
@@ -131,7 +131,7 @@ func (o *op) rejected(a *table.Answer) {
 		w.report.Late++
 		o.finish()
 	default:
-		o.command.Born = a.Version
+		o.command.Born = a.Index
 		o.data = wire.AppendCommand(nil, &o.command)
 		o.retry(o.tries)
 	}
@@ -156,9 +156,9 @@ func (h *history) checkAnswer(group uint64, c *wire.Command, got table.Answer, n
 		asked = request{*c, now}
 	}
 	index, first := uint64(len(t.entries)), t.first[c.ID]
-	keep := table.KeepMade
+	keep := table.GeneratedTTL
 	if asked.command.Keyed {
-		keep = table.KeepKeyed
+		keep = table.KeyedTTL
 	}
 	row := t.version(c.Key, index-1)
 	switch {

@@ -112,12 +112,12 @@ func TestHistoryCheckDetectsEachViolation(t *testing.T) {
 		{"forgotten early", func(h *history) {
 			_, e := put(5, 2, "k", "two")
 			h.recordRequest(2, two, time.Second)
-			h.recordApply(at, e, &table.Answer{Code: api.CodeBehind, Version: 5}, time.Second+table.KeepMade)
+			h.recordApply(at, e, &table.Answer{Code: api.CodeBehind, Index: 5}, time.Second+table.GeneratedTTL)
 		}, "is forgotten 30s after it began"},
 		{"forgotten in time", func(h *history) {
 			_, e := put(5, 2, "k", "two")
 			h.recordRequest(2, two, time.Second)
-			h.recordApply(at, e, &table.Answer{Code: api.CodeBehind, Version: 5}, time.Second+table.KeepMade+time.Millisecond)
+			h.recordApply(at, e, &table.Answer{Code: api.CodeBehind, Index: 5}, time.Second+table.GeneratedTTL+time.Millisecond)
 		}, ""},
 		{"a refused write that is done", func(h *history) {
 			_, e := put(5, 9, "k", "nine")

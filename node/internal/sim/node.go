@@ -177,7 +177,7 @@ func (n *node) machine(group uint64) (*recorder, error) {
 }
 
 func (n *node) record(group uint64, m *table.Machine) *recorder {
-	m.Break(n.w.o.Table)
+	m.InjectDefect(n.w.o.Table)
 	return &recorder{n: n, at: replicaOf{group, n.w.replica(group, n)}, machine: m}
 }
 

@@ -157,14 +157,14 @@ func (n *node) checkInstalled(group uint64) {
 
 // arriving builds a table's machine from an incoming snapshot.
 type arriving struct {
-	*table.Arrival
+	*table.SnapshotLoader
 
 	n     *node
 	group uint64
 }
 
 func (n *node) arrive(group uint64) rafthost.SnapshotSink {
-	return arriving{table.Arrive(n.db, api.TableID(group)), n, group}
+	return arriving{table.NewSnapshotLoader(n.db, api.TableID(group)), n, group}
 }
 
 // Done implements rafthost.SnapshotSink.
@@ -172,7 +172,7 @@ func (a arriving) Done() error { return nil }
 
 // Machine implements rafthost.SnapshotSink.
 func (a arriving) Machine() (rafthost.Machine, error) {
-	return a.n.record(a.group, a.Arrival.Machine()), nil
+	return a.n.record(a.group, a.SnapshotLoader.Machine()), nil
 }
 
 func (n *node) stage(parts [][]byte) (*rafthost.Stage, error) {

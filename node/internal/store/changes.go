@@ -42,16 +42,23 @@ func (c *change) merge(o change) {
 	}
 }
 
-// noteRow counts a write, if it is to a row: a key in the first keyspace of a state machine.
+// holdsRows reports whether the keys of a keyspace are set and deleted one by one, and can have large values.
+func (k keyspace) holdsRows() bool { return k.sub == SubState || k.sub == SubPast || k.sub == SubValue }
+
+// noteRow counts a write, if it is to a keyspace that holds rows.
 func (b *Batch) noteRow(key []byte, c change) {
 	k, inGroup := keyspaceOf(key)
-	if !inGroup || k.sub != SubState {
+	if !inGroup || !k.holdsRows() {
 		return
 	}
-	if n := len(b.changes); n == 0 || b.changes[n-1].keyspace != k {
-		b.changes = append(b.changes, change{keyspace: k})
+	for i := len(b.changes) - 1; i >= 0 && b.changes[i].group == k.group; i-- {
+		if b.changes[i].sub == k.sub {
+			b.changes[i].merge(c)
+			return
+		}
 	}
-	b.changes[len(b.changes)-1].merge(c)
+	c.keyspace = k
+	b.changes = append(b.changes, c)
 }
 
 func (b *Batch) noteRange(lo, hi []byte) {

@@ -14,40 +14,6 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// View is a point-in-time view of a key range. It uses an iterator rather than a pebble snapshot, because an excise
-// removes data from snapshots but not from open iterators. It pins its files and memtables until Close. It is not safe
-// for concurrent use.
-type View struct {
-	it *pebble.Iterator
-}
-
-// View opens a view of the range [lo, hi).
-func (d *DB) View(lo, hi []byte) (*View, error) {
-	it, err := d.db.NewIter(&pebble.IterOptions{LowerBound: lo, UpperBound: hi})
-	if err != nil {
-		return nil, fmt.Errorf("view the database: %w", err)
-	}
-	return &View{it: it}, nil
-}
-
-// Seek moves to the first key at or after key, and reports whether there is one.
-func (v *View) Seek(key []byte) bool { return v.it.SeekGE(key) }
-
-// Next goes to the next key, and reports whether there is one.
-func (v *View) Next() bool { return v.it.Next() }
-
-// Key returns the current key, which is valid until the view moves.
-func (v *View) Key() []byte { return v.it.Key() }
-
-// Value returns the current value, which is valid until the view moves.
-func (v *View) Value() []byte { return v.it.Value() }
-
-// Err returns the iteration error, if any.
-func (v *View) Err() error { return v.it.Error() }
-
-// Close releases the view.
-func (v *View) Close() error { return v.it.Close() }
-
 // DiskUsage estimates the compressed bytes of the range from lo to hi. Memtables are not counted.
 func (d *DB) DiskUsage(lo, hi []byte) (uint64, error) {
 	n, err := d.db.EstimateDiskUsage(lo, hi)

@@ -35,6 +35,12 @@ const (
 	SubBeyond  byte = 0x30 // exclusive end of the state machine's keyspaces
 )
 
+// Keyspaces of a table's state machine that hold the bulk of its data, besides its rows in SubState.
+const (
+	SubPast  = SubState + 3 // rows that were replaced or deleted
+	SubValue = SubState + 4 // large values
+)
+
 // appendExtent appends a length and a name.
 func appendExtent(b []byte, e extent) []byte {
 	return append(binary.AppendUvarint(b, uint64(e.bytes)), e.name...)

@@ -187,7 +187,7 @@ func (r *reclaimer) round(ctx context.Context, e effort) (complete bool, err err
 // subtracted, because pebble's compactions keep up with data that does not shrink.
 func (r *reclaimer) unflushedGarbage(l levels, e effort) (deleted, other int64, err error) {
 	for _, c := range r.db.changes.list() {
-		if c.sub == SubState {
+		if c.holdsRows() {
 			c.lo, c.hi = GroupKey(c.group, c.sub), GroupEnd(c.group, c.sub)
 		}
 		usage, err := r.db.DiskUsage(c.lo, c.hi)
@@ -197,10 +197,10 @@ func (r *reclaimer) unflushedGarbage(l levels, e effort) (deleted, other int64, 
 		if e != busyEffort() {
 			c.bytes = 0
 		}
-		switch stored := int64(usage); c.sub {
-		case 0:
+		switch stored := int64(usage); {
+		case c.sub == 0:
 			deleted += max(stored, dropBytes)
-		case SubState:
+		case c.holdsRows():
 			files := l.overlapping(0, c.lo, c.hi)
 			byDeletes := max(min(stored, shadowed(c.deletes, files))-c.bytes, 0)
 			deleted += byDeletes

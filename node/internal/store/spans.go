@@ -11,7 +11,7 @@ import (
 
 const (
 	bulkValue   = 64 << 10 // bytes from which a value marks its group as being loaded in bulk
-	bulkGroups  = 16       // maximum of marked groups; each adds three files to a flush
+	bulkGroups  = 16       // maximum of marked groups; each adds three or five files to a flush
 	bulkFlushes = 16       // flushes without a large value until a mark expires
 )
 
@@ -27,8 +27,9 @@ type bulkSpans struct {
 }
 
 type bulkGroup struct {
-	id  uint64
-	age int // in flushes
+	id     uint64
+	age    int  // in flushes
+	values bool // a large value was written to SubValue
 }
 
 // mark records that a large value was written under a key.
@@ -43,10 +44,11 @@ func (s *bulkSpans) mark(key []byte) {
 	for i < len(s.mu.groups) && s.mu.groups[i].id < id {
 		i++
 	}
+	values := len(key) > GroupPrefix && key[GroupPrefix] == SubValue
 	if i < len(s.mu.groups) && s.mu.groups[i].id == id {
-		s.mu.groups[i].age = 0
+		s.mu.groups[i] = bulkGroup{id: id, values: values || s.mu.groups[i].values}
 	} else if len(s.mu.groups) < bulkGroups {
-		s.mu.groups = slices.Insert(s.mu.groups, i, bulkGroup{id: id})
+		s.mu.groups = slices.Insert(s.mu.groups, i, bulkGroup{id: id, values: values})
 	}
 }
 
@@ -81,7 +83,11 @@ func (s *bulkSpans) policy(start []byte) (pebble.SpanPolicy, []byte, error) {
 // bulkEndLocked returns the first boundary of a marked group's keyspaces after start, or nil.
 func (s *bulkSpans) bulkEndLocked(start []byte) []byte {
 	for _, g := range s.mu.groups {
-		for _, sub := range [...]byte{SubEntry, SubState, SubState + 1} {
+		subs := []byte{SubEntry, SubState, SubState + 1, SubValue, SubValue + 1}
+		if !g.values {
+			subs = subs[:3]
+		}
+		for _, sub := range subs {
 			if end := GroupKey(g.id, sub); bytes.Compare(start, end) < 0 {
 				return end
 			}

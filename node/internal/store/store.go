@@ -196,8 +196,10 @@ func openPebble(dir string, o *pebble.Options, disk *watchedFS) (db *pebble.DB, 
 }
 
 // Get returns a copy of key's value, and whether the key exists.
-func (d *DB) Get(key []byte) (value []byte, found bool, err error) {
-	v, closer, err := d.db.Get(key)
+func (d *DB) Get(key []byte) (value []byte, found bool, err error) { return get(d.db, key) }
+
+func get(from pebble.Reader, key []byte) (value []byte, found bool, err error) {
+	v, closer, err := from.Get(key)
 	if errors.Is(err, pebble.ErrNotFound) {
 		return nil, false, nil
 	}

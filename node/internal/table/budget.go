@@ -4,8 +4,8 @@ import "sync/atomic"
 
 // Memory limits of all dedup caches of a node together: 1.5 times the limits of one table.
 const (
-	NodeMadeBytes  = 192 << 20
-	NodeKeyedBytes = 384 << 20
+	NodeGeneratedBytes = 192 << 20
+	NodeKeyedBytes     = 384 << 20
 )
 
 // A Budget counts as full when 1/headroom of it is left. The rest is for writes in flight, and for
@@ -13,7 +13,7 @@ const (
 const headroom = 8
 
 // Budget tracks and limits the memory of a node's dedup caches. It is safe for concurrent use.
-type Budget struct{ made, keyed share }
+type Budget struct{ generated, keyed share }
 
 type share struct {
 	max  int64
@@ -21,9 +21,9 @@ type share struct {
 }
 
 // NewBudget returns a budget with byte limits for node-generated ids and for idempotency keys.
-func NewBudget(made, keyed int64) *Budget {
+func NewBudget(generated, keyed int64) *Budget {
 	b := &Budget{}
-	b.made.max, b.keyed.max = made, keyed
+	b.generated.max, b.keyed.max = generated, keyed
 	return b
 }
 
@@ -40,5 +40,5 @@ func (b *Budget) of(keyed bool) *share {
 	if keyed {
 		return &b.keyed
 	}
-	return &b.made
+	return &b.generated
 }

@@ -6,7 +6,7 @@
 // sum of the elapsed times that leaders put into entries. No message text is stored, so releases
 // with different wording still agree.
 //
-// A dedup record lives for KeepMade if a node generated the request id, and for KeepKeyed if the
+// A dedup record lives for GeneratedTTL if a node generated the request id, and for KeyedTTL if the
 // id comes from an Idempotency-Key. A record may expire while a copy of its write is in flight.
 // Each write therefore carries Born, the table's highest known position when the write was
 // accepted. A write whose Born precedes the newest evicted record is refused, because it may be a

@@ -3,12 +3,21 @@ package table
 import (
 	"fmt"
 	"strings"
+
+	"tidal/node/internal/store"
+	"tidal/node/internal/wire"
 )
+
+// Execute applies a command that no decoder has checked.
+func (m *Machine) Execute(b *store.Batch, c *wire.Command) error {
+	_, _, err := m.execute(b, 1, c)
+	return err
+}
 
 // Dump returns the in-memory state of the dedup cache.
 func (m *Machine) Dump() string {
 	var b strings.Builder
-	for _, l := range []*dedupClass{&m.made, &m.keyed} {
+	for _, l := range []*dedupClass{&m.generated, &m.keyed} {
 		fmt.Fprintf(&b, "keep %s: forgotten %d, %d bytes:", l.ttl, l.evicted, l.bytes.Load())
 		l.queue.all(func(q queued) {
 			at, _ := m.ids.find(q.id)
@@ -25,7 +34,7 @@ func (m *Machine) Pending() int { return len(m.pending) + len(m.pendingRecords) 
 // Kept returns the number of dedup records, after checking that all counters agree.
 func (m *Machine) Kept() int {
 	n := 0
-	for _, l := range []*dedupClass{&m.made, &m.keyed} {
+	for _, l := range []*dedupClass{&m.generated, &m.keyed} {
 		in := 0
 		l.queue.all(func(queued) { in++ })
 		if l.bytes.Load() != int64(in)*idCost {

@@ -22,6 +22,9 @@ const (
 // manyPending is a number of rows that one batch of entries rarely exceeds.
 const manyPending = 1024
 
+// keptRowBytes is the largest buffer that a machine keeps between batches: a node has thousands of machines.
+const keptRowBytes = 512
+
 // stateFormat is the first byte of the clock's record.
 const stateFormat = 1
 
@@ -36,12 +39,18 @@ type Scanner interface {
 	Scan(lo, hi []byte, f func(key, value []byte) error) error
 }
 
+// Viewer opens consistent views: of the database, or of a batch laid over it.
+type Viewer interface {
+	View(lo, hi []byte) (*store.View, error)
+}
+
 // Answer is the result of a write.
 type Answer struct {
 	Code api.Code // "": success
-	// Version is a log index: of the write on success, of the current row (0 if none) for a failed
-	// precondition, and of the refused entry for the code behind.
+	// Version is that of the write on success, and of the current row (0 if none) for a failed precondition.
 	Version uint64
+	// Index is the log entry that decided the answer. For a repeated write it is the entry that applied it.
+	Index   uint64
 	Message string // error message for the client
 }
 
@@ -51,13 +60,23 @@ func (a *Answer) Err(table api.TableID) error {
 		return nil
 	}
 	e := &api.Error{Code: a.Code, Message: a.Message}
-	if a.Version != 0 {
-		e.At = api.Position{Table: table, Index: a.Version}
+	switch {
+	case a.Code == api.CodeBehind:
+		e.At = api.Position{Table: table, Index: a.Index}
+	case a.Version != 0:
+		e.At = api.Version{Table: table, Index: a.Version}
 	}
 	return e
 }
 
-// Machine applies the entries of one table. All methods but Full, Lasts, Past and
+// Change is the effect of an entry on one row.
+type Change struct {
+	api.Change
+
+	Version uint64 // of the write
+}
+
+// Machine applies the entries of one table. All methods but Full, DedupTTL, EvictionDue and
 // Knows belong to one goroutine.
 type Machine struct {
 	id    api.TableID
@@ -67,7 +86,7 @@ type Machine struct {
 	clockDirty bool // the clock record needs saving
 
 	ids         dedupIndex
-	made        dedupClass // node-generated ids
+	generated   dedupClass // node-generated ids
 	keyed       dedupClass // ids from idempotency keys
 	evictionDue atomic.Bool
 
@@ -76,7 +95,10 @@ type Machine struct {
 	pending        map[string]uint64
 	pendingRecords map[uint64]dedupRecord
 
-	defect Defect
+	key, row []byte // buffers of write; key begins with the prefix of SubRow
+
+	onChange func(Change) // may be nil
+	defect   Defect
 }
 
 // Defect is an injected bug that a test must detect. The zero value is a correct machine.
@@ -96,12 +118,16 @@ const (
 	ValueFlipped           // one bit of each stored value is flipped
 )
 
-// Break gives the machine a defect, before its first entry.
-func (m *Machine) Break(d Defect) {
+// InjectDefect gives the machine a defect, before its first entry.
+func (m *Machine) InjectDefect(d Defect) {
 	if m.defect = d; d == ForgottenEarly {
-		m.made.early, m.keyed.early = KeepMade-KeepMade/100, KeepKeyed-KeepKeyed/100
+		m.generated.early, m.keyed.early = GeneratedTTL-GeneratedTTL/100, KeyedTTL-KeyedTTL/100
 	}
 }
+
+// OnChange makes Apply call f for each row that it writes or deletes, in order. The value is valid during the call.
+// The database shows the change only at Committed.
+func (m *Machine) OnChange(f func(Change)) { m.onChange = f }
 
 // Open loads a table's machine from the database.
 func Open(db Scanner, id api.TableID) (*Machine, error) {
@@ -119,8 +145,9 @@ func newMachine(db Reader, id api.TableID) *Machine {
 	m := &Machine{
 		id:             id,
 		db:             db,
-		made:           dedupClass{ttl: KeepMade},
-		keyed:          dedupClass{ttl: KeepKeyed},
+		generated:      dedupClass{ttl: GeneratedTTL},
+		keyed:          dedupClass{ttl: KeyedTTL},
+		key:            store.GroupKey(uint64(id), SubRow),
 		pending:        map[string]uint64{},
 		pendingRecords: map[uint64]dedupRecord{},
 	}
@@ -129,29 +156,31 @@ func newMachine(db Reader, id api.TableID) *Machine {
 	return m
 }
 
-// Arrival builds a Machine from the key-value pairs of an incoming snapshot.
-type Arrival struct{ m *Machine }
+// SnapshotLoader builds a Machine from the key-value pairs of an incoming snapshot.
+type SnapshotLoader struct{ m *Machine }
 
-// Arrive returns an empty Arrival. db is the database that will hold the snapshot.
-func Arrive(db Reader, id api.TableID) *Arrival { return &Arrival{newMachine(db, id)} }
+// NewSnapshotLoader returns an empty SnapshotLoader. db is the database that will hold the snapshot.
+func NewSnapshotLoader(db Reader, id api.TableID) *SnapshotLoader {
+	return &SnapshotLoader{newMachine(db, id)}
+}
 
 // Add processes the next pair in key order. The key begins with its keyspace. Neither slice is retained.
-func (a *Arrival) Add(key, value []byte) error {
+func (l *SnapshotLoader) Add(key, value []byte) error {
 	var err error
 	switch key[0] {
 	case SubID:
-		err = a.m.loadRecord(key[1:], value)
+		err = l.m.loadRecord(key[1:], value)
 	case SubClock:
-		err = a.m.loadClock(value)
+		err = l.m.loadClock(value)
 	}
 	if err != nil {
-		return fmt.Errorf("table %s: %w", a.m.id, err)
+		return fmt.Errorf("table %s: %w", l.m.id, err)
 	}
 	return nil
 }
 
 // Machine returns the finished machine. The snapshot must be in the database by then.
-func (a *Arrival) Machine() *Machine { return a.m }
+func (l *SnapshotLoader) Machine() *Machine { return l.m }
 
 // Apply writes the effect of an entry into b, and returns the request id and an *Answer. Both are
 // zero for an entry without a command, which comes from raft or only advances the clock. An error
@@ -161,7 +190,7 @@ func (a *Arrival) Machine() *Machine { return a.m }
 // Apply wrote are seen by the next Apply, whether b is committed or not.
 func (m *Machine) Apply(b *store.Batch, index, term uint64, elapsed time.Duration, data []byte) ([16]byte, any, error) {
 	if len(data) == 0 {
-		if elapsed > 0 || m.made.anyExpired(m.clock) || m.keyed.anyExpired(m.clock) {
+		if elapsed > 0 || m.generated.anyExpired(m.clock) || m.keyed.anyExpired(m.clock) {
 			m.tick(b, elapsed)
 		}
 		return [16]byte{}, nil, nil
@@ -200,27 +229,30 @@ func (m *Machine) Committed() {
 	}
 	clear(m.pending)
 	clear(m.pendingRecords)
+	if cap(m.row) > keptRowBytes {
+		m.row = nil
+	}
 }
 
 // Clock returns the table's clock: the total time for which the table has had a leader.
 func (m *Machine) Clock() time.Duration { return m.clock }
 
-// Bound sets the memory limits of the dedup cache, in bytes. 0 selects MaxMadeBytes or MaxKeyedBytes.
-func (m *Machine) Bound(made, keyed int64) {
-	m.made.max, m.keyed.max = cmp.Or(made, MaxMadeBytes), cmp.Or(keyed, MaxKeyedBytes)
+// Bound sets the memory limits of the dedup cache, in bytes. 0 selects MaxGeneratedBytes or MaxKeyedBytes.
+func (m *Machine) Bound(generated, keyed int64) {
+	m.generated.max, m.keyed.max = cmp.Or(generated, MaxGeneratedBytes), cmp.Or(keyed, MaxKeyedBytes)
 }
 
 // Join charges the dedup cache to a node's budget, until Leave.
 func (m *Machine) Join(b *Budget) {
-	m.made.share, m.keyed.share = &b.made, &b.keyed
-	for _, l := range []*dedupClass{&m.made, &m.keyed} {
+	m.generated.share, m.keyed.share = &b.generated, &b.keyed
+	for _, l := range []*dedupClass{&m.generated, &m.keyed} {
 		l.share.used.Add(l.bytes.Load())
 	}
 }
 
 // Leave releases the machine's share of the budget. No entry may be applied afterwards.
 func (m *Machine) Leave() {
-	for _, l := range []*dedupClass{&m.made, &m.keyed} {
+	for _, l := range []*dedupClass{&m.generated, &m.keyed} {
 		if l.share != nil {
 			l.share.used.Add(-l.bytes.Load())
 			l.share = nil
@@ -228,21 +260,21 @@ func (m *Machine) Leave() {
 	}
 }
 
-// Lasts returns the time after the last entry by which all dedup records have expired, or 0 if
+// DedupTTL returns the time after the last entry by which all dedup records have expired, or 0 if
 // there are none. It may be called from any goroutine.
-func (m *Machine) Lasts() time.Duration {
+func (m *Machine) DedupTTL() time.Duration {
 	switch {
 	case m.keyed.bytes.Load() > 0:
-		return KeepKeyed
-	case m.made.bytes.Load() > 0:
-		return KeepMade
+		return KeyedTTL
+	case m.generated.bytes.Load() > 0:
+		return GeneratedTTL
 	}
 	return 0
 }
 
-// Past reports whether the last entry left expired dedup records for further entries to evict. It
+// EvictionDue reports whether the last entry left expired dedup records for further entries to evict. It
 // may be called from any goroutine.
-func (m *Machine) Past() bool { return m.evictionDue.Load() }
+func (m *Machine) EvictionDue() bool { return m.evictionDue.Load() }
 
 // Full reports whether a dedup class is at its limit, so that new writes must wait for evictions.
 // It may be called from any goroutine.
@@ -270,7 +302,7 @@ func (m *Machine) applyOnce(b *store.Batch, index uint64, c *wire.Command) (*Ans
 		// This entry has no effect. Only the sending router knows whether an earlier attempt may have been
 		// applied. Born = 0 (no known position) precedes every record.
 		return &Answer{
-			Code: api.CodeBehind, Version: index,
+			Code: api.CodeBehind, Index: index,
 			Message: "the node that received the request was too far behind the table to rule out a duplicate write",
 		}, nil
 	}
@@ -281,7 +313,7 @@ func (m *Machine) applyOnce(b *store.Batch, index uint64, c *wire.Command) (*Ans
 	if !c.ID.IsZero() && (end == outcomeDone || m.defect != AnswerNotKept) {
 		m.storeRecord(b, dedupRecord{id: c.ID, keyed: c.Keyed, hash: c.Hash, at: m.clock, index: index, outcome: end, version: version})
 	}
-	return m.result(end, version), nil
+	return m.result(end, version, index), nil
 }
 
 // replay returns the cached result for a request that the entry with index at has applied.
@@ -292,11 +324,11 @@ func (m *Machine) replay(c *wire.Command, at uint64) (*Answer, error) {
 	}
 	if before.hash != c.Hash && m.defect != HashNotCompared {
 		return &Answer{
-			Code:    api.CodeIDReused,
+			Code: api.CodeIDReused, Index: at,
 			Message: "this request id was already used for a different request",
 		}, nil
 	}
-	return m.result(before.outcome, before.version), nil
+	return m.result(before.outcome, before.version, at), nil
 }
 
 // execute applies c if its preconditions hold.
@@ -316,40 +348,26 @@ func (m *Machine) execute(b *store.Batch, index uint64, c *wire.Command) (outcom
 			return 0, 0, err
 		}
 	case api.OpPut:
-		row := appendRow(nil, index, c.Value)
-		if m.defect == ValueFlipped {
-			row[len(row)-1] ^= 1
-		}
-		b.Set(rowKey(m.id, c.Key), row)
-		m.pending[c.Key] = index
+		m.write(b, Change{api.Change{Key: c.Key, Value: c.Value}, index})
+	case api.OpDelete:
+		m.write(b, Change{api.Change{Key: c.Key, Delete: true}, index})
 	default:
-		b.Delete(rowKey(m.id, c.Key))
-		m.pending[c.Key] = 0
+		return 0, 0, fmt.Errorf("operation %s: %w", c.Op, wire.ErrNewer)
 	}
 	return outcomeDone, index, nil
 }
 
 // batch applies the changes of a batch in order.
 func (m *Machine) batch(b *store.Batch, index uint64, changes []byte) error {
-	key := store.GroupKey(uint64(m.id), SubRow)
-	prefix := len(key)
-	var row []byte
 	each := wire.ReadChanges(changes)
-	for each.Next() {
-		if m.defect == BatchShort && each.Len() == 0 && row != nil {
+	for first := true; each.Next(); first = false {
+		if m.defect == BatchShort && each.Len() == 0 && !first {
 			break
 		}
-		key = append(key[:prefix], each.Key...)
-		version := index
-		if each.Delete {
-			version = 0
-			b.Delete(key)
-		} else {
-			row = appendRow(row[:0], index, each.Value)
-			b.Set(key, row)
-		}
-		if m.defect != BatchUnseen {
-			m.pending[string(each.Key)] = version
+		key := string(each.Key)
+		m.write(b, Change{api.Change{Key: key, Value: each.Value, Delete: each.Delete}, index})
+		if m.defect == BatchUnseen {
+			delete(m.pending, key)
 		}
 		if m.defect == BatchInParts && each.Len() == 1 {
 			if err := b.Cut(); err != nil {
@@ -358,6 +376,25 @@ func (m *Machine) batch(b *store.Batch, index uint64, changes []byte) error {
 		}
 	}
 	return each.Err()
+}
+
+// write is the only place where a row changes.
+func (m *Machine) write(b *store.Batch, c Change) {
+	m.key = append(m.key[:store.GroupPrefix+1], c.Key...)
+	if c.Delete {
+		b.Delete(m.key)
+		m.pending[c.Key] = 0
+	} else {
+		m.row = appendRow(m.row[:0], c.Version, c.Value)
+		if m.defect == ValueFlipped {
+			m.row[len(m.row)-1] ^= 1
+		}
+		b.Set(m.key, m.row)
+		m.pending[c.Key] = c.Version
+	}
+	if m.onChange != nil {
+		m.onChange(c)
+	}
 }
 
 // conditionsHold reports whether the conditions of c hold for a row of that version, 0 for
@@ -382,11 +419,11 @@ func (m *Machine) version(key string) (uint64, error) {
 }
 
 // result builds the Answer for a stored outcome.
-func (m *Machine) result(o outcome, version uint64) *Answer {
+func (m *Machine) result(o outcome, version, index uint64) *Answer {
 	if o == outcomeDone {
-		return &Answer{Version: version}
+		return &Answer{Version: version, Index: index}
 	}
-	a := &Answer{Code: api.CodePreconditionFailed, Version: version, Message: "the row does not exist"}
+	a := &Answer{Code: api.CodePreconditionFailed, Version: version, Index: index, Message: "the row does not exist"}
 	if version != 0 {
 		a.Message = "the row's version is " + api.ETag(api.Version{Table: m.id, Index: version})
 	}
@@ -408,7 +445,7 @@ func (m *Machine) loadClock(v []byte) error {
 		return fmt.Errorf("format %d: %w", f, wire.ErrNewer)
 	}
 	m.clock = time.Duration(r.Uvarint("clock"))
-	m.made.evicted = r.Uvarint("forgotten of nodes")
+	m.generated.evicted = r.Uvarint("forgotten of nodes")
 	m.keyed.evicted = r.Uvarint("forgotten of keys")
 	return r.Done()
 }
@@ -416,7 +453,7 @@ func (m *Machine) loadClock(v []byte) error {
 func (m *Machine) saveClock(b *store.Batch) {
 	v := append(make([]byte, 0, 32), stateFormat)
 	v = wire.AppendUvarint(v, uint64(m.clock))
-	v = wire.AppendUvarint(v, m.made.evicted)
+	v = wire.AppendUvarint(v, m.generated.evicted)
 	v = wire.AppendUvarint(v, m.keyed.evicted)
 	b.Set(m.clockKey(), v)
 }

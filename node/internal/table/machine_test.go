@@ -53,7 +53,7 @@ func (r *replica) open() {
 	r.check(err)
 	r.m, err = table.Open(r.db, tableID)
 	r.check(err)
-	r.m.Break(r.defect)
+	r.m.InjectDefect(r.defect)
 }
 
 // reopen closes the database and starts again from what is in it.
@@ -131,7 +131,7 @@ func TestScriptsDetectInjectedDefects(t *testing.T) {
 				t.Helper()
 				r := newReplica(t)
 				r.defect = defect
-				r.m.Break(defect)
+				r.m.InjectDefect(defect)
 				datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {
 					t.Helper()
 					if r.do(t, d) != d.Expected {
@@ -257,6 +257,9 @@ func say(a *table.Answer) string {
 		return "no answer"
 	case a.Code == "":
 		return fmt.Sprintf("done %d", a.Version)
+	}
+	if a.Code == api.CodeBehind {
+		return fmt.Sprintf("%v, position %d", a.Err(tableID), api.AsError(a.Err(tableID)).At.Index)
 	}
 	return fmt.Sprintf("%v, version %d", a.Err(tableID), a.Version)
 }
@@ -425,7 +428,7 @@ func TestBurstOfIDsIsEvicted(t *testing.T) {
 		write(i, 0)
 	}
 	write(3000, 10*time.Second)
-	write(1000, table.KeepMade-10*time.Second+time.Millisecond)
+	write(1000, table.GeneratedTTL-10*time.Second+time.Millisecond)
 	if kept := r.m.Kept(); kept != 994 { // 8 gone, 2 came
 		t.Errorf("%d ids are kept after one entry, want 994", kept)
 	}
@@ -453,15 +456,15 @@ func TestEvictionsPerEntryGrowWithCache(t *testing.T) {
 	r.apply(entries...)
 	last := wire.Command{Op: api.OpPut, ID: api.RequestID{2}, Key: "k", Born: 1}
 	r.apply(entry{elapsed: time.Second, data: encode(last)})
-	if r.m.Past() {
+	if r.m.EvictionDue() {
 		t.Error("nothing is past its lifetime yet")
 	}
-	r.apply(entry{elapsed: table.KeepMade})
-	if kept := r.m.Kept(); kept != many+1-20 || !r.m.Past() {
-		t.Errorf("%d ids are kept after one entry, want %d; more to forget: %t", kept, many+1-20, r.m.Past())
+	r.apply(entry{elapsed: table.GeneratedTTL})
+	if kept := r.m.Kept(); kept != many+1-20 || !r.m.EvictionDue() {
+		t.Errorf("%d ids are kept after one entry, want %d; more to forget: %t", kept, many+1-20, r.m.EvictionDue())
 	}
 	n := 1
-	for ; r.m.Past(); n++ {
+	for ; r.m.EvictionDue(); n++ {
 		r.apply(entry{})
 	}
 	if kept := r.m.Kept(); kept != 1 || n > many/9 {
@@ -516,9 +519,9 @@ func TestValuesAreKeptByteForByte(t *testing.T) {
 // advances without writes.
 func TestDedupClassesFillIndependently(t *testing.T) {
 	for _, keyed := range []bool{false, true} {
-		keep := table.KeepMade
+		keep := table.GeneratedTTL
 		if keyed {
-			keep = table.KeepKeyed
+			keep = table.KeyedTTL
 		}
 		r := newReplica(t)
 		if r.m.Bound(3*table.IDCost, 0); keyed {
@@ -567,7 +570,7 @@ func TestRetryAfterDedupExpiryIsRefused(t *testing.T) {
 			c := wire.Command{Op: api.OpPut, ID: api.RequestID{byte(born) + 1}, Keyed: keyed, Key: "counter", Born: born}
 			a := r.apply(entry{data: encode(c)})[0]
 			// The newest answer forgotten is that of entry 3.
-			if done := a.Code == ""; done != (born >= 3) || !done && (a.Code != api.CodeBehind || a.Version != r.index) {
+			if done := a.Code == ""; done != (born >= 3) || !done && (a.Code != api.CodeBehind || a.Index != r.index) {
 				t.Errorf("keyed %t, born %d: %s", keyed, born, say(a))
 			}
 		}

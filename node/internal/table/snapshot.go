@@ -22,7 +22,7 @@ type Snapshot struct {
 }
 
 // OpenSnapshot returns a table's current rows. Later writes do not change them.
-func OpenSnapshot(db *store.DB, id api.TableID) (*Snapshot, error) {
+func OpenSnapshot(db Viewer, id api.TableID) (*Snapshot, error) {
 	key := store.GroupKey(uint64(id), store.SubApplied)
 	view, err := db.View(key, store.GroupEnd(uint64(id), SubRow))
 	if err != nil {

@@ -1,10 +1,6 @@
 package wire
 
-import (
-	"fmt"
-
-	"tidal/node/api"
-)
+import "tidal/node/api"
 
 // ClientProtocol is the Upgrade token that turns a client's connection into a stream of frames: calls
 // to the node and replies to them.
@@ -29,28 +25,9 @@ type ClientRequest struct {
 	Idem string // Idempotency-Key; "": none
 }
 
-func (q *ClientRequest) flags() (flags uint64) {
-	if q.Idem != "" {
-		flags |= requestKeyed
-	}
-	if q.Local {
-		flags |= requestLocal
-	}
-	if len(q.IfMatch) > 0 {
-		flags |= requestIfMatch
-	}
-	if q.IfNoneMatch {
-		flags |= requestIfNoneMatch
-	}
-	if q.IfExists {
-		flags |= requestIfExists
-	}
-	return flags
-}
-
 // AppendClientRequest appends q.
 func AppendClientRequest(dst []byte, q *ClientRequest) []byte {
-	dst = AppendUvarint(append(dst, clientRequestFormat), q.flags())
+	dst = AppendUvarint(append(dst, clientRequestFormat), flagsOf(&q.Request, q.Idem != ""))
 	dst = append(dst, byte(q.Op))
 	dst = AppendString(dst, q.Table)
 	dst = AppendString(dst, q.Key)
@@ -69,16 +46,9 @@ func AppendClientRequest(dst []byte, q *ClientRequest) []byte {
 func DecodeClientRequest(b []byte) (*ClientRequest, error) {
 	r := NewReader(b)
 	r.format("request format", clientRequestFormat)
-	flags := r.Uvarint("flags")
-	if flags&^requestFlags != 0 {
-		r.Fail("flags", fmt.Sprintf("unknown bits in %#x", flags))
-	}
-	q := &ClientRequest{Request: api.Request{
-		Op:          api.Op(r.Byte("operation")),
-		Local:       flags&requestLocal != 0,
-		IfNoneMatch: flags&requestIfNoneMatch != 0,
-		IfExists:    flags&requestIfExists != 0,
-	}}
+	q := &ClientRequest{}
+	flags := r.requestFlags(&q.Request)
+	q.Op = api.Op(r.Byte("operation"))
 	q.Table = r.String("table", api.MaxTable)
 	q.Key = r.String("key", api.MaxKey)
 	if flags&requestKeyed != 0 {
@@ -111,7 +81,7 @@ type ClientResponse struct {
 
 // AppendClientResponse appends p.
 func AppendClientResponse(dst []byte, p *ClientResponse) []byte {
-	return AppendResponse(appendPosition(append(dst, clientResponseFormat), p.Position), &p.Response)
+	return appendResponseBody(appendPosition(append(dst, clientResponseFormat), p.Position), &p.Response)
 }
 
 // DecodeClientResponse is the inverse of AppendClientResponse; the value aliases b.
@@ -125,6 +95,10 @@ func DecodeClientResponse(b []byte) (*ClientResponse, error) {
 	resp, err := DecodeResponse(r.Rest())
 	if err != nil {
 		return nil, err
+	}
+	if resp.Applied != (api.Position{}) {
+		r.Fail("response format", "a client's response has only one position")
+		return nil, r.Err()
 	}
 	p.Response = *resp
 	return p, nil

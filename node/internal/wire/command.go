@@ -37,6 +37,19 @@ type Command struct {
 	Value    []byte // a put's value, or the output of AppendChanges for a batch, which has no Key
 }
 
+// CommandOf returns the command of a write to a table, with its hash.
+func CommandOf(table api.TableID, q *api.Request) Command {
+	c := Command{
+		Op: q.Op, ID: q.ID, Keyed: q.Keyed, Born: q.Born.Index,
+		IfMatch: q.IfMatch, IfAbsent: q.IfNoneMatch, IfExists: q.IfExists, Key: q.Key, Value: q.Value,
+	}
+	if q.Op == api.OpBatch {
+		c.Value = AppendChanges(nil, q.Changes)
+	}
+	c.Hash = c.RequestHash(table)
+	return c
+}
+
 // RequestHash computes Hash: the first half of a SHA-256 over the table, operation, conditions,
 // key and value.
 func (c *Command) RequestHash(table api.TableID) [16]byte {
@@ -54,20 +67,7 @@ func (c *Command) RequestHash(table api.TableID) [16]byte {
 }
 
 func (c *Command) flags() byte {
-	var f byte
-	if c.Keyed {
-		f |= flagKeyed
-	}
-	if len(c.IfMatch) > 0 {
-		f |= flagIfMatch
-	}
-	if c.IfAbsent {
-		f |= flagIfAbsent
-	}
-	if c.IfExists {
-		f |= flagIfExists
-	}
-	return f
+	return byte(bit(c.Keyed, flagKeyed) | bit(len(c.IfMatch) > 0, flagIfMatch) | bit(c.IfAbsent, flagIfAbsent) | bit(c.IfExists, flagIfExists))
 }
 
 // AppendCommand appends the stored form of c to dst.

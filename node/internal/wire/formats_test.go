@@ -71,7 +71,7 @@ func someResponse() *api.Response {
 	return &api.Response{
 		Found: true, Version: api.Version{Table: 2, Index: 78}, Value: []byte("v"), Size: 1, Lag: 3, Owner: "b", Hops: 1,
 		Rows: []api.Row{{Key: "k", Value: []byte("v"), Version: api.Version{Table: 2, Index: 300}}, {Key: "l", Version: api.Version{Table: 2, Index: 1}}},
-		More: true,
+		More: true, Applied: api.Position{Table: 2, Index: 40},
 	}
 }
 

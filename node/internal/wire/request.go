@@ -14,6 +14,10 @@ const (
 	responseFormat = 1
 	errorFormat    = 1
 
+	// responseApplied is the format of a response from a table with history, which needs feature level 3: the applied
+	// position, and then a response of responseFormat.
+	responseApplied = 2
+
 	maxPrincipal = 1024
 	maxCode      = 64
 	maxErrorText = 4096 // of an error's message and hint
@@ -30,27 +34,34 @@ const (
 	requestFlags = 1<<iota - 1
 )
 
+// flagsOf returns the flags of a request, between nodes or from a client.
+func flagsOf(q *api.Request, keyed bool) uint64 {
+	return bit(keyed, requestKeyed) | bit(q.Local, requestLocal) | bit(len(q.IfMatch) > 0, requestIfMatch) |
+		bit(q.IfNoneMatch, requestIfNoneMatch) | bit(q.IfExists, requestIfExists)
+}
+
+func bit(set bool, flag uint64) uint64 {
+	if set {
+		return flag
+	}
+	return 0
+}
+
+// requestFlags reads the flags of a request, and sets the fields of q that consist of a flag alone.
+func (r *Reader) requestFlags(q *api.Request) uint64 {
+	flags := r.Uvarint("flags")
+	if flags&^requestFlags != 0 {
+		r.Fail("flags", fmt.Sprintf("unknown bits in %#x", flags))
+	}
+	q.Local, q.IfNoneMatch, q.IfExists = flags&requestLocal != 0, flags&requestIfNoneMatch != 0, flags&requestIfExists != 0
+	return flags
+}
+
 // AppendRequest appends q. The deadline is encoded as milliseconds after now.
 func AppendRequest(dst []byte, q *api.Request, now time.Time) []byte {
-	var flags uint64
-	if q.Keyed {
-		flags |= requestKeyed
-	}
-	if q.Local {
-		flags |= requestLocal
-	}
-	if len(q.IfMatch) > 0 {
-		flags |= requestIfMatch
-	}
-	if q.IfNoneMatch {
-		flags |= requestIfNoneMatch
-	}
-	if q.IfExists {
-		flags |= requestIfExists
-	}
 	dst = slices.Grow(dst, 96+len(q.Table)+len(q.Key)+len(q.Value)+len(q.Range.From)+len(q.Range.To))
 	dst = append(dst, requestFormat)
-	dst = AppendUvarint(dst, flags)
+	dst = AppendUvarint(dst, flagsOf(q, q.Keyed))
 	dst = append(dst, q.ID[:]...)
 	dst = append(dst, byte(q.Op), q.Hops, byte(q.Principal.Role))
 	dst = AppendString(dst, q.Principal.Name)
@@ -76,19 +87,10 @@ func AppendRequest(dst []byte, q *api.Request, now time.Time) []byte {
 func DecodeRequest(b []byte, now time.Time) (*api.Request, error) {
 	r := NewReader(b)
 	r.format("request format", requestFormat)
-	flags := r.Uvarint("flags")
-	if flags&^requestFlags != 0 {
-		r.Fail("flags", fmt.Sprintf("unknown bits in %#x", flags))
-	}
-	q := &api.Request{
-		Keyed:       flags&requestKeyed != 0,
-		Local:       flags&requestLocal != 0,
-		IfNoneMatch: flags&requestIfNoneMatch != 0,
-		IfExists:    flags&requestIfExists != 0,
-		ID:          r.Array16("request id"),
-		Op:          api.Op(r.Byte("operation")),
-		Hops:        r.Byte("hops"),
-	}
+	q := &api.Request{}
+	flags := r.requestFlags(q)
+	q.Keyed = flags&requestKeyed != 0
+	q.ID, q.Op, q.Hops = r.Array16("request id"), api.Op(r.Byte("operation")), r.Byte("hops")
 	q.Principal.Role = api.Role(r.Byte("role"))
 	q.Principal.Name = r.String("principal", maxPrincipal)
 	if left := r.millis("deadline"); left > 0 {
@@ -116,6 +118,14 @@ func DecodeRequest(b []byte, now time.Time) (*api.Request, error) {
 
 // AppendResponse appends p.
 func AppendResponse(dst []byte, p *api.Response) []byte {
+	if p.Applied != (api.Position{}) {
+		dst = appendPosition(append(dst, responseApplied), p.Applied)
+	}
+	return appendResponseBody(dst, p)
+}
+
+// appendResponseBody appends p without its applied position, in the format that all releases read.
+func appendResponseBody(dst []byte, p *api.Response) []byte {
 	n := 48 + len(p.Value)
 	for i := range p.Rows {
 		n += rowBytes + len(p.Rows[i].Key) + len(p.Rows[i].Value)
@@ -139,8 +149,16 @@ func AppendResponse(dst []byte, p *api.Response) []byte {
 // DecodeResponse is the inverse of AppendResponse; the value aliases b.
 func DecodeResponse(b []byte) (*api.Response, error) {
 	r := NewReader(b)
+	var applied api.Position
+	if len(b) > 0 && b[0] == responseApplied {
+		r.Byte("response format")
+		if applied = r.position("applied"); applied == (api.Position{}) {
+			r.Fail("applied", "the position is zero")
+		}
+	}
 	r.format("response format", responseFormat)
 	p := &api.Response{
+		Applied: applied,
 		Found:   r.Bool("found"),
 		Hops:    r.Byte("hops"),
 		Version: r.position("version"),

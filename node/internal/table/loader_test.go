@@ -37,7 +37,7 @@ func TestMachineFromSnapshotEqualsMachineFromDatabase(t *testing.T) {
 		t.Fatalf("%d answers are kept: that shows nothing", r.m.Kept())
 	}
 	var db unreadable
-	in := table.Arrive(&db, tableID)
+	in := table.NewSnapshotLoader(&db, tableID)
 	lo := store.GroupKey(uint64(tableID), store.SubState)
 	r.check(r.db.Scan(lo, store.GroupEnd(uint64(tableID), table.SubClock), func(k, v []byte) error {
 		return in.Add(k[store.GroupPrefix:], v)
@@ -52,21 +52,21 @@ func TestMachineFromSnapshotEqualsMachineFromDatabase(t *testing.T) {
 	for name, key := range map[string][]byte{
 		"an answer": append([]byte{table.SubID}, 1, 2, 3, 4, 5, 6, 7, 8), "the key of an answer": {table.SubID, 1}, "the clock": {table.SubClock},
 	} {
-		if err := table.Arrive(&db, tableID).Add(key, []byte{1}); err == nil {
+		if err := table.NewSnapshotLoader(&db, tableID).Add(key, []byte{1}); err == nil {
 			t.Errorf("%s that is damaged is taken", name)
 		}
 	}
 }
 
-// Lasts is the lifetime of the longest-lived non-empty dedup class. The records count
+// DedupTTL is the lifetime of the longest-lived non-empty dedup class. The records count
 // against the node's budget while the table is open.
 func TestDedupTTLIsThatOfLongestLivedClass(t *testing.T) {
 	r := newReplica(t)
 	all := table.NewBudget(1<<20, 1<<20)
 	r.m.Join(all)
-	expect := func(what string, want time.Duration, made, keyed int64) {
+	expect := func(what string, want time.Duration, generated, keyed int64) {
 		t.Helper()
-		if got := r.m.Lasts(); got != want || all.Bytes(false) != made*table.IDCost || all.Bytes(true) != keyed*table.IDCost {
+		if got := r.m.DedupTTL(); got != want || all.Bytes(false) != generated*table.IDCost || all.Bytes(true) != keyed*table.IDCost {
 			t.Errorf("%s: it lasts %s, want %s, and %d and %d bytes are counted", what, got, want, all.Bytes(false), all.Bytes(true))
 		}
 	}
@@ -76,14 +76,14 @@ func TestDedupTTLIsThatOfLongestLivedClass(t *testing.T) {
 		r.apply(entry{elapsed: elapsed, data: encode(c)})
 	}
 	write(1, false, 0)
-	expect("one of a node", table.KeepMade, 1, 0)
+	expect("one of a node", table.GeneratedTTL, 1, 0)
 	write(2, true, 0)
-	expect("one of a key too", table.KeepKeyed, 1, 1)
-	r.apply(entry{elapsed: table.KeepMade + time.Millisecond})
-	expect("that of the key alone", table.KeepKeyed, 0, 1)
-	r.apply(entry{elapsed: table.KeepKeyed})
+	expect("one of a key too", table.KeyedTTL, 1, 1)
+	r.apply(entry{elapsed: table.GeneratedTTL + time.Millisecond})
+	expect("that of the key alone", table.KeyedTTL, 0, 1)
+	r.apply(entry{elapsed: table.KeyedTTL})
 	expect("nothing again", 0, 0, 0)
 	write(3, false, 0)
 	r.m.Leave()
-	expect("after it was closed", table.KeepMade, 0, 0)
+	expect("after it was closed", table.GeneratedTTL, 0, 0)
 }

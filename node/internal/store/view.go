@@ -1,0 +1,89 @@
+package store
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+
+	"github.com/cockroachdb/pebble/v2"
+)
+
+// View is a point-in-time view of a key range. It uses an iterator rather than a pebble snapshot, because an excise
+// removes data from snapshots but not from open iterators. It pins its files and memtables until Close. It is not safe
+// for concurrent use.
+type View struct {
+	it *pebble.Iterator
+}
+
+// View opens a view of the range [lo, hi).
+func (d *DB) View(lo, hi []byte) (*View, error) {
+	return newView(d.db.NewIter(&pebble.IterOptions{LowerBound: lo, UpperBound: hi}))
+}
+
+// View opens a view of the range [lo, hi) with the batch's changes so far. It must be closed before the batch ends.
+func (b *Batch) View(lo, hi []byte) (*View, error) {
+	if err := b.index(); err != nil {
+		return nil, err
+	}
+	return newView(b.b.NewIter(&pebble.IterOptions{LowerBound: lo, UpperBound: hi}))
+}
+
+// View opens another view of the same moment. Its range need not lie within that of v.
+func (v *View) View(lo, hi []byte) (*View, error) {
+	return newView(v.it.Clone(pebble.CloneOptions{IterOptions: &pebble.IterOptions{LowerBound: lo, UpperBound: hi}}))
+}
+
+func newView(it *pebble.Iterator, err error) (*View, error) {
+	if err != nil {
+		return nil, fmt.Errorf("view the database: %w", err)
+	}
+	return &View{it: it}, nil
+}
+
+// Seek moves to the first key at or after key, and reports whether there is one.
+func (v *View) Seek(key []byte) bool { return v.it.SeekGE(key) }
+
+// Next goes to the next key, and reports whether there is one.
+func (v *View) Next() bool { return v.it.Next() }
+
+// Key returns the current key, which is valid until the view moves.
+func (v *View) Key() []byte { return v.it.Key() }
+
+// Value returns the current value, which is valid until the view moves.
+func (v *View) Value() []byte { return v.it.Value() }
+
+// Get returns a copy of the value of a key within the view's range, and whether the key exists. Only Seek may follow,
+// not Next.
+func (v *View) Get(key []byte) (value []byte, found bool, err error) {
+	if !v.it.SeekPrefixGE(key) { // a key is its own prefix, so this uses the Bloom filters
+		return nil, false, v.it.Error()
+	}
+	return bytes.Clone(v.it.Value()), true, v.it.Error()
+}
+
+// Err returns the iteration error, if any.
+func (v *View) Err() error { return v.it.Error() }
+
+// Close releases the view.
+func (v *View) Close() error { return v.it.Close() }
+
+// Get is DB.Get with the batch's changes so far.
+func (b *Batch) Get(key []byte) (value []byte, found bool, err error) {
+	if err := b.index(); err != nil {
+		return nil, false, err
+	}
+	return get(b.b, key)
+}
+
+// index makes the batch readable. An index slows every change, so a batch gets one only when it is first read.
+func (b *Batch) index() error {
+	if b.err != nil || b.b.Indexed() {
+		return b.err
+	}
+	plain := b.b
+	b.b = b.db.db.NewIndexedBatch()
+	if err := errors.Join(b.b.Apply(plain, nil), plain.Close()); err != nil {
+		b.err = fmt.Errorf("index a batch: %w", err)
+	}
+	return b.err
+}
