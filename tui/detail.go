@@ -199,9 +199,11 @@ func (rd renderer) tableLines(t *api.Table, w, h int) []line {
 		fact("frontier", plain, "%s", frontier),
 		fact("size", plain, "%s in %s rows", size, rows),
 		fact("reads/s", plain, "%s", reads),
-		{},
-		rd.replicaHead(),
 	}
+	if t.History != "" {
+		out = append(out, fact("history", plain, "%s", clean(string(t.History))))
+	}
+	out = append(out, line{}, rd.replicaHead())
 	for i := range t.Replicas {
 		out = append(out, rd.replicaLine(t, &t.Replicas[i]))
 	}

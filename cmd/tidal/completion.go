@@ -255,6 +255,8 @@ func (a *app) flagValues(ctx context.Context, u *partialLine) []candidate {
 		return choices(shell.FormatTable, shell.FormatJSON)
 	case "consistency":
 		return choices("linearizable", "local")
+	case "history":
+		return retentions()
 	case "driver":
 		return choices("inplace", "exec", "kubernetes", "manual")
 	case "theme":
@@ -266,6 +268,8 @@ func (a *app) flagValues(ctx context.Context, u *partialLine) []candidate {
 	}
 	return nil
 }
+
+func retentions() []candidate { return choices("1h", "24h", string(api.HistoryManual)) }
 
 func choices(words ...string) (all []candidate) {
 	for _, w := range words {
@@ -292,6 +296,8 @@ func (a *app) argument(ctx context.Context, u *partialLine) []candidate {
 	switch name := names[len(u.args)]; {
 	case name == "CONTEXT":
 		return a.contextNames()
+	case name == "RETENTION":
+		return retentions()
 	case name == "NODE":
 		return a.nodeNames(ctx, u)
 	case name == "TABLE", name == "NAME" && u.path[0] == "tables" && u.command.Name != "create":

@@ -37,10 +37,11 @@ func examples() map[string][]string {
 func dataExamples() map[string][]string {
 	return map[string][]string{
 		"tidal tables list":     {"tidal tables list", "tidal tables list -o json"},
-		"tidal tables create":   {"tidal tables create books", "tidal tables create scratch --replicas 1"},
+		"tidal tables create":   {"tidal tables create books", "tidal tables create scratch --replicas 1", "tidal tables create etcd --history 1h"},
 		"tidal tables describe": {"tidal tables describe books"},
 		"tidal tables move":     {"tidal tables move books --from a --to d"},
 		"tidal tables replicas": {"tidal tables replicas books 5"},
+		"tidal tables history":  {"tidal tables history books 1h", "tidal tables history kube manual"},
 		"tidal tables handover": {"tidal tables handover books --to b"},
 		"tidal tables check":    {"tidal tables check books"},
 		"tidal tables drop":     {"tidal tables drop scratch"},

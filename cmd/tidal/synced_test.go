@@ -14,7 +14,7 @@ import (
 func TestFilesAreSyncedBeforeRename(t *testing.T) {
 	seen := 0
 	for _, p := range packages(t) {
-		files, err := filepath.Glob(filepath.Join(root, p.room(), "*.go"))
+		files, err := filepath.Glob(filepath.Join(root, p.path(), "*.go"))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -16,6 +16,9 @@ const (
 // TableSettings is the body of PUT /v1/tables/{table}.
 type TableSettings struct {
 	Replicas int `json:"replicas,omitempty"` // 0: DefaultReplicas, or the number of nodes if that is smaller
+	// History makes a history table, and needs feature level 3. Absent: a new table has no history, and an
+	// existing one may have any.
+	History History `json:"history,omitempty"`
 }
 
 // Table is the response of GET /v1/tables/{table}.
@@ -28,6 +31,8 @@ type Table struct {
 	Replicas []Replica `json:"replicas"`
 	// Moving is the reason why replicas are arriving or leaving; absent while none is.
 	Moving MoveReason `json:"moving,omitempty"`
+	// History is the retention of a history table, or "manual"; absent for other tables.
+	History History `json:"history,omitempty"`
 
 	// The remaining fields are set only in windows of GET /cluster/status.
 

@@ -27,6 +27,13 @@ func (c *Client) PutTable(ctx context.Context, name string, s api.TableSettings)
 	return table, a.status == http.StatusCreated, err
 }
 
+// SetHistory turns a table's history on, or changes its retention. History cannot be turned off.
+func (c *Client) SetHistory(ctx context.Context, name string, h api.History) (api.Table, error) {
+	var table api.Table
+	err := c.doJSON(ctx, call{method: http.MethodPut, path: tablePath(name) + "/history", idempotent: true, writes: true}, api.HistoryChange{History: h}, &table)
+	return table, err
+}
+
 // Table describes a table.
 func (c *Client) Table(ctx context.Context, name string) (api.Table, error) {
 	var table api.Table

@@ -31,11 +31,12 @@ func TablesCommand(sh shell.App) *cli.Command {
 			{
 				Name:      "create",
 				Usage:     "create a table",
-				UsageText: "tidal tables create NAME [--replicas N]",
+				UsageText: "tidal tables create NAME [--replicas N] [--history RETENTION]",
 				Description: "Returns once every live node can route to the table. An existing table with the same settings is no\n" +
 					"error.",
 				Flags: append(shell.ConnectFlags(), shell.OutputFlag(),
-					&cli.IntFlag{Name: "replicas", Usage: "keep `N` replicas of the table", DefaultText: "3, or the number of nodes if that is less"}),
+					&cli.IntFlag{Name: "replicas", Usage: "keep `N` replicas of the table", DefaultText: "3, or the number of nodes if that is less"},
+					&cli.StringFlag{Name: "history", Usage: "make a history table that keeps revisions for `RETENTION`: above 10m, or manual"}),
 				Action: a.tablesCreate,
 			},
 			{
@@ -47,6 +48,7 @@ func TablesCommand(sh shell.App) *cli.Command {
 			},
 			a.tablesMoveCommand(),
 			a.tablesReplicasCommand(),
+			a.tablesHistoryCommand(),
 			a.tablesHandoverCommand(),
 			a.tablesCheckCommand(),
 			{
@@ -85,12 +87,16 @@ func (a *app) tablesCreate(c *cli.Context) error {
 	if c.IsSet("replicas") && (replicas < 1 || replicas > api.MaxReplicas) {
 		return shell.Usagef("tables create: --replicas is %d: want 1 to %d", replicas, api.MaxReplicas)
 	}
+	history := api.History(c.String("history"))
+	if _, err = history.Retention(); err != nil && c.IsSet("history") {
+		return shell.WithCode(shell.ExitUsage, err)
+	}
 	cl, err := a.ConnectToChange(c)
 	if err != nil {
 		return err
 	}
 	defer cl.Close()
-	table, created, err := cl.PutTable(c.Context, args[0], api.TableSettings{Replicas: replicas})
+	table, created, err := cl.PutTable(c.Context, args[0], api.TableSettings{Replicas: replicas, History: history})
 	if err != nil {
 		return fmt.Errorf("create table %s: %w", args[0], err)
 	}
@@ -177,12 +183,16 @@ func (a *app) printTable(format string, t api.Table) error {
 	return a.writeTables([]api.Table{t})
 }
 
-// writeTables prints tables, with their states if these are known.
+// writeTables prints tables, with their states if these are known, and their history if any has one.
 func (a *app) writeTables(tables []api.Table) error {
 	headings := []string{"TABLE", "OWNER", "PLACE", "TERM", "REPLICAS"}
 	states := slices.ContainsFunc(tables, func(t api.Table) bool { return t.State != "" })
 	if states {
 		headings = slices.Insert(headings, 1, "STATE")
+	}
+	histories := slices.ContainsFunc(tables, func(t api.Table) bool { return t.History != "" })
+	if histories {
+		headings = append(headings, "HISTORY")
 	}
 	rows := make([][]string, 0, len(tables))
 	for _, t := range tables {
@@ -194,6 +204,9 @@ func (a *app) writeTables(tables []api.Table) error {
 		row := []string{t.Name, shell.OrDash(t.Owner), shell.OrDash(t.Place), strconv.FormatUint(t.Term, 10), shell.OrDash(strings.Join(nodes, ","))}
 		if states {
 			row = slices.Insert(row, 1, shell.OrDash(string(t.State)))
+		}
+		if histories {
+			row = append(row, shell.OrDash(string(t.History)))
 		}
 		rows = append(rows, row)
 	}

@@ -20,5 +20,6 @@ func New(node string, c *cluster.Cluster, host *rafthost.Host) *Admin {
 	ad := &Admin{node: node, cluster: c, host: host}
 	c.Handle(wire.MethodStatus, ad.answerLag)
 	c.Handle(wire.MethodAwait, func(ctx context.Context, payload []byte) ([]byte, error) { return nil, ad.answerAwait(ctx, payload) })
+	c.Handle(wire.MethodFresh, func(ctx context.Context, _ []byte) ([]byte, error) { return nil, ad.answerFresh(ctx) })
 	return ad
 }

@@ -25,6 +25,12 @@ func (ad *Admin) CreateTable(ctx context.Context, name string, s api.TableSettin
 		return api.Table{}, false, err
 	}
 	cmd := &wire.MetaCommand{Kind: wire.MetaCreateTable, Name: name, Wanted: s.Replicas}
+	if s.History != "" {
+		cmd.Kind = wire.MetaCreateHistoryTable
+		if cmd.History, err = wire.ParseHistory(s.History); err != nil {
+			return api.Table{}, false, err
+		}
+	}
 	a, err := ad.cluster.Metadata.Submit(ctx, cmd)
 	if err != nil {
 		return api.Table{}, false, err
@@ -34,6 +40,31 @@ func (ad *Admin) CreateTable(ctx context.Context, name string, s api.TableSettin
 	}
 	t, err = ad.Table(ctx, name)
 	return t, a.Changed, err
+}
+
+// SetHistory turns a table's history on, or changes its retention. It returns once the nodes that this
+// one reaches have the setting.
+func (ad *Admin) SetHistory(ctx context.Context, name string, h api.History) (api.Table, error) {
+	history, err := wire.ParseHistory(h)
+	if err != nil {
+		return api.Table{}, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, api.Patience)
+	defer cancel()
+	if err = ad.awaitLoop(ctx); err != nil {
+		return api.Table{}, err
+	}
+	t, err := ad.cluster.Metadata.Named(ctx, name)
+	if err != nil {
+		return api.Table{}, err
+	}
+	if err = ad.cluster.Metadata.Propose(ctx, &wire.MetaCommand{Kind: wire.MetaSetHistory, Name: name, Table: t.ID, History: history}); err != nil {
+		return api.Table{}, err
+	}
+	if slices.Contains(ad.spread(ctx), ad.node) {
+		return api.Table{}, &api.Error{Code: api.CodeNotReady, Message: fmt.Sprintf("the change of table %s is made, and node %s has not applied it in time", name, ad.node)}
+	}
+	return ad.Table(ctx, name)
 }
 
 // DropTable removes a table for ever. It returns once no live node routes to it.

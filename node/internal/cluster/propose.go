@@ -36,6 +36,9 @@ func (md *Metadata) propose(ctx context.Context, cmd *wire.MetaCommand) (wire.Me
 	if err := cmd.CheckNodeIDs(md.View().Level); err != nil {
 		return wire.MetaAnswer{}, err
 	}
+	if err := md.checkAllowed(ctx, cmd.Kind); err != nil {
+		return wire.MetaAnswer{}, err
+	}
 	for {
 		change := md.changed.Wait()
 		a, err := md.proposeOnce(ctx, cmd)
@@ -49,6 +52,18 @@ func (md *Metadata) propose(ctx context.Context, cmd *wire.MetaCommand) (wire.Me
 			return a, md.unanswered("the meta group did not answer in time, and the change may still take effect", err)
 		}
 	}
+}
+
+// checkAllowed refuses a command above the cluster's feature level. The leader checks that too, but one of
+// an earlier release cannot decode the command.
+func (md *Metadata) checkAllowed(ctx context.Context, kind wire.MetaKind) error {
+	if md.View().Allows(kind) == nil {
+		return nil
+	}
+	if err := md.Fresh(ctx); err != nil {
+		return err
+	}
+	return md.View().Allows(kind)
 }
 
 func (md *Metadata) proposeOnce(ctx context.Context, cmd *wire.MetaCommand) (wire.MetaAnswer, error) {
@@ -79,7 +94,7 @@ func (md *Metadata) proposeAsLeader(ctx context.Context, cmd *wire.MetaCommand) 
 	if err := md.View().Allows(cmd.Kind); err != nil {
 		return wire.MetaAnswer{}, err
 	}
-	if cmd.Kind == wire.MetaCreateTable && len(cmd.Nodes) == 0 {
+	if cmd.Kind.CreatesTable() && len(cmd.Nodes) == 0 {
 		nodes, err := md.chooseNodes(cmd)
 		if err != nil {
 			return wire.MetaAnswer{}, err

@@ -34,7 +34,7 @@ func (rp *Replicas) updateLevel() bool {
 		}
 	}
 	// The view now contains all applied metadata. On a new member it may list tables that are not open yet.
-	all = all && len(rp.mu.behind) == 0 && rp.reconciled == rp.View()
+	all = all && len(rp.mu.behind) == 0 && rp.reconciled.Load() == rp.View()
 	if all && rp.lease.granted() && !rp.mu.wasLevel {
 		rp.mu.wasLevel = true
 		rp.o.Log.Info("all replicas are level", "tables", len(rp.mu.level), "since_last_applied", rp.sinceApplied())

@@ -31,7 +31,7 @@ func TestNodeIsNotReadyBeforeItsTablesAreOpen(t *testing.T) {
 	}
 	table, _ := c.Metadata.TableID(t.Context(), "t")
 	c.Replicas.expect(table)
-	c.Replicas.reconciled = c.View()
+	c.Replicas.reconciled.Store(c.View())
 	here.open, here.replica = true, owner.Local{Name: "t", ID: table, Applied: 3}
 	c.directory.Heartbeat(inc("b", 1), &wire.Heartbeat{Full: true, Owned: []wire.Owned{{Table: table, Term: 2, Frontier: 3}}})
 	if !c.Replicas.updateLevel() || !c.Replicas.mu.wasLevel {
@@ -58,7 +58,8 @@ func TestFrontiersCountOnlyAfterLeaseIsGranted(t *testing.T) {
 	c := idleCluster(w.state.View())
 	table, _ := c.Metadata.TableID(t.Context(), "t")
 	here := &holder{open: true, replica: owner.Local{Name: "t", ID: table, Applied: 5, Moved: time.Second}}
-	c.o.Tables, c.o.Host, c.Replicas.reconciled = here, &rafthost.Host{}, c.View()
+	c.o.Tables, c.o.Host = here, &rafthost.Host{}
+	c.Replicas.reconciled.Store(c.View())
 	c.Metadata.mu.meta.Lead()
 	c.Replicas.expect(table)
 	c.directory.Heartbeat(inc("b", 1), &wire.Heartbeat{Full: true, Owned: []wire.Owned{{Table: table, Term: 2, Frontier: 5}}})
@@ -112,7 +113,8 @@ func TestReplicaWithoutFrontierIsNotCaughtUp(t *testing.T) {
 		c := idleCluster(w.state.View())
 		table, _ := c.Metadata.TableID(t.Context(), "t")
 		c.o.Tables = &holder{open: true, replica: owner.Local{Name: "t", ID: table, Applied: 5, Commit: 5}}
-		c.o.Host, c.Replicas.reconciled, c.o.UnsetFrontier = &rafthost.Host{}, c.View(), unset
+		c.o.Host, c.o.UnsetFrontier = &rafthost.Host{}, unset
+		c.Replicas.reconciled.Store(c.View())
 		c.Metadata.mu.meta.Lead()
 		c.Lease.mu.lease.granted = true
 		c.Replicas.expect(table)
@@ -179,7 +181,8 @@ func TestReplacedNodeIsNotReadyBeforeItVotes(t *testing.T) {
 		c := idleCluster(w.state.View())
 		table, _ := c.Metadata.TableID(t.Context(), "t")
 		c.o.Tables = &holder{open: true, replica: owner.Local{Name: "t", ID: table, Applied: 3, State: rafthost.State{Lead: lead}}}
-		c.o.Host, c.Replicas.reconciled, c.Lease.mu.lease.granted = &rafthost.Host{}, c.View(), true
+		c.o.Host, c.Lease.mu.lease.granted = &rafthost.Host{}, true
+		c.Replicas.reconciled.Store(c.View())
 		c.Metadata.mu.meta.Lead()
 		c.Replicas.expect(table)
 		c.Replicas.mu.level[table].Lead()

@@ -5,9 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
+	"time"
 
 	"tidal/node/api"
 	"tidal/node/internal/meta"
+	"tidal/node/internal/notify"
 	"tidal/node/internal/rafthost"
 	"tidal/node/internal/ready"
 	"tidal/node/internal/wire"
@@ -23,7 +26,7 @@ type Replicas struct {
 	peers     *Peers
 	placement *Placement
 
-	reconciled *meta.View // the view whose tables are open; only Open and maintain use it
+	reconciled atomic.Pointer[meta.View] // the view whose tables are open; only Open and maintain write it
 
 	mu struct {
 		sync.Mutex
@@ -77,10 +80,10 @@ func ownReplicaOf(v *meta.View, id api.TableID, node string) (uint64, bool) {
 // reconcile opens, updates and drops local replicas to match a view. The metadata is the only
 // authority on their location.
 func (rp *Replicas) reconcile(ctx context.Context, v *meta.View) error {
-	if v == rp.reconciled {
+	before := rp.reconciled.Load()
+	if v == before {
 		return nil
 	}
-	before := rp.reconciled
 	if before == nil {
 		before = &meta.View{}
 	}
@@ -113,8 +116,20 @@ func (rp *Replicas) reconcile(ctx context.Context, v *meta.View) error {
 	if err != nil {
 		return ignoreTransient(ctx, err)
 	}
-	rp.reconciled = v
+	rp.reconciled.Store(v)
 	return nil
+}
+
+// AwaitReconciled returns once the local replicas match the current view, or a later one.
+func (rp *Replicas) AwaitReconciled(ctx context.Context) error {
+	for v := rp.View(); ; {
+		if done := rp.reconciled.Load(); done == v || done == rp.View() {
+			return nil
+		}
+		if notify.Sleep(ctx, 5*time.Millisecond, nil) {
+			return &api.Error{Code: api.CodeNotReady, Message: "node " + rp.o.Node + " has not updated its replicas in time"}
+		}
+	}
 }
 
 // close drops the replica of a table that does not belong here any more.

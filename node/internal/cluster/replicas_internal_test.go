@@ -16,7 +16,7 @@ import (
 func TestDroppedTableLeavesNoState(t *testing.T) {
 	c := idleCluster(&meta.View{})
 	c.o.Tables = &holder{replica: owner.Local{ID: 9}}
-	c.Replicas.reconciled = &meta.View{Tables: []*wire.Table{{ID: 9, Name: "t"}}}
+	c.Replicas.reconciled.Store(&meta.View{Tables: []*wire.Table{{ID: 9, Name: "t"}}})
 	c.Replicas.expect(9)
 	c.Replicas.updateLevel()
 	c.Placement.mu.moved[9] = time.Now()

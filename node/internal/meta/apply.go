@@ -70,8 +70,10 @@ func (d *draft) execute(c *wire.MetaCommand) wire.MetaAnswer {
 		return d.expireLease(c.Incarnation)
 	case wire.MetaWithdrawLease:
 		return d.withdrawLease(c.Incarnation)
-	case wire.MetaCreateTable:
+	case wire.MetaCreateTable, wire.MetaCreateHistoryTable:
 		return d.createTable(c)
+	case wire.MetaSetHistory:
+		return d.setHistory(c)
 	case wire.MetaDropTable:
 		return d.deleteTable(c.Table)
 	case wire.MetaAdmitNode:
@@ -197,6 +199,9 @@ func (d *draft) withdrawLease(inc api.Incarnation) wire.MetaAnswer {
 
 func (d *draft) createTable(c *wire.MetaCommand) wire.MetaAnswer {
 	if t, exists := d.TableNamed(c.Name); exists {
+		if c.History.On && c.History != t.History {
+			return otherHistory(t, c.History)
+		}
 		if c.Wanted == 0 || c.Wanted == t.Wanted || c.Wanted == t.Stays() {
 			return wire.MetaAnswer{Table: t.ID}
 		}
@@ -211,7 +216,7 @@ func (d *draft) createTable(c *wire.MetaCommand) wire.MetaAnswer {
 	if len(c.Nodes) == 0 || len(c.Nodes) > api.MaxReplicas || c.Wanted != 0 && c.Wanted != len(c.Nodes) {
 		return refuse("table %s: %d nodes for %d replicas", c.Name, len(c.Nodes), c.Wanted)
 	}
-	t := &wire.Table{ID: api.TableID(d.NextTable), Name: c.Name, Wanted: c.Wanted}
+	t := &wire.Table{ID: api.TableID(d.NextTable), Name: c.Name, Wanted: c.Wanted, History: c.History}
 	for i, node := range c.Nodes {
 		if m, known := d.Member(node); !known || m.Retired {
 			return refuse("table %s: node %s is not a member of this cluster", c.Name, node)

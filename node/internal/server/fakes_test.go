@@ -102,6 +102,12 @@ func (b *backend) CreateTable(ctx context.Context, name string, settings api.Tab
 	return api.Table{Name: name, ID: 2}, b.created, b.err
 }
 
+func (b *backend) SetHistory(ctx context.Context, name string, h api.History) (api.Table, error) {
+	b.name = name
+	b.await(ctx)
+	return api.Table{Name: name, ID: 2, History: h, Replicas: []api.Replica{}}, b.err
+}
+
 func (b *backend) DropTable(ctx context.Context, name string) error {
 	b.name = name
 	b.await(ctx)

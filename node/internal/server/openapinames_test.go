@@ -19,7 +19,8 @@ func operationID(line string) string {
 
 		"GET /v1/tables": "listTables", "GET" + table: "getTable", "PUT" + table: "createTable", "DELETE" + table: "dropTable",
 		"POST" + table + "/replicas": "moveReplica", "PUT" + table + "/replicas": "setReplicaCount", "PUT" + table + "/owner": "handOverTable",
-		"GET" + table + "/export": "exportTable", "POST" + table + "/import": "importRows", "POST" + table + "/check": "checkTable",
+		"PUT" + table + "/history": "setHistory",
+		"GET" + table + "/export":  "exportTable", "POST" + table + "/import": "importRows", "POST" + table + "/check": "checkTable",
 
 		"GET /cluster/status/local": "getLocalStatus", "GET /cluster/events": "streamEvents", "POST /v1/cluster/init": "initCluster",
 		"PUT /v1/cluster/balance": "setClusterBalance", "PUT /v1/cluster/level": "raiseClusterLevel", "POST /v1/cluster/removals": "removeNodes",

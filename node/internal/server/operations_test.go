@@ -125,6 +125,10 @@ func tableOperations() map[string]operation {
 			answers: map[int]answer{202: {"the move is committed", api.Table{}, nil}},
 			codes:   metadata(api.CodeTableNotFound, api.CodeNodeNotFound, api.CodeConflict, api.CodeNotEnoughNodes, api.CodeTooLarge),
 		},
+		"PUT " + one + "/history": {
+			does: "Turns a table's history on irreversibly, or changes its retention.", takes: []string{"table", api.HeaderTimeout}, body: api.HistoryChange{},
+			answers: ok("the table has the setting", api.Table{}), codes: metadata(api.CodeTableNotFound, api.CodeConflict, api.CodeTooLarge),
+		},
 		"PUT " + one + "/owner": {
 			does: "Hands the table over to another node.", takes: []string{"table", api.HeaderTimeout}, body: api.HandOver{}, answers: ok("the new node owns the table", api.Table{}),
 			codes: routing(api.CodeNodeNotFound, api.CodeConflict, api.CodePreconditionFailed, api.CodeTooLarge),

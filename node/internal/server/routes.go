@@ -43,6 +43,7 @@ func apiEndpoints() []endpoint {
 		{"DELETE", "/v1/tables/{table}", needAdmin, (*exchange).dropTable},
 		{"POST", "/v1/tables/{table}/replicas", needAdmin, (*exchange).moveReplica},
 		{"PUT", "/v1/tables/{table}/replicas", needAdmin, (*exchange).setReplicas},
+		{"PUT", "/v1/tables/{table}/history", needAdmin, (*exchange).setHistory},
 		{"PUT", "/v1/tables/{table}/owner", needAdmin, (*exchange).handTable},
 		{"GET", "/v1/tables/{table}/export", needReader, (*exchange).exportTable},
 		{"POST", "/v1/tables/{table}/import", needWriter, (*exchange).importRows},

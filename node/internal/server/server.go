@@ -25,6 +25,8 @@ type Tables interface {
 	// CreateTable returns once the table has an owner and every live node can route to it. If the
 	// table exists with the same settings, created is false.
 	CreateTable(ctx context.Context, name string, settings api.TableSettings) (table api.Table, created bool, err error)
+	// SetHistory turns a table's history on, or changes its retention.
+	SetHistory(ctx context.Context, name string, h api.History) (api.Table, error)
 	// DropTable returns once no node routes to the table any more.
 	DropTable(ctx context.Context, name string) error
 	// Table and Tables return the current state.

@@ -72,6 +72,25 @@ func (x *exchange) putTable() error {
 	return x.json(http.StatusCreated, table)
 }
 
+// setHistory answers PUT /v1/tables/{table}/history.
+func (x *exchange) setHistory() error {
+	name, err := x.tableName()
+	if err != nil {
+		return err
+	}
+	change, err := readJSON[api.HistoryChange](x, maxOrder, "the history setting")
+	if err != nil {
+		return err
+	}
+	ctx, cancel := x.adminContext()
+	defer cancel()
+	table, err := x.s.o.Tables.SetHistory(ctx, name, change.History)
+	if err != nil {
+		return x.changeError(ctx, err)
+	}
+	return x.json(http.StatusOK, table)
+}
+
 // dropTable answers DELETE /v1/tables/{table}.
 func (x *exchange) dropTable() error {
 	name, err := x.tableName()

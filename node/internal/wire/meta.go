@@ -238,12 +238,12 @@ func readMember(r *Reader) Member {
 // DecodeMember is the inverse of AppendMember.
 func DecodeMember(b []byte) (Member, error) {
 	r := NewReader(b)
-	extended, err := readScaleVersion(r)
+	version, err := readVersionUpTo(r, scaleVersion)
 	if err != nil {
 		return Member{}, fmt.Errorf("member: %w", err)
 	}
 	m := readMember(r)
-	if extended {
+	if version >= scaleVersion {
 		m.Falling, m.Leaving, m.Retired = r.Bool("falling"), r.Bool("leaving"), r.Bool("retired")
 	}
 	if err := r.Done(); err != nil {
@@ -261,6 +261,7 @@ type Table struct {
 	Settled  uint64    // log index up to which Replicas reflects the group's configuration
 	Replicas []Replica // sorted by id
 	Reason   Reason    // cause of the move in progress; needs LevelScale
+	History  History   // needs Level3
 }
 
 // Replica is one copy of a table. Its id is never reused.
@@ -329,6 +330,9 @@ func (t *Table) Moves() string {
 
 // AppendTable appends the stored form of t.
 func AppendTable(dst []byte, t *Table) []byte {
+	if t.History.On {
+		return appendHistory(append(appendTable(append(dst, historyVersion), t), byte(t.Reason)), t.History)
+	}
 	if t.Reason == ReasonOperator {
 		return appendTable(append(dst, recordVersion), t)
 	}
@@ -354,7 +358,7 @@ func appendTable(dst []byte, t *Table) []byte {
 // DecodeTable is the inverse of AppendTable.
 func DecodeTable(b []byte) (Table, error) {
 	r := NewReader(b)
-	extended, err := readScaleVersion(r)
+	version, err := readVersionUpTo(r, historyVersion)
 	if err != nil {
 		return Table{}, fmt.Errorf("table: %w", err)
 	}
@@ -370,8 +374,11 @@ func DecodeTable(b []byte) (Table, error) {
 			Leaving: r.Bool("replica leaving"),
 		}
 	}
-	if extended {
+	if version >= scaleVersion {
 		t.Reason = readReason(r)
+	}
+	if version >= historyVersion {
+		t.History = readHistory(r)
 	}
 	if err := r.Done(); err != nil {
 		return Table{}, fmt.Errorf("table: %w", err)
@@ -381,14 +388,20 @@ func DecodeTable(b []byte) (Table, error) {
 
 // checkVersion reads a version byte and refuses one that is not known here.
 func checkVersion(r *Reader) error {
+	_, err := readVersionUpTo(r, recordVersion)
+	return err
+}
+
+// readVersionUpTo reads the version of a record whose later versions append fields.
+func readVersionUpTo(r *Reader, newest byte) (byte, error) {
 	v := r.Byte("version")
 	switch {
 	case r.Err() != nil:
-		return r.Err()
-	case v != recordVersion:
-		return fmt.Errorf("version %d: %w, which knows %d", v, ErrNewer, recordVersion)
+		return 0, r.Err()
+	case v < recordVersion || v > newest:
+		return 0, fmt.Errorf("version %d: %w, which knows %d", v, ErrNewer, newest)
 	}
-	return nil
+	return v, nil
 }
 
 func readWanted(r *Reader) int {

@@ -35,6 +35,7 @@ func codecOf[T any](name string, encode func([]byte, *T) []byte, decode func([]b
 func metaCodecs() []codec {
 	inc := api.Incarnation{Node: "a", Start: 17, Suffix: 0x3f2a9c1b}
 	lease := wire.Lease{Disk: api.DiskID{1}, Incarnation: inc, Address: "https://a:8433", Version: "1.2.3", Zone: "z1", Levels: api.Levels{Min: 3, Max: 4}, Draining: true, Crashed: true}
+	hour := wire.History{On: true, Retention: time.Hour}
 	return []codec{
 		codecOf("formation", wire.AppendFormation, wire.DecodeFormation, wire.Formation{
 			ClusterID: api.ClusterID{7}, Cluster: "prod", Level: 3, Members: []wire.Founder{
@@ -51,7 +52,7 @@ func metaCodecs() []codec {
 			[]wire.MoveWait{{Table: 9, For: time.Minute, What: "a quorum"}, {Table: 1, Receiver: "d"}}),
 		codecOf("usage", wire.AppendUsage, wire.DecodeUsage,
 			wire.Usage{Room: 1 << 40, Replicas: []wire.ReplicaUsage{{Table: 9, Bytes: 1 << 33, Received: 370, Elapsed: time.Minute}}}),
-		codecOf("table", wire.AppendTable, wire.DecodeTable, wire.Table{Name: "u", Reason: wire.ReasonLoad}, wire.Table{
+		codecOf("table", wire.AppendTable, wire.DecodeTable, wire.Table{Name: "u", Reason: wire.ReasonLoad}, wire.Table{Name: "h", History: hour}, wire.Table{
 			ID: 1 << 50, Name: "t", Wanted: 3,
 			First: []uint64{4, 5}, Settled: 77,
 			Replicas: []wire.Replica{{Node: "a", ID: 4, Voter: true, Leaving: true}, {Node: "b", ID: 1 << 60}},
@@ -62,6 +63,8 @@ func metaCodecs() []codec {
 			wire.MetaCommand{Kind: wire.MetaExpireLease, ID: api.RequestID{3}, Incarnation: inc},
 			wire.MetaCommand{Kind: wire.MetaWithdrawLease, Incarnation: inc},
 			wire.MetaCommand{Kind: wire.MetaCreateTable, Name: "t", Wanted: 2, Nodes: []string{"b", "a"}},
+			wire.MetaCommand{Kind: wire.MetaCreateHistoryTable, Name: "t", Wanted: 1, Nodes: []string{"a"}, History: hour},
+			wire.MetaCommand{Kind: wire.MetaSetHistory, Name: "t", Table: 9, History: hour},
 			wire.MetaCommand{Kind: wire.MetaDropTable, Name: "t", Table: 9},
 			wire.MetaCommand{
 				Kind: wire.MetaAdmitNode, Known: true,
@@ -142,7 +145,7 @@ func TestMalformedOrNewerMetaRecordsAreRefused(t *testing.T) {
 			if c.name == "command" {
 				newer[1] = 2
 			} else {
-				newer[0] = 3
+				newer[0] = 99
 			}
 			if _, err := c.decode(newer); !errors.Is(err, wire.ErrNewer) {
 				t.Errorf("%s of a later version: %v", c.name, err)

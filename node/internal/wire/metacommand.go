@@ -35,6 +35,9 @@ const (
 	MetaRetireNodes
 	MetaForgetNodes
 	MetaSetBalancing
+
+	MetaCreateHistoryTable
+	MetaSetHistory
 )
 
 // String returns the kind's name, as in logs.
@@ -62,6 +65,9 @@ func (k MetaKind) String() string {
 		MetaRetireNodes:   "retire-nodes",
 		MetaForgetNodes:   "forget-nodes",
 		MetaSetBalancing:  "set-balancing",
+
+		MetaCreateHistoryTable: "create-history-table",
+		MetaSetHistory:         "set-history",
 	}
 	if k > 0 && int(k) < len(names) {
 		return names[k]
@@ -100,6 +106,8 @@ type MetaCommand struct {
 	Placements []Placement // place-replicas
 	Dead       bool        // remove-nodes: the nodes are down
 	Balancing  Balancing   // set-balancing
+
+	History History // create-history-table, which has the fields of create; set-history, which has those of drop
 }
 
 // AppendMetaCommand appends the stored form of c: the fields of its kind alone.
@@ -113,13 +121,8 @@ func AppendMetaCommand(dst []byte, c *MetaCommand) []byte {
 		dst = AppendBool(AppendIncarnation(dst, c.Incarnation), c.Draining)
 	case MetaExpireLease, MetaWithdrawLease:
 		dst = AppendIncarnation(dst, c.Incarnation)
-	case MetaCreateTable:
-		dst = AppendString(dst, c.Name)
-		dst = AppendUvarint(dst, uint64(c.Wanted))
-		dst = appendNodes(dst, c.Nodes)
-	case MetaDropTable:
-		dst = AppendString(dst, c.Name)
-		dst = AppendUvarint(dst, uint64(c.Table))
+	case MetaCreateTable, MetaCreateHistoryTable, MetaDropTable, MetaSetHistory:
+		dst = appendTableCommand(dst, c)
 	case MetaAdmitNode, MetaReplaceDisk, MetaMoveReplica, MetaSettleTable:
 		dst = appendReshape(dst, c)
 	case MetaChangeRoll:
@@ -155,13 +158,8 @@ func DecodeMetaCommand(b []byte) (MetaCommand, error) {
 		c.Draining = r.Bool("draining")
 	case MetaExpireLease, MetaWithdrawLease:
 		c.Incarnation = r.Incarnation("incarnation")
-	case MetaCreateTable:
-		c.Name = r.String("name", api.MaxTable)
-		c.Wanted = readWanted(r)
-		c.Nodes = readNodes(r)
-	case MetaDropTable:
-		c.Name = r.String("name", api.MaxTable)
-		c.Table = api.TableID(r.Uvarint("table"))
+	case MetaCreateTable, MetaCreateHistoryTable, MetaDropTable, MetaSetHistory:
+		readTableCommand(r, &c)
 	case MetaAdmitNode, MetaReplaceDisk, MetaMoveReplica, MetaSettleTable:
 		readReshape(r, &c)
 	case MetaChangeRoll:
@@ -183,6 +181,37 @@ func DecodeMetaCommand(b []byte) (MetaCommand, error) {
 		return MetaCommand{}, fmt.Errorf("meta command: %s: %w", c.Kind, err)
 	}
 	return c, nil
+}
+
+// CreatesTable reports whether a command of this kind creates a table.
+func (k MetaKind) CreatesTable() bool { return k == MetaCreateTable || k == MetaCreateHistoryTable }
+
+func (k MetaKind) hasHistory() bool { return k == MetaCreateHistoryTable || k == MetaSetHistory }
+
+// appendTableCommand appends the fields of a command that creates, drops or changes a table.
+func appendTableCommand(dst []byte, c *MetaCommand) []byte {
+	dst = AppendString(dst, c.Name)
+	if c.Kind.CreatesTable() {
+		dst = appendNodes(AppendUvarint(dst, uint64(c.Wanted)), c.Nodes)
+	} else {
+		dst = AppendUvarint(dst, uint64(c.Table))
+	}
+	if c.Kind.hasHistory() {
+		dst = appendHistory(dst, c.History)
+	}
+	return dst
+}
+
+func readTableCommand(r *Reader, c *MetaCommand) {
+	c.Name = r.String("name", api.MaxTable)
+	if c.Kind.CreatesTable() {
+		c.Wanted, c.Nodes = readWanted(r), readNodes(r)
+	} else {
+		c.Table = api.TableID(r.Uvarint("table"))
+	}
+	if c.Kind.hasHistory() {
+		c.History = readHistory(r)
+	}
 }
 
 // MetaAnswer is the result of a MetaCommand.

@@ -36,6 +36,7 @@ const (
 	MethodWaits                        // what the moves on the callee wait for
 	MethodImport                       // MethodForward or MethodRelay, in one byte, and its request, which is an import
 	MethodExport                       // a part of an export, for a node that relays it
+	MethodFresh                        // wait until the callee acts on all committed changes of the metadata
 )
 
 // ForClient reports whether a method carries a client's rows. The others keep the cluster running, and take

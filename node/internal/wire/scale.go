@@ -16,6 +16,9 @@ const scaleVersion = 2
 
 // Level returns the lowest feature level at which a command of this kind may enter the log.
 func (k MetaKind) Level() uint64 {
+	if k > MetaSetBalancing {
+		return Level3
+	}
 	if k >= MetaPlaceReplicas {
 		return LevelScale
 	}
@@ -98,16 +101,6 @@ func appendBalancing(dst []byte, b *Balancing) []byte {
 
 func readBalancing(r *Reader) Balancing {
 	return Balancing{Off: r.Bool("off"), RepairAfter: r.millis("repair after")}
-}
-
-// readScaleVersion reads the version of a member or table record, and reports whether the
-// fields of LevelScale follow the others.
-func readScaleVersion(r *Reader) (bool, error) {
-	if rest := r.Rest(); len(rest) > 0 && rest[0] == scaleVersion {
-		r.Byte("version")
-		return true, nil
-	}
-	return false, checkVersion(r)
 }
 
 // appendScale appends the fields of a command of LevelScale.

@@ -1,0 +1,69 @@
+package api
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// History is a table's history setting: a retention such as "1h", HistoryManual, or "" for a table
+// without history. A history table counts revisions and has watches, transactions and leases.
+type History string
+
+// HistoryManual keeps revisions until a client compacts them.
+const HistoryManual History = "manual"
+
+// Bounds of a retention. It must exceed the lower one: Kubernetes compacts every 5 minutes to the
+// revision of its previous round, which must still exist.
+const (
+	retentionAbove = 10 * time.Minute
+	maxRetention   = 365 * 24 * time.Hour
+)
+
+// HistoryOf returns the setting for a retention; 0 gives HistoryManual.
+func HistoryOf(retention time.Duration) History {
+	if retention == 0 {
+		return HistoryManual
+	}
+	s := retention.String()
+	if strings.HasSuffix(s, "m0s") {
+		s = strings.TrimSuffix(s, "0s")
+	}
+	if strings.HasSuffix(s, "h0m") {
+		s = strings.TrimSuffix(s, "0m")
+	}
+	return History(s)
+}
+
+// Retention returns the time for which revisions are kept, in whole seconds, or 0 for HistoryManual. Other
+// settings, also the empty one, get a bad-request error.
+func (h History) Retention() (time.Duration, error) {
+	if h == HistoryManual {
+		return 0, nil
+	}
+	d, err := time.ParseDuration(string(h))
+	if number, ok := strings.CutSuffix(string(h), "d"); ok {
+		var days uint64
+		days, err = strconv.ParseUint(number, 10, 16)
+		d = time.Duration(days) * 24 * time.Hour
+	}
+	if d = d.Truncate(time.Second); err == nil && d > retentionAbove && d <= maxRetention {
+		return d, nil
+	}
+	e := &Error{
+		Code: CodeBadRequest,
+		Message: fmt.Sprintf("the history is %q: want a retention above %s and up to %s, as in 1h or 7d, or %s",
+			clip(string(h)), HistoryOf(retentionAbove), HistoryOf(maxRetention), HistoryManual),
+	}
+	switch h {
+	case "off", "none", "false", "0":
+		e.Hint = "a table's history cannot be turned off: copy the rows into a new table"
+	}
+	return 0, e
+}
+
+// HistoryChange is the body of PUT /v1/tables/{table}/history.
+type HistoryChange struct {
+	History History `json:"history"` // a retention, as "1h", or "manual"
+}
