@@ -3,14 +3,18 @@ package node
 import (
 	"context"
 	crand "crypto/rand"
-	"slices"
 	"time"
 
 	"tidal/node/api"
 	"tidal/node/internal/admin"
 	"tidal/node/internal/certwatch"
 	"tidal/node/internal/cluster"
+	"tidal/node/internal/compare"
+	"tidal/node/internal/events"
 	"tidal/node/internal/export"
+	"tidal/node/internal/health"
+	"tidal/node/internal/metrics"
+	"tidal/node/internal/orders"
 	"tidal/node/internal/overview"
 	"tidal/node/internal/owner"
 	"tidal/node/internal/peer"
@@ -74,14 +78,14 @@ func (n *node) build() error {
 		p.TLS, p.Names = n.keys.NodeTLS, n.keys.Names
 	}
 	n.net = peer.New(p)
-	n.meters = newMeters(n.o.Version)
-	n.events = newEvents(n.identity.Incarnation, n.log, n.meters.events)
+	n.meters = metrics.New(n.o.Version)
+	n.events = events.New(n.identity.Incarnation, n.log, n.meters.Event)
 	n.cluster = cluster.New(cluster.Options{
 		Node: c.Node.ID, Name: c.Cluster.Name, Members: c.Cluster.Members, Join: c.JoinURLs(), Advertise: c.Node.Advertise,
 		Zone: c.Node.Zone, Version: n.o.Version, Levels: n.o.Levels, Identity: n.identity, Predecessor: n.o.Predecessor,
 		OnFeatureLevel: n.onFeatureLevel,
 		DB:             n.db, Host: n.host, Tables: n.tables, Net: n.net, Log: n.log,
-		Receiving: n.receiver.Progress, Events: n.events.emit,
+		Receiving: n.receiver.Progress, Events: n.events.Emit,
 		DedupFull: n.tables.DedupFull, Quarantined: n.quarantined,
 		SuspectAfter: f.SuspectAfter, StallAfter: f.StallAfter, ReturnAfter: f.ReturnAfter,
 		AdvertiseMember: f.AdvertiseMember, NoAddressProof: f.NoAddressProof, NoFrontier: f.NoFrontier,
@@ -99,18 +103,21 @@ func (n *node) buildServices() {
 	n.admin = admin.New(c.Node.ID, n.cluster, n.host)
 	n.overview = overview.New(overview.Options{
 		Node: c.Node.ID, Metadata: n.cluster.Metadata, Peers: n.cluster.Peers, Placement: n.cluster.Placement, Directory: n.cluster.Directory(),
-		Opened: n.cluster.Metadata.Opened(), Head: n.cluster.Head, Call: n.net.Call, Positions: n.tables.Positions, Events: n.events.emit,
+		Opened: n.cluster.Metadata.Opened(), Head: n.cluster.Head, Call: n.net.Call, Positions: n.tables.Positions, Events: n.events.Emit,
 	})
 	n.cluster.Handle(wire.MethodPositions, n.overview.AnswerPositions)
 	n.scale = scale.New(scale.Options{
 		Node: c.Node.ID, Cluster: n.cluster.Metadata, Ask: n.cluster.Peers.Ask, Disk: replicaDisk{n.space, n.db, n.receiver},
-		Events: n.events.emit, Log: n.log, Sound: n.cluster.Peers.Intact, Waits: n.cluster.Placement.Waits, SettleAfter: f.SettleAfter,
+		Events: n.events.Emit, Log: n.log, Sound: n.cluster.Peers.Intact, Waits: n.cluster.Placement.Waits, SettleAfter: f.SettleAfter,
 	})
 	n.cluster.Handle(wire.MethodWaits, n.scale.AnswerWaits)
 	n.certs = certwatch.New(certwatch.Options{
 		Node: c.Node.ID, Cluster: c.Cluster.Name, Keys: n.keys, Metadata: n.admin, Clients: n.server, Peers: n.net, Log: n.log, CutOnChange: f.CertsCut,
 	})
-	n.checker = &checker{node: c.Node.ID, cluster: n.cluster, tables: n.tables, net: n.net, log: n.log, differ: n.meters.differ}
+	n.checker = compare.New(compare.Options{
+		Node: c.Node.ID, Metadata: n.cluster.Metadata, Replicas: n.tables, Owner: n.ownerOf, Call: n.net.Call,
+		OnDiffer: n.meters.Differ, Every: n.o.Limits.CompareEvery, Log: n.log,
+	})
 	n.exporter = export.New(export.Options{Node: c.Node.ID, Cluster: n.cluster, Tables: n.tables, Host: n.host, DB: n.db})
 	n.cluster.Handle(wire.MethodExport, n.exporter.Answer)
 	n.requests = newRequests(n.identity.Incarnation, c.Node.Data, n.log)
@@ -124,24 +131,41 @@ func (n *node) buildFront() {
 		NoPatience: n.o.Faults.NoPatience, Observe: n.observeRow, Brake: n.cluster.Peers.LoopStarves,
 	})
 	data := rows{gate: n.cluster.Gate, peers: n.cluster.Peers, router: n.router, pace: n.pace}
-	orders := &nodes{self: self, phase: &n.phase, cluster: n.cluster, admin: n.admin, net: n.net, certs: n.certs, restart: n.orderRestart}
-	status := &state{
-		identity: n.identity, version: n.o.Version, started: n.started, phase: &n.phase,
-		cluster: n.cluster, tables: n.tables, server: n.server, space: n.space, watchdog: n.watchdog, certs: n.certs, requests: n.requests,
-	}
-	n.handler = peerHandler{cluster: n.cluster, host: n.host, scale: n.scale, nodes: orders, checker: n.checker, rows: data}
-	n.meters.registry.MustRegister(n.certs.Collector(), newClusterMeters(n.cluster.View, n.overview))
-	n.meters.registry.MustRegister(slices.Concat(
-		memberMeters(n.cluster, status.reasons), frontMeters(n.server, n.router, n.files), raftMeters(n.host, n.db, n.watchdog),
-		snapshotMeters(n.outbox, n.receiver, n.pace), tableMeters(n.tables), spaceMeters(n.space), scaleMeters(n.cluster.View),
-	)...)
-	n.server.Configure(server.Options{
-		Node: self.Node, Rows: data, Admit: n.router.Admit, State: status, Nodes: orders, Certs: n.certs, Watch: watch{n.overview, n.events},
-		Tables: n.admin, Members: n.admin, Rolls: n.admin, Level: n.admin, Scale: n.scale,
-		Programs: programs{self: self, program: n.o.Program, plaintext: n.keys == nil, log: n.log},
-		TableID:  n.cluster.Metadata.TableID, CheckTable: n.checker.CheckTable, Export: n.exportTable,
-		Identify: n.certs.Principal, NewID: newRequest, Observe: n.observeHTTP, Metrics: n.meters.handler(), Peer: n.net, Log: n.log,
+	nodes := orders.NewNodes(orders.Options{
+		Self: self, Phase: n.currentPhase, Cluster: n.cluster, Certs: n.certs, Call: n.net.Call, HoldsRoll: n.admin.HoldsRoll, Restart: n.orderRestart,
 	})
+	status := health.New(health.Options{
+		Identity: n.identity, Version: n.o.Version, Started: n.started, Phase: n.currentPhase, Cluster: n.cluster, Tables: n.tables,
+		Space: n.space, Certs: n.certs, Stall: n.watchdog.Stall, Connections: n.server.Connections, Requests: n.requestReport,
+	})
+	n.handler = peerHandler{cluster: n.cluster, host: n.host, scale: n.scale, nodes: nodes, checker: n.checker, rows: data}
+	n.meters.Register(metrics.Sources{
+		Cluster: n.cluster, Overview: n.overview, Tables: n.tables, Server: n.server, Router: n.router, Host: n.host,
+		Outbox: n.outbox, Receiver: n.receiver, SnapshotPace: n.pace, DB: n.db, Space: n.space, Watchdog: n.watchdog,
+		Reasons: status.Reasons, MaxConnections: n.files.Connections,
+	}, n.certs.Collector())
+	n.server.Configure(server.Options{
+		Node: self.Node, Rows: data, Admit: n.router.Admit, State: status, Nodes: nodes, Certs: n.certs, Watch: watch{n.overview, n.events},
+		Tables: n.admin, Members: n.admin, Rolls: n.admin, Level: n.admin, Scale: n.scale,
+		Programs: orders.Programs{Self: self, Binaries: n.o.Program, Plaintext: n.keys == nil, Log: n.log},
+		TableID:  n.cluster.Metadata.TableID, CheckTable: n.checker.CheckTable, Export: n.exportTable,
+		Identify: n.certs.Principal, NewID: newRequest, Observe: n.observeHTTP, Metrics: n.meters.Handler(), Peer: n.net, Log: n.log,
+	})
+}
+
+// ownerOf returns the node that owns a table, or "".
+func (n *node) ownerOf(table string) string {
+	if route, ok := n.cluster.Peers.Find(table); ok {
+		return route.Owner
+	}
+	return ""
+}
+
+// requestReport returns the counts of row requests.
+func (n *node) requestReport() api.RequestReport {
+	out := api.RequestReport{Before: n.requests.before}
+	out.Total, out.Recent = n.requests.counts(time.Now())
+	return out
 }
 
 // exportTable implements server.Options.Export.
@@ -152,7 +176,7 @@ func (n *node) exportTable(ctx context.Context, name string, local bool) (api.Ex
 // watch implements server.Watch.
 type watch struct {
 	*overview.Overview
-	*events
+	*events.Feed
 }
 
 func newDisk() (id api.DiskID) {
@@ -167,13 +191,13 @@ func newRequest() (id api.RequestID) {
 
 // observeRow counts a row request that a client sent to this node.
 func (n *node) observeRow(e router.Event) {
-	n.meters.request(e)
-	n.events.request(e)
+	n.meters.Request(e)
+	n.events.Request(e.Table, e.Code)
 }
 
 // observeHTTP counts an HTTP request.
 func (n *node) observeHTTP(e server.Event) {
-	n.meters.answer(e)
+	n.meters.Answer(e)
 	n.requests.answered(e, time.Now())
 }
 
@@ -181,7 +205,7 @@ func (n *node) observeHTTP(e server.Event) {
 func (n *node) observeGroup(e rafthost.Event) {
 	n.tables.Observe(e)
 	n.cluster.Observe(e)
-	n.meters.group(e)
+	n.meters.Group(e)
 	if e.State.Replica == 0 { // the replica was removed
 		n.space.Forget(api.TableID(e.Group))
 	}
@@ -200,7 +224,7 @@ func (n *node) onFeatureLevel(level uint64) error {
 
 // onQuarantine emits the event for a quarantined local replica.
 func (n *node) onQuarantine(name string) {
-	n.events.emit(api.Event{Kind: api.EventFenced, Member: n.o.Config.Node.ID, Tables: []string{name}, Count: 1})
+	n.events.Emit(api.Event{Kind: api.EventFenced, Member: n.o.Config.Node.ID, Tables: []string{name}, Count: 1})
 }
 
 // quarantined returns the tables whose local replicas are quarantined.

@@ -10,6 +10,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/config"
+	"tidal/node/internal/datadir"
 	"tidal/node/internal/meta"
 	"tidal/node/internal/store"
 	"tidal/node/internal/wire"
@@ -24,7 +25,7 @@ import (
 func Check(c config.Config, version string, speaks api.Levels) error {
 	_, err := loadKeys(c)
 	if err == nil {
-		err = checkDataDirectory(c.Node.Data)
+		err = datadir.Check(c.Node.Data)
 	}
 	if transientCause(err) != "" {
 		return fmt.Errorf("%w: %w", errWaits, err)

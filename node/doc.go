@@ -1,5 +1,5 @@
 // Package node runs one node of a tidal cluster. It connects the packages below it, and
-// starts and stops them in order.
+// starts and stops them in order; any other responsibility belongs in a package of its own.
 //
 // A node passes through these phases:
 //

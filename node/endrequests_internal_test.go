@@ -16,6 +16,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"tidal/node/api"
+	"tidal/node/internal/datadir"
 	"tidal/node/internal/identity"
 	"tidal/node/internal/server"
 	"tidal/node/internal/wire"
@@ -69,7 +70,7 @@ func newFront(t *testing.T) *front {
 	f.o.Config.Node.Data = t.TempDir()
 	f.requests = newRequests(f.identity.Incarnation, f.o.Config.Node.Data, log)
 	var err error
-	if f.lock, err = lockDirectory(f.o.Config.Node.Data, nil); err != nil {
+	if f.lock, err = datadir.Acquire(f.o.Config.Node.Data, nil); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = f.lock.Close() })

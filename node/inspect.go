@@ -12,6 +12,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/config"
 	"tidal/node/internal/cluster"
+	"tidal/node/internal/datadir"
 	"tidal/node/internal/identity"
 	"tidal/node/internal/meta"
 	"tidal/node/internal/rafthost"
@@ -22,7 +23,7 @@ import (
 )
 
 // ErrNoDataDirectory is wrapped by errors about a path on which no node has run.
-var ErrNoDataDirectory = errors.New("no data directory of a node")
+var ErrNoDataDirectory = datadir.ErrNone
 
 // Stopped gives read-only access to the data directory of a stopped node.
 type Stopped struct {
@@ -44,11 +45,11 @@ func OpenStopped(dir string) (*Stopped, error) {
 func (s *Stopped) open(dir string) (err error) {
 	switch s.lock, s.readOnly = LockStopped(dir); {
 	case s.readOnly == nil:
-		s.readOnly = checkDataDirectory(dir)
+		s.readOnly = datadir.Check(dir)
 	case errors.Is(s.readOnly, ErrLocked):
 		return s.readOnly
 	default:
-		if s.lock, err = lockShared(dir); err != nil {
+		if s.lock, err = datadir.AcquireShared(dir); err != nil {
 			return err
 		}
 	}
@@ -84,7 +85,7 @@ type Layout struct {
 // DataLayout returns the layout of a data directory.
 func DataLayout() Layout {
 	var relative config.Config
-	return Layout{Lock: lockFile, Database: databaseFolder, Notes: []string{formatFile(relative), levelFile(relative)}}
+	return Layout{Lock: datadir.LockFile, Database: databaseFolder, Notes: []string{formatFile(relative), levelFile(relative)}}
 }
 
 // DiskIdentity is the identity stored on a disk.
@@ -246,3 +247,7 @@ func kindOf(group uint64, e *pb.Entry) string {
 	}
 	return wire.MetaKind(data[0]).String()
 }
+
+// LockStopped locks the data directory of a stopped node, in order to change it. The error wraps ErrLocked if a node
+// runs on it.
+func LockStopped(dir string) (io.Closer, error) { return datadir.AcquireStopped(dir) }

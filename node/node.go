@@ -17,12 +17,18 @@ import (
 	"tidal/node/internal/admin"
 	"tidal/node/internal/certwatch"
 	"tidal/node/internal/cluster"
+	"tidal/node/internal/compare"
+	"tidal/node/internal/datadir"
+	"tidal/node/internal/events"
 	"tidal/node/internal/export"
 	"tidal/node/internal/identity"
+	"tidal/node/internal/listener"
+	"tidal/node/internal/metrics"
 	"tidal/node/internal/overview"
 	"tidal/node/internal/owner"
 	"tidal/node/internal/pace"
 	"tidal/node/internal/peer"
+	"tidal/node/internal/process"
 	"tidal/node/internal/rafthost"
 	"tidal/node/internal/ready"
 	"tidal/node/internal/router"
@@ -30,6 +36,7 @@ import (
 	"tidal/node/internal/server"
 	"tidal/node/internal/space"
 	"tidal/node/internal/store"
+	"tidal/node/internal/watchdog"
 	"tidal/pki"
 )
 
@@ -38,7 +45,7 @@ import (
 var ErrSetup = errors.New("the node cannot run")
 
 // ErrLocked is wrapped by errors about a data directory that another process has locked.
-var ErrLocked = errors.New("the data directory is in use")
+var ErrLocked = datadir.ErrLocked
 
 // databaseFolder holds the database, inside the data directory.
 const databaseFolder = "db"
@@ -50,12 +57,12 @@ type node struct {
 	log      *slog.Logger
 	phase    atomic.Pointer[ready.Phase]
 	fatal    chan error // receives the error of a failed disk
-	watchdog *watchdog
+	watchdog *watchdog.Watchdog
 	space    *space.Monitor
-	files    descriptors
+	files    process.Descriptors
 
 	restart        restart
-	lock           *directoryLock
+	lock           *datadir.Lock
 	keys           *pki.Keypair // nil in a plaintext cluster
 	db             *store.DB
 	stepper        *rafthost.Stepper
@@ -71,17 +78,17 @@ type node struct {
 	server         *server.Server
 	cancelRequests context.CancelCauseFunc // cuts off the remaining client requests
 	port           port
-	handshakes     *pace.Turnstile      // for the TLS handshakes of clients
-	listener       *inheritableListener // nil until the port is bound
-	drained        time.Time            // start of the drain of a serving node; only lifecycle's goroutine uses it
-	meters         *meters
-	events         *events
+	handshakes     *pace.Turnstile       // for the TLS handshakes of clients
+	listener       *listener.Inheritable // nil until the port is bound
+	drained        time.Time             // start of the drain of a serving node; only lifecycle's goroutine uses it
+	meters         *metrics.Meters
+	events         *events.Feed
 	started        time.Time
 	identity       identity.Identity
 
 	requests *requests
 	certs    *certwatch.Watcher
-	checker  *checker
+	checker  *compare.Checker
 	exporter *export.Exporter
 	handler  peerHandler
 
@@ -96,15 +103,16 @@ func Run(ctx context.Context, stopNow <-chan struct{}, o Options) error {
 	if o.Disk == nil {
 		o.Disk = vfs.Default
 	}
-	n := &node{o: o, log: o.Log.With("node", o.Config.Node.ID), fatal: make(chan error, 1), started: time.Now(), watchdog: newWatchdog(o.Limits)}
+	n := &node{o: o, log: o.Log.With("node", o.Config.Node.ID), fatal: make(chan error, 1), started: time.Now()}
+	n.watchdog = watchdog.New(o.Limits.StallAfter, o.Limits.StallEnd)
 	n.restart = restart{wanted: make(chan restartTarget, 1), timedOut: make(chan struct{})}
-	n.files = divideDescriptors(openFileLimit())
-	n.handshakes = pace.NewTurnstile(handshakesPerRound, n.brakeHandshakes)
+	n.files = process.DivideDescriptors()
+	n.handshakes = listener.NewTurnstile(n.brakeHandshakes)
 	n.enter(ready.Prepare)
 	start, begun := until(ctx, stopNow)
 	defer begun()
 	defer n.closePort()
-	if failed, err := n.guarded(func() error { return whileAlive(n.alive, func() error { return n.prepare(start) }) }); err != nil {
+	if failed, err := n.guarded(func() error { return watchdog.WhileAlive(n.alive, func() error { return n.prepare(start) }) }); err != nil {
 		if failed {
 			return err // closing a failed database may block forever
 		}
@@ -114,8 +122,8 @@ func Run(ctx context.Context, stopNow <-chan struct{}, o Options) error {
 	g, run := errgroup.WithContext(run)
 	watching, disarm := context.WithCancel(context.WithoutCancel(ctx))
 	defer disarm()
-	g.Go(func() error { return n.watchdog.loop(run, n.host, disarm) })
-	g.Go(func() error { return trim(run, n.host) })
+	g.Go(func() error { return n.watchdog.Run(run, n.host, disarm) })
+	g.Go(func() error { return process.Trim(run, n.host.Awake) })
 	g.Go(func() error { return n.certs.Run(run, n.o.Reload, n.reload) })
 	n.maintainDisk(run, g)
 	g.Go(func() error { return n.lifecycle(ctx, run, g) })
@@ -127,7 +135,7 @@ func Run(ctx context.Context, stopNow <-chan struct{}, o Options) error {
 		}
 		return nil
 	})
-	go n.watchdog.watch(watching.Done(), n.host, n.log, n.alive)
+	go n.watchdog.Watch(watching.Done(), n.host, n.log, n.alive)
 	ended := make(chan error, 1)
 	go func() { ended <- g.Wait() }()
 	var err error
@@ -139,7 +147,7 @@ func Run(ctx context.Context, stopNow <-chan struct{}, o Options) error {
 		// lost data. The process exits without waiting for it.
 		stop(err)
 		return n.diskError(err)
-	case <-n.watchdog.expired:
+	case <-n.watchdog.Expired():
 		stop(ErrStalled)
 		return ErrStalled
 	case <-n.restart.timedOut:
@@ -180,6 +188,8 @@ func (n *node) alive() {
 	}
 }
 
+func (n *node) currentPhase() ready.Phase { return *n.phase.Load() }
+
 func (n *node) enter(p ready.Phase) {
 	if was := n.phase.Swap(&p); was == nil || *was != p {
 		if p == ready.Drain && *was == ready.Serving {
@@ -191,7 +201,7 @@ func (n *node) enter(p ready.Phase) {
 			if was != nil {
 				e.From = string(*was)
 			}
-			n.events.emit(e)
+			n.events.Emit(e)
 		}
 	}
 }
@@ -210,7 +220,7 @@ func (n *node) prepare(ctx context.Context) error {
 		return err
 	}
 	err = n.retryTransient(ctx, func() (err error) {
-		n.lock, err = lockDirectory(c.Node.Data, n.o.Lock)
+		n.lock, err = datadir.Acquire(c.Node.Data, n.o.Lock)
 		n.o.Lock = nil // reused or closed
 		return err
 	})
@@ -227,7 +237,7 @@ func (n *node) prepare(ctx context.Context) error {
 	}
 	n.db, err = store.Open(filepath.Join(c.Node.Data, databaseFolder), store.Options{
 		FS: n.o.Disk, Log: n.log, Fatal: n.reportFatal, NoSpace: n.space.OnNoSpace, Paced: true, SideloadBytes: n.o.Limits.SideloadBytes,
-		Full: n.space.Full, OpenFiles: n.files.database,
+		Full: n.space.Full, OpenFiles: n.files.Database,
 		Yield: n.handshakes.Crowded, // until they are connected, clients open ever more connections
 		Opening: func(file string, offset int64) {
 			n.port.report(fmt.Sprintf("opening its database, at byte %d of %s", offset, file))
@@ -299,10 +309,12 @@ func (n *node) join(run context.Context, g *errgroup.Group) {
 	g.Go(func() error { return n.cluster.Run(run) })
 	g.Go(func() error { return n.overview.Run(run) })
 	g.Go(func() error { return n.scale.Run(run) })
-	g.Go(func() error { return n.events.run(run, n.cluster.Drain, n.outbox, n.receiver) })
+	g.Go(func() error {
+		return n.events.Run(run, events.Polled{Claim: n.cluster.Drain.Claim, Sent: n.outbox.Sent, Taken: n.receiver.Taken})
+	})
 	g.Go(func() error { return n.tables.Maintain(run) })
 	g.Go(func() error { return n.exporter.Run(run) })
-	g.Go(func() error { return n.checker.run(run, n.o.Limits.CompareEvery) })
+	g.Go(func() error { return n.checker.Run(run) })
 }
 
 // awaitLease waits until the node has its lease, or is told to stop.
@@ -345,7 +357,7 @@ func pause(ctx context.Context, d time.Duration) {
 // reload reloads the certificates on a signal. It notifies the supervisor only while serving, since
 // in other phases the supervisor waits for a start or a stop.
 func (n *node) reload(ctx context.Context) {
-	serves := *n.phase.Load() == ready.Serving
+	serves := n.currentPhase() == ready.Serving
 	if serves {
 		n.notice(NoticeReloading)
 	}

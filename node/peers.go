@@ -6,6 +6,8 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/internal/cluster"
+	"tidal/node/internal/compare"
+	"tidal/node/internal/orders"
 	"tidal/node/internal/peer"
 	"tidal/node/internal/rafthost"
 	"tidal/node/internal/raftwire"
@@ -23,8 +25,8 @@ type peerHandler struct {
 	cluster *cluster.Cluster
 	host    *rafthost.Host
 	scale   *scale.Controller
-	nodes   *nodes
-	checker *checker
+	nodes   *orders.Nodes
+	checker *compare.Checker
 	rows    rows
 }
 
@@ -45,19 +47,21 @@ func (h *peerHandler) Down(node string, inc api.Incarnation, why error) {
 
 func (h *peerHandler) Call(ctx context.Context, from wire.Hello, m wire.Method, payload []byte) ([]byte, error) {
 	switch m {
-	case wire.MethodNode:
-		return h.nodes.answerOrder(ctx, from, payload)
-	case wire.MethodDigest:
-		return h.checker.answerDigest(ctx, from, payload)
-	case wire.MethodForward, wire.MethodRelay, wire.MethodImport, wire.MethodUsage:
+	case wire.MethodNode, wire.MethodDigest, wire.MethodForward, wire.MethodRelay, wire.MethodImport, wire.MethodUsage:
 	default:
 		return h.cluster.Call(ctx, from, m, payload)
 	}
 	if from.ClusterID.IsZero() {
 		return nil, &api.Error{Code: api.CodeForbidden, Message: "node " + from.Incarnation.Node + " does not belong to the cluster"}
 	}
-	if m == wire.MethodUsage {
+	switch m {
+	case wire.MethodNode:
+		return h.nodes.Answer(ctx, payload)
+	case wire.MethodDigest:
+		return h.checker.Answer(ctx, payload)
+	case wire.MethodUsage:
 		return h.scale.AnswerUsage()
+	default:
+		return h.rows.answerForwarded(ctx, m, payload)
 	}
-	return h.rows.answerForwarded(ctx, m, payload)
 }

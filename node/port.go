@@ -2,7 +2,6 @@ package node
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"net"
@@ -11,7 +10,7 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/internal/pace"
+	"tidal/node/internal/listener"
 	"tidal/node/internal/ready"
 	"tidal/node/internal/server"
 	"tidal/node/internal/socket"
@@ -49,7 +48,7 @@ func (n *node) newServer() *server.Server {
 		o.Hold = startupHold
 	}
 	s := server.NewStarting(o)
-	s.LimitConnections(n.files.connections)
+	s.LimitConnections(n.files.Connections)
 	return s
 }
 
@@ -74,14 +73,10 @@ func (n *node) listen(ctx context.Context) error {
 		return fmt.Errorf("listen on %s: %w", n.o.Config.Node.Listen, err)
 	}
 	ctx = context.WithoutCancel(ctx)
-	n.listener = newInheritableListener(bound)
+	n.listener = listener.NewInheritable(bound)
 	var l net.Listener = n.listener
 	if n.keys != nil {
-		conf := pacedTLS(n.keys.ServerTLS(), n.handshakes, pace.NewTurnstile(handshakesPerRound, nil)) //nolint:contextcheck // each handshake has its own
-		l = &tlsListener{Listener: l, conf: conf, spare: n.server.Spare, handshake: func(c *tls.Conn) {
-			_ = c.HandshakeContext(ctx) // the server gets the same error, and closes the connection
-			n.server.HandshakeDone(c)
-		}}
+		l = listener.NewTLS(ctx, l, n.keys.ServerTLS(), n.handshakes, n.server)
 	}
 	n.port.web, n.port.served = n.server.HTTPServer(), make(chan struct{})
 	n.setBaseContext(ctx, n.port.web)
@@ -90,7 +85,7 @@ func (n *node) listen(ctx context.Context) error {
 		n.port.err = n.port.web.Serve(l)
 	}()
 	n.log.InfoContext(ctx, "listening", "address", l.Addr().String(), "advertise", n.o.Config.Node.Advertise,
-		"max_connections", n.files.connections, "max_open_files", n.files.limit)
+		"max_connections", n.files.Connections, "max_open_files", n.files.Limit)
 	return nil
 }
 
@@ -125,5 +120,22 @@ func (n *node) setBaseContext(run context.Context, web *http.Server) {
 // brakeHandshakes reports whether the clients' handshakes must wait for the raft loop. Earlier phases may have no loop,
 // and later ones must finish their connections.
 func (n *node) brakeHandshakes() bool {
-	return *n.phase.Load() == ready.Serving && n.cluster.Peers.LoopStarves()
+	return n.currentPhase() == ready.Serving && n.cluster.Peers.LoopStarves()
+}
+
+// serveMetrics serves metrics.listen until ctx ends. A port that cannot be bound is logged and
+// tried again: monitoring must not keep the node from serving rows.
+func (n *node) serveMetrics(ctx context.Context) error {
+	address := n.o.Config.Metrics.Listen
+	for logged := ""; address != "" && ctx.Err() == nil; pause(ctx, startRetry) {
+		l, err := n.o.Listen(ctx, "tcp", address)
+		if err == nil {
+			err = n.meters.Serve(ctx, l, n.files.Metrics, n.log)
+		}
+		if ctx.Err() == nil && err.Error() != logged {
+			logged = err.Error()
+			n.log.WarnContext(ctx, "metrics.listen is not served; retrying", "address", address, "error", err)
+		}
+	}
+	return nil
 }

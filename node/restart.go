@@ -4,10 +4,12 @@ import (
 	"context"
 	"errors"
 	"os"
+	"runtime/debug"
 	"sync/atomic"
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/internal/orders"
 	"tidal/node/internal/ready"
 )
 
@@ -75,22 +77,22 @@ func (n *node) orderRestart(ctx context.Context, o api.NodeOrder) error {
 			Hint: "stop and start its process",
 		}
 	}
-	if p := *n.phase.Load(); p != ready.Serving {
+	if p := n.currentPhase(); p != ready.Serving {
 		return &api.Error{Code: api.CodeNotReady, Message: "the node is in phase " + string(p) + ": it can be restarted in place while it serves", RetryAfter: time.Second}
 	}
 	if err := n.cluster.Drain.MayOrder(o); err != nil {
 		return err
 	}
 	if err := n.mayKeepPort(); err != nil {
-		return checkFailed("this node cannot be restarted in place now: ", err)
+		return orders.CheckFailed("this node cannot be restarted in place now: ", err)
 	}
 	p, err := n.o.Program.Check(ctx, o.Binary)
 	if err != nil {
-		return checkFailed("the binary for the restart fails its check: ", err)
+		return orders.CheckFailed("the binary for the restart fails its check: ", err)
 	}
 	next := restartTarget{binary: o.Binary, checked: p.SHA256}
 	if err = n.o.Program.Prepare(next.binary, next.checked); err != nil {
-		return checkFailed("the binary for the restart cannot be installed: ", err)
+		return orders.CheckFailed("the binary for the restart cannot be installed: ", err)
 	}
 	if o.Roll != 0 { // the roll may have changed hands during the check
 		if err = n.admin.HoldsRoll(ctx, o.Roll, o.Epoch); err != nil {
@@ -109,17 +111,17 @@ func (n *node) orderRestart(ctx context.Context, o api.NodeOrder) error {
 
 // mayKeepPort returns an error if the next incarnation could not inherit the port.
 func (n *node) mayKeepPort() error {
-	port, err := n.listener.dup()
+	port, err := n.listener.Dup()
 	if err != nil {
 		return err
 	}
 	return port.Close()
 }
 
-// checkFailed returns the error for a binary that cannot run this node.
-func checkFailed(text string, err error) error {
-	if e, ok := errors.AsType[*api.Error](err); ok {
-		return e
+// releaseMemory returns free memory to the system before a restart in place. Exec would unmap it while clients wait,
+// which takes time in proportion to its size.
+func (n *node) releaseMemory() {
+	if !n.router.Congested() {
+		debug.FreeOSMemory()
 	}
-	return &api.Error{Code: api.CodeCheckFailed, Message: text + err.Error(), Hint: "the node keeps running unchanged; fix the cause and try again"}
 }

@@ -4,7 +4,6 @@ import (
 	"testing"
 
 	"tidal/node/api"
-	"tidal/node/internal/wire"
 )
 
 // The owner checks the client's role again, and does not rely on the forwarding node.
@@ -19,13 +18,6 @@ func TestOwnerChecksRoleOfForwardedRequest(t *testing.T) {
 			if (err == nil) != (role >= need) || err != nil && api.CodeOf(err) != api.CodeForbidden {
 				t.Errorf("%s by a %s: %v", op, role, err)
 			}
-		}
-	}
-	n := &nodes{}
-	for _, action := range []api.NodeAction{api.NodeDrain, api.NodeUndrain, api.NodeRestart, api.NodeCerts} {
-		_, err := n.execute(t.Context(), wire.Order{Action: action, Principal: api.Principal{Name: "x", Role: api.RoleWriter}})
-		if api.CodeOf(err) != api.CodeForbidden {
-			t.Errorf("%s by a writer: %v", action, err)
 		}
 	}
 }

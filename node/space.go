@@ -1,10 +1,8 @@
 package node
 
 import (
-	"cmp"
 	"context"
 
-	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/errgroup"
 
 	"tidal/node/api"
@@ -23,7 +21,7 @@ func (n *node) maintainDisk(run context.Context, g *errgroup.Group) {
 // watchSpace tracks the free space until ctx ends. A replaced data directory is fatal.
 func (n *node) watchSpace(ctx context.Context) error {
 	verify := func() error {
-		if n.lock.moved(n.o.Config.Node.Data) {
+		if n.lock.Moved(n.o.Config.Node.Data) {
 			return ErrMoved
 		}
 		return nil
@@ -46,16 +44,4 @@ func (n *node) admitSnapshot(group uint64, received, total int64) error {
 		return err
 	}
 	return n.space.Admit(space.Snapshot{Table: l.ID, Name: l.Name, Received: received, Total: total, Replaces: int64(present)})
-}
-
-// spaceMeters returns the metrics of disk space.
-func spaceMeters(s *space.Monitor) []prometheus.Collector {
-	gauge := func(name, help string, value func(*api.Space) float64) prometheus.Collector {
-		return gaugeFunc(name, help, func() float64 { return value(cmp.Or(s.Report(), &api.Space{})) })
-	}
-	return []prometheus.Collector{
-		gauge("tidal_disk_free_bytes", "Bytes that the file system of the data directory has left.", func(r *api.Space) float64 { return float64(r.Available) }),
-		gauge("tidal_disk_reserve_bytes", "Bytes that must be left, or the node takes no rows.", func(r *api.Space) float64 { return float64(r.Reserve) }),
-		gauge("tidal_disk_full", "1 while the node takes no rows, for want of space.", func(r *api.Space) float64 { return boolValue(r.Full) }),
-	}
 }

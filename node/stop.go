@@ -65,7 +65,7 @@ func (n *node) serveUntilStop(ctx, run context.Context) {
 		n.cluster.Lease.Withdraw(end)
 	}
 	n.endRequests(end, run, n.port.web)
-	if !n.lock.moved(n.o.Config.Node.Data) {
+	if !n.lock.Moved(n.o.Config.Node.Data) {
 		n.requests.save(n.restart.shut)
 	}
 }
@@ -160,7 +160,7 @@ func (n *node) drainForRestart(stop, run context.Context, next restartTarget) bo
 	n.notice(NoticeRestarting)
 	n.enter(ready.Drain) // further restart orders are refused
 	n.restart.last = next
-	port, err := n.listener.dup()
+	port, err := n.listener.Dup()
 	if err != nil {
 		return n.abortRestart(run, err)
 	}
@@ -232,7 +232,7 @@ func (n *node) stopInstead(ctx context.Context, port *os.File, err error) bool {
 
 // shutPort stops accepting, and waits for the open connections to end.
 func (n *node) shutPort(waits context.Context, port *os.File) {
-	if err := n.listener.stopAccepting(); err != nil {
+	if err := n.listener.StopAccepting(); err != nil {
 		n.restart.failed = errors.Join(fmt.Errorf("%w: %w", ErrPort, err), port.Close())
 		return
 	}
@@ -369,7 +369,7 @@ func (n *node) inheritance() *RestartError {
 	if n.restart.port == nil {
 		return nil
 	}
-	return &RestartError{Port: n.restart.port, Lock: n.lock.f}
+	return &RestartError{Port: n.restart.port, Lock: n.lock.File()}
 }
 
 func (n *node) closeStorage() error {
@@ -388,7 +388,7 @@ func (n *node) closeStorage() error {
 
 // closeDatabase closes the database, unless it would write into another directory.
 func (n *node) closeDatabase() error {
-	if n.lock.moved(n.o.Config.Node.Data) {
+	if n.lock.Moved(n.o.Config.Node.Data) {
 		return ErrMoved
 	}
 	return n.db.Close()

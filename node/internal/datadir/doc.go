@@ -1,0 +1,2 @@
+// Package datadir checks and locks a node's data directory.
+package datadir

@@ -1,0 +1,56 @@
+package metrics
+
+import (
+	"context"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"tidal/node/api"
+	"tidal/node/internal/meta"
+	"tidal/node/internal/overview"
+)
+
+// clusterMeters describe the whole cluster as this node sees it.
+type clusterMeters struct {
+	view     func() *meta.View
+	overview *overview.Overview
+
+	tables, lag, atRisk *prometheus.Desc
+}
+
+func newClusterMeters(view func() *meta.View, ov *overview.Overview) *clusterMeters {
+	return &clusterMeters{
+		view: view, overview: ov,
+		tables: prometheus.NewDesc("tidal_cluster_tables", "Tables of the cluster by state, as this node sees them.", []string{"state"}, nil),
+		lag:    prometheus.NewDesc("tidal_cluster_lag_entries", "Log entries that the slowest live replica is behind its owner.", nil, nil),
+		atRisk: prometheus.NewDesc("tidal_cluster_tables_at_risk", "Tables that have lost a voter and cannot lose another.", nil, nil),
+	}
+}
+
+// Describe implements prometheus.Collector.
+func (m *clusterMeters) Describe(out chan<- *prometheus.Desc) {
+	out <- m.tables
+	out <- m.lag
+	out <- m.atRisk
+}
+
+// Collect implements prometheus.Collector. A node without metadata reports nothing: its zeros
+// would hide the faults that other nodes see.
+func (m *clusterMeters) Collect(out chan<- prometheus.Metric) {
+	if len(m.view().Members) == 0 {
+		return
+	}
+	w := m.overview.Summary(context.Background()) //nolint:forbidigo // a collector has no context, and Summary limits its own time
+	for _, state := range api.TableStates() {
+		out <- prometheus.MustNewConstMetric(m.tables, prometheus.GaugeValue, float64(w.States[state]), string(state))
+	}
+	var lag, atRisk float64
+	if w.MaxLag != nil {
+		lag = float64(*w.MaxLag)
+	}
+	if w.Tolerance != nil {
+		atRisk = float64(w.Tolerance.AtRisk)
+	}
+	out <- prometheus.MustNewConstMetric(m.lag, prometheus.GaugeValue, lag)
+	out <- prometheus.MustNewConstMetric(m.atRisk, prometheus.GaugeValue, atRisk)
+}

@@ -1,0 +1,84 @@
+package orders
+
+import (
+	"context"
+	"errors"
+	"io"
+	"log/slog"
+
+	"tidal/node/api"
+)
+
+// Binaries are the binaries on this node's disk, identified by SHA-256.
+type Binaries interface {
+	List(ctx context.Context) (api.Programs, error)
+	Check(ctx context.Context, sha256 string) (api.Program, error)
+	Stage(ctx context.Context, sha256 string, content io.Reader) (api.Program, error)
+}
+
+// Programs lets admins list, check and upload this node's binaries.
+type Programs struct {
+	Self      api.Incarnation
+	Binaries  Binaries // nil if the node cannot restart in place
+	Plaintext bool
+	Log       *slog.Logger
+}
+
+// usable returns an error if this node's binary cannot be replaced remotely.
+func (p Programs) usable() error {
+	switch {
+	case p.Binaries == nil:
+		return &api.Error{Code: api.CodeConflict, Message: "this node cannot be restarted in place: its binary is not its own to replace", Hint: "stop and start its process"}
+	case p.Plaintext:
+		// In a plaintext cluster every local user is an admin.
+		return &api.Error{
+			Code: api.CodeConflict, Message: "a plaintext cluster takes no binaries: any local user could make it run any program",
+			Hint: "put the binary where the old one is, and roll; or give the cluster certificates: tidal certs gen",
+		}
+	}
+	return nil
+}
+
+// Programs implements server.Programs.
+func (p Programs) Programs(ctx context.Context) (api.Programs, error) {
+	if err := p.usable(); err != nil {
+		return api.Programs{}, err
+	}
+	list, err := p.Binaries.List(ctx)
+	list.Node, list.Incarnation = p.Self.Node, p.Self
+	return list, err
+}
+
+// CheckProgram implements server.Programs.
+func (p Programs) CheckProgram(ctx context.Context, sha256 string) (api.Program, error) {
+	if err := p.usable(); err != nil {
+		return api.Program{}, err
+	}
+	found, err := p.Binaries.Check(ctx, sha256)
+	if err != nil {
+		return found, CheckFailed("the binary fails its check: ", err)
+	}
+	return found, nil
+}
+
+// StageProgram implements server.Programs.
+func (p Programs) StageProgram(ctx context.Context, sha256 string, content io.Reader) (api.Program, error) {
+	if err := p.usable(); err != nil {
+		return api.Program{}, err
+	}
+	p.Log.InfoContext(ctx, "receiving a binary", "sha256", sha256)
+	staged, err := p.Binaries.Stage(ctx, sha256, content)
+	if err != nil {
+		return staged, CheckFailed("the binary was not taken: ", err)
+	}
+	p.Log.InfoContext(ctx, "a binary is staged", "sha256", sha256, "version", staged.Version, "path", staged.Path)
+	return staged, nil
+}
+
+// CheckFailed returns the error for a binary that cannot run this node.
+func CheckFailed(text string, err error) error {
+	if e, ok := errors.AsType[*api.Error](err); ok {
+		return e
+	}
+	return &api.Error{Code: api.CodeCheckFailed, Message: text + err.Error(), Hint: "the node keeps running unchanged; fix the cause and try again"}
+}

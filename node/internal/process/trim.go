@@ -1,0 +1,41 @@
+package process
+
+import (
+	"context"
+	"runtime/debug"
+	"runtime/metrics"
+	"time"
+)
+
+// Settings for releasing memory. The runtime keeps freed memory for the next burst of work, but an
+// idle node does not need it.
+const (
+	trimInterval = 20 * time.Second
+	trimFree     = 8 << 20 // minimum bytes worth releasing
+)
+
+// Trim gives free memory back to the system while the node is idle, until ctx ends. groupsAwake counts the raft groups that
+// are not quiesced.
+func Trim(ctx context.Context, groupsAwake func() int) error {
+	t := time.NewTicker(trimInterval)
+	defer t.Stop()
+	sample := []metrics.Sample{{Name: "/memory/classes/heap/free:bytes"}, {Name: "/memory/classes/heap/unused:bytes"}}
+	was := groupsAwake()
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-t.C:
+		}
+		awake := groupsAwake()
+		metrics.Read(sample)
+		if shouldTrim(max(was, awake), sample[0].Value.Uint64()+sample[1].Value.Uint64()) {
+			debug.FreeOSMemory()
+		}
+		was = awake
+	}
+}
+
+// shouldTrim reports whether the node is idle and has enough free memory to release. The metadata group is
+// always awake.
+func shouldTrim(awake int, free uint64) bool { return awake <= 1 && free >= trimFree }
