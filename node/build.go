@@ -12,7 +12,9 @@ import (
 	"tidal/node/internal/compare"
 	"tidal/node/internal/events"
 	"tidal/node/internal/export"
+	"tidal/node/internal/forward"
 	"tidal/node/internal/health"
+	"tidal/node/internal/kv"
 	"tidal/node/internal/metrics"
 	"tidal/node/internal/orders"
 	"tidal/node/internal/overview"
@@ -20,6 +22,7 @@ import (
 	"tidal/node/internal/peer"
 	"tidal/node/internal/place"
 	"tidal/node/internal/rafthost"
+	"tidal/node/internal/requests"
 	"tidal/node/internal/router"
 	"tidal/node/internal/scale"
 	"tidal/node/internal/server"
@@ -120,36 +123,40 @@ func (n *node) buildServices() {
 	})
 	n.exporter = export.New(export.Options{Node: c.Node.ID, Cluster: n.cluster, Tables: n.tables, Host: n.host, DB: n.db})
 	n.cluster.Handle(wire.MethodExport, n.exporter.Answer)
-	n.requests = newRequests(n.identity.Incarnation, c.Node.Data, n.log)
+	n.requests = requests.New(n.identity.Incarnation, c.Node.Data, n.log)
 }
 
 // buildFront creates the parts that answer clients, operators and peers.
 func (n *node) buildFront() {
 	self := n.identity.Incarnation
 	n.router = router.New(router.Options{
-		Node: self.Node, Directory: routes{n.cluster.Metadata, n.cluster.Peers}, Local: n.tables, Remote: remote{n.cluster.Peers},
+		Node: self.Node, Directory: routes{n.cluster.Metadata, n.cluster.Peers}, Local: n.tables, Remote: forward.Client{Ask: n.cluster.Peers.Ask},
 		NoPatience: n.o.Faults.NoPatience, Observe: n.observeRow, Brake: n.cluster.Peers.LoopStarves,
 	})
-	data := rows{gate: n.cluster.Gate, peers: n.cluster.Peers, router: n.router, pace: n.pace}
+	rows := kv.New(kv.Options{
+		Node: self.Node, Router: n.router, TableID: n.cluster.Metadata.TableID, NewID: newRequest,
+		Level: func() uint64 { return n.cluster.View().Level }, Owned: func(table string) bool { return n.ownerOf(table) != "" },
+		Fence: n.cluster.Gate.Fence, Explain: n.cluster.Peers.Explain, Latency: n.pace.Observe, Report: n.requests.Count,
+	})
 	nodes := orders.NewNodes(orders.Options{
 		Self: self, Phase: n.currentPhase, Cluster: n.cluster, Certs: n.certs, Call: n.net.Call, HoldsRoll: n.admin.HoldsRoll, Restart: n.orderRestart,
 	})
 	status := health.New(health.Options{
 		Identity: n.identity, Version: n.o.Version, Started: n.started, Phase: n.currentPhase, Cluster: n.cluster, Tables: n.tables,
-		Space: n.space, Certs: n.certs, Stall: n.watchdog.Stall, Connections: n.server.Connections, Requests: n.requestReport,
+		Space: n.space, Certs: n.certs, Stall: n.watchdog.Stall, Connections: n.server.Connections, Requests: n.requests.Report,
 	})
-	n.handler = peerHandler{cluster: n.cluster, host: n.host, scale: n.scale, nodes: nodes, checker: n.checker, rows: data}
+	n.handler = peerHandler{cluster: n.cluster, host: n.host, scale: n.scale, nodes: nodes, checker: n.checker, rows: forward.NewServer(rows)}
 	n.meters.Register(metrics.Sources{
 		Cluster: n.cluster, Overview: n.overview, Tables: n.tables, Server: n.server, Router: n.router, Host: n.host,
 		Outbox: n.outbox, Receiver: n.receiver, SnapshotPace: n.pace, DB: n.db, Space: n.space, Watchdog: n.watchdog,
 		Reasons: status.Reasons, MaxConnections: n.files.Connections,
 	}, n.certs.Collector())
 	n.server.Configure(server.Options{
-		Node: self.Node, Rows: data, Admit: n.router.Admit, State: status, Nodes: nodes, Certs: n.certs, Watch: watch{n.overview, n.events},
+		Node: self.Node, Rows: rows, State: status, Nodes: nodes, Certs: n.certs, Watch: watch{n.overview, n.events},
 		Tables: n.admin, Members: n.admin, Rolls: n.admin, Level: n.admin, Scale: n.scale,
 		Programs: orders.Programs{Self: self, Binaries: n.o.Program, Plaintext: n.keys == nil, Log: n.log},
 		TableID:  n.cluster.Metadata.TableID, CheckTable: n.checker.CheckTable, Export: n.exportTable,
-		Identify: n.certs.Principal, NewID: newRequest, Observe: n.observeHTTP, Metrics: n.meters.Handler(), Peer: n.net, Log: n.log,
+		Identify: n.certs.Principal, Observe: n.meters.Answer, Metrics: n.meters.Handler(), Peer: n.net, Log: n.log,
 	})
 }
 
@@ -159,13 +166,6 @@ func (n *node) ownerOf(table string) string {
 		return route.Owner
 	}
 	return ""
-}
-
-// requestReport returns the counts of row requests.
-func (n *node) requestReport() api.RequestReport {
-	out := api.RequestReport{Before: n.requests.before}
-	out.Total, out.Recent = n.requests.counts(time.Now())
-	return out
 }
 
 // exportTable implements server.Options.Export.
@@ -193,12 +193,6 @@ func newRequest() (id api.RequestID) {
 func (n *node) observeRow(e router.Event) {
 	n.meters.Request(e)
 	n.events.Request(e.Table, e.Code)
-}
-
-// observeHTTP counts an HTTP request.
-func (n *node) observeHTTP(e server.Event) {
-	n.meters.Answer(e)
-	n.requests.answered(e, time.Now())
 }
 
 // observeGroup distributes a group's change of state. The host's loop calls it.

@@ -11,5 +11,5 @@
 //	stop     the lease is withdrawn, requests in flight end, storage closes
 //
 // node.go has the startup, build.go the wiring, and stop.go the shutdown. Row requests enter
-// in rows.go, and travel between nodes in forward.go.
+// through package kv.
 package node

@@ -12,20 +12,21 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/google/go-cmp/cmp"
 
 	"tidal/node/api"
 	"tidal/node/internal/datadir"
 	"tidal/node/internal/identity"
+	"tidal/node/internal/kv"
+	"tidal/node/internal/requests"
 	"tidal/node/internal/server"
 	"tidal/node/internal/wire"
 )
 
 // stuck answers requests for the key "first"; all others wait until they are cut off.
-type stuck struct{}
+type stuck struct{ kv.Router }
 
-// Do implements server.Rows.
+// Do implements kv.Router.
 func (stuck) Do(ctx context.Context, req *api.Request) (*api.Response, error) {
 	if req.Key == "first" {
 		return &api.Response{Found: true, Version: api.Version{Table: 2, Index: 1}}, nil
@@ -68,17 +69,16 @@ func newFront(t *testing.T) *front {
 	log := slog.New(slog.DiscardHandler)
 	f := &front{t: t, conns: make(chan net.Conn), shut: make(chan struct{}), node: &node{log: log, identity: identity.Identity{Incarnation: api.Incarnation{Node: "a", Start: 6}}}}
 	f.o.Config.Node.Data = t.TempDir()
-	f.requests = newRequests(f.identity.Incarnation, f.o.Config.Node.Data, log)
+	f.requests = requests.New(f.identity.Incarnation, f.o.Config.Node.Data, log)
 	var err error
 	if f.lock, err = datadir.Acquire(f.o.Config.Node.Data, nil); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = f.lock.Close() })
 	f.server = server.New(server.Options{
-		Node: "a", Log: log, Rows: stuck{},
+		Node: "a", Log: log,
+		Rows:     kv.New(kv.Options{Router: stuck{}, Level: func() uint64 { return 1 }, NewID: newRequest, Report: f.requests.Count}),
 		Identify: func(*tls.ConnectionState) (api.Principal, error) { return api.Principal{Role: api.RoleAdmin}, nil },
-		NewID:    newRequest,
-		Observe:  func(e server.Event) { f.requests.answered(e, time.Now()) },
 	})
 	f.web = f.server.HTTPServer()
 	f.run, f.stop = context.WithCancelCause(t.Context())
@@ -135,12 +135,14 @@ func (f *front) stream() {
 // left returns the counts saved for the next run.
 func (f *front) left() map[api.Code]uint64 {
 	f.t.Helper()
-	f.requests.save(time.Time{})
+	f.requests.Save(time.Time{})
 	next := f.identity.Incarnation
 	next.Start++
-	before, err := readCounts(vfs.Default, f.requests.file, next, time.Now())
-	if err != nil || before == nil {
-		f.t.Fatalf("%+v, %v", before, err)
+	counter := requests.New(next, f.o.Config.Node.Data, f.log)
+	counter.Load()
+	before := counter.Report().Before
+	if before == nil {
+		f.t.Fatal("the next run finds no counts")
 	}
 	return before.Total.Refused
 }
@@ -178,7 +180,7 @@ func TestSavedCountsListCutRequestsAsRefused(t *testing.T) {
 			if took := time.Since(began); took > time.Second {
 				t.Errorf("at once %t: it took %s", atOnce, took)
 			}
-			if diff := cmp.Diff(map[api.Code]uint64{codeCut: 4}, f.left()); diff != "" {
+			if diff := cmp.Diff(map[api.Code]uint64{"cut": 4}, f.left()); diff != "" {
 				t.Errorf("at once %t: %s", atOnce, diff)
 			}
 		})

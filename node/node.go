@@ -31,6 +31,7 @@ import (
 	"tidal/node/internal/process"
 	"tidal/node/internal/rafthost"
 	"tidal/node/internal/ready"
+	"tidal/node/internal/requests"
 	"tidal/node/internal/router"
 	"tidal/node/internal/scale"
 	"tidal/node/internal/server"
@@ -86,7 +87,7 @@ type node struct {
 	started        time.Time
 	identity       identity.Identity
 
-	requests *requests
+	requests *requests.Counter
 	certs    *certwatch.Watcher
 	checker  *compare.Checker
 	exporter *export.Exporter
@@ -287,7 +288,7 @@ func (n *node) lifecycle(ctx, run context.Context, g *errgroup.Group) error {
 	context.AfterFunc(run, func() { n.cancelRequests(context.Cause(run)) })
 	g.Go(n.port.wait)
 	g.Go(func() error { return n.serveMetrics(run) })
-	n.requests.load()
+	n.requests.Load()
 	n.server.Open() // from here on, requests wait for the routes that peers will send
 	if !early {
 		n.join(run, g)

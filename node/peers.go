@@ -7,6 +7,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/internal/cluster"
 	"tidal/node/internal/compare"
+	"tidal/node/internal/forward"
 	"tidal/node/internal/orders"
 	"tidal/node/internal/peer"
 	"tidal/node/internal/rafthost"
@@ -27,7 +28,7 @@ type peerHandler struct {
 	scale   *scale.Controller
 	nodes   *orders.Nodes
 	checker *compare.Checker
-	rows    rows
+	rows    *forward.Server
 }
 
 func (h *peerHandler) Raft(from api.Incarnation, frame []byte) {
@@ -47,7 +48,7 @@ func (h *peerHandler) Down(node string, inc api.Incarnation, why error) {
 
 func (h *peerHandler) Call(ctx context.Context, from wire.Hello, m wire.Method, payload []byte) ([]byte, error) {
 	switch m {
-	case wire.MethodNode, wire.MethodDigest, wire.MethodForward, wire.MethodRelay, wire.MethodImport, wire.MethodUsage:
+	case wire.MethodNode, wire.MethodDigest, wire.MethodForward, wire.MethodRelay, wire.MethodImport, wire.MethodAnswerPart, wire.MethodUsage:
 	default:
 		return h.cluster.Call(ctx, from, m, payload)
 	}
@@ -62,6 +63,6 @@ func (h *peerHandler) Call(ctx context.Context, from wire.Hello, m wire.Method, 
 	case wire.MethodUsage:
 		return h.scale.AnswerUsage()
 	default:
-		return h.rows.answerForwarded(ctx, m, payload)
+		return h.rows.Answer(ctx, m, payload)
 	}
 }

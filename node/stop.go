@@ -66,7 +66,7 @@ func (n *node) serveUntilStop(ctx, run context.Context) {
 	}
 	n.endRequests(end, run, n.port.web)
 	if !n.lock.Moved(n.o.Config.Node.Data) {
-		n.requests.save(n.restart.shut)
+		n.requests.Save(n.restart.shut)
 	}
 }
 

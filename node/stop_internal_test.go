@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/internal/kv"
 	"tidal/node/internal/server"
 )
 
@@ -19,7 +20,7 @@ func TestStopWaitsForRequestsInFlight(t *testing.T) {
 	log := slog.New(slog.DiscardHandler)
 	came, answer := make(chan struct{}), make(chan struct{})
 	n := &node{log: log, server: server.New(server.Options{
-		Node: "a", Log: log,
+		Node: "a", Log: log, Rows: kv.New(kv.Options{}),
 		Identify: func(*tls.ConnectionState) (api.Principal, error) { return api.Principal{Role: api.RoleAdmin}, nil },
 		Metrics: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			close(came)

@@ -132,8 +132,4 @@ func explain(reasons []api.Reason, waiting string) {
 }
 
 // Requests implements server.State.
-func (s *State) Requests() api.RequestReport {
-	out := s.o.Requests()
-	out.Node, out.Incarnation = s.o.Identity.Incarnation.Node, s.o.Identity.Incarnation
-	return out
-}
+func (s *State) Requests() api.RequestReport { return s.o.Requests() }

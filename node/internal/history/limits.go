@@ -6,15 +6,16 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/internal/wire"
 )
 
 // Limits of history tables. Keys have at most api.MaxKey bytes; the bounds of a span may be longer.
 const (
-	MaxRequest = 3 << 19   // bytes of the keys and values in a transaction
-	MaxAnswer  = 256 << 20 // bytes of an encoded answer
-	MaxOps     = 128       // compares, or operations of one branch; a nested transaction has what its parent leaves
-	MaxRows    = 50_000    // rows that one request changes or compares, and rows of one lease
-	MaxLeases  = 1_000_000 // in one table
+	MaxRequest = wire.MaxStoredValue // bytes of the keys and values in a transaction
+	MaxAnswer  = 256 << 20           // bytes of an encoded answer
+	MaxOps     = 128                 // compares, or operations of one branch; a nested transaction has what its parent leaves
+	MaxRows    = 50_000              // rows that one request changes or compares, and rows of one lease
+	MaxLeases  = 1_000_000           // in one table
 
 	MinTTL = 2             // seconds; a shorter TTL is raised to it
 	MaxTTL = 9_000_000_000 // seconds

@@ -120,6 +120,9 @@ func (r *Router) Do(ctx context.Context, req *api.Request) (*api.Response, error
 	defer cancel()
 	d := delivery{r: r, req: req, clientBorn: req.Born.Index != 0, ticket: r.entering.ticket(req.Op, req.Table, req.Size())}
 	defer d.release()
+	if req.Op == api.OpPoll { // it mostly waits for changes, so it is neither load nor a client's request
+		return d.run(ctx)
+	}
 	var resp *api.Response
 	err := d.ticket.hold(ctx, r.o.Node)
 	if err == nil {
@@ -142,6 +145,9 @@ func (r *Router) Serve(ctx context.Context, req *api.Request) (*api.Response, er
 	route, err := r.find(req)
 	if err != nil {
 		return nil, err
+	}
+	if req.Op == api.OpPoll {
+		return r.executeLocal(ctx, route, req)
 	}
 	start, t := time.Now(), r.forwarded.ticket(req.Op, req.Table, req.Size())
 	if err = t.hold(ctx, r.o.Node); err != nil {

@@ -10,8 +10,8 @@ import (
 	"tidal/node/api"
 )
 
-// admitWrite refuses the table "busy".
-func admitWrite(_ context.Context, _ api.Op, table string, _ int) error {
+// Admit refuses the table "busy".
+func (*backend) Admit(_ context.Context, _ api.Op, table string, _ int) error {
 	if table == "busy" {
 		return &api.Error{Code: api.CodeTooMany, Message: "overloaded"}
 	}

@@ -2,9 +2,9 @@ package server
 
 import (
 	"errors"
-	"fmt"
 
 	"tidal/node/api"
+	"tidal/node/internal/kv"
 )
 
 // need is the credential that a route requires.
@@ -59,7 +59,7 @@ func (x *exchange) authorize(n need) error {
 		return &api.Error{Code: api.CodeForbidden, Message: "the client certificate gives no role here: " + err.Error()}
 	}
 	x.principal = principal
-	return checkRole(principal, n)
+	return kv.RequireRole(principal, n.role())
 }
 
 func errExpired() error {
@@ -67,16 +67,5 @@ func errExpired() error {
 		Code:    api.CodeUnauthorized,
 		Message: "the client certificate of this connection has expired",
 		Hint:    "tidal certs renew renews it; connect again with the new one",
-	}
-}
-
-// checkRole returns a forbidden error if the principal's role is too low.
-func checkRole(principal api.Principal, n need) error {
-	if principal.Role >= n.role() {
-		return nil
-	}
-	return &api.Error{
-		Code:    api.CodeForbidden,
-		Message: fmt.Sprintf("%s has the role %s: this request needs the role %s", principal.Name, principal.Role, n.role()),
 	}
 }

@@ -44,10 +44,11 @@ func (x *exchange) writeBatch(req *api.Request) error {
 	if req.Changes, err = parse(body, 1); err != nil {
 		return err
 	}
-	if err = x.assignID(req); err != nil {
+	key, err := x.idempotencyKey(req)
+	if err != nil {
 		return err
 	}
-	resp, err := x.s.o.Rows.Do(x.r.Context(), req)
+	resp, err := x.s.o.Rows.Do(x.r.Context(), req, key)
 	if err != nil {
 		return err
 	}

@@ -15,8 +15,7 @@ func BenchmarkRow(b *testing.B) {
 	for name, text := range map[string]string{"get": getRow, "put": putRow} {
 		b.Run(name, func(b *testing.B) {
 			web := server.New(server.Options{
-				Node: "a", Rows: &backend{resp: api.Response{Found: true}}, Identify: identify,
-				NewID: func() api.RequestID { return api.RequestID{1} }, Log: slog.New(slog.DiscardHandler),
+				Node: "a", Rows: (&backend{resp: api.Response{Found: true}}).service(), Identify: identify, Log: slog.New(slog.DiscardHandler),
 			}).HTTPServer()
 			listener := &pipe{conns: make(chan net.Conn), done: make(chan struct{})}
 			go func() { _ = web.Serve(listener) }()

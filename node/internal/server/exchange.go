@@ -69,10 +69,12 @@ func (x *exchange) finish() {
 	if failure != nil && !abort {
 		x.fail(api.AsError(errPanic))
 	}
-	x.s.o.Observe(Event{
-		Route: x.route, Method: x.method, Status: x.status, Code: x.code,
-		Took: time.Since(x.start), Cut: half || x.aborted(),
-	})
+	e := Event{Route: x.route, Method: x.method, Status: x.status, Code: x.code, Took: time.Since(x.start), Cut: half || x.aborted()}
+	if x.route == rowPath || x.route == rowsPath || x.route == importPath {
+		x.s.observeRow(e)
+	} else {
+		x.s.o.Observe(e)
+	}
 	if abort {
 		panic(http.ErrAbortHandler) //nolint:forbidigo // net/http's way to abort a response
 	}

@@ -28,7 +28,7 @@ func (s *Server) Needs() map[string]string {
 }
 
 // BoundBodies sets the limit of the body budget.
-func (s *Server) BoundBodies(bytes int64) { s.bodies.limit = bytes }
+func (s *Server) BoundBodies(bytes int64) { s.bodies.Limit = bytes }
 
 // Kept returns the total capacity of the streams' write buffers.
 func (s *Server) Kept() (bytes int) {

@@ -18,12 +18,15 @@ import (
 	"testing"
 
 	"tidal/node/api"
+	"tidal/node/internal/kv"
 	"tidal/node/internal/server"
 )
 
 // backend fakes all interfaces of server.Options. It records the last request and returns the
 // configured result.
 type backend struct {
+	kv.Router // Serve and Relay are for peers
+
 	reqMu        sync.Mutex // guards req against concurrent calls on a stream
 	req          *api.Request
 	born         api.Position // Born that the router would set
@@ -55,6 +58,14 @@ type backend struct {
 	ignoreCancel bool // Do ignores the end of its ctx
 
 	onRequest func(*api.Request) // called by Do, unless nil
+}
+
+// service returns the real entry for row requests, with the backend as its router.
+func (b *backend) service() *kv.Service {
+	return kv.New(kv.Options{
+		Node: "a", Router: b, TableID: b.tableID,
+		Level: func() uint64 { return 1 }, NewID: func() api.RequestID { return api.RequestID{0xee} },
+	})
 }
 
 func (b *backend) Do(ctx context.Context, req *api.Request) (*api.Response, error) {
@@ -288,11 +299,9 @@ func newRig(t *testing.T) *rig {
 		health: api.Health{Status: "ok", Node: "a"},
 	}}
 	g.Server = server.New(server.Options{
-		Node: "a", Rows: g.backend, Tables: g.backend, State: g.backend, Nodes: g.backend, Members: g.backend, Certs: g.backend, Watch: g.backend, Rolls: g.backend, Level: g.backend, Scale: g.backend, Programs: g.backend, TableID: g.tableID, CheckTable: g.checkTable,
+		Node: "a", Rows: g.service(), Tables: g.backend, State: g.backend, Nodes: g.backend, Members: g.backend, Certs: g.backend, Watch: g.backend, Rolls: g.backend, Level: g.backend, Scale: g.backend, Programs: g.backend, TableID: g.tableID, CheckTable: g.checkTable,
 		Export:   exportThree,
-		Admit:    admitWrite,
 		Identify: identify,
-		NewID:    func() api.RequestID { return api.RequestID{0xee} },
 		Observe: func(e server.Event) {
 			g.mu.Lock()
 			defer g.mu.Unlock()

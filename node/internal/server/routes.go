@@ -10,9 +10,10 @@ import (
 
 // Path patterns that are also used outside the route table.
 const (
-	rowPath   = "/v1/tables/{table}/rows/{key}"
-	rowsPath  = "/v1/tables/{table}/rows"
-	checkPath = "/v1/tables/{table}/check"
+	rowPath    = "/v1/tables/{table}/rows/{key}"
+	rowsPath   = "/v1/tables/{table}/rows"
+	importPath = "/v1/tables/{table}/import"
+	checkPath  = "/v1/tables/{table}/check"
 )
 
 // handler writes the response to a request, or returns the error to respond with.
@@ -46,7 +47,7 @@ func apiEndpoints() []endpoint {
 		{"PUT", "/v1/tables/{table}/history", needAdmin, (*exchange).setHistory},
 		{"PUT", "/v1/tables/{table}/owner", needAdmin, (*exchange).handTable},
 		{"GET", "/v1/tables/{table}/export", needReader, (*exchange).exportTable},
-		{"POST", "/v1/tables/{table}/import", needWriter, (*exchange).importRows},
+		{"POST", importPath, needWriter, (*exchange).importRows},
 		{"POST", checkPath, needAdmin, (*exchange).checkTable},
 
 		{"GET", "/cluster/status", needReader, (*exchange).clusterStatus},

@@ -1,15 +1,13 @@
 package server
 
 import (
-	"context"
-	"crypto/sha256"
-	"encoding/binary"
 	"net/http"
 	"net/url"
 	"strconv"
 	"strings"
 
 	"tidal/node/api"
+	"tidal/node/internal/kv"
 )
 
 // readRow answers a GET or a HEAD of a row.
@@ -18,7 +16,7 @@ func (x *exchange) readRow(op api.Op) error {
 	if err != nil {
 		return err
 	}
-	resp, err := x.s.o.Rows.Do(x.r.Context(), req)
+	resp, err := x.s.o.Rows.Do(x.r.Context(), req, "")
 	if err != nil {
 		return err
 	}
@@ -72,13 +70,13 @@ func (x *exchange) putRow() error {
 // parsing it.
 func (x *exchange) writeBody(req *api.Request, limit int, what string) ([]byte, error) {
 	if n := x.r.ContentLength; n >= bodyChunk && n <= int64(limit) {
-		if err := x.s.o.Admit(x.r.Context(), req.Op, req.Table, int(n)); err != nil {
+		if err := x.s.o.Rows.Admit(x.r.Context(), req, int(n)); err != nil {
 			return nil, err
 		}
 	}
 	body, err := x.body(limit, what)
 	if len(body) >= bodyChunk {
-		err = x.s.o.Admit(x.r.Context(), req.Op, req.Table, len(body))
+		err = x.s.o.Rows.Admit(x.r.Context(), req, len(body))
 	}
 	return body, err
 }
@@ -97,10 +95,11 @@ func (x *exchange) deleteRow() error {
 
 // writeRow executes a write and sends the response.
 func (x *exchange) writeRow(req *api.Request) error {
-	if err := x.assignID(req); err != nil {
+	key, err := x.idempotencyKey(req)
+	if err != nil {
 		return err
 	}
-	resp, err := x.s.o.Rows.Do(x.r.Context(), req)
+	resp, err := x.s.o.Rows.Do(x.r.Context(), req, key)
 	if err != nil {
 		return err
 	}
@@ -116,9 +115,6 @@ func (x *exchange) writeRow(req *api.Request) error {
 func (x *exchange) rowRequest(op api.Op, params ...string) (*api.Request, error) {
 	table, key, err := x.names()
 	if err != nil {
-		return nil, err
-	}
-	if err = api.CheckKey(key); err != nil {
 		return nil, err
 	}
 	q, err := x.query(params...)
@@ -181,68 +177,32 @@ func (x *exchange) conditions(req *api.Request) (err error) {
 	return nil
 }
 
-// assignID sets a write's request id from its Idempotency-Key and Tidal-Position headers.
-func (x *exchange) assignID(req *api.Request) error {
+// idempotencyKey parses a write's Idempotency-Key, and its Tidal-Position into req.Born.
+func (x *exchange) idempotencyKey(req *api.Request) (string, error) {
 	keys, known := x.r.Header[api.HeaderIdempotency], x.r.Header[api.HeaderPosition]
 	if len(keys) == 0 {
 		if len(known) > 0 {
-			return badRequest("header %s requires an %s", api.HeaderPosition, api.HeaderIdempotency)
+			return "", badRequest("header %s requires an %s", api.HeaderPosition, api.HeaderIdempotency)
 		}
-		return x.s.assignID(x.r.Context(), req, x.principal, "")
+		return "", nil
 	}
-	if len(keys) > 1 || keys[0] == "" || len(keys[0]) > api.MaxIdem {
-		return badRequest("header %s must appear once and have 1 to %d bytes", api.HeaderIdempotency, api.MaxIdem)
+	if len(keys) > 1 || keys[0] == "" {
+		return "", badRequest("header %s must appear once and have 1 to %d bytes", api.HeaderIdempotency, api.MaxIdem)
 	}
 	if len(known) > 0 {
 		at, ok := api.ParsePosition(known[0])
 		if !ok || len(known) > 1 {
-			return badRequest("header %s must be one position from an earlier response for this table, not %q", api.HeaderPosition, clip(known[0]))
+			return "", badRequest("header %s must be one position from an earlier response for this table, not %q", api.HeaderPosition, clip(known[0]))
 		}
 		req.Born = at
 	}
-	return x.s.assignID(x.r.Context(), req, x.principal, keys[0])
+	return keys[0], nil
 }
 
-// assignID gives a write a new request id, or derives one from its idempotency key. A derived id
-// includes the table id, so keys do not carry over to a recreated table. req.Born holds the
-// client's position, if it sent one.
-func (s *Server) assignID(ctx context.Context, req *api.Request, principal api.Principal, key string) error {
-	if key == "" {
-		req.ID = s.o.NewID()
-		return nil
-	}
-	if !req.Deadline.IsZero() { // looking up an unknown table involves other nodes
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithDeadline(ctx, req.Deadline)
-		defer cancel()
-	}
-	table, err := s.o.TableID(ctx, req.Table)
-	if err != nil {
-		return err
-	}
-	req.Keyed = true
-	req.ID = keyedID(table, principal.Name, key)
-	switch {
-	case req.Born == (api.Position{}):
-		req.Born.Table = table
-	case req.Born.Table != table:
-		return &api.Error{
-			Code:    api.CodeTableNotFound,
-			Message: "the table " + req.Table + " that header " + api.HeaderPosition + " refers to was dropped",
-		}
-	}
-	return nil
-}
-
-// keyedID is the request id of an Idempotency-Key.
-func keyedID(table api.TableID, name, key string) api.RequestID {
-	b := make([]byte, 0, 16+len(name)+len(key))
-	b = binary.BigEndian.AppendUint64(b, uint64(table))
-	b = binary.AppendUvarint(b, uint64(len(name)))
-	b = append(b, name...)
-	b = append(b, key...)
-	sum := sha256.Sum256(b)
-	return api.RequestID(sum[:16])
+// observeRow reports a row request that was answered.
+func (s *Server) observeRow(e Event) {
+	s.o.Observe(e)
+	s.o.Rows.Report(kv.Outcome{Code: e.Code, Took: e.Took, Cut: e.Cut})
 }
 
 // anyTag reports whether an If-None-Match header is "*" or lists the tag, by weak comparison.

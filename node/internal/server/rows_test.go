@@ -348,6 +348,9 @@ func TestInvalidRowRequestsNeverReachBackend(t *testing.T) {
 // Each code has its status, and routing codes their header.
 func TestEachErrorCodeHasItsStatus(t *testing.T) {
 	for _, kind := range api.Kinds() {
+		if kind.Code == api.CodeCompacted {
+			continue // no write has its status
+		}
 		g := newRig(t)
 		g.err = &api.Error{Code: kind.Code, Message: "so it is", Hint: "do this", RetryAfter: 1100 * time.Millisecond, Owner: "c"}
 		w := g.ask("PUT", rowK, "v")

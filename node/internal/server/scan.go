@@ -22,7 +22,7 @@ func (x *exchange) listRows() error {
 	if err != nil {
 		return err
 	}
-	resp, err := x.s.o.Rows.Do(x.r.Context(), req)
+	resp, err := x.s.o.Rows.Do(x.r.Context(), req, "")
 	if err != nil {
 		return err
 	}

@@ -12,13 +12,8 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/internal/kv"
 )
-
-// Rows executes row requests. The router implements it.
-type Rows interface {
-	// Do takes ownership of req. Its errors are *api.Error, unless the client disconnected.
-	Do(ctx context.Context, req *api.Request) (*api.Response, error)
-}
 
 // Tables creates, drops and describes tables.
 type Tables interface {
@@ -64,10 +59,10 @@ type Event struct {
 	Cut    bool // the node aborted the response
 }
 
-// Options configure a Server. All are required except Admit, Observe, Metrics and Peer.
+// Options configure a Server. All are required except Observe, Metrics and Peer.
 type Options struct {
 	Node    string // own id
-	Rows    Rows
+	Rows    *kv.Service
 	Tables  Tables
 	State   State
 	Nodes   Nodes
@@ -79,8 +74,6 @@ type Options struct {
 	Scale   Scale
 
 	Programs Programs
-	// Admit returns an *api.Error if the node is too busy for a write of that size.
-	Admit func(ctx context.Context, op api.Op, table string, bytes int) error
 	// TableID resolves a table's name. Its errors are *api.Error.
 	TableID func(ctx context.Context, name string) (api.TableID, error)
 	// CheckTable compares the replicas of a table. Its errors are *api.Error.
@@ -90,7 +83,6 @@ type Options struct {
 	// Identify returns the principal of a verified client certificate. Its argument is nil in a
 	// plaintext cluster. The error is shown to the client.
 	Identify func(*tls.ConnectionState) (api.Principal, error)
-	NewID    func() api.RequestID
 	Observe  func(Event)
 	Metrics  http.Handler // GET /metrics
 	Peer     http.Handler // GET /internal/peer; admits peers by its own rules
@@ -105,7 +97,7 @@ type Server struct {
 	web          *http.Server // result of HTTPServer
 	routes       routes
 	conns        conns
-	bodies       bodyBudget
+	bodies       *kv.Budget
 	nodeHeader   []string
 	draining     atomic.Bool
 	drainStarted chan struct{} // closed by Draining
@@ -135,10 +127,7 @@ func (s *Server) Configure(o Options) {
 	if o.Observe == nil {
 		o.Observe = func(Event) {}
 	}
-	if o.Admit == nil {
-		o.Admit = func(context.Context, api.Op, string, int) error { return nil }
-	}
-	s.o = o
+	s.o, s.bodies = o, o.Rows.Bodies()
 	s.routes = newRoutes(allEndpoints(o))
 }
 

@@ -25,7 +25,7 @@ func TestRequestsDuringStartupWaitOrAreRefused(t *testing.T) {
 			s := server.NewStarting(server.Startup{Node: "a", Hold: test.hold, Log: log})
 			defer time.AfterFunc(test.opens, func() {
 				teapot := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusTeapot) })
-				s.Configure(server.Options{Node: "a", Metrics: teapot, Log: log})
+				s.Configure(server.Options{Node: "a", Rows: (&backend{}).service(), Metrics: teapot, Log: log})
 				s.Open()
 			}).Stop()
 			begun, w := time.Now(), httptest.NewRecorder()

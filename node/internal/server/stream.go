@@ -138,7 +138,7 @@ func (st *stream) close() {
 
 func (st *stream) closeLocked() {
 	st.out.closed = true
-	st.s.bodies.held.Add(-int64(len(st.out.buf))) // the queued output is dropped
+	st.s.bodies.Release(int64(len(st.out.buf))) // the queued output is dropped
 	st.out.buf = nil
 	st.out.changed.Broadcast()
 	_ = rawConn(st.conn).Close() // it may be closed already
@@ -196,7 +196,7 @@ func (st *stream) read(ctx context.Context) error {
 		}
 		p := frameReader{st: st}
 		kind, payload, err := wire.ReadFrame(&p, streamFrame)
-		st.s.bodies.held.Add(-p.held)
+		st.s.bodies.Release(p.held)
 		if err != nil {
 			return err
 		}
@@ -230,7 +230,7 @@ type frameReader struct {
 func (p *frameReader) Read(b []byte) (int, error) {
 	if p.st.br.Buffered() == 0 && (!p.deadlineSet || p.mark >= bodyChunk) {
 		if p.mark > 0 {
-			if err := p.st.s.bodies.reserve(p.mark); err != nil {
+			if err := p.st.s.bodies.Reserve(int64(p.mark)); err != nil {
 				return 0, err // no reply is possible before the call id is decoded
 			}
 			p.held += int64(p.mark)
@@ -251,7 +251,7 @@ func (st *stream) dispatch(ctx context.Context, c wire.Call) {
 	if st.inFlight.Add(1) > streamCalls {
 		st.s.begin()
 		defer st.s.end()
-		st.s.o.Observe(Event{Route: rowPath, Status: http.StatusTooManyRequests, Code: api.CodeTooMany})
+		st.s.observeRow(Event{Route: rowPath, Status: http.StatusTooManyRequests, Code: api.CodeTooMany})
 		_ = st.reply(c.ID, nil, &api.Error{
 			Code:       api.CodeTooMany,
 			Message:    fmt.Sprintf("a stream has at most %d requests under way", streamCalls),
@@ -312,7 +312,7 @@ func (st *stream) push(frame []byte) error {
 		o.buf = o.spare
 		o.Unlock()
 		err := st.write(b)
-		st.s.bodies.held.Add(-int64(len(b)))
+		st.s.bodies.Release(int64(len(b)))
 		o.Lock()
 		if o.spare = b[:0]; cap(b) > streamSpare {
 			o.spare = nil
@@ -340,7 +340,7 @@ func (st *stream) flush() {
 // charge adds queued output to the body budget. It never fails: an exceeded budget refuses new
 // requests instead.
 func (st *stream) charge(b []byte) []byte {
-	st.s.bodies.held.Add(int64(len(b)))
+	st.s.bodies.Charge(int64(len(b)))
 	return b
 }
 

@@ -42,8 +42,8 @@ func (st *stream) answer(ctx context.Context, c *wire.Call) {
 	default:
 		a.event.Cut = st.reply(c.ID, payload, a.refusal(ctx, err)) != nil && cancelledByNode(ctx)
 	}
-	st.s.bodies.held.Add(-a.held)
-	st.s.o.Observe(a.event)
+	st.s.bodies.Release(a.held)
+	st.s.observeRow(a.event)
 }
 
 // reply queues the reply to a call. It fails only on a closed stream.
@@ -88,23 +88,14 @@ func (a *rowCall) serve(ctx context.Context, c *wire.Call) (payload []byte, err 
 	}
 	req := &q.Request
 	if req.Op == api.OpBatch {
-		if err = a.reserve(api.ParseBytes(req.Value)); err != nil {
+		if err = a.parseBatch(req); err != nil {
 			return nil, err
 		}
-		if req.Changes, err = api.ParseChanges(req.Value, 1); err != nil {
-			return nil, err
-		}
-		req.Value = nil
 	}
 	if c.Timeout > 0 {
 		req.Deadline = a.start.Add(c.Timeout)
 	}
-	if req.Op.Writes() {
-		if err = a.st.s.assignID(ctx, req, a.st.principal, q.Idem); err != nil {
-			return nil, err
-		}
-	}
-	resp, err := a.st.s.o.Rows.Do(ctx, req)
+	resp, err := a.st.s.o.Rows.Do(ctx, req, q.Idem)
 	if err != nil {
 		return nil, err
 	}
@@ -121,54 +112,50 @@ func (a *rowCall) serve(ctx context.Context, c *wire.Call) (payload []byte, err 
 	return wire.AppendClientResponse(nil, &wire.ClientResponse{Response: *resp, Position: committedPosition(req, resp)}), nil
 }
 
-// admit authorizes and validates a request by the same rules as over HTTP.
+// admit checks what belongs to the stream, and gives the call the route and method of the same request over HTTP, under
+// which the metrics count it.
 func (a *rowCall) admit(q *wire.ClientRequest) error {
-	need := needWriter
 	switch q.Op {
 	case api.OpGet:
-		a.event.Method, need = http.MethodGet, needReader
+		a.event.Method = http.MethodGet
 	case api.OpHead:
-		a.event.Method, need = http.MethodHead, needReader
+		a.event.Method = http.MethodHead
 	case api.OpPut:
 		a.event.Method = http.MethodPut
 	case api.OpDelete:
 		a.event.Method = http.MethodDelete
 	case api.OpBatch:
 		a.event.Method, a.event.Route = http.MethodPost, rowsPath
+		if q.IfNoneMatch { // that would be an import
+			return badRequest("a batch takes no conditions")
+		}
 	default:
-		return badRequest("there is no operation %d", q.Op)
+		return badRequest("a stream has no operation %s", q.Op)
 	}
 	if end := a.st.expires; !end.IsZero() && a.start.After(end) {
 		return errExpired()
-	}
-	if err := checkRole(a.st.principal, need); err != nil {
-		return err
-	}
-	err := api.CheckTable(q.Table)
-	if err == nil && q.Op != api.OpBatch {
-		err = api.CheckKey(q.Key)
-	}
-	if err != nil {
-		return err
-	}
-	conditional := len(q.IfMatch) > 0 || q.IfExists || q.IfNoneMatch
-	switch {
-	case !q.Op.Writes() && (conditional || q.Idem != "" || len(q.Value) > 0), q.Op == api.OpDelete && len(q.Value) > 0:
-		return badRequest("a %s has no value, condition or key", q.Op)
-	case q.Op == api.OpBatch && (conditional || q.Key != ""):
-		return badRequest("a batch takes no conditions, and its keys are in its lines")
-	case q.IfNoneMatch && (len(q.IfMatch) > 0 || q.IfExists), q.IfExists && len(q.IfMatch) > 0:
-		return badRequest("the conditions of the write exclude each other")
-	case q.Op.Writes() && q.Local:
-		return badRequest("local consistency applies only to reads")
 	}
 	q.Principal = a.st.principal
 	return a.reserve(len(q.Value))
 }
 
+// parseBatch replaces the lines in a batch's value by their changes.
+func (a *rowCall) parseBatch(req *api.Request) (err error) {
+	lines := req.Value
+	req.Value = nil
+	if err = a.st.s.o.Rows.Check(req); err != nil {
+		return err
+	}
+	if err = a.reserve(api.ParseBytes(lines)); err != nil {
+		return err
+	}
+	req.Changes, err = api.ParseChanges(lines, 1)
+	return err
+}
+
 // reserve charges n bytes to the body budget until the call is answered.
 func (a *rowCall) reserve(n int) error {
-	if err := a.st.s.bodies.reserve(n); err != nil {
+	if err := a.st.s.bodies.Reserve(int64(n)); err != nil {
 		return err
 	}
 	a.held += int64(n)

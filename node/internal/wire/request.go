@@ -23,6 +23,9 @@ const (
 	maxErrorText = 4096 // of an error's message and hint
 )
 
+// MaxStoredValue is the size of the largest value that a read can return. Transactions write larger ones than puts.
+const MaxStoredValue = 3 << 19
+
 // Bits of a request's flags. An unknown one is refused: a condition that is not
 // understood must not be skipped.
 const (
@@ -102,7 +105,11 @@ func DecodeRequest(b []byte, now time.Time) (*api.Request, error) {
 	}
 	q.Table = r.String("table", api.MaxTable)
 	q.Key = r.String("key", api.MaxKey)
-	q.Value = r.Bytes("value", api.MaxValue)
+	limit := api.MaxValue
+	if q.Op > api.OpScan { // the encoded arguments have their own limits
+		limit = MaxFrame
+	}
+	q.Value = r.Bytes("value", limit)
 	q.Changes = r.changeList()
 	q.Range.From = r.String("range from", api.MaxKey+1)
 	q.Range.To = r.String("range to", api.MaxKey+1)
@@ -165,7 +172,7 @@ func DecodeResponse(b []byte) (*api.Response, error) {
 		Size:    r.size("size"),
 		Lag:     r.Uvarint("lag"),
 		Owner:   r.String("owner", api.MaxNode),
-		Value:   r.Bytes("value", api.MaxValue),
+		Value:   r.Bytes("value", len(b)), // a row's value, or an encoded answer
 		Rows:    r.rows(),
 		More:    r.Bool("more"),
 	}
@@ -262,7 +269,7 @@ func (r *Reader) rows() []api.Row {
 	}
 	rows := make([]api.Row, n)
 	for i := range rows {
-		rows[i] = api.Row{Version: r.position("version"), Key: r.String("key", api.MaxKey), Value: r.Bytes("value", api.MaxValue)}
+		rows[i] = api.Row{Version: r.position("version"), Key: r.String("key", api.MaxKey), Value: r.Bytes("value", MaxStoredValue)}
 	}
 	return rows
 }
@@ -280,8 +287,8 @@ func (r *Reader) limit(field string) int {
 // size reads the size of a row's value.
 func (r *Reader) size(field string) int {
 	n := r.Uvarint(field)
-	if n > api.MaxValue {
-		r.Fail(field, fmt.Sprintf("%d bytes, the limit is %d", n, api.MaxValue))
+	if n > MaxStoredValue {
+		r.Fail(field, fmt.Sprintf("%d bytes, the limit is %d", n, MaxStoredValue))
 		return 0
 	}
 	return int(n)

@@ -37,12 +37,13 @@ const (
 	MethodImport                       // MethodForward or MethodRelay, in one byte, and its request, which is an import
 	MethodExport                       // a part of an export, for a node that relays it
 	MethodFresh                        // wait until the callee acts on all committed changes of the metadata
+	MethodAnswerPart                   // the next part of a response that is too large for one reply
 )
 
 // ForClient reports whether a method carries a client's rows. The others keep the cluster running, and take
 // precedence under overload.
 func (m Method) ForClient() bool {
-	return m == MethodForward || m == MethodRelay || m == MethodImport || m == MethodExport
+	return m == MethodForward || m == MethodRelay || m == MethodImport || m == MethodExport || m == MethodAnswerPart
 }
 
 // Call is one call's frame.

@@ -1,4 +1,4 @@
-package node
+package requests
 
 import (
 	"encoding/json"
@@ -7,16 +7,14 @@ import (
 	"io/fs"
 	"log/slog"
 	"maps"
-	"net/http"
 	"path/filepath"
-	"strings"
 	"sync"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"tidal/node/api"
-	"tidal/node/internal/server"
+	"tidal/node/internal/kv"
 	"tidal/node/internal/store"
 )
 
@@ -25,9 +23,6 @@ const (
 	recentSlot  = 5 * time.Second
 	recentSlots = 12
 )
-
-// rowRoutes is the common prefix of the row routes.
-const rowRoutes = "/v1/tables/{table}/rows"
 
 // codeCut is the refusal code for a request that the node cut off.
 const codeCut api.Code = "cut"
@@ -63,8 +58,8 @@ func (c *tally) counts() api.RequestCounts {
 	return out
 }
 
-// requests counts row requests from the client's point of view, including refusals and the wait for an owner.
-type requests struct {
+// Counter counts row requests from the client's point of view, including refusals and the wait for an owner.
+type Counter struct {
 	self   api.Incarnation
 	file   string // carries the counts over a restart
 	log    *slog.Logger
@@ -78,28 +73,30 @@ type requests struct {
 	}
 }
 
-func newRequests(self api.Incarnation, dir string, log *slog.Logger) *requests {
-	return &requests{self: self, file: filepath.Join(dir, "requests.json"), log: log}
+// New returns a counter that saves its counts in dir.
+func New(self api.Incarnation, dir string, log *slog.Logger) *Counter {
+	return &Counter{self: self, file: filepath.Join(dir, "requests.json"), log: log}
 }
 
-// refusalCode returns the code under which a response counts as refused, or "".
-func refusalCode(e *server.Event) api.Code {
+// refusalCode returns the code under which an outcome counts as refused, or "".
+func refusalCode(o kv.Outcome) api.Code {
 	switch {
-	case e.Cut:
+	case o.Cut:
 		return codeCut
-	case e.Status == http.StatusTooManyRequests, e.Status == http.StatusBadGateway, e.Status == http.StatusInternalServerError,
-		e.Status == http.StatusServiceUnavailable, e.Status == http.StatusInsufficientStorage, e.Code == api.CodeStaleOwner:
-		return e.Code
+	case o.Code == "":
+		return ""
 	}
-	return ""
+	if kind := api.KindOf(o.Code); kind.Outcome == api.OutcomeDone {
+		return "" // the request itself was wrong, or its condition did not hold
+	}
+	return o.Code
 }
 
-// answered counts an HTTP request that was answered.
-func (q *requests) answered(e server.Event, now time.Time) {
-	if !strings.HasPrefix(e.Route, rowRoutes) {
-		return
-	}
-	micros, refused := e.Took.Microseconds(), refusalCode(&e)
+// Count counts a request that ended now.
+func (q *Counter) Count(o kv.Outcome) { q.count(o, time.Now()) }
+
+func (q *Counter) count(o kv.Outcome, now time.Time) {
+	micros, refused := o.Took.Microseconds(), refusalCode(o)
 	slot := now.UnixNano() / int64(recentSlot)
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -109,7 +106,7 @@ func (q *requests) answered(e server.Event, now time.Time) {
 }
 
 // rotateLocked advances the ring to a slot, clearing the slots that it passes.
-func (q *requests) rotateLocked(slot int64) {
+func (q *Counter) rotateLocked(slot int64) {
 	for s := max(q.mu.slot+1, slot-recentSlots+1); s <= slot; s++ {
 		q.mu.recent[s%recentSlots] = tally{}
 	}
@@ -117,7 +114,7 @@ func (q *requests) rotateLocked(slot int64) {
 }
 
 // counts returns all counts.
-func (q *requests) counts(now time.Time) (total, recent api.RequestCounts) {
+func (q *Counter) counts(now time.Time) (total, recent api.RequestCounts) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.rotateLocked(now.UnixNano() / int64(recentSlot))
@@ -128,6 +125,13 @@ func (q *requests) counts(now time.Time) (total, recent api.RequestCounts) {
 	return q.mu.total.counts(), recent
 }
 
+// Report returns the counts of this run and of the previous one.
+func (q *Counter) Report() api.RequestReport {
+	out := api.RequestReport{Node: q.self.Node, Incarnation: q.self, Before: q.before}
+	out.Total, out.Recent = q.counts(time.Now())
+	return out
+}
+
 // savedCounts holds the counts that a run saves for the next one.
 type savedCounts struct {
 	Incarnation api.Incarnation   `json:"incarnation"`
@@ -135,9 +139,9 @@ type savedCounts struct {
 	Shut        int64             `json:"shut,omitempty"` // Unix milliseconds at which the node stopped accepting
 }
 
-// save writes the counts for the next run. shut is the time at which a restart in place
+// Save writes the counts for the next run. shut is the time at which a restart in place
 // stopped accepting, or zero. The counts only feed reports, so errors are just logged.
-func (q *requests) save(shut time.Time) {
+func (q *Counter) Save(shut time.Time) {
 	total, _ := q.counts(time.Now())
 	left := savedCounts{Incarnation: q.self, Total: total}
 	if !shut.IsZero() {
@@ -183,8 +187,8 @@ func readCounts(disk vfs.FS, path string, own api.Incarnation, now time.Time) (*
 	return out, nil
 }
 
-// load reads the previous run's counts. It is called once the node listens.
-func (q *requests) load() {
+// Load reads the previous run's counts. It is called once the node listens.
+func (q *Counter) Load() {
 	before, err := readCounts(vfs.Default, q.file, q.self, time.Now())
 	if err != nil {
 		q.log.Warn("request counts of the previous run are unreadable", "error", err)

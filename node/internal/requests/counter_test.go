@@ -1,8 +1,7 @@
-package node
+package requests
 
 import (
 	"encoding/json"
-	"net/http"
 	"testing"
 	"time"
 
@@ -11,22 +10,19 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"tidal/node/api"
-	"tidal/node/internal/server"
+	"tidal/node/internal/kv"
 	"tidal/node/internal/store"
 )
 
 func TestRequestsAreCountedInTotalAndRecently(t *testing.T) {
-	var q requests
+	var q Counter
 	now := time.Unix(1_000_000, 0)
-	row := func(took time.Duration, status int, code api.Code) {
-		q.answered(server.Event{Route: "/v1/tables/{table}/rows/{key}", Status: status, Code: code, Took: took}, now)
-	}
-	row(time.Millisecond, http.StatusOK, "")
-	row(time.Second, http.StatusServiceUnavailable, api.CodeNoOwner)
-	row(time.Millisecond, http.StatusConflict, api.CodeStaleOwner)
-	q.answered(server.Event{Route: "/v1/tables/{table}/rows", Status: http.StatusBadGateway, Code: api.CodeOutcomeUnknown, Cut: true}, now)
-	row(time.Millisecond, http.StatusPreconditionFailed, api.CodePreconditionFailed)
-	q.answered(server.Event{Route: "/health", Status: http.StatusServiceUnavailable, Took: time.Hour}, now)
+	row := func(took time.Duration, code api.Code) { q.count(kv.Outcome{Code: code, Took: took}, now) }
+	row(time.Millisecond, "")
+	row(time.Second, api.CodeNoOwner)
+	row(time.Millisecond, api.CodeStaleOwner)
+	q.count(kv.Outcome{Code: api.CodeOutcomeUnknown, Cut: true}, now)
+	row(time.Millisecond, api.CodePreconditionFailed)
 	total, recent := q.counts(now)
 	if diff := cmp.Diff(total, recent); diff != "" {
 		t.Errorf("just now: %s", diff)
@@ -36,7 +32,7 @@ func TestRequestsAreCountedInTotalAndRecently(t *testing.T) {
 		t.Errorf("%+v", total)
 	}
 	now = now.Add(40 * time.Second)
-	row(2*time.Millisecond, http.StatusOK, "")
+	row(2*time.Millisecond, "")
 	now = now.Add(30 * time.Second)
 	if _, recent = q.counts(now); recent.Answered != 1 || recent.LongestMicros != 2000 {
 		t.Errorf("after more than a minute, recent is %+v", recent)

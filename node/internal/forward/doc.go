@@ -1,0 +1,2 @@
+// Package forward carries row requests between nodes, and answers of any size back.
+package forward

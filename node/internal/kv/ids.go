@@ -1,0 +1,57 @@
+package kv
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/binary"
+
+	"tidal/node/api"
+)
+
+// assignID gives a write a new request id, or derives one from its idempotency key. A derived id includes the table
+// id, so keys do not carry over to a recreated table.
+func (s *Service) assignID(ctx context.Context, req *api.Request, key string) error {
+	switch {
+	case len(key) > api.MaxIdem:
+		return badRequest("the idempotency key is too long: it has %d bytes, and the limit is %d bytes", len(key), api.MaxIdem)
+	case key != "" && !req.Op.Writes():
+		return badRequest("the operation %s takes no idempotency key", req.Op)
+	case !req.Op.Writes():
+		return nil
+	case key == "":
+		req.ID = s.o.NewID()
+		return nil
+	}
+	if !req.Deadline.IsZero() { // looking up an unknown table involves other nodes
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithDeadline(ctx, req.Deadline)
+		defer cancel()
+	}
+	table, err := s.o.TableID(ctx, req.Table)
+	if err != nil {
+		return err
+	}
+	req.Keyed = true
+	req.ID = keyedID(table, req.Principal.Name, key)
+	switch {
+	case req.Born == (api.Position{}):
+		req.Born.Table = table
+	case req.Born.Table != table:
+		return &api.Error{
+			Code:    api.CodeTableNotFound,
+			Message: "the table " + req.Table + " that header " + api.HeaderPosition + " refers to was dropped",
+		}
+	}
+	return nil
+}
+
+// keyedID is the request id of an idempotency key.
+func keyedID(table api.TableID, name, key string) api.RequestID {
+	b := make([]byte, 0, 16+len(name)+len(key))
+	b = binary.BigEndian.AppendUint64(b, uint64(table))
+	b = binary.AppendUvarint(b, uint64(len(name)))
+	b = append(b, name...)
+	b = append(b, key...)
+	sum := sha256.Sum256(b)
+	return api.RequestID(sum[:16])
+}

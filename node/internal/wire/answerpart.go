@@ -1,0 +1,27 @@
+package wire
+
+// answerPartFormat is not a format of responses, so that a reply shows which of the two it is.
+const answerPartFormat = 0x80
+
+// AnswerPart is a place in an encoded response that is too large for one reply. The reply to the request names its
+// end, and each MethodAnswerPart asks for the bytes from a place on.
+type AnswerPart struct {
+	ID    [16]byte
+	Bytes uint64 // before the place
+}
+
+// IsAnswerPart reports whether a reply holds an AnswerPart instead of a response.
+func IsAnswerPart(b []byte) bool { return len(b) > 0 && b[0] == answerPartFormat }
+
+// AppendAnswerPart appends p.
+func AppendAnswerPart(dst []byte, p AnswerPart) []byte {
+	return AppendUvarint(append(append(dst, answerPartFormat), p.ID[:]...), p.Bytes)
+}
+
+// DecodeAnswerPart is the inverse of AppendAnswerPart.
+func DecodeAnswerPart(b []byte) (AnswerPart, error) {
+	r := NewReader(b)
+	r.format("answer part format", answerPartFormat)
+	p := AnswerPart{ID: r.Array16("answer id"), Bytes: r.Uvarint("bytes")}
+	return p, r.Done()
+}
