@@ -289,7 +289,8 @@ type rig struct {
 		sync.Mutex
 		events []server.Event
 	}
-	noLanes bool // net/http serves every request
+	role    api.Role // of a client without TLS, if it is not admin
+	noLanes bool     // net/http serves every request
 }
 
 func newRig(t *testing.T) *rig {
@@ -300,8 +301,13 @@ func newRig(t *testing.T) *rig {
 	}}
 	g.Server = server.New(server.Options{
 		Node: "a", Rows: g.service(), Tables: g.backend, State: g.backend, Nodes: g.backend, Members: g.backend, Certs: g.backend, Watch: g.backend, Rolls: g.backend, Level: g.backend, Scale: g.backend, Programs: g.backend, TableID: g.tableID, CheckTable: g.checkTable,
-		Export:   exportThree,
-		Identify: identify,
+		Export: exportThree,
+		Identify: func(cs *tls.ConnectionState) (api.Principal, error) {
+			if g.role != api.RoleNone {
+				return api.Principal{Name: "local", Role: g.role}, nil
+			}
+			return identify(cs)
+		},
 		Observe: func(e server.Event) {
 			g.mu.Lock()
 			defer g.mu.Unlock()
