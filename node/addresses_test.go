@@ -16,7 +16,7 @@ import (
 )
 
 // row writes a row on one node and reads it on another.
-func (c *trio) row(on, from, key string) {
+func (c *testCluster) row(on, from, key string) {
 	c.t.Helper()
 	if code, body, _ := c.do(http.MethodPut, on, "/v1/tables/t0/rows/"+key, []byte(key)); code/100 != 2 {
 		c.t.Errorf("put %s on %s: %d %s", key, on, code, body)
@@ -28,7 +28,7 @@ func (c *trio) row(on, from, key string) {
 
 // This test changes one node's port in its own configuration only, and then the ports of all nodes.
 func TestClusterSurvivesPortChanges(t *testing.T) {
-	c := newTrio(t, "a", "b", "c")
+	c := newTestCluster(t, "a", "b", "c")
 	c.up()
 	c.leave("a")
 	c.port("a")
@@ -54,7 +54,7 @@ type names struct {
 	old map[string]bool
 }
 
-func (n *names) dial(*trio, string) func(context.Context, string, string) (net.Conn, error) {
+func (n *names) dial(*testCluster, string) func(context.Context, string, string) (net.Conn, error) {
 	return func(ctx context.Context, network, address string) (net.Conn, error) {
 		host, port, err := net.SplitHostPort(address)
 		if err != nil {
@@ -85,7 +85,7 @@ func (n *names) age(ids ...string) {
 // DNS still returns a moved node's old address. Peers reach the node anyway,
 // and it counts for quorums. It gets its lease and becomes ready once DNS is updated.
 func TestMovedNodeIsReachedDespiteStaleDNS(t *testing.T) {
-	c := newTrio(t, "a", "b", "c")
+	c := newTestCluster(t, "a", "b", "c")
 	dns := &names{}
 	c.dial = dns.dial
 	p := pki.Plan{Cluster: "test"}

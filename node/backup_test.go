@@ -28,9 +28,9 @@ import (
 	"tidal/node/client"
 )
 
-// dataset reads and writes the tables of a trio.
+// dataset reads and writes the tables of a testCluster.
 type dataset struct {
-	*trio
+	*testCluster
 
 	cl   *client.Client
 	slow *atomic.Value // id of the node whose disk is slow
@@ -38,7 +38,7 @@ type dataset struct {
 
 func newDataset(t *testing.T, ids ...string) dataset {
 	t.Helper()
-	d := dataset{trio: newTrio(t, ids...), slow: new(atomic.Value)}
+	d := dataset{testCluster: newTestCluster(t, ids...), slow: new(atomic.Value)}
 	d.options = func(o *node.Options) {
 		id := o.Config.Node.ID
 		o.Disk = errorfs.Wrap(vfs.Default, errorfs.InjectorFunc(func(op errorfs.Op) error {

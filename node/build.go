@@ -57,11 +57,11 @@ func (n *node) build() error {
 	n.tables = owner.New(owner.Options{
 		Node: c.Node.ID, DB: n.db, Host: n.host, Hold: f.HandOverHold, NoIDs: f.NoRequestIDs, StaleReads: f.StaleReads,
 		AnyTarget: f.AnyTarget, Defect: tableDefect(f),
-		MayWrite:     func(id api.TableID) error { return n.cluster.Peers.MayWrite(id) },
-		DedupFull:    func(id api.TableID, keyed bool) string { return n.cluster.Peers.DedupFull(id, keyed) },
-		Sound:        func(id api.TableID, node string) bool { return n.cluster.Peers.Intact(id, node) },
-		Backlog:      func(id api.TableID) (bool, bool) { return n.cluster.Peers.Backlog(id) },
-		OnQuarantine: n.onQuarantine,
+		MayWrite:      func(id api.TableID) error { return n.cluster.Peers.MayWrite(id) },
+		DedupFull:     func(id api.TableID, keyed bool) string { return n.cluster.Peers.DedupFull(id, keyed) },
+		IsQuarantined: func(id api.TableID, node string) bool { return n.cluster.Peers.IsQuarantined(id, node) },
+		Backlog:       func(id api.TableID) (bool, bool) { return n.cluster.Peers.Backlog(id) },
+		OnQuarantine:  n.onQuarantine,
 	})
 	p := peer.Options{
 		Node:    c.Node.ID,
@@ -111,7 +111,7 @@ func (n *node) buildServices() {
 	n.cluster.Handle(wire.MethodPositions, n.overview.AnswerPositions)
 	n.scale = scale.New(scale.Options{
 		Node: c.Node.ID, Cluster: n.cluster.Metadata, Ask: n.cluster.Peers.Ask, Disk: replicaDisk{n.space, n.db, n.receiver},
-		Events: n.events.Emit, Log: n.log, Sound: n.cluster.Peers.Intact, Waits: n.cluster.Placement.Waits, SettleAfter: f.SettleAfter,
+		Events: n.events.Emit, Log: n.log, IsQuarantined: n.cluster.Peers.IsQuarantined, Waits: n.cluster.Placement.Waits, SettleAfter: f.SettleAfter,
 	})
 	n.cluster.Handle(wire.MethodWaits, n.scale.AnswerWaits)
 	n.certs = certwatch.New(certwatch.Options{

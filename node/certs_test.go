@@ -17,9 +17,9 @@ import (
 )
 
 // secure gives the nodes certificates, and the test the admin's.
-func (c *trio) secure() { c.secureBy(pki.Plan{Cluster: "test"}) }
+func (c *testCluster) secure() { c.secureBy(pki.Plan{Cluster: "test"}) }
 
-func (c *trio) secureBy(p pki.Plan) {
+func (c *testCluster) secureBy(p pki.Plan) {
 	c.t.Helper()
 	c.certs = filepath.Join(c.dir, "certs")
 	for id := range c.ports {
@@ -37,7 +37,7 @@ func (c *trio) secureBy(p pki.Plan) {
 	c.t.Cleanup(tr.CloseIdleConnections)
 }
 
-func (c *trio) local(id string) (s api.LocalStatus) {
+func (c *testCluster) local(id string) (s api.LocalStatus) {
 	c.t.Helper()
 	_, body, _ := c.do(http.MethodGet, id, "/cluster/status/local", nil)
 	if err := json.Unmarshal(body, &s); err != nil {
@@ -47,7 +47,7 @@ func (c *trio) local(id string) (s api.LocalStatus) {
 }
 
 // serials returns the serials of the nodes' certificates in the files.
-func (c *trio) serials() map[string]string {
+func (c *testCluster) serials() map[string]string {
 	c.t.Helper()
 	out := map[string]string{}
 	for id := range c.ports {
@@ -61,7 +61,7 @@ func (c *trio) serials() map[string]string {
 }
 
 // outdated describes a node's open connections that use a replaced node certificate.
-func (c *trio) outdated(id string, now map[string]string) string {
+func (c *testCluster) outdated(id string, now map[string]string) string {
 	s := c.local(id)
 	if s.Certificates == nil || s.Certificates.Serial != now["spiffe://test/node/"+id] {
 		return "it uses another certificate than its file holds"
@@ -82,7 +82,7 @@ func (c *trio) outdated(id string, now map[string]string) string {
 // under requests: all are answered, and after a moment no connection is left
 // whose handshake was made with the old ones.
 func TestCertificatesAreReplacedWithoutRestart(t *testing.T) {
-	c := newTrio(t, "a", "b", "c")
+	c := newTestCluster(t, "a", "b", "c")
 	c.secure()
 	for id := range c.ports {
 		c.start(id)
@@ -126,7 +126,7 @@ func TestCertificatesAreReplacedWithoutRestart(t *testing.T) {
 
 // This test has two nodes share one certificate, each as itself.
 func TestNodesKeepTheirIdentityWithSharedCertificate(t *testing.T) {
-	c := newTrio(t, "a", "b")
+	c := newTestCluster(t, "a", "b")
 	c.secureBy(pki.Plan{Cluster: "test", SharedLeaf: true})
 	shared := pki.NodeFiles(c.certs, pki.Shared)
 	for id := range c.ports {
@@ -146,7 +146,7 @@ func TestNodesKeepTheirIdentityWithSharedCertificate(t *testing.T) {
 
 // TestBrokenCertificatesAreNotTaken: unusable certificate files are reported and have no other effect.
 func TestBrokenCertificatesAreNotTaken(t *testing.T) {
-	c := newTrio(t, "a")
+	c := newTestCluster(t, "a")
 	c.secure()
 	c.start("a")
 	c.ready("a")

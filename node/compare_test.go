@@ -17,7 +17,7 @@ import (
 // quarantines only that replica, the quarantine survives a restart, and no client reads the corrupt
 // values.
 func TestReplicaThatDiffersIsQuarantined(t *testing.T) {
-	c := newTrio(t, "a", "b", "c")
+	c := newTestCluster(t, "a", "b", "c")
 	c.limits.CompareEvery = time.Second
 	c.faults = map[string]node.Faults{"c": {FlipValues: true}}
 	ids := []string{"a", "b", "c"}
@@ -93,7 +93,7 @@ func TestReplicaThatDiffersIsQuarantined(t *testing.T) {
 func TestCheckComparesAllReplicasDuringHandOver(t *testing.T) {
 	const markAfter = 200 * time.Millisecond // as in the checker
 	ids := []string{"a", "b", "c"}
-	c := newTrio(t, ids...)
+	c := newTestCluster(t, ids...)
 	for _, id := range ids {
 		c.start(id)
 	}

@@ -36,7 +36,7 @@ func onSync(f func() error) vfs.FS {
 }
 
 // ends waits for a node to end by itself and returns why.
-func (c *trio) ends(id string) error {
+func (c *testCluster) ends(id string) error {
 	c.t.Helper()
 	r := c.ctl[id]
 	delete(c.ctl, id)
@@ -51,7 +51,7 @@ func (c *trio) ends(id string) error {
 }
 
 // tableOfOne makes a table of one replica with a row in it.
-func (c *trio) tableOfOne(id string) {
+func (c *testCluster) tableOfOne(id string) {
 	c.t.Helper()
 	if code, body, _ := c.do(http.MethodPut, id, "/v1/tables/t", []byte(`{"replicas":1}`)); code/100 != 2 {
 		c.t.Fatalf("create a table: %d %s", code, body)
@@ -62,7 +62,7 @@ func (c *trio) tableOfOne(id string) {
 }
 
 // put sends a write in the background and ignores the response.
-func (c *trio) put(id, key string) {
+func (c *testCluster) put(id, key string) {
 	c.t.Helper()
 	req, err := http.NewRequestWithContext(c.t.Context(), http.MethodPut, "http://"+c.ports[id]+"/v1/tables/t/rows/"+key, strings.NewReader("v"))
 	if err != nil {
@@ -79,7 +79,7 @@ func (c *trio) put(id, key string) {
 // anyway and name the file.
 func TestFailedSyncEndsTheNode(t *testing.T) {
 	var broken atomic.Bool
-	c := newTrio(t, "a")
+	c := newTestCluster(t, "a")
 	c.disk = onSync(func() error {
 		if broken.CompareAndSwap(true, false) { // once is enough
 			return syscall.EIO
@@ -100,7 +100,7 @@ func TestFailedSyncEndsTheNode(t *testing.T) {
 		t.Errorf("no file or no place is named: %s", text)
 	}
 	if !strings.Contains(disk.Hint, "tidal node replace a") {
-		t.Errorf("no way out is named: %s", disk.Hint)
+		t.Errorf("no remedy is named: %s", disk.Hint)
 	}
 }
 
@@ -109,7 +109,7 @@ func TestFailedSyncEndsTheNode(t *testing.T) {
 func TestBallastIsDroppedWhenWriteFindsDiskFull(t *testing.T) {
 	var brim, met atomic.Bool
 	var ballast atomic.Pointer[string]
-	c := newTrio(t, "a")
+	c := newTestCluster(t, "a")
 	g := &gauge{FS: vfs.Default, free: map[string]uint64{}}
 	c.disk = errorfs.Wrap(g, errorfs.InjectorFunc(func(op errorfs.Op) error {
 		if op.Kind != errorfs.OpFileWrite || !strings.HasSuffix(op.Path, ".log") || !brim.Load() {
@@ -137,7 +137,7 @@ func TestBallastIsDroppedWhenWriteFindsDiskFull(t *testing.T) {
 		t.Errorf("a write at the brim: %d %s", code, body)
 	}
 	if _, err := os.Stat(there); !met.Load() || !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("no space was met: %t; the ballast: %v", met.Load(), err)
+		t.Errorf("a write found the disk full: %t; the ballast: %v", met.Load(), err)
 	}
 	ballast.Store(nil)
 	c.put("a", "after")
@@ -151,7 +151,7 @@ func TestBallastIsDroppedWhenWriteFindsDiskFull(t *testing.T) {
 // stall lasts too long.
 func TestStalledDiskIsReportedAndEventuallyFatal(t *testing.T) {
 	var gate atomic.Pointer[chan struct{}]
-	c := newTrio(t, "a")
+	c := newTestCluster(t, "a")
 	c.limits.StallAfter, c.limits.StallEnd = 300*time.Millisecond, 3*time.Second
 	c.disk = onSync(func() error {
 		if g := gate.Load(); g != nil {
@@ -199,7 +199,7 @@ func TestStalledDiskIsReportedAndEventuallyFatal(t *testing.T) {
 func TestSlowDiskRefusesWritesAndServesReads(t *testing.T) {
 	shut := make(chan struct{})
 	var slow atomic.Bool
-	c := newTrio(t, "a")
+	c := newTestCluster(t, "a")
 	c.disk = errorfs.Wrap(vfs.Default, errorfs.InjectorFunc(func(op errorfs.Op) error {
 		if slow.Load() && op.Kind == errorfs.OpCreate && strings.HasSuffix(op.Path, ".sst") {
 			<-shut
@@ -220,7 +220,7 @@ func TestSlowDiskRefusesWritesAndServesReads(t *testing.T) {
 		code, body, h = c.do(http.MethodPut, "a", fmt.Sprintf("/v1/tables/t/rows/%d", written), row)
 		switch {
 		case written > 200:
-			t.Fatalf("%d MiB were taken", written)
+			t.Fatalf("%d MiB were accepted", written)
 		case code == http.StatusTooManyRequests && (h.Get("Retry-After") == "" || !strings.Contains(string(body), "does not keep up")):
 			t.Errorf("refused with %v: %s", h, body)
 		case code/100 != 2 && code != http.StatusTooManyRequests:
@@ -247,7 +247,7 @@ func TestSlowDiskRefusesWritesAndServesReads(t *testing.T) {
 }
 
 func TestDirectoryThatLostItsDatabaseIsNotNew(t *testing.T) {
-	c := newTrio(t, "a")
+	c := newTestCluster(t, "a")
 	c.start("a")
 	c.ready("a")
 	c.leave("a")

@@ -19,7 +19,7 @@ func TestFailedSyncAtStartEndsTheNode(t *testing.T) {
 	for suffix, of := range map[string]string{"/db": "its folder", "/MANIFEST-000001": "its list of files", ".log": "its log"} {
 		t.Run(of, func(t *testing.T) {
 			var failed atomic.Bool
-			c := newTrio(t, "a")
+			c := newTestCluster(t, "a")
 			c.disk = errorfs.Wrap(vfs.Default, errorfs.InjectorFunc(func(op errorfs.Op) error {
 				switch op.Kind {
 				case errorfs.OpFileSync, errorfs.OpFileSyncData, errorfs.OpFileSyncTo:
@@ -37,7 +37,7 @@ func TestFailedSyncAtStartEndsTheNode(t *testing.T) {
 				t.Fatalf("the node ended with %v", err)
 			}
 			if strings.Contains(err.Error(), "damaged") || !strings.Contains(disk.Hint, "kernel's log") {
-				t.Errorf("the disk failed, and what is said is: %v; hint: %s", err, disk.Hint)
+				t.Errorf("the error of the failed disk is: %v; hint: %s", err, disk.Hint)
 			}
 		})
 	}

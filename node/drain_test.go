@@ -13,7 +13,7 @@ import (
 // Even an idle node accepts connections until the drain delay has passed.
 func TestIdleNodeAcceptsConnectionsDuringDrainDelay(t *testing.T) {
 	const delay = 2 * time.Second
-	c := newTrio(t, "a")
+	c := newTestCluster(t, "a")
 	c.startWith("a", func(cfg *config.Config) { cfg.Node.DrainDelay = delay.String() })
 	c.ready("a")
 	r := c.ctl["a"]

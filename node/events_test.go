@@ -11,7 +11,7 @@ import (
 	"tidal/node/api"
 )
 
-func (c *trio) events(id, query string) []api.Event {
+func (c *testCluster) events(id, query string) []api.Event {
 	c.t.Helper()
 	code, body, _ := c.do(http.MethodGet, id, "/cluster/events?follow=false"+query, nil)
 	if code != http.StatusOK {
@@ -35,7 +35,7 @@ func tells(list []api.Event, what string) bool {
 // A node emits events for its start, lease and tables. An event id resumes the stream;
 // an id of an earlier incarnation returns all events.
 func TestEventsAreEmittedAndResumeByID(t *testing.T) {
-	c := newTrio(t, "a")
+	c := newTestCluster(t, "a")
 	c.start("a")
 	c.ready("a")
 	if code, body, _ := c.do(http.MethodPut, "a", "/v1/tables/t", nil); code != http.StatusCreated {
@@ -48,7 +48,7 @@ func TestEventsAreEmittedAndResumeByID(t *testing.T) {
 	})
 	for _, what := range []string{"node a: phase serving", "node a is live as a.1.", "metadata led by a"} {
 		if !tells(all, what) {
-			t.Errorf("nothing says %q: %v", what, all)
+			t.Errorf("no event has %q: %v", what, all)
 		}
 	}
 	last := all[len(all)-1].ID
@@ -58,7 +58,7 @@ func TestEventsAreEmittedAndResumeByID(t *testing.T) {
 	c.await("the end of the table is told", func() (bool, string) {
 		later := c.events("a", "&after="+last)
 		if tells(later, "created") {
-			t.Fatalf("told again: %v", later)
+			t.Fatalf("reported again: %v", later)
 		}
 		return tells(later, "table t dropped"), "not yet"
 	})

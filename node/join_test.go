@@ -17,7 +17,7 @@ import (
 )
 
 // table describes a table, as a node sees it.
-func (c *trio) table(id, name string) (t api.Table) {
+func (c *testCluster) table(id, name string) (t api.Table) {
 	c.t.Helper()
 	_, body, _ := c.do(http.MethodGet, id, "/v1/tables/"+name, nil)
 	if err := json.Unmarshal(body, &t); err != nil {
@@ -38,7 +38,7 @@ func settled(t api.Table, nodes ...string) bool {
 }
 
 // up starts three founders with tables t0 to t2.
-func (c *trio) up() {
+func (c *testCluster) up() {
 	c.t.Helper()
 	for _, id := range []string{"a", "b", "c"} {
 		c.start(id)
@@ -61,7 +61,7 @@ type writers struct {
 	longest atomic.Int64 // in nanoseconds
 }
 
-func (c *trio) write(ids ...string) *writers {
+func (c *testCluster) write(ids ...string) *writers {
 	w := &writers{stop: make(chan struct{})}
 	for _, id := range ids {
 		w.wg.Go(func() {
@@ -94,7 +94,7 @@ func (w *writers) end() {
 }
 
 // same checks that the named nodes' replicas have every written row.
-func (c *trio) same(w *writers, from []string, on ...string) {
+func (c *testCluster) same(w *writers, from []string, on ...string) {
 	c.t.Helper()
 	total := int64(0)
 	for _, id := range from {
@@ -117,7 +117,7 @@ func (c *trio) same(w *writers, from []string, on ...string) {
 
 // has checks that a node's replica gets a row. A local read may lag, because followers learn of the
 // last commits with the next heartbeat.
-func (c *trio) has(id, key string) {
+func (c *testCluster) has(id, key string) {
 	c.t.Helper()
 	c.await(key+" on "+id, func() (bool, string) {
 		code, body, _ := c.do(http.MethodGet, id, key+"?consistency=local", nil)
@@ -128,7 +128,7 @@ func (c *trio) has(id, key string) {
 // A node joins three that are written to, and is given a replica:
 // nothing is refused, nothing is lost, and the replica takes no readiness from it.
 func TestJoinAndReplicaMoveRefuseNothing(t *testing.T) {
-	c := newTrio(t, "a", "b", "c")
+	c := newTestCluster(t, "a", "b", "c")
 	c.up()
 	c.port("d")
 	w := c.write("a", "b", "c")
@@ -172,11 +172,11 @@ func TestJoinAndReplicaMoveRefuseNothing(t *testing.T) {
 // A node with a lost disk is refused with a hint, and gets all its replicas back
 // after the replacement.
 func TestReplacedDiskGetsAllReplicasBack(t *testing.T) {
-	c := newTrio(t, "a", "b", "c")
+	c := newTestCluster(t, "a", "b", "c")
 	c.up()
 	w := c.write("a", "c")
 	if code, body, _ := c.do(http.MethodPost, "a", "/v1/nodes/b/replace", nil); code != http.StatusConflict || !strings.Contains(string(body), "is alive") {
-		t.Errorf("the disk of a node that lives: %d %s", code, body)
+		t.Errorf("replace the disk of a live node: %d %s", code, body)
 	}
 	before := c.table("a", "t0")
 	c.leave("b")
@@ -229,6 +229,6 @@ func TestReplacedDiskGetsAllReplicasBack(t *testing.T) {
 	c.leave("a") // c now needs it for a quorum
 	c.ready("b")
 	if code, body, _ := c.do(http.MethodPut, "b", "/v1/tables/t0/rows/after", []byte("x")); code/100 != 2 {
-		t.Errorf("a write that rests on b and c: %d %s", code, body)
+		t.Errorf("a write that needs b and c: %d %s", code, body)
 	}
 }

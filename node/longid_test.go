@@ -15,7 +15,7 @@ import (
 // characters stays out of the log until the cluster is at feature level 2.
 func TestLongNodeIDNeedsFeatureLevel2(t *testing.T) {
 	long := strings.Repeat("p", api.MaxNode)
-	c := newTrio(t, "a", long)
+	c := newTestCluster(t, "a", long)
 	c.secure()
 	start := func(id string, level uint64) {
 		c.options = func(o *node.Options) { o.Levels = api.Levels{Min: 1, Max: level} }

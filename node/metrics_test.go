@@ -17,7 +17,7 @@ import (
 // TestMetricsAreDocumented compares what a node shows with docs/metrics.md: names,
 // types and labels.
 func TestMetricsAreDocumented(t *testing.T) {
-	c := newTrio(t, "a")
+	c := newTestCluster(t, "a")
 	c.secure()
 	c.start("a")
 	c.ready("a")

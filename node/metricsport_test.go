@@ -13,7 +13,7 @@ import (
 // The port needs no certificate, serves nothing but /metrics, and does not hold up
 // the start while it is taken.
 func TestMetricsPortServesOnlyMetricsWithoutCertificate(t *testing.T) {
-	c, scraper := newTrio(t, "a"), newTrio(t, "metrics")
+	c, scraper := newTestCluster(t, "a"), newTestCluster(t, "metrics")
 	taken, err := net.Listen("tcp", scraper.ports["metrics"])
 	if err != nil {
 		t.Fatal(err)
@@ -38,7 +38,7 @@ func TestMetricsPortServesOnlyMetricsWithoutCertificate(t *testing.T) {
 }
 
 func TestIdleConnectionsDoNotDelayScrapes(t *testing.T) {
-	c, scraper := newTrio(t, "a"), newTrio(t, "metrics")
+	c, scraper := newTestCluster(t, "a"), newTestCluster(t, "metrics")
 	c.startWith("a", func(cfg *config.Config) { cfg.Metrics.Listen = scraper.ports["metrics"] })
 	scraped := func() (bool, string) {
 		code, body, _ := scraper.do(http.MethodGet, "metrics", "/metrics", nil)

@@ -25,9 +25,9 @@ import (
 	"tidal/pki"
 )
 
-// trio is a cluster of whole nodes in this process, on loopback: a plaintext one
+// testCluster is a cluster of whole nodes in this process, on loopback: a plaintext one
 // unless secure is called.
-type trio struct {
+type testCluster struct {
 	t     *testing.T
 	ports map[string]string // node to HOST:PORT
 	ctl   map[string]*running
@@ -40,7 +40,7 @@ type trio struct {
 	options func(*node.Options)    // adjusts a node's options; may be nil
 	runs    node.Program           // after a restart of any; nil: none can be restarted
 	listen  func(ctx context.Context, network, address string) (net.Listener, error)
-	dial    func(c *trio, from string) func(ctx context.Context, network, address string) (net.Conn, error)
+	dial    func(c *testCluster, from string) func(ctx context.Context, network, address string) (net.Conn, error)
 	certs   string // directory of certificates; "": plaintext
 	web     *http.Client
 	reload  map[string]chan os.Signal
@@ -52,11 +52,11 @@ type running struct {
 	done chan error
 }
 
-func newTrio(t *testing.T, ids ...string) *trio {
+func newTestCluster(t *testing.T, ids ...string) *testCluster {
 	t.Helper()
-	c := &trio{t: t, ports: map[string]string{}, ctl: map[string]*running{}, dir: t.TempDir(), web: http.DefaultClient, reload: map[string]chan os.Signal{}}
+	c := &testCluster{t: t, ports: map[string]string{}, ctl: map[string]*running{}, dir: t.TempDir(), web: http.DefaultClient, reload: map[string]chan os.Signal{}}
 	t.Cleanup(func() { c.clear() })
-	log := &untilEnd{to: t.Output()}
+	log := &testLogWriter{to: t.Output()}
 	t.Cleanup(log.end)
 	c.log = slog.New(slog.NewTextHandler(log, nil))
 	for _, id := range ids {
@@ -70,14 +70,14 @@ func newTrio(t *testing.T, ids ...string) *trio {
 	return c
 }
 
-// untilEnd is a log writer that drops output after the test has ended: see clear.
-type untilEnd struct {
+// testLogWriter is a log writer that drops output after the test has ended: see clear.
+type testLogWriter struct {
 	mu sync.Mutex
 	to io.Writer // nil: the test is over
 }
 
 // Write implements io.Writer.
-func (u *untilEnd) Write(p []byte) (int, error) {
+func (u *testLogWriter) Write(p []byte) (int, error) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if u.to == nil {
@@ -86,7 +86,7 @@ func (u *untilEnd) Write(p []byte) (int, error) {
 	return u.to.Write(p)
 }
 
-func (u *untilEnd) end() {
+func (u *testLogWriter) end() {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.to = nil
@@ -94,7 +94,7 @@ func (u *untilEnd) end() {
 
 // clear removes the directory. A node with a blocked loop outlives Run in this process and may still
 // write to it.
-func (c *trio) clear() {
+func (c *testCluster) clear() {
 	tick := time.NewTicker(20 * time.Millisecond)
 	defer tick.Stop()
 	deadline := time.After(10 * time.Second)
@@ -115,7 +115,7 @@ func (c *trio) clear() {
 // port reserves a port for a node until the test ends. It lies below the ranges of proctest, tidal dev and outgoing
 // connections. The reservation is the UDP port of the same number: without it, another test could take the port of a
 // stopped node, and answer this test's clients.
-func (c *trio) port(id string) {
+func (c *testCluster) port(id string) {
 	c.t.Helper()
 	for range 1000 {
 		address := fmt.Sprintf("127.0.0.1:%d", 10_000+rand.IntN(5_000))
@@ -136,7 +136,7 @@ func (c *trio) port(id string) {
 func TestHarnessGivesEachNodeItsOwnPort(t *testing.T) {
 	t.Parallel()
 	taken := map[string]bool{}
-	for _, c := range []*trio{newTrio(t), newTrio(t)} {
+	for _, c := range []*testCluster{newTestCluster(t), newTestCluster(t)} {
 		for i := range 250 {
 			id := strconv.Itoa(i)
 			if c.port(id); taken[c.ports[id]] {
@@ -147,9 +147,9 @@ func TestHarnessGivesEachNodeItsOwnPort(t *testing.T) {
 	}
 }
 
-func (c *trio) start(id string) { c.startWith(id, func(*config.Config) {}) }
+func (c *testCluster) start(id string) { c.startWith(id, func(*config.Config) {}) }
 
-func (c *trio) startWith(id string, change func(*config.Config)) {
+func (c *testCluster) startWith(id string, change func(*config.Config)) {
 	cfg := config.Default()
 	cfg.Node.ID, cfg.Node.Data = id, filepath.Join(c.dir, id)
 	cfg.Node.Listen, cfg.Node.Advertise = c.ports[id], c.url(id)
@@ -186,7 +186,7 @@ func (c *trio) startWith(id string, change func(*config.Config)) {
 	go func() { r.done <- node.Run(ctx, r.kill, o) }()
 }
 
-func (c *trio) kill(id string) {
+func (c *testCluster) kill(id string) {
 	if r := c.ctl[id]; r != nil {
 		close(r.kill)
 		<-r.done
@@ -195,7 +195,7 @@ func (c *trio) kill(id string) {
 	}
 }
 
-func (c *trio) leave(id string) {
+func (c *testCluster) leave(id string) {
 	c.t.Helper()
 	r := c.ctl[id]
 	r.stop()
@@ -205,14 +205,14 @@ func (c *trio) leave(id string) {
 	delete(c.ctl, id)
 }
 
-func (c *trio) url(id string) string {
+func (c *testCluster) url(id string) string {
 	if c.certs == "" {
 		return "http://" + c.ports[id]
 	}
 	return "https://" + c.ports[id]
 }
 
-func (c *trio) do(method, id, path string, body []byte) (int, []byte, http.Header) {
+func (c *testCluster) do(method, id, path string, body []byte) (int, []byte, http.Header) {
 	c.t.Helper()
 	req, err := http.NewRequestWithContext(c.t.Context(), method, c.url(id)+path, bytes.NewReader(body))
 	if err != nil {
@@ -231,7 +231,7 @@ func (c *trio) do(method, id, path string, body []byte) (int, []byte, http.Heade
 }
 
 // await polls until f returns true.
-func (c *trio) await(what string, f func() (bool, string)) {
+func (c *testCluster) await(what string, f func() (bool, string)) {
 	c.t.Helper()
 	tick := time.NewTicker(20 * time.Millisecond)
 	defer tick.Stop()
@@ -249,7 +249,7 @@ func (c *trio) await(what string, f func() (bool, string)) {
 	}
 }
 
-func (c *trio) ready(id string) {
+func (c *testCluster) ready(id string) {
 	c.t.Helper()
 	c.await("node "+id+" ready", func() (bool, string) {
 		code, body, _ := c.do(http.MethodGet, id, "/health", nil)
@@ -258,7 +258,7 @@ func (c *trio) ready(id string) {
 }
 
 func TestThreeNodesShareTablesAndServeAllRows(t *testing.T) {
-	c := newTrio(t, "a", "b", "c")
+	c := newTestCluster(t, "a", "b", "c")
 	for id := range c.ports {
 		c.start(id)
 	}

@@ -169,7 +169,7 @@ func (s *spec) check(method, path string, status int, body []byte, h http.Header
 // This test calls every operation of docs/openapi.json on a real node, and validates each
 // response's status, headers and fields.
 func TestOpenAPIDescribesResponsesOfRealNode(t *testing.T) {
-	c := newTrio(t, "a")
+	c := newTestCluster(t, "a")
 	c.secure()
 	c.start("a")
 	c.ready("a")

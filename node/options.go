@@ -106,7 +106,7 @@ type Faults struct {
 	NoRequestIDs      bool          // disable the dedup cache
 	StaleReads        bool          // answer reads without asking whether the table is still owned
 	AckBeforeSync     bool          // acknowledge entries before they are durable
-	UnsetFrontier     bool          // treat a replica as level without a frontier
+	UnsetFrontier     bool          // treat a replica as caught up without a frontier
 	AnyTarget         bool          // hand tables over to replicas that are behind
 	AdmitOlder        bool          // admit an outdated disk
 	FlipValues        bool          // corrupt stored values

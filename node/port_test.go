@@ -23,7 +23,7 @@ func (d slowLogDisk) Open(name string, o ...vfs.OpenOption) (vfs.File, error) {
 }
 
 func TestProbesAreAnsweredWhileStorageOpens(t *testing.T) {
-	c := newTrio(t, "a")
+	c := newTestCluster(t, "a")
 	c.start("a")
 	c.ready("a")
 	c.kill("a")

@@ -125,7 +125,7 @@ func TestRecoverAfterInterruptions(t *testing.T) {
 		t.Fatalf("a start between the renames: %v", err)
 	}
 	if disk, ok := errors.AsType[*node.DiskError](err); !ok || !strings.HasPrefix(disk.Hint, "keep its data directory") {
-		t.Errorf("a node without a quorum's word does not advise to keep its disk: %#v", disk)
+		t.Errorf("a node refused without a quorum's confirmation does not advise to keep its disk: %#v", disk)
 	}
 	if resumed, err := recovery.Resume(dir); err != nil || resumed != result {
 		t.Fatalf("resumed %+v, want %+v: %v", resumed, result, err)

@@ -12,8 +12,8 @@ import (
 	"tidal/node/api"
 )
 
-// cable partitions two nodes from each other, but not from the rest.
-type cable struct {
+// partition separates two nodes from each other, but not from the rest.
+type partition struct {
 	sync.Mutex
 	cut   [2]string // nodes
 	conns map[net.Conn][2]string
@@ -21,12 +21,12 @@ type cable struct {
 
 var errCut = errors.New("the cable is cut")
 
-func (k *cable) between(a, b string) bool {
+func (k *partition) between(a, b string) bool {
 	return k.cut == [2]string{a, b} || k.cut == [2]string{b, a}
 }
 
 // dial returns what a node dials with.
-func (k *cable) dial(c *trio, from string) func(context.Context, string, string) (net.Conn, error) {
+func (k *partition) dial(c *testCluster, from string) func(context.Context, string, string) (net.Conn, error) {
 	return func(ctx context.Context, network, address string) (net.Conn, error) {
 		to := ""
 		for id, port := range c.ports {
@@ -49,7 +49,7 @@ func (k *cable) dial(c *trio, from string) func(context.Context, string, string)
 }
 
 // sever cuts two nodes off from each other.
-func (k *cable) sever(a, b string) {
+func (k *partition) sever(a, b string) {
 	k.Lock()
 	defer k.Unlock()
 	k.cut = [2]string{a, b}
@@ -63,8 +63,8 @@ func (k *cable) sever(a, b string) {
 // This test cuts the owner of a table off from one of the two other nodes. That one
 // serves requests all the same, through the third, and the owner stays what it is.
 func TestRequestsAreRelayedAroundBrokenLink(t *testing.T) {
-	c := newTrio(t, "a", "b", "c")
-	k := &cable{conns: map[net.Conn][2]string{}}
+	c := newTestCluster(t, "a", "b", "c")
+	k := &partition{conns: map[net.Conn][2]string{}}
 	c.dial = k.dial
 	for _, id := range []string{"a", "b", "c"} {
 		c.start(id)
@@ -102,7 +102,7 @@ func TestRequestsAreRelayedAroundBrokenLink(t *testing.T) {
 			break
 		}
 		if try == 5 { // a busy machine deposes an owner now and then
-			t.Fatalf("%s in term %d became %s in term %d, as %d times before: who is cut off from the owner must not depose it",
+			t.Fatalf("%s in term %d became %s in term %d, as %d times before: a node that is cut off from the owner must not depose it",
 				before.Owner, before.Term, after.Owner, after.Term, try-1)
 		}
 	}

@@ -14,9 +14,9 @@ import (
 	"testing"
 )
 
-// leftBehind is the last status of a released cluster: TestReleasedDataIsRecorded of cmd/tidal/proctest writes
+// releasedStatus is the last status of a released cluster: TestReleasedDataIsRecorded of cmd/tidal/proctest writes
 // it.
-type leftBehind struct {
+type releasedStatus struct {
 	Answers map[string]any    // by path
 	Again   map[string]string // ETags of writes by path, with the path as Idempotency-Key and value
 	Removed []string          // former members, whose directories are in the archive too
@@ -34,7 +34,7 @@ func TestReleasedDataStillOpens(t *testing.T) {
 	for _, path := range archives {
 		t.Run(strings.TrimPrefix(path, "../cmd/tidal/testdata/released/"), func(t *testing.T) {
 			t.Parallel()
-			c, left := newTrio(t, "n1", "n2", "n3"), leftBehind{}
+			c, left := newTestCluster(t, "n1", "n2", "n3"), releasedStatus{}
 			unpack(t, path, c.dir)
 			text, err := os.ReadFile(filepath.Join(c.dir, "left.json"))
 			if err != nil {
@@ -63,7 +63,7 @@ func TestReleasedDataStillOpens(t *testing.T) {
 }
 
 // staysRemoved starts a former member, which must report its removal: as it ends, or as the reason why it is not ready.
-func (c *trio) staysRemoved(id string) {
+func (c *testCluster) staysRemoved(id string) {
 	c.t.Helper()
 	c.start(id)
 	defer c.kill(id)
@@ -94,7 +94,7 @@ func unpack(t *testing.T, path, dir string) {
 }
 
 // remembers checks that every member gives the recorded responses.
-func (c *trio) remembers(members []string, left *leftBehind) {
+func (c *testCluster) remembers(members []string, left *releasedStatus) {
 	c.t.Helper()
 	for _, id := range members {
 		for _, path := range slices.Sorted(maps.Keys(left.Answers)) {
@@ -159,7 +159,7 @@ func lacks(at string, was, now any) string {
 }
 
 // send is do with headers.
-func (c *trio) send(method, id, path, body string, h http.Header) (int, []byte, http.Header) {
+func (c *testCluster) send(method, id, path, body string, h http.Header) (int, []byte, http.Header) {
 	c.t.Helper()
 	req, err := http.NewRequestWithContext(c.t.Context(), method, c.url(id)+path, strings.NewReader(body))
 	if err != nil {

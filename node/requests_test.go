@@ -11,7 +11,7 @@ import (
 )
 
 func TestNextRunReportsCutRequestAsRefused(t *testing.T) {
-	c := newTrio(t, "a")
+	c := newTestCluster(t, "a")
 	c.start("a")
 	c.ready("a")
 	c.tableOfOne("a")

@@ -70,19 +70,19 @@ func (p *program) Install(string) error {
 }
 
 // restarts orders a restart of a node, and returns the status of the answer.
-func (c *trio) restarts(id string) (status int, body string) {
+func (c *testCluster) restarts(id string) (status int, body string) {
 	c.t.Helper()
 	return c.posts(id, "/v1/node/restart", `{}`)
 }
 
-func (c *trio) posts(id, path, what string) (status int, body string) {
+func (c *testCluster) posts(id, path, what string) (status int, body string) {
 	c.t.Helper()
 	code, b, _ := c.do(http.MethodPost, id, path, []byte(what))
 	return code, string(b)
 }
 
 // becomes waits until a node has ended for its next run.
-func (c *trio) becomes(id string) {
+func (c *testCluster) becomes(id string) {
 	c.t.Helper()
 	select {
 	case err := <-c.ctl[id].done:
@@ -105,7 +105,7 @@ func (c *trio) becomes(id string) {
 func TestRestartCopesWithMissingBinary(t *testing.T) {
 	gone := errors.New("it is gone")
 	p := &program{prepare: failing(gone, nil, gone), install: failing(gone)}
-	c := newTrio(t, "a")
+	c := newTestCluster(t, "a")
 	c.runs = p
 	c.start("a")
 	c.ready("a")
@@ -144,7 +144,7 @@ func (s socket) File() (*os.File, error) {
 func TestNodeKeepsServingIfItCannotKeepItsPort(t *testing.T) {
 	many := errors.New("too many open files")
 	file := failing(many, nil, many)
-	c := newTrio(t, "a")
+	c := newTestCluster(t, "a")
 	c.runs = &program{}
 	c.listen = func(ctx context.Context, network, address string) (net.Listener, error) {
 		l, err := (&net.ListenConfig{}).Listen(ctx, network, address)
@@ -172,7 +172,7 @@ func TestNodeKeepsServingIfItCannotKeepItsPort(t *testing.T) {
 
 // A port that is no socket cannot outlive the process.
 func TestRestartInPlaceNeedsARealSocket(t *testing.T) {
-	c := newTrio(t, "a")
+	c := newTestCluster(t, "a")
 	c.runs = &program{}
 	c.listen = func(ctx context.Context, network, address string) (net.Listener, error) {
 		l, err := (&net.ListenConfig{}).Listen(ctx, network, address)
@@ -209,7 +209,7 @@ func stopDuring(t *testing.T, when string) time.Duration {
 	var steps []string
 	var begun time.Time
 	stop := make(chan context.CancelFunc, 1)
-	c := newTrio(t, "a")
+	c := newTestCluster(t, "a")
 	c.runs = &program{step: func(what string) {
 		steps = append(steps, what)
 		if len(steps) > 1 && what == when { // the first is the order's
@@ -244,7 +244,7 @@ func stopDuring(t *testing.T, when string) time.Duration {
 // If a roll's claim expires while the binary is checked, the restart is
 // refused, since the node owns tables again.
 func TestRestartIsRefusedIfClaimExpiresDuringCheck(t *testing.T) {
-	c := newTrio(t, "a")
+	c := newTestCluster(t, "a")
 	checked, told := make(chan struct{}), make(chan string, 1)
 	c.runs = &program{check: func() { <-checked }}
 	c.start("a")

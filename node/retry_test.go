@@ -13,14 +13,14 @@ import (
 )
 
 // waiting captures the status messages for the node's supervisor.
-func (c *trio) waiting() <-chan string {
+func (c *testCluster) waiting() <-chan string {
 	told := make(chan string, 16)
 	c.options = func(o *node.Options) { o.Status = func(text string) { told <- text } }
 	return told
 }
 
 // waits starts a node, and returns once it reports the reason for its delay.
-func (c *trio) waits(id string, told <-chan string, change func(*config.Config)) string {
+func (c *testCluster) waits(id string, told <-chan string, change func(*config.Config)) string {
 	c.t.Helper()
 	c.startWith(id, change)
 	select {
@@ -37,7 +37,7 @@ func (c *trio) waits(id string, told <-chan string, change func(*config.Config))
 
 // A node whose port is in use starts once the port is free, and can be stopped before.
 func TestStartWaitsForPortInUse(t *testing.T) {
-	c := newTrio(t, "a")
+	c := newTestCluster(t, "a")
 	told := c.waiting()
 	l, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", c.ports["a"])
 	if err != nil {
@@ -51,7 +51,7 @@ func TestStartWaitsForPortInUse(t *testing.T) {
 	}
 	c.ready("a")
 	if len(told) > 0 {
-		t.Errorf("it says more than once what it waits for: %s", <-told)
+		t.Errorf("the cause of the wait is logged more than once: %s", <-told)
 	}
 }
 
@@ -59,26 +59,26 @@ func TestStartWaitsForPortInUse(t *testing.T) {
 // once the files are right.
 func TestStartWaitsForUsableCertificates(t *testing.T) {
 	hour := time.Hour
-	rewrite := func(c *trio, life time.Duration, now time.Time) {
+	rewrite := func(c *testCluster, life time.Duration, now time.Time) {
 		t.Helper()
 		if _, err := pki.Renew(t.Context(), c.certs, pki.Renewal{What: []string{"node/a"}, Life: life}, now); err != nil {
 			t.Fatal(err)
 		}
 	}
-	for name, spoil := range map[string]func(c *trio, f pki.Files){
-		"expired":       func(c *trio, _ pki.Files) { rewrite(c, hour, time.Now().Add(-3*hour)) },
-		"clock behind":  func(c *trio, _ pki.Files) { rewrite(c, hour, time.Now().Add(3*hour)) },
-		"missing":       func(_ *trio, f pki.Files) { move(t, f.Key, f.Key+".later") },
-		"half a file":   func(_ *trio, f pki.Files) { halve(t, f.Cert) },
-		"another's key": func(c *trio, f pki.Files) { put(t, f.Key, read(t, pki.NodeFiles(c.certs, "b").Key)) },
-		"another's name": func(c *trio, f pki.Files) {
+	for name, spoil := range map[string]func(c *testCluster, f pki.Files){
+		"expired":       func(c *testCluster, _ pki.Files) { rewrite(c, hour, time.Now().Add(-3*hour)) },
+		"clock behind":  func(c *testCluster, _ pki.Files) { rewrite(c, hour, time.Now().Add(3*hour)) },
+		"missing":       func(_ *testCluster, f pki.Files) { move(t, f.Key, f.Key+".later") },
+		"half a file":   func(_ *testCluster, f pki.Files) { halve(t, f.Cert) },
+		"another's key": func(c *testCluster, f pki.Files) { put(t, f.Key, read(t, pki.NodeFiles(c.certs, "b").Key)) },
+		"another's name": func(c *testCluster, f pki.Files) {
 			b := pki.NodeFiles(c.certs, "b")
 			put(t, f.Key, read(t, b.Key))
 			put(t, f.Cert, read(t, b.Cert))
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			c := newTrio(t, "a")
+			c := newTestCluster(t, "a")
 			c.secureBy(pki.Plan{Cluster: "test", Nodes: []pki.Node{{ID: "b"}}})
 			told := c.waiting()
 			f := pki.NodeFiles(c.certs, "a")
@@ -94,7 +94,7 @@ func TestStartWaitsForUsableCertificates(t *testing.T) {
 
 // This test starts a node whose data directory cannot be made yet.
 func TestStartWaitsForDataDirectory(t *testing.T) {
-	c := newTrio(t, "a")
+	c := newTestCluster(t, "a")
 	told := c.waiting()
 	volume := filepath.Join(c.dir, "volume")
 	data := filepath.Join(c.dir, "a")
@@ -111,7 +111,7 @@ func TestStartWaitsForDataDirectory(t *testing.T) {
 // This test mounts a volume over the directory in which a node runs: it ends, and
 // writes nothing there.
 func TestNodeEndsWhenVolumeHidesItsData(t *testing.T) {
-	c := newTrio(t, "a")
+	c := newTestCluster(t, "a")
 	c.start("a")
 	c.ready("a")
 	data := filepath.Join(c.dir, "a")

@@ -36,8 +36,8 @@ func documentedRoutes(t *testing.T) map[string]string {
 	return out
 }
 
-// someone is a client with a certificate, or without.
-type someone struct {
+// caller is a client with a certificate, or without.
+type caller struct {
 	name string
 	web  *http.Client
 	// may decides from a route's required role whether the client is allowed, and the status of a
@@ -48,7 +48,7 @@ type someone struct {
 // This test requests every route as every kind of client, over real connections. Exactly the
 // unauthorized clients get 401, 403 or a failed handshake, without any effect.
 func TestEveryRouteRefusesExactlyTheUnauthorized(t *testing.T) {
-	c := newTrio(t, "a")
+	c := newTestCluster(t, "a")
 	c.secure()
 	other := filepath.Join(c.dir, "other")
 	for dir, cluster := range map[string]string{c.certs: "test", other: "staging"} {
@@ -117,7 +117,7 @@ func TestEveryRouteRefusesExactlyTheUnauthorized(t *testing.T) {
 	if len(routes) < 20 {
 		t.Fatalf("%d routes are documented", len(routes))
 	}
-	for _, who := range []someone{
+	for _, who := range []caller{
 		{"nobody", client(pki.Files{}), upTo("nothing", http.StatusUnauthorized)},
 		{"a reader", client(pki.ClientFiles(c.certs, "r")), upTo("reader", http.StatusForbidden)},
 		{"a writer", client(pki.ClientFiles(c.certs, "w")), upTo("writer", http.StatusForbidden)},
@@ -152,7 +152,7 @@ func TestEveryRouteRefusesExactlyTheUnauthorized(t *testing.T) {
 }
 
 // as requests a route with its parameters filled in. The status is 0 without a response.
-func (c *trio) as(web *http.Client, route string) (status int, code api.Code) {
+func (c *testCluster) as(web *http.Client, route string) (status int, code api.Code) {
 	c.t.Helper()
 	method, path, _ := strings.Cut(route, " ")
 	path = strings.NewReplacer("{table}", "t", "{key}", "k", "{node}", "a").Replace(path)

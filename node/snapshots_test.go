@@ -16,7 +16,7 @@ import (
 )
 
 // metric returns the value of a series that a node shows.
-func (c *trio) metric(id, name string) float64 {
+func (c *testCluster) metric(id, name string) float64 {
 	c.t.Helper()
 	_, body, _ := c.do(http.MethodGet, id, "/metrics", nil)
 	m := regexp.MustCompile(`(?m)^` + name + ` (\S+)$`).FindSubmatch(body)
@@ -34,7 +34,7 @@ func (c *trio) metric(id, name string) float64 {
 // truncated. In the then idle cluster it becomes level from snapshots alone, and reports their
 // progress.
 func TestFollowerCatchesUpFromSnapshotsAlone(t *testing.T) {
-	c := newTrio(t, "a", "b", "c")
+	c := newTestCluster(t, "a", "b", "c")
 	// Slow enough that its health is seen while a snapshot is on its way.
 	c.limits = node.Limits{LogBytes: 1, SnapshotRate: 2 << 20}
 	for id := range c.ports {
@@ -95,7 +95,7 @@ func TestFollowerCatchesUpFromSnapshotsAlone(t *testing.T) {
 		return code == http.StatusOK, string(body)
 	})
 	if seen <= 0 || seen > 1 {
-		t.Errorf("the furthest that /health said of the snapshot is %v", seen)
+		t.Errorf("the highest snapshot progress in /health is %v", seen)
 	}
 	if n := c.metric("c", "tidal_snapshots_received_total"); n < 2 {
 		t.Errorf("node c took %v snapshots, and lacks the table and the meta group", n)

@@ -39,7 +39,7 @@ func (g *gauge) set(node string, free uint64) {
 }
 
 // owned returns how many tables a node says that it owns.
-func (c *trio) owned(id string) int {
+func (c *testCluster) owned(id string) int {
 	c.t.Helper()
 	var s api.LocalStatus
 	_, body, _ := c.do(http.MethodGet, id, "/cluster/status/local", nil)
@@ -61,7 +61,7 @@ func (c *trio) owned(id string) int {
 // back everything works again by itself.
 func TestFullDisksRefusePutsOnlyWithoutAQuorumWithSpace(t *testing.T) {
 	const plenty, little = 1 << 39, 32 << 20 // the reserve is 64 MiB
-	c := newTrio(t, "a", "b", "c")
+	c := newTestCluster(t, "a", "b", "c")
 	g := &gauge{FS: vfs.Default, free: map[string]uint64{}}
 	c.disk = g
 	ids := []string{"a", "b", "c"}

@@ -13,7 +13,7 @@ import (
 // A node starts, serves and restarts although its free space is never readable.
 func TestNodeRunsWithUnreadableFreeSpace(t *testing.T) {
 	var looks atomic.Int64
-	c := newTrio(t, "a")
+	c := newTestCluster(t, "a")
 	c.disk = errorfs.Wrap(vfs.Default, errorfs.InjectorFunc(func(op errorfs.Op) error {
 		if op.Kind != errorfs.OpGetDiskUsage {
 			return nil

@@ -15,7 +15,7 @@ import (
 )
 
 // streaming returns a client that uses streams, with the given identity.
-func (c *trio) streaming(who string, ids ...string) *client.Client {
+func (c *testCluster) streaming(who string, ids ...string) *client.Client {
 	c.t.Helper()
 	pair, err := pki.LoadClient(pki.ClientFiles(c.certs, who), time.Now())
 	if err != nil {
@@ -34,7 +34,7 @@ func (c *trio) streaming(who string, ids ...string) *client.Client {
 }
 
 func TestStreamsObeyRoutingRolesStopsAndRevocation(t *testing.T) {
-	c := newTrio(t, "a", "b", "c")
+	c := newTestCluster(t, "a", "b", "c")
 	c.secure()
 	p := pki.Plan{Cluster: "test", Nodes: []pki.Node{{ID: "a"}, {ID: "b"}, {ID: "c"}}, Clients: []pki.Client{
 		{Name: "r", Role: "reader"}, {Name: "w", Role: "writer"}, {Name: "gone", Role: "writer"},

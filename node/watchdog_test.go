@@ -17,7 +17,7 @@ func TestWatchdogIsFedWhileTheDatabaseOpens(t *testing.T) {
 		fed     atomic.Int32
 	)
 	answer := make(chan struct{})
-	c := newTrio(t, "a")
+	c := newTestCluster(t, "a")
 	c.options = func(o *node.Options) {
 		o.Alive = func() {
 			if blocked.Load() {

@@ -84,7 +84,7 @@ func TestCurlAgreesWithGoAboutNames(t *testing.T) {
 	if got := run("localhost", pki.NodeFiles(dir, "tidal-1")); !strings.Contains(got, "403") { // a node's certificate has no role
 		t.Errorf("a node's certificate: %s", got)
 	}
-	other := world(t)
+	other := currentCerts(t)
 	if got := run("localhost", pki.ClientFiles(other, "admin")); !strings.Contains(got, "(56)") && !strings.Contains(got, "(35)") {
 		t.Errorf("another authority's certificate: %s", got)
 	}

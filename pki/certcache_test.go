@@ -10,7 +10,7 @@ import (
 // TestConnectionsShareCertificates checks that a client's connections share parsed certificates, which are freed with
 // the last connection.
 func TestConnectionsShareCertificates(t *testing.T) {
-	dir := world(t)
+	dir := currentCerts(t)
 	b := server(t, dir, "b")
 	share(t, dir, b)
 	for range 100 { // the cleanups run after a collection, and not in it
@@ -19,13 +19,13 @@ func TestConnectionsShareCertificates(t *testing.T) {
 		}
 		runtime.Gosched()
 	}
-	t.Errorf("%d certificates are kept that nobody uses", b.Copies())
+	t.Errorf("%d unused certificates are cached", b.Copies())
 }
 
 func share(t *testing.T, dir string, b *pki.Keypair) {
 	t.Helper()
 	listen := b.ServerTLS()
-	var met []meeting
+	var met []handshakeResult
 	for _, name := range []string{"admin", "admin", "app"} {
 		c := client(t, pki.ClientFiles(dir, name))
 		m := meet(t, listen, c.NodeTLS(""), "localhost")

@@ -39,6 +39,6 @@ func TestCertificateMustCoverAdvertisedHost(t *testing.T) {
 	other.Overwrite = true
 	mustGen(t, dir, other, start())
 	if _, err = k.Reload(start()); err == nil || !k.Leaf().Equal(before) {
-		t.Errorf("a certificate without the name is taken: %v", err)
+		t.Errorf("a certificate without the name is accepted: %v", err)
 	}
 }

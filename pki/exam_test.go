@@ -44,7 +44,7 @@ func exam(t *testing.T, address, host, node string, k *pki.Keypair, now time.Tim
 
 // This test checks the side at fault and the hint for each kind of failure.
 func TestExamineNamesFaultySideAndHint(t *testing.T) {
-	dir, other := world(t), world(t)
+	dir, other := currentCerts(t), currentCerts(t)
 	b := server(t, dir, "b")
 	if _, err := pki.AddRoots(t.Context(), other, dir+"/ca/root.crt", time.Now()); err != nil {
 		t.Fatal(err)
@@ -116,7 +116,7 @@ func TestExamineNamesFaultySideAndHint(t *testing.T) {
 
 // Examine explains the TLS alerts with which a server rejects client certificates.
 func TestExamineExplainsTLSAlerts(t *testing.T) {
-	dir, staging := world(t), t.TempDir()
+	dir, staging := currentCerts(t), t.TempDir()
 	now := time.Now()
 	past := now.Add(-10 * time.Minute)
 	expired, err := pki.LoadClient(mint(t, dir, func(c *x509.Certificate) { c.NotAfter = now.Add(-time.Minute) }), past)
@@ -153,7 +153,7 @@ func TestExamineExplainsTLSAlerts(t *testing.T) {
 }
 
 func TestExamineRecognizesPlaintextServer(t *testing.T) {
-	dir := world(t)
+	dir := currentCerts(t)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

@@ -265,7 +265,7 @@ func TestCertificatesNeverOutliveTheirIssuer(t *testing.T) {
 		before, life time.Duration
 	}{{root, 25 * time.Hour, 3650 * day}, {inter, 25 * time.Hour, 730 * day}, {leaf, time.Hour, 397 * day}} {
 		if !tt.c.NotBefore.Equal(start().Add(-tt.before)) || !tt.c.NotAfter.Equal(start().Add(tt.life)) {
-			t.Errorf("%s lives from %s to %s", tt.c.Subject.CommonName, tt.c.NotBefore, tt.c.NotAfter)
+			t.Errorf("%s is valid from %s to %s", tt.c.Subject.CommonName, tt.c.NotBefore, tt.c.NotAfter)
 		}
 		if tt.c.SerialNumber.BitLen() > 127 || tt.c.SerialNumber.BitLen() < 64 {
 			t.Errorf("%s has a serial of %d bits", tt.c.Subject.CommonName, tt.c.SerialNumber.BitLen())

@@ -70,7 +70,7 @@ func TestIssueCreatesLeafAndReplacesNone(t *testing.T) {
 	}
 	c := cert(t, dir+"/nodes/a/tls.crt")
 	if !c.NotAfter.Equal(start().Add(90*time.Second)) || !c.NotBefore.Equal(start().Add(-time.Hour)) {
-		t.Errorf("it lives from %s to %s", c.NotBefore, c.NotAfter)
+		t.Errorf("it is valid from %s to %s", c.NotBefore, c.NotAfter)
 	}
 	for _, life := range []time.Duration{-time.Hour, time.Second, 3 * 365 * day} {
 		p.Life = life

@@ -28,7 +28,7 @@ func take(t *testing.T, from, to string) {
 // While certificate and key do not match, each reload fails and the old pair stays in use. The reload after the second
 // file succeeds.
 func TestReloadKeepsTheLastGoodSet(t *testing.T) {
-	dir, next := world(t), t.TempDir()
+	dir, next := currentCerts(t), t.TempDir()
 	if err := os.CopyFS(next, os.DirFS(dir)); err != nil {
 		t.Fatal(err)
 	}
@@ -67,12 +67,12 @@ func TestReloadKeepsTheLastGoodSet(t *testing.T) {
 	look(false, "fits the private key", pki.Loads{Taken: 1, Failed: 1})
 	look(false, "fits the private key", pki.Loads{Taken: 1, Failed: 2})
 	if pki.Serial(b.Leaf()) != first {
-		t.Error("half a pair was taken")
+		t.Error("half a pair was loaded")
 	}
 	take(t, g.Key, f.Key)
 	look(true, "", pki.Loads{Taken: 2, Failed: 2})
 	if pki.Serial(b.Leaf()) == first {
-		t.Error("the new pair was not taken")
+		t.Error("the new pair was not loaded")
 	}
 	if err := os.Chmod(f.Key, 0o644); err != nil { // the same content, so nothing changes
 		t.Fatal(err)
@@ -88,7 +88,7 @@ func TestReloadKeepsTheLastGoodSet(t *testing.T) {
 
 // Adding or removing a root takes effect at the next handshake, on a node and on a long-lived client configuration.
 func TestChangedRootsApplyAtNextHandshake(t *testing.T) {
-	dir, other := world(t), world(t)
+	dir, other := currentCerts(t), currentCerts(t)
 	b := server(t, dir, "b")
 	listen := b.ServerTLS()
 	old := client(t, pki.ClientFiles(dir, "admin"))
@@ -141,7 +141,7 @@ func TestChangedRootsApplyAtNextHandshake(t *testing.T) {
 }
 
 func TestRevokedCertificatesFailHandshake(t *testing.T) {
-	dir := world(t)
+	dir := currentCerts(t)
 	a, b := server(t, dir, "a"), server(t, dir, "b")
 	admin, app := client(t, pki.ClientFiles(dir, "admin")), client(t, pki.ClientFiles(dir, "app"))
 	refused := func(listen, dial *pki.Keypair, node string) error {

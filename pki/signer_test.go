@@ -115,7 +115,7 @@ func TestAuthorityIsValidOnlyForItsCluster(t *testing.T) {
 
 // An external CA may sign for any cluster, regardless of its trust domain.
 func TestExternalAuthorityMaySignForAnyCluster(t *testing.T) {
-	dir := world(t)
+	dir := currentCerts(t)
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		t.Fatal(err)
@@ -133,7 +133,7 @@ func TestExternalAuthorityMaySignForAnyCluster(t *testing.T) {
 
 // For a cross-signed intermediate, a chain through another cluster's root does not bypass a revocation.
 func TestCrossSignedChainDoesNotBypassRevocation(t *testing.T) {
-	prod, staging := world(t), t.TempDir()
+	prod, staging := currentCerts(t), t.TempDir()
 	mustGen(t, staging, pki.Plan{Cluster: "staging", Nodes: []pki.Node{{ID: "a"}}}, time.Now())
 	b := server(t, prod, "b")
 	leaf, inter := cert(t, prod+"/nodes/a/tls.crt"), cert(t, prod+"/ca/intermediate.crt")

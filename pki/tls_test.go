@@ -20,9 +20,9 @@ import (
 	"tidal/pki"
 )
 
-// world is a directory of certificates that are valid now, since handshakes go
+// currentCerts is a directory of certificates that are valid now, since handshakes go
 // by the machine's clock.
-func world(t *testing.T) string {
+func currentCerts(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()
 	p := abc()
@@ -49,8 +49,8 @@ func client(t *testing.T, f pki.Files) *pki.Keypair {
 	return k
 }
 
-// meeting is the result of a handshake on both sides.
-type meeting struct {
+// handshakeResult is the result of a handshake on both sides.
+type handshakeResult struct {
 	dialed, accepted       tls.ConnectionState
 	dialError, acceptError error
 }
@@ -58,7 +58,7 @@ type meeting struct {
 // meet dials a listener on loopback as the given host and has both sides
 // exchange a byte, without which a TLS 1.3 client does not know that it was
 // accepted.
-func meet(t *testing.T, listen, dial *tls.Config, host string) meeting {
+func meet(t *testing.T, listen, dial *tls.Config, host string) handshakeResult {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -67,7 +67,7 @@ func meet(t *testing.T, listen, dial *tls.Config, host string) meeting {
 	defer l.Close()
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 	defer cancel()
-	var m meeting
+	var m handshakeResult
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
@@ -101,7 +101,7 @@ func meet(t *testing.T, listen, dial *tls.Config, host string) meeting {
 }
 
 func TestNodesAuthenticateEachOther(t *testing.T) {
-	dir := world(t)
+	dir := currentCerts(t)
 	a, b := server(t, dir, "a"), server(t, dir, "b")
 	for _, host := range []string{"node-b.example.com", "NODE-B.example.com", "localhost", "127.0.0.1", "::1"} {
 		m := meet(t, b.ServerTLS(), a.NodeTLS("b"), host)
@@ -109,10 +109,10 @@ func TestNodesAuthenticateEachOther(t *testing.T) {
 			t.Fatalf("%s: %v, %v", host, m.dialError, m.acceptError)
 		}
 		if n, err := pki.PeerNode(&m.dialed, "prod"); n != "b" || err != nil {
-			t.Errorf("the dialler met %q, %v", n, err)
+			t.Errorf("the dialler authenticated %q, %v", n, err)
 		}
 		if n, err := pki.PeerNode(&m.accepted, "prod"); n != "a" || err != nil {
-			t.Errorf("the listener met %q, %v", n, err)
+			t.Errorf("the listener authenticated %q, %v", n, err)
 		}
 		if err := b.Names(&m.accepted, "a"); err != nil {
 			t.Error(err)
@@ -130,7 +130,7 @@ func TestNodesAuthenticateEachOther(t *testing.T) {
 }
 
 func TestClientsAndNodesAuthenticateEachOther(t *testing.T) {
-	dir := world(t)
+	dir := currentCerts(t)
 	b := server(t, dir, "b")
 	for name, role := range map[string]string{"admin": "admin", "app": "writer"} {
 		c := client(t, pki.ClientFiles(dir, name))
@@ -139,7 +139,7 @@ func TestClientsAndNodesAuthenticateEachOther(t *testing.T) {
 			t.Fatal(m.dialError, m.acceptError)
 		}
 		if n, r, err := pki.ClientRole(&m.accepted, "prod"); n != name || r != role || err != nil {
-			t.Errorf("the node met %q, %q, %v", n, r, err)
+			t.Errorf("the node authenticated %q, %q, %v", n, r, err)
 		}
 		if _, _, err := pki.ClientRole(&m.accepted, "staging"); err == nil || !strings.Contains(err.Error(), "staging") {
 			t.Errorf("a client of prod at staging: %v", err)
@@ -162,7 +162,7 @@ func TestClientsAndNodesAuthenticateEachOther(t *testing.T) {
 }
 
 func TestHandshakeRefusesWrongNodeHostOrAuthority(t *testing.T) {
-	dir, other := world(t), world(t)
+	dir, other := currentCerts(t), currentCerts(t)
 	a, b := server(t, dir, "a"), server(t, dir, "b")
 	m := meet(t, b.ServerTLS(), a.NodeTLS("c"), "localhost")
 	if m.dialError == nil || !strings.Contains(m.dialError.Error(), "names node b, and node c is wanted") {
@@ -201,7 +201,7 @@ func TestHandshakeRefusesWrongNodeHostOrAuthority(t *testing.T) {
 
 // An unverified certificate gives no identity.
 func TestUnverifiedCertificateGivesNoIdentity(t *testing.T) {
-	dir := world(t)
+	dir := currentCerts(t)
 	cs := &tls.ConnectionState{PeerCertificates: []*x509.Certificate{server(t, dir, "a").Leaf()}}
 	if n, err := pki.PeerNode(cs, "prod"); !errors.Is(err, pki.ErrNoCertificate) {
 		t.Errorf("an unverified certificate counts as %q, %v", n, err)
@@ -246,7 +246,7 @@ func put(t *testing.T, dir, name string, data []byte, f pki.Files) pki.Files {
 }
 
 func TestForeignCertificatesNeedBothUsagesAndAnIdentity(t *testing.T) {
-	dir := world(t)
+	dir := currentCerts(t)
 	uri := func(s string) []*url.URL {
 		u, err := url.Parse(s)
 		if err != nil {
@@ -290,7 +290,7 @@ func TestForeignCertificatesNeedBothUsagesAndAnIdentity(t *testing.T) {
 // The listener refuses a certificate of its authority without an identity of the
 // cluster, at the handshake.
 func TestHandshakeRefusesCertificateWithoutIdentity(t *testing.T) {
-	dir := world(t)
+	dir := currentCerts(t)
 	f := mint(t, dir, func(c *x509.Certificate) { c.URIs = nil })
 	pair, err := tls.LoadX509KeyPair(f.Cert, f.Key)
 	if err != nil {
@@ -313,7 +313,7 @@ func TestHandshakeRefusesCertificateWithoutIdentity(t *testing.T) {
 
 // Reload updates a configuration in use, including its roots, and keeps the old files if the new ones are invalid.
 func TestReloadUpdatesConfigurationInUse(t *testing.T) {
-	dir, next := world(t), world(t)
+	dir, next := currentCerts(t), currentCerts(t)
 	b := server(t, dir, "b")
 	listen := b.ServerTLS()
 	first := b.Leaf().SerialNumber

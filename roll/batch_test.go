@@ -15,9 +15,9 @@ import (
 	"tidal/roll"
 )
 
-// sized returns a stage of up to five nodes, all voters, with one table on all.
-func sized(n int) *stage {
-	s := newStage()
+// sized returns a fakeCluster of up to five nodes, all voters, with one table on all.
+func sized(n int) *fakeCluster {
+	s := newFakeCluster()
 	ids := []string{"a", "b", "c", "d", "e"}[:n]
 	s.view.Nodes, s.view.Tables = nil, []roll.Table{table("all", "a", ids...)}
 	for _, id := range ids {
@@ -30,7 +30,7 @@ func sized(n int) *stage {
 }
 
 // batches returns which nodes were stopped together, in order.
-func (s *stage) batches() string {
+func (s *fakeCluster) batches() string {
 	var out []string
 	var now []string
 	for _, line := range s.journal {
@@ -49,7 +49,7 @@ func (s *stage) batches() string {
 }
 
 func TestBatchesAreAsLargeAsLimitQuorumsAndZonesAllow(t *testing.T) {
-	zones := func(s *stage) {
+	zones := func(s *fakeCluster) {
 		for i, z := range []string{"y", "x", "y", "x", "y"} {
 			s.view.Nodes[i].Zone = z
 		}
@@ -57,13 +57,13 @@ func TestBatchesAreAsLargeAsLimitQuorumsAndZonesAllow(t *testing.T) {
 	for _, tc := range []struct {
 		name    string
 		options roll.Options
-		change  func(s *stage)
+		change  func(s *fakeCluster)
 		want    string
 	}{
 		{"one at a time", roll.Options{MaxUnavailable: 1}, nil, "b c d e a"},
 		{"two", roll.Options{MaxUnavailable: 2}, nil, "b+c d+e a"},
 		{"three, and the quorum is of five", roll.Options{MaxUnavailable: 3}, nil, "b+c d+e a"},
-		{"two, and a table of three", roll.Options{MaxUnavailable: 2}, func(s *stage) {
+		{"two, and a table of three", roll.Options{MaxUnavailable: 2}, func(s *fakeCluster) {
 			s.view.Tables = append(s.view.Tables, table("three", "a", "a", "b", "c"))
 		}, "b+d c+e a"},
 		{"of one zone", roll.Options{MaxUnavailable: 2, ByZone: true}, zones, "b+d c+e a"},
@@ -102,12 +102,12 @@ func TestResumeFinishesStoppedBatchFirst(t *testing.T) {
 			t.Fatal(err)
 		}
 		if slices.Contains(s.touched, "b") || slices.Contains(s.touched, "c") || s.most > 2 {
-			t.Errorf("told to restart were %v, and %d were away at once", s.touched, s.most)
+			t.Errorf("restarted %v, and %d were down at once", s.touched, s.most)
 		}
 		others := slices.IndexFunc(s.journal, func(line string) bool { return strings.HasSuffix(line, " check") })
 		for _, done := range []string{"b done", "c done"} {
 			if at := slices.Index(s.journal, done); at < 0 || at > others {
-				t.Errorf("%s comes %d., and others begin %d.", done, at, others)
+				t.Errorf("%s is at position %d, and the others begin at %d", done, at, others)
 			}
 		}
 	})
@@ -131,7 +131,7 @@ func TestPauseAfterLimitsBatchSize(t *testing.T) {
 func TestStopRequestDuringLastNodeIsTooLate(t *testing.T) {
 	for _, ask := range []string{api.RollAskPause, api.RollAskAbort} {
 		synctest.Test(t, func(t *testing.T) {
-			s := newStage()
+			s := newFakeCluster()
 			report, err := s.run(t, roll.Options{}, func(r *roll.Runner) {
 				r.Say = func(e roll.Event) {
 					s.say(e)
@@ -150,7 +150,7 @@ func TestStopRequestDuringLastNodeIsTooLate(t *testing.T) {
 			if !slices.ContainsFunc(s.events, func(e roll.Event) bool {
 				return e.Event == "note" && strings.Contains(e.Note, "asked to "+ask+" when no node was left")
 			}) {
-				t.Errorf("asked to %s: that it came too late is not said: %v", ask, s.events)
+				t.Errorf("asked to %s: the request is not reported as too late: %v", ask, s.events)
 			}
 			s.wantTouched(t, "b", "c", "a")
 		})
@@ -161,7 +161,7 @@ func TestStopRequestDuringLastNodeIsTooLate(t *testing.T) {
 func TestSingleNodeIsRolledOnRequestButNotTwo(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := sized(1)
-		s.views = func(s *stage) error {
+		s.views = func(s *fakeCluster) error {
 			if len(s.away) > 0 {
 				return &api.Error{Code: api.CodeNotReady, Message: "no node answers"}
 			}
@@ -189,14 +189,14 @@ func TestSingleNodeIsRolledOnRequestButNotTwo(t *testing.T) {
 func TestManualDriverPromptsOncePerNode(t *testing.T) {
 	for _, late := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
-			s := newStage()
+			s := newFakeCluster()
 			var told []string
 			by := func(r *roll.Runner) {
 				r.Driver = &roll.Manual{Tell: func(text string) {
 					told = append(told, text)
 					var id string
 					if _, err := fmt.Sscanf(text, "restart node %s", &id); err != nil {
-						t.Errorf("told is %q", text)
+						t.Errorf("the prompt is %q", text)
 					}
 					after := 10 * time.Second
 					if late && id == "b" {
@@ -212,14 +212,14 @@ func TestManualDriverPromptsOncePerNode(t *testing.T) {
 			_, err := s.run(t, roll.Options{}, by)
 			if late {
 				if _, paused := errors.AsType[*roll.TroubleError](err); !paused || !strings.Contains(err.Error(), "waited for node b to come back") {
-					t.Fatalf("nobody restarted it: %v", err)
+					t.Fatalf("without a restart by the operator: %v", err)
 				}
 				<-time.After(time.Minute)
 				s.roll.Status = api.RollRunning
 				_, err = s.run(t, roll.Options{}, by)
 			}
 			if err != nil || len(told) != 3 || !strings.Contains(told[0], "node b now (https://b)") {
-				t.Errorf("late: %t: told was %q: %v", late, told, err)
+				t.Errorf("late: %t: the prompt was %q: %v", late, told, err)
 			}
 			s.wantTouched(t, "b", "c", "a")
 		})

@@ -21,7 +21,7 @@ func TestBinaryQueryFailsForEachAbsentNode(t *testing.T) {
 	}
 	all, problems := (&roll.Tidal{}).Ask(t.Context(), v)
 	if len(all) != 0 || len(problems) != len(v.Nodes) {
-		t.Fatalf("%d answered, and of %d it is said why they did not", len(all), len(problems))
+		t.Fatalf("%d answered, and %d have an error", len(all), len(problems))
 	}
 	for id, want := range map[string]string{"n00": "address of node n00 is not known", "n01": "it has no lease"} {
 		if got := problems[id].Error(); !strings.Contains(got, want) {

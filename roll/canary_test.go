@@ -26,7 +26,7 @@ func TestPauseRequestDoesNotWaitForCanary(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				s, stop := newStage(), make(chan struct{})
+				s, stop := newFakeCluster(), make(chan struct{})
 				var asked time.Time
 				report, err := s.run(t, roll.Options{}, func(r *roll.Runner) {
 					r.Stop = stop
@@ -52,7 +52,7 @@ func TestPauseRequestDoesNotWaitForCanary(t *testing.T) {
 					t.Errorf("%v", err)
 				}
 				if tc.status == "done" && !strings.Contains(s.events[len(s.events)-1].Note, "instead of 1m0s: asked to stop") {
-					t.Errorf("that the canary did not look for as long as it was to is not said: %+v", s.events)
+					t.Errorf("the report does not mention the shortened canary: %+v", s.events)
 				}
 			})
 		})

@@ -19,7 +19,7 @@ import (
 )
 
 func TestExecRunsCommandOnlyUnderValidClaim(t *testing.T) {
-	s := newStage()
+	s := newFakeCluster()
 	out := filepath.Join(t.TempDir(), "out")
 	d := &roll.Exec{Command: "echo {node} {host} {address} $TIDAL_ROLL > " + out, Cluster: s, Limit: 10 * time.Second}
 	n := roll.Node{ID: "a", Address: "https://it.example:8433", Incarnation: "a.1.00000001"}
@@ -75,15 +75,15 @@ func TestExecRunsCommandOnlyUnderValidClaim(t *testing.T) {
 	}
 }
 
-// owning is a stage whose nodes own a table when they are drained.
-type owning struct{ *stage }
+// owning is a fakeCluster whose nodes own a table when they are drained.
+type owning struct{ *fakeCluster }
 
 func (owning) Drain(context.Context, string, roll.Hold) (int, error) { return 1, nil }
 
 // A placeholder accepts only values that stay one word in a local and a remote shell.
 func TestPlaceholdersAcceptOnlySingleShellWords(t *testing.T) {
 	out := filepath.Join(t.TempDir(), "out")
-	d := &roll.Exec{Command: "sh -c 'echo {node} {host} {label} {address}' > " + out, Cluster: newStage(), Limit: 10 * time.Second}
+	d := &roll.Exec{Command: "sh -c 'echo {node} {host} {label} {address}' > " + out, Cluster: newFakeCluster(), Limit: 10 * time.Second}
 	n := roll.Node{ID: "a", Address: "https://m1.vm.app.internal:8433"}
 	if err := d.Restart(t.Context(), n, roll.Hold{}); err != nil {
 		t.Fatal(err)
@@ -138,7 +138,7 @@ func TestFlyPresetCallsAPIAndNeedsSuccess(t *testing.T) {
 	t.Setenv("FLY_API_HOSTNAME", srv.URL)
 	t.Setenv("FLY_API_TOKEN", "t k")
 	t.Setenv("FLY_APP_NAME", "app")
-	d := &roll.Exec{Command: roll.Preset("fly-machines"), Cluster: newStage(), Limit: 30 * time.Second}
+	d := &roll.Exec{Command: roll.Preset("fly-machines"), Cluster: newFakeCluster(), Limit: 30 * time.Second}
 	n := roll.Node{ID: "a", Address: "https://148e.vm.app.internal:8433"}
 	if err := d.Restart(t.Context(), n, roll.Hold{}); err != nil {
 		t.Fatal(err)
@@ -178,10 +178,10 @@ func TestTimeoutKillsCommandWithItsChildren(t *testing.T) {
 }
 
 // failing is a driver whose command fails, whatever the node does.
-type failing struct{ *stage }
+type failing struct{ *fakeCluster }
 
 func (f failing) Restart(ctx context.Context, n roll.Node, h roll.Hold) error {
-	if err := f.stage.Restart(ctx, n, h); err != nil {
+	if err := f.fakeCluster.Restart(ctx, n, h); err != nil {
 		return err
 	}
 	return &roll.CommandError{Command: "ssh", Output: "broken pipe", Err: errors.New("exit status 255")}

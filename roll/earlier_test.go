@@ -14,7 +14,7 @@ import (
 )
 
 // meets adds client requests to the counts of node c.
-func (s *stage) meets(answered, refused uint64) {
+func (s *fakeCluster) meets(answered, refused uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	more := api.RequestCounts{Answered: answered}
@@ -27,55 +27,55 @@ func (s *stage) meets(answered, refused uint64) {
 }
 
 // next prepares the journal for the roll's next operator.
-func (s *stage) next() {
+func (s *fakeCluster) next() {
 	s.roll.Status = api.RollRunning
 	s.roll.Epoch++
 }
 
 // dies runs the roll with an operator that dies when node b reaches a state.
-func (s *stage) dies(t *testing.T, o roll.Options, at roll.State) {
+func (s *fakeCluster) dies(t *testing.T, o roll.Options, at roll.State) {
 	t.Helper()
 	ctx, die := context.WithCancel(t.Context())
 	_, err := s.run(t, o, func(r *roll.Runner) {
-		r.Cluster = mortalView{s, ctx}
+		r.Cluster = killableView{s, ctx}
 		r.Say = func(e roll.Event) {
 			if e.State == at {
 				s.meets(50, 2) // which it had no time to count
 				die()
 			}
 		}
-		r.Driver, r.Journal = mortal{s, ctx}, mortalView{s, ctx}
+		r.Driver, r.Journal = killableDriver{s, ctx}, killableView{s, ctx}
 	})
 	if err == nil || s.roll.Status != api.RollRunning {
 		t.Fatalf("it did not die: %v, and the roll is %s", err, s.roll.Status)
 	}
 }
 
-// mortalView sees and notes nothing once its operator is dead.
-type mortalView struct {
-	*stage
+// killableView sees and notes nothing once its operator is dead.
+type killableView struct {
+	*fakeCluster
 	life context.Context //nolint:containedctx // that of the operator
 }
 
-func (m mortalView) View(ctx context.Context) (*roll.View, error) {
+func (m killableView) View(ctx context.Context) (*roll.View, error) {
 	if err := m.life.Err(); err != nil {
 		return nil, err
 	}
-	return m.stage.View(ctx)
+	return m.fakeCluster.View(ctx)
 }
 
-func (m mortalView) ChangeRoll(ctx context.Context, a api.RollAction, id uint64, c api.RollChange) (api.Roll, error) {
+func (m killableView) ChangeRoll(ctx context.Context, a api.RollAction, id uint64, c api.RollChange) (api.Roll, error) {
 	if m.life.Err() != nil {
 		return api.Roll{}, errors.New("no journal")
 	}
-	return m.stage.ChangeRoll(ctx, a, id, c)
+	return m.fakeCluster.ChangeRoll(ctx, a, id, c)
 }
 
 // The final report includes the runs before a pause, but not the pause
 // itself. The check for refusals starts from zero.
 func TestReportIncludesEarlierRunsButNotPauses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newStage()
+		s := newFakeCluster()
 		s.recent["c"] = counted100()
 		var first, second []roll.Event
 		refuse := func(at roll.State, node string, n uint64, into *[]roll.Event) func(r *roll.Runner) {
@@ -129,7 +129,7 @@ func TestCountsOfDeadOperatorAreReportedAsGap(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				s := newStage()
+				s := newFakeCluster()
 				s.recent["a"], s.recent["c"] = counted100(), counted100()
 				if tc.paused {
 					if _, err := s.run(t, roll.Options{PauseAfter: 1, MaxRefusals: 9}, func(r *roll.Runner) {
@@ -171,7 +171,7 @@ func TestCountsOfDeadOperatorAreReportedAsGap(t *testing.T) {
 // The canary's results add up over pauses, phase by phase.
 func TestCanaryResultsAddUpOverPauses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newStage()
+		s := newFakeCluster()
 		run := func(o roll.Options, how string) (*roll.Report, error) {
 			failed := false
 			return s.run(t, o, func(r *roll.Runner) {

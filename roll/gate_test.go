@@ -10,8 +10,8 @@ import (
 	"tidal/roll"
 )
 
-// world is a healthy cluster of three nodes with a table on all of them.
-func world() *roll.View {
+// healthyView is a healthy cluster of three nodes with a table on all of them.
+func healthyView() *roll.View {
 	v := &roll.View{At: time.Unix(1000, 0), Cluster: "prod", ClusterID: "c1", MetaLeader: "a"}
 	for _, id := range []string{"a", "b", "c"} {
 		v.Nodes = append(v.Nodes, roll.Node{
@@ -112,7 +112,7 @@ func TestEachCheckBlocksForItsOwnReason(t *testing.T) {
 		{"a request was refused", func(_ *roll.View, q *roll.Question) { q.Refused = 1 }, "refused", roll.Block, "1 requests"},
 		{"as many as may be", func(_ *roll.View, q *roll.Question) { q.Refused, q.MaxRefusals = 3, 3 }, "", roll.OK, ""},
 	} {
-		v, q := world(), roll.Question{Nodes: []string{"b"}, Expected: []string{"a", "b", "c"}}
+		v, q := healthyView(), roll.Question{Nodes: []string{"b"}, Expected: []string{"a", "b", "c"}}
 		tc.change(v, &q)
 		got := roll.Checks(v, q)
 		i := slices.IndexFunc(got, func(c roll.Check) bool { return c.Name == tc.check })
@@ -134,7 +134,7 @@ func TestEachCheckBlocksForItsOwnReason(t *testing.T) {
 // The hint for a healthy but small cluster does not mention missing nodes.
 func TestHintForSmallClusterNamesNoMissingNodes(t *testing.T) {
 	for voters, want := range map[int]string{1: "--allow-unavailable", 2: "add a third node", 3: "bring the other voters back"} {
-		v, q := world(), roll.Question{Nodes: []string{"b"}}
+		v, q := healthyView(), roll.Question{Nodes: []string{"b"}}
 		v.Nodes[0].MetaVoter, v.Nodes[2].MetaVoter = voters == 3, voters > 1
 		if voters == 3 {
 			v.Nodes[2].Incarnation = ""
@@ -149,7 +149,7 @@ func TestHintForSmallClusterNamesNoMissingNodes(t *testing.T) {
 
 // Two nodes may go together only where every quorum survives both.
 func TestNodesStopTogetherOnlyIfEveryQuorumSurvives(t *testing.T) {
-	v := world()
+	v := healthyView()
 	for _, id := range []string{"d", "e"} {
 		v.Nodes = append(v.Nodes, roll.Node{ID: id, Incarnation: id + ".1.00000001", MetaVoter: true})
 	}
@@ -166,7 +166,7 @@ func TestNodesStopTogetherOnlyIfEveryQuorumSurvives(t *testing.T) {
 }
 
 func TestUnreadyNodesGoFirstAndMetadataLeaderLast(t *testing.T) {
-	v := world()
+	v := healthyView()
 	v.Nodes[1].Owned, v.Nodes[2].Owned = 5, 2
 	if got := fmt.Sprint(roll.Order(v, v.IDs())); got != "[c b a]" {
 		t.Errorf("the leader of the metadata last: %s", got)
@@ -178,7 +178,7 @@ func TestUnreadyNodesGoFirstAndMetadataLeaderLast(t *testing.T) {
 }
 
 func TestPlanSelectsNodesAndDetectsChanges(t *testing.T) {
-	v := world()
+	v := healthyView()
 	v.Nodes[2].Version = "2.0"
 	p, err := roll.NewPlan(v, roll.Options{Version: "2.0", Skip: []string{"b"}, MaxUnavailable: 1})
 	if err != nil || fmt.Sprint(p.Rolled()) != "[a]" {
@@ -205,7 +205,7 @@ func TestPlanSelectsNodesAndDetectsChanges(t *testing.T) {
 		"no longer a member":    func(v *roll.View) { v.Nodes = v.Nodes[:2] },
 		"replicas have changed": func(v *roll.View) { v.Tables[0].Replicas = v.Tables[0].Replicas[:2] },
 	} {
-		v := world()
+		v := healthyView()
 		v.Nodes[2].Version = "2.0"
 		change(v)
 		if got := fmt.Sprint(p.Changes(v)); !strings.Contains(got, name) {

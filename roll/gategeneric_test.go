@@ -7,9 +7,9 @@ import (
 	"tidal/roll"
 )
 
-// counted is world as a generic cluster.
+// counted is healthyView as a generic cluster.
 func counted() *roll.View {
-	v := world()
+	v := healthyView()
 	v.Kind, v.Quorum, v.Tables = roll.KindGeneric, 2, nil
 	return v
 }

@@ -12,11 +12,11 @@ import (
 	"tidal/roll"
 )
 
-// outdated is a stage whose view may stand still.
+// outdated is a fakeCluster whose view may stand still.
 type outdated struct {
-	*stage
+	*fakeCluster
 
-	old *roll.View // nil: the view is current; guarded by the lock of the stage
+	old *roll.View // nil: the view is current; guarded by the lock of the fakeCluster
 }
 
 func (o *outdated) View(ctx context.Context) (*roll.View, error) {
@@ -26,7 +26,7 @@ func (o *outdated) View(ctx context.Context) (*roll.View, error) {
 	if old != nil {
 		return old, nil
 	}
-	return o.stage.View(ctx)
+	return o.fakeCluster.View(ctx)
 }
 
 // If the checks fail or the view is stale after the drain, the node is
@@ -41,7 +41,7 @@ func TestFailedRecheckUndrainsNode(t *testing.T) {
 		{"what is seen is of before", func(o *outdated, seen *roll.View) { o.old = seen }, "check view blocks node b: the view of the cluster is older"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			o := &outdated{stage: newStage()}
+			o := &outdated{fakeCluster: newFakeCluster()}
 			seen, err := o.View(t.Context())
 			if err != nil {
 				t.Fatal(err)
@@ -68,7 +68,7 @@ func TestFailedRecheckUndrainsNode(t *testing.T) {
 // A node that refuses to restart takes its tables back.
 func TestNodeThatRefusesRestartIsUndrained(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newStage()
+		s := newFakeCluster()
 		_, err := s.run(t, roll.Options{}, func(r *roll.Runner) { r.Driver = refusing{} })
 		if trouble, ok := errors.AsType[*roll.TroubleError](err); !ok || !strings.Contains(trouble.Why, "node b was not restarted") {
 			t.Errorf("%v", err)
@@ -85,10 +85,10 @@ func (refusing) Restart(context.Context, roll.Node, roll.Hold) error {
 
 func TestMetadataLeadershipMovesBeforeStop(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newStage()
+		s := newFakeCluster()
 		s.leads = 5
 		led := ""
-		s.restarts = func(s *stage, _ string) error { led = s.view.MetaLeader; return nil }
+		s.restarts = func(s *fakeCluster, _ string) error { led = s.view.MetaLeader; return nil }
 		if _, err := s.run(t, roll.Options{Only: []string{"a"}}, nil); err != nil {
 			t.Fatal(err)
 		}
@@ -101,7 +101,7 @@ func TestMetadataLeadershipMovesBeforeStop(t *testing.T) {
 
 func TestTakeoverEndsLongWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newStage()
+		s := newFakeCluster()
 		var taken time.Time
 		_, err := s.run(t, roll.Options{Settle: time.Hour}, func(r *roll.Runner) {
 			r.Say = func(e roll.Event) {
@@ -122,7 +122,7 @@ func TestTakeoverEndsLongWait(t *testing.T) {
 // A refusal while the last node settles pauses the roll at once.
 func TestRefusalDuringLastSettlePausesRoll(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newStage()
+		s := newFakeCluster()
 		var refused time.Time
 		_, err := s.run(t, roll.Options{Only: []string{"b"}, Settle: time.Hour}, func(r *roll.Runner) {
 			r.Say = func(e roll.Event) {

@@ -15,7 +15,7 @@ import (
 func TestRollStopsAtStateJournalCannotRecord(t *testing.T) {
 	for i, state := range roll.States() {
 		synctest.Test(t, func(t *testing.T) {
-			s := newStage()
+			s := newFakeCluster()
 			s.notes = func(a api.RollAction, c api.RollChange) error {
 				if a == api.RollNote && c.State == string(state) {
 					return errors.New("no quorum")
@@ -46,7 +46,7 @@ func TestJournalWriteWithUnknownOutcomeIsRetried(t *testing.T) {
 		paused bool
 	}{{lost, 3, false}, {context.DeadlineExceeded, 3, false}, {lost, 4, true}, {context.DeadlineExceeded, 4, true}} {
 		synctest.Test(t, func(t *testing.T) {
-			s := newStage()
+			s := newFakeCluster()
 			told := 0
 			s.notes = func(a api.RollAction, n api.RollChange) error {
 				if a == api.RollNote && n.Node == "c" && n.State == string(roll.StateDrain) {
@@ -73,8 +73,8 @@ func TestSuspendedOperatorThatLostRollGetsErrTaken(t *testing.T) {
 	for _, code := range []api.Code{api.CodeStaleEpoch, api.CodeConflict, api.CodeRollNotFound} {
 		for _, first := range []api.RollAction{api.RollEnd, api.RollNote, api.RollRenew} {
 			synctest.Test(t, func(t *testing.T) {
-				s := newStage()
-				s.restarts = func(s *stage, id string) error {
+				s := newFakeCluster()
+				s.restarts = func(s *fakeCluster, id string) error {
 					s.away[id] = time.Time{} // it does not come back
 					return nil
 				}
@@ -112,7 +112,7 @@ func TestUnrecordedEndIsReportedWithHint(t *testing.T) {
 		hint string
 	}{{"", "then `tidal roll resume`, which records that the roll is done"}, {api.RollAskAbort, "then `tidal roll abort`"}} {
 		synctest.Test(t, func(t *testing.T) {
-			s := newStage()
+			s := newFakeCluster()
 			s.roll.Ask = tc.ask
 			s.notes = func(a api.RollAction, _ api.RollChange) error {
 				if a == api.RollEnd {

@@ -23,6 +23,6 @@ func TestShortStopTimeoutBlocksPlan(t *testing.T) {
 		}
 	}
 	if c := (&Exec{Command: "service tidal restart"}).CheckKillTime(t.Context(), nodes); c.Level != Warn || !strings.Contains(c.Detail, "22s") {
-		t.Errorf("a command of one's own: %+v", c)
+		t.Errorf("a custom command: %+v", c)
 	}
 }

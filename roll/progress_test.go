@@ -15,7 +15,7 @@ import (
 func TestProgressIsRecorded(t *testing.T) {
 	for _, refusal := range []error{nil, errors.New("busy")} {
 		synctest.Test(t, func(t *testing.T) {
-			s := newStage()
+			s := newFakeCluster()
 			var last api.RollProgress
 			s.notes = func(a api.RollAction, c api.RollChange) error {
 				p := (&api.RollNode{Data: c.Data}).Progress()

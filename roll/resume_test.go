@@ -18,10 +18,10 @@ import (
 func TestNodeRestartedBeforeResumeIsNotFlapping(t *testing.T) {
 	for _, tc := range []struct {
 		name  string
-		views func(s *stage, since time.Duration)
+		views func(s *fakeCluster, since time.Duration)
 		why   string
 	}{
-		{"it was killed and started", func(s *stage, since time.Duration) {
+		{"it was killed and started", func(s *fakeCluster, since time.Duration) {
 			n := s.nodeLocked("b")
 			if n.Silent = ""; since < 3*time.Second {
 				n.Silent = "at its address answers b.3.00000001"
@@ -29,7 +29,7 @@ func TestNodeRestartedBeforeResumeIsNotFlapping(t *testing.T) {
 			}
 			n.Incarnation = "b.3.00000001"
 		}, ""},
-		{"it restarts in place", func(s *stage, since time.Duration) {
+		{"it restarts in place", func(s *fakeCluster, since time.Duration) {
 			n := s.nodeLocked("b")
 			n.Draining, n.Wrong = since < 2*time.Second, nil
 			if n.Draining {
@@ -38,7 +38,7 @@ func TestNodeRestartedBeforeResumeIsNotFlapping(t *testing.T) {
 			}
 			n.Incarnation, n.Version = "b.3.00000001", "2.0"
 		}, ""},
-		{"it is ended for ever", func(s *stage, since time.Duration) {
+		{"it is ended for ever", func(s *fakeCluster, since time.Duration) {
 			n := s.nodeLocked("b")
 			n.Incarnation, n.Version = fmt.Sprintf("b.%d.00000001", 3+since/time.Second), "2.0"
 			n.Wrong = []string{"it starts"}
@@ -46,7 +46,7 @@ func TestNodeRestartedBeforeResumeIsNotFlapping(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				s, began := newStage(), time.Now()
+				s, began := newFakeCluster(), time.Now()
 				data, err := json.Marshal(map[string]string{"before": "b.1.00000001", "after": "b.2.00000001"})
 				if err != nil {
 					t.Fatal(err)
@@ -62,7 +62,7 @@ func TestNodeRestartedBeforeResumeIsNotFlapping(t *testing.T) {
 					t.Fatal(err)
 				}
 				s.roll.Nodes = []api.RollNode{{Node: "b", State: string(roll.StateStarted), Data: data}}
-				s.views = func(s *stage) error { tc.views(s, time.Since(began)); return nil }
+				s.views = func(s *fakeCluster) error { tc.views(s, time.Since(began)); return nil }
 				_, err = s.run(t, o, func(r *roll.Runner) { r.Plan = p })
 				trouble, paused := errors.AsType[*roll.TroubleError](err)
 				if tc.why == "" && (err != nil || s.last() != "b done") || tc.why != "" && (!paused || !strings.Contains(trouble.Why, tc.why)) {

@@ -16,8 +16,8 @@ import (
 	"tidal/roll"
 )
 
-// stage is a fake cluster, journal and driver, in virtual time.
-type stage struct {
+// fakeCluster is a fake cluster, journal and driver, in virtual time.
+type fakeCluster struct {
 	mu       sync.Mutex
 	view     *roll.View
 	starts   map[string]int
@@ -32,27 +32,27 @@ type stage struct {
 	roll     api.Roll
 	journal  []string // "node state"
 	events   []roll.Event
-	restarts func(s *stage, id string) error                // nil: back after a second
-	views    func(s *stage) error                           // nil: they come
+	restarts func(s *fakeCluster, id string) error          // nil: back after a second
+	views    func(s *fakeCluster) error                     // nil: they come
 	notes    func(a api.RollAction, c api.RollChange) error // nil: the journal takes all
 }
 
-func newStage() *stage {
-	s := &stage{
-		view: world(), starts: map[string]int{"a": 1, "b": 1, "c": 1}, away: map[string]time.Time{}, claimed: map[string]bool{},
+func newFakeCluster() *fakeCluster {
+	s := &fakeCluster{
+		view: healthyView(), starts: map[string]int{"a": 1, "b": 1, "c": 1}, away: map[string]time.Time{}, claimed: map[string]bool{},
 		counts: map[string]api.RequestCounts{}, recent: map[string]api.RequestCounts{}, left: map[string]api.RequestCounts{},
 		roll: api.Roll{ID: 1, Epoch: 1, Status: api.RollRunning},
 	}
 	return s
 }
 
-func (s *stage) nodeLocked(id string) *roll.Node {
+func (s *fakeCluster) nodeLocked(id string) *roll.Node {
 	n, _ := s.view.Node(id)
 	return n
 }
 
 // settleLocked applies the changes that are due.
-func (s *stage) settleLocked() {
+func (s *fakeCluster) settleLocked() {
 	for id, at := range s.away {
 		if at.IsZero() || time.Now().Before(at) {
 			continue
@@ -64,7 +64,7 @@ func (s *stage) settleLocked() {
 	}
 }
 
-func (s *stage) View(context.Context) (*roll.View, error) {
+func (s *fakeCluster) View(context.Context) (*roll.View, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.settleLocked()
@@ -83,7 +83,7 @@ func (s *stage) View(context.Context) (*roll.View, error) {
 	return &v, nil
 }
 
-func (s *stage) Drain(_ context.Context, id string, h roll.Hold) (int, error) {
+func (s *fakeCluster) Drain(_ context.Context, id string, h roll.Hold) (int, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if h.Epoch != s.roll.Epoch {
@@ -98,16 +98,16 @@ func (s *stage) Drain(_ context.Context, id string, h roll.Hold) (int, error) {
 	return 0, nil
 }
 
-func (s *stage) Undrain(_ context.Context, id string, _ roll.Hold) error {
+func (s *fakeCluster) Undrain(_ context.Context, id string, _ roll.Hold) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.claimed, id)
 	return nil
 }
 
-func (s *stage) Routes(context.Context, string) ([]string, error) { return nil, nil }
+func (s *fakeCluster) Routes(context.Context, string) ([]string, error) { return nil, nil }
 
-func (s *stage) Requests(_ context.Context, id string) (api.RequestReport, error) {
+func (s *fakeCluster) Requests(_ context.Context, id string) (api.RequestReport, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.settleLocked()
@@ -121,7 +121,7 @@ func (s *stage) Requests(_ context.Context, id string) (api.RequestReport, error
 	return r, nil
 }
 
-func (s *stage) Restart(_ context.Context, n roll.Node, h roll.Hold) error {
+func (s *fakeCluster) Restart(_ context.Context, n roll.Node, h roll.Hold) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if h.Epoch != s.roll.Epoch {
@@ -138,7 +138,7 @@ func (s *stage) Restart(_ context.Context, n roll.Node, h roll.Hold) error {
 	return nil
 }
 
-func (s *stage) ChangeRoll(_ context.Context, a api.RollAction, _ uint64, c api.RollChange) (api.Roll, error) {
+func (s *fakeCluster) ChangeRoll(_ context.Context, a api.RollAction, _ uint64, c api.RollChange) (api.Roll, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if c.Epoch != s.roll.Epoch {
@@ -166,17 +166,17 @@ func (s *stage) ChangeRoll(_ context.Context, a api.RollAction, _ uint64, c api.
 }
 
 // last returns the journal's last note.
-func (s *stage) last() string {
+func (s *fakeCluster) last() string {
 	if len(s.journal) == 0 {
 		return ""
 	}
 	return s.journal[len(s.journal)-1]
 }
 
-func (s *stage) say(e roll.Event) { s.events = append(s.events, e) }
+func (s *fakeCluster) say(e roll.Event) { s.events = append(s.events, e) }
 
-// run rolls the stage; stop may be nil.
-func (s *stage) run(t *testing.T, o roll.Options, change func(r *roll.Runner)) (*roll.Report, error) {
+// run rolls the fakeCluster; stop may be nil.
+func (s *fakeCluster) run(t *testing.T, o roll.Options, change func(r *roll.Runner)) (*roll.Report, error) {
 	t.Helper()
 	if o.Stall == 0 {
 		o.Stall = 30 * time.Second
@@ -199,10 +199,10 @@ func (s *stage) run(t *testing.T, o roll.Options, change func(r *roll.Runner)) (
 	return r.Run(t.Context())
 }
 
-func (s *stage) wantTouched(t *testing.T, want ...string) {
+func (s *fakeCluster) wantTouched(t *testing.T, want ...string) {
 	t.Helper()
 	if !slices.Equal(s.touched, want) {
-		t.Errorf("told to restart were %v, want %v", s.touched, want)
+		t.Errorf("restarted %v, want %v", s.touched, want)
 	}
 	if s.most > 1 {
 		t.Errorf("%d nodes were away at once", s.most)
@@ -215,7 +215,7 @@ func (s *stage) wantTouched(t *testing.T, want ...string) {
 // Each node passes through all recorded states, one node at a time, the leader last.
 func TestRunTakesOneNodeAtATimeThroughAllStates(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newStage()
+		s := newFakeCluster()
 		report, err := s.run(t, roll.Options{}, nil)
 		if err != nil || report.Status != "done" || s.roll.Status != api.RollDone {
 			t.Fatalf("%+v, %v", report, err)
@@ -239,8 +239,8 @@ func TestRunTakesOneNodeAtATimeThroughAllStates(t *testing.T) {
 // Any failure of a node pauses the roll with a reason and a hint, before another
 // node is touched.
 func TestNodeFailurePausesRollBeforeNextNode(t *testing.T) {
-	back := func(after time.Duration, change func(n *roll.Node)) func(*stage, string) error {
-		return func(s *stage, id string) error {
+	back := func(after time.Duration, change func(n *roll.Node)) func(*fakeCluster, string) error {
+		return func(s *fakeCluster, id string) error {
 			s.away[id] = time.Now().Add(after)
 			change(s.nodeLocked(id))
 			return nil
@@ -249,49 +249,49 @@ func TestNodeFailurePausesRollBeforeNextNode(t *testing.T) {
 	for _, tc := range []struct {
 		name     string
 		options  roll.Options
-		restarts func(s *stage, id string) error
-		views    func(s *stage) error
+		restarts func(s *fakeCluster, id string) error
+		views    func(s *fakeCluster) error
 		why      string
 	}{
-		{name: "it does not come back", restarts: func(s *stage, id string) error { s.away[id] = time.Time{}; return nil }, why: "waited for node b to come back, and nothing moved for 30s: it has no lease"},
-		{name: "it refuses", restarts: func(s *stage, id string) error {
+		{name: "it does not come back", restarts: func(s *fakeCluster, id string) error { s.away[id] = time.Time{}; return nil }, why: "waited for node b to come back, and nothing moved for 30s: it has no lease"},
+		{name: "it refuses", restarts: func(s *fakeCluster, id string) error {
 			delete(s.away, id)
 			s.nodeLocked(id).Incarnation = id + ".1.00000001"
 			return &api.Error{Code: api.CodeCheckFailed, Message: "no such file"}
 		}, why: "node b was not restarted: no such file"},
-		{name: "it goes on as it was", restarts: func(s *stage, id string) error {
+		{name: "it goes on as it was", restarts: func(s *fakeCluster, id string) error {
 			delete(s.away, id)
 			s.nodeLocked(id).Incarnation = id + ".1.00000001"
 			return nil
 		}, why: "its peers still see incarnation b.1.00000001"},
 		{name: "it has the wrong version", options: roll.Options{Version: "2.0"}, restarts: back(time.Second, func(*roll.Node) {}), why: "node b came back with version 1.0, and 2.0 is wanted"},
 		{name: "it is never level", restarts: back(time.Second, func(n *roll.Node) { n.Wrong = []string{"table t: behind"} }), why: "nothing moved for 30s: table t: behind"},
-		{name: "it flaps", views: func(s *stage) error {
+		{name: "it flaps", views: func(s *fakeCluster) error {
 			if s.starts["b"] == 2 && s.away["b"].IsZero() && len(s.touched) == 1 && strings.Contains(s.journal[len(s.journal)-1], "owners-back") {
 				s.starts["b"]++
 				s.nodeLocked("b").Incarnation = "b.3.00000001"
 			}
 			return nil
 		}, why: "node b does not stay up"},
-		{name: "the view is cut off", views: func(s *stage) error {
+		{name: "the view is cut off", views: func(s *fakeCluster) error {
 			if len(s.touched) == 1 {
 				return &api.Error{Code: api.CodeNotReady, Message: "no quorum"}
 			}
 			return nil
 		}, why: "incomplete view: no quorum"},
-		{name: "the view is empty", views: func(s *stage) error {
+		{name: "the view is empty", views: func(s *fakeCluster) error {
 			if len(s.touched) == 1 && s.starts["b"] == 2 {
 				s.view.Nodes = nil
 			}
 			return nil
 		}, why: "node b is no longer a member"},
-		{name: "the view is partial", views: func(s *stage) error {
+		{name: "the view is partial", views: func(s *fakeCluster) error {
 			if len(s.touched) == 1 && len(s.view.Nodes) == 3 && s.journal[len(s.journal)-1] == "b done" {
 				s.view.Nodes = slices.Delete(s.view.Nodes, 0, 1)
 			}
 			return nil
 		}, why: "check members blocks node c: incomplete: 2 of 3"},
-		{name: "it is ready by fits and starts", views: func(s *stage) error {
+		{name: "it is ready by fits and starts", views: func(s *fakeCluster) error {
 			if s.starts["b"] == 2 {
 				s.nodeLocked("b").Wrong = nil
 				if s.last() == "b owners-back" && time.Now().Second()%2 == 0 {
@@ -300,13 +300,13 @@ func TestNodeFailurePausesRollBeforeNextNode(t *testing.T) {
 			}
 			return nil
 		}, why: "node b does not stay ready: it lost readiness 4 times; the last time: its disk stalls"},
-		{name: "it goes to and fro", views: func(s *stage) error {
+		{name: "it goes to and fro", views: func(s *fakeCluster) error {
 			if s.starts["b"] == 2 {
 				s.nodeLocked("b").Wrong = []string{fmt.Sprintf("table t lacks %d entries", time.Now().Second()%2)}
 			}
 			return nil
 		}, why: "waited for node b to be level and ready, and nothing moved for 30s: table t lacks"},
-		{name: "the view comes and goes", views: func(s *stage) error {
+		{name: "the view comes and goes", views: func(s *fakeCluster) error {
 			if s.starts["b"] == 2 {
 				s.nodeLocked("b").Wrong = []string{"table t: behind"}
 				if time.Now().Second()%2 == 0 {
@@ -315,19 +315,19 @@ func TestNodeFailurePausesRollBeforeNextNode(t *testing.T) {
 			}
 			return nil
 		}, why: "waited for node b to be level and ready, and nothing moved for 30s"},
-		{name: "it is silent in ever other words", views: func(s *stage) error {
+		{name: "it is silent in ever other words", views: func(s *fakeCluster) error {
 			if s.starts["b"] == 2 {
 				s.nodeLocked("b").Silent = "read tcp 127.0.0.1: reset at " + time.Now().String()
 			}
 			return nil
 		}, why: "nothing moved for 30s: read tcp 127.0.0.1"},
-		{name: "the next one does not answer", views: func(s *stage) error {
+		{name: "the next one does not answer", views: func(s *fakeCluster) error {
 			if s.last() == "c check" {
 				s.nodeLocked("c").Silent = "no route to host"
 			}
 			return nil
 		}, why: "node c has stopped answering: no route to host"},
-		{name: "a request is refused", restarts: func(s *stage, _ string) error {
+		{name: "a request is refused", restarts: func(s *fakeCluster, _ string) error {
 			s.counts["c"] = api.RequestCounts{Answered: 1, Refused: map[api.Code]uint64{api.CodeNoOwner: 1}}
 			return nil
 		}, why: "1 requests were refused"},
@@ -335,7 +335,7 @@ func TestNodeFailurePausesRollBeforeNextNode(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				s := newStage()
+				s := newFakeCluster()
 				s.restarts, s.views = tc.restarts, tc.views
 				report, err := s.run(t, tc.options, func(r *roll.Runner) {
 					if tc.name == "the hook fails" {
@@ -350,7 +350,7 @@ func TestNodeFailurePausesRollBeforeNextNode(t *testing.T) {
 					t.Errorf("the journal says %s %q", s.roll.Status, s.roll.Why)
 				}
 				if len(s.touched) > 1 {
-					t.Errorf("told to restart were %v", s.touched)
+					t.Errorf("restarted %v", s.touched)
 				}
 			})
 		})
@@ -360,17 +360,17 @@ func TestNodeFailurePausesRollBeforeNextNode(t *testing.T) {
 // The peers' view decides whether a node restarted, not the command's exit code.
 func TestPeersDecideWhetherNodeRestarted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newStage()
+		s := newFakeCluster()
 		if _, err := s.run(t, roll.Options{}, func(r *roll.Runner) { r.Driver = failing{s} }); err != nil {
 			t.Errorf("all nodes came back: %v", err)
 		}
 	})
 	synctest.Test(t, func(t *testing.T) {
-		s := newStage()
-		s.restarts = func(s *stage, id string) error { s.away[id] = time.Time{}; return nil }
+		s := newFakeCluster()
+		s.restarts = func(s *fakeCluster, id string) error { s.away[id] = time.Time{}; return nil }
 		_, err := s.run(t, roll.Options{}, func(r *roll.Runner) { r.Driver = failing{s} })
 		if err == nil || !strings.Contains(err.Error(), "broken pipe") || len(s.touched) != 1 {
-			t.Errorf("told to restart were %v: %v", s.touched, err)
+			t.Errorf("restarted %v: %v", s.touched, err)
 		}
 	})
 }
@@ -378,14 +378,14 @@ func TestPeersDecideWhetherNodeRestarted(t *testing.T) {
 // A node that makes progress may take longer than the stall time.
 func TestProgressingNodeMayExceedStallTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newStage()
+		s := newFakeCluster()
 		lag := 100
-		s.restarts = func(s *stage, id string) error {
+		s.restarts = func(s *fakeCluster, id string) error {
 			s.nodeLocked(id).Wrong = []string{"100"}
 			return nil
 		}
 		next := time.Now()
-		s.views = func(s *stage) error {
+		s.views = func(s *fakeCluster) error {
 			if n := s.nodeLocked("b"); len(n.Wrong) > 0 && time.Now().After(next) {
 				next = time.Now().Add(20 * time.Second)
 				if lag--; lag > 90 {
@@ -406,7 +406,7 @@ func TestProgressingNodeMayExceedStallTime(t *testing.T) {
 func TestRunnerStopsAfterTakeover(t *testing.T) {
 	for _, at := range roll.States()[:11] {
 		synctest.Test(t, func(t *testing.T) {
-			s := newStage()
+			s := newFakeCluster()
 			_, err := s.run(t, roll.Options{}, func(r *roll.Runner) {
 				r.Say = func(e roll.Event) {
 					if e.State == at && e.Node == "b" {
@@ -417,13 +417,13 @@ func TestRunnerStopsAfterTakeover(t *testing.T) {
 				}
 			})
 			if !errors.Is(err, roll.ErrTaken) {
-				t.Errorf("taken in %s: %v", at, err)
+				t.Errorf("taken over in %s: %v", at, err)
 			}
 			if len(s.touched) > 1 || slices.Contains(roll.States()[:6], at) && len(s.touched) > 0 {
-				t.Errorf("taken in %s: told to restart were %v", at, s.touched)
+				t.Errorf("taken over in %s: restarted %v", at, s.touched)
 			}
 			if s.roll.Status != api.RollRunning {
-				t.Errorf("taken in %s: the roll is %s", at, s.roll.Status)
+				t.Errorf("taken over in %s: the roll is %s", at, s.roll.Status)
 			}
 		})
 	}
@@ -434,9 +434,9 @@ func TestRunnerStopsAfterTakeover(t *testing.T) {
 func TestResumeFinishesFromAnyStateWithoutSecondRestart(t *testing.T) {
 	for _, at := range roll.States() {
 		synctest.Test(t, func(t *testing.T) {
-			s := newStage()
+			s := newFakeCluster()
 			ctx, die := context.WithCancel(t.Context())
-			s.views = func(*stage) error { return ctx.Err() }
+			s.views = func(*fakeCluster) error { return ctx.Err() }
 			p, err := roll.NewPlan(s.view, roll.Options{Stall: time.Minute, MaxUnavailable: 1})
 			if err != nil {
 				t.Fatal(err)
@@ -446,7 +446,7 @@ func TestResumeFinishesFromAnyStateWithoutSecondRestart(t *testing.T) {
 					die()
 				}
 			}}
-			first.Driver = mortal{s, ctx}
+			first.Driver = killableDriver{s, ctx}
 			if _, err := first.Run(ctx); !errors.Is(err, context.Canceled) {
 				t.Fatalf("died in %s: %v", at, err)
 			}
@@ -462,10 +462,10 @@ func TestResumeFinishesFromAnyStateWithoutSecondRestart(t *testing.T) {
 				t.Fatalf("resumed in %s: %v", at, err)
 			}
 			if want := []string{"b"}; at == roll.StateStop && !slices.Equal(told, want) { // it was noted, and not done
-				t.Errorf("died in %s: told to restart were %v", at, told)
+				t.Errorf("died in %s: restarted %v", at, told)
 			}
 			if want := []string{"b", "c", "a"}; !slices.Equal(s.touched, want) {
-				t.Errorf("resumed in %s: told to restart were %v", at, s.touched)
+				t.Errorf("resumed in %s: restarted %v", at, s.touched)
 			}
 			if s.roll.Status != api.RollDone {
 				t.Errorf("resumed in %s: the roll is %s", at, s.roll.Status)
@@ -474,17 +474,17 @@ func TestResumeFinishesFromAnyStateWithoutSecondRestart(t *testing.T) {
 	}
 }
 
-// mortal is a driver that does nothing once its operator is dead.
-type mortal struct {
-	*stage
+// killableDriver is a driver that does nothing once its operator is dead.
+type killableDriver struct {
+	*fakeCluster
 	life context.Context //nolint:containedctx // that of the operator
 }
 
-func (m mortal) Restart(ctx context.Context, n roll.Node, h roll.Hold) error {
+func (m killableDriver) Restart(ctx context.Context, n roll.Node, h roll.Hold) error {
 	if m.life.Err() != nil {
 		return m.life.Err()
 	}
-	return m.stage.Restart(ctx, n, h)
+	return m.fakeCluster.Restart(ctx, n, h)
 }
 
 // A restart that a dead operator has requested is not repeated, even while the
@@ -492,7 +492,7 @@ func (m mortal) Restart(ctx context.Context, n roll.Node, h roll.Hold) error {
 func TestResumeDoesNotRepeatRequestedRestart(t *testing.T) {
 	for _, away := range []time.Duration{time.Second, 20 * time.Second} {
 		synctest.Test(t, func(t *testing.T) {
-			s := newStage()
+			s := newFakeCluster()
 			data, err := json.Marshal(map[string]string{"before": s.nodeLocked("b").Incarnation})
 			if err != nil {
 				t.Fatal(err)
@@ -500,7 +500,7 @@ func TestResumeDoesNotRepeatRequestedRestart(t *testing.T) {
 			s.roll.Nodes = []api.RollNode{{Node: "b", State: string(roll.StateStop), Data: data}}
 			s.claimed["b"] = true
 			s.away["b"] = time.Now().Add(away)
-			s.views = func(s *stage) error {
+			s.views = func(s *fakeCluster) error {
 				if s.starts["b"] > 1 {
 					delete(s.claimed, "b")
 				}
@@ -518,8 +518,8 @@ func TestResumeDoesNotRepeatRequestedRestart(t *testing.T) {
 func TestResumeRepeatsRefusedRestart(t *testing.T) {
 	for _, answer := range []error{&api.Error{Code: api.CodeCheckFailed, Message: "no such file"}, nil} {
 		synctest.Test(t, func(t *testing.T) {
-			s := newStage()
-			s.restarts = func(s *stage, id string) error {
+			s := newFakeCluster()
+			s.restarts = func(s *fakeCluster, id string) error {
 				delete(s.away, id)
 				s.nodeLocked(id).Incarnation = id + ".1.00000001"
 				return answer
@@ -543,7 +543,7 @@ func TestResumeRepeatsRefusedRestart(t *testing.T) {
 
 func TestResumeFinishesNodeOnlyAtRightVersion(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newStage()
+		s := newFakeCluster()
 		o := roll.Options{Version: "2.0", Only: []string{"b"}, Stall: 30 * time.Second}
 		p, err := roll.NewPlan(s.view, o)
 		if err != nil {
@@ -579,7 +579,7 @@ func TestPauseUndrainsRunningNodeAndFinishesStoppedOne(t *testing.T) {
 		{roll.StateStarted, api.RollAskAbort, []string{"b"}, roll.ErrAborted},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			s := newStage()
+			s := newFakeCluster()
 			_, err := s.run(t, roll.Options{}, func(r *roll.Runner) {
 				stop := make(chan struct{})
 				r.Stop = stop
@@ -608,7 +608,7 @@ func TestPauseUndrainsRunningNodeAndFinishesStoppedOne(t *testing.T) {
 
 func TestPauseAfterStopsAndResumeSkipsFinishedNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newStage()
+		s := newFakeCluster()
 		var want []string
 		for _, n := range []string{"b", "c"} {
 			want = append(want, n)
@@ -633,16 +633,16 @@ func TestPauseAfterStopsAndResumeSkipsFinishedNodes(t *testing.T) {
 // spent there.
 func TestSettlingNodeIsPolledOnceASecond(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newStage()
+		s := newFakeCluster()
 		looks := 0
-		s.views = func(s *stage) error {
+		s.views = func(s *fakeCluster) error {
 			if s.last() == "b owners-back" {
 				looks++
 			}
 			return nil
 		}
 		if _, err := s.run(t, roll.Options{Only: []string{"b"}, Settle: 10 * time.Second}, nil); err != nil || looks < 9 || looks > 12 {
-			t.Errorf("%d looks in ten seconds; %v", looks, err)
+			t.Errorf("%d polls in ten seconds; %v", looks, err)
 		}
 	})
 }

@@ -16,27 +16,27 @@ import (
 func TestReportNamesUnreadCounts(t *testing.T) {
 	for _, tc := range []struct {
 		name   string
-		happen func(s *stage)
+		happen func(s *fakeCluster)
 		node   int
 		want   string
 		before bool // requests before the roll is known
 	}{
-		{"it does not come back", func(s *stage) {
-			s.restarts = func(s *stage, id string) error { s.away[id] = time.Time{}; return nil }
+		{"it does not come back", func(s *fakeCluster) {
+			s.restarts = func(s *fakeCluster, id string) error { s.away[id] = time.Time{}; return nil }
 		}, 1, "requests of b.1.00000001 since 2000-01-01T00:00:0", true},
 		{
-			"it does not answer at first", func(s *stage) { s.away["c"] = time.Now().Add(5 * time.Second) }, 2,
+			"it does not answer at first", func(s *fakeCluster) { s.away["c"] = time.Now().Add(5 * time.Second) }, 2,
 			"requests from 2000-01-01T00:00:00Z to 2000-01-01T00:00:0", false,
 		},
-		{"it never answers", func(s *stage) {
+		{"it never answers", func(s *fakeCluster) {
 			s.away["c"] = time.Time{}
-			s.restarts = func(s *stage, _ string) error { s.away["c"] = time.Time{}; return nil }
+			s.restarts = func(s *fakeCluster, _ string) error { s.away["c"] = time.Time{}; return nil }
 		}, 2, "everything: it never answered", false},
-		{"it is well", func(*stage) {}, 1, "", true},
+		{"it is well", func(*fakeCluster) {}, 1, "", true},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				s := newStage()
+				s := newFakeCluster()
 				for _, id := range []string{"b", "c"} {
 					s.recent[id] = counted100()
 				}

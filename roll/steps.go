@@ -19,8 +19,8 @@ func (r *Runner) rollNode(ctx context.Context, id string, batch []string) error 
 	stopped := e.state.stopped()
 	if e.state == StateStop { // the roll was resumed at this node
 		err := r.awaitRestart(ctx, id, &e.data, true)
-		if begin, ok := errors.AsType[*retryError](err); ok {
-			r.emit(Event{Event: "note", Node: id, Note: begin.Error()})
+		if retry, ok := errors.AsType[*retryError](err); ok {
+			r.emit(Event{Event: "note", Node: id, Note: retry.Error()})
 			stopped = false
 		} else if err != nil {
 			return err
@@ -47,16 +47,16 @@ func (e *retryError) Error() string { return e.why + ": it is checked again" }
 // stopNode drains a node and initiates its restart. It starts over after a *retryError, such as an
 // expired claim.
 func (r *Runner) stopNode(ctx context.Context, id string, batch []string) (entry, error) {
-	var begin *retryError
+	var retry *retryError
 	for range maxAttempts {
 		e, err := r.tryStop(ctx, id, batch)
 		var again bool
-		if begin, again = errors.AsType[*retryError](err); !again {
+		if retry, again = errors.AsType[*retryError](err); !again {
 			return e, err
 		}
-		r.emit(Event{Event: "note", Node: id, Note: begin.Error()})
+		r.emit(Event{Event: "note", Node: id, Note: retry.Error()})
 	}
-	return entry{}, &TroubleError{Node: id, Why: fmt.Sprintf("node %s was not stopped in %d attempts; the last time: %s", id, maxAttempts, begin.why)}
+	return entry{}, &TroubleError{Node: id, Why: fmt.Sprintf("node %s was not stopped in %d attempts; the last time: %s", id, maxAttempts, retry.why)}
 }
 
 // tryStop makes one attempt to check, drain and restart a node.
@@ -405,7 +405,7 @@ func (r *Runner) awaitRecovery(ctx context.Context, id string, d nodeData) error
 		hint  string
 	}{
 		{StateJoined, "to have its lease and answer", runs.joined, "the node's log shows the cause; when it answers: `tidal roll resume`"},
-		{StateLevel, "to be level and ready", levelAndReady, "the node's /health shows the cause, and `tidal wait level` waits until it has caught up; then `tidal roll resume`"},
+		{StateLevel, "to be level and ready", caughtUpAndReady, "the node's /health shows the cause, and `tidal wait level` waits until it has caught up; then `tidal roll resume`"},
 	} {
 		err := r.await(ctx, wait{what: fmt.Sprintf("node %s %s", id, s.what), node: id}, func(v *View) (bool, string, error) {
 			return runs.check(v, s.is)
@@ -475,7 +475,7 @@ func (x *rejoin) joined(_ *View, n *Node) (done bool, how string) {
 	return n.Live(), n.why()
 }
 
-func levelAndReady(v *View, n *Node) (done bool, how string) {
+func caughtUpAndReady(v *View, n *Node) (done bool, how string) {
 	if !n.Ready() {
 		return false, n.why()
 	}

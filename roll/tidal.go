@@ -24,8 +24,8 @@ const (
 	quorumTimeout = 6 * time.Second
 
 	// A follower learns the commit index one heartbeat late, so a lagging replica is polled again.
-	levelPolls    = 3
-	levelInterval = 150 * time.Millisecond
+	catchUpPolls    = 3
+	catchUpInterval = 150 * time.Millisecond
 )
 
 // Tidal is a cluster of tidal nodes, which are restarted in place.
@@ -51,8 +51,8 @@ func (c *Tidal) View(ctx context.Context) (*View, error) {
 	v.At = at
 	c.remember(v)
 	ends, held := frontiers{}, c.locals(ctx, v, &s)
-	for n := range levelPolls {
-		if n > 0 && !sleep(ctx, levelInterval) {
+	for n := range catchUpPolls {
+		if n > 0 && !sleep(ctx, catchUpInterval) {
 			break
 		}
 		if n > 0 && len(ends) < len(s.Tables) { // a table has just changed its owner
@@ -245,7 +245,7 @@ func (f frontiers) note(tables []api.Table, held map[string]map[api.TableID]api.
 	}
 }
 
-// tableOf converts a table for the view. A replica is level if it has applied the table's frontier.
+// tableOf converts a table for the view. A replica has caught up if it has applied the table's frontier.
 func tableOf(t *api.Table, ends frontiers, held map[string]map[api.TableID]api.LocalTable) Table {
 	out := Table{Name: t.Name, Owner: t.Owner, Place: t.Place}
 	frontier, known := ends[t.ID]

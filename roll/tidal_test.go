@@ -14,8 +14,8 @@ import (
 	"tidal/roll"
 )
 
-// loneNode is a fake cluster of node a. tables and local supply each status and local status.
-func loneNode(t *testing.T, tables func() []api.Table, local []api.LocalTable, change ...func(*api.Member)) *roll.Tidal {
+// singleNode is a fake cluster of node a. tables and local supply each status and local status.
+func singleNode(t *testing.T, tables func() []api.Table, local []api.LocalTable, change ...func(*api.Member)) *roll.Tidal {
 	t.Helper()
 	run, err := api.ParseIncarnation("a.1.00000001")
 	if err != nil {
@@ -58,7 +58,7 @@ func oneTable(owner string) []api.Table {
 func TestTableChangingOwnerDuringViewHasCaughtUpReplicas(t *testing.T) {
 	for _, comes := range []bool{true, false} {
 		var looks atomic.Int64
-		c := loneNode(t, func() []api.Table {
+		c := singleNode(t, func() []api.Table {
 			if looks.Add(1) > 1 && comes {
 				return oneTable("a")
 			}
@@ -69,7 +69,7 @@ func TestTableChangingOwnerDuringViewHasCaughtUpReplicas(t *testing.T) {
 			t.Fatalf("%+v, %v", v, err)
 		}
 		if got := v.Tables[0]; got.Replicas[0].Level != comes || comes && got.Owner != "a" {
-			t.Errorf("it comes to a: %t, and is seen as %+v", comes, got)
+			t.Errorf("the table moves to a: %t, and the view has %+v", comes, got)
 		}
 	}
 }
@@ -78,7 +78,7 @@ func TestViewTimeoutMarksNoNodeSilent(t *testing.T) {
 	for _, looks := range []int64{0, 1} {
 		ctx, cancel := context.WithCancel(t.Context())
 		var asked atomic.Int64
-		c := loneNode(t, func() []api.Table {
+		c := singleNode(t, func() []api.Table {
 			if asked.Add(1) > looks {
 				cancel()
 			}
@@ -89,14 +89,14 @@ func TestViewTimeoutMarksNoNodeSilent(t *testing.T) {
 		case looks == 0 && err == nil:
 			t.Errorf("without the time to ask any node: %+v", v)
 		case looks == 1 && (err != nil || v.Nodes[0].Silent != "" || len(v.Tables) != 1):
-			t.Errorf("without the time for a second look: %+v, %v", v, err)
+			t.Errorf("without the time for a second poll: %+v, %v", v, err)
 		}
 		cancel()
 	}
 }
 
 func TestRequestsWorksBeforeFirstView(t *testing.T) {
-	c := loneNode(t, func() []api.Table { return nil }, nil)
+	c := singleNode(t, func() []api.Table { return nil }, nil)
 	if r, err := c.Requests(t.Context(), "a"); err != nil || r.Node != "a" {
 		t.Errorf("%+v, %v", r, err)
 	}
@@ -113,7 +113,7 @@ func TestViewAgreesWithStatus(t *testing.T) {
 		"stale":   func(m *api.Member) { m.Silent = new(int64(900)) },
 		"full":    func(m *api.Member) { m.DiskFull = true },
 	} {
-		v, err := loneNode(t, func() []api.Table { return nil }, nil, change).View(t.Context())
+		v, err := singleNode(t, func() []api.Table { return nil }, nil, change).View(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -125,7 +125,7 @@ func TestViewAgreesWithStatus(t *testing.T) {
 
 // TestCutOffVoterDoesNotCount, even where the budget allows two nodes to be down.
 func TestCutOffVoterDoesNotCount(t *testing.T) {
-	v := world()
+	v := healthyView()
 	n, _ := v.Node("c")
 	n.CutOff, n.Wrong = true, []string{"it is not heard"}
 	blocked := roll.Blocked(roll.Checks(v, roll.Question{Nodes: []string{"b"}, MaxUnavailable: 2}))

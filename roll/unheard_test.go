@@ -21,7 +21,7 @@ func TestLostOutputPausesRoll(t *testing.T) {
 		{roll.StateStarted, []string{"b"}},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			s := newStage()
+			s := newFakeCluster()
 			var lost error
 			var said []string
 			_, err := s.run(t, roll.Options{}, func(r *roll.Runner) {
@@ -43,7 +43,7 @@ func TestLostOutputPausesRoll(t *testing.T) {
 			all := strings.Join(said, "\n")
 			note, settled := strings.Index(all, "asked to pause: "), strings.Index(all, string(roll.StateSettled))
 			if note < 0 || settled >= 0 && settled < note {
-				t.Errorf("lost in %s, this was said:\n%s", tc.at, all)
+				t.Errorf("lost in %s, the output is:\n%s", tc.at, all)
 			}
 		})
 	}

@@ -18,9 +18,9 @@ import (
 func TestNodeThatMissesOnePollIsStillDrained(t *testing.T) {
 	for _, at := range []roll.State{roll.StateCheck, roll.StatePeersAcked} {
 		synctest.Test(t, func(t *testing.T) {
-			s := newStage()
+			s := newFakeCluster()
 			missed := 0
-			s.views = func(s *stage) error {
+			s.views = func(s *fakeCluster) error {
 				s.nodeLocked("c").Silent = ""
 				if s.last() == "c "+string(at) && missed == 0 {
 					missed++
@@ -28,7 +28,7 @@ func TestNodeThatMissesOnePollIsStillDrained(t *testing.T) {
 				}
 				return nil
 			}
-			if _, err := s.run(t, roll.Options{}, func(r *roll.Runner) { r.Driver = careless{s} }); err != nil {
+			if _, err := s.run(t, roll.Options{}, func(r *roll.Runner) { r.Driver = epochBlindDriver{s} }); err != nil {
 				t.Fatal(err)
 			}
 			if want := "c drain"; missed != 1 || !slices.Contains(s.journal, want) {
@@ -39,21 +39,21 @@ func TestNodeThatMissesOnePollIsStillDrained(t *testing.T) {
 	}
 }
 
-// careless is a driver that does not check the roll's epoch.
-type careless struct{ *stage }
+// epochBlindDriver is a driver that does not check the roll's epoch.
+type epochBlindDriver struct{ *fakeCluster }
 
-func (c careless) Restart(ctx context.Context, n roll.Node, _ roll.Hold) error {
-	return c.stage.Restart(ctx, n, roll.Hold{Epoch: c.epoch()})
+func (c epochBlindDriver) Restart(ctx context.Context, n roll.Node, _ roll.Hold) error {
+	return c.fakeCluster.Restart(ctx, n, roll.Hold{Epoch: c.epoch()})
 }
 
 // sees reports whether a node has a lease.
-func (s *stage) sees(id string) bool {
+func (s *fakeCluster) sees(id string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.nodeLocked(id).Incarnation != ""
 }
 
-func (s *stage) epoch() uint64 {
+func (s *fakeCluster) epoch() uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.roll.Epoch
@@ -61,17 +61,17 @@ func (s *stage) epoch() uint64 {
 
 // Stale checks are repeated before the stop, whatever caused the delay.
 func TestStaleChecksAreRepeatedBeforeStop(t *testing.T) {
-	lose := func(s *stage) {
+	lose := func(s *fakeCluster) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		s.nodeLocked("c").Incarnation = ""
 	}
 	for _, tc := range []struct {
 		name   string
-		change func(s *stage, r *roll.Runner)
+		change func(s *fakeCluster, r *roll.Runner)
 	}{
-		{"the journal", func(s *stage, r *roll.Runner) { r.Journal = slowJournal{s, lose} }},
-		{"the terminal", func(s *stage, r *roll.Runner) {
+		{"the journal", func(s *fakeCluster, r *roll.Runner) { r.Journal = slowJournal{s, lose} }},
+		{"the terminal", func(s *fakeCluster, r *roll.Runner) {
 			r.Say = func(e roll.Event) {
 				if e.State == roll.StateStop {
 					lose(s)
@@ -79,12 +79,12 @@ func TestStaleChecksAreRepeatedBeforeStop(t *testing.T) {
 				}
 			}
 		}},
-		{"the node", func(s *stage, r *roll.Runner) { r.Driver = busy{s, lose} }},
+		{"the node", func(s *fakeCluster, r *roll.Runner) { r.Driver = busy{s, lose} }},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			s := newStage()
+			s := newFakeCluster()
 			_, err := s.run(t, roll.Options{}, func(r *roll.Runner) {
-				r.Driver = careless{s}
+				r.Driver = epochBlindDriver{s}
 				tc.change(s, r)
 			})
 			if trouble, ok := errors.AsType[*roll.TroubleError](err); !ok || !strings.Contains(trouble.Why, "check budget blocks node b") {
@@ -97,43 +97,43 @@ func TestStaleChecksAreRepeatedBeforeStop(t *testing.T) {
 
 // slowJournal is a journal that takes its time for a node's stop, in which something happens.
 type slowJournal struct {
-	*stage
+	*fakeCluster
 
-	happens func(s *stage)
+	happens func(s *fakeCluster)
 }
 
 func (j slowJournal) ChangeRoll(ctx context.Context, a api.RollAction, id uint64, c api.RollChange) (api.Roll, error) {
 	if c.State == string(roll.StateStop) {
-		j.happens(j.stage)
+		j.happens(j.fakeCluster)
 		<-time.After(7 * time.Second)
 	}
-	return j.stage.ChangeRoll(ctx, a, id, c)
+	return j.fakeCluster.ChangeRoll(ctx, a, id, c)
 }
 
 // busy is a driver that is not ready for some seconds, in which something happens.
 type busy struct {
-	*stage
+	*fakeCluster
 
-	happens func(s *stage)
+	happens func(s *fakeCluster)
 }
 
 func (b busy) Restart(ctx context.Context, n roll.Node, h roll.Hold) error {
 	if b.sees("c") {
-		b.happens(b.stage)
+		b.happens(b.fakeCluster)
 		<-time.After(6 * time.Second)
 		return &api.Error{Code: api.CodeNotReady, Message: "not now"}
 	}
-	return b.stage.Restart(ctx, n, h)
+	return b.fakeCluster.Restart(ctx, n, h)
 }
 
 // The runner checks its epoch before calling the driver, since a dead
 // node cannot.
 func TestEpochIsCheckedBeforeRestartOfDeadNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newStage()
+		s := newFakeCluster()
 		s.nodeLocked("b").Incarnation = ""
 		_, err := s.run(t, roll.Options{Only: []string{"b"}}, func(r *roll.Runner) {
-			r.Driver = careless{s}
+			r.Driver = epochBlindDriver{s}
 			r.Say = func(e roll.Event) {
 				if e.State == roll.StateStop {
 					s.mu.Lock()
@@ -152,7 +152,7 @@ func TestEpochIsCheckedBeforeRestartOfDeadNode(t *testing.T) {
 func TestResumeRestartsNodeWithUnknownIncarnation(t *testing.T) {
 	for _, up := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
-			s := newStage()
+			s := newFakeCluster()
 			if !up {
 				s.nodeLocked("b").Incarnation = ""
 			}
@@ -173,7 +173,7 @@ func TestResumeRestartsNodeWithUnknownIncarnation(t *testing.T) {
 // prove the restart.
 func TestFailedCommandForDeadNodePausesRoll(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newStage()
+		s := newFakeCluster()
 		s.nodeLocked("b").Incarnation = ""
 		_, err := s.run(t, roll.Options{}, func(r *roll.Runner) { r.Driver = failing{s} })
 		if trouble, ok := errors.AsType[*roll.TroubleError](err); !ok || !strings.Contains(trouble.Why, "the command for node b failed, and its previous incarnation is unknown") {
@@ -193,9 +193,9 @@ func TestChangingErrorTextsAreNoProgress(t *testing.T) {
 		func(n *roll.Node, i int) { n.Wrong = []string{fmt.Sprintf("from port %d: no", 40000+i*7919%20000)} },
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			s := newStage()
+			s := newFakeCluster()
 			i := 0
-			s.views = func(s *stage) error {
+			s.views = func(s *fakeCluster) error {
 				if len(s.touched) == 1 && s.last() == "c check" {
 					i++
 					how(s.nodeLocked("a"), i)
@@ -215,7 +215,7 @@ func TestChangingErrorTextsAreNoProgress(t *testing.T) {
 // No node is restarted while the journal cannot confirm the lock.
 func TestNoRestartWhileLockIsUnconfirmed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newStage()
+		s := newFakeCluster()
 		var dark, told time.Time
 		s.notes = func(a api.RollAction, c api.RollChange) error {
 			if c.State == string(roll.StateStop) && dark.IsZero() {
@@ -226,12 +226,12 @@ func TestNoRestartWhileLockIsUnconfirmed(t *testing.T) {
 			}
 			return nil
 		}
-		s.restarts = func(*stage, string) error { told = time.Now(); return nil }
+		s.restarts = func(*fakeCluster, string) error { told = time.Now(); return nil }
 		if _, err := s.run(t, roll.Options{Only: []string{"b"}}, nil); err != nil {
 			t.Fatal(err)
 		}
 		if told.Before(dark) {
-			t.Errorf("it was told %s before the journal answered", dark.Sub(told))
+			t.Errorf("the driver was called for %s before the journal answered", dark.Sub(told))
 		}
 	})
 }

@@ -19,7 +19,7 @@ func TestLongOrInvalidPauseReasonReachesJournal(t *testing.T) {
 	for _, long := range []string{"ä", "…", "\U0001F525", "\xff"} {
 		for begin := range len(long) {
 			synctest.Test(t, func(t *testing.T) {
-				s := newStage()
+				s := newFakeCluster()
 				_, err := s.run(t, roll.Options{}, func(r *roll.Runner) {
 					r.Before = func(context.Context, string) error {
 						return errors.New(strings.Repeat("x", begin) + strings.Repeat(long, api.MaxRollText/len(long)))
@@ -46,8 +46,8 @@ func TestLongOrInvalidPauseReasonReachesJournal(t *testing.T) {
 
 func TestErrorOfNodeOmitsFailedCommandOfAnother(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newStage()
-		s.restarts = func(s *stage, id string) error {
+		s := newFakeCluster()
+		s.restarts = func(s *fakeCluster, id string) error {
 			if id == "b" {
 				return &roll.CommandError{Command: "ssh", Output: "broken pipe", Err: errors.New("exit status 255")}
 			}
@@ -56,7 +56,7 @@ func TestErrorOfNodeOmitsFailedCommandOfAnother(t *testing.T) {
 		}
 		_, err := s.run(t, roll.Options{}, nil)
 		if err == nil || !strings.Contains(err.Error(), "node c to come back") || strings.Contains(err.Error(), "broken pipe") {
-			t.Errorf("told to restart were %v: %v", s.touched, err)
+			t.Errorf("restarted %v: %v", s.touched, err)
 		}
 	})
 }

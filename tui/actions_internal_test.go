@@ -44,7 +44,7 @@ func (r *roller) Running() (id uint64, doing string) { return r.id, "node b: wai
 // moved.
 func TestHandOverAppliesToTableInDialog(t *testing.T) {
 	o := &orders{}
-	f := newWorld(6)
+	f := troubledCluster(6)
 	m := screenOf(t, f, "none", true, 100, 30)
 	m.o.Source = o
 	m.press("2", "j") // users, then, by their names
@@ -100,7 +100,7 @@ func TestHandOverAppliesToTableInDialog(t *testing.T) {
 // The same key starts a roll, pauses the one that runs and resumes
 // the one that is paused, each after a question that names it.
 func TestOneKeyStartsPausesAndResumesRoll(t *testing.T) {
-	f := newWorld(6)
+	f := troubledCluster(6)
 	m := screenOf(t, f, "none", true, 100, 30)
 	x := &roller{plan: RollPlan{Nodes: []string{"c", "b", "a"}, Notes: []string{"check owners: evil\x1b[2J"}}}
 	m.o.Roller = x
@@ -182,7 +182,7 @@ func TestOneKeyStartsPausesAndResumesRoll(t *testing.T) {
 
 // TestLeavingPausesARoll checks the confirmation before quitting during this process's roll.
 func TestLeavingPausesARoll(t *testing.T) {
-	m := screenOf(t, newWorld(6), "none", true, 100, 30)
+	m := screenOf(t, troubledCluster(6), "none", true, 100, 30)
 	x := &roller{id: 7}
 	m.o.Roller = x
 	if cmd := m.press("q"); cmd != nil {

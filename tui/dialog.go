@@ -158,7 +158,7 @@ func (m *model) confirm() tea.Cmd {
 	if d.then != nil {
 		return d.then
 	}
-	p := m.world.snapshot(m.now()) // current data, even if the screen is frozen
+	p := m.pictures.snapshot(m.now()) // current data, even if the screen is frozen
 	if p.stale() {
 		m.notify(true, "%s: nobody answers now", d.cancelled)
 		return nil

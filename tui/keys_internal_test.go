@@ -52,7 +52,7 @@ func run(m *model, cmd tea.Cmd) {
 }
 
 func TestBatchedKeysActLikeSingleKeys(t *testing.T) {
-	m := screenOf(t, newWorld(40), "none", true, 80, 24)
+	m := screenOf(t, troubledCluster(40), "none", true, 80, 24)
 	m.press("2", "jjj")
 	if m.tables.index != 3 {
 		t.Errorf("three rows down: at %d", m.tables.index)
@@ -70,7 +70,7 @@ func TestBatchedKeysActLikeSingleKeys(t *testing.T) {
 
 // TestTheCursorFollowsItsRow, not its place.
 func TestTheCursorFollowsItsRow(t *testing.T) {
-	m := screenOf(t, newWorld(40), "none", true, 80, 24).byName()
+	m := screenOf(t, troubledCluster(40), "none", true, 80, 24).byName()
 	m.press("j") // b
 	for _, k := range []string{"s", "s", "r", "s"} {
 		m.press(k)
@@ -78,7 +78,7 @@ func TestTheCursorFollowsItsRow(t *testing.T) {
 			t.Fatalf("sorted by %s the cursor is on %v", m.nodes.sort, r)
 		}
 	}
-	f := newWorld(5000)
+	f := troubledCluster(5000)
 	m = screenOf(t, f, "none", true, 80, 24)
 	m.press("2", "pgdown", "pgdown", "j")
 	was := m.selectedTable()
@@ -105,7 +105,7 @@ func TestTheCursorFollowsItsRow(t *testing.T) {
 // TestActionsNameTheirTarget checks that an action applies only to the node and incarnation in its dialog.
 func TestActionsNameTheirTarget(t *testing.T) {
 	o := &orders{}
-	f := newWorld(6)
+	f := troubledCluster(6)
 	m := screenOf(t, f, "none", true, 80, 24).byName()
 	m.o.Source = o
 	m.press("d")
@@ -160,7 +160,7 @@ func TestActionsNameTheirTarget(t *testing.T) {
 
 func TestNoActionIsSentOnStaleData(t *testing.T) {
 	o := &orders{}
-	f := newWorld(6)
+	f := troubledCluster(6)
 	m := screenOf(t, f, "none", true, 80, 24).byName()
 	m.o.Source = o
 	m.press("j", "u")
@@ -173,19 +173,19 @@ func TestNoActionIsSentOnStaleData(t *testing.T) {
 }
 
 func TestStaleDataIsMarked(t *testing.T) {
-	f := newWorld(6)
+	f := troubledCluster(6)
 	f.p.At, f.p.Err, f.p.Tries = at.Add(-12*time.Second), "connection refused", 9
 	m := screenOf(t, f, "none", true, 120, 24)
 	m.shows(t, "NO ANSWER")
 	m.shows(t, "no answer from any node for 12s (9 tries): connection refused")
 	m.shows(t, "12s old")
 	if strings.Contains(m.View(), "* serving") || strings.Contains(m.View(), "via a live") {
-		t.Errorf("old data looks new:\n%s", m.View())
+		t.Errorf("stale data is not marked:\n%s", m.View())
 	}
 	m.press("2")
 	for l := range strings.Lines(m.View()) {
 		if strings.HasPrefix(strings.TrimLeft(l, "> "), "orders") && (!strings.Contains(l, "? degraded") || !strings.Contains(l, "a?")) {
-			t.Errorf("an old owner looks new: %s", l)
+			t.Errorf("a stale owner is not marked: %s", l)
 		}
 	}
 	m.press("enter")
@@ -193,7 +193,7 @@ func TestStaleDataIsMarked(t *testing.T) {
 }
 
 func TestEachNodeStateHasWordSymbolAndReason(t *testing.T) {
-	m := screenOf(t, newWorld(6), "none", true, 160, 100)
+	m := screenOf(t, troubledCluster(6), "none", true, 160, 100)
 	for _, what := range []string{"* serving", "- draining", "x down", "? stale 1.8s", "+ not-ready", "node c is down: it has no lease", "receives a snapshot", "(+"} {
 		if what != "(+" {
 			m.shows(t, what)
@@ -206,22 +206,22 @@ func TestEachNodeStateHasWordSymbolAndReason(t *testing.T) {
 }
 
 func TestPausedScreenKeepsDataAndShowsAge(t *testing.T) {
-	f := newWorld(6)
+	f := troubledCluster(6)
 	m := screenOf(t, f, "none", true, 120, 24)
 	m.press("p")
-	f.p.Status = healthyWorld().p.Status
+	f.p.Status = healthyCluster().p.Status
 	m.now = func() time.Time { return at.Add(34 * time.Second) }
 	m.settled()
 	m.shows(t, "frozen, 34s old")
 	m.shows(t, "node c is down")
 	m.press("p")
 	if strings.Contains(m.View(), "node c is down") {
-		t.Error("it still stands")
+		t.Error("the notice is still shown")
 	}
 }
 
 func TestCopySendsSelectionToClipboard(t *testing.T) {
-	m := screenOf(t, newWorld(6), "none", true, 80, 24).byName()
+	m := screenOf(t, troubledCluster(6), "none", true, 80, 24).byName()
 	var got string
 	m.copy = func(s string) error { got = s; return nil }
 	want := base64.StdEncoding.EncodeToString([]byte("a.17.3f2a9c1b"))
@@ -241,7 +241,7 @@ func TestCopySendsSelectionToClipboard(t *testing.T) {
 // An unknown lag sorts last in both directions, and that a fixed scale keeps small values
 // visible after a spike.
 func TestUnknownLagSortsLast(t *testing.T) {
-	m := screenOf(t, newWorld(6), "none", true, 160, 40)
+	m := screenOf(t, troubledCluster(6), "none", true, 160, 40)
 	for _, by := range []string{"lease", "-lease", "requests", "-p99"} {
 		m.nodes.sort = by
 		rows := m.nodeRows()
@@ -256,7 +256,7 @@ func TestUnknownLagSortsLast(t *testing.T) {
 
 // TestFilterIsCheckedWhileTyped checks that an invalid filter shows an error and is not applied.
 func TestFilterIsCheckedWhileTyped(t *testing.T) {
-	m := screenOf(t, newWorld(40), "none", true, 80, 24)
+	m := screenOf(t, troubledCluster(40), "none", true, 80, 24)
 	m.press("2", "/lag>1")
 	m.press("0")
 	if m.tables.filter != "lag>10" {
@@ -274,7 +274,7 @@ func TestFilterIsCheckedWhileTyped(t *testing.T) {
 }
 
 func TestHelpScrollsWhereThereIsLittleRoom(t *testing.T) {
-	m := screenOf(t, newWorld(6), "none", true, 70, 10)
+	m := screenOf(t, troubledCluster(6), "none", true, 70, 10)
 	m.press("?")
 	m.shows(t, "nodes, tables, events, rolls")
 	for range 40 {
@@ -288,7 +288,7 @@ func TestHelpScrollsWhereThereIsLittleRoom(t *testing.T) {
 }
 
 func TestInvalidFilterStaysEditable(t *testing.T) {
-	m := screenOf(t, newWorld(6), "none", true, 40, 24)
+	m := screenOf(t, troubledCluster(6), "none", true, 40, 24)
 	m.press("2", "/owne=a", "enter")
 	m.shows(t, "lag>1000, !web") // the end of a long line
 	if m.input == nil || m.input.text != "owne=a" {
@@ -303,7 +303,7 @@ func TestInvalidFilterStaysEditable(t *testing.T) {
 
 // TestALongDetailScrolls checks the scrolling, its limit and the count of hidden lines.
 func TestALongDetailScrolls(t *testing.T) {
-	m := screenOf(t, newWorld(6), "none", true, 60, 14).byName()
+	m := screenOf(t, troubledCluster(6), "none", true, 60, 14).byName()
 	m.press("enter")
 	m.shows(t, "node a")
 	m.shows(t, "more lines: j")
@@ -319,7 +319,7 @@ func TestALongDetailScrolls(t *testing.T) {
 }
 
 func TestNextKeyDismissesNotice(t *testing.T) {
-	m := screenOf(t, healthyWorld(), "none", true, 80, 24)
+	m := screenOf(t, healthyCluster(), "none", true, 80, 24)
 	m.press("u")
 	m.shows(t, "node a is not drained")
 	if m.dialog != nil {

@@ -21,8 +21,8 @@ const (
 	drainTTL      = 10 * time.Minute       // lifetime of a drain claim made from the dashboard
 )
 
-// world is the model's data source. feed implements it.
-type world interface {
+// pictureSource is the model's data source. feed implements it.
+type pictureSource interface {
 	snapshot(now time.Time) Picture
 	setQuery(q api.TableQuery)
 }
@@ -32,8 +32,8 @@ type world interface {
 type model struct {
 	viewState
 
-	world world
-	copy  func(string) error // writes a clipboard sequence to the terminal
+	pictures pictureSource
+	copy     func(string) error // writes a clipboard sequence to the terminal
 }
 
 type (
@@ -45,8 +45,8 @@ type (
 	}
 )
 
-func newModel(o Options, th theme, w world) *model {
-	m := &model{viewState: viewState{o: o, th: th, now: time.Now}, world: w, copy: func(string) error { return nil }}
+func newModel(o Options, th theme, w pictureSource) *model {
+	m := &model{viewState: viewState{o: o, th: th, now: time.Now}, pictures: w, copy: func(string) error { return nil }}
 	m.nodes.sort, m.tables.sort, m.tables.filter = worstFirst, worstFirst, o.Filter
 	if o.Sort != "" {
 		m.tables.sort = o.Sort
@@ -110,7 +110,7 @@ func (m *model) renderer() renderer { return renderer{&m.viewState} }
 // refresh takes the feed's current picture, unless the screen is frozen.
 func (m *model) refresh() {
 	if !m.frozen {
-		m.p = m.world.snapshot(m.now())
+		m.p = m.pictures.snapshot(m.now())
 	}
 }
 
@@ -154,7 +154,7 @@ func (m *model) syncTables(height int) {
 		return m.tables.index, m.p.Query.Follow != nil && !sameQuery(m.p.Query, m.query(height)) // the row has been requested
 	}, m.tableKey)
 	if !m.frozen {
-		m.world.setQuery(m.query(height))
+		m.pictures.setQuery(m.query(height))
 	}
 }
 

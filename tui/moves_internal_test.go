@@ -7,7 +7,7 @@ import (
 )
 
 func TestMovesAreShown(t *testing.T) {
-	f := newWorld(6)
+	f := troubledCluster(6)
 	f.p.Status.Members[0].Leaving = true
 	f.p.Status.Members[2].Leaving, f.p.Status.Members[2].Retired = true, true // c, which has no lease
 	f.p.Balance = &api.Balance{

@@ -28,7 +28,7 @@ func (s *staticSource) Window(_ context.Context, endpoint string, _ api.TableQue
 		return api.Status{}, errAway
 	}
 	x := *s.p.Status
-	x.Tables = tablesOfWorld(x.Window.Total)
+	x.Tables = sampleTables(x.Window.Total)
 	return x, nil
 }
 
@@ -43,7 +43,7 @@ func (s *staticSource) Brief(_ context.Context, endpoint string) (api.LocalStatu
 
 // The report lists all members, including unreachable ones, and the problems.
 func TestOnceListsAllMembersAndProblems(t *testing.T) {
-	src := &staticSource{p: newWorld(12).p}
+	src := &staticSource{p: troubledCluster(12).p}
 	r, err := Once(t.Context(), src, Options{Cluster: "prod"})
 	if err != nil {
 		t.Fatal(err)
@@ -74,13 +74,13 @@ func TestOnceListsAllMembersAndProblems(t *testing.T) {
 		t.Error("an escape sequence is printed")
 	}
 
-	src.p = healthyWorld().p
+	src.p = healthyCluster().p
 	for node, l := range src.p.Locals { // of a time long ago
 		l.Status.Certificate = nil
 		src.p.Locals[node] = l
 	}
 	if r, err = Once(t.Context(), src, Options{}); err != nil || r.Degraded || len(r.Problems) != 0 {
-		t.Errorf("all is well: %v, %q", err, r.Problems)
+		t.Errorf("a healthy cluster: %v, %q", err, r.Problems)
 	}
 	drain := *src.p.Status
 	drain.Members = slices.Clone(drain.Members)
@@ -93,6 +93,6 @@ func TestOnceListsAllMembersAndProblems(t *testing.T) {
 	}
 	src.away = true
 	if _, err = Once(t.Context(), src, Options{}); !errors.Is(err, errAway) {
-		t.Errorf("nobody is there: %v", err)
+		t.Errorf("no node answers: %v", err)
 	}
 }

@@ -20,7 +20,7 @@ func (m *model) matches(t *testing.T, patterns ...string) {
 }
 
 func TestBrokenRowsComeFirst(t *testing.T) {
-	f := newWorld(6)
+	f := troubledCluster(6)
 	f.p.Status.Window.Broken = map[api.TableState][]string{api.TableNoOwner: {"users", "carts"}}
 	f.p.Status.Window.Tolerance = &api.Tolerance{AtRisk: 4}
 	m := screenOf(t, f, "none", true, 140, 100)
@@ -35,7 +35,7 @@ func TestEnterOpensAProblem(t *testing.T) {
 	for subject, want := range map[string]string{
 		"node e": "nodes > e", "table users": "tables > users", "tables": "filter state=no-owner", "roll": "roll 7: 1 of 3 nodes done",
 	} {
-		m := screenOf(t, newWorld(400), "none", true, 120, 30)
+		m := screenOf(t, troubledCluster(400), "none", true, 120, 30)
 		m.press("!")
 		for i, r := range m.problemRows() {
 			if r.subject == "node a" || r.subject == "table sessions" {
@@ -53,14 +53,14 @@ func TestEnterOpensAProblem(t *testing.T) {
 }
 
 func TestUsageColumnsShowNodeAndTableFigures(t *testing.T) {
-	m := screenOf(t, newWorld(6), "none", true, 140, 40)
+	m := screenOf(t, troubledCluster(6), "none", true, 140, 40)
 	m.matches(t, `REFUSED +CPU +MEM +CONNS`, `serving .* 12 +37% +312MB +58 `)
 	m.press("2")
 	m.matches(t, `READS +ROWS +SIZE`, `orders .* 81 +4\.1k +2\.3MB`, `sessions .* >8\.2k +>4\.6MB`)
 }
 
 func TestTimesAreLocal(t *testing.T) {
-	m := screenOf(t, newWorld(6), "none", true, 140, 40)
+	m := screenOf(t, troubledCluster(6), "none", true, 140, 40)
 	m.now = func() time.Time { return at.In(time.FixedZone("JST", 9*3600)) }
 	m.settled()
 	m.matches(t, "12:00:00 JST", "11:58:30")
@@ -73,7 +73,7 @@ func TestTimesAreLocal(t *testing.T) {
 }
 
 func TestRollViewShowsProgressThenReport(t *testing.T) {
-	f := newWorld(6)
+	f := troubledCluster(6)
 	r := f.p.Roll
 	r.Status, r.Nodes = api.RollRunning, r.Nodes[:2]
 	r.Plan = json.RawMessage(`{"nodes":[{"node":"a"},{"node":"c"},{"node":"b"},{"node":"d","skip":"--skip"}]}`)

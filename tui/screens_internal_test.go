@@ -39,13 +39,13 @@ func TestScreensMatchGoldenFiles(t *testing.T) {
 		for view, keys := range goldenViews() {
 			var all strings.Builder
 			for _, size := range goldenSizes() {
-				m := screenOf(t, newWorld(40), l.theme, l.ascii, size[0], size[1])
+				m := screenOf(t, troubledCluster(40), l.theme, l.ascii, size[0], size[1])
 				m.o.Roller = &roller{}
 				m.press(keys...)
 				fmt.Fprintf(&all, "== %dx%d\n%s\n", size[0], size[1], m.View())
 			}
 			if view == "nodes" {
-				m := screenOf(t, healthyWorld(), l.theme, l.ascii, 80, 24)
+				m := screenOf(t, healthyCluster(), l.theme, l.ascii, 80, 24)
 				fmt.Fprintf(&all, "== well, 80x24\n%s\n", m.View())
 			}
 			// The escape character would make the files a danger to terminals.
@@ -83,12 +83,12 @@ func golden(t *testing.T, name, got string) {
 func TestScreenFitsAnyTerminalSize(t *testing.T) {
 	widths := []int{0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 20, 40, 80, 120, 200}
 	heights := []int{0, 1, 2, 3, 4, 5, 6, 10, 24, 40}
-	worlds := map[string]func() world{
-		"trouble": func() world { return newWorld(40) },
-		"none":    func() world { return newWorld(0) },
-		"silent":  func() world { return &fixed{} },
+	sources := map[string]func() pictureSource{
+		"trouble": func() pictureSource { return troubledCluster(40) },
+		"none":    func() pictureSource { return troubledCluster(0) },
+		"silent":  func() pictureSource { return &fixed{} },
 	}
-	for name, of := range worlds {
+	for name, of := range sources {
 		for _, keys := range [][]string{nil, {"2"}, {"3"}, {"4"}, {"!"}, {"enter"}, {"2", "enter"}, {"enter", "enter"}, {"2", "f", "enter"}, {"2", "/", "owner=a"}} {
 			for _, on := range []string{"", "?", "d", "o", "R"} {
 				m := screenOf(t, of(), "dark", false, 80, 24)
@@ -128,7 +128,7 @@ func check(t *testing.T, what, screen string, w, h int) {
 // With --ascii the frame has no other characters; names keep theirs.
 func TestASCIIModeDrawsOnlyASCIIFrames(t *testing.T) {
 	for _, keys := range [][]string{nil, {"3"}, {"4"}, {"!"}, {"enter"}, {"?"}, {"d"}} {
-		m := screenOf(t, newWorld(3), "none", true, 200, 50)
+		m := screenOf(t, troubledCluster(3), "none", true, 200, 50)
 		m.press(keys...)
 		for _, r := range m.View() {
 			if r >= 0x80 || r < ' ' && r != '\n' {
@@ -139,7 +139,7 @@ func TestASCIIModeDrawsOnlyASCIIFrames(t *testing.T) {
 }
 
 func TestColumnsStayAlignedForAnyCharacters(t *testing.T) {
-	m := screenOf(t, newWorld(12), "none", false, 120, 40)
+	m := screenOf(t, troubledCluster(12), "none", false, 120, 40)
 	m.press("2")
 	lines := strings.Split(m.View(), "\n")
 	column := -1
@@ -173,7 +173,7 @@ func TestColumnsStayAlignedForAnyCharacters(t *testing.T) {
 // This test also without colours, and without any attribute.
 func TestSelectedRowIsVisibleWithoutColours(t *testing.T) {
 	for _, theme := range []string{"dark", "light", "colour-blind", "mono", "none"} {
-		m := screenOf(t, newWorld(3), theme, true, 80, 24).byName()
+		m := screenOf(t, troubledCluster(3), theme, true, 80, 24).byName()
 		m.press("j")
 		marked := 0
 		for l := range strings.Lines(m.View()) {

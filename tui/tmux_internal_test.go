@@ -41,7 +41,7 @@ func TestTmuxRendersGoldenScreens(t *testing.T) {
 			size := [2]int{80, 24}
 			expect := func(keys []string) string {
 				l := goldenLooks()[look]
-				m := screenOf(t, newWorld(40), l.theme, l.ascii, size[0], size[1])
+				m := screenOf(t, troubledCluster(40), l.theme, l.ascii, size[0], size[1])
 				m.o.Roller = &roller{}
 				m.press(keys...)
 				return m.View()
@@ -69,13 +69,13 @@ func TestTmuxRendersGoldenScreens(t *testing.T) {
 	}
 }
 
-// showInTmux is the program: a model of the golden screens' world, in which F12 begins
+// showInTmux is the program: a model of the golden screens' pictureSource, in which F12 begins
 // anew.
 func showInTmux(t *testing.T) {
 	t.Helper()
 	l := goldenLooks()[os.Getenv(inTmux)]
 	fresh := func(w, h int) *model {
-		m := screenOf(t, newWorld(40), l.theme, l.ascii, w, h)
+		m := screenOf(t, troubledCluster(40), l.theme, l.ascii, w, h)
 		m.o.Roller = &roller{}
 		return m
 	}

@@ -1,6 +1,6 @@
-// Command tested runs `go test` with the arguments given and prints what it would: a line
-// for each package, and all that its failed tests said. Then it names the tests that were
-// skipped for want of something: they pass for years where nobody is told.
+// Command tested runs `go test` with the given arguments, and prints a line for each package and the output of
+// failed tests. Then it lists the tests that were skipped for lack of a program or privilege, so that they do not
+// go unnoticed.
 package main
 
 import (

@@ -30,7 +30,7 @@ func TestKeyOfAnotherClusterKindIsAnError(t *testing.T) {
 		{name: "for any command", text: "endpoints = [\"http://x:1\"]\nprobe_limit = \"1s\"", line: "status", says: "has probe_limit, and its kind"},
 	} {
 		t.Run(x.name, func(t *testing.T) {
-			g := newBadRig(t)
+			g := newBadInputs(t)
 			if err := os.WriteFile("x.toml", []byte("version = 1\ncurrent = \"x\"\n[clusters.x]\n"+x.text+"\n"), 0o600); err != nil {
 				t.Fatal(err)
 			}

@@ -53,7 +53,7 @@ func badFiles() []badFile {
 // This test gives each command a missing, unreadable, empty, foreign and truncated file,
 // and a directory.
 func TestCommandsExplainUnusableFiles(t *testing.T) {
-	g := newBadRig(t)
+	g := newBadInputs(t)
 	bad := []string{"nowhere", "certs", "empty", "text", "cut", "text/x"}
 	if runtime.GOOS == "linux" {
 		bad = append(bad, "/proc/self/mem") // not readable by root either
@@ -83,7 +83,7 @@ func TestCommandsExplainUnusableFiles(t *testing.T) {
 
 // Errors in both TOML files name the line and column.
 func TestTOMLErrorsNameLineAndColumn(t *testing.T) {
-	g := newBadRig(t)
+	g := newBadInputs(t)
 	for _, f := range []struct {
 		good, name, key, near, section string
 		with                           func(file string) []string

@@ -20,19 +20,19 @@ import (
 	"tidal/pki"
 )
 
-// badRig is a directory of input files and a fake cluster that records requests. Neither may change.
-type badRig struct {
+// badInputs is a directory of input files and a fake cluster that records requests. Neither may change.
+type badInputs struct {
 	t    *testing.T
 	node *fakeNode
 	env  map[string]string
 	tree string
 }
 
-func newBadRig(t *testing.T) *badRig {
+func newBadInputs(t *testing.T) *badInputs {
 	t.Helper()
 	dir := t.TempDir()
 	t.Chdir(dir)
-	g := &badRig{t: t, node: newFakeNode(t), env: map[string]string{"HOME": dir, "TIDAL_CONFIG": "contexts.toml"}}
+	g := &badInputs{t: t, node: newFakeNode(t), env: map[string]string{"HOME": dir, "TIDAL_CONFIG": "contexts.toml"}}
 	plan := pki.Plan{Cluster: "prod", Nodes: []pki.Node{{ID: "a"}}}
 	if _, err := pki.Gen(t.Context(), "certs", plan, time.Now()); err != nil {
 		t.Fatal(err)
@@ -59,7 +59,7 @@ func newBadRig(t *testing.T) *badRig {
 }
 
 // look lists the folder: names, sizes, times.
-func (g *badRig) look() string {
+func (g *badInputs) look() string {
 	var b strings.Builder
 	err := filepath.WalkDir(".", func(path string, d fs.DirEntry, err error) error {
 		if err != nil {
@@ -79,12 +79,12 @@ func (g *badRig) look() string {
 
 // refuses runs a command line that must exit with the code, print one error and one hint, and
 // change nothing.
-func (g *badRig) refuses(code shell.ExitCode, says string, words ...string) {
+func (g *badInputs) refuses(code shell.ExitCode, says string, words ...string) {
 	g.t.Helper()
 	g.refusesAll(wrong{says: says, code: code}, words...)
 }
 
-func (g *badRig) refusesAll(w wrong, words ...string) {
+func (g *badInputs) refusesAll(w wrong, words ...string) {
 	g.t.Helper()
 	code, says := cmpCode(w.code), w.says
 	var out, talk bytes.Buffer
@@ -136,7 +136,7 @@ func ofSystem(text string) bool {
 }
 
 // unchanged fails the test if the directory has changed.
-func (g *badRig) unchanged(after string) {
+func (g *badInputs) unchanged(after string) {
 	g.t.Helper()
 	if now := g.look(); now != g.tree {
 		g.t.Errorf("%s: the folder was\n%s\nand is\n%s", after, g.tree, now)
@@ -203,7 +203,7 @@ type wrong struct {
 // This test gives each flag the invalid values of its type and of badValues. Each flag
 // needs a row there.
 func TestEveryFlagRefusesInvalidValues(t *testing.T) {
-	g := newBadRig(t)
+	g := newBadInputs(t)
 	values, lines := badValues(), goodLines()
 	used := map[string]bool{} // rows that were tried in full
 	eachCommand(func(called string, c *cli.Command) {
@@ -273,7 +273,7 @@ func wrongForType(called string, c *cli.Command, f cli.Flag) []wrong {
 }
 
 func TestCommandsRefuseTooFewAndTooManyArguments(t *testing.T) {
-	g := newBadRig(t)
+	g := newBadInputs(t)
 	lines := goodLines()
 	eachCommand(func(called string, c *cli.Command) {
 		switch {
@@ -328,7 +328,7 @@ func cmpCode(code shell.ExitCode) shell.ExitCode {
 
 // This test gives commands flags that exclude one another, or need one another.
 func TestCommandsRefuseInvalidFlagCombinations(t *testing.T) {
-	g := newBadRig(t)
+	g := newBadInputs(t)
 	eachCommand(func(called string, c *cli.Command) {
 		if c.Action == nil || !slices.Contains(shell.FlagNames(c.Flags), "endpoint") || called == "context add" {
 			return
@@ -345,7 +345,7 @@ func TestCommandsRefuseInvalidFlagCombinations(t *testing.T) {
 
 // This test sets invalid values for each configuration key, by flag and by environment variable.
 func TestEveryConfigurationKeyRefusesInvalidValues(t *testing.T) {
-	g := newBadRig(t)
+	g := newBadInputs(t)
 	for _, k := range config.Keys() {
 		all, ok := badKeys()[k.Name]
 		if !ok {

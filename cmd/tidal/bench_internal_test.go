@@ -135,7 +135,7 @@ func TestBenchCountsRefusals(t *testing.T) {
 		t.Fatalf("reasons %v", out.Write.Reasons)
 	}
 	if got := out.Write.Requests + many.Count + lost.Count; got != uint64(n.puts) || out.Write.NotDone != many.Count+lost.Count {
-		t.Errorf("%d of %d requests are told of", got, n.puts)
+		t.Errorf("%d of %d requests are reported", got, n.puts)
 	}
 	_, _, stdout, _ := n.bench(t.Context(), t, "--writers 3 --tables 1 --for 20ms --warmup 0s")
 	if !strings.Contains(stdout, "KIND   DONE") || !strings.Contains(stdout, "write  too-many-requests") {

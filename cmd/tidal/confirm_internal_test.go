@@ -12,14 +12,14 @@ import (
 	"tidal/cmd/tidal/shell"
 )
 
-// askedAt is a writer that cancels a context when it receives the confirmation prompt.
-type askedAt struct {
+// cancelAtPrompt is a writer that cancels a context when it receives the confirmation prompt.
+type cancelAtPrompt struct {
 	bytes.Buffer
 
 	cancel context.CancelFunc
 }
 
-func (a *askedAt) Write(p []byte) (int, error) {
+func (a *cancelAtPrompt) Write(p []byte) (int, error) {
 	if bytes.Contains(p, []byte("to go on:")) {
 		a.cancel()
 	}
@@ -43,7 +43,7 @@ func TestSignalAtPromptChangesNothing(t *testing.T) {
 	} {
 		node := newFakeNode(t)
 		ctx, cancel := context.WithCancel(t.Context())
-		talk := &askedAt{cancel: cancel}
+		talk := &cancelAtPrompt{cancel: cancel}
 		code := make(chan int, 1)
 		go func() {
 			words := append([]string{"tidal"}, strings.Fields(x.line)...)
@@ -55,7 +55,7 @@ func TestSignalAtPromptChangesNothing(t *testing.T) {
 				t.Errorf("%s: exit code %d:\n%s", name, got, talk)
 			}
 		case <-time.After(20 * time.Second):
-			t.Fatalf("%s: it goes on asking", name)
+			t.Fatalf("%s: it keeps prompting", name)
 		}
 		if i := slices.IndexFunc(node.asked, func(s string) bool { return !strings.HasPrefix(s, "GET ") }); i >= 0 {
 			t.Errorf("%s: asked for %s", name, node.asked[i])

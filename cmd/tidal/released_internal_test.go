@@ -19,16 +19,16 @@ var record = flag.String("record", "", "write the record of this release into te
 // releasedDir has a folder for each release, with a record of what that offered.
 const releasedDir = "testdata/released"
 
-// offer maps each name in a part of a release's interface to the facts that users rely on.
+// releasedFacts maps each name in a part of a release's interface to the facts that users rely on.
 // `required`, `needs ROLE`, `<=N` and `>=N` are demands, which may be dropped or loosened.
 // Other facts may only be added.
-type offer map[string][]string
+type releasedFacts map[string][]string
 
 // subject is a part with a record of its own.
 type subject struct {
 	name   string // of the file
 	breaks string // consequence for users if something is gone or different
-	today  func(*testing.T) offer
+	today  func(*testing.T) releasedFacts
 }
 
 func subjects() []subject {
@@ -114,7 +114,7 @@ func reportBreaks(t *testing.T, version, consequence string, all []string) {
 }
 
 // String returns the offer as its record has it, a line for each thing.
-func (o offer) String() string {
+func (o releasedFacts) String() string {
 	var b strings.Builder
 	for _, name := range slices.Sorted(maps.Keys(o)) {
 		fmt.Fprintf(&b, "%s: %s\n", name, strings.Join(o[name], ", "))
@@ -122,8 +122,8 @@ func (o offer) String() string {
 	return b.String()
 }
 
-func parseOffer(text string) offer {
-	o := offer{}
+func parseOffer(text string) releasedFacts {
+	o := releasedFacts{}
 	for line := range strings.Lines(text) {
 		name, facts, _ := strings.Cut(strings.TrimSuffix(line, "\n"), ": ")
 		o[name] = strings.Split(facts, ", ")
@@ -132,7 +132,7 @@ func parseOffer(text string) offer {
 }
 
 // breaks lists the parts of an offer that are missing, changed or stricter.
-func breaks(was, today offer) []string {
+func breaks(was, today releasedFacts) []string {
 	var all []string
 	for _, name := range slices.Sorted(maps.Keys(was)) {
 		now, there := today[name]

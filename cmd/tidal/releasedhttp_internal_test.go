@@ -51,13 +51,13 @@ type apiSchema struct {
 	Additional *apiSchema `json:"additionalProperties"`
 }
 
-func httpToday(t *testing.T) offer {
+func httpToday(t *testing.T) releasedFacts {
 	t.Helper()
 	var s apiSpec
 	if err := json.Unmarshal([]byte(readDoc(t, "docs/openapi.json")), &s); err != nil {
 		t.Fatal(err)
 	}
-	o := offer{}
+	o := releasedFacts{}
 	for path, methods := range s.Paths {
 		for method, op := range methods {
 			line := strings.ToUpper(method) + " " + path
@@ -145,7 +145,7 @@ func (s *apiSpec) accepted(c apiSchema) []string {
 
 // fields adds the fields of a JSON value recursively. It marks required fields of requests,
 // and fields that responses always have.
-func (s *apiSpec) fields(o offer, under, at string, c apiSchema, facts func(apiSchema) []string) {
+func (s *apiSpec) fields(o releasedFacts, under, at string, c apiSchema, facts func(apiSchema) []string) {
 	c = s.resolve(c)
 	switch {
 	case c.Items != nil:
@@ -162,7 +162,7 @@ func (s *apiSpec) fields(o offer, under, at string, c apiSchema, facts func(apiS
 	}
 }
 
-func (s *apiSpec) field(o offer, under, at string, c apiSchema, about []string, facts func(apiSchema) []string) {
+func (s *apiSpec) field(o releasedFacts, under, at string, c apiSchema, about []string, facts func(apiSchema) []string) {
 	o[under+at] = about
 	s.fields(o, under, at, c, facts)
 }

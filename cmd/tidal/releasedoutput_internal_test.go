@@ -82,9 +82,9 @@ func readProgram(t *testing.T) *program {
 
 // outputToday has the fields of the JSON that each command with -o can print, found in
 // the syntax of all functions that its action leads to.
-func outputToday(t *testing.T) offer {
+func outputToday(t *testing.T) releasedFacts {
 	t.Helper()
-	p, o := readProgram(t), offer{}
+	p, o := readProgram(t), releasedFacts{}
 	actions := p.actions()
 	eachCommand(func(called string, c *cli.Command) {
 		if c.Action == nil || !slices.Contains(shell.FlagNames(c.Flags), "output") {
@@ -150,7 +150,7 @@ func (p *program) text(x ast.Expr) string {
 }
 
 // printed adds the fields of the values that a function prints as JSON.
-func (p *program) printed(o offer, under string, body ast.Node) {
+func (p *program) printed(o releasedFacts, under string, body ast.Node) {
 	writes := false
 	ast.Inspect(body, func(n ast.Node) bool {
 		name, ok := n.(*ast.Ident)
@@ -171,7 +171,7 @@ func (p *program) printed(o offer, under string, body ast.Node) {
 }
 
 // value adds the fields of an expression, which may be a map that is written out.
-func (p *program) value(o offer, under string, x ast.Expr) {
+func (p *program) value(o releasedFacts, under string, x ast.Expr) {
 	if list, ok := x.(*ast.CompositeLit); ok {
 		if _, isMap := p.Types[list].Type.Underlying().(*types.Map); isMap {
 			for _, e := range list.Elts {
@@ -187,7 +187,7 @@ func (p *program) value(o offer, under string, x ast.Expr) {
 }
 
 // jsonFields adds the fields that encoding/json makes of a type.
-func jsonFields(o offer, under, at string, of types.Type) {
+func jsonFields(o releasedFacts, under, at string, of types.Type) {
 	switch t := of.Underlying().(type) {
 	case *types.Pointer:
 		jsonFields(o, under, at, t.Elem())

@@ -18,8 +18,8 @@ import (
 
 // commandsToday has every command and flag with its other names, the hidden ones too:
 // installed scripts for completion call them.
-func commandsToday(*testing.T) offer {
-	o := offer{}
+func commandsToday(*testing.T) releasedFacts {
+	o := releasedFacts{}
 	eachCommand(func(called string, c *cli.Command) {
 		path := "tidal " + called
 		o[path] = []string{"command"}
@@ -47,9 +47,9 @@ func flagForm(f cli.Flag) string {
 
 // configurationToday has the keys of a node's file and of the operator's, and the
 // variables of the environment.
-func configurationToday(t *testing.T) offer {
+func configurationToday(t *testing.T) releasedFacts {
 	t.Helper()
-	o := offer{}
+	o := releasedFacts{}
 	tomlKeys(o, "node's file ", reflect.TypeFor[config.Config]())
 	for _, k := range config.Keys() {
 		name := "node's file " + k.Name
@@ -71,7 +71,7 @@ func configurationToday(t *testing.T) offer {
 }
 
 // tomlKeys adds the keys that a file of type of may have.
-func tomlKeys(o offer, under string, of reflect.Type) {
+func tomlKeys(o releasedFacts, under string, of reflect.Type) {
 	for f := range of.Fields() {
 		if f.Anonymous {
 			tomlKeys(o, under, f.Type)
@@ -108,17 +108,17 @@ func tomlForm(of reflect.Type) string {
 	return of.Kind().String()
 }
 
-func exitCodesToday(*testing.T) offer {
-	o := offer{}
+func exitCodesToday(*testing.T) releasedFacts {
+	o := releasedFacts{}
 	for _, m := range shell.ExitMeanings() {
 		o["exit code "+strconv.Itoa(int(m.Code))] = []string{m.Meaning}
 	}
 	return o
 }
 
-func errorCodesToday(*testing.T) offer {
+func errorCodesToday(*testing.T) releasedFacts {
 	outcomes := map[api.Outcome]string{api.OutcomeNone: "nothing was done", api.OutcomeDone: "decided", api.OutcomeUnknown: "may have been done"}
-	o := offer{}
+	o := releasedFacts{}
 	for _, k := range api.Kinds() {
 		o["error code "+string(k.Code)] = []string{strconv.Itoa(k.Status), outcomes[k.Outcome]}
 	}
@@ -126,9 +126,9 @@ func errorCodesToday(*testing.T) offer {
 }
 
 // metricsToday reads docs/metrics.md, which a test of the node compares with the real metrics.
-func metricsToday(t *testing.T) offer {
+func metricsToday(t *testing.T) releasedFacts {
 	t.Helper()
-	o := offer{}
+	o := releasedFacts{}
 	for _, row := range cells(readDoc(t, "docs/metrics.md"), "`tidal_\\w+`") {
 		facts := []string{row[1]}
 		for label := range strings.SplitSeq(strings.ReplaceAll(row[2], "`", ""), ", ") {
@@ -141,8 +141,8 @@ func metricsToday(t *testing.T) offer {
 	return o
 }
 
-func eventsToday(*testing.T) offer {
-	o := offer{}
+func eventsToday(*testing.T) releasedFacts {
+	o := releasedFacts{}
 	for _, k := range api.EventKinds() {
 		o["event "+string(k)] = []string{map[bool]string{true: "of a node", false: "of the cluster"}[k.OfNode()]}
 	}

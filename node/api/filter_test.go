@@ -59,7 +59,7 @@ func TestFilterSelectsTablesAndRefusesBadSyntax(t *testing.T) {
 	for _, text := range []string{"lag>0", "lag<5"} {
 		f, err := api.ParseFilter(text, fields)
 		if err != nil || f.Match("orders", unknown) {
-			t.Errorf("%q lets a lag through that nobody knows (%v)", text, err)
+			t.Errorf("%q matches an unknown lag (%v)", text, err)
 		}
 	}
 	for _, text := range []string{"/(/", "size=3", "lag>x", "lag>", "owner!a", string(make([]byte, 2000))} {
@@ -106,7 +106,7 @@ func TestEventIDIsParsedStrictly(t *testing.T) {
 	}
 	for _, bad := range []string{"", "a", "a.1.2", "a.1.00000002/", "a.1.00000002/x", "a.1/3", "/3"} {
 		if _, _, err := api.ParseEventID(bad); err == nil {
-			t.Errorf("%q was taken", bad)
+			t.Errorf("%q was accepted", bad)
 		}
 	}
 }

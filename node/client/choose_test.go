@@ -14,8 +14,8 @@ import (
 	"tidal/node/client"
 )
 
-// trio is three nodes, a to c, and the hints that their clients share.
-type trio struct {
+// fakeNodes is three nodes, a to c, and the hints that their clients share.
+type fakeNodes struct {
 	w      *network
 	urls   []string
 	hints  client.Hints
@@ -23,14 +23,14 @@ type trio struct {
 	fault  sync.Map // node to "frozen", "slow", "isolated" or "foreign"
 }
 
-func (x *trio) Load() client.Hints  { return x.hints }
-func (x *trio) Save(h client.Hints) { x.hints = h }
+func (x *fakeNodes) Load() client.Hints  { return x.hints }
+func (x *fakeNodes) Save(h client.Hints) { x.hints = h }
 
-func withTrio(t *testing.T, f func(t *testing.T, x *trio)) {
+func withFakeNodes(t *testing.T, f func(t *testing.T, x *fakeNodes)) {
 	t.Helper()
 	inBubble(t, func(t *testing.T, w *network) {
 		t.Helper()
-		x := &trio{w: w}
+		x := &fakeNodes{w: w}
 		for _, id := range []string{"a", "b", "c"} {
 			srv := w.server(http.HandlerFunc(func(out http.ResponseWriter, r *http.Request) {
 				s := api.LocalStatus{Node: id, Incarnation: incarnation(id), ClusterID: api.ClusterID{1}, Ready: true, Members: x.urls}
@@ -62,7 +62,7 @@ func withTrio(t *testing.T, f func(t *testing.T, x *trio)) {
 }
 
 // answers makes a call with a new client of the first endpoints, and checks the responding node and the delay.
-func (x *trio) answers(t *testing.T, endpoints int, node string, after time.Duration) {
+func (x *fakeNodes) answers(t *testing.T, endpoints int, node string, after time.Duration) {
 	t.Helper()
 	began := time.Now()
 	s, err := x.w.client(t, client.Options{Endpoints: x.urls[:endpoints], Choose: true, Hints: x}).Status(t.Context())
@@ -72,7 +72,7 @@ func (x *trio) answers(t *testing.T, endpoints int, node string, after time.Dura
 }
 
 func TestSilentEndpointsAreRemembered(t *testing.T) {
-	withTrio(t, func(t *testing.T, x *trio) {
+	withFakeNodes(t, func(t *testing.T, x *fakeNodes) {
 		t.Helper()
 		x.fault.Store("a", "frozen")
 		x.fault.Store("b", "frozen")
@@ -85,7 +85,7 @@ func TestSilentEndpointsAreRemembered(t *testing.T) {
 }
 
 func TestMembersAreRemembered(t *testing.T) {
-	withTrio(t, func(t *testing.T, x *trio) {
+	withFakeNodes(t, func(t *testing.T, x *fakeNodes) {
 		t.Helper()
 		x.fault.Store("b", "foreign") // another cluster has taken its address
 		x.fault.Store("a", "isolated")
@@ -103,7 +103,7 @@ func TestMembersAreRemembered(t *testing.T) {
 }
 
 func TestHintsDoNotTurnTLSOff(t *testing.T) {
-	withTrio(t, func(t *testing.T, x *trio) {
+	withFakeNodes(t, func(t *testing.T, x *fakeNodes) {
 		t.Helper()
 		x.answers(t, 1, "a", 0)
 		c := x.w.client(t, client.Options{Endpoints: []string{"https://gone:8433"}, Choose: true, Hints: x})
@@ -114,7 +114,7 @@ func TestHintsDoNotTurnTLSOff(t *testing.T) {
 }
 
 func TestEndpointsOfTwoClustersAreAnError(t *testing.T) {
-	withTrio(t, func(t *testing.T, x *trio) {
+	withFakeNodes(t, func(t *testing.T, x *fakeNodes) {
 		t.Helper()
 		x.fault.Store("c", "foreign")
 		c := x.w.client(t, client.Options{Endpoints: x.urls, Choose: true})
@@ -129,7 +129,7 @@ func TestEndpointsOfTwoClustersAreAnError(t *testing.T) {
 }
 
 func TestSlowCallIsAnnounced(t *testing.T) {
-	withTrio(t, func(t *testing.T, x *trio) {
+	withFakeNodes(t, func(t *testing.T, x *fakeNodes) {
 		t.Helper()
 		x.fault.Store("a", "frozen")
 		began, said := time.Now(), ""

@@ -106,7 +106,7 @@ func breakOff(w http.ResponseWriter) {
 func TestNewRefusesInvalidEndpoints(t *testing.T) {
 	for _, e := range [][]string{nil, {""}, {"host:8433"}, {"ftp://h"}, {"https://h/path"}, {"https://u@h"}, {"https://h?x=1"}, {"https://"}} {
 		if _, err := client.New(client.Options{Endpoints: e}); err == nil {
-			t.Errorf("%q was taken", e)
+			t.Errorf("%q was accepted", e)
 		}
 	}
 }
@@ -159,7 +159,7 @@ func TestRowCallsSendRequestsAndReadAnswers(t *testing.T) {
 		t.Errorf("headers of the delete: %v", h)
 	}
 	if d, err := time.ParseDuration(got[0].header.Get(api.HeaderTimeout)); err != nil || d > time.Minute || d < 8*time.Second { // the longest wait for an owner
-		t.Errorf("the server was told to wait %v, %v", d, err)
+		t.Errorf("the server got the timeout %v, %v", d, err)
 	}
 }
 
@@ -214,7 +214,7 @@ func TestTableCallsSendRequestsAndReadAnswers(t *testing.T) {
 		t.Errorf("%+v, %v", h, err)
 	}
 	if _, err := c.Health(ctx, gone(t)); !errors.Is(err, client.ErrUnreachable) {
-		t.Errorf("health of nobody: %v", err)
+		t.Errorf("health without a reachable node: %v", err)
 	}
 }
 
@@ -246,7 +246,7 @@ func TestHungEndpointLeavesTimeForAnother(t *testing.T) {
 		c = w.client(t, client.Options{Endpoints: []string{still.URL, still.URL}, Timeout: 100 * time.Millisecond})
 		if _, err := c.FreshStatus(t.Context()); !errors.Is(err, client.ErrUnreachable) || errors.Is(err, client.ErrTLS) ||
 			!strings.Contains(err.Error(), "no answer within 50ms") {
-			t.Errorf("all stand still: %v", err)
+			t.Errorf("all endpoints hang: %v", err)
 		}
 	})
 }
@@ -264,7 +264,7 @@ func TestUnreachableErrorNamesEveryEndpoint(t *testing.T) {
 			t.Errorf("error %v", err)
 		}
 		if took := time.Since(start); took > 2*time.Second {
-			t.Errorf("it took %v to find that nobody is there", took)
+			t.Errorf("it took %v to find that no endpoint is reachable", took)
 		}
 	})
 }

@@ -10,7 +10,7 @@ import (
 )
 
 // refuses wants a write through the first endpoint to be refused unsent, for the sake of member.
-func (x *trio) refuses(t *testing.T, o client.Options, member string) {
+func (x *fakeNodes) refuses(t *testing.T, o client.Options, member string) {
 	t.Helper()
 	o.Endpoints, o.Choose = x.urls[:1], true
 	o.Changed = func(_, _ api.ClusterID) { t.Error("the change was accepted") }
@@ -22,7 +22,7 @@ func (x *trio) refuses(t *testing.T, o client.Options, member string) {
 }
 
 func TestChangedClusterIsRefusedWhileAMemberHasTheFormerID(t *testing.T) {
-	withTrio(t, func(t *testing.T, x *trio) {
+	withFakeNodes(t, func(t *testing.T, x *fakeNodes) {
 		t.Helper()
 		x.answers(t, 1, "a", 0)
 		x.fault.Store("a", "foreign")
@@ -34,7 +34,7 @@ func TestChangedClusterIsRefusedWhileAMemberHasTheFormerID(t *testing.T) {
 }
 
 func TestChangedClusterIsReportedOnceAndRefusedWhenTheFormerReturns(t *testing.T) {
-	withTrio(t, func(t *testing.T, x *trio) {
+	withFakeNodes(t, func(t *testing.T, x *fakeNodes) {
 		t.Helper()
 		x.answers(t, 1, "a", 0)
 		x.fault.Store("a", "foreign")
@@ -61,7 +61,7 @@ func TestChangedClusterIsReportedOnceAndRefusedWhenTheFormerReturns(t *testing.T
 }
 
 func TestEndpointThatAnswersLateIsCheckedBeforeAWrite(t *testing.T) {
-	withTrio(t, func(t *testing.T, x *trio) {
+	withFakeNodes(t, func(t *testing.T, x *fakeNodes) {
 		t.Helper()
 		x.answers(t, 1, "a", 0)
 		x.fault.Store("a", "slow and foreign")
@@ -72,7 +72,7 @@ func TestEndpointThatAnswersLateIsCheckedBeforeAWrite(t *testing.T) {
 }
 
 func TestExpectedClusterNeedsNoHints(t *testing.T) {
-	withTrio(t, func(t *testing.T, x *trio) {
+	withFakeNodes(t, func(t *testing.T, x *fakeNodes) {
 		t.Helper()
 		x.fault.Store("a", "foreign")
 		x.refuses(t, client.Options{Cluster: api.ClusterID{1}}, "")

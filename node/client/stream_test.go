@@ -258,7 +258,7 @@ func TestStreamGoesToOwnerOutsideEndpoints(t *testing.T) {
 		put(t, cl, "t")
 	}
 	if a.rows() != before || len(c.streams()) != 1 {
-		t.Errorf("%d more requests went the long way, over %d streams to the owner", a.rows()-before, len(c.streams()))
+		t.Errorf("%d more requests were forwarded, with %d streams to the owner", a.rows()-before, len(c.streams()))
 	}
 	// The response names a new owner.
 	c.row = func(s *served, id uint64, _ *wire.ClientRequest) { s.serve(id, "a") }
@@ -274,7 +274,7 @@ func TestStreamGoesToOwnerOutsideEndpoints(t *testing.T) {
 	put(t, cl, "t")
 	put(t, cl, "t")
 	if got := a.rows() - before - 1; got != 2 {
-		t.Errorf("%d requests went to the node that lives", got)
+		t.Errorf("%d requests went to the live node", got)
 	}
 }
 
@@ -415,7 +415,7 @@ func TestRenewFrameDrainsStream(t *testing.T) {
 		t.Error(err)
 	}
 	if _, err := old.conn.Read(make([]byte, 1)); err == nil {
-		t.Error("the old stream stands")
+		t.Error("the old stream is still open")
 	}
 }
 
@@ -488,7 +488,7 @@ func TestStreamCallMeetsDeadlineIfNodeStopsReading(t *testing.T) {
 				defer cancel()
 				start := time.Now()
 				if _, err := c.Put(ctx, "t", "k", make([]byte, api.MaxValue), client.WriteOptions{}); err == nil {
-					t.Error("a write that nobody read is done")
+					t.Error("a write that no node has read succeeded")
 				}
 				if took := time.Since(start); took != 300*time.Millisecond {
 					t.Errorf("a call with a time of 300 ms took %s", took)

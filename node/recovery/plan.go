@@ -165,7 +165,7 @@ func (p *Plan) addTable(ctx context.Context, info *wire.Table) error {
 			continue
 		}
 		t.Copy = &Copy{
-			Node: r.disk.Node, Data: r.disk.Data, Rows: rows, Fenced: r.fenced,
+			Node: r.disk.Node, Data: r.disk.Data, Rows: rows, Fenced: r.quarantined,
 			// A table's first replicas start from the empty table, so they can only be behind.
 			Filling:    !r.log.Whole() && !slices.Contains(info.First, r.log.Replica()),
 			CompleteTo: api.Version{Table: info.ID, Index: committed(r.log)}, Unconfirmed: r.log.Last() - committed(r.log),

@@ -16,11 +16,11 @@ import (
 
 // replica is one survivor's copy of a table.
 type replica struct {
-	db       *store.DB
-	id       api.TableID
-	log      *raftlog.Log
-	lastTerm uint64
-	fenced   bool
+	db          *store.DB
+	id          api.TableID
+	log         *raftlog.Log
+	lastTerm    uint64
+	quarantined bool
 }
 
 // openReplica returns an error that wraps raftlog.ErrNoReplica if db has no copy.
@@ -33,12 +33,12 @@ func openReplica(db *store.DB, id api.TableID) (*replica, error) {
 	if r.lastTerm, err = log.Term(log.Last()); err != nil {
 		return nil, err
 	}
-	r.fenced, err = rafthost.Quarantined(db, uint64(id), log.Replica())
+	r.quarantined, err = rafthost.Quarantined(db, uint64(id), log.Replica())
 	return r, err
 }
 
 // betterThan orders copies as a raft election does, so the better one has every committed
-// entry of the other. A fenced copy is the last resort.
+// entry of the other. A quarantined copy is the last resort.
 func (r *replica) betterThan(other *replica) bool {
 	if r.grade() != other.grade() {
 		return r.grade() > other.grade()
@@ -50,12 +50,12 @@ func (r *replica) betterThan(other *replica) bool {
 	) > 0
 }
 
-// grade ranks an empty copy below a fenced one, and that below all others.
+// grade ranks an empty copy below a quarantined one, and that below all others.
 func (r *replica) grade() int {
 	switch {
 	case r.log.Last() == 0:
 		return 0
-	case r.fenced:
+	case r.quarantined:
 		return 1
 	}
 	return 2

@@ -67,9 +67,9 @@ func TestUnappliedEntriesAreRecovered(t *testing.T) {
 
 func TestNewestCopyRanksFirst(t *testing.T) {
 	put := wire.Command{Op: api.OpPut, Key: "k"}
-	fenced := replicaWith(t, 3, put)
-	fenced.fenced = true
-	ascending := []*replica{replicaWith(t, 0), fenced, replicaWith(t, 1, put), replicaWith(t, 1, put, put), replicaWith(t, 2, put)}
+	quarantined := replicaWith(t, 3, put)
+	quarantined.quarantined = true
+	ascending := []*replica{replicaWith(t, 0), quarantined, replicaWith(t, 1, put), replicaWith(t, 1, put, put), replicaWith(t, 2, put)}
 	for i, a := range ascending {
 		for j, b := range ascending {
 			if a.betterThan(b) != (i > j) {

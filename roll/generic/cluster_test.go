@@ -22,18 +22,18 @@ import (
 	"tidal/roll/generic"
 )
 
-// played is a fake cluster of three nodes. Real commands append to a log, from which HTTP
+// fakeCluster is a fake cluster of three nodes. Real commands append to a log, from which HTTP
 // probes derive the state.
-type played struct {
+type fakeCluster struct {
 	dir string
 
 	mu   sync.Mutex
-	page func(node, what string) (status int, text string, played bool) // instead of what would be answered
+	page func(node, what string) (status int, text string, fakeCluster bool) // instead of what would be answered
 }
 
-func newPlayed(t *testing.T) (*played, *generic.Settings) {
+func newPlayed(t *testing.T) (*fakeCluster, *generic.Settings) {
 	t.Helper()
-	p := &played{dir: t.TempDir()}
+	p := &fakeCluster{dir: t.TempDir()}
 	srv := httptest.NewServer(p)
 	t.Cleanup(srv.Close)
 	log := filepath.Join(p.dir, "log")
@@ -57,7 +57,7 @@ func newPlayed(t *testing.T) (*played, *generic.Settings) {
 
 // ServeHTTP answers for all nodes: a node is ready, and has been started once more
 // than it was restarted.
-func (p *played) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (p *fakeCluster) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	parts := strings.Split(r.URL.Path, "/")
 	p.mu.Lock()
 	page := p.page
@@ -73,7 +73,7 @@ func (p *played) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 // RoundTrip answers without a socket.
-func (p *played) RoundTrip(r *http.Request) (*http.Response, error) {
+func (p *fakeCluster) RoundTrip(r *http.Request) (*http.Response, error) {
 	w := httptest.NewRecorder()
 	p.ServeHTTP(w, r)
 	return w.Result(), nil
@@ -81,7 +81,7 @@ func (p *played) RoundTrip(r *http.Request) (*http.Response, error) {
 
 // inBubble runs f with an operator whose clock stands still during commands and file operations. A slow machine
 // then never looks like a stalled roll.
-func (p *played) inBubble(t *testing.T, s *generic.Settings, f func(*testing.T, *operator)) {
+func (p *fakeCluster) inBubble(t *testing.T, s *generic.Settings, f func(*testing.T, *operator)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		o := newOperator(t, s)
@@ -90,18 +90,18 @@ func (p *played) inBubble(t *testing.T, s *generic.Settings, f func(*testing.T, 
 	})
 }
 
-func (p *played) play(page func(node, what string) (int, string, bool)) {
+func (p *fakeCluster) play(page func(node, what string) (int, string, bool)) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.page = page
 }
 
-func (p *played) log() []string {
+func (p *fakeCluster) log() []string {
 	b, _ := os.ReadFile(filepath.Join(p.dir, "log"))
 	return strings.Split(strings.TrimSpace(string(b)), "\n")
 }
 
-func (p *played) count(what string) int {
+func (p *fakeCluster) count(what string) int {
 	n := 0
 	for _, l := range p.log() {
 		if strings.HasPrefix(l, what) {
@@ -112,7 +112,7 @@ func (p *played) count(what string) int {
 }
 
 // restarted returns the restarted nodes in order.
-func (p *played) restarted() []string {
+func (p *fakeCluster) restarted() []string {
 	var out []string
 	for _, l := range p.log() {
 		if w := strings.Fields(l); len(w) > 1 && w[0] == "restart" {
@@ -243,7 +243,7 @@ func TestEachNodeIsDrainedRestartedAndUndrained(t *testing.T) {
 // Any failure of a node pauses the roll with a reason, before another node is touched.
 func TestNodeFailurePausesRollBeforeNextNode(t *testing.T) {
 	t.Parallel()
-	after := func(p *played, page func(node, what string) (int, string, bool)) func(string, string) (int, string, bool) {
+	after := func(p *fakeCluster, page func(node, what string) (int, string, bool)) func(string, string) (int, string, bool) {
 		return func(node, what string) (int, string, bool) {
 			if p.count("restart") == 0 {
 				return 0, "", false
@@ -254,31 +254,31 @@ func TestNodeFailurePausesRollBeforeNextNode(t *testing.T) {
 	for _, tc := range []struct {
 		name   string
 		change func(s *generic.Settings)
-		page   func(p *played) func(node, what string) (int, string, bool)
+		page   func(p *fakeCluster) func(node, what string) (int, string, bool)
 		why    string
 		told   []string
 	}{
-		{name: "it is never ready", told: []string{"n1"}, why: "it is not ready: GET ", page: func(p *played) func(string, string) (int, string, bool) {
+		{name: "it is never ready", told: []string{"n1"}, why: "it is not ready: GET ", page: func(p *fakeCluster) func(string, string) (int, string, bool) {
 			return after(p, func(node, what string) (int, string, bool) { return 503, "no", node == "n1" && what == "ready" })
 		}},
-		{name: "it does not come back", told: []string{"n1"}, why: "its incarnation is not known: GET ", page: func(p *played) func(string, string) (int, string, bool) {
+		{name: "it does not come back", told: []string{"n1"}, why: "its incarnation is not known: GET ", page: func(p *fakeCluster) func(string, string) (int, string, bool) {
 			return after(p, func(node, _ string) (int, string, bool) { return 500, "", node == "n1" })
 		}},
 		{name: "the command does nothing", told: nil, why: "its incarnation is still 0", change: func(s *generic.Settings) { s.Restart = []any{"true"} }},
 		{name: "the command fails", told: nil, why: "its command had failed: false: exit status 1", change: func(s *generic.Settings) { s.Restart = []any{"false"} }},
-		{name: "it flaps", told: []string{"n1"}, why: "node n1 does not stay up", page: func(p *played) func(string, string) (int, string, bool) {
+		{name: "it flaps", told: []string{"n1"}, why: "node n1 does not stay up", page: func(p *fakeCluster) func(string, string) (int, string, bool) {
 			var run atomic.Int64
 			return after(p, func(node, what string) (int, string, bool) {
 				return 200, fmt.Sprintf("start x%d", run.Add(1)), node == "n1" && what == "run"
 			})
 		}},
-		{name: "the view is cut off", told: []string{"n1"}, why: "incomplete view: none of the 3 nodes answers", page: func(p *played) func(string, string) (int, string, bool) {
+		{name: "the view is cut off", told: []string{"n1"}, why: "incomplete view: none of the 3 nodes answers", page: func(p *fakeCluster) func(string, string) (int, string, bool) {
 			return after(p, func(string, string) (int, string, bool) { return 502, "", true })
 		}},
-		{name: "the view is empty", told: []string{"n1"}, why: "start (\\S+) is not in the answer", page: func(p *played) func(string, string) (int, string, bool) {
+		{name: "the view is empty", told: []string{"n1"}, why: "start (\\S+) is not in the answer", page: func(p *fakeCluster) func(string, string) (int, string, bool) {
 			return after(p, func(string, string) (int, string, bool) { return 200, "", true })
 		}},
-		{name: "the view is partial", told: []string{"n1"}, why: "check budget blocks node n2: not ready: n3 (its incarnation is not known", page: func(p *played) func(string, string) (int, string, bool) {
+		{name: "the view is partial", told: []string{"n1"}, why: "check budget blocks node n2: not ready: n3 (its incarnation is not known", page: func(p *fakeCluster) func(string, string) (int, string, bool) {
 			return after(p, func(node, _ string) (int, string, bool) { return 502, "", node == "n3" })
 		}},
 		{name: "its drain fails", told: nil, why: "its drain failed: exit 3: not while …", change: func(s *generic.Settings) { s.Drain = "echo not while 12:00:01; exit 3" }},
@@ -366,7 +366,7 @@ func TestSuccessorFinishesRollWithoutSecondRestart(t *testing.T) {
 			}
 			_, err = second.journal.ChangeRoll(t.Context(), api.RollTake, 0, api.RollChange{Epoch: r.Epoch, By: "bob"})
 			if api.CodeOf(err) != api.CodeRollLocked || !strings.Contains(err.Error(), fmt.Sprintf("which is still running (process %d of ann", os.Getpid())) {
-				t.Errorf("while the first one lives: %v", err)
+				t.Errorf("while the first operator runs: %v", err)
 			}
 			first.journal.Close() // as its death does
 			_, err = second.journal.ChangeRoll(t.Context(), api.RollStart, 0, api.RollChange{By: "bob"})
@@ -447,14 +447,14 @@ func TestCanaryFailuresAreReportedAndPauseRoll(t *testing.T) {
 			}
 			c := report.Canary
 			if tc.told > 0 && (c.Before.Attempts == 0 || c.Before.Failed != 0 || c.During.Attempts == 0 || c.EveryMS != 20) {
-				t.Errorf("the canary met %+v", c)
+				t.Errorf("the canary reports %+v", c)
 			}
 			failed := c.During.Failed + c.After.Failed
 			if report.Refused != failed || (failed > 0) != strings.Contains(tc.command, "exit 7") {
-				t.Errorf("refused are %d, and the canary met %+v", report.Refused, c)
+				t.Errorf("%d are refused, and the canary reports %+v", report.Refused, c)
 			}
 			if failed > 0 && (c.During.Failures[0].How != "exit 7: no leader" || c.During.GapMS < 20) {
-				t.Errorf("the canary met %+v", c.During)
+				t.Errorf("the canary reports %+v", c.During)
 			}
 		})
 	}
@@ -475,7 +475,7 @@ func TestReadListsAllProblemsOfSettings(t *testing.T) {
 		Canary: &generic.CanarySettings{Command: "ask {node}"},
 	})
 	if err == nil {
-		t.Fatal("it is taken")
+		t.Fatal("it is accepted")
 	}
 	for _, want := range []string{
 		"quorum is 3, and there are 2 nodes", `nodes.n1.host is "a; rm -rf /": a shell would interpret ';'`, `nodes.N2.host is "-oProxyCommand=x": it would be taken for an option`,
@@ -484,7 +484,7 @@ func TestReadListsAllProblemsOfSettings(t *testing.T) {
 		"drained error parsing regexp", `version has the key "page"`, "leader is empty", "canary.command has the placeholder {node}, and there are {attempt}",
 	} {
 		if !strings.Contains(err.Error(), want) {
-			t.Errorf("it is not told that %s", want)
+			t.Errorf("the error lacks: %s", want)
 		}
 	}
 	if t.Failed() {

@@ -25,7 +25,7 @@ func TestOldOperatorCannotWriteJournalAfterTakeover(t *testing.T) {
 		t.Fatalf("%+v, %v", taken, err)
 	}
 	if code := note(first.Epoch); code != api.CodeStaleEpoch {
-		t.Errorf("who held it before is answered %q", code)
+		t.Errorf("the previous holder gets %q", code)
 	}
 	unlocked, err := o.journal.ChangeRoll(t.Context(), api.RollUnlock, first.ID, api.RollChange{By: "eve"})
 	if err != nil || unlocked.Epoch != taken.Epoch+1 || unlocked.Status != api.RollAborted {

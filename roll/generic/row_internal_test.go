@@ -106,7 +106,7 @@ func TestRowJournalUsesCompareAndSwap(t *testing.T) {
 		}
 	})
 	if _, err = do(second, api.RollTake, api.RollChange{Epoch: 1, By: "bob"}); api.CodeOf(err) != api.CodeRollLocked || !strings.Contains(err.Error(), "ann, which is still running (it still writes the journal)") {
-		t.Errorf("from one that lives: %v", err)
+		t.Errorf("take from a live holder: %v", err)
 	}
 	silent := func(until func(ms int64) bool) {
 		t.Helper()
@@ -121,7 +121,7 @@ func TestRowJournalUsesCompareAndSwap(t *testing.T) {
 		}
 	}
 	if x, lookErr := second.Roll(t.Context(), 0); lookErr != nil || x.Silent != nil {
-		t.Errorf("who looks for the first time knows nothing of silence: %+v, %v", x, lookErr)
+		t.Errorf("the first read must report no silence: %+v, %v", x, lookErr)
 	}
 	before := s.written()
 	silent(func(ms int64) bool { return s.written() > before+3 && ms < 40 })

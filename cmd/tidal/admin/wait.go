@@ -40,7 +40,7 @@ func WaitCommand(sh shell.App) *cli.Command {
 				Name:   "level",
 				Usage:  "wait until all replicas on the nodes have caught up, even on draining nodes",
 				Flags:  flags(),
-				Action: func(c *cli.Context) error { return a.wait(c, "level", lacksLevel) },
+				Action: func(c *cli.Context) error { return a.wait(c, "level", notCaughtUp) },
 			},
 		},
 	}
@@ -112,8 +112,8 @@ func lacksReady(v *api.MemberView) string {
 	return cmp.Or(unmet(v, func(api.Reason) bool { return true }), v.Why)
 }
 
-// lacksLevel returns the reasons that a node has not caught up, or "".
-func lacksLevel(v *api.MemberView) string {
+// notCaughtUp returns the reasons that a node has not caught up, or "".
+func notCaughtUp(v *api.MemberView) string {
 	return unmet(v, func(r api.Reason) bool { return r.Code != "draining" && r.Code != "isolated" })
 }
 

@@ -16,8 +16,8 @@ func TestDrainingNodeIsCaughtUpButNotReady(t *testing.T) {
 	if why := lacksReady(v); why != "the node was told to hand over its tables" {
 		t.Errorf("to be ready it lacks %q", why)
 	}
-	if why := lacksLevel(v); why != "" {
-		t.Errorf("to be level it lacks %q", why)
+	if why := notCaughtUp(v); why != "" {
+		t.Errorf("the reason that it has not caught up is %q", why)
 	}
 }
 

@@ -38,6 +38,6 @@ func TestRevokeWaitsForNodeWithStaleList(t *testing.T) {
 	}
 	defer cl.Close()
 	if err = awaitRefused(t.Context(), cl, serial); err != nil || lists < 3 || asked < 3 {
-		t.Errorf("%v after %d lists and %d looks at the nodes", err, lists, asked)
+		t.Errorf("%v after %d lists and %d polls of the nodes", err, lists, asked)
 	}
 }

@@ -46,7 +46,7 @@ func TestRotationTimeoutExcludesSoak(t *testing.T) {
 					t.Errorf("paused is %t, want %t: %v", paused, tt.paused, err)
 				}
 				if strings.Count(talk.String(), "\n") > 20 {
-					t.Errorf("it says too much:\n%s", &talk)
+					t.Errorf("unexpected warnings:\n%s", &talk)
 				}
 			})
 		})

@@ -56,6 +56,6 @@ func TestSnapshotArrivesOverResettingLink(t *testing.T) {
 	resumed := total("tidal_snapshots_resumed_total")
 	t.Logf("%d MB arrived in %v: resumed %v times, %.0f MB sent", megabytes, took.Round(time.Second), resumed, total("tidal_snapshot_sent_bytes_total")/1e6)
 	if resumed == 0 {
-		t.Error("no reset met the snapshot: the table is too small")
+		t.Error("no reset interrupted the snapshot: the table is too small")
 	}
 }

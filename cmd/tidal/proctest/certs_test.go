@@ -21,7 +21,7 @@ func (c *cluster) serials(t *testing.T) (now map[string]string, outdated error) 
 	for i := range c.nodes {
 		s := c.local(t, i)
 		if s.Certificates == nil {
-			t.Fatalf("%s tells no certificate", s.Node)
+			t.Fatalf("%s reports no certificate", s.Node)
 		}
 		all = append(all, s)
 		now[s.Certificates.Identity] = s.Certificates.Serial

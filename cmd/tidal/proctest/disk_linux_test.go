@@ -81,7 +81,7 @@ func TestFailedFsyncExitsNodeAndLosesNothing(t *testing.T) {
 	last = last[max(0, strings.LastIndex(last, "\ntidal: ")):] // other goroutines may log after the error
 	for _, want := range []string{"tidal: the node cannot run: sync ", ".log at byte ", "input/output error", "hint: ", "tidal node replace n1"} {
 		if !strings.Contains(last, want) {
-			t.Errorf("the last words lack %q:\n%s", want, last)
+			t.Errorf("the last log lines lack %q:\n%s", want, last)
 		}
 	}
 	n.start(t, "")

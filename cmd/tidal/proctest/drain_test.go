@@ -36,7 +36,7 @@ func TestSimultaneousStopsKeepTheQuorum(t *testing.T) {
 	second := 1 - first
 	one := time.Since(began)
 	if !c.nodes[second].running() {
-		t.Error("both were gone at once")
+		t.Error("both nodes were down at once")
 	}
 	pause(500 * time.Millisecond)
 	if !c.nodes[second].running() {

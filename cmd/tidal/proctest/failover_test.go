@@ -86,7 +86,7 @@ func TestFrozenOwnerIsReplacedAndAnswersNothingStale(t *testing.T) {
 	}
 	c, tables := newFailover(t, nil)
 	victim := c.ownsMost(t, tables)
-	standstill{victim: victim, long: long, limit: stallGap, set: func(stop bool) error {
+	freezePlan{victim: victim, long: long, limit: stallGap, set: func(stop bool) error {
 		if stop {
 			return c.nodes[victim].signal(syscall.SIGSTOP)
 		}
@@ -94,8 +94,8 @@ func TestFrozenOwnerIsReplacedAndAnswersNothingStale(t *testing.T) {
 	}}.run(t, c, tables)
 }
 
-// standstill describes a temporary freeze of a node.
-type standstill struct {
+// freezePlan describes a temporary freeze of a node.
+type freezePlan struct {
 	victim int
 	long   time.Duration
 	limit  time.Duration // time limit for the other nodes to take over
@@ -103,7 +103,7 @@ type standstill struct {
 }
 
 // run freezes the node under load through the other nodes.
-func (s standstill) run(t *testing.T, c *cluster, tables []string) {
+func (s freezePlan) run(t *testing.T, c *cluster, tables []string) {
 	t.Helper()
 	victim := s.victim
 	other := others(victim)

@@ -16,8 +16,8 @@ import (
 	"tidal/node/api"
 )
 
-// lies are the faults of a fake cluster. A count of n affects every nth row.
-type lies struct {
+// fakeFaults are the faults of a fake cluster. A count of n affects every nth row.
+type fakeFaults struct {
 	lose    int  // acknowledged, not stored
 	double  int  // stored again after the answer, so with another version
 	resend  int  // applied twice, and answered by the second try
@@ -35,7 +35,7 @@ type lies struct {
 
 // fake is a cluster of three in one process, with one map for its rows.
 type fake struct {
-	lies
+	fakeFaults
 	mu struct {
 		sync.Mutex
 		index int

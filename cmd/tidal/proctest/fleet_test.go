@@ -49,22 +49,22 @@ func TestCheckerAcceptsCorrectCluster(t *testing.T) {
 func TestCheckerNamesEachFault(t *testing.T) {
 	t.Parallel()
 	for _, tc := range []struct {
-		name string
-		lies lies
-		want string
+		name   string
+		faults fakeFaults
+		want   string
 	}{
-		{"lost", lies{lose: 20}, "acknowledged, and lost"},
-		{"applied again", lies{double: 20}, "it was applied again"},
-		{"applied twice under one answer", lies{resend: 20}, "applied twice"},
-		{"garbled", lies{garble: 20}, "value is"},
-		{"missing from one replica", lies{hide: 20}, "n2: local: "},
-		{"invented", lies{invent: true}, "never sent, and there"},
-		{"refused and applied", lies{refuse: 20, apply: true}, "refused as not applied"},
-		{"replicas differ", lies{hang: 20, differ: true}, "replicas differ"},
+		{"lost", fakeFaults{lose: 20}, "acknowledged, and lost"},
+		{"applied again", fakeFaults{double: 20}, "it was applied again"},
+		{"applied twice under one answer", fakeFaults{resend: 20}, "applied twice"},
+		{"garbled", fakeFaults{garble: 20}, "value is"},
+		{"missing from one replica", fakeFaults{hide: 20}, "n2: local: "},
+		{"invented", fakeFaults{invent: true}, "never sent, and there"},
+		{"refused and applied", fakeFaults{refuse: 20, apply: true}, "refused as not applied"},
+		{"replicas differ", fakeFaults{hang: 20, differ: true}, "replicas differ"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()
-			fl, targets, r := drive(t, &fake{lies: tc.lies})
+			fl, targets, r := drive(t, &fake{fakeFaults: tc.faults})
 			wrong, _ := readBack(targets, append(fl.writes(), fl.unsent([]string{"t0", "t1"})...), late)
 			if len(wrong) == 0 || !strings.Contains(wrong[0], tc.want) {
 				t.Errorf("want %q, got %d wrong: %.200v\n%s", tc.want, len(wrong), wrong, r)
@@ -75,7 +75,7 @@ func TestCheckerNamesEachFault(t *testing.T) {
 
 // A broken connection leaves a row that may be there, once.
 func TestCheckerAllowsEitherOutcomeOfUnknownWrite(t *testing.T) {
-	fl, targets, r := drive(t, &fake{lies: lies{hang: 20}})
+	fl, targets, r := drive(t, &fake{fakeFaults: fakeFaults{hang: 20}})
 	wrong, applied := readBack(targets, fl.writes(), late)
 	if len(wrong) > 0 || r.refused == 0 || applied != r.refused {
 		t.Errorf("%d applied, want all of the unknown ones\n%s%v", applied, r, wrong)
@@ -84,7 +84,7 @@ func TestCheckerAllowsEitherOutcomeOfUnknownWrite(t *testing.T) {
 
 // TestRefusalsAreGrouped: refusals of one kind are one line of the report.
 func TestRefusalsAreGrouped(t *testing.T) {
-	_, _, r := drive(t, &fake{lies: lies{refuse: 10}})
+	_, _, r := drive(t, &fake{fakeFaults: fakeFaults{refuse: 10}})
 	if r.refused < 2 || len(r.groups) != 1 {
 		t.Fatalf("want several refusals in one group\n%s", r)
 	}
@@ -97,7 +97,7 @@ func TestRefusalsAreGrouped(t *testing.T) {
 
 // net/http does not retry a write whose connection broke.
 func TestWritersNeverResendAfterBrokenConnection(t *testing.T) {
-	f := &fake{lies: lies{hang: 10}}
+	f := &fake{fakeFaults: fakeFaults{hang: 10}}
 	got := map[string]int{}
 	f.receive = func(key string) { got[key]++ } // called under the fake's lock
 	fl, _, _ := drive(t, f)

@@ -21,7 +21,7 @@ func TestOwnerWithFrozenDiskIsReplaced(t *testing.T) {
 	})
 	victim := c.ownsMost(t, tables)
 	disk := filepath.Join(c.dir, c.nodes[victim].id)
-	standstill{victim: victim, long: 8 * time.Second, limit: freezeGap, set: func(stop bool) error {
+	freezePlan{victim: victim, long: 8 * time.Second, limit: freezeGap, set: func(stop bool) error {
 		if stop {
 			return exec.Command("fsfreeze", "--freeze", disk).Run()
 		}

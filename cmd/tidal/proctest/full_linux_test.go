@@ -74,7 +74,7 @@ func TestFullDiskRefusesWritesServesReadsAndRecovers(t *testing.T) {
 	})
 	t.Logf("%d MiB of rows were taken", taken)
 	if taken == 0 {
-		t.Error("no row was taken, though there was space")
+		t.Error("no row was accepted, although there was space")
 	}
 	check := func(what string) {
 		t.Helper()

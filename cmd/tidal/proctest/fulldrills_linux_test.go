@@ -102,7 +102,7 @@ func (d *drill) fillDisks() {
 			row, taken = row+1, time.Now()
 		}
 		if time.Since(taken) < 8*time.Second {
-			return fmt.Errorf("%d rows were taken", row)
+			return fmt.Errorf("%d rows were accepted", row)
 		}
 		return nil
 	})

@@ -27,9 +27,9 @@ const (
 	crowdThink = 20 * time.Millisecond // at most, between an answer and the next request
 )
 
-// crowd is a set of clients that read and write a few shared rows through random nodes, without retries.
+// sharedRowClients is a set of clients that read and write a few shared rows through random nodes, without retries.
 // Their requests and responses form the history to check.
-type crowd struct {
+type sharedRowClients struct {
 	targets []target
 	clients []*http.Client
 	tables  []api.Table
@@ -44,9 +44,9 @@ type crowd struct {
 }
 
 // gather starts the clients.
-func gather(t *testing.T, targets []target, tables []api.Table) *crowd {
+func gather(t *testing.T, targets []target, tables []api.Table) *sharedRowClients {
 	t.Helper()
-	c := &crowd{targets: targets, tables: tables, began: time.Now(), stopped: make(chan struct{})}
+	c := &sharedRowClients{targets: targets, tables: tables, began: time.Now(), stopped: make(chan struct{})}
 	c.mu.refused = map[string]int{}
 	for _, tg := range targets {
 		tr := transport(tg.tls)
@@ -61,7 +61,7 @@ func gather(t *testing.T, targets []target, tables []api.Table) *crowd {
 }
 
 // stop waits for pending requests and stops the clients. It is idempotent.
-func (c *crowd) stop() {
+func (c *sharedRowClients) stop() {
 	select {
 	case <-c.stopped:
 		return
@@ -72,19 +72,19 @@ func (c *crowd) stop() {
 }
 
 // key returns a client's current row.
-func (c *crowd) key(client int) string {
+func (c *sharedRowClients) key(client int) string {
 	row := client % crowdKeys
 	since := time.Since(c.began) + crowdLife*time.Duration(row)/crowdKeys // not all change at once
 	return fmt.Sprintf("%s/rows/r%d-%d", c.tables[row%len(c.tables)].Name, row, since/crowdLife)
 }
 
 // tag is the entity tag of a version of a client's row.
-func (c *crowd) tag(client int, version uint64) string {
+func (c *sharedRowClients) tag(client int, version uint64) string {
 	return api.ETag(api.Version{Table: c.tables[client%crowdKeys%len(c.tables)].ID, Index: version})
 }
 
 // run is one client.
-func (c *crowd) run(client int) {
+func (c *sharedRowClients) run(client int) {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	last := act{} // the last operation that returned a version
@@ -129,7 +129,7 @@ func choose(last told, value string) asked {
 }
 
 // patience draws a client's timeout. Most are shorter than the node's own retries.
-func (c *crowd) patience() time.Duration {
+func (c *sharedRowClients) patience() time.Duration {
 	if rand.IntN(4) == 0 {
 		return 12 * time.Second
 	}
@@ -137,7 +137,7 @@ func (c *crowd) patience() time.Duration {
 }
 
 // ask sends a request to a node and records the outcome.
-func (c *crowd) ask(node int, a *act) {
+func (c *sharedRowClients) ask(node int, a *act) {
 	ctx, cancel := context.WithTimeout(context.Background(), c.patience())
 	defer cancel()
 	method := [...]string{http.MethodGet, http.MethodPut, http.MethodDelete}[a.asked.kind]
@@ -175,7 +175,7 @@ func (c *crowd) ask(node int, a *act) {
 }
 
 // read parses a response and returns the request's outcome.
-func (c *crowd) read(a *act, res *http.Response, body []byte) outcome {
+func (c *sharedRowClients) read(a *act, res *http.Response, body []byte) outcome {
 	var p api.Problem
 	if res.StatusCode >= http.StatusBadRequest {
 		_ = json.Unmarshal(body, &p) // other bodies leave the code empty
@@ -198,7 +198,7 @@ func (c *crowd) read(a *act, res *http.Response, body []byte) outcome {
 }
 
 // note adds an operation to the history, unless it was refused or is an unanswered read.
-func (c *crowd) note(a act, became outcome) {
+func (c *sharedRowClients) note(a act, became outcome) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if !a.told.known {
@@ -210,7 +210,7 @@ func (c *crowd) note(a act, became outcome) {
 }
 
 // final reads every row through each of some nodes, after the faults have ended.
-func (c *crowd) final(nodes []int) (refusals []string) {
+func (c *sharedRowClients) final(nodes []int) (refusals []string) {
 	for _, key := range slices.Sorted(maps.Keys(c.rows())) {
 		for _, node := range nodes {
 			a := act{client: crowdKeys*crowdClients + node, key: key}
@@ -226,7 +226,7 @@ func (c *crowd) final(nodes []int) (refusals []string) {
 }
 
 // rows returns the history of each row.
-func (c *crowd) rows() map[string][]act {
+func (c *sharedRowClients) rows() map[string][]act {
 	rows := map[string][]act{}
 	for _, a := range c.mu.acts {
 		rows[a.key] = append(rows[a.key], a)

@@ -10,18 +10,18 @@ import (
 	"github.com/anishathalye/porcupine"
 )
 
-// actKind is the kind of a client's operation on a row.
-type actKind uint8
+// operationKind is the kind of a client's operation on a row.
+type operationKind uint8
 
 const (
-	actGet actKind = iota
+	actGet operationKind = iota
 	actPut
 	actDelete
 )
 
 // asked is one request about a row. The value of a put is unique in its history.
 type asked struct {
-	kind   actKind
+	kind   operationKind
 	value  string
 	match  uint64 // If-Match: the version that must be there; 0: none
 	absent bool   // If-None-Match: *

@@ -113,7 +113,7 @@ func toldOf(by *node, events io.Reader, refused, reason string) error {
 	for d := json.NewDecoder(events); ; {
 		var e api.Event
 		if err := d.Decode(&e); errors.Is(err, io.EOF) {
-			return fmt.Errorf("%s tells of %q: want %s, %q", by.id, told, refused, reason)
+			return fmt.Errorf("%s reports %q: want %s, %q", by.id, told, refused, reason)
 		} else if err != nil {
 			return err
 		}

@@ -181,7 +181,7 @@ func TestNATSTakesOurCertificates(t *testing.T) {
 	client.Certificates = nil
 	if c, _, err := natsDial(ports[0], client); err == nil {
 		c.Close()
-		t.Error("without a certificate it is let in")
+		t.Error("a client without a certificate is admitted")
 	}
 }
 

@@ -98,11 +98,11 @@ func nemesisFor(t *testing.T) time.Duration {
 // nemesis is a cluster with its clients and the state of its faults.
 type nemesis struct {
 	*cluster
-	t      *testing.T
-	tables []api.Table
-	crowd  *crowd
-	long   time.Duration // minimum duration of the faults
-	lasted time.Duration // duration of the clients' requests
+	t          *testing.T
+	tables     []api.Table
+	rowClients *sharedRowClients
+	long       time.Duration // minimum duration of the faults
+	lasted     time.Duration // duration of the clients' requests
 
 	clusterID api.ClusterID
 	joined    [nemesisNodes]bool // nodes whose configuration has cluster.join; only procedures use it
@@ -168,7 +168,7 @@ type lane struct {
 func (k *nemesis) run(t *testing.T, kinds [][]fault, operate func(until time.Time), long time.Duration) {
 	t.Helper()
 	k.long = long
-	k.crowd = gather(t, k.targets(), k.tables)
+	k.rowClients = gather(t, k.targets(), k.tables)
 	var lanes []*lane
 	for _, faults := range kinds {
 		lanes = append(lanes, &lane{faults: faults, at: time.Now().Add(time.Second)})
@@ -201,9 +201,9 @@ func (k *nemesis) run(t *testing.T, kinds [][]fault, operate func(until time.Tim
 		}
 		return nil
 	}))
-	k.crowd.stop()
-	k.lasted = time.Since(k.crowd.began)
-	for _, why := range k.crowd.final(k.present()) {
+	k.rowClients.stop()
+	k.lasted = time.Since(k.rowClients.began)
+	for _, why := range k.rowClients.final(k.present()) {
 		k.problem(errors.New(why))
 	}
 	k.compare()
@@ -287,7 +287,7 @@ func (k *nemesis) compare() {
 // judge checks the histories, and saves the illegal ones as files.
 func (k *nemesis) judge(t *testing.T) (wrong []string) {
 	t.Helper()
-	rows := k.crowd.rows()
+	rows := k.rowClients.rows()
 	for _, key := range slices.Sorted(maps.Keys(rows)) {
 		verdict := judgeRow(rows[key], judgeFor)
 		if verdict == porcupine.Ok {
@@ -326,7 +326,7 @@ func (k *nemesis) demand(t *testing.T) {
 
 // answered counts the requests in the history that were answered, and the others.
 func (k *nemesis) answered() (known, open int) {
-	for _, a := range k.crowd.mu.acts {
+	for _, a := range k.rowClients.mu.acts {
 		if a.told.known {
 			known++
 		} else {
@@ -341,7 +341,7 @@ func (k *nemesis) report() string {
 	var b strings.Builder
 	known, open := k.answered()
 	failed, took := 0, []time.Duration{0}
-	for _, a := range k.crowd.mu.acts {
+	for _, a := range k.rowClients.mu.acts {
 		if a.told.failed {
 			failed++
 		}
@@ -351,14 +351,14 @@ func (k *nemesis) report() string {
 	}
 	slices.Sort(took)
 	fmt.Fprintf(&b, "%d requests on %d rows answered in %v, of which %d conditions did not hold; %d writes of unknown outcome; p50 %v, p99 %v, longest %v\n",
-		known, len(k.crowd.rows()), k.lasted.Round(time.Second), failed, open, took[len(took)/2].Round(10*time.Microsecond),
+		known, len(k.rowClients.rows()), k.lasted.Round(time.Second), failed, open, took[len(took)/2].Round(10*time.Microsecond),
 		took[len(took)*99/100].Round(time.Millisecond), took[len(took)-1].Round(time.Millisecond))
 	for _, name := range slices.Sorted(maps.Keys(k.count)) {
 		fmt.Fprintf(&b, "  %3d × %s\n", k.count[name], name)
 	}
-	whys := slices.SortedFunc(maps.Keys(k.crowd.mu.refused), func(x, y string) int { return k.crowd.mu.refused[y] - k.crowd.mu.refused[x] })
+	whys := slices.SortedFunc(maps.Keys(k.rowClients.mu.refused), func(x, y string) int { return k.rowClients.mu.refused[y] - k.rowClients.mu.refused[x] })
 	for _, why := range whys[:min(len(whys), 12)] {
-		fmt.Fprintf(&b, "  %5d not answered: %s\n", k.crowd.mu.refused[why], why)
+		fmt.Fprintf(&b, "  %5d not answered: %s\n", k.rowClients.mu.refused[why], why)
 	}
 	return b.String()
 }

@@ -233,9 +233,9 @@ func (c *cluster) idle(t *testing.T, away, tables, logBytes, awake int) map[stri
 	return committed
 }
 
-// comeback is the record of a node's /health from its start until it was ready, with the time at which
+// readinessRecord is the record of a node's /health from its start until it was ready, with the time at which
 // it logged that it had caught up.
-type comeback struct {
+type readinessRecord struct {
 	node      string
 	started   time.Time
 	ready     time.Time // time of the first 200
@@ -247,14 +247,14 @@ type comeback struct {
 }
 
 // comeBack starts a node and polls only its health, until it is ready.
-func (c *cluster) comeBack(t *testing.T, i int) *comeback {
+func (c *cluster) comeBack(t *testing.T, i int) *readinessRecord {
 	t.Helper()
 	n := c.nodes[i]
 	var logged int64
 	if s, err := os.Stat(n.logFile); err == nil {
 		logged = s.Size()
 	}
-	b := &comeback{node: n.id, started: time.Now()}
+	b := &readinessRecord{node: n.id, started: time.Now()}
 	n.start(t, c.o.faults)
 	tick := time.NewTicker(5 * time.Millisecond)
 	defer tick.Stop()
@@ -289,7 +289,7 @@ func (c *cluster) comeBack(t *testing.T, i int) *comeback {
 	_, since, _ := strings.Cut(rest, "since_last_applied=")
 	ago, err := time.ParseDuration(since)
 	if err != nil {
-		t.Fatalf("%s: how long it has been level: %v", n.id, err)
+		t.Fatalf("%s: time since it caught up: %v", n.id, err)
 	}
 	if b.level = said.Add(-ago); b.level.Before(leased) {
 		b.level = leased
@@ -317,13 +317,13 @@ func findLogged(t *testing.T, log, message string) (time.Time, string) {
 
 // demand fails the test unless the node reported ready only after it caught up, did so in time, and
 // installed at least so many snapshots.
-func (b *comeback) demand(t *testing.T, committed map[string]uint64, snapshots int) {
+func (b *readinessRecord) demand(t *testing.T, committed map[string]uint64, snapshots int) {
 	t.Helper()
 	took := b.ready.Sub(b.level).Round(time.Millisecond)
 	t.Logf("%s: level %v after its start, ready %v later; %d answers of 503 before, %v snapshots",
 		b.node, b.level.Sub(b.started).Round(time.Millisecond), took, b.unready, b.snapshots)
 	if took > readyWithin {
-		t.Errorf("%s: ready %v after it was level, want at most %v; last it said %s", b.node, took, readyWithin, b.last)
+		t.Errorf("%s: ready %v after it caught up, want at most %v; last answer: %s", b.node, took, readyWithin, b.last)
 	}
 	if b.unready == 0 {
 		t.Errorf("%s: ready before it was asked: nothing was seen", b.node)

@@ -20,8 +20,8 @@ import (
 
 var record = flag.String("record", "", "write what this release leaves on disks into testdata/released of cmd/tidal")
 
-// leftBehind is a cluster's last status, recorded for later releases to compare.
-type leftBehind struct {
+// releasedStatus is a cluster's last status, recorded for later releases to compare.
+type releasedStatus struct {
 	Answers map[string]json.RawMessage `json:"answers"` // by path
 	Again   map[string]string          `json:"again"`   // ETags of writes by path, with the path as Idempotency-Key and value
 	Removed []string                   `json:"removed"` // former members, whose directories are in the archive too
@@ -35,7 +35,7 @@ func TestReleasedDataIsRecorded(t *testing.T) {
 	}
 	c := newCluster(t, clusterOptions{nodes: 5, direct: true})
 	c.startAll(t)
-	left := &leftBehind{Again: map[string]string{}}
+	left := &releasedStatus{Again: map[string]string{}}
 	c.removeTwo(t, left)
 	c.useAll(t, left)
 	c.recordBackups(t)
@@ -54,7 +54,7 @@ func TestReleasedDataIsRecorded(t *testing.T) {
 
 // removeTwo removes n4 while it runs, so that its disk records the removal, and n5 while it is dead, so that only
 // the cluster does. The balancer is then off, because later releases must find the replicas where they were.
-func (c *cluster) removeTwo(t *testing.T, left *leftBehind) {
+func (c *cluster) removeTwo(t *testing.T, left *releasedStatus) {
 	t.Helper()
 	c.admin(t, 0, "tables create large")
 	c.admin(t, 0, "tables replicas large 5")
@@ -72,7 +72,7 @@ func (c *cluster) removeTwo(t *testing.T, left *leftBehind) {
 
 // killWithSideloaded kills n3, writes a row that is large enough to be sideloaded, and kills the others. Their logs
 // keep the entry for n3.
-func (c *cluster) killWithSideloaded(t *testing.T, left *leftBehind) {
+func (c *cluster) killWithSideloaded(t *testing.T, left *releasedStatus) {
 	t.Helper()
 	c.nodes[2].kill()
 	eventually(t, time.Minute, func() error {
@@ -121,7 +121,7 @@ func (c *cluster) stopAll(t *testing.T) {
 }
 
 // useAll makes the cluster store every kind of record.
-func (c *cluster) useAll(t *testing.T, left *leftBehind) {
+func (c *cluster) useAll(t *testing.T, left *releasedStatus) {
 	t.Helper()
 	ask := func(method, path, body string) {
 		t.Helper()
@@ -173,7 +173,7 @@ func (c *cluster) useAll(t *testing.T, left *leftBehind) {
 }
 
 // writeKeyed writes rows with idempotency keys.
-func (c *cluster) writeKeyed(t *testing.T, left *leftBehind, paths ...string) {
+func (c *cluster) writeKeyed(t *testing.T, left *releasedStatus, paths ...string) {
 	t.Helper()
 	for _, path := range paths {
 		a := c.must(t, 1, http.MethodPut, path, path, map[string]string{"Idempotency-Key": path})
@@ -185,7 +185,7 @@ func (c *cluster) writeKeyed(t *testing.T, left *leftBehind, paths ...string) {
 }
 
 // ask records the answers that later releases must reproduce.
-func (l *leftBehind) ask(t *testing.T, c *cluster) {
+func (l *releasedStatus) ask(t *testing.T, c *cluster) {
 	t.Helper()
 	l.Answers = map[string]json.RawMessage{}
 	for _, path := range []string{
@@ -197,7 +197,7 @@ func (l *leftBehind) ask(t *testing.T, c *cluster) {
 	l.Answers["/v1/cluster/balance"] = json.RawMessage(`{"enabled":false,"repair_after":"1h0m0s","nodes":[{"node":"n1"},{"node":"n2"},{"node":"n3"}]}`)
 }
 
-func (l *leftBehind) answer(t *testing.T, c *cluster, path string) {
+func (l *releasedStatus) answer(t *testing.T, c *cluster, path string) {
 	t.Helper()
 	a := c.must(t, 0, http.MethodGet, path, "", nil)
 	if a.status != http.StatusOK {
@@ -208,7 +208,7 @@ func (l *leftBehind) answer(t *testing.T, c *cluster, path string) {
 
 // pack writes the nodes' directories into an archive of the release's record, without the
 // files that hold nothing.
-func (c *cluster) pack(t *testing.T, name string, left *leftBehind) {
+func (c *cluster) pack(t *testing.T, name string, left *releasedStatus) {
 	t.Helper()
 	dir := t.TempDir()
 	text, err := json.MarshalIndent(left, "", " ")

@@ -46,7 +46,7 @@ func (c *cluster) revokes(t *testing.T) {
 	}
 	for range 2 { // on its open connection, and on another
 		if ask() == nil {
-			t.Error("a revoked certificate is let in")
+			t.Error("a revoked certificate is admitted")
 		}
 	}
 	for file, say := range map[string]string{"nodes/n1": "node n1 is live and uses this certificate", "clients/admin": "the cluster would refuse you"} {

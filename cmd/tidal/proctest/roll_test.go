@@ -258,7 +258,7 @@ func (o rolled) agrees(t *testing.T, c *cluster, f *fleet) {
 		}
 		// A client's wait is at least the node's figure, apart from the time that the port is closed.
 		if waited := time.Duration(n.LongestMS * float64(time.Millisecond)); n.LongestMS > float64(n.ShutMS) && waited > longest+100*time.Millisecond {
-			t.Errorf("node %s had somebody wait for %v, and its writers waited at most %v", n.Node, waited, longest)
+			t.Errorf("node %s reports a wait of %v, and its writers waited at most %v", n.Node, waited, longest)
 		}
 	}
 	t.Logf("report: %d requests, %d refused, longest %.1f ms, p99 %.1f ms before and %.1f ms during",
@@ -377,7 +377,7 @@ func TestRollAdmitsOneOperatorAtATime(t *testing.T) {
 	for _, order := range []string{"drain", "restart"} { // as the suspended operator would send them
 		body := fmt.Sprintf(`{"roll":%d,"epoch":%d,"by":%q}`, held.ID, held.Epoch, held.By)
 		if a := c.must(t, 0, http.MethodPost, "/v1/nodes/n1/"+order, body, nil); !strings.Contains(string(a.body), string(api.CodeStaleEpoch)) {
-			t.Errorf("told to %s under the epoch that is over, n1 answers %s", order, a)
+			t.Errorf("ordered to %s under a stale epoch, n1 answers %s", order, a)
 		}
 	}
 	if err := cmd.Process.Signal(syscall.SIGCONT); err != nil {

@@ -23,8 +23,8 @@ import (
 	"tidal/roll"
 )
 
-// etcds is a cluster of three etcd members under a supervisor that restarts them, like systemd.
-type etcds struct {
+// etcdCluster is a cluster of three etcd members under a supervisor that restarts them, like systemd.
+type etcdCluster struct {
 	dir     string
 	bin     string
 	ports   []string // client ports, then peer ports
@@ -40,9 +40,9 @@ type etcds struct {
 
 func etcdIDs() []string { return []string{"n1", "n2", "n3"} }
 
-func newEtcds(t *testing.T, away time.Duration) *etcds {
+func newEtcds(t *testing.T, away time.Duration) *etcdCluster {
 	t.Helper()
-	e := &etcds{
+	e := &etcdCluster{
 		dir: t.TempDir(), bin: foreign(t, "etcd"), ports: freePorts(t, 6), away: away,
 		procs: map[string]*exec.Cmd{}, resting: map[string]bool{}, ended: make(chan struct{}),
 	}
@@ -79,7 +79,7 @@ func newEtcds(t *testing.T, away time.Duration) *etcds {
 }
 
 // supervise keeps a member running.
-func (e *etcds) supervise(i int, id string) {
+func (e *etcdCluster) supervise(i int, id string) {
 	for first := true; ; first = false {
 		away := e.away
 		if first {
@@ -118,18 +118,18 @@ func (e *etcds) supervise(i int, id string) {
 	}
 }
 
-func (e *etcds) rest(id string, on bool) {
+func (e *etcdCluster) rest(id string, on bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.resting[id] = on
 }
 
-func (e *etcds) post(i int, path, body string) ([]byte, error) {
+func (e *etcdCluster) post(i int, path, body string) ([]byte, error) {
 	return postEtcd(&http.Transport{DisableKeepAlives: true}, "http://"+e.ports[i]+path, body)
 }
 
 // leader is the member that leads.
-func (e *etcds) leader(t *testing.T) string {
+func (e *etcdCluster) leader(t *testing.T) string {
 	t.Helper()
 	for i, id := range etcdIDs() {
 		b, err := e.post(i, "/v3/maintenance/status", "{}")
@@ -150,7 +150,7 @@ func (e *etcds) leader(t *testing.T) string {
 }
 
 // recipe returns the operator's file from docs/rolling.md, changed only in the nodes' locations.
-func (e *etcds) recipe(t *testing.T) string {
+func (e *etcdCluster) recipe(t *testing.T) string {
 	t.Helper()
 	page, err := os.ReadFile(filepath.Join("..", "..", "..", "docs", "rolling.md"))
 	if err != nil {
@@ -177,7 +177,7 @@ func (e *etcds) recipe(t *testing.T) string {
 }
 
 // watchDown returns the highest number of members that refused connections at the same time.
-func (e *etcds) watchDown(stop <-chan struct{}) int {
+func (e *etcdCluster) watchDown(stop <-chan struct{}) int {
 	most := 0
 	for {
 		select {
@@ -199,7 +199,7 @@ func (e *etcds) watchDown(stop <-chan struct{}) int {
 }
 
 // roll runs `tidal roll` with arguments to its end.
-func (e *etcds) roll(t *testing.T, config string, args ...string) (int, []byte, roll.Report) {
+func (e *etcdCluster) roll(t *testing.T, config string, args ...string) (int, []byte, roll.Report) {
 	t.Helper()
 	cmd := exec.Command(binary(t), append([]string{"roll", "--cluster", "etcd"}, args...)...)
 	cmd.Env = append(cleanEnv(), "TIDAL_CONFIG="+config, "PATH="+e.etcdctl(t)+":"+os.Getenv("PATH"))
@@ -215,7 +215,7 @@ func (e *etcds) roll(t *testing.T, config string, args ...string) (int, []byte, 
 }
 
 // etcdctl returns a directory with an etcdctl that logs its arguments.
-func (e *etcds) etcdctl(t *testing.T) string {
+func (e *etcdCluster) etcdctl(t *testing.T) string {
 	t.Helper()
 	dir := filepath.Join(e.dir, "bin")
 	if err := os.MkdirAll(dir, 0o755); err != nil {
@@ -226,7 +226,7 @@ func (e *etcds) etcdctl(t *testing.T) string {
 }
 
 // moves returns the etcdctl calls that moved the leadership.
-func (e *etcds) moves(t *testing.T) []string {
+func (e *etcdCluster) moves(t *testing.T) []string {
 	t.Helper()
 	b, err := os.ReadFile(filepath.Join(e.dir, "etcdctl.log"))
 	if err != nil {
@@ -355,7 +355,7 @@ func TestRollOfEtcdStopsOneMemberAtATime(t *testing.T) {
 			continue
 		}
 		if n, _ := strconv.ParseInt(string(got.Kvs[0].Value), 10, 64); n < acked[w].Load() {
-			t.Errorf("writer %d was told of %d, and %d is there", w, acked[w].Load(), n)
+			t.Errorf("writer %d got an acknowledgement of %d, and %d is stored", w, acked[w].Load(), n)
 		}
 		t.Logf("writer %d: %d acknowledged", w, acked[w].Load())
 	}

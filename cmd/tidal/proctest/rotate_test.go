@@ -34,7 +34,7 @@ func (c *cluster) trusted(t *testing.T) map[string]string {
 	for i, n := range c.nodes {
 		s := c.local(t, i)
 		if s.Certificates == nil {
-			t.Fatalf("%s tells no certificate", n.id)
+			t.Fatalf("%s reports no certificate", n.id)
 		}
 		var roots []string
 		for _, r := range s.Certificates.Roots {

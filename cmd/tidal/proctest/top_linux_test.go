@@ -181,8 +181,8 @@ func soon() time.Duration {
 	return time.Second
 }
 
-// witness records a node's own account while a test watches a screen.
-type witness struct {
+// nodeObserver records a node's own account while a test watches a screen.
+type nodeObserver struct {
 	mu    sync.Mutex
 	first map[string]time.Time
 	stop  chan struct{}
@@ -190,8 +190,8 @@ type witness struct {
 }
 
 // watch records the time at which a node's status first meets each condition.
-func (c *cluster) watch(i int, conditions map[string]func(*api.Status) bool) *witness {
-	w := &witness{first: map[string]time.Time{}, stop: make(chan struct{})}
+func (c *cluster) watch(i int, conditions map[string]func(*api.Status) bool) *nodeObserver {
+	w := &nodeObserver{first: map[string]time.Time{}, stop: make(chan struct{})}
 	w.done.Go(func() {
 		for tick := time.NewTicker(25 * time.Millisecond); ; {
 			select {
@@ -216,7 +216,7 @@ func (c *cluster) watch(i int, conditions map[string]func(*api.Status) bool) *wi
 }
 
 // saw checks that the screen shows a condition that the node reported, and returns the delay.
-func (w *witness) saw(x *terminal, since int, name, what string) time.Duration {
+func (w *nodeObserver) saw(x *terminal, since int, name, what string) time.Duration {
 	x.t.Helper()
 	x.sees(since, 10*time.Second, what)
 	w.mu.Lock()
@@ -232,7 +232,7 @@ func (w *witness) saw(x *terminal, since int, name, what string) time.Duration {
 	return later
 }
 
-func (w *witness) end() {
+func (w *nodeObserver) end() {
 	close(w.stop)
 	w.done.Wait()
 }

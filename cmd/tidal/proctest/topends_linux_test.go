@@ -176,7 +176,7 @@ func TestControlDetectsUnrestoredTerminal(t *testing.T) {
 	x.run([]string{"TIDAL_TOP_FAULT=goroutine", "TIDAL_SCREEN=" + strconv.Itoa(os.Getpid())}, []*os.File{w, r}, c.topArgs(t)...)
 	x.waits()
 	if x.wild() == "" {
-		t.Error("the terminal is as it was")
+		t.Error("the terminal was restored despite the defect")
 	}
 }
 
@@ -232,6 +232,6 @@ func TestTopEndsWithItsTerminal(t *testing.T) {
 	select {
 	case <-done:
 	case <-time.After(5 * time.Second):
-		t.Error("it lives on without its terminal")
+		t.Error("the process outlives its terminal")
 	}
 }

@@ -37,7 +37,7 @@ func TestResumedRollUsesCurrentCanary(t *testing.T) {
 			t.Errorf("%s: the gate counts those of %q, and asked is one: %t", name, r.Plan.Canary, r.Canary != nil)
 		}
 		if got := talk.String(); !strings.Contains(got, x.says) || x.says == "" && got != "" {
-			t.Errorf("%s: said is %q", name, got)
+			t.Errorf("%s: printed %q", name, got)
 		}
 	}
 }

@@ -29,7 +29,7 @@ func TestPauseReportsSilentOperator(t *testing.T) {
 			t.Errorf("of %v: %v", x, err)
 		}
 		if got := w.livenessNote(r); err == nil && (!strings.Contains(got, x.heard) || x.heard == "" && got != "") {
-			t.Errorf("of %v is said %q", x, got)
+			t.Errorf("for %v it printed %q", x, got)
 		}
 	}
 }

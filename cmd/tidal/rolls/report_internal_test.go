@@ -15,10 +15,10 @@ import (
 	"tidal/roll/generic"
 )
 
-// givesBack is a cluster whose Undrain always succeeds.
-type givesBack struct{ tidalCluster }
+// undrainingCluster is a cluster whose Undrain always succeeds.
+type undrainingCluster struct{ tidalCluster }
 
-func (givesBack) Undrain(context.Context, string, roll.Hold) error { return nil }
+func (undrainingCluster) Undrain(context.Context, string, roll.Hold) error { return nil }
 
 // rollPausedWith returns a session with a roll that paused after three refused requests.
 func rollPausedWith(t *testing.T, format string) (*session, api.Roll, *bytes.Buffer) {
@@ -46,7 +46,7 @@ func rollPausedWith(t *testing.T, format string) (*session, api.Roll, *bytes.Buf
 	}
 	var out bytes.Buffer
 	a := &app{shell.App{Stdout: &out, Stderr: t.Output()}}
-	return &session{app: a, format: format, journal: f, cluster: givesBack{tidalCluster{app: a}}}, r, &out
+	return &session{app: a, format: format, journal: f, cluster: undrainingCluster{tidalCluster{app: a}}}, r, &out
 }
 
 // TestAbortKeepsTheReport: aborting a paused roll keeps its figures.

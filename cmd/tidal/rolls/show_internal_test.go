@@ -71,7 +71,7 @@ func TestDriverMessageGetsItsOwnLine(t *testing.T) {
 		}()
 		select {
 		case <-told:
-			t.Error("it was said in the middle of another line")
+			t.Error("the message was printed in the middle of another line")
 		case <-time.After(100 * time.Millisecond): // it waits for its turn
 		}
 	}

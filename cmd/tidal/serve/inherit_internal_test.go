@@ -114,7 +114,7 @@ func TestInheritedListenerServesOnlyItsAddress(t *testing.T) {
 // State changes reach NOTIFY_SOCKET in systemd's format.
 func TestStateChangesReachSystemd(t *testing.T) {
 	if (&app{shell.App{Env: environment()}}).notifier(t.Context()) != nil {
-		t.Error("somebody is told without a socket")
+		t.Error("there is a notifier without a socket")
 	}
 	path := filepath.Join(t.TempDir(), "s")
 	for _, name := range []string{path, "@tidal-test-" + strconv.Itoa(os.Getpid())} {

@@ -17,8 +17,8 @@ type Input struct {
 	Leader string                // of the metadata
 	Nodes  map[string]Node       // of each member
 	Bytes  map[api.TableID]int64 // size of one replica of each table
-	// Sound reports whether a replica is not fenced for differing from the others; nil: none is.
-	Sound func(id api.TableID, node string) bool
+	// IsQuarantined reports whether a replica is quarantined for differing from the others; nil: none is.
+	IsQuarantined func(id api.TableID, node string) bool
 	// Unsettled is the time left until the leases count as stable.
 	Unsettled time.Duration
 	// Manual is the time left of the pause after an operator has moved a replica.

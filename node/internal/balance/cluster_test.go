@@ -141,7 +141,7 @@ func (c *cluster) finish(pick func() bool) (pending bool) {
 		if m.Retired {
 			c.down(m.Node, 0)
 		}
-		pending = pending || m.Rising || m.Falling || m.Retired
+		pending = pending || m.Promoting || m.Demoting || m.Retired
 	}
 	c.must(settle)
 	return pending

@@ -211,12 +211,12 @@ func (l *layout) fill(t *table, holders []*node, count int) []*node {
 
 // trim drops the least useful holders down to a count.
 func (l *layout) trim(t *table, holders []*node, count int) []*node {
-	fenced := func(n *node) bool { return l.in.Sound != nil && !l.in.Sound(t.ID, n.Node) }
+	quarantined := func(n *node) bool { return l.in.IsQuarantined != nil && l.in.IsQuarantined(t.ID, n.Node) }
 	for len(holders) > count {
 		holders = without(holders, slices.MinFunc(holders, func(a, b *node) int {
 			return cmp.Or(
 				first(!a.live, !b.live),
-				first(fenced(a), fenced(b)),
+				first(quarantined(a), quarantined(b)),
 				first(!l.votes(t, a), !l.votes(t, b)),
 				first(!a.usable, !b.usable),
 				first(l.hasNoRoom(a), l.hasNoRoom(b)),

@@ -168,7 +168,7 @@ func TestReplacementIsFoundAtNewAddress(t *testing.T) {
 		b.soon("c")
 		for _, id := range b.ids {
 			if told := b.at(id).cluster.Status().Refusals; len(told) > 0 {
-				b.Errorf("c is let in, and %s still lists %v", id, told)
+				b.Errorf("c is admitted, and %s still lists %v", id, told)
 			}
 		}
 	})
@@ -204,7 +204,7 @@ func (b *harness) lead(id string) {
 		if old == id {
 			return true
 		}
-		to, err := b.at(old).host.Level(b.Context(), uint64(api.MetaGroup), id, 0) // 0 while it lacks an entry
+		to, err := b.at(old).host.CaughtUpVoter(b.Context(), uint64(api.MetaGroup), id, 0) // 0 while it lacks an entry
 		return err == nil && to != 0 && b.at(old).host.Transfer(b.Context(), uint64(api.MetaGroup), to) == nil
 	})
 	b.within(5*time.Second, id+" leads the meta group", func() bool { return b.at(id).cluster.Status().MetaLeader == id })

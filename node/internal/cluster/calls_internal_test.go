@@ -7,18 +7,18 @@ import (
 	"tidal/node/internal/wire"
 )
 
-// deaf is a listener that does nothing.
-type deaf struct{}
+// nopListener is a listener that does nothing.
+type nopListener struct{}
 
-func (deaf) Alive(string, uint64) {}
-func (deaf) Dead(string)          {}
+func (nopListener) Alive(string, uint64) {}
+func (nopListener) Dead(string)          {}
 
 // The route to an unreachable node leads through a peer that reaches it.
 func TestUnreachableNodeIsCalledThroughPeer(t *testing.T) {
-	w := newWorld(t)
+	w := newMetaFixture(t)
 	c := idleCluster(w.state.View())
 	c.o.Node = "a"
-	p := liveness.New(liveness.Options{Listener: deaf{}})
+	p := liveness.New(liveness.Options{Listener: nopListener{}})
 	c.Peers.detector = p
 	p.Hello(inc("b", 1))
 	p.Hello(inc("c", 1))

@@ -31,7 +31,7 @@ func (md *Metadata) noteFrontier(f ready.Frontier) {
 	md.mu.meta.Heard(f)
 }
 
-// updateLatch reports whether the replica has been level in this run.
+// updateLatch reports whether the replica has caught up in this run.
 func (md *Metadata) updateLatch() bool {
 	md.mu.Lock()
 	defer md.mu.Unlock()
@@ -50,20 +50,20 @@ func (md *Metadata) fillReady(in *ready.Input) {
 	in.Leaderless = md.mu.leaderless.reason(time.Now())
 }
 
-// metaLevel reports whether the replica of the meta group was level in this run.
-func (md *Metadata) metaLevel() bool {
+// metaCaughtUp reports whether the replica of the meta group has caught up in this run.
+func (md *Metadata) metaCaughtUp() bool {
 	md.mu.Lock()
 	defer md.mu.Unlock()
-	return md.mu.meta.Level()
+	return md.mu.meta.CaughtUp()
 }
 
-// follows reports whether changes of the metadata reach this node: its replica was level in this run,
+// follows reports whether changes of the metadata reach this node: its replica has caught up in this run,
 // it hears the leader, and the leader renews its lease.
 func (md *Metadata) follows() bool {
 	md.mu.Lock()
-	level, renewed := md.mu.meta.Level(), md.mu.renewed
+	caughtUp, renewed := md.mu.meta.CaughtUp(), md.mu.renewed
 	md.mu.Unlock()
-	return level && md.hearsLeader() && (renewed.IsZero() || time.Since(renewed) <= leaseTTL+leaseSkew)
+	return caughtUp && md.hearsLeader() && (renewed.IsZero() || time.Since(renewed) <= leaseTTL+leaseSkew)
 }
 
 // hearsLeader reports whether this node leads the metadata, or the leader of its replica confirms that
@@ -74,11 +74,11 @@ func (md *Metadata) hearsLeader() bool {
 	if leader == md.o.Node {
 		return md.leader() == leader
 	}
-	claim := md.directory.Claim(api.MetaGroup)
-	confirmed := claim.By.Node == leader && claim.Term == term
-	// Release 0.1.0, which runs only at level 1, does not claim the metadata in its heartbeats. The
+	announced := md.directory.Announcement(api.MetaGroup)
+	confirmed := announced.By.Node == leader && announced.Term == term
+	// Release 0.1.0, which runs only at feature level 1, does not announce the metadata in its heartbeats. The
 	// renewals of the lease are the only evidence then.
-	exempt := md.View().Level <= 1 && claim.Term < term
+	exempt := md.View().Level <= 1 && announced.Term < term
 	return leader != "" && (confirmed || exempt) && md.peers.inContact(leader)
 }
 

@@ -14,7 +14,7 @@ import (
 
 // This test compares views as they follow each other.
 func TestEachChangeBetweenViewsIsReported(t *testing.T) {
-	w := newWorld(t)
+	w := newMetaFixture(t)
 	before := &meta.View{}
 	is := func(what string, want ...string) {
 		t.Helper()
@@ -66,7 +66,7 @@ func TestEachChangeBetweenViewsIsReported(t *testing.T) {
 }
 
 func TestReplicaCountsPerNodeFollowTheView(t *testing.T) {
-	w := newWorld(t)
+	w := newMetaFixture(t)
 	var l loads
 	is := func(want map[string]int) {
 		t.Helper()
@@ -88,7 +88,7 @@ func TestReplicaCountsPerNodeFollowTheView(t *testing.T) {
 // Places are computed once per view, and less often if only tables change.
 // Leases and drains take effect immediately.
 func TestPlacesAreComputedOncePerView(t *testing.T) {
-	w := newWorld(t)
+	w := newMetaFixture(t)
 	w.lease("b", 1)
 	var p placeCache
 	computed := 0

@@ -315,7 +315,7 @@ func TestTablesAreCreatedAndDroppedOnAllNodes(t *testing.T) {
 		if err != nil || !created || again.ID == table.ID {
 			t.Errorf("made again: %+v, %t, %v", again, created, err)
 		}
-		b.within(2*time.Second, "the replicas are level", func() bool {
+		b.within(2*time.Second, "the replicas are caught up", func() bool {
 			now, err := b.at("c").admin.Table(b.Context(), "t0")
 			for _, r := range now.Replicas {
 				if err != nil || r.Lag == nil || *r.Lag != 0 {
@@ -358,7 +358,7 @@ func TestDrainHandsOverTablesAndMetadata(t *testing.T) {
 }
 
 // This test kills a node and has it come back: its tables are served meanwhile,
-// it becomes level by heartbeats alone, and gets its tables again.
+// it becomes caught up by heartbeats alone, and gets its tables again.
 func TestReturningNodeCatchesUpAndGetsItsTablesBack(t *testing.T) {
 	inBubble(t, func(b *harness) {
 		b.up()
@@ -371,7 +371,7 @@ func TestReturningNodeCatchesUpAndGetsItsTablesBack(t *testing.T) {
 		}
 		b.start("c")
 		b.leased("c")
-		// c must become level without writes or requests.
+		// c must become caught up without writes or requests.
 		<-time.After(300 * time.Millisecond)
 		if why := b.at("c").reasons(); len(why) != 0 {
 			t.Errorf("300 ms after its lease c is not ready: %+v", why)

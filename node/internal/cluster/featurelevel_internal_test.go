@@ -27,7 +27,7 @@ func TestPeerWithoutClusterFeatureLevelIsRefused(t *testing.T) {
 		{name: "too old, seen by one that is behind", behind: true, want: "older releases cannot read"},
 		{name: "too old, with an empty disk", joins: true, want: "which speaks level 0, and the cluster is at level 1"},
 	} {
-		c := idleCluster(newWorld(t).state.View())
+		c := idleCluster(newMetaFixture(t).state.View())
 		if !test.behind {
 			c.Metadata.mu.meta.Lead()
 		}
@@ -47,7 +47,7 @@ func TestPeerWithoutClusterFeatureLevelIsRefused(t *testing.T) {
 // A member stops if the feature level exceeds what it supports, before it can
 // misread an entry. This backs up the rule that refuses such a rise.
 func TestMemberStopsAtUnsupportedFeatureLevel(t *testing.T) {
-	w := newWorld(t)
+	w := newMetaFixture(t)
 	for _, n := range []string{"a", "b", "c"} {
 		m, _ := w.state.View().Member(n)
 		w.do(wire.MetaCommand{Kind: wire.MetaGrantLease, Lease: wire.Lease{Disk: m.Disk, Incarnation: inc(n, 1), Address: m.Address, Levels: api.Levels{Min: 1, Max: 2}}})
@@ -57,7 +57,7 @@ func TestMemberStopsAtUnsupportedFeatureLevel(t *testing.T) {
 	m := &machine{md: c.Metadata, state: w.state}
 	_, _, err := m.Apply(nil, rafthost.Entry{Index: 9, Data: wire.AppendMetaCommand(nil, &wire.MetaCommand{Kind: wire.MetaRaiseLevel, ID: newID(), Level: 2})})
 	if !errors.Is(err, wire.ErrNewer) || !strings.Contains(err.Error(), "meta entry 9") || !strings.Contains(err.Error(), "which speaks level 1, and the cluster is at level 2") {
-		t.Errorf("it went on: %v", err)
+		t.Errorf("the node kept running: %v", err)
 	}
 	if err = c.Metadata.checkFeatureLevel(w.state.View()); !errors.Is(err, wire.ErrNewer) {
 		t.Errorf("it would start on that: %v", err)

@@ -25,14 +25,14 @@ func founders() wire.Formation {
 	return f
 }
 
-// world is the meta group's state of three members.
-type world struct {
+// metaFixture is the meta group's state of three members.
+type metaFixture struct {
 	t     *testing.T
 	state *meta.State
 	index uint64
 }
 
-func newWorld(t *testing.T) *world {
+func newMetaFixture(t *testing.T) *metaFixture {
 	t.Helper()
 	s, err := meta.Load(func(func(k, v []byte) bool) {})
 	if err == nil {
@@ -41,10 +41,10 @@ func newWorld(t *testing.T) *world {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &world{t: t, state: s}
+	return &metaFixture{t: t, state: s}
 }
 
-func (w *world) do(c wire.MetaCommand) {
+func (w *metaFixture) do(c wire.MetaCommand) {
 	w.t.Helper()
 	w.index++
 	c.ID = newID()
@@ -57,7 +57,7 @@ func (w *world) do(c wire.MetaCommand) {
 	}
 }
 
-func (w *world) lease(node string, start uint64) {
+func (w *metaFixture) lease(node string, start uint64) {
 	w.t.Helper()
 	m, _ := w.state.View().Member(node)
 	w.do(wire.MetaCommand{Kind: wire.MetaGrantLease, Lease: wire.Lease{Disk: m.Disk, Incarnation: inc(node, start), Address: m.Address, Levels: wire.Levels()}})
@@ -78,16 +78,16 @@ func idleCluster(view *meta.View) *Cluster {
 // replica lets holder embed the type beside its method Local.
 type replica = owner.Local
 
-// holder is Tables with at most one replica.
-type holder struct {
+// fakeTables is Tables with at most one replica.
+type fakeTables struct {
 	stuck
 	replica
 	open bool
 }
 
-func (h *holder) Local(api.TableID) (owner.Local, bool) { return h.replica, h.open }
+func (h *fakeTables) Local(api.TableID) (owner.Local, bool) { return h.replica, h.open }
 
-func (h *holder) All() []owner.Local {
+func (h *fakeTables) All() []owner.Local {
 	if !h.open {
 		return nil
 	}

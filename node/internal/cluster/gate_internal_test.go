@@ -11,7 +11,7 @@ import (
 )
 
 func TestGateAdmitsOnlyCurrentDisksOfMembers(t *testing.T) {
-	w := newWorld(t)
+	w := newMetaFixture(t)
 	w.lease("b", 7)
 	w.do(wire.MetaCommand{Kind: wire.MetaNoteDisk, Seen: wire.Sighting{Disk: api.DiskID{2}, Incarnation: inc("b", 7), Pass: 50, At: time.Unix(1e9, 0)}})
 	hello := func(set func(h *wire.Hello)) wire.Hello {

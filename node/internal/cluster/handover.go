@@ -138,7 +138,7 @@ func (pl *Placement) mayOwn(t *wire.Table, node string) error {
 		why = "drains"
 	case pl.peers.DiskFull(node):
 		why = "has a full disk"
-	case !pl.peers.Intact(t.ID, node):
+	case pl.peers.IsQuarantined(t.ID, node):
 		why = "has a replica that differs from the others, and is fenced"
 	default:
 		return nil

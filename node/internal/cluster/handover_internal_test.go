@@ -10,22 +10,22 @@ import (
 	"tidal/node/internal/wire"
 )
 
-// handing is Tables whose hand-over calls a function.
-type handing struct {
-	holder
+// handOverTables is Tables whose hand-over calls a function.
+type handOverTables struct {
+	fakeTables
 	handOver func() error
 }
 
-func (h *handing) HandOver(context.Context, api.TableID, string) error { return h.handOver() }
+func (h *handOverTables) HandOver(context.Context, api.TableID, string) error { return h.handOver() }
 
 // An order to hand a pinned table on ends the pin only when it has succeeded.
 // Otherwise the table would go to its place meanwhile.
 func TestPinEndsOnlyAfterSuccessfulHandOver(t *testing.T) {
-	w := newWorld(t)
+	w := newMetaFixture(t)
 	w.do(wire.MetaCommand{Kind: wire.MetaCreateTable, Name: "t", Nodes: []string{"a", "b", "c"}})
 	c := idleCluster(w.state.View())
 	table, _ := c.View().TableNamed("t")
-	tables, pl := &handing{}, c.Placement
+	tables, pl := &handOverTables{}, c.Placement
 	c.o.Tables = tables
 	c.o.Net = &peers{calls: map[string]func(context.Context) error{"b": func(context.Context) error { return nil }}}
 	order := &wire.HandOver{Table: table.ID, To: "a", TTL: time.Hour, By: "ann"}

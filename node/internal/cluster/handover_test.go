@@ -74,7 +74,7 @@ func TestHandOverPinsTableForItsTTL(t *testing.T) {
 		b.never(28*time.Second, "it goes", func() bool { return b.ownerOf("t0") != to })
 		b.within(15*time.Second, "it goes home", func() bool { return b.ownerOf("t0") == home })
 		if !b.at(to).tells(0, "handed over by ann") {
-			t.Error("the new owner does not tell why it owns the table")
+			t.Error("the new owner does not report the pin")
 		}
 	})
 }
@@ -170,17 +170,17 @@ func TestHandOverToQuarantinedReplicaIsRefused(t *testing.T) {
 	inBubble(t, func(b *harness) {
 		b.up()
 		b.create(1)
-		fenced := b.others(b.atHome("t0"))[0]
+		quarantined := b.others(b.atHome("t0"))[0]
 		table, err := b.at("a").admin.Table(b.Context(), "t0")
 		b.check(err)
 		info, _ := b.at("a").cluster.View().Table(table.ID)
-		replica, _ := info.Replica(fenced)
-		b.check(b.at(fenced).tables.Quarantine(b.Context(), table.ID, replica.ID))
+		replica, _ := info.Replica(quarantined)
+		b.check(b.at(quarantined).tables.Quarantine(b.Context(), table.ID, replica.ID))
 		b.within(time.Second, "all know", func() bool {
-			return !slices.ContainsFunc(b.ids, func(id string) bool { return b.at(id).cluster.Peers.Intact(table.ID, fenced) })
+			return !slices.ContainsFunc(b.ids, func(id string) bool { return !b.at(id).cluster.Peers.IsQuarantined(table.ID, quarantined) })
 		})
 		for _, asked := range b.ids {
-			_, err := b.at(asked).admin.HandTable(b.Context(), "t0", api.HandOver{To: fenced}, operator())
+			_, err := b.at(asked).admin.HandTable(b.Context(), "t0", api.HandOver{To: quarantined}, operator())
 			if api.CodeOf(err) != api.CodeConflict || !strings.Contains(err.Error(), "is fenced") {
 				t.Errorf("asked at %s: %v", asked, err)
 			}

@@ -63,7 +63,7 @@ type node struct {
 	lenient      bool        // it lets older disks in
 	frozen       atomic.Bool // it reaches nobody, and measures no silence
 	predecessor  api.ClusterID
-	firstRelease bool // like 0.1.0, it supports only level 1 and does not claim the metadata in heartbeats
+	firstRelease bool // like 0.1.0, it supports only feature level 1 and does not announce the metadata in heartbeats
 	starts       uint32
 	fs           *vfs.MemFS
 
@@ -83,8 +83,8 @@ type running struct {
 	overview *overview.Overview
 	ctx      context.Context //nolint:containedctx // ends with the incarnation
 	stop     func()
-	calls    sync.RWMutex            // read-locked during a call, to keep the disk open
-	fenced   atomic.Pointer[outcast] // nil unless fenced
+	calls    sync.RWMutex                // read-locked during a call, to keep the disk open
+	fenced   atomic.Pointer[fenceReport] // nil unless fenced
 
 	mu struct {
 		sync.Mutex
@@ -290,11 +290,11 @@ type network struct{ r *running }
 // meet has two incarnations say hello to each other.
 func (r *running) meet(to *running, kind wire.ConnKind) error {
 	if err := to.judge(r.cluster.Gate.Hello(kind)); err != nil {
-		r.heed(to, err)
+		r.fenceIfWrongDisk(to, err)
 		return refusal{err}
 	}
 	err := r.judge(to.cluster.Gate.Hello(kind))
-	to.heed(r, err)
+	to.fenceIfWrongDisk(r, err)
 	return err
 }
 
@@ -303,15 +303,15 @@ type refusal struct{ error }
 
 func (r refusal) Verdict() *api.Error { return api.AsError(r.error) }
 
-// outcast is a member's report that fences a node.
-type outcast struct {
+// fenceReport is a member's report that fences a node.
+type fenceReport struct {
 	by  *running
 	why *api.Error
 }
 
-// heed fences a node whose disk was refused.
-func (r *running) heed(by *running, err error) {
-	if why, _ := errors.AsType[*api.Error](err); why != nil && why.Code == api.CodeWrongDisk && r.fenced.CompareAndSwap(nil, &outcast{by, why}) {
+// fenceIfWrongDisk fences a node whose disk was refused.
+func (r *running) fenceIfWrongDisk(by *running, err error) {
+	if why, _ := errors.AsType[*api.Error](err); why != nil && why.Code == api.CodeWrongDisk && r.fenced.CompareAndSwap(nil, &fenceReport{by, why}) {
 		r.cluster.Gate.Fenced(by.who.Incarnation, why)
 	}
 }

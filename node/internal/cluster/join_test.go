@@ -102,7 +102,7 @@ func TestJoinedNodeReceivesAndReturnsReplica(t *testing.T) {
 		d := b.joiner("d", "http://nowhere", "http://b")
 		d.start()
 		b.leased("d")
-		b.within(5*time.Second, "d is level", func() bool { return len(d.run.reasons()) == 0 })
+		b.within(5*time.Second, "d is caught up", func() bool { return len(d.run.reasons()) == 0 })
 		if v := d.run.cluster.View(); len(v.Members) != 4 || len(v.Tables) != 3 {
 			b.Errorf("d has its lease and knows %d members and %d tables", len(v.Members), len(v.Tables))
 		}
@@ -266,14 +266,14 @@ func TestNodeFindsLeaderWithUnknownDiskAndReplica(t *testing.T) {
 		b.nodes["b"].start()
 		b.within(30*time.Second, "b is a voter", func() bool { m, _ := b.at("a").cluster.View().Member("b"); return m.Voter })
 		if lead := b.metaLeader(); lead != "b" {
-			to, err := b.at(lead).host.Level(b.Context(), uint64(api.MetaGroup), "b", 0)
+			to, err := b.at(lead).host.CaughtUpVoter(b.Context(), uint64(api.MetaGroup), "b", 0)
 			b.check(err)
 			b.check(b.at(lead).host.Transfer(b.Context(), uint64(api.MetaGroup), to))
 		}
 		b.within(5*time.Second, "b leads the meta group", func() bool { return b.at("a").cluster.Status().MetaLeader == "b" })
 		b.nodes["c"].start()
 		b.leased("c")
-		b.within(10*time.Second, "c is level", func() bool { return len(b.at("c").reasons()) == 0 })
+		b.within(10*time.Second, "c is caught up", func() bool { return len(b.at("c").reasons()) == 0 })
 		if lead := b.at("c").cluster.Status().MetaLeader; lead != "b" {
 			b.Errorf("c sees %s lead the meta group", lead)
 		}
@@ -302,11 +302,11 @@ func TestRepeatedJoinIsRefusedOnlyFromCopiedDisk(t *testing.T) {
 			return a.cluster.Status().Refusals
 		}
 		if told := ask(); len(told) > 0 {
-			b.Errorf("a tells that it refuses the member: %v", told)
+			b.Errorf("a reports that it refuses the member: %v", told)
 		}
 		from.Incarnation.Suffix++ // of a copy of its disk
 		if told := ask(); len(told) != 1 {
-			b.Errorf("a tells of %d refusals, want the one of the copy: %v", len(told), told)
+			b.Errorf("a reports %d refusals, want the one of the copy: %v", len(told), told)
 		}
 	})
 }

@@ -27,7 +27,7 @@ func TestLagOfDeadReplicaIsUnknown(t *testing.T) {
 		x, err := b.at(home).admin.Table(b.Context(), "t0")
 		b.check(err)
 		if lag := lagOn(&x, others[0]); lag != nil {
-			t.Errorf("the dead replica lacks %d entries, says an owner that has never heard it", *lag)
+			t.Errorf("an owner that has never heard the dead replica reports a lag of %d", *lag)
 		}
 		b.within(time.Second, "what the live ones lack is known", func() bool {
 			x, err = b.at(home).admin.Table(b.Context(), "t0")

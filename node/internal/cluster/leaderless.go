@@ -39,7 +39,7 @@ func (md *Metadata) setLeaderless(without bool) {
 func (md *Metadata) mayBeStale() bool {
 	md.mu.Lock()
 	defer md.mu.Unlock()
-	return !md.mu.meta.Level() || !md.mu.leaderless.since.IsZero()
+	return !md.mu.meta.CaughtUp() || !md.mu.leaderless.since.IsZero()
 }
 
 // noteReport records the leader information in a member's roster.

@@ -20,7 +20,7 @@ func (md *Metadata) successors() []string {
 	v := md.View()
 	var out []string
 	for _, m := range v.Members {
-		if l, live := v.Lease(m.Node); live && !l.Draining && m.Voter && !m.Falling && m.Node != md.o.Node {
+		if l, live := v.Lease(m.Node); live && !l.Draining && m.Voter && !m.Demoting && m.Node != md.o.Node {
 			out = append(out, m.Node)
 		}
 	}
@@ -37,10 +37,10 @@ func (md *Metadata) transferLeadership(ctx context.Context) {
 	}
 }
 
-// transferToAny makes the first level one of some nodes the metadata leader, and reports whether it did.
+// transferToAny makes the first of some nodes that has caught up the metadata leader, and reports whether it did.
 func (md *Metadata) transferToAny(ctx context.Context, nodes []string) bool {
 	for _, node := range nodes {
-		to, err := md.o.Host.Level(ctx, uint64(api.MetaGroup), node, 0)
+		to, err := md.o.Host.CaughtUpVoter(ctx, uint64(api.MetaGroup), node, 0)
 		if err == nil && to != 0 && md.o.Host.Transfer(ctx, uint64(api.MetaGroup), to) == nil {
 			md.o.Log.InfoContext(ctx, "meta group handed over", "to", node)
 			return true

@@ -86,10 +86,10 @@ func (ls *Lease) renewLease(ctx context.Context) error {
 	return nil
 }
 
-// awaitMeta waits until the metadata replica is level. It returns false if ctx ends first.
+// awaitMeta waits until the metadata replica has caught up. It returns false if ctx ends first.
 func (ls *Lease) awaitMeta(ctx context.Context) bool {
 	ls.setLeaseCause("the metadata is not here yet")
-	for !ls.metadata.metaLevel() {
+	for !ls.metadata.metaCaughtUp() {
 		if notify.Sleep(ctx, 20*time.Millisecond, nil) {
 			return false
 		}

@@ -32,7 +32,7 @@ func (h onLog) Handle(context.Context, slog.Record) error { h.f(); return nil }
 // the node requests its lease immediately.
 func TestLeaseIsRequestedAsSoonAsLeaderAppears(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newMetaFixture(t)
 		c := idleCluster(w.state.View())
 		asked := make(chan time.Time, 1)
 		c.o.Net = &peers{calls: map[string]func(context.Context) error{"b": func(context.Context) error {
@@ -77,21 +77,21 @@ func TestLeaderExpiresLeaseOnTime(t *testing.T) {
 	l := &renewals{}
 	l.renew(inc("b", 1), start)
 	if dead := look(l, 0, time.Hour); dead != nil {
-		t.Errorf("before it leads, it calls %v dead", dead)
+		t.Errorf("before it leads, it expires the leases of %v", dead)
 	}
 	l = fresh()
 	if dead := look(l, 0, leaseTTL+leaseSkew); dead != nil {
-		t.Errorf("a new leader calls %v dead within ttl and skew", dead)
+		t.Errorf("a new leader expires the leases of %v within ttl and skew", dead)
 	}
 	if dead := l.expired(held, at(leaseTTL+leaseSkew+time.Millisecond)); len(dead) != 2 {
-		t.Errorf("after ttl and skew %v are dead, want both", dead)
+		t.Errorf("after ttl and skew the leases of %v are expired, want both", dead)
 	}
 
 	l = fresh()
 	for s := range 20 {
 		l.renew(inc("b", 1), at(time.Duration(s)*time.Second))
 		if dead := look(l, time.Duration(s)*time.Second, time.Duration(s)*time.Second+750*time.Millisecond); s < 3 && dead != nil || s > 4 && fmt.Sprint(dead) != fmt.Sprint([]api.Incarnation{inc("c", 1)}) {
-			t.Fatalf("after %d s: %v are dead, and c alone does not renew", s, dead)
+			t.Fatalf("after %d s the leases of %v are expired, and only c does not renew", s, dead)
 		}
 	}
 
@@ -99,17 +99,17 @@ func TestLeaderExpiresLeaseOnTime(t *testing.T) {
 	l = fresh()
 	look(l, 0, 2*time.Second)
 	if dead := look(l, time.Minute, time.Minute+time.Second); dead != nil {
-		t.Errorf("right after a stall %v are dead: nobody could have renewed", dead)
+		t.Errorf("right after a stall the leases of %v are expired: no node could have renewed", dead)
 	}
 	if dead := look(l, time.Minute+time.Second+250*time.Millisecond, 2*time.Minute); len(dead) != 2 {
-		t.Errorf("long after a stall %v are dead, want both", dead)
+		t.Errorf("long after a stall the leases of %v are expired, want both", dead)
 	}
 
 	l = fresh()
 	look(l, 0, 3*time.Second)
 	l.reset()
 	if dead := look(l, 3250*time.Millisecond, 6500*time.Millisecond); dead != nil {
-		t.Errorf("a leader that was elected again calls %v dead", dead)
+		t.Errorf("a re-elected leader expires the leases of %v", dead)
 	}
 }
 
@@ -137,7 +137,7 @@ func TestFrozenPeerDoesNotDelayLeadersAddressCheck(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				p := &peers{calls: map[string]func(context.Context) error{"b": test.b, "c": test.c}, heard: test.heard}
-				c := idleCluster(newWorld(t).state.View())
+				c := idleCluster(newMetaFixture(t).state.View())
 				c.o.Net = p
 				ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
 				defer cancel()
@@ -157,7 +157,7 @@ func TestFrozenPeerDoesNotDelayLeadersAddressCheck(t *testing.T) {
 // has read the metadata.
 func TestNewcomerReadsMetadataBeforeRequestingLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
+		w := newMetaFixture(t)
 		c := idleCluster(w.state.View())
 		p := &peers{calls: map[string]func(context.Context) error{"b": func(context.Context) error { return errors.New("busy") }}}
 		c.o.Net, c.o.Identity.Replica = p, 9
@@ -178,7 +178,7 @@ func TestNewcomerReadsMetadataBeforeRequestingLease(t *testing.T) {
 		<-time.After(5 * time.Second)
 		cancel()
 		if err := <-done; err != nil || len(p.asked) == 0 {
-			t.Errorf("level, it asked %v: %v", p.asked, err)
+			t.Errorf("caught up, it asked %v: %v", p.asked, err)
 		}
 	})
 }

@@ -118,9 +118,9 @@ func (md *Metadata) publishFeatureLevel(ctx context.Context) {
 // leader returns the metadata leader according to the local replica, or to a heartbeat with a later term.
 func (md *Metadata) leader() string {
 	s := md.state.Load()
-	switch cl := md.directory.Claim(api.MetaGroup); {
-	case cl.Term > s.Term:
-		return cl.By.Node
+	switch announced := md.directory.Announcement(api.MetaGroup); {
+	case announced.Term > s.Term:
+		return announced.By.Node
 	case s.Leads && md.peers.selfStalled():
 		return ""
 	}
@@ -136,10 +136,9 @@ func (md *Metadata) RaftLeader() (node string, term uint64) {
 // leads reports whether this node is the active metadata leader.
 func (md *Metadata) leads() bool { return md.state.Load().Owns && md.leader() == md.o.Node }
 
-// Peer reports whether a member, this node too, leads the metadata, sends heartbeats, and has a
-// full disk.
-func (md *Metadata) Peer(node string) (leads, heard, full bool) {
-	return md.leader() == node, node == md.o.Node || md.peers.inContact(node), md.peers.DiskFull(node)
+// MemberState returns what this node knows of a member, which may be itself.
+func (md *Metadata) MemberState(node string) meta.MemberState {
+	return meta.MemberState{Leads: md.leader() == node, InContact: node == md.o.Node || md.peers.inContact(node), DiskFull: md.peers.DiskFull(node)}
 }
 
 // Running reports whether this node, or a peer that it hears, counts a member as up. A member can run

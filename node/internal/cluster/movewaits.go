@@ -59,7 +59,7 @@ func (pl *Placement) Waits() []wire.MoveWait {
 func (pl *Placement) noteWait(id api.TableID, p *rafthost.Progress, g *place.Group, step *place.Step) {
 	w := moveWait{stage: fmt.Sprint(g.Voters, g.Learners, g.Joint, g.Record, g.WantVoters)}
 	learner := slices.IndexFunc(p.Peers, func(x rafthost.Peer) bool {
-		return slices.Contains(g.Learners, x.Replica) && slices.Contains(g.WantVoters, x.Replica) && !slices.Contains(g.Level, x.Replica)
+		return slices.Contains(g.Learners, x.Replica) && slices.Contains(g.WantVoters, x.Replica) && !slices.Contains(g.CaughtUp, x.Replica)
 	})
 	switch {
 	case step.Report:
@@ -88,7 +88,7 @@ func (pl *Placement) voterStates(id api.TableID, p *rafthost.Progress, g *place.
 	for i := range p.Peers {
 		x := &p.Peers[i]
 		unfit := slices.Contains(g.Unfit, x.Replica) && slices.Contains(g.WantVoters, x.Replica)
-		if x.Voter && (unfit || !slices.Contains(g.Level, x.Replica) || pl.peers.DiskFull(x.Node)) {
+		if x.Voter && (unfit || !slices.Contains(g.CaughtUp, x.Replica) || pl.peers.DiskFull(x.Node)) {
 			states = append(states, "node "+x.Node+" "+pl.replicaState(id, x, p.Last))
 		}
 	}
@@ -113,7 +113,7 @@ func (pl *Placement) replicaState(id api.TableID, x *rafthost.Peer, last uint64)
 		return "has no lease"
 	case pl.peers.DiskFull(x.Node):
 		return "has a full disk"
-	case !pl.peers.Intact(id, x.Node):
+	case pl.peers.IsQuarantined(id, x.Node):
 		return "has a quarantined replica"
 	case x.Match == 0:
 		return "has not received a copy"

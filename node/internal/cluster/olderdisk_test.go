@@ -42,7 +42,7 @@ func (b *harness) refuses(node string, reason string, others ...string) {
 		return by != ""
 	})
 	if why := b.refused(node, by); !strings.Contains(why, "`tidal node replace "+node+"`") {
-		b.Errorf("%s refuses %s, and says no way out: %s", by, node, why)
+		b.Errorf("%s refuses %s, and names no remedy: %s", by, node, why)
 	}
 	run := b.at(node)
 	b.within(time.Second, node+" takes no part", func() bool { return run.cluster.Gate.Fence() != nil })
@@ -109,7 +109,7 @@ func TestOlderDiskStateIsRefused(t *testing.T) {
 				b.nodes["b"].fs = newest
 				b.nodes["b"].start()
 				b.leased("b")
-				b.within(10*time.Second, "b is level", func() bool { return len(b.at("b").reasons()) == 0 })
+				b.within(10*time.Second, "b is caught up", func() bool { return len(b.at("b").reasons()) == 0 })
 
 				// So is an empty disk, once its own is given up.
 				b.nodes["b"].kill()

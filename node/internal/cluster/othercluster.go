@@ -38,7 +38,7 @@ func (gt *Gate) refuseOtherCluster(remote *wire.Hello, own *wire.Formation) *api
 	return why
 }
 
-// yieldToRival stops this run from serving once a working cluster of the same name claims the node.
+// yieldToRival stops this run from serving once a working cluster of the same name calls the node.
 // The disk gets no fence: only an operator can tell which cluster to keep.
 func (gt *Gate) yieldToRival(ctx context.Context) error {
 	if why := gt.boot.AwaitRival(ctx); why != nil {

@@ -35,7 +35,7 @@ func TestWindowNeverShowsDeadOwnerAsHealthy(t *testing.T) {
 		b.up()
 		_, _, err := b.at("a").admin.CreateTable(b.Context(), "t", api.TableSettings{})
 		b.check(err)
-		b.within(5*time.Second, "the table is served, and everybody is level", func() bool {
+		b.within(5*time.Second, "the table is served, and everybody is caught up", func() bool {
 			s := b.at("a").see()
 			return s.Tables[0].State == api.TableServing && s.Window.Unknown == 0 && s.Window.MaxLag != nil && *s.Window.MaxLag == 0
 		})
@@ -117,7 +117,7 @@ func TestEachDrainEventIsEmittedOnce(t *testing.T) {
 		for _, e := range a.told(since) {
 			seen[e.String()]++
 			if seen[e.String()] > 1 {
-				t.Errorf("told twice: %s", e)
+				t.Errorf("emitted twice: %s", e)
 			}
 		}
 	})

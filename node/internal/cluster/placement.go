@@ -184,7 +184,7 @@ func (pl *Placement) holders(id api.TableID) []string {
 	}
 	var out []string
 	for _, r := range t.Replicas {
-		if l, live := v.Lease(r.Node); live && !l.Draining && r.Voter && !r.Leaving && r.Node != pl.o.Node && pl.peers.Intact(id, r.Node) {
+		if l, live := v.Lease(r.Node); live && !l.Draining && r.Voter && !r.Leaving && r.Node != pl.o.Node && !pl.peers.IsQuarantined(id, r.Node) {
 			out = append(out, r.Node)
 		}
 	}

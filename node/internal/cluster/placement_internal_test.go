@@ -11,7 +11,7 @@ import (
 )
 
 func TestPlacesSpreadTablesAndAvoidDrainingNodes(t *testing.T) {
-	w := newWorld(t)
+	w := newMetaFixture(t)
 	for _, n := range []string{"a", "b", "c"} {
 		w.lease(n, 1)
 	}
@@ -41,7 +41,7 @@ func TestPlacesSpreadTablesAndAvoidDrainingNodes(t *testing.T) {
 	w.do(wire.MetaCommand{Kind: wire.MetaExpireLease, Incarnation: inc("c", 1)})
 	c.view.Store(w.state.View())
 	if got := count(); len(got) != 0 {
-		t.Errorf("with nobody left they lie at %v", got)
+		t.Errorf("with no node left the places are %v", got)
 	}
 }
 
@@ -49,7 +49,7 @@ func TestMovedTableRestsUnlessItsNodeDrains(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := idleCluster(&meta.View{})
 		if !c.Placement.mayMove(2) {
-			t.Error("a table that never moved must rest")
+			t.Error("a table that never moved may not move")
 		}
 		c.Placement.mu.moved[2] = time.Now()
 		<-time.After(moveCooldown - time.Millisecond)
@@ -57,7 +57,7 @@ func TestMovedTableRestsUnlessItsNodeDrains(t *testing.T) {
 			t.Error("a table that moved a moment ago may move")
 		}
 		if !c.Placement.mayMove(3) {
-			t.Error("another table must rest with it")
+			t.Error("the move of one table blocks another")
 		}
 		c.draining.Store(true)
 		if !c.Placement.mayMove(2) {
@@ -65,7 +65,7 @@ func TestMovedTableRestsUnlessItsNodeDrains(t *testing.T) {
 		}
 		c.Placement.mu.moved[4] = time.Now().Add(-drainCooldown + time.Nanosecond)
 		if c.Placement.mayMove(4) {
-			t.Error("a draining node gives away at once what came back from another")
+			t.Error("a draining node hands over at once a table that has just come back")
 		}
 		c.draining.Store(false)
 		<-time.After(time.Millisecond)

@@ -12,9 +12,9 @@ import (
 	"tidal/node/internal/wire"
 )
 
-// updateLevel advances the readiness latches, and reports whether all are set. Only maintain calls
+// updateLatches advances the readiness latches, and reports whether all are set. Only maintain calls
 // it, so readiness does not depend on being probed.
-func (rp *Replicas) updateLevel() bool {
+func (rp *Replicas) updateLatches() bool {
 	all := rp.metadata.updateLatch()
 	rp.mu.Lock()
 	defer rp.mu.Unlock()
@@ -23,7 +23,7 @@ func (rp *Replicas) updateLevel() bool {
 		if !open {
 			continue // maintain opens it
 		}
-		latch := rp.mu.level[id]
+		latch := rp.mu.latches[id]
 		frontier := rp.frontierLocked(&l)
 		latch.Heard(frontier)
 		if l.State.Owns || rp.o.UnsetFrontier && frontier == (ready.Frontier{}) {
@@ -35,9 +35,9 @@ func (rp *Replicas) updateLevel() bool {
 	}
 	// The view now contains all applied metadata. On a new member it may list tables that are not open yet.
 	all = all && len(rp.mu.behind) == 0 && rp.reconciled.Load() == rp.View()
-	if all && rp.lease.granted() && !rp.mu.wasLevel {
-		rp.mu.wasLevel = true
-		rp.o.Log.Info("all replicas are level", "tables", len(rp.mu.level), "since_last_applied", rp.sinceApplied())
+	if all && rp.lease.granted() && !rp.mu.caughtUp {
+		rp.mu.caughtUp = true
+		rp.o.Log.Info("all replicas are level", "tables", len(rp.mu.latches), "since_last_applied", rp.sinceApplied())
 	}
 	return all
 }
@@ -55,7 +55,7 @@ func (rp *Replicas) unpromoted(id api.TableID) bool {
 // frontierLocked returns the latest frontier from a table's owner. It returns zero until this node
 // has its lease, because an earlier frontier may be stale by then.
 func (rp *Replicas) frontierLocked(l *owner.Local) ready.Frontier {
-	f := rp.directory.Claim(l.ID).Frontier
+	f := rp.directory.Announcement(l.ID).Frontier
 	if !rp.lease.granted() || rp.o.NoFrontier || f.Index == 0 {
 		return ready.Frontier{}
 	}
@@ -72,11 +72,11 @@ func (rp *Replicas) sinceApplied() time.Duration {
 	return rp.o.Host.Clock() - time.Duration(last)
 }
 
-// expect starts tracking a newly opened replica until it is level.
+// expect starts tracking a newly opened replica until it has caught up.
 func (rp *Replicas) expect(id api.TableID) {
 	rp.mu.Lock()
 	defer rp.mu.Unlock()
-	rp.mu.level[id] = &ready.Latch{}
+	rp.mu.latches[id] = &ready.Latch{}
 	rp.mu.behind[id] = true
 }
 
@@ -84,12 +84,12 @@ func (rp *Replicas) expect(id api.TableID) {
 func (rp *Replicas) forget(id api.TableID) {
 	rp.mu.Lock()
 	defer rp.mu.Unlock()
-	delete(rp.mu.level, id)
+	delete(rp.mu.latches, id)
 	delete(rp.mu.behind, id)
 	rp.placement.forgetMove(id)
 }
 
-// behind returns the tables whose replicas here are not level yet.
+// behind returns the tables whose replicas here have not caught up yet.
 func (rp *Replicas) behind() []api.TableID {
 	rp.mu.Lock()
 	defer rp.mu.Unlock()
@@ -99,14 +99,14 @@ func (rp *Replicas) behind() []api.TableID {
 // Ready fills in the cluster's part of the readiness input.
 func (rp *Replicas) Ready(in *ready.Input) {
 	rp.metadata.fillReady(in)
-	v := rp.View() // after the latch, so that the view of a level replica lists all tables
+	v := rp.View() // after the latch, so that the view of a caught-up replica lists all tables
 	in.Formed = rp.Formed()
 	in.Members, in.Voters = countHeard(v.Members, append(rp.peers.contacts(), rp.o.Node))
 	in.Leased = rp.lease.Held()
 	in.Draining = rp.drain.claims.Requested(time.Now())
 	rp.mu.Lock()
 	defer rp.mu.Unlock()
-	if rp.mu.wasLevel {
+	if rp.mu.caughtUp {
 		return
 	}
 	open := rp.o.Tables.All()
@@ -118,11 +118,11 @@ func (rp *Replicas) Ready(in *ready.Input) {
 			continue
 		}
 		r := ready.Replica{Table: l.Name, Applied: l.Applied, Unpromoted: rp.unpromoted(l.ID)}
-		r.HasLeader = l.State.Lead != 0 || !rp.directory.Claim(l.ID).By.IsZero() || mayLead(v, l.ID, unheard)
+		r.HasLeader = l.State.Lead != 0 || !rp.directory.Announcement(l.ID).By.IsZero() || mayLead(v, l.ID, unheard)
 		if t, exists := v.Table(l.ID); exists && r.Unpromoted && v.NoQuorum(t) == "" {
 			r.HasLeader = true // it is between two owners
 		}
-		if latch := rp.mu.level[l.ID]; latch != nil {
+		if latch := rp.mu.latches[l.ID]; latch != nil {
 			r.Latch = *latch
 		}
 		r.Snapshot, r.Receives = rp.o.Receiving(uint64(l.ID))

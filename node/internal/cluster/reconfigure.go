@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	maxLevelLag        = 1024                  // entries that a replica may lack and still count as level
+	maxCaughtUpLag     = 1024                  // entries that a replica may lack and still count as caught up
 	reconfigureTimeout = 5 * time.Second       // for one step
 	reconfigurePoll    = 50 * time.Millisecond // between checks while replicas move
 	maxConcurrentMoves = 4                     // tables that one node moves at once
@@ -214,8 +214,8 @@ func groupOf(p *rafthost.Progress, successors []string) place.Group {
 		Leader: p.Replica, Voters: p.Conf.Voters, Learners: p.Conf.Learners, Joint: p.Conf.Joint, Applied: p.Applied, Settled: p.Conf.Settled,
 	}
 	for _, x := range p.Peers {
-		if x.Active && x.Match > 0 && x.Match+maxLevelLag >= p.Last {
-			g.Level = append(g.Level, x.Replica)
+		if x.Active && x.Match > 0 && x.Match+maxCaughtUpLag >= p.Last {
+			g.CaughtUp = append(g.CaughtUp, x.Replica)
 		}
 		if !slices.Contains(successors, x.Node) {
 			g.Unfit = append(g.Unfit, x.Replica)

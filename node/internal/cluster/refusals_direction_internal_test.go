@@ -17,7 +17,7 @@ type refusingPeers struct {
 func (p refusingPeers) Refusal(node string) *api.Error { return p.why[node] }
 
 func TestRefusalsNameTheSideThatRefuses(t *testing.T) {
-	c := idleCluster(newWorld(t).state.View())
+	c := idleCluster(newMetaFixture(t).state.View())
 	c.Gate.o.Net = refusingPeers{&peers{}, map[string]*api.Error{
 		"b": {Code: api.CodeUnauthorized, Message: "expired"},
 		"c": {Code: api.CodeForbidden, Message: "revoked"},

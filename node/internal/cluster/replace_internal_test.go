@@ -32,7 +32,7 @@ func TestRemovalReportedByFirstReleaseIsDelayed(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				c := idleCluster(newWorld(t).state.View())
+				c := idleCluster(newMetaFixture(t).state.View())
 				c.o.Net = &peers{calls: map[string]func(context.Context) error{"b": func(context.Context) error { return test.says }}, heard: map[string]bool{"b": test.heard}}
 				begun := time.Now()
 				err := c.Metadata.awaitSettled(t.Context(), "b", &wire.MetaCommand{Kind: test.kind, Table: 2})

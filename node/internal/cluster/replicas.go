@@ -16,7 +16,7 @@ import (
 	"tidal/node/internal/wire"
 )
 
-// Replicas opens and drops this node's replicas of tables, and tracks whether they are level.
+// Replicas opens and drops this node's replicas of tables, and tracks whether they have caught up.
 type Replicas struct {
 	*shared
 
@@ -30,11 +30,11 @@ type Replicas struct {
 
 	mu struct {
 		sync.Mutex
-		level    map[api.TableID]*ready.Latch
+		latches  map[api.TableID]*ready.Latch
 		behind   map[api.TableID]bool // tables whose latch is not set
-		wasLevel bool                 // all replicas were level once in this run
+		caughtUp bool                 // all replicas have caught up once in this run
 		// firstReady is the view with which the node first reported that it had caught up, or nil.
-		// That can be before wasLevel: maintain runs later, and also waits for leaderless tables.
+		// That can be before caughtUp: maintain runs later, and also waits for leaderless tables.
 		firstReady *meta.View
 	}
 }

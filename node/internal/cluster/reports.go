@@ -94,13 +94,13 @@ func (ps *Peers) Backlog(id api.TableID) (some, quorum bool) {
 	return some, some && quick <= voters/2
 }
 
-// Intact reports whether a node's replica of a table is free of quarantine, as far as known here.
-func (ps *Peers) Intact(id api.TableID, node string) bool {
+// IsQuarantined reports whether a node's replica of a table is quarantined, as far as known here.
+func (ps *Peers) IsQuarantined(id api.TableID, node string) bool {
 	switch {
 	case node == ps.o.Node:
-		return !slices.Contains(ps.o.Quarantined(), id)
+		return slices.Contains(ps.o.Quarantined(), id)
 	case !ps.quarantined.any.Load():
-		return true
+		return false
 	}
-	return !slices.Contains(ps.quarantined.of(node), id)
+	return slices.Contains(ps.quarantined.of(node), id)
 }

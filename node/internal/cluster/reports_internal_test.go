@@ -21,7 +21,7 @@ func (h heardAt) Heard(node string) (api.Incarnation, time.Time) { return inc(no
 // A peer's full dedup cache blocks only writes of that kind to its own tables, and
 // only while the peer is heard.
 func TestFullDedupCacheOfPeerBlocksOnlyItsTables(t *testing.T) {
-	w := newWorld(t)
+	w := newMetaFixture(t)
 	w.do(wire.MetaCommand{Kind: wire.MetaCreateTable, Name: "t", Nodes: []string{"a", "b"}})
 	w.do(wire.MetaCommand{Kind: wire.MetaCreateTable, Name: "u", Nodes: []string{"a", "c"}})
 	t1, t2 := w.state.View().Tables[0].ID, w.state.View().Tables[1].ID
@@ -48,12 +48,12 @@ func TestFullDedupCacheOfPeerBlocksOnlyItsTables(t *testing.T) {
 	expect("b has room", "", "", "c")
 	c.Peers.dedup.set("c", dedupState{}, true)
 	if c.Peers.dedup.any.Load() {
-		t.Error("all have room, and somebody has not")
+		t.Error("a node counts as full although all have space")
 	}
 }
 
 func TestBacklogOfPeersIsReportedForAnyReplicaAndForQuorum(t *testing.T) {
-	w := newWorld(t)
+	w := newMetaFixture(t)
 	w.do(wire.MetaCommand{Kind: wire.MetaCreateTable, Name: "t", Nodes: []string{"a", "b", "c"}})
 	ps := idleCluster(w.state.View()).Peers
 	for _, step := range []struct {

@@ -49,7 +49,7 @@ func TestRollLockHasOneHolderAcrossLeaderChanges(t *testing.T) {
 		bob.do(api.RollTake, 1, api.RollChange{Epoch: 1, By: "bob"}, api.CodeRollLocked)
 		bob.do(api.RollAsk, 0, api.RollChange{Ask: api.RollAskPause}, "")
 		if r = ann.do(api.RollRenew, 1, api.RollChange{Epoch: 1}, ""); r.Ask != api.RollAskPause {
-			t.Errorf("the holder is not told: %+v", r)
+			t.Errorf("the holder does not get the request: %+v", r)
 		}
 		// A new leader has no contact times, and must not treat that as silence.
 		leader := b.metaLeader()

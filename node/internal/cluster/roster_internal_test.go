@@ -10,7 +10,7 @@ import (
 
 // TestNewestAddressWins: a late hello from an old incarnation does not replace a newer address.
 func TestNewestAddressWins(t *testing.T) {
-	w := newWorld(t)
+	w := newMetaFixture(t)
 	w.lease("b", 7)
 	c := idleCluster(w.state.View())
 	m, _ := w.state.View().Member("b")
@@ -32,7 +32,7 @@ func TestNewestAddressWins(t *testing.T) {
 	} {
 		added := c.Roster.addresses.Announce(&wire.Hello{Disk: api.DiskID{step.disk}, Incarnation: inc("b", step.start), Address: step.address})
 		if got := c.Roster.addressOf(&m); added != step.added || got != step.want {
-			t.Errorf("%s: news %t, b is dialled at %s, want %t and %s", step.name, added, got, step.added, step.want)
+			t.Errorf("%s: changed %t, b is dialled at %s, want %t and %s", step.name, added, got, step.added, step.want)
 		}
 	}
 	c.Roster.addresses.Report("c", "http://c2", []wire.Member{{Node: "b", Address: "http://b3"}, {Node: "c", Address: "http://c"}})

@@ -20,22 +20,22 @@ func (ps *Peers) Find(name string) (Route, bool) {
 		return Route{}, false
 	}
 	r := Route{Table: t.ID, Born: api.Position{Table: t.ID}}
-	cl := ps.directory.Claim(t.ID)
-	r.Owner, r.Term = cl.By.Node, cl.Term
-	r.Born.Index = cl.Frontier.Index
+	announced := ps.directory.Announcement(t.ID)
+	r.Owner, r.Term = announced.By.Node, announced.Term
+	r.Born.Index = announced.Frontier.Index
 	l, here := ps.o.Tables.Local(t.ID)
 	if !here {
 		return r, true
 	}
 	r.Born.Index = max(r.Born.Index, l.Commit, l.Applied)
 	switch s := l.State; {
-	case s.Term < cl.Term:
+	case s.Term < announced.Term:
 		// The replica missed an election: it is behind, or the raft loop is stalled.
 	case s.Leads && !ps.selfStalled():
 		r.Owner, r.Term = ps.o.Node, s.Term
 	case s.Lead != 0 && !s.Leads:
 		r.Owner, r.Term = l.Leader, s.Term
-	case s.Term > cl.Term || r.Owner == ps.o.Node || s.Leads:
+	case s.Term > announced.Term || r.Owner == ps.o.Node || s.Leads:
 		r.Owner, r.Term = "", s.Term // an election is running or imminent
 	}
 	return r, true

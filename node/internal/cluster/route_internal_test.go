@@ -10,7 +10,7 @@ import (
 
 // A new incarnation's hello voids the node's earlier ownership.
 func TestNewIncarnationVoidsEarlierOwnership(t *testing.T) {
-	w := newWorld(t)
+	w := newMetaFixture(t)
 	w.do(wire.MetaCommand{Kind: wire.MetaCreateTable, Name: "t", Nodes: []string{"b", "c"}})
 	c := idleCluster(w.state.View())
 	c.o.Tables = stuck{}
@@ -28,18 +28,18 @@ func TestNewIncarnationVoidsEarlierOwnership(t *testing.T) {
 	select {
 	case <-change:
 	default:
-		t.Error("nobody was woken")
+		t.Error("no waiter was woken")
 	}
 }
 
 // A write carries the highest position known from the local replica or the owner's
 // heartbeat. The table needs it to detect retries that come too late.
 func TestWriteCarriesHighestKnownPosition(t *testing.T) {
-	w := newWorld(t)
+	w := newMetaFixture(t)
 	w.do(wire.MetaCommand{Kind: wire.MetaCreateTable, Name: "t", Nodes: []string{"a", "b", "c"}})
 	c := idleCluster(w.state.View())
 	table, _ := c.Metadata.TableID(t.Context(), "t")
-	here := &holder{}
+	here := &fakeTables{}
 	c.o.Tables = here
 	c.directory.Heartbeat(inc("b", 1), &wire.Heartbeat{Full: true, Owned: []wire.Owned{{Table: table, Term: 2, Frontier: 70}}})
 	for _, tt := range []struct {

@@ -86,8 +86,8 @@ func (c *Cluster) maintain(ctx context.Context) error {
 		if err := c.Roster.addresses.Store(c.o.DB, c.View()); err != nil {
 			c.o.Log.WarnContext(ctx, "addresses of other nodes not stored", "error", err)
 		}
-		level := c.Replicas.updateLevel()
-		if c.Replicas.campaign() || !level {
+		caughtUp := c.Replicas.updateLatches()
+		if c.Replicas.campaign() || !caughtUp {
 			change = nil // poll instead of waking on every change
 			delay = 50 * time.Millisecond
 		}

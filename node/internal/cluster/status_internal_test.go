@@ -9,7 +9,7 @@ import (
 
 // A replica lost with an old disk is not shown as live when its node returns.
 func TestReplicaOfReplacedDiskIsNotShownAsLive(t *testing.T) {
-	w := newWorld(t)
+	w := newMetaFixture(t)
 	w.do(wire.MetaCommand{Kind: wire.MetaCreateTable, Name: "t", Nodes: []string{"a", "b", "c"}})
 	w.do(wire.MetaCommand{Kind: wire.MetaReplaceDisk, Node: "b"})
 	w.do(wire.MetaCommand{Kind: wire.MetaAdmitNode, Joiner: wire.Founder{Node: "b", Disk: api.DiskID{9}, Address: "http://b"}})

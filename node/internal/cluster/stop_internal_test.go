@@ -70,7 +70,7 @@ func TestFullVoterDoesNotCountForWriteQuorum(t *testing.T) {
 // Full disks refuse a write, but absent voters do not. All peers are
 // down in this test.
 func TestAbsentVotersDoNotRefuseWrites(t *testing.T) {
-	w := newWorld(t)
+	w := newMetaFixture(t)
 	w.do(wire.MetaCommand{Kind: wire.MetaCreateTable, Name: "t", Nodes: []string{"a", "b", "c"}})
 	c := idleCluster(w.state.View())
 	id := c.View().Tables[0].ID

@@ -62,11 +62,11 @@ func TestNodeDetectsWithdrawalIfApprovalIsLost(t *testing.T) {
 		b.up()
 		c := b.at("c").cluster
 		if c.Lease.ConfirmWithdrawn(b.Context()) {
-			t.Error("c has left before it was let go")
+			t.Error("c has left before its stop was approved")
 		}
 		b.lose(func(from string, m wire.Method) bool { return from == "c" && m == wire.MethodWithdraw })
 		if err := b.at("c").leave(b.Context(), 10*time.Second); err != nil {
-			t.Errorf("not let go: %v", err)
+			t.Errorf("the stop was not approved: %v", err)
 		}
 	})
 }
@@ -97,7 +97,7 @@ func TestNodeEndsAfterMissingItsStopApproval(t *testing.T) {
 			b.Fatalf("c knows of it: %v", err)
 		}
 		if b.at("a").holds("c") {
-			b.Fatal("c was not let go")
+			b.Fatal("the stop of c was not approved")
 		}
 		c.Drain.CancelStop()
 		b.lose(nil)
@@ -105,7 +105,7 @@ func TestNodeEndsAfterMissingItsStopApproval(t *testing.T) {
 		select {
 		case <-c.Lease.Gone():
 		case <-time.After(10 * time.Second):
-			t.Errorf("c goes on: %s", b.say())
+			t.Errorf("c keeps running: %s", b.say())
 		}
 	})
 }
@@ -120,7 +120,7 @@ func TestNeededNodeWaitsUntilStopDeadline(t *testing.T) {
 		b.within(10*time.Second, "a's lease is gone", func() bool { return !b.at("b").holds("a") })
 		err := b.at("b").leave(b.Context(), 10*time.Second)
 		if api.CodeOf(err) != api.CodeNotReady {
-			t.Errorf("let go: %v", err)
+			t.Errorf("the stop request ended with: %v", err)
 		}
 	})
 }
@@ -155,7 +155,7 @@ func TestLastNodeStopsWithoutApproval(t *testing.T) {
 		b.nodes["b"].kill()
 		begun := time.Now()
 		if err := b.at("c").leave(b.Context(), 20*time.Second); err != nil {
-			t.Errorf("not let go: %v", err)
+			t.Errorf("the stop was not approved: %v", err)
 		}
 		if took := time.Since(begun); took > 6*time.Second {
 			t.Errorf("it took %v", took)

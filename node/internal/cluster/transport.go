@@ -11,7 +11,7 @@ import (
 	"tidal/node/internal/wire"
 )
 
-// Up handles a new connection with a peer. It voids the ownership claims of the peer's older incarnations.
+// Up handles a new connection with a peer. It voids the ownership announcements of the peer's older incarnations.
 func (c *Cluster) Up(remote wire.Hello) {
 	c.Roster.progress.Hello(&remote, time.Now())
 	c.Gate.refusals.admit(remote.Incarnation)
@@ -30,7 +30,7 @@ func (c *Cluster) Up(remote wire.Hello) {
 }
 
 // Down handles the end of a connection; refused means that the redial found no listener. Ownership
-// claims remain until a newer incarnation or another owner replaces them.
+// announcements remain until a newer incarnation or another owner replaces them.
 func (c *Cluster) Down(node string, inc api.Incarnation, refused bool, why error) {
 	c.o.Log.Debug("peer connection ended", "peer", node, "peer_incarnation", inc.String(), "reason", why)
 	c.o.Host.Unreachable(node)

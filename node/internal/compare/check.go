@@ -165,7 +165,7 @@ func (ck *Checker) digest(ctx context.Context, c wire.DigestCall) (wire.Digest, 
 	switch c.Kind {
 	case wire.DigestMark:
 		err = ck.o.Replicas.Mark(ctx, c.Table)
-	case wire.DigestFence:
+	case wire.DigestQuarantine:
 		err = ck.o.Replicas.Quarantine(ctx, c.Table, c.Replica)
 	case wire.DigestAsk:
 		rate := owner.DigestRate

@@ -125,7 +125,7 @@ func (ck *Checker) quarantine(ctx context.Context, info *wire.Table, check *api.
 		}
 		replica, err := strconv.ParseUint(r.ID, 16, 64)
 		if err == nil {
-			_, err = ck.askDigest(ctx, r.Node, wire.DigestCall{Kind: wire.DigestFence, Table: info.ID, Replica: replica})
+			_, err = ck.askDigest(ctx, r.Node, wire.DigestCall{Kind: wire.DigestQuarantine, Table: info.ID, Replica: replica})
 		}
 		if err != nil {
 			ck.o.Log.WarnContext(ctx, "a replica that differs is not fenced", "table", info.Name, "peer", r.Node, "error", err)

@@ -14,20 +14,20 @@ import (
 type Directory struct {
 	mu struct {
 		sync.RWMutex
-		claims       map[api.TableID]Claim      // the newest of each table
-		incarnations map[string]api.Incarnation // by node: the newest that sent a hello
-		disks        map[string]api.DiskID      // by node: its current disk
-		replaced     map[string]api.Incarnation // by node: the last incarnation of its previous disk
-		reported     map[string]api.Incarnation // by node: the incarnation that sent a full heartbeat
-		owned        map[api.TableID]wire.Owned // groups that this node owns, including the metadata
-		ownedVersion uint64                     // counts changes of owned
-		version      uint64                     // counts changes of ownership on any node
-		sent         map[string]sentState       // by peer: the ownership last sent to it
+		announcements map[api.TableID]Announcement // the newest of each table
+		incarnations  map[string]api.Incarnation   // by node: the newest that sent a hello
+		disks         map[string]api.DiskID        // by node: its current disk
+		replaced      map[string]api.Incarnation   // by node: the last incarnation of its previous disk
+		reported      map[string]api.Incarnation   // by node: the incarnation that sent a full heartbeat
+		owned         map[api.TableID]wire.Owned   // groups that this node owns, including the metadata
+		ownedVersion  uint64                       // counts changes of owned
+		version       uint64                       // counts changes of ownership on any node
+		sent          map[string]sentState         // by peer: the ownership last sent to it
 	}
 }
 
-// Claim is a node's announcement that it owns a table.
-type Claim struct {
+// Announcement is a node's statement in a heartbeat that it owns a table.
+type Announcement struct {
 	By       api.Incarnation
 	Term     uint64
 	Frontier ready.Frontier
@@ -41,7 +41,7 @@ type sentState struct {
 // New returns an empty Directory.
 func New() *Directory {
 	d := &Directory{}
-	d.mu.claims = map[api.TableID]Claim{}
+	d.mu.announcements = map[api.TableID]Announcement{}
 	d.mu.incarnations = map[string]api.Incarnation{}
 	d.mu.disks = map[string]api.DiskID{}
 	d.mu.replaced = map[string]api.Incarnation{}
@@ -93,21 +93,21 @@ func (d *Directory) TakenOver() (out []api.TableID) {
 	d.mu.RLock()
 	defer d.mu.RUnlock()
 	for id, o := range d.mu.owned {
-		if d.mu.claims[id].Term > o.Term {
+		if d.mu.announcements[id].Term > o.Term {
 			out = append(out, id)
 		}
 	}
 	return out
 }
 
-// Claim returns the newest claim on a table, or the zero value.
-func (d *Directory) Claim(id api.TableID) Claim {
+// Announcement returns the newest announcement on a table, or the zero value.
+func (d *Directory) Announcement(id api.TableID) Announcement {
 	d.mu.RLock()
 	defer d.mu.RUnlock()
-	return d.mu.claims[id]
+	return d.mu.announcements[id]
 }
 
-// Heartbeat applies a heartbeat's claims, and reports whether any owner changed.
+// Heartbeat applies a heartbeat's announcements, and reports whether any owner changed.
 func (d *Directory) Heartbeat(from api.Incarnation, hb *wire.Heartbeat) bool {
 	if !hb.Full && len(hb.Owned) == 0 && len(hb.Gone) == 0 {
 		return false
@@ -121,21 +121,21 @@ func (d *Directory) Heartbeat(from api.Incarnation, hb *wire.Heartbeat) bool {
 	now := map[api.TableID]bool{}
 	for _, o := range hb.Owned {
 		now[o.Table] = true
-		old := d.mu.claims[o.Table]
+		old := d.mu.announcements[o.Table]
 		if o.Term < old.Term {
 			continue
 		}
-		// A repeated claim updates the frontier.
-		d.mu.claims[o.Table] = Claim{By: from, Term: o.Term, Frontier: ready.Frontier{Term: o.Term, Index: o.Frontier}}
+		// A repeated announcement updates the frontier.
+		d.mu.announcements[o.Table] = Announcement{By: from, Term: o.Term, Frontier: ready.Frontier{Term: o.Term, Index: o.Frontier}}
 		changed = changed || old.By != from || old.Term != o.Term
 	}
 	if hb.Full {
 		d.mu.reported[from.Node] = from
-		changed = d.dropWhere(func(id api.TableID, c Claim) bool { return c.By == from && !now[id] }) || changed
+		changed = d.dropWhere(func(id api.TableID, c Announcement) bool { return c.By == from && !now[id] }) || changed
 	}
 	for _, id := range hb.Gone {
-		if d.mu.claims[id].By == from {
-			delete(d.mu.claims, id)
+		if d.mu.announcements[id].By == from {
+			delete(d.mu.announcements, id)
 			changed = true
 		}
 	}
@@ -172,7 +172,7 @@ func (d *Directory) SetDisk(node string, disk api.DiskID) (replaced bool) {
 	return replaced
 }
 
-// DropOlder drops the claims of a node's incarnations other than alive, and reports
+// DropOlder drops the announcements of a node's incarnations other than alive, and reports
 // whether there were any.
 func (d *Directory) DropOlder(node string, alive api.Incarnation) bool {
 	d.mu.Lock()
@@ -180,13 +180,13 @@ func (d *Directory) DropOlder(node string, alive api.Incarnation) bool {
 	if alive.Start > d.mu.incarnations[node].Start {
 		d.mu.incarnations[node] = alive
 	}
-	return d.dropWhere(func(_ api.TableID, c Claim) bool { return c.By.Node == node && c.By != alive })
+	return d.dropWhere(func(_ api.TableID, c Announcement) bool { return c.By.Node == node && c.By != alive })
 }
 
-func (d *Directory) dropWhere(gone func(api.TableID, Claim) bool) bool {
-	n := len(d.mu.claims)
-	maps.DeleteFunc(d.mu.claims, gone)
-	if len(d.mu.claims) == n {
+func (d *Directory) dropWhere(gone func(api.TableID, Announcement) bool) bool {
+	n := len(d.mu.announcements)
+	maps.DeleteFunc(d.mu.announcements, gone)
+	if len(d.mu.announcements) == n {
 		return false
 	}
 	d.mu.version++
@@ -222,8 +222,8 @@ func (d *Directory) FillHeartbeat(peer string, hb *wire.Heartbeat, frontier func
 func (d *Directory) Owners(self string) map[api.TableID]Owner {
 	d.mu.RLock()
 	defer d.mu.RUnlock()
-	out := make(map[api.TableID]Owner, len(d.mu.claims)+len(d.mu.owned))
-	for id, c := range d.mu.claims {
+	out := make(map[api.TableID]Owner, len(d.mu.announcements)+len(d.mu.owned))
+	for id, c := range d.mu.announcements {
 		out[id] = Owner{c.By.Node, c.Term}
 	}
 	for id, o := range d.mu.owned {
@@ -243,7 +243,7 @@ func (d *Directory) Read(self string, tables []*wire.Table, since uint64, f func
 		return since
 	}
 	for i, t := range tables {
-		c := d.mu.claims[t.ID]
+		c := d.mu.announcements[t.ID]
 		o := Owner{c.By.Node, c.Term}
 		if own, ok := d.mu.owned[t.ID]; ok && own.Term >= o.Term {
 			o = Owner{self, own.Term}

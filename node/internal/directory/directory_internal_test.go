@@ -20,7 +20,7 @@ func TestDirectoryKeepsOwnerOfLatestTerm(t *testing.T) {
 	}
 	is := func(what string, table api.TableID, by api.Incarnation, term uint64) {
 		t.Helper()
-		if c := d.Claim(table); c.By != by || c.Term != term {
+		if c := d.Announcement(table); c.By != by || c.Term != term {
 			t.Errorf("%s: table %d is owned by %v in term %d, want %v in %d", what, table, c.By, c.Term, by, term)
 		}
 	}
@@ -32,14 +32,14 @@ func TestDirectoryKeepsOwnerOfLatestTerm(t *testing.T) {
 	}
 	b1, b2, c1 := inc("b", 1), inc("b", 2), inc("c", 1)
 	heard(b1, wire.Heartbeat{Full: true, Owned: []wire.Owned{owned(2, 5, 40), owned(3, 5, 41)}}, true)
-	is("the first claim", 2, b1, 5)
-	if c := d.Claim(2); c.Frontier != (ready.Frontier{Term: 5, Index: 40}) {
+	is("the first announcement", 2, b1, 5)
+	if c := d.Announcement(2); c.Frontier != (ready.Frontier{Term: 5, Index: 40}) {
 		t.Errorf("its frontier is %+v", c.Frontier)
 	}
 	heard(b1, wire.Heartbeat{}, false)
 	heard(b1, wire.Heartbeat{Owned: []wire.Owned{owned(2, 5, 99)}}, false)
-	if c := d.Claim(2); c.Frontier.Index != 99 {
-		t.Errorf("after a later word its frontier is %+v", c.Frontier)
+	if c := d.Announcement(2); c.Frontier.Index != 99 {
+		t.Errorf("after a later heartbeat its frontier is %+v", c.Frontier)
 	}
 	heard(c1, wire.Heartbeat{Owned: []wire.Owned{owned(2, 4, 50)}}, false)
 	is("a lower term", 2, b1, 5)
@@ -52,7 +52,7 @@ func TestDirectoryKeepsOwnerOfLatestTerm(t *testing.T) {
 	is("and c's is not", 2, c1, 6)
 	heard(b1, wire.Heartbeat{Owned: []wire.Owned{owned(3, 7, 1)}}, true)
 	if !d.DropOlder("b", b2) {
-		t.Error("a new incarnation did not end the older one's claims")
+		t.Error("a new incarnation did not end the older one's announcements")
 	}
 	is("after a new incarnation", 3, api.Incarnation{}, 0)
 	heard(b2, wire.Heartbeat{Owned: []wire.Owned{owned(3, 8, 1)}}, true)
@@ -93,10 +93,10 @@ func TestBeatsAreDeltasForEachPeer(t *testing.T) {
 		}
 	}
 	if d.SetOwned(2, state(1, false)) {
-		t.Error("a follower's news is a change of ownership")
+		t.Error("a follower's state counts as a change of ownership")
 	}
 	if !d.SetOwned(2, state(3, true)) || !d.SetOwned(4, state(3, true)) || d.SetOwned(4, state(3, true)) {
-		t.Error("own does not tell a change from none")
+		t.Error("a change of ownership and a repetition give the same result")
 	}
 	is("b connects", beat("b", true), map[api.TableID]uint64{2: 3, 4: 3})
 	is("nothing is new", beat("b", false), nil)
@@ -128,13 +128,13 @@ func TestNewDiskRestartsStartCounter(t *testing.T) {
 	d.Heartbeat(inc("b", 5), hb(3))
 	d.SetDisk("b", api.DiskID{9})
 	d.DropOlder("b", inc("b", 1))
-	if d.Claim(2) != (Claim{}) {
-		t.Errorf("the lost disk still owns a table: %+v", d.Claim(2))
+	if d.Announcement(2) != (Announcement{}) {
+		t.Errorf("the lost disk still owns a table: %+v", d.Announcement(2))
 	}
 	if d.Heartbeat(inc("b", 5), hb(4)) {
-		t.Error("a late word of the lost disk is taken")
+		t.Error("a late heartbeat of the lost disk is accepted")
 	}
-	if !d.Heartbeat(inc("b", 1), hb(5)) || d.Claim(2).By != inc("b", 1) {
-		t.Errorf("the new disk's word is not taken: %+v", d.Claim(2))
+	if !d.Heartbeat(inc("b", 1), hb(5)) || d.Announcement(2).By != inc("b", 1) {
+		t.Errorf("the new disk's heartbeat is ignored: %+v", d.Announcement(2))
 	}
 }

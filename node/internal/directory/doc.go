@@ -1,2 +1,2 @@
-// Package directory maps tables to their current owners, from the claims in heartbeats.
+// Package directory maps tables to their current owners, from the announcements in heartbeats.
 package directory

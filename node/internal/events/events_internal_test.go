@@ -53,6 +53,6 @@ func TestManyRefusalsAreOneEvent(t *testing.T) {
 		t.Errorf("%+v", got)
 	}
 	if again := e.takeRefused(); again != nil {
-		t.Errorf("told again: %+v", again)
+		t.Errorf("reported again: %+v", again)
 	}
 }

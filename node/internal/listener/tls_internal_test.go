@@ -30,7 +30,7 @@ func TestTLSListenerCompletesHandshakeBeforeServing(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := <-shook; err == nil {
-		t.Error("the handshake ended well without a client")
+		t.Error("the handshake succeeded without a client")
 	}
 	if _, err := l.Accept(); err == nil {
 		t.Error("a listener that is closed accepted")

@@ -139,7 +139,7 @@ func VoterCount(members int) int {
 }
 
 // setVoters names all members that are to vote on the metadata. A member whose role changes is
-// Rising or Falling until the group has settled, also when a change is reversed halfway.
+// Promoting or Demoting until the group has settled, also when a change is reversed halfway.
 func (d *draft) setVoters(c *wire.MetaCommand) wire.MetaAnswer {
 	voters := 0
 	for _, m := range d.Members {
@@ -153,7 +153,7 @@ func (d *draft) setVoters(c *wire.MetaCommand) wire.MetaAnswer {
 		if wanted && (m.Leaving || !d.Live(m.Node)) {
 			return conflict("node %s is down or leaving: it cannot become a metadata voter", m.Node)
 		}
-		m.Rising, m.Falling = wanted, !wanted
+		m.Promoting, m.Demoting = wanted, !wanted
 		d.record(d.putMember(m))
 	}
 	if voters == 0 || voters != len(c.Nodes) {

@@ -77,7 +77,7 @@ func (d *draft) replaceDisk(node string) wire.MetaAnswer {
 		d.record(d.dropSeen(node))
 	}
 	m.Disk, m.Last, m.Left, m.Replica = api.DiskID{}, api.Incarnation{}, false, d.newReplica()
-	m.Voter, m.Rising = false, m.WillVote()
+	m.Voter, m.Promoting = false, m.WillVote()
 	d.record(d.putMember(m))
 	for _, t := range d.Tables {
 		r, holds := t.Replica(node)
@@ -166,8 +166,8 @@ func replicaIndex(t *wire.Table, id uint64) int {
 func (d *draft) settleMeta(c *wire.MetaCommand) wire.MetaAnswer {
 	changed := false
 	for _, m := range d.Members {
-		if votes := slices.Contains(c.Voters, m.Replica); m.Rising && votes || m.Falling && !votes {
-			m.Voter, m.Rising, m.Falling, changed = votes, false, false, true
+		if votes := slices.Contains(c.Voters, m.Replica); m.Promoting && votes || m.Demoting && !votes {
+			m.Voter, m.Promoting, m.Demoting, changed = votes, false, false, true
 			d.record(d.putMember(m))
 		}
 	}

@@ -12,7 +12,7 @@ import (
 func (d *draft) quorumLoss(m wire.Member) string {
 	var all, left []string
 	for _, o := range d.Members {
-		if o.Voter || o.Rising {
+		if o.Voter || o.Promoting {
 			all = append(all, o.Node)
 			if o.Voter && o.Node != m.Node && !o.Disk.IsZero() {
 				left = append(left, o.Node)

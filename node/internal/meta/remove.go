@@ -35,7 +35,7 @@ func (v *View) Removed(node string) bool {
 
 // Vacant reports whether a member holds no replica of a table and no metadata vote.
 func (v *View) Vacant(m wire.Member) bool {
-	return !m.Voter && !m.Rising && !m.Falling && !slices.ContainsFunc(v.Tables, func(t *wire.Table) bool {
+	return !m.Voter && !m.Promoting && !m.Demoting && !slices.ContainsFunc(v.Tables, func(t *wire.Table) bool {
 		_, holds := t.Replica(m.Node)
 		return holds
 	})

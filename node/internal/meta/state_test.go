@@ -292,7 +292,7 @@ func show(v *meta.View) string {
 	}
 	for _, m := range v.Members {
 		fmt.Fprintf(&b, "member %s %s zone %s replica %d voter %t", m.Node, m.Address, m.Zone, m.Replica, m.Voter)
-		if m.Rising {
+		if m.Promoting {
 			b.WriteString(" rising")
 		}
 		if m.Disk.IsZero() {

@@ -148,7 +148,7 @@ func (ov *Overview) emitOwners(was, now *observation) {
 	for _, t := range now.view.Tables {
 		old, owner := was.owners[t.ID], now.owners[t.ID]
 		if owner.Node == "" || owner.Term < old.Term {
-			// Keep the last owner until there is a new one. A claim from an earlier term is stale.
+			// Keep the last owner until there is a new one. An announcement from an earlier term is stale.
 			if old.Node != "" {
 				now.owners[t.ID] = old
 			}

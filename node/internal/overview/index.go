@@ -174,7 +174,7 @@ func (l *tableScan) table(x *tableRow, i int) (silent int) {
 	return l.lag(x, all)
 }
 
-// owner fills in a table's owner and state. The claim of a node without a lease is stale and ignored.
+// owner fills in a table's owner and state. The announcement of a node without a lease is stale and ignored.
 func (l *tableScan) owner(x *tableRow, o indexedOwner, all []indexedReplica) {
 	x.owner = noNode
 	heard := false

@@ -193,7 +193,7 @@ func TestWindowAllocatesNothingPerTable(t *testing.T) {
 		})
 	}
 	if a, b := measure(few), measure(many); b > a+10 {
-		t.Errorf("a look at 10 tables allocates %.0f times, one at 5,000 %.0f times", a, b)
+		t.Errorf("a window of 10 tables allocates %.0f times, one of 5,000 %.0f times", a, b)
 	}
 }
 
@@ -279,7 +279,7 @@ func BenchmarkStandings(b *testing.B) {
 	}
 }
 
-// When an owner steps down, a stale claim of its predecessor causes no event.
+// When an owner steps down, a stale announcement of its predecessor causes no event.
 func TestStaleOwnershipCausesNoEvent(t *testing.T) {
 	c := manyTables(1)
 	var told []string
@@ -292,7 +292,7 @@ func TestStaleOwnershipCausesNoEvent(t *testing.T) {
 		was = now
 	}
 	if want := []string{">c", "c>a", "a>c"}; !slices.Equal(told, want) {
-		t.Errorf("it told %q, want %q", told, want)
+		t.Errorf("it emitted %q, want %q", told, want)
 	}
 }
 
@@ -317,6 +317,6 @@ func TestOnlyANewTableHadNoOwner(t *testing.T) {
 		was = now
 	}
 	if want := []string{"t00000: found so", "t00001: it had none"}; !slices.Equal(told, want) {
-		t.Errorf("it told %q, want %q", told, want)
+		t.Errorf("it emitted %q, want %q", told, want)
 	}
 }

@@ -22,7 +22,7 @@ import (
 const Reach = 1024
 
 // ErrBehind reports that the target of a hand-over lags too far, has not responded recently, or is quarantined.
-var ErrBehind = errors.New("the replica is not level")
+var ErrBehind = errors.New("the replica has not caught up")
 
 // Options configure Tables.
 type Options struct {
@@ -44,9 +44,9 @@ type Options struct {
 	MayWrite func(api.TableID) error
 	// OnQuarantine is called when a local replica is quarantined. It may be nil.
 	OnQuarantine func(table string)
-	// Sound reports whether a node has declared its replica of a table free of quarantine. If it is nil,
-	// every replica qualifies.
-	Sound func(id api.TableID, node string) bool
+	// IsQuarantined reports whether a node has declared its replica of a table quarantined. If it is nil,
+	// no replica is.
+	IsQuarantined func(id api.TableID, node string) bool
 	// Hold leaves a table without an owner for this long before each hand-over. It and the following
 	// fields inject faults for tests.
 	Hold time.Duration
@@ -530,10 +530,10 @@ func (t *Tables) target(ctx context.Context, r *replica, node string) (uint64, e
 			}
 		}
 	}
-	if t.o.Sound != nil && !t.o.Sound(r.info.ID, node) {
+	if t.o.IsQuarantined != nil && t.o.IsQuarantined(r.info.ID, node) {
 		return 0, ErrBehind
 	}
-	to, err := t.o.Host.Level(ctx, uint64(r.info.ID), node, Reach)
+	to, err := t.o.Host.CaughtUpVoter(ctx, uint64(r.info.ID), node, Reach)
 	if err == nil && to == 0 {
 		err = ErrBehind
 	}

@@ -488,7 +488,10 @@ func TestHoldFaultLeavesTableWithoutOwner(t *testing.T) {
 	a := c.open("a")
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
-	c.await("b is level", func() bool { to, err := a.host.Level(t.Context(), uint64(table), "b", 0); return err == nil && to != 0 })
+	c.await("b is level", func() bool {
+		to, err := a.host.CaughtUpVoter(t.Context(), uint64(table), "b", 0)
+		return err == nil && to != 0
+	})
 	go func() { done <- a.tables.HandOver(ctx, table, "b") }()
 	c.await("the table is held", func() bool {
 		_, err := a.tables.Execute(t.Context(), table, request(api.OpGet, "k", ""))

@@ -25,7 +25,7 @@ func (t *Tables) Quarantine(ctx context.Context, id api.TableID, replica uint64)
 	b := t.o.DB.NewBatch()
 	rafthost.Quarantine(b, uint64(id), replica)
 	if err := b.Commit(true); err != nil {
-		return fmt.Errorf("fence a replica of table %s: %w", r.info.Name, err)
+		return fmt.Errorf("quarantine a replica of table %s: %w", r.info.Name, err)
 	}
 	if !r.quarantined.Swap(true) {
 		t.quarantined.Add(1)

@@ -17,7 +17,7 @@ import (
 // replacement is not quarantined.
 func TestQuarantinedReplicaServesNothing(t *testing.T) {
 	fenced, alone := "", true // no other may take the table
-	c := newTrioWith(t, owner.Options{Sound: func(_ api.TableID, node string) bool { return node != fenced && !alone }})
+	c := newTrioWith(t, owner.Options{IsQuarantined: func(_ api.TableID, node string) bool { return node == fenced || alone }})
 	a := c.open("a")
 	_, err := a.tables.Execute(t.Context(), table, request(api.OpPut, "k", "v"))
 	c.check(err)

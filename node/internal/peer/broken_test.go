@@ -16,7 +16,7 @@ import (
 
 func TestCallErrorTellsUnsentFromBroken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFabric()
+		f := newMemNetwork()
 		a, b := f.start(t, "a", 1), f.start(t, "b", 1)
 		defer a.stop()
 		defer b.stop()
@@ -174,15 +174,15 @@ func TestQueueIsBounded(t *testing.T) {
 			}
 		}
 		if taken < 15 || taken > 20 {
-			t.Errorf("%d MiB were taken, want about 16", taken)
+			t.Errorf("%d MiB were queued, want about 16", taken)
 		}
 		close(held)
 		settle()
 		if n := len(b.list("raft ")); n != taken {
-			t.Errorf("%d frames arrived of %d that were taken", n, taken)
+			t.Errorf("%d frames arrived of %d that were queued", n, taken)
 		}
 		if !a.SendRaft("b", []byte("x")) {
-			t.Error("there is still no room")
+			t.Error("the queue is still full")
 		}
 	})
 }
@@ -223,7 +223,7 @@ func TestHeartbeatsOvertakeQueuedFrames(t *testing.T) {
 
 func TestSilentPeerIsDetectedByBothEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFabric()
+		f := newMemNetwork()
 		a, b := f.start(t, "a", 1), f.start(t, "b", 1)
 		defer a.stop()
 		defer b.stop()
@@ -249,11 +249,11 @@ func TestSilentPeerIsDetectedByBothEnds(t *testing.T) {
 		f.each("b:1", func(n *line) { n.cut = true })
 		err := <-errs
 		if d := time.Since(begin); !errors.Is(err, peer.ErrBroken) || d < 2*time.Second || d > 4*time.Second {
-			t.Errorf("after %s on a dead line: %v", d, err)
+			t.Errorf("after %s on a silent connection: %v", d, err)
 		}
 		synctest.Wait()
 		if down := a.list("down b"); len(down) != 1 {
-			t.Errorf("a was told %v", down)
+			t.Errorf("the handler of a got %v", down)
 		}
 		// The other end detects the failure on its own.
 		if d := (<-ended).Sub(begin); d > 12*time.Second {
@@ -264,7 +264,7 @@ func TestSilentPeerIsDetectedByBothEnds(t *testing.T) {
 
 func TestStopEndsEverything(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFabric()
+		f := newMemNetwork()
 		a, b := f.start(t, "a", 1), f.start(t, "b", 1)
 		defer b.stop()
 		returned := false
@@ -303,14 +303,14 @@ func TestStopEndsEverything(t *testing.T) {
 			t.Errorf("a call after the end: %v", err)
 		}
 		if len(a.list("down")) != 0 {
-			t.Error("a was told of losses while it stopped")
+			t.Error("the handler of a got Down while it stopped")
 		}
 	})
 }
 
 func TestSetPeersMovesAndClosesConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFabric()
+		f := newMemNetwork()
 		a, b := f.start(t, "a", 1), f.start(t, "b", 1)
 		defer a.stop()
 		defer b.stop()
@@ -342,7 +342,7 @@ func TestSetPeersMovesAndClosesConnections(t *testing.T) {
 		a.SetPeers(nil)
 		synctest.Wait()
 		if len(a.list("down")) != before+1 {
-			t.Error("a was not told that the connection to a removed peer ended")
+			t.Error("the handler of a got no Down for a removed peer")
 		}
 		if a.SendRaft("b", nil) {
 			t.Error("a removed peer still has a connection")
@@ -357,7 +357,7 @@ func TestSetPeersMovesAndClosesConnections(t *testing.T) {
 
 func TestCallAddressReachesNodeOrNamesFailure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFabric()
+		f := newMemNetwork()
 		a, b := f.start(t, "a", 1), f.start(t, "b", 5)
 		defer a.stop()
 		defer b.stop()

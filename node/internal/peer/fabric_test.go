@@ -22,15 +22,15 @@ import (
 	"tidal/node/internal/wire"
 )
 
-// fabric is a network in memory.
-type fabric struct {
+// memNetwork is a network in memory.
+type memNetwork struct {
 	mu        sync.Mutex
 	listeners map[string]*listener
 	lines     []*line
 	dials     int
 }
 
-// line is one connection in a fabric.
+// line is one connection in a memNetwork.
 type line struct {
 	to   string // address dialled
 	mu   sync.Mutex
@@ -41,16 +41,16 @@ type line struct {
 }
 
 type listener struct {
-	f       *fabric
+	f       *memNetwork
 	address string
 	conns   chan net.Conn
 	closed  chan struct{}
 	once    sync.Once
 }
 
-func newFabric() *fabric { return &fabric{listeners: make(map[string]*listener)} }
+func newMemNetwork() *memNetwork { return &memNetwork{listeners: make(map[string]*listener)} }
 
-func (f *fabric) listen(address string) *listener {
+func (f *memNetwork) listen(address string) *listener {
 	l := &listener{f: f, address: address, conns: make(chan net.Conn, 100), closed: make(chan struct{})}
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -84,7 +84,7 @@ func (l *listener) Close() error {
 
 func (l *listener) Addr() net.Addr { return &net.UnixAddr{Name: l.address} }
 
-func (f *fabric) dial(_ context.Context, _, address string) (net.Conn, error) {
+func (f *memNetwork) dial(_ context.Context, _, address string) (net.Conn, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.dials++
@@ -143,7 +143,7 @@ func (n *line) pass(from net.Conn, buf []byte) (taken []byte) {
 }
 
 // each does something to every line to an address.
-func (f *fabric) each(address string, do func(*line)) {
+func (f *memNetwork) each(address string, do func(*line)) {
 	f.mu.Lock()
 	lines := slices.Clone(f.lines)
 	f.mu.Unlock()
@@ -156,7 +156,7 @@ func (f *fabric) each(address string, do func(*line)) {
 	}
 }
 
-func (f *fabric) countDials() int {
+func (f *memNetwork) countDials() int {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.dials
@@ -229,7 +229,7 @@ func clip(b []byte) string {
 	return string(b)
 }
 
-// node is a transport on a fabric, with its HTTP server.
+// node is a transport on a memNetwork, with its HTTP server.
 type node struct {
 	*peer.Transport
 	*recorder
@@ -263,7 +263,7 @@ func diskOf(id string) (d api.DiskID) {
 
 // start runs a node's transport at "<id>:1" until its stop is called; the test
 // must stop it.
-func (f *fabric) start(t *testing.T, id string, count uint64, change ...func(*peer.Options)) *node {
+func (f *memNetwork) start(t *testing.T, id string, count uint64, change ...func(*peer.Options)) *node {
 	t.Helper()
 	change = append([]func(*peer.Options){func(o *peer.Options) { o.Dial = f.dial }}, change...)
 	n := newNode(id, count, change...)
@@ -273,9 +273,9 @@ func (f *fabric) start(t *testing.T, id string, count uint64, change ...func(*pe
 }
 
 // connected returns two nodes of which a has dialled b.
-func connected(t *testing.T) (f *fabric, a, b *node) {
+func connected(t *testing.T) (f *memNetwork, a, b *node) {
 	t.Helper()
-	f = newFabric()
+	f = newMemNetwork()
 	a, b = f.start(t, "a", 1), f.start(t, "b", 1)
 	t.Cleanup(func() {
 		b.stop()

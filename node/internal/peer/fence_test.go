@@ -27,7 +27,7 @@ func TestWrongDiskRefusalEndsAllConnections(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				f := newFabric()
+				f := newMemNetwork()
 				older := &api.Error{Code: test.code, Message: "the disk is older", Hint: "wipe it"}
 				var told []string
 				var knows atomic.Bool
@@ -89,7 +89,7 @@ func TestWrongDiskRefusalEndsAllConnections(t *testing.T) {
 					t.Errorf("a call from c to b: %v", err)
 				}
 				if test.fenced != (fencedBy == "a the disk is older") {
-					t.Errorf("b was told %q", fencedBy)
+					t.Errorf("b got %q", fencedBy)
 				}
 			})
 		})

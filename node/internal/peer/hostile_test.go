@@ -30,7 +30,7 @@ type rawPeer struct {
 }
 
 // dialRaw asks b for the peer protocol.
-func dialRaw(t *testing.T, f *fabric) *rawPeer {
+func dialRaw(t *testing.T, f *memNetwork) *rawPeer {
 	t.Helper()
 	conn, err := f.dial(t.Context(), "tcp", "b:1")
 	if err != nil {
@@ -114,7 +114,7 @@ func TestHostileHellosAreRefusedAndLogged(t *testing.T) {
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				f := newFabric()
+				f := newMemNetwork()
 				b := f.start(t, "b", 1)
 				defer b.stop()
 				s := dialRaw(t, f)
@@ -151,7 +151,7 @@ func TestHostileFramesCloseConnectionAndAreLogged(t *testing.T) {
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				f := newFabric()
+				f := newMemNetwork()
 				b := f.start(t, "b", 1)
 				defer b.stop()
 				s := dialRaw(t, f)
@@ -174,7 +174,7 @@ func TestHostileFramesCloseConnectionAndAreLogged(t *testing.T) {
 // request are kept.
 func TestFragmentedFramesAreReassembled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFabric()
+		f := newMemNetwork()
 		b := f.start(t, "b", 1)
 		defer b.stop()
 		conn, err := f.dial(t.Context(), "tcp", "b:1")
@@ -221,7 +221,7 @@ func TestClientWithoutCertificateTakesNoHandshakeSlot(t *testing.T) {
 
 func TestHandshakesAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFabric()
+		f := newMemNetwork()
 		b := f.start(t, "b", 1)
 		defer b.stop()
 		begin := time.Now()
@@ -266,7 +266,7 @@ func TestHandshakesAreBounded(t *testing.T) {
 
 func TestPlainHTTPClientGetsExplanation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFabric()
+		f := newMemNetwork()
 		b := f.start(t, "b", 1)
 		defer b.stop()
 		client := &http.Client{Transport: &http.Transport{DialContext: f.dial, DisableKeepAlives: true}}
@@ -303,7 +303,7 @@ func TestDialReportsServerThatIsNoNode(t *testing.T) {
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				f := newFabric()
+				f := newMemNetwork()
 				a := f.start(t, "a", 1)
 				defer a.stop()
 				l := f.listen("b:1")

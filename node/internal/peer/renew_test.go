@@ -17,12 +17,12 @@ import (
 	"tidal/node/internal/wire"
 )
 
-// changing is a node's certificate, which a test replaces.
-type changing struct {
+// replaceableCert is a node's certificate, which a test replaces.
+type replaceableCert struct {
 	cert atomic.Pointer[tls.Certificate]
 }
 
-func (c *changing) set(t *testing.T, ca *authority, node string) {
+func (c *replaceableCert) set(t *testing.T, ca *authority, node string) {
 	t.Helper()
 	cert := ca.issue(t, node, time.Hour)
 	leaf, err := x509.ParseCertificate(cert.Certificate[0])
@@ -33,33 +33,33 @@ func (c *changing) set(t *testing.T, ca *authority, node string) {
 	c.cert.Store(&cert)
 }
 
-// remembered is a connection that reports the certificate that the server presented.
-type remembered struct {
+// certConn is a connection that reports the certificate that the server presented.
+type certConn struct {
 	net.Conn
 
 	leaf *x509.Certificate
 }
 
-func (r remembered) Served() *x509.Certificate { return r.leaf }
+func (r certConn) Served() *x509.Certificate { return r.leaf }
 
-type remembering struct {
+type certListener struct {
 	net.Listener
 
-	c *changing
+	c *replaceableCert
 }
 
-func (r remembering) Accept() (net.Conn, error) {
+func (r certListener) Accept() (net.Conn, error) {
 	conn, err := r.Listener.Accept()
 	if err != nil {
 		return nil, err
 	}
-	return remembered{conn, r.c.cert.Load().Leaf}, nil
+	return certConn{conn, r.c.cert.Load().Leaf}, nil
 }
 
 // renewing starts a node whose certificate can be changed.
-func renewing(t *testing.T, f *fabric, ca *authority, id string) (*node, *changing) {
+func renewing(t *testing.T, f *memNetwork, ca *authority, id string) (*node, *replaceableCert) {
 	t.Helper()
-	c := &changing{}
+	c := &replaceableCert{}
 	c.set(t, ca, id)
 	n := newNode(id, 1, func(o *peer.Options) {
 		o.Dial, o.Names = f.dial, names
@@ -73,13 +73,13 @@ func renewing(t *testing.T, f *fabric, ca *authority, id string) (*node, *changi
 	conf := ca.server(tls.Certificate{})
 	conf.Certificates = nil
 	conf.GetCertificate = func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return c.cert.Load(), nil }
-	n.serve(t, remembering{f.listen(n.address), c}, conf)
+	n.serve(t, certListener{f.listen(n.address), c}, conf)
 	return n, c
 }
 
 // old counts a node's connections on which one side shows another certificate
 // than it has now.
-func old(n *node, own, other *changing) (total, outdated int) {
+func old(n *node, own, other *replaceableCert) (total, outdated int) {
 	for _, c := range n.Conns() {
 		total++
 		if c.Own == nil || !c.Own.Equal(own.cert.Load().Leaf) || !c.Peer.PeerCertificates[0].Equal(other.cert.Load().Leaf) {
@@ -93,7 +93,7 @@ func old(n *node, own, other *changing) (total, outdated int) {
 // and Down is never called.
 func TestRenewReplacesConnectionsWithoutFailingCalls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f, ca := newFabric(), newAuthority(t)
+		f, ca := newMemNetwork(), newAuthority(t)
 		a, ca1 := renewing(t, f, ca, "a")
 		defer a.stop()
 		b, cb := renewing(t, f, ca, "b")
@@ -146,14 +146,14 @@ func TestRenewReplacesConnectionsWithoutFailingCalls(t *testing.T) {
 			advance(3 * time.Second)
 			for _, side := range []struct {
 				n          *node
-				own, other *changing
+				own, other *replaceableCert
 			}{{a, ca1, cb}, {b, cb, ca1}} {
 				if total, outdated := old(side.n, side.own, side.other); total != 4 || outdated != 0 {
 					t.Errorf("%s: %d of %d connections show an old certificate", what, outdated, total)
 				}
 			}
 			if down := len(a.list("down")) + len(b.list("down")); down > 0 {
-				t.Errorf("%s: the other was said to be away %d times", what, down)
+				t.Errorf("%s: the peer was reported down %d times", what, down)
 			}
 		}
 		check("at first")
@@ -173,7 +173,7 @@ func TestRenewReplacesConnectionsWithoutFailingCalls(t *testing.T) {
 		close(stop)
 		wg.Wait()
 		if lost.Load() > 0 {
-			t.Errorf("%d frames were not taken", lost.Load())
+			t.Errorf("%d frames were refused", lost.Load())
 		}
 		if got := len(b.list("raft ")) - frames; got < 890 {
 			t.Errorf("b got %d frames in 9 s, want about 900", got)
@@ -184,7 +184,7 @@ func TestRenewReplacesConnectionsWithoutFailingCalls(t *testing.T) {
 // A peer that cannot be dialled keeps its connection, and gets another once it can.
 func TestRenewKeepsConnectionToUndiallablePeer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f, ca := newFabric(), newAuthority(t)
+		f, ca := newMemNetwork(), newAuthority(t)
 		a, ca1 := renewing(t, f, ca, "a")
 		defer a.stop()
 		b, cb := renewing(t, f, ca, "b")
@@ -197,7 +197,7 @@ func TestRenewKeepsConnectionToUndiallablePeer(t *testing.T) {
 		a.Renew()
 		advance(5 * time.Second)
 		if down := a.list("down"); len(down) > 0 || !a.SendRaft("b", nil) {
-			t.Fatalf("the connection that stood was given up: %v", down)
+			t.Fatalf("the working connection was closed: %v", down)
 		}
 		ca1.cert.Store(good)
 		cb.set(t, ca, "b")
@@ -210,7 +210,7 @@ func TestRenewKeepsConnectionToUndiallablePeer(t *testing.T) {
 
 func TestCloseIfClosesMatchingConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f, ca := newFabric(), newAuthority(t)
+		f, ca := newMemNetwork(), newAuthority(t)
 		a, _ := renewing(t, f, ca, "a")
 		defer a.stop()
 		b, cb := renewing(t, f, ca, "b")
@@ -225,7 +225,7 @@ func TestCloseIfClosesMatchingConnections(t *testing.T) {
 		})
 		advance(time.Second)
 		if down := a.list("down b"); len(down) != 1 {
-			t.Errorf("a was told %v", down)
+			t.Errorf("the handler of a got %v", down)
 		}
 	})
 }
@@ -234,7 +234,7 @@ func TestCloseIfClosesMatchingConnections(t *testing.T) {
 // The long call succeeds and does not delay the next call.
 func TestLongCallSurvivesBreakOfReplacementConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f, ca := newFabric(), newAuthority(t)
+		f, ca := newMemNetwork(), newAuthority(t)
 		a, _ := renewing(t, f, ca, "a")
 		defer a.stop()
 		b, _ := renewing(t, f, ca, "b")
@@ -285,7 +285,7 @@ func TestCertificateRevokedDuringHandshakeIsRefused(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				f, ca := newFabric(), newAuthority(t)
+				f, ca := newMemNetwork(), newAuthority(t)
 				cert := ca.issue(t, "b", time.Hour)
 				var revoked atomic.Bool
 				b := newNode("b", 1, func(o *peer.Options) {
@@ -313,7 +313,7 @@ func TestCertificateRevokedDuringHandshakeIsRefused(t *testing.T) {
 				go func() { _, _ = s.Write(wire.AppendFrame(nil, wire.FrameVerdict, nil)) }()
 				advance(time.Second)
 				if up := b.list("up a"); len(up) > 0 || len(b.Conns()) > 0 {
-					t.Errorf("it is let in: %v", up)
+					t.Errorf("it is admitted: %v", up)
 				}
 				_ = raw.Close()
 			})

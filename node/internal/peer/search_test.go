@@ -23,7 +23,7 @@ func knows(urls ...string) func(*peer.Options) {
 }
 
 // hole accepts connections and never responds.
-func (f *fabric) hole(t *testing.T, address string) {
+func (f *memNetwork) hole(t *testing.T, address string) {
 	t.Helper()
 	l := f.listen(address)
 	t.Cleanup(func() { _ = l.Close() })
@@ -33,12 +33,12 @@ func (f *fabric) hole(t *testing.T, address string) {
 func TestFindsAPeerThatMoved(t *testing.T) {
 	for _, test := range []struct {
 		name string
-		at   func(t *testing.T, f *fabric) // sets up the old address
+		at   func(t *testing.T, f *memNetwork) // sets up the old address
 		most time.Duration
 	}{
-		{"nobody", func(*testing.T, *fabric) {}, 100 * time.Millisecond},
-		{"one who takes connections and says nothing", func(t *testing.T, f *fabric) { t.Helper(); f.hole(t, "old:1") }, time.Second},
-		{"another node", func(t *testing.T, f *fabric) {
+		{"nobody", func(*testing.T, *memNetwork) {}, 100 * time.Millisecond},
+		{"one who takes connections and says nothing", func(t *testing.T, f *memNetwork) { t.Helper(); f.hole(t, "old:1") }, time.Second},
+		{"another node", func(t *testing.T, f *memNetwork) {
 			t.Helper()
 			c := newNode("c", 1, func(o *peer.Options) { o.Dial = f.dial })
 			c.serve(t, f.listen("old:1"), nil)
@@ -47,7 +47,7 @@ func TestFindsAPeerThatMoved(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				f := newFabric()
+				f := newMemNetwork()
 				test.at(t, f)
 				f.hole(t, "hole:1")
 				var refused []string
@@ -66,7 +66,7 @@ func TestFindsAPeerThatMoved(t *testing.T) {
 					t.Errorf("a call: %v", err)
 				}
 				if len(refused) > 0 {
-					t.Errorf("a tells that it refuses %v, with which nothing is wrong", refused)
+					t.Errorf("a reports that it refuses %v, which is valid", refused)
 				}
 				dials := f.countDials()
 				a.SetPeers(map[string]string{"b": "http://old:1"}) // as before
@@ -82,7 +82,7 @@ func TestFindsAPeerThatMoved(t *testing.T) {
 // TestNewAddressEndsAnAttempt: an attempt at the old address may last for seconds.
 func TestNewAddressEndsAnAttempt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFabric()
+		f := newMemNetwork()
 		f.hole(t, "hole:1")
 		a, b := f.start(t, "a", 1), f.start(t, "b", 1)
 		defer a.stop()
@@ -153,7 +153,7 @@ func TestPeerIsDialledAtSourceAddressDespiteStaleDNS(t *testing.T) {
 	b.SetPeers(map[string]string{"a": "http://" + a.address})
 	eventually(t, "a reaches b", func() bool { return a.SendRaft("b", nil) })
 	if who, _, err := a.CallAddress(t.Context(), "http://"+name, 0, nil); err != nil || who.Incarnation.Node != "c" {
-		t.Errorf("who asks for the name itself meets %v, %v: want c", who.Incarnation, err)
+		t.Errorf("a call to the name itself reaches %v, %v: want c", who.Incarnation, err)
 	}
 	if !strings.Contains(a.log.String(), "peer found at another address") {
 		t.Errorf("the log does not say so:\n%s", a.log)

@@ -56,7 +56,7 @@ func readAll(in *peer.Inbound, n int) (parts []string, err error) {
 // nodes that are not there or take none.
 func TestShipDeliversSnapshotOrReportsRefusal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFabric()
+		f := newMemNetwork()
 		var got []string
 		var from wire.Hello
 		ended := make(chan struct{})
@@ -92,7 +92,7 @@ func TestShipDeliversSnapshotOrReportsRefusal(t *testing.T) {
 		advance(5 * time.Minute)
 		select {
 		case err := <-done:
-			t.Fatalf("it ended before it was taken: %v", err)
+			t.Fatalf("the shipment ended before it was accepted: %v", err)
 		default:
 		}
 		ended <- struct{}{}
@@ -112,10 +112,10 @@ func TestShipDeliversSnapshotOrReportsRefusal(t *testing.T) {
 			t.Errorf("refused at once: %v", err)
 		}
 		if err := a.Ship(t.Context(), "d", source("1", "2"), anyPosition); err == nil {
-			t.Error("a node that takes none took it")
+			t.Error("a node without a snapshot handler accepted it")
 		}
 		if err := a.Ship(t.Context(), "e", source("1"), anyPosition); !errors.Is(err, peer.ErrUnreachable) {
-			t.Errorf("to a node that nobody knows: %v", err)
+			t.Errorf("to an unknown node: %v", err)
 		}
 		broken := errors.New("the disk here")
 		if err := a.Ship(t.Context(), "b", func() ([]byte, error) { return nil, broken }, anyPosition); !errors.Is(err, broken) {
@@ -130,25 +130,25 @@ func TestBothSidesDetectBrokenSnapshot(t *testing.T) {
 	for _, test := range []struct {
 		name   string
 		within time.Duration
-		do     func(f *fabric, a, b *node, cancel context.CancelFunc)
+		do     func(f *memNetwork, a, b *node, cancel context.CancelFunc)
 	}{
-		{"the line is cut", silence + time.Second, func(f *fabric, _, _ *node, _ context.CancelFunc) {
+		{"the line is cut", silence + time.Second, func(f *memNetwork, _, _ *node, _ context.CancelFunc) {
 			f.each("b:1", func(n *line) { n.cut = true })
 		}},
-		{"the line breaks", time.Second, func(f *fabric, _, _ *node, _ context.CancelFunc) {
+		{"the line breaks", time.Second, func(f *memNetwork, _, _ *node, _ context.CancelFunc) {
 			f.each("b:1", func(n *line) {
 				for _, c := range n.ends {
 					_ = c.Close()
 				}
 			})
 		}},
-		{"its sender gives up", time.Second, func(_ *fabric, _, _ *node, cancel context.CancelFunc) { cancel() }},
-		{"the receiver stops", time.Second, func(_ *fabric, _, b *node, _ context.CancelFunc) { go b.stop() }},
-		{"nothing more comes", silence + time.Second, func(*fabric, *node, *node, context.CancelFunc) {}},
+		{"its sender gives up", time.Second, func(_ *memNetwork, _, _ *node, cancel context.CancelFunc) { cancel() }},
+		{"the receiver stops", time.Second, func(_ *memNetwork, _, b *node, _ context.CancelFunc) { go b.stop() }},
+		{"nothing more comes", silence + time.Second, func(*memNetwork, *node, *node, context.CancelFunc) {}},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				f := newFabric()
+				f := newMemNetwork()
 				received := make(chan error, 1)
 				quick := func(o *peer.Options) { o.SnapshotSilence = silence }
 				a := f.start(t, "a", 1, quick)
@@ -179,7 +179,7 @@ func TestBothSidesDetectBrokenSnapshot(t *testing.T) {
 				test.do(f, a, b, cancel)
 				begun := time.Now()
 				if err := <-received; err == nil {
-					t.Error("it was taken")
+					t.Error("it was accepted")
 				}
 				if took := time.Since(begun); took > test.within {
 					t.Errorf("the receiver learns of it after %v", took)
@@ -196,7 +196,7 @@ func TestBothSidesDetectBrokenSnapshot(t *testing.T) {
 // The sender times out if the receiver stops reading or dies silently.
 func TestShipTimesOutIfReceiverStopsReading(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFabric()
+		f := newMemNetwork()
 		hold := make(chan struct{})
 		a := f.start(t, "a", 1)
 		b := f.start(t, "b", 1, takes(func(ctx context.Context, _ wire.Hello, in *peer.Inbound) error {
@@ -217,7 +217,7 @@ func TestShipTimesOutIfReceiverStopsReading(t *testing.T) {
 		begun := time.Now()
 		big := strings.Repeat("x", 1<<20)
 		if err := a.Ship(t.Context(), "b", source("one", big, big), anyPosition); err == nil {
-			t.Error("a node that reads nothing took it")
+			t.Error("a node that reads nothing accepted the snapshot")
 		}
 		if took := time.Since(begun); took < 50*time.Second || took > 70*time.Second {
 			t.Errorf("without progress it was given up after %v", took)
@@ -228,10 +228,10 @@ func TestShipTimesOutIfReceiverStopsReading(t *testing.T) {
 		}()
 		begun = time.Now()
 		if err := a.Ship(t.Context(), "b", source("one"), anyPosition); err == nil {
-			t.Error("a node that died took it")
+			t.Error("a dead node accepted the snapshot")
 		}
 		if took := time.Since(begun); took > 15*time.Second {
-			t.Errorf("without a word it was given up after %v", took)
+			t.Errorf("a silent peer was given up after %v", took)
 		}
 	})
 }

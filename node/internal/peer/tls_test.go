@@ -224,7 +224,7 @@ func TestWrongCertificatesAreRefused(t *testing.T) {
 				t.Errorf("%v, want %q in it", err, test.want)
 			}
 			if len(b.list("up")) > 0 {
-				t.Error("b took the connection for one that stands")
+				t.Error("b counts the connection as established")
 			}
 		})
 	}
@@ -232,7 +232,7 @@ func TestWrongCertificatesAreRefused(t *testing.T) {
 
 func TestConnectionEndsWithCertificate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFabric()
+		f := newMemNetwork()
 		ca := newAuthority(t)
 		dial := func(o *peer.Options) { o.Dial = f.dial }
 		start := func(id string, life time.Duration) *node {
@@ -248,12 +248,12 @@ func TestConnectionEndsWithCertificate(t *testing.T) {
 		a.SetPeers(map[string]string{"b": "https://b:1"})
 		advance(9 * time.Second)
 		if !a.SendRaft("b", nil) || len(a.list("down")) > 0 {
-			t.Fatalf("the connection does not stand:\n%s", a.log)
+			t.Fatalf("the connection is not established:\n%s", a.log)
 		}
 		advance(3 * time.Second)
 		down := a.list("down b")
 		if len(down) != 1 || !strings.Contains(down[0].err.Error(), "certificate expired") {
-			t.Errorf("after the certificate's end a was told %v", down)
+			t.Errorf("after the certificate expired, the handler of a got %v", down)
 		}
 		if a.SendRaft("b", nil) {
 			t.Error("the connection outlives the certificate")

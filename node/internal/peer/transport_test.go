@@ -28,7 +28,7 @@ func advance(d time.Duration) {
 
 func TestRaftFramesAndHeartbeatsAreDelivered(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFabric()
+		f := newMemNetwork()
 		a, b := f.start(t, "a", 1), f.start(t, "b", 7)
 		defer a.stop()
 		defer b.stop()
@@ -68,7 +68,7 @@ func TestRaftFramesAndHeartbeatsAreDelivered(t *testing.T) {
 			}
 		}
 		if len(a.list("up b.7.00000abc")) == 0 || len(b.list("up a.1.00000abc")) == 0 {
-			t.Error("the handlers were not told that the connections stand")
+			t.Error("the handlers got no Up")
 		}
 		// A nudge sends one at once.
 		advance(30 * time.Millisecond)
@@ -92,7 +92,7 @@ func TestRaftFramesAndHeartbeatsAreDelivered(t *testing.T) {
 // goes out anyway, as do those for other nodes, and none is sent on its own then.
 func TestHeartbeatsAreSentWithOtherFrames(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFabric()
+		f := newMemNetwork()
 		a, b, c := f.start(t, "a", 1), f.start(t, "b", 1), f.start(t, "c", 1)
 		defer a.stop()
 		defer b.stop()
@@ -126,7 +126,7 @@ func TestHeartbeatsAreSentWithOtherFrames(t *testing.T) {
 
 func TestCallsRunConcurrentlyAndCarryErrors(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFabric()
+		f := newMemNetwork()
 		a, b := f.start(t, "a", 1), f.start(t, "b", 1)
 		defer a.stop()
 		defer b.stop()
@@ -199,7 +199,7 @@ func TestCallsRunConcurrentlyAndCarryErrors(t *testing.T) {
 
 func TestTooManyCallsAreRefusedButNotLeaseRenewals(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFabric()
+		f := newMemNetwork()
 		a, b := f.start(t, "a", 1), f.start(t, "b", 1)
 		defer a.stop()
 		defer b.stop()
@@ -237,14 +237,14 @@ func TestTooManyCallsAreRefusedButNotLeaseRenewals(t *testing.T) {
 		close(release)
 		wg.Wait()
 		if refused != 4 || well != 4096 {
-			t.Errorf("%d refused, %d went well", refused, well)
+			t.Errorf("%d refused, %d succeeded", refused, well)
 		}
 	})
 }
 
 func TestRestartIsReachedAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFabric()
+		f := newMemNetwork()
 		a, b := f.start(t, "a", 1), f.start(t, "b", 1)
 		defer a.stop()
 		join(a, b)
@@ -253,7 +253,7 @@ func TestRestartIsReachedAtOnce(t *testing.T) {
 		synctest.Wait()
 		down := a.list("down b b.1.00000abc")
 		if len(down) != 1 || !errors.Is(down[0].err, peer.ErrRefused) {
-			t.Fatalf("a was told %v of the end of b, want one loss with a refused redial", down)
+			t.Fatalf("after b stopped, a got %v, want one Down with a refused redial", down)
 		}
 		if _, err := a.Call(t.Context(), "b", wire.MethodStatus, nil); !errors.Is(err, peer.ErrUnreachable) || !errors.Is(err, peer.ErrRefused) {
 			t.Errorf("a call while b is down: %v", err)
@@ -289,7 +289,7 @@ func TestRestartIsReachedAtOnce(t *testing.T) {
 
 func TestBreakIsDialledAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFabric()
+		f := newMemNetwork()
 		a, b := f.start(t, "a", 1), f.start(t, "b", 1)
 		defer a.stop()
 		defer b.stop()
@@ -309,17 +309,17 @@ func TestBreakIsDialledAtOnce(t *testing.T) {
 			t.Errorf("it took %s", d)
 		}
 		if down := a.list("down"); len(down) != 1 || errors.Is(down[0].err, peer.ErrRefused) {
-			t.Errorf("a was told %v, want one loss that was not refused", down)
+			t.Errorf("a got %v, want one Down that was not refused", down)
 		}
 		if up := a.list("up b"); len(up) != 2 {
-			t.Errorf("a was told %d times that the connection stands, want 2", len(up))
+			t.Errorf("a got Up %d times, want 2", len(up))
 		}
 	})
 }
 
 func TestNewIncarnationEndsOldConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFabric()
+		f := newMemNetwork()
 		a, b := f.start(t, "a", 1), f.start(t, "b", 1)
 		defer a.stop()
 		defer b.stop()
@@ -347,7 +347,7 @@ func TestNewIncarnationEndsOldConnections(t *testing.T) {
 		}
 		<-time.After(90 * time.Second)
 		if n := strings.Count(a.log.String(), "refused a peer's connection"); n != 2 {
-			t.Errorf("a told %d times in 90 s that it refuses the old one, want 2", n)
+			t.Errorf("a logged %d times in 90 s that it refuses the old incarnation, want 2", n)
 		}
 	})
 }
@@ -364,7 +364,7 @@ func TestProcessWithoutClusterDoesNotDisconnectMember(t *testing.T) {
 		}
 	}
 	synctest.Test(t, func(t *testing.T) {
-		f := newFabric()
+		f := newMemNetwork()
 		a, b := f.start(t, "a", 1, belongs), f.start(t, "b", 7, belongs)
 		defer a.stop()
 		defer b.stop()
@@ -382,7 +382,7 @@ func TestProcessWithoutClusterDoesNotDisconnectMember(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		if who, _, err := second.CallAddress(ctx, "http://a:1", wire.MethodFormProbe, nil); err != nil || who.Incarnation.Node != "a" {
-			t.Errorf("the stranger got no answer: %v", err)
+			t.Errorf("the process without a cluster got no answer: %v", err)
 		}
 		settle()
 		if inc, _ := a.Heard("b"); inc.Start != 7 {
@@ -428,7 +428,7 @@ func TestRefusalsReachCallerAndLog(t *testing.T) {
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				f := newFabric()
+				f := newMemNetwork()
 				a, b := f.start(t, "a", 1), f.start(t, "b", 1, test.change)
 				defer a.stop()
 				defer b.stop()
@@ -465,7 +465,7 @@ func TestRefusalsReachCallerAndLog(t *testing.T) {
 
 func TestDiallingSideRefusesAndTellsThePeer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFabric()
+		f := newMemNetwork()
 		a := f.start(t, "a", 1, func(o *peer.Options) {
 			o.Admit = func(wire.Hello) error { return errors.New("this disk is older than the one that ran as b") }
 		})
@@ -482,10 +482,10 @@ func TestDiallingSideRefusesAndTellsThePeer(t *testing.T) {
 			t.Errorf("the refusal looks like the answer %s", api.CodeOf(err))
 		}
 		if !strings.Contains(b.log.String(), "a.1.00000abc refuses this node: this disk is older") {
-			t.Errorf("b was not told:\n%s", b.log)
+			t.Errorf("b did not log the refusal:\n%s", b.log)
 		}
 		if len(b.list("up")) > 0 {
-			t.Error("b took the connection for one that stands")
+			t.Error("b counts the connection as established")
 		}
 	})
 }

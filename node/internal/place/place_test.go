@@ -73,8 +73,8 @@ func TestChooseRefusesImpossibleReplicaCounts(t *testing.T) {
 	}
 }
 
-// world has tables whose replicas Choose put on the nodes.
-func world(t *testing.T, nodes, tables, replicas int) place.Input {
+// placedTables has tables whose replicas Choose put on the nodes.
+func placedTables(t *testing.T, nodes, tables, replicas int) place.Input {
 	t.Helper()
 	var in place.Input
 	cands := make([]place.Candidate, nodes)
@@ -123,7 +123,7 @@ func TestOwnersAreSpreadEvenly(t *testing.T) {
 		{50, 10000, 3, 5},
 		{7, 3, 3, 0},
 	} {
-		in := world(t, w.nodes, w.tables, w.replicas)
+		in := placedTables(t, w.nodes, w.tables, w.replicas)
 		owners := place.Owners(in)
 		if len(owners) != w.tables {
 			t.Errorf("%+v: %d tables have owners", w, len(owners))
@@ -141,7 +141,7 @@ func TestOwnersAreSpreadEvenly(t *testing.T) {
 }
 
 func TestOwnersDependOnTheViewAlone(t *testing.T) {
-	in := world(t, 5, 200, 3)
+	in := placedTables(t, 5, 200, 3)
 	want := place.Owners(in)
 	rnd := rand.New(rand.NewPCG(1, 1))
 	for range 20 {
@@ -183,7 +183,7 @@ func TestOwnersMoveLittleWhenANodeLeaves(t *testing.T) {
 		{10, 10000, 0.02},
 		{50, 10000, 0.02},
 	} {
-		in := world(t, w.nodes, w.tables, 3)
+		in := placedTables(t, w.nodes, w.tables, 3)
 		all := place.Owners(in)
 		worst := 0.0
 		for _, n := range in.Nodes {
@@ -210,7 +210,7 @@ func TestNewTableMovesFewOwners(t *testing.T) {
 	for _, nodes := range []int{3, 5} {
 		total := 0
 		for n := 1; n < 200; n++ {
-			in := world(t, nodes, n, 3)
+			in := placedTables(t, nodes, n, 3)
 			before := place.Owners(place.Input{Nodes: in.Nodes, Tables: in.Tables[:n-1]})
 			total += moved(before, place.Owners(in))
 		}
@@ -236,7 +236,7 @@ func TestOwnersExceedBoundWhereReplicasForceIt(t *testing.T) {
 
 // A node that holds nothing leaves room on the others.
 func TestNodeWithoutReplicasRaisesBoundOfOthers(t *testing.T) {
-	in := world(t, 3, 100, 3)
+	in := placedTables(t, 3, 100, 3)
 	want := place.Owners(in)
 	in.Nodes = append(in.Nodes, "idle1", "idle2", "idle3")
 	if n := moved(want, place.Owners(in)); n > 0 {
@@ -276,7 +276,7 @@ func TestPreferenceNeverChanges(t *testing.T) {
 }
 
 func TestOwnersAreFast(t *testing.T) {
-	in := world(t, 50, 10000, 3)
+	in := placedTables(t, 50, 10000, 3)
 	best := time.Hour
 	for range 5 {
 		start := time.Now()

@@ -17,7 +17,7 @@ type Group struct {
 	Joint    bool     // it is between two configurations
 	Applied  uint64   // index of the last applied entry
 	Settled  bool     // a majority of the voters knows the configuration for certain
-	Level    []uint64 // replicas that respond and are nearly caught up
+	CaughtUp []uint64 // replicas that respond and are nearly caught up
 	Unfit    []uint64 // replicas that may not take over, as on a node that is draining or down
 
 	Record       []Replica
@@ -58,20 +58,20 @@ func Next(g Group) Step {
 			return Step{AddLearner: id}
 		}
 	}
-	var rising []uint64
+	var promoted []uint64
 	for _, id := range g.WantVoters {
 		if slices.Contains(g.Learners, id) {
-			if !slices.Contains(g.Level, id) {
+			if !slices.Contains(g.CaughtUp, id) {
 				return Step{Remove: superfluous(g)} // leaving voters stay until the learners have caught up
 			}
-			rising = append(rising, id)
+			promoted = append(promoted, id)
 		}
 	}
-	return changeVoters(&g, rising)
+	return changeVoters(&g, promoted)
 }
 
 // changeVoters returns the next step once all new replicas have caught up.
-func changeVoters(g *Group, rising []uint64) Step {
+func changeVoters(g *Group, promoted []uint64) Step {
 	var leaving, successors []uint64
 	leaderGoes := false
 	for _, id := range g.Voters {
@@ -89,13 +89,13 @@ func changeVoters(g *Group, rising []uint64) Step {
 	switch {
 	case leaderGoes && len(successors) > 0:
 		return Step{HandOver: true}
-	case leaderGoes && len(rising) == 0:
+	case leaderGoes && len(promoted) == 0:
 		return Step{} // it stays until a voter can take over
 	case leaderGoes:
 		// Promote one successor, in exchange for a leaving voter if there is one.
-		return exchange(g, rising[:1], leaving[:min(1, len(leaving))])
+		return exchange(g, promoted[:1], leaving[:min(1, len(leaving))])
 	}
-	step := exchange(g, rising, leaving)
+	step := exchange(g, promoted, leaving)
 	step.Remove = append(step.Remove, superfluous(*g)...)
 	return step
 }
@@ -111,16 +111,16 @@ func report(g *Group) Step {
 }
 
 // exchange returns the step that promotes some learners and takes the vote from some voters.
-// It is empty unless a majority of the resulting voters is level: a group that enters a
+// It is empty unless a majority of the resulting voters has caught up: a group that enters a
 // configuration without a quorum can neither serve nor leave it.
-func exchange(g *Group, rising, leaving []uint64) Step {
-	step := Step{AddVoters: rising}
-	voters, level := len(rising), len(rising)
+func exchange(g *Group, promoted, leaving []uint64) Step {
+	step := Step{AddVoters: promoted}
+	voters, caughtUp := len(promoted), len(promoted)
 	for _, id := range g.Voters {
 		switch {
 		case !slices.Contains(leaving, id):
-			if voters++; id == g.Leader || slices.Contains(g.Level, id) {
-				level++
+			if voters++; id == g.Leader || slices.Contains(g.CaughtUp, id) {
+				caughtUp++
 			}
 		case slices.Contains(g.WantLearners, id):
 			step.Demote = append(step.Demote, id)
@@ -128,7 +128,7 @@ func exchange(g *Group, rising, leaving []uint64) Step {
 			step.Remove = append(step.Remove, id)
 		}
 	}
-	if level <= voters/2 {
+	if caughtUp <= voters/2 {
 		return Step{}
 	}
 	return step

@@ -22,33 +22,33 @@ func TestNextChoosesOneSafeStep(t *testing.T) {
 		"a joiner":        {place.Group{Leader: 1, Voters: ids(1, 2, 3), WantVoters: ids(1, 2, 3), WantLearners: ids(4, 5)}, place.Step{AddLearner: 4}},
 		"a new replica":   {place.Group{Leader: 1, Voters: ids(1, 2, 3), WantVoters: ids(2, 3, 4)}, place.Step{AddLearner: 4}},
 		"behind":          {place.Group{Leader: 1, Voters: ids(1, 2, 3), Learners: ids(4), WantVoters: ids(2, 3, 4)}, place.Step{}},
-		"the leader goes": {place.Group{Leader: 1, Voters: ids(1, 2, 3), Learners: ids(4), Level: ids(4), WantVoters: ids(2, 3, 4)}, place.Step{HandOver: true}},
+		"the leader goes": {place.Group{Leader: 1, Voters: ids(1, 2, 3), Learners: ids(4), CaughtUp: ids(4), WantVoters: ids(2, 3, 4)}, place.Step{HandOver: true}},
 		"another goes": {
-			place.Group{Leader: 2, Voters: ids(1, 2, 3), Learners: ids(4), Level: ids(4), WantVoters: ids(2, 3, 4)},
+			place.Group{Leader: 2, Voters: ids(1, 2, 3), Learners: ids(4), CaughtUp: ids(4), WantVoters: ids(2, 3, 4)},
 			place.Step{AddVoters: ids(4), Remove: ids(1)},
 		},
 		"the voter that stays cannot take over": {
-			place.Group{Leader: 1, Voters: ids(1, 2, 3), Learners: ids(4, 5), Level: ids(2, 4, 5), Unfit: ids(3), WantVoters: ids(3, 4, 5)},
+			place.Group{Leader: 1, Voters: ids(1, 2, 3), Learners: ids(4, 5), CaughtUp: ids(2, 4, 5), Unfit: ids(3), WantVoters: ids(3, 4, 5)},
 			place.Step{AddVoters: ids(4), Remove: ids(2)},
 		},
 		"a voter becomes a learner": {
-			place.Group{Leader: 2, Voters: ids(1, 2, 3), Learners: ids(4), Level: ids(4), WantVoters: ids(2, 3, 4), WantLearners: ids(1)},
+			place.Group{Leader: 2, Voters: ids(1, 2, 3), Learners: ids(4), CaughtUp: ids(4), WantVoters: ids(2, 3, 4), WantLearners: ids(1)},
 			place.Step{AddVoters: ids(4), Demote: ids(1)},
 		},
 		"those that stay have no quorum": {
-			place.Group{Leader: 1, Voters: ids(1, 2, 3, 4, 5), Level: ids(4, 5), WantVoters: ids(1, 2, 3)},
+			place.Group{Leader: 1, Voters: ids(1, 2, 3, 4, 5), CaughtUp: ids(4, 5), WantVoters: ids(1, 2, 3)},
 			place.Step{},
 		},
 		"between two":          {place.Group{Leader: 2, Voters: ids(2, 3, 4), Joint: true, WantVoters: ids(1, 2, 3)}, place.Step{}},
-		"the only voter":       {place.Group{Leader: 1, Voters: ids(1), Learners: ids(4), Level: ids(4), WantVoters: ids(4)}, place.Step{AddVoters: ids(4)}},
-		"and the other counts": {place.Group{Leader: 1, Voters: ids(1, 4), Level: ids(4), WantVoters: ids(4)}, place.Step{HandOver: true}},
-		"and the other leads":  {place.Group{Leader: 4, Voters: ids(1, 4), Level: ids(1), WantVoters: ids(4)}, place.Step{Remove: ids(1)}},
+		"the only voter":       {place.Group{Leader: 1, Voters: ids(1), Learners: ids(4), CaughtUp: ids(4), WantVoters: ids(4)}, place.Step{AddVoters: ids(4)}},
+		"and the other counts": {place.Group{Leader: 1, Voters: ids(1, 4), CaughtUp: ids(4), WantVoters: ids(4)}, place.Step{HandOver: true}},
+		"and the other leads":  {place.Group{Leader: 4, Voters: ids(1, 4), CaughtUp: ids(1), WantVoters: ids(4)}, place.Step{Remove: ids(1)}},
 		"two, one behind": {
-			place.Group{Leader: 1, Voters: ids(1), Learners: ids(2, 3), Level: ids(2), WantVoters: ids(1, 2, 3)},
+			place.Group{Leader: 1, Voters: ids(1), Learners: ids(2, 3), CaughtUp: ids(2), WantVoters: ids(1, 2, 3)},
 			place.Step{},
 		},
 		"two at once": {
-			place.Group{Leader: 1, Voters: ids(1), Learners: ids(2, 3), Level: ids(2, 3), WantVoters: ids(1, 2, 3)},
+			place.Group{Leader: 1, Voters: ids(1), Learners: ids(2, 3), CaughtUp: ids(2, 3), WantVoters: ids(1, 2, 3)},
 			place.Step{AddVoters: ids(2, 3)},
 		},
 		"a learner that failed": {
@@ -74,7 +74,7 @@ func TestNextChoosesOneSafeStep(t *testing.T) {
 			place.Step{Remove: ids(4)},
 		},
 		"on its way": {
-			place.Group{Leader: 1, Voters: ids(1, 2, 3), Learners: ids(4), Settled: true, Level: ids(4), Record: moving, WantVoters: ids(1, 2, 4)},
+			place.Group{Leader: 1, Voters: ids(1, 2, 3), Learners: ids(4), Settled: true, CaughtUp: ids(4), Record: moving, WantVoters: ids(1, 2, 4)},
 			place.Step{AddVoters: ids(4), Remove: ids(3)},
 		},
 	} {
@@ -103,10 +103,10 @@ func TestStepsReachWantedConfigurationSafely(t *testing.T) {
 		g.WantVoters = draw(1+rnd.IntN(5), 1)
 		least, most := min(len(g.Voters), len(g.WantVoters)), max(len(g.Voters), len(g.WantVoters), 2)
 		for range 200 {
-			g.Level = nil
+			g.CaughtUp = nil
 			for _, id := range slices.Concat(g.Voters, g.Learners) {
 				if rnd.IntN(3) > 0 {
-					g.Level = append(g.Level, id)
+					g.CaughtUp = append(g.CaughtUp, id)
 				}
 			}
 			s := place.Next(g)
@@ -128,7 +128,7 @@ func walk(t *testing.T, seed uint64, g *place.Group, s place.Step) {
 	if s.HandOver {
 		i := slices.IndexFunc(g.Voters, func(id uint64) bool { return id != g.Leader && slices.Contains(g.WantVoters, id) })
 		if i < 0 {
-			t.Fatalf("seed %d: nobody can take %+v over", seed, *g)
+			t.Fatalf("seed %d: no voter can take %+v over", seed, *g)
 		}
 		g.Leader = g.Voters[i]
 	}

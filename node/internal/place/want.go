@@ -21,8 +21,8 @@ func (g *Group) WantTable(t *wire.Table) {
 // learners.
 func (g *Group) WantMembers(members []wire.Member) {
 	for _, m := range members {
-		if m.Rising || m.Falling {
-			g.Record = append(g.Record, Replica{ID: m.Replica, Voter: m.Falling})
+		if m.Promoting || m.Demoting {
+			g.Record = append(g.Record, Replica{ID: m.Replica, Voter: m.Demoting})
 		}
 		if m.WillVote() {
 			g.WantVoters = append(g.WantVoters, m.Replica)

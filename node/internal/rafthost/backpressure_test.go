@@ -14,7 +14,7 @@ import (
 )
 
 // votes counts the vote requests that a node sends from now on.
-func (f *fabric) votes(of *node) *int {
+func (f *testCluster) votes(of *node) *int {
 	sent := new(int)
 	f.sent = func(n *node, batch []byte) {
 		f.check(raftwire.DecodeRaft(batch, func(m raftwire.RaftMessage) {
@@ -39,7 +39,7 @@ func TestHeldFollowerRefusesEntriesButVotes(t *testing.T) {
 		"slow": (*rafthost.Stepper).Slow,
 	} {
 		t.Run(name, func(t *testing.T) {
-			f := newFabric(t, 1)
+			f := newTestCluster(t, 1)
 			leader, held := f.elect(1), f.nodes[2]
 			before := held.last(1)
 			hold(held.stepper, true)
@@ -63,7 +63,7 @@ func TestHeldFollowerRefusesEntriesButVotes(t *testing.T) {
 				}
 			}
 			if !next.state[1].Leads { // needs the follower's vote; a candidate that lacks entries gets none
-				t.Fatalf("nobody else was elected: %+v", next.state[1])
+				t.Fatalf("no other replica was elected: %+v", next.state[1])
 			}
 			term := held.state[1].Term
 			held.crash()
@@ -85,7 +85,7 @@ func TestHeldFollowerRefusesEntriesButVotes(t *testing.T) {
 
 // TestVitalGroupsAreNotHeld: the cluster's metadata reaches a full disk too.
 func TestVitalGroupsAreNotHeld(t *testing.T) {
-	f := (&fabric{T: t, groups: []uint64{1}, vital: true}).start()
+	f := (&testCluster{T: t, groups: []uint64{1}, vital: true}).start()
 	leader, full := f.elect(1), f.nodes[2]
 	full.stepper.SetDiskFull(true)
 	f.checkReply("a proposal", f.settledReply(leader.propose(1, "x")), nil)
@@ -96,7 +96,7 @@ func TestVitalGroupsAreNotHeld(t *testing.T) {
 }
 
 // settledReply settles and returns r.
-func (f *fabric) settledReply(r *reply) *reply {
+func (f *testCluster) settledReply(r *reply) *reply {
 	f.Helper()
 	f.settle()
 	return r
@@ -105,7 +105,7 @@ func (f *fabric) settledReply(r *reply) *reply {
 // Of two survivors, the one with disk space leads. If both are full, one
 // leads anyway, since reads need a leader.
 func TestReplicaWithSpaceWinsElection(t *testing.T) {
-	f := newFabric(t, 1)
+	f := newTestCluster(t, 1)
 	f.markAllAlive()
 	leader, roomy, full := f.elect(1), f.nodes[1], f.nodes[2]
 	full.stepper.SetDiskFull(true)
@@ -143,7 +143,7 @@ func TestReplicaWithSpaceWinsElection(t *testing.T) {
 
 // A leader tries again when there is space.
 func TestFullReplicaGetsNoSnapshot(t *testing.T) {
-	f := (&fabric{T: t, groups: []uint64{1}, logBytes: 1}).start()
+	f := (&testCluster{T: t, groups: []uint64{1}, logBytes: 1}).start()
 	leader, away := f.elect(1), f.nodes[2]
 	f.isolate(away.id)
 	for range 40 {
@@ -156,21 +156,21 @@ func TestFullReplicaGetsNoSnapshot(t *testing.T) {
 		f.tick()
 	}
 	if n := len(leader.owed); n > 0 {
-		t.Fatalf("%d snapshots are owed to who has no space", n)
+		t.Fatalf("%d snapshots are pending for a full replica", n)
 	}
 	leader.stepper.SetFullPeers(nil)
 	for range 3 * electionTicks {
 		f.tick()
 	}
 	if len(leader.owed) == 0 {
-		t.Error("no snapshot is owed to who has space again")
+		t.Error("no snapshot is pending for a replica that has space again")
 	}
 }
 
 // The replica with the longest log has a full disk, and the one with
 // space lacks committed entries.
 func TestFullReplicaCampaignsIfNoOtherCanWin(t *testing.T) {
-	f := newFabric(t, 1)
+	f := newTestCluster(t, 1)
 	f.markAllAlive()
 	leader, behind, full := f.elect(1), f.nodes[1], f.nodes[2]
 	f.isolate(behind.id)
@@ -205,7 +205,7 @@ func TestFullFollowerAcceptsEntriesOfOlderTerms(t *testing.T) {
 		"much":   {strings.Repeat("x", 1<<20), 18, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			f := newFabric(t, 1)
+			f := newTestCluster(t, 1)
 			leader, next, full := f.elect(1), f.nodes[1], f.nodes[2]
 			f.isolate(full.id)
 			for i := range c.n {
@@ -234,7 +234,7 @@ func TestFullFollowerAcceptsEntriesOfOlderTerms(t *testing.T) {
 
 // Of a mixed append, a full follower accepts only the entries of older terms.
 func TestFullFollowerTrimsMixedAppend(t *testing.T) {
-	f := newFabric(t, 1)
+	f := newTestCluster(t, 1)
 	f.elect(1)
 	full := f.nodes[2]
 	full.stepper.SetDiskFull(true)

@@ -17,7 +17,7 @@ const (
 
 // catchingUp is a group whose leader has begun a snapshot for its third replica.
 type catchingUp struct {
-	*fabric
+	*testCluster
 	lead, follower *node
 	shipment       rafthost.Shipment
 	parts          [][]byte
@@ -29,7 +29,7 @@ type catchingUp struct {
 
 func newCatchingUp(t *testing.T, defect rafthost.Defect) *catchingUp {
 	t.Helper()
-	c := &catchingUp{fabric: (&fabric{T: t, groups: []uint64{1}, logBytes: catchUpLog, defect: defect}).start()}
+	c := &catchingUp{testCluster: (&testCluster{T: t, groups: []uint64{1}, logBytes: catchUpLog, defect: defect}).start()}
 	c.lead, c.follower, _ = c.behind(1)
 	for len(c.lead.owed) == 0 {
 		c.tick()

@@ -7,7 +7,7 @@ import (
 )
 
 func TestConditionSeesAllEarlierProposals(t *testing.T) {
-	f := newFabric(t, 1)
+	f := newTestCluster(t, 1)
 	lead := f.elect(1)
 	errFailed := errors.New("the condition failed")
 	var seen [][]string

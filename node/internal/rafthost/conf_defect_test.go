@@ -12,7 +12,7 @@ import (
 // which the two sides applied different entries, or 0.
 func swap(t *testing.T, defect rafthost.Defect) uint64 {
 	t.Helper()
-	f := newBroken(t, defect, 1)
+	f := newClusterWithDefect(t, defect, 1)
 	lead := f.elect(1)
 	f.awaitReply("a write before", lead.propose(1, "before"), nil)
 	for _, id := range []uint64{98, 99} {
@@ -56,7 +56,7 @@ func swap(t *testing.T, defect rafthost.Defect) uint64 {
 	}
 	for _, n := range f.nodes[1:3] {
 		if n.state[1].Term == lead.state[1].Term {
-			t.Fatalf("%s never stood for election: %+v", n.id, n.state[1])
+			t.Fatalf("%s never campaigned: %+v", n.id, n.state[1])
 		}
 		for _, e := range n.machines[1].applied {
 			if term := terms[e.Index]; term != 0 && term != e.Term {
@@ -82,7 +82,7 @@ func TestVoterChangeNeedsJointConfiguration(t *testing.T) {
 // its configuration must match.
 func TestConfIsStoredWithTheRows(t *testing.T) {
 	crashed := func(defect rafthost.Defect) rafthost.Progress {
-		f := newBroken(t, defect, 1)
+		f := newClusterWithDefect(t, defect, 1)
 		lead := f.elect(1)
 		f.awaitReply("a write before", lead.propose(1, "before"), nil)
 		f.awaitReply("the change", lead.change(1, rafthost.Change{Kind: rafthost.AddLearner, Replica: 99}), nil)

@@ -18,8 +18,8 @@ func (n *node) change(group uint64, changes ...rafthost.Change) *reply {
 	return r
 }
 
-// awaitReply settles the fabric and checks a reply's error, which may be nil.
-func (f *fabric) awaitReply(what string, r *reply, want error) {
+// awaitReply settles the testCluster and checks a reply's error, which may be nil.
+func (f *testCluster) awaitReply(what string, r *reply, want error) {
 	f.Helper()
 	f.settle()
 	f.checkReply(what, r, want)
@@ -27,7 +27,7 @@ func (f *fabric) awaitReply(what string, r *reply, want error) {
 
 // join makes another node with an empty replica of group 1 under a raft id, which
 // all nodes know.
-func (f *fabric) join(id uint64) *node {
+func (f *testCluster) join(id uint64) *node {
 	f.Helper()
 	groups := f.groups
 	f.groups = nil
@@ -46,7 +46,7 @@ func (f *fabric) join(id uint64) *node {
 }
 
 // setNode gives all nodes the location of a replica of group 1.
-func (f *fabric) setNode(id uint64, where string) {
+func (f *testCluster) setNode(id uint64, where string) {
 	f.Helper()
 	nodes := f.nodes[0].options(1).Nodes
 	nodes[id] = where
@@ -55,7 +55,7 @@ func (f *fabric) setNode(id uint64, where string) {
 	}
 }
 
-func (f *fabric) conf(n *node, voters, learners []uint64) {
+func (f *testCluster) conf(n *node, voters, learners []uint64) {
 	f.Helper()
 	p, _ := n.stepper.Progress(1)
 	slices.Sort(p.Conf.Voters)
@@ -66,7 +66,7 @@ func (f *fabric) conf(n *node, voters, learners []uint64) {
 
 // This test adds a learner, lets it catch up, swaps it for a voter in one change, and makes it the leader.
 func TestLearnerReplacesVoterAndLeads(t *testing.T) {
-	f := newFabric(t, 1)
+	f := newTestCluster(t, 1)
 	lead := f.elect(1)
 	for i := range 20 {
 		f.awaitReply("a write before", lead.propose(1, fmt.Sprintf("before %02d", i)), nil)
@@ -87,7 +87,7 @@ func TestLearnerReplacesVoterAndLeads(t *testing.T) {
 		p.Peers[i].Match != p.Last || !p.Peers[i].Active {
 		t.Errorf("the leader sees %+v", p.Peers)
 	}
-	if id, err := levelOf(lead, d.id); err != nil || id != 0 {
+	if id, err := caughtUpVoter(lead, d.id); err != nil || id != 0 {
 		t.Errorf("a learner is offered as a new leader: %d, %v", id, err)
 	}
 	r = lead.change(1, rafthost.Change{Kind: rafthost.AddVoter, Replica: 99}, rafthost.Change{Kind: rafthost.RemoveReplica, Replica: 13})
@@ -125,8 +125,8 @@ func (n *node) restartJoined(id uint64) {
 	n.f.check(n.stepper.Add(o))
 }
 
-// levelOf is Host.Level for a bare Stepper.
-func levelOf(n *node, to string) (uint64, error) {
+// caughtUpVoter is Host.CaughtUpVoter for a bare Stepper.
+func caughtUpVoter(n *node, to string) (uint64, error) {
 	p, ok := n.stepper.Progress(1)
 	if !ok {
 		return 0, rafthost.ErrNoGroup
@@ -140,7 +140,7 @@ func levelOf(n *node, to string) (uint64, error) {
 }
 
 func TestInvalidConfigurationChangesAreRefused(t *testing.T) {
-	f := newFabric(t, 1)
+	f := newTestCluster(t, 1)
 	learner := rafthost.Change{Kind: rafthost.AddLearner, Replica: 99}
 	lead := f.elect(1)
 	f.checkReply("of no group", lead.change(9, learner), rafthost.ErrNoGroup)
@@ -164,7 +164,7 @@ func TestInvalidConfigurationChangesAreRefused(t *testing.T) {
 // This test proposes a change to a leader that has not applied the earlier terms yet. Raft
 // silently replaces it with an empty entry.
 func TestChangeThatRaftDropsIsReported(t *testing.T) {
-	f := newFabric(t, 1)
+	f := newTestCluster(t, 1)
 	old := f.elect(1)
 	f.drop = func(_, _ string, m raftwire.RaftMessage) bool { return m.GetType() == pb.MsgAppResp }
 	f.settle()
@@ -182,7 +182,7 @@ func TestChangeThatRaftDropsIsReported(t *testing.T) {
 			}
 		}
 		if i > 200 {
-			t.Fatal("nobody was elected")
+			t.Fatal("no leader was elected")
 		}
 	}
 	if lead.state[1].Owns {
@@ -202,7 +202,7 @@ func TestChangeThatRaftDropsIsReported(t *testing.T) {
 
 // A replica that missed its removal campaigns in a later term, and is ignored.
 func TestCampaignOfRemovedReplicaIsIgnored(t *testing.T) {
-	f := newFabric(t, 1)
+	f := newTestCluster(t, 1)
 	lead := f.elect(1)
 	r := lead.change(1, rafthost.Change{Kind: rafthost.RemoveReplica, Replica: 13})
 	f.isolate("n3")
@@ -233,7 +233,7 @@ func TestCampaignOfRemovedReplicaIsIgnored(t *testing.T) {
 // in flight. It reports whether the leader credits the new replica with entries that it lacks.
 func countsStaleAck(t *testing.T, id uint64) bool {
 	t.Helper()
-	f := newFabric(t, 1)
+	f := newTestCluster(t, 1)
 	lead := f.elect(1)
 	for i := range 5 {
 		f.awaitReply("a write", lead.propose(1, fmt.Sprint("early ", i)), nil)
@@ -261,7 +261,7 @@ func countsStaleAck(t *testing.T, id uint64) bool {
 // This test shows why replica ids are never reused.
 func TestReusedReplicaIDBreaksTheGroup(t *testing.T) {
 	if countsStaleAck(t, 99) {
-		t.Error("the leader believes that a new replica has what its former life had")
+		t.Error("the leader credits a new replica with the entries of the one that it replaces")
 	}
 	if !countsStaleAck(t, 13) {
 		t.Error("an id used twice does no harm here: this test cannot find it")

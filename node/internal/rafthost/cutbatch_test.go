@@ -9,7 +9,7 @@ import (
 // This test has a Cutter read the database in the middle of a pass's entries. It sees no later
 // entry, other groups lose nothing, and a crash afterwards leaves a prefix.
 func TestCutterSeesNoLaterEntryOfItsPass(t *testing.T) {
-	f := newFabric(t, 1, 2)
+	f := newTestCluster(t, 1, 2)
 	lead := f.elect(1)
 	seen := map[string][][]string{}
 	for _, n := range f.nodes {
@@ -26,7 +26,7 @@ func TestCutterSeesNoLaterEntryOfItsPass(t *testing.T) {
 	f.tick()
 	for _, n := range f.nodes {
 		if !slices.ContainsFunc(seen[n.id], func(s []string) bool { return slices.Equal(s, want[:5]) }) {
-			t.Errorf("%s looked and saw %q, never just what was applied up to the entry", n.id, seen[n.id])
+			t.Errorf("%s read %q, never exactly the state at the entry", n.id, seen[n.id])
 		}
 		if got := n.texts(1); !slices.Equal(got, want) {
 			t.Errorf("%s has %q at the end", n.id, got)

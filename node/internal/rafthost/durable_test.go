@@ -64,7 +64,7 @@ func TestVotesAndAcksAreSentAfterSync(t *testing.T) {
 		{"vote not persisted", rafthost.VoteNotPersisted, true},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			f := newBroken(t, test.defect, 1, 2)
+			f := newClusterWithDefect(t, test.defect, 1, 2)
 			var found []string
 			looked := 0
 			f.sent = func(n *node, batch []byte) {
@@ -96,7 +96,7 @@ func TestVotesAndAcksAreSentAfterSync(t *testing.T) {
 // This test crashes nodes back to their synced data. Acknowledged entries are on a quorum's
 // disks, and no replica has applied more than its log holds.
 func TestAcknowledgedEntriesSurviveCrash(t *testing.T) {
-	f := newFabric(t, 1)
+	f := newTestCluster(t, 1)
 	lead := f.elect(1)
 	var acked []string
 	for i := range 10 {
@@ -133,7 +133,7 @@ func TestAcknowledgedEntriesSurviveCrash(t *testing.T) {
 // This test crashes a voter after its answer left: it must not vote twice
 // in one term.
 func TestVoteSurvivesCrash(t *testing.T) {
-	f := newFabric(t, 1)
+	f := newTestCluster(t, 1)
 	f.settle()
 	voter := f.nodes[2]
 	ask := func(from int) pb.Message {
@@ -172,7 +172,7 @@ func TestVoteSurvivesCrash(t *testing.T) {
 // This test changes many groups in one pass: the disk is synced once.
 func TestPassSyncsOnceForAllGroups(t *testing.T) {
 	groups := []uint64{1, 2, 3, 4, 5, 6, 7, 8}
-	f := newFabric(t, groups...)
+	f := newTestCluster(t, groups...)
 	lead := f.elect(1)
 	before := lead.stepper.Synced()
 	for _, g := range groups {
@@ -221,7 +221,7 @@ func TestCommitIndexIsStoredWithRows(t *testing.T) {
 		{"commit not with rows", rafthost.CommitNotWithRows, true},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			f := newBroken(t, test.defect, 1)
+			f := newClusterWithDefect(t, test.defect, 1)
 			lead := f.elect(1)
 			behind := false
 			look := func(n *node) {
@@ -255,7 +255,7 @@ func TestCommitIndexIsStoredWithRows(t *testing.T) {
 // A failed synced batch returns an error to its caller and does not advance the
 // pass number.
 func TestFailedSyncedBatchReturnsErrorAndKeepsPassNumber(t *testing.T) {
-	f := newFabric(t, 1)
+	f := newTestCluster(t, 1)
 	f.elect(1)
 	db, err := store.Open("db", store.Options{FS: f.nodes[0].fs.CrashClone(vfs.CrashCloneCfg{}), ReadOnly: true})
 	f.check(err)

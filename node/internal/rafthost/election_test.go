@@ -11,7 +11,7 @@ import (
 )
 
 // kill reports a node as down to all others, and drops its messages.
-func (f *fabric) kill(n *node) {
+func (f *testCluster) kill(n *node) {
 	f.isolate(n.id)
 	for _, x := range f.nodes {
 		if x != n {
@@ -21,14 +21,14 @@ func (f *fabric) kill(n *node) {
 }
 
 // turn advances the clock to the next replica's campaign.
-func (f *fabric) turn() {
+func (f *testCluster) turn() {
 	f.Helper()
 	f.now += 50 * time.Millisecond
 	f.settle()
 }
 
 // owner returns a group's owner, ignoring the node but; nil if there is none.
-func (f *fabric) owner(group uint64, but *node) *node {
+func (f *testCluster) owner(group uint64, but *node) *node {
 	for _, n := range f.nodes {
 		if n != but && n.state[group].Owns {
 			return n
@@ -41,7 +41,7 @@ func (f *fabric) owner(group uint64, but *node) *node {
 // before any tick.
 func electsWithoutTicks(t *testing.T, d rafthost.Defect) bool {
 	t.Helper()
-	f := newBroken(t, d, 1)
+	f := newClusterWithDefect(t, d, 1)
 	lead := f.elect(1)
 	f.markAllAlive()
 	f.awaitQuiescence()
@@ -52,16 +52,16 @@ func electsWithoutTicks(t *testing.T, d rafthost.Defect) bool {
 
 func TestDeadLeaderIsReplacedWithoutTimeout(t *testing.T) {
 	if !electsWithoutTicks(t, rafthost.Sound) {
-		t.Error("nobody was elected")
+		t.Error("no leader was elected")
 	}
 	if electsWithoutTicks(t, rafthost.CampaignOnly) {
-		t.Error("somebody was elected by those who follow the dead: the test proves nothing")
+		t.Error("a leader was elected despite the defect: the test proves nothing")
 	}
 }
 
 // The first survivor campaigns at once, and the second only if the first loses.
 func TestSurvivorsCampaignInTurn(t *testing.T) {
-	f := newFabric(t, 1)
+	f := newTestCluster(t, 1)
 	lead := f.elect(1)
 	f.markAllAlive()
 	f.kill(lead)
@@ -73,7 +73,7 @@ func TestSurvivorsCampaignInTurn(t *testing.T) {
 		t.Errorf("it does in term %d after term %d: votes were split", term, lead.state[1].Term)
 	}
 
-	f = newFabric(t, 1)
+	f = newTestCluster(t, 1)
 	lead = f.elect(1)
 	f.markAllAlive()
 	f.drop = func(_, to string, _ raftwire.RaftMessage) bool { return to == "n2" }
@@ -89,7 +89,7 @@ func TestSurvivorsCampaignInTurn(t *testing.T) {
 	}
 }
 
-func (f *fabric) settled(r *reply) *reply {
+func (f *testCluster) settled(r *reply) *reply {
 	f.Helper()
 	f.settle()
 	return r
@@ -97,7 +97,7 @@ func (f *fabric) settled(r *reply) *reply {
 
 // The first replica to suspect the leader wins as soon as a second does, without a new pre-vote.
 func TestEarlyPreVoteIsAnsweredOnceLeaderIsSuspected(t *testing.T) {
-	f := newFabric(t, 1)
+	f := newTestCluster(t, 1)
 	lead := f.elect(1)
 	f.markAllAlive()
 	f.isolate(lead.id)
@@ -114,7 +114,7 @@ func TestEarlyPreVoteIsAnsweredOnceLeaderIsSuspected(t *testing.T) {
 }
 
 func TestPreferredNodeCampaignsFirst(t *testing.T) {
-	f := &fabric{T: t, groups: []uint64{1}, prefer: func(_ uint64, node string) uint64 { return uint64(node[1]) }}
+	f := &testCluster{T: t, groups: []uint64{1}, prefer: func(_ uint64, node string) uint64 { return uint64(node[1]) }}
 	f.start()
 	lead := f.elect(1)
 	f.markAllAlive()
@@ -129,7 +129,7 @@ func TestPreferredNodeCampaignsFirst(t *testing.T) {
 // before and after.
 func partial(t *testing.T, d rafthost.Defect) (before, after uint64) {
 	t.Helper()
-	f := newBroken(t, d, 1)
+	f := newClusterWithDefect(t, d, 1)
 	lead := f.elect(1)
 	f.markAllAlive()
 	f.awaitQuiescence()
@@ -159,7 +159,7 @@ func TestCutOffFollowerDisruptsNothing(t *testing.T) {
 // obeysFollower sends MsgTimeoutNow from one follower to another, and reports whether the leader changes.
 func obeysFollower(t *testing.T, d rafthost.Defect) bool {
 	t.Helper()
-	f := newBroken(t, d, 1)
+	f := newClusterWithDefect(t, d, 1)
 	lead := f.elect(1)
 	f.tick()
 	f.nodes[1].stepper.Receive("n3", message(pb.MsgTimeoutNow, 1, replica(1, 3), replica(1, 2), lead.state[1].Term))
@@ -179,7 +179,7 @@ func TestOnlyLeaderCanOrderTransfer(t *testing.T) {
 
 // A hand-over succeeds although a follower briefly suspected the leader.
 func TestTransferSucceedsAfterFalseSuspicion(t *testing.T) {
-	f := newFabric(t, 1)
+	f := newTestCluster(t, 1)
 	lead := f.elect(1)
 	f.markAllAlive()
 	f.tick()
@@ -203,14 +203,14 @@ func TestTransferSucceedsAfterFalseSuspicion(t *testing.T) {
 // whether they elect a new leader.
 func electsDespiteLateHeartbeats(t *testing.T, d rafthost.Defect) bool {
 	t.Helper()
-	f := newBroken(t, d, 1)
+	f := newClusterWithDefect(t, d, 1)
 	lead := f.elect(1)
 	f.markAllAlive()
 	f.tick()
-	var words []parcel
+	var words []envelope
 	f.sent = func(n *node, batch []byte) {
 		if n == lead {
-			words = append(words, parcel{batch: batch})
+			words = append(words, envelope{batch: batch})
 		}
 	}
 	lead.stepper.Tick()
@@ -230,7 +230,7 @@ func electsDespiteLateHeartbeats(t *testing.T, d rafthost.Defect) bool {
 
 func TestDelayedMessagesDoNotRestoreDeadLeader(t *testing.T) {
 	if !electsDespiteLateHeartbeats(t, rafthost.Sound) {
-		t.Error("nobody was elected")
+		t.Error("no leader was elected")
 	}
 	if electsDespiteLateHeartbeats(t, rafthost.DeadFrames) {
 		t.Error("the defect changes nothing: the test proves nothing")
@@ -240,7 +240,7 @@ func TestDelayedMessagesDoNotRestoreDeadLeader(t *testing.T) {
 // Messages of a later start are accepted and those of an earlier one dropped. A
 // node considered down is accepted again after Alive.
 func TestOnlyMessagesOfLatestIncarnationAreAccepted(t *testing.T) {
-	f := newFabric(t, 1)
+	f := newTestCluster(t, 1)
 	f.elect(1)
 	f.markAllAlive()
 	n := f.nodes[1]
@@ -258,18 +258,18 @@ func TestOnlyMessagesOfLatestIncarnationAreAccepted(t *testing.T) {
 	}
 	n.stepper.Dead("n1")
 	if hears(3) {
-		t.Error("a start that was declared dead is heard")
+		t.Error("messages of an incarnation that is down are accepted")
 	}
 	n.stepper.Alive("n1", 3)
 	if !hears(3) {
-		t.Error("a start that lives is not heard")
+		t.Error("messages of a live incarnation are dropped")
 	}
 }
 
 // A leader without a live quorum appends nothing. Parked proposals succeed when the quorum
 // returns, and are refused if another replica leads.
 func TestProposalsAreParkedWithoutLiveQuorum(t *testing.T) {
-	f := newFabric(t, 1)
+	f := newTestCluster(t, 1)
 	lead := f.elect(1)
 	f.markAllAlive()
 	f.tick()
@@ -308,7 +308,7 @@ func TestProposalsAreParkedWithoutLiveQuorum(t *testing.T) {
 	f.turn()
 	next := f.owner(1, lead)
 	if next == nil {
-		t.Fatal("nobody else was elected")
+		t.Fatal("no other replica was elected")
 	}
 	f.open("a write without a quorum", r)
 	f.drop = nil
@@ -322,7 +322,7 @@ func TestProposalsAreParkedWithoutLiveQuorum(t *testing.T) {
 // also has it takes over.
 func deposed(t *testing.T, d rafthost.Defect) *reply {
 	t.Helper()
-	f := newBroken(t, d, 1)
+	f := newClusterWithDefect(t, d, 1)
 	lead := f.elect(1)
 	f.markAllAlive()
 	f.tick()
@@ -343,17 +343,17 @@ func deposed(t *testing.T, d rafthost.Defect) *reply {
 }
 
 func TestAppendedWriteIsNeverReportedAsNotDone(t *testing.T) {
-	f := &fabric{T: t}
+	f := &testCluster{T: t}
 	f.checkReply("a write that was appended", deposed(t, rafthost.Sound), rafthost.ErrUnknown)
 	if r := deposed(t, rafthost.StaleAppended); r.err != rafthost.ErrNotLeader { //nolint:errorlint // the very error
-		t.Errorf("the defect says %v: the test proves nothing", r.err)
+		t.Errorf("with the defect the result is %v: the test proves nothing", r.err)
 	}
 }
 
 // Leaderless replicas with a live quorum campaign before raft's election timeout.
 func TestLeaderlessReplicasCampaignBeforeElectionTimeout(t *testing.T) {
 	for _, met := range []bool{true, false} {
-		f := newFabric(t, 1)
+		f := newTestCluster(t, 1)
 		if met {
 			f.markAllAlive()
 		}
@@ -362,7 +362,7 @@ func TestLeaderlessReplicasCampaignBeforeElectionTimeout(t *testing.T) {
 			f.tick()
 		}
 		if f.owner(1, nil) != nil != met {
-			t.Errorf("nodes that have met: %v; a leader after %d ticks: %v", met, ticks, !met)
+			t.Errorf("nodes are connected: %v; a leader after %d ticks: %v", met, ticks, !met)
 		}
 	}
 }
@@ -370,7 +370,7 @@ func TestLeaderlessReplicasCampaignBeforeElectionTimeout(t *testing.T) {
 // Only under overload do replicas leave the term of a hand-over to raft's timeout.
 func TestOverloadLeavesTransferTermToElectionTimeout(t *testing.T) {
 	for _, overloaded := range []bool{true, false} {
-		f := newFabric(t, 1)
+		f := newTestCluster(t, 1)
 		lead := f.elect(1)
 		f.markAllAlive()
 		for _, n := range f.nodes {

@@ -13,7 +13,7 @@ import (
 // With a stalled loop, AbandonWaiters releases the callers of one group and leaves the others waiting.
 func TestAbandonWaitersReleasesOnlyOneGroup(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newLone(t, nowhere{})
+		l := newSoleVoter(t, discardSender{})
 		h := rafthost.NewHost(l.stepper, 0)
 		ctx, cancel := context.WithCancel(t.Context())
 		write, read := propose(ctx, h, "one"), make(chan error, 1)

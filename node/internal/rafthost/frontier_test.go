@@ -27,7 +27,7 @@ func (n *node) lag() uint64 {
 // The frontier reaches a replica that needs a snapshot, and one that
 // refuses entries.
 func TestFrontierReachesReplicaThatLacksEntries(t *testing.T) {
-	f := newFabric(t, 1)
+	f := newTestCluster(t, 1)
 	f.logBytes = 64 << 10
 	for _, n := range f.nodes {
 		n.crash() // restart with the new limit
@@ -64,7 +64,7 @@ func TestFrontierReachesReplicaThatLacksEntries(t *testing.T) {
 }
 
 func TestLagIsUnknownUntilLeaderAnnouncesFrontier(t *testing.T) {
-	f := newFabric(t, 1)
+	f := newTestCluster(t, 1)
 	for _, n := range f.nodes {
 		n.checkGauge("before there is a leader", false, false)
 	}
@@ -96,7 +96,7 @@ func TestLagIsUnknownUntilLeaderAnnouncesFrontier(t *testing.T) {
 // A new replica is whole once it has applied its first frontier, even across a restart, or has
 // installed a snapshot.
 func TestNewReplicaIsWholeAfterFirstFrontierOrSnapshot(t *testing.T) {
-	f := newFabric(t, 1)
+	f := newTestCluster(t, 1)
 	lead := f.elect(1)
 	for i := range 40 {
 		f.awaitReply("a write", lead.propose(1, fmt.Sprintf("%02d%s", i, strings.Repeat("x", 16<<10))), nil)

@@ -9,7 +9,7 @@ import (
 )
 
 // fill makes the disks of some nodes full, and tells the others.
-func (f *fabric) fill(full ...*node) {
+func (f *testCluster) fill(full ...*node) {
 	for _, n := range f.nodes {
 		peers := map[string]bool{}
 		for _, other := range full {
@@ -21,7 +21,7 @@ func (f *fabric) fill(full ...*node) {
 }
 
 func TestDeleteCommitsOnFullDisks(t *testing.T) {
-	f := newFabric(t, 1)
+	f := newTestCluster(t, 1)
 	leader := f.elect(1)
 	for _, n := range f.nodes {
 		n.stepper.SetDiskFull(true) // the leader has not heard of the others yet
@@ -35,7 +35,7 @@ func TestDeleteCommitsOnFullDisks(t *testing.T) {
 
 // TestPutInFlightEndsWhenDisksFill: it would block every later entry.
 func TestPutInFlightEndsWhenDisksFill(t *testing.T) {
-	f := newFabric(t, 1)
+	f := newTestCluster(t, 1)
 	leader := f.elect(1)
 	put := leader.propose(1, "put k")
 	f.fill(f.nodes[1:]...)
@@ -53,7 +53,7 @@ func TestStuckPutDoesNotBlockFreeingSpace(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			f := newFabric(t, 1)
+			f := newTestCluster(t, 1)
 			leader := f.elect(1)
 			f.isolate(f.nodes[1].id)
 			f.fill(f.nodes[2])
@@ -70,7 +70,7 @@ func TestStuckPutDoesNotBlockFreeingSpace(t *testing.T) {
 // TestFullFollowerCatchesUpForADelete: it is the only full replica, and has missed rows. It takes them as far as its
 // disk can spare the space.
 func TestFullFollowerCatchesUpForADelete(t *testing.T) {
-	f := newFabric(t, 1)
+	f := newTestCluster(t, 1)
 	leader, full := f.elect(1), f.nodes[2]
 	f.fill(full)
 	expect := func(when string, want ...string) {
@@ -91,10 +91,10 @@ func TestFullFollowerCatchesUpForADelete(t *testing.T) {
 	expect("with space to spare", "put k", "delete k")
 }
 
-// behindTheLog returns a fabric whose third node needs a snapshot, and has not been offered one.
-func behindTheLog(t *testing.T) (f *fabric, leader, behind *node) {
+// behindTheLog returns a testCluster whose third node needs a snapshot, and has not been offered one.
+func behindTheLog(t *testing.T) (f *testCluster, leader, behind *node) {
 	t.Helper()
-	f = (&fabric{T: t, groups: []uint64{1}, logBytes: 1}).start()
+	f = (&testCluster{T: t, groups: []uint64{1}, logBytes: 1}).start()
 	leader, behind = f.elect(1), f.nodes[2]
 	f.isolate(behind.id)
 	for range 40 {
@@ -133,7 +133,7 @@ func TestSnapshotWithoutRoomBacksOff(t *testing.T) {
 
 // It was away while the leader of an idle group announced the truncation.
 func TestReturningFollowerTruncatesItsLog(t *testing.T) {
-	f := newFabric(t, 1)
+	f := newTestCluster(t, 1)
 	f.markAllAlive()
 	leader, away := f.elect(1), f.nodes[2]
 	leader.propose(1, strings.Repeat("x", 1000))

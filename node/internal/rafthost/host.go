@@ -366,9 +366,9 @@ func (h *Host) Progress(ctx context.Context, group uint64) (Progress, error) {
 	return p, err
 }
 
-// Level returns the id of node's voter in a group led here, if that voter is active and at most reach
+// CaughtUpVoter returns the id of node's voter in a group led here, if that voter is active and at most reach
 // entries and twice maxInflight bytes behind, and otherwise 0. It fails like Progress.
-func (h *Host) Level(ctx context.Context, group uint64, node string, reach uint64) (uint64, error) {
+func (h *Host) CaughtUpVoter(ctx context.Context, group uint64, node string, reach uint64) (uint64, error) {
 	p, err := h.Progress(ctx, group)
 	if err != nil {
 		return 0, err

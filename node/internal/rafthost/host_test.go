@@ -17,21 +17,21 @@ import (
 	"tidal/node/internal/store"
 )
 
-// lone is a single Stepper. It leads group 1 as its only voter; the other two voters of group 2 are down.
-type lone struct {
+// soleVoter is a single Stepper. It leads group 1 as its only voter; the other two voters of group 2 are down.
+type soleVoter struct {
 	*testing.T
 	db      *store.DB
 	stepper *rafthost.Stepper
 	machine *machine
 }
 
-type nowhere struct{}
+type discardSender struct{}
 
-func (nowhere) Send(string, []byte) {}
+func (discardSender) Send(string, []byte) {}
 
-func newLone(t *testing.T, sender rafthost.Sender) *lone {
+func newSoleVoter(t *testing.T, sender rafthost.Sender) *soleVoter {
 	t.Helper()
-	l := &lone{T: t, machine: &machine{group: 1}}
+	l := &soleVoter{T: t, machine: &machine{group: 1}}
 	var err error
 	l.db, err = store.Open("db", store.Options{FS: vfs.NewMem()})
 	l.check(err)
@@ -53,7 +53,7 @@ func newLone(t *testing.T, sender rafthost.Sender) *lone {
 	return l
 }
 
-func (l *lone) check(err error) {
+func (l *soleVoter) check(err error) {
 	l.Helper()
 	if err != nil {
 		l.Fatal(err)
@@ -83,7 +83,7 @@ func propose(ctx context.Context, h *rafthost.Host, text string) <-chan result {
 
 func TestHostServesProposalsReadsAndTransfers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newLone(t, nowhere{})
+		l := newSoleVoter(t, discardSender{})
 		h := rafthost.NewHost(l.stepper, 0)
 		ctx, cancel := context.WithCancel(t.Context())
 		ended := make(chan error, 1)
@@ -93,7 +93,7 @@ func TestHostServesProposalsReadsAndTransfers(t *testing.T) {
 		}
 		l.check(h.ReadIndex(ctx, 1))
 		if err := h.ReadIndex(ctx, 2); !errors.Is(err, rafthost.ErrNotLeader) {
-			t.Errorf("a read of a group that nobody leads: %v", err)
+			t.Errorf("a read of a leaderless group: %v", err)
 		}
 		if _, err := h.Progress(ctx, 9); !errors.Is(err, rafthost.ErrNoGroup) {
 			t.Errorf("progress of no group: %v", err)
@@ -101,8 +101,8 @@ func TestHostServesProposalsReadsAndTransfers(t *testing.T) {
 		if err := h.Transfer(ctx, 1, 1); !errors.Is(err, rafthost.ErrTransfer) {
 			t.Errorf("a transfer to itself: %v", err)
 		}
-		if to, err := h.Level(ctx, 1, "b", 0); to != 0 || err != nil {
-			t.Errorf("a node without a replica is level: %d, %v", to, err)
+		if to, err := h.CaughtUpVoter(ctx, 1, "b", 0); to != 0 || err != nil {
+			t.Errorf("a node without a replica has a caught-up voter: %d, %v", to, err)
 		}
 		if h.Synced() == 0 || h.Passes() == 0 {
 			t.Errorf("synced %d, %d passes", h.Synced(), h.Passes())
@@ -134,7 +134,7 @@ func TestHostServesProposalsReadsAndTransfers(t *testing.T) {
 // TestCallersDoNotWaitForever gives up while the loop does not run.
 func TestCallersDoNotWaitForever(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newLone(t, nowhere{})
+		l := newSoleVoter(t, discardSender{})
 		h := rafthost.NewHost(l.stepper, 0)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
@@ -154,7 +154,7 @@ func TestCallersDoNotWaitForever(t *testing.T) {
 
 // TestInboxIsBounded fills the inbox of a loop that does not turn, by bytes.
 func TestInboxIsBounded(t *testing.T) {
-	l := newLone(t, nowhere{})
+	l := newSoleVoter(t, discardSender{})
 	h := rafthost.NewHost(l.stepper, 0)
 	over, cancel := context.WithCancel(t.Context())
 	cancel()
@@ -166,7 +166,7 @@ func TestInboxIsBounded(t *testing.T) {
 		}
 	}
 	if taken != 8 {
-		t.Errorf("%d proposals of 8 MiB were taken in: the bound is 64 MiB", taken)
+		t.Errorf("%d proposals of 8 MiB were queued: the bound is 64 MiB", taken)
 	}
 	ended := make(chan error, 1)
 	ctx, stop := context.WithCancel(t.Context())
@@ -184,7 +184,7 @@ func TestInboxIsBounded(t *testing.T) {
 // damage, and no caller hangs.
 func TestRaftPanicEndsTheHost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newLone(t, nowhere{})
+		l := newSoleVoter(t, discardSender{})
 		h := rafthost.NewHost(l.stepper, 0)
 		m := message(pb.MsgHeartbeat, 2, 2, 1, 5)
 		commit := uint64(100) // beyond the local log
@@ -218,7 +218,7 @@ func TestFailedApplyEndsTheHost(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				l := newLone(t, nowhere{})
+				l := newSoleVoter(t, discardSender{})
 				l.machine.fail = func(text string) {
 					if text == "boom" {
 						fail(l.machine)
@@ -294,7 +294,7 @@ func TestBusyLoopStillTicks(t *testing.T) {
 		t.Fatal("a busy loop does not tick")
 	}
 	if idle := h.Idle(); idle > 5*time.Second {
-		t.Errorf("a busy loop looks as if it had not turned for %v", idle)
+		t.Errorf("a busy loop reports no progress for %v", idle)
 	}
 	cancel()
 	select {

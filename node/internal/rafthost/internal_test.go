@@ -19,7 +19,7 @@ func TestOnlyPanicsCausedByDiskReportDamage(t *testing.T) {
 	}
 	gone := fmt.Errorf("group 7: %w: entry 5 is missing on the disk", store.ErrDamaged)
 	if err, ok := panicked("unexpected error when getting unapplied entries (%v)", gone).(error); !ok || !errors.Is(err, gone) {
-		t.Errorf("an entry that is gone ends the loop with %v", err)
+		t.Errorf("a missing entry ends the loop with %v", err)
 	}
 	if err, ok := panicked("tocommit(%d) is out of range [lastIndex(%d)]. Was the raft log corrupted, truncated, or lost?", 9, 5).(error); !ok || !errors.Is(err, store.ErrDamaged) {
 		t.Errorf("a disk that was put back ends the loop with %v", err)

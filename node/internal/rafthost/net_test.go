@@ -16,8 +16,8 @@ import (
 	"tidal/node/internal/store"
 )
 
-// fabric runs three nodes in one goroutine. The test controls every message, tick and pass.
-type fabric struct {
+// testCluster runs three nodes in one goroutine. The test controls every message, tick and pass.
+type testCluster struct {
 	*testing.T
 	now    time.Duration
 	nodes  []*node
@@ -37,7 +37,7 @@ type fabric struct {
 }
 
 type node struct {
-	f        *fabric
+	f        *testCluster
 	id       string
 	at       int // 1 to 3
 	fs       *vfs.MemFS
@@ -47,14 +47,14 @@ type node struct {
 	gauges   map[uint64]*rafthost.Gauge
 	state    map[uint64]rafthost.State
 	events   []rafthost.Event
-	out      []parcel
+	out      []envelope
 	owed     []rafthost.Shipment
 	passing  bool
 	hosted   bool // a host makes its passes
 	spare    bool // the answer of rafthost.Options.Spare
 }
 
-type parcel struct {
+type envelope struct {
 	to    string
 	batch []byte
 }
@@ -118,28 +118,28 @@ func (n *node) Send(to string, batch []byte) {
 	if n.f.sent != nil {
 		n.f.sent(n, batch)
 	}
-	n.out = append(n.out, parcel{to, batch})
+	n.out = append(n.out, envelope{to, batch})
 }
 
 // replica is the raft id of a group's replica on the node numbered at.
 func replica(group uint64, at int) uint64 { return group*10 + uint64(at) }
 
-func newFabric(t *testing.T, groups ...uint64) *fabric {
+func newTestCluster(t *testing.T, groups ...uint64) *testCluster {
 	t.Helper()
-	return newBroken(t, rafthost.Sound, groups...)
+	return newClusterWithDefect(t, rafthost.Sound, groups...)
 }
 
-func newBroken(t *testing.T, defect rafthost.Defect, groups ...uint64) *fabric {
+func newClusterWithDefect(t *testing.T, defect rafthost.Defect, groups ...uint64) *testCluster {
 	t.Helper()
-	return (&fabric{T: t, groups: groups, defect: defect}).start()
+	return (&testCluster{T: t, groups: groups, defect: defect}).start()
 }
 
-func newRestless(t *testing.T, groups ...uint64) *fabric {
+func newRestless(t *testing.T, groups ...uint64) *testCluster {
 	t.Helper()
-	return (&fabric{T: t, groups: groups, restless: true}).start()
+	return (&testCluster{T: t, groups: groups, restless: true}).start()
 }
 
-func (f *fabric) start() *fabric {
+func (f *testCluster) start() *testCluster {
 	f.Helper()
 	for at := 1; at <= 3; at++ {
 		n := &node{f: f, id: fmt.Sprint("n", at), at: at, fs: vfs.NewCrashableMem()}
@@ -154,7 +154,7 @@ func (f *fabric) start() *fabric {
 	return f
 }
 
-func (f *fabric) check(err error) {
+func (f *testCluster) check(err error) {
 	f.Helper()
 	if err != nil {
 		f.Fatal(err)
@@ -215,7 +215,7 @@ func (n *node) pass() {
 }
 
 // settle makes passes and delivers messages until nothing moves.
-func (f *fabric) settle() {
+func (f *testCluster) settle() {
 	f.Helper()
 	for range 1000 {
 		moved := false
@@ -241,7 +241,7 @@ func (f *fabric) settle() {
 	f.Fatal("it never settles")
 }
 
-func (f *fabric) deliver(from *node, p parcel) {
+func (f *testCluster) deliver(from *node, p envelope) {
 	f.Helper()
 	to := f.node(p.to)
 	f.check(raftwire.DecodeRaft(p.batch, func(m raftwire.RaftMessage) {
@@ -251,13 +251,13 @@ func (f *fabric) deliver(from *node, p parcel) {
 	}))
 }
 
-func (f *fabric) node(id string) *node {
+func (f *testCluster) node(id string) *node {
 	i := slices.IndexFunc(f.nodes, func(n *node) bool { return n.id == id })
 	return f.nodes[i]
 }
 
 // tick moves every clock by one and settles.
-func (f *fabric) tick() {
+func (f *testCluster) tick() {
 	f.Helper()
 	f.now += 100 * time.Millisecond
 	for _, n := range f.nodes {
@@ -267,7 +267,7 @@ func (f *fabric) tick() {
 }
 
 // elect makes the node numbered at lead all groups.
-func (f *fabric) elect(at int) *node {
+func (f *testCluster) elect(at int) *node {
 	f.Helper()
 	f.settle()
 	n := f.nodes[at-1]
@@ -277,19 +277,19 @@ func (f *fabric) elect(at int) *node {
 	f.settle()
 	for _, g := range f.groups {
 		if !n.state[g].Owns {
-			f.Fatalf("%s stood for election and is %+v in group %d", n.id, n.state[g], g)
+			f.Fatalf("%s campaigned and is %+v in group %d", n.id, n.state[g], g)
 		}
 	}
 	return n
 }
 
 // isolate cuts a node off.
-func (f *fabric) isolate(id string) {
+func (f *testCluster) isolate(id string) {
 	f.drop = func(from, to string, _ raftwire.RaftMessage) bool { return from == id || to == id }
 }
 
 // another ticks until a node other than the given one owns a group.
-func (f *fabric) another(group uint64, than *node) *node {
+func (f *testCluster) another(group uint64, than *node) *node {
 	f.Helper()
 	for range 200 {
 		f.tick()
@@ -299,7 +299,7 @@ func (f *fabric) another(group uint64, than *node) *node {
 			}
 		}
 	}
-	f.Fatal("nobody else was elected")
+	f.Fatal("no other replica was elected")
 	return nil
 }
 
@@ -340,7 +340,7 @@ func (n *node) transfer(group uint64, to *node) *reply {
 }
 
 // checkReply checks that exactly one reply came, with the error want, which may be nil.
-func (f *fabric) checkReply(what string, r *reply, want error) {
+func (f *testCluster) checkReply(what string, r *reply, want error) {
 	f.Helper()
 	//nolint:errorlint // the very error: it is not wrapped
 	if r.times != 1 || r.err != want {
@@ -348,7 +348,7 @@ func (f *fabric) checkReply(what string, r *reply, want error) {
 	}
 }
 
-func (f *fabric) open(what string, r *reply) {
+func (f *testCluster) open(what string, r *reply) {
 	f.Helper()
 	if r.times != 0 {
 		f.Errorf("%s has ended already, with %v", what, r.err)

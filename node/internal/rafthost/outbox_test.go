@@ -23,7 +23,7 @@ import (
 
 // sending is an Outbox on a non-empty replica, with the test as its Carrier.
 type sending struct {
-	*lone
+	*soleVoter
 	box  *rafthost.Outbox
 	mu   sync.Mutex
 	seen []string
@@ -32,7 +32,7 @@ type sending struct {
 // newSending returns a sending with the carrier f, and a shipment to one of two nodes.
 func newSending(t *testing.T, rate int64, f func(ctx context.Context, node string, next func() ([]byte, error)) error) (*sending, rafthost.Shipment) {
 	t.Helper()
-	s := &sending{lone: newLone(t, nowhere{})}
+	s := &sending{soleVoter: newSoleVoter(t, discardSender{})}
 	b := s.db.NewBatch()
 	for i := range 100 {
 		b.Set(append(store.GroupKey(1, store.SubState), byte(i)), []byte(strings.Repeat("x", 64<<10)))
@@ -110,7 +110,7 @@ func TestOutboxKeepsOrder(t *testing.T) {
 		}
 		taken, failed, bytes := s.box.Sent()
 		if taken != 3 || failed != 1 || bytes < 4*100*64<<10 {
-			t.Errorf("%d were taken, %d failed, %d bytes", taken, failed, bytes)
+			t.Errorf("%d were accepted, %d failed, %d bytes", taken, failed, bytes)
 		}
 		// A state from a later term than the shipment's is not sent.
 		late := one
@@ -153,7 +153,7 @@ func TestOutboxKeepsToItsRate(t *testing.T) {
 
 // This test fails shipments until one succeeds. Raft retries only after each failure is reported.
 func TestEveryShipmentOutcomeIsReportedToRaft(t *testing.T) {
-	f := newFabric(t, 1)
+	f := newTestCluster(t, 1)
 	f.logBytes = 64 << 10
 	for _, n := range f.nodes {
 		n.crash()
@@ -171,7 +171,7 @@ func TestEveryShipmentOutcomeIsReportedToRaft(t *testing.T) {
 		s := lead.owed[0]
 		f.ticks()
 		if len(lead.owed) != 1 {
-			t.Fatal("raft asks again before it was told of an end")
+			t.Fatal("raft asks again before the outcome was reported")
 		}
 		lead.owed = nil
 		old := s
@@ -196,7 +196,7 @@ func TestEveryShipmentOutcomeIsReportedToRaft(t *testing.T) {
 
 // receiving is a host whose replica of group 2 needs the snapshot in parts.
 type receiving struct {
-	*fabric
+	*testCluster
 	follower *node
 	host     *rafthost.Host
 	receiver *rafthost.Receiver
@@ -206,7 +206,7 @@ type receiving struct {
 
 func newReceiving(t *testing.T) *receiving {
 	t.Helper()
-	f := newFabric(t, 1)
+	f := newTestCluster(t, 1)
 	f.logBytes = 64 << 10
 	for _, n := range f.nodes {
 		n.crash()
@@ -215,14 +215,14 @@ func newReceiving(t *testing.T) *receiving {
 	for len(lead.owed) == 0 {
 		f.tick()
 	}
-	r := &receiving{fabric: f, lead: lead, follower: follower, parts: lead.parts(lead.owed[0], rafthost.Sound)}
+	r := &receiving{testCluster: f, lead: lead, follower: follower, parts: lead.parts(lead.owed[0], rafthost.Sound)}
 	left, err := follower.fs.Create("staging", vfs.WriteCategoryUnspecified)
 	f.check(err)
 	f.check(left.Close())
 	r.receiver, err = rafthost.NewReceiver(rafthost.ReceiverOptions{DB: follower.db, Dir: "staging", Pace: pace.New(0).Wait, Log: slog.New(slog.DiscardHandler)})
 	f.check(err)
 	if _, err := follower.fs.Stat("staging"); err == nil {
-		t.Error("what a former life had staged is still there")
+		t.Error("the files that the previous run staged are still there")
 	}
 	r.host, follower.hosted = rafthost.NewHost(follower.stepper, time.Hour), true
 	return r
@@ -262,14 +262,14 @@ func TestReceiverTakesOneSnapshotAtATime(t *testing.T) {
 	feed <- r.parts[0]
 	<-turn
 	if part, on := r.receiver.Progress(1); !on || part != 0 {
-		t.Errorf("at first it says %v, %t", part, on)
+		t.Errorf("at first the progress is %v, %t", part, on)
 	}
 	feed <- r.parts[1]
 	// The part is taken a moment after it is handed over.
 	deadline := time.Now().Add(10 * time.Second)
 	for part, on := r.receiver.Progress(1); part <= 0 || part >= 1; part, on = r.receiver.Progress(1) {
 		if !on || time.Now().After(deadline) {
-			t.Fatalf("then it says %v, %t", part, on)
+			t.Fatalf("then the progress is %v, %t", part, on)
 		}
 		runtime.Gosched()
 	}
@@ -292,7 +292,7 @@ func TestReceiverTakesOneSnapshotAtATime(t *testing.T) {
 		t.Errorf("one breaks off and one is whole: %v, %v", one, other)
 	}
 	if _, on := r.receiver.Progress(1); on || r.receiver.Taken() != 1 {
-		t.Errorf("%d were taken; one on its way: %t", r.receiver.Taken(), on)
+		t.Errorf("%d were installed; one in progress: %t", r.receiver.Taken(), on)
 	}
 	left, err := r.follower.fs.List("staging")
 	if err == nil && len(left) > 0 {

@@ -11,7 +11,7 @@ import (
 // Every message that promises durability comes with the number of a synced
 // pass, by which peers detect a disk that has lost the promised data.
 func TestVotesAndAcksCarryTheirPassNumber(t *testing.T) {
-	f := newFabric(t, 1)
+	f := newTestCluster(t, 1)
 	lead := f.elect(1)
 	promised := map[string]uint64{}
 	f.sent = func(n *node, batch []byte) {
@@ -19,7 +19,7 @@ func TestVotesAndAcksCarryTheirPassNumber(t *testing.T) {
 			if m.GetType() == pb.MsgAppResp && !m.GetReject() {
 				promised[n.id] = raftwire.RaftPass(batch)
 				if promised[n.id] > n.stepper.Synced() {
-					t.Errorf("%s tells pass %d, and has synced %d", n.id, promised[n.id], n.stepper.Synced())
+					t.Errorf("%s sends pass %d, and has synced %d", n.id, promised[n.id], n.stepper.Synced())
 				}
 			}
 		}))
@@ -40,7 +40,7 @@ func TestVotesAndAcksCarryTheirPassNumber(t *testing.T) {
 
 // TestEverySyncIsNumbered includes the batches that create replicas.
 func TestEverySyncIsNumbered(t *testing.T) {
-	f := newFabric(t, 1, 2)
+	f := newTestCluster(t, 1, 2)
 	for _, n := range f.nodes {
 		if stored, err := n.db.LastPass(); err != nil || n.stepper.Synced() != 2 || stored != 2 {
 			t.Errorf("%s has made two replicas, is at pass %d, and its disk at %d, %v", n.id, n.stepper.Synced(), stored, err)

@@ -12,7 +12,7 @@ import (
 // unknown outcome.
 func TestFailedPassEndsTheHost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := newLone(t, nowhere{})
+		l := newSoleVoter(t, discardSender{})
 		h := rafthost.NewHost(l.stepper, 0)
 		ended := make(chan error, 1)
 		go func() { ended <- h.Run(t.Context()) }()
@@ -27,7 +27,7 @@ func TestFailedPassEndsTheHost(t *testing.T) {
 				t.Errorf("the host ended with %v", err)
 			}
 		default:
-			t.Fatal("the host goes on after a pass that failed")
+			t.Fatal("the host keeps running after a failed pass")
 		}
 		if got := <-r; !errors.Is(got.err, rafthost.ErrUnknown) {
 			t.Errorf("what the pass was about is answered %v, %v", got.answer, got.err)

@@ -14,7 +14,7 @@ import (
 const electionTicks = 10
 
 // markAllAlive reports all peers as up on every node.
-func (f *fabric) markAllAlive() {
+func (f *testCluster) markAllAlive() {
 	for _, n := range f.nodes {
 		for _, x := range f.nodes {
 			if x != n {
@@ -25,7 +25,7 @@ func (f *fabric) markAllAlive() {
 }
 
 // awaitQuiescence ticks until the nodes' groups have quiesced.
-func (f *fabric) awaitQuiescence(nodes ...*node) {
+func (f *testCluster) awaitQuiescence(nodes ...*node) {
 	f.Helper()
 	if len(nodes) == 0 {
 		nodes = f.nodes
@@ -43,11 +43,11 @@ func (f *fabric) awaitQuiescence(nodes ...*node) {
 	for _, n := range f.nodes {
 		f.Errorf("%s has %d groups awake: %+v", n.id, n.stepper.Awake(), n.state)
 	}
-	f.Fatal("the groups are never quiet")
+	f.Fatal("the groups never settle")
 }
 
 // count counts the messages of group 1 that leave while f runs, by kind.
-func (f *fabric) count(run func()) map[string]int {
+func (f *testCluster) count(run func()) map[string]int {
 	f.Helper()
 	out := map[string]int{}
 	before := f.sent
@@ -72,7 +72,7 @@ func (f *fabric) count(run func()) map[string]int {
 
 // Caught-up replicas exchange only coalesced heartbeats, which satisfy check-quorum.
 func TestCoalescedHeartbeatsSatisfyCheckQuorum(t *testing.T) {
-	f := newFabric(t, 1) // no peer is reported as up, so nothing quiesces
+	f := newTestCluster(t, 1) // no peer is reported as up, so nothing quiesces
 	lead := f.elect(1)
 	f.tick()
 	term := lead.state[1].Term
@@ -83,7 +83,7 @@ func TestCoalescedHeartbeatsSatisfyCheckQuorum(t *testing.T) {
 	})
 	delete(got, "cut")                                     // announced only a few times
 	if len(got) != 1 || got["word"] != 4*5*electionTicks { // to two followers, and back
-		t.Errorf("%v was sent in %d ticks: want words alone, four a tick", got, 5*electionTicks)
+		t.Errorf("%v was sent in %d ticks: want only group heartbeats, four a tick", got, 5*electionTicks)
 	}
 	if s := lead.state[1]; !s.Owns || s.Term != term {
 		t.Errorf("the leader of term %d is %+v", term, s)
@@ -93,14 +93,14 @@ func TestCoalescedHeartbeatsSatisfyCheckQuorum(t *testing.T) {
 		f.tick()
 	}
 	if lead.state[1].Leads {
-		t.Error("a leader that hears nobody leads still")
+		t.Error("a leader that hears no follower still leads")
 	}
 }
 
 // A responsive follower is active in every phase of check-quorum, and an absent
 // one becomes inactive in time.
 func TestOnlyResponsiveFollowersStayActive(t *testing.T) {
-	f := newFabric(t, 1)
+	f := newTestCluster(t, 1)
 	lead := f.elect(1)
 	active := func() (n int) {
 		p, _ := lead.stepper.Progress(1)
@@ -136,7 +136,7 @@ func TestOnlyResponsiveFollowersStayActive(t *testing.T) {
 // TestCommitsTravelWithHeartbeats: empty appends are not sent, and followers learn the commit index at the
 // next tick. In a NeverQuiesce group they learn it at once.
 func TestCommitsTravelWithHeartbeats(t *testing.T) {
-	f := newFabric(t, 1)
+	f := newTestCluster(t, 1)
 	lead := f.elect(1)
 	f.tick()
 	var w *reply
@@ -146,7 +146,7 @@ func TestCommitsTravelWithHeartbeats(t *testing.T) {
 	})
 	f.checkReply("the write", w, nil)
 	if got["commit"] != 0 || got["MsgApp"] != 2 {
-		t.Errorf("%v was sent for one write: want two appends and no word of the commit", got)
+		t.Errorf("%v was sent for one write: want two appends and no message for the commit", got)
 	}
 	for _, n := range f.nodes[1:] {
 		if at := n.gauges[1].Applied.Load(); at != 1 {
@@ -175,12 +175,12 @@ func TestCommitsTravelWithHeartbeats(t *testing.T) {
 		f.tick()
 	}
 	if lead.stepper.Awake() != 1 {
-		t.Error("a restless group is quiet")
+		t.Error("a NeverQuiesce group has quiesced")
 	}
 }
 
 func TestCoalescingDoesNotHideLostAppends(t *testing.T) {
-	f := newFabric(t, 1)
+	f := newTestCluster(t, 1)
 	lead := f.elect(1)
 	f.tick()
 	f.drop = func(_, to string, m raftwire.RaftMessage) bool { return to == "n3" && m.GetType() == pb.MsgApp }
@@ -199,7 +199,7 @@ func TestCoalescingDoesNotHideLostAppends(t *testing.T) {
 
 // An unused group stays quiesced at no cost, and wakes on demand.
 func TestIdleGroupQuiescesAndWakesOnDemand(t *testing.T) {
-	f := newFabric(t, 1, 2)
+	f := newTestCluster(t, 1, 2)
 	lead := f.elect(1)
 	f.markAllAlive()
 	lead.propose(1, "before")
@@ -213,11 +213,11 @@ func TestIdleGroupQuiescesAndWakesOnDemand(t *testing.T) {
 		}
 	})
 	if len(got) != 0 {
-		t.Errorf("%v was sent while all was quiet", got)
+		t.Errorf("%v was sent while the group was quiesced", got)
 	}
 	for _, n := range f.nodes {
 		if at := n.gauges[1].Applied.Load(); at != 2 {
-			t.Errorf("%s rests at entry %d: the last commit was not told", n.id, at)
+			t.Errorf("%s quiesced at entry %d, without the last commit", n.id, at)
 		}
 	}
 	term := lead.state[1].Term
@@ -246,7 +246,7 @@ func TestIdleGroupQuiescesAndWakesOnDemand(t *testing.T) {
 
 // A group can be handed over after quiescing in any phase of check-quorum.
 func TestQuiescedGroupCanBeTransferred(t *testing.T) {
-	f := newFabric(t, 1)
+	f := newTestCluster(t, 1)
 	lead := f.elect(1)
 	f.markAllAlive()
 	for phase := range electionTicks + 2 {
@@ -266,33 +266,33 @@ func TestQuiescedGroupCanBeTransferred(t *testing.T) {
 }
 
 func TestEachConditionKeepsGroupAwake(t *testing.T) {
-	awake := func(f *fabric, what string) {
+	awake := func(f *testCluster, what string) {
 		t.Helper()
 		for range 3 * electionTicks {
 			f.tick()
 		}
 		if f.nodes[0].stepper.Awake() == 0 {
-			t.Errorf("%s: the leader rests", what)
+			t.Errorf("%s: the leader has quiesced", what)
 		}
 	}
-	f := newFabric(t, 1)
+	f := newTestCluster(t, 1)
 	f.elect(1)
 	awake(f, "nobody is known to be alive")
 
-	f = newFabric(t, 1)
+	f = newTestCluster(t, 1)
 	f.elect(1)
 	f.markAllAlive()
 	f.drop = func(_, to string, m raftwire.RaftMessage) bool { return to == "n3" && m.GetType() == pb.MsgApp }
 	f.nodes[0].propose(1, "row")
 	awake(f, "a live follower lacks an entry")
 
-	f = newFabric(t, 1)
+	f = newTestCluster(t, 1)
 	f.elect(1)
 	f.markAllAlive()
 	f.drop = func(from, _ string, m raftwire.RaftMessage) bool { return from == "n3" && m.GroupHeartbeat != nil }
 	awake(f, "a live follower has not said that it rests")
 
-	f = newFabric(t, 1)
+	f = newTestCluster(t, 1)
 	f.elect(1)
 	f.markAllAlive()
 	f.drop = func(_, to string, m raftwire.RaftMessage) bool {
@@ -303,13 +303,13 @@ func TestEachConditionKeepsGroupAwake(t *testing.T) {
 	}
 	for _, n := range f.nodes[1:] {
 		if n.stepper.Awake() == 0 {
-			t.Errorf("%s rests without its leader's word", n.id)
+			t.Errorf("%s has quiesced without its leader's proposal", n.id)
 		}
 	}
 }
 
 func TestGroupQuiescesWithVoterDownButNotWithoutQuorum(t *testing.T) {
-	f := newFabric(t, 1)
+	f := newTestCluster(t, 1)
 	lead := f.elect(1)
 	f.markAllAlive()
 	f.awaitQuiescence()
@@ -327,12 +327,12 @@ func TestGroupQuiescesWithVoterDownButNotWithoutQuorum(t *testing.T) {
 		f.tick()
 	}
 	if lead.state[1].Leads {
-		t.Error("a leader rests on a lead that it has lost")
+		t.Error("a leader stays quiesced after it has lost its quorum")
 	}
 }
 
 func TestLeaderFailureWakesQuiescedGroup(t *testing.T) {
-	f := newFabric(t, 1)
+	f := newTestCluster(t, 1)
 	lead := f.elect(1)
 	f.markAllAlive()
 	f.awaitQuiescence()
@@ -341,7 +341,7 @@ func TestLeaderFailureWakesQuiescedGroup(t *testing.T) {
 		f.tick()
 	}
 	if f.nodes[1].state[1].Lead != replica(1, 1) {
-		t.Fatal("a quiet group elected somebody: the test shows nothing")
+		t.Fatal("a quiesced group elected a leader: the test shows nothing")
 	}
 	for _, n := range f.nodes[1:] {
 		n.stepper.Dead(lead.id)
@@ -353,7 +353,7 @@ func TestLeaderFailureWakesQuiescedGroup(t *testing.T) {
 // reports whether the others elect a leader in time.
 func electsAfterRestart(t *testing.T, d rafthost.Defect) bool {
 	t.Helper()
-	f := newBroken(t, d, 1)
+	f := newClusterWithDefect(t, d, 1)
 	lead := f.elect(1)
 	f.markAllAlive()
 	f.awaitQuiescence()
@@ -375,7 +375,7 @@ func electsAfterRestart(t *testing.T, d rafthost.Defect) bool {
 // A restart too short for the failure detector still ends the node's leaderships.
 func TestNewIncarnationEndsLeaderships(t *testing.T) {
 	if !electsAfterRestart(t, rafthost.Sound) {
-		t.Error("nobody was elected")
+		t.Error("no leader was elected")
 	}
 	if electsAfterRestart(t, rafthost.IncarnationNoDeath) {
 		t.Error("the defect changes nothing: the test proves nothing")
@@ -385,7 +385,7 @@ func TestNewIncarnationEndsLeaderships(t *testing.T) {
 // The start counter begins again with a new disk. Otherwise the node would stay down,
 // and groups would quiesce without it.
 func TestNodeWithReplacedDiskCountsAsLive(t *testing.T) {
-	f := newFabric(t, 1)
+	f := newTestCluster(t, 1)
 	lead := f.elect(1)
 	f.markAllAlive()
 	back := f.nodes[1]
@@ -407,7 +407,7 @@ func TestNodeWithReplacedDiskCountsAsLive(t *testing.T) {
 		f.tick()
 	}
 	if lead.stepper.Awake() == 0 {
-		t.Error("the group rests, and a node that is alive does not answer")
+		t.Error("the group has quiesced although a live node does not answer")
 	}
 	p, _ := lead.stepper.Progress(1)
 	for _, x := range p.Peers {
@@ -420,7 +420,7 @@ func TestNodeWithReplacedDiskCountsAsLive(t *testing.T) {
 // orphan takes a group's only leader away before the others know another.
 func orphan(t *testing.T, d rafthost.Defect) bool {
 	t.Helper()
-	f := newBroken(t, d, 1)
+	f := newClusterWithDefect(t, d, 1)
 	f.markAllAlive()
 	f.settle()
 	for range 20 * electionTicks {
@@ -436,7 +436,7 @@ func orphan(t *testing.T, d rafthost.Defect) bool {
 
 func TestLeaderlessGroupNeverQuiesces(t *testing.T) {
 	if !orphan(t, rafthost.Sound) {
-		t.Error("nobody was elected")
+		t.Error("no leader was elected")
 	}
 	if orphan(t, rafthost.QuietWithoutLeader) {
 		t.Error("the defect changes nothing: the test proves nothing")
@@ -447,7 +447,7 @@ func TestLeaderlessGroupNeverQuiesces(t *testing.T) {
 // it has the entry two ticks after reconnecting.
 func catchesUpOnReconnect(t *testing.T, d rafthost.Defect) bool {
 	t.Helper()
-	f := newBroken(t, d, 1)
+	f := newClusterWithDefect(t, d, 1)
 	lead, away := f.elect(1), f.nodes[2]
 	f.markAllAlive()
 	f.awaitQuiescence()
@@ -479,7 +479,7 @@ func TestNewConnectionProbesQuiescedFollowers(t *testing.T) {
 // diverged gives a deposed leader with an unreplicated entry the new leader's heartbeats, but not its appends.
 func diverged(t *testing.T, d rafthost.Defect) (texts []string) {
 	t.Helper()
-	f := newBroken(t, d, 1)
+	f := newClusterWithDefect(t, d, 1)
 	old := f.elect(1)
 	f.tick()
 	f.isolate(old.id)

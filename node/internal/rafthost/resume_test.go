@@ -94,7 +94,7 @@ func TestSnapshotResumesAfterBrokenConnection(t *testing.T) {
 		r := newReceiving(t)
 		box := r.ship(r.carryOnePart)
 		if taken, failed, _ := box.Sent(); taken != 1 || failed != 0 || box.Resumed() != uint64(len(r.parts)-1) {
-			t.Errorf("%d taken, %d failed, resumed %d times for %d parts", taken, failed, box.Resumed(), len(r.parts))
+			t.Errorf("%d accepted, %d failed, resumed %d times for %d parts", taken, failed, box.Resumed(), len(r.parts))
 		}
 		if !slices.Equal(r.follower.texts(1), r.lead.texts(1)) {
 			t.Error("the follower's rows differ from the leader's")

@@ -13,7 +13,7 @@ import (
 )
 
 // until is like settle, but stops at the first pass after which a condition holds.
-func (f *fabric) until(what string, holds func() bool) {
+func (f *testCluster) until(what string, holds func() bool) {
 	f.Helper()
 	for range 1000 {
 		for _, n := range f.nodes {
@@ -43,7 +43,7 @@ func (n *node) without(id uint64) bool {
 }
 
 // elects ticks until one of some nodes owns group 1, and reports whether one does.
-func (f *fabric) elects(nodes ...*node) bool {
+func (f *testCluster) elects(nodes ...*node) bool {
 	f.Helper()
 	for range 100 {
 		f.tick()
@@ -55,7 +55,7 @@ func (f *fabric) elects(nodes ...*node) bool {
 }
 
 // replace adds n4 to group 1 as a learner, and begins to swap it for n3.
-func (f *fabric) replace(lead *node) (comes *node, r *reply) {
+func (f *testCluster) replace(lead *node) (comes *node, r *reply) {
 	f.Helper()
 	comes = f.join(99)
 	f.awaitReply("adding a learner", lead.change(1, rafthost.Change{Kind: rafthost.AddLearner, Replica: 99}), nil)
@@ -66,7 +66,7 @@ func (f *fabric) replace(lead *node) (comes *node, r *reply) {
 }
 
 // dropReplica deletes the replica on n3, and gives the other nodes the new placement.
-func (f *fabric) dropReplica(nodes map[uint64]string) {
+func (f *testCluster) dropReplica(nodes map[uint64]string) {
 	f.Helper()
 	f.check(f.nodes[2].stepper.Remove(1))
 	for _, n := range f.nodes {
@@ -78,7 +78,7 @@ func (f *fabric) dropReplica(nodes map[uint64]string) {
 // and kills the leader. It reports whether the two remaining voters elect a new one.
 func survivesLeaderLoss(t *testing.T, d rafthost.Defect) bool {
 	t.Helper()
-	f := newBroken(t, d, 1)
+	f := newClusterWithDefect(t, d, 1)
 	lead := f.elect(1)
 	comes, _ := f.replace(lead)
 	f.until("the replica may be dropped", func() bool { return lead.without(13) })
@@ -91,10 +91,10 @@ func survivesLeaderLoss(t *testing.T, d rafthost.Defect) bool {
 // configuration was left, the others need both majorities.
 func TestReplicaIsDroppedOnlyAfterConfigurationSettles(t *testing.T) {
 	if !survivesLeaderLoss(t, rafthost.Sound) {
-		t.Error("two of three voters live, and nobody leads")
+		t.Error("two of three voters are live, and there is no leader")
 	}
 	if survivesLeaderLoss(t, rafthost.LeadersWord) {
-		t.Error("a replica that is dropped on the leader's word does no harm: this test cannot find it")
+		t.Error("dropping a replica before the change has settled does no harm: this test cannot find it")
 	}
 }
 
@@ -102,7 +102,7 @@ func TestReplicaIsDroppedOnlyAfterConfigurationSettles(t *testing.T) {
 // left. The next one needs the replica that leaves for its election, and settles the
 // configuration before that replica may go.
 func TestNextLeaderSettlesConfigurationOfDeadLeader(t *testing.T) {
-	f := newFabric(t, 1)
+	f := newTestCluster(t, 1)
 	lead := f.elect(1)
 	comes, r := f.replace(lead)
 	f.until("the leader has left the joint configuration", func() bool {
@@ -110,7 +110,7 @@ func TestNextLeaderSettlesConfigurationOfDeadLeader(t *testing.T) {
 		return !p.Conf.Joint && !slices.Contains(p.Conf.Voters, 13)
 	})
 	if lead.without(13) {
-		t.Error("it is settled although nobody else knows of it")
+		t.Error("the change is settled although only the leader knows of it")
 	}
 	f.isolate(lead.id)
 	next := f.another(1, lead)
@@ -121,7 +121,7 @@ func TestNextLeaderSettlesConfigurationOfDeadLeader(t *testing.T) {
 	f.checkReply("the change, for who lost the group", r, rafthost.ErrUnknown)
 	f.isolate(next.id)
 	if !f.elects(lead, f.nodes[1], comes) {
-		t.Error("two of three voters live, and nobody leads")
+		t.Error("two of three voters are live, and there is no leader")
 	}
 }
 
@@ -129,7 +129,7 @@ func TestNextLeaderSettlesConfigurationOfDeadLeader(t *testing.T) {
 // crashes n2. It reports whether n2 leads again.
 func soleVoterRecovers(t *testing.T, d rafthost.Defect) bool {
 	t.Helper()
-	f := newBroken(t, d)
+	f := newClusterWithDefect(t, d)
 	f.groups = []uint64{1}
 	for _, n := range f.nodes {
 		n.machines[1], n.gauges[1] = &machine{group: 1}, &rafthost.Gauge{}
@@ -173,7 +173,7 @@ func TestSoleVoterKeepsSettledConfigurationAcrossCrash(t *testing.T) {
 // whether the configuration stays joint.
 func staysJoint(t *testing.T, d rafthost.Defect) bool {
 	t.Helper()
-	f := newBroken(t, d, 1)
+	f := newClusterWithDefect(t, d, 1)
 	lead := f.elect(1)
 	comes, r := f.replace(lead)
 	f.isolate("n2")
@@ -195,17 +195,17 @@ func staysJoint(t *testing.T, d rafthost.Defect) bool {
 // This test makes raft drop its proposal to leave a joint configuration.
 func TestJointConfigurationIsLeftWithoutWrites(t *testing.T) {
 	if staysJoint(t, rafthost.Sound) {
-		t.Error("the group is between two configurations as long as nobody writes")
+		t.Error("the group stays in a joint configuration without writes")
 	}
 	if !staysJoint(t, rafthost.JointLeftByRaft) {
-		t.Error("raft did not drop the way out: this test cannot find it")
+		t.Error("raft did not drop its proposal to leave the joint configuration: this test cannot find it")
 	}
 }
 
 // This test kills the outgoing voters of a joint configuration. A majority of only the new voters
 // is no quorum, so the leader parks proposals.
 func TestJointConfigurationNeedsBothMajorities(t *testing.T) {
-	f := newFabric(t, 1)
+	f := newTestCluster(t, 1)
 	lead := f.elect(1)
 	nodes := lead.options(1).Nodes
 	for _, id := range []uint64{98, 99} {
@@ -247,7 +247,7 @@ func TestJointConfigurationNeedsBothMajorities(t *testing.T) {
 }
 
 // pair has n1 and n2 hold the only voters of group 1; n1 leads.
-func (f *fabric) pair() (lead, other *node) {
+func (f *testCluster) pair() (lead, other *node) {
 	f.Helper()
 	f.groups = []uint64{1}
 	for _, n := range f.nodes[:2] {
@@ -257,7 +257,7 @@ func (f *fabric) pair() (lead, other *node) {
 }
 
 // member adds a replica of a group whose first voters are on n1 and n2.
-func (f *fabric) member(n *node) {
+func (f *testCluster) member(n *node) {
 	f.Helper()
 	n.machines[1], n.gauges[1] = &machine{group: 1}, &rafthost.Gauge{}
 	o := n.options(1)
@@ -267,7 +267,7 @@ func (f *fabric) member(n *node) {
 
 // This test removes a voter whose confirmation a read is waiting for.
 func TestPendingReadSurvivesRemovalOfVoter(t *testing.T) {
-	f := newFabric(t)
+	f := newTestCluster(t)
 	lead, other := f.pair()
 	r := lead.change(1, rafthost.Change{Kind: rafthost.RemoveReplica, Replica: 12})
 	lead.pass()
@@ -286,7 +286,7 @@ func TestPendingReadSurvivesRemovalOfVoter(t *testing.T) {
 // that voter. If only the removed voter had the write, it would reject the leader and never campaign
 // itself.
 func TestNoWriteIsAppendedBehindPendingChange(t *testing.T) {
-	f := newFabric(t)
+	f := newTestCluster(t)
 	lead, other := f.pair()
 	f.awaitReply("a write before", lead.propose(1, "before"), nil)
 	lead.change(1, rafthost.Change{Kind: rafthost.RemoveReplica, Replica: 12})
@@ -321,6 +321,6 @@ func TestNoWriteIsAppendedBehindPendingChange(t *testing.T) {
 	if !f.elects(lead, other) {
 		p, _ := lead.stepper.Progress(1)
 		q, _ := other.stepper.Progress(1)
-		t.Errorf("all voters live, and nobody leads: %+v and %+v", p, q)
+		t.Errorf("all voters are live, and there is no leader: %+v and %+v", p, q)
 	}
 }

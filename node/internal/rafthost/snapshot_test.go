@@ -18,7 +18,7 @@ import (
 	"tidal/node/internal/store"
 )
 
-// Ship implements rafthost.Shipper. The shipment waits for fabric.carry.
+// Ship implements rafthost.Shipper. The shipment waits for testCluster.carry.
 func (n *node) Ship(s rafthost.Shipment) { n.owed = append(n.owed, s) }
 
 // arriving builds the test machine from a snapshot.
@@ -116,7 +116,7 @@ func (n *node) stageIn(parts [][]byte, arrive func(group, replica uint64) (rafth
 }
 
 // carry delivers a node's only pending shipment, and reports its result.
-func (f *fabric) carry(from *node) (rafthost.Shipment, *reply) {
+func (f *testCluster) carry(from *node) (rafthost.Shipment, *reply) {
 	f.Helper()
 	if len(from.owed) != 1 {
 		f.Fatalf("%s owes %d snapshots, want 1", from.id, len(from.owed))
@@ -135,7 +135,7 @@ func (f *fabric) carry(from *node) (rafthost.Shipment, *reply) {
 }
 
 // ticks advances the clocks through two truncation scans and their announcements.
-func (f *fabric) ticks() {
+func (f *testCluster) ticks() {
 	f.Helper()
 	for range 40 {
 		f.tick()
@@ -143,7 +143,7 @@ func (f *fabric) ticks() {
 }
 
 // behind makes the third node miss entries that the leader then truncates, and returns the written texts.
-func (f *fabric) behind(group uint64) (lead, follower *node, want []string) {
+func (f *testCluster) behind(group uint64) (lead, follower *node, want []string) {
 	f.Helper()
 	lead, follower = f.elect(1), f.nodes[2]
 	write := func(text string) {
@@ -167,7 +167,7 @@ func (f *fabric) behind(group uint64) (lead, follower *node, want []string) {
 // Fully replicated entries are truncated everywhere without further writes. Entries that a
 // dead replica lacks stay, up to the limit.
 func TestReplicatedEntriesAreTruncatedWithoutWrites(t *testing.T) {
-	f := newFabric(t, 1)
+	f := newTestCluster(t, 1)
 	f.logBytes = 128 << 10
 	for _, n := range f.nodes {
 		n.crash() // restart with the new limit
@@ -204,7 +204,7 @@ func TestReplicatedEntriesAreTruncatedWithoutWrites(t *testing.T) {
 }
 
 func TestLogWithinLimitKeepsEntriesAReplicaLacks(t *testing.T) {
-	f := newFabric(t, 1)
+	f := newTestCluster(t, 1)
 	lead, follower, want := f.behind(1)
 	if start, _ := lead.log(1); start > 2 {
 		t.Errorf("the log begins behind entry %d, and a dead replica has 2", start)
@@ -221,7 +221,7 @@ func TestLogWithinLimitKeepsEntriesAReplicaLacks(t *testing.T) {
 // This test restores a replica that has fallen behind the log, and checks that it continues from the
 // snapshot, even after a crash right after its acknowledgement.
 func TestSnapshotRestoresReplicaBehindTheLog(t *testing.T) {
-	f := newFabric(t, 1, 2)
+	f := newTestCluster(t, 1, 2)
 	f.logBytes = 64 << 10
 	for _, n := range f.nodes {
 		n.crash()
@@ -273,7 +273,7 @@ func TestSnapshotRestoresReplicaBehindTheLog(t *testing.T) {
 
 // This test offers unwanted and misaddressed snapshots. The replica stays unchanged and answers once.
 func TestUnwantedSnapshotIsRefused(t *testing.T) {
-	f := newFabric(t, 1)
+	f := newTestCluster(t, 1)
 	lead := f.elect(1)
 	w := lead.propose(1, "x")
 	f.settle()
@@ -312,7 +312,7 @@ func TestUnwantedSnapshotIsRefused(t *testing.T) {
 // A quarantined replica sends no snapshot, and aborts one in progress. Its
 // replacement does send them.
 func TestQuarantinedReplicaSendsNoSnapshot(t *testing.T) {
-	f := newFabric(t, 1)
+	f := newTestCluster(t, 1)
 	lead := f.elect(1)
 	w := lead.propose(1, "x")
 	f.settle()
@@ -344,7 +344,7 @@ func TestQuarantinedReplicaSendsNoSnapshot(t *testing.T) {
 
 // This test damages a snapshot on its way.
 func TestStagingDetectsDamagedSnapshot(t *testing.T) {
-	f := newFabric(t, 1)
+	f := newTestCluster(t, 1)
 	lead := f.elect(1)
 	for i := range 100 {
 		lead.propose(1, fmt.Sprintf("%02d %s", i, strings.Repeat("x", 8<<10)))
@@ -387,7 +387,7 @@ func TestStagingDetectsDamagedSnapshot(t *testing.T) {
 			whole = whole || w
 		}
 		if err == nil {
-			t.Errorf("%s: it is taken, whole: %t", test.name, whole)
+			t.Errorf("%s: it is accepted, whole: %t", test.name, whole)
 		}
 		f.check(st.Drop())
 		if _, err := f.nodes[1].fs.Stat("staging/1"); err == nil {
@@ -409,7 +409,7 @@ func TestSnapshotDefectsAreDetected(t *testing.T) {
 	for _, test := range []struct {
 		name   string
 		defect rafthost.Defect
-		look   func(f *fabric) string // describes the violation, or returns ""
+		look   func(f *testCluster) string // describes the violation, or returns ""
 	}{
 		{"acknowledged before the ingest", rafthost.AckBeforeIngest, earlyAck},
 		{"vote overwritten by an ingest", rafthost.VoteNotInIngest, lostVote},
@@ -417,7 +417,7 @@ func TestSnapshotDefectsAreDetected(t *testing.T) {
 	} {
 		for _, defect := range []rafthost.Defect{rafthost.Sound, test.defect} {
 			t.Run(fmt.Sprintf("%s/%d", test.name, defect), func(t *testing.T) {
-				f := newBroken(t, defect, 1)
+				f := newClusterWithDefect(t, defect, 1)
 				f.logBytes = 64 << 10
 				for _, n := range f.nodes {
 					n.crash()
@@ -436,7 +436,7 @@ func TestSnapshotDefectsAreDetected(t *testing.T) {
 }
 
 // earlyAck checks the follower's disk at the moment that it acknowledges a snapshot.
-func earlyAck(f *fabric) string {
+func earlyAck(f *testCluster) string {
 	f.Helper()
 	lead, follower, _ := f.behind(1)
 	for len(lead.owed) == 0 {
@@ -462,7 +462,7 @@ func earlyAck(f *fabric) string {
 
 // lostVote has a follower vote in the term in which it then takes a snapshot, and
 // asks it for another vote of that term after a crash.
-func lostVote(f *fabric) string {
+func lostVote(f *testCluster) string {
 	f.Helper()
 	lead, follower, _ := f.behind(1)
 	for !lead.state[1].Owns || len(lead.owed) == 0 {
@@ -507,7 +507,7 @@ func lostVote(f *fabric) string {
 }
 
 // cutTooFar withholds a commit index from a follower, announces its entries as fully replicated, and restarts it.
-func cutTooFar(f *fabric) string {
+func cutTooFar(f *testCluster) string {
 	f.Helper()
 	lead, follower := f.elect(1), f.nodes[2]
 	w := lead.propose(1, "first")

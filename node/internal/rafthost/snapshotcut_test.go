@@ -10,7 +10,7 @@ import (
 // A snapshot cancels a planned truncation. Otherwise the new log would start at the
 // old truncation point, with a hole up to the snapshot.
 func TestSnapshotCancelsPlannedTruncation(t *testing.T) {
-	f := newFabric(t, 1)
+	f := newTestCluster(t, 1)
 	f.logBytes = 64 << 10
 	for _, n := range f.nodes {
 		n.crash() // restart with the new limit

@@ -14,7 +14,7 @@ import (
 )
 
 func TestProposalsAreAnsweredInOrder(t *testing.T) {
-	f := newFabric(t, 1)
+	f := newTestCluster(t, 1)
 	lead := f.elect(1)
 	var order []string
 	for i := range 20 {
@@ -45,7 +45,7 @@ func TestProposalsAreAnsweredInOrder(t *testing.T) {
 }
 
 func TestRefusedProposalsAreNotApplied(t *testing.T) {
-	f := newFabric(t, 1)
+	f := newTestCluster(t, 1)
 	lead := f.elect(1)
 	follower := f.nodes[1]
 	f.checkReply("a proposal to no group", lead.propose(9, "x"), rafthost.ErrNoGroup)
@@ -66,7 +66,7 @@ func TestRefusedProposalsAreNotApplied(t *testing.T) {
 }
 
 func TestFullQueueIsBusy(t *testing.T) {
-	f := newFabric(t, 1)
+	f := newTestCluster(t, 1)
 	lead := f.elect(1)
 	big := strings.Repeat("x", 1<<20)
 	var taken []*reply
@@ -93,7 +93,7 @@ func TestFullQueueIsBusy(t *testing.T) {
 // This test cuts a leader off with a proposal under way.
 func TestProposalOfCutOffLeaderEndsAsUnknown(t *testing.T) {
 	for _, arrives := range []bool{false, true} {
-		f := newFabric(t, 1)
+		f := newTestCluster(t, 1)
 		old := f.elect(1)
 		f.drop = func(from, to string, m raftwire.RaftMessage) bool {
 			return to == old.id || from == old.id && (!arrives || m.GetType() != pb.MsgApp)
@@ -130,7 +130,7 @@ func TestProposalOfCutOffLeaderEndsAsUnknown(t *testing.T) {
 }
 
 func TestTransferMovesLeadershipAndAppliesNoRefusedProposal(t *testing.T) {
-	f := newFabric(t, 1)
+	f := newTestCluster(t, 1)
 	old, next := f.elect(1), f.nodes[1]
 	before := old.propose(1, "before")
 	f.settle()
@@ -159,7 +159,7 @@ func TestTransferMovesLeadershipAndAppliesNoRefusedProposal(t *testing.T) {
 }
 
 func TestTransferToDeadNodeKeepsLeader(t *testing.T) {
-	f := newFabric(t, 1)
+	f := newTestCluster(t, 1)
 	lead, dead := f.elect(1), f.nodes[2]
 	f.isolate(dead.id)
 	tr := lead.transfer(1, dead)
@@ -186,7 +186,7 @@ func TestTransferToDeadNodeKeepsLeader(t *testing.T) {
 
 // TestReadsWaitForTheLeadersOwnEntry blocks a new leader's first entry, so that it cannot know the commit index.
 func TestReadsWaitForTheLeadersOwnEntry(t *testing.T) {
-	f := newFabric(t, 1)
+	f := newTestCluster(t, 1)
 	f.drop = func(_, _ string, m raftwire.RaftMessage) bool { return m.GetType() == pb.MsgApp }
 	lead := f.nodes[0]
 	f.settle()
@@ -211,7 +211,7 @@ func TestReadsWaitForTheLeadersOwnEntry(t *testing.T) {
 // This test crashes a sole voter after a write, so that its stored commit index is below
 // the acknowledged one.
 func TestReadsOfSoleVoterWaitForItsOwnEntry(t *testing.T) {
-	f := newFabric(t, 1)
+	f := newTestCluster(t, 1)
 	n := f.nodes[0]
 	n.stepper, n.gauges[2], n.machines[2] = nil, &rafthost.Gauge{}, &machine{group: 2}
 	open := func() {
@@ -252,13 +252,13 @@ func TestReadsOfSoleVoterWaitForItsOwnEntry(t *testing.T) {
 	}
 	run()
 	if saw < 2 {
-		t.Error("no read went through")
+		t.Error("no read succeeded")
 	}
 }
 
 // TestReadsSeeWhatWasAcknowledged reads on a leader that has not applied yet.
 func TestReadsSeeWhatWasAcknowledged(t *testing.T) {
-	f := newFabric(t, 1)
+	f := newTestCluster(t, 1)
 	lead := f.elect(1)
 	for i := range 10 {
 		p := lead.propose(1, fmt.Sprint("text ", i))
@@ -282,7 +282,7 @@ func TestReadsSeeWhatWasAcknowledged(t *testing.T) {
 // This test checks Entry.Elapsed: 0 for a term's first entry, and then the leader's clock, with no
 // fraction of a millisecond lost or counted twice.
 func TestElapsedFollowsLeadersClockWithoutDrift(t *testing.T) {
-	f := newFabric(t, 1)
+	f := newTestCluster(t, 1)
 	f.now = time.Hour
 	lead := f.elect(1)
 	start := f.now
@@ -327,7 +327,7 @@ func TestElapsedFollowsLeadersClockWithoutDrift(t *testing.T) {
 
 // This test has two requests under one id: each gets its own answer.
 func TestRequestsWithSameIDGetTheirOwnAnswers(t *testing.T) {
-	f := newFabric(t, 1)
+	f := newTestCluster(t, 1)
 	lead := f.elect(1)
 	id := [16]byte{7}
 	one, two, again := lead.proposeAs(1, id, "one"), lead.proposeAs(1, id, "two"), lead.proposeAs(1, id, "one")
@@ -340,7 +340,7 @@ func TestRequestsWithSameIDGetTheirOwnAnswers(t *testing.T) {
 }
 
 func TestTombstoneKeepsRemovedReplicaAway(t *testing.T) {
-	f := newFabric(t, 1, 2)
+	f := newTestCluster(t, 1, 2)
 	lead := f.elect(1)
 	p := lead.propose(1, "row")
 	f.settle()
@@ -385,7 +385,7 @@ func TestTombstoneKeepsRemovedReplicaAway(t *testing.T) {
 }
 
 func TestAddRefusesExistingGroup(t *testing.T) {
-	f := newFabric(t, 1)
+	f := newTestCluster(t, 1)
 	n := f.nodes[0]
 	if err := n.stepper.Add(n.options(1)); err == nil || !strings.Contains(err.Error(), "group 1 is open already") {
 		t.Errorf("twice: %v", err)
@@ -402,7 +402,7 @@ func TestAddRefusesExistingGroup(t *testing.T) {
 
 // TestForeignMessagesAreDropped: local message types and messages for former replicas have no effect.
 func TestForeignMessagesAreDropped(t *testing.T) {
-	f := newFabric(t, 1)
+	f := newTestCluster(t, 1)
 	f.elect(1)
 	f.tick()
 	n := f.nodes[1]
@@ -449,7 +449,7 @@ func TestForeignMessagesAreDropped(t *testing.T) {
 }
 
 func TestProgressShowsMatchOnlyAtLeader(t *testing.T) {
-	f := newFabric(t, 1)
+	f := newTestCluster(t, 1)
 	lead := f.elect(1)
 	f.isolate("n3")
 	lead.propose(1, "x")
@@ -477,7 +477,7 @@ func TestProgressShowsMatchOnlyAtLeader(t *testing.T) {
 
 // This test checks the error that Stop gives each kind of pending request.
 func TestStopEndsEveryPendingRequest(t *testing.T) {
-	f := newFabric(t, 1)
+	f := newTestCluster(t, 1)
 	lead := f.elect(1)
 	f.isolate(lead.id)
 	appended, reading := lead.propose(1, "appended"), lead.read(1)

@@ -128,7 +128,7 @@ func TestSizeIsAccurateToOneStep(t *testing.T) {
 		t.Helper()
 		want := int64(d.log.Last()-d.log.Start()) * each
 		if got := d.log.Size(); got < want-slack || got > want+slack {
-			t.Errorf("%s it says %d bytes, and has %d", when, got, want)
+			t.Errorf("%s it reports %d bytes, and has %d", when, got, want)
 		}
 		for _, keep := range []int64{0, 100 << 10, 500 << 10, 10 << 20} {
 			at := d.log.Behind(keep)
@@ -169,7 +169,7 @@ func TestLogOpensFromSnapshotRecords(t *testing.T) {
 	d.check(b.Commit(true))
 	d.log.Restore(a, h)
 	if d.cache.Used() != 0 {
-		t.Errorf("%d bytes of entries that are gone are in memory", d.cache.Used())
+		t.Errorf("%d bytes of truncated entries are in memory", d.cache.Used())
 	}
 	for _, when := range []string{"at once", "after a restart"} {
 		last, _ := d.log.LastIndex()

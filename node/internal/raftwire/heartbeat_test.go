@@ -33,7 +33,7 @@ func TestGroupHeartbeatsShareBatchWithRaftMessages(t *testing.T) {
 		one := raftwire.AppendGroupHeartbeat(raftwire.NewRaftBatch(), uint64(i), s.m, s.w)
 		for cut := range one {
 			if got, err := decodeRaft(one[:cut]); cut != 1 && !errors.Is(err, wire.ErrMalformed) || len(got) != 0 {
-				t.Errorf("word %d cut after %d of %d bytes: %d messages, %v", i, cut, len(one), len(got), err)
+				t.Errorf("group heartbeat %d cut after %d of %d bytes: %d messages, %v", i, cut, len(one), len(got), err)
 			}
 		}
 		batch = raftwire.AppendGroupHeartbeat(batch, uint64(i), s.m, s.w)
@@ -49,7 +49,7 @@ func TestGroupHeartbeatsShareBatchWithRaftMessages(t *testing.T) {
 			t.Errorf("%v %+v came back as %v %+v", s.m, s.w, m.Message, m.GroupHeartbeat)
 		}
 		if own.GroupHeartbeat != nil || !equal(own.Message, raftSamples()[0]) {
-			t.Errorf("raft's own message after word %d came back as %v %+v", i, own.Message, own.GroupHeartbeat)
+			t.Errorf("raft's own message after group heartbeat %d came back as %v %+v", i, own.Message, own.GroupHeartbeat)
 		}
 	}
 }
@@ -58,7 +58,7 @@ func TestGroupHeartbeatsShareBatchWithRaftMessages(t *testing.T) {
 func TestPseudoTypesDoNotCollideWithRaftTypes(t *testing.T) {
 	for kind := range pb.MessageType_name {
 		if kind >= 0xF0 {
-			t.Errorf("raft has a message of type %d, which stands for a word", kind)
+			t.Errorf("raft has a message of type %d, which is one of our pseudo types", kind)
 		}
 	}
 }

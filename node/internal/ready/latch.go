@@ -14,8 +14,8 @@ func (f Frontier) known() bool { return f.Term > 0 && f.Index > 0 }
 // for each lease, and for the metadata at each start. It may be copied, and is not safe for
 // concurrent use.
 type Latch struct {
-	goal  Frontier
-	level bool
+	goal     Frontier
+	caughtUp bool
 }
 
 // Heard records a leader's frontier. The goal is the first frontier of the highest term, so that a
@@ -30,16 +30,16 @@ func (l *Latch) Heard(f Frontier) {
 // Call it after Heard and after applying entries.
 func (l *Latch) Applied(index uint64) bool {
 	if l.goal.known() && index >= l.goal.Index {
-		l.level = true
+		l.caughtUp = true
 	}
-	return l.level
+	return l.caughtUp
 }
 
 // Lead sets the latch for a leader that has applied an entry of its own term.
-func (l *Latch) Lead() { l.level = true }
+func (l *Latch) Lead() { l.caughtUp = true }
 
-// Level reports whether the replica was level once.
-func (l *Latch) Level() bool { return l.level }
+// CaughtUp reports whether the replica has caught up once.
+func (l *Latch) CaughtUp() bool { return l.caughtUp }
 
 // Goal returns the frontier to reach, and whether there is one.
 func (l *Latch) Goal() (Frontier, bool) { return l.goal, l.goal.known() }

@@ -114,7 +114,7 @@ func serving(in Input) []api.Reason {
 		})
 	}
 	reasons = append(reasons, quarantined(in.Quarantined)...)
-	if !in.Meta.Latch.Level() {
+	if !in.Meta.Latch.CaughtUp() {
 		r := behind(&in.Meta)
 		r.Code, r.Table = "meta-behind", ""
 		reasons = append(reasons, r)
@@ -139,7 +139,7 @@ func quarantined(tables []string) []api.Reason {
 }
 
 // CaughtUp reports whether no replica keeps the node from being ready.
-func CaughtUp(in *Input) bool { return in.Meta.Latch.Level() && len(tablesBehind(in.Tables)) == 0 }
+func CaughtUp(in *Input) bool { return in.Meta.Latch.CaughtUp() && len(tablesBehind(in.Tables)) == 0 }
 
 // tablesBehind returns a reason for each table that has not caught up. A table without a known
 // leader is skipped, because no other node could serve it either.
@@ -149,7 +149,7 @@ func tablesBehind(replicas []Replica) []api.Reason {
 	for i := range replicas {
 		r := &replicas[i]
 		switch {
-		case r.Latch.Level() && !r.Unpromoted || !r.HasLeader:
+		case r.Latch.CaughtUp() && !r.Unpromoted || !r.HasLeader:
 		case len(reasons) < maxBehind:
 			reasons = append(reasons, behind(r))
 		default:

@@ -13,9 +13,9 @@ import (
 func TestLatchHoldsOnceReplicaHasCaughtUp(t *testing.T) {
 	type f = ready.Frontier
 	for _, test := range []struct {
-		name  string
-		do    func(l *ready.Latch)
-		level bool
+		name     string
+		do       func(l *ready.Latch)
+		caughtUp bool
 	}{
 		{"nobody said anything", func(l *ready.Latch) { l.Applied(100) }, false},
 		{"an unset frontier", func(l *ready.Latch) { l.Heard(f{}); l.Applied(100) }, false},
@@ -33,17 +33,17 @@ func TestLatchHoldsOnceReplicaHasCaughtUp(t *testing.T) {
 		{"a newer term sets a new goal", func(l *ready.Latch) { l.Heard(f{2, 10}); l.Heard(f{3, 20}); l.Applied(15) }, false},
 		{"an older term does not", func(l *ready.Latch) { l.Heard(f{3, 20}); l.Heard(f{2, 10}); l.Applied(15) }, false},
 		{"once is for ever", func(l *ready.Latch) { l.Heard(f{2, 10}); l.Applied(10); l.Heard(f{3, 99}); l.Applied(11) }, true},
-		{"a leader is level with itself", func(l *ready.Latch) { l.Lead() }, true},
+		{"a leader is caught up with itself", func(l *ready.Latch) { l.Lead() }, true},
 	} {
 		var l ready.Latch
 		test.do(&l)
-		if l.Level() != test.level {
-			t.Errorf("%s: level is %t", test.name, l.Level())
+		if l.CaughtUp() != test.caughtUp {
+			t.Errorf("%s: caught up is %t", test.name, l.CaughtUp())
 		}
 	}
 }
 
-func level() ready.Latch {
+func caughtUp() ready.Latch {
 	var l ready.Latch
 	l.Lead()
 	return l
@@ -58,8 +58,8 @@ func to(index uint64) ready.Latch {
 func serving() ready.Input {
 	return ready.Input{
 		Phase: ready.Serving, Formed: true, Leased: true, Members: heard(3, 3), Voters: heard(3, 3),
-		Meta:   ready.Replica{Latch: level(), HasLeader: true},
-		Tables: []ready.Replica{{Table: "t1", Latch: level(), HasLeader: true}},
+		Meta:   ready.Replica{Latch: caughtUp(), HasLeader: true},
+		Tables: []ready.Replica{{Table: "t1", Latch: caughtUp(), HasLeader: true}},
 	}
 }
 
@@ -109,7 +109,7 @@ func TestReasonsNameWhatKeepsNodeUnready(t *testing.T) {
 		{"table behind, a snapshot comes", func(in *ready.Input) {
 			in.Tables = append(in.Tables, ready.Replica{Table: "t2", HasLeader: true, Applied: 7, Latch: to(1211), Receives: true, Snapshot: 0.37})
 		}, "table-behind: has applied 7 of 1211 entries, and receives a snapshot, of which 37 % are here [t2 lag 1204] snapshot 0.37"},
-		{"level, a snapshot comes", func(in *ready.Input) { in.Tables[0].Receives = true }, ""},
+		{"caught up, a snapshot comes", func(in *ready.Input) { in.Tables[0].Receives = true }, ""},
 		{
 			"a replica that differs", func(in *ready.Input) { in.Quarantined = []string{"t1"} },
 			"replica-differs: the replica here differs from what most others have, and serves nothing [t1 lag 0]",
@@ -120,7 +120,7 @@ func TestReasonsNameWhatKeepsNodeUnready(t *testing.T) {
 		{"no leader anywhere", func(in *ready.Input) {
 			in.Tables = append(in.Tables, ready.Replica{Table: "t2", Latch: to(9)}, ready.Replica{Table: "t3"})
 		}, ""},
-		{"level once, leader back, behind now", func(in *ready.Input) { in.Tables[0].Applied = 0 }, ""},
+		{"caught up once, leader back, behind now", func(in *ready.Input) { in.Tables[0].Applied = 0 }, ""},
 		{"all at once", func(in *ready.Input) {
 			*in = ready.Input{Phase: ready.Serving, Formed: true, Members: heard(1, 3), Voters: heard(1, 3), Tables: []ready.Replica{{Table: "t1", HasLeader: true}}}
 		}, "no-lease: the node's lease is not granted; isolated: " + hearsOne + "; " +

@@ -20,7 +20,7 @@ func largePut() *api.Request {
 func TestFloodOfLargeWritesStaysWithinBudget(t *testing.T) {
 	for _, forwarded := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
-			g := newRig(t, nil)
+			g := newFixture(t, nil)
 			g.dir.own("a", 1)
 			g.cluster.answer = func(context.Context, call) error { <-time.After(3 * time.Second); return nil }
 			do := g.Do
@@ -49,7 +49,7 @@ func TestFloodOfLargeWritesStaysWithinBudget(t *testing.T) {
 func TestStuckTableIsRefusedEarly(t *testing.T) {
 	for owner, want := range map[string]api.Code{"a": api.CodeTooMany, "": ""} {
 		synctest.Test(t, func(t *testing.T) {
-			g := newRig(t, nil)
+			g := newFixture(t, nil)
 			g.dir.own(owner, 1)
 			g.cluster.answer = func(ctx context.Context, _ call) error { <-ctx.Done(); return nil }
 			others := 0
@@ -75,7 +75,7 @@ func TestLargeWritesYieldOnlyToManySlowSmallOnes(t *testing.T) {
 		want    int
 	}{{100, time.Second, 2}, {50, time.Second, 24}, {100, 100 * time.Millisecond, 24}} {
 		synctest.Test(t, func(t *testing.T) {
-			g := newRig(t, nil)
+			g := newFixture(t, nil)
 			g.dir.own("a", 1)
 			g.cluster.answer = func(context.Context, call) error { <-time.After(c.latency); return nil }
 			admitted := func(count int, request func() *api.Request) int {
@@ -101,7 +101,7 @@ func TestLargeWritesYieldOnlyToManySlowSmallOnes(t *testing.T) {
 
 func TestRefuseLargeWritesLetsSmallOnesPass(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t, nil)
+		g := newFixture(t, nil)
 		g.dir.own("a", 1)
 		g.cluster.answer = func(context.Context, call) error { return nil }
 		g.RefuseLargeWrites()

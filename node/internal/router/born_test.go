@@ -24,7 +24,7 @@ func forgetful(forgotten, now uint64) func(context.Context, call) error {
 func TestLaggingNodeRetriesWithOwnersPosition(t *testing.T) {
 	for _, known := range []uint64{0, 100} {
 		synctest.Test(t, func(t *testing.T) {
-			g := newRig(t, nil)
+			g := newFixture(t, nil)
 			g.dir.put(routeTo("b", known))
 			g.cluster.answer = forgetful(500, 900)
 			start := time.Now()
@@ -44,7 +44,7 @@ func TestLaggingNodeRetriesWithOwnersPosition(t *testing.T) {
 
 func TestResponsesUpdatePositionCache(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t, nil)
+		g := newFixture(t, nil)
 		g.dir.put(routeTo("b", 100))
 		g.cluster.version = api.Version{Table: 7, Index: 300}
 		for range 2 {
@@ -69,7 +69,7 @@ func TestResponsesUpdatePositionCache(t *testing.T) {
 // A revision above the log's index would disable the check of Born.
 func TestRevisionIsNotTakenAsPosition(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t, nil)
+		g := newFixture(t, nil)
 		g.dir.put(routeTo("b", 100))
 		g.cluster.version, g.cluster.applied = api.Version{Table: 7, Index: 1e9}, api.Position{Table: 7, Index: 300}
 		for range 2 {
@@ -86,7 +86,7 @@ func TestRevisionIsNotTakenAsPosition(t *testing.T) {
 // Behind after a possibly applied attempt ends the request as outcome-unknown.
 func TestBehindAfterPossibleApplyIsUnknownOutcome(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t, nil)
+		g := newFixture(t, nil)
 		g.dir.put(routeTo("b", 100))
 		n := 0
 		g.cluster.answer = func(ctx context.Context, c call) error {
@@ -111,7 +111,7 @@ func TestBornOfClientNeverAdvances(t *testing.T) {
 		want api.Code
 	}{{499, api.CodeOutcomeUnknown}, {500, ""}} {
 		synctest.Test(t, func(t *testing.T) {
-			g := newRig(t, nil)
+			g := newFixture(t, nil)
 			g.dir.put(routeTo("b", 1000))
 			g.cluster.answer = forgetful(500, 900)
 			req := put()
@@ -122,7 +122,7 @@ func TestBornOfClientNeverAdvances(t *testing.T) {
 				t.Errorf("born %d: %v after %s and %d attempts", tt.born, err, time.Since(start), len(g.cluster.calls()))
 			}
 			if got := g.cluster.calls()[0].req.Born.Index; got != tt.born {
-				t.Errorf("it was sent as born %d, the client said %d", got, tt.born)
+				t.Errorf("it was sent with Born %d, the client gave %d", got, tt.born)
 			}
 		})
 	}
@@ -132,7 +132,7 @@ func TestBornOfClientNeverAdvances(t *testing.T) {
 // Repeated refusals do not cause a busy loop.
 func TestPositionFromAnotherRequestAllowsImmediateRetry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t, nil)
+		g := newFixture(t, nil)
 		g.dir.put(routeTo("b", 100))
 		g.cluster.answer = func(ctx context.Context, c call) error {
 			if c.req.ID == (api.RequestID{2}) {
@@ -154,7 +154,7 @@ func TestPositionFromAnotherRequestAllowsImmediateRetry(t *testing.T) {
 		}
 	})
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t, nil)
+		g := newFixture(t, nil)
 		g.dir.put(routeTo("b", 100))
 		at := uint64(100)
 		g.cluster.answer = func(ctx context.Context, c call) error {

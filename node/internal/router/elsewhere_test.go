@@ -9,10 +9,10 @@ import (
 	"tidal/node/api"
 )
 
-// stalledRig returns a rig whose node cannot update its directory. Node b can, and has no tables yet.
-func stalledRig(t *testing.T) *rig {
+// stalledFixture returns a fixture whose node cannot update its directory. Node b can, and has no tables yet.
+func stalledFixture(t *testing.T) *fixture {
 	t.Helper()
-	g := newRig(t, nil)
+	g := newFixture(t, nil)
 	g.dir.mu.knows = "b"
 	return g
 }
@@ -22,7 +22,7 @@ func stalledRig(t *testing.T) *rig {
 func TestUnknownTableIsServedByNodeThatKnowsIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, req := range []*api.Request{put(), read()} {
-			g := stalledRig(t)
+			g := stalledFixture(t)
 			resp, err := g.Do(t.Context(), req)
 			if err != nil || string(resp.Value) != "b" || !g.cluster.calls()[0].relay {
 				t.Errorf("%v: %+v, %v", req.Op, resp, err)
@@ -35,7 +35,7 @@ func TestUnknownTableIsServedByNodeThatKnowsIt(t *testing.T) {
 // directory recovers.
 func TestUnresolvedTableIsRetriedUntilDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := stalledRig(t)
+		g := stalledFixture(t)
 		g.cluster.answer = failing(api.CodeNoOwner)
 		begun := time.Now()
 		_, err := g.Do(t.Context(), put())
@@ -61,7 +61,7 @@ func TestUnresolvedTableIsRetriedUntilDeadline(t *testing.T) {
 // could reach a recreated table.
 func TestWriteWithoutTableIDIsNotRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := stalledRig(t)
+		g := stalledFixture(t)
 		g.cluster.answer = failing(api.CodeOutcomeUnknown)
 		if _, err := g.Do(t.Context(), put()); api.CodeOf(err) != api.CodeOutcomeUnknown || g.cluster.nodes() != "b" {
 			t.Errorf("asked %q: %v", g.cluster.nodes(), err)

@@ -174,8 +174,8 @@ func (c *cluster) nodes() string {
 	return nodes.String()
 }
 
-// rig is a router of node a with its fakes.
-type rig struct {
+// fixture is a router of node a with its fakes.
+type fixture struct {
 	*router.Router
 	dir     *directory
 	cluster *cluster
@@ -186,21 +186,21 @@ type rig struct {
 	}
 }
 
-func (g *rig) observe(e router.Event) {
+func (g *fixture) observe(e router.Event) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.mu.events = append(g.mu.events, e)
 }
 
-func (g *rig) events() []router.Event {
+func (g *fixture) events() []router.Event {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.mu.events
 }
 
-func newRig(t *testing.T, change func(*router.Options)) *rig {
+func newFixture(t *testing.T, change func(*router.Options)) *fixture {
 	t.Helper()
-	g := &rig{dir: newDirectory(), cluster: &cluster{start: time.Now()}}
+	g := &fixture{dir: newDirectory(), cluster: &cluster{start: time.Now()}}
 	g.cluster.answer = func(context.Context, call) error { return nil }
 	o := router.Options{
 		Node: "a", Directory: g.dir, Local: g.cluster, Remote: g.cluster,

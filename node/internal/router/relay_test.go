@@ -21,7 +21,7 @@ func unreachable(node string) func(context.Context, call) error {
 
 func TestRelayReachesUnreachableOwner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t, nil)
+		g := newFixture(t, nil)
 		g.dir.own("b", 3)
 		g.dir.around("b", "c")
 		g.cluster.answer = unreachable("b")
@@ -46,7 +46,7 @@ func TestRelayReachesUnreachableOwner(t *testing.T) {
 // nodes are heard, there is no relay.
 func TestRelayIsTriedForUnheardNodeWithoutKnownOwner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t, nil)
+		g := newFixture(t, nil)
 		g.dir.own("", 3)
 		req := put()
 		req.Deadline = time.Now().Add(ms(600))
@@ -62,7 +62,7 @@ func TestRelayIsTriedForUnheardNodeWithoutKnownOwner(t *testing.T) {
 
 func TestFailingRelayIsTriedOncePerRound(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t, nil)
+		g := newFixture(t, nil)
 		g.dir.own("b", 3)
 		g.dir.around("b", "c")
 		g.cluster.answer = failing(api.CodeOwnerUnreachable)
@@ -72,7 +72,7 @@ func TestFailingRelayIsTriedOncePerRound(t *testing.T) {
 			t.Errorf("%v, want owner-unreachable", err)
 		}
 		if got := g.cluster.nodes(); got != "bcbcbc" {
-			t.Errorf("asked %q in 600 ms, want bc at each of three looks", got)
+			t.Errorf("asked %q in 600 ms, want bc in each of three rounds", got)
 		}
 	})
 }
@@ -91,7 +91,7 @@ func TestRelayedRequestIsNeverRelayedAgain(t *testing.T) {
 		{"to an owner out of reach", "x", "c", "x", 0, api.CodeOwnerUnreachable},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			g := newRig(t, nil)
+			g := newFixture(t, nil)
 			g.dir.own(c.owner, 3)
 			g.dir.around(c.owner, c.detour)
 			g.cluster.answer = func(_ context.Context, one call) error {

@@ -17,7 +17,7 @@ func ms(n int) time.Duration { return time.Duration(n) * time.Millisecond }
 
 func TestOwnerServesRequestWithoutHop(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t, nil)
+		g := newFixture(t, nil)
 		g.dir.own("a", 3)
 		req := put()
 		resp, err := g.Do(t.Context(), req)
@@ -45,7 +45,7 @@ func TestOwnerServesRequestWithoutHop(t *testing.T) {
 
 func TestRequestIsForwardedToOwner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t, nil)
+		g := newFixture(t, nil)
 		g.dir.own("b", 3)
 		req := put()
 		resp, err := g.Do(t.Context(), req)
@@ -83,7 +83,7 @@ func TestEachRoutingErrorEndsAtDeadlineWithItsCode(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				g := newRig(t, nil)
+				g := newFixture(t, nil)
 				g.dir.own(tt.owner, 1)
 				g.cluster.answer = failing(tt.code)
 				start := time.Now()
@@ -114,7 +114,7 @@ func TestFinalErrorIsNotRetried(t *testing.T) {
 	} {
 		t.Run(string(code), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				g := newRig(t, nil)
+				g := newFixture(t, nil)
 				g.dir.own("b", 1)
 				g.cluster.answer = failing(code)
 				start := time.Now()
@@ -129,7 +129,7 @@ func TestFinalErrorIsNotRetried(t *testing.T) {
 
 func TestUnknownTableIsConfirmedWithMetadata(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t, nil)
+		g := newFixture(t, nil)
 		start := time.Now()
 		_, err := g.Do(t.Context(), put())
 		if api.CodeOf(err) != api.CodeTableNotFound || time.Since(start) != 0 {
@@ -140,7 +140,7 @@ func TestUnknownTableIsConfirmedWithMetadata(t *testing.T) {
 		}
 		g.dir.mu.unsure = &api.Error{Code: api.CodeNotReady}
 		if _, err = g.Do(t.Context(), put()); api.CodeOf(err) != api.CodeNotReady {
-			t.Errorf("nobody can say whether there is a table: %v", err)
+			t.Errorf("the metadata does not answer: %v", err)
 		}
 		local := put()
 		local.Op, local.Local = api.OpGet, true
@@ -152,7 +152,7 @@ func TestUnknownTableIsConfirmedWithMetadata(t *testing.T) {
 
 func TestOutdatedDirectoryCausesNoTableNotFound(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t, nil)
+		g := newFixture(t, nil)
 		late := routeTo("a", 100)
 		g.dir.mu.late = &late
 		if _, err := g.Do(t.Context(), put()); err != nil {
@@ -168,7 +168,7 @@ func TestRetryKeepsIDAndBorn(t *testing.T) {
 	} {
 		t.Run(string(code), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				g := newRig(t, nil)
+				g := newFixture(t, nil)
 				g.dir.own("b", 1)
 				g.cluster.answer = failOnce(code)
 				// The position advances; Born must not, once the write may have been applied.
@@ -198,7 +198,7 @@ func TestRetryKeepsIDAndBorn(t *testing.T) {
 func TestNewOwnerIsAskedAsSoonAsKnown(t *testing.T) {
 	for _, first := range []string{"", "b"} {
 		synctest.Test(t, func(t *testing.T) {
-			g := newRig(t, nil)
+			g := newFixture(t, nil)
 			g.dir.own(first, 1)
 			g.cluster.answer = func(_ context.Context, c call) error {
 				if c.node == "b" {
@@ -231,7 +231,7 @@ func TestNewOwnerIsAskedAsSoonAsKnown(t *testing.T) {
 func TestCyclicHintsTryEachNodeOncePerRound(t *testing.T) {
 	hints := map[string]string{"b": "c", "c": "d", "d": "b", "a": "b"}
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t, nil)
+		g := newFixture(t, nil)
 		g.dir.own("b", 1)
 		g.cluster.answer = func(_ context.Context, c call) error {
 			return &api.Error{Code: api.CodeStaleOwner, Message: "not here", Owner: hints[c.node]}
@@ -243,7 +243,7 @@ func TestCyclicHintsTryEachNodeOncePerRound(t *testing.T) {
 			t.Errorf("error %v", err)
 		}
 		if got := g.cluster.nodes(); got != "bcdbcd" {
-			t.Errorf("asked %q, want b, c and d once in each of two looks", got)
+			t.Errorf("asked %q, want b, c and d once in each of two rounds", got)
 		}
 	})
 }
@@ -252,7 +252,7 @@ func TestCyclicHintsTryEachNodeOncePerRound(t *testing.T) {
 // this node's directory has not heard of it.
 func TestHintBeatsDirectory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t, nil)
+		g := newFixture(t, nil)
 		g.dir.own("b", 1)
 		g.cluster.answer = func(_ context.Context, c call) error {
 			if c.node == "b" {
@@ -272,23 +272,23 @@ func TestHintBeatsDirectory(t *testing.T) {
 func TestUnknownOutcomeSurvivesLaterRefusals(t *testing.T) {
 	after := []struct {
 		name string
-		then func(g *rig)
+		then func(g *fixture)
 		code api.Code // of later attempts
 		want api.Code
 	}{
-		{"no owner", func(g *rig) { g.dir.own("", 2) }, "", api.CodeOutcomeUnknown},
+		{"no owner", func(g *fixture) { g.dir.own("", 2) }, "", api.CodeOutcomeUnknown},
 		{"unreachable", nil, api.CodeOwnerUnreachable, api.CodeOutcomeUnknown},
 		{"stale owner", nil, api.CodeStaleOwner, api.CodeOutcomeUnknown},
 		{"too many", nil, api.CodeTooMany, api.CodeOutcomeUnknown},
 		{"internal", nil, api.CodeInternal, api.CodeOutcomeUnknown},
-		{"dropped", func(g *rig) { g.dir.drop() }, "", api.CodeOutcomeUnknown},
-		{"made again", func(g *rig) { g.dir.put(router.Route{Table: 9, Owner: "b", Term: 1}) }, "", api.CodeOutcomeUnknown},
+		{"dropped", func(g *fixture) { g.dir.drop() }, "", api.CodeOutcomeUnknown},
+		{"made again", func(g *fixture) { g.dir.put(router.Route{Table: 9, Owner: "b", Term: 1}) }, "", api.CodeOutcomeUnknown},
 		{"decided", nil, api.CodePreconditionFailed, api.CodePreconditionFailed},
 	}
 	for _, tt := range after {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				g := newRig(t, nil)
+				g := newFixture(t, nil)
 				g.dir.own("b", 1)
 				first := true
 				g.cluster.answer = func(context.Context, call) error {
@@ -312,7 +312,7 @@ func TestUnknownOutcomeSurvivesLaterRefusals(t *testing.T) {
 
 func TestOnlyLastAttemptOfReadCounts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t, nil)
+		g := newFixture(t, nil)
 		g.dir.own("b", 1)
 		first := failOnce(api.CodeOutcomeUnknown)
 		g.cluster.answer = func(ctx context.Context, c call) error {
@@ -329,7 +329,7 @@ func TestOnlyLastAttemptOfReadCounts(t *testing.T) {
 
 func TestWriteNeverReachesRecreatedTable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t, nil)
+		g := newFixture(t, nil)
 		g.dir.own("b", 1)
 		req := put()
 		req.Born.Table = 5
@@ -343,7 +343,7 @@ func TestWriteNeverReachesRecreatedTable(t *testing.T) {
 // A request that was never sent fails with a code that means no effect.
 func TestUnsentRequestFailsAsNotDone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t, nil)
+		g := newFixture(t, nil)
 		g.dir.own("b", 1)
 		req := put()
 		req.Deadline = time.Now().Add(-time.Nanosecond)
@@ -356,7 +356,7 @@ func TestUnsentRequestFailsAsNotDone(t *testing.T) {
 
 func TestDeadlineShortensButNeverExtendsWaiting(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t, nil)
+		g := newFixture(t, nil)
 		g.dir.own("", 1)
 		start := time.Now()
 		req := put()
@@ -369,7 +369,7 @@ func TestDeadlineShortensButNeverExtendsWaiting(t *testing.T) {
 		}
 	})
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t, nil)
+		g := newFixture(t, nil)
 		g.dir.own("b", 1)
 		g.cluster.answer = func(ctx context.Context, _ call) error { // a frozen owner
 			<-ctx.Done()
@@ -389,7 +389,7 @@ func TestDeadlineShortensButNeverExtendsWaiting(t *testing.T) {
 
 func TestDepartedClientIsNotCountedAsRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t, nil)
+		g := newFixture(t, nil)
 		g.dir.own("", 1)
 		ctx, cancel := context.WithCancel(t.Context())
 		time.AfterFunc(ms(40), cancel)
@@ -406,7 +406,7 @@ func TestDepartedClientIsNotCountedAsRefused(t *testing.T) {
 
 func TestLocalReadIsNeverForwarded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t, nil)
+		g := newFixture(t, nil)
 		g.dir.own("b", 1)
 		req := read()
 		req.Local = true
@@ -447,7 +447,7 @@ func TestServeNeverForwardsAndHintsAtOwner(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			g := newRig(t, nil)
+			g := newFixture(t, nil)
 			if tt.route != nil {
 				g.dir.put(*tt.route)
 			}
@@ -476,7 +476,7 @@ func TestServeNeverForwardsAndHintsAtOwner(t *testing.T) {
 func TestNoPatienceDefectAnswersFirstError(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, owner := range []string{"", "b"} {
-			g := newRig(t, func(o *router.Options) { o.NoPatience = true })
+			g := newFixture(t, func(o *router.Options) { o.NoPatience = true })
 			g.dir.own(owner, 1)
 			g.cluster.answer = failOnce(api.CodeNoOwner)
 			start := time.Now()
@@ -490,7 +490,7 @@ func TestNoPatienceDefectAnswersFirstError(t *testing.T) {
 
 func TestByteLimitAppliesOnlyToWaitingRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t, func(o *router.Options) { o.MaxWaiting = 2 * (200 + 2) })
+		g := newFixture(t, func(o *router.Options) { o.MaxWaiting = 2 * (200 + 2) })
 		g.dir.own("", 1)
 		codes := make(chan api.Code, 5)
 		for range 5 {

@@ -15,12 +15,12 @@ import (
 )
 
 const (
-	settleAfter  = 30 * time.Second       // without a change of leases, optional moves may start
-	manualPause  = 10 * time.Minute       // after an operator's move, which optional moves could undo
-	idleEvery    = 30 * time.Second       // between two plans while only the sizes of tables change
-	roundLeast   = 100 * time.Millisecond // between two rounds
-	roundMost    = time.Second
-	proposeLimit = 5 * time.Second
+	settleAfter      = 30 * time.Second       // without a change of leases, optional moves may start
+	manualPause      = 10 * time.Minute       // after an operator's move, which optional moves could undo
+	idleEvery        = 30 * time.Second       // between two plans while only the sizes of tables change
+	minRoundInterval = 100 * time.Millisecond // between two rounds
+	maxRoundInterval = time.Second
+	proposeLimit     = 5 * time.Second
 )
 
 // Cluster is this node's access to the metadata and to its peers.
@@ -30,23 +30,22 @@ type Cluster interface {
 	// Fresh returns once View holds all that was committed before the call.
 	Fresh(ctx context.Context) error
 	Propose(ctx context.Context, cmd *wire.MetaCommand) error
-	// Peer reports whether a member, this node too, leads the metadata, sends heartbeats, and
-	// has a full disk.
-	Peer(node string) (leads, heard, full bool)
+	// MemberState returns what this node knows of a member, which may be itself.
+	MemberState(node string) meta.MemberState
 	// Running reports whether any node within reach counts a member as up.
 	Running(node string) bool
 }
 
 // Options of a Controller.
 type Options struct {
-	Node    string
-	Cluster Cluster
-	Ask     func(ctx context.Context, node string, method wire.Method, payload []byte) ([]byte, error) // calls another node
-	Disk    Disk
-	Sound   func(id api.TableID, node string) bool // false for a fenced replica
-	Waits   func() []wire.MoveWait                 // the moves that this node carries out
-	Events  func(api.Event)                        // must not block
-	Log     *slog.Logger
+	Node          string
+	Cluster       Cluster
+	Ask           func(ctx context.Context, node string, method wire.Method, payload []byte) ([]byte, error) // calls another node
+	Disk          Disk
+	IsQuarantined func(id api.TableID, node string) bool
+	Waits         func() []wire.MoveWait // the moves that this node carries out
+	Events        func(api.Event)        // must not block
+	Log           *slog.Logger
 	// SettleAfter is the time for which leases must be stable before optional moves start; 0: 30 s.
 	SettleAfter time.Duration
 }
@@ -92,8 +91,8 @@ func (c *Controller) Run(ctx context.Context) error {
 		if in.Leader == c.o.Node && in.View.Level >= wire.LevelScale && time.Now().After(idleUntil) && c.step(ctx) {
 			idleUntil = time.Now().Add(idleEvery)
 		}
-		wait(ctx, roundLeast, nil)
-		wait(ctx, roundMost-roundLeast, change)
+		wait(ctx, minRoundInterval, nil)
+		wait(ctx, maxRoundInterval-minRoundInterval, change)
 	}
 	return nil
 }
@@ -114,7 +113,7 @@ func (c *Controller) step(ctx context.Context) (idle bool) {
 	defer cancel()
 	if err := c.o.Cluster.Propose(limited, cmd); err != nil && ctx.Err() == nil && api.CodeOf(err) != api.CodePreconditionFailed {
 		c.o.Log.WarnContext(ctx, "balancer command failed", "command", cmd.Kind.String(), "error", err)
-		wait(ctx, roundMost, nil)
+		wait(ctx, maxRoundInterval, nil)
 	}
 	return false
 }
@@ -127,7 +126,7 @@ func (c *Controller) input() *balance.Input {
 	if !slices.Equal(v.Leases, c.mu.leases) {
 		c.mu.leases, c.mu.leasesSince = v.Leases, now
 	}
-	in := &balance.Input{View: v, Sound: c.o.Sound, Nodes: map[string]balance.Node{}, Unsettled: c.mu.leasesSince.Add(c.o.SettleAfter).Sub(now)}
+	in := &balance.Input{View: v, IsQuarantined: c.o.IsQuarantined, Nodes: map[string]balance.Node{}, Unsettled: c.mu.leasesSince.Add(c.o.SettleAfter).Sub(now)}
 	if v.Balancing.Off {
 		c.mu.manualUntil = time.Time{}
 	} else if slices.ContainsFunc(v.Tables, movedByOperator) {
@@ -138,11 +137,11 @@ func (c *Controller) input() *balance.Input {
 	in.Manual = c.mu.manualUntil.Sub(now)
 	downSince := map[outage]time.Time{}
 	for _, m := range v.Members {
-		leads, heard, full := c.o.Cluster.Peer(m.Node)
-		if leads {
+		state := c.o.Cluster.MemberState(m.Node)
+		if state.Leads {
 			in.Leader = m.Node
 		}
-		n := balance.Node{Heard: heard, Full: full, Running: c.o.Cluster.Running(m.Node)}
+		n := balance.Node{Heard: state.InContact, Full: state.DiskFull, Running: c.o.Cluster.Running(m.Node)}
 		if key := (outage{m.Replica, m.Last}); !v.Live(m.Node) && !n.Running {
 			downSince[key] = cmp.Or(c.mu.downSince[key], now)
 			n.Down = now.Sub(downSince[key])

@@ -68,7 +68,7 @@ const undrainTime = 2 * time.Second
 
 // checkRemoval refuses a removal that the metadata would accept and the balancer could not carry out.
 func (c *Controller) checkRemoval(ctx context.Context, cmd *wire.MetaCommand) error {
-	for end := time.Now().Add(undrainTime); ; wait(ctx, roundLeast, nil) {
+	for end := time.Now().Add(undrainTime); ; wait(ctx, minRoundInterval, nil) {
 		in, _ := c.measured(ctx, surveyFresh)
 		cmd.Layout = in.View.Layout()
 		after, err := in.View.Try(cmd)

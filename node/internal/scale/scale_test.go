@@ -16,9 +16,9 @@ import (
 	"tidal/node/internal/wire"
 )
 
-// bed runs the Controllers of the nodes a to d on one copy of the metadata, in virtual time. Table
+// fixture runs the Controllers of the nodes a to d on one copy of the metadata, in virtual time. Table
 // t is on a, b and c. Moves never finish.
-type bed struct {
+type fixture struct {
 	t     *testing.T
 	nodes map[string]*scale.Controller
 
@@ -34,9 +34,9 @@ type bed struct {
 	overrun  func()          // runs once, before the next proposal
 }
 
-func newBed(t *testing.T) *bed {
+func newFixture(t *testing.T) *fixture {
 	t.Helper()
-	b := &bed{t: t, nodes: map[string]*scale.Controller{}, leader: "b", room: 1e12, received: func() float64 { return 0.25 }}
+	b := &fixture{t: t, nodes: map[string]*scale.Controller{}, leader: "b", room: 1e12, received: func() float64 { return 0.25 }}
 	var all []wire.Founder
 	for _, n := range []string{"a", "b", "c", "d"} {
 		all = append(all, wire.Founder{Node: n, Disk: api.DiskID{n[0]}, Address: n})
@@ -52,7 +52,7 @@ func newBed(t *testing.T) *bed {
 		b.nodes[f.Node] = scale.New(scale.Options{
 			Ask:  b.Ask,
 			Node: f.Node, Cluster: b, Disk: b, Log: slog.New(slog.DiscardHandler),
-			Sound: func(_ api.TableID, node string) bool { return node != "c" },
+			IsQuarantined: func(_ api.TableID, node string) bool { return node == "c" },
 			Waits: func() (waits []wire.MoveWait) {
 				if f.Node == "a" {
 					b.locked(func() { waits = slices.Clone(b.waits) })
@@ -75,28 +75,28 @@ func newBed(t *testing.T) *bed {
 	return b
 }
 
-func (b *bed) must(cmd wire.MetaCommand) {
+func (b *fixture) must(cmd wire.MetaCommand) {
 	if err := b.Propose(b.t.Context(), &cmd); err != nil {
 		b.t.Fatal(err)
 	}
 }
 
-func (b *bed) create(name string) {
+func (b *fixture) create(name string) {
 	b.must(wire.MetaCommand{Kind: wire.MetaCreateTable, Name: name, Nodes: []string{"a", "b", "c"}})
 }
 
-func (b *bed) grant(node string) {
+func (b *fixture) grant(node string) {
 	b.must(wire.MetaCommand{Kind: wire.MetaGrantLease, Lease: wire.Lease{
 		Disk: api.DiskID{node[0]}, Incarnation: api.Incarnation{Node: node, Start: 1}, Levels: wire.Levels(),
 	}})
 }
 
-func (b *bed) expire(node string) {
+func (b *fixture) expire(node string) {
 	b.must(wire.MetaCommand{Kind: wire.MetaExpireLease, Incarnation: api.Incarnation{Node: node, Start: 1}})
 }
 
 // after lets virtual time pass and compares the events since the last call.
-func (b *bed) after(d time.Duration, want ...string) {
+func (b *fixture) after(d time.Duration, want ...string) {
 	b.t.Helper()
 	<-time.After(d)
 	synctest.Wait()
@@ -108,19 +108,19 @@ func (b *bed) after(d time.Duration, want ...string) {
 	b.events = nil
 }
 
-func (b *bed) Running(node string) bool {
+func (b *fixture) Running(node string) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return node == b.running
 }
 
-func (b *bed) View() *meta.View {
+func (b *fixture) View() *meta.View {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.state.View()
 }
 
-func (b *bed) Propose(_ context.Context, cmd *wire.MetaCommand) error {
+func (b *fixture) Propose(_ context.Context, cmd *wire.MetaCommand) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.overrun != nil {
@@ -134,13 +134,13 @@ func (b *bed) Propose(_ context.Context, cmd *wire.MetaCommand) error {
 	return r.Answer.Err()
 }
 
-func (b *bed) Peer(node string) (leads, heard, full bool) {
+func (b *fixture) MemberState(node string) meta.MemberState {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return node == b.leader, true, false
+	return meta.MemberState{Leads: node == b.leader, InContact: true}
 }
 
-func (b *bed) Ask(ctx context.Context, node string, m wire.Method, _ []byte) ([]byte, error) {
+func (b *fixture) Ask(ctx context.Context, node string, m wire.Method, _ []byte) ([]byte, error) {
 	var silent bool
 	b.locked(func() { silent = node == b.silent })
 	switch {
@@ -152,16 +152,16 @@ func (b *bed) Ask(ctx context.Context, node string, m wire.Method, _ []byte) ([]
 	return b.nodes[node].AnswerUsage()
 }
 
-func (*bed) Changed() <-chan struct{}        { return nil }
-func (*bed) Fresh(context.Context) error     { return nil }
-func (*bed) Size(api.TableID) (int64, error) { return 4e9, nil }
+func (*fixture) Changed() <-chan struct{}        { return nil }
+func (*fixture) Fresh(context.Context) error     { return nil }
+func (*fixture) Size(api.TableID) (int64, error) { return 4e9, nil }
 
-func (b *bed) Room() (room int64) {
+func (b *fixture) Room() (room int64) {
 	b.locked(func() { room = b.room })
 	return room
 }
 
-func (b *bed) Receiving(api.TableID) (float64, bool) {
+func (b *fixture) Receiving(api.TableID) (float64, bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.received == nil {
@@ -172,7 +172,7 @@ func (b *bed) Receiving(api.TableID) (float64, bool) {
 
 func TestRepairStartsAfterTenMinutes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBed(t)
+		b := newFixture(t)
 		b.expire("a")
 		b.after(9 * time.Minute)
 		b.grant("a") // a return restarts the timer
@@ -189,7 +189,7 @@ func TestRepairStartsAfterTenMinutes(t *testing.T) {
 
 func TestNewNodeIsFilledAfterSettling(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBed(t)
+		b := newFixture(t)
 		b.create("u")
 		b.after(29 * time.Second)
 		b.after(101*time.Second, "table t: replicas moving from a to d: uneven load")
@@ -205,7 +205,7 @@ func TestNewNodeIsFilledAfterSettling(t *testing.T) {
 
 func TestShrinkDropsQuarantinedReplica(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBed(t)
+		b := newFixture(t)
 		if err := b.nodes["d"].SetReplicas(t.Context(), 2, api.ReplicaCount{Replicas: 2}); err != nil {
 			t.Fatal(err)
 		}
@@ -215,7 +215,7 @@ func TestShrinkDropsQuarantinedReplica(t *testing.T) {
 
 func TestRequestIsPlannedAgainAfterAnotherChange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBed(t)
+		b := newFixture(t)
 		b.overrun = func() {
 			other := wire.MetaCommand{Kind: wire.MetaSetBalancing, Layout: b.state.View().Layout(), Balancing: wire.Balancing{Off: true}}
 			b.state.Apply(1, wire.AppendMetaCommand(nil, &other))
@@ -229,7 +229,7 @@ func TestRequestIsPlannedAgainAfterAnotherChange(t *testing.T) {
 
 func TestBalancerPausesAfterManualMove(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBed(t)
+		b := newFixture(t)
 		b.create("u")
 		b.must(wire.MetaCommand{Kind: wire.MetaMoveReplica, Table: 2, From: "c", To: "d"})
 		b.must(wire.MetaCommand{Kind: wire.MetaMoveReplica, Table: 3, From: "c", To: "d"})
@@ -250,7 +250,7 @@ func TestBalancerPausesAfterManualMove(t *testing.T) {
 
 func TestNodeThatRunsWithoutALeaseIsNotRepaired(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBed(t)
+		b := newFixture(t)
 		b.locked(func() { b.running = "a" })
 		b.expire("a")
 		b.after(time.Hour)
@@ -263,7 +263,7 @@ func TestNodeThatRunsWithoutALeaseIsNotRepaired(t *testing.T) {
 	})
 }
 
-func (b *bed) locked(f func()) {
+func (b *fixture) locked(f func()) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	f()

@@ -111,7 +111,7 @@ func (c *Controller) AnswerUsage() ([]byte, error) {
 	}
 	for id, a := range c.local.arriving() {
 		if part, arriving := c.o.Disk.Receiving(id); arriving {
-			replicas = append(replicas, wire.ReplicaUsage{Table: id, Received: int64(1000 * part), Elapsed: max(time.Since(a.noticed), roundMost)})
+			replicas = append(replicas, wire.ReplicaUsage{Table: id, Received: int64(1000 * part), Elapsed: max(time.Since(a.noticed), maxRoundInterval)})
 		}
 	}
 	return wire.AppendUsage(nil, &wire.Usage{Room: c.o.Disk.Room(), Replicas: replicas}), nil

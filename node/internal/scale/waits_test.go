@@ -12,7 +12,7 @@ import (
 )
 
 // balance returns the report of node c after some time.
-func (b *bed) balance(after time.Duration) api.Balance {
+func (b *fixture) balance(after time.Duration) api.Balance {
 	b.t.Helper()
 	<-time.After(after)
 	got, err := b.nodes["c"].Balance(b.t.Context())
@@ -25,26 +25,26 @@ func (b *bed) balance(after time.Duration) api.Balance {
 func TestMoveWithoutProgressNamesItsCauseAfterTenSeconds(t *testing.T) {
 	copyToD := wire.MoveWait{Table: 2, For: time.Minute, What: "its replica on node d", Receiver: "d"}
 	for name, c := range map[string]struct {
-		set  func(*bed)
+		set  func(*fixture)
 		want string
 	}{
-		"no owner":           {func(*bed) {}, "table t waits for an owner: no node that answers reports on the move"},
-		"the owner's cause":  {func(b *bed) { b.waits = []wire.MoveWait{{Table: 2, For: time.Minute, What: "a quorum"}} }, "table t waits for a quorum"},
-		"the owner advances": {func(b *bed) { b.waits = []wire.MoveWait{{Table: 2, For: time.Second, What: "a quorum"}} }, ""},
-		"no copy":            {func(b *bed) { b.waits = []wire.MoveWait{copyToD} }, "table t waits for its replica on node d"},
-		"no room":            {func(b *bed) { b.waits, b.room = []wire.MoveWait{copyToD}, 1e9 }, "table t waits for disk space on node d"},
+		"no owner":           {func(*fixture) {}, "table t waits for an owner: no node that answers reports on the move"},
+		"the owner's cause":  {func(b *fixture) { b.waits = []wire.MoveWait{{Table: 2, For: time.Minute, What: "a quorum"}} }, "table t waits for a quorum"},
+		"the owner advances": {func(b *fixture) { b.waits = []wire.MoveWait{{Table: 2, For: time.Second, What: "a quorum"}} }, ""},
+		"no copy":            {func(b *fixture) { b.waits = []wire.MoveWait{copyToD} }, "table t waits for its replica on node d"},
+		"no room":            {func(b *fixture) { b.waits, b.room = []wire.MoveWait{copyToD}, 1e9 }, "table t waits for disk space on node d"},
 		"the copy has stopped": {
-			func(b *bed) { b.waits, b.received = []wire.MoveWait{copyToD}, func() float64 { return 0.4 } },
+			func(b *fixture) { b.waits, b.received = []wire.MoveWait{copyToD}, func() float64 { return 0.4 } },
 			"table t waits for its copy to node d, which has stopped at 40 %",
 		},
-		"the copy advances": {func(b *bed) {
+		"the copy advances": {func(b *fixture) {
 			began := time.Now()
 			b.waits, b.received = []wire.MoveWait{copyToD}, func() float64 { return time.Since(began).Hours() }
 		}, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				b := newBed(t)
+				b := newFixture(t)
 				b.locked(func() { b.received = nil; c.set(b) })
 				b.must(wire.MetaCommand{Kind: wire.MetaMoveReplica, Table: 2, From: "c", To: "d"})
 				if got := b.balance(9 * time.Second); len(got.Blocked) > 0 {
@@ -60,7 +60,7 @@ func TestMoveWithoutProgressNamesItsCauseAfterTenSeconds(t *testing.T) {
 
 func TestRemovalThatStartsNoMoveNamesTheSilentTarget(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBed(t)
+		b := newFixture(t)
 		b.locked(func() { b.silent = "d" })
 		if err := b.nodes["c"].RemoveNodes(t.Context(), api.Removal{Nodes: []string{"a"}}); err != nil {
 			t.Fatal(err)
@@ -73,7 +73,7 @@ func TestRemovalThatStartsNoMoveNamesTheSilentTarget(t *testing.T) {
 
 func TestRepairNamesTheBalancerThatIsOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBed(t)
+		b := newFixture(t)
 		if err := b.nodes["c"].SetBalance(t.Context(), api.BalanceSettings{Enabled: new(false)}); err != nil {
 			t.Fatal(err)
 		}
@@ -85,14 +85,14 @@ func TestRepairNamesTheBalancerThatIsOff(t *testing.T) {
 }
 
 func TestRemovalIsRefusedByTheRulesOfTheBalancer(t *testing.T) {
-	for want, obstruct := range map[string]func(*bed){
-		"d is draining": func(b *bed) {
+	for want, obstruct := range map[string]func(*fixture){
+		"d is draining": func(b *fixture) {
 			b.must(wire.MetaCommand{Kind: wire.MetaDrainLease, Incarnation: api.Incarnation{Node: "d", Start: 1}, Draining: true})
 		},
-		"d has too little disk space": func(b *bed) { b.locked(func() { b.room = 1e9 }) },
+		"d has too little disk space": func(b *fixture) { b.locked(func() { b.room = 1e9 }) },
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			b := newBed(t)
+			b := newFixture(t)
 			obstruct(b)
 			err := b.nodes["c"].RemoveNodes(t.Context(), api.Removal{Nodes: []string{"a"}})
 			if m, _ := b.View().Member("a"); api.CodeOf(err) != api.CodeConflict || !strings.Contains(err.Error(), want) || m.Leaving {

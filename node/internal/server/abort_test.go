@@ -16,9 +16,9 @@ import (
 	"tidal/node/internal/server"
 )
 
-// ending is a rig whose requests the test can abort, with a connection to it.
-type ending struct {
-	*rig
+// abortFixture is a fixture whose requests the test can abort, with a connection to it.
+type abortFixture struct {
+	*fixture
 
 	t    *testing.T
 	conn net.Conn
@@ -26,9 +26,9 @@ type ending struct {
 	cut  context.CancelCauseFunc
 }
 
-func newEnding(t *testing.T) *ending {
+func newAbortFixture(t *testing.T) *abortFixture {
 	t.Helper()
-	e := &ending{rig: newRig(t), t: t}
+	e := &abortFixture{fixture: newFixture(t), t: t}
 	var clients context.Context
 	clients, e.cut = context.WithCancelCause(t.Context())
 	e.base = func(net.Listener) context.Context { return clients }
@@ -37,7 +37,7 @@ func newEnding(t *testing.T) *ending {
 }
 
 // end cancels requests and then closes connections, as a stopping node does.
-func (e *ending) end() {
+func (e *abortFixture) end() {
 	e.cut(errors.New("the node has stopped"))
 	synctest.Wait()
 	if err := e.CloseWeb(); err != nil {
@@ -47,10 +47,10 @@ func (e *ending) end() {
 }
 
 // blocks makes later requests block in the backend.
-func (e *ending) blocks() { e.block, e.entered = make(chan struct{}), make(chan struct{}, 1) }
+func (e *abortFixture) blocks() { e.block, e.entered = make(chan struct{}), make(chan struct{}, 1) }
 
 // laned makes the connection a lane.
-func (e *ending) laned() {
+func (e *abortFixture) laned() {
 	e.t.Helper()
 	_, _ = io.WriteString(e.conn, getRow)
 	readResponse(e.t, e.br)
@@ -60,7 +60,7 @@ func (e *ending) laned() {
 }
 
 // row returns the event of the last row request.
-func (e *ending) row() (last server.Event, n int) {
+func (e *abortFixture) row() (last server.Event, n int) {
 	for _, x := range e.events() {
 		if x.Route == "/v1/tables/{table}/rows/{key}" {
 			last = x
@@ -74,34 +74,34 @@ func (e *ending) row() (last server.Event, n int) {
 var cuts = []struct {
 	name   string
 	before int // requests that were answered by then
-	begin  func(e *ending)
+	begin  func(e *abortFixture)
 }{
-	{"a request", 0, func(e *ending) {
+	{"a request", 0, func(e *abortFixture) {
 		e.blocks()
 		_, _ = io.WriteString(e.conn, getRow)
 		<-e.entered
 	}},
-	{"a request on a lane", 1, func(e *ending) {
+	{"a request on a lane", 1, func(e *abortFixture) {
 		e.laned()
 		e.blocks()
 		_, _ = io.WriteString(e.conn, getRow)
 		<-e.entered
 	}},
-	{"a call on a stream", 0, func(e *ending) {
+	{"a call on a stream", 0, func(e *abortFixture) {
 		s := openStream(e.t, e.conn, e.br)
 		e.blocks()
 		s.send(rowReq(api.OpPut), 0)
 		<-e.entered
 	}},
-	{"a body that comes", 0, func(e *ending) {
+	{"a body that comes", 0, func(e *abortFixture) {
 		_, _ = io.WriteString(e.conn, "PUT "+rowK+" HTTP/1.1\r\nHost: a\r\nContent-Length: 2\r\n\r\nv")
 	}},
-	{"an answer that is read", 0, func(e *ending) {
+	{"an answer that is read", 0, func(e *abortFixture) {
 		e.resp.Value = make([]byte, api.MaxValue)
 		_, _ = io.WriteString(e.conn, getRow)
 		_, _ = e.br.ReadByte()
 	}},
-	{"an answer that is read, on a lane", 1, func(e *ending) {
+	{"an answer that is read, on a lane", 1, func(e *abortFixture) {
 		e.laned()
 		e.resp.Value = make([]byte, api.MaxValue)
 		_, _ = io.WriteString(e.conn, getRow)
@@ -114,7 +114,7 @@ func TestAbortedRequestIsReportedAsCutOnce(t *testing.T) {
 	for _, c := range cuts {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				e := newEnding(t)
+				e := newAbortFixture(t)
 				c.begin(e)
 				synctest.Wait()
 				e.end()
@@ -134,7 +134,7 @@ func TestDepartedClientIsNotReportedAsCut(t *testing.T) {
 	for _, c := range cuts {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				e := newEnding(t)
+				e := newAbortFixture(t)
 				c.begin(e)
 				synctest.Wait()
 				_ = e.conn.Close()
@@ -154,7 +154,7 @@ func TestLateAnswerIsCutOnlyOnClosedConnection(t *testing.T) {
 		for _, closed := range []bool{true, false} {
 			t.Run(c.name, func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
-					e := newEnding(t)
+					e := newAbortFixture(t)
 					e.ignoreCancel = true
 					c.begin(e)
 					lane := e.Lanes() > 0
@@ -180,15 +180,15 @@ func TestLateAnswerIsCutOnlyOnClosedConnection(t *testing.T) {
 	}
 }
 
-// breaking is a ResponseWriter that panics.
-type breaking struct{ *httptest.ResponseRecorder }
+// panickingWriter is a ResponseWriter that panics.
+type panickingWriter struct{ *httptest.ResponseRecorder }
 
 // Write implements http.ResponseWriter.
-func (*breaking) Write([]byte) (int, error) { panic("for the test") }
+func (*panickingWriter) Write([]byte) (int, error) { panic("for the test") }
 
 // A response aborted by a panic counts as Cut even without a shutdown.
 func TestResponseAbortedByPanicCountsAsCut(t *testing.T) {
-	g := newRig(t)
+	g := newFixture(t)
 	g.resp.Value = []byte("v")
 	func() {
 		defer func() {
@@ -196,7 +196,7 @@ func TestResponseAbortedByPanicCountsAsCut(t *testing.T) {
 				t.Errorf("it ends by %v", why)
 			}
 		}()
-		g.Handler().ServeHTTP(&breaking{httptest.NewRecorder()}, httptest.NewRequest(http.MethodGet, rowK, http.NoBody))
+		g.Handler().ServeHTTP(&panickingWriter{httptest.NewRecorder()}, httptest.NewRequest(http.MethodGet, rowK, http.NoBody))
 	}()
 	if e := g.events(); len(e) != 1 || !e[0].Cut {
 		t.Errorf("%+v", e)

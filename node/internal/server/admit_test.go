@@ -21,7 +21,7 @@ func (*backend) Admit(_ context.Context, _ api.Op, table string, _ int) error {
 // A refused body is not buffered, and its connection stays open. A client that asks first sends none.
 func TestEarlyRefusalBuffersNoBodyAndKeepsConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t)
+		g := newFixture(t)
 		conn, r := g.serve(t)
 		const head = "%s HTTP/1.1\r\nHost: a\r\nContent-Length: 1000000\r\n%s\r\n"
 		for _, request := range []string{"POST /v1/tables/busy/rows", "PUT /v1/tables/busy/rows/k"} {

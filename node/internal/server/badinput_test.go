@@ -22,7 +22,7 @@ func samplePath(path string) string {
 // eachEndpoint calls f for each route, except those that other handlers answer.
 func eachEndpoint(t *testing.T, f func(line, method, path string, op operation)) {
 	t.Helper()
-	for _, line := range newRig(t).Lines() {
+	for _, line := range newFixture(t).Lines() {
 		method, path, _ := strings.Cut(line, " ")
 		if path != "/metrics" && path != "/internal/peer" {
 			f(line, method, samplePath(path), operations()[line])
@@ -34,7 +34,7 @@ func eachEndpoint(t *testing.T, f func(line, method, path string, op operation))
 func refuses(t *testing.T, want api.Code, says, line, body string, change ...func(*http.Request)) {
 	t.Helper()
 	method, target, _ := strings.Cut(line, " ")
-	g := newRig(t)
+	g := newFixture(t)
 	w := g.ask(method, target, body, change...)
 	status := api.KindOf(want).Status
 	if w.Code != status || method != http.MethodHead && !strings.Contains(w.Body.String(), says) {
@@ -65,7 +65,7 @@ func TestEveryRouteRefusesOtherMethods(t *testing.T) {
 			if slices.Contains(has, method) {
 				continue
 			}
-			g := newRig(t)
+			g := newFixture(t)
 			w := g.ask(method, path, "{}")
 			if w.Code != http.StatusMethodNotAllowed || w.Header().Get("Allow") == "" || g.events()[0].Method != "" {
 				t.Errorf("%s %s: %d, allow %q", method, path, w.Code, w.Header().Get("Allow"))
@@ -82,7 +82,7 @@ func TestEveryPathVariableRefusesInvalidValues(t *testing.T) {
 		"{node}":  {"", "B", "b_", "-b", strings.Repeat("b", 64), "b%20"},
 		"{roll}":  {"", "0", "-1", "x", "1e3", "18446744073709551616", "LAST"},
 	}
-	for _, line := range newRig(t).Lines() {
+	for _, line := range newFixture(t).Lines() {
 		method, path, _ := strings.Cut(line, " ")
 		for part, list := range bad {
 			if !strings.Contains(path, part) {
@@ -97,7 +97,7 @@ func TestEveryPathVariableRefusesInvalidValues(t *testing.T) {
 				}
 				target := samplePath(strings.Replace(path, part, with, 1))
 				code := api.CodeBadRequest
-				if g := newRig(t); g.ask(method, target, "").Code == http.StatusNotFound && with == "" {
+				if g := newFixture(t); g.ask(method, target, "").Code == http.StatusNotFound && with == "" {
 					code = api.CodeNotFound // another path then
 				}
 				refuses(t, code, "", method+" "+target, "")
@@ -159,7 +159,7 @@ func TestPutWithContentRangeIsRefused(t *testing.T) {
 // OPTIONS * reaches the handler instead of net/http's default.
 func TestOptionsStarReachesHandler(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t)
+		g := newFixture(t)
 		conn, r := g.serve(t)
 		_, _ = io.WriteString(conn, "OPTIONS * HTTP/1.1\r\nHost: a\r\n\r\n")
 		answer, err := http.ReadResponse(r, nil)
@@ -183,7 +183,7 @@ func TestTruncatedBodyHasNoEffectAndLeaksNoBudget(t *testing.T) {
 			"a length that is none":  "Content-Length: -1\r\n\r\n{}",
 		} {
 			synctest.Test(t, func(t *testing.T) {
-				g := newRig(t)
+				g := newFixture(t)
 				conn, _ := g.serve(t)
 				_, _ = fmt.Fprintf(conn, "%s %s HTTP/1.1\r\nHost: a\r\n%s", method, path, rest)
 				_ = conn.Close()
@@ -212,7 +212,7 @@ func FuzzRequests(f *testing.F) {
 		if err != nil || !strings.HasPrefix(target, "/") || strings.HasPrefix(r.URL.Path, "/cluster/events") {
 			return
 		}
-		g := newRig(t)
+		g := newFixture(t)
 		w := g.ask(method, "/health", "", func(q *http.Request) {
 			q.URL, q.RequestURI = r.URL, target
 			q.Body, q.ContentLength = r.Body, r.ContentLength

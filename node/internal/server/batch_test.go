@@ -14,7 +14,7 @@ const rowsT = "/v1/tables/t/rows"
 
 func TestBatchReachesBackendWithItsDeadline(t *testing.T) {
 	for _, chunked := range []bool{false, true} {
-		g := newRig(t)
+		g := newFixture(t)
 		body := `{"key":"a","value":"1"}` + "\n" + `{"key":"b","value_base64":"AP8="}` + "\n\n" + `{"key":"c","delete":true}` + "\n"
 		w := g.ask("POST", rowsT, body, as("writer"), header("Tidal-Timeout: 2s"), func(r *http.Request) {
 			if chunked {
@@ -36,7 +36,7 @@ func TestBatchReachesBackendWithItsDeadline(t *testing.T) {
 }
 
 func TestBatchMayBeAJSONArray(t *testing.T) {
-	g := newRig(t)
+	g := newFixture(t)
 	w := g.ask("POST", rowsT, "\n[\n {\"key\": \"a\",\n  \"value\": \"1\"},\n {\"key\":\"c\",\"delete\":true}\n]\n")
 	if want := []api.Change{{Key: "a", Value: []byte("1")}, {Key: "c", Delete: true}}; w.Code != http.StatusOK || !reflect.DeepEqual(g.req.Changes, want) {
 		t.Fatalf("%d %s", w.Code, w.Body)
@@ -50,7 +50,7 @@ func TestBatchMayBeAJSONArray(t *testing.T) {
 		"[" + row + ",\n{\"k\":1}]":            `line 2: unknown field "k"`,
 		"[{\"key\":\"a\",\"value\":\"\xff\"}]": "not UTF-8",
 	} {
-		g = newRig(t)
+		g = newFixture(t)
 		if p := problemOf(t, g.ask("POST", rowsT, body)); !strings.Contains(p.Detail, want) || g.req != nil {
 			t.Errorf("%q: %+v, want %q", body, p, want)
 		}
@@ -58,7 +58,7 @@ func TestBatchMayBeAJSONArray(t *testing.T) {
 }
 
 func TestIdempotencyKeyCoversBatch(t *testing.T) {
-	g := newRig(t)
+	g := newFixture(t)
 	g.born = api.Position{Table: 2, Index: 19}
 	const line = `{"key":"a","value":"1"}`
 	w := g.ask("POST", rowsT, line, header("Idempotency-Key: one"))
@@ -95,7 +95,7 @@ func TestInvalidBatchIsRefusedAndReleasesBudget(t *testing.T) {
 		{rowsT, strings.Repeat(`{"key":"k","delete":true}`+"\n", api.MaxChanges+1), "", api.CodeTooLarge, "line 10001"},
 		{rowsT, `{"key":"k","value":"` + strings.Repeat("v", api.MaxValue+1) + `"}`, "", api.CodeTooLarge, "line 1: the row's value has 1048577 bytes"},
 	} {
-		g := newRig(t)
+		g := newFixture(t)
 		w := g.ask("POST", c.target, c.body, func(r *http.Request) {
 			if c.header != "" {
 				header(c.header)(r)

@@ -35,8 +35,8 @@ func (p *pipe) Accept() (net.Conn, error) {
 func (p *pipe) Close() error   { close(p.done); return nil }
 func (p *pipe) Addr() net.Addr { return &net.UnixAddr{Name: "pipe"} }
 
-// listen starts the rig's http.Server on an in-memory listener, with TLS unless secure is nil.
-func (g *rig) listen(t *testing.T, secure *tls.Config) *pipe {
+// listen starts the fixture's http.Server on an in-memory listener, with TLS unless secure is nil.
+func (g *fixture) listen(t *testing.T, secure *tls.Config) *pipe {
 	t.Helper()
 	p := &pipe{conns: make(chan net.Conn), done: make(chan struct{})}
 	s := g.HTTPServer()
@@ -60,8 +60,8 @@ func (g *rig) listen(t *testing.T, secure *tls.Config) *pipe {
 	return p
 }
 
-// serve starts the rig's http.Server and returns a connection to it.
-func (g *rig) serve(t *testing.T) (net.Conn, *bufio.Reader) {
+// serve starts the fixture's http.Server and returns a connection to it.
+func (g *fixture) serve(t *testing.T) (net.Conn, *bufio.Reader) {
 	t.Helper()
 	p := g.listen(t, nil)
 	here, there := net.Pipe()
@@ -85,7 +85,7 @@ func readResponse(t *testing.T, r *bufio.Reader) (status int, body string) {
 
 func TestStalledBodyTimesOutButSlowOneDoesNot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t)
+		g := newFixture(t)
 		conn, r := g.serve(t)
 		start := time.Now()
 		_, _ = fmt.Fprintf(conn, "PUT %s HTTP/1.1\r\nHost: a\r\nContent-Length: 300000\r\n\r\n", rowK)
@@ -110,7 +110,7 @@ func TestStalledBodyTimesOutButSlowOneDoesNot(t *testing.T) {
 // table long after the body came.
 func TestBodyDeadlineDoesNotEndWaitingRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t)
+		g := newFixture(t)
 		g.block, g.entered = make(chan struct{}), make(chan struct{}, 1)
 		conn, r := g.serve(t)
 		_, _ = fmt.Fprintf(conn, "PUT %s HTTP/1.1\r\nHost: a\r\nContent-Length: 4\r\n\r\nsome", rowK)
@@ -125,7 +125,7 @@ func TestBodyDeadlineDoesNotEndWaitingRequest(t *testing.T) {
 // hold the connection for longer than the body's time.
 func TestUnreadBodyDoesNotHoldConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		conn, r := newRig(t).serve(t)
+		conn, r := newFixture(t).serve(t)
 		start := time.Now()
 		_, _ = fmt.Fprintf(conn, "PUT %s?no=such HTTP/1.1\r\nHost: a\r\nContent-Length: 400\r\n\r\n", rowK)
 		if status, body := readResponse(t, r); status != http.StatusBadRequest || !strings.Contains(body, "no") {
@@ -142,7 +142,7 @@ func TestUnreadBodyDoesNotHoldConnection(t *testing.T) {
 
 func TestTooLargeIsAnsweredBeforeBodyArrives(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		conn, r := newRig(t).serve(t)
+		conn, r := newFixture(t).serve(t)
 		_, _ = fmt.Fprintf(conn, "PUT %s HTTP/1.1\r\nHost: a\r\nContent-Length: %d\r\nExpect: 100-continue\r\n\r\n", rowK, api.MaxValue+1)
 		start := time.Now()
 		if status, body := readResponse(t, r); status != http.StatusRequestEntityTooLarge || time.Since(start) != 0 {
@@ -155,7 +155,7 @@ func TestTooLargeIsAnsweredBeforeBodyArrives(t *testing.T) {
 func TestTruncatedBodyIsNotTakenAsWhole(t *testing.T) {
 	for _, head := range []string{"Content-Length: 100", "Transfer-Encoding: chunked"} {
 		synctest.Test(t, func(t *testing.T) {
-			g := newRig(t)
+			g := newFixture(t)
 			conn, _ := g.serve(t)
 			body := "some"
 			if strings.HasPrefix(head, "Transfer") {
@@ -178,7 +178,7 @@ func TestTruncatedBodyIsNotTakenAsWhole(t *testing.T) {
 // A client's disconnect is not an error of the node.
 func TestClientDisconnectIsNoError(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t)
+		g := newFixture(t)
 		g.block, g.entered = make(chan struct{}), make(chan struct{}, 1)
 		conn, _ := g.serve(t)
 		_, _ = fmt.Fprintf(conn, "GET %s HTTP/1.1\r\nHost: a\r\n\r\n", rowK)
@@ -199,7 +199,7 @@ func TestClientDisconnectIsNoError(t *testing.T) {
 func TestRequestAbortedByShutdownGetsNoResponse(t *testing.T) {
 	for _, method := range []string{http.MethodGet, http.MethodPut, http.MethodDelete} {
 		synctest.Test(t, func(t *testing.T) {
-			g := newRig(t)
+			g := newFixture(t)
 			g.block, g.entered = make(chan struct{}), make(chan struct{}, 1)
 			run, end := context.WithCancel(t.Context())
 			g.base = func(net.Listener) context.Context { return run }
@@ -218,7 +218,7 @@ func TestRequestAbortedByShutdownGetsNoResponse(t *testing.T) {
 // The answer is whole, and then the connection ends.
 func TestDrainingClosesConnectionAfterWholeResponse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t)
+		g := newFixture(t)
 		conn, r := g.serve(t)
 		for _, drains := range []bool{false, true} {
 			if drains {
@@ -239,7 +239,7 @@ func TestDrainingClosesConnectionAfterWholeResponse(t *testing.T) {
 // Draining, but only for row requests. Draining does not restart the wait for idle connections.
 func TestThinClosesExistingConnectionsAfterNextResponse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t)
+		g := newFixture(t)
 		ask := func(conn net.Conn, r *bufio.Reader, path string, last bool) {
 			t.Helper()
 			_, _ = fmt.Fprintf(conn, "GET %s HTTP/1.1\r\nHost: a\r\n\r\n", path)
@@ -300,7 +300,7 @@ func TestThinClosesExistingConnectionsAfterNextResponse(t *testing.T) {
 func TestTimedOutTableChangeHasUnknownOutcome(t *testing.T) {
 	for _, method := range []string{"PUT", "DELETE"} {
 		synctest.Test(t, func(t *testing.T) {
-			g := newRig(t)
+			g := newFixture(t)
 			g.err = fmt.Errorf("propose: %w", context.DeadlineExceeded)
 			g.slow = true
 			start := time.Now()
@@ -321,7 +321,7 @@ func TestTimedOutTableChangeHasUnknownOutcome(t *testing.T) {
 func TestLookupsRespectClientTimeout(t *testing.T) {
 	const timeout = 2 * time.Second
 	hint, key := "Tidal-Timeout: "+timeout.String(), "Idempotency-Key: one"
-	took := func(t *testing.T, g *rig, ask func() api.Code) {
+	took := func(t *testing.T, g *fixture, ask func() api.Code) {
 		t.Helper()
 		g.slow = true
 		g.err = &api.Error{Code: api.CodeNotReady, Message: "nobody can say"}
@@ -341,12 +341,12 @@ func TestLookupsRespectClientTimeout(t *testing.T) {
 		{"POST", "/v1/tables/t/rows", `{"key":"k","value":"v"}`},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			g := newRig(t)
+			g := newFixture(t)
 			took(t, g, func() api.Code { return problemOf(t, g.ask(c.method, c.path, c.body, header(hint), header(key))).Code })
 		})
 	}
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t)
+		g := newFixture(t)
 		conn, br := g.many(t, nil)()
 		s := openStream(t, conn, br)
 		took(t, g, func() api.Code {

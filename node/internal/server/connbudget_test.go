@@ -16,9 +16,9 @@ import (
 	"tidal/node/api"
 )
 
-// budgetRig is a server that takes 8 connections, and admits 7 of them.
-type budgetRig struct {
-	*rig
+// budgetFixture is a server that takes 8 connections, and admits 7 of them.
+type budgetFixture struct {
+	*fixture
 
 	t    *testing.T
 	port *pipe
@@ -31,16 +31,16 @@ type budgetClient struct {
 	r *bufio.Reader
 }
 
-func newBudgetRig(t *testing.T) *budgetRig {
+func newBudgetFixture(t *testing.T) *budgetFixture {
 	t.Helper()
-	g := newRig(t)
+	g := newFixture(t)
 	g.health = api.Health{Status: "ok"}
 	g.LimitConnections(8)
-	return &budgetRig{g, t, g.listen(t, nil)}
+	return &budgetFixture{g, t, g.listen(t, nil)}
 }
 
 // connect opens a connection a moment after the previous one. wrap changes the server's end.
-func (g *budgetRig) connect(wrap ...func(net.Conn) net.Conn) *budgetClient {
+func (g *budgetFixture) connect(wrap ...func(net.Conn) net.Conn) *budgetClient {
 	<-time.After(time.Millisecond)
 	here, there := net.Pipe()
 	g.t.Cleanup(func() { _ = here.Close() })
@@ -67,17 +67,17 @@ func (c *budgetClient) closed() bool {
 }
 
 func TestConnectionsThatDoNoWorkAreClosedOldestFirst(t *testing.T) {
-	for name, open := range map[string]func(*budgetRig) *budgetClient{
-		"silent": func(g *budgetRig) *budgetClient { return g.connect() },
-		"no handshake": func(g *budgetRig) *budgetClient {
+	for name, open := range map[string]func(*budgetFixture) *budgetClient{
+		"silent": func(g *budgetFixture) *budgetClient { return g.connect() },
+		"no handshake": func(g *budgetFixture) *budgetClient {
 			return g.connect(func(c net.Conn) net.Conn { return tls.Server(c, &tls.Config{}) })
 		},
-		"half a request": func(g *budgetRig) *budgetClient {
+		"half a request": func(g *budgetFixture) *budgetClient {
 			c := g.connect()
 			_, _ = io.WriteString(c, "GET /v1/tables HTTP/1.1\r\n")
 			return c
 		},
-		"health check": func(g *budgetRig) *budgetClient {
+		"health check": func(g *budgetFixture) *budgetClient {
 			c := g.connect()
 			c.get("/health")
 			return c
@@ -85,7 +85,7 @@ func TestConnectionsThatDoNoWorkAreClosedOldestFirst(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				g := newBudgetRig(t)
+				g := newBudgetFixture(t)
 				worker := g.connect()
 				worker.get(rowK)
 				<-time.After(time.Second)
@@ -121,7 +121,7 @@ func TestNewClientDisplacesLongestIdleOne(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				g := newBudgetRig(t)
+				g := newBudgetFixture(t)
 				first := g.connect()
 				first.get(rowK)
 				var all []*budgetClient
@@ -143,7 +143,7 @@ func TestNewClientDisplacesLongestIdleOne(t *testing.T) {
 
 func TestBusyClientsLeaveRoomForHealthChecks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newBudgetRig(t)
+		g := newBudgetFixture(t)
 		var busy []*budgetClient
 		for range 7 {
 			c := g.connect()

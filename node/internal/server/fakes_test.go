@@ -278,8 +278,8 @@ func (b *backend) ChangeRoll(_ context.Context, a api.RollAction, id uint64, c a
 	return api.Roll{ID: max(id, 3)}, b.err
 }
 
-// rig is a server with its fakes.
-type rig struct {
+// fixture is a server with its fakes.
+type fixture struct {
 	t *testing.T
 	*server.Server
 	*backend
@@ -293,9 +293,9 @@ type rig struct {
 	noLanes bool     // net/http serves every request
 }
 
-func newRig(t *testing.T) *rig {
+func newFixture(t *testing.T) *fixture {
 	t.Helper()
-	g := &rig{t: t, backend: &backend{
+	g := &fixture{t: t, backend: &backend{
 		resp:   api.Response{Found: true, Version: api.Version{Table: 2, Index: 18}, Owner: "b", Lag: 5},
 		health: api.Health{Status: "ok", Node: "a"},
 	}}
@@ -313,7 +313,7 @@ func newRig(t *testing.T) *rig {
 			defer g.mu.Unlock()
 			g.mu.events = append(g.mu.events, e)
 			if n, _ := g.Activity(); n == 0 && strings.HasPrefix(e.Route, "/v1/tables/{table}/rows") {
-				t.Errorf("who waits for requests to end misses this one: %+v", e)
+				t.Errorf("the wait for requests in flight misses this one: %+v", e)
 			}
 		},
 		Metrics: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "tidal_up 1\n") }),
@@ -323,7 +323,7 @@ func newRig(t *testing.T) *rig {
 	return g
 }
 
-func (g *rig) events() []server.Event {
+func (g *fixture) events() []server.Event {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.mu.events
@@ -368,7 +368,7 @@ func header(line string) func(*http.Request) {
 }
 
 // ask sends one request through the handler.
-func (g *rig) ask(method, target, body string, change ...func(*http.Request)) *httptest.ResponseRecorder {
+func (g *fixture) ask(method, target, body string, change ...func(*http.Request)) *httptest.ResponseRecorder {
 	r := httptest.NewRequest(method, target, strings.NewReader(body))
 	for _, f := range change {
 		f(r)
@@ -380,7 +380,7 @@ func (g *rig) ask(method, target, body string, change ...func(*http.Request)) *h
 }
 
 // documented asserts that docs/openapi.json lists the status of the last response.
-func (g *rig) documented(status int) {
+func (g *fixture) documented(status int) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if len(g.mu.events) == 0 {

@@ -9,7 +9,7 @@ import (
 )
 
 func TestFoundingRouteValidatesAndCallsBackend(t *testing.T) {
-	g := newRig(t)
+	g := newFixture(t)
 	w := g.ask(http.MethodPost, "/v1/cluster/init", `{"members":["b","a"]}`)
 	if w.Code != http.StatusOK || !strings.Contains(w.Body.String(), `"proposer":"b"`) || g.name != "found b,a" || !g.deadline {
 		t.Errorf("%d %s, asked for %q with a deadline %t", w.Code, w.Body, g.name, g.deadline)

@@ -14,7 +14,7 @@ import (
 // only for a few seconds.
 func TestStopWaitsBrieflyForSlowHandshake(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t)
+		g := newFixture(t)
 		p := g.listen(t, nil)
 		conf := &tls.Config{Certificates: []tls.Certificate{shortLivedCert(t, time.Hour)}}
 		dial := func() (client net.Conn, server *tls.Conn) {
@@ -54,7 +54,7 @@ func TestStopWaitsBrieflyForSlowHandshake(t *testing.T) {
 // An unused connection with a client certificate is spare, and a revocation closes it.
 func TestUnusedConnectionIsSpareUntilRevoked(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t)
+		g := newFixture(t)
 		p, certs := g.listen(t, nil), []tls.Certificate{shortLivedCert(t, time.Hour)}
 		dial := func(certificates []tls.Certificate) (client, server *tls.Conn) {
 			here, there := net.Pipe()
@@ -84,7 +84,7 @@ func TestUnusedConnectionIsSpareUntilRevoked(t *testing.T) {
 // Neither a burst of handshakes nor a few slow ones are a queue.
 func TestBurstOrFewSlowHandshakesAreNoQueue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t)
+		g := newFixture(t)
 		p := g.listen(t, nil)
 		for _, want := range []bool{false, true} {
 			for range 20 {

@@ -8,7 +8,7 @@ import (
 )
 
 func TestUnknownLagOmitsHeader(t *testing.T) {
-	g := newRig(t)
+	g := newFixture(t)
 	g.resp.Lag = api.UnknownLag
 	w := g.ask("GET", rowK+"?consistency=local", "")
 	if _, told := w.Header()[api.HeaderLag]; w.Code != http.StatusOK || told {

@@ -104,7 +104,7 @@ type observed struct {
 // observe sends a request as the first or the second one of a connection.
 func observe(t *testing.T, text string, second bool) (h observed, lane bool) {
 	t.Helper()
-	g := newRig(t)
+	g := newFixture(t)
 	g.resp.Value = []byte("value")
 	conn, r := g.serve(t)
 	if second {
@@ -182,14 +182,14 @@ func TestLaneAnswersErrorsLikeNetHTTP(t *testing.T) {
 		errors.New("internal"),
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			g := newRig(t)
+			g := newFixture(t)
 			conn, r := g.serve(t)
 			_, _ = io.WriteString(conn, getRow)
 			readResponse(t, r)
 			g.err = e
 			_, _ = io.WriteString(conn, putRow)
 			lane := responseText(t, r)
-			other, otherR := newRigLike(t, g).serve(t)
+			other, otherR := newFixtureLike(t, g).serve(t)
 			_, _ = io.WriteString(other, putRow)
 			if plain := responseText(t, otherR); lane != plain {
 				t.Errorf("on a lane\n%s\nby net/http\n%s", lane, plain)
@@ -198,10 +198,10 @@ func TestLaneAnswersErrorsLikeNetHTTP(t *testing.T) {
 	}
 }
 
-// newRigLike returns a new rig with the same backend error as g.
-func newRigLike(t *testing.T, g *rig) *rig {
+// newFixtureLike returns a new fixture with the same backend error as g.
+func newFixtureLike(t *testing.T, g *fixture) *fixture {
 	t.Helper()
-	other := newRig(t)
+	other := newFixture(t)
 	other.err = g.err
 	return other
 }
@@ -224,7 +224,7 @@ func responseText(t *testing.T, r *bufio.Reader) string {
 // A value larger than the response buffer arrives intact, also for a slow reader.
 func TestLaneDeliversLargeValueIntact(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t)
+		g := newFixture(t)
 		g.resp.Value = bytes.Repeat([]byte("v"), 300_000)
 		conn, r := g.serve(t)
 		for range 3 {
@@ -249,7 +249,7 @@ func TestLaneDeliversLargeValueIntact(t *testing.T) {
 // by net/http.
 func TestLaneAnswersPipelinedRequestsInOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t)
+		g := newFixture(t)
 		conn, r := g.serve(t)
 		go func() {
 			_, _ = io.WriteString(conn, getRow+putRow+getRow+"GET /health HTTP/1.1\r\nHost: a\r\n\r\n"+putRow)
@@ -269,7 +269,7 @@ func TestLaneAnswersPipelinedRequestsInOrder(t *testing.T) {
 // A lane reassembles a fragmented request, with the header timeout of net/http.
 func TestLaneReassemblesFragmentedRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t)
+		g := newFixture(t)
 		conn, r := g.serve(t)
 		_, _ = io.WriteString(conn, getRow)
 		readResponse(t, r)
@@ -301,7 +301,7 @@ func TestLaneReassemblesFragmentedRequest(t *testing.T) {
 // A lane waits for a delayed body, and a missing body times out.
 func TestLaneWaitsForDelayedBody(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t)
+		g := newFixture(t)
 		conn, r := g.serve(t)
 		head := strings.TrimSuffix(putRow, "v")
 		for range 2 {
@@ -327,7 +327,7 @@ func TestLaneWaitsForDelayedBody(t *testing.T) {
 // The client's identity survives a hand-back to net/http.
 func TestClientIdentitySurvivesLaneHandBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t)
+		g := newFixture(t)
 		raw, _ := g.many(t, &tls.Config{Certificates: []tls.Certificate{shortLivedCert(t, 100*time.Hour)}, ClientAuth: tls.RequireAnyClientCert})()
 		conn := tls.Client(raw, &tls.Config{InsecureSkipVerify: true, Certificates: []tls.Certificate{namedCert(t, "reader", 100*time.Hour)}})
 		r := bufio.NewReader(conn)
@@ -347,7 +347,7 @@ func TestClientIdentitySurvivesLaneHandBack(t *testing.T) {
 // A lane without a request is closed after its time, and not before.
 func TestIdleLaneClosesOnTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t)
+		g := newFixture(t)
 		conn, r := g.serve(t)
 		start := time.Now()
 		for _, pause := range []time.Duration{0, 5 * time.Second, 119 * time.Second} {
@@ -375,7 +375,7 @@ func TestIdleLaneClosesOnTime(t *testing.T) {
 func TestDisconnectCancelsLaneRequest(t *testing.T) {
 	for _, leaves := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
-			g := newRig(t)
+			g := newFixture(t)
 			conn, r := g.serve(t)
 			_, _ = io.WriteString(conn, getRow)
 			readResponse(t, r)
@@ -418,7 +418,7 @@ func TestDisconnectCancelsLaneRequest(t *testing.T) {
 func TestEndStreamsClosesLanes(t *testing.T) {
 	for _, answered := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
-			g := newRig(t)
+			g := newFixture(t)
 			dial := g.many(t, nil)
 			idle, idleR := dial()
 			busy, busyR := dial()
@@ -470,7 +470,7 @@ func TestEndStreamsClosesLanes(t *testing.T) {
 // Draining was called.
 func TestLaneCountsAsIdleBetweenRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t)
+		g := newFixture(t)
 		conn, r := g.serve(t)
 		for range 2 {
 			_, _ = io.WriteString(conn, getRow)
@@ -498,7 +498,7 @@ func TestLaneCountsAsIdleBetweenRequests(t *testing.T) {
 // A handler that panics is answered 500, and the connection goes on.
 func TestLaneAnswersPanicWith500AndContinues(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t)
+		g := newFixture(t)
 		conn, r := g.serve(t)
 		for _, want := range []int{200, 500, 200} {
 			g.panics = want == 500

@@ -39,7 +39,7 @@ func replay(t *testing.T, input []byte, writeSize int, noLanes bool) (result tra
 		var mu sync.Mutex
 		var seen transcript
 		var output bytes.Buffer
-		g := newRig(t)
+		g := newFixture(t)
 		g.noLanes, g.resp.Value = noLanes, []byte("value")
 		g.onRequest = func(req *api.Request) {
 			mu.Lock()

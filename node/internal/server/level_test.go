@@ -25,7 +25,7 @@ func TestFeatureLevelRouteValidatesAndCallsBackend(t *testing.T) {
 		{method: "PUT", as: "admin", body: `{"level":-1}`, status: 400},
 		{method: "POST", as: "admin", status: 405},
 	} {
-		g := newRig(t)
+		g := newFixture(t)
 		g.err = tc.err
 		w := g.ask(tc.method, "/v1/cluster/level", tc.body, as(tc.as))
 		if w.Code != tc.status || g.level != tc.level || (g.name == "raise") != tc.raised || !strings.Contains(w.Body.String(), tc.want) {

@@ -11,7 +11,7 @@ import (
 )
 
 func TestMoveReplicaRouteValidatesAndCallsBackend(t *testing.T) {
-	g := newRig(t)
+	g := newFixture(t)
 	w := g.ask(http.MethodPost, "/v1/tables/orders/replicas", `{"from":"a","to":"d"}`)
 	if w.Code != http.StatusAccepted || !strings.Contains(w.Body.String(), `"name":"orders"`) || g.name != "orders from a to d" || !g.deadline {
 		t.Errorf("%d %s, asked for %q with a deadline %t", w.Code, w.Body, g.name, g.deadline)
@@ -28,7 +28,7 @@ func TestMoveReplicaRouteValidatesAndCallsBackend(t *testing.T) {
 }
 
 func TestReplaceNodeRouteValidatesAndCallsBackend(t *testing.T) {
-	g := newRig(t)
+	g := newFixture(t)
 	if w := g.ask(http.MethodPost, "/v1/nodes/b/replace", ""); w.Code != http.StatusNoContent || g.name != "replace b" || !g.deadline {
 		t.Errorf("%d %s, asked for %q with a deadline %t", w.Code, w.Body, g.name, g.deadline)
 	}
@@ -53,7 +53,7 @@ func TestReplaceNodeRouteValidatesAndCallsBackend(t *testing.T) {
 }
 
 func TestCheckTableRouteValidatesAndCallsBackend(t *testing.T) {
-	g := newRig(t)
+	g := newFixture(t)
 	w := g.ask(http.MethodPost, "/v1/tables/orders/check", "")
 	if w.Code != http.StatusOK || !strings.Contains(w.Body.String(), `"table":"orders"`) || g.name != "check orders" || !g.deadline {
 		t.Errorf("%d %s, asked for %q with a deadline %t", w.Code, w.Body, g.name, g.deadline)
@@ -78,7 +78,7 @@ func TestCheckTableRouteValidatesAndCallsBackend(t *testing.T) {
 // TestCheckEndsWithTheNode: a check of a table reads for minutes; a node that leaves ends it.
 func TestCheckEndsWithTheNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t)
+		g := newFixture(t)
 		g.slow = true
 		time.AfterFunc(time.Minute, g.Draining)
 		begun := time.Now()

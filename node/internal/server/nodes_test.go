@@ -53,7 +53,7 @@ func TestNodeOrdersNeedRoleAndReachBackend(t *testing.T) {
 		{method: "POST", path: "/v1/node/drain", as: "admin", body: `{"ttl":"25h"}`, status: 400, detail: "want 1s to"},
 		{method: "POST", path: "/v1/node/drain", as: "admin", body: `{"who":1}`, status: 400, detail: `line 1 of the order: unknown field "who"`},
 	} {
-		g := newRig(t)
+		g := newFixture(t)
 		w := g.ask(tc.method, tc.path, tc.body, as(tc.as))
 		if w.Code != tc.status || g.to != tc.to || g.action != tc.action || g.order != tc.order {
 			t.Errorf("%s %s as %s: %d %q; to %q %s %+v", tc.method, tc.path, tc.as, w.Code, w.Body, g.to, g.action, g.order)
@@ -68,7 +68,7 @@ func TestNodeOrdersNeedRoleAndReachBackend(t *testing.T) {
 
 func TestRequestsAndNewConnectionsPreventIdle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t)
+		g := newFixture(t)
 		g.block, g.entered = make(chan struct{}), make(chan struct{}, 1)
 		idle := func(when string, want bool) {
 			t.Helper()
@@ -98,7 +98,7 @@ func TestRequestsAndNewConnectionsPreventIdle(t *testing.T) {
 // begun. Closed connections do not count.
 func TestRecentConnectionUsePreventsQuiet(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t)
+		g := newFixture(t)
 		g.block, g.entered = make(chan struct{}), make(chan struct{}, 1)
 		if !g.Quiet(time.Second) {
 			t.Error("without connections")
@@ -136,12 +136,12 @@ func TestRecentConnectionUsePreventsQuiet(t *testing.T) {
 		<-time.After(time.Second)
 		quiet("nobody reached for it", true)
 		if !g.Settled(time.Second) {
-			t.Error("not settled though nobody reached for it")
+			t.Error("not settled although the connection is unused")
 		}
 		later, lr := g.serve(t)
 		synctest.Wait()
 		if !g.Settled(time.Second) {
-			t.Error("not settled for one that came later")
+			t.Error("a later connection prevents settling")
 		}
 		quiet("another came", false)
 		_, _ = fmt.Fprint(later, "GET /health HTTP/1.1\r\nHost: a\r\n\r\n")

@@ -258,7 +258,7 @@ func document(t *testing.T) []byte {
 	problem := b.ref(api.Problem{})
 	paths := object{}
 	ops := operations()
-	for line, need := range newRig(t).Needs() {
+	for line, need := range newFixture(t).Needs() {
 		method, path, _ := strings.Cut(line, " ")
 		op, known := ops[line]
 		if !known {
@@ -272,7 +272,7 @@ func document(t *testing.T) []byte {
 		paths[path].(object)[strings.ToLower(method)] = b.operation(t, line, op, need, problem)
 	}
 	for line := range ops {
-		t.Errorf("operations_test.go tells of %s, which the server does not have", line)
+		t.Errorf("operations_test.go describes %s, which the server does not have", line)
 	}
 	all := object{
 		"openapi": "3.1.0",

@@ -9,7 +9,7 @@ import (
 )
 
 func TestHandOverRouteValidatesAndCallsBackend(t *testing.T) {
-	g := newRig(t)
+	g := newFixture(t)
 	w := g.ask(http.MethodPut, "/v1/tables/orders/owner", `{"to":"b","ttl":"1m","id":"7","owner":"a.17.3f2a9c1b"}`, as("admin:ann"))
 	if w.Code != http.StatusOK || !strings.Contains(w.Body.String(), `"owner":"b"`) || g.name != "orders for ann" || !g.deadline {
 		t.Errorf("%d %s, asked for %q with a deadline %t", w.Code, w.Body, g.name, g.deadline)

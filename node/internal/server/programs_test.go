@@ -33,7 +33,7 @@ func TestBinaryRoutesNeedRoleAndReachBackend(t *testing.T) {
 		{method: "GET", as: "reader", status: 403},
 		{method: "POST", body: `{}`, status: 401},
 	} {
-		g := newRig(t)
+		g := newFixture(t)
 		g.err = tc.err
 		w := g.ask(tc.method, "/v1/node/binary"+tc.query, tc.body, as(tc.as))
 		if w.Code != tc.status || g.binary != tc.binary || g.sent != tc.sent || !strings.Contains(w.Body.String(), tc.want) {
@@ -43,7 +43,7 @@ func TestBinaryRoutesNeedRoleAndReachBackend(t *testing.T) {
 }
 
 func TestEndlessUploadIsRefusedAtLimit(t *testing.T) {
-	g := newRig(t)
+	g := newFixture(t)
 	long := func(r *http.Request) { r.Body, r.ContentLength = endless{}, -1 }
 	if w := g.ask("PUT", "/v1/node/binary?sha256="+strings.Repeat("5a", 32), "", as("admin"), long); w.Code != 413 || !strings.Contains(w.Body.String(), "the limit is 268435456 bytes") {
 		t.Errorf("%d %s", w.Code, w.Body)

@@ -82,7 +82,7 @@ func TestBadRowRequestsGetTheSameCodeOnEveryProtocol(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				g := newRig(t)
+				g := newFixture(t)
 				g.role = c.role
 				dial := g.many(t, nil)
 				q := wire.ClientRequest{Request: c.req, Idem: c.idem}

@@ -19,8 +19,8 @@ import (
 	"time"
 )
 
-// many serves the rig on as many connections as a test makes.
-func (g *rig) many(t *testing.T, secure *tls.Config) (dial func() (net.Conn, *bufio.Reader)) {
+// many serves the fixture on as many connections as a test makes.
+func (g *fixture) many(t *testing.T, secure *tls.Config) (dial func() (net.Conn, *bufio.Reader)) {
 	t.Helper()
 	p := g.listen(t, secure)
 	return func() (net.Conn, *bufio.Reader) {
@@ -37,7 +37,7 @@ const getRow = "GET " + rowK + " HTTP/1.1\r\nHost: a\r\n\r\n"
 // Newer connections are unaffected.
 func TestRecycleClosesOnlyStaleConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t)
+		g := newFixture(t)
 		dial := g.many(t, nil)
 		ask := func(c net.Conn, r *bufio.Reader) (last bool) {
 			t.Helper()
@@ -63,7 +63,7 @@ func TestRecycleClosesOnlyStaleConnections(t *testing.T) {
 		g.Recycle()
 		later, laterR := dial()
 		if !ask(busy, busyR) {
-			t.Error("the connection from before goes on")
+			t.Error("the earlier connection stays open")
 		}
 		if ask(later, laterR) {
 			t.Error("the connection from after ends")
@@ -97,7 +97,7 @@ func TestRecycleClosesOnlyStaleConnections(t *testing.T) {
 // A response on a stale connection gets a grace period, and is then aborted.
 func TestRecycleAbortsResponseAfterGracePeriod(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t)
+		g := newFixture(t)
 		g.block, g.entered = make(chan struct{}), make(chan struct{}, 1)
 		c, r := g.many(t, nil)()
 		_, _ = io.WriteString(c, getRow)
@@ -142,7 +142,7 @@ func namedCert(t *testing.T, who string, life time.Duration) tls.Certificate {
 // idle one at once, and a request that comes first is answered 401.
 func TestConnectionEndsWithClientCertificate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t)
+		g := newFixture(t)
 		dial := g.many(t, &tls.Config{Certificates: []tls.Certificate{shortLivedCert(t, time.Hour)}, ClientAuth: tls.RequireAnyClientCert})
 		secure := func() (*tls.Conn, *bufio.Reader) {
 			raw, _ := dial()
@@ -182,7 +182,7 @@ func TestConnectionEndsWithClientCertificate(t *testing.T) {
 
 func TestCloseIfClosesMatchingConnectionsMidRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t)
+		g := newFixture(t)
 		dial := g.many(t, &tls.Config{Certificates: []tls.Certificate{shortLivedCert(t, time.Hour)}, ClientAuth: tls.RequestClientCert})
 		conns := make([]*tls.Conn, 2)
 		for i, certs := range [][]tls.Certificate{{shortLivedCert(t, time.Hour)}, nil} {

@@ -60,7 +60,7 @@ func TestRollRoutesNeedRoleAndReachBackend(t *testing.T) {
 		{method: "POST", path: "/v1/rolls/3/end", as: "admin", body: `{"status":"done","why":"` + strings.Repeat("w", 3000) + `"}`, status: 413, detail: "the limit is 2048"},
 		{method: "POST", path: "/v1/rolls", as: "admin", body: `{"who":1}`, status: 400, detail: `unknown field "who"`},
 	} {
-		g := newRig(t)
+		g := newFixture(t)
 		w := g.ask(tc.method, tc.path, tc.body, as(tc.as))
 		if w.Code != tc.status || g.roll != tc.action || g.rollID != tc.id || !cmp.Equal(g.change, tc.change) {
 			t.Errorf("%s %s %s as %s: %d %q; %s of %d: %+v", tc.method, tc.path, tc.body, tc.as, w.Code, w.Body, g.roll, g.rollID, g.change)
@@ -75,12 +75,12 @@ func TestRollRoutesNeedRoleAndReachBackend(t *testing.T) {
 
 func TestLinearizableStatusNeedsQuorum(t *testing.T) {
 	for query, want := range map[string]string{"": "", "?consistency=linearizable": "fresh"} {
-		g := newRig(t)
+		g := newFixture(t)
 		if w := g.ask("GET", "/cluster/status"+query, ""); w.Code != 200 || g.name != want {
 			t.Errorf("%q: %d, asked for %q", query, w.Code, g.name)
 		}
 	}
-	g := newRig(t)
+	g := newFixture(t)
 	if p := problemOf(t, g.ask("GET", "/cluster/status?consistency=some", "")); !strings.Contains(p.Detail, "consistency") {
 		t.Errorf("%+v", p)
 	}

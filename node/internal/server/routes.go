@@ -185,7 +185,7 @@ func (rt *route) match(path string) (param, key string, ok bool) {
 	return param, key, ok && (rt.hasKey || key == "")
 }
 
-// isRowTarget reports whether rt, which may be nil, is the route of a single row.
+// isRow reports whether rt, which may be nil, is the route of a single row.
 func (rt *route) isRow() bool { return rt != nil && rt.hasKey }
 
 // endpoint returns the endpoint for a method, or nil. HEAD falls back to GET.

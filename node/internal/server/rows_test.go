@@ -16,7 +16,7 @@ import (
 const rowK = "/v1/tables/t/rows/k"
 
 func TestGetRowReturnsValueAndHeaders(t *testing.T) {
-	g := newRig(t)
+	g := newFixture(t)
 	g.resp.Value = []byte{0, 1, 2, 0xff}
 	w := g.ask("GET", rowK, "", as("reader"), header("Tidal-Timeout: 1.5s"))
 	if w.Code != http.StatusOK || w.Body.String() != "\x00\x01\x02\xff" {
@@ -43,7 +43,7 @@ func TestGetRowReturnsValueAndHeaders(t *testing.T) {
 }
 
 func TestOnlyLocalReadIsServedLocally(t *testing.T) {
-	g := newRig(t)
+	g := newFixture(t)
 	w := g.ask("GET", rowK+"?consistency=local", "")
 	if w.Code != http.StatusOK || !g.req.Local || w.Header().Get(api.HeaderLag) != "5" || w.Header().Get(api.HeaderOwner) != "" {
 		t.Errorf("%d, %+v, %v", w.Code, g.req, w.Header())
@@ -59,7 +59,7 @@ func TestOnlyLocalReadIsServedLocally(t *testing.T) {
 }
 
 func TestHeadRowReturnsHeadersWithoutBody(t *testing.T) {
-	g := newRig(t)
+	g := newFixture(t)
 	g.resp.Size = 77
 	w := g.ask("HEAD", rowK, "")
 	if w.Code != http.StatusOK || g.req.Op != api.OpHead || w.Header().Get("Content-Length") != "77" || w.Header().Get("ETag") != `"2-12"` || w.Body.Len() != 0 {
@@ -77,7 +77,7 @@ func TestConditionalGetComparesVersion(t *testing.T) {
 	}
 	for tag, want := range tests {
 		for _, method := range []string{"GET", "HEAD"} {
-			w := newRig(t).ask(method, rowK, "", header("If-None-Match: "+tag))
+			w := newFixture(t).ask(method, rowK, "", header("If-None-Match: "+tag))
 			if w.Code != want || w.Header().Get("ETag") != `"2-12"` {
 				t.Errorf("%s %s: %d, %v", method, tag, w.Code, w.Header())
 			}
@@ -87,7 +87,7 @@ func TestConditionalGetComparesVersion(t *testing.T) {
 
 func TestPutRowReachesBackendAndReturnsVersion(t *testing.T) {
 	for _, chunked := range []bool{false, true} {
-		g := newRig(t)
+		g := newFixture(t)
 		value := strings.Repeat("\x00v", 50_000)
 		w := g.ask("PUT", rowK, value, as("writer"), func(r *http.Request) {
 			if chunked {
@@ -105,14 +105,14 @@ func TestPutRowReachesBackendAndReturnsVersion(t *testing.T) {
 }
 
 func TestEmptyValueIsStored(t *testing.T) {
-	g := newRig(t)
+	g := newFixture(t)
 	if w := g.ask("PUT", rowK, ""); w.Code != http.StatusNoContent || len(g.req.Value) != 0 {
 		t.Errorf("%d, %+v", w.Code, g.req)
 	}
 }
 
 func TestDeleteRowReachesBackendWithCondition(t *testing.T) {
-	g := newRig(t)
+	g := newFixture(t)
 	w := g.ask("DELETE", rowK, "", header(`If-Match: "2-12"`))
 	if w.Code != http.StatusNoContent || w.Header().Get("ETag") != `"2-12"` || g.req.Op != api.OpDelete {
 		t.Errorf("%d, %+v", w.Code, g.req)
@@ -138,7 +138,7 @@ func TestPutConditionsAreParsedInEachForm(t *testing.T) {
 		{lines: []string{`If-Match: "2-12"`, `If-Match: "7-13"`}, tags: []api.Version{{Table: 2, Index: 18}, {Table: 7, Index: 19}}},
 	} {
 		for _, method := range []string{"PUT", "DELETE"} {
-			g := newRig(t)
+			g := newFixture(t)
 			w := g.ask(method, rowK, "", headers(good.lines))
 			if q := g.req; w.Code != http.StatusNoContent || q.IfNoneMatch != good.absent || q.IfExists != good.exists || !slices.Equal(q.IfMatch, good.tags) {
 				t.Errorf("%s %q: %d, %+v", method, good.lines, w.Code, q)
@@ -163,7 +163,7 @@ func TestPutConditionsAreParsedInEachForm(t *testing.T) {
 		{"GET", []string{`If-Match: "2-12"`}},
 	}
 	for _, b := range bad {
-		g := newRig(t)
+		g := newFixture(t)
 		w := g.ask(b.method, rowK, "", headers(b.lines))
 		if p := problemOf(t, w); p.Code != api.CodeBadRequest || g.req != nil {
 			t.Errorf("%s %q: %+v", b.method, b.lines, p)
@@ -183,14 +183,14 @@ func headers(lines []string) func(r *http.Request) {
 // The answer has the version that the row has, if there is one.
 func TestFailedConditionReturnsCurrentVersion(t *testing.T) {
 	for index, want := range map[uint64]string{0: "", 18: `"2-12"`} {
-		g := newRig(t)
+		g := newFixture(t)
 		g.err = &api.Error{Code: api.CodePreconditionFailed, Message: "no", At: api.Version{Table: 2, Index: index}}
 		w := g.ask("PUT", rowK, "v", header(`If-Match: "2-11"`))
 		if p := problemOf(t, w); p.Code != api.CodePreconditionFailed || w.Code != http.StatusPreconditionFailed || w.Header().Get("ETag") != want {
 			t.Errorf("%d, %+v, ETag %q", w.Code, p, w.Header().Get("ETag"))
 		}
 	}
-	g := newRig(t)
+	g := newFixture(t)
 	g.err = &api.Error{Code: api.CodeBehind, Message: "no", At: api.Version{Table: 2, Index: 18}}
 	if w := g.ask("PUT", rowK, "v"); w.Header().Get("ETag") != "" {
 		t.Error("an entity tag that is no row's")
@@ -202,19 +202,19 @@ func TestFailedConditionReturnsCurrentVersion(t *testing.T) {
 func TestPositionIsReturnedAndPassedOnWithKeyedWrite(t *testing.T) {
 	for _, method := range []string{"GET", "HEAD", "PUT", "DELETE"} {
 		for born, want := range map[uint64]string{17: "2-12", 18: "2-12", 19: "2-13"} {
-			g := newRig(t)
+			g := newFixture(t)
 			g.born = api.Position{Table: 2, Index: born}
 			if w := g.ask(method, rowK, ""); w.Header().Get(api.HeaderPosition) != want {
 				t.Errorf("%s, %d: position %q, want %q", method, born, w.Header().Get(api.HeaderPosition), want)
 			}
 		}
 	}
-	g := newRig(t)
+	g := newFixture(t)
 	g.resp, g.born = api.Response{}, api.Position{Table: 2, Index: 19}
 	if w := g.ask("GET", rowK, ""); w.Code != http.StatusNotFound || w.Header().Get(api.HeaderPosition) != "2-13" {
 		t.Errorf("no row: %d, position %q", w.Code, w.Header().Get(api.HeaderPosition))
 	}
-	g = newRig(t)
+	g = newFixture(t)
 	w := g.ask("PUT", rowK, "v", headers([]string{"Idempotency-Key: one", "Tidal-Position: 2-ff"}))
 	if w.Code != http.StatusNoContent || g.req.Born != (api.Position{Table: 2, Index: 255}) {
 		t.Errorf("%d, %+v", w.Code, g.req)
@@ -226,7 +226,7 @@ func TestPositionIsReturnedAndPassedOnWithKeyedWrite(t *testing.T) {
 		"Idempotency-Key: one|Tidal-Position: 1-ff":                  api.CodeTableNotFound,
 		"Idempotency-Key: k|Tidal-Position: 2-f|Tidal-Position: 2-f": api.CodeBadRequest,
 	} {
-		g := newRig(t)
+		g := newFixture(t)
 		w := g.ask("PUT", rowK, "v", headers(strings.Split(lines, "|")))
 		if p := problemOf(t, w); p.Code != code || g.req != nil {
 			t.Errorf("%q: %+v", lines, p)
@@ -238,7 +238,7 @@ func TestPositionIsReturnedAndPassedOnWithKeyedWrite(t *testing.T) {
 func TestRequestIDDependsOnTablePrincipalAndKey(t *testing.T) {
 	id := func(target, role, key string) api.RequestID {
 		t.Helper()
-		g := newRig(t)
+		g := newFixture(t)
 		w := g.ask("PUT", target, "v", as(role), header("Idempotency-Key: "+key))
 		if w.Code != http.StatusNoContent || !g.req.Keyed || g.req.Born.Table != 2 {
 			t.Fatalf("%d, %+v", w.Code, g.req)
@@ -252,12 +252,12 @@ func TestRequestIDDependsOnTablePrincipalAndKey(t *testing.T) {
 	if id(rowK, "writer:bob", "one") == first || id(rowK, "writer:ann", "two") == first || id(rowK, "writer:anno", "ne") == first {
 		t.Error("another client or key gives the same id")
 	}
-	w := newRig(t).ask("PUT", "/v1/tables/none/rows/k", "v", header("Idempotency-Key: one"))
+	w := newFixture(t).ask("PUT", "/v1/tables/none/rows/k", "v", header("Idempotency-Key: one"))
 	if p := problemOf(t, w); p.Code != api.CodeTableNotFound {
 		t.Errorf("%+v", p)
 	}
 	for _, key := range []string{"", strings.Repeat("x", api.MaxIdem+1)} {
-		w := newRig(t).ask("PUT", rowK, "v", header("Idempotency-Key: "+key))
+		w := newFixture(t).ask("PUT", rowK, "v", header("Idempotency-Key: "+key))
 		if p := problemOf(t, w); p.Code != api.CodeBadRequest {
 			t.Errorf("%+v", p)
 		}
@@ -272,7 +272,7 @@ func TestAnyUTF8KeyArrivesUnchanged(t *testing.T) {
 		strings.Repeat("k", api.MaxKey), strings.Repeat("%", api.MaxKey),
 	}
 	for _, key := range keys {
-		g := newRig(t)
+		g := newFixture(t)
 		w := g.ask("GET", "/v1/tables/t/rows/"+url.PathEscape(key), "")
 		if w.Code != http.StatusOK || g.req.Key != key || g.req.Table != "t" {
 			t.Errorf("key %q: %d, %+v", key, w.Code, g.req)
@@ -280,7 +280,7 @@ func TestAnyUTF8KeyArrivesUnchanged(t *testing.T) {
 	}
 	// Optional escaping does not change the key.
 	for sent, want := range map[string]string{"a/b": "a/b", "é": "é", "a//b/../c": "a//b/../c", "..": "..", "a%2fb%2Fc/d": "a/b/c/d", "a+b": "a+b"} {
-		g := newRig(t)
+		g := newFixture(t)
 		if w := g.ask("GET", "/v1/tables/t/rows/"+sent, ""); w.Code != http.StatusOK || g.req.Key != want {
 			t.Errorf("sent %q: %d, %+v", sent, w.Code, g.req)
 		}
@@ -291,7 +291,7 @@ func TestAnyUTF8KeyArrivesUnchanged(t *testing.T) {
 		url.PathEscape("\xff\xfe"):           "not UTF-8",
 		strings.Repeat("%C3%A9", api.MaxKey): "2048 bytes",
 	} {
-		w := newRig(t).ask("GET", "/v1/tables/t/rows/"+sent, "")
+		w := newFixture(t).ask("GET", "/v1/tables/t/rows/"+sent, "")
 		if p := problemOf(t, w); p.Code != api.CodeBadRequest || !strings.Contains(p.Detail, want) {
 			t.Errorf("sent %.20q: %+v, want %q", sent, p, want)
 		}
@@ -320,7 +320,7 @@ func TestInvalidRowRequestsNeverReachBackend(t *testing.T) {
 		{"GET", "/v1/tables/t/row/k", "", "", api.CodeNotFound, ""},
 	}
 	for _, tt := range tests {
-		g := newRig(t)
+		g := newFixture(t)
 		w := g.ask(tt.method, tt.target, tt.body, func(r *http.Request) {
 			if tt.line != "" {
 				header(tt.line)(r)
@@ -334,7 +334,7 @@ func TestInvalidRowRequestsNeverReachBackend(t *testing.T) {
 		}
 	}
 	// Too large, without Content-Length.
-	g := newRig(t)
+	g := newFixture(t)
 	w := g.ask("PUT", rowK, strings.Repeat("v", api.MaxValue+1), func(r *http.Request) { r.ContentLength = -1 })
 	if p := problemOf(t, w); p.Code != api.CodeTooLarge {
 		t.Errorf("%+v", p)
@@ -351,7 +351,7 @@ func TestEachErrorCodeHasItsStatus(t *testing.T) {
 		if kind.Code == api.CodeCompacted {
 			continue // no write has its status
 		}
-		g := newRig(t)
+		g := newFixture(t)
 		g.err = &api.Error{Code: kind.Code, Message: "so it is", Hint: "do this", RetryAfter: 1100 * time.Millisecond, Owner: "c"}
 		w := g.ask("PUT", rowK, "v")
 		p := problemOf(t, w)
@@ -371,7 +371,7 @@ func TestEachErrorCodeHasItsStatus(t *testing.T) {
 // An error that is not the API's goes to the log and not to
 // the client.
 func TestInternalErrorIsLoggedAndHiddenFromClient(t *testing.T) {
-	g := newRig(t)
+	g := newFixture(t)
 	g.err = errors.New("pebble: secret path")
 	w := g.ask("GET", rowK, "")
 	if p := problemOf(t, w); p.Code != api.CodeInternal || strings.Contains(w.Body.String(), "secret") {
@@ -383,7 +383,7 @@ func TestInternalErrorIsLoggedAndHiddenFromClient(t *testing.T) {
 }
 
 func TestPanicIsLoggedAndAnswered500(t *testing.T) {
-	g := newRig(t)
+	g := newFixture(t)
 	g.panics = true
 	w := g.ask("GET", rowK, "")
 	if p := problemOf(t, w); p.Code != api.CodeInternal || !strings.Contains(g.log.String(), "for the test") {

@@ -44,7 +44,7 @@ func TestScaleRoutesNeedRoleAndReachBackend(t *testing.T) {
 		{"PUT", "/v1/tables/t/replicas", `{"replicas":5}`, "admin", 204, "replicas 5"},
 		{"PUT", "/v1/tables/t/replicas", `{"replicas":5}`, "writer", 403, ""},
 	} {
-		g := newRig(t)
+		g := newFixture(t)
 		if w := g.ask(tc.method, tc.path, tc.body, as(tc.as)); w.Code != tc.status || g.name != tc.called {
 			t.Errorf("%s %s %s as %s: %d %s, called %q", tc.method, tc.path, tc.body, tc.as, w.Code, w.Body, g.name)
 		}

@@ -18,7 +18,7 @@ func someRows() []api.Row {
 
 func TestScanReturnsRowsAndHeaders(t *testing.T) {
 	const rows = `{"key":"a/1","version":"2-11","value_base64":"b25l"},{"key":"é<&\"\n","version":"2-12","value_base64":""}`
-	g := newRig(t)
+	g := newFixture(t)
 	g.resp = api.Response{Owner: "b", Rows: someRows(), Lag: 5}
 	g.born = api.Position{Table: 2, Index: 19}
 	w := g.ask("GET", rowsT, "", as("reader"))
@@ -76,7 +76,7 @@ func TestScanRangeIsParsedAndValidated(t *testing.T) {
 		"limit=10000":            {Limit: 10000},
 		"after=" + strings.Repeat("k", api.MaxKey): {From: strings.Repeat("k", api.MaxKey) + "\x00", Limit: 1000},
 	} {
-		g := newRig(t)
+		g := newFixture(t)
 		if w := g.ask("GET", rowsT+"?"+query, ""); w.Code != http.StatusOK || g.req.Range != want {
 			t.Errorf("%q: %d, %+v, want %+v", query, w.Code, g.req, want)
 		}
@@ -86,13 +86,13 @@ func TestScanRangeIsParsedAndValidated(t *testing.T) {
 		"after=%ff": "after", "prefix=" + strings.Repeat("k", api.MaxKey+1): "prefix", "to=a&to=b": "2 times", "form=a": `"form"`,
 		"consistency=strong": "strong", "reverse=true": "prefix, from, to, after, limit, consistency", "a=%zz": "not well formed",
 	} {
-		g := newRig(t)
+		g := newFixture(t)
 		w := g.ask("GET", rowsT+"?"+query, "")
 		if p := problemOf(t, w); p.Code != api.CodeBadRequest || !strings.Contains(p.Detail, want) || g.req != nil {
 			t.Errorf("%q: %+v, want %q", query, p, want)
 		}
 	}
-	if p := problemOf(t, newRig(t).ask("GET", rowsT+"?"+url.Values{"prefix": {"a"}}.Encode(), "", header("If-Match: *"))); p.Code != api.CodeBadRequest {
+	if p := problemOf(t, newFixture(t).ask("GET", rowsT+"?"+url.Values{"prefix": {"a"}}.Encode(), "", header("If-Match: *"))); p.Code != api.CodeBadRequest {
 		t.Errorf("%+v", p)
 	}
 }

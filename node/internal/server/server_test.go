@@ -15,7 +15,7 @@ import (
 )
 
 func TestTableRoutesReachBackend(t *testing.T) {
-	g := newRig(t)
+	g := newFixture(t)
 	if w := g.ask("GET", "/v1/tables", "", as("reader")); w.Code != http.StatusOK || w.Body.String() != `{"tables":[]}`+"\n" {
 		t.Errorf("list: %d %q", w.Code, w.Body)
 	}
@@ -41,7 +41,7 @@ func TestTableRoutesReachBackend(t *testing.T) {
 
 func TestTableSettingsAreParsedAndValidated(t *testing.T) {
 	for _, body := range []string{"", " \n", "{}", `{"replicas":0}`, `{"replicas":7}`} {
-		if w := newRig(t).ask("PUT", "/v1/tables/t", body); w.Code != http.StatusOK {
+		if w := newFixture(t).ask("PUT", "/v1/tables/t", body); w.Code != http.StatusOK {
 			t.Errorf("%q: %d %q", body, w.Code, w.Body)
 		}
 	}
@@ -59,13 +59,13 @@ func TestTableSettingsAreParsedAndValidated(t *testing.T) {
 		"replicas=3":                   "line 1 of the table's settings: invalid character 'r'",
 		`{"replicas":3}` + "\n\n junk": "unexpected data follows",
 	} {
-		g := newRig(t)
+		g := newFixture(t)
 		w := g.ask("PUT", "/v1/tables/t", body)
 		if p := problemOf(t, w); p.Code != api.CodeBadRequest || !strings.Contains(p.Detail, want) || g.name != "" {
 			t.Errorf("%q: %+v, want %q", body, p, want)
 		}
 	}
-	w := newRig(t).ask("PUT", "/v1/tables/t", strings.Repeat(" ", 65537))
+	w := newFixture(t).ask("PUT", "/v1/tables/t", strings.Repeat(" ", 65537))
 	if p := problemOf(t, w); p.Code != api.CodeTooLarge || !strings.Contains(p.Detail, "65536") {
 		t.Errorf("%+v", p)
 	}
@@ -74,12 +74,12 @@ func TestTableSettingsAreParsedAndValidated(t *testing.T) {
 			if strings.Contains(target, "%") {
 				continue // net/http refuses it before us
 			}
-			if p := problemOf(t, newRig(t).ask(method, target, "")); p.Code != api.CodeBadRequest {
+			if p := problemOf(t, newFixture(t).ask(method, target, "")); p.Code != api.CodeBadRequest {
 				t.Errorf("%s %s: %+v", method, target, p)
 			}
 		}
 	}
-	if p := problemOf(t, newRig(t).ask("PUT", "/v1/tables/t?replicas=3", "")); !strings.Contains(p.Detail, `"replicas"`) {
+	if p := problemOf(t, newFixture(t).ask("PUT", "/v1/tables/t?replicas=3", "")); !strings.Contains(p.Detail, `"replicas"`) {
 		t.Errorf("%+v", p)
 	}
 }
@@ -89,7 +89,7 @@ func TestHealthReportsReadinessByStatus(t *testing.T) {
 		"/health": server.CheckReady, "/readyz": server.CheckReady, "/health/startup": server.CheckStartup,
 		"/health/live": server.CheckLive, "/livez": server.CheckLive,
 	} {
-		g := newRig(t)
+		g := newFixture(t)
 		g.check = 99
 		if w := g.ask("GET", path, "", as("")); w.Code != http.StatusOK || g.check != check {
 			t.Errorf("%s: %d %q, check %d", path, w.Code, w.Body, g.check)
@@ -104,7 +104,7 @@ func TestHealthReportsReadinessByStatus(t *testing.T) {
 }
 
 func TestStatusRoutesReturnBackendState(t *testing.T) {
-	g := newRig(t)
+	g := newFixture(t)
 	for path, want := range map[string]string{
 		"/cluster/status": `"cluster":"prod"`, "/cluster/status/local": `"phase":"serving"`, "/metrics": "tidal_up 1",
 	} {
@@ -141,24 +141,24 @@ func TestEachRouteRequiresItsRole(t *testing.T) {
 	for line, certs := range tests {
 		method, path, _ := strings.Cut(line, " ")
 		for cert, want := range certs {
-			w := newRig(t).ask(method, path, "", as(cert))
+			w := newFixture(t).ask(method, path, "", as(cert))
 			if got := strconv.Itoa(w.Code); got != want {
 				t.Errorf("%s with %q: %s %s, want %s", line, cert, got, w.Body, want)
 			}
 		}
 		// In a plaintext cluster Identify decides the role: admin here.
-		if w := newRig(t).ask(method, path, ""); w.Code == http.StatusUnauthorized || w.Code == http.StatusForbidden {
+		if w := newFixture(t).ask(method, path, ""); w.Code == http.StatusUnauthorized || w.Code == http.StatusForbidden {
 			t.Errorf("%s in plaintext: %d", line, w.Code)
 		}
 	}
-	if p := problemOf(t, newRig(t).ask("PUT", rowK, "", as("reader"))); !strings.Contains(p.Detail, "the-reader has the role reader: this request needs the role writer") {
+	if p := problemOf(t, newFixture(t).ask("PUT", rowK, "", as("reader"))); !strings.Contains(p.Detail, "the-reader has the role reader: this request needs the role writer") {
 		t.Errorf("%+v", p)
 	}
 }
 
 func TestUnknownPathsAndMethodsAreRefused(t *testing.T) {
 	for _, path := range []string{"/", "/v1", "/v2/tables", "/health/", "//health", "/v1/tables/t/", "/v1/../health", "/internal/peer/x", "/metrics/"} {
-		w := newRig(t).ask("GET", path, "")
+		w := newFixture(t).ask("GET", path, "")
 		if p := problemOf(t, w); p.Code != api.CodeNotFound || p.Hint == "" {
 			t.Errorf("%s: %+v", path, p)
 		}
@@ -187,7 +187,7 @@ func TestUnknownPathsAndMethodsAreRefused(t *testing.T) {
 		if method == http.MethodConnect {
 			continue // its target is no path
 		}
-		g := newRig(t)
+		g := newFixture(t)
 		w := g.ask(method, path, "")
 		if p := problemOf(t, w); p.Code != api.CodeMethodNotAllowed || w.Header().Get("Allow") != allow {
 			t.Errorf("%s: %+v, allow %q", line, p, w.Header().Get("Allow"))
@@ -200,13 +200,13 @@ func TestUnknownPathsAndMethodsAreRefused(t *testing.T) {
 
 // No route lets a misspelt parameter pass.
 func TestUnknownParametersAreRefused(t *testing.T) {
-	for _, line := range newRig(t).Lines() {
+	for _, line := range newFixture(t).Lines() {
 		method, path, _ := strings.Cut(line, " ")
 		if path == "/metrics" || path == "/internal/peer" {
 			continue // another handler's
 		}
 		path = strings.NewReplacer("{table}", "t", "{key}", "k").Replace(path)
-		w := newRig(t).ask(method, path+"?surely=not", "")
+		w := newFixture(t).ask(method, path+"?surely=not", "")
 		if w.Code != http.StatusBadRequest || method != http.MethodHead && !strings.Contains(w.Body.String(), "surely") {
 			t.Errorf("%s: %d %s", line, w.Code, w.Body)
 		}
@@ -214,7 +214,7 @@ func TestUnknownParametersAreRefused(t *testing.T) {
 }
 
 func TestDrainingAddsConnectionClose(t *testing.T) {
-	g := newRig(t)
+	g := newFixture(t)
 	if w := g.ask("GET", rowK, ""); w.Header().Get("Connection") != "" {
 		t.Errorf("connection: %q", w.Header().Get("Connection"))
 	}
@@ -227,7 +227,7 @@ func TestDrainingAddsConnectionClose(t *testing.T) {
 }
 
 func TestActivityCountsRequestsButNotPolls(t *testing.T) {
-	g := newRig(t)
+	g := newFixture(t)
 	n, before := g.Activity()
 	if n != 0 {
 		t.Errorf("%d in flight", n)
@@ -286,7 +286,7 @@ func TestDocsMatchRoutesCodesAndHeaders(t *testing.T) {
 			codes = append(codes, word+strings.TrimSpace(cells[2])+strings.TrimSpace(cells[3]))
 		}
 	}
-	want := newRig(t).Lines()
+	want := newFixture(t).Lines()
 	slices.Sort(want)
 	slices.Sort(routes)
 	if !slices.Equal(routes, want) {
@@ -308,7 +308,7 @@ func TestDocsMatchRoutesCodesAndHeaders(t *testing.T) {
 		"If-Match", "If-None-Match", "Retry-After", "ETag", "Allow", "Connection", "Location",
 	} {
 		if !strings.Contains(string(raw), "`"+h) {
-			t.Errorf("the docs do not tell of the header %s", h)
+			t.Errorf("the docs lack the header %s", h)
 		}
 	}
 }

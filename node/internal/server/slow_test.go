@@ -15,9 +15,9 @@ import (
 	"tidal/node/api"
 )
 
-// dialer starts the rig's http.Server and returns a way to connect to it, as often
+// dialer starts the fixture's http.Server and returns a way to connect to it, as often
 // as one likes.
-func (g *rig) dialer(t *testing.T) (dial func() net.Conn) {
+func (g *fixture) dialer(t *testing.T) (dial func() net.Conn) {
 	t.Helper()
 	p := g.listen(t, nil)
 	return func() net.Conn {
@@ -39,7 +39,7 @@ func TestTricklingConnectionsAreClosed(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				g := newRig(t)
+				g := newFixture(t)
 				dial := g.dialer(t)
 				var all sync.WaitGroup
 				begun := time.Now()
@@ -69,12 +69,12 @@ func TestTricklingConnectionsAreClosed(t *testing.T) {
 				}
 				_ = conn.Close()
 				if held := g.Bodies(); held > 50*8<<10 {
-					t.Errorf("%d bytes are held for bodies of which hardly anything came", held)
+					t.Errorf("%d bytes are held for bodies that have barely begun", held)
 				}
 				all.Wait()
 				synctest.Wait()
 				if held := g.Bodies(); held != 0 {
-					t.Errorf("%d bytes are held for nobody", held)
+					t.Errorf("%d bytes are held without a request", held)
 				}
 			})
 		})
@@ -84,7 +84,7 @@ func TestTricklingConnectionsAreClosed(t *testing.T) {
 // TestBodiesAreBounded: while the body budget is full, new requests get 429.
 func TestBodiesAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t)
+		g := newFixture(t)
 		g.BoundBodies(1 << 20)
 		dial := g.dialer(t)
 		put := func(size, send int) (net.Conn, *bufio.Reader) {
@@ -108,7 +108,7 @@ func TestBodiesAreBounded(t *testing.T) {
 		_ = first.Close()
 		synctest.Wait()
 		if held := g.Bodies(); held != 0 {
-			t.Errorf("%d bytes are held for nobody", held)
+			t.Errorf("%d bytes are held without a request", held)
 		}
 		third, r3 := put(400<<10, 400<<10)
 		if status, body := readResponse(t, r3); status != http.StatusNoContent {
@@ -120,7 +120,7 @@ func TestBodiesAreBounded(t *testing.T) {
 
 func TestSlowReaderIsDisconnectedAndReleasesBudget(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t)
+		g := newFixture(t)
 		g.resp.Value = make([]byte, api.MaxValue)
 		conn := g.dialer(t)()
 		_, _ = fmt.Fprintf(conn, "GET %s HTTP/1.1\r\nHost: a\r\n\r\n", rowK)

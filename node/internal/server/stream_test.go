@@ -96,7 +96,7 @@ func rowReq(op api.Op) wire.ClientRequest {
 // counted as those are.
 func TestStreamRequestsAreServedAndCountedLikeHTTP(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t)
+		g := newFixture(t)
 		conn, br := g.many(t, nil)()
 		s := openStream(t, conn, br)
 		g.born = api.Position{Table: 2, Index: 17}
@@ -201,7 +201,7 @@ func TestStreamRefusesSameRequestsAsHTTP(t *testing.T) {
 	}
 	for _, tt := range tests {
 		synctest.Test(t, func(t *testing.T) {
-			g := newRig(t)
+			g := newFixture(t)
 			s := g.secureStream(t, tt.who, time.Hour)
 			_, e := s.do(tt.q)
 			if (e == nil) != (tt.code == "") || e != nil && e.Code != tt.code || (g.req == nil) != (e != nil) {
@@ -210,7 +210,7 @@ func TestStreamRefusesSameRequestsAsHTTP(t *testing.T) {
 		})
 	}
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t)
+		g := newFixture(t)
 		s := g.secureStream(t, "admin", time.Hour)
 		g.err = &api.Error{Code: api.CodeStaleOwner, Message: "it moves", Hint: "wait", Owner: "c", RetryAfter: time.Second}
 		if _, e := s.do(rowReq(api.OpPut)); !reflect.DeepEqual(e, g.err) {
@@ -232,7 +232,7 @@ func TestStreamRefusesSameRequestsAsHTTP(t *testing.T) {
 }
 
 // secureStream opens a stream over TLS with an expiring client certificate.
-func (g *rig) secureStream(t *testing.T, who string, life time.Duration) *streamClient {
+func (g *fixture) secureStream(t *testing.T, who string, life time.Duration) *streamClient {
 	t.Helper()
 	dial := g.many(t, &tls.Config{Certificates: []tls.Certificate{shortLivedCert(t, 100*time.Hour)}, ClientAuth: tls.RequireAnyClientCert})
 	raw, _ := dial()
@@ -241,7 +241,7 @@ func (g *rig) secureStream(t *testing.T, who string, life time.Duration) *stream
 }
 
 func TestStreamUpgradeNeedsHeaderAndRole(t *testing.T) {
-	g := newRig(t)
+	g := newFixture(t)
 	w := g.ask(http.MethodGet, "/v1/stream", "")
 	if p := problemOf(t, w); p.Code != api.CodeBadRequest || !strings.Contains(p.Detail, wire.ClientProtocol) {
 		t.Errorf("%+v", p)
@@ -259,7 +259,7 @@ func TestStreamUpgradeNeedsHeaderAndRole(t *testing.T) {
 // A client's calls in flight and its memory are bounded.
 func TestStreamLimitsCallsAndMemory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t)
+		g := newFixture(t)
 		g.block, g.entered = make(chan struct{}), make(chan struct{}, 2000)
 		dial := g.many(t, nil)
 		conn, br := dial()
@@ -314,7 +314,7 @@ func TestMalformedFrameClosesStream(t *testing.T) {
 		"request": wire.AppendFrame(nil, wire.FrameCall, wire.AppendCall(nil, wire.Call{ID: 1, Method: wire.ClientRow, Payload: []byte{1, 0xff}})),
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			g := newRig(t)
+			g := newFixture(t)
 			conn, br := g.many(t, nil)()
 			s := openStream(t, conn, br)
 			_, _ = s.conn.Write(frame)
@@ -327,7 +327,7 @@ func TestMalformedFrameClosesStream(t *testing.T) {
 
 func TestIdleStreamAndStalledFrameTimeOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t)
+		g := newFixture(t)
 		dial := g.many(t, nil)
 		conn, br := dial()
 		openStream(t, conn, br)
@@ -359,7 +359,7 @@ func TestIdleStreamAndStalledFrameTimeOut(t *testing.T) {
 // A disconnect cancels the calls without an error.
 func TestDisconnectCancelsStreamCalls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t)
+		g := newFixture(t)
 		g.block, g.entered = make(chan struct{}), make(chan struct{}, 1)
 		conn, br := g.many(t, nil)()
 		s := openStream(t, conn, br)
@@ -380,7 +380,7 @@ func TestDisconnectCancelsStreamCalls(t *testing.T) {
 func (s *streamClient) renewed() {
 	s.t.Helper()
 	if kind, _, err := wire.ReadFrame(s.br, wire.MaxFrame); kind != wire.FrameRenew || err != nil {
-		s.t.Errorf("a frame of kind %d, %v, want the word to come anew", kind, err)
+		s.t.Errorf("a frame of kind %d, %v, want FrameRenew", kind, err)
 	}
 }
 
@@ -388,7 +388,7 @@ func (s *streamClient) renewed() {
 // the last reply.
 func TestStreamDrainsAndClosesAfterLastReply(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t)
+		g := newFixture(t)
 		conn, br := g.many(t, nil)()
 		s := openStream(t, conn, br)
 		g.Draining()
@@ -430,7 +430,7 @@ func TestStreamDrainsAndClosesAfterLastReply(t *testing.T) {
 		}
 	})
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t)
+		g := newFixture(t)
 		g.block, g.entered = make(chan struct{}), make(chan struct{}, 1)
 		conn, br := g.many(t, nil)()
 		openStream(t, conn, br).send(rowReq(api.OpPut), 0)
@@ -449,7 +449,7 @@ func TestStreamDrainsAndClosesAfterLastReply(t *testing.T) {
 // as other connections do.
 func TestStreamEndsWithItsCertificates(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t)
+		g := newFixture(t)
 		s := g.secureStream(t, "writer", 10*time.Second)
 		if got := g.Conns(); len(got) != 1 || got[0].Peer.PeerCertificates[0].Subject.CommonName != "writer" {
 			t.Fatalf("%d connections are listed", len(got))
@@ -464,7 +464,7 @@ func TestStreamEndsWithItsCertificates(t *testing.T) {
 		}
 	})
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t)
+		g := newFixture(t)
 		s := g.secureStream(t, "writer", time.Hour)
 		g.Recycle()
 		s.renewed()
@@ -485,7 +485,7 @@ func TestStreamEndsWithItsCertificates(t *testing.T) {
 		}
 	})
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t)
+		g := newFixture(t)
 		s := g.secureStream(t, "writer", time.Hour)
 		g.CloseIf(func(*tls.ConnectionState) error { return errors.New("revoked") })
 		if _, err := s.br.ReadByte(); err == nil {

@@ -34,7 +34,7 @@ func (w *hijackHook) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 // upgrade response.
 func TestStreamOpenedDuringDrainGetsRenewFrame(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t)
+		g := newFixture(t)
 		here, there := net.Pipe()
 		r := httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/v1/stream", http.NoBody)
 		r.Header.Set("Upgrade", wire.ClientProtocol)
@@ -58,7 +58,7 @@ func TestStreamOpenedDuringDrainGetsRenewFrame(t *testing.T) {
 // Draining does not block on a slow client, which still gets its replies.
 func TestDrainDoesNotBlockOnSlowStreamClient(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t)
+		g := newFixture(t)
 		dial := g.many(t, nil)
 		var all []*streamClient
 		for range 3 {
@@ -102,7 +102,7 @@ func TestStreamCallAbortedByShutdownGetsNoReply(t *testing.T) {
 
 func cutShort(t *testing.T) {
 	const calls = 300
-	g := newRig(t)
+	g := newFixture(t)
 	g.block, g.entered = make(chan struct{}), make(chan struct{}, calls)
 	conn, br := g.many(t, nil)()
 	s := openStream(t, conn, br)
@@ -130,7 +130,7 @@ func cutShort(t *testing.T) {
 // Their queue time is not part of a call's latency.
 func TestQueuedRepliesCountAgainstBodyBudget(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t)
+		g := newFixture(t)
 		g.BoundBodies(4 << 20)
 		g.resp.Value = make([]byte, api.MaxValue)
 		dial := g.many(t, nil)
@@ -171,7 +171,7 @@ func TestQueuedRepliesCountAgainstBodyBudget(t *testing.T) {
 // A stream releases large write buffers, because many streams may be idle.
 func TestStreamReleasesLargeWriteBuffers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t)
+		g := newFixture(t)
 		g.resp.Value = make([]byte, 500_000)
 		conn, br := g.many(t, nil)()
 		s := openStream(t, conn, br)

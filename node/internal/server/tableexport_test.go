@@ -36,7 +36,7 @@ func exportThree(_ context.Context, name string, _ bool) (api.Export, server.Sna
 func TestExportsKeepToTheirLimits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const path = "/v1/tables/orders/export"
-		g, began := newRig(t), time.Now()
+		g, began := newFixture(t), time.Now()
 		refused := func(query string, want api.Code) {
 			t.Helper()
 			if got := problemOf(t, g.ask(http.MethodGet, path+query, "")).Code; got != want {

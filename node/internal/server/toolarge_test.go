@@ -16,7 +16,7 @@ import (
 // A client that sends the whole value before it reads gets the 413, also
 // over TLS, where a connection that closes under it takes the answer away.
 func TestClientThatSendsWholeValueGets413(t *testing.T) {
-	g := newRig(t)
+	g := newFixture(t)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -39,7 +39,7 @@ func TestClientThatSendsWholeValueGets413(t *testing.T) {
 			_, err = c.Write(make([]byte, size))
 		}
 		if err != nil {
-			t.Fatalf("%d bytes: they are not taken: %v", size, err)
+			t.Fatalf("%d bytes: the server does not read them: %v", size, err)
 		}
 		resp, err := http.ReadResponse(bufio.NewReader(c), nil)
 		if err != nil {

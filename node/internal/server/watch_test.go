@@ -13,7 +13,7 @@ import (
 )
 
 func TestWindowQueryReachesBackendAndNeedsCertificate(t *testing.T) {
-	g := newRig(t)
+	g := newFixture(t)
 	w := g.ask("GET", "/cluster/status?sort=-lag&filter=owner%3Da&offset=40&limit=20&follow=00000000000000ff", "", as("reader"))
 	q := g.query
 	if w.Code != http.StatusOK || q.Sort != "-lag" || q.Filter != "owner=a" || q.Offset != 40 || q.Limit != 20 || q.Follow == nil || *q.Follow != 255 {
@@ -37,7 +37,7 @@ func TestWindowQueryReachesBackendAndNeedsCertificate(t *testing.T) {
 }
 
 func TestEventsWithoutFollowReturnAtOnce(t *testing.T) {
-	g := newRig(t)
+	g := newFixture(t)
 	w := g.ask("GET", "/cluster/events?follow=false", "", as("reader"))
 	if w.Code != http.StatusOK || w.Header().Get("Content-Type") != "application/x-ndjson" || len(readEvents(t, w.Body.Bytes())) != 1 {
 		t.Errorf("%d %q", w.Code, w.Body)
@@ -66,7 +66,7 @@ func readEvents(t *testing.T, lines []byte) []api.Event {
 // The stream sends past events, new events and heartbeats, and ends when the
 // node drains.
 func TestFollowedEventsStreamUntilDrain(t *testing.T) {
-	g := newRig(t)
+	g := newFixture(t)
 	g.more = make(chan struct{})
 	web := httptest.NewServer(g.Handler())
 	defer web.Close()

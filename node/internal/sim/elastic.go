@@ -106,9 +106,9 @@ func (e *elastic) roster(group uint64) *roster {
 			r.nodes[m.Replica] = e.node(m.Node)
 		}
 		switch {
-		case m.Rising:
+		case m.Promoting:
 			r.joining = append(r.joining, m.Replica)
-		case m.Falling:
+		case m.Demoting:
 			r.leaving = append(r.leaving, m.Replica)
 		case !m.Voter:
 			r.learners = append(r.learners, m.Replica)

@@ -208,7 +208,7 @@ func groupOf(p *rafthost.Progress) place.Group {
 	g := place.Group{Leader: p.Replica, Voters: p.Conf.Voters, Learners: p.Conf.Learners, Joint: p.Conf.Joint, Applied: p.Applied, Settled: p.Conf.Settled}
 	for _, x := range p.Peers {
 		if x.Active && x.Match > 0 && x.Match+maxLag >= p.Last {
-			g.Level = append(g.Level, x.Replica)
+			g.CaughtUp = append(g.CaughtUp, x.Replica)
 		}
 	}
 	return g

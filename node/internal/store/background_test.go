@@ -85,7 +85,7 @@ func TestHarmlessBackgroundErrorIsNotFatal(t *testing.T) {
 			for late := time.After(20 * time.Second); a.hits.Load() < 3; {
 				select {
 				case err := <-a.told:
-					t.Fatalf("the owner was told %v", err)
+					t.Fatalf("Fatal got %v", err)
 				case err := <-wrote:
 					t.Fatalf("writing ended with %v", err)
 				case <-late:
@@ -98,14 +98,14 @@ func TestHarmlessBackgroundErrorIsNotFatal(t *testing.T) {
 			case err := <-wrote:
 				check(t, err)
 			case err := <-a.told:
-				t.Fatalf("the owner was told %v", err)
+				t.Fatalf("Fatal got %v", err)
 			case <-time.After(20 * time.Second):
 				t.Fatal("the database does not go on")
 			}
 			check(t, a.db.Close())
 			select {
 			case err := <-a.told:
-				t.Errorf("the owner was told %v", err)
+				t.Errorf("Fatal got %v", err)
 			default:
 			}
 		})
@@ -137,10 +137,10 @@ func TestFailedBackgroundWriteIsFatal(t *testing.T) {
 			select {
 			case err := <-a.told:
 				if trouble, ok := errors.AsType[*store.DiskError](err); !ok || trouble.Op != c.op || !strings.Contains(trouble.Path, c.file) {
-					t.Errorf("the owner was told %v", err)
+					t.Errorf("Fatal got %v", err)
 				}
 			case <-time.After(20 * time.Second):
-				t.Fatalf("%d operations failed, and nobody was told", a.hits.Load())
+				t.Fatalf("%d operations failed, and Fatal was not called", a.hits.Load())
 			}
 		})
 	}

@@ -59,7 +59,7 @@ func TestFailedSyncIsFatal(t *testing.T) {
 	case err := <-returned:
 		t.Errorf("a commit whose fsync failed returned %v", err)
 	case err := <-told:
-		t.Errorf("told a second time: %v", err)
+		t.Errorf("Fatal was called a second time: %v", err)
 	default:
 	}
 }
@@ -115,11 +115,11 @@ func TestFailedReadIsFatal(t *testing.T) {
 		_, _, err = db.Get([]byte("k"))
 	}
 	if err == nil {
-		t.Fatal("a read that failed went well")
+		t.Fatal("a failed read returned no error")
 	}
 	trouble, ok := errors.AsType[*store.DiskError](<-told)
 	if !ok || trouble.Op != "read" || !strings.HasSuffix(trouble.Path, ".sst") || trouble.Offset < 0 || !errors.Is(trouble, errDisk) {
-		t.Errorf("told %v; the read said %v", trouble, err)
+		t.Errorf("Fatal got %v; the read returned %v", trouble, err)
 	}
 }
 
@@ -167,14 +167,14 @@ func TestDamageIsFatal(t *testing.T) {
 	check(t, err)
 	err = db.Scan([]byte("k"), []byte("l"), func(_, _ []byte) error { return nil })
 	if err == nil {
-		t.Error("a scan over a damaged table went well")
+		t.Error("a scan over a damaged table succeeded")
 	}
 	select {
 	case said := <-told:
 		if !strings.Contains(said.Error(), ".sst") || !strings.Contains(said.Error(), "damaged") {
-			t.Errorf("told %v: no file is named", said)
+			t.Errorf("Fatal got %v: no file is named", said)
 		}
 	default:
-		t.Errorf("nobody was told of the damage; the scan said %v", err)
+		t.Errorf("Fatal was not called for the damage; the scan returned %v", err)
 	}
 }

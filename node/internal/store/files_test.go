@@ -95,7 +95,7 @@ func TestIngestRefusesInvalidInputWithoutEffect(t *testing.T) {
 		"not there":   {"staging/1/99"},
 	} {
 		if err := db.Ingest([]byte("c"), []byte("d"), paths); err == nil {
-			t.Errorf("%s: it is taken", name)
+			t.Errorf("%s: it is accepted", name)
 		}
 		if got := content(t, db); !slices.Equal(got, []string{"c1=old"}) {
 			t.Errorf("%s: the database has %q", name, got)
@@ -105,7 +105,7 @@ func TestIngestRefusesInvalidInputWithoutEffect(t *testing.T) {
 	check(t, err)
 	check(t, f.Set([]byte("c2"), nil))
 	if err := f.Set([]byte("c1"), nil); err == nil {
-		t.Error("keys out of order are taken")
+		t.Error("keys out of order are accepted")
 	}
 	_ = f.Close() // the error is expected
 	check(t, db.Close())

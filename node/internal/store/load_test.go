@@ -130,7 +130,7 @@ func TestLoadRisesBeforePebbleStalls(t *testing.T) {
 	for !l.log.has("writes stall") {
 		select {
 		case <-waits:
-			t.Fatal("nobody ever has to wait for pebble: this test sees nothing")
+			t.Fatal("pebble never stalls a write: this test sees nothing")
 		case <-time.After(time.Millisecond):
 		}
 	}
@@ -138,7 +138,7 @@ func TestLoadRisesBeforePebbleStalls(t *testing.T) {
 	<-waits
 	l.until(store.LoadLight)
 	if l.eased.Load() == 0 {
-		t.Error("nobody was told that the load has become less")
+		t.Error("the fall of the load was not notified")
 	}
 }
 
@@ -151,6 +151,6 @@ func TestLoadCountsWritesWhileSamplerIsBlocked(t *testing.T) {
 		}
 	}
 	if l.log.has("writes stall") {
-		t.Fatal("somebody had to wait for pebble")
+		t.Fatal("pebble stalled a write")
 	}
 }

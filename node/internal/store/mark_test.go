@@ -95,11 +95,11 @@ func TestLossOfUnsyncedDataIsNeverRefused(t *testing.T) {
 		for life := range 10 {
 			db, err := store.Open("db", store.Options{FS: fs, CacheBytes: 1 << 20})
 			if err != nil {
-				t.Fatalf("seed %d, life %d: %v", seed, life, err)
+				t.Fatalf("seed %d, run %d: %v", seed, life, err)
 			}
 			got, err := db.LastPass()
 			if err != nil || got < last {
-				t.Fatalf("seed %d, life %d: pass %d of %d is there: %v", seed, life, got, last, err)
+				t.Fatalf("seed %d, run %d: pass %d of %d is there: %v", seed, life, got, last, err)
 			}
 			for range rnd.IntN(20) {
 				switch rnd.IntN(8) {

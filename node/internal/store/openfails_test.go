@@ -42,7 +42,7 @@ func failsAt(t *testing.T, fs vfs.FS, at int64) (failed *errorfs.Op, known error
 		return op.Load(), known
 	case known = <-returned:
 	case <-late:
-		t.Fatalf("operation %d, %+v, failed: the database hangs, and nobody was told", at, op.Load())
+		t.Fatalf("operation %d, %+v, failed: the database hangs, and Fatal was not called", at, op.Load())
 	}
 	if failed = op.Load(); failed == nil || failsAs(failed) == "" {
 		return failed, known
@@ -50,7 +50,7 @@ func failsAt(t *testing.T, fs vfs.FS, at int64) (failed *errorfs.Op, known error
 	select {
 	case known = <-told:
 	case <-late:
-		t.Fatalf("operation %d, %+v, failed, and nobody was told", at, failed)
+		t.Fatalf("operation %d, %+v, failed without an error", at, failed)
 	}
 	return failed, known
 }

@@ -220,7 +220,7 @@ func TestFlippedBitsAreHarmlessOrDetected(t *testing.T) {
 				count["exact"]++
 			case got.state >= 0:
 				if !strings.HasSuffix(name, ".log") {
-					t.Errorf("%s: state %d of %d, and nobody noticed", what, got.state, last)
+					t.Errorf("%s: state %d of %d, and the loss is undetected", what, got.state, last)
 				}
 				count["cut"]++
 			}
@@ -247,7 +247,7 @@ func TestMissingFilesAreHarmlessOrDetected(t *testing.T) {
 		case got.state < last:
 			t.Logf("without %s: back at state %d of %d", name, got.state, last)
 			if !strings.HasSuffix(name, ".log") {
-				t.Errorf("without %s: nobody noticed", name)
+				t.Errorf("without %s: the loss is undetected", name)
 			}
 		}
 	}

@@ -9,9 +9,9 @@ type DigestKind byte
 
 // The kinds.
 const (
-	DigestAsk   DigestKind = 1 // return the replica's hash at the next mark in the table's log
-	DigestMark  DigestKind = 2 // make the owner append a mark to the log
-	DigestFence DigestKind = 3 // quarantine a replica that differs from the majority
+	DigestAsk        DigestKind = 1 // return the replica's hash at the next mark in the table's log
+	DigestMark       DigestKind = 2 // make the owner append a mark to the log
+	DigestQuarantine DigestKind = 3 // quarantine a replica that differs from the majority
 )
 
 // DigestCall asks a node about its replica of a table.
@@ -36,7 +36,7 @@ func DecodeDigestCall(b []byte) (DigestCall, error) {
 		Kind: DigestKind(r.Byte("kind")), Table: api.TableID(r.Uvarint("table")),
 		Replica: r.Uvarint("replica"), Idle: r.Bool("idle"),
 	}
-	if r.Err() == nil && (c.Kind < DigestAsk || c.Kind > DigestFence) {
+	if r.Err() == nil && (c.Kind < DigestAsk || c.Kind > DigestQuarantine) {
 		r.Fail("kind", "unknown to this release")
 	}
 	return c, r.Done()

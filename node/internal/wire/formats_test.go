@@ -114,9 +114,9 @@ func TestAllFieldsSurviveRoundTrip(t *testing.T) {
 			func(b []byte) (any, error) { e, err := wire.DecodeError(b); return value(e), err },
 		},
 		"digest call": {
-			wire.DigestCall{Kind: wire.DigestFence, Table: 300, Replica: 70000, Idle: true},
+			wire.DigestCall{Kind: wire.DigestQuarantine, Table: 300, Replica: 70000, Idle: true},
 			func() []byte {
-				return wire.AppendDigestCall(nil, wire.DigestCall{Kind: wire.DigestFence, Table: 300, Replica: 70000, Idle: true})
+				return wire.AppendDigestCall(nil, wire.DigestCall{Kind: wire.DigestQuarantine, Table: 300, Replica: 70000, Idle: true})
 			},
 			func(b []byte) (any, error) { return wire.DecodeDigestCall(b) },
 		},

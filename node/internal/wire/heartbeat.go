@@ -122,11 +122,11 @@ func DecodeHeartbeat(b []byte) (*Heartbeat, error) {
 	h.Age = r.millis("age of the last turn")
 	h.DiskFull = r.Bool("crowded")
 	h.DedupFullMade, h.DedupFullKeyed = r.Bool("answers of nodes"), r.Bool("answers of keys")
-	if n := r.Count("fenced tables", 1); n > 0 {
+	if n := r.Count("quarantined tables", 1); n > 0 {
 		h.Quarantined = make([]api.TableID, n)
 	}
 	for i := range h.Quarantined {
-		h.Quarantined[i] = api.TableID(r.Uvarint("fenced table"))
+		h.Quarantined[i] = api.TableID(r.Uvarint("quarantined table"))
 	}
 	if rest := r.Rest(); len(rest) > 0 {
 		h.Backlog, h.Overloaded = rest[0]&flagBacklog != 0, rest[0]&flagOverloaded != 0

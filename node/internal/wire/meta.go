@@ -179,33 +179,33 @@ func readLease(r *Reader) Lease {
 
 // Member is a node of the cluster, alive or not.
 type Member struct {
-	Node    string
-	Disk    api.DiskID // zero while the member waits for a replacement disk
-	Address string     // of its last lease, or of the member list before the first
-	Zone    string
-	Replica uint64          // raft id in the meta group
-	Voter   bool            // of the meta group
-	Rising  bool            // being promoted to voter
-	Last    api.Incarnation // newest incarnation that was granted a lease; zero: none
-	Left    bool            // Last withdrew its lease and gets no other
-	Levels  api.Levels      // supported by Last
+	Node      string
+	Disk      api.DiskID // zero while the member waits for a replacement disk
+	Address   string     // of its last lease, or of the member list before the first
+	Zone      string
+	Replica   uint64          // raft id in the meta group
+	Voter     bool            // of the meta group
+	Promoting bool            // being promoted to voter
+	Last      api.Incarnation // newest incarnation that was granted a lease; zero: none
+	Left      bool            // Last withdrew its lease and gets no other
+	Levels    api.Levels      // supported by Last
 
 	// These fields need LevelScale. A Roster omits them.
-	Falling bool // being demoted to learner; may still be a voter
-	Leaving bool // it is being removed: its replicas and its vote move to other nodes
-	Retired bool // it is leaving and no group needs it: it shuts down
+	Demoting bool // being demoted to learner; may still be a voter
+	Leaving  bool // it is being removed: its replicas and its vote move to other nodes
+	Retired  bool // it is leaving and no group needs it: it shuts down
 }
 
 // WillVote reports whether the member votes on the metadata after the change under way.
-func (m Member) WillVote() bool { return (m.Voter || m.Rising) && !m.Falling }
+func (m Member) WillVote() bool { return (m.Voter || m.Promoting) && !m.Demoting }
 
 // AppendMember appends the stored form of m.
 func AppendMember(dst []byte, m *Member) []byte {
-	if !m.Falling && !m.Leaving && !m.Retired {
+	if !m.Demoting && !m.Leaving && !m.Retired {
 		return appendMember(append(dst, recordVersion), m)
 	}
 	dst = appendMember(append(dst, scaleVersion), m)
-	return AppendBool(AppendBool(AppendBool(dst, m.Falling), m.Leaving), m.Retired)
+	return AppendBool(AppendBool(AppendBool(dst, m.Demoting), m.Leaving), m.Retired)
 }
 
 func appendMember(dst []byte, m *Member) []byte {
@@ -215,23 +215,23 @@ func appendMember(dst []byte, m *Member) []byte {
 	dst = AppendString(dst, m.Zone)
 	dst = AppendUvarint(dst, m.Replica)
 	dst = AppendBool(dst, m.Voter)
-	dst = AppendBool(dst, m.Rising)
+	dst = AppendBool(dst, m.Promoting)
 	dst = AppendIncarnation(dst, m.Last)
 	return appendLevels(AppendBool(dst, m.Left), m.Levels)
 }
 
 func readMember(r *Reader) Member {
 	return Member{
-		Node:    r.String("node", api.MaxNode),
-		Disk:    r.Array16("disk"),
-		Address: r.String("address", maxAddress),
-		Zone:    r.String("zone", maxZone),
-		Replica: r.Uvarint("replica"),
-		Voter:   r.Bool("voter"),
-		Rising:  r.Bool("rising"),
-		Last:    r.Incarnation("incarnation"),
-		Left:    r.Bool("left"),
-		Levels:  readLevels(r),
+		Node:      r.String("node", api.MaxNode),
+		Disk:      r.Array16("disk"),
+		Address:   r.String("address", maxAddress),
+		Zone:      r.String("zone", maxZone),
+		Replica:   r.Uvarint("replica"),
+		Voter:     r.Bool("voter"),
+		Promoting: r.Bool("promoting"),
+		Last:      r.Incarnation("incarnation"),
+		Left:      r.Bool("left"),
+		Levels:    readLevels(r),
 	}
 }
 
@@ -244,7 +244,7 @@ func DecodeMember(b []byte) (Member, error) {
 	}
 	m := readMember(r)
 	if version >= scaleVersion {
-		m.Falling, m.Leaving, m.Retired = r.Bool("falling"), r.Bool("leaving"), r.Bool("retired")
+		m.Demoting, m.Leaving, m.Retired = r.Bool("demoting"), r.Bool("leaving"), r.Bool("retired")
 	}
 	if err := r.Done(); err != nil {
 		return Member{}, fmt.Errorf("member: %w", err)

@@ -45,8 +45,8 @@ func metaCodecs() []codec {
 		}),
 		codecOf("lease", wire.AppendLease, wire.DecodeLease, lease, wire.Lease{}),
 		codecOf("member", wire.AppendMember, wire.DecodeMember,
-			wire.Member{Node: "a", Disk: api.DiskID{1}, Address: "https://a", Zone: "z", Replica: 1, Voter: true, Rising: true, Last: inc, Left: true, Levels: api.Levels{Min: 3, Max: 4}},
-			wire.Member{Node: "b"}, wire.Member{Node: "c", Falling: true}, wire.Member{Node: "d", Leaving: true, Retired: true}),
+			wire.Member{Node: "a", Disk: api.DiskID{1}, Address: "https://a", Zone: "z", Replica: 1, Voter: true, Promoting: true, Last: inc, Left: true, Levels: api.Levels{Min: 3, Max: 4}},
+			wire.Member{Node: "b"}, wire.Member{Node: "c", Demoting: true}, wire.Member{Node: "d", Leaving: true, Retired: true}),
 		codecOf("balancer settings", wire.AppendBalancing, wire.DecodeBalancing, wire.Balancing{Off: true, RepairAfter: time.Hour}),
 		codecOf("waiting moves", wire.AppendMoveWaits, wire.DecodeMoveWaits,
 			[]wire.MoveWait{{Table: 9, For: time.Minute, What: "a quorum"}, {Table: 1, Receiver: "d"}}),
@@ -103,7 +103,7 @@ func metaCodecs() []codec {
 			ClusterID: api.ClusterID{7}, Cluster: "prod", Members: []wire.Founder{{Node: "a", Disk: api.DiskID{1}, Address: "https://a:8433"}},
 		}}),
 		codecOf("roster", wire.AppendRoster, wire.DecodeRoster, wire.Roster{Next: 17, Term: 3, Index: 99, Members: []wire.Member{
-			{Node: "a", Disk: api.DiskID{1}, Address: "https://a", Zone: "z", Replica: 1, Voter: true, Rising: true, Last: inc, Left: true, Levels: api.Levels{Min: 3, Max: 4}},
+			{Node: "a", Disk: api.DiskID{1}, Address: "https://a", Zone: "z", Replica: 1, Voter: true, Promoting: true, Last: inc, Left: true, Levels: api.Levels{Min: 3, Max: 4}},
 		}}),
 	}
 }
@@ -174,7 +174,7 @@ func TestLowestIDProposesFormation(t *testing.T) {
 		t.Errorf("the proposer is %q, want b", p.Node)
 	}
 	if p := (&wire.Formation{}).Proposer(); p.Node != "" {
-		t.Errorf("the proposer of nobody is %q", p.Node)
+		t.Errorf("the proposer of an empty formation is %q", p.Node)
 	}
 }
 

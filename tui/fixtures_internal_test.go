@@ -15,7 +15,7 @@ import (
 // at is the time of all tests.
 var at = time.Date(2026, 5, 1, 3, 0, 0, 0, time.UTC)
 
-// fixed is a world with constant data that records its queries.
+// fixed is a pictureSource with constant data that records its queries.
 type fixed struct {
 	p     Picture
 	query api.TableQuery
@@ -37,7 +37,7 @@ func (f *fixed) page() {
 	if f.p.Status == nil || f.p.Status.Window == nil {
 		return
 	}
-	all := tablesOfWorld(f.p.Status.Window.Total)
+	all := sampleTables(f.p.Status.Window.Total)
 	w := *f.p.Status.Window
 	w.Matched, w.Offset = len(all), max(0, min(f.query.Offset, len(all)-f.query.Limit))
 	if f.query.Follow != nil {
@@ -65,7 +65,7 @@ func names() []string {
 	}
 }
 
-func tablesOfWorld(n int) []api.Table {
+func sampleTables(n int) []api.Table {
 	var all []api.Table
 	for i := range n {
 		name := fmt.Sprintf("table-%05d", i)
@@ -106,8 +106,8 @@ func tablesOfWorld(n int) []api.Table {
 	return all
 }
 
-// newWorld returns a five-node cluster with many problems and the given number of tables.
-func newWorld(tables int) *fixed {
+// troubledCluster returns a five-node cluster with many problems and the given number of tables.
+func troubledCluster(tables int) *fixed {
 	f := &fixed{}
 	ms := func(n int64) *int64 { return new(n) }
 	member := func(node string, silent *int64, l *api.Lease) api.Member {
@@ -191,9 +191,9 @@ func newWorld(tables int) *fixed {
 	return f
 }
 
-// healthyWorld is a cluster of three in which all is well.
-func healthyWorld() *fixed {
-	f := newWorld(6)
+// healthyCluster is a cluster of three in which all is well.
+func healthyCluster() *fixed {
+	f := troubledCluster(6)
 	s := *f.p.Status
 	s.Members = append([]api.Member{}, s.Members[:3]...)
 	for i := range s.Members {
@@ -214,8 +214,8 @@ func healthyWorld() *fixed {
 	return f
 }
 
-// screenOf returns a model of a world, as it is at a size.
-func screenOf(t *testing.T, w world, theme string, ascii bool, width, height int) *model {
+// screenOf returns a model of a pictureSource, as it is at a size.
+func screenOf(t *testing.T, w pictureSource, theme string, ascii bool, width, height int) *model {
 	t.Helper()
 	th, err := newTheme(theme, ascii)
 	if err != nil {
