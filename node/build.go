@@ -138,6 +138,9 @@ func (n *node) buildFront() {
 		Level: func() uint64 { return n.cluster.View().Level }, Owned: func(table string) bool { return n.ownerOf(table) != "" },
 		Fence: n.cluster.Gate.Fence, Explain: n.cluster.Peers.Explain, Latency: n.pace.Observe, Report: n.requests.Count,
 	})
+	if n.o.frontEnd != nil {
+		n.o.frontEnd(rows)
+	}
 	nodes := orders.NewNodes(orders.Options{
 		Self: self, Phase: n.currentPhase, Cluster: n.cluster, Certs: n.certs, Call: n.net.Call, HoldsRoll: n.admin.HoldsRoll, Restart: n.orderRestart,
 	})

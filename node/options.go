@@ -12,6 +12,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/config"
+	"tidal/node/internal/kv"
 )
 
 // Options configure a node and connect it to its environment.
@@ -47,6 +48,8 @@ type Options struct {
 	Reload <-chan os.Signal
 	Faults Faults
 	Limits Limits
+
+	frontEnd func(*kv.Service) // a test's own protocol; may be nil
 }
 
 // Program manages the node's binary and its possible replacements, identified by SHA-256. Errors

@@ -1,0 +1,6 @@
+package node
+
+import "tidal/node/internal/kv"
+
+// WithFrontEnd makes the node give its entry for row requests to f.
+func (o *Options) WithFrontEnd(f func(*kv.Service)) { o.frontEnd = f }
