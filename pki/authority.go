@@ -161,7 +161,7 @@ func (a *authority) issue(ctx context.Context, l leaf, pub crypto.PublicKey, now
 		return nil, err
 	}
 	t := &x509.Certificate{
-		Subject: pkix.Name{CommonName: l.commonName()}, PublicKey: pub, URIs: []*url.URL{l.id.uri()},
+		Subject: l.subjectName(), PublicKey: pub, URIs: []*url.URL{l.id.uri()},
 		NotBefore: now.Add(-leafBefore), NotAfter: until, BasicConstraintsValid: true,
 		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: l.id.keyUsages(),
 	}

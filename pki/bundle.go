@@ -55,11 +55,18 @@ func (d directory) uses(roots []*x509.Certificate) (map[string][]string, error) 
 	if err != nil {
 		return nil, err
 	}
+	revoked, err := d.revokedKeys()
+	if err != nil {
+		return nil, err
+	}
 	uses := map[string][]string{}
 	for _, o := range all {
 		certs, err := readCerts(d.join(o.folder() + "/tls.crt"))
 		if err != nil {
 			return nil, err
+		}
+		if revoked[keyOf(certs[0])] {
+			continue
 		}
 		chain := chainOf(certs[0], certs)
 		for _, root := range roots {

@@ -27,6 +27,7 @@ const (
 	interCert    = "ca/intermediate.crt"
 	interKeyFile = "ca/intermediate.key"
 	serialsFile  = "serials.jsonl"
+	revokedFile  = "revoked.jsonl"
 
 	keyMode  = 0o600
 	certMode = 0o644
@@ -81,14 +82,16 @@ type serialRecord struct {
 	URI      string    `json:"uri,omitempty"`
 	NotAfter time.Time `json:"not_after"`
 	Issuer   string    `json:"issuer"` // the issuer's key id, hex
+	// Asked is the requested lifetime in seconds, if the issuer's expiry cut it short.
+	Asked int64 `json:"asked_seconds,omitempty"`
 }
 
-func writeSerials(certs []*x509.Certificate) (write, error) {
+func writeSerials(certs []*x509.Certificate, asked map[string]time.Duration) (write, error) {
 	var b bytes.Buffer
 	for _, c := range certs {
 		r := serialRecord{
 			Serial: Serial(c), Subject: c.Subject.CommonName, Names: certNames(c),
-			NotAfter: c.NotAfter.UTC(), Issuer: hex.EncodeToString(c.AuthorityKeyId),
+			NotAfter: c.NotAfter.UTC(), Issuer: hex.EncodeToString(c.AuthorityKeyId), Asked: int64(asked[Serial(c)] / time.Second),
 		}
 		for _, u := range c.URIs {
 			r.URI = u.String()

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto"
 	"crypto/x509"
+	"crypto/x509/pkix"
 	"errors"
 	"fmt"
 	"slices"
@@ -53,7 +54,7 @@ type Report struct {
 type Result struct {
 	Kind     string    `json:"kind"`  // root, intermediate, bundle, node or client
 	Name     string    `json:"name"`  // node id or client name; "" for the others
-	State    string    `json:"state"` // made, renewed, removed or kept
+	State    string    `json:"state"` // made, renewed, removed, revoked or kept
 	Path     string    `json:"path"`  // of the certificate
 	NotAfter time.Time `json:"not_after"`
 	Serial   string    `json:"serial"` // hex
@@ -64,7 +65,7 @@ type Result struct {
 func (r Report) Made() int {
 	n := 0
 	for _, f := range r.Files {
-		if f.State != "kept" {
+		if f.State != "kept" && f.State != string(StateRevoked) {
 			n++
 		}
 	}
@@ -112,16 +113,21 @@ func (l leaf) folder() string { return subjectOf(l.id).folder() }
 
 func (l leaf) String() string { return l.kind() + " " + l.name() }
 
-// commonName is only for display. A client's contains characters that are invalid in host names, because OpenSSL treats
-// a dotted common name as a host name if the certificate has no other.
-func (l leaf) commonName() string {
+// subjectName returns the certificate's subject. tidal ignores it; other systems, such as PostgreSQL, take the common
+// name as the user.
+func (l leaf) subjectName() pkix.Name {
+	name, unit := l.id.Node, "node"
 	switch {
 	case l.id.Node == AnyNode:
-		return "every node of " + l.id.Cluster
-	case l.isNode():
-		return l.id.Node
+		name = "every node of " + l.id.Cluster
+	case !l.isNode():
+		name, unit = l.id.Name, l.id.Role
 	}
-	return clip(fmt.Sprintf("%s (%s)", l.id.Name[:min(len(l.id.Name), 50)], l.id.Role))
+	// OpenSSL takes a dotted common name for a host name, which the root's name constraints would refuse.
+	if strings.Contains(name, ".") {
+		name = fmt.Sprintf("%.50s (%s)", name, unit)
+	}
+	return pkix.Name{CommonName: name, OrganizationalUnit: []string{unit}, Organization: []string{l.id.Cluster}}
 }
 
 // leaves validates the plan and returns its certificates in order: nodes, the clients in always, the plan's clients.
@@ -209,6 +215,9 @@ type run struct {
 	scope  scope // of a new root
 	now    time.Time
 
+	revoked map[string]bool          // keys that the directory does not sign
+	asked   map[string]time.Duration // lifetimes that the issuer cut short, by serial
+
 	ca     authority
 	roots  *x509.CertPool // of the bundle
 	signed []*x509.Certificate
@@ -219,7 +228,7 @@ type run struct {
 func newRun(ctx context.Context, d directory, p Plan, now time.Time) *run {
 	return &run{
 		ctx: ctx, dir: d, plan: p, now: now.UTC().Truncate(time.Second),
-		report: Report{Cluster: p.Cluster, Dir: d.path},
+		report: Report{Cluster: p.Cluster, Dir: d.path}, asked: map[string]time.Duration{},
 	}
 }
 
@@ -233,6 +242,9 @@ func (r *run) work(steps ...func() error) (Report, error) {
 	if err = r.dir.sweep(); err != nil {
 		return Report{}, err
 	}
+	if r.revoked, err = r.dir.revokedKeys(); err != nil {
+		return Report{}, err
+	}
 	for _, step := range steps {
 		if err := step(); err != nil {
 			return Report{}, err
@@ -240,13 +252,25 @@ func (r *run) work(steps ...func() error) (Report, error) {
 	}
 	writes := r.writes
 	if len(r.signed) > 0 {
-		serials, err := writeSerials(r.signed)
+		serials, err := writeSerials(r.signed, r.asked)
 		if err != nil {
 			return Report{}, err
 		}
 		writes = append([]write{serials}, writes...)
 	}
 	return r.report, r.dir.commit(writes)
+}
+
+// issue signs a leaf with the active authority, unless its key is revoked.
+func (r *run) issue(l leaf, pub crypto.PublicKey) (*x509.Certificate, error) {
+	if err := r.refuseRevoked(subjectOf(l.id), pub); err != nil {
+		return nil, err
+	}
+	c, err := r.ca.issue(r.ctx, l, pub, r.now)
+	if err == nil && Lifetime(c) < l.life {
+		r.asked[Serial(c)] = l.life
+	}
+	return c, err
 }
 
 func (r *run) add(kind, name, state, path string, c *x509.Certificate) {
@@ -314,6 +338,9 @@ func (r *run) prepareRoot() error {
 		return err
 	}
 	if c != nil {
+		if signsFor(c) == "" {
+			return foreignRoot(r.dir.join(rootCert))
+		}
 		if got := signsFor(c); got != r.plan.Cluster {
 			return &Error{
 				Kind: KindRefused, Hint: "give that cluster's name, or another --dir",
@@ -431,7 +458,7 @@ func (r *run) makeLeaf(l leaf) error {
 	if err != nil {
 		return err
 	}
-	c, err := r.ca.issue(r.ctx, l, key.Public(), r.now)
+	c, err := r.issue(l, key.Public())
 	if err != nil {
 		return err
 	}
@@ -445,7 +472,7 @@ func (r *run) replaceLeaf(l leaf) error {
 	if err != nil {
 		return err
 	}
-	c, err := r.ca.issue(r.ctx, l, key.Public(), r.now)
+	c, err := r.issue(l, key.Public())
 	if err != nil {
 		return err
 	}
@@ -466,6 +493,9 @@ func (r *run) keepLeaf(l leaf) error {
 	}
 	if p.broken() {
 		return badFile(f.Cert, overwriteHint, "was not made for the private key beside it")
+	}
+	if r.revoked[keyOf(p.leaf)] {
+		return refused(f.Cert, "the key of %s was revoked", l)
 	}
 	c, chain := p.leaf, chainOf(p.leaf, p.certs)
 	for _, use := range l.id.keyUsages() {

@@ -417,3 +417,16 @@ func TestGenWithoutKeysThatAreElsewhere(t *testing.T) {
 		t.Error("a key was made for a certificate that has one elsewhere")
 	}
 }
+
+func TestSubjectHasNameRoleAndCluster(t *testing.T) {
+	dir, p := t.TempDir(), abc()
+	p.Clients = []pki.Client{{Name: "billing", Role: "writer"}, {Name: "api.v2", Role: "reader"}}
+	mustGen(t, dir, p, start())
+	for folder, want := range map[string]string{
+		"nodes/a": "CN=a,OU=node,O=prod", "clients/billing": "CN=billing,OU=writer,O=prod", "clients/api.v2": "CN=api.v2 (reader),OU=reader,O=prod",
+	} {
+		if got := cert(t, dir+"/"+folder+"/tls.crt").Subject.String(); got != want {
+			t.Errorf("%s: %s, want %s", folder, got, want)
+		}
+	}
+}

@@ -93,6 +93,9 @@ func clusterOf(dir, asked string) (string, error) {
 		return "", err
 	}
 	cluster := signsFor(certs[0])
+	if cluster == "" {
+		return "", foreignRoot(d.join(rootCert))
+	}
 	if asked != "" && asked != cluster {
 		return "", &Error{
 			Kind: KindRefused, Hint: "give that cluster's name, or another --dir",
@@ -100,4 +103,9 @@ func clusterOf(dir, asked string) (string, error) {
 		}
 	}
 	return cluster, nil
+}
+
+func foreignRoot(path string) error {
+	return badFile(path, "have that authority sign the requests from tidal certs csr: see docs/own-authority.md",
+		"is a root that tidal did not create, and tidal certs signs only under its own")
 }

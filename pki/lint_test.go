@@ -226,7 +226,7 @@ func TestCoversAgreesWithGo(t *testing.T) {
 		{node, "node-a.example.com", ""},
 		{node, "node-a", "the short form node-a is another name"},
 		{node, "10.0.0.1", ""},
-		{admin, "localhost", "the common name \"admin (admin)\" is ignored"},
+		{admin, "localhost", "the common name \"admin\" is ignored"},
 	} {
 		got, err := pki.Covers(tt.c, tt.name)
 		if err != nil || got.Covers != (tt.why == "") || !strings.Contains(got.Why, tt.why) {

@@ -87,6 +87,7 @@ func (k *Keypair) Renewed(every time.Duration) uint64 {
 // sum hashes the content of the files. It returns zero if a file is unreadable, and leaves the error to load.
 func (f Files) sum() (sum [sha256.Size]byte) {
 	h := sha256.New()
+	f = f.inEffect()
 	for _, path := range []string{f.CA, f.Cert, f.Key} {
 		if path == "" {
 			continue
@@ -156,47 +157,6 @@ func verifyServer(cs *tls.ConnectionState, roots *x509.CertPool) ([][]*x509.Cert
 		DNSName: cs.ServerName, Roots: roots, Intermediates: inter,
 		KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
 	})
-}
-
-// Revoke replaces the list of revoked serial numbers (hex), effective from the next handshake. Revoking an issuer
-// revokes all certificates that it signed.
-func (k *Keypair) Revoke(serials []string) {
-	set := make(map[string]bool, len(serials))
-	for _, s := range serials {
-		set[s] = true
-	}
-	k.revoked.Store(&set)
-}
-
-// Revoked returns an error if the peer's certificate or one of its issuers is revoked.
-func (k *Keypair) Revoked(cs *tls.ConnectionState) error {
-	set := k.revoked.Load()
-	if set == nil || len(cs.PeerCertificates) == 0 {
-		return nil
-	}
-	for _, c := range cs.PeerCertificates {
-		if s := Serial(c); (*set)[s] {
-			return fmt.Errorf("the certificate %s, serial %s, was revoked", uriOf(cs.PeerCertificates[0]), s)
-		}
-	}
-	// Peers do not send roots, so check the verified chains too. One unrevoked chain is enough, unless it includes
-	// another cluster's authority.
-	id, err := identityOf(cs.PeerCertificates[0])
-	var gone string
-	for _, chain := range cs.VerifiedChains {
-		if err == nil && checkSigners(id, chain) != nil {
-			continue
-		}
-		i := slices.IndexFunc(chain, func(c *x509.Certificate) bool { return (*set)[Serial(c)] })
-		if i < 0 {
-			return nil
-		}
-		gone = Serial(chain[i])
-	}
-	if gone != "" {
-		return fmt.Errorf("an issuer of the certificate %s, serial %s, was revoked", uriOf(cs.PeerCertificates[0]), gone)
-	}
-	return nil
 }
 
 // Serial returns a certificate's serial number in hex, padded to 32 digits.

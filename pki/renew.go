@@ -18,7 +18,7 @@ type Renewal struct {
 	What  []string      // node/ID, client/NAME or ca (the intermediate); empty: all that are due
 	All   bool          // all nodes and clients, due or not
 	Rekey bool          // with new private keys
-	Life  time.Duration // of the new certificates; 0: 397 days
+	Life  time.Duration // of the new certificates; 0: as long as the old ones
 }
 
 // renewHint is the remedy for an expired certificate.
@@ -26,11 +26,11 @@ const renewHint = "renew it where it was made: tidal certs renew, then bring the
 
 // Due reports whether a certificate should be renewed: less than a third of its
 // life is left.
-func Due(c *x509.Certificate, now time.Time) bool { return c.NotAfter.Sub(now) < lifeOf(c)/3 }
+func Due(c *x509.Certificate, now time.Time) bool { return c.NotAfter.Sub(now) < Lifetime(c)/3 }
 
-// lifeOf returns the time from the signing of a certificate to its end. Certificates of tidal
-// are backdated by leafBefore.
-func lifeOf(c *x509.Certificate) time.Duration {
+// Lifetime returns the time from the signing of a certificate to its end: without the hour by which
+// tidal backdates those of nodes and clients.
+func Lifetime(c *x509.Certificate) time.Duration {
 	life := c.NotAfter.Sub(c.NotBefore)
 	if id, err := identityOf(c); err == nil && issuedByTidal(c, id.Cluster) {
 		life -= leafBefore
@@ -38,8 +38,25 @@ func lifeOf(c *x509.Certificate) time.Duration {
 	return life
 }
 
+// keptLife returns the lifetime that was asked for a pair's certificate, for its successor.
+func (r *run) keptLife(p pair) (time.Duration, error) {
+	life := Lifetime(p.leaf)
+	if chain := chainOf(p.leaf, p.certs); len(chain) > 1 && chain[1].NotAfter.Equal(p.leaf.NotAfter) { // cut short
+		signed, err := readLog[serialRecord](r.dir.join(serialsFile))
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return 0, err
+		}
+		life = max(life, leafLife) // release 0.2.0 did not record what was asked
+		if i := slices.IndexFunc(signed, func(s serialRecord) bool { return s.Serial == Serial(p.leaf) && s.Asked > 0 }); i >= 0 {
+			life = time.Duration(signed[i].Asked) * time.Second
+		}
+	}
+	return min(max(life, minLife), interLife), nil
+}
+
 // Renew reissues certificates of a directory, even expired ones, with the same names and identity. Unless Rekey is set,
-// the keys stay the same and need not be present. Repeating the call completes an interrupted run.
+// the keys stay the same and need not be present. Repeating the call completes an interrupted run. A certificate whose
+// key is revoked is skipped; if it is named, it needs Rekey.
 func Renew(ctx context.Context, dir string, w Renewal, now time.Time) (Report, error) {
 	return renew(ctx, directory{path: dir}, w, now)
 }
@@ -52,12 +69,11 @@ func renew(ctx context.Context, d directory, w Renewal, now time.Time) (Report, 
 	if w.All && len(w.What) > 0 {
 		return Report{}, usage("give one of the two", "all certificates are to be renewed, and some are named")
 	}
-	life, err := leafLifeOf(w.Life)
-	if err != nil {
+	if _, err = leafLifeOf(w.Life); err != nil {
 		return Report{}, err
 	}
 	r := newRun(ctx, d, Plan{Cluster: cluster}, now)
-	return r.work(r.prepareRoot, func() error { return r.renewIntermediate(w) }, r.prepareBundle, func() error { return r.renewLeaves(w, life) })
+	return r.work(r.prepareRoot, func() error { return r.renewIntermediate(w) }, r.prepareBundle, func() error { return r.renewLeaves(w) })
 }
 
 // renewIntermediate renews the intermediate if it is selected, or if it is due and there is no selection. It keeps the
@@ -93,7 +109,7 @@ func (r *run) renewIntermediate(w Renewal) error {
 // markRenewed changes the state of the report's last entry to renewed.
 func (r *run) markRenewed() { r.report.Files[len(r.report.Files)-1].State = "renewed" }
 
-func (r *run) renewLeaves(w Renewal, life time.Duration) error {
+func (r *run) renewLeaves(w Renewal) error {
 	all, err := r.dir.leaves()
 	if err != nil {
 		return err
@@ -104,7 +120,7 @@ func (r *run) renewLeaves(w Renewal, life time.Duration) error {
 		}
 	}
 	for _, o := range all {
-		if err := r.renewLeaf(o, w, life); err != nil {
+		if err := r.renewLeaf(o, w); err != nil {
 			return err
 		}
 	}
@@ -112,13 +128,16 @@ func (r *run) renewLeaves(w Renewal, life time.Duration) error {
 }
 
 // renewLeaf renews a certificate if it is selected or, without a selection, due or broken.
-func (r *run) renewLeaf(o subject, w Renewal, life time.Duration) error {
+func (r *run) renewLeaf(o subject, w Renewal) error {
 	p, err := r.pair(o.folder())
 	if err != nil {
 		return err
 	}
-	named := w.All || slices.Contains(w.What, o.String())
-	if !named && (len(w.What) > 0 || !Due(p.leaf, r.now) && !p.broken()) {
+	named := slices.Contains(w.What, o.String())
+	if !named && r.skipRevoked(o, p.leaf) {
+		return nil
+	}
+	if !named && !w.All && (len(w.What) > 0 || !Due(p.leaf, r.now) && !p.broken()) {
 		r.keep(o, p)
 		return nil
 	}
@@ -126,7 +145,11 @@ func (r *run) renewLeaf(o subject, w Renewal, life time.Duration) error {
 	if err != nil {
 		return err
 	}
-	l.life = life
+	if l.life = w.Life; l.life == 0 {
+		if l.life, err = r.keptLife(p); err != nil {
+			return err
+		}
+	}
 	key, pub, err := r.renewKey(o.folder()+"/tls.key", p, w.Rekey)
 	if err != nil {
 		return err
@@ -134,7 +157,7 @@ func (r *run) renewLeaf(o subject, w Renewal, life time.Duration) error {
 	if r.ca.interKey == nil {
 		return badFile(r.dir.join(interKeyFile), "put it back for this run", "is missing, and it signs the certificate of %s", l)
 	}
-	next, err := r.ca.issue(r.ctx, l, pub, r.now)
+	next, err := r.issue(l, pub)
 	if err != nil {
 		return err
 	}

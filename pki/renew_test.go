@@ -188,3 +188,25 @@ func TestRenewRefusesForeignFolders(t *testing.T) {
 		t.Error("a refused run changed something")
 	}
 }
+
+func TestRenewKeepsTheLifetimeThatWasAsked(t *testing.T) {
+	dir, p := t.TempDir(), abc()
+	p.Life = 90 * day
+	mustGen(t, dir, p, start())
+	for _, step := range []struct {
+		at   time.Duration
+		what []string
+		want time.Duration
+	}{
+		{80 * day, []string{"node/a"}, 90 * day},
+		{690 * day, []string{"node/a"}, 40 * day}, // the intermediate ends then
+		{720 * day, []string{"ca", "node/a"}, 90 * day},
+	} {
+		if _, err := pki.Renew(t.Context(), dir, pki.Renewal{What: step.what}, start().Add(step.at)); err != nil {
+			t.Fatal(err)
+		}
+		if got := pki.Lifetime(cert(t, dir+"/nodes/a/tls.crt")); got != step.want {
+			t.Errorf("on day %d: %v, want %v", step.at/day, got, step.want)
+		}
+	}
+}

@@ -5,7 +5,6 @@ import (
 	"crypto"
 	"crypto/rand"
 	"crypto/x509"
-	"crypto/x509/pkix"
 	"encoding/pem"
 	"fmt"
 	"net"
@@ -55,7 +54,7 @@ func (r *run) prepareRequest() error {
 	if err != nil {
 		return err
 	}
-	t := &x509.CertificateRequest{Subject: pkix.Name{CommonName: l.commonName()}, URIs: []*url.URL{l.id.uri()}}
+	t := &x509.CertificateRequest{Subject: l.subjectName(), URIs: []*url.URL{l.id.uri()}}
 	t.DNSNames, t.IPAddresses = split(l.names)
 	der, err := x509.CreateCertificateRequest(rand.Reader, t, key)
 	if err != nil {
@@ -223,6 +222,9 @@ func agreedNames(csr *x509.CertificateRequest, path string, l leaf, listed bool)
 }
 
 func (r *run) signRequest(csr *x509.CertificateRequest, csrPath string, l leaf) error {
+	if err := r.refuseRevoked(subjectOf(l.id), csr.PublicKey); err != nil {
+		return &Error{Kind: KindRefused, Message: csrPath + ": " + err.Error(), Hint: "make the request with a new key: tidal certs csr with another --dir"}
+	}
 	path := l.folder() + "/tls.crt"
 	there, err := r.dir.exists(path)
 	if err != nil {
@@ -256,7 +258,7 @@ func (r *run) signRequest(csr *x509.CertificateRequest, csrPath string, l leaf) 
 	if r.ca.interKey == nil {
 		return badFile(r.dir.join(interKeyFile), "put it back for this run", "is missing, and it signs the certificate of %s", l)
 	}
-	c, err := r.ca.issue(r.ctx, l, csr.PublicKey, r.now)
+	c, err := r.issue(l, csr.PublicKey)
 	if err != nil {
 		return err
 	}

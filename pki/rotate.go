@@ -5,7 +5,6 @@ import (
 	"context"
 	"crypto/x509"
 	"encoding/hex"
-	"encoding/json"
 	"errors"
 	"io/fs"
 	"os"
@@ -284,7 +283,7 @@ func (r *rotating) trust(roots ...*x509.Certificate) error {
 	return nil
 }
 
-// sign reissues every certificate that the given authority has not signed.
+// sign reissues every certificate that the given authority has not signed, except those of revoked keys.
 func (r *rotating) sign(by authority) error {
 	all, err := r.dir.leaves()
 	if err != nil {
@@ -298,7 +297,7 @@ func (r *rotating) sign(by authority) error {
 			return err
 		}
 		c := p.leaf
-		if bytes.Equal(c.AuthorityKeyId, by.inter.SubjectKeyId) {
+		if bytes.Equal(c.AuthorityKeyId, by.inter.SubjectKeyId) || r.skipRevoked(o, c) {
 			continue
 		}
 		if by.interKey == nil {
@@ -308,9 +307,10 @@ func (r *rotating) sign(by authority) error {
 		if err != nil {
 			return err
 		}
-		// Keep the certificate's original lifetime.
-		l.life = min(max(lifeOf(c), minLife), interLife)
-		next, err := by.issue(r.ctx, l, c.PublicKey, r.now)
+		if l.life, err = r.keptLife(p); err != nil {
+			return err
+		}
+		next, err := r.issue(l, c.PublicKey)
 		if err != nil {
 			return err
 		}
@@ -327,15 +327,13 @@ func (t Rotation) OldSerials(dir string, undo bool) (map[string]bool, error) {
 	if undo {
 		key = t.newKey
 	}
-	text, err := readRegular(directory{path: dir}.join(serialsFile), anyMode, maxSerials)
+	signed, err := readLog[serialRecord](directory{path: dir}.join(serialsFile))
 	if err != nil {
 		return nil, err
 	}
 	out := map[string]bool{}
-	for line := range bytes.Lines(text) {
-		var s serialRecord
-		// Skip partial lines from killed runs: their certificates were never written.
-		if json.Unmarshal(line, &s) == nil && s.Issuer == hex.EncodeToString(key) {
+	for _, s := range signed {
+		if s.Issuer == hex.EncodeToString(key) {
 			out[s.Serial] = true
 		}
 	}

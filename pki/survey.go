@@ -20,6 +20,7 @@ const (
 	StateDue     State = "due"     // it should be renewed
 	StateEarly   State = "early"   // it is not valid yet: a clock is wrong
 	StateExpired State = "expired" // it is past its expiry
+	StateRevoked State = "revoked" // the cluster refuses it
 	StateBroken  State = "broken"  // it cannot be used: see Problem
 )
 
@@ -30,7 +31,8 @@ type Entry struct {
 	State     State     `json:"state"`
 	NotBefore time.Time `json:"not_before"`
 	NotAfter  time.Time `json:"not_after"`
-	Serial    string    `json:"serial"` // hex; "" if it cannot be read
+	Serial    string    `json:"serial"`        // hex; "" if it cannot be read
+	Key       string    `json:"key,omitempty"` // as by KeyFingerprint
 	Issuer    string    `json:"issuer,omitempty"`
 	Identity  string    `json:"identity,omitempty"`
 	Path      string    `json:"path"`
@@ -104,7 +106,26 @@ func Survey(path string, now time.Time) ([]Entry, error) {
 	if len(out) == 0 {
 		return nil, noCertificates(path)
 	}
-	return out, nil
+	return out, d.markRevoked(out)
+}
+
+// markRevoked sets the state of the entries whose keys the directory has recorded as revoked.
+func (d directory) markRevoked(all []Entry) error {
+	revoked, err := d.revokedKeys()
+	for i := range all {
+		if all[i].Key != "" && revoked[all[i].Key] {
+			all[i].MarkRevoked()
+		}
+	}
+	return err
+}
+
+// MarkRevoked sets the state StateRevoked, with its problem and hint.
+func (e *Entry) MarkRevoked() {
+	e.State, e.Problem, e.Hint = StateRevoked, "it was revoked", ""
+	if e.Kind == "node" || e.Kind == "client" {
+		e.Hint = rekeyHint(subject{e.Kind, e.Name})
+	}
 }
 
 // surveyAuthority checks the root and the intermediate, if present.
@@ -211,12 +232,12 @@ func surveyFile(kind, path string, now time.Time) []Entry {
 func entryOf(kind, name, path string, c *x509.Certificate, now time.Time) Entry {
 	e := Entry{
 		Kind: kind, Name: name, State: stateOf(c, now), NotBefore: c.NotBefore.UTC(), NotAfter: c.NotAfter.UTC(),
-		Serial: Serial(c), Issuer: c.Issuer.CommonName, Identity: uriOf(c), Path: path,
+		Serial: Serial(c), Key: keyOf(c), Issuer: c.Issuer.CommonName, Identity: uriOf(c), Path: path,
 	}
 	switch e.State {
 	case StateEarly, StateExpired:
 		e.Problem, e.Hint = dateProblem(now, []*x509.Certificate{c}), dateHint(now, []*x509.Certificate{c})
-	case StateOK, StateDue, StateBroken:
+	case StateOK, StateDue, StateRevoked, StateBroken:
 	}
 	return e
 }
@@ -292,7 +313,7 @@ func leafWithKey(f Files, certs []*x509.Certificate) (*x509.Certificate, error) 
 
 // Worst returns the worst state of the entries.
 func Worst(all []Entry) State {
-	order := []State{StateOK, StateDue, StateEarly, StateExpired, StateBroken}
+	order := []State{StateOK, StateDue, StateEarly, StateExpired, StateRevoked, StateBroken}
 	worst := 0
 	for _, e := range all {
 		worst = max(worst, slices.Index(order, e.State))

@@ -1,6 +1,7 @@
 package pki
 
 import (
+	"cmp"
 	"crypto"
 	"crypto/sha256"
 	"crypto/tls"
@@ -19,6 +20,9 @@ type Files struct {
 
 	// Dialled is the node's advertised host, which its certificate must cover. Empty skips the check.
 	Dialled string
+
+	// Delivered is the folder in which Keypair.Deliver stores files. Empty: the process takes no deliveries.
+	Delivered string
 }
 
 // Keypair is the certificate, key and trust bundle of one process. Reload replaces them without restarting listeners or
@@ -28,13 +32,15 @@ type Keypair struct {
 	cluster string // required cluster of peers; "" (any) for a client without a certificate
 	node    string // required node id in our certificate; "" for a client
 	current atomic.Pointer[material]
-	revoked atomic.Pointer[map[string]bool] // revoked serial numbers; may be nil
 	loads   loads
 	cache   certCache // client certificates, shared between connections
+
+	revoked, revokedKeys atomic.Pointer[map[string]bool] // serial numbers and keys; may be nil
 }
 
 // material is an immutable set of loaded files.
 type material struct {
+	files   Files
 	sum     [sha256.Size]byte // of the files
 	cert    *tls.Certificate  // nil: a client without a certificate
 	chain   []*x509.Certificate
@@ -68,7 +74,7 @@ func LoadClient(f Files, now time.Time) (*Keypair, error) {
 	if m := k.current.Load(); m.cert != nil {
 		id, err := identityOf(m.cert.Leaf)
 		if err != nil {
-			return nil, badFile(f.Cert, "", "%s", err)
+			return nil, badFile(f.Cert, identityHint(Identity{}), "%s", err)
 		}
 		k.cluster = id.Cluster
 	}
@@ -78,56 +84,68 @@ func LoadClient(f Files, now time.Time) (*Keypair, error) {
 // load validates the files and activates them. On error the previous set stays in use. sum must be computed before the
 // call, so that the next reload detects a concurrent change.
 func (k *Keypair) load(now time.Time, sum [sha256.Size]byte) error {
-	m := &material{sum: sum}
-	var err error
-	if m.trusted, err = readRoots(k.files.CA); err != nil {
+	m, err := k.read(k.files.inEffect(), now)
+	if err != nil {
 		return err
 	}
-	m.roots = poolOf(m.trusted)
-	if k.node != "" || k.files.Cert != "" || k.files.Key != "" {
-		if m.cert, m.chain, err = loadPair(k.files, m.roots, now, Identity{Node: k.node}.keyUsages()); err != nil {
-			return err
-		}
-		if err = k.checkIdentity(m.cert.Leaf); err != nil {
-			return err
-		}
-		if err = k.checkDialled(m.cert.Leaf); err != nil {
-			return err
-		}
-	}
-	m.server = k.serverConfig(m)
+	m.sum, m.server = sum, k.serverConfig(m)
 	k.current.Store(m)
 	return nil
 }
 
-func (k *Keypair) checkIdentity(leaf *x509.Certificate) error {
+// read loads and validates a set of files.
+func (k *Keypair) read(f Files, now time.Time) (*material, error) {
+	trusted, err := readRoots(f.CA)
+	if err != nil {
+		return nil, err
+	}
+	m := &material{files: f, trusted: trusted, roots: poolOf(trusted)}
+	if k.node == "" && f.Cert == "" && f.Key == "" {
+		return m, nil
+	}
+	if m.cert, m.chain, err = loadPair(f, m.roots, now, Identity{Node: k.node}.keyUsages()); err != nil {
+		return nil, err
+	}
+	if err = k.checkIdentity(f, m.cert.Leaf); err != nil {
+		return nil, err
+	}
+	return m, checkDialled(f, m.cert.Leaf)
+}
+
+func (k *Keypair) checkIdentity(f Files, leaf *x509.Certificate) error {
 	if k.cluster == "" {
 		return nil // a client's first load; LoadClient checks the identity
 	}
 	id, err := identityOf(leaf)
 	if err != nil {
-		return badFile(k.files.Cert, "tidal certs gen makes certificates with an identity", "%s", err)
+		return badFile(f.Cert, identityHint(Identity{Cluster: k.cluster, Node: k.node}), "%s", err)
 	}
 	if id.Cluster != k.cluster || !id.matchesNode(k.node) {
 		want := "a client of cluster " + k.cluster
 		if k.node != "" {
 			want = "node " + k.node + " of cluster " + k.cluster
 		}
-		return badFile(k.files.Cert, "take the certificate that was made for it", "the certificate is %s, and %s is wanted", id, want)
+		return badFile(f.Cert, "take the certificate that was made for it", "the certificate is %s, and %s is wanted", id, want)
 	}
 	return nil
 }
 
-func (k *Keypair) checkDialled(leaf *x509.Certificate) error {
-	if k.files.Dialled == "" {
+// identityHint returns the remedy for a certificate without an identity. want may lack parts.
+func identityHint(want Identity) string {
+	want.Cluster, want.Role, want.Name = cmp.Or(want.Cluster, "CLUSTER"), "ROLE", "NAME"
+	return "it needs the URI " + want.String() + " among its subject alternative names; tidal certs gen and tidal certs csr add it"
+}
+
+func checkDialled(f Files, leaf *x509.Certificate) error {
+	if f.Dialled == "" {
 		return nil
 	}
-	cover, err := Covers(leaf, k.files.Dialled)
+	cover, err := Covers(leaf, f.Dialled)
 	if err != nil {
 		return wrapUsage("the node's advertised host", err)
 	}
 	if !cover.Covers {
-		return badFile(k.files.Cert, "tidal certs gen or issue with --overwrite and all its names makes one, or have the node dialled by a name that it has",
+		return badFile(f.Cert, "tidal certs gen or issue with --overwrite and all its names makes one, or have the node dialled by a name that it has",
 			"the certificate is not valid for %s, by which others dial this node: %s", cover.Name, cover.Why)
 	}
 	return nil
@@ -376,6 +394,9 @@ func dateProblem(now time.Time, chain []*x509.Certificate) string {
 func dateHint(now time.Time, chain []*x509.Certificate) string {
 	if now.Before(chain[0].NotBefore) {
 		return "check this machine's clock"
+	}
+	if id, err := identityOf(chain[0]); err == nil && !issuedByTidal(chain[0], id.Cluster) {
+		return fmt.Sprintf("renew it at its authority, %q", clip(chain[0].Issuer.CommonName))
 	}
 	return renewHint
 }

@@ -1,0 +1,161 @@
+package pki
+
+import (
+	"bytes"
+	"context"
+	"crypto"
+	"crypto/sha256"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"slices"
+	"time"
+)
+
+// KeyFingerprint returns the SHA-256 of a public key in hex. spki is its DER SubjectPublicKeyInfo, as in
+// x509.Certificate.RawSubjectPublicKeyInfo.
+func KeyFingerprint(spki []byte) string {
+	sum := sha256.Sum256(spki)
+	return hex.EncodeToString(sum[:])
+}
+
+func keyOf(c *x509.Certificate) string { return KeyFingerprint(c.RawSubjectPublicKeyInfo) }
+
+func setOf(all []string) *map[string]bool {
+	set := make(map[string]bool, len(all))
+	for _, s := range all {
+		set[s] = true
+	}
+	return &set
+}
+
+// Revoke replaces the list of revoked serial numbers (hex), effective from the next handshake. Revoking an issuer
+// revokes all certificates that it signed.
+func (k *Keypair) Revoke(serials []string) { k.revoked.Store(setOf(serials)) }
+
+// RevokeKeys replaces the list of revoked public keys, given as by KeyFingerprint. It revokes every certificate of
+// these keys, as Revoke does.
+func (k *Keypair) RevokeKeys(keys []string) { k.revokedKeys.Store(setOf(keys)) }
+
+// Refuses reports whether a serial number or a key is revoked.
+func (k *Keypair) Refuses(serial, key string) bool {
+	serials, keys := k.revoked.Load(), k.revokedKeys.Load()
+	return serials != nil && (*serials)[serial] || keys != nil && (*keys)[key]
+}
+
+// refuses reports whether a certificate is revoked, by its serial number or by its key.
+func (k *Keypair) refuses(c *x509.Certificate) bool { return k.Refuses(Serial(c), keyOf(c)) }
+
+// Revoked returns an error if the peer's certificate or one of its issuers is revoked.
+func (k *Keypair) Revoked(cs *tls.ConnectionState) error {
+	if k.revoked.Load() == nil && k.revokedKeys.Load() == nil || len(cs.PeerCertificates) == 0 {
+		return nil
+	}
+	if i := slices.IndexFunc(cs.PeerCertificates, k.refuses); i >= 0 {
+		return fmt.Errorf("the certificate %s, serial %s, was revoked", uriOf(cs.PeerCertificates[0]), Serial(cs.PeerCertificates[i]))
+	}
+	// Peers do not send roots, so check the verified chains too. One unrevoked chain is enough, unless it includes
+	// another cluster's authority.
+	id, err := identityOf(cs.PeerCertificates[0])
+	var gone string
+	for _, chain := range cs.VerifiedChains {
+		if err == nil && checkSigners(id, chain) != nil {
+			continue
+		}
+		i := slices.IndexFunc(chain, k.refuses)
+		if i < 0 {
+			return nil
+		}
+		gone = Serial(chain[i])
+	}
+	if gone != "" {
+		return fmt.Errorf("an issuer of the certificate %s, serial %s, was revoked", uriOf(cs.PeerCertificates[0]), gone)
+	}
+	return nil
+}
+
+// revokedRecord is a line of revoked.jsonl, the keys that a directory never signs again.
+type revokedRecord struct {
+	Key  string    `json:"key"` // as by KeyFingerprint
+	Time time.Time `json:"time"`
+}
+
+// RecordRevoked notes in a directory that keys, given as by KeyFingerprint, are revoked. The directory never signs them
+// again, and Survey reports their certificates as revoked. It is idempotent.
+func RecordRevoked(ctx context.Context, dir string, keys []string, now time.Time) error {
+	r := newRun(ctx, directory{path: dir}, Plan{}, now)
+	_, err := r.work(func() error {
+		var lines []byte
+		for _, key := range keys {
+			if r.revoked[key] {
+				continue
+			}
+			r.revoked[key] = true
+			line, err := json.Marshal(revokedRecord{Key: key, Time: r.now})
+			if err != nil {
+				return err
+			}
+			lines = append(append(lines, line...), '\n')
+		}
+		if len(lines) > 0 {
+			r.writes = append(r.writes, write{path: revokedFile, mode: certMode, data: lines, appends: true})
+		}
+		return nil
+	})
+	return err
+}
+
+// revokedKeys returns the keys in the directory's revoked.jsonl.
+func (d directory) revokedKeys() (map[string]bool, error) {
+	records, err := readLog[revokedRecord](d.join(revokedFile))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, err
+	}
+	keys := map[string]bool{}
+	for _, r := range records {
+		keys[r.Key] = true
+	}
+	return keys, nil
+}
+
+// readLog returns the records in a file of JSON lines. It skips the partial lines of killed runs.
+func readLog[T serialRecord | revokedRecord](path string) ([]T, error) {
+	text, err := readRegular(path, anyMode, maxSerials)
+	if err != nil {
+		return nil, err
+	}
+	var all []T
+	for line := range bytes.Lines(bytes.TrimPrefix(text, []byte("\ufeff"))) {
+		var record T
+		if json.Unmarshal(line, &record) == nil {
+			all = append(all, record)
+		}
+	}
+	return all, nil
+}
+
+// refuseRevoked returns an error if the directory must not sign a key.
+func (r *run) refuseRevoked(o subject, pub crypto.PublicKey) error {
+	spki, err := x509.MarshalPKIXPublicKey(pub)
+	if err != nil || !r.revoked[KeyFingerprint(spki)] {
+		return err
+	}
+	return &Error{Kind: KindRefused, Message: "the key of " + o.String() + " was revoked, and gets no new certificate", Hint: rekeyHint(o)}
+}
+
+// skipRevoked reports a certificate as revoked, if its key is.
+func (r *run) skipRevoked(o subject, c *x509.Certificate) bool {
+	if !r.revoked[keyOf(c)] {
+		return false
+	}
+	r.add(o.kind, o.name, string(StateRevoked), o.folder()+"/tls.crt", c)
+	return true
+}
+
+func rekeyHint(o subject) string {
+	return "tidal certs renew " + o.String() + " --rekey gives it a new key; if it is gone for good, delete its folder"
+}
