@@ -116,6 +116,7 @@ func (n *node) buildServices() {
 	n.cluster.Handle(wire.MethodWaits, n.scale.AnswerWaits)
 	n.certs = certwatch.New(certwatch.Options{
 		Node: c.Node.ID, Cluster: c.Cluster.Name, Keys: n.keys, Metadata: n.admin, Clients: n.server, Peers: n.net, Log: n.log, CutOnChange: f.CertsCut,
+		Handshakes: &n.seen, Events: n.events.Emit,
 	})
 	n.checker = compare.New(compare.Options{
 		Node: c.Node.ID, Metadata: n.cluster.Metadata, Replicas: n.tables, Owner: n.ownerOf, Call: n.net.Call,

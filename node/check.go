@@ -64,7 +64,7 @@ func loadKeys(c config.Config) (*pki.Keypair, error) {
 	if c.Plaintext() {
 		return nil, nil
 	}
-	f := pki.Files{CA: c.TLS.CA, Cert: c.TLS.Cert, Key: c.TLS.Key}
+	f := pki.Files{CA: c.TLS.CA, Cert: c.TLS.Cert, Key: c.TLS.Key, Delivered: filepath.Join(c.Node.Data, "delivered")}
 	if u, err := url.Parse(c.Node.Advertise); err == nil { // the configuration was checked
 		f.Dialled = u.Hostname()
 	}

@@ -89,6 +89,7 @@ type node struct {
 
 	requests *requests.Counter
 	certs    *certwatch.Watcher
+	seen     certwatch.Handshakes // the port accepts connections before certs exists
 	checker  *compare.Checker
 	exporter *export.Exporter
 	handler  peerHandler
@@ -126,6 +127,7 @@ func Run(ctx context.Context, stopNow <-chan struct{}, o Options) error {
 	g.Go(func() error { return n.watchdog.Run(run, n.host, disarm) })
 	g.Go(func() error { return process.Trim(run, n.host.Awake) })
 	g.Go(func() error { return n.certs.Run(run, n.o.Reload, n.reload) })
+	g.Go(func() error { return n.keepHandshakes(run) })
 	n.maintainDisk(run, g)
 	g.Go(func() error { return n.lifecycle(ctx, run, g) })
 	g.Go(func() error {

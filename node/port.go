@@ -76,7 +76,7 @@ func (n *node) listen(ctx context.Context) error {
 	n.listener = listener.NewInheritable(bound)
 	var l net.Listener = n.listener
 	if n.keys != nil {
-		l = listener.NewTLS(ctx, l, n.keys.ServerTLS(), n.handshakes, n.server)
+		l = listener.NewTLS(ctx, l, n.keys.ServerTLS(), n.handshakes, recordingServer{n.server, &n.seen})
 	}
 	n.port.web, n.port.served = n.server.HTTPServer(), make(chan struct{})
 	n.setBaseContext(ctx, n.port.web)

@@ -68,6 +68,7 @@ func (n *node) serveUntilStop(ctx, run context.Context) {
 	if !n.lock.Moved(n.o.Config.Node.Data) {
 		n.requests.Save(n.restart.shut)
 	}
+	n.saveHandshakes()
 }
 
 // drainForStop hands all tables over, and keeps serving until load balancers have left and requests cease.

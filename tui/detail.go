@@ -139,6 +139,28 @@ func (rd renderer) localLines(r *nodeRow, w int) []line {
 	out = append(out,
 		fact("requests", st, "%s/s, p99 %s", amount(r.local.Rate), secondsText(r.local.P99)),
 		fact("since start", st, "%s answered, %s refused, max %s", amount(float64(q.Answered)), amount(float64(q.RefusedSum())), secondsText(float64(q.LongestMicros)/1e6)))
+	return append(out, rd.handshakeLines(r, st)...)
+}
+
+// handshakeLines renders the last handshake of each identity with a node.
+func (rd renderer) handshakeLines(r *nodeRow, st style) []line {
+	last := api.LastHandshakes(&r.local.Status)
+	if len(last) == 0 {
+		return nil
+	}
+	out := []line{{}, heading("last handshakes")}
+	for _, h := range last {
+		own, end := st, "expires in "+span(h.NotAfter.Sub(rd.p.Now))
+		switch {
+		case rd.p.Now.After(h.NotAfter):
+			own, end = faint, "expired"
+		case rd.p.Now.After(h.DueAt):
+			own, end = moving, "due, "+end
+		}
+		_, who, _ := strings.Cut(strings.TrimPrefix(h.Identity, "spiffe://"), "/")
+		age := span(h.Age() + rd.p.Now.Sub(r.local.At))
+		out = append(out, fact(age+" ago", own, "%s, %s, from %s", clean(strings.TrimPrefix(who, "role/")), end, clean(h.Issuer)))
+	}
 	return out
 }
 

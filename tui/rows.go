@@ -116,7 +116,7 @@ func nodeCells(r *nodeRow) []cell {
 	cert := cell{secondsText(r.cert), rest}
 	if r.cert <= 0 {
 		cert = cell{"over", bad}
-	} else if r.cert < api.CertificateSoon.Seconds() {
+	} else if r.cert < r.local.Status.CertificateMargin().Seconds() {
 		cert.style = moving
 	}
 	meta := cell{r.meta, rest}

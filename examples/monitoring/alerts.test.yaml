@@ -46,3 +46,28 @@ tests:
       - expr: *firing
         eval_time: 27h
         exp_samples: [{labels: '{alertname="TidalBackupNotReported"}', value: 1}]
+
+  - name: certificates of a day, of a year, and of a node that reports no lifetime
+    interval: 5m
+    input_series:
+      - {series: 'up{job="tidal"}', values: 1x300}
+      - {series: 'tidal_cert_not_after_timestamp_seconds{instance="day",kind="leaf"}', values: 86400x300}
+      - {series: 'tidal_cert_lifetime_seconds{instance="day",kind="leaf"}', values: 86400x300}
+      - {series: 'tidal_cert_not_after_timestamp_seconds{instance="year",kind="leaf"}', values: 864000x300}
+      - {series: 'tidal_cert_lifetime_seconds{instance="year",kind="leaf"}', values: 34300800x300}
+      - {series: 'tidal_cert_not_after_timestamp_seconds{instance="old",kind="leaf"}', values: 864000x300}
+      - {series: 'tidal_cert_due_client_not_after_timestamp_seconds{instance="day",identity="app"}', values: _x200 100000x100}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 16h
+        exp_samples:
+          - {labels: '{alertname="TidalCertificateExpiring",instance="year"}', value: 1}
+          - {labels: '{alertname="TidalCertificateExpiring",instance="old"}', value: 1}
+      - expr: *firing
+        eval_time: 23h
+        exp_samples:
+          - {labels: '{alertname="TidalCertificateExpiring",instance="year"}', value: 1}
+          - {labels: '{alertname="TidalCertificateExpiring",instance="old"}', value: 1}
+          - {labels: '{alertname="TidalCertificateExpiring",instance="day"}', value: 1}
+          - {labels: '{alertname="TidalCertificateAboutToExpire",instance="day"}', value: 1}
+          - {labels: '{alertname="TidalClientCertificateExpiring"}', value: 1}

@@ -89,8 +89,12 @@ groups:
           summary: "The disk of {{ $labels.instance }} stalled for more than a second"
           description: "Check the kernel log and the load of the disk."
 
+      # Short lifetimes have shorter margins. Nodes of release 0.2.0 report no lifetime.
       - alert: TidalCertificateExpiring
-        expr: min by (job, instance, kind) (tidal_cert_not_after_timestamp_seconds) - time() < 21 * 86400
+        expr: |
+          min by (job, instance, kind) (
+            tidal_cert_not_after_timestamp_seconds - time() < 21 * 86400
+            unless tidal_cert_not_after_timestamp_seconds - time() > tidal_cert_lifetime_seconds / 4)
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -98,12 +102,23 @@ groups:
           description: "Run `tidal certs renew`, or `tidal certs rotate` for a root."
 
       - alert: TidalCertificateAboutToExpire
-        expr: min by (job, instance, kind) (tidal_cert_not_after_timestamp_seconds) - time() < 3 * 86400
+        expr: |
+          min by (job, instance, kind) (
+            tidal_cert_not_after_timestamp_seconds - time() < 3 * 86400
+            unless tidal_cert_not_after_timestamp_seconds - time() > tidal_cert_lifetime_seconds / 12)
         for: 10m
         labels: {severity: critical}
         annotations:
           summary: "The {{ $labels.kind }} certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
           description: "Renew it today: connections fail once it has expired."
+
+      - alert: TidalClientCertificateExpiring
+        expr: min by (job, identity) (tidal_cert_due_client_not_after_timestamp_seconds) - time() < 21 * 86400
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The certificate of client {{ $labels.identity }} expires in {{ $value | humanizeDuration }}"
+          description: "Renew it, and have the client load it. `tidal certs check --cluster` shows what each client presents."
 
       - alert: TidalCertificateFilesUnusable
         expr: tidal_cert_files_good == 0

@@ -21,6 +21,7 @@ const MaxRevoked = 10_000
 // Certificates describes the certificates that a node uses.
 type Certificates struct {
 	Serial    string    `json:"serial"`            // in hex
+	Key       string    `json:"key,omitempty"`     // as in Revocation; absent up to release 0.2.0
 	Identity  string    `json:"identity"`          // URI in the certificate
 	Issuer    string    `json:"issuer,omitempty"`  // fingerprint of the signing certificate
 	Issuers   []string  `json:"issuers,omitempty"` // serials of all issuers, up to the root
@@ -61,29 +62,59 @@ func SortCertConns(all []CertConns) {
 	})
 }
 
-// Revocation is a certificate that the cluster refuses: the body of
-// POST /v1/certs/revoked.
+// Revocation is a certificate or a key that the cluster refuses: the body of
+// POST /v1/certs/revoked. It has a serial, a key or both.
 type Revocation struct {
 	Serial string `json:"serial"`           // in hex
 	Reason string `json:"reason,omitempty"` // free text, at most 200 bytes
 	By     string `json:"by,omitempty"`     // operator's name; defaults to the client's name
+	// Key is the SHA-256 of a public key's DER SubjectPublicKeyInfo, in hex. Every certificate of that
+	// key is refused. It needs feature level 3.
+	Key string `json:"key,omitempty"`
 }
 
 // RevocationList is the response of GET /v1/certs/revoked.
 type RevocationList struct {
-	Revoked []Revocation `json:"revoked"` // sorted by serial
+	Revoked []Revocation `json:"revoked"` // those without a key sorted by serial, then the others by key
+}
+
+// Covers reports whether the revocation refuses a certificate with that serial and key.
+func (r *Revocation) Covers(serial, key string) bool {
+	return r.Serial != "" && r.Serial == serial || r.Key != "" && r.Key == key
 }
 
 // Check returns a bad-request error if the revocation is invalid.
 func (r *Revocation) Check() error {
 	switch {
-	case len(r.Serial) < MinSerial || len(r.Serial) > MaxSerial || strings.Trim(r.Serial, "0123456789abcdef") != "":
+	case r.Key != "" && (len(r.Key) != 64 || strings.Trim(r.Key, "0123456789abcdef") != ""):
+		return &Error{
+			Code: CodeBadRequest, Message: fmt.Sprintf("key %q is not a SHA-256 in 64 digits of lower-case hex", clip(r.Key)),
+			Hint: "tidal certs check -o json shows keys; tidal certs revoke takes the certificate's file",
+		}
+	case (r.Serial != "" || r.Key == "") && (len(r.Serial) < MinSerial || len(r.Serial) > MaxSerial || strings.Trim(r.Serial, "0123456789abcdef") != ""):
 		return &Error{
 			Code: CodeBadRequest, Message: fmt.Sprintf("serial %q is not %d to %d digits of lower-case hex", clip(r.Serial), MinSerial, MaxSerial),
 			Hint: "tidal certs check shows serials; tidal certs revoke takes the certificate's file",
 		}
 	case len(r.Reason) > 200 || len(r.By) > 200:
 		return &Error{Code: CodeBadRequest, Message: "the reason and the name have at most 200 bytes"}
+	}
+	return nil
+}
+
+// Delivery holds new public files for one node: the body of PUT /v1/node/certs. It has one or both.
+type Delivery struct {
+	Bundle string `json:"bundle,omitempty"` // the roots to trust, PEM
+	Chain  string `json:"chain,omitempty"`  // a certificate for the node's key and its intermediates, PEM
+}
+
+// Check returns a bad-request error if the delivery is empty or holds a private key.
+func (d *Delivery) Check() error {
+	switch {
+	case d.Bundle == "" && d.Chain == "":
+		return &Error{Code: CodeBadRequest, Message: "the delivery has neither a bundle nor a chain"}
+	case strings.Contains(d.Bundle, "PRIVATE KEY") || strings.Contains(d.Chain, "PRIVATE KEY"):
+		return &Error{Code: CodeBadRequest, Message: "the delivery holds a private key, and nodes take only certificates", Hint: "replace that key, since it has left its machine"}
 	}
 	return nil
 }

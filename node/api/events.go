@@ -36,6 +36,8 @@ const (
 	EventRefused      EventKind = "refused"        // node: Count requests were refused with the code Why
 	EventFenced       EventKind = "replica-fenced" // node: its replicas of Tables differ from the majority and are quarantined
 	EventNodeRefused  EventKind = "node-refused"   // node: From refuses connections with Member, which runs as Incarnation
+
+	EventCertificateDue EventKind = "certificate-due" // node: the certificate From, which Member uses or accepts, expires at To
 )
 
 // EventKinds returns all kinds, in the order of docs/events.md.
@@ -44,14 +46,14 @@ func EventKinds() []EventKind {
 		EventHeartbeat, EventGap, EventLease, EventLeaseEnded, EventDraining, EventUndrained, EventMetaLeader, EventOwner,
 		EventTableCreated, EventTableDropped, EventReplicas,
 		EventMove, EventNodeJoined, EventNodeLeaving, EventNodeStaying, EventNodeRemoved, EventMetaVoters,
-		EventPhase, EventClaim, EventSnapshot, EventRefused, EventFenced, EventNodeRefused,
+		EventPhase, EventClaim, EventSnapshot, EventRefused, EventFenced, EventNodeRefused, EventCertificateDue,
 	}
 }
 
 // OfNode reports whether the kind is reported only by the affected node.
 func (k EventKind) OfNode() bool {
 	switch k {
-	case EventPhase, EventClaim, EventSnapshot, EventRefused, EventFenced, EventNodeRefused:
+	case EventPhase, EventClaim, EventSnapshot, EventRefused, EventFenced, EventNodeRefused, EventCertificateDue:
 		return true
 	default:
 		return false
@@ -139,6 +141,8 @@ func (e Event) String() string {
 			who += ", running as " + e.incarnation() + ","
 		}
 		return who + " is refused by " + e.From + because(e.Why)
+	case EventCertificateDue:
+		return "node " + e.Member + ": the certificate " + e.From + " is due, and expires at " + e.To
 	default:
 		return e.layoutChange()
 	}

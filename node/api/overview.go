@@ -25,7 +25,7 @@ const HeartbeatLate = 500 * time.Millisecond
 
 // Limits past which a certificate or a disk is listed as a finding.
 const (
-	CertificateSoon = 7 * 24 * time.Hour // before a certificate expires
+	CertificateSoon = 7 * 24 * time.Hour // before a certificate expires; see LocalStatus.CertificateMargin
 	lowSpace        = 0.10               // of a file system is free, and less than lowBytes
 	lowBytes        = 16 << 30           // eight times the largest reserve of a node
 )
@@ -118,6 +118,19 @@ func (s *LocalStatus) Apart() bool { return s.hasReason("refused", "isolated") }
 
 func (s *LocalStatus) hasReason(codes ...string) bool {
 	return slices.ContainsFunc(s.Reasons, func(r Reason) bool { return slices.Contains(codes, r.Code) })
+}
+
+// CertificateMargin returns how long before its expiry the node's certificate is a finding: a sixth of
+// its lifetime, and at most CertificateSoon.
+func (s *LocalStatus) CertificateMargin() time.Duration {
+	life := time.Duration(s.CertificateLifetime) * time.Second
+	if c := s.Certificates; life == 0 && c != nil { // release 0.2.0 reports only the dates
+		life = c.NotAfter.Sub(c.NotBefore)
+	}
+	if life <= 0 {
+		return CertificateSoon
+	}
+	return min(CertificateSoon, life/6)
 }
 
 // Hears reports whether the answering node is the member, or receives its heartbeats.
@@ -217,7 +230,7 @@ func (v *MemberView) findings(now time.Time) []Finding {
 		switch left := v.Local.Certificate.Sub(now); {
 		case left <= 0:
 			out = append(out, Finding{Severe: true, Text: "the certificate of node " + v.Node + " has expired"})
-		case left < CertificateSoon:
+		case left < v.Local.CertificateMargin():
 			out = append(out, Finding{Text: "the certificate of node " + v.Node + " expires in " + roughly(left)})
 		}
 	}

@@ -135,6 +135,10 @@ type LocalStatus struct {
 
 	Certificates *Certificates `json:"certificates,omitempty"` // absent in a plaintext cluster
 	Connections  []CertConns   `json:"connections,omitempty"`  // of clients and nodes, by their certificates
+	// Handshakes are the last ones with each certificate that the node has accepted, the most recent first.
+	Handshakes []Handshake `json:"handshakes,omitempty"`
+	// CertificateLifetime is that of the node's own certificate, from its signing, in seconds.
+	CertificateLifetime int64 `json:"certificate_lifetime_seconds,omitempty"`
 
 	Process *ProcessUsage `json:"process,omitempty"`
 	Members []string      `json:"member_addresses,omitempty"` // advertised addresses, including this node's

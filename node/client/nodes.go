@@ -2,6 +2,8 @@ package client
 
 import (
 	"context"
+	"encoding/json"
+	"fmt"
 	"net/http"
 	"net/url"
 
@@ -36,7 +38,18 @@ func (c *Client) ReloadCerts(ctx context.Context, node string) (api.NodeReport, 
 	return c.orderNode(ctx, node, api.NodeCerts, api.NodeOrder{})
 }
 
-// Revoke revokes a certificate in the cluster. It is idempotent.
+// DeliverCerts gives the node at an endpoint a new trust bundle, a new certificate for its key, or both. It returns
+// the certificates that the node uses afterwards.
+func (c *Client) DeliverCerts(ctx context.Context, endpoint string, d api.Delivery) (api.Certificates, error) {
+	var now api.Certificates
+	body, err := json.Marshal(d)
+	if err != nil {
+		return now, fmt.Errorf("write the delivery: %w", err)
+	}
+	return now, c.callEndpoint(ctx, endpoint, call{method: http.MethodPut, path: "/v1/node/certs", body: body}, &now)
+}
+
+// Revoke revokes a certificate or a key in the cluster. It is idempotent.
 func (c *Client) Revoke(ctx context.Context, r api.Revocation) error {
 	return c.doJSON(ctx, call{method: http.MethodPost, path: "/v1/certs/revoked", writes: true, idempotent: true}, r, nil)
 }

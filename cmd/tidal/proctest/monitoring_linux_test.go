@@ -15,6 +15,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"tidal/pki"
 )
 
 // This test causes the fault of each alert in examples/monitoring, and has promtool evaluate
@@ -54,9 +56,14 @@ func TestEachAlertFiresOnItsFault(t *testing.T) {
 	m.run("rm", disk+"/filler")
 	m.quiet()
 
-	m.run(binary(t), "certs", "renew", "--dir", c.certs(), "--all", "--life", "10d")
+	signedAgo := func(age time.Duration) {
+		if _, renewErr := pki.Renew(t.Context(), c.certs(), pki.Renewal{All: true, Life: 24 * time.Hour}, time.Now().Add(-age)); renewErr != nil {
+			t.Fatal(renewErr)
+		}
+	}
+	signedAgo(20 * time.Hour)
 	m.fires("TidalCertificateExpiring")
-	m.run(binary(t), "certs", "renew", "--dir", c.certs(), "--all", "--life", "2d")
+	signedAgo(23 * time.Hour)
 	m.fires("TidalCertificateAboutToExpire")
 	m.run("truncate", "--size", "100", filepath.Join(c.certs(), "nodes", "n3", "tls.crt"))
 	m.fires("TidalCertificateFilesUnusable")

@@ -7,11 +7,18 @@ import (
 	"tidal/node/internal/wire"
 )
 
-// Revoke commits a certificate's revocation. Each node enforces it once the change reaches that node.
+// Revoke commits the revocation of a certificate or a key. Each node enforces it once the change reaches that node.
 func (ad *Admin) Revoke(ctx context.Context, r api.Revocation) error {
-	_, err := ad.cluster.Metadata.Submit(ctx, &wire.MetaCommand{Kind: wire.MetaRevoke, Revocation: wire.Revocation(r)})
+	kind := wire.MetaRevoke
+	if r.Key != "" {
+		kind = wire.MetaRevokeKey
+	}
+	_, err := ad.cluster.Metadata.Submit(ctx, &wire.MetaCommand{Kind: kind, Revocation: wire.Revocation(r)})
 	return err
 }
+
+// MayDeliver returns a conflict below feature level 3: an older release would start with the configured files.
+func (ad *Admin) MayDeliver() error { return ad.cluster.View().AllowsLevel(wire.Level3) }
 
 // Revoked lists the revoked certificates in the local view.
 func (ad *Admin) Revoked() []api.Revocation {

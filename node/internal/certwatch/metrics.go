@@ -14,6 +14,7 @@ import (
 type meters struct {
 	certs                                  *Watcher
 	ends, taken, failed, since, good, peer *prometheus.Desc
+	life, due                              *prometheus.Desc
 }
 
 // Collector returns the metrics of the certificates.
@@ -29,12 +30,14 @@ func (w *Watcher) Collector() prometheus.Collector {
 		since:  d("tidal_cert_reload_success_timestamp_seconds", "When the certificates in use were taken from their files."),
 		good:   d("tidal_cert_files_good", "1 if the current certificate files are in use, 0 if they cannot be used."),
 		peer:   d("tidal_cert_peer_not_after_timestamp_seconds", "Earliest expiry among the certificates of connected clients and peers; absent without any."),
+		life:   d("tidal_cert_lifetime_seconds", "Lifetime of the node's certificate, its issuers and the trusted roots.", "kind", "serial"),
+		due:    d("tidal_cert_due_client_not_after_timestamp_seconds", "Expiry of the due certificates of clients that are connected, or were in the last hour.", "identity"),
 	}
 }
 
 // Describe implements prometheus.Collector.
 func (m *meters) Describe(out chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{m.ends, m.taken, m.failed, m.since, m.good, m.peer} {
+	for _, d := range []*prometheus.Desc{m.ends, m.taken, m.failed, m.since, m.good, m.peer, m.life, m.due} {
 		out <- d
 	}
 }
@@ -53,6 +56,7 @@ func (m *meters) Collect(out chan<- prometheus.Metric) {
 		if key := kind + pki.Serial(c); !seen[key] {
 			seen[key] = true
 			gauge(m.ends, seconds(c.NotAfter), kind, pki.Serial(c))
+			gauge(m.life, pki.Lifetime(c).Seconds(), kind, pki.Serial(c))
 		}
 	}
 	for i, c := range k.Chain() {
@@ -74,6 +78,9 @@ func (m *meters) Collect(out chan<- prometheus.Metric) {
 		good = 1
 	}
 	gauge(m.good, good)
+	for _, h := range m.certs.dueClients(time.Now()) {
+		gauge(m.due, seconds(h.NotAfter), h.Identity)
+	}
 	var first time.Time
 	for _, c := range m.certs.Connections() {
 		if !c.NotAfter.IsZero() && (first.IsZero() || c.NotAfter.Before(first)) {

@@ -1,6 +1,7 @@
 package certwatch
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -29,6 +30,8 @@ type Metadata interface {
 	Revoke(ctx context.Context, r api.Revocation) error
 	Rotation() api.Rotation
 	Rotate(ctx context.Context, r api.Rotation) error
+	// MayDeliver returns an error while a node may return to a release that ignores delivered files.
+	MayDeliver() error
 }
 
 // Clients are the open connections of clients.
@@ -55,6 +58,8 @@ type Options struct {
 	Metadata      Metadata
 	Clients       Clients
 	Peers         Peers
+	Handshakes    *Handshakes // filled by the listener
+	Events        func(api.Event)
 	Log           *slog.Logger
 	CutOnChange   bool // a fault for tests: new certificates close all connections at once
 }
@@ -69,6 +74,9 @@ type Watcher struct {
 	net           Peers
 	log           *slog.Logger
 	cutOnChange   bool
+	seen          *Handshakes
+	events        func(api.Event)
+	announced     map[string]time.Time // by serial; only Run uses it
 
 	revoked atomic.Uint64 // number of certificates that keys refuses
 }
@@ -77,19 +85,21 @@ type Watcher struct {
 func New(o Options) *Watcher {
 	return &Watcher{
 		Metadata: o.Metadata, node: o.Node, cluster: o.Cluster, keys: o.Keys, server: o.Clients, net: o.Peers, log: o.Log, cutOnChange: o.CutOnChange,
+		seen: o.Handshakes, events: o.Events, announced: map[string]time.Time{},
 	}
 }
 
-// Run reloads certificates when their files change, and closes connections whose certificate
-// is expired or revoked.
+// Run reloads certificates when their files change, announces those that are due, and closes
+// connections whose certificate is expired or revoked.
 func (w *Watcher) Run(run context.Context, signals <-chan os.Signal, onSignal func(context.Context)) error {
 	look, tidy := time.NewTicker(certsPoll), time.NewTicker(connectionSweep)
 	defer look.Stop()
 	defer tidy.Stop()
 	for {
 		select {
-		case <-look.C:
+		case now := <-look.C:
 			w.Reload(run)
+			w.announceDue(run, now)
 		case <-signals:
 			onSignal(run)
 		case now := <-tidy.C:
@@ -120,11 +130,17 @@ func (w *Watcher) RefuseRevoked(ctx context.Context) {
 	if uint64(len(list)) == w.revoked.Load() { // the list only grows
 		return
 	}
-	serials := make([]string, 0, len(list))
+	var serials, keys []string
 	for _, r := range list {
-		serials = append(serials, r.Serial)
+		if r.Serial != "" {
+			serials = append(serials, r.Serial)
+		}
+		if r.Key != "" {
+			keys = append(keys, r.Key)
+		}
 	}
 	w.keys.Revoke(serials)
+	w.keys.RevokeKeys(keys)
 	w.revoked.Store(uint64(len(list)))
 	w.log.InfoContext(ctx, "revoked certificates are refused", "count", len(list))
 }
@@ -146,7 +162,7 @@ func (w *Watcher) renewOutdated() {
 // retiringRoot returns the fingerprint of the root that a rotation is about to remove, or "".
 func (w *Watcher) retiringRoot() string {
 	switch r := w.Rotation(); r.Phase {
-	case api.RotateSoak, api.RotateDrop:
+	case api.RotateIssue, api.RotateSoak, api.RotateDrop:
 		return r.Old
 	case api.RotateUndo:
 		return r.New
@@ -181,7 +197,7 @@ func (w *Watcher) Reload(ctx context.Context) {
 	case changed:
 		now := w.keys.Leaf()
 		w.log.InfoContext(ctx, "certificates taken into use", "serial", pki.Serial(now), "not_after", now.NotAfter,
-			"serial_before", pki.Serial(before), "roots", len(w.keys.Roots()))
+			"serial_before", pki.Serial(before), "roots", len(w.keys.Roots()), "cert_file", w.keys.InUse().Cert, "ca_file", w.keys.InUse().CA)
 		if w.cutOnChange {
 			w.server.CloseIf(rejectAll)
 			w.net.CloseIf(rejectAll)
@@ -199,9 +215,12 @@ func rejectAll(*tls.ConnectionState) error { return errors.New("a certificate ch
 // Revoke implements server.Certs. It refuses to revoke an issuer of this node's certificate: the
 // nodes would reject each other, irreversibly.
 func (w *Watcher) Revoke(ctx context.Context, r api.Revocation) error {
-	if report := w.Report(); report != nil && slices.Contains(report.Issuers, r.Serial) {
+	covered := func(c *x509.Certificate) bool {
+		return r.Covers(pki.Serial(c), pki.KeyFingerprint(c.RawSubjectPublicKeyInfo))
+	}
+	if w.keys != nil && slices.ContainsFunc(w.keys.Issuers(), covered) {
 		return &api.Error{
-			Code: api.CodeConflict, Message: r.Serial + " is the authority that signed the certificate of node " + w.node + ": the nodes would refuse each other for ever",
+			Code: api.CodeConflict, Message: cmp.Or(r.Key, r.Serial) + " is the authority that signed the certificate of node " + w.node + ": the nodes would refuse each other for ever",
 			Hint: "put another authority in its place first: tidal certs rotate",
 		}
 	}
@@ -211,10 +230,14 @@ func (w *Watcher) Revoke(ctx context.Context, r api.Revocation) error {
 // OrderReload reloads the certificates on an operator's order.
 func (w *Watcher) OrderReload(ctx context.Context) error {
 	if w.keys == nil {
-		return &api.Error{Code: api.CodeConflict, Message: "this is a plaintext cluster: it has no certificates"}
+		return errNoCertificates()
 	}
 	w.Reload(ctx)
 	return nil
+}
+
+func errNoCertificates() error {
+	return &api.Error{Code: api.CodeConflict, Message: "this is a plaintext cluster: it has no certificates"}
 }
 
 // Report describes the node's certificates; nil in plaintext.
@@ -228,9 +251,7 @@ func (w *Watcher) Report() *api.Certificates {
 		Serial: pki.Serial(leaf), NotBefore: leaf.NotBefore.UTC(), NotAfter: pki.ValidUntil(chain).UTC(),
 		Due: pki.Due(leaf, time.Now()), Revoked: w.revoked.Load(), Taken: loads.Taken, Failed: loads.Failed, Since: loads.Since.UTC().Truncate(time.Second),
 	}
-	for _, u := range leaf.URIs {
-		c.Identity = u.String()
-	}
+	c.Identity, c.Key = identityIn(leaf), pki.KeyFingerprint(leaf.RawSubjectPublicKeyInfo)
 	if len(chain) > 1 {
 		c.Issuer = pki.Fingerprint(chain[len(chain)-1])
 	}
@@ -254,6 +275,22 @@ func (w *Watcher) Expiry() *time.Time {
 	return new(w.keys.Leaf().NotAfter.UTC())
 }
 
+// Lifetime returns that of the node's own certificate; 0 in plaintext.
+func (w *Watcher) Lifetime() time.Duration {
+	if w.keys == nil {
+		return 0
+	}
+	return pki.Lifetime(w.keys.Leaf())
+}
+
+// Handshakes returns the last handshake with each certificate that is not revoked, the most recent first.
+func (w *Watcher) Handshakes(now time.Time) []api.Handshake {
+	if w.keys == nil {
+		return nil
+	}
+	return slices.DeleteFunc(w.seen.List(now), func(h api.Handshake) bool { return w.keys.Refuses(h.Serial, h.Key) })
+}
+
 // Connections counts the open connections by the certificates at their two ends.
 func (w *Watcher) Connections() []api.CertConns {
 	if w.keys == nil {
@@ -268,9 +305,7 @@ func (w *Watcher) Connections() []api.CertConns {
 		if len(state.PeerCertificates) > 0 {
 			leaf := state.PeerCertificates[0]
 			c.Peer, c.NotAfter = pki.Serial(leaf), pki.ValidUntil(state.PeerCertificates).UTC()
-			for _, u := range leaf.URIs {
-				c.Identity = u.String()
-			}
+			c.Identity = identityIn(leaf)
 		}
 		counts[c]++
 	}

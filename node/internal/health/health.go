@@ -58,6 +58,7 @@ func (s *State) Local(tables bool) api.LocalStatus {
 		Version: s.o.Version, Draining: s.o.Cluster.Draining(), Phase: string(s.o.Phase()),
 		ClusterID: s.o.Cluster.ID(), Tables: []api.LocalTable{},
 		Certificate: s.o.Certs.Expiry(), Certificates: s.o.Certs.Report(), Connections: s.o.Certs.Connections(),
+		Handshakes: s.o.Certs.Handshakes(time.Now()), CertificateLifetime: int64(s.o.Certs.Lifetime() / time.Second),
 		Process: process.Usage(s.o.Connections()), Members: s.o.Cluster.Roster.MemberAddresses(), WaitingSnapshots: s.o.Space.Waiting(),
 	}
 	if !tables {

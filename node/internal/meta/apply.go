@@ -86,8 +86,8 @@ func (d *draft) execute(c *wire.MetaCommand) wire.MetaAnswer {
 		return d.settle(c)
 	case wire.MetaChangeRoll:
 		return d.changeRoll(c.ID, &c.Roll)
-	case wire.MetaRevoke:
-		return d.revoke(c)
+	case wire.MetaRevoke, wire.MetaRevokeKey:
+		return d.revoke(c.Revocation)
 	case wire.MetaRotate:
 		return d.rotate(c)
 	case wire.MetaNoteDisk:

@@ -5,26 +5,40 @@ import (
 	"tidal/node/internal/wire"
 )
 
-func serial(r wire.Revocation) string { return r.Serial }
-
-func (v *View) putRevocation(r wire.Revocation) Change {
-	v.Revoked = put(v.Revoked, r, serial)
-	return Change{Key: []byte(prefixRevoked + r.Serial), Value: wire.AppendRevocation(nil, &r)}
+// revokedName returns the key of a revocation's record. Those of serials sort before those of keys.
+func revokedName(r wire.Revocation) string {
+	if r.Key != "" {
+		return prefixRevokedKey + r.Key
+	}
+	return prefixRevoked + r.Serial
 }
 
-// revoke revokes a certificate permanently. There is no undo: an operator can issue a new certificate instead.
-func (d *draft) revoke(c *wire.MetaCommand) wire.MetaAnswer {
-	r := api.Revocation(c.Revocation)
-	if r.Check() != nil {
+func (v *View) putRevocation(r wire.Revocation) Change {
+	v.Revoked = put(v.Revoked, r, revokedName)
+	if r.Key != "" {
+		return Change{Key: []byte(revokedName(r)), Value: wire.AppendKeyRevocation(nil, &r)}
+	}
+	return Change{Key: []byte(revokedName(r)), Value: wire.AppendRevocation(nil, &r)}
+}
+
+// KeyRevoked reports whether a public key, given as its SHA-256 in hex, is revoked.
+func (v *View) KeyRevoked(key string) bool {
+	_, found := find(v.Revoked, prefixRevokedKey+key, revokedName)
+	return found
+}
+
+// revoke revokes a certificate or a key permanently. There is no undo: an operator can issue a new certificate instead.
+func (d *draft) revoke(r wire.Revocation) wire.MetaAnswer {
+	if (*api.Revocation)(&r).Check() != nil {
 		return refuse("serial %q cannot be revoked", r.Serial)
 	}
-	if _, found := find(d.Revoked, r.Serial, serial); found {
+	if _, found := find(d.Revoked, revokedName(r), revokedName); found {
 		return wire.MetaAnswer{}
 	}
 	if len(d.Revoked) >= api.MaxRevoked {
 		return conflict("%d certificates are revoked, which is the limit: rotate the authority", len(d.Revoked))
 	}
-	d.record(d.putRevocation(c.Revocation))
+	d.record(d.putRevocation(r))
 	return wire.MetaAnswer{Changed: true}
 }
 

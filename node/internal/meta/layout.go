@@ -17,13 +17,16 @@ func (v *View) Layout() uint64 { return v.NextReplica }
 
 // Allows returns a conflict if the feature level is too low for a kind of command. A release
 // that finds an unknown command in its log cannot start.
-func (v *View) Allows(kind wire.MetaKind) error {
-	if kind.Level() <= max(v.Level, 1) {
+func (v *View) Allows(kind wire.MetaKind) error { return v.AllowsLevel(kind.Level()) }
+
+// AllowsLevel returns a conflict if the feature level is below the one that something needs.
+func (v *View) AllowsLevel(level uint64) error {
+	if level <= max(v.Level, 1) {
 		return nil
 	}
 	return &api.Error{
 		Code:    api.CodeConflict,
-		Message: fmt.Sprintf("this needs feature level %d, and the cluster is at level %d", kind.Level(), v.Level),
+		Message: fmt.Sprintf("this needs feature level %d, and the cluster is at level %d", level, v.Level),
 		Hint:    "upgrade all nodes, then run `tidal cluster finalize`",
 	}
 }

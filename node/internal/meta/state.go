@@ -25,6 +25,8 @@ const (
 	prefixRoll     = "roll/"
 	prefixRevoked  = "revoked/"
 	prefixSeen     = "seen/"
+
+	prefixRevokedKey = "revokedkey/"
 )
 
 // counterVersion is the first byte of a counter's record.
@@ -89,6 +91,10 @@ func (v *View) load(key string, value []byte) error {
 	case strings.HasPrefix(key, prefixRevoked):
 		var r wire.Revocation
 		r, err = wire.DecodeRevocation(value)
+		v.putRevocation(r)
+	case strings.HasPrefix(key, prefixRevokedKey):
+		var r wire.Revocation
+		r, err = wire.DecodeKeyRevocation(value)
 		v.putRevocation(r)
 	case strings.HasPrefix(key, prefixSeen):
 		var s wire.Sighting

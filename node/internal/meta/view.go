@@ -23,7 +23,7 @@ type View struct {
 	Level       uint64         // the cluster's feature level; 0 before it forms
 	Balancing   wire.Balancing
 
-	Revoked  []wire.Revocation // sorted by serial
+	Revoked  []wire.Revocation // sorted by revokedName
 	Rotation wire.Rotation     // the current or latest rotation; zero if there was none
 
 	names []*wire.Table // Tables sorted by name

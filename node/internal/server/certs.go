@@ -7,7 +7,7 @@ import (
 	"tidal/node/api"
 )
 
-// Certs stores revocations and the state of a CA rotation. Its errors are *api.Error.
+// Certs stores revocations, the state of a CA rotation and this node's delivered files. Its errors are *api.Error.
 type Certs interface {
 	Revoked() []api.Revocation
 	// Revoke returns once the revocation is committed.
@@ -15,6 +15,27 @@ type Certs interface {
 	Rotation() api.Rotation
 	// Rotate returns once the rotation's new phase is committed.
 	Rotate(ctx context.Context, r api.Rotation) error
+	// Deliver stores new public files for this node, and returns the certificates in use afterwards.
+	Deliver(ctx context.Context, d api.Delivery) (*api.Certificates, error)
+}
+
+// maxDelivery is the limit of the body of a delivery.
+const maxDelivery = 256 << 10
+
+// deliver answers PUT /v1/node/certs.
+func (x *exchange) deliver() error {
+	d, err := readJSON[api.Delivery](x, maxDelivery, "the delivery")
+	if err != nil {
+		return err
+	}
+	if err = d.Check(); err != nil {
+		return err
+	}
+	now, err := x.s.o.Certs.Deliver(x.r.Context(), d)
+	if err != nil {
+		return err
+	}
+	return x.json(http.StatusOK, now)
 }
 
 // maxRevocation is the limit of the body of a revocation.

@@ -239,6 +239,10 @@ func (b *backend) RaiseLevel(ctx context.Context, level uint64) (api.ClusterLeve
 	return api.ClusterLevel{Level: max(level, 2)}, b.err
 }
 
+func (b *backend) Deliver(context.Context, api.Delivery) (*api.Certificates, error) {
+	return &api.Certificates{Roots: []api.Root{}}, b.err
+}
+
 func (b *backend) Revoked() []api.Revocation {
 	return []api.Revocation{{Serial: "12ab", Reason: "lost", By: "ann"}}
 }

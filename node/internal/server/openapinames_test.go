@@ -27,7 +27,7 @@ func operationID(line string) string {
 
 		"GET /v1/nodes": "listNodes", "GET /v1/node/binary": "listBinaries", "POST /v1/node/binary": "checkBinary", "PUT /v1/node/binary": "uploadBinary",
 		"POST /v1/node/certs/reload": "reloadLocalCertificates", "POST /v1/nodes/{node}/certs/reload": "reloadCertificates",
-		"GET /v1/certs/revoked": "listRevokedCertificates", "POST /v1/certs/revoked": "revokeCertificate",
+		"GET /v1/certs/revoked": "listRevokedCertificates", "POST /v1/certs/revoked": "revokeCertificate", "PUT /v1/node/certs": "deliverCertificates",
 		"GET /v1/certs/rotation": "getRotation", "PUT /v1/certs/rotation": "setRotation",
 
 		"GET /v1/rolls": "listRolls", "GET /v1/rolls/{roll}": "getRoll", "POST /v1/rolls": "startRoll",

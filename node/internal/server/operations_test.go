@@ -206,7 +206,8 @@ func stateOperations() map[string]operation {
 		},
 		"GET /internal/peer":     {does: "Upgrades to the peer protocol; not for clients.", answers: map[int]answer{101: {"the connection is upgraded", nil, nil}, 426: {"the request lacks the upgrade", raw("text/plain"), []string{"Upgrade", "X-Content-Type-Options"}}}},
 		"GET /v1/certs/revoked":  {does: "Lists the certificates that the cluster refuses.", answers: ok("them", api.RevocationList{})},
-		"POST /v1/certs/revoked": {does: "Revokes a certificate permanently.", takes: []string{api.HeaderTimeout}, body: api.Revocation{}, answers: done("the certificate is revoked"), codes: metadata(api.CodeConflict, api.CodeTooLarge)},
+		"POST /v1/certs/revoked": {does: "Revokes a certificate or a key permanently.", takes: []string{api.HeaderTimeout}, body: api.Revocation{}, answers: done("the certificate is revoked"), codes: metadata(api.CodeConflict, api.CodeTooLarge)},
+		"PUT /v1/node/certs":     {does: "Gives this node a new trust bundle or certificate.", body: api.Delivery{}, answers: ok("the certificates in use", api.Certificates{}), codes: []api.Code{api.CodeConflict, api.CodeTooLarge}},
 		"GET /v1/certs/rotation": {does: "Shows the progress of a CA rotation.", answers: ok("the rotation", api.Rotation{})},
 		"PUT /v1/certs/rotation": {does: "Takes a rotation to its next phase.", takes: []string{api.HeaderTimeout}, body: api.Rotation{}, answers: ok("the rotation is in that phase", api.Rotation{}), codes: metadata(api.CodeConflict, api.CodeTooLarge)},
 	}

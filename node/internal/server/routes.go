@@ -67,6 +67,7 @@ func apiEndpoints() []endpoint {
 		{"POST", "/v1/node/drain", needAdmin, with((*exchange).order, api.NodeDrain)},
 		{"POST", "/v1/node/undrain", needAdmin, with((*exchange).order, api.NodeUndrain)},
 		{"POST", "/v1/node/restart", needAdmin, with((*exchange).order, api.NodeRestart)},
+		{"PUT", "/v1/node/certs", needAdmin, (*exchange).deliver},
 		{"POST", "/v1/node/certs/reload", needAdmin, with((*exchange).order, api.NodeCerts)},
 
 		{"GET", "/v1/nodes", needReader, (*exchange).listNodes},

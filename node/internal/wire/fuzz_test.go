@@ -71,6 +71,7 @@ func forms() []form {
 		formOf("report", wire.AppendReport(nil, &report), byPointer(wire.AppendReport), wire.DecodeReport),
 		formOf("sighting", nil, byPointer(wire.AppendSighting), wire.DecodeSighting),
 		formOf("revocation", nil, byPointer(wire.AppendRevocation), wire.DecodeRevocation),
+		formOf("key revocation", nil, byPointer(wire.AppendKeyRevocation), wire.DecodeKeyRevocation),
 		formOf("rotation", nil, byPointer(wire.AppendRotation), wire.DecodeRotation),
 		formOf("join request", nil, byPointer(wire.AppendJoinRequest), wire.DecodeJoinRequest),
 		formOf("admission", nil, byPointer(wire.AppendAdmission), wire.DecodeAdmission),

@@ -38,6 +38,7 @@ const (
 
 	MetaCreateHistoryTable
 	MetaSetHistory
+	MetaRevokeKey
 )
 
 // String returns the kind's name, as in logs.
@@ -68,6 +69,7 @@ func (k MetaKind) String() string {
 
 		MetaCreateHistoryTable: "create-history-table",
 		MetaSetHistory:         "set-history",
+		MetaRevokeKey:          "revoke-key",
 	}
 	if k > 0 && int(k) < len(names) {
 		return names[k]
@@ -97,7 +99,7 @@ type MetaCommand struct {
 	Learners []uint64 // settle, likewise
 
 	Roll       RollCommand // change-roll
-	Revocation Revocation  // revoke
+	Revocation Revocation  // revoke, revoke-key
 	Rotation   Rotation    // rotate: the new state
 	Seen       Sighting    // note-disk: the disk's progress
 	Level      uint64      // raise-level
@@ -129,6 +131,8 @@ func AppendMetaCommand(dst []byte, c *MetaCommand) []byte {
 		dst = appendRollCommand(dst, &c.Roll)
 	case MetaRevoke:
 		dst = appendRevocation(dst, &c.Revocation)
+	case MetaRevokeKey:
+		dst = appendKeyRevocation(dst, &c.Revocation)
 	case MetaRotate:
 		dst = appendRotation(dst, &c.Rotation)
 	case MetaNoteDisk:
@@ -166,6 +170,8 @@ func DecodeMetaCommand(b []byte) (MetaCommand, error) {
 		c.Roll = readRollCommand(r)
 	case MetaRevoke:
 		c.Revocation = readRevocation(r)
+	case MetaRevokeKey:
+		c.Revocation = readKeyRevocation(r)
 	case MetaRotate:
 		c.Rotation = readRotation(r)
 	case MetaNoteDisk:

@@ -56,7 +56,11 @@ func AppendReport(dst []byte, p *api.NodeReport) []byte {
 		dst = AppendString(dst, c.EndsIn)
 		dst = AppendUvarint(dst, c.Roll)
 	}
-	return appendCertificates(dst, p.Certificates)
+	dst = appendCertificates(dst, p.Certificates)
+	if c := p.Certificates; c != nil {
+		dst = AppendString(dst, c.Key)
+	}
+	return dst
 }
 
 // DecodeReport is the inverse of AppendReport. Trailing fields of later releases are ignored.
@@ -72,6 +76,9 @@ func DecodeReport(b []byte) (api.NodeReport, error) {
 		p.Claim = &api.Claim{By: r.String("by", maxText), Epoch: r.Uvarint("epoch"), EndsIn: r.String("ends in", maxText), Roll: r.Uvarint("roll")}
 	}
 	p.Certificates = readCertificates(r)
+	if p.Certificates != nil && len(r.Rest()) > 0 { // release 0.2.0 sends no key
+		p.Certificates.Key = r.String("key", maxText)
+	}
 	if err := r.Err(); err != nil {
 		return api.NodeReport{}, fmt.Errorf("report: %w", err)
 	}

@@ -33,7 +33,7 @@ func TestOrdersAndReportsSurviveRoundTrip(t *testing.T) {
 			Node: "b", Incarnation: api.Incarnation{Node: "b", Start: 3, Suffix: 4}, Phase: "serving", Draining: true, Owned: 300,
 			Claim: &api.Claim{By: "ann", Epoch: 9, EndsIn: "29s", Roll: 3},
 			Certificates: &api.Certificates{
-				Serial: "12ab", Identity: "spiffe://prod/node/b", Issuer: "34cd", NotBefore: second(1), NotAfter: second(2), Since: second(3),
+				Serial: "12ab", Key: "78", Identity: "spiffe://prod/node/b", Issuer: "34cd", NotBefore: second(1), NotAfter: second(2), Since: second(3),
 				Due: true, Taken: 2, Failed: 300, Problem: "tls.crt: is not there", Roots: []api.Root{{Fingerprint: "56ef", Subject: "root", NotAfter: second(4)}},
 				Issuers: []string{"34", "56"},
 			},
@@ -45,8 +45,9 @@ func TestOrdersAndReportsSurviveRoundTrip(t *testing.T) {
 			t.Errorf("%v: %s", err, diff)
 		}
 		for n := range b {
-			if _, err := wire.DecodeReport(b[:n]); err == nil {
-				t.Errorf("a report cut at %d of %d bytes was read", n, len(b))
+			released := p.Certificates != nil && n == len(b)-len("\x0278") // release 0.2.0 ends before the key
+			if _, err := wire.DecodeReport(b[:n]); (err == nil) != released {
+				t.Errorf("a report cut at %d of %d bytes: %v", n, len(b), err)
 			}
 		}
 	}

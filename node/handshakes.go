@@ -1,0 +1,55 @@
+package node
+
+import (
+	"context"
+	"crypto/tls"
+	"path/filepath"
+	"time"
+
+	"tidal/node/internal/certwatch"
+	"tidal/node/internal/listener"
+)
+
+// recordingServer records each handshake that the listener reports to the server.
+type recordingServer struct {
+	listener.Server
+
+	seen *certwatch.Handshakes
+}
+
+// HandshakeDone implements listener.Server.
+func (s recordingServer) HandshakeDone(c *tls.Conn) {
+	s.Server.HandshakeDone(c)
+	s.seen.Record(c.ConnectionState(), time.Now())
+}
+
+// handshakesSave is the interval at which the record of handshakes is saved. A crash loses no more of it.
+const handshakesSave = 5 * time.Minute
+
+func (n *node) handshakesFile() string { return filepath.Join(n.o.Config.Node.Data, "HANDSHAKES") }
+
+// keepHandshakes loads the handshakes of earlier runs, and saves the record until ctx ends.
+func (n *node) keepHandshakes(ctx context.Context) error {
+	if err := n.seen.Load(n.handshakesFile()); err != nil {
+		n.log.WarnContext(ctx, "handshakes of the previous run are unreadable", "error", err)
+	}
+	tick := time.NewTicker(handshakesSave)
+	defer tick.Stop()
+	for {
+		select {
+		case <-tick.C:
+			n.saveHandshakes()
+		case <-ctx.Done():
+			return nil
+		}
+	}
+}
+
+func (n *node) saveHandshakes() {
+	if n.lock.Moved(n.o.Config.Node.Data) {
+		return
+	}
+	if err := n.seen.Save(n.handshakesFile()); err != nil {
+		n.log.Warn("handshakes not saved", "error", err)
+	}
+}
