@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"tidal/node/api"
@@ -68,5 +69,24 @@ func TestBacklogOfPeersIsReportedForAnyReplicaAndForQuorum(t *testing.T) {
 		if some, quorum := ps.Backlog(w.state.View().Tables[0].ID); some != step.some || quorum != step.quorum {
 			t.Errorf("%+v: some %t, quorum %t", step, some, quorum)
 		}
+	}
+}
+
+// A longer pass is a stall: the loop then waits for the disk, and more processor time would not help it.
+func TestLoopStarvesOnlyInSlowPassOfOverloadedNode(t *testing.T) {
+	for _, c := range []struct {
+		overloaded bool
+		pass       time.Duration
+		want       bool
+	}{{true, starvedAfter, true}, {true, starvedAfter / 2, false}, {true, time.Minute, false}, {false, starvedAfter, false}} {
+		synctest.Test(t, func(t *testing.T) {
+			ps := idleCluster(newMetaFixture(t).state.View()).Peers // its loop never completes a pass
+			for i := 0; c.overloaded && i < 10; i++ {
+				ps.detector.Check(time.Now(), time.Second, 0, (&peers{}).Heard) // each a second late
+			}
+			if <-time.After(c.pass); ps.LoopStarves() != c.want {
+				t.Errorf("%+v: starves is %t", c, ps.LoopStarves())
+			}
+		})
 	}
 }

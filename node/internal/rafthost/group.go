@@ -41,9 +41,11 @@ type transfer struct {
 	done func(error)
 }
 
-// group is this node's replica of a raft group. Only the Stepper's goroutine uses it.
+// group is this node's replica of a raft group. Only the Stepper's goroutine uses it. The invariants hold between
+// passes; the tests check them after each one.
 type group struct {
-	id      uint64
+	id uint64
+	// Invariant: log.Start() <= log.Applied().Index <= log.Hard().Commit <= log.Last().
 	log     *raftlog.Log
 	rn      *raft.RawNode
 	machine Machine
@@ -53,18 +55,28 @@ type group struct {
 	nodes   map[uint64]string // node of each replica id
 	state   State             // as of the last call of observe; raft may be ahead
 
-	queued      []proposal              // not yet proposed to raft
-	queuedBytes int                     // total size of queued; at most maxQueued
+	// A proposal is in queued or in appended, never in both, and its done is called once. A queued one can still
+	// be refused. An appended one ends only with its answer or deposedErr, because another leader may commit it.
+	//
+	// Invariant: queuedBytes is the size of the data in queued, and at most maxQueued.
+	// Invariant: appended is empty unless state.Leads.
+	queued      []proposal // not yet proposed to raft
+	queuedBytes int
 	appended    map[[16]byte][]proposal // accepted by raft, not yet applied
 	deposedErr  error                   // result of appended proposals when the leadership ends
 
+	// Invariant: reads is empty unless state.Owns, and its sequence numbers ascend up to readSeq.
 	newReads []func(error) // not yet given to raft
 	reads    []readWait    // given to raft, in order
 	readSeq  uint64        // sequence number of the latest readWait
 
-	transfer     *transfer   // nil unless a hand-over is in progress
-	conf         *confChange // nil unless a configuration change is pending
-	lastAppended uint64      // index of the last entry that raft handed out for writing
+	// No proposal leaves queued during a hand-over or a configuration change.
+	//
+	// Invariant: transfer and conf are nil unless state.Leads.
+	transfer *transfer   // nil unless a hand-over is in progress
+	conf     *confChange // nil unless a configuration change is pending
+
+	lastAppended uint64 // index of the last entry that raft handed out for writing
 	// settleAfter is, on a leader, the last index appended before it applied its configuration or began
 	// its term. Applying any later entry settles the configuration.
 	settleAfter uint64
@@ -75,11 +87,15 @@ type group struct {
 
 	replicatedIndex uint64 // all replicas are known to have the entries up to this index
 	announcesLeft   int    // remaining announcements of replicatedIndex
-	truncateTo      uint64 // the next pass truncates up to here; 0: no truncation; at most the applied index
-	lastScanned     uint64 // last index at the previous scan; unchanged means an idle log
+	// truncateTo is the index up to which the next pass truncates; 0: no truncation.
+	//
+	// Invariant: truncateTo <= log.Applied().Index. A restart could not replay the entries otherwise.
+	truncateTo  uint64
+	lastScanned uint64 // last index at the previous scan; unchanged means an idle log
 
-	catchUps map[uint64]*catchUp // leader: by replica id
-	backoffs map[uint64]backoff  // leader: the replicas that had no room for a snapshot
+	// Invariant: catchUps and backoffs are empty unless state.Leads.
+	catchUps map[uint64]*catchUp // by replica id
+	backoffs map[uint64]backoff  // the replicas that had no room for a snapshot
 
 	// Time and term of the last entry stamped here, from which Entry.Elapsed is measured.
 	stamped     time.Duration
@@ -90,7 +106,7 @@ type group struct {
 	quiesceState
 	heartbeatState
 	campaign campaignState
-	dirty    bool // the group is in Stepper.dirty
+	dirty    bool // see Stepper.dirty
 	defect   Defect
 }
 

@@ -212,6 +212,7 @@ func (n *node) pass() {
 	n.passing = true
 	n.f.check(n.stepper.Pass(n.f.now))
 	n.passing = false
+	n.f.check(n.stepper.CheckInvariants())
 }
 
 // settle makes passes and delivers messages until nothing moves.

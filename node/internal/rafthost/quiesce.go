@@ -13,9 +13,12 @@ import (
 // The leader of an idle group asks its followers to quiesce, and quiesces after all live ones have
 // acknowledged.
 type quiesceState struct {
-	awake     bool // the replica is not quiesced
-	listed    bool // the group is in tickList.groups; awake implies listed
-	idleTicks int  // ticks since the last activity other than heartbeats
+	// Invariant: a group is awake if it has no leader, since it is not ticked otherwise and would never elect
+	// one, or if neverQuiesce is set.
+	awake bool // the replica is not quiesced
+	// Invariant: awake implies listed, and a group is in tickList.groups, once, exactly if it is listed.
+	listed    bool
+	idleTicks int // ticks since the last activity other than heartbeats
 	// quiescedPeers holds, on a leader, the followers that acknowledged the request to quiesce. Waking clears it.
 	quiescedPeers map[uint64]bool
 	// quiesceRequest is, on a follower, the leader's request that the next pass answers, or nil.
@@ -25,7 +28,7 @@ type quiesceState struct {
 // tickList holds the awake groups, so that a tick costs nothing for quiesced ones.
 type tickList struct {
 	groups      []*group // the awake groups, and those that quiesced since the last sweep
-	awake       int      // number of awake groups
+	awake       int      // Invariant: the number of groups whose field awake is set
 	quiescences int      // times that a group has quiesced
 }
 

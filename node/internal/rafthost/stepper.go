@@ -23,8 +23,14 @@ type Stepper struct {
 	groups map[uint64]*group
 	list   []*group // the same groups in order of addition, for deterministic iteration
 
-	dirty     []*group // groups with work for the next pass
-	campaigns []*group // groups with an active campaignState
+	// dirty holds the groups with work for the next pass.
+	//
+	// Invariant: a group is in it, once, exactly if its field dirty is set.
+	dirty []*group
+	// campaigns holds the groups that campaign ahead of raft's timeout, and removed ones until RunCampaigns.
+	//
+	// Invariant: an open group is in it, once, exactly if its campaign.active is set.
+	campaigns []*group
 	ticking   tickList
 	peers     peerLiveness
 	pressure  backpressure
@@ -32,8 +38,13 @@ type Stepper struct {
 
 	overloaded bool // see SetOverloaded
 
+	// pass is the number of the last synced batch, and continues across restarts. Votes and acknowledgements
+	// carry it, so that peers detect a disk that has lost them.
+	//
+	// Invariant: the database has this number. It is raised only after the sync has succeeded.
+	pass uint64
+
 	ticks    int           // calls of Tick so far
-	pass     uint64        // number of the last synced batch; continues across restarts
 	now      time.Duration // start of the current pass, on the node's monotonic clock
 	logBytes int64         // size of all logs at the last truncation scan
 }

@@ -113,6 +113,8 @@ type Event struct {
 }
 
 // State is a replica's view of its group.
+//
+// Invariant: Owns implies Leads, and Leads implies Lead == Replica.
 type State struct {
 	Replica uint64
 	Term    uint64
