@@ -165,6 +165,8 @@ func route(from, to string) string {
 		return "to " + to
 	case to == "":
 		return "from " + from
+	case from == to: // the node's disk was replaced
+		return "to the new disk of " + to
 	}
 	return "from " + from + " to " + to
 }
