@@ -1,4 +1,4 @@
-# `make help` lists the targets. They need Go, make and coreutils; a C compiler adds the
+# `make help` and `make help-long` list the targets. They need Go, make and coreutils; a C compiler adds the
 # race detector to the tests, and git adds the commit to the version.
 
 GO      ?= go
@@ -20,52 +20,76 @@ TESTED   = $(GO) run ./.ci/tested $(GO)
 .PHONY: help build demo test check lint bench sim graceful failover controls idle ready gap planned top topcost roll rolltrouble interop rotate clean torn figures release-check nemesis slowclients
 
 help:
-	@echo 'make build             bin/tidal'
-	@echo 'make install           bin/tidal into ~/.local/bin; PREFIX=/usr/local for all users'
-	@echo 'make package           archive, deb, rpm and container image for this machine, in dist'
-	@echo 'make installed         install from git and from the archive, and build a program that imports the client'
-	@echo 'make server            "Install on a server" on three Debian systems, and the upgrade from 0.1.0; needs root'
-	@echo 'make kubernetes        install, scale, upgrade and break a cluster on a real Kubernetes; needs root'
-	@echo 'make manifests         render examples/kubernetes/tidal.yaml from the chart; needs helm'
-	@echo 'make monitoring        the alert rules and the dashboard against metrics of real faults; needs promtool'
-	@echo 'make demo              three nodes on this machine: write, read, stop, clean up'
-	@echo 'make test              all tests; with the race detector if there is a C compiler'
-	@echo 'make check             what CI checks besides the tests: lint, vet, modules, builds, release file'
-	@echo 'make release-check     have goreleaser check its file'
-	@echo 'make sim SEEDS=500     the simulator, from that many seeds'
-	@echo 'make graceful N=5      restart three nodes under load, N times, and count what is refused'
-	@echo 'make failover N=5      kill and freeze the owner of tables under load, N times: how long they are unavailable'
-	@echo 'make controls N=5      the same with a defect switched on: the test must notice each time'
-	@echo 'make ready N=20        nodes that come back to an idle cluster, of each kind N: ready when level, and not before'
-	@echo 'make planned N=10      restarts by SIGTERM and in place, of three and five nodes, N times each: the longest waits'
-	@echo 'make moved N=100       kill the owner of a table at the moment at which a replica has left it, N times'
-	@echo 'make overload          five times the load that the cluster can take, for MINUTES=30, with a roll in the middle'
-	@echo 'make badlink           a follower gets a table of 500 MB over a link that resets every 8 s'
-	@echo 'make scale N=10        3 to 5 to 3 nodes under writers, N times; MB=20 of rows in TABLES=10; KILLS=1 kills nodes meanwhile'
-	@echo 'make scalecases        dead nodes, a cancelled removal, the upgrade from release 0.1.0 and back; builds that from git'
-	@echo 'make gap N=5           hand every table of a node over, N times, and measure how long it has no owner'
-	@echo 'make pictures          draw the pictures in docs/img anew, from a cluster on this machine'
-	@echo 'make top               tidal top on real terminals, in tmux and over a real cluster, with its nodes away for a minute'
-	@echo 'make truth             kill, freeze, fill, expel and cut off nodes: every command must report the facts; as root'
-	@echo 'make topcost           what tidal top costs with 10,000 tables, itself and the nodes that it asks'
-	@echo 'make roll N=10         roll clusters of three and of five nodes under writers, N times each'
-	@echo 'make upgrade N=3       upgrade and roll back under writers: from 0.1.0 and 0.2.0, built from git, and N times with three and five nodes'
-	@echo 'make rolltrouble       operators that die or sleep, nodes that do not come back: minutes'
-	@echo 'make slowclients       5,000 connections that send a byte a second: closed, cheap, and other clients are unaffected'
-	@echo 'make nemesis N=10      break processes, networks and disks at random while members change, and check the histories'
-	@echo 'make backup            back 1,000,000 rows up under writers and restore them; beside etcd if it is in PATH'
-	@echo 'make recover N=12      destroy two of three disks under load, N times: recover, and check the report'
-	@echo 'make drills            the drills of docs/backup.md and docs/troubleshooting.md, as printed'
-	@echo 'make torn              damage at every byte of a small database: each is noticed'
-	@echo 'make idle              CPU and memory of 10,000 idle tables'
-	@echo 'make rotate N=5        rotate the authority, killing the command and a node in every phase, N times'
-	@echo 'make interop           etcd, nats-server and Deno on our certificates, etcd and a real sshd under tidal roll; builds and installs them'
-	@echo 'make pages             the commands of README.md and of pages in docs, as printed'
-	@echo 'make openapi-client    generate a TypeScript client from docs/openapi.json and run it against a node; needs npm'
-	@echo 'make fuzz T=10m        each fuzz target for so long; F=NAME one of them'
-	@echo 'make bench             the benchmarks of the packages'
-	@echo 'make figures N=3       tidal beside etcd and nats-server on this machine, N rounds; builds both; ARGS go to examples/compare'
-	@echo 'make clean             remove what the targets above made'
+	@echo 'make build       bin/tidal'
+	@echo 'make install     bin/tidal into ~/.local/bin; PREFIX=/usr/local for all users'
+	@echo 'make demo        three nodes on this machine: write, read, stop, clean up'
+	@echo 'make quick       all tests but those of real processes, without the race detector'
+	@echo 'make test        all tests; with the race detector if there is a C compiler'
+	@echo 'make check       what CI checks besides the tests: lint, vet, modules, builds, release file'
+	@echo 'make clean       remove what the targets made'
+	@echo 'make help-long   packaging, measurements and the long tests'
+
+# .ci/nightly runs the groups after the first, with the arguments that they show here.
+.PHONY: help-long
+help-long:
+	@echo 'tools: build, generate and measure'
+	@echo '  make lint               only the linter'
+	@echo '  make package            archive, deb, rpm and container image for this machine, in dist'
+	@echo '  make release-check      have goreleaser check its file'
+	@echo '  make manifests          render examples/kubernetes/tidal.yaml from the chart; needs helm'
+	@echo '  make pictures           draw the pictures in docs/img anew, from a cluster on this machine'
+	@echo '  make bench              the benchmarks of the packages'
+	@echo '  make figures N=3        tidal beside etcd and nats-server on this machine, N rounds; builds both; ARGS go to examples/compare'
+	@echo
+	@echo 'random: generated histories and inputs'
+	@echo '  make sim SEEDS=500      the simulator, from that many seeds'
+	@echo '  make torn               damage at every byte of a small database: each is noticed'
+	@echo '  make fuzz T=1m          each fuzz target for so long; F=NAME one of them'
+	@echo
+	@echo 'restarts: planned change refuses nothing'
+	@echo '  make graceful N=5       restart three nodes under load, N times, and count what is refused'
+	@echo '  make planned N=10       restarts by SIGTERM and in place, of three and five nodes, N times each: the longest waits'
+	@echo '  make ready N=20         nodes that come back to an idle cluster, of each kind N: ready when caught up, and not before'
+	@echo '  make gap N=5            hand every table of a node over, N times, and measure how long it has no owner'
+	@echo '  make roll N=10          roll clusters of three and of five nodes under writers, N times each'
+	@echo '  make rolltrouble        operators that die or sleep, nodes that do not come back'
+	@echo '  make upgrade N=3        upgrade and roll back under writers: from 0.1.0 and 0.2.0, built from git, and N times with three and five nodes'
+	@echo '  make rotate N=5         rotate the authority, killing the command and a node in every phase, N times'
+	@echo
+	@echo 'scaling: nodes join and leave'
+	@echo '  make scale N=10         3 to 5 to 3 nodes under writers, N times; MB=20 of rows in TABLES=10; KILLS=1 kills nodes meanwhile'
+	@echo '  make scalecases         dead nodes, a cancelled removal, the upgrade from release 0.1.0 and back; builds that from git'
+	@echo '  make moved N=100        kill the owner of a table at the moment at which a replica has left it, N times'
+	@echo '  make badlink            a follower gets a table of 500 MB over a link that resets every 8 s'
+	@echo
+	@echo 'faults: processes, networks and disks fail; as root'
+	@echo '  make failover N=5       kill and freeze the owner of tables under load, N times: how long they are unavailable'
+	@echo '  make controls N=5       tests with a defect switched on, N times: each must notice it'
+	@echo '  make nemesis N=10       break processes, networks and disks at random while members change, and check the histories'
+	@echo '  make recover N=12       destroy two of three disks under load, N times: recover, and check the report'
+	@echo '  make truth              kill, freeze, fill, expel and cut off nodes: every command must report the facts'
+	@echo
+	@echo 'load: many clients, tables and rows'
+	@echo '  make overload           five times the load that the cluster can take, for MINUTES=30, with a roll in the middle'
+	@echo '  make slowclients        5,000 connections that send a byte a second: closed, cheap, and other clients are unaffected'
+	@echo '  make idle               CPU and memory of 10,000 idle tables'
+	@echo '  make topcost            what tidal top costs with 10,000 tables, itself and the nodes that it asks'
+	@echo '  make backup             back 1,000,000 rows up under writers and restore them; beside etcd if it is in PATH'
+	@echo
+	@echo 'manual: its commands work as printed; as root'
+	@echo '  make pages              the commands of README.md and of pages in docs'
+	@echo '  make drills             the drills for lost and full disks; needs jq'
+	@echo '  make top                tidal top on real terminals, over a real cluster with its nodes away for a minute; needs tmux'
+	@echo '  make monitoring         the alert rules and the dashboard against metrics of real faults; needs promtool'
+	@echo '  make installed          install from git and from the archive, and build a program that imports the client'
+	@echo '  make server             "Install on a server" on three Debian systems, and the upgrade from 0.1.0; needs debootstrap'
+	@echo
+	@echo 'interop: other programs work with tidal'
+	@echo '  make interop            etcd, nats-server and Deno on our certificates, etcd and a real sshd under tidal roll; builds and installs them'
+	@echo '  make openapi-client     generate a TypeScript client from docs/openapi.json and run it against a node; needs npm'
+	@echo
+	@echo 'kubernetes: needs root, cgroups v1 and micromamba'
+	@echo '  make kubernetes         install, scale, upgrade and break a cluster on a real Kubernetes'
 
 build:
 	$(BUILD) -o bin/tidal ./cmd/tidal
@@ -95,6 +119,13 @@ monitoring:
 
 demo: build
 	@.ci/demo bin/tidal .demo
+
+# Go caches the results of packages that a change does not reach.
+.PHONY: quick
+quick: export CGO_ENABLED = 0
+quick: export GOGC = 400
+quick:
+	$(TESTED) -short -vet=off -timeout 10m $$($(GO) list -f '{{if ne .ImportPath "$(PROCTEST)"}}{{.ImportPath}}{{end}}' ./...)
 
 # The tests of real processes have a run of their own, since they measure time: the other
 # packages must not take the processor from them, nor the race detector. Those that run side by

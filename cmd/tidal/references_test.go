@@ -129,3 +129,39 @@ func alternatives(re *syntax.Regexp) []string {
 	}
 	return all
 }
+
+// The nightly run takes its targets from the help, so a target that the help omits would never run.
+func TestHelpListsExactlyTheMakeTargets(t *testing.T) {
+	makefile := projectFiles(t, "Makefile")["Makefile"]
+	var targets []string
+	for _, rule := range submatches(`(?m)^([a-z][a-z0-9 -]*):(?:[^=]|$)`, makefile) {
+		targets = append(targets, strings.Fields(rule)...)
+	}
+	listed := append(submatches(`echo ' *make (\S+)`, makefile), "help")
+	for _, target := range slices.Concat(targets, listed) {
+		if !slices.Contains(targets, target) || !slices.Contains(listed, target) {
+			t.Errorf("make %s: is a target: %t; is in help or help-long: %t", target, slices.Contains(targets, target), slices.Contains(listed, target))
+		}
+	}
+}
+
+func TestWorkflowNamesEveryNightlyGroup(t *testing.T) {
+	workflow, err := os.ReadFile(filepath.Join(root, ".github/workflows/ci.yml"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	got := append(strings.Split(strings.Join(submatches(`group: \[(.*)\]`, string(workflow)), ", "), ", "), "tools", "kubernetes")
+	want := submatches(`(?m)^\t@echo '([a-z]+): `, projectFiles(t, "Makefile")["Makefile"])
+	if slices.Sort(got); !slices.Equal(got, slices.Sorted(slices.Values(want))) {
+		t.Errorf("the workflow runs or exempts the groups %v, and make help-long has %v", got, want)
+	}
+}
+
+// submatches returns the first group of each match.
+func submatches(pattern, text string) []string {
+	var all []string
+	for _, m := range regexp.MustCompile(pattern).FindAllStringSubmatch(text, -1) {
+		all = append(all, m[1])
+	}
+	return all
+}
