@@ -28,7 +28,7 @@ func TestDrillsRunAsPrinted(t *testing.T) {
 	for name, run := range map[string]func(d *drill){
 		"one disk": func(d *drill) {
 			d.destroyDisks(d.t, d.nodes[2])
-			d.expectText(d.follow("One disk is lost", 0, 1), "its old data directory can be emptied")
+			d.expectText(d.followPage("members.md", "Replace a disk", 0, 1), "its old data directory can be emptied")
 		},
 		"two disks": func(d *drill) {
 			d.destroyDisks(d.t, d.nodes[1:]...)
@@ -103,9 +103,13 @@ func (d *drill) snapshots() {
 	d.follow("Two disks are lost", 2)
 }
 
-// follow runs code blocks under a heading, by their numbers, and returns their output.
 func (d *drill) follow(heading string, blocks ...int) string {
-	page, err := os.ReadFile("../../../docs/backup.md")
+	return d.followPage("backup.md", heading, blocks...)
+}
+
+// followPage runs code blocks under a heading, by their numbers, and returns their output.
+func (d *drill) followPage(name, heading string, blocks ...int) string {
+	page, err := os.ReadFile("../../../docs/" + name)
 	_, section, found := strings.Cut(string(page), "# "+heading+"\n")
 	if !found {
 		d.t.Fatalf("the page has no heading %q: %v", heading, err)
