@@ -30,16 +30,18 @@ const (
 	OpRenew   // restarts a lease's TTL
 	OpLeases  // describes leases
 	OpPoll    // returns the changes from a revision on
+	OpLoad    // a step of a restore or an import, which writes rows with given revisions
 )
 
 // Ops returns all operations.
 func Ops() []Op {
-	return []Op{OpGet, OpHead, OpPut, OpDelete, OpBatch, OpScan, OpTxn, OpQuery, OpCompact, OpGrant, OpRevoke, OpRenew, OpLeases, OpPoll}
+	return []Op{OpGet, OpHead, OpPut, OpDelete, OpBatch, OpScan, OpTxn, OpQuery, OpCompact, OpGrant, OpRevoke, OpRenew, OpLeases, OpPoll, OpLoad}
 }
 
 // Writes reports whether the operation changes the table.
 func (o Op) Writes() bool {
-	return o == OpPut || o == OpDelete || o == OpBatch || o == OpTxn || o == OpCompact || o == OpGrant || o == OpRevoke || o == OpRenew
+	return o == OpPut || o == OpDelete || o == OpBatch || o == OpTxn || o == OpCompact || o == OpGrant || o == OpRevoke || o == OpRenew ||
+		o == OpLoad
 }
 
 // String returns the operation's name, as in metrics.
@@ -47,7 +49,7 @@ func (o Op) String() string {
 	names := [...]string{
 		OpGet: "get", OpHead: "head", OpPut: "put", OpDelete: "delete", OpBatch: "batch", OpScan: "scan",
 		OpTxn: "txn", OpQuery: "query", OpCompact: "compact", OpGrant: "grant", OpRevoke: "revoke", OpRenew: "renew",
-		OpLeases: "leases", OpPoll: "poll",
+		OpLeases: "leases", OpPoll: "poll", OpLoad: "load",
 	}
 	if o != 0 && int(o) < len(names) {
 		return names[o]

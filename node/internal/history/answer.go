@@ -16,9 +16,12 @@ type Answer struct {
 	Result Result  // of a transaction
 	Leases []Lease // of a lease request
 
+	Floor int64 // revision of the last compaction
+	// Lost reports that the history needed for the answer has been trimmed. A poll then returns no events. A
+	// transaction that was repeated with an idempotency key has its revision and its branches, but no rows.
+	Lost bool
+
 	// Of a poll:
-	Floor  int64 // revision of the last compaction
-	Lost   bool  // events that the poll asked for have been trimmed, so it returns none
 	Events []Event
 	Next   Cursor // where the next poll begins: every wanted event before it has been returned
 }

@@ -57,7 +57,7 @@ func sampleTxn() *Txn {
 	return &Txn{
 		If: []Compare{{Span: Key("a\x00"), Field: FieldValue, Relation: NotEqual, Number: -3, Value: []byte("v")}},
 		Then: branch(
-			Op{Range: &Range{Span{"a", ""}, 7, 8, FieldCreated, true, false, true, Bounds{1, 2}, Bounds{3, 4}}},
+			Op{Range: &Range{Span{"a", ""}, 7, 8, FieldCreated, true, false, true, true, Bounds{1, 2}, Bounds{3, 4}}},
 			Op{Put: &Put{Key: "\xff", Value: []byte("v"), Lease: -9, KeepLease: true}},
 		),
 		Else: branch(nest(branch(Op{Delete: &Delete{Span: Span{"a", "b"}, Previous: true}}), nil)),
@@ -92,6 +92,7 @@ func TestDecodersInvertEncoders(t *testing.T) {
 
 func FuzzDecodeRequests(f *testing.F) {
 	f.Add(AppendTxn(nil, sampleTxn()))
+	f.Add(AppendLoad(nil, &Load{LoadRows, []Lease{{ID: 7, TTL: 9}}, []Row{{"k", []byte("v"), 1, 2, 3, 7}}, []string{"d"}, 5}))
 	f.Add(AppendPoll(nil, Poll{Span: Key("a")}))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if txn, err := DecodeTxn(b); err == nil {
@@ -106,6 +107,9 @@ func FuzzDecodeRequests(f *testing.F) {
 		}
 		if revision, err := DecodeCompact(b); err == nil {
 			roundTrip(t, revision, AppendCompact, DecodeCompact)
+		}
+		if l, err := DecodeLoad(b); err == nil {
+			roundTrip(t, l, AppendLoad, DecodeLoad)
 		}
 	})
 }

@@ -109,7 +109,7 @@ func appendOp(dst []byte, op Op) []byte {
 		for _, n := range [...]int64{q.Revision, q.Limit, q.Created.Min, q.Created.Max, q.Modified.Min, q.Modified.Max} {
 			dst = binary.AppendVarint(dst, n)
 		}
-		return appendFlags(dst, q.Descending, q.KeysOnly, q.CountOnly)
+		return appendFlags(dst, q.Descending, q.KeysOnly, q.CountOnly, q.LimitFirst)
 	case op.Put != nil:
 		p := op.Put
 		dst = wire.AppendBytes(wire.AppendString(append(dst, kindPut), p.Key), p.Value)
@@ -171,7 +171,7 @@ func (r reader) op(depth int) Op {
 		for _, n := range [...]*int64{&q.Revision, &q.Limit, &q.Created.Min, &q.Created.Max, &q.Modified.Min, &q.Modified.Max} {
 			*n = r.number("range")
 		}
-		r.flags(&q.Descending, &q.KeysOnly, &q.CountOnly)
+		r.flags(&q.Descending, &q.KeysOnly, &q.CountOnly, &q.LimitFirst)
 		return Op{Range: q}
 	case kindPut:
 		p := &Put{Key: r.String("key", api.MaxKey), Value: r.Bytes("value", MaxRequest), Lease: LeaseID(r.number("lease"))}

@@ -73,6 +73,9 @@ type Range struct {
 	Limit      int64 // 0 or less: all rows
 	SortBy     Field
 	Descending bool
+	// LimitFirst sorts only the first Limit+1 rows in key order, unless there are bounds. etcd does so for a sort target
+	// without a sort order.
+	LimitFirst bool
 	KeysOnly   bool // the rows have no values
 	CountOnly  bool // the result has no rows
 	Created    Bounds

@@ -48,6 +48,7 @@ func describe(op api.Op) (operation, bool) {
 		api.OpGrant:   {api.RoleWriter, wire.Level3, arguments},
 		api.OpRevoke:  {api.RoleWriter, wire.Level3, arguments},
 		api.OpRenew:   {api.RoleWriter, wire.Level3, arguments},
+		api.OpLoad:    {api.RoleAdmin, wire.Level3, arguments},
 	}
 	if int(op) >= len(table) {
 		return operation{}, false

@@ -26,7 +26,7 @@ func noRoom(t *testing.T, keyed bool) {
 	if keyed {
 		o, keep = owner.Options{KeyedBytes: 300}, tables.KeyedTTL
 	}
-	c := newTrioWith(t, o)
+	c := newClusterWith(t, o)
 	a := c.open("a")
 	born := uint64(0)
 	write := func(keyed bool, id byte, born uint64) (*api.Response, error) {

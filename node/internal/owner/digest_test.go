@@ -16,7 +16,7 @@ import (
 )
 
 // digests calls Digest on all replicas, and has the owner propose marks until all have answered.
-func (c *trio) digests(ctx context.Context) (index map[string]uint64, hash map[string][32]byte) {
+func (c *testCluster) digests(ctx context.Context) (index map[string]uint64, hash map[string][32]byte) {
 	c.Helper()
 	index, hash = map[string]uint64{}, map[string][32]byte{}
 	var mu sync.Mutex
@@ -47,7 +47,7 @@ func (c *trio) digests(ctx context.Context) (index map[string]uint64, hash map[s
 // This test compares replicas under writes. They match at the same mark, except one that was changed
 // outside raft.
 func TestDigestsMatchAtSameMarkUnlessReplicaDiffers(t *testing.T) {
-	c := newTrio(t, 0)
+	c := newCluster(t, 0)
 	a := c.open("a")
 	// Raft's own entry is no mark to a replica that has not applied it yet.
 	for range 2 {
@@ -87,7 +87,7 @@ func TestDigestsMatchAtSameMarkUnlessReplicaDiffers(t *testing.T) {
 }
 
 func TestCancelledDigestLeavesNoWaiter(t *testing.T) {
-	c := newTrio(t, 0)
+	c := newCluster(t, 0)
 	a := c.open("a")
 	ctx, cancel := context.WithTimeoutCause(t.Context(), time.Millisecond, errors.New("over"))
 	defer cancel()

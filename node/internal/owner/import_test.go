@@ -17,7 +17,7 @@ func imported(id byte, keys ...string) *api.Request {
 }
 
 func TestImportNeedsAnEmptyRange(t *testing.T) {
-	c := newTrio(t, 0)
+	c := newCluster(t, 0)
 	a := c.open("a")
 	do := func(r *api.Request) (*api.Response, error) { return a.tables.Execute(t.Context(), table, r) }
 	_, err := do(request(api.OpPut, "m", "mine"))
@@ -34,7 +34,7 @@ func TestImportNeedsAnEmptyRange(t *testing.T) {
 }
 
 func TestImportSeesUncommittedWrite(t *testing.T) {
-	c := newTrio(t, 0)
+	c := newCluster(t, 0)
 	a := c.open("a")
 	c.cut(func(_, _ string, m raftwire.RaftMessage) bool { return len(m.GetEntries()) > 0 })
 	ended, cancel := context.WithCancel(t.Context())

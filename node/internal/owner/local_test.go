@@ -9,7 +9,7 @@ import (
 // A replica that has never caught up serves no rows, and one without an owner
 // reports an unknown lag.
 func TestReplicaServesNoLocalReadsBeforeCatchingUp(t *testing.T) {
-	c := newTrio(t, 0)
+	c := newCluster(t, 0)
 	c.isolate("c")
 	for _, n := range c.nodes {
 		c.check(n.tables.Open(t.Context(), info(table)))

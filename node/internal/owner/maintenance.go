@@ -2,6 +2,7 @@ package owner
 
 import (
 	"context"
+	"sync"
 	"time"
 )
 
@@ -14,13 +15,16 @@ const (
 	expiryTimeout    = 2 * time.Second // for one entry
 )
 
-// Maintain runs maintenance until ctx ends. It hands over the tables that quarantined replicas lead, and
-// expires the dedup caches of idle tables owned here.
+// Maintain runs maintenance until ctx ends. It hands over the tables that quarantined replicas lead,
+// expires the dedup caches of idle tables owned here, and does the upkeep of history tables.
 //
 // An idle table's clock stands still. Once all its answers are due, one empty entry advances the clock and
 // drops them together. A table whose write rate has fallen gets empty entries until its backlog of expired
 // answers is gone. A table with an empty cache gets none.
 func (t *Tables) Maintain(ctx context.Context) error {
+	var histories sync.WaitGroup
+	defer histories.Wait()
+	histories.Go(func() { t.keepHistories(ctx) })
 	tick := time.NewTicker(maintainEvery)
 	defer tick.Stop()
 	for round := 1; ; round++ {

@@ -16,8 +16,8 @@ import (
 // idCost is the memory that a table charges for an answer.
 const idCost = 96
 
-// startMaintenance runs Keep on all nodes.
-func (c *trio) startMaintenance() {
+// startMaintenance runs Maintain on all nodes.
+func (c *testCluster) startMaintenance() {
 	for _, n := range c.nodes {
 		ctx, cancel := context.WithCancel(c.Context())
 		done := make(chan error, 1)
@@ -30,7 +30,7 @@ func (c *trio) startMaintenance() {
 }
 
 // remembered returns the total size of all nodes' dedup caches.
-func (c *trio) remembered() (bytes int64) {
+func (c *testCluster) remembered() (bytes int64) {
 	for _, n := range c.nodes {
 		bytes += n.tables.Remembered(false) + n.tables.Remembered(true)
 	}
@@ -46,7 +46,7 @@ func (n *node) applied() uint64 {
 // answer has expired. A later retry is not applied.
 func TestIdleTableEmptiesDedupCacheWithOneEntry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newTrio(t, 0)
+		c := newCluster(t, 0)
 		c.startMaintenance()
 		a := c.open("a")
 		var last *api.Response
@@ -88,7 +88,7 @@ func TestIdleTableEmptiesDedupCacheWithOneEntry(t *testing.T) {
 // Occasional writes do not keep the expired answers of an earlier burst cached.
 func TestOccasionalWritesDoNotKeepExpiredAnswers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newTrio(t, 0)
+		c := newCluster(t, 0)
 		c.startMaintenance()
 		a := c.open("a")
 		writes := 0
@@ -124,7 +124,7 @@ func TestOccasionalWritesDoNotKeepExpiredAnswers(t *testing.T) {
 // below their own limit, and dropping a table frees its share.
 func TestNodeLimitCoversAllDedupCaches(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newTrioWith(t, owner.Options{NodeGeneratedBytes: 8 * idCost})
+		c := newClusterWith(t, owner.Options{NodeGeneratedBytes: 8 * idCost})
 		c.startMaintenance()
 		a := c.open("a")
 		const other = api.TableID(3)
@@ -179,7 +179,7 @@ func TestNodeLimitCoversAllDedupCaches(t *testing.T) {
 // An owner refuses writes while a follower's node has a full dedup cache.
 func TestFullDedupCacheOfFollowerRefusesWrites(t *testing.T) {
 	spent := ""
-	c := newTrioWith(t, owner.Options{DedupFull: func(id api.TableID, keyed bool) string {
+	c := newClusterWith(t, owner.Options{DedupFull: func(id api.TableID, keyed bool) string {
 		if id != table || keyed {
 			return ""
 		}

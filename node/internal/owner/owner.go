@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/internal/notify"
 	"tidal/node/internal/rafthost"
 	"tidal/node/internal/store"
 	"tidal/node/internal/table"
@@ -89,6 +90,10 @@ type replica struct {
 	held      atomic.Bool // Options.Hold is in effect
 	marks     markWaiters
 	usage     usage
+	renewals  renewals
+	upkeep    upkeep
+	changed   notify.Signal             // fires when the database shows new changes of rows, and when state changes
+	unfired   bool                      // rows have changed since the last commit; raft loop only
 	latency   atomic.Pointer[histogram] // nil while its writes are not counted
 	// quarantined is set while the replica differs from the majority: see Quarantine.
 	quarantined atomic.Bool
@@ -146,11 +151,12 @@ func (t *Tables) Open(ctx context.Context, info *wire.Table) error {
 	if !ok {
 		return fmt.Errorf("table %s: no replica belongs on %s", info.Name, t.o.Node)
 	}
-	m, err := t.openMachine(info.ID)
+	m, err := table.Open(t.o.DB, info.ID)
 	if err != nil {
 		return err
 	}
 	r := &replica{info: *info, id: own.ID, opened: t.o.Host.Clock()}
+	t.configure(r, m)
 	r.table.Store(m)
 	r.placement.Store(newPlacement(info))
 	r.state.Store(&rafthost.State{Replica: own.ID})
@@ -159,7 +165,7 @@ func (t *Tables) Open(ctx context.Context, info *wire.Table) error {
 	}
 	g := rafthost.GroupOptions{
 		Group: uint64(info.ID), Replica: own.ID, Nodes: r.placement.Load().nodes, Voters: info.First,
-		Machine: machine{m, r, t.o.DB}, Gauge: &r.gauge, Frees: wire.OnlyDeletes,
+		Machine: machine{m, r, t.o.DB}, Gauge: &r.gauge, Frees: wire.AddsNoRows,
 		Arrive: func() rafthost.SnapshotSink { return t.arrive(r) },
 	}
 	m.Join(t.budget)
@@ -173,16 +179,8 @@ func (t *Tables) Open(ctx context.Context, info *wire.Table) error {
 	return nil
 }
 
-// openMachine loads a table's state machine from the database.
-func (t *Tables) openMachine(id api.TableID) (*table.Machine, error) {
-	m, err := table.Open(t.o.DB, id)
-	if err == nil {
-		t.configure(m)
-	}
-	return m, err
-}
-
-func (t *Tables) configure(m *table.Machine) {
+func (t *Tables) configure(r *replica, m *table.Machine) {
+	m.OnChange(func(table.Change) { r.unfired = true })
 	m.Bound(t.o.GeneratedBytes, t.o.KeyedBytes)
 	m.InjectDefect(t.o.Defect)
 }
@@ -193,6 +191,10 @@ func (m machine) Cut() bool { return m.r.marks.due != 0 }
 // Committed implements rafthost.Machine.
 func (m machine) Committed() {
 	m.Machine.Committed()
+	if m.r.unfired {
+		m.r.unfired = false
+		m.r.changed.Fire()
+	}
 	m.r.marks.deliver(m.db, m.r.info.ID)
 }
 
@@ -210,7 +212,7 @@ func (t *Tables) arrive(r *replica) rafthost.SnapshotSink {
 
 // Done implements rafthost.SnapshotSink.
 func (a arriving) Done() error {
-	a.t.configure(a.SnapshotLoader.Machine())
+	a.t.configure(a.r, a.SnapshotLoader.Machine())
 	return nil
 }
 
@@ -278,6 +280,7 @@ func (t *Tables) Observe(e rafthost.Event) bool {
 	}
 	s := e.State
 	r.state.Store(&s)
+	r.changed.Fire()
 	return true
 }
 
@@ -364,6 +367,8 @@ func (t *Tables) Execute(ctx context.Context, id api.TableID, req *api.Request) 
 			Code: api.CodeStaleOwner, Message: "the replica of table " + r.info.Name + " on node " + t.o.Node + " is new and has not caught up yet",
 			Hint: "read without consistency=local, or from another node",
 		}
+	case req.Local && !isRowOp(req.Op):
+		return t.executeCall(ctx, r, req)
 	case req.Local:
 		return t.read(r, req)
 	case r.held.Load():
@@ -376,20 +381,44 @@ func (t *Tables) Execute(ctx context.Context, id api.TableID, req *api.Request) 
 	if s := r.state.Load(); !s.Leads {
 		return nil, r.staleOwnerError(t.o.Node, s)
 	}
-	if req.Op.Writes() {
-		begun := time.Now()
-		resp, err := t.write(ctx, r, req)
-		if err == nil {
-			t.recordWrite(r, begun)
-		}
-		return resp, err
+	return t.serve(ctx, r, req)
+}
+
+// isRowOp reports whether an operation is one that every table has.
+func isRowOp(op api.Op) bool {
+	return op == api.OpGet || op == api.OpHead || op == api.OpScan || op == api.OpPut || op == api.OpDelete || op == api.OpBatch
+}
+
+// serve executes a request on a replica that leads.
+func (t *Tables) serve(ctx context.Context, r *replica, req *api.Request) (*api.Response, error) {
+	if err := t.ensureHistory(ctx, r); err != nil {
+		return nil, err
 	}
-	if !t.o.StaleReads {
-		if err := t.o.Host.ReadIndex(ctx, uint64(id)); err != nil {
-			return nil, t.refusal(r, err)
+	switch {
+	case !isRowOp(req.Op):
+		return t.executeCall(ctx, r, req)
+	case req.Op.Writes():
+		a, err := t.write(ctx, r, req, !addsRows(req))
+		if err != nil {
+			return nil, err
 		}
+		return &api.Response{Found: true, Version: api.Version{Table: r.info.ID, Index: a.Version}, Applied: r.applied(a.Index)}, nil
+	}
+	if err := t.confirm(ctx, r); err != nil {
+		return nil, err
 	}
 	return t.read(r, req)
+}
+
+// confirm returns once this replica has applied every write that was acknowledged before the call.
+func (t *Tables) confirm(ctx context.Context, r *replica) error {
+	if t.o.StaleReads {
+		return nil
+	}
+	if err := t.o.Host.ReadIndex(ctx, uint64(r.info.ID)); err != nil {
+		return t.refusal(r, err)
+	}
+	return nil
 }
 
 func (r *replica) staleOwnerError(node string, s *rafthost.State) *api.Error {
@@ -410,8 +439,11 @@ func (r *replica) lag() uint64 {
 }
 
 func (t *Tables) read(r *replica, req *api.Request) (*api.Response, error) {
+	if err := r.checkOpen(); err != nil {
+		return nil, err
+	}
 	r.usage.reads.Add(1)
-	resp := &api.Response{}
+	resp := &api.Response{Applied: r.applied(r.gauge.Applied.Load())}
 	if req.Local {
 		resp.Lag = r.lag()
 	}
@@ -435,8 +467,14 @@ func (t *Tables) read(r *replica, req *api.Request) (*api.Response, error) {
 	return resp, nil
 }
 
-func (t *Tables) write(ctx context.Context, r *replica, req *api.Request) (*api.Response, error) {
-	if t.o.MayWrite != nil && addsRows(req) {
+// write replicates a write, and returns the machine's answer if it succeeded. frees tells that a full disk takes it.
+func (t *Tables) write(ctx context.Context, r *replica, req *api.Request, frees bool) (*table.Answer, error) {
+	begun := time.Now()
+	// A new leader that has not applied its log may still know the table as closed. The machine decides then.
+	if err := r.checkOpen(); err != nil && req.Op != api.OpLoad && r.state.Load().Owns {
+		return nil, err
+	}
+	if t.o.MayWrite != nil && !frees {
 		if err := t.o.MayWrite(r.info.ID); err != nil {
 			return nil, err
 		}
@@ -453,6 +491,7 @@ func (t *Tables) write(ctx context.Context, r *replica, req *api.Request) (*api.
 	if len(c.Value) > api.MaxBatch {
 		return nil, &api.Error{Code: api.CodeTooLarge, Message: fmt.Sprintf("the batch is too large: the limit is %d bytes", api.MaxBatch)}
 	}
+	c.NoPuts = frees && req.Op == api.OpTxn
 	if t.o.NoIDs {
 		c.ID = api.RequestID{}
 	}
@@ -460,14 +499,11 @@ func (t *Tables) write(ctx context.Context, r *replica, req *api.Request) (*api.
 	if err != nil {
 		return nil, err
 	}
-	a, ok := answer.(*table.Answer)
-	if !ok {
-		return nil, fmt.Errorf("table %s: an answer of type %T", r.info.Name, answer)
+	a, err := r.answerOf(answer)
+	if err == nil {
+		t.recordWrite(r, begun)
 	}
-	if err := a.Err(r.info.ID); err != nil {
-		return nil, err
-	}
-	return &api.Response{Found: true, Version: api.Version{Table: r.info.ID, Index: a.Version}}, nil
+	return a, err
 }
 
 // addsRows reports whether a write contains a put.
@@ -510,6 +546,7 @@ func (t *Tables) HandOver(ctx context.Context, id api.TableID, node string) erro
 	if err != nil {
 		return err
 	}
+	t.saveClock(ctx, r)
 	if t.o.Hold > 0 {
 		r.held.Store(true)
 		defer r.held.Store(false)

@@ -21,9 +21,9 @@ import (
 	"tidal/node/internal/wire"
 )
 
-// trio is three nodes' tables over real hosts; messages go from one host's loop
+// testCluster is three nodes' tables over real hosts; messages go from one host's loop
 // into another's inbox.
-type trio struct {
+type testCluster struct {
 	*testing.T
 	nodes map[string]*node
 	mu    struct {
@@ -33,25 +33,25 @@ type trio struct {
 }
 
 type node struct {
-	trio   *trio
-	id     string
-	fs     *vfs.MemFS
-	db     *store.DB
-	host   *rafthost.Host
-	tables *owner.Tables
-	stop   func()
+	cluster *testCluster
+	id      string
+	fs      *vfs.MemFS
+	db      *store.DB
+	host    *rafthost.Host
+	tables  *owner.Tables
+	stop    func()
 }
 
-func newTrio(t *testing.T, hold time.Duration) *trio {
+func newCluster(t *testing.T, hold time.Duration) *testCluster {
 	t.Helper()
-	return newTrioWith(t, owner.Options{Hold: hold})
+	return newClusterWith(t, owner.Options{Hold: hold})
 }
 
-func newTrioWith(t *testing.T, o owner.Options) *trio {
+func newClusterWith(t *testing.T, o owner.Options) *testCluster {
 	t.Helper()
-	c := &trio{T: t, nodes: map[string]*node{}}
+	c := &testCluster{T: t, nodes: map[string]*node{}}
 	for _, id := range []string{"a", "b", "c"} {
-		n := &node{trio: c, id: id, fs: vfs.NewCrashableMem()}
+		n := &node{cluster: c, id: id, fs: vfs.NewCrashableMem()}
 		c.nodes[id] = n
 		var err error
 		n.db, err = store.Open("db", store.Options{FS: n.fs})
@@ -86,9 +86,9 @@ func newTrioWith(t *testing.T, o owner.Options) *trio {
 
 // Send implements rafthost.Sender.
 func (n *node) Send(to string, batch []byte) {
-	n.trio.mu.Lock()
-	drop := n.trio.mu.drop
-	n.trio.mu.Unlock()
+	n.cluster.mu.Lock()
+	drop := n.cluster.mu.drop
+	n.cluster.mu.Unlock()
 	out := batch
 	if drop != nil {
 		out = raftwire.NewRaftBatch()
@@ -97,30 +97,30 @@ func (n *node) Send(to string, batch []byte) {
 				out = raftwire.AppendRaft(out, m.Group, m.Message)
 			}
 		}); err != nil {
-			n.trio.Error(err)
+			n.cluster.Error(err)
 		}
 	}
-	n.trio.nodes[to].host.Deliver(n.id, 1, out)
+	n.cluster.nodes[to].host.Deliver(n.id, 1, out)
 }
 
-func (c *trio) cut(drop func(from, to string, m raftwire.RaftMessage) bool) {
+func (c *testCluster) cut(drop func(from, to string, m raftwire.RaftMessage) bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.mu.drop = drop
 }
 
-func (c *trio) isolate(id string) {
+func (c *testCluster) isolate(id string) {
 	c.cut(func(from, to string, _ raftwire.RaftMessage) bool { return from == id || to == id })
 }
 
-func (c *trio) check(err error) {
+func (c *testCluster) check(err error) {
 	c.Helper()
 	if err != nil {
 		c.Fatal(err)
 	}
 }
 
-func (c *trio) await(what string, f func() bool) {
+func (c *testCluster) await(what string, f func() bool) {
 	c.Helper()
 	tick := time.NewTicker(time.Millisecond)
 	defer tick.Stop()
@@ -143,7 +143,7 @@ func info(id api.TableID) *wire.Table {
 }
 
 // open opens the table everywhere and has a node own it.
-func (c *trio) open(lead string) *node {
+func (c *testCluster) open(lead string) *node {
 	c.Helper()
 	for _, n := range c.nodes {
 		c.check(n.tables.Open(c.Context(), info(table)))
@@ -169,7 +169,7 @@ func request(op api.Op, key, value string) *api.Request {
 }
 
 // code checks that an error is an *api.Error with that code.
-func (c *trio) code(what string, err error, want api.Code) *api.Error {
+func (c *testCluster) code(what string, err error, want api.Code) *api.Error {
 	c.Helper()
 	var e *api.Error
 	if !errors.As(err, &e) || e.Code != want {
@@ -180,7 +180,7 @@ func (c *trio) code(what string, err error, want api.Code) *api.Error {
 }
 
 func TestOwnerWritesAndReadsRows(t *testing.T) {
-	c := newTrio(t, 0)
+	c := newCluster(t, 0)
 	n := c.open("a")
 	do := func(r *api.Request) (*api.Response, error) { return n.tables.Execute(t.Context(), table, r) }
 	put, err := do(request(api.OpPut, "k", "one"))
@@ -236,7 +236,7 @@ func TestOwnerWritesAndReadsRows(t *testing.T) {
 
 // This test writes a batch, retries it, and sends an invalid one.
 func TestBatchAppliesOnceAndInvalidOneIsRefused(t *testing.T) {
-	c := newTrio(t, 0)
+	c := newCluster(t, 0)
 	a := c.open("a")
 	do := func(r *api.Request) (*api.Response, error) { return a.tables.Execute(t.Context(), table, r) }
 	_, err := do(request(api.OpPut, "gone", "x"))
@@ -274,7 +274,7 @@ func TestBatchAppliesOnceAndInvalidOneIsRefused(t *testing.T) {
 }
 
 func TestFollowerRefusesAndNamesOwner(t *testing.T) {
-	c := newTrio(t, 0)
+	c := newCluster(t, 0)
 	a := c.open("a")
 	for _, op := range []api.Op{api.OpGet, api.OpPut} {
 		_, err := c.nodes["b"].tables.Execute(t.Context(), table, request(op, "k", "v"))
@@ -294,7 +294,7 @@ func TestFollowerRefusesAndNamesOwner(t *testing.T) {
 }
 
 func TestLocalReadsReturnReplicaStateWithoutLeader(t *testing.T) {
-	c := newTrio(t, 0)
+	c := newCluster(t, 0)
 	a := c.open("a")
 	_, err := a.tables.Execute(t.Context(), table, request(api.OpPut, "k", "one"))
 	c.check(err)
@@ -327,7 +327,7 @@ func TestLocalReadsReturnReplicaStateWithoutLeader(t *testing.T) {
 
 // This test partitions the owner. An appended write has an unknown outcome; other requests are refused.
 func TestPartitionedOwnerRefusesOrReportsUnknown(t *testing.T) {
-	c := newTrio(t, 0)
+	c := newCluster(t, 0)
 	a := c.open("a")
 	c.isolate("a")
 	short, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)
@@ -351,7 +351,7 @@ func TestPartitionedOwnerRefusesOrReportsUnknown(t *testing.T) {
 }
 
 func TestBusyOrStoppedHostRefusesRequests(t *testing.T) {
-	c := newTrio(t, 0)
+	c := newCluster(t, 0)
 	a := c.open("a")
 	// A host that does not run queues calls up to its limit.
 	db, err := store.Open("db", store.Options{FS: vfs.NewMem()})
@@ -384,7 +384,7 @@ type blocked struct{ let chan struct{} }
 func (b blocked) Send(string, []byte) { <-b.let }
 
 func TestFullInboxIsTooManyRequests(t *testing.T) {
-	c := newTrio(t, 0)
+	c := newCluster(t, 0)
 	db, err := store.Open("db", store.Options{FS: vfs.NewMem()})
 	c.check(err)
 	let := make(chan struct{})
@@ -416,7 +416,7 @@ func TestFullInboxIsTooManyRequests(t *testing.T) {
 }
 
 func TestHandOverSucceedsOnlyToCaughtUpReplica(t *testing.T) {
-	c := newTrio(t, 0)
+	c := newCluster(t, 0)
 	a := c.open("a")
 	if err := a.tables.HandOver(t.Context(), 99, "b"); !errors.Is(err, rafthost.ErrNoGroup) {
 		t.Errorf("of a table that is not here: %v", err)
@@ -458,7 +458,7 @@ func TestHandOverSucceedsOnlyToCaughtUpReplica(t *testing.T) {
 func TestHandOverToLaggingReplicaIsRefused(t *testing.T) {
 	waited := func(anyTarget bool) (wait time.Duration, err error) {
 		synctest.Test(t, func(t *testing.T) {
-			c := newTrioWith(t, owner.Options{AnyTarget: anyTarget})
+			c := newClusterWith(t, owner.Options{AnyTarget: anyTarget})
 			a := c.open("a")
 			c.cut(func(_, to string, m raftwire.RaftMessage) bool { return to == "c" && m.GetType() == pb.MsgApp })
 			for i := range owner.Reach + 2 {
@@ -484,7 +484,7 @@ func TestHandOverToLaggingReplicaIsRefused(t *testing.T) {
 }
 
 func TestHoldFaultLeavesTableWithoutOwner(t *testing.T) {
-	c := newTrio(t, time.Hour)
+	c := newCluster(t, time.Hour)
 	a := c.open("a")
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
@@ -510,7 +510,7 @@ func TestHoldFaultLeavesTableWithoutOwner(t *testing.T) {
 }
 
 func TestDroppedTableLeavesNothingAndStaysClosed(t *testing.T) {
-	c := newTrio(t, 0)
+	c := newCluster(t, 0)
 	a := c.open("a")
 	_, err := a.tables.Execute(t.Context(), table, request(api.OpPut, "k", "v"))
 	c.check(err)

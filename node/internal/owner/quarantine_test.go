@@ -17,7 +17,7 @@ import (
 // replacement is not quarantined.
 func TestQuarantinedReplicaServesNothing(t *testing.T) {
 	fenced, alone := "", true // no other may take the table
-	c := newTrioWith(t, owner.Options{IsQuarantined: func(_ api.TableID, node string) bool { return node == fenced || alone }})
+	c := newClusterWith(t, owner.Options{IsQuarantined: func(_ api.TableID, node string) bool { return node == fenced || alone }})
 	a := c.open("a")
 	_, err := a.tables.Execute(t.Context(), table, request(api.OpPut, "k", "v"))
 	c.check(err)
@@ -77,10 +77,10 @@ func TestQuarantinedReplicaServesNothing(t *testing.T) {
 
 // fencedAfterACrash reports whether a power cut now would leave the fence on the disk.
 func (n *node) fencedAfterACrash() bool {
-	n.trio.Helper()
+	n.cluster.Helper()
 	db, err := store.Open("db", store.Options{FS: n.fs.CrashClone(vfs.CrashCloneCfg{})})
-	n.trio.check(err)
+	n.cluster.check(err)
 	_, found, err := db.Get(store.QuarantineKey(uint64(table)))
-	n.trio.check(errors.Join(err, db.Close()))
+	n.cluster.check(errors.Join(err, db.Close()))
 	return found
 }

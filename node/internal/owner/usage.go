@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/internal/mvcc"
 	"tidal/node/internal/store"
 	"tidal/node/internal/table"
 )
@@ -91,6 +92,9 @@ func (r *replica) countRows(db table.Scanner, now time.Time, budget int) (cost i
 		}
 		size := len(key) - store.GroupPrefix - 1 + len(value)
 		c.rows, c.bytes, cost = c.rows+1, c.bytes+uint64(size), cost+size+rowCost
+		if head, damaged := mvcc.DecodeHead(value); damaged == nil && head.Apart() {
+			c.bytes += uint64(head.Size)
+		}
 		return nil
 	})
 	switch {

@@ -12,7 +12,7 @@ import (
 const (
 	maxCuts        = 256      // bounds the files into which cutFiles splits a flush
 	maxPiece       = 32 << 20 // bytes between two cuts, as far as maxCuts allows
-	beyondKeyBytes = 2 << 10  // longer than any key
+	beyondKeyBytes = 4 << 10  // longer than any key
 )
 
 // levels lists the sstables of each level. Below level 0 they are in key order and do not overlap.

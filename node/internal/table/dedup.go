@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/internal/mvcc"
 	"tidal/node/internal/store"
 	"tidal/node/internal/wire"
 )
@@ -45,19 +46,27 @@ const idFormat = 1
 type outcome byte
 
 const (
-	outcomeDone   outcome = 1
-	outcomeFailed outcome = 2 // a condition did not hold
+	outcomeDone    outcome = 1
+	outcomeFailed  outcome = 2 // a condition did not hold
+	outcomeHistory outcome = 3 // an mvcc.Outcome has the rest; needs feature level 3
 )
+
+// result is what a write decided.
+type result struct {
+	outcome outcome
+	version uint64        // see Answer.Version
+	history *mvcc.Outcome // of outcomeHistory
+}
 
 // dedupRecord is the stored result of a write.
 type dedupRecord struct {
-	id      api.RequestID
-	keyed   bool
-	hash    [16]byte      // of the request
-	at      time.Duration // by the table's clock
-	index   uint64        // of the entry
-	version uint64        // see Answer.Version
-	outcome outcome
+	result
+
+	id    api.RequestID
+	keyed bool
+	hash  [16]byte      // of the request
+	at    time.Duration // by the table's clock
+	index uint64        // of the entry
 }
 
 // dedupClass holds the request ids that have the same lifetime, oldest first.
@@ -261,6 +270,9 @@ func encodeRecord(a *dedupRecord) []byte {
 	v = append(v, a.hash[:]...)
 	v = wire.AppendUvarint(v, uint64(a.at))
 	v = append(v, byte(a.outcome))
+	if a.outcome == outcomeHistory {
+		return mvcc.AppendOutcome(v, a.history)
+	}
 	return wire.AppendUvarint(v, a.version)
 }
 
@@ -271,9 +283,14 @@ func decodeRecord(index uint64, v []byte) (dedupRecord, error) {
 	}
 	a := dedupRecord{
 		index: index, keyed: r.Bool("keyed"), id: r.Array16("request id"), hash: r.Array16("hash"),
-		at: time.Duration(r.Uvarint("time")), outcome: outcome(r.Byte("outcome")), version: r.Uvarint("version"),
+		at: time.Duration(r.Uvarint("time")),
 	}
-	if r.Err() == nil && a.outcome != outcomeDone && a.outcome != outcomeFailed {
+	switch a.outcome = outcome(r.Byte("outcome")); {
+	case a.outcome == outcomeHistory:
+		a.history = mvcc.ReadOutcome(r)
+	case a.outcome == outcomeDone || a.outcome == outcomeFailed:
+		a.version = r.Uvarint("version")
+	case r.Err() == nil:
 		return dedupRecord{}, fmt.Errorf("outcome %d: %w", a.outcome, wire.ErrNewer)
 	}
 	return a, r.Done()

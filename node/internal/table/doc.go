@@ -15,4 +15,6 @@
 //
 // Preconditions are evaluated here, against the row after all earlier entries. A failed
 // precondition is cached like any other result.
+//
+// A command in the log switches a table to history. From there on, package mvcc applies its writes.
 package table

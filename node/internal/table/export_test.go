@@ -10,7 +10,7 @@ import (
 
 // Execute applies a command that no decoder has checked.
 func (m *Machine) Execute(b *store.Batch, c *wire.Command) error {
-	_, _, err := m.execute(b, 1, c)
+	_, err := m.execute(b, 1, c)
 	return err
 }
 

@@ -2,19 +2,21 @@ package table
 
 import (
 	"cmp"
+	"encoding/binary"
 	"fmt"
 	"slices"
 	"sync/atomic"
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/internal/mvcc"
 	"tidal/node/internal/store"
 	"tidal/node/internal/wire"
 )
 
-// Keyspaces of a table inside its group's. The numbers are on disk: append only.
+// Keyspaces of a table inside its group's. Those of package mvcc follow. The numbers are on disk: append only.
 const (
-	SubRow   = store.SubState     // key -> row
+	SubRow   = mvcc.SubRow        // key -> row
 	SubID    = store.SubState + 1 // log index -> dedup record
 	SubClock = store.SubState + 2 // one record: the clock and the newest evicted indexes
 )
@@ -24,9 +26,6 @@ const manyPending = 1024
 
 // keptRowBytes is the largest buffer that a machine keeps between batches: a node has thousands of machines.
 const keptRowBytes = 512
-
-// stateFormat is the first byte of the clock's record.
-const stateFormat = 1
 
 // Reader reads the database.
 type Reader interface {
@@ -39,11 +38,6 @@ type Scanner interface {
 	Scan(lo, hi []byte, f func(key, value []byte) error) error
 }
 
-// Viewer opens consistent views: of the database, or of a batch laid over it.
-type Viewer interface {
-	View(lo, hi []byte) (*store.View, error)
-}
-
 // Answer is the result of a write.
 type Answer struct {
 	Code api.Code // "": success
@@ -52,6 +46,8 @@ type Answer struct {
 	// Index is the log entry that decided the answer. For a repeated write it is the entry that applied it.
 	Index   uint64
 	Message string // error message for the client
+	// History is the outcome of an operation that only history tables have. It must not be modified.
+	History *mvcc.Outcome
 }
 
 // Err returns a refusal of a table as an *api.Error, or nil.
@@ -70,14 +66,10 @@ func (a *Answer) Err(table api.TableID) error {
 }
 
 // Change is the effect of an entry on one row.
-type Change struct {
-	api.Change
+type Change = mvcc.Change
 
-	Version uint64 // of the write
-}
-
-// Machine applies the entries of one table. All methods but Full, DedupTTL, EvictionDue and
-// Knows belong to one goroutine.
+// Machine applies the entries of one table. All methods but Full, DedupTTL, EvictionDue,
+// Knows and History belong to one goroutine.
 type Machine struct {
 	id    api.TableID
 	db    Reader
@@ -97,8 +89,12 @@ type Machine struct {
 
 	key, row []byte // buffers of write; key begins with the prefix of SubRow
 
-	onChange func(Change) // may be nil
-	defect   Defect
+	history   *mvcc.Writer               // nil unless the table has history, which it never loses
+	published atomic.Pointer[mvcc.State] // see History
+
+	onChange      func(Change) // may be nil
+	defect        Defect
+	historyDefect mvcc.Defect
 }
 
 // Defect is an injected bug that a test must detect. The zero value is a correct machine.
@@ -116,6 +112,7 @@ const (
 	BatchAgain             // a retried batch is applied again, and gets the first result
 	BatchShort             // the last change of a batch of several is left out
 	ValueFlipped           // one bit of each stored value is flipped
+	TxnAgain               // a repeated transaction is evaluated again
 )
 
 // InjectDefect gives the machine a defect, before its first entry.
@@ -132,10 +129,12 @@ func (m *Machine) OnChange(f func(Change)) { m.onChange = f }
 // Open loads a table's machine from the database.
 func Open(db Scanner, id api.TableID) (*Machine, error) {
 	m := newMachine(db, id)
-	if err := m.readClock(); err != nil {
+	record, err := readClock(db, id)
+	if err != nil {
 		return nil, fmt.Errorf("table %s: clock: %w", id, err)
 	}
-	if err := m.loadRecords(db); err != nil {
+	m.loadClock(record)
+	if err = m.loadRecords(db); err != nil {
 		return nil, fmt.Errorf("table %s: %w", id, err)
 	}
 	return m, nil
@@ -171,7 +170,9 @@ func (l *SnapshotLoader) Add(key, value []byte) error {
 	case SubID:
 		err = l.m.loadRecord(key[1:], value)
 	case SubClock:
-		err = l.m.loadClock(value)
+		var record clockRecord
+		record, err = decodeClock(value)
+		l.m.loadClock(record)
 	}
 	if err != nil {
 		return fmt.Errorf("table %s: %w", l.m.id, err)
@@ -210,6 +211,9 @@ func (m *Machine) Apply(b *store.Batch, index, term uint64, elapsed time.Duratio
 // tick advances the clock and evicts expired dedup records.
 func (m *Machine) tick(b *store.Batch, elapsed time.Duration) {
 	m.clock += max(elapsed, 0)
+	if m.history != nil {
+		m.history.Advance(max(elapsed, 0))
+	}
 	m.evict(b)
 	m.clockDirty = true
 }
@@ -231,6 +235,10 @@ func (m *Machine) Committed() {
 	clear(m.pendingRecords)
 	if cap(m.row) > keptRowBytes {
 		m.row = nil
+	}
+	if m.history != nil {
+		m.history.Committed()
+		m.published.Store(new(m.history.State()))
 	}
 }
 
@@ -290,7 +298,12 @@ func (m *Machine) Knows(id api.RequestID) bool {
 }
 
 func (m *Machine) applyOnce(b *store.Batch, index uint64, c *wire.Command) (*Answer, error) {
-	if at, known := m.ids.find(c.ID); known {
+	at, known := m.ids.find(c.ID)
+	if c.Op == api.OpRenew || known && m.defect == TxnAgain && c.Op == api.OpTxn { // a repeated renewal does no harm
+		r, err := m.execute(b, index, c)
+		return m.answer(r, index), err
+	}
+	if known {
 		if m.defect == BatchAgain && c.Op == api.OpBatch {
 			if err := m.batch(b, index, c.Value); err != nil {
 				return nil, err
@@ -306,14 +319,14 @@ func (m *Machine) applyOnce(b *store.Batch, index uint64, c *wire.Command) (*Ans
 			Message: "the node that received the request was too far behind the table to rule out a duplicate write",
 		}, nil
 	}
-	end, version, err := m.execute(b, index, c)
+	r, err := m.execute(b, index, c)
 	if err != nil {
 		return nil, err
 	}
-	if !c.ID.IsZero() && (end == outcomeDone || m.defect != AnswerNotKept) {
-		m.storeRecord(b, dedupRecord{id: c.ID, keyed: c.Keyed, hash: c.Hash, at: m.clock, index: index, outcome: end, version: version})
+	if !c.ID.IsZero() && (r.outcome != outcomeFailed || m.defect != AnswerNotKept) {
+		m.storeRecord(b, dedupRecord{id: c.ID, keyed: c.Keyed, hash: c.Hash, at: m.clock, index: index, result: r})
 	}
-	return m.result(end, version, index), nil
+	return m.answer(r, index), nil
 }
 
 // replay returns the cached result for a request that the entry with index at has applied.
@@ -328,33 +341,38 @@ func (m *Machine) replay(c *wire.Command, at uint64) (*Answer, error) {
 			Message: "this request id was already used for a different request",
 		}, nil
 	}
-	return m.result(before.outcome, before.version, at), nil
+	return m.answer(before.result, at), nil
 }
 
 // execute applies c if its preconditions hold.
-func (m *Machine) execute(b *store.Batch, index uint64, c *wire.Command) (outcome, uint64, error) {
-	if len(c.IfMatch) > 0 || c.IfAbsent || c.IfExists {
-		now, err := m.version(c.Key)
+func (m *Machine) execute(b *store.Batch, index uint64, c *wire.Command) (result, error) {
+	if (len(c.IfMatch) > 0 || c.IfAbsent || c.IfExists) && (m.history == nil || !m.history.Closed()) {
+		now, err := m.version(b, c.Key)
 		if err != nil {
-			return 0, 0, err
+			return result{}, err
 		}
 		if !m.conditionsHold(c, now) {
-			return outcomeFailed, now, nil
+			return result{outcome: outcomeFailed, version: now}, nil
 		}
 	}
+	if m.history != nil {
+		o, err := m.history.Apply(b, c)
+		return historyResult(c, o), err
+	}
+	var err error
 	switch c.Op {
 	case api.OpBatch:
-		if err := m.batch(b, index, c.Value); err != nil {
-			return 0, 0, err
-		}
-	case api.OpPut:
-		m.write(b, Change{api.Change{Key: c.Key, Value: c.Value}, index})
-	case api.OpDelete:
-		m.write(b, Change{api.Change{Key: c.Key, Delete: true}, index})
+		err = m.batch(b, index, c.Value)
+	case api.OpPut, api.OpDelete:
+		m.write(b, Change{Change: api.Change{Key: c.Key, Value: c.Value, Delete: c.Op == api.OpDelete}, Version: index})
+	case wire.OpConfigure, api.OpLoad:
+		return m.switchToHistory(b, index, c)
+	case api.OpTxn, api.OpCompact, api.OpGrant, api.OpRevoke, api.OpRenew, wire.OpTick, wire.OpExpire:
+		return historyResult(c, &mvcc.Outcome{Refusal: mvcc.NoHistory}), nil
 	default:
-		return 0, 0, fmt.Errorf("operation %s: %w", c.Op, wire.ErrNewer)
+		err = fmt.Errorf("operation %s: %w", c.Op, wire.ErrNewer)
 	}
-	return outcomeDone, index, nil
+	return result{outcome: outcomeDone, version: index}, err
 }
 
 // batch applies the changes of a batch in order.
@@ -365,7 +383,7 @@ func (m *Machine) batch(b *store.Batch, index uint64, changes []byte) error {
 			break
 		}
 		key := string(each.Key)
-		m.write(b, Change{api.Change{Key: key, Value: each.Value, Delete: each.Delete}, index})
+		m.write(b, Change{Change: api.Change{Key: key, Value: each.Value, Delete: each.Delete}, Version: index})
 		if m.defect == BatchUnseen {
 			delete(m.pending, key)
 		}
@@ -378,20 +396,24 @@ func (m *Machine) batch(b *store.Batch, index uint64, changes []byte) error {
 	return each.Err()
 }
 
-// write is the only place where a row changes.
+// write is the only place where a row of a table without history changes.
 func (m *Machine) write(b *store.Batch, c Change) {
 	m.key = append(m.key[:store.GroupPrefix+1], c.Key...)
 	if c.Delete {
 		b.Delete(m.key)
 		m.pending[c.Key] = 0
 	} else {
-		m.row = appendRow(m.row[:0], c.Version, c.Value)
+		m.row = mvcc.AppendPlain(slices.Grow(m.row[:0], 1+binary.MaxVarintLen64+len(c.Value)), c.Version, c.Value)
 		if m.defect == ValueFlipped {
 			m.row[len(m.row)-1] ^= 1
 		}
 		b.Set(m.key, m.row)
 		m.pending[c.Key] = c.Version
 	}
+	m.report(c)
+}
+
+func (m *Machine) report(c Change) {
 	if m.onChange != nil {
 		m.onChange(c)
 	}
@@ -409,8 +431,11 @@ func (m *Machine) conditionsHold(c *wire.Command, now uint64) bool {
 	return now != 0 && slices.Contains(c.IfMatch, api.Version{Table: m.id, Index: now})
 }
 
-// version returns the index that wrote a row, 0 if there is none.
-func (m *Machine) version(key string) (uint64, error) {
+// version returns the version of a row, 0 if there is none.
+func (m *Machine) version(b *store.Batch, key string) (uint64, error) {
+	if m.history != nil {
+		return m.history.Version(b, key)
+	}
 	if v, ok := m.pending[key]; ok {
 		return v, nil
 	}
@@ -418,44 +443,19 @@ func (m *Machine) version(key string) (uint64, error) {
 	return row.Version, err
 }
 
-// result builds the Answer for a stored outcome.
-func (m *Machine) result(o outcome, version, index uint64) *Answer {
-	if o == outcomeDone {
-		return &Answer{Version: version, Index: index}
-	}
-	a := &Answer{Code: api.CodePreconditionFailed, Version: version, Index: index, Message: "the row does not exist"}
-	if version != 0 {
-		a.Message = "the row's version is " + api.ETag(api.Version{Table: m.id, Index: version})
+// answer builds the Answer for the result of the entry at an index.
+func (m *Machine) answer(r result, index uint64) *Answer {
+	a := &Answer{Version: r.version, Index: index, History: r.history}
+	switch {
+	case r.outcome == outcomeFailed && r.version == 0:
+		a.Code, a.Message = api.CodePreconditionFailed, "the row does not exist"
+	case r.outcome == outcomeFailed:
+		a.Code, a.Message = api.CodePreconditionFailed, "the row's version is "+api.ETag(api.Version{Table: m.id, Index: r.version})
+	case r.history != nil && r.history.Refusal != 0:
+		refusal := r.history.Err()
+		a.Code, a.Message = refusal.Code, refusal.Message
+	case r.history != nil:
+		a.Version = uint64(r.history.Revision)
 	}
 	return a
 }
-
-func (m *Machine) readClock() error {
-	v, found, err := m.db.Get(m.clockKey())
-	if err != nil || !found {
-		return err
-	}
-	return m.loadClock(v)
-}
-
-// loadClock decodes the clock record.
-func (m *Machine) loadClock(v []byte) error {
-	r := wire.NewReader(v)
-	if f := r.Byte("format"); f != stateFormat {
-		return fmt.Errorf("format %d: %w", f, wire.ErrNewer)
-	}
-	m.clock = time.Duration(r.Uvarint("clock"))
-	m.generated.evicted = r.Uvarint("forgotten of nodes")
-	m.keyed.evicted = r.Uvarint("forgotten of keys")
-	return r.Done()
-}
-
-func (m *Machine) saveClock(b *store.Batch) {
-	v := append(make([]byte, 0, 32), stateFormat)
-	v = wire.AppendUvarint(v, uint64(m.clock))
-	v = wire.AppendUvarint(v, m.generated.evicted)
-	v = wire.AppendUvarint(v, m.keyed.evicted)
-	b.Set(m.clockKey(), v)
-}
-
-func (m *Machine) clockKey() []byte { return store.GroupKey(uint64(m.id), SubClock) }

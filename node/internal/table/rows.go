@@ -3,46 +3,43 @@ package table
 import (
 	"crypto/sha256"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"hash"
 
 	"tidal/node/api"
+	"tidal/node/internal/mvcc"
 	"tidal/node/internal/store"
-	"tidal/node/internal/wire"
 )
-
-// rowFormat is the first byte of a stored row.
-const rowFormat = 1
 
 // Row is a row of a table.
 type Row struct {
-	Version uint64 // index of the entry that wrote it
+	Version uint64 // index of the entry that wrote it, or its revision in a history table
 	Value   []byte
 }
 
 // Get returns a row and whether it exists. The caller owns the value. An error means that the
 // database failed or the row is corrupt.
 func Get(db Reader, table api.TableID, key string) (Row, bool, error) {
-	v, found, err := db.Get(rowKey(table, key))
-	if err != nil || !found {
-		return Row{}, false, err
+	for failed := int64(-1); ; {
+		v, found, err := db.Get(rowKey(table, key))
+		if err != nil || !found {
+			return Row{}, false, err
+		}
+		head, err := mvcc.DecodeHead(v)
+		row := Row{Version: uint64(head.Modified)}
+		if err == nil {
+			row.Value, err = head.Value(db, table)
+		}
+		switch {
+		case err == nil:
+			return row, true, nil
+		case errors.Is(err, mvcc.ErrNoValue) && head.Modified != failed:
+			failed = head.Modified // a snapshot may have replaced the row between the two reads
+		default:
+			return Row{}, false, fmt.Errorf("table %s: row %q: %w", table, key, err)
+		}
 	}
-	row, err := decodeRow(v)
-	if err != nil {
-		return Row{}, false, fmt.Errorf("table %s: row %q: %w", table, key, err)
-	}
-	return row, true, nil
-}
-
-// decodeRow reads the stored form of a row, which the value aliases.
-func decodeRow(v []byte) (Row, error) {
-	r := wire.NewReader(v)
-	if f := r.Byte("format"); r.Err() == nil && f != rowFormat {
-		return Row{}, fmt.Errorf("format %d: %w", f, wire.ErrNewer)
-	}
-	row := Row{Version: r.Uvarint("version")}
-	row.Value = r.Rest()
-	return row, r.Err()
 }
 
 // Count returns how many rows a table has. It reads them all.
@@ -56,11 +53,11 @@ func Count(db Scanner, table api.TableID) (int, error) {
 	return n, err
 }
 
-// Hash returns a SHA-256 of a table's rows, dedup records and clock. Replicas that applied the
-// same entries have the same hash.
+// Hash returns a SHA-256 of a table's whole state: rows, dedup records, clock, and any history and leases. Replicas
+// that applied the same entries have the same hash.
 func Hash(db Scanner, table api.TableID) ([32]byte, error) {
 	h := sha256.New()
-	lo, hi := store.GroupKey(uint64(table), SubRow), store.GroupEnd(uint64(table), SubClock)
+	lo, hi := stateRange(table)
 	err := db.Scan(lo, hi, func(k, v []byte) error {
 		hashPart(h, k)
 		hashPart(h, v)
@@ -71,7 +68,7 @@ func Hash(db Scanner, table api.TableID) ([32]byte, error) {
 
 // View opens a consistent view of the state that Hash covers.
 func View(db *store.DB, table api.TableID) (*store.View, error) {
-	return db.View(store.GroupKey(uint64(table), SubRow), store.GroupEnd(uint64(table), SubClock))
+	return db.View(stateRange(table))
 }
 
 // HashView is Hash for the result of View. It calls pace with the size of each pair, and stops if
@@ -96,14 +93,4 @@ func hashPart(h hash.Hash, b []byte) {
 
 func rowKey(table api.TableID, key string) []byte {
 	return append(store.GroupKey(uint64(table), SubRow), key...)
-}
-
-// appendRow appends the stored form of a row to v, which is empty.
-func appendRow(v []byte, version uint64, value []byte) []byte {
-	if n := 11 + len(value); cap(v) < n {
-		v = make([]byte, 0, n)
-	}
-	v = append(v, rowFormat)
-	v = wire.AppendUvarint(v, version)
-	return append(v, value...)
 }

@@ -1,11 +1,12 @@
 package table
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 
 	"tidal/node/api"
+	"tidal/node/internal/history"
+	"tidal/node/internal/mvcc"
 	"tidal/node/internal/store"
 )
 
@@ -16,43 +17,67 @@ var ErrNoReplica = errors.New("the table has no replica here")
 type Snapshot struct {
 	// Applied is the replica's record of its applied position at the same moment.
 	Applied []byte
+	// History is the state of a history table, and nil for another table.
+	History *mvcc.State
 
 	id   api.TableID
 	view *store.View
 }
 
 // OpenSnapshot returns a table's current rows. Later writes do not change them.
-func OpenSnapshot(db Viewer, id api.TableID) (*Snapshot, error) {
+func OpenSnapshot(db mvcc.Viewer, id api.TableID) (*Snapshot, error) {
 	key := store.GroupKey(uint64(id), store.SubApplied)
-	view, err := db.View(key, store.GroupEnd(uint64(id), SubRow))
+	view, err := db.View(key, store.GroupKey(uint64(id), store.SubBeyond))
 	if err != nil {
 		return nil, err
 	}
-	if !view.Seek(key) || !bytes.Equal(view.Key(), key) {
-		if err := view.Close(); err != nil {
+	applied, found, err := view.Get(key)
+	if err == nil && !found {
+		if err = view.Close(); err != nil {
 			return nil, fmt.Errorf("table %s: %w", id, err)
 		}
 		return nil, ErrNoReplica
 	}
-	return &Snapshot{Applied: bytes.Clone(view.Value()), id: id, view: view}, nil
+	var record clockRecord
+	if err == nil {
+		record, err = readClock(view, id)
+	}
+	if err != nil {
+		return nil, errors.Join(fmt.Errorf("table %s: %w", id, err), view.Close())
+	}
+	return &Snapshot{Applied: applied, History: record.history, id: id, view: view}, nil
 }
 
-// Rows yields the rows in key order. A value is valid until the next row.
+// Rows yields the keys and values in key order. A value is valid until the next row.
 func (s *Snapshot) Rows(yield func(api.Change, error) bool) {
-	prefix := store.GroupKey(uint64(s.id), SubRow)
-	for ok := s.view.Seek(prefix); ok; ok = s.view.Next() {
-		key := string(s.view.Key()[len(prefix):])
-		row, err := decodeRow(s.view.Value())
-		if err != nil {
-			yield(api.Change{}, fmt.Errorf("table %s: row %q: %w", s.id, key, err))
-			return
+	s.HistoryRows(func(row history.Row, err error) bool { return yield(api.Change{Key: row.Key, Value: row.Value}, err) })
+}
+
+// HistoryRows is Rows with the revisions and the lease of each row.
+func (s *Snapshot) HistoryRows(yield func(history.Row, error) bool) {
+	stopped := false
+	err := mvcc.Rows(s.view, s.id, history.Span{}, func(row history.Row) error {
+		if stopped = !yield(row, nil); stopped {
+			return store.ErrStop
 		}
-		if !yield(api.Change{Key: key, Value: row.Value}, nil) {
-			return
-		}
+		return nil
+	})
+	if err != nil && !stopped {
+		yield(history.Row{}, err)
 	}
-	if err := s.view.Err(); err != nil {
-		yield(api.Change{}, fmt.Errorf("table %s: %w", s.id, err))
+}
+
+// Leases yields the id and the TTL of each lease, in the order of the ids as unsigned numbers.
+func (s *Snapshot) Leases(yield func(history.Lease, error) bool) {
+	stopped := false
+	err := mvcc.Leases(s.view, s.id, func(l history.Lease) error {
+		if stopped = !yield(l, nil); stopped {
+			return store.ErrStop
+		}
+		return nil
+	})
+	if err != nil && !stopped {
+		yield(history.Lease{}, fmt.Errorf("table %s: %w", s.id, err))
 	}
 }
 

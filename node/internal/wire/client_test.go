@@ -32,6 +32,7 @@ func TestClientRequestEncodesOnlyClientFields(t *testing.T) {
 	}
 	p := &wire.ClientResponse{Response: *someResponse(), Position: api.Position{Table: 2, Index: 80}}
 	c := wire.AppendClientResponse(nil, p)
+	p.Applied = api.Position{} // a client gets Position instead
 	if got, err := wire.DecodeClientResponse(c); err != nil || !reflect.DeepEqual(got, p) {
 		t.Errorf("%+v came back as %+v, %v", p, got, err)
 	}

@@ -21,11 +21,20 @@ const (
 	flagIfAbsent = 1 << 2
 	flagIfExists = 1 << 3
 	flagsKnown   = flagKeyed | flagIfMatch | flagIfAbsent | flagIfExists
+
+	flagNoPuts = 1 << 4 // only of a transaction
+)
+
+// Operations in the log of a history table that no client sends. They need feature level 3. Append only.
+const (
+	OpConfigure api.Op = 0x80 + iota // switches the table to history, or changes its retention
+	OpTick                           // applies the retention and trims the history
+	OpExpire                         // ends overdue leases
 )
 
 // Command is a write in a table's raft log.
 type Command struct {
-	Op       api.Op        // put, delete or batch
+	Op       api.Op        // a write, or one of the operations above
 	ID       api.RequestID // zero: the write is not deduplicated
 	Keyed    bool          // ID comes from a client's Idempotency-Key and is kept longer
 	Hash     [16]byte      // RequestHash; detects a different request with the same id
@@ -33,8 +42,10 @@ type Command struct {
 	IfMatch  []api.Version // the row's version must be one of these; empty: no condition
 	IfAbsent bool          // the row must not exist
 	IfExists bool          // the row must exist
-	Key      string
-	Value    []byte // a put's value, or the output of AppendChanges for a batch, which has no Key
+	NoPuts   bool          // the transaction has no put in any branch; it spares AddsNoRows the decoding
+	Key      string        // of a put or a delete
+	// Value is a put's value, the output of AppendChanges for a batch, or the arguments of an operation of history tables.
+	Value []byte
 }
 
 // CommandOf returns the command of a write to a table, with its hash.
@@ -55,7 +66,7 @@ func CommandOf(table api.TableID, q *api.Request) Command {
 func (c *Command) RequestHash(table api.TableID) [16]byte {
 	head := make([]byte, 0, 48+len(c.Key))
 	head = binary.BigEndian.AppendUint64(head, uint64(table))
-	head = append(head, byte(c.Op), c.flags()&^flagKeyed)
+	head = append(head, byte(c.Op), c.flags()&^(flagKeyed|flagNoPuts))
 	head = appendTags(head, c.IfMatch)
 	head = AppendString(head, c.Key)
 	h := sha256.New()
@@ -67,7 +78,8 @@ func (c *Command) RequestHash(table api.TableID) [16]byte {
 }
 
 func (c *Command) flags() byte {
-	return byte(bit(c.Keyed, flagKeyed) | bit(len(c.IfMatch) > 0, flagIfMatch) | bit(c.IfAbsent, flagIfAbsent) | bit(c.IfExists, flagIfExists))
+	return byte(bit(c.Keyed, flagKeyed) | bit(len(c.IfMatch) > 0, flagIfMatch) | bit(c.IfAbsent, flagIfAbsent) | bit(c.IfExists, flagIfExists) |
+		bit(c.NoPuts, flagNoPuts))
 }
 
 // AppendCommand appends the stored form of c to dst.
@@ -93,15 +105,19 @@ func DecodeCommand(b []byte) (Command, error) {
 	}
 	c := Command{Op: api.Op(r.Byte("op"))}
 	flags := r.Byte("flags")
+	if c.NoPuts = c.Op == api.OpTxn && flags&flagNoPuts != 0; c.NoPuts {
+		flags &^= flagNoPuts
+	}
+	ofRow := c.Op == api.OpPut || c.Op == api.OpDelete
 	switch {
 	case r.Err() != nil:
 		return Command{}, fmt.Errorf("command: %w", r.Err())
-	case c.Op != api.OpPut && c.Op != api.OpDelete && c.Op != api.OpBatch:
+	case !c.Op.Writes() && (c.Op < OpConfigure || c.Op > OpExpire):
 		return Command{}, fmt.Errorf("command: op %d: %w", c.Op, ErrNewer)
 	case flags&^byte(flagsKnown) != 0:
 		return Command{}, fmt.Errorf("command: flags %#x: %w, which knows %#x", flags, ErrNewer, flagsKnown)
-	case c.Op == api.OpBatch && flags&^flagKeyed != 0:
-		return Command{}, fmt.Errorf("command: a batch with a condition: %w", ErrNewer)
+	case !ofRow && flags&^flagKeyed != 0:
+		return Command{}, fmt.Errorf("command: a %s with a condition: %w", c.Op, ErrNewer)
 	}
 	c.Keyed = flags&flagKeyed != 0
 	c.IfAbsent = flags&flagIfAbsent != 0
@@ -113,9 +129,9 @@ func DecodeCommand(b []byte) (Command, error) {
 		c.IfMatch = r.tags("if-match")
 	}
 	c.Key = r.String("key", api.MaxKey)
-	limit := api.MaxValue
-	if c.Op == api.OpBatch {
-		limit = api.MaxBatch
+	limit := api.MaxBatch
+	if ofRow {
+		limit = api.MaxValue
 	}
 	c.Value = r.Bytes("value", limit)
 	if err := r.Done(); err != nil {
@@ -124,14 +140,15 @@ func DecodeCommand(b []byte) (Command, error) {
 	return c, nil
 }
 
-// OnlyDeletes reports whether an encoded command is a delete, or a batch of nothing but deletes.
-func OnlyDeletes(b []byte) bool {
-	if len(b) < 2 || api.Op(b[1]) == api.OpPut { // every appended entry is checked, and most are puts
+// AddsNoRows reports whether an encoded command adds no row and no lease, so that a full disk takes it.
+func AddsNoRows(b []byte) bool {
+	// Every appended entry is checked, and most have puts.
+	if len(b) < 3 || api.Op(b[1]) == api.OpPut || api.Op(b[1]) == api.OpTxn && b[2]&flagNoPuts == 0 {
 		return false
 	}
 	c, err := DecodeCommand(b)
 	if err != nil || c.Op != api.OpBatch {
-		return c.Op == api.OpDelete
+		return err == nil && c.Op != api.OpGrant && c.Op != api.OpLoad
 	}
 	each := ReadChanges(c.Value)
 	for each.Next() {

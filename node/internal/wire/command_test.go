@@ -124,19 +124,28 @@ func FuzzDecodeCommand(f *testing.F) {
 	})
 }
 
-func TestOnlyDeletesRecognizesCommandsWithoutPuts(t *testing.T) {
+func TestAddsNoRowsRecognizesCommandsWithoutPuts(t *testing.T) {
 	del, put := api.Change{Key: "k", Delete: true}, api.Change{Key: "k"}
 	for name, x := range map[string]struct {
 		command wire.Command
 		want    bool
 	}{
-		"put":                {wire.Command{Op: api.OpPut, Key: "k"}, false},
-		"conditional delete": {wire.Command{Op: api.OpDelete, Key: "k", IfExists: true, Keyed: true}, true},
-		"batch of deletes":   {wire.Command{Op: api.OpBatch, Value: wire.AppendChanges(nil, []api.Change{del, del})}, true},
-		"batch with a put":   {wire.Command{Op: api.OpBatch, Value: wire.AppendChanges(nil, []api.Change{del, put})}, false},
+		"put":                      {wire.Command{Op: api.OpPut, Key: "k"}, false},
+		"transaction":              {wire.Command{Op: api.OpTxn}, false},
+		"transaction without puts": {wire.Command{Op: api.OpTxn, NoPuts: true}, true},
+		"grant":                    {wire.Command{Op: api.OpGrant}, false},
+		"load":                     {wire.Command{Op: api.OpLoad}, false},
+		"compaction":               {wire.Command{Op: api.OpCompact}, true},
+		"revocation":               {wire.Command{Op: api.OpRevoke}, true},
+		"renewal":                  {wire.Command{Op: api.OpRenew}, true},
+		"tick":                     {wire.Command{Op: wire.OpTick}, true},
+		"expiry":                   {wire.Command{Op: wire.OpExpire}, true},
+		"conditional delete":       {wire.Command{Op: api.OpDelete, Key: "k", IfExists: true, Keyed: true}, true},
+		"batch of deletes":         {wire.Command{Op: api.OpBatch, Value: wire.AppendChanges(nil, []api.Change{del, del})}, true},
+		"batch with a put":         {wire.Command{Op: api.OpBatch, Value: wire.AppendChanges(nil, []api.Change{del, put})}, false},
 	} {
 		b := wire.AppendCommand(nil, &x.command)
-		if wire.OnlyDeletes(b) != x.want || wire.OnlyDeletes(b[:len(b)-1]) {
+		if wire.AddsNoRows(b) != x.want || wire.AddsNoRows(b[:len(b)-1]) {
 			t.Errorf("%s: want %t, and false if it is cut", name, x.want)
 		}
 	}

@@ -1,0 +1,85 @@
+package mvcc
+
+import (
+	"bytes"
+
+	"tidal/node/internal/history"
+	"tidal/node/internal/store"
+)
+
+// eachPast is each for a place that later changes follow. It merges the current heads with the past ones: a row's
+// head at that place is the first one that was replaced there or later, or else the current one. If that head was put
+// later too, the row did not exist.
+func (d *data) eachPast(span history.Span, at history.Cursor, f func(key, stored []byte) error) error {
+	heads, err := d.src.View(d.rowBounds(span))
+	if err != nil {
+		return err
+	}
+	lo, hi := bytes.Clone(d.pastBound(span.From)), d.end(SubPast)
+	if span.To != "" {
+		hi = d.pastBound(span.To)
+	}
+	past, err := d.src.View(lo, hi)
+	if err == nil {
+		err = closeAfter(past, merge(heads, &pastRows{view: past, at: at}, f))
+	}
+	return closeAfter(heads, err)
+}
+
+func merge(heads *store.View, past *pastRows, f func(key, stored []byte) error) error {
+	emit := func(key, stored []byte) error {
+		if valid, err := writtenBefore(stored, past.at); !valid {
+			return err
+		}
+		return f(key, stored)
+	}
+	more, err := heads.Seek(nil), past.seek(nil)
+	for err == nil && (more || past.valid) {
+		order := 1
+		switch {
+		case !past.valid:
+			order = -1
+		case more:
+			order = bytes.Compare(heads.Key()[prefixBytes:], past.key)
+		}
+		if order < 0 {
+			err = emit(heads.Key()[prefixBytes:], heads.Value())
+		} else if err = emit(past.key, past.view.Value()); err == nil {
+			err = past.next()
+		}
+		if order <= 0 {
+			more = heads.Next()
+		}
+	}
+	return err
+}
+
+// pastRows walks the rows that were replaced or deleted at a place or later. For each, the view stands at the first
+// such head.
+type pastRows struct {
+	view   *store.View
+	at     history.Cursor
+	valid  bool   // the view stands at a head
+	key    []byte // of that row
+	target []byte // buffer for seeks
+}
+
+// seek moves to the first row at or after a database key. It seeks past the older heads, of which a row may have
+// millions.
+func (p *pastRows) seek(to []byte) error {
+	for p.valid = p.view.Seek(to); p.valid; p.valid = p.view.Seek(p.target) {
+		shared, replaced, err := splitPast(p.view.Key())
+		if err != nil {
+			return err
+		}
+		p.target = append(p.target[:0], shared...)
+		if !replaced.Before(p.at) {
+			p.key = appendUnescaped(p.key[:0], shared)
+			return nil
+		}
+		p.target = appendPlace(p.target, p.at)
+	}
+	return nil
+}
+
+func (p *pastRows) next() error { return p.seek(append(p.target, 0xff)) }

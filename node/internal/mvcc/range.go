@@ -1,0 +1,138 @@
+package mvcc
+
+import (
+	"bytes"
+	"cmp"
+	"math"
+	"slices"
+	"strings"
+
+	"tidal/node/internal/history"
+)
+
+// sortSlack is how many rows beyond twice its limit a sorted range holds before it drops the worst.
+const sortSlack = 1024
+
+// candidate is a row of a range whose value, if it is stored apart, may not have been read yet.
+type candidate struct {
+	key  string
+	head Head
+}
+
+// selection collects the rows of a range.
+type selection struct {
+	r      *Reader
+	q      *history.Range
+	wanted int  // rows to hold: the limit, and one more to tell whether there are more
+	sorted bool // by anything but ascending keys
+	all    bool // any row of the span may be among the wanted ones, not only the first
+	rows   []candidate
+}
+
+// readRange reads the rows that a range had before a place.
+func (r *Reader) readRange(q *history.Range, at history.Cursor, result *history.Result) error {
+	s := selection{r: r, q: q, wanted: math.MaxInt / 4, sorted: q.SortBy != history.FieldKey || q.Descending}
+	s.all = s.sorted && !(q.LimitFirst && q.Created == history.Bounds{} && q.Modified == history.Bounds{})
+	switch {
+	case q.CountOnly:
+		s.wanted, s.all = 0, false
+	case q.Limit > 0 && q.Limit < int64(s.wanted):
+		s.wanted = int(q.Limit) + 1
+	}
+	err := r.each(q.Span, at, func(key, stored []byte) error {
+		if result.Count++; !s.all && len(s.rows) >= s.wanted {
+			return nil
+		}
+		return s.add(key, stored)
+	})
+	if err != nil {
+		return err
+	}
+	s.sort()
+	if result.More = len(s.rows) > 0 && len(s.rows) >= s.wanted; result.More {
+		s.truncate(s.wanted - 1)
+	}
+	result.Rows, err = s.finish()
+	return err
+}
+
+func (c *candidate) size() int {
+	return (&history.Row{Key: c.key, Value: c.head.inline}).Size()
+}
+
+func (s *selection) add(key, stored []byte) error {
+	h, err := DecodeHead(stored)
+	if err != nil || !s.q.Created.Contains(h.created) || !s.q.Modified.Contains(h.Modified) {
+		return err
+	}
+	switch {
+	case s.q.SortBy == history.FieldValue, !s.q.KeysOnly && !h.Apart():
+		if h.inline, err = s.r.valueOf(&h); err != nil {
+			return err
+		}
+		h.number = 0
+	default:
+		h.inline = nil
+	}
+	s.rows = append(s.rows, candidate{string(key), h})
+	err = s.r.take(s.rows[len(s.rows)-1].size())
+	if len(s.rows) > s.wanted && (err != nil || len(s.rows) > 2*s.wanted+sortSlack) {
+		s.sort()
+		s.truncate(s.wanted)
+		return s.r.take(0)
+	}
+	return err
+}
+
+// sort keeps rows that tie in the order of their keys.
+func (s *selection) sort() {
+	if !s.sorted {
+		return
+	}
+	slices.SortFunc(s.rows, func(a, b candidate) int {
+		var order int
+		switch s.q.SortBy {
+		case history.FieldKey:
+			order = strings.Compare(a.key, b.key)
+		case history.FieldValue:
+			order = bytes.Compare(a.head.inline, b.head.inline)
+		default:
+			order = cmp.Compare(a.head.field(s.q.SortBy), b.head.field(s.q.SortBy))
+		}
+		if s.q.Descending {
+			order = -order
+		}
+		return cmp.Or(order, strings.Compare(a.key, b.key))
+	})
+}
+
+func (s *selection) truncate(n int) {
+	for i := n; i < len(s.rows); i++ {
+		s.r.room += s.rows[i].size()
+	}
+	s.rows = slices.Delete(s.rows, n, len(s.rows))
+}
+
+// finish reads the values that are still missing. It first checks that they fit into the answer.
+func (s *selection) finish() (rows []history.Row, err error) {
+	if len(s.rows) == 0 {
+		return nil, nil
+	}
+	for i := 0; i < len(s.rows) && err == nil && !s.q.KeysOnly; i++ {
+		if h := &s.rows[i].head; h.Apart() {
+			err = s.r.take(h.Size)
+		}
+	}
+	rows = make([]history.Row, len(s.rows))
+	for i := 0; i < len(rows) && err == nil; i++ {
+		h := &s.rows[i].head
+		switch rows[i] = h.row(s.rows[i].key); {
+		case s.q.KeysOnly:
+		case h.Apart():
+			rows[i].Value, err = s.r.valueOf(h)
+		default:
+			rows[i].Value = h.inline
+		}
+	}
+	return rows, err
+}

@@ -1,0 +1,172 @@
+package owner
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"tidal/node/api"
+	"tidal/node/internal/history"
+	"tidal/node/internal/mvcc"
+	"tidal/node/internal/notify"
+	"tidal/node/internal/table"
+)
+
+// pollMargin is how long before its deadline a poll stops waiting, so that its answer arrives in time.
+const pollMargin = 500 * time.Millisecond
+
+// history returns the state of a history table, or nil for another table.
+func (r *replica) history() *mvcc.State { return r.table.Load().History() }
+
+// configureEntry returns the entry that brings the table's log in line with the metadata, or nil.
+func (r *replica) configureEntry() []byte {
+	want := r.placement.Load().source.History
+	if !want.On {
+		return nil
+	}
+	if s := r.history(); s != nil && s.Retention == want.Retention {
+		return nil
+	}
+	return mvcc.ConfigureEntry(want.Retention)
+}
+
+// ensureHistory switches a table to history if the metadata says so, before the owner serves a request.
+func (t *Tables) ensureHistory(ctx context.Context, r *replica) error {
+	if r.history() != nil {
+		return nil // the upkeep changes the retention
+	}
+	entry := r.configureEntry()
+	if entry == nil {
+		return nil
+	}
+	if _, err := t.o.Host.Propose(ctx, uint64(r.info.ID), [16]byte{}, entry); err != nil {
+		return t.notDone(r, err)
+	}
+	return nil
+}
+
+// notDone is refusal for the failure of an entry that only prepares a request. The request itself had no effect.
+func (t *Tables) notDone(r *replica, err error) error {
+	if err = t.refusal(r, err); api.CodeOf(err) == api.CodeOutcomeUnknown {
+		return &api.Error{Code: api.CodeNoOwner, Message: "node " + t.o.Node + " could not reach a quorum of table " + r.info.Name + " in time"}
+	}
+	return err
+}
+
+func (r *replica) noHistoryError() error {
+	if r.placement.Load().source.History.On {
+		return &api.Error{Code: api.CodeNoOwner, Message: "table " + r.info.Name + " is being switched to history"}
+	}
+	return &api.Error{
+		Code: api.CodeNoHistory, Message: "table " + r.info.Name + " has no history",
+		Hint: "turn it on with tidal tables history " + r.info.Name + " 1h",
+	}
+}
+
+// checkOpen refuses a client's request while a table is being loaded.
+func (r *replica) checkOpen() error {
+	if s := r.history(); s != nil && s.Closed {
+		return mvcc.Closed.Err()
+	}
+	return nil
+}
+
+// applied returns the value of api.Response.Applied.
+func (r *replica) applied(index uint64) api.Position {
+	if r.history() == nil {
+		return api.Position{}
+	}
+	return api.Position{Table: r.info.ID, Index: index}
+}
+
+// executeCall serves a request of package history.
+func (t *Tables) executeCall(ctx context.Context, r *replica, req *api.Request) (*api.Response, error) {
+	call, err := table.DecodeCall(req.Op, req.Value)
+	if err != nil {
+		return nil, err
+	}
+	var a *history.Answer
+	index := r.gauge.Applied.Load()
+	switch {
+	case req.Op != api.OpLoad && r.history() == nil:
+		err = r.noHistoryError()
+	case req.Op == api.OpRenew:
+		a, err = t.renew(ctx, r, call.Lease.ID)
+	case req.Op.Writes():
+		a, index, err = t.writeCall(ctx, r, req, &call)
+	default:
+		a, err = t.readCall(ctx, r, req, &call)
+	}
+	if err != nil {
+		return nil, err
+	}
+	a.Table, a.Term = r.info.ID, r.state.Load().Term
+	return &api.Response{
+		Found: true, Value: history.AppendAnswer(nil, a),
+		Version: api.Version{Table: r.info.ID, Index: uint64(a.Revision)}, Applied: api.Position{Table: r.info.ID, Index: index},
+	}, nil
+}
+
+// writeCall also returns the index of the entry that applied the write.
+func (t *Tables) writeCall(ctx context.Context, r *replica, req *api.Request, call *table.Call) (*history.Answer, uint64, error) {
+	applied, err := t.write(ctx, r, req, call.Frees())
+	if err != nil {
+		return nil, 0, err
+	}
+	a, err := call.Written(applied.History, func() (*mvcc.Reader, error) { return table.OpenHistory(t.o.DB, r.info.ID) })
+	if errors.Is(err, table.ErrNoHistory) { // the next owner repeats the answer
+		err = &api.Error{Code: api.CodeOutcomeUnknown, Message: "the replica of table " + r.info.Name + " left node " + t.o.Node + " before the write was answered"}
+	}
+	return a, applied.Index, err
+}
+
+func (t *Tables) readCall(ctx context.Context, r *replica, req *api.Request, call *table.Call) (*history.Answer, error) {
+	if !req.Local && (req.Op != api.OpPoll || call.Poll.Confirm) {
+		if err := t.confirm(ctx, r); err != nil {
+			return nil, err
+		}
+	}
+	if req.Op != api.OpPoll {
+		r.usage.reads.Add(1)
+	} else if call.Poll.Wait {
+		if err := t.awaitRevision(ctx, r, call.Poll.From.Revision); err != nil {
+			return nil, err
+		}
+	}
+	elapsed := t.o.Host.Clock() - max(time.Duration(r.gauge.Moved.Load()), r.opened)
+	reader, err := table.OpenHistory(t.o.DB, r.info.ID)
+	if errors.Is(err, table.ErrNoHistory) { // the replica was removed
+		return nil, r.staleOwnerError(t.o.Node, r.state.Load())
+	}
+	if err != nil {
+		return nil, err
+	}
+	a, err := call.Read(reader, elapsed)
+	if closed := reader.Close(); closed != nil {
+		return nil, fmt.Errorf("table %s: %w", r.info.Name, closed)
+	}
+	return a, err
+}
+
+// awaitRevision waits until the database shows a revision, for at most history.PollWait. It fails as soon as this node
+// does not lead the table. It needs no raft message, so a watched table still quiesces.
+func (t *Tables) awaitRevision(ctx context.Context, r *replica, revision int64) error {
+	end := time.Now().Add(history.PollWait)
+	if deadline, ok := ctx.Deadline(); ok && deadline.Add(-pollMargin).Before(end) {
+		end = deadline.Add(-pollMargin)
+	}
+	for {
+		changed := r.changed.Wait()
+		if s := r.state.Load(); !s.Leads {
+			return r.staleOwnerError(t.o.Node, s)
+		}
+		left := time.Until(end)
+		if s := r.history(); s == nil || s.Revision >= revision || left <= 0 {
+			return nil
+		}
+		if notify.Sleep(ctx, left, changed) {
+			return t.refusal(r, ctx.Err())
+		}
+	}
+}
