@@ -298,6 +298,7 @@ func (n *node) lifecycle(ctx, run context.Context, g *errgroup.Group) error {
 	}
 	if run.Err() == nil && ctx.Err() == nil {
 		n.enter(ready.Serving)
+		n.server.OpenHTTP2()
 		n.notice(NoticeReady)
 	}
 	n.serveUntilStop(ctx, run)

@@ -128,6 +128,7 @@ func (n *node) gracePeriod(ctx context.Context, err error) {
 	n.linger(ctx)
 	n.flush() // Close waits for it
 	n.server.Draining()
+	n.server.DrainCallers()
 	grace := time.Now()
 	t := time.NewTicker(20 * time.Millisecond)
 	defer t.Stop()
@@ -238,6 +239,7 @@ func (n *node) shutPort(waits context.Context, port *os.File) {
 		return
 	}
 	n.restart.port, n.restart.shut = port, time.Now()
+	n.server.DrainCallers()
 	time.AfterFunc(closeTimeout, func() { close(n.restart.timedOut) })
 	n.await(waits, endTimeout-lastAnswers, n.server.Quiet)
 	n.log.InfoContext(waits, "connections ended", "left", n.server.Connections(), "duration", time.Since(n.restart.shut))

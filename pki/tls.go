@@ -159,7 +159,7 @@ func (k *Keypair) Leaf() *x509.Certificate {
 	return nil
 }
 
-// ServerTLS returns the configuration for a node's listener, with TLS 1.3 and HTTP/1.1. Client certificates are
+// ServerTLS returns the configuration for a node's listener, with TLS 1.3, HTTP/1.1 and HTTP/2. Client certificates are
 // optional, but must be valid and carry an identity of this cluster. Routes that require one call PeerNode or
 // ClientRole. If the underlying connection implements Shown, it receives the presented certificate.
 func (k *Keypair) ServerTLS() *tls.Config {
@@ -178,7 +178,8 @@ func (k *Keypair) ServerTLS() *tls.Config {
 func (k *Keypair) serverConfig(m *material) *tls.Config {
 	return &tls.Config{
 		MinVersion: tls.VersionTLS13,
-		NextProtos: []string{"http/1.1"},
+		// The server's order decides, so only a client that offers nothing else gets HTTP/2, as gRPC clients do.
+		NextProtos: []string{"http/1.1", "h2"},
 		ClientAuth: tls.VerifyClientCertIfGiven,
 		ClientCAs:  m.roots,
 		// A resumed session could outlive the trust in its root.

@@ -190,8 +190,8 @@ func TestHandshakeRefusesWrongNodeHostOrAuthority(t *testing.T) {
 	}
 	h2 := a.NodeTLS("")
 	h2.NextProtos = []string{"h2"}
-	if m = meet(t, b.ServerTLS(), h2, "localhost"); m.acceptError == nil {
-		t.Error("a client that speaks HTTP/2 alone was accepted")
+	if m = meet(t, b.ServerTLS(), h2, "localhost"); m.accepted.NegotiatedProtocol != "h2" {
+		t.Errorf("a client that speaks HTTP/2 alone negotiated %q, %v", m.accepted.NegotiatedProtocol, m.acceptError)
 	}
 	h2.NextProtos = []string{"h2", "http/1.1"}
 	if m = meet(t, b.ServerTLS(), h2, "localhost"); m.accepted.NegotiatedProtocol != "http/1.1" {

@@ -162,6 +162,7 @@ type Health struct {
 	Node    string   `json:"node"`
 	Phase   string   `json:"phase"`
 	Reasons []Reason `json:"reasons,omitempty"` // causes of the status "unavailable"
+	Health  string   `json:"health,omitempty"`  // "true" or "false": the status as etcd's clients read it
 }
 
 // Reason is one thing that keeps a node from being ready.

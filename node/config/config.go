@@ -16,6 +16,7 @@ type Config struct {
 	Cluster Cluster `toml:"cluster"`
 	TLS     TLS     `toml:"tls"`
 	Metrics Metrics `toml:"metrics,omitempty"`
+	Etcd    Etcd    `toml:"etcd,omitempty"`
 }
 
 // Node holds a node's identity, data directory and addresses.

@@ -40,6 +40,9 @@ ca   = "certs/bundle.crt"
 cert = "/etc/tidal/tls.crt"
 key  = "tls.key"
 
+[etcd]
+progress_interval = "1m"
+
 [metrics]
 listen = ":9433"
 `
@@ -82,6 +85,7 @@ func TestLoadFileRecordsSourceOfEachKey(t *testing.T) {
 				Cluster: config.Cluster{Name: "prod", Join: []string{"https://10.0.0.7:8433"}, Members: map[string]string{"a": "https://node-a:8433", "b": "https://[2001:db8::2]:8433", "c": "https://node-c.example.:8433"}},
 				TLS:     config.TLS{CA: filepath.Join(dir, "certs/bundle.crt"), Cert: "/etc/tidal/tls.crt", Key: filepath.Join(dir, "tls.key")},
 				Metrics: config.Metrics{Listen: ":9433"},
+				Etcd:    config.Etcd{ProgressInterval: "1m"},
 			}
 			if diff := cmp.Diff(want, got.Config); diff != "" {
 				t.Error(diff)

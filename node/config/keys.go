@@ -90,6 +90,10 @@ func Keys() []Key {
 			Name: "metrics.listen", Form: "HOST:PORT", Doc: "second address that serves /metrics alone, over HTTP and without a certificate",
 			text: func(c *Config) *string { return &c.Metrics.Listen },
 		},
+		{
+			Name: "etcd.progress_interval", Form: "DURATION", Doc: "interval of the progress notifications of an idle etcd watch; 5s by default",
+			text: func(c *Config) *string { return &c.Etcd.ProgressInterval },
+		},
 	}
 }
 

@@ -45,6 +45,7 @@ func (e *Effective) Validate() error {
 	v.addresses()
 	v.tls()
 	v.metrics()
+	v.etcd()
 	if more := len(v.problems) - maxProblems; more > 0 {
 		v.problems = append(v.problems[:maxProblems], fmt.Errorf("and %d more", more))
 	}

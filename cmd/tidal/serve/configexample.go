@@ -40,6 +40,9 @@ key  = "tls.key"
 
 # [metrics]                                   # off by default
 # listen = "0.0.0.0:9433"                     # /metrics over HTTP, without a client certificate
+
+# [etcd]
+# progress_interval = "5s"                    # of an idle watch that asks for progress
 `
 
 // operatorExample is an operator's file.

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"crypto/tls"
 	"errors"
 
 	"tidal/node/api"
@@ -37,7 +38,18 @@ func (x *exchange) authorize(n need) error {
 	if n == needNothing {
 		return nil
 	}
-	cs := x.r.TLS
+	err := checkCertificate(x.r.TLS, x.expired)
+	if err != nil || n == needCertificate {
+		return err
+	}
+	if x.principal, err = x.s.identify(x.r.TLS); err != nil {
+		return err
+	}
+	return kv.RequireRole(x.principal, n.role())
+}
+
+// checkCertificate returns an error if a TLS connection has no valid client certificate.
+func checkCertificate(cs *tls.ConnectionState, expired bool) error {
 	if cs != nil && len(cs.PeerCertificates) == 0 {
 		return &api.Error{
 			Code:    api.CodeUnauthorized,
@@ -45,21 +57,19 @@ func (x *exchange) authorize(n need) error {
 			Hint:    "connect with a certificate that tidal certs made for a client",
 		}
 	}
-	if x.expired {
+	if expired {
 		return errExpired()
 	}
-	if n == needCertificate {
-		return nil
+	return nil
+}
+
+// identify returns the principal of a connection, or an *api.Error.
+func (s *Server) identify(cs *tls.ConnectionState) (api.Principal, error) {
+	principal, err := s.o.Identify(cs)
+	if _, ok := errors.AsType[*api.Error](err); err != nil && !ok {
+		err = &api.Error{Code: api.CodeForbidden, Message: "the client certificate gives no role here: " + err.Error()}
 	}
-	principal, err := x.s.o.Identify(cs)
-	if err != nil {
-		if _, ok := errors.AsType[*api.Error](err); ok {
-			return err
-		}
-		return &api.Error{Code: api.CodeForbidden, Message: "the client certificate gives no role here: " + err.Error()}
-	}
-	x.principal = principal
-	return kv.RequireRole(principal, n.role())
+	return principal, err
 }
 
 func errExpired() error {

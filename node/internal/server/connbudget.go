@@ -1,6 +1,7 @@
 package server
 
 import (
+	"context"
 	"fmt"
 	"net"
 	"net/http"
@@ -111,23 +112,31 @@ func (s *Server) trackConn(nc net.Conn, state http.ConnState) {
 // admitConn admits the connection of an authorized request, or refuses the request and closes the connection.
 func (x *exchange) admitConn(nc net.Conn) error {
 	s := x.s
-	if s.tryAdmit(nc) {
+	if s.admit(x.r.Context(), nc) {
 		return nil
 	}
-	select { // after a burst, the connections are idle but not for long enough
-	case <-time.After(2 * minEvictIdle):
-		if s.tryAdmit(nc) {
-			return nil
-		}
-	case <-x.r.Context().Done():
-	}
-	s.countShed(1)
 	x.w.Header()["Connection"] = []string{"close"}
 	return &api.Error{
 		Code: api.CodeTooMany, RetryAfter: time.Second,
 		Message: fmt.Sprintf("node %s has as many busy connections as its limit of open files allows", s.o.Node),
 		Hint:    "use fewer connections, or raise the node's limit (LimitNOFILE, ulimit -n)",
 	}
+}
+
+// admit reports whether the connection got a place, now or after a short wait.
+func (s *Server) admit(ctx context.Context, nc net.Conn) bool {
+	if s.tryAdmit(nc) {
+		return true
+	}
+	select { // after a burst, the connections are idle but not for long enough
+	case <-time.After(2 * minEvictIdle):
+		if s.tryAdmit(nc) {
+			return true
+		}
+	case <-ctx.Done():
+	}
+	s.countShed(1)
+	return false
 }
 
 // tryAdmit reports whether the connection got a place, if necessary that of an idle one.

@@ -26,18 +26,20 @@ const staleResponseTimeout = time.Minute
 // request.
 const handshakeGrace = 3 * time.Second
 
-// conns tracks client connections, including streams (upgraded to tidal's own protocol) and lanes (HTTP
-// row requests served without net/http). Package peer tracks peer connections.
+// conns tracks client connections, including streams (upgraded to tidal's own protocol), lanes (HTTP
+// row requests served without net/http) and the callers of etcd's API. Package peer tracks peer connections.
 //
 // A drain closes connections after their next response: DrainExisting those open at the call, Draining all.
+// Callers stay until DrainCallers.
 type conns struct {
 	mu              sync.Mutex
 	open            map[net.Conn]*conn
 	budget          connBudget
 	drainExistingAt time.Time      // last call of DrainExisting; zero: never
 	drainAllAt      time.Time      // last call of Draining; zero: never
-	streams         sync.WaitGroup // running streams and lanes
-	ended           bool           // no new streams or lanes are allowed
+	drainCallersAt  time.Time      // call of DrainCallers; zero: never
+	streams         sync.WaitGroup // running streams, lanes and HTTP/2 connections
+	ended           bool           // no new ones are allowed
 }
 
 // conn is the state of one client connection.
@@ -52,6 +54,7 @@ type conn struct {
 	tls         *tls.ConnectionState // nil during the handshake, and in plaintext
 	stream      *stream              // nil unless upgraded to a stream
 	lane        *lane                // nil unless a lane serves the connection
+	caller      *Caller              // nil unless it speaks HTTP/2, or has a request at the JSON gateway
 	handedBack  bool                 // a lane has returned the connection to net/http for good
 	staleSince  time.Time            // time at which the connection was found stale or expired
 }
@@ -60,6 +63,9 @@ type conn struct {
 func (c *conn) busy() (active bool, lastActive time.Time) {
 	if st := c.stream; st != nil {
 		return st.inFlight.Load() > 0, st.s.started.Add(time.Duration(st.lastActive.Load()))
+	}
+	if c.http2() {
+		return c.caller.calls.Load() > 0, c.caller.s.started.Add(time.Duration(c.caller.lastActive.Load()))
 	}
 	return c.active, c.lastActive
 }
@@ -97,7 +103,7 @@ func (c *conns) track(nc net.Conn, state http.ConnState) {
 	now := time.Now()
 	switch state {
 	case http.StateHijacked, http.StateClosed:
-		if entry := c.open[nc]; entry == nil || entry.lane == nil {
+		if entry := c.open[nc]; entry == nil || entry.lane == nil && !entry.http2() {
 			c.forget(nc)
 		}
 		return
@@ -260,19 +266,26 @@ func (c *conns) goAwayIf(match func(*conn) bool) {
 	}
 }
 
-// EndStreams closes all streams and lanes after their pending requests, and allows no new ones.
+// EndStreams closes all streams, lanes and HTTP/2 connections after their pending requests, and allows no new ones.
 // When ctx ends, it cancels the requests. It returns when all have finished.
 func (s *Server) EndStreams(ctx context.Context) {
 	s.conns.mu.Lock()
 	s.conns.ended = true
 	var all []*stream
 	var lanes []*lane
+	var cancels []context.CancelCauseFunc
 	for _, entry := range s.conns.open {
+		if entry.caller != nil {
+			entry.caller.leave()
+		}
+		if entry.http2() {
+			cancels = append(cancels, entry.caller.cancel)
+		}
 		if entry.stream != nil {
-			all = append(all, entry.stream)
+			all, cancels = append(all, entry.stream), append(cancels, entry.stream.cancel)
 		}
 		if entry.lane != nil {
-			lanes = append(lanes, entry.lane)
+			lanes, cancels = append(lanes, entry.lane), append(cancels, entry.lane.cancel)
 		}
 	}
 	s.conns.mu.Unlock()
@@ -283,11 +296,8 @@ func (s *Server) EndStreams(ctx context.Context) {
 		l.end()
 	}
 	stop := context.AfterFunc(ctx, func() {
-		for _, st := range all {
-			st.cancel(errNodeStopping)
-		}
-		for _, l := range lanes {
-			l.cancel(errNodeStopping)
+		for _, cancel := range cancels {
+			cancel(errNodeStopping)
 		}
 	})
 	defer stop()
@@ -312,11 +322,13 @@ func (s *Server) recycleIf(match func(net.Conn, *conn) bool) {
 	}
 	s.conns.mu.Unlock()
 	s.conns.goAwayIf(func(entry *conn) bool { return entry.stale })
+	s.conns.leaveIf(func(entry *conn) bool { return entry.stale })
 }
 
 // Tidy closes connections with an expired client certificate, and stale connections that are idle.
 // A response in progress gets staleResponseTimeout to finish.
 func (s *Server) Tidy(now time.Time) {
+	s.conns.leaveIf(func(entry *conn) bool { return entry.outstays(now) })
 	for _, nc := range s.connsWhere(func(entry *conn) bool {
 		expired := entry.expired(now)
 		active, lastActive := entry.busy()
@@ -324,7 +336,7 @@ func (s *Server) Tidy(now time.Time) {
 			entry.staleSince = now
 		}
 		if active {
-			if entry.stream != nil { // a busy stream may never become idle
+			if entry.stream != nil || entry.caller != nil { // a busy stream may never become idle
 				lastActive = entry.staleSince
 			}
 			return (expired || entry.stale) && now.Sub(lastActive) >= staleResponseTimeout
@@ -386,11 +398,12 @@ func connOf(nc net.Conn, entry *conn) Conn {
 	return c
 }
 
-// Settled is Quiet for the connections accepted before the last call of DrainExisting or Draining.
-// A restart waits for this while the port still accepts connections.
+// Settled is Quiet for the connections accepted before the last call of DrainExisting or Draining,
+// except those of callers. A restart waits for this while the port still accepts connections.
 func (s *Server) Settled(quietPeriod time.Duration) bool {
 	return s.quietExcept(quietPeriod, func(entry *conn) bool {
-		return entry.accepted.After(s.conns.drainExistingAt) && (s.conns.drainAllAt.IsZero() || entry.accepted.After(s.conns.drainAllAt))
+		return entry.caller != nil ||
+			entry.accepted.After(s.conns.drainExistingAt) && (s.conns.drainAllAt.IsZero() || entry.accepted.After(s.conns.drainAllAt))
 	})
 }
 
@@ -422,6 +435,9 @@ func (s *Server) quietExcept(quietPeriod time.Duration, except func(*conn) bool)
 			drainStart = c.drainExistingAt
 		}
 		active, lastActive := entry.busy()
+		if entry.http2() { // it closes itself
+			return false
+		}
 		if active || entry.awaitsFirstRequest(quietPeriod) || time.Since(lastActive) < quietPeriod || time.Since(drainStart) < quietPeriod {
 			return false
 		}

@@ -9,5 +9,8 @@
 // net/http and parses further simple row requests itself. Both paths use the same handlers, and
 // FuzzLane checks that they behave alike.
 //
+// HTTP/2 connections and the paths of etcd's JSON gateway go to Options.Etcd, as callers. They share the
+// authentication, the budgets and the drain of the other connections.
+//
 // The package stores no data.
 package server

@@ -59,7 +59,7 @@ type Event struct {
 	Cut    bool // the node aborted the response
 }
 
-// Options configure a Server. All are required except Observe, Metrics and Peer.
+// Options configure a Server. All are required except Observe, Metrics, Peer and Etcd.
 type Options struct {
 	Node    string // own id
 	Rows    *kv.Service
@@ -86,6 +86,7 @@ type Options struct {
 	Observe  func(Event)
 	Metrics  http.Handler // GET /metrics
 	Peer     http.Handler // GET /internal/peer; admits peers by its own rules
+	Etcd     Etcd
 	Log      *slog.Logger
 }
 
@@ -135,7 +136,7 @@ func (s *Server) Configure(o Options) {
 func (s *Server) Handler() http.Handler { return http.HandlerFunc(s.serve) }
 
 // HTTPServer returns an http.Server with the handler and with time and size limits against slow
-// clients. HTTP/2 is off. The caller may set TLSConfig and BaseContext, but not ConnState.
+// clients. HTTP/2 connections go to Options.Etcd. The caller may set TLSConfig and BaseContext, but not ConnState.
 // Cancelling BaseContext with a cause marks the open requests as Cut.
 func (s *Server) HTTPServer() *http.Server {
 	s.web = &http.Server{
@@ -146,7 +147,7 @@ func (s *Server) HTTPServer() *http.Server {
 		MaxHeaderBytes:    64 << 10,
 		ConnState:         s.trackConn,
 		ConnContext:       connContext,
-		TLSNextProto:      map[string]func(*http.Server, *tls.Conn, http.Handler){},
+		TLSNextProto:      map[string]func(*http.Server, *tls.Conn, http.Handler){"h2": s.serveALPN},
 		// OPTIONS * gets the usual 404.
 		DisableGeneralOptionsHandler: true,
 		ErrorLog:                     slog.NewLogLogger(s.log.Handler(), slog.LevelDebug),
@@ -200,6 +201,10 @@ func (s *Server) end() {
 
 // serve answers a request from net/http, and then continues as a lane if possible.
 func (s *Server) serve(w http.ResponseWriter, r *http.Request) {
+	if isPreface(r) {
+		s.servePreface(w, r)
+		return
+	}
 	if s.gate != nil && !s.gate.pass(w, r) {
 		return
 	}
@@ -220,6 +225,10 @@ func (s *Server) handle(w http.ResponseWriter, r *http.Request) (x *exchange) {
 	rt, param, key := s.routes.match(r)
 	if link.last || s.draining.Load() && (!link.exempt || !rt.isRow()) {
 		h["Connection"] = []string{"close"}
+	}
+	if rt == nil && s.isGateway(r) {
+		x.gateway(nc)
+		return x
 	}
 	if rt == nil {
 		x.fail(&api.Error{

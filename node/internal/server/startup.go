@@ -24,6 +24,7 @@ type startupGate struct {
 
 	probes *Server // serves only the health routes
 	opened chan struct{}
+	http2  chan struct{} // closed by OpenHTTP2
 }
 
 // NewStarting returns a server that answers only the health paths, until Configure and then
@@ -33,7 +34,7 @@ func NewStarting(o Startup) *Server {
 	probes.o = Options{Node: o.Node, Log: o.Log, Observe: func(Event) {}}
 	probes.routes = newRoutes(healthEndpoints(o.Health))
 	s := newServer(o.Node, o.Log)
-	s.gate = &startupGate{Startup: o, probes: probes, opened: make(chan struct{})}
+	s.gate = &startupGate{Startup: o, probes: probes, opened: make(chan struct{}), http2: make(chan struct{})}
 	return s
 }
 

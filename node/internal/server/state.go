@@ -2,6 +2,7 @@ package server
 
 import (
 	"net/http"
+	"strconv"
 
 	"tidal/node/api"
 )
@@ -14,7 +15,7 @@ func health(probe func(Check) api.Health, check Check) handler {
 		}
 		answer := probe(check)
 		status := http.StatusOK
-		if answer.Status != "ok" {
+		if answer.Health = strconv.FormatBool(answer.Status == "ok"); answer.Status != "ok" {
 			status = http.StatusServiceUnavailable
 		}
 		return x.json(status, answer)

@@ -1,0 +1,49 @@
+package node
+
+import (
+	"context"
+	"net"
+	"net/http"
+
+	"tidal/node/api"
+	"tidal/node/internal/etcd"
+	"tidal/node/internal/kv"
+	"tidal/node/internal/server"
+	"tidal/node/internal/store"
+)
+
+// etcdFront implements server.Etcd.
+type etcdFront struct{ service *etcd.Service }
+
+func (n *node) newEtcd(rows *kv.Service) etcdFront {
+	return etcdFront{etcd.New(etcd.Options{
+		Node: n.o.Config.Node.ID, Rows: rows, Progress: n.o.Config.Etcd.Progress(), Cluster: n.cluster.ID, Table: n.etcdTable, Log: n.log,
+		Members:   func() []api.Member { return n.cluster.Head().Members },
+		DiskUsage: func(id api.TableID) (uint64, error) { return n.db.DiskUsage(store.GroupRange(uint64(id))) },
+	})}
+}
+
+func (n *node) etcdTable(name string) (etcd.Table, bool) {
+	info, exists := n.cluster.View().TableNamed(name)
+	route, routed := n.cluster.Peers.Find(name)
+	if !exists || !routed {
+		return etcd.Table{}, false
+	}
+	t := etcd.Table{ID: route.Table, Owner: route.Owner, Term: route.Term, Index: route.Born.Index}
+	for _, r := range info.Replicas {
+		if n.cluster.Peers.DiskFull(r.Node) {
+			t.Full = append(t.Full, r.Node)
+		}
+	}
+	return t, true
+}
+
+// ServeHTTP2 implements server.Etcd.
+func (f etcdFront) ServeHTTP2(ctx context.Context, nc net.Conn, c *server.Caller) {
+	f.service.ServeHTTP2(ctx, nc, c)
+}
+
+// ServeJSON implements server.Etcd.
+func (f etcdFront) ServeJSON(w http.ResponseWriter, r *http.Request, c *server.Caller, body func(limit int) ([]byte, error)) {
+	f.service.ServeJSON(w, r, c, body)
+}

@@ -1,0 +1,191 @@
+package etcd
+
+import (
+	"context"
+	"net"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/keepalive"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/protobuf/proto"
+)
+
+const (
+	maxCalls       = 4096 // open on a connection; further ones wait in the client
+	maxHeader      = 64 << 10
+	prefaceTimeout = 10 * time.Second
+	// Fixed windows bound the unread bytes of a call. A call that reads a large message widens its own.
+	callWindow = 64 << 10
+	connWindow = 4 << 20
+
+	// clientPings is the shortest interval that etcd allows. grpc-go's default would disconnect kube-apiserver.
+	clientPings = 5 * time.Second
+	// A silent client is pinged after pingAfter, and disconnected after pingTimeout more.
+	pingAfter   = time.Minute
+	pingTimeout = 20 * time.Second
+
+	// endStreamsAfter is the time from GOAWAY to the end of the streams. By then the client opens new ones elsewhere.
+	endStreamsAfter = 100 * time.Millisecond
+	// closeAfter is the time without a request or a write after which a connection that drains is closed. A frozen
+	// client must not keep the port shut.
+	closeAfter = time.Second
+)
+
+// connection is an HTTP/2 connection. It has a gRPC server of its own, because grpc-go sends GOAWAY only to all
+// connections of a server.
+type connection struct {
+	net.Conn
+
+	s      *Service
+	client Client
+	begun  time.Time
+
+	accepted  atomic.Bool
+	serving   chan struct{} // closed when gRPC reads; an earlier stop would close the connection without GOAWAY
+	ending    chan struct{} // closed when the streams must end
+	closed    chan struct{}
+	readOnce  sync.Once
+	closeOnce sync.Once
+	receivers sync.WaitGroup
+
+	requests atomic.Int64 // in progress, without the streams themselves
+	active   atomic.Int64 // last write or end of a request, in nanoseconds after begun
+	stopped  atomic.Bool  // the node has cut the calls off
+}
+
+// ServeHTTP2 serves gRPC on a connection, from its preface on. It returns when the connection is closed and its calls
+// have ended. When ctx ends, it cuts them off.
+func (s *Service) ServeHTTP2(ctx context.Context, nc net.Conn, client Client) {
+	c := &connection{
+		Conn: nc, s: s, client: client, begun: time.Now(),
+		serving: make(chan struct{}), ending: make(chan struct{}), closed: make(chan struct{}),
+	}
+	server := grpc.NewServer(
+		grpc.UnknownServiceHandler(c.handle),
+		grpc.MaxRecvMsgSize(maxMessage), grpc.MaxConcurrentStreams(maxCalls), grpc.MaxHeaderListSize(maxHeader),
+		grpc.StaticStreamWindowSize(callWindow), grpc.StaticConnWindowSize(connWindow), grpc.ConnectionTimeout(prefaceTimeout),
+		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: clientPings, PermitWithoutStream: true}),
+		grpc.KeepaliveParams(keepalive.ServerParameters{Time: pingAfter, Timeout: pingTimeout}),
+	)
+	defer context.AfterFunc(ctx, func() {
+		c.stopped.Store(true)
+		_ = c.Close() // it may be closed already
+	})()
+	var running sync.WaitGroup
+	running.Go(func() { _ = server.Serve(&listener{c: c, closed: make(chan struct{})}) }) // fails only after a stop
+	select {
+	case <-client.Leaving():
+	case <-c.closed:
+	}
+	select {
+	case <-c.serving:
+	case <-c.closed:
+	}
+	running.Go(c.drain)
+	server.GracefulStop()
+	_ = c.Close() // it may be closed already
+	running.Wait()
+	c.receivers.Wait()
+}
+
+// drain follows a GOAWAY: it ends the streams, and closes the connection unless the client does.
+func (c *connection) drain() {
+	c.touch()
+	select {
+	case <-time.After(endStreamsAfter):
+	case <-c.closed:
+	}
+	close(c.ending)
+	tick := time.NewTicker(closeAfter / 10)
+	defer tick.Stop()
+	for c.requests.Load() > 0 || time.Since(c.begun)-time.Duration(c.active.Load()) < closeAfter {
+		select {
+		case <-tick.C:
+		case <-c.closed:
+			return
+		}
+	}
+	_ = c.Close() // it may be closed already
+}
+
+func (c *connection) touch() { c.active.Store(int64(time.Since(c.begun))) }
+
+// Read implements net.Conn.
+func (c *connection) Read(p []byte) (int, error) {
+	c.readOnce.Do(func() { close(c.serving) })
+	return c.Conn.Read(p)
+}
+
+// Write implements net.Conn.
+func (c *connection) Write(p []byte) (int, error) {
+	defer c.touch()
+	return c.Conn.Write(p)
+}
+
+// Close implements net.Conn.
+func (c *connection) Close() error {
+	c.closeOnce.Do(func() { close(c.closed) })
+	return c.Conn.Close()
+}
+
+// handle serves every call of the connection.
+func (c *connection) handle(_ any, stream grpc.ServerStream) error {
+	ctx := stream.Context()
+	name, _ := grpc.Method(ctx)
+	m := c.s.byName[name]
+	if m == nil {
+		m = unknownMethod(name)
+	}
+	return c.s.serve(ctx, m, &call{
+		transport: grpcCall{stream, c}, s: c.s, ending: c.ending, receivers: &c.receivers,
+		requireLeader: slices.Contains(metadata.ValueFromIncomingContext(ctx, rpctypes.MetadataRequireLeaderKey), rpctypes.MetadataHasLeader),
+	}, c.client)
+}
+
+// grpcCall implements transport.
+type grpcCall struct {
+	stream grpc.ServerStream
+	c      *connection
+}
+
+func (g grpcCall) receive(m proto.Message) error { return g.stream.RecvMsg(m) }
+func (g grpcCall) send(m proto.Message) error    { return g.stream.SendMsg(m) }
+func (g grpcCall) cut() bool                     { return g.c.stopped.Load() }
+
+func (g grpcCall) begin() func() {
+	g.c.requests.Add(1)
+	return func() {
+		g.c.touch()
+		g.c.requests.Add(-1)
+	}
+}
+
+// listener yields one connection, and then waits for Close.
+type listener struct {
+	c      *connection
+	closed chan struct{}
+	once   sync.Once
+}
+
+// Accept implements net.Listener.
+func (l *listener) Accept() (net.Conn, error) {
+	if !l.c.accepted.Swap(true) {
+		return l.c, nil
+	}
+	<-l.closed
+	return nil, net.ErrClosed
+}
+
+// Close implements net.Listener.
+func (l *listener) Close() error {
+	l.once.Do(func() { close(l.closed) })
+	return nil
+}
+
+// Addr implements net.Listener.
+func (l *listener) Addr() net.Addr { return l.c.LocalAddr() }
