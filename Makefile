@@ -86,6 +86,7 @@ help-long:
 	@echo
 	@echo 'interop: other programs work with tidal'
 	@echo '  make interop            etcd, nats-server and Deno on our certificates, etcd and a real sshd under tidal roll; builds and installs them'
+	@echo '  make etcd               the etcd API judged by Kubernetes, etcd, etcdctl and Patroni; PARTS names some of its parts; needs micromamba'
 	@echo '  make openapi-client     generate a TypeScript client from docs/openapi.json and run it against a node; needs npm'
 	@echo
 	@echo 'kubernetes: needs root, cgroups v1 and micromamba'
@@ -294,6 +295,19 @@ DENO ?= 2.9.6
 interop: .interop/etcd .interop/etcdctl .interop/nats-server .interop/deno
 	.ci/sshd
 	TIDAL_INTEROP=$(CURDIR)/.interop $(GO) test -count=1 -timeout 15m -v -run 'TakesOurCertificates$$|^Test(RollOverSSHRestartsNodesAndQuotesNames|RollOfEtcdStopsOneMemberAtATime|RollOfEtcdDetectsTwoMembersDown)$$' $(PROCTEST)
+
+# Its module keeps the dependencies of etcd and Kubernetes out of ours. The parts measure time, so they run one by one.
+PARTS ?= storage differ robust change etcdctl patroni
+KUBERNETES ?= 1.34
+.PHONY: etcd
+etcd: build .interop/etcd .interop/etcdctl $(if $(filter change,$(PARTS)),.interop/kube-apiserver)
+	$(if $(filter patroni,$(PARTS)),.ci/patroni)
+	cd cmd/tidal/etcdtest && TIDAL_BIN=$(CURDIR)/bin/tidal TIDAL_INTEROP=$(CURDIR)/.interop CGO_ENABLED=0 \
+		$(GO) test -count=1 -p 1 -timeout 60m -v $(addprefix ./,$(PARTS))
+
+.interop/kube-apiserver:
+	micromamba create -yq -p $(CURDIR)/$@.env -c conda-forge kubernetes-server=$(KUBERNETES)
+	ln -s kube-apiserver.env/bin/kube-apiserver $@
 
 figures: build .interop/etcd .interop/nats-server
 	cd examples/compare && $(GO) run . -rounds $(N) $(ARGS) -tidal $(CURDIR)/bin/tidal -etcd $(CURDIR)/.interop/etcd -nats $(CURDIR)/.interop/nats-server

@@ -1,0 +1,2 @@
+// Package etcdctl runs etcd's command line against three nodes of tidal.
+package etcdctl

@@ -1,0 +1,108 @@
+package fleet
+
+import (
+	"context"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+)
+
+// Etcd is a cluster of etcd with its default settings.
+type Etcd struct {
+	*Site
+
+	peers map[string]string // the members' peer URLs
+}
+
+// StartEtcd starts up to three members.
+func StartEtcd(t *testing.T, tr Transport, members int) *Etcd {
+	t.Helper()
+	c := &Etcd{Site: newSite(t, tr), peers: map[string]string{}}
+	for _, name := range all {
+		c.peers[name] = "http://" + Address(t)
+	}
+	c.members = slices.Clone(founders[:members])
+	for _, name := range c.members {
+		c.start(name, "new")
+	}
+	for _, name := range c.members {
+		c.awaitRead(name)
+	}
+	return c
+}
+
+func (c *Etcd) start(name, state string) {
+	c.t.Helper()
+	list := mapped(c.members, func(member string) string { return member + "=" + c.peers[member] })
+	args := []string{
+		Tool(c.t, "etcd"), "--name", name, "--data-dir", filepath.Join(c.Dir, name),
+		"--listen-client-urls", c.url(name), "--advertise-client-urls", c.url(name),
+		"--listen-peer-urls", c.peers[name], "--initial-advertise-peer-urls", c.peers[name],
+		"--initial-cluster", strings.Join(list, ","), "--initial-cluster-state", state,
+	}
+	if f := c.files("nodes", name); c.transport == MutualTLS {
+		args = append(args, "--cert-file", f.Cert, "--key-file", f.Key, "--trusted-ca-file", f.CA, "--client-cert-auth")
+	}
+	c.processes[name] = NewProcess(c.t, c.Dir, name, args...)
+	c.processes[name].Start()
+}
+
+// RollBySIGTERM stops and starts every member.
+func (c *Etcd) RollBySIGTERM() {
+	c.t.Helper()
+	for _, name := range c.members {
+		c.processes[name].Stop(syscall.SIGTERM)
+		c.processes[name].Start()
+		c.awaitRead(name)
+		<-time.After(Soak)
+	}
+}
+
+// Renew gives every member a new key and certificate. etcd reads them at each handshake, and keeps its connections.
+func (c *Etcd) Renew() {
+	c.t.Helper()
+	c.renewFiles()
+}
+
+// Scale adds two members as learners and promotes them, and then removes two founders. Each step is repeated until
+// etcd considers the cluster healthy enough.
+func (c *Etcd) Scale() {
+	c.t.Helper()
+	admin := c.Client(c.url("c"))
+	for _, name := range joiners {
+		var id uint64
+		Await(c.t, "the addition of "+name, func(ctx context.Context) error {
+			added, err := admin.MemberAddAsLearner(ctx, []string{c.peers[name]})
+			if err == nil {
+				id = added.Member.ID
+			}
+			return err
+		})
+		c.members = append(c.members, name)
+		c.start(name, "existing")
+		Await(c.t, "the promotion of "+name, func(ctx context.Context) error {
+			_, err := admin.MemberPromote(ctx, id)
+			return err
+		})
+	}
+	for _, name := range leavers {
+		<-time.After(Soak)
+		Await(c.t, "the removal of "+name, func(ctx context.Context) error {
+			list, err := admin.MemberList(ctx)
+			if err != nil {
+				return err
+			}
+			for _, m := range list.Members {
+				if m.Name == name {
+					_, err = admin.MemberRemove(ctx, m.ID)
+				}
+			}
+			return err
+		})
+		c.processes[name].AwaitExit()
+		c.members = slices.DeleteFunc(c.members, func(member string) bool { return member == name })
+	}
+}

@@ -1,0 +1,146 @@
+package fleet
+
+import (
+	"context"
+	"crypto/tls"
+	"path/filepath"
+	"testing"
+
+	"go.etcd.io/etcd/client/pkg/v3/transport"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
+)
+
+// Transport is how clients and servers talk.
+type Transport uint8
+
+// The transports.
+const (
+	Plaintext Transport = iota
+	MutualTLS
+)
+
+// Names of the members. A cluster starts with the founders. It can gain the joiners, and then lose the leavers.
+var (
+	founders = []string{"a", "b", "c"}
+	joiners  = []string{"d", "e"}
+	leavers  = []string{"a", "b"}
+	all      = []string{"a", "b", "c", "d", "e"}
+)
+
+// Files are the paths of a client's or a member's certificates.
+type Files struct{ CA, Cert, Key string }
+
+// Site is what clusters of tidal and of etcd have in common: addresses, certificates and processes.
+type Site struct {
+	Dir string
+
+	t         *testing.T
+	transport Transport
+	addresses map[string]string
+	members   []string
+	processes map[string]*Process
+}
+
+func newSite(t *testing.T, tr Transport) *Site {
+	t.Helper()
+	s := &Site{Dir: Folder(t), t: t, transport: tr, addresses: map[string]string{}, processes: map[string]*Process{}}
+	gen := []string{variable(t, "TIDAL_BIN"), "certs", "gen", "--dir", s.certs(), "--cluster", "test", "--client", "app=writer"}
+	for _, name := range all {
+		s.addresses[name] = Address(t)
+		gen = append(gen, "--node", name+"=localhost")
+	}
+	if tr == MutualTLS {
+		Run(t, gen...)
+	}
+	return s
+}
+
+func (s *Site) certs() string { return filepath.Join(s.Dir, "certs") }
+
+func (s *Site) files(kind, name string) Files {
+	dir := filepath.Join(s.certs(), kind, name)
+	return Files{CA: filepath.Join(s.certs(), "bundle.crt"), Cert: filepath.Join(dir, "tls.crt"), Key: filepath.Join(dir, "tls.key")}
+}
+
+// ClientFiles returns the certificates of a client with the role writer.
+func (s *Site) ClientFiles() Files { return s.files("clients", "app") }
+
+// ServerFiles returns certificates for another server on loopback.
+func (s *Site) ServerFiles() Files { return s.files("nodes", "c") }
+
+// ClientTLS returns the configuration for ClientFiles, or nil in plaintext.
+func (s *Site) ClientTLS() *tls.Config {
+	if s.transport == Plaintext {
+		return nil
+	}
+	f := s.ClientFiles()
+	conf, err := transport.TLSInfo{TrustedCAFile: f.CA, CertFile: f.Cert, KeyFile: f.Key}.ClientConfig()
+	Must(s.t, err)
+	return conf
+}
+
+func (s *Site) url(name string) string {
+	if s.transport == Plaintext {
+		return "http://" + s.addresses[name]
+	}
+	return "https://" + s.addresses[name]
+}
+
+func mapped(names []string, f func(string) string) (out []string) {
+	for _, name := range names {
+		out = append(out, f(name))
+	}
+	return out
+}
+
+// Members returns the names of the current members.
+func (s *Site) Members() []string { return s.members }
+
+// URLs returns the URLs of the current members.
+func (s *Site) URLs() []string { return mapped(s.members, s.url) }
+
+// AllURLs also has the URLs of the members that join later.
+func (s *Site) AllURLs() []string { return mapped(all, s.url) }
+
+// Addresses returns HOST:PORT of the current members.
+func (s *Site) Addresses() []string {
+	return mapped(s.members, func(name string) string { return s.addresses[name] })
+}
+
+// Process returns the process of a member.
+func (s *Site) Process(name string) *Process { return s.processes[name] }
+
+// Config returns a configuration of etcd's Go client with its default behaviour.
+func (s *Site) Config(urls ...string) clientv3.Config {
+	return clientv3.Config{Endpoints: urls, TLS: s.ClientTLS(), Logger: zap.NewNop()}
+}
+
+// Client returns a client, which is closed when the test ends.
+func (s *Site) Client(urls ...string) *clientv3.Client {
+	c, err := clientv3.New(s.Config(urls...))
+	Must(s.t, err)
+	s.t.Cleanup(func() { _ = c.Close() })
+	return c
+}
+
+// awaitRead waits until a member answers a linearizable read.
+func (s *Site) awaitRead(name string) {
+	s.t.Helper()
+	Await(s.t, "a read through "+name, func(ctx context.Context) error {
+		c, err := clientv3.New(s.Config(s.url(name)))
+		if err != nil {
+			return err
+		}
+		defer c.Close()
+		_, err = c.Get(ctx, "health")
+		return err
+	})
+}
+
+// renewFiles replaces the keys and certificates of all members.
+func (s *Site) renewFiles() {
+	s.t.Helper()
+	names := mapped(s.members, func(name string) string { return "node/" + name })
+	Run(s.t, append([]string{variable(s.t, "TIDAL_BIN"), "certs", "renew", "--dir", s.certs(), "--rekey"}, names...)...)
+}

@@ -1,0 +1,123 @@
+package fleet
+
+import (
+	"encoding/json"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+)
+
+// Soak is the time between a member's return and the next step of a change.
+const Soak = 3 * time.Second
+
+// Tidal is a cluster of tidal with the history table etcd.
+type Tidal struct {
+	*Site
+
+	flags []string
+}
+
+// StartTidal starts three nodes. flags go to tidal serve.
+func StartTidal(t *testing.T, tr Transport, flags ...string) *Tidal {
+	t.Helper()
+	c := &Tidal{Site: newSite(t, tr), flags: flags}
+	c.start(founders)
+	c.Run("tables", "create", "etcd", "--history", "1h")
+	for _, name := range founders {
+		c.awaitRead(name)
+	}
+	return c
+}
+
+// start starts new nodes, and waits until they are ready. Those that are no founders join.
+func (c *Tidal) start(names []string) {
+	c.t.Helper()
+	list := mapped(founders, func(name string) string { return name + "=" + c.url(name) })
+	for _, name := range names {
+		args := []string{
+			variable(c.t, "TIDAL_BIN"), "serve", "--node-id", name, "--node-data", filepath.Join(c.Dir, name),
+			"--node-listen", c.addresses[name], "--node-advertise", c.url(name), "--cluster-name", "test",
+			"--cluster-members", strings.Join(list, ","), "--disk-ballast", "16MiB", "--disk-reserve", "64MiB",
+			"--node-drain-delay", "0s", // there is no load balancer
+		}
+		if f := c.files("nodes", name); c.transport == MutualTLS {
+			args = append(args, "--tls-ca", f.CA, "--tls-cert", f.Cert, "--tls-key", f.Key)
+		}
+		c.processes[name] = NewProcess(c.t, c.Dir, name, append(args, c.flags...)...)
+		c.processes[name].Start()
+	}
+	c.members = append(c.members, names...)
+	c.AwaitReady(names...)
+}
+
+// Run runs a command of tidal against the cluster, and returns its output.
+func (c *Tidal) Run(args ...string) string {
+	c.t.Helper()
+	args = append([]string{variable(c.t, "TIDAL_BIN")}, args...)
+	for _, url := range c.URLs() {
+		args = append(args, "--endpoint", url)
+	}
+	if f := c.files("clients", "admin"); c.transport == MutualTLS {
+		args = append(args, "--ca", f.CA, "--cert", f.Cert, "--key", f.Key)
+	}
+	return Run(c.t, args...)
+}
+
+// AwaitReady waits until nodes are ready.
+func (c *Tidal) AwaitReady(names ...string) {
+	c.t.Helper()
+	c.Run(append([]string{"wait", "ready", "--timeout", patience.String()}, names...)...)
+}
+
+// Owner returns the node that owns the table, or "".
+func (c *Tidal) Owner() string {
+	c.t.Helper()
+	var table struct{ Owner string }
+	Must(c.t, json.Unmarshal([]byte(c.Run("tables", "describe", "etcd", "-o", "json")), &table))
+	return table.Owner
+}
+
+// RollInPlace restarts every node with tidal roll, which fails if a node refuses a request. It returns the report.
+func (c *Tidal) RollInPlace() string {
+	c.t.Helper()
+	return c.Run("roll", "--yes", "--settle", Soak.String())
+}
+
+// Restart stops a node by a signal, starts it again and waits until it is ready.
+func (c *Tidal) Restart(name string, signal syscall.Signal) {
+	c.t.Helper()
+	c.processes[name].Stop(signal)
+	c.processes[name].Start()
+	c.AwaitReady(name)
+}
+
+// RollBySIGTERM stops and starts every node.
+func (c *Tidal) RollBySIGTERM() {
+	c.t.Helper()
+	for _, name := range c.members {
+		c.Restart(name, syscall.SIGTERM)
+		<-time.After(Soak)
+	}
+}
+
+// Renew gives every node a new key and certificate.
+func (c *Tidal) Renew() {
+	c.t.Helper()
+	c.renewFiles()
+	c.Run("certs", "reload")
+}
+
+// Scale adds two nodes, and then removes two founders, so that replicas and clients have to move.
+func (c *Tidal) Scale() {
+	c.t.Helper()
+	c.start(joiners)
+	<-time.After(Soak)
+	c.Run(append([]string{"node", "remove", "--yes"}, leavers...)...)
+	for _, name := range leavers {
+		c.processes[name].AwaitExit()
+	}
+	c.members = slices.DeleteFunc(c.members, func(name string) bool { return slices.Contains(leavers, name) })
+}
