@@ -22,11 +22,11 @@ import (
 )
 
 // etcdNode is a node with TLS and the history table etcd, and the clients writer and reader.
-type etcdNode struct{ *trio }
+type etcdNode struct{ *testCluster }
 
 func startEtcdNode(t *testing.T) etcdNode {
 	t.Helper()
-	c := newTrio(t, "a")
+	c := newTestCluster(t, "a")
 	c.runs = &program{}
 	c.secureBy(pki.Plan{Cluster: "test", Clients: []pki.Client{{Name: "writer", Role: "writer"}, {Name: "reader", Role: "reader"}}})
 	c.start("a")
