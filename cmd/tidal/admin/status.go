@@ -74,7 +74,13 @@ func (a *app) status(c *cli.Context) error {
 	for _, n := range r.Nodes {
 		nodes = append(nodes, n.Node)
 	}
-	for _, w := range certs.Warnings(nodes, time.Now()) {
+	var locals []*api.LocalStatus
+	for i := range view.Members {
+		if l := view.Members[i].Local; l != nil {
+			locals = append(locals, l)
+		}
+	}
+	for _, w := range slices.Concat(certs.Warnings(nodes, time.Now()), certs.ClientWarnings(locals, time.Now())) {
 		a.Notef("warning: %s", w)
 	}
 	if names := withOneReplica(r.Tables); len(names) > 0 {

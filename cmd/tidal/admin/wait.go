@@ -78,6 +78,8 @@ func (w *waitCondition) check(ctx context.Context) error {
 	o, err := w.cl.Overview(ctx, api.TableQuery{})
 	_, mixed := errors.AsType[*client.MixedClustersError](err)
 	switch code := api.CodeOf(err); {
+	case shell.Expired(err):
+		return err // nodes load renewed files within seconds
 	case mixed || errors.Is(err, client.ErrTLS) || code == api.CodeForbidden || code == api.CodeUnauthorized:
 		return &shell.FinalError{Err: err} // waiting does not help
 	case err != nil:

@@ -3,6 +3,8 @@ package certs
 import (
 	"fmt"
 	"math"
+	"os"
+	"path/filepath"
 	"strconv"
 	"strings"
 	"time"
@@ -58,9 +60,36 @@ func inDir(action func(c *cli.Context, dir string) error) cli.ActionFunc {
 	}
 }
 
+// inClusterDir is inDir for a command that talks to a cluster. --dir defaults to the directory with the context's
+// bundle, if that has an authority.
+func (a *app) inClusterDir(action func(c *cli.Context, dir string) error) cli.ActionFunc {
+	return func(c *cli.Context) error {
+		if c.IsSet("dir") {
+			return inDir(action)(c)
+		}
+		if t, err := a.Target(c); err == nil && AuthorityOf(t) != "" {
+			return action(c, AuthorityOf(t))
+		}
+		return inDir(action)(c)
+	}
+}
+
+// AuthorityOf returns the directory with a target's bundle if it has an authority, or else "".
+func AuthorityOf(t shell.Target) string {
+	if dir := filepath.Dir(t.CA); t.CA != "" && hasAuthority(dir) {
+		return dir
+	}
+	return ""
+}
+
+func hasAuthority(dir string) bool {
+	_, err := os.Stat(rootFile(dir))
+	return err == nil
+}
+
 // lifeFlag returns --life, for the commands that sign.
-func lifeFlag() cli.Flag {
-	return &cli.StringFlag{Name: "life", Usage: "lifetime of the new certificates, a `DURATION` such as 90d or 12h", DefaultText: "397d"}
+func lifeFlag(preset string) cli.Flag {
+	return &cli.StringFlag{Name: "life", Usage: "lifetime of the new certificates, a `DURATION` such as 90d or 12h", DefaultText: preset}
 }
 
 // maxDays is the longest time.Duration in days.
@@ -112,6 +141,11 @@ func (a *app) printCerts(r pki.Report, format string) error {
 		a.Notef("cluster %s: nothing to do, all %d files are there", r.Cluster, len(r.Files))
 	} else {
 		a.Notef("cluster %s: %s, %d kept", r.Cluster, madeText(r), len(r.Files)-made)
+	}
+	for _, f := range r.Files {
+		if f.State == string(pki.StateRevoked) {
+			a.Notef("note: %[1]s/%[2]s is revoked, and was not renewed: `tidal certs renew %[1]s/%[2]s --rekey` gives it a new key", f.Kind, f.Name)
+		}
 	}
 	return nil
 }

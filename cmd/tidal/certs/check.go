@@ -1,6 +1,7 @@
 package certs
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,6 +12,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"tidal/cmd/tidal/shell"
+	"tidal/node/api"
 	"tidal/node/client"
 	"tidal/pki"
 )
@@ -23,10 +25,11 @@ func (a *app) checkCommand() *cli.Command {
 		Name:      "check",
 		Usage:     "show when certificates expire, in files and on running nodes",
 		UsageText: "tidal certs check [DIR-OR-FILE …] [--dir DIR] [--cluster NAME | --endpoint URL …]",
-		Description: "With --cluster or --endpoint, also fetches the certificate of every node and compares it with the files.\n" +
+		Description: "With --cluster or --endpoint, also fetches the certificate of every node and compares it with the files,\n" +
+			"and lists the last handshake of each client and node.\n" +
 			"The exit code is 10 if a certificate is due (less than a third of its lifetime is left), or if a node\n" +
-			"serves an older file or does not answer. It is 4 if no node answers, and 1 if a certificate is expired or\n" +
-			"unusable.",
+			"serves an older file or does not answer. It is 4 if no node answers, and 1 if a certificate is expired,\n" +
+			"revoked or unusable.",
 		Flags:  append(shell.ConnectFlags(), shell.OutputFlag(), &cli.StringFlag{Name: "dir", Usage: "`DIR` of certificates, the same as an argument"}),
 		Action: a.check,
 	}
@@ -42,7 +45,7 @@ type checkEntry struct {
 }
 
 func (a *app) check(c *cli.Context) error {
-	live := c.IsSet("cluster") || c.IsSet("endpoint") || c.IsSet("ca") || c.IsSet("cert") || c.IsSet("key")
+	live := namesCluster(c)
 	paths := c.Args().Slice()
 	if c.IsSet("dir") {
 		paths = append(paths, c.String("dir"))
@@ -63,47 +66,74 @@ func (a *app) check(c *cli.Context) error {
 			all = append(all, checkEntry{Entry: e})
 		}
 	}
+	report := checkReport{Certificates: all}
 	if live {
-		served, err := a.servedCerts(c, all)
-		if err != nil {
+		if err := a.checkCluster(c, &report); err != nil {
 			return err
 		}
-		all = append(all, served...)
 	}
-	if err := a.printChecked(all, shell.Format(c)); err != nil {
+	if err := a.printChecked(&report, shell.Format(c)); err != nil {
 		return err
 	}
-	return checkedVerdict(all)
+	return cmp.Or(checkedVerdict(report.Certificates), dueClientsVerdict(report.dueClients))
 }
 
-// servedCerts fetches the certificate of each member.
-func (a *app) servedCerts(c *cli.Context, files []checkEntry) ([]checkEntry, error) {
+// checkReport is the output of the command.
+type checkReport struct {
+	Certificates []checkEntry `json:"certificates"`
+	Handshakes   []handshake  `json:"handshakes,omitempty"`
+
+	dueClients []api.Handshake
+}
+
+// checkCluster adds what the nodes serve, refuse and have seen to a report of files.
+func (a *app) checkCluster(c *cli.Context, report *checkReport) error {
 	t, err := a.Target(c)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	cl, err := t.Connect()
 	if err != nil {
-		return nil, err
+		return err
 	}
 	defer cl.Close()
 	pair, err := pki.LoadClient(t.Files(), time.Now())
 	if err != nil {
-		return nil, err
+		return err
 	}
+	files := report.Certificates
+	var all sync.WaitGroup
 	servers, err := membersServed(c.Context, cl)
 	if err != nil {
 		a.Notef("note: the members cannot be listed, so only the endpoints are asked: %v", err)
 		for _, address := range t.Endpoints {
 			servers = append(servers, serverEntry(address, ""))
 		}
+	} else {
+		all.Go(func() { a.checkHandshakes(c.Context, cl, report) })
 	}
-	var all sync.WaitGroup
 	for i := range servers { // in parallel, since a silent server takes the whole timeout
 		all.Go(func() { servers[i].probe(c.Context, pair, files) })
 	}
 	all.Wait()
-	return servers, nil
+	report.Certificates = append(files, servers...)
+	if err == nil {
+		a.markRevoked(c.Context, cl, report.Certificates)
+	}
+	return nil
+}
+
+// markRevoked sets the state of the certificates that the cluster refuses.
+func (a *app) markRevoked(ctx context.Context, cl *client.Client, all []checkEntry) {
+	list, err := cl.Revoked(ctx)
+	if err != nil {
+		a.Notef("note: the revoked certificates cannot be listed: %v", err)
+	}
+	for i := range all {
+		if isRevoked(&all[i].Entry, list) {
+			all[i].MarkRevoked()
+		}
+	}
 }
 
 // serverEntry returns the entry of a server that was not probed yet.
@@ -160,7 +190,7 @@ func (e *checkEntry) probe(ctx context.Context, pair *pki.Keypair, files []check
 		if f.Kind == "node" && f.Name == e.Name && f.Serial != "" && f.Serial != e.Serial {
 			e.Stale = true
 			e.Problem = fmt.Sprintf("serves %s, and the file %s holds %s", shortSerial(e.Serial), f.Path, shortSerial(f.Serial))
-			e.Hint = "copy the file to the node, which loads it within seconds; `tidal certs reload` shows errors"
+			e.Hint = "`tidal certs renew --cluster` delivers the file; or copy the file to the node, where `tidal certs reload` shows errors"
 		}
 	}
 }
@@ -176,12 +206,11 @@ func nodeIn(identity string) (string, bool) {
 
 func shortSerial(serial string) string { return serial[:min(shownSerial, len(serial))] }
 
-func (a *app) printChecked(all []checkEntry, format string) error {
+func (a *app) printChecked(report *checkReport, format string) error {
 	if format == shell.FormatJSON {
-		return a.WriteJSON(struct {
-			Certificates []checkEntry `json:"certificates"`
-		}{all})
+		return a.WriteJSON(report)
 	}
+	all := report.Certificates
 	var rows [][]string
 	for _, e := range all {
 		expires, left := "-", "-"
@@ -198,6 +227,9 @@ func (a *app) printChecked(all []checkEntry, format string) error {
 		rows = append(rows, []string{e.Kind, shell.OrDash(e.Name), state, expires, left, shell.OrDash(shortSerial(e.Serial)), e.Path})
 	}
 	if err := a.WriteTable([]string{"KIND", "NAME", "STATE", "EXPIRES", "LEFT", "SERIAL", "WHERE"}, rows); err != nil {
+		return err
+	}
+	if err := a.printHandshakes(report.Handshakes); err != nil {
 		return err
 	}
 	for _, e := range all {
@@ -244,7 +276,7 @@ func checkedVerdict(all []checkEntry) error {
 		}
 	}
 	var parts []string
-	for _, s := range []pki.State{pki.StateBroken, pki.StateExpired, pki.StateEarly, pki.StateDue} {
+	for _, s := range []pki.State{pki.StateBroken, pki.StateRevoked, pki.StateExpired, pki.StateEarly, pki.StateDue} {
 		if n := counts[s]; n > 0 {
 			parts = append(parts, fmt.Sprintf("%d %s", n, s))
 		}

@@ -77,7 +77,7 @@ func TestCheckReportsSilentServerAsUnknown(t *testing.T) {
 	}
 	var stdout, stderr bytes.Buffer
 	a := &app{shell.App{Stdout: &stdout, Stderr: &stderr}}
-	if err := a.printChecked([]checkEntry{c}, shell.FormatTable); err != nil || !strings.Contains(stdout.String(), "served  c     no answer  -") {
+	if err := a.printChecked(&checkReport{Certificates: []checkEntry{c}}, shell.FormatTable); err != nil || !strings.Contains(stdout.String(), "served  c     no answer  -") {
 		t.Errorf("%v\n%s", err, stdout.String())
 	}
 }

@@ -3,48 +3,48 @@ package certs
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"tidal/cmd/tidal/shell"
 	"tidal/node/api"
+	"tidal/pki"
 )
 
 // This file holds the gates of a rotation. Each gate queries the members and returns the
 // obstacles to the next phase.
 
-// members returns the status of each member, and an obstacle for each member without one.
-func (r *rotation) members(ctx context.Context) (all []api.LocalStatus, open []string, err error) {
-	s, err := r.cl.Status(ctx)
-	if err != nil {
-		return nil, nil, err
-	}
-	for _, m := range s.Members {
-		if m.Lease == nil || !m.Live {
-			if !r.force {
-				open = append(open, "node "+m.Node+" is down, and would come back with an untrusted certificate")
-			}
-			continue
-		}
-		local, err := r.cl.LocalStatus(ctx, m.Lease.Address)
+// activeClient is the time for which a client under the outgoing root holds up its removal even without a soak.
+const activeClient = time.Minute
+
+// members returns the members that have answered, and an obstacle for each of the others.
+func (r *rotation) members(ctx context.Context) (answered []*member, open []string, _ error) {
+	all, err := askMembers(ctx, r.cl)
+	for _, m := range all {
 		switch {
-		case err != nil:
-			open = append(open, fmt.Sprintf("node %s cannot be asked: %v", m.Node, err))
-		case local.Certificates == nil:
-			open = append(open, "node "+m.Node+" has no certificates: this is a plaintext cluster")
-		default:
-			all = append(all, local)
+		case m.answered():
+			answered = append(answered, m)
+		case m.address != "":
+			open = append(open, m.silence())
+		case !r.force:
+			open = append(open, "node "+m.Node+" is down, and would come back with an untrusted certificate")
 		}
 	}
-	return all, open, nil
+	return answered, open, err
 }
 
 // each collects the obstacles that why finds on the members.
-func (r *rotation) each(ctx context.Context, why func(api.LocalStatus) string) ([]string, error) {
+func (r *rotation) each(ctx context.Context, why func(*member) string) ([]string, error) {
 	all, open, err := r.members(ctx)
 	if err != nil {
 		return nil, err
 	}
+	return append(open, obstaclesOf(all, why)...), nil
+}
+
+func obstaclesOf(all []*member, why func(*member) string) (open []string) {
 	for _, m := range all {
 		if w := why(m); w != "" {
 			if p := m.Certificates.Problem; p != "" {
@@ -53,53 +53,129 @@ func (r *rotation) each(ctx context.Context, why func(api.LocalStatus) string) (
 			open = append(open, "node "+m.Node+" "+w)
 		}
 	}
-	return open, nil
+	return open
 }
 
-func trusts(m api.LocalStatus, root string) bool {
-	return slices.ContainsFunc(m.Certificates.Roots, func(r api.Root) bool { return r.Fingerprint == root })
-}
-
-// ready: is the gate for starting a rotation.
+// ready is the gate for starting a rotation.
 func (r *rotation) ready(ctx context.Context) ([]string, error) {
-	return r.each(ctx, func(m api.LocalStatus) string {
+	all, open, err := r.members(ctx)
+	if err == nil {
+		err = refuseOtherAuthority(r.dir, all)
+	}
+	return append(open, obstaclesOf(all, func(m *member) string {
 		if m.Certificates.Problem != "" {
 			return "has not loaded its current files"
 		}
 		return ""
+	})...), err
+}
+
+// supply delivers a file to a member that lacks it. It returns the obstacle: what the member lacks and, if the delivery
+// has failed, how to copy the file.
+func (r *rotation) supply(m *member, lacks, file string, deliver func() (bool, error)) string {
+	byHand := lacks + ": give it the " + file
+	if !r.delivers {
+		return byHand
+	}
+	last := r.failed[m.Node]
+	if last.err == nil || last.file != file || time.Since(last.at) >= deliveryRetry {
+		_, err := deliver()
+		last = failedDelivery{file, time.Now(), err}
+		r.failed[m.Node] = last
+	}
+	if last.err != nil {
+		return fmt.Sprintf("%s by hand, since the delivery failed: %v", byHand, last.err)
+	}
+	return lacks
+}
+
+func (r *rotation) supplyBundle(ctx context.Context, m *member, lacks string) string {
+	return r.supply(m, lacks, "bundle.crt from "+r.dir, func() (bool, error) {
+		return courier{r.cl, r.dir}.bundle(ctx, m, func(root string) bool { return root == r.state.Old || root == r.state.New })
+	})
+}
+
+func (r *rotation) supplyCertificate(ctx context.Context, m *member) string {
+	return r.supply(m, "does not use its new certificate yet", "tls.crt from "+r.dir+"/nodes/"+m.folder(), func() (bool, error) {
+		return courier{r.cl, r.dir}.certificate(ctx, m)
 	})
 }
 
 func (r *rotation) trustsBoth(ctx context.Context) ([]string, error) {
-	return r.each(ctx, func(m api.LocalStatus) string {
-		if !trusts(m, r.state.Old) || !trusts(m, r.state.New) {
-			return "does not trust both roots yet: give it the bundle.crt from " + r.dir
+	return r.each(ctx, func(m *member) string {
+		if !m.trusts(r.state.Old) || !m.trusts(r.state.New) {
+			return r.supplyBundle(ctx, m, "does not trust both roots yet")
 		}
 		return ""
 	})
 }
 
+// usesNew requires that every member uses its new certificate. A client with the old bundle cannot verify that one, and
+// no node sees a client's bundle. The deliveries therefore wait until the clients show their own new certificates.
 func (r *rotation) usesNew(ctx context.Context) ([]string, error) {
-	return r.each(ctx, func(m api.LocalStatus) string { return r.uses(m, r.files.NewIssuer) })
-}
-
-func (r *rotation) uses(m api.LocalStatus, issuer string) string {
-	if m.Certificates.Issuer != issuer {
-		folder, _ := nodeIn(m.Certificates.Identity)
-		return "does not use its new certificate yet: give it the tls.crt from " + r.dir + "/nodes/" + folder
+	all, open, err := r.members(ctx)
+	if err != nil {
+		return nil, err
 	}
-	return ""
+	behind := slices.DeleteFunc(slices.Clone(all), func(m *member) bool { return m.Certificates.Issuer == r.files.NewIssuer })
+	if len(behind) == len(all) && !r.force {
+		if clients := r.clientsBehind(all, r.state.Old, max(r.soak, recentClient)); len(clients) > 0 {
+			return append(open, clients...), nil
+		}
+	}
+	return append(open, obstaclesOf(behind, func(m *member) string { return r.supplyCertificate(ctx, m) })...), nil
 }
 
-// noOldConnection: requires that no connection has used a certificate of the old authority, on
+// clientsBehind returns an obstacle for each client whose last handshake was under a root, within the given time.
+func (r *rotation) clientsBehind(all []*member, root string, within time.Duration) (open []string) {
+	for _, h := range api.LastHandshakes(statuses(all)...) {
+		if h.OfClient() && h.Root == root && h.Age() < within && time.Now().Before(h.NotAfter) {
+			open = append(open, oldClient(h.Identity, r.dir)+", or revoke it")
+		}
+	}
+	return open
+}
+
+func oldClient(identity, dir string) string {
+	return "client " + identity + " connects with its old certificate: give it the new tls.crt and bundle.crt from " + dir
+}
+
+// noOldConnection requires that no connection has used a certificate of the old authority, on
 // either side, for the soak time.
 func (r *rotation) noOldConnection(ctx context.Context) ([]string, error) {
-	open, err := r.connections(ctx, false)
+	all, open, err := r.members(ctx)
+	var conns []string
+	if err == nil {
+		conns, err = r.connections(all, false)
+	}
 	if err != nil {
 		r.cleanSince = time.Time{}
 		return nil, err
 	}
-	return r.soaked(open), nil
+	open = r.soaked(append(open, conns...))
+	if r.cleanSince.IsZero() {
+		return open, nil
+	}
+	// Short connections are rarely open when a node is asked.
+	short := r.oldHandshakes(all, min(r.soak, time.Since(r.cleanSince)))
+	if len(short) == 0 && !r.force {
+		short = r.clientsBehind(all, r.state.Old, activeClient)
+	}
+	if len(short) > 0 {
+		return short, nil
+	}
+	return open, nil
+}
+
+// oldHandshakes returns an obstacle for each client that has made a handshake under the old root within the given time,
+// even if it has made a later one: it may run more than once.
+func (r *rotation) oldHandshakes(all []*member, within time.Duration) (open []string) {
+	for _, h := range lastHandshakes(all) {
+		if h.OfClient() && h.Root == r.state.Old && h.Age() < within {
+			open = append(open, oldClient(h.Identity, r.dir))
+		}
+	}
+	return slices.Compact(open)
 }
 
 // soaked restarts the soak if there are obstacles, and otherwise reports an unfinished soak as one.
@@ -117,12 +193,13 @@ func (r *rotation) soaked(open []string) []string {
 	return nil
 }
 
-func (r *rotation) connections(ctx context.Context, undo bool) ([]string, error) {
+// connections returns an obstacle for each member with an open connection under the outgoing authority.
+func (r *rotation) connections(all []*member, undo bool) ([]string, error) {
 	old, err := r.files.OldSerials(r.dir, undo)
 	if err != nil {
 		return nil, err
 	}
-	return r.each(ctx, func(m api.LocalStatus) string {
+	return obstaclesOf(all, func(m *member) string {
 		for _, conn := range m.Connections {
 			switch {
 			case old[conn.Own]:
@@ -132,31 +209,74 @@ func (r *rotation) connections(ctx context.Context, undo bool) ([]string, error)
 			}
 		}
 		return ""
-	})
+	}), nil
 }
 
 func (r *rotation) trustsNewAlone(ctx context.Context) ([]string, error) {
-	return r.each(ctx, func(m api.LocalStatus) string {
-		if trusts(m, r.state.Old) || !trusts(m, r.state.New) {
-			return "still trusts the old root: give it the bundle.crt from " + r.dir
+	return r.each(ctx, func(m *member) string {
+		if m.trusts(r.state.Old) || !m.trusts(r.state.New) {
+			return r.supplyBundle(ctx, m, "still trusts the old root")
 		}
 		return ""
 	})
 }
 
+// usesOld requires that no member or client uses the new authority. It does not ask for the old one: release 0.2.0 began
+// rotations from any directory.
 func (r *rotation) usesOld(ctx context.Context) ([]string, error) {
-	open, err := r.each(ctx, func(m api.LocalStatus) string { return r.uses(m, r.files.OldIssuer) })
+	all, open, err := r.members(ctx)
+	open = append(open, obstaclesOf(all, func(m *member) string {
+		if m.Certificates.Issuer == r.files.NewIssuer {
+			return r.supplyCertificate(ctx, m)
+		}
+		return ""
+	})...)
 	if err != nil || len(open) > 0 {
 		return open, err
 	}
-	return r.connections(ctx, true)
+	if open, err = r.connections(all, true); err != nil || len(open) > 0 || r.force {
+		return open, err
+	}
+	return r.clientsBehind(all, r.state.New, activeClient), nil
 }
 
 func (r *rotation) trustsOldAlone(ctx context.Context) ([]string, error) {
-	return r.each(ctx, func(m api.LocalStatus) string {
-		if !trusts(m, r.state.Old) || trusts(m, r.state.New) {
-			return "still trusts the new root: give it the bundle.crt from " + r.dir
+	return r.each(ctx, func(m *member) string {
+		if m.trusts(r.state.New) {
+			return r.supplyBundle(ctx, m, "still trusts the new root")
 		}
 		return ""
 	})
+}
+
+// noteUnseen names the clients that will be refused unless they get new certificates: those in the directory or known
+// to the nodes that no node has seen under the new root.
+func (r *rotation) noteUnseen(ctx context.Context) error {
+	all, _, err := r.members(ctx)
+	if err != nil {
+		return err
+	}
+	leaves, err := leavesIn(r.dir)
+	if err != nil {
+		return err
+	}
+	unseen := map[string]bool{}
+	for _, e := range leaves {
+		unseen[e.Identity] = e.Kind == "client" && e.State != pki.StateRevoked
+	}
+	for _, h := range api.LastHandshakes(statuses(all)...) {
+		unseen[h.Identity] = h.OfClient() && h.Root == r.state.Old && time.Now().Before(h.NotAfter)
+	}
+	for _, m := range all {
+		if len(m.Handshakes) == 0 { // it would list this command's
+			r.a.Notef("note: node %s runs release %s, which records no handshakes: clients with short connections may go unnoticed", m.Node, m.Version)
+			return nil
+		}
+	}
+	maps.DeleteFunc(unseen, func(_ string, is bool) bool { return !is })
+	if len(unseen) > 0 {
+		r.a.Notef("note: these clients were not seen with a new certificate, and need their tls.crt and bundle.crt from %s: %s",
+			r.dir, strings.Join(slices.Sorted(maps.Keys(unseen)), ", "))
+	}
+	return nil
 }

@@ -39,7 +39,7 @@ func genFlags() []cli.Flag {
 		&cli.IntFlag{Name: "nodes", Usage: "create certificates for `N` pods"},
 		&cli.BoolFlag{Name: "shared-leaf", Usage: "create one certificate for all nodes; its key can impersonate any node"},
 		&cli.BoolFlag{Name: "overwrite", Usage: "replace the keys and certificates of the named nodes and clients; the authority is kept"},
-		lifeFlag(),
+		lifeFlag("397d"),
 		shell.OutputFlag(),
 	}
 }

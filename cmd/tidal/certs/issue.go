@@ -14,7 +14,7 @@ func (a *app) issueCommand() *cli.Command {
 		return []cli.Flag{
 			dirFlag(),
 			&cli.BoolFlag{Name: "overwrite", Usage: "replace existing keys and certificates"},
-			lifeFlag(), shell.OutputFlag(),
+			lifeFlag("397d"), shell.OutputFlag(),
 		}
 	}
 	name := &cli.StringSliceFlag{Name: "name", Usage: "add `NAME-OR-IP`, such as a load balancer's, to each certificate (may be repeated)"}

@@ -1,30 +1,45 @@
 package certs
 
 import (
+	"context"
+	"fmt"
 	"time"
 
 	"github.com/urfave/cli/v2"
 
 	"tidal/cmd/tidal/shell"
+	"tidal/node/client"
 	"tidal/pki"
 )
 
 func (a *app) renewCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "renew",
-		Usage:     "renew certificates that are due or named, keeping their names",
-		UsageText: "tidal certs renew [node/ID | client/NAME | ca …] --dir DIR [--all] [--rekey]",
-		Description: "A certificate is due if less than a third of its lifetime is left, or if it has expired. Without --rekey\n" +
-			"the private key is kept, and need not be in DIR. Running nodes load the new files without a restart. The\n" +
-			"argument ca renews the intermediate authority.",
-		Flags: []cli.Flag{
+		Usage:     "renew certificates that are due or named, and deliver them to the nodes",
+		UsageText: "tidal certs renew [node/ID | client/NAME | ca …] --dir DIR [--all] [--rekey] [--cluster NAME]",
+		Description: "A certificate is due if less than a third of its lifetime is left, or if it has expired. Names and\n" +
+			"lifetimes stay. Without --rekey the private key stays too, and need not be in DIR. A revoked key gets no\n" +
+			"certificate. The argument ca renews the intermediate authority.\n" +
+			"With --cluster or --endpoint, the nodes get their certificates and the bundle through the API. Otherwise,\n" +
+			"copy the files. Nodes load them without a restart.",
+		Flags: append(shell.ConnectFlags(),
 			dirFlag(),
 			&cli.BoolFlag{Name: "all", Usage: "renew the certificates of all nodes and clients, due or not"},
 			&cli.BoolFlag{Name: "rekey", Usage: "also create new private keys"},
-			lifeFlag(), shell.OutputFlag(),
+			&cli.BoolFlag{Name: "force", Usage: "deliver the bundle even if it lacks a root that a node trusts"},
+			lifeFlag("that of the old ones"), shell.OutputFlag()),
+		Action: func(c *cli.Context) error {
+			if namesCluster(c) {
+				return a.inClusterDir(a.renew)(c)
+			}
+			return inDir(a.renew)(c)
 		},
-		Action: inDir(a.renew),
 	}
+}
+
+// namesCluster reports whether the command line selects a cluster, for commands that also work without one.
+func namesCluster(c *cli.Context) bool {
+	return c.IsSet("cluster") || c.IsSet("endpoint") || c.IsSet("ca") || c.IsSet("cert") || c.IsSet("key")
 }
 
 func (a *app) renew(c *cli.Context, dir string) error {
@@ -32,9 +47,49 @@ func (a *app) renew(c *cli.Context, dir string) error {
 	if err != nil {
 		return err
 	}
-	r, err := pki.Renew(c.Context, dir, pki.Renewal{What: c.Args().Slice(), All: c.Bool("all"), Rekey: c.Bool("rekey"), Life: life}, time.Now())
+	renewFiles := func() error {
+		r, renewErr := pki.Renew(c.Context, dir, pki.Renewal{What: c.Args().Slice(), All: c.Bool("all"), Rekey: c.Bool("rekey"), Life: life}, time.Now())
+		if renewErr != nil {
+			return renewErr
+		}
+		return a.printCerts(r, shell.Format(c))
+	}
+	if !namesCluster(c) {
+		if c.IsSet("force") {
+			return shell.WithHint(shell.Usagef("certs renew: --force concerns the delivery, and no cluster is named"), "add --cluster NAME")
+		}
+		return renewFiles()
+	}
+	cl, err := a.ConnectToChange(c)
 	if err != nil {
+		return offlineHint(err)
+	}
+	defer cl.Close()
+	if err = prepareRenewal(c.Context, cl, dir); err != nil {
 		return err
 	}
-	return a.printCerts(r, shell.Format(c))
+	if err = renewFiles(); err != nil {
+		return err
+	}
+	return a.deliverAll(c.Context, courier{cl, dir}, func(string) bool { return c.Bool("force") })
+}
+
+// prepareRenewal checks that a directory belongs to the cluster, and gives it the cluster's revocations.
+func prepareRenewal(ctx context.Context, cl *client.Client, dir string) error {
+	all, err := askMembers(ctx, cl)
+	if err != nil {
+		return offlineHint(fmt.Errorf("list the nodes: %w", err))
+	}
+	if err = refuseOtherAuthority(dir, all); err != nil {
+		return err
+	}
+	return learnRevoked(ctx, cl, dir)
+}
+
+// offlineHint points to the repair by hand, if an error may come from an expired certificate.
+func offlineHint(err error) error {
+	if shell.Expired(err) {
+		return shell.WithHint(err, "renew without --cluster, and copy the files to the nodes whose certificates have expired")
+	}
+	return err
 }

@@ -25,14 +25,18 @@ const revokeTimeout = 10 * time.Second
 func (a *app) revokeCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "revoke",
-		Usage:     "revoke a certificate, for new and open connections",
-		UsageText: "tidal certs revoke FILE-OR-SERIAL [--reason TEXT] [--cluster NAME]\ntidal certs revoke --list [--cluster NAME]",
+		Usage:     "revoke a certificate and its key, for new and open connections",
+		UsageText: "tidal certs revoke FILE-OR-SERIAL [--reason TEXT] [--serial-only] [--dir DIR] [--cluster NAME]\ntidal certs revoke --list [--cluster NAME]",
 		Description: "A revocation is permanent. The command waits until every live node refuses the certificate.\n" +
+			"The key is revoked too, and the directory of certificates never signs it again. Only the serial number is\n" +
+			"revoked if a renewed certificate uses the same key, or if a SERIAL is not that of a file in the directory.\n" +
 			"A certificate that a live node uses needs --force, since the node would lose its peers: renew it first. A\n" +
 			"FILE from another cluster or an untrusted authority needs --force too, since the nodes refuse it already.\n" +
 			"The authority of a live node's certificate cannot be revoked: replace it with tidal certs rotate.",
 		Flags: append(shell.ConnectFlags(),
 			&cli.StringFlag{Name: "reason", Usage: "`TEXT` to store with the revocation"},
+			&cli.BoolFlag{Name: "serial-only", Usage: "leave other certificates of the same key valid"},
+			&cli.StringFlag{Name: "dir", Usage: "`DIR` of the certificates, which records the key", DefaultText: "that of FILE, or of the context's bundle"},
 			&cli.BoolFlag{Name: "list", Usage: "list the revoked certificates"},
 			&cli.BoolFlag{Name: "force", Usage: "revoke even a certificate of a live node, of this client or of another cluster"},
 			shell.OutputFlag()),
@@ -45,8 +49,8 @@ func (a *app) revoke(c *cli.Context) error {
 		if _, err := shell.Args(c); err != nil {
 			return err
 		}
-		if c.IsSet("reason") || c.IsSet("force") {
-			return shell.Usagef("certs revoke: --list takes neither --reason nor --force")
+		if c.IsSet("reason") || c.IsSet("force") || c.IsSet("serial-only") || c.IsSet("dir") {
+			return shell.Usagef("certs revoke: --list takes neither --reason nor --force, --serial-only or --dir")
 		}
 		return a.listRevoked(c, shell.Format(c))
 	}
@@ -54,7 +58,7 @@ func (a *app) revoke(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	serial, file, err := serialOf(args[0])
+	serial, cert, err := serialOf(args[0])
 	if err != nil {
 		return err
 	}
@@ -68,7 +72,7 @@ func (a *app) revoke(c *cli.Context) error {
 	}
 	defer cl.Close()
 	a.Notef("cluster %s", t)
-	if file && !c.Bool("force") {
+	if cert != nil && !c.Bool("force") {
 		if err = refuseForeign(t, args[0]); err != nil {
 			return err
 		}
@@ -76,16 +80,25 @@ func (a *app) revoke(c *cli.Context) error {
 	if err = mayRevoke(c, cl, t, serial); err != nil {
 		return err
 	}
-	if err = cl.Revoke(c.Context, api.Revocation{Serial: serial, Reason: c.String("reason")}); err != nil {
-		return fmt.Errorf("revoke %s: %w", serial, err)
+	k := keyRevocation{a: a, cl: cl, target: t, serial: serial, cert: cert, force: c.Bool("force")}
+	if k.dir, err = renewingDir(c.String("dir"), args[0], t); err != nil {
+		return err
 	}
-	if err = awaitRefused(c.Context, cl, serial); err != nil {
+	r := api.Revocation{Serial: serial, Reason: c.String("reason")}
+	if err = k.commit(c.Context, &r, !c.Bool("serial-only")); err != nil {
+		return err
+	}
+	if err = awaitRefused(c.Context, cl, r); err != nil {
 		return err
 	}
 	if shell.Format(c) == shell.FormatJSON {
-		return a.WriteJSON(api.Revocation{Serial: serial, Reason: c.String("reason")})
+		return a.WriteJSON(r)
 	}
-	_, err = fmt.Fprintf(a.Stdout, "%s is refused by every live node\n", serial)
+	also := ""
+	if r.Key != "" {
+		also = ", and so is every other certificate of its key"
+	}
+	_, err = fmt.Fprintf(a.Stdout, "%s is refused by every live node%s\n", serial, also)
 	return err
 }
 
@@ -93,23 +106,23 @@ func (a *app) revoke(c *cli.Context) error {
 // from a serial number. Shorter input is a prefix copied from a table.
 const droppedZeros = 8
 
-// serialOf returns the serial number for an argument in hex or a certificate file, and whether
-// it was a file.
-func serialOf(arg string) (serial string, file bool, _ error) {
+// serialOf returns the serial number for an argument in hex or a certificate file, and the
+// file's certificate.
+func serialOf(arg string) (serial string, cert *x509.Certificate, _ error) {
 	serial = strings.ToLower(strings.ReplaceAll(arg, ":", "")) // other programs print colons
 	r := api.Revocation{Serial: strings.Repeat("0", max(0, api.MinSerial-len(serial))) + serial}
 	if _, err := os.Stat(arg); errors.Is(err, fs.ErrNotExist) && r.Check() == nil {
 		if len(serial) < api.MinSerial-droppedZeros {
-			return "", false, shell.WithHint(shell.Usagef("certs revoke: %q has %d digits: it is not a complete serial number, and would revoke nothing", arg, len(serial)),
+			return "", nil, shell.WithHint(shell.Usagef("certs revoke: %q has %d digits: it is not a complete serial number, and would revoke nothing", arg, len(serial)),
 				"name the certificate's file, or copy the number from `tidal certs check -o json` or serials.jsonl; pad a number that is really this short with leading zeros to 32 digits")
 		}
-		return r.Serial, false, nil
+		return r.Serial, nil, nil
 	}
 	cert, err := pki.ReadCert(arg)
 	if err != nil {
-		return "", false, err
+		return "", nil, err
 	}
-	return pki.Serial(cert), true, nil
+	return pki.Serial(cert), cert, nil
 }
 
 // refuseForeign refuses a certificate that the cluster rejects anyway: the operator has
@@ -172,8 +185,8 @@ func issuerError(what string) error {
 		"tidal certs rotate puts another authority in its place while the cluster serves; --force does not help here")
 }
 
-// awaitRefused waits until every live node refuses a certificate.
-func awaitRefused(ctx context.Context, cl *client.Client, serial string) error {
+// awaitRefused waits until every live node enforces a revocation.
+func awaitRefused(ctx context.Context, cl *client.Client, want api.Revocation) error {
 	behind := []string{"the node that was asked"}
 	for end := time.Now().Add(revokeTimeout); ; {
 		list, err := cl.Revoked(ctx)
@@ -181,7 +194,7 @@ func awaitRefused(ctx context.Context, cl *client.Client, serial string) error {
 			return fmt.Errorf("list the revoked certificates: %w", err)
 		}
 		// The answering node may not have applied the revocation yet.
-		if slices.ContainsFunc(list, func(r api.Revocation) bool { return r.Serial == serial }) {
+		if slices.ContainsFunc(list, func(r api.Revocation) bool { return r.Key == want.Key && r.Covers(want.Serial, want.Key) }) {
 			if behind, err = nodesBehind(ctx, cl, len(list)); err != nil {
 				return err
 			}
@@ -231,7 +244,7 @@ func (a *app) listRevoked(c *cli.Context, format string) error {
 	}
 	rows := make([][]string, 0, len(list))
 	for _, r := range list {
-		rows = append(rows, []string{r.Serial, shell.OrDash(r.By), shell.OrDash(r.Reason)})
+		rows = append(rows, []string{shell.OrDash(r.Serial), shell.OrDash(r.By), shell.OrDash(r.Reason), shell.OrDash(fmt.Sprintf("%.16s", r.Key))})
 	}
-	return a.WriteTable([]string{"SERIAL", "BY", "REASON"}, rows)
+	return a.WriteTable([]string{"SERIAL", "BY", "REASON", "KEY"}, rows)
 }

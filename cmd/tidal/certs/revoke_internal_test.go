@@ -37,7 +37,7 @@ func TestRevokeWaitsForNodeWithStaleList(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer cl.Close()
-	if err = awaitRefused(t.Context(), cl, serial); err != nil || lists < 3 || asked < 3 {
+	if err = awaitRefused(t.Context(), cl, api.Revocation{Serial: serial}); err != nil || lists < 3 || asked < 3 {
 		t.Errorf("%v after %d lists and %d polls of the nodes", err, lists, asked)
 	}
 }

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -18,19 +18,23 @@ import (
 	"tidal/pki"
 )
 
-// rotateInterval is the interval for polling the nodes' progress.
-const rotateInterval = 300 * time.Millisecond
+const (
+	rotateInterval = 300 * time.Millisecond // for polling the nodes' progress
+	deliveryRetry  = 5 * time.Second        // after a node has refused a file
+)
 
 func (a *app) rotateCommand() *cli.Command {
-	force := &cli.BoolFlag{Name: "force", Usage: "do not wait for members that are down; they will need new files by hand"}
+	force := &cli.BoolFlag{Name: "force", Usage: "do not wait for members that are down, nor for clients that are not connected; they will need new files by hand"}
 	timeout := shell.TimeoutFlag("time limit of each phase, not counting the soak", 10*time.Minute)
 	return &cli.Command{
 		Name:      "rotate",
 		Usage:     "replace the certificate authority of a running cluster",
-		UsageText: "tidal certs rotate --dir DIR [--cluster NAME] [--dry-run] [--soak 1h]",
+		UsageText: "tidal certs rotate [--dir DIR] [--cluster NAME] [--dry-run] [--soak 1h]",
 		Description: "The rotation has four phases: all nodes trust both roots; the new authority signs all certificates;\n" +
 			"connections under the old authority end; the old root is dropped. Each phase ends when every member has\n" +
-			"confirmed it. The cluster stores the progress: after an interruption, run the command again.",
+			"confirmed it. The nodes get their files through the API, and clients need theirs from DIR. The cluster\n" +
+			"stores the progress: after an interruption, run the command again. DIR defaults to the directory with\n" +
+			"the context's bundle.",
 		Flags: append(shell.ConnectFlags(), dirFlag(), force, timeout,
 			&cli.BoolFlag{Name: "dry-run", Usage: "show the phases and current obstacles, and change nothing"},
 			&cli.StringFlag{Name: "soak", Usage: "keep both roots for this `DURATION` after the last connection under the old root, such as 1h", Value: "0s"},
@@ -39,12 +43,12 @@ func (a *app) rotateCommand() *cli.Command {
 		Subcommands: []*cli.Command{
 			{
 				Name: "status", Usage: "show the phase of a rotation and its obstacles",
-				UsageText: "tidal certs rotate status --dir DIR [--cluster NAME]",
+				UsageText: "tidal certs rotate status [--dir DIR] [--cluster NAME]",
 				Flags:     append(shell.ConnectFlags(), dirFlag(), shell.OutputFlag()), Action: a.rotating((*rotation).status),
 			},
 			{
 				Name: "rollback", Usage: "return to the old authority; possible until its root is dropped",
-				UsageText: "tidal certs rotate rollback --dir DIR [--cluster NAME]",
+				UsageText: "tidal certs rotate rollback [--dir DIR] [--cluster NAME]",
 				Flags:     append(shell.ConnectFlags(), dirFlag(), force, timeout, shell.OutputFlag()), Action: a.rotating((*rotation).rollback),
 			},
 		},
@@ -60,15 +64,25 @@ type rotation struct {
 	state      api.Rotation
 	cleanSince time.Time // start of the time without connections under the old authority
 
+	delivers bool                      // gates give the nodes the files that they lack
+	failed   map[string]failedDelivery // by node
+
 	force, dry bool
 	timeout    time.Duration // for each phase, not counting the soak
 	soak       time.Duration
 	format     string
 }
 
+// failedDelivery is a node's last refusal of a file.
+type failedDelivery struct {
+	file string
+	at   time.Time
+	err  error
+}
+
 // rotating returns the action of a rotate command.
 func (a *app) rotating(do func(*rotation, context.Context) error) cli.ActionFunc {
-	return inDir(func(c *cli.Context, dir string) error {
+	return a.inClusterDir(func(c *cli.Context, dir string) error {
 		if _, err := shell.Args(c); err != nil {
 			return err
 		}
@@ -83,6 +97,7 @@ func (a *app) rotating(do func(*rotation, context.Context) error) cli.ActionFunc
 
 func (a *app) newRotation(c *cli.Context, dir string) (*rotation, error) {
 	r := &rotation{a: a, dir: dir, force: c.Bool("force"), dry: c.Bool("dry-run"), timeout: shell.Timeout(c), format: shell.Format(c)}
+	r.failed = map[string]failedDelivery{}
 	var err error
 	if text := c.String("soak"); text != "" {
 		if r.soak, err = time.ParseDuration(text); err != nil || r.soak < 0 {
@@ -123,6 +138,7 @@ func (r *rotation) forward(ctx context.Context) error {
 	if err := r.begin(ctx); err != nil {
 		return err
 	}
+	r.delivers = true
 	steps := []struct {
 		phase, next string
 		do          func(context.Context) error
@@ -244,7 +260,7 @@ func (r *rotation) finish() error {
 // lint prints the findings for the new trust bundle: the new authority may have been made by
 // an older release, which began the rotation.
 func (r *rotation) lint() error {
-	found, err := pki.Lint(filepath.Join(r.dir, "bundle.crt"), time.Now())
+	found, err := pki.Lint(bundleFile(r.dir), time.Now())
 	for _, f := range found {
 		r.a.Notef("note: %s: %s; %s", f.Where, f.What, f.Fix)
 	}
@@ -259,11 +275,17 @@ func (r *rotation) startFiles(ctx context.Context) (err error) {
 }
 
 func (r *rotation) switchFiles(ctx context.Context) (err error) {
+	if err = learnRevoked(ctx, r.cl, r.dir); err != nil {
+		return err
+	}
 	r.files, err = pki.SwitchAuthority(ctx, r.dir, time.Now())
 	return err
 }
 
 func (r *rotation) endTrust(ctx context.Context) (err error) {
+	if err = r.noteUnseen(ctx); err != nil {
+		return err
+	}
 	r.files, err = pki.EndTrust(ctx, r.dir, time.Now())
 	return err
 }
@@ -277,14 +299,18 @@ func (r *rotation) rollback(ctx context.Context) error {
 		return shell.WithHint(shell.WithCode(shell.ExitRefused, errors.New("the old root is being dropped: there is no way back to it")), "tidal certs rotate completes the rotation; rotate again afterwards if needed")
 	}
 	if err := r.load(ctx); err != nil {
-		return err
+		return r.abandon(ctx, err)
 	}
+	r.delivers = true
 	if r.state.Phase != api.RotateUndo {
 		if err := r.advance(ctx, api.RotateUndo); err != nil {
 			return err
 		}
 	}
 	undo := func(ctx context.Context) (err error) {
+		if err = learnRevoked(ctx, r.cl, r.dir); err != nil {
+			return err
+		}
 		r.files, err = pki.UndoRotation(ctx, r.dir, time.Now())
 		return err
 	}
@@ -304,6 +330,33 @@ func (r *rotation) rollback(ctx context.Context) error {
 	return r.finish()
 }
 
+// abandon ends a rotation without its directory, if no member trusts its new root. Otherwise it returns notHere, the
+// reason why the directory is not the rotation's.
+func (r *rotation) abandon(ctx context.Context, notHere error) error {
+	if !errors.Is(notHere, fs.ErrNotExist) && shell.CodeOf(notHere) != shell.ExitRefused {
+		return notHere
+	}
+	all, open, err := r.members(ctx)
+	switch {
+	case err != nil:
+		return err
+	case slices.ContainsFunc(all, func(m *member) bool { return m.trusts(r.state.New) }):
+		return notHere
+	case len(open) > 0:
+		return refusedBy(open)
+	}
+	for _, phase := range []string{api.RotateUndo, api.RotateUndone} {
+		if err = r.advance(ctx, phase); err != nil {
+			return err
+		}
+	}
+	if r.format == shell.FormatJSON {
+		return r.a.WriteJSON(r.state)
+	}
+	_, err = fmt.Fprintf(r.a.Stdout, "%s: the rotation is abandoned, since no node trusts its root %.16s\n", r.state.Phase, r.state.New)
+	return err
+}
+
 // rotationStep is a phase in the output of --dry-run.
 type rotationStep struct {
 	Phase string `json:"phase"`
@@ -319,8 +372,8 @@ func (r *rotation) plan(ctx context.Context) error {
 	}
 	steps := []rotationStep{
 		{api.RotateTrust, "a new authority beside ca/, its root added to bundle.crt", "every member trusts both roots"},
-		{api.RotateIssue, "the new authority in ca/, every certificate signed anew with its key", "every member uses its new one"},
-		{api.RotateSoak, "nothing", "no connection is open that shows a certificate of the old authority, for " + r.soak.String()},
+		{api.RotateIssue, "the new authority in ca/, every certificate signed anew with its key", "recent clients and then every member use their new ones"},
+		{api.RotateSoak, "nothing", "no connection is open or made with a certificate of the old authority, for " + r.soak.String()},
 		{api.RotateDrop, "the old root out of bundle.crt", "no member trusts it"},
 	}
 	if r.format == shell.FormatJSON {
@@ -400,6 +453,9 @@ func (r *rotation) status(ctx context.Context) error {
 	}
 	for _, o := range open {
 		r.a.Notef("waiting: %s", o)
+	}
+	if r.state.Phase == api.RotateIssue || r.state.Phase == api.RotateSoak {
+		return r.noteUnseen(ctx)
 	}
 	return nil
 }

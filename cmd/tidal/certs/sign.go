@@ -18,7 +18,7 @@ func (a *app) signCommand() *cli.Command {
 			"limited to those of --node if it lists any. All other contents of the request are ignored.",
 		Flags: append(requestFlags(),
 			&cli.BoolFlag{Name: "overwrite", Usage: "replace an existing certificate"},
-			lifeFlag(), shell.OutputFlag(),
+			lifeFlag("397d"), shell.OutputFlag(),
 		),
 		Action: inDir(a.sign),
 	}

@@ -27,9 +27,9 @@ func Warnings(nodes []api.Node, now time.Time) []string {
 		}
 		switch {
 		case left <= 0:
-			out = append(out, fmt.Sprintf("node %s: its certificate expired at %s: tidal certs renew node/%s", n.Node, c.NotAfter.Format(time.RFC3339), file))
+			out = append(out, fmt.Sprintf("node %s: its certificate expired at %s: %s", n.Node, c.NotAfter.Format(time.RFC3339), renewAdvice(c)))
 		case c.Due:
-			out = append(out, fmt.Sprintf("node %s: its certificate is due, and expires in %s: tidal certs renew node/%s", n.Node, leftText(left), file))
+			out = append(out, fmt.Sprintf("node %s: its certificate is due, and expires in %s: %s", n.Node, leftText(left), renewAdvice(c)))
 		}
 		if c.Problem != "" {
 			out = append(out, fmt.Sprintf("node %s: it cannot use its certificate files, and keeps the previous certificates: %s", n.Node, c.Problem))
@@ -55,4 +55,13 @@ func Warnings(nodes []api.Node, now time.Time) []string {
 		out = append(out, "the nodes do not trust the same roots: tidal certs reload shows how many each has")
 	}
 	return out
+}
+
+// renewAdvice returns the way to renew a node's certificate.
+func renewAdvice(c *api.Certificates) string {
+	if !slices.ContainsFunc(c.Roots, func(r api.Root) bool { return strings.HasPrefix(r.Subject, "tidal ") }) {
+		return "renew it at its authority"
+	}
+	folder, _ := nodeIn(c.Identity)
+	return "tidal certs renew node/" + folder
 }

@@ -1,6 +1,7 @@
 package shell
 
 import (
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -117,4 +118,10 @@ func (t Target) ConnectWith(o client.Options) (*client.Client, error) {
 		return nil, WithHint(WithCode(ExitConfig, fmt.Errorf("cluster %s: %w", t.Name, err)), "its endpoints are in the operator's file: "+ContextsHint)
 	}
 	return cl, WithCode(ExitUsage, err)
+}
+
+// Expired reports whether an error comes from a certificate that has expired, or is not valid yet.
+func Expired(err error) bool {
+	invalid, ok := errors.AsType[x509.CertificateInvalidError](err)
+	return ok && invalid.Reason == x509.Expired
 }
