@@ -86,8 +86,8 @@ func (n *node) build() error {
 	n.cluster = cluster.New(cluster.Options{
 		Node: c.Node.ID, Name: c.Cluster.Name, Members: c.Cluster.Members, Join: c.JoinURLs(), Advertise: c.Node.Advertise,
 		Zone: c.Node.Zone, Version: n.o.Version, Levels: n.o.Levels, Identity: n.identity, Predecessor: n.o.Predecessor,
-		OnFeatureLevel: n.onFeatureLevel,
-		DB:             n.db, Host: n.host, Tables: n.tables, Net: n.net, Log: n.log,
+		OnFeatureLevel: n.onFeatureLevel, OnAccess: func() { n.rows.RecheckAccess() },
+		DB: n.db, Host: n.host, Tables: n.tables, Net: n.net, Log: n.log,
 		Receiving: n.receiver.Progress, Events: n.events.Emit,
 		DedupFull: n.tables.DedupFull, Quarantined: n.quarantined,
 		SuspectAfter: f.SuspectAfter, StallAfter: f.StallAfter, ReturnAfter: f.ReturnAfter,
@@ -134,13 +134,13 @@ func (n *node) buildFront() {
 		Node: self.Node, Directory: routes{n.cluster.Metadata, n.cluster.Peers}, Local: n.tables, Remote: forward.Client{Ask: n.cluster.Peers.Ask},
 		NoPatience: n.o.Faults.NoPatience, Observe: n.observeRow, Brake: n.cluster.Peers.LoopStarves,
 	})
-	rows := kv.New(kv.Options{
-		Node: self.Node, Router: n.router, TableID: n.cluster.Metadata.TableID, NewID: newRequest,
+	n.rows = kv.New(kv.Options{
+		Node: self.Node, Router: n.router, TableID: n.cluster.Metadata.TableID, NewID: newRequest, Access: n.accessOf,
 		Level: func() uint64 { return n.cluster.View().Level }, Owned: func(table string) bool { return n.ownerOf(table) != "" },
 		Fence: n.cluster.Gate.Fence, Explain: n.cluster.Peers.Explain, Latency: n.pace.Observe, Report: n.requests.Count,
 	})
 	if n.o.frontEnd != nil {
-		n.o.frontEnd(rows)
+		n.o.frontEnd(n.rows)
 	}
 	nodes := orders.NewNodes(orders.Options{
 		Self: self, Phase: n.currentPhase, Cluster: n.cluster, Certs: n.certs, Call: n.net.Call, HoldsRoll: n.admin.HoldsRoll, Restart: n.orderRestart,
@@ -149,19 +149,19 @@ func (n *node) buildFront() {
 		Identity: n.identity, Version: n.o.Version, Started: n.started, Phase: n.currentPhase, Cluster: n.cluster, Tables: n.tables,
 		Space: n.space, Certs: n.certs, Stall: n.watchdog.Stall, Connections: n.server.Connections, Requests: n.requests.Report,
 	})
-	n.handler = peerHandler{cluster: n.cluster, host: n.host, scale: n.scale, nodes: nodes, checker: n.checker, rows: forward.NewServer(rows)}
+	n.handler = peerHandler{cluster: n.cluster, host: n.host, scale: n.scale, nodes: nodes, checker: n.checker, rows: forward.NewServer(n.rows)}
 	n.meters.Register(metrics.Sources{
 		Cluster: n.cluster, Overview: n.overview, Tables: n.tables, Server: n.server, Router: n.router, Host: n.host,
 		Outbox: n.outbox, Receiver: n.receiver, SnapshotPace: n.pace, DB: n.db, Space: n.space, Watchdog: n.watchdog,
 		Reasons: status.Reasons, MaxConnections: n.files.Connections,
 	}, n.certs.Collector())
 	n.server.Configure(server.Options{
-		Node: self.Node, Rows: rows, State: status, Nodes: nodes, Certs: n.certs, Watch: watch{n.overview, n.events},
-		Tables: n.admin, Members: n.admin, Rolls: n.admin, Level: n.admin, Scale: n.scale,
+		Node: self.Node, Rows: n.rows, State: status, Nodes: nodes, Certs: n.certs, Watch: watch{n.overview, n.events},
+		Tables: n.admin, Members: n.admin, Rolls: n.admin, Level: n.admin, Scale: n.scale, Access: n.admin,
 		Programs: orders.Programs{Self: self, Binaries: n.o.Program, Plaintext: n.keys == nil, Log: n.log},
 		TableID:  n.cluster.Metadata.TableID, CheckTable: n.checker.CheckTable, Export: n.exportTable,
 		Identify: n.certs.Principal, Observe: n.meters.Answer, Metrics: n.meters.Handler(), Peer: n.net, Log: n.log,
-		Etcd: n.newEtcd(rows),
+		Etcd: n.newEtcd(n.rows),
 	})
 }
 
@@ -171,6 +171,14 @@ func (n *node) ownerOf(table string) string {
 		return route.Owner
 	}
 	return ""
+}
+
+// accessOf implements kv.Options.Access.
+func (n *node) accessOf(client string) *api.Access {
+	if a := n.cluster.View().AccessOf(client); a != nil {
+		return &a.Access
+	}
+	return nil
 }
 
 // exportTable implements server.Options.Export.

@@ -22,6 +22,7 @@ import (
 	"tidal/node/internal/events"
 	"tidal/node/internal/export"
 	"tidal/node/internal/identity"
+	"tidal/node/internal/kv"
 	"tidal/node/internal/listener"
 	"tidal/node/internal/metrics"
 	"tidal/node/internal/overview"
@@ -91,6 +92,7 @@ type node struct {
 	certs    *certwatch.Watcher
 	seen     certwatch.Handshakes // the port accepts connections before certs exists
 	checker  *compare.Checker
+	rows     *kv.Service
 	exporter *export.Exporter
 	handler  peerHandler
 

@@ -174,7 +174,7 @@ func TestOpenAPIDescribesResponsesOfRealNode(t *testing.T) {
 	c.start("a")
 	c.ready("a")
 	s := readSpec(t)
-	fill := strings.NewReplacer("{table}", "t", "{key}", "k", "{node}", "a", "{roll}", "last")
+	fill := strings.NewReplacer("{table}", "t", "{key}", "k", "{node}", "a", "{roll}", "last", "{client}", "app")
 	ask := func(line, query, body string, want int) {
 		t.Helper()
 		method, path, _ := strings.Cut(line, " ")
@@ -224,6 +224,18 @@ func TestOpenAPIDescribesResponsesOfRealNode(t *testing.T) {
 	ask("GET "+rows, "?limit=1&consistency=local", "", 200)
 	ask("GET "+rows, "?limit=0", "", 400)
 	ask("DELETE "+row, "", "", 204)
+	ask("PUT "+one+"/history", "", `{"history":"1h"}`, 200)
+	ask("PUT "+one+"/history", "", `{"history":"off"}`, 400)
+
+	const access = "/v1/access/{client}"
+	ask("POST "+access+"/revoke", "", `{"tables":["t"]}`, 409)
+	ask("PUT "+access, "", `{"client":"app"}`, 200)
+	ask("POST "+access+"/grant", "", `{"tables":["t"],"role":"reader","etcd":true}`, 200)
+	ask("POST "+access+"/grant", "", `{"tables":["t"],"role":"admin"}`, 400)
+	ask("PUT "+access, "", `{"client":"app"}`, 412)
+	ask("GET /v1/access", "", "", 200)
+	ask("POST "+access+"/revoke", "", `{"all":true}`, 200)
+	ask("DELETE "+access, "", "", 200)
 
 	for _, path := range []string{
 		"/health", "/readyz", "/health/startup", "/health/live", "/livez", "/metrics", "/v1/nodes", "/v1/node/requests",

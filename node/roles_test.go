@@ -155,7 +155,7 @@ func TestEveryRouteRefusesExactlyTheUnauthorized(t *testing.T) {
 func (c *testCluster) as(web *http.Client, route string) (status int, code api.Code) {
 	c.t.Helper()
 	method, path, _ := strings.Cut(route, " ")
-	path = strings.NewReplacer("{table}", "t", "{key}", "k", "{node}", "a").Replace(path)
+	path = strings.NewReplacer("{table}", "t", "{key}", "k", "{node}", "a", "{client}", "w").Replace(path)
 	ctx, cancel := context.WithTimeout(c.t.Context(), 20*time.Second)
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, method, c.url("a")+path, strings.NewReader(""))

@@ -293,7 +293,7 @@ func TestCommandsRefuseTooFewAndTooManyArguments(t *testing.T) {
 		}
 		line := func(args ...string) []string { return slices.Concat(strings.Fields(called), flags, args) }
 		says, variadic := takesMany()[called]
-		if len(args) > 0 && !strings.HasSuffix(c.UsageText, "[CONTEXT]") {
+		if len(args) > 0 && !strings.HasSuffix(c.UsageText, "[CONTEXT]") && !strings.HasSuffix(c.UsageText, "[CLIENT]") {
 			if !variadic {
 				says = called + ": argument "
 			}

@@ -18,6 +18,7 @@ func goodLines() map[string]string {
 		"tables check": "t", "tables drop": "t --yes",
 		"rows put": "t k v", "rows get": "t k", "rows head": "t k", "rows delete": "t k", "rows list": "t", "rows load": "t rows.ndjson",
 		"tables replicas": "t 3", "node remove": "b", "cluster balance": "", "tables history": "t 1h",
+		"access list": "app", "access grant": "app --table=t --role=reader", "access revoke": "app --table=t", "access reset": "app --yes",
 		"status": "", "top": "", "check": "", "bench": "", "wait ready": "", "wait level": "",
 		"node list": "", "node drain": "b", "node undrain": "b", "node restart": "b", "node replace": "b --yes",
 		"cluster init": "--members=a,b --yes", "cluster level": "", "cluster finalize": "--yes",
@@ -72,6 +73,7 @@ func badValues() map[string][]wrong {
 		"--endpoint": each("endpoint", "ftp://a", "a:1", "nohost", "https://", "https://a:99999", "https://a:1/x", "https://a:1?q", "https://u:p@a:1", "https://a:1#f", "https://a:0", "https://:1", "https://a b:1"),
 		"--ca":       each("go with --endpoint", "nowhere"), "--cert": each("go with --endpoint", "nowhere"), "--key": each("go with --endpoint", "nowhere"),
 		"certs check --cluster": each("has no cluster", "nowhere"), "certs verify --cluster": each("has no cluster", "nowhere"),
+		"access grant --role": each("reader or writer", "admin", "Writer"), "access grant --table": each("table name", "T", "a b"), "access revoke --table": each("table name", "T"), "--etcd": text,
 		"--history": each("want a retention", "10m", "1", "off", "-1h", "366d"),
 
 		"--output": each("unknown form", "yaml", "JSON", "table,json"),

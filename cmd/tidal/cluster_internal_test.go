@@ -198,10 +198,10 @@ func TestClusterCommandsSendRequestsAndPrintAnswers(t *testing.T) {
 		},
 		{line: "tables check T", code: shell.ExitUsage, stderr: `table name "T"`},
 
-		{line: "tables drop t", stdin: "t\n", asks: "DELETE /v1/tables/t", stderr: "table t is dropped"},
+		{line: "tables drop t", stdin: "t\n", asks: "DELETE /v1/tables/t\nGET /v1/access", stderr: "table t is dropped"},
 		{line: "tables drop t", stdin: "yes\n", code: shell.ExitRefused, stderr: "not confirmed"},
 		{line: "tables drop t", code: shell.ExitRefused, stderr: "hint: --yes"},
-		{line: "tables drop t --yes", asks: "DELETE /v1/tables/t", stderr: says},
+		{line: "tables drop t --yes", asks: "DELETE /v1/tables/t\nGET /v1/access", stderr: says},
 
 		{line: "rows put t k v", asks: "PUT /v1/tables/t/rows/k v", stdout: "\"2-12\"\n", stderr: says},
 		{line: "rows put t a/b -", stdin: "\x00 v", asks: "PUT /v1/tables/t/rows/a%2Fb \x00 v", stdout: "\"2-12\"\n"},

@@ -28,7 +28,7 @@ func (a *app) completionCommand() *cli.Command {
 	cmd := &cli.Command{
 		Name:  "completion",
 		Usage: "print a shell completion script",
-		Description: "Completes commands, flags, contexts, tables and nodes. Names of tables and nodes come from the selected\n" +
+		Description: "Completes commands, flags, contexts, tables, nodes and clients. The last three come from the selected\n" +
 			"cluster, with a timeout of 300 ms; errors are not shown.",
 	}
 	for _, name := range []string{"bash", "zsh", "fish"} {
@@ -255,6 +255,14 @@ func (a *app) flagValues(ctx context.Context, u *partialLine) []candidate {
 		return choices(shell.FormatTable, shell.FormatJSON)
 	case "consistency":
 		return choices("linearizable", "local")
+	case "table":
+		if !slices.Contains(u.path, "restore") { // a restore takes the tables of its file
+			return a.tableNames(ctx, u)
+		}
+	case "role":
+		if slices.Contains(u.path, "access") {
+			return choices(api.RoleReader.String(), api.RoleWriter.String())
+		}
 	case "history":
 		return retentions()
 	case "driver":
@@ -296,6 +304,8 @@ func (a *app) argument(ctx context.Context, u *partialLine) []candidate {
 	switch name := names[len(u.args)]; {
 	case name == "CONTEXT":
 		return a.contextNames()
+	case name == "CLIENT" && u.path[0] == "access":
+		return a.clientNames(ctx, u)
 	case name == "RETENTION":
 		return retentions()
 	case name == "NODE":
@@ -356,8 +366,23 @@ func (a *app) tableNames(ctx context.Context, u *partialLine) (all []candidate) 
 	return all
 }
 
-// quickStatus fetches the status of the selected cluster with a short timeout. Failures are silent.
-func (a *app) quickStatus(ctx context.Context, u *partialLine, q api.TableQuery) (s api.Status, ok bool) {
+// clientNames returns the clients that have grants.
+func (a *app) clientNames(ctx context.Context, u *partialLine) (all []candidate) {
+	list, _ := askQuickly(ctx, a, u, (*client.Client).AccessAt)
+	for _, x := range list.Clients {
+		all = append(all, candidate{x.Client, shell.Quantity(len(x.Grants), "grant")})
+	}
+	return all
+}
+
+func (a *app) quickStatus(ctx context.Context, u *partialLine, q api.TableQuery) (api.Status, bool) {
+	return askQuickly(ctx, a, u, func(cl *client.Client, limited context.Context, endpoint string) (api.Status, error) { //nolint:revive // the order of a method expression
+		return cl.Window(limited, endpoint, q)
+	})
+}
+
+// askQuickly asks the endpoints of the selected cluster with a short timeout, until one answers. Failures are silent.
+func askQuickly[T any](ctx context.Context, a *app, u *partialLine, ask func(*client.Client, context.Context, string) (T, error)) (s T, ok bool) {
 	set := flag.NewFlagSet("", flag.ContinueOnError)
 	set.SetOutput(io.Discard)
 	known := shell.ConnectFlags()
@@ -381,7 +406,7 @@ func (a *app) quickStatus(ctx context.Context, u *partialLine, q api.TableQuery)
 	}
 	defer cl.Close()
 	for _, e := range t.Endpoints {
-		if s, err = cl.Window(ctx, e, q); err == nil {
+		if s, err = ask(cl, ctx, e); err == nil {
 			return s, true
 		}
 	}

@@ -95,6 +95,7 @@ func (a *app) commands() []*cli.Command {
 		server.dev,
 		admin.TablesCommand(a.App),
 		data.RowsCommand(a.App),
+		admin.AccessCommand(a.App),
 		admin.StatusCommand(a.App),
 		admin.NodeCommand(a.App),
 		admin.ClusterCommand(a.App),

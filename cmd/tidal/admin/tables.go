@@ -172,6 +172,7 @@ func (a *app) tablesDrop(c *cli.Context) error {
 		return fmt.Errorf("drop table %s: %w", name, err)
 	}
 	a.Notef("table %s is dropped", name)
+	a.noteGrants(c, cl, name)
 	return nil
 }
 

@@ -23,7 +23,7 @@ func (r *running) tells(since int, what string) bool {
 // see returns a window with all tables.
 func (r *running) see() api.Status {
 	r.n.bed.Helper()
-	s, err := r.overview.Window(r.n.bed.Context(), api.TableQuery{Limit: 100})
+	s, err := r.overview.Window(r.n.bed.Context(), api.TableQuery{Limit: 100}, nil)
 	r.n.bed.check(err)
 	return s
 }
@@ -136,7 +136,7 @@ func TestWindowSortsAndPages(t *testing.T) {
 			ids[name] = x.ID
 		}
 		look := func(q api.TableQuery) (got []string, w *api.Window) {
-			s, err := b.at("b").overview.Window(b.Context(), q)
+			s, err := b.at("b").overview.Window(b.Context(), q, nil)
 			b.check(err)
 			for _, x := range s.Tables {
 				got = append(got, x.Name)
@@ -173,7 +173,7 @@ func TestWindowSortsAndPages(t *testing.T) {
 		if got, w := look(api.TableQuery{Limit: 2, Offset: 4, Follow: &id}); got[0] != "alpha" || w.Offset != 0 {
 			t.Errorf("up to alpha: %v, %+v", got, w)
 		}
-		if _, err := b.at("b").overview.Window(b.Context(), api.TableQuery{Filter: "weight>3"}); api.CodeOf(err) != api.CodeBadRequest {
+		if _, err := b.at("b").overview.Window(b.Context(), api.TableQuery{Filter: "weight>3"}, nil); api.CodeOf(err) != api.CodeBadRequest {
 			t.Errorf("an unknown field: %v", err)
 		}
 	})

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -9,6 +10,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/internal/notify"
 	"tidal/node/internal/rafthost"
+	"tidal/node/internal/wire"
 )
 
 // Run forms or rejoins the cluster, then renews the lease and places tables until ctx ends. The node
@@ -75,9 +77,15 @@ func (c *Cluster) Open(ctx context.Context) error {
 
 // maintain keeps replicas, peers and readiness in step with the metadata.
 func (c *Cluster) maintain(ctx context.Context) error {
+	var access []*wire.Access
 	for {
 		change, delay := c.changed.Wait(), time.Second
-		if err := c.Replicas.reconcile(ctx, c.View()); err != nil {
+		v := c.View()
+		if !slices.Equal(v.Access, access) { // before reconcile, so that Replicas.AwaitReconciled covers it
+			access = v.Access
+			c.o.OnAccess()
+		}
+		if err := c.Replicas.reconcile(ctx, v); err != nil {
 			return err
 		}
 		c.Metadata.publishFeatureLevel(ctx)

@@ -103,6 +103,8 @@ func serveKeepAlive(ctx context.Context, c *call) error {
 			requests, ending = nil, nil
 		case <-ending:
 			requests, ending, ended, last = nil, nil, nil, errStopping
+		case <-ctx.Done():
+			return context.Cause(ctx)
 		case <-first:
 			if err := c.answerRenewal(queue[0]); err != nil {
 				return err

@@ -123,11 +123,7 @@ func (s *Service) serve(ctx context.Context, m *method, c *call, client Client) 
 		c.Caller, err = s.o.Rows.EtcdCaller(principal)
 	}
 	if err == nil {
-		if !m.streams {
-			defer client.Request()()
-			defer c.begin()()
-		}
-		err = m.serve(ctx, c)
+		err = c.execute(ctx, m, client)
 	}
 	// A stream reports its own requests. One that fails is a refusal too.
 	if m.rows && (!m.streams || api.CodeOf(err) != "") {
@@ -143,6 +139,22 @@ func (s *Service) serve(ctx context.Context, m *method, c *call, client Client) 
 		return errStopping
 	}
 	return statusOf(explainTable(err, c.Table), c.requireLeader)
+}
+
+// execute serves an authorized call. A stream ends with the caller's grant.
+func (c *call) execute(ctx context.Context, m *method, client Client) error {
+	if !m.streams {
+		defer client.Request()()
+		defer c.begin()()
+		return m.serve(ctx, c)
+	}
+	ctx, release := c.s.o.Rows.WhileAllowed(ctx, c.Caller, api.RoleReader)
+	defer release()
+	err := m.serve(ctx, c)
+	if cause := context.Cause(ctx); api.CodeOf(cause) == api.CodeForbidden {
+		return cause
+	}
+	return err
 }
 
 // report counts a request for the report of a roll.

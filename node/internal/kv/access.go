@@ -1,13 +1,12 @@
 package kv
 
 import (
+	"context"
 	"fmt"
+	"sync"
 
 	"tidal/node/api"
 )
-
-// defaultEtcdTable is the table of the etcd calls of a client without grants.
-const defaultEtcdTable = "etcd"
 
 // RequireRole returns a forbidden error if the role of the principal's certificate is too low.
 func RequireRole(p api.Principal, need api.Role) error {
@@ -20,12 +19,109 @@ func RequireRole(p api.Principal, need api.Role) error {
 	}
 }
 
-// authorize returns a forbidden error unless the principal has a role on the table.
-func (s *Service) authorize(p api.Principal, _ string, need api.Role) error {
-	return RequireRole(p, need)
+// Authorize returns a forbidden error unless the principal has a role on the table. The grants of a confined client
+// take the place of its certificate's role, except that only a certificate makes an admin.
+func (s *Service) Authorize(p api.Principal, table string, need api.Role) error {
+	a := s.o.Access(p.Name)
+	if a == nil || need == api.RoleAdmin || p.Role == api.RoleNone {
+		return RequireRole(p, need)
+	}
+	have := a.RoleOn(table)
+	if have >= need {
+		return nil
+	}
+	if err := api.CheckTable(table); err != nil {
+		return err
+	}
+	e := &api.Error{
+		Code:    api.CodeForbidden,
+		Message: fmt.Sprintf("%s has no grant on table %s", p.Name, table),
+		Hint:    fmt.Sprintf("an admin gives it with `tidal access grant %s --table %s --role %s`", p.Name, table, need),
+	}
+	if have != api.RoleNone {
+		e.Message = fmt.Sprintf("%s has the role %s on table %s: this request needs the role %s", p.Name, have, table, need)
+	}
+	return e
+}
+
+// Visible returns the test of whether lists show a table to the principal, or nil if they show all. An admin sees
+// all, since it moves and drops tables whatever its grants.
+func (s *Service) Visible(p api.Principal) func(table string) bool {
+	a := s.o.Access(p.Name)
+	if a == nil || p.Role == api.RoleAdmin {
+		return nil
+	}
+	return func(table string) bool { return a.RoleOn(table) != api.RoleNone }
 }
 
 // EtcdCaller returns the caller of a client's etcd calls, which name no table.
 func (s *Service) EtcdCaller(p api.Principal) (Caller, error) {
-	return Caller{Principal: p, Table: defaultEtcdTable}, s.authorize(p, defaultEtcdTable, api.RoleReader)
+	c := Caller{Principal: p, Table: api.DefaultEtcdTable, etcd: true}
+	if a := s.o.Access(p.Name); a != nil {
+		c.Table = a.Etcd
+	}
+	if c.Table == "" {
+		return c, &api.Error{
+			Code: api.CodeForbidden, Message: p.Name + " has no grant on a table for its etcd calls",
+			Hint: "an admin gives it with `tidal access grant " + p.Name + " --table NAME --role writer --etcd`",
+		}
+	}
+	return c, s.Authorize(p, c.Table, api.RoleReader)
+}
+
+// guard is a long call that needs a role on a table.
+type guard struct {
+	caller Caller
+	need   api.Role
+	end    context.CancelCauseFunc
+}
+
+// guards holds the long calls of a node.
+type guards struct {
+	mu  sync.Mutex
+	all map[*guard]struct{}
+}
+
+// WhileAllowed returns the context of a call that goes on after its authorization, such as a watch or an export. It
+// ends, with a forbidden error as its cause, once the caller lacks the role or its etcd calls go to another table.
+// The caller must call release.
+func (s *Service) WhileAllowed(ctx context.Context, c Caller, need api.Role) (_ context.Context, release func()) {
+	ctx, end := context.WithCancelCause(ctx)
+	g := &guard{c, need, end}
+	s.guards.mu.Lock()
+	defer s.guards.mu.Unlock()
+	if s.guards.all == nil {
+		s.guards.all = map[*guard]struct{}{}
+	}
+	s.guards.all[g] = struct{}{}
+	s.recheck(g) // the grants may have changed since the call was authorized
+	return ctx, func() {
+		end(nil)
+		s.guards.mu.Lock()
+		defer s.guards.mu.Unlock()
+		delete(s.guards.all, g)
+	}
+}
+
+// RecheckAccess ends the contexts of WhileAllowed whose callers have lost their rights. The node calls it after each
+// change of the grants.
+func (s *Service) RecheckAccess() {
+	s.guards.mu.Lock()
+	defer s.guards.mu.Unlock()
+	for g := range s.guards.all {
+		s.recheck(g)
+	}
+}
+
+func (s *Service) recheck(g *guard) {
+	c := g.caller
+	err := s.Authorize(c.Principal, c.Table, g.need)
+	if err == nil && c.etcd {
+		if now, _ := s.EtcdCaller(c.Principal); now.Table != c.Table {
+			err = &api.Error{Code: api.CodeForbidden, Message: fmt.Sprintf("table %s has ceased to be the etcd table of %s", c.Table, c.Principal.Name)}
+		}
+	}
+	if err != nil {
+		g.end(err)
+	}
 }

@@ -18,6 +18,8 @@ const ownerlessWait = 500 * time.Millisecond
 type Caller struct {
 	Principal api.Principal
 	Table     string
+
+	etcd bool // the table is that of the client's etcd calls
 }
 
 func (c Caller) request(ctx context.Context, op api.Op, arguments []byte) *api.Request {
@@ -125,12 +127,16 @@ func (s *Service) Head(ctx context.Context, c Caller) (*history.Answer, error) {
 	return s.call(ctx, c.request(ctx, api.OpPoll, history.AppendPoll(nil, history.Poll{Confirm: true})))
 }
 
-// Watch opens a stream for watches of the caller's table, which replaces o.Table. The caller must close it.
+// Watch opens a stream for watches of the caller's table, which replaces o.Table. The caller must close it,
+// and read it under a context from WhileAllowed.
 func (s *Service) Watch(c Caller, o watch.Options) (*watch.Stream, error) {
 	if err := s.Check(&api.Request{Op: api.OpPoll, Table: c.Table, Principal: c.Principal}); err != nil {
 		return nil, err
 	}
 	o.Table = c.Table
+	o.Current = func(ctx context.Context, t watch.Table, p history.Poll) (*history.Answer, error) {
+		return s.pollAs(ctx, c.Principal, t, p) // so that the owner checks the client too
+	}
 	return s.watches.Open(o), nil
 }
 
@@ -139,8 +145,11 @@ func (s *Service) Watches() int64 { return s.watches.Watches() }
 
 // poll implements watch.Source. A feed serves all of a table's watchers, so the node polls in its own name.
 func (s *Service) poll(ctx context.Context, t watch.Table, p history.Poll) (*history.Answer, error) {
-	self := Caller{Principal: api.Principal{Name: "node/" + s.o.Node, Role: api.RoleReader}, Table: t.Name}
-	req := self.request(ctx, api.OpPoll, history.AppendPoll(nil, p))
+	return s.pollAs(ctx, api.Principal{Name: "node/" + s.o.Node, Role: api.RoleReader}, t, p)
+}
+
+func (s *Service) pollAs(ctx context.Context, who api.Principal, t watch.Table, p history.Poll) (*history.Answer, error) {
+	req := Caller{Principal: who, Table: t.Name}.request(ctx, api.OpPoll, history.AppendPoll(nil, p))
 	req.Born.Table = t.ID
 	return s.call(ctx, req)
 }

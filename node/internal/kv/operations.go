@@ -62,7 +62,7 @@ func (s *Service) check(req *api.Request) (operation, error) {
 	if !known {
 		return op, badRequest("there is no operation %d", req.Op)
 	}
-	if err := s.authorize(req.Principal, req.Table, op.role); err != nil {
+	if err := s.Authorize(req.Principal, req.Table, op.role); err != nil {
 		return op, err
 	}
 	if err := api.CheckTable(req.Table); err != nil {

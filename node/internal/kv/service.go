@@ -23,7 +23,7 @@ type Outcome struct {
 	Cut  bool // the node ended the request without an answer
 }
 
-// Options configure a Service. Fence, Explain, Owned, Latency and Report may be nil.
+// Options configure a Service. Access, Fence, Explain, Owned, Latency and Report may be nil.
 type Options struct {
 	Node   string // own id
 	Router Router
@@ -32,6 +32,8 @@ type Options struct {
 	// Level returns the cluster's feature level, or 0 while this node has no metadata.
 	Level func() uint64
 	NewID func() api.RequestID
+	// Access returns the grants of a client in this node's metadata, or nil if the client is not confined.
+	Access func(client string) *api.Access
 	// Fence returns an error while this node must not serve.
 	Fence func() error
 	// Explain adds its cause to the error of a request that found no owner.
@@ -49,10 +51,14 @@ type Service struct {
 	o       Options
 	bodies  Budget
 	watches *watch.Hub
+	guards  guards
 }
 
 // New returns a service.
 func New(o Options) *Service {
+	if o.Access == nil {
+		o.Access = func(string) *api.Access { return nil }
+	}
 	if o.Fence == nil {
 		o.Fence = func() error { return nil }
 	}

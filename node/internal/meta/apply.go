@@ -74,6 +74,8 @@ func (d *draft) execute(c *wire.MetaCommand) wire.MetaAnswer {
 		return d.createTable(c)
 	case wire.MetaSetHistory:
 		return d.setHistory(c)
+	case wire.MetaSetAccess:
+		return d.setAccess(c.ID, &c.Access)
 	case wire.MetaDropTable:
 		return d.deleteTable(c.Table)
 	case wire.MetaAdmitNode:

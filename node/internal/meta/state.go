@@ -18,6 +18,7 @@ const (
 	keyRotation    = "rotation"
 	keyLevel       = "level"
 	keyBalancing   = "balancing"
+	prefixAccess   = "access/"
 	prefixLease    = "lease/"
 	prefixMember   = "member/"
 	prefixTable    = "table/"
@@ -82,6 +83,8 @@ func (v *View) load(key string, value []byte) error {
 		var t wire.Table
 		t, err = wire.DecodeTable(value)
 		v.putTable(&t)
+	case strings.HasPrefix(key, prefixAccess):
+		err = v.loadAccess(value)
 	case strings.HasPrefix(key, prefixDead):
 		err = v.loadDead(strings.TrimPrefix(key, prefixDead), value)
 	case strings.HasPrefix(key, prefixRoll):

@@ -22,6 +22,7 @@ type View struct {
 	Rolls       []*wire.Roll   // the latest keepRolls, sorted by id
 	Level       uint64         // the cluster's feature level; 0 before it forms
 	Balancing   wire.Balancing
+	Access      []*wire.Access // of the confined clients, sorted by client
 
 	Revoked  []wire.Revocation // sorted by revokedName
 	Rotation wire.Rotation     // the current or latest rotation; zero if there was none

@@ -49,7 +49,7 @@ func TestTableWithSilentMajorityHasNoQuorum(t *testing.T) {
 	} {
 		c := manyTables(2) // the second one is owned by b
 		c.silent = silent
-		s, err := c.Window(t.Context(), api.TableQuery{Limit: 9})
+		s, err := c.Window(t.Context(), api.TableQuery{Limit: 9}, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -76,7 +76,7 @@ func TestWindowCountsToleratedFailures(t *testing.T) {
 		c := manyTables(2)
 		c.silent = tc.silent
 		c.full = tc.full
-		s, err := c.Window(t.Context(), api.TableQuery{})
+		s, err := c.Window(t.Context(), api.TableQuery{}, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -93,7 +93,7 @@ func TestWindowShowsOwnersSizeAndAllReads(t *testing.T) {
 	nodes := c.samples.last[len(c.samples.last)-1].nodes
 	nodes["a"] = nodeReport{usage: usages{2: {Bytes: 10}, 3: {Partial: true, Reads: new(2.0)}}}
 	nodes["b"] = nodeReport{usage: usages{3: {Rows: 4, Bytes: 20, Reads: new(5.0)}}}
-	s, err := c.Window(t.Context(), api.TableQuery{Sort: "-size", Limit: 3})
+	s, err := c.Window(t.Context(), api.TableQuery{Sort: "-size", Limit: 3}, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -130,7 +130,7 @@ func TestElectionsAreNoWrites(t *testing.T) {
 		}
 		newest.nodes[node] = s
 	}
-	s, err := c.Window(t.Context(), api.TableQuery{Limit: 9})
+	s, err := c.Window(t.Context(), api.TableQuery{Limit: 9}, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -187,7 +187,7 @@ func TestWindowAllocatesNothingPerTable(t *testing.T) {
 	measure := func(c *fixed) float64 {
 		return testing.AllocsPerRun(5, func() {
 			c.cache.last = nil
-			if _, err := c.Window(t.Context(), api.TableQuery{Sort: "-lag", Limit: 5}); err != nil {
+			if _, err := c.Window(t.Context(), api.TableQuery{Sort: "-lag", Limit: 5}, nil); err != nil {
 				t.Fatal(err)
 			}
 		})
@@ -202,7 +202,7 @@ func TestIndexFollowsItsSources(t *testing.T) {
 	scan := func() []string {
 		t.Helper()
 		c.cache.last = nil
-		s, err := c.Window(t.Context(), api.TableQuery{Limit: 9})
+		s, err := c.Window(t.Context(), api.TableQuery{Limit: 9}, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -259,7 +259,7 @@ func BenchmarkWindow(b *testing.B) {
 	b.ReportAllocs()
 	for b.Loop() {
 		c.cache.last = nil
-		if _, err := c.Window(b.Context(), api.TableQuery{Sort: "-lag", Limit: 80}); err != nil {
+		if _, err := c.Window(b.Context(), api.TableQuery{Sort: "-lag", Limit: 80}, nil); err != nil {
 			b.Fatal(err)
 		}
 	}

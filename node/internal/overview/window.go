@@ -57,8 +57,9 @@ type snapshotCache struct {
 	ids   []api.TableID // the tables for which names is valid
 }
 
-// Window returns the cluster's status with one page of tables, including their lag. Its errors are *api.Error.
-func (ov *Overview) Window(ctx context.Context, q api.TableQuery) (api.Status, error) {
+// Window returns the cluster's status with one page of tables, including their lag. Unless it is nil, visible
+// selects the tables that the client may see. Its errors are *api.Error.
+func (ov *Overview) Window(ctx context.Context, q api.TableQuery, visible func(table string) bool) (api.Status, error) {
 	column, down, err := q.SortKey()
 	if err != nil {
 		return api.Status{}, err
@@ -76,8 +77,13 @@ func (ov *Overview) Window(ctx context.Context, q api.TableQuery) (api.Status, e
 	s := ov.o.Head()
 	dropSilentLeader(&s)
 	w := p.window
-	w.Total = len(p.tables)
-	order := p.rowOrder(ov.cache.byName(p), f, column, down)
+	names := ov.cache.byName(p)
+	if visible != nil {
+		names = slices.DeleteFunc(slices.Clone(names), func(i int32) bool { return !visible(p.tables[i].table.Name) })
+		w.States, w.Broken = p.statesOf(names)
+	}
+	w.Total = len(names)
+	order := p.rowOrder(names, f, column, down)
 	w.Matched, w.Offset = len(order), windowAt(order, p.tables, &q)
 	shown := order[w.Offset:min(len(order), w.Offset+q.Limit)]
 	of := positionsOf(p.newest)
@@ -87,6 +93,18 @@ func (ov *Overview) Window(ctx context.Context, q api.TableQuery) (api.Status, e
 	}
 	s.Window = &w
 	return s, nil
+}
+
+// statesOf returns the fields States and Broken of a window over some of the tables.
+func (p *snapshot) statesOf(rows []int32) (map[api.TableState]int, map[api.TableState][]string) {
+	states, broken := map[api.TableState]int{}, map[api.TableState][]string{}
+	for _, i := range rows {
+		x := &p.tables[i]
+		if states[x.state]++; x.state.Broken() && len(broken[x.state]) < api.NamedTables {
+			broken[x.state] = append(broken[x.state], x.table.Name)
+		}
+	}
+	return states, broken
 }
 
 // windowAt returns the query's offset, adjusted as little as possible to include the followed table.

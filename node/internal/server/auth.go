@@ -3,6 +3,8 @@ package server
 import (
 	"crypto/tls"
 	"errors"
+	"net/url"
+	"slices"
 
 	"tidal/node/api"
 	"tidal/node/internal/kv"
@@ -45,6 +47,10 @@ func (x *exchange) authorize(n need) error {
 	if x.principal, err = x.s.identify(x.r.TLS); err != nil {
 		return err
 	}
+	if x.rt.variable == "table" && x.route != tablePath { // its rows; getTable checks the table itself
+		table, _ := url.PathUnescape(x.param) // the handler refuses a broken name
+		return x.s.o.Rows.Authorize(x.principal, table, n.role())
+	}
 	return kv.RequireRole(x.principal, n.role())
 }
 
@@ -71,6 +77,17 @@ func (s *Server) identify(cs *tls.ConnectionState) (api.Principal, error) {
 	}
 	return principal, err
 }
+
+// visible returns the entries of a list that belong to tables that the client may see.
+func visible[T any](x *exchange, list []T, table func(*T) string) []T {
+	shown := x.s.o.Rows.Visible(x.principal)
+	if shown == nil {
+		return list
+	}
+	return slices.DeleteFunc(list, func(entry T) bool { return !shown(table(&entry)) })
+}
+
+func nameOfTable(t *api.Table) string { return t.Name }
 
 func errExpired() error {
 	return &api.Error{

@@ -172,7 +172,7 @@ func (b *backend) Local(tables bool) api.LocalStatus {
 	return s
 }
 
-func (b *backend) Window(_ context.Context, q api.TableQuery) (api.Status, error) {
+func (b *backend) Window(_ context.Context, q api.TableQuery, _ func(string) bool) (api.Status, error) {
 	b.query = q
 	return api.Status{Cluster: "prod", Window: &api.Window{Total: 7}}, b.err
 }
@@ -304,7 +304,7 @@ func newFixture(t *testing.T) *fixture {
 		health: api.Health{Status: "ok", Node: "a"},
 	}}
 	g.Server = server.New(server.Options{
-		Node: "a", Rows: g.service(), Tables: g.backend, State: g.backend, Nodes: g.backend, Members: g.backend, Certs: g.backend, Watch: g.backend, Rolls: g.backend, Level: g.backend, Scale: g.backend, Programs: g.backend, TableID: g.tableID, CheckTable: g.checkTable,
+		Node: "a", Rows: g.service(), Tables: g.backend, State: g.backend, Nodes: g.backend, Members: g.backend, Certs: g.backend, Watch: g.backend, Rolls: g.backend, Level: g.backend, Scale: g.backend, Access: g.backend, Programs: g.backend, TableID: g.tableID, CheckTable: g.checkTable,
 		Export: exportThree,
 		Identify: func(cs *tls.ConnectionState) (api.Principal, error) {
 			if g.role != api.RoleNone {
@@ -420,4 +420,27 @@ func problemOf(t *testing.T, w *httptest.ResponseRecorder) api.Problem {
 		t.Errorf("header %s is %q for %s", api.HeaderRouteError, got, p.Code)
 	}
 	return p
+}
+
+func (b *backend) AccessList(ctx context.Context, _ bool) ([]api.Access, error) {
+	b.await(ctx)
+	return []api.Access{}, b.err
+}
+
+func (b *backend) Grant(ctx context.Context, client string, _ api.AccessGrant) (api.AccessResult, error) {
+	return b.ResetAccess(ctx, client)
+}
+
+func (b *backend) RevokeGrants(ctx context.Context, client string, _ api.AccessRevocation) (api.AccessResult, error) {
+	return b.ResetAccess(ctx, client)
+}
+
+func (b *backend) CreateAccess(ctx context.Context, a api.Access) (api.AccessResult, error) {
+	return b.ResetAccess(ctx, a.Client)
+}
+
+func (b *backend) ResetAccess(ctx context.Context, client string) (api.AccessResult, error) {
+	b.name = client
+	b.await(ctx)
+	return api.AccessResult{}, b.err
 }

@@ -44,10 +44,11 @@ func parameters() map[string]object {
 	}
 	keyed := func(in, about string) object { return object{"in": in, "description": about, "schema": key} }
 	return map[string]object{
-		"table": {"in": "path", "required": true, "description": "The table's name.", "schema": object{"type": "string", "pattern": "^[a-z0-9][a-z0-9_-]{0,63}$"}},
-		"key":   {"in": "path", "required": true, "description": "The row's key, of 1 to 1024 bytes of UTF-8, in which everything but letters and digits is escaped.", "schema": object{"type": "string", "minLength": 1, "maxLength": api.MaxKey}},
-		"node":  {"in": "path", "required": true, "description": "The node's id.", "schema": object{"type": "string", "pattern": "^[a-z0-9][a-z0-9-]{0,62}$"}},
-		"roll":  {"in": "path", "required": true, "description": "The roll's number, or last.", "schema": object{"type": "string", "pattern": "^([1-9][0-9]*|last)$"}},
+		"table":  {"in": "path", "required": true, "description": "The table's name.", "schema": object{"type": "string", "pattern": "^[a-z0-9][a-z0-9_-]{0,63}$"}},
+		"key":    {"in": "path", "required": true, "description": "The row's key, of 1 to 1024 bytes of UTF-8, in which everything but letters and digits is escaped.", "schema": object{"type": "string", "minLength": 1, "maxLength": api.MaxKey}},
+		"node":   {"in": "path", "required": true, "description": "The node's id.", "schema": object{"type": "string", "pattern": "^[a-z0-9][a-z0-9-]{0,62}$"}},
+		"client": {"in": "path", "required": true, "description": "The name in the client's certificate.", "schema": object{"type": "string", "pattern": "^[a-z0-9][a-z0-9._-]{0,63}$"}},
+		"roll":   {"in": "path", "required": true, "description": "The roll's number, or last.", "schema": object{"type": "string", "pattern": "^([1-9][0-9]*|last)$"}},
 
 		"consistency":          enum("Read consistency. local reads this node's replica, which may be stale.", "linearizable", "local"),
 		"consistency (status)": {"in": "query", "description": "Includes all changes committed before the request.", "schema": object{"type": "string", "enum": []string{"linearizable"}}},

@@ -30,6 +30,9 @@ func operationID(line string) string {
 		"GET /v1/certs/revoked": "listRevokedCertificates", "POST /v1/certs/revoked": "revokeCertificate", "PUT /v1/node/certs": "deliverCertificates",
 		"GET /v1/certs/rotation": "getRotation", "PUT /v1/certs/rotation": "setRotation",
 
+		"GET /v1/access": "listAccess", "PUT /v1/access/{client}": "createAccess", "DELETE /v1/access/{client}": "resetAccess",
+		"POST /v1/access/{client}/grant": "grantAccess", "POST /v1/access/{client}/revoke": "revokeAccess",
+
 		"GET /v1/rolls": "listRolls", "GET /v1/rolls/{roll}": "getRoll", "POST /v1/rolls": "startRoll",
 	}[line]; ok {
 		return name
@@ -52,6 +55,7 @@ func tagRules() []struct{ name, paths, about string } {
 	return []struct{ name, paths, about string }{
 		{"rows", `/rows|^/v1/stream`, "Read and write rows."},
 		{"tables", `^/v1/tables`, "Create, move and drop tables."},
+		{"access", `^/v1/access`, "Confine clients to single tables."},
 		{"health", `^/(health|readyz|livez|metrics)`, "Probes and metrics of one node."},
 		{"certificates", `/certs/`, "Reload, revoke and rotate certificates."},
 		{"nodes", `^/v1/node`, "Drain, restart and replace nodes."},

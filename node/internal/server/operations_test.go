@@ -186,6 +186,26 @@ func stateOperations() map[string]operation {
 			does: "Changes the number of a table's replicas.", takes: []string{"table", api.HeaderTimeout}, body: api.ReplicaCount{},
 			answers: done("the change has started"), codes: metadata(api.CodeTableNotFound, api.CodeNotEnoughNodes, api.CodeConflict, api.CodeTooLarge),
 		},
+		"GET /v1/access": {
+			does: "Lists the clients that grants confine.", takes: []string{"consistency (export)", api.HeaderTimeout},
+			answers: ok("the clients", api.AccessList{}), codes: metadata(),
+		},
+		"PUT /v1/access/{client}": {
+			does: "Confines a client that has no grants yet.", takes: []string{"client", api.HeaderTimeout}, body: api.Access{},
+			answers: ok("the client has these grants", api.AccessResult{}), codes: metadata(api.CodeConflict, api.CodePreconditionFailed, api.CodeTooLarge),
+		},
+		"DELETE /v1/access/{client}": {
+			does: "Forgets a client's grants, which opens every table to it.", takes: []string{"client", api.HeaderTimeout},
+			answers: ok("the client is not confined", api.AccessResult{}), codes: metadata(api.CodeConflict),
+		},
+		"POST /v1/access/{client}/grant": {
+			does: "Gives a client a role on tables, and confines it to the tables of its grants.", takes: []string{"client", api.HeaderTimeout}, body: api.AccessGrant{},
+			answers: ok("the grant is stored", api.AccessResult{}), codes: metadata(api.CodeConflict, api.CodeTooLarge),
+		},
+		"POST /v1/access/{client}/revoke": {
+			does: "Takes grants from a client.", takes: []string{"client", api.HeaderTimeout}, body: api.AccessRevocation{},
+			answers: ok("the revocation is stored", api.AccessResult{}), codes: metadata(api.CodeConflict, api.CodeTooLarge),
+		},
 		"GET /v1/cluster/level": {
 			does: "Shows the cluster's feature level and the levels that its members support.", takes: []string{api.HeaderTimeout},
 			answers: ok("the levels", api.ClusterLevel{}), codes: metadata(),

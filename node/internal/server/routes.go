@@ -10,6 +10,7 @@ import (
 
 // Path patterns that are also used outside the route table.
 const (
+	tablePath  = "/v1/tables/{table}"
 	rowPath    = "/v1/tables/{table}/rows/{key}"
 	rowsPath   = "/v1/tables/{table}/rows"
 	importPath = "/v1/tables/{table}/import"
@@ -39,9 +40,9 @@ func apiEndpoints() []endpoint {
 		{"GET", "/v1/stream", needReader, (*exchange).stream},
 
 		{"GET", "/v1/tables", needReader, (*exchange).listTables},
-		{"GET", "/v1/tables/{table}", needReader, (*exchange).getTable},
-		{"PUT", "/v1/tables/{table}", needAdmin, (*exchange).putTable},
-		{"DELETE", "/v1/tables/{table}", needAdmin, (*exchange).dropTable},
+		{"GET", tablePath, needReader, (*exchange).getTable},
+		{"PUT", tablePath, needAdmin, (*exchange).putTable},
+		{"DELETE", tablePath, needAdmin, (*exchange).dropTable},
 		{"POST", "/v1/tables/{table}/replicas", needAdmin, (*exchange).moveReplica},
 		{"PUT", "/v1/tables/{table}/replicas", needAdmin, (*exchange).setReplicas},
 		{"PUT", "/v1/tables/{table}/history", needAdmin, (*exchange).setHistory},
@@ -49,6 +50,12 @@ func apiEndpoints() []endpoint {
 		{"GET", "/v1/tables/{table}/export", needReader, (*exchange).exportTable},
 		{"POST", importPath, needWriter, (*exchange).importRows},
 		{"POST", checkPath, needAdmin, (*exchange).checkTable},
+
+		{"GET", "/v1/access", needReader, (*exchange).listAccess},
+		{"PUT", "/v1/access/{client}", needAdmin, (*exchange).putAccess},
+		{"DELETE", "/v1/access/{client}", needAdmin, (*exchange).resetAccess},
+		{"POST", "/v1/access/{client}/grant", needAdmin, (*exchange).grant},
+		{"POST", "/v1/access/{client}/revoke", needAdmin, (*exchange).revokeGrants},
 
 		{"GET", "/cluster/status", needReader, (*exchange).clusterStatus},
 		{"GET", "/cluster/status/local", needReader, (*exchange).localStatus},

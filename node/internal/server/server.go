@@ -72,6 +72,7 @@ type Options struct {
 	Certs   Certs
 	Level   Level
 	Scale   Scale
+	Access  Access
 
 	Programs Programs
 	// TableID resolves a table's name. Its errors are *api.Error.

@@ -34,7 +34,9 @@ func (x *exchange) clusterStatus() error {
 	case query != "":
 		return x.window()
 	}
-	return x.json(http.StatusOK, x.s.o.State.Status())
+	status := x.s.o.State.Status()
+	status.Tables = visible(x, status.Tables, nameOfTable)
+	return x.json(http.StatusOK, status)
 }
 
 // localStatus answers GET /cluster/status/local.
@@ -47,7 +49,9 @@ func (x *exchange) localStatus() error {
 	if tables != "" && tables != "true" && tables != "false" {
 		return badRequest("query parameter tables is %q: want true or false", clip(tables))
 	}
-	return x.json(http.StatusOK, x.s.o.State.Local(tables != "false"))
+	status := x.s.o.State.Local(tables != "false")
+	status.Tables = visible(x, status.Tables, func(t *api.LocalTable) string { return t.Name })
+	return x.json(http.StatusOK, status)
 }
 
 // requests answers GET /v1/node/requests.

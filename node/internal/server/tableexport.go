@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/internal/kv"
 )
 
 const (
@@ -87,13 +88,15 @@ func exportRate(q url.Values) (int64, error) {
 	return rate, nil
 }
 
-// streamExport writes the body of an export. It fails as soon as the server drains: a stop
-// does not wait for an export.
+// streamExport writes the body of an export. It fails as soon as the client loses its grant, or the server
+// drains: a stop does not wait for an export.
 func (x *exchange) streamExport(head *api.Export, snapshot Snapshot, rate int64) error {
-	paced := &pacedWriter{x: x, control: http.NewResponseController(x.w), rate: rate}
+	allowed, release := x.s.o.Rows.WhileAllowed(x.r.Context(), kv.Caller{Principal: x.principal, Table: head.Table}, api.RoleReader)
+	defer release()
+	paced := &pacedWriter{x: x, control: http.NewResponseController(x.w), rate: rate, ended: allowed.Done(), cause: func() error { return context.Cause(allowed) }}
 	var watcher sync.WaitGroup
 	defer watcher.Wait()
-	ctx, cancel := context.WithCancel(x.r.Context())
+	ctx, cancel := context.WithCancel(allowed)
 	defer cancel()
 	watcher.Go(func() { x.s.onDrain(ctx, func() { cancel(); _ = paced.control.SetWriteDeadline(time.Now()) }) })
 
@@ -123,8 +126,10 @@ func (x *exchange) streamExport(head *api.Export, snapshot Snapshot, rate int64)
 type pacedWriter struct {
 	x       *exchange
 	control *http.ResponseController
-	rate    int64     // bytes a second
-	due     time.Time // of the next chunk
+	rate    int64           // bytes a second
+	due     time.Time       // of the next chunk
+	ended   <-chan struct{} // closed once the client has left or lost its grant
+	cause   func() error    // nil before that
 }
 
 func (w *pacedWriter) Write(p []byte) (written int, err error) {
@@ -134,8 +139,10 @@ func (w *pacedWriter) Write(p []byte) (written int, err error) {
 		}
 		select {
 		case <-time.After(time.Until(w.due)):
-		case <-w.x.r.Context().Done():
-			return written, context.Cause(w.x.r.Context())
+		case <-w.ended:
+		}
+		if err = w.cause(); err != nil {
+			return written, err
 		}
 		_ = w.control.SetWriteDeadline(time.Now().Add(2 * bodyTimeout)) // fails on a connection without deadlines
 		if w.x.s.draining.Load() {

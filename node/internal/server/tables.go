@@ -25,7 +25,7 @@ func (x *exchange) listTables() error {
 	if err != nil {
 		return err
 	}
-	if tables == nil {
+	if tables = visible(x, tables, nameOfTable); tables == nil {
 		tables = []api.Table{} // [] and not null
 	}
 	return x.json(http.StatusOK, api.TableList{Tables: tables})
@@ -36,6 +36,11 @@ func (x *exchange) getTable() error {
 	name, err := x.tableName()
 	if err != nil {
 		return err
+	}
+	if x.principal.Role < api.RoleAdmin {
+		if err = x.s.o.Rows.Authorize(x.principal, name, api.RoleReader); err != nil {
+			return err
+		}
 	}
 	ctx, cancel := x.adminContext()
 	defer cancel()

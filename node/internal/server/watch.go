@@ -22,8 +22,8 @@ const (
 
 // Watch provides table windows and events for monitoring.
 type Watch interface {
-	// Window returns a status with a page of the tables. Its errors are *api.Error.
-	Window(ctx context.Context, q api.TableQuery) (api.Status, error)
+	// Window returns a status with a page of the visible tables; nil stands for all. Its errors are *api.Error.
+	Window(ctx context.Context, q api.TableQuery, visible func(table string) bool) (api.Status, error)
 	// After returns the events after id, or all retained events if id is "". last is the id for the
 	// next call, and more is closed when new events arrive. The error is an *api.Error.
 	After(id string) (list []api.Event, last string, more <-chan struct{}, err error)
@@ -48,7 +48,7 @@ func (x *exchange) window() error {
 			return badRequest("query parameter follow: %v", err)
 		}
 	}
-	s, err := x.s.o.Watch.Window(x.r.Context(), q)
+	s, err := x.s.o.Watch.Window(x.r.Context(), q, x.s.o.Rows.Visible(x.principal))
 	if err != nil {
 		return err
 	}

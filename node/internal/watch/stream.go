@@ -53,6 +53,7 @@ type Options struct {
 	Table        string
 	Interval     time.Duration // of periodic progress; 0: none
 	RequireOwner bool          // the stream ends with a routing error while the table has no owner
+	Current      Source        // reads the table's revision for a new watch or for progress; nil: the hub's source
 }
 
 // queuedOrders is how many orders may wait for Next before their sender waits too.
@@ -87,6 +88,9 @@ type Stream struct {
 
 // Open returns a stream without watches. The caller must close it.
 func (h *Hub) Open(o Options) *Stream {
+	if o.Current == nil {
+		o.Current = h.source
+	}
 	s := &Stream{
 		hub: h, o: o, watchers: map[ID]*watcher{},
 		orders: make(chan func(context.Context), queuedOrders), woken: make(chan struct{}, 1), ended: make(chan struct{}),
@@ -167,7 +171,7 @@ func (s *Stream) RequestProgress(ctx context.Context) error {
 
 // current returns the table's current revision and floor.
 func (s *Stream) current(ctx context.Context) (*history.Answer, error) {
-	a, err := s.hub.source(ctx, Table{Name: s.o.Table, ID: api.TableID(s.id.Load())}, history.Poll{Confirm: true})
+	a, err := s.o.Current(ctx, Table{Name: s.o.Table, ID: api.TableID(s.id.Load())}, history.Poll{Confirm: true})
 	if err == nil {
 		s.id.Store(uint64(a.Table))
 	}

@@ -36,7 +36,9 @@ func metaCodecs() []codec {
 	inc := api.Incarnation{Node: "a", Start: 17, Suffix: 0x3f2a9c1b}
 	lease := wire.Lease{Disk: api.DiskID{1}, Incarnation: inc, Address: "https://a:8433", Version: "1.2.3", Zone: "z1", Levels: api.Levels{Min: 3, Max: 4}, Draining: true, Crashed: true}
 	hour := wire.History{On: true, Retention: time.Hour}
+	access := api.Access{Client: "app", Etcd: "t", Grants: []api.TableGrant{{Table: "t", Role: "writer"}, {Table: "u", Role: "reader"}}}
 	return []codec{
+		codecOf("access", wire.AppendAccess, wire.DecodeAccess, wire.Access{Access: access, Version: api.RequestID{3}}),
 		codecOf("formation", wire.AppendFormation, wire.DecodeFormation, wire.Formation{
 			ClusterID: api.ClusterID{7}, Cluster: "prod", Level: 3, Members: []wire.Founder{
 				{Node: "a", Disk: api.DiskID{1}, Address: "https://a:8433", Zone: "z1"},
@@ -65,6 +67,7 @@ func metaCodecs() []codec {
 			wire.MetaCommand{Kind: wire.MetaCreateTable, Name: "t", Wanted: 2, Nodes: []string{"b", "a"}},
 			wire.MetaCommand{Kind: wire.MetaCreateHistoryTable, Name: "t", Wanted: 1, Nodes: []string{"a"}, History: hour},
 			wire.MetaCommand{Kind: wire.MetaSetHistory, Name: "t", Table: 9, History: hour},
+			wire.MetaCommand{Kind: wire.MetaSetAccess, Access: wire.AccessChange{Access: access, Before: api.RequestID{3}, Delete: true}},
 			wire.MetaCommand{Kind: wire.MetaDropTable, Name: "t", Table: 9},
 			wire.MetaCommand{
 				Kind: wire.MetaAdmitNode, Known: true,

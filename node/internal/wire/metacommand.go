@@ -39,6 +39,7 @@ const (
 	MetaCreateHistoryTable
 	MetaSetHistory
 	MetaRevokeKey
+	MetaSetAccess
 )
 
 // String returns the kind's name, as in logs.
@@ -70,6 +71,7 @@ func (k MetaKind) String() string {
 		MetaCreateHistoryTable: "create-history-table",
 		MetaSetHistory:         "set-history",
 		MetaRevokeKey:          "revoke-key",
+		MetaSetAccess:          "set-access",
 	}
 	if k > 0 && int(k) < len(names) {
 		return names[k]
@@ -109,7 +111,8 @@ type MetaCommand struct {
 	Dead       bool        // remove-nodes: the nodes are down
 	Balancing  Balancing   // set-balancing
 
-	History History // create-history-table, which has the fields of create; set-history, which has those of drop
+	History History      // create-history-table, which has the fields of create; set-history, which has those of drop
+	Access  AccessChange // set-access
 }
 
 // AppendMetaCommand appends the stored form of c: the fields of its kind alone.
@@ -133,6 +136,8 @@ func AppendMetaCommand(dst []byte, c *MetaCommand) []byte {
 		dst = appendRevocation(dst, &c.Revocation)
 	case MetaRevokeKey:
 		dst = appendKeyRevocation(dst, &c.Revocation)
+	case MetaSetAccess:
+		dst = appendAccessChange(dst, &c.Access)
 	case MetaRotate:
 		dst = appendRotation(dst, &c.Rotation)
 	case MetaNoteDisk:
@@ -172,6 +177,8 @@ func DecodeMetaCommand(b []byte) (MetaCommand, error) {
 		c.Revocation = readRevocation(r)
 	case MetaRevokeKey:
 		c.Revocation = readKeyRevocation(r)
+	case MetaSetAccess:
+		c.Access = readAccessChange(r)
 	case MetaRotate:
 		c.Rotation = readRotation(r)
 	case MetaNoteDisk:

@@ -1,0 +1,53 @@
+package client
+
+import (
+	"context"
+	"net/http"
+	"net/url"
+
+	"tidal/node/api"
+)
+
+// Access lists the clients that grants confine. A caller that is one of them, and no admin, sees only itself.
+func (c *Client) Access(ctx context.Context) (list api.AccessList, err error) {
+	err = c.get(ctx, "/v1/access", &list)
+	return list, err
+}
+
+// AccessAt is Access as the node at an endpoint has it. It needs no quorum, and may be stale.
+func (c *Client) AccessAt(ctx context.Context, endpoint string) (list api.AccessList, err error) {
+	err = c.callEndpoint(ctx, endpoint, call{method: http.MethodGet, path: "/v1/access?consistency=local"}, &list)
+	return list, err
+}
+
+// Grant gives a client a role on tables. From its first grant on, the client reaches no other tables.
+func (c *Client) Grant(ctx context.Context, client string, g api.AccessGrant) (result api.AccessResult, err error) {
+	err = c.doJSON(ctx, accessCall(http.MethodPost, client, "/grant"), g, &result)
+	return result, err
+}
+
+// RevokeGrants takes grants from a client. Without any, the client reaches no table.
+func (c *Client) RevokeGrants(ctx context.Context, client string, r api.AccessRevocation) (result api.AccessResult, err error) {
+	err = c.doJSON(ctx, accessCall(http.MethodPost, client, "/revoke"), r, &result)
+	return result, err
+}
+
+// PutAccess confines a client with all of its grants at once. The error has the code precondition-failed if the
+// client already has other grants.
+func (c *Client) PutAccess(ctx context.Context, a api.Access) (result api.AccessResult, err error) {
+	err = c.doJSON(ctx, accessCall(http.MethodPut, a.Client, ""), a, &result)
+	return result, err
+}
+
+// ResetAccess forgets a client's grants, which gives it its certificate's role on every table.
+func (c *Client) ResetAccess(ctx context.Context, client string) (result api.AccessResult, err error) {
+	a, err := c.do(ctx, accessCall(http.MethodDelete, client, ""))
+	if err == nil {
+		err = decode(a.body, &result)
+	}
+	return result, err
+}
+
+func accessCall(method, client, action string) call {
+	return call{method: method, path: "/v1/access/" + url.PathEscape(client) + action, idempotent: true, writes: true}
+}

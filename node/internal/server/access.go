@@ -1,0 +1,93 @@
+package server
+
+import (
+	"context"
+	"net/http"
+	"slices"
+
+	"tidal/node/api"
+)
+
+// Access stores the grants of clients. Its errors are *api.Error.
+type Access interface {
+	AccessList(ctx context.Context, local bool) ([]api.Access, error)
+	Grant(ctx context.Context, client string, g api.AccessGrant) (api.AccessResult, error)
+	RevokeGrants(ctx context.Context, client string, r api.AccessRevocation) (api.AccessResult, error)
+	ResetAccess(ctx context.Context, client string) (api.AccessResult, error)
+	CreateAccess(ctx context.Context, a api.Access) (api.AccessResult, error)
+}
+
+// maxAccess is the limit of a body with a client's grants.
+const maxAccess = 256 << 10
+
+// listAccess answers GET /v1/access.
+func (x *exchange) listAccess() error {
+	q, err := x.query("consistency")
+	if err != nil {
+		return err
+	}
+	var read api.Request
+	if err = x.readOptions(&read, q); err != nil {
+		return err
+	}
+	ctx, cancel := x.adminContext()
+	defer cancel()
+	list, err := x.s.o.Access.AccessList(ctx, read.Local)
+	if err != nil {
+		return err
+	}
+	own := slices.IndexFunc(list, func(a api.Access) bool { return a.Client == x.principal.Name })
+	if own >= 0 && x.principal.Role < api.RoleAdmin {
+		list = list[own : own+1]
+	}
+	return x.json(http.StatusOK, api.AccessList{Caller: x.principal.Name, Clients: list})
+}
+
+// grant answers POST /v1/access/{client}/grant.
+func (x *exchange) grant() error { return changeAccessBy(x, "the grant", x.s.o.Access.Grant) }
+
+// revokeGrants answers POST /v1/access/{client}/revoke.
+func (x *exchange) revokeGrants() error {
+	return changeAccessBy(x, "the revocation", x.s.o.Access.RevokeGrants)
+}
+
+// putAccess answers PUT /v1/access/{client}.
+func (x *exchange) putAccess() error {
+	return changeAccessBy(x, "the access", func(ctx context.Context, client string, a api.Access) (api.AccessResult, error) {
+		if a.Client != client {
+			return api.AccessResult{}, badRequest("the body names client %q, and the path client %q", clip(a.Client), clip(client))
+		}
+		return x.s.o.Access.CreateAccess(ctx, a)
+	})
+}
+
+// resetAccess answers DELETE /v1/access/{client}.
+func (x *exchange) resetAccess() error {
+	if _, err := x.query(); err != nil {
+		return err
+	}
+	return x.changeAccess(x.s.o.Access.ResetAccess)
+}
+
+// changeAccessBy is changeAccess for a change that takes the JSON body.
+func changeAccessBy[T any](x *exchange, what string, change func(context.Context, string, T) (api.AccessResult, error)) error {
+	body, err := readJSON[T](x, maxAccess, what)
+	if err != nil {
+		return err
+	}
+	return x.changeAccess(func(ctx context.Context, client string) (api.AccessResult, error) { return change(ctx, client, body) })
+}
+
+// changeAccess changes the access of the client in the path, and logs who did.
+func (x *exchange) changeAccess(change func(ctx context.Context, client string) (api.AccessResult, error)) error {
+	ctx, cancel := x.adminContext()
+	defer cancel()
+	result, err := change(ctx, x.param)
+	if err != nil {
+		return x.changeError(ctx, err)
+	}
+	if result.Changed {
+		x.s.o.Log.InfoContext(ctx, "access changed", "client", x.param, "by", x.principal.Name, "method", x.method, "route", x.route)
+	}
+	return x.json(http.StatusOK, result)
+}
