@@ -3,43 +3,40 @@
 package recovery
 
 import (
-	"errors"
 	"maps"
 	"testing"
 
-	"github.com/cockroachdb/pebble/v2/vfs"
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"tidal/node/api"
 	"tidal/node/internal/raftlog"
-	"tidal/node/internal/store"
 	"tidal/node/internal/wire"
 )
 
 // replicaWith returns a replica whose log has commands of a term, none of them committed.
 func replicaWith(t *testing.T, term uint64, commands ...wire.Command) *replica {
 	t.Helper()
-	const group = 2
-	check := func(errs ...error) {
-		t.Helper()
-		if err := errors.Join(errs...); err != nil {
-			t.Fatal(err)
-		}
-	}
-	db, err := store.Open("db", store.Options{FS: vfs.NewMem()})
-	check(err)
-	t.Cleanup(func() { check(db.Close()) })
-	b := db.NewBatch()
-	check(raftlog.Create(b, group, 1, []uint64{1}), b.Commit(true))
-	log, err := raftlog.Open(db, group, raftlog.NewCache(0))
-	check(err)
+	var entries []*pb.Entry
 	for i, c := range commands {
 		stamp := []byte{1, 0} // version, elapsed time
-		b = db.NewBatch()
-		check(log.Append(b, []*pb.Entry{{Index: new(uint64(i + 1)), Term: &term, Data: wire.AppendCommand(stamp, &c)}}), b.Commit(true))
+		entries = append(entries, &pb.Entry{Index: new(uint64(i + 1)), Term: &term, Data: wire.AppendCommand(stamp, &c)})
 	}
+	return replicaOf(t, entries)
+}
+
+// replicaOf returns a replica whose log has the entries, none of them committed.
+func replicaOf(t *testing.T, entries []*pb.Entry) *replica {
+	t.Helper()
+	const group = 2
+	db := memoryDB(t)
+	b := db.NewBatch()
+	noError(t, raftlog.Create(b, group, 1, []uint64{1}), b.Commit(true))
+	log, err := raftlog.Open(db, group, raftlog.NewCache(0))
+	noError(t, err)
+	b = db.NewBatch()
+	noError(t, log.Append(b, entries), b.Commit(true))
 	r, err := openReplica(db, group)
-	check(err)
+	noError(t, err)
 	return r
 }
 
