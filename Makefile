@@ -121,12 +121,13 @@ monitoring:
 demo: build
 	@.ci/demo bin/tidal .demo
 
-# Go caches the results of packages that a change does not reach.
+# Go caches the results of packages that a change does not reach. Tests of whole nodes mostly wait, so more of them run
+# at a time than there are processors.
 .PHONY: quick
 quick: export CGO_ENABLED = 0
 quick: export GOGC = 400
 quick:
-	$(TESTED) -short -vet=off -timeout 10m $$($(GO) list -f '{{if ne .ImportPath "$(PROCTEST)"}}{{.ImportPath}}{{end}}' ./...)
+	$(TESTED) -short -vet=off -p 4 -parallel 8 -timeout 10m $$($(GO) list -f '{{if ne .ImportPath "$(PROCTEST)"}}{{.ImportPath}}{{end}}' ./...)
 
 # The tests of real processes have a run of their own, since they measure time: the other
 # packages must not take the processor from them, nor the race detector. Those that run side by

@@ -28,6 +28,7 @@ func (c *testCluster) row(on, from, key string) {
 
 // This test changes one node's port in its own configuration only, and then the ports of all nodes.
 func TestClusterSurvivesPortChanges(t *testing.T) {
+	t.Parallel()
 	c := newTestCluster(t, "a", "b", "c")
 	c.up()
 	c.leave("a")
@@ -85,6 +86,7 @@ func (n *names) age(ids ...string) {
 // DNS still returns a moved node's old address. Peers reach the node anyway,
 // and it counts for quorums. It gets its lease and becomes ready once DNS is updated.
 func TestMovedNodeIsReachedDespiteStaleDNS(t *testing.T) {
+	t.Parallel()
 	c := newTestCluster(t, "a", "b", "c")
 	dns := &names{}
 	c.dial = dns.dial

@@ -82,6 +82,7 @@ func (c *testCluster) outdated(id string, now map[string]string) string {
 // under requests: all are answered, and after a moment no connection is left
 // whose handshake was made with the old ones.
 func TestCertificatesAreReplacedWithoutRestart(t *testing.T) {
+	t.Parallel()
 	c := newTestCluster(t, "a", "b", "c")
 	c.secure()
 	for id := range c.ports {
@@ -126,6 +127,7 @@ func TestCertificatesAreReplacedWithoutRestart(t *testing.T) {
 
 // This test has two nodes share one certificate, each as itself.
 func TestNodesKeepTheirIdentityWithSharedCertificate(t *testing.T) {
+	t.Parallel()
 	c := newTestCluster(t, "a", "b")
 	c.secureBy(pki.Plan{Cluster: "test", SharedLeaf: true})
 	shared := pki.NodeFiles(c.certs, pki.Shared)
@@ -146,6 +148,7 @@ func TestNodesKeepTheirIdentityWithSharedCertificate(t *testing.T) {
 
 // TestBrokenCertificatesAreNotTaken: unusable certificate files are reported and have no other effect.
 func TestBrokenCertificatesAreNotTaken(t *testing.T) {
+	t.Parallel()
 	c := newTestCluster(t, "a")
 	c.secure()
 	c.start("a")

@@ -17,6 +17,7 @@ import (
 // quarantines only that replica, the quarantine survives a restart, and no client reads the corrupt
 // values.
 func TestReplicaThatDiffersIsQuarantined(t *testing.T) {
+	t.Parallel()
 	c := newTestCluster(t, "a", "b", "c")
 	c.limits.CompareEvery = time.Second
 	c.faults = map[string]node.Faults{"c": {FlipValues: true}}
@@ -91,6 +92,7 @@ func TestReplicaThatDiffersIsQuarantined(t *testing.T) {
 
 // A check compares all replicas, although its mark meets a hand-over.
 func TestCheckComparesAllReplicasDuringHandOver(t *testing.T) {
+	t.Parallel()
 	const markAfter = 200 * time.Millisecond // as in the checker
 	ids := []string{"a", "b", "c"}
 	c := newTestCluster(t, ids...)

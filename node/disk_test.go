@@ -78,6 +78,7 @@ func (c *testCluster) put(id, key string) {
 // TestFailedSyncEndsTheNode fails one fsync, which blocks the raft loop forever. Run must return
 // anyway and name the file.
 func TestFailedSyncEndsTheNode(t *testing.T) {
+	t.Parallel()
 	var broken atomic.Bool
 	c := newTestCluster(t, "a")
 	c.disk = onSync(func() error {
@@ -107,6 +108,7 @@ func TestFailedSyncEndsTheNode(t *testing.T) {
 // This test fills the disk between two checks. The ballast is dropped and the write
 // succeeds. Without a ballast the node exits and names the file.
 func TestBallastIsDroppedWhenWriteFindsDiskFull(t *testing.T) {
+	t.Parallel()
 	var brim, met atomic.Bool
 	var ballast atomic.Pointer[string]
 	c := newTestCluster(t, "a")
@@ -247,6 +249,7 @@ func TestSlowDiskRefusesWritesAndServesReads(t *testing.T) {
 }
 
 func TestDirectoryThatLostItsDatabaseIsNotNew(t *testing.T) {
+	t.Parallel()
 	c := newTestCluster(t, "a")
 	c.start("a")
 	c.ready("a")

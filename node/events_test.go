@@ -35,6 +35,7 @@ func tells(list []api.Event, what string) bool {
 // A node emits events for its start, lease and tables. An event id resumes the stream;
 // an id of an earlier incarnation returns all events.
 func TestEventsAreEmittedAndResumeByID(t *testing.T) {
+	t.Parallel()
 	c := newTestCluster(t, "a")
 	c.start("a")
 	c.ready("a")

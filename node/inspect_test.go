@@ -34,6 +34,7 @@ func files(t *testing.T, dir string) map[string][32]byte {
 
 // This test inspects the data directory of a killed node without changing it.
 func TestInspectionLeavesDataDirectoryUnchanged(t *testing.T) {
+	t.Parallel()
 	c := newTestCluster(t, "a")
 	dir := filepath.Join(c.dir, "a")
 	if _, err := node.OpenStopped(dir); err == nil || !strings.HasPrefix(err.Error(), dir+" is no data directory of a node") {

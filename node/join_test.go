@@ -128,6 +128,7 @@ func (c *testCluster) has(id, key string) {
 // A node joins three that are written to, and is given a replica:
 // nothing is refused, nothing is lost, and the replica takes no readiness from it.
 func TestJoinAndReplicaMoveRefuseNothing(t *testing.T) {
+	t.Parallel()
 	c := newTestCluster(t, "a", "b", "c")
 	c.up()
 	c.port("d")
@@ -172,6 +173,7 @@ func TestJoinAndReplicaMoveRefuseNothing(t *testing.T) {
 // A node with a lost disk is refused with a hint, and gets all its replicas back
 // after the replacement.
 func TestReplacedDiskGetsAllReplicasBack(t *testing.T) {
+	t.Parallel()
 	c := newTestCluster(t, "a", "b", "c")
 	c.up()
 	w := c.write("a", "c")

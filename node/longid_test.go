@@ -14,6 +14,7 @@ import (
 // A node joins with the founders' configuration, and an id of 63
 // characters stays out of the log until the cluster is at feature level 2.
 func TestLongNodeIDNeedsFeatureLevel2(t *testing.T) {
+	t.Parallel()
 	long := strings.Repeat("p", api.MaxNode)
 	c := newTestCluster(t, "a", long)
 	c.secure()

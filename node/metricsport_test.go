@@ -13,6 +13,7 @@ import (
 // The port needs no certificate, serves nothing but /metrics, and does not hold up
 // the start while it is taken.
 func TestMetricsPortServesOnlyMetricsWithoutCertificate(t *testing.T) {
+	t.Parallel()
 	c, scraper := newTestCluster(t, "a"), newTestCluster(t, "metrics")
 	taken, err := net.Listen("tcp", scraper.ports["metrics"])
 	if err != nil {

@@ -258,6 +258,7 @@ func (c *testCluster) ready(id string) {
 }
 
 func TestThreeNodesShareTablesAndServeAllRows(t *testing.T) {
+	t.Parallel()
 	c := newTestCluster(t, "a", "b", "c")
 	for id := range c.ports {
 		c.start(id)

@@ -23,6 +23,7 @@ func (d slowLogDisk) Open(name string, o ...vfs.OpenOption) (vfs.File, error) {
 }
 
 func TestProbesAreAnsweredWhileStorageOpens(t *testing.T) {
+	t.Parallel()
 	c := newTestCluster(t, "a")
 	c.start("a")
 	c.ready("a")

@@ -11,6 +11,7 @@ import (
 )
 
 func TestNextRunReportsCutRequestAsRefused(t *testing.T) {
+	t.Parallel()
 	c := newTestCluster(t, "a")
 	c.start("a")
 	c.ready("a")

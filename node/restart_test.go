@@ -103,6 +103,7 @@ func (c *testCluster) becomes(id string) {
 // A failure to prepare the binary cancels the restart. After a later
 // failure, the node restarts with the binary at its path.
 func TestRestartCopesWithMissingBinary(t *testing.T) {
+	t.Parallel()
 	gone := errors.New("it is gone")
 	p := &program{prepare: failing(gone, nil, gone), install: failing(gone)}
 	c := newTestCluster(t, "a")
@@ -142,6 +143,7 @@ func (s socket) File() (*os.File, error) {
 // A node that cannot keep its port reports it and keeps serving. A
 // supervisor would not restart it after a clean exit.
 func TestNodeKeepsServingIfItCannotKeepItsPort(t *testing.T) {
+	t.Parallel()
 	many := errors.New("too many open files")
 	file := failing(many, nil, many)
 	c := newTestCluster(t, "a")
@@ -172,6 +174,7 @@ func TestNodeKeepsServingIfItCannotKeepItsPort(t *testing.T) {
 
 // A port that is no socket cannot outlive the process.
 func TestRestartInPlaceNeedsARealSocket(t *testing.T) {
+	t.Parallel()
 	c := newTestCluster(t, "a")
 	c.runs = &program{}
 	c.listen = func(ctx context.Context, network, address string) (net.Listener, error) {
@@ -244,6 +247,7 @@ func stopDuring(t *testing.T, when string) time.Duration {
 // If a roll's claim expires while the binary is checked, the restart is
 // refused, since the node owns tables again.
 func TestRestartIsRefusedIfClaimExpiresDuringCheck(t *testing.T) {
+	t.Parallel()
 	c := newTestCluster(t, "a")
 	checked, told := make(chan struct{}), make(chan string, 1)
 	c.runs = &program{check: func() { <-checked }}

@@ -37,6 +37,7 @@ func (c *testCluster) waits(id string, told <-chan string, change func(*config.C
 
 // A node whose port is in use starts once the port is free, and can be stopped before.
 func TestStartWaitsForPortInUse(t *testing.T) {
+	t.Parallel()
 	c := newTestCluster(t, "a")
 	told := c.waiting()
 	l, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", c.ports["a"])
@@ -58,6 +59,7 @@ func TestStartWaitsForPortInUse(t *testing.T) {
 // This test starts a node whose certificate cannot be used yet: it starts
 // once the files are right.
 func TestStartWaitsForUsableCertificates(t *testing.T) {
+	t.Parallel()
 	hour := time.Hour
 	rewrite := func(c *testCluster, life time.Duration, now time.Time) {
 		t.Helper()
@@ -78,6 +80,7 @@ func TestStartWaitsForUsableCertificates(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
+			t.Parallel()
 			c := newTestCluster(t, "a")
 			c.secureBy(pki.Plan{Cluster: "test", Nodes: []pki.Node{{ID: "b"}}})
 			told := c.waiting()
@@ -94,6 +97,7 @@ func TestStartWaitsForUsableCertificates(t *testing.T) {
 
 // This test starts a node whose data directory cannot be made yet.
 func TestStartWaitsForDataDirectory(t *testing.T) {
+	t.Parallel()
 	c := newTestCluster(t, "a")
 	told := c.waiting()
 	volume := filepath.Join(c.dir, "volume")
@@ -111,6 +115,7 @@ func TestStartWaitsForDataDirectory(t *testing.T) {
 // This test mounts a volume over the directory in which a node runs: it ends, and
 // writes nothing there.
 func TestNodeEndsWhenVolumeHidesItsData(t *testing.T) {
+	t.Parallel()
 	c := newTestCluster(t, "a")
 	c.start("a")
 	c.ready("a")

@@ -48,6 +48,7 @@ type caller struct {
 // This test requests every route as every kind of client, over real connections. Exactly the
 // unauthorized clients get 401, 403 or a failed handshake, without any effect.
 func TestEveryRouteRefusesExactlyTheUnauthorized(t *testing.T) {
+	t.Parallel()
 	c := newTestCluster(t, "a")
 	c.secure()
 	other := filepath.Join(c.dir, "other")

@@ -60,6 +60,7 @@ func (c *testCluster) owned(id string) int {
 // quorum that has space puts are refused with 507 and reads and deletes go on; with space
 // back everything works again by itself.
 func TestFullDisksRefusePutsOnlyWithoutAQuorumWithSpace(t *testing.T) {
+	t.Parallel()
 	const plenty, little = 1 << 39, 32 << 20 // the reserve is 64 MiB
 	c := newTestCluster(t, "a", "b", "c")
 	g := &gauge{FS: vfs.Default, free: map[string]uint64{}}

@@ -12,6 +12,7 @@ import (
 
 // A node starts, serves and restarts although its free space is never readable.
 func TestNodeRunsWithUnreadableFreeSpace(t *testing.T) {
+	t.Parallel()
 	var looks atomic.Int64
 	c := newTestCluster(t, "a")
 	c.disk = errorfs.Wrap(vfs.Default, errorfs.InjectorFunc(func(op errorfs.Op) error {

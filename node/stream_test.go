@@ -34,6 +34,7 @@ func (c *testCluster) streaming(who string, ids ...string) *client.Client {
 }
 
 func TestStreamsObeyRoutingRolesStopsAndRevocation(t *testing.T) {
+	t.Parallel()
 	c := newTestCluster(t, "a", "b", "c")
 	c.secure()
 	p := pki.Plan{Cluster: "test", Nodes: []pki.Node{{ID: "a"}, {ID: "b"}, {ID: "c"}}, Clients: []pki.Client{
