@@ -38,7 +38,8 @@ func rangeOf(r *pb.RangeRequest) (*history.Range, error) {
 	}
 	return &history.Range{
 		Span: spanOf(r.GetKey(), r.GetRangeEnd()), Revision: r.GetRevision(), Limit: r.GetLimit(), SortBy: field, Descending: descending,
-		KeysOnly: r.GetKeysOnly(), CountOnly: r.GetCountOnly(),
+		LimitFirst: r.GetSortOrder() == pb.RangeRequest_NONE && field != history.FieldKey,
+		KeysOnly:   r.GetKeysOnly(), CountOnly: r.GetCountOnly(),
 		Created:  history.Bounds{Min: r.GetMinCreateRevision(), Max: r.GetMaxCreateRevision()},
 		Modified: history.Bounds{Min: r.GetMinModRevision(), Max: r.GetMaxModRevision()},
 	}, nil

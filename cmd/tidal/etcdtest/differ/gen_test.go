@@ -118,10 +118,6 @@ func (g *gen) rangeRequest() *pb.RangeRequest {
 	if g.oneIn(3) {
 		r.SortOrder, r.SortTarget = pb.RangeRequest_SortOrder(g.IntN(3)), pb.RangeRequest_SortTarget(g.IntN(5))
 	}
-	if r.SortOrder == pb.RangeRequest_NONE && r.SortTarget != pb.RangeRequest_KEY && r.Limit > 0 {
-		// etcd would sort only the first Limit+1 keys. tidal sorts the whole range, as etcd does with an order.
-		r.SortOrder = pb.RangeRequest_ASCEND
-	}
 	return r
 }
 

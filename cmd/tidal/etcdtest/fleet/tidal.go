@@ -69,7 +69,8 @@ func (c *Tidal) Run(args ...string) string {
 // AwaitReady waits until nodes are ready.
 func (c *Tidal) AwaitReady(names ...string) {
 	c.t.Helper()
-	c.Run(append([]string{"wait", "ready", "--timeout", patience.String()}, names...)...)
+	nodes := mapped(names, func(name string) string { return "--node=" + name })
+	c.Run(append([]string{"wait", "ready", "--timeout", patience.String()}, nodes...)...)
 }
 
 // Owner returns the node that owns the table, or "".
