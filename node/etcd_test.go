@@ -116,13 +116,20 @@ func TestEtcdCallsReachTheirTable(t *testing.T) {
 		}
 	}
 
+	_, err = kv.Compact(ctx, &pb.CompactionRequest{Revision: 4})
+	c.must(err)
+	resp, err := c.watch(conn, &pb.WatchCreateRequest{Key: []byte("a"), StartRevision: 4, PrevKv: true}).Recv()
+	if e := resp.GetEvents(); len(e) != 1 || e[0].GetPrevKv() != nil {
+		t.Errorf("a watch from the compacted revision got %.200v, %v; want the event without its previous row", resp, err)
+	}
+
 	_, err = pb.NewKVClient(c.dial("reader")).Put(ctx, &pb.PutRequest{Key: []byte("a")})
 	if !errors.Is(err, rpctypes.ErrGRPCPermissionDenied) {
 		t.Errorf("the put of a reader got %v", err)
 	}
 	c.await("the calls count for a roll's report", func() (bool, string) {
 		counts := c.local("a").Requests
-		return counts.Answered == 6, fmt.Sprintf("%+v", counts)
+		return counts.Answered == 7, fmt.Sprintf("%+v", counts)
 	})
 }
 

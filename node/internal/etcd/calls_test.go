@@ -222,7 +222,7 @@ func TestMemberListHasNodesThatStayAndAlarmHasFullDisks(t *testing.T) {
 		}
 		s, err := pb.NewMaintenanceClient(conn).Status(t.Context(), &pb.StatusRequest{})
 		must(t, err)
-		if s.GetLeader() != m[0].GetID() || s.GetHeader().GetMemberId() != m[0].GetID() || s.GetHeader().GetRevision() != revision {
+		if s.GetLeader() != m[0].GetID() || s.GetHeader().GetMemberId() != m[0].GetID() || s.GetHeader().GetRevision() != revision || s.GetDbSize() == 0 {
 			t.Errorf("the status is %v", s)
 		}
 	})

@@ -21,6 +21,9 @@ const version = "3.6.0"
 // statusWait is how long Status waits for an owner. Operators ask for it when there is none.
 const statusWait = time.Second
 
+// leastSize is the lowest size that Status reports, because etcdctl divides by it.
+const leastSize = 4 << 10
+
 // table returns the caller's table as this node knows it, and a header without a revision. The calls that describe the
 // cluster thus work without a quorum.
 func (c *call) table() (Table, *pb.ResponseHeader, error) {
@@ -66,6 +69,7 @@ func (c *call) status(ctx context.Context, _ *pb.StatusRequest) (*pb.StatusRespo
 	if err != nil {
 		return nil, fmt.Errorf("measure the replica: %w", err)
 	}
+	size = max(size, leastSize)
 	out := &pb.StatusResponse{
 		Header: h, Version: version, StorageVersion: version, DbSize: int64(size), DbSizeInUse: int64(size),
 		RaftTerm: t.Term, RaftIndex: t.Index, RaftAppliedIndex: t.Index, DowngradeInfo: &pb.DowngradeInfo{},

@@ -30,6 +30,7 @@ const (
 type watchState struct {
 	id       int64 // as the client knows it
 	fragment bool
+	floor    int64 // the compacted revision at its start
 }
 
 // watchCall is a call of Watch. Its watches have ids of their own in the stream, because a client may use an id again
@@ -190,6 +191,10 @@ func (w *watchCall) stateOf(n *watch.Notice) watchState {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	state := w.states[n.Watch]
+	if n.Kind == watch.Created {
+		state.floor = n.Floor
+		w.states[n.Watch] = state
+	}
 	if n.Kind == watch.Cancelled || n.Kind == watch.Compacted || n.Kind == watch.Refused {
 		delete(w.states, n.Watch)
 		if w.ids[state.id] == n.Watch {
@@ -234,7 +239,10 @@ func (w *watchCall) sendEvents(h *pb.ResponseHeader, state watchState, events []
 	defer w.sending.Unlock()
 	resp, size := &pb.WatchResponse{Header: h, WatchId: state.id}, 0
 	for i := range events {
-		e := &events[i]
+		e := events[i]
+		if e.Row.Modified <= state.floor {
+			e.Previous = nil // etcd has discarded it, and Kubernetes' tests require that
+		}
 		if size += e.Size(); state.fragment && size > fragmentBytes && len(resp.GetEvents()) > 0 {
 			resp.Fragment = true
 			if err := w.send(resp); err != nil {
@@ -242,7 +250,7 @@ func (w *watchCall) sendEvents(h *pb.ResponseHeader, state watchState, events []
 			}
 			resp, size = &pb.WatchResponse{Header: h, WatchId: state.id}, e.Size()
 		}
-		resp.Events = append(resp.Events, event(e))
+		resp.Events = append(resp.Events, event(&e))
 	}
 	return w.send(resp)
 }

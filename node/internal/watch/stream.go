@@ -29,7 +29,7 @@ type Kind uint8
 
 // The kinds of notices.
 const (
-	Created        Kind = iota + 1 // the first notice of a watch; the header has the table's revision
+	Created        Kind = iota + 1 // the first notice of a watch; it has the table's revision and Floor
 	Events                         // whole revisions; the watch has been sent everything up to the header's revision
 	Progress                       // likewise, without events
 	StreamProgress                 // every watch has been sent everything up to the header's revision, and nothing later
@@ -203,7 +203,7 @@ func (s *Stream) add(ctx context.Context, id ID, spec Watch, now *history.Answer
 	}
 	w := &watcher{Watch: spec, id: id, stream: s, next: spec.Start}
 	s.watchers[id] = w
-	s.outbox = append(s.outbox, Notice{Kind: Created, Watch: id, Header: now.Header})
+	s.outbox = append(s.outbox, Notice{Kind: Created, Watch: id, Header: now.Header, Floor: now.Floor})
 	if spec.Start < now.Floor {
 		s.remove(w, Notice{Kind: Compacted, Floor: now.Floor})
 		return
