@@ -10,8 +10,11 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus/testutil/promlint"
+
+	"tidal/pki"
 )
 
 // TestMetricsAreDocumented compares what a node shows with docs/metrics.md: names,
@@ -19,6 +22,11 @@ import (
 func TestMetricsAreDocumented(t *testing.T) {
 	c := newTestCluster(t, "a")
 	c.secure()
+	due := pki.Renewal{What: []string{"client/admin"}, Life: 12 * time.Hour}
+	if _, err := pki.Renew(t.Context(), c.certs, due, time.Now().Add(-9*time.Hour)); err != nil {
+		t.Fatal(err)
+	}
+	c.secure() // loads the due certificate, which has a metric of its own
 	c.start("a")
 	c.ready("a")
 	// A first request of each kind brings its series.

@@ -8,10 +8,13 @@ import (
 	"math"
 	"net/http"
 	"os"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
 	"testing"
+
+	"tidal/pki"
 )
 
 // spec is docs/openapi.json.
@@ -266,6 +269,13 @@ func TestOpenAPIDescribesResponsesOfRealNode(t *testing.T) {
 
 	ask("POST /v1/certs/revoked", "", `{"serial":"`+strings.Repeat("0f", 16)+`","reason":"lost"}`, 204)
 	ask("GET /v1/certs/revoked", "", "", 200)
+	bundle, err := pki.PublicPEM(filepath.Join(c.certs, "bundle.crt"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	ask("PUT /v1/node/certs", "", fmt.Sprintf(`{"bundle":%q}`, bundle), 200)
+	ask("PUT /v1/node/certs", "", fmt.Sprintf(`{"chain":%q}`, bundle), 409)
+	ask("PUT /v1/node/certs", "", `{"chain":"-----BEGIN PRIVATE KEY-----"}`, 400)
 	ask("PUT /v1/certs/rotation", "", `{"old":"`+strings.Repeat("0", 64)+`","new":"`+strings.Repeat("1", 64)+`","phase":"drop"}`, 409)
 	ask("POST /v1/nodes/{node}/replace", "", "", 409)
 	for _, node := range []string{"/v1/node/", "/v1/nodes/{node}/"} {
