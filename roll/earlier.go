@@ -42,6 +42,7 @@ func readReport(r *api.Roll) (*Report, error) {
 	if err := json.Unmarshal(r.Report, out); err != nil {
 		return nil, fmt.Errorf("read the report: %w", err)
 	}
+	out.noteUnmeasured() // releases before 0.3.0 do not store it
 	return out, nil
 }
 

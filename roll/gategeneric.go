@@ -28,8 +28,7 @@ func genericChecks(v *View, q Question) []Check {
 	if budget.Level == Block {
 		budget.Hint = "bring it back, or roll it first"
 	}
-	return []Check{
-		view, members, budget,
+	return slices.Concat([]Check{view, members, budget}, checkGroups(v, q), checkLeaders(v), []Check{
 		unknown("claims", "other operators' work on the node"),
 		checkCount(v, q),
 		unknown("table-quorum", "the nodes' data and lag; a node counts if its ready probe succeeds"),
@@ -37,7 +36,71 @@ func genericChecks(v *View, q Question) []Check {
 		unknown("owners", "the owners of the data"),
 		unknown("moves", "data transfers in progress"),
 		checkCanary(q),
+	})
+}
+
+// checkGroups checks that no two nodes of a group are down together, if there are groups. A node
+// that does not answer is down already, and may be restarted.
+func checkGroups(v *View, q Question) []Check {
+	if !slices.ContainsFunc(v.Nodes, func(n Node) bool { return n.Group != "" }) {
+		return nil
 	}
+	for _, id := range q.Nodes {
+		n, ok := v.Node(id)
+		for i := 0; ok && i < len(v.Nodes); i++ {
+			switch other := &v.Nodes[i]; {
+			case other.ID == id || !shareGroup(n.Group, other.Group):
+			case slices.Contains(q.Nodes, other.ID):
+				return []Check{{
+					Name: "groups", Level: Block, Detail: fmt.Sprintf("%s and %s would stop together, and %s", id, other.ID, groupText(n, other)),
+					Hint: "roll one node of a group at a time",
+				}}
+			case n.Live() && !other.Ready():
+				return []Check{{
+					Name: "groups", Level: Block, Detail: fmt.Sprintf("%s would stop while %s is not ready (%s), and %s", id, other.ID, other.why(), groupText(n, other)),
+					Hint: "bring it back, or roll it first with --only " + other.ID,
+				}}
+			}
+		}
+	}
+	return []Check{{Name: "groups", Level: OK, Detail: "no two nodes of a group would be down together"}}
+}
+
+func shareGroup(a, b string) bool {
+	return a != "" && b != "" && (a == b || a == GroupUnknown || b == GroupUnknown)
+}
+
+func groupText(a, b *Node) string {
+	if a.Group == GroupUnknown || b.Group == GroupUnknown {
+		return "they may be in one group"
+	}
+	return "both are in group " + a.Group
+}
+
+// checkLeaders checks the answers of the leader probe, if there is one.
+func checkLeaders(v *View) []Check {
+	byRole := map[string][]string{}
+	for i := range v.Nodes {
+		n := &v.Nodes[i]
+		if n.RoleError != "" {
+			return []Check{{
+				Name: "leader", Level: Block, Detail: fmt.Sprintf("the leader probe of node %s cannot run: %s", n.ID, n.RoleError),
+				Hint: "install its program, or correct the probe in the operator's file",
+			}}
+		}
+		if n.Live() && n.Role != "" {
+			byRole[n.Role] = append(byRole[n.Role], n.ID)
+		}
+	}
+	switch {
+	case len(byRole) == 0:
+		return nil
+	case len(byRole[RoleUnknown]) > 0:
+		return []Check{{Name: "leader", Level: Warn, Detail: "the leader probe gets no answer from " + names(byRole[RoleUnknown])}}
+	case len(byRole[RoleLeader]) == 0:
+		return []Check{{Name: "leader", Level: Warn, Detail: "no node leads: if one does, the leader probe is wrong, and the roll would stop the leader like any node"}}
+	}
+	return []Check{{Name: "leader", Level: OK, Detail: "leading: " + names(byRole[RoleLeader])}}
 }
 
 // equalIncarnations returns a warning if all nodes report the same incarnation: the probe probably reads
@@ -65,15 +128,19 @@ func checkCount(v *View, q Question) Check {
 			left = append(left, n.ID)
 		}
 	}
-	c := Check{Name: "quorum", Level: OK, Detail: fmt.Sprintf("%d of %d nodes would be ready, and %d are needed", len(left), len(v.Nodes), v.Quorum)}
+	needed := fmt.Sprintf("%d are needed", v.Quorum)
+	if v.Quorum == 1 {
+		needed = "1 is needed"
+	}
+	c := Check{Name: "quorum", Level: OK, Detail: fmt.Sprintf("%d of %d nodes would be ready, and %s", len(left), len(v.Nodes), needed)}
 	switch {
 	case len(left) >= v.Quorum:
 	case len(v.Nodes) == 1 && q.AllowUnavailable:
 		c.Level, c.Detail = Warn, "the only node is restarted: the cluster is unavailable meanwhile"
 	default:
 		c.Level = Block
-		c.Detail = fmt.Sprintf("without %s %d of %d nodes would be ready (%s), and %d are needed",
-			strings.Join(q.Nodes, ", "), len(left), len(v.Nodes), names(left), v.Quorum)
+		c.Detail = fmt.Sprintf("without %s %d of %d nodes would be ready (%s), and %s",
+			strings.Join(q.Nodes, ", "), len(left), len(v.Nodes), names(left), needed)
 		c.Hint = "bring the others back first"
 	}
 	return c

@@ -45,7 +45,7 @@ type Plan struct {
 	Options   Options   `json:"options"`
 	Nodes     []Planned `json:"nodes"`          // in rolling order, followed by skipped nodes
 	Tables    string    `json:"tables"`         // hash of the tables with their replicas
-	Checks    []Check   `json:"checks"`         // all for the first node; for other nodes those that block or warn
+	Checks    []Check   `json:"checks"`         // all for the first set; for other sets those that block or warn
 	Kind      string    `json:"kind,omitempty"` // of the cluster; "": tidal
 	// Commands are the commands run in a generic cluster, in order.
 	Commands []PlannedCommand `json:"commands,omitempty"`
@@ -71,6 +71,10 @@ type Planned struct {
 	Binary      string `json:"binary,omitempty"` // SHA-256 of the running binary, for an upgrade
 	Silent      string `json:"silent,omitempty"` // error of a node that did not answer during planning
 	Skip        string `json:"skip,omitempty"`   // reason for skipping the node; "": it is rolled
+	Set         int    `json:"set,omitempty"`    // nodes of one set stop together; from 1
+	Ready       bool   `json:"ready"`
+	Role        string `json:"role,omitempty"`
+	Group       string `json:"group,omitempty"`
 }
 
 // NewPlan makes the plan of a roll. It fails if the options name an unknown node.
@@ -84,30 +88,47 @@ func NewPlan(v *View, o Options) (*Plan, error) {
 		Format: planVersion, Cluster: v.Cluster, ClusterID: v.ClusterID, Made: v.At.UTC(), Options: o, Kind: v.Kind, Canary: v.Canary,
 		Tables: fingerprint(v), Checks: []Check{},
 	}
-	var rolled, left []Planned
-	for _, n := range Order(v, v.IDs()) {
-		at, _ := v.Node(n)
-		x := Planned{Node: n, Disk: at.Disk, Incarnation: at.Incarnation, Version: at.Version, Zone: at.Zone, Owned: at.Owned, Binary: at.Binary, Silent: at.Silent}
-		if x.Skip = o.skips(at); x.Skip == "" {
-			rolled = append(rolled, x)
-		} else {
-			left = append(left, x)
+	var rolled []string
+	for _, id := range Order(v, v.IDs()) {
+		n, _ := v.Node(id)
+		x := Planned{
+			Node: id, Disk: n.Disk, Incarnation: n.Incarnation, Version: n.Version, Zone: n.Zone, Owned: n.Owned, Binary: n.Binary, Silent: n.Silent,
+			Skip: o.skips(n), Ready: n.Ready(), Role: v.role(n), Group: n.Group,
+		}
+		if p.Nodes = append(p.Nodes, x); x.Skip == "" {
+			rolled = append(rolled, id)
 		}
 	}
-	p.Nodes = slices.Concat(rolled, left)
-	for i, x := range rolled {
-		all := Checks(v, p.question([]string{x.Node}))
-		if i > 0 { // only the first node shows every check
-			all = slices.DeleteFunc(all, func(c Check) bool {
-				return c.Level == OK || c.Level == Unknown || c.Name == "budget" || c.Name == "view"
-			})
-			for k := range all {
-				all[k].Detail = "node " + x.Node + ": " + all[k].Detail
+	for i, set := range p.sets(v, rolled) {
+		p.addChecks(set, Checks(v, p.question(set)))
+		for k := range p.Nodes {
+			if slices.Contains(set, p.Nodes[k].Node) {
+				p.Nodes[k].Set = i + 1
 			}
 		}
-		p.Checks = append(p.Checks, all...)
 	}
+	slices.SortStableFunc(p.Nodes, func(a, b Planned) int {
+		return cmp.Or(compareBool(a.Skip != "", b.Skip != ""), cmp.Compare(a.Set, b.Set))
+	})
 	return p, nil
+}
+
+// addChecks adds the checks of a set. Only the first set shows all.
+func (p *Plan) addChecks(set []string, all []Check) {
+	if len(p.Checks) == 0 {
+		p.Checks = all
+		return
+	}
+	subject := "node "
+	if len(set) > 1 {
+		subject = "nodes "
+	}
+	for _, c := range all {
+		if c.Level != OK && c.Level != Unknown && !slices.Contains([]string{"budget", "view", "leader"}, c.Name) {
+			c.Detail = subject + strings.Join(set, ", ") + ": " + c.Detail
+			p.Checks = append(p.Checks, c)
+		}
+	}
 }
 
 // skips returns the reason for skipping a node, or "".

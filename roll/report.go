@@ -43,6 +43,15 @@ type Report struct {
 	Kind      string              `json:"kind,omitempty"`   // of the cluster; "": tidal
 	Canary    *CanaryReport       `json:"canary,omitempty"` // its failures count as refused
 	Epoch     uint64              `json:"epoch,omitempty"`  // of the run that wrote the report, which includes earlier runs
+	// Unknown is set if clients were not measured, so that Refused means nothing.
+	Unknown string `json:"unknown,omitempty"`
+}
+
+// noteUnmeasured marks the report of a generic cluster without a canary.
+func (r *Report) noteUnmeasured() {
+	if !traitsOf(r.Kind).countsRequests && r.Canary == nil {
+		r.Unknown = "clients were not measured: there was no canary, so requests may have failed"
+	}
 }
 
 // NodeReport is the summary of client requests at one node.

@@ -116,6 +116,11 @@ type Runner struct {
 	Unheard func() error
 	// Canary counts failures for a cluster that counts no requests. It may be nil.
 	Canary *Canary
+	// Safe asks a generic system whether nodes may stop now. It may be nil.
+	Safe func(ctx context.Context, nodes []Node) Check
+	// DrainStops is set if a drain ends the node's process. A resumed roll then restarts a node that
+	// is silent after its drain.
+	DrainStops bool
 
 	counter  counter
 	earlier  earlier
@@ -220,6 +225,7 @@ func (r *Runner) finish(ctx context.Context, err error) (*Report, error) {
 	report.Epoch = r.Roll.Epoch
 	r.addCanary(report)
 	r.earlier.addTo(report)
+	report.noteUnmeasured()
 	if errors.Is(err, ErrTaken) {
 		report.Status = "taken"
 		return report, err
@@ -412,20 +418,6 @@ func (r *Runner) inProgress(rest []string) []string {
 		return stopped
 	}
 	return drained
-}
-
-// batch returns the first node in rolling order, and further nodes that may be down with it.
-func (r *Runner) batch(v *View, rest []string, most int) []string {
-	order := Order(v, rest)
-	batch := order[:1:1]
-	for _, id := range order[1:] {
-		// The set as a whole must pass.
-		set := append(slices.Clone(batch), id)
-		if len(set) <= most && len(Blocked(Checks(v, r.question(set)))) == 0 {
-			batch = set
-		}
-	}
-	return batch
 }
 
 // question returns the gate's input with the current state of the run.

@@ -65,8 +65,10 @@ func (r *Runner) tryStop(ctx context.Context, id string, batch []string) (entry,
 	if err := r.record(ctx, id, StateCheck, e.data, ""); err != nil {
 		return e, err
 	}
-	at, err := r.awaitGate(ctx, id, batch, r.Plan.answered(id))
-	if err != nil {
+	at, err := r.awaitGate(ctx, id, batch, r.mustAnswer(id))
+	if err != nil && r.drainedEarlier(id) {
+		return e, r.blameDrain(ctx, id, err)
+	} else if err != nil {
 		return e, err
 	}
 	if r.Before != nil {
@@ -77,11 +79,13 @@ func (r *Runner) tryStop(ctx context.Context, id string, batch []string) (entry,
 	e.data.Before = at.Incarnation
 	if at.Live() {
 		if err = r.drain(ctx, id, e.data); err != nil {
-			return e, err
+			return e, r.blameDrain(ctx, id, err)
 		}
 	}
 	// The cluster may have changed during the hook and the drain.
-	if at, err = r.recheck(ctx, at, batch); err != nil {
+	if at, err = r.recheck(ctx, at, batch); err != nil && e.data.Before != "" {
+		return e, r.blameDrain(ctx, id, err)
+	} else if err != nil {
 		return e, err
 	}
 	passed := time.Now()
@@ -188,7 +192,7 @@ func (r *Runner) awaitGate(ctx context.Context, id string, batch []string, answe
 		if c := r.Plan.traits().checkRefused(q); c.Level == Block { // the count never falls
 			return false, "", &TroubleError{Node: id, Why: c.Detail, Hint: c.Hint}
 		}
-		if blocked = Blocked(Checks(v, q)); len(blocked) > 0 {
+		if blocked = r.blockedNow(ctx, v, q, id); len(blocked) > 0 {
 			how := blocked[0].Name + ": " + blocked[0].Detail
 			if v.othersSilent(batch) {
 				return false, "", &unobservedError{how}
@@ -213,6 +217,15 @@ func (r *Runner) awaitGate(ctx context.Context, id string, batch []string, answe
 		t.Hint = "check that the node runs and is reachable from here, then `tidal roll resume`. To restart it in this state, `tidal roll abort` and start a new roll"
 	}
 	return at, err
+}
+
+// blockedNow returns the checks that block a node. The system is asked only once all others pass.
+func (r *Runner) blockedNow(ctx context.Context, v *View, q Question, id string) []Check {
+	blocked := Blocked(Checks(v, q))
+	if n, ok := v.Node(id); ok && len(blocked) == 0 && r.Safe != nil {
+		return Blocked([]Check{r.Safe(ctx, []Node{*n})})
+	}
+	return blocked
 }
 
 // recheck repeats the checks, and requires the same incarnation as before.
@@ -307,6 +320,8 @@ func (r *Runner) awaitRestart(ctx context.Context, id string, d *nodeData, resum
 			return false, "", &TroubleError{Node: id, Why: fmt.Sprintf("node %s is no longer a member", id)}
 		case resumed && d.Before == "" && !n.Draining:
 			return false, "", &retryError{"its previous incarnation is unknown"}
+		case resumed && r.DrainStops && n.Incarnation == "" && !n.Draining:
+			return false, "", &retryError{"its drain has stopped it, and it was not started"}
 		case n.Incarnation == "" && n.Silent != "":
 			return false, "", &unobservedError{n.Silent}
 		case n.Incarnation == "":

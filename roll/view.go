@@ -18,6 +18,16 @@ type View struct {
 	Tables     []Table
 }
 
+// The roles of a node. In a tidal cluster they refer to the metadata.
+const (
+	RoleLeader   = "leader"
+	RoleFollower = "follower"
+	RoleUnknown  = "unknown" // the node or its leader probe does not answer
+)
+
+// GroupUnknown is the group of a node that has never told it. The node may belong to any group.
+const GroupUnknown = "?"
+
 // Node is a member in a view.
 type Node struct {
 	ID          string
@@ -29,7 +39,10 @@ type Node struct {
 	Binary      string // SHA-256 of the running binary; "": not queried
 	Draining    bool
 	MetaVoter   bool
-	Leads       bool // generic only
+	Leads       bool   // generic only
+	Role        string // generic only: by its leader probe; "": it has none
+	RoleError   string // generic only: the reason that its leader probe cannot run
+	Group       string // generic only: nodes of one group are never down together; "": none
 
 	Silent string   // error of a node that did not answer
 	Owned  int      // number of tables, by its own report
@@ -91,6 +104,19 @@ func (v *View) Node(id string) (*Node, bool) {
 func (v *View) leads(id string) bool {
 	n, ok := v.Node(id)
 	return v.MetaLeader == id || ok && n.Leads
+}
+
+// role returns a node's role, or "" if it has none.
+func (v *View) role(n *Node) string {
+	switch {
+	case v.Kind == KindGeneric:
+		return n.Role
+	case v.MetaLeader == n.ID:
+		return RoleLeader
+	case n.MetaVoter:
+		return RoleFollower
+	}
+	return ""
 }
 
 // othersSilent reports whether a node other than the given ones did not answer.

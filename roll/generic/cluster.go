@@ -1,11 +1,13 @@
 package generic
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"net/http"
-	"strings"
+	"slices"
+	"strconv"
 	"sync"
 	"time"
 
@@ -18,7 +20,7 @@ import (
 const (
 	probeConcurrency = 10              // nodes that are probed concurrently
 	drainRetry       = 2 * time.Second // after a failed drain command
-	incarnationText  = 80              // bytes of an incarnation
+	maxLabel         = 80              // bytes of an incarnation or a group
 )
 
 // errCountsNothing is the error for the request counts of a generic node.
@@ -39,25 +41,38 @@ func (e *SilentError) Error() string {
 type Cluster struct {
 	Config *Config
 	HTTP   *http.Client // for probes
+	Env    []string     // NAME=VALUE, added to the environment of commands, probes and the canary
 	// Holds fails unless h still holds the roll. It is called before each command.
 	Holds func(ctx context.Context, h roll.Hold) error
 
 	mu struct {
 		sync.Mutex
-		nodes map[string]*nodeState
+		nodes  map[string]*nodeState
+		viewed bool
 	}
+}
+
+// observed holds the last answers of a node.
+type observed struct {
+	incarnation string
+	follows     bool // it does not lead
+	ready       bool
+	group       string
 }
 
 // nodeState records the steps taken on a node.
 type nodeState struct {
-	incarnation string // the last incarnation seen
-	drained     bool
-	drainedAs   string // the incarnation that was drained
-	claimed     bool
-	failed      string    // error of the last drain command
-	at          time.Time // time of that command
-	until       time.Time // deadline of a restart that an earlier operator began
-	follows     bool      // by its last answer, the node does not lead
+	observed
+
+	drained   bool
+	drainedAs string // the incarnation that was drained
+	claimed   bool
+	restarted bool
+	failed    string    // error of the last drain command
+	at        time.Time // time of that command
+	failures  int       // of the drain command
+	peer      *member   // the last one selected
+	until     time.Time // deadline of a restart that an earlier operator began
 }
 
 func (c *Cluster) stateLocked(id string) *nodeState {
@@ -90,6 +105,9 @@ func (c *Config) member(id string) (*member, error) {
 // fault is then probably local.
 func (c *Cluster) View(ctx context.Context) (*roll.View, error) {
 	cfg := c.Config
+	if err := cfg.CheckSecrets(); err != nil {
+		return nil, err
+	}
 	v := &roll.View{
 		Kind: roll.KindGeneric, Quorum: cfg.quorum, At: time.Now(), Cluster: cfg.Name, ClusterID: cfg.id, Canary: cfg.canaryCommand(),
 		Nodes: make([]roll.Node, len(cfg.members)),
@@ -106,6 +124,7 @@ func (c *Cluster) View(ctx context.Context) (*roll.View, error) {
 	if errors.Is(ctx.Err(), context.Canceled) { // after a deadline, slow nodes count as silent instead
 		return nil, context.Cause(ctx)
 	}
+	c.remember(v)
 	silent := 0
 	for i := range v.Nodes {
 		if v.Nodes[i].Silent != "" {
@@ -118,27 +137,39 @@ func (c *Cluster) View(ctx context.Context) (*roll.View, error) {
 	return v, nil
 }
 
+// remember keeps what the selection of a peer needs from a view.
+func (c *Cluster) remember(v *roll.View) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.mu.viewed = true
+	for i := range v.Nodes {
+		w := c.stateLocked(v.Nodes[i].ID)
+		w.ready, w.group = v.Nodes[i].Ready(), v.Nodes[i].Group
+	}
+}
+
 // probeNode runs the probes of one node.
 func (c *Cluster) probeNode(ctx context.Context, m *member) roll.Node {
 	cfg := c.Config
-	n := roll.Node{ID: m.id, Address: m.vars["host"], Zone: m.zone}
+	n := roll.Node{ID: m.id, Address: m.vars["host"], Zone: m.zone, Group: m.group}
 	// This makes the runner wait until the drain has moved the leadership.
-	n.MetaVoter = !cfg.leader.empty() && !cfg.drain.empty()
+	n.MetaVoter = !cfg.leader.empty() && !cfg.drain.empty() && !cfg.drainStops
+	if !cfg.leader.empty() {
+		n.Role = roll.RoleUnknown
+	}
 	c.mu.Lock()
 	w := c.stateLocked(m.id)
 	n.Draining = w.claimed || time.Now().Before(w.until)
+	if !cfg.group.empty() {
+		n.Group = cmp.Or(w.group, roll.GroupUnknown)
+	}
 	c.mu.Unlock()
-	ask := func(p Probe) (string, error) { return p.run(ctx, c.HTTP, m.vars, cfg.probeLimit) }
-	run, err := ask(cfg.incarnation)
-	switch {
-	case err != nil:
-		n.Silent = "its incarnation is not known: " + err.Error()
-		return n
-	case run == "" || len(run) > incarnationText:
-		n.Silent = fmt.Sprintf("its incarnation has %d bytes: want 1 to %d", len(run), incarnationText)
+	ask := c.prober(ctx, m.vars)
+	var err error
+	if n.Incarnation, err = ask.label("incarnation", cfg.incarnation); err != nil {
+		n.Silent = err.Error()
 		return n
 	}
-	n.Incarnation = strings.Join(strings.Fields(run), " ") // in one line
 	c.mu.Lock()
 	if w.incarnation = n.Incarnation; w.drained && w.drainedAs != w.incarnation {
 		w.drained = false
@@ -152,32 +183,65 @@ func (c *Cluster) probeNode(ctx context.Context, m *member) roll.Node {
 			n.Version, n.Wrong = "", append(n.Wrong, "its version is not known: "+err.Error())
 		}
 	}
+	if !cfg.group.empty() {
+		if group, unknown := ask.label("group", cfg.group); unknown != nil {
+			n.Wrong = append(n.Wrong, unknown.Error())
+		} else {
+			n.Group = group
+		}
+	}
 	if !cfg.leader.empty() {
 		_, err = ask(cfg.leader)
-		n.Leads = c.leads(w, err)
+		c.setRole(&n, w, err)
 	}
 	return n
 }
 
-// leads interprets the result of the leader probe. Without an answer the last answer holds,
+// setRole interprets the result of the leader probe. Without an answer the last answer holds,
 // and a node that never answered counts as a leader.
-func (c *Cluster) leads(w *nodeState, answer error) bool {
+func (c *Cluster) setRole(n *roll.Node, w *nodeState, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if !noAnswer(answer) {
-		w.follows = answer != nil
+	switch silent, unanswered := errors.AsType[noAnswerError](err); {
+	case silent.cannotRun:
+		n.RoleError = err.Error()
+	case unanswered:
+	case err == nil:
+		w.follows, n.Role = false, roll.RoleLeader
+	default:
+		w.follows, n.Role = true, roll.RoleFollower
 	}
-	return !w.follows
+	n.Leads = !w.follows
+}
+
+// run runs a template. A shell expands secrets itself, which keeps their characters from being parsed.
+func (c *Cluster) run(ctx context.Context, t Template, vars map[string]string, limit time.Duration, env ...string) (string, error) {
+	argv := t.argv(vars)
+	for i := 0; i < len(argv) && !t.shell; i++ {
+		argv[i] = c.Config.secrets.inArgument(argv[i])
+	}
+	out, err := roll.Process{Argv: argv, Limit: limit, Env: slices.Concat(c.Env, env)}.Run(ctx)
+	if failed, ok := errors.AsType[*roll.CommandError](err); ok {
+		failed.Command = t.verbatim(vars)
+	}
+	return out, c.Config.HideSecrets(err)
 }
 
 // command runs a template for a node. A takeover does not cancel it, since that could leave
 // the node stopped.
-func (c *Cluster) command(ctx context.Context, t Template, m *member, h roll.Hold) error {
-	_, err := roll.Process{
-		Argv: t.argv(m.vars), Limit: c.Config.limit,
-		Env: []string{"TIDAL_NODE=" + m.id, fmt.Sprintf("TIDAL_ROLL=%d", h.Roll), fmt.Sprintf("TIDAL_EPOCH=%d", h.Epoch)},
-	}.Run(context.WithoutCancel(ctx))
+func (c *Cluster) command(ctx context.Context, t Template, vars map[string]string, h roll.Hold) error {
+	_, err := c.run(context.WithoutCancel(ctx), t, vars, c.Config.limit,
+		"TIDAL_NODE="+vars["node"], fmt.Sprintf("TIDAL_ROLL=%d", h.Roll), fmt.Sprintf("TIDAL_EPOCH=%d", h.Epoch))
 	return err
+}
+
+// commandWithPeer runs a command that may name a peer.
+func (c *Cluster) commandWithPeer(ctx context.Context, t Template, m *member, h roll.Hold) error {
+	vars, err := c.valuesFor(ctx, m, t.words...)
+	if err != nil {
+		return err
+	}
+	return c.command(ctx, t, vars, h)
 }
 
 func exit(err error) string {
@@ -188,7 +252,7 @@ func exit(err error) string {
 }
 
 // Drain implements roll.Cluster. It runs the drain command until that succeeds once, and then
-// the probe drained. The drain lasts until Undrain.
+// the probe drained. The drain lasts until Undrain. A drain that ends the process is left to Restart.
 func (c *Cluster) Drain(ctx context.Context, id string, h roll.Hold) (int, error) {
 	m, err := c.Config.member(id)
 	if err != nil {
@@ -199,6 +263,9 @@ func (c *Cluster) Drain(ctx context.Context, id string, h roll.Hold) (int, error
 	w.claimed = true
 	drained, of, failed, at := w.drained || c.Config.drain.empty(), w.incarnation, w.failed, w.at
 	c.mu.Unlock()
+	if c.Config.drainStops {
+		return 0, nil
+	}
 	if !drained {
 		if failed != "" && time.Since(at) < drainRetry {
 			return 0, &roll.NotYetError{How: failed}
@@ -206,11 +273,12 @@ func (c *Cluster) Drain(ctx context.Context, id string, h roll.Hold) (int, error
 		if err = c.Holds(ctx, h); err != nil {
 			return 0, err
 		}
-		err = c.command(ctx, c.Config.drain, m, h)
+		err = c.commandWithPeer(ctx, c.Config.drain, m, h)
 		c.mu.Lock()
 		w.drained, w.drainedAs, w.failed, w.at = err == nil, of, "", time.Now()
 		if err != nil {
 			w.failed = "its drain failed: " + exit(err)
+			w.failures++
 		}
 		failed = w.failed
 		c.mu.Unlock()
@@ -221,7 +289,7 @@ func (c *Cluster) Drain(ctx context.Context, id string, h roll.Hold) (int, error
 	if c.Config.drained.empty() {
 		return 0, nil
 	}
-	if _, err = c.Config.drained.run(ctx, c.HTTP, m.vars, c.Config.probeLimit); err != nil {
+	if err = c.probeWithPeer(ctx, c.Config.drained, m); err != nil {
 		return 0, &roll.NotYetError{How: "it is not drained: " + err.Error()}
 	}
 	return 0, nil
@@ -239,27 +307,15 @@ func (c *Cluster) Undrain(ctx context.Context, id string, h roll.Hold) error {
 		} else if err != nil {
 			return &roll.NotYetError{How: "the journal cannot confirm the roll's lock: " + err.Error()}
 		}
-		if err = c.command(ctx, c.Config.undrain, m, h); err != nil {
+		if err = c.commandWithPeer(ctx, c.Config.undrain, m, h); err != nil {
 			return &roll.NotYetError{How: "its undrain failed: " + exit(err)}
 		}
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	w := c.stateLocked(id)
-	*w = nodeState{incarnation: w.incarnation, follows: w.follows}
+	*w = nodeState{observed: w.observed, restarted: w.restarted}
 	return nil
-}
-
-// Restart implements roll.Driver.
-func (c *Cluster) Restart(ctx context.Context, n roll.Node, h roll.Hold) error {
-	m, err := c.Config.member(n.ID)
-	if err != nil {
-		return err
-	}
-	if err = c.Holds(ctx, h); err != nil {
-		return roll.NothingDone(err)
-	}
-	return c.command(ctx, c.Config.restart, m, h)
 }
 
 // Routes implements roll.Cluster. The routes of a generic cluster are unknown.
@@ -277,7 +333,7 @@ func (c *Cluster) Canary() *roll.Canary {
 		return nil
 	}
 	return &roll.Canary{Every: cfg.every, Around: cfg.canaryAround, Attempt: func(ctx context.Context, n uint64) string {
-		_, err := roll.Process{Argv: cfg.canary.argv(attempt(n)), Limit: cfg.canaryLimit}.Run(ctx)
+		_, err := c.run(ctx, cfg.canary, cfg.attempt(strconv.FormatUint(n, 10)), cfg.canaryLimit)
 		if err == nil {
 			return ""
 		}

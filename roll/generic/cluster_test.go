@@ -148,6 +148,7 @@ func newOperator(t *testing.T, s *generic.Settings) *operator {
 	}}
 	o.runner = &roll.Runner{
 		Cluster: o.cluster, Journal: f, Driver: o.cluster, Canary: o.cluster.Canary(), Look: 20 * time.Millisecond,
+		Safe: o.cluster.CheckSafe, DrainStops: conf.DrainStops(),
 		Say: func(e roll.Event) { o.events = append(o.events, e) },
 	}
 	return o
@@ -480,8 +481,8 @@ func TestReadListsAllProblemsOfSettings(t *testing.T) {
 	for _, want := range []string{
 		"quorum is 3, and there are 2 nodes", `nodes.n1.host is "a; rm -rf /": a shell would interpret ';'`, `nodes.N2.host is "-oProxyCommand=x": it would be taken for an option`,
 		`node id "N2" is not`, "nodes.N2.Port is not a valid placeholder name", "nodes.N2.list is [x]", "ready needs a url or a command, and not both",
-		"incarnation is missing", "restart is missing", "drain names no program", "undrain has the placeholder {pid}, and there are {Port} {host} {node}, for node N2", `limit is "soon"`,
-		"drained error parsing regexp", `version has the key "page"`, "leader is empty", "canary.command has the placeholder {node}, and there are {attempt}",
+		"incarnation is missing", "restart is missing", "drain names no program", "undrain has the placeholder {pid} (for literal braces write {{pid}}), and there are {Port} {host} {node} {peer.host} {peer.node}, for node N2", `limit is "soon"`,
+		"drained error parsing regexp", `version has the key "page"`, "leader is empty", "canary.command has the placeholder {node} (for literal braces write {{node}}), and there are {attempt}",
 	} {
 		if !strings.Contains(err.Error(), want) {
 			t.Errorf("the error lacks: %s", want)

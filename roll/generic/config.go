@@ -6,13 +6,10 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"maps"
 	"reflect"
 	"slices"
-	"strconv"
 	"time"
 
-	"tidal/node/api"
 	"tidal/roll"
 )
 
@@ -35,6 +32,14 @@ type Settings struct {
 	Limit       string                    `toml:"limit"`       // of a command
 	ProbeLimit  string                    `toml:"probe_limit"` // of a probe
 	Canary      *CanarySettings           `toml:"canary"`
+
+	// Unset keys below are left out of the fingerprint, so that plans of earlier releases still match.
+
+	Values     map[string]any `json:",omitempty" toml:"values"`      // placeholders for all nodes and the canary
+	Secrets    []string       `json:",omitempty" toml:"secrets"`     // names of environment variables
+	Group      any            `json:",omitempty" toml:"group"`       // a probe that finds the node's group
+	Safe       any            `json:",omitempty" toml:"safe"`        // a probe that succeeds if the node may stop now
+	DrainStops bool           `json:",omitempty" toml:"drain_stops"` // the drain ends the process
 }
 
 // Keys returns the keys that are set, except kind, in the order of the fields.
@@ -66,13 +71,6 @@ const (
 	defaultAround      = 3 * time.Second
 )
 
-// member is a node of the configuration.
-type member struct {
-	id   string
-	zone string
-	vars map[string]string
-}
-
 // Config is the validated configuration of a generic cluster.
 type Config struct {
 	Name    string
@@ -82,7 +80,11 @@ type Config struct {
 	members                                      []member // by id
 	quorum                                       int
 	ready, incarnation, version, leader, drained Probe
+	group, safe                                  Probe
 	drain, undrain, restart                      Template
+	drainStops                                   bool
+	values                                       map[string]string // those that need no node
+	secrets                                      secrets
 	limit, probeLimit                            time.Duration
 
 	canary                           Template
@@ -105,7 +107,7 @@ func (p *problems) add(key string, err error) {
 // Read validates the settings. The error lists every problem.
 func Read(name string, s *Settings) (*Config, error) {
 	var p problems
-	c := &Config{Name: name, Journal: s.Journal, quorum: s.Quorum, id: fingerprint(s)}
+	c := &Config{Name: name, Journal: s.Journal, quorum: s.Quorum, id: fingerprint(s), drainStops: s.DrainStops, secrets: s.Secrets}
 	p.members(c, s)
 	if c.quorum == 0 {
 		c.quorum = len(c.members)/2 + 1
@@ -113,20 +115,33 @@ func Read(name string, s *Settings) (*Config, error) {
 	if c.quorum < 1 || c.quorum > len(c.members) {
 		p.add("quorum", fmt.Errorf("is %d, and there are %d nodes", c.quorum, len(c.members)))
 	}
+	p.add("secrets", c.secrets.checkNames())
+	p.probes(c, s)
+	p.commands(c, s)
+	p.duration("limit", s.Limit, defaultLimit, &c.limit)
+	p.duration("probe_limit", s.ProbeLimit, defaultProbeLimit, &c.probeLimit)
+	p.canary(c, s.Canary)
+	return c, errors.Join(p.all...)
+}
+
+func (p *problems) probes(c *Config, s *Settings) {
 	for _, x := range []struct {
 		key  string
 		from any
 		to   *Probe
 		must bool
+		peer map[string]string // nil for the probes of a view, which selects the peers
 	}{
-		{"ready", s.Ready, &c.ready, true},
-		{"incarnation", s.Incarnation, &c.incarnation, true},
-		{"version", s.Version, &c.version, false},
-		{"leader", s.Leader, &c.leader, false},
-		{"drained", s.Drained, &c.drained, false},
+		{"ready", s.Ready, &c.ready, true, nil},
+		{"incarnation", s.Incarnation, &c.incarnation, true, nil},
+		{"version", s.Version, &c.version, false, nil},
+		{"leader", s.Leader, &c.leader, false, nil},
+		{"group", s.Group, &c.group, false, nil},
+		{"drained", s.Drained, &c.drained, false, c.anyPeer()},
+		{"safe", s.Safe, &c.safe, false, c.anyPeer()},
 	} {
 		var err error
-		*x.to, err = probeOf(x.from)
+		*x.to, err = probeOf(x.from, withPeer(c.anyPeer(), x.peer))
 		p.add(x.key, err)
 		switch {
 		case err != nil || !x.to.empty():
@@ -135,8 +150,11 @@ func Read(name string, s *Settings) (*Config, error) {
 		case x.must:
 			p.add(x.key, errors.New("is missing: a roll needs this probe"))
 		}
-		p.each(x.key, c, x.to.check)
+		p.each(x.key, c, x.peer, func(vars map[string]string) error { return x.to.check(vars, c.secrets) })
 	}
+}
+
+func (p *problems) commands(c *Config, s *Settings) {
 	for _, x := range []struct {
 		key  string
 		from any
@@ -145,15 +163,14 @@ func Read(name string, s *Settings) (*Config, error) {
 		var err error
 		*x.to, err = templateOf(x.from)
 		p.add(x.key, err)
-		p.each(x.key, c, x.to.check)
+		p.each(x.key, c, c.anyPeer(), x.to.check)
 	}
 	if s.Restart == nil {
 		p.add("restart", errors.New("is missing: a roll needs this command"))
 	}
-	p.duration("limit", s.Limit, defaultLimit, &c.limit)
-	p.duration("probe_limit", s.ProbeLimit, defaultProbeLimit, &c.probeLimit)
-	p.canary(c, s.Canary)
-	return c, errors.Join(p.all...)
+	if s.DrainStops && s.Drain == nil {
+		p.add("drain_stops", errors.New("is set, and there is no drain"))
+	}
 }
 
 // fingerprint hashes the settings.
@@ -166,40 +183,10 @@ func fingerprint(s *Settings) string {
 	return hex.EncodeToString(h[:])[:16]
 }
 
-// members reads the nodes.
-func (p *problems) members(c *Config, s *Settings) {
-	if len(s.Nodes) == 0 {
-		p.add("nodes", errors.New("are missing: list them as [clusters."+c.Name+".nodes.ID]"))
-	}
-	for _, id := range slices.Sorted(maps.Keys(s.Nodes)) {
-		p.add("nodes."+id, api.CheckNode(id))
-		m := member{id: id, vars: map[string]string{"node": id}}
-		for key, v := range s.Nodes[id] {
-			var text string
-			switch v := v.(type) {
-			case string:
-				text = v
-			case int64:
-				text = strconv.FormatInt(v, 10)
-			default:
-				p.add("nodes."+id+"."+key, fmt.Errorf("is %v: want a string or a number", v))
-				continue
-			}
-			if key == "node" || unknownIn("{"+key+"}", nil) == "" {
-				p.add("nodes."+id+"."+key, errors.New("is not a valid placeholder name: want lower-case letters, digits and _, other than node"))
-			}
-			p.add("", roll.CheckWord("nodes."+id+"."+key, text))
-			m.vars[key] = text
-		}
-		m.zone = m.vars["zone"]
-		c.members = append(c.members, m)
-	}
-}
-
-// each checks a command or probe with the values of each node, and records the first error.
-func (p *problems) each(key string, c *Config, check func(map[string]string) error) {
+// each checks a command or probe with the values of each node and of a peer, and records the first error.
+func (p *problems) each(key string, c *Config, peer map[string]string, check func(map[string]string) error) {
 	for i := range c.members {
-		if err := check(c.members[i].vars); err != nil {
+		if err := check(withPeer(c.members[i].vars, peer)); err != nil {
 			p.add(key, fmt.Errorf("%w, for node %s", err, c.members[i].id))
 			return
 		}
@@ -229,18 +216,17 @@ func (p *problems) canary(c *Config, s *CanarySettings) {
 		err = errors.New("is missing")
 	}
 	p.add("canary.command", err)
-	p.add("canary.command", c.canary.check(attempt(0)))
+	p.add("canary.command", c.canary.check(c.attempt("0")))
 	p.duration("canary.every", s.Every, defaultEvery, &c.every)
 	p.duration("canary.limit", s.Limit, defaultCanaryLimit, &c.canaryLimit)
 	p.duration("canary.around", s.Around, defaultAround, &c.canaryAround)
 }
 
-func attempt(n uint64) map[string]string {
-	return map[string]string{"attempt": strconv.FormatUint(n, 10)}
-}
-
 // HasVersion reports whether a version probe is configured.
 func (c *Config) HasVersion() bool { return !c.version.empty() }
+
+// DrainStops reports whether the drain ends a node's process.
+func (c *Config) DrainStops() bool { return c.drainStops }
 
 // Describe adds the canary, and the commands and probes of each node, to a plan.
 func (c *Config) Describe(p *roll.Plan) {
@@ -265,7 +251,15 @@ func (c *Config) Describe(p *roll.Plan) {
 		for _, x := range []struct {
 			what string
 			p    Probe
-		}{{"drained", c.drained}, {"incarnation", c.incarnation}, {"ready", c.ready}, {"leader", c.leader}, {"version", c.version}} {
+		}{
+			{"safe", c.safe},
+			{"drained", c.drained},
+			{"incarnation", c.incarnation},
+			{"ready", c.ready},
+			{"leader", c.leader},
+			{"version", c.version},
+			{"group", c.group},
+		} {
 			if !x.p.empty() {
 				add(x.what, x.p.verbatim(vars))
 			}
@@ -278,5 +272,5 @@ func (c *Config) canaryCommand() string {
 	if c.canary.empty() {
 		return ""
 	}
-	return c.canary.verbatim(map[string]string{"attempt": "{attempt}"})
+	return c.canary.verbatim(c.attempt("{attempt}"))
 }

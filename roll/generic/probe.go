@@ -5,13 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"net"
 	"net/http"
 	"net/url"
 	"os/exec"
 	"regexp"
 	"strings"
-	"time"
 
 	"tidal/roll"
 )
@@ -27,11 +27,12 @@ type Probe struct {
 }
 
 // probeOf parses a probe: a URL, a command, or a table with one of these and a pattern.
-func probeOf(v any) (Probe, error) {
+// vars are those of any node, since a URL may begin with a placeholder.
+func probeOf(v any, vars map[string]string) (Probe, error) {
 	table, ok := v.(map[string]any)
 	if !ok {
 		table = map[string]any{"command": v}
-		if s, isText := v.(string); isText && (strings.HasPrefix(s, "http://") || strings.HasPrefix(s, "https://")) {
+		if s, isText := v.(string); isText && (strings.HasPrefix(fill(s, vars), "http://") || strings.HasPrefix(fill(s, vars), "https://")) {
 			table = map[string]any{"url": s}
 		}
 	}
@@ -60,22 +61,20 @@ func probeOf(v any) (Probe, error) {
 
 func (p Probe) empty() bool { return p.url == "" && p.command.empty() && p.find == "" }
 
-func (p Probe) check(vars map[string]string) error {
-	if at := unknownIn(p.url, vars); at != "" {
-		return Template{words: []string{p.url}}.check(vars)
+// texts returns the parts of the probe that may have placeholders.
+func (p Probe) texts() []string { return append([]string{p.url, p.find}, p.command.words...) }
+
+func (p Probe) check(vars map[string]string, s secrets) error {
+	if err := (Template{words: p.texts()}).check(vars); err != nil {
+		return err
 	}
 	if p.url != "" {
-		if u, err := url.Parse(fill(p.url, vars)); err != nil || u.Host == "" {
+		if u, err := url.Parse(s.replace(fill(p.url, vars), func(string) string { return "0" })); err != nil || u.Host == "" {
 			return fmt.Errorf("is %q, which is not a URL", fill(p.url, vars))
 		}
 	}
-	if at := unknownIn(p.find, vars); at != "" {
-		return Template{words: []string{p.find}}.check(vars)
-	}
-	if _, err := p.pattern(vars); err != nil {
-		return err
-	}
-	return p.command.check(vars)
+	_, err := p.pattern(vars)
+	return err
 }
 
 // pattern returns the expression to match for one node.
@@ -98,23 +97,61 @@ func (p Probe) verbatim(vars map[string]string) string {
 	return text
 }
 
-// run runs the probe. It returns the pattern's first group, else the whole match, else the
-// whole answer.
-func (p Probe) run(ctx context.Context, client *http.Client, vars map[string]string, limit time.Duration) (string, error) {
+// answer is the page or the output of a probe.
+type answer struct {
+	text string
+	err  error
+}
+
+// fetch gets a probe's URL, or runs its command.
+func (c *Cluster) fetch(ctx context.Context, p Probe, vars map[string]string) answer {
+	limit := c.Config.probeLimit
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	var text string
-	var err error
 	if p.url != "" {
-		text, err = page(ctx, client, fill(p.url, vars))
-	} else {
-		text, err = roll.Process{Argv: p.command.argv(vars), Limit: limit, Env: []string{"TIDAL_NODE=" + vars["node"]}}.Run(ctx)
-		if failed, ok := errors.AsType[*roll.CommandError](err); ok {
-			err = commandAnswer(failed)
-		}
+		text, err := page(ctx, c.HTTP, fill(p.url, vars), c.Config.secrets)
+		return answer{text, err}
 	}
-	if text = strings.TrimSpace(text); err != nil || p.find == "" {
-		return text, err
+	text, err := c.run(ctx, p.command, vars, limit, "TIDAL_NODE="+vars["node"])
+	if failed, ok := errors.AsType[*roll.CommandError](err); ok {
+		err = commandAnswer(failed)
+	}
+	return answer{text, err}
+}
+
+// prober runs a probe. It returns the pattern's first group, else the whole match, else the
+// whole answer.
+type prober func(Probe) (string, error)
+
+// prober returns a prober for one look at a node: probes with the same URL or command share an answer.
+func (c *Cluster) prober(ctx context.Context, vars map[string]string) prober {
+	answers := map[string]answer{}
+	return func(p Probe) (string, error) {
+		source := Probe{url: p.url, command: p.command}.verbatim(vars)
+		if _, asked := answers[source]; !asked {
+			answers[source] = c.fetch(ctx, p, vars)
+		}
+		return p.value(answers[source], vars, c.Config.secrets)
+	}
+}
+
+// label returns the value of a probe as one short line.
+func (ask prober) label(what string, p Probe) (string, error) {
+	text, err := ask(p)
+	switch {
+	case err != nil:
+		return "", fmt.Errorf("its %s is not known: %w", what, err)
+	case text == "" || len(text) > maxLabel:
+		return "", fmt.Errorf("its %s has %d bytes: want 1 to %d", what, len(text), maxLabel)
+	}
+	return strings.Join(strings.Fields(text), " "), nil
+}
+
+// value applies the probe's pattern to an answer.
+func (p Probe) value(a answer, vars map[string]string, s secrets) (string, error) {
+	text := strings.TrimSpace(a.text)
+	if a.err != nil || p.find == "" {
+		return s.hide(text), a.err
 	}
 	pattern, err := p.pattern(vars)
 	if err != nil {
@@ -122,36 +159,56 @@ func (p Probe) run(ctx context.Context, client *http.Client, vars map[string]str
 	}
 	found := pattern.FindStringSubmatch(text)
 	if found == nil {
-		return "", fmt.Errorf("%s is not in the answer: %.80s", pattern, stable(roll.LastLine(text)))
+		return "", fmt.Errorf("%s is not in the answer: %.80s", pattern, stable(roll.LastLine(s.hide(text))))
 	}
-	return found[min(1, len(found)-1)], nil
+	return s.hide(found[min(1, len(found)-1)]), nil
+}
+
+// probeWithPeer runs a probe that may name a peer.
+func (c *Cluster) probeWithPeer(ctx context.Context, p Probe, m *member) error {
+	vars, err := c.valuesFor(ctx, m, p.texts()...)
+	if err == nil {
+		_, err = c.prober(ctx, vars)(p)
+	}
+	return err
 }
 
 // noAnswerError marks a probe that got no answer, as opposed to a negative answer.
-type noAnswerError struct{ error }
+type noAnswerError struct {
+	error
 
-func noAnswer(err error) bool {
-	_, ok := errors.AsType[noAnswerError](err)
-	return ok
+	cannotRun bool // its program is missing or not executable
 }
 
-// commandAnswer converts the error of a probe's command. A killed command counts as no answer.
+// The exit codes of a shell for a program that it cannot run.
+const (
+	exitNotExecutable = 126
+	exitNotFound      = 127
+)
+
+// commandAnswer converts the error of a probe's command. A command that was killed or could not run
+// counts as no answer.
 func commandAnswer(failed *roll.CommandError) error {
 	err := errors.New(stable(failed.Exit()))
 	if ended, ok := errors.AsType[*exec.ExitError](failed.Err); ok && ended.Exited() {
-		return err
+		if code := ended.ExitCode(); code != exitNotExecutable && code != exitNotFound {
+			return err
+		}
+		return noAnswerError{error: err, cannotRun: true}
 	}
-	return noAnswerError{err}
+	_, notInPath := errors.AsType[*exec.Error](failed.Err)
+	_, notStarted := errors.AsType[*fs.PathError](failed.Err)
+	return noAnswerError{error: err, cannotRun: notInPath || notStarted}
 }
 
 // page fetches a URL. Errors omit the local port, which changes each time. Redirects are not
 // followed, since they may lead to another node.
-func page(ctx context.Context, from *http.Client, address string) (string, error) {
+func page(ctx context.Context, from *http.Client, address string, s secrets) (string, error) {
 	client := *from
 	client.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, address, http.NoBody)
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, s.inURL(address), http.NoBody)
 	if err != nil {
-		return "", err
+		return "", noAnswerError{error: errors.New(s.hide(err.Error()))}
 	}
 	res, err := client.Do(req)
 	if err != nil {
@@ -161,17 +218,17 @@ func page(ctx context.Context, from *http.Client, address string) (string, error
 		if ctx.Err() != nil {
 			err = errors.New("it did not answer in time")
 		}
-		return "", noAnswerError{fmt.Errorf("GET %s: %w", address, err)}
+		return "", noAnswerError{error: fmt.Errorf("GET %s: %s", address, s.hide(err.Error()))}
 	}
 	b, err := io.ReadAll(io.LimitReader(res.Body, pageMax))
 	if err = errors.Join(err, res.Body.Close()); err != nil {
-		return "", noAnswerError{fmt.Errorf("GET %s: its answer broke off", address)}
+		return "", noAnswerError{error: fmt.Errorf("GET %s: its answer broke off", address)}
 	}
 	if to := res.Header.Get("Location"); res.StatusCode/100 == 3 && to != "" {
-		return "", fmt.Errorf("GET %s: %s to %.120s, which is not followed: it may be another node's", address, res.Status, to)
+		return "", fmt.Errorf("GET %s: %s to %.120s, which is not followed: it may be another node's", address, res.Status, s.hide(to))
 	}
 	if res.StatusCode/100 != 2 {
-		return "", fmt.Errorf("GET %s: %s: %.120s", address, res.Status, stable(roll.LastLine(string(b))))
+		return "", fmt.Errorf("GET %s: %s: %.120s", address, res.Status, stable(roll.LastLine(s.hide(string(b)))))
 	}
 	return string(b), nil
 }

@@ -26,7 +26,7 @@ func templateOf(v any) (Template, error) {
 		if strings.TrimSpace(v) == "" {
 			return Template{}, errors.New("is empty: give a command, or leave out an optional key")
 		}
-		return Template{words: []string{v}, shell: true}, nil
+		return Template{words: []string{strings.ReplaceAll(v, "\r\n", "\n")}, shell: true}, nil // a shell keeps the \r of a line end
 	case []any:
 		t := Template{}
 		for _, w := range v {
@@ -46,27 +46,59 @@ func templateOf(v any) (Template, error) {
 
 func (t Template) empty() bool { return len(t.words) == 0 }
 
-// placeholder matches {name}. ${name} is left to the shell.
-func placeholder() *regexp.Regexp { return regexp.MustCompile(`\$?\{[a-z][a-z0-9_]*\}`) }
+// peerPrefix begins the placeholders for the values of a ready other node.
+const peerPrefix = "peer."
 
-// fill replaces the placeholders. The values need no quoting; see roll.CheckWord.
+// placeholder matches {name}, with the forms that can be literal: {{name}}, ${name} and %{name}.
+func placeholder() *regexp.Regexp {
+	const name = `\{(?:peer\.)?[a-z][a-z0-9_]*\}`
+	return regexp.MustCompile(`\{` + name + `\}|[$%]?` + name)
+}
+
+// validName reports whether a key can be a placeholder.
+func validName(key string) bool {
+	return key != "node" && regexp.MustCompile(`^[a-z][a-z0-9_]*$`).MatchString(key)
+}
+
+// substitute returns the text for a match of placeholder, or false if it lacks a value. The shell's
+// ${name} always stays. Other forms are literal only if the name has no value, since releases
+// before 0.3.0 fill them.
+func substitute(match string, vars map[string]string) (string, bool) {
+	name := strings.Trim(match, "$%{}")
+	value, known := vars[name]
+	switch {
+	case match[0] == '$':
+		return match, true
+	case known:
+		return strings.Replace(match, "{"+name+"}", value, 1), true
+	case strings.HasPrefix(match, "{{"):
+		return "{" + name + "}", true
+	}
+	return match, match[0] == '%'
+}
+
+// fill replaces the placeholders. A node's values need no quoting; see roll.CheckWord.
 func fill(text string, vars map[string]string) string {
-	return placeholder().ReplaceAllStringFunc(text, func(p string) string {
-		if v, ok := vars[strings.Trim(p, "{}")]; ok && p[0] == '{' {
-			return v
-		}
-		return p
+	return placeholder().ReplaceAllStringFunc(text, func(match string) string {
+		out, _ := substitute(match, vars)
+		return out
 	})
 }
 
-// unknownIn returns the first placeholder of a text that has no value.
-func unknownIn(text string, vars map[string]string) string {
-	for _, p := range placeholder().FindAllString(text, -1) {
-		if _, ok := vars[strings.Trim(p, "{}")]; !ok && p[0] == '{' {
-			return p
+// checkText refuses a text with a placeholder that has no value.
+func checkText(text string, vars map[string]string) error {
+	for _, match := range placeholder().FindAllString(text, -1) {
+		if _, ok := substitute(match, vars); !ok {
+			return fmt.Errorf("has the placeholder %s (for literal braces write {%[1]s}), and there are {%s}",
+				match, strings.Join(slices.Sorted(maps.Keys(vars)), "} {"))
 		}
 	}
-	return ""
+	return nil
+}
+
+// namesPeer reports whether one of the texts has a placeholder for a peer.
+func namesPeer(texts ...string) bool {
+	return slices.ContainsFunc(texts, func(text string) bool { return strings.Contains(text, "{"+peerPrefix) })
 }
 
 // argv returns the command with the values of one node.
@@ -84,8 +116,8 @@ func (t Template) argv(vars map[string]string) []string {
 // check refuses a template with a placeholder that has no value.
 func (t Template) check(vars map[string]string) error {
 	for _, w := range t.words {
-		if p := unknownIn(w, vars); p != "" {
-			return fmt.Errorf("has the placeholder %s, and there are {%s}", p, strings.Join(slices.Sorted(maps.Keys(vars)), "} {"))
+		if err := checkText(w, vars); err != nil {
+			return err
 		}
 	}
 	return nil

@@ -6,6 +6,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"tidal/cmd/tidal/shell"
+	"tidal/node/api"
 	"tidal/node/client"
 	"tidal/roll"
 )
@@ -38,6 +39,8 @@ type executor interface {
 	prepare(r *roll.Runner, tell func(string))
 	// nextStep returns advice for the operator after a finished roll, or "".
 	nextStep(ctx context.Context, p *roll.Plan) string
+	// checkAborted fails if an aborted roll has left a node down, and nothing else would show it.
+	checkAborted(ctx context.Context, r *api.Roll) error
 	printReport(r *roll.Report) error
 	claims() claimRules
 }

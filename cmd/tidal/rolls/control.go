@@ -111,7 +111,7 @@ func (a *app) abort(c *cli.Context) error {
 		return err
 	}
 	a.Notef("roll %d is %s", r.ID, r.Status)
-	return w.printRolls([]api.Roll{r})
+	return errors.Join(w.printRolls([]api.Roll{r}), w.cluster.checkAborted(c.Context, &r))
 }
 
 // askToAbort requests an abort. It waits until the roll's operator has stopped, or has been

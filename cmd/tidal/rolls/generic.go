@@ -30,9 +30,9 @@ type genericCluster struct {
 
 // openGeneric opens a session for a generic cluster.
 func (a *app) openGeneric(t shell.Target, format string) (*session, error) {
-	conf, err := generic.Read(t.Name, &t.Settings)
+	conf, err := readGeneric(t)
 	if err != nil {
-		return nil, shell.WithHint(shell.WithCode(shell.ExitConfig, fmt.Errorf("cluster %s: %s", t.Name, strings.ReplaceAll(err.Error(), "\n", "; "))), "a generic cluster is part of the operator's file: "+shell.ContextsHint)
+		return nil, err
 	}
 	journal, err := a.journalOf(t, conf)
 	if err != nil {
@@ -46,8 +46,17 @@ func (a *app) openGeneric(t shell.Target, format string) (*session, error) {
 		_, err := journal.ChangeRoll(ctx, api.RollRenew, h.Roll, api.RollChange{Epoch: h.Epoch})
 		return err
 	}
-	g := genericCluster{&generic.Cluster{Config: conf, HTTP: probes, Holds: holds}, a}
+	env := []string{"TIDAL_ROLL_CA=" + t.CA, "TIDAL_ROLL_CERT=" + t.Cert, "TIDAL_ROLL_KEY=" + t.Key}
+	g := genericCluster{&generic.Cluster{Config: conf, HTTP: probes, Env: env, Holds: holds}, a}
 	return &session{app: a, format: format, title: fmt.Sprintf("%s, journal in %s", t, journal), journal: journal, cluster: g}, nil
+}
+
+func readGeneric(t shell.Target) (*generic.Config, error) {
+	conf, err := generic.Read(t.Name, &t.Settings)
+	if err != nil {
+		return nil, shell.WithHint(shell.WithCode(shell.ExitConfig, fmt.Errorf("cluster %s: %s", t.Name, strings.ReplaceAll(err.Error(), "\n", "; "))), "a generic cluster is part of the operator's file: "+shell.ContextsHint)
+	}
+	return conf, nil
 }
 
 // probeClient returns the HTTP client for probes. It reuses no connections, so each probe
@@ -99,21 +108,32 @@ func (g genericCluster) fitOptions(c *cli.Context, o roll.Options) (roll.Options
 	if o.Version != "" && !g.Config.HasVersion() {
 		return o, shell.WithHint(shell.Usagef("%s: --upgrade-to: the version of a node of %s is not known", c.Command.HelpName, g.Config.Name), "give the cluster a probe: version = {url = …, find = …}")
 	}
-	if g.Canary() == nil && (c.IsSet("max-refusals") || o.MaxRefusals > 0) {
-		err := shell.Usagef("%s: --max-refusals: cluster %s has no canary to count refusals", c.Command.HelpName, g.Config.Name)
-		if !c.IsSet("max-refusals") {
-			err = shell.WithCode(shell.ExitConfig, fmt.Errorf("cluster %s has roll.max_refusals, but no canary to count refusals", g.Config.Name))
-		}
-		return o, shell.WithHint(err, "give the cluster a canary: "+shell.ContextsHint)
+	switch {
+	case g.Canary() != nil:
+	case c.IsSet("max-refusals"):
+		return o, shell.WithHint(shell.Usagef("%s: --max-refusals: cluster %s has no canary to count refusals", c.Command.HelpName, g.Config.Name), canaryHint)
+	case o.MaxRefusals > 0:
+		return o, noCanary(g.Config.Name)
 	}
 	o.Driver, o.Command = roll.KindGeneric, ""
-	return o, nil
+	return o, g.checkSecrets()
+}
+
+const canaryHint = "give the cluster a canary: " + shell.ContextsHint
+
+func noCanary(name string) error {
+	return shell.WithHint(shell.WithCode(shell.ExitConfig, fmt.Errorf("cluster %s has roll.max_refusals, but no canary to count refusals", name)), canaryHint)
+}
+
+func (g genericCluster) checkSecrets() error {
+	return shell.WithHint(shell.WithCode(shell.ExitConfig, g.Config.CheckSecrets()), "export it, or take it out of the cluster's secrets in the operator's file")
 }
 
 // prepare uses the commands and the canary of the current operator's file, and reports
 // differences from the plan.
 func (g genericCluster) prepare(r *roll.Runner, tell func(string)) {
-	r.Driver, r.Canary = g.Cluster, g.Canary()
+	r.Driver, r.Canary, r.Safe, r.DrainStops = g.Cluster, g.Canary(), g.CheckSafe, g.Config.DrainStops()
+	r.Before, r.After = g.hidingSecrets(r.Before), g.hidingSecrets(r.After)
 	for _, n := range r.Roll.Nodes {
 		if roll.State(n.State) == roll.StateStop {
 			g.Begun(n.Node, r.Plan.Options.Stall)
@@ -131,6 +151,14 @@ func (g genericCluster) prepare(r *roll.Runner, tell func(string)) {
 	}
 }
 
+// hidingSecrets returns a hook whose errors have no secrets, or nil for nil.
+func (g genericCluster) hidingSecrets(hook func(context.Context, string) error) func(context.Context, string) error {
+	if hook == nil {
+		return nil
+	}
+	return func(ctx context.Context, node string) error { return g.Config.HideSecrets(hook(ctx, node)) }
+}
+
 // canaryChange describes a change of the canary since the plan was made. "" means no canary.
 func canaryChange(was, now string) string {
 	switch {
@@ -142,12 +170,13 @@ func canaryChange(was, now string) string {
 	return "using the current canary of the operator's file: the plan had another"
 }
 
-func (g genericCluster) plan(_ context.Context, v *roll.View, o roll.Options, _ *roll.Binary) (*roll.Plan, error) {
+func (g genericCluster) plan(ctx context.Context, v *roll.View, o roll.Options, _ *roll.Binary) (*roll.Plan, error) {
 	p, err := roll.NewPlan(v, o)
 	if err != nil {
 		return nil, shell.WithCode(shell.ExitUsage, err)
 	}
 	g.Config.Describe(p)
+	p.Checks = append(p.Checks, g.CheckSafe(ctx, p.Pick(v)))
 	return p, nil
 }
 
@@ -164,7 +193,35 @@ func (g genericCluster) checkResume(id uint64, p *roll.Plan) error {
 		return shell.WithHint(shell.WithCode(shell.ExitRefused, fmt.Errorf("roll %d belongs to cluster %s, not to %s: the two share a journal", id, p.Cluster, g.Config.Name)),
 			"tidal roll resume --cluster "+p.Cluster+"; and give each cluster a journal of its own")
 	}
-	return nil
+	return g.checkSecrets()
+}
+
+// checkAborted probes the nodes that the roll has drained or stopped, and not finished.
+func (g genericCluster) checkAborted(ctx context.Context, r *api.Roll) error {
+	var touched []string
+	for _, n := range r.Nodes {
+		if roll.State(n.State) != roll.StateDone && slices.ContainsFunc(n.Steps, func(s api.RollStep) bool { return roll.State(s.State) != roll.StateCheck }) {
+			touched = append(touched, n.Node)
+		}
+	}
+	if len(touched) == 0 {
+		return nil
+	}
+	v, err := g.View(ctx)
+	if err != nil {
+		return shell.WithCode(shell.ExitFailed, fmt.Errorf("roll %d may have left node %s down: %w", r.ID, strings.Join(touched, ", "), err))
+	}
+	var down, only []string
+	for _, n := range v.Nodes {
+		if slices.Contains(touched, n.ID) && !n.Live() {
+			down, only = append(down, fmt.Sprintf("node %s down (%s)", n.ID, n.Silent)), append(only, "--only "+n.ID)
+		}
+	}
+	if len(down) == 0 {
+		return nil
+	}
+	return shell.WithHint(shell.WithCode(shell.ExitFailed, fmt.Errorf("roll %d has left %s", r.ID, strings.Join(down, ", and "))),
+		fmt.Sprintf("start it, or have its restart command run: tidal roll --cluster %s %s", g.Config.Name, strings.Join(only, " ")))
 }
 
 func (genericCluster) nextStep(context.Context, *roll.Plan) string { return "" }
@@ -179,8 +236,9 @@ func (genericCluster) claims() claimRules {
 // printReport prints the canary's results, since the nodes count no requests.
 func (g genericCluster) printReport(r *roll.Report) error {
 	if r.Canary == nil {
+		_, err := fmt.Fprintln(g.app.Stdout, shell.CleanLines(r.Unknown))
 		g.app.Notef("roll %d is %s; refusals were not counted: there was no canary", r.Roll, r.Status)
-		return nil
+		return err
 	}
 	if r.Canary.Unknown != "" {
 		g.app.Notef("not counted: %s", r.Canary.Unknown)

@@ -1,6 +1,7 @@
 package rolls
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -34,39 +35,49 @@ type localJournal interface {
 	Holder() (alive bool, who string)
 }
 
-// journalOf opens the journal of a generic cluster. The default is a file beside the operator's file.
+// journalOf opens the journal of a generic cluster.
 func (a *app) journalOf(t shell.Target, conf *generic.Config) (namedJournal, error) {
 	path, err := a.ContextsPath()
 	if err != nil {
 		return nil, err
 	}
-	place := conf.Journal
-	if place == "" {
-		place = filepath.Join("rolls", t.Name+".json")
-	}
-	rest, inTidal := strings.CutPrefix(place, "tidal:")
-	if !inTidal {
-		if !filepath.IsAbs(place) {
-			place = filepath.Join(filepath.Dir(path), place)
-		}
-		f, fileErr := generic.OpenFile(place)
-		return f, shell.WithCode(shell.ExitConfig, fileErr)
-	}
-	name, table, _ := strings.Cut(rest, "/")
-	file, err := shell.ReadContexts(path)
+	place, in, err := a.journalPlace(path, t, conf)
 	if err != nil {
 		return nil, err
 	}
-	in, err := a.ContextTarget(path, file, name)
-	if err != nil || table == "" {
-		return nil, shell.WithHint(shell.WithCode(shell.ExitConfig, fmt.Errorf("cluster %s: its journal is %q, and %s has no cluster %q", t.Name, conf.Journal, path, name)),
-			"want a file, or tidal:CLUSTER/TABLE with one of "+strings.Join(slices.Sorted(maps.Keys(file.Clusters)), ", "))
+	if in == nil {
+		f, fileErr := generic.OpenFile(place)
+		return f, shell.WithCode(shell.ExitConfig, fileErr)
 	}
 	cl, err := in.Connect()
 	if err != nil {
 		return nil, err
 	}
-	return &generic.Row{Client: cl, Table: table, Key: t.Name}, nil
+	return &generic.Row{Client: cl, Table: place, Key: t.Name}, nil
+}
+
+// journalPlace returns the file of a generic cluster's journal, or its table and the cluster that
+// holds it. The default is a file beside the operator's file, which is at path.
+func (a *app) journalPlace(path string, t shell.Target, conf *generic.Config) (place string, _ *shell.Target, _ error) {
+	place = cmp.Or(conf.Journal, filepath.Join("rolls", t.Name+".json"))
+	rest, inTidal := strings.CutPrefix(place, "tidal:")
+	if !inTidal {
+		if !filepath.IsAbs(place) {
+			place = filepath.Join(filepath.Dir(path), place)
+		}
+		return place, nil, nil
+	}
+	name, table, _ := strings.Cut(rest, "/")
+	file, err := shell.ReadContexts(path)
+	if err != nil {
+		return "", nil, err
+	}
+	in, err := a.ContextTarget(path, file, name)
+	if err != nil || table == "" {
+		return "", nil, shell.WithHint(shell.WithCode(shell.ExitConfig, fmt.Errorf("cluster %s: its journal is %q, and %s has no cluster %q", t.Name, conf.Journal, path, name)),
+			"want a file, or tidal:CLUSTER/TABLE with one of "+strings.Join(slices.Sorted(maps.Keys(file.Clusters)), ", "))
+	}
+	return table, &in, nil
 }
 
 // holderNote returns a suffix for a message if the roll's operator is known to be gone.

@@ -107,35 +107,6 @@ func (w *session) writeLine(v any) error {
 	return err
 }
 
-func (w *session) printPlan(p *roll.Plan) error {
-	rows := make([][]string, 0, len(p.Nodes))
-	for i, n := range p.Nodes {
-		what := fmt.Sprintf("%d. %s", i+1, map[string]string{
-			roll.DriverInPlace: "restart in place", roll.DriverExec: "restart by command", roll.DriverManual: "you restart it",
-			roll.DriverKubernetes: "replace its pod",
-			roll.KindGeneric:      "drain and restart by commands",
-		}[p.Options.Driver])
-		if n.Skip != "" {
-			what = "skip: " + n.Skip
-		}
-		rows = append(rows, []string{n.Node, what, strconv.Itoa(n.Owned), shell.OrDash(n.Zone), shell.OrDash(n.Version), shell.OrDash(n.Incarnation)})
-	}
-	if err := w.app.WriteTable([]string{"NODE", "STEP", "TABLES", "ZONE", "VERSION", "INCARNATION"}, rows); err != nil {
-		return err
-	}
-	if _, err := io.WriteString(w.app.Stdout, "\n"); err != nil {
-		return err
-	}
-	rows = rows[:0]
-	for _, c := range p.Checks {
-		rows = append(rows, []string{c.Name, string(c.Level), c.Detail})
-	}
-	if err := w.app.WriteTable([]string{"CHECK", "LEVEL", "DETAIL"}, rows); err != nil {
-		return err
-	}
-	return w.printCommands(p)
-}
-
 func (w *session) printReport(r *roll.Report) error {
 	if w.format == shell.FormatJSON {
 		return w.writeLine(r)
@@ -368,20 +339,4 @@ func (w *session) ended(r *api.Roll) error {
 	case api.RollRunning, api.RollDone:
 	}
 	return nil
-}
-
-// printCommands prints the commands of a plan verbatim.
-func (w *session) printCommands(p *roll.Plan) error {
-	if len(p.Commands) == 0 && p.Canary == "" {
-		return nil
-	}
-	rows := make([][]string, 0, len(p.Commands)+1)
-	for _, c := range p.Commands {
-		rows = append(rows, []string{c.Node, c.What, c.Command})
-	}
-	if p.Canary != "" {
-		rows = append(rows, []string{"-", "canary", p.Canary})
-	}
-	_, err := io.WriteString(w.app.Stdout, "\n")
-	return errors.Join(err, w.app.WriteTable([]string{"NODE", "WHAT", "COMMAND"}, rows))
 }

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -166,7 +167,24 @@ func (w *session) choosePlan(c *cli.Context, o roll.Options, b *roll.Binary) (*r
 		return nil, shell.WithHint(shell.WithCode(shell.ExitRefused, fmt.Errorf("the cluster has changed since the plan was made: %s", shell.FirstFew(changes))),
 			"make a new plan: tidal roll plan --out "+path)
 	}
-	return w.cluster.plan(c.Context, v, saved.Options, nil) // repeats the checks
+	p, err := w.cluster.plan(c.Context, v, saved.Options, nil) // repeats the checks
+	if err != nil {
+		return nil, err
+	}
+	return p, checkSets(saved, p, path)
+}
+
+// checkSets refuses a repeated plan that stops nodes together which the saved plan keeps apart.
+func checkSets(saved, now *roll.Plan, path string) error {
+	for _, id := range now.Rolled() {
+		for _, other := range now.StopsWith(id) {
+			if !slices.Contains(saved.StopsWith(id), other) {
+				return shell.WithHint(shell.WithCode(shell.ExitRefused, fmt.Errorf("the cluster has changed since the plan was made: %s and %s would stop together", id, other)),
+					"make a new plan: tidal roll plan --out "+path)
+			}
+		}
+	}
+	return nil
 }
 
 // run executes a roll, and prints its events and its report.

@@ -29,6 +29,9 @@ func (t tidalCluster) binaries(*cli.Context) (*roll.Tidal, error) { return t.Tid
 // checkResume accepts every plan: no other cluster writes to this journal.
 func (tidalCluster) checkResume(uint64, *roll.Plan) error { return nil }
 
+// checkAborted leaves nodes that are down to `tidal status`.
+func (tidalCluster) checkAborted(context.Context, *api.Roll) error { return nil }
+
 func (t tidalCluster) plan(ctx context.Context, v *roll.View, o roll.Options, b *roll.Binary) (*roll.Plan, error) {
 	var checks []func(p *roll.Plan) roll.Check
 	if o.Binary != "" || o.Version != "" {

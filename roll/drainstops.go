@@ -1,0 +1,39 @@
+package roll
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"tidal/node/api"
+)
+
+// drainedEarlier reports whether an earlier run of the roll began to drain a node.
+func (r *Runner) drainedEarlier(id string) bool {
+	return slices.ContainsFunc(r.Roll.Nodes, func(n api.RollNode) bool {
+		return n.Node == id && slices.ContainsFunc(n.Steps, func(s api.RollStep) bool { return State(s.State) == StateClaim })
+	})
+}
+
+// mustAnswer reports whether a silent node may still be serving, so that it must not be restarted.
+func (r *Runner) mustAnswer(id string) bool {
+	return r.Plan.answered(id) && (!r.DrainStops || !r.drainedEarlier(id))
+}
+
+// blameDrain adds the probable cause to a pause, if a node is silent after its drain command.
+func (r *Runner) blameDrain(ctx context.Context, id string, err error) error {
+	t, paused := errors.AsType[*TroubleError](err)
+	drains := slices.ContainsFunc(r.Plan.Commands, func(c PlannedCommand) bool { return c.Node == id && c.What == "drain" })
+	if !paused || !drains || r.DrainStops {
+		return err
+	}
+	if v, blind := r.Cluster.View(ctx); blind == nil {
+		if n, ok := v.Node(id); ok && n.Silent != "" {
+			t.Why = fmt.Sprintf("node %s does not answer since its drain, which may have stopped it: %s", id, t.Why)
+			t.Hint = "if the drain command ends the process, set drain_stops = true, and `tidal roll resume` starts the node; " +
+				"otherwise check that it runs and is reachable from here"
+		}
+	}
+	return err
+}

@@ -1,0 +1,42 @@
+package generic
+
+import (
+	"context"
+	"fmt"
+
+	"golang.org/x/sync/errgroup"
+
+	"tidal/roll"
+)
+
+// CheckSafe asks the system with the probe safe whether each of the nodes may stop now, and returns
+// the first refusal. Nodes that do not answer are not asked: they have stopped already.
+func (c *Cluster) CheckSafe(ctx context.Context, nodes []roll.Node) roll.Check {
+	if c.Config.safe.empty() {
+		return roll.Check{Name: "safe", Level: roll.Unknown, Detail: "not checked: whether the system lets a node stop, since there is no probe safe"}
+	}
+	refusals := make([]error, len(nodes))
+	var g errgroup.Group
+	g.SetLimit(probeConcurrency)
+	for i := range nodes {
+		if nodes[i].Live() {
+			g.Go(func() error {
+				m, err := c.Config.member(nodes[i].ID)
+				if refusals[i] = err; err == nil {
+					refusals[i] = c.probeWithPeer(ctx, c.Config.safe, m)
+				}
+				return nil
+			})
+		}
+	}
+	_ = g.Wait() // the functions return no errors
+	for i, err := range refusals {
+		if err != nil {
+			return roll.Check{
+				Name: "safe", Level: roll.Block, Detail: fmt.Sprintf("node %s may not stop now: %v", nodes[i].ID, err),
+				Hint: "wait until the system has recovered, or repair it; `tidal roll plan` prints the probe",
+			}
+		}
+	}
+	return roll.Check{Name: "safe", Level: roll.OK, Detail: "the system lets each node stop"}
+}

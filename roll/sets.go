@@ -1,0 +1,63 @@
+package roll
+
+import "slices"
+
+// nextSet returns the first node of order, and up to most-1 further nodes that may be down with it.
+func nextSet(v *View, order []string, most int, question func(nodes []string) Question) []string {
+	set := order[:1:1]
+	for _, id := range order[1:] {
+		if len(set) >= most {
+			break
+		}
+		// A leader must not hand over to a node that stops with it.
+		if v.handsOver(id) != v.handsOver(set[0]) {
+			continue
+		}
+		if more := append(slices.Clone(set), id); len(Blocked(Checks(v, question(more)))) == 0 {
+			set = more
+		}
+	}
+	return set
+}
+
+// handsOver reports whether a drain command will move the leadership of a generic node.
+func (v *View) handsOver(id string) bool {
+	n, ok := v.Node(id)
+	return ok && n.Leads && n.MetaVoter
+}
+
+// sets divides nodes in rolling order into the sets that stop together.
+func (p *Plan) sets(v *View, order []string) [][]string {
+	var out [][]string
+	for rest := slices.Clone(order); len(rest) > 0; {
+		most := p.Options.MaxUnavailable
+		if n := p.Options.PauseAfter; n > 0 {
+			most = min(most, n-(len(order)-len(rest))%n)
+		}
+		set := slices.Clone(nextSet(v, rest, most, p.question))
+		out = append(out, set)
+		rest = slices.DeleteFunc(rest, func(id string) bool { return slices.Contains(set, id) })
+	}
+	return out
+}
+
+// StopsWith returns the other nodes that the plan allows to be down together with a node. A plan
+// of a release before 0.3.0 has no sets, and allows all.
+func (p *Plan) StopsWith(id string) []string {
+	at := slices.IndexFunc(p.Nodes, func(n Planned) bool { return n.Node == id && n.Skip == "" })
+	var out []string
+	for _, n := range p.Nodes {
+		if at >= 0 && n.Node != id && n.Skip == "" && n.Set == p.Nodes[at].Set {
+			out = append(out, n.Node)
+		}
+	}
+	return out
+}
+
+// batch returns the first node in rolling order, with those of its planned set that may be down now.
+func (r *Runner) batch(v *View, rest []string, most int) []string {
+	order := Order(v, rest)
+	first, planned := order[0], r.Plan.StopsWith(order[0])
+	order = slices.DeleteFunc(order, func(id string) bool { return id != first && !slices.Contains(planned, id) })
+	return nextSet(v, order, most, r.question)
+}
