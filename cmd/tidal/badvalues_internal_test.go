@@ -23,6 +23,7 @@ func goodLines() map[string]string {
 		"node list": "", "node drain": "b", "node undrain": "b", "node restart": "b", "node replace": "b --yes",
 		"cluster init": "--members=a,b --yes", "cluster level": "", "cluster finalize": "--yes",
 		"roll": "--yes", "roll plan": "", "roll status": "", "roll watch": "", "roll pause": "", "roll resume": "", "roll abort": "",
+		"roll init":     "--profile=etcd --node=a=a --node=b=b --node=c=c",
 		"roll rollback": "--yes", "roll stage": "--binary=text", "roll history": "", "roll show": "1", "roll unlock": "--yes",
 		"certs gen": "--dir=new --cluster=prod --node=a", "certs ca init": "--dir=new --cluster=prod",
 		"certs issue node": "b --dir=certs", "certs issue client": "app=reader --dir=certs",
@@ -137,6 +138,14 @@ func badValues() map[string][]wrong {
 		"--upgrade-to": text, "--binary": {{value: "nowhere", says: "nowhere", code: shell.ExitConfig}, {value: "certs", says: "certs", code: shell.ExitConfig}},
 		"--driver": each("unknown driver", "ssh", "Exec"), "--command": each("go together", "true"), "--hook-before": text, "--hook-after": text,
 		"--plan": {{value: "nowhere", says: "nowhere", code: shell.ExitConfig}, {value: "text", says: "text is not a plan", code: shell.ExitConfig}}, "--out": text,
+
+		"roll init --profile": each("there is no profile", "redis", "Etcd", "file"), "roll init --cluster": names,
+		"roll init --node": each("node", "a", "A=h", "a=", "a=h;id", "a=$(id)", "a=-oProxyCommand=x", "a=h\"\n", "a=https://h", "a=::1", "a=h:0", "a=h:x", "a=h"),
+		"roll init --set":  each("value", "colour=red", "port=0", "port=1;id"), "roll init --secret": each("not the name of an environment variable", "pass word", "A=b"),
+		"roll init --unit": each("the unit", "a b", "a;id", "-a"), "roll init --statefulset": each("not a pod of", "s"),
+		"roll init --command":   append(each("has the placeholder {hots}", "ssh {hots}"), each("not UTF-8", "\xff")...),
+		"roll init --namespace": each("go with --statefulset", "n"), "roll init --kube-context": each("go with --statefulset", "k"),
+		"roll init --ca": text, "roll init --cert": each("needs --ca", "text"), "roll init --key": each("needs --ca", "text"),
 
 		// watching and measuring
 		"--max-lag": each("--max-lag", "-1"), "--min-ready": each("--min-ready", "-1"), "--cert-days": each("--cert-days", "-1"),

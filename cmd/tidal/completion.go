@@ -267,6 +267,8 @@ func (a *app) flagValues(ctx context.Context, u *partialLine) []candidate {
 		return retentions()
 	case "driver":
 		return choices("inplace", "exec", "kubernetes", "manual")
+	case "profile":
+		return choices("etcd", "nats", "patroni", "valkey")
 	case "theme":
 		return choices("auto", "dark", "light", "colour-blind", "mono")
 	case "log-level":

@@ -97,6 +97,11 @@ func clusterExamples() map[string][]string {
 			"tidal roll --binary ./tidal-new --pause-after 1",
 			"tidal roll --driver exec --command systemd-ssh",
 		},
+		"tidal roll init": {
+			"tidal roll init --profile etcd --node a=etcd-a --node b=etcd-b --node c=etcd-c --ca ca.crt --cert tls.crt --key tls.key >etcd.toml",
+			"tidal roll init --profile patroni --statefulset pg --namespace db --node pg-0=pg-0.pg.db.svc --node pg-1=pg-1.pg.db.svc",
+			"tidal roll init --profile valkey --node a=db1:7000 --node b=db2:7000 --secret REDISCLI_AUTH --command 'ssh {host} docker restart valkey'",
+		},
 		"tidal roll plan":     {"tidal roll plan", "tidal roll plan --only a --out plan.json"},
 		"tidal roll resume":   {"tidal roll resume"},
 		"tidal roll rollback": {"tidal roll rollback"},

@@ -6,6 +6,7 @@ import (
 	"os"
 
 	"tidal/cmd/tidal/dev"
+	"tidal/cmd/tidal/rolls"
 	"tidal/cmd/tidal/serve"
 )
 
@@ -13,7 +14,7 @@ func (a *app) serverCommands() serverCommands {
 	return serverCommands{
 		serve:  serve.Command(a.App, a.faults),
 		dev:    dev.Command(a.App),
-		config: serve.ConfigCommand(a.App),
+		config: serve.ConfigCommand(a.App, rolls.CheckContext),
 		debug:  serve.DebugCommand(a.App),
 	}
 }

@@ -34,6 +34,7 @@ func Command(sh shell.App) *cli.Command {
 				Flags:  append(rollFlags(), &cli.StringFlag{Name: "out", Usage: "write the plan to `FILE` too"}),
 				Action: a.plan,
 			},
+			a.initCommand(),
 			{Name: "status", Usage: "show the progress of the newest roll", Flags: id(), Action: a.status},
 			{
 				Name: "watch", Usage: "follow the newest roll until it ends", Flags: id(), Action: a.watch,

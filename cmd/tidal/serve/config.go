@@ -78,14 +78,14 @@ func (a *app) load(c *cli.Context, s config.Sources) (config.Effective, error) {
 }
 
 // ConfigCommand returns `tidal config`.
-func ConfigCommand(sh shell.App) *cli.Command {
+func ConfigCommand(sh shell.App, checkRolls ContextCheck) *cli.Command {
 	a := &app{sh}
 	return &cli.Command{
 		Name:  "config",
 		Usage: "print, check and explain the configuration of a node",
 		Subcommands: []*cli.Command{
 			a.configExampleCommand(),
-			a.configCheckCommand(),
+			a.configCheckCommand(checkRolls),
 			{
 				Name:   "explain",
 				Usage:  "print each value of a node's configuration and where it came from",

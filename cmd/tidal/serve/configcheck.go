@@ -10,22 +10,26 @@ import (
 	"tidal/node/config"
 )
 
-func (a *app) configCheckCommand() *cli.Command {
+func (a *app) configCheckCommand(checkRolls ContextCheck) *cli.Command {
 	return &cli.Command{
 		Name:      "check",
-		Usage:     "check that a node could start with a configuration file",
+		Usage:     "check a node's configuration file, or the operator's file",
 		UsageText: "tidal config check FILE [--file-only]",
 		Description: "Checks the keys and values, the certificates and the format of the data. The environment overrides the file, as for\n" +
-			"`tidal serve`. Run it as the node's user to check permissions too. The exit code is 3 if a node could not start.",
+			"`tidal serve`. Run it as the node's user to check permissions too. The exit code is 3 if a node could not start.\n" +
+			"In an operator's file it checks each cluster's keys, commands, probes and certificates, and contacts no node.",
 		Flags:  []cli.Flag{&cli.BoolFlag{Name: "file-only", Usage: "read neither certificates nor data, for the file of another machine"}},
-		Action: a.checkConfig,
+		Action: func(c *cli.Context) error { return a.checkConfig(c, checkRolls) },
 	}
 }
 
-func (a *app) checkConfig(c *cli.Context) error {
+func (a *app) checkConfig(c *cli.Context, checkRolls ContextCheck) error {
 	args, err := shell.Args(c, "FILE")
 	if err != nil {
 		return err
+	}
+	if shell.IsContexts(args[0]) {
+		return a.checkOperatorFile(c, args[0], checkRolls)
 	}
 	e, err := a.load(c, config.Sources{File: args[0]})
 	if err != nil {

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"os"
 	"path/filepath"
 	"reflect"
 	"strings"
@@ -66,7 +67,7 @@ func ReadContexts(path string) (Contexts, error) {
 	if err != nil {
 		return Contexts{}, WithHint(WithCode(ExitConfig, fmt.Errorf("read the contexts: %w", err)), "TIDAL_CONFIG names another file")
 	}
-	file, err := parseContexts(text)
+	file, err := ParseContexts(text)
 	file.exists = true
 	if err != nil {
 		return Contexts{}, WithHint(WithCode(ExitConfig, fmt.Errorf("%s:%w", path, err)), "this is the operator's file: "+ContextsHint)
@@ -85,9 +86,23 @@ func ReadContexts(path string) (Contexts, error) {
 	return file, nil
 }
 
-// parseContexts decodes the operator's file. Its errors begin with line and
+// IsContexts reports whether a path has an operator's file rather than a node's configuration. Only
+// a regular file can be looked at and then read again.
+func IsContexts(path string) bool {
+	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() {
+		return false
+	}
+	text, _ := limited.ReadFile(path, config.MaxFile)
+	top := map[string]bool{}
+	for _, e := range expressions(strings.TrimPrefix(string(text), ByteOrderMark)) {
+		top[e.path[0]] = true
+	}
+	return !top["node"] && !top["cluster"] && (top["version"] || top["current"] || top["clusters"])
+}
+
+// ParseContexts decodes the operator's file. Its errors begin with line and
 // column.
-func parseContexts(text []byte) (Contexts, error) {
+func ParseContexts(text []byte) (Contexts, error) {
 	var file Contexts
 	suggest := func(key []string) string {
 		return config.Nearest(key[len(key)-1], contextKeys(reflect.TypeFor[Contexts]()))
@@ -124,8 +139,8 @@ func contextKeys(t reflect.Type) (names []string) {
 // kindTidal is the default kind of a cluster.
 const kindTidal = "tidal"
 
-// checkKind refuses an unknown kind of cluster, and keys of another kind.
-func (c *ClusterContext) checkKind(name, path string) error {
+// CheckKind refuses an unknown kind of cluster, and keys of another kind.
+func (c *ClusterContext) CheckKind(name, path string) error {
 	switch c.Kind {
 	case "", kindTidal:
 		if keys := c.Keys(); len(keys) > 0 {

@@ -62,11 +62,11 @@ func FuzzContexts(f *testing.F) {
 // wrote compares the operator's file before and after a cluster was written into it.
 func wrote(t *testing.T, before, after, name string, c ClusterContext) {
 	t.Helper()
-	was, err := parseContexts([]byte(before))
+	was, err := ParseContexts([]byte(before))
 	if err != nil && strings.TrimSpace(before) != "" {
 		t.Fatal(err)
 	}
-	is, err := parseContexts([]byte(after))
+	is, err := ParseContexts([]byte(after))
 	if err != nil {
 		t.Fatalf("%q became %q, which cannot be read: %v", before, after, err)
 	}

@@ -19,7 +19,7 @@ func UseContext(path, name string) error {
 func DeleteContext(path, name string) error {
 	return rewriteContexts(path, "delete context "+name+" from",
 		func(text string) string {
-			if file, _ := parseContexts([]byte(text)); file.Current == name {
+			if file, _ := ParseContexts([]byte(text)); file.Current == name {
 				text = without(text, "current")
 			}
 			return without(text, "clusters", name)
@@ -34,14 +34,14 @@ func DeleteContext(path, name string) error {
 // rewriteContexts edits the text of the operator's file, if that changes its content exactly as change does.
 func rewriteContexts(path, what string, edit func(text string) string, change func(*Contexts)) error {
 	_, err := changeContexts(path, what, func(old []byte) ([]byte, error) {
-		want, err := parseContexts(old)
+		want, err := ParseContexts(old)
 		if err != nil {
 			return nil, err
 		}
 		change(&want)
 		body := strings.TrimPrefix(string(old), ByteOrderMark)
 		text := append(slices.Clone(old[:len(old)-len(body)]), edit(body)...)
-		got, err := parseContexts(text)
+		got, err := ParseContexts(text)
 		if len(got.Clusters)+len(want.Clusters) == 0 {
 			got.Clusters = want.Clusters // empty or absent
 		}

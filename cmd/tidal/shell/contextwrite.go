@@ -48,7 +48,7 @@ func changeContexts(path, what string, edit func(old []byte) ([]byte, error)) (C
 			return Contexts{}, WithCode(ExitConfig, fmt.Errorf("write the contexts: %w", err))
 		}
 	}
-	return parseContexts(text)
+	return ParseContexts(text)
 }
 
 // editContexts returns the file's text with the cluster set. It rewrites only changed values,
@@ -57,7 +57,7 @@ func editContexts(old []byte, name string, c ClusterContext) ([]byte, error) {
 	if len(bytes.TrimSpace(old)) == 0 {
 		old = fmt.Appendf(nil, "version = %d\n", contextsVersion)
 	}
-	before, err := parseContexts(old)
+	before, err := ParseContexts(old)
 	if err != nil {
 		return nil, err
 	}
@@ -227,11 +227,11 @@ func (s section) missing(c ClusterContext) string {
 // verifyEdit checks that the edit changed only the cluster's managed keys and an unset current
 // cluster.
 func verifyEdit(text, old []byte, name string, c ClusterContext) error {
-	want, err := parseContexts(old)
+	want, err := ParseContexts(old)
 	if err != nil {
 		return err
 	}
-	got, err := parseContexts(text)
+	got, err := ParseContexts(text)
 	if err != nil {
 		return fmt.Errorf("the section cannot be edited: %w", err)
 	}

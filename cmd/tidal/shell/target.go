@@ -104,7 +104,7 @@ func (a *App) Target(c *cli.Context) (Target, error) {
 	if err != nil {
 		return Target{}, err
 	}
-	return t, t.checkKind(name, path)
+	return t, t.CheckKind(name, path)
 }
 
 // ContextTarget returns the target of a context in the operator's file at path.

@@ -1,0 +1,115 @@
+package profile
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"unicode/utf8"
+
+	"tidal/node/api"
+	"tidal/roll"
+)
+
+// check returns the first problem of a cluster. Whatever reaches a command unquoted must be a plain
+// word; paths reach commands through the environment.
+func (c Cluster) check(d defaults) error {
+	if api.CheckNode(c.Name) != nil {
+		return fmt.Errorf("the cluster's name is %q: want lower-case letters, digits and dashes", c.Name)
+	}
+	if !utf8.ValidString(c.CA + " " + c.Cert + " " + c.Key + " " + c.Command + " " + c.KubeContext) {
+		return errors.New("a path or the command is not UTF-8, which the file must be")
+	}
+	if (c.Cert == "") != (c.Key == "") || c.Cert != "" && c.CA == "" {
+		return errors.New("a client certificate needs --ca, --cert and --key")
+	}
+	return cmp.Or(c.checkNodes(d), c.checkValues(d), c.checkRestart())
+}
+
+func (c Cluster) checkNodes(d defaults) error {
+	for i, n := range c.Nodes {
+		if err := api.CheckNode(n.ID); err != nil {
+			return err
+		}
+		if !regexp.MustCompile(`^\w[\w.-]{0,252}$`).MatchString(n.Host) {
+			return fmt.Errorf("the host of node %s is %q: want a host name or an IPv4 address", n.ID, n.Host)
+		}
+		if n.Port != "" && !validPort(n.Port) {
+			return fmt.Errorf("the port of node %s is %q: want 1 to 65535", n.ID, n.Port)
+		}
+		for _, other := range c.Nodes[:i] {
+			if other.ID == n.ID {
+				return fmt.Errorf("node %s is named twice", n.ID)
+			}
+			if !strings.EqualFold(other.Host, n.Host) {
+				continue
+			}
+			// Such nodes would share their probes or their unit, and so stop together.
+			if d.severalPorts() {
+				return fmt.Errorf("nodes %s and %s are both on %s, and %s has several ports: name another host, then edit the nodes in the file", other.ID, n.ID, n.Host, c.Profile)
+			}
+			if other.Port == n.Port || c.Unit != "" && !strings.Contains(c.Unit, "{node}") {
+				return fmt.Errorf("nodes %s and %s are both on %s: each needs its own port, and its own unit as in --unit 'NAME@{node}'", other.ID, n.ID, n.Host)
+			}
+		}
+	}
+	if len(c.Nodes) < d.minNodes {
+		return fmt.Errorf("%s needs at least %d nodes to serve while one restarts, and --node names %d", c.Profile, d.minNodes, len(c.Nodes))
+	}
+	return nil
+}
+
+func (d defaults) severalPorts() bool {
+	return slices.ContainsFunc(slices.Collect(maps.Keys(d.values)), func(key string) bool { return strings.HasSuffix(key, "_port") })
+}
+
+func validPort(text string) bool {
+	n, err := strconv.ParseUint(text, 10, 16)
+	return err == nil && n > 0
+}
+
+func (c Cluster) checkValues(d defaults) error {
+	for _, key := range slices.Sorted(maps.Keys(c.Values)) {
+		switch value := c.Values[key]; {
+		case d.values[key] == "":
+			return fmt.Errorf("profile %s has no value %q: it has %s", c.Profile, key, strings.Join(slices.Sorted(maps.Keys(d.values)), ", "))
+		case strings.HasSuffix(key, "port") && !validPort(value):
+			return fmt.Errorf("the value %s is %q: want 1 to 65535", key, value)
+		case strings.HasSuffix(key, "scheme") && value != "http" && value != "https":
+			return fmt.Errorf("the value %s is %q: want http or https", key, value)
+		default:
+			if err := roll.CheckWord("the value "+key, value); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func (c Cluster) checkRestart() error {
+	if c.Unit != "" {
+		return roll.CheckWord("the unit", strings.ReplaceAll(c.Unit, "{node}", "NODE"))
+	}
+	if c.StatefulSet == "" {
+		return nil
+	}
+	if err := roll.CheckWord("the namespace", c.Namespace); err != nil {
+		return err
+	}
+	if c.KubeContext != "" {
+		if err := roll.CheckWord("the kubectl context", c.KubeContext); err != nil {
+			return err
+		}
+	}
+	// Matching nodes to pods by their order could delete a pod that was not drained.
+	for _, n := range c.Nodes {
+		if !regexp.MustCompile(`^` + regexp.QuoteMeta(c.StatefulSet) + `-\d+$`).MatchString(n.ID) {
+			return fmt.Errorf("node %s is not a pod of StatefulSet %q: name each node after its pod, as in --node %s-0=HOST", n.ID, c.StatefulSet, c.StatefulSet)
+		}
+	}
+	return nil
+}

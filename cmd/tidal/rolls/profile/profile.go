@@ -1,0 +1,110 @@
+package profile
+
+import (
+	"cmp"
+	"embed"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"text/template"
+	"unicode"
+)
+
+//go:embed *.tmpl
+var templates embed.FS
+
+// defaults are the settings of a profile that a user can change.
+type defaults struct {
+	unit     string
+	minNodes int
+	values   map[string]string
+}
+
+func profiles() map[string]defaults {
+	return map[string]defaults{
+		"etcd":    {"etcd", 3, map[string]string{"port": "2379"}},
+		"nats":    {"nats-server", 3, map[string]string{"port": "4222", "monitor_port": "8222", "monitor_scheme": "http"}},
+		"valkey":  {"valkey-server", 2, map[string]string{"port": "6379"}},
+		"patroni": {"patroni", 2, map[string]string{"port": "8008", "pg_port": "5432", "pg_user": "postgres", "pg_database": "postgres"}},
+	}
+}
+
+// Names returns the names of the profiles.
+func Names() []string { return slices.Sorted(maps.Keys(profiles())) }
+
+// Node is a node of the cluster.
+type Node struct {
+	ID, Host string
+	Port     string // "": the cluster's
+}
+
+// Cluster is what a user knows of a cluster. It is restarted by Command, by deleting the pods of
+// StatefulSet, or else by systemd over ssh.
+type Cluster struct {
+	Profile string
+	Name    string
+	Nodes   []Node
+	Values  map[string]string // replace the profile's
+	Secrets []string          // names of environment variables
+
+	CA, Cert, Key string // paths
+
+	Unit                                string // "": the profile's
+	StatefulSet, Namespace, KubeContext string
+	Command                             string // for the shell
+}
+
+// Render returns the operator's file for a cluster.
+func Render(c Cluster) (string, error) {
+	d, ok := profiles()[c.Profile]
+	if !ok {
+		return "", fmt.Errorf("there is no profile %q: want %s", c.Profile, strings.Join(Names(), ", "))
+	}
+	if c.Command == "" && c.StatefulSet == "" {
+		c.Unit = cmp.Or(c.Unit, d.unit)
+	}
+	if err := c.check(d); err != nil {
+		return "", err
+	}
+	maps.Copy(d.values, c.Values)
+	c.Values = d.values
+	t, err := template.New("").Delims("<%", "%>").Option("missingkey=error").
+		Funcs(template.FuncMap{"quote": quote, "each": c.each, "less": func(n int) int { return n - 1 }}).
+		ParseFS(templates, "file.tmpl", c.Profile+".tmpl")
+	if err != nil {
+		return "", err
+	}
+	var out strings.Builder
+	err = t.ExecuteTemplate(&out, "file.tmpl", c)
+	return out.String(), err
+}
+
+// each returns a format for each node, joined by sep. The format has {host}, and {port} for the
+// node's own port or the cluster's.
+func (c Cluster) each(format, sep string) string {
+	var all []string
+	for _, n := range c.Nodes {
+		all = append(all, strings.NewReplacer("{host}", n.Host, "{port}", cmp.Or(n.Port, "{port}")).Replace(format))
+	}
+	return strings.Join(all, sep)
+}
+
+// quote returns a text as a TOML string.
+func quote(text string) string {
+	var out strings.Builder
+	out.WriteByte('"')
+	for _, r := range text {
+		switch {
+		case r == '"' || r == '\\':
+			out.WriteString(`\` + string(r))
+		case r == '\n':
+			out.WriteString(`\n`)
+		case !unicode.IsPrint(r):
+			fmt.Fprintf(&out, `\U%08X`, r)
+		default:
+			out.WriteRune(r)
+		}
+	}
+	return out.String() + `"`
+}
