@@ -39,6 +39,7 @@ help-long:
 	@echo '  make manifests          render examples/kubernetes/tidal.yaml from the chart; needs helm'
 	@echo '  make pictures           draw the pictures in docs/img anew, from a cluster on this machine'
 	@echo '  make bench              the benchmarks of the packages'
+	@echo '  make profiles           the part of interop that rolls etcd, NATS, Valkey and Patroni beside a plain loop'
 	@echo '  make figures N=3        tidal beside etcd and nats-server on this machine, N rounds; builds both; ARGS go to examples/compare'
 	@echo
 	@echo 'random: generated histories and inputs'
@@ -85,7 +86,7 @@ help-long:
 	@echo '  make server             "Install on a server" on three Debian systems, and the upgrade from 0.1.0; needs debootstrap'
 	@echo
 	@echo 'interop: other programs work with tidal'
-	@echo '  make interop            etcd, nats-server and Deno on our certificates, etcd and a real sshd under tidal roll; builds and installs them'
+	@echo '  make interop            etcd, nats-server and Deno on our certificates, and `make profiles`: etcd, NATS, Valkey and Patroni under tidal roll; installs them; needs micromamba'
 	@echo '  make etcd               the etcd API judged by Kubernetes, etcd, etcdctl and Patroni; PARTS names some of its parts; needs micromamba'
 	@echo '  make openapi-client     generate a TypeScript client from docs/openapi.json and run it against a node; needs npm'
 	@echo
@@ -309,6 +310,22 @@ etcd: build .interop/etcd .interop/etcdctl $(if $(filter change,$(PARTS)),.inter
 .interop/kube-apiserver:
 	micromamba create -yq -p $(CURDIR)/$@.env -c conda-forge kubernetes-server=$(KUBERNETES)
 	ln -s kube-apiserver.env/bin/kube-apiserver $@
+
+NATSCLI ?= v0.5.1
+VALKEY  ?= 9.1
+.PHONY: profiles
+interop: profiles
+profiles: .interop/etcd .interop/etcdctl .interop/nats-server .interop/nats .interop/valkey-server
+	.ci/sshd
+	.ci/patroni
+	TIDAL_INTEROP=$(CURDIR)/.interop $(GO) test -count=1 -timeout 60m -v -run '^TestProfileRolls' $(PROCTEST)
+
+.interop/nats:
+	.ci/foreign github.com/nats-io/natscli/nats $(NATSCLI) . $@
+
+.interop/valkey-server:
+	micromamba create -yq -p $(CURDIR)/.interop/valkey -c conda-forge valkey-server=$(VALKEY)
+	ln -sf valkey/bin/valkey-cli valkey/bin/valkey-server .interop
 
 figures: build .interop/etcd .interop/nats-server
 	cd examples/compare && $(GO) run . -rounds $(N) $(ARGS) -tidal $(CURDIR)/bin/tidal -etcd $(CURDIR)/.interop/etcd -nats $(CURDIR)/.interop/nats-server

@@ -149,30 +149,19 @@ func (e *etcdCluster) leader(t *testing.T) string {
 	return "nobody"
 }
 
-// recipe returns the operator's file from docs/rolling.md, changed only in the nodes' locations.
+// recipe returns the operator's file of the profile etcd, with a restart by command.
 func (e *etcdCluster) recipe(t *testing.T) string {
 	t.Helper()
-	page, err := os.ReadFile(filepath.Join("..", "..", "..", "docs", "rolling.md"))
+	cmd := exec.Command(binary(t), "roll", "init", "--profile", "etcd", "--command", "kill -TERM $(cat "+filepath.Join(e.dir, "{node}.pid")+")")
+	for i, id := range etcdIDs() {
+		cmd.Args = append(cmd.Args, "--node", id+"="+e.ports[i])
+	}
+	text, err := cmd.Output()
 	if err != nil {
 		t.Fatal(err)
 	}
-	found := regexp.MustCompile("(?s)```toml\n(version = 1\n\n\\[clusters\\.etcd\\]\n.*?)```").FindSubmatch(page)
-	if found == nil {
-		t.Fatal("docs/rolling.md has no recipe for etcd")
-	}
-	text := string(found[1])
-	i := strings.Index(text, "[clusters.etcd.nodes.n1]")
-	if i < 0 {
-		t.Fatal("the recipe has no nodes")
-	}
-	text = strings.ReplaceAll(text[:i], "http://10.0.0.1:2379,http://10.0.0.2:2379,http://10.0.0.3:2379",
-		"http://"+strings.Join(e.ports[:3], ",http://"))
-	for i, id := range etcdIDs() {
-		host, port, _ := net.SplitHostPort(e.ports[i])
-		text += fmt.Sprintf("[clusters.etcd.nodes.%s]\nhost = %q\nport = %s\npid = %q\n\n", id, host, port, filepath.Join(e.dir, id+".pid"))
-	}
 	path := filepath.Join(e.dir, "config.toml")
-	file(t, path, text, 0o600)
+	file(t, path, string(text), 0o600)
 	return path
 }
 
@@ -244,10 +233,10 @@ func TestRollOfEtcdDetectsTwoMembersDown(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	file(t, config, strings.Replace(string(text), `kind = "generic"`, "kind = \"generic\"\nquorum = 1", 1), 0o600)
+	file(t, config, regexp.MustCompile(`(?s)safe = '''.*?'''`).ReplaceAllString(string(text), "quorum = 1"), 0o600)
 	stop, down := make(chan struct{}), make(chan int, 1)
 	go func() { down <- e.watchDown(stop) }()
-	code, out, report := e.roll(t, config, "--yes", "--max-unavailable", "2", "--settle", "1s", "-o", "json")
+	code, out, report := e.roll(t, config, "--yes", "--max-unavailable", "2", "--max-refusals", "0", "--settle", "1s", "-o", "json")
 	close(stop)
 	if most := <-down; most < 2 {
 		t.Errorf("%d members were down at once: the watch does not see it", most)
@@ -258,7 +247,7 @@ func TestRollOfEtcdDetectsTwoMembersDown(t *testing.T) {
 	t.Logf("canary: %+v", report.Canary)
 }
 
-// This test rolls three etcd members under writers, by the recipe in docs/rolling.md. No two are down
+// This test rolls three etcd members under writers, by the profile. No two are down
 // at once, a member that does not return pauses the roll, no acknowledged write is lost, and the report
 // has the canary's results.
 func TestRollOfEtcdStopsOneMemberAtATime(t *testing.T) {

@@ -15,8 +15,7 @@ import (
 	"time"
 )
 
-// sshd is a real sshd on the loopback addresses of a cluster's nodes. Its sessions have a fake systemctl,
-// which stops that host's node by SIGTERM and starts it again.
+// sshd is a real sshd on the loopback addresses of a cluster's nodes. Its sessions have a fake systemctl.
 type sshd struct {
 	dir string
 }
@@ -30,7 +29,7 @@ func tool(t *testing.T, name string) string {
 		_, err = os.Stat(path)
 	}
 	if err != nil {
-		t.Fatalf("%s is not here: .ci/sshd installs it", name)
+		t.Fatalf("%s is not here: make interop installs it", name)
 	}
 	return path
 }
@@ -42,7 +41,30 @@ func file(t *testing.T, path, text string, mode os.FileMode) {
 	}
 }
 
+// newSSHD starts an sshd whose systemctl stops that host's node by SIGTERM, and starts it again.
 func newSSHD(t *testing.T, c *cluster) *sshd {
+	t.Helper()
+	var hosts []string
+	for _, n := range c.nodes {
+		at, _, _ := net.SplitHostPort(n.listen)
+		hosts = append(hosts, at)
+	}
+	return startSSHD(t, hosts, fmt.Sprintf(`#!/bin/sh
+[ "$*" = "show --property=TimeoutStopUSec --value tidal" ] && { echo 30s; exit; }
+[ "$*" = "restart tidal" ] || { echo "Unknown operation: $*" >&2; exit 5; }
+set -e
+cd %s
+set -- $SSH_CONNECTION # of the client, its port, of the server
+n=n${3##*.}
+echo "$n" >> %s
+pid=$(cat $n/LOCK.tidal)
+kill -TERM "$pid"
+while kill -0 "$pid" 2>/dev/null; do sleep 0.05; done
+setsid -f %s serve --config $n.toml >> $n.log 2>&1 < /dev/null
+`, c.dir, filepath.Join(c.dir, "restarted"), binary(t)))
+}
+
+func startSSHD(t *testing.T, hosts []string, systemctl string) *sshd {
 	t.Helper()
 	s := &sshd{dir: t.TempDir()}
 	in := func(name string) string { return filepath.Join(s.dir, name) }
@@ -67,8 +89,7 @@ func newSSHD(t *testing.T, c *cluster) *sshd {
 	conf := fmt.Sprintf("Port %s\nHostKey %s\nPidFile none\nAuthorizedKeysFile %s\nStrictModes no\nUsePAM no\nPasswordAuthentication no\nPermitRootLogin yes\nSetEnv PATH=%s:/usr/bin:/bin TIDAL_NODE_DRAIN_DELAY=0s\n",
 		port, in("host"), in("authorized"), in("remote"))
 	known := ""
-	for _, n := range c.nodes {
-		at, _, _ := net.SplitHostPort(n.listen)
+	for _, at := range hosts {
 		conf += "ListenAddress " + at + "\n"
 		known += fmt.Sprintf("[%s]:%s %s", at, port, host)
 	}
@@ -84,28 +105,15 @@ func newSSHD(t *testing.T, c *cluster) *sshd {
 		port, who.Username, in("user"), in("known")), 0o600)
 	// The real ssh, with a configuration outside the home directory.
 	file(t, in("local/ssh"), fmt.Sprintf("#!/bin/sh\nexec %s -F %s \"$@\"\n", tool(t, "ssh"), in("ssh_config")), 0o700)
-	file(t, in("remote/sudo"), "#!/bin/sh\nexec \"$@\"\n", 0o700)
-	file(t, in("remote/systemctl"), fmt.Sprintf(`#!/bin/sh
-[ "$*" = "show --property=TimeoutStopUSec --value tidal" ] && { echo 30s; exit; }
-[ "$*" = "restart tidal" ] || { echo "Unknown operation: $*" >&2; exit 5; }
-set -e
-cd %s
-set -- $SSH_CONNECTION # of the client, its port, of the server
-n=n${3##*.}
-echo "$n" >> %s
-pid=$(cat $n/LOCK.tidal)
-kill -TERM "$pid"
-while kill -0 "$pid" 2>/dev/null; do sleep 0.05; done
-setsid -f %s serve --config $n.toml >> $n.log 2>&1 < /dev/null
-`, c.dir, in("restarted"), binary(t)), 0o700)
+	file(t, in("remote/sudo"), "#!/bin/sh\n[ \"$1\" != -n ] || shift\nexec \"$@\"\n", 0o700)
+	file(t, in("remote/systemctl"), systemctl, 0o700)
 	if os.Getuid() == 0 { // sshd does not create this directory itself
 		if err := os.MkdirAll("/run/sshd", 0o755); err != nil {
 			t.Fatal(err)
 		}
 	}
 	launchForeign(t, tool(t, "sshd"), "-D", "-e", "-f", in("sshd_config"))
-	for _, n := range c.nodes {
-		at, _, _ := net.SplitHostPort(n.listen)
+	for _, at := range hosts {
 		eventually(t, 10*time.Second, func() error {
 			conn, err := net.DialTimeout("tcp", net.JoinHostPort(at, port), time.Second)
 			if err == nil {
@@ -144,7 +152,7 @@ func TestRollOverSSHRestartsNodesAndQuotesNames(t *testing.T) {
 	if err != nil || r.refused > 0 || !bytes.Contains(out, []byte(`"status":"done"`)) {
 		t.Errorf("%v\n%s", err, out)
 	}
-	restarted, err := os.ReadFile(filepath.Join(s.dir, "restarted"))
+	restarted, err := os.ReadFile(filepath.Join(c.dir, "restarted"))
 	if lines := strings.Fields(string(restarted)); err != nil || len(lines) != len(c.nodes) {
 		t.Errorf("systemctl was run on %v, %v", lines, err)
 	}
