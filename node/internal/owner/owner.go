@@ -198,8 +198,8 @@ func (m machine) Committed() {
 	m.r.marks.deliver(m.db, m.r.info.ID)
 }
 
-// arriving builds a table's state machine from an incoming snapshot.
-type arriving struct {
+// snapshotSink builds a table's state machine from an incoming snapshot.
+type snapshotSink struct {
 	*table.SnapshotLoader
 
 	t *Tables
@@ -207,17 +207,17 @@ type arriving struct {
 }
 
 func (t *Tables) arrive(r *replica) rafthost.SnapshotSink {
-	return arriving{table.NewSnapshotLoader(t.o.DB, r.info.ID), t, r}
+	return snapshotSink{table.NewSnapshotLoader(t.o.DB, r.info.ID), t, r}
 }
 
 // Done implements rafthost.SnapshotSink.
-func (a arriving) Done() error {
+func (a snapshotSink) Done() error {
 	a.t.configure(a.r, a.SnapshotLoader.Machine())
 	return nil
 }
 
 // Machine implements rafthost.SnapshotSink.
-func (a arriving) Machine() (rafthost.Machine, error) {
+func (a snapshotSink) Machine() (rafthost.Machine, error) {
 	m := a.SnapshotLoader.Machine()
 	a.r.table.Load().Leave()
 	m.Join(a.t.budget)

@@ -48,7 +48,7 @@ func (c *client) next() {
 	}
 	c.count++
 	o := &op{c: c, group: pick(c.w, c.w.groups...), began: c.w.now}
-	o.floor = c.w.history.newest(o.group)
+	o.floor = c.w.check.newest(o.group)
 	key := keyOf(c.w.rng.IntN(rowCount))
 	if c.w.chance(0.2) {
 		o.keys = []string{key}
@@ -72,7 +72,7 @@ func (c *client) write(o *op, key string) {
 	c.w.dedup.prepare(c.w, o)
 	o.command.Hash = o.command.RequestHash(api.TableID(o.group))
 	o.data = wire.AppendCommand(nil, &o.command)
-	c.w.history.recordRequest(o.group, &o.command, c.w.clock())
+	c.w.check.recordRequest(o.group, &o.command, c.w.clock())
 }
 
 // try sends the request to a node, and schedules a retry for when it times out.
@@ -153,7 +153,7 @@ func (o *op) answerWrite(n *node, answer any, err error) {
 	}
 	a, ok := answer.(*table.Answer)
 	if !ok {
-		w.history.violation("group %d: a write was answered with %+v", o.group, answer)
+		w.check.violation("group %d: a write was answered with %+v", o.group, answer)
 		return
 	}
 	if a.Code != "" {
@@ -162,7 +162,7 @@ func (o *op) answerWrite(n *node, answer any, err error) {
 	}
 	w.after(w.between(50*time.Microsecond, time.Millisecond), func() {
 		w.trace("ack %d %x by %s: %d", o.group, o.command.ID, n.name, a.Version)
-		w.history.recordAck(o.group, &o.command, o.floor, a.Version)
+		w.check.recordAck(o.group, &o.command, o.floor, a.Version)
 		if o.command.Op == api.OpBatch {
 			w.report.Batches++
 		}
@@ -182,7 +182,7 @@ func (o *op) answerRead(n *node, err error) {
 	}
 	rows, err := n.rows(o.group)
 	if err != nil {
-		w.history.violation("node %s: %v", n.name, err)
+		w.check.violation("node %s: %v", n.name, err)
 		return
 	}
 	w.after(w.between(50*time.Microsecond, time.Millisecond), func() {
@@ -194,7 +194,7 @@ func (o *op) answerRead(n *node, err error) {
 		if len(o.keys) > 1 {
 			w.report.Scans++
 		}
-		w.history.recordRead(o.group, o.floor, o.keys, rows)
+		w.check.recordRead(o.group, o.floor, o.keys, rows)
 		o.finish()
 	})
 }
@@ -205,14 +205,14 @@ func (o *op) refused(n *node, err error) {
 	case errors.Is(err, rafthost.ErrNotLeader), errors.Is(err, rafthost.ErrUnknown):
 	case errors.Is(err, rafthost.ErrNoGroup) && o.c.w.o.Reshape:
 	default:
-		o.c.w.history.violation("node %s refuses a request: %v", n.name, err)
+		o.c.w.check.violation("node %s refuses a request: %v", n.name, err)
 		return
 	}
 	w := o.c.w
 	o.maybeApplied = o.maybeApplied || errors.Is(err, rafthost.ErrUnknown)
 	if errors.Is(err, rafthost.ErrNotLeader) && o.data != nil && o.tries == 1 && !o.maybeApplied && o.c.op == o && w.chance(0.3) {
 		// The write had no effect, so the client may abandon it.
-		w.history.recordRefusal(o.group, o.command.ID)
+		w.check.recordRefusal(o.group, o.command.ID)
 		o.finish()
 		return
 	}

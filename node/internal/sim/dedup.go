@@ -50,7 +50,7 @@ func (x *dedupWorkload) startClockJumps(w *world) {
 		w.trace("stand still for %s", pause)
 		x.skipped += pause
 		for _, o := range x.recent {
-			if x.rng.IntN(2) == 0 && !w.history.tables[o.group].refused[o.command.ID] {
+			if x.rng.IntN(2) == 0 && !w.check.tables[o.group].refused[o.command.ID] {
 				o.maybeApplied = true
 				o.arrive(w.target(o.group))
 			}
@@ -78,7 +78,7 @@ func (x *dedupWorkload) prepare(w *world, o *op) {
 	if c.Op == api.OpBatch {
 		return // it has no conditions
 	}
-	seen := api.Version{Table: api.TableID(o.group), Index: w.history.floor(o.group, c.Key)}
+	seen := api.Version{Table: api.TableID(o.group), Index: w.check.floor(o.group, c.Key)}
 	switch x.rng.IntN(6) {
 	case 0:
 		c.IfAbsent = true
@@ -91,7 +91,7 @@ func (x *dedupWorkload) prepare(w *world, o *op) {
 
 // proposal returns the entry that a node proposes for a request.
 func (o *op) proposal(n *node) []byte {
-	if !o.c.w.o.Loose {
+	if !o.c.w.o.EarlyConditions {
 		return o.data
 	}
 	row, _, err := table.Get(n.db, api.TableID(o.group), o.command.Key)
@@ -120,11 +120,11 @@ func (o *op) rejected(a *table.Answer) {
 	case a.Code == api.CodePreconditionFailed:
 		w.after(w.between(50*time.Microsecond, time.Millisecond), func() {
 			w.report.Failed++
-			w.history.recordFailedCondition(o.group, o.command.ID, a.Version)
+			w.check.recordFailedCondition(o.group, o.command.ID, a.Version)
 			o.finish()
 		})
 	case a.Code != api.CodeBehind:
-		w.history.violation("group %d: a write was answered with %+v", o.group, a)
+		w.check.violation("group %d: a write was answered with %+v", o.group, a)
 	case o.c.op != o: // the client has moved on
 	case o.maybeApplied:
 		// The dedup cache has forgotten the outcome, so the client gives up.
@@ -144,12 +144,12 @@ type request struct {
 }
 
 // recordRequest records a write before its first attempt.
-func (h *history) recordRequest(group uint64, c *wire.Command, now time.Duration) {
+func (h *checker) recordRequest(group uint64, c *wire.Command, now time.Duration) {
 	h.tables[group].requests[c.ID] = request{*c, now}
 }
 
 // checkAnswer checks the answer to the latest entry against the earlier entries and the client's request.
-func (h *history) checkAnswer(group uint64, c *wire.Command, got table.Answer, now time.Duration) {
+func (h *checker) checkAnswer(group uint64, c *wire.Command, got table.Answer, now time.Duration) {
 	t := h.tables[group]
 	asked, ok := t.requests[c.ID]
 	if !ok {
@@ -184,7 +184,7 @@ func (h *history) checkAnswer(group uint64, c *wire.Command, got table.Answer, n
 }
 
 // recordFailedCondition checks a failed condition that a client received, with the row's version.
-func (h *history) recordFailedCondition(group uint64, id [16]byte, version uint64) {
+func (h *checker) recordFailedCondition(group uint64, id [16]byte, version uint64) {
 	t := h.tables[group]
 	first := t.first[id]
 	if first == 0 || t.entries[first-1].answer != (table.Answer{Code: api.CodePreconditionFailed, Version: version}) {

@@ -44,7 +44,7 @@ func newElastic(w *world) *elastic {
 	}
 	e.state, _ = meta.Load(func(func(k, v []byte) bool) {}) // no record, no error
 	if _, err := e.state.Genesis(f); err != nil {
-		w.history.violation("found the cluster: %v", err)
+		w.check.violation("found the cluster: %v", err)
 	}
 	e.submit(wire.MetaCommand{Kind: wire.MetaSetBalancing, Balancing: wire.Balancing{RepairAfter: pick(w, 100*time.Millisecond, 600*time.Millisecond)}})
 	for _, g := range w.groups {
@@ -79,7 +79,7 @@ func (e *elastic) apply(c *wire.MetaCommand) wire.MetaAnswer {
 	e.index++
 	res, err := e.state.Apply(e.index, wire.AppendMetaCommand(nil, c))
 	if err != nil {
-		e.w.history.violation("metadata: %v", err)
+		e.w.check.violation("metadata: %v", err)
 	}
 	e.w.trace("meta %s %s%s %v %v: %+v", c.Kind, c.Incarnation.Node, c.Lease.Incarnation.Node, c.Nodes, c.Placements, res.Answer)
 	for _, g := range slices.Sorted(maps.Keys(e.w.rosters)) {
@@ -207,7 +207,7 @@ func (e *elastic) lead() {
 	}
 	for _, t := range e.state.View().Tables {
 		if t.Stays() != e.ordered[t.ID] {
-			w.history.violation("table %s is to have %d replicas, and the operator has set %d", t.Name, t.Stays(), e.ordered[t.ID])
+			w.check.violation("table %s is to have %d replicas, and the operator has set %d", t.Name, t.Stays(), e.ordered[t.ID])
 		}
 	}
 	c := balance.Next(e.input())
@@ -215,7 +215,7 @@ func (e *elastic) lead() {
 	case c == nil:
 		e.cancelImpossible()
 	case c.Kind == wire.MetaSetVoters && len(c.Nodes) < e.state.View().FewestVoters():
-		w.history.violation("the metadata voters shrink to %v among the members %v", c.Nodes, e.state.View().Staying())
+		w.check.violation("the metadata voters shrink to %v among the members %v", c.Nodes, e.state.View().Staying())
 	case !w.healed && w.chance(0.3): // the leader is deposed, and its command arrives late
 		w.after(w.between(0, 400*time.Millisecond), func() {
 			if w.o.StalePlans {
@@ -225,7 +225,7 @@ func (e *elastic) lead() {
 		})
 	default:
 		if a := e.apply(c); a.Code != "" {
-			w.history.violation("the balancer's %s is refused: %s", c.Kind, a.Message)
+			w.check.violation("the balancer's %s is refused: %s", c.Kind, a.Message)
 		} else if c.Kind == wire.MetaForgetNodes {
 			w.report.Removed += len(c.Nodes)
 		}

@@ -16,7 +16,7 @@ func TestGuaranteesHoldWhileNodesJoinAndLeave(t *testing.T) {
 
 // This test is TestInjectedDefectsAreDetected for the balancer and the metadata.
 func TestElasticDefectsAreDetected(t *testing.T) {
-	sound := map[uint64]bool{}
+	passed := map[uint64]bool{}
 	for _, d := range []struct {
 		name   string
 		broken sim.Options
@@ -27,6 +27,6 @@ func TestElasticDefectsAreDetected(t *testing.T) {
 		{"a leaver as target", sim.Options{Balance: balance.LeaverAsTarget}, []uint64{2, 1, 3, 4, 5}},
 	} {
 		d.broken.Reshape, d.broken.Elastic = true, true
-		t.Run(d.name, func(t *testing.T) { hunt(t, d.broken, d.seeds, sound) })
+		t.Run(d.name, func(t *testing.T) { requireDetected(t, d.broken, d.seeds, passed) })
 	}
 }

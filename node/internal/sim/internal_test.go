@@ -28,10 +28,10 @@ func ifMatch(version uint64) rafthost.Entry {
 	return e
 }
 
-// planted is a history of one table on three replicas: raft's own entry, the
+// sampleChecker has recorded one table on three replicas: raft's own entry, the
 // writes 2 and 3 of one row, and write 2 once more.
-func planted() *history {
-	h := newHistory([]uint64{2})
+func sampleChecker() *checker {
+	h := newChecker([]uint64{2})
 	for replica := uint64(1); replica <= 3; replica++ {
 		at := replicaOf{2, replica}
 		_, two := put(2, 2, "k", "two")
@@ -61,10 +61,10 @@ func TestHistoryCheckDetectsEachViolation(t *testing.T) {
 	rows := map[string]table.Row{"k": row}
 	for _, c := range []struct {
 		name string
-		do   func(h *history)
+		do   func(h *checker)
 		want string // part of the expected finding; "": none
 	}{
-		{"as it should be", func(h *history) {
+		{"as it should be", func(h *checker) {
 			h.recordAck(2, two, 0, 2)
 			h.recordRead(2, 3, []string{"k"}, rows)
 			h.recordLeader(termOf{2, 1}, 1)
@@ -74,86 +74,86 @@ func TestHistoryCheckDetectsEachViolation(t *testing.T) {
 			h.checkFinal(at, tableAt{applied: 4}, rows)
 			h.checkFinal(replicaOf{2, 2}, tableAt{applied: 4}, rows)
 		}, ""},
-		{"two leaders", func(h *history) { h.recordLeader(termOf{2, 1}, 3) }, "two leaders"},
-		{"two votes", func(h *history) { h.recordVote(termOf{2, 1}, 2, 3) }, "voted twice"},
-		{"a vote of the leader", func(h *history) { h.recordVote(termOf{2, 1}, 1, 3) }, "voted twice"},
-		{"two entries of one index", func(h *history) {
+		{"two leaders", func(h *checker) { h.recordLeader(termOf{2, 1}, 3) }, "two leaders"},
+		{"two votes", func(h *checker) { h.recordVote(termOf{2, 1}, 2, 3) }, "voted twice"},
+		{"a vote of the leader", func(h *checker) { h.recordVote(termOf{2, 1}, 1, 3) }, "voted twice"},
+		{"two entries of one index", func(h *checker) {
 			entry.Term = 2
 			h.recordApply(at, entry, &table.Answer{Version: 2}, 0)
 		}, "not the one"},
-		{"two times of one entry", func(h *history) {
+		{"two times of one entry", func(h *checker) {
 			_, e := put(2, 2, "k", "two")
 			e.Elapsed = time.Millisecond
 			h.recordApply(at, e, &table.Answer{Version: 2}, 0)
 		}, "not the one"},
-		{"an entry left out", func(h *history) { h.recordApply(at, rafthost.Entry{Index: 6, Term: 1}, nil, 0) }, "nobody applied"},
-		{"a write done twice", func(h *history) {
+		{"an entry left out", func(h *checker) { h.recordApply(at, rafthost.Entry{Index: 6, Term: 1}, nil, 0) }, "nobody applied"},
+		{"a write done twice", func(h *checker) {
 			_, e := put(5, 2, "k", "two")
 			h.recordApply(at, e, &table.Answer{Version: 5}, 0)
 		}, "was done by entry 2"},
-		{"another answer elsewhere", func(h *history) {
+		{"another answer elsewhere", func(h *checker) {
 			_, e := put(3, 3, "k", "three")
 			h.recordApply(at, e, &table.Answer{Version: 4}, 0)
 		}, "another answered"},
-		{"a condition that does not hold", func(h *history) {
+		{"a condition that does not hold", func(h *checker) {
 			h.recordApply(at, ifMatch(2), &table.Answer{Version: 5}, 0)
 		}, "do not hold: the row's version is 3"},
-		{"a condition that holds", func(h *history) {
+		{"a condition that holds", func(h *checker) {
 			h.recordApply(at, ifMatch(3), &table.Answer{Code: api.CodePreconditionFailed, Version: 3}, 0)
 		}, "conditions hold"},
-		{"a failed condition with another version", func(h *history) {
+		{"a failed condition with another version", func(h *checker) {
 			h.recordApply(at, ifMatch(2), &table.Answer{Code: api.CodePreconditionFailed, Version: 2}, 0)
 		}, "do not hold: the row's version is 3"},
-		{"a failed condition that is told otherwise", func(h *history) {
+		{"a failed condition that is told otherwise", func(h *checker) {
 			h.recordApply(at, ifMatch(2), &table.Answer{Code: api.CodePreconditionFailed, Version: 3}, 0)
 			h.recordFailedCondition(2, [16]byte{9}, 3)
 			h.recordFailedCondition(2, [16]byte{2}, 3)
 		}, "which entry 2 does not say"},
-		{"forgotten early", func(h *history) {
+		{"forgotten early", func(h *checker) {
 			_, e := put(5, 2, "k", "two")
 			h.recordRequest(2, two, time.Second)
 			h.recordApply(at, e, &table.Answer{Code: api.CodeBehind, Index: 5}, time.Second+table.GeneratedTTL)
 		}, "is forgotten 30s after it began"},
-		{"forgotten in time", func(h *history) {
+		{"forgotten in time", func(h *checker) {
 			_, e := put(5, 2, "k", "two")
 			h.recordRequest(2, two, time.Second)
 			h.recordApply(at, e, &table.Answer{Code: api.CodeBehind, Index: 5}, time.Second+table.GeneratedTTL+time.Millisecond)
 		}, ""},
-		{"a refused write that is done", func(h *history) {
+		{"a refused write that is done", func(h *checker) {
 			_, e := put(5, 9, "k", "nine")
 			h.recordRefusal(2, [16]byte{9})
 			h.recordApply(at, e, &table.Answer{Version: 5}, 0)
 		}, "became entry 5"},
-		{"a done write that is refused", func(h *history) { h.recordRefusal(2, [16]byte{2}) }, "is entry 2"},
-		{"two answers", func(h *history) { h.recordAck(2, two, 0, 4) }, "answered twice"},
-		{"an answer to nothing", func(h *history) {
+		{"a done write that is refused", func(h *checker) { h.recordRefusal(2, [16]byte{2}) }, "is entry 2"},
+		{"two answers", func(h *checker) { h.recordAck(2, two, 0, 4) }, "answered twice"},
+		{"an answer to nothing", func(h *checker) {
 			c, _ := put(5, 9, "k", "nine")
 			h.recordAck(2, c, 0, 5)
 		}, "does not hold it"},
-		{"a write before one that was done", func(h *history) { h.recordAck(2, two, 3, 2) }, "before it was sent"},
-		{"an old read", func(h *history) {
+		{"a write before one that was done", func(h *checker) { h.recordAck(2, two, 3, 2) }, "before it was sent"},
+		{"an old read", func(h *checker) {
 			h.recordRead(2, 3, []string{"k"}, map[string]table.Row{"k": {Version: 2, Value: []byte("two")}})
 		}, "was there before"},
-		{"a read of nothing", func(h *history) { h.recordRead(2, 3, []string{"k"}, nil) }, "was there before"},
-		{"a read of what nobody wrote", func(h *history) {
+		{"a read of nothing", func(h *checker) { h.recordRead(2, 3, []string{"k"}, nil) }, "was there before"},
+		{"a read of what nobody wrote", func(h *checker) {
 			h.recordRead(2, 3, []string{"k"}, map[string]table.Row{"k": {Version: 3, Value: []byte("two")}})
 		}, "not what that entry wrote"},
-		{"a lost term", func(h *history) { h.checkRestart(at, durable{0, 4, 4}) }, "came back"},
-		{"a lost commit", func(h *history) { h.checkRestart(at, durable{1, 3, 4}) }, "came back"},
-		{"a lost row", func(h *history) { h.checkRestart(at, durable{1, 4, 3}) }, "came back"},
-		{"a stale tail", func(h *history) { h.checkLog(at, []uint64{1, 2, 1}) }, "behind one of term"},
-		{"a replica behind", func(h *history) { h.checkFinal(at, tableAt{applied: 3}, rows) }, "others applied entry 4"},
-		{"another table", func(h *history) {
+		{"a lost term", func(h *checker) { h.checkRestart(at, durable{0, 4, 4}) }, "came back"},
+		{"a lost commit", func(h *checker) { h.checkRestart(at, durable{1, 3, 4}) }, "came back"},
+		{"a lost row", func(h *checker) { h.checkRestart(at, durable{1, 4, 3}) }, "came back"},
+		{"a stale tail", func(h *checker) { h.checkLog(at, []uint64{1, 2, 1}) }, "behind one of term"},
+		{"a replica behind", func(h *checker) { h.checkFinal(at, tableAt{applied: 3}, rows) }, "others applied entry 4"},
+		{"another table", func(h *checker) {
 			h.checkFinal(at, tableAt{applied: 4}, rows)
 			h.checkFinal(replicaOf{2, 2}, tableAt{applied: 4, hash: [32]byte{1}}, rows)
 		}, "different tables"},
-		{"a row lost", func(h *history) { h.checkFinal(at, tableAt{applied: 4}, nil) }, "the last write to it"},
-		{"a row damaged", func(h *history) {
+		{"a row lost", func(h *checker) { h.checkFinal(at, tableAt{applied: 4}, nil) }, "the last write to it"},
+		{"a row damaged", func(h *checker) {
 			h.checkFinal(at, tableAt{applied: 4}, map[string]table.Row{"k": {Version: 3, Value: []byte("thr")}})
 		}, "not what that entry wrote"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			h := planted()
+			h := sampleChecker()
 			c.do(h)
 			got := strings.Join(h.findings, "\n")
 			if c.want == "" && got != "" || !strings.Contains(got, c.want) {
@@ -176,10 +176,10 @@ func TestHistoryCheckDetectsViolationsInBatches(t *testing.T) {
 	all := []string{"a", "b", "k"}
 	for _, test := range []struct {
 		name string
-		do   func(h *history)
+		do   func(h *checker)
 		want string
 	}{
-		{"as it should be", func(h *history) {
+		{"as it should be", func(h *checker) {
 			h.recordRead(2, 4, all, map[string]table.Row{"k": {Version: 3, Value: []byte("three")}})
 			h.recordAck(2, c, 4, 5)
 			h.recordRead(2, 5, all, map[string]table.Row{"a": five, "b": five})
@@ -189,40 +189,40 @@ func TestHistoryCheckDetectsViolationsInBatches(t *testing.T) {
 			h.checkRows(at, 5, map[string]table.Row{"a": five, "b": five})
 			h.checkRows(at, 6, map[string]table.Row{"a": five, "b": six})
 		}, ""},
-		{"a part is read", func(h *history) {
+		{"a part is read", func(h *checker) {
 			h.recordRead(2, 4, all, map[string]table.Row{"a": five})
 		}, "no one entry"},
-		{"a deleted row is read", func(h *history) {
+		{"a deleted row is read", func(h *checker) {
 			h.recordRead(2, 4, all, map[string]table.Row{"a": five, "b": five, "k": {Version: 3, Value: []byte("three")}})
 		}, "no one entry"},
-		{"a deleted row is read later", func(h *history) {
+		{"a deleted row is read later", func(h *checker) {
 			h.recordAck(2, c, 4, 5)
 			h.recordRead(2, h.newest(2), []string{"k"}, map[string]table.Row{"k": {Version: 3, Value: []byte("three")}})
 		}, "no one entry"},
-		{"a read that another read is ahead of", func(h *history) {
+		{"a read that another read is ahead of", func(h *checker) {
 			h.recordRead(2, 4, []string{"b"}, map[string]table.Row{"b": six})
 			h.recordRead(2, h.newest(2), all, map[string]table.Row{"a": five, "b": five})
 		}, "no one entry"},
-		{"a change that another one of the row is behind", func(h *history) {
+		{"a change that another one of the row is behind", func(h *checker) {
 			h.recordRead(2, 4, []string{"a"}, map[string]table.Row{"a": {Version: 5, Value: []byte("one")}})
 		}, "not what that entry wrote"},
-		{"a part is on the disk", func(h *history) { h.checkRows(at, 5, map[string]table.Row{"b": five}) }, `version 0 of row "a"`},
-		{"a deleted row is on the disk", func(h *history) {
+		{"a part is on the disk", func(h *checker) { h.checkRows(at, 5, map[string]table.Row{"b": five}) }, `version 0 of row "a"`},
+		{"a deleted row is on the disk", func(h *checker) {
 			h.checkRows(at, 5, map[string]table.Row{"a": five, "b": five, "k": {Version: 3, Value: []byte("three")}})
 		}, "the last write to it gave version 0"},
-		{"it is on the disk too soon", func(h *history) {
+		{"it is on the disk too soon", func(h *checker) {
 			h.checkRows(at, 4, map[string]table.Row{"a": five, "k": {Version: 3, Value: []byte("three")}})
 		}, `version 5 of row "a"`},
-		{"it is done again, and answered as before", func(h *history) {
+		{"it is done again, and answered as before", func(h *checker) {
 			again := entry
 			again.Index = 7
 			h.recordApply(at, again, &table.Answer{Version: 5}, 0)
 			h.checkRows(at, 7, map[string]table.Row{"a": {Version: 7, Value: []byte("five")}, "b": {Version: 7, Value: []byte("five")}})
 		}, "at version 7, which is not what that entry wrote"},
-		{"it is refused", func(h *history) { h.recordRefusal(2, c.ID) }, "refused as not done, and is entry 5"},
+		{"it is refused", func(h *checker) { h.recordRefusal(2, c.ID) }, "refused as not done, and is entry 5"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			h := planted()
+			h := sampleChecker()
 			h.recordApply(at, entry, &table.Answer{Version: 5}, 0)
 			_, e := put(6, 6, "b", "six")
 			h.recordApply(at, e, &table.Answer{Version: 6}, 0)
@@ -241,33 +241,33 @@ func TestHistoryCheckAllowsConfigurationEntries(t *testing.T) {
 	at, other := replicaOf{2, 1}, replicaOf{2, 2}
 	for _, c := range []struct {
 		name string
-		do   func(h *history)
+		do   func(h *checker)
 		want string
 	}{
-		{"two changes", func(h *history) {
+		{"two changes", func(h *checker) {
 			h.checkGap(at, 5, 7)
 			h.checkGap(other, 5, 7)
 			h.recordConf(at, 6, "x")
 			h.recordConf(other, 6, "x")
 		}, ""},
-		{"changes applied in a former incarnation", func(h *history) { h.checkGap(at, 7, 8) }, ""},
-		{"a change at the end", func(h *history) {
+		{"changes applied in a former incarnation", func(h *checker) { h.checkGap(at, 7, 8) }, ""},
+		{"a change at the end", func(h *checker) {
 			h.checkFinal(at, tableAt{applied: 5}, map[string]table.Row{"k": {Version: 3, Value: []byte("three")}})
 		}, ""},
-		{"a write left out", func(h *history) { h.checkGap(at, 3, 4) }, "left out entry 3"},
-		{"a write taken for a change", func(h *history) {
+		{"a write left out", func(h *checker) { h.checkGap(at, 3, 4) }, "left out entry 3"},
+		{"a write taken for a change", func(h *checker) {
 			h.checkGap(at, 5, 6)
 			_, e := put(5, 9, "k", "nine")
 			h.recordApply(other, e, &table.Answer{Version: 5}, 0)
 		}, "not the one"},
-		{"an entry twice", func(h *history) { h.checkGap(at, 5, 4) }, "comes next"},
-		{"two configurations", func(h *history) {
+		{"an entry twice", func(h *checker) { h.checkGap(at, 5, 4) }, "comes next"},
+		{"two configurations", func(h *checker) {
 			h.recordConf(at, 4, "x")
 			h.recordConf(other, 4, "y")
 		}, "another had x"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			h := planted()
+			h := sampleChecker()
 			h.reshapes = true
 			c.do(h)
 			got := strings.Join(h.findings, "\n")

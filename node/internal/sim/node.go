@@ -42,7 +42,7 @@ type node struct {
 	synced      uint64                       // number of the last synced pass
 }
 
-// recorder wraps a table's machine, and reports every applied entry to the history.
+// recorder wraps a table's machine, and reports every applied entry to the checker.
 type recorder struct {
 	n       *node
 	at      replicaOf
@@ -52,14 +52,14 @@ type recorder struct {
 
 // Apply implements rafthost.Machine.
 func (r *recorder) Apply(b *store.Batch, e rafthost.Entry) ([16]byte, any, error) {
-	r.n.w.history.checkGap(r.at, r.next, e.Index)
+	r.n.w.check.checkGap(r.at, r.next, e.Index)
 	r.next = e.Index + 1
 	id, answer, err := r.machine.Apply(b, e.Index, e.Term, e.Elapsed, e.Data)
 	if err != nil {
 		return id, nil, err
 	}
 	a, _ := answer.(*table.Answer) // nil for raft's empty entries
-	r.n.w.history.recordApply(r.at, e, a, r.n.w.clock())
+	r.n.w.check.recordApply(r.at, e, a, r.n.w.clock())
 	return id, answer, nil
 }
 
@@ -88,7 +88,7 @@ func (n *node) start() {
 		return
 	}
 	if err != nil {
-		n.w.history.violation("node %s cannot start: %v", n.name, err)
+		n.w.check.violation("node %s cannot start: %v", n.name, err)
 		return
 	}
 	n.synced = n.stepper.Synced() // keep pass from taking these syncs for its own
@@ -123,7 +123,7 @@ func (n *node) open() (err error) {
 		return err
 	}
 	if s.Synced() < n.synced {
-		n.w.history.violation("node %s came back at pass %d, and had synced pass %d", n.name, s.Synced(), n.synced)
+		n.w.check.violation("node %s came back at pass %d, and had synced pass %d", n.name, s.Synced(), n.synced)
 	}
 	n.synced = s.Synced()
 	n.gauges = map[uint64]*rafthost.Gauge{}
@@ -163,7 +163,7 @@ func (n *node) add(s *rafthost.Stepper, group uint64) error {
 	r.next = p.Applied + 1
 	n.gauges[group] = o.Gauge
 	n.recordConf(group, &p)
-	n.w.history.checkRestart(replicaOf{group, id}, durable{p.Term, p.Commit, p.Applied})
+	n.w.check.checkRestart(replicaOf{group, id}, durable{p.Term, p.Commit, p.Applied})
 	return n.checkRows(replicaOf{group, id}, p.Applied)
 }
 
@@ -189,7 +189,7 @@ func (n *node) checkLog(group uint64) error {
 		terms = append(terms, e.GetTerm())
 		return err
 	})
-	n.w.history.checkLog(replicaOf{group, n.w.replica(group, n)}, terms)
+	n.w.check.checkLog(replicaOf{group, n.w.replica(group, n)}, terms)
 	return err
 }
 
@@ -274,7 +274,7 @@ func (n *node) pass(incarnation int) {
 	})
 	synctest.Wait() // pebble's background writes belong to this pass
 	if err != nil {
-		n.w.history.violation("node %s: pass: %v", n.name, err)
+		n.w.check.violation("node %s: pass: %v", n.name, err)
 		return
 	}
 	if image := n.disk.image(); image != nil {
@@ -290,7 +290,7 @@ func (n *node) pass(incarnation int) {
 				continue
 			}
 			n.recordConf(g, &p)
-			n.w.history.recordSync(replicaOf{g, p.Replica}, durable{p.Term, n.gauges[g].Commit.Load(), p.Applied})
+			n.w.check.recordSync(replicaOf{g, p.Replica}, durable{p.Term, n.gauges[g].Commit.Load(), p.Applied})
 		}
 	}
 	n.wake()
@@ -301,7 +301,7 @@ func (n *node) stop(image *vfs.MemFS) {
 	n.w.trace("crash %s", n.name)
 	n.w.report.Crashes++
 	if err := n.close(); err != nil {
-		n.w.history.violation("node %s: close: %v", n.name, err)
+		n.w.check.violation("node %s: close: %v", n.name, err)
 	}
 	n.disk = newDisk(image)
 	incarnation := n.incarnation
@@ -340,11 +340,11 @@ func (n *node) Send(to string, batch []byte) {
 	}
 	err := raftwire.DecodeRaft(batch, func(m raftwire.RaftMessage) {
 		if m.GetType() == pb.MsgVoteResp && !m.GetReject() {
-			n.w.history.recordVote(termOf{m.Group, m.GetTerm()}, m.GetFrom(), m.GetTo())
+			n.w.check.recordVote(termOf{m.Group, m.GetTerm()}, m.GetFrom(), m.GetTo())
 		}
 	})
 	if err != nil {
-		n.w.history.violation("node %s sends a malformed batch: %v", n.name, err)
+		n.w.check.violation("node %s sends a malformed batch: %v", n.name, err)
 		return
 	}
 	for _, x := range n.w.nodes {
@@ -364,7 +364,7 @@ func (n *node) receive(from string, incarnation int, batch []byte) {
 	}
 	err := n.guard(func() error { return n.stepper.Deliver(from, uint64(incarnation), batch) })
 	if err != nil {
-		n.w.history.violation("node %s: receive: %v", n.name, err)
+		n.w.check.violation("node %s: receive: %v", n.name, err)
 		return
 	}
 	n.wake()
@@ -374,7 +374,7 @@ func (n *node) event(e rafthost.Event) {
 	n.w.trace("state %s %d: %+v", n.name, e.Group, e.State)
 	if e.State.Leads && (!e.Was.Leads || e.Was.Term != e.State.Term) {
 		n.w.report.Leaders++
-		n.w.history.recordLeader(termOf{e.Group, e.State.Term}, e.State.Replica)
+		n.w.check.recordLeader(termOf{e.Group, e.State.Term}, e.State.Replica)
 		n.w.elected(n)
 	}
 }

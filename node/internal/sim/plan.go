@@ -115,6 +115,6 @@ func (w *world) checkVoterCount(group uint64, p *rafthost.Progress) {
 	}
 	n := len(p.Conf.Voters)
 	if !p.Conf.Joint && !r.sizes[n] && (n != 2 || !r.sizes[1]) {
-		w.history.violation("group %d rests with %d voters, and was to have %v", group, n, slices.Sorted(maps.Keys(r.sizes)))
+		w.check.violation("group %d rests with %d voters, and was to have %v", group, n, slices.Sorted(maps.Keys(r.sizes)))
 	}
 }

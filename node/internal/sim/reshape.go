@@ -297,7 +297,7 @@ func (n *node) runCrashable(f func() error) {
 		return
 	}
 	if err != nil {
-		n.w.history.violation("node %s: %v", n.name, err)
+		n.w.check.violation("node %s: %v", n.name, err)
 		return
 	}
 	n.synced = n.stepper.Synced() // keep pass from taking these syncs for its own
@@ -316,8 +316,8 @@ func (n *node) dropStale(s *rafthost.Stepper, group uint64) error {
 	return s.Remove(group)
 }
 
-// recordConf reports a replica's applied configuration to the history.
+// recordConf reports a replica's applied configuration to the checker.
 func (n *node) recordConf(group uint64, p *rafthost.Progress) {
-	n.w.history.recordConf(replicaOf{group, p.Replica}, p.Applied, fmt.Sprint(
+	n.w.check.recordConf(replicaOf{group, p.Replica}, p.Applied, fmt.Sprint(
 		slices.Sorted(slices.Values(p.Conf.Voters)), slices.Sorted(slices.Values(p.Conf.Learners)), p.Conf.Joint))
 }

@@ -15,7 +15,7 @@ func TestGuaranteesHoldWhileReplicasMove(t *testing.T) {
 
 // This test is TestInjectedDefectsAreDetected with replicas that come and go.
 func TestReshapingDefectsAreDetected(t *testing.T) {
-	sound := map[uint64]bool{}
+	passed := map[uint64]bool{}
 	for _, d := range []struct {
 		name   string
 		broken sim.Options
@@ -27,6 +27,6 @@ func TestReshapingDefectsAreDetected(t *testing.T) {
 		{"count changed in steps", sim.Options{Stepwise: true}, []uint64{13, 1, 2, 3}},
 	} {
 		d.broken.Reshape = true
-		t.Run(d.name, func(t *testing.T) { hunt(t, d.broken, d.seeds, sound) })
+		t.Run(d.name, func(t *testing.T) { requireDetected(t, d.broken, d.seeds, passed) })
 	}
 }

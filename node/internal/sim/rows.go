@@ -12,7 +12,7 @@ import (
 )
 
 // recordEffect records the row changes of a successful write.
-func (h *history) recordEffect(group, index uint64, c *wire.Command) {
+func (h *checker) recordEffect(group, index uint64, c *wire.Command) {
 	t := h.tables[group]
 	rows := map[string]api.Change{}
 	each := wire.ReadChanges(c.Value)
@@ -34,7 +34,7 @@ func (h *history) recordEffect(group, index uint64, c *wire.Command) {
 }
 
 // version returns a row's version as of an index, or 0 if the row does not exist then.
-func (t *tableHistory) version(key string, index uint64) uint64 {
+func (t *tableLog) version(key string, index uint64) uint64 {
 	behind, _ := slices.BinarySearch(t.writes[key], index+1)
 	if behind == 0 {
 		return 0
@@ -47,7 +47,7 @@ func (t *tableHistory) version(key string, index uint64) uint64 {
 }
 
 // firstMatch returns the first index from floor on at which all the rows had these versions.
-func (t *tableHistory) firstMatch(floor uint64, keys []string, rows map[string]table.Row) (uint64, bool) {
+func (t *tableLog) firstMatch(floor uint64, keys []string, rows map[string]table.Row) (uint64, bool) {
 	for index := floor; index <= uint64(len(t.entries)); index++ {
 		if !slices.ContainsFunc(keys, func(key string) bool { return t.version(key, index) != rows[key].Version }) {
 			return index, true
@@ -58,7 +58,7 @@ func (t *tableHistory) firstMatch(floor uint64, keys []string, rows map[string]t
 
 // recordRead checks that a read of several rows was atomic and linearizable. floor is the result of newest
 // when the read began.
-func (h *history) recordRead(group, floor uint64, keys []string, rows map[string]table.Row) {
+func (h *checker) recordRead(group, floor uint64, keys []string, rows map[string]table.Row) {
 	t := h.tables[group]
 	for _, key := range keys {
 		h.checkRow(group, key, rows[key])
@@ -84,7 +84,7 @@ func versions(keys []string, rows map[string]table.Row) []uint64 {
 }
 
 // checkRow compares a row with the entry that its version names.
-func (h *history) checkRow(group uint64, key string, row table.Row) {
+func (h *checker) checkRow(group uint64, key string, row table.Row) {
 	t := h.tables[group]
 	if row.Version == 0 {
 		return
@@ -99,7 +99,7 @@ func (h *history) checkRow(group uint64, key string, row table.Row) {
 }
 
 // checkRows checks that a replica's stored rows are exactly those at its applied index.
-func (h *history) checkRows(at replicaOf, applied uint64, rows map[string]table.Row) {
+func (h *checker) checkRows(at replicaOf, applied uint64, rows map[string]table.Row) {
 	t := h.tables[at.group]
 	for _, key := range slices.Sorted(maps.Keys(rows)) {
 		h.checkRow(at.group, key, rows[key])
@@ -125,12 +125,12 @@ func (n *node) rows(group uint64) (map[string]table.Row, error) {
 	return rows, err
 }
 
-// checkRows checks this node's current rows against the history.
+// checkRows checks this node's current rows against the checker.
 func (n *node) checkRows(at replicaOf, applied uint64) error {
 	rows, err := n.rows(at.group)
 	if err != nil {
 		return err
 	}
-	n.w.history.checkRows(at, applied, rows)
+	n.w.check.checkRows(at, applied, rows)
 	return nil
 }

@@ -42,8 +42,8 @@ type Options struct {
 	// Sideload raises the storage format at each node's second start, after which the longer entries are sideloaded.
 	Sideload bool
 	Store    store.Defect
-	// Loose is a defect: conditions are evaluated when a request arrives, not when it is applied.
-	Loose bool
+	// EarlyConditions is a defect: conditions are evaluated when a request arrives, not when it is applied.
+	EarlyConditions bool
 	// Reshape adds nodes, tables of one to five replicas, replica moves and the permanent loss of a node.
 	// The seed selects among them.
 	Reshape bool
@@ -108,7 +108,7 @@ type world struct {
 	healed    bool          // the fault phase is over
 	idleUntil time.Duration // clients start no request before this time
 	broken    map[link]int  // number of active cuts of each link
-	history   *history
+	check *checker
 	report    Report
 	hash      hash.Hash64
 }
@@ -126,9 +126,9 @@ func Run(o Options) Report {
 	if o.Elastic {
 		w.groups = append(w.groups, membersGroup)
 	}
-	w.history = newHistory(w.groups)
+	w.check = newChecker(w.groups)
 	w.dedup, w.batches = newDedupWorkload(w), newBatches(w)
-	w.history.reshapes = o.Reshape
+	w.check.reshapes = o.Reshape
 	w.plan = w.drawPlan()
 	w.trace("seed %d, %d tables, %+v, %+v", o.Seed, len(w.groups), w.faults, w.plan)
 	for _, name := range w.plan.nodes {
@@ -151,22 +151,22 @@ func Run(o Options) Report {
 		w.startReshaping()
 	}
 	w.loop()
-	w.report.Acked = w.history.acknowledged()
+	w.report.Acked = w.check.acknowledged()
 	if w.ok() {
 		w.finish()
 	}
 	for _, n := range w.nodes {
 		if err := n.close(); err != nil && w.ok() {
-			w.history.violation("node %s: close: %v", n.name, err)
+			w.check.violation("node %s: close: %v", n.name, err)
 		}
 	}
-	w.report.Findings = w.history.findings
+	w.report.Findings = w.check.findings
 	w.report.End = w.now
 	w.report.Hash = w.hash.Sum64()
 	return w.report
 }
 
-func (w *world) ok() bool { return len(w.history.findings) == 0 }
+func (w *world) ok() bool { return len(w.check.findings) == 0 }
 
 // loop runs events until the cluster has converged or there is a finding.
 func (w *world) loop() {
@@ -183,7 +183,7 @@ func (w *world) loop() {
 
 // heal ends the fault phase and restarts the crashed nodes.
 func (w *world) heal() {
-	if w.now < maxFaultPhase && w.history.acknowledged() < MinAcked {
+	if w.now < maxFaultPhase && w.check.acknowledged() < MinAcked {
 		w.after(faultPhase/10, w.heal)
 		return
 	}
@@ -195,7 +195,7 @@ func (w *world) heal() {
 			n.start()
 		}
 	}
-	w.after(convergeTimeout, func() { w.history.violation("not at rest %s after the last fault:%s", convergeTimeout, w.describe()) })
+	w.after(convergeTimeout, func() { w.check.violation("not at rest %s after the last fault:%s", convergeTimeout, w.describe()) })
 }
 
 // converged reports whether no request is pending and every table has converged.
@@ -262,16 +262,16 @@ func (w *world) finish() {
 				continue
 			}
 			if err := n.checkFinal(g); err != nil {
-				w.history.violation("node %s: %v", n.name, err)
+				w.check.violation("node %s: %v", n.name, err)
 			}
 		}
 	}
 	if w.report.Acked < MinAcked {
-		w.history.violation("%d writes were acknowledged, less than %d: not enough happened", w.report.Acked, MinAcked)
+		w.check.violation("%d writes were acknowledged, less than %d: not enough happened", w.report.Acked, MinAcked)
 	}
 }
 
-// checkFinal reports this node's final state of a table to the history.
+// checkFinal reports this node's final state of a table to the checker.
 func (n *node) checkFinal(group uint64) error {
 	id := api.TableID(group)
 	sum, err := table.Hash(n.db, id)
@@ -288,7 +288,7 @@ func (n *node) checkFinal(group uint64) error {
 	p, _ := n.stepper.Progress(group)
 	n.w.trace("end %s %d: %d %x", n.name, group, p.Applied, sum)
 	n.recordConf(group, &p)
-	n.w.history.checkFinal(replicaOf{group, p.Replica}, tableAt{p.Applied, sum}, rows)
+	n.w.check.checkFinal(replicaOf{group, p.Replica}, tableAt{p.Applied, sum}, rows)
 	return nil
 }
 

@@ -142,7 +142,7 @@ func TestSeedReproducesItsRun(t *testing.T) {
 // change the runs: if no recorded seed detects a defect any more, TIDAL_SIM_SEARCH=1-200 lists seeds that
 // do.
 func TestInjectedDefectsAreDetected(t *testing.T) {
-	sound := map[uint64]bool{}
+	passed := map[uint64]bool{}
 	for _, d := range []struct {
 		name   string
 		broken sim.Options
@@ -168,15 +168,15 @@ func TestInjectedDefectsAreDetected(t *testing.T) {
 		{"a batch done again", sim.Options{Table: table.BatchAgain}, []uint64{8, 1, 3, 5}},
 		{"a batch without its last change", sim.Options{Table: table.BatchShort}, []uint64{8, 1, 3, 5}},
 		{"a condition that does not see a batch", sim.Options{Table: table.BatchUnseen}, []uint64{8, 6, 10, 14}},
-		{"conditions decided before the log", sim.Options{Loose: true}, []uint64{8, 2, 4, 6, 10}},
+		{"conditions decided before the log", sim.Options{EarlyConditions: true}, []uint64{8, 2, 4, 6, 10}},
 	} {
-		t.Run(d.name, func(t *testing.T) { hunt(t, d.broken, d.seeds, sound) })
+		t.Run(d.name, func(t *testing.T) { requireDetected(t, d.broken, d.seeds, passed) })
 	}
 }
 
-// hunt checks that a recorded seed detects a defect, or searches for new seeds. sound holds the seeds
+// requireDetected checks that a recorded seed detects a defect, or searches for new seeds. passed holds the seeds
 // already run without a defect.
-func hunt(t *testing.T, o sim.Options, recorded []uint64, sound map[uint64]bool) {
+func requireDetected(t *testing.T, o sim.Options, recorded []uint64, passed map[uint64]bool) {
 	t.Helper()
 	if text := os.Getenv("TIDAL_SIM_SEARCH"); text != "" {
 		search(t, o, text)
@@ -189,13 +189,13 @@ func hunt(t *testing.T, o sim.Options, recorded []uint64, sound map[uint64]bool)
 			continue
 		}
 		t.Logf("seed %d: %s", seed, firstLine(r.Findings[0]))
-		if sound[seed] {
+		if passed[seed] {
 			return
 		}
 		if r := run(t, sim.Options{Seed: seed, Reshape: o.Reshape, Elastic: o.Elastic, Sideload: o.Sideload}); len(r.Findings) > 0 {
 			t.Errorf("seed %d fails without the defect too: %s", seed, r.Findings[0])
 		}
-		sound[seed] = true
+		passed[seed] = true
 		return
 	}
 	t.Error("no recorded seed finds it: record others from what TIDAL_SIM_SEARCH=1-200 lists")

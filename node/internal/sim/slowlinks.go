@@ -76,9 +76,9 @@ func (n *node) checkRetained(s rafthost.Shipment, index uint64) {
 		}
 		log, err := raftlog.Open(n.db, s.Group, raftlog.NewCache(0))
 		if err != nil {
-			n.w.history.violation("node %s: %v", n.name, err)
+			n.w.check.violation("node %s: %v", n.name, err)
 		} else if log.Start() > index {
-			n.w.history.violation("group %d: the snapshot at entry %d is too old when it arrives: the log of %s begins after %d", s.Group, index, n.name, log.Start())
+			n.w.check.violation("group %d: the snapshot at entry %d is too old when it arrives: the log of %s begins after %d", s.Group, index, n.name, log.Start())
 		}
 	}
 }

@@ -92,7 +92,7 @@ func (n *node) parts(s rafthost.Shipment) (parts [][]byte, err error) {
 		if lost := n.w.lostParts(len(parts)); lost > 0 {
 			parts = parts[:len(parts)-lost]
 			if err := e.Resume(uint64(len(parts))); err != nil {
-				n.w.history.violation("node %s cannot resume a snapshot: %v", n.name, err)
+				n.w.check.violation("node %s cannot resume a snapshot: %v", n.name, err)
 				return nil, err
 			}
 		}
@@ -120,7 +120,7 @@ func (n *node) install(parts [][]byte, done func(error)) {
 		return
 	}
 	if err != nil {
-		n.w.history.violation("node %s cannot stage a snapshot: %v", n.name, err)
+		n.w.check.violation("node %s cannot stage a snapshot: %v", n.name, err)
 		return
 	}
 	incarnation := n.incarnation
@@ -133,7 +133,7 @@ func (n *node) install(parts [][]byte, done func(error)) {
 				return
 			}
 			if derr := st.Drop(); derr != nil {
-				n.w.history.violation("node %s: drop a stage: %v", n.name, derr)
+				n.w.check.violation("node %s: drop a stage: %v", n.name, derr)
 			}
 			if err == nil {
 				n.checkInstalled(st.Head().Group)
@@ -151,12 +151,12 @@ func (n *node) checkInstalled(group uint64) {
 		return
 	}
 	if err := n.checkRows(replicaOf{group, p.Replica}, p.Applied); err != nil {
-		n.w.history.violation("node %s: %v", n.name, err)
+		n.w.check.violation("node %s: %v", n.name, err)
 	}
 }
 
-// arriving builds a table's machine from an incoming snapshot.
-type arriving struct {
+// snapshotSink builds a table's machine from an incoming snapshot.
+type snapshotSink struct {
 	*table.SnapshotLoader
 
 	n     *node
@@ -164,14 +164,14 @@ type arriving struct {
 }
 
 func (n *node) arrive(group uint64) rafthost.SnapshotSink {
-	return arriving{table.NewSnapshotLoader(n.db, api.TableID(group)), n, group}
+	return snapshotSink{table.NewSnapshotLoader(n.db, api.TableID(group)), n, group}
 }
 
 // Done implements rafthost.SnapshotSink.
-func (a arriving) Done() error { return nil }
+func (a snapshotSink) Done() error { return nil }
 
 // Machine implements rafthost.SnapshotSink.
-func (a arriving) Machine() (rafthost.Machine, error) {
+func (a snapshotSink) Machine() (rafthost.Machine, error) {
 	return a.n.record(a.group, a.SnapshotLoader.Machine()), nil
 }
 

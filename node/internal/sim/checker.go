@@ -11,10 +11,10 @@ import (
 	"tidal/node/internal/wire"
 )
 
-// history records and checks the observations of clients and replicas. A finding is a violated guarantee.
-type history struct {
+// checker records and checks the observations of clients and replicas. A finding is a violated guarantee.
+type checker struct {
 	findings []string
-	tables   map[uint64]*tableHistory
+	tables   map[uint64]*tableLog
 	leaders  map[termOf]uint64             // the leader of each term
 	votes    map[termOf]map[uint64]uint64  // the candidate that each voter chose
 	durable  map[replicaOf]durable         // the minimum state after a restart
@@ -40,9 +40,9 @@ type tableAt struct {
 	hash    [32]byte
 }
 
-// tableHistory is a table's reference log, with each entry as first applied by any replica, and the
+// tableLog is a table's reference log, with each entry as first applied by any replica, and the
 // clients' observations of it.
-type tableHistory struct {
+type tableLog struct {
 	entries  []applied            // entries[i] has index i+1
 	first    map[[16]byte]uint64  // the entry that decided each request; later ones are duplicates
 	writes   map[string][]uint64  // entries that wrote or deleted each row
@@ -59,9 +59,9 @@ type applied struct {
 	answer table.Answer          // code and version
 }
 
-func newHistory(groups []uint64) *history {
-	h := &history{
-		tables:  map[uint64]*tableHistory{},
+func newChecker(groups []uint64) *checker {
+	h := &checker{
+		tables:  map[uint64]*tableLog{},
 		leaders: map[termOf]uint64{},
 		votes:   map[termOf]map[uint64]uint64{},
 		durable: map[replicaOf]durable{},
@@ -69,7 +69,7 @@ func newHistory(groups []uint64) *history {
 		confs:   map[entryOf]string{},
 	}
 	for _, g := range groups {
-		h.tables[g] = &tableHistory{
+		h.tables[g] = &tableLog{
 			first:    map[[16]byte]uint64{},
 			writes:   map[string][]uint64{},
 			acked:    map[[16]byte]uint64{},
@@ -83,12 +83,12 @@ func newHistory(groups []uint64) *history {
 }
 
 // violation records a finding.
-func (h *history) violation(format string, args ...any) {
+func (h *checker) violation(format string, args ...any) {
 	h.findings = append(h.findings, fmt.Sprintf(format, args...))
 }
 
 // recordLeader checks that a term has one leader, and records that leader's own vote.
-func (h *history) recordLeader(at termOf, replica uint64) {
+func (h *checker) recordLeader(at termOf, replica uint64) {
 	if other, ok := h.leaders[at]; ok && other != replica {
 		h.violation("group %d has two leaders in term %d: %d and %d", at.group, at.term, other, replica)
 	}
@@ -97,7 +97,7 @@ func (h *history) recordLeader(at termOf, replica uint64) {
 }
 
 // recordVote checks that a replica votes once in a term.
-func (h *history) recordVote(at termOf, voter, candidate uint64) {
+func (h *checker) recordVote(at termOf, voter, candidate uint64) {
 	if h.votes[at] == nil {
 		h.votes[at] = map[uint64]uint64{}
 	}
@@ -109,7 +109,7 @@ func (h *history) recordVote(at termOf, voter, candidate uint64) {
 
 // checkGap checks that only configuration changes lie between next, the index that a replica expects, and
 // the index that it applies. next is 0 after a snapshot.
-func (h *history) checkGap(at replicaOf, next, index uint64) {
+func (h *checker) checkGap(at replicaOf, next, index uint64) {
 	t := h.tables[at.group]
 	if next == 0 {
 		next = min(index, uint64(len(t.entries))+1)
@@ -132,7 +132,7 @@ func (h *history) checkGap(at replicaOf, next, index uint64) {
 }
 
 // recordConf checks that the configuration at an index is the same on all replicas and across restarts.
-func (h *history) recordConf(at replicaOf, index uint64, conf string) {
+func (h *checker) recordConf(at replicaOf, index uint64, conf string) {
 	e := entryOf{at.group, index}
 	if was, known := h.confs[e]; known && was != conf {
 		h.violation("group %d: behind entry %d replica %d has the configuration %s, and another had %s", at.group, index, at.replica, conf, was)
@@ -141,7 +141,7 @@ func (h *history) recordConf(at replicaOf, index uint64, conf string) {
 }
 
 // recordApply checks an applied entry and its answer against the reference log, or appends them to it.
-func (h *history) recordApply(at replicaOf, e rafthost.Entry, a *table.Answer, now time.Duration) {
+func (h *checker) recordApply(at replicaOf, e rafthost.Entry, a *table.Answer, now time.Duration) {
 	t := h.tables[at.group]
 	n := uint64(len(t.entries))
 	sum := sha256.Sum256(fmt.Appendf(nil, "%d %d %x", e.Term, e.Elapsed, e.Data))
@@ -184,7 +184,7 @@ func (h *history) recordApply(at replicaOf, e rafthost.Entry, a *table.Answer, n
 
 // recordAck checks the version acknowledged for a write. floor is the result of newest when the write was
 // first sent.
-func (h *history) recordAck(group uint64, c *wire.Command, floor, version uint64) {
+func (h *checker) recordAck(group uint64, c *wire.Command, floor, version uint64) {
 	t := h.tables[group]
 	if before, ok := t.acked[c.ID]; ok && before != version {
 		h.violation("group %d: request %s was answered twice: version %d, then %d", group, c.ID, before, version)
@@ -204,7 +204,7 @@ func (h *history) recordAck(group uint64, c *wire.Command, floor, version uint64
 }
 
 // recordRefusal records that a request was refused as not done, and that its client will not retry.
-func (h *history) recordRefusal(group uint64, id [16]byte) {
+func (h *checker) recordRefusal(group uint64, id [16]byte) {
 	t := h.tables[group]
 	t.refused[id] = true
 	if v := t.first[id]; v != 0 {
@@ -213,23 +213,23 @@ func (h *history) recordRefusal(group uint64, id [16]byte) {
 }
 
 // floor returns the latest version of a row that a client has observed.
-func (h *history) floor(group uint64, key string) uint64 { return h.tables[group].floors[key] }
+func (h *checker) floor(group uint64, key string) uint64 { return h.tables[group].floors[key] }
 
 // newest returns the latest entry of a table whose effect a client has observed.
-func (h *history) newest(group uint64) uint64 { return h.tables[group].newest }
+func (h *checker) newest(group uint64) uint64 { return h.tables[group].newest }
 
 // recordSync records a replica's durable state after a sync.
-func (h *history) recordSync(at replicaOf, d durable) { h.durable[at] = d }
+func (h *checker) recordSync(at replicaOf, d durable) { h.durable[at] = d }
 
 // checkRestart checks that a restarted replica has lost no synced state.
-func (h *history) checkRestart(at replicaOf, d durable) {
+func (h *checker) checkRestart(at replicaOf, d durable) {
 	if was := h.durable[at]; d.term < was.term || d.commit < was.commit || d.applied < was.applied {
 		h.violation("group %d: replica %d came back at %+v, and had %+v on its disk", at.group, at.replica, d, was)
 	}
 }
 
 // checkLog checks that the terms in a replica's stored log never decrease.
-func (h *history) checkLog(at replicaOf, terms []uint64) {
+func (h *checker) checkLog(at replicaOf, terms []uint64) {
 	for i := 1; i < len(terms); i++ {
 		if terms[i] < terms[i-1] {
 			h.violation("group %d: replica %d has entry %d of term %d behind one of term %d", at.group, at.replica, i+1, terms[i], terms[i-1])
@@ -239,7 +239,7 @@ func (h *history) checkLog(at replicaOf, terms []uint64) {
 }
 
 // checkFinal checks a replica's applied index, hash and rows at the end of the run.
-func (h *history) checkFinal(at replicaOf, end tableAt, rows map[string]table.Row) {
+func (h *checker) checkFinal(at replicaOf, end tableAt, rows map[string]table.Row) {
 	t := h.tables[at.group]
 	if h.reshapes && end.applied > 0 {
 		h.checkGap(at, 0, end.applied+1)
@@ -258,7 +258,7 @@ func (h *history) checkFinal(at replicaOf, end tableAt, rows map[string]table.Ro
 }
 
 // acknowledged returns the number of acknowledged writes.
-func (h *history) acknowledged() int {
+func (h *checker) acknowledged() int {
 	n := 0
 	for _, t := range h.tables {
 		n += len(t.acked)
