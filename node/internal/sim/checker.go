@@ -140,23 +140,30 @@ func (h *checker) recordConf(at replicaOf, index uint64, conf string) {
 	h.confs[e] = conf
 }
 
-// recordApply checks an applied entry and its answer against the reference log, or appends them to it.
-func (h *checker) recordApply(at replicaOf, e rafthost.Entry, a *table.Answer, now time.Duration) {
+// recordEntry checks an applied entry against the reference log, or appends it as the first to apply it.
+func (h *checker) recordEntry(at replicaOf, e rafthost.Entry) (first, ok bool) {
 	t := h.tables[at.group]
 	n := uint64(len(t.entries))
-	sum := sha256.Sum256(fmt.Appendf(nil, "%d %d %x", e.Term, e.Elapsed, e.Data))
+	sum := sha256.Sum256(append(fmt.Appendf(nil, "%d %d ", e.Term, e.Elapsed), e.Data...))
 	switch {
 	case e.Index > n+1:
 		h.violation("group %d: replica %d applies entry %d, and nobody applied entry %d", at.group, at.replica, e.Index, n+1)
-		return
-	case e.Index <= n && t.entries[e.Index-1].sum != sum:
+		return false, false
+	case e.Index == n+1:
+		t.entries = append(t.entries, applied{sum: sum})
+		return true, true
+	case t.entries[e.Index-1].sum != sum:
 		h.violation("group %d: entry %d of replica %d, of term %d, is not the one that another applied", at.group, e.Index, at.replica, e.Term)
-		return
+		return false, false
 	}
-	if len(e.Data) == 0 {
-		if e.Index == n+1 {
-			t.entries = append(t.entries, applied{sum: sum})
-		}
+	return false, true
+}
+
+// recordApply checks an applied entry and its answer against the reference log, or appends them to it.
+func (h *checker) recordApply(at replicaOf, e rafthost.Entry, a *table.Answer, now time.Duration) {
+	t := h.tables[at.group]
+	isFirst, ok := h.recordEntry(at, e)
+	if !ok || len(e.Data) == 0 {
 		return
 	}
 	c, err := wire.DecodeCommand(e.Data)
@@ -169,8 +176,8 @@ func (h *checker) recordApply(at replicaOf, e rafthost.Entry, a *table.Answer, n
 		return
 	}
 	got := table.Answer{Code: a.Code, Version: a.Version}
-	if e.Index == n+1 {
-		t.entries = append(t.entries, applied{sum: sum, answer: got})
+	if isFirst {
+		t.entries[e.Index-1].answer = got
 		if t.refused[c.ID] {
 			h.violation("group %d: request %s was refused as not done, and became entry %d", at.group, c.ID, e.Index)
 		}
@@ -238,8 +245,8 @@ func (h *checker) checkLog(at replicaOf, terms []uint64) {
 	}
 }
 
-// checkFinal checks a replica's applied index, hash and rows at the end of the run.
-func (h *checker) checkFinal(at replicaOf, end tableAt, rows map[string]table.Row) {
+// checkFinal checks a replica's applied index and hash at the end of the run.
+func (h *checker) checkFinal(at replicaOf, end tableAt) {
 	t := h.tables[at.group]
 	if h.reshapes && end.applied > 0 {
 		h.checkGap(at, 0, end.applied+1)
@@ -254,7 +261,6 @@ func (h *checker) checkFinal(at replicaOf, end tableAt, rows map[string]table.Ro
 		}
 	}
 	h.hashes[at.group][at.replica] = end
-	h.checkRows(at, end.applied, rows)
 }
 
 // acknowledged returns the number of acknowledged writes.

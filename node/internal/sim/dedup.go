@@ -13,9 +13,8 @@ import (
 // of request id, and all clocks jump past the ids' lifetimes while duplicates are in flight. It has its
 // own random stream, so it does not affect the other runs.
 type dedupWorkload struct {
-	rng     *rand.Rand
-	skipped time.Duration // sum of the clock jumps so far
-	recent  []*op         // the latest writes, whose duplicates may be in flight
+	rng    *rand.Rand
+	recent []*op // the latest writes, whose duplicates may be in flight
 }
 
 // recentWrites is the number of writes that may have duplicates in flight.
@@ -26,14 +25,6 @@ func newDedupWorkload(w *world) *dedupWorkload {
 		return nil
 	}
 	return &dedupWorkload{rng: rand.New(rand.NewPCG(w.o.Seed, 1))} //nolint:gosec // runs repeat
-}
-
-// clock returns the time that nodes see: the event time plus all clock jumps.
-func (w *world) clock() time.Duration {
-	if w.dedup == nil {
-		return w.now
-	}
-	return w.now + w.dedup.skipped
 }
 
 // startClockJumps simulates pauses of all nodes and clients, at random times in the fault phase.
@@ -48,7 +39,7 @@ func (x *dedupWorkload) startClockJumps(w *world) {
 		pauses := [...]time.Duration{2 * time.Second, table.GeneratedTTL + time.Second, table.KeyedTTL + time.Second}
 		pause := pauses[x.rng.IntN(len(pauses))]
 		w.trace("stand still for %s", pause)
-		x.skipped += pause
+		w.skipped += pause
 		for _, o := range x.recent {
 			if x.rng.IntN(2) == 0 && !w.check.tables[o.group].refused[o.command.ID] {
 				o.maybeApplied = true

@@ -21,6 +21,13 @@
 // is removed another may be lost. The metadata's own log is not replicated here; one more table
 // has its voters and learners.
 //
+// With Options.HistoryTable there is one table, with history: a new one, one that had rows before, or a restored one.
+// The clocks run faster, so that a run has leases that expire, retention and trimming. Clients send random transactions,
+// repeat some much later, follow the events with polls, and hold leases. Every answer is compared with a plain model
+// that keeps a map for each revision. The simulator stands in for the router and for package owner's goroutines, around
+// the real mvcc.Upkeep. Three in eight runs have only planned changes: no renewed lease may expire in them, and an
+// abandoned one must expire in time.
+//
 // A seed reproduces its run byte for byte, under two conditions. Raft draws its election timeouts from
 // crypto/rand, so the test must seed that too. Pebble has goroutines, so Run must be called in a synctest
 // bubble; it waits for them after each disk access.
@@ -32,6 +39,7 @@
 //	TIDAL_SIM_DEFECT   the number of a rafthost.Defect for that replay
 //	TIDAL_SIM_RESHAPE  sets Options.Reshape for that replay
 //	TIDAL_SIM_ELASTIC  sets Options.Elastic for that replay
+//	TIDAL_SIM_HISTORY  sets Options.HistoryTable for that replay
 //	TIDAL_SIM_SIDELOAD sets Options.Sideload for that replay
 //	TIDAL_SIM_SEARCH   the seeds that the defect tests search for ones that detect each defect
 package sim

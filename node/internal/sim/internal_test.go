@@ -71,8 +71,9 @@ func TestHistoryCheckDetectsEachViolation(t *testing.T) {
 			h.checkRestart(at, durable{1, 4, 4})
 			h.checkLog(at, []uint64{1, 1, 2})
 			h.recordRefusal(2, [16]byte{9})
-			h.checkFinal(at, tableAt{applied: 4}, rows)
-			h.checkFinal(replicaOf{2, 2}, tableAt{applied: 4}, rows)
+			h.checkRows(at, 4, rows)
+			h.checkFinal(at, tableAt{applied: 4})
+			h.checkFinal(replicaOf{2, 2}, tableAt{applied: 4})
 		}, ""},
 		{"two leaders", func(h *checker) { h.recordLeader(termOf{2, 1}, 3) }, "two leaders"},
 		{"two votes", func(h *checker) { h.recordVote(termOf{2, 1}, 2, 3) }, "voted twice"},
@@ -142,14 +143,14 @@ func TestHistoryCheckDetectsEachViolation(t *testing.T) {
 		{"a lost commit", func(h *checker) { h.checkRestart(at, durable{1, 3, 4}) }, "came back"},
 		{"a lost row", func(h *checker) { h.checkRestart(at, durable{1, 4, 3}) }, "came back"},
 		{"a stale tail", func(h *checker) { h.checkLog(at, []uint64{1, 2, 1}) }, "behind one of term"},
-		{"a replica behind", func(h *checker) { h.checkFinal(at, tableAt{applied: 3}, rows) }, "others applied entry 4"},
+		{"a replica behind", func(h *checker) { h.checkFinal(at, tableAt{applied: 3}) }, "others applied entry 4"},
 		{"another table", func(h *checker) {
-			h.checkFinal(at, tableAt{applied: 4}, rows)
-			h.checkFinal(replicaOf{2, 2}, tableAt{applied: 4, hash: [32]byte{1}}, rows)
+			h.checkFinal(at, tableAt{applied: 4})
+			h.checkFinal(replicaOf{2, 2}, tableAt{applied: 4, hash: [32]byte{1}})
 		}, "different tables"},
-		{"a row lost", func(h *checker) { h.checkFinal(at, tableAt{applied: 4}, nil) }, "the last write to it"},
+		{"a row lost", func(h *checker) { h.checkRows(at, 4, nil) }, "the last write to it"},
 		{"a row damaged", func(h *checker) {
-			h.checkFinal(at, tableAt{applied: 4}, map[string]table.Row{"k": {Version: 3, Value: []byte("thr")}})
+			h.checkRows(at, 4, map[string]table.Row{"k": {Version: 3, Value: []byte("thr")}})
 		}, "not what that entry wrote"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -252,7 +253,7 @@ func TestHistoryCheckAllowsConfigurationEntries(t *testing.T) {
 		}, ""},
 		{"changes applied in a former incarnation", func(h *checker) { h.checkGap(at, 7, 8) }, ""},
 		{"a change at the end", func(h *checker) {
-			h.checkFinal(at, tableAt{applied: 5}, map[string]table.Row{"k": {Version: 3, Value: []byte("three")}})
+			h.checkFinal(at, tableAt{applied: 5})
 		}, ""},
 		{"a write left out", func(h *checker) { h.checkGap(at, 3, 4) }, "left out entry 3"},
 		{"a write taken for a change", func(h *checker) {

@@ -31,6 +31,8 @@ type node struct {
 	db          *store.DB
 	stepper     *rafthost.Stepper // nil: it is down
 	gauges      map[uint64]*rafthost.Gauge
+	machines    map[uint64]*table.Machine
+	states      map[uint64]rafthost.State    // as of the last event
 	newest      map[rafthost.Shipment]uint64 // index of the last snapshot sent
 	due         bool                         // a pass is scheduled
 	alarm       time.Duration                // time of the next campaign timer; 0: none
@@ -47,24 +49,32 @@ type recorder struct {
 	n       *node
 	at      replicaOf
 	machine *table.Machine
-	next    uint64 // the expected next index; 0: unknown
+	next    uint64         // the expected next index; 0: unknown
+	changes []table.Change // of the entry being applied, without values
 }
 
 // Apply implements rafthost.Machine.
 func (r *recorder) Apply(b *store.Batch, e rafthost.Entry) ([16]byte, any, error) {
 	r.n.w.check.checkGap(r.at, r.next, e.Index)
-	r.next = e.Index + 1
+	r.next, r.changes = e.Index+1, r.changes[:0]
 	id, answer, err := r.machine.Apply(b, e.Index, e.Term, e.Elapsed, e.Data)
 	if err != nil {
 		return id, nil, err
 	}
 	a, _ := answer.(*table.Answer) // nil for raft's empty entries
-	r.n.w.check.recordApply(r.at, e, a, r.n.w.clock())
+	r.n.w.workload.applied(r, e, a)
 	return id, answer, nil
 }
 
 // Flush implements rafthost.Machine.
-func (r *recorder) Flush(b *store.Batch) { r.machine.Flush(b) }
+func (r *recorder) Flush(b *store.Batch) {
+	r.machine.Flush(b)
+	if r.n.w.o.History == EventsBeforeCommit {
+		if err := r.n.pollUncommitted(b); err != nil {
+			r.n.w.check.violation("node %s: a read at the revision of an event: %v", r.n.name, err)
+		}
+	}
+}
 
 // Committed implements rafthost.Machine.
 func (r *recorder) Committed() { r.machine.Committed() }
@@ -75,6 +85,7 @@ func (n *node) start() {
 	n.started = n.w.clock()
 	n.due, n.alarm, n.haltEnd, n.lastCheck = false, 0, 0, n.w.now
 	n.peers, n.newest = map[string]peerState{}, map[rafthost.Shipment]uint64{}
+	n.machines, n.states = map[uint64]*table.Machine{}, map[uint64]rafthost.State{}
 	n.w.trace("start %s", n.name)
 	if n.incarnation > 1 && !n.w.healed && n.w.chance(0.1) {
 		n.disk.arm(n.w.drawCrash(4 << 10))
@@ -117,7 +128,7 @@ func (n *node) open() (err error) {
 	}
 	s, err := rafthost.NewStepper(rafthost.Options{
 		DB: n.db, Sender: n, Events: n.event, ElectionTicks: electionTicks, LogCache: n.w.logCache, Defect: n.w.o.Defect,
-		Shipper: n, LogBytes: n.w.logBytes, Stagger: tick / 2,
+		Shipper: n, LogBytes: n.w.logBytes, Stagger: n.w.onClock(tick / 2),
 	})
 	if err != nil {
 		return err
@@ -164,7 +175,7 @@ func (n *node) add(s *rafthost.Stepper, group uint64) error {
 	n.gauges[group] = o.Gauge
 	n.recordConf(group, &p)
 	n.w.check.checkRestart(replicaOf{group, id}, durable{p.Term, p.Commit, p.Applied})
-	return n.checkRows(replicaOf{group, id}, p.Applied)
+	return n.w.workload.checkState(n, replicaOf{group, id}, p.Applied)
 }
 
 // machine loads a table's machine from the database.
@@ -178,7 +189,14 @@ func (n *node) machine(group uint64) (*recorder, error) {
 
 func (n *node) record(group uint64, m *table.Machine) *recorder {
 	m.InjectDefect(n.w.o.Table)
-	return &recorder{n: n, at: replicaOf{group, n.w.replica(group, n)}, machine: m}
+	m.InjectHistoryDefect(n.w.o.MVCC)
+	r := &recorder{n: n, at: replicaOf{group, n.w.replica(group, n)}, machine: m}
+	m.OnChange(func(c table.Change) {
+		c.Value = nil
+		r.changes = append(r.changes, c)
+	})
+	n.machines[group] = m
+	return r
 }
 
 // checkLog checks a replica's stored log.
@@ -247,7 +265,7 @@ func (n *node) wake() {
 // setAlarm wakes the node at its next scheduled campaign.
 func (n *node) setAlarm() {
 	due, waits := n.stepper.NextCampaign()
-	wait := max(due-(n.w.clock()-n.started), 0)
+	wait := n.w.inEventTime(max(due-(n.w.clock()-n.started), 0))
 	if !waits || n.alarm > n.w.now && n.alarm <= n.w.now+wait {
 		return
 	}
@@ -372,6 +390,7 @@ func (n *node) receive(from string, incarnation int, batch []byte) {
 
 func (n *node) event(e rafthost.Event) {
 	n.w.trace("state %s %d: %+v", n.name, e.Group, e.State)
+	n.states[e.Group] = e.State
 	if e.State.Leads && (!e.Was.Leads || e.Was.Term != e.State.Term) {
 		n.w.report.Leaders++
 		n.w.check.recordLeader(termOf{e.Group, e.State.Term}, e.State.Replica)

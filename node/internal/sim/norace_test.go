@@ -7,5 +7,6 @@ package sim_test
 const (
 	shortList      = "60"
 	shortReshaping = "16"
+	shortHistory   = "24"
 	shortElastic   = "6"
 )

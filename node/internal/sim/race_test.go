@@ -7,5 +7,6 @@ package sim_test
 const (
 	shortList      = "12"
 	shortReshaping = "4"
+	shortHistory   = "8"
 	shortElastic   = "1"
 )

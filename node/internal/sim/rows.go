@@ -124,13 +124,3 @@ func (n *node) rows(group uint64) (map[string]table.Row, error) {
 	})
 	return rows, err
 }
-
-// checkRows checks this node's current rows against the checker.
-func (n *node) checkRows(at replicaOf, applied uint64) error {
-	rows, err := n.rows(at.group)
-	if err != nil {
-		return err
-	}
-	n.w.check.checkRows(at, applied, rows)
-	return nil
-}

@@ -15,6 +15,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/internal/balance"
+	"tidal/node/internal/mvcc"
 	"tidal/node/internal/rafthost"
 	"tidal/node/internal/store"
 	"tidal/node/internal/table"
@@ -55,7 +56,11 @@ type Options struct {
 	Balance balance.Defect
 	// StalePlans is a defect: a delayed command of the balancer applies to any layout.
 	StalePlans bool
-	Trace      io.Writer // receives a line for each event; may be nil
+	// HistoryTable replaces the tables by one with history. The two fields after it are its defects.
+	HistoryTable bool
+	MVCC         mvcc.Defect
+	History      HistoryDefect
+	Trace        io.Writer // receives a line for each event; may be nil
 }
 
 // Report is the result of a run.
@@ -73,6 +78,11 @@ type Report struct {
 	Failed       int      // failed conditions reported to clients
 	Late         int      // retries that arrived after their cached answer had expired
 
+	Responses int // to the writes of a history table, compared with the model
+	Events    int // that polls returned
+	Trimmed   int // polls and repeated transactions whose history was gone
+	Expiries  int // of leases
+
 	Moves       int // completed or reversed changes of a table's replicas
 	Removed     int // nodes that were removed from the cluster
 	Quiescences int // times that a replica quiesced
@@ -85,22 +95,23 @@ type Report struct {
 
 // world is the state of one run.
 type world struct {
-	o       Options
-	rng     *rand.Rand
-	now     time.Duration
-	queue   queue
-	events  uint64 // events scheduled so far
-	groups  []uint64
-	nodes   []*node
-	rosters map[uint64]*roster // of each group
-	removed []replicaOf        // replicas that an owner has tried to remove from their groups
-	clients []*client
-	faults  faults
-	plan    plan
-	lost    *node          // the permanently lost node, or nil
-	elastic *elastic       // nil: the rosters change at random
-	dedup   *dedupWorkload // nil: unconditional writes, and no clock jumps
-	batches *batches       // nil: all requests are of one row
+	o        Options
+	rng      *rand.Rand
+	now      time.Duration
+	skipped  time.Duration // sum of the clock jumps so far
+	queue    queue
+	events   uint64 // events scheduled so far
+	groups   []uint64
+	nodes    []*node
+	rosters  map[uint64]*roster // of each group
+	removed  []replicaOf        // replicas that an owner has tried to remove from their groups
+	workload workload
+	faults   faults
+	plan     plan
+	lost     *node          // the permanently lost node, or nil
+	elastic  *elastic       // nil: the rosters change at random
+	dedup    *dedupWorkload // nil: unconditional writes, and no clock jumps
+	batches  *batches       // nil: all requests are of one row
 	// logCache is small in some runs, so that logs are read from the disk.
 	logCache int
 	// logBytes is small in some runs, so that replicas need snapshots.
@@ -108,7 +119,7 @@ type world struct {
 	healed    bool          // the fault phase is over
 	idleUntil time.Duration // clients start no request before this time
 	broken    map[link]int  // number of active cuts of each link
-	check *checker
+	check     *checker
 	report    Report
 	hash      hash.Hash64
 }
@@ -120,14 +131,8 @@ func Run(o Options) Report {
 	w.faults = w.drawFaults()
 	w.logCache = pick(w, 1<<10, 16<<10, 64<<20)
 	w.logBytes = pick[int64](w, 1, 4<<10, 64<<20)
-	for i := range 2 + w.rng.IntN(2) {
-		w.groups = append(w.groups, uint64(i)+2)
-	}
-	if o.Elastic {
-		w.groups = append(w.groups, membersGroup)
-	}
+	w.chooseWorkload()
 	w.check = newChecker(w.groups)
-	w.dedup, w.batches = newDedupWorkload(w), newBatches(w)
 	w.check.reshapes = o.Reshape
 	w.plan = w.drawPlan()
 	w.trace("seed %d, %d tables, %+v, %+v", o.Seed, len(w.groups), w.faults, w.plan)
@@ -140,18 +145,12 @@ func Run(o Options) Report {
 	for _, n := range w.nodes {
 		n.start()
 	}
-	for i := range clients {
-		c := &client{w: w, number: i}
-		w.clients = append(w.clients, c)
-		w.after(w.between(0, 10*time.Millisecond), c.next)
-	}
-	w.startFaults()
-	w.dedup.startClockJumps(w)
+	w.workload.start()
 	if o.Reshape {
 		w.startReshaping()
 	}
 	w.loop()
-	w.report.Acked = w.check.acknowledged()
+	w.report.Acked = w.workload.acknowledged()
 	if w.ok() {
 		w.finish()
 	}
@@ -164,6 +163,21 @@ func Run(o Options) Report {
 	w.report.End = w.now
 	w.report.Hash = w.hash.Sum64()
 	return w.report
+}
+
+// chooseWorkload sets the tables of the run and what its clients do.
+func (w *world) chooseWorkload() {
+	if w.o.HistoryTable {
+		w.groups, w.workload = []uint64{uint64(historyTable)}, newHistoryWorkload(w)
+		return
+	}
+	for i := range 2 + w.rng.IntN(2) {
+		w.groups = append(w.groups, uint64(i)+2)
+	}
+	if w.o.Elastic {
+		w.groups = append(w.groups, membersGroup)
+	}
+	w.workload, w.dedup, w.batches = &rowWorkload{w: w}, newDedupWorkload(w), newBatches(w)
 }
 
 func (w *world) ok() bool { return len(w.check.findings) == 0 }
@@ -183,7 +197,7 @@ func (w *world) loop() {
 
 // heal ends the fault phase and restarts the crashed nodes.
 func (w *world) heal() {
-	if w.now < maxFaultPhase && w.check.acknowledged() < MinAcked {
+	if w.now < maxFaultPhase && w.workload.acknowledged() < MinAcked {
 		w.after(faultPhase/10, w.heal)
 		return
 	}
@@ -200,10 +214,8 @@ func (w *world) heal() {
 
 // converged reports whether no request is pending and every table has converged.
 func (w *world) converged() bool {
-	for _, c := range w.clients {
-		if c.op != nil {
-			return false
-		}
+	if w.workload.pending() != "" {
+		return false
 	}
 	return !slices.ContainsFunc(w.groups, func(g uint64) bool { return !w.groupConverged(g) }) && (w.elastic == nil || w.elastic.converged())
 }
@@ -246,12 +258,7 @@ func (w *world) describe() string {
 			fmt.Fprintf(&b, "\ngroup %d at %s: %+v", g, n.name, p)
 		}
 	}
-	for _, c := range w.clients {
-		if c.op != nil {
-			fmt.Fprintf(&b, "\nclient %d waits for group %d since %s", c.number, c.op.group, c.op.began)
-		}
-	}
-	return b.String()
+	return b.String() + w.workload.pending()
 }
 
 // finish checks the tables as they are on each node at the end.
@@ -278,18 +285,29 @@ func (n *node) checkFinal(group uint64) error {
 	if err != nil {
 		return err
 	}
-	rows, err := n.rows(group)
-	if err != nil {
-		return err
-	}
 	if err := n.checkLog(group); err != nil {
 		return err
 	}
 	p, _ := n.stepper.Progress(group)
 	n.w.trace("end %s %d: %d %x", n.name, group, p.Applied, sum)
 	n.recordConf(group, &p)
-	n.w.check.checkFinal(replicaOf{group, p.Replica}, tableAt{p.Applied, sum}, rows)
-	return nil
+	n.w.check.checkFinal(replicaOf{group, p.Replica}, tableAt{p.Applied, sum})
+	return n.w.workload.checkState(n, replicaOf{group, p.Replica}, p.Applied)
+}
+
+// clock returns the time that nodes see: the event time on their scale, plus all clock jumps.
+func (w *world) clock() time.Duration { return w.onClock(w.now) + w.skipped }
+
+// onClock converts a duration of the event time to the nodes' clocks, and inEventTime back, rounding up.
+func (w *world) onClock(d time.Duration) time.Duration {
+	if w.o.HistoryTable {
+		return d * historyScale
+	}
+	return d
+}
+
+func (w *world) inEventTime(d time.Duration) time.Duration {
+	return (d + w.onClock(1) - 1) / w.onClock(1)
 }
 
 // chance returns true with probability p.

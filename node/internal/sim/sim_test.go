@@ -51,6 +51,9 @@ func replay(o sim.Options) string {
 	if o.Elastic {
 		how += " TIDAL_SIM_ELASTIC=1"
 	}
+	if o.HistoryTable {
+		how += " TIDAL_SIM_HISTORY=1"
+	}
 	return "to replay it with a trace: " + how + " go test ./node/internal/sim -run 'TestGuaranteesHoldForChosenSeed$' -v"
 }
 
@@ -91,6 +94,10 @@ func runSeeds(t *testing.T, short string, o sim.Options) (sum sim.Report) {
 		sum.Snapshots += r.Snapshots
 		sum.Resumed += r.Resumed
 		sum.Quiescences += r.Quiescences
+		sum.Responses += r.Responses
+		sum.Events += r.Events
+		sum.Trimmed += r.Trimmed
+		sum.Expiries += r.Expiries
 		sum.Passes += r.Passes
 		sum.End += r.End
 	}
@@ -117,6 +124,7 @@ func TestGuaranteesHoldForChosenSeed(t *testing.T) {
 	r := run(t, sim.Options{
 		Seed: seed, Defect: rafthost.Defect(defect), Trace: t.Output(), Sideload: os.Getenv("TIDAL_SIM_SIDELOAD") != "",
 		Reshape: os.Getenv("TIDAL_SIM_RESHAPE") != "", Elastic: os.Getenv("TIDAL_SIM_ELASTIC") != "",
+		HistoryTable: os.Getenv("TIDAL_SIM_HISTORY") != "",
 	})
 	if len(r.Findings) > 0 {
 		t.Fatal(strings.Join(r.Findings, "\n"))
@@ -192,7 +200,7 @@ func requireDetected(t *testing.T, o sim.Options, recorded []uint64, passed map[
 		if passed[seed] {
 			return
 		}
-		if r := run(t, sim.Options{Seed: seed, Reshape: o.Reshape, Elastic: o.Elastic, Sideload: o.Sideload}); len(r.Findings) > 0 {
+		if r := run(t, sim.Options{Seed: seed, Reshape: o.Reshape, Elastic: o.Elastic, Sideload: o.Sideload, HistoryTable: o.HistoryTable}); len(r.Findings) > 0 {
 			t.Errorf("seed %d fails without the defect too: %s", seed, r.Findings[0])
 		}
 		passed[seed] = true

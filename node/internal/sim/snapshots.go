@@ -9,7 +9,9 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/internal/mvcc"
 	"tidal/node/internal/rafthost"
+	"tidal/node/internal/store"
 	"tidal/node/internal/table"
 )
 
@@ -150,9 +152,20 @@ func (n *node) checkInstalled(group uint64) {
 	if !here {
 		return
 	}
-	if err := n.checkRows(replicaOf{group, p.Replica}, p.Applied); err != nil {
+	if err := errors.Join(n.damageSnapshot(group), n.w.workload.checkState(n, replicaOf{group, p.Replica}, p.Applied)); err != nil {
 		n.w.check.violation("node %s: %v", n.name, err)
 	}
+}
+
+// damageSnapshot injects the defects of snapshots that lack a keyspace.
+func (n *node) damageSnapshot(group uint64) error {
+	sub, damaged := map[HistoryDefect]byte{SnapshotLacksPast: mvcc.SubPast, SnapshotLacksLeases: mvcc.SubLease}[n.w.o.History]
+	if !damaged {
+		return nil
+	}
+	b := n.db.NewBatch()
+	b.DeleteRange(store.GroupKey(group, sub), store.GroupEnd(group, sub))
+	return b.Commit(false)
 }
 
 // snapshotSink builds a table's machine from an incoming snapshot.
