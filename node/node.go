@@ -242,7 +242,7 @@ func (n *node) prepare(ctx context.Context) error {
 	}
 	n.db, err = store.Open(filepath.Join(c.Node.Data, databaseFolder), store.Options{
 		FS: n.o.Disk, Log: n.log, Fatal: n.reportFatal, NoSpace: n.space.OnNoSpace, Paced: true, SideloadBytes: n.o.Limits.SideloadBytes,
-		Full: n.space.Full, OpenFiles: n.files.Database,
+		Full: n.space.Full, OpenFiles: n.files.Database, CacheBytes: c.Disk.CacheBytes(),
 		Yield: n.handshakes.Crowded, // until they are connected, clients open ever more connections
 		Opening: func(file string, offset int64) {
 			n.port.report(fmt.Sprintf("opening its database, at byte %d of %s", offset, file))

@@ -295,7 +295,7 @@ func badKeys() map[string]map[string]string {
 	return map[string]map[string]string{
 		"node.id": {"B": "node.id"}, "node.data": {"text": "text"}, "node.listen": {"x": "node.listen"}, "node.advertise": {"x": "node.advertise"},
 		"node.zone": {"z/1": "node.zone"}, "metrics.listen": {"x": "metrics.listen"}, "node.drain_delay": {"16s": "node.drain_delay"}, "disk.ballast": {"x": "disk.ballast"}, "disk.reserve": {"x": "disk.reserve"}, "cluster.name": {"P": "cluster.name"},
-		"etcd.progress_interval": {"0s": "etcd.progress_interval"},
-		"cluster.join":           {"x": "cluster.join"}, "cluster.members": {"x": "cluster.members"}, "tls.ca": {"x": "tls"}, "tls.cert": {"x": "tls"}, "tls.key": {"x": "tls"},
+		"etcd.progress_interval": {"0s": "etcd.progress_interval"}, "disk.cache": {"x": "disk.cache"},
+		"cluster.join": {"x": "cluster.join"}, "cluster.members": {"x": "cluster.members"}, "tls.ca": {"x": "tls"}, "tls.cert": {"x": "tls"}, "tls.key": {"x": "tls"},
 	}
 }

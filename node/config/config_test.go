@@ -25,6 +25,7 @@ drain_delay = "7s"
 [disk]
 ballast = "auto"
 reserve = "4GiB"
+cache = "1GiB"
 
 [cluster]
 name = "prod"
@@ -81,7 +82,7 @@ func TestLoadFileRecordsSourceOfEachKey(t *testing.T) {
 			}
 			want := config.Config{
 				Node:    config.Node{ID: "a", Data: filepath.Join(dir, "data"), Listen: "0.0.0.0:8433", Advertise: "https://10.0.0.1:8433", Zone: "z1", DrainDelay: "7s"},
-				Disk:    config.Disk{Ballast: config.Auto, Reserve: "4GiB"},
+				Disk:    config.Disk{Ballast: config.Auto, Reserve: "4GiB", Cache: "1GiB"},
 				Cluster: config.Cluster{Name: "prod", Join: []string{"https://10.0.0.7:8433"}, Members: map[string]string{"a": "https://node-a:8433", "b": "https://[2001:db8::2]:8433", "c": "https://node-c.example.:8433"}},
 				TLS:     config.TLS{CA: filepath.Join(dir, "certs/bundle.crt"), Cert: "/etc/tidal/tls.crt", Key: filepath.Join(dir, "tls.key")},
 				Metrics: config.Metrics{Listen: ":9433"},

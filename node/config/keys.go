@@ -63,6 +63,10 @@ func Keys() []Key {
 			text: func(c *Config) *string { return &c.Disk.Reserve },
 		},
 		{
+			Name: "disk.cache", Form: "SIZE", Doc: "memory for caching the database's blocks; 64MiB by default",
+			text: func(c *Config) *string { return &c.Disk.Cache },
+		},
+		{
 			Name: "cluster.name", Form: "NAME", Doc: "name of the cluster, as its certificates carry it",
 			text: func(c *Config) *string { return &c.Cluster.Name },
 		},

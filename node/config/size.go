@@ -61,6 +61,15 @@ func sizeOf(text string, auto, total int64) (int64, error) {
 	return int64(float64(total) * percent / 100), nil
 }
 
+// minCache is the smallest block cache. The rows that are not flushed yet count against it.
+const minCache = 32 << 20
+
+// CacheBytes returns the size of the block cache, or 0 for the default.
+func (d Disk) CacheBytes() int64 {
+	size, _ := ParseSize(d.Cache) // Validate reports an invalid size
+	return size
+}
+
 // Sizes returns the ballast and the reserve in bytes, for a file system of total bytes. An invalid size is 0.
 func (d Disk) Sizes(total int64) (ballast, reserve int64) {
 	ballast, _ = sizeOf(d.Ballast, min(total/autoBallast, maxBallast), total)

@@ -112,6 +112,14 @@ func (v *validator) disk() {
 			v.add(x.key, "as auto, 512MiB, 1.5GB or 5%", "%v", err)
 		}
 	}
+	const cache, hint = "disk.cache", "as 64MiB or 2GiB"
+	switch size, err := ParseSize(d.Cache); {
+	case d.Cache == "":
+	case err != nil:
+		v.add(cache, hint, "%v", err)
+	case size < minCache:
+		v.add(cache, hint, "%q is less than %dMiB", d.Cache, minCache>>20)
+	}
 }
 
 func (v *validator) members() {

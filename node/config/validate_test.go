@@ -56,6 +56,8 @@ func TestValidateNamesEachProblemWithHint(t *testing.T) {
 		{"joins the members", valid, func(c *config.Config) { c.Node.ID, c.Node.Advertise = strings.Repeat("z", 63), "https://z:1" }, ""},
 		{"metrics", valid, func(c *config.Config) { c.Metrics.Listen = ":9433" }, ""},
 		{"metrics on the node's port", valid, func(c *config.Config) { c.Metrics.Listen = ":8433" }, "metrics.listen: "},
+		{"cache as a share", valid, func(c *config.Config) { c.Disk.Cache = "5%" }, `disk.cache: "5%" is not a size`},
+		{"cache without a unit", valid, func(c *config.Config) { c.Disk.Cache = "512" }, `disk.cache: "512" is less than 32MiB`},
 		{"progress without a unit", valid, func(c *config.Config) { c.Etcd.ProgressInterval = "5" }, `etcd.progress_interval: "5" is not a duration`},
 		{"progress too often", valid, func(c *config.Config) { c.Etcd.ProgressInterval = "0s" }, `etcd.progress_interval: "0s" is less than 100ms`},
 		{"delay without a unit", valid, func(c *config.Config) { c.Node.DrainDelay = "5" }, `node.drain_delay: "5" is not a duration (as 0s or 5s)`},
