@@ -7,6 +7,9 @@ import (
 	"tidal/node/internal/store"
 )
 
+// stepsPerSeek is about how many steps of a view cost as much as one seek.
+const stepsPerSeek = 6
+
 // eachPast is each for a place that later changes follow. It merges the current heads with the past ones: a row's
 // head at that place is the first one that was replaced there or later, or else the current one. If that head was put
 // later too, the row did not exist.
@@ -33,7 +36,7 @@ func merge(heads *store.View, past *pastRows, f func(key, stored []byte) error) 
 		}
 		return f(key, stored)
 	}
-	more, err := heads.Seek(nil), past.seek(nil)
+	more, err := heads.Seek(nil), past.settle(past.view.Seek(nil))
 	for err == nil && (more || past.valid) {
 		order := 1
 		switch {
@@ -61,13 +64,12 @@ type pastRows struct {
 	at     history.Cursor
 	valid  bool   // the view stands at a head
 	key    []byte // of that row
-	target []byte // buffer for seeks
+	target []byte // database key to advance to
 }
 
-// seek moves to the first row at or after a database key. It seeks past the older heads, of which a row may have
-// millions.
-func (p *pastRows) seek(to []byte) error {
-	for p.valid = p.view.Seek(to); p.valid; p.valid = p.view.Seek(p.target) {
+// settle moves on from the view's position, if it has one, to the first head that was replaced at the place or later.
+func (p *pastRows) settle(valid bool) error {
+	for p.valid = valid; p.valid; p.valid = p.advance() {
 		shared, replaced, err := splitPast(p.view.Key())
 		if err != nil {
 			return err
@@ -82,4 +84,21 @@ func (p *pastRows) seek(to []byte) error {
 	return nil
 }
 
-func (p *pastRows) next() error { return p.seek(append(p.target, 0xff)) }
+// next moves to the next row.
+func (p *pastRows) next() error {
+	p.target = append(p.target, 0xff)
+	return p.settle(p.advance())
+}
+
+// advance moves the view to the target, which is ahead of it. Most rows have few past heads, and some have millions.
+func (p *pastRows) advance() bool {
+	for range stepsPerSeek {
+		if !p.view.Next() {
+			return false
+		}
+		if bytes.Compare(p.view.Key(), p.target) >= 0 {
+			return true
+		}
+	}
+	return p.view.Seek(p.target)
+}

@@ -190,6 +190,26 @@ func TestSpaceReturnsWithoutFurtherWrites(t *testing.T) {
 	}
 }
 
+func TestSpaceOfTrimmedHistoryReturns(t *testing.T) {
+	for _, sub := range []byte{store.SubPast, store.SubValue} {
+		withReclaimer(t, func(r *reclaiming) {
+			key := func(i int) []byte { return fmt.Appendf(store.GroupKey(2, sub), "%07d", i) }
+			value := make([]byte, 256<<10)
+			for i := range 48 {
+				_, _ = r.random.Read(value)
+				set(t, r.DB, string(key(i)), string(value))
+			}
+			r.settle()
+			b := r.NewBatch()
+			for i := range 48 {
+				b.Delete(key(i))
+			}
+			check(t, b.Commit(true))
+			r.expect(20*time.Second, 2*mib, 1, 0)
+		})
+	}
+}
+
 // TestDroppedTablesFreeSharedFiles: small tables share files, and so do the ends of large ones.
 func TestDroppedTablesFreeSharedFiles(t *testing.T) {
 	for _, rows := range []int{128, 600} {
