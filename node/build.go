@@ -122,7 +122,10 @@ func (n *node) buildServices() {
 		Node: c.Node.ID, Metadata: n.cluster.Metadata, Replicas: n.tables, Owner: n.ownerOf, Call: n.net.Call,
 		OnDiffer: n.meters.Differ, Every: n.o.Limits.CompareEvery, Log: n.log,
 	})
-	n.exporter = export.New(export.Options{Node: c.Node.ID, Cluster: n.cluster, Tables: n.tables, Host: n.host, DB: n.db})
+	n.exporter = export.New(export.Options{
+		Node: c.Node.ID, Cluster: n.cluster, Tables: n.tables, Host: n.host, DB: n.db,
+		Authorize: func(p api.Principal, table string) error { return n.rows.Authorize(p, table, api.RoleReader) },
+	})
 	n.cluster.Handle(wire.MethodExport, n.exporter.Answer)
 	n.requests = requests.New(n.identity.Incarnation, c.Node.Data, n.log)
 }
@@ -135,7 +138,7 @@ func (n *node) buildFront() {
 		NoPatience: n.o.Faults.NoPatience, Observe: n.observeRow, Brake: n.cluster.Peers.LoopStarves,
 	})
 	n.rows = kv.New(kv.Options{
-		Node: self.Node, Router: n.router, TableID: n.cluster.Metadata.TableID, NewID: newRequest, Access: n.accessOf,
+		Node: self.Node, Router: n.router, TableID: n.cluster.Metadata.TableID, NewID: newRequest, Access: n.accessOf, HasHistory: n.hasHistory,
 		Level: func() uint64 { return n.cluster.View().Level }, Owned: func(table string) bool { return n.ownerOf(table) != "" },
 		Fence: n.cluster.Gate.Fence, Explain: n.cluster.Peers.Explain, Latency: n.pace.Observe, Report: n.requests.Count,
 	})
@@ -181,9 +184,15 @@ func (n *node) accessOf(client string) *api.Access {
 	return nil
 }
 
+// hasHistory implements kv.Options.HasHistory.
+func (n *node) hasHistory(name string) bool {
+	t, exists := n.cluster.View().TableNamed(name)
+	return exists && t.History.On
+}
+
 // exportTable implements server.Options.Export.
-func (n *node) exportTable(ctx context.Context, name string, local bool) (api.Export, server.Snapshot, error) {
-	return n.exporter.Open(ctx, name, local)
+func (n *node) exportTable(ctx context.Context, read *api.Request, revisions bool) (api.Export, server.Snapshot, error) {
+	return n.exporter.Open(ctx, read, revisions)
 }
 
 // watch implements server.Watch.

@@ -229,6 +229,11 @@ func TestOpenAPIDescribesResponsesOfRealNode(t *testing.T) {
 	ask("DELETE "+row, "", "", 204)
 	ask("PUT "+one+"/history", "", `{"history":"1h"}`, 200)
 	ask("PUT "+one+"/history", "", `{"history":"off"}`, 400)
+	ask("POST "+one+"/load/begin", "", "", 412)
+	ask("POST "+one+"/load/rows", "", `{"lease":"1","ttl":5}`, 412)
+	ask("POST "+one+"/load/rows", "", `{"key":"k","value":""}`, 400)
+	ask("POST "+one+"/load/end", "", `{"revision":1}`, 204)
+	ask("GET "+one+"/export", "?revisions=true", "", 200)
 
 	const access = "/v1/access/{client}"
 	ask("POST "+access+"/revoke", "", `{"tables":["t"]}`, 409)

@@ -74,7 +74,7 @@ func badValues() map[string][]wrong {
 		"--endpoint": each("endpoint", "ftp://a", "a:1", "nohost", "https://", "https://a:99999", "https://a:1/x", "https://a:1?q", "https://u:p@a:1", "https://a:1#f", "https://a:0", "https://:1", "https://a b:1"),
 		"--ca":       each("go with --endpoint", "nowhere"), "--cert": each("go with --endpoint", "nowhere"), "--key": each("go with --endpoint", "nowhere"),
 		"certs check --cluster": each("has no cluster", "nowhere"), "certs verify --cluster": each("has no cluster", "nowhere"),
-		"access grant --role": each("reader or writer", "admin", "Writer"), "access grant --table": each("table name", "T", "a b"), "access revoke --table": each("table name", "T"), "--etcd": text,
+		"access grant --role": each("reader or writer", "admin", "Writer"), "access grant --table": each("table name", "T", "a b"), "access revoke --table": each("table name", "T"), "--etcd": text, "--no-grants": text,
 		"--history": each("want a retention", "10m", "1", "off", "-1h", "366d"),
 
 		"--output": each("unknown form", "yaml", "JSON", "table,json"),

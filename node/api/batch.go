@@ -5,6 +5,8 @@ type Change struct {
 	Key    string
 	Value  []byte // of a put
 	Delete bool
+	// Head is set in exports, backups and loads of a history table. A batch takes none.
+	Head *RowHead
 }
 
 // Size returns the bytes of keys and values that the request holds.
@@ -34,10 +36,15 @@ type Row struct {
 	Key     string  `json:"key"`
 	Version Version `json:"version"`
 	Value   []byte  `json:"value_base64"`
+	// KeyBase64 is the key if that is not UTF-8, as only a history table allows. In JSON, Key is empty then. The Go client
+	// fills it in.
+	KeyBase64 []byte `json:"key_base64,omitempty"`
 }
 
 // Page is a part of a scan.
 type Page struct {
 	Rows []Row  `json:"rows"`
 	Next string `json:"next,omitempty"` // last key of the page; "" if no more rows follow
+	// NextBase64 is that key if it is not UTF-8. In JSON, Next is inexact then. The Go client corrects it.
+	NextBase64 []byte `json:"next_base64,omitempty"`
 }

@@ -56,13 +56,22 @@ func CheckNode(id string) error {
 // CheckKey returns a bad-request error unless key is a row's key: 1 to MaxKey
 // bytes of UTF-8.
 func CheckKey(key string) error {
+	if err := CheckKeyBytes(key); err != nil {
+		return err
+	}
+	if !utf8.ValidString(key) {
+		return &Error{Code: CodeBadRequest, Message: "the row's key is not UTF-8", Hint: "only a history table takes keys of any bytes"}
+	}
+	return nil
+}
+
+// CheckKeyBytes is CheckKey for a history table, whose keys are any bytes.
+func CheckKeyBytes(key string) error {
 	switch {
 	case key == "":
 		return &Error{Code: CodeBadRequest, Message: "the row's key is empty: want 1 to 1024 bytes of UTF-8"}
 	case len(key) > MaxKey:
 		return &Error{Code: CodeBadRequest, Message: fmt.Sprintf("the row's key has %d bytes: the limit is %d", len(key), MaxKey)}
-	case !utf8.ValidString(key):
-		return &Error{Code: CodeBadRequest, Message: "the row's key is not UTF-8"}
 	}
 	return nil
 }

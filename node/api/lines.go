@@ -2,6 +2,7 @@ package api
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/base64"
 	"encoding/binary"
 	"fmt"
@@ -13,8 +14,9 @@ import (
 // which makes it several times faster than a general JSON decoder. Unknown fields, duplicate
 // fields and invalid UTF-8 are errors.
 type batchParser struct {
-	b     []byte // rest of the current line or array
-	arena []byte // storage for unescaped and base64-decoded values; never reallocated
+	b      []byte // rest of the current line or array
+	arena  []byte // storage for unescaped and base64-decoded values; never reallocated
+	stored bool   // the line is one of ParseRowLine
 }
 
 // ParseChanges parses a batch whose first line has the number first. Values may alias body. The
@@ -74,7 +76,7 @@ func (p *batchParser) array() (changes []Change, _ *Error) {
 		if err != nil {
 			return nil, err
 		}
-		if err = checkChange(&c, seen); !utf8.Valid(start[:len(start)-len(p.b)]) {
+		if err = p.check(&c, seen); !utf8.Valid(start[:len(start)-len(p.b)]) {
 			err = badLine("it is not UTF-8")
 		}
 		if err != nil {
@@ -104,17 +106,18 @@ func (e *Error) inLine(n int) *Error {
 
 // ParseBytes returns how many bytes ParseChanges allocates for values at most.
 func ParseBytes(body []byte) int {
-	if bytes.IndexByte(body, '\\') < 0 && !bytes.Contains(body, []byte(fieldBase64)) {
+	if bytes.IndexByte(body, '\\') < 0 && !bytes.Contains(body, []byte("_base64")) {
 		return 0
 	}
 	return len(body)
 }
 
 const (
-	fieldKey    = "key"
-	fieldValue  = "value"
-	fieldBase64 = "value_base64"
-	fieldDelete = "delete"
+	fieldKey       = "key"
+	fieldKeyBase64 = "key_base64"
+	fieldValue     = "value"
+	fieldBase64    = "value_base64"
+	fieldDelete    = "delete"
 	// fieldVersion is accepted and ignored, so that the output of a scan is a valid batch.
 	fieldVersion = "version"
 )
@@ -126,7 +129,7 @@ func badLine(format string, args ...any) *Error {
 }
 
 // field is a bit set of the fields in a line.
-type field uint8
+type field uint16
 
 const (
 	hasKey field = 1 << iota
@@ -134,6 +137,13 @@ const (
 	hasBase64
 	hasDelete
 	hasVersion
+	hasKeyBase64
+	hasCreated
+	hasModified
+	hasWrites
+	hasLease
+
+	hasHead = hasCreated | hasModified | hasWrites | hasLease
 )
 
 // object reads the fields of a change.
@@ -186,11 +196,15 @@ func (p *batchParser) line() (Change, *Error) {
 	if len(p.b) > 0 {
 		return c, badLine("unexpected data follows the JSON object")
 	}
-	return c, checkChange(&c, seen)
+	return c, p.check(&c, seen)
 }
 
-func checkChange(c *Change, seen field) *Error {
-	switch seen &^ hasVersion {
+// check validates a change that has the fields in seen.
+func (p *batchParser) check(c *Change, seen field) *Error {
+	if seen&hasKeyBase64 != 0 {
+		seen = seen&^hasKeyBase64 | hasKey
+	}
+	switch seen &^ (hasVersion | hasHead) {
 	case hasKey | hasValue, hasKey | hasBase64, hasKey | hasDelete:
 	default:
 		if seen&hasKey == 0 {
@@ -198,13 +212,17 @@ func checkChange(c *Change, seen field) *Error {
 		}
 		return badLine("it needs exactly one of value, value_base64 and delete")
 	}
-	if err := CheckKey(c.Key); err != nil {
+	if err := CheckKeyBytes(c.Key); err != nil {
 		return badLine("%s", AsError(err).Message)
 	}
-	if len(c.Value) > MaxValue {
-		return &Error{Code: CodeTooLarge, Message: fmt.Sprintf("the row's value has %d bytes: the limit is %d", len(c.Value), MaxValue)}
+	limit := MaxValue
+	if p.stored {
+		limit = MaxHistoryValue
 	}
-	return nil
+	if len(c.Value) > limit {
+		return &Error{Code: CodeTooLarge, Message: fmt.Sprintf("the row's value has %d bytes: the limit is %d", len(c.Value), limit)}
+	}
+	return checkHead(c, seen&hasHead)
 }
 
 // field reads a field and its value into c.
@@ -219,24 +237,16 @@ func (p *batchParser) field(c *Change) (field, *Error) {
 	switch string(name) {
 	case fieldKey:
 		name, err = p.string(fieldKey)
-		c.Key = string(name)
-		return hasKey, err
+		return hasKey, cmp.Or(err, c.setKey(name))
+	case fieldKeyBase64:
+		name, err = p.base64(fieldKeyBase64)
+		return hasKeyBase64, cmp.Or(err, c.setKey(name))
 	case fieldValue:
 		c.Value, err = p.string(fieldValue)
 		return hasValue, err
 	case fieldBase64:
-		text, wrong := p.string(fieldBase64)
-		if wrong != nil {
-			return 0, wrong
-		}
-		at := len(p.arena)
-		all, bad := base64.StdEncoding.AppendDecode(p.arena, text)
-		if bad != nil || base64.StdEncoding.EncodedLen(len(all)-at) != len(text) { // the decoder skips line ends
-			return 0, badLine("value_base64 is not in base64 with padding, as of RFC 4648")
-		}
-		p.arena = all
-		c.Value = all[at:len(all):len(all)]
-		return hasBase64, nil
+		c.Value, err = p.base64(fieldBase64)
+		return hasBase64, err
 	case fieldVersion:
 		_, err = p.string(fieldVersion)
 		return hasVersion, err
@@ -248,7 +258,38 @@ func (p *batchParser) field(c *Change) (field, *Error) {
 		c.Delete = true
 		return hasDelete, nil
 	}
+	if p.stored {
+		if f, wrong := p.headField(name, c); f != 0 {
+			return f, wrong
+		}
+	}
 	return 0, badLine("unknown field %q", clip(string(name)))
+}
+
+// setKey takes the value of key or key_base64. A line may have both, if one is empty.
+func (c *Change) setKey(key []byte) *Error {
+	switch {
+	case c.Key == "":
+		c.Key = string(key)
+	case len(key) > 0:
+		return badLine("it has two keys: a field appears twice, or both key and key_base64 are set")
+	}
+	return nil
+}
+
+// base64 reads and decodes a string. The result aliases the arena.
+func (p *batchParser) base64(what string) ([]byte, *Error) {
+	text, wrong := p.string(what)
+	if wrong != nil {
+		return nil, wrong
+	}
+	at := len(p.arena)
+	all, bad := base64.StdEncoding.AppendDecode(p.arena, text)
+	if bad != nil || base64.StdEncoding.EncodedLen(len(all)-at) != len(text) { // the decoder skips line ends
+		return nil, badLine("%s is not in base64 with padding, as of RFC 4648", what)
+	}
+	p.arena = all
+	return all[at:len(all):len(all)], nil
 }
 
 // space skips JSON whitespace.
@@ -396,17 +437,25 @@ func hex4(b []byte) (r rune, ok bool) {
 	return r, true
 }
 
-// AppendChange appends a change as a line of a batch.
+// AppendChange appends a change as a line of a batch, or with its head as one of ParseRowLine.
 func AppendChange(dst []byte, c *Change) []byte {
-	dst = AppendJSON(append(dst, `{"key":`...), c.Key)
+	if utf8.ValidString(c.Key) {
+		dst = AppendJSON(append(dst, RowLinePrefix...), c.Key)
+	} else { // the empty key keeps the prefix, so that an earlier release takes the line for a row and refuses it
+		dst = append(dst, RowLinePrefix+`"","key_base64":"`...)
+		dst = append(base64.StdEncoding.AppendEncode(dst, []byte(c.Key)), '"')
+	}
 	switch {
 	case c.Delete:
 		dst = append(dst, `,"delete":true`...)
-	case utf8.Valid(c.Value):
+	case len(c.Value) <= MaxValue && utf8.Valid(c.Value): // a larger one could exceed MaxRowLine as text
 		dst = AppendJSON(append(dst, `,"value":`...), string(c.Value))
 	default:
 		dst = append(dst, `,"value_base64":"`...)
 		dst = append(base64.StdEncoding.AppendEncode(dst, c.Value), '"')
+	}
+	if c.Head != nil {
+		dst = appendHead(dst, c.Head)
 	}
 	return append(dst, "}\n"...)
 }

@@ -49,7 +49,10 @@ func (c Chain) Sources(names []string) ([]Source, error) {
 	var sources []Source
 	for _, t := range c.last().Tables {
 		if len(names) == 0 || slices.Contains(names, t.Name) {
-			sources = append(sources, Source{Name: t.Name, Replicas: t.Replicas, Rows: c.rows(t.Name)})
+			sources = append(sources, Source{
+				Name: t.Name, Replicas: t.Replicas, Rows: c.rows(t.Name),
+				History: t.History, Revision: t.Revision, Time: t.Time, Leases: c.last().terms[t.Name],
+			})
 		}
 	}
 	return sources, nil

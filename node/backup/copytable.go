@@ -135,7 +135,7 @@ func (c *creation) explain(table string, failures []*sourceError) string {
 func (c *creation) round(ctx context.Context, a attempt) ([]*sourceError, error) {
 	failures, err := c.tryEach(ctx, c.view.sourcesOf(a.table), a)
 	refusedOtherwise := func(e *sourceError) bool { return !e.olderRelease() && api.CodeOf(e) != "" }
-	if !slices.ContainsFunc(failures, (*sourceError).olderRelease) || !a.last && slices.ContainsFunc(failures, refusedOtherwise) {
+	if c.hasHistory(a.table) || !slices.ContainsFunc(failures, (*sourceError).olderRelease) || !a.last && slices.ContainsFunc(failures, refusedOtherwise) {
 		return failures, err
 	}
 	a.scan = true
@@ -148,7 +148,7 @@ func (c *creation) copyStale(ctx context.Context, name string) error {
 		again := false
 		for _, s := range c.view.newestFirst(ctx, name) {
 			failures, err := c.tryEach(ctx, []source{s}, attempt{table: name, local: true})
-			if len(failures) > 0 && failures[0].olderRelease() {
+			if len(failures) > 0 && failures[0].olderRelease() && !c.hasHistory(name) {
 				failures, err = c.tryEach(ctx, []source{s}, attempt{table: name, local: true, scan: true})
 			}
 			if failures == nil {
@@ -222,7 +222,7 @@ func (c *creation) copyFrom(ctx context.Context, s source, a attempt) error {
 	if r.header.Incremental = c.o.Since.has(a.table); r.header.Incremental {
 		rows = diff(c.o.Since.rows(a.table), rows)
 	}
-	return c.w.table(r.header, rows)
+	return c.w.table(r.header, rows, r.terms...)
 }
 
 // counting counts and reports the rows of a source, and passes its error through failed.

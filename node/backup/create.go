@@ -58,7 +58,11 @@ func Create(ctx context.Context, cl *client.Client, out io.Writer, o CreateOptio
 	if err != nil {
 		return Contents{}, err
 	}
-	h := Header{Cluster: c.view.status.Cluster, ClusterID: c.view.status.ClusterID, Created: time.Now().UTC()}
+	access, err := c.readAccess(ctx)
+	if err != nil {
+		return Contents{}, fmt.Errorf("read the grants: %w", err)
+	}
+	h := Header{Format: c.format(excluded, access), Cluster: c.view.status.Cluster, ClusterID: c.view.status.ClusterID, Created: time.Now().UTC()}
 	if len(o.Since) > 0 {
 		h.Base = o.Since.last().SHA256
 	}
@@ -66,7 +70,10 @@ func Create(ctx context.Context, cl *client.Client, out io.Writer, o CreateOptio
 	if err == nil { // the writer can do without
 		defer func() { _ = spool.Close() }() // its content is not needed
 	}
-	if c.w, err = newWriter(out, spool, h, excluded...); err != nil {
+	if c.w, err = newWriter(out, spool, h, excluded...); err == nil {
+		err = c.w.access(access)
+	}
+	if err != nil {
 		return Contents{}, err
 	}
 	for _, name := range slices.Sorted(maps.Keys(c.view.tables)) {
@@ -90,6 +97,25 @@ type creation struct {
 	view *view
 	// givenUp has the view.dependency of each table that could not be read, so that the same wait is not repeated.
 	givenUp map[string]bool
+}
+
+// format returns the lowest format that can hold the backup.
+func (c *creation) format(excluded []string, access []api.Access) int {
+	needed := len(access) > 0 || len(c.o.Since) > 0 && c.o.Since.last().Format >= historyFormat
+	for name, t := range c.view.tables {
+		if _, skipped := slices.BinarySearch(excluded, name); t.History != "" && !skipped {
+			needed = true
+		}
+	}
+	if needed {
+		return historyFormat
+	}
+	return firstFormat
+}
+
+// hasHistory reports whether a table is read with its revisions, which a scan cannot do.
+func (c *creation) hasHistory(table string) bool {
+	return c.w.contents.Format >= historyFormat && c.view.tables[table].History != ""
 }
 
 // excluded returns the sorted names of the tables that are not selected, or an error if a requested one does not exist.
@@ -145,9 +171,9 @@ func (c *creation) carry(name string) error {
 	h := base.table(name).TableHeader
 	h.Incremental, h.Carried = true, true
 	unchanged := func(func(api.Change, error) bool) {}
-	err := c.w.table(h, unchanged)
+	err := c.w.table(h, unchanged, base.terms[name]...)
 	if errors.Is(err, errSpoolFailed) {
-		err = c.w.table(h, unchanged)
+		err = c.w.table(h, unchanged, base.terms[name]...)
 	}
 	if i := slices.IndexFunc(base.Stale, func(g Gap) bool { return g.Table == name }); err == nil && i >= 0 {
 		err = c.w.remark(remark{Stale: name, Reason: base.Stale[i].Reason})

@@ -6,9 +6,14 @@ import (
 	"tidal/node/api"
 )
 
-// Format is the version of the file format that this release writes, and the newest that
-// it reads.
-const Format = 1
+// Format is the newest version of the file format that this release reads and writes.
+const Format = historyFormat
+
+// The formats. A backup has the lowest that can hold it, so that earlier releases restore it if they can.
+const (
+	firstFormat   = 1
+	historyFormat = 2 // adds history tables and grants
+)
 
 // magic begins the first line of every version of the format.
 const magic = `{"tidal_backup":`
@@ -42,6 +47,10 @@ type TableHeader struct {
 	Carried bool `json:"carried,omitempty"`
 	// Scanned marks a table whose pages were read at different moments, all after Position.
 	Scanned bool `json:"scanned,omitempty"`
+	// History is the setting of a history table. Its rows have heads.
+	History  api.History `json:"history,omitempty"`
+	Revision int64       `json:"revision,omitempty"` // of a history table
+	Leases   int         `json:"leases,omitempty"`   // lines between this one and the rows: all leases, also of an incremental table
 }
 
 // remark is a line that release 0.2.0 refuses, and so cannot take the backup for a complete one. It has one name.
@@ -98,6 +107,22 @@ type Contents struct {
 	Stale    []Gap    `json:"stale,omitempty"`    // tables that were read without a quorum
 	Excluded []string `json:"excluded,omitempty"` // tables of the cluster that were not selected
 	Trailing int64    `json:"trailing,omitempty"` // bytes after the backup's end, which are ignored
+
+	Access []api.Access `json:"access,omitempty"` // the grants; all of them, also in an incremental backup
+
+	terms map[string][]api.LeaseTerm // the leases of each table that has any
+}
+
+// setTerms records the leases of a table, in place of those of a discarded attempt.
+func (c *Contents) setTerms(table string, terms []api.LeaseTerm) {
+	if len(terms) == 0 {
+		delete(c.terms, table)
+		return
+	}
+	if c.terms == nil {
+		c.terms = map[string][]api.LeaseTerm{}
+	}
+	c.terms[table] = terms
 }
 
 // record adds a remark about a missing or stale table.

@@ -64,11 +64,20 @@ func TestDamageAtEveryByteIsDetected(t *testing.T) {
 
 func TestMalformedFilesAreRefusedWithCause(t *testing.T) {
 	const head, table, row = `{"tidal_backup":1}` + "\n", `{"table":"t"}` + "\n", `{"key":"k","value":""}` + "\n"
+	const head2, history = `{"tidal_backup":2}` + "\n", `{"table":"t","history":"1h","revision":5,"leases":1}` + "\n"
+	const lease, headed = `{"lease":"2","ttl":9}` + "\n", `{"key":"k","value":"","created":1,"writes":1,`
 	for want, file := range map[string]string{
+		"1 leases in format 1":         seal(head + history + lease),
+		"it is not a lease":            seal(head2 + history + row),
+		"newer than its table":         seal(head2 + history + lease + headed + `"modified":6}` + "\n"),
+		"lacks lease":                  seal(head2 + history + lease + headed + `"modified":1,"lease":"3"}` + "\n"),
+		"only a history table":         seal(head2 + table + headed + `"modified":1}` + "\n"),
+		"grants do not belong":         seal(head2 + table + `{"access":{"client":"app"}}` + "\n"),
+		"client name":                  seal(head2 + `{"access":{"client":"A"}}` + "\n"),
 		"it is empty":                  "",
 		`begins with "\ufeff`:          "\ufeff" + seal(head),
 		"CRLF":                         strings.ReplaceAll(seal(head), "\n", "\r\n"),
-		"it has format 2":              seal(`{"tidal_backup":2,"cluster":[]}` + "\n"),
+		"it has format 3":              seal(`{"tidal_backup":3,"cluster":[]}` + "\n"),
 		"precedes the first table":     seal(head + row),
 		"out of order":                 seal(head + table + row + row),
 		"follows table t":              seal(head + table + table),

@@ -36,11 +36,13 @@ var (
 // parser reads a backup from its start. After an error it must not be used.
 type parser struct {
 	header    firstLine
-	table     TableHeader    // the current one; zero after a remark
-	remarks   []remark       // so far
-	discarded map[string]int // attempts so far, by table
-	checksum  string         // set once the trailer is verified
-	trailing  int64          // bytes after the trailer
+	table     TableHeader     // the current one; zero after a remark
+	terms     []api.LeaseTerm // of the current table
+	access    []api.Access    // so far
+	remarks   []remark        // so far
+	discarded map[string]int  // attempts so far, by table
+	checksum  string          // set once the trailer is verified
+	trailing  int64           // bytes after the trailer
 
 	last, before string // names of the last two tables
 
@@ -97,6 +99,7 @@ func (p *parser) nextTable() (bool, error) {
 			TableHeader
 			remark
 			trailer
+			accessLine
 		}
 		err := json.Unmarshal(p.line, &record)
 		switch {
@@ -104,11 +107,15 @@ func (p *parser) nextTable() (bool, error) {
 			return false, p.damaged("%v", err)
 		case record.SHA256 != "":
 			return false, p.finish(record.SHA256)
+		case record.Access != nil:
+			err = p.noteAccess(record.Access)
 		case record.remark == remark{}:
 			err = p.begin(&record.TableHeader)
 			return err == nil, err
+		default:
+			err = p.note(record.remark)
 		}
-		if err = p.note(record.remark); err != nil {
+		if err != nil {
 			return false, err
 		}
 	}
@@ -127,6 +134,32 @@ func (p *parser) begin(h *TableHeader) error {
 		return p.damaged("table %s is incremental in a full backup", h.Name)
 	}
 	p.table, p.key, p.last, p.before = *h, "", h.Name, p.last
+	return p.readTerms()
+}
+
+// readTerms checks the history of the current table, and reads its leases.
+func (p *parser) readTerms() error {
+	h := &p.table
+	p.terms = nil
+	if h.History == "" && h.Revision == 0 && h.Leases == 0 {
+		return nil
+	}
+	if _, err := h.History.Retention(); err != nil || h.Revision < 1 || h.Leases < 0 || p.header.Format < historyFormat {
+		return p.damaged("table %s has history %.20q, revision %d and %d leases in format %d", h.Name, h.History, h.Revision, h.Leases, p.header.Format)
+	}
+	for range h.Leases {
+		if err := p.readLine(); err != nil {
+			return err
+		}
+		term, err := api.ParseLeaseLine(p.line, p.number)
+		if err != nil {
+			return fmt.Errorf("%w: %s", ErrDamaged, api.AsError(err).Message)
+		}
+		if n := len(p.terms); n > 0 && term.ID <= p.terms[n-1].ID {
+			return p.damaged("the leases are out of order")
+		}
+		p.terms = append(p.terms, term)
+	}
 	return nil
 }
 
@@ -164,11 +197,10 @@ func (p *parser) rows(yield func(api.Change, error) bool) {
 }
 
 func (p *parser) parseRow() (api.Change, error) {
-	changes, err := api.ParseChanges(p.line, p.number)
+	row, err := api.ParseRowLine(p.line, p.number)
 	if err != nil {
 		return api.Change{}, fmt.Errorf("%w: %s", ErrDamaged, api.AsError(err).Message)
 	}
-	row := changes[0]
 	switch {
 	case p.table.Name == "":
 		return row, p.damaged("a row precedes the first table")
@@ -176,9 +208,21 @@ func (p *parser) parseRow() (api.Change, error) {
 		return row, p.damaged("the keys are out of order")
 	case row.Delete && !p.table.Incremental:
 		return row, p.damaged("a full table contains a deletion")
+	case p.table.History == "" && (row.Head != nil || len(row.Value) > api.MaxValue || !row.Delete && api.CheckKey(row.Key) != nil):
+		return row, p.damaged("only a history table can have this row")
+	case row.Head != nil && row.Head.Modified > p.table.Revision:
+		return row, p.damaged("the row is newer than its table")
+	case row.Head != nil && row.Head.Lease != 0 && !hasLease(p.terms, row.Head.Lease):
+		return row, p.damaged("the table lacks lease %s", row.Head.Lease)
 	}
 	p.key = row.Key
 	return row, nil
+}
+
+// hasLease searches leases that are sorted by id.
+func hasLease(terms []api.LeaseTerm, id api.LeaseID) bool {
+	_, found := slices.BinarySearchFunc(terms, id, func(t api.LeaseTerm, id api.LeaseID) int { return cmp.Compare(t.ID, id) })
+	return found
 }
 
 // finish verifies the checksum, and skips what follows it, such as padding or a message of the writing command.
@@ -251,6 +295,7 @@ func verify(r io.Reader) (Contents, error) {
 			break
 		}
 		t := Table{TableHeader: p.table, discarded: p.discarded[p.table.Name]}
+		c.setTerms(t.Name, p.terms)
 		for row, err := range p.rows {
 			if err != nil {
 				return Contents{}, err
@@ -263,6 +308,6 @@ func verify(r io.Reader) (Contents, error) {
 	for _, r := range p.remarks {
 		c.record(r)
 	}
-	c.SHA256, c.Trailing = p.checksum, p.trailing
+	c.SHA256, c.Trailing, c.Access = p.checksum, p.trailing, p.access
 	return c, nil
 }

@@ -16,19 +16,34 @@ type reading struct {
 	header TableHeader
 	rows   Rows
 	close  func()
+	terms  []api.LeaseTerm
 }
 
 // export begins to read a table at one moment.
 func (c *creation) export(ctx context.Context, address string, a attempt) (reading, error) {
-	e, err := c.cl.ExportWith(ctx, address, a.table, client.ExportOptions{Rate: c.o.Rate, Local: a.local, Wait: a.wait})
+	revisions := c.hasHistory(a.table)
+	e, err := c.cl.ExportWith(ctx, address, a.table, client.ExportOptions{Rate: c.o.Rate, Local: a.local, Wait: a.wait, Revisions: revisions})
 	if err != nil {
 		return reading{}, err
 	}
-	if e.ClusterID != c.w.contents.ClusterID {
-		e.Close()
-		return reading{}, fmt.Errorf("%s belongs to another cluster, with id %s", address, e.ClusterID)
+	h := TableHeader{Name: a.table, Replicas: e.Replicas, Position: e.Position, Node: e.Node, Time: e.Time}
+	switch {
+	case e.ClusterID != c.w.contents.ClusterID:
+		err = fmt.Errorf("%s belongs to another cluster, with id %s", address, e.ClusterID)
+	case e.Closed:
+		err = &api.Error{Code: api.CodeNotReady, Message: "its restore or import has not finished"}
+	case e.Revision != 0:
+		h.History, h.Revision = cmp.Or(e.History, c.view.tables[a.table].History), e.Revision
+	case e.History != "" && revisions: // the replica has not switched yet, so its versions are log indexes
+		h.History, h.Revision = e.History, max(int64(e.Position.Index), 1)
+	case e.History != "": // it was turned on after the tables were listed, and the rows may not fit the format
+		err = &api.Error{Code: api.CodeConflict, Message: "it became a history table during the backup"}
 	}
-	return reading{TableHeader{Name: a.table, Replicas: e.Replicas, Position: e.Position, Node: e.Node, Time: e.Time}, e.Rows, e.Close}, nil
+	if err != nil {
+		e.Close()
+		return reading{}, err
+	}
+	return reading{h, e.Rows, e.Close, e.Terms}, nil
 }
 
 // scan begins to read a table page by page, which every release can serve.
@@ -47,7 +62,7 @@ func (c *creation) scan(ctx context.Context, address string, a attempt) (reading
 	h := TableHeader{
 		Name: a.table, Replicas: c.view.replicasOf(a.table), Position: first.Position, Node: first.Node, Time: began.UTC(), Scanned: first.Next != "",
 	}
-	return reading{h, c.pages(ctx, address, a.table, o, first), func() {}}, nil
+	return reading{h, c.pages(ctx, address, a.table, o, first), func() {}, nil}, nil
 }
 
 // pages returns the rows of a scan from its first page on, at the backup's rate.

@@ -1,12 +1,13 @@
 package backup
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"tidal/node/api"
 	"tidal/node/client"
@@ -27,6 +28,13 @@ type Source struct {
 	Name     string // in the target cluster
 	Replicas int    // 0: the default
 	Rows     Rows   // read up to twice
+
+	// History is the setting of a history table, whose rows have heads. Only such a table has the remaining fields.
+	History  api.History
+	Revision int64
+	Time     time.Time       // at which the table had that revision; zero if unknown
+	Leases   []api.LeaseTerm // sorted by id
+	Closed   bool            // the rows are those of an unfinished restore, so the table stays closed
 }
 
 // Restored is the result for one table.
@@ -34,12 +42,60 @@ type Restored struct {
 	Table   string `json:"table"`
 	Written int64  `json:"written"` // rows
 	Present int64  `json:"present"` // rows that an earlier run had written
+	// Revision is the one at which this run opened a history table.
+	Revision int64 `json:"revision,omitempty"`
 }
 
-// Restore creates and fills tables. A table may exist if it is empty or holds exactly the
+// Restore is RestoreWith without grants.
+func Restore(ctx context.Context, cl *client.Client, sources []Source, progress Progress) ([]Restored, error) {
+	tables, _, err := RestoreWith(ctx, cl, sources, nil, progress)
+	return tables, err
+}
+
+// RestoreWith creates and fills tables. A table may exist if it is empty or holds exactly the
 // first rows of its source, as an interrupted restore leaves it. All tables are checked
 // before the first write. A row that another client writes meanwhile is never overwritten.
-func Restore(ctx context.Context, cl *client.Client, sources []Source, progress Progress) ([]Restored, error) {
+//
+// A history table keeps the revisions of its rows, and opens at a revision that it never had. The grants in access are
+// restored before the rows, for the clients that have none in the target.
+func RestoreWith(ctx context.Context, cl *client.Client, sources []Source, access []api.Access, progress Progress) ([]Restored, RestoredAccess, error) {
+	var granted RestoredAccess
+	if len(access) > 0 || slices.ContainsFunc(sources, func(s Source) bool { return s.History != "" }) {
+		if err := checkLevel(ctx, cl); err != nil {
+			return nil, granted, fmt.Errorf("nothing was written: %w", err)
+		}
+	}
+	loaders, err := checkTables(ctx, cl, sources, progress)
+	if err != nil {
+		return nil, granted, err
+	}
+	others, own, err := splitAccess(ctx, cl, access)
+	if err == nil {
+		err = granted.restore(ctx, cl, others)
+	}
+	if err != nil {
+		return nil, granted, err
+	}
+	results := make([]Restored, len(sources))
+	for i, l := range loaders {
+		err = l.load(ctx)
+		if results[i] = l.result(); err != nil {
+			return nil, granted, fmt.Errorf("table %s is incomplete after %d rows: %w", results[i].Table, results[i].Present+results[i].Written, err)
+		}
+	}
+	err = granted.restore(ctx, cl, own)
+	return results, granted, err
+}
+
+// tableLoader restores one table.
+type tableLoader interface {
+	check(ctx context.Context, nodes int) error
+	load(ctx context.Context) error
+	result() Restored
+}
+
+// checkTables returns a loader for each source, after it has checked all of their targets.
+func checkTables(ctx context.Context, cl *client.Client, sources []Source, progress Progress) ([]tableLoader, error) {
 	status, err := cl.FreshStatus(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("list the tables: %w", err)
@@ -48,25 +104,20 @@ func Restore(ctx context.Context, cl *client.Client, sources []Source, progress 
 	for _, t := range status.Tables {
 		exists[t.Name] = true
 	}
-	loaders := make([]loader, len(sources))
+	loaders := make([]tableLoader, len(sources))
 	for i, s := range sources {
-		loaders[i] = loader{Source: s, cl: cl, progress: progress, exists: exists[s.Name]}
+		l := &loader{Source: s, cl: cl, progress: progress, exists: exists[s.Name]}
+		if loaders[i] = l; s.History != "" {
+			loaders[i] = &historyLoader{loader: l}
+		}
 		if err := loaders[i].check(ctx, len(status.Members)); err != nil {
 			return nil, fmt.Errorf("nothing was written: table %s: %w", s.Name, err)
 		}
 	}
-	results := make([]Restored, len(sources))
-	for i := range loaders {
-		l := &loaders[i]
-		if err := l.load(ctx); err != nil {
-			return nil, fmt.Errorf("table %s is incomplete after %d rows: %w", l.Name, l.present+l.written, err)
-		}
-		results[i] = Restored{Table: l.Name, Written: l.written, Present: l.present}
-	}
-	return results, nil
+	return loaders, nil
 }
 
-// loader restores one table.
+// loader restores a table without history.
 type loader struct {
 	Source
 
@@ -76,6 +127,10 @@ type loader struct {
 	rowByRow         bool   // a node of an older release has refused an import
 	last             string // highest key in the table
 	present, written int64
+}
+
+func (l *loader) result() Restored {
+	return Restored{Table: l.Name, Written: l.written, Present: l.present}
 }
 
 // check verifies that the table can be created, or that its rows are a prefix of the source.
@@ -88,7 +143,18 @@ func (l *loader) check(ctx context.Context, nodes int) error {
 	}
 	want := newCursor(l.Rows)
 	defer want.stop()
-	for row, err := range l.cl.Rows(ctx, l.Name, client.ScanOptions{}) {
+	return l.matchPrefix(func(yield func(api.Change, error) bool) {
+		for row, err := range l.cl.Rows(ctx, l.Name, client.ScanOptions{}) {
+			if !yield(api.Change{Key: row.Key, Value: row.Value}, err) {
+				return
+			}
+		}
+	}, want)
+}
+
+// matchPrefix verifies that the rows of the table are the first of want, and moves want past them.
+func (l *loader) matchPrefix(have Rows, want *cursor) error {
+	for row, err := range have {
 		switch {
 		case err != nil || want.err != nil:
 			return errors.Join(err, want.err)
@@ -96,7 +162,7 @@ func (l *loader) check(ctx context.Context, nodes int) error {
 			return fmt.Errorf("%w: row %q is not in the backup", ErrOccupied, row.Key)
 		case row.Key > want.row.Key:
 			return fmt.Errorf("%w: it has row %q, but not row %q", ErrOccupied, row.Key, want.row.Key)
-		case !bytes.Equal(row.Value, want.row.Value):
+		case !row.Same(&want.row):
 			return fmt.Errorf("%w: row %q differs from the backup", ErrOccupied, row.Key)
 		}
 		l.last = row.Key
@@ -110,13 +176,32 @@ func (l *loader) check(ctx context.Context, nodes int) error {
 
 // load writes the rows that the table lacks.
 func (l *loader) load(ctx context.Context) error {
+	if err := l.create(ctx); err != nil {
+		return err
+	}
+	return l.inBatches(l.Rows, func(b batch) error { return l.write(ctx, b) })
+}
+
+// create creates the table unless it exists.
+func (l *loader) create(ctx context.Context) (err error) {
 	if !l.exists {
-		if _, _, err := l.cl.PutTable(ctx, l.Name, api.TableSettings{Replicas: l.Replicas}); err != nil {
+		_, _, err = l.cl.PutTable(ctx, l.Name, api.TableSettings{Replicas: l.Replicas})
+	}
+	return err
+}
+
+// inBatches passes the rows that the table lacks to write, and counts them.
+func (l *loader) inBatches(rows Rows, write func(batch) error) error {
+	var b batch
+	flush := func() error {
+		if err := write(b); err != nil {
 			return err
 		}
+		l.last, l.written, b = b.last, l.written+b.rows, batch{}
+		l.progress.report(l.Name, l.present+l.written)
+		return nil
 	}
-	var b batch
-	for row, err := range l.Rows {
+	for row, err := range rows {
 		if err != nil {
 			return err
 		}
@@ -125,16 +210,15 @@ func (l *loader) load(ctx context.Context) error {
 		}
 		b = batch{api.AppendChange(b.lines, &row), b.rows + 1, row.Key}
 		if b.rows == api.MaxChanges || len(b.lines) >= batchBytes {
-			if err := l.write(ctx, b); err != nil {
+			if err := flush(); err != nil {
 				return err
 			}
-			b = batch{}
 		}
 	}
 	if b.rows == 0 {
 		return nil
 	}
-	return l.write(ctx, b)
+	return flush()
 }
 
 type batch struct {
@@ -159,13 +243,7 @@ func (l *loader) write(ctx context.Context, b batch) error {
 	if l.rowByRow {
 		err = l.putEach(ctx, b.lines)
 	}
-	if err != nil {
-		return err
-	}
-	l.last = b.last
-	l.written += b.rows
-	l.progress.report(l.Name, l.present+l.written)
-	return nil
+	return err
 }
 
 func occupiedBy(key string) error {

@@ -1,7 +1,6 @@
 package backup
 
 import (
-	"bytes"
 	"iter"
 
 	"tidal/node/api"
@@ -27,7 +26,7 @@ func diff(base, current Rows) Rows {
 		if row == nil {
 			return api.Change{Key: old.Key, Delete: true}, true
 		}
-		return *row, old == nil || !bytes.Equal(old.Value, row.Value)
+		return *row, old == nil || !old.Same(row)
 	})
 }
 

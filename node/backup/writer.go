@@ -40,7 +40,7 @@ func newWriter(out io.Writer, spool *os.File, h Header, excluded ...string) (*wr
 	if err != nil {
 		return nil, err
 	}
-	h.Format = Format
+	h.Format = max(h.Format, firstFormat)
 	w := &writer{spool: spool, buffer: bufio.NewWriterSize(nil, bufferSize), zip: zip, sum: sum}
 	w.contents = Contents{Header: h, Excluded: excluded, Tables: []Table{}}
 	w.out = writerFunc(func(p []byte) (int, error) {
@@ -54,14 +54,21 @@ type writerFunc func([]byte) (int, error)
 
 func (f writerFunc) Write(p []byte) (int, error) { return f(p) }
 
-// table writes a table. If rows yields an error, the backup does not have the table.
-func (w *writer) table(h TableHeader, rows Rows) error {
+// table writes a table with its leases. If rows yields an error, the backup does not have the table.
+func (w *writer) table(h TableHeader, rows Rows, terms ...api.LeaseTerm) error {
+	h.Leases = len(terms)
 	t := Table{TableHeader: h}
 	fill := func(lines io.Writer) error {
 		if err := json.NewEncoder(lines).Encode(h); err != nil {
 			return err
 		}
 		var line []byte
+		for _, term := range terms {
+			line = api.AppendLeaseTerm(line[:0], term)
+			if _, err := lines.Write(line); err != nil {
+				return err
+			}
+		}
 		for row, err := range rows {
 			if err != nil {
 				return err
@@ -82,6 +89,7 @@ func (w *writer) table(h TableHeader, rows Rows) error {
 	}
 	if err == nil {
 		w.contents.Tables = append(w.contents.Tables, t)
+		w.contents.setTerms(h.Name, terms)
 	}
 	return err
 }
@@ -100,7 +108,7 @@ func (w *writer) finish() (Contents, error) {
 }
 
 // writeLine writes a member of one line.
-func writeLine[T firstLine | remark | trailer](w *writer, line T) error {
+func writeLine[T firstLine | accessLine | remark | trailer](w *writer, line T) error {
 	return w.member(w.out, w.sum, func(lines io.Writer) error { return json.NewEncoder(lines).Encode(line) })
 }
 

@@ -75,7 +75,16 @@ func pageOf(a *answer, o ScanOptions) (p Page, err error) {
 	if p.Lag, err = lagOf(a.header, o.Local); err != nil {
 		return Page{}, err
 	}
-	return p, decode(a.body, &p.Page)
+	err = decode(a.body, &p.Page)
+	for i := range p.Rows {
+		if row := &p.Rows[i]; row.KeyBase64 != nil {
+			row.Key = string(row.KeyBase64)
+		}
+	}
+	if p.NextBase64 != nil {
+		p.Next = string(p.NextBase64)
+	}
+	return p, err
 }
 
 // Rows iterates over rows page by page, up to the limit or the first error. Each page is a consistent snapshot, but the

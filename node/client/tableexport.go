@@ -20,6 +20,8 @@ import (
 type Export struct {
 	api.Export
 
+	Terms []api.LeaseTerm // the leases of a history table, with ExportOptions.Revisions
+
 	endpoint string
 	body     *watchedBody
 	lines    *bufio.Scanner
@@ -30,6 +32,9 @@ type ExportOptions struct {
 	Rate  int64         // bytes per second; 0: api.DefaultExportRate
 	Local bool          // read a replica without a quorum; it may be stale
 	Wait  time.Duration // limits the node's wait for a current replica; 0: api.Patience
+	// Revisions asks for a history table's revision, leases and heads, also while the table is closed. Releases up to
+	// 0.2.0 refuse it.
+	Revisions bool
 }
 
 // Export is ExportWith for a rate alone.
@@ -47,6 +52,9 @@ func (c *Client) ExportWith(ctx context.Context, endpoint, table string, o Expor
 	if o.Local {
 		q.Set("consistency", "local")
 	}
+	if o.Revisions {
+		q.Set("revisions", "true")
+	}
 	address := strings.TrimSuffix(endpoint+tablePath(table)+"/export?"+q.Encode(), "?")
 	ctx, cancel := context.WithCancelCause(ctx)
 	timer := time.AfterFunc(c.o.Timeout, func() { cancel(&timeoutError{c.o.Timeout}) })
@@ -59,15 +67,30 @@ func (c *Client) ExportWith(ctx context.Context, endpoint, table string, o Expor
 	e := &Export{endpoint: endpoint, body: &watchedBody{body, timer, c.o.Timeout, cancel}}
 	e.lines = bufio.NewScanner(e.body)
 	e.lines.Buffer(make([]byte, 64<<10), api.MaxRowLine)
-	line, err := e.line()
-	if err == nil {
-		err = decode(line, &e.Export)
-	}
-	if err != nil {
+	if err = e.readStart(); err != nil {
 		e.Close()
 		return nil, &EndpointError{Endpoint: endpoint, Err: err}
 	}
 	return e, nil
+}
+
+// readStart reads the lines before the rows.
+func (e *Export) readStart() error {
+	line, err := e.line()
+	if err == nil {
+		err = decode(line, &e.Export)
+	}
+	for err == nil && len(e.Terms) < e.Leases {
+		if line, err = e.line(); err != nil {
+			break
+		}
+		term, wrong := api.ParseLeaseLine(line, len(e.Terms)+2)
+		if wrong != nil {
+			return errors.New(api.AsError(wrong).Message)
+		}
+		e.Terms = append(e.Terms, term)
+	}
+	return err
 }
 
 // openBody returns the body of a successful GET.
@@ -113,11 +136,11 @@ func (e *Export) readRows(yield func(api.Change, error) bool) error {
 		if !bytes.HasPrefix(line, []byte(api.RowLinePrefix)) {
 			return e.end(line, rows)
 		}
-		changes, err := api.ParseChanges(line, int(rows)+2)
+		row, err := api.ParseRowLine(line, int(rows)+e.Leases+2)
 		if err != nil {
 			return errors.New(api.AsError(err).Message)
 		}
-		if !yield(changes[0], nil) {
+		if !yield(row, nil) {
 			return nil
 		}
 	}

@@ -39,7 +39,7 @@ type Result struct {
 }
 
 // Execute makes the first survivor the only node of a new cluster. Tables get the default
-// number of replicas. Revoked certificates stay revoked.
+// number of replicas, and clients keep their grants. Revoked certificates stay revoked.
 func (p *Plan) Execute(ctx context.Context, o Options) (Result, error) {
 	if err := p.CheckWritable(); err != nil {
 		return Result{}, err
@@ -117,6 +117,10 @@ func (p *Plan) fill(ctx context.Context, cl *client.Client, progress backup.Prog
 			return fmt.Errorf("revoke certificate %s: %w", r.Serial, err)
 		}
 	}
-	_, err := backup.Restore(ctx, cl, p.sources, progress)
+	access := make([]api.Access, len(p.view.Access))
+	for i, a := range p.view.Access {
+		access[i] = a.Access
+	}
+	_, _, err := backup.RestoreWith(ctx, cl, p.sources, access, progress)
 	return err
 }

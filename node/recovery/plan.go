@@ -160,7 +160,9 @@ func (p *Plan) addTable(ctx context.Context, info *wire.Table) error {
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
-		if err != nil {
+		source, noSource := r.source(t.Name, info.History.Public())
+		complete, noVersion := r.completeTo()
+		if err = cmp.Or(err, noSource, noVersion); err != nil {
 			t.Unreadable = append(t.Unreadable, fmt.Sprintf("%s: %v", r.disk.Data, err))
 			continue
 		}
@@ -168,9 +170,10 @@ func (p *Plan) addTable(ctx context.Context, info *wire.Table) error {
 			Node: r.disk.Node, Data: r.disk.Data, Rows: rows, Fenced: r.quarantined,
 			// A table's first replicas start from the empty table, so they can only be behind.
 			Filling:    !r.log.Whole() && !slices.Contains(info.First, r.log.Replica()),
-			CompleteTo: api.Version{Table: info.ID, Index: committed(r.log)}, Unconfirmed: r.log.Last() - committed(r.log),
+			CompleteTo: complete, Unconfirmed: r.log.Last() - committed(r.log),
 		}
-		p.sources = append(p.sources, backup.Source{Name: t.Name, Rows: r.rows})
+		source.Time = r.disk.LastContact
+		p.sources = append(p.sources, source)
 		break
 	}
 	p.Tables = append(p.Tables, t)

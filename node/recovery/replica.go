@@ -8,6 +8,7 @@ import (
 	"errors"
 
 	"tidal/node/api"
+	"tidal/node/backup"
 	"tidal/node/internal/rafthost"
 	"tidal/node/internal/raftlog"
 	"tidal/node/internal/store"
@@ -64,14 +65,17 @@ func (r *replica) grade() int {
 // read calls f with the table after the whole log. That includes entries not known to be committed here: this replica
 // may have been part of the quorum that acknowledged them. The table's state machine applies them to a batch that is
 // never committed, so the disk does not change.
-func (r *replica) read(f func(*table.Snapshot) error) (err error) {
+func (r *replica) read(f func(*table.Snapshot) error) error { return r.readAt(r.log.Last(), f) }
+
+// readAt is read up to an index of the log.
+func (r *replica) readAt(last uint64, f func(*table.Snapshot) error) (err error) {
 	machine, err := table.Open(r.db, r.id)
 	if err != nil {
 		return err
 	}
 	tail := r.db.NewBatch()
 	defer func() { err = errors.Join(err, tail.Close()) }()
-	err = replay(r.log, r.log.Last(), func(e rafthost.Entry) error {
+	err = replay(r.log, last, func(e rafthost.Entry) error {
 		_, _, failed := machine.Apply(tail, e.Index, e.Term, e.Elapsed, e.Data)
 		return failed
 	})
@@ -91,12 +95,42 @@ func (r *replica) rows(yield func(api.Change, error) bool) {
 	opened := false
 	err := r.read(func(s *table.Snapshot) error {
 		opened = true
-		s.Rows(yield)
+		if s.History != nil {
+			s.HeadRows(yield)
+		} else {
+			s.Rows(yield)
+		}
 		return nil
 	})
 	if !opened { // otherwise Rows has reported its error
 		yield(api.Change{}, err)
 	}
+}
+
+// source returns the copy as the source of a restore. setting is the table's history in the metadata, which may be
+// older or newer than the copy.
+func (r *replica) source(name string, setting api.History) (backup.Source, error) {
+	source := backup.Source{Name: name, Rows: r.rows, History: setting, Revision: int64(r.log.Last())}
+	err := r.read(func(s *table.Snapshot) (failed error) {
+		if h := s.History; h != nil {
+			source.History, source.Revision, source.Closed = cmp.Or(setting, api.HistoryOf(h.Retention)), h.Revision, h.Closed
+			source.Leases, failed = s.Terms()
+		}
+		return failed
+	})
+	return source, err
+}
+
+// completeTo returns the version up to which the copy has every write: that of its last committed entry.
+func (r *replica) completeTo() (api.Version, error) {
+	version := api.Version{Table: r.id, Index: committed(r.log)}
+	err := r.readAt(version.Index, func(s *table.Snapshot) error {
+		if s.History != nil {
+			version.Index = uint64(s.History.Revision)
+		}
+		return nil
+	})
+	return version, err
 }
 
 // count reads all rows and returns their number.

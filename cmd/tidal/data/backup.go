@@ -55,6 +55,10 @@ func (a *app) backupList(c *cli.Context) error {
 	a.Notef("%s", describeBackup(&f.Contents))
 	a.noteGaps("missing", f.Missing)
 	a.noteLimits(files, selection{})
+	headings := []string{"TABLE", "ROWS", "DELETED", "DATA", "REPLICAS", "POSITION", "NODE", "TIME"}
+	if slices.ContainsFunc(f.Tables, func(t backup.Table) bool { return t.History != "" }) {
+		headings = append(headings, "HISTORY", "REVISION", "LEASES")
+	}
 	var rows [][]string
 	for _, t := range f.Tables {
 		replicas := "default"
@@ -63,9 +67,18 @@ func (a *app) backupList(c *cli.Context) error {
 		}
 		rows = append(rows, []string{
 			t.Name, shell.Number(uint64(t.Rows)), shell.Number(uint64(t.Deleted)), shell.ByteSize(t.Bytes), replicas, t.Position.String(), t.Node, t.Time.Format(time.RFC3339),
-		})
+			shell.OrDash(string(t.History)), revisionText(t.Revision), strconv.Itoa(t.Leases),
+		}[:len(headings)])
 	}
-	return a.WriteTable([]string{"TABLE", "ROWS", "DELETED", "DATA", "REPLICAS", "POSITION", "NODE", "TIME"}, rows)
+	return a.WriteTable(headings, rows)
+}
+
+// revisionText returns a revision, or a dash for a table without one.
+func revisionText(revision int64) string {
+	if revision == 0 {
+		return "-"
+	}
+	return strconv.FormatInt(revision, 10)
 }
 
 func (a *app) backupVerify(c *cli.Context) error {

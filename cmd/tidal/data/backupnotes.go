@@ -23,8 +23,12 @@ func describeBackup(c *backup.Contents) string {
 	case len(c.Missing) > 0:
 		kind = "partial " + kind
 	}
-	return fmt.Sprintf("%s backup of cluster %s from %s: %s, %s, %s, checksum %.12s%s",
-		kind, c.Cluster, c.Created.Format(time.RFC3339), shell.Quantity(len(c.Tables), "table"), shell.Quantity(rows, unit), shell.ByteSize(c.Size), c.SHA256, base)
+	grants := ""
+	if len(c.Access) > 0 {
+		grants = ", grants of " + shell.Quantity(len(c.Access), "client")
+	}
+	return fmt.Sprintf("%s backup of cluster %s from %s: %s, %s%s, %s, checksum %.12s%s",
+		kind, c.Cluster, c.Created.Format(time.RFC3339), shell.Quantity(len(c.Tables), "table"), shell.Quantity(rows, unit), grants, shell.ByteSize(c.Size), c.SHA256, base)
 }
 
 // noteLimits names the selected tables that a chain does not have at one moment of its last backup, except for the

@@ -24,29 +24,37 @@ const (
 // cursor is the position of a peer in a snapshot.
 type cursor struct {
 	snapshot Snapshot
-	index    uint64
+	at       moment
+	terms    []api.LeaseTerm // not sent yet
+	extended bool
 	next     func() (api.Change, error, bool)
 	stop     func()
 	used     time.Time
 }
 
-func newCursor(ctx context.Context, snapshot Snapshot, index uint64) *cursor {
-	c := &cursor{snapshot: snapshot, index: index}
+func newCursor(ctx context.Context, snapshot Snapshot, at moment) *cursor {
+	c := &cursor{snapshot: snapshot, at: at, terms: snapshot.Terms()}
 	c.next, c.stop = iter.Pull2(snapshot.Rows(ctx))
 	return c
 }
 
-// read returns the rows of the next part. more is false if they are the last.
-func (c *cursor) read() (rows []api.Change, more bool, _ error) {
-	for size := 0; size < partBytes && len(rows) < api.MaxChanges; {
+// read returns the next part, without its cursor. more is false if it is the last.
+func (c *cursor) read() (part wire.ExportPart, more bool, _ error) {
+	part = wire.ExportPart{Index: c.at.index, Extended: c.extended, Revision: c.at.revision, Closed: c.at.closed}
+	if n := min(len(c.terms), api.MaxChanges); n > 0 {
+		part.Terms, c.terms = c.terms[:n], c.terms[n:]
+		return part, true, nil
+	}
+	for size := 0; size < partBytes && len(part.Rows) < api.MaxChanges; {
 		row, err, valid := c.next()
 		if err != nil || !valid {
-			return rows, false, err
+			return part, false, err
 		}
 		size += len(row.Key) + len(row.Value)
-		rows = append(rows, api.Change{Key: row.Key, Value: bytes.Clone(row.Value)})
+		row.Value = bytes.Clone(row.Value)
+		part.Rows = append(part.Rows, row)
 	}
-	return rows, true, nil
+	return part, true, nil
 }
 
 func (c *cursor) close(ctx context.Context) {
@@ -133,11 +141,9 @@ func (ex *Exporter) Answer(ctx context.Context, payload []byte) ([]byte, error) 
 	c := ex.cursors.take(call.Cursor)
 	switch {
 	case call.Cursor == 0:
-		snapshot, index, err := ex.openLocal(ctx, call)
-		if err != nil {
+		if c, err = ex.openCursor(ctx, call); err != nil {
 			return nil, err
 		}
-		c = newCursor(ctx, snapshot, index)
 	case c == nil:
 		return nil, notReady("node %s has ended the export", ex.o.Node)
 	case call.Close:
@@ -147,10 +153,26 @@ func (ex *Exporter) Answer(ctx context.Context, payload []byte) ([]byte, error) 
 	return ex.nextPart(ctx, c)
 }
 
+// openCursor opens a snapshot for a peer.
+func (ex *Exporter) openCursor(ctx context.Context, call wire.ExportCall) (*cursor, error) {
+	if local, open := ex.o.Tables.Local(call.Table); open && call.Extended {
+		if err := ex.o.Authorize(call.Principal, local.Name); err != nil {
+			return nil, err
+		}
+	}
+	snapshot, at, err := ex.openLocal(ctx, call)
+	if err != nil {
+		return nil, err
+	}
+	c := newCursor(ctx, snapshot, at)
+	c.extended = call.Extended
+	return c, nil
+}
+
 // nextPart returns a cursor's next part, and keeps or closes the cursor.
 func (ex *Exporter) nextPart(ctx context.Context, c *cursor) ([]byte, error) {
-	rows, more, err := c.read()
-	part, unused := wire.ExportPart{Index: c.index, Rows: rows}, c
+	part, more, err := c.read()
+	unused := c
 	if more {
 		part.Cursor, unused = ex.cursors.keep(c)
 	}

@@ -23,6 +23,8 @@ func (s threeParts) Rows(context.Context) iter.Seq2[api.Change, error] {
 	}
 }
 
+func (threeParts) Terms() []api.LeaseTerm { return nil }
+
 func (s threeParts) Close(context.Context) { s.open.Add(-1) }
 
 func TestEveryCursorIsReleased(t *testing.T) {
@@ -33,7 +35,7 @@ func TestEveryCursorIsReleased(t *testing.T) {
 		begin := func() *relayed {
 			open.Add(1)
 			r := &relayed{ask: func(ctx context.Context, _ string, _ wire.Method, b []byte) ([]byte, error) { return ex.Answer(ctx, b) }}
-			if first, err := ex.nextPart(t.Context(), newCursor(t.Context(), threeParts{open}, 7)); err == nil {
+			if first, err := ex.nextPart(t.Context(), newCursor(t.Context(), threeParts{open}, moment{index: 7})); err == nil {
 				r.part, _ = wire.DecodeExportPart(first)
 			}
 			return r

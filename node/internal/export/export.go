@@ -23,6 +23,8 @@ type Options struct {
 	Tables  *owner.Tables
 	Host    *rafthost.Host
 	DB      *store.DB
+	// Authorize checks the client of a peer's export again, with this node's grants.
+	Authorize func(p api.Principal, table string) error
 }
 
 // Exporter opens snapshots of tables, for this node's clients and for peers. It is safe for concurrent use.
@@ -38,13 +40,24 @@ func New(o Options) *Exporter { return &Exporter{o: o} }
 type Snapshot interface {
 	// Rows returns the rows in key order, once. A value is valid until the next row.
 	Rows(ctx context.Context) iter.Seq2[api.Change, error]
+	// Terms returns the leases.
+	Terms() []api.LeaseTerm
 	// Close must be called before the database is closed.
 	Close(ctx context.Context)
 }
 
+// moment is the state of the replica that a snapshot shows.
+type moment struct {
+	index    uint64 // applied
+	revision int64  // 0 unless the rows have heads
+	closed   bool
+}
+
 // Open returns a snapshot of a table, which outlives ctx. It has every write that was acknowledged before the call,
-// unless local is set: then it needs no quorum. The code stale-owner means that a node of an older release is in the way.
-func (ex *Exporter) Open(ctx context.Context, name string, local bool) (api.Export, Snapshot, error) {
+// unless the read is local: then it needs no quorum. With revisions, a history table has its heads and leases. The code
+// stale-owner means that a node of an older release is in the way.
+func (ex *Exporter) Open(ctx context.Context, read *api.Request, revisions bool) (api.Export, Snapshot, error) {
+	name := read.Table
 	if err := ex.o.Cluster.Gate.Fence(); err != nil {
 		return api.Export{}, nil, err
 	}
@@ -54,12 +67,17 @@ func (ex *Exporter) Open(ctx context.Context, name string, local bool) (api.Expo
 	}
 	refusal := &api.Error{Code: api.CodeStaleOwner, RetryAfter: time.Second}
 	var reasons []string
+	call := wire.ExportCall{Table: info.ID, Local: read.Local, Extended: ex.o.Cluster.View().Level >= wire.Level3, Revisions: revisions, Principal: read.Principal}
 	for _, node := range ex.holders(info) {
-		snapshot, index, err := ex.openAt(ctx, node, wire.ExportCall{Table: info.ID, Local: local})
+		snapshot, at, err := ex.openAt(ctx, node, call)
+		if api.CodeOf(err) == api.CodeForbidden {
+			return api.Export{}, nil, err
+		}
 		if err == nil {
 			return api.Export{
 				Table: name, ClusterID: ex.o.Cluster.ID(), Replicas: info.Wanted, Node: node,
-				Position: api.Position{Table: info.ID, Index: index}, Time: time.Now().UTC(),
+				Position: api.Position{Table: info.ID, Index: at.index}, Time: time.Now().UTC(),
+				History: info.History.Public(), Revision: at.revision, Closed: at.closed, Leases: len(snapshot.Terms()),
 			}, snapshot, nil
 		}
 		if api.CodeOf(err) != api.CodeStaleOwner {
@@ -94,14 +112,14 @@ func (ex *Exporter) holders(info *wire.Table) []string {
 	return slices.Concat(self, followers, last)
 }
 
-// openAt opens a snapshot of a node's replica, and returns it with its applied index.
-func (ex *Exporter) openAt(ctx context.Context, node string, call wire.ExportCall) (Snapshot, uint64, error) {
+// openAt opens a snapshot of a node's replica.
+func (ex *Exporter) openAt(ctx context.Context, node string, call wire.ExportCall) (Snapshot, moment, error) {
 	if node == ex.o.Node {
 		return ex.openLocal(ctx, call)
 	}
-	r := &relayed{node: node, ask: ex.ask}
-	err := r.fetch(ctx, call)
-	return r, r.part.Index, err
+	r := &relayed{node: node, ask: ex.ask, extended: call.Extended}
+	err := r.open(ctx, call)
+	return r, moment{r.part.Index, r.part.Revision, r.part.Closed}, err
 }
 
 // ask calls a peer. A method that the peer does not know gets the code stale-owner.

@@ -21,32 +21,63 @@ const (
 )
 
 // stored is a snapshot of a local replica.
-type stored struct{ snapshot *table.Snapshot }
+type stored struct {
+	snapshot *table.Snapshot
+	heads    bool
+	terms    []api.LeaseTerm
+}
 
-func (s stored) Rows(context.Context) iter.Seq2[api.Change, error] { return s.snapshot.Rows }
+func (s stored) Rows(context.Context) iter.Seq2[api.Change, error] {
+	if s.heads {
+		return s.snapshot.HeadRows
+	}
+	return s.snapshot.Rows
+}
+
+func (s stored) Terms() []api.LeaseTerm { return s.terms }
 
 func (s stored) Close(context.Context) { _ = s.snapshot.Close() } // Rows has reported its error
 
-// openLocal opens a snapshot of this node's replica, and returns it with its applied index.
-func (ex *Exporter) openLocal(ctx context.Context, call wire.ExportCall) (Snapshot, uint64, error) {
-	// A local read is refused if the replica is missing, quarantined or being filled.
-	if _, err := ex.o.Tables.Execute(ctx, call.Table, &api.Request{Op: api.OpHead, Local: true}); err != nil {
-		return nil, 0, ex.unreadable(err)
+// openLocal opens a snapshot of this node's replica.
+func (ex *Exporter) openLocal(ctx context.Context, call wire.ExportCall) (Snapshot, moment, error) {
+	// A local read is refused if the replica is missing, quarantined, being filled or closed. A restore that
+	// continues must see what the closed table has.
+	_, refused := ex.o.Tables.Execute(ctx, call.Table, &api.Request{Op: api.OpHead, Local: true})
+	if refused != nil && (!call.Revisions || call.Local || api.CodeOf(refused) != api.CodeNotReady) {
+		return nil, moment{}, ex.unreadable(refused)
 	}
 	if !call.Local {
 		if err := ex.awaitAcknowledged(ctx, call.Table); err != nil {
-			return nil, 0, err
+			return nil, moment{}, err
 		}
 	}
 	snapshot, err := table.OpenSnapshot(ex.o.DB, call.Table)
 	if err != nil {
-		return nil, 0, ex.unreadable(err)
+		return nil, moment{}, ex.unreadable(err)
 	}
-	applied, err := raftlog.ReadApplied(snapshot.Applied)
+	s, at, err := describe(snapshot, call.Revisions)
+	if err == nil && !at.closed {
+		err = refused
+	}
 	if err != nil {
-		return nil, 0, ex.unreadable(errors.Join(err, snapshot.Close()))
+		return nil, moment{}, ex.unreadable(errors.Join(err, snapshot.Close()))
 	}
-	return stored{snapshot}, applied.Index, nil
+	return s, at, nil
+}
+
+// describe reads the state of a snapshot. With revisions, that of a history table includes the leases.
+func describe(snapshot *table.Snapshot, revisions bool) (stored, moment, error) {
+	applied, err := raftlog.ReadApplied(snapshot.Applied)
+	s, at := stored{snapshot: snapshot}, moment{index: applied.Index}
+	switch h := snapshot.History; {
+	case err != nil || h == nil:
+	case revisions:
+		s.heads, at.revision, at.closed = true, h.Revision, h.Closed
+		s.terms, err = snapshot.Terms()
+	case h.Closed:
+		err = notReady("the table is being restored")
+	}
+	return s, at, err
 }
 
 // unreadable returns the refusal for a local replica that cannot be read.

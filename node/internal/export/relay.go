@@ -18,12 +18,28 @@ type relayed struct {
 	node string
 	ask  func(ctx context.Context, node string, m wire.Method, payload []byte) ([]byte, error)
 	part wire.ExportPart // the last one received
+
+	extended bool // of every call
+	terms    []api.LeaseTerm
 }
+
+// open fetches the parts with leases, and the first with rows.
+func (r *relayed) open(ctx context.Context, call wire.ExportCall) error {
+	for {
+		if err := r.fetch(ctx, call); err != nil || len(r.part.Terms) == 0 {
+			return err
+		}
+		r.terms, call = append(r.terms, r.part.Terms...), wire.ExportCall{Cursor: r.part.Cursor}
+	}
+}
+
+func (r *relayed) Terms() []api.LeaseTerm { return r.terms }
 
 // fetch replaces the current part.
 func (r *relayed) fetch(ctx context.Context, call wire.ExportCall) error {
 	ctx, cancel := context.WithTimeout(ctx, api.Patience)
 	defer cancel()
+	call.Extended = r.extended
 	answer, err := r.ask(ctx, r.node, wire.MethodExport, wire.AppendExportCall(nil, call))
 	if err != nil {
 		return err

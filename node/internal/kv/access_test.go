@@ -31,8 +31,11 @@ func TestGrantsTakeThePlaceOfTheRoleAtEntryAndOwner(t *testing.T) {
 			}
 		}
 		for _, op := range api.Ops() {
+			if op == api.OpLoad && role == api.RoleAdmin { // a restore is administration
+				continue
+			}
 			for _, serve := range []func(context.Context, *api.Request) (*api.Response, error){s.Serve, s.Relay} {
-				if _, err := serve(t.Context(), &api.Request{Op: op, Table: "other", Principal: who}); op.String() != "load" && api.CodeOf(err) != api.CodeForbidden {
+				if _, err := serve(t.Context(), &api.Request{Op: op, Table: "other", Principal: who}); api.CodeOf(err) != api.CodeForbidden {
 					t.Errorf("a forwarded %s: %v", op, err)
 				}
 			}

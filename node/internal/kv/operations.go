@@ -68,10 +68,8 @@ func (s *Service) check(req *api.Request) (operation, error) {
 	if err := api.CheckTable(req.Table); err != nil {
 		return op, err
 	}
-	if op.takes&key != 0 {
-		if err := api.CheckKey(req.Key); err != nil {
-			return op, err
-		}
+	if err := s.checkKeys(op, req); err != nil {
+		return op, err
 	}
 	if err := op.checkParts(req); err != nil {
 		return op, err
@@ -84,6 +82,28 @@ func (s *Service) check(req *api.Request) (operation, error) {
 		}
 	}
 	return op, nil
+}
+
+// checkKeys validates the key of a row, or the keys of a batch.
+func (s *Service) checkKeys(op operation, req *api.Request) error {
+	check := func(key string) error {
+		err := api.CheckKey(key)
+		if err != nil && s.o.HasHistory(req.Table) {
+			return api.CheckKeyBytes(key)
+		}
+		return err
+	}
+	if op.takes&key != 0 {
+		return check(req.Key)
+	}
+	for i := range req.Changes {
+		if err := check(req.Changes[i].Key); err != nil {
+			e := *api.AsError(err)
+			e.Message = fmt.Sprintf("change %d: %s", i+1, e.Message)
+			return &e
+		}
+	}
+	return nil
 }
 
 // checkParts refuses a field that the operation does not take, so that none is ignored.

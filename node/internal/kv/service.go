@@ -23,7 +23,7 @@ type Outcome struct {
 	Cut  bool // the node ended the request without an answer
 }
 
-// Options configure a Service. Access, Fence, Explain, Owned, Latency and Report may be nil.
+// Options configure a Service. Access, HasHistory, Fence, Explain, Owned, Latency and Report may be nil.
 type Options struct {
 	Node   string // own id
 	Router Router
@@ -34,6 +34,8 @@ type Options struct {
 	NewID func() api.RequestID
 	// Access returns the grants of a client in this node's metadata, or nil if the client is not confined.
 	Access func(client string) *api.Access
+	// HasHistory reports whether this node knows a table as a history table.
+	HasHistory func(table string) bool
 	// Fence returns an error while this node must not serve.
 	Fence func() error
 	// Explain adds its cause to the error of a request that found no owner.
@@ -58,6 +60,9 @@ type Service struct {
 func New(o Options) *Service {
 	if o.Access == nil {
 		o.Access = func(string) *api.Access { return nil }
+	}
+	if o.HasHistory == nil {
+		o.HasHistory = func(string) bool { return false }
 	}
 	if o.Fence == nil {
 		o.Fence = func() error { return nil }

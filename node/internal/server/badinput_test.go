@@ -123,7 +123,7 @@ func TestEveryJSONRouteRefusesMalformedBodies(t *testing.T) {
 			return
 		}
 		limit := strings.Repeat(" ", 512<<10)
-		holdsRows := op.body == raw("application/octet-stream") || op.body == batchBody{}
+		holdsRows := op.body == raw("application/octet-stream") || op.body == raw("application/x-ndjson") || op.body == batchBody{}
 		if holdsRows {
 			limit = strings.Repeat(" ", api.MaxBatch+1)
 		}

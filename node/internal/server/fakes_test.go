@@ -20,6 +20,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/internal/kv"
 	"tidal/node/internal/server"
+	"tidal/node/internal/wire"
 )
 
 // backend fakes all interfaces of server.Options. It records the last request and returns the
@@ -64,7 +65,7 @@ type backend struct {
 func (b *backend) service() *kv.Service {
 	return kv.New(kv.Options{
 		Node: "a", Router: b, TableID: b.tableID,
-		Level: func() uint64 { return 1 }, NewID: func() api.RequestID { return api.RequestID{0xee} },
+		Level: func() uint64 { return wire.Level3 }, NewID: func() api.RequestID { return api.RequestID{0xee} },
 	})
 }
 

@@ -67,6 +67,7 @@ func parameters() map[string]object {
 		"follow (table)":       str("query", "The id of a table: the window moves to have it."),
 		"follow":               enum("Whether to wait for further events.", "true", "false"),
 		"after (event)":        str("query", "Only events after the one with this id."),
+		"revisions":            enum("Whether a history table comes with its revision, its leases and the heads of its rows.", "false", "true"),
 		"tables":               enum("Whether to list the replicas.", "true", "false"),
 
 		api.HeaderTimeout:       str("header", "The client's timeout, with its unit, as 1.5s."),

@@ -19,8 +19,9 @@ func operationID(line string) string {
 
 		"GET /v1/tables": "listTables", "GET" + table: "getTable", "PUT" + table: "createTable", "DELETE" + table: "dropTable",
 		"POST" + table + "/replicas": "moveReplica", "PUT" + table + "/replicas": "setReplicaCount", "PUT" + table + "/owner": "handOverTable",
-		"PUT" + table + "/history": "setHistory",
-		"GET" + table + "/export":  "exportTable", "POST" + table + "/import": "importRows", "POST" + table + "/check": "checkTable",
+		"PUT" + table + "/history":     "setHistory",
+		"POST" + table + "/load/begin": "beginLoad", "POST" + table + "/load/rows": "loadRows", "POST" + table + "/load/end": "endLoad",
+		"GET" + table + "/export": "exportTable", "POST" + table + "/import": "importRows", "POST" + table + "/check": "checkTable",
 
 		"GET /cluster/status/local": "getLocalStatus", "GET /cluster/events": "streamEvents", "POST /v1/cluster/init": "initCluster",
 		"PUT /v1/cluster/balance": "setClusterBalance", "PUT /v1/cluster/level": "raiseClusterLevel", "POST /v1/cluster/removals": "removeNodes",
@@ -88,7 +89,8 @@ func changeSchema() object {
 		"type": "object", "required": []string{"key"}, "unevaluatedProperties": false,
 		"description": "A put or delete of a batch. It has exactly one of value, value_base64 and delete.",
 		"properties": object{
-			"key":          object{"type": "string", "minLength": 1, "maxLength": api.MaxKey},
+			"key":          object{"type": "string", "maxLength": api.MaxKey, "description": "The key, as text. It is empty only beside key_base64."},
+			"key_base64":   object{"type": "string", "contentEncoding": "base64", "description": "The key, as any bytes; one that is not UTF-8 needs a history table."},
 			"value":        object{"type": "string", "description": "The value, as text."},
 			"value_base64": object{"type": "string", "contentEncoding": "base64", "description": "The value, as any bytes."},
 			"delete":       object{"type": "boolean", "const": true},

@@ -125,6 +125,18 @@ func tableOperations() map[string]operation {
 			answers: map[int]answer{202: {"the move is committed", api.Table{}, nil}},
 			codes:   metadata(api.CodeTableNotFound, api.CodeNodeNotFound, api.CodeConflict, api.CodeNotEnoughNodes, api.CodeTooLarge),
 		},
+		"POST " + one + "/load/begin": {
+			does: "Closes an empty table to clients, for a restore with revisions.", takes: []string{"table", api.HeaderTimeout},
+			answers: done("the table is closed"), codes: loading(),
+		},
+		"POST " + one + "/load/rows": {
+			does: "Writes leases, and rows with their revisions, into a closed table.", takes: []string{"table", api.HeaderTimeout}, body: raw("application/x-ndjson"),
+			answers: done("the lines are written"), codes: append(loading(), api.CodeLeaseNotFound),
+		},
+		"POST " + one + "/load/end": {
+			does: "Opens a closed table at a revision, and compacts it there.", takes: []string{"table", api.HeaderTimeout}, body: api.LoadEnd{},
+			answers: done("the table is open"), codes: loading(),
+		},
 		"PUT " + one + "/history": {
 			does: "Turns a table's history on irreversibly, or changes its retention.", takes: []string{"table", api.HeaderTimeout}, body: api.HistoryChange{},
 			answers: ok("the table has the setting", api.Table{}), codes: metadata(api.CodeTableNotFound, api.CodeConflict, api.CodeTooLarge),
@@ -134,8 +146,8 @@ func tableOperations() map[string]operation {
 			codes: routing(api.CodeNodeNotFound, api.CodeConflict, api.CodePreconditionFailed, api.CodeTooLarge),
 		},
 		"GET " + one + "/export": {
-			does: "Streams a table as one replica has it at one moment.", takes: []string{"table", "rate", "consistency (export)", api.HeaderTimeout},
-			answers: ok("a line about the table, a line for each row, and a line with their number", raw("application/x-ndjson")),
+			does: "Streams a table as one replica has it at one moment.", takes: []string{"table", "rate", "consistency (export)", "revisions", api.HeaderTimeout},
+			answers: ok("a line about the table, a line for each lease and each row, and a line with their number", raw("application/x-ndjson")),
 			codes:   []api.Code{api.CodeTableNotFound, api.CodeTooMany, api.CodeStaleOwner, api.CodeNoOwner, api.CodeNotReady, api.CodeWrongDisk},
 		},
 		"POST " + one + "/import": {
@@ -293,4 +305,9 @@ func rollOperations() map[string]operation {
 		}
 	}
 	return ops
+}
+
+// loading returns the codes of a step of a load.
+func loading() []api.Code {
+	return routing(api.CodePreconditionFailed, api.CodeNoHistory, api.CodeTooLarge, api.CodeDiskFull)
 }

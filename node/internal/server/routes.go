@@ -49,6 +49,9 @@ func apiEndpoints() []endpoint {
 		{"PUT", "/v1/tables/{table}/owner", needAdmin, (*exchange).handTable},
 		{"GET", "/v1/tables/{table}/export", needReader, (*exchange).exportTable},
 		{"POST", importPath, needWriter, (*exchange).importRows},
+		{"POST", "/v1/tables/{table}/load/begin", needAdmin, (*exchange).beginLoad},
+		{"POST", "/v1/tables/{table}/load/rows", needAdmin, (*exchange).loadRows},
+		{"POST", "/v1/tables/{table}/load/end", needAdmin, (*exchange).endLoad},
 		{"POST", checkPath, needAdmin, (*exchange).checkTable},
 
 		{"GET", "/v1/access", needReader, (*exchange).listAccess},

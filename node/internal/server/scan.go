@@ -58,6 +58,12 @@ func (x *exchange) page(p *api.Page) error {
 			p.Rows[i].Value = []byte{} // "" and not null
 		}
 		size += 2*len(p.Rows[i].Value) + len(p.Rows[i].Key) + rowBytes
+		if row := &p.Rows[i]; !utf8.ValidString(row.Key) {
+			row.Key, row.KeyBase64 = "", []byte(row.Key)
+		}
+	}
+	if !utf8.ValidString(p.Next) {
+		p.NextBase64 = []byte(p.Next)
 	}
 	if err := x.reserve(size); err != nil {
 		return err
@@ -115,8 +121,8 @@ func (x *exchange) scanRequest() (*api.Request, url.Values, error) {
 // scanRange reads the range that a query names.
 func scanRange(q url.Values) (r api.Range, err error) {
 	for _, name := range []string{"prefix", "from", "to", "after"} {
-		if v := q.Get(name); len(v) > api.MaxKey || !utf8.ValidString(v) {
-			return r, badRequest("query parameter %s must be at most %d bytes of UTF-8, like a row key", name, api.MaxKey)
+		if v := q.Get(name); len(v) > api.MaxKey {
+			return r, badRequest("query parameter %s must be at most %d bytes, like a row key", name, api.MaxKey)
 		}
 	}
 	prefix := q.Get("prefix")

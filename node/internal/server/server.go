@@ -79,8 +79,8 @@ type Options struct {
 	TableID func(ctx context.Context, name string) (api.TableID, error)
 	// CheckTable compares the replicas of a table. Its errors are *api.Error.
 	CheckTable func(ctx context.Context, name string) (api.TableCheck, error)
-	// Export opens a snapshot of a table, which outlives ctx. A local one needs no quorum.
-	Export func(ctx context.Context, name string, local bool) (api.Export, Snapshot, error)
+	// Export opens a snapshot of a table, which outlives ctx. read has the table, the client and the consistency.
+	Export func(ctx context.Context, read *api.Request, revisions bool) (api.Export, Snapshot, error)
 	// Identify returns the principal of a verified client certificate. Its argument is nil in a
 	// plaintext cluster. The error is shown to the client.
 	Identify func(*tls.ConnectionState) (api.Principal, error)

@@ -29,6 +29,8 @@ const (
 type Snapshot interface {
 	// Rows returns the rows in key order, once.
 	Rows(ctx context.Context) iter.Seq2[api.Change, error]
+	// Terms returns the leases.
+	Terms() []api.LeaseTerm
 	Close(ctx context.Context)
 }
 
@@ -38,11 +40,15 @@ func (x *exchange) exportTable() error {
 	if err != nil {
 		return err
 	}
-	q, err := x.query("rate", "consistency")
+	q, err := x.query("rate", "consistency", "revisions")
 	if err != nil {
 		return err
 	}
-	var read api.Request
+	revisions := q.Get("revisions")
+	if q.Has("revisions") && revisions != "true" && revisions != "false" {
+		return badRequest("query parameter revisions is %q: want true or false", clip(revisions))
+	}
+	read := api.Request{Table: name, Principal: x.principal}
 	if err = x.readOptions(&read, q); err != nil {
 		return err
 	}
@@ -59,7 +65,7 @@ func (x *exchange) exportTable() error {
 	}
 	ctx, cancel := x.contextWithin(api.Patience)
 	defer cancel()
-	head, snapshot, err := x.s.o.Export(ctx, name, read.Local)
+	head, snapshot, err := x.s.o.Export(ctx, &read, revisions == "true")
 	if err != nil {
 		return err
 	}
@@ -105,6 +111,12 @@ func (x *exchange) streamExport(head *api.Export, snapshot Snapshot, rate int64)
 		return err
 	}
 	var line []byte
+	for _, term := range snapshot.Terms() {
+		line = api.AppendLeaseTerm(line[:0], term)
+		if _, err := out.Write(line); err != nil {
+			return err
+		}
+	}
 	var end api.ExportEnd
 	for row, err := range snapshot.Rows(ctx) {
 		if err != nil {

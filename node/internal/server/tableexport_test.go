@@ -27,10 +27,12 @@ func (threeRows) rows(yield func(api.Change, error) bool) {
 	}
 }
 
+func (threeRows) Terms() []api.LeaseTerm { return nil }
+
 func (threeRows) Close(context.Context) {}
 
-func exportThree(_ context.Context, name string, _ bool) (api.Export, server.Snapshot, error) {
-	return api.Export{Table: name}, threeRows{}, nil
+func exportThree(_ context.Context, read *api.Request, _ bool) (api.Export, server.Snapshot, error) {
+	return api.Export{Table: read.Table}, threeRows{}, nil
 }
 
 func TestExportsKeepToTheirLimits(t *testing.T) {

@@ -81,6 +81,10 @@ func forms() []form {
 		formOf("digest call", nil, byValue(wire.AppendDigestCall), wire.DecodeDigestCall),
 		formOf("digest", nil, byValue(wire.AppendDigest), wire.DecodeDigest),
 		formOf("export call", wire.AppendExportCall(nil, wire.ExportCall{Table: 2, Local: true}), byValue(wire.AppendExportCall), wire.DecodeExportCall),
+		formOf("extended export call", wire.AppendExportCall(nil, wire.ExportCall{Table: 2, Extended: true, Revisions: true, Principal: api.Principal{Name: "app", Role: api.RoleReader}}), byValue(wire.AppendExportCall), wire.DecodeExportCall),
+		formOf("extended part of an export", wire.AppendExportPart(nil, wire.ExportPart{
+			Extended: true, Revision: 9, Terms: []api.LeaseTerm{{ID: 1, TTL: 5}}, Rows: []api.Change{{Key: "k", Value: []byte("v"), Head: &api.RowHead{Created: 1, Modified: 2, Writes: 2, Lease: 1}}},
+		}), byValue(wire.AppendExportPart), wire.DecodeExportPart),
 		formOf("part of an export", wire.AppendExportPart(nil, wire.ExportPart{Cursor: 1, Index: 300, Rows: []api.Change{{Key: "k", Value: []byte("v")}}}), byValue(wire.AppendExportPart), wire.DecodeExportPart),
 		formOf("list of tables", wire.AppendTableIDs(nil, []api.TableID{2, 300}), byValue(wire.AppendTableIDs), wire.DecodeTableIDs),
 		formOf("configurations", wire.AppendConfs(nil, []wire.Conf{{Table: 2, Index: 300, Current: true, Voters: []uint64{1, 2}}}), byValue(wire.AppendConfs), wire.DecodeConfs),

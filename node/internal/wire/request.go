@@ -24,7 +24,7 @@ const (
 )
 
 // MaxStoredValue is the size of the largest value that a read can return. Transactions write larger ones than puts.
-const MaxStoredValue = 3 << 19
+const MaxStoredValue = api.MaxHistoryValue
 
 // Bits of a request's flags. An unknown one is refused: a condition that is not
 // understood must not be skipped.
