@@ -1,6 +1,7 @@
 package pki
 
 import (
+	"cmp"
 	"context"
 	"crypto"
 	"crypto/rand"
@@ -60,7 +61,7 @@ func sign(ctx context.Context, t, issuer *x509.Certificate, key crypto.Signer) (
 	if err != nil {
 		return nil, err
 	}
-	t.SerialNumber = serial
+	t.SerialNumber = cmp.Or(t.SerialNumber, serial)
 	if issuer == nil {
 		issuer = t
 	}
@@ -163,7 +164,7 @@ func (a *authority) issue(ctx context.Context, l leaf, pub crypto.PublicKey, now
 	t := &x509.Certificate{
 		Subject: l.subjectName(), PublicKey: pub, URIs: []*url.URL{l.id.uri()},
 		NotBefore: now.Add(-leafBefore), NotAfter: until, BasicConstraintsValid: true,
-		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: l.id.keyUsages(),
+		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: l.id.keyUsages(), SerialNumber: l.serial,
 	}
 	t.DNSNames, t.IPAddresses = split(l.names)
 	c, err := sign(ctx, t, a.inter, a.interKey)

@@ -7,6 +7,7 @@ import (
 	"crypto/x509/pkix"
 	"errors"
 	"fmt"
+	"math/big"
 	"slices"
 	"strings"
 	"time"
@@ -103,6 +104,7 @@ type leaf struct {
 	names  []Name
 	within []string
 	life   time.Duration
+	serial *big.Int // nil: a random one
 }
 
 func (l leaf) isNode() bool { return l.id.Node != "" }

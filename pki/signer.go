@@ -57,11 +57,14 @@ func (e *signerError) Error() string {
 }
 
 // checkSigners returns a *signerError if an authority in a verified chain may not sign for
-// the cluster of the leaf's identity.
+// the cluster of the leaf's identity, and another error if it may not sign that identity.
 func checkSigners(id Identity, chain []*x509.Certificate) error {
 	for _, ca := range chain[1:] {
 		if !maySign(ca, id.Cluster) {
 			return &signerError{ID: id, Authority: ca.Subject.CommonName, Cluster: signsFor(ca)}
+		}
+		if err := checkNodeIssuer(id, ca); err != nil {
+			return err
 		}
 	}
 	return nil

@@ -90,6 +90,8 @@ func (d *draft) execute(c *wire.MetaCommand) wire.MetaAnswer {
 		return d.changeRoll(c.ID, &c.Roll)
 	case wire.MetaRevoke, wire.MetaRevokeKey:
 		return d.revoke(c.Revocation)
+	case wire.MetaRegistry:
+		return d.changeRegistry(&c.Registry)
 	case wire.MetaRotate:
 		return d.rotate(c)
 	case wire.MetaNoteDisk:

@@ -46,6 +46,8 @@ func (d *draft) admit(c *wire.MetaCommand) wire.MetaAnswer {
 			"if its data is gone for good, `tidal node replace %s` lets it back in", j.Node, m.Disk, j.Disk, j.Node)
 	case !known && c.Known:
 		return conflict("node %s is not a member of cluster %s: set cluster.join to have it admitted", j.Node, d.Formation.Cluster)
+	case !known && d.unenrolled(j.Node):
+		return conflict("node %s has no key in the registry of certificates: it needs `tidal certs token node %s=HOST` and `tidal join`", j.Node, j.Node)
 	case !known:
 		m = wire.Member{Node: j.Node, Replica: d.newReplica()}
 	}

@@ -28,6 +28,8 @@ const (
 	prefixSeen     = "seen/"
 
 	prefixRevokedKey = "revokedkey/"
+	prefixEnrolled   = "enrolled/"
+	keyTrust         = "trust"
 )
 
 // counterVersion is the first byte of a counter's record.
@@ -89,6 +91,10 @@ func (v *View) load(key string, value []byte) error {
 		err = v.loadDead(strings.TrimPrefix(key, prefixDead), value)
 	case strings.HasPrefix(key, prefixRoll):
 		err = v.loadRoll(strings.TrimPrefix(key, prefixRoll), value)
+	case key == keyTrust:
+		v.Trust, err = wire.DecodeTrust(value)
+	case strings.HasPrefix(key, prefixEnrolled):
+		err = v.loadEnrolment(value)
 	case key == keyRotation:
 		v.Rotation, err = wire.DecodeRotation(value)
 	case strings.HasPrefix(key, prefixRevoked):

@@ -26,6 +26,8 @@ type View struct {
 
 	Revoked  []wire.Revocation // sorted by revokedName
 	Rotation wire.Rotation     // the current or latest rotation; zero if there was none
+	Trust    wire.Trust        // zero unless certificates are automatic
+	Enrolled []*wire.Enrolment // sorted by id
 
 	names []*wire.Table // Tables sorted by name
 	dead  []deadDisk    // sorted by id

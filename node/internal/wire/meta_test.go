@@ -33,6 +33,11 @@ func codecOf[T any](name string, encode func([]byte, *T) []byte, decode func([]b
 }
 
 func metaCodecs() []codec {
+	trust := wire.Trust{
+		Number: 7, Life: 60, Signed: api.SignedTrust{Record: []byte("{}"), Signature: []byte{1}},
+		Issuers: []wire.Issuer{{Node: "a", Key: "1f", Retired: true, RevokeAt: 1 << 33}},
+	}
+	enrolment := wire.Enrolment{ID: "2e", Identity: "spiffe://prod/node/a", Names: []string{"a", "::1"}, PublicKey: []byte{3}, Key: "4d", Life: 5, Expires: 6, Used: 7}
 	inc := api.Incarnation{Node: "a", Start: 17, Suffix: 0x3f2a9c1b}
 	lease := wire.Lease{Disk: api.DiskID{1}, Incarnation: inc, Address: "https://a:8433", Version: "1.2.3", Zone: "z1", Levels: api.Levels{Min: 3, Max: 4}, Draining: true, Crashed: true}
 	hour := wire.History{On: true, Retention: time.Hour}
@@ -81,6 +86,7 @@ func metaCodecs() []codec {
 			wire.MetaCommand{Kind: wire.MetaSetBalancing, Layout: 7, Balancing: wire.Balancing{Off: true, RepairAfter: time.Hour}},
 			wire.MetaCommand{Kind: wire.MetaMoveReplica, Table: 9, From: "a", To: "d"},
 			wire.MetaCommand{Kind: wire.MetaSettleTable, Table: 9, Index: 300, Voters: []uint64{4, 9}, Learners: []uint64{10}},
+			wire.MetaCommand{Kind: wire.MetaRegistry, Registry: wire.RegistryCommand{Action: wire.RegistrySweep, Now: 9, Base: 8, Node: "a", Entry: enrolment, Trust: trust}},
 			wire.MetaCommand{Kind: wire.MetaRotate, Rotation: wire.Rotation{Old: "1a", New: "2b", Phase: "soak", By: "ann"}},
 			wire.MetaCommand{Kind: wire.MetaRevoke, Revocation: wire.Revocation{Serial: "12ab", Reason: "lost", By: "ann"}},
 			wire.MetaCommand{Kind: wire.MetaChangeRoll, ID: api.RequestID{4}, Roll: wire.RollCommand{
@@ -94,6 +100,8 @@ func metaCodecs() []codec {
 		codecOf("node of a roll", wire.AppendRollNode, wire.DecodeRollNode, wire.RollNode{}, wire.RollNode{
 			Node: "a", State: "drain", Note: "n", Data: []byte("{}"), Steps: []wire.RollStep{{State: "check", At: 1 << 40}, {State: "drain", At: 1 << 41}},
 		}),
+		codecOf("trust record", wire.AppendTrust, wire.DecodeTrust, trust, wire.Trust{}),
+		codecOf("enrolment", wire.AppendEnrolment, wire.DecodeEnrolment, enrolment, wire.Enrolment{}),
 		codecOf("rotation", wire.AppendRotation, wire.DecodeRotation, wire.Rotation{Old: "1a", New: "2b", Phase: "soak", By: "ann"}, wire.Rotation{}),
 		codecOf("revocation", wire.AppendRevocation, wire.DecodeRevocation, wire.Revocation{Serial: "12ab", Reason: "lost", By: "ann"}, wire.Revocation{}),
 		codecOf("answer", wire.AppendMetaAnswer, wire.DecodeMetaAnswer,

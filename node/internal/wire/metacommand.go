@@ -40,6 +40,7 @@ const (
 	MetaSetHistory
 	MetaRevokeKey
 	MetaSetAccess
+	MetaRegistry
 )
 
 // String returns the kind's name, as in logs.
@@ -72,6 +73,7 @@ func (k MetaKind) String() string {
 		MetaSetHistory:         "set-history",
 		MetaRevokeKey:          "revoke-key",
 		MetaSetAccess:          "set-access",
+		MetaRegistry:           "registry",
 	}
 	if k > 0 && int(k) < len(names) {
 		return names[k]
@@ -100,11 +102,12 @@ type MetaCommand struct {
 	Voters   []uint64 // settle: the configuration applied there
 	Learners []uint64 // settle, likewise
 
-	Roll       RollCommand // change-roll
-	Revocation Revocation  // revoke, revoke-key
-	Rotation   Rotation    // rotate: the new state
-	Seen       Sighting    // note-disk: the disk's progress
-	Level      uint64      // raise-level
+	Roll       RollCommand     // change-roll
+	Revocation Revocation      // revoke, revoke-key
+	Registry   RegistryCommand // registry
+	Rotation   Rotation        // rotate: the new state
+	Seen       Sighting        // note-disk: the disk's progress
+	Level      uint64          // raise-level
 
 	Layout     uint64      // all kinds of LevelScale: the layout that the command was planned on
 	Placements []Placement // place-replicas
@@ -138,6 +141,8 @@ func AppendMetaCommand(dst []byte, c *MetaCommand) []byte {
 		dst = appendKeyRevocation(dst, &c.Revocation)
 	case MetaSetAccess:
 		dst = appendAccessChange(dst, &c.Access)
+	case MetaRegistry:
+		dst = appendRegistryCommand(dst, &c.Registry)
 	case MetaRotate:
 		dst = appendRotation(dst, &c.Rotation)
 	case MetaNoteDisk:
@@ -179,6 +184,8 @@ func DecodeMetaCommand(b []byte) (MetaCommand, error) {
 		c.Revocation = readKeyRevocation(r)
 	case MetaSetAccess:
 		c.Access = readAccessChange(r)
+	case MetaRegistry:
+		c.Registry = readRegistryCommand(r)
 	case MetaRotate:
 		c.Rotation = readRotation(r)
 	case MetaNoteDisk:

@@ -1,0 +1,154 @@
+package pki
+
+import (
+	"context"
+	"crypto"
+	"crypto/rand"
+	"crypto/sha256"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"fmt"
+	"math/big"
+	"net"
+	"net/url"
+	"slices"
+	"time"
+)
+
+// nodeIssuerUnit is the organizational unit of a node's issuer. The root has signed it, so the node cannot hide it.
+const nodeIssuerUnit = "node issuer"
+
+// checkNodeIssuer returns an error if a node's issuer has signed an identity that only the operator may grant.
+// Otherwise one stolen disk could upload a binary to every node.
+func checkNodeIssuer(id Identity, ca *x509.Certificate) error {
+	if (id.Role == "admin" || id.Node == AnyNode) && slices.Contains(ca.Subject.OrganizationalUnit, nodeIssuerUnit) {
+		return fmt.Errorf("the certificate is %s, which the issuer of node %s may not sign", id, clip(ca.Subject.SerialNumber))
+	}
+	return nil
+}
+
+// RootKey is a root of a directory with its private key.
+type RootKey struct {
+	dir string
+	ca  authority
+}
+
+// OpenRoot loads a root of a directory by its fingerprint, which may be that of either authority of a rotation. An empty
+// fingerprint selects the active one.
+func OpenRoot(dir, fingerprint string) (*RootKey, error) {
+	if _, err := clusterOf(dir, ""); err != nil {
+		return nil, err
+	}
+	r := &run{dir: directory{path: dir}}
+	for _, folder := range []string{caDir, nextDir, oldDir} {
+		root, key, err := r.caCert(folder+"/root.crt", folder+"/root.key")
+		switch {
+		case err != nil:
+			return nil, err
+		case root == nil || fingerprint != "" && Fingerprint(root) != fingerprint:
+			continue
+		case key == nil:
+			return nil, badFile(r.dir.join(folder+"/root.key"), "put it back for this run", "is missing, and it signs the trust record")
+		}
+		return &RootKey{dir: dir, ca: authority{root: root, rootKey: key}}, nil
+	}
+	return nil, &Error{Kind: KindRefused, Message: fmt.Sprintf("%s does not have the root %.16s", dir, fingerprint), Hint: "name the directory of this cluster's authority"}
+}
+
+// Certificate returns the root's certificate.
+func (k *RootKey) Certificate() *x509.Certificate { return k.ca.root }
+
+// Sign returns the root's signature of a message, with SHA-256.
+func (k *RootKey) Sign(message []byte) ([]byte, error) {
+	sum := sha256.Sum256(message)
+	return k.ca.rootKey.Sign(rand.Reader, sum[:], crypto.SHA256)
+}
+
+// CertifyIssuer certifies the issuer key of a node, given in DER, until the root's own end. The subject's serial number
+// attribute holds the node's id.
+func (k *RootKey) CertifyIssuer(ctx context.Context, node string, publicKey []byte, now time.Time) (*x509.Certificate, error) {
+	root, cluster := k.ca.root, signsFor(k.ca.root)
+	pub, err := x509.ParsePKIXPublicKey(publicKey)
+	if err != nil {
+		return nil, fmt.Errorf("the issuer key of node %s: %w", node, err)
+	}
+	if _, err = clamp(root, now, leafLife); err != nil {
+		return nil, err
+	}
+	name := fmt.Sprintf("tidal %s issuing %.8s", cluster, KeyFingerprint(publicKey))
+	c, err := sign(ctx, &x509.Certificate{
+		Subject:   pkix.Name{CommonName: name, OrganizationalUnit: []string{nodeIssuerUnit}, SerialNumber: node},
+		PublicKey: pub, NotBefore: root.NotBefore, NotAfter: root.NotAfter, URIs: []*url.URL{signerID(cluster)},
+		IsCA: true, BasicConstraintsValid: true, MaxPathLenZero: true, KeyUsage: x509.KeyUsageCertSign,
+	}, root, k.ca.rootKey)
+	if err != nil {
+		return nil, err
+	}
+	r := newRun(ctx, directory{path: k.dir}, Plan{Cluster: cluster}, now)
+	r.signed = append(r.signed, c)
+	_, err = r.work()
+	return c, err
+}
+
+// NodeIssuer is the issuer key of a node with its certificate.
+type NodeIssuer struct {
+	Root, Cert *x509.Certificate
+	Key        crypto.Signer
+}
+
+// Issue signs a certificate for a public key in DER. Hex digits 2 to 16 of its serial number are those of the key's
+// fingerprint, so that a revoked serial number identifies the key.
+func (i NodeIssuer) Issue(ctx context.Context, id Identity, names []string, publicKey []byte, life time.Duration, now time.Time) (*x509.Certificate, error) {
+	pub, err := x509.ParsePKIXPublicKey(publicKey)
+	if err != nil {
+		return nil, err
+	}
+	l := leaf{id: id, life: life}
+	if l.names, err = parseNames(names); err != nil {
+		return nil, err
+	}
+	serial := sha256.Sum256(publicKey)
+	serial[0] = serial[0]&0x0f | 0x40 // positive, and of full length
+	_, _ = rand.Read(serial[8:16])    // never fails
+	l.serial = new(big.Int).SetBytes(serial[:16])
+	a := authority{root: i.Root, inter: i.Cert, interKey: i.Key}
+	return a.issue(ctx, l, pub, now.UTC().Truncate(time.Second))
+}
+
+// NodeNames returns the names for a node's certificate in their normal form, with those of the loopback interface. It
+// refuses a name that the root's constraints exclude.
+func NodeNames(root *x509.Certificate, names []string) ([]string, error) {
+	parsed, err := parseNames(append(slices.Clone(names), "localhost", "127.0.0.1", "::1"))
+	if err != nil {
+		return nil, err
+	}
+	out := make([]string, 0, len(parsed))
+	for _, n := range parsed {
+		if !permits(root, n) {
+			return nil, &Error{
+				Kind: KindRefused, Message: fmt.Sprintf("the authority may not sign for %s; it may for %s", n, permitted(root)),
+				Hint: "use one of those names: an authority's name constraints are fixed when it is created",
+			}
+		}
+		out = append(out, n.String())
+	}
+	return out, nil
+}
+
+func permits(root *x509.Certificate, n Name) bool {
+	if n.DNS != "" {
+		return len(root.PermittedDNSDomains) == 0 || slices.ContainsFunc(root.PermittedDNSDomains, func(d string) bool { return inside(n.DNS, d) })
+	}
+	return len(root.PermittedIPRanges) == 0 || slices.ContainsFunc(root.PermittedIPRanges, func(r *net.IPNet) bool { return r.Contains(n.IP.AsSlice()) })
+}
+
+// Switch makes later reloads read other files, if those are valid.
+func (k *Keypair) Switch(f Files, now time.Time) error {
+	k.loads.Lock()
+	defer k.loads.Unlock()
+	if _, err := k.read(f, now); err != nil {
+		return err
+	}
+	k.files = f
+	return nil
+}
