@@ -59,6 +59,7 @@ help-long:
 	@echo
 	@echo 'scaling: nodes join and leave'
 	@echo '  make scale N=10         3 to 5 to 3 nodes under writers, N times; MB=20 of rows in TABLES=10; KILLS=1 kills nodes meanwhile'
+	@echo '  make certcases          automatic certificates with lifetimes of seconds: load, rotations, wrong clocks, theft, restores'
 	@echo '  make scalecases         dead nodes, a cancelled removal, the upgrade from release 0.1.0 and back; builds that from git'
 	@echo '  make moved N=100        kill the owner of a table at the moment at which a replica has left it, N times'
 	@echo '  make badlink            a follower gets a table of 500 MB over a link that resets every 8 s'
@@ -239,6 +240,10 @@ moved:
 .PHONY: badlink
 badlink:
 	BADLINK_MB=500 $(GO) test -count=1 -timeout 20m -v -run '^TestSnapshotArrivesOverResettingLink$$' $(PROCTEST)
+
+.PHONY: certcases
+certcases:
+	CERT_CASES=1 $(GO) test -count=1 -timeout 30m -parallel 2 -v -run '^TestAutomatic' $(PROCTEST)
 
 .PHONY: scale scalecases
 scale:

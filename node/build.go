@@ -22,6 +22,7 @@ import (
 	"tidal/node/internal/peer"
 	"tidal/node/internal/place"
 	"tidal/node/internal/rafthost"
+	"tidal/node/internal/registry"
 	"tidal/node/internal/requests"
 	"tidal/node/internal/router"
 	"tidal/node/internal/scale"
@@ -118,6 +119,10 @@ func (n *node) buildServices() {
 		Node: c.Node.ID, Cluster: c.Cluster.Name, Keys: n.keys, Metadata: n.admin, Clients: n.server, Peers: n.net, Log: n.log, CutOnChange: f.CertsCut,
 		Handshakes: &n.seen, Events: n.events.Emit,
 	})
+	n.registry = registry.New(registry.Options{
+		Setup: n.certSetup(), Keys: n.keys, Metadata: n.cluster.Metadata, Leased: n.cluster.Lease.Held,
+		Reload: n.certs.Reload, Handshakes: n.certs.Handshakes, Log: n.log,
+	})
 	n.checker = compare.New(compare.Options{
 		Node: c.Node.ID, Metadata: n.cluster.Metadata, Replicas: n.tables, Owner: n.ownerOf, Call: n.net.Call,
 		OnDiffer: n.meters.Differ, Every: n.o.Limits.CompareEvery, Log: n.log,
@@ -151,6 +156,7 @@ func (n *node) buildFront() {
 	status := health.New(health.Options{
 		Identity: n.identity, Version: n.o.Version, Started: n.started, Phase: n.currentPhase, Cluster: n.cluster, Tables: n.tables,
 		Space: n.space, Certs: n.certs, Stall: n.watchdog.Stall, Connections: n.server.Connections, Requests: n.requests.Report,
+		Renewal: n.registry.Status,
 	})
 	n.handler = peerHandler{cluster: n.cluster, host: n.host, scale: n.scale, nodes: nodes, checker: n.checker, rows: forward.NewServer(n.rows)}
 	n.meters.Register(metrics.Sources{
@@ -161,6 +167,7 @@ func (n *node) buildFront() {
 	n.server.Configure(server.Options{
 		Node: self.Node, Rows: n.rows, State: status, Nodes: nodes, Certs: n.certs, Watch: watch{n.overview, n.events},
 		Tables: n.admin, Members: n.admin, Rolls: n.admin, Level: n.admin, Scale: n.scale, Access: n.admin,
+		Registry: n.registry, Issuer: n.registry,
 		Programs: orders.Programs{Self: self, Binaries: n.o.Program, Plaintext: n.keys == nil, Log: n.log},
 		TableID:  n.cluster.Metadata.TableID, CheckTable: n.checker.CheckTable, Export: n.exportTable,
 		Identify: n.certs.Principal, Observe: n.meters.Answer, Metrics: n.meters.Handler(), Peer: n.net, Log: n.log,

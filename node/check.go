@@ -2,9 +2,7 @@ package node
 
 import (
 	"fmt"
-	"net/url"
 	"path/filepath"
-	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
@@ -14,7 +12,6 @@ import (
 	"tidal/node/internal/meta"
 	"tidal/node/internal/store"
 	"tidal/node/internal/wire"
-	"tidal/pki"
 )
 
 // Check returns an error if a node could not start with this configuration. It checks the
@@ -23,7 +20,7 @@ import (
 //
 // It uses neither the port, the lock nor the database, so a node may be running on the directory.
 func Check(c config.Config, version string, speaks api.Levels) error {
-	_, err := loadKeys(c)
+	err := checkKeys(c)
 	if err == nil {
 		err = datadir.Check(c.Node.Data)
 	}
@@ -58,15 +55,3 @@ func levelFile(c config.Config) string { return filepath.Join(c.Node.Data, "LEVE
 
 // formatFile returns the path of the file that names the database's format.
 func formatFile(c config.Config) string { return filepath.Join(c.Node.Data, "FORMAT") }
-
-// loadKeys returns the node's certificates, nil in a plaintext cluster.
-func loadKeys(c config.Config) (*pki.Keypair, error) {
-	if c.Plaintext() {
-		return nil, nil
-	}
-	f := pki.Files{CA: c.TLS.CA, Cert: c.TLS.Cert, Key: c.TLS.Key, Delivered: filepath.Join(c.Node.Data, "delivered")}
-	if u, err := url.Parse(c.Node.Advertise); err == nil { // the configuration was checked
-		f.Dialled = u.Hostname()
-	}
-	return pki.LoadServer(f, c.Cluster.Name, c.Node.ID, time.Now())
-}

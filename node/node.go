@@ -32,6 +32,7 @@ import (
 	"tidal/node/internal/process"
 	"tidal/node/internal/rafthost"
 	"tidal/node/internal/ready"
+	"tidal/node/internal/registry"
 	"tidal/node/internal/requests"
 	"tidal/node/internal/router"
 	"tidal/node/internal/scale"
@@ -90,6 +91,7 @@ type node struct {
 
 	requests *requests.Counter
 	certs    *certwatch.Watcher
+	registry *registry.Service
 	seen     certwatch.Handshakes // the port accepts connections before certs exists
 	checker  *compare.Checker
 	rows     *kv.Service
@@ -215,7 +217,7 @@ func (n *node) enter(p ready.Phase) {
 // transient errors until ctx ends.
 func (n *node) prepare(ctx context.Context) error {
 	c := n.o.Config
-	err := n.retryTransient(ctx, func() (err error) { n.keys, err = loadKeys(c); return err })
+	err := n.retryTransient(ctx, func() error { return n.loadKeys(ctx) })
 	if err != nil {
 		return err
 	}
@@ -315,6 +317,7 @@ func (n *node) join(run context.Context, g *errgroup.Group) {
 	g.Go(func() error { return n.cluster.Run(run) })
 	g.Go(func() error { return n.overview.Run(run) })
 	g.Go(func() error { return n.scale.Run(run) })
+	g.Go(func() error { return n.registry.Run(run) })
 	g.Go(func() error {
 		return n.events.Run(run, events.Polled{Claim: n.cluster.Drain.Claim, Sent: n.outbox.Sent, Taken: n.receiver.Taken})
 	})

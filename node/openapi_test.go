@@ -282,6 +282,17 @@ func TestOpenAPIDescribesResponsesOfRealNode(t *testing.T) {
 	ask("PUT /v1/node/certs", "", fmt.Sprintf(`{"chain":%q}`, bundle), 409)
 	ask("PUT /v1/node/certs", "", `{"chain":"-----BEGIN PRIVATE KEY-----"}`, 400)
 	ask("PUT /v1/certs/rotation", "", `{"old":"`+strings.Repeat("0", 64)+`","new":"`+strings.Repeat("1", 64)+`","phase":"drop"}`, 409)
+	fill = strings.NewReplacer("{table}", "t", "{node}", "a", "{fingerprint}", strings.Repeat("0", 64), "{entry}", strings.Repeat("0", 64))
+	ask("POST /v1/node/issuer", "", "", 200)
+	ask("GET /v1/certs/registry", "", "", 200)
+	ask("POST /v1/certs/registry", "", "{}", 400)
+	ask("DELETE /v1/certs/registry/{entry}", "", "", 204)
+	for _, route := range []string{ // these certificates are not automatic
+		"GET /v1/certs/trust", "PUT /v1/certs/trust", "GET /v1/certs/keys/{fingerprint}", "POST /v1/certs/enrol", "POST /v1/certs/tokens",
+		"DELETE /v1/certs/issuers/{node}",
+	} {
+		ask(route, "", "", 409)
+	}
 	ask("POST /v1/nodes/{node}/replace", "", "", 409)
 	for _, node := range []string{"/v1/node/", "/v1/nodes/{node}/"} {
 		ask("POST "+node+"drain", "", `{"ttl":"1s"}`, 200)

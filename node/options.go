@@ -114,6 +114,8 @@ type Faults struct {
 	AdmitOlder        bool          // admit an outdated disk
 	FlipValues        bool          // corrupt stored values
 
+	IssuerClock time.Duration // error of the clock with which the node dates certificates
+
 	// Overrides for slow machines: the silence and the stall after which a node counts as down, and the
 	// uptime that a crashed node needs to get tables. Zero means the default.
 	SuspectAfter, StallAfter, ReturnAfter time.Duration

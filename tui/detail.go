@@ -132,6 +132,7 @@ func (rd renderer) localLines(r *nodeRow, w int) []line {
 	if s.Certificate != nil {
 		out = append(out, fact("certificate", st, "expires in %s, %s", span(s.Certificate.Sub(rd.p.Now)), rd.p.clock(*s.Certificate, "2006-01-02")))
 	}
+	out = append(out, rd.renewalLines(s.Renewal, st, w)...)
 	if u := s.Process; u != nil {
 		out = append(out, fact("process", st, "CPU %s, memory %s", percentText(r.cpu), bytesText(float64(u.MemoryBytes))), fact("connections", st, "%d", u.Connections))
 	}
@@ -140,6 +141,25 @@ func (rd renderer) localLines(r *nodeRow, w int) []line {
 		fact("requests", st, "%s/s, p99 %s", amount(r.local.Rate), secondsText(r.local.P99)),
 		fact("since start", st, "%s answered, %s refused, max %s", amount(float64(q.Answered)), amount(float64(q.RefusedSum())), secondsText(float64(q.LongestMicros)/1e6)))
 	return append(out, rd.handshakeLines(r, st)...)
+}
+
+// renewalLines renders the state of an automatic certificate. r may be nil.
+func (rd renderer) renewalLines(r *api.RenewalStatus, st style, w int) (out []line) {
+	if r == nil {
+		return nil
+	}
+	if r.IssuedBy != "" {
+		out = append(out, fact("renewal", st, "in %s, signed by %s", span(max(r.Next.Sub(rd.p.Now), 0)), clean(r.IssuedBy)))
+	}
+	if r.Problem != "" {
+		for _, text := range wrap("not renewed: "+r.Problem, w-17) {
+			out = append(out, fact("", bad, "%s", clean(text)))
+		}
+	}
+	if r.Issuer {
+		out = append(out, fact("issuer", st, "signs certificates"))
+	}
+	return out
 }
 
 // handshakeLines renders the last handshake of each identity with a node.

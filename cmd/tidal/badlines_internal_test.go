@@ -173,7 +173,7 @@ func TestMisspeltCommandsAndFlagsAreExplained(t *testing.T) {
 		}
 		words := strings.Fields(called)
 		typo := slices.Clone(words)
-		typo[len(typo)-1] += "z"
+		typo[len(typo)-1] = "z" + c.Name
 		parent := strings.Join(append([]string{"tidal"}, words[:len(words)-1]...), " ")
 		if len(words) == 1 || find(root.Commands, words[0]).Action == nil && len(words) == 2 {
 			refuses("no command `tidal "+strings.Join(typo, " ")+"`", "did you mean `"+parent+" "+c.Name+"`?", typo...)

@@ -31,6 +31,9 @@ func goodLines() map[string]string {
 		"certs check": "certs", "certs lint": self, "certs covers": self + " localhost", "certs verify": "127.0.0.1:1",
 		"certs bundle show": "--dir=certs", "certs bundle add": "certs/bundle.crt --dir=certs", "certs bundle rm": strings.Repeat("a", 64) + " --dir=certs",
 		"certs export k8s": "secret --dir=certs", "certs reload": "", "certs revoke": self,
+		"certs auto on": "--dir=certs", "certs token node": "d=localhost", "certs token client": "app=reader", "certs enrol": "--dir=new",
+		"certs enrolled": "", "certs forget": "client/app", "certs issuer list": "", "certs issuer add": "a --dir=certs", "certs issuer remove": "a",
+		"join":         "- --config=joined.toml --data=joined",
 		"certs rotate": "--dir=certs", "certs rotate status": "--dir=certs", "certs rotate rollback": "--dir=certs",
 		"backup create": "new.gz", "backup list": "text", "backup verify": "text", "backup restore": "text", "cluster recover": "--data=data --yes",
 		"debug identity": "--data=data", "debug state": "--data=data", "debug log": "--data=data",
@@ -44,6 +47,7 @@ func takesMany() map[string]string {
 	return map[string]string{
 		"certs issue node": "no node or client is named", "certs issue client": "no node or client is named", "certs check": "no file, directory or",
 		"certs lint": "no file, directory or", "certs renew": "", "certs reload": "", "roll show": "",
+		"certs enrol":   "",
 		"node remove":   "argument NODE... is missing",
 		"backup verify": "argument FILE|- is missing", "backup restore": "argument FILE|- is missing",
 	}
@@ -119,6 +123,7 @@ func badValues() map[string][]wrong {
 		"--idempotency-key": each("--idempotency-key", strings.Repeat("k", 257)),
 		"--batch":           each("--batch", "0", "-1", "10001"), "--whole": text,
 		"--dead": text, "--cancel": text, "--repair-after": durations("repair-after", "0s", "4s", "721h"),
+		"--issuer": text, "--via": text, "--daemon": text, "--exec": text, "--compromised": text, "--serial-only": text, "join --data": text,
 		"--operator": text, "--yes": text, "--wait": text, "--hold": text, "--ttl": durations("ttl", "0s", "999ms", "25h"),
 		"--members": each("--members", "a,a", "A,b", "a,,b", ","),
 
@@ -203,6 +208,7 @@ func badArguments() []badLine {
 		lines,
 		badLine{line: "roll show 0", says: `"0" is not a roll id`}, badLine{line: "roll show -- -1", says: `"-1" is not a roll id`},
 		badLine{line: "roll show last", says: `"last" is not a roll id`}, badLine{line: "roll show 1 2", says: `unexpected argument "2"`},
+		badLine{line: "certs enrol --dir=new - tidal1_secret", says: `unexpected argument "tidal1_…"`}, badLine{line: "join tidal1_cut", says: "cut off"},
 		badLine{line: "certs issue node B --dir=certs", says: `"B"`}, badLine{line: "certs issue node b= --dir=certs", says: "has no name or address after the ="},
 		badLine{line: "certs issue node '' --dir=certs", says: "node"}, badLine{line: "certs issue node b=x, --dir=certs", says: "name"},
 		badLine{line: "certs issue node b b --dir=certs", says: "twice"},
@@ -297,5 +303,6 @@ func badKeys() map[string]map[string]string {
 		"node.zone": {"z/1": "node.zone"}, "metrics.listen": {"x": "metrics.listen"}, "node.drain_delay": {"16s": "node.drain_delay"}, "disk.ballast": {"x": "disk.ballast"}, "disk.reserve": {"x": "disk.reserve"}, "cluster.name": {"P": "cluster.name"},
 		"etcd.progress_interval": {"0s": "etcd.progress_interval"}, "disk.cache": {"x": "disk.cache"},
 		"cluster.join": {"x": "cluster.join"}, "cluster.members": {"x": "cluster.members"}, "tls.ca": {"x": "tls"}, "tls.cert": {"x": "tls"}, "tls.key": {"x": "tls"},
+		"tls.dir": {"~/tls": "which only a shell replaces"},
 	}
 }

@@ -177,9 +177,9 @@ func TestClusterCommandsSendRequestsAndPrintAnswers(t *testing.T) {
 		},
 		{line: "tables move t --from a", code: shell.ExitUsage, stderr: `--to is "": want a node id`},
 
-		{line: "node replace b", stdin: "b\n", asks: "POST /v1/nodes/b/replace\nGET /cluster/status?consistency=linearizable\nGET /v1/tables/t/rows?limit=1\nGET /cluster/status", stderr: `first set cluster.join = [`},
+		{line: "node replace b", stdin: "b\n", asks: "POST /v1/nodes/b/replace\nGET /cluster/status?consistency=linearizable\nGET /v1/tables/t/rows?limit=1\nGET /cluster/status\nGET /v1/certs/registry", stderr: `first set cluster.join = [`},
 		{line: "node replace b", stdin: "y\n", code: shell.ExitRefused, stderr: "not confirmed"},
-		{line: "node replace b --yes", asks: "POST /v1/nodes/b/replace\nGET /cluster/status?consistency=linearizable\nGET /v1/tables/t/rows?limit=1\nGET /cluster/status", stderr: says},
+		{line: "node replace b --yes", asks: "POST /v1/nodes/b/replace\nGET /cluster/status?consistency=linearizable\nGET /v1/tables/t/rows?limit=1\nGET /cluster/status\nGET /v1/certs/registry", stderr: says},
 		{line: "node replace c --yes", asks: "POST /v1/nodes/c/replace", code: shell.ExitRefused, stderr: "node c is alive (conflict)"},
 		{line: "node replace B", code: shell.ExitUsage, stderr: `"B" is not a node id`},
 

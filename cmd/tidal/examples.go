@@ -31,6 +31,7 @@ func examples() map[string][]string {
 	all := dataExamples()
 	maps.Copy(all, clusterExamples())
 	maps.Copy(all, setupExamples())
+	maps.Copy(all, autoCertsExamples())
 	return all
 }
 
@@ -144,5 +145,23 @@ func setupExamples() map[string][]string {
 		"tidal debug state":    {"tidal debug state --data /var/lib/tidal/data"},
 		"tidal completion":     {"tidal completion bash >~/.local/share/bash-completion/completions/tidal", "tidal completion fish | source"},
 		"tidal version":        {"tidal version"},
+	}
+}
+
+func autoCertsExamples() map[string][]string {
+	return map[string][]string{
+		"tidal join":               {"tidal join -", "tidal join - --config d.toml --data d"},
+		"tidal certs auto on":      {"tidal certs auto on --dir certs", "tidal certs auto on --dir certs --life 7d"},
+		"tidal certs token node":   {"tidal certs token node d=node-d.example.com"},
+		"tidal certs token client": {"tidal certs token client billing=writer", "tidal certs token client report=reader --life 365d --ttl 24h"},
+		"tidal certs enrol": {
+			"tidal certs enrol - --dir billing",
+			"tidal certs enrol --dir billing --daemon --exec 'systemctl reload billing'",
+		},
+		"tidal certs enrolled":      {"tidal certs enrolled"},
+		"tidal certs forget":        {"tidal certs forget client/billing"},
+		"tidal certs issuer list":   {"tidal certs issuer list"},
+		"tidal certs issuer add":    {"tidal certs issuer add d --dir certs"},
+		"tidal certs issuer remove": {"tidal certs issuer remove a", "tidal certs issuer remove a --compromised --dir certs"},
 	}
 }

@@ -80,6 +80,7 @@ func (a *app) faults(o *node.Options) error {
 func faultDurations(o *node.Options) map[string]*time.Duration {
 	f := &o.Faults
 	return map[string]*time.Duration{
+		"issuer-clock":  &f.IssuerClock,
 		"listen-delay":  &f.ListenDelay,
 		"handover-hold": &f.HandOverHold,
 		"suspect-after": &f.SuspectAfter,

@@ -93,6 +93,7 @@ func (a *app) commands() []*cli.Command {
 	all := []*cli.Command{
 		server.serve,
 		server.dev,
+		certs.JoinCommand(a.App),
 		admin.TablesCommand(a.App),
 		data.RowsCommand(a.App),
 		admin.AccessCommand(a.App),

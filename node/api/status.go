@@ -135,6 +135,8 @@ type LocalStatus struct {
 
 	Certificates *Certificates `json:"certificates,omitempty"` // absent in a plaintext cluster
 	Connections  []CertConns   `json:"connections,omitempty"`  // of clients and nodes, by their certificates
+	// Renewal is absent unless certificates are automatic.
+	Renewal *RenewalStatus `json:"renewal,omitempty"`
 	// Handshakes are the last ones with each certificate that the node has accepted, the most recent first.
 	Handshakes []Handshake `json:"handshakes,omitempty"`
 	// CertificateLifetime is that of the node's own certificate, from its signing, in seconds.

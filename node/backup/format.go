@@ -25,6 +25,8 @@ type Header struct {
 	ClusterID api.ClusterID `json:"cluster_id"`
 	Created   time.Time     `json:"created"`
 	Base      string        `json:"base,omitempty"` // checksum of the backup that an incremental one follows
+	// Certificates is nil unless the cluster's certificates are automatic. An incremental backup has all of it.
+	Certificates *Certificates `json:"certificates,omitempty"`
 }
 
 // firstLine is the header as it is stored.

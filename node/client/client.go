@@ -28,7 +28,13 @@ type Options struct {
 	// Renewed returns a counter that changes when the certificates or roots of TLS change. The client then replaces its
 	// connections. It may be nil.
 	Renewed func() uint64
-	Timeout time.Duration // limit of a call, including retries; default DefaultTimeout
+	// Credentials is a folder that Enrol or `tidal certs enrol` has filled. The client uses its certificate in place of
+	// TLS, and renews it by itself, in memory if it cannot write there. Endpoints default to those in the folder.
+	Credentials string
+	// RenewalFailed is notified, possibly from another goroutine, when that certificate cannot be renewed or stored. It
+	// may be nil.
+	RenewalFailed func(error)
+	Timeout       time.Duration // limit of a call, including retries; default DefaultTimeout
 	// Tunnel keeps the routes that Dial uses, and is closed with the client. It may be nil.
 	Tunnel Tunnel
 	// Conns is the number of idle connections kept to each node; default 64.
@@ -70,6 +76,7 @@ type Client struct {
 	slow      sync.Once                // notifies Options.Slow
 	owners    ownerCache               // for Options.Direct
 	dial      dialer
+	renewer   *renewer // nil without Options.Credentials
 }
 
 // dialer connects to an address of a node.
@@ -80,14 +87,24 @@ func New(o Options) (*Client, error) {
 	if o.Dial != nil {
 		return newClient(o, o.Dial)
 	}
-	return newClient(o, (&net.Dialer{Timeout: 3 * time.Second}).DialContext)
+	return newClient(o, dialTCP())
 }
 
+func dialTCP() dialer { return (&net.Dialer{Timeout: 3 * time.Second}).DialContext }
+
 func newClient(o Options, dial dialer) (*Client, error) {
+	var own *renewer
+	if o.Credentials != "" {
+		var err error
+		if own, err = newRenewer(&o, dial); err != nil {
+			return nil, err
+		}
+		dial = own.connect
+	}
 	if len(o.Endpoints) == 0 {
 		return nil, errors.New("no endpoint is configured")
 	}
-	c := &Client{o: o, dial: dial, choosing: make(chan struct{}, 1)}
+	c := &Client{o: o, dial: dial, renewer: own, choosing: make(chan struct{}, 1)}
 	if c.o.Timeout <= 0 {
 		c.o.Timeout = DefaultTimeout
 	}
@@ -102,6 +119,9 @@ func newClient(o Options, dial dialer) (*Client, error) {
 		c.endpoints = append(c.endpoints, checked)
 	}
 	c.pool.Store(c.newPool(0))
+	if own != nil {
+		own.start(c.endpoints)
+	}
 	if o.Streams {
 		c.streams = newStreams(c)
 	}
@@ -159,6 +179,9 @@ func (c *Client) Endpoints() []string { return slices.Clone(c.route()) }
 func (c *Client) Close() {
 	if c.streams != nil {
 		c.streams.close()
+	}
+	if c.renewer != nil {
+		c.renewer.close()
 	}
 	c.pool.Load().http.CloseIdleConnections()
 	if c.o.Tunnel != nil {

@@ -255,6 +255,9 @@ func sleep(ctx context.Context, d time.Duration) bool {
 // is not from tidal.
 func (c *Client) send(ctx context.Context, endpoint string, q call) (*answer, error) {
 	a, err := c.exchange(ctx, endpoint, q)
+	if c.renewer != nil && errors.Is(err, ErrTLS) {
+		c.renewer.holder.Doubt()
+	}
 	if err == nil && a.status >= http.StatusBadRequest {
 		return nil, refusal(endpoint, q.method, a)
 	}

@@ -1,10 +1,12 @@
 package config
 
 import (
+	"cmp"
 	"maps"
 	"net"
 	"net/netip"
 	"net/url"
+	"path/filepath"
 	"slices"
 	"strings"
 )
@@ -55,6 +57,10 @@ type TLS struct {
 	CA   string `toml:"ca"`   // bundle of certificates to trust
 	Cert string `toml:"cert"` // chain of the node's certificate
 	Key  string `toml:"key"`  // its private key
+
+	// Dir is the folder of automatic certificates; see Config.TLSDir. It is omitted when empty, because older releases
+	// reject unknown keys.
+	Dir string `toml:"dir,omitempty"`
 }
 
 // Limits of the founding list: all founders are voters of the meta group.
@@ -82,6 +88,10 @@ func (c Config) JoinURLs() []string {
 
 // Plaintext reports whether TLS is disabled, which Validate allows only on loopback.
 func (c Config) Plaintext() bool { return c.TLS == TLS{} }
+
+// TLSDir returns the folder in which the node keeps automatic certificates. By default it is beside the data directory,
+// because several procedures empty that.
+func (c Config) TLSDir() string { return cmp.Or(c.TLS.Dir, filepath.Clean(c.Node.Data)+"-tls") }
 
 // Scheme returns the scheme of the cluster's URLs: http without TLS, else https.
 func (c Config) Scheme() string {

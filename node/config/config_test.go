@@ -40,6 +40,7 @@ c = "https://node-c.example.:8433"
 ca   = "certs/bundle.crt"
 cert = "/etc/tidal/tls.crt"
 key  = "tls.key"
+dir  = "/var/lib/tidal/tls"
 
 [etcd]
 progress_interval = "1m"
@@ -84,7 +85,7 @@ func TestLoadFileRecordsSourceOfEachKey(t *testing.T) {
 				Node:    config.Node{ID: "a", Data: filepath.Join(dir, "data"), Listen: "0.0.0.0:8433", Advertise: "https://10.0.0.1:8433", Zone: "z1", DrainDelay: "7s"},
 				Disk:    config.Disk{Ballast: config.Auto, Reserve: "4GiB", Cache: "1GiB"},
 				Cluster: config.Cluster{Name: "prod", Join: []string{"https://10.0.0.7:8433"}, Members: map[string]string{"a": "https://node-a:8433", "b": "https://[2001:db8::2]:8433", "c": "https://node-c.example.:8433"}},
-				TLS:     config.TLS{CA: filepath.Join(dir, "certs/bundle.crt"), Cert: "/etc/tidal/tls.crt", Key: filepath.Join(dir, "tls.key")},
+				TLS:     config.TLS{CA: filepath.Join(dir, "certs/bundle.crt"), Cert: "/etc/tidal/tls.crt", Key: filepath.Join(dir, "tls.key"), Dir: "/var/lib/tidal/tls"},
 				Metrics: config.Metrics{Listen: ":9433"},
 				Etcd:    config.Etcd{ProgressInterval: "1m"},
 			}

@@ -91,6 +91,10 @@ func Keys() []Key {
 			text: func(c *Config) *string { return &c.TLS.Key },
 		},
 		{
+			Name: "tls.dir", Form: "DIR", Doc: "folder of automatic certificates, which the node writes; node.data with -tls appended by default", path: true,
+			text: func(c *Config) *string { return &c.TLS.Dir },
+		},
+		{
 			Name: "metrics.listen", Form: "HOST:PORT", Doc: "second address that serves /metrics alone, over HTTP and without a certificate",
 			text: func(c *Config) *string { return &c.Metrics.Listen },
 		},

@@ -194,6 +194,9 @@ func (v *validator) url(key, label, value string) {
 
 func (v *validator) tls() {
 	t := v.c.TLS
+	if t.Dir != "" && t == (TLS{Dir: t.Dir}) {
+		return // a node that has joined with a token
+	}
 	if !v.c.Plaintext() {
 		for _, f := range []struct{ key, value string }{{"tls.ca", t.CA}, {"tls.cert", t.Cert}, {"tls.key", t.Key}} {
 			if f.value == "" {

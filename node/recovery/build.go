@@ -39,7 +39,7 @@ type Result struct {
 }
 
 // Execute makes the first survivor the only node of a new cluster. Tables get the default
-// number of replicas, and clients keep their grants. Revoked certificates stay revoked.
+// number of replicas, and clients keep their grants. Revoked certificates stay revoked, and enrolled keys enrolled.
 func (p *Plan) Execute(ctx context.Context, o Options) (Result, error) {
 	if err := p.CheckWritable(); err != nil {
 		return Result{}, err
@@ -116,6 +116,9 @@ func (p *Plan) fill(ctx context.Context, cl *client.Client, progress backup.Prog
 		if err := cl.Revoke(ctx, api.Revocation(r)); err != nil {
 			return fmt.Errorf("revoke certificate %s: %w", r.Serial, err)
 		}
+	}
+	if err := p.copyRegistry(ctx, cl); err != nil {
+		return err
 	}
 	access := make([]api.Access, len(p.view.Access))
 	for i, a := range p.view.Access {

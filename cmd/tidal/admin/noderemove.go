@@ -9,6 +9,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"tidal/cmd/tidal/certs"
 	"tidal/cmd/tidal/shell"
 	"tidal/node/api"
 	"tidal/node/client"
@@ -95,6 +96,7 @@ func (a *app) awaitRemoval(c *cli.Context, members []api.Member, nodes []string,
 		return err
 	}
 	a.Notef("removed from the cluster: %s", strings.Join(nodes, ", "))
+	certs.WarnOfFewIssuers(c.Context, a.App, cl)
 	a.Notef("%s", disableFirst)
 	return nil
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"tidal/cmd/tidal/certs"
 	"tidal/cmd/tidal/shell"
 	"tidal/node/api"
 	"tidal/node/client"
@@ -50,6 +51,7 @@ func (a *app) nodeReplace(c *cli.Context) error {
 	a.adviseOnReplacedDisk(c.Context, cl, node)
 	a.Notef("node %s may rejoin with an empty disk: start it; `tidal status` shows when it is live", node)
 	a.adviseOnJoin(c.Context, cl, node)
+	certs.OfferToken(c.Context, a.App, cl, node)
 	return nil
 }
 

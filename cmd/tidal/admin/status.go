@@ -80,7 +80,7 @@ func (a *app) status(c *cli.Context) error {
 			locals = append(locals, l)
 		}
 	}
-	for _, w := range slices.Concat(certs.Warnings(nodes, time.Now()), certs.ClientWarnings(locals, time.Now())) {
+	for _, w := range slices.Concat(certs.Warnings(nodes, time.Now()), certs.RenewalWarnings(locals), certs.ClientWarnings(locals, time.Now())) {
 		a.Notef("warning: %s", w)
 	}
 	if names := withOneReplica(r.Tables); len(names) > 0 {

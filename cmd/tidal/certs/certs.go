@@ -25,6 +25,12 @@ func Command(sh shell.App) *cli.Command {
 		Name:  "certs",
 		Usage: "create, renew, check and rotate the certificates of a cluster",
 		Subcommands: []*cli.Command{
+			a.autoCommand(),
+			a.tokenCommand(),
+			a.enrolCommand(),
+			a.enrolledCommand(),
+			a.forgetCommand(),
+			a.issuerCommand(),
 			a.genCommand(),
 			a.caCommand(),
 			a.issueCommand(),

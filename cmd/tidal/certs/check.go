@@ -63,7 +63,9 @@ func (a *app) check(c *cli.Context) error {
 			return err
 		}
 		for _, e := range entries {
-			all = append(all, checkEntry{Entry: e})
+			if !superseded(path, &e) {
+				all = append(all, checkEntry{Entry: e})
+			}
 		}
 	}
 	report := checkReport{Certificates: all}
@@ -75,13 +77,14 @@ func (a *app) check(c *cli.Context) error {
 	if err := a.printChecked(&report, shell.Format(c)); err != nil {
 		return err
 	}
-	return cmp.Or(checkedVerdict(report.Certificates), dueClientsVerdict(report.dueClients))
+	return cmp.Or(checkedVerdict(report.Certificates), renewalsVerdict(report.Renewals), dueClientsVerdict(report.dueClients))
 }
 
 // checkReport is the output of the command.
 type checkReport struct {
 	Certificates []checkEntry `json:"certificates"`
 	Handshakes   []handshake  `json:"handshakes,omitempty"`
+	Renewals     []renewal    `json:"renewals,omitempty"`
 
 	dueClients []api.Handshake
 }
@@ -227,6 +230,9 @@ func (a *app) printChecked(report *checkReport, format string) error {
 		rows = append(rows, []string{e.Kind, shell.OrDash(e.Name), state, expires, left, shell.OrDash(shortSerial(e.Serial)), e.Path})
 	}
 	if err := a.WriteTable([]string{"KIND", "NAME", "STATE", "EXPIRES", "LEFT", "SERIAL", "WHERE"}, rows); err != nil {
+		return err
+	}
+	if err := a.printRenewals(report.Renewals); err != nil {
 		return err
 	}
 	if err := a.printHandshakes(report.Handshakes); err != nil {

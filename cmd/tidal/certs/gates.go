@@ -28,7 +28,7 @@ func (r *rotation) members(ctx context.Context) (answered []*member, open []stri
 			answered = append(answered, m)
 		case m.address != "":
 			open = append(open, m.silence())
-		case !r.force:
+		case !r.force && !r.auto.hasNode(m.Node):
 			open = append(open, "node "+m.Node+" is down, and would come back with an untrusted certificate")
 		}
 	}
@@ -130,14 +130,17 @@ func (r *rotation) usesNew(ctx context.Context) ([]string, error) {
 func (r *rotation) clientsBehind(all []*member, root string, within time.Duration) (open []string) {
 	for _, h := range api.LastHandshakes(statuses(all)...) {
 		if h.OfClient() && h.Root == root && h.Age() < within && time.Now().Before(h.NotAfter) {
-			open = append(open, oldClient(h.Identity, r.dir)+", or revoke it")
+			open = append(open, r.oldClient(&h)+", or revoke it")
 		}
 	}
 	return open
 }
 
-func oldClient(identity, dir string) string {
-	return "client " + identity + " connects with its old certificate: give it the new tls.crt and bundle.crt from " + dir
+func (r *rotation) oldClient(h *api.Handshake) string {
+	if r.auto.hasKey(h.Key) {
+		return "client " + h.Identity + " last connected with its old certificate: have it load the renewed one"
+	}
+	return "client " + h.Identity + " connects with its old certificate: give it the new tls.crt and bundle.crt from " + r.dir
 }
 
 // noOldConnection requires that no connection has used a certificate of the old authority, on
@@ -172,7 +175,7 @@ func (r *rotation) noOldConnection(ctx context.Context) ([]string, error) {
 func (r *rotation) oldHandshakes(all []*member, within time.Duration) (open []string) {
 	for _, h := range lastHandshakes(all) {
 		if h.OfClient() && h.Root == r.state.Old && h.Age() < within {
-			open = append(open, oldClient(h.Identity, r.dir))
+			open = append(open, r.oldClient(&h.Handshake))
 		}
 	}
 	return slices.Compact(open)
@@ -265,7 +268,7 @@ func (r *rotation) noteUnseen(ctx context.Context) error {
 		unseen[e.Identity] = e.Kind == "client" && e.State != pki.StateRevoked
 	}
 	for _, h := range api.LastHandshakes(statuses(all)...) {
-		unseen[h.Identity] = h.OfClient() && h.Root == r.state.Old && time.Now().Before(h.NotAfter)
+		unseen[h.Identity] = h.OfClient() && !r.auto.hasKey(h.Key) && h.Root == r.state.Old && time.Now().Before(h.NotAfter)
 	}
 	for _, m := range all {
 		if len(m.Handshakes) == 0 { // it would list this command's

@@ -52,6 +52,7 @@ func (a *app) checkHandshakes(ctx context.Context, cl *client.Client, report *ch
 		a.Notef("note: the handshakes cannot be listed: %v", err)
 	}
 	report.Handshakes, report.dueClients = lastHandshakes(all), api.DueClients(time.Now(), recentClient, statuses(all)...)
+	report.Renewals = renewalsOf(all)
 }
 
 func (a *app) printHandshakes(all []handshake) error {

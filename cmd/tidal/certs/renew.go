@@ -71,6 +71,9 @@ func (a *app) renew(c *cli.Context, dir string) error {
 	if err = renewFiles(); err != nil {
 		return err
 	}
+	if r, readErr := readRegistry(c.Context, cl); readErr != nil || r.Trust != nil {
+		return readErr // the nodes renew by themselves
+	}
 	return a.deliverAll(c.Context, courier{cl, dir}, func(string) bool { return c.Bool("force") })
 }
 

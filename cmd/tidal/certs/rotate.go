@@ -64,6 +64,7 @@ type rotation struct {
 	state      api.Rotation
 	cleanSince time.Time // start of the time without connections under the old authority
 
+	auto     *autoRotation             // nil unless certificates are automatic
 	delivers bool                      // gates give the nodes the files that they lack
 	failed   map[string]failedDelivery // by node
 
@@ -114,6 +115,10 @@ func (a *app) newRotation(c *cli.Context, dir string) (*rotation, error) {
 		r.cl.Close()
 		return nil, fmt.Errorf("get the state of the rotation: %w", err)
 	}
+	if err = r.loadAuto(c.Context); err != nil {
+		r.cl.Close()
+		return nil, err
+	}
 	return r, nil
 }
 
@@ -138,7 +143,7 @@ func (r *rotation) forward(ctx context.Context) error {
 	if err := r.begin(ctx); err != nil {
 		return err
 	}
-	r.delivers = true
+	r.delivers = r.auto == nil
 	steps := []struct {
 		phase, next string
 		do          func(context.Context) error
@@ -171,6 +176,11 @@ func (r *rotation) begin(ctx context.Context) error {
 	if open, err := r.ready(ctx); err != nil || len(open) > 0 {
 		return errors.Join(err, refusedBy(open))
 	}
+	if r.auto != nil { // the old root signs the trust records
+		if _, err := pki.OpenRoot(r.dir, ""); err != nil {
+			return err
+		}
+	}
 	var err error
 	if r.files, err = pki.StartRotation(ctx, r.dir, time.Now()); err != nil {
 		return err
@@ -191,6 +201,9 @@ func refusedBy(open []string) error {
 
 // runPhase performs the idempotent step of a phase, and waits for the gate of the next phase.
 func (r *rotation) runPhase(ctx context.Context, phase string, do func(context.Context) error, open func(context.Context) ([]string, error)) error {
+	if r.auto != nil {
+		do, open = r.autoPhase(do, open)
+	}
 	if err := do(ctx); err != nil {
 		return err
 	}
@@ -301,7 +314,7 @@ func (r *rotation) rollback(ctx context.Context) error {
 	if err := r.load(ctx); err != nil {
 		return r.abandon(ctx, err)
 	}
-	r.delivers = true
+	r.delivers = r.auto == nil
 	if r.state.Phase != api.RotateUndo {
 		if err := r.advance(ctx, api.RotateUndo); err != nil {
 			return err
@@ -414,6 +427,11 @@ func (r *rotation) obstacles(ctx context.Context) ([]string, error) {
 	}
 	if err := r.load(ctx); err != nil {
 		return nil, err
+	}
+	if r.auto != nil {
+		if open, err := r.autoObstacles(ctx); err != nil || len(open) > 0 || r.state.Phase == api.RotateIssue {
+			return open, err
+		}
 	}
 	switch r.state.Phase {
 	case api.RotateTrust:

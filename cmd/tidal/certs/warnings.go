@@ -62,6 +62,10 @@ func renewAdvice(c *api.Certificates) string {
 	if !slices.ContainsFunc(c.Roots, func(r api.Root) bool { return strings.HasPrefix(r.Subject, "tidal ") }) {
 		return "renew it at its authority"
 	}
+	// An issuer on a node copies these digits from the key into the serial number.
+	if len(c.Key) >= 16 && len(c.Serial) >= 16 && c.Key[1:16] == c.Serial[1:16] {
+		return "it has failed to renew itself"
+	}
 	folder, _ := nodeIn(c.Identity)
 	return "tidal certs renew node/" + folder
 }

@@ -79,6 +79,9 @@ func (a *app) backupRestore(c *cli.Context) error {
 	}
 	a.Notef("restored %s in %s", shell.Quantity(len(restored), "table"), took)
 	a.noteGrants(&granted)
+	if err = a.restoreCertificates(c, cl, last.Certificates); err != nil {
+		return err
+	}
 	out := restoreOut{Tables: restored, Grants: granted, Missing: selected.gaps(last.Missing), Stale: selected.gaps(last.Stale), LeftOut: selected.gaps(files.LeftOut())}
 	if err = a.writeRestored(&out, shell.Format(c)); err != nil || len(out.Missing) == 0 {
 		return err

@@ -38,6 +38,7 @@ c = "https://node-c.example.com:8433"
 ca   = "bundle.crt"
 cert = "tls.crt"
 key  = "tls.key"
+# dir = "/var/lib/tidal/tls"                  # for automatic certificates; beside the data by default
 
 # [metrics]                                   # off by default
 # listen = "0.0.0.0:9433"                     # /metrics over HTTP, without a client certificate

@@ -98,7 +98,10 @@ func (t Target) ConnectWith(o client.Options) (*client.Client, error) {
 	if err := t.expectCluster(&o); err != nil {
 		return nil, err
 	}
-	if t.Files() != (pki.Files{}) {
+	if o.Credentials = t.enrolledFolder(); o.Credentials != "" {
+		o.RenewalFailed = t.warnRenewal()
+	} else if t.Files() != (pki.Files{}) {
+		t.renewOwn()
 		pair, err := pki.LoadClient(t.Files(), time.Now())
 		if t.Name != "" && errors.Is(err, fs.ErrNotExist) {
 			return nil, WithHint(fmt.Errorf("context %s: %w", t.Name, err),
@@ -114,6 +117,9 @@ func (t Target) ConnectWith(o client.Options) (*client.Client, error) {
 		o.Tunnel, o.Dial = tunnel, tunnel.DialContext
 	}
 	cl, err := client.New(o)
+	if _, file := errors.AsType[*fs.PathError](err); file {
+		return nil, WithCode(ExitConfig, err)
+	}
 	if err != nil && t.Name != "" {
 		return nil, WithHint(WithCode(ExitConfig, fmt.Errorf("cluster %s: %w", t.Name, err)), "its endpoints are in the operator's file: "+ContextsHint)
 	}

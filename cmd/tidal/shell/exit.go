@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"regexp"
 	"strings"
 
 	"tidal/node/api"
@@ -214,7 +215,8 @@ func Report(stderr io.Writer, err error) {
 	if CodeOf(err) == ExitInterrupted {
 		text = strings.ReplaceAll(text, context.Canceled.Error(), "interrupted")
 	}
-	text = shorten(text)
+	// A misplaced token ends up in the message about that argument.
+	text = shorten(regexp.MustCompile(`tidal1_[\w-]+`).ReplaceAllString(text, "tidal1_…"))
 	if hint := HintOf(err); hint != "" {
 		text += "\nhint: " + shorten(hint)
 	}

@@ -30,6 +30,7 @@ type Options struct {
 	Tables   *owner.Tables
 	Space    *space.Monitor
 	Certs    *certwatch.Watcher
+	Renewal  func() *api.RenewalStatus
 	// Stall returns the time for which the raft loop has been blocked, and whether that counts as a stall.
 	Stall       func() (time.Duration, bool)
 	Connections func() int // of clients
@@ -58,7 +59,7 @@ func (s *State) Local(tables bool) api.LocalStatus {
 		Version: s.o.Version, Draining: s.o.Cluster.Draining(), Phase: string(s.o.Phase()),
 		ClusterID: s.o.Cluster.ID(), Tables: []api.LocalTable{},
 		Certificate: s.o.Certs.Expiry(), Certificates: s.o.Certs.Report(), Connections: s.o.Certs.Connections(),
-		Handshakes: s.o.Certs.Handshakes(time.Now()), CertificateLifetime: int64(s.o.Certs.Lifetime() / time.Second),
+		Handshakes: s.o.Certs.Handshakes(time.Now()), CertificateLifetime: int64(s.o.Certs.Lifetime() / time.Second), Renewal: s.o.Renewal(),
 		Process: process.Usage(s.o.Connections()), Members: s.o.Cluster.Roster.MemberAddresses(), WaitingSnapshots: s.o.Space.Waiting(),
 	}
 	if !tables {

@@ -50,6 +50,10 @@ func parameters() map[string]object {
 		"client": {"in": "path", "required": true, "description": "The name in the client's certificate.", "schema": object{"type": "string", "pattern": "^[a-z0-9][a-z0-9._-]{0,63}$"}},
 		"roll":   {"in": "path", "required": true, "description": "The roll's number, or last.", "schema": object{"type": "string", "pattern": "^([1-9][0-9]*|last)$"}},
 
+		"fingerprint": {"in": "path", "required": true, "description": "SHA-256 of the public key in DER.", "schema": object{"type": "string", "pattern": "^[0-9a-f]{64}$"}},
+		"entry":       {"in": "path", "required": true, "description": "The id of an entry of the registry.", "schema": object{"type": "string", "pattern": "^[0-9a-f]{64}$"}},
+		"relay":       enum("Whether a node that is no issuer may ask the issuers.", "true", "false"),
+
 		"consistency":          enum("Read consistency. local reads this node's replica, which may be stale.", "linearizable", "local"),
 		"consistency (status)": {"in": "query", "description": "Includes all changes committed before the request.", "schema": object{"type": "string", "enum": []string{"linearizable"}}},
 		"consistency (export)": enum("local needs no quorum, and may be stale.", "linearizable", "local"),

@@ -101,6 +101,17 @@ func apiEndpoints() []endpoint {
 		{"POST", "/v1/certs/revoked", needAdmin, (*exchange).revoke},
 		{"GET", "/v1/certs/rotation", needReader, (*exchange).getRotation},
 		{"PUT", "/v1/certs/rotation", needAdmin, (*exchange).putRotation},
+
+		{"GET", "/v1/certs/trust", needNothing, rateLimited((*exchange).getTrust)},
+		{"GET", "/v1/certs/keys/{fingerprint}", needNothing, rateLimited((*exchange).getCertificate)},
+		{"POST", "/v1/certs/enrol", needNothing, rateLimited((*exchange).redeemToken)},
+		{"PUT", "/v1/certs/trust", needAdmin, (*exchange).putTrust},
+		{"POST", "/v1/certs/tokens", needAdmin, (*exchange).createToken},
+		{"GET", "/v1/certs/registry", needReader, (*exchange).getRegistry},
+		{"POST", "/v1/certs/registry", needAdmin, (*exchange).restoreKey},
+		{"DELETE", "/v1/certs/registry/{entry}", needAdmin, (*exchange).forgetKey},
+		{"DELETE", "/v1/certs/issuers/{node}", needAdmin, (*exchange).retireIssuer},
+		{"POST", "/v1/node/issuer", needAdmin, (*exchange).issuerKey},
 	}
 }
 

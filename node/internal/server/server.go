@@ -74,6 +74,9 @@ type Options struct {
 	Scale   Scale
 	Access  Access
 
+	Registry Registry
+	Issuer   Issuer
+
 	Programs Programs
 	// TableID resolves a table's name. Its errors are *api.Error.
 	TableID func(ctx context.Context, name string) (api.TableID, error)
@@ -99,6 +102,7 @@ type Server struct {
 	web          *http.Server // result of HTTPServer
 	routes       routes
 	conns        conns
+	open         openLimit
 	bodies       *kv.Budget
 	nodeHeader   []string
 	draining     atomic.Bool

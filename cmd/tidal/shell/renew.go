@@ -1,0 +1,60 @@
+package shell
+
+import (
+	"context"
+	"os"
+	"path/filepath"
+	"sync"
+	"time"
+
+	"tidal/pki"
+)
+
+// TrustFile is the copy of the trust record in the directory of an authority whose cluster has automatic certificates.
+const TrustFile = "trust.json"
+
+func exists(path ...string) bool {
+	_, err := os.Stat(filepath.Join(path...))
+	return err == nil
+}
+
+// enrolledFolder returns the folder that `tidal certs enrol` has filled, if the target's files are those in one.
+func (t Target) enrolledFolder() string {
+	dir := filepath.Dir(t.Cert)
+	is := func(path, name string) bool { return filepath.Clean(path) == filepath.Join(dir, name) }
+	if is(t.Cert, "tls.crt") && is(t.Key, "tls.key") && is(t.CA, "bundle.crt") && exists(dir, "renewal.json") {
+		return dir
+	}
+	return ""
+}
+
+// renewOwn renews a due certificate that lies in the directory of an automatic cluster's authority. That is the
+// operator's: the nodes' issuers may not sign an admin.
+func (t Target) renewOwn() {
+	folder := filepath.Dir(t.Cert)
+	dir, name := filepath.Dir(filepath.Dir(folder)), filepath.Base(folder)
+	if pki.ClientFiles(dir, name).Cert != filepath.Clean(t.Cert) || !exists(dir, TrustFile) {
+		return
+	}
+	if c, err := pki.ReadCert(t.Cert); err != nil || !pki.Due(c, time.Now()) {
+		return // loading it reports an error
+	}
+	what := []string{"client/" + name}
+	if exists(dir, "ca", "root.key") {
+		what = append(what, "ca") // or the intermediate would end first
+	}
+	ctx := context.Background() //nolint:forbidigo // it only writes local files
+	if _, err := pki.Renew(ctx, dir, pki.Renewal{What: what}, time.Now()); err != nil {
+		t.warnRenewal()(err)
+	}
+}
+
+// warnRenewal returns a function that prints the first failure of a renewal.
+func (t Target) warnRenewal() func(error) {
+	var once sync.Once
+	return func(err error) {
+		if t.notef != nil {
+			once.Do(func() { t.notef("warning: the certificate %s was not renewed: %v", t.Cert, err) })
+		}
+	}
+}

@@ -1,0 +1,141 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"time"
+
+	"tidal/node/api"
+	"tidal/node/internal/renew"
+)
+
+// Credentials describe the automatic certificate in a folder, which has it in tls.crt, tls.key and bundle.crt.
+type Credentials struct {
+	Identity  string        `json:"identity"`
+	Endpoints []string      `json:"endpoints"`
+	NotAfter  time.Time     `json:"not_after,omitzero"`
+	RenewAt   time.Time     `json:"renew_at,omitzero"`
+	Interval  time.Duration `json:"-"` // between two calls of Renew, to follow a rotation of the authority in time
+}
+
+// ReadToken returns the identity and the addresses in a token. Its errors never quote the token.
+func ReadToken(token string) (api.TokenOrder, error) {
+	t, err := renew.ParseToken(token)
+	return api.TokenOrder{Identity: t.Identity, Advertise: t.Advertise, Endpoints: t.Endpoints}, err
+}
+
+// Enrol creates a key in a folder, redeems a token for it, and stores its certificate there. The token's secret is sent
+// only to a node under the root that the token pins. Repeating the call with the same token and folder does no harm.
+func Enrol(ctx context.Context, token, dir string) (Credentials, error) {
+	t, err := renew.ParseToken(token)
+	if err != nil {
+		return Credentials{}, err
+	}
+	h, err := renew.Enrol(ctx, folderOptions(dir, dialTCP()), t)
+	if err != nil {
+		return Credentials{}, renewalError(err)
+	}
+	return describe(h), nil
+}
+
+// Renew brings a folder that Enrol has filled up to date: it follows the cluster's trust record, and replaces a
+// certificate that is due or has expired. If the folder can be read, the result is valid also after an error. A Client
+// with Options.Credentials needs no such call.
+func Renew(ctx context.Context, dir string) (Credentials, error) {
+	h, err := renew.Open(folderOptions(dir, dialTCP()))
+	if err != nil {
+		return Credentials{}, err
+	}
+	err = h.Renew(ctx, renew.Sources{})
+	return describe(h), renewalError(err)
+}
+
+func folderOptions(dir string, dial dialer) renew.Options {
+	return renew.Options{Dir: dir, Dial: dial, Now: time.Now}
+}
+
+func describe(h *renew.Holder) Credentials {
+	c := Credentials{Identity: h.Identity(), Endpoints: h.Endpoints(), Interval: h.Interval()}
+	if chain := h.Chain(); chain != nil {
+		c.NotAfter, c.RenewAt = chain[0].NotAfter.UTC(), renew.DueAt(chain[0]).UTC().Truncate(time.Second)
+	}
+	return c
+}
+
+// renewalError adds the sentinels of this package.
+func renewalError(err error) error {
+	switch {
+	case errors.Is(err, renew.ErrUntrusted):
+		return fmt.Errorf("%w: %w", ErrTLS, err)
+	case errors.Is(err, renew.ErrNoAnswer):
+		return fmt.Errorf("%w: %w", ErrUnreachable, err)
+	}
+	return err
+}
+
+// renewer keeps the certificate of Options.Credentials valid.
+type renewer struct {
+	holder  *renew.Holder
+	sources renew.Sources
+	failed  func(error) // may be nil
+	dial    dialer
+
+	stop context.CancelFunc
+	done chan struct{}
+}
+
+// newRenewer opens the folder, and completes the options from it.
+func newRenewer(o *Options, dial dialer) (*renewer, error) {
+	if o.TLS != nil || o.Renewed != nil {
+		return nil, errors.New("the option Credentials excludes TLS and Renewed")
+	}
+	h, err := renew.Open(folderOptions(o.Credentials, dial))
+	if err != nil {
+		return nil, fmt.Errorf("the credentials: %w", err)
+	}
+	o.TLS, o.Renewed = h.TLS(), h.Generation
+	if len(o.Endpoints) == 0 {
+		o.Endpoints = h.Endpoints()
+	}
+	return &renewer{holder: h, failed: o.RenewalFailed, dial: dial, done: make(chan struct{})}, nil
+}
+
+// start checks for a new certificate at intervals, until close.
+func (r *renewer) start(endpoints []string) {
+	var ctx context.Context
+	ctx, r.stop = context.WithCancel(context.Background()) //nolint:forbidigo // it lives as long as the client
+	r.sources.Endpoints = endpoints
+	go func() {
+		defer close(r.done)
+		for sleep(ctx, r.holder.Interval()) {
+			if err := r.holder.Renew(ctx, r.sources); ctx.Err() == nil {
+				r.report(err)
+			}
+		}
+	}()
+}
+
+func (r *renewer) close() {
+	r.stop()
+	<-r.done
+}
+
+func (r *renewer) report(err error) {
+	if err != nil && r.failed != nil {
+		r.failed(renewalError(err))
+	}
+}
+
+// connect is the client's dialer. The first connection, and the first after a pause or a failed handshake, waits for
+// a check.
+func (r *renewer) connect(ctx context.Context, network, address string) (net.Conn, error) {
+	if err := r.holder.Refresh(ctx, r.sources); err != nil && ctx.Err() == nil {
+		if !r.holder.Valid() {
+			return nil, fmt.Errorf("the certificate has expired, and cannot be renewed: %w", err)
+		}
+		r.report(err)
+	}
+	return r.dial(ctx, network, address)
+}

@@ -1,0 +1,198 @@
+package server
+
+import (
+	"context"
+	"net"
+	"net/http"
+	"strings"
+	"sync"
+	"time"
+
+	"tidal/node/api"
+)
+
+// Registry administers automatic certificates. Its errors are *api.Error.
+type Registry interface {
+	Registry(ctx context.Context) api.Registry
+	PublishTrust(ctx context.Context, t api.SignedTrust) error
+	CreateToken(ctx context.Context, o api.TokenOrder) (api.Token, error)
+	RestoreKey(ctx context.Context, e api.Enrolment) error
+	ForgetKey(ctx context.Context, id string) error
+	RetireIssuer(ctx context.Context, node string) error
+}
+
+// Issuer hands out automatic certificates. Its errors are *api.Error.
+type Issuer interface {
+	IssuerKey(ctx context.Context) (api.IssuerKey, error)
+	Trust() (api.SignedTrust, error)
+	// Certificate may ask other nodes only with relay.
+	Certificate(ctx context.Context, key string, relay bool) (api.Renewal, error)
+	Redeem(ctx context.Context, r api.Redemption) error
+}
+
+const (
+	// maxEnrolment is the limit of the body of a token's order, a redemption and an enrolment.
+	maxEnrolment = 8 << 10
+	// openRate is the number of requests a second that one address may send to the routes that need no certificate.
+	openRate = 100
+)
+
+// openLimit counts the requests of each address in the current second.
+type openLimit struct {
+	mu     sync.Mutex
+	since  time.Time
+	counts map[string]int
+}
+
+func (l *openLimit) allow(address string, now time.Time) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if now.Sub(l.since) >= time.Second {
+		l.since, l.counts = now, map[string]int{}
+	}
+	l.counts[address]++
+	return l.counts[address] <= openRate
+}
+
+// rateLimited applies openRate to a handler.
+func rateLimited(next handler) handler {
+	return func(x *exchange) error {
+		address, _, _ := net.SplitHostPort(x.r.RemoteAddr)
+		if !x.s.open.allow(address, x.start) {
+			return &api.Error{Code: api.CodeTooMany, Message: "this address sends too many requests for certificates", RetryAfter: time.Second}
+		}
+		return next(x)
+	}
+}
+
+// getTrust answers GET /v1/certs/trust.
+func (x *exchange) getTrust() error {
+	if _, err := x.query(); err != nil {
+		return err
+	}
+	t, err := x.s.o.Issuer.Trust()
+	if err != nil {
+		return err
+	}
+	return x.json(http.StatusOK, t)
+}
+
+// getCertificate answers GET /v1/certs/keys/{fingerprint}.
+func (x *exchange) getCertificate() error {
+	q, err := x.query("relay")
+	if err != nil {
+		return err
+	}
+	if relay := q.Get("relay"); q.Has("relay") && relay != "true" && relay != "false" {
+		return badRequest("relay is %q: want true or false", clip(relay))
+	}
+	if err = x.checkFingerprint(); err != nil {
+		return err
+	}
+	r, err := x.s.o.Issuer.Certificate(x.r.Context(), x.param, q.Get("relay") != "false")
+	if err != nil {
+		return err
+	}
+	return x.json(http.StatusOK, r)
+}
+
+func (x *exchange) checkFingerprint() error {
+	if len(x.param) != 64 || strings.Trim(x.param, "0123456789abcdef") != "" {
+		return badRequest("%q in the path is not a SHA-256 in 64 digits of lower-case hex", clip(x.param))
+	}
+	return nil
+}
+
+// redeemToken answers POST /v1/certs/enrol.
+func (x *exchange) redeemToken() error {
+	r, err := readJSON[api.Redemption](x, maxEnrolment, "the redemption")
+	if err != nil {
+		return err
+	}
+	return x.changeRegistry(func(ctx context.Context) error { return x.s.o.Issuer.Redeem(ctx, r) })
+}
+
+// changeRegistry makes a change that has no result.
+func (x *exchange) changeRegistry(change func(context.Context) error) error {
+	if _, err := x.query(); err != nil {
+		return err
+	}
+	ctx, cancel := x.adminContext()
+	defer cancel()
+	if err := change(ctx); err != nil {
+		return x.changeError(ctx, err)
+	}
+	x.writeHeader(http.StatusNoContent)
+	return nil
+}
+
+// putTrust answers PUT /v1/certs/trust.
+func (x *exchange) putTrust() error {
+	t, err := readJSON[api.SignedTrust](x, api.MaxTrust, "the trust record")
+	if err != nil {
+		return err
+	}
+	return x.changeRegistry(func(ctx context.Context) error { return x.s.o.Registry.PublishTrust(ctx, t) })
+}
+
+// createToken answers POST /v1/certs/tokens.
+func (x *exchange) createToken() error {
+	o, err := readJSON[api.TokenOrder](x, maxEnrolment, "the token's order")
+	if err != nil {
+		return err
+	}
+	ctx, cancel := x.adminContext()
+	defer cancel()
+	t, err := x.s.o.Registry.CreateToken(ctx, o)
+	if err != nil {
+		return x.changeError(ctx, err)
+	}
+	return x.json(http.StatusCreated, t)
+}
+
+// getRegistry answers GET /v1/certs/registry.
+func (x *exchange) getRegistry() error {
+	if _, err := x.query(); err != nil {
+		return err
+	}
+	return x.json(http.StatusOK, x.s.o.Registry.Registry(x.r.Context()))
+}
+
+// restoreKey answers POST /v1/certs/registry.
+func (x *exchange) restoreKey() error {
+	e, err := readJSON[api.Enrolment](x, maxEnrolment, "the enrolment")
+	if err != nil {
+		return err
+	}
+	return x.changeRegistry(func(ctx context.Context) error { return x.s.o.Registry.RestoreKey(ctx, e) })
+}
+
+// forgetKey answers DELETE /v1/certs/registry/{entry}.
+func (x *exchange) forgetKey() error {
+	if err := x.checkFingerprint(); err != nil {
+		return err
+	}
+	return x.changeRegistry(func(ctx context.Context) error { return x.s.o.Registry.ForgetKey(ctx, x.param) })
+}
+
+// retireIssuer answers DELETE /v1/certs/issuers/{node}.
+func (x *exchange) retireIssuer() error {
+	if api.CheckNode(x.param) != nil {
+		return badRequest("%q in the path is not a node id", clip(x.param))
+	}
+	return x.changeRegistry(func(ctx context.Context) error { return x.s.o.Registry.RetireIssuer(ctx, x.param) })
+}
+
+// issuerKey answers POST /v1/node/issuer.
+func (x *exchange) issuerKey() error {
+	if _, err := x.query(); err != nil {
+		return err
+	}
+	ctx, cancel := x.adminContext()
+	defer cancel()
+	key, err := x.s.o.Issuer.IssuerKey(ctx)
+	if err != nil {
+		return x.changeError(ctx, err)
+	}
+	return x.json(http.StatusOK, key)
+}
