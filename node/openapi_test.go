@@ -14,6 +14,7 @@ import (
 	"strings"
 	"testing"
 
+	"tidal/node/api"
 	"tidal/pki"
 )
 
@@ -244,6 +245,26 @@ func TestOpenAPIDescribesResponsesOfRealNode(t *testing.T) {
 	ask("GET /v1/access", "", "", 200)
 	ask("POST "+access+"/revoke", "", `{"all":true}`, 200)
 	ask("DELETE "+access, "", "", 200)
+
+	const lease = one + "/leases/{lease}"
+	ask("POST "+one+"/leases", "", `{"ttl":"1h"}`, 201)
+	var leases api.LeaseList
+	if _, body, _ := c.do(http.MethodGet, "a", "/v1/tables/t/leases", nil); json.Unmarshal(body, &leases) != nil || leases.Count != 1 {
+		t.Fatalf("the leases are %s", body)
+	}
+	id := leases.Leases[0].ID
+	fill = strings.NewReplacer("{table}", "t", "{key}", "k", "{node}", "a", "{roll}", "last", "{lease}", id.String())
+	ask("POST "+one+"/txn", "", fmt.Sprintf(`{"then":[{"key":"l/%x","value":"","lease":"%s"},{"key":"b","get":true},{"key":"a","delete":true}]}`, uint64(id), id), 200)
+	ask("GET "+one+"/leases", "", "", 200)
+	ask("GET "+one+"/locks", "", "", 200)
+	ask("GET "+lease, "", "", 200)
+	ask("POST "+lease+"/renew", "", "", 200)
+	ask("DELETE "+lease, "", "", 204)
+	ask("GET "+lease, "", "", 404)
+	ask("GET "+rows, "?at=now&keys_only=true&limit=1", "", 200)
+	ask("GET "+rows, "?count=true", "", 200)
+	ask("DELETE "+rows, "?prefix=b", "", 200)
+	ask("GET "+one+"/changes", "?after=ff-1", "", 410)
 
 	for _, path := range []string{
 		"/health", "/readyz", "/health/startup", "/health/live", "/livez", "/metrics", "/v1/nodes", "/v1/node/requests",

@@ -7,6 +7,9 @@ type Change struct {
 	Delete bool
 	// Head is set in exports, backups and loads of a history table. A batch takes none.
 	Head *RowHead
+	// IfVersion, unless it is zero, fails the whole batch if the row does not have this version before the batch. It
+	// needs feature level 3.
+	IfVersion Version
 }
 
 // Size returns the bytes of keys and values that the request holds.
@@ -47,4 +50,8 @@ type Page struct {
 	Next string `json:"next,omitempty"` // last key of the page; "" if no more rows follow
 	// NextBase64 is that key if it is not UTF-8. In JSON, Next is inexact then. The Go client corrects it.
 	NextBase64 []byte `json:"next_base64,omitempty"`
+
+	Keys    []HistoryRow `json:"keys,omitzero"`    // with keys_only: the keys and their versions, instead of the rows
+	Version Version      `json:"version,omitzero"` // of the table that the page shows; only with at or count
+	Count   *int64       `json:"count,omitempty"`  // with count: the rows in the range, none of which are listed
 }

@@ -119,7 +119,8 @@ const (
 	fieldBase64    = "value_base64"
 	fieldDelete    = "delete"
 	// fieldVersion is accepted and ignored, so that the output of a scan is a valid batch.
-	fieldVersion = "version"
+	fieldVersion   = "version"
+	fieldIfVersion = "if_version"
 )
 
 const lineHint = `a line is {"key":"k","value":"text"}, {"key":"k","value_base64":"…"} or {"key":"k","delete":true}`
@@ -137,6 +138,7 @@ const (
 	hasBase64
 	hasDelete
 	hasVersion
+	hasIfVersion
 	hasKeyBase64
 	hasCreated
 	hasModified
@@ -204,7 +206,7 @@ func (p *batchParser) check(c *Change, seen field) *Error {
 	if seen&hasKeyBase64 != 0 {
 		seen = seen&^hasKeyBase64 | hasKey
 	}
-	switch seen &^ (hasVersion | hasHead) {
+	switch seen &^ (hasVersion | hasIfVersion | hasHead) {
 	case hasKey | hasValue, hasKey | hasBase64, hasKey | hasDelete:
 	default:
 		if seen&hasKey == 0 {
@@ -214,6 +216,9 @@ func (p *batchParser) check(c *Change, seen field) *Error {
 	}
 	if err := CheckKeyBytes(c.Key); err != nil {
 		return badLine("%s", AsError(err).Message)
+	}
+	if p.stored && seen&hasIfVersion != 0 {
+		return badLine("if_version is only for a batch")
 	}
 	limit := MaxValue
 	if p.stored {
@@ -247,6 +252,9 @@ func (p *batchParser) field(c *Change) (field, *Error) {
 	case fieldBase64:
 		c.Value, err = p.base64(fieldBase64)
 		return hasBase64, err
+	case fieldIfVersion:
+		c.IfVersion, err = p.version(fieldIfVersion)
+		return hasIfVersion, err
 	case fieldVersion:
 		_, err = p.string(fieldVersion)
 		return hasVersion, err
@@ -456,6 +464,9 @@ func AppendChange(dst []byte, c *Change) []byte {
 	}
 	if c.Head != nil {
 		dst = appendHead(dst, c.Head)
+	}
+	if c.IfVersion != (Version{}) {
+		dst = AppendJSON(append(dst, `,"if_version":`...), c.IfVersion.String())
 	}
 	return append(dst, "}\n"...)
 }

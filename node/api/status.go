@@ -10,6 +10,8 @@ const (
 	HeaderNode        = "Tidal-Node"        // node that answered
 	HeaderOwner       = "Tidal-Owner"       // node that served the request as owner
 	HeaderPosition    = "Tidal-Position"    // a position of the table that the sender knows to be committed
+	HeaderTTL         = "Tidal-TTL"         // the put's row expires after this time, as 30s
+	HeaderLease       = "Tidal-Lease"       // the put's row is deleted when this lease ends
 	HeaderIdempotency = "Idempotency-Key"
 )
 

@@ -35,6 +35,8 @@ type LeaseRequest struct {
 	TTL  int64 // seconds, of a grant
 	Keys bool  // api.OpLeases returns the lease's keys
 	All  bool  // api.OpLeases returns every lease of the table, in the order of their deadlines
+	// Locks makes api.OpLeases return rows instead: those whose key ends in a slash and the id of their lease in hex.
+	Locks bool
 }
 
 // Lease is a lease that exists. The answer to a renewal or a query of a missing lease has none.

@@ -109,11 +109,14 @@ func appendOp(dst []byte, op Op) []byte {
 		for _, n := range [...]int64{q.Revision, q.Limit, q.Created.Min, q.Created.Max, q.Modified.Min, q.Modified.Max} {
 			dst = binary.AppendVarint(dst, n)
 		}
-		return appendFlags(dst, q.Descending, q.KeysOnly, q.CountOnly, q.LimitFirst)
+		return appendFlags(dst, q.Descending, q.KeysOnly, q.CountOnly, q.LimitFirst, q.Page)
 	case op.Put != nil:
 		p := op.Put
 		dst = wire.AppendBytes(wire.AppendString(append(dst, kindPut), p.Key), p.Value)
-		return appendFlags(binary.AppendVarint(dst, int64(p.Lease)), p.KeepValue, p.KeepLease, p.Previous)
+		if dst = appendFlags(binary.AppendVarint(dst, int64(p.Lease)), p.KeepValue, p.KeepLease, p.Previous, p.TTL != 0); p.TTL != 0 {
+			dst = binary.AppendVarint(dst, p.TTL)
+		}
+		return dst
 	case op.Delete != nil:
 		return appendFlags(appendSpan(append(dst, kindDelete), op.Delete.Span), op.Delete.Previous)
 	}
@@ -171,11 +174,16 @@ func (r reader) op(depth int) Op {
 		for _, n := range [...]*int64{&q.Revision, &q.Limit, &q.Created.Min, &q.Created.Max, &q.Modified.Min, &q.Modified.Max} {
 			*n = r.number("range")
 		}
-		r.flags(&q.Descending, &q.KeysOnly, &q.CountOnly, &q.LimitFirst)
+		r.flags(&q.Descending, &q.KeysOnly, &q.CountOnly, &q.LimitFirst, &q.Page)
 		return Op{Range: q}
 	case kindPut:
 		p := &Put{Key: r.String("key", api.MaxKey), Value: r.Bytes("value", MaxRequest), Lease: LeaseID(r.number("lease"))}
-		r.flags(&p.KeepValue, &p.KeepLease, &p.Previous)
+		var expires bool
+		if r.flags(&p.KeepValue, &p.KeepLease, &p.Previous, &expires); expires {
+			if p.TTL = r.number("ttl"); p.TTL <= 0 || p.Lease != 0 || p.KeepLease {
+				r.Fail("ttl", "it is not positive, or the put has a lease")
+			}
+		}
 		return Op{Put: p}
 	case kindDelete:
 		d := &Delete{Span: r.span()}
@@ -204,14 +212,14 @@ func DecodeCompact(b []byte) (revision int64, err error) {
 // AppendLeaseRequest appends q.
 func AppendLeaseRequest(dst []byte, q LeaseRequest) []byte {
 	dst = binary.AppendVarint(binary.AppendVarint(append(dst, format), int64(q.ID)), q.TTL)
-	return appendFlags(dst, q.Keys, q.All)
+	return appendFlags(dst, q.Keys, q.All, q.Locks)
 }
 
 // DecodeLeaseRequest is the inverse of AppendLeaseRequest.
 func DecodeLeaseRequest(b []byte) (LeaseRequest, error) {
 	r := newReader(b)
 	q := LeaseRequest{ID: LeaseID(r.number("lease")), TTL: r.number("ttl")}
-	r.flags(&q.Keys, &q.All)
+	r.flags(&q.Keys, &q.All, &q.Locks)
 	return q, r.Done()
 }
 

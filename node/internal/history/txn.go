@@ -6,6 +6,16 @@ type Span struct{ From, To string }
 // Key returns the span of one key.
 func Key(key string) Span { return Span{From: key, To: key + "\x00"} }
 
+// Prefix returns the span of the keys that begin with a prefix.
+func Prefix(prefix string) Span {
+	for i := len(prefix) - 1; i >= 0; i-- {
+		if prefix[i] < 0xff {
+			return Span{From: prefix, To: prefix[:i] + string([]byte{prefix[i] + 1})}
+		}
+	}
+	return Span{From: prefix}
+}
+
 // Contains reports whether the key is in the span.
 func (s Span) Contains(key string) bool { return key >= s.From && (s.To == "" || key < s.To) }
 
@@ -76,10 +86,12 @@ type Range struct {
 	// LimitFirst sorts only the first Limit+1 rows in key order, unless there are bounds. etcd does so for a sort target
 	// without a sort order.
 	LimitFirst bool
-	KeysOnly   bool // the rows have no values
-	CountOnly  bool // the result has no rows
-	Created    Bounds
-	Modified   Bounds
+	// Page makes a range in key order end at its limit or at api.PageBytes, without counting the rest of the span.
+	Page      bool
+	KeysOnly  bool // the rows have no values
+	CountOnly bool // the result has no rows
+	Created   Bounds
+	Modified  Bounds
 }
 
 // Put writes a row.
@@ -90,6 +102,9 @@ type Put struct {
 	KeepValue bool // the row must exist, and keeps its value
 	KeepLease bool // the row must exist, and keeps its lease
 	Previous  bool // the result has the replaced row
+	// TTL, in seconds, gives the row a new lease of its own instead of Lease. That lease ends when it has no row left, so
+	// that a row that is put again and again does not leave leases behind.
+	TTL int64
 }
 
 // Delete deletes the rows of a span.

@@ -29,18 +29,24 @@ func (c Caller) request(ctx context.Context, op api.Op, arguments []byte) *api.R
 
 // call checks and routes a request with encoded arguments, and decodes its answer.
 func (s *Service) call(ctx context.Context, req *api.Request) (*history.Answer, error) {
+	a, _, err := s.callOnce(ctx, req, "")
+	return a, err
+}
+
+// callOnce is call with an idempotency key, which may be empty. It also returns the response.
+func (s *Service) callOnce(ctx context.Context, req *api.Request, idempotencyKey string) (*history.Answer, *api.Response, error) {
 	if err := s.Check(req); err != nil {
-		return nil, err
+		return nil, nil, err
 	}
-	resp, err := s.route(ctx, req, "")
+	resp, err := s.route(ctx, req, idempotencyKey)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	a, err := history.DecodeAnswer(resp.Value)
 	if err != nil {
-		return nil, fmt.Errorf("the answer of node %s: %w", resp.Owner, err)
+		return nil, nil, fmt.Errorf("the answer of node %s: %w", resp.Owner, err)
 	}
-	return a, nil
+	return a, resp, nil
 }
 
 // Txn runs a transaction exactly once. One without writes needs only the role reader, and no log entry.

@@ -22,27 +22,32 @@ func (s *Service) assignID(ctx context.Context, req *api.Request, key string) er
 		req.ID = s.o.NewID()
 		return nil
 	}
+	table, err := s.pin(ctx, req)
+	if err == nil {
+		req.Keyed, req.ID = true, keyedID(table, req.Principal.Name, key)
+	}
+	return err
+}
+
+// pin ties a request to the id that its table has now, and returns that id.
+func (s *Service) pin(ctx context.Context, req *api.Request) (api.TableID, error) {
 	if !req.Deadline.IsZero() { // looking up an unknown table involves other nodes
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithDeadline(ctx, req.Deadline)
 		defer cancel()
 	}
 	table, err := s.o.TableID(ctx, req.Table)
-	if err != nil {
-		return err
-	}
-	req.Keyed = true
-	req.ID = keyedID(table, req.Principal.Name, key)
 	switch {
+	case err != nil:
 	case req.Born == (api.Position{}):
 		req.Born.Table = table
 	case req.Born.Table != table:
-		return &api.Error{
+		err = &api.Error{
 			Code:    api.CodeTableNotFound,
 			Message: "the table " + req.Table + " that header " + api.HeaderPosition + " refers to was dropped",
 		}
 	}
-	return nil
+	return table, err
 }
 
 // keyedID is the request id of an idempotency key.

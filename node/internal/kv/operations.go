@@ -2,6 +2,7 @@ package kv
 
 import (
 	"fmt"
+	"slices"
 
 	"tidal/node/api"
 	"tidal/node/internal/wire"
@@ -74,14 +75,26 @@ func (s *Service) check(req *api.Request) (operation, error) {
 	if err := op.checkParts(req); err != nil {
 		return op, err
 	}
-	// Level 0 means that this node has no metadata yet, which the router waits for. The owner knows its level.
-	if level := s.o.Level(); level != 0 && level < op.level {
-		return op, &api.Error{
-			Code: api.CodeNoHistory, Message: fmt.Sprintf("the operation %s needs feature level %d, and the cluster has level %d", req.Op, op.level, level),
-			Hint: "upgrade every node, then run tidal cluster finalize",
+	return op, s.checkLevel(op, req)
+}
+
+// checkLevel refuses a request that an older replica could not apply.
+func (s *Service) checkLevel(op operation, req *api.Request) error {
+	const hint = "upgrade every node, then run tidal cluster finalize"
+	switch level := s.o.Level(); {
+	case level == 0: // this node has no metadata yet, which the router waits for; the owner knows its level
+	case level < op.level:
+		return &api.Error{
+			Code: api.CodeNoHistory, Hint: hint,
+			Message: fmt.Sprintf("the request needs a history table and so feature level %d, and the cluster has level %d", op.level, level),
+		}
+	case level < wire.Level3 && slices.ContainsFunc(req.Changes, func(c api.Change) bool { return c.IfVersion != api.Version{} }):
+		return &api.Error{
+			Code: api.CodeConflict, Hint: hint,
+			Message: fmt.Sprintf("if_version needs feature level %d, and the cluster has level %d", wire.Level3, level),
 		}
 	}
-	return op, nil
+	return nil
 }
 
 // checkKeys validates the key of a row, or the keys of a batch.

@@ -3,8 +3,10 @@ package mvcc
 import (
 	"bytes"
 	"cmp"
+	"encoding/binary"
 	"fmt"
 	"math"
+	"strconv"
 	"time"
 
 	"tidal/node/api"
@@ -23,6 +25,7 @@ type lease struct {
 	ttl      int64 // seconds
 	deadline int64 // on State.Clock; the lease may expire once the clock is beyond it
 	rows     int64
+	own      bool // a put with a TTL made it, and it ends with its last row
 }
 
 // GrantedTTL returns the TTL, in seconds, of a lease that was requested with a TTL.
@@ -47,7 +50,7 @@ func (d *data) findLease(id history.LeaseID) (l lease, found bool, err error) {
 
 func decodeLease(v []byte) (lease, error) {
 	r := leaseReader(v)
-	l := lease{ttl: int64(r.Uvarint("ttl")), deadline: int64(r.Uvarint("deadline")), rows: int64(r.Uvarint("rows"))}
+	l := lease{ttl: int64(r.Uvarint("ttl")), deadline: int64(r.Uvarint("deadline")), rows: int64(r.Uvarint("rows")), own: r.Bool("own")}
 	return l, r.Done()
 }
 
@@ -99,7 +102,7 @@ func (d *data) eachAttached(id history.LeaseID, f func(key string) error) error 
 func (w *Writer) saveLease(id history.LeaseID, l lease) {
 	w.record = wire.AppendUvarint(append(w.record[:0], leaseFormat), uint64(l.ttl))
 	w.record = wire.AppendUvarint(wire.AppendUvarint(w.record, uint64(l.deadline)), uint64(l.rows))
-	w.b.Set(w.lease(id), w.record)
+	w.b.Set(w.lease(id), wire.AppendBool(w.record, l.own))
 }
 
 // restart gives a lease its whole TTL from now. A new lease has no deadline yet.
@@ -122,7 +125,11 @@ func (w *Writer) saveRowCounts() error {
 		if err != nil {
 			return err
 		}
-		if l.rows += change; found {
+		switch l.rows += change; {
+		case !found:
+		case l.own && l.rows == 0:
+			w.deleteLease(id, l)
+		default:
 			w.saveLease(id, l)
 		}
 	}
@@ -154,6 +161,24 @@ func (w *Writer) grant(request []byte) error {
 	return nil
 }
 
+// grantOwn creates the lease of a put with a TTL. Every replica derives the same id from the change's place. It is
+// scattered, so that it stays clear of the small ids that clients choose.
+func (w *Writer) grantOwn(ttl int64) (history.LeaseID, error) {
+	const scatter = 0x9e3779b97f4a7c15 // 2^64 divided by the golden ratio
+	for n := uint64(w.state.Revision+1)<<16 + uint64(w.n); ; n++ {
+		id := history.LeaseID(n * scatter >> 1)
+		_, found, err := w.findLease(id)
+		if err != nil {
+			return 0, err
+		}
+		if !found && id != 0 {
+			w.state.Leases++
+			w.restart(id, lease{ttl: GrantedTTL(ttl), own: true})
+			return id, nil
+		}
+	}
+}
+
 func (w *Writer) revoke(request []byte) error {
 	q, err := history.DecodeLeaseRequest(request)
 	if err != nil {
@@ -173,10 +198,14 @@ func (w *Writer) endLease(id history.LeaseID, l lease) error {
 			return err
 		}
 	}
+	w.deleteLease(id, l)
+	return w.endRevision()
+}
+
+func (w *Writer) deleteLease(id history.LeaseID, l lease) {
 	w.b.Delete(w.lease(id))
 	w.b.Delete(w.due(l.deadline, id))
 	w.state.Leases--
-	return w.endRevision()
 }
 
 // renew also renews a lease whose deadline has passed: its renewal may have waited for an owner.
@@ -241,4 +270,25 @@ func (r *Reader) Leases(q history.LeaseRequest, elapsed time.Duration) (list []h
 		})
 	}
 	return list, err
+}
+
+// LockRows returns the rows that are named after their leases, as the contenders of a lock are.
+func (r *Reader) LockRows() (rows []history.Row, err error) {
+	var names []string
+	var suffix []byte
+	err = scan(r.src, bytes.Clone(r.start(SubAttached)), r.end(SubAttached), func(key, _ []byte) error {
+		id, name := binary.BigEndian.Uint64(key[prefixBytes:]), key[prefixBytes+8:]
+		if suffix = strconv.AppendUint(append(suffix[:0], '/'), id, 16); bytes.HasSuffix(name, suffix) {
+			names = append(names, string(name))
+		}
+		return nil
+	})
+	for i := 0; i < len(names) && err == nil; i++ {
+		err = r.each(history.Key(names[i]), latest(), func(_, stored []byte) error {
+			row, failed := r.wholeRow(names[i], stored)
+			rows = append(rows, row)
+			return failed
+		})
+	}
+	return rows, explain(Outcome{}, err)
 }

@@ -44,6 +44,7 @@ type plan struct {
 
 	deletes []history.Span          // of the operations checked so far
 	joining map[history.LeaseID]int // rows that they attach to each lease
+	granted int64                   // leases that their TTLs create
 }
 
 // prepare evaluates the compares of a transaction, and checks the operations that it will run.
@@ -168,6 +169,11 @@ func (p *plan) checkPut(put *history.Put) error {
 	stored, err := p.d.current(put.Key)
 	if err = cmp.Or(err, p.budget.spend(0, 1, len(stored))); err != nil {
 		return err
+	}
+	if put.TTL != 0 {
+		if p.granted++; p.d.state.Leases+p.granted > history.MaxLeases {
+			return refusalError(TooManyLeases)
+		}
 	}
 	if put.Lease != 0 {
 		if err = p.checkLease(put.Lease, stored); err != nil {

@@ -7,7 +7,9 @@ import (
 	"slices"
 	"strings"
 
+	"tidal/node/api"
 	"tidal/node/internal/history"
+	"tidal/node/internal/store"
 )
 
 // sortSlack is how many rows beyond twice its limit a sorted range holds before it drops the worst.
@@ -27,6 +29,7 @@ type selection struct {
 	sorted bool // by anything but ascending keys
 	all    bool // any row of the span may be among the wanted ones, not only the first
 	rows   []candidate
+	bytes  int // of the keys and values that were added
 }
 
 // readRange reads the rows that a range had before a place.
@@ -40,6 +43,10 @@ func (r *Reader) readRange(q *history.Range, at history.Cursor, result *history.
 		s.wanted = int(q.Limit) + 1
 	}
 	err := r.each(q.Span, at, func(key, stored []byte) error {
+		if q.Page && !s.sorted && !q.CountOnly && (len(s.rows) >= s.wanted-1 || s.bytes >= api.PageBytes) {
+			result.More = true
+			return store.ErrStop
+		}
 		if result.Count++; !s.all && len(s.rows) >= s.wanted {
 			return nil
 		}
@@ -49,7 +56,8 @@ func (r *Reader) readRange(q *history.Range, at history.Cursor, result *history.
 		return err
 	}
 	s.sort()
-	if result.More = len(s.rows) > 0 && len(s.rows) >= s.wanted; result.More {
+	if len(s.rows) > 0 && len(s.rows) >= s.wanted {
+		result.More = true
 		s.truncate(s.wanted - 1)
 	}
 	result.Rows, err = s.finish()
@@ -73,6 +81,9 @@ func (s *selection) add(key, stored []byte) error {
 		h.number = 0
 	default:
 		h.inline = nil
+	}
+	if s.bytes += len(key); !s.q.KeysOnly {
+		s.bytes += h.Size
 	}
 	s.rows = append(s.rows, candidate{string(key), h})
 	err = s.r.take(s.rows[len(s.rows)-1].size())

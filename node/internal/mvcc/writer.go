@@ -212,6 +212,11 @@ func (w *Writer) put(p *history.Put) error {
 	if p.KeepLease {
 		h.lease = old.lease
 	}
+	if p.TTL != 0 {
+		if h.lease, err = w.grantOwn(p.TTL); err != nil {
+			return err
+		}
+	}
 	value := p.Value
 	if p.KeepValue {
 		value, h.number, h.Size = old.inline, old.number, old.Size

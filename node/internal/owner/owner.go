@@ -500,8 +500,15 @@ func (t *Tables) write(ctx context.Context, r *replica, req *api.Request, frees 
 		return nil, err
 	}
 	a, err := r.answerOf(answer)
-	if err == nil {
+	switch {
+	case err == nil:
 		t.recordWrite(r, begun)
+	case a != nil && a.FailedChange > 0 && a.FailedChange <= len(req.Changes):
+		failed := &req.Changes[a.FailedChange-1]
+		err = &api.Error{
+			Code: a.Code, Message: fmt.Sprintf("change %d of the batch: row %q does not have version %s", a.FailedChange, failed.Key, failed.IfVersion),
+			Hint: "nothing was written: read the row again, or leave its change out",
+		}
 	}
 	return a, err
 }

@@ -124,7 +124,7 @@ func TestEveryJSONRouteRefusesMalformedBodies(t *testing.T) {
 		}
 		limit := strings.Repeat(" ", 512<<10)
 		holdsRows := op.body == raw("application/octet-stream") || op.body == raw("application/x-ndjson") || op.body == batchBody{}
-		if holdsRows {
+		if _, isTxn := op.body.(api.Txn); holdsRows || isTxn {
 			limit = strings.Repeat(" ", api.MaxBatch+1)
 		}
 		refuses(t, api.CodeTooLarge, "limit", method+" "+path, limit)

@@ -8,9 +8,11 @@ import (
 	"tidal/node/api"
 )
 
+const batchConditions = "a batch takes no conditions in headers, but if_version in its lines"
+
 // postRows answers a batch.
 func (x *exchange) postRows() error {
-	req, err := x.batchRequest()
+	req, err := x.tableRequest(api.OpBatch, batchConditions)
 	if err != nil {
 		return err
 	}
@@ -19,7 +21,7 @@ func (x *exchange) postRows() error {
 
 // importRows answers POST /v1/tables/{table}/import.
 func (x *exchange) importRows() error {
-	req, err := x.batchRequest()
+	req, err := x.tableRequest(api.OpBatch, batchConditions)
 	if err != nil {
 		return err
 	}
@@ -52,23 +54,8 @@ func (x *exchange) writeBatch(req *api.Request) error {
 	if err != nil {
 		return err
 	}
-	x.setPosition(req, resp)
-	x.w.Header()[api.HeaderOwner] = []string{resp.Owner}
+	x.setWriteSource(req, resp)
 	return x.json(http.StatusOK, api.BatchAnswer{Changes: len(req.Changes), Version: resp.Version})
-}
-
-// batchRequest parses the path and headers of a batch.
-func (x *exchange) batchRequest() (*api.Request, error) {
-	table, err := x.tableName()
-	if err != nil {
-		return nil, err
-	}
-	for _, name := range []string{"If-Match", "If-None-Match"} {
-		if len(x.r.Header[name]) > 0 {
-			return nil, badRequest("header %s is for a single row: a batch takes no conditions", name)
-		}
-	}
-	return &api.Request{Op: api.OpBatch, Table: table, Principal: x.principal, Deadline: x.deadline()}, nil
 }
 
 // deadline returns the request's deadline, or zero if the client set no timeout.

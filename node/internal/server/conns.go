@@ -8,6 +8,8 @@ import (
 	"net/http"
 	"sync"
 	"time"
+
+	"tidal/node/internal/watch"
 )
 
 // IdleTimeout is the time without a request after which a connection is closed.
@@ -55,6 +57,7 @@ type conn struct {
 	stream      *stream              // nil unless upgraded to a stream
 	lane        *lane                // nil unless a lane serves the connection
 	caller      *Caller              // nil unless it speaks HTTP/2, or has a request at the JSON gateway
+	watch       *watch.Stream        // nil unless its request is a watch
 	handedBack  bool                 // a lane has returned the connection to net/http for good
 	staleSince  time.Time            // time at which the connection was found stale or expired
 }
@@ -322,14 +325,19 @@ func (s *Server) recycleIf(match func(net.Conn, *conn) bool) {
 	}
 	s.conns.mu.Unlock()
 	s.conns.goAwayIf(func(entry *conn) bool { return entry.stale })
+	s.conns.endWatches(nil, func(entry *conn) bool { return entry.stale })
 	s.conns.leaveIf(func(entry *conn) bool { return entry.stale })
 }
 
 // Tidy closes connections with an expired client certificate, and stale connections that are idle.
 // A response in progress gets staleResponseTimeout to finish.
 func (s *Server) Tidy(now time.Time) {
+	s.conns.endWatches(errExpired(), func(entry *conn) bool { return entry.expired(now) })
 	s.conns.leaveIf(func(entry *conn) bool { return entry.outstays(now) })
 	for _, nc := range s.connsWhere(func(entry *conn) bool {
+		if entry.watch != nil { // endWatch closes it
+			return false
+		}
 		expired := entry.expired(now)
 		active, lastActive := entry.busy()
 		if (expired || entry.stale) && entry.staleSince.IsZero() {
@@ -348,8 +356,11 @@ func (s *Server) Tidy(now time.Time) {
 }
 
 // CloseIf calls check on each connection's TLS state and closes those that fail, even during a request.
+// A watch first gets the cause.
 func (s *Server) CloseIf(check func(*tls.ConnectionState) error) {
-	for _, nc := range s.connsWhere(func(entry *conn) bool { return entry.tls != nil && check(entry.tls) != nil }) {
+	fails := func(entry *conn) bool { return entry.tls != nil && check(entry.tls) != nil }
+	s.conns.endWatches(errUntrusted(), fails)
+	for _, nc := range s.connsWhere(func(entry *conn) bool { return entry.watch == nil && fails(entry) }) {
 		// Skip the TLS alert. It blocks for up to 5 s on a client that does not read, and many such
 		// clients would block the caller for minutes.
 		_ = rawConn(nc).Close() // it may be closed already

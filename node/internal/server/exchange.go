@@ -38,7 +38,7 @@ type exchange struct {
 	start time.Time
 
 	param     string // table, node or roll in the path, still escaped
-	rawKey    string // row key in the path, still escaped
+	rawKey    string // row key or lease in the path, still escaped
 	principal api.Principal
 	timeout   time.Duration // from Tidal-Timeout; 0: none
 	expired   bool          // the client's certificate expired after the handshake
@@ -70,7 +70,7 @@ func (x *exchange) finish() {
 		x.fail(api.AsError(errPanic))
 	}
 	e := Event{Route: x.route, Method: x.method, Status: x.status, Code: x.code, Took: time.Since(x.start), Cut: half || x.aborted()}
-	if x.route == rowPath || x.route == rowsPath || x.route == importPath {
+	if x.rt != nil && x.rt.counted {
 		x.s.observeRow(e)
 	} else {
 		x.s.o.Observe(e)
@@ -109,10 +109,7 @@ func (x *exchange) fail(err error) {
 		seconds := (e.RetryAfter + time.Second - 1) / time.Second
 		h.Set("Retry-After", strconv.FormatInt(int64(seconds), 10))
 	}
-	body, err := json.Marshal(api.Problem{
-		Type: "about:blank", Title: http.StatusText(kind.Status), Status: kind.Status,
-		Detail: e.Message, Code: e.Code, Hint: e.Hint, Owner: e.Owner,
-	})
+	body, err := json.Marshal(problemOf(e))
 	if err != nil {
 		x.s.o.Log.Error("cannot encode an error response", "error", err)
 	}
@@ -129,6 +126,14 @@ func (x *exchange) fail(err error) {
 	x.write(kind.Status, "application/problem+json", body)
 	_ = control.Flush() // the client may have left
 	x.discardBody()
+}
+
+func problemOf(e *api.Error) api.Problem {
+	status := api.KindOf(e.Code).Status
+	return api.Problem{
+		Type: "about:blank", Title: http.StatusText(status), Status: status,
+		Detail: e.Message, Code: e.Code, Hint: e.Hint, Owner: e.Owner,
+	}
 }
 
 // Limits for draining a refused body, which lets the client read the response.

@@ -30,6 +30,12 @@ func (s *Server) Needs() map[string]string {
 // BoundBodies sets the limit of the body budget.
 func (s *Server) BoundBodies(bytes int64) { s.bodies.Limit = bytes }
 
+// BoundStalled sets the limit of the budget of slow watchers.
+func (s *Server) BoundStalled(bytes int64) { s.stalled.Limit = bytes }
+
+// Stalled returns the bytes that are charged to it.
+func (s *Server) Stalled() int64 { return s.stalled.Held() }
+
 // Kept returns the total capacity of the streams' write buffers.
 func (s *Server) Kept() (bytes int) {
 	for _, nc := range s.connsWhere(func(entry *conn) bool { return entry.stream != nil }) {

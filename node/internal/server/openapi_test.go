@@ -62,6 +62,15 @@ func parameters() map[string]object {
 		"to":                   keyed("query", "Upper bound of the keys, exclusive."),
 		"after":                keyed("query", "Only keys after this one: the field next of the previous page."),
 		"limit (rows)":         number("Maximum number of rows.", 1, api.MaxRows, api.DefaultRows),
+		"limit (leases)":       number("Maximum number of leases.", 0, api.MaxRows, api.DefaultRows),
+		"keys_only":            enum("Whether to return the field keys instead of rows.", "false", "true"),
+		"count":                enum("Whether to count the rows of a history table instead of listing them.", "false", "true"),
+		"at":                   str("query", "Reads a history table as it was at this version, or now."),
+		"prefix (delete)":      {"in": "query", "required": true, "description": "The prefix of the keys.", "schema": object{"type": "string", "minLength": 1, "maxLength": api.MaxKey}},
+		"key (watch)":          keyed("query", "Only this key."),
+		"after (version)":      str("query", "Begins with the changes after this version; by default, now."),
+		"previous":             enum("Whether each change has the row as it was before.", "false", "true"),
+		"lease":                {"in": "path", "required": true, "description": "The lease's id.", "schema": object{"type": "string", "pattern": "^[0-9a-f]{1,16}$"}},
 		"limit (tables)":       number("Maximum number of tables.", 0, api.MaxWindow, api.MaxWindow),
 		"rate":                 {"in": "query", "description": "Bytes a second.", "schema": object{"type": "integer", "minimum": api.MinExportRate, "default": api.DefaultExportRate}},
 		"offset":               number("Index of the first table.", 0, 1<<30, 0),
@@ -77,6 +86,10 @@ func parameters() map[string]object {
 		api.HeaderTimeout:       str("header", "The client's timeout, with its unit, as 1.5s."),
 		api.HeaderIdempotency:   {"in": "header", "description": "Makes it safe to send the write again.", "schema": object{"type": "string", "minLength": 1, "maxLength": api.MaxIdem}},
 		api.HeaderPosition:      {"in": "header", "description": "A position from an earlier response for the table; requires an Idempotency-Key.", "schema": object{"type": "string", "pattern": "^[0-9a-f]+-[0-9a-f]+$"}},
+		api.HeaderTTL:           str("header", "The row of a history table expires after this time, as 30s."),
+		api.HeaderLease:         str("header", "The row of a history table is deleted when the lease with this id ends."),
+		"Last-Event-ID":         str("header", "Replaces after. Clients of server-sent events send it when they reconnect."),
+		"Accept (watch)":        str("header", "text/event-stream for server-sent events."),
 		"If-Match":              str("header", "Versions, with or without quotes, one of which the row must have; or * for any."),
 		"If-None-Match":         str("header", "Versions for which the answer is 304."),
 		"If-None-Match (write)": {"in": "header", "description": "There must be no such row.", "schema": object{"type": "string", "const": "*"}},
@@ -91,7 +104,7 @@ func headerTexts() map[string]string {
 		"Vary":             "The request headers that select the format.",
 		"Upgrade":          "The protocol of nodes.",
 		"Link":             "The next page, with rel=\"next\", if there is one.",
-		"Location":         "The table's path.",
+		"Location":         "The path of the new table or lease.",
 		"Retry-After":      "Seconds after which to try again.",
 		api.HeaderNode:     "The node that answered.",
 		api.HeaderOwner:    "The node that served the request as the table's owner.",
@@ -168,7 +181,7 @@ func (b *schemaBuilder) ref(v any) object {
 // patterns are those of types that are text in JSON.
 func patterns() map[string]string {
 	return map[string]string{
-		"TableID": "^[0-9a-f]{16}$", "ClusterID": "^[0-9a-f]{32}$", "DiskID": "^[0-9a-f]{32}$",
+		"TableID": "^[0-9a-f]{16}$", "LeaseID": "^[0-9a-f]{16}$", "ClusterID": "^[0-9a-f]{32}$", "DiskID": "^[0-9a-f]{32}$",
 		"Position": "^[0-9a-f]+-[0-9a-f]+$", "Incarnation": `^[a-z0-9-]*\.[0-9]+\.[0-9a-f]{8}$`,
 	}
 }
@@ -181,6 +194,8 @@ func (b *schemaBuilder) schema(t reflect.Type) object {
 		return object{"description": "Any JSON."}
 	case t == reflect.TypeFor[[]byte]():
 		return object{"type": "string", "contentEncoding": "base64"}
+	case t == reflect.TypeFor[time.Duration]():
+		return object{"type": "string"}
 	case t == reflect.TypeFor[api.Code]():
 		return object{"type": "string", "enum": codes()}
 	case reflect.PointerTo(t).Implements(reflect.TypeFor[encoding.TextUnmarshaler]()):
@@ -208,10 +223,22 @@ func (b *schemaBuilder) schema(t reflect.Type) object {
 		if about := b.texts[t.Name()]; about != "" {
 			s["description"] = about
 		}
-		b.fields(t, s)
+		if b.fields(t, s); slices.Contains([]string{"Condition", "Operation", "HistoryRow", "RowChange"}, t.Name()) {
+			textOrBase64(s)
+		}
 		return s
 	}
 	panic("no schema for " + t.String())
+}
+
+// textOrBase64 gives a schema's key and value their two forms.
+func textOrBase64(s object) {
+	fields := s["properties"].(object)
+	for _, name := range []string{"key", "value"} {
+		delete(fields[name].(object), "contentEncoding")
+		fields[name+"_base64"] = object{"type": "string", "contentEncoding": "base64", "description": "Instead of " + name + ", for bytes that are not UTF-8."}
+	}
+	s["required"] = slices.DeleteFunc(s["required"].([]string), func(name string) bool { return name == "key" })
 }
 
 // item returns the schema of an element or field. Structs become references.
@@ -396,6 +423,9 @@ func (b *schemaBuilder) content(body any) object {
 			schema["format"] = "binary"
 		}
 		return object{string(body): object{"schema": schema}}
+	case watchBody:
+		b.ref(api.Revision{})
+		return object{"application/x-ndjson": object{"schema": object{"type": "string"}}, "text/event-stream": object{"schema": object{"type": "string"}}}
 	case batchBody:
 		b.schemas["Change"] = changeSchema()
 		changes := object{"type": "array", "minItems": 1, "maxItems": api.MaxChanges, "items": object{"$ref": "#/components/schemas/Change"}}

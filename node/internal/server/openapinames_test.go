@@ -17,6 +17,10 @@ func operationID(line string) string {
 		"DELETE" + table + "/rows/{key}": "deleteRow", "GET" + table + "/rows": "scanRows", "POST" + table + "/rows": "writeBatch",
 		"GET /v1/stream": "openStream",
 
+		"DELETE" + table + "/rows": "deleteRows", "POST" + table + "/txn": "runTransaction", "GET" + table + "/changes": "watchChanges",
+		"GET" + table + "/leases": "listLeases", "POST" + table + "/leases": "grantLease", "GET" + table + "/leases/{lease}": "getLease",
+		"POST" + table + "/leases/{lease}/renew": "renewLease", "DELETE" + table + "/leases/{lease}": "revokeLease", "GET" + table + "/locks": "listLocks",
+
 		"GET /v1/tables": "listTables", "GET" + table: "getTable", "PUT" + table: "createTable", "DELETE" + table: "dropTable",
 		"POST" + table + "/replicas": "moveReplica", "PUT" + table + "/replicas": "setReplicaCount", "PUT" + table + "/owner": "handOverTable",
 		"PUT" + table + "/history":     "setHistory",
@@ -55,6 +59,7 @@ func operationID(line string) string {
 func tagRules() []struct{ name, paths, about string } {
 	return []struct{ name, paths, about string }{
 		{"rows", `/rows|^/v1/stream`, "Read and write rows."},
+		{"history", `/(txn|changes|leases|locks)`, "Transactions, watches, leases and locks of history tables."},
 		{"tables", `^/v1/tables`, "Create, move and drop tables."},
 		{"access", `^/v1/access`, "Confine clients to single tables."},
 		{"health", `^/(health|readyz|livez|metrics)`, "Probes and metrics of one node."},
@@ -95,6 +100,7 @@ func changeSchema() object {
 			"value_base64": object{"type": "string", "contentEncoding": "base64", "description": "The value, as any bytes."},
 			"delete":       object{"type": "boolean", "const": true},
 			"version":      object{"type": "string", "description": "Ignored, so that a scanned row can be written back. It is no condition."},
+			"if_version":   object{"type": "string", "description": "The whole batch fails unless the row has this version before it."},
 		},
 	}
 }

@@ -31,6 +31,9 @@ type raw string
 // batchBody is the body of a batch, in both of its forms.
 type batchBody struct{}
 
+// watchBody is the body of a watch, in both of its forms.
+type watchBody struct{}
+
 // ok is the answer of most routes.
 func ok(does string, body any, has ...string) map[int]answer {
 	return map[int]answer{http.StatusOK: {does, body, has}}
@@ -61,6 +64,7 @@ func metadata(more ...api.Code) []api.Code {
 func operations() map[string]operation {
 	ops := map[string]operation{}
 	maps.Copy(ops, rowOperations())
+	maps.Copy(ops, historyOperations())
 	maps.Copy(ops, tableOperations())
 	maps.Copy(ops, stateOperations())
 	maps.Copy(ops, nodeOperations())
@@ -82,23 +86,69 @@ func rowOperations() map[string]operation {
 			200: {"there is such a row", nil, shown}, 304: same,
 		}},
 		"PUT " + one: {
-			does: "Writes a row: the body is its value.", takes: write, body: raw("application/octet-stream"), empty: true,
-			answers: done("the row is on the disks of a quorum", "ETag", api.HeaderOwner, api.HeaderPosition), codes: writing(api.CodePreconditionFailed),
+			does: "Writes a row: the body is its value.", takes: append(slices.Clone(write), api.HeaderTTL, api.HeaderLease), body: raw("application/octet-stream"), empty: true,
+			answers: done("the row is on the disks of a quorum", "ETag", api.HeaderOwner, api.HeaderPosition),
+			codes:   writing(api.CodePreconditionFailed, api.CodeNoHistory, api.CodeLeaseNotFound),
 		},
 		"DELETE " + one: {
 			does: "Deletes a row; a missing row is not an error.", takes: write,
 			answers: done("there is no such row", "ETag", api.HeaderOwner, api.HeaderPosition), codes: writing(api.CodePreconditionFailed),
 		},
 		"GET " + many: {
-			does: "Reads rows in the order of their keys, a page at a time.", codes: routing(),
-			takes:   []string{"table", "prefix", "from", "to", "after", "limit (rows)", "consistency", api.HeaderTimeout, "Accept"},
+			does: "Reads rows in the order of their keys, a page at a time.", codes: routing(api.CodeNoHistory, api.CodeCompacted, api.CodeFutureRevision),
+			takes:   []string{"table", "prefix", "from", "to", "after", "limit (rows)", "keys_only", "count", "at", "consistency", api.HeaderTimeout, "Accept"},
 			answers: ok("a page, and where the next one is; with Accept: application/x-ndjson a row on each line", api.Page{}, "Link", api.HeaderOwner, api.HeaderLag, api.HeaderPosition),
 		},
 		"POST " + many: {
-			does: "Writes rows, all or none: the body is a JSON array of changes, or has one on each line.", codes: writing(),
+			does: "Writes rows, all or none: the body is a JSON array of changes, or has one on each line.", codes: writing(api.CodePreconditionFailed, api.CodeConflict),
 			takes:   []string{"table", api.HeaderTimeout, api.HeaderIdempotency, api.HeaderPosition},
 			body:    batchBody{},
 			answers: ok("the batch is on the disks of a quorum", api.BatchAnswer{}, api.HeaderOwner, api.HeaderPosition),
+		},
+	}
+}
+
+func historyOperations() map[string]operation {
+	const table, lease = "/v1/tables/{table}", "/v1/tables/{table}/leases/{lease}"
+	write := []string{"table", api.HeaderTimeout, api.HeaderIdempotency, api.HeaderPosition}
+	one := []string{"table", "lease", api.HeaderTimeout}
+	return map[string]operation{
+		"DELETE " + table + "/rows": {
+			does: "Deletes the rows of a history table whose keys have a prefix, all or none.", takes: append(slices.Clone(write), "prefix (delete)"),
+			answers: ok("the rows are deleted", api.Deletion{}, api.HeaderOwner, api.HeaderPosition), codes: writing(api.CodeNoHistory),
+		},
+		"POST " + table + "/txn": {
+			does: "Runs a transaction on a history table. One with a put or a delete needs the role writer.", takes: write, body: api.Txn{},
+			answers: ok("one branch has run", api.TxnResult{}, api.HeaderOwner, api.HeaderPosition), codes: writing(api.CodeNoHistory, api.CodeLeaseNotFound),
+		},
+		"GET " + table + "/changes": {
+			does:    "Streams the changes of a history table, one revision on each line.",
+			takes:   []string{"table", "prefix", "key (watch)", "after (version)", "previous", "Last-Event-ID", "Accept (watch)", api.HeaderTimeout},
+			answers: ok("a Revision on each line or in each event; after a failure, a last one with a Problem in the field error", watchBody{}),
+			codes:   routing(api.CodeNoHistory, api.CodeCompacted, api.CodeFutureRevision),
+		},
+		"GET " + table + "/leases": {
+			does: "Lists the leases of a history table.", takes: []string{"table", "limit (leases)", api.HeaderTimeout},
+			answers: ok("the leases", api.LeaseList{}), codes: routing(api.CodeNoHistory),
+		},
+		"POST " + table + "/leases": {
+			does: "Grants a lease.", takes: write, body: api.LeaseSettings{}, codes: writing(api.CodeNoHistory, api.CodeLeaseExists),
+			answers: map[int]answer{201: {"the lease", api.TableLease{}, []string{"Location", api.HeaderOwner, api.HeaderPosition}}},
+		},
+		"GET " + lease: {
+			does: "Describes a lease, with the keys of its rows.", takes: one,
+			answers: ok("the lease", api.TableLease{}), codes: routing(api.CodeNoHistory, api.CodeLeaseNotFound),
+		},
+		"POST " + lease + "/renew": {
+			does: "Restarts a lease's TTL.", takes: one, answers: ok("the lease", api.TableLease{}), codes: writing(api.CodeNoHistory, api.CodeLeaseNotFound),
+		},
+		"DELETE " + lease: {
+			does: "Revokes a lease and deletes its rows; a missing lease is not an error.", takes: one,
+			answers: done("there is no such lease"), codes: writing(api.CodeNoHistory),
+		},
+		"GET " + table + "/locks": {
+			does: "Lists the held locks and elections of a history table.", takes: []string{"table", api.HeaderTimeout},
+			answers: ok("the locks", api.LockList{}), codes: routing(api.CodeNoHistory, api.CodeTooLarge),
 		},
 	}
 }

@@ -10,11 +10,14 @@ import (
 
 // Path patterns that are also used outside the route table.
 const (
-	tablePath  = "/v1/tables/{table}"
-	rowPath    = "/v1/tables/{table}/rows/{key}"
-	rowsPath   = "/v1/tables/{table}/rows"
-	importPath = "/v1/tables/{table}/import"
-	checkPath  = "/v1/tables/{table}/check"
+	tablePath   = "/v1/tables/{table}"
+	rowPath     = "/v1/tables/{table}/rows/{key}"
+	rowsPath    = "/v1/tables/{table}/rows"
+	importPath  = "/v1/tables/{table}/import"
+	checkPath   = "/v1/tables/{table}/check"
+	changesPath = "/v1/tables/{table}/changes"
+	txnPath     = "/v1/tables/{table}/txn"
+	leasesPath  = "/v1/tables/{table}/leases"
 )
 
 // handler writes the response to a request, or returns the error to respond with.
@@ -23,7 +26,7 @@ type handler func(*exchange) error
 // endpoint is one method of one path.
 type endpoint struct {
 	method string
-	path   string // pattern, with at most one variable segment and an optional final {key}
+	path   string // pattern, with at most one variable segment, and after it perhaps a {lease} or a final {key}
 	needs  need
 	handle handler
 }
@@ -37,7 +40,17 @@ func apiEndpoints() []endpoint {
 		{"DELETE", rowPath, needWriter, (*exchange).deleteRow},
 		{"GET", rowsPath, needReader, (*exchange).listRows},
 		{"POST", rowsPath, needWriter, (*exchange).postRows},
+		{"DELETE", rowsPath, needWriter, (*exchange).deleteRows},
 		{"GET", "/v1/stream", needReader, (*exchange).stream},
+
+		{"POST", txnPath, needReader, (*exchange).postTxn}, // one that writes needs more
+		{"GET", changesPath, needReader, (*exchange).watchChanges},
+		{"GET", leasesPath, needReader, (*exchange).listLeases},
+		{"POST", leasesPath, needWriter, (*exchange).grantLease},
+		{"GET", leasesPath + "/{lease}", needReader, with((*exchange).leaseRequest, api.OpLeases)},
+		{"DELETE", leasesPath + "/{lease}", needWriter, with((*exchange).leaseRequest, api.OpRevoke)},
+		{"POST", leasesPath + "/{lease}/renew", needWriter, with((*exchange).leaseRequest, api.OpRenew)},
+		{"GET", "/v1/tables/{table}/locks", needReader, (*exchange).listLocks},
 
 		{"GET", "/v1/tables", needReader, (*exchange).listTables},
 		{"GET", tablePath, needReader, (*exchange).getTable},
@@ -147,11 +160,14 @@ type route struct {
 	path      string
 	endpoints []endpoint
 	// awaited means that a stopping node waits for the route's requests before it closes the database.
-	// This covers rows and tables, except for checks, which run for minutes and are cancelled instead.
+	// This covers rows and tables, except for checks and watches, which run for minutes and are ended instead.
 	awaited bool
+	counted bool // its requests are row requests in the report of a roll
 
 	prefix, variable, suffix string // the pattern is prefix{variable}suffix
 	hasKey                   bool   // a row key follows the suffix
+	hasLease                 bool   // a lease's id follows the suffix, and then end
+	end                      string
 }
 
 // routes matches paths as the client sent them. http.ServeMux would redirect a row key that contains
@@ -172,14 +188,16 @@ func newRoutes(endpoints []endpoint) routes {
 }
 
 func newRoute(path string) *route {
-	rt := &route{path: path, awaited: strings.HasPrefix(path, "/v1/tables") && path != checkPath}
+	rt := &route{path: path, awaited: strings.HasPrefix(path, "/v1/tables") && path != checkPath && path != changesPath}
+	rt.counted = slices.Contains([]string{rowPath, rowsPath, importPath, txnPath}, path) || strings.HasPrefix(path, leasesPath)
+	path, rt.end, rt.hasLease = strings.Cut(path, "{lease}")
 	path, rt.hasKey = strings.CutSuffix(path, "{key}")
 	rt.prefix, path, _ = strings.Cut(path, "{")
 	rt.variable, rt.suffix, _ = strings.Cut(path, "}")
 	return rt
 }
 
-// match returns the request's route, or nil, and the path's variable segment and row key, both escaped.
+// match returns the request's route, or nil, and the path's variable segment and row key or lease, both escaped.
 func (rs routes) match(r *http.Request) (found *route, param, key string) {
 	path := r.URL.RawPath
 	if path == "" {
@@ -204,6 +222,10 @@ func (rt *route) match(path string) (param, key string, ok bool) {
 		return "", "", false // handlers take an empty id for the local node
 	}
 	key, ok = strings.CutPrefix(rest[len(param):], rt.suffix)
+	if ok && rt.hasLease {
+		key, ok = strings.CutSuffix(key, rt.end)
+		return param, key, ok && key != "" && !strings.Contains(key, "/")
+	}
 	return param, key, ok && (rt.hasKey || key == "")
 }
 

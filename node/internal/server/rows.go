@@ -5,6 +5,7 @@ import (
 	"net/url"
 	"strconv"
 	"strings"
+	"time"
 
 	"tidal/node/api"
 	"tidal/node/internal/kv"
@@ -60,10 +61,14 @@ func (x *exchange) putRow() error {
 	if len(x.r.Header["Content-Range"]) > 0 {
 		return badRequest("header Content-Range: the body of a PUT is the row's whole value, and never a part of it")
 	}
+	lease, ttl, err := x.expiry()
+	if err != nil {
+		return err
+	}
 	if req.Value, err = x.writeBody(req, api.MaxValue, "the row's value"); err != nil {
 		return err
 	}
-	return x.writeRow(req)
+	return x.writeRow(req, lease, ttl)
 }
 
 // writeBody reads the body of a write. An overloaded node refuses a large one before buffering it, or at least before
@@ -90,25 +95,34 @@ func (x *exchange) deleteRow() error {
 	if err := x.conditions(req); err != nil {
 		return err
 	}
-	return x.writeRow(req)
+	return x.writeRow(req, 0, 0)
 }
 
-// writeRow executes a write and sends the response.
-func (x *exchange) writeRow(req *api.Request) error {
+// writeRow executes a write and sends the response. A put may have a lease or a TTL.
+func (x *exchange) writeRow(req *api.Request, lease api.LeaseID, ttl time.Duration) error {
 	key, err := x.idempotencyKey(req)
 	if err != nil {
 		return err
 	}
-	resp, err := x.s.o.Rows.Do(x.r.Context(), req, key)
+	var resp *api.Response
+	if lease == 0 && ttl == 0 {
+		resp, err = x.s.o.Rows.Do(x.r.Context(), req, key)
+	} else {
+		resp, err = x.s.o.Rows.PutExpiring(x.r.Context(), req, lease, ttl, key)
+	}
 	if err != nil {
 		return err
 	}
-	h := x.w.Header()
-	x.setPosition(req, resp)
-	h[api.HeaderOwner] = []string{resp.Owner}
-	h["Etag"] = []string{api.ETag(resp.Version)}
+	x.setWriteSource(req, resp)
+	x.w.Header()["Etag"] = []string{api.ETag(resp.Version)}
 	x.writeHeader(http.StatusNoContent)
 	return nil
+}
+
+// setWriteSource sets Tidal-Position and Tidal-Owner.
+func (x *exchange) setWriteSource(req *api.Request, resp *api.Response) {
+	x.setPosition(req, resp)
+	x.w.Header()[api.HeaderOwner] = []string{resp.Owner}
 }
 
 // rowRequest parses the path, query and timeout of a row request.

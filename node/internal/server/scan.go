@@ -3,14 +3,16 @@ package server
 import (
 	"bytes"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
 	"net/url"
 	"strconv"
-	"strings"
 	"unicode/utf8"
 
 	"tidal/node/api"
+	"tidal/node/internal/history"
+	"tidal/node/internal/kv"
 )
 
 // ndjson is the type of a body that has a JSON object on each line.
@@ -22,13 +24,30 @@ func (x *exchange) listRows() error {
 	if err != nil {
 		return err
 	}
-	resp, err := x.s.o.Rows.Do(x.r.Context(), req, "")
+	o, err := scanOptions(q)
+	if err != nil {
+		return err
+	}
+	var page api.Page
+	var resp *api.Response
+	var count int64
+	if q.Has("at") || o.Count {
+		resp, count, err = x.s.o.Rows.ScanAt(x.r.Context(), req, o)
+	} else {
+		resp, err = x.s.o.Rows.Do(x.r.Context(), req, "")
+	}
 	if err != nil {
 		return err
 	}
 	x.setPosition(req, resp)
 	x.setReadSource(req, resp)
-	page := api.Page{Rows: resp.Rows}
+	if o.Count {
+		return x.json(http.StatusOK, api.Page{Rows: []api.Row{}, Version: resp.Version, Count: &count})
+	}
+	if page.Rows = resp.Rows; q.Has("at") {
+		page.Version = resp.Version
+		q.Set("at", page.Version.String())
+	}
 	if page.Rows == nil {
 		page.Rows = []api.Row{} // [] and not null
 	}
@@ -37,7 +56,27 @@ func (x *exchange) listRows() error {
 		q.Set("after", page.Next)
 		x.w.Header()["Link"] = []string{"</v1/tables/" + req.Table + "/rows?" + q.Encode() + `>; rel="next"`}
 	}
+	if o.KeysOnly { // in a field of their own, so that nobody takes them for rows with empty values
+		page.Rows, page.Keys = []api.Row{}, make([]api.HistoryRow, len(resp.Rows))
+		for i, row := range resp.Rows {
+			page.Keys[i] = api.HistoryRow{Key: row.Key, Version: row.Version}
+		}
+	}
 	return x.page(&page)
+}
+
+// scanOptions reads the parameters of a scan besides its range.
+func scanOptions(q url.Values) (o kv.Scan, err error) {
+	if o.KeysOnly, err = boolean(q, "keys_only"); err != nil {
+		return o, err
+	}
+	if o.Count, err = boolean(q, "count"); err != nil {
+		return o, err
+	}
+	if q.Has("at") && q.Get("at") != "now" {
+		o.At, err = parseVersion("query parameter at", q.Get("at"))
+	}
+	return o, err
 }
 
 // setReadSource sets Tidal-Owner, or for a local read Tidal-Lag if the lag is known.
@@ -53,6 +92,9 @@ func (x *exchange) setReadSource(req *api.Request, resp *api.Response) {
 // page writes a page as JSON or NDJSON, depending on the Accept header.
 func (x *exchange) page(p *api.Page) error {
 	size := 0
+	for i := range p.Keys {
+		size += len(p.Keys[i].Key) + rowBytes
+	}
 	for i := range p.Rows {
 		if p.Rows[i].Value == nil {
 			p.Rows[i].Value = []byte{} // "" and not null
@@ -72,15 +114,10 @@ func (x *exchange) page(p *api.Page) error {
 	body.Grow(size)
 	e := json.NewEncoder(&body)
 	e.SetEscapeHTML(false)
-	lines := strings.Contains(strings.Join(x.r.Header["Accept"], ","), ndjson)
 	contentType, err := "application/json", error(nil)
-	if lines {
+	if x.accepts(ndjson) {
 		contentType = ndjson
-		for i := range p.Rows {
-			if err == nil {
-				err = e.Encode(&p.Rows[i])
-			}
-		}
+		err = errors.Join(encodeEach(e, p.Rows), encodeEach(e, p.Keys))
 	} else {
 		err = e.Encode(p)
 	}
@@ -92,6 +129,13 @@ func (x *exchange) page(p *api.Page) error {
 	return nil
 }
 
+func encodeEach[T any](e *json.Encoder, list []T) (err error) {
+	for i := 0; i < len(list) && err == nil; i++ {
+		err = e.Encode(&list[i])
+	}
+	return err
+}
+
 // rowBytes is the approximate size of a row in a response, besides its key and value.
 const rowBytes = 80
 
@@ -101,7 +145,7 @@ func (x *exchange) scanRequest() (*api.Request, url.Values, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	q, err := x.query("prefix", "from", "to", "after", "limit", "consistency")
+	q, err := x.query("prefix", "from", "to", "after", "limit", "consistency", "at", "keys_only", "count")
 	if err != nil {
 		return nil, nil, err
 	}
@@ -130,7 +174,7 @@ func scanRange(q url.Values) (r api.Range, err error) {
 	if q.Has("after") && q.Get("after") != "" {
 		r.From = max(r.From, q.Get("after")+"\x00")
 	}
-	if end := afterPrefix(prefix); end != "" && (r.To == "" || end < r.To) {
+	if end := history.Prefix(prefix).To; end != "" && (r.To == "" || end < r.To) {
 		r.To = end
 	}
 	if q.Has("limit") {
@@ -140,14 +184,4 @@ func scanRange(q url.Values) (r api.Range, err error) {
 		}
 	}
 	return r, nil
-}
-
-// afterPrefix returns the exclusive upper bound of the keys with a prefix, or "" if there is no bound.
-func afterPrefix(prefix string) string {
-	for i := len(prefix) - 1; i >= 0; i-- {
-		if prefix[i] < 0xff {
-			return prefix[:i] + string([]byte{prefix[i] + 1})
-		}
-	}
-	return ""
 }

@@ -104,6 +104,7 @@ type Server struct {
 	conns        conns
 	open         openLimit
 	bodies       *kv.Budget
+	stalled      kv.Budget // changes that slow watchers have not read
 	nodeHeader   []string
 	draining     atomic.Bool
 	drainStarted chan struct{} // closed by Draining
@@ -124,6 +125,7 @@ func New(o Options) *Server {
 
 func newServer(node string, log *slog.Logger) *Server {
 	s := &Server{log: log, nodeHeader: []string{node}, started: time.Now(), drainStarted: make(chan struct{})}
+	s.stalled.Limit = maxStalled
 	s.conns.open = map[net.Conn]*conn{}
 	return s
 }
@@ -160,7 +162,7 @@ func (s *Server) HTTPServer() *http.Server {
 	return s.web
 }
 
-// Draining closes every connection after its next response, and ends the event streams.
+// Draining closes every connection after its next response, and ends the event streams and watches.
 func (s *Server) Draining() { s.drainSince(&s.conns.drainAllAt) }
 
 // DrainExisting is Draining, except that connections accepted later stay open for single-row requests until
@@ -175,6 +177,7 @@ func (s *Server) drainSince(when *time.Time) {
 	s.draining.Store(true)
 	s.drainOnce.Do(func() { close(s.drainStarted) })
 	s.conns.goAway()
+	s.conns.endWatches(nil, func(*conn) bool { return true })
 }
 
 // onDrain calls f once the server drains, unless ctx ends before.

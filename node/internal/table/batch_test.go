@@ -91,7 +91,7 @@ func TestBatchIsAtomicAcrossCrashes(t *testing.T) {
 func TestDamagedBatchIsAnError(t *testing.T) {
 	r := newReplica(t)
 	for says, value := range map[string][]byte{
-		"change: unknown: 2":              {1, 2, 1, 'k'},
+		"change: unknown: 4":              {1, 4, 1, 'k'},
 		"1 bytes after the end":           {1, 0, 1, 'k', 0},
 		"key: 2 bytes wanted, 1 left":     {1, 0, 2, 'k'},
 		"a list of 3 does not fit in the": {3, 0, 1, 'k'},

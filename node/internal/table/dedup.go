@@ -49,6 +49,9 @@ const (
 	outcomeDone    outcome = 1
 	outcomeFailed  outcome = 2 // a condition did not hold
 	outcomeHistory outcome = 3 // an mvcc.Outcome has the rest; needs feature level 3
+	// outcomeChangeFailed is a failed condition in a batch, with the number of its change in place of a version. It
+	// needs feature level 3.
+	outcomeChangeFailed outcome = 4
 )
 
 // result is what a write decided.
@@ -288,7 +291,7 @@ func decodeRecord(index uint64, v []byte) (dedupRecord, error) {
 	switch a.outcome = outcome(r.Byte("outcome")); {
 	case a.outcome == outcomeHistory:
 		a.history = mvcc.ReadOutcome(r)
-	case a.outcome == outcomeDone || a.outcome == outcomeFailed:
+	case a.outcome == outcomeDone || a.outcome == outcomeFailed || a.outcome == outcomeChangeFailed:
 		a.version = r.Uvarint("version")
 	case r.Err() == nil:
 		return dedupRecord{}, fmt.Errorf("outcome %d: %w", a.outcome, wire.ErrNewer)

@@ -14,7 +14,7 @@ import (
 // gives equal replicas.
 func FuzzApply(f *testing.F) {
 	put := encode(wire.Command{Op: api.OpPut, ID: api.RequestID{1}, Key: "k", Value: []byte("v")})
-	batch := encode(wire.Command{Op: api.OpBatch, ID: api.RequestID{2}, Value: wire.AppendChanges(nil, changes("a=1,-b"))})
+	batch := encode(wire.Command{Op: api.OpBatch, ID: api.RequestID{2}, Value: wire.AppendChanges(nil, changes(f, "a=1,-b@1"))})
 	f.Add(put, batch, []byte{}, []byte{})
 	f.Add(batch, []byte{1}, []byte{1, 0}, []byte("row"))
 	f.Fuzz(func(t *testing.T, one, two, clock, row []byte) {

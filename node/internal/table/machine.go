@@ -46,6 +46,8 @@ type Answer struct {
 	// Index is the log entry that decided the answer. For a repeated write it is the entry that applied it.
 	Index   uint64
 	Message string // error message for the client
+	// FailedChange is the number, from 1, of a batch's first change whose condition does not hold; otherwise 0.
+	FailedChange int
 	// History is the outcome of an operation that only history tables have. It must not be modified.
 	History *mvcc.Outcome
 }
@@ -346,13 +348,9 @@ func (m *Machine) replay(c *wire.Command, at uint64) (*Answer, error) {
 
 // execute applies c if its preconditions hold.
 func (m *Machine) execute(b *store.Batch, index uint64, c *wire.Command) (result, error) {
-	if (len(c.IfMatch) > 0 || c.IfAbsent || c.IfExists) && (m.history == nil || !m.history.Closed()) {
-		now, err := m.version(b, c.Key)
-		if err != nil {
-			return result{}, err
-		}
-		if !m.conditionsHold(c, now) {
-			return result{outcome: outcomeFailed, version: now}, nil
+	if m.history == nil || !m.history.Closed() {
+		if failed, err := m.checkConditions(b, c); err != nil || failed.outcome != 0 {
+			return failed, err
 		}
 	}
 	if m.history != nil {
@@ -373,6 +371,31 @@ func (m *Machine) execute(b *store.Batch, index uint64, c *wire.Command) (result
 		err = fmt.Errorf("operation %s: %w", c.Op, wire.ErrNewer)
 	}
 	return result{outcome: outcomeDone, version: index}, err
+}
+
+// checkConditions returns the result of a command with a condition that does not hold, or else the zero result.
+func (m *Machine) checkConditions(b *store.Batch, c *wire.Command) (result, error) {
+	if len(c.IfMatch) > 0 || c.IfAbsent || c.IfExists {
+		now, err := m.version(b, c.Key)
+		if err != nil || m.conditionsHold(c, now) {
+			return result{}, err
+		}
+		return result{outcome: outcomeFailed, version: now}, nil
+	}
+	if c.Op != api.OpBatch {
+		return result{}, nil
+	}
+	each := wire.ReadChanges(c.Value)
+	for n := uint64(1); each.Next(); n++ {
+		if each.IfVersion == (api.Version{}) {
+			continue
+		}
+		now, err := m.version(b, string(each.Key))
+		if err != nil || now == 0 || each.IfVersion != (api.Version{Table: m.id, Index: now}) {
+			return result{outcome: outcomeChangeFailed, version: n}, err
+		}
+	}
+	return result{}, each.Err()
 }
 
 // batch applies the changes of a batch in order.
@@ -447,6 +470,9 @@ func (m *Machine) version(b *store.Batch, key string) (uint64, error) {
 func (m *Machine) answer(r result, index uint64) *Answer {
 	a := &Answer{Version: r.version, Index: index, History: r.history}
 	switch {
+	case r.outcome == outcomeChangeFailed:
+		a.Code, a.Version, a.FailedChange = api.CodePreconditionFailed, 0, int(r.version)
+		a.Message = fmt.Sprintf("change %d of the batch: the row does not have its if_version", r.version)
 	case r.outcome == outcomeFailed && r.version == 0:
 		a.Code, a.Message = api.CodePreconditionFailed, "the row does not exist"
 	case r.outcome == outcomeFailed:

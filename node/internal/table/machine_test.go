@@ -187,7 +187,7 @@ func parse(t *testing.T, line string) entry {
 		c.Op, c.Key = api.OpDelete, words[1]
 		words = words[2:]
 	case "batch":
-		c.Op, c.Value = api.OpBatch, wire.AppendChanges(nil, changes(words[1]))
+		c.Op, c.Value = api.OpBatch, wire.AppendChanges(nil, changes(t, words[1]))
 		words = words[2:]
 	case "empty":
 		return e
@@ -225,18 +225,23 @@ func parse(t *testing.T, line string) entry {
 	return e
 }
 
-// changes reads a list of changes: KEY=VALUE, or -KEY.
-func changes(text string) (list []api.Change) {
+// changes reads a list of changes: KEY=VALUE, or -KEY, each perhaps with @VERSION as its condition.
+func changes(tb testing.TB, text string) (list []api.Change) {
+	tb.Helper()
 	for word := range strings.SplitSeq(text, ",") {
+		word, version, conditional := strings.Cut(word, "@")
 		key, value, put := strings.Cut(strings.TrimPrefix(word, "-"), "=")
 		list = append(list, api.Change{Key: key, Value: []byte(value), Delete: !put})
+		if conditional {
+			list[len(list)-1].IfVersion = tags(tb, version)[0]
+		}
 	}
 	return list
 }
 
 // tags reads a list of versions: N of this table, or TABLE:N.
-func tags(t *testing.T, text string) (list []api.Version) {
-	t.Helper()
+func tags(tb testing.TB, text string) (list []api.Version) {
+	tb.Helper()
 	for word := range strings.SplitSeq(text, ",") {
 		v := api.Version{Table: tableID}
 		format, to := "%d", []any{&v.Index}
@@ -244,7 +249,7 @@ func tags(t *testing.T, text string) (list []api.Version) {
 			format, to = "%d:%d", []any{&v.Table, &v.Index}
 		}
 		if _, err := fmt.Sscanf(word, format, to...); err != nil {
-			t.Fatalf("entity tag %q: %v", word, err)
+			tb.Fatalf("entity tag %q: %v", word, err)
 		}
 		list = append(list, v)
 	}

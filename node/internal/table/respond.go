@@ -78,7 +78,11 @@ func (c *Call) Read(r *mvcc.Reader, elapsed time.Duration) (*history.Answer, err
 	case api.OpPoll:
 		return r.Poll(c.Poll, history.PollBytes)
 	case api.OpLeases:
-		a.Leases, err = r.Leases(c.Lease, elapsed)
+		if c.Lease.Locks {
+			a.Result.Rows, err = r.LockRows()
+		} else {
+			a.Leases, err = r.Leases(c.Lease, elapsed)
+		}
 	default:
 		a.Result, err = r.Query(c.Txn)
 	}

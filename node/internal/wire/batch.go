@@ -11,6 +11,8 @@ import (
 const (
 	changeDelete = 0
 	changePut    = 1
+	// changeIf is added to either if a version follows. It needs feature level 3.
+	changeIf = 2
 )
 
 // minChange is the smallest encoded change: an operation and an empty key. changeBytes is a
@@ -30,22 +32,24 @@ func AppendChanges(dst []byte, changes []api.Change) []byte {
 	dst = AppendUvarint(slices.Grow(dst, n), uint64(len(changes)))
 	for i := range changes {
 		c := &changes[i]
-		if c.Delete {
-			dst = AppendString(append(dst, changeDelete), c.Key)
-			continue
+		conditional := c.IfVersion != api.Version{}
+		if dst = append(dst, byte(bit(!c.Delete, changePut)|bit(conditional, changeIf))); conditional {
+			dst = appendPosition(dst, c.IfVersion)
 		}
-		dst = AppendString(append(dst, changePut), c.Key)
-		dst = AppendBytes(dst, c.Value)
+		if dst = AppendString(dst, c.Key); !c.Delete {
+			dst = AppendBytes(dst, c.Value)
+		}
 	}
 	return dst
 }
 
-// Changes iterates over the output of AppendChanges without allocating. Key, Value and Delete hold
+// Changes iterates over the output of AppendChanges without allocating. The exported fields hold
 // the current change; the slices alias the input.
 type Changes struct {
-	Key    []byte
-	Value  []byte
-	Delete bool
+	Key       []byte
+	Value     []byte
+	Delete    bool
+	IfVersion api.Version
 
 	r    Reader
 	left int
@@ -79,10 +83,14 @@ func (c *Changes) Next() bool {
 	}
 	c.left--
 	kind := c.r.Byte("change")
-	if kind > changePut {
+	if kind > changePut|changeIf {
 		c.r.Fail("change", fmt.Sprintf("unknown: %d", kind))
 	}
-	c.Delete = kind == changeDelete
+	if c.Delete, c.IfVersion = kind&^changeIf == changeDelete, (api.Version{}); kind&changeIf != 0 {
+		if c.IfVersion = c.r.position("condition"); c.IfVersion == (api.Version{}) {
+			c.r.Fail("condition", "the version is zero")
+		}
+	}
 	c.Key, c.Value = c.r.Bytes("key", api.MaxKey), nil
 	if !c.Delete {
 		c.Value = c.r.Bytes("value", api.MaxValue)
@@ -102,7 +110,7 @@ func (r *Reader) changeList() []api.Change {
 		list = make([]api.Change, 0, c.left)
 	}
 	for c.left > 0 && c.Next() {
-		list = append(list, api.Change{Key: string(c.Key), Value: c.Value, Delete: c.Delete})
+		list = append(list, api.Change{Key: string(c.Key), Value: c.Value, Delete: c.Delete, IfVersion: c.IfVersion})
 	}
 	*r = c.r
 	return list

@@ -1,0 +1,55 @@
+package api
+
+import (
+	"fmt"
+	"time"
+)
+
+// maxTTL is the longest time to live, which is etcd's.
+const maxTTL = 9_000_000_000 * time.Second
+
+// ParseTTL reads a time to live such as 30s or 24h, or returns a bad-request error.
+func ParseTTL(s string) (time.Duration, error) {
+	d, err := time.ParseDuration(s)
+	if err != nil || d <= 0 || d > maxTTL {
+		return 0, &Error{
+			Code: CodeBadRequest, Message: fmt.Sprintf("%q is not a positive duration of up to %dh", clip(s), maxTTL/time.Hour),
+			Hint: "write it with the unit s, m or h, as 30s or 24h",
+		}
+	}
+	return d, nil
+}
+
+// LeaseSettings is the body of POST /v1/tables/{table}/leases.
+type LeaseSettings struct {
+	TTL string `json:"ttl"` // as 30s; it is rounded up to whole seconds, and to at least 2
+}
+
+// TableLease is a lease of a history table. Its rows are deleted when it expires or is revoked.
+type TableLease struct {
+	ID        LeaseID `json:"id"`
+	TTL       int64   `json:"ttl_seconds"`       // as granted
+	Remaining int64   `json:"remaining_seconds"` // rounded down
+
+	// Keys are those of its rows that are UTF-8. Only the request for one lease returns keys.
+	Keys       []string `json:"keys,omitempty"`
+	BinaryKeys [][]byte `json:"keys_base64,omitempty"` // the other keys
+}
+
+// LeaseList is the answer of GET /v1/tables/{table}/leases.
+type LeaseList struct {
+	Leases []TableLease `json:"leases"` // the next to expire first, up to the limit
+	Count  int          `json:"count"`  // of all the table's leases
+}
+
+// Lock is a lock or an election. Each contender has a row NAME/LEASE, and the oldest row holds the lock.
+type Lock struct {
+	Name    string     `json:"name"`
+	Holder  HistoryRow `json:"holder"`  // its created revision is the fencing token
+	Waiters int        `json:"waiters"` // the other contenders
+}
+
+// LockList is the answer of GET /v1/tables/{table}/locks.
+type LockList struct {
+	Locks []Lock `json:"locks"` // sorted by name
+}
