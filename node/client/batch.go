@@ -8,7 +8,7 @@ import (
 	"tidal/node/api"
 )
 
-// BatchOptions are the options of a batch.
+// BatchOptions are the options of a batch, a transaction or a delete by prefix.
 type BatchOptions struct {
 	// Key and Position are as in WriteOptions, and apply to the whole batch.
 	Key      string

@@ -4,9 +4,11 @@ import (
 	"context"
 	"crypto/rand"
 	"fmt"
+	"maps"
 	"net/http"
 	"net/url"
 	"strconv"
+	"time"
 
 	"tidal/node/api"
 	"tidal/node/internal/wire"
@@ -29,7 +31,7 @@ type ReadOptions struct {
 	Local bool // read the responding node's replica, which may be stale
 }
 
-// WriteOptions are the conditions and the idempotency key of a write. If a condition fails, nothing is written and the
+// WriteOptions are the conditions, the expiry and the idempotency key of a write. If a condition fails, nothing is written and the
 // error has code api.CodePreconditionFailed, with the row's current version in At.
 type WriteOptions struct {
 	IfMatch  []api.Version // only if the row's version is one of these
@@ -43,6 +45,10 @@ type WriteOptions struct {
 	// attempt. A retry that is too late to deduplicate then fails with api.CodeOutcomeUnknown. Without Position, a
 	// retry after more than 15 minutes may be applied again.
 	Position api.Position
+
+	// TTL or Lease makes the row of a put expire, in a history table. A put with neither makes the row permanent.
+	TTL   time.Duration // rounded up to whole seconds, and to at least 2
+	Lease api.LeaseID
 }
 
 // rowAnswer is the result of a row request, over HTTP or a stream.
@@ -64,7 +70,7 @@ func (c *Client) Head(ctx context.Context, table, key string, o ReadOptions) (Ro
 }
 
 func (c *Client) read(ctx context.Context, op api.Op, table, key string, o ReadOptions) (Row, error) {
-	r, err := c.row(ctx, &wire.ClientRequest{Request: api.Request{Op: op, Table: table, Key: key, Local: o.Local}})
+	r, err := c.row(ctx, &wire.ClientRequest{Request: api.Request{Op: op, Table: table, Key: key, Local: o.Local}}, nil)
 	if err != nil {
 		return Row{}, err
 	}
@@ -98,20 +104,39 @@ func (c *Client) write(ctx context.Context, req api.Request, o WriteOptions) (ro
 	}
 	req.IfMatch, req.IfExists, req.IfNoneMatch = o.IfMatch, o.IfExists && len(o.IfMatch) == 0, o.IfAbsent
 	req.Born = o.Position
-	return c.row(ctx, &wire.ClientRequest{Request: req, Idem: o.Key})
+	var expiry http.Header
+	if req.Op == api.OpPut {
+		expiry = expiryHeader(&o)
+	}
+	return c.row(ctx, &wire.ClientRequest{Request: req, Idem: o.Key}, expiry)
 }
 
-// row sends a row request over a stream if possible, and otherwise over HTTP.
-func (c *Client) row(ctx context.Context, q *wire.ClientRequest) (rowAnswer, error) {
+// expiryHeader returns the headers of a put whose row expires, or nil.
+func expiryHeader(o *WriteOptions) http.Header {
+	if o.TTL == 0 && o.Lease == 0 {
+		return nil
+	}
+	h := http.Header{}
+	if o.TTL != 0 {
+		h.Set(api.HeaderTTL, o.TTL.String())
+	}
+	if o.Lease != 0 {
+		h.Set(api.HeaderLease, o.Lease.String())
+	}
+	return h
+}
+
+// row sends a row request over a stream if possible, and otherwise over HTTP. Streams do not carry an expiry.
+func (c *Client) row(ctx context.Context, q *wire.ClientRequest, expiry http.Header) (rowAnswer, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.o.Timeout)
 	defer cancel()
 	t := &attempts{writes: q.Op.Writes()}
-	if c.streams != nil && fitsStream(q) {
+	if c.streams != nil && expiry == nil && fitsStream(q) {
 		if r, done, err := c.streams.row(ctx, q, t); done {
 			return r, err
 		}
 	}
-	return c.rowByHTTP(ctx, q, t)
+	return c.rowByHTTP(ctx, q, expiry, t)
 }
 
 // fitsStream reports whether a request is within the API's limits. Larger ones use HTTP, to get the node's own error.
@@ -125,7 +150,7 @@ func fitsStream(q *wire.ClientRequest) bool {
 }
 
 // rowByHTTP sends a row request over HTTP. t holds the earlier attempts.
-func (c *Client) rowByHTTP(ctx context.Context, q *wire.ClientRequest, t *attempts) (r rowAnswer, err error) {
+func (c *Client) rowByHTTP(ctx context.Context, q *wire.ClientRequest, expiry http.Header, t *attempts) (r rowAnswer, err error) {
 	path := rowPath(q.Table, q.Key)
 	switch {
 	case q.Op == api.OpBatch:
@@ -135,6 +160,7 @@ func (c *Client) rowByHTTP(ctx context.Context, q *wire.ClientRequest, t *attemp
 	}
 	t.silent = nil // stream failures do not count against the HTTP endpoints
 	ask := call{method: rowMethod(q.Op), path: path, table: q.Table, body: q.Value, header: rowHeader(q), idempotent: true, writes: q.Op.Writes()}
+	maps.Copy(ask.header, expiry)
 	a, err := c.doAfter(ctx, ask, t)
 	if err != nil {
 		return r, err

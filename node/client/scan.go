@@ -1,7 +1,9 @@
 package client
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"iter"
 	"net/http"
 	"net/url"
@@ -17,6 +19,9 @@ type ScanOptions struct {
 	After    string // only keys after it
 	Limit    int    // maximum number of rows; 0: api.DefaultRows for Page, unlimited for Rows
 	Local    bool   // read the responding node's replica, which may be stale
+	KeysOnly bool   // the rows have no values
+	// At reads a history table as it was at a version, such as that of CurrentVersion. All pages then show one moment.
+	At api.Version
 }
 
 // Page is a part of a scan, read from one consistent snapshot.
@@ -31,7 +36,7 @@ type Page struct {
 // Page reads rows in bytewise key order. It may return fewer than the limit even if more follow. To continue, pass Next
 // as After.
 func (c *Client) Page(ctx context.Context, table string, o ScanOptions) (Page, error) {
-	a, err := c.do(ctx, scanCall(table, o))
+	a, err := c.do(ctx, scanCall(table, o, url.Values{}))
 	if err != nil {
 		return Page{}, err
 	}
@@ -42,15 +47,31 @@ func (c *Client) Page(ctx context.Context, table string, o ScanOptions) (Page, e
 func (c *Client) PageAt(ctx context.Context, endpoint, table string, o ScanOptions) (Page, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.o.Timeout)
 	defer cancel()
-	a, err := c.send(ctx, endpoint, scanCall(table, o))
+	a, err := c.send(ctx, endpoint, scanCall(table, o, url.Values{}))
 	if err != nil {
 		return Page{}, asUnreachable(endpoint, err)
 	}
 	return pageOf(a, o)
 }
 
-func scanCall(table string, o ScanOptions) call {
-	q := url.Values{}
+// Count returns the number of rows that a scan of a history table would find, whatever its limit.
+func (c *Client) Count(ctx context.Context, table string, o ScanOptions) (int64, error) {
+	o.Limit = 0
+	p, err := fetch[api.Page](ctx, c, scanCall(table, o, url.Values{"count": {"true"}}))
+	if err != nil || p.Count == nil {
+		return 0, cmp.Or(err, errors.New("read the answer: it has no count"))
+	}
+	return *p.Count, nil
+}
+
+// scanCall adds the options to a query.
+func scanCall(table string, o ScanOptions, q url.Values) call {
+	if o.KeysOnly {
+		q.Set("keys_only", "true")
+	}
+	if o.At != (api.Version{}) {
+		q.Set("at", o.At.String())
+	}
 	for name, v := range map[string]string{"prefix": o.Prefix, "from": o.From, "to": o.To, "after": o.After} {
 		if v != "" {
 			q.Set(name, v)
@@ -84,11 +105,15 @@ func pageOf(a *answer, o ScanOptions) (p Page, err error) {
 	if p.NextBase64 != nil {
 		p.Next = string(p.NextBase64)
 	}
+	for _, k := range p.Keys {
+		p.Rows = append(p.Rows, api.Row{Key: k.Key, Version: k.Version})
+	}
+	p.Keys = nil
 	return p, err
 }
 
 // Rows iterates over rows page by page, up to the limit or the first error. Each page is a consistent snapshot, but the
-// table may change between pages.
+// table may change between pages, unless At is set.
 func (c *Client) Rows(ctx context.Context, table string, o ScanOptions) iter.Seq2[api.Row, error] {
 	return func(yield func(api.Row, error) bool) {
 		left, after := o.Limit, o.After

@@ -1,0 +1,166 @@
+package client
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"iter"
+	"math/rand/v2"
+	"net/url"
+	"slices"
+	"time"
+
+	"tidal/node/api"
+)
+
+const (
+	// watchSilence is the time without a byte after which a watch leaves its node, which sends a line every 10 s.
+	watchSilence = 15 * time.Second
+	// maxResumePause bounds the wait between two attempts to resume a watch.
+	maxResumePause = time.Second
+)
+
+// WatchOptions select the changes of a watch. The zero value selects all changes from now on.
+type WatchOptions struct {
+	Prefix   string      // only keys that begin with it
+	Key      string      // only this key; it excludes Prefix
+	After    api.Version // begin with the changes after this version
+	Previous bool        // each change has the row as it was before
+	// Interrupted is told the cause whenever the watch has tried to resume for as long as a call may take, or has found
+	// no node. The watch keeps trying. It may be nil.
+	Interrupted func(error)
+}
+
+// Watch iterates over the changes of a history table: in order, each once, and without a gap. The first revision has
+// no changes, and the version that the watch begins after. Later ones without changes report progress.
+//
+// Once it has begun, a watch resumes by itself at any node, however long that takes. It ends with an error that
+// another attempt would get too, or that of ctx. After api.CodeCompacted, read the rows again and start a new watch.
+func (c *Client) Watch(ctx context.Context, table string, o WatchOptions) iter.Seq2[api.Revision, error] {
+	return func(yield func(api.Revision, error) bool) {
+		w := watch{c: c, table: table, o: o}
+		// This call finds a node, or fails like any other.
+		now, err := c.CurrentVersion(ctx, table)
+		if err == nil {
+			if o.After == (api.Version{}) {
+				w.o.After = now
+			}
+			err = w.run(ctx, func(r api.Revision) bool { return yield(r, nil) })
+		}
+		if err != nil {
+			yield(api.Revision{}, err)
+		}
+	}
+}
+
+// watch is a running watch. o.After is the last version that it has delivered.
+type watch struct {
+	c     *Client
+	table string
+	o     WatchOptions
+	begun bool // the first revision is delivered
+}
+
+// run delivers revisions until f returns false, which gives nil, or the watch fails.
+func (w *watch) run(ctx context.Context, f func(api.Revision) bool) error {
+	for pause := retryPause; ; pause = min(2*pause, maxResumePause) {
+		route, preferred, opened := w.c.route(), w.c.preferred.Load(), time.Now()
+		err := w.read(ctx, route[preferred%int64(len(route))], f)
+		if err == nil || isFinal(err) {
+			return err
+		}
+		if time.Since(opened) > maxResumePause {
+			pause = retryPause
+		}
+		// The node may be stopping, and still answer other calls.
+		w.c.preferred.CompareAndSwap(preferred, (preferred+1)%int64(len(route)))
+		if err = w.awaitNode(ctx, pause); err != nil {
+			return err
+		}
+	}
+}
+
+// awaitNode returns once the preferred endpoint reaches the table's owner.
+func (w *watch) awaitNode(ctx context.Context, pause time.Duration) error {
+	for ; ; pause = maxResumePause {
+		select { // at random, so that the watchers of a stopped node do not all come back at once
+		case <-time.After(pause/2 + rand.N(pause/2)): //nolint:gosec // no secret
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+		_, err := w.c.CurrentVersion(ctx, w.table)
+		switch {
+		case err == nil, isFinal(err), api.CodeOf(err) == api.CodeUnauthorized, allRefuseTLS(err):
+			return err
+		case ctx.Err() == nil && w.o.Interrupted != nil:
+			w.o.Interrupted(err)
+		}
+	}
+}
+
+// isFinal reports whether every node would give an error again. A new connection may have a renewed certificate.
+func isFinal(err error) bool {
+	if _, changed := errors.AsType[*ChangedClusterError](err); changed {
+		return true
+	}
+	e, ok := errors.AsType[*api.Error](err)
+	return ok && e.Outcome() == api.OutcomeDone && e.Code != api.CodeUnauthorized
+}
+
+func allRefuseTLS(err error) bool {
+	e, ok := errors.AsType[*UnreachableError](err)
+	return ok && !slices.ContainsFunc(e.Causes, func(c *EndpointError) bool { return !errors.Is(c, ErrTLS) })
+}
+
+// read delivers the revisions of one response. It returns nil only if f has returned false.
+func (w *watch) read(ctx context.Context, endpoint string, f func(api.Revision) bool) error {
+	if known := w.c.identity.Load(); known != nil {
+		if err := w.c.verify(ctx, known, endpoint, maxSilence); err != nil {
+			return err
+		}
+	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	timer := time.AfterFunc(watchSilence, func() { cancel(&timeoutError{watchSilence}) })
+	defer timer.Stop()
+	body, err := w.c.openBody(ctx, endpoint, endpoint+w.path(), 0)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = body.Close() }() // discards the rest
+	for lines := json.NewDecoder(&watchedBody{body, timer, watchSilence, cancel}); ; {
+		var line struct {
+			api.Revision
+
+			Error *api.Problem `json:"error"`
+		}
+		if err = lines.Decode(&line); err != nil {
+			return err
+		}
+		switch p := line.Error; {
+		case p != nil:
+			return &api.Error{Code: p.Code, Message: p.Detail, Hint: p.Hint}
+		case line.Version.Table != w.o.After.Table:
+			return &api.Error{Code: api.CodeBadRequest, Message: endpoint + " answered a watch with a line that is not tidal's"}
+		case w.begun && line.Version.Index <= w.o.After.Index:
+			continue // no progress
+		}
+		if w.o.After, w.begun = line.Version, true; !f(line.Revision) {
+			return nil
+		}
+	}
+}
+
+func (w *watch) path() string {
+	q := url.Values{"after": {w.o.After.String()}}
+	if w.o.Prefix != "" {
+		q.Set("prefix", w.o.Prefix)
+	}
+	if w.o.Key != "" {
+		q.Set("key", w.o.Key)
+	}
+	if w.o.Previous {
+		q.Set("previous", "true")
+	}
+	return tablePath(w.table) + "/changes?" + q.Encode()
+}

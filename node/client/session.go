@@ -1,0 +1,150 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"tidal/node/api"
+)
+
+// ErrSessionEnded is wrapped by the cause with which the context of a Session or a Lock ends, unless its parent has.
+var ErrSessionEnded = errors.New("the session has ended")
+
+// A session renews its lease after a third of the TTL, as etcd's clients do. It ends when a fifth is left, so that its
+// user can stop before anybody else can see the lease expire.
+const (
+	renewalsPerTTL = 3
+	marginsPerTTL  = 5
+)
+
+// Session is a lease that is renewed in the background, so that its rows exist while this process does. It must be
+// closed, before its client. It is safe for concurrent use.
+type Session struct {
+	c       *Client
+	table   string
+	lease   api.LeaseID
+	ttl     time.Duration
+	expires atomic.Pointer[time.Time]
+
+	end   context.CancelCauseFunc
+	done  <-chan struct{}
+	cause func() error // nil until done is closed
+	tasks sync.WaitGroup
+}
+
+// NewSession grants a lease in a history table, and starts to renew it. ctx limits only the grant. A TTL of 10 s or
+// more outlasts the crash of a node.
+func (c *Client) NewSession(ctx context.Context, table string, ttl time.Duration) (*Session, error) {
+	s, _, err := c.newSession(ctx, table, ttl)
+	return s, err
+}
+
+// newSession also returns the context of the session's tasks.
+func (c *Client) newSession(ctx context.Context, table string, ttl time.Duration) (*Session, context.Context, error) {
+	s := &Session{c: c, table: table}
+	for s.lease == 0 {
+		sent := time.Now()
+		l, err := c.GrantLease(ctx, table, ttl)
+		if err != nil {
+			return nil, nil, err
+		}
+		// A grant that has waited for an owner leaves too little time for a renewal. Its lease expires unused.
+		if s.ttl = time.Duration(l.TTL) * time.Second; time.Since(sent) < s.ttl/2 {
+			s.lease = l.ID
+			s.expires.Store(new(sent.Add(s.ttl)))
+		}
+	}
+	running, end := context.WithCancelCause(context.WithoutCancel(ctx))
+	s.end, s.done, s.cause = end, running.Done(), func() error { return context.Cause(running) }
+	s.tasks.Go(func() { s.fail(s.renew(running)) })
+	return s, running, nil
+}
+
+// fail ends the session, unless it has ended.
+func (s *Session) fail(cause error) { s.end(fmt.Errorf("%w: %w", ErrSessionEnded, cause)) }
+
+// renew keeps the lease until that fails or ctx ends.
+func (s *Session) renew(ctx context.Context) error {
+	for {
+		select {
+		case <-time.After(time.Until(s.Expires().Add(s.ttl/renewalsPerTTL - s.ttl))):
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+		if err := s.renewOnce(ctx); err != nil {
+			return err
+		}
+	}
+}
+
+// renewOnce tries until a renewal is acknowledged, or only the margin is left.
+func (s *Session) renewOnce(ctx context.Context) error {
+	ctx, cancel := context.WithDeadline(ctx, s.giveUp())
+	defer cancel()
+	for {
+		sent := time.Now()
+		_, err := s.c.RenewLease(ctx, s.table, s.lease)
+		switch {
+		case err == nil:
+			s.expires.Store(new(sent.Add(s.ttl)))
+			return nil
+		case isFinal(err):
+			return err
+		case !sleep(ctx, retryPause):
+			return fmt.Errorf("lease %s was not renewed in time: %w", s.lease, err)
+		}
+	}
+}
+
+func (s *Session) giveUp() time.Time { return s.Expires().Add(-s.ttl / marginsPerTTL) }
+
+// Lease returns the lease's id, for WriteOptions and api.Operation.
+func (s *Session) Lease() api.LeaseID { return s.lease }
+
+// Expires returns the earliest time at which the lease can expire: its TTL after the last acknowledged renewal was
+// sent. Somebody may revoke it earlier.
+func (s *Session) Expires() time.Time { return *s.expires.Load() }
+
+// Context returns a context that also ends with the session: when it is closed, when a renewal finds the lease gone,
+// or a fifth of the TTL before Expires. context.Cause then wraps ErrSessionEnded.
+func (s *Session) Context(parent context.Context) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancelCause(parent)
+	if err := s.err(); err != nil {
+		cancel(err)
+	}
+	go func() {
+		select {
+		case <-s.done:
+			cancel(s.cause())
+		case <-ctx.Done():
+		}
+	}()
+	return ctx, func() { cancel(nil) }
+}
+
+// err returns why the session has ended, or nil. It reads the clock, since a process that was paused may get here
+// before its timers fire.
+func (s *Session) err() error {
+	if time.Now().After(s.giveUp()) {
+		s.fail(fmt.Errorf("lease %s was not renewed in time", s.lease))
+	}
+	return s.cause()
+}
+
+// Close ends the session and revokes its lease, also if ctx is already cancelled. If that fails, the lease expires.
+func (s *Session) Close(ctx context.Context) error {
+	s.fail(errors.New("it was closed"))
+	s.tasks.Wait()
+	// Waiting for longer than the lease lasts would gain nothing.
+	limit := max(time.Until(s.Expires()), time.Second)
+	if deadline, ok := ctx.Deadline(); ok && ctx.Err() == nil {
+		limit = min(limit, time.Until(deadline))
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), limit)
+	defer cancel()
+	return s.c.RevokeLease(ctx, s.table, s.lease)
+}
