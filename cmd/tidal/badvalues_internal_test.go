@@ -17,6 +17,8 @@ func goodLines() map[string]string {
 		"tables list": "", "tables create": "t", "tables describe": "t", "tables move": "t --from=a --to=b", "tables handover": "t",
 		"tables check": "t", "tables drop": "t --yes",
 		"rows put": "t k v", "rows get": "t k", "rows head": "t k", "rows delete": "t k", "rows list": "t", "rows load": "t rows.ndjson",
+		"rows watch": "t", "rows txn": "t rows.ndjson", "lock": "t l true", "leases grant": "t --ttl=5s", "leases list": "t", "leases locks": "t",
+		"leases describe": "t 1f", "leases renew": "t 1f", "leases revoke": "t 1f",
 		"tables replicas": "t 3", "node remove": "b", "cluster balance": "", "tables history": "t 1h",
 		"access list": "app", "access grant": "app --table=t --role=reader", "access revoke": "app --table=t", "access reset": "app --yes",
 		"status": "", "top": "", "check": "", "bench": "", "wait ready": "", "wait level": "",
@@ -47,7 +49,8 @@ func takesMany() map[string]string {
 	return map[string]string{
 		"certs issue node": "no node or client is named", "certs issue client": "no node or client is named", "certs check": "no file, directory or",
 		"certs lint": "no file, directory or", "certs renew": "", "certs reload": "", "roll show": "",
-		"certs enrol":   "",
+		"certs enrol": "",
+		"lock":        "argument COMMAND is missing", "rows watch": "argument TABLE is missing",
 		"node remove":   "argument NODE... is missing",
 		"backup verify": "argument FILE|- is missing", "backup restore": "argument FILE|- is missing",
 	}
@@ -122,6 +125,9 @@ func badValues() map[string][]wrong {
 		"--if-none-match":   each("--if-none-match", "2-12", "**"),
 		"--idempotency-key": each("--idempotency-key", strings.Repeat("k", 257)),
 		"--batch":           each("--batch", "0", "-1", "10001"), "--whole": text,
+		"rows put --ttl": durations("ttl", "0s"), "leases grant --ttl": durations("ttl", "0s"), "lock --ttl": durations("ttl", "1s"),
+		"--lease": each("--lease", "0", "x", "-1", strings.Repeat("f", 17)), "--max-wait": durations("max-wait", "0s"), "--holder": text,
+		"--at": each("--at", "7", "0-7", "Now"), "rows watch --after": each("--after", "7", "now"), "--keys-only": text, "--count": text, "--previous": text,
 		"--dead": text, "--cancel": text, "--repair-after": durations("repair-after", "0s", "4s", "721h"),
 		"--issuer": text, "--via": text, "--daemon": text, "--exec": text, "--compromised": text, "--serial-only": text, "join --data": text,
 		"--operator": text, "--yes": text, "--wait": text, "--hold": text, "--ttl": durations("ttl", "0s", "999ms", "25h"),
@@ -196,7 +202,7 @@ func badArguments() []badLine {
 		lines = append(
 			lines,
 			badLine{line: called + " T k" + more, says: "table name"}, badLine{line: called + " t ''" + more, says: "key is empty"},
-			badLine{line: called + " t " + long + more, says: "1025 bytes"}, badLine{line: called + " t k\xff" + more, says: "UTF-8"},
+			badLine{line: called + " t " + long + more, says: "1025 bytes"},
 		)
 	}
 	for _, called := range []string{"node drain", "node undrain", "node restart", "node replace --yes", "node remove", "certs reload"} {
@@ -235,6 +241,13 @@ func badTogether() []badLine {
 	return []badLine{
 		{line: "rows put t k v --if-match=2-12 --if-none-match=*", says: "exclude each other"},
 		{line: "rows delete t k --if-match=* --if-none-match=*", says: "exclude each other"},
+		{line: "rows put t k v --ttl=5s --lease=1f", says: "exclude each other"},
+		{line: "rows delete t k --prefix=p", says: "--prefix excludes KEY"},
+		{line: "rows list t --count --limit=1", says: "--count excludes"},
+		{line: "rows watch t k --prefix=p", says: "exclude each other"},
+		{line: "leases grant t", says: "needs --ttl"},
+		{line: "lock t l true --no-wait --max-wait=1s", says: "exclude each other"},
+		{line: "lock t l ./nowhere", says: "the command cannot be run"},
 		{line: "rows load t rows.ndjson --whole --batch=5", says: "--whole and --batch exclude each other"},
 		{line: gen + "--node=a --statefulset=s", says: "--node and --statefulset exclude each other"},
 		{line: gen + "--statefulset=s", says: "service"},

@@ -14,6 +14,7 @@ import (
 	"tidal/cmd/tidal/certs"
 	"tidal/cmd/tidal/contexts"
 	"tidal/cmd/tidal/data"
+	"tidal/cmd/tidal/lock"
 	"tidal/cmd/tidal/rolls"
 	"tidal/cmd/tidal/shell"
 )
@@ -35,7 +36,7 @@ func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.
 		}
 	}()
 	err := a.runLine(ctx, args)
-	if err != nil && !errors.Is(err, admin.ErrReported) {
+	if err != nil && !errors.Is(err, shell.ErrReported) {
 		shell.Report(stderr, err)
 	}
 	return int(shell.CodeOf(err))
@@ -96,6 +97,8 @@ func (a *app) commands() []*cli.Command {
 		certs.JoinCommand(a.App),
 		admin.TablesCommand(a.App),
 		data.RowsCommand(a.App),
+		data.LeasesCommand(a.App),
+		lock.Command(a.App),
 		admin.AccessCommand(a.App),
 		admin.StatusCommand(a.App),
 		admin.NodeCommand(a.App),

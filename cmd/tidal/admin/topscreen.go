@@ -38,9 +38,6 @@ const (
 // screenProcess is false on Windows, which passes no further pipes to a child: there one process does all.
 const screenProcess = runtime.GOOS != "windows"
 
-// ErrReported marks an error that the screen process has already printed.
-var ErrReported = errors.New("reported already")
-
 // IsScreen reports whether this process is the screen process of `tidal top`.
 func IsScreen(env func(string) (string, bool)) bool {
 	parent, ok := env(screenEnv)
@@ -125,7 +122,7 @@ func (ts terminals) screenError(out io.Writer, state *os.ProcessState, crash str
 	case status.Signaled():
 		err = shell.WithCode(shell.ExitInterrupted, fmt.Errorf("the screen was ended by a signal: %s", status.Signal()))
 	case state.ExitCode() > 0:
-		err = shell.WithCode(shell.ExitCode(state.ExitCode()), ErrReported)
+		err = shell.WithCode(shell.ExitCode(state.ExitCode()), shell.ErrReported)
 	}
 	return errors.Join(err, restored)
 }

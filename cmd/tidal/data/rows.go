@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strconv"
 	"strings"
 	"unicode/utf8"
@@ -47,12 +48,16 @@ func RowsCommand(sh shell.App) *cli.Command {
 		Usage: "read and write rows",
 		Subcommands: []*cli.Command{
 			{
-				Name:        "put",
-				Usage:       "write a row",
-				UsageText:   "tidal rows put TABLE KEY VALUE|-",
-				Description: "Prints the row's new version. If VALUE is -, the value is read from stdin unchanged.\n\n" + conditionsText,
-				Flags:       append(append(rowFlags(), shell.OutputFlag()), conditionFlags()...),
-				Action:      a.rowsPut,
+				Name:      "put",
+				Usage:     "write a row",
+				UsageText: "tidal rows put TABLE KEY VALUE|- [--ttl DURATION]",
+				Description: "Prints the row's new version. If VALUE is -, the value is read from stdin unchanged. In a history table,\n" +
+					"--ttl or --lease makes the row expire; a put with neither makes it permanent again.\n\n" + conditionsText,
+				Flags: slices.Concat(rowFlags(), conditionFlags(), []cli.Flag{
+					shell.OutputFlag(), ttlFlag("delete the row after this `DURATION`, as 30s"),
+					&cli.StringFlag{Name: "lease", Usage: "delete the row when the lease with this `ID` ends"},
+				}),
+				Action: a.rowsPut,
 			},
 			{
 				Name:      "get",
@@ -73,12 +78,16 @@ func RowsCommand(sh shell.App) *cli.Command {
 			{
 				Name:        "delete",
 				Usage:       "delete a row; a missing row is no error",
-				UsageText:   "tidal rows delete TABLE KEY",
-				Description: conditionsText,
-				Flags:       append(rowFlags(), conditionFlags()...),
-				Action:      a.rowsDelete,
+				UsageText:   "tidal rows delete TABLE KEY\ntidal rows delete TABLE --prefix P",
+				Description: "--prefix deletes up to 50,000 rows of a history table, all or none.\n\n" + conditionsText,
+				Flags: slices.Concat(rowFlags(), conditionFlags(), []cli.Flag{
+					&cli.StringFlag{Name: "prefix", Usage: "delete all rows whose keys begin with `P`"},
+				}),
+				Action: a.rowsDelete,
 			},
 			a.rowsListCommand(),
+			a.rowsWatchCommand(),
+			a.rowsTxnCommand(),
 			a.rowsLoadCommand(),
 		},
 	}
@@ -93,11 +102,15 @@ func conditionFlags() []cli.Flag {
 	return []cli.Flag{
 		&cli.StringSliceFlag{Name: "if-match", Usage: "require this `VERSION`, as printed by put, head and get -o wide, or * for any (may be repeated)"},
 		&cli.StringFlag{Name: "if-none-match", Usage: "with `*`, require that the row does not exist"},
-		&cli.StringFlag{Name: "idempotency-key", Usage: "`KEY` that makes this write safe to repeat for 15 minutes"},
+		idempotencyFlag(),
 	}
 }
 
-// writeOptions reads conditionFlags.
+func idempotencyFlag() cli.Flag {
+	return &cli.StringFlag{Name: "idempotency-key", Usage: "`KEY` that makes this write safe to repeat for 15 minutes"}
+}
+
+// writeOptions reads those of conditionFlags, --ttl and --lease that the command has.
 func writeOptions(c *cli.Context) (o client.WriteOptions, err error) {
 	for _, tag := range c.StringSlice("if-match") {
 		if tag == "*" {
@@ -123,19 +136,28 @@ func writeOptions(c *cli.Context) (o client.WriteOptions, err error) {
 	if o.Key = c.String("idempotency-key"); len(o.Key) > api.MaxIdem {
 		return o, shell.Usagef("--idempotency-key has 1 to %d bytes", api.MaxIdem)
 	}
-	return o, nil
+	switch {
+	case c.IsSet("lease") && c.IsSet("ttl"):
+		err = shell.Usagef("--ttl and --lease exclude each other")
+	case c.IsSet("lease"):
+		o.Lease, err = parseLease("--lease", c.String("lease"))
+	default:
+		o.TTL, err = ttlOf(c)
+	}
+	return o, err
 }
 
 // rowOut is the output of put, get and head.
 type rowOut struct {
-	Table   string  `json:"table"`
-	Key     string  `json:"key"`
-	ETag    string  `json:"etag"`
-	Version string  `json:"version"` // the ETag without its quotes, as in the HTTP API
-	Size    *int64  `json:"size,omitempty"`
-	Node    string  `json:"node,omitempty"`
-	Owner   string  `json:"owner,omitempty"`
-	Lag     *uint64 `json:"lag,omitempty"`
+	Table     string  `json:"table"`
+	Key       string  `json:"key"`
+	KeyBase64 []byte  `json:"key_base64,omitempty"` // beside an empty Key, if the key is not UTF-8
+	ETag      string  `json:"etag"`
+	Version   string  `json:"version"` // the ETag without its quotes, as in the HTTP API
+	Size      *int64  `json:"size,omitempty"`
+	Node      string  `json:"node,omitempty"`
+	Owner     string  `json:"owner,omitempty"`
+	Lag       *uint64 `json:"lag,omitempty"`
 
 	Value  *string `json:"value,omitempty"`        // for valid UTF-8
 	Base64 []byte  `json:"value_base64,omitempty"` // for other values
@@ -150,9 +172,19 @@ func (r *rowOut) setValue(value []byte) {
 	}
 }
 
+// namedRow returns the output for a row's name and version.
+func namedRow(table, key string, v api.Version) rowOut {
+	out := rowOut{Table: table, Key: key, ETag: api.ETag(v), Version: v.String()}
+	if !utf8.ValidString(key) {
+		out.Key, out.KeyBase64 = "", []byte(key)
+	}
+	return out
+}
+
 // newRowOut describes a row that was read.
 func newRowOut(table, key string, row *client.Row) rowOut {
-	out := rowOut{Table: table, Key: key, ETag: api.ETag(row.Version), Version: row.Version.String(), Node: row.Node, Owner: row.Owner}
+	out := namedRow(table, key, row.Version)
+	out.Node, out.Owner = row.Node, row.Owner
 	if row.Size >= 0 {
 		out.Size = &row.Size
 	}
@@ -207,7 +239,7 @@ func (a *app) rowsPut(c *cli.Context) error {
 		return fmt.Errorf("put %s/%s: %w", args[0], args[1], err)
 	}
 	if shell.Format(c) == shell.FormatJSON {
-		return a.WriteJSON(rowOut{Table: args[0], Key: args[1], ETag: api.ETag(v), Version: v.String()})
+		return a.WriteJSON(namedRow(args[0], args[1], v))
 	}
 	_, err = io.WriteString(a.Stdout, api.ETag(v)+"\n")
 	return err
@@ -250,6 +282,9 @@ func (a *app) rowsHead(c *cli.Context) error {
 }
 
 func (a *app) rowsDelete(c *cli.Context) error {
+	if c.IsSet("prefix") {
+		return a.rowsDeletePrefix(c)
+	}
 	args, err := rowArgs(c)
 	if err != nil {
 		return err
@@ -300,6 +335,6 @@ func rowArgs(c *cli.Context, more ...string) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	err = errors.Join(api.CheckTable(args[0]), api.CheckKey(args[1]))
+	err = errors.Join(api.CheckTable(args[0]), api.CheckKeyBytes(args[1]))
 	return args, shell.WithCode(shell.ExitUsage, err)
 }

@@ -63,6 +63,9 @@ func ExitMeanings() []ExitMeaning {
 	}
 }
 
+// ErrReported marks an error that a child process has already printed.
+var ErrReported = errors.New("reported already")
+
 // cliError attaches an exit code or a hint to an error.
 type cliError struct {
 	code ExitCode // 0: taken from err
