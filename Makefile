@@ -66,6 +66,7 @@ help-long:
 	@echo
 	@echo 'faults: processes, networks and disks fail; as root'
 	@echo '  make failover N=5       kill and freeze the owner of tables under load, N times: how long they are unavailable'
+	@echo '  make coordination N=3   watches, locks and TTLs through a roll, a removal and a kill, with etcdctl lock, N times; builds etcdctl'
 	@echo '  make controls N=5       tests with a defect switched on, N times: each must notice it'
 	@echo '  make nemesis N=10       break processes, networks and disks at random while members change, and check the histories'
 	@echo '  make recover N=12       destroy two of three disks under load, N times: recover, and check the report'
@@ -331,6 +332,10 @@ profiles: .interop/etcd .interop/etcdctl .interop/nats-server .interop/nats .int
 .interop/valkey-server:
 	micromamba create -yq -p $(CURDIR)/.interop/valkey -c conda-forge valkey-server=$(VALKEY)
 	ln -sf valkey/bin/valkey-cli valkey/bin/valkey-server .interop
+
+.PHONY: coordination
+coordination: .interop/etcdctl
+	TIDAL_INTEROP=$(CURDIR)/.interop $(GO) test -count=$(N) -timeout 30m -v -run '^TestWatchesLocksAndTTLsHoldThroughRollRemovalAndKill$$' $(PROCTEST)
 
 figures: build .interop/etcd .interop/nats-server
 	cd examples/compare && $(GO) run . -rounds $(N) $(ARGS) -tidal $(CURDIR)/bin/tidal -etcd $(CURDIR)/.interop/etcd -nats $(CURDIR)/.interop/nats-server
