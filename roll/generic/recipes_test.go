@@ -22,7 +22,7 @@ func pausedWith(t *testing.T, err error, text string) {
 	}
 }
 
-func (p *played) ran(t *testing.T, want ...string) {
+func (p *fakeCluster) ran(t *testing.T, want ...string) {
 	t.Helper()
 	if got := p.log(); !slices.Equal(got, want) {
 		t.Errorf("what was run is %q, want %q", got, want)
@@ -30,7 +30,7 @@ func (p *played) ran(t *testing.T, want ...string) {
 }
 
 // stopOnDrain silences a node from its drain to its restart.
-func (p *played) stopOnDrain() {
+func (p *fakeCluster) stopOnDrain() {
 	p.play(func(node, _ string) (int, string, bool) {
 		return http.StatusBadGateway, "gone", p.count("drain "+node) > p.count("restart "+node)
 	})
