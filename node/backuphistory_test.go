@@ -1,6 +1,7 @@
 package node_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"reflect"
@@ -110,6 +111,13 @@ func TestRestoreConfinesClientsAndUndoesNoRevocation(t *testing.T) {
 	d.check(err)
 	if access[2].Grants = []api.TableGrant{}; !reflect.DeepEqual(list.Clients, access) || !slices.Equal(result.Kept, []string{"revoked"}) {
 		t.Errorf("got %+v and %+v", list.Clients, result)
+	}
+	d.create("x", 1)
+	limited, cancel := context.WithTimeout(ctx, 15*time.Second) // below the wait for a table that is down
+	defer cancel()
+	contents, err := backup.Create(limited, d.cl, new(strings.Builder), backup.CreateOptions{})
+	if !errors.Is(err, backup.ErrPartial) || len(contents.Missing) != 1 || !strings.Contains(contents.Missing[0].Reason, "no grant on table t") {
+		t.Errorf("the backup of a confined admin: %+v, %v", contents.Missing, err)
 	}
 }
 

@@ -183,6 +183,8 @@ func (c *creation) tryEach(ctx context.Context, sources []source, a attempt) ([]
 			return nil, ctx.Err()
 		case !ok, api.CodeOf(err) == api.CodeTableNotFound && !a.local: // a local read may not know the table yet
 			return nil, err
+		case api.CodeOf(err) == api.CodeForbidden: // no other source would allow it
+			return nil, &unavailableError{reasonOf(err)}
 		case api.CodeOf(err) == "" && !failure.brokeOff:
 			c.view.lose(s.address, err)
 		}
