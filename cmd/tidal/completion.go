@@ -370,7 +370,9 @@ func (a *app) tableNames(ctx context.Context, u *partialLine) (all []candidate) 
 
 // clientNames returns the clients that have grants.
 func (a *app) clientNames(ctx context.Context, u *partialLine) (all []candidate) {
-	list, _ := askQuickly(ctx, a, u, (*client.Client).AccessAt)
+	list, _ := askQuickly(ctx, a, u, func(limited context.Context, cl *client.Client, endpoint string) (api.AccessList, error) {
+		return cl.AccessAt(limited, endpoint)
+	})
 	for _, x := range list.Clients {
 		all = append(all, candidate{x.Client, shell.Quantity(len(x.Grants), "grant")})
 	}
@@ -378,13 +380,13 @@ func (a *app) clientNames(ctx context.Context, u *partialLine) (all []candidate)
 }
 
 func (a *app) quickStatus(ctx context.Context, u *partialLine, q api.TableQuery) (api.Status, bool) {
-	return askQuickly(ctx, a, u, func(cl *client.Client, limited context.Context, endpoint string) (api.Status, error) { //nolint:revive // the order of a method expression
+	return askQuickly(ctx, a, u, func(limited context.Context, cl *client.Client, endpoint string) (api.Status, error) {
 		return cl.Window(limited, endpoint, q)
 	})
 }
 
 // askQuickly asks the endpoints of the selected cluster with a short timeout, until one answers. Failures are silent.
-func askQuickly[T any](ctx context.Context, a *app, u *partialLine, ask func(*client.Client, context.Context, string) (T, error)) (s T, ok bool) {
+func askQuickly[T any](ctx context.Context, a *app, u *partialLine, ask func(context.Context, *client.Client, string) (T, error)) (s T, ok bool) {
 	set := flag.NewFlagSet("", flag.ContinueOnError)
 	set.SetOutput(io.Discard)
 	known := shell.ConnectFlags()
@@ -408,7 +410,7 @@ func askQuickly[T any](ctx context.Context, a *app, u *partialLine, ask func(*cl
 	}
 	defer cl.Close()
 	for _, e := range t.Endpoints {
-		if s, err = ask(cl, ctx, e); err == nil {
+		if s, err = ask(ctx, cl, e); err == nil {
 			return s, true
 		}
 	}

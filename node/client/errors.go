@@ -115,8 +115,8 @@ func outcomeUnknown(cause error) error {
 	}, cause)
 }
 
-// explainOlderRelease rewords the errors with which a node rejects a path, a method or a forwarded call that it does not
-// know. This client sends only those of its own release. The code stays, since callers test it.
+// explainOlderRelease rewords the errors with which a node rejects a path, a method, a setting or a forwarded call that it
+// does not know. This client sends only those of its own release. The code stays, since callers test it.
 func explainOlderRelease(endpoint string, e *api.Error) {
 	peer, _, unknownCall := strings.Cut(e.Message, " does not know method ")
 	switch {
@@ -124,6 +124,10 @@ func explainOlderRelease(endpoint string, e *api.Error) {
 		e.Message = endpoint + ": this node runs an older release, which does not support the request"
 	case e.Code == api.CodeBadRequest && unknownCall && strings.HasPrefix(peer, "node "):
 		e.Message = peer + " runs an older release, which does not support the request"
+	case e.Code == api.CodeBadRequest && strings.HasSuffix(e.Message, `of the table's settings: unknown field "history"`):
+		e.Message = endpoint + ": this node runs an older release, and history needs feature level 3"
+		e.Hint = "upgrade all nodes with `tidal roll --binary FILE`, then run `tidal cluster finalize`"
+		return
 	default:
 		return
 	}
