@@ -32,12 +32,12 @@ func TestInjectedHistoryDefectsAreDetected(t *testing.T) {
 		from   uint64 // the first seed to try
 	}{
 		{"an empty transaction takes a revision", sim.Options{MVCC: mvcc.EmptyTakesRevision}, 1},
-		{"a range delete misses a put of its batch", sim.Options{MVCC: mvcc.DeleteMissesBatch}, 8},
+		{"a range delete misses a put of its batch", sim.Options{MVCC: mvcc.DeleteMissesBatch}, 1},
 		{"a repeated transaction is evaluated again", sim.Options{Table: table.TxnAgain}, 1},
 		{"a response reads the current state", sim.Options{MVCC: mvcc.ReplayReadsCurrent}, 1},
 		{"trimming does not wait", sim.Options{MVCC: mvcc.TrimAtOnce}, 1},
-		{"trimming removes a value in use", sim.Options{MVCC: mvcc.TrimFreesKeptValue}, 9},
-		{"trimming removes the events of the floor", sim.Options{MVCC: mvcc.TrimTakesFloor}, 9},
+		{"trimming removes a value in use", sim.Options{MVCC: mvcc.TrimFreesKeptValue}, 1},
+		{"trimming removes the events of the floor", sim.Options{MVCC: mvcc.TrimTakesFloor}, 1},
 		{"past keys are not escaped", sim.Options{MVCC: mvcc.PastNotEscaped}, 1},
 		{"the revision is taken as a position", sim.Options{History: sim.RevisionAsPosition}, 4},
 		{"a snapshot lacks past heads", sim.Options{History: sim.SnapshotLacksPast}, 1},

@@ -56,6 +56,7 @@ type historyWorkload struct {
 	ids     uint64 // request ids so far
 	waiting int    // requests without an answer
 	acked   int
+	trimmed bool  // trimAtEnd has finished
 	newest  int64 // revision that a client has seen acknowledged
 }
 
@@ -91,12 +92,30 @@ func (x *historyWorkload) start() {
 	commands, early := x.draw.script(configure)
 	x.runScript(&sender{x: x}, commands, early)
 	x.upkeepRound()
+	x.trimAtEnd()
 	if x.scenario == unplanned {
 		x.w.startFaults()
 		x.w.every(pick(x.w, 0, 300*time.Millisecond, 600*time.Millisecond), x.jump)
 	} else {
 		x.planChange()
 	}
+}
+
+// trimAtEnd compacts all history once the clients have finished and the leases have expired, and lets the owner trim it.
+// The final checks then show whether a current row has lost anything.
+func (x *historyWorkload) trimAtEnd() {
+	if !x.w.healed || x.waiting > 0 || len(x.log.leases) > 0 {
+		x.after(time.Second, time.Second, x.trimAtEnd)
+		return
+	}
+	s := &sender{x: x, born: uint64(len(x.w.check.tables[uint64(historyTable)].entries))}
+	s.send(wire.Command{Op: api.OpCompact, Value: history.AppendCompact(nil, x.log.revision)}, func(*table.Answer) {
+		x.w.skipped += mvcc.TrimDelay
+		x.after(time.Second, time.Second, func() { // an earlier compaction may have been waiting
+			x.w.skipped += mvcc.TrimDelay
+			x.after(time.Second, time.Second, func() { x.trimmed = true })
+		})
+	})
 }
 
 // jump moves all clocks past the lifetime of a dedup record or the delay of trimming, at no cost in events.
@@ -109,7 +128,7 @@ func (x *historyWorkload) jump() {
 func (x *historyWorkload) acknowledged() int { return x.acked }
 
 func (x *historyWorkload) pending() string {
-	if x.waiting == 0 && len(x.log.leases) == 0 {
+	if x.trimmed && x.waiting == 0 {
 		return ""
 	}
 	return fmt.Sprintf("\n%d requests wait for an answer, and %d leases for their expiry", x.waiting, len(x.log.leases))

@@ -54,7 +54,7 @@ func sampleChecker() *checker {
 }
 
 // This test violates each guarantee once, to show that its check can fail.
-func TestHistoryCheckDetectsEachViolation(t *testing.T) {
+func TestCheckerDetectsEachViolation(t *testing.T) {
 	at := replicaOf{2, 1}
 	two, entry := put(2, 2, "k", "two")
 	row := table.Row{Version: 3, Value: []byte("three")}
@@ -164,9 +164,9 @@ func TestHistoryCheckDetectsEachViolation(t *testing.T) {
 	}
 }
 
-// This test is TestHistoryCheckDetectsEachViolation with two more entries. Entry 5 is a batch that writes two rows, one of
+// This test is TestCheckerDetectsEachViolation with two more entries. Entry 5 is a batch that writes two rows, one of
 // them twice, and deletes one. Entry 6 writes one of them again.
-func TestHistoryCheckDetectsViolationsInBatches(t *testing.T) {
+func TestCheckerDetectsViolationsInBatches(t *testing.T) {
 	at := replicaOf{2, 1}
 	c := &wire.Command{Op: api.OpBatch, ID: api.RequestID{5}, Value: wire.AppendChanges(nil, []api.Change{
 		{Key: "a", Value: []byte("one")}, {Key: "b", Value: []byte("five")}, {Key: "k", Delete: true}, {Key: "a", Value: []byte("five")},
@@ -236,9 +236,9 @@ func TestHistoryCheckDetectsViolationsInBatches(t *testing.T) {
 	}
 }
 
-// This test is TestHistoryCheckDetectsEachViolation for runs in which entries may be changes of the
+// This test is TestCheckerDetectsEachViolation for runs in which entries may be changes of the
 // configuration, which no machine sees.
-func TestHistoryCheckAllowsConfigurationEntries(t *testing.T) {
+func TestCheckerAllowsConfigurationEntries(t *testing.T) {
 	at, other := replicaOf{2, 1}, replicaOf{2, 2}
 	for _, c := range []struct {
 		name string

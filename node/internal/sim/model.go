@@ -19,6 +19,7 @@ type rowMap map[string]history.Row
 type modelLease struct {
 	ttl      int64
 	deadline time.Duration // on modelState.clock
+	own      bool          // a put with a TTL made it
 }
 
 // modelState is a history table after one entry. Its maps are copied before they are changed.
@@ -101,18 +102,23 @@ func (m rowMap) read(q *history.Range) history.Result {
 	if q.CountOnly {
 		return result
 	}
+	outside := func(r history.Row) bool { return !q.Created.Contains(r.Created) || !q.Modified.Contains(r.Modified) }
+	if q.Page && q.Limit > 0 && q.SortBy == history.FieldKey && !q.Descending {
+		n := pageLength(rows, int(q.Limit), outside)
+		rows, result.Count, result.More = rows[:n], int64(n), n < len(rows)
+	}
 	if q.LimitFirst && q.Limit > 0 && q.Created == (history.Bounds{}) && q.Modified == (history.Bounds{}) {
 		rows = rows[:min(len(rows), int(q.Limit)+1)]
 	}
-	rows = slices.DeleteFunc(rows, func(r history.Row) bool { return !q.Created.Contains(r.Created) || !q.Modified.Contains(r.Modified) })
+	rows = slices.DeleteFunc(rows, outside)
 	slices.SortStableFunc(rows, func(a, b history.Row) int {
 		if q.Descending {
 			a, b = b, a
 		}
 		return compareField(q.SortBy, &a, &b)
 	})
-	if result.More = q.Limit > 0 && len(rows) > int(q.Limit); result.More {
-		rows = rows[:q.Limit]
+	if q.Limit > 0 && len(rows) > int(q.Limit) {
+		rows, result.More = rows[:q.Limit], true
 	}
 	for i := 0; i < len(rows) && q.KeysOnly; i++ {
 		rows[i].Value = nil
@@ -121,17 +127,28 @@ func (m rowMap) read(q *history.Range) history.Result {
 	return result
 }
 
+// pageLength returns how many rows a page looks at until it has its limit.
+func pageLength(rows []history.Row, limit int, outside func(history.Row) bool) (n int) {
+	for ; n < len(rows) && limit > 0; n++ {
+		if !outside(rows[n]) {
+			limit--
+		}
+	}
+	return n
+}
+
 // evaluation runs a transaction on a copy of a state, which is dropped if an operation fails.
 type evaluation struct {
 	before  *modelState
 	rowsAt  map[int64]rowMap
 	rows    rowMap
 	changes []history.Event
-	code    api.Code // of the first operation that failed
+	granted map[history.LeaseID]int64 // TTLs of the leases that puts have made
+	code    api.Code                  // of the first operation that failed
 }
 
 func (m *model) evaluate(s *modelState, t *history.Txn) (*evaluation, history.Result) {
-	e := &evaluation{before: s, rowsAt: m.rowsAt, rows: maps.Clone(s.rows)}
+	e := &evaluation{before: s, rowsAt: m.rowsAt, rows: maps.Clone(s.rows), granted: map[history.LeaseID]int64{}}
 	return e, e.txn(t)
 }
 
@@ -192,6 +209,10 @@ func (e *evaluation) put(p *history.Put) (result history.Result) {
 	if p.KeepLease {
 		change.Row.Lease = old.Lease
 	}
+	if p.TTL != 0 {
+		change.Row.Lease = history.LeaseID((uint64(next)<<16 + uint64(len(e.changes))) * 0x9e3779b97f4a7c15 >> 1)
+		e.granted[change.Row.Lease] = max(p.TTL, history.MinTTL)
+	}
 	if existed {
 		change.Previous = &old
 	}
@@ -226,7 +247,12 @@ func (m *model) run(t *history.Txn) (history.Result, api.Code) {
 	for n, change := range e.changes {
 		m.events = append(m.events, placedEvent{change, history.Cursor{Revision: m.revision, N: uint32(n)}})
 	}
-	m.changes = append(m.changes, e.changes...)
+	m.changes, m.leases = append(m.changes, e.changes...), maps.Clone(m.leases)
+	for id, ttl := range e.granted {
+		m.leases[id] = modelLease{own: true}
+		m.startLease(id, ttl)
+	}
+	maps.DeleteFunc(m.leases, func(id history.LeaseID, l modelLease) bool { return l.own && m.keysOf(id) == nil })
 	return result, ""
 }
 
@@ -242,7 +268,7 @@ func (s *modelState) keysOf(id history.LeaseID) (keys []string) {
 
 func (m *model) startLease(id history.LeaseID, ttl int64) {
 	m.leases = maps.Clone(m.leases)
-	m.leases[id] = modelLease{ttl, m.clock + time.Duration(ttl)*time.Second}
+	m.leases[id] = modelLease{ttl, m.clock + time.Duration(ttl)*time.Second, m.leases[id].own}
 }
 
 func (m *model) endLease(id history.LeaseID) {

@@ -156,6 +156,10 @@ func (l *modelLog) write(c *wire.Command, d *decision) (err error) {
 		t, err = history.DecodeTxn(c.Value)
 	case api.OpBatch:
 		for each := wire.ReadChanges(c.Value); each.Next(); {
+			if v := each.IfVersion.Index; v != 0 && v != uint64(l.rows[string(each.Key)].Modified) {
+				d.code = api.CodePreconditionFailed
+				return nil
+			}
 			add(string(each.Key), each.Value, each.Delete)
 		}
 	default:

@@ -65,6 +65,7 @@ func (g generator) revisionOneIn(n int) int64 {
 func (g generator) read() history.Op {
 	q := &history.Range{
 		Span: g.span(), Revision: g.revisionOneIn(2), Limit: pick[int64](g.w, 0, 0, 0, 1, 2), KeysOnly: g.oneIn(6), CountOnly: g.oneIn(8),
+		Page:     g.oneIn(4),
 		Created:  history.Bounds{Min: g.revisionOneIn(12), Max: g.revisionOneIn(12)},
 		Modified: history.Bounds{Min: g.revisionOneIn(12), Max: g.revisionOneIn(12)},
 	}
@@ -75,12 +76,14 @@ func (g generator) read() history.Op {
 }
 
 func (g generator) put() history.Op {
-	p := &history.Put{Key: g.key(), Previous: g.oneIn(3), KeepValue: g.oneIn(5), KeepLease: g.oneIn(12)}
-	if !p.KeepValue {
+	p := &history.Put{Key: g.key(), Previous: g.oneIn(3), KeepLease: g.oneIn(12)}
+	if p.KeepValue = len(g.m.rows[p.Key].Value) > 256 && !g.oneIn(4) || g.oneIn(15); !p.KeepValue {
 		p.Value = g.value()
 	}
 	if id := g.lease(); !p.KeepLease && g.oneIn(3) && (g.m.leases[id].ttl > 0 || g.oneIn(5)) {
 		p.Lease = id
+	} else if !p.KeepLease && g.oneIn(8) {
+		p.TTL = 1 + g.w.rng.Int64N(8)
 	}
 	return history.Op{Put: p}
 }
@@ -145,6 +148,9 @@ func (g generator) write() wire.Command {
 		return leaseCommand(api.OpRevoke, g.lease(), 0)
 	case n < 84:
 		changes := []api.Change{{Key: g.key(), Value: g.value()}, {Key: g.key(), Delete: true}, {Key: g.key(), Value: g.value()}}
+		if version := g.m.rows[changes[2].Key].Modified; version != 0 && g.oneIn(2) {
+			changes[2].IfVersion = api.Version{Table: historyTable, Index: uint64(version)}
+		}
 		return wire.Command{Op: api.OpBatch, Value: wire.AppendChanges(nil, changes)}
 	}
 	c := wire.Command{Op: api.OpDelete, Key: g.key(), IfAbsent: g.oneIn(6)}
