@@ -15,12 +15,12 @@ import (
 func TestFullDedupCacheRefusesOnlyNewWritesOfItsKind(t *testing.T) {
 	for name, keyed := range map[string]bool{"made": false, "keyed": true} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) { noRoom(t, keyed) })
+			synctest.Test(t, func(t *testing.T) { checkFullDedupCache(t, keyed) })
 		})
 	}
 }
 
-func noRoom(t *testing.T, keyed bool) {
+func checkFullDedupCache(t *testing.T, keyed bool) {
 	t.Helper()
 	o, keep := owner.Options{GeneratedBytes: 300}, tables.GeneratedTTL
 	if keyed {
@@ -45,7 +45,7 @@ func noRoom(t *testing.T, keyed bool) {
 	}
 	_, err = write(keyed, 5, born)
 	if e := c.code("a write that finds no room", err, api.CodeTooMany); e.RetryAfter <= 0 {
-		t.Error("it does not say when to try again")
+		t.Error("the refusal has no RetryAfter")
 	}
 	_, err = write(!keyed, 6, born)
 	c.check(err)

@@ -29,7 +29,7 @@ func TestLatencyIsP99OfRecentWindows(t *testing.T) {
 		}
 		l.add(2, time.Hour)
 		if got := l.p99(3); got != bucketEnd(numBuckets-1) {
-			t.Errorf("what is older than two spans counts: %v", got)
+			t.Errorf("writes older than two windows are counted: %v", got)
 		}
 		if got := l.p99(9); got != 0 {
 			t.Errorf("long after the last write: %v", got)
@@ -73,7 +73,7 @@ func TestLatencyHistogramsAreBounded(t *testing.T) {
 	last := x.ordered()[2*maxHistograms-1]
 	x.recordWrite(last, begun)
 	if n := counted(); n != 1 || x.histograms.Load() != 1 {
-		t.Errorf("after a rest %d tables are counted, %d held", n, x.histograms.Load())
+		t.Errorf("after an idle period %d tables are counted, and %d have a histogram", n, x.histograms.Load())
 	}
 	last.table.Store(&table.Machine{})
 	if x.forget(last.info.ID); x.histograms.Load() != 0 {

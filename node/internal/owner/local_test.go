@@ -27,7 +27,7 @@ func TestReplicaServesNoLocalReadsBeforeCatchingUp(t *testing.T) {
 	c.await("it has the row", func() bool {
 		r, err := late.tables.Execute(t.Context(), table, local)
 		if err == nil && !r.Found {
-			t.Fatalf("it says that there is no such row, and that it lacks %d entries", r.Lag)
+			t.Fatalf("a local read finds no row, with a lag of %d entries", r.Lag)
 		}
 		return err == nil && r.Lag == 0
 	})

@@ -29,8 +29,8 @@ func (c *testCluster) startMaintenance() {
 	}
 }
 
-// remembered returns the total size of all nodes' dedup caches.
-func (c *testCluster) remembered() (bytes int64) {
+// dedupBytes returns the total size of all nodes' dedup caches.
+func (c *testCluster) dedupBytes() (bytes int64) {
 	for _, n := range c.nodes {
 		bytes += n.tables.Remembered(false) + n.tables.Remembered(true)
 	}
@@ -60,11 +60,11 @@ func TestIdleTableEmptiesDedupCacheWithOneEntry(t *testing.T) {
 			c.check(err)
 			last = resp
 		}
-		c.await("all nodes remember all", func() bool { return c.remembered() == 3*100*idCost })
+		c.await("all nodes have all records", func() bool { return c.dedupBytes() == 3*100*idCost })
 		wrote, began := a.applied(), time.Now()
 		wait := time.NewTicker(time.Second)
 		defer wait.Stop()
-		for c.remembered() > 0 && time.Since(began) < time.Hour {
+		for c.dedupBytes() > 0 && time.Since(began) < time.Hour {
 			<-wait.C
 		}
 		if took := time.Since(began); took < tables.GeneratedTTL || took > tables.GeneratedTTL+10*time.Second {
@@ -115,7 +115,7 @@ func TestOccasionalWritesDoNotKeepExpiredAnswers(t *testing.T) {
 		wrote := a.applied()
 		<-time.After(10 * time.Second)
 		if n := a.applied() - wrote; n != 0 {
-			t.Errorf("with nothing to forget there are %d entries", n)
+			t.Errorf("with an empty dedup cache there are %d entries", n)
 		}
 	})
 }
@@ -141,11 +141,11 @@ func TestNodeLimitCoversAllDedupCaches(t *testing.T) {
 			c.check(err)
 		}
 		if !a.tables.DedupFull(false) || a.tables.DedupFull(true) {
-			t.Fatalf("of 8 answers 7 are there, and it is %t and %t", a.tables.DedupFull(false), a.tables.DedupFull(true))
+			t.Fatalf("with 7 of 8 records, full is %t and %t", a.tables.DedupFull(false), a.tables.DedupFull(true))
 		}
 		_, err := a.tables.Execute(t.Context(), other, request(api.OpPut, "k", "x"))
 		if e := c.code("a write to another table", err, api.CodeTooMany); e.RetryAfter <= 0 || e.Message[:6] != "node a" {
-			t.Errorf("it says %q, and to try again after %s", e.Message, e.RetryAfter)
+			t.Errorf("the refusal is %q, with RetryAfter %s", e.Message, e.RetryAfter)
 		}
 		keyed := request(api.OpPut, "k", "keyed")
 		keyed.Keyed = true
@@ -160,18 +160,18 @@ func TestNodeLimitCoversAllDedupCaches(t *testing.T) {
 			<-wait.C
 		}
 		if took := time.Since(began); took < 20*time.Second || took > tables.GeneratedTTL+10*time.Second {
-			t.Errorf("there is room after %s", took)
+			t.Errorf("the dedup cache has space after %s", took)
 		}
 		r := request(api.OpPut, "k", "x")
 		r.Born = api.Position{Table: other, Index: 1 << 40}
 		_, err = a.tables.Execute(t.Context(), other, r)
 		c.check(err)
 		if a.tables.Remembered(false) == 0 || a.tables.Remembered(true) == 0 {
-			t.Error("nothing is remembered")
+			t.Error("the dedup caches are empty")
 		}
 		c.check(a.tables.Drop(t.Context(), other))
 		if n := a.tables.Remembered(false) + a.tables.Remembered(true); n != 0 {
-			t.Errorf("the table is gone, and %d bytes are remembered", n)
+			t.Errorf("the dedup caches hold %d bytes of a dropped table", n)
 		}
 	})
 }
@@ -191,7 +191,7 @@ func TestFullDedupCacheOfFollowerRefusesWrites(t *testing.T) {
 	spent = "b"
 	_, err = a.tables.Execute(t.Context(), table, request(api.OpPut, "k", "1"))
 	if e := c.code("a write that b has no room for", err, api.CodeTooMany); e.Message[:6] != "node b" {
-		t.Errorf("it says %q", e.Message)
+		t.Errorf("the message is %q", e.Message)
 	}
 	_, err = a.tables.Execute(t.Context(), table, request(api.OpPut, "k", "0"))
 	c.check(err)

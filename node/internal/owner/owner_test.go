@@ -378,17 +378,17 @@ func TestBusyOrStoppedHostRefusesRequests(t *testing.T) {
 	c.code("a read from a node that stops", err, api.CodeNoOwner)
 }
 
-// blocked is a sender that blocks the loop until it is released.
-type blocked struct{ let chan struct{} }
+// blockingSender is a sender that blocks the loop until it is released.
+type blockingSender struct{ let chan struct{} }
 
-func (b blocked) Send(string, []byte) { <-b.let }
+func (b blockingSender) Send(string, []byte) { <-b.let }
 
 func TestFullInboxIsTooManyRequests(t *testing.T) {
 	c := newCluster(t, 0)
 	db, err := store.Open("db", store.Options{FS: vfs.NewMem()})
 	c.check(err)
 	let := make(chan struct{})
-	s, err := rafthost.NewStepper(rafthost.Options{DB: db, Sender: blocked{let}})
+	s, err := rafthost.NewStepper(rafthost.Options{DB: db, Sender: blockingSender{let}})
 	c.check(err)
 	h := rafthost.NewHost(s, 0)
 	ctx, cancel := context.WithCancel(t.Context())
@@ -407,7 +407,7 @@ func TestFullInboxIsTooManyRequests(t *testing.T) {
 		}
 	}
 	if e := c.code("a write to a full inbox", last, api.CodeTooMany); e.RetryAfter <= 0 {
-		t.Error("it does not say when to try again")
+		t.Error("the refusal has no RetryAfter")
 	}
 	cancel()
 	close(let)
@@ -449,7 +449,7 @@ func TestHandOverSucceedsOnlyToCaughtUpReplica(t *testing.T) {
 	}
 	_, err = a.tables.Execute(t.Context(), table, request(api.OpPut, "k", "v"))
 	if e := c.code("the former owner", err, api.CodeStaleOwner); e.Owner != "b" && e.Owner != "" {
-		t.Errorf("it names %q", e.Owner)
+		t.Errorf("the refusal names the owner %q", e.Owner)
 	}
 }
 

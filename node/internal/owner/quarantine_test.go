@@ -25,21 +25,21 @@ func TestQuarantinedReplicaServesNothing(t *testing.T) {
 		t.Errorf("of another replica: %v", err)
 	}
 	if len(a.tables.Quarantined()) != 0 {
-		t.Error("a replica is fenced")
+		t.Error("a replica is quarantined")
 	}
 	fenced = "a"
 	c.check(a.tables.Quarantine(t.Context(), table, 11))
-	if !a.fencedAfterACrash() {
-		t.Error("a crash takes the fence away")
+	if !a.quarantinedAfterCrash() {
+		t.Error("a crash lifts the quarantine")
 	}
 	c.check(a.tables.Quarantine(t.Context(), table, 11)) // again
 	if f := a.tables.Quarantined(); len(f) != 1 || f[0].Name != "orders" {
-		t.Errorf("fenced: %+v", f)
+		t.Errorf("quarantined: %+v", f)
 	}
 	for _, op := range []api.Op{api.OpGet, api.OpPut} {
 		_, err = a.tables.Execute(t.Context(), table, request(op, "k", "v"))
 		if e := c.code("a request that nobody can serve", err, api.CodeNoOwner); !strings.Contains(e.Message, "on node a differs from the others") {
-			t.Errorf("it is said of it: %s", e.Message)
+			t.Errorf("the message is %s", e.Message)
 		}
 	}
 	alone = false
@@ -60,23 +60,23 @@ func TestQuarantinedReplicaServesNothing(t *testing.T) {
 	_, err = c.nodes["b"].tables.Execute(t.Context(), table, local)
 	c.check(err)
 	if err = owns().tables.HandOver(t.Context(), table, "a"); !errors.Is(err, owner.ErrBehind) {
-		t.Errorf("it is handed over: %v", err)
+		t.Errorf("a hand-over: %v", err)
 	}
 
 	c.check(a.tables.Drop(t.Context(), table))
 	if len(a.tables.Quarantined()) != 0 {
-		t.Error("a replica that is gone is fenced")
+		t.Error("a removed replica is quarantined")
 	}
 	moved := info(table)
 	moved.Replicas[0].ID = 14
 	c.check(a.tables.Open(t.Context(), moved))
 	if len(a.tables.Quarantined()) != 0 {
-		t.Error("the replica that took its place is fenced")
+		t.Error("the new replica is quarantined")
 	}
 }
 
-// fencedAfterACrash reports whether a power cut now would leave the fence on the disk.
-func (n *node) fencedAfterACrash() bool {
+// quarantinedAfterCrash reports whether a power cut now would leave the quarantine on the disk.
+func (n *node) quarantinedAfterCrash() bool {
 	n.cluster.Helper()
 	db, err := store.Open("db", store.Options{FS: n.fs.CrashClone(vfs.CrashCloneCfg{})})
 	n.cluster.check(err)

@@ -32,6 +32,7 @@ func TestLargeTableIsMeasuredInStepsBesideSmallOne(t *testing.T) {
 		if err = b.Commit(false); err != nil {
 			t.Fatal(err)
 		}
+		r.table.Store(&table.Machine{})
 		r.gauge.Applied.Add(1)
 		r.state.Store(&rafthost.State{Owns: true})
 		tables.mu.open[r.info.ID] = r

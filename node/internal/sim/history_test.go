@@ -12,7 +12,7 @@ import (
 func TestHistoryTableEqualsModelUnderRandomFaults(t *testing.T) {
 	sum := runSeeds(t, shortHistory, sim.Options{HistoryTable: true})
 	if sum.Responses == 0 || sum.Reads == 0 || sum.Events == 0 || sum.Trimmed == 0 || sum.Expiries == 0 || sum.Snapshots == 0 || sum.Crashes == 0 {
-		t.Error("of some kind nothing happened in any run")
+		t.Error("some kind of event occurred in no run")
 	}
 }
 

@@ -308,11 +308,11 @@ func TestDiskCrashLosesOnlyUnsyncedData(t *testing.T) {
 			write(t, f, "four")
 			check(t, f.Sync())
 			if got := read(t, d); got != "onetwothreefour" {
-				t.Errorf("the disk that went on has %q", got)
+				t.Errorf("the disk that did not crash has %q", got)
 			}
 			image := d.image()
 			if image == nil {
-				t.Fatal("it did not crash")
+				t.Fatal("the disk did not crash")
 			}
 			if got := read(t, image); got != c.want {
 				t.Errorf("the crash left %q, want %q", got, c.want)

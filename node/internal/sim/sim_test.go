@@ -61,7 +61,7 @@ func replay(o sim.Options) string {
 func TestGuaranteesHoldUnderRandomFaults(t *testing.T) {
 	sum := runSeeds(t, shortList, sim.Options{})
 	if sum.Reads == 0 || sum.Batches == 0 || sum.Scans == 0 || sum.Resent == 0 || sum.Torn == 0 || sum.StartCrashes == 0 || sum.Failed == 0 || sum.Late == 0 || sum.Snapshots == 0 || sum.Quiescences == 0 {
-		t.Error("of some kind nothing happened in any run")
+		t.Error("some kind of event occurred in no run")
 	}
 }
 

@@ -31,8 +31,8 @@ func (m *Machine) Dump() string {
 // Pending returns how many rows the machine keeps for batches not committed.
 func (m *Machine) Pending() int { return len(m.pending) + len(m.pendingRecords) }
 
-// Kept returns the number of dedup records, after checking that all counters agree.
-func (m *Machine) Kept() int {
+// RecordCount returns the number of dedup records, after checking that all counters agree.
+func (m *Machine) RecordCount() int {
 	n := 0
 	for _, l := range []*dedupClass{&m.generated, &m.keyed} {
 		in := 0

@@ -15,12 +15,12 @@ import (
 // unreadable is a database that counts and fails all reads.
 type unreadable struct{ reads int }
 
-var errShut = errors.New("the database was read")
+var errUnreadable = errors.New("the database was read")
 
 // Get implements table.Reader.
 func (s *unreadable) Get([]byte) ([]byte, bool, error) {
 	s.reads++
-	return nil, false, errShut
+	return nil, false, errUnreadable
 }
 
 // A machine built from snapshot pairs equals one opened from the database, without
@@ -33,8 +33,8 @@ func TestMachineFromSnapshotEqualsMachineFromDatabase(t *testing.T) {
 		e.elapsed = min(e.elapsed, 500*time.Millisecond)
 		r.apply(e)
 	}
-	if r.m.Kept() < 10 {
-		t.Fatalf("%d answers are kept: that shows nothing", r.m.Kept())
+	if r.m.RecordCount() < 10 {
+		t.Fatalf("%d answers are kept: that shows nothing", r.m.RecordCount())
 	}
 	var db unreadable
 	in := table.NewSnapshotLoader(&db, tableID)
@@ -43,7 +43,7 @@ func TestMachineFromSnapshotEqualsMachineFromDatabase(t *testing.T) {
 		return in.Add(k[store.GroupPrefix:], v)
 	}))
 	m := in.Machine()
-	if m.Dump() != r.m.Dump() || m.Clock() != r.m.Clock() || m.Kept() != r.m.Kept() {
+	if m.Dump() != r.m.Dump() || m.Clock() != r.m.Clock() || m.RecordCount() != r.m.RecordCount() {
 		t.Errorf("it knows\n%swant\n%s", m.Dump(), r.m.Dump())
 	}
 	if db.reads > 0 {

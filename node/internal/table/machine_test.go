@@ -141,7 +141,7 @@ func TestScriptsDetectInjectedDefects(t *testing.T) {
 				})
 			})
 			if seen == 0 {
-				t.Error("no script sees it")
+				t.Error("no script detects the defect")
 			}
 		})
 	}
@@ -159,7 +159,7 @@ func (r *replica) do(t *testing.T, d *datadriven.TestData) string {
 		first := r.index + 1
 		var out strings.Builder
 		for i, a := range r.apply(entries...) {
-			fmt.Fprintf(&out, "%d: %s\n", first+uint64(i), say(a))
+			fmt.Fprintf(&out, "%d: %s\n", first+uint64(i), describeAnswer(a))
 		}
 		return out.String()
 	case "rows":
@@ -256,7 +256,7 @@ func tags(tb testing.TB, text string) (list []api.Version) {
 	return list
 }
 
-func say(a *table.Answer) string {
+func describeAnswer(a *table.Answer) string {
 	switch {
 	case a == nil:
 		return "no answer"
@@ -347,8 +347,8 @@ func TestSameEntriesGiveSameState(t *testing.T) {
 				singly = append(singly, other.apply(e)...)
 			}
 			for i, a := range one.apply(entries...) {
-				if say(a) != say(singly[i]) {
-					t.Fatalf("seed %d round %d entry %d: %q in one batch, %q alone", seed, round, i, say(a), say(singly[i]))
+				if describeAnswer(a) != describeAnswer(singly[i]) {
+					t.Fatalf("seed %d round %d entry %d: %q in one batch, %q alone", seed, round, i, describeAnswer(a), describeAnswer(singly[i]))
 				}
 				if a != nil {
 					codes[a.Code]++
@@ -367,7 +367,7 @@ func TestSameEntriesGiveSameState(t *testing.T) {
 	}
 	for _, c := range []api.Code{"", api.CodeIDReused, api.CodeBehind, api.CodePreconditionFailed} {
 		if codes[c] < 20 {
-			t.Errorf("the entries met %q only %d times: %v", c, codes[c], codes)
+			t.Errorf("the answer %q occurred only %d times: %v", c, codes[c], codes)
 		}
 	}
 }
@@ -411,7 +411,7 @@ func TestTablesShareNoRowsOrAnswers(t *testing.T) {
 	_, a, err := next.Apply(b, 9, 1, time.Second, encode(wire.Command{Op: api.OpPut, Key: "a", Value: []byte("2"), ID: api.RequestID{1}}))
 	r.check(err)
 	r.check(b.Commit(false))
-	if got := say(a.(*table.Answer)); got != "done 9" {
+	if got := describeAnswer(a.(*table.Answer)); got != "done 9" {
 		t.Errorf("another table's id was taken for ours: %s", got)
 	}
 	if r.hash() != before {
@@ -434,13 +434,13 @@ func TestBurstOfIDsIsEvicted(t *testing.T) {
 	}
 	write(3000, 10*time.Second)
 	write(1000, table.GeneratedTTL-10*time.Second+time.Millisecond)
-	if kept := r.m.Kept(); kept != 994 { // 8 gone, 2 came
+	if kept := r.m.RecordCount(); kept != 994 { // 8 gone, 2 came
 		t.Errorf("%d ids are kept after one entry, want 994", kept)
 	}
 	for i := range 150 {
 		write(2000+i, 0)
 	}
-	if kept := r.m.Kept(); kept != 152 {
+	if kept := r.m.RecordCount(); kept != 152 {
 		t.Errorf("%d ids are kept, want the 152 new ones", kept)
 	}
 	n := 0
@@ -462,17 +462,17 @@ func TestEvictionsPerEntryGrowWithCache(t *testing.T) {
 	last := wire.Command{Op: api.OpPut, ID: api.RequestID{2}, Key: "k", Born: 1}
 	r.apply(entry{elapsed: time.Second, data: encode(last)})
 	if r.m.EvictionDue() {
-		t.Error("nothing is past its lifetime yet")
+		t.Error("an eviction is due before any record has expired")
 	}
 	r.apply(entry{elapsed: table.GeneratedTTL})
-	if kept := r.m.Kept(); kept != many+1-20 || !r.m.EvictionDue() {
+	if kept := r.m.RecordCount(); kept != many+1-20 || !r.m.EvictionDue() {
 		t.Errorf("%d ids are kept after one entry, want %d; more to forget: %t", kept, many+1-20, r.m.EvictionDue())
 	}
 	n := 1
 	for ; r.m.EvictionDue(); n++ {
 		r.apply(entry{})
 	}
-	if kept := r.m.Kept(); kept != 1 || n > many/9 {
+	if kept := r.m.RecordCount(); kept != 1 || n > many/9 {
 		t.Errorf("%d ids are kept after %d entries, want 1 after fewer than it takes if 8 go with each", kept, n)
 	}
 }
@@ -550,7 +550,7 @@ func TestDedupClassesFillIndependently(t *testing.T) {
 		r.apply(entry{elapsed: keep})
 		for id := byte(1); id <= 4; id++ {
 			if a := write(id); a.Version != uint64(id) || !r.m.Knows(api.RequestID{id}) {
-				t.Errorf("keyed %t: id %d was forgotten early: %s", keyed, id, say(a))
+				t.Errorf("keyed %t: id %d was forgotten early: %s", keyed, id, describeAnswer(a))
 			}
 		}
 		r.apply(entry{elapsed: time.Millisecond})
@@ -567,7 +567,7 @@ func TestRetryAfterDedupExpiryIsRefused(t *testing.T) {
 		for _, born := range []uint64{0, 1, 2} {
 			c := wire.Command{Op: api.OpPut, ID: api.RequestID{byte(born) + 1}, Keyed: keyed, Key: "counter", Born: born}
 			if a := r.apply(entry{data: encode(c)})[0]; born == 0 && a.Code != "" {
-				t.Fatalf("a new table refuses: %s", say(a))
+				t.Fatalf("a new table refuses: %s", describeAnswer(a))
 			}
 		}
 		r.apply(entry{elapsed: 16 * time.Minute})
@@ -576,7 +576,7 @@ func TestRetryAfterDedupExpiryIsRefused(t *testing.T) {
 			a := r.apply(entry{data: encode(c)})[0]
 			// The newest answer forgotten is that of entry 3.
 			if done := a.Code == ""; done != (born >= 3) || !done && (a.Code != api.CodeBehind || a.Index != r.index) {
-				t.Errorf("keyed %t, born %d: %s", keyed, born, say(a))
+				t.Errorf("keyed %t, born %d: %s", keyed, born, describeAnswer(a))
 			}
 		}
 	}
