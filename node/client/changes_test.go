@@ -121,12 +121,12 @@ func TestSessionEndsBeforeItsLeaseCanExpire(t *testing.T) {
 		begun := time.Now()
 		c := historyNodes(t, w, func(node int, path string, w http.ResponseWriter, r *http.Request) {
 			if strings.HasSuffix(path, "/renew") {
-				// The first node is frozen. The second answers late, and freezes after its fourth renewal.
-				if node == 0 || time.Since(begun) > 41*time.Second {
+				// The first node is frozen. The second needs most of the time that there is, and freezes later.
+				if node == 0 || time.Since(begun) > 35*time.Second {
 					<-r.Context().Done()
 					return
 				}
-				<-time.After(time.Second)
+				<-time.After(9 * time.Second)
 			}
 			fmt.Fprint(w, `{"id":"1","ttl_seconds":30}`)
 		})
@@ -137,8 +137,8 @@ func TestSessionEndsBeforeItsLeaseCanExpire(t *testing.T) {
 		ctx, cancel := s.Context(t.Context())
 		defer cancel()
 		<-ctx.Done()
-		// The TTL counts from the sending of the last renewal, not from its answer.
-		if expires, left := s.Expires().Sub(begun), time.Until(s.Expires()); expires != 70*time.Second || left < 6*time.Second || left > 7*time.Second {
+		// It got renewals at 12, 22 and 32 s. The TTL counts from the sending of the last, not from its answer.
+		if expires, left := s.Expires().Sub(begun), time.Until(s.Expires()); expires != 62*time.Second || left != 6*time.Second {
 			t.Errorf("the lease expires at %v, and the session ended %v before", expires, left)
 		}
 		if err = s.Close(ctx); err != nil || !errors.Is(context.Cause(ctx), client.ErrSessionEnded) {

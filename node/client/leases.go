@@ -19,8 +19,12 @@ func (c *Client) GrantLease(ctx context.Context, table string, ttl time.Duration
 
 // RenewLease restarts a lease's TTL. If the lease has ended, the error's code is api.CodeLeaseNotFound.
 func (c *Client) RenewLease(ctx context.Context, table string, id api.LeaseID) (api.TableLease, error) {
-	// A renewal may be applied any number of times, so a silent node is left as early as in a read.
-	return fetch[api.TableLease](ctx, c, call{method: http.MethodPost, path: leasePath(table, id) + "/renew", table: table})
+	return fetch[api.TableLease](ctx, c, renewCall(table, id))
+}
+
+// renewCall is no write to the client: a renewal may be applied any number of times.
+func renewCall(table string, id api.LeaseID) call {
+	return call{method: http.MethodPost, path: leasePath(table, id) + "/renew", table: table}
 }
 
 // RevokeLease ends a lease and deletes its rows. Revoking a lease that has ended succeeds.

@@ -14,11 +14,12 @@ import (
 // ErrSessionEnded is wrapped by the cause with which the context of a Session or a Lock ends, unless its parent has.
 var ErrSessionEnded = errors.New("the session has ended")
 
-// A session renews its lease after a third of the TTL, as etcd's clients do. It ends when a fifth is left, so that its
-// user can stop before anybody else can see the lease expire.
+// A session renews its lease after a third of the TTL, as etcd's clients do, and asks another node after each tenth.
+// It ends when a fifth is left, so that its user can stop before anybody else can see the lease expire.
 const (
 	renewalsPerTTL = 3
 	marginsPerTTL  = 5
+	attemptsPerTTL = 10
 )
 
 // Session is a lease that is renewed in the background, so that its rows exist while this process does. It must be
@@ -81,21 +82,50 @@ func (s *Session) renew(ctx context.Context) error {
 	}
 }
 
-// renewOnce tries until a renewal is acknowledged, or only the margin is left.
+// renewal is the result of one attempt to renew a lease.
+type renewal struct {
+	sent     time.Time
+	endpoint int
+	err      error
+}
+
+// renewOnce tries until a renewal is acknowledged, or only the margin is left. A slow node may be a frozen one, or may
+// wait for an owner like all others. So the next node is asked too, and the first answer counts.
 func (s *Session) renewOnce(ctx context.Context) error {
+	var attempts sync.WaitGroup
+	defer attempts.Wait()
 	ctx, cancel := context.WithDeadline(ctx, s.giveUp())
 	defer cancel()
-	for {
-		sent := time.Now()
-		_, err := s.c.RenewLease(ctx, s.table, s.lease)
-		switch {
-		case err == nil:
-			s.expires.Store(new(sent.Add(s.ttl)))
-			return nil
-		case isFinal(err):
-			return err
-		case !sleep(ctx, retryPause):
-			return fmt.Errorf("lease %s was not renewed in time: %w", s.lease, err)
+	q := renewCall(s.table, s.lease)
+	q.headerTimeout = maxSilence
+	route, results, next := s.c.route(), make(chan renewal), time.NewTimer(0)
+	defer next.Stop()
+	failure := errors.New("no node has answered")
+	for n := int(s.c.preferred.Load()); ; {
+		select {
+		case <-next.C:
+			r := renewal{sent: time.Now(), endpoint: n % len(route)}
+			attempts.Go(func() {
+				_, r.err = s.c.sendVerified(ctx, route[r.endpoint], q)
+				select {
+				case results <- r:
+				case <-ctx.Done():
+				}
+			})
+			n++
+			next.Reset(min(s.ttl/attemptsPerTTL, minSilence))
+		case r := <-results:
+			if r.err == nil {
+				s.expires.Store(new(r.sent.Add(s.ttl)))
+				s.c.preferred.Store(int64(r.endpoint))
+			}
+			if r.err == nil || isFinal(r.err) {
+				return r.err
+			}
+			failure = asUnreachable(route[r.endpoint], r.err)
+			next.Reset(retryPause)
+		case <-ctx.Done():
+			return fmt.Errorf("lease %s was not renewed in time: %w", s.lease, failure)
 		}
 	}
 }
