@@ -39,7 +39,7 @@ func (x *exchange) watchChanges() error {
 		return err
 	}
 	// A node that is cut off from the owner must not keep its clients from the changes that others can see.
-	stream, err := x.s.o.Rows.Watch(c, watch.Options{Interval: progressInterval, RequireOwner: true})
+	stream, err := x.s.o.Rows.Watch(c, watch.Options{Interval: progressInterval, Backlog: true, RequireOwner: true})
 	if err != nil {
 		return err
 	}

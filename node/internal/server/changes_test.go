@@ -31,6 +31,7 @@ type polledTable struct {
 	events  []history.Event
 	floor   int64
 	err     error
+	slow    bool // a read of the history takes a second for each revision
 	changed chan struct{}
 }
 
@@ -59,6 +60,10 @@ func (p *polledTable) Do(ctx context.Context, req *api.Request) (*api.Response, 
 		}
 		changed, failure := p.changed, p.err
 		p.mu.Unlock()
+		if p.slow && !q.Wait && len(a.Events) > 0 {
+			<-time.After(time.Second)
+			a.Events, a.Next.Revision = a.Events[:1], q.From.Revision+1
+		}
 		if failure != nil || !q.Wait || len(a.Events) > 0 {
 			return &api.Response{Value: history.AppendAnswer(nil, a)}, failure
 		}
@@ -198,6 +203,27 @@ func TestServerSentEventsResumeAtLastEventID(t *testing.T) {
 			t.Errorf("%s:\n%s", resp.Header.Get("Content-Type"), got)
 		}
 		<-time.After(time.Second)
+	})
+}
+
+func TestWatchReportsProgressWhileItCatchesUp(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newWatchFixture(t)
+		g.table.slow = true
+		for range 30 {
+			g.table.put("other", "")
+		}
+		g.table.put("a", "")
+		lines, last := bufio.NewScanner(g.open("key=a&after=2-1").Body), time.Now()
+		for lines.Scan() && !strings.Contains(lines.Text(), `"key":"a"`) {
+			if silence := time.Since(last); silence > 10*time.Second || strings.Contains(lines.Text(), "2-20") {
+				t.Fatalf("after %v: %s", silence, lines.Text())
+			}
+			last = time.Now()
+		}
+		if time.Since(last) > 10*time.Second {
+			t.Errorf("the watch was silent for %v", time.Since(last))
+		}
 	})
 }
 

@@ -171,8 +171,13 @@ func (s *Stream) reachedLocked(w *watcher) bool {
 func (s *Stream) reportWatchesLocked() {
 	s.ticked = false
 	for _, w := range s.watchers {
-		if (s.round.last || w.Progress && !w.active) && s.reachedLocked(w) {
-			s.outbox = append(s.outbox, Notice{Kind: Progress, Watch: w.id, Header: s.round.header})
+		header := s.round.header
+		behind := s.o.Backlog && w.pending && w.next <= header.Revision
+		if behind {
+			header.Revision = w.next - 1
+		}
+		if (s.round.last || w.Progress && !w.active) && (behind || s.reachedLocked(w)) {
+			s.outbox = append(s.outbox, Notice{Kind: Progress, Watch: w.id, Header: header})
 		}
 		w.active = false
 	}

@@ -50,10 +50,13 @@ type Notice struct {
 
 // Options configure a Stream.
 type Options struct {
-	Table        string
-	Interval     time.Duration // of periodic progress; 0: none
-	RequireOwner bool          // the stream ends with a routing error while the table has no owner
-	Current      Source        // reads the table's revision for a new watch or for progress; nil: the hub's source
+	Table    string
+	Interval time.Duration // of periodic progress; 0: none
+	// Backlog gives progress also to a watch that is catching up, with the revision that it has got to. A client that
+	// takes silence for a lost node would otherwise start the same backlog again and again.
+	Backlog      bool
+	RequireOwner bool   // the stream ends with a routing error while the table has no owner
+	Current      Source // reads the table's revision for a new watch or for progress; nil: the hub's source
 }
 
 // queuedOrders is how many orders may wait for Next before their sender waits too.
