@@ -78,7 +78,7 @@ func (a *app) lock(c *cli.Context) error {
 		return err
 	}
 	args := c.Args().Slice()
-	cl, err := a.ConnectToChange(c)
+	cl, err := a.Connect(c) // without a note: cron mails whatever a job prints
 	if err != nil {
 		return err
 	}

@@ -261,7 +261,7 @@ func TestCommandsWatchAndChangeAHistoryTable(t *testing.T) {
 	c.admin(t, 0, "tables history app 1h")
 	watch := startBackground(t, c.command(t, c.asAdmin("rows", "watch", "app", "--prefix", "p/", "--previous", "--limit", "4")...))
 	watch.prints(t, "watching table app at version 2-1\n")
-	lease := strings.TrimSpace(c.admin(t, 0, "leases grant app --ttl 1h"))
+	lease := regexp.MustCompile(`[0-9a-f]{16}`).FindString(c.admin(t, 0, "leases grant app --ttl 1h"))
 	c.admin(t, 0, "rows put app p/a \x1b[2J --lease "+lease)
 	c.admin(t, 0, "leases describe app "+lease, "1h0m0s", "p/a")
 	c.admin(t, 0, "leases renew app "+lease, lease)

@@ -27,6 +27,7 @@ func TestWatchesLocksAndTTLsHoldThroughRollRemovalAndKill(t *testing.T) {
 	c := newCluster(t, clusterOptions{nodes: 4, joiners: 1, direct: true, faults: quickBalancer})
 	c.startAll(t)
 	x := &coordination{t: t, c: c, cl: c.appClient(t), acked: map[uint64]string{}, watched: map[uint64]string{}, deadlines: map[string]time.Time{}}
+	c.admin(t, 0, "access grant admin --table app --role writer --etcd")
 	c.joinEmpty(t, c.nodes[3])
 	stop, command := x.start()
 	defer stop()
@@ -261,6 +262,8 @@ func (x *coordination) holdByEtcdctl(interop string) error {
 	}
 	if err != nil {
 		x.t.Logf("etcdctl lock: %v\n%s", err, out)
+		<-time.After(time.Second)
+		return nil
 	}
 	x.holds.Add(1)
 	return nil
