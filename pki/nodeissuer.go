@@ -96,7 +96,7 @@ type NodeIssuer struct {
 	Key        crypto.Signer
 }
 
-// Issue signs a certificate for a public key in DER. Hex digits 2 to 16 of its serial number are those of the key's
+// Issue signs a certificate for a public key in DER. Its serial number ends with the first 16 hex digits of the key's
 // fingerprint, so that a revoked serial number identifies the key.
 func (i NodeIssuer) Issue(ctx context.Context, id Identity, names []string, publicKey []byte, life time.Duration, now time.Time) (*x509.Certificate, error) {
 	pub, err := x509.ParsePKIXPublicKey(publicKey)
@@ -107,10 +107,9 @@ func (i NodeIssuer) Issue(ctx context.Context, id Identity, names []string, publ
 	if l.names, err = parseNames(names); err != nil {
 		return nil, err
 	}
-	serial := sha256.Sum256(publicKey)
-	serial[0] = serial[0]&0x0f | 0x40 // positive, and of full length
-	_, _ = rand.Read(serial[8:16])    // never fails
-	l.serial = new(big.Int).SetBytes(serial[:16])
+	random, sum := make([]byte, 8), sha256.Sum256(publicKey)
+	_, _ = rand.Read(random) // never fails
+	l.serial = new(big.Int).SetBytes(append(random, sum[:8]...))
 	a := authority{root: i.Root, inter: i.Cert, interKey: i.Key}
 	return a.issue(ctx, l, pub, now.UTC().Truncate(time.Second))
 }

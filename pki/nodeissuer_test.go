@@ -59,7 +59,7 @@ func TestAutomaticCertificateHasItsLifetimeAndNamesItsKeyInTheSerial(t *testing.
 	if err != nil {
 		t.Fatal(err)
 	}
-	if serial, key := pki.Serial(c), pki.KeyFingerprint(public); serial[1:16] != key[1:16] || pki.Lifetime(c) != 10*time.Second {
+	if serial, key := pki.Serial(c), pki.KeyFingerprint(public); serial[16:] != key[:16] || pki.Lifetime(c) != 10*time.Second {
 		t.Errorf("serial %s, key %s, lifetime %s", serial, key, pki.Lifetime(c))
 	}
 }

@@ -117,7 +117,13 @@ func (a *app) convert(ctx context.Context, cl *client.Client, dir string, o conv
 	if err = d.publish(ctx, rotation); err != nil {
 		return err
 	}
-	return a.reportTrust(ctx, d, o.timeout)
+	if err = a.reportTrust(ctx, d, o.timeout); err != nil {
+		return err
+	}
+	if slices.ContainsFunc(all, func(m *member) bool { return m.answered() && m.folder() == pki.Shared }) {
+		a.Notef("each node has a key of its own: once all have followed, revoke the shared one, with `tidal certs revoke %s`", pki.NodeFiles(dir, pki.Shared).Cert)
+	}
+	return nil
 }
 
 // reportTrust waits until the live nodes follow a published record, and says what it holds.

@@ -29,6 +29,14 @@ func renewalsOf(all []*member) (out []renewal) {
 	return out
 }
 
+// keyDigits returns the end of a serial number. In an automatic certificate it is the beginning of the key's fingerprint.
+func keyDigits(serial string) string {
+	if len(serial) != api.MinSerial {
+		return ""
+	}
+	return serial[16:]
+}
+
 // superseded reports whether an entry of a directory is the former certificate of a node that renews itself.
 func superseded(dir string, e *pki.Entry) bool {
 	_, err := os.Stat(filepath.Join(dir, shell.TrustFile))

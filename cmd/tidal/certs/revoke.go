@@ -173,6 +173,8 @@ func mayRevoke(c *cli.Context, cl *client.Client, t shell.Target, serial string)
 			return issuerError("the certificate of node " + n.Node)
 		case n.Certificates.Serial == serial && !force:
 			return inUseError("node %s is live and uses this certificate: it would lose its peers", n.Node)
+		case keyDigits(serial) != "" && keyDigits(serial) == keyDigits(n.Certificates.Serial) && !force:
+			return inUseError("this is an automatic certificate of node %s, which is live: revoking one revokes its key", n.Node)
 		}
 	}
 	return nil

@@ -180,7 +180,10 @@ func (d *trustDraft) publish(ctx context.Context, rotation api.Rotation) error {
 			return err
 		}
 	}
-	if err = d.cl.PublishTrust(ctx, *signed); err != nil {
+	switch err = d.cl.PublishTrust(ctx, *signed); {
+	case api.CodeOf(err) == api.CodeBadRequest: // the lifetime
+		return shell.WithCode(shell.ExitUsage, err)
+	case err != nil:
 		return fmt.Errorf("publish the trust record: %w", err)
 	}
 	d.current, d.signed = next, signed

@@ -62,8 +62,7 @@ func renewAdvice(c *api.Certificates) string {
 	if !slices.ContainsFunc(c.Roots, func(r api.Root) bool { return strings.HasPrefix(r.Subject, "tidal ") }) {
 		return "renew it at its authority"
 	}
-	// An issuer on a node copies these digits from the key into the serial number.
-	if len(c.Key) >= 16 && len(c.Serial) >= 16 && c.Key[1:16] == c.Serial[1:16] {
+	if digits := keyDigits(c.Serial); digits != "" && strings.HasPrefix(c.Key, digits) {
 		return "it has failed to renew itself"
 	}
 	folder, _ := nodeIn(c.Identity)

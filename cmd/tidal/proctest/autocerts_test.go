@@ -74,6 +74,8 @@ func TestAutomaticTokenEnrolsOneKeyAndLeavesNoSecretBehind(t *testing.T) {
 	c.wantNoSecrets(t, token)
 
 	// A revoked serial number ends the renewals of its key too.
+	sibling := pki.Serial(leafIn(t, c.tlsDir(n4)))
+	c.admin(t, 7, "certs revoke "+strings.Repeat("1", 16)+sibling[16:], "revoking one revokes its key")
 	second := c.enrol(t, "second")
 	c.admin(t, 0, "certs revoke "+pki.Serial(leafIn(t, second)))
 	c.admin(t, 0, "certs forget client/app", "is revoked")

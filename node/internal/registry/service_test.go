@@ -7,6 +7,7 @@ import (
 	"errors"
 	"log/slog"
 	"math"
+	"os"
 	"path/filepath"
 	"strings"
 	"sync"
@@ -159,6 +160,9 @@ func (f *fixture) enrol(name string) string {
 
 func (f *fixture) certificate(key string) (string, error) {
 	r, err := f.Certificate(f.t.Context(), key, true)
+	if err == nil && r.Bundle != string(must(os.ReadFile(filepath.Join(f.dir, "bundle.crt")))) {
+		f.t.Errorf("the bundle is %q", r.Bundle)
+	}
 	return r.Chain, err
 }
 

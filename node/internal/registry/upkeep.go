@@ -89,14 +89,13 @@ func (u *upkeep) forgetRevoked(ctx context.Context, v *meta.View) error {
 	if len(v.Revoked) == u.revoked { // the list only grows
 		return nil
 	}
-	// The digits that pki.NodeIssuer copies from a key's fingerprint into a serial number.
-	shared := func(hex string) string { return hex[min(len(hex), 1):min(len(hex), 16)] }
+	const shared = 16 // digits that pki.NodeIssuer copies from a key's fingerprint to the end of a serial number
 	serials := map[string]bool{}
 	for _, r := range v.Revoked {
-		serials[shared(r.Serial)] = true
+		serials[r.Serial[max(len(r.Serial)-shared, 0):]] = true
 	}
 	for _, e := range v.Enrolled {
-		if e.Key != "" && (v.KeyRevoked(e.Key) || serials[shared(e.Key)]) {
+		if e.Key != "" && (v.KeyRevoked(e.Key) || serials[e.Key[:min(len(e.Key), shared)]]) {
 			if err := u.propose(ctx, wire.RegistryCommand{Action: wire.RegistryForget, Entry: wire.Enrolment{ID: e.ID}}); err != nil {
 				return err
 			}
