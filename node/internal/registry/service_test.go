@@ -69,10 +69,11 @@ func (*metadata) MemberState(string) meta.MemberState { return meta.MemberState{
 type fixture struct {
 	*registry.Service
 
-	t    *testing.T
-	meta *metadata
-	root *pki.RootKey
-	dir  string
+	t     *testing.T
+	meta  *metadata
+	root  *pki.RootKey
+	dir   string
+	setup registry.Setup
 
 	mu    sync.Mutex
 	ahead time.Duration
@@ -90,6 +91,7 @@ func withFixture(t *testing.T, test func(*fixture)) {
 		must(f.meta.state.Genesis(wire.Formation{ClusterID: api.ClusterID{1}, Level: wire.Level3, Members: []wire.Founder{{Node: "a", Disk: api.DiskID{1}, Address: self}}}))
 		f.propose(wire.MetaCommand{Kind: wire.MetaGrantLease, Lease: wire.Lease{Disk: api.DiskID{1}, Incarnation: api.Incarnation{Node: "a", Start: 1}, Address: self, Levels: wire.Levels()}})
 		setup := registry.Setup{Node: "a", Cluster: "prod", Files: pki.NodeFiles(f.dir, "a"), Folder: renew.Options{Dir: filepath.Join(f.dir, "tls"), Self: self, Now: f.now}}
+		f.setup = setup
 		keys := must(setup.Load(t.Context()))
 		f.Service = registry.New(registry.Options{
 			Setup: setup, Keys: keys, Metadata: f.meta, Leased: func() bool { return true }, Log: slog.New(slog.DiscardHandler),
@@ -239,6 +241,24 @@ func TestChangedMetadataMakesNoAdminAndNoTrustRecord(t *testing.T) {
 		for number, want := range map[uint64]api.Code{4: api.CodeConflict, 6: ""} {
 			if err := f.PublishTrust(f.t.Context(), f.record(number)); api.CodeOf(err) != want {
 				f.t.Errorf("record %d: %v", number, err)
+			}
+		}
+	})
+}
+
+func TestStartRenewsFirstAndThenFallsBackOnTheConfiguredFiles(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		own := filepath.Join(f.setup.Folder.Dir, renew.CertFile)
+		f.setup.Folder.Host = "localhost"
+		for _, want := range []string{own, f.setup.Files.Cert} {
+			if err := os.Remove(own); err != nil {
+				f.t.Fatal(err)
+			}
+			if keys, err := f.setup.Load(f.t.Context()); err != nil || keys.InUse().Cert != want {
+				f.t.Fatalf("want %s: %v", want, err)
+			}
+			if err := renew.DeleteIssuerKey(f.setup.Folder.Dir); err != nil {
+				f.t.Fatal(err)
 			}
 		}
 	})
