@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 
 	"tidal/node/api"
 	"tidal/node/internal/history"
@@ -81,7 +82,7 @@ func (s *Stream) serve(ctx context.Context, w *watcher) bool {
 func (w *watcher) choose(events []history.Event, through int64) ([]history.Event, int64) {
 	var chosen []history.Event
 	size := 0
-	for _, e := range events {
+	for i, e := range events {
 		if size >= noticeBytes && e.Row.Modified > chosen[len(chosen)-1].Row.Modified {
 			return chosen, e.Row.Modified - 1
 		}
@@ -90,10 +91,23 @@ func (w *watcher) choose(events []history.Event, through int64) ([]history.Event
 		}
 		if !w.Previous {
 			e.Previous = nil
+		} else if e.Previous != nil && e.Previous.Modified == e.Row.Modified {
+			e.Previous = rowBefore(events[:i], e.Row.Key)
 		}
 		chosen, size = append(chosen, e), size+e.Size()
 	}
 	return chosen, through
+}
+
+// rowBefore returns the row that the last of the events of a key replaced. A transaction can put a key and then delete
+// it; no reader has seen the row in between, so the delete's previous row is that of the put, as in etcd.
+func rowBefore(events []history.Event, key string) *history.Row {
+	for _, e := range slices.Backward(events) {
+		if e.Row.Key == key {
+			return e.Previous
+		}
+	}
+	return nil
 }
 
 // readHistory returns whole revisions for a watch that is behind the ring, up to the round's. It reports false if
