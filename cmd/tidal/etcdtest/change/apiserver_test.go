@@ -33,15 +33,16 @@ func startAPIServer(t *testing.T, site *fleet.Site) apiServer {
 	fleet.Must(t, os.WriteFile(tokens, []byte(s.token+",admin,1,system:masters\n"), 0o600))
 	host, port, err := net.SplitHostPort(address)
 	fleet.Must(t, err)
-	fleet.NewProcess(t, site.Dir, "kube-apiserver", fleet.Tool(t, "kube-apiserver"),
+	p := fleet.NewProcess(t, site.Dir, "kube-apiserver", fleet.Tool(t, "kube-apiserver"),
 		"--etcd-servers="+strings.Join(site.AllURLs(), ","), "--etcd-cafile="+etcd.CA, "--etcd-certfile="+etcd.Cert, "--etcd-keyfile="+etcd.Key,
 		"--bind-address="+host, "--advertise-address="+host, "--secure-port="+port, "--endpoint-reconciler-type=none",
 		"--tls-cert-file="+own.Cert, "--tls-private-key-file="+own.Key, "--token-auth-file="+tokens, "--authorization-mode=RBAC",
-		"--service-account-issuer=https://localhost", "--service-account-key-file="+own.Key, "--service-account-signing-key-file="+own.Key,
+		"--service-account-issuer=https://localhost", "--service-account-key-file="+own.Cert, "--service-account-signing-key-file="+own.Key,
 		"--service-cluster-ip-range=10.96.0.0/24",
-	).Start()
+	)
+	p.Start()
 	for _, path := range []string{"/readyz", "/api/v1/namespaces/default"} {
-		fleet.Await(t, path+" of kube-apiserver", func(ctx context.Context) error { return s.call(ctx, http.MethodGet, path, "", nil) })
+		p.Await(path+" of kube-apiserver", func(ctx context.Context) error { return s.call(ctx, http.MethodGet, path, "", nil) })
 	}
 	return s
 }

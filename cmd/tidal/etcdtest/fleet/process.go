@@ -129,6 +129,19 @@ func (p *Process) Start() {
 	}()
 }
 
+// Await is the function Await, and fails at once if the process exits.
+func (p *Process) Await(what string, try func(context.Context) error) {
+	p.t.Helper()
+	Await(p.t, what, func(ctx context.Context) error {
+		select {
+		case <-p.exited:
+			p.t.Fatalf("waiting for %s: the process has exited; see %s", what, p.Log)
+		default:
+		}
+		return try(ctx)
+	})
+}
+
 // Stop sends a signal, and waits for the exit.
 func (p *Process) Stop(signal syscall.Signal) {
 	p.t.Helper()

@@ -137,7 +137,7 @@ func unprivileged(t *testing.T, dir string) *syscall.Credential {
 // awaitRole waits until the member's health check for a role passes.
 func (m member) awaitRole(t *testing.T, role string) {
 	t.Helper()
-	fleet.Await(t, "the role "+role, func(ctx context.Context) error {
+	m.Await("the role "+role, func(ctx context.Context) error {
 		req, err := http.NewRequestWithContext(ctx, http.MethodGet, m.api+"/"+role, nil)
 		if err != nil {
 			return err
