@@ -7,6 +7,8 @@ import (
 	"crypto/x509"
 	"io"
 	"math/big"
+	"net"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -121,6 +123,74 @@ func TestDrainClosesFrozenClientAfterASecond(t *testing.T) {
 		}
 		if <-time.After(400 * time.Millisecond); g.Connections() != 0 {
 			t.Error("the connection is still open")
+		}
+	})
+}
+
+// frozenConn is the connection of a client that is not scheduled: it sees no input until thawed is closed, and its
+// kernel takes its output.
+type frozenConn struct {
+	net.Conn
+
+	frozen *atomic.Bool
+	thawed chan struct{}
+}
+
+func (c frozenConn) Read(p []byte) (int, error) {
+	n, err := c.Conn.Read(p)
+	if c.frozen.Load() {
+		<-c.thawed
+	}
+	return n, err
+}
+
+func (c frozenConn) Write(p []byte) (int, error) {
+	_, _ = c.Conn.Write(p)
+	return len(p), nil
+}
+
+func TestSlowClientRepeatsWriteThatMetClosedConnection(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		g := newRig(t)
+		var frozen atomic.Bool
+		thawed := make(chan struct{})
+		conn := g.dial(grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
+			nc, err := g.port.DialContext(ctx)
+			return frozenConn{nc, &frozen, thawed}, err
+		}))
+		must(t, put(t.Context(), conn))
+		<-time.After(time.Second)
+		frozen.Store(true)
+		g.Recycle()
+		if <-time.After(4500 * time.Millisecond); g.Connections() != 0 {
+			t.Error("the connection is still open")
+		}
+		putting := startPut(t, conn)
+		close(thawed)
+		must(t, <-putting)
+		if got := g.reported(); len(got) != 2 {
+			t.Errorf("%d puts were served, want 2", len(got))
+		}
+	})
+}
+
+func TestRenewalSpreadsReconnections(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const clients = 64
+		g := newRig(t)
+		for range clients {
+			must(t, put(t.Context(), g.dial()))
+		}
+		now := <-time.After(30 * time.Second)
+		g.Recycle()
+		g.Tidy(now)
+		if <-time.After(1500 * time.Millisecond); g.Connections() == 0 || g.Connections() == clients {
+			t.Errorf("%d of %d connections are left after half the time", g.Connections(), clients)
+		}
+		if <-time.After(2 * time.Second); g.Connections() != 0 {
+			t.Errorf("%d connections are left", g.Connections())
 		}
 	})
 }

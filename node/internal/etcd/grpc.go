@@ -34,6 +34,7 @@ const (
 	// closeAfter is the time without a request or a write after which a connection that drains is closed. A frozen
 	// client must not keep the port shut.
 	closeAfter = time.Second
+	lastWrite  = 100 * time.Millisecond
 )
 
 // connection is an HTTP/2 connection. It has a gRPC server of its own, because grpc-go sends GOAWAY only to all
@@ -53,8 +54,13 @@ type connection struct {
 	closeOnce sync.Once
 	receivers sync.WaitGroup
 
+	writing sync.Mutex
+	mu      sync.Mutex // guards the next two
+	frames  frames
+	deaf    bool // gRPC gets no more input
+
 	requests atomic.Int64 // in progress, without the streams themselves
-	active   atomic.Int64 // last write or end of a request, in nanoseconds after begun
+	active   atomic.Int64 // last write, or start or end of a call, in nanoseconds after begun
 	stopped  atomic.Bool  // the node has cut the calls off
 }
 
@@ -62,7 +68,7 @@ type connection struct {
 // have ended. When ctx ends, it cuts them off.
 func (s *Service) ServeHTTP2(ctx context.Context, nc net.Conn, client Client) {
 	c := &connection{
-		Conn: nc, s: s, client: client, begun: time.Now(),
+		Conn: nc, s: s, client: client, begun: time.Now(), frames: newFrames(),
 		serving: make(chan struct{}), ending: make(chan struct{}), closed: make(chan struct{}),
 	}
 	server := grpc.NewServer(
@@ -103,14 +109,29 @@ func (c *connection) drain() {
 	close(c.ending)
 	tick := time.NewTicker(closeAfter / 10)
 	defer tick.Stop()
-	for c.requests.Load() > 0 || time.Since(c.begun)-time.Duration(c.active.Load()) < closeAfter {
+	for !c.stopReadingIfIdle() {
 		select {
 		case <-tick.C:
 		case <-c.closed:
 			return
 		}
 	}
+	// gRPC names the last stream only once the client has acknowledged the first GOAWAY, or after 5 s. Without that, a
+	// client that was too slow would fail the calls that it has sent meanwhile, instead of sending them elsewhere.
+	if c.writing.TryLock() { // or else the client does not read
+		_ = c.SetWriteDeadline(time.Now().Add(lastWrite)) // both fail only if the client is gone
+		_, _ = c.Conn.Write(c.frames.goAway())
+		c.writing.Unlock()
+	}
 	_ = c.Close() // it may be closed already
+}
+
+// stopReadingIfIdle ends the input of a connection that has been idle for closeAfter, and reports whether it did.
+func (c *connection) stopReadingIfIdle() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.deaf = c.requests.Load() == 0 && time.Since(c.begun)-time.Duration(c.active.Load()) >= closeAfter
+	return c.deaf
 }
 
 func (c *connection) touch() { c.active.Store(int64(time.Since(c.begun))) }
@@ -118,11 +139,24 @@ func (c *connection) touch() { c.active.Store(int64(time.Since(c.begun))) }
 // Read implements net.Conn.
 func (c *connection) Read(p []byte) (int, error) {
 	c.readOnce.Do(func() { close(c.serving) })
-	return c.Conn.Read(p)
+	n, err := c.Conn.Read(p)
+	c.mu.Lock()
+	deaf := c.deaf
+	if !deaf && c.frames.scan(p[:n]) {
+		c.touch()
+	}
+	c.mu.Unlock()
+	if deaf {
+		<-c.closed
+		return 0, net.ErrClosed
+	}
+	return n, err
 }
 
 // Write implements net.Conn.
 func (c *connection) Write(p []byte) (int, error) {
+	c.writing.Lock()
+	defer c.writing.Unlock()
 	defer c.touch()
 	return c.Conn.Write(p)
 }

@@ -321,12 +321,14 @@ func (s *Server) recycleIf(match func(net.Conn, *conn) bool) {
 	for nc, entry := range s.conns.open {
 		if !entry.stale && match(nc, entry) {
 			entry.stale, entry.staleSince = true, time.Now()
+			if entry.caller != nil {
+				entry.caller.leaveSoon()
+			}
 		}
 	}
 	s.conns.mu.Unlock()
 	s.conns.goAwayIf(func(entry *conn) bool { return entry.stale })
 	s.conns.endWatches(nil, func(entry *conn) bool { return entry.stale })
-	s.conns.leaveIf(func(entry *conn) bool { return entry.stale })
 }
 
 // Tidy closes connections with an expired client certificate, and stale connections that are idle.
@@ -343,7 +345,7 @@ func (s *Server) Tidy(now time.Time) {
 		if (expired || entry.stale) && entry.staleSince.IsZero() {
 			entry.staleSince = now
 		}
-		if active {
+		if active || entry.http2() { // an HTTP/2 connection closes itself once it is idle
 			if entry.stream != nil || entry.caller != nil { // a busy stream may never become idle
 				lastActive = entry.staleSince
 			}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/tls"
 	"io"
+	"math/rand/v2"
 	"net"
 	"net/http"
 	"strings"
@@ -21,6 +22,9 @@ const (
 	// expiryNotice is the time before the end of its certificate at which a caller must reconnect. It then presents
 	// the renewed certificate before a call is refused.
 	expiryNotice = 10 * time.Second
+	// recycleSpread is the time over which callers reconnect after a change of certificates. All nodes may renew
+	// together, and kube-apiserver has some 60 connections to each: at once, its calls would wait for all the handshakes.
+	recycleSpread = 3 * time.Second
 	// prefaceStart is the part of the HTTP/2 preface that net/http takes for a request.
 	prefaceStart = "PRI * HTTP/2.0\r\n\r\n"
 	// gatewayRoute is the Route in the events of etcd's JSON gateway.
@@ -83,6 +87,11 @@ func (c *Caller) Request() (done func()) {
 func (c *Caller) Leaving() <-chan struct{} { return c.leaving }
 
 func (c *Caller) leave() { c.leaveOnce.Do(func() { close(c.leaving) }) }
+
+// leaveSoon is leave at a random time within recycleSpread.
+func (c *Caller) leaveSoon() {
+	time.AfterFunc(rand.N(recycleSpread), c.leave) //nolint:gosec // not for security
+}
 
 func (c *Caller) touch() { c.lastActive.Store(int64(time.Since(c.s.started))) }
 
