@@ -81,10 +81,11 @@ func (c *Tidal) Owner() string {
 	return table.Owner
 }
 
-// RollInPlace restarts every node with tidal roll, which fails if a node refuses a request. It returns the report.
-func (c *Tidal) RollInPlace() string {
+// RollInPlace restarts every node with tidal roll, which by default fails if a node refuses a request. It returns
+// the report.
+func (c *Tidal) RollInPlace(flags ...string) string {
 	c.t.Helper()
-	return c.Run("roll", "--yes", "--settle", Soak.String())
+	return c.Run(append([]string{"roll", "--yes", "--settle", Soak.String()}, flags...)...)
 }
 
 // Restart stops a node by a signal, starts it again and waits until it is ready.

@@ -37,7 +37,8 @@ func TestHistoriesAreValidThroughRollsAndKills(t *testing.T) {
 // disturb rolls the cluster in both ways, and kills the table's owner twice and another node once.
 func disturb(t *testing.T, cluster *fleet.Tidal) {
 	t.Helper()
-	cluster.RollInPlace()
+	// The traffic gives a request 200 ms, and a node counts one that runs out of time as refused.
+	cluster.RollInPlace("--max-refusals", "1000000")
 	cluster.RollBySIGTERM()
 	for _, killsOwner := range []bool{true, false, true} {
 		owner := cluster.Owner()
