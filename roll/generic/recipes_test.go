@@ -196,7 +196,7 @@ func TestLeaderProbeThatCannotRunBlocksAndNoLeaderWarns(t *testing.T) {
 		{"[ {node} = n2 ]", "{leader ok leading: n2"},
 	} {
 		_, s := newPlayed(t)
-		s.Leader = tc.probe
+		s.Leader, s.ProbeLimit = tc.probe, "1m"
 		v, err := newOperator(t, s).cluster.View(t.Context())
 		if err != nil {
 			t.Fatal(err)

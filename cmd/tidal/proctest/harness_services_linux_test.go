@@ -12,6 +12,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -58,6 +59,18 @@ func (s *service) signal(sig syscall.Signal) <-chan struct{} {
 	defer s.mu.Unlock()
 	_ = s.cmd.Process.Signal(sig)
 	return s.exited
+}
+
+// pid returns the id of the process, or 0 after its exit.
+func (s *service) pid() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	select {
+	case <-s.exited:
+		return 0
+	default:
+		return s.cmd.Process.Pid
+	}
 }
 
 // stop stops the process as systemd does.
@@ -111,20 +124,25 @@ func newServices(t *testing.T, unit string, n int) *services {
 // ServeHTTP runs the systemctl command in the body for the host in the path.
 func (c *services) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	words, _ := io.ReadAll(r.Body)
-	for _, s := range c.all {
-		switch r.URL.Path + " " + string(words) {
-		case "/" + s.host + " restart " + c.unit:
+	s := c.all[slices.IndexFunc(c.all, func(s *service) bool { return r.URL.Path == "/"+s.host })]
+	switch command, _ := strings.CutSuffix(string(words), " "+c.unit); command {
+	case "restart", "start":
+		if command == "restart" {
 			s.stop()
-			if err := s.start(); err != nil {
-				http.Error(w, err.Error(), http.StatusInternalServerError)
-			}
-			return
-		case "/" + s.host + " kill --kill-who=main --signal=SIGUSR2 " + c.unit:
-			s.signal(syscall.SIGUSR2)
+		}
+		if s.pid() != 0 {
 			return
 		}
+		if err := s.start(); err != nil {
+			http.Error(w, err.Error(), http.StatusInternalServerError)
+		}
+	case "kill --kill-who=main --signal=SIGUSR2":
+		s.signal(syscall.SIGUSR2)
+	case "show --property=MainPID --value":
+		fmt.Fprintln(w, s.pid())
+	default:
+		http.Error(w, "Unknown operation: "+string(words), http.StatusBadRequest)
 	}
-	http.Error(w, "Unknown operation: "+string(words), http.StatusBadRequest)
 }
 
 // launch starts a service, which ends with the test.

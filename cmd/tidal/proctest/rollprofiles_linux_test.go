@@ -2,6 +2,7 @@ package proctest_test
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -17,8 +18,10 @@ import (
 	"tidal/roll"
 )
 
-// requestLimit is the time after which a request of a client has failed.
-const requestLimit = 5 * time.Second
+const (
+	requestLimit  = 5 * time.Second  // after which a request of a client has failed
+	writeInterval = time.Second / 90 // of all clients together
+)
 
 // foreignClient makes one write at a time, and never sends one twice. Without a connection it takes
 // the next node that accepts one.
@@ -35,6 +38,8 @@ type foreignSystem struct {
 	secrets []string               // NAME=VALUE
 	ready   func(s *service) error // as the profile's probe
 	client  func(n int) foreignClient
+	// clients share the load. A client that waits for a lost reply sends nothing, so few clients miss a short outage.
+	clients int // 0: three
 	// endanger makes the probe safe refuse. nil: a node that is down does.
 	endanger func() error
 }
@@ -225,11 +230,11 @@ func totalCost(all []clientCost) clientCost {
 	return sum
 }
 
-// underLoad runs a procedure while three clients each write 30 times a second. It ends once each has
+// underLoad runs a procedure while clients write 90 times a second in all. It ends once each has
 // succeeded afterwards, so that an outage at the end counts in full.
 func (c *foreignSystem) underLoad(t *testing.T, procedure func()) clientCost {
 	t.Helper()
-	costs, done := make([]clientCost, 3), make(chan struct{})
+	costs, done := make([]clientCost, cmp.Or(c.clients, 3)), make(chan struct{})
 	var clients sync.WaitGroup
 	func() {
 		defer clients.Wait()
@@ -237,17 +242,20 @@ func (c *foreignSystem) underLoad(t *testing.T, procedure func()) clientCost {
 		for n := range costs {
 			client := c.client(n)
 			eventually(t, time.Minute, client.write)
-			clients.Go(func() { costs[n] = writeUntil(client, done) })
+			clients.Go(func() {
+				<-time.After(time.Duration(n) * writeInterval)
+				costs[n] = writeUntil(client, time.Duration(len(costs))*writeInterval, done)
+			})
 		}
 		procedure()
 	}()
 	return totalCost(costs)
 }
 
-func writeUntil(client foreignClient, done <-chan struct{}) clientCost {
+func writeUntil(client foreignClient, every time.Duration, done <-chan struct{}) clientCost {
 	defer client.close()
 	cost, last := clientCost{causes: map[string]int{}}, time.Now()
-	tick := time.NewTicker(time.Second / 30)
+	tick := time.NewTicker(every)
 	defer tick.Stop()
 	for range tick.C {
 		cost.sent++

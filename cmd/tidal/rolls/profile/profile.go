@@ -14,19 +14,20 @@ import (
 //go:embed *.tmpl
 var templates embed.FS
 
-// defaults are the settings of a profile that a user can change.
+// defaults are the settings of a profile besides its template.
 type defaults struct {
-	unit     string
-	minNodes int
-	values   map[string]string
+	unit       string
+	minNodes   int
+	drainStops bool // under systemd
+	values     map[string]string
 }
 
 func profiles() map[string]defaults {
 	return map[string]defaults{
-		"etcd":    {"etcd", 3, map[string]string{"port": "2379"}},
-		"nats":    {"nats-server", 3, map[string]string{"port": "4222", "monitor_port": "8222", "monitor_scheme": "http"}},
-		"valkey":  {"valkey-server", 2, map[string]string{"port": "6379"}},
-		"patroni": {"patroni", 2, map[string]string{"port": "8008", "pg_port": "5432", "pg_user": "postgres", "pg_database": "postgres"}},
+		"etcd":    {"etcd", 3, false, map[string]string{"port": "2379"}},
+		"nats":    {"nats-server", 3, true, map[string]string{"port": "4222", "monitor_port": "8222", "monitor_scheme": "http"}},
+		"valkey":  {"valkey-server", 2, false, map[string]string{"port": "6379"}},
+		"patroni": {"patroni", 2, false, map[string]string{"port": "8008", "pg_port": "5432", "pg_user": "postgres", "pg_database": "postgres"}},
 	}
 }
 
@@ -70,7 +71,9 @@ func Render(c Cluster) (string, error) {
 	maps.Copy(d.values, c.Values)
 	c.Values = d.values
 	t, err := template.New("").Delims("<%", "%>").Option("missingkey=error").
-		Funcs(template.FuncMap{"quote": quote, "each": c.each, "less": func(n int) int { return n - 1 }}).
+		Funcs(template.FuncMap{
+			"quote": quote, "each": c.each, "less": func(n int) int { return n - 1 }, "drainStops": func() bool { return d.drainStops },
+		}).
 		ParseFS(templates, "file.tmpl", c.Profile+".tmpl")
 	if err != nil {
 		return "", err

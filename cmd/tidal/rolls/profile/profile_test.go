@@ -78,7 +78,7 @@ func TestRestartMethodsRunTheirExactCommands(t *testing.T) {
 	}{
 		{profile.Cluster{Profile: "etcd"}, "restart", ssh + "restart etcd"},
 		{profile.Cluster{Profile: "valkey", Unit: "valkey@{node}"}, "restart", ssh + "restart valkey@db-0"},
-		{profile.Cluster{Profile: "nats"}, "drain", ssh + "kill --kill-who=main --signal=SIGUSR2 nats-server"},
+		{profile.Cluster{Profile: "nats"}, "restart", ssh + "start nats-server"},
 		{profile.Cluster{Profile: "patroni", StatefulSet: "db", Namespace: "n", KubeContext: "k"}, "restart", "--context=k --namespace=n delete pod db-0"},
 		{profile.Cluster{Profile: "etcd", Command: `ssh {host} "a  b" '\"' #'''`}, "restart", `h0 a  b \"`},
 	} {
