@@ -106,10 +106,10 @@ type answer struct {
 // fetch gets a probe's URL, or runs its command.
 func (c *Cluster) fetch(ctx context.Context, p Probe, vars map[string]string) answer {
 	limit := c.Config.probeLimit
-	ctx, cancel := context.WithTimeout(ctx, limit)
-	defer cancel()
 	if p.url != "" {
-		text, err := page(ctx, c.HTTP, fill(p.url, vars), c.Config.secrets)
+		call, cancel := context.WithTimeout(ctx, limit)
+		defer cancel()
+		text, err := page(call, c.HTTP, fill(p.url, vars), c.Config.secrets)
 		return answer{text, err}
 	}
 	text, err := c.run(ctx, p.command, vars, limit, "TIDAL_NODE="+vars["node"])
