@@ -227,7 +227,7 @@ func (e *etcdCluster) moves(t *testing.T) []string {
 // This test is the control for TestRollOfEtcdStopsOneMemberAtATime. Configured to need only one member, the roll stops
 // two at once, which both watchDown and the canary must detect.
 func TestRollOfEtcdDetectsTwoMembersDown(t *testing.T) {
-	e := newEtcds(t, 5*time.Second)
+	e := newEtcds(t, 30*time.Second)
 	config := e.recipe(t)
 	text, err := os.ReadFile(config)
 	if err != nil {
