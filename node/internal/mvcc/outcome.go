@@ -95,7 +95,7 @@ func (o *Outcome) Err() *api.Error {
 	case TooManyRows:
 		return refuse(api.CodeTooLarge, "the request changes or compares more than %d rows: split it into smaller ranges", history.MaxRows)
 	case TooManyBytes:
-		return refuse(api.CodeTooLarge, "the request must read more than %d MiB of stored values to compare or replace them: split it", maxApplyBytes>>20)
+		return refuse(api.CodeTooLarge, "the request must read more than %d MiB of stored values to compare or replace them: split it", MaxApplyBytes>>20)
 	case LeaseFull:
 		return refuse(api.CodeTooLarge, "a lease may have at most %d rows", history.MaxRows)
 	case TooManyLeases:

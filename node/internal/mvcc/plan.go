@@ -10,9 +10,9 @@ import (
 	"tidal/node/internal/store"
 )
 
-// maxApplyBytes limits the stored values that one command reads in the raft loop: to compare them, or to move the rows
+// MaxApplyBytes limits the stored values that one command reads in the raft loop: to compare them, or to move the rows
 // from before the switch to history, whose values are in their heads.
-const maxApplyBytes = 64 << 20
+const MaxApplyBytes = 64 << 20
 
 // spansPerRow is how many spans can be matched against a key in the time that one row takes.
 const spansPerRow = 64
@@ -20,7 +20,7 @@ const spansPerRow = 64
 // budget is what a command may still do. A raft loop that blocks for a second costs the node all its tables.
 type budget struct{ compared, changed, bytes int }
 
-func applyBudget() budget { return budget{history.MaxRows, history.MaxRows, maxApplyBytes} }
+func applyBudget() budget { return budget{history.MaxRows, history.MaxRows, MaxApplyBytes} }
 
 func noBudget() budget { return budget{math.MaxInt, math.MaxInt, math.MaxInt} }
 

@@ -122,3 +122,15 @@ func BenchmarkBatch(b *testing.B) {
 	}
 	b.ReportMetric(float64(100*b.N)/b.Elapsed().Seconds(), "rows/s")
 }
+
+func TestConditionsOfBatchReadAtMost64MiB(t *testing.T) {
+	r := newReplica(t)
+	version := api.Version{Table: tableID, Index: r.apply(batchOf(1, api.MaxValue, 1))[0].Version}
+	conditional := func(n int) entry {
+		list := slices.Repeat([]api.Change{{Key: "row-00000", Delete: true, IfVersion: version}}, n)
+		return entry{data: encode(wire.Command{Op: api.OpBatch, ID: api.RequestID{byte(n)}, Value: wire.AppendChanges(nil, list)})}
+	}
+	if a := r.apply(conditional(64), conditional(63)); a[0].Code != api.CodeTooLarge || a[1].Code != "" {
+		t.Errorf("64 rows of 1 MiB: %+v; 63 rows: %+v", a[0], a[1])
+	}
+}

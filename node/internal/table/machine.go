@@ -385,14 +385,27 @@ func (m *Machine) checkConditions(b *store.Batch, c *wire.Command) (result, erro
 	if c.Op != api.OpBatch {
 		return result{}, nil
 	}
-	each := wire.ReadChanges(c.Value)
+	return m.checkVersions(b, c)
+}
+
+// checkVersions is checkConditions for the changes of a batch. A row's version is stored with its value, so the bytes
+// that the raft loop reads for them have a limit. They come from b, so that every replica counts the same.
+func (m *Machine) checkVersions(b *store.Batch, c *wire.Command) (result, error) {
+	each, read := wire.ReadChanges(c.Value), 0
 	for n := uint64(1); each.Next(); n++ {
 		if each.IfVersion == (api.Version{}) {
 			continue
 		}
-		now, err := m.version(b, string(each.Key))
-		if err != nil || now == 0 || each.IfVersion != (api.Version{Table: m.id, Index: now}) {
+		stored, found, err := b.Get(rowKey(m.id, string(each.Key)))
+		var head mvcc.Head
+		if err == nil && found {
+			head, err = mvcc.DecodeHead(stored)
+		}
+		if err != nil || !found || each.IfVersion != (api.Version{Table: m.id, Index: uint64(head.Modified)}) {
 			return result{outcome: outcomeChangeFailed, version: n}, err
+		}
+		if read += len(stored); read > mvcc.MaxApplyBytes {
+			return historyResult(c, &mvcc.Outcome{Refusal: mvcc.TooManyBytes}), nil
 		}
 	}
 	return result{}, each.Err()
