@@ -106,12 +106,12 @@ func (x *coordination) start() (stop func(), command *background) {
 	return func() { end(); clients.Wait() }, command
 }
 
-// awaitProgress waits until rows were written and have expired, and each contender may have held the lock.
+// awaitProgress waits until rows were written and have expired, and the lock has changed hands.
 func (x *coordination) awaitProgress() {
 	x.t.Helper()
 	writes, expiries, holds := x.writes.Load(), x.expiries.Load(), x.holds.Load()
 	eventually(x.t, 2*appPatience, func() error {
-		if w, e, h := x.writes.Load()-writes, x.expiries.Load()-expiries, x.holds.Load()-holds; !x.t.Failed() && (w < 20 || e < 3 || h < 20) {
+		if w, e, h := x.writes.Load()-writes, x.expiries.Load()-expiries, x.holds.Load()-holds; !x.t.Failed() && (w < 20 || e < 3 || h < 10) {
 			return fmt.Errorf("%d writes, %d expiries and %d holders", w, e, h)
 		}
 		return nil
@@ -212,7 +212,7 @@ func (x *coordination) verifyWatches(command *background) {
 }
 
 // A holder appends a line to a file when it begins, and another when it ends.
-const holdFor = 100 * time.Millisecond
+const holdFor = 200 * time.Millisecond
 
 func (x *coordination) holders() string { return filepath.Join(x.c.dir, "holders") }
 

@@ -507,7 +507,7 @@ func (t *Tables) write(ctx context.Context, r *replica, req *api.Request, frees 
 		failed := &req.Changes[a.FailedChange-1]
 		err = &api.Error{
 			Code: a.Code, Message: fmt.Sprintf("change %d of the batch: row %q does not have version %s", a.FailedChange, failed.Key, failed.IfVersion),
-			Hint: "nothing was written: read the row again, or leave its change out",
+			Hint: "read the row again, or leave its change out",
 		}
 	}
 	return a, err
