@@ -308,7 +308,7 @@ interop: .interop/etcd .interop/etcdctl .interop/nats-server .interop/deno
 PARTS ?= storage differ robust change etcdctl patroni
 KUBERNETES ?= 1.34
 .PHONY: etcd
-etcd: build .interop/etcd .interop/etcdctl $(if $(filter change,$(PARTS)),.interop/kube-apiserver)
+etcd: build .interop/etcd .interop/etcdctl $(if $(filter change,$(PARTS)),.interop/kube-apiserver .interop/etcdutl)
 	$(if $(filter patroni,$(PARTS)),.ci/patroni)
 	cd cmd/tidal/etcdtest && TIDAL_BIN=$(CURDIR)/bin/tidal TIDAL_INTEROP=$(CURDIR)/.interop CGO_ENABLED=0 \
 		$(GO) test -count=1 -p 1 -timeout 60m -v $(addprefix ./,$(PARTS))
@@ -345,6 +345,9 @@ figures: build .interop/etcd .interop/nats-server
 
 .interop/etcdctl:
 	.ci/foreign go.etcd.io/etcd/etcdctl/v3 $(ETCD) . $@
+
+.interop/etcdutl:
+	.ci/foreign go.etcd.io/etcd/etcdutl/v3 $(ETCD) . $@
 
 .interop/nats-server:
 	.ci/foreign github.com/nats-io/nats-server/v2 $(NATS) . $@

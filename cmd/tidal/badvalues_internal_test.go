@@ -21,6 +21,7 @@ func goodLines() map[string]string {
 		"leases describe": "t 1f", "leases renew": "t 1f", "leases revoke": "t 1f",
 		"tables replicas": "t 3", "node remove": "b", "cluster balance": "", "tables history": "t 1h",
 		"access list": "app", "access grant": "app --table=t --role=reader", "access revoke": "app --table=t", "access reset": "app --yes",
+		"etcd import": "--from=https://127.0.0.1:1 --table=t", "etcd export": "--to=https://127.0.0.1:1 --table=t",
 		"status": "", "top": "", "check": "", "bench": "", "wait ready": "", "wait level": "",
 		"node list": "", "node drain": "b", "node undrain": "b", "node restart": "b", "node replace": "b --yes",
 		"cluster init": "--members=a,b --yes", "cluster level": "", "cluster finalize": "--yes",
@@ -132,6 +133,13 @@ func badValues() map[string][]wrong {
 		"--issuer": text, "--via": text, "--daemon": text, "--exec": text, "--compromised": text, "--serial-only": text, "join --data": text,
 		"--operator": text, "--yes": text, "--wait": text, "--hold": text, "--ttl": durations("ttl", "0s", "999ms", "25h"),
 		"--members": each("--members", "a,a", "A,b", "a,,b", ","),
+
+		// moving in and out
+		"rows load --format": each("unknown --format", "xml", "CSV"), "--separator": each("--separator", ";;", `"`), "--encoding": each("unknown --encoding", "utf-7"),
+		"--key-column": each("are both", "Value"), "--value-column": each("are both", "key"), "--no-header": text, "--stop-writers": text, "--allow-lower-revision": text,
+		"etcd import --from": each("--from", "etcd", "ftp://a:1", "http://a:1/v3", "http://u:p@a:1", "http://a:1,https://b:1"), "etcd export --to": each("--to", "etcd"),
+		"--etcd-cacert": {{value: "nowhere", says: "nowhere", code: shell.ExitConfig}, {value: "text", says: "no certificate", code: shell.ExitConfig}},
+		"--etcd-cert":   each("go together", "text"), "--etcd-key": each("go together", "text"), "--etcd-user": each("no password", "root"),
 
 		// backups
 		"--kube-context": nil, "--cluster-id": {{value: "12", says: "not 32 hexadecimal digits", code: shell.ExitConfig}}, "--use": nil,

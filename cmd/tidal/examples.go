@@ -70,7 +70,17 @@ func dataExamples() map[string][]string {
 		"tidal leases revoke":   {"tidal leases revoke app 694d77aa9e38260f"},
 		"tidal leases locks":    {"tidal leases locks app"},
 		"tidal lock":            {"tidal lock app migrate -- ./migrate up", "tidal lock app nightly --no-wait -- sh -c 'echo $TIDAL_LOCK_TOKEN'"},
-		"tidal rows load":       {"tidal rows load books books.ndjson.gz", "tidal rows list books -o json | tidal rows load copy -"},
+		"tidal rows load": {
+			"tidal rows load books books.ndjson.gz",
+			"tidal rows list books -o json | tidal rows load copy -",
+			"tidal rows load prices prices.csv --key-column SKU --value-column Price",
+			"consul kv export shop/ | tidal rows load shop -",
+		},
+		"tidal etcd import": {
+			"tidal etcd import --from http://127.0.0.1:2379 --table etcd",
+			"tidal etcd import --from https://etcd-1:2379 --table kube --etcd-cacert ca.crt --stop-writers ./stop-apiservers",
+		},
+		"tidal etcd export": {"tidal etcd export --table etcd --to http://127.0.0.1:2379"},
 		"tidal backup create": {
 			"tidal backup create full.gz",
 			"tidal backup create hourly.gz --since full.gz --exclude cache",

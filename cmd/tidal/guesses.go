@@ -17,7 +17,7 @@ func guessed(line string) string {
 		{"put|set|write|kv put", "`tidal rows put TABLE KEY VALUE` writes a row"},
 		{"rm|del|delete|kv del|kv delete", "`tidal rows delete TABLE KEY` deletes a row, and `tidal tables drop TABLE` a table"},
 		{"ls|list|scan|keys|kv", "`tidal tables list` lists the tables, and `tidal rows list TABLE` the rows of one"},
-		{"import|rows import", "`tidal rows load TABLE FILE` writes rows from a file"},
+		{"import|rows import", "`tidal rows load TABLE FILE` writes rows from a file, and `tidal etcd import` copies a running etcd"},
 		{"export|dump|rows export|rows dump", "`tidal rows list TABLE -o ndjson` prints all rows, and `tidal backup create FILE` saves all tables"},
 		{"watch|tail|follow|rows tail|rows follow", "`tidal rows watch TABLE` prints the changes of a history table"},
 		{"txn|transaction", "`tidal rows txn TABLE FILE` runs a transaction"},

@@ -14,6 +14,7 @@ import (
 	"tidal/cmd/tidal/certs"
 	"tidal/cmd/tidal/contexts"
 	"tidal/cmd/tidal/data"
+	"tidal/cmd/tidal/etcdmove"
 	"tidal/cmd/tidal/lock"
 	"tidal/cmd/tidal/rolls"
 	"tidal/cmd/tidal/shell"
@@ -104,6 +105,7 @@ func (a *app) commands() []*cli.Command {
 		admin.NodeCommand(a.App),
 		admin.ClusterCommand(a.App),
 		data.BackupCommand(a.App),
+		etcdmove.Command(a.App),
 		rolls.Command(a.App),
 		admin.TopCommand(a.App, a.topFault),
 		admin.CheckCommand(a.App),

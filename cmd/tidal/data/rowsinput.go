@@ -3,6 +3,7 @@ package data
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"compress/gzip"
 	"context"
 	"encoding/json"
@@ -11,6 +12,7 @@ import (
 	"io"
 	"slices"
 
+	"tidal/cmd/tidal/dump"
 	"tidal/cmd/tidal/shell"
 )
 
@@ -21,24 +23,29 @@ type loadInput struct {
 	unit string // what the number of such a line is in the user's file: "line" or "row"
 }
 
-// linesOf returns the lines of a load, decompressed, and without the byte order mark that some editors put first. A
-// JSON array of rows, or a page of a scan with such an array in "rows", is read as one line for each row.
-func linesOf(r io.Reader) (loadInput, error) {
+// textOf returns the input of a load decompressed, and as UTF-8 if it begins with a byte order mark.
+func textOf(r io.Reader) (text *bufio.Reader, marked bool, err error) {
 	in := bufio.NewReaderSize(r, loadBytes)
 	if magic, _ := in.Peek(2); string(magic) == "\x1f\x8b" {
-		plain, err := gzip.NewReader(in)
-		if err != nil {
-			return loadInput{}, gzipError(err)
+		plain, bad := gzip.NewReader(in)
+		if bad != nil {
+			return nil, false, gzipError(bad)
 		}
 		in = bufio.NewReaderSize(gzipReader{plain}, loadBytes)
+	}
+	return dump.Unmarked(in)
+}
+
+// linesOf returns the lines of a load in JSON. An array of rows, or a page of a scan with such an array in "rows", is
+// read as one line for each row.
+func linesOf(r io.Reader) (loadInput, error) {
+	in, _, err := textOf(r)
+	if err != nil {
+		return loadInput{}, err
 	}
 	head, err := in.Peek(4096)
 	if err != nil && !errors.Is(err, io.EOF) {
 		return loadInput{}, err
-	}
-	if rest, marked := bytes.CutPrefix(head, []byte(shell.ByteOrderMark)); marked {
-		head = rest
-		_, _ = in.Discard(len(shell.ByteOrderMark)) // it was peeked
 	}
 	rows, err := openArray(in, head)
 	if rows == nil || err != nil {
@@ -70,11 +77,13 @@ func (f readerFunc) Read(p []byte) (int, error) { return f(p) }
 // interruptible returns a reader whose reads end with ctx, also those of a pipe.
 func interruptible(ctx context.Context, r io.Reader) io.Reader {
 	own := make([]byte, loadBytes) // an abandoned read must not write into the caller's buffer
+	var ended error                // a terminal reports the end of its input only once
 	return readerFunc(func(p []byte) (int, error) {
-		if ctx.Err() != nil {
-			return 0, ctx.Err()
+		if err := cmp.Or(ctx.Err(), ended); err != nil {
+			return 0, err
 		}
 		n, err := shell.Interruptible(ctx, func() (int, error) { return r.Read(own[:min(len(p), len(own))]) })
+		ended = err
 		return copy(p, own[:n]), err
 	})
 }

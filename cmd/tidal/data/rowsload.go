@@ -3,15 +3,18 @@ package data
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"strconv"
 
 	"github.com/urfave/cli/v2"
 
+	"tidal/cmd/tidal/dump"
 	"tidal/cmd/tidal/shell"
 	"tidal/node/api"
 	"tidal/node/client"
@@ -23,7 +26,7 @@ const loadBytes = 1 << 20
 func (a *app) rowsLoadCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "load",
-		Usage:     "write rows from a file of JSON lines",
+		Usage:     "write rows from a file of JSON or CSV, or from a dump of Consul or etcd",
 		UsageText: "tidal rows load TABLE FILE|- [--whole]",
 		Description: `A line is {"key":"k","value":"text"}, {"key":"k","value_base64":"…"} or {"key":"k","delete":true}.` +
 			"\nA JSON array of such objects, a page from the HTTP API and the JSON of `tidal rows list` work too, also in\n" +
@@ -31,12 +34,16 @@ func (a *app) rowsLoadCommand() *cli.Command {
 			"batches. If a batch fails, the error names the first line that was not applied.\n" +
 			"With --whole, all lines form one batch of up to " +
 			strconv.Itoa(api.MaxChanges) + " lines and 8 MiB.\n" +
-			"With --idempotency-key, the same file can be loaded again within 15 minutes; each batch is applied once.",
-		Flags: append(rowFlags(), shell.OutputFlag(),
+			"With --idempotency-key, the same file can be loaded again within 15 minutes; each batch is applied once.\n\n" +
+			"CSV, TSV and the output of `consul kv export` and `etcdctl get -w json` are recognised by their content. They\n" +
+			"are validated first, also from a pipe. CSV needs a header with the columns key and value, or the flags below.",
+		Flags: slices.Concat(rowFlags(), []cli.Flag{
+			shell.OutputFlag(),
 			&cli.IntFlag{Name: "batch", Usage: "send `N` lines in each batch, up to " + strconv.Itoa(api.MaxChanges), Value: 1000},
 			&cli.BoolFlag{Name: "whole", Usage: "apply all lines or none"},
 			&cli.StringFlag{Name: "idempotency-key", Usage: "`KEY` that makes this load safe to repeat for 15 minutes"},
-		),
+			&cli.StringFlag{Name: "format", Usage: "read the file as `FORMAT`: json, csv, tsv, consul or etcd", DefaultText: "by its content"},
+		}, csvFlags()),
 		Action: a.rowsLoad,
 	}
 }
@@ -64,6 +71,9 @@ func (a *app) rowsLoad(c *cli.Context) error {
 	if room := api.MaxIdem - len("/") - 19; len(l.key) > room {
 		return shell.Usagef("--idempotency-key of a load has 1 to %d bytes", room)
 	}
+	if l.dump, err = dumpOptions(c); err != nil {
+		return err
+	}
 	in, done, err := a.loadFrom(c.Context, &l)
 	if err != nil {
 		return err
@@ -89,11 +99,12 @@ func (a *app) rowsLoad(c *cli.Context) error {
 		[][]string{{l.table, strconv.Itoa(l.out.Changes), strconv.Itoa(l.out.Batches), shell.OrDash(l.out.Version)}})
 }
 
-// loadFrom opens the input. A regular file is validated completely first.
+// loadFrom opens the input, and returns it as JSON.
 func (a *app) loadFrom(ctx context.Context, l *load) (in io.Reader, done func(), err error) {
 	if l.name == "-" {
 		l.name = "stdin"
-		return a.Stdin, func() {}, nil
+		in, done, err = a.prepare(ctx, l, a.Stdin, nil)
+		return in, done, l.unsent(err)
 	}
 	f, err := shell.Interruptible(ctx, func() (*os.File, error) {
 		f, bad := os.Open(l.name)
@@ -102,15 +113,51 @@ func (a *app) loadFrom(ctx context.Context, l *load) (in io.Reader, done func(),
 	if err != nil {
 		return nil, nil, err
 	}
-	done = func() { _ = f.Close() } // it was only read
+	regular := f
 	if info, bad := f.Stat(); bad == nil && info.Mode()&(os.ModeNamedPipe|os.ModeSocket|os.ModeCharDevice) != 0 && l.name != os.DevNull {
-		return f, done, nil // it can be read only once
+		regular = nil // it can be read only once
 	}
-	if err = a.validate(ctx, l, f); err != nil {
+	in, release, err := a.prepare(ctx, l, f, regular)
+	if err != nil {
+		_ = f.Close() // it was only read
+		return nil, nil, l.unsent(err)
+	}
+	return in, func() {
+		release()
+		_ = f.Close()
+	}, nil
+}
+
+// prepare converts the input if it is not JSON, and validates it completely unless it is JSON from a pipe. file is the
+// input if that can be read twice.
+func (a *app) prepare(ctx context.Context, l *load, r io.Reader, file *os.File) (in io.Reader, done func(), err error) {
+	text, err := l.recognise(interruptible(ctx, r))
+	done = func() {}
+	switch {
+	case err != nil:
+	case l.dump.Format != dump.JSON:
+		file, done, err = a.convert(l, text)
+	case file == nil:
+		return text, done, nil
+	default:
+		_, err = file.Seek(0, io.SeekStart)
+	}
+	if err != nil {
+		return nil, nil, err
+	}
+	if err = a.validate(ctx, l, file); err != nil {
 		done()
-		return nil, nil, shell.WithHint(fmt.Errorf("%s, and nothing was sent: %w", l.name, err), shell.HintOf(err))
+		return nil, nil, err
 	}
-	return f, done, nil
+	return file, done, nil
+}
+
+// unsent describes an error that came before the first batch. It returns nil for nil.
+func (l *load) unsent(err error) error {
+	if err == nil {
+		return nil
+	}
+	return shell.WithHint(fmt.Errorf("%s, and nothing was sent: %w", l.name, err), shell.HintOf(err))
 }
 
 // validate parses a whole file, and returns to its start.
@@ -139,6 +186,7 @@ type load struct {
 	lines       int // limit for a batch
 	whole       bool
 	key         string
+	dump        dump.Options
 	client      *client.Client
 	out         loadOut
 	any         bool   // the input is not empty
@@ -153,7 +201,7 @@ func (l *load) each(r io.Reader, f func(body []byte) error) error {
 	if err != nil {
 		return err
 	}
-	for l.unit = in.unit; ; {
+	for l.unit = cmp.Or(l.unit, in.unit); ; {
 		body, n, err := l.batch(in.Reader)
 		end := errors.Is(err, io.EOF)
 		if err != nil && !end {
