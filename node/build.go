@@ -108,6 +108,7 @@ func (n *node) buildServices() {
 	n.overview = overview.New(overview.Options{
 		Node: c.Node.ID, Metadata: n.cluster.Metadata, Peers: n.cluster.Peers, Placement: n.cluster.Placement, Directory: n.cluster.Directory(),
 		Opened: n.cluster.Metadata.Opened(), Head: n.cluster.Head, Call: n.net.Call, Positions: n.tables.Positions, Events: n.events.Emit,
+		Watches: func(report func(api.TableID, int64, int64)) { n.rows.WatchLoads(report) },
 	})
 	n.cluster.Handle(wire.MethodPositions, n.overview.AnswerPositions)
 	n.scale = scale.New(scale.Options{

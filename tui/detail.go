@@ -22,7 +22,7 @@ func (rd renderer) pane() []line {
 		if t := rd.selectedTable(); t != nil {
 			return rd.tableLines(t, detailWidth, 12)
 		}
-	case viewEvents, viewRolls, viewProblems, viewNode, viewTable:
+	case viewEvents, viewRolls, viewProblems, viewNode, viewTable, viewRows, viewChanges, viewRow:
 	}
 	return []line{}
 }
@@ -242,9 +242,7 @@ func (rd renderer) tableLines(t *api.Table, w, h int) []line {
 		fact("size", plain, "%s in %s rows", size, rows),
 		fact("reads/s", plain, "%s", reads),
 	}
-	if t.History != "" {
-		out = append(out, fact("history", plain, "%s", clean(string(t.History))))
-	}
+	out = slices.Concat(out, activityLines(t), rd.lockLines(w))
 	out = append(out, line{}, rd.replicaHead())
 	for i := range t.Replicas {
 		out = append(out, rd.replicaLine(t, &t.Replicas[i]))

@@ -58,7 +58,8 @@ type feed struct {
 	name     string
 	interval time.Duration
 	wake     chan struct{}
-	changed  func() // called after each new status
+	refocus  chan struct{} // the focus has changed
+	changed  func()        // called after each new status
 	tasks    sync.WaitGroup
 	mu       struct {
 		sync.Mutex
@@ -87,7 +88,7 @@ type counts struct {
 }
 
 func newFeed(src Source, name string, interval time.Duration) *feed {
-	f := &feed{src: src, name: name, interval: interval, wake: make(chan struct{}, 1), changed: func() {}}
+	f := &feed{src: src, name: name, interval: interval, wake: make(chan struct{}, 1), refocus: make(chan struct{}, 1), changed: func() {}}
 	f.mu.nodes = map[string]*polledNode{}
 	f.mu.picture = Picture{Cluster: name, Locals: map[string]Local{}, Tables: map[api.TableID]Series{}}
 	f.mu.picture.statusSlack = max(0, interval-DefaultInterval)

@@ -32,6 +32,8 @@ func (f *fixed) setQuery(q api.TableQuery) {
 	f.page()
 }
 
+func (*fixed) setFocus(focus) {}
+
 // page shows the window that was asked for, as a node does.
 func (f *fixed) page() {
 	if f.p.Status == nil || f.p.Status.Window == nil {
@@ -97,6 +99,9 @@ func sampleTables(n int) []api.Table {
 		}
 		if t.Owner != "" {
 			t.Usage = &api.TableUsage{Rows: uint64(1+i) * 4100, Bytes: uint64(1+i) * 2_300_000, Partial: i == 1, Reads: new(float64(1+i) * 81)}
+		}
+		if i == 0 {
+			t.History, t.Activity = "1h", &api.TableActivity{Revision: 1e9 + 42, Compacted: 1e9, Watches: 12, WatchLag: 2500, Leases: 31, Locks: 2, Waiters: 4}
 		}
 		if i == 3 {
 			t.Replicas[0].Lag = new(int64(120400))

@@ -119,9 +119,27 @@ func (m *model) viewKey(name string) tea.Cmd {
 	case "R":
 		return m.askRoll()
 	default:
-		m.listKey(name)
+		m.tableViewKey(name)
 	}
 	return nil
+}
+
+// tableViewKey handles the keys for the columns and the content of tables.
+func (m *model) tableViewKey(name string) {
+	switch name {
+	case "c":
+		m.activity = m.activity != (m.view == viewTables)
+	case "b":
+		m.browse(viewRows)
+	case "F":
+		m.browse(viewChanges)
+	case "]":
+		m.turnPage(1)
+	case "[":
+		m.turnPage(-1)
+	default:
+		m.listKey(name)
+	}
 }
 
 // listKey handles the keys for sorting and filtering.
@@ -198,7 +216,14 @@ func (m *model) open() {
 		m.openEvent()
 	case viewProblems:
 		m.openProblem()
-	case viewRolls, viewTable:
+	case viewTable:
+		m.browse(viewRows)
+	case viewRows, viewChanges:
+		if e, ok := m.selectedEntry(); ok {
+			m.browser.row = e
+			m.enter(viewRow)
+		}
+	case viewRolls, viewRow:
 	}
 }
 
@@ -233,6 +258,10 @@ func (m *model) copySelected() {
 	case viewEvents:
 		if rows := m.eventRows(); m.events.index < len(rows) {
 			m.yank("event", rows[m.events.index].String())
+		}
+	case viewRows, viewChanges, viewRow:
+		if e, ok := m.selectedEntry(); ok {
+			m.yank("key", clean(e.key)) // it may be pasted into a terminal
 		}
 	case viewRolls:
 		m.yank("roll", m.rollKey(m.rolls.index))
@@ -283,7 +312,9 @@ func (m *model) typeFilter(text string) {
 		_, err = api.ParseFilter(text, api.TableFields())
 	case viewEvents:
 		_, err = api.ParseFilter(text, eventFields())
-	case viewRolls, viewProblems, viewNode, viewTable:
+	case viewRows, viewChanges: // any text is a prefix
+		m.browser.starts, l.key, l.index = nil, "", 0
+	case viewRolls, viewProblems, viewNode, viewTable, viewRow:
 	}
 	if err != nil {
 		m.notify(true, "%s", clean(err.Error()))

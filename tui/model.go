@@ -25,6 +25,7 @@ const (
 type pictureSource interface {
 	snapshot(now time.Time) Picture
 	setQuery(q api.TableQuery)
+	setFocus(to focus)
 }
 
 // model is the bubbletea model. It handles keys and messages, updates the viewState and starts actions. Only
@@ -141,6 +142,12 @@ func (m *model) syncCursors() {
 		m.syncProblems(body - 1)
 	}
 	m.syncTables(body - 1)
+	if m.view == viewRows || m.view == viewChanges {
+		m.syncEntries(body - 2)
+	}
+	if !m.frozen {
+		m.pictures.setFocus(m.focus())
+	}
 	m.detailTop = max(0, min(m.detailTop, len(m.renderer().detail(body))-body))
 }
 

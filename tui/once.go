@@ -96,7 +96,11 @@ func (r *Report) Write(w io.Writer) error {
 		rows = append(rows, m.renderer().tableCells(&s.Tables[i]))
 	}
 	b.WriteByte('\n')
-	writeColumns(&b, tableColumns(), rows)
+	cols := tableColumns()
+	if slices.ContainsFunc(s.Tables, func(t api.Table) bool { return t.Activity != nil }) {
+		cols = append(cols, activityColumns()...)
+	}
+	writeColumns(&b, cols, rows)
 	if win := s.Window; win != nil && win.Matched > len(s.Tables) {
 		fmt.Fprintf(&b, "and %d more tables; --filter chooses among them\n", win.Matched-len(s.Tables))
 	}

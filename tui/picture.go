@@ -44,6 +44,8 @@ type Picture struct {
 	RollsAt time.Time    // arrival time of Rolls, or zero
 	Balance *api.Balance // nil unless replicas move or nodes leave
 
+	content content
+
 	// Time by which the polling intervals of Status and Locals exceed the default. Data stays current that much longer.
 	statusSlack, localSlack time.Duration
 }

@@ -3,6 +3,7 @@ package tui
 import (
 	"context"
 	"encoding/json"
+	"fmt"
 	"math"
 	"os"
 	"os/exec"
@@ -34,6 +35,26 @@ func write(ctx context.Context, src *client.Client, table string, n int) {
 		case <-time.After(time.Duration(wave * float64(40+30*n) * float64(time.Millisecond))):
 		case <-ctx.Done():
 		}
+	}
+}
+
+// coordinate uses the table etcd as an application does: with watches, contended locks and changing rows.
+func coordinate(ctx context.Context, src *client.Client, all *sync.WaitGroup) {
+	for i, name := range []string{"leader", "leader", "leader", "jobs/invoices", "jobs/invoices", "jobs/mail"} {
+		host := "worker-" + strconv.Itoa(i+1)
+		all.Go(func() { _, _ = src.Lock(ctx, "etcd", name, client.LockOptions{Value: []byte(host)}) })
+		all.Go(func() {
+			for range src.Watch(ctx, "etcd", client.WatchOptions{Prefix: "services/"}) {
+				continue
+			}
+		})
+		all.Go(func() {
+			for n := 0; ctx.Err() == nil; n++ {
+				value := fmt.Sprintf(`{"address":"10.0.0.%d:8080","requests":%d}`, 11+i, n*(17+i))
+				_, _ = src.Put(ctx, "etcd", "services/"+host, []byte(value), client.WriteOptions{})
+				<-time.After(time.Duration(900+300*i) * time.Millisecond)
+			}
+		})
 	}
 }
 
@@ -76,6 +97,7 @@ func TestPicturesAreDrawnFromRealCluster(t *testing.T) {
 	f := newFeed(src, "prod", DefaultInterval)
 	f.run(ctx)
 	f.tasks.Go(func() { f.pollRolls(ctx, src) })
+	f.tasks.Go(func() { f.followFocus(ctx) })
 	var writers sync.WaitGroup
 	defer func() {
 		cancel()
@@ -93,6 +115,7 @@ func TestPicturesAreDrawnFromRealCluster(t *testing.T) {
 		}
 		writers.Go(func() { write(ctx, writer, name, i) })
 	}
+	coordinate(ctx, src, &writers)
 	m := screenOf(t, f, "dark", false, 120, 26)
 	m.now = time.Now
 	watch := func(d time.Duration, keys ...string) {
@@ -118,6 +141,13 @@ func TestPicturesAreDrawnFromRealCluster(t *testing.T) {
 	m.press("o", "tab")
 	shoot("top-handover")
 	m.press("esc")
+	watch(time.Second, "2", "/", "etcd", "enter", "g")
+	watch(time.Second)
+	watch(2*time.Second, "enter")
+	shoot("top-history")
+	watch(6*time.Second, "F")
+	shoot("top-changes")
+	m.press("2", "esc")
 	watch(time.Second, "1", "d")
 	shoot("top-drain")
 	m.press("esc")

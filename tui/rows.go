@@ -198,7 +198,7 @@ func tableColumns() []column {
 
 // tableList renders the loaded window of the table list.
 func (rd renderer) tableList(w, h int, fill bool) []string {
-	cols := tableColumns()
+	cols := rd.shownTableColumns()
 	name := 8
 	for i := range rd.p.Status.Tables {
 		name = max(name, width(clean(rd.p.Status.Tables[i].Name)))
@@ -266,7 +266,7 @@ func (rd renderer) tableCells(t *api.Table) []cell {
 		frontier = amount(float64(*t.Frontier))
 	}
 	reads, rows, size := usageTexts(t.Usage)
-	return []cell{
+	return append([]cell{
 		{clean(t.Name), strong},
 		{symbol + " " + string(t.State), st},
 		owner,
@@ -282,7 +282,7 @@ func (rd renderer) tableCells(t *api.Table) []cell {
 		{amount(float64(t.Term)), rest},
 		{frontier, rest},
 		{t.ID.String(), faint},
-	}
+	}, activityCells(t.Activity, rest)...)
 }
 
 // usageTexts formats a table's usage. Incomplete counts begin with ">".

@@ -16,8 +16,11 @@ const (
 	viewEvents
 	viewRolls
 	viewProblems
-	viewNode  // one node
-	viewTable // one table
+	viewNode    // one node
+	viewTable   // one table
+	viewRows    // of a table
+	viewChanges // of a table
+	viewRow     // one row or change
 )
 
 // lists is the number of list views.
@@ -41,6 +44,8 @@ type viewState struct {
 	problems list
 	node     string      // of viewNode
 	table    api.TableID // of viewTable
+	browser  browser
+	activity bool // the list of tables has the columns of history tables
 
 	detailTop int // scroll position of a detail view
 
@@ -72,11 +77,11 @@ func (vs *viewState) query(height int) api.TableQuery {
 	height = max(height, 1)
 	q.Offset = max(0, vs.tables.top-height/2)
 	q.Limit = min(2*height, api.MaxWindow)
-	if vs.view != viewTables && vs.view != viewTable {
+	if vs.top() != viewTables {
 		q.Offset, q.Limit = 0, 0
 	}
 	follow := vs.tables.key
-	if vs.view == viewTable {
+	if vs.view == viewTable || slices.Contains(vs.back, viewTable) {
 		follow = vs.table.String()
 		q.Limit = max(q.Limit, 1)
 	}
@@ -164,7 +169,9 @@ func (vs *viewState) list() *list {
 		return &vs.rolls
 	case viewProblems:
 		return &vs.problems
-	case viewNode, viewTable:
+	case viewRows, viewChanges:
+		return &vs.browser.list
+	case viewNode, viewTable, viewRow:
 	}
 	return nil
 }
@@ -185,7 +192,10 @@ func (vs *viewState) rows() (int, func(int) string) {
 	case viewProblems:
 		rows := vs.problemRows()
 		return len(rows), func(i int) string { return rows[i].key }
-	case viewNode, viewTable:
+	case viewRows, viewChanges:
+		all := vs.entries()
+		return len(all), func(i int) string { return all[i].id() }
+	case viewNode, viewTable, viewRow:
 	}
 	return 0, func(int) string { return "" }
 }
@@ -217,7 +227,7 @@ func (vs *viewState) selectedTable() *api.Table {
 		return vs.tableAt(vs.tableIndex(vs.table.String()))
 	case viewTables:
 		return vs.tableAt(vs.tables.index)
-	case viewNodes, viewEvents, viewRolls, viewProblems, viewNode:
+	case viewNodes, viewEvents, viewRolls, viewProblems, viewNode, viewRows, viewChanges, viewRow:
 	}
 	return nil
 }
@@ -236,7 +246,7 @@ func (vs *viewState) sortable() []string {
 		return nodeColumnsSorted()
 	case viewTables:
 		return api.TableColumns()
-	case viewEvents, viewRolls, viewProblems, viewNode, viewTable:
+	case viewEvents, viewRolls, viewProblems, viewNode, viewTable, viewRows, viewChanges, viewRow:
 	}
 	return nil
 }
@@ -246,7 +256,7 @@ func (vs *viewState) top() view {
 	switch vs.view {
 	case viewNode:
 		return viewNodes
-	case viewTable:
+	case viewTable, viewRows, viewChanges, viewRow:
 		return viewTables
 	case viewNodes, viewTables, viewEvents, viewRolls, viewProblems:
 	}

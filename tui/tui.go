@@ -71,6 +71,7 @@ func Run(ctx context.Context, o Options) error {
 	f.changed = func() { program.Send(newMsg{}) }
 	f.run(ctx)
 	f.tasks.Go(func() { f.pollMoves(ctx) })
+	f.tasks.Go(func() { f.followFocus(ctx) })
 	if o.Journal != nil {
 		f.tasks.Go(func() { f.pollRolls(ctx, o.Journal) })
 	}

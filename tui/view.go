@@ -270,6 +270,9 @@ func (rd renderer) tabs() line {
 			name = clean(t.Name)
 		}
 		l.add(strong, "%s", name)
+	case viewRows, viewChanges, viewRow:
+		l.add(faint, "  %s ", rd.th.glyph("›", ">"))
+		l.add(strong, "%s", clean(rd.browser.table))
 	case viewNodes, viewTables, viewEvents, viewRolls, viewProblems:
 	}
 	if x := rd.list(); x != nil && x.filter != "" {
@@ -332,7 +335,7 @@ func (rd renderer) footerKeys() []string {
 	case viewNodes:
 		keys = []string{"enter open", "/ filter", "s sort", "r reverse", "d drain", "u undrain", "R roll"}
 	case viewTables:
-		keys = []string{"enter open", "/ filter", "s sort", "r reverse", "o hand over"}
+		keys = []string{"enter open", "/ filter", "s sort", "c columns", "r reverse", "b rows", "F follow", "o hand over"}
 	case viewEvents:
 		keys = []string{"enter go there", "/ filter"}
 	case viewRolls:
@@ -342,7 +345,13 @@ func (rd renderer) footerKeys() []string {
 	case viewNode:
 		keys = []string{"enter its tables", "d drain", "u undrain", "esc back"}
 	case viewTable:
-		keys = []string{"f scale", "o hand over", "esc back"}
+		keys = []string{"b rows", "F follow", "f scale", "o hand over", "esc back"}
+	case viewRows:
+		keys = []string{"enter open", "/ prefix", "F follow", "esc back"}
+	case viewChanges:
+		keys = []string{"enter open", "/ prefix", "b rows", "esc back"}
+	case viewRow:
+		keys = []string{"esc back"}
 	}
 	if rd.view != viewProblems && len(rd.p.problems()) > 0 {
 		keys = append([]string{"! problems"}, keys...)
@@ -389,7 +398,9 @@ func (rd renderer) body(h int) []string {
 		out = rd.rollList(w, h)
 	case viewProblems:
 		out = rd.problemList(w, h)
-	case viewNode, viewTable:
+	case viewRows, viewChanges:
+		out = rd.entryList(w, h)
+	case viewNode, viewTable, viewRow:
 		return rd.lines(rd.detail(h), h)
 	}
 	if pane == nil {
@@ -407,7 +418,7 @@ func (rd renderer) body(h int) []string {
 	return out
 }
 
-// detail renders the whole detail view of a node or table, which may exceed h lines.
+// detail renders the whole detail view of a node, a table or a row, which may exceed h lines.
 func (rd renderer) detail(h int) []line {
 	switch {
 	case rd.p.Status == nil:
@@ -415,6 +426,8 @@ func (rd renderer) detail(h int) []line {
 		return rd.nodeDetail(rd.w)
 	case rd.view == viewTable:
 		return rd.tableDetail(rd.w, h)
+	case rd.view == viewRow:
+		return rd.rowDetail(rd.w)
 	}
 	return nil
 }

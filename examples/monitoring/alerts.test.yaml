@@ -17,6 +17,29 @@ tests:
         eval_time: 25h30m
         exp_samples: [{labels: '{alertname="TidalNotScraped"}', value: 1}]
 
+  - name: history tables stay above their limits, beside others that exceed them briefly or not at all
+    interval: 5m
+    input_series:
+      - {series: 'up{job="tidal"}', values: 1x80}
+      - {series: 'tidal_watch_lag_revisions{job="tidal",instance="slow"}', values: 10001x80}
+      - {series: 'tidal_watch_lag_revisions{job="tidal",instance="fast"}', values: 0x74 50000 0x5}
+      - {series: 'tidal_table_leases_max{job="tidal",instance="a"}', values: 800001x80}
+      - {series: 'tidal_table_leases_max{job="tidal-two",instance="a"}', values: 500000x80}
+      - {series: 'tidal_table_leases_max{job="tidal-two",instance="b"}', values: 500000x80}
+      - {series: 'tidal_lock_waiters{job="tidal",instance="a"}', values: 600x80}
+      - {series: 'tidal_lock_waiters{job="tidal",instance="b"}', values: 600x80}
+      - {series: 'tidal_tables_closed{job="tidal",instance="a"}', values: 1x40 0x40}
+      - {series: 'tidal_tables_closed{job="tidal",instance="b"}', values: 0x40 1x40}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 5m, exp_samples: []}
+      - expr: *firing
+        eval_time: 6h15m
+        exp_samples:
+          - {labels: '{alertname="TidalWatchLag",job="tidal",instance="slow"}', value: 1}
+          - {labels: '{alertname="TidalLeasesNearLimit",job="tidal"}', value: 1}
+          - {labels: '{alertname="TidalLockWaiters",job="tidal"}', value: 1}
+          - {labels: '{alertname="TidalTableClosed",job="tidal"}', value: 1}
+
   - name: backups stop, or never succeed
     interval: 5m
     input_series:

@@ -33,6 +33,38 @@ groups:
           summary: "A replica of {{ $labels.job }} is {{ $value }} entries behind"
           description: "Find it in `tidal top`, and check the disk and network of its node."
 
+      - alert: TidalWatchLag
+        expr: tidal_watch_lag_revisions > 10000
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "A watch on {{ $labels.instance }} is {{ $value }} revisions behind"
+          description: "`tidal top --sort=-behind` names the table. Its client reads too slowly, and loses the watch at a compaction."
+
+      - alert: TidalLeasesNearLimit
+        expr: max by (job) (tidal_table_leases_max) > 800000
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "A table of {{ $labels.job }} has {{ $value }} of at most 1,000,000 leases"
+          description: "`tidal top --sort=-leases` names the table. Shorten the TTLs, or let rows share a lease."
+
+      - alert: TidalLockWaiters
+        expr: sum by (job) (tidal_lock_waiters) > 1000
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} clients of {{ $labels.job }} wait for locks"
+          description: "`tidal top --sort=-waiters` names the table, and enter shows the holders. Check whether one is stuck."
+
+      - alert: TidalTableClosed
+        expr: sum by (job) (tidal_tables_closed) > 0
+        for: 6h
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} tables of {{ $labels.job }} are closed to clients"
+          description: "Finish the import or the restore by repeating its command, or drop the table."
+
       - alert: TidalNodeDown
         expr: up{job=~"tidal.*"} == 0
         for: 5m

@@ -46,6 +46,8 @@ type Table struct {
 	P99 *float64 `json:"write_p99_seconds,omitempty"`
 	// Usage is absent while the owner has not reported it.
 	Usage *TableUsage `json:"usage,omitempty"`
+	// Activity is absent for a table without history, and while the owner has not reported it.
+	Activity *TableActivity `json:"activity,omitempty"`
 }
 
 // TableList is the response of GET /v1/tables.

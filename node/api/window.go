@@ -46,7 +46,10 @@ func TableFields() []string { return append(TableColumns()[1:], "node") }
 
 // TableColumns returns the sort keys of a window. A leading minus reverses the order.
 func TableColumns() []string {
-	return []string{"name", "state", "owner", "place", "term", "frontier", "lag", "writes", "p99", "reads", "rows", "size", "replicas", "id"}
+	return []string{
+		"name", "state", "owner", "place", "term", "frontier", "lag", "writes", "p99", "reads", "rows", "size", "replicas", "id",
+		"revision", "watches", "behind", "leases", "locks", "waiters",
+	}
 }
 
 // TableQuery selects the tables of GET /cluster/status.

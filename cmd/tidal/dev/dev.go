@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -26,6 +27,7 @@ type app struct{ shell.App }
 const (
 	contextName = "dev"    // name of the context, and of the cluster
 	sampleTable = "sample" // created with a few rows
+	etcdTable   = "etcd"   // the keyspace of etcd's clients
 
 	readyTimeout = 60 * time.Second
 	stopTimeout  = 60 * time.Second
@@ -39,9 +41,9 @@ func Command(sh shell.App) *cli.Command {
 		Name:      "dev",
 		Usage:     "run a cluster on this machine to try things out",
 		UsageText: "tidal dev --dir DIR [--nodes 3] [--detach]\ntidal dev status --dir DIR\ntidal dev stop --dir DIR",
-		Description: "Creates certificates, starts a process for each node, and creates the table sample and the context dev. A\n" +
-			"second run on the same DIR restarts the cluster with its data. Without --detach, the nodes run until\n" +
-			"Ctrl-C.",
+		Description: "Creates certificates, starts a process for each node, and creates the tables sample and etcd and the\n" +
+			"context dev. A second run on the same DIR restarts the cluster with its data. Without --detach, the nodes\n" +
+			"run until Ctrl-C.",
 		Flags: []cli.Flag{
 			dir,
 			&cli.IntFlag{Name: "nodes", Usage: "run `N` nodes, 1 to 5", Value: 3},
@@ -131,7 +133,7 @@ func (a *app) start(ctx context.Context, f *fleet) error {
 	return nil
 }
 
-// setUp waits for the nodes, creates the sample table and the context, and prints the first steps.
+// setUp waits for the nodes, creates the tables and the context, and prints the first steps.
 func (a *app) setUp(ctx context.Context, f *fleet) error {
 	to := shell.Target{ClusterContext: f.context()}
 	cl, err := to.Connect()
@@ -144,6 +146,10 @@ func (a *app) setUp(ctx context.Context, f *fleet) error {
 	}
 	if err = fillSample(ctx, cl); err != nil {
 		return fmt.Errorf("make table %s: %w", sampleTable, err)
+	}
+	etcdAdvice, err := createEtcdTable(ctx, cl, f.context())
+	if err != nil {
+		return fmt.Errorf("make table %s: %w", etcdTable, err)
 	}
 	path, err := a.ContextsPath()
 	if err != nil {
@@ -170,7 +176,35 @@ func (a *app) setUp(ctx context.Context, f *fleet) error {
 	}
 	a.Notef("table %s is there, and context %s in %s. Try:", sampleTable, name, path)
 	a.Notef("  tidal tables list%s\n  tidal rows get %s hello%s\n  tidal status%s", pick, sampleTable, pick, pick)
+	a.Notef("%s", etcdAdvice)
 	return nil
+}
+
+// createEtcdTable creates the table of etcd's clients, and returns advice on its use. The directory of an earlier release
+// may have a lower feature level, or a table of that name without history.
+func createEtcdTable(ctx context.Context, cl *client.Client, c shell.ClusterContext) (advice string, _ error) {
+	t, err := cl.Table(ctx, etcdTable)
+	if api.CodeOf(err) == api.CodeTableNotFound {
+		t, _, err = cl.PutTable(ctx, etcdTable, api.TableSettings{History: "1h"})
+	}
+	switch refusal, answered := errors.AsType[*api.Error](err); {
+	case answered && refusal.Outcome() == api.OutcomeDone:
+		return "etcd's clients have no table: " + refusal.Error(), nil
+	case err != nil:
+		return "", err
+	case t.History == "":
+		return fmt.Sprintf("table %s serves etcd's clients after `tidal tables history %[1]s 1h`", etcdTable), nil
+	}
+	return fmt.Sprintf("table %s serves etcd's clients:\n  etcdctl --endpoints %s --cacert %s --cert %s --key %s put hello world",
+		etcdTable, strings.Join(c.Endpoints, ","), shellWord(c.CA), shellWord(c.Cert), shellWord(c.Key)), nil
+}
+
+// shellWord quotes a path if a shell would change it.
+func shellWord(path string) string {
+	if regexp.MustCompile(`^[\w./-]+$`).MatchString(path) {
+		return path
+	}
+	return "'" + strings.ReplaceAll(path, "'", `'\''`) + "'"
 }
 
 // fillSample creates and fills the sample table. An existing table is left alone, since it may

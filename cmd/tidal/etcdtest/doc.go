@@ -7,5 +7,6 @@
 //   - differ compares the responses to random requests with etcd's.
 //   - robust checks histories with etcd's robustness validator while nodes are rolled and killed.
 //   - change counts the errors of clients that never retry during planned changes, for tidal and for etcd.
+//     It also moves a kube-apiserver from etcd to tidal and back.
 //   - etcdctl and patroni run those programs.
 package etcdtest

@@ -149,6 +149,11 @@ func (s *Service) Watch(c Caller, o watch.Options) (*watch.Stream, error) {
 // Watches returns the number of open watches.
 func (s *Service) Watches() int64 { return s.watches.Watches() }
 
+// WatchLoads reports the watches that this node serves, as watch.Hub.Loads does.
+func (s *Service) WatchLoads(report func(table api.TableID, watches, lag int64)) {
+	s.watches.Loads(report)
+}
+
 // poll implements watch.Source. A feed serves all of a table's watchers, so the node polls in its own name.
 func (s *Service) poll(ctx context.Context, t watch.Table, p history.Poll) (*history.Answer, error) {
 	return s.pollAs(ctx, api.Principal{Name: "node/" + s.o.Node, Role: api.RoleReader}, t, p)

@@ -275,11 +275,9 @@ func (r *Reader) Leases(q history.LeaseRequest, elapsed time.Duration) (list []h
 // LockRows returns the rows that are named after their leases, as the contenders of a lock are.
 func (r *Reader) LockRows() (rows []history.Row, err error) {
 	var names []string
-	var suffix []byte
 	err = scan(r.src, bytes.Clone(r.start(SubAttached)), r.end(SubAttached), func(key, _ []byte) error {
-		id, name := binary.BigEndian.Uint64(key[prefixBytes:]), key[prefixBytes+8:]
-		if suffix = strconv.AppendUint(append(suffix[:0], '/'), id, 16); bytes.HasSuffix(name, suffix) {
-			names = append(names, string(name))
+		if _, ok := LockName(key); ok {
+			names = append(names, string(key[prefixBytes+8:]))
 		}
 		return nil
 	})
@@ -291,4 +289,10 @@ func (r *Reader) LockRows() (rows []history.Row, err error) {
 		})
 	}
 	return rows, explain(Outcome{}, err)
+}
+
+// LockName returns the lock for which the row of a key in SubAttached contends, if the row is named after its lease.
+func LockName(attached []byte) (name []byte, ok bool) {
+	suffix := strconv.AppendUint(append(make([]byte, 0, 17), '/'), binary.BigEndian.Uint64(attached[prefixBytes:]), 16)
+	return bytes.CutSuffix(attached[prefixBytes+8:], suffix)
 }

@@ -50,6 +50,8 @@ type Options struct {
 	Call func(ctx context.Context, node string, method wire.Method, payload []byte) ([]byte, error)
 	// Positions calls f for each replica on this node, in the order of the table ids.
 	Positions func(f func(owner.Position))
+	// Watches calls f for each table that is watched on this node, with the lag of the slowest watch in revisions.
+	Watches func(f func(table api.TableID, watches, lag int64))
 	// Events receives the changes. It must not block.
 	Events func(api.Event)
 }

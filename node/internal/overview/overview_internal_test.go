@@ -104,14 +104,40 @@ func TestWindowShowsOwnersSizeAndAllReads(t *testing.T) {
 	}
 }
 
+func TestWindowShowsOwnersRevisionAndTheWatchesOfAllNodes(t *testing.T) {
+	c := manyTables(3)
+	nodes := c.samples.last[len(c.samples.last)-1].nodes
+	nodes["a"] = nodeReport{activity: activities{2: {Revision: 5}, 3: {Revision: 8, Leases: 9, Watches: 2, WatchLag: 7}, 4: {Watches: 1}}}
+	nodes["b"] = nodeReport{activity: activities{3: {Revision: 9, Leases: 1, Watches: 3, WatchLag: 1}}}
+	s, err := c.Window(t.Context(), api.TableQuery{Sort: "-behind", Limit: 3}, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i, want := range []*api.TableActivity{{Revision: 9, Leases: 1, Watches: 5, WatchLag: 7}, {Revision: 5}, nil} {
+		if got := s.Tables[i].Activity; !reflect.DeepEqual(got, want) {
+			t.Errorf("row %d: %+v, want %+v", i, got, want)
+		}
+	}
+}
+
+func FuzzActivities(f *testing.F) {
+	f.Add(appendActivities(nil, activities{2: {Revision: 7, Closed: true}, 9: {Watches: 1}}))
+	f.Fuzz(func(t *testing.T, b []byte) {
+		all, err := readActivities(b)
+		if again, failed := readActivities(appendActivities(nil, all)); err == nil && (failed != nil || !reflect.DeepEqual(again, all)) {
+			t.Errorf("%v is read back as %v: %v", all, again, failed)
+		}
+	})
+}
+
 func FuzzUsages(f *testing.F) {
 	f.Add(appendUsages(nil, usages{2: {Rows: 7, Bytes: 90, Reads: new(2.5)}, 9: {Partial: true}}))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		all, err := readUsages(b)
+		all, _, err := readUsages(b)
 		if err != nil {
 			return
 		}
-		if again, err := readUsages(appendUsages(nil, all)); err != nil || len(again) != len(all) {
+		if again, _, err := readUsages(appendUsages(nil, all)); err != nil || len(again) != len(all) {
 			t.Errorf("%d usages are read back as %d: %v", len(all), len(again), err)
 		}
 	})
@@ -237,18 +263,20 @@ func TestIndexFollowsItsSources(t *testing.T) {
 // This test checks the round trip of a node's report.
 func TestReportSurvivesRoundTrip(t *testing.T) {
 	s := nodeReport{
-		all:   []position{{table: 2, commit: 7, applied: 5}, {table: 1 << 60, commit: 1 << 50, applied: 1}},
-		p99:   map[api.TableID]time.Duration{2: 1500 * time.Microsecond, 1 << 60: time.Hour},
-		usage: usages{2: {Rows: 7, Bytes: 1 << 40, Reads: new(2.5)}, 1 << 60: {Partial: true}},
+		all:      []position{{table: 2, commit: 7, applied: 5}, {table: 1 << 60, commit: 1 << 50, applied: 1}},
+		p99:      map[api.TableID]time.Duration{2: 1500 * time.Microsecond, 1 << 60: time.Hour},
+		usage:    usages{2: {Rows: 7, Bytes: 1 << 40, Reads: new(2.5)}, 1 << 60: {Partial: true}},
+		activity: activities{2: {Revision: 1 << 40, Compacted: 2, Watches: 3, WatchLag: 4, Leases: 5, Locks: 6, Waiters: 7}, 9: {Closed: true}},
 	}
 	b := appendReport(nil, s)
 	got, err := readReport(append(b, "later"...))
 	if err != nil || !reflect.DeepEqual(got, s) {
 		t.Errorf("%v: %+v", err, got)
 	}
-	released := len(b) - len(appendUsages(nil, s.usage)) // release 0.1.0 ends here
+	second := len(b) - len(appendActivities(nil, s.activity)) // release 0.2.0 ends here
+	first := second - len(appendUsages(nil, s.usage))         // and 0.1.0 here
 	for n := range b {
-		if _, err := readReport(b[:n]); (err == nil) != (n == released) {
+		if _, err := readReport(b[:n]); (err == nil) != (n == first || n == second) {
 			t.Errorf("cut at %d of %d bytes: %v", n, len(b), err)
 		}
 	}

@@ -47,7 +47,8 @@ type nodeReport struct {
 	all []position                    // in the order of the tables
 	p99 map[api.TableID]time.Duration // write latency of owned tables with recent writes
 
-	usage usages
+	usage    usages
+	activity activities
 }
 
 // frontier is the highest commit index that any node reports for a table.
@@ -193,15 +194,23 @@ func highest(nodes map[string]nodeReport) []frontier {
 
 // localReport returns the positions of this node's replicas.
 func (ov *Overview) localReport() nodeReport {
-	s := nodeReport{all: make([]position, 0, ov.samples.held.Load()), p99: map[api.TableID]time.Duration{}, usage: usages{}}
+	s := nodeReport{all: make([]position, 0, ov.samples.held.Load()), p99: map[api.TableID]time.Duration{}, usage: usages{}, activity: activities{}}
 	ov.o.Positions(func(p owner.Position) {
 		s.all = append(s.all, position{table: p.Table, commit: p.Commit, applied: p.Applied})
 		if p.Usage != nil {
 			s.usage[p.Table] = p.Usage
 		}
+		if p.Activity != nil {
+			s.activity[p.Table] = *p.Activity
+		}
 		if p.WriteP99 > 0 {
 			s.p99[p.Table] = p.WriteP99
 		}
+	})
+	ov.o.Watches(func(table api.TableID, watches, lag int64) {
+		a := s.activity[table]
+		a.Watches, a.WatchLag = watches, lag
+		s.activity[table] = a
 	})
 	ov.samples.held.Store(int64(len(s.all)))
 	return s
@@ -227,7 +236,7 @@ func appendReport(b []byte, s nodeReport) []byte {
 		b = wire.AppendUvarint(b, uint64(s.p99[id].Microseconds()))
 		last = id
 	}
-	return appendUsages(b, s.usage)
+	return appendActivities(appendUsages(b, s.usage), s.activity)
 }
 
 // readReport decodes the output of appendReport. It ignores trailing data from later releases.
@@ -247,7 +256,10 @@ func readReport(b []byte) (nodeReport, error) {
 	}
 	err := r.Err()
 	if err == nil {
-		s.usage, err = readUsages(r.Rest())
+		s.usage, b, err = readUsages(r.Rest())
+	}
+	if err == nil {
+		s.activity, err = readActivities(b)
 	}
 	return s, err
 }

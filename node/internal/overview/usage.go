@@ -18,7 +18,7 @@ const (
 	usageHasReads
 )
 
-// appendUsages appends the last section of a node's positions. Release 0.1.0 skips it.
+// appendUsages appends a section of a node's positions. Release 0.1.0 skips it.
 func appendUsages(b []byte, all usages) []byte {
 	b = wire.AppendUvarint(b, uint64(len(all)))
 	last := api.TableID(0)
@@ -40,10 +40,10 @@ func appendUsages(b []byte, all usages) []byte {
 }
 
 // readUsages reads the section that appendUsages wrote. Release 0.1.0 sends none.
-func readUsages(b []byte) (usages, error) {
-	all := usages{}
+func readUsages(b []byte) (all usages, rest []byte, _ error) {
+	all = usages{}
 	if len(b) == 0 {
-		return all, nil
+		return all, nil, nil
 	}
 	r, last := wire.NewReader(b), api.TableID(0)
 	for range r.Count("measured tables", 5) {
@@ -55,7 +55,10 @@ func readUsages(b []byte) (usages, error) {
 		}
 		all[last] = u
 	}
-	return all, r.Err()
+	if err := r.Err(); err != nil {
+		return nil, nil, err
+	}
+	return all, r.Rest(), nil
 }
 
 // addUsage fills in the size of the table as its owner counted it, and the reads of all replicas.

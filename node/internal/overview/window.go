@@ -35,6 +35,7 @@ type tableRow struct {
 	rows, bytes  float64
 	partial      bool // rows and bytes are lower bounds
 	reads        float64
+	activity     *api.TableActivity // nil: no history, or unknown
 	voters       int
 	usable       int // voters that can take a write
 	full         int // voters that are unusable only because of a full disk
@@ -144,6 +145,7 @@ func (ov *Overview) takeSnapshot(now time.Time) *snapshot {
 		x := &p.tables[i]
 		p.window.Unknown += scan.table(x, i)
 		x.addUsage(positionsOf(newest))
+		x.addActivity(positionsOf(newest))
 		p.addFaults(x)
 		if !math.IsNaN(x.lag) && !(x.lag <= lag) {
 			lag = x.lag
@@ -290,6 +292,9 @@ func compareBy(column string, down bool) func(a, b *tableRow) int {
 	case "id":
 		return number(func(x *tableRow) float64 { return float64(x.table.ID) })
 	}
+	if of := activityColumn(column); of != nil {
+		return number(of)
+	}
 	return text(func(x *tableRow) string { return x.table.Name })
 }
 
@@ -329,6 +334,9 @@ func (x *tableRow) field(name string) api.Field {
 	case "replicas":
 		return number(float64(len(x.table.Replicas)))
 	}
+	if of := activityColumn(name); of != nil {
+		return number(of(x))
+	}
 	return api.NoNumber(x.table.ID.String())
 }
 
@@ -352,7 +360,7 @@ func (ov *Overview) describe(x *tableRow, of map[string]nodeReport) api.Table {
 	t := api.Table{
 		Name: x.table.Name, ID: x.table.ID, Owner: x.index.name(x.owner), Term: x.term, Place: x.index.name(x.place), State: x.state,
 		Writes: optionalFloat(x.writes), P99: optionalFloat(x.p99), Replicas: ov.o.Metadata.View().Replicas(x.table), Moving: x.table.MoveReason(), Usage: x.usage(),
-		History: x.table.History.Public(),
+		History: x.table.History.Public(), Activity: x.activity,
 	}
 	if n := optionalInt(x.frontier); n != nil {
 		u := uint64(*n)
@@ -407,8 +415,16 @@ func optionalFloat(n float64) *float64 {
 // Summary counts all tables by state and finds the largest lag. Unlike Window it queries the other
 // nodes at most once, so that a periodic scrape does not keep sampling active.
 func (ov *Overview) Summary(ctx context.Context) api.Window {
-	if newest, _ := ov.samples.pair(time.Now()); newest == nil {
-		ov.samples.add(ov.collectOnce(ctx))
-	}
+	ov.recentSample(ctx)
 	return ov.snapshot(time.Now()).window
+}
+
+// recentSample returns the newest sample, and takes one if none is recent.
+func (ov *Overview) recentSample(ctx context.Context) *sample {
+	newest, _ := ov.samples.pair(time.Now())
+	if newest == nil {
+		newest = ov.collectOnce(ctx)
+		ov.samples.add(newest)
+	}
+	return newest
 }

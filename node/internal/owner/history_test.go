@@ -166,6 +166,26 @@ func TestRowRequestsOfAHistoryTableReturnLargeValues(t *testing.T) {
 	})
 }
 
+func TestOwnerCountsLocksAndTheirWaiters(t *testing.T) {
+	withHistory(t, owner.Options{}, 0, func(c *testCluster, a *node) {
+		check := func(want api.TableActivity) {
+			<-time.After(time.Second) // the least time between two steps
+			a.tables.Positions(func(p owner.Position) {
+				if want.Compacted = p.Activity.Compacted; *p.Activity != want {
+					c.Errorf("%+v, want %+v", *p.Activity, want)
+				}
+			})
+		}
+		for _, id := range []history.LeaseID{10, 11} {
+			a.must(api.OpGrant, leaseOf(id, 60))
+		}
+		a.must(api.OpTxn, txnOf(putOp("x/a", "", 10), putOp("x/b", "", 11), putOp("y/a", "", 10), putOp("z/a", "", 11), putOp("z/b", "", 0)))
+		check(api.TableActivity{Revision: 2, Leases: 2, Locks: 2, Waiters: 1})
+		a.must(api.OpRevoke, leaseOf(10, 0))
+		check(api.TableActivity{Revision: 3, Leases: 1, Locks: 1})
+	})
+}
+
 func TestRepeatedTransactionGetsTheSameAnswerFromTheNextOwner(t *testing.T) {
 	withHistory(t, owner.Options{}, 0, func(c *testCluster, a *node) {
 		a.must(api.OpTxn, txnOf(putOp("a", "1", 0), putOp("b", "1", 0)))

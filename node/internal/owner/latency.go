@@ -138,8 +138,9 @@ func (t *Tables) writeP99(r *replica, span int64) time.Duration {
 type Position struct {
 	Table           api.TableID
 	Commit, Applied uint64
-	WriteP99        time.Duration   // p99 write latency; 0: no recent write
-	Usage           *api.TableUsage // nil: not measured
+	WriteP99        time.Duration      // p99 write latency; 0: no recent write
+	Usage           *api.TableUsage    // nil: not measured
+	Activity        *api.TableActivity // without watches; nil unless this node owns the table, and it has history
 }
 
 // Positions calls f for each replica here, in the order of the tables' ids.
@@ -147,6 +148,9 @@ func (t *Tables) Positions(f func(Position)) {
 	t.measure(time.Now())
 	span := t.spanAt(time.Now())
 	for _, r := range t.ordered() {
-		f(Position{Table: r.info.ID, Commit: r.gauge.Commit.Load(), Applied: r.gauge.Applied.Load(), WriteP99: t.writeP99(r, span), Usage: r.usage.published.Load()})
+		f(Position{
+			Table: r.info.ID, Commit: r.gauge.Commit.Load(), Applied: r.gauge.Applied.Load(), WriteP99: t.writeP99(r, span),
+			Usage: r.usage.published.Load(), Activity: r.activity(),
+		})
 	}
 }

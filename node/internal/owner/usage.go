@@ -38,6 +38,8 @@ type usage struct {
 	running  *rowCount // nil between two counts
 	complete *rowCount // nil until the first count ends
 	due      time.Time // earliest start of the next count
+
+	locks lockUsage
 }
 
 // rowCount is one pass over the rows of a table.
@@ -66,7 +68,9 @@ func (t *Tables) measure(now time.Time) {
 		switch s := r.state.Load(); {
 		case s == nil || !s.Owns:
 			r.usage.running, r.usage.complete = nil, nil
+			r.usage.locks.reset()
 		case budget > 0:
+			budget -= r.countLocks(t.o.DB, now, budget/2+1)
 			budget -= r.countRows(t.o.DB, now, budget)
 			m.next = i + 1
 		}

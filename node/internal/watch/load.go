@@ -1,0 +1,41 @@
+package watch
+
+import (
+	"maps"
+	"slices"
+
+	"tidal/node/api"
+)
+
+// Loads calls report for each watched table, with its number of watches and the revisions that the slowest one is behind
+// the feed. Nothing is counted between two calls.
+func (h *Hub) Loads(report func(table api.TableID, watches, lag int64)) {
+	h.mu.Lock()
+	feeds := slices.Collect(maps.Values(h.feeds))
+	h.mu.Unlock()
+	for _, f := range feeds {
+		if watches, lag := f.load(); watches > 0 {
+			report(f.table.ID, watches, lag)
+		}
+	}
+}
+
+func (f *feed) load() (watches, lag int64) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	count := func(set watchers) {
+		watches += int64(len(set))
+		for w := range set {
+			if w.pending {
+				lag = max(lag, f.ring.head+1-w.next)
+			}
+		}
+	}
+	for _, set := range f.index.keys {
+		count(set)
+	}
+	for _, set := range f.index.spans {
+		count(set)
+	}
+	return watches, lag
+}

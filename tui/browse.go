@@ -1,0 +1,223 @@
+package tui
+
+import (
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// browser is the state of the views of a table's rows and changes.
+type browser struct {
+	list // its filter is the prefix of the keys
+
+	table  string
+	starts []string // the keys before the pages that were turned to
+	row    entry    // of viewRow
+}
+
+// focus returns the content that the view needs. An open row keeps that of its list.
+func (vs *viewState) focus() focus {
+	v, b := vs.view, &vs.browser
+	if v == viewRow {
+		v = vs.back[len(vs.back)-1]
+	}
+	switch t := vs.selectedTable(); {
+	case v == viewRows && len(b.starts) > 0:
+		return focus{view: v, table: b.table, prefix: b.filter, after: b.starts[len(b.starts)-1]}
+	case v == viewRows, v == viewChanges:
+		return focus{view: v, table: b.table, prefix: b.filter}
+	case v == viewTable && t != nil && t.Activity != nil && t.Activity.Locks > 0:
+		return focus{view: v, table: t.Name}
+	}
+	return focus{}
+}
+
+// content returns what has been read for the view.
+func (vs *viewState) content() content {
+	if vs.p.content.focus != vs.focus() {
+		return content{}
+	}
+	return vs.p.content
+}
+
+// entries returns the rows by their keys, or the changes with the newest first.
+func (vs *viewState) entries() []entry {
+	all := vs.content().entries
+	if vs.view == viewChanges {
+		all = slices.Clone(all[max(0, len(all)-changesHeld):])
+		slices.Reverse(all)
+	}
+	return all
+}
+
+// id identifies an entry in its list.
+func (e *entry) id() string {
+	if e.at.IsZero() {
+		return e.key
+	}
+	return e.version.String() + " " + e.key
+}
+
+func (m *model) syncEntries(height int) {
+	all := m.entries()
+	m.browser.sync(len(all), height, func(id string) (int, bool) {
+		i := slices.IndexFunc(all, func(e entry) bool { return e.id() == id })
+		return i, i >= 0
+	}, func(i int) string { return all[i].id() })
+}
+
+// browse shows the rows or the changes of the selected table, or changes between the two.
+func (m *model) browse(v view) {
+	switch t := m.selectedTable(); {
+	case m.view == viewRows || m.view == viewChanges:
+		m.view, m.browser = v, browser{table: m.browser.table, list: list{filter: m.browser.filter}}
+	case t != nil:
+		m.browser = browser{table: t.Name}
+		m.enter(v)
+	}
+}
+
+// turnPage goes to the next page of rows, or to the previous one.
+func (m *model) turnPage(by int) {
+	switch b := &m.browser; {
+	case m.view != viewRows:
+		return
+	case by > 0 && m.content().next != "":
+		b.starts = append(b.starts, m.content().next)
+	case by < 0 && len(b.starts) > 0:
+		b.starts = b.starts[:len(b.starts)-1]
+	default:
+		return
+	}
+	m.browser.key, m.browser.index = "", 0
+}
+
+// selectedEntry returns the entry under the cursor, or the one that is shown.
+func (vs *viewState) selectedEntry() (entry, bool) {
+	if vs.view == viewRow {
+		return vs.browser.row, true
+	}
+	if all := vs.entries(); vs.browser.index < len(all) {
+		return all[vs.browser.index], true
+	}
+	return entry{}, false
+}
+
+// excerpt escapes no more of a text than w cells can show.
+func excerpt(text string, w int) string { return clean(text[:min(len(text), 8*max(w, 1))]) }
+
+// entryList renders the rows or the changes of a table.
+func (rd renderer) entryList(w, h int) []string {
+	c, all, key := rd.content(), rd.entries(), len("KEY")
+	for i := range all {
+		key = max(key, width(excerpt(all[i].key, w/2)))
+	}
+	key = min(key, max(w*2/5, 8))
+	cols := []column{{title: "KEY", width: key}, {title: "VERSION", width: 11, rank: 2}, {title: "SIZE", width: 6, right: true, rank: 1}}
+	if rd.view == viewChanges {
+		cols = append(cols, column{title: "TIME", width: 8, rank: 1})
+	}
+	chosen, widths := choose(cols, w-w/4, key)
+	rest := w - gutter
+	for _, n := range widths {
+		rest -= n + gap
+	}
+	if rest > 0 {
+		chosen, widths = append(chosen, len(cols)), append(widths, rest)
+	}
+	cols = append(cols, column{title: "VALUE"})
+	out := []string{rd.th.draw(rd.th.heading(cols, chosen, widths, ""), w, false)}
+	for i := rd.browser.top; i < min(len(all), rd.browser.top+h-2); i++ {
+		e := &all[i]
+		cells := []cell{{excerpt(e.key, key), strong}, {e.version.String(), faint}, {bytesText(float64(e.size)), plain}}
+		value := cell{excerpt(e.value, rest), plain}
+		if e.deleted {
+			cells[2].text, value = none, cell{"deleted", moving}
+		}
+		if rd.view == viewChanges {
+			cells = append(cells, cell{rd.p.clock(e.at, "15:04:05"), faint})
+		}
+		out = append(out, rd.th.draw(rd.th.row(cols, append(cells, value), chosen, widths, i == rd.browser.index), w, false))
+	}
+	for _, l := range rd.entryStatus(&c, w) {
+		out = append(out, rd.th.draw(l, w, false))
+	}
+	return out
+}
+
+// entryStatus renders the end of the list: an error, the reason for an empty list, or the page.
+func (rd renderer) entryStatus(c *content, w int) []line {
+	var text string
+	switch {
+	case c.err != nil:
+		return errorLines(c.err, w)
+	case !c.read:
+		text = "reading"
+	case rd.view == viewChanges && len(c.entries) == 0:
+		text = "no change yet"
+	case rd.view == viewChanges:
+		text = "following; the newest change is first"
+	case len(c.entries) == 0 && rd.browser.filter != "":
+		text = "no key begins with the filter"
+	case len(c.entries) == 0:
+		text = "no row"
+	case c.next != "":
+		text = "page " + strconv.Itoa(len(rd.browser.starts)+1) + "; ] shows the next"
+	case len(rd.browser.starts) > 0:
+		text = "the last page; [ shows the previous"
+	}
+	var l line
+	l.add(faint, "  %s", text)
+	return []line{l}
+}
+
+func errorLines(err error, w int) (out []line) {
+	for _, part := range wrap(clean(err.Error()), w-4) {
+		var l line
+		l.add(bad, "  %s", part)
+		out = append(out, l)
+	}
+	return out
+}
+
+// rowDetail renders a row as it was when it was opened.
+func (rd renderer) rowDetail(w int) []line {
+	e := &rd.browser.row
+	var out []line
+	for _, text := range breakLines(e.key, w-4) {
+		out = append(out, heading("%s", text))
+	}
+	out = append(out, fact("version", plain, "%s", e.version))
+	switch {
+	case e.deleted:
+		return append(out, fact("value", moving, "deleted"))
+	case e.size > len(e.value):
+		out = append(out, fact("size", plain, "%d bytes, of which the first %d are shown", e.size, len(e.value)))
+	default:
+		out = append(out, fact("size", plain, "%s", counted(e.size, "byte")))
+	}
+	out = append(out, line{})
+	for text := range strings.SplitSeq(e.value, "\n") {
+		for _, part := range breakLines(text, w-4) {
+			var l line
+			l.add(plain, "  %s", part)
+			out = append(out, l)
+		}
+	}
+	return out
+}
+
+// breakLines escapes a text, and breaks it into lines of at most w cells. Unlike wrap it keeps every space.
+func breakLines(text string, w int) []string {
+	var out []string
+	text = clean(text)
+	start, used := 0, 0
+	for i, r := range text {
+		n := max(width(string(r)), 1) // also bounds a line of combining marks
+		if used+n > w && i > start {
+			out, start, used = append(out, text[start:i]), i, 0
+		}
+		used += n
+	}
+	return append(out, text[start:])
+}

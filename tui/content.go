@@ -1,0 +1,138 @@
+package tui
+
+import (
+	"context"
+	"iter"
+	"slices"
+	"time"
+
+	"tidal/node/api"
+	"tidal/node/client"
+)
+
+// Limits of the content of a table that the dashboard reads.
+const (
+	contentEvery = time.Second // polling interval
+	pageRows     = 200
+	changesHeld  = 500
+	valueHeld    = 16 << 10 // bytes of a value
+)
+
+// rowSource is a Source that also reads the content of tables. *client.Client is one.
+type rowSource interface {
+	Page(ctx context.Context, table string, o client.ScanOptions) (client.Page, error)
+	Watch(ctx context.Context, table string, o client.WatchOptions) iter.Seq2[api.Revision, error]
+	Locks(ctx context.Context, table string) (api.LockList, error)
+}
+
+// focus is the content that the screen shows. The zero value is none, and nothing is read.
+type focus struct {
+	view   view // viewTable for the locks, viewRows or viewChanges
+	table  string
+	prefix string
+	after  string // the key before the page
+}
+
+// content is what has been read for a focus.
+type content struct {
+	focus   focus
+	read    bool    // a request has succeeded
+	err     error   // of the last request
+	entries []entry // a page by its keys, or changes with the oldest first
+	next    string  // the key before the next page; "": there is none
+	locks   []api.Lock
+}
+
+// entry is a row, or a change of one.
+type entry struct {
+	key     string
+	value   string // up to valueHeld bytes
+	size    int
+	version api.Version
+	deleted bool
+	at      time.Time // arrival of a change
+}
+
+func newEntry(key string, value []byte, version api.Version) entry {
+	return entry{key: key, value: string(value[:min(len(value), valueHeld)]), size: len(value), version: version}
+}
+
+// setFocus selects the content to read.
+func (f *feed) setFocus(to focus) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.mu.picture.content.focus != to {
+		f.mu.picture.content = content{focus: to}
+		select {
+		case f.refocus <- struct{}{}:
+		default:
+		}
+	}
+}
+
+// followFocus reads the content of each focus in turn, until ctx ends.
+func (f *feed) followFocus(ctx context.Context) {
+	src, ok := f.src.(rowSource)
+	for ok && ctx.Err() == nil {
+		reading, stop := context.WithCancel(ctx)
+		if of := f.snapshot(time.Now()).content.focus; of.table != "" {
+			f.tasks.Go(func() { f.pollContent(reading, src, of) })
+		}
+		select {
+		case <-f.refocus:
+		case <-ctx.Done():
+		}
+		stop()
+	}
+}
+
+func (f *feed) pollContent(ctx context.Context, src rowSource, of focus) {
+	// update drops what arrives after the screen has moved on.
+	update := func(err error, change func(*content)) {
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		if c := &f.mu.picture.content; c.focus == of && ctx.Err() == nil {
+			if c.err = err; err == nil {
+				c.read = true
+				change(c)
+			}
+		}
+	}
+	if of.view == viewChanges { // a new watch would hide the gap after one that has ended
+		o := client.WatchOptions{Prefix: of.prefix, Interrupted: func(err error) { update(err, nil) }}
+		for r, err := range src.Watch(ctx, of.table, o) {
+			update(err, func(c *content) { c.addChanges(r.Changes, time.Now()) })
+		}
+		return
+	}
+	for ; ctx.Err() == nil; f.sleep(ctx, max(contentEvery, f.interval)) {
+		call, end := context.WithTimeout(ctx, actionTimeout)
+		if of.view == viewTable {
+			list, err := src.Locks(call, of.table)
+			update(err, func(c *content) { c.locks = list.Locks })
+		} else {
+			page, err := src.Page(call, of.table, client.ScanOptions{Prefix: of.prefix, After: of.after, Limit: pageRows})
+			update(err, func(c *content) { c.setPage(&page.Page) })
+		}
+		end()
+	}
+}
+
+func (c *content) setPage(p *api.Page) {
+	c.entries, c.next = make([]entry, len(p.Rows)), p.Next
+	for i, row := range p.Rows {
+		c.entries[i] = newEntry(row.Key, row.Value, row.Version)
+	}
+}
+
+// addChanges only appends, so the entries of earlier pictures stay as they are.
+func (c *content) addChanges(changes []api.RowChange, now time.Time) {
+	for _, change := range changes[max(0, len(changes)-changesHeld):] {
+		e := newEntry(change.Key, change.Value, change.Version)
+		e.deleted, e.at = change.Deleted, now
+		c.entries = append(c.entries, e)
+	}
+	if len(c.entries) > 2*changesHeld {
+		c.entries = slices.Clone(c.entries[len(c.entries)-changesHeld:])
+	}
+}
