@@ -99,7 +99,9 @@ func TestRequestsCountAgainstBodyBudget(t *testing.T) {
 		conn, release := g.dial(), g.block()
 		g.rows.Bodies().Limit = 5 // a put has 3 bytes
 		first := startPut(t, conn)
-		requireStatus(t, put(t.Context(), conn), rpctypes.ErrGRPCRequestTooManyRequests)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		requireStatus(t, put(ctx, conn), rpctypes.ErrGRPCRequestTooManyRequests)
 		release()
 		must(t, <-first)
 		if synctest.Wait(); g.Bodies() != 0 {
