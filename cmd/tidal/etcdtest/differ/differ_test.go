@@ -121,7 +121,7 @@ func (r *run) one(ctx context.Context) error {
 	if err := r.settle(ctx); err != nil {
 		return err
 	}
-	return r.both(ctx, "KV/Compact", &pb.CompactionRequest{Revision: r.revision(), Physical: true}, &pb.CompactionResponse{})
+	return r.both(ctx, "KV/Compact", &pb.CompactionRequest{Revision: r.compaction(), Physical: true}, &pb.CompactionResponse{})
 }
 
 // both sends a request to the two servers and compares the responses.

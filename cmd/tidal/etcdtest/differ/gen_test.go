@@ -24,6 +24,7 @@ type gen struct {
 	*rand.Rand
 	rev, compacted int64
 	seen           []*mvccpb.KeyValue // recently read rows, so that equality conditions sometimes hold
+	rewritten      []int64            // revisions that may have deleted a key and put it again
 }
 
 func (g *gen) oneIn(n int) bool { return g.IntN(n) == 0 }
@@ -77,6 +78,16 @@ func (g *gen) revision() int64 {
 		return g.rev - 1 + g.Int64N(3)
 	}
 	return g.compacted + g.Int64N(g.rev-g.compacted+1)
+}
+
+// compaction returns a revision to compact at. etcd 3.7.3 loses a row that was deleted and put again in exactly that
+// revision, and exits at the next read of it.
+func (g *gen) compaction() int64 {
+	revision := g.revision()
+	for slices.Contains(g.rewritten, revision) {
+		revision--
+	}
+	return revision
 }
 
 func (g *gen) revisionOneIn(n int) int64 {
@@ -209,6 +220,11 @@ func (g *gen) learn(req, resp proto.Message) {
 	g.rev = max(g.rev, resp.(interface{ GetHeader() *pb.ResponseHeader }).GetHeader().GetRevision())
 	if c, is := req.(*pb.CompactionRequest); is {
 		g.compacted = c.Revision
+	}
+	if t, is := req.(*pb.TxnRequest); is {
+		if _, openEnded := risks(t); openEnded {
+			g.rewritten = append(g.rewritten, g.rev)
+		}
 	}
 	if r, is := resp.(*pb.RangeResponse); is {
 		g.seen = append(g.seen, r.Kvs...)
