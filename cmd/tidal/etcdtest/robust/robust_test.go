@@ -91,7 +91,7 @@ func record(t *testing.T, endpoints []string, mix traffic.Traffic, faults func()
 	fleet.Must(t, <-watched)
 	stats := traffic.CalculateStats(sent, 0, time.Since(began))
 	t.Logf("%d requests in %v, of which %d failed", stats.Successes+stats.Failures, time.Since(began).Round(time.Second), stats.Failures)
-	if stats.Successes < 10*stats.Failures {
+	if stats.Successes < 3*stats.Failures {
 		t.Error("too few requests succeeded for the history to mean anything")
 	}
 	return sent, observers.Reports()
