@@ -90,6 +90,7 @@ help-long:
 	@echo 'interop: other programs work with tidal'
 	@echo '  make interop            etcd, nats-server and Deno on our certificates, and `make profiles`: etcd, NATS, Valkey and Patroni under tidal roll; installs them; needs micromamba'
 	@echo '  make etcd               the etcd API judged by Kubernetes, etcd, etcdctl and Patroni; PARTS names some of its parts; needs micromamba'
+	@echo '  make stepca             a cluster on the certificates of a real step-ca, through four renewals; part of make interop'
 	@echo '  make openapi-client     generate a TypeScript client from docs/openapi.json and run it against a node; needs npm'
 	@echo
 	@echo 'kubernetes: needs root, cgroups v1 and micromamba'
@@ -339,6 +340,21 @@ coordination: .interop/etcdctl
 
 figures: build .interop/etcd .interop/nats-server
 	cd examples/compare && $(GO) run . -rounds $(N) $(ARGS) -tidal $(CURDIR)/bin/tidal -etcd $(CURDIR)/.interop/etcd -nats $(CURDIR)/.interop/nats-server
+
+# Some key stores and databases are left out of both programs, for a shorter build.
+STEPCA ?= v0.30.2
+STEP   ?= v0.31.0
+STEPGO  = GOFLAGS="$$GOFLAGS -tags=noazurekms,nobadgerv1,nomysql,nopgx,notpmkms" .ci/foreign
+.PHONY: stepca
+interop: stepca
+stepca: .interop/step-ca .interop/step
+	TIDAL_INTEROP=$(CURDIR)/.interop $(GO) test -count=1 -timeout 15m -v -run '^TestClusterRunsOnStepCACertificatesThroughRenewals$$' $(PROCTEST)
+
+.interop/step-ca:
+	$(STEPGO) github.com/smallstep/certificates/cmd/step-ca $(STEPCA) . $@
+
+.interop/step:
+	$(STEPGO) github.com/smallstep/cli/cmd/step $(STEP) . $@
 
 .interop/etcd:
 	.ci/foreign go.etcd.io/etcd/server/v3 $(ETCD) . $@

@@ -318,6 +318,22 @@ func TestALongDetailScrolls(t *testing.T) {
 	m.shows(t, "node a")
 }
 
+func TestNodeDetailShowsLastHandshakeOfEachIdentity(t *testing.T) {
+	f := healthyCluster()
+	a := f.p.Locals["a"]
+	app := api.Handshake{Identity: "spiffe://prod/role/writer/app", Issuer: "new", NotAfter: at.Add(time.Hour), DueAt: at.Add(-time.Hour)}
+	earlier := app
+	earlier.Issuer, earlier.Ago = "old", 5000
+	a.Status.Handshakes = []api.Handshake{app, earlier}
+	f.p.Locals["a"] = a
+	m := screenOf(t, f, "none", true, 100, 50).byName()
+	m.press("enter")
+	m.shows(t, "writer/app, due, expires in")
+	if view := m.View(); !strings.Contains(view, "from new") || strings.Contains(view, "from old") {
+		t.Errorf("not the last handshake alone:\n%s", view)
+	}
+}
+
 func TestNextKeyDismissesNotice(t *testing.T) {
 	m := screenOf(t, healthyCluster(), "none", true, 80, 24)
 	m.press("u")

@@ -32,7 +32,7 @@ func pages() []page {
 		{name: "docs/first-five-minutes.md", pasted: true},
 		{
 			name: "docs/certificates.md", before: "tidal certs gen --dir other --cluster other --node x\n",
-			skip: []string{"certs reload", "certs revoke", "certs rotate", "certs verify"},
+			skip: []string{"certs reload", "certs revoke", "certs rotate", "certs verify", "check certs --cluster", "renew --dir certs --cluster"},
 			instead: []string{
 				"tls.csr --dir", "host/nodes/d/tls.csr --dir",
 				"d797bae9eb5a", `"$(tidal certs bundle show --dir other | awk 'NR == 2 {print $(NF-1)}')"`,

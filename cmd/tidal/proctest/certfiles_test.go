@@ -91,11 +91,17 @@ func TestRevokedKeyStaysOutAndRetiredSerialLeavesItsKey(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, clusterOptions{nodes: 1, direct: true})
 	c.startAll(t)
-	lost, old := c.newClient(t, "lost"), c.newClient(t, "kept")
+	lost, old, twice := c.newClient(t, "lost"), c.newClient(t, "kept"), c.newClient(t, "twice")
 	elsewhere := filepath.Join(t.TempDir(), "certs") // a copy of the directory that never hears of the revocation
 	if out, err := exec.Command("cp", "-a", c.certs(), elsewhere).CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
+	c.exits(t, 0, []string{"certs", "renew", "client/twice", "--life", "400d", "--dir", elsewhere})
+	if err := c.askOnce(pki.ClientFiles(elsewhere, "twice")); err != nil {
+		t.Fatal(err)
+	}
+	c.exits(t, 7, c.asAdmin("certs", "revoke", twice.Cert), "with a later certificate of the same key")
+
 	c.exits(t, 0, c.asAdmin("certs", "revoke", lost.Cert), "every other certificate of its key", "never signs it again")
 	c.exits(t, 1, []string{"certs", "check", c.certs()}, "1 revoked")
 	c.exits(t, 1, c.asAdmin("certs", "check", elsewhere), "1 revoked")
@@ -108,6 +114,7 @@ func TestRevokedKeyStaysOutAndRetiredSerialLeavesItsKey(t *testing.T) {
 	c.exits(t, 7, c.asAdmin("certs", "renew", "client/lost", "--dir", elsewhere), "was revoked")
 
 	c.exits(t, 0, c.asAdmin("certs", "revoke", old.Cert), "only this serial is revoked, because")
+	c.exits(t, 0, c.asAdmin("certs", "revoke", "--serial-only", pki.ClientFiles(elsewhere, "twice").Cert), "is refused by every live node\n")
 	if err := c.askOnce(pki.ClientFiles(c.certs(), "kept")); err != nil || c.askOnce(old) == nil {
 		t.Errorf("the old certificate is let in, or the renewed one is not: %v", err)
 	}
