@@ -11,6 +11,7 @@ import (
 // localhost, and loopback and private addresses.
 type Scope struct {
 	Allow   []string // domains, addresses, and networks as 203.0.113.0/24
+	Nodes   []string // names of the first nodes, which permit their parent domains and subnets, as in Gen
 	AnyName bool     // permit every host name and address; Allow must be empty
 }
 
@@ -55,6 +56,13 @@ func (s Scope) parse() (scope, error) {
 			l.within = []string{strings.TrimPrefix(n.DNS, "*.")}
 		}
 		out.leaves = append(out.leaves, l)
+	}
+	for _, text := range s.Nodes {
+		n, err := ParseName(text)
+		if err != nil {
+			return scope{}, err
+		}
+		out.leaves = append(out.leaves, leaf{names: []Name{n}})
 	}
 	return out, nil
 }

@@ -32,6 +32,11 @@ func newBadInputs(t *testing.T) *badInputs {
 	t.Helper()
 	dir := t.TempDir()
 	t.Chdir(dir)
+	programs := t.TempDir() // a line that is taken by mistake must log in nowhere
+	if err := os.WriteFile(filepath.Join(programs, "ssh"), []byte("#!/bin/sh\nexit 255\n"), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	t.Setenv("PATH", programs+string(os.PathListSeparator)+os.Getenv("PATH"))
 	g := &badInputs{t: t, node: newFakeNode(t), env: map[string]string{"HOME": dir, "TIDAL_CONFIG": "contexts.toml"}}
 	plan := pki.Plan{Cluster: "prod", Nodes: []pki.Node{{ID: "a"}}}
 	if _, err := pki.Gen(t.Context(), "certs", plan, time.Now()); err != nil {

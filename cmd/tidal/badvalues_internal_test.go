@@ -24,6 +24,7 @@ func goodLines() map[string]string {
 		"etcd import": "--from=https://127.0.0.1:1 --table=t", "etcd export": "--to=https://127.0.0.1:1 --table=t",
 		"status": "", "top": "", "check": "", "bench": "", "wait ready": "", "wait level": "",
 		"node list": "", "node drain": "b", "node undrain": "b", "node restart": "b", "node replace": "b --yes",
+		"cluster create": "new a=127.0.0.1", "node add": "d=127.0.0.1",
 		"cluster init": "--members=a,b --yes", "cluster level": "", "cluster finalize": "--yes",
 		"roll": "--yes", "roll plan": "", "roll status": "", "roll watch": "", "roll pause": "", "roll resume": "", "roll abort": "",
 		"roll init":     "--profile=etcd --node=a=a --node=b=b --node=c=c",
@@ -52,6 +53,7 @@ func takesMany() map[string]string {
 		"certs lint": "no file, directory or", "certs renew": "", "certs reload": "", "roll show": "",
 		"certs enrol": "",
 		"lock":        "argument COMMAND is missing", "rows watch": "argument TABLE is missing",
+		"cluster create": "no node is named", "node add": "no node is named",
 		"node remove":   "argument NODE... is missing",
 		"backup verify": "argument FILE|- is missing", "backup restore": "argument FILE|- is missing",
 	}
@@ -132,6 +134,7 @@ func badValues() map[string][]wrong {
 		"--dead": text, "--cancel": text, "--repair-after": durations("repair-after", "0s", "4s", "721h"),
 		"--issuer": text, "--via": text, "--daemon": text, "--exec": text, "--compromised": text, "--serial-only": text, "join --data": text,
 		"--operator": text, "--yes": text, "--wait": text, "--hold": text, "--ttl": durations("ttl", "0s", "999ms", "25h"),
+		"--ssh": each("--ssh", "x", "z=x", "a="), "--zone": each("zone", "x", "z=x", "a=A b"), "--files": text,
 		"--members": each("--members", "a,a", "A,b", "a,,b", ","),
 
 		// moving in and out

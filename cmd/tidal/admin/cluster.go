@@ -7,6 +7,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"tidal/cmd/tidal/hosts"
 	"tidal/cmd/tidal/shell"
 	"tidal/node/api"
 )
@@ -16,8 +17,9 @@ func ClusterCommand(sh shell.App) *cli.Command {
 	a := &app{sh}
 	return &cli.Command{
 		Name:  "cluster",
-		Usage: "form, balance or recover a cluster; show and raise its feature level",
+		Usage: "create, form, balance or recover a cluster; show and raise its feature level",
 		Subcommands: []*cli.Command{
+			hosts.CreateCommand(sh),
 			a.clusterInitCommand(),
 			a.clusterBalanceCommand(),
 			a.clusterRecoverCommand(),

@@ -10,6 +10,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"tidal/cmd/tidal/hosts"
 	"tidal/cmd/tidal/shell"
 	"tidal/node/api"
 	"tidal/node/client"
@@ -25,7 +26,7 @@ func NodeCommand(sh shell.App) *cli.Command {
 	timeout := shell.TimeoutFlag("time limit for --wait", time.Minute)
 	return &cli.Command{
 		Name:  "node",
-		Usage: "list, drain, restart, replace and remove nodes",
+		Usage: "list, add, drain, restart, replace and remove nodes",
 		Subcommands: []*cli.Command{
 			{
 				Name:   "list",
@@ -61,6 +62,7 @@ func NodeCommand(sh shell.App) *cli.Command {
 				Flags:  append(shell.ConnectFlags(), shell.OutputFlag(), wait, timeout),
 				Action: a.nodeRestart,
 			},
+			hosts.AddCommand(sh),
 			a.nodeReplaceCommand(),
 			a.nodeRemoveCommand(),
 		},

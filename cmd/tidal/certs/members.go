@@ -76,6 +76,19 @@ func statuses(all []*member) []*api.LocalStatus {
 func rootFile(dir string) string   { return filepath.Join(dir, "ca", "root.crt") }
 func bundleFile(dir string) string { return filepath.Join(dir, "bundle.crt") }
 
+// CheckAuthority returns an error unless a directory has the authority of a cluster. It also gives the directory the
+// cluster's revocations, so that it may sign.
+func CheckAuthority(ctx context.Context, cl *client.Client, dir string) error {
+	all, err := askMembers(ctx, cl)
+	if err != nil {
+		return fmt.Errorf("list the nodes: %w", err)
+	}
+	if err = refuseOtherAuthority(dir, all); err != nil {
+		return err
+	}
+	return learnRevoked(ctx, cl, dir)
+}
+
 // refuseOtherAuthority returns an error unless the members that have answered trust a directory's root.
 func refuseOtherAuthority(dir string, all []*member) error {
 	const hint = "name the directory whose authority signed the nodes' certificates; nothing was done"

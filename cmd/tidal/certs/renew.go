@@ -1,14 +1,11 @@
 package certs
 
 import (
-	"context"
-	"fmt"
 	"time"
 
 	"github.com/urfave/cli/v2"
 
 	"tidal/cmd/tidal/shell"
-	"tidal/node/client"
 	"tidal/pki"
 )
 
@@ -65,8 +62,8 @@ func (a *app) renew(c *cli.Context, dir string) error {
 		return offlineHint(err)
 	}
 	defer cl.Close()
-	if err = prepareRenewal(c.Context, cl, dir); err != nil {
-		return err
+	if err = CheckAuthority(c.Context, cl, dir); err != nil {
+		return offlineHint(err)
 	}
 	if err = renewFiles(); err != nil {
 		return err
@@ -75,18 +72,6 @@ func (a *app) renew(c *cli.Context, dir string) error {
 		return readErr // the nodes renew by themselves
 	}
 	return a.deliverAll(c.Context, courier{cl, dir}, func(string) bool { return c.Bool("force") })
-}
-
-// prepareRenewal checks that a directory belongs to the cluster, and gives it the cluster's revocations.
-func prepareRenewal(ctx context.Context, cl *client.Client, dir string) error {
-	all, err := askMembers(ctx, cl)
-	if err != nil {
-		return offlineHint(fmt.Errorf("list the nodes: %w", err))
-	}
-	if err = refuseOtherAuthority(dir, all); err != nil {
-		return err
-	}
-	return learnRevoked(ctx, cl, dir)
 }
 
 // offlineHint points to the repair by hand, if an error may come from an expired certificate.
