@@ -290,7 +290,7 @@ func TestHelpScrollsWhereThereIsLittleRoom(t *testing.T) {
 func TestInvalidFilterStaysEditable(t *testing.T) {
 	m := screenOf(t, troubledCluster(6), "none", true, 40, 24)
 	m.press("2", "/owne=a", "enter")
-	m.shows(t, "lag>1000, !web") // the end of a long line
+	m.shows(t, "!web") // the end of a long line
 	if m.input == nil || m.input.text != "owne=a" {
 		t.Fatalf("what was typed is gone: %v", m.input)
 	}

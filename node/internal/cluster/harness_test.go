@@ -182,6 +182,7 @@ func (n *node) start() {
 	r.overview = overview.New(overview.Options{
 		Node: n.id, Metadata: r.cluster.Metadata, Peers: r.cluster.Peers, Placement: r.cluster.Placement, Directory: r.cluster.Directory(),
 		Opened: r.cluster.Metadata.Opened(), Head: r.cluster.Head, Call: network{r}.Call, Positions: r.tables.Positions, Events: r.event,
+		Watches: func(func(api.TableID, int64, int64)) {},
 	})
 	r.cluster.Handle(wire.MethodPositions, r.overview.AnswerPositions)
 	ctx, cancel := context.WithCancelCause(n.bed.Context())
