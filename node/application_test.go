@@ -102,8 +102,13 @@ func (a *application) transactions() {
 	for want, conditions := range map[bool][]api.Condition{
 		true: {{Key: "job", Version: v}, {Key: "job", Created: created}, {Key: "job", Value: []byte{}}, {Key: "job", Exists: new(true)}, {Key: "no", Exists: new(false)}},
 		false: {
-			{Key: "job", Version: created}, {Key: "job", Version: foreign}, {Key: "job", Created: v}, {Key: "job", Value: []byte("new")},
-			{Key: "no", Value: []byte{}}, {Key: "job", Exists: new(false)}, {Key: "no", Exists: new(true)},
+			{Key: "job", Version: created},
+			{Key: "job", Version: foreign},
+			{Key: "job", Created: v},
+			{Key: "job", Value: []byte("new")},
+			{Key: "no", Value: []byte{}},
+			{Key: "job", Exists: new(false)},
+			{Key: "no", Exists: new(true)},
 		},
 	} {
 		for _, c := range conditions {

@@ -145,7 +145,7 @@ func (n *node) buildFront() {
 	})
 	n.rows = kv.New(kv.Options{
 		Node: self.Node, Router: n.router, TableID: n.cluster.Metadata.TableID, NewID: newRequest, Access: n.accessOf, HasHistory: n.hasHistory,
-		Level: func() uint64 { return n.cluster.View().Level }, Owned: func(table string) bool { return n.ownerOf(table) != "" },
+		Level: func() uint64 { return n.cluster.View().Level }, Owned: func(name string) bool { return n.ownerOf(name) != "" },
 		Fence: n.cluster.Gate.Fence, Explain: n.cluster.Peers.Explain, Latency: n.pace.Observe, Report: n.requests.Count,
 	})
 	if n.o.frontEnd != nil {
@@ -177,8 +177,8 @@ func (n *node) buildFront() {
 }
 
 // ownerOf returns the node that owns a table, or "".
-func (n *node) ownerOf(table string) string {
-	if route, ok := n.cluster.Peers.Find(table); ok {
+func (n *node) ownerOf(name string) string {
+	if route, ok := n.cluster.Peers.Find(name); ok {
 		return route.Owner
 	}
 	return ""

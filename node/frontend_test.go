@@ -16,7 +16,7 @@ import (
 )
 
 // restartFunc is a roll's driver.
-type restartFunc func(node string)
+type restartFunc func(id string)
 
 func (f restartFunc) Restart(_ context.Context, n roll.Node, _ roll.Hold) error {
 	f(n.ID)

@@ -106,14 +106,7 @@ type node struct {
 // Run returns nil. Closing stopNow stops it immediately. After an order to restart in place, Run
 // returns a *RestartError. Errors that wrap ErrSetup need an operator.
 func Run(ctx context.Context, stopNow <-chan struct{}, o Options) error {
-	if o.Disk == nil {
-		o.Disk = vfs.Default
-	}
-	n := &node{o: o, log: o.Log.With("node", o.Config.Node.ID), fatal: make(chan error, 1), started: time.Now()}
-	n.watchdog = watchdog.New(o.Limits.StallAfter, o.Limits.StallEnd)
-	n.restart = restart{wanted: make(chan restartTarget, 1), timedOut: make(chan struct{})}
-	n.files = process.DivideDescriptors()
-	n.handshakes = listener.NewTurnstile(n.brakeHandshakes)
+	n := newNode(&o)
 	n.enter(ready.Prepare)
 	start, begun := until(ctx, stopNow)
 	defer begun()
@@ -175,6 +168,19 @@ func Run(ctx context.Context, stopNow <-chan struct{}, o Options) error {
 		return n.closeAll()
 	}
 	return n.exitError(err)
+}
+
+// newNode returns a node that has opened nothing.
+func newNode(o *Options) *node {
+	if o.Disk == nil {
+		o.Disk = vfs.Default
+	}
+	n := &node{o: *o, log: o.Log.With("node", o.Config.Node.ID), fatal: make(chan error, 1), started: time.Now()}
+	n.watchdog = watchdog.New(o.Limits.StallAfter, o.Limits.StallEnd)
+	n.restart = restart{wanted: make(chan restartTarget, 1), timedOut: make(chan struct{})}
+	n.files = process.DivideDescriptors()
+	n.handshakes = listener.NewTurnstile(n.brakeHandshakes)
+	return n
 }
 
 func (n *node) notice(what Notice) {

@@ -159,7 +159,7 @@ func (f *findings) lintCommon(c *x509.Certificate, now time.Time) {
 		f.fail(dateHint(now, chain), "%s", dateProblem(now, chain))
 	case StateDue:
 		f.warn("tidal certs renew", "less than a third of its life is left: it ends at %s", stamp(c.NotAfter))
-	case StateOK, StateBroken:
+	case StateOK, StateBroken, StateRevoked:
 	}
 	if len(c.Subject.CommonName) > 64 {
 		f.warn("give it a shorter one: names of hosts do not belong there", "the common name has %d bytes, and many programs take at most 64", len(c.Subject.CommonName))

@@ -380,6 +380,8 @@ func eventStyle(e *api.Event) style {
 		return draining
 	case api.EventRefused, api.EventNodeRefused, api.EventFenced:
 		return bad
+	case api.EventCertificateDue:
+		return draining
 	case api.EventMetaLeader:
 		if e.To == "" {
 			return bad

@@ -28,8 +28,8 @@ func guessed(line string) string {
 		{"member|members|cluster members|cluster nodes|node status", "`tidal node list` lists the members"},
 		{"member remove", "`tidal node remove NODE` removes a member"},
 		{
-			"join|member add|cluster join|node add|cluster add|node join|node create",
-			"a node joins by itself: issue its certificate with `tidal certs issue node`, and start it with `tidal serve --cluster-join URL`",
+			"member add|cluster join|cluster add|node join|node create",
+			"`tidal node add ID=HOST` adds a node over ssh; by hand, start it with `tidal serve --cluster-join URL`",
 		},
 		{"health|info|endpoint|cluster status|cluster health|cluster info", "`tidal status` shows the cluster, and `tidal check` tests its health"},
 		{"upgrade|update|cluster upgrade|node upgrade|roll upgrade", "`tidal roll --binary FILE` upgrades the nodes one by one"},

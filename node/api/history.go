@@ -56,7 +56,7 @@ func (h History) Retention() (time.Duration, error) {
 		Message: fmt.Sprintf("the history is %q: want a retention above %s and up to %s, as in 1h or 7d, or %s",
 			clip(string(h)), HistoryOf(retentionAbove), HistoryOf(maxRetention), HistoryManual),
 	}
-	switch h {
+	switch string(h) {
 	case "off", "none", "false", "0":
 		e.Hint = "a table's history cannot be turned off: copy the rows into a new table"
 	}

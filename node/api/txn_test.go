@@ -77,7 +77,10 @@ func TestInvalidTxnIsRefusedWithItsLine(t *testing.T) {
 }
 
 func FuzzTxn(f *testing.F) {
-	seed, _ := json.Marshal(sampleTxn())
+	seed, err := json.Marshal(sampleTxn())
+	if err != nil {
+		f.Fatal(err)
+	}
 	f.Add(seed)
 	f.Fuzz(func(t *testing.T, body []byte) {
 		var first, second api.Txn

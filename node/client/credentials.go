@@ -103,6 +103,8 @@ func newRenewer(o *Options, dial dialer) (*renewer, error) {
 }
 
 // start checks for a new certificate at intervals, until close.
+//
+//nolint:contextcheck,nolintlint // New takes no context
 func (r *renewer) start(endpoints []string) {
 	var ctx context.Context
 	ctx, r.stop = context.WithCancel(context.Background()) //nolint:forbidigo // it lives as long as the client

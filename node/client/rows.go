@@ -218,9 +218,9 @@ func rowMethod(op api.Op) string {
 		return http.MethodDelete
 	case api.OpBatch:
 		return http.MethodPost
-	case api.OpGet, api.OpScan:
+	default:
+		return http.MethodGet
 	}
-	return http.MethodGet
 }
 
 func rowHeader(q *wire.ClientRequest) http.Header {

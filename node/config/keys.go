@@ -28,7 +28,10 @@ func (k Key) Env() string {
 func (k Key) Flag() string { return strings.NewReplacer(".", "-", "_", "-").Replace(k.Name) }
 
 // Keys returns every key in the order of the file.
-func Keys() []Key {
+func Keys() []Key { return append(localKeys(), networkKeys()...) }
+
+// localKeys returns the keys of the node itself and of its disk.
+func localKeys() []Key {
 	return []Key{
 		{
 			Name: "node.id", Form: "ID", Doc: "permanent name of this node in the cluster: [a-z0-9][a-z0-9-]{0,62}",
@@ -66,6 +69,12 @@ func Keys() []Key {
 			Name: "disk.cache", Form: "SIZE", Doc: "memory for caching the database's blocks; 64MiB by default",
 			text: func(c *Config) *string { return &c.Disk.Cache },
 		},
+	}
+}
+
+// networkKeys returns the keys that concern peers and clients.
+func networkKeys() []Key {
+	return []Key{
 		{
 			Name: "cluster.name", Form: "NAME", Doc: "name of the cluster, as its certificates carry it",
 			text: func(c *Config) *string { return &c.Cluster.Name },

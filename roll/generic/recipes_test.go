@@ -1,3 +1,4 @@
+//nolint:thelper // the closures are the tests' bodies
 package generic_test
 
 import (

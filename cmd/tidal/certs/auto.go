@@ -103,11 +103,7 @@ func (a *app) convert(ctx context.Context, cl *client.Client, dir string, o conv
 	}
 	d.life = cmp.Or(o.life, d.life)
 	if len(o.issuers) == 0 && len(d.issuers) == 0 {
-		for _, m := range s.Members {
-			if m.Voter && m.Live && !m.Leaving {
-				o.issuers = append(o.issuers, m.Node)
-			}
-		}
+		o.issuers = defaultIssuers(&s)
 	}
 	for _, node := range o.issuers {
 		if err = d.addIssuer(ctx, s.Members, node); err != nil {
@@ -124,6 +120,16 @@ func (a *app) convert(ctx context.Context, cl *client.Client, dir string, o conv
 		a.Notef("each node has a key of its own: once all have followed, revoke the shared one, with `tidal certs revoke %s`", pki.NodeFiles(dir, pki.Shared).Cert)
 	}
 	return nil
+}
+
+// defaultIssuers returns the live voters of the metadata that stay.
+func defaultIssuers(s *api.Status) (nodes []string) {
+	for _, m := range s.Members {
+		if m.Voter && m.Live && !m.Leaving {
+			nodes = append(nodes, m.Node)
+		}
+	}
+	return nodes
 }
 
 // reportTrust waits until the live nodes follow a published record, and says what it holds.

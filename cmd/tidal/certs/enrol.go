@@ -167,7 +167,7 @@ func (f *folderWatch) run(ctx context.Context, held client.Credentials, err erro
 		}
 		switch err = errors.Join(err, f.notify(ctx)); {
 		case ctx.Err() != nil:
-			return nil
+			return nil //nolint:nilerr // a signal is the daemon's usual end
 		case err == nil:
 			problem = ""
 		case err.Error() != problem:

@@ -207,6 +207,11 @@ func (r *rotation) runPhase(ctx context.Context, phase string, do func(context.C
 	if err := do(ctx); err != nil {
 		return err
 	}
+	return r.awaitGate(ctx, phase, open)
+}
+
+// awaitGate waits until open names no obstacle, and pauses the rotation if that takes too long.
+func (r *rotation) awaitGate(ctx context.Context, phase string, open func(context.Context) ([]string, error)) error {
 	begun, printed := time.Now(), ""
 	blocked := begun // start of the wait for an obstacle other than the soak
 	for {

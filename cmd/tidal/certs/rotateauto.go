@@ -139,7 +139,7 @@ func (r *rotation) awaitClients() []string {
 		a.followed = time.Now()
 	}
 	if end := a.followed.Add(2*api.RenewalInterval(a.record.Lifetime()) + checkTime); time.Now().Before(end) {
-		return []string{fmt.Sprintf("the enrolled clients' next check, until %s", timeText(end))}
+		return []string{"the enrolled clients' next check, until " + timeText(end)}
 	}
 	return nil
 }

@@ -161,11 +161,11 @@ func (a *app) run(ctx context.Context, l *client.Lock, argv []string, ttl time.D
 func stop(p *os.Process, ended <-chan error, grace time.Duration) {
 	send(p, terminate)
 	select {
-	case <-ended:
+	case <-ended: //nolint:errcheck // the command was told to end
 		send(p, os.Kill)
 	case <-time.After(grace):
 		send(p, os.Kill)
-		<-ended
+		<-ended //nolint:errcheck // it was killed
 	}
 }
 

@@ -94,7 +94,7 @@ type services struct {
 
 func newServices(t *testing.T, unit string, n int) *services {
 	t.Helper()
-	dir, err := os.MkdirTemp("", "tidal-interop-") // unlike t.TempDir, open to the user of PostgreSQL
+	dir, err := os.MkdirTemp("", "tidal-interop-") //nolint:usetesting // unlike t.TempDir, open to the user of PostgreSQL
 	if err != nil {
 		t.Fatal(err)
 	}

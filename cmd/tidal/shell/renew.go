@@ -30,6 +30,8 @@ func (t Target) enrolledFolder() string {
 
 // renewOwn renews a due certificate that lies in the directory of an automatic cluster's authority. That is the
 // operator's: the nodes' issuers may not sign an admin.
+//
+//nolint:contextcheck,nolintlint // no caller needs to pass a context for local files
 func (t Target) renewOwn() {
 	folder := filepath.Dir(t.Cert)
 	dir, name := filepath.Dir(filepath.Dir(folder)), filepath.Base(folder)

@@ -179,8 +179,14 @@ func TestWatchIDsAreAssignedRefusedAndReusedAsInEtcd(t *testing.T) {
 		must(t, err)
 		key := []byte("k")
 		for _, req := range []*pb.WatchCreateRequest{
-			{Key: key, WatchId: 1}, {Key: key}, {Key: key}, {Key: key, WatchId: 1}, {Key: key, RangeEnd: key}, {Key: key, StartRevision: -1},
-			nil, {Key: key, WatchId: 1},
+			{Key: key, WatchId: 1},
+			{Key: key},
+			{Key: key},
+			{Key: key, WatchId: 1},
+			{Key: key, RangeEnd: key},
+			{Key: key, StartRevision: -1},
+			nil,
+			{Key: key, WatchId: 1},
 		} {
 			if req == nil {
 				must(t, stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CancelRequest{CancelRequest: &pb.WatchCancelRequest{WatchId: 1}}}))

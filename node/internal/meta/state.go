@@ -91,6 +91,20 @@ func (v *View) load(key string, value []byte) error {
 		err = v.loadDead(strings.TrimPrefix(key, prefixDead), value)
 	case strings.HasPrefix(key, prefixRoll):
 		err = v.loadRoll(strings.TrimPrefix(key, prefixRoll), value)
+	case strings.HasPrefix(key, prefixSeen):
+		var s wire.Sighting
+		s, err = wire.DecodeSighting(value)
+		v.putSeen(s)
+	default:
+		err = v.loadCertificates(key, value)
+	}
+	return err
+}
+
+// loadCertificates is load for the records about certificates.
+func (v *View) loadCertificates(key string, value []byte) error {
+	var err error
+	switch {
 	case key == keyTrust:
 		v.Trust, err = wire.DecodeTrust(value)
 	case strings.HasPrefix(key, prefixEnrolled):
@@ -105,10 +119,6 @@ func (v *View) load(key string, value []byte) error {
 		var r wire.Revocation
 		r, err = wire.DecodeKeyRevocation(value)
 		v.putRevocation(r)
-	case strings.HasPrefix(key, prefixSeen):
-		var s wire.Sighting
-		s, err = wire.DecodeSighting(value)
-		v.putSeen(s)
 	default:
 		err = fmt.Errorf("of a kind %w", wire.ErrNewer)
 	}

@@ -35,7 +35,7 @@ type selection struct {
 // readRange reads the rows that a range had before a place.
 func (r *Reader) readRange(q *history.Range, at history.Cursor, result *history.Result) error {
 	s := selection{r: r, q: q, wanted: math.MaxInt / 4, sorted: q.SortBy != history.FieldKey || q.Descending}
-	s.all = s.sorted && !(q.LimitFirst && q.Created == history.Bounds{} && q.Modified == history.Bounds{})
+	s.all = s.sorted && (!q.LimitFirst || q.Created != history.Bounds{} || q.Modified != history.Bounds{})
 	switch {
 	case q.CountOnly:
 		s.wanted, s.all = 0, false

@@ -89,7 +89,7 @@ func (t *Tables) renew(ctx context.Context, r *replica, id history.LeaseID) (*hi
 
 func (t *Tables) proposeRenewals(ctx context.Context, r *replica, leases []history.LeaseID) (*table.Answer, error) {
 	var id api.RequestID
-	rand.Read(id[:]) //nolint:errcheck,gosec // it never fails
+	_, _ = rand.Read(id[:]) // never fails
 	answer, err := t.o.Host.Propose(ctx, uint64(r.info.ID), id, mvcc.RenewalEntry(id, leases))
 	if err != nil {
 		r.upkeep.failed.Store(true)

@@ -89,8 +89,8 @@ func (t *Tables) saveClock(ctx context.Context, r *replica) {
 		return
 	}
 	if entry := mvcc.HandOverEntry(state); entry != nil {
-		ctx, cancel := context.WithTimeout(ctx, clockTimeout)
+		limited, cancel := context.WithTimeout(ctx, clockTimeout)
 		defer cancel()
-		_, _ = t.o.Host.Propose(ctx, uint64(r.info.ID), [16]byte{}, entry)
+		_, _ = t.o.Host.Propose(limited, uint64(r.info.ID), [16]byte{}, entry)
 	}
 }

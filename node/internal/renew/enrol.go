@@ -97,7 +97,7 @@ func (o *Options) redeem(ctx context.Context, t *Token, held *holding) error {
 	if err != nil {
 		return err
 	}
-	body, err := json.Marshal(api.Redemption{Secret: t.Secret[:], Request: csr})
+	body, err := json.Marshal(api.Redemption{Secret: t.Secret[:], Request: csr}) //nolint:gosec // the request that redeems the secret
 	if err != nil {
 		return err
 	}

@@ -59,7 +59,7 @@ func Adopt(o Options, identity string, key crypto.Signer, r *Record) (*Holder, e
 	path := filepath.Join(o.Dir, KeyFile)
 	var err error
 	if key == nil {
-		key, err = KeyOrNew(path)
+		_, err = KeyOrNew(path)
 	} else if _, err = os.Stat(path); err != nil {
 		err = writeKey(path, key)
 	}

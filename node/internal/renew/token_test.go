@@ -6,6 +6,7 @@ import (
 	"errors"
 	"hash/crc32"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 
@@ -60,7 +61,7 @@ func FuzzParseToken(f *testing.F) {
 	f.Add(body[:len(body)-crc32.Size])
 	f.Fuzz(func(t *testing.T, b []byte) {
 		// The second form has a checksum, which the fuzzer would never find.
-		summed := binary.BigEndian.AppendUint32(b[:len(b):len(b)], crc32.ChecksumIEEE(b))
+		summed := binary.BigEndian.AppendUint32(slices.Clip(b), crc32.ChecksumIEEE(b))
 		for _, text := range []string{string(b), "tidal1_" + base64.RawURLEncoding.EncodeToString(summed)} {
 			token, err := renew.ParseToken(text)
 			if err != nil {

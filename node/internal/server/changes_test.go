@@ -1,3 +1,4 @@
+//nolint:bodyclose // the fixture closes the connections
 package server_test
 
 import (

@@ -32,7 +32,10 @@ type endpoint struct {
 }
 
 // apiEndpoints is the route table. It is searched in order, so rows come first.
-func apiEndpoints() []endpoint {
+func apiEndpoints() []endpoint { return append(tableEndpoints(), clusterEndpoints()...) }
+
+// tableEndpoints are the routes of rows, tables and access to them.
+func tableEndpoints() []endpoint {
 	return []endpoint{
 		{"GET", rowPath, needReader, with((*exchange).readRow, api.OpGet)},
 		{"HEAD", rowPath, needReader, with((*exchange).readRow, api.OpHead)},
@@ -72,7 +75,12 @@ func apiEndpoints() []endpoint {
 		{"DELETE", "/v1/access/{client}", needAdmin, (*exchange).resetAccess},
 		{"POST", "/v1/access/{client}/grant", needAdmin, (*exchange).grant},
 		{"POST", "/v1/access/{client}/revoke", needAdmin, (*exchange).revokeGrants},
+	}
+}
 
+// clusterEndpoints are the routes of the cluster, its nodes, rolls and certificates.
+func clusterEndpoints() []endpoint {
+	return []endpoint{
 		{"GET", "/cluster/status", needReader, (*exchange).clusterStatus},
 		{"GET", "/cluster/status/local", needReader, (*exchange).localStatus},
 		{"GET", "/cluster/events", needReader, (*exchange).events},

@@ -114,7 +114,8 @@ func (x *exchange) page(p *api.Page) error {
 	body.Grow(size)
 	e := json.NewEncoder(&body)
 	e.SetEscapeHTML(false)
-	contentType, err := "application/json", error(nil)
+	var err error
+	contentType := "application/json"
 	if x.accepts(ndjson) {
 		contentType = ndjson
 		err = errors.Join(encodeEach(e, p.Rows), encodeEach(e, p.Keys))

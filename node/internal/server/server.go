@@ -235,7 +235,7 @@ func (s *Server) handle(w http.ResponseWriter, r *http.Request) (x *exchange) {
 		h["Connection"] = []string{"close"}
 	}
 	if rt == nil && s.isGateway(r) {
-		x.gateway(nc)
+		x.gateway(nc) //nolint:contextcheck // it has the context of its request
 		return x
 	}
 	if rt == nil {
@@ -265,7 +265,7 @@ func (s *Server) handle(w http.ResponseWriter, r *http.Request) (x *exchange) {
 	x.method = r.Method
 	err := x.authorize(e.needs)
 	if err == nil && link.waiting && e.needs != needNothing {
-		err = x.admitConn(nc)
+		err = x.admitConn(nc) //nolint:contextcheck // it has the context of its request
 	}
 	if err != nil {
 		x.fail(err)

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"tidal/node/api"
@@ -149,10 +150,11 @@ func (x *historyWorkload) applied(r *recorder, e rafthost.Entry, a *table.Answer
 	if a == nil {
 		return
 	}
-	changes := ""
+	var described strings.Builder
 	for _, c := range r.changes {
-		changes += describeChange(c.Key, c.Delete, c.Version)
+		described.WriteString(describeChange(c.Key, c.Delete, c.Version))
 	}
+	changes := described.String()
 	if a.Code != want.code || a.Version != want.version || changes != want.changes {
 		x.w.check.violation("replica %d answers entry %d with %q, version %d and the changes [%s]; the model has %q, version %d and [%s]",
 			r.at.replica, e.Index, a.Code, a.Version, changes, want.code, want.version, want.changes)

@@ -229,8 +229,8 @@ func parse(t *testing.T, line string) entry {
 func changes(tb testing.TB, text string) (list []api.Change) {
 	tb.Helper()
 	for word := range strings.SplitSeq(text, ",") {
-		word, version, conditional := strings.Cut(word, "@")
-		key, value, put := strings.Cut(strings.TrimPrefix(word, "-"), "=")
+		change, version, conditional := strings.Cut(word, "@")
+		key, value, put := strings.Cut(strings.TrimPrefix(change, "-"), "=")
 		list = append(list, api.Change{Key: key, Value: []byte(value), Delete: !put})
 		if conditional {
 			list[len(list)-1].IfVersion = tags(tb, version)[0]

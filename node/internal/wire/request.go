@@ -295,7 +295,7 @@ func (r *Reader) size(field string) int {
 }
 
 // format reads the version byte of a format of which one version exists.
-func (r *Reader) format(field string, want byte) { //nolint:unparam // each format has a version of its own
+func (r *Reader) format(field string, want byte) {
 	if v := r.Byte(field); v != want {
 		r.Fail(field, fmt.Sprintf("%d, this release reads %d", v, want))
 	}

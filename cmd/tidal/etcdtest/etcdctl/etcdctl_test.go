@@ -81,8 +81,15 @@ func TestEtcdctlWorks(t *testing.T) {
 		name string
 		run  func(shell)
 	}{
-		{"rows", rows}, {"txn", txn}, {"watch", watch}, {"lease", lease}, {"lock", lock}, {"elect", elect},
-		{"cluster", describe}, {"unimplemented", unimplemented}, {"perf", perf},
+		{"rows", rows},
+		{"txn", txn},
+		{"watch", watch},
+		{"lease", lease},
+		{"lock", lock},
+		{"elect", elect},
+		{"cluster", describe},
+		{"unimplemented", unimplemented},
+		{"perf", perf},
 	} {
 		t.Run(c.name, func(t *testing.T) { c.run(shell{t, cluster}) })
 	}

@@ -41,24 +41,33 @@ func (c Cluster) checkNodes(d defaults) error {
 		if n.Port != "" && !validPort(n.Port) {
 			return fmt.Errorf("the port of node %s is %q: want 1 to 65535", n.ID, n.Port)
 		}
-		for _, other := range c.Nodes[:i] {
-			if other.ID == n.ID {
-				return fmt.Errorf("node %s is named twice", n.ID)
-			}
-			if !strings.EqualFold(other.Host, n.Host) {
-				continue
-			}
-			// Such nodes would share their probes or their unit, and so stop together.
-			if d.severalPorts() {
-				return fmt.Errorf("nodes %s and %s are both on %s, and %s has several ports: name another host, then edit the nodes in the file", other.ID, n.ID, n.Host, c.Profile)
-			}
-			if other.Port == n.Port || c.Unit != "" && !strings.Contains(c.Unit, "{node}") {
-				return fmt.Errorf("nodes %s and %s are both on %s: each needs its own port, and its own unit as in --unit 'NAME@{node}'", other.ID, n.ID, n.Host)
-			}
+		if err := c.checkApart(d, i); err != nil {
+			return err
 		}
 	}
 	if len(c.Nodes) < d.minNodes {
 		return fmt.Errorf("%s needs at least %d nodes to serve while one restarts, and --node names %d", c.Profile, d.minNodes, len(c.Nodes))
+	}
+	return nil
+}
+
+// checkApart checks that a node differs from those before it.
+func (c Cluster) checkApart(d defaults, i int) error {
+	n := c.Nodes[i]
+	for _, other := range c.Nodes[:i] {
+		if other.ID == n.ID {
+			return fmt.Errorf("node %s is named twice", n.ID)
+		}
+		if !strings.EqualFold(other.Host, n.Host) {
+			continue
+		}
+		// Such nodes would share their probes or their unit, and so stop together.
+		if d.severalPorts() {
+			return fmt.Errorf("nodes %s and %s are both on %s, and %s has several ports: name another host, then edit the nodes in the file", other.ID, n.ID, n.Host, c.Profile)
+		}
+		if other.Port == n.Port || c.Unit != "" && !strings.Contains(c.Unit, "{node}") {
+			return fmt.Errorf("nodes %s and %s are both on %s: each needs its own port, and its own unit as in --unit 'NAME@{node}'", other.ID, n.ID, n.Host)
+		}
 	}
 	return nil
 }

@@ -30,6 +30,7 @@ func (r *recorder) Do(_ context.Context, req *api.Request) (*api.Response, error
 func (r *recorder) Serve(ctx context.Context, req *api.Request) (*api.Response, error) {
 	return r.Do(ctx, req)
 }
+
 func (r *recorder) Relay(ctx context.Context, req *api.Request) (*api.Response, error) {
 	return r.Do(ctx, req)
 }
