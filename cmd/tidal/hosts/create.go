@@ -178,7 +178,7 @@ func (cr *creation) connect() (*client.Client, error) {
 // data has lost its disk, and is no new founder.
 func (cr *creation) formed(ctx context.Context) (bool, error) {
 	if _, err := os.Stat(cr.context.Cert); err != nil {
-		return false, nil //nolint:nilerr // there was no earlier run
+		return false, nil // there was no earlier run
 	}
 	cl, err := cr.connect()
 	if err != nil {

@@ -66,7 +66,7 @@ if command -v tidal >/dev/null && id tidal >/dev/null 2>&1 && systemctl cat tida
 	if [ -e ` + quote(data+"/db") + ` ]; then fact data; fi
 	if [ -n "$(ls ` + tlsFolder + ` 2>/dev/null)" ]; then fact automatic; fi
 	if [ -e ` + bundleFile + ` ]; then fact bundle; sed -n '/BEGIN CERTIFICATE/,/END CERTIFICATE/p' ` + bundleFile + `; fi
-	if [ -e ` + configFile + ` ] && [ "$(tidal config example 2>/dev/null)" != "$(cat ` + configFile + `)" ]; then fact config; cat ` + configFile + `; fi
+	if [ -e ` + configFile + ` ] && [ "$(tidal config example 2>/dev/null)" != "$(cat ` + configFile + `)" ]; then fact config; cat ` + configFile + `; fi # the example counts as no configuration
 fi`
 }
 
