@@ -28,10 +28,10 @@ type fakeCluster struct {
 	dir string
 
 	mu   sync.Mutex
-	page func(node, what string) (status int, text string, fakeCluster bool) // instead of what would be answered
+	page func(node, what string) (status int, text string, replaced bool) // instead of what would be answered
 }
 
-func newPlayed(t *testing.T) (*fakeCluster, *generic.Settings) {
+func newFakeCluster(t *testing.T) (*fakeCluster, *generic.Settings) {
 	t.Helper()
 	p := &fakeCluster{dir: t.TempDir()}
 	srv := httptest.NewServer(p)
@@ -209,7 +209,7 @@ func (o *operator) resume(t *testing.T) {
 // stored, and the plan lists commands and unknown checks.
 func TestEachNodeIsDrainedRestartedAndUndrained(t *testing.T) {
 	t.Parallel()
-	p, s := newPlayed(t)
+	p, s := newFakeCluster(t)
 	s.Leader = map[string]any{"command": []any{"echo", "{node}"}, "find": "^n1$"}
 	s.Drain = nil // then it is not waited for that somebody else leads
 	s.Drained = []any{"true"}
@@ -291,7 +291,7 @@ func TestNodeFailurePausesRollBeforeNextNode(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()
-			p, s := newPlayed(t)
+			p, s := newFakeCluster(t)
 			if tc.change != nil {
 				tc.change(s)
 			}
@@ -319,7 +319,7 @@ func TestNodeFailurePausesRollBeforeNextNode(t *testing.T) {
 // This test needs the real clock, which advances while a command runs.
 func TestEndlessDrainPausesRoll(t *testing.T) {
 	t.Parallel()
-	p, s := newPlayed(t)
+	p, s := newFakeCluster(t)
 	s.Drain, s.Limit = "exec sleep 60", "200ms"
 	newOperator(t, s).pauses(t, roll.Options{Stall: 3 * time.Second}, "its drain failed: it did not end within 200ms")
 	if got := p.restarted(); len(got) > 0 {
@@ -348,7 +348,7 @@ func TestSuccessorFinishesRollWithoutSecondRestart(t *testing.T) {
 	for _, at := range roll.States() {
 		t.Run(string(at), func(t *testing.T) {
 			t.Parallel()
-			p, s := newPlayed(t)
+			p, s := newFakeCluster(t)
 			first := newOperator(t, s)
 			first.begin(t, roll.Options{})
 			ctx, die := context.WithCancel(t.Context())
@@ -395,7 +395,7 @@ func TestSuccessorFinishesRollWithoutSecondRestart(t *testing.T) {
 
 func TestForcedTakeoverStopsRunningOperator(t *testing.T) {
 	t.Parallel()
-	p, s := newPlayed(t)
+	p, s := newFakeCluster(t)
 	first, second := newOperator(t, s), newOperator(t, s)
 	first.begin(t, roll.Options{})
 	first.runner.Say = func(e roll.Event) {
@@ -438,7 +438,7 @@ func TestCanaryFailuresAreReportedAndPauseRoll(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()
-			p, s := newPlayed(t)
+			p, s := newFakeCluster(t)
 			s.Canary = &generic.CanarySettings{Command: strings.ReplaceAll(tc.command, "LOG", filepath.Join(p.dir, "log")), Every: "20ms", Around: "100ms"}
 			o := newOperator(t, s)
 			o.begin(t, roll.Options{Settle: 100 * time.Millisecond, MaxRefusals: tc.max})

@@ -13,7 +13,7 @@ import (
 // drained again.
 func TestNodeThatRestartsItselfIsDrainedAgain(t *testing.T) {
 	t.Parallel()
-	p, s := newPlayed(t)
+	p, s := newFakeCluster(t)
 	o := newOperator(t, s)
 	o.begin(t, roll.Options{Only: []string{"n1"}})
 	ended := false

@@ -9,7 +9,7 @@ import (
 
 func TestOldOperatorCannotWriteJournalAfterTakeover(t *testing.T) {
 	t.Parallel()
-	_, s := newPlayed(t)
+	_, s := newFakeCluster(t)
 	o := newOperator(t, s)
 	o.begin(t, roll.Options{})
 	first := o.runner.Roll

@@ -40,7 +40,7 @@ func (p *fakeCluster) stopOnDrain() {
 func TestRestartFollowsEndOfProcessThatDrainStops(t *testing.T) {
 	t.Parallel()
 	for _, drain := range []string{"", "; exit 1"} { // as a shutdown that closes its own connection
-		p, s := newPlayed(t)
+		p, s := newFakeCluster(t)
 		s.Drain, s.DrainStops, s.Undrain = s.Drain.(string)+drain, true, nil
 		s.Leader = []any{"test", "{node}", "=", "n1"}
 		p.inBubble(t, s, func(t *testing.T, o *operator) {
@@ -63,7 +63,7 @@ func TestRestartFollowsEndOfProcessThatDrainStops(t *testing.T) {
 
 func TestProcessThatOutlivesItsStoppingDrainIsNotRestarted(t *testing.T) {
 	t.Parallel()
-	p, s := newPlayed(t)
+	p, s := newFakeCluster(t)
 	s.DrainStops, s.Undrain, s.Limit = true, nil, "2s"
 	p.inBubble(t, s, func(t *testing.T, o *operator) {
 		o.begin(t, roll.Options{Stall: time.Second})
@@ -75,7 +75,7 @@ func TestProcessThatOutlivesItsStoppingDrainIsNotRestarted(t *testing.T) {
 
 func TestPauseNamesDrainThatStoppedNodeAndResumeStartsIt(t *testing.T) {
 	t.Parallel()
-	p, s := newPlayed(t)
+	p, s := newFakeCluster(t)
 	s.Undrain = nil
 	p.stopOnDrain()
 	p.inBubble(t, s, func(t *testing.T, o *operator) {
@@ -101,7 +101,7 @@ func TestPauseNamesDrainThatStoppedNodeAndResumeStartsIt(t *testing.T) {
 
 func TestResumeStartsNodeThatWasStoppedAndNotStarted(t *testing.T) {
 	t.Parallel()
-	p, s := newPlayed(t)
+	p, s := newFakeCluster(t)
 	restart := s.Restart
 	s.DrainStops, s.Undrain, s.Restart = true, nil, "false"
 	p.stopOnDrain()
@@ -126,7 +126,7 @@ func TestSystemIsAskedBeforeDrainAndAgainBeforeStop(t *testing.T) {
 		"echo a replica lags; exit 1":                              {""},
 		"! grep -q drain {log} || { echo a replica lags; false; }": {"drain n1", "undrain n1"},
 	} {
-		p, s := newPlayed(t)
+		p, s := newFakeCluster(t)
 		s.Safe = safe
 		p.inBubble(t, s, func(t *testing.T, o *operator) {
 			o.runner.Look = 400 * time.Millisecond
@@ -140,7 +140,7 @@ func TestSystemIsAskedBeforeDrainAndAgainBeforeStop(t *testing.T) {
 
 func TestPeerIsReadyOfSameGroupAndChangesAfterFailedDrain(t *testing.T) {
 	t.Parallel()
-	p, s := newPlayed(t)
+	p, s := newFakeCluster(t)
 	for id, shard := range map[string]string{"n1": "x", "n2": "y", "n3": "x", "n4": "x", "n5": "x"} {
 		s.Nodes[id] = map[string]any{"log": s.Nodes["n1"]["log"], "shard": shard}
 	}
@@ -170,7 +170,7 @@ func TestPeerIsReadyOfSameGroupAndChangesAfterFailedDrain(t *testing.T) {
 
 func TestLeaderHandsOverToNodeThatHasRestarted(t *testing.T) {
 	t.Parallel()
-	p, s := newPlayed(t)
+	p, s := newFakeCluster(t)
 	s.Drain, s.Undrain = "echo {node} to {peer.node} >> {log}", nil
 	s.Leader = "[ {node} = n1 ] && ! grep -q 'n1 to' {log}"
 	p.inBubble(t, s, func(t *testing.T, o *operator) {
@@ -196,7 +196,7 @@ func TestLeaderProbeThatCannotRunBlocksAndNoLeaderWarns(t *testing.T) {
 		{"false", "{leader warn no node leads"},
 		{"[ {node} = n2 ]", "{leader ok leading: n2"},
 	} {
-		_, s := newPlayed(t)
+		_, s := newFakeCluster(t)
 		s.Leader, s.ProbeLimit = tc.probe, "1m"
 		v, err := newOperator(t, s).cluster.View(t.Context())
 		if err != nil {
@@ -210,7 +210,7 @@ func TestLeaderProbeThatCannotRunBlocksAndNoLeaderWarns(t *testing.T) {
 
 func TestProbesWithOneCommandShareItsAnswer(t *testing.T) {
 	t.Parallel()
-	p, s := newPlayed(t)
+	p, s := newFakeCluster(t)
 	const info = "echo asked {node} >> {log}; echo run 7 version 8"
 	s.Incarnation, s.Version = map[string]any{"command": info, "find": `run (\d)`}, map[string]any{"command": info, "find": `version (\d)`}
 	v, err := newOperator(t, s).cluster.View(t.Context())
@@ -260,7 +260,7 @@ func TestWrongRecipeKeysAreNamed(t *testing.T) {
 		"and the probe group exclude each other":  func(s *generic.Settings) { s.Group, s.Nodes["n1"]["group"] = "true", "x" },
 		"not the name of an environment variable": func(s *generic.Settings) { s.Secrets = []string{"hunter 2"} },
 	} {
-		_, s := newPlayed(t)
+		_, s := newFakeCluster(t)
 		change(s)
 		if _, err := generic.Read("db", s); !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("%v, want %s", err, want)
@@ -270,7 +270,7 @@ func TestWrongRecipeKeysAreNamed(t *testing.T) {
 
 func TestScriptWithWindowsLineEndsRuns(t *testing.T) {
 	t.Parallel()
-	_, s := newPlayed(t)
+	_, s := newFakeCluster(t)
 	s.Ready = "if true; then\r\n  exit 0\r\nfi\r\n"
 	if v, err := newOperator(t, s).cluster.View(t.Context()); err != nil || !v.Nodes[0].Ready() {
 		t.Errorf("%+v, %v", v, err)
@@ -280,7 +280,7 @@ func TestScriptWithWindowsLineEndsRuns(t *testing.T) {
 func TestSecretsReachCommandsAndURLsButNotPlanOrJournal(t *testing.T) {
 	const secret = `hun terx&'$(echo);@`
 	t.Setenv("DB_PASSWORD", secret)
-	p, s := newPlayed(t)
+	p, s := newFakeCluster(t)
 	s.Secrets, s.Undrain = []string{"DB_PASSWORD"}, nil
 	s.Ready = "http://user:${DB_PASSWORD}@db/{node}/ready?password=${DB_PASSWORD}"
 	s.Version = []any{"echo", "v ${DB_PASSWORD}"}

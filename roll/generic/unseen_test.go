@@ -22,7 +22,7 @@ import (
 func TestNodeThatMissesOneProbeIsStillDrained(t *testing.T) {
 	t.Parallel()
 	for _, times := range []int64{1, 1 << 30} {
-		p, s := newPlayed(t)
+		p, s := newFakeCluster(t)
 		var missed atomic.Int64
 		missed.Store(1 << 30)
 		p.play(func(node, what string) (int, string, bool) {
@@ -68,7 +68,7 @@ func TestAbortRetriesUndrain(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()
-			p, s := newPlayed(t)
+			p, s := newFakeCluster(t)
 			s.Undrain = tc.undrain
 			var err error
 			p.inBubble(t, s, func(t *testing.T, o *operator) {
@@ -104,7 +104,7 @@ func TestAbortRetriesUndrain(t *testing.T) {
 // A short outage of the journal skips neither the restart nor the undrain.
 func TestShortJournalOutageSkipsNoStep(t *testing.T) {
 	t.Parallel()
-	p, s := newPlayed(t)
+	p, s := newFakeCluster(t)
 	o := newOperator(t, s)
 	o.begin(t, roll.Options{Only: []string{"n1"}})
 	holds := o.cluster.Holds
@@ -135,7 +135,7 @@ func TestShortJournalOutageSkipsNoStep(t *testing.T) {
 // A node whose new run is known before its version is waited for.
 func TestRollWaitsForVersionOfRestartedNode(t *testing.T) {
 	t.Parallel()
-	p, s := newPlayed(t)
+	p, s := newFakeCluster(t)
 	asked := filepath.Join(p.dir, "asked")
 	s.Version = "if ! grep -q 'restart {node}' {log}; then echo 1.0; exit; fi; echo once >> " + asked + `
 if [ $(wc -l < ` + asked + `) -le 3 ]; then echo it starts; exit 1; fi; echo 2.0`
@@ -153,7 +153,7 @@ if [ $(wc -l < ` + asked + `) -le 3 ]; then echo it starts; exit 1; fi; echo 2.0
 // another node claims to lead.
 func TestSilentLeaderStillCountsAsLeader(t *testing.T) {
 	t.Parallel()
-	p, s := newPlayed(t)
+	p, s := newFakeCluster(t)
 	hung := filepath.Join(p.dir, "hung")
 	// The probe times out three times, while n3 claims to lead.
 	s.ProbeLimit = "1s"
@@ -173,7 +173,7 @@ echo says no >> {log}; exit 1`
 
 func TestProbeFollowsNoRedirect(t *testing.T) {
 	t.Parallel()
-	_, s := newPlayed(t)
+	_, s := newFakeCluster(t)
 	other := s.Ready.(string)
 	srv := httptest.NewServer(http.RedirectHandler(strings.Replace(other, "{node}", "n1", 1), http.StatusTemporaryRedirect))
 	t.Cleanup(srv.Close)
@@ -189,7 +189,7 @@ func TestProbeFollowsNoRedirect(t *testing.T) {
 // command and starts no other.
 func TestTakeoverLetsRunningCommandFinish(t *testing.T) {
 	t.Parallel()
-	p, s := newPlayed(t)
+	p, s := newFakeCluster(t)
 	s.Restart = "echo down {node} >> {log}; sleep 4; echo restart {node} >> {log}"
 	first, second := newOperator(t, s), newOperator(t, s)
 	first.begin(t, roll.Options{})
@@ -215,7 +215,7 @@ func TestTakeoverLetsRunningCommandFinish(t *testing.T) {
 // A changing id in the answer of an unready node is no progress.
 func TestChangingIDInAnswerIsNoProgress(t *testing.T) {
 	t.Parallel()
-	p, s := newPlayed(t)
+	p, s := newFakeCluster(t)
 	var n atomic.Int64
 	p.play(func(node, what string) (int, string, bool) {
 		id := n.Add(1)
@@ -230,7 +230,7 @@ func TestChangingIDInAnswerIsNoProgress(t *testing.T) {
 
 func TestNodeLeftDrainedIsRolledFirst(t *testing.T) {
 	t.Parallel()
-	p, s := newPlayed(t)
+	p, s := newFakeCluster(t)
 	s.Quorum = 1
 	var well atomic.Bool
 	p.play(func(node, what string) (int, string, bool) {

@@ -38,7 +38,7 @@ func history(t *testing.T, text string) (acts []act) {
 }
 
 // This test gives the checker legal and illegal histories.
-func TestCheckererAcceptsOnlyLegalHistories(t *testing.T) {
+func TestCheckerAcceptsOnlyLegalHistories(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
 		name, text string
@@ -91,7 +91,7 @@ func TestCheckererAcceptsOnlyLegalHistories(t *testing.T) {
 
 // One of many unknown writes causes a failed condition. The checker must not
 // try all their orders.
-func TestCheckererIsFastWithManyUnknownWrites(t *testing.T) {
+func TestCheckerIsFastWithManyUnknownWrites(t *testing.T) {
 	t.Parallel()
 	acts := history(t, "ab x done1")
 	for i := range 40 {
