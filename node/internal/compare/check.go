@@ -24,6 +24,8 @@ const (
 	// markAfter is the time that replicas get to start waiting for a mark. If a replica misses the mark,
 	// the check is repeated.
 	markAfter = 200 * time.Millisecond
+	// remarkAfter is the time after another replica's answer from which a replica may have missed the mark.
+	remarkAfter = 2 * time.Second
 	// checkTries is the number of attempts to get all replicas' answers for the same mark.
 	checkTries = 3
 )
@@ -113,9 +115,11 @@ func (ck *Checker) digests(ctx context.Context, info *wire.Table, idle bool) ([]
 	out := make([]digestResult, len(info.Replicas))
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
+	answered := make(chan struct{}, len(out))
 	var g errgroup.Group
 	for i, r := range info.Replicas {
 		g.Go(func() error {
+			defer func() { answered <- struct{}{} }()
 			out[i].digest, out[i].err = ck.askDigest(ctx, r.Node, wire.DigestCall{Kind: wire.DigestAsk, Table: info.ID, Idle: idle})
 			return nil
 		})
@@ -129,9 +133,27 @@ func (ck *Checker) digests(ctx context.Context, info *wire.Table, idle bool) ([]
 	err := ck.mark(ctx, info)
 	if err != nil {
 		cancel(fmt.Errorf("no mark: %w", err)) // release the waiting replicas
+	} else {
+		ck.awaitDigests(ctx, info, answered)
 	}
 	_ = g.Wait() // the functions return no errors
 	return out, err
+}
+
+// awaitDigests waits for the answers of all replicas. One that began to wait after the mark would wait for ever, so
+// further marks follow once another has answered. Its digest is then for another mark, which repeats the check.
+func (ck *Checker) awaitDigests(ctx context.Context, info *wire.Table, answered <-chan struct{}) {
+	var again <-chan time.Time
+	for left, pause := len(info.Replicas), remarkAfter; left > 0; {
+		select {
+		case <-answered:
+			left--
+		case <-again:
+			_ = ck.mark(ctx, info) // the next one may succeed
+			pause *= 2
+		}
+		again = time.After(pause)
+	}
 }
 
 // mark has a table's current owner append a mark.
