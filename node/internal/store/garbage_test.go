@@ -120,6 +120,7 @@ func (r *reclaiming) put(group uint64, rows, size int) {
 		if b.Set(rowKey(group, i), value); i%(mib/size) == 0 {
 			b.Set(store.NodeKey(store.NodeSeen), nil)
 			check(r.t, b.Cut())
+			synctest.Wait() // or the layout of the files would depend on the scheduler
 		}
 	}
 	check(r.t, b.Commit(true))
