@@ -33,7 +33,7 @@ type focus struct {
 	after  string // the key before the page
 }
 
-// content is what has been read for a focus.
+// content holds the data read for a focus.
 type content struct {
 	focus   focus
 	read    bool    // a request has succeeded

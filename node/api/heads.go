@@ -9,7 +9,7 @@ import (
 // MaxHistoryValue is the size of the largest value in a history table, in bytes. A put or a batch takes MaxValue.
 const MaxHistoryValue = 3 << 19
 
-// RowHead is what a history table stores about a row besides its value.
+// RowHead is the metadata of a row in a history table.
 type RowHead struct {
 	Created  int64 // revision of the put that created the row
 	Modified int64 // revision of its last put

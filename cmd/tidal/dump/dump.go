@@ -25,7 +25,7 @@ const (
 	Etcd   Format = "etcd"   // of etcdctl get -w json
 )
 
-// headBytes is how much of a file decides its format. A pipe is not read beyond it before its rows are sent.
+// headBytes is the length of the prefix that decides a file's format. A pipe is not read beyond it before its rows are sent.
 const headBytes = 4096
 
 // Detect returns the format of UTF-8 text without consuming any. It reports another format than JSON only for text that

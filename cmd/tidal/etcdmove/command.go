@@ -68,7 +68,7 @@ func moveFlags(own ...cli.Flag) []cli.Flag {
 	}, etcdFlags(), shell.ConnectFlags(), []cli.Flag{shell.RequestTimeoutFlag(), shell.OutputFlag()})
 }
 
-// move is what both directions work with.
+// move is the state shared by import and export.
 type move struct {
 	*app
 

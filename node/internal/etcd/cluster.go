@@ -18,7 +18,7 @@ import (
 // on, and Patroni parses each part as a number.
 const version = "3.6.0"
 
-// statusWait is how long Status waits for an owner. Operators ask for it when there is none.
+// statusWait is the longest wait of Status for an owner. Operators ask for it when there is none.
 const statusWait = time.Second
 
 // leastSize is the lowest size that Status reports, because etcdctl divides by it.

@@ -26,7 +26,7 @@ const (
 	reasonDuplicateID = "mvcc: duplicate watch ID provided on the WatchStream"
 )
 
-// watchState is what a watch's responses need of its request.
+// watchState holds the settings of a watch's responses.
 type watchState struct {
 	id       int64 // as the client knows it
 	fragment bool

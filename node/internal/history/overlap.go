@@ -9,7 +9,7 @@ import (
 	"tidal/node/api"
 )
 
-// writes is what a branch of a transaction may write.
+// writes holds the possible puts and deletes of a transaction's branch.
 type writes struct {
 	puts    map[string]bool
 	deletes []Span

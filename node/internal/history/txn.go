@@ -47,7 +47,7 @@ const (
 	FieldLease // only to compare
 )
 
-// Relation is how a row's field must relate to the operand of a Compare.
+// Relation is the operator of a Compare.
 type Relation uint8
 
 // The relations. Their numbers are in the log: append only.

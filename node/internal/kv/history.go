@@ -11,7 +11,7 @@ import (
 	"tidal/node/internal/watch"
 )
 
-// ownerlessWait is how long a serializable read waits for an owner, which covers a hand-over.
+// ownerlessWait is a serializable read's wait for an owner, which covers a hand-over.
 const ownerlessWait = 500 * time.Millisecond
 
 // Caller is a client of one history table. Its requests end at the deadline of their context, or after api.Patience.

@@ -13,7 +13,7 @@ import (
 	"tidal/node/internal/history"
 )
 
-// Scan is what a scan of a history table can ask for besides its range.
+// Scan holds the options of a history table's scan, besides its range.
 type Scan struct {
 	At       api.Version // zero: the current one
 	KeysOnly bool

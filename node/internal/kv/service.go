@@ -16,7 +16,7 @@ type Router interface {
 	Admit(ctx context.Context, op api.Op, table string, bytes int) error
 }
 
-// Outcome is how a row request ended, as its client saw it.
+// Outcome is the result of a row request, as its client saw it.
 type Outcome struct {
 	Code api.Code // "" on success, or if the client left
 	Took time.Duration

@@ -38,7 +38,7 @@ func (e refusalError) Error() string { return Refusal(e).Err().Error() }
 // Err returns the client's error for a refusal whose text names no revision.
 func (r Refusal) Err() *api.Error { return (&Outcome{Refusal: r}).Err() }
 
-// Outcome is what a command decided. With the request and the history, it determines the response.
+// Outcome is the result of a command. With the request and the history, it determines the response.
 type Outcome struct {
 	Refusal  Refusal // 0: none
 	Revision int64   // of the table after the command

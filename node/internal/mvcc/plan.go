@@ -14,10 +14,10 @@ import (
 // from before the switch to history, whose values are in their heads.
 const MaxApplyBytes = 64 << 20
 
-// spansPerRow is how many spans can be matched against a key in the time that one row takes.
+// spansPerRow is the number of spans that can be matched against a key in the time that one row takes.
 const spansPerRow = 64
 
-// budget is what a command may still do. A raft loop that blocks for a second costs the node all its tables.
+// budget is a command's remaining allowance of rows and bytes. A raft loop that blocks for a second costs the node all its tables.
 type budget struct{ compared, changed, bytes int }
 
 func applyBudget() budget { return budget{history.MaxRows, history.MaxRows, MaxApplyBytes} }

@@ -12,7 +12,7 @@ import (
 	"tidal/node/internal/store"
 )
 
-// sortSlack is how many rows beyond twice its limit a sorted range holds before it drops the worst.
+// sortSlack is the number of rows beyond twice its limit that a sorted range holds before it drops the worst.
 const sortSlack = 1024
 
 // candidate is a row of a range whose value, if it is stored apart, may not have been read yet.

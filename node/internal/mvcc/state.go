@@ -10,7 +10,7 @@ import (
 // never is the time of work that is not scheduled.
 const never = time.Duration(math.MaxInt64)
 
-// State is what a history table stores besides its rows, events and leases.
+// State is a history table's stored state, besides its rows, events and leases.
 //
 // Invariant: kept <= Floor <= Revision, and unless the table is closed, every revision above max(Floor, 1) has an event.
 type State struct {

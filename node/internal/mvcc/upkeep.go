@@ -22,7 +22,7 @@ const (
 	expiryLeases = 1024        // leases in one entry
 )
 
-// Ownership is what an owner knows about its table at one moment. Its times are on the node's monotonic clock.
+// Ownership is an owner's view of its table at one moment. Its times are on the node's monotonic clock.
 type Ownership struct {
 	State   State // as of the last commit
 	Term    uint64

@@ -13,7 +13,7 @@ import (
 	"tidal/node/internal/table"
 )
 
-// pollMargin is how long before its deadline a poll stops waiting, so that its answer arrives in time.
+// pollMargin is the time before its deadline at which a poll stops waiting, so that its answer arrives in time.
 const pollMargin = 500 * time.Millisecond
 
 // history returns the state of a history table, or nil for another table.

@@ -130,7 +130,7 @@ func (h *Holder) Refresh(ctx context.Context, s Sources) error {
 	})
 }
 
-// Sources is what the caller of Renew knows besides the folder.
+// Sources holds the inputs of Renew besides the folder.
 type Sources struct {
 	Endpoints []string
 

@@ -18,7 +18,7 @@ import (
 )
 
 const (
-	// progressInterval is how often an idle watch reports its version. Clients rely on it to notice a lost node.
+	// progressInterval is the interval at which an idle watch reports its version. Clients rely on it to notice a lost node.
 	progressInterval = 5 * time.Second
 	// watchEndTimeout is the time that a watch has for its last lines before its connection is closed.
 	watchEndTimeout = 500 * time.Millisecond

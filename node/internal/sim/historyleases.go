@@ -10,7 +10,7 @@ import (
 	"tidal/node/internal/wire"
 )
 
-// abandonedSlack is how long after its TTL an abandoned lease may exist in the scenario idle. Each hand-over stops the
+// abandonedSlack is the time after its TTL for which an abandoned lease may exist in the scenario idle. Each hand-over stops the
 // table's clock for a moment, and is followed by mvcc.ExpiryPause.
 const abandonedSlack = 10 * time.Second
 

@@ -19,7 +19,7 @@ import (
 const (
 	historyTable api.TableID = 2
 
-	// historyScale is how much faster than the event time the clocks of a history run go. A raft tick thus takes about
+	// historyScale is the speed of a history run's clocks, relative to the event time. A raft tick thus takes about
 	// 250 ms and a message up to 50 ms, and the fault phase lasts 75 s.
 	historyScale = 25
 )

@@ -15,7 +15,7 @@ import (
 	"tidal/node/internal/wire"
 )
 
-// decision is what the model makes of one entry.
+// decision is the model's result for one entry.
 type decision struct {
 	state   modelState // after the entry
 	code    api.Code

@@ -54,7 +54,7 @@ const (
 	outcomeChangeFailed outcome = 4
 )
 
-// result is what a write decided.
+// result is the stored outcome of a write.
 type result struct {
 	outcome outcome
 	version uint64        // see Answer.Version

@@ -9,7 +9,7 @@ import (
 	"tidal/node/internal/history"
 )
 
-// confirmEvery is how often a feed checks that its table has an owner, while a stream requires one.
+// confirmEvery is the interval at which a feed checks that its table has an owner, while a stream requires one.
 const confirmEvery = 3 * time.Second
 
 // watcher is an open watch.

@@ -59,7 +59,7 @@ type Options struct {
 	Current      Source // reads the table's revision for a new watch or for progress; nil: the hub's source
 }
 
-// queuedOrders is how many orders may wait for Next before their sender waits too.
+// queuedOrders is the number of orders that may wait for Next before their sender waits too.
 const queuedOrders = 64
 
 // Stream is the watches of one client on one table. One goroutine calls Next, and Close after it. The other methods

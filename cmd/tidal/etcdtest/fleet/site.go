@@ -11,7 +11,7 @@ import (
 	"go.uber.org/zap"
 )
 
-// Transport is how clients and servers talk.
+// Transport is the kind of connection between clients and servers.
 type Transport uint8
 
 // The transports.
@@ -31,7 +31,7 @@ var (
 // Files are the paths of a client's or a member's certificates.
 type Files struct{ CA, Cert, Key string }
 
-// Site is what clusters of tidal and of etcd have in common: addresses, certificates and processes.
+// Site is the common part of clusters of tidal and of etcd: addresses, certificates and processes.
 type Site struct {
 	Dir string
 

@@ -40,7 +40,7 @@ type Node struct {
 	Port     string // "": the cluster's
 }
 
-// Cluster is what a user knows of a cluster. It is restarted by Command, by deleting the pods of
+// Cluster is a user's description of a cluster. It is restarted by Command, by deleting the pods of
 // StatefulSet, or else by systemd over ssh.
 type Cluster struct {
 	Profile string
