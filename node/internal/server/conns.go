@@ -51,7 +51,7 @@ type conn struct {
 	used        bool // at least one request has begun
 	accepted    time.Time
 	handshaking bool                 // the TLS handshake is in progress
-	stale       bool                 // certificates changed after the handshake
+	stale       bool                 // certificates changed after the handshake, or the client's is about to expire
 	lastActive  time.Time            // last start or end of a request or of the handshake
 	tls         *tls.ConnectionState // nil during the handshake, and in plaintext
 	stream      *stream              // nil unless upgraded to a stream
@@ -77,6 +77,18 @@ func (c *conn) busy() (active bool, lastActive time.Time) {
 func (c *conn) expired(now time.Time) bool {
 	end := expiry(c.tls)
 	return !end.IsZero() && now.After(end)
+}
+
+// expiryNotice is the time before the end of its certificate at which a client must reconnect. It then presents the
+// renewed certificate before a request is refused.
+const expiryNotice = 10 * time.Second
+
+// expiresSoon reports whether the client must reconnect ahead of its certificate's end. One that comes back with the
+// same certificate stays until that end.
+func (c *conn) expiresSoon(now time.Time) bool {
+	end := expiry(c.tls)
+	notice := end.Add(-expiryNotice)
+	return !end.IsZero() && c.accepted.Before(notice) && now.After(notice)
 }
 
 // expiry returns the earliest expiry of the client's certificates; zero: never.
@@ -317,22 +329,26 @@ func (s *Server) RecycleIf(match func(Conn) bool) {
 }
 
 func (s *Server) recycleIf(match func(net.Conn, *conn) bool) {
+	marked := false
 	s.conns.mu.Lock()
 	for nc, entry := range s.conns.open {
 		if !entry.stale && match(nc, entry) {
-			entry.stale, entry.staleSince = true, time.Now()
+			entry.stale, entry.staleSince, marked = true, time.Now(), true
 			if entry.caller != nil {
 				entry.caller.leaveSoon()
 			}
 		}
 	}
 	s.conns.mu.Unlock()
+	if !marked {
+		return
+	}
 	s.conns.goAwayIf(func(entry *conn) bool { return entry.stale })
 	s.conns.endWatches(nil, func(entry *conn) bool { return entry.stale })
 }
 
-// Tidy closes connections with an expired client certificate, and stale connections that are idle.
-// A response in progress gets staleResponseTimeout to finish.
+// Tidy closes connections with an expired client certificate, and stale connections that are idle. It recycles those
+// whose certificate is about to expire. A response in progress gets staleResponseTimeout to finish.
 func (s *Server) Tidy(now time.Time) {
 	s.conns.endWatches(errExpired(), func(entry *conn) bool { return entry.expired(now) })
 	s.conns.leaveIf(func(entry *conn) bool { return entry.outstays(now) })
@@ -355,6 +371,10 @@ func (s *Server) Tidy(now time.Time) {
 	}) {
 		_ = nc.Close() // it may be closed already
 	}
+	// This comes last, so that an idle stream has until the next call to leave by itself.
+	s.recycleIf(func(_ net.Conn, entry *conn) bool {
+		return entry.caller == nil && entry.expiresSoon(now) && !entry.expired(now)
+	})
 }
 
 // CloseIf calls check on each connection's TLS state and closes those that fail, even during a request.

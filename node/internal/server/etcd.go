@@ -19,9 +19,6 @@ import (
 const (
 	// http2Hold is the longest wait of an HTTP/2 connection for OpenHTTP2. gRPC clients give an attempt 20 s.
 	http2Hold = 10 * time.Second
-	// expiryNotice is the time before the end of its certificate at which a caller must reconnect. It then presents
-	// the renewed certificate before a call is refused.
-	expiryNotice = 10 * time.Second
 	// recycleSpread is the time over which callers reconnect after a change of certificates. All nodes may renew
 	// together, and kube-apiserver has some 60 connections to each: at once, its calls would wait for all the handshakes.
 	recycleSpread = 3 * time.Second
@@ -114,15 +111,7 @@ func (c *conn) outstays(now time.Time) bool {
 	if c.http2() && c.standing != admitted {
 		return now.Sub(c.accepted) >= headerTimeout+http2Hold
 	}
-	end := expiry(c.tls)
-	if end.IsZero() {
-		return false
-	}
-	// A client that comes back with the same certificate stays until its end.
-	if notice := end.Add(-expiryNotice); c.accepted.Before(notice) {
-		end = notice
-	}
-	return now.After(end)
+	return c.expiresSoon(now) || c.expired(now)
 }
 
 // addCaller assigns a caller to a connection. It returns false if the connection is not tracked, or is an HTTP/2

@@ -180,6 +180,46 @@ func TestConnectionEndsWithClientCertificate(t *testing.T) {
 	})
 }
 
+// A client that has renewed its certificate would otherwise keep the old one on its connection, until a request fails.
+func TestClientIsAskedOnceToReconnectBeforeItsCertificateExpires(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newFixture(t)
+		dial := g.many(t, &tls.Config{Certificates: []tls.Certificate{shortLivedCert(t, time.Hour)}, ClientAuth: tls.RequireAnyClientCert})
+		conf := &tls.Config{InsecureSkipVerify: true, Certificates: []tls.Certificate{shortLivedCert(t, time.Minute)}}
+		var c *tls.Conn
+		var closed []int
+		for second := range 60 {
+			if c == nil {
+				raw, _ := dial()
+				c = tls.Client(raw, conf)
+			}
+			_, _ = io.WriteString(c, getRow)
+			resp, err := http.ReadResponse(bufio.NewReader(c), nil)
+			if err != nil {
+				t.Fatal(err)
+			}
+			_, err = io.Copy(io.Discard, resp.Body)
+			if err = errors.Join(err, resp.Body.Close()); err != nil || resp.StatusCode != http.StatusOK {
+				t.Fatalf("after %d s: %d, %v", second, resp.StatusCode, err)
+			}
+			if resp.Close {
+				c, closed = nil, append(closed, second)
+			}
+			g.Tidy(<-time.After(time.Second))
+		}
+		if len(closed) != 1 || closed[0] != 51 {
+			t.Errorf("connections ended after %v s, want one after 51 s", closed)
+		}
+		<-time.After(time.Minute)
+	})
+	synctest.Test(t, func(t *testing.T) {
+		g := newFixture(t)
+		s := g.secureStream(t, "writer", time.Minute)
+		g.Tidy(<-time.After(51 * time.Second))
+		s.renewed()
+	})
+}
+
 func TestCloseIfClosesMatchingConnectionsMidRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newFixture(t)
