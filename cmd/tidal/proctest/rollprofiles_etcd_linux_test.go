@@ -1,13 +1,19 @@
 package proctest_test
 
 import (
-	"errors"
+	"context"
 	"net"
 	"net/http"
 	"path/filepath"
 	"strings"
-	"syscall"
 	"testing"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/resolver"
+	"google.golang.org/grpc/resolver/manual"
 )
 
 // startEtcd starts three members with mutual TLS.
@@ -26,37 +32,46 @@ func startEtcd(t *testing.T) *foreignSystem {
 			"--listen-client-urls", clients, "--advertise-client-urls", clients, "--listen-peer-urls", peers, "--initial-advertise-peer-urls", peers,
 			"--trusted-ca-file", ca, "--client-cert-auth", "--cert-file", cert, "--key-file", key,
 			"--peer-trusted-ca-file", ca, "--peer-client-cert-auth", "--peer-cert-file", cert, "--peer-key-file", key)
+		// Members that start in one tick of the kernel's clock have the same incarnation, and the plan warns of that.
+		eventually(t, time.Minute, func() error {
+			conn, err := net.Dial("tcp", net.JoinHostPort(s.host, ports[1]))
+			if err == nil {
+				err = conn.Close()
+			}
+			return err
+		})
 	}
 	return &foreignSystem{
-		services: c, flags: []string{"--set", "port=" + ports[0]},
-		ready: func(s *service) error { return c.https(http.MethodGet, s.host+":"+ports[0]+"/health", "") },
-		client: func(n int) foreignClient {
-			return &etcdWriter{services: c, port: ports[0], at: n, transport: transport(c.tls)}
-		},
+		services: c, clients: 15, flags: []string{"--set", "port=" + ports[0]},
+		ready:  func(s *service) error { return c.https(http.MethodGet, s.host+":"+ports[0]+"/health", "") },
+		client: func(int) foreignClient { return dialEtcd(t, c, ports[0]) },
 	}
 }
 
-// etcdWriter puts a key through the JSON gateway.
-type etcdWriter struct {
-	*services
+// etcdWriter puts a key over gRPC. Like etcd's own client, it takes its connected members in turn.
+type etcdWriter struct{ conn *grpc.ClientConn }
 
-	port      string
-	at        int
-	transport *http.Transport
+func dialEtcd(t *testing.T, c *services, port string) etcdWriter {
+	t.Helper()
+	var members resolver.State
+	for _, s := range c.all {
+		members.Addresses = append(members.Addresses, resolver.Address{Addr: net.JoinHostPort(s.host, port), ServerName: s.host})
+	}
+	names := manual.NewBuilderWithScheme("members")
+	names.InitialState(members)
+	conn, err := grpc.NewClient("members:///", grpc.WithResolvers(names), grpc.WithDisableRetry(),
+		grpc.WithTransportCredentials(credentials.NewTLS(c.tls)), grpc.WithDefaultServiceConfig(`{"loadBalancingPolicy":"round_robin"}`))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return etcdWriter{conn}
 }
 
-func (w *etcdWriter) write() (err error) {
-	for range w.all {
-		_, err = postEtcd(w.transport, "https://"+net.JoinHostPort(w.all[w.at].host, w.port)+"/v3/kv/put", `{"key":"YQ==","value":"YQ=="}`)
-		if err == nil {
-			break
-		}
-		w.at = (w.at + 1) % len(w.all)
-		if !errors.Is(err, syscall.ECONNREFUSED) {
-			break
-		}
-	}
+func (w etcdWriter) write() error {
+	ctx, cancel := context.WithTimeout(context.Background(), requestLimit)
+	defer cancel()
+	_, err := pb.NewKVClient(w.conn).Put(ctx, &pb.PutRequest{Key: []byte("a"), Value: []byte("a")}, grpc.WaitForReady(true))
 	return err
 }
 
-func (w *etcdWriter) close() { w.transport.CloseIdleConnections() }
+func (w etcdWriter) close() { _ = w.conn.Close() }

@@ -19,8 +19,8 @@ import (
 )
 
 const (
-	requestLimit  = 5 * time.Second  // after which a request of a client has failed
-	writeInterval = time.Second / 90 // of all clients together
+	requestLimit   = 5 * time.Second // after which a request of a client has failed
+	clientInterval = time.Second / 30
 )
 
 // foreignClient makes one write at a time, and never sends one twice. Without a connection it takes
@@ -38,7 +38,7 @@ type foreignSystem struct {
 	secrets []string               // NAME=VALUE
 	ready   func(s *service) error // as the profile's probe
 	client  func(n int) foreignClient
-	// clients share the load. A client that waits for a lost reply sends nothing, so few clients miss a short outage.
+	// clients write at clientInterval each. An outage of milliseconds needs many, or chance decides the comparison.
 	clients int // 0: three
 	// endanger makes the probe safe refuse. nil: a node that is down does.
 	endanger func() error
@@ -230,7 +230,7 @@ func totalCost(all []clientCost) clientCost {
 	return sum
 }
 
-// underLoad runs a procedure while clients write 90 times a second in all. It ends once each has
+// underLoad runs a procedure while the clients write. It ends once each has
 // succeeded afterwards, so that an outage at the end counts in full.
 func (c *foreignSystem) underLoad(t *testing.T, procedure func()) clientCost {
 	t.Helper()
@@ -243,8 +243,8 @@ func (c *foreignSystem) underLoad(t *testing.T, procedure func()) clientCost {
 			client := c.client(n)
 			eventually(t, time.Minute, client.write)
 			clients.Go(func() {
-				<-time.After(time.Duration(n) * writeInterval)
-				costs[n] = writeUntil(client, time.Duration(len(costs))*writeInterval, done)
+				<-time.After(time.Duration(n) * clientInterval / time.Duration(len(costs)))
+				costs[n] = writeUntil(client, done)
 			})
 		}
 		procedure()
@@ -252,10 +252,10 @@ func (c *foreignSystem) underLoad(t *testing.T, procedure func()) clientCost {
 	return totalCost(costs)
 }
 
-func writeUntil(client foreignClient, every time.Duration, done <-chan struct{}) clientCost {
+func writeUntil(client foreignClient, done <-chan struct{}) clientCost {
 	defer client.close()
 	cost, last := clientCost{causes: map[string]int{}}, time.Now()
-	tick := time.NewTicker(every)
+	tick := time.NewTicker(clientInterval)
 	defer tick.Stop()
 	for range tick.C {
 		cost.sent++

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math/rand/v2"
 	"net"
 	"net/http"
 	"path/filepath"
@@ -40,7 +41,7 @@ cluster { name: prod, listen: "%[2]s:%[4]s", routes: [%[7]s], %[6]s }
 	system := &foreignSystem{
 		services: c, clients: 30, flags: []string{"--set", "port=" + ports[0], "--set", "monitor_port=" + ports[2], "--set", "monitor_scheme=https"},
 		ready:  func(s *service) error { return c.https(http.MethodGet, s.host+":"+ports[2]+"/healthz", "") },
-		client: func(n int) foreignClient { return &natsWriter{services: c, port: ports[0], at: n} },
+		client: func(int) foreignClient { return &natsWriter{services: c, port: ports[0]} },
 	}
 	system.awaitReady(t, c.all...)
 	admin := &natsWriter{services: c, port: ports[0]}
@@ -56,7 +57,6 @@ type natsWriter struct {
 	*services
 
 	port    string
-	at      int
 	conn    net.Conn
 	replies chan string // closed when the server has closed the connection
 }
@@ -69,9 +69,12 @@ func (w *natsWriter) request(subject, body string) (err error) {
 		w.close()
 	default:
 	}
-	for try := 0; w.conn == nil && try < len(w.all); try++ {
-		w.at = (w.at + 1) % len(w.all)
-		err = w.connect(w.all[w.at].host)
+	// NATS' own clients shuffle the servers too. In a fixed order all would gather on the last one, and be busy
+	// connecting while it hands over.
+	for _, i := range rand.Perm(len(w.all)) {
+		if w.conn == nil {
+			err = w.connect(w.all[i].host)
+		}
 	}
 	if w.conn == nil {
 		return err

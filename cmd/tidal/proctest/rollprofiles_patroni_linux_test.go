@@ -21,7 +21,8 @@ import (
 const patroniAuth = "operator:password-of-patroni"
 
 // patroniConfig has the node's id, host, folder, the ports of the API and of PostgreSQL, etcd's address
-// and the folder of PostgreSQL's programs.
+// and the folder of PostgreSQL's programs. The plain loop can make a replica diverge. It is then cloned again, because
+// pg_rewind can leave it unable to start.
 const patroniConfig = `scope: prod
 name: member-%[1]s
 etcd3: {host: "%[6]s"}
@@ -34,7 +35,7 @@ restapi:
   verify_client: required
   authentication: {username: operator, password: password-of-patroni}
 bootstrap:
-  dcs: {loop_wait: 2, postgresql: {use_pg_rewind: true}}
+  dcs: {loop_wait: 2, postgresql: {remove_data_directory_on_diverged_timelines: true}}
   initdb: [no-sync]
 postgresql:
   listen: %[2]s:%[5]s
