@@ -7,6 +7,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
+	"tidal/node/api"
 	"tidal/node/internal/history"
 )
 
@@ -20,11 +21,25 @@ func memberID(node string) uint64 { return number([]byte(node)) }
 
 // header returns the header of a response. Each table is an etcd cluster of its own, with its own terms.
 func (s *Service) header(h history.Header) *pb.ResponseHeader {
-	cluster := s.o.Cluster()
-	return &pb.ResponseHeader{
-		ClusterId: number(binary.BigEndian.AppendUint64(cluster[:], uint64(h.Table))),
-		MemberId:  s.member, Revision: h.Revision, RaftTerm: h.Term,
+	return &pb.ResponseHeader{ClusterId: s.clusterID(h.Table), MemberId: s.member, Revision: h.Revision, RaftTerm: h.Term}
+}
+
+// tableCluster is a table's id as an etcd cluster.
+type tableCluster struct {
+	table api.TableID
+	id    uint64
+}
+
+// clusterID remembers the last table's id, because its hash would cost 4 % of a watch's response. A node that serves a
+// table has joined its cluster for good.
+func (s *Service) clusterID(table api.TableID) uint64 {
+	last := s.lastCluster.Load()
+	if last == nil || last.table != table || table == 0 {
+		cluster := s.o.Cluster()
+		last = &tableCluster{table, number(binary.BigEndian.AppendUint64(cluster[:], uint64(table)))}
+		s.lastCluster.Store(last)
 	}
+	return last.id
 }
 
 func keyValue(r *history.Row) *mvccpb.KeyValue {

@@ -9,6 +9,7 @@ import (
 	"math/rand/v2"
 	"runtime/debug"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -70,6 +71,8 @@ type Service struct {
 	member uint64
 	byName map[string]*method
 	byPath map[string]*method
+
+	lastCluster atomic.Pointer[tableCluster]
 }
 
 // New returns a service.
