@@ -40,7 +40,7 @@ help-long:
 	@echo '  make pictures           draw the pictures in docs/img anew, from a cluster on this machine'
 	@echo '  make bench              the benchmarks of the packages'
 	@echo '  make profiles           the part of interop that rolls etcd, NATS, Valkey and Patroni beside a plain loop'
-	@echo '  make figures N=3        tidal beside etcd and nats-server on this machine, N rounds; builds both; ARGS go to examples/compare'
+	@echo '  make figures N=3        tidal beside etcd, NATS and its last release, N rounds; installs them; needs micromamba; ARGS go to examples/compare'
 	@echo
 	@echo 'random: generated histories and inputs'
 	@echo '  make sim SEEDS=500      the simulator, from that many seeds'
@@ -338,8 +338,8 @@ profiles: .interop/etcd .interop/etcdctl .interop/nats-server .interop/nats .int
 coordination: .interop/etcdctl
 	TIDAL_INTEROP=$(CURDIR)/.interop $(GO) test -count=$(N) -timeout 30m -v -run '^TestWatchesLocksAndTTLsHoldThroughRollRemovalAndKill$$' $(PROCTEST)
 
-figures: build .interop/etcd .interop/nats-server
-	cd examples/compare && $(GO) run . -rounds $(N) $(ARGS) -tidal $(CURDIR)/bin/tidal -etcd $(CURDIR)/.interop/etcd -nats $(CURDIR)/.interop/nats-server
+figures: build .interop/etcd .interop/benchmark .interop/kube-apiserver .interop/nats-server .interop/tidal-0.2.0
+	cd examples/compare && CGO_ENABLED=0 $(GO) run . -rounds $(N) $(ARGS) -tidal $(CURDIR)/bin/tidal -programs $(CURDIR)/.interop
 
 # Some key stores and databases are left out of both programs, for a shorter build.
 STEPCA ?= v0.30.2
@@ -358,6 +358,9 @@ stepca: .interop/step-ca .interop/step
 
 .interop/etcd:
 	.ci/foreign go.etcd.io/etcd/server/v3 $(ETCD) . $@
+
+.interop/benchmark:
+	.ci/foreign go.etcd.io/etcd/v3/tools/benchmark $(ETCD) . $@
 
 .interop/etcdctl:
 	.ci/foreign go.etcd.io/etcd/etcdctl/v3 $(ETCD) . $@

@@ -2,99 +2,82 @@ package main
 
 import (
 	"context"
+	"crypto/rand"
+	"errors"
 	"fmt"
-	"math/rand/v2"
 	"sync"
 	"sync/atomic"
 	"time"
 )
 
-// op is the operation that a test measures.
-type op int
-
 const (
-	write       op = iota
-	read           // linearizable
-	streamWrite    // tidal's, over streams of frames
-	streamRead
-	batch // atomic write of batchRows rows
-	streamBatch
-	restart
-	mixed // four reads for each write
+	clients    = 64
+	smallValue = 128  // bytes
+	largeValue = 6144 // bytes: a vector of 1,536 floats
+	timeout    = 10 * time.Second
 )
 
-const batchRows = 100
-
-// request is one operation of a test.
-type request struct {
-	node, table int
-	key         string
-	keys        []string // of a batch
-	value       []byte
-	direct      bool // to the table's owner or etcd's leader, instead of node
-}
-
-// load is a workload. Each client sends one request at a time, to the nodes in turn, for random rows of all
-// tables.
+// load is a number of clients, each with one request at a time.
 type load struct {
-	op                     op
-	clients, bytes, tables int
-	length                 time.Duration
-	each                   bool         // write every row once, in batches, instead of random rows for a fixed time
-	keys                   int          // rows to choose from
-	rate                   int          // requests a second; 0: as many as possible
-	direct                 bool         // see request
-	stop                   *atomic.Bool // ends the load early; may be nil
+	clients int
+	rate    int // requests a second of all clients; 0: as many as possible
+	// do makes one attempt at the nth request.
+	do func(ctx context.Context, n int) error
 }
 
-const (
-	keySpace = 100_000
-	timeout  = 10 * time.Second
-)
+// count measures so many requests.
+func (l load) count(ctx context.Context, requests int) (*measurement, error) {
+	return l.while(ctx, func(n int) bool { return n < requests })
+}
 
-// run applies the load to s and measures it.
-func (l load) run(ctx context.Context, s store) (cell, error) {
-	value := make([]byte, l.bytes) // random, so that no store gains by compressing it
-	for i := range value {
-		value[i] = byte('a' + rand.IntN(26))
-	}
-	var wg sync.WaitGroup
+// lasting measures requests for a time.
+func (l load) lasting(ctx context.Context, d time.Duration) (*measurement, error) {
+	end := time.Now().Add(d)
+	return l.while(ctx, func(int) bool { return time.Now().Before(end) })
+}
+
+// during measures requests for as long as a procedure runs.
+func (l load) during(ctx context.Context, procedure func() error) (*measurement, error) {
+	var ended atomic.Bool
+	result := make(chan error, 1)
+	go func() {
+		defer ended.Store(true)
+		result <- procedure()
+	}()
+	m, err := l.while(ctx, func(int) bool { return !ended.Load() })
+	return m, errors.Join(<-result, err)
+}
+
+func (l load) while(ctx context.Context, more func(n int) bool) (*measurement, error) {
+	m := &meter{begun: time.Now()}
+	var running sync.WaitGroup
 	var next atomic.Int64
-	m := startMeter(s)
 	for range l.clients {
-		wg.Go(func() {
+		running.Go(func() {
 			for ctx.Err() == nil {
 				n := int(next.Add(1)) - 1
-				at := l.await(m.began, n)
-				r, more := l.any(n), at.Sub(m.began) < l.length && (l.stop == nil || !l.stop.Load())
-				if l.each {
-					r, more = l.nth(n, batchRows)
-				}
-				if !more {
+				begun := l.await(m.begun, n)
+				if !more(n) {
 					return
 				}
-				r.value = value
-				pctx, cancel := context.WithTimeout(ctx, timeout)
-				m.add(at, s.do(pctx, l.opOf(n), r))
+				limited, cancel := context.WithTimeout(ctx, timeout)
+				m.add(begun, l.do(limited, n))
 				cancel()
 			}
 		})
 	}
-	wg.Wait()
+	running.Wait()
 	if err := ctx.Err(); err != nil {
-		return cell{}, err
+		return nil, err
 	}
-	if l.op == batch || l.op == streamBatch {
-		return m.result(batchRows)
-	}
-	return m.result(1)
+	return m.end()
 }
 
 // await waits until the nth request is due, and returns the start of its latency. At a fixed rate that includes any wait
 // for a free client.
-func (l load) await(began time.Time, n int) time.Time {
+func (l load) await(begun time.Time, n int) time.Time {
 	if l.rate > 0 {
-		due := began.Add(time.Duration(n) * time.Second / time.Duration(l.rate))
+		due := begun.Add(time.Duration(n) * time.Second / time.Duration(l.rate))
 		if time.Until(due) < 0 {
 			return due
 		}
@@ -103,38 +86,11 @@ func (l load) await(began time.Time, n int) time.Time {
 	return time.Now()
 }
 
-// opOf returns the operation of the nth request.
-func (l load) opOf(n int) op {
-	switch {
-	case l.op != mixed:
-		return l.op
-	case n%5 == 0:
-		return write
-	}
-	return read
-}
-
-// any returns a request for a random row, or for a batch of adjacent rows.
-func (l load) any(n int) request {
-	key := rand.IntN(l.keys)
-	r := request{node: n % nodes, table: key % l.tables, key: rowKey(key), direct: l.direct}
-	if l.op == batch || l.op == streamBatch {
-		for i := range batchRows {
-			r.keys = append(r.keys, fmt.Sprintf("%s-%02d", r.key, i))
-		}
-	}
-	return r
-}
-
-// nth returns the nth batch of a fill.
-func (l load) nth(n, rows int) (request, bool) {
-	r := request{node: n % nodes, table: n % l.tables}
-	for i := range rows {
-		if key := (n/l.tables*rows+i)*l.tables + r.table; key < l.keys {
-			r.keys = append(r.keys, rowKey(key))
-		}
-	}
-	return r, len(r.keys) > 0
-}
-
 func rowKey(n int) string { return fmt.Sprintf("k%08d", n) }
+
+// randomValue returns bytes that no store can compress.
+func randomValue(size int) []byte {
+	value := make([]byte, size)
+	_, _ = rand.Read(value) // never fails
+	return value
+}

@@ -3,98 +3,66 @@ package main
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
 	"strings"
-	"time"
 
 	"github.com/nats-io/nats.go"
 )
 
-// natsStore is three nats-servers with JetStream, a sync per write and mutual TLS. A table is a stream with three file
-// replicas and one message per subject, like a key-value bucket. It uses plain requests, because the jetstream package
-// retries.
-type natsStore struct {
-	procs
-	bin   string
-	conns []*nats.Conn
-}
-
-func newNATS(bin string) store { return &natsStore{bin: bin} }
+// natsClient has a connection to each server. It uses plain requests, because the jetstream package retries.
+type natsClient []*nats.Conn
 
 const natsConfig = `server_name: %s
 listen: %q
 tls { %s }
-jetstream { store_dir: %q, sync_interval: always, max_file_store: 60GB, max_memory_store: 1GB }
+jetstream { store_dir: %q, sync_interval: always, max_file_store: 10GB, max_memory_store: 1GB }
 cluster { name: compare, listen: %q, routes: [%s], tls { %s } }
 `
 
-func (s *natsStore) start(ctx context.Context, dir string, tables int) error {
-	s.dir = dir
+// startNATS starts a cluster with JetStream and a sync for each write.
+func startNATS(ctx context.Context, t *trial, tables int) (c natsClient, err error) {
 	addrs, err := freePorts(2 * nodes)
-	if err != nil {
-		return err
-	}
-	c, err := newCerts(dir)
-	if err != nil {
-		return err
-	}
-	conf, err := c.client()
-	if err != nil {
-		return err
-	}
-	tls := fmt.Sprintf("cert_file: %q, key_file: %q, ca_file: %q, verify: true, min_version: \"1.3\"", c.cert, c.key, c.ca)
-	routes := "nats://" + strings.Join(addrs[nodes:], ", nats://")
-	for i := range nodes {
-		path := filepath.Join(dir, name(i)+".conf")
-		text := fmt.Sprintf(natsConfig, name(i), addrs[i], tls, filepath.Join(dir, name(i)), addrs[nodes+i], routes, tls)
-		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
-			return err
-		}
-		if err := s.spawn(name(i), s.bin, "-c", path); err != nil {
-			return err
+	for i := 0; i < nodes && err == nil; i++ {
+		f, path := t.nodeFiles(i), t.path(name(i)+".conf")
+		tls := fmt.Sprintf(`cert_file: %q, key_file: %q, ca_file: %q, verify: true, min_version: "1.3"`, f.cert, f.key, f.ca)
+		routes := "nats://" + strings.Join(addrs[nodes:], ", nats://")
+		if err = os.WriteFile(path, fmt.Appendf(nil, natsConfig, name(i), addrs[i], tls, t.path(name(i)), addrs[nodes+i], routes, tls), 0o600); err == nil {
+			err = t.serve(i, t.program("nats-server"), "-c", path)
 		}
 	}
-	for i := range nodes {
-		if err := s.until(ctx, "nats-server is not ready", func(context.Context) error {
-			conn, err := nats.Connect("nats://"+addrs[i], nats.NoReconnect(), nats.Secure(conf.Clone()))
+	for i := 0; i < nodes && err == nil; i++ {
+		err = t.until(ctx, "server "+name(i), func(context.Context) error {
+			conn, err := nats.Connect("nats://"+addrs[i], nats.NoReconnect(), nats.Secure(t.tls.Clone()))
 			if err == nil {
-				s.conns = append(s.conns, conn)
+				c = append(c, conn)
 			}
 			return err
-		}); err != nil {
-			return err
-		}
+		})
 	}
-	return s.streams(ctx, tables)
+	for n := 0; n < tables && err == nil; n++ {
+		err = c.createStream(ctx, t, tableName(n))
+	}
+	if err != nil {
+		c.close()
+	}
+	return c, err
 }
 
-// streams creates a stream per table and waits until each node can write to it.
-func (s *natsStore) streams(ctx context.Context, tables int) error {
-	for t := range tables {
-		req := fmt.Sprintf(`{"name":"t%d","subjects":["t%d.>"],"retention":"limits","storage":"file","num_replicas":3,`+
-			`"max_msgs_per_subject":1,"discard":"new","max_consumers":-1,"max_msgs":-1,"max_bytes":-1}`, t, t)
-		if err := s.until(ctx, "stream is not made", func(ctx context.Context) error {
-			return s.request(ctx, t%nodes, fmt.Sprintf("$JS.API.STREAM.CREATE.t%d", t), []byte(req))
-		}); err != nil {
-			return err
-		}
-		for i := range nodes {
-			if err := s.until(ctx, "stream is not writable", func(ctx context.Context) error {
-				return s.do(ctx, write, request{node: i, table: t, key: "first"})
-			}); err != nil {
-				return err
-			}
-		}
+// createStream makes a stream with one message for each subject, like a key-value bucket, and waits until each server
+// can write to it.
+func (c natsClient) createStream(ctx context.Context, t *trial, stream string) error {
+	settings := fmt.Appendf(nil, `{"name":"%s","subjects":["%[1]s.>"],"storage":"file","num_replicas":3,"max_msgs_per_subject":1,"discard":"new"}`, stream)
+	err := t.until(ctx, "stream "+stream, func(ctx context.Context) error { return c.request(ctx, 0, "$JS.API.STREAM.CREATE."+stream, settings) })
+	for i := 0; i < nodes && err == nil; i++ {
+		err = t.until(ctx, "a write to stream "+stream, func(ctx context.Context) error { return c.request(ctx, i, stream+".first", nil) })
 	}
-	return nil
+	return err
 }
 
 // request makes one attempt, and fails if the response contains an error.
-func (s *natsStore) request(ctx context.Context, node int, subject string, data []byte) error {
-	m, err := s.conns[node].RequestWithContext(ctx, subject, data)
+func (c natsClient) request(ctx context.Context, node int, subject string, data []byte) error {
+	m, err := c[node].RequestWithContext(ctx, subject, data)
 	if err != nil {
 		return err
 	}
@@ -113,20 +81,8 @@ func (s *natsStore) request(ctx context.Context, node int, subject string, data 
 	return nil
 }
 
-// can allows only writes: NATS reads are not linearizable, and its health check needs a separate port.
-func (s *natsStore) can(o op) bool { return o == write }
-
-func (s *natsStore) do(ctx context.Context, _ op, r request) error {
-	return s.request(ctx, r.node, fmt.Sprintf("t%d.%s", r.table, r.key), r.value)
-}
-
-func (s *natsStore) restart(context.Context, int) (time.Duration, error) {
-	return 0, errors.ErrUnsupported
-}
-
-func (s *natsStore) stop() {
-	for _, c := range s.conns {
-		c.Close()
+func (c natsClient) close() {
+	for _, conn := range c {
+		conn.Close()
 	}
-	s.procs.stop()
 }

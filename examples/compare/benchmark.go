@@ -1,0 +1,108 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"regexp"
+	"strconv"
+	"strings"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+)
+
+// benchmarkRun is a command of etcd's benchmark tool.
+type benchmarkRun struct {
+	name   string
+	args   string // %d stands for total
+	total  int
+	record func(t *trial, s summary)
+}
+
+// summary is the result of a benchmarkRun.
+type summary struct {
+	perSecond float64
+	p50, p99  float64 // milliseconds
+	cpu       float64 // microseconds of all servers for each request
+}
+
+// readKey is the row that the reads ask for.
+const readKey = "row"
+
+// benchmarks returns a scenario for each command.
+func benchmarks() (all []scenario) {
+	requests := func(t *trial, s summary) {
+		t.record("requests a second", s.perSecond, atLeast(1.5).times(etcd))
+		t.record("p99, ms", s.p99, atMost(0.7).times(etcd))
+		t.record("CPU for each, µs", s.cpu, atMost(0.7).times(etcd))
+	}
+	const values = " --total %d --val-size 128 --key-space-size 100000"
+	for _, b := range []benchmarkRun{
+		{"put", "put" + values, 30_000, requests},
+		{"txn-put", "txn-put" + values, 30_000, requests},
+		{"range", "range " + readKey + " --total %d", 40_000, requests},
+		{"put-one-client", "put --clients 1 --conns 1" + values, 2_000, func(t *trial, s summary) {
+			t.record("p50, ms", s.p50, atMost(1).times(etcd))
+		}},
+		{
+			"watch", "watch --streams 100 --watch-per-stream 100 --watched-key-total 100 --key-space-size 100 --sequential-keys --put-total %d", 3_000,
+			func(t *trial, s summary) { t.record("events a second", s.perSecond, atLeast(1.5).times(etcd)) },
+		},
+		{"watch-latency", "watch-latency --put-total %d", 600, func(t *trial, s summary) {
+			t.record("p99, ms", s.p99, atMost(1).times(etcd))
+		}},
+		{"lease-keepalive", "lease-keepalive --total %d", 20_000, func(t *trial, s summary) {
+			t.record("requests a second", s.perSecond, atLeast(1).times(etcd))
+		}},
+	} {
+		all = append(all, scenario{b.name, []string{tidal, etcd}, b.measure})
+	}
+	return all
+}
+
+func (b benchmarkRun) measure(ctx context.Context, t *trial) error {
+	c, err := startEtcdAPI(ctx, t)
+	if err != nil {
+		return err
+	}
+	defer c.close()
+	if _, err = c.kv(0).Put(ctx, &pb.PutRequest{Key: []byte(readKey), Value: randomValue(smallValue)}); err != nil {
+		return err
+	}
+	f, total, cpu := t.clientFiles(), t.scaled(b.total), t.cpu()
+	out, err := output(ctx, t.program("benchmark"), append([]string{
+		"--endpoints", strings.Join(t.urls(), ","), "--cacert", f.ca, "--cert", f.cert, "--key", f.key,
+		"--precise", "--conns", "6", "--clients", strconv.Itoa(clients),
+	}, strings.Fields(fmt.Sprintf(b.args, total))...)...)
+	if err != nil {
+		return err
+	}
+	s, err := lastSummary(out)
+	if err != nil {
+		return err
+	}
+	s.cpu = float64((t.cpu()-cpu)/time.Microsecond) / float64(total)
+	b.record(t, s)
+	return nil
+}
+
+// lastSummary reads the tool's output. The commands for watches print the summary of the events last.
+func lastSummary(out string) (s summary, err error) {
+	if _, errors, failed := strings.Cut(out, "Error distribution:"); failed {
+		return s, fmt.Errorf("requests failed:%s", errors)
+	}
+	last := func(before string) float64 {
+		found := regexp.MustCompile(before+`\s+([0-9.e+-]+)`).FindAllStringSubmatch(out, -1)
+		if len(found) == 0 {
+			err = fmt.Errorf("the output of benchmark lacks %q:\n%s", before, out)
+			return 0
+		}
+		v, bad := strconv.ParseFloat(found[len(found)-1][1], 64)
+		if bad != nil {
+			err = bad
+		}
+		return v
+	}
+	s = summary{perSecond: last("Requests/sec:"), p50: 1000 * last(" 50% in"), p99: 1000 * last(" 99% in")}
+	return s, err
+}

@@ -1,0 +1,33 @@
+package main
+
+import (
+	"context"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+)
+
+// measureLeases grants 50,000 leases with one row each, and measures the memory once the load is over.
+func measureLeases(ctx context.Context, t *trial) error {
+	c, err := startEtcdAPI(ctx, t)
+	if err != nil {
+		return err
+	}
+	defer c.close()
+	value := randomValue(smallValue)
+	_, err = load{clients: 4 * clients, do: func(ctx context.Context, n int) error {
+		lease, err := c.leases(n).LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: int64(time.Hour.Seconds())})
+		if err == nil {
+			_, err = c.kv(n).Put(ctx, &pb.PutRequest{Key: []byte(rowKey(n)), Value: value, Lease: lease.GetID()})
+		}
+		return err
+	}}.count(ctx, t.scaled(50_000))
+	if err != nil {
+		return err
+	}
+	if err = sleep(ctx, 45*time.Second); err != nil {
+		return err
+	}
+	t.record("memory of the cluster, MB", t.memory(resident), atMost(1).times(etcd))
+	return nil
+}
