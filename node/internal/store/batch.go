@@ -70,6 +70,7 @@ func (b *Batch) Commit(sync bool) error {
 		b.db.unsynced.Store(false) // clear first: this sync may not cover concurrent commits
 	}
 	b.db.load.wrote(b.b.Len())
+	b.db.bulk.count(b.changes)
 	err := b.b.Commit(how)
 	if err == nil && sync && b.pass != 0 {
 		err = b.db.mark.set(b.pass)

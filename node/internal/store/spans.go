@@ -2,7 +2,6 @@ package store
 
 import (
 	"bytes"
-	"encoding/binary"
 	"slices"
 	"sync"
 
@@ -11,8 +10,9 @@ import (
 
 const (
 	bulkValue   = 64 << 10 // bytes from which a value marks its group as being loaded in bulk
+	bulkVolume  = 1 << 20  // bytes in SubValue between two flushes that do so too
 	bulkGroups  = 16       // maximum of marked groups; each adds three or five files to a flush
-	bulkFlushes = 16       // flushes without a large value until a mark expires
+	bulkFlushes = 16       // flushes without such writes until a mark expires
 )
 
 // bulkSpans puts the log and the rows of a bulk-loaded group into separate sstables. Pebble can then drop a truncated
@@ -21,30 +21,51 @@ const (
 type bulkSpans struct {
 	mu struct {
 		sync.Mutex
-		groups []bulkGroup // by ascending id
-		cuts   [][]byte    // further keys at which files end, ascending: see DB.cutFiles
+		groups []bulkGroup      // by ascending id
+		volume map[uint64]int64 // bytes written to each group's SubValue since the last flush
+		cuts   [][]byte         // further keys at which files end, ascending: see DB.cutFiles
 	}
 }
 
 type bulkGroup struct {
 	id     uint64
 	age    int  // in flushes
-	values bool // a large value was written to SubValue
+	values bool // SubValue is written in bulk
 }
 
 // mark records that a large value was written under a key.
 func (s *bulkSpans) mark(key []byte) {
-	if len(key) < GroupPrefix || key[0] != spaceGroup {
-		return
+	if k, inGroup := keyspaceOf(key); inGroup {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.markLocked(k)
 	}
-	id := binary.BigEndian.Uint64(key[1:])
+}
+
+// count marks the groups whose SubValue grows fast, whatever the size of their values. Its keys always ascend. A file
+// that has them together with the keys before or after them overlaps all older values, which its compaction rewrites.
+func (s *bulkSpans) count(changes []change) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	for _, c := range changes {
+		if c.sub != SubValue {
+			continue
+		}
+		if s.mu.volume == nil {
+			s.mu.volume = map[uint64]int64{}
+		}
+		if s.mu.volume[c.group] += c.bytes; s.mu.volume[c.group] >= bulkVolume {
+			s.markLocked(c.keyspace)
+		}
+	}
+}
+
+func (s *bulkSpans) markLocked(k keyspace) {
+	id, values := k.group, k.sub == SubValue
 	i := 0
 	for i < len(s.mu.groups) && s.mu.groups[i].id < id {
 		i++
 	}
-	values := len(key) > GroupPrefix && key[GroupPrefix] == SubValue
 	if i < len(s.mu.groups) && s.mu.groups[i].id == id {
 		s.mu.groups[i] = bulkGroup{id: id, values: values || s.mu.groups[i].values}
 	} else if len(s.mu.groups) < bulkGroups {
@@ -56,6 +77,7 @@ func (s *bulkSpans) mark(key []byte) {
 func (s *bulkSpans) flushed(pebble.FlushInfo) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	s.mu.volume = nil
 	for i := range s.mu.groups {
 		s.mu.groups[i].age++
 	}

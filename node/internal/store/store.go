@@ -24,6 +24,10 @@ const pebbleFormat = pebble.FormatWALSyncChunks
 // filterBits is the size of the Bloom filters, in bits per key.
 const filterBits = 10
 
+// maxLevel0Files starts a compaction of level 0 although its files do not overlap, as after ascending keys. Those that stay
+// there must all be rewritten when the first random writes arrive.
+const maxLevel0Files = 64
+
 // ErrStop ends a Scan early without an error.
 var ErrStop = errors.New("stop the scan")
 
@@ -145,6 +149,7 @@ func pebbleOptions(o Options) *pebble.Options {
 		MemTableStopWritesThreshold: stopMemtables,
 		L0CompactionThreshold:       4,
 		L0StopWritesThreshold:       stopSublevels,
+		L0CompactionFileThreshold:   maxLevel0Files,
 		MaxOpenFiles:                cmp.Or(o.OpenFiles, 4096),
 		// Open replays the manifest. Pebble keeps a longer one until its edits outweigh the list of files.
 		MaxManifestFileSize: 64 << 10,
