@@ -144,6 +144,7 @@ test:
 	else echo 'no C compiler works here: testing without the race detector'; fi; \
 	$(TESTED) $$race -timeout 10m $$($(GO) list -f '{{if not (eq .ImportPath "$(PROCTEST)" "$(SIM)")}}{{.ImportPath}}{{end}}' ./...)
 	CGO_ENABLED=0 GOGC=800 $(TESTED) -timeout 10m $(SIM) tidal/node/internal/store
+	CGO_ENABLED=0 $(GO) -C examples/compare test ./...
 	CGO_ENABLED=0 $(TESTED) -timeout 10m -parallel 4 $(PROCTEST)
 
 # Without cgo, as in a release: so everything here shares what is compiled.
@@ -167,6 +168,7 @@ release-check:
 lint:
 	$(TOOLS) golangci-lint config verify
 	$(TOOLS) golangci-lint run --allow-serial-runners ./...
+	linter=$$($(GO) tool -modfile=.ci/tools/go.mod -n golangci-lint) && cd examples/compare && $$linter run --allow-serial-runners ./...
 
 bench:
 	$(GO) test -run '^$$' -bench . -benchmem ./...

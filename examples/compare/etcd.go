@@ -64,8 +64,8 @@ func dialEtcd(ctx context.Context, t *trial) (c etcdClient, err error) {
 		if err == nil {
 			c = append(c, conn)
 			err = t.until(ctx, "a read through "+name(i), func(ctx context.Context) error {
-				_, err := c.kv(i).Range(ctx, &pb.RangeRequest{Key: []byte("ready")}, grpc.WaitForReady(true))
-				return err
+				_, failed := c.kv(i).Range(ctx, &pb.RangeRequest{Key: []byte("ready")}, grpc.WaitForReady(true))
+				return failed
 			})
 		}
 		if err != nil {

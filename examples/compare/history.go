@@ -39,8 +39,8 @@ func measureHistory(ctx context.Context, t *trial) error {
 	defer client.close()
 	var disk int64
 	m, err := load{clients: clients, rate: updateRate, do: func(ctx context.Context, n int) error {
-		_, err := client.kv(n).Put(ctx, &pb.PutRequest{Key: []byte(rowKey(rand.IntN(rows))), Value: randomValue(largeValue)})
-		return err
+		_, failed := client.kv(n).Put(ctx, &pb.PutRequest{Key: []byte(rowKey(rand.IntN(rows))), Value: randomValue(largeValue)})
+		return failed
 	}}.during(ctx, func() (err error) {
 		disk, err = keepCompacting(ctx, client, t.path(name(0)))
 		return err

@@ -35,8 +35,8 @@ func measureKubernetes(ctx context.Context, t *trial) error {
 	objects := t.scaled(30_000)
 	created, err := load{clients: clients, do: func(ctx context.Context, n int) error {
 		body := fmt.Sprintf(`{"metadata":{"name":%q},"binaryData":{"a":%q}}`, rowKey(n), base64.StdEncoding.EncodeToString(randomValue(3000)))
-		_, err := s.call(ctx, http.MethodPost, configMaps, "application/vnd.kubernetes.protobuf", body)
-		return err
+		_, failed := s.call(ctx, http.MethodPost, configMaps, "application/vnd.kubernetes.protobuf", body)
+		return failed
 	}}.count(ctx, objects)
 	if err != nil {
 		return err
@@ -84,8 +84,8 @@ func startAPIServer(ctx context.Context, t *trial) (*apiServer, error) {
 			break
 		}
 		err = t.until(ctx, "kube-apiserver", func(ctx context.Context) error {
-			_, err := s.call(ctx, http.MethodGet, path, "*/*", "")
-			return err
+			_, failed := s.call(ctx, http.MethodGet, path, "*/*", "")
+			return failed
 		})
 	}
 	return s, err

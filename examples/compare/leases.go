@@ -16,11 +16,11 @@ func measureLeases(ctx context.Context, t *trial) error {
 	defer c.close()
 	value := randomValue(smallValue)
 	_, err = load{clients: 4 * clients, do: func(ctx context.Context, n int) error {
-		lease, err := c.leases(n).LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: int64(time.Hour.Seconds())})
-		if err == nil {
-			_, err = c.kv(n).Put(ctx, &pb.PutRequest{Key: []byte(rowKey(n)), Value: value, Lease: lease.GetID()})
+		lease, failed := c.leases(n).LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: int64(time.Hour.Seconds())})
+		if failed == nil {
+			_, failed = c.kv(n).Put(ctx, &pb.PutRequest{Key: []byte(rowKey(n)), Value: value, Lease: lease.GetID()})
 		}
-		return err
+		return failed
 	}}.count(ctx, t.scaled(50_000))
 	if err != nil {
 		return err

@@ -102,7 +102,7 @@ func run(s *settings, chosen []scenario) (failed error) {
 	ctx, cancel := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer cancel()
 	var all results
-	defer all.print(os.Stdout)
+	defer func() { fmt.Print(all.table()) }()
 	for _, sc := range chosen {
 		begun, trials := time.Now(), s.rounds*len(sc.stores)
 		if len(sc.stores) == 1 {

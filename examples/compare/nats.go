@@ -33,11 +33,11 @@ func startNATS(ctx context.Context, t *trial, tables int) (c natsClient, err err
 	}
 	for i := 0; i < nodes && err == nil; i++ {
 		err = t.until(ctx, "server "+name(i), func(context.Context) error {
-			conn, err := nats.Connect("nats://"+addrs[i], nats.NoReconnect(), nats.Secure(t.tls.Clone()))
-			if err == nil {
+			conn, failed := nats.Connect("nats://"+addrs[i], nats.NoReconnect(), nats.Secure(t.tls.Clone()))
+			if failed == nil {
 				c = append(c, conn)
 			}
-			return err
+			return failed
 		})
 	}
 	for n := 0; n < tables && err == nil; n++ {

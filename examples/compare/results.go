@@ -3,9 +3,9 @@ package main
 import (
 	"cmp"
 	"fmt"
-	"io"
 	"os"
 	"slices"
+	"strings"
 )
 
 // goal is what tidal should reach in a figure. The zero goal only reports the figure.
@@ -46,8 +46,9 @@ func (t *trial) record(name string, value float64, g goal) {
 	f.values[t.store] = append(f.values[t.store], value)
 }
 
-// print writes the medians as a Markdown table.
-func (r *results) print(w io.Writer) {
+// table returns the medians as a Markdown table.
+func (r *results) table() string {
+	w := &strings.Builder{}
 	fmt.Fprintf(w, "| Figure | %s | %s | %s | %s | Ratio | Goal | |\n| --- | ---: | ---: | ---: | ---: | ---: | --- | --- |\n", tidal, etcd, release, natsJS)
 	for _, f := range *r {
 		fmt.Fprintf(w, "| %s |", f.name)
@@ -61,6 +62,7 @@ func (r *results) print(w io.Writer) {
 		ratio, wanted, verdict := f.judge()
 		fmt.Fprintf(w, " %s | %s | %s |\n", ratio, wanted, verdict)
 	}
+	return w.String()
 }
 
 // judge compares tidal's median with the goal.
