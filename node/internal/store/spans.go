@@ -10,9 +10,9 @@ import (
 
 const (
 	bulkValue   = 64 << 10 // bytes from which a value marks its group as being loaded in bulk
-	bulkVolume  = 1 << 20  // bytes in SubValue between two flushes that do so too
+	bulkVolume  = 1 << 20  // bytes written to a group's SubValue between two flushes from which the group is marked
 	bulkGroups  = 16       // maximum of marked groups; each adds three or five files to a flush
-	bulkFlushes = 16       // flushes without such writes until a mark expires
+	bulkFlushes = 16       // flushes after which a mark expires unless it is renewed
 )
 
 // bulkSpans puts the log and the rows of a bulk-loaded group into separate sstables. Pebble can then drop a truncated

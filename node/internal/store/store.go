@@ -24,8 +24,8 @@ const pebbleFormat = pebble.FormatWALSyncChunks
 // filterBits is the size of the Bloom filters, in bits per key.
 const filterBits = 10
 
-// maxLevel0Files starts a compaction of level 0 although its files do not overlap, as after ascending keys. Those that stay
-// there must all be rewritten when the first random writes arrive.
+// maxLevel0Files is the number of files from which level 0 is compacted even if they do not overlap, as after ascending
+// keys. The files that stay there must all be rewritten when the first random writes arrive.
 const maxLevel0Files = 64
 
 // ErrStop ends a Scan early without an error.
