@@ -19,7 +19,6 @@ const (
 func Trim(ctx context.Context, groupsAwake func() int) error {
 	t := time.NewTicker(trimInterval)
 	defer t.Stop()
-	sample := []metrics.Sample{{Name: "/memory/classes/heap/free:bytes"}, {Name: "/memory/classes/heap/unused:bytes"}}
 	was := groupsAwake()
 	for {
 		select {
@@ -28,12 +27,20 @@ func Trim(ctx context.Context, groupsAwake func() int) error {
 		case <-t.C:
 		}
 		awake := groupsAwake()
-		metrics.Read(sample)
-		if shouldTrim(max(was, awake), sample[0].Value.Uint64()+sample[1].Value.Uint64()) {
+		if shouldTrim(max(was, awake), releasable()) {
 			debug.FreeOSMemory()
 		}
 		was = awake
 	}
+}
+
+// releasable estimates the bytes that a collection could return: the free pages, and what was allocated since the last
+// one. The gaps between live objects do not count. They stay, and would cause a collection at every interval.
+func releasable() uint64 {
+	s := []metrics.Sample{{Name: "/memory/classes/heap/free:bytes"}, {Name: "/memory/classes/heap/objects:bytes"}, {Name: "/gc/heap/live:bytes"}}
+	metrics.Read(s)
+	free, objects, live := s[0].Value.Uint64(), s[1].Value.Uint64(), s[2].Value.Uint64()
+	return free + objects - min(live, objects)
 }
 
 // shouldTrim reports whether the node is idle and has enough free memory to release. The metadata group is

@@ -1,6 +1,10 @@
 package process
 
-import "testing"
+import (
+	"runtime"
+	"runtime/debug"
+	"testing"
+)
 
 func TestMemoryIsTrimmedOnlyWhenIdle(t *testing.T) {
 	for _, tc := range []struct {
@@ -18,4 +22,24 @@ func TestMemoryIsTrimmedOnlyWhenIdle(t *testing.T) {
 			t.Errorf("%s: %t, want %t", tc.name, got, tc.want)
 		}
 	}
+}
+
+func TestGarbageIsReleasableButFragmentationIsNot(t *testing.T) {
+	defer debug.SetGCPercent(debug.SetGCPercent(-1))
+	debug.FreeOSMemory()
+	objects := make([]*[512]byte, 8*trimFree/512)
+	for i := range objects {
+		objects[i] = new([512]byte)
+	}
+	for i := 0; i < len(objects); i += 2 {
+		objects[i] = nil
+	}
+	if got := releasable(); got < trimFree {
+		t.Errorf("%d bytes are releasable before a collection", got)
+	}
+	debug.FreeOSMemory()
+	if got := releasable(); got >= trimFree {
+		t.Errorf("%d bytes are releasable right after a release", got)
+	}
+	runtime.KeepAlive(objects)
 }
