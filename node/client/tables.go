@@ -51,7 +51,7 @@ func (c *Client) Tables(ctx context.Context) ([]api.Table, error) {
 // CheckTable compares the replicas of a table. It reads each completely, which may take minutes.
 func (c *Client) CheckTable(ctx context.Context, name string) (api.TableCheck, error) {
 	var check api.TableCheck
-	a, err := c.do(ctx, call{method: http.MethodPost, path: tablePath(name) + "/check", idempotent: true, timeout: 4 * time.Minute})
+	a, err := c.do(ctx, call{method: http.MethodPost, path: tablePath(name) + "/check", idempotent: true, timeout: 15 * time.Minute})
 	if err != nil {
 		return check, err
 	}

@@ -3,6 +3,7 @@ package compare
 import (
 	"cmp"
 	"context"
+	"errors"
 	"math/rand/v2"
 	"strconv"
 	"time"
@@ -12,9 +13,10 @@ import (
 )
 
 const (
-	compareEvery   = time.Hour        // between two comparisons of a table
-	comparePoll    = time.Minute      // between checks for due tables
-	compareTimeout = 10 * time.Minute // for one table
+	compareEvery = time.Hour   // between two comparisons of a table
+	comparePoll  = time.Minute // between checks for due tables
+	// compareTimeout is the time for one table: 56 GiB at owner.IdleRate. A comparison keeps obsolete files on the disk.
+	compareTimeout = time.Hour
 )
 
 // comparison is the comparison state of a table that this node owns.
@@ -109,6 +111,8 @@ func (ck *Checker) compareTable(ctx context.Context, id api.TableID) uint64 {
 		return 0
 	case check.Count(api.ReplicaSame) == len(check.Replicas):
 		return mark
+	case errors.Is(ctx.Err(), context.DeadlineExceeded):
+		ck.o.Log.WarnContext(ctx, "the comparison of a table's replicas timed out", "table", info.Name, "duration", compareTimeout)
 	}
 	return 0
 }

@@ -1,11 +1,19 @@
 package compare
 
 import (
+	"context"
+	"log/slog"
 	"slices"
+	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/internal/meta"
+	"tidal/node/internal/notify"
+	"tidal/node/internal/owner"
+	"tidal/node/internal/wire"
 )
 
 // Each owned table is due once an hour at its own offset, unless it had no
@@ -45,5 +53,31 @@ func TestComparisonsAreSpreadOverTheHour(t *testing.T) {
 	}
 	if !slices.Contains(c.due(owned, start.Add(8*time.Hour)), 2) {
 		t.Error("a table that was owned again is never due")
+	}
+}
+
+// oneTable is metadata with table 2 on nodes a and b.
+type oneTable struct{ Metadata }
+
+func (oneTable) View() *meta.View {
+	return &meta.View{Tables: []*wire.Table{{ID: 2, Name: "large", Replicas: []wire.Replica{{Node: "a"}, {Node: "b"}}}}}
+}
+
+func TestLargeTableIsComparedOrLogsAWarning(t *testing.T) {
+	for gib, fits := range map[int64]bool{56: true, 57: false} {
+		synctest.Test(t, func(t *testing.T) {
+			call := func(ctx context.Context, _ string, _ wire.Method, payload []byte) ([]byte, error) {
+				if c, _ := wire.DecodeDigestCall(payload); c.Kind == wire.DigestAsk {
+					notify.Sleep(ctx, time.Duration(gib<<30/owner.IdleRate)*time.Second, nil)
+				}
+				return wire.AppendDigest(nil, wire.Digest{Index: 7}), ctx.Err()
+			}
+			var log strings.Builder
+			ck := New(Options{Metadata: oneTable{}, Call: call, Owner: func(string) string { return "a" }, Log: slog.New(slog.NewTextHandler(&log, nil))})
+			mark := ck.compareTable(t.Context(), 2)
+			if (mark == 7) != fits || strings.Contains(log.String(), "timed out") == fits {
+				t.Errorf("%d GiB: matched at %d, and logged %q", gib, mark, log.String())
+			}
+		})
 	}
 }

@@ -19,6 +19,9 @@ const (
 	IdleRate   = 16 << 20
 )
 
+// markTimeout limits the wait for a mark, so that a replica that lags does not use up the time that a large table's hash needs.
+const markTimeout = 2 * time.Minute
+
 // markWaiters holds the Digest calls that wait for a view of a replica at its next mark. A mark is an
 // entry without a command.
 type markWaiters struct {
@@ -95,8 +98,8 @@ func (l *markWaiters) deliver(db *store.DB, id api.TableID) {
 
 // Digest waits for the first mark after the end of the local log. It returns the mark's index and the hash
 // of the replica as of that index, read at rate bytes per second. Replicas that wait for the same mark and
-// applied the same entries return the same result. Errors: rafthost.ErrNoGroup, the end of ctx, or a disk
-// error.
+// applied the same entries return the same result. Errors: rafthost.ErrNoGroup, not-ready if no mark arrives,
+// the end of ctx, or a disk error.
 func (t *Tables) Digest(ctx context.Context, id api.TableID, rate int) (index uint64, hash [32]byte, err error) {
 	r := t.find(id)
 	if r == nil {
@@ -113,6 +116,9 @@ func (t *Tables) Digest(ctx context.Context, id api.TableID, rate int) (index ui
 	case <-ctx.Done():
 		end()
 		return 0, hash, context.Cause(ctx)
+	case <-time.After(markTimeout):
+		end()
+		return 0, hash, &api.Error{Code: api.CodeNotReady, Message: "the replica did not reach the position of the check within " + markTimeout.String()}
 	case got := <-c:
 		if got.err != nil {
 			return 0, hash, got.err

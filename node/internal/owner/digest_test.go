@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"tidal/node/api"
@@ -117,4 +118,18 @@ func TestCancellationEndsPacedRead(t *testing.T) {
 	if err := pace(1); !errors.Is(err, over) {
 		t.Errorf("after the end: %v", err)
 	}
+}
+
+func TestDigestWithoutAMarkEndsBeforeItsDeadline(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 0)
+		a := c.open("a")
+		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
+		defer cancel()
+		_, _, err := a.tables.Digest(ctx, table, owner.DigestRate)
+		c.code("the digest", err, api.CodeNotReady)
+		if n := a.tables.MarkWaiters(table); n != 0 {
+			t.Errorf("%d waiters are left", n)
+		}
+	})
 }

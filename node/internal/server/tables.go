@@ -148,7 +148,7 @@ func (x *exchange) changeError(ctx context.Context, err error) error {
 }
 
 // checkTimeout is the time limit of a table check, unless the client sets a shorter one.
-const checkTimeout = 4 * time.Minute
+const checkTimeout = 15 * time.Minute
 
 // checkTable answers POST /v1/tables/{table}/check. A check can take minutes, so a stopping node
 // cancels it.
