@@ -120,6 +120,15 @@ func TestFirstRequestSwitchesANewTableAtRevisionOne(t *testing.T) {
 	})
 }
 
+func TestUpkeepSwitchesATableWithoutRequests(t *testing.T) {
+	withHistory(t, owner.Options{}, 0, func(c *testCluster, a *node) {
+		c.await("the switch", func() (switched bool) {
+			a.tables.Positions(func(p owner.Position) { switched = p.Activity != nil })
+			return switched
+		})
+	})
+}
+
 func TestSwitchKeepsRowsAndVersionsOfAnExistingTable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 0)

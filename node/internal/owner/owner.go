@@ -76,6 +76,8 @@ type Tables struct {
 		open map[api.TableID]*replica
 		// order caches the values of open, sorted by table id; nil after a change.
 		order []*replica
+		// histories holds the open replicas of history tables: see noteHistory.
+		histories map[api.TableID]*replica
 	}
 }
 
@@ -125,7 +127,7 @@ func New(o Options) *Tables {
 	t := &Tables{bulk: newBulkWindow(), o: o, created: time.Now()}
 	t.swept.Store(-1)
 	t.budget = table.NewBudget(cmp.Or(o.NodeGeneratedBytes, table.NodeGeneratedBytes), cmp.Or(o.NodeKeyedBytes, table.NodeKeyedBytes))
-	t.mu.open = map[api.TableID]*replica{}
+	t.mu.open, t.mu.histories = map[api.TableID]*replica{}, map[api.TableID]*replica{}
 	return t
 }
 
@@ -133,8 +135,8 @@ func New(o Options) *Tables {
 type machine struct {
 	*table.Machine
 
-	r  *replica
-	db *store.DB
+	r *replica
+	t *Tables
 }
 
 // Apply implements rafthost.Machine.
@@ -165,7 +167,7 @@ func (t *Tables) Open(ctx context.Context, info *wire.Table) error {
 	}
 	g := rafthost.GroupOptions{
 		Group: uint64(info.ID), Replica: own.ID, Nodes: r.placement.Load().nodes, Voters: info.First,
-		Machine: machine{m, r, t.o.DB}, Gauge: &r.gauge, Frees: wire.AddsNoRows,
+		Machine: machine{m, r, t}, Gauge: &r.gauge, Frees: wire.AddsNoRows,
 		Arrive: func() rafthost.SnapshotSink { return t.arrive(r) },
 	}
 	m.Join(t.budget)
@@ -195,7 +197,8 @@ func (m machine) Committed() {
 		m.r.unfired = false
 		m.r.changed.Fire()
 	}
-	m.r.marks.deliver(m.db, m.r.info.ID)
+	m.t.noteHistory(m.r)
+	m.r.marks.deliver(m.t.o.DB, m.r.info.ID)
 }
 
 // snapshotSink builds a table's state machine from an incoming snapshot.
@@ -222,7 +225,7 @@ func (a snapshotSink) Machine() (rafthost.Machine, error) {
 	a.r.table.Load().Leave()
 	m.Join(a.t.budget)
 	a.r.table.Store(m)
-	return machine{m, a.r, a.t.o.DB}, a.t.liftQuarantine(a.r)
+	return machine{m, a.r, a.t}, a.t.liftQuarantine(a.r)
 }
 
 // Update applies a new placement to an open table. It fails like rafthost.Host.SetNodes.
@@ -236,6 +239,7 @@ func (t *Tables) Update(info *wire.Table) error {
 		return err
 	}
 	r.placement.Store(s)
+	t.noteHistory(r)
 	return nil
 }
 
@@ -263,6 +267,7 @@ func (t *Tables) forget(id api.TableID) {
 		}
 	}
 	delete(t.mu.open, id)
+	delete(t.mu.histories, id)
 	t.mu.order = nil
 }
 

@@ -2,6 +2,8 @@ package owner
 
 import (
 	"context"
+	"maps"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -18,9 +20,29 @@ const (
 
 // upkeep is the state of the upkeep of one history table. The goroutine that has set busy owns policy.
 type upkeep struct {
+	listed atomic.Bool // noteHistory has added the replica
 	busy   atomic.Bool
 	failed atomic.Bool  // a proposal has failed since the last round, so renewals may be waiting
 	policy *mvcc.Upkeep // nil until this node first owns the table
+}
+
+// noteHistory includes a replica in the upkeep if its table has history. Either the metadata or the table's log may show
+// that first, so it is called after a change of each. Open need not: a replica applies an entry before it owns the table.
+func (t *Tables) noteHistory(r *replica) {
+	if r.history() == nil && !r.placement.Load().source.History.On || r.upkeep.listed.Swap(true) {
+		return
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.mu.open[r.info.ID] == r {
+		t.mu.histories[r.info.ID] = r
+	}
+}
+
+func (t *Tables) histories() []*replica {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	return slices.Collect(maps.Values(t.mu.histories))
 }
 
 // keepHistories proposes the switches, ticks and expiries of the history tables owned here, until ctx ends. Each table
@@ -30,8 +52,8 @@ func (t *Tables) keepHistories(ctx context.Context) {
 	defer running.Wait()
 	for pause := mvcc.UpkeepEvery; !notify.Sleep(ctx, pause, nil); {
 		pause = maintainEvery // while no history table is owned here
-		for _, r := range t.ordered() {
-			if !r.state.Load().Owns || r.history() == nil && !r.placement.Load().source.History.On {
+		for _, r := range t.histories() {
+			if !r.state.Load().Owns {
 				continue
 			}
 			if pause = mvcc.UpkeepEvery; !r.upkeep.busy.CompareAndSwap(false, true) {

@@ -43,6 +43,7 @@ func (s *Stepper) SnapshotProgress(sh Shipment, index uint64, sent int64) {
 			g.catchUps = map[uint64]*catchUp{}
 		}
 		g.catchUps[sh.To] = c
+		s.listLog(g)
 	}
 	if sent > c.sent {
 		c.credit += (sent - c.sent) / copyShare

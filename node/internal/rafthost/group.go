@@ -92,6 +92,7 @@ type group struct {
 	// Invariant: truncateTo <= log.Applied().Index. A restart could not replay the entries otherwise.
 	truncateTo  uint64
 	lastScanned uint64 // last index at the previous scan; unchanged means an idle log
+	logListed   bool   // see Stepper.logs
 
 	// Invariant: catchUps and backoffs are empty unless state.Leads.
 	catchUps map[uint64]*catchUp // by replica id

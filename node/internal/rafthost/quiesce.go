@@ -80,6 +80,7 @@ func (s *Stepper) markDirty(g *group) {
 	if !g.dirty {
 		g.dirty = true
 		s.dirty = append(s.dirty, g)
+		s.listLog(g)
 	}
 }
 

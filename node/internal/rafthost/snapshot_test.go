@@ -203,6 +203,24 @@ func TestReplicatedEntriesAreTruncatedWithoutWrites(t *testing.T) {
 	f.checkReply("a write on empty logs", w, nil)
 }
 
+// The group quiesces at each possible distance from a scan of the logs.
+func TestLogOfQuiescedGroupIsTruncated(t *testing.T) {
+	f := newTestCluster(t, 1)
+	lead := f.elect(1)
+	f.markAllAlive()
+	for round := range 10 {
+		lead.propose(1, "entry")
+		for range 61 {
+			f.tick()
+		}
+		for _, n := range f.nodes {
+			if start, last := n.log(1); start != last {
+				t.Fatalf("round %d: the log of %s has (%d, %d]", round, n.id, start, last)
+			}
+		}
+	}
+}
+
 func TestLogWithinLimitKeepsEntriesAReplicaLacks(t *testing.T) {
 	f := newTestCluster(t, 1)
 	lead, follower, want := f.behind(1)

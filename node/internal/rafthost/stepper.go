@@ -31,10 +31,14 @@ type Stepper struct {
 	//
 	// Invariant: an open group is in it, once, exactly if its campaign.active is set.
 	campaigns []*group
-	ticking   tickList
-	peers     peerLiveness
-	pressure  backpressure
-	out       batcher
+	// logs holds the groups that truncateLogs scans, so that idle groups cost it nothing.
+	//
+	// Invariant: a group is in it, once, exactly if its field logListed is set. It is set if needsLogScan holds.
+	logs     []*group
+	ticking  tickList
+	peers    peerLiveness
+	pressure backpressure
+	out      batcher
 
 	overloaded bool // see SetOverloaded
 
@@ -143,6 +147,7 @@ func (s *Stepper) Remove(id uint64) error {
 	delete(s.groups, id)
 	s.list = slices.DeleteFunc(s.list, func(o *group) bool { return o == g })
 	s.dirty = slices.DeleteFunc(s.dirty, func(o *group) bool { return o == g })
+	s.logs = slices.DeleteFunc(s.logs, func(o *group) bool { return o == g })
 	s.ticking.remove(g)
 	s.o.Events(Event{Group: id, Was: g.state})
 	return nil

@@ -14,7 +14,7 @@ import (
 
 // Parameters of log truncation.
 const (
-	truncateTicks     = 10        // interval between scans of all logs
+	truncateTicks     = 10        // interval between scans of the logs
 	minTruncateBytes  = 256 << 10 // an active log below this size is not truncated
 	announceTimes     = 3         // times that a truncation is announced, since messages get lost
 	snapshotLogFactor = 4         // multiplies a log's size limit while a snapshot is pending; see catchUp
@@ -29,7 +29,11 @@ func (s *Stepper) truncateLogs() {
 	var long []*group
 	var sizes []int64
 	s.logBytes = 0
-	for _, g := range s.list {
+	s.logs = slices.DeleteFunc(s.logs, func(g *group) bool {
+		g.logListed = g.needsLogScan()
+		return !g.logListed
+	})
+	for _, g := range s.logs {
 		if g.announcesLeft > 0 {
 			g.announcesLeft--
 			s.announceTruncation(g)
@@ -51,6 +55,19 @@ func (s *Stepper) truncateLogs() {
 			}
 		}
 	}
+}
+
+// listLog includes a group in the next scan.
+func (s *Stepper) listLog(g *group) {
+	if !g.logListed {
+		g.logListed = true
+		s.logs = append(s.logs, g)
+	}
+}
+
+// needsLogScan reports whether truncateLogs has work for the group, or may have after the next pass.
+func (g *group) needsLogScan() bool {
+	return g.dirty || g.log.Last() > g.log.Start() || g.announcesLeft > 0 || len(g.catchUps) > 0
 }
 
 // fairShare returns the largest limit per log, at most each, that keeps all logs within total. It sorts sizes.

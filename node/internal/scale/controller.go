@@ -59,6 +59,8 @@ type Controller struct {
 		sync.Mutex
 		leases      []wire.Lease
 		leasesSince time.Time
+		view        *meta.View // of the last input
+		manual      bool       // an operator moves a table in that view
 		manualUntil time.Time
 		downSince   map[outage]time.Time
 		changes     changes
@@ -127,9 +129,12 @@ func (c *Controller) input() *balance.Input {
 		c.mu.leases, c.mu.leasesSince = v.Leases, now
 	}
 	in := &balance.Input{View: v, IsQuarantined: c.o.IsQuarantined, Nodes: map[string]balance.Node{}, Unsettled: c.mu.leasesSince.Add(c.o.SettleAfter).Sub(now)}
+	if v != c.mu.view {
+		c.mu.view, c.mu.manual = v, slices.ContainsFunc(v.Tables, movedByOperator)
+	}
 	if v.Balancing.Off {
 		c.mu.manualUntil = time.Time{}
-	} else if slices.ContainsFunc(v.Tables, movedByOperator) {
+	} else if c.mu.manual {
 		c.mu.manualUntil = now.Add(manualPause)
 	}
 	c.mu.changes.track(v, now)
