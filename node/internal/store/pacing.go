@@ -27,7 +27,7 @@ const (
 	ampleSpace   = 16 << 30               // free bytes below which deletions are not paced
 	pauseStep    = 8 * time.Millisecond   // interval at which a pause checks whether it must end
 	maxYield     = time.Second            // for each write, so that a compaction never stops
-	startHold    = time.Second            // after Open, for compactions and deletions: a restarted node's clients are waiting
+	startHold    = time.Second            // after Open, for compactions, deletions and statistics: a restarted node's clients are waiting
 	maxHeld      = 5 * time.Second        // longest wait of one deletion for the end of a hold
 	calmInterval = 500 * time.Millisecond // pacing needs this long between two samples: less than 2 MiB of commits a second
 )
@@ -46,6 +46,7 @@ type pacer struct {
 	noSpace  func()      // see Options.NoSpace; may be nil
 	heavy    atomic.Bool // the last sample found a heavy load
 	opened   atomic.Bool
+	started  atomic.Bool               // startHold has passed
 	urgent   atomic.Int32              // operations that wait for a flush
 	busyAt   atomic.Pointer[time.Time] // last sample that found many writes or a backlog
 	forcedAt atomic.Pointer[time.Time] // last forced flush
@@ -53,6 +54,11 @@ type pacer struct {
 }
 
 func within(at *time.Time, d time.Duration) bool { return at != nil && time.Since(*at) <= d }
+
+func (p *pacer) endStartHold() {
+	p.started.Store(true)
+	p.scheduler.release()
+}
 
 func (p *pacer) closing() bool {
 	select {

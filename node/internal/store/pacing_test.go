@@ -207,3 +207,41 @@ func TestCompactionYieldsWhenAsked(t *testing.T) {
 		check(t, db.Close())
 	})
 }
+
+func TestOpenDelaysStatisticsButNotReads(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const files = 400
+		var opened atomic.Int64
+		disk := errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(func(op errorfs.Op) error {
+			if op.Kind == errorfs.OpOpen && strings.HasSuffix(op.Path, ".sst") {
+				opened.Add(1)
+			}
+			return nil
+		}))
+		db := open(t, disk)
+		var paths []string
+		for i := range files {
+			f, err := db.CreateFile(fmt.Sprint(i, ".sst"))
+			check(t, err)
+			check(t, f.Set(fmt.Appendf(nil, "x%03d", i), nil))
+			check(t, f.Close())
+			paths = append(paths, f.Path())
+		}
+		check(t, db.Ingest([]byte("x"), []byte("y"), paths))
+		check(t, db.Close())
+		opened.Store(0)
+		db, err := store.Open("db", store.Options{FS: disk, Paced: true})
+		check(t, err)
+		<-time.After(100 * time.Millisecond)
+		begun := time.Now()
+		if _, found, err := db.Get([]byte("x399")); !found || time.Since(begun) > 0 {
+			t.Errorf("a read took %v, and found its key: %t, %v", time.Since(begun), found, err)
+		}
+		early := opened.Load()
+		<-time.After(time.Second)
+		if early > files/10 || opened.Load() < files {
+			t.Errorf("of %d files, %d were opened during the start, and %d after it", files, early, opened.Load())
+		}
+		check(t, db.Close())
+	})
+}

@@ -131,7 +131,7 @@ func Open(dir string, o Options) (*DB, error) {
 	ev.disk.opened.Store(true)
 	pace.opened.Store(true)
 	if o.Paced {
-		time.AfterFunc(startHold, pace.scheduler.release)
+		time.AfterFunc(startHold, pace.endStartHold)
 	}
 	d := &DB{db: pdb, dir: dir, events: ev, fs: bufferedFS{ev.disk}, bulk: bulk, pacer: pace, load: load{wake: make(chan struct{}, 1)}}
 	if err := d.check(dir, whole, o); err != nil {

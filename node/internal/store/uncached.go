@@ -15,6 +15,7 @@ const uncachedChunk = 256 << 10
 // While the database is calm, these reads add nothing to the page cache, where they would displace the rows that clients
 // read. Under load, the kernel's readahead is worth more.
 func (fs pacedFS) Open(name string, o ...vfs.OpenOption) (vfs.File, error) {
+	fs.pacer.delayStatistics()
 	f, err := fs.FS.Open(name, o...)
 	if err != nil || !strings.HasSuffix(name, ".sst") || !slices.Contains(o, vfs.SequentialReadsOption) || !fs.pacer.calm() {
 		return f, err
