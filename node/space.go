@@ -39,9 +39,13 @@ func (n *node) admitSnapshot(group uint64, received, total int64) error {
 	if !isTable {
 		return nil
 	}
-	present, err := n.db.DiskUsage(store.GroupRange(group))
-	if err != nil {
-		return err
+	x := space.Snapshot{Table: l.ID, Name: l.Name, Received: received, Total: total}
+	if !n.space.Fits(x) { // this runs for each part, and measuring the present copy reads files
+		present, err := n.db.DiskUsage(store.GroupRange(group))
+		if err != nil {
+			return err
+		}
+		x.Replaces = int64(present)
 	}
-	return n.space.Admit(space.Snapshot{Table: l.ID, Name: l.Name, Received: received, Total: total, Replaces: int64(present)})
+	return n.space.Admit(x)
 }

@@ -10,10 +10,7 @@ import (
 
 const (
 	defaultRate = 64 << 20 // bytes a second
-	// floorShare sets the lowest rate, as a fraction of the highest: a copy restores
-	// redundancy, so it has to end however busy the node is.
-	floorShare = 3
-	raiseShare = 32 // one step up, as a fraction of the highest rate
+	raiseShare  = 32       // one step up, as a fraction of the highest rate
 
 	adjustEvery = time.Second
 	idleAfter   = 2 * time.Second       // without a Wait, the copy counts as ended
@@ -32,12 +29,29 @@ type Limiter struct {
 	mu struct {
 		sync.Mutex
 		baseline histogram     // latency of requests outside of copies
-		target   time.Duration // for the p99 during the copy; 0: no baseline
+		usual    time.Duration // p99 before the copy; 0: no baseline
 		rate     int64         // bytes a second
 		next     time.Time     // earliest time for more bytes
 
-		adjusted       time.Time
-		requests, slow int // since adjusted; slow ones missed the target
+		adjusted time.Time
+		recent   tally // since adjusted
+	}
+}
+
+// tally counts requests by their latency, relative to the usual p99.
+type tally struct {
+	requests int
+	slow     int // over 1.25 times
+	verySlow int // over twice
+}
+
+func (t *tally) add(took, usual time.Duration) {
+	t.requests++
+	if usual > 0 && took > usual*5/4 {
+		t.slow++
+	}
+	if usual > 0 && took > 2*usual {
+		t.verySlow++
 	}
 }
 
@@ -57,10 +71,7 @@ func (l *Limiter) Observe(now time.Time, took time.Duration) {
 		l.mu.baseline.add(now, took)
 		return
 	}
-	l.mu.requests++
-	if l.mu.target > 0 && took > l.mu.target {
-		l.mu.slow++
-	}
+	l.mu.recent.add(took, l.mu.usual)
 }
 
 // Rate returns the current limit in bytes a second, or 0 if nothing is being copied.
@@ -96,25 +107,40 @@ func (l *Limiter) reserve(now time.Time, bytes int) time.Duration {
 	m := &l.mu
 	switch {
 	case l.idleLocked(now):
-		m.rate, m.target = l.highest, m.baseline.usual(now)*5/4
-		if m.target > 0 {
-			m.rate /= floorShare
+		m.rate, m.usual = l.highest, m.baseline.usual(now)
+		if m.usual > 0 {
+			m.rate = l.base()
 		}
-		m.adjusted, m.requests, m.slow = now, 0, 0
+		m.adjusted, m.recent = now, tally{}
 	case now.Sub(m.adjusted) >= adjustEvery:
-		switch {
-		case m.requests == 0:
-			m.rate = l.highest
-		case 100*m.slow > m.requests:
-			m.rate = max(m.rate-m.rate/4, l.highest/floorShare)
-		case 200*m.slow <= m.requests:
-			m.rate = min(m.rate+l.highest/raiseShare, l.highest)
-		}
-		m.adjusted, m.requests, m.slow = now, 0, 0
+		m.rate = l.nextRate(m.rate, m.recent)
+		m.adjusted, m.recent = now, tally{}
 	}
 	delay := max(m.next.Sub(now), -maxBurst)
 	m.next = now.Add(delay + time.Duration(int64(bytes)*int64(time.Second)/m.rate))
 	return delay
+}
+
+// base returns the rate that a copy keeps unless many requests are very slow. The p99 cannot push it lower: at a few
+// hundred requests a second that is a single request, which is often slow without any copy.
+func (l *Limiter) base() int64 { return l.highest * 3 / 4 }
+
+// lowest returns the rate that a copy always keeps. It restores redundancy, so it has to end however busy the node is.
+func (l *Limiter) lowest() int64 { return l.highest / 3 }
+
+// nextRate returns the rate that follows an interval with those requests.
+func (l *Limiter) nextRate(rate int64, t tally) int64 {
+	switch {
+	case t.requests == 0:
+		return l.highest
+	case 20*t.verySlow > t.requests:
+		return max(rate-rate/4, l.lowest())
+	case rate < l.base() || 200*t.slow <= t.requests:
+		return min(rate+l.highest/raiseShare, l.highest)
+	case 100*t.slow > t.requests:
+		return max(rate-rate/4, l.base())
+	}
+	return rate
 }
 
 // histogram counts latencies, with more weight on recent ones.

@@ -39,7 +39,9 @@ func TestRateFollowsLatency(t *testing.T) {
 		for _, step := range []struct {
 			latency time.Duration
 			want    int
-		}{{3500 * time.Microsecond, 64}, {4 * time.Millisecond, 21}, {3 * time.Millisecond, 64}} {
+		}{
+			{3500 * time.Microsecond, 64}, {4 * time.Millisecond, 48}, {7 * time.Millisecond, 21}, {4 * time.Millisecond, 48}, {3 * time.Millisecond, 64},
+		} {
 			if got := copyFor(t, l, step.latency); got != step.want || l.Rate()>>20 != int64(got) {
 				t.Errorf("at a latency of %v: %d MiB a second, limit %d; want %d MiB", step.latency, got, l.Rate(), step.want)
 			}
@@ -55,17 +57,58 @@ func TestFullRateWithoutBaseline(t *testing.T) {
 	})
 }
 
-// A copy beside clients begins at the lowest rate, and leaves it if none asks.
-func TestCopyBesideClientsStartsAtLowestRate(t *testing.T) {
+// A copy beside clients begins at the base rate, and leaves it if none asks.
+func TestCopyBesideClientsStartsAtBaseRate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := pace.New(3 << 20)
+		l := pace.New(4 << 20)
 		for range 200 {
 			l.Observe(time.Now(), time.Millisecond)
 		}
-		for i, want := range []int64{1 << 20, 1 << 20, 1 << 20, 3 << 20} {
-			if err := l.Wait(t.Context(), 1<<20); err != nil || l.Rate() != want {
+		for i, want := range []int64{3 << 20, 3 << 20, 3 << 20, 4 << 20} {
+			if err := l.Wait(t.Context(), 3<<20); err != nil || l.Rate() != want {
 				t.Errorf("after part %d the rate is %d, want %d: %v", i, l.Rate(), want, err)
 			}
+		}
+	})
+}
+
+func TestFewOutliersKeepTheBaseRate(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := pace.New(0)
+		for range 200 {
+			l.Observe(time.Now(), time.Millisecond)
+		}
+		for i := range 2000 {
+			if err := l.Wait(t.Context(), 256<<10); err != nil {
+				t.Fatal(err)
+			}
+			latency := time.Millisecond
+			if i%30 == 0 {
+				latency = time.Second
+			}
+			l.Observe(time.Now(), latency)
+		}
+		if got := l.Rate() >> 20; got != 48 {
+			t.Errorf("%d MiB a second, want 48", got)
+		}
+	})
+}
+
+func TestRateRecoversInSteps(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := pace.New(0)
+		for range 200 {
+			l.Observe(time.Now(), time.Millisecond)
+		}
+		copyFor(t, l, time.Second)
+		for range 64 { // about three seconds
+			if err := l.Wait(t.Context(), 1<<20); err != nil {
+				t.Fatal(err)
+			}
+			l.Observe(time.Now(), 1500*time.Microsecond)
+		}
+		if got := l.Rate() >> 20; got < 23 || got > 27 {
+			t.Errorf("%d MiB a second, want one to three steps above 21", got)
 		}
 	})
 }

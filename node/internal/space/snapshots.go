@@ -21,13 +21,18 @@ type Snapshot struct {
 	Replaces        int64 // size of the replica's present copy, which the install frees
 }
 
-// Admit returns an error with the code disk-full if the disk has no space for the rest of a snapshot. A snapshot may
-// use the reserve down to the floor if its install leaves the disk with space, or with more than it had.
-func (s *Monitor) Admit(x Snapshot) error {
+// Fits reports whether the disk has space for the rest of a snapshot. A snapshot may use the reserve down to the floor if
+// its install leaves the disk with space, or with more than it had.
+func (s *Monitor) Fits(x Snapshot) bool {
 	free, reserve := s.free.Load(), s.reserve.Load()
 	lowest := free - (x.Total - x.Received)
 	gains := x.Replaces > x.Total || lowest+x.Replaces >= reserve && (x.Received > 0 || !s.Full())
-	if s.total.Load() == 0 || gains && lowest >= floor(reserve) {
+	return s.total.Load() == 0 || gains && lowest >= floor(reserve)
+}
+
+// Admit returns an error with the code disk-full unless a snapshot fits. A refused snapshot counts as waiting.
+func (s *Monitor) Admit(x Snapshot) error {
+	if s.Fits(x) {
 		s.Forget(x.Table)
 		return nil
 	}
@@ -35,7 +40,7 @@ func (s *Monitor) Admit(x Snapshot) error {
 	return &api.Error{
 		Code: api.CodeDiskFull,
 		Message: fmt.Sprintf("node %s has no room for a snapshot of %d MiB: its disk has %d MiB left, and a reserve of %d MiB",
-			s.config.Node.ID, x.Total>>20, free>>20, reserve>>20),
+			s.config.Node.ID, x.Total>>20, s.free.Load()>>20, s.reserve.Load()>>20),
 	}
 }
 
