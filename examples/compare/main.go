@@ -104,7 +104,7 @@ func run(s *settings, chosen []scenario) (failed error) {
 	var all results
 	defer func() { fmt.Print(all.table()) }()
 	for _, sc := range chosen {
-		begun, trials := time.Now(), s.rounds*len(sc.stores)
+		begun, before, trials := time.Now(), readTicks(), s.rounds*len(sc.stores)
 		if len(sc.stores) == 1 {
 			trials = 1
 		}
@@ -114,7 +114,7 @@ func run(s *settings, chosen []scenario) (failed error) {
 				failed = errors.Join(failed, fmt.Errorf("%s, %s: %w", sc.name, t.store, err))
 			}
 		}
-		fmt.Fprintf(os.Stderr, "%s took %s\n", sc.name, time.Since(begun).Round(time.Second))
+		fmt.Fprintf(os.Stderr, "%s took %s, with %d %% steal time\n", sc.name, time.Since(begun).Round(time.Second), readTicks().stolenSince(before))
 	}
 	return errors.Join(failed, ctx.Err())
 }

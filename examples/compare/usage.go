@@ -29,6 +29,29 @@ func (t *trial) cpu() (sum time.Duration) {
 	return sum
 }
 
+// ticks is the time of all processors since the boot, and the part of it that the hypervisor gave to other machines.
+type ticks struct{ all, stolen int }
+
+func readTicks() ticks {
+	b, _ := os.ReadFile("/proc/stat") // without it, nothing counts as stolen
+	return parseTicks(string(b))
+}
+
+// parseTicks reads the first line of /proc/stat. Steal time is its eighth number; the later ones are part of the first two.
+func parseTicks(stat string) (t ticks) {
+	fields := strings.Fields(strings.TrimPrefix(stat, "cpu"))
+	for _, field := range fields[:min(8, len(fields))] {
+		t.stolen, _ = strconv.Atoi(field)
+		t.all += t.stolen
+	}
+	return t
+}
+
+// stolenSince returns the percentage of steal time since an earlier reading.
+func (t ticks) stolenSince(before ticks) int {
+	return 100 * (t.stolen - before.stolen) / max(t.all-before.all, 1)
+}
+
 // Fields of /proc/PID/status.
 const (
 	resident     = "VmRSS"
