@@ -251,6 +251,31 @@ func TestHungEndpointLeavesTimeForAnother(t *testing.T) {
 	})
 }
 
+func TestTableCheckHasExtraTimeForWorkButNotForRefusals(t *testing.T) {
+	inBubble(t, func(t *testing.T, w *network) {
+		t.Helper()
+		refusing := w.node(t, func(_ int, w http.ResponseWriter, _ *http.Request) { problem(w, api.CodeNoOwner) })
+		begun := time.Now()
+		_, err := w.client(t, client.Options{Endpoints: []string{refusing.URL}}).CheckTable(t.Context(), "t")
+		if took := time.Since(begun); api.CodeOf(err) != api.CodeNoOwner || took > client.DefaultTimeout+5*time.Second {
+			t.Errorf("without an owner, after %v: %v", took, err)
+		}
+		interrupted := false
+		working := w.node(t, func(_ int, w http.ResponseWriter, _ *http.Request) {
+			<-time.After(6 * time.Minute)
+			if !interrupted {
+				interrupted = true
+				problem(w, api.CodeNotReady)
+				return
+			}
+			_, _ = io.WriteString(w, "{}")
+		})
+		if _, err = w.client(t, client.Options{Endpoints: []string{working.URL}}).CheckTable(t.Context(), "t"); err != nil {
+			t.Errorf("a long check that a restart interrupts: %v", err)
+		}
+	})
+}
+
 func TestUnreachableErrorNamesEveryEndpoint(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *network) {
 		t.Helper()

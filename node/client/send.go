@@ -48,7 +48,7 @@ type call struct {
 	// idempotent marks a call that is safe to repeat, by nature or through its Idempotency-Key.
 	idempotent    bool
 	writes        bool
-	timeout       time.Duration // replaces the client's timeout if it is longer
+	timeout       time.Duration // replaces the client's timeout if it is longer, except for repeated refusals
 	headerTimeout time.Duration // limit for the response header; 0: the call's timeout
 }
 
@@ -77,10 +77,11 @@ func (c *Client) doAfter(ctx context.Context, q call, t *attempts) (*answer, err
 		return nil, err
 	}
 	route, first := c.route(), int(c.preferred.Load())
-	for n := 0; ; n++ {
+	for n, failingSince := 0, time.Now(); ; n++ {
 		i := (first + n) % len(route)
 		q.headerTimeout = attemptTimeout(ctx, q, n, len(route))
 		trying(route[i], t.refusal)
+		begun := time.Now()
 		a, err := c.sendVerified(ctx, route[i], q)
 		if err == nil {
 			c.preferred.Store(int64(i))
@@ -93,7 +94,10 @@ func (c *Client) doAfter(ctx context.Context, q call, t *attempts) (*answer, err
 			again = again && (t.unknown != nil || t.mayReachAnotherNode(len(route)))
 			wait = retryPause
 		}
-		if !again || !sleep(ctx, wait) {
+		if time.Since(begun) > DefaultTimeout {
+			failingSince = time.Now() // no refusal takes that long: the work was interrupted
+		}
+		if !again || time.Since(failingSince) > c.o.Timeout || !sleep(ctx, wait) {
 			return nil, t.final(ctx, err)
 		}
 	}

@@ -164,6 +164,8 @@ func (ck *Checker) mark(ctx context.Context, info *wire.Table) error {
 			Code: api.CodeNoOwner, Message: "the table " + info.Name + " has no owner now: its replicas cannot be compared", RetryAfter: time.Second,
 		}
 	}
+	ctx, cancel := context.WithTimeout(ctx, api.Patience) // the time of the whole check is for reading
+	defer cancel()
 	_, err := ck.askDigest(ctx, to, wire.DigestCall{Kind: wire.DigestMark, Table: info.ID})
 	return err
 }

@@ -38,3 +38,19 @@ func TestCheckIsRepeatedWhenAReplicaMissesTheMark(t *testing.T) {
 		}
 	})
 }
+
+func TestCheckEndsSoonIfItsMarkDoesNotCommit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		call := func(ctx context.Context, _ string, _ wire.Method, _ []byte) ([]byte, error) {
+			<-ctx.Done()
+			return nil, context.Cause(ctx)
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+		defer cancel()
+		begun, ck := time.Now(), New(Options{Node: "entry", Call: call, Owner: func(string) string { return "a" }})
+		check, _, err := ck.checkTable(ctx, &wire.Table{ID: 2, Replicas: []wire.Replica{{Node: "a"}}}, false)
+		if took := time.Since(begun); err != nil || check.Count(api.ReplicaUnchecked) != 1 || took > 2*api.Patience {
+			t.Errorf("after %v: %+v, %v", took, check, err)
+		}
+	})
+}
