@@ -132,7 +132,8 @@ func (ck *Checker) digests(ctx context.Context, info *wire.Table, idle bool) ([]
 	}
 	err := ck.mark(ctx, info)
 	if err != nil {
-		cancel(fmt.Errorf("no mark: %w", err)) // release the waiting replicas
+		// Release the waiting replicas. The cause does not wrap err, which would read as their own failure.
+		cancel(&api.Error{Code: api.CodeNoOwner, Message: "the table's owner did not start the check: " + peer.FailureText(err)})
 	} else {
 		ck.awaitDigests(ctx, info, answered)
 	}

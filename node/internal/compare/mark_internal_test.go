@@ -2,6 +2,7 @@ package compare
 
 import (
 	"context"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -50,7 +51,10 @@ func TestCheckEndsSoonIfItsMarkDoesNotCommit(t *testing.T) {
 		begun, ck := time.Now(), New(Options{Node: "entry", Call: call, Owner: func(string) string { return "a" }})
 		check, _, err := ck.checkTable(ctx, &wire.Table{ID: 2, Replicas: []wire.Replica{{Node: "a"}}}, false)
 		if took := time.Since(begun); err != nil || check.Count(api.ReplicaUnchecked) != 1 || took > 2*api.Patience {
-			t.Errorf("after %v: %+v, %v", took, check, err)
+			t.Fatalf("after %v: %+v, %v", took, check, err)
+		}
+		if why := check.Replicas[0].Why; !strings.HasPrefix(why, "the table's owner did not start the check: ") {
+			t.Errorf("the replica is blamed: %s", why)
 		}
 	})
 }
