@@ -262,10 +262,7 @@ func (k *nemesis) fillAllDisks() (string, error) {
 	probe := "/v1/tables/" + k.tables[0].Name + "/rows/probe"
 	steps := []func() error{
 		func() error { return k.loadBulk(table, who) },
-		func() error { return k.fillDisks(who) },
-		func() error {
-			return k.await(-1, http.MethodPut, probe, "x", http.StatusInsufficientStorage, "disk-full")
-		},
+		func() error { return k.fillUntilRefused(who, probe) },
 	}
 	if drop {
 		steps = append(steps, func() error { return k.dropTable(table) })
@@ -315,15 +312,33 @@ func (k *nemesis) loadBulk(table string, who []int) error {
 	return nil
 }
 
+// fillUntilRefused fills the members' disks until a put is refused. A node may free space of its own after it was filled,
+// so a put that succeeds starts another round.
+func (k *nemesis) fillUntilRefused(who []int, probe string) error {
+	attempts, filled := 0, false
+	return step("PUT "+probe+" on full disks", func() error {
+		if !filled {
+			if err := k.fillDisks(who); err != nil {
+				return err
+			}
+		}
+		attempts++
+		a, err := k.call(who[attempts%len(who)], http.MethodPut, probe, "x", nil)
+		filled = err != nil || a.status != http.StatusNoContent
+		if err == nil && (a.status != http.StatusInsufficientStorage || !strings.Contains(string(a.body), "disk-full")) {
+			err = errors.New(a.String())
+		}
+		return err
+	})
+}
+
 // fillDisks adds files to the members' disks until each has reported that it is full.
 func (k *nemesis) fillDisks(who []int) error {
-	files := 0
 	return step("fill the disks", func() error {
 		who = slices.DeleteFunc(slices.Clone(who), func(i int) bool {
-			files++
 			k.problem(k.withNode(i, func(n *node) error {
 				dir := k.data(n.id)
-				return errors.Join(fill(filepath.Join(dir, fmt.Sprintf("other-data-%d", files)), fullLeft), program("sync", "-f", dir))
+				return errors.Join(fill(filepath.Join(dir, "other-data-"+rand.Text()), fullLeft), program("sync", "-f", dir))
 			}))
 			a, err := k.call(i, http.MethodGet, "/health", "", nil)
 			return err == nil && strings.Contains(string(a.body), "disk-full")
