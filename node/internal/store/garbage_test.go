@@ -30,6 +30,7 @@ type quotaFS struct {
 	lowest  atomic.Int64 // of the free bytes that it has reported
 	created atomic.Int64
 	writing atomic.Int64 // sstables that were created and not closed
+	slow    atomic.Bool  // the removal of a file takes time
 }
 
 type countedFile struct {
@@ -69,6 +70,13 @@ func (fs *quotaFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error
 	fs.created.Add(1)
 	fs.writing.Add(1)
 	return countedFile{f, &fs.writing}, nil
+}
+
+func (fs *quotaFS) Remove(name string) error {
+	if fs.slow.Load() {
+		<-time.After(20 * time.Millisecond)
+	}
+	return fs.FS.Remove(name)
 }
 
 // reclaiming is a database with a running reclaimer.
@@ -258,25 +266,42 @@ func TestSmallWritesCauseNoCompactions(t *testing.T) {
 	}
 }
 
+// deleteOnFullDisk stores 48 MiB in files of 8 MiB, leaves some bytes free, and deletes every fourth row.
+func (r *reclaiming) deleteOnFullDisk(free int64) {
+	r.disk.quota.Store(512 * mib)
+	r.put(1, 3072, 16<<10)
+	r.put(1, 3072, 16<<10) // the second copy makes pebble move the rows down
+	r.settle()
+	r.disk.quota.Store(r.disk.used() + free)
+	r.disk.lowest.Store(free)
+	r.full.Store(true)
+	r.delete(1, 3072, 4)
+}
+
 // The rows that remain are much larger than the free space. A compaction that does not fit
-// neither exhausts the disk nor ends the node, and is repeated.
+// neither exhausts the disk nor ends the node, and is repeated as soon as there is more room.
 func TestReclaimOnFullDiskNeverExhaustsIt(t *testing.T) {
 	withReclaimer(t, func(r *reclaiming) {
-		r.disk.quota.Store(512 * mib)
-		r.put(1, 3072, 16<<10)
-		r.put(1, 3072, 16<<10) // the second copy makes pebble move the rows down
-		r.settle()
-		used := r.disk.used()
-		r.disk.quota.Store(used + 5*mib)
-		r.full.Store(true)
-		r.delete(1, 3072, 4)
+		r.deleteOnFullDisk(5 * mib)
 		before := r.disk.created.Load()
 		<-time.After(10 * time.Second)
 		if free, tries, open := r.disk.lowest.Load(), r.disk.created.Load()-before, r.disk.writing.Load(); free < 0 || tries > 20 || open > 1 {
 			t.Errorf("compactions took the disk to %d free bytes, with %d files, of which %d are still open", free, tries, open)
 		}
-		r.disk.quota.Store(used + 12*mib)
+		r.disk.quota.Add(7 * mib)
+		r.expect(10*time.Second, 38*mib, 1, 2304)
+	})
+}
+
+// The disk has room for one compaction, but not beside the input of the previous one.
+func TestCompactionOnFullDiskWaitsForDeletions(t *testing.T) {
+	withReclaimer(t, func(r *reclaiming) {
+		r.deleteOnFullDisk(12 * mib)
+		r.disk.slow.Store(true)
 		r.expect(time.Minute, 38*mib, 1, 2304)
+		if free := r.disk.lowest.Load(); free < 5*mib {
+			t.Errorf("compactions took the disk to %d KiB of free space", free>>10)
+		}
 	})
 }
 

@@ -18,13 +18,14 @@ import (
 
 const (
 	reclaimPoll = time.Second
-	quietAfter  = 3 * time.Second // without a write to a row, the database is quiet
-	maxBackoff  = 2 * time.Minute // after a flush that has freed nothing
-	failedPause = 30 * time.Second
-	readRate    = 64 << 20 // bytes a second; a compaction that drops all rows has no output to pace
-	scarceSpace = 1 << 30  // free bytes below which files are always cut: see cutFiles
-	dropBytes   = 1 << 20  // least size of a removed group: Reclaim may have taken its files, and a WAL may have its rows
-	maxChanges  = 16 << 10 // keyspaces in the changeLog that force a flush
+	quietAfter  = 3 * time.Second  // without a write to a row, the database is quiet
+	maxBackoff  = 2 * time.Minute  // after a flush that has freed nothing
+	failedPause = 30 * time.Second // before a failed compaction is repeated
+	moreRoom    = 1 << 20          // further free bytes that end failedPause
+	readRate    = 64 << 20         // bytes a second; a compaction that drops all rows has no output to pace
+	scarceSpace = 1 << 30          // free bytes below which files are always cut: see cutFiles
+	dropBytes   = 1 << 20          // least size of a removed group: Reclaim may have taken its files, and a WAL may have its rows
+	maxChanges  = 16 << 10         // keyspaces in the changeLog that force a flush
 )
 
 // effort holds the thresholds of a round of the reclaimer.
@@ -50,6 +51,7 @@ type reclaimer struct {
 	owed    bool          // the files may hold garbage that no entry of the changeLog points to
 	seen    reclaimInput  // of the last complete round
 	failed  time.Time     // of the last compaction that failed
+	room    int64         // free bytes before the first failed compaction of the last round
 	cutAt   uint64        // commits at the last cutFiles for scarce space; 0: space is not scarce
 }
 
@@ -130,7 +132,7 @@ func (r *reclaimer) backingOff() bool {
 func (r *reclaimer) poll(ctx context.Context) error {
 	e, may := r.effort()
 	in := reclaimInput{e, r.db.changes.commits.Load(), r.db.changes.excised.Load(), r.backingOff()}
-	retry := !r.failed.IsZero() && time.Since(r.failed) >= failedPause
+	retry := !r.failed.IsZero() && (time.Since(r.failed) >= failedPause || r.free()-r.room >= moreRoom)
 	if !may || time.Since(r.ended) < e.interval || in == r.seen && !retry {
 		return nil
 	}
@@ -291,11 +293,31 @@ func (r *reclaimer) compact(ctx context.Context, g garbage) bool {
 	if _, may := r.effort(); !may {
 		return false
 	}
+	room, obsolete := r.free(), r.db.obsoleteBytes()
 	if r.db.db.Compact(ctx, g.key, append(slices.Clip(g.key), 0), false) != nil {
+		if r.failed.IsZero() {
+			r.room = room
+		}
 		r.failed = time.Now()
 	}
 	if r.db.pacer.diskFull() {
-		return ctx.Err() == nil
+		return r.awaitDeletions(ctx, obsolete)
 	}
 	return wait(ctx, min(time.Duration(g.cost/(readRate/1000))*time.Millisecond, reclaimPoll))
+}
+
+// awaitDeletions waits until at most some bytes of obsolete sstables remain, and returns false if ctx ends. Pebble deletes
+// the input of a compaction in the background, and the next one needs that room. The wait is bounded, because an
+// iterator can keep the files.
+func (r *reclaimer) awaitDeletions(ctx context.Context, most uint64) bool {
+	for begun := time.Now(); ctx.Err() == nil && r.db.obsoleteBytes() > most && time.Since(begun) < reclaimPoll; {
+		wait(ctx, pauseStep)
+	}
+	return ctx.Err() == nil
+}
+
+// obsoleteBytes returns the size of the sstables that were replaced and are still on the disk.
+func (d *DB) obsoleteBytes() uint64 {
+	tables := d.db.Metrics().Table
+	return tables.ObsoleteSize + tables.ZombieSize
 }
