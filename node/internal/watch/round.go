@@ -81,12 +81,18 @@ func (s *Stream) serve(ctx context.Context, w *watcher) bool {
 // choose returns the watch's events among those up to a revision, and the revision that it got to.
 func (w *watcher) choose(events []history.Event, through int64) ([]history.Event, int64) {
 	var chosen []history.Event
-	size := 0
-	for i, e := range events {
-		if size >= noticeBytes && e.Row.Modified > chosen[len(chosen)-1].Row.Modified {
-			return chosen, e.Row.Modified - 1
+	size, single := 0, w.Span.Single()
+	for i := range events {
+		row := &events[i].Row
+		if size >= noticeBytes && row.Modified > chosen[len(chosen)-1].Row.Modified {
+			return chosen, row.Modified - 1
 		}
-		if !w.Span.Contains(e.Row.Key) || e.Deleted && w.NoDeletes || !e.Deleted && w.NoPuts {
+		// Most events are those of other watches, so they are skipped by the cheapest test, and without a copy.
+		if single && row.Key != w.Span.From || !w.Span.Contains(row.Key) {
+			continue
+		}
+		e := events[i]
+		if e.Deleted && w.NoDeletes || !e.Deleted && w.NoPuts {
 			continue
 		}
 		if !w.Previous {
