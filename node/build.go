@@ -145,7 +145,7 @@ func (n *node) buildFront() {
 	})
 	n.rows = kv.New(kv.Options{
 		Node: self.Node, Router: n.router, TableID: n.cluster.Metadata.TableID, NewID: newRequest, Access: n.accessOf, HasHistory: n.hasHistory,
-		Level: func() uint64 { return n.cluster.View().Level }, Owned: func(name string) bool { return n.ownerOf(name) != "" },
+		Level: func() uint64 { return n.cluster.View().Level }, Owned: func(name string) bool { return n.ownerOf(name) != "" }, Followed: n.followed,
 		Fence: n.cluster.Gate.Fence, Explain: n.cluster.Peers.Explain, Latency: n.pace.Observe, Report: n.requests.Count,
 	})
 	if n.o.frontEnd != nil {
@@ -182,6 +182,15 @@ func (n *node) ownerOf(name string) string {
 		return route.Owner
 	}
 	return ""
+}
+
+// followed implements kv.Options.Followed. A read from a stalled node's disk might hang.
+func (n *node) followed(name string) int64 {
+	route, exists := n.cluster.Peers.Find(name)
+	if _, stalled := n.watchdog.Stall(); stalled || !exists {
+		return 0
+	}
+	return n.tables.FollowedRevision(route.Table)
 }
 
 // accessOf implements kv.Options.Access.

@@ -11,7 +11,7 @@ import (
 	"tidal/node/internal/watch"
 )
 
-// ownerlessWait is a serializable read's wait for an owner, which covers a hand-over.
+// ownerlessWait is the wait for an owner of a read that has a fallback. It covers a hand-over.
 const ownerlessWait = 500 * time.Millisecond
 
 // Caller is a client of one history table. Its requests end at the deadline of their context, or after api.Patience.
@@ -51,14 +51,8 @@ func (s *Service) callOnce(ctx context.Context, req *api.Request, idempotencyKey
 
 // Txn runs a transaction exactly once. One without writes needs only the role reader, and no log entry.
 func (s *Service) Txn(ctx context.Context, c Caller, t *history.Txn) (*history.Answer, error) {
-	if err := t.Check(); err != nil {
-		return nil, err
-	}
-	op := api.OpQuery
-	if t.Writes() {
-		op = api.OpTxn
-	}
-	return s.call(ctx, c.request(ctx, op, history.AppendTxn(nil, t)))
+	a, _, err := s.transact(ctx, c.request(ctx, api.OpTxn, nil), t, "")
+	return a, err
 }
 
 // Serializable runs a transaction without writes whose client accepts an old state. The owner serves it all the same,
@@ -73,8 +67,8 @@ func (s *Service) Serializable(ctx context.Context, c Caller, t *history.Txn) (*
 	}
 	req := c.request(ctx, api.OpQuery, history.AppendTxn(nil, t))
 	fallback := *req
-	if soon := time.Now().Add(ownerlessWait); !s.o.Owned(c.Table) && (req.Deadline.IsZero() || soon.Before(req.Deadline)) {
-		req.Deadline = soon
+	if !s.o.Owned(c.Table) {
+		endWithin(req, ownerlessWait)
 	}
 	a, err := s.call(ctx, req)
 	if !api.KindOf(api.CodeOf(err)).Route {

@@ -23,7 +23,7 @@ type Outcome struct {
 	Cut  bool // the node ended the request without an answer
 }
 
-// Options configure a Service. Access, HasHistory, Fence, Explain, Owned, Latency and Report may be nil.
+// Options configure a Service. Access, HasHistory, Fence, Explain, Owned, Followed, Latency and Report may be nil.
 type Options struct {
 	Node   string // own id
 	Router Router
@@ -42,6 +42,8 @@ type Options struct {
 	Explain func(table string, err error) error
 	// Owned reports whether this node knows an owner of the table.
 	Owned func(table string) bool
+	// Followed returns the revision of this node's replica of the table, or 0 unless that is a working follower.
+	Followed func(table string) int64
 	// Latency is told how long each routed request took.
 	Latency func(now time.Time, took time.Duration)
 	// Report counts an outcome for the report of a roll.
@@ -72,6 +74,9 @@ func New(o Options) *Service {
 	}
 	if o.Owned == nil {
 		o.Owned = func(string) bool { return true }
+	}
+	if o.Followed == nil {
+		o.Followed = func(string) int64 { return 0 }
 	}
 	if o.Latency == nil {
 		o.Latency = func(time.Time, time.Duration) {}

@@ -54,9 +54,10 @@ func (s *Service) transact(ctx context.Context, req *api.Request, t *history.Txn
 	if err := t.Check(); err != nil {
 		return nil, nil, err
 	}
-	if req.Op, req.Value = api.OpTxn, history.AppendTxn(nil, t); !t.Writes() {
-		req.Op, idempotencyKey = api.OpQuery, ""
+	if !t.Writes() {
+		return s.query(ctx, req, t)
 	}
+	req.Op, req.Value = api.OpTxn, history.AppendTxn(nil, t)
 	return s.callOnce(ctx, req, idempotencyKey)
 }
 

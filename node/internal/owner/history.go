@@ -19,6 +19,19 @@ const pollMargin = 500 * time.Millisecond
 // history returns the state of a history table, or nil for another table.
 func (r *replica) history() *mvcc.State { return r.table.Load().History() }
 
+// FollowedRevision returns the revision of this node's replica of a history table, or 0 unless the replica is a follower
+// that serves local reads.
+func (t *Tables) FollowedRevision(id api.TableID) int64 {
+	r := t.find(id)
+	if r == nil || r.state.Load().Leads || r.quarantined.Load() || !r.gauge.Whole.Load() {
+		return 0
+	}
+	if s := r.history(); s != nil {
+		return s.Revision
+	}
+	return 0
+}
+
 // configureEntry returns the entry that brings the table's log in line with the metadata, or nil.
 func (r *replica) configureEntry() []byte {
 	want := r.placement.Load().source.History
