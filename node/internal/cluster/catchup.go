@@ -98,7 +98,7 @@ func (md *Metadata) catchUp(ctx context.Context) error {
 		if md.follows() {
 			ask, delay = false, rosterRetry
 			md.setLeaderless(false)
-			notify.Sleep(ctx, followCheck, change)
+			notify.Sleep(ctx, notify.UntilTick(followCheck), change)
 			continue
 		}
 		md.setLeaderless(true)

@@ -10,6 +10,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/internal/apierr"
 	"tidal/node/internal/meta"
+	"tidal/node/internal/notify"
 	"tidal/node/internal/wire"
 )
 
@@ -72,13 +73,11 @@ func (l *renewals) remaining(inc api.Incarnation, now time.Time) (time.Duration,
 
 // expireLeases ends leases that are not renewed, while this node leads.
 func (ls *Lease) expireLeases(ctx context.Context) error {
-	t := time.NewTicker(250 * time.Millisecond)
-	defer t.Stop()
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-t.C:
+		case <-notify.Tick(250 * time.Millisecond):
 		}
 		if !ls.metadata.leads() {
 			continue

@@ -53,7 +53,7 @@ func (md *Metadata) transferToAny(ctx context.Context, nodes []string) bool {
 // metadata travel only on a member's link to the leader, so one broken link would cut it off from both.
 func (md *Metadata) avoidBrokenLinks(ctx context.Context) error {
 	var since time.Time // zero while no voter is better connected
-	for !notify.Sleep(ctx, linkCheck, nil) {
+	for !notify.Sleep(ctx, notify.UntilTick(linkCheck), nil) {
 		switch better := md.betterConnected(); {
 		case len(better) == 0:
 			since = time.Time{}

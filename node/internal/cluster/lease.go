@@ -79,7 +79,7 @@ func (ls *Lease) renewLease(ctx context.Context) error {
 		if err == nil || !errors.Is(err, errNoMetaLeader) && api.CodeOf(err) != api.CodeStaleOwner {
 			change = nil // only a change of leader justifies an early retry
 		}
-		if notify.Sleep(ctx, leaseRenew, change) {
+		if notify.Sleep(ctx, notify.UntilTick(leaseRenew), change) {
 			break
 		}
 	}

@@ -79,7 +79,7 @@ func (c *Cluster) Open(ctx context.Context) error {
 func (c *Cluster) maintain(ctx context.Context) error {
 	var access []*wire.Access
 	for {
-		change, delay := c.changed.Wait(), time.Second
+		change, delay := c.changed.Wait(), notify.UntilTick(time.Second)
 		v := c.View()
 		if !slices.Equal(v.Access, access) { // before reconcile, so that Replicas.AwaitReconciled covers it
 			access = v.Access

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/internal/notify"
 	"tidal/node/internal/router"
 )
 
@@ -129,13 +130,11 @@ type Polled struct {
 
 // Run polls refusals, the drain claim and snapshots, and emits their events until ctx ends.
 func (e *Feed) Run(ctx context.Context, p Polled) error {
-	t := time.NewTicker(eventsPoll)
-	defer t.Stop()
 	var sent, failed, taken uint64
 	claimed := ""
 	for {
 		select {
-		case <-t.C:
+		case <-notify.Tick(eventsPoll):
 		case <-ctx.Done():
 			return nil
 		}

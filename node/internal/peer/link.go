@@ -114,7 +114,7 @@ func (l *link) move(address string) {
 	if l.mu.abort != nil {
 		l.mu.abort()
 	}
-	notify(l.dialNow)
+	signal(l.dialNow)
 }
 
 // address returns the address to dial.
@@ -135,7 +135,7 @@ func (l *link) seen(inc api.Incarnation) {
 		}
 		l.mu.cur.close(errOlder)
 	}
-	notify(l.dialNow)
+	signal(l.dialNow)
 }
 
 // current returns the connection, or nil.
@@ -170,7 +170,7 @@ func (l *link) ready(ctx context.Context) (*caller, error) {
 	case recent:
 		return nil, failed
 	}
-	notify(l.dialNow)
+	signal(l.dialNow)
 	select {
 	case <-settled:
 	case <-ctx.Done():
@@ -252,7 +252,7 @@ func withoutDigits(err error) string {
 // dial makes one attempt and settles it. The attempt starts again if the link moves
 // meanwhile.
 func (l *link) dial(ctx context.Context) (*caller, error) {
-	late := time.AfterFunc(searchAfter, func() { notify(l.unreached) })
+	late := time.AfterFunc(searchAfter, func() { signal(l.unreached) })
 	defer late.Stop()
 	for {
 		attempt, abort := context.WithCancel(ctx)
@@ -290,7 +290,7 @@ func (l *link) settle(s *session, err error, aborted bool) (*caller, error) {
 			s.close(err)
 		}
 		if !aborted {
-			notify(l.unreached)
+			signal(l.unreached)
 			l.settleLocked(err)
 		}
 		return nil, err

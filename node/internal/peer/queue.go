@@ -55,7 +55,7 @@ func (q *queue) push(it item) error {
 	defer q.mu.Unlock()
 	_, err := q.pushLocked(it)
 	if err == nil {
-		notify(q.wake)
+		signal(q.wake)
 	}
 	return err
 }
@@ -94,7 +94,7 @@ func (q *queue) pushWait(ctx context.Context, it item) (isWriter bool, err error
 		switch {
 		case err != nil || q.mu.writing:
 		case len(it.payload) > maxDirect:
-			notify(q.wake) // a large write may block
+			signal(q.wake) // a large write may block
 		default:
 			q.mu.writing, isWriter = true, true
 		}
@@ -139,7 +139,7 @@ func (q *queue) releaseWriter(more bool) (kept bool) {
 	}
 	q.mu.writing = false
 	if left {
-		notify(q.wake)
+		signal(q.wake)
 	}
 	return false
 }
@@ -170,7 +170,7 @@ func (q *queue) take(buf []byte, limit, longest int) (frames, tail []byte) {
 		m.items, m.head = m.items[:n], 0
 	}
 	if len(m.items) > 0 {
-		notify(q.wake)
+		signal(q.wake)
 	}
 	q.freeLocked()
 	return buf, tail

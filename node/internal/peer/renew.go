@@ -29,7 +29,7 @@ func (t *Transport) RenewIf(match func(Conn) bool) {
 	for _, ls := range t.mu.links {
 		for _, l := range []*link{ls.raft, ls.call} {
 			if c := l.current(); c != nil && match(connOf(c.session)) {
-				notify(l.renew)
+				signal(l.renew)
 			}
 		}
 	}
@@ -115,7 +115,7 @@ func (l *link) serveWithRenewals(ctx context.Context, c *caller, departing *sync
 	for {
 		ended, over := make(chan error, 1), make(chan struct{})
 		run := c
-		run.renew = func() { notify(l.renew) }
+		run.renew = func() { signal(l.renew) }
 		departing.Go(func() {
 			defer close(over)
 			ended <- l.serve(ctx, run)
@@ -159,7 +159,7 @@ func (l *link) successor(ctx context.Context, c *caller, ended <-chan error) (*c
 			timer.Stop()
 			return nil, err
 		case <-timer.C:
-			notify(l.renew)
+			signal(l.renew)
 		}
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"tidal/node/internal/notify"
 	"tidal/node/internal/wire"
 )
 
@@ -225,8 +226,7 @@ func (s *session) unheard() int {
 // write is the session's writer loop. It sends heartbeats ahead of queued frames, until the
 // session is closed or fails.
 func (s *session) write(p timing) error {
-	watch := time.NewTicker(pingInterval)
-	defer watch.Stop()
+	watch := notify.Tick(pingInterval)
 	beats := newBeats(p)
 	defer beats.stop()
 	buf := beats.append(nil)
@@ -263,7 +263,8 @@ func (s *session) write(p timing) error {
 			buf = beats.append(buf)
 		case <-p.nudge:
 			buf = beats.append(buf)
-		case <-watch.C:
+		case <-watch:
+			watch = notify.Tick(pingInterval)
 			if err := s.checkAlive(&quiet, time.Now()); err != nil {
 				return err
 			}

@@ -233,7 +233,7 @@ func (t *Transport) SetPeers(addrs map[string]string) {
 			call: newLink(t, node, wire.ConnCall, address),
 		}
 	}
-	notify(t.changed)
+	signal(t.changed)
 }
 
 // peer returns the links to a node, or nil if it is no peer.
@@ -298,7 +298,7 @@ func (t *Transport) Nudge() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, ls := range t.mu.links {
-		notify(ls.raft.nudge)
+		signal(ls.raft.nudge)
 	}
 }
 
@@ -307,7 +307,7 @@ func (t *Transport) alignBeats() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, ls := range t.mu.links {
-		notify(ls.raft.alignBeat)
+		signal(ls.raft.alignBeat)
 	}
 }
 
@@ -370,8 +370,8 @@ func (t *Transport) register(s *session) error {
 	return nil
 }
 
-// notify signals a channel of capacity 1 without blocking.
-func notify(c chan struct{}) {
+// signal sends on a channel of capacity 1 without blocking.
+func signal(c chan struct{}) {
 	select {
 	case c <- struct{}{}:
 	default:

@@ -11,6 +11,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/internal/balance"
 	"tidal/node/internal/meta"
+	"tidal/node/internal/notify"
 	"tidal/node/internal/wire"
 )
 
@@ -93,8 +94,8 @@ func (c *Controller) Run(ctx context.Context) error {
 		if in.Leader == c.o.Node && in.View.Level >= wire.LevelScale && time.Now().After(idleUntil) && c.step(ctx) {
 			idleUntil = time.Now().Add(idleEvery)
 		}
-		wait(ctx, minRoundInterval, nil)
-		wait(ctx, maxRoundInterval-minRoundInterval, change)
+		notify.Sleep(ctx, minRoundInterval, nil)
+		notify.Sleep(ctx, notify.UntilTick(maxRoundInterval), change)
 	}
 	return nil
 }
@@ -115,7 +116,7 @@ func (c *Controller) step(ctx context.Context) (idle bool) {
 	defer cancel()
 	if err := c.o.Cluster.Propose(limited, cmd); err != nil && ctx.Err() == nil && api.CodeOf(err) != api.CodePreconditionFailed {
 		c.o.Log.WarnContext(ctx, "balancer command failed", "command", cmd.Kind.String(), "error", err)
-		wait(ctx, maxRoundInterval, nil)
+		notify.Sleep(ctx, maxRoundInterval, nil)
 	}
 	return false
 }
@@ -182,14 +183,4 @@ func (c *Controller) measured(ctx context.Context, maxAge time.Duration) (*balan
 	c.mu.Unlock()
 	in.Stalls = u.stalls(in, overdue)
 	return in, u
-}
-
-func wait(ctx context.Context, d time.Duration, change <-chan struct{}) {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-	case <-change:
-	case <-ctx.Done():
-	}
 }

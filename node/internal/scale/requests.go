@@ -6,6 +6,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/internal/balance"
+	"tidal/node/internal/notify"
 	"tidal/node/internal/wire"
 )
 
@@ -68,7 +69,7 @@ const undrainTime = 2 * time.Second
 
 // checkRemoval refuses a removal that the metadata would accept and the balancer could not carry out.
 func (c *Controller) checkRemoval(ctx context.Context, cmd *wire.MetaCommand) error {
-	for end := time.Now().Add(undrainTime); ; wait(ctx, minRoundInterval, nil) {
+	for end := time.Now().Add(undrainTime); ; notify.Sleep(ctx, minRoundInterval, nil) {
 		in, _ := c.measured(ctx, surveyFresh)
 		cmd.Layout = in.View.Layout()
 		after, err := in.View.Try(cmd)

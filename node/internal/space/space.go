@@ -13,6 +13,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/config"
+	"tidal/node/internal/notify"
 	"tidal/node/internal/store"
 )
 
@@ -170,8 +171,6 @@ func (s *Monitor) OnNoSpace() {
 // check, because a check may write to the data directory.
 func (s *Monitor) Watch(ctx context.Context, verify func() error, setFull func(bool)) error {
 	every := poll
-	t := time.NewTicker(every)
-	defer t.Stop()
 	if s.full.Load() {
 		s.log.WarnContext(ctx, "the disk is full: the node takes no rows", "free", s.free.Load(), "reserve", s.reserve.Load())
 	}
@@ -179,7 +178,7 @@ func (s *Monitor) Watch(ctx context.Context, verify func() error, setFull func(b
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-t.C:
+		case <-notify.Tick(every):
 		case <-s.exhausted: // check before more rows are accepted
 		}
 		if err := verify(); err != nil {
@@ -196,10 +195,7 @@ func (s *Monitor) Watch(ctx context.Context, verify func() error, setFull func(b
 			s.full.Store(false)
 			s.log.InfoContext(ctx, "the disk has space again", "free", s.free.Load())
 		}
-		if next := s.pollInterval(); next != every {
-			every = next
-			t.Reset(every)
-		}
+		every = s.pollInterval()
 	}
 }
 

@@ -14,6 +14,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"tidal/node/internal/notify"
 )
 
 const (
@@ -166,13 +168,11 @@ func (d *DB) references(f *sideFile) bool {
 
 // RunSweeps calls Sweep periodically until ctx ends.
 func (d *DB) RunSweeps(ctx context.Context) error {
-	t := time.NewTicker(sweepInterval)
-	defer t.Stop()
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-t.C:
+		case <-notify.Tick(sweepInterval):
 		}
 		if d.Load() == LoadFull {
 			continue // the sync might stall

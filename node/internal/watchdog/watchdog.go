@@ -8,6 +8,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"tidal/node/internal/notify"
 )
 
 const (
@@ -82,15 +84,13 @@ func (w *Watchdog) Run(run context.Context, loop Loop, disarm func()) error {
 // Watch monitors the raft loop until done is closed. It needs its own goroutine, which the loop cannot block.
 // It calls alive, which feeds systemd's watchdog, at each poll without a stall.
 func (w *Watchdog) Watch(done <-chan struct{}, loop Loop, log *slog.Logger, alive func()) {
-	t := time.NewTicker(poll)
-	defer t.Stop()
 	begun := time.Now()
 	s := stallTimer{lastPass: loop.LastIteration()}
 	for {
 		select {
 		case <-done:
 			return
-		case <-t.C:
+		case <-notify.Tick(poll):
 		}
 		stalledFor := s.update(time.Since(begun), loop.LastIteration())
 		was := time.Duration(w.stalledFor.Swap(int64(stalledFor)))
