@@ -4,6 +4,8 @@ import (
 	"context"
 	"sync"
 	"time"
+
+	"tidal/node/internal/notify"
 )
 
 // Parameters of the maintenance loop.
@@ -25,11 +27,9 @@ func (t *Tables) Maintain(ctx context.Context) error {
 	var histories sync.WaitGroup
 	defer histories.Wait()
 	histories.Go(func() { t.keepHistories(ctx) })
-	tick := time.NewTicker(maintainEvery)
-	defer tick.Stop()
 	for round := 1; ; round++ {
 		select {
-		case <-tick.C:
+		case <-notify.Tick(maintainEvery):
 		case <-ctx.Done():
 			return nil
 		}

@@ -70,7 +70,8 @@ type Tables struct {
 	budget      *table.Budget
 	meter       meter
 	bulk        bulkWindow
-	quarantined atomic.Int64 // number of quarantined replicas
+	acquired    notify.Signal // fires when this node becomes the owner of a history table
+	quarantined atomic.Int64  // number of quarantined replicas
 	mu          struct {
 		sync.RWMutex
 		open map[api.TableID]*replica
@@ -286,6 +287,9 @@ func (t *Tables) Observe(e rafthost.Event) bool {
 	s := e.State
 	r.state.Store(&s)
 	r.changed.Fire()
+	if s.Owns && r.upkeep.listed.Load() {
+		t.acquired.Fire()
+	}
 	return true
 }
 

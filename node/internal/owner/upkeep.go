@@ -50,13 +50,15 @@ func (t *Tables) histories() []*replica {
 func (t *Tables) keepHistories(ctx context.Context) {
 	var running sync.WaitGroup
 	defer running.Wait()
-	for pause := mvcc.UpkeepEvery; !notify.Sleep(ctx, pause, nil); {
-		pause = maintainEvery // while no history table is owned here
+	var acquired <-chan struct{}
+	for pause := mvcc.UpkeepEvery; !notify.Sleep(ctx, notify.UntilTick(pause), acquired); {
+		// The pause is long while no history table is owned here. The first one ends it, because its clock stands still.
+		pause, acquired = maintainEvery, t.acquired.Wait()
 		for _, r := range t.histories() {
 			if !r.state.Load().Owns {
 				continue
 			}
-			if pause = mvcc.UpkeepEvery; !r.upkeep.busy.CompareAndSwap(false, true) {
+			if pause, acquired = mvcc.UpkeepEvery, nil; !r.upkeep.busy.CompareAndSwap(false, true) {
 				continue
 			}
 			if entry := t.nextUpkeep(r); entry != nil {
