@@ -5,32 +5,31 @@ import (
 	"runtime/debug"
 	"runtime/metrics"
 	"time"
+
+	"tidal/node/internal/notify"
 )
 
 // Settings for releasing memory. The runtime keeps freed memory for the next burst of work, but an
 // idle node does not need it.
 const (
-	trimInterval = 20 * time.Second
-	trimFree     = 8 << 20 // minimum bytes worth releasing
+	trimPoll    = time.Second
+	trimSamples = 20      // polls by which idleness is judged, and the least between two releases
+	trimFree    = 8 << 20 // minimum bytes worth releasing
 )
 
 // Trim gives free memory back to the system while the node is idle, until ctx ends. groupsAwake counts the raft groups that
 // are not quiesced.
 func Trim(ctx context.Context, groupsAwake func() int) error {
-	t := time.NewTicker(trimInterval)
-	defer t.Stop()
-	was := groupsAwake()
+	var recent activity
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-t.C:
+		case <-notify.Tick(trimPoll):
 		}
-		awake := groupsAwake()
-		if shouldTrim(max(was, awake), releasable()) {
+		if recent.idleAfter(groupsAwake()) && releasable() >= trimFree {
 			debug.FreeOSMemory()
 		}
-		was = awake
 	}
 }
 
@@ -43,6 +42,20 @@ func releasable() uint64 {
 	return free + objects - min(live, objects)
 }
 
-// shouldTrim reports whether the node is idle and has enough free memory to release. The metadata group is
-// always awake.
-func shouldTrim(awake int, free uint64) bool { return awake <= 1 && free >= trimFree }
+// activity counts the polls of a period, and those at which a table was awake.
+type activity struct{ polls, busy int }
+
+// idleAfter adds a poll, and reports whether it ends a period that was mostly idle. Single polls would mislead: a table
+// with leases wakes at a fixed interval, also without clients.
+func (a *activity) idleAfter(groupsAwake int) bool {
+	busy := groupsAwake > 1 // the metadata group is always awake
+	if a.polls++; busy {
+		a.busy++
+	}
+	idle := 2*a.busy < trimSamples
+	if idle && (busy || a.polls < trimSamples) {
+		return false
+	}
+	*a = activity{}
+	return idle
+}

@@ -3,23 +3,31 @@ package process
 import (
 	"runtime"
 	"runtime/debug"
+	"slices"
 	"testing"
 )
 
 func TestMemoryIsTrimmedOnlyWhenIdle(t *testing.T) {
 	for _, tc := range []struct {
 		name  string
-		awake int
-		free  uint64
-		want  bool
+		awake []int // at each poll, repeated
+		want  []int // polls that end an idle period
 	}{
-		{"nothing happens, and much is free", 1, 64 << 20, true},
-		{"the node belongs to no cluster", 0, 64 << 20, true},
-		{"little is free", 1, 1 << 20, false},
-		{"a table is in use", 2, 64 << 20, false},
+		{"nothing happens", []int{1}, []int{20, 40}},
+		{"the node belongs to no cluster", []int{0}, []int{20, 40}},
+		{"a table is in use", []int{2}, nil},
+		{"a table is in use with pauses", []int{2, 2, 2, 1}, nil},
+		{"leases wake their table at the end of each period", []int{1, 1, 1, 1, 1, 1, 1, 1, 2, 2}, []int{21, 41}},
 	} {
-		if got := shouldTrim(tc.awake, tc.free); got != tc.want {
-			t.Errorf("%s: %t, want %t", tc.name, got, tc.want)
+		var a activity
+		var got []int
+		for i := range 50 {
+			if a.idleAfter(tc.awake[i%len(tc.awake)]) {
+				got = append(got, i+1)
+			}
+		}
+		if !slices.Equal(got, tc.want) {
+			t.Errorf("%s: %v, want %v", tc.name, got, tc.want)
 		}
 	}
 }
