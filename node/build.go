@@ -42,6 +42,8 @@ func (n *node) build() error {
 	defect := rafthost.Sound
 	if f.AckBeforeSync {
 		defect = rafthost.AckBeforeSync
+	} else if f.NoApplyTurns {
+		defect = rafthost.NoTurns
 	}
 	n.stepper, err = rafthost.NewStepper(rafthost.Options{
 		DB: n.db, Events: n.observeGroup, Shipper: n.outbox, Spare: n.space.Spare,
@@ -57,7 +59,7 @@ func (n *node) build() error {
 	n.host = rafthost.NewHost(n.stepper, 0)
 	n.tables = owner.New(owner.Options{
 		Node: c.Node.ID, DB: n.db, Host: n.host, Hold: f.HandOverHold, NoIDs: f.NoRequestIDs, StaleReads: f.StaleReads,
-		AnyTarget: f.AnyTarget, Defect: tableDefect(f),
+		AnyTarget: f.AnyTarget, NoTurns: f.NoApplyTurns, Defect: tableDefect(f),
 		MayWrite:      func(id api.TableID) error { return n.cluster.Peers.MayWrite(id) },
 		DedupFull:     func(id api.TableID, keyed bool) string { return n.cluster.Peers.DedupFull(id, keyed) },
 		IsQuarantined: func(id api.TableID, node string) bool { return n.cluster.Peers.IsQuarantined(id, node) },
@@ -156,8 +158,8 @@ func (n *node) buildFront() {
 	})
 	status := health.New(health.Options{
 		Identity: n.identity, Version: n.o.Version, Started: n.started, Phase: n.currentPhase, Cluster: n.cluster, Tables: n.tables,
-		Space: n.space, Certs: n.certs, Stall: n.watchdog.Stall, Connections: n.server.Connections, Requests: n.requests.Report,
-		Renewal: n.registry.Status,
+		Space: n.space, Certs: n.certs, Stall: n.watchdog.Stall, StallCause: n.stallCause,
+		Connections: n.server.Connections, Requests: n.requests.Report, Renewal: n.registry.Status,
 	})
 	n.handler = peerHandler{cluster: n.cluster, host: n.host, scale: n.scale, nodes: nodes, checker: n.checker, rows: forward.NewServer(n.rows)}
 	n.meters.Register(metrics.Sources{

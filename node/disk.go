@@ -17,7 +17,7 @@ import (
 var ErrMoved = errors.New("another directory has come to the place of the data directory")
 
 // ErrStalled means that the raft loop was blocked for too long. The process must exit without waiting for it.
-var ErrStalled = errors.New("the raft loop stalled for too long: the disk is probably unresponsive")
+var ErrStalled = errors.New("the raft loop stalled for too long")
 
 // DiskError is a storage failure that ended a node or prevented its start: its disk failed, or is
 // damaged, or has no space left. It wraps ErrSetup.

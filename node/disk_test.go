@@ -171,7 +171,7 @@ func TestStalledDiskIsReportedAndEventuallyFatal(t *testing.T) {
 		c.put("a", "during")
 		c.await("node a says that it is stalled", func() (bool, string) {
 			code, body, _ := c.do(http.MethodGet, "a", "/health", nil)
-			return code == http.StatusServiceUnavailable && strings.Contains(string(body), `"stalled"`), string(body)
+			return code == http.StatusServiceUnavailable && strings.Contains(string(body), `"stalled"`) && strings.Contains(string(body), "waiting for the disk"), string(body)
 		})
 		if took := time.Since(begun); took < 300*time.Millisecond {
 			t.Errorf("the node was stalled after %v", took)

@@ -135,7 +135,7 @@ func Run(ctx context.Context, stopNow <-chan struct{}, o Options) error {
 		}
 		return nil
 	})
-	go n.watchdog.Watch(watching.Done(), n.host, n.log, n.alive)
+	go n.watchdog.Watch(watching.Done(), n.host, n.log, n.alive, n.stallCause)
 	ended := make(chan error, 1)
 	go func() { ended <- g.Wait() }()
 	var err error
@@ -149,7 +149,7 @@ func Run(ctx context.Context, stopNow <-chan struct{}, o Options) error {
 		return n.diskError(err)
 	case <-n.watchdog.Expired():
 		stop(ErrStalled)
-		return ErrStalled
+		return fmt.Errorf("%w: %s", ErrStalled, n.stallCause())
 	case <-n.restart.timedOut:
 		stop(ErrSlowClose)
 		return ErrSlowClose

@@ -113,6 +113,7 @@ type Faults struct {
 	AnyTarget         bool          // hand tables over to replicas that are behind
 	AdmitOlder        bool          // admit an outdated disk
 	FlipValues        bool          // corrupt stored values
+	NoApplyTurns      bool          // propose and apply writes at once, whatever they cost
 
 	IssuerClock time.Duration // error of the clock with which the node dates certificates
 

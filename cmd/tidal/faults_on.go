@@ -54,6 +54,8 @@ func (a *app) faults(o *node.Options) error {
 			f.CertsCut = true
 		case "never-quiet":
 			f.NeverQuiet = true
+		case "no-apply-turns":
+			f.NoApplyTurns = true
 		case "no-frontier":
 			f.NoFrontier = true
 		case "sideload-bytes":

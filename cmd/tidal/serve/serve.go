@@ -134,7 +134,7 @@ func exitError(err error) error {
 	case errors.Is(err, node.ErrSlowClose), errors.Is(err, node.ErrPort):
 		return shell.WithCode(shell.ExitFailed, err)
 	case errors.Is(err, node.ErrStalled):
-		return shell.WithHint(shell.WithCode(shell.ExitFailed, err), "the log has a dump of all goroutines; start the node again once its disk responds")
+		return shell.WithHint(shell.WithCode(shell.ExitFailed, err), "the log has a dump of all goroutines; start the node again once that cause is gone")
 	}
 	return shell.WithCode(shell.ExitInternal, err)
 }

@@ -94,7 +94,7 @@ func (ad *Admin) awaitLoop(ctx context.Context) error {
 	for ad.cluster.Peers.Stalled(ad.node) {
 		if notify.Sleep(ctx, 100*time.Millisecond, nil) {
 			return &api.Error{
-				Code: api.CodeNotReady, Message: fmt.Sprintf("the raft loop of node %s is stalled: its disk is probably unresponsive", ad.node),
+				Code: api.CodeNotReady, Message: fmt.Sprintf("the raft loop of node %s is stalled: tidal status shows the cause", ad.node),
 				Hint: "nothing was done: ask another node",
 			}
 		}

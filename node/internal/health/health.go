@@ -33,6 +33,7 @@ type Options struct {
 	Renewal  func() *api.RenewalStatus
 	// Stall returns the time for which the raft loop has been blocked, and whether that counts as a stall.
 	Stall       func() (time.Duration, bool)
+	StallCause  func() string
 	Connections func() int // of clients
 	Requests    func() api.RequestReport
 }
@@ -80,7 +81,7 @@ func (s *State) Health(check server.Check) api.Health {
 	switch check {
 	case server.CheckLive:
 		if stalledFor, stalled := s.o.Stall(); stalled && stalledFor >= liveAfter {
-			h.Reasons = []api.Reason{ready.Stalled(stalledFor)}
+			h.Reasons = []api.Reason{ready.Stalled(stalledFor, s.o.StallCause())}
 		}
 	case server.CheckStartup:
 		if p := s.o.Phase(); p == ready.Prepare || p == ready.Listen || p == ready.Start {
@@ -100,7 +101,7 @@ func (s *State) Reasons() []api.Reason {
 	in := ready.Input{Phase: s.o.Phase()}
 	s.o.Cluster.Replicas.Ready(&in)
 	if stalledFor, stalled := s.o.Stall(); stalled {
-		in.Stalled = stalledFor
+		in.Stalled, in.StallCause = stalledFor, s.o.StallCause()
 	}
 	in.Full = s.o.Space.FullReason()
 	for _, l := range s.o.Tables.Quarantined() {

@@ -42,6 +42,8 @@ func TestShortStallPassesLivenessProbe(t *testing.T) {
 		s := New(Options{
 			Phase: func() ready.Phase { return ready.Serving },
 			Stall: func() (time.Duration, bool) { return stalledFor, stalledFor >= time.Second },
+
+			StallCause: func() string { return "the cause" },
 		})
 		if h := s.Health(server.CheckLive); h.Status != want {
 			t.Errorf("after %v: %+v", stalledFor, h)

@@ -123,7 +123,7 @@ func (t *Tables) executeCall(ctx context.Context, r *replica, req *api.Request) 
 
 // writeCall also returns the index of the entry that applied the write.
 func (t *Tables) writeCall(ctx context.Context, r *replica, req *api.Request, call *table.Call) (*history.Answer, uint64, error) {
-	applied, err := t.write(ctx, r, req, call.Frees())
+	applied, err := t.write(ctx, r, req, call.Frees(), call.Wide())
 	if err != nil {
 		return nil, 0, err
 	}

@@ -59,6 +59,8 @@ type Options struct {
 	NoIDs bool
 	// StaleReads serves reads without confirming the leadership.
 	StaleReads bool
+	// NoTurns proposes every write at once, whatever work its table has left.
+	NoTurns bool
 }
 
 // Tables manages this node's replicas of tables. It is safe for concurrent use.
@@ -94,6 +96,7 @@ type replica struct {
 	marks     markWaiters
 	usage     usage
 	renewals  renewals
+	work      *workWindow
 	upkeep    upkeep
 	changed   notify.Signal             // fires when the database shows new changes of rows, and when state changes
 	unfired   bool                      // rows have changed since the last commit; raft loop only
@@ -158,7 +161,7 @@ func (t *Tables) Open(ctx context.Context, info *wire.Table) error {
 	if err != nil {
 		return err
 	}
-	r := &replica{info: *info, id: own.ID, opened: t.o.Host.Clock()}
+	r := &replica{info: *info, id: own.ID, opened: t.o.Host.Clock(), work: newWorkWindow()}
 	t.configure(r, m)
 	r.table.Store(m)
 	r.placement.Store(newPlacement(info))
@@ -407,7 +410,7 @@ func (t *Tables) serve(ctx context.Context, r *replica, req *api.Request) (*api.
 	case !isRowOp(req.Op):
 		return t.executeCall(ctx, r, req)
 	case req.Op.Writes():
-		a, err := t.write(ctx, r, req, !addsRows(req))
+		a, err := t.write(ctx, r, req, !addsRows(req), len(req.Changes) > narrowChanges)
 		if err != nil {
 			return nil, err
 		}
@@ -476,8 +479,9 @@ func (t *Tables) read(r *replica, req *api.Request) (*api.Response, error) {
 	return resp, nil
 }
 
-// write replicates a write, and returns the machine's answer if it succeeded. frees tells that a full disk takes it.
-func (t *Tables) write(ctx context.Context, r *replica, req *api.Request, frees bool) (*table.Answer, error) {
+// write replicates a write, and returns the machine's answer if it succeeded. frees tells that a full disk takes it,
+// and wide that it may visit many rows.
+func (t *Tables) write(ctx context.Context, r *replica, req *api.Request, frees, wide bool) (*table.Answer, error) {
 	begun := time.Now()
 	// A new leader that has not applied its log may still know the table as closed. The machine decides then.
 	if err := r.checkOpen(); err != nil && req.Op != api.OpLoad && r.state.Load().Owns {
@@ -491,6 +495,20 @@ func (t *Tables) write(ctx context.Context, r *replica, req *api.Request, frees 
 	if err := t.checkDedupSpace(ctx, r, req); err != nil {
 		return nil, err
 	}
+	done, err := t.admitWork(ctx, r, wide)
+	if err != nil {
+		return nil, err
+	}
+	a, err := t.replicate(ctx, r, req, frees)
+	done(err)
+	if err == nil {
+		t.recordWrite(r, begun)
+	}
+	return a, err
+}
+
+// replicate is write for a request that its table has room for.
+func (t *Tables) replicate(ctx context.Context, r *replica, req *api.Request, frees bool) (*table.Answer, error) {
 	done, admitted := t.bulk.admit(ctx, &r.overdue, req.Size(), func() (bool, bool) { return t.backlog(r.info.ID) })
 	if !admitted {
 		return nil, t.notAdmitted(r)
@@ -509,10 +527,7 @@ func (t *Tables) write(ctx context.Context, r *replica, req *api.Request, frees 
 		return nil, err
 	}
 	a, err := r.answerOf(answer)
-	switch {
-	case err == nil:
-		t.recordWrite(r, begun)
-	case a != nil && a.FailedChange > 0 && a.FailedChange <= len(req.Changes):
+	if err != nil && a != nil && a.FailedChange > 0 && a.FailedChange <= len(req.Changes) {
 		failed := &req.Changes[a.FailedChange-1]
 		err = &api.Error{
 			Code: a.Code, Message: fmt.Sprintf("change %d of the batch: row %q does not have version %s", a.FailedChange, failed.Key, failed.IfVersion),
@@ -542,6 +557,8 @@ func (t *Tables) refusal(r *replica, err error) error {
 			Code: api.CodeTooMany, Message: "the database of node " + t.o.Node + ", which owns table " + r.info.Name + ", does not keep up with the writes",
 			Hint: backlogHint, RetryAfter: time.Second,
 		}
+	case errors.Is(err, context.DeadlineExceeded) && t.late(r):
+		return r.busyError()
 	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled):
 		return &api.Error{Code: api.CodeNoOwner, Message: "node " + t.o.Node + " could not reach a quorum of table " + r.info.Name + " in time"}
 	case errors.Is(err, rafthost.ErrStopped):

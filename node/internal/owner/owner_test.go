@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -26,6 +27,7 @@ import (
 type testCluster struct {
 	*testing.T
 	nodes map[string]*node
+	slow  atomic.Bool // applying 16 rows takes 10 ms
 	mu    struct {
 		sync.Mutex
 		drop func(from, to string, m raftwire.RaftMessage) bool
@@ -56,7 +58,7 @@ func newClusterWith(t *testing.T, o owner.Options) *testCluster {
 		var err error
 		n.db, err = store.Open("db", store.Options{FS: n.fs})
 		c.check(err)
-		s, err := rafthost.NewStepper(rafthost.Options{DB: n.db, Sender: n, Events: func(e rafthost.Event) { n.tables.Observe(e) }})
+		s, err := rafthost.NewStepper(rafthost.Options{DB: n.db, Sender: n, Clock: n.clock, Events: func(e rafthost.Event) { n.tables.Observe(e) }})
 		c.check(err)
 		n.host = rafthost.NewHost(s, 20*time.Millisecond)
 		o.Node, o.DB, o.Host = id, n.db, n.host
@@ -82,6 +84,13 @@ func newClusterWith(t *testing.T, o owner.Options) *testCluster {
 		}
 	})
 	return c
+}
+
+func (n *node) clock() time.Duration {
+	if n.cluster.slow.Load() && n.host.Activity().Task == rafthost.Applying {
+		time.Sleep(10 * time.Millisecond)
+	}
+	return n.host.Clock()
 }
 
 // Send implements rafthost.Sender.

@@ -21,7 +21,7 @@ const maxBacklog = 16 << 20
 
 // refuses reports whether a message must be dropped. It may shorten an append instead.
 func (s *Stepper) refuses(g *group, m *pb.Message) bool {
-	if g.vital || !s.pressure.diskFull && !s.pressure.slowDisk {
+	if g.vital || !s.pressure.diskFull && !s.pressure.slowDisk && !g.lags(s.now) {
 		return false
 	}
 	switch m.GetType() { //nolint:exhaustive // the others carry no entries
@@ -47,7 +47,7 @@ func (s *Stepper) admit(g *group, m *pb.Message) int {
 		older, needed := e.GetTerm() < m.GetTerm(), e.GetIndex() <= required
 		switch {
 		case len(data) == 0:
-		case p.slowDisk:
+		case p.slowDisk || g.lags(s.now):
 			return i
 		case g.frees(data):
 		case e.GetIndex() <= g.log.Last(): // already stored, or overwrites an entry

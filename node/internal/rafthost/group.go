@@ -76,6 +76,8 @@ type group struct {
 	transfer *transfer   // nil unless a hand-over is in progress
 	conf     *confChange // nil unless a configuration change is pending
 
+	applyState
+
 	lastAppended uint64 // index of the last entry that raft handed out for writing
 	// settleAfter is, on a leader, the last index appended before it applied its configuration or began
 	// its term. Applying any later entry settles the configuration.
@@ -323,6 +325,7 @@ func (g *group) failPending(appendedErr error) {
 
 // stop fails all pending requests when the replica is removed or its host stops.
 func (g *group) stop() {
+	g.dropUnapplied()
 	g.failPending(ErrUnknown)
 	if g.install != nil {
 		g.install.done(ErrNoGroup)
@@ -391,78 +394,6 @@ func (g *group) progress() Progress {
 		})
 	}
 	return p
-}
-
-// apply applies committed entries into b. It adds the callbacks of their proposals to answers, which the
-// caller runs once b is committed.
-func (g *group) apply(b *store.Batch, entries []*pb.Entry, answers *[]func()) error {
-	if len(entries) == 0 {
-		return nil
-	}
-	a := g.log.Applied()
-	for _, e := range entries {
-		a.Index, a.Term = e.GetIndex(), e.GetTerm()
-		if e.GetType() != pb.EntryNormal {
-			conf, err := g.reconfigure(e)
-			if err != nil {
-				return err
-			}
-			a.Conf, g.settleAfter = conf, g.lastAppended
-			g.retryReads()
-			g.confApplied(e, conf, answers)
-			continue
-		}
-		if err := g.applyNormal(b, e, answers); err != nil {
-			return fmt.Errorf("group %d: apply entry %d: %w", g.id, e.GetIndex(), err)
-		}
-		if err := g.cutBatch(b, a); err != nil {
-			return err
-		}
-		g.confApplied(e, a.Conf, answers)
-	}
-	g.machine.Flush(b)
-	switch g.defect { //nolint:exhaustive // the others break other things
-	case CommitNotWithRows:
-		return g.log.ApplyWithoutCommit(b, a)
-	case ConfNotWithRows:
-		return g.log.ApplyWithoutConf(b, a)
-	}
-	return g.log.Apply(b, a)
-}
-
-// cutBatch commits the batch after an entry if the machine, a Cutter, needs to read the database at that
-// point. The batch includes the applied position, so a crash still leaves a consistent prefix.
-func (g *group) cutBatch(b *store.Batch, a raftlog.Applied) error {
-	if c, ok := g.machine.(Cutter); !ok || !c.Cut() {
-		return nil
-	}
-	g.machine.Flush(b)
-	if err := g.log.Apply(b, a); err != nil {
-		return err
-	}
-	if err := b.Cut(); err != nil {
-		return err
-	}
-	g.machine.Committed()
-	return nil
-}
-
-func (g *group) applyNormal(b *store.Batch, e *pb.Entry, answers *[]func()) error {
-	in := Entry{Index: e.GetIndex(), Term: e.GetTerm()}
-	if len(e.GetData()) > 0 {
-		var err error
-		if in.Elapsed, in.Data, err = Unstamp(e.GetData()); err != nil {
-			return err
-		}
-	}
-	id, answer, err := g.machine.Apply(b, in)
-	if err != nil {
-		return err
-	}
-	if g.appended[id] != nil {
-		*answers = append(*answers, g.takeProposals(id, in.Data, answer))
-	}
-	return nil
 }
 
 // takeProposals removes an entry's proposals, and returns a function that delivers their answer. A

@@ -72,11 +72,8 @@ func NewHost(s *Stepper, tick time.Duration) *Host {
 func (h *Host) Run(ctx context.Context) (err error) {
 	defer h.end()
 	defer func() {
-		r := recover()
-		if lost, ok := r.(error); ok && errors.Is(lost, store.ErrDamaged) {
-			err = lost // disk damage, not a bug: see raftLogger
-		} else if r != nil {
-			err = fmt.Errorf("the raft loop failed: %v\n%s", r, debug.Stack())
+		if r := recover(); r != nil {
+			err = panicError(r)
 		}
 	}()
 	t := time.NewTicker(h.tick)
@@ -100,8 +97,10 @@ func (h *Host) Run(ctx context.Context) (err error) {
 			// A write would block in the database. Skip ticks and passes, so that the node counts as
 			// stalled, but keep answering calls.
 			h.drainInbox()
+			h.stepper.activity.begin(Writing, 0, h.LastIteration())
 			continue
 		}
+		h.stepper.activity.end()
 		if ticked {
 			h.stepper.SetOverloaded(h.rate.overloaded.Load())
 			h.stepper.Tick()
@@ -114,6 +113,14 @@ func (h *Host) Run(ctx context.Context) (err error) {
 			due.Reset(at - h.Clock())
 		}
 	}
+}
+
+// panicError converts a recovered panic. It must be called from the deferred function, which still has the stack.
+func panicError(r any) error {
+	if lost, ok := r.(error); ok && errors.Is(lost, store.ErrDamaged) {
+		return lost // disk damage, not a bug: see raftLogger
+	}
+	return fmt.Errorf("the raft loop failed: %v\n%s", r, debug.Stack())
 }
 
 // gather yields, so that runnable goroutines can add their requests to the next pass and share its sync. A backlog is

@@ -148,6 +148,7 @@ func TestCallersDoNotWaitForever(t *testing.T) {
 		if err := h.Transfer(ctx, 1, 2); !errors.Is(err, rafthost.ErrTransfer) {
 			t.Errorf("a transfer that ran out of time: %v", err)
 		}
+		l.stepper.Stop()
 		l.check(l.db.Close())
 	})
 }

@@ -78,7 +78,10 @@ func (s *Stepper) ingest(g *group, m *pb.Message) error {
 	if s.o.Defect == VoteNotInIngest {
 		stored.Vote = raft.None
 	}
-	if err := g.install.stage.ingest(a, stored); err != nil {
+	s.activity.begin(Writing, 0, s.o.Clock())
+	err := g.install.stage.ingest(a, stored)
+	s.activity.end()
+	if err != nil {
 		return fmt.Errorf("group %d: install a snapshot: %w", g.id, err)
 	}
 	g.log.Restore(a, h)

@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -68,6 +69,9 @@ type machine struct {
 	cut     string            // the batch ends after this text
 	last    string            // applied
 	look    func()            // called by Committed
+	visited int               // rows so far, by costly entries
+	visit   func()            // called for each
+	written []byte            // if set, the value that each is given
 }
 
 // Apply implements rafthost.Machine. The data is an id and a text; the answer includes the entry's index.
@@ -85,8 +89,20 @@ func (m *machine) Apply(b *store.Batch, e rafthost.Entry) (id [16]byte, answer a
 	if m.fail != nil {
 		m.fail(text)
 	}
+	for i := 0; strings.HasPrefix(text, "costly") && i < costlyRows && err == nil; i++ {
+		key := binary.BigEndian.AppendUint64(store.GroupKey(m.group, store.SubPast), uint64(i))
+		if m.written != nil {
+			b.Set(key, m.written)
+		} else {
+			_, _, err = b.Get(key)
+		}
+		m.visited++
+		if m.visit != nil {
+			m.visit()
+		}
+	}
 	b.Set(binary.BigEndian.AppendUint64(store.GroupKey(m.group, store.SubState), e.Index), e.Data)
-	return id, fmt.Sprintf("%s at %d", text, e.Index), nil
+	return id, fmt.Sprintf("%s at %d", text, e.Index), err
 }
 
 // Flush implements rafthost.Machine.
@@ -148,6 +164,7 @@ func (f *testCluster) start() *testCluster {
 	}
 	f.Cleanup(func() {
 		for _, n := range f.nodes {
+			n.stepper.Stop()
 			f.check(n.db.Close())
 		}
 	})
@@ -184,7 +201,7 @@ func (n *node) open() {
 	n.f.check(err)
 	n.stepper, err = rafthost.NewStepper(rafthost.Options{
 		DB: n.db, Sender: n, Defect: n.f.defect, Shipper: n, LogBytes: n.f.logBytes, Prefer: n.f.prefer,
-		Spare: func(int) bool { return n.spare },
+		Spare: func(int) bool { return n.spare }, Clock: func() time.Duration { return n.f.now },
 		Events: func(e rafthost.Event) {
 			n.events = append(n.events, e)
 			n.state[e.Group] = e.State
@@ -202,6 +219,7 @@ func (n *node) open() {
 func (n *node) crash() {
 	n.f.Helper()
 	after := n.fs.CrashClone(vfs.CrashCloneCfg{})
+	n.stepper.Stop()
 	n.f.check(n.db.Close())
 	n.fs, n.out, n.owed = after, nil, nil
 	n.open()

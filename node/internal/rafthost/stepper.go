@@ -39,6 +39,9 @@ type Stepper struct {
 	peers    peerLiveness
 	pressure backpressure
 	out      batcher
+	turn     turn
+	spare    *coroutine // for the next application of entries; nil: none
+	activity activity
 
 	overloaded bool // see SetOverloaded
 
@@ -72,6 +75,9 @@ func NewStepper(o Options) (*Stepper, error) {
 	}
 	if o.NodeLogBytes == 0 {
 		o.NodeLogBytes = 1 << 30
+	}
+	if o.PassRows == 0 {
+		o.PassRows = passRows
 	}
 	if o.Memo == nil {
 		o.Memo = func(*store.Batch) {}
@@ -284,18 +290,21 @@ func (s *Stepper) Progress(group uint64) (Progress, bool) {
 // Dirty reports whether Pass has anything to do.
 func (s *Stepper) Dirty() bool { return len(s.dirty) > 0 }
 
-// Stop fails all pending requests.
+// Stop fails all pending requests. It must be called before the database is closed.
 func (s *Stepper) Stop() {
 	for _, g := range s.list {
 		g.stop()
+	}
+	if s.spare != nil {
+		s.spare.end()
+		s.spare = nil
 	}
 }
 
 // work is the work from one group's Ready.
 type work struct {
 	g           *group
-	entries     []*pb.Entry   // committed, to be applied
-	applyResps  []*pb.Message // stepped after entries are applied
+	entries     []*pb.Entry   // committed
 	appendMsg   *pb.Message   // entries, hard state and snapshot to write, or nil
 	appendResps []*pb.Message // stepped or sent after the sync
 	votes       []*pb.Message // vote requests, sent after the sync: see dispatch
@@ -373,12 +382,16 @@ func (s *Stepper) ready(g *group) work {
 				g.gauge.Commit.Store(m.GetCommit())
 			}
 		case raft.LocalApplyThread:
-			w.entries, w.applyResps = m.GetEntries(), m.GetResponses()
+			w.entries = m.GetEntries()
+			g.unapplied = append(g.unapplied, committed{w.entries, s.now})
 		default:
 			s.dispatch(g, m, &w)
 		}
 	}
 	g.checkInstall(w.appendMsg)
+	if !raft.IsEmptySnap(w.appendMsg.GetSnapshot()) {
+		g.dropUnapplied() // the snapshot has their effects
+	}
 	if was := g.state; g.observe(rd.SoftState, term) {
 		g.updateCurrent()
 		s.o.Events(Event{Group: g.id, Was: was, State: g.state})
@@ -409,47 +422,6 @@ func (s *Stepper) dispatch(g *group, m *pb.Message, w *work) {
 	}
 }
 
-// apply writes the effects of committed entries without a sync. The entries are durable on a quorum and on
-// this disk, so they are applied again after a crash.
-func (s *Stepper) apply(works []work) error {
-	b := s.o.DB.NewBatch()
-	var answers []func()
-	for _, w := range works {
-		if err := w.g.apply(b, w.entries, &answers); err != nil {
-			return errors.Join(err, b.Close())
-		}
-	}
-	if b.Empty() {
-		if err := b.Close(); err != nil {
-			return err
-		}
-	} else if err := s.commitApplies(b); err != nil {
-		return err
-	}
-	for _, w := range works {
-		if len(w.entries) > 0 {
-			w.g.machine.Committed()
-			w.g.gauge.Applied.Store(w.g.log.Applied().Index)
-			w.g.gauge.Moved.Store(int64(s.o.Clock()))
-			s.step(w.g, w.applyResps)
-			if was := w.g.state; w.g.observe(nil, was.Term) {
-				w.g.updateCurrent()
-				s.o.Events(Event{Group: w.g.id, Was: was, State: w.g.state})
-			}
-		}
-		w.g.releaseReads()
-	}
-	for _, answer := range answers {
-		answer()
-	}
-	return nil
-}
-
-func (s *Stepper) commitApplies(b *store.Batch) error {
-	s.o.Memo(b)
-	return b.Commit(false)
-}
-
 // write puts the entries and hard states of all groups into one batch, and syncs it if a response depends on it.
 func (s *Stepper) write(works []work) error {
 	b := s.o.DB.NewBatch()
@@ -466,7 +438,7 @@ func (s *Stepper) write(works []work) error {
 	}
 	s.o.Memo(b)
 	if !sync || s.o.Defect == AckBeforeSync {
-		return b.Commit(false)
+		return s.commit(b, false)
 	}
 	return s.sync(b)
 }
@@ -504,11 +476,17 @@ func (s *Stepper) writeGroup(b *store.Batch, w work) error {
 // exposes a disk that was rolled back.
 func (s *Stepper) sync(b *store.Batch) error {
 	b.SetPass(s.pass + 1)
-	if err := b.Commit(true); err != nil {
+	if err := s.commit(b, true); err != nil {
 		return err
 	}
 	s.pass++
 	return nil
+}
+
+func (s *Stepper) commit(b *store.Batch, sync bool) error {
+	s.activity.begin(Writing, 0, s.o.Clock())
+	defer s.activity.end()
+	return b.Commit(sync)
 }
 
 func (s *Stepper) vote(m *pb.Message) uint64 {

@@ -39,6 +39,9 @@ type Entry struct {
 type Machine interface {
 	// Apply writes an entry's effect, and nothing else, into b. It returns the id of the entry's proposal
 	// and the answer. An error stops the node.
+	//
+	// Any read or write of b may suspend the call until a later pass, so it must hold no lock meanwhile. If the
+	// replica ends or takes a snapshot by then, b fails, and the machine is not used again.
 	Apply(b *store.Batch, e Entry) (id [16]byte, answer any, err error)
 	// Flush writes the state that the calls of Apply since the last Flush have buffered, into the same b.
 	Flush(b *store.Batch)
@@ -104,6 +107,10 @@ type Gauge struct {
 	// Moved is the time of the last change of Applied, in nanoseconds of Options.Clock; 0: not since the
 	// replica was opened.
 	Moved atomic.Int64
+	// Overruns counts the passes that have left committed entries unapplied, for lack of budget.
+	Overruns atomic.Uint64
+	// Waiting is the time at which the oldest such entry was due, in nanoseconds of Options.Clock; 0: there is none.
+	Waiting atomic.Int64
 }
 
 // Event is a change of a replica's State. The loop emits events in order.
@@ -173,6 +180,7 @@ const (
 	LeadersWord                 // a configuration is called settled as soon as its leader has applied it
 	JointLeftByRaft             // only raft proposes the exit from a joint configuration
 	CutBehindSnapshot           // entries that follow a snapshot in transit are truncated
+	NoTurns                     // a pass applies all committed entries, whatever they cost
 )
 
 // Options of a Stepper.
@@ -180,7 +188,7 @@ type Options struct {
 	DB     *store.DB
 	Sender Sender
 	Events func(Event) // called from Pass
-	// Clock is the time source of Gauge.Moved; nil: when the pass began.
+	// Clock is the time source of the gauges and of a pass's budget; nil: when the pass began.
 	Clock func() time.Duration
 
 	// Memo adds this node's record of its peers' progress to each batch, so that no write depends on an
@@ -204,6 +212,8 @@ type Options struct {
 	// lowest replica id does.
 	Stagger time.Duration
 	Prefer  func(group uint64, node string) uint64
+	// PassRows is a pass's budget for applying entries, in the rows of store.Meter; 0: 16,384.
+	PassRows int
 	// LogCache bounds the log tails in memory, in bytes; 0: 64 MiB.
 	LogCache     int
 	NeverQuiesce bool // disables quiescing for all groups, to measure its benefit
@@ -213,7 +223,7 @@ type Options struct {
 // Limits of a group.
 const (
 	maxMessage     = 128 << 10 // bytes of entries in one append message
-	maxCommitted   = 4 << 20   // bytes of entries applied in one pass
+	maxCommitted   = 4 << 20   // bytes of committed entries that wait to be applied
 	maxUncommitted = 16 << 20  // bytes that a leader has appended and not committed
 	maxInflight    = 4 << 20   // bytes sent to a follower and not answered
 	maxInflightN   = 256       // messages, likewise

@@ -34,7 +34,8 @@ type Input struct {
 	Full        string        // description of the free space if the disk is full; else ""
 	Quarantined []string      // tables whose local replicas are quarantined
 	Stalled     time.Duration // duration of a stall of the raft loop; 0 if it is not stalled
-	Leaderless  string        // explanation if other nodes follow a metadata leader and this node does not; else ""
+	StallCause  string
+	Leaderless  string // explanation if other nodes follow a metadata leader and this node does not; else ""
 	Meta        Replica
 	Tables      []Replica // local replicas
 }
@@ -80,18 +81,18 @@ func forming() api.Reason {
 	return api.Reason{Code: "forming", Detail: "the node belongs to no cluster yet"}
 }
 
-// Stalled returns the reason for a stall of the raft loop with the given duration.
-func Stalled(duration time.Duration) api.Reason {
+// Stalled returns the reason for a stall of the raft loop with the given duration and cause.
+func Stalled(duration time.Duration, cause string) api.Reason {
 	return api.Reason{
 		Code:   "stalled",
-		Detail: fmt.Sprintf("the raft loop has been stalled for %v: the disk is probably unresponsive", duration.Truncate(100*time.Millisecond)),
+		Detail: fmt.Sprintf("the raft loop has been stalled for %v: %s", duration.Truncate(100*time.Millisecond), cause),
 	}
 }
 
 func serving(in Input) []api.Reason {
 	var reasons []api.Reason
 	if in.Stalled > 0 {
-		reasons = append(reasons, Stalled(in.Stalled))
+		reasons = append(reasons, Stalled(in.Stalled, in.StallCause))
 	}
 	if !in.Formed {
 		return append(reasons, forming())

@@ -28,6 +28,9 @@
 // the real mvcc.Upkeep. Three in eight runs have only planned changes: no renewed lease may expire in them, and an
 // abandoned one must expire in time.
 //
+// With Options.Costly a pass may apply only a few rows, so that most entries take several passes. Crashes, snapshots,
+// elections and removals then meet entries that are half applied.
+//
 // A seed reproduces its run byte for byte, under two conditions. Raft draws its election timeouts from
 // crypto/rand, so the test must seed that too. Pebble has goroutines, so Run must be called in a synctest
 // bubble; it waits for them after each disk access.
@@ -41,5 +44,6 @@
 //	TIDAL_SIM_ELASTIC  sets Options.Elastic for that replay
 //	TIDAL_SIM_HISTORY  sets Options.HistoryTable for that replay
 //	TIDAL_SIM_SIDELOAD sets Options.Sideload for that replay
+//	TIDAL_SIM_COSTLY   sets Options.Costly for that replay
 //	TIDAL_SIM_SEARCH   the seeds that the defect tests search for ones that detect each defect
 package sim

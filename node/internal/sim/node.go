@@ -114,6 +114,7 @@ func (n *node) open() (err error) {
 	n.db, err = store.Open("db", store.Options{
 		FS:            n.disk,
 		SideloadBytes: sideloadBytes,
+		SpillBytes:    n.w.spillBytes,
 		Defect:        n.w.o.Store,
 		Fatal:         func(err error) { panic(err) }, //nolint:forbidigo // no disk fails here: the simulator is wrong
 	})
@@ -128,7 +129,7 @@ func (n *node) open() (err error) {
 	}
 	s, err := rafthost.NewStepper(rafthost.Options{
 		DB: n.db, Sender: n, Events: n.event, ElectionTicks: electionTicks, LogCache: n.w.logCache, Defect: n.w.o.Defect,
-		Shipper: n, LogBytes: n.w.logBytes, Stagger: n.w.onClock(tick / 2),
+		Shipper: n, LogBytes: n.w.logBytes, Stagger: n.w.onClock(tick / 2), PassRows: n.w.passRows,
 	})
 	if err != nil {
 		return err
@@ -341,8 +342,13 @@ func (n *node) stop(image *vfs.MemFS) {
 func (n *node) close() error {
 	if n.stepper != nil {
 		n.w.report.Quiescences += n.stepper.Quiescences()
+		for _, g := range n.gauges {
+			n.w.report.Overruns += int(g.Overruns.Load())
+		}
+		stepper := n.stepper
+		n.stepper = nil // the clients of a crashed node get no answers
+		stepper.Stop()
 	}
-	n.stepper = nil
 	if n.db == nil {
 		return nil
 	}

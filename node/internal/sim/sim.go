@@ -43,6 +43,8 @@ type Options struct {
 	// Sideload raises the storage format at each node's second start, after which the longer entries are sideloaded.
 	Sideload bool
 	Store    store.Defect
+	// Costly makes the entries cost more than a pass's budget, and the batches of some large enough to be spilled.
+	Costly bool
 	// EarlyConditions is a defect: conditions are evaluated when a request arrives, not when it is applied.
 	EarlyConditions bool
 	// Reshape adds nodes, tables of one to five replicas, replica moves and the permanent loss of a node.
@@ -88,6 +90,7 @@ type Report struct {
 	Quiescences int // times that a replica quiesced
 	Snapshots   int // snapshots installed
 	Resumed     int // times that a snapshot resumed after a broken connection
+	Overruns    int // passes that left a replica's committed entries unapplied
 	Passes      int
 	End         time.Duration // virtual time that the run took
 	Hash        uint64        // hash of the trace: equal for equal runs
@@ -115,7 +118,10 @@ type world struct {
 	// logCache is small in some runs, so that logs are read from the disk.
 	logCache int
 	// logBytes is small in some runs, so that replicas need snapshots.
-	logBytes  int64
+	logBytes int64
+	// passRows and spillBytes are 0, the defaults, unless the run is costly.
+	passRows, spillBytes int
+
 	healed    bool          // the fault phase is over
 	idleUntil time.Duration // clients start no request before this time
 	broken    map[link]int  // number of active cuts of each link
@@ -131,6 +137,9 @@ func Run(o Options) Report {
 	w.faults = w.drawFaults()
 	w.logCache = pick(w, 1<<10, 16<<10, 64<<20)
 	w.logBytes = pick[int64](w, 1, 4<<10, 64<<20)
+	if o.Costly {
+		w.passRows, w.spillBytes = pick(w, 4, 16, 64), pick(w, 0, 600, 2<<10)
+	}
 	w.chooseWorkload()
 	w.check = newChecker(w.groups)
 	w.check.reshapes = o.Reshape

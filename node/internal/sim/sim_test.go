@@ -48,6 +48,9 @@ func replay(o sim.Options) string {
 	if o.Sideload {
 		how += " TIDAL_SIM_SIDELOAD=1"
 	}
+	if o.Costly {
+		how += " TIDAL_SIM_COSTLY=1"
+	}
 	if o.Elastic {
 		how += " TIDAL_SIM_ELASTIC=1"
 	}
@@ -60,7 +63,7 @@ func replay(o sim.Options) string {
 // This test runs the short list, or the seeds that TIDAL_SIM_SEEDS gives.
 func TestGuaranteesHoldUnderRandomFaults(t *testing.T) {
 	sum := runSeeds(t, shortList, sim.Options{})
-	if sum.Reads == 0 || sum.Batches == 0 || sum.Scans == 0 || sum.Resent == 0 || sum.Torn == 0 || sum.StartCrashes == 0 || sum.Failed == 0 || sum.Late == 0 || sum.Snapshots == 0 || sum.Quiescences == 0 {
+	if sum.Reads == 0 || sum.Batches == 0 || sum.Scans == 0 || sum.Resent == 0 || sum.Torn == 0 || sum.StartCrashes == 0 || sum.Failed == 0 || sum.Late == 0 || sum.Snapshots == 0 || sum.Quiescences == 0 || sum.Overruns == 0 {
 		t.Error("some kind of event occurred in no run")
 	}
 }
@@ -73,7 +76,7 @@ func runSeeds(t *testing.T, short string, o sim.Options) (sum sim.Report) {
 	}
 	from, to := seeds(t, text)
 	for seed := from; seed <= to; seed++ {
-		o.Seed, o.Sideload = seed, seed%3 != 0
+		o.Seed, o.Sideload, o.Costly = seed, seed%3 != 0, seed%5 < 2
 		r := run(t, o)
 		if len(r.Findings) > 0 {
 			t.Errorf("seed %d: %s\n%s", seed, strings.Join(r.Findings, "\n"), replay(o))
@@ -98,6 +101,7 @@ func runSeeds(t *testing.T, short string, o sim.Options) (sum sim.Report) {
 		sum.Events += r.Events
 		sum.Trimmed += r.Trimmed
 		sum.Expiries += r.Expiries
+		sum.Overruns += r.Overruns
 		sum.Passes += r.Passes
 		sum.End += r.End
 	}
@@ -124,7 +128,7 @@ func TestGuaranteesHoldForChosenSeed(t *testing.T) {
 	r := run(t, sim.Options{
 		Seed: seed, Defect: rafthost.Defect(defect), Trace: t.Output(), Sideload: os.Getenv("TIDAL_SIM_SIDELOAD") != "",
 		Reshape: os.Getenv("TIDAL_SIM_RESHAPE") != "", Elastic: os.Getenv("TIDAL_SIM_ELASTIC") != "",
-		HistoryTable: os.Getenv("TIDAL_SIM_HISTORY") != "",
+		HistoryTable: os.Getenv("TIDAL_SIM_HISTORY") != "", Costly: os.Getenv("TIDAL_SIM_COSTLY") != "",
 	})
 	if len(r.Findings) > 0 {
 		t.Fatal(strings.Join(r.Findings, "\n"))

@@ -18,6 +18,8 @@ type Batch struct {
 	pass uint64 // see SetPass; 0: it has no number
 	err  error
 
+	meter         Meter
+	files         []string // see Spill
 	changes       []change
 	sideloaded    []*sideFile
 	firstSideload time.Time
@@ -34,7 +36,7 @@ func (b *Batch) Set(key, value []byte) {
 		b.db.bulk.mark(key)
 	}
 	b.noteRow(key, change{sets: 1, bytes: int64(len(value))})
-	if b.err == nil {
+	if b.spend(len(key) + len(value)) {
 		b.err = b.b.Set(key, value, nil)
 	}
 }
@@ -42,7 +44,7 @@ func (b *Batch) Set(key, value []byte) {
 // Delete removes key. It is copied.
 func (b *Batch) Delete(key []byte) {
 	b.noteRow(key, change{deletes: 1})
-	if b.err == nil {
+	if b.spend(len(key)) {
 		b.err = b.b.Delete(key, nil)
 	}
 }
@@ -50,19 +52,24 @@ func (b *Batch) Delete(key []byte) {
 // DeleteRange removes the keys in [lo, hi). Both are copied.
 func (b *Batch) DeleteRange(lo, hi []byte) {
 	b.noteRange(lo, hi)
-	if b.err == nil {
+	if b.spend(0) {
 		b.err = b.b.DeleteRange(lo, hi, nil)
 	}
 }
 
 // Empty reports whether the batch has no changes.
-func (b *Batch) Empty() bool { return b.b.Empty() }
+func (b *Batch) Empty() bool { return b.b.Empty() && !b.Spilled() }
 
 // Commit applies and releases the batch. With sync, it returns once this and all earlier batches are durable. Without,
 // a crash may lose this and all later batches. It also returns any deferred error of Set, Delete or DeleteRange.
 func (b *Batch) Commit(sync bool) error {
 	if b.err != nil {
-		return errors.Join(fmt.Errorf("fill a batch: %w", b.err), b.b.Close())
+		return errors.Join(fmt.Errorf("fill a batch: %w", b.err), b.removeFiles(), b.b.Close())
+	}
+	if b.Spilled() {
+		err := b.ingest()
+		b.db.changes.add(b.changes)
+		return errors.Join(err, b.Close())
 	}
 	how, note := pebble.NoSync, (*extent)(nil)
 	if sync {
@@ -105,5 +112,5 @@ func (b *Batch) Cut() error {
 func (b *Batch) Close() error {
 	b.db.side.adopt(b.sideloaded)
 	b.sideloaded, b.changes = nil, nil
-	return b.b.Close()
+	return errors.Join(b.removeFiles(), b.b.Close())
 }

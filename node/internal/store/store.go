@@ -55,6 +55,7 @@ type Options struct {
 	Full func() bool
 	// SideloadBytes is the smallest payload that Batch.Sideload accepts; 0: 256 KiB.
 	SideloadBytes int
+	SpillBytes    int // the size from which Batch.Spill writes files; 0: 16 MiB
 	Defect        Defect
 }
 
@@ -84,6 +85,9 @@ type DB struct {
 	recorded atomic.Pointer[extent] // the manifest length last recorded in the database
 	unsynced atomic.Bool            // there are commits since the last synced batch
 	mark     *mark                  // nil: the database is read only
+
+	spillBytes int
+	spilled    atomic.Uint64 // files so far
 }
 
 // Open opens or creates the database in dir. It refuses formats newer than Format. After Options.Fatal is called, Open
@@ -134,6 +138,7 @@ func Open(dir string, o Options) (*DB, error) {
 		time.AfterFunc(startHold, pace.endStartHold)
 	}
 	d := &DB{db: pdb, dir: dir, events: ev, fs: bufferedFS{ev.disk}, bulk: bulk, pacer: pace, load: load{wake: make(chan struct{}, 1)}}
+	d.spillBytes = cmp.Or(o.SpillBytes, spillBytes)
 	if err := d.check(dir, whole, o); err != nil {
 		return nil, errors.Join(err, d.Close())
 	}
@@ -173,7 +178,10 @@ func (d *DB) check(dir string, manifest *extent, o Options) (err error) {
 	if err = d.checkFormat(o.ReadOnly); err != nil || o.ReadOnly {
 		return err
 	}
-	return d.checkMark(dir)
+	if err = d.checkMark(dir); err != nil {
+		return err
+	}
+	return d.RemoveFolder(d.fs.PathJoin(dir, spillFolder)) // of batches that a crash has cut off
 }
 
 // openPebble opens pebble, and reports corruption and panics on unexpected data as ErrDamaged. Pebble does not name the

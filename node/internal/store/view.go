@@ -2,6 +2,7 @@ package store
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 
@@ -12,12 +13,15 @@ import (
 // removes data from snapshots but not from open iterators. It pins its files and memtables until Close. It is not safe
 // for concurrent use.
 type View struct {
-	it *pebble.Iterator
+	it    *pebble.Iterator
+	meter Meter
+	err   error // of the meter
 }
 
 // View opens a view of the range [lo, hi).
 func (d *DB) View(lo, hi []byte) (*View, error) {
-	return newView(d.db.NewIter(&pebble.IterOptions{LowerBound: lo, UpperBound: hi}))
+	it, err := d.db.NewIter(&pebble.IterOptions{LowerBound: lo, UpperBound: hi})
+	return newView(it, nil, err)
 }
 
 // View opens a view of the range [lo, hi) with the batch's changes so far. It must be closed before the batch ends.
@@ -25,26 +29,28 @@ func (b *Batch) View(lo, hi []byte) (*View, error) {
 	if err := b.index(); err != nil {
 		return nil, err
 	}
-	return newView(b.b.NewIter(&pebble.IterOptions{LowerBound: lo, UpperBound: hi}))
+	it, err := b.b.NewIter(&pebble.IterOptions{LowerBound: lo, UpperBound: hi})
+	return newView(it, b.meter, err)
 }
 
 // View opens another view of the same moment. Its range need not lie within that of v.
 func (v *View) View(lo, hi []byte) (*View, error) {
-	return newView(v.it.Clone(pebble.CloneOptions{IterOptions: &pebble.IterOptions{LowerBound: lo, UpperBound: hi}}))
+	it, err := v.it.Clone(pebble.CloneOptions{IterOptions: &pebble.IterOptions{LowerBound: lo, UpperBound: hi}})
+	return newView(it, v.meter, err)
 }
 
-func newView(it *pebble.Iterator, err error) (*View, error) {
+func newView(it *pebble.Iterator, m Meter, err error) (*View, error) {
 	if err != nil {
 		return nil, fmt.Errorf("view the database: %w", err)
 	}
-	return &View{it: it}, nil
+	return &View{it: it, meter: m}, nil
 }
 
 // Seek moves to the first key at or after key, and reports whether there is one.
-func (v *View) Seek(key []byte) bool { return v.it.SeekGE(key) }
+func (v *View) Seek(key []byte) bool { return v.moved(v.it.SeekGE(key)) }
 
 // Next goes to the next key, and reports whether there is one.
-func (v *View) Next() bool { return v.it.Next() }
+func (v *View) Next() bool { return v.moved(v.it.Next()) }
 
 // Key returns the current key, which is valid until the view moves.
 func (v *View) Key() []byte { return v.it.Key() }
@@ -55,24 +61,28 @@ func (v *View) Value() []byte { return v.it.Value() }
 // Get returns a copy of the value of a key within the view's range, and whether the key exists. Only Seek may follow,
 // not Next.
 func (v *View) Get(key []byte) (value []byte, found bool, err error) {
-	if !v.it.SeekPrefixGE(key) { // a key is its own prefix, so this uses the Bloom filters
-		return nil, false, v.it.Error()
+	if !v.moved(v.it.SeekPrefixGE(key)) { // a key is its own prefix, so this uses the Bloom filters
+		return nil, false, v.Err()
 	}
 	return bytes.Clone(v.it.Value()), true, v.it.Error()
 }
 
 // Err returns the iteration error, if any.
-func (v *View) Err() error { return v.it.Error() }
+func (v *View) Err() error { return cmp.Or(v.it.Error(), v.err) }
 
-// Close releases the view.
-func (v *View) Close() error { return v.it.Close() }
+// Close releases the view, and returns the iteration error.
+func (v *View) Close() error { return cmp.Or(v.it.Close(), v.err) }
 
 // Get is DB.Get with the batch's changes so far.
 func (b *Batch) Get(key []byte) (value []byte, found bool, err error) {
-	if err := b.index(); err != nil {
+	if err = b.index(); err != nil {
 		return nil, false, err
 	}
-	return get(b.b, key)
+	value, found, err = get(b.b, key)
+	if err == nil && !b.spend(len(key)+len(value)) {
+		return nil, false, b.err
+	}
+	return value, found, err
 }
 
 // index makes the batch readable. An index slows every change, so a batch gets one only when it is first read.

@@ -2,6 +2,7 @@ package table
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"tidal/node/api"
@@ -47,6 +48,20 @@ func (c *Call) Frees() bool {
 		return !c.Txn.Any(func(op history.Op) bool { return op.Put != nil })
 	}
 	return c.Op == api.OpCompact || c.Op == api.OpRevoke || c.Op == api.OpRenew
+}
+
+// narrowParts is the number of compares and operations up to which a transaction on single keys is cheap.
+const narrowParts = 16
+
+// Wide reports whether applying the call may visit many rows.
+func (c *Call) Wide() bool {
+	if c.Op != api.OpTxn {
+		return c.Op == api.OpRevoke || c.Op == api.OpLoad
+	}
+	t := c.Txn
+	return len(t.If)+max(len(t.Then), len(t.Else)) > narrowParts ||
+		slices.ContainsFunc(t.If, func(c history.Compare) bool { return !c.Span.Single() }) ||
+		t.Any(func(op history.Op) bool { return op.Txn != nil || op.Delete != nil && !op.Delete.Span.Single() })
 }
 
 // Written returns the answer to a write that succeeded with an outcome, without its table and term. open is that of

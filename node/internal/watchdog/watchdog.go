@@ -82,8 +82,8 @@ func (w *Watchdog) Run(run context.Context, loop Loop, disarm func()) error {
 }
 
 // Watch monitors the raft loop until done is closed. It needs its own goroutine, which the loop cannot block.
-// It calls alive, which feeds systemd's watchdog, at each poll without a stall.
-func (w *Watchdog) Watch(done <-chan struct{}, loop Loop, log *slog.Logger, alive func()) {
+// It calls alive, which feeds systemd's watchdog, at each poll without a stall. cause explains a stall.
+func (w *Watchdog) Watch(done <-chan struct{}, loop Loop, log *slog.Logger, alive func(), cause func() string) {
 	begun := time.Now()
 	s := stallTimer{lastPass: loop.LastIteration()}
 	for {
@@ -96,12 +96,12 @@ func (w *Watchdog) Watch(done <-chan struct{}, loop Loop, log *slog.Logger, aliv
 		was := time.Duration(w.stalledFor.Swap(int64(stalledFor)))
 		switch {
 		case stalledFor >= w.exitAfter:
-			log.Error("the raft loop is stalled; exiting", "duration", stalledFor, "goroutines", stacks())
+			log.Error("the raft loop is stalled; exiting", "duration", stalledFor, "cause", cause(), "goroutines", stacks())
 			close(w.expired)
 			return
 		case stalledFor >= w.stallAfter && was < w.stallAfter:
 			w.count.Add(1)
-			log.Warn("the raft loop is stalled", "duration", stalledFor)
+			log.Warn("the raft loop is stalled", "duration", stalledFor, "cause", cause())
 		case stalledFor < w.stallAfter && was >= w.stallAfter:
 			log.Info("the raft loop has recovered", "duration", was)
 		}

@@ -1,0 +1,46 @@
+package store
+
+// rowBytes is the amount of data that takes about as long to read or write as one small row.
+const rowBytes = 1 << 10
+
+// Meter is told of the work of a batch or a view, in rows: one for each key that is read or written, and one more for
+// each KiB. It may block. Its error ends the work: reads and Commit return it.
+type Meter func(rows int) error
+
+// spend reports one key with so many bytes. A nil Meter counts nothing.
+func (m Meter) spend(bytes int) error {
+	if m == nil {
+		return nil
+	}
+	return m(1 + bytes/rowBytes)
+}
+
+// SetMeter reports the batch's further reads and writes to m, and those of the views that it opens from here on.
+func (b *Batch) SetMeter(m Meter) { b.meter = m }
+
+// SetMeter reports the view's further reads to m, and those of the views that it opens from here on.
+func (v *View) SetMeter(m Meter) { v.meter = m }
+
+// spend reports one key to the batch's meter, and whether the batch is still usable.
+func (b *Batch) spend(bytes int) bool {
+	if b.err == nil {
+		b.err = b.meter.spend(bytes)
+	}
+	return b.err == nil
+}
+
+// moved reports a move to the view's meter. It returns valid, or false if the meter has failed.
+func (v *View) moved(valid bool) bool {
+	if v.meter == nil {
+		return valid
+	}
+	bytes := 0
+	if valid {
+		value := v.it.LazyValue()
+		bytes = len(v.it.Key()) + value.Len()
+	}
+	if v.err == nil {
+		v.err = v.meter.spend(bytes)
+	}
+	return valid && v.err == nil
+}

@@ -1,0 +1,166 @@
+package store
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2"
+)
+
+const (
+	// Pebble commits a batch in one step, in which no other batch can commit. These sizes take about 50 ms.
+	spillBytes   = memtableBytes
+	spillChanges = 64 << 10
+
+	spillFolder    = "spill"
+	spillFileBytes = 8 << 20 // like the files of level 0
+	comparesPerRow = 16
+)
+
+// operation is one change of a batch. The value of a range deletion is the range's end.
+type operation struct {
+	key, value []byte
+	order      int32 // in the batch
+	kind       pebble.InternalKeyKind
+}
+
+// Len returns the bytes of the batch's changes in memory.
+func (b *Batch) Len() int { return b.b.Len() }
+
+// Spilled reports whether Spill has moved the batch's changes into files.
+func (b *Batch) Spilled() bool { return len(b.files) > 0 }
+
+// Spill moves the changes of a very large batch into files, so that Commit only has to link these into the database.
+// Unlike Commit it reports its work to the meter, and delays no other batch. A smaller batch stays as it is.
+//
+// A spilled batch cannot be read, and takes only keys that sort before or after all of its earlier ones. Its Commit is
+// durable, but does not make earlier batches so.
+func (b *Batch) Spill() error {
+	if b.err == nil && (b.b.Len() >= b.db.spillBytes || b.b.Count() >= spillChanges) {
+		b.err = b.writeFiles()
+	}
+	return b.err
+}
+
+// writeFiles moves the changes from memory into files.
+func (b *Batch) writeFiles() error {
+	ops, err := b.sorted()
+	if err == nil {
+		err = b.db.MakeFolder(b.db.fs.PathJoin(b.db.dir, spillFolder))
+	}
+	for err == nil && len(ops) > 0 {
+		ops, err = b.writeFile(ops)
+	}
+	if err != nil {
+		return err
+	}
+	written := b.b
+	b.b = b.db.db.NewBatch()
+	return written.Close()
+}
+
+// sorted returns the last change of each key and the range deletions, by key. It leaves out the changes that a later
+// range deletion covers, because a range deletion in a file hides only the keys of older files.
+func (b *Batch) sorted() ([]operation, error) {
+	ops := make([]operation, 0, b.b.Count())
+	for r, order := b.b.Reader(), int32(0); len(r) > 0; order++ {
+		kind, key, value, _, err := r.Next()
+		if err != nil {
+			return nil, fmt.Errorf("read a batch: %w", err)
+		}
+		if kind == pebble.InternalKeyKindRangeDelete {
+			ops = slices.DeleteFunc(ops, func(o operation) bool {
+				return !o.isRange() && bytes.Compare(o.key, key) >= 0 && bytes.Compare(o.key, value) < 0
+			})
+		}
+		ops = append(ops, operation{key, value, order, kind})
+	}
+	compares := 0
+	slices.SortFunc(ops, func(x, y operation) int {
+		compares++
+		if compares%comparesPerRow == 0 {
+			b.spend(0)
+		}
+		// The range deletions at a key precede its changes, which they do not cover.
+		return cmp.Or(bytes.Compare(x.key, y.key), cmp.Compare(y.rank(), x.rank()))
+	})
+	return slices.CompactFunc(ops, func(x, y operation) bool {
+		return !x.isRange() && !y.isRange() && bytes.Equal(x.key, y.key)
+	}), b.err
+}
+
+func (o *operation) isRange() bool { return o.kind == pebble.InternalKeyKindRangeDelete }
+
+// rank is highest for a range deletion, and otherwise for the latest change.
+func (o *operation) rank() int64 {
+	if o.isRange() {
+		return 1 << 32
+	}
+	return int64(o.order)
+}
+
+// writeFile writes the first of the sorted changes into a new file, and returns the rest.
+func (b *Batch) writeFile(ops []operation) (rest []operation, err error) {
+	name := fmt.Sprintf("%06d.sst", b.db.spilled.Add(1))
+	f, err := b.db.CreateFile(b.db.fs.PathJoin(b.db.dir, spillFolder, name))
+	if err != nil {
+		return nil, err
+	}
+	b.files = append(b.files, f.Path())
+	var deletedTo []byte // the end of the range deletions so far; files must not overlap
+	for size := 0; err == nil && len(ops) > 0; ops = ops[1:] {
+		o := &ops[0]
+		covered := bytes.Compare(o.key, deletedTo) < 0
+		if size >= spillFileBytes && !covered {
+			break
+		}
+		switch {
+		case o.kind == pebble.InternalKeyKindSet:
+			err = f.w.Set(o.key, o.value)
+		case !o.isRange():
+			err = f.w.Delete(o.key)
+		case !covered && bytes.Compare(o.key, o.value) < 0:
+			err, deletedTo = f.w.DeleteRange(o.key, o.value), o.value
+		case covered && bytes.Compare(deletedTo, o.value) < 0:
+			err, deletedTo = f.w.DeleteRange(deletedTo, o.value), o.value
+		}
+		size += len(o.key) + len(o.value)
+		if !b.spend(len(o.key) + len(o.value)) {
+			err = b.err
+		}
+	}
+	return ops, errors.Join(err, f.Close())
+}
+
+// ingest commits a spilled batch.
+//
+//nolint:contextcheck,nolintlint // a commit is never given up
+func (b *Batch) ingest() error {
+	if err := b.writeFiles(); err != nil {
+		return err
+	}
+	p := b.db.pacer
+	p.forcedAt.Store(new(time.Now()))
+	p.urgent.Add(1)
+	defer p.urgent.Add(-1)
+	if err := b.db.db.Ingest(context.Background(), b.files); err != nil { //nolint:forbidigo // as in DB.Ingest
+		return fmt.Errorf("ingest %d files: %w", len(b.files), err)
+	}
+	b.files = nil
+	b.db.load.wrote(sampleBytes) // the memtable was rotated, and level 0 grows
+	return nil
+}
+
+// removeFiles deletes the files of a spilled batch that is dropped.
+func (b *Batch) removeFiles() (err error) {
+	for _, path := range b.files {
+		err = errors.Join(err, b.db.fs.Remove(path))
+	}
+	b.files = nil
+	return err
+}

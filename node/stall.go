@@ -1,0 +1,29 @@
+package node
+
+import (
+	"time"
+
+	"tidal/node/api"
+	"tidal/node/internal/rafthost"
+)
+
+// blameAfter is the duration from which the raft loop's current task counts as the cause of a stall.
+const blameAfter = 250 * time.Millisecond
+
+// stallCause explains a stall of the raft loop.
+func (n *node) stallCause() string {
+	a := n.host.Activity()
+	switch {
+	case a.Task == rafthost.Stepping || n.host.Clock()-a.Since < blameAfter:
+		return "it is not waiting for the disk, so the node may lack processor time or memory"
+	case a.Task == rafthost.Writing:
+		return "it is waiting for the disk"
+	case api.TableID(a.Group) == api.MetaGroup:
+		return "it is applying a change of the metadata"
+	}
+	name := api.TableID(a.Group).String()
+	if t, exists := n.cluster.View().Table(api.TableID(a.Group)); exists {
+		name = t.Name
+	}
+	return "it is applying a write to table " + name
+}
