@@ -3,6 +3,7 @@ package watch
 import (
 	"context"
 	"fmt"
+	"math/bits"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -15,9 +16,10 @@ import (
 const MaxWatches = 200_000
 
 const (
-	ringBytes     = 8 << 20  // of one feed
-	nodeRingBytes = 64 << 20 // of all feeds; they get equal shares
-	historyReads  = 4        // at a time, by the watches that have fallen out of their rings
+	feedBytes     = 8 << 20  // of one feed's ring and unfinished revisions
+	nodeFeedBytes = 64 << 20 // of all feeds; they get equal shares
+	cacheBytes    = 32 << 20
+	historyReads  = 4 // polls at a time, for the watches that no page serves
 	retryPause    = 100 * time.Millisecond
 )
 
@@ -33,9 +35,11 @@ type Source func(ctx context.Context, t Table, p history.Poll) (*history.Answer,
 // Hub holds a node's feeds. It is safe for concurrent use.
 type Hub struct {
 	source     Source
-	ringBytes  int
+	feedBytes  int
 	maxWatches int64
-	reads      chan struct{} // semaphore of historyReads
+	slots      chan struct{} // semaphore of historyReads
+	cache      cache
+	shares     atomic.Int64 // the number of feeds, rounded up to a power of two
 	watches    atomic.Int64
 
 	mu    sync.Mutex
@@ -45,8 +49,8 @@ type Hub struct {
 // NewHub returns a hub without feeds. A feed runs from a table's first watch until its last stream is closed.
 func NewHub(source Source) *Hub {
 	return &Hub{
-		source: source, ringBytes: ringBytes, maxWatches: MaxWatches,
-		reads: make(chan struct{}, historyReads), feeds: map[api.TableID]*feed{},
+		source: source, feedBytes: feedBytes, maxWatches: MaxWatches, cache: cache{limit: cacheBytes},
+		slots: make(chan struct{}, historyReads), feeds: map[api.TableID]*feed{},
 	}
 }
 
@@ -73,6 +77,7 @@ func (h *Hub) join(ctx context.Context, s *Stream, at history.Header) *feed {
 	if f == nil {
 		f = newFeed(h, Table{Name: s.o.Table, ID: at.Table}, at)
 		h.feeds[at.Table] = f
+		h.divideLocked()
 		f.start(context.WithoutCancel(ctx))
 	}
 	f.join(s)
@@ -85,6 +90,7 @@ func (h *Hub) leave(s *Stream, f *feed) {
 	last := f.leave(s)
 	if last && h.feeds[f.table.ID] == f {
 		delete(h.feeds, f.table.ID)
+		h.divideLocked()
 	}
 	h.mu.Unlock()
 	if last {
@@ -101,12 +107,20 @@ func (h *Hub) retire(f *feed) {
 	}
 }
 
-// share returns the bytes that each ring may hold.
-func (h *Hub) share() int {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	return min(h.ringBytes, nodeRingBytes/max(len(h.feeds), 1))
+// divideLocked sets the shares after the number of feeds has changed. An idle feed would not notice that its share has
+// shrunk, so all are visited. Shares shrink by halves to make that rare.
+func (h *Hub) divideLocked() {
+	before := h.share()
+	h.shares.Store(1 << bits.Len(uint(max(len(h.feeds)-1, 0))))
+	if h.share() < before {
+		for _, f := range h.feeds {
+			f.fit()
+		}
+	}
 }
+
+// share returns the bytes that each feed may hold.
+func (h *Hub) share() int { return min(h.feedBytes, nodeFeedBytes/int(max(h.shares.Load(), 1))) }
 
 // permanent reports whether repeating a poll at this node would fail in the same way.
 func permanent(err error) bool {
@@ -114,14 +128,20 @@ func permanent(err error) bool {
 	return e.Outcome() == api.OutcomeDone || e.Code == api.CodeWrongDisk
 }
 
-// pause waits for d, and reports false if ctx ends first.
-func pause(ctx context.Context, d time.Duration) bool {
+// signal wakes the receiver of a channel with capacity 1, now or at its next wait.
+func signal(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}
+
+// pause waits for d, or until ctx ends.
+func pause(ctx context.Context, d time.Duration) {
 	t := time.NewTimer(d)
 	defer t.Stop()
 	select {
 	case <-t.C:
-		return true
 	case <-ctx.Done():
-		return false
 	}
 }

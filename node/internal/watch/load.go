@@ -23,19 +23,8 @@ func (h *Hub) Loads(report func(table api.TableID, watches, lag int64)) {
 func (f *feed) load() (watches, lag int64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	count := func(set watchers) {
-		watches += int64(len(set))
-		for w := range set {
-			if w.pending {
-				lag = max(lag, f.ring.head+1-w.next)
-			}
-		}
+	for w := range f.pending {
+		lag = max(lag, f.ring.head+1-w.next)
 	}
-	for _, set := range f.index.keys {
-		count(set)
-	}
-	for _, set := range f.index.spans {
-		count(set)
-	}
-	return watches, lag
+	return f.index.watches, lag
 }

@@ -1,6 +1,7 @@
 package watch
 
 import (
+	"context"
 	"fmt"
 	"math/rand/v2"
 	"reflect"
@@ -16,9 +17,33 @@ type client struct {
 	t       *testing.T
 	owner   *fakeOwner
 	stream  *Stream
+	room    *scarceRoom
 	watches map[ID]*followed
 	wanted  int64 // revision that an unanswered progress request must reach
 }
+
+// scarceRoom refuses most attempts to grow.
+type scarceRoom struct {
+	held, attempts int
+	meanwhile      func()
+}
+
+func (r *scarceRoom) Try(bytes int) bool {
+	r.attempts++
+	if bytes > r.held && r.attempts%3 != 0 {
+		return false
+	}
+	r.held = bytes
+	return true
+}
+
+func (r *scarceRoom) Wait(_ context.Context, bytes int) error {
+	r.meanwhile()
+	r.held = bytes
+	return nil
+}
+
+func (r *scarceRoom) Release() { r.held = 0 }
 
 // followed is a watch as its client sees it.
 type followed struct {
@@ -26,6 +51,18 @@ type followed struct {
 
 	resume  int64 // where the client would resume; 0 before Created
 	created int64 // the table's revision at Add
+}
+
+func newClient(t *testing.T, o *fakeOwner, h *Hub, options Options) *client {
+	t.Helper()
+	c := &client{t: t, owner: o, room: &scarceRoom{}, watches: map[ID]*followed{}}
+	c.room.meanwhile = func() { // the pages of the events may be gone after a wait
+		synctest.Wait()
+		h.cache.drop(c.stream.feed)
+	}
+	options.Room = c.room
+	c.stream = open(t, h, options)
+	return c
 }
 
 // due returns the watch's events from its resume point up to a revision.
@@ -60,6 +97,10 @@ func (c *client) advance(id ID, events []history.Event, revision int64) {
 
 func (c *client) take() bool {
 	n, ok := next(c.t, c.stream)
+	if size := sizeOf(n.Events); c.room.held != size {
+		c.t.Fatalf("the room holds %d bytes for events of %d", c.room.held, size)
+	}
+	c.room.Release()
 	switch n.Kind {
 	case Created:
 		w := c.watches[n.Watch]
@@ -104,13 +145,18 @@ func randomWrite(r *rand.Rand, o *fakeOwner) {
 	if r.IntN(4) > 0 {
 		value = fmt.Append(nil, r.Int())
 	}
+	if r.IntN(4) == 0 { // a large revision, of which the watches of single keys have little
+		keys = append(keys, numbered(keys[0], 20)...)
+		r.Shuffle(len(keys), func(i, j int) { keys[i], keys[j] = keys[j], keys[i] })
+	}
 	o.write(value, keys...)
 }
 
-// Rings are tiny, pages end within revisions, the owner comes and goes, and clients read at their own pace.
+// Rings and the cache are tiny, answers end within revisions, room is scarce, the owner comes and goes, and
+// clients read at their own pace.
 func TestEveryWatchSeesEachOfItsEventsOnce(t *testing.T) {
 	t.Parallel()
-	for seed := range uint64(60) {
+	for seed := range uint64(80) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) { runModel(t, rand.New(rand.NewPCG(seed, 1))) })
@@ -121,12 +167,12 @@ func TestEveryWatchSeesEachOfItsEventsOnce(t *testing.T) {
 func runModel(t *testing.T, r *rand.Rand) {
 	t.Helper()
 	o := newOwner()
-	o.page = 1 + r.IntN(8)
+	o.page = 1 + r.IntN(8)<<(3*r.IntN(2))
 	h := NewHub(o.poll)
-	h.ringBytes = 500 << r.IntN(6)
-	var clients [2]*client
+	h.feedBytes, h.cache.limit = 500<<r.IntN(6), 500<<r.IntN(6)
+	var clients [3]*client
 	for i := range clients {
-		clients[i] = &client{t: t, owner: o, stream: open(t, h, Options{Interval: time.Duration(i) * 100 * time.Second}), watches: map[ID]*followed{}}
+		clients[i] = newClient(t, o, h, Options{Interval: time.Duration(i) * 100 * time.Second, Backlog: i == 2})
 	}
 	for step := range ID(150) {
 		c := clients[r.IntN(len(clients))]
@@ -147,12 +193,14 @@ func runModel(t *testing.T, r *rand.Rand) {
 			o.change(func() { o.err = nil })
 		case n == 13:
 			o.change(func() { o.held = !o.held })
+		case n == 14:
+			o.change(func() { o.stuck = !o.stuck })
 		default:
 			c.take()
 		}
 		synctest.Wait()
 	}
-	o.change(func() { o.held = false })
+	o.change(func() { o.held, o.stuck = false, false })
 	for range 3 { // past the start of every watch
 		randomWrite(r, o)
 	}

@@ -3,8 +3,10 @@ package watch
 import (
 	"context"
 	"fmt"
+	"strconv"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"tidal/node/api"
@@ -14,6 +16,7 @@ import (
 // fakeOwner answers polls from a list of events, in short pages that end anywhere.
 type fakeOwner struct {
 	mu       sync.Mutex
+	id       api.TableID
 	events   []history.Event
 	rows     map[string]history.Row
 	revision int64
@@ -22,12 +25,17 @@ type fakeOwner struct {
 	page     int   // events in an answer
 	err      error // of every poll
 	held     bool  // polls that wait see no changes
+	stuck    bool  // polls that wait see no changes once they are within a revision
 	changed  chan struct{}
 	reads    int // polls that did not wait or confirm
+	confirms int
+	previous int           // events that were sent with their previous rows
+	delay    time.Duration // of a read
+	gone     bool          // polls wait for an owner until their deadline
 }
 
 func newOwner() *fakeOwner {
-	return &fakeOwner{revision: 1, page: 1000, rows: map[string]history.Row{}, changed: make(chan struct{})}
+	return &fakeOwner{id: 7, revision: 1, page: 1000, rows: map[string]history.Row{}, changed: make(chan struct{})}
 }
 
 // change runs f under the lock, and wakes the polls.
@@ -59,10 +67,16 @@ func (o *fakeOwner) write(value []byte, keys ...string) (revision int64) {
 }
 
 func (o *fakeOwner) poll(ctx context.Context, t Table, p history.Poll) (*history.Answer, error) {
+	if !p.Wait && !p.Confirm {
+		pause(ctx, o.delay)
+	}
 	timeout := time.After(history.PollWait)
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	for waits := p.Wait; waits && o.err == nil && (o.held || p.From.Revision > o.revision); {
+	if p.Confirm {
+		o.confirms++
+	}
+	for waits := p.Wait; waits && o.err == nil && !o.gone && (o.holds(p) || p.From.Revision > o.revision); {
 		changed := o.changed
 		o.mu.Unlock()
 		select {
@@ -74,15 +88,21 @@ func (o *fakeOwner) poll(ctx context.Context, t Table, p history.Poll) (*history
 		}
 		o.mu.Lock()
 	}
-	a := &history.Answer{Header: history.Header{Table: 7, Term: 1, Revision: o.revision}, Floor: o.floor, Next: p.From}
+	if o.gone {
+		o.mu.Unlock()
+		pause(ctx, api.Patience)
+		o.mu.Lock()
+		return nil, noOwner()
+	}
+	a := &history.Answer{Header: history.Header{Table: o.id, Term: 1, Revision: o.revision}, Floor: o.floor, Next: p.From}
 	switch {
 	case ctx.Err() != nil:
 		return nil, ctx.Err()
 	case o.err != nil:
 		return nil, o.err
-	case t.ID != 7 && !p.Confirm:
+	case t.ID != o.id && !p.Confirm:
 		return nil, fmt.Errorf("the poll is pinned to table %s", t.ID)
-	case p.From.Revision == 0, p.Wait && o.held:
+	case p.From.Revision == 0, p.Wait && o.holds(p):
 		return a, nil
 	case p.From.Revision < o.trimmed:
 		a.Lost = true
@@ -94,12 +114,17 @@ func (o *fakeOwner) poll(ctx context.Context, t Table, p history.Poll) (*history
 	return a, nil
 }
 
+func (o *fakeOwner) holds(p history.Poll) bool { return o.held || o.stuck && p.From.N > 0 }
+
 func (o *fakeOwner) fill(a *history.Answer, p history.Poll) {
 	first := search(o.events, p.From.Revision) + int(p.From.N)
 	end := min(first+o.page, len(o.events))
 	for _, e := range o.events[first:end] {
 		if !p.Previous {
 			e.Previous = nil
+		}
+		if e.Previous != nil {
+			o.previous++
 		}
 		if p.Span.Contains(e.Row.Key) {
 			a.Events = append(a.Events, e)
@@ -112,6 +137,40 @@ func (o *fakeOwner) fill(a *history.Answer, p history.Poll) {
 	}
 }
 
+// count returns one of the owner's counters, once the node is idle.
+func (o *fakeOwner) count(counter *int) int {
+	synctest.Wait()
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return *counter
+}
+
+// owners is the tables of a cluster, by name.
+type owners map[string]*fakeOwner
+
+func newOwners(n int) owners {
+	all := owners{}
+	for i := range n {
+		o := newOwner()
+		o.id += api.TableID(i)
+		all[strconv.Itoa(i)] = o
+	}
+	return all
+}
+
+func (all owners) poll(ctx context.Context, t Table, p history.Poll) (*history.Answer, error) {
+	return all[t.Name].poll(ctx, t, p)
+}
+
+// numbered returns n keys with a prefix, in order.
+func numbered(prefix string, n int) []string {
+	keys := make([]string, n)
+	for i := range keys {
+		keys[i] = fmt.Sprintf("%s%05d", prefix, i)
+	}
+	return keys
+}
+
 func noOwner() error { return &api.Error{Code: api.CodeNoOwner, Message: "no owner"} }
 
 // open returns a stream that is closed with the test.
@@ -119,6 +178,17 @@ func open(t *testing.T, h *Hub, o Options) *Stream {
 	t.Helper()
 	s := h.Open(o)
 	t.Cleanup(s.Close)
+	return s
+}
+
+// openWith returns a stream whose one watch is created.
+func openWith(t *testing.T, h *Hub, o Options, w Watch) *Stream {
+	t.Helper()
+	s := open(t, h, o)
+	must(t, s.Add(t.Context(), 1, w))
+	if n, _ := next(t, s); n.Kind != Created {
+		t.Fatalf("got %+v, want Created", n)
+	}
 	return s
 }
 

@@ -3,58 +3,52 @@ package watch
 import (
 	"cmp"
 	"slices"
-
-	"tidal/node/internal/history"
 )
 
-// eventBytes is the memory of an event besides its keys and values.
-const eventBytes = 160
-
-func sizeOf(events []history.Event) (n int) {
-	for i := range events {
-		n += events[i].Size() + eventBytes
-	}
-	return n
-}
-
-// search returns the index of the first event of a revision or a later one.
-func search(events []history.Event, revision int64) int {
-	i, _ := slices.BinarySearchFunc(events, revision, func(e history.Event, r int64) int { return cmp.Compare(e.Row.Modified, r) })
-	return i
-}
+// ringPageEvents is the number of events up to which a ring merges pages, so that a watch has few to search.
+const ringPageEvents = 512
 
 // ring holds a table's latest revisions.
 type ring struct {
-	// Invariant: events has every event from revision base to head, and base <= head+1. An element is never written
-	// again, so a reader may keep a slice without a lock.
-	events     []history.Event
+	// Invariant: the pages have the revisions from base to head without a gap, and base <= head+1.
+	pages      []*page
 	base, head int64
-	bytes      int // of events
-	dropped    int // bytes that have left events, but not yet its array
+	bytes      int
 }
 
-// add appends the whole revisions up to head, and drops the oldest ones beyond limit.
-func (r *ring) add(events []history.Event, head int64, limit int) {
-	r.events, r.head = append(r.events, events...), head
-	r.bytes += sizeOf(events)
-	for r.bytes > limit {
-		r.base = r.events[0].Row.Modified + 1
-		n := search(r.events, r.base)
-		size := sizeOf(r.events[:n])
-		r.events, r.bytes, r.dropped = r.events[n:], r.bytes-size, r.dropped+size
+// add appends the page that follows head. Pages are dropped whole, so a merged one is a small part of the limit.
+func (r *ring) add(p *page, limit int) {
+	r.head = p.head
+	r.bytes += p.bytes
+	if len(r.pages) > 0 {
+		last := r.pages[len(r.pages)-1]
+		small := len(last.events)+len(p.events) <= ringPageEvents && last.bytes+p.bytes <= limit/8
+		if small && last.scope == p.scope && last.digest == nil && p.digest == nil {
+			// Readers of last do not see what is appended to its array.
+			p = &page{scope: p.scope, base: last.base, head: p.head, events: append(last.events, p.events...), bytes: last.bytes + p.bytes}
+			r.pages = r.pages[:len(r.pages)-1]
+		}
 	}
-	if r.dropped > limit/2 {
-		r.events, r.dropped = slices.Clone(r.events), 0
+	r.pages = append(r.pages, p)
+}
+
+// trim drops the oldest pages beyond limit.
+func (r *ring) trim(limit int) {
+	for len(r.pages) > 0 && r.bytes > limit {
+		r.base = r.pages[0].head + 1
+		r.bytes -= r.pages[0].bytes
+		r.pages[0], r.pages = nil, r.pages[1:]
 	}
 }
 
 // skip empties the ring, and continues it after head.
 func (r *ring) skip(head int64) { *r = ring{base: head + 1, head: head} }
 
-// between returns the events of the revisions from first to last, or false if the ring has dropped some.
-func (r *ring) between(first, last int64) ([]history.Event, bool) {
-	if first < r.base {
-		return nil, false
+// find returns the page that serves a watch at a revision, or nil.
+func (r *ring) find(w *watcher, revision int64) *page {
+	i, _ := slices.BinarySearchFunc(r.pages, revision, func(p *page, r int64) int { return cmp.Compare(p.head, r) })
+	if i < len(r.pages) && r.pages[i].serves(w, revision) {
+		return r.pages[i]
 	}
-	return r.events[search(r.events, first):search(r.events, last+1)], true
+	return nil
 }

@@ -57,6 +57,7 @@ type Options struct {
 	Backlog      bool
 	RequireOwner bool   // the stream ends with a routing error while the table has no owner
 	Current      Source // reads the table's revision for a new watch or for progress; nil: the hub's source
+	Room         Room   // nil: no budget
 }
 
 // queuedOrders is the number of orders that may wait for Next before their sender waits too.
@@ -76,17 +77,21 @@ type Stream struct {
 	ended     chan struct{}
 	err       error // set before ended is closed
 
-	ready []*watcher // pending watchers for the next round; the feed's lock guards it
+	// The feed's lock guards these.
+	ready  []*watcher // pending watchers for the next round
+	behind int        // watchers that wait for the scan
 
 	// Only Next uses the rest.
-	feed     *feed // nil before the first watch
-	watchers map[ID]*watcher
-	outbox   []Notice
-	round    round
-	wanted   int64 // a progress request waits for this revision; 0: none
-	ticker   *time.Ticker
-	ticks    <-chan time.Time
-	ticked   bool
+	feed      *feed // nil before the first watch
+	watchers  map[ID]*watcher
+	reporting map[ID]*watcher // those with Progress
+	future    map[ID]*watcher // those that may start after the next revision
+	ordered   bool            // the last piece of work was an order
+	outbox    []Notice
+	round     round
+	wanted    int64 // a progress request waits for this revision; 0: none
+	ticks     <-chan time.Time
+	ticked    bool
 }
 
 // Open returns a stream without watches. The caller must close it.
@@ -94,24 +99,37 @@ func (h *Hub) Open(o Options) *Stream {
 	if o.Current == nil {
 		o.Current = h.source
 	}
+	if o.Room == nil {
+		o.Room = unlimited{}
+	}
 	s := &Stream{
-		hub: h, o: o, watchers: map[ID]*watcher{},
+		hub: h, o: o, watchers: map[ID]*watcher{}, reporting: map[ID]*watcher{}, future: map[ID]*watcher{},
 		orders: make(chan func(context.Context), queuedOrders), woken: make(chan struct{}, 1), ended: make(chan struct{}),
 	}
 	if o.Interval > 0 {
-		s.ticker = time.NewTicker(o.Interval)
-		s.ticks = s.ticker.C
+		s.scheduleTick()
 	}
 	return s
+}
+
+// scheduleTick rounds the time of the next periodic progress down to a second, so that quiet streams share their wake-ups.
+func (s *Stream) scheduleTick() {
+	at := time.Now().Add(s.o.Interval).Truncate(min(s.o.Interval, time.Second))
+	s.ticks = time.After(time.Until(at))
+}
+
+func (s *Stream) tick() {
+	s.ticked = true
+	s.scheduleTick()
 }
 
 // Close ends the stream's watches.
 func (s *Stream) Close() {
 	s.End(io.EOF)
-	if s.ticker != nil {
-		s.ticker.Stop()
-	}
 	if s.feed != nil {
+		for _, w := range s.watchers {
+			s.feed.remove(w)
+		}
 		s.hub.leave(s, s.feed)
 		s.hub.watches.Add(-int64(len(s.watchers)))
 		s.feed = nil
@@ -133,11 +151,12 @@ func (s *Stream) Finish() {
 	s.wake()
 }
 
-func (s *Stream) wake() {
-	select {
-	case s.woken <- struct{}{}:
-	default:
-	}
+func (s *Stream) wake() { signal(s.woken) }
+
+// readyLocked has the next round serve a pending watch.
+func (s *Stream) readyLocked(w *watcher) {
+	s.ready = append(s.ready, w)
+	s.wake()
 }
 
 // Add creates a watch, whose first notice is Created or Refused. It fails if the table's revision cannot be read.
@@ -206,25 +225,27 @@ func (s *Stream) add(ctx context.Context, id ID, spec Watch, now *history.Answer
 	}
 	w := &watcher{Watch: spec, id: id, stream: s, next: spec.Start}
 	s.watchers[id] = w
+	if w.Progress {
+		s.reporting[id] = w
+	}
+	if s.startsLater(w) {
+		s.future[id] = w
+	}
+	s.feed.add(w)
 	s.outbox = append(s.outbox, Notice{Kind: Created, Watch: id, Header: now.Header, Floor: now.Floor})
 	if spec.Start < now.Floor {
 		s.remove(w, Notice{Kind: Compacted, Floor: now.Floor})
-		return
 	}
-	s.feed.mu.Lock()
-	defer s.feed.mu.Unlock()
-	s.feed.index.add(w)
-	s.feed.markLocked(w, w.next)
 }
 
 // remove ends a watch with its last notice.
 func (s *Stream) remove(w *watcher, last Notice) {
 	delete(s.watchers, w.id)
+	delete(s.reporting, w.id)
+	delete(s.future, w.id)
 	s.hub.watches.Add(-1)
-	s.feed.mu.Lock()
-	defer s.feed.mu.Unlock()
-	s.feed.index.remove(w)
-	last.Watch, last.Header = w.id, history.Header{Table: s.feed.table.ID, Term: s.feed.term, Revision: s.feed.ring.head}
+	s.feed.remove(w)
+	last.Watch, last.Header = w.id, s.feed.header()
 	s.outbox = append(s.outbox, last)
 }
 
@@ -237,16 +258,24 @@ func (s *Stream) Next(ctx context.Context) (Notice, error) {
 			s.outbox[0], s.outbox = Notice{}, s.outbox[1:]
 			return n, nil
 		}
+		// Orders and steps take turns. Otherwise a flood of orders would starve the watches, and fill the ready list
+		// with cancelled ones.
+		orders := s.orders
+		if s.ordered {
+			orders = nil
+		}
 		select {
 		case <-s.ended:
 			return Notice{}, s.err
 		case <-ctx.Done():
 			return Notice{}, context.Cause(ctx)
-		case f := <-s.orders:
+		case f := <-orders:
+			s.ordered = true
 			f(ctx)
 			continue
 		default:
 		}
+		s.ordered = false
 		if !s.step(ctx) {
 			s.idle(ctx)
 		}
@@ -259,7 +288,7 @@ func (s *Stream) idle(ctx context.Context) {
 	case f := <-s.orders:
 		f(ctx)
 	case <-s.ticks:
-		s.ticked = true
+		s.tick()
 	case <-s.woken:
 	case <-s.ended:
 	case <-ctx.Done():

@@ -36,8 +36,7 @@ func TestSlowClientHoldsNoEventsAndDelaysNobody(t *testing.T) {
 		for range 200 {
 			expect(t, fast, Events, o.write(value, "a"))
 		}
-		ring := &slow.feed.ring
-		if held := ring.bytes + ring.dropped; held > ringBytes*3/2 || o.reads != 0 || time.Since(begun) != 0 {
+		if held := slow.feed.ring.bytes; held > feedBytes || o.reads != 0 || time.Since(begun) != 0 {
 			t.Errorf("the feed holds %d bytes, after %d reads of history and %v", held, o.reads, time.Since(begun))
 		}
 		for revision := int64(1); revision < o.revision; {
@@ -130,6 +129,53 @@ func TestOnlyStreamsThatRequireAnOwnerEndWithoutOne(t *testing.T) {
 		}
 		o.change(func() { o.err = nil })
 		expect(t, patient, Events, o.write([]byte("v"), "a"))
+	})
+}
+
+func TestQuietStreamConfirmsNothingAndEndsSoonWithoutAnOwner(t *testing.T) {
+	watching(t, Options{RequireOwner: true}, func(t *testing.T, o *fakeOwner, _ *Hub, s *Stream) {
+		before := o.count(&o.confirms)
+		next(t, s)
+		if n := o.count(&o.confirms) - before; n != 0 {
+			t.Errorf("%d confirmations in a quiet minute", n)
+		}
+		o.change(func() { o.gone = true })
+		begun := time.Now()
+		if _, err := s.Next(t.Context()); api.CodeOf(err) != api.CodeNoOwner || time.Since(begun) > 8*time.Second {
+			t.Errorf("%v after %v", err, time.Since(begun))
+		}
+	})
+}
+
+func TestFeedFetchesPreviousRowsOnlyWhileAWatchWantsThem(t *testing.T) {
+	watching(t, Options{}, func(t *testing.T, o *fakeOwner, h *Hub, s *Stream) {
+		expect(t, s, Events, o.write([]byte("1"), "a"))
+		expect(t, s, Events, o.write([]byte("2"), "a"))
+		if n := o.count(&o.previous); n != 0 {
+			t.Errorf("%d previous rows were fetched", n)
+		}
+		wanting := openWith(t, h, Options{}, Watch{Span: history.Key("a"), Previous: true})
+		expect(t, wanting, Events, o.write([]byte("3"), "a")) // the poll for it had begun
+		reads := o.count(&o.reads)
+		n := expect(t, wanting, Events, o.write([]byte("4"), "a"))
+		if n.Events[0].Previous == nil || o.count(&o.reads) != reads {
+			t.Errorf("%+v, after %d more reads", n, o.reads-reads)
+		}
+	})
+}
+
+func TestFloodOfOrdersDoesNotStarveEvents(t *testing.T) {
+	watching(t, Options{}, func(t *testing.T, o *fakeOwner, _ *Hub, s *Stream) {
+		o.write([]byte("v"), "a")
+		synctest.Wait()
+		for id := range ID(queuedOrders) {
+			must(t, s.Add(t.Context(), 2+id, Watch{Span: history.Key("b")}))
+		}
+		first, _ := next(t, s)
+		second, _ := next(t, s)
+		if first.Kind != Events && second.Kind != Events {
+			t.Errorf("got %+v and %+v", first, second)
+		}
 	})
 }
 
