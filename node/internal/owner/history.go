@@ -146,6 +146,9 @@ func (t *Tables) readCall(ctx context.Context, r *replica, req *api.Request, cal
 		if err := t.awaitRevision(ctx, r, call.Poll.From.Revision); err != nil {
 			return nil, err
 		}
+		if a := r.quietAnswer(call.Poll.From); a != nil {
+			return a, nil
+		}
 	}
 	elapsed := t.o.Host.Clock() - max(time.Duration(r.gauge.Moved.Load()), r.opened)
 	reader, err := table.OpenHistory(t.o.DB, r.info.ID)
@@ -162,10 +165,21 @@ func (t *Tables) readCall(ctx context.Context, r *replica, req *api.Request, cal
 	return a, err
 }
 
+// quietAnswer returns the answer to a poll if nothing has happened from its cursor on, or else nil. It opens no view of
+// the database, which would be most of the cost of a quiet watch.
+func (r *replica) quietAnswer(from history.Cursor) *history.Answer {
+	s := r.history()
+	if s == nil || s.Closed || s.Revision >= from.Revision {
+		return nil
+	}
+	return &history.Answer{Header: history.Header{Revision: s.Revision}, Floor: s.Floor, Next: from}
+}
+
 // awaitRevision waits until the database shows a revision, for at most history.PollWait. It fails as soon as this node
 // does not lead the table. It needs no raft message, so a watched table still quiesces.
 func (t *Tables) awaitRevision(ctx context.Context, r *replica, revision int64) error {
-	end := time.Now().Add(history.PollWait)
+	// The polls of quiet tables end on the second, so that they share their wake-ups.
+	end := time.Now().Add(history.PollWait - time.Second + notify.UntilTick(time.Second))
 	if deadline, ok := ctx.Deadline(); ok && deadline.Add(-pollMargin).Before(end) {
 		end = deadline.Add(-pollMargin)
 	}

@@ -231,7 +231,7 @@ func TestPollWaitsForTheNextRevisionAndEndsWithTheOwnership(t *testing.T) {
 			got, err := a.call(a.newRequest(api.OpPoll, history.AppendPoll(nil, history.Poll{From: history.Cursor{Revision: from}, Wait: true})))
 			return got, time.Since(began), err
 		}
-		if got, took, err := poll(2); err != nil || took != history.PollWait || len(got.Events) > 0 || got.Next.Revision != 2 {
+		if got, took, err := poll(2); err != nil || (history.PollWait-took).Truncate(time.Second) != 0 || len(got.Events) > 0 || got.Next.Revision != 2 {
 			c.Errorf("without a write: %+v, %v after %s", got, err, took)
 		}
 		time.AfterFunc(time.Second, func() { a.must(api.OpTxn, txnOf(putOp("k", "v", 0))) })
