@@ -1,6 +1,7 @@
 package mvcc
 
 import (
+	"math"
 	"time"
 
 	"tidal/node/api"
@@ -13,13 +14,15 @@ const (
 	UpkeepEvery = 250 * time.Millisecond
 	// ExpiryPause is the time without expiries after a takeover or a stall, in which the renewals that waited come first.
 	ExpiryPause = 2 * time.Second
-	// LeaseTick is the longest time without an entry while leases exist. A crash of the owner costs the clock the time
-	// since the last entry.
+	// LeaseTick is the time without an entry after which a table with leases gets a tick, if one of them ends soon. A
+	// crash of the owner costs the clock the time since the last entry.
 	LeaseTick = 10 * time.Second
 
-	stallAfter   = time.Second // a longer time between two calls of Next is a stall
-	lookAhead    = time.Second // how far beyond the present deadlines are read; below history.MinTTL
-	expiryLeases = 1024        // leases in one entry
+	leaseTicks   = 20              // ticks in the time to the first deadline, if that makes them rarer than LeaseTick
+	stallAfter   = time.Second     // a longer time between two calls of Next is a stall
+	lookAhead    = time.Second     // how far beyond the present a busy table's deadlines are read; below history.MinTTL
+	idleAfter    = 5 * time.Second // without an entry; below LeaseTick, which needs the first deadline
+	expiryLeases = 1024            // leases in one entry
 )
 
 // Ownership is an owner's view of its table at one moment. Its times are on the node's monotonic clock.
@@ -46,6 +49,9 @@ type Upkeep struct {
 	// No lease has a deadline before from, and none is looked for before lookAt. Both are milliseconds on the table's
 	// clock. Each renewal leaves a deleted key in SubDue, and from keeps a scan from visiting those again.
 	from, lookAt int64
+	// The table at the last look. A later entry may have set an earlier deadline than that look has found.
+	looked  State
+	applied time.Duration
 }
 
 // NewUpkeep returns the upkeep of a table.
@@ -74,6 +80,9 @@ func (u *Upkeep) Next(db Viewer, o Ownership) ([]byte, error) {
 	case o.State.Clock != u.clock:
 		u.clock, u.clockAt = o.State.Clock, min(o.Applied, o.Now)
 	}
+	if o.State != u.looked || o.Applied != u.applied {
+		u.lookAt = min(u.lookAt, (u.looked.Clock + history.MinTTL*time.Second).Milliseconds())
+	}
 	u.calledAt = o.Now
 	entry, err := u.choose(db, &o)
 	if entry != nil && !u.started {
@@ -86,7 +95,7 @@ func (u *Upkeep) choose(db Viewer, o *Ownership) ([]byte, error) {
 	idle, due := o.Now-u.clockAt, o.State.tickDue()
 	leases := o.State.Leases > 0 && !o.State.Closed
 	if leases && o.Now >= u.resumeAt {
-		list, err := u.overdue(db, u.clock+idle)
+		list, err := u.overdue(db, o)
 		if err != nil {
 			return nil, err
 		}
@@ -95,19 +104,29 @@ func (u *Upkeep) choose(db Viewer, o *Ownership) ([]byte, error) {
 		}
 	}
 	// The first entry of a term carries no time: the clock runs only from there.
-	if u.clock+idle >= due || leases && idle >= LeaseTick || !u.started && (leases || due != never) {
+	if u.clock+idle >= due || leases && u.needsLeaseTick(idle) || !u.started && (leases || due != never) {
 		return TickEntry(), nil
 	}
 	return nil, nil
 }
 
-// overdue returns the first leases whose deadlines are before a time.
-func (u *Upkeep) overdue(db Viewer, clock time.Duration) (list []overdue, err error) {
-	now := clock.Milliseconds()
+// needsLeaseTick reports whether a crash would prolong a lease by more than a small part of what it has left.
+func (u *Upkeep) needsLeaseTick(idle time.Duration) bool {
+	return idle >= LeaseTick && idle.Milliseconds() >= (u.lookAt-u.clock.Milliseconds())/leaseTicks
+}
+
+// overdue returns the first leases whose deadlines have passed.
+func (u *Upkeep) overdue(db Viewer, o *Ownership) (list []overdue, err error) {
+	idle := o.Now - u.clockAt
+	now := (u.clock + idle).Milliseconds()
 	if now <= u.lookAt {
 		return nil, nil
 	}
+	// An idle table's first deadline holds until its next entry. Finding it may visit the deleted keys of all renewals.
 	first := now + lookAhead.Milliseconds()
+	if idle >= idleAfter {
+		first = math.MaxInt64
+	}
 	err = u.eachDue(db, min(u.from, now), first, func(id history.LeaseID, l lease) error {
 		if first = min(first, l.deadline); l.deadline >= now || len(list) == expiryLeases {
 			return store.ErrStop
@@ -118,6 +137,7 @@ func (u *Upkeep) overdue(db Viewer, clock time.Duration) (list []overdue, err er
 	if err == nil {
 		// An entry that is applied later sets deadlines beyond the clock of the last commit.
 		u.from, u.lookAt = min(first, u.clock.Milliseconds()), first
+		u.looked, u.applied = o.State, o.Applied
 	}
 	return list, err
 }
