@@ -37,13 +37,18 @@ def watch_config(app, apply):
 
 
 def lead(app, name):
+    def revision(version):
+        return int(version.split("-")[1], 16)
+
     with app.session(15) as lease:
         key = "leader/" + lease.lstrip("0")
-        joined = app.txn([], [{"key": key, "value": name, "lease": lease}, {"prefix": "leader/", "get": True}])
-        ahead = {row["key"] for row in joined["results"][1]["rows"]} - {key}
-        with contextlib.closing(app.watch("leader/", joined["version"])) as revisions:
-            while ahead:
-                ahead -= {change["key"] for change in next(revisions) if change.get("deleted")}
+        contenders = {"prefix": "leader/", "get": True, "keys_only": True}
+        queue = joined = app.txn([], [{"key": key, "value": name, "lease": lease}, contenders])
+        while ahead := [row for row in queue["results"][-1]["rows"] if revision(row["created"]) < revision(joined["version"])]:
+            predecessor = max(ahead, key=lambda row: revision(row["created"]))
+            with contextlib.suppress(Refused):  # the next read reports any error but compacted
+                next(app.watch(predecessor["key"], queue["version"]))
+            queue = app.txn([], [contenders])
         # Only the current leader can make this write.
         app.txn([{"key": key, "created": joined["version"]}], [{"key": "schedule", "value": "planned by " + name}])
         threading.Event().wait()

@@ -47,14 +47,14 @@ func (c *Client) Lock(ctx context.Context, table, name string, o LockOptions) (*
 		return nil, err
 	}
 	l := &Lock{session: s, row: api.HistoryRow{Key: name + "/" + strconv.FormatUint(uint64(s.lease), 16)}}
-	if err = l.acquire(ctx, running, &queue{c: c, table: table, name: name}, o); err != nil {
+	if err = l.acquire(ctx, running, &queue{c: c, table: table, name: name, keysOnly: true}, o); err != nil {
 		_ = s.Close(ctx) // the lease expires otherwise
 		return nil, err
 	}
 	return l, nil
 }
 
-// acquire joins the queue and waits for its turn. A task of the session follows the queue until running ends.
+// acquire joins the queue and waits for its turn. A task of the session follows the lock until running ends.
 func (l *Lock) acquire(ctx, running context.Context, q *queue, o LockOptions) error {
 	s := l.session
 	ctx, cancel := s.Context(ctx)
@@ -64,7 +64,7 @@ func (l *Lock) acquire(ctx, running context.Context, q *queue, o LockOptions) er
 	}
 	l.row.Created = q.version
 	if len(q.rows) > 0 && q.rows[0].Key != l.row.Key && o.NoWait {
-		return fmt.Errorf("%w by %s", ErrLocked, describeHolder(&q.rows[0]))
+		return fmt.Errorf("%w by %s", ErrLocked, q.describeHolder(ctx))
 	}
 	held := make(chan struct{})
 	s.tasks.Go(func() { s.fail(l.follow(running, q, sync.OnceFunc(func() { close(held) }))) })
@@ -76,23 +76,30 @@ func (l *Lock) acquire(ctx, running context.Context, q *queue, o LockOptions) er
 	}
 }
 
-// follow calls held once the lock's row is the oldest, and returns when that row is gone or the watch fails.
+// follow calls held once the lock's row is the oldest, and returns when that row is gone or a request fails. A contender
+// watches only the row before its own, so that a release wakes one of them. The holder watches its own.
 func (l *Lock) follow(ctx context.Context, q *queue, held func()) error {
-	err := q.follow(ctx, func() bool {
+	for {
 		i := slices.IndexFunc(q.rows, func(r api.HistoryRow) bool { return r.Key == l.row.Key && r.Created == l.row.Created })
+		if i < 0 {
+			break
+		}
 		if i == 0 {
 			held()
 		}
-		return i >= 0
-	})
-	return cmp.Or(err, fmt.Errorf("the lock's row %s was deleted", l.row.Key))
-}
-
-func describeHolder(r *api.HistoryRow) string {
-	if len(r.Value) == 0 {
-		return "lease " + r.Lease.String()
+		err := q.awaitDelete(ctx, q.rows[max(i-1, 0)].Key)
+		if err == nil && i == 0 {
+			break
+		}
+		if err != nil && api.CodeOf(err) != api.CodeCompacted {
+			return err
+		}
+		// The predecessor may have given up while others are still ahead.
+		if err = q.reload(ctx); err != nil {
+			return err
+		}
 	}
-	return fmt.Sprintf("%.100q with lease %s", r.Value, r.Lease)
+	return fmt.Errorf("the lock's row %s was deleted", l.row.Key)
 }
 
 // Token returns the fencing token, which is greater than that of every earlier holder. A holder can stall until it has
@@ -141,17 +148,18 @@ func (c *Client) Leaders(ctx context.Context, table, name string) iter.Seq2[api.
 	}
 }
 
-// queue mirrors the contenders of a lock at one version.
+// queue is the contenders of a lock at one version. A transaction cannot select rows by their age, so it has them all.
 type queue struct {
 	c           *Client
 	table, name string
+	keysOnly    bool
 	version     api.Version
 	rows        []api.HistoryRow // the oldest first
 }
 
 // load runs some writes, and reads the queue in the same transaction.
 func (q *queue) load(ctx context.Context, writes ...api.Operation) error {
-	ops := slices.Concat(writes, []api.Operation{{Prefix: q.name + "/", Get: true, Limit: api.MaxRows}})
+	ops := slices.Concat(writes, []api.Operation{{Prefix: q.name + "/", Get: true, KeysOnly: q.keysOnly, Limit: api.MaxRows}})
 	result, err := q.c.Txn(ctx, q.table, api.Txn{Then: ops}, BatchOptions{})
 	switch {
 	case err != nil:
@@ -166,6 +174,37 @@ func (q *queue) load(ctx context.Context, writes ...api.Operation) error {
 	return nil
 }
 
+// reload is load for a queue that is being followed: it outlasts an outage.
+func (q *queue) reload(ctx context.Context) error {
+	for {
+		err := q.load(ctx)
+		if err == nil || isFinal(err) || !sleep(ctx, maxResumePause) {
+			return err
+		}
+	}
+}
+
+// describeHolder names the oldest contender, with its value if that can still be read.
+func (q *queue) describeHolder(ctx context.Context) string {
+	holder := q.rows[0]
+	result, err := q.c.Txn(ctx, q.table, api.Txn{Then: []api.Operation{{Key: holder.Key, Get: true}}}, BatchOptions{})
+	if err == nil && len(result.Results) == 1 && len(result.Results[0].Rows) == 1 {
+		holder = result.Results[0].Rows[0]
+	}
+	if len(holder.Value) == 0 {
+		return "lease " + holder.Lease.String()
+	}
+	return fmt.Sprintf("%.100q with lease %s", holder.Value, holder.Lease)
+}
+
+// awaitDelete waits until a row of the queue is deleted.
+func (q *queue) awaitDelete(ctx context.Context, key string) error {
+	w := watch{c: q.c, table: q.table, o: WatchOptions{Key: key, After: q.version}}
+	return w.run(ctx, func(r api.Revision) bool {
+		return !slices.ContainsFunc(r.Changes, func(c api.RowChange) bool { return c.Deleted })
+	})
+}
+
 // follow calls f now and after each change of a loaded queue, until f returns false, which gives nil.
 func (q *queue) follow(ctx context.Context, f func() bool) error {
 	for f() {
@@ -177,10 +216,8 @@ func (q *queue) follow(ctx context.Context, f func() bool) error {
 		if api.CodeOf(err) != api.CodeCompacted {
 			return err
 		}
-		for err = q.load(ctx); err != nil; err = q.load(ctx) {
-			if isFinal(err) || !sleep(ctx, maxResumePause) {
-				return err
-			}
+		if err = q.reload(ctx); err != nil {
+			return err
 		}
 	}
 	return nil
