@@ -140,7 +140,7 @@ func TestScaleNeedsFinalizedUpgrade(t *testing.T) {
 	switchTo(old, 0, 1, 2, 3)
 	c.admin(t, 0, "tables move t1 --from n4 --to n2")
 	switchTo("", 0, 1, 2, 3)
-	c.admin(t, 0, "cluster finalize --yes", "has feature level 3")
+	c.admin(t, 0, "cluster finalize --yes", "has feature level 4")
 	c.admin(t, 0, "cluster balance --wait --timeout 2m")
 	c.admin(t, 0, "node remove n1 --timeout 2m")
 	c.nodes[0].exitsCleanly(t)

@@ -19,7 +19,7 @@ import (
 // makes another release.
 const (
 	markedVersion = "proctest-release-A"
-	markedLevels  = "levels-of-proctest:1-3"
+	markedLevels  = "levels-of-proctest:1-4"
 )
 
 // release makes a binary with another version and other feature levels.
