@@ -64,6 +64,7 @@ func (n *node) build() error {
 		DedupFull:     func(id api.TableID, keyed bool) string { return n.cluster.Peers.DedupFull(id, keyed) },
 		IsQuarantined: func(id api.TableID, node string) bool { return n.cluster.Peers.IsQuarantined(id, node) },
 		Backlog:       func(id api.TableID) (bool, bool) { return n.cluster.Peers.Backlog(id) },
+		Level:         func() uint64 { return n.cluster.View().Level },
 		OnQuarantine:  n.onQuarantine,
 	})
 	p := peer.Options{

@@ -19,6 +19,18 @@ func ConfigureEntry(retention time.Duration) []byte {
 // TickEntry returns the log entry that advances a history table's clock, applies its retention, and trims it.
 func TickEntry() []byte { return wire.AppendCommand(nil, &wire.Command{Op: wire.OpTick}) }
 
+// tickFreesFloor is the value of a tick that also deletes what the floor replaced. It needs feature level 4: release
+// 0.3.0 ignores a tick's value.
+const tickFreesFloor = "\x01"
+
+// TickEntryAt returns the tick that trims as much as a feature level allows.
+func TickEntryAt(level uint64) []byte {
+	if level < wire.Level4 {
+		return TickEntry()
+	}
+	return wire.AppendCommand(nil, &wire.Command{Op: wire.OpTick, Value: []byte(tickFreesFloor)})
+}
+
 // RenewalEntry returns the log entry that renews leases. It has no dedup record, but its id must be unique: otherwise an
 // earlier entry would answer the proposal.
 func RenewalEntry(id api.RequestID, leases []history.LeaseID) []byte {

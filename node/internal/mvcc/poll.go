@@ -53,7 +53,7 @@ func (r *Reader) resumeAt(at history.Cursor) history.Cursor {
 	return at
 }
 
-// expand reads the rows of a stored event.
+// expand reads the rows of a stored event. One of the floor may have lost its previous row.
 func (r *Reader) expand(at history.Cursor, e *event, withPrevious bool) (change history.Event, err error) {
 	key := string(e.key)
 	if change.Deleted = len(e.head) == 0; change.Deleted {
@@ -61,7 +61,7 @@ func (r *Reader) expand(at history.Cursor, e *event, withPrevious bool) (change 
 	} else {
 		change.Row, err = r.wholeRow(key, e.head)
 	}
-	if err != nil || !withPrevious || !e.replaced {
+	if err != nil || !withPrevious || !e.replaced || r.state.lacksPast(at) {
 		return change, err
 	}
 	stored, found, err := r.src.Get(r.past(key, at))

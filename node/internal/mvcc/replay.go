@@ -115,7 +115,7 @@ func (x *replay) readable(at history.Cursor) (_ history.Cursor, ok bool, err err
 	if x.reader.defect == ReplayReadsCurrent && x.open != nil {
 		return latest(), true, nil
 	}
-	x.lost = x.lost || at.Revision < x.reader.state.kept
+	x.lost = x.lost || x.reader.state.lacksPast(at)
 	return at, !x.lost, nil
 }
 

@@ -4,6 +4,7 @@ import (
 	"math"
 	"time"
 
+	"tidal/node/internal/history"
 	"tidal/node/internal/wire"
 )
 
@@ -23,11 +24,15 @@ type State struct {
 	Leases int64 // their number
 
 	values   uint64        // number of the newest value in SubValue
-	kept     int64         // all events from this revision on exist, with the heads that they replaced
+	kept     int64         // all events from this revision on exist; from freed on, with the heads that they replaced
 	trimming bool          // events before kept may exist
 	nextKept int64         // an earlier floor that becomes kept at keptAt; 0: none
 	keptAt   time.Duration // on Clock
 	retainAt time.Duration // on Clock: the next check of the retention
+
+	// freed is the place before which replaced heads are deleted, although the events of kept stay. It is zero until
+	// feature level 4.
+	freed history.Cursor
 }
 
 // AppendState appends s.
@@ -39,26 +44,39 @@ func AppendState(dst []byte, s *State) []byte {
 	} {
 		dst = wire.AppendUvarint(dst, uint64(v))
 	}
+	if s.freed.Revision != 0 {
+		dst = wire.AppendUvarint(wire.AppendUvarint(dst, uint64(s.freed.Revision)), uint64(s.freed.N))
+	}
 	return dst
 }
 
-// ReadState reads the output of AppendState.
+// ReadState reads the output of AppendState, which nothing may follow.
 func ReadState(r *wire.Reader) State {
 	number := func(field string) int64 { return int64(r.Uvarint(field)) }
-	return State{
+	s := State{
 		Closed: r.Bool("closed"), trimming: r.Bool("trimming"),
 		Revision: number("revision"), Floor: number("floor"), Retention: time.Duration(number("retention")),
 		Clock: time.Duration(number("history clock")), Leases: number("leases"), values: r.Uvarint("values"),
 		kept: number("kept revision"), nextKept: number("next kept revision"),
 		keptAt: time.Duration(number("time of trimming")), retainAt: time.Duration(number("time of retention")),
 	}
+	if len(r.Rest()) > 0 {
+		s.freed = history.Cursor{Revision: number("freed revision"), N: uint32(number("freed change"))}
+	}
+	return s
 }
+
+// lacksPast reports whether heads that were replaced at a place or later may be deleted.
+func (s *State) lacksPast(at history.Cursor) bool { return at.Revision < s.kept || at.Before(s.freed) }
+
+// holdsReplaced reports whether heads that the revision kept replaced may be left.
+func (s *State) holdsReplaced() bool { return s.kept > 0 && !s.Closed && s.freed.Revision <= s.kept }
 
 // retains reports whether the retention has revisions left to compact.
 func (s *State) retains() bool { return s.Retention > 0 && !s.Closed && s.Revision > max(s.Floor, 1) }
 
-// tickDue returns the time on Clock from which a tick has work, or never.
-func (s *State) tickDue() time.Duration {
+// tickDue returns the time on Clock from which a tick at a feature level has work, or never.
+func (s *State) tickDue(level uint64) time.Duration {
 	due := never
 	if s.retains() {
 		due = s.retainAt
@@ -66,7 +84,7 @@ func (s *State) tickDue() time.Duration {
 	if s.nextKept != 0 && !s.Closed {
 		due = min(due, s.keptAt)
 	}
-	if s.trimming {
+	if s.trimming || level >= wire.Level4 && s.holdsReplaced() {
 		due = 0
 	}
 	return due

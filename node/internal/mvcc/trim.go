@@ -62,7 +62,11 @@ func (w *Writer) scheduleTrim() {
 }
 
 // tick does a bounded part of the work that is due.
-func (w *Writer) tick() error {
+func (w *Writer) tick(request []byte) error {
+	freesFloor := string(request) == tickFreesFloor
+	if len(request) > 0 && !freesFloor {
+		return fmt.Errorf("tick of kind %d: %w", request[0], wire.ErrNewer)
+	}
 	s := &w.state
 	if s.retains() && s.Clock >= s.retainAt {
 		if err := w.applyRetention(); err != nil {
@@ -73,10 +77,13 @@ func (w *Writer) tick() error {
 		s.kept, s.nextKept, s.trimming = s.nextKept, 0, true
 		w.scheduleTrim()
 	}
-	if !s.trimming {
-		return nil
+	switch {
+	case s.trimming:
+		return w.trim()
+	case freesFloor && s.holdsReplaced():
+		return w.freeReplaced()
 	}
-	return w.trim()
+	return nil
 }
 
 // applyRetention raises the floor to the newest revision that is as old as the retention. Revisions are dense and
@@ -135,7 +142,7 @@ func (w *Writer) trim() error {
 		case n == 1:
 			first = bytes.Clone(key)
 		}
-		if e.replaced {
+		if e.replaced && !at.Before(w.state.freed) {
 			w.b.Delete(w.past(string(e.key), at))
 		}
 		if e.frees != 0 {
@@ -147,4 +154,48 @@ func (w *Writer) trim() error {
 		w.b.DeleteRange(first, w.event(end))
 	}
 	return err
+}
+
+// freeReplaced deletes the next heads that the revision State.kept replaced, with their values. No read reaches them.
+// The events stay, because a watch may start there.
+func (w *Writer) freeReplaced() error {
+	s := &w.state
+	from, end := history.Cursor{Revision: s.kept}, after(s.kept)
+	if from.Before(s.freed) {
+		from = s.freed
+	}
+	s.freed = end
+	return scan(w.src, bytes.Clone(w.event(from)), w.event(end), func(key, value []byte) error {
+		at, e, err := decodeEvent(key, value)
+		switch {
+		case err != nil:
+			return err
+		case at.N-from.N == trimEvents:
+			s.freed = at
+			return store.ErrStop
+		case !e.replaced:
+			return nil
+		}
+		return w.freePast(at, &e)
+	})
+}
+
+// freePast deletes the head that an event replaced. A value that the event's own revision put is left to trim, because
+// the event of that put still needs it.
+func (w *Writer) freePast(at history.Cursor, e *event) error {
+	if e.frees != 0 {
+		stored, _, err := w.src.Get(w.past(string(e.key), at))
+		if err != nil {
+			return err
+		}
+		older, err := writtenBefore(stored, history.Cursor{Revision: at.Revision})
+		if err != nil {
+			return err
+		}
+		if older {
+			w.b.Delete(w.value(e.frees))
+		}
+	}
+	w.b.Delete(w.past(string(e.key), at))
+	return nil
 }

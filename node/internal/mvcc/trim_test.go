@@ -1,12 +1,14 @@
 package mvcc_test
 
 import (
+	"errors"
 	"testing"
 	"time"
 
 	"tidal/node/api"
 	"tidal/node/internal/history"
 	"tidal/node/internal/mvcc"
+	"tidal/node/internal/wire"
 )
 
 func TestTrimmingLeavesNothingButCurrentRows(t *testing.T) {
@@ -76,6 +78,44 @@ func TestLoadOverwritesRowsWithoutLeavingValues(t *testing.T) {
 	for _, sub := range []byte{mvcc.SubRow, mvcc.SubValue, mvcc.SubLease, mvcc.SubAttached, mvcc.SubDue} {
 		if got := x.keysIn(sub); got != 1 || x.w.State().Leases != 1 {
 			t.Errorf("keyspace %#x has %d keys, and the state %d leases", sub, got, x.w.State().Leases)
+		}
+	}
+}
+
+func TestOnlyLevel4FreesWhatTheFloorReplaced(t *testing.T) {
+	t.Parallel()
+	x := newTable(t)
+	const rows = 3000
+	x.fill(rows, 300, 0)
+	// The first event of the floor needs its value, although a later one replaces it.
+	request := &history.Txn{Then: []history.Op{put("z", 300, 0), {Delete: &history.Delete{Span: history.Span{From: "k"}, Previous: true}}}}
+	o := x.must(txn(request.Then...))
+	x.must(compact(o.Revision))
+	x.w.Advance(mvcc.TrimDelay)
+	for _, step := range []struct {
+		level        uint64
+		past, values int
+	}{{wire.Level3, rows + 1, rows + 1}, {wire.Level4, 0, 1}} {
+		for range 3 {
+			x.must(entry(mvcc.TickEntryAt(step.level)))
+			state := x.w.State()
+			if stored := mvcc.ReadState(wire.NewReader(mvcc.AppendState(nil, &state))); stored != state {
+				t.Errorf("the state %+v is stored as %+v", state, stored)
+			}
+		}
+		if past, values := x.keysIn(mvcc.SubPast), x.keysIn(mvcc.SubValue); past != step.past || values != step.values {
+			t.Errorf("level %d leaves %d past heads and %d values", step.level, past, values)
+		}
+		freed := step.past == 0
+		if _, lost, err := mvcc.Replay(request, o, x.open); lost != freed || err != nil {
+			t.Errorf("a repeat at level %d: lost is %t, %v", step.level, lost, err)
+		}
+		r, err := x.open()
+		x.check(err)
+		a, err := r.Poll(history.Poll{From: history.Cursor{Revision: o.Revision}, Previous: true}, 8<<20)
+		x.check(errors.Join(err, r.Close()))
+		if len(a.Events) != rows+2 || len(a.Events[0].Row.Value) != 300 || (a.Events[1].Previous == nil) != freed {
+			t.Errorf("a poll at level %d has %d events", step.level, len(a.Events))
 		}
 	}
 }

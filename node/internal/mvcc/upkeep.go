@@ -29,6 +29,7 @@ const (
 type Ownership struct {
 	State   State // as of the last commit
 	Term    uint64
+	Level   uint64 // the cluster's feature level
 	Now     time.Duration
 	Applied time.Duration // when the last entry was applied
 }
@@ -92,7 +93,7 @@ func (u *Upkeep) Next(db Viewer, o Ownership) ([]byte, error) {
 }
 
 func (u *Upkeep) choose(db Viewer, o *Ownership) ([]byte, error) {
-	idle, due := o.Now-u.clockAt, o.State.tickDue()
+	idle, due := o.Now-u.clockAt, o.State.tickDue(o.Level)
 	leases := o.State.Leases > 0 && !o.State.Closed
 	if leases && o.Now >= u.resumeAt {
 		list, err := u.overdue(db, o)
@@ -105,7 +106,7 @@ func (u *Upkeep) choose(db Viewer, o *Ownership) ([]byte, error) {
 	}
 	// The first entry of a term carries no time: the clock runs only from there.
 	if u.clock+idle >= due || leases && u.needsLeaseTick(idle) || !u.started && (leases || due != never) {
-		return TickEntry(), nil
+		return TickEntryAt(o.Level), nil
 	}
 	return nil, nil
 }

@@ -103,7 +103,7 @@ func (w *Writer) execute(c *wire.Command, o *Outcome) error {
 	case c.Op == wire.OpConfigure:
 		return w.configure(c.Value)
 	case c.Op == wire.OpTick:
-		return w.tick()
+		return w.tick(c.Value)
 	case c.Op == api.OpLoad:
 		return w.load(c.Value)
 	case w.state.Closed:

@@ -101,7 +101,7 @@ func (t *Tables) nextUpkeep(r *replica) []byte {
 		u.policy.Pause(now)
 	}
 	// After an error there is no entry. The store reports its own failures.
-	entry, _ := u.policy.Next(t.o.DB, mvcc.Ownership{State: *state, Term: raft.Term, Now: now, Applied: time.Duration(r.gauge.Moved.Load())})
+	entry, _ := u.policy.Next(t.o.DB, mvcc.Ownership{State: *state, Term: raft.Term, Level: t.o.Level(), Now: now, Applied: time.Duration(r.gauge.Moved.Load())})
 	return entry
 }
 

@@ -11,6 +11,7 @@ import (
 	"tidal/node/internal/history"
 	"tidal/node/internal/store"
 	"tidal/node/internal/table"
+	"tidal/node/internal/wire"
 )
 
 // query sends a linearizable read.
@@ -124,7 +125,14 @@ func (x *historyWorkload) checkPoll(n *node, applied uint64, p history.Poll, max
 		x.w.check.violation("%s: the cursor moves to %+v at revision %d", what, got.Next, s.revision)
 	}
 	x.w.report.Events += len(got.Events)
-	x.compare(what, got, &history.Answer{Header: history.Header{Revision: s.revision}, Floor: s.floor, Next: got.Next, Events: x.log.eventsIn(p, got.Next)})
+	want := x.log.eventsIn(p, got.Next)
+	for i := range min(len(want), len(got.Events)) {
+		// What a revision replaced belongs to the one before it.
+		if got.Events[i].Previous == nil && x.level() >= wire.Level4 && x.log.mayBeTrimmed(applied, want[i].Row.Modified-1) {
+			want[i].Previous = nil
+		}
+	}
+	x.compare(what, got, &history.Answer{Header: history.Header{Revision: s.revision}, Floor: s.floor, Next: got.Next, Events: want})
 	return got.Next
 }
 

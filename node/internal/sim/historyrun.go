@@ -83,6 +83,14 @@ func newHistoryWorkload(w *world) *historyWorkload {
 	return x
 }
 
+// level returns the feature level. Every third run stays at level 3 until its faults end.
+func (x *historyWorkload) level() uint64 {
+	if x.w.o.Seed%3 == 0 && !x.w.healed {
+		return wire.Level3
+	}
+	return wire.Level4
+}
+
 // after schedules f after a time between lo and hi on the nodes' clocks.
 func (x *historyWorkload) after(lo, hi time.Duration, f func()) {
 	x.w.after(x.w.between(lo, hi+1)/historyScale, f)
@@ -225,7 +233,7 @@ func (x *historyWorkload) upkeep(n *node, o *ownerState) {
 		return
 	}
 	entry, err := o.upkeep.Next(n.db, mvcc.Ownership{
-		State: *n.machines[group].History(), Term: n.states[group].Term,
+		State: *n.machines[group].History(), Term: n.states[group].Term, Level: x.level(),
 		Now: x.w.clock() - n.started, Applied: time.Duration(n.gauges[group].Moved.Load()),
 	})
 	if err != nil {
