@@ -64,7 +64,7 @@ func (n *node) build() error {
 		DedupFull:     func(id api.TableID, keyed bool) string { return n.cluster.Peers.DedupFull(id, keyed) },
 		IsQuarantined: func(id api.TableID, node string) bool { return n.cluster.Peers.IsQuarantined(id, node) },
 		Backlog:       func(id api.TableID) (bool, bool) { return n.cluster.Peers.Backlog(id) },
-		Level:         func() uint64 { return n.cluster.View().Level },
+		Space:         n.spaceOptions(),
 		OnQuarantine:  n.onQuarantine,
 	})
 	p := peer.Options{
@@ -93,7 +93,7 @@ func (n *node) build() error {
 		OnFeatureLevel: n.onFeatureLevel, OnAccess: func() { n.rows.RecheckAccess() },
 		DB: n.db, Host: n.host, Tables: n.tables, Net: n.net, Log: n.log,
 		Receiving: n.receiver.Progress, Events: n.events.Emit,
-		DedupFull: n.tables.DedupFull, Quarantined: n.quarantined,
+		DedupFull: n.tables.DedupFull, Quarantined: n.quarantined, Headroom: n.headroom,
 		SuspectAfter: f.SuspectAfter, StallAfter: f.StallAfter, ReturnAfter: f.ReturnAfter,
 		AdvertiseMember: f.AdvertiseMember, NoAddressProof: f.NoAddressProof, NoFrontier: f.NoFrontier,
 		UnsetFrontier: f.UnsetFrontier, AdmitOlder: f.AdmitOlder,

@@ -6,6 +6,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"tidal/node/api"
+	"tidal/node/internal/owner"
 	"tidal/node/internal/space"
 	"tidal/node/internal/store"
 )
@@ -32,6 +33,17 @@ func (n *node) watchSpace(ctx context.Context) error {
 	}
 	return nil
 }
+
+// spaceOptions connects the owner of tables to parts that are built after it.
+func (n *node) spaceOptions() owner.SpaceOptions {
+	return owner.SpaceOptions{
+		Headroom: func(node string) int64 { return n.cluster.Peers.Headroom(node) },
+		Level:    func() uint64 { return n.cluster.View().Level },
+	}
+}
+
+// headroom implements cluster.Options.Headroom.
+func (n *node) headroom() int64 { return n.space.Headroom(n.db.Unflushed()) }
 
 // admitSnapshot refuses a table's snapshot that the disk has no space for.
 func (n *node) admitSnapshot(group uint64, received, total int64) error {

@@ -50,6 +50,7 @@ func (c *Cluster) Heartbeat(from api.Incarnation, hb *wire.Heartbeat) {
 	c.Peers.quarantined.set(from.Node, hb.Quarantined, len(hb.Quarantined) == 0)
 	c.Peers.dedup.set(from.Node, dedupState{made: hb.DedupFullMade, keyed: hb.DedupFullKeyed}, !hb.DedupFullMade && !hb.DedupFullKeyed)
 	c.Peers.backlogs.set(from.Node, true, !hb.Backlog)
+	c.Peers.noteHeadroom(from.Node, hb)
 	if others, changed := c.Peers.fullDisks.setPeer(from.Node, hb.DiskFull); changed {
 		c.o.Host.SetFullPeers(others)
 		c.changed.Fire()
@@ -68,6 +69,7 @@ func (c *Cluster) Beat(peer string, full bool) *wire.Heartbeat {
 	}
 	if c.View().Level >= wire.LoadLevel {
 		hb.Backlog, hb.Overloaded = c.o.DB.Load() >= store.LoadBusy, c.Peers.detector.Overloaded()
+		hb.Headroom = new(c.o.Headroom())
 	}
 	c.directory.FillHeartbeat(peer, hb, func(id api.TableID) uint64 {
 		l, _ := c.o.Tables.Local(id)

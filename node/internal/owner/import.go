@@ -13,6 +13,11 @@ import (
 // propose replicates the command of a write, and returns the machine's answer or an *api.Error. An import is an
 // ordinary batch in the log: the owner alone decides its condition.
 func (t *Tables) propose(ctx context.Context, r *replica, c *wire.Command, changes []api.Change) (any, error) {
+	done, err := t.claimRoom(ctx, r, c)
+	if err != nil {
+		return nil, err
+	}
+	defer done()
 	var condition func() error
 	if c.Op == api.OpBatch && c.IfAbsent {
 		c.IfAbsent, condition = false, t.rangeIsEmpty(r, changes)

@@ -43,8 +43,8 @@ type Options struct {
 	Backlog func(api.TableID) (some, quorum bool)
 	// MayWrite returns an error if full disks prevent writes to a table. Deletes do not ask. It may be nil.
 	MayWrite func(api.TableID) error
-	// Level returns the cluster's feature level. If it is nil, the level is 3.
-	Level func() uint64
+	// Space is what an owner needs to protect full disks, and to free them.
+	Space SpaceOptions
 	// OnQuarantine is called when a local replica is quarantined. It may be nil.
 	OnQuarantine func(table string)
 	// IsQuarantined reports whether a node has declared its replica of a table quarantined. If it is nil,
@@ -74,6 +74,7 @@ type Tables struct {
 	budget      *table.Budget
 	meter       meter
 	bulk        bulkWindow
+	claims      claims
 	acquired    notify.Signal // fires when this node becomes the owner of a history table
 	quarantined atomic.Int64  // number of quarantined replicas
 	mu          struct {
@@ -130,9 +131,6 @@ func (r *replica) node(id uint64) string { return r.placement.Load().nodes[id] }
 
 // New returns Tables without open replicas.
 func New(o Options) *Tables {
-	if o.Level == nil {
-		o.Level = func() uint64 { return wire.Level3 }
-	}
 	t := &Tables{bulk: newBulkWindow(), o: o, created: time.Now()}
 	t.swept.Store(-1)
 	t.budget = table.NewBudget(cmp.Or(o.NodeGeneratedBytes, table.NodeGeneratedBytes), cmp.Or(o.NodeKeyedBytes, table.NodeKeyedBytes))

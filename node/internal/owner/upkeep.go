@@ -75,7 +75,7 @@ func (t *Tables) runUpkeep(ctx context.Context, r *replica, entry []byte) {
 	defer r.upkeep.busy.Store(false)
 	for ; entry != nil; entry = t.nextUpkeep(r) {
 		limited, cancel := context.WithTimeout(ctx, upkeepTimeout)
-		_, err := t.o.Host.Propose(limited, uint64(r.info.ID), [16]byte{}, entry)
+		err := t.proposeUpkeep(limited, r, entry)
 		cancel()
 		if err != nil {
 			r.upkeep.failed.Store(true)
@@ -101,7 +101,7 @@ func (t *Tables) nextUpkeep(r *replica) []byte {
 		u.policy.Pause(now)
 	}
 	// After an error there is no entry. The store reports its own failures.
-	entry, _ := u.policy.Next(t.o.DB, mvcc.Ownership{State: *state, Term: raft.Term, Level: t.o.Level(), Now: now, Applied: time.Duration(r.gauge.Moved.Load())})
+	entry, _ := u.policy.Next(t.o.DB, mvcc.Ownership{State: *state, Term: raft.Term, Level: t.o.Space.level(), Now: now, Applied: time.Duration(r.gauge.Moved.Load())})
 	return entry
 }
 

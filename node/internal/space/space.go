@@ -28,6 +28,8 @@ const (
 const (
 	maxFloor  = 1 << 30 // half of the largest automatic reserve
 	rowCopies = 4       // a row can be in the WAL, the raft log, an sstable and a compaction's output at once
+	// pastCopies is rowCopies for what a delete writes into a table's history, which is not in the raft log.
+	pastCopies = rowCopies - 1
 )
 
 // Monitor tracks the free space on the node's disk. Below the reserve the disk counts as full: the
@@ -72,6 +74,15 @@ func floor(reserve int64) int64 { return min(reserve/2, maxFloor) }
 func (s *Monitor) Spare(bytes int) bool {
 	left := s.spare.Load()
 	return left >= int64(bytes) && s.spare.CompareAndSwap(left, left-int64(bytes))
+}
+
+// Headroom returns the bytes that deletes may write into the history of tables, given those that flushes have yet to
+// write. They are the way out of a full disk, so they may use half of the floor.
+func (s *Monitor) Headroom(unflushed int64) int64 {
+	if s.total.Load() == 0 { // the file system reports no size
+		return math.MaxInt64
+	}
+	return max(s.free.Load()-floor(s.reserve.Load())/2-unflushed, 0) / pastCopies
 }
 
 // Room returns the bytes that the disk can take before it is full, less those of the snapshots that wait for space.

@@ -78,6 +78,7 @@ func (b *Batch) Commit(sync bool) error {
 	}
 	b.db.load.wrote(b.b.Len())
 	b.db.bulk.count(b.changes)
+	b.db.unflushed.add(b.b.Len(), b.changes)
 	err := b.b.Commit(how)
 	if err == nil && sync && b.pass != 0 {
 		err = b.db.mark.set(b.pass)

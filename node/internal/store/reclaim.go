@@ -157,7 +157,9 @@ func (r *reclaimer) round(ctx context.Context, e effort) (complete bool, err err
 	if err != nil {
 		return false, err
 	}
-	flush := deleted >= e.flush || deleted+other >= e.flush && !r.backingOff() || d.changes.len() > maxChanges
+	// Deletes in a history table write more than they free, and wait for the space that WALs and memtables tie up.
+	dropWALs := e == fullEffort() && max(deleted, d.Unflushed()) >= dropBytes
+	flush := dropWALs || deleted >= e.flush || deleted+other >= e.flush && !r.backingOff() || d.changes.len() > maxChanges
 	if !flush && !r.owed && e == busyEffort() {
 		return true, nil
 	}
@@ -168,7 +170,7 @@ func (r *reclaimer) round(ctx context.Context, e effort) (complete bool, err err
 		if err = r.flush(ctx, excised); err != nil {
 			return false, err
 		}
-		if e == fullEffort() && deleted >= dropBytes {
+		if dropWALs {
 			d.removeWALs(obsolete)
 		}
 	}

@@ -86,6 +86,7 @@ type DB struct {
 	unsynced atomic.Bool            // there are commits since the last synced batch
 	mark     *mark                  // nil: the database is read only
 
+	unflushed  *unflushed
 	spillBytes int
 	spilled    atomic.Uint64 // files so far
 }
@@ -122,8 +123,13 @@ func Open(dir string, o Options) (*DB, error) {
 		pace.scheduler.hold()
 	}
 	po.EventListener = ev.listener()
-	bulk := &bulkSpans{}
-	po.Experimental.SpanPolicyFunc, po.EventListener.FlushEnd = bulk.policy, bulk.flushed
+	bulk, pending := &bulkSpans{}, &unflushed{}
+	po.Experimental.SpanPolicyFunc = bulk.policy
+	po.EventListener.WALCreated, po.EventListener.FlushBegin = pending.rotate, pending.beginFlush
+	po.EventListener.FlushEnd = func(info pebble.FlushInfo) {
+		bulk.flushed(info)
+		pending.endFlush(info)
+	}
 	whole, err := intactManifest(ev.disk, dir)
 	if err != nil {
 		return nil, fmt.Errorf("open the database in %s: %w", dir, err)
@@ -137,7 +143,7 @@ func Open(dir string, o Options) (*DB, error) {
 	if o.Paced {
 		time.AfterFunc(startHold, pace.endStartHold)
 	}
-	d := &DB{db: pdb, dir: dir, events: ev, fs: bufferedFS{ev.disk}, bulk: bulk, pacer: pace, load: load{wake: make(chan struct{}, 1)}}
+	d := &DB{db: pdb, dir: dir, events: ev, fs: bufferedFS{ev.disk}, bulk: bulk, unflushed: pending, pacer: pace, load: load{wake: make(chan struct{}, 1)}}
 	d.spillBytes = cmp.Or(o.SpillBytes, spillBytes)
 	if err := d.check(dir, whole, o); err != nil {
 		return nil, errors.Join(err, d.Close())

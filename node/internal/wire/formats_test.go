@@ -33,7 +33,7 @@ func someHeartbeat() *wire.Heartbeat {
 		Gone:    []api.TableID{3, 4},
 		Hears:   []string{"b", "c"},
 		Age:     1300 * time.Millisecond,
-		Backlog: true, Overloaded: true, DiskFull: true, DedupFullMade: true, DedupFullKeyed: true, Quarantined: []api.TableID{2, 1 << 50},
+		Backlog: true, Overloaded: true, Headroom: new(int64(1 << 40)), DiskFull: true, DedupFullMade: true, DedupFullKeyed: true, Quarantined: []api.TableID{2, 1 << 50},
 	}
 }
 

@@ -1,6 +1,7 @@
 package wire
 
 import (
+	"math"
 	"time"
 
 	"tidal/node/api"
@@ -15,6 +16,7 @@ const LoadLevel = 2
 const (
 	flagBacklog = 1 << iota
 	flagOverloaded
+	flagHeadroom // a number follows the byte
 )
 
 // Owned is a table that the sender of a heartbeat owns.
@@ -49,6 +51,8 @@ type Heartbeat struct {
 	Backlog bool
 	// Overloaded means that the sender's processors are saturated, so that its messages may be late.
 	Overloaded bool
+	// Headroom is the bytes that deletes may write on the sender's disk. Releases up to 0.3.0 send none, and skip it.
+	Headroom *int64
 }
 
 // AppendHeartbeat appends h.
@@ -83,6 +87,9 @@ func AppendHeartbeat(dst []byte, h *Heartbeat) []byte {
 	}
 	if h.Overloaded {
 		flags |= flagOverloaded
+	}
+	if h.Headroom != nil {
+		return AppendUvarint(append(dst, flags|flagHeadroom), uint64(*h.Headroom))
 	}
 	if flags != 0 {
 		dst = append(dst, flags)
@@ -128,8 +135,13 @@ func DecodeHeartbeat(b []byte) (*Heartbeat, error) {
 	for i := range h.Quarantined {
 		h.Quarantined[i] = api.TableID(r.Uvarint("quarantined table"))
 	}
-	if rest := r.Rest(); len(rest) > 0 {
-		h.Backlog, h.Overloaded = rest[0]&flagBacklog != 0, rest[0]&flagOverloaded != 0
+	var flags byte
+	if len(r.Rest()) > 0 {
+		flags = r.Byte("flags")
+	}
+	h.Backlog, h.Overloaded = flags&flagBacklog != 0, flags&flagOverloaded != 0
+	if flags&flagHeadroom != 0 {
+		h.Headroom = new(int64(min(r.Uvarint("headroom"), math.MaxInt64)))
 	}
 	if r.Err() != nil {
 		return nil, r.Err()
