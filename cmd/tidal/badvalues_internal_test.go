@@ -15,7 +15,7 @@ func goodLines() map[string]string {
 
 		"serve": "--check --config=node.toml", "dev": "--dir=dev", "dev stop": "--dir=dev", "dev status": "--dir=dev", "config example": "", "config check": "node.toml", "__manual": ".", "config explain": "--config=node.toml",
 		"tables list": "", "tables create": "t", "tables describe": "t", "tables move": "t --from=a --to=b", "tables handover": "t",
-		"tables check": "t", "tables drop": "t --yes",
+		"tables check": "t", "tables drop": "t --yes", "tables compact": "t --yes",
 		"rows put": "t k v", "rows get": "t k", "rows head": "t k", "rows delete": "t k", "rows list": "t", "rows load": "t rows.ndjson",
 		"rows watch": "t", "rows txn": "t rows.ndjson", "lock": "t l true", "leases grant": "t --ttl=5s", "leases list": "t", "leases locks": "t",
 		"leases describe": "t 1f", "leases renew": "t 1f", "leases revoke": "t 1f",

@@ -43,6 +43,7 @@ func dataExamples() map[string][]string {
 		"tidal tables move":     {"tidal tables move books --from a --to d"},
 		"tidal tables replicas": {"tidal tables replicas books 5"},
 		"tidal tables history":  {"tidal tables history books 1h", "tidal tables history kube manual"},
+		"tidal tables compact":  {"tidal tables compact events", "tidal tables compact events --to 2-1f3 --yes"},
 		"tidal access list":     {"tidal access list", "tidal access list billing"},
 		"tidal access grant":    {"tidal access grant billing --table invoices --role writer", "tidal access grant kube-apiserver --table kube --role writer --etcd"},
 		"tidal access revoke":   {"tidal access revoke billing --table invoices", "tidal access revoke billing --all"},

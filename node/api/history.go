@@ -67,3 +67,16 @@ func (h History) Retention() (time.Duration, error) {
 type HistoryChange struct {
 	History History `json:"history"` // a retention, as "1h", or "manual"
 }
+
+// Compact is the body of POST /v1/tables/{table}/compact.
+type Compact struct {
+	Version Version `json:"version,omitzero"` // the oldest one to keep; absent: the current one
+}
+
+// Compaction is the response to a Compact.
+type Compaction struct {
+	// Version is the oldest one that can be read. It is later than the requested one if the table was compacted further before.
+	Version Version `json:"version"`
+	// KeepsReplaced is set below feature level 4: the rows that this version deleted or replaced keep their space.
+	KeepsReplaced bool `json:"keeps_replaced,omitempty"`
+}

@@ -34,6 +34,14 @@ func (c *Client) SetHistory(ctx context.Context, name string, h api.History) (ap
 	return table, err
 }
 
+// Compact discards the past of a history table before a version, or before the current one if that is zero. It cannot be
+// undone. A version that is compacted already is no error. The space returns within about 2 minutes.
+func (c *Client) Compact(ctx context.Context, name string, to api.Version) (api.Compaction, error) {
+	var done api.Compaction
+	err := c.doJSON(ctx, call{method: http.MethodPost, path: tablePath(name) + "/compact", table: name, idempotent: true, writes: true}, api.Compact{Version: to}, &done)
+	return done, err
+}
+
 // Table describes a table.
 func (c *Client) Table(ctx context.Context, name string) (api.Table, error) {
 	var table api.Table

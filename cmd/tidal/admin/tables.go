@@ -20,7 +20,7 @@ func TablesCommand(sh shell.App) *cli.Command {
 	a := &app{sh}
 	return &cli.Command{
 		Name:  "tables",
-		Usage: "list, create, describe, move, replicate, hand over, check and drop tables",
+		Usage: "list, create, describe, move, replicate, hand over, compact, check and drop tables",
 		Subcommands: []*cli.Command{
 			{
 				Name:   "list",
@@ -49,6 +49,7 @@ func TablesCommand(sh shell.App) *cli.Command {
 			a.tablesMoveCommand(),
 			a.tablesReplicasCommand(),
 			a.tablesHistoryCommand(),
+			a.tablesCompactCommand(),
 			a.tablesHandoverCommand(),
 			a.tablesCheckCommand(),
 			{

@@ -121,6 +121,11 @@ func historyOperations() map[string]operation {
 			does: "Runs a transaction on a history table. One with a put or a delete needs the role writer.", takes: write, body: api.Txn{},
 			answers: ok("one branch has run", api.TxnResult{}, api.HeaderOwner, api.HeaderPosition), codes: writing(api.CodeNoHistory, api.CodeLeaseNotFound),
 		},
+		"POST " + table + "/compact": {
+			does: "Discards a history table's past before a version, irreversibly.", takes: []string{"table", api.HeaderTimeout}, body: api.Compact{},
+			answers: ok("the table is compacted, and its space returns within 2 minutes", api.Compaction{}),
+			codes:   routing(api.CodeNoHistory, api.CodeFutureRevision, api.CodeTooLarge),
+		},
 		"GET " + table + "/changes": {
 			does:    "Streams the changes of a history table, one revision on each line.",
 			takes:   []string{"table", "prefix", "key (watch)", "after (version)", "previous", "Last-Event-ID", "Accept (watch)", api.HeaderTimeout},

@@ -47,6 +47,7 @@ func tableEndpoints() []endpoint {
 		{"GET", "/v1/stream", needReader, (*exchange).stream},
 
 		{"POST", txnPath, needReader, (*exchange).postTxn}, // one that writes needs more
+		{"POST", "/v1/tables/{table}/compact", needWriter, (*exchange).compact},
 		{"GET", changesPath, needReader, (*exchange).watchChanges},
 		{"GET", leasesPath, needReader, (*exchange).listLeases},
 		{"POST", leasesPath, needWriter, (*exchange).grantLease},
