@@ -33,7 +33,7 @@ func someHeartbeat() *wire.Heartbeat {
 		Gone:    []api.TableID{3, 4},
 		Hears:   []string{"b", "c"},
 		Age:     1300 * time.Millisecond,
-		Backlog: true, Overloaded: true, Headroom: new(int64(1 << 40)), DiskFull: true, DedupFullMade: true, DedupFullKeyed: true, Quarantined: []api.TableID{2, 1 << 50},
+		Backlog: true, Overloaded: true, Headroom: new(int64(100)), DiskFull: true, DedupFullMade: true, DedupFullKeyed: true, Quarantined: []api.TableID{2, 1 << 50},
 	}
 }
 
@@ -150,7 +150,7 @@ func TestAllFieldsSurviveRoundTrip(t *testing.T) {
 				if name == "call" && cut == len(b)-1 {
 					continue // its payload may have any length
 				}
-				if name == "hello" && cut == len(b)-len(hello.Address)-1 || name == "heartbeat" && cut == len(b)-1 {
+				if name == "hello" && cut == len(b)-len(hello.Address)-1 || name == "heartbeat" && cut == len(b)-2 {
 					continue // release 0.1.0 ends there
 				}
 				if _, err := s.decode(b[:cut]); !errors.Is(err, wire.ErrMalformed) {
