@@ -27,6 +27,7 @@ func (n *node) watchSpace(ctx context.Context) error {
 		}
 		return nil
 	}
+	n.space.SetLargest(func() (tables, remedy string) { return n.tables.Largest(nil) })
 	if err := n.space.Watch(ctx, verify, n.cluster.Drain.SetDiskFull); err != nil {
 		n.reportFatal(err) // an error of the group would stop the node in order, with further writes
 		<-ctx.Done()
@@ -39,6 +40,7 @@ func (n *node) spaceOptions() owner.SpaceOptions {
 	return owner.SpaceOptions{
 		Headroom: func(node string) int64 { return n.cluster.Peers.Headroom(node) },
 		Level:    func() uint64 { return n.cluster.View().Level },
+		Visible:  func(p api.Principal) func(string) bool { return n.rows.Visible(p) },
 	}
 }
 

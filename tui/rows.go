@@ -294,7 +294,11 @@ func usageTexts(u *api.TableUsage) (reads, rows, size string) {
 	if u.Partial {
 		bound = ">"
 	}
-	return amount(orNaN(u.Reads)), bound + amount(float64(u.Rows)), bound + bytesText(float64(u.Bytes))
+	size = bound + bytesText(float64(u.Bytes))
+	if u.DiskBytes != nil {
+		size = bytesText(float64(*u.DiskBytes))
+	}
+	return amount(orNaN(u.Reads)), bound + amount(float64(u.Rows)), size
 }
 
 func orNaN(n *float64) float64 {

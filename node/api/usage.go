@@ -5,6 +5,9 @@ package api
 type TableUsage struct {
 	Rows  uint64 `json:"rows"`
 	Bytes uint64 `json:"bytes"` // keys and stored rows of one replica, before compression
+	// DiskBytes estimates the size of the owner's replica on disk, with its history and without its log; absent if the
+	// owner runs a release before 0.4.0.
+	DiskBytes *uint64 `json:"disk_bytes,omitempty"`
 	// Partial is set until the first count is complete: Rows and Bytes are lower bounds.
 	Partial bool `json:"partial,omitempty"`
 	// Reads is the rate of gets and scans on all replicas; absent until there are two samples.

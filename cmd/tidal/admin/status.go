@@ -86,6 +86,7 @@ func (a *app) status(c *cli.Context) error {
 	if names := withOneReplica(r.Tables); len(names) > 0 {
 		a.Notef("warning: the loss of one disk loses the tables that have one replica: %s", shell.FirstFew(names))
 	}
+	a.noteFullDisks(&r.Status)
 	return shell.WithCode(shell.ExitDegraded, degraded(found))
 }
 

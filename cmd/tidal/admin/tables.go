@@ -24,7 +24,7 @@ func TablesCommand(sh shell.App) *cli.Command {
 		Subcommands: []*cli.Command{
 			{
 				Name:   "list",
-				Usage:  "list the tables with their owners",
+				Usage:  "list the tables with their owners and sizes",
 				Flags:  append(shell.ConnectFlags(), shell.OutputFlag()),
 				Action: a.tablesList,
 			},
@@ -41,7 +41,7 @@ func TablesCommand(sh shell.App) *cli.Command {
 			},
 			{
 				Name:      "describe",
-				Usage:     "show a table's owner and replicas",
+				Usage:     "show a table's owner, size and replicas",
 				UsageText: "tidal tables describe NAME",
 				Flags:     append(shell.ConnectFlags(), shell.OutputFlag()),
 				Action:    a.tablesDescribe,
@@ -185,7 +185,7 @@ func (a *app) printTable(format string, t api.Table) error {
 	return a.writeTables([]api.Table{t})
 }
 
-// writeTables prints tables, with their states if these are known, and their history if any has one.
+// writeTables prints tables, with their states and sizes on disk if these are known, and their history if any has one.
 func (a *app) writeTables(tables []api.Table) error {
 	headings := []string{"TABLE", "OWNER", "PLACE", "TERM", "REPLICAS"}
 	states := slices.ContainsFunc(tables, func(t api.Table) bool { return t.State != "" })
@@ -195,6 +195,10 @@ func (a *app) writeTables(tables []api.Table) error {
 	histories := slices.ContainsFunc(tables, func(t api.Table) bool { return t.History != "" })
 	if histories {
 		headings = append(headings, "HISTORY")
+	}
+	sizes := slices.ContainsFunc(tables, hasDiskSize)
+	if sizes {
+		headings = append(headings, "SIZE")
 	}
 	rows := make([][]string, 0, len(tables))
 	for _, t := range tables {
@@ -209,6 +213,9 @@ func (a *app) writeTables(tables []api.Table) error {
 		}
 		if histories {
 			row = append(row, shell.OrDash(string(t.History)))
+		}
+		if sizes {
+			row = append(row, diskSizeText(t))
 		}
 		rows = append(rows, row)
 	}

@@ -18,7 +18,7 @@ func figuresOf(a *api.TableActivity) [7]*int64 {
 	return [...]*int64{&a.Revision, &a.Compacted, &a.Watches, &a.WatchLag, &a.Leases, &a.Locks, &a.Waiters}
 }
 
-// appendActivities appends the last section of a node's positions. Releases up to 0.2.0 skip it.
+// appendActivities appends a section of a node's positions. Releases up to 0.2.0 skip it.
 func appendActivities(b []byte, all activities) []byte {
 	b = wire.AppendUvarint(b, uint64(len(all)))
 	for _, id := range slices.Sorted(maps.Keys(all)) {
@@ -32,10 +32,10 @@ func appendActivities(b []byte, all activities) []byte {
 }
 
 // readActivities reads the section that appendActivities wrote. Releases up to 0.2.0 send none.
-func readActivities(b []byte) (activities, error) {
-	all := activities{}
+func readActivities(b []byte) (all activities, rest []byte, _ error) {
+	all = activities{}
 	if len(b) == 0 {
-		return all, nil
+		return all, nil, nil
 	}
 	r := wire.NewReader(b)
 	for range r.Count("history tables", 9) {
@@ -46,7 +46,7 @@ func readActivities(b []byte) (activities, error) {
 		}
 		all[id] = a
 	}
-	return all, r.Err()
+	return all, r.Rest(), r.Err()
 }
 
 // addActivity fills in the figures of the table's owner, and the watches of all nodes.

@@ -86,18 +86,18 @@ func TestWindowCountsToleratedFailures(t *testing.T) {
 	}
 }
 
-// The size is the owner's, the reads are those of all replicas, and a table
+// The size is the owner's, on disk if it reports that. The reads are those of all replicas, and a table
 // whose owner reports nothing comes last.
 func TestWindowShowsOwnersSizeAndAllReads(t *testing.T) {
 	c := manyTables(3)
 	nodes := c.samples.last[len(c.samples.last)-1].nodes
 	nodes["a"] = nodeReport{usage: usages{2: {Bytes: 10}, 3: {Partial: true, Reads: new(2.0)}}}
-	nodes["b"] = nodeReport{usage: usages{3: {Rows: 4, Bytes: 20, Reads: new(5.0)}}}
+	nodes["b"] = nodeReport{usage: usages{3: {Rows: 4, Bytes: 5, DiskBytes: new(uint64(20)), Reads: new(5.0)}}}
 	s, err := c.Window(t.Context(), api.TableQuery{Sort: "-size", Limit: 3}, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	for i, want := range []*api.TableUsage{{Rows: 4, Bytes: 20, Reads: new(7.0)}, {Bytes: 10}, nil} {
+	for i, want := range []*api.TableUsage{{Rows: 4, Bytes: 5, DiskBytes: new(uint64(20)), Reads: new(7.0)}, {Bytes: 10}, nil} {
 		if got := s.Tables[i].Usage; !reflect.DeepEqual(got, want) {
 			t.Errorf("row %d: %+v, want %+v", i, got, want)
 		}
@@ -123,9 +123,19 @@ func TestWindowShowsOwnersRevisionAndTheWatchesOfAllNodes(t *testing.T) {
 func FuzzActivities(f *testing.F) {
 	f.Add(appendActivities(nil, activities{2: {Revision: 7, Closed: true}, 9: {Watches: 1}}))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		all, err := readActivities(b)
-		if again, failed := readActivities(appendActivities(nil, all)); err == nil && (failed != nil || !reflect.DeepEqual(again, all)) {
+		all, _, err := readActivities(b)
+		if again, _, failed := readActivities(appendActivities(nil, all)); err == nil && (failed != nil || !reflect.DeepEqual(again, all)) {
 			t.Errorf("%v is read back as %v: %v", all, again, failed)
+		}
+	})
+}
+
+func FuzzDiskSizes(f *testing.F) {
+	f.Add(appendDiskSizes(nil, usages{2: {DiskBytes: new(uint64(7))}, 9: {DiskBytes: new(uint64(0))}}))
+	f.Fuzz(func(t *testing.T, b []byte) {
+		all := usages{2: {}}
+		if err := readDiskSizes(b, all); len(all) != 1 {
+			t.Errorf("the sizes add a table: %v, %v", all, err)
 		}
 	})
 }
@@ -265,7 +275,7 @@ func TestReportSurvivesRoundTrip(t *testing.T) {
 	s := nodeReport{
 		all:      []position{{table: 2, commit: 7, applied: 5}, {table: 1 << 60, commit: 1 << 50, applied: 1}},
 		p99:      map[api.TableID]time.Duration{2: 1500 * time.Microsecond, 1 << 60: time.Hour},
-		usage:    usages{2: {Rows: 7, Bytes: 1 << 40, Reads: new(2.5)}, 1 << 60: {Partial: true}},
+		usage:    usages{2: {Rows: 7, Bytes: 1 << 40, DiskBytes: new(uint64(1 << 41)), Reads: new(2.5)}, 1 << 60: {Partial: true}},
 		activity: activities{2: {Revision: 1 << 40, Compacted: 2, Watches: 3, WatchLag: 4, Leases: 5, Locks: 6, Waiters: 7}, 9: {Closed: true}},
 	}
 	b := appendReport(nil, s)
@@ -273,10 +283,11 @@ func TestReportSurvivesRoundTrip(t *testing.T) {
 	if err != nil || !reflect.DeepEqual(got, s) {
 		t.Errorf("%v: %+v", err, got)
 	}
-	second := len(b) - len(appendActivities(nil, s.activity)) // release 0.2.0 ends here
-	first := second - len(appendUsages(nil, s.usage))         // and 0.1.0 here
+	third := len(b) - len(appendDiskSizes(nil, s.usage))     // release 0.3.0 ends here
+	second := third - len(appendActivities(nil, s.activity)) // 0.2.0 here
+	first := second - len(appendUsages(nil, s.usage))        // and 0.1.0 here
 	for n := range b {
-		if _, err := readReport(b[:n]); (err == nil) != (n == first || n == second) {
+		if _, err := readReport(b[:n]); (err == nil) != (n == first || n == second || n == third) {
 			t.Errorf("cut at %d of %d bytes: %v", n, len(b), err)
 		}
 	}

@@ -236,7 +236,7 @@ func appendReport(b []byte, s nodeReport) []byte {
 		b = wire.AppendUvarint(b, uint64(s.p99[id].Microseconds()))
 		last = id
 	}
-	return appendActivities(appendUsages(b, s.usage), s.activity)
+	return appendDiskSizes(appendActivities(appendUsages(b, s.usage), s.activity), s.usage)
 }
 
 // readReport decodes the output of appendReport. It ignores trailing data from later releases.
@@ -259,7 +259,10 @@ func readReport(b []byte) (nodeReport, error) {
 		s.usage, b, err = readUsages(r.Rest())
 	}
 	if err == nil {
-		s.activity, err = readActivities(b)
+		s.activity, b, err = readActivities(b)
+	}
+	if err == nil {
+		err = readDiskSizes(b, s.usage)
 	}
 	return s, err
 }

@@ -61,14 +61,42 @@ func readUsages(b []byte) (all usages, rest []byte, _ error) {
 	return all, r.Rest(), nil
 }
 
+// appendDiskSizes appends the last section of a node's positions. Releases up to 0.3.0 skip it.
+func appendDiskSizes(b []byte, all usages) []byte {
+	ids := slices.DeleteFunc(slices.Sorted(maps.Keys(all)), func(id api.TableID) bool { return all[id].DiskBytes == nil })
+	b = wire.AppendUvarint(b, uint64(len(ids)))
+	for _, id := range ids {
+		b = wire.AppendUvarint(wire.AppendUvarint(b, uint64(id)), *all[id].DiskBytes)
+	}
+	return b
+}
+
+// readDiskSizes adds the section that appendDiskSizes wrote to the usages. Releases up to 0.3.0 send none.
+func readDiskSizes(b []byte, all usages) error {
+	if len(b) == 0 {
+		return nil
+	}
+	r := wire.NewReader(b)
+	for range r.Count("sizes on disk", 2) {
+		u, bytes := all[api.TableID(r.Uvarint("table id"))], r.Uvarint("bytes on disk")
+		if u != nil {
+			u.DiskBytes = &bytes
+		}
+	}
+	return r.Err()
+}
+
 // addUsage fills in the size of the table as its owner counted it, and the reads of all replicas.
 func (x *tableRow) addUsage(nodes map[string]nodeReport) {
-	x.rows, x.bytes, x.reads = math.NaN(), math.NaN(), math.NaN()
+	x.rows, x.size, x.reads = math.NaN(), math.NaN(), math.NaN()
 	own := nodes[x.index.name(x.owner)].usage[x.table.ID]
 	if own == nil {
 		return
 	}
-	x.rows, x.bytes, x.partial = float64(own.Rows), float64(own.Bytes), own.Partial
+	x.counted, x.rows, x.size = own, float64(own.Rows), float64(own.Bytes)
+	if own.DiskBytes != nil {
+		x.size = float64(*own.DiskBytes)
+	}
 	if own.Reads == nil {
 		return
 	}
@@ -82,8 +110,10 @@ func (x *tableRow) addUsage(nodes map[string]nodeReport) {
 
 // usage returns the table's usage, or nil if it is not known.
 func (x *tableRow) usage() *api.TableUsage {
-	if math.IsNaN(x.rows) {
+	if x.counted == nil {
 		return nil
 	}
-	return &api.TableUsage{Rows: uint64(x.rows), Bytes: uint64(x.bytes), Partial: x.partial, Reads: optionalFloat(x.reads)}
+	u := *x.counted
+	u.Reads = optionalFloat(x.reads)
+	return &u
 }

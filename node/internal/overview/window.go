@@ -32,8 +32,9 @@ type tableRow struct {
 	lag          float64 // of the replica furthest behind
 	writes       float64
 	p99          float64 // write latency in seconds
-	rows, bytes  float64
-	partial      bool // rows and bytes are lower bounds
+	rows         float64
+	size         float64         // on disk; that of the current rows if the owner reports no other
+	counted      *api.TableUsage // by the owner; nil: unknown
 	reads        float64
 	activity     *api.TableActivity // nil: no history, or unknown
 	voters       int
@@ -286,7 +287,7 @@ func compareBy(column string, down bool) func(a, b *tableRow) int {
 	case "rows":
 		return number(func(x *tableRow) float64 { return x.rows })
 	case "size":
-		return number(func(x *tableRow) float64 { return x.bytes })
+		return number(func(x *tableRow) float64 { return x.size })
 	case "replicas":
 		return number(func(x *tableRow) float64 { return float64(len(x.table.Replicas)) })
 	case "id":
@@ -330,7 +331,7 @@ func (x *tableRow) field(name string) api.Field {
 	case "rows":
 		return number(x.rows)
 	case "size":
-		return number(x.bytes)
+		return number(x.size)
 	case "replicas":
 		return number(float64(len(x.table.Replicas)))
 	}

@@ -33,6 +33,8 @@ type SpaceOptions struct {
 	Headroom func(node string) int64
 	// Level returns the cluster's feature level, which decides how much a compaction frees.
 	Level func() uint64
+	// Visible returns the test of whether a client may learn of a table, or nil if it may learn of all.
+	Visible func(api.Principal) func(table string) bool
 }
 
 func (o *SpaceOptions) level() uint64 {
@@ -117,6 +119,10 @@ func (t *Tables) claimWorst(r *replica, c *wire.Command) (release func(), ok boo
 func (t *Tables) awaitRoom(ctx context.Context, r *replica, growth int64, wait time.Duration) (done func(), ok bool) {
 	if growth <= freeBytes {
 		return func() {}, true
+	}
+	deadline, limited := ctx.Deadline()
+	if limited { // a refusal must arrive in time, or its outcome is unknown to the client
+		wait = min(wait, time.Until(deadline)/2)
 	}
 	ctx, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()

@@ -103,3 +103,31 @@ func TestLeaseEndsOnlyWhenItsRowsFitAndDelaysNoOther(t *testing.T) {
 		c.await("the large lease expires", func() bool { return !a.hasLease(7) })
 	})
 }
+
+func TestFullDiskNamesTheLargestTablesThatTheClientMaySee(t *testing.T) {
+	var full atomic.Bool
+	o := owner.Options{MayWrite: func(api.TableID) error {
+		if full.Load() {
+			return &api.Error{Code: api.CodeDiskFull}
+		}
+		return nil
+	}}
+	o.Space.Visible = func(p api.Principal) func(string) bool {
+		return func(string) bool { return p.Name != "confined" }
+	}
+	withHistory(t, o, 0, func(c *testCluster, a *node) {
+		for range 16 { // all but one are history, and none is in a file
+			a.must(api.OpTxn, txnOf(putOp("k", strings.Repeat("v", 64<<10), 0)))
+		}
+		full.Store(true)
+		name := info(table).Name
+		for client, named := range map[string]bool{"admin": true, "confined": false} {
+			req := a.newRequest(api.OpTxn, txnOf(putOp("k", "v", 0)))
+			req.Principal.Name = client
+			_, err := a.call(req)
+			if strings.Contains(err.Error(), name+" (1.0 MiB)") != named || strings.Contains(err.Error(), "tables compact "+name) != named {
+				c.Errorf("%s gets %v", client, err)
+			}
+		}
+	})
+}

@@ -492,7 +492,7 @@ func (t *Tables) write(ctx context.Context, r *replica, req *api.Request, frees,
 	}
 	if t.o.MayWrite != nil && !frees {
 		if err := t.o.MayWrite(r.info.ID); err != nil {
-			return nil, err
+			return nil, t.explainFull(req.Principal, err)
 		}
 	}
 	if err := t.checkDedupSpace(ctx, r, req); err != nil {

@@ -27,12 +27,15 @@ type meter struct {
 	busy atomic.Bool
 	at   time.Time // of the last step
 	next int       // index of the replica that the next step scans first
+
+	sizes sizeMeter
 }
 
 // usage is the measurement of one replica. Fields that are not atomic belong to the meter.
 type usage struct {
 	reads     atomic.Uint64
 	published atomic.Pointer[api.TableUsage] // nil on a follower without reads
+	size      atomic.Pointer[diskSize]       // nil until it is estimated
 
 	sampled  uint64    // reads at the last step
 	running  *rowCount // nil between two counts
@@ -61,12 +64,15 @@ func (t *Tables) measure(now time.Time) {
 		return
 	}
 	m.at = now
+	t.estimateSizes(now)
 	all, first, budget := t.ordered(), m.next, stepCost
 	for n := range all {
 		i := (first + n) % len(all)
 		r := all[i]
-		switch s := r.state.Load(); {
-		case s == nil || !s.Owns:
+		s := r.state.Load()
+		owns := s != nil && s.Owns
+		switch {
+		case !owns:
 			r.usage.running, r.usage.complete = nil, nil
 			r.usage.locks.reset()
 		case budget > 0:
@@ -74,7 +80,7 @@ func (t *Tables) measure(now time.Time) {
 			budget -= r.countRows(t.o.DB, now, budget)
 			m.next = i + 1
 		}
-		r.usage.publish(elapsed)
+		r.usage.publish(elapsed, owns)
 	}
 }
 
@@ -111,10 +117,10 @@ func (r *replica) countRows(db table.Scanner, now time.Time, budget int) (cost i
 }
 
 // publish makes the current figures visible to Positions.
-func (u *usage) publish(elapsed time.Duration) {
+func (u *usage) publish(elapsed time.Duration, owns bool) {
 	reads := u.reads.Load() - u.sampled
 	u.sampled += reads
-	if u.complete == nil && u.running == nil && reads == 0 {
+	if !owns && reads == 0 {
 		u.published.Store(nil)
 		return
 	}
@@ -123,6 +129,10 @@ func (u *usage) publish(elapsed time.Duration) {
 		out.Rows, out.Bytes = c.rows, c.bytes
 	} else if c = u.running; c != nil {
 		out.Rows, out.Bytes = c.rows, c.bytes
+	}
+	size := u.size.Load()
+	if owns && size != nil {
+		out.DiskBytes = new(uint64(size.bytes))
 	}
 	if elapsed <= sampleMaxAge {
 		out.Reads = new(float64(reads) / elapsed.Seconds())

@@ -44,7 +44,7 @@ func TestLargeTableIsMeasuredInStepsBesideSmallOne(t *testing.T) {
 	}
 	write(large, 17, stepCost/8)
 	write(small, 3, 10)
-	if u := step(large); *u != (api.TableUsage{Rows: 8, Bytes: stepCost, Partial: true}) {
+	if u := step(large); u.Rows != 8 || u.Bytes != stepCost || !u.Partial || u.Reads != nil {
 		t.Errorf("the large table after one step: %+v", u)
 	}
 	if u := step(small); u == nil || u.Partial || u.Rows != 3 || u.Bytes != 30 {

@@ -39,6 +39,7 @@ type Monitor struct {
 	config    config.Config
 	disk      vfs.FS
 	log       *slog.Logger
+	largest   func() (tables, remedy string)
 	ballast   store.Ballast // Size is unset: measure computes it
 	total     atomic.Int64  // 0 if the file system reports no size
 	free      atomic.Int64
@@ -63,6 +64,9 @@ func New(c config.Config, disk vfs.FS, log *slog.Logger) *Monitor {
 
 // SetLog replaces the logger. It must be called before Watch.
 func (s *Monitor) SetLog(log *slog.Logger) { s.log = log }
+
+// SetLargest sets the source of the largest tables and the remedy, for the log. It must be called before Watch.
+func (s *Monitor) SetLargest(largest func() (tables, remedy string)) { s.largest = largest }
 
 // Full reports whether the disk is full.
 func (s *Monitor) Full() bool { return s.full.Load() }
@@ -183,7 +187,7 @@ func (s *Monitor) OnNoSpace() {
 func (s *Monitor) Watch(ctx context.Context, verify func() error, setFull func(bool)) error {
 	every := poll
 	if s.full.Load() {
-		s.log.WarnContext(ctx, "the disk is full: the node takes no rows", "free", s.free.Load(), "reserve", s.reserve.Load())
+		s.logFull(ctx)
 	}
 	for {
 		select {
@@ -200,7 +204,7 @@ func (s *Monitor) Watch(ctx context.Context, verify func() error, setFull func(b
 		case full && !was:
 			s.full.Store(true)
 			setFull(true)
-			s.log.WarnContext(ctx, "the disk is full: the node takes no rows", "free", s.free.Load(), "reserve", s.reserve.Load())
+			s.logFull(ctx)
 		case !full && was:
 			setFull(false) // first, so that a ready node always accepts writes
 			s.full.Store(false)
@@ -208,6 +212,15 @@ func (s *Monitor) Watch(ctx context.Context, verify func() error, setFull func(b
 		}
 		every = s.pollInterval()
 	}
+}
+
+func (s *Monitor) logFull(ctx context.Context) {
+	log := s.log
+	if s.largest != nil {
+		tables, remedy := s.largest()
+		log = log.With("largest_tables", tables, "hint", remedy)
+	}
+	log.WarnContext(ctx, "the disk is full: the node takes no rows", "free", s.free.Load(), "reserve", s.reserve.Load())
 }
 
 // pollInterval returns the time until the next check.
