@@ -76,10 +76,12 @@ func RowsCommand(sh shell.App) *cli.Command {
 				Action:    a.rowsHead,
 			},
 			{
-				Name:        "delete",
-				Usage:       "delete a row; a missing row is no error",
-				UsageText:   "tidal rows delete TABLE KEY\ntidal rows delete TABLE --prefix P",
-				Description: "--prefix deletes up to 50,000 rows of a history table, all or none.\n\n" + conditionsText,
+				Name:      "delete",
+				Usage:     "delete a row; a missing row is no error",
+				UsageText: "tidal rows delete TABLE KEY\ntidal rows delete TABLE --prefix P",
+				Description: "--prefix deletes any number of rows. In a history table that is atomic if one request takes them: up to 50,000\n" +
+					"rows. Otherwise it lists the keys and deletes them in batches, and says so first if it needs several. After an\n" +
+					"interruption, repeat it.\n\n" + conditionsText,
 				Flags: slices.Concat(rowFlags(), conditionFlags(), []cli.Flag{
 					&cli.StringFlag{Name: "prefix", Usage: "delete all rows whose keys begin with `P`"},
 				}),

@@ -32,6 +32,7 @@ func (a *app) rowsLoadCommand() *cli.Command {
 			"\nA JSON array of such objects, a page from the HTTP API and the JSON of `tidal rows list` work too, also in\n" +
 			"gzip. A file is validated first; a pipe is validated as it is sent. The rows are sent in order, in atomic\n" +
 			"batches. If a batch fails, the error names the first line that was not applied.\n" +
+			"A batch that is too large for the table's disks is split, except with --whole or --idempotency-key.\n" +
 			"With --whole, all lines form one batch of up to " +
 			strconv.Itoa(api.MaxChanges) + " lines and 8 MiB.\n" +
 			"With --idempotency-key, the same file can be loaded again within 15 minutes; each batch is applied once.\n\n" +
@@ -87,7 +88,7 @@ func (a *app) rowsLoad(c *cli.Context) error {
 	progress := a.NewProgressLine()
 	err = l.each(interruptible(c.Context, in), func(body []byte) error {
 		defer func() { progress.Show(l.table, int64(l.out.Changes)) }()
-		return l.send(c.Context, body)
+		return a.sendInParts(c.Context, &l, body)
 	})
 	if progress.End(); err != nil {
 		return fmt.Errorf("load %s: %s: %w", l.name, l.reached(err), err)
@@ -188,6 +189,7 @@ type load struct {
 	key         string
 	dump        dump.Options
 	client      *client.Client
+	parts       splitter
 	out         loadOut
 	any         bool   // the input is not empty
 	first       int    // number of the current batch's first line
@@ -241,6 +243,31 @@ func (l *load) batch(in *bufio.Reader) (body []byte, n int, err error) {
 			return body, n, nil
 		}
 	}
+}
+
+// sendInParts sends a batch, and splits it if it is too large for the table. A repeat with the same idempotency key might
+// be split differently, so such a batch stays whole.
+func (a *app) sendInParts(ctx context.Context, l *load, body []byte) error {
+	if l.whole || l.key != "" {
+		return l.send(ctx, body)
+	}
+	lines, first := slices.Collect(bytes.Lines(body)), l.first
+	err := l.parts.send(len(lines), func(from, to int) error {
+		l.first = first + from
+		part := bytes.Join(lines[from:to], nil)
+		if len(bytes.TrimSpace(part)) == 0 {
+			return nil
+		}
+		failed := l.send(ctx, part)
+		if api.CodeOf(failed) == api.CodeTooLarge && l.parts.most == 0 && to-from > 1 {
+			a.Notef("a batch is too large for table %s or its disks: sending smaller ones", l.table)
+		}
+		return failed
+	})
+	if err == nil {
+		l.first = first
+	}
+	return err
 }
 
 // send sends a batch.

@@ -80,33 +80,3 @@ func (a *app) readTxn(c *cli.Context, path string) (t api.Txn, err error) {
 	err = t.UnmarshalJSON(bytes.TrimPrefix(body, []byte(shell.ByteOrderMark)))
 	return t, err
 }
-
-// rowsDeletePrefix is rows delete with --prefix.
-func (a *app) rowsDeletePrefix(c *cli.Context) error {
-	if c.NArg() > 1 || c.IsSet("if-match") || c.IsSet("if-none-match") {
-		return shell.Usagef("--prefix excludes KEY, --if-match and --if-none-match")
-	}
-	args, err := shell.TableArgs(c, "TABLE")
-	if err != nil {
-		return err
-	}
-	prefix := c.String("prefix")
-	if prefix == "" {
-		return shell.WithHint(shell.Usagef("--prefix is empty, which would delete every row"), "`tidal tables drop TABLE` deletes a whole table")
-	}
-	o, err := writeOptions(c)
-	if err != nil {
-		return err
-	}
-	cl, err := a.ConnectToChange(c)
-	if err != nil {
-		return err
-	}
-	defer cl.Close()
-	d, err := cl.DeletePrefix(c.Context, args[0], prefix, client.BatchOptions{Key: o.Key})
-	if err != nil {
-		return fmt.Errorf("delete the rows of table %s with prefix %q: %w", args[0], prefix, err)
-	}
-	_, err = fmt.Fprintf(a.Stdout, "deleted %s\n", shell.Quantity(d.Deleted, "row"))
-	return err
-}
