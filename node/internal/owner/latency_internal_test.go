@@ -6,7 +6,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
+
 	"tidal/node/api"
+	"tidal/node/internal/store"
 	"tidal/node/internal/table"
 	"tidal/node/internal/wire"
 )
@@ -49,7 +52,12 @@ func TestLatencyFallsIntoItsBucket(t *testing.T) {
 
 // The number of histograms is limited, and idle tables give theirs up.
 func TestLatencyHistogramsAreBounded(t *testing.T) {
-	x := New(Options{Node: "a"})
+	db, err := store.Open("db", store.Options{FS: vfs.NewMem()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer db.Close()
+	x := New(Options{Node: "a", DB: db})
 	for i := range 2 * maxHistograms {
 		r := &replica{info: wire.Table{ID: api.TableID(i + 1)}}
 		x.mu.open[r.info.ID] = r
