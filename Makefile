@@ -74,6 +74,7 @@ help-long:
 	@echo
 	@echo 'load: many clients, tables and rows'
 	@echo '  make overload           five times the load that the cluster can take, for MINUTES=30, with a roll in the middle'
+	@echo '  make neighbours         256 callers send the costliest requests, and another table must not notice; CASES=regexp selects some'
 	@echo '  make slowclients        5,000 connections that send a byte a second: closed, cheap, and other clients are unaffected'
 	@echo '  make idle               CPU and memory of 10,000 idle tables'
 	@echo '  make topcost            what tidal top costs with 10,000 tables, itself and the nodes that it asks'
@@ -236,6 +237,10 @@ planned:
 .PHONY: overload
 overload:
 	OVERLOAD_MINUTES=$(or $(MINUTES),30) $(GO) test -count=1 -timeout 240m -v -run '^TestClusterSurvivesFivefoldLoadAndARoll$$' $(PROCTEST)
+
+.PHONY: neighbours
+neighbours:
+	TIDAL_NEIGHBOURS=1 NEIGHBOURS_CASES='$(value CASES)' $(GO) test -count=1 -timeout 60m -v -run '^TestCostliestRequestsSpareNeighbours$$' $(PROCTEST)
 
 .PHONY: moved
 moved:
