@@ -118,14 +118,14 @@ func txnCases(answerBytes int) []costlyCase {
 	const key = "put"
 	large, written := largeRows(), emptyTable("written")
 	pages := answerBytes / largePage
-	value := noise(api.MaxHistoryValue - len(key))
+	value := noise(api.MaxHistoryValue - 64) // the keys count too
 	from, to := groupSpan(1)
 	allExist := []*pb.Compare{{Key: from, RangeEnd: to, Target: pb.Compare_VERSION, Result: pb.Compare_GREATER}}
 	put := []*pb.RequestOp{{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte(key)}}}}
 	return slices.Concat(
 		costlyCase{op: api.OpTxn, name: "compare", data: tinyRows()}.by(etcdTxn(allExist, put)),
 		costlyCase{op: api.OpTxn, name: "largest-value", data: written}.by(
-			httpTxn(written, []api.Operation{{Key: key, Value: value}}),
+			httpTxn(written, []api.Operation{{Key: key, Value: value[:api.MaxValue]}, {Key: "rest", Value: value[api.MaxValue:]}}),
 			etcdRequests("KV/Put", "kv/put", &pb.PutRequest{Key: []byte(key), Value: value, PrevKv: true}, 1)),
 		costlyCase{op: api.OpTxn, name: "largest-answer", data: large, least: pages * largePage}.by(
 			httpTxn(large, append(httpGets(pages), api.Operation{Key: key, Value: []byte{}})),

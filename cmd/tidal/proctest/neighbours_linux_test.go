@@ -108,6 +108,7 @@ type neighbourhood struct {
 	callers int
 	bound   int             // of a node's resident bytes
 	loaded  map[string]bool // the tables whose data is ready
+	harmed  bool            // by the last case
 }
 
 func newNeighbourhood(t *testing.T, faults string) *neighbourhood {
@@ -131,7 +132,10 @@ func newNeighbourhood(t *testing.T, faults string) *neighbourhood {
 // run sends a case's requests, first reading the answers and then not, and returns the violations.
 func (h *neighbourhood) run(t *testing.T, k costlyCase) (violations []string) {
 	t.Helper()
-	h.restartEndedNodes(t)
+	if h.harmed {
+		h.restart(t)
+	}
+	defer func() { h.harmed = len(violations) > 0 || !h.allRunning() }()
 	memory := sampleMemory(t, h.c.nodes)
 	quiet := startNeighbour(t, h.c, h.admin)
 	length := phaseLength
@@ -144,10 +148,11 @@ func (h *neighbourhood) run(t *testing.T, k costlyCase) (violations []string) {
 		}
 		h.awaitCalm(t)
 		slowest, harm := quiet.report()
+		changes := h.changesSince(t, before)
 		peak := memory.takePeak(t)
 		t.Logf("%-7s %s; the neighbour's slowest write %v; peak memory %d MiB", phase, calls, slowest.Round(time.Millisecond), peak>>20)
 
-		found := slices.Concat(calls.violations(), harm, h.changesSince(t, before))
+		found := slices.Concat(calls.violations(), harm, changes)
 		if peak > h.bound {
 			found = append(found, fmt.Sprintf("a node took %d MiB of memory, and the manual's bound is %d MiB", peak>>20, h.bound>>20))
 		}
@@ -163,15 +168,13 @@ func (h *neighbourhood) run(t *testing.T, k costlyCase) (violations []string) {
 
 func (h *neighbourhood) allRunning() bool { return len(h.c.runningNodes()) == len(h.c.nodes) }
 
-// restartEndedNodes lets the cases after a fatal one run.
-func (h *neighbourhood) restartEndedNodes(t *testing.T) {
+// restart keeps what a failed case has left in the nodes from failing the next one.
+func (h *neighbourhood) restart(t *testing.T) {
 	t.Helper()
 	for _, n := range h.c.nodes {
-		if !n.running() {
-			n.start(t, h.c.o.faults)
-		}
+		n.kill()
 	}
-	h.c.healthy(t, time.Minute)
+	h.c.startAll(t)
 }
 
 // awaitCalm waits until the nodes use less than half a core, so that the work that callers leave behind counts for
@@ -204,6 +207,9 @@ func (h *neighbourhood) stability(t *testing.T) stability {
 	t.Helper()
 	s := stability{terms: map[string]uint64{}}
 	eventually(t, time.Minute, func() error {
+		if !h.allRunning() {
+			return nil // changesSince reports that
+		}
 		tables, err := h.admin.Tables(t.Context())
 		for _, table := range tables {
 			s.terms[table.Name] = table.Term
@@ -221,6 +227,7 @@ func (h *neighbourhood) stability(t *testing.T) stability {
 
 func (h *neighbourhood) changesSince(t *testing.T, before stability) (violations []string) {
 	t.Helper()
+	after := h.stability(t)
 	for _, n := range h.c.nodes {
 		if !n.running() {
 			violations = append(violations, fmt.Sprintf("%s has ended: %s", n.id, n.cmd.ProcessState))
@@ -229,7 +236,6 @@ func (h *neighbourhood) changesSince(t *testing.T, before stability) (violations
 	if len(violations) > 0 {
 		return violations
 	}
-	after := h.stability(t)
 	if !maps.Equal(before.terms, after.terms) {
 		violations = append(violations, fmt.Sprintf("an owner has changed: the terms were %v, and are %v", before.terms, after.terms))
 	}
