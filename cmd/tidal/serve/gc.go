@@ -10,20 +10,24 @@ import (
 // By default the collector runs when garbage equals the live heap. A node's heap is usually
 // small, so under load that is many times a second, and costs 3 % of a write. The pacer allows
 // gcMinGarbage instead. A fixed higher percentage would also multiply the memory of a large
-// heap.
+// heap. A heap is large because of large answers, which are cheap to mark, so the pacer allows
+// it only gcMaxGarbage.
 const (
 	gcMinGarbage = 64 << 20 // bytes
-	gcPercent    = 100      // the runtime's default
+	gcMaxGarbage = 256 << 20
+	gcPercentMin = 25
+	gcPercent    = 100 // the runtime's default
 	gcPercentMax = 400
 )
 
 // percentFor returns the GC percentage for a live heap of that size.
 func percentFor(live uint64) int {
-	return int(min(max(gcMinGarbage*100/max(live, 1), gcPercent), gcPercentMax))
+	garbage := min(max(live, gcMinGarbage), gcMaxGarbage)
+	return int(min(max(garbage*100/max(live, 1), gcPercentMin), gcPercentMax))
 }
 
-// paceGC makes collections rarer while the heap is small, until stop is called. It does
-// nothing if GOGC is set.
+// paceGC makes collections rarer while the heap is small and more frequent while it is large, until
+// stop is called. It does nothing if GOGC is set.
 func paceGC(env func(string) (string, bool)) (stop func()) {
 	if _, set := env("GOGC"); set {
 		return func() {}
