@@ -7,6 +7,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/internal/admin"
+	"tidal/node/internal/answer"
 	"tidal/node/internal/certwatch"
 	"tidal/node/internal/cluster"
 	"tidal/node/internal/compare"
@@ -147,8 +148,10 @@ func (n *node) buildFront() {
 		NoPatience: n.o.Faults.NoPatience, Observe: n.observeRow, Brake: n.cluster.Peers.LoopStarves,
 	})
 	n.rows = kv.New(kv.Options{
+		Answers: answer.New(answer.Options{Node: self.Node, Log: n.log, NoRoom: n.o.Faults.NoAnswerBudget, NoTurns: n.o.Faults.NoScanTurns}),
+
 		Node: self.Node, Router: n.router, TableID: n.cluster.Metadata.TableID, NewID: newRequest, Access: n.accessOf, HasHistory: n.hasHistory,
-		Level: func() uint64 { return n.cluster.View().Level }, Owned: func(name string) bool { return n.ownerOf(name) != "" }, Followed: n.followed,
+		Level: n.level, Owned: func(name string) bool { return n.ownerOf(name) != "" }, Followed: n.followed,
 		Fence: n.cluster.Gate.Fence, Explain: n.cluster.Peers.Explain, Latency: n.pace.Observe, Report: n.requests.Count,
 	})
 	if n.o.frontEnd != nil {
@@ -162,7 +165,7 @@ func (n *node) buildFront() {
 		Space: n.space, Certs: n.certs, Stall: n.watchdog.Stall, StallCause: n.stallCause,
 		Connections: n.server.Connections, Requests: n.requests.Report, Renewal: n.registry.Status,
 	})
-	n.handler = peerHandler{cluster: n.cluster, host: n.host, scale: n.scale, nodes: nodes, checker: n.checker, rows: forward.NewServer(n.rows)}
+	n.handler = peerHandler{cluster: n.cluster, host: n.host, scale: n.scale, nodes: nodes, checker: n.checker, rows: forward.NewServer(n.rows, n.level)}
 	n.meters.Register(metrics.Sources{
 		Cluster: n.cluster, Overview: n.overview, Tables: n.tables, Server: n.server, Router: n.router, Host: n.host,
 		Outbox: n.outbox, Receiver: n.receiver, SnapshotPace: n.pace, DB: n.db, Space: n.space, Watchdog: n.watchdog,
@@ -278,3 +281,6 @@ func tableDefect(f Faults) table.Defect {
 	}
 	return table.Sound
 }
+
+// level returns the cluster's feature level, or 0 while this node has no metadata.
+func (n *node) level() uint64 { return n.cluster.View().Level }

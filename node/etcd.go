@@ -44,6 +44,6 @@ func (f etcdFront) ServeHTTP2(ctx context.Context, nc net.Conn, c *server.Caller
 }
 
 // ServeJSON implements server.Etcd.
-func (f etcdFront) ServeJSON(w http.ResponseWriter, r *http.Request, c *server.Caller, body func(limit int) ([]byte, error)) {
+func (f etcdFront) ServeJSON(w http.ResponseWriter, r *http.Request, c *server.Caller, body func(table string, limit int) ([]byte, error)) {
 	f.service.ServeJSON(w, r, c, body)
 }

@@ -114,6 +114,8 @@ type Faults struct {
 	AdmitOlder        bool          // admit an outdated disk
 	FlipValues        bool          // corrupt stored values
 	NoApplyTurns      bool          // propose and apply writes at once, whatever they cost
+	NoAnswerBudget    bool          // build answers at once, whatever memory they take
+	NoScanTurns       bool          // read and encode any number of answers at a time
 
 	IssuerClock time.Duration // error of the clock with which the node dates certificates
 

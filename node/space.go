@@ -39,7 +39,7 @@ func (n *node) watchSpace(ctx context.Context) error {
 func (n *node) spaceOptions() owner.SpaceOptions {
 	return owner.SpaceOptions{
 		Headroom: func(node string) int64 { return n.cluster.Peers.Headroom(node) },
-		Level:    func() uint64 { return n.cluster.View().Level },
+		Level:    n.level,
 		Visible:  func(p api.Principal) func(string) bool { return n.rows.Visible(p) },
 	}
 }

@@ -56,6 +56,10 @@ func (a *app) faults(o *node.Options) error {
 			f.NeverQuiet = true
 		case "no-apply-turns":
 			f.NoApplyTurns = true
+		case "no-answer-budget":
+			f.NoAnswerBudget = true
+		case "no-scan-turns":
+			f.NoScanTurns = true
 		case "no-frontier":
 			f.NoFrontier = true
 		case "sideload-bytes":

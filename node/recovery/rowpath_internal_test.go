@@ -102,7 +102,8 @@ func TestEveryOperationPassesTheWholeRowPath(t *testing.T) {
 func walk(t *testing.T, steps []walkStep) {
 	t.Helper()
 	db := memoryDB(t)
-	rows := forward.NewServer(kv.New(kv.Options{Router: startOwner(t, db), Level: func() uint64 { return wire.Levels().Max }}))
+	level := func() uint64 { return wire.Levels().Max }
+	rows := forward.NewServer(kv.New(kv.Options{Router: startOwner(t, db), Level: level}), level)
 	entry := forward.Client{Ask: func(ctx context.Context, _ string, m wire.Method, b []byte) ([]byte, error) {
 		return rows.Answer(ctx, m, b)
 	}}

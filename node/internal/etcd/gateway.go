@@ -22,26 +22,25 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"tidal/node/api"
-	"tidal/node/internal/kv"
+	"tidal/node/internal/answer"
 )
 
 const (
 	maxBody = maxMessage * 4 / 3 // keys and values are in base64
-	// A client has writeTimeout to read each writeChunk of a response.
+	// A client has writeTimeout to read each chunk of a response.
 	writeTimeout = 30 * time.Second
-	writeChunk   = 64 << 10
 
 	statusClientLeft = 499
 )
 
-// ServeJSON answers /version and the paths of the JSON gateway. body reads the request's body, up to a limit.
-func (s *Service) ServeJSON(w http.ResponseWriter, r *http.Request, client Client, body func(limit int) ([]byte, error)) {
+// ServeJSON answers /version and the paths of the JSON gateway. body reads the body of the request to a table, up to a limit.
+func (s *Service) ServeJSON(w http.ResponseWriter, r *http.Request, client Client, body func(table string, limit int) ([]byte, error)) {
 	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("Cache-Control", "no-store")
-	x := &exchange{w: w, r: r, control: http.NewResponseController(w), body: body, bodies: s.o.Rows.Bodies()}
+	x := &exchange{w: w, r: r, control: http.NewResponseController(w), receiver: client.Receiver()}
 	if r.URL.Path == "/version" {
 		if x.allows(http.MethodGet, http.MethodHead) {
-			_ = x.write(http.StatusOK, fmt.Appendf(nil, `{"etcdserver":%[1]q,"etcdcluster":%[1]q,"storage":%[1]q}`, version)) // the client may have left
+			_ = x.write(http.StatusOK, fmt.Appendf(nil, `{"etcdserver":%[1]q,"etcdcluster":%[1]q,"storage":%[1]q}`, version), true, nil) // the client may have left
 		}
 		return
 	}
@@ -57,9 +56,10 @@ func (s *Service) ServeJSON(w http.ResponseWriter, r *http.Request, client Clien
 	var helpers sync.WaitGroup
 	ctx, cancel := context.WithCancel(r.Context())
 	c := &call{
-		transport: x, s: s, receivers: &helpers,
+		transport: x, s: s, receiver: x.receiver, receivers: &helpers,
 		requireLeader: r.Header.Get("Grpc-Metadata-"+rpctypes.MetadataRequireLeaderKey) == rpctypes.MetadataHasLeader,
 	}
+	x.body = func(limit int) ([]byte, error) { return body(c.Table, limit) }
 	if m.endless {
 		w.Header().Set("Connection", "close") // it ends only when the client must reconnect, or has left
 		c.ending = client.Leaving()
@@ -75,12 +75,12 @@ func (s *Service) ServeJSON(w http.ResponseWriter, r *http.Request, client Clien
 
 // exchange is a request of the gateway and its response. It implements transport.
 type exchange struct {
-	w       http.ResponseWriter
-	r       *http.Request
-	control *http.ResponseController
-	body    func(limit int) ([]byte, error)
-	bodies  *kv.Budget
-	streams bool
+	w        http.ResponseWriter
+	r        *http.Request
+	control  *http.ResponseController
+	body     func(limit int) ([]byte, error)
+	receiver *answer.Client
+	streams  bool
 
 	requests *json.Decoder // nil until the body is read
 	wrote    bool
@@ -128,49 +128,42 @@ func (x *exchange) receive(m proto.Message) error {
 	return nil
 }
 
-func (x *exchange) send(m proto.Message) error {
-	text, err := protojson.MarshalOptions{UseProtoNames: true}.Marshal(m)
-	if err != nil {
-		return fmt.Errorf("encode the response: %w", err)
-	}
-	var out bytes.Buffer
+func (x *exchange) send(ctx context.Context, m proto.Message, claim *answer.Claim) error {
+	defer claim.Release()
+	out := claim.NewWriter(ctx, func(part []byte, last bool) error { return x.write(http.StatusOK, part, last, claim) })
 	if x.streams {
-		out.WriteString(`{"result":`)
+		out.Text(`{"result":`)
 	}
-	// protojson varies its spacing on purpose, and shell scripts match etcd's output by text.
-	if err = json.Compact(&out, text); err != nil {
-		return fmt.Errorf("encode the response: %w", err)
-	}
+	writeMessage(out, m.ProtoReflect())
 	if x.streams {
-		out.WriteString("}\n")
+		out.Text("}\n")
 	}
-	return x.write(http.StatusOK, out.Bytes())
+	return out.Flush()
 }
 
-// write sends the response, or one message of a stream.
-func (x *exchange) write(code int, text []byte) (err error) {
-	size := int64(len(text))
-	x.bodies.Charge(size)
-	defer x.bodies.Release(size)
+// write sends a part of the response, or of one message of a stream. claim may be nil.
+func (x *exchange) write(code int, part []byte, last bool, claim *answer.Claim) error {
 	if !x.wrote {
-		if x.wrote = true; !x.streams {
-			x.w.Header().Set("Content-Length", strconv.Itoa(len(text)))
+		if last && !x.streams {
+			x.w.Header().Set("Content-Length", strconv.Itoa(len(part)))
 		}
+		x.wrote = true
 		x.w.WriteHeader(code)
 	}
-	for chunk := range slices.Chunk(text, writeChunk) {
-		x.expectRead()
-		if _, err = x.w.Write(chunk); err != nil {
-			break
-		}
-	}
-	if err == nil {
+	err := claim.Send(x.receiver, x, part)
+	if err == nil && last {
 		err = x.control.Flush()
 	}
 	if err != nil {
 		return fmt.Errorf("%w: %w", context.Canceled, err) // the client has left
 	}
 	return nil
+}
+
+// Write implements io.Writer for one chunk.
+func (x *exchange) Write(chunk []byte) (int, error) {
+	x.expectRead()
+	return x.w.Write(chunk)
 }
 
 // expectRead sets the deadline of the next write.
@@ -209,7 +202,7 @@ func (x *exchange) writeError(code int, s *status.Status) {
 	if x.streams {
 		text = fmt.Appendf(nil, `{"error":{"code":%d,"grpc_code":%[1]d,"http_code":%d,"message":%s}}`+"\n", s.Code(), code, message)
 	}
-	_ = x.write(code, text) // the client may have left
+	_ = x.write(code, text, true, nil) // the client may have left
 }
 
 // httpStatus returns the status that gRPC's gateway has for a code.

@@ -13,6 +13,8 @@ import (
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/proto"
+
+	"tidal/node/internal/answer"
 )
 
 const (
@@ -60,6 +62,8 @@ type connection struct {
 	frames  frames
 	deaf    bool // gRPC gets no more input
 
+	unsent unsent
+
 	requests atomic.Int64 // in progress, without the streams themselves
 	active   atomic.Int64 // last write, or start or end of a call, in nanoseconds after begun
 	stopped  atomic.Bool  // the node has cut the calls off
@@ -73,7 +77,7 @@ func (s *Service) ServeHTTP2(ctx context.Context, nc net.Conn, client Client) {
 		serving: make(chan struct{}), ending: make(chan struct{}), closed: make(chan struct{}),
 	}
 	server := grpc.NewServer(
-		grpc.UnknownServiceHandler(c.handle), grpc.NumStreamWorkers(callWorkers),
+		grpc.UnknownServiceHandler(c.handle), grpc.NumStreamWorkers(callWorkers), grpc.ForceServerCodecV2(newCodec()),
 		grpc.MaxRecvMsgSize(maxMessage), grpc.MaxConcurrentStreams(maxCalls), grpc.MaxHeaderListSize(maxHeader),
 		grpc.StaticStreamWindowSize(callWindow), grpc.StaticConnWindowSize(connWindow), grpc.ConnectionTimeout(prefaceTimeout),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: clientPings, PermitWithoutStream: true}),
@@ -97,6 +101,7 @@ func (s *Service) ServeHTTP2(ctx context.Context, nc net.Conn, client Client) {
 	server.GracefulStop()
 	_ = c.Close() // it may be closed already
 	running.Wait()
+	c.unsent.releaseAll()
 	c.receivers.Wait()
 }
 
@@ -159,7 +164,9 @@ func (c *connection) Write(p []byte) (int, error) {
 	c.writing.Lock()
 	defer c.writing.Unlock()
 	defer c.touch()
-	return c.Conn.Write(p)
+	n, err := c.Conn.Write(p)
+	c.client.Receiver().Sent(n)
+	return n, err
 }
 
 // Close implements net.Conn.
@@ -177,7 +184,7 @@ func (c *connection) handle(_ any, stream grpc.ServerStream) error {
 		m = unknownMethod(name)
 	}
 	return c.s.serve(ctx, m, &call{
-		transport: grpcCall{stream, c}, s: c.s, ending: c.ending, receivers: &c.receivers,
+		transport: grpcCall{stream, c}, s: c.s, receiver: c.client.Receiver(), ending: c.ending, receivers: &c.receivers,
 		requireLeader: slices.Contains(metadata.ValueFromIncomingContext(ctx, rpctypes.MetadataRequireLeaderKey), rpctypes.MetadataHasLeader),
 	}, c.client)
 }
@@ -189,8 +196,24 @@ type grpcCall struct {
 }
 
 func (g grpcCall) receive(m proto.Message) error { return g.stream.RecvMsg(m) }
-func (g grpcCall) send(m proto.Message) error    { return g.stream.SendMsg(m) }
 func (g grpcCall) cut() bool                     { return g.c.stopped.Load() }
+
+// send returns once gRPC has queued the message, so the room passes to the message's buffer.
+func (g grpcCall) send(_ context.Context, m proto.Message, claim *answer.Claim) error {
+	if claim.Bytes() == 0 {
+		claim.Release()
+		return g.stream.SendMsg(m)
+	}
+	out, err := g.c.unsent.encode(m, claim, g.c.client.Receiver())
+	if err != nil {
+		return err
+	}
+	err = g.stream.SendMsg(out)
+	if g.stream.Context().Err() != nil || err != nil { // gRPC may drop the buffer of a cancelled call without freeing it
+		out.release()
+	}
+	return err
+}
 
 func (g grpcCall) begin() func() {
 	g.c.requests.Add(1)

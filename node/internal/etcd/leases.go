@@ -106,7 +106,7 @@ func serveKeepAlive(ctx context.Context, c *call) error {
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		case <-first:
-			if err := c.answerRenewal(queue[0]); err != nil {
+			if err := c.answerRenewal(ctx, queue[0]); err != nil {
 				return err
 			}
 			queue = queue[1:]
@@ -121,11 +121,11 @@ func (c *call) renew(ctx context.Context, r *renewal) {
 	r.answer, r.err = patiently(ctx, func() (*history.Answer, error) { return c.s.o.Rows.Renew(ctx, c.Caller, history.LeaseID(r.id)) })
 }
 
-func (c *call) answerRenewal(r *renewal) error {
+func (c *call) answerRenewal(ctx context.Context, r *renewal) error {
 	if r.err != nil {
 		return r.err
 	}
-	err := c.send(&pb.LeaseKeepAliveResponse{Header: c.s.header(r.answer.Header), ID: r.id, TTL: leaseIn(r.answer).TTL})
+	err := c.send(ctx, &pb.LeaseKeepAliveResponse{Header: c.s.header(r.answer.Header), ID: r.id, TTL: leaseIn(r.answer).TTL}, nil)
 	c.report(r.begun, err)
 	return err
 }

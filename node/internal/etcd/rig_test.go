@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc/test/bufconn"
 
 	"tidal/node/api"
+	"tidal/node/internal/answer"
 	"tidal/node/internal/etcd"
 	"tidal/node/internal/history"
 	"tidal/node/internal/kv"
@@ -31,6 +32,7 @@ type owner struct {
 	kv.Router
 
 	handle func(ctx context.Context, req *api.Request) error
+	rows   []history.Row // of the first result of each query
 }
 
 func (o *owner) Do(ctx context.Context, req *api.Request) (*api.Response, error) {
@@ -46,10 +48,16 @@ func (o *owner) Do(ctx context.Context, req *api.Request) (*api.Response, error)
 	if t, err := history.DecodeTxn(req.Value); err == nil {
 		a.Result = resultOf(t)
 	}
+	if req.Op == api.OpQuery && o.rows != nil {
+		a.Result.Results[0].Rows = o.rows
+		if err := answer.From(ctx).Await(ctx, len(o.rows)*o.rows[0].Size()); err != nil {
+			return nil, err
+		}
+	}
 	if q, err := history.DecodeLeaseRequest(req.Value); err == nil && req.Op == api.OpRenew {
 		a.Leases = []history.Lease{{ID: q.ID, TTL: 5}}
 	}
-	return &api.Response{Value: history.AppendAnswer(nil, a)}, nil
+	return &api.Response{Value: history.EncodeAnswer(a)}, nil
 }
 
 func resultOf(t *history.Txn) history.Result {
@@ -83,7 +91,7 @@ func (f front) ServeHTTP2(ctx context.Context, nc net.Conn, c *server.Caller) {
 	f.Service.ServeHTTP2(ctx, nc, c)
 }
 
-func (f front) ServeJSON(w http.ResponseWriter, r *http.Request, c *server.Caller, body func(int) ([]byte, error)) {
+func (f front) ServeJSON(w http.ResponseWriter, r *http.Request, c *server.Caller, body func(string, int) ([]byte, error)) {
 	f.Service.ServeJSON(w, r, c, body)
 }
 

@@ -17,6 +17,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"tidal/node/api"
+	"tidal/node/internal/answer"
 	"tidal/node/internal/history"
 	"tidal/node/internal/kv"
 )
@@ -63,6 +64,8 @@ type Client interface {
 	Request() (done func())
 	// Leaving is closed when the client must reconnect.
 	Leaving() <-chan struct{}
+	// Receiver returns the connection as the budget of answers knows it.
+	Receiver() *answer.Client
 }
 
 // Service serves the API on one node. It is safe for concurrent use.
@@ -91,7 +94,8 @@ func New(o Options) *Service {
 type transport interface {
 	// receive returns io.EOF after the last request.
 	receive(m proto.Message) error
-	send(m proto.Message) error
+	// send empties the claim of m, which may be nil, once the bytes have left.
+	send(ctx context.Context, m proto.Message, claim *answer.Claim) error
 	// begin counts a request that a drain must wait for, until end is called.
 	begin() (end func())
 	// cut reports whether the node has cut the call off.
@@ -104,6 +108,7 @@ type call struct {
 	kv.Caller
 
 	s             *Service
+	receiver      *answer.Client
 	requireLeader bool            // the client wants to learn that the table has no owner
 	ending        <-chan struct{} // closed when a stream must end
 	receivers     *sync.WaitGroup // for goroutines that receive: they return only after the call has ended
@@ -185,16 +190,19 @@ func unary[Q any, P message[Q], R proto.Message](f func(*call, context.Context, 
 			return err
 		}
 		// A request that waits for room here would hold its memory all the same.
-		bodies, size := c.s.o.Rows.Bodies(), int64(proto.Size(req))
-		if err := bodies.Reserve(size); err != nil {
+		body := c.s.o.Rows.Bodies().For(c.Table)
+		if err := body.Reserve(proto.Size(req)); err != nil {
 			return err
 		}
-		defer bodies.Release(size)
-		resp, err := patiently(ctx, func() (R, error) { return f(c, ctx, req) })
+		defer body.Release()
+		claim := c.s.o.Rows.Answers().Claim(c.Table)
+		defer claim.Release()
+		claiming := answer.With(ctx, claim)
+		resp, err := patiently(ctx, func() (R, error) { return f(c, claiming, req) })
 		if err != nil {
 			return err
 		}
-		return c.send(resp)
+		return c.send(ctx, resp, claim)
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"tidal/node/api"
+	"tidal/node/internal/answer"
 	"tidal/node/internal/history"
 	"tidal/node/internal/watch"
 )
@@ -39,6 +40,7 @@ type watchCall struct {
 	*call
 
 	stream   *watch.Stream
+	room     *answer.Claim // of the events that the stream has returned
 	answered chan struct{} // capacity 1: the response to a create request was sent
 	sending  sync.Mutex    // a refusal comes from the goroutine of the requests
 
@@ -50,12 +52,14 @@ type watchCall struct {
 }
 
 func serveWatch(ctx context.Context, c *call) error {
-	stream, err := c.s.o.Rows.Watch(c.Caller, watch.Options{Interval: c.s.o.Progress, RequireOwner: c.requireLeader})
+	room := c.s.o.Rows.Answers().Claim(c.Table)
+	defer room.Release()
+	stream, err := c.s.o.Rows.Watch(c.Caller, watch.Options{Interval: c.s.o.Progress, RequireOwner: c.requireLeader, Room: room})
 	if err != nil {
 		return err
 	}
 	defer stream.Close()
-	w := &watchCall{call: c, stream: stream, answered: make(chan struct{}, 1), states: map[watch.ID]watchState{}, ids: map[int64]watch.ID{}}
+	w := &watchCall{call: c, stream: stream, room: room, answered: make(chan struct{}, 1), states: map[watch.ID]watchState{}, ids: map[int64]watch.ID{}}
 	var helpers sync.WaitGroup
 	defer helpers.Wait()
 	ctx, cancel := context.WithCancel(ctx)
@@ -78,7 +82,7 @@ func serveWatch(ctx context.Context, c *call) error {
 			return errStopping
 		}
 		if err == nil {
-			err = w.notify(&n)
+			err = w.notify(ctx, &n)
 		}
 		if err != nil {
 			return err
@@ -175,7 +179,7 @@ func (w *watchCall) refuse(ctx context.Context, reason string) error {
 	if err != nil {
 		return err
 	}
-	return w.respond(&pb.WatchResponse{Header: w.s.header(a.Header), WatchId: noWatch, Created: true, Canceled: true, CancelReason: reason})
+	return w.respond(ctx, &pb.WatchResponse{Header: w.s.header(a.Header), WatchId: noWatch, Created: true, Canceled: true, CancelReason: reason})
 }
 
 func (w *watchCall) cancel(ctx context.Context, id int64) error {
@@ -205,12 +209,12 @@ func (w *watchCall) stateOf(n *watch.Notice) watchState {
 }
 
 // notify sends the response for a notice.
-func (w *watchCall) notify(n *watch.Notice) error {
+func (w *watchCall) notify(ctx context.Context, n *watch.Notice) error {
 	state := w.stateOf(n)
 	resp := &pb.WatchResponse{Header: w.s.header(n.Header), WatchId: state.id}
 	switch n.Kind {
 	case watch.Events:
-		return w.sendEvents(resp.GetHeader(), state, n.Events)
+		return w.sendEvents(ctx, resp.GetHeader(), state, n.Events)
 	case watch.Created:
 		resp.Created = true
 	case watch.Refused:
@@ -226,7 +230,7 @@ func (w *watchCall) notify(n *watch.Notice) error {
 	if n.Err != nil {
 		resp.CancelReason = describe(api.AsError(n.Err))
 	}
-	err := w.respond(resp)
+	err := w.respond(ctx, resp)
 	if resp.GetCreated() {
 		w.answered <- struct{}{}
 	}
@@ -234,9 +238,10 @@ func (w *watchCall) notify(n *watch.Notice) error {
 }
 
 // sendEvents sends events in one response, or in fragments that the client joins.
-func (w *watchCall) sendEvents(h *pb.ResponseHeader, state watchState, events []history.Event) error {
+func (w *watchCall) sendEvents(ctx context.Context, h *pb.ResponseHeader, state watchState, events []history.Event) error {
 	w.sending.Lock()
 	defer w.sending.Unlock()
+	w.room.Encode(ctx, w.room.Bytes())
 	resp, size := &pb.WatchResponse{Header: h, WatchId: state.id}, 0
 	for i := range events {
 		e := events[i]
@@ -245,18 +250,20 @@ func (w *watchCall) sendEvents(h *pb.ResponseHeader, state watchState, events []
 		}
 		if size += e.Size(); state.fragment && size > fragmentBytes && len(resp.GetEvents()) > 0 {
 			resp.Fragment = true
-			if err := w.send(resp); err != nil {
+			w.room.SendTo(w.receiver) // it stays, for the events of the later fragments
+			if err := w.send(ctx, resp, nil); err != nil {
 				return err
 			}
+			w.room.Encode(ctx, fragmentBytes)
 			resp, size = &pb.WatchResponse{Header: h, WatchId: state.id}, e.Size()
 		}
 		resp.Events = append(resp.Events, event(&e))
 	}
-	return w.send(resp)
+	return w.send(ctx, resp, w.room)
 }
 
-func (w *watchCall) respond(resp *pb.WatchResponse) error {
+func (w *watchCall) respond(ctx context.Context, resp *pb.WatchResponse) error {
 	w.sending.Lock()
 	defer w.sending.Unlock()
-	return w.send(resp)
+	return w.send(ctx, resp, nil)
 }

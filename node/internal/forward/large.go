@@ -4,50 +4,49 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
-	"fmt"
 	"sync"
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/internal/answer"
 	"tidal/node/internal/history"
 	"tidal/node/internal/wire"
 )
 
 // Only history tables give answers above partBytes, so nodes of older releases never meet one. Small requests on the
 // same connection pass between the parts.
-const (
-	partBytes = 4 << 20
-	keptBytes = 2 * history.MaxAnswer // of all answers that wait to be fetched
-)
+const partBytes = 4 << 20
+
+// abandonTimeout is the time for which a request that has failed waits to free its answer on the owner.
+const abandonTimeout = 250 * time.Millisecond
 
 // largeAnswers keeps the answers that do not fit in one reply, until they are fetched or their requests have ended.
 type largeAnswers struct {
-	mu    sync.Mutex
-	kept  map[[16]byte]keptAnswer
-	bytes int
+	mu   sync.Mutex
+	kept map[[16]byte]keptAnswer
 }
 
 type keptAnswer struct {
-	encoded []byte
-	expiry  *time.Timer
+	pieces [][]byte // of its encoding
+	room   *answer.Claim
+	expiry *time.Timer
 }
 
-// keep stores an answer, and returns the reply that tells the caller to fetch it.
-func (l *largeAnswers) keep(encoded []byte) ([]byte, error) {
+// keep stores an answer with its room, and returns its end.
+func (l *largeAnswers) keep(pieces [][]byte, room *answer.Claim) wire.AnswerPart {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.bytes+len(encoded) > keptBytes {
-		// The request may have been a write. With this code the router repeats it under its id.
-		return nil, &api.Error{Code: api.CodeOutcomeUnknown, Message: fmt.Sprintf("the owner is sending too many large answers: the limit is %d bytes", keptBytes)}
-	}
 	if l.kept == nil {
 		l.kept = map[[16]byte]keptAnswer{}
 	}
 	var id [16]byte
 	_, _ = rand.Read(id[:]) // never fails
-	l.kept[id] = keptAnswer{encoded, time.AfterFunc(api.Patience, func() { l.forget(id) })}
-	l.bytes += len(encoded)
-	return wire.AppendAnswerPart(nil, wire.AnswerPart{ID: id, Bytes: uint64(len(encoded))}), nil
+	l.kept[id] = keptAnswer{pieces, room, time.AfterFunc(api.Patience, func() { l.forget(id) })}
+	end := wire.AnswerPart{ID: id}
+	for _, piece := range pieces {
+		end.Bytes += uint64(len(piece))
+	}
+	return end
 }
 
 func (l *largeAnswers) forget(id [16]byte) {
@@ -55,7 +54,7 @@ func (l *largeAnswers) forget(id [16]byte) {
 	defer l.mu.Unlock()
 	if a, ok := l.kept[id]; ok {
 		a.expiry.Stop()
-		l.bytes -= len(a.encoded)
+		a.room.Release()
 		delete(l.kept, id)
 	}
 }
@@ -67,37 +66,67 @@ func (l *largeAnswers) part(payload []byte) ([]byte, error) {
 		return nil, err
 	}
 	l.mu.Lock()
-	encoded := l.kept[p.ID].encoded
+	pieces := l.kept[p.ID].pieces
 	l.mu.Unlock()
-	if p.Bytes >= uint64(len(encoded)) {
-		return nil, &api.Error{Code: api.CodeNotFound, Message: "the answer has expired"}
+	for i, piece := range pieces {
+		if p.Bytes >= uint64(len(piece)) {
+			p.Bytes -= uint64(len(piece))
+			continue
+		}
+		rest := piece[p.Bytes:]
+		if i == len(pieces)-1 && len(rest) <= partBytes {
+			l.forget(p.ID)
+		}
+		return rest[:min(len(rest), partBytes)], nil
 	}
-	rest := encoded[p.Bytes:]
-	if len(rest) <= partBytes {
-		l.forget(p.ID)
-	}
-	return rest[:min(len(rest), partBytes)], nil
+	return nil, &api.Error{Code: api.CodeNotFound, Message: "the answer has expired"}
 }
 
-// whole returns the encoded answer that a reply is, or stands for.
-func (c Client) whole(ctx context.Context, node string, reply []byte) ([]byte, error) {
-	if !wire.IsAnswerPart(reply) {
-		return reply, nil
-	}
+// fetch returns the encoded answer that a reply stands for. It waits for room while the owner keeps the answer, which
+// is too costly to read twice.
+func (c Client) fetch(ctx context.Context, node string, reply []byte, room int) ([]byte, error) {
 	end, err := wire.DecodeAnswerPart(reply)
 	if err != nil {
 		return nil, err
 	}
-	encoded := make([]byte, 0, min(end.Bytes, keptBytes))
-	for uint64(len(encoded)) < end.Bytes {
-		part, err := c.Ask(ctx, node, wire.MethodAnswerPart, wire.AppendAnswerPart(nil, wire.AnswerPart{ID: end.ID, Bytes: uint64(len(encoded))}))
-		if err != nil {
-			return nil, err
+	size := int(min(end.Bytes, 2*history.MaxAnswer))
+	claim := answer.From(ctx)
+	if !claim.Try(max(room, size)) {
+		err = claim.Await(ctx, max(room, size))
+	}
+	var encoded []byte
+	if err == nil {
+		encoded, err = c.fetchParts(ctx, node, end.ID, size)
+	}
+	if err != nil {
+		c.abandon(ctx, node, end)
+	}
+	return encoded, err
+}
+
+func (c Client) fetchParts(ctx context.Context, node string, id [16]byte, size int) ([]byte, error) {
+	encoded := make([]byte, 0, size)
+	for len(encoded) < size {
+		part, err := c.fetchPart(ctx, node, wire.AnswerPart{ID: id, Bytes: uint64(len(encoded))})
+		if err == nil && len(part) == 0 {
+			err = errors.New("it is empty")
 		}
-		if len(part) == 0 {
-			return nil, errors.New("it is empty")
+		if err != nil {
+			return nil, &api.Error{Code: api.CodeOutcomeUnknown, Message: "a part of the owner's answer did not arrive: " + err.Error()}
 		}
 		encoded = append(encoded, part...)
 	}
 	return encoded, nil
+}
+
+func (c Client) fetchPart(ctx context.Context, node string, from wire.AnswerPart) ([]byte, error) {
+	return c.Ask(ctx, node, wire.MethodAnswerPart, wire.AppendAnswerPart(nil, from))
+}
+
+// abandon makes the owner forget an answer, by fetching its last byte.
+func (c Client) abandon(ctx context.Context, node string, end wire.AnswerPart) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), abandonTimeout)
+	defer cancel()
+	end.Bytes--
+	_, _ = c.fetchPart(ctx, node, end) // the answer expires otherwise
 }

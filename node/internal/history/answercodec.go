@@ -2,16 +2,17 @@ package history
 
 import (
 	"encoding/binary"
-	"slices"
 
 	"tidal/node/api"
 	"tidal/node/internal/wire"
 )
 
-// rowOverhead is the usual size of an encoded row without its key and value, and minRow the smallest.
+// rowOverhead is the usual size of an encoded row without its key and value, and minRow the smallest. No row,
+// result or lease takes more than maxOverhead besides its content.
 const (
 	rowOverhead = 16
 	minRow      = 6
+	maxOverhead = 48
 )
 
 // Size returns about the bytes of the encoded row.
@@ -25,24 +26,37 @@ func (e *Event) Size() int {
 	return e.Row.Size() + e.Previous.Size()
 }
 
-func (r *Result) size() int {
-	n := rowOverhead
+// maxSize bounds the bytes of the encoded result.
+func (r *Result) maxSize() int {
+	n := maxOverhead
 	for i := range r.Rows {
-		n += r.Rows[i].Size()
+		n += maxOverhead + len(r.Rows[i].Key) + len(r.Rows[i].Value)
 	}
 	for i := range r.Results {
-		n += r.Results[i].size()
+		n += r.Results[i].maxSize()
 	}
 	return n
 }
 
-// AppendAnswer appends a.
-func AppendAnswer(dst []byte, a *Answer) []byte {
-	n := 32 + a.Result.size()
+// maxSize bounds the bytes of the encoded answer.
+func (a *Answer) maxSize() int {
+	n := 2*maxOverhead + a.Result.maxSize()
 	for i := range a.Events {
-		n += a.Events[i].Size()
+		n += 2*(maxOverhead-rowOverhead) + a.Events[i].Size()
 	}
-	dst = append(slices.Grow(dst, n), format)
+	for i := range a.Leases {
+		n += maxOverhead
+		for _, key := range a.Leases[i].Keys {
+			n += binary.MaxVarintLen16 + len(key)
+		}
+	}
+	return n
+}
+
+// EncodeAnswer encodes a. It allocates once, and with make: Go cannot interrupt the copying or clearing by which append
+// grows a slice, and for 256 MiB that would hold up a garbage collection and with it the whole node.
+func EncodeAnswer(a *Answer) []byte {
+	dst := append(make([]byte, 0, a.maxSize()), format)
 	dst = binary.AppendVarint(wire.AppendUvarint(wire.AppendUvarint(dst, uint64(a.Table)), a.Term), a.Revision)
 	dst = appendResult(dst, &a.Result)
 	dst = wire.AppendUvarint(dst, uint64(len(a.Leases)))
@@ -60,7 +74,7 @@ func AppendAnswer(dst []byte, a *Answer) []byte {
 	return dst
 }
 
-// DecodeAnswer is the inverse of AppendAnswer. Values alias b.
+// DecodeAnswer is the inverse of EncodeAnswer. Values alias b.
 func DecodeAnswer(b []byte) (*Answer, error) {
 	r := newReader(b)
 	a := &Answer{Header: Header{Table: api.TableID(r.Uvarint("table")), Term: r.Uvarint("term"), Revision: r.number("revision")}}

@@ -2,7 +2,9 @@ package history
 
 import (
 	"errors"
+	"math"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 
@@ -85,7 +87,7 @@ func roundTrip[T any](t *testing.T, want T, encode func([]byte, T) []byte, decod
 func TestDecodersInvertEncoders(t *testing.T) {
 	t.Parallel()
 	roundTrip(t, sampleTxn(), AppendTxn, DecodeTxn)
-	roundTrip(t, sampleAnswer(), AppendAnswer, DecodeAnswer)
+	roundTrip(t, sampleAnswer(), appendAnswer, DecodeAnswer)
 	roundTrip(t, -1, AppendCompact, DecodeCompact)
 	roundTrip(t, LeaseRequest{ID: -1, TTL: 5, All: true}, AppendLeaseRequest, DecodeLeaseRequest)
 	roundTrip(t, Poll{From: Cursor{9, 2}, Span: Span{"a", "b"}, Previous: true, Wait: true}, AppendPoll, DecodePoll)
@@ -116,10 +118,29 @@ func FuzzDecodeRequests(f *testing.F) {
 }
 
 func FuzzDecodeAnswer(f *testing.F) {
-	f.Add(AppendAnswer(nil, sampleAnswer()))
+	f.Add(EncodeAnswer(sampleAnswer()))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if a, err := DecodeAnswer(b); err == nil {
-			roundTrip(t, a, AppendAnswer, DecodeAnswer)
+			roundTrip(t, a, appendAnswer, DecodeAnswer)
 		}
 	})
+}
+
+func appendAnswer(dst []byte, a *Answer) []byte { return append(dst, EncodeAnswer(a)...) }
+
+func TestAnswerWithTheLongestNumbersIsEncodedInOneAllocation(t *testing.T) {
+	const most = math.MinInt64
+	row := Row{Key: strings.Repeat("k", 200), Value: make([]byte, 1<<20), Created: most, Modified: most, Writes: most, Lease: most}
+	result := Result{Revision: most, Count: most, Rows: slices.Repeat([]Row{row}, 10)}
+	result.Results = []Result{result, {Revision: most, Count: most}}
+	for _, a := range []Answer{
+		{Result: result},
+		{Events: slices.Repeat([]Event{{Row: row, Previous: &row}}, 10)},
+		{Leases: slices.Repeat([]Lease{{ID: most, TTL: most, Remaining: most, Keys: []string{row.Key}}}, 10)},
+	} {
+		a.Header, a.Floor, a.Next = Header{math.MaxUint64, math.MaxUint64, most}, most, Cursor{most, math.MaxUint32}
+		if got := EncodeAnswer(&a); cap(got) != a.maxSize() {
+			t.Errorf("%d bytes have outgrown %d", len(got), a.maxSize())
+		}
+	}
 }

@@ -17,6 +17,9 @@ const (
 	MaxRows    = 50_000              // rows that one request changes or compares, and rows of one lease
 	MaxLeases  = 1_000_000           // in one table
 
+	// MaxAnswerRows bounds the rows of an answer. A tiny row takes ten times its encoding in memory.
+	MaxAnswerRows = 2_000_000
+
 	MinTTL = 2             // seconds; a shorter TTL is raised to it
 	MaxTTL = 9_000_000_000 // seconds
 

@@ -2,40 +2,75 @@ package kv
 
 import (
 	"fmt"
+	"hash/maphash"
 	"sync/atomic"
 	"time"
 
 	"tidal/node/api"
 )
 
-// maxBodies bounds the total bytes of request and response bodies in memory. Slow clients can hold a body for a long
-// time.
-const maxBodies = 256 << 20
+const (
+	// maxBodies bounds the total bytes of request bodies in memory. Slow clients can hold a body for a long time.
+	maxBodies = 256 << 20
 
-// Budget counts the bytes of bodies in flight.
+	smallBody  = 4 << 10 // bytes that a body may take beyond the share of its table
+	shareSlots = 256     // tables share counters by the hash of their names
+)
+
+// Budget counts the bytes of request bodies in flight. A table's bodies leave as much free as they take, so a flood to
+// one table excludes no other.
 type Budget struct {
 	Limit int64
-	held  atomic.Int64
+
+	seed   maphash.Seed
+	held   atomic.Int64
+	shares [shareSlots]atomic.Int64
 }
-
-// Reserve charges n bytes, or returns too-many-requests.
-func (b *Budget) Reserve(n int64) error {
-	if b.held.Add(n) > b.Limit {
-		b.held.Add(-n)
-		return &api.Error{
-			Code:       api.CodeTooMany,
-			Message:    fmt.Sprintf("this node has too many request and response bodies in flight: the limit is %d bytes", b.Limit),
-			RetryAfter: time.Second,
-		}
-	}
-	return nil
-}
-
-// Charge charges n bytes that cannot be refused any more.
-func (b *Budget) Charge(n int64) { b.held.Add(n) }
-
-// Release returns n bytes.
-func (b *Budget) Release(n int64) { b.held.Add(-n) }
 
 // Held returns the charged bytes.
 func (b *Budget) Held() int64 { return b.held.Load() }
+
+// Body is one request's part of a Budget. The zero Body holds nothing, and can only be released.
+type Body struct {
+	budget *Budget
+	share  *atomic.Int64
+	held   int64
+}
+
+// For returns an empty part for a request to a table. While the table is unknown, any name that groups such requests
+// will do.
+func (b *Budget) For(table string) Body {
+	return Body{budget: b, share: &b.shares[maphash.String(b.seed, table)%shareSlots]}
+}
+
+// Reserve charges n more bytes, or returns too-many-requests.
+func (b *Body) Reserve(n int) error {
+	others := b.share.Load() - b.held
+	b.add(int64(n))
+	free := b.budget.Limit - b.budget.held.Load()
+	if free >= 0 && (b.held <= smallBody || others <= free) {
+		return nil
+	}
+	b.add(-int64(n))
+	return &api.Error{
+		Code:       api.CodeTooMany,
+		Message:    fmt.Sprintf("this node has too many request bodies in flight: the limit is %d bytes, and half of it for one table", b.budget.Limit),
+		RetryAfter: time.Second,
+	}
+}
+
+// Held returns the bytes that the body holds.
+func (b *Body) Held() int64 { return b.held }
+
+// Release gives back all that the body holds.
+func (b *Body) Release() {
+	if b.held > 0 {
+		b.add(-b.held)
+	}
+}
+
+func (b *Body) add(n int64) {
+	b.held += n
+	b.share.Add(n)
+	b.budget.held.Add(n)
+}

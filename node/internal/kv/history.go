@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/internal/answer"
 	"tidal/node/internal/history"
 	"tidal/node/internal/watch"
 )
@@ -42,6 +43,7 @@ func (s *Service) callOnce(ctx context.Context, req *api.Request, idempotencyKey
 	if err != nil {
 		return nil, nil, err
 	}
+	answer.From(ctx).Encode(ctx, len(resp.Value))
 	a, err := history.DecodeAnswer(resp.Value)
 	if err != nil {
 		return nil, nil, fmt.Errorf("the answer of node %s: %w", resp.Owner, err)

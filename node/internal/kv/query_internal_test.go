@@ -34,7 +34,7 @@ func (p *replicaPair) Do(_ context.Context, req *api.Request) (*api.Response, er
 		return nil, errors.New("failed")
 	}
 	a.Result = history.Result{Revision: a.Revision, Results: []history.Result{{Revision: a.Revision, Rows: []history.Row{{Key: step}}}}}
-	return &api.Response{Value: history.AppendAnswer(nil, a)}, nil
+	return &api.Response{Value: history.EncodeAnswer(a)}, nil
 }
 
 func TestOnlyRowsOfANamedRevisionComeFromTheReplica(t *testing.T) {

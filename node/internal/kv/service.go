@@ -2,9 +2,11 @@ package kv
 
 import (
 	"context"
+	"hash/maphash"
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/internal/answer"
 	"tidal/node/internal/watch"
 )
 
@@ -23,10 +25,12 @@ type Outcome struct {
 	Cut  bool // the node ended the request without an answer
 }
 
-// Options configure a Service. Access, HasHistory, Fence, Explain, Owned, Followed, Latency and Report may be nil.
+// Options configure a Service. Answers, Access, HasHistory, Fence, Explain, Owned, Followed, Latency and Report may be nil.
 type Options struct {
 	Node   string // own id
 	Router Router
+	// Answers is the budget of the answers to all clients, and to the requests that other nodes forward.
+	Answers *answer.Budget
 	// TableID resolves a table's name. Its errors are *api.Error.
 	TableID func(ctx context.Context, name string) (api.TableID, error)
 	// Level returns the cluster's feature level, or 0 while this node has no metadata.
@@ -60,6 +64,9 @@ type Service struct {
 
 // New returns a service.
 func New(o Options) *Service {
+	if o.Answers == nil {
+		o.Answers = answer.New(answer.Options{Node: o.Node})
+	}
 	if o.Access == nil {
 		o.Access = func(string) *api.Access { return nil }
 	}
@@ -84,7 +91,7 @@ func New(o Options) *Service {
 	if o.Report == nil {
 		o.Report = func(Outcome) {}
 	}
-	s := &Service{o: o, bodies: Budget{Limit: maxBodies}}
+	s := &Service{o: o, bodies: Budget{Limit: maxBodies, seed: maphash.MakeSeed()}}
 	s.watches = watch.NewHub(s.poll)
 	return s
 }
@@ -164,5 +171,9 @@ func (s *Service) Admit(ctx context.Context, req *api.Request, bytes int) error 
 // itself: a roll proves by these counts that no request failed.
 func (s *Service) Report(o Outcome) { s.o.Report(o) }
 
-// Bodies returns the budget that all front ends share.
+// Bodies returns the budget of requests that all front ends share.
 func (s *Service) Bodies() *Budget { return &s.bodies }
+
+// Answers returns the budget of answers. A front end puts a claim into the context of each request whose answer may be
+// large, and releases it when the bytes have left. A watch's claim is its watch.Room instead.
+func (s *Service) Answers() *answer.Budget { return s.o.Answers }

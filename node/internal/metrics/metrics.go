@@ -173,6 +173,10 @@ func frontMeters(s *server.Server, r *router.Router, maxConnections int) []prome
 		prometheus.NewCounterFunc(prometheus.CounterOpts{Name: "tidal_connections_shed_total", Help: "Client connections closed or refused at the limit."},
 			func() float64 { return float64(s.ConnectionsShed()) }),
 		gaugeFunc("tidal_body_bytes", "Bytes of the bodies that clients send or read now.", func() float64 { return float64(s.Bodies()) }),
+		gaugeFunc("tidal_unsent_bytes", "Bytes that large answers and watch events hold until they are sent.", func() float64 { return float64(s.Answers().Bytes) }),
+		gaugeFunc("tidal_waiting_answers", "Answers that wait for memory or for a processor.", func() float64 { return float64(s.Answers().Waiting) }),
+		prometheus.NewCounterFunc(prometheus.CounterOpts{Name: "tidal_slow_clients_disconnected_total", Help: "Connections closed because they held memory that other answers waited for."},
+			func() float64 { return float64(s.Answers().Disconnected) }),
 		gaugeFunc("tidal_waiting_bytes", "Bytes of the requests that wait here for an owner.", func() float64 { return float64(r.Waiting()) }),
 	}
 }

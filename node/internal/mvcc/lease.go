@@ -253,7 +253,7 @@ func (r *Reader) Leases(q history.LeaseRequest, elapsed time.Duration) (list []h
 	now := (r.state.Clock + elapsed).Milliseconds()
 	add := func(id history.LeaseID, l lease) error {
 		list = append(list, history.Lease{ID: id, TTL: l.ttl, Remaining: max(l.deadline-now, 0) / int64(time.Second/time.Millisecond)})
-		return nil
+		return r.take(0, 1)
 	}
 	if q.All {
 		err = r.eachDue(r.src, 0, math.MaxInt64, add)
@@ -266,7 +266,7 @@ func (r *Reader) Leases(q history.LeaseRequest, elapsed time.Duration) (list []h
 	if err = add(q.ID, l); q.Keys {
 		err = r.eachAttached(q.ID, func(key string) error {
 			list[0].Keys = append(list[0].Keys, key)
-			return nil
+			return r.take(len(key), 1)
 		})
 	}
 	return list, err
@@ -274,20 +274,17 @@ func (r *Reader) Leases(q history.LeaseRequest, elapsed time.Duration) (list []h
 
 // LockRows returns the rows that are named after their leases, as the contenders of a lock are.
 func (r *Reader) LockRows() (rows []history.Row, err error) {
-	var names []string
-	err = scan(r.src, bytes.Clone(r.start(SubAttached)), r.end(SubAttached), func(key, _ []byte) error {
-		if _, ok := LockName(key); ok {
-			names = append(names, string(key[prefixBytes+8:]))
+	err = scan(r.src, bytes.Clone(r.start(SubAttached)), r.end(SubAttached), func(attached, _ []byte) error {
+		if _, ok := LockName(attached); !ok {
+			return nil
 		}
-		return nil
-	})
-	for i := 0; i < len(names) && err == nil; i++ {
-		err = r.each(history.Key(names[i]), latest(), func(_, stored []byte) error {
-			row, failed := r.wholeRow(names[i], stored)
+		key := string(attached[prefixBytes+8:])
+		return r.each(history.Key(key), latest(), func(_, stored []byte) error {
+			row, failed := r.wholeRow(key, stored)
 			rows = append(rows, row)
 			return failed
 		})
-	}
+	})
 	return rows, explain(Outcome{}, err)
 }
 

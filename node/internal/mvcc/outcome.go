@@ -101,10 +101,11 @@ func (o *Outcome) Err() *api.Error {
 	case TooManyLeases:
 		return refuse(api.CodeTooLarge, "the table has %d leases, which is the limit", history.MaxLeases)
 	case AnswerTooLarge:
+		limits := fmt.Sprintf("%d MiB or %d rows", history.MaxAnswer>>20, history.MaxAnswerRows)
 		if o.Changes > 0 {
-			return refuse(api.CodeTooLarge, "the transaction was applied as revision %d, but its answer has more than %d MiB", o.Revision, history.MaxAnswer>>20)
+			return refuse(api.CodeTooLarge, "the transaction was applied as revision %d, but its answer has more than %s", o.Revision, limits)
 		}
-		return refuse(api.CodeTooLarge, "the answer has more than %d MiB: read the range in pages, with a limit", history.MaxAnswer>>20)
+		return refuse(api.CodeTooLarge, "the answer has more than %s: read the range in pages, with a limit", limits)
 	}
 	return refuse(api.CodeInternal, "refusal %d is unknown", o.Refusal)
 }

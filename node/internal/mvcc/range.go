@@ -58,7 +58,9 @@ func (r *Reader) readRange(q *history.Range, at history.Cursor, result *history.
 	s.sort()
 	if len(s.rows) > 0 && len(s.rows) >= s.wanted {
 		result.More = true
-		s.truncate(s.wanted - 1)
+		if err = s.truncate(s.wanted - 1); err != nil {
+			return err
+		}
 	}
 	result.Rows, err = s.finish()
 	return err
@@ -86,11 +88,10 @@ func (s *selection) add(key, stored []byte) error {
 		s.bytes += h.Size
 	}
 	s.rows = append(s.rows, candidate{string(key), h})
-	err = s.r.take(s.rows[len(s.rows)-1].size())
+	err = s.r.take(s.rows[len(s.rows)-1].size(), 1)
 	if len(s.rows) > s.wanted && (err != nil || len(s.rows) > 2*s.wanted+sortSlack) {
 		s.sort()
-		s.truncate(s.wanted)
-		return s.r.take(0)
+		return s.truncate(s.wanted)
 	}
 	return err
 }
@@ -117,11 +118,14 @@ func (s *selection) sort() {
 	})
 }
 
-func (s *selection) truncate(n int) {
-	for i := n; i < len(s.rows); i++ {
-		s.r.room += s.rows[i].size()
+// truncate keeps the first n rows. It fails if the answer is too large even so.
+func (s *selection) truncate(n int) error {
+	size, dropped := 0, s.rows[n:]
+	for i := range dropped {
+		size += dropped[i].size()
 	}
 	s.rows = slices.Delete(s.rows, n, len(s.rows))
+	return s.r.take(-size, -len(dropped))
 }
 
 // finish reads the values that are still missing. It first checks that they fit into the answer.
@@ -129,10 +133,14 @@ func (s *selection) finish() (rows []history.Row, err error) {
 	if len(s.rows) == 0 {
 		return nil, nil
 	}
-	for i := 0; i < len(s.rows) && err == nil && !s.q.KeysOnly; i++ {
+	missing := 0
+	for i := 0; i < len(s.rows) && !s.q.KeysOnly; i++ {
 		if h := &s.rows[i].head; h.Apart() {
-			err = s.r.take(h.Size)
+			missing += h.Size
 		}
+	}
+	if err = s.r.take(missing, 0); err != nil {
+		return nil, err
 	}
 	rows = make([]history.Row, len(s.rows))
 	for i := 0; i < len(rows) && err == nil; i++ {

@@ -14,13 +14,21 @@ type Reader struct {
 	data
 
 	view *store.View
-	room int // bytes that the answer may still take
+
+	bytes, rows int                         // of the answer so far
+	hold        func(bytes, rows int) error // may be nil
 }
 
 // NewReader returns a reader of a view that covers all keyspaces of the table and shows the given state. The reader
 // owns the view.
 func NewReader(view *store.View, table api.TableID, s State) *Reader {
-	return &Reader{data: data{keys: newKeys(table), src: view, state: s}, view: view, room: history.MaxAnswer}
+	return &Reader{data: data{keys: newKeys(table), src: view, state: s}, view: view}
+}
+
+// SetCosts reports the reader's work, and the size of its answer before that grows. An error of either ends the read.
+func (r *Reader) SetCosts(work store.Meter, hold func(bytes, rows int) error) {
+	r.view.SetMeter(work)
+	r.hold = hold
 }
 
 // InjectDefect gives the reader a defect.
@@ -59,12 +67,17 @@ func explain(o Outcome, err error) error {
 	return o.Err()
 }
 
-// take counts bytes of the answer.
-func (r *Reader) take(size int) error {
-	if r.room -= size; r.room < 0 {
+// take adds to the size of the answer. The numbers are negative for rows that are dropped.
+func (r *Reader) take(bytes, rows int) error {
+	r.bytes += bytes
+	r.rows += rows
+	switch {
+	case r.bytes > history.MaxAnswer, r.rows > history.MaxAnswerRows:
 		return refusalError(AnswerTooLarge)
+	case r.hold == nil:
+		return nil
 	}
-	return nil
+	return r.hold(r.bytes, r.rows)
 }
 
 // wholeRow returns a row with a copy of its value.
@@ -74,7 +87,7 @@ func (r *Reader) wholeRow(key string, stored []byte) (history.Row, error) {
 		return history.Row{}, err
 	}
 	row := h.row(key)
-	if err = r.take(row.Size() + h.Size); err == nil {
+	if err = r.take(row.Size()+h.Size, 1); err == nil {
 		row.Value, err = r.valueOf(&h)
 	}
 	return row, err

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/internal/answer"
 	"tidal/node/internal/history"
 	"tidal/node/internal/mvcc"
 	"tidal/node/internal/notify"
@@ -116,7 +117,7 @@ func (t *Tables) executeCall(ctx context.Context, r *replica, req *api.Request) 
 	}
 	a.Table, a.Term = r.info.ID, r.state.Load().Term
 	return &api.Response{
-		Found: true, Value: history.AppendAnswer(nil, a),
+		Found: true, Value: history.EncodeAnswer(a),
 		Version: api.Version{Table: r.info.ID, Index: uint64(a.Revision)}, Applied: api.Position{Table: r.info.ID, Index: index},
 	}, nil
 }
@@ -127,11 +128,24 @@ func (t *Tables) writeCall(ctx context.Context, r *replica, req *api.Request, ca
 	if err != nil {
 		return nil, 0, err
 	}
-	a, err := call.Written(applied.History, func() (*mvcc.Reader, error) { return table.OpenHistory(t.o.DB, r.info.ID) })
-	if errors.Is(err, table.ErrNoHistory) { // the next owner repeats the answer
+	a, err := answer.Read(ctx, func(costs answer.Costs) (*history.Answer, error) {
+		return call.Written(applied.History, func() (*mvcc.Reader, error) { return t.openHistory(r, costs) })
+	})
+	switch {
+	case errors.Is(err, table.ErrNoHistory): // the next owner repeats the answer
 		err = &api.Error{Code: api.CodeOutcomeUnknown, Message: "the replica of table " + r.info.Name + " left node " + t.o.Node + " before the write was answered"}
+	case api.CodeOf(err) == api.CodeTooMany:
+		err = answer.AfterWrite(err)
 	}
 	return a, applied.Index, err
+}
+
+func (t *Tables) openHistory(r *replica, costs answer.Costs) (*mvcc.Reader, error) {
+	reader, err := table.OpenHistory(t.o.DB, r.info.ID)
+	if err == nil {
+		reader.SetCosts(costs.Work, costs.Hold)
+	}
+	return reader, err
 }
 
 func (t *Tables) readCall(ctx context.Context, r *replica, req *api.Request, call *table.Call) (*history.Answer, error) {
@@ -150,8 +164,13 @@ func (t *Tables) readCall(ctx context.Context, r *replica, req *api.Request, cal
 			return a, nil
 		}
 	}
+	return answer.Read(ctx, func(costs answer.Costs) (*history.Answer, error) { return t.readHistory(r, call, costs) })
+}
+
+// readHistory answers a call from the replica's present state.
+func (t *Tables) readHistory(r *replica, call *table.Call, costs answer.Costs) (*history.Answer, error) {
 	elapsed := t.o.Host.Clock() - max(time.Duration(r.gauge.Moved.Load()), r.opened)
-	reader, err := table.OpenHistory(t.o.DB, r.info.ID)
+	reader, err := t.openHistory(r, costs)
 	if errors.Is(err, table.ErrNoHistory) { // the replica was removed
 		return nil, r.staleOwnerError(t.o.Node, r.state.Load())
 	}

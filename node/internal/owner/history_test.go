@@ -209,7 +209,7 @@ func TestRepeatedTransactionGetsTheSameAnswerFromTheNextOwner(t *testing.T) {
 		again, err := b.call(req)
 		c.check(err)
 		again.Term = first.Term
-		if !bytes.Equal(history.AppendAnswer(nil, first), history.AppendAnswer(nil, again)) || len(first.Result.Results[1].Rows) != 1 {
+		if !bytes.Equal(history.EncodeAnswer(first), history.EncodeAnswer(again)) || len(first.Result.Results[1].Rows) != 1 {
 			c.Errorf("first %+v, then %+v", first, again)
 		}
 		<-time.After(mvcc.TrimDelay + 2*time.Second)

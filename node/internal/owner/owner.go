@@ -385,7 +385,7 @@ func (t *Tables) Execute(ctx context.Context, id api.TableID, req *api.Request) 
 	case req.Local && !isRowOp(req.Op):
 		return t.executeCall(ctx, r, req)
 	case req.Local:
-		return t.read(r, req)
+		return t.read(ctx, r, req)
 	case r.held.Load():
 		return nil, &api.Error{Code: api.CodeNoOwner, Message: "the table is being handed over"}
 	case r.quarantined.Load() && r.state.Load().Leads:
@@ -422,7 +422,7 @@ func (t *Tables) serve(ctx context.Context, r *replica, req *api.Request) (*api.
 	if err := t.confirm(ctx, r); err != nil {
 		return nil, err
 	}
-	return t.read(r, req)
+	return t.read(ctx, r, req)
 }
 
 // confirm returns once this replica has applied every write that was acknowledged before the call.
@@ -441,45 +441,6 @@ func (r *replica) staleOwnerError(node string, s *rafthost.State) *api.Error {
 		Code: api.CodeStaleOwner, Owner: r.node(s.Lead),
 		Message: "node " + node + " does not own table " + r.info.Name,
 	}
-}
-
-// lag returns how many entries the replica lacks, or api.UnknownLag.
-func (r *replica) lag() uint64 {
-	if !r.gauge.Current.Load() {
-		return api.UnknownLag
-	}
-	known := max(r.gauge.Commit.Load(), r.gauge.Frontier.Load())
-	applied := r.gauge.Applied.Load()
-	return max(known, applied) - applied
-}
-
-func (t *Tables) read(r *replica, req *api.Request) (*api.Response, error) {
-	if err := r.checkOpen(); err != nil {
-		return nil, err
-	}
-	r.usage.reads.Add(1)
-	resp := &api.Response{Applied: r.applied(r.gauge.Applied.Load())}
-	if req.Local {
-		resp.Lag = r.lag()
-	}
-	if req.Op == api.OpScan {
-		resp.Version.Table = r.info.ID
-		var err error
-		resp.Rows, resp.More, err = table.Page(t.o.DB, r.info.ID, req.Range)
-		return resp, err
-	}
-	row, found, err := table.Get(t.o.DB, r.info.ID, req.Key)
-	if err != nil {
-		return nil, err
-	}
-	if found {
-		resp.Found, resp.Size = true, len(row.Value)
-		resp.Version = api.Version{Table: r.info.ID, Index: row.Version}
-		if req.Op == api.OpGet {
-			resp.Value = row.Value
-		}
-	}
-	return resp, nil
 }
 
 // write replicates a write, and returns the machine's answer if it succeeded. frees tells that a full disk takes it,

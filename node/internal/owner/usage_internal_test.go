@@ -54,7 +54,7 @@ func TestLargeTableIsMeasuredInStepsBesideSmallOne(t *testing.T) {
 		t.Errorf("the large table after three steps: %+v", u)
 	}
 	write(small, 5, 10)
-	if _, err = tables.read(small, &api.Request{Op: api.OpGet, Key: "none"}); err != nil {
+	if _, err = tables.read(t.Context(), small, &api.Request{Op: api.OpGet, Key: "none"}); err != nil {
 		t.Fatal(err)
 	}
 	if u := step(small); u.Rows != 5 || *u.Reads != 0.5 {

@@ -56,10 +56,7 @@ func (c *callee) receive(ctx context.Context, kind wire.FrameKind, payload []byt
 // worker answers one call, and then further calls until enough other workers are idle.
 func (c *callee) worker(ctx context.Context, req wire.Call) {
 	for ok := true; ok; {
-		if reply, answered := c.answer(ctx, req); answered {
-			// send fails only on a closed connection, where the call has already failed.
-			_ = c.send(ctx, item{kind: wire.FrameReply, payload: wire.AppendReply(nil, reply), control: !req.Method.ForClient()})
-		}
+		c.serve(ctx, req)
 		c.inFlight.Add(-1)
 		if c.idleWorkers.Add(1) > maxIdleWorkers {
 			ok = false
@@ -76,14 +73,27 @@ func (c *callee) stopWorkers() {
 	c.wg.Wait()
 }
 
-// answer runs the handler with the call's timeout. It returns false if the handler was cancelled.
+// serve answers a call. The handler's context ends at the call's timeout, or else once the reply is queued.
+func (c *callee) serve(ctx context.Context, req wire.Call) {
+	limited, cancel := callContext(ctx, req.Timeout)
+	defer cancel()
+	reply, answered := c.answer(limited, req)
+	if answered {
+		// send fails only on a closed connection, where the call has already failed.
+		_ = c.send(ctx, item{kind: wire.FrameReply, payload: wire.AppendReply(nil, reply), control: !req.Method.ForClient()})
+	}
+}
+
+func callContext(ctx context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
+	if timeout > 0 {
+		return context.WithTimeout(ctx, timeout)
+	}
+	return context.WithCancel(ctx)
+}
+
+// answer runs the handler. It returns false if the handler was cancelled.
 // No reply is sent then: the caller's own deadline has passed, and gives the better error.
 func (c *callee) answer(ctx context.Context, req wire.Call) (wire.Reply, bool) {
-	if req.Timeout > 0 {
-		limited, cancel := context.WithTimeout(ctx, req.Timeout)
-		defer cancel()
-		ctx = limited
-	}
 	payload, err := c.handler.Call(ctx, c.remote, req.Method, req.Payload)
 	if err == nil {
 		err = checkSize(payload)

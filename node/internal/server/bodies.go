@@ -1,27 +1,20 @@
 package server
 
-import (
-	"net/http"
-	"time"
-)
-
 // bodyStep is the initial allocation for a body. Content-Length alone must not cause a large one.
 const bodyStep = 4 << 10
 
 // reserve charges n bytes to the body budget until the exchange ends.
 func (x *exchange) reserve(n int) error {
-	if err := x.s.bodies.Reserve(int64(n)); err != nil {
-		return err
+	if x.held.Held() == 0 {
+		x.held = x.s.bodies.For(x.param)
 	}
-	x.held += int64(n)
-	return nil
+	return x.held.Reserve(n)
 }
 
-// release returns the exchange's bytes to the body budget.
+// release returns the exchange's memory to the budgets.
 func (x *exchange) release() {
-	if x.held > 0 {
-		x.s.bodies.Release(x.held)
-	}
+	x.held.Release()
+	x.claim.Release()
 }
 
 // grow enlarges a full buffer, up to maximum bytes.
@@ -37,23 +30,5 @@ func (x *exchange) grow(buf []byte, maximum int) ([]byte, error) {
 	return append(make([]byte, 0, size), buf...), nil
 }
 
-// send writes a response body with a deadline for each chunk. A write error means that the client
-// disconnected or timed out, so it cannot be reported.
-func (x *exchange) send(body []byte) {
-	c := http.NewResponseController(x.w)
-	for len(body) > 0 {
-		chunk := body[:min(len(body), bodyChunk)]
-		if len(chunk) == bodyChunk {
-			// Twice the timeout, because net/http may first wait for the rest of the request body. The call
-			// fails only on connections without deadlines.
-			_ = c.SetWriteDeadline(time.Now().Add(2 * bodyTimeout))
-		}
-		if _, err := x.w.Write(chunk); err != nil {
-			return
-		}
-		body = body[len(chunk):]
-	}
-}
-
-// Bodies returns the bytes of request and response bodies in flight.
-func (s *Server) Bodies() int64 { return s.bodies.Held() }
+// Bodies returns the bytes of requests and answers in flight.
+func (s *Server) Bodies() int64 { return s.bodies.Held() + s.unsent.Load() + s.Answers().Bytes }

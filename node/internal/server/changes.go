@@ -38,8 +38,9 @@ func (x *exchange) watchChanges() error {
 	if err != nil {
 		return err
 	}
+	x.claim = x.s.o.Rows.Answers().Claim(c.Table)
 	// A node that is cut off from the owner must not keep its clients from the changes that others can see.
-	stream, err := x.s.o.Rows.Watch(c, watch.Options{Interval: progressInterval, Backlog: true, RequireOwner: true})
+	stream, err := x.s.o.Rows.Watch(c, watch.Options{Interval: progressInterval, Backlog: true, RequireOwner: true, Room: x.claim})
 	if err != nil {
 		return err
 	}
@@ -52,7 +53,7 @@ func (x *exchange) watchChanges() error {
 	if after, err = x.beginWatch(ctx, stream, c, w, after); err != nil {
 		return err
 	}
-	out := x.newChangeWriter(nc)
+	out := x.newChangeWriter(ctx)
 	x.writeHeader(http.StatusOK)
 	if x.r.Method == http.MethodHead {
 		return nil
@@ -152,6 +153,7 @@ func (o *changeWriter) follow(ctx context.Context, stream *watch.Stream) error {
 		}
 		switch n.Kind {
 		case watch.Events:
+			o.x.claim.Encode(ctx, o.x.claim.Bytes())
 			o.events(&n)
 		case watch.Progress:
 			o.progress(kv.Version(n.Header.Table, n.Header.Revision))

@@ -66,7 +66,7 @@ func (p *polledTable) Do(ctx context.Context, req *api.Request) (*api.Response, 
 			a.Events, a.Next.Revision = a.Events[:1], q.From.Revision+1
 		}
 		if failure != nil || !q.Wait || len(a.Events) > 0 {
-			return &api.Response{Value: history.AppendAnswer(nil, a)}, failure
+			return &api.Response{Value: history.EncodeAnswer(a)}, failure
 		}
 		select {
 		case <-changed:
@@ -248,29 +248,30 @@ func TestWatchThatCannotBeginGetsAStatus(t *testing.T) {
 
 func TestStalledWatchersCostBoundedMemoryAndDelayNoStop(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const size, fit = 100 << 10, 3
+		const size, stalled = 1 << 20, 40
 		g := newWatchFixture(t)
-		g.BoundStalled((2*fit + 1) * size)
-		for range fit + 2 {
+		for range stalled {
 			g.open("")
 		}
 		rest := readRest(t, g.open(""))
-		for range 50 {
+		for range 5 {
 			g.table.put("a", strings.Repeat("v", size))
 			synctest.Wait()
 		}
-		<-time.After(2 * time.Second)
-		synctest.Wait()
-		if held := g.Stalled(); held < 2*fit*size || held > (2*fit+1)*size || g.Connections() != fit+1 || g.Bodies() != 0 {
-			t.Errorf("%d connections hold %d bytes, and %d of the budget of row requests", g.Connections(), held, g.Bodies())
+		if u := g.Answers(); u.Bytes < 30*size || u.Bytes > 32*size || u.Waiting == 0 {
+			t.Errorf("%+v", u)
+		}
+		<-time.After(5 * time.Second)
+		if u := g.Answers(); u.Bytes == 0 || u.Waiting > 0 || g.Connections() != stalled+1-int(u.Disconnected) {
+			t.Errorf("%d connections are left: %+v", g.Connections(), u)
 		}
 		g.Draining()
-		if n := strings.Count(rest(), `"key":"a"`); n != 50 {
+		if n := strings.Count(rest(), `"key":"a"`); n != 5 {
 			t.Errorf("the fast watcher got %d changes", n)
 		}
 		<-time.After(501 * time.Millisecond)
-		if synctest.Wait(); g.Connections() != 0 || g.Stalled() != 0 {
-			t.Errorf("%d connections and %d bytes are left", g.Connections(), g.Stalled())
+		if synctest.Wait(); g.Connections() != 0 || g.Bodies() != 0 {
+			t.Errorf("%d connections and %d bytes are left", g.Connections(), g.Bodies())
 		}
 	})
 }

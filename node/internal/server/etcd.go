@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/internal/answer"
 )
 
 const (
@@ -33,13 +34,14 @@ type Etcd interface {
 	// ServeHTTP2 serves a connection from its preface on. It returns when the connection is closed and its calls have
 	// ended. When ctx ends, it cuts them off.
 	ServeHTTP2(ctx context.Context, nc net.Conn, c *Caller)
-	// ServeJSON answers a request of the JSON gateway. body reads the request's body, up to a limit.
-	ServeJSON(w http.ResponseWriter, r *http.Request, c *Caller, body func(limit int) ([]byte, error))
+	// ServeJSON answers a request of the JSON gateway. body reads the body of the request to a table, up to a limit.
+	ServeJSON(w http.ResponseWriter, r *http.Request, c *Caller, body func(table string, limit int) ([]byte, error))
 }
 
 // Caller is the client of an HTTP/2 connection, or of one request to the JSON gateway.
 type Caller struct {
 	s      *Server
+	client *answer.Client
 	tls    *tls.ConnectionState
 	admit  func() error            // takes a place in the budget of connections
 	cancel context.CancelCauseFunc // cuts off an HTTP/2 connection; nil at the gateway
@@ -50,8 +52,8 @@ type Caller struct {
 	leaveOnce  sync.Once
 }
 
-func (s *Server) newCaller(cs *tls.ConnectionState) *Caller {
-	c := &Caller{s: s, tls: cs, leaving: make(chan struct{}), admit: func() error { return nil }}
+func (s *Server) newCaller(nc net.Conn, cs *tls.ConnectionState) *Caller {
+	c := &Caller{s: s, client: clientOf(nc), tls: cs, leaving: make(chan struct{}), admit: func() error { return nil }}
 	c.touch()
 	return c
 }
@@ -79,6 +81,9 @@ func (c *Caller) Request() (done func()) {
 	c.s.begin()
 	return c.s.end
 }
+
+// Receiver returns the connection as the budget of answers knows it.
+func (c *Caller) Receiver() *answer.Client { return c.client }
 
 // Leaving is closed when the client must reconnect: the node stops, or a certificate has changed or ends.
 func (c *Caller) Leaving() <-chan struct{} { return c.leaving }
@@ -219,7 +224,7 @@ func (s *Server) serveHTTP2(ctx context.Context, nc net.Conn, cs *tls.Connection
 	defer rawConn(nc).Close() //nolint:errcheck // it may be closed already
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(errClientLeft)
-	c := s.newCaller(cs)
+	c := s.newCaller(nc, cs)
 	c.cancel = cancel
 	if !s.conns.addCaller(nc, c) {
 		return
@@ -270,7 +275,7 @@ func (s *Server) isGateway(r *http.Request) bool {
 
 // gateway passes a request to Options.Etcd. nc is its connection.
 func (x *exchange) gateway(nc net.Conn) {
-	c := x.s.newCaller(x.r.TLS)
+	c := x.s.newCaller(nc, x.r.TLS)
 	c.admit = func() error { return x.admitConn(nc) }
 	if x.s.conns.addCaller(nc, c) {
 		defer x.s.conns.removeCaller(nc, c)
@@ -281,7 +286,8 @@ func (x *exchange) gateway(nc net.Conn) {
 	if x.r.ContentLength != 0 {
 		x.expectBody()
 	}
-	x.s.o.Etcd.ServeJSON(gatewayResponse{x.w, x}, x.r, c, func(limit int) ([]byte, error) {
+	x.s.o.Etcd.ServeJSON(gatewayResponse{x.w, x}, x.r, c, func(table string, limit int) ([]byte, error) {
+		x.param = table
 		body, err := x.body(limit, "the request")
 		switch api.CodeOf(err) {
 		case "": // net/http notices a disconnect only after the end of the body

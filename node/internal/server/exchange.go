@@ -15,6 +15,8 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/internal/answer"
+	"tidal/node/internal/kv"
 )
 
 const (
@@ -47,9 +49,12 @@ type exchange struct {
 	route, method string // for the event
 	status        int
 	code          api.Code
-	bodyRead      bool  // the request's body was read to its end
-	wrote         bool  // the response has begun
-	held          int64 // bytes reserved in the body budget
+	bodyRead      bool // the request's body was read to its end
+	wrote         bool // the response has begun
+
+	held   kv.Body        // of the request
+	claim  *answer.Claim  // of the response; nil unless that may be large
+	client *answer.Client // nil until a claim needs it
 }
 
 // finish turns a panic into an error response, and reports the request to Options.Observe.
@@ -147,7 +152,7 @@ func (x *exchange) discardBody() {
 	if x.r.Body == nil || x.r.ContentLength == 0 || x.bodyRead {
 		return
 	}
-	if len(x.r.Header["Expect"]) > 0 && x.held == 0 { // the client waits for 100 Continue
+	if len(x.r.Header["Expect"]) > 0 && x.held.Held() == 0 { // the client waits for 100 Continue
 		return
 	}
 	_ = http.NewResponseController(x.w).SetReadDeadline(time.Now().Add(discardFor))
@@ -174,7 +179,7 @@ func (x *exchange) write(status int, contentType string, body []byte) {
 	if x.r.Method == http.MethodHead {
 		return
 	}
-	x.send(body)
+	_ = x.send(body) // the client has disconnected or timed out, so it cannot be told
 }
 
 // writeHeader sends the status line and the headers.

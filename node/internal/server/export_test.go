@@ -30,18 +30,15 @@ func (s *Server) Needs() map[string]string {
 // BoundBodies sets the limit of the body budget.
 func (s *Server) BoundBodies(bytes int64) { s.bodies.Limit = bytes }
 
-// BoundStalled sets the limit of the budget of slow watchers.
-func (s *Server) BoundStalled(bytes int64) { s.stalled.Limit = bytes }
-
-// Stalled returns the bytes that are charged to it.
-func (s *Server) Stalled() int64 { return s.stalled.Held() }
+// BoundUnsent sets the limit of the small replies that all streams have queued.
+func (s *Server) BoundUnsent(bytes int64) { s.maxUnsent = bytes }
 
 // Kept returns the total capacity of the streams' write buffers.
 func (s *Server) Kept() (bytes int) {
 	for _, nc := range s.connsWhere(func(entry *conn) bool { return entry.stream != nil }) {
 		st := s.conns.open[nc].stream
 		st.out.Lock()
-		bytes += cap(st.out.buf) + cap(st.out.spare)
+		bytes += cap(st.out.queued.bytes) + cap(st.out.spare)
 		st.out.Unlock()
 	}
 	return bytes

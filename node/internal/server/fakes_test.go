@@ -18,6 +18,7 @@ import (
 	"testing"
 
 	"tidal/node/api"
+	"tidal/node/internal/answer"
 	"tidal/node/internal/kv"
 	"tidal/node/internal/server"
 	"tidal/node/internal/wire"
@@ -96,6 +97,9 @@ func (b *backend) Do(ctx context.Context, req *api.Request) (*api.Response, erro
 	}
 	if req.Born.Index == 0 && b.born.Index != 0 {
 		req.Born = b.born
+	}
+	if err := answer.From(ctx).Await(ctx, len(b.resp.Value)); err != nil {
+		return nil, err
 	}
 	resp := b.resp
 	return &resp, nil

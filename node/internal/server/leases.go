@@ -7,6 +7,7 @@ import (
 	"unicode/utf8"
 
 	"tidal/node/api"
+	"tidal/node/internal/answer"
 	"tidal/node/internal/history"
 	"tidal/node/internal/kv"
 )
@@ -95,7 +96,7 @@ func (x *exchange) listLeases() error {
 	}
 	ctx, cancel := x.rowContext()
 	defer cancel()
-	a, err := x.s.o.Rows.Leases(ctx, c)
+	a, err := x.s.o.Rows.Leases(x.claiming(ctx, c.Table), c)
 	if err != nil {
 		return err
 	}
@@ -126,7 +127,7 @@ func (x *exchange) leaseRequest(op api.Op) error {
 	case api.OpRenew:
 		a, err = x.s.o.Rows.Renew(ctx, c, id)
 	default:
-		a, err = x.s.o.Rows.Lease(ctx, c, id, true)
+		a, err = x.s.o.Rows.Lease(x.claiming(ctx, c.Table), c, id, true)
 	}
 	if err != nil {
 		return err
@@ -137,7 +138,9 @@ func (x *exchange) leaseRequest(op api.Op) error {
 			Message: "table " + c.Table + " has no lease " + api.LeaseID(id).String() + ": it has expired, was revoked, or was never granted",
 		}
 	}
-	return x.json(http.StatusOK, leaseOf(&a.Leases[0]))
+	lease := leaseOf(&a.Leases[0])
+	x.largeJSON(func(out *answer.Writer) { writeLease(out, &lease) })
+	return nil
 }
 
 func (x *exchange) leasePath() (kv.Caller, history.LeaseID, error) {
@@ -175,11 +178,12 @@ func (x *exchange) listLocks() error {
 	}
 	ctx, cancel := x.rowContext()
 	defer cancel()
-	list, err := x.s.o.Rows.Locks(ctx, c)
+	list, err := x.s.o.Rows.Locks(x.claiming(ctx, c.Table), c)
 	if err != nil {
 		return err
 	}
-	return x.json(http.StatusOK, list)
+	x.largeJSON(func(out *answer.Writer) { writeLockList(out, &list) })
+	return nil
 }
 
 // rowContext returns the context of a request whose only time limits are the client's and the router's.

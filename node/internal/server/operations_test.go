@@ -14,12 +14,12 @@ type operation struct {
 	takes   []string // parameters by name, see parameters
 	body    any      // of the request: a value of its type; nil: none
 	empty   bool     // the body may be missing
-	answers map[int]answer
+	answers map[int]success
 	codes   []api.Code
 }
 
-// answer is a status that is no error.
-type answer struct {
+// success is a status that is no error.
+type success struct {
 	does string
 	body any      // a value of its type, or the media type of something else; nil: none
 	has  []string // headers, see headerTexts
@@ -35,13 +35,13 @@ type batchBody struct{}
 type watchBody struct{}
 
 // ok is the answer of most routes.
-func ok(does string, body any, has ...string) map[int]answer {
-	return map[int]answer{http.StatusOK: {does, body, has}}
+func ok(does string, body any, has ...string) map[int]success {
+	return map[int]success{http.StatusOK: {does, body, has}}
 }
 
 // done is an answer without a body.
-func done(does string, has ...string) map[int]answer {
-	return map[int]answer{http.StatusNoContent: {does, nil, has}}
+func done(does string, has ...string) map[int]success {
+	return map[int]success{http.StatusNoContent: {does, nil, has}}
 }
 
 // routing returns the error codes of requests that wait for a table's owner.
@@ -77,12 +77,12 @@ func rowOperations() map[string]operation {
 	read := []string{"table", "key", "consistency", api.HeaderTimeout, "If-None-Match"}
 	write := []string{"table", "key", api.HeaderTimeout, "If-Match", "If-None-Match (write)", api.HeaderIdempotency, api.HeaderPosition}
 	shown := []string{"ETag", api.HeaderOwner, api.HeaderLag, api.HeaderPosition}
-	same := answer{"the row still has that version", nil, shown}
+	same := success{"the row still has that version", nil, shown}
 	return map[string]operation{
-		"GET " + one: {does: "Reads a row.", takes: read, codes: routing(api.CodeRowNotFound), answers: map[int]answer{
+		"GET " + one: {does: "Reads a row.", takes: read, codes: routing(api.CodeRowNotFound), answers: map[int]success{
 			200: {"the value, byte for byte", raw("application/octet-stream"), shown}, 304: same,
 		}},
-		"HEAD " + one: {does: "Reads a row without its value.", takes: read, codes: routing(api.CodeRowNotFound), answers: map[int]answer{
+		"HEAD " + one: {does: "Reads a row without its value.", takes: read, codes: routing(api.CodeRowNotFound), answers: map[int]success{
 			200: {"there is such a row", nil, shown}, 304: same,
 		}},
 		"PUT " + one: {
@@ -138,7 +138,7 @@ func historyOperations() map[string]operation {
 		},
 		"POST " + table + "/leases": {
 			does: "Grants a lease.", takes: write, body: api.LeaseSettings{}, codes: writing(api.CodeNoHistory, api.CodeLeaseExists),
-			answers: map[int]answer{201: {"the lease", api.TableLease{}, []string{"Location", api.HeaderOwner, api.HeaderPosition}}},
+			answers: map[int]success{201: {"the lease", api.TableLease{}, []string{"Location", api.HeaderOwner, api.HeaderPosition}}},
 		},
 		"GET " + lease: {
 			does: "Describes a lease, with the keys of its rows.", takes: one,
@@ -168,7 +168,7 @@ func tableOperations() map[string]operation {
 		},
 		"PUT " + one: {
 			does: "Creates a table.", takes: []string{"table", api.HeaderTimeout}, body: api.TableSettings{}, empty: true,
-			answers: map[int]answer{200: {"the table already exists with these settings", api.Table{}, nil}, 201: {"the table was created", api.Table{}, []string{"Location"}}},
+			answers: map[int]success{200: {"the table already exists with these settings", api.Table{}, nil}, 201: {"the table was created", api.Table{}, []string{"Location"}}},
 			codes:   metadata(api.CodeTableExists, api.CodeNotEnoughNodes, api.CodeConflict, api.CodeTooLarge),
 		},
 		"DELETE " + one: {
@@ -177,7 +177,7 @@ func tableOperations() map[string]operation {
 		},
 		"POST " + one + "/replicas": {
 			does: "Moves a replica from one node to another.", takes: []string{"table", api.HeaderTimeout}, body: api.Move{},
-			answers: map[int]answer{202: {"the move is committed", api.Table{}, nil}},
+			answers: map[int]success{202: {"the move is committed", api.Table{}, nil}},
 			codes:   metadata(api.CodeTableNotFound, api.CodeNodeNotFound, api.CodeConflict, api.CodeNotEnoughNodes, api.CodeTooLarge),
 		},
 		"POST " + one + "/load/begin": {
@@ -220,7 +220,7 @@ func tableOperations() map[string]operation {
 
 func stateOperations() map[string]operation {
 	health := func(does string) operation {
-		return operation{does: does, answers: map[int]answer{200: {"yes", api.Health{}, nil}, 503: {"the probe fails, with reasons", api.Health{}, nil}}}
+		return operation{does: does, answers: map[int]success{200: {"yes", api.Health{}, nil}, 503: {"the probe fails, with reasons", api.Health{}, nil}}}
 	}
 	return map[string]operation{
 		"GET /health":         health("Reports whether the node is ready for traffic."),
@@ -289,9 +289,9 @@ func stateOperations() map[string]operation {
 		"GET /metrics": {does: "The metrics of the node.", answers: ok("Prometheus text", raw("text/plain"), "Vary")},
 		"GET /v1/stream": {
 			does:    "Turns the connection into a stream of frames with requests for rows.",
-			answers: map[int]answer{101: {"the connection is a stream from now on", nil, nil}}, codes: []api.Code{api.CodeNotReady},
+			answers: map[int]success{101: {"the connection is a stream from now on", nil, nil}}, codes: []api.Code{api.CodeNotReady},
 		},
-		"GET /internal/peer":                {does: "Upgrades to the peer protocol; not for clients.", answers: map[int]answer{101: {"the connection is upgraded", nil, nil}, 426: {"the request lacks the upgrade", raw("text/plain"), []string{"Upgrade", "X-Content-Type-Options"}}}},
+		"GET /internal/peer":                {does: "Upgrades to the peer protocol; not for clients.", answers: map[int]success{101: {"the connection is upgraded", nil, nil}, 426: {"the request lacks the upgrade", raw("text/plain"), []string{"Upgrade", "X-Content-Type-Options"}}}},
 		"GET /v1/certs/revoked":             {does: "Lists the certificates that the cluster refuses.", answers: ok("them", api.RevocationList{})},
 		"POST /v1/certs/revoked":            {does: "Revokes a certificate or a key permanently.", takes: []string{api.HeaderTimeout}, body: api.Revocation{}, answers: done("the certificate is revoked"), codes: metadata(api.CodeConflict, api.CodeTooLarge)},
 		"PUT /v1/node/certs":                {does: "Gives this node a new trust bundle or certificate.", body: api.Delivery{}, answers: ok("the certificates in use", api.Certificates{}), codes: []api.Code{api.CodeConflict, api.CodeTooLarge}},
@@ -299,7 +299,7 @@ func stateOperations() map[string]operation {
 		"PUT /v1/certs/trust":               {does: "Publishes a trust record, which makes certificates automatic.", takes: []string{api.HeaderTimeout}, body: api.SignedTrust{}, answers: done("the record is stored"), codes: metadata(api.CodeConflict, api.CodeTooLarge)},
 		"GET /v1/certs/keys/{fingerprint}":  {does: "Returns a current certificate for an enrolled key.", takes: []string{"relay"}, answers: ok("the certificate", api.Renewal{}), codes: []api.Code{api.CodeNotFound, api.CodeForbidden, api.CodeConflict, api.CodeNotReady, api.CodeTooMany}},
 		"POST /v1/certs/enrol":              {does: "Binds a token to a key.", takes: []string{api.HeaderTimeout}, body: api.Redemption{}, answers: done("the key is enrolled"), codes: metadata(api.CodeForbidden, api.CodeConflict, api.CodeTooLarge)},
-		"POST /v1/certs/tokens":             {does: "Creates a token.", takes: []string{api.HeaderTimeout}, body: api.TokenOrder{}, answers: map[int]answer{http.StatusCreated: {"the token", api.Token{}, nil}}, codes: metadata(api.CodeConflict, api.CodeTooLarge)},
+		"POST /v1/certs/tokens":             {does: "Creates a token.", takes: []string{api.HeaderTimeout}, body: api.TokenOrder{}, answers: map[int]success{http.StatusCreated: {"the token", api.Token{}, nil}}, codes: metadata(api.CodeConflict, api.CodeTooLarge)},
 		"GET /v1/certs/registry":            {does: "Lists the issuers, the enrolled keys and the open tokens.", answers: ok("them", api.Registry{})},
 		"POST /v1/certs/registry":           {does: "Enrols a key without a token.", takes: []string{api.HeaderTimeout}, body: api.Enrolment{}, answers: done("the key is enrolled, or was skipped"), codes: metadata(api.CodeConflict, api.CodeTooLarge)},
 		"DELETE /v1/certs/registry/{entry}": {does: "Withdraws a token, or revokes an enrolled key.", takes: []string{api.HeaderTimeout}, answers: done("the entry is gone"), codes: metadata(api.CodeConflict)},
@@ -338,7 +338,7 @@ func nodeOperations() map[string]operation {
 		o.body, o.empty = api.NodeOrder{}, true
 		o.answers = ok("its report", api.NodeReport{})
 		if action == "restart" {
-			o.answers = map[int]answer{202: {"its report; it restarts", api.NodeReport{}, nil}}
+			o.answers = map[int]success{202: {"its report; it restarts", api.NodeReport{}, nil}}
 		}
 		o.codes = append(o.codes, api.CodeStaleEpoch, api.CodeRollNotFound, api.CodeNotReady, api.CodeTooLarge)
 		what := o.does
@@ -358,7 +358,7 @@ func rollOperations() map[string]operation {
 		"GET /v1/rolls/{roll}": {does: "Shows a roll.", takes: []string{"roll", api.HeaderTimeout}, answers: ok("the roll", api.Roll{}), codes: metadata(api.CodeRollNotFound)},
 		"POST /v1/rolls": {
 			does: "Starts a roll, with the lock.", takes: []string{api.HeaderTimeout}, body: api.RollChange{}, empty: true,
-			answers: map[int]answer{201: {"it runs", api.Roll{}, nil}}, codes: metadata(api.CodeRollLocked, api.CodeTooLarge),
+			answers: map[int]success{201: {"it runs", api.Roll{}, nil}}, codes: metadata(api.CodeRollLocked, api.CodeTooLarge),
 		},
 	}
 	for action, does := range map[string]string{

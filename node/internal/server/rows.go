@@ -17,7 +17,7 @@ func (x *exchange) readRow(op api.Op) error {
 	if err != nil {
 		return err
 	}
-	resp, err := x.s.o.Rows.Do(x.r.Context(), req, "")
+	resp, err := x.s.o.Rows.Do(x.claiming(x.r.Context(), req.Table), req, "")
 	if err != nil {
 		return err
 	}
@@ -35,9 +35,6 @@ func (x *exchange) readRow(op api.Op) error {
 		return nil
 	}
 	if op == api.OpGet {
-		if err := x.reserve(len(resp.Value)); err != nil {
-			return err
-		}
 		x.write(http.StatusOK, "application/octet-stream", resp.Value)
 		return nil
 	}

@@ -31,10 +31,11 @@ func (x *exchange) listRows() error {
 	var page api.Page
 	var resp *api.Response
 	var count int64
+	ctx := x.claiming(x.r.Context(), req.Table)
 	if q.Has("at") || o.Count {
-		resp, count, err = x.s.o.Rows.ScanAt(x.r.Context(), req, o)
+		resp, count, err = x.s.o.Rows.ScanAt(ctx, req, o)
 	} else {
-		resp, err = x.s.o.Rows.Do(x.r.Context(), req, "")
+		resp, err = x.s.o.Rows.Do(ctx, req, "")
 	}
 	if err != nil {
 		return err
@@ -107,9 +108,7 @@ func (x *exchange) page(p *api.Page) error {
 	if !utf8.ValidString(p.Next) {
 		p.NextBase64 = []byte(p.Next)
 	}
-	if err := x.reserve(size); err != nil {
-		return err
-	}
+	x.claim.Encode(x.r.Context(), size)
 	var body bytes.Buffer
 	body.Grow(size)
 	e := json.NewEncoder(&body)

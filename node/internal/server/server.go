@@ -104,7 +104,8 @@ type Server struct {
 	conns        conns
 	open         openLimit
 	bodies       *kv.Budget
-	stalled      kv.Budget // changes that slow watchers have not read
+	unsent       atomic.Int64 // bytes of the small replies that streams have queued
+	maxUnsent    int64
 	nodeHeader   []string
 	draining     atomic.Bool
 	drainStarted chan struct{} // closed by Draining
@@ -125,7 +126,7 @@ func New(o Options) *Server {
 
 func newServer(node string, log *slog.Logger) *Server {
 	s := &Server{log: log, nodeHeader: []string{node}, started: time.Now(), drainStarted: make(chan struct{})}
-	s.stalled.Limit = maxStalled
+	s.maxUnsent = maxUnsent
 	s.conns.open = map[net.Conn]*conn{}
 	return s
 }

@@ -9,22 +9,19 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"runtime"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/internal/kv"
 	"tidal/node/internal/wire"
 )
 
 const (
-	streamCalls    = 1024            // in flight on a stream
-	streamIdle     = 2 * time.Minute // idle time after which a stream closes
-	streamWrite    = 30 * time.Second
-	streamQueue    = 1 << 20              // queued output bytes above which senders block
-	streamSpare    = bodyChunk            // largest write buffer that is kept for reuse
+	streamCalls    = 1024                 // in flight on a stream
+	streamIdle     = 2 * time.Minute      // idle time after which a stream closes
 	streamFrame    = api.MaxBatch + 8<<10 // largest frame from a client
 	maxIdleWorkers = 16                   // idle goroutines kept per stream
 )
@@ -48,14 +45,7 @@ type stream struct {
 	sentGoAway atomic.Bool  // the client was asked to reconnect
 	ending     atomic.Bool  // accept no further calls
 
-	out struct {
-		sync.Mutex
-		changed sync.Cond // signalled when buf shrinks, the stream closes, or the writer finishes
-		buf     []byte    // queued output
-		spare   []byte
-		writing bool
-		closed  bool
-	}
+	out output
 }
 
 // stream turns the connection into a stream of frames, and serves it until it ends.
@@ -87,7 +77,8 @@ func (x *exchange) stream() error {
 		br: bufio.NewReaderSize(io.MultiReader(bytes.NewReader(bytes.Clone(ahead)), conn), bodyChunk),
 	}
 	st.out.changed.L = &st.out.Mutex
-	st.out.buf = st.charge(upgradeResponse(x.s.o.Node)) // must precede all frames
+	st.out.client = clientOf(conn)
+	st.queueLocked(upgradeResponse(x.s.o.Node), nil) // must precede all frames; no other goroutine knows the stream
 	st.expires = expiry(x.r.TLS)
 	ctx, cancel := context.WithCancelCause(x.r.Context())
 	st.cancel = cancel
@@ -104,7 +95,7 @@ func (x *exchange) stream() error {
 func (st *stream) run(ctx context.Context) {
 	stop := context.AfterFunc(ctx, st.close)
 	defer stop()
-	err := st.push(nil)       // sends the upgrade response
+	err := st.push(nil, nil)  // sends the upgrade response
 	if st.s.draining.Load() { // draining may have begun before the stream was tracked
 		st.goAway()
 	}
@@ -127,21 +118,6 @@ func (st *stream) run(ctx context.Context) {
 func upgradeResponse(node string) []byte {
 	return fmt.Appendf(nil, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: %s\r\n%s: %s\r\n\r\n",
 		wire.ClientProtocol, api.HeaderNode, node)
-}
-
-// close ends the stream; it may be called more than once.
-func (st *stream) close() {
-	st.out.Lock()
-	defer st.out.Unlock()
-	st.closeLocked()
-}
-
-func (st *stream) closeLocked() {
-	st.out.closed = true
-	st.s.bodies.Release(int64(len(st.out.buf))) // the queued output is dropped
-	st.out.buf = nil
-	st.out.changed.Broadcast()
-	_ = rawConn(st.conn).Close() // it may be closed already
 }
 
 // end closes the stream after the replies to its pending calls.
@@ -179,12 +155,13 @@ func (st *stream) goAway() {
 	if st.sentGoAway.Swap(true) {
 		return
 	}
-	_ = st.push(wire.AppendFrame(nil, wire.FrameRenew, nil)) // fails only on a closed stream
+	_ = st.push(wire.AppendFrame(nil, wire.FrameRenew, nil), nil) // fails only on a closed stream
 }
 
 // read processes frames until an error, which it returns.
 func (st *stream) read(ctx context.Context) error {
 	for {
+		st.awaitOutput()
 		// streamIdle applies between frames; frameReader sets the deadlines within a frame.
 		if st.br.Buffered() < wire.FrameHeader {
 			if err := st.setReadTimeout(streamIdle); err != nil {
@@ -196,7 +173,7 @@ func (st *stream) read(ctx context.Context) error {
 		}
 		p := frameReader{st: st}
 		kind, payload, err := wire.ReadFrame(&p, streamFrame)
-		st.s.bodies.Release(p.held)
+		p.held.Release()
 		if err != nil {
 			return err
 		}
@@ -208,7 +185,7 @@ func (st *stream) read(ctx context.Context) error {
 			}
 			st.dispatch(ctx, c)
 		case wire.FramePing:
-			if err := st.push(wire.AppendFrame(nil, wire.FramePong, nil)); err != nil {
+			if err := st.push(wire.AppendFrame(nil, wire.FramePong, nil), nil); err != nil {
 				return err
 			}
 		default:
@@ -223,17 +200,19 @@ type frameReader struct {
 	st          *stream
 	mark        int // bytes since the last deadline
 	deadlineSet bool
-	held        int64
+	held        kv.Body
 }
 
 // Read implements io.Reader.
 func (p *frameReader) Read(b []byte) (int, error) {
 	if p.st.br.Buffered() == 0 && (!p.deadlineSet || p.mark >= bodyChunk) {
 		if p.mark > 0 {
-			if err := p.st.s.bodies.Reserve(int64(p.mark)); err != nil {
+			if p.held.Held() == 0 {
+				p.held = p.st.s.bodies.For("client/" + p.st.principal.Name)
+			}
+			if err := p.held.Reserve(p.mark); err != nil {
 				return 0, err // no reply is possible before the call id is decoded
 			}
-			p.held += int64(p.mark)
 		}
 		p.deadlineSet, p.mark = true, 0
 		if err := p.st.setReadTimeout(bodyTimeout); err != nil {
@@ -256,7 +235,7 @@ func (st *stream) dispatch(ctx context.Context, c wire.Call) {
 			Code:       api.CodeTooMany,
 			Message:    fmt.Sprintf("a stream has at most %d requests under way", streamCalls),
 			RetryAfter: time.Second,
-		})
+		}, nil)
 		st.done()
 		return
 	}
@@ -286,77 +265,4 @@ func (st *stream) worker(ctx context.Context, c wire.Call) {
 	}
 }
 
-// push queues a frame, and blocks while the queue is full. If no other goroutine is writing, it
-// writes until the queue is empty. Its callers serve only this client, so a dedicated writer would
-// just add a context switch.
-func (st *stream) push(frame []byte) error {
-	o := &st.out
-	o.Lock()
-	defer o.Unlock()
-	for len(o.buf) > streamQueue && !o.closed {
-		o.changed.Wait()
-	}
-	if o.closed {
-		return errStreamEnded
-	}
-	o.buf = append(o.buf, st.charge(frame)...)
-	if o.writing {
-		return nil // the current writer sends the frame
-	}
-	o.writing = true
-	o.Unlock()
-	runtime.Gosched() // let runnable workers add replies to the same write
-	o.Lock()
-	for len(o.buf) > 0 && !o.closed {
-		b := o.buf
-		o.buf = o.spare
-		o.Unlock()
-		err := st.write(b)
-		st.s.bodies.Release(int64(len(b)))
-		o.Lock()
-		if o.spare = b[:0]; cap(b) > streamSpare {
-			o.spare = nil
-		}
-		if err != nil {
-			st.closeLocked() // also stops the reader
-		}
-		o.changed.Broadcast()
-	}
-	o.writing = false
-	o.changed.Broadcast()
-	return nil
-}
-
-// flush waits for the current writer. That may be goAway, with replies in its buffer.
-func (st *stream) flush() {
-	o := &st.out
-	o.Lock()
-	defer o.Unlock()
-	for o.writing && !o.closed {
-		o.changed.Wait()
-	}
-}
-
-// charge adds queued output to the body budget. It never fails: an exceeded budget refuses new
-// requests instead.
-func (st *stream) charge(b []byte) []byte {
-	st.s.bodies.Charge(int64(len(b)))
-	return b
-}
-
 var errStreamEnded = errors.New("the stream has ended")
-
-// write writes b in chunks with a deadline each.
-func (st *stream) write(b []byte) error {
-	for len(b) > 0 {
-		n := min(len(b), bodyChunk)
-		if err := st.conn.SetWriteDeadline(time.Now().Add(streamWrite)); err != nil {
-			return err
-		}
-		if _, err := st.conn.Write(b[:n]); err != nil {
-			return err
-		}
-		b = b[n:]
-	}
-	return nil
-}

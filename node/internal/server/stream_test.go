@@ -287,8 +287,9 @@ func TestStreamLimitsCallsAndMemory(t *testing.T) {
 		if _, e := s.do(q); e != nil {
 			t.Error(e)
 		}
-		synctest.Wait() // a call's bytes are released after its reply
-		g.resp.Value = make([]byte, 1<<20+1)
+		synctest.Wait()            // a call's bytes are released after its reply
+		q.Value = q.Value[:60<<10] // it arrives at once
+		g.BoundBodies(50 << 10)
 		if _, e := s.do(q); e == nil || e.Code != api.CodeTooMany {
 			t.Errorf("past the bound: %v", e)
 		}

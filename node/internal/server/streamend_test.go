@@ -126,28 +126,30 @@ func cutShort(t *testing.T) {
 	}
 }
 
-// Replies count against the body budget until they are read or dropped.
-// Their queue time is not part of a call's latency.
-func TestQueuedRepliesCountAgainstBodyBudget(t *testing.T) {
+// Replies hold their room until they are read or dropped. Their queue time is not part of a call's latency.
+func TestQueuedRepliesHoldRoomAndStopFurtherCalls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newFixture(t)
-		g.BoundBodies(4 << 20)
 		g.resp.Value = make([]byte, api.MaxValue)
 		dial := g.many(t, nil)
 		conn, br := dial()
 		s := openStream(t, conn, br)
-		for range 3 {
-			s.send(rowReq(api.OpGet), 0)
-			synctest.Wait()
-		}
+		go func() {
+			for range 10 {
+				s.send(rowReq(api.OpGet), 0)
+				<-time.After(time.Millisecond)
+			}
+		}()
 		<-time.After(time.Second)
-		for id := uint64(1); id <= 3; id++ {
-			r := s.reply()
-			if refused := r.Err != nil && r.Err.Code == api.CodeTooMany; r.ID != id || refused != (id == 3) {
+		if n := g.Answers().Bytes; n < 2*api.MaxValue || n > 3*api.MaxValue {
+			t.Errorf("the replies hold %d bytes", n)
+		}
+		for range 10 {
+			if r := s.reply(); r.Err != nil {
 				t.Errorf("call %d: %v", r.ID, r.Err)
 			}
 		}
-		synctest.Wait()
+		<-time.After(time.Second)
 		if n := g.Bodies(); n != 0 {
 			t.Errorf("%d bytes are held after all was read", n)
 		}
@@ -164,6 +166,27 @@ func TestQueuedRepliesCountAgainstBodyBudget(t *testing.T) {
 		synctest.Wait()
 		if n := g.Bodies(); n != 0 {
 			t.Errorf("%d bytes are held after the client left", n)
+		}
+	})
+}
+
+func TestStreamWithManyUnreadSmallRepliesIsClosedOnlyBeyondTheirLimit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newFixture(t)
+		g.BoundUnsent(300 << 10)
+		g.resp.Value = make([]byte, 4000)
+		dial := g.many(t, nil)
+		for range 2 {
+			conn, br := dial()
+			s := openStream(t, conn, br)
+			for over, i := false, 0; i < 50 && !over; i++ {
+				over = g.Bodies() > 300<<10
+				s.send(rowReq(api.OpGet), 0)
+				synctest.Wait()
+			}
+		}
+		if synctest.Wait(); g.Connections() != 1 || g.Bodies() < 200_000 || g.Bodies() > 300<<10 {
+			t.Errorf("%d connections hold %d bytes", g.Connections(), g.Bodies())
 		}
 	})
 }

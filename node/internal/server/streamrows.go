@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/internal/answer"
+	"tidal/node/internal/kv"
 	"tidal/node/internal/wire"
 )
 
@@ -17,7 +19,8 @@ type rowCall struct {
 	st    *stream
 	start time.Time
 	event Event
-	held  int64
+	held  kv.Body       // of the request
+	claim *answer.Claim // of the reply; nil unless that may be large
 }
 
 // answer serves a call and replies to it. A call that is malformed ends the stream.
@@ -40,17 +43,19 @@ func (st *stream) answer(ctx context.Context, c *wire.Call) {
 		a.event.Status, a.event.Cut = statusClientLeft, cancelledByNode(ctx)
 		st.close()
 	default:
-		a.event.Cut = st.reply(c.ID, payload, a.refusal(ctx, err)) != nil && cancelledByNode(ctx)
+		a.event.Cut = st.reply(c.ID, payload, a.refusal(ctx, err), a.claim) != nil && cancelledByNode(ctx)
 	}
-	st.s.bodies.Release(a.held)
+	a.held.Release()
+	a.claim.Release()
 	st.s.observeRow(a.event)
 }
 
-// reply queues the reply to a call. It fails only on a closed stream.
-func (st *stream) reply(id uint64, payload []byte, e *api.Error) error {
+// reply queues the reply to a call, and takes over the room of its claim. It fails only on a closed stream.
+func (st *stream) reply(id uint64, payload []byte, e *api.Error, claim *answer.Claim) error {
 	b := make([]byte, wire.FrameHeader, wire.FrameHeader+16+len(payload))
 	b = wire.AppendReply(b, wire.Reply{ID: id, Payload: payload, Err: e})
-	return st.push(wire.FinishFrame(b, wire.FrameReply))
+	claim.Rest()
+	return st.push(wire.FinishFrame(b, wire.FrameReply), claim.Detach())
 }
 
 // refusal converts err for the client and records it in the event. It returns nil for nil.
@@ -95,6 +100,10 @@ func (a *rowCall) serve(ctx context.Context, c *wire.Call) (payload []byte, err 
 	if c.Timeout > 0 {
 		req.Deadline = a.start.Add(c.Timeout)
 	}
+	if !req.Op.Writes() {
+		a.claim = a.st.s.o.Rows.Answers().Claim(req.Table)
+		ctx = answer.With(ctx, a.claim)
+	}
 	resp, err := a.st.s.o.Rows.Do(ctx, req, q.Idem)
 	if err != nil {
 		return nil, err
@@ -105,9 +114,6 @@ func (a *rowCall) serve(ctx context.Context, c *wire.Call) (payload []byte, err 
 		a.event.Status = http.StatusNoContent
 	case !resp.Found:
 		a.event.Status, a.event.Code = http.StatusNotFound, api.CodeRowNotFound
-	}
-	if err = a.reserve(len(resp.Value)); err != nil {
-		return nil, err
 	}
 	return wire.AppendClientResponse(nil, &wire.ClientResponse{Response: *resp, Position: committedPosition(req, resp)}), nil
 }
@@ -136,7 +142,8 @@ func (a *rowCall) admit(q *wire.ClientRequest) error {
 		return errExpired()
 	}
 	q.Principal = a.st.principal
-	return a.reserve(len(q.Value))
+	a.held = a.st.s.bodies.For(q.Table)
+	return a.held.Reserve(len(q.Value))
 }
 
 // parseBatch replaces the lines in a batch's value by their changes.
@@ -146,18 +153,9 @@ func (a *rowCall) parseBatch(req *api.Request) (err error) {
 	if err = a.st.s.o.Rows.Check(req); err != nil {
 		return err
 	}
-	if err = a.reserve(api.ParseBytes(lines)); err != nil {
+	if err = a.held.Reserve(api.ParseBytes(lines)); err != nil {
 		return err
 	}
 	req.Changes, err = api.ParseChanges(lines, 1)
 	return err
-}
-
-// reserve charges n bytes to the body budget until the call is answered.
-func (a *rowCall) reserve(n int) error {
-	if err := a.st.s.bodies.Reserve(int64(n)); err != nil {
-		return err
-	}
-	a.held += int64(n)
-	return nil
 }

@@ -4,6 +4,7 @@ import (
 	"net/http"
 
 	"tidal/node/api"
+	"tidal/node/internal/answer"
 	"tidal/node/internal/kv"
 )
 
@@ -28,20 +29,8 @@ func (x *exchange) postTxn() error {
 	if err != nil {
 		return err
 	}
-	size := 0
-	for _, r := range result.Results {
-		for i := range r.Rows {
-			size += 3*len(r.Rows[i].Value) + len(r.Rows[i].Key) + rowBytes
-		}
-	}
-	// A refusal would tell the client that a write had no effect.
-	if req.Op.Writes() {
-		x.s.bodies.Charge(int64(size))
-		x.held += int64(size)
-	} else if err = x.reserve(size); err != nil {
-		return err
-	}
-	return x.json(http.StatusOK, result)
+	x.largeJSON(func(out *answer.Writer) { writeTxnResult(out, &result) })
+	return nil
 }
 
 // deleteRows answers a delete by prefix.
@@ -70,7 +59,7 @@ func (x *exchange) transact(req *api.Request, t api.Txn) (api.TxnResult, error) 
 	if err != nil {
 		return api.TxnResult{}, err
 	}
-	result, resp, err := x.s.o.Rows.Transact(x.r.Context(), req, t, key)
+	result, resp, err := x.s.o.Rows.Transact(x.claiming(x.r.Context(), req.Table), req, t, key)
 	if err == nil {
 		x.setWriteSource(req, resp)
 	}

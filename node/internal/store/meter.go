@@ -7,8 +7,8 @@ const rowBytes = 1 << 10
 // each KiB. It may block. Its error ends the work: reads and Commit return it.
 type Meter func(rows int) error
 
-// spend reports one key with so many bytes. A nil Meter counts nothing.
-func (m Meter) spend(bytes int) error {
+// Spend reports one key with so many bytes. A nil Meter counts nothing.
+func (m Meter) Spend(bytes int) error {
 	if m == nil {
 		return nil
 	}
@@ -24,7 +24,7 @@ func (v *View) SetMeter(m Meter) { v.meter = m }
 // spend reports one key to the batch's meter, and whether the batch is still usable.
 func (b *Batch) spend(bytes int) bool {
 	if b.err == nil {
-		b.err = b.meter.spend(bytes)
+		b.err = b.meter.Spend(bytes)
 	}
 	return b.err == nil
 }
@@ -40,7 +40,7 @@ func (v *View) moved(valid bool) bool {
 		bytes = len(v.it.Key()) + value.Len()
 	}
 	if v.err == nil {
-		v.err = v.meter.spend(bytes)
+		v.err = v.meter.Spend(bytes)
 	}
 	return valid && v.err == nil
 }

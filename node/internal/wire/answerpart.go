@@ -1,5 +1,7 @@
 package wire
 
+import "math"
+
 // answerPartFormat is not a format of responses, so that a reply shows which of the two it is.
 const answerPartFormat = 0x80
 
@@ -24,4 +26,22 @@ func DecodeAnswerPart(b []byte) (AnswerPart, error) {
 	r.format("answer part format", answerPartFormat)
 	p := AnswerPart{ID: r.Array16("answer id"), Bytes: r.Uvarint("bytes")}
 	return p, r.Done()
+}
+
+// answerRoomFormat begins a reply that tells how much memory its answer takes. It needs Level4.
+const answerRoomFormat = 0x81
+
+// AppendAnswerRoom appends what precedes a response or an AnswerPart in such a reply.
+func AppendAnswerRoom(dst []byte, bytes int) []byte {
+	return AppendUvarint(append(dst, answerRoomFormat), uint64(bytes))
+}
+
+// CutAnswerRoom is the inverse of AppendAnswerRoom. bytes is 0 if the reply does not tell.
+func CutAnswerRoom(reply []byte) (bytes int, rest []byte, err error) {
+	if len(reply) == 0 || reply[0] != answerRoomFormat {
+		return 0, reply, nil
+	}
+	r := NewReader(reply[1:])
+	bytes = int(min(r.Uvarint("room"), math.MaxInt32))
+	return bytes, r.Rest(), r.Err()
 }

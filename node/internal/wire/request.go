@@ -125,10 +125,19 @@ func DecodeRequest(b []byte, now time.Time) (*api.Request, error) {
 
 // AppendResponse appends p.
 func AppendResponse(dst []byte, p *api.Response) []byte {
-	if p.Applied != (api.Position{}) {
-		dst = appendPosition(append(dst, responseApplied), p.Applied)
+	return appendResponseBody(appendApplied(dst, p), p)
+}
+
+// SplitResponse returns the bytes of AppendResponse in three pieces. The second is p.Value itself.
+func SplitResponse(p *api.Response) [][]byte {
+	return [][]byte{appendResponseHead(appendApplied(nil, p), p), p.Value, appendResponseTail(nil, p)}
+}
+
+func appendApplied(dst []byte, p *api.Response) []byte {
+	if p.Applied == (api.Position{}) {
+		return dst
 	}
-	return appendResponseBody(dst, p)
+	return appendPosition(append(dst, responseApplied), p.Applied)
 }
 
 // appendResponseBody appends p without its applied position, in the format that all releases read.
@@ -137,14 +146,23 @@ func appendResponseBody(dst []byte, p *api.Response) []byte {
 	for i := range p.Rows {
 		n += rowBytes + len(p.Rows[i].Key) + len(p.Rows[i].Value)
 	}
-	dst = append(slices.Grow(dst, n), responseFormat)
+	dst = appendResponseHead(slices.Grow(dst, n), p)
+	return appendResponseTail(append(dst, p.Value...), p)
+}
+
+// appendResponseHead appends what precedes the bytes of the value.
+func appendResponseHead(dst []byte, p *api.Response) []byte {
+	dst = append(dst, responseFormat)
 	dst = AppendBool(dst, p.Found)
 	dst = append(dst, p.Hops)
 	dst = appendPosition(dst, p.Version)
 	dst = AppendUvarint(dst, uint64(p.Size))
 	dst = AppendUvarint(dst, p.Lag)
 	dst = AppendString(dst, p.Owner)
-	dst = AppendBytes(dst, p.Value)
+	return AppendUvarint(dst, uint64(len(p.Value)))
+}
+
+func appendResponseTail(dst []byte, p *api.Response) []byte {
 	dst = AppendUvarint(dst, uint64(len(p.Rows)))
 	for i := range p.Rows {
 		row := &p.Rows[i]
