@@ -1,7 +1,13 @@
 package main
 
 import (
+	"bytes"
 	"context"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"os"
+	"slices"
 	"strings"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -24,7 +30,16 @@ func startEtcdAPI(ctx context.Context, t *trial) (etcdClient, error) {
 	if err := start(ctx, t); err != nil {
 		return nil, err
 	}
-	return dialEtcd(ctx, t)
+	c, err := dialEtcd(ctx, t)
+	if err != nil || t.store != etcd {
+		return c, err
+	}
+	// Checked before the load, so that a handicapped etcd records no figure.
+	if _, err = t.etcdWarnings(); err != nil {
+		c.close()
+		return nil, err
+	}
+	return c, nil
 }
 
 func startHistoryTable(ctx context.Context, t *trial) error {
@@ -37,7 +52,7 @@ func startHistoryTable(ctx context.Context, t *trial) error {
 }
 
 func startEtcd(_ context.Context, t *trial) error {
-	addrs, err := freePorts(2 * nodes)
+	addrs, err := freePorts(3 * nodes)
 	if err != nil {
 		return err
 	}
@@ -50,10 +65,45 @@ func startEtcd(_ context.Context, t *trial) error {
 		f, client, peer := t.nodeFiles(i), "https://"+addrs[i], "https://"+addrs[nodes+i]
 		err = t.serve(i, t.program("etcd"), "--name", name(i), "--data-dir", t.path(name(i)),
 			"--listen-client-urls", client, "--advertise-client-urls", client,
+			"--listen-client-http-urls", "https://"+addrs[2*nodes+i], // on a shared port, gRPC would go through net/http
 			"--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer, "--initial-cluster", strings.Join(members, ","),
 			"--client-cert-auth", "--trusted-ca-file", f.ca, "--cert-file", f.cert, "--key-file", f.key,
 			"--peer-client-cert-auth", "--peer-trusted-ca-file", f.ca, "--peer-cert-file", f.cert, "--peer-key-file", f.key,
 			"--tls-min-version", "TLS1.3", "--log-level", "warn")
+	}
+	return err
+}
+
+// singlePort is in etcd's warning that it serves gRPC and HTTP on one port, which slows it down.
+const singlePort = "single port"
+
+// etcdWarnings counts the messages in the members' logs, which have only warnings and errors. It fails if etcd does not
+// run at its best.
+func (t *trial) etcdWarnings() (map[string]int, error) {
+	counts := map[string]int{}
+	for i := range nodes {
+		log, err := os.ReadFile(t.path(name(i) + ".log"))
+		if err != nil {
+			return nil, err
+		}
+		for line := range bytes.Lines(log) {
+			var entry struct{ Msg string }
+			if err = json.Unmarshal(line, &entry); err != nil {
+				entry.Msg = string(bytes.TrimSpace(line))
+			}
+			if strings.Contains(entry.Msg, singlePort) {
+				return nil, fmt.Errorf("etcd does not run at its best: %s", entry.Msg)
+			}
+			counts[entry.Msg]++
+		}
+	}
+	return counts, nil
+}
+
+func (t *trial) reportEtcdWarnings() error {
+	counts, err := t.etcdWarnings()
+	for _, message := range slices.Sorted(maps.Keys(counts)) {
+		fmt.Fprintf(os.Stderr, "%s: etcd warned %d times: %s\n", t.scenario, counts[message], message)
 	}
 	return err
 }

@@ -51,7 +51,11 @@ func (t *trial) run(ctx context.Context, measure func(context.Context, *trial) e
 	if err = t.issueCertificates(ctx); err != nil {
 		return err
 	}
-	return measure(ctx, t)
+	err = measure(ctx, t)
+	if err != nil || t.store != etcd {
+		return err
+	}
+	return t.reportEtcdWarnings()
 }
 
 func name(node int) string { return fmt.Sprintf("n%d", node) }

@@ -110,15 +110,17 @@ func latenciesFrom(writes []ledgerEntry, from time.Time, span time.Duration) (al
 func TestBackupScaleMeasuresEtcdForComparison(t *testing.T) {
 	count := runs(t, "BACKUP_ROWS", 0)
 	need(t, "etcd", "etcdctl")
-	dir, ports := t.TempDir(), freePorts(t, 2)
+	dir, ports := t.TempDir(), freePorts(t, 3)
 	clients, peers, file := "http://"+ports[0], "http://"+ports[1], filepath.Join(dir, "snapshot.db")
+	gateway := "http://" + ports[2]
 	launchForeign(t, "etcd", "--data-dir", filepath.Join(dir, "data"), "--max-txn-ops", "1000", "--listen-client-urls", clients,
+		"--listen-client-http-urls", gateway,
 		"--advertise-client-urls", clients, "--listen-peer-urls", peers, "--initial-advertise-peer-urls", peers, "--initial-cluster", "default="+peers)
-	eventually(t, time.Minute, func() error { return putSmallRowsInEtcd(clients, 0, 1) })
+	eventually(t, time.Minute, func() error { return putSmallRowsInEtcd(gateway, 0, 1) })
 	var loaders errgroup.Group
 	loaders.SetLimit(2)
 	for from := 1; from < count; from += 1000 {
-		loaders.Go(func() error { return putSmallRowsInEtcd(clients, from, min(from+1000, count)) })
+		loaders.Go(func() error { return putSmallRowsInEtcd(gateway, from, min(from+1000, count)) })
 	}
 	if err := loaders.Wait(); err != nil {
 		t.Fatal(err)

@@ -37,9 +37,11 @@ func StartEtcd(t *testing.T, tr Transport, members int) *Etcd {
 func (c *Etcd) start(name, state string) {
 	c.t.Helper()
 	list := mapped(c.members, func(member string) string { return member + "=" + c.peers[member] })
+	// On a port that it shares with HTTP, etcd serves gRPC through net/http.
+	web := strings.Replace(c.url(name), c.addresses[name], Address(c.t), 1)
 	args := []string{
 		Tool(c.t, "etcd"), "--name", name, "--data-dir", filepath.Join(c.Dir, name),
-		"--listen-client-urls", c.url(name), "--advertise-client-urls", c.url(name),
+		"--listen-client-urls", c.url(name), "--advertise-client-urls", c.url(name), "--listen-client-http-urls", web,
 		"--listen-peer-urls", c.peers[name], "--initial-advertise-peer-urls", c.peers[name],
 		"--initial-cluster", strings.Join(list, ","), "--initial-cluster-state", state,
 	}
