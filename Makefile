@@ -54,7 +54,7 @@ help-long:
 	@echo '  make gap N=5            hand every table of a node over, N times, and measure how long it has no owner'
 	@echo '  make roll N=10          roll clusters of three and of five nodes under writers, N times each'
 	@echo '  make rolltrouble        operators that die or sleep, nodes that do not come back'
-	@echo '  make upgrade N=3        upgrade and roll back under writers: from 0.1.0 and 0.2.0, built from git, and N times with three and five nodes'
+	@echo '  make upgrade N=3        upgrade and roll back under writers: from each release, built from git, and N times with three and five nodes'
 	@echo '  make rotate N=5         rotate the authority, killing the command and a node in every phase, N times'
 	@echo
 	@echo 'scaling: nodes join and leave'
@@ -263,7 +263,8 @@ scalecases: .interop/tidal-0.1.0
 
 RELEASE_0.1.0 = a5fa1b1
 RELEASE_0.2.0 = fa88c48
-.interop/tidal-0.1.0 .interop/tidal-0.2.0: .interop/tidal-%:
+RELEASE_0.3.0 = 131c949
+.interop/tidal-0.1.0 .interop/tidal-0.2.0 .interop/tidal-0.3.0: .interop/tidal-%:
 	mkdir -p $@.src
 	git archive $(RELEASE_$*) | tar -x -C $@.src
 	cd $@.src && CGO_ENABLED=0 $(GO) build -buildvcs=false -ldflags '-X main.stamped=$*' -o $(CURDIR)/$@ ./cmd/tidal
@@ -292,7 +293,7 @@ roll:
 	ROLL_RUNS=$(N) ROLL_NODES=5 $(GO) test -count=1 -timeout 60m -v -run '^TestRollInPlaceRefusesNothing$$' $(PROCTEST)
 
 .PHONY: upgrade
-upgrade: .interop/tidal-0.1.0 .interop/tidal-0.2.0
+upgrade: .interop/tidal-0.1.0 .interop/tidal-0.2.0 .interop/tidal-0.3.0
 	UPGRADE_FROM='$(abspath $^)' $(GO) test -count=1 -timeout 30m -v -run '^TestUpgradeFromReleaseAndRollbackKeepData$$' $(PROCTEST)
 	UPGRADE_RUNS=$(N) $(GO) test -count=1 -timeout 60m -v -run '^TestUpgradeRollbackAndFinalizeRefuseNothing$$' $(PROCTEST)
 	UPGRADE_RUNS=$(N) UPGRADE_NODES=5 $(GO) test -count=1 -timeout 90m -v -run '^TestUpgradeRollbackAndFinalizeRefuseNothing$$' $(PROCTEST)
@@ -345,7 +346,7 @@ profiles: .interop/etcd .interop/etcdctl .interop/nats-server .interop/nats .int
 coordination: .interop/etcdctl
 	TIDAL_INTEROP=$(CURDIR)/.interop $(GO) test -count=$(N) -timeout 30m -v -run '^TestWatchesLocksAndTTLsHoldThroughRollRemovalAndKill$$' $(PROCTEST)
 
-figures: build .interop/etcd .interop/benchmark .interop/kube-apiserver .interop/nats-server .interop/tidal-0.2.0
+figures: build .interop/etcd .interop/benchmark .interop/kube-apiserver .interop/nats-server .interop/tidal-0.3.0
 	cd examples/compare && CGO_ENABLED=0 $(GO) run . -rounds $(N) $(ARGS) -tidal $(CURDIR)/bin/tidal -programs $(CURDIR)/.interop
 
 # Some key stores and databases are left out of both programs, for a shorter build.

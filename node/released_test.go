@@ -18,13 +18,14 @@ import (
 // it.
 type releasedStatus struct {
 	Answers map[string]any    // by path
+	Ranges  map[string]any    // answers of etcd's gateway, by request
 	Again   map[string]string // ETags of writes by path, with the path as Idempotency-Key and value
 	Removed []string          // former members, whose directories are in the archive too
 }
 
 // This test starts nodes on data that each release has left, of nodes that were
-// stopped and of some that were killed, which all had other addresses. They have every row,
-// table, roll and revoked certificate, know which writes were done, and take others. Removed nodes stay out.
+// stopped and of some that were killed, which all had other addresses. They have every row, past revision, lease,
+// grant, table, roll and revoked certificate, know which writes were done, and take others. Removed nodes stay out.
 func TestReleasedDataStillOpens(t *testing.T) {
 	t.Parallel()
 	archives, err := filepath.Glob("../cmd/tidal/testdata/released/*/cluster-*.zip")
@@ -57,6 +58,7 @@ func TestReleasedDataStillOpens(t *testing.T) {
 			for _, id := range left.Removed {
 				c.staysRemoved(id)
 			}
+			c.remembersRevisions(members, &left)
 			c.remembers(members, &left)
 		})
 	}
@@ -125,14 +127,32 @@ func (c *testCluster) remembers(members []string, left *releasedStatus) {
 	}
 }
 
+// remembersRevisions checks that every member reads the recorded revisions, and refuses the compacted one.
+func (c *testCluster) remembersRevisions(members []string, left *releasedStatus) {
+	c.t.Helper()
+	for _, id := range members {
+		for request, was := range left.Ranges {
+			c.await("a range on "+id, func() (bool, string) {
+				_, body, _ := c.do(http.MethodPost, id, "/v3/kv/range", []byte(request))
+				var now any
+				if err := json.Unmarshal(body, &now); err != nil {
+					return false, string(body)
+				}
+				why := lacks(request, was, now)
+				return why == "", why
+			})
+		}
+	}
+}
+
 // lacks describes the part of a recorded response that is missing today, or returns "". It ignores
-// new fields, owners and release versions.
+// new fields, owners, release versions and the time that leases have left.
 func lacks(at string, was, now any) string {
 	switch was := was.(type) {
 	case map[string]any:
 		fields, _ := now.(map[string]any)
 		for _, name := range slices.Sorted(maps.Keys(was)) {
-			if slices.Contains([]string{"owner", "term", "members", "possible"}, name) {
+			if slices.Contains([]string{"owner", "term", "members", "possible", "remaining_seconds"}, name) {
 				continue
 			}
 			if why := lacks(at+"."+name, was[name], fields[name]); why != "" {

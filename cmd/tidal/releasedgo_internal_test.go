@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"fmt"
 	"go/ast"
-	"go/constant"
 	"go/format"
 	"go/importer"
 	"go/parser"
@@ -26,6 +25,18 @@ import (
 
 // goBreak is the consequence of an incompatible change of an exported name.
 const goBreak = "programs with it do not compile, or do something else"
+
+// acceptedGoBreaks returns the incompatible changes since a release that are accepted, as beginnings of their reports.
+func acceptedGoBreaks(version string) []string {
+	return map[string][]string{
+		"0.1.0": {"tidal/node/api.MaxNode: value changed"},
+		"0.2.0": {
+			"tidal/node/api.MaxRowLine: value changed",
+			"tidal/node/backup.Format: value changed",
+			"tidal/node/client.Export: old is comparable, new is not", // 0.3.0 offers its field Terms, a slice
+		},
+	}[version]
+}
 
 // goTree has the compiled packages of this tree and of all that they import.
 type goTree struct {
@@ -81,6 +92,9 @@ func TestReleasedGoNamesAreKept(t *testing.T) {
 	}
 	for _, version := range releases(t) {
 		old := &recorded{tree: tree, dir: filepath.Join(releasedDir, version, "go"), read: map[string]*types.Package{}}
+		accepted := func(report string) bool {
+			return slices.ContainsFunc(acceptedGoBreaks(version), func(b string) bool { return strings.HasPrefix(report, b) })
+		}
 		for _, path := range old.packages(t) {
 			was, err := old.Import(path)
 			if err != nil {
@@ -94,7 +108,7 @@ func TestReleasedGoNamesAreKept(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			reportBreaks(t, version, goBreak, goBreaks(was, now))
+			reportBreaks(t, version, goBreak, slices.DeleteFunc(goBreaks(was, now), accepted))
 			if version == *record {
 				reportBreaks(t, version, "the record lacks it", goBreaks(now, was))
 			}
@@ -123,16 +137,12 @@ func TestReleasedProgramsStillCompile(t *testing.T) {
 	}
 }
 
-// goBreaks lists the incompatible changes of a package. Numeric constants may be tuned, and
-// structs may gain fields, even incomparable ones.
+// goBreaks lists the changes of a package that apidiff calls incompatible.
 func goBreaks(was, now *types.Package) []string {
 	var all []string
 	for _, c := range apidiff.Changes(was, now).Changes {
-		name, what, _ := strings.Cut(c.Message, ": ")
-		number, isConst := was.Scope().Lookup(name).(*types.Const)
-		tuned := isConst && number.Val().Kind() != constant.String && strings.HasPrefix(what, "value changed")
-		if !c.Compatible && !tuned && what != "old is comparable, new is not" {
-			all = append(all, fmt.Sprintf("%s.%s: %s", was.Path(), name, what))
+		if !c.Compatible {
+			all = append(all, was.Path()+"."+c.Message)
 		}
 	}
 	return all
@@ -281,7 +291,8 @@ func (d *declarer) typeName(o *types.TypeName) {
 	}
 }
 
-// underlying writes a type, without the unexported fields of a struct.
+// underlying writes a type, without the unexported fields of a struct. A blank field stands for those that make it
+// incomparable.
 func (d *declarer) underlying(of types.Type) string {
 	s, isStruct := of.(*types.Struct)
 	if !isStruct {
@@ -289,6 +300,13 @@ func (d *declarer) underlying(of types.Type) string {
 	}
 	var b strings.Builder
 	b.WriteString("struct {\n")
+	for f := range s.Fields() {
+		hiddenAndIncomparable := !f.Exported() && !types.Comparable(f.Type())
+		if hiddenAndIncomparable {
+			b.WriteString("_ [0]func()\n")
+			break
+		}
+	}
 	for f := range s.Fields() {
 		switch {
 		case f.Embedded():
@@ -309,10 +327,13 @@ type Options struct { Name string; more int }
 func (Options) Check() error { return nil }
 type Source interface { Get(key string) error }
 func New(o Options) error { return nil }
+type List struct { hidden []int }
 `
 	for _, tt := range []struct{ old, now, want string }{
 		{"", "", ""},
-		{"Name string", "Name string; Other []byte", ""},
+		{"Name string", "Name string; Other int", ""},
+		{"Name string", "Name string; Other []byte", "p.Options: old is comparable, new is not"},
+		{"more int", "more []int", "p.Options: old is comparable, new is not"},
 		{"Name string; ", "", "p.Options.Name: removed"},
 		{"Name string", "Name []byte", "p.Options.Name: changed from string to []byte"},
 		{"New(o Options)", "New(o Options, more ...int)", "p.New: changed from func(Options) error to func(Options, ...int) error"},
@@ -321,7 +342,7 @@ func New(o Options) error { return nil }
 		{"Get(key string) error", "Get(key string) error; Put()", "p.Source.Put: added"},
 		{"(Options) Check", "(Options) check", "p.Options.Check: removed"},
 		{`"a"`, `"b"`, `p.Word: value changed from "a" to "b"`},
-		{"10", "20", ""},
+		{"10", "20", "p.Most: value changed from 10 to 20"},
 		{"more int", "less int", ""},
 		{"type Source", "type More struct{}\ntype Source", ""},
 	} {
@@ -333,7 +354,11 @@ func New(o Options) error { return nil }
 			}
 			both[i] = p
 		}
-		got := strings.Join(goBreaks(both[0], both[1]), "\n")
+		kept, err := oneFile("p", declarations(t, both[0]), nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		got := strings.Join(goBreaks(kept, both[1]), "\n")
 		if (tt.want == "") != (got == "") || !strings.Contains(got, tt.want) {
 			t.Errorf("%q became %q:\ngot  %s\nwant %s", tt.old, tt.now, got, tt.want)
 		}

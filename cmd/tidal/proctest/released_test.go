@@ -16,13 +16,19 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"tidal/node/api"
 )
+
+// releasedLease is a lease with rows in the recorded history table.
+const releasedLease api.LeaseID = 7
 
 var record = flag.String("record", "", "write what this release leaves on disks into testdata/released of cmd/tidal")
 
 // releasedStatus is a cluster's last status, recorded for later releases to compare.
 type releasedStatus struct {
 	Answers map[string]json.RawMessage `json:"answers"` // by path
+	Ranges  map[string]json.RawMessage `json:"ranges"`  // answers of etcd's gateway without their headers, by request
 	Again   map[string]string          `json:"again"`   // ETags of writes by path, with the path as Idempotency-Key and value
 	Removed []string                   `json:"removed"` // former members, whose directories are in the archive too
 }
@@ -38,6 +44,7 @@ func TestReleasedDataIsRecorded(t *testing.T) {
 	left := &releasedStatus{Again: map[string]string{}}
 	c.removeTwo(t, left)
 	c.useAll(t, left)
+	c.useHistory(t)
 	c.recordBackups(t)
 	left.ask(t, c)
 	c.stopAll(t)
@@ -50,6 +57,7 @@ func TestReleasedDataIsRecorded(t *testing.T) {
 	c.pack(t, "cluster-killed", left)
 	c.needsSideloaded(t, c.nodes[:2])
 	operatorsFiles(t)
+	recordAutomatic(t)
 }
 
 // removeTwo removes n4 while it runs, so that its disk records the removal, and n5 while it is dead, so that only
@@ -172,6 +180,71 @@ func (c *cluster) useAll(t *testing.T, left *releasedStatus) {
 	c.healthy(t, time.Minute)
 }
 
+// useHistory stores grants, and the history table etcd. That has rows from before its history, compacted and kept
+// revisions, a row with a TTL, and a lease.
+func (c *cluster) useHistory(t *testing.T) {
+	t.Helper()
+	for _, line := range []string{
+		"tables create etcd", "rows put etcd kept before", "rows put etcd replaced before", "rows put etcd deleted before",
+		"tables history etcd manual", "rows put etcd counted 1", "rows put etcd counted 2", "rows put etcd counted 3",
+	} {
+		c.admin(t, 0, line)
+	}
+	c.callGateway(t, "kv/compaction", fmt.Sprintf(`{"revision":%d}`, c.etcdRevision(t)-1))
+	c.callGateway(t, "lease/grant", fmt.Sprintf(`{"ID":%d,"TTL":86400}`, releasedLease))
+	for _, line := range []string{
+		"rows put etcd replaced after", "rows delete etcd deleted", "rows put etcd large " + strings.Repeat("apart", 100),
+		"rows put etcd expiring value --ttl 48h", "rows put etcd leased value --lease " + releasedLease.String(),
+		"access grant billing --table etcd --role writer --etcd", "access grant billing --table rows --role reader",
+		"access revoke shut-out --all",
+	} {
+		c.admin(t, 0, line)
+	}
+}
+
+func (c *cluster) callGateway(t *testing.T, path, body string) {
+	t.Helper()
+	a := c.must(t, 0, http.MethodPost, "/v3/"+path, body, nil)
+	if a.status != http.StatusOK {
+		t.Fatalf("POST /v3/%s: %s", path, a)
+	}
+}
+
+func (c *cluster) etcdRevision(t *testing.T) uint64 {
+	t.Helper()
+	version, err := c.clientOf(t, c.nodes...).CurrentVersion(t.Context(), "etcd")
+	if err != nil {
+		t.Fatal(err)
+	}
+	return version.Index
+}
+
+// askRevisions records the table etcd at each revision, back to the refusal of the first that is compacted.
+func (l *releasedStatus) askRevisions(t *testing.T, c *cluster) {
+	t.Helper()
+	l.Ranges = map[string]json.RawMessage{}
+	for revision := c.etcdRevision(t); ; revision-- {
+		request := fmt.Sprintf(`{"key":"AA==","range_end":"AA==","revision":%d}`, revision)
+		a := c.must(t, 0, http.MethodPost, "/v3/kv/range", request, nil)
+		var fields map[string]json.RawMessage
+		if err := json.Unmarshal(a.body, &fields); err != nil {
+			t.Fatalf("%v: %s", err, a)
+		}
+		delete(fields, "header") // it names the node and the term
+		text, err := json.Marshal(fields)
+		if err != nil {
+			t.Fatal(err)
+		}
+		l.Ranges[request] = text
+		if strings.Contains(a.String(), "has been compacted") {
+			return
+		}
+		if a.status != http.StatusOK {
+			t.Fatalf("range %s: %s", request, a)
+		}
+	}
+}
+
 // writeKeyed writes rows with idempotency keys.
 func (c *cluster) writeKeyed(t *testing.T, left *releasedStatus, paths ...string) {
 	t.Helper()
@@ -191,9 +264,11 @@ func (l *releasedStatus) ask(t *testing.T, c *cluster) {
 	for _, path := range []string{
 		"/v1/tables", "/v1/tables/rows/rows", "/v1/tables/moved/rows", "/v1/tables/again/rows", "/v1/tables/large/rows",
 		"/v1/rolls", "/v1/rolls/1", "/v1/certs/revoked", "/v1/certs/rotation", "/v1/cluster/level",
+		"/v1/tables/etcd/rows", "/v1/tables/etcd/leases", "/v1/tables/etcd/leases/" + releasedLease.String(), "/v1/access",
 	} {
 		l.answer(t, c, path)
 	}
+	l.askRevisions(t, c)
 	l.Answers["/v1/cluster/balance"] = json.RawMessage(`{"enabled":false,"repair_after":"1h0m0s","nodes":[{"node":"n1"},{"node":"n2"},{"node":"n3"}]}`)
 }
 
@@ -246,6 +321,24 @@ func writeArchive(t *testing.T, path, dir string) {
 	z := zip.NewWriter(f)
 	if err = errors.Join(z.AddFS(os.DirFS(dir)), z.Close(), f.Close()); err != nil {
 		t.Fatal(err)
+	}
+}
+
+// readArchive unpacks a file of writeArchive into a directory.
+func readArchive(t *testing.T, path, dir string) {
+	t.Helper()
+	z, err := zip.OpenReader(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer z.Close()
+	if err = os.CopyFS(dir, z); err != nil {
+		t.Fatal(err)
+	}
+	for _, f := range z.File { // the copy has not kept the modes of keys
+		if err = os.Chmod(filepath.Join(dir, f.Name), f.Mode().Perm()); err != nil {
+			t.Fatal(err)
+		}
 	}
 }
 

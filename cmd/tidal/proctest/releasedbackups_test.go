@@ -1,16 +1,16 @@
 package proctest_test
 
 import (
-	"archive/zip"
 	"encoding/json"
-	"maps"
 	"net/http"
 	"os"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
 	"testing"
+
+	"github.com/google/go-cmp/cmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
 
 	"tidal/node/api"
 	"tidal/node/client"
@@ -20,11 +20,59 @@ import (
 type backedUp struct {
 	Files  []string                 `json:"files"`
 	Tables map[string]backedUpTable `json:"tables"`
+	Access []api.Access             `json:"access"`
 }
 
 type backedUpTable struct {
 	Replicas int               `json:"replicas"`
 	Rows     map[string][]byte `json:"rows"`
+	History  *backedUpHistory  `json:"history,omitempty"`
+}
+
+// backedUpHistory is what a history table has beside its rows.
+type backedUpHistory struct {
+	Setting api.History             `json:"setting"`
+	Leases  []api.LeaseTerm         `json:"leases"`
+	Heads   map[string]backedUpHead `json:"heads"`
+}
+
+// backedUpHead is an api.RowHead that can be written as JSON.
+type backedUpHead struct {
+	Created  int64       `json:"created"`
+	Modified int64       `json:"modified"`
+	Writes   int64       `json:"writes"`
+	Lease    api.LeaseID `json:"lease,omitzero"`
+}
+
+// chain returns the cluster's content as that of a chain of files.
+func (c *cluster) chain(t *testing.T, files ...string) backedUp {
+	t.Helper()
+	var access api.AccessList
+	if err := c.getAny("/v1/access", &access); err != nil {
+		t.Fatal(err)
+	}
+	return backedUp{Files: files, Tables: c.content(t), Access: access.Clients}
+}
+
+// historyOf returns nil for a table without history.
+func historyOf(t *testing.T, cl *client.Client, table *api.Table) *backedUpHistory {
+	t.Helper()
+	if table.History == "" {
+		return nil
+	}
+	export, err := cl.ExportWith(t.Context(), cl.Endpoints()[0], table.Name, client.ExportOptions{Revisions: true})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer export.Close()
+	h := &backedUpHistory{Setting: table.History, Leases: export.Terms, Heads: map[string]backedUpHead{}}
+	for row, err := range export.Rows {
+		if err != nil {
+			t.Fatal(err)
+		}
+		h.Heads[row.Key] = backedUpHead(*row.Head)
+	}
+	return h
 }
 
 // content reads all tables.
@@ -40,7 +88,7 @@ func (c *cluster) content(t *testing.T) map[string]backedUpTable {
 		for key, value := range scanTable(t, cl, table.Name, client.ScanOptions{}) {
 			rows[key] = []byte(value)
 		}
-		all[table.Name] = backedUpTable{Replicas: len(table.Replicas), Rows: rows}
+		all[table.Name] = backedUpTable{Replicas: len(table.Replicas), Rows: rows, History: historyOf(t, cl, &table)}
 	}
 	return all
 }
@@ -57,7 +105,7 @@ func (c *cluster) recordBackups(t *testing.T) {
 	} {
 		c.admin(t, 0, line)
 	}
-	chains := []backedUp{{Files: []string{"full.gz"}, Tables: c.content(t)}}
+	chains := []backedUp{c.chain(t, "full.gz")}
 	for _, path := range []string{"/v1/tables/dropped", "/v1/tables/renewed", "/v1/tables/rows/rows/k02"} {
 		if a := c.must(t, 0, http.MethodDelete, path, "", nil); a.status/100 != 2 {
 			t.Fatalf("DELETE %s: %s", path, a)
@@ -65,11 +113,12 @@ func (c *cluster) recordBackups(t *testing.T) {
 	}
 	for _, line := range []string{
 		"tables create renewed", "rows put renewed new value", "tables create later", "rows put later key value",
-		"rows put rows k04 changed", "rows put rows added value", "backup create " + incremental + " --since " + full,
+		"rows put rows k04 changed", "rows put rows added value", "rows put etcd counted 4", "rows delete etcd large",
+		"access grant reports --table later --role reader", "backup create " + incremental + " --since " + full,
 	} {
 		c.admin(t, 0, line)
 	}
-	text, err := json.Marshal(append(chains, backedUp{Files: []string{"full.gz", "incremental.gz"}, Tables: c.content(t)}))
+	text, err := json.Marshal(append(chains, c.chain(t, "full.gz", "incremental.gz")))
 	if err == nil {
 		err = os.WriteFile(filepath.Join(dir, "chains.json"), text, 0o600)
 	}
@@ -79,7 +128,7 @@ func (c *cluster) recordBackups(t *testing.T) {
 	writeArchive(t, filepath.Join("..", "testdata", "released", *record, "backups.zip"), dir)
 }
 
-// TestBackupsOfReleasesRestore verifies and restores each release's backups, and compares all tables.
+// TestBackupsOfReleasesRestore verifies and restores each release's backups, and compares all tables and grants.
 func TestBackupsOfReleasesRestore(t *testing.T) {
 	t.Parallel()
 	archives, err := filepath.Glob("../testdata/released/*/backups.zip")
@@ -101,14 +150,10 @@ func TestBackupsOfReleasesRestore(t *testing.T) {
 				}
 				c.startAll(t)
 				c.admin(t, 0, "backup restore "+strings.Join(files, " "))
-				got := c.content(t)
-				if len(chain.Tables) == 0 || len(got) != len(chain.Tables) {
-					t.Errorf("restored %v, want %v", slices.Sorted(maps.Keys(got)), slices.Sorted(maps.Keys(chain.Tables)))
-				}
-				for name, want := range chain.Tables {
-					if got[name].Replicas != want.Replicas || !maps.EqualFunc(got[name].Rows, want.Rows, slices.Equal) {
-						t.Errorf("table %s has %d replicas and the rows %q, want %d and %q", name, got[name].Replicas, got[name].Rows, want.Replicas, want.Rows)
-					}
+				got := c.chain(t, chain.Files...)
+				diff := cmp.Diff(chain, got, cmpopts.EquateEmpty())
+				if diff != "" {
+					t.Errorf("the restored cluster differs (-recorded +restored):\n%s", diff)
 				}
 			})
 		}
@@ -117,15 +162,8 @@ func TestBackupsOfReleasesRestore(t *testing.T) {
 
 func unpackBackups(t *testing.T, archive string) (dir string, chains []backedUp) {
 	t.Helper()
-	z, err := zip.OpenReader(archive)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer z.Close()
 	dir = t.TempDir()
-	if err = os.CopyFS(dir, z); err != nil {
-		t.Fatal(err)
-	}
+	readArchive(t, archive, dir)
 	text, err := os.ReadFile(filepath.Join(dir, "chains.json"))
 	if err == nil {
 		err = json.Unmarshal(text, &chains)

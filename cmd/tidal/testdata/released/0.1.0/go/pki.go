@@ -113,6 +113,7 @@ type Coverage struct {
 }
 
 type Rotation struct {
+	_         [0]func()
 	Old       string
 	New       string
 	OldIssuer string
@@ -158,6 +159,7 @@ type Exam struct {
 func (*Exam) Failed() *Check
 
 type Keypair struct {
+	_ [0]func()
 }
 
 func (*Keypair) Foreign(path string) (string, error)

@@ -346,6 +346,7 @@ type Table struct {
 }
 
 type Tidal struct {
+	_      [0]func()
 	Client *client.Client
 	Binary string
 }

@@ -349,6 +349,7 @@ type Table struct {
 }
 
 type Tidal struct {
+	_      [0]func()
 	Client *client.Client
 	Binary string
 }

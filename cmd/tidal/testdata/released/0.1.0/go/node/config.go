@@ -48,6 +48,7 @@ type Effective struct {
 }
 
 type Key struct {
+	_    [0]func()
 	Name string
 	Form string
 	Doc  string

@@ -43,6 +43,7 @@ func (*Cluster) Requests(context.Context, string) (api.RequestReport, error)
 func (*Cluster) Canary() *roll.Canary
 
 type Config struct {
+	_       [0]func()
 	Name    string
 	Journal string
 }
@@ -61,6 +62,7 @@ func (*File) ChangeRoll(ctx context.Context, a api.RollAction, id uint64, c api.
 func (*File) Holder() (alive bool, who string)
 
 type Probe struct {
+	_ [0]func()
 }
 
 type Settings struct {
@@ -103,4 +105,5 @@ type SilentError struct {
 func (*SilentError) Error() string
 
 type Template struct {
+	_ [0]func()
 }

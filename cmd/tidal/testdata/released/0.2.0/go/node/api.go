@@ -430,6 +430,7 @@ type Field struct {
 }
 
 type Filter struct {
+	_ [0]func()
 }
 
 func (Filter) Empty() bool

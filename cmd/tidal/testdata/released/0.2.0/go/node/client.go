@@ -23,6 +23,7 @@ type BatchOptions struct {
 }
 
 type Client struct {
+	_ [0]func()
 }
 
 func (*Client) Batch(ctx context.Context, table string, changes []api.Change, o BatchOptions) (api.Version, error)

@@ -59,6 +59,7 @@ type Effective struct {
 func (*Effective) Validate() error
 
 type Key struct {
+	_    [0]func()
 	Name string
 	Form string
 	Doc  string
