@@ -13,17 +13,23 @@ const blameAfter = 250 * time.Millisecond
 // stallCause explains a stall of the raft loop.
 func (n *node) stallCause() string {
 	a := n.host.Activity()
+	id := api.TableID(a.Group)
+	name := id.String()
+	if t, exists := n.cluster.View().Table(id); exists {
+		name = t.Name
+	}
+	return explainStall(a, n.host.Clock(), name)
+}
+
+// explainStall names the loop's activity, if that has lasted long at a time. table is the name of its group.
+func explainStall(a rafthost.Activity, now time.Duration, table string) string {
 	switch {
-	case a.Task == rafthost.Stepping || n.host.Clock()-a.Since < blameAfter:
+	case a.Task == rafthost.Stepping || now-a.Since < blameAfter:
 		return "it is not waiting for the disk, so the node may lack processor time or memory"
 	case a.Task == rafthost.Writing:
 		return "it is waiting for the disk"
 	case api.TableID(a.Group) == api.MetaGroup:
 		return "it is applying a change of the metadata"
 	}
-	name := api.TableID(a.Group).String()
-	if t, exists := n.cluster.View().Table(api.TableID(a.Group)); exists {
-		name = t.Name
-	}
-	return "it is applying a write to table " + name
+	return "it is applying a write to table " + table
 }

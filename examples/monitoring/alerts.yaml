@@ -118,8 +118,8 @@ groups:
         expr: increase(tidal_raft_stalls_total[15m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "The disk of {{ $labels.instance }} stalled for more than a second"
-          description: "Check the kernel log and the load of the disk."
+          summary: "The raft loop of {{ $labels.instance }} stalled for more than a second"
+          description: "The node's log has the cause. If it is the disk, check the kernel log and the disk's load."
 
       # Short lifetimes have shorter margins. Nodes of release 0.2.0 report no lifetime.
       - alert: TidalCertificateExpiring
