@@ -7,13 +7,26 @@ import (
 	"tidal/node/internal/store"
 )
 
-// stepsPerSeek is about how many steps of a view cost as much as one seek.
-const stepsPerSeek = 6
+const (
+	stepsPerSeek = 6  // about how many steps of a view cost as much as one seek
+	firstEvents  = 16 // events that are read before any past head; few places have more after them
+)
 
 // eachPast is each for a place that later changes follow. It merges the current heads with the past ones: a row's
 // head at that place is the first one that was replaced there or later, or else the current one. If that head was put
 // later too, the row did not exist.
 func (d *data) eachPast(span history.Span, at history.Cursor, f func(key, stored []byte) error) error {
+	events, err := d.src.View(bytes.Clone(d.event(at)), d.end(SubEvent))
+	if err != nil {
+		return err
+	}
+	changed := &changedRows{keys: &d.keys, span: span, at: at, events: events, found: map[string]bool{}}
+	changed.more = events.Seek(nil)
+	err = d.mergePast(span, changed, f)
+	return closeAfter(events, err)
+}
+
+func (d *data) mergePast(span history.Span, changed *changedRows, f func(key, stored []byte) error) error {
 	heads, err := d.src.View(d.rowBounds(span))
 	if err != nil {
 		return err
@@ -24,7 +37,7 @@ func (d *data) eachPast(span history.Span, at history.Cursor, f func(key, stored
 	}
 	past, err := d.src.View(lo, hi)
 	if err == nil {
-		err = closeAfter(past, merge(heads, &pastRows{view: past, at: at}, f))
+		err = closeAfter(past, merge(heads, &pastRows{view: past, at: changed.at, changed: changed}, f))
 	}
 	return closeAfter(heads, err)
 }
@@ -36,7 +49,7 @@ func merge(heads *store.View, past *pastRows, f func(key, stored []byte) error) 
 		}
 		return f(key, stored)
 	}
-	more, err := heads.Seek(nil), past.settle(past.view.Seek(nil))
+	more, err := heads.Seek(nil), past.start()
 	for err == nil && (more || past.valid) {
 		order := 1
 		switch {
@@ -59,12 +72,29 @@ func merge(heads *store.View, past *pastRows, f func(key, stored []byte) error) 
 
 // pastRows walks the rows that were replaced or deleted at a place or later. For each, the view stands at the first
 // such head.
+//
+// The span may have millions of earlier heads, and the table millions of later events. So for each step that leads to an
+// earlier head it reads one event, and when the events end it visits only the rows that they name. That costs about
+// twice the cheaper of the two ways.
 type pastRows struct {
-	view   *store.View
-	at     history.Cursor
-	valid  bool   // the view stands at a head
-	key    []byte // of that row
-	target []byte // database key to advance to
+	view    *store.View
+	at      history.Cursor
+	changed *changedRows
+	valid   bool   // the view stands at a head
+	key     []byte // of that row
+	target  []byte // database key to advance to
+	steps   int    // the cost of the last advance
+}
+
+// start moves to the first row.
+func (p *pastRows) start() error {
+	if err := p.changed.read(firstEvents); err != nil {
+		return err
+	}
+	if p.changed.complete {
+		return p.settle(p.advance())
+	}
+	return p.settle(p.view.Seek(nil))
 }
 
 // settle moves on from the view's position, if it has one, to the first head that was replaced at the place or later.
@@ -80,6 +110,9 @@ func (p *pastRows) settle(valid bool) error {
 			return nil
 		}
 		p.target = appendPlace(p.target, p.at)
+		if err = p.changed.read(p.steps); err != nil {
+			return err
+		}
 	}
 	return nil
 }
@@ -90,9 +123,14 @@ func (p *pastRows) next() error {
 	return p.settle(p.advance())
 }
 
-// advance moves the view to the target, which is ahead of it. Most rows have few past heads, and some have millions.
+// advance moves the view to the target, which is ahead of it, or on to the next changed row if those are known. Most
+// rows have few past heads, and some have millions.
 func (p *pastRows) advance() bool {
-	for range stepsPerSeek {
+	if p.changed.complete {
+		target, found := p.changed.first(p.target)
+		return found && p.view.Seek(target)
+	}
+	for p.steps = 1; p.steps <= stepsPerSeek; p.steps++ {
 		if !p.view.Next() {
 			return false
 		}
@@ -100,5 +138,6 @@ func (p *pastRows) advance() bool {
 			return true
 		}
 	}
+	p.steps = 2 * stepsPerSeek
 	return p.view.Seek(p.target)
 }
