@@ -53,6 +53,7 @@ type reclaimer struct {
 	failed  time.Time     // of the last compaction that failed
 	room    int64         // free bytes before the first failed compaction of the last round
 	cutAt   uint64        // commits at the last cutFiles for scarce space; 0: space is not scarce
+	purgeAt time.Time     // earliest start of the next purge
 }
 
 // reclaimInput tells rounds apart: another one with the same input would find nothing.
@@ -63,11 +64,11 @@ type reclaimInput struct {
 }
 
 // RunReclaim frees the space of deleted and overwritten data until ctx ends. Unless the disk is full, it works only
-// while few writes arrive. It needs Options.Paced.
+// while few writes arrive. It also purges the ranges where such data slows views down. It needs Options.Paced.
 func (d *DB) RunReclaim(ctx context.Context) error {
 	r := &reclaimer{db: d, ended: time.Now(), owed: true}
 	for wait(ctx, reclaimPoll) {
-		if err := errors.Join(r.watchSpace(), r.poll(ctx)); err != nil && ctx.Err() == nil {
+		if err := errors.Join(r.watchSpace(), r.poll(ctx), r.purge(ctx)); err != nil && ctx.Err() == nil {
 			d.events.backgroundError(err)
 		}
 	}

@@ -78,6 +78,7 @@ type DB struct {
 	load     load
 	bulk     *bulkSpans
 	changes  changeLog
+	skips    skipLog
 	dir      string
 	pacer    *pacer
 	side     *sideFiles

@@ -16,12 +16,15 @@ type View struct {
 	it    *pebble.Iterator
 	meter Meter
 	err   error // of the meter
+
+	lo, hi []byte
+	skips  *skipLog
 }
 
 // View opens a view of the range [lo, hi).
 func (d *DB) View(lo, hi []byte) (*View, error) {
 	it, err := d.db.NewIter(&pebble.IterOptions{LowerBound: lo, UpperBound: hi})
-	return newView(it, nil, err)
+	return newView(&View{it: it, lo: lo, hi: hi, skips: &d.skips}, err)
 }
 
 // View opens a view of the range [lo, hi) with the batch's changes so far. It must be closed before the batch ends.
@@ -30,20 +33,21 @@ func (b *Batch) View(lo, hi []byte) (*View, error) {
 		return nil, err
 	}
 	it, err := b.b.NewIter(&pebble.IterOptions{LowerBound: lo, UpperBound: hi})
-	return newView(it, b.meter, err)
+	return newView(&View{it: it, meter: b.meter, lo: lo, hi: hi, skips: &b.db.skips}, err)
 }
 
 // View opens another view of the same moment. Its range need not lie within that of v.
 func (v *View) View(lo, hi []byte) (*View, error) {
 	it, err := v.it.Clone(pebble.CloneOptions{IterOptions: &pebble.IterOptions{LowerBound: lo, UpperBound: hi}})
-	return newView(it, v.meter, err)
+	return newView(&View{it: it, meter: v.meter, lo: lo, hi: hi, skips: v.skips}, err)
 }
 
-func newView(it *pebble.Iterator, m Meter, err error) (*View, error) {
+func newView(v *View, err error) (*View, error) {
 	if err != nil {
 		return nil, fmt.Errorf("view the database: %w", err)
 	}
-	return &View{it: it, meter: m}, nil
+	v.lo, v.hi = bytes.Clone(v.lo), bytes.Clone(v.hi) // callers reuse their buffers
+	return v, nil
 }
 
 // Seek moves to the first key at or after key, and reports whether there is one.
@@ -71,7 +75,10 @@ func (v *View) Get(key []byte) (value []byte, found bool, err error) {
 func (v *View) Err() error { return cmp.Or(v.it.Error(), v.err) }
 
 // Close releases the view, and returns the iteration error.
-func (v *View) Close() error { return cmp.Or(v.it.Close(), v.err) }
+func (v *View) Close() error {
+	v.reportSkipped()
+	return cmp.Or(v.it.Close(), v.err)
+}
 
 // Get is DB.Get with the batch's changes so far.
 func (b *Batch) Get(key []byte) (value []byte, found bool, err error) {
