@@ -265,11 +265,7 @@ func TestNodeFindsLeaderWithUnknownDiskAndReplica(t *testing.T) {
 		b.nodes["b"].wipe()
 		b.nodes["b"].start()
 		b.within(30*time.Second, "b is a voter", func() bool { m, _ := b.at("a").cluster.View().Member("b"); return m.Voter })
-		if lead := b.metaLeader(); lead != "b" {
-			to, err := b.at(lead).host.CaughtUpVoter(b.Context(), uint64(api.MetaGroup), "b", 0)
-			b.check(err)
-			b.check(b.at(lead).host.Transfer(b.Context(), uint64(api.MetaGroup), to))
-		}
+		b.lead("b")
 		b.within(5*time.Second, "b leads the meta group", func() bool { return b.at("a").cluster.Status().MetaLeader == "b" })
 		b.nodes["c"].start()
 		b.leased("c")
