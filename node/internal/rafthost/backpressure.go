@@ -14,6 +14,33 @@ type backpressure struct {
 	diskFull  bool            // the disk is nearly full
 	fullPeers map[string]bool // the peers whose disks are nearly full
 	backlog   int             // bytes of rows accepted for a quorum's sake since the disk filled; at most maxBacklog
+
+	allowed      map[uint64]int // bytes of the entries that each group has added since the disk became slow
+	allowedTotal int
+}
+
+// While the database is behind, a group may still add a few small entries. One table's flood of large writes thus
+// refuses neither the writes nor the renewals of a modest one.
+const (
+	allowedEntry = 4 << 10
+	allowedGroup = 64 << 10
+	allowedNode  = 4 << 20
+)
+
+// allows reports whether the state of the database lets a group add an entry of a size, and counts the entry if so.
+func (p *backpressure) allows(group uint64, size int) bool {
+	if !p.slowDisk {
+		return true
+	}
+	if size > allowedEntry || p.allowed[group]+size > allowedGroup || p.allowedTotal+size > allowedNode {
+		return false
+	}
+	if p.allowed == nil {
+		p.allowed = map[uint64]int{}
+	}
+	p.allowed[group] += size
+	p.allowedTotal += size
+	return true
 }
 
 // maxBacklog limits the bytes of rows that a full disk accepts beyond Options.Spare, because a quorum may wait for them.
@@ -47,9 +74,9 @@ func (s *Stepper) admit(g *group, m *pb.Message) int {
 		older, needed := e.GetTerm() < m.GetTerm(), e.GetIndex() <= required
 		switch {
 		case len(data) == 0:
-		case p.slowDisk || g.lags(s.now):
+		case g.lags(s.now) || !p.allows(g.id, size):
 			return i
-		case g.frees(data):
+		case !p.diskFull, g.frees(data):
 		case e.GetIndex() <= g.log.Last(): // already stored, or overwrites an entry
 		case needed && s.o.Spare(size):
 		case (older || needed && e.GetIndex() > m.GetCommit()) && p.backlog+size <= maxBacklog:
@@ -118,14 +145,19 @@ func (s *Stepper) SetDiskFull(full bool) {
 // SetFullPeers sets the peers whose disks are nearly full.
 func (s *Stepper) SetFullPeers(nodes map[string]bool) { s.pressure.fullPeers = nodes }
 
-// Slow sets whether the database is overloaded. Meanwhile the node drops appends, which leaders resend.
-func (s *Stepper) Slow(slow bool) { s.pressure.slowDisk = slow }
+// Slow sets whether the database is overloaded. Meanwhile the node drops most appends, which leaders resend.
+func (s *Stepper) Slow(slow bool) {
+	s.pressure.slowDisk = slow
+	if !slow {
+		s.pressure.allowed, s.pressure.allowedTotal = nil, 0
+	}
+}
 
-// refusesProposals reports whether a group refuses proposals because the disk is slow. Vital groups are
+// refusesProposal reports whether a group refuses a proposal of a size because the disk is slow. Vital groups are
 // exempt, since everything depends on leases.
-func (s *Stepper) refusesProposals(group uint64) bool {
+func (s *Stepper) refusesProposal(group uint64, size int) bool {
 	g := s.groups[group]
-	return s.pressure.slowDisk && (g == nil || !g.vital)
+	return (g == nil || !g.vital) && !s.pressure.allows(group, size)
 }
 
 // SetDiskFull is Stepper.SetDiskFull.

@@ -316,7 +316,7 @@ func (h *Host) ProposeIf(ctx context.Context, group uint64, id [16]byte, data []
 		return nil, ErrSlowDisk
 	}
 	return h.waitSized(ctx, len(data), h.abandoned(group), ErrUnknown, func(s *Stepper, done func(any, error)) {
-		if s.refusesProposals(group) {
+		if s.refusesProposal(group, len(data)) {
 			done(nil, ErrSlowDisk)
 			return
 		}

@@ -67,8 +67,8 @@ func TestVitalGroupsAreNotPushedBack(t *testing.T) {
 	s := &Stepper{groups: map[uint64]*group{1: {vital: true}, 2: {}}}
 	for _, slow := range []bool{false, true} {
 		s.Slow(slow)
-		if s.refusesProposals(1) || s.refusesProposals(2) != slow {
-			t.Errorf("slow is %t: a vital group pushes back: %t, another: %t", slow, s.refusesProposals(1), s.refusesProposals(2))
+		if s.refusesProposal(1, 1<<20) || s.refusesProposal(2, 1<<20) != slow {
+			t.Errorf("slow is %t: a vital group pushes back: %t, another: %t", slow, s.refusesProposal(1, 1<<20), s.refusesProposal(2, 1<<20))
 		}
 	}
 }
@@ -97,5 +97,26 @@ func TestLateLoopTicksSlower(t *testing.T) {
 	rate.overloaded.Store(true)
 	if n := given(30, time.Millisecond); n != 10 {
 		t.Errorf("%d of 30 ticks while a peer is overloaded", n)
+	}
+}
+
+func TestSlowDiskTakesAFewSmallEntriesOfEachGroup(t *testing.T) {
+	s := &Stepper{}
+	taken := func(group uint64) (bytes int) {
+		for !s.refusesProposal(group, allowedEntry) {
+			bytes += allowedEntry
+		}
+		return bytes
+	}
+	for range 2 {
+		s.Slow(true)
+		first, total := taken(1), 0
+		for group := range uint64(100) {
+			total += taken(group + 2)
+		}
+		if first != allowedGroup || first+total != allowedNode {
+			t.Errorf("one group has added %d bytes, and the others %d", first, total)
+		}
+		s.Slow(false)
 	}
 }
