@@ -29,7 +29,8 @@ type selection struct {
 	sorted bool // by anything but ascending keys
 	all    bool // any row of the span may be among the wanted ones, not only the first
 	rows   []candidate
-	bytes  int // of the keys and values that were added
+	pruned bool // the first wanted rows are sorted, so no row behind the last of them is among the best
+	bytes  int  // of the keys and values that were added
 }
 
 // readRange reads the rows that a range had before a place.
@@ -75,15 +76,20 @@ func (s *selection) add(key, stored []byte) error {
 	if err != nil || !s.q.Created.Contains(h.created) || !s.q.Modified.Contains(h.Modified) {
 		return err
 	}
+	byValue := s.q.SortBy == history.FieldValue
 	switch {
-	case s.q.SortBy == history.FieldValue, !s.q.KeysOnly && !h.Apart():
+	case byValue && h.Apart():
 		if h.inline, err = s.r.valueOf(&h); err != nil {
 			return err
 		}
 		h.number = 0
-	default:
+	case !byValue && (s.q.KeysOnly || h.Apart()):
 		h.inline = nil
 	}
+	if s.pruned && s.order(&candidate{string(key), h}, &s.rows[s.wanted-1]) > 0 {
+		return nil
+	}
+	h.inline = bytes.Clone(h.inline)
 	if s.bytes += len(key); !s.q.KeysOnly {
 		s.bytes += h.Size
 	}
@@ -91,31 +97,33 @@ func (s *selection) add(key, stored []byte) error {
 	err = s.r.take(s.rows[len(s.rows)-1].size(), 1)
 	if len(s.rows) > s.wanted && (err != nil || len(s.rows) > 2*s.wanted+sortSlack) {
 		s.sort()
+		s.pruned = true
 		return s.truncate(s.wanted)
 	}
 	return err
 }
 
-// sort keeps rows that tie in the order of their keys.
 func (s *selection) sort() {
-	if !s.sorted {
-		return
+	if s.sorted {
+		slices.SortFunc(s.rows, func(a, b candidate) int { return s.order(&a, &b) })
 	}
-	slices.SortFunc(s.rows, func(a, b candidate) int {
-		var order int
-		switch s.q.SortBy {
-		case history.FieldKey:
-			order = strings.Compare(a.key, b.key)
-		case history.FieldValue:
-			order = bytes.Compare(a.head.inline, b.head.inline)
-		default:
-			order = cmp.Compare(a.head.field(s.q.SortBy), b.head.field(s.q.SortBy))
-		}
-		if s.q.Descending {
-			order = -order
-		}
-		return cmp.Or(order, strings.Compare(a.key, b.key))
-	})
+}
+
+// order compares two rows. Those that tie keep the order of their keys.
+func (s *selection) order(a, b *candidate) int {
+	var order int
+	switch s.q.SortBy {
+	case history.FieldKey:
+		order = strings.Compare(a.key, b.key)
+	case history.FieldValue:
+		order = bytes.Compare(a.head.inline, b.head.inline)
+	default:
+		order = cmp.Compare(a.head.field(s.q.SortBy), b.head.field(s.q.SortBy))
+	}
+	if s.q.Descending {
+		order = -order
+	}
+	return cmp.Or(order, strings.Compare(a.key, b.key))
 }
 
 // truncate keeps the first n rows. It fails if the answer is too large even so.
