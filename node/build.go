@@ -152,7 +152,7 @@ func (n *node) buildFront() {
 
 		Node: self.Node, Router: n.router, TableID: n.cluster.Metadata.TableID, NewID: newRequest, Access: n.accessOf, HasHistory: n.hasHistory,
 		Level: n.level, Owned: func(name string) bool { return n.ownerOf(name) != "" }, Followed: n.followed,
-		Fence: n.cluster.Gate.Fence, Explain: n.cluster.Peers.Explain, Latency: n.pace.Observe, Report: n.requests.Count,
+		Fence: n.cluster.Gate.Fence, Explain: n.cluster.Peers.Explain, PaceBody: n.router.PaceBody, Latency: n.pace.Observe, Report: n.requests.Count,
 	})
 	if n.o.frontEnd != nil {
 		n.o.frontEnd(n.rows)

@@ -50,7 +50,7 @@ func Read[A any](ctx context.Context, read func(Costs) (*A, error)) (*A, error) 
 		case errors.Is(err, errNoRoom):
 			err = c.Await(ctx, c.budget.withRest(size))
 		case errors.Is(err, errNoTurn):
-			err = c.awaitTurn(ctx)
+			err = c.AwaitTurn(ctx)
 		}
 		if err != nil {
 			c.Release()
@@ -100,7 +100,8 @@ func (c *Claim) Await(ctx context.Context, bytes int) error {
 	return nil
 }
 
-func (c *Claim) awaitTurn(ctx context.Context) error {
+// AwaitTurn empties the claim, and waits for a turn. If the wait is too long, the error is too-many-requests.
+func (c *Claim) AwaitTurn(ctx context.Context) error {
 	c.Release()
 	limited, cancel := halfway(ctx)
 	defer cancel()
@@ -108,7 +109,7 @@ func (c *Claim) awaitTurn(ctx context.Context) error {
 		return nil
 	}
 	return refusal("retry later, and send fewer such requests at a time",
-		"node %s is busy with reads that visit many rows of table %s", c.budget.o.Node, c.table)
+		"node %s is busy with large reads or writes of table %s", c.budget.o.Node, c.table)
 }
 
 func refusal(hint, format string, args ...any) error {

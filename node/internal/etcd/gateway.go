@@ -23,6 +23,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/internal/answer"
+	"tidal/node/internal/kv"
 )
 
 const (
@@ -37,7 +38,7 @@ const (
 func (s *Service) ServeJSON(w http.ResponseWriter, r *http.Request, client Client, body func(table string, limit int) ([]byte, error)) {
 	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("Cache-Control", "no-store")
-	x := &exchange{w: w, r: r, control: http.NewResponseController(w), receiver: client.Receiver()}
+	x := &exchange{w: w, r: r, control: http.NewResponseController(w), body: body, receiver: client.Receiver()}
 	if r.URL.Path == "/version" {
 		if x.allows(http.MethodGet, http.MethodHead) {
 			_ = x.write(http.StatusOK, fmt.Appendf(nil, `{"etcdserver":%[1]q,"etcdcluster":%[1]q,"storage":%[1]q}`, version), true, nil) // the client may have left
@@ -59,7 +60,7 @@ func (s *Service) ServeJSON(w http.ResponseWriter, r *http.Request, client Clien
 		transport: x, s: s, receiver: x.receiver, receivers: &helpers,
 		requireLeader: r.Header.Get("Grpc-Metadata-"+rpctypes.MetadataRequireLeaderKey) == rpctypes.MetadataHasLeader,
 	}
-	x.body = func(limit int) ([]byte, error) { return body(c.Table, limit) }
+	x.call = c
 	if m.endless {
 		w.Header().Set("Connection", "close") // it ends only when the client must reconnect, or has left
 		c.ending = client.Leaving()
@@ -78,11 +79,13 @@ type exchange struct {
 	w        http.ResponseWriter
 	r        *http.Request
 	control  *http.ResponseController
-	body     func(limit int) ([]byte, error)
+	body     func(table string, limit int) ([]byte, error)
+	call     *call
 	receiver *answer.Client
 	streams  bool
 
 	requests *json.Decoder // nil until the body is read
+	size     int           // of the body
 	wrote    bool
 	hurried  atomic.Bool
 }
@@ -98,19 +101,31 @@ func (x *exchange) allows(methods ...string) bool {
 }
 
 // receive returns the next JSON value of the body. An empty body is one empty request.
-func (x *exchange) receive(m proto.Message) error {
+func (x *exchange) receive(ctx context.Context, m proto.Message, decoded *kv.Body) error {
 	if x.requests == nil {
-		body, err := x.body(maxBody)
+		body, err := x.body(x.call.Table, maxBody)
 		if api.CodeOf(err) == api.CodeTooLarge {
 			return rpctypes.ErrGRPCRequestTooLarge
 		} else if err != nil {
 			return err
 		}
 		body = bytes.TrimSpace(bytes.TrimPrefix(body, []byte("\ufeff")))
-		if x.requests = json.NewDecoder(bytes.NewReader(body)); len(body) == 0 {
+		x.requests, x.size = json.NewDecoder(bytes.NewReader(body)), len(body)
+		if len(body) == 0 {
 			return nil
 		}
 	}
+	left := x.size - int(x.requests.InputOffset())
+	_, err := patiently(ctx, func() (proto.Message, error) {
+		return m, x.call.s.o.Rows.Decode(ctx, x.call.Table, left, func() error { return x.decode(m) })
+	})
+	if err != nil {
+		return err
+	}
+	return decoded.Reserve(proto.Size(m)) // a request that waited for room here would hold its memory all the same
+}
+
+func (x *exchange) decode(m proto.Message) error {
 	var text json.RawMessage
 	err := x.requests.Decode(&text)
 	if errors.Is(err, io.EOF) {

@@ -2,6 +2,7 @@ package etcd
 
 import (
 	"context"
+	"io"
 	"net"
 	"slices"
 	"sync"
@@ -10,8 +11,10 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
 	"tidal/node/internal/answer"
@@ -47,6 +50,8 @@ type connection struct {
 
 	s      *Service
 	client Client
+	in     io.Reader // reads Conn
+	codec  codec
 	begun  time.Time
 
 	accepted  atomic.Bool
@@ -62,7 +67,8 @@ type connection struct {
 	frames  frames
 	deaf    bool // gRPC gets no more input
 
-	unsent unsent
+	unsent   unsent
+	arriving chan struct{} // a semaphore of maxArriving
 
 	requests atomic.Int64 // in progress, without the streams themselves
 	active   atomic.Int64 // last write, or start or end of a call, in nanoseconds after begun
@@ -73,12 +79,12 @@ type connection struct {
 // have ended. When ctx ends, it cuts them off.
 func (s *Service) ServeHTTP2(ctx context.Context, nc net.Conn, client Client) {
 	c := &connection{
-		Conn: nc, s: s, client: client, begun: time.Now(), frames: newFrames(),
-		serving: make(chan struct{}), ending: make(chan struct{}), closed: make(chan struct{}),
+		Conn: nc, s: s, client: client, in: s.o.Rows.Paced(nc), codec: newCodec(), begun: time.Now(), frames: newFrames(),
+		serving: make(chan struct{}), ending: make(chan struct{}), closed: make(chan struct{}), arriving: make(chan struct{}, maxArriving),
 	}
 	server := grpc.NewServer(
-		grpc.UnknownServiceHandler(c.handle), grpc.NumStreamWorkers(callWorkers), grpc.ForceServerCodecV2(newCodec()),
-		grpc.MaxRecvMsgSize(maxMessage), grpc.MaxConcurrentStreams(maxCalls), grpc.MaxHeaderListSize(maxHeader),
+		grpc.UnknownServiceHandler(c.handle), grpc.NumStreamWorkers(callWorkers), grpc.ForceServerCodecV2(c.codec),
+		grpc.MaxConcurrentStreams(maxCalls), grpc.MaxHeaderListSize(maxHeader),
 		grpc.StaticStreamWindowSize(callWindow), grpc.StaticConnWindowSize(connWindow), grpc.ConnectionTimeout(prefaceTimeout),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: clientPings, PermitWithoutStream: true}),
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: pingAfter, Timeout: pingTimeout}),
@@ -145,7 +151,7 @@ func (c *connection) touch() { c.active.Store(int64(time.Since(c.begun))) }
 // Read implements net.Conn.
 func (c *connection) Read(p []byte) (int, error) {
 	c.readOnce.Do(func() { close(c.serving) })
-	n, err := c.Conn.Read(p)
+	n, err := c.in.Read(p)
 	c.mu.Lock()
 	deaf := c.deaf
 	if !deaf && c.frames.scan(p[:n]) {
@@ -183,23 +189,31 @@ func (c *connection) handle(_ any, stream grpc.ServerStream) error {
 	if m == nil {
 		m = unknownMethod(name)
 	}
-	return c.s.serve(ctx, m, &call{
-		transport: grpcCall{stream, c}, s: c.s, receiver: c.client.Receiver(), ending: c.ending, receivers: &c.receivers,
+	in, ok := grpc.ServerTransportStreamFromContext(ctx).(messageReader)
+	if !ok {
+		return status.Error(codes.Internal, "tidal: it was built with an unsuitable release of grpc-go")
+	}
+	g := &grpcCall{stream: stream, in: in, c: c}
+	g.call = call{
+		transport: g, s: c.s, receiver: c.client.Receiver(), ending: c.ending, receivers: &c.receivers,
 		requireLeader: slices.Contains(metadata.ValueFromIncomingContext(ctx, rpctypes.MetadataRequireLeaderKey), rpctypes.MetadataHasLeader),
-	}, c.client)
+	}
+	return c.s.serve(ctx, m, &g.call, c.client)
 }
 
 // grpcCall implements transport.
 type grpcCall struct {
 	stream grpc.ServerStream
+	in     messageReader
+	header [messageHeader]byte
 	c      *connection
+	call   call
 }
 
-func (g grpcCall) receive(m proto.Message) error { return g.stream.RecvMsg(m) }
-func (g grpcCall) cut() bool                     { return g.c.stopped.Load() }
+func (g *grpcCall) cut() bool { return g.c.stopped.Load() }
 
 // send returns once gRPC has queued the message, so the room passes to the message's buffer.
-func (g grpcCall) send(_ context.Context, m proto.Message, claim *answer.Claim) error {
+func (g *grpcCall) send(_ context.Context, m proto.Message, claim *answer.Claim) error {
 	if claim.Bytes() == 0 {
 		claim.Release()
 		return g.stream.SendMsg(m)
@@ -215,7 +229,7 @@ func (g grpcCall) send(_ context.Context, m proto.Message, claim *answer.Claim) 
 	return err
 }
 
-func (g grpcCall) begin() func() {
+func (g *grpcCall) begin() func() {
 	g.c.requests.Add(1)
 	return func() {
 		g.c.touch()

@@ -60,6 +60,8 @@ func (o *owner) Do(ctx context.Context, req *api.Request) (*api.Response, error)
 	return &api.Response{Value: history.EncodeAnswer(a)}, nil
 }
 
+func (*owner) Admit(api.Op, string, int) error { return nil }
+
 func resultOf(t *history.Txn) history.Result {
 	r := history.Result{Succeeded: true, Results: make([]history.Result, len(t.Then))}
 	for i, op := range t.Then {
@@ -77,6 +79,7 @@ type rig struct {
 	t     *testing.T
 	owner owner
 	rows  *kv.Service
+	etcd  *etcd.Service
 	full  []string
 	port  *bufconn.Listener
 	web   *http.Client
@@ -109,23 +112,24 @@ func newStartingRig(t *testing.T) *rig {
 			g.outcomes = append(g.outcomes, o)
 		},
 	})
+	g.etcd = etcd.New(etcd.Options{
+		Node: "a", Rows: g.rows, Progress: 5 * time.Second, Log: log, Cluster: func() api.ClusterID { return api.ClusterID{1} },
+		Table:     func(string) (etcd.Table, bool) { return etcd.Table{ID: 1, Owner: "a", Term: 2, Full: g.full}, true },
+		DiskUsage: func(api.TableID) (uint64, error) { return 0, nil },
+		Members: func() []api.Member {
+			return []api.Member{
+				{Node: "a", Address: "http://old", Lease: &api.Lease{Address: "http://a"}},
+				{Node: "down", Address: "http://down"},
+				{Node: "leaves", Address: "http://leaves", Leaving: true},
+			}
+		},
+	})
 	g.Configure(server.Options{
 		Node: "a", Rows: g.rows, Log: log,
 		Identify: func(*tls.ConnectionState) (api.Principal, error) {
 			return api.Principal{Name: "app", Role: api.RoleWriter}, nil
 		},
-		Etcd: front{etcd.New(etcd.Options{
-			Node: "a", Rows: g.rows, Progress: 5 * time.Second, Log: log, Cluster: func() api.ClusterID { return api.ClusterID{1} },
-			Table:     func(string) (etcd.Table, bool) { return etcd.Table{ID: 1, Owner: "a", Term: 2, Full: g.full}, true },
-			DiskUsage: func(api.TableID) (uint64, error) { return 0, nil },
-			Members: func() []api.Member {
-				return []api.Member{
-					{Node: "a", Address: "http://old", Lease: &api.Lease{Address: "http://a"}},
-					{Node: "down", Address: "http://down"},
-					{Node: "leaves", Address: "http://leaves", Leaving: true},
-				}
-			},
-		})},
+		Etcd: front{g.etcd},
 	})
 	g.Open()
 	return g

@@ -27,6 +27,11 @@ const (
 	// over the limit gets the usual error.
 	maxMessage = history.MaxRequest + 512<<10
 
+	// A call that is no stream counts as callBytes, for its goroutine and gRPC's state, and a message that waits for room
+	// as its window. maxCallBytes bounds their sum.
+	callBytes    = 16 << 10
+	maxCallBytes = 512 << 20
+
 	// Pauses between the attempts of a request that meets overload.
 	firstPause = 10 * time.Millisecond
 	lastPause  = 500 * time.Millisecond
@@ -72,6 +77,7 @@ type Client interface {
 type Service struct {
 	o      Options
 	member uint64
+	calls  *kv.Budget
 	byName map[string]*method
 	byPath map[string]*method
 
@@ -80,7 +86,7 @@ type Service struct {
 
 // New returns a service.
 func New(o Options) *Service {
-	s := &Service{o: o, member: memberID(o.Node), byName: map[string]*method{}, byPath: map[string]*method{}}
+	s := &Service{o: o, member: memberID(o.Node), calls: kv.NewBudget(maxCallBytes), byName: map[string]*method{}, byPath: map[string]*method{}}
 	for _, m := range methods() {
 		s.byName["/"+m.name] = &m
 		for _, path := range m.paths {
@@ -92,8 +98,8 @@ func New(o Options) *Service {
 
 // transport carries the messages of one call. One goroutine may receive while another sends.
 type transport interface {
-	// receive returns io.EOF after the last request.
-	receive(m proto.Message) error
+	// receive charges the next request to body. It returns io.EOF after the last one.
+	receive(ctx context.Context, m proto.Message, body *kv.Body) error
 	// send empties the claim of m, which may be nil, once the bytes have left.
 	send(ctx context.Context, m proto.Message, claim *answer.Claim) error
 	// begin counts a request that a drain must wait for, until end is called.
@@ -152,6 +158,11 @@ func (s *Service) serve(ctx context.Context, m *method, c *call, client Client) 
 // execute serves an authorized call. A stream ends with the caller's grant.
 func (c *call) execute(ctx context.Context, m *method, client Client) error {
 	if !m.streams {
+		open := c.s.calls.For(c.Table)
+		if err := open.Reserve(callBytes); err != nil {
+			return err
+		}
+		defer open.Release()
 		defer client.Request()()
 		defer c.begin()()
 		return m.serve(ctx, c)
@@ -184,21 +195,22 @@ type message[T any] interface {
 func unary[Q any, P message[Q], R proto.Message](f func(*call, context.Context, P) (R, error)) handler {
 	return func(ctx context.Context, c *call) error {
 		req := P(new(Q))
-		if err := c.receive(req); errors.Is(err, io.EOF) {
+		body := c.s.o.Rows.Bodies().For(c.Table)
+		defer body.Release()
+		if err := c.receive(ctx, req, &body); errors.Is(err, io.EOF) {
 			return status.Error(codes.InvalidArgument, "tidal: the call has no request")
 		} else if err != nil {
 			return err
 		}
-		// A request that waits for room here would hold its memory all the same.
-		body := c.s.o.Rows.Bodies().For(c.Table)
-		if err := body.Reserve(proto.Size(req)); err != nil {
-			return err
-		}
-		defer body.Release()
 		claim := c.s.o.Rows.Answers().Claim(c.Table)
 		defer claim.Release()
 		claiming := answer.With(ctx, claim)
-		resp, err := patiently(ctx, func() (R, error) { return f(c, claiming, req) })
+		resp, err := patiently(ctx, func() (none R, _ error) {
+			if err := c.s.o.Rows.AdmitLarge(c.Table, int(body.Held())); err != nil { // before f copies the request
+				return none, err
+			}
+			return f(c, claiming, req)
+		})
 		if err != nil {
 			return err
 		}
@@ -210,9 +222,11 @@ func unary[Q any, P message[Q], R proto.Message](f func(*call, context.Context, 
 func receiveAll[Q any, P message[Q]](ctx context.Context, c *call) (requests <-chan P, ended <-chan error) {
 	out, end := make(chan P), make(chan error, 1)
 	c.receivers.Go(func() {
+		body := c.s.o.Rows.Bodies().For(c.Table)
+		defer body.Release()
 		for {
 			req := P(new(Q))
-			if err := c.receive(req); errors.Is(err, io.EOF) {
+			if err := c.receive(ctx, req, &body); errors.Is(err, io.EOF) {
 				end <- nil
 				return
 			} else if err != nil {
@@ -221,6 +235,7 @@ func receiveAll[Q any, P message[Q]](ctx context.Context, c *call) (requests <-c
 			}
 			select {
 			case out <- req:
+				body.Release()
 			case <-ctx.Done():
 				end <- ctx.Err()
 				return

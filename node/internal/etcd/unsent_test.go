@@ -65,7 +65,7 @@ func TestClientsThatDoNotReadGiveWayOnBothProtocols(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := largeRig(t)
 		post := func() io.ReadCloser {
-			resp, err := g.web.Post("http://a/v3/kv/range", "", strings.NewReader(`{"key":"aw=="}`)) //nolint:noctx,bodyclose // by the caller
+			resp, err := g.web.Post("http://a/v3/kv/range", "", strings.NewReader(`{"key":"aw=="}`))
 			must(t, err)
 			return resp.Body
 		}

@@ -13,8 +13,10 @@ const (
 	// maxBodies bounds the total bytes of request bodies in memory. Slow clients can hold a body for a long time.
 	maxBodies = 256 << 20
 
-	smallBody  = 4 << 10 // bytes that a body may take beyond the share of its table
-	shareSlots = 256     // tables share counters by the hash of their names
+	// SmallBody is the size up to which a body may exceed the share of its table.
+	SmallBody = 4 << 10
+
+	shareSlots = 256 // tables share counters by the hash of their names
 )
 
 // Budget counts the bytes of request bodies in flight. A table's bodies leave as much free as they take, so a flood to
@@ -26,6 +28,9 @@ type Budget struct {
 	held   atomic.Int64
 	shares [shareSlots]atomic.Int64
 }
+
+// NewBudget returns a Budget of so many bytes.
+func NewBudget(limit int64) *Budget { return &Budget{Limit: limit, seed: maphash.MakeSeed()} }
 
 // Held returns the charged bytes.
 func (b *Budget) Held() int64 { return b.held.Load() }
@@ -48,7 +53,7 @@ func (b *Body) Reserve(n int) error {
 	others := b.share.Load() - b.held
 	b.add(int64(n))
 	free := b.budget.Limit - b.budget.held.Load()
-	if free >= 0 && (b.held <= smallBody || others <= free) {
+	if free >= 0 && (b.held <= SmallBody || others <= free) {
 		return nil
 	}
 	b.add(-int64(n))

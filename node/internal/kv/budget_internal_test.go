@@ -21,7 +21,7 @@ func TestBodiesOfOneTableLeaveRoomForOthersAndForSmallOnes(t *testing.T) {
 	for name := "other"; other.share == small.share; other = b.For(name) { // the hashes may collide
 		name += "+"
 	}
-	if small.Reserve(smallBody) != nil || other.Reserve(api.MaxBatch) != nil {
+	if small.Reserve(SmallBody) != nil || other.Reserve(api.MaxBatch) != nil {
 		t.Error("the flood excludes a small body, or another table")
 	}
 	for _, body := range append(flood, small, other) {

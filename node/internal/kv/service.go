@@ -2,7 +2,6 @@ package kv
 
 import (
 	"context"
-	"hash/maphash"
 	"time"
 
 	"tidal/node/api"
@@ -15,7 +14,7 @@ type Router interface {
 	Do(ctx context.Context, req *api.Request) (*api.Response, error)
 	Serve(ctx context.Context, req *api.Request) (*api.Response, error)
 	Relay(ctx context.Context, req *api.Request) (*api.Response, error)
-	Admit(ctx context.Context, op api.Op, table string, bytes int) error
+	Admit(op api.Op, table string, bytes int) error
 }
 
 // Outcome is the result of a row request, as its client saw it.
@@ -25,7 +24,7 @@ type Outcome struct {
 	Cut  bool // the node ended the request without an answer
 }
 
-// Options configure a Service. Answers, Access, HasHistory, Fence, Explain, Owned, Followed, Latency and Report may be nil.
+// Options configure a Service. Answers, Access, HasHistory, Fence, Explain, Owned, Followed, PaceBody, Latency and Report may be nil.
 type Options struct {
 	Node   string // own id
 	Router Router
@@ -48,6 +47,8 @@ type Options struct {
 	Owned func(table string) bool
 	// Followed returns the revision of this node's replica of the table, or 0 unless that is a working follower.
 	Followed func(table string) int64
+	// PaceBody waits before a further part of a large request is read.
+	PaceBody func()
 	// Latency is told how long each routed request took.
 	Latency func(now time.Time, took time.Duration)
 	// Report counts an outcome for the report of a roll.
@@ -57,7 +58,7 @@ type Options struct {
 // Service serves the row requests of one node. It is safe for concurrent use.
 type Service struct {
 	o       Options
-	bodies  Budget
+	bodies  *Budget
 	watches *watch.Hub
 	guards  guards
 }
@@ -85,13 +86,16 @@ func New(o Options) *Service {
 	if o.Followed == nil {
 		o.Followed = func(string) int64 { return 0 }
 	}
+	if o.PaceBody == nil {
+		o.PaceBody = func() {}
+	}
 	if o.Latency == nil {
 		o.Latency = func(time.Time, time.Duration) {}
 	}
 	if o.Report == nil {
 		o.Report = func(Outcome) {}
 	}
-	s := &Service{o: o, bodies: Budget{Limit: maxBodies, seed: maphash.MakeSeed()}}
+	s := &Service{o: o, bodies: NewBudget(maxBodies)}
 	s.watches = watch.NewHub(s.poll)
 	return s
 }
@@ -160,11 +164,11 @@ func (s *Service) Check(req *api.Request) error {
 
 // Admit returns the error with which Do would refuse the request once it has a body of that size, or nil. It lets a
 // front end refuse a large write before it reads or parses the body.
-func (s *Service) Admit(ctx context.Context, req *api.Request, bytes int) error {
+func (s *Service) Admit(req *api.Request, bytes int) error {
 	if err := s.Check(req); err != nil {
 		return err
 	}
-	return s.o.Router.Admit(ctx, req.Op, req.Table, bytes)
+	return s.o.Router.Admit(req.Op, req.Table, bytes)
 }
 
 // Report counts a row request. A front end calls it once for each, after its reply, also for those that it refused
@@ -172,7 +176,7 @@ func (s *Service) Admit(ctx context.Context, req *api.Request, bytes int) error 
 func (s *Service) Report(o Outcome) { s.o.Report(o) }
 
 // Bodies returns the budget of requests that all front ends share.
-func (s *Service) Bodies() *Budget { return &s.bodies }
+func (s *Service) Bodies() *Budget { return s.bodies }
 
 // Answers returns the budget of answers. A front end puts a claim into the context of each request whose answer may be
 // large, and releases it when the bytes have left. A watch's claim is its watch.Room instead.

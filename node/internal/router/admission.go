@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"hash/maphash"
+	"runtime"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -26,6 +27,7 @@ const (
 
 	pacedFrom      = 64 * requestCost // use of a budget from which small requests pass the turnstile
 	perRound       = 8                // requests that it admits, for each processor
+	queuedRounds   = 2                // rounds for which one table's requests may be queued there
 	bodiesPerRound = 2                // likewise for large bodies
 	maxDelay       = 2 * time.Second  // longest wait at the turnstile
 
@@ -39,7 +41,7 @@ const (
 type admission struct {
 	seed                maphash.Seed
 	reads, writes, bulk budget
-	bodies              *pace.Turnstile // for reading or parsing a large body
+	bodies              *pace.Turnstile // for reading a part of a large body
 }
 
 // budget counts one kind of requests. Concurrent requests can exceed it slightly.
@@ -50,16 +52,24 @@ type budget struct {
 	yieldsTo  []*budget // budgets whose congestion lowers the limit
 	closed    atomic.Bool
 	used      atomic.Int64
-	tables    [tableSlots]atomic.Int64
+	tables    [tableSlots]share
 	latency   atomic.Int64 // moving average in nanoseconds
 
 	congestedAt atomic.Pointer[time.Time] // last answer during a congestion
 }
 
+// share is the part of a budget that some tables use.
+type share struct {
+	used atomic.Int64
+	// queue is a semaphore of the requests that may wait at the turnstile. The others wait here, so that a flood does
+	// not stand before the requests of other tables.
+	queue chan struct{}
+}
+
 // ticket is one request's share of a budget.
 type ticket struct {
 	budget *budget
-	table  *atomic.Int64
+	table  *share
 	cost   int64
 	held   bool
 }
@@ -73,6 +83,11 @@ func newAdmission(brake func() bool) *admission {
 		bulk:   budget{kind: "large writes", limit: bulkBudget},
 	}
 	a.bulk.yieldsTo = []*budget{&a.reads, &a.writes}
+	for _, b := range a.bulk.yieldsTo {
+		for i := range b.tables {
+			b.tables[i].queue = make(chan struct{}, queuedRounds*perRound*runtime.GOMAXPROCS(0))
+		}
+	}
 	return a
 }
 
@@ -92,7 +107,7 @@ func (a *admission) ticket(op api.Op, table string, bytes int) ticket {
 // for the others. The request's own size does not count, because small requests would starve large ones.
 func (t *ticket) check(node string) error {
 	b := t.budget
-	if t.table.Load() < tableShare*b.free() {
+	if t.table.used.Load() < tableShare*b.free() {
 		return nil
 	}
 	return b.refusal(node)
@@ -129,7 +144,7 @@ func (b *budget) refusal(node string) error {
 func (t *ticket) hold(ctx context.Context, node string) error {
 	b := t.budget
 	crowded := b.turnstile != nil && (b.used.Load() >= pacedFrom || b.turnstile.InUse())
-	if crowded && !b.turnstile.Pass(ctx, maxDelay) {
+	if crowded && !t.pass(ctx) {
 		return b.refusal(node)
 	}
 	if err := t.check(node); err != nil {
@@ -137,8 +152,26 @@ func (t *ticket) hold(ctx context.Context, node string) error {
 	}
 	t.held = true
 	t.budget.used.Add(t.cost)
-	t.table.Add(t.cost)
+	t.table.used.Add(t.cost)
 	return nil
+}
+
+// pass waits for the request's turn at the turnstile, and reports false after maxDelay.
+func (t *ticket) pass(ctx context.Context) bool {
+	end := time.Now().Add(maxDelay)
+	select {
+	case t.table.queue <- struct{}{}:
+	default:
+		select {
+		case t.table.queue <- struct{}{}:
+		case <-time.After(maxDelay):
+			return false
+		case <-ctx.Done():
+			return false
+		}
+	}
+	defer func() { <-t.table.queue }()
+	return t.budget.turnstile.Pass(ctx, time.Until(end))
 }
 
 // release returns the share, if it is held.
@@ -146,7 +179,7 @@ func (t *ticket) release() {
 	if t.held {
 		t.held = false
 		t.budget.used.Add(-t.cost)
-		t.table.Add(-t.cost)
+		t.table.used.Add(-t.cost)
 	}
 }
 
@@ -169,13 +202,18 @@ func (r *Router) Congested() bool {
 func (r *Router) RefuseLargeWrites() { r.entering.bulk.closed.Store(true) }
 
 // Admit returns the error with which Do would refuse a request of that size, or nil. It lets the server refuse a
-// write before its body is read. Callers take turns, since a hundred bodies that are read at once would delay heartbeats.
-func (r *Router) Admit(ctx context.Context, op api.Op, table string, bytes int) error {
-	r.entering.bodies.Pass(ctx, maxDelay) // a refused body must be read too
+// write before its body is read.
+func (r *Router) Admit(op api.Op, table string, bytes int) error {
 	t := r.entering.ticket(op, table, bytes)
 	err := t.check(r.o.Node)
 	if err != nil {
 		r.o.Observe(Event{Op: op, Table: table, Code: api.CodeOf(err)})
 	}
 	return err
+}
+
+// PaceBody waits before a further part of a large body is read. A hundred bodies that are read at once would delay
+// heartbeats, and every step of other requests.
+func (r *Router) PaceBody() {
+	r.entering.bodies.Pass(context.Background(), maxDelay) //nolint:forbidigo // a Read has no context, and the wait is short
 }

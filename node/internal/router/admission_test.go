@@ -55,11 +55,11 @@ func TestStuckTableIsRefusedEarly(t *testing.T) {
 			others := 0
 			for i := range 60 {
 				go func() { _, _ = g.Do(t.Context(), largePut()) }()
-				if synctest.Wait(); g.Admit(t.Context(), api.OpPut, fmt.Sprint("other", i), 1<<20) == nil {
+				if synctest.Wait(); g.Admit(api.OpPut, fmt.Sprint("other", i), 1<<20) == nil {
 					others++
 				}
 			}
-			if err := g.Admit(t.Context(), api.OpBatch, "t", 1<<20); api.CodeOf(err) != want || others < 50 { // names can share a counter
+			if err := g.Admit(api.OpBatch, "t", 1<<20); api.CodeOf(err) != want || others < 50 { // names can share a counter
 				t.Errorf("owner %q: %v; %d of 60 other tables were admitted", owner, err, others)
 			}
 			<-time.After(time.Minute)

@@ -1,7 +1,6 @@
 package server_test
 
 import (
-	"context"
 	"fmt"
 	"net/http"
 	"testing"
@@ -11,7 +10,7 @@ import (
 )
 
 // Admit refuses the table "busy".
-func (*backend) Admit(_ context.Context, _ api.Op, table string, _ int) error {
+func (*backend) Admit(_ api.Op, table string, _ int) error {
 	if table == "busy" {
 		return &api.Error{Code: api.CodeTooMany, Message: "overloaded"}
 	}

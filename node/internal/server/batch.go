@@ -43,7 +43,11 @@ func (x *exchange) writeBatch(req *api.Request) error {
 	if bytes.HasPrefix(bytes.TrimLeft(body, " \t\r\n"), []byte("[")) {
 		parse = api.ParseChangeArray
 	}
-	if req.Changes, err = parse(body, 1); err != nil {
+	err = x.decode(req.Table, body, func() (failed error) {
+		req.Changes, failed = parse(body, 1)
+		return failed
+	})
+	if err != nil {
 		return err
 	}
 	key, err := x.idempotencyKey(req)

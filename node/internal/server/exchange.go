@@ -156,7 +156,7 @@ func (x *exchange) discardBody() {
 		return
 	}
 	_ = http.NewResponseController(x.w).SetReadDeadline(time.Now().Add(discardFor))
-	_, _ = io.CopyN(io.Discard, x.r.Body, maxDiscard) // after an error, net/http closes the connection
+	_, _ = io.CopyN(io.Discard, x.input(), maxDiscard) // after an error, net/http closes the connection
 }
 
 // json answers with a JSON document.
@@ -255,6 +255,7 @@ func (x *exchange) body(limit int, what string) ([]byte, error) {
 		maximum = int(n)
 	}
 	var buf []byte
+	in := x.input()
 	for mark := 0; len(buf) <= limit && len(buf) < maximum; {
 		if len(buf) == cap(buf) {
 			var err error
@@ -262,7 +263,7 @@ func (x *exchange) body(limit int, what string) ([]byte, error) {
 				return nil, err
 			}
 		}
-		m, err := x.r.Body.Read(buf[len(buf):cap(buf)])
+		m, err := in.Read(buf[len(buf):cap(buf)])
 		buf = buf[:len(buf)+m]
 		if errors.Is(err, io.EOF) {
 			break
@@ -280,6 +281,14 @@ func (x *exchange) body(limit int, what string) ([]byte, error) {
 	}
 	x.bodyRead = true
 	return buf, nil
+}
+
+// input returns the reader of the request's body.
+func (x *exchange) input() io.Reader {
+	if n := x.r.ContentLength; n >= 0 && n < kv.LargeBody {
+		return x.r.Body
+	}
+	return x.s.o.Rows.Paced(x.r.Body)
 }
 
 // expectBody sets the read deadline for the next chunk of the body. net/http clears it after the body.

@@ -193,7 +193,7 @@ func (b *backend) After(id string) ([]api.Event, string, <-chan struct{}, error)
 	return []api.Event{{ID: "a.1.00000000/2", Kind: api.EventOwner, To: "b"}}, "a.1.00000000/2", nil, nil
 }
 
-func (b *backend) Health(c server.Check) (answer api.Health) { b.check = c; return b.health }
+func (b *backend) Health(c server.Check) api.Health { b.check = c; return b.health }
 
 func (b *backend) tableID(ctx context.Context, name string) (api.TableID, error) {
 	if b.slow {

@@ -35,7 +35,12 @@ func (x *exchange) loadRows() error {
 	if err = x.reserve(2 * len(body)); err != nil { // decoded, and encoded again
 		return err
 	}
-	terms, changes, err := parseLoad(body)
+	var terms []api.LeaseTerm
+	var changes []api.Change
+	err = x.decode(table, body, func() (failed error) {
+		terms, changes, failed = parseLoad(body)
+		return failed
+	})
 	if err != nil {
 		return err
 	}

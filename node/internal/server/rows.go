@@ -68,19 +68,21 @@ func (x *exchange) putRow() error {
 	return x.writeRow(req, lease, ttl)
 }
 
-// writeBody reads the body of a write. An overloaded node refuses a large one before buffering it, or at least before
-// parsing it.
+// writeBody reads the body of a write. An overloaded node refuses a large one before buffering it.
 func (x *exchange) writeBody(req *api.Request, limit int, what string) ([]byte, error) {
-	if n := x.r.ContentLength; n >= bodyChunk && n <= int64(limit) {
-		if err := x.s.o.Rows.Admit(x.r.Context(), req, int(n)); err != nil {
+	if n := x.r.ContentLength; n >= kv.LargeBody && n <= int64(limit) {
+		if err := x.s.o.Rows.Admit(req, int(n)); err != nil {
 			return nil, err
 		}
 	}
-	body, err := x.body(limit, what)
-	if len(body) >= bodyChunk {
-		err = x.s.o.Rows.Admit(x.r.Context(), req, len(body))
-	}
-	return body, err
+	return x.body(limit, what)
+}
+
+// decode parses the body of a request to a table, as kv.Service.Decode does.
+func (x *exchange) decode(table string, body []byte, parse func() error) error {
+	ctx, cancel := x.rowContext()
+	defer cancel()
+	return x.s.o.Rows.Decode(ctx, table, len(body), parse)
 }
 
 // deleteRow answers a DELETE of a row.

@@ -72,10 +72,8 @@ func (x *exchange) stream() error {
 	if err != nil {
 		return errors.Join(err, conn.Close())
 	}
-	st := &stream{
-		s: x.s, conn: conn, principal: x.principal, work: make(chan wire.Call),
-		br: bufio.NewReaderSize(io.MultiReader(bytes.NewReader(bytes.Clone(ahead)), conn), bodyChunk),
-	}
+	in := x.s.o.Rows.Paced(io.MultiReader(bytes.NewReader(bytes.Clone(ahead)), conn))
+	st := &stream{s: x.s, conn: conn, principal: x.principal, work: make(chan wire.Call), br: bufio.NewReaderSize(in, bodyChunk)}
 	st.out.changed.L = &st.out.Mutex
 	st.out.client = clientOf(conn)
 	st.queueLocked(upgradeResponse(x.s.o.Node), nil) // must precede all frames; no other goroutine knows the stream
@@ -206,13 +204,8 @@ type frameReader struct {
 // Read implements io.Reader.
 func (p *frameReader) Read(b []byte) (int, error) {
 	if p.st.br.Buffered() == 0 && (!p.deadlineSet || p.mark >= bodyChunk) {
-		if p.mark > 0 {
-			if p.held.Held() == 0 {
-				p.held = p.st.s.bodies.For("client/" + p.st.principal.Name)
-			}
-			if err := p.held.Reserve(p.mark); err != nil {
-				return 0, err // no reply is possible before the call id is decoded
-			}
+		if err := p.charge(); err != nil {
+			return 0, err // no reply is possible before the call id is decoded
 		}
 		p.deadlineSet, p.mark = true, 0
 		if err := p.st.setReadTimeout(bodyTimeout); err != nil {
@@ -222,6 +215,17 @@ func (p *frameReader) Read(b []byte) (int, error) {
 	n, err := p.st.br.Read(b)
 	p.mark += n
 	return n, err
+}
+
+// charge reserves the bytes that were read since the last deadline.
+func (p *frameReader) charge() error {
+	if p.mark == 0 {
+		return nil
+	}
+	if p.held.Held() == 0 {
+		p.held = p.st.s.bodies.For("client/" + p.st.principal.Name)
+	}
+	return p.held.Reserve(p.mark)
 }
 
 // dispatch passes a call to an idle worker, or starts a new one.

@@ -93,7 +93,7 @@ func (a *rowCall) serve(ctx context.Context, c *wire.Call) (payload []byte, err 
 	}
 	req := &q.Request
 	if req.Op == api.OpBatch {
-		if err = a.parseBatch(req); err != nil {
+		if err = a.parseBatch(ctx, req); err != nil {
 			return nil, err
 		}
 	}
@@ -147,7 +147,7 @@ func (a *rowCall) admit(q *wire.ClientRequest) error {
 }
 
 // parseBatch replaces the lines in a batch's value by their changes.
-func (a *rowCall) parseBatch(req *api.Request) (err error) {
+func (a *rowCall) parseBatch(ctx context.Context, req *api.Request) (err error) {
 	lines := req.Value
 	req.Value = nil
 	if err = a.st.s.o.Rows.Check(req); err != nil {
@@ -156,6 +156,8 @@ func (a *rowCall) parseBatch(req *api.Request) (err error) {
 	if err = a.held.Reserve(api.ParseBytes(lines)); err != nil {
 		return err
 	}
-	req.Changes, err = api.ParseChanges(lines, 1)
-	return err
+	return a.st.s.o.Rows.Decode(ctx, req.Table, len(lines), func() (failed error) {
+		req.Changes, failed = api.ParseChanges(lines, 1)
+		return failed
+	})
 }

@@ -22,7 +22,8 @@ func (x *exchange) postTxn() error {
 		return err
 	}
 	var t api.Txn
-	if err = t.UnmarshalJSON(body); err != nil {
+	err = x.decode(req.Table, body, func() error { return t.UnmarshalJSON(body) })
+	if err != nil {
 		return err
 	}
 	result, err := x.transact(req, t)

@@ -1,0 +1,91 @@
+package etcd_test
+
+import (
+	"context"
+	"net"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+)
+
+// countedConn counts the bytes that a client has sent.
+type countedConn struct {
+	net.Conn
+
+	sent *atomic.Int64
+}
+
+func (c countedConn) Write(p []byte) (int, error) {
+	n, err := c.Conn.Write(p)
+	c.sent.Add(int64(n))
+	return n, err
+}
+
+func TestLargeRequestsStayInTheClientUntilTheyHaveRoom(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const callers, size = 32, 1 << 20
+		g := newRig(t)
+		g.rows.Bodies().Limit = 4 * size
+		var sent atomic.Int64
+		conn := g.dial(grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
+			nc, err := g.port.DialContext(ctx)
+			return countedConn{nc, &sent}, err
+		}))
+		release := g.block()
+		request := &pb.PutRequest{Key: []byte("k"), Value: make([]byte, size)}
+		var running sync.WaitGroup
+		for range callers {
+			running.Go(func() {
+				if _, err := pb.NewKVClient(conn).Put(t.Context(), request); err != nil {
+					t.Errorf("a large put: %v", err)
+				}
+			})
+		}
+		<-time.After(time.Second)
+		if got, most := sent.Load(), g.rows.Bodies().Limit+callers*(64<<10); got > most {
+			t.Errorf("the node has taken %d bytes, want at most %d", got, most)
+		}
+		small := startPut(t, conn)
+		release()
+		must(t, <-small)
+		running.Wait()
+	})
+}
+
+func TestCallsBeyondTheirBudgetAreRefused(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		g := newRig(t)
+		g.etcd.LimitCalls(10)
+		conn, release := g.dial(), g.block()
+		var results []<-chan error
+		for range 20 {
+			results = append(results, startPut(t, conn))
+		}
+		release()
+		counts := map[codes.Code]int{}
+		for _, result := range results {
+			counts[status.Code(<-result)]++
+		}
+		if counts[codes.OK] != 5 || counts[codes.ResourceExhausted] != 15 {
+			t.Errorf("one table may have half of 10 calls, but the results are %v", counts)
+		}
+		must(t, put(t.Context(), conn))
+	})
+}
+
+func TestMessageBeyondTheLimitGetsTheErrorOfGRPC(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		_, err := pb.NewKVClient(newRig(t).dial()).Put(t.Context(), &pb.PutRequest{Value: make([]byte, 2<<20)})
+		requireStatus(t, err, status.Error(codes.ResourceExhausted, "grpc: received message larger than max (2097157 vs. 2097152)"))
+	})
+}
