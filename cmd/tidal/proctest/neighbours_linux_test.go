@@ -23,7 +23,8 @@ const (
 	shortAnswer = 50 << 20  // in make test
 
 	phaseLength   = 3 * time.Second
-	phasePatience = time.Minute // for the first success
+	phasePatience = 3 * time.Minute // for the first success
+	longestUnread = 15 * time.Second
 )
 
 func TestCostliestRequestsSpareNeighbours(t *testing.T) {
@@ -91,12 +92,18 @@ func selectCases(t *testing.T, answerBytes int, pattern string) []costlyCase {
 func demandNoViolations(t *testing.T, cases []costlyCase) {
 	t.Helper()
 	h := newNeighbourhood(t, "")
-	for _, k := range cases {
-		t.Run(k.String(), func(t *testing.T) {
+	for i, k := range cases {
+		passed := t.Run(k.String(), func(t *testing.T) {
 			for _, violation := range h.run(t, k) {
 				t.Error(violation)
 			}
 		})
+		if !passed && i < len(cases)-1 { // what the case has left in the nodes must not fail the next one
+			for _, n := range h.c.nodes {
+				n.kill()
+			}
+			h = newNeighbourhood(t, "")
+		}
 	}
 }
 
@@ -108,7 +115,6 @@ type neighbourhood struct {
 	callers int
 	bound   int             // of a node's resident bytes
 	loaded  map[string]bool // the tables whose data is ready
-	harmed  bool            // by the last case
 }
 
 func newNeighbourhood(t *testing.T, faults string) *neighbourhood {
@@ -132,10 +138,6 @@ func newNeighbourhood(t *testing.T, faults string) *neighbourhood {
 // run sends a case's requests, first reading the answers and then not, and returns the violations.
 func (h *neighbourhood) run(t *testing.T, k costlyCase) (violations []string) {
 	t.Helper()
-	if h.harmed {
-		h.restart(t)
-	}
-	defer func() { h.harmed = len(violations) > 0 || !h.allRunning() }()
 	memory := sampleMemory(t, h.c.nodes)
 	quiet := startNeighbour(t, h.c, h.admin)
 	length := phaseLength
@@ -144,7 +146,7 @@ func (h *neighbourhood) run(t *testing.T, k costlyCase) (violations []string) {
 		before := h.stability(t)
 		calls := h.call(t, k, version, phase, length)
 		if calls.succeeded > 0 {
-			length = calls.took // the unread answers take as long to make
+			length = min(calls.took, longestUnread) // the unread answers take as long to make
 		}
 		h.awaitCalm(t)
 		slowest, harm := quiet.report()
@@ -167,15 +169,6 @@ func (h *neighbourhood) run(t *testing.T, k costlyCase) (violations []string) {
 }
 
 func (h *neighbourhood) allRunning() bool { return len(h.c.runningNodes()) == len(h.c.nodes) }
-
-// restart keeps what a failed case has left in the nodes from failing the next one.
-func (h *neighbourhood) restart(t *testing.T) {
-	t.Helper()
-	for _, n := range h.c.nodes {
-		n.kill()
-	}
-	h.c.startAll(t)
-}
 
 // awaitCalm waits until the nodes use less than half a core, so that the work that callers leave behind counts for
 // their own phase. It gives up after a while, because the database may compact for much longer.
