@@ -88,7 +88,7 @@ func newClusterWith(t *testing.T, o owner.Options) *testCluster {
 
 func (n *node) clock() time.Duration {
 	if n.cluster.slow.Load() && n.host.Activity().Task == rafthost.Applying {
-		time.Sleep(10 * time.Millisecond)
+		<-time.After(10 * time.Millisecond)
 	}
 	return n.host.Clock()
 }

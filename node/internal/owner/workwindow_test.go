@@ -73,7 +73,7 @@ func TestWideWritesEnterTheLogFewAtATimeUnlessTheyProveCheap(t *testing.T) {
 		expect("wide writes after cheap ones", compareAll("few/"), 64)
 		a.must(api.OpTxn, compareAll("many/"))
 		expect("wide writes after a costly one", compareAll("few/"), 2)
-		time.Sleep(2 * time.Second)
+		<-time.After(2 * time.Second)
 		expect("wide writes after a pause", compareAll("few/"), 2)
 	})
 }
@@ -103,7 +103,7 @@ func TestTableWhoseEntriesWaitLongRefusesWrites(t *testing.T) {
 		c.slow.Store(true)
 		var costly sync.WaitGroup
 		costly.Go(func() { a.must(api.OpTxn, compareAll("many/")) }) // 5.6 s
-		time.Sleep(1100 * time.Millisecond)
+		<-time.After(1100 * time.Millisecond)
 		_, err := a.call(a.newRequest(api.OpTxn, txnOf(putOp("k", "v", 0))))
 		c.code("a put", err, api.CodeTooMany)
 		costly.Wait()

@@ -31,9 +31,22 @@ func (n *node) last(group uint64) uint64 {
 	return p.Last
 }
 
-// A follower with a full or slow disk refuses entries, still casts and stores votes, and
+func TestFollowerWithSlowDiskTakesASmallEntry(t *testing.T) {
+	f := newTestCluster(t, 1)
+	leader, slow := f.elect(1), f.nodes[2]
+	before := slow.last(1)
+	slow.stepper.Slow(true)
+	leader.propose(1, "small")
+	f.settle()
+	if slow.last(1) != before+1 {
+		t.Errorf("it has %d entries, and had %d", slow.last(1), before)
+	}
+}
+
+// A follower with a full or slow disk refuses large entries, still casts and stores votes, and
 // catches up afterwards.
 func TestHeldFollowerRefusesEntriesButVotes(t *testing.T) {
+	texts := []string{strings.Repeat("1", 5000), strings.Repeat("2", 5000), strings.Repeat("3", 5000)}
 	for name, hold := range map[string]func(*rafthost.Stepper, bool){
 		"full": (*rafthost.Stepper).SetDiskFull,
 		"slow": (*rafthost.Stepper).Slow,
@@ -44,7 +57,7 @@ func TestHeldFollowerRefusesEntriesButVotes(t *testing.T) {
 			before := held.last(1)
 			hold(held.stepper, true)
 			var all []*reply
-			for _, text := range []string{"one", "two", "three"} {
+			for _, text := range texts {
 				all = append(all, leader.propose(1, text))
 				f.settle()
 				f.tick()
@@ -53,7 +66,7 @@ func TestHeldFollowerRefusesEntriesButVotes(t *testing.T) {
 				f.checkReply("a proposal that two of three have", r, nil)
 			}
 			if held.last(1) != before || len(held.machines[1].texts()) > 0 {
-				t.Errorf("it has %d entries, and had %d; applied %q", held.last(1), before, held.machines[1].texts())
+				t.Errorf("it has %d entries, and had %d; applied %.8q", held.last(1), before, held.machines[1].texts())
 			}
 			f.isolate(leader.id)
 			next := f.nodes[1]
@@ -76,8 +89,8 @@ func TestHeldFollowerRefusesEntriesButVotes(t *testing.T) {
 			for range 3 * electionTicks {
 				f.tick()
 			}
-			if got := held.machines[1].texts(); !slices.Equal(got, []string{"one", "two", "three"}) {
-				t.Errorf("it caught up with %q", got)
+			if got := held.machines[1].texts(); !slices.Equal(got, texts) {
+				t.Errorf("it caught up with %.8q", got)
 			}
 		})
 	}
