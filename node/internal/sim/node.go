@@ -42,6 +42,7 @@ type node struct {
 	haltEnd     time.Duration                // end of the latest halt
 	frozen      bool                         // the halt stops the whole process, not only the loop
 	synced      uint64                       // number of the last synced pass
+	lastBatch   uint64                       // number of the last synced pass when the latest batch was written
 }
 
 // recorder wraps a table's machine, and reports every applied entry to the checker.
@@ -130,6 +131,7 @@ func (n *node) open() (err error) {
 	s, err := rafthost.NewStepper(rafthost.Options{
 		DB: n.db, Sender: n, Events: n.event, ElectionTicks: electionTicks, LogCache: n.w.logCache, Defect: n.w.o.Defect,
 		Shipper: n, LogBytes: n.w.logBytes, Stagger: n.w.onClock(tick / 2), PassRows: n.w.passRows,
+		Memo: func(*store.Batch) { n.lastBatch = n.stepper.Synced() },
 	})
 	if err != nil {
 		return err
@@ -303,16 +305,23 @@ func (n *node) pass(incarnation int) {
 	}
 	if s := n.stepper.Synced(); s != n.synced {
 		n.synced = s
-		for _, g := range n.w.groups {
-			p, here := n.stepper.Progress(g)
-			if !here {
-				continue
-			}
-			n.recordConf(g, &p)
-			n.w.check.recordSync(replicaOf{g, p.Replica}, durable{p.Term, n.gauges[g].Commit.Load(), p.Applied})
+		if n.lastBatch < s { // unsynced batches can follow the sync that precedes a spilled batch
+			n.recordDurable()
 		}
 	}
 	n.wake()
+}
+
+// recordDurable tells the checker that the state of all replicas is on the disk.
+func (n *node) recordDurable() {
+	for _, g := range n.w.groups {
+		p, here := n.stepper.Progress(g)
+		if !here {
+			continue
+		}
+		n.recordConf(g, &p)
+		n.w.check.recordSync(replicaOf{g, p.Replica}, durable{p.Term, n.gauges[g].Commit.Load(), p.Applied})
+	}
 }
 
 // stop crashes the node with the given disk image, and schedules its restart unless it is lost.
