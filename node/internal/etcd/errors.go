@@ -15,6 +15,12 @@ import (
 // errStopping ends the streams of a client that must reconnect. Clients resume a watch only after Unavailable.
 var errStopping = rpctypes.ErrGRPCStopped
 
+// errTooManyStreams keeps its text, because etcd's "too many requests" would not lead to a client that leaks streams.
+var errTooManyStreams = &api.Error{
+	Code: api.CodeTooMany, Message: "this node has too many open watch and keep-alive streams",
+	Hint: "close the streams that are not used, and put many watches or leases on one stream",
+}
+
 // statusOf returns an error as a gRPC status. Clients recognise etcd's errors by their texts, so an error that etcd also
 // has gets exactly that text. Other errors have tidal's message and hint.
 func statusOf(err error, requireLeader bool) error {
@@ -54,6 +60,7 @@ func etcdError(err error, code api.Code) error {
 		{history.ErrLeaseProvided, rpctypes.ErrGRPCLeaseProvided},
 		{history.ErrRequestSize, rpctypes.ErrGRPCRequestTooLarge},
 		{history.ErrTTL, rpctypes.ErrGRPCLeaseTTLTooLarge},
+		{errTooManyStreams, status.Error(codes.ResourceExhausted, describe(errTooManyStreams))},
 	} {
 		if errors.Is(err, pair[0]) {
 			return pair[1]

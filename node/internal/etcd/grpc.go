@@ -25,6 +25,9 @@ const (
 	maxHeader      = 64 << 10
 	callWorkers    = 8 // goroutines that a connection reuses; growing a new one's stack costs 8 % of a read
 	prefaceTimeout = 10 * time.Second
+	// freeStreams of a connection need no room, so a client with many streams cannot keep out the ordinary ones. The
+	// limit of connections bounds them.
+	freeStreams = 4
 	// Fixed windows bound the unread bytes of a call. A call that reads a large message widens its own.
 	callWindow = 64 << 10
 	connWindow = 4 << 20
@@ -70,6 +73,7 @@ type connection struct {
 	unsent   unsent
 	arriving chan struct{} // a semaphore of maxArriving
 
+	streams  atomic.Int64 // open
 	requests atomic.Int64 // in progress, without the streams themselves
 	active   atomic.Int64 // last write, or start or end of a call, in nanoseconds after begun
 	stopped  atomic.Bool  // the node has cut the calls off
@@ -197,6 +201,10 @@ func (c *connection) handle(_ any, stream grpc.ServerStream) error {
 	g.call = call{
 		transport: g, s: c.s, receiver: c.client.Receiver(), ending: c.ending, receivers: &c.receivers,
 		requireLeader: slices.Contains(metadata.ValueFromIncomingContext(ctx, rpctypes.MetadataRequireLeaderKey), rpctypes.MetadataHasLeader),
+	}
+	if m.streams {
+		g.call.budgeted = c.streams.Add(1) > freeStreams
+		defer c.streams.Add(-1)
 	}
 	return c.s.serve(ctx, m, &g.call, c.client)
 }

@@ -8,6 +8,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"tidal/node/internal/history"
+	"tidal/node/internal/kv"
 )
 
 // renewalsInFlight bounds the renewals of one stream. Each is a log entry, so a client with many leases could not
@@ -70,13 +71,15 @@ func (c *call) leases(ctx context.Context, _ *pb.LeaseLeasesRequest) (*pb.LeaseL
 type renewal struct {
 	id    int64
 	begun time.Time
+	room  kv.Body
 	done  chan struct{} // closed when answer or err is set
 
 	answer *history.Answer
 	err    error
 }
 
-// serveKeepAlive renews leases concurrently, and answers in the order of the requests.
+// serveKeepAlive renews leases concurrently, and answers in the order of the requests. A renewal that finds no room
+// waits for those before it, and then needs none.
 func serveKeepAlive(ctx context.Context, c *call) error {
 	var renewing sync.WaitGroup
 	defer renewing.Wait()
@@ -85,20 +88,27 @@ func serveKeepAlive(ctx context.Context, c *call) error {
 	requests, ended := receiveAll[pb.LeaseKeepAliveRequest](ctx, c)
 	var queue []*renewal
 	var last error // the result of the call once the queue is empty
+	waits := false // the last of the queue has not started
 	for ending := c.ending; requests != nil || len(queue) > 0; {
+		if waits {
+			r := queue[len(queue)-1]
+			waits = len(queue) > 1 && r.room.Reserve(callBytes) != nil
+			if !waits {
+				renewing.Go(func() { c.renew(ctx, r) })
+			}
+		}
 		var first <-chan struct{}
 		more := requests
 		if len(queue) > 0 {
 			first = queue[0].done
 		}
-		if len(queue) == renewalsInFlight {
+		if waits || len(queue) == renewalsInFlight {
 			more = nil
 		}
 		select {
 		case req := <-more:
-			r := &renewal{id: req.GetID(), begun: time.Now(), done: make(chan struct{})}
-			queue = append(queue, r)
-			renewing.Go(func() { c.renew(ctx, r) })
+			queue = append(queue, &renewal{id: req.GetID(), begun: time.Now(), room: c.s.renewals.For(c.Table), done: make(chan struct{})})
+			waits = true
 		case last = <-ended:
 			requests, ending = nil, nil
 		case <-ending:
@@ -118,6 +128,7 @@ func serveKeepAlive(ctx context.Context, c *call) error {
 func (c *call) renew(ctx context.Context, r *renewal) {
 	defer c.begin()()
 	defer close(r.done)
+	defer r.room.Release()
 	r.answer, r.err = patiently(ctx, func() (*history.Answer, error) { return c.s.o.Rows.Renew(ctx, c.Caller, history.LeaseID(r.id)) })
 }
 

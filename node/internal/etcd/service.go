@@ -31,6 +31,10 @@ const (
 	// as its window. maxCallBytes bounds their sum.
 	callBytes    = 16 << 10
 	maxCallBytes = 512 << 20
+	// A stream has several goroutines, and a renewal in progress has one.
+	streamBytes     = 32 << 10
+	maxStreamBytes  = 1 << 30
+	maxRenewalBytes = 256 << 20
 
 	// Pauses between the attempts of a request that meets overload.
 	firstPause = 10 * time.Millisecond
@@ -77,16 +81,21 @@ type Client interface {
 type Service struct {
 	o      Options
 	member uint64
-	calls  *kv.Budget
 	byName map[string]*method
 	byPath map[string]*method
+
+	// The budgets are separate, so that a client that leaks streams or floods them does not keep out the calls of its table.
+	calls, streams, renewals *kv.Budget
 
 	lastCluster atomic.Pointer[tableCluster]
 }
 
 // New returns a service.
 func New(o Options) *Service {
-	s := &Service{o: o, member: memberID(o.Node), calls: kv.NewBudget(maxCallBytes), byName: map[string]*method{}, byPath: map[string]*method{}}
+	s := &Service{
+		o: o, member: memberID(o.Node), byName: map[string]*method{}, byPath: map[string]*method{},
+		calls: kv.NewBudget(maxCallBytes), streams: kv.NewBudget(maxStreamBytes), renewals: kv.NewBudget(maxRenewalBytes),
+	}
 	for _, m := range methods() {
 		s.byName["/"+m.name] = &m
 		for _, path := range m.paths {
@@ -116,6 +125,7 @@ type call struct {
 	s             *Service
 	receiver      *answer.Client
 	requireLeader bool            // the client wants to learn that the table has no owner
+	budgeted      bool            // a stream beyond its connection's freeStreams
 	ending        <-chan struct{} // closed when a stream must end
 	receivers     *sync.WaitGroup // for goroutines that receive: they return only after the call has ended
 }
@@ -166,6 +176,13 @@ func (c *call) execute(ctx context.Context, m *method, client Client) error {
 		defer client.Request()()
 		defer c.begin()()
 		return m.serve(ctx, c)
+	}
+	if c.budgeted {
+		open := c.s.streams.For(c.Table)
+		if open.Reserve(streamBytes) != nil {
+			return errTooManyStreams
+		}
+		defer open.Release()
 	}
 	ctx, release := c.s.o.Rows.WhileAllowed(ctx, c.Caller, api.RoleReader)
 	defer release()
