@@ -13,7 +13,7 @@ export HOME := $(or $(HOME),$(CURDIR)/.home)
 
 TOOLS    = $(GO) tool -modfile=.ci/tools/go.mod
 BUILD    = CGO_ENABLED=0 $(GO) build -buildvcs=false -ldflags '-X main.stamped=$(VERSION) -X main.commit=$(REVISION)'
-PROCTEST = tidal/cmd/tidal/proctest
+PROCESS  = tidal/cmd/tidal/e2e/process
 SIM      = tidal/node/internal/sim
 TESTED   = $(GO) run ./.ci/tested $(GO)
 
@@ -40,7 +40,7 @@ help-long:
 	@echo '  make pictures           draw the pictures in docs/img anew, from a cluster on this machine'
 	@echo '  make bench              the benchmarks of the packages'
 	@echo '  make profiles           the part of interop that rolls etcd, NATS, Valkey and Patroni beside a plain loop'
-	@echo '  make figures N=3        tidal beside etcd, NATS and its last release, N rounds; installs them; needs micromamba; ARGS go to examples/compare'
+	@echo '  make figures N=3        tidal beside etcd, NATS and its last release, N rounds; installs them; needs micromamba; ARGS go to cmd/tidal/e2e/compare'
 	@echo
 	@echo 'random: generated histories and inputs'
 	@echo '  make sim SEEDS=500      the simulator, from that many seeds'
@@ -115,13 +115,13 @@ package:
 	$(GORELEASER) release --snapshot --clean --config bin/goreleaser.yaml
 
 installed server kubernetes: package
-	.ci/install/$@
+	cmd/tidal/e2e/install/$@
 
 manifests:
 	cmd/tidal/packaging/manifests >examples/kubernetes/tidal.yaml
 
 monitoring:
-	TIDAL_MONITORING=1 $(GO) test -count=1 -timeout 15m -v -run '^TestEachAlertFiresOnItsFault$$' $(PROCTEST)
+	TIDAL_MONITORING=1 $(GO) test -count=1 -timeout 15m -v -run '^TestEachAlertFiresOnItsFault$$' $(PROCESS)
 
 demo: build
 	@.ci/demo bin/tidal .demo
@@ -132,7 +132,7 @@ demo: build
 quick: export CGO_ENABLED = 0
 quick: export GOGC = 400
 quick:
-	$(TESTED) -short -vet=off -p 4 -parallel 8 -timeout 10m $$($(GO) list -f '{{if ne .ImportPath "$(PROCTEST)"}}{{.ImportPath}}{{end}}' ./...)
+	$(TESTED) -short -vet=off -p 4 -parallel 8 -timeout 10m $$($(GO) list -f '{{if ne .ImportPath "$(PROCESS)"}}{{.ImportPath}}{{end}}' ./...)
 
 # The tests of real processes have a run of their own, since they measure time: the other
 # packages must not take the processor from them, nor the race detector. Those that run side by
@@ -143,10 +143,10 @@ quick:
 test:
 	@race=; if .ci/has-cc "$$($(GO) env CC)"; then race='-race -cpu 1'; export CGO_ENABLED=1; \
 	else echo 'no C compiler works here: testing without the race detector'; fi; \
-	$(TESTED) $$race -timeout 10m $$($(GO) list -f '{{if not (eq .ImportPath "$(PROCTEST)" "$(SIM)")}}{{.ImportPath}}{{end}}' ./...)
-	CGO_ENABLED=0 GOGC=800 $(TESTED) -timeout 10m $(SIM) tidal/node/internal/store
-	CGO_ENABLED=0 $(GO) -C examples/compare test ./...
-	CGO_ENABLED=0 $(TESTED) -timeout 10m -parallel 4 $(PROCTEST)
+	$(TESTED) $$race -timeout 10m $$($(GO) list -f '{{if not (eq .ImportPath "$(PROCESS)" "$(SIM)")}}{{.ImportPath}}{{end}}' ./...)
+	CGO_ENABLED=0 GOGC=800 $(TESTED) -timeout 10m $(SIM) tidal/node/internal/disk/store
+	CGO_ENABLED=0 $(GO) -C cmd/tidal/e2e/compare test ./...
+	CGO_ENABLED=0 $(TESTED) -timeout 10m -parallel 4 $(PROCESS)
 
 # Without cgo, as in a release: so everything here shares what is compiled.
 check lint: export CGO_ENABLED = 0
@@ -169,7 +169,7 @@ release-check:
 lint:
 	$(TOOLS) golangci-lint config verify
 	$(TOOLS) golangci-lint run --allow-serial-runners ./...
-	linter=$$($(GO) tool -modfile=.ci/tools/go.mod -n golangci-lint) && cd examples/compare && $$linter run --allow-serial-runners ./...
+	linter=$$($(GO) tool -modfile=.ci/tools/go.mod -n golangci-lint) && cd cmd/tidal/e2e/compare && $$linter run --allow-serial-runners ./...
 
 bench:
 	$(GO) test -run '^$$' -bench . -benchmem ./...
@@ -191,75 +191,75 @@ sim:
 	TIDAL_MEMBER_SEEDS=$(SEEDS) $(GO) test -count=1 -timeout 60m -v -run '^Test(ConcurrentFoundingYieldsOneCluster|AbsentNodeFollowsAgain)$$' ./node/internal/cluster
 
 graceful:
-	GRACEFUL_RUNS=$(N) $(GO) test -count=1 -timeout 60m -v -run '^TestGracefulRestartsRefuseNothing$$' $(PROCTEST)
+	GRACEFUL_RUNS=$(N) $(GO) test -count=1 -timeout 60m -v -run '^TestGracefulRestartsRefuseNothing$$' $(PROCESS)
 
 failover:
-	FAILOVER_RUNS=$(N) $(GO) test -count=1 -timeout 60m -v -run '^Test(KilledOwnerIsReplacedWithoutRefusals|FrozenOwnerIsReplacedAndAnswersNothingStale|OwnerWithFrozenDiskIsReplaced)$$' $(PROCTEST)
+	FAILOVER_RUNS=$(N) $(GO) test -count=1 -timeout 60m -v -run '^Test(KilledOwnerIsReplacedWithoutRefusals|FrozenOwnerIsReplacedAndAnswersNothingStale|OwnerWithFrozenDiskIsReplaced)$$' $(PROCESS)
 
 controls:
-	TIDAL_CONTROLS=$(N) $(GO) test -count=1 -timeout 120m -v -run '^TestControl' $(PROCTEST)
+	TIDAL_CONTROLS=$(N) $(GO) test -count=1 -timeout 120m -v -run '^TestControl' $(PROCESS)
 
 # As root, for namespaces and file systems of its own.
 D ?= 60s
 nemesis:
-	NEMESIS_RUNS=$(N) NEMESIS_FOR=$(D) $(GO) test -count=1 -timeout 120m -v -run '^TestHistoriesStayLinearizableUnderRandomFaults$$' $(PROCTEST)
+	NEMESIS_RUNS=$(N) NEMESIS_FOR=$(D) $(GO) test -count=1 -timeout 120m -v -run '^TestHistoriesStayLinearizableUnderRandomFaults$$' $(PROCESS)
 
 slowclients:
-	TIDAL_SLOWCLIENTS=1 $(GO) test -count=1 -timeout 20m -v -run '^TestSlowClientsAreClosedAndDelayNobody$$' $(PROCTEST)
+	TIDAL_SLOWCLIENTS=1 $(GO) test -count=1 -timeout 20m -v -run '^TestSlowClientsAreClosedAndDelayNobody$$' $(PROCESS)
 
 .PHONY: backup recover drills
 ROWS ?= 1000000
 backup:
-	BACKUP_ROWS=$(ROWS) $(GO) test -count=1 -timeout 20m -v -run '^TestBackupScale' $(PROCTEST)
+	BACKUP_ROWS=$(ROWS) $(GO) test -count=1 -timeout 20m -v -run '^TestBackupScale' $(PROCESS)
 
 recover:
-	RECOVER_RUNS=$(N) $(GO) test -count=1 -timeout 60m -v -run '^TestRecoveryReportsExactlyWhatWasLost$$' $(PROCTEST)
+	RECOVER_RUNS=$(N) $(GO) test -count=1 -timeout 60m -v -run '^TestRecoveryReportsExactlyWhatWasLost$$' $(PROCESS)
 
 drills:
-	TIDAL_DRILLS=1 $(GO) test -count=1 -timeout 20m -v -run '^TestDrills' $(PROCTEST)
+	TIDAL_DRILLS=1 $(GO) test -count=1 -timeout 20m -v -run '^TestDrills' $(PROCESS)
 
 torn:
-	TIDAL_TORN=1 $(GO) test -count=1 -timeout 60m -v -run '^Test(TornWAL|LossOfSyncedWAL|FlippedBits|DamagedSideFile|MissingFiles)' ./node/internal/store
+	TIDAL_TORN=1 $(GO) test -count=1 -timeout 60m -v -run '^Test(TornWAL|LossOfSyncedWAL|FlippedBits|DamagedSideFile|MissingFiles)' ./node/internal/disk/store
 
 idle:
-	TIDAL_IDLE=1 $(GO) test -count=1 -timeout 20m -v -run '^TestIdleTablesQuiesceAndCostLittle$$' $(PROCTEST)
+	TIDAL_IDLE=1 $(GO) test -count=1 -timeout 20m -v -run '^TestIdleTablesQuiesceAndCostLittle$$' $(PROCESS)
 
 ready:
-	READY_RUNS=$(N) $(GO) test -count=1 -timeout 120m -v -run '^TestNodeIsReadyOnlyOnceCaughtUp$$' $(PROCTEST)
+	READY_RUNS=$(N) $(GO) test -count=1 -timeout 120m -v -run '^TestNodeIsReadyOnlyOnceCaughtUp$$' $(PROCESS)
 
 # Run it on an idle machine.
 planned:
-	INPLACE_RUNS=$(N) $(GO) test -count=1 -timeout 120m -v -run '^TestInPlaceRestartsRefuseNothing$$' $(PROCTEST)
-	INPLACE_RUNS=$(N) INPLACE_NODES=5 $(GO) test -count=1 -timeout 120m -v -run '^TestInPlaceRestartsRefuseNothing$$' $(PROCTEST)
-	GRACEFUL_RUNS=$(N) GRACEFUL_NODES=5 $(GO) test -count=1 -timeout 120m -v -run '^TestGracefulRestartsRefuseNothing$$' $(PROCTEST)
-	GRACEFUL_RUNS=$(N) $(GO) test -count=1 -timeout 120m -v -run '^TestRepeatedRestartOfOneNodeRefusesNothing$$' $(PROCTEST)
+	INPLACE_RUNS=$(N) $(GO) test -count=1 -timeout 120m -v -run '^TestInPlaceRestartsRefuseNothing$$' $(PROCESS)
+	INPLACE_RUNS=$(N) INPLACE_NODES=5 $(GO) test -count=1 -timeout 120m -v -run '^TestInPlaceRestartsRefuseNothing$$' $(PROCESS)
+	GRACEFUL_RUNS=$(N) GRACEFUL_NODES=5 $(GO) test -count=1 -timeout 120m -v -run '^TestGracefulRestartsRefuseNothing$$' $(PROCESS)
+	GRACEFUL_RUNS=$(N) $(GO) test -count=1 -timeout 120m -v -run '^TestRepeatedRestartOfOneNodeRefusesNothing$$' $(PROCESS)
 
 .PHONY: overload
 overload:
-	OVERLOAD_MINUTES=$(or $(MINUTES),30) $(GO) test -count=1 -timeout 240m -v -run '^TestClusterSurvivesFivefoldLoadAndARoll$$' $(PROCTEST)
+	OVERLOAD_MINUTES=$(or $(MINUTES),30) $(GO) test -count=1 -timeout 240m -v -run '^TestClusterSurvivesFivefoldLoadAndARoll$$' $(PROCESS)
 
 .PHONY: neighbours
 neighbours:
-	TIDAL_NEIGHBOURS=1 NEIGHBOURS_CASES='$(value CASES)' $(GO) test -count=1 -timeout 60m -v -run '^TestCostliestRequestsSpareNeighbours$$' $(PROCTEST)
+	TIDAL_NEIGHBOURS=1 NEIGHBOURS_CASES='$(value CASES)' $(GO) test -count=1 -timeout 60m -v -run '^TestCostliestRequestsSpareNeighbours$$' $(PROCESS)
 
 .PHONY: moved
 moved:
-	MOVED_RUNS=$(N) $(GO) test -count=1 -timeout 60m -v -run '^TestVoterTakesOverWhenOwnerDiesAfterMove$$' $(PROCTEST)
+	MOVED_RUNS=$(N) $(GO) test -count=1 -timeout 60m -v -run '^TestVoterTakesOverWhenOwnerDiesAfterMove$$' $(PROCESS)
 
 .PHONY: badlink
 badlink:
-	BADLINK_MB=500 $(GO) test -count=1 -timeout 20m -v -run '^TestSnapshotArrivesOverResettingLink$$' $(PROCTEST)
+	BADLINK_MB=500 $(GO) test -count=1 -timeout 20m -v -run '^TestSnapshotArrivesOverResettingLink$$' $(PROCESS)
 
 .PHONY: certcases
 certcases:
-	CERT_CASES=1 $(GO) test -count=1 -timeout 30m -parallel 2 -v -run '^TestAutomatic' $(PROCTEST)
+	CERT_CASES=1 $(GO) test -count=1 -timeout 30m -parallel 2 -v -run '^TestAutomatic' $(PROCESS)
 
 .PHONY: scale scalecases
 scale:
-	SCALE_RUNS=$(N) SCALE_MB=$(MB) SCALE_TABLES=$(TABLES) SCALE_KILLS=$(KILLS) $(GO) test -count=1 -timeout 240m -v -run '^TestGrowingAndShrinkingRefusesNothing$$' $(PROCTEST)
+	SCALE_RUNS=$(N) SCALE_MB=$(MB) SCALE_TABLES=$(TABLES) SCALE_KILLS=$(KILLS) $(GO) test -count=1 -timeout 240m -v -run '^TestGrowingAndShrinkingRefusesNothing$$' $(PROCESS)
 
 scalecases: .interop/tidal-0.1.0
-	SCALE_CASES=1 SCALE_OLD=$(CURDIR)/$< $(GO) test -count=1 -timeout 30m -v -run '^TestScale' $(PROCTEST)
+	SCALE_CASES=1 SCALE_OLD=$(CURDIR)/$< $(GO) test -count=1 -timeout 30m -v -run '^TestScale' $(PROCESS)
 
 RELEASE_0.1.0 = a5fa1b1
 RELEASE_0.2.0 = fa88c48
@@ -271,7 +271,7 @@ RELEASE_0.3.0 = 131c949
 	rm -rf $@.src
 
 gap:
-	GAP_RUNS=$(N) $(GO) test -count=1 -timeout 60m -v -run '^TestHandOverGapIsShortAndRefusesNothing$$' $(PROCTEST)
+	GAP_RUNS=$(N) $(GO) test -count=1 -timeout 60m -v -run '^TestHandOverGapIsShortAndRefusesNothing$$' $(PROCESS)
 
 .PHONY: pictures
 pictures: build
@@ -279,30 +279,30 @@ pictures: build
 
 top:
 	TIDAL_TMUX=1 $(GO) test -count=1 -timeout 10m -run '^TestTmuxRendersGoldenScreens$$' ./tui
-	TIDAL_TOP=60s $(GO) test -count=1 -timeout 20m -v -run '^TestTop(Follows|Starts|Leaves|Ends)' $(PROCTEST)
+	TIDAL_TOP=60s $(GO) test -count=1 -timeout 20m -v -run '^TestTop(Follows|Starts|Leaves|Ends)' $(PROCESS)
 
 .PHONY: truth
 truth:
-	TIDAL_TRUTH=1 $(GO) test -count=1 -timeout 20m -v -run '^TestCommandsReportFactsAfterEachFault$$' $(PROCTEST)
+	TIDAL_TRUTH=1 $(GO) test -count=1 -timeout 20m -v -run '^TestCommandsReportFactsAfterEachFault$$' $(PROCESS)
 
 topcost:
-	TIDAL_TOP_COST=1 $(GO) test -count=1 -timeout 20m -v -run '^TestWatchingManyTablesCostsLittle$$' $(PROCTEST)
+	TIDAL_TOP_COST=1 $(GO) test -count=1 -timeout 20m -v -run '^TestWatchingManyTablesCostsLittle$$' $(PROCESS)
 
 roll:
-	ROLL_RUNS=$(N) $(GO) test -count=1 -timeout 60m -v -run '^TestRollInPlaceRefusesNothing$$' $(PROCTEST)
-	ROLL_RUNS=$(N) ROLL_NODES=5 $(GO) test -count=1 -timeout 60m -v -run '^TestRollInPlaceRefusesNothing$$' $(PROCTEST)
+	ROLL_RUNS=$(N) $(GO) test -count=1 -timeout 60m -v -run '^TestRollInPlaceRefusesNothing$$' $(PROCESS)
+	ROLL_RUNS=$(N) ROLL_NODES=5 $(GO) test -count=1 -timeout 60m -v -run '^TestRollInPlaceRefusesNothing$$' $(PROCESS)
 
 .PHONY: upgrade
 upgrade: .interop/tidal-0.1.0 .interop/tidal-0.2.0 .interop/tidal-0.3.0
-	UPGRADE_FROM='$(abspath $^)' $(GO) test -count=1 -timeout 30m -v -run '^TestUpgradeFromReleaseAndRollbackKeepData$$' $(PROCTEST)
-	UPGRADE_RUNS=$(N) $(GO) test -count=1 -timeout 60m -v -run '^TestUpgradeRollbackAndFinalizeRefuseNothing$$' $(PROCTEST)
-	UPGRADE_RUNS=$(N) UPGRADE_NODES=5 $(GO) test -count=1 -timeout 90m -v -run '^TestUpgradeRollbackAndFinalizeRefuseNothing$$' $(PROCTEST)
+	UPGRADE_FROM='$(abspath $^)' $(GO) test -count=1 -timeout 30m -v -run '^TestUpgradeFromReleaseAndRollbackKeepData$$' $(PROCESS)
+	UPGRADE_RUNS=$(N) $(GO) test -count=1 -timeout 60m -v -run '^TestUpgradeRollbackAndFinalizeRefuseNothing$$' $(PROCESS)
+	UPGRADE_RUNS=$(N) UPGRADE_NODES=5 $(GO) test -count=1 -timeout 90m -v -run '^TestUpgradeRollbackAndFinalizeRefuseNothing$$' $(PROCESS)
 
 rolltrouble:
-	ROLL_OPERATORS=1 ROLL_PAUSES=1 $(GO) test -count=1 -timeout 30m -v -run '^Test(RollAdmitsOneOperatorAtATime|RollPausesBeforeItRisksAQuorum|RollPausesAtEachFaultAndResumes|RollByCommandRefusesNothing)$$' $(PROCTEST)
+	ROLL_OPERATORS=1 ROLL_PAUSES=1 $(GO) test -count=1 -timeout 30m -v -run '^Test(RollAdmitsOneOperatorAtATime|RollPausesBeforeItRisksAQuorum|RollPausesAtEachFaultAndResumes|RollByCommandRefusesNothing)$$' $(PROCESS)
 
 rotate:
-	TIDAL_ROTATE=$(N) $(GO) test -count=1 -timeout 60m -v -run '^TestCertsRotate' $(PROCTEST)
+	TIDAL_ROTATE=$(N) $(GO) test -count=1 -timeout 60m -v -run '^TestCertsRotate' $(PROCESS)
 
 # They are built in modules of their own, so that nothing of them gets into ours. The sshd
 # is installed if it is missing: this target skips nothing.
@@ -311,7 +311,7 @@ NATS ?= v2.15.2
 DENO ?= 2.9.6
 interop: .interop/etcd .interop/etcdctl .interop/nats-server .interop/deno
 	.ci/sshd
-	TIDAL_INTEROP=$(CURDIR)/.interop $(GO) test -count=1 -timeout 15m -v -run 'TakesOurCertificates$$|^Test(RollOverSSHRestartsNodesAndQuotesNames|RollOfEtcdStopsOneMemberAtATime|RollOfEtcdDetectsTwoMembersDown)$$' $(PROCTEST)
+	TIDAL_INTEROP=$(CURDIR)/.interop $(GO) test -count=1 -timeout 15m -v -run 'TakesOurCertificates$$|^Test(RollOverSSHRestartsNodesAndQuotesNames|RollOfEtcdStopsOneMemberAtATime|RollOfEtcdDetectsTwoMembersDown)$$' $(PROCESS)
 
 # Its module keeps the dependencies of etcd and Kubernetes out of ours. The parts measure time, so they run one by one.
 PARTS ?= storage differ robust change etcdctl patroni
@@ -319,7 +319,7 @@ KUBERNETES ?= 1.34
 .PHONY: etcd
 etcd: build .interop/etcd .interop/etcdctl $(if $(filter change,$(PARTS)),.interop/kube-apiserver .interop/etcdutl)
 	$(if $(filter patroni,$(PARTS)),.ci/patroni)
-	cd cmd/tidal/etcdtest && TIDAL_BIN=$(CURDIR)/bin/tidal TIDAL_INTEROP=$(CURDIR)/.interop CGO_ENABLED=0 \
+	cd cmd/tidal/e2e/etcd && TIDAL_BIN=$(CURDIR)/bin/tidal TIDAL_INTEROP=$(CURDIR)/.interop CGO_ENABLED=0 \
 		$(GO) test -count=1 -p 1 -timeout 60m -v $(addprefix ./,$(PARTS))
 
 .interop/kube-apiserver:
@@ -333,7 +333,7 @@ interop: profiles
 profiles: .interop/etcd .interop/etcdctl .interop/nats-server .interop/nats .interop/valkey-server
 	.ci/sshd
 	.ci/patroni
-	TIDAL_INTEROP=$(CURDIR)/.interop $(GO) test -count=1 -timeout 60m -v -run '^TestProfileRolls' $(PROCTEST)
+	TIDAL_INTEROP=$(CURDIR)/.interop $(GO) test -count=1 -timeout 60m -v -run '^TestProfileRolls' $(PROCESS)
 
 .interop/nats:
 	.ci/foreign github.com/nats-io/natscli/nats $(NATSCLI) . $@
@@ -344,10 +344,10 @@ profiles: .interop/etcd .interop/etcdctl .interop/nats-server .interop/nats .int
 
 .PHONY: coordination
 coordination: .interop/etcdctl
-	TIDAL_INTEROP=$(CURDIR)/.interop $(GO) test -count=$(N) -timeout 30m -v -run '^TestWatchesLocksAndTTLsHoldThroughRollRemovalAndKill$$' $(PROCTEST)
+	TIDAL_INTEROP=$(CURDIR)/.interop $(GO) test -count=$(N) -timeout 30m -v -run '^TestWatchesLocksAndTTLsHoldThroughRollRemovalAndKill$$' $(PROCESS)
 
 figures: build .interop/etcd .interop/benchmark .interop/kube-apiserver .interop/nats-server .interop/tidal-0.3.0
-	cd examples/compare && CGO_ENABLED=0 $(GO) run . -rounds $(N) $(ARGS) -tidal $(CURDIR)/bin/tidal -programs $(CURDIR)/.interop
+	cd cmd/tidal/e2e/compare && CGO_ENABLED=0 $(GO) run . -rounds $(N) $(ARGS) -tidal $(CURDIR)/bin/tidal -programs $(CURDIR)/.interop
 
 # Some key stores and databases are left out of both programs, for a shorter build.
 STEPCA ?= v0.30.2
@@ -356,7 +356,7 @@ STEPGO  = GOFLAGS="$$GOFLAGS -tags=noazurekms,nobadgerv1,nomysql,nopgx,notpmkms"
 .PHONY: stepca
 interop: stepca
 stepca: .interop/step-ca .interop/step
-	TIDAL_INTEROP=$(CURDIR)/.interop $(GO) test -count=1 -timeout 15m -v -run '^TestClusterRunsOnStepCACertificatesThroughRenewals$$' $(PROCTEST)
+	TIDAL_INTEROP=$(CURDIR)/.interop $(GO) test -count=1 -timeout 15m -v -run '^TestClusterRunsOnStepCACertificatesThroughRenewals$$' $(PROCESS)
 
 .interop/step-ca:
 	$(STEPGO) github.com/smallstep/certificates/cmd/step-ca $(STEPCA) . $@

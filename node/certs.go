@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"tidal/node/config"
-	"tidal/node/internal/registry"
-	"tidal/node/internal/renew"
+	"tidal/node/internal/certs/registry"
+	"tidal/node/internal/certs/renew"
 	"tidal/pki"
 )
 

@@ -8,10 +8,10 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/config"
-	"tidal/node/internal/datadir"
-	"tidal/node/internal/meta"
-	"tidal/node/internal/store"
-	"tidal/node/internal/wire"
+	"tidal/node/internal/disk/datadir"
+	"tidal/node/internal/disk/store"
+	"tidal/node/internal/format/wire"
+	"tidal/node/internal/state/meta"
 )
 
 // Check returns an error if a node could not start with this configuration. It checks the

@@ -8,7 +8,7 @@ import (
 	"syscall"
 
 	"tidal/node/api"
-	"tidal/node/internal/store"
+	"tidal/node/internal/disk/store"
 )
 
 // ErrMoved means that a volume was mounted over the data directory of a running node. The process

@@ -6,7 +6,7 @@ import (
 	"syscall"
 	"testing"
 
-	"tidal/node/internal/store"
+	"tidal/node/internal/disk/store"
 )
 
 // After a fatal disk error, guarded returns that error whether the step hangs, fails or succeeds.

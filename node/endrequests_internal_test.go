@@ -15,12 +15,12 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"tidal/node/api"
-	"tidal/node/internal/datadir"
-	"tidal/node/internal/identity"
-	"tidal/node/internal/kv"
-	"tidal/node/internal/requests"
-	"tidal/node/internal/server"
-	"tidal/node/internal/wire"
+	"tidal/node/internal/disk/datadir"
+	"tidal/node/internal/disk/identity"
+	"tidal/node/internal/format/wire"
+	"tidal/node/internal/front/server"
+	"tidal/node/internal/rows/kv"
+	"tidal/node/internal/rows/requests"
 )
 
 // stuck answers requests for the key "first"; all others wait until they are cut off.

@@ -6,10 +6,10 @@ import (
 	"net/http"
 
 	"tidal/node/api"
-	"tidal/node/internal/etcd"
-	"tidal/node/internal/kv"
-	"tidal/node/internal/server"
-	"tidal/node/internal/store"
+	"tidal/node/internal/disk/store"
+	"tidal/node/internal/front/etcd"
+	"tidal/node/internal/front/server"
+	"tidal/node/internal/rows/kv"
 )
 
 // etcdFront implements server.Etcd.

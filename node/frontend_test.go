@@ -11,7 +11,7 @@ import (
 	"tidal/node"
 	"tidal/node/api"
 	"tidal/node/client"
-	"tidal/node/internal/kv"
+	"tidal/node/internal/rows/kv"
 	"tidal/roll"
 )
 

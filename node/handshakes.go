@@ -6,8 +6,8 @@ import (
 	"path/filepath"
 	"time"
 
-	"tidal/node/internal/certwatch"
-	"tidal/node/internal/listener"
+	"tidal/node/internal/certs/certwatch"
+	"tidal/node/internal/front/listener"
 )
 
 // recordingServer records each handshake that the listener reports to the server.

@@ -12,14 +12,14 @@ import (
 	"tidal/node/api"
 	"tidal/node/config"
 	"tidal/node/internal/cluster"
-	"tidal/node/internal/datadir"
-	"tidal/node/internal/identity"
-	"tidal/node/internal/meta"
-	"tidal/node/internal/rafthost"
-	"tidal/node/internal/raftlog"
-	"tidal/node/internal/store"
-	"tidal/node/internal/table"
-	"tidal/node/internal/wire"
+	"tidal/node/internal/disk/datadir"
+	"tidal/node/internal/disk/identity"
+	"tidal/node/internal/disk/store"
+	"tidal/node/internal/format/wire"
+	"tidal/node/internal/raft/rafthost"
+	"tidal/node/internal/raft/raftlog"
+	"tidal/node/internal/state/meta"
+	"tidal/node/internal/state/table"
 )
 
 // ErrNoDataDirectory is wrapped by errors about a path on which no node has run.

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/internal/kv"
+	"tidal/node/internal/rows/kv"
 )
 
 // serveLines is a whole front end, to show that one needs only kv and api. It answers each line "get TABLE KEY" or

@@ -12,7 +12,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/config"
-	"tidal/node/internal/kv"
+	"tidal/node/internal/rows/kv"
 )
 
 // Options configure a node and connect it to its environment.

@@ -6,14 +6,14 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/internal/cluster"
-	"tidal/node/internal/compare"
-	"tidal/node/internal/forward"
-	"tidal/node/internal/orders"
-	"tidal/node/internal/peer"
-	"tidal/node/internal/rafthost"
-	"tidal/node/internal/raftwire"
-	"tidal/node/internal/scale"
-	"tidal/node/internal/wire"
+	"tidal/node/internal/format/raftwire"
+	"tidal/node/internal/format/wire"
+	"tidal/node/internal/ops/compare"
+	"tidal/node/internal/ops/orders"
+	"tidal/node/internal/ops/scale"
+	"tidal/node/internal/raft/peer"
+	"tidal/node/internal/raft/rafthost"
+	"tidal/node/internal/rows/forward"
 )
 
 // sender implements rafthost.Sender. It may drop messages: raft sends them again.

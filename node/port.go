@@ -10,10 +10,10 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/internal/listener"
-	"tidal/node/internal/ready"
-	"tidal/node/internal/server"
-	"tidal/node/internal/socket"
+	"tidal/node/internal/front/listener"
+	"tidal/node/internal/front/server"
+	"tidal/node/internal/placement/ready"
+	"tidal/node/internal/sys/socket"
 )
 
 // startupHold bounds the time from the start in which requests wait for storage to open.

@@ -13,9 +13,9 @@ import (
 
 	"tidal/node"
 	"tidal/node/api"
-	"tidal/node/internal/identity"
-	"tidal/node/internal/store"
-	"tidal/node/internal/table"
+	"tidal/node/internal/disk/identity"
+	"tidal/node/internal/disk/store"
+	"tidal/node/internal/state/table"
 	"tidal/node/recovery"
 )
 

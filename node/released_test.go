@@ -14,7 +14,7 @@ import (
 	"testing"
 )
 
-// releasedStatus is the last status of a released cluster: TestReleasedDataIsRecorded of cmd/tidal/proctest writes
+// releasedStatus is the last status of a released cluster: TestReleasedDataIsRecorded of cmd/tidal/e2e/process writes
 // it.
 type releasedStatus struct {
 	Answers map[string]any    // by path

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/internal/orders"
-	"tidal/node/internal/ready"
+	"tidal/node/internal/ops/orders"
+	"tidal/node/internal/placement/ready"
 )
 
 // ErrPort means that a node withdrew its lease for a restart in place but could not keep its port.

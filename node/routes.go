@@ -2,7 +2,7 @@ package node
 
 import (
 	"tidal/node/internal/cluster"
-	"tidal/node/internal/router"
+	"tidal/node/internal/rows/router"
 )
 
 // routes gives the router the owners of the tables.

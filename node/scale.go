@@ -2,9 +2,9 @@ package node
 
 import (
 	"tidal/node/api"
-	"tidal/node/internal/rafthost"
-	"tidal/node/internal/space"
-	"tidal/node/internal/store"
+	"tidal/node/internal/disk/space"
+	"tidal/node/internal/disk/store"
+	"tidal/node/internal/raft/rafthost"
 )
 
 // replicaDisk shows this node's storage to the balancer.

@@ -7,11 +7,11 @@ import (
 	"path/filepath"
 
 	"tidal/node/api"
-	"tidal/node/internal/pace"
-	"tidal/node/internal/peer"
-	"tidal/node/internal/rafthost"
-	"tidal/node/internal/raftwire"
-	"tidal/node/internal/wire"
+	"tidal/node/internal/format/raftwire"
+	"tidal/node/internal/format/wire"
+	"tidal/node/internal/raft/peer"
+	"tidal/node/internal/raft/rafthost"
+	"tidal/node/internal/sys/pace"
 )
 
 // stagingFolder holds incoming snapshots, inside the data directory. Its contents are obsolete after a restart.

@@ -6,9 +6,9 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"tidal/node/api"
-	"tidal/node/internal/owner"
-	"tidal/node/internal/space"
-	"tidal/node/internal/store"
+	"tidal/node/internal/disk/space"
+	"tidal/node/internal/disk/store"
+	"tidal/node/internal/placement/owner"
 )
 
 // maintainDisk starts the background work of the storage.

@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/internal/rafthost"
+	"tidal/node/internal/raft/rafthost"
 )
 
 // blameAfter is the duration from which the raft loop's current task counts as the cause of a stall.

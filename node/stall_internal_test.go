@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/internal/rafthost"
+	"tidal/node/internal/raft/rafthost"
 )
 
 func TestStallNamesItsTableAndBlamesOnlyAWaitForTheDisk(t *testing.T) {

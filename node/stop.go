@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/internal/ready"
-	"tidal/node/internal/store"
-	"tidal/node/internal/wire"
+	"tidal/node/internal/disk/store"
+	"tidal/node/internal/format/wire"
+	"tidal/node/internal/placement/ready"
 )
 
 // Timeouts of a graceful stop. The hand-over and all waits share drainBudget.

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/internal/kv"
-	"tidal/node/internal/server"
+	"tidal/node/internal/front/server"
+	"tidal/node/internal/rows/kv"
 )
 
 // A request that is under way when the port is closed gets its

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"tidal/cmd/tidal/shell"
+	"tidal/cmd/tidal/internal/shell"
 	"tidal/roll"
 	"tidal/roll/generic"
 )

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"tidal/cmd/tidal/shell"
+	"tidal/cmd/tidal/internal/shell"
 )
 
 // badFile is a command line that reads FILE, with its expected result for invalid files.

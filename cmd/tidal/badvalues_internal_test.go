@@ -3,7 +3,7 @@ package main
 import (
 	"strings"
 
-	"tidal/cmd/tidal/shell"
+	"tidal/cmd/tidal/internal/shell"
 )
 
 // goodLines returns valid arguments and flags for each command. The tests spoil one at a time.

@@ -14,8 +14,8 @@ import (
 	"testing"
 	"time"
 
-	"tidal/cmd/tidal/data"
-	"tidal/cmd/tidal/shell"
+	"tidal/cmd/tidal/internal/commands/data"
+	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
 )
 

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"tidal/cmd/tidal/shell"
+	"tidal/cmd/tidal/internal/shell"
 	"tidal/pki"
 )
 

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"tidal/cmd/tidal/shell"
+	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
 )
 

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"tidal/cmd/tidal/shell"
+	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/config"
 )
 

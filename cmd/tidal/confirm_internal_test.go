@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"tidal/cmd/tidal/shell"
+	"tidal/cmd/tidal/internal/shell"
 )
 
 // cancelAtPrompt is a writer that cancels a context when it receives the confirmation prompt.

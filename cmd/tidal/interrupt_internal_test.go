@@ -11,7 +11,7 @@ import (
 	"syscall"
 	"testing"
 
-	"tidal/cmd/tidal/shell"
+	"tidal/cmd/tidal/internal/shell"
 )
 
 func TestSignalEndsTheReadOfASilentPipe(t *testing.T) {

@@ -6,7 +6,7 @@ import (
 	"os/signal"
 	"syscall"
 
-	"tidal/cmd/tidal/early"
+	"tidal/cmd/tidal/internal/early"
 )
 
 func main() {

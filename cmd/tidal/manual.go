@@ -9,7 +9,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/shell"
+	"tidal/cmd/tidal/internal/shell"
 )
 
 // manualCommand writes tidal.1, and tidal-COMMAND.1 for each command, from the texts of --help.

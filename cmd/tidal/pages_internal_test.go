@@ -12,7 +12,7 @@ import (
 	"strings"
 	"testing"
 
-	"tidal/cmd/tidal/shell"
+	"tidal/cmd/tidal/internal/shell"
 )
 
 // page is a page of the docs whose commands run in order in one shell.

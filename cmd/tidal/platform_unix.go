@@ -5,16 +5,16 @@ package main
 import (
 	"os"
 
-	"tidal/cmd/tidal/dev"
-	"tidal/cmd/tidal/rolls"
-	"tidal/cmd/tidal/serve"
+	"tidal/cmd/tidal/internal/commands/dev"
+	"tidal/cmd/tidal/internal/commands/roll"
+	"tidal/cmd/tidal/internal/commands/serve"
 )
 
 func (a *app) serverCommands() serverCommands {
 	return serverCommands{
 		serve:  serve.Command(a.App, a.faults),
 		dev:    dev.Command(a.App),
-		config: serve.ConfigCommand(a.App, rolls.CheckContext),
+		config: serve.ConfigCommand(a.App, roll.CheckContext),
 		debug:  serve.DebugCommand(a.App),
 	}
 }

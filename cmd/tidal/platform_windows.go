@@ -3,7 +3,7 @@ package main
 import (
 	"os"
 
-	"tidal/cmd/tidal/admin"
+	"tidal/cmd/tidal/internal/commands/admin"
 	"tidal/node/api"
 )
 

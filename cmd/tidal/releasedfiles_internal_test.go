@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"tidal/cmd/tidal/shell"
+	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
 	"tidal/pki"
 	"tidal/roll"
@@ -17,10 +17,10 @@ import (
 
 // This test works with the files that commands of each release have left with an
 // operator: contexts, a saved plan, journals of rolls, and certificates whose authority is
-// being rotated. TestReleasedDataIsRecorded of proctest writes them.
+// being rotated. TestReleasedDataIsRecorded of e2e/process writes them.
 func TestReleasedOperatorFilesStillWork(t *testing.T) {
 	if *record != "" {
-		t.Skip("on demand: without -record, since proctest may be writing them")
+		t.Skip("on demand: without -record, since e2e/process may be writing them")
 	}
 	for _, version := range releases(t) {
 		t.Run(version, func(t *testing.T) {

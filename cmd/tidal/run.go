@@ -10,14 +10,14 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/admin"
-	"tidal/cmd/tidal/certs"
-	"tidal/cmd/tidal/contexts"
-	"tidal/cmd/tidal/data"
-	"tidal/cmd/tidal/etcdmove"
-	"tidal/cmd/tidal/lock"
-	"tidal/cmd/tidal/rolls"
-	"tidal/cmd/tidal/shell"
+	"tidal/cmd/tidal/internal/commands/admin"
+	"tidal/cmd/tidal/internal/commands/certs"
+	"tidal/cmd/tidal/internal/commands/contexts"
+	"tidal/cmd/tidal/internal/commands/data"
+	"tidal/cmd/tidal/internal/commands/lock"
+	"tidal/cmd/tidal/internal/commands/roll"
+	"tidal/cmd/tidal/internal/etcdmove"
+	"tidal/cmd/tidal/internal/shell"
 )
 
 // app is the receiver of the commands in this package.
@@ -106,7 +106,7 @@ func (a *app) commands() []*cli.Command {
 		admin.ClusterCommand(a.App),
 		data.BackupCommand(a.App),
 		etcdmove.Command(a.App),
-		rolls.Command(a.App),
+		roll.Command(a.App),
 		admin.TopCommand(a.App, a.topFault),
 		admin.CheckCommand(a.App),
 		data.BenchCommand(a.App),

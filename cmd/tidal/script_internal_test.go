@@ -16,7 +16,7 @@ import (
 
 	"github.com/rogpeppe/go-internal/testscript"
 
-	"tidal/cmd/tidal/shell"
+	"tidal/cmd/tidal/internal/shell"
 )
 
 func TestMain(m *testing.M) {

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"tidal/cmd/tidal/shell"
+	"tidal/cmd/tidal/internal/shell"
 )
 
 // This test changes the file while serve reads it. The final content counts.

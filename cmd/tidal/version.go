@@ -9,7 +9,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/shell"
+	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
 )
 

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/internal/renew"
+	"tidal/node/internal/certs/renew"
 )
 
 // Credentials describe the automatic certificate in a folder, which has it in tls.crt, tls.key and bundle.crt.

@@ -15,7 +15,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/client"
-	"tidal/node/internal/wire"
+	"tidal/node/internal/format/wire"
 )
 
 // streamNode is a scripted node that accepts streams.

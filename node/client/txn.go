@@ -8,7 +8,7 @@ import (
 	"slices"
 
 	"tidal/node/api"
-	"tidal/node/internal/wire"
+	"tidal/node/internal/format/wire"
 )
 
 // Txn runs a transaction on a history table, exactly once. A failed condition is no error: the result tells which

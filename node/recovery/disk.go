@@ -12,11 +12,11 @@ import (
 	"tidal/node"
 	"tidal/node/api"
 	"tidal/node/internal/cluster"
-	"tidal/node/internal/meta"
-	"tidal/node/internal/rafthost"
-	"tidal/node/internal/raftlog"
-	"tidal/node/internal/store"
-	"tidal/node/internal/wire"
+	"tidal/node/internal/disk/store"
+	"tidal/node/internal/format/wire"
+	"tidal/node/internal/raft/rafthost"
+	"tidal/node/internal/raft/raftlog"
+	"tidal/node/internal/state/meta"
 )
 
 // replayBytes limits the size of one read from a log.

@@ -9,8 +9,8 @@ import (
 
 	"tidal/node"
 	"tidal/node/api"
-	"tidal/node/internal/store"
-	"tidal/node/internal/wire"
+	"tidal/node/internal/disk/store"
+	"tidal/node/internal/format/wire"
 )
 
 // Error is a failure of a recovery, with its remedy.

@@ -11,7 +11,7 @@ import (
 
 	"tidal/node"
 	"tidal/node/api"
-	"tidal/node/internal/store"
+	"tidal/node/internal/disk/store"
 )
 
 func TestHintFitsTheCause(t *testing.T) {

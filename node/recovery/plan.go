@@ -12,9 +12,9 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/backup"
-	"tidal/node/internal/meta"
-	"tidal/node/internal/raftlog"
-	"tidal/node/internal/wire"
+	"tidal/node/internal/format/wire"
+	"tidal/node/internal/raft/raftlog"
+	"tidal/node/internal/state/meta"
 )
 
 // Survivor is a surviving data directory.

@@ -9,10 +9,10 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/backup"
-	"tidal/node/internal/rafthost"
-	"tidal/node/internal/raftlog"
-	"tidal/node/internal/store"
-	"tidal/node/internal/table"
+	"tidal/node/internal/disk/store"
+	"tidal/node/internal/raft/rafthost"
+	"tidal/node/internal/raft/raftlog"
+	"tidal/node/internal/state/table"
 )
 
 // replica is one survivor's copy of a table.

@@ -9,8 +9,8 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"tidal/node/api"
-	"tidal/node/internal/raftlog"
-	"tidal/node/internal/wire"
+	"tidal/node/internal/format/wire"
+	"tidal/node/internal/raft/raftlog"
 )
 
 // replicaWith returns a replica whose log has commands of a term, none of them committed.

@@ -18,15 +18,15 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"tidal/node/api"
-	"tidal/node/internal/forward"
-	"tidal/node/internal/history"
-	"tidal/node/internal/kv"
-	"tidal/node/internal/owner"
-	"tidal/node/internal/rafthost"
-	"tidal/node/internal/raftlog"
-	"tidal/node/internal/store"
-	"tidal/node/internal/table"
-	"tidal/node/internal/wire"
+	"tidal/node/internal/disk/store"
+	"tidal/node/internal/format/history"
+	"tidal/node/internal/format/wire"
+	"tidal/node/internal/placement/owner"
+	"tidal/node/internal/raft/rafthost"
+	"tidal/node/internal/raft/raftlog"
+	"tidal/node/internal/rows/forward"
+	"tidal/node/internal/rows/kv"
+	"tidal/node/internal/state/table"
 )
 
 const walkedTable = 2

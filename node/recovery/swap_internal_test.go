@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"tidal/node"
-	"tidal/node/internal/meta"
+	"tidal/node/internal/state/meta"
 )
 
 func must(t *testing.T, errs ...error) {

@@ -7,10 +7,10 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"tidal/node/api"
-	"tidal/node/internal/identity"
-	"tidal/node/internal/meta"
-	"tidal/node/internal/store"
-	"tidal/node/internal/wire"
+	"tidal/node/internal/disk/identity"
+	"tidal/node/internal/disk/store"
+	"tidal/node/internal/format/wire"
+	"tidal/node/internal/state/meta"
 )
 
 func TestMemberAcceptsOneFormationDurably(t *testing.T) {

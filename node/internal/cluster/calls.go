@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/internal/wire"
+	"tidal/node/internal/format/wire"
 )
 
 // Ask calls a node, and cancels the call if the node goes down. It returns the errors of Net.Call,

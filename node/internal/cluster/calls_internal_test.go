@@ -3,8 +3,8 @@ package cluster
 import (
 	"testing"
 
-	"tidal/node/internal/liveness"
-	"tidal/node/internal/wire"
+	"tidal/node/internal/format/wire"
+	"tidal/node/internal/raft/liveness"
 )
 
 // nopListener is a listener that does nothing.

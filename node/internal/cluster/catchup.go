@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/internal/notify"
-	"tidal/node/internal/ready"
-	"tidal/node/internal/wire"
+	"tidal/node/internal/format/wire"
+	"tidal/node/internal/placement/ready"
+	"tidal/node/internal/sys/notify"
 )
 
 // Backoff between rounds of roster requests.

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/internal/meta"
-	"tidal/node/internal/wire"
+	"tidal/node/internal/format/wire"
+	"tidal/node/internal/state/meta"
 )
 
 // This test compares views as they follow each other.

@@ -11,9 +11,9 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"tidal/node/api"
-	"tidal/node/internal/identity"
-	"tidal/node/internal/store"
-	"tidal/node/internal/wire"
+	"tidal/node/internal/disk/identity"
+	"tidal/node/internal/disk/store"
+	"tidal/node/internal/format/wire"
 )
 
 func TestIdentityCountsStartsAndRefusesAnotherNode(t *testing.T) {

@@ -5,9 +5,9 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/internal/claims"
-	"tidal/node/internal/notify"
-	"tidal/node/internal/wire"
+	"tidal/node/internal/cluster/claims"
+	"tidal/node/internal/format/wire"
+	"tidal/node/internal/sys/notify"
 )
 
 // Drain takes this node out of service: for a claim, a full disk, a stop or its removal.

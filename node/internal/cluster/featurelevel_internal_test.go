@@ -6,8 +6,8 @@ import (
 	"testing"
 
 	"tidal/node/api"
-	"tidal/node/internal/rafthost"
-	"tidal/node/internal/wire"
+	"tidal/node/internal/format/wire"
+	"tidal/node/internal/raft/rafthost"
 )
 
 // A remote without the cluster's feature level is refused. A too new remote is

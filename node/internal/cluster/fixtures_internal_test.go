@@ -8,11 +8,11 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/internal/identity"
-	"tidal/node/internal/meta"
-	"tidal/node/internal/owner"
-	"tidal/node/internal/rafthost"
-	"tidal/node/internal/wire"
+	"tidal/node/internal/disk/identity"
+	"tidal/node/internal/format/wire"
+	"tidal/node/internal/placement/owner"
+	"tidal/node/internal/raft/rafthost"
+	"tidal/node/internal/state/meta"
 )
 
 func inc(node string, start uint64) api.Incarnation { return api.Incarnation{Node: node, Start: start} }

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/internal/wire"
+	"tidal/node/internal/format/wire"
 )
 
 func (b *harness) cut(x, y string) {

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/internal/wire"
+	"tidal/node/internal/format/wire"
 )
 
 // This test forms a cluster without its lowest or highest member. That member joins later as a

@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/internal/apierr"
-	"tidal/node/internal/meta"
-	"tidal/node/internal/wire"
+	"tidal/node/internal/format/apierr"
+	"tidal/node/internal/format/wire"
+	"tidal/node/internal/state/meta"
 )
 
 // Gate admits or refuses the nodes that connect or ask to join.

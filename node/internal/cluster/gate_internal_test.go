@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/internal/meta"
-	"tidal/node/internal/wire"
+	"tidal/node/internal/format/wire"
+	"tidal/node/internal/state/meta"
 )
 
 func TestGateAdmitsOnlyCurrentDisksOfMembers(t *testing.T) {

@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/internal/apierr"
-	"tidal/node/internal/meta"
-	"tidal/node/internal/notify"
-	"tidal/node/internal/wire"
+	"tidal/node/internal/format/apierr"
+	"tidal/node/internal/format/wire"
+	"tidal/node/internal/state/meta"
+	"tidal/node/internal/sys/notify"
 )
 
 // renewals holds each lease's last renewal, on the meta leader's monotonic clock and in memory only.

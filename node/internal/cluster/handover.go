@@ -9,10 +9,10 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/internal/apierr"
-	"tidal/node/internal/meta"
-	"tidal/node/internal/notify"
-	"tidal/node/internal/wire"
+	"tidal/node/internal/format/apierr"
+	"tidal/node/internal/format/wire"
+	"tidal/node/internal/state/meta"
+	"tidal/node/internal/sys/notify"
 )
 
 const (

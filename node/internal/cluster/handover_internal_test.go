@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/internal/owner"
-	"tidal/node/internal/wire"
+	"tidal/node/internal/format/wire"
+	"tidal/node/internal/placement/owner"
 )
 
 // handOverTables is Tables whose hand-over calls a function.

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/internal/wire"
+	"tidal/node/internal/format/wire"
 )
 
 func operator() api.Principal { return api.Principal{Name: "ann", Role: api.RoleAdmin} }

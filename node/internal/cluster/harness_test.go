@@ -16,17 +16,17 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"tidal/node/api"
-	"tidal/node/internal/admin"
 	"tidal/node/internal/cluster"
-	"tidal/node/internal/identity"
-	"tidal/node/internal/overview"
-	"tidal/node/internal/owner"
-	"tidal/node/internal/pace"
-	"tidal/node/internal/rafthost"
-	"tidal/node/internal/raftwire"
-	"tidal/node/internal/ready"
-	"tidal/node/internal/store"
-	"tidal/node/internal/wire"
+	"tidal/node/internal/disk/identity"
+	"tidal/node/internal/disk/store"
+	"tidal/node/internal/format/raftwire"
+	"tidal/node/internal/format/wire"
+	"tidal/node/internal/observe/overview"
+	"tidal/node/internal/ops/admin"
+	"tidal/node/internal/placement/owner"
+	"tidal/node/internal/placement/ready"
+	"tidal/node/internal/raft/rafthost"
+	"tidal/node/internal/sys/pace"
 )
 
 var (

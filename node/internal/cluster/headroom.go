@@ -3,7 +3,7 @@ package cluster
 import (
 	"math"
 
-	"tidal/node/internal/wire"
+	"tidal/node/internal/format/wire"
 )
 
 const (

@@ -3,7 +3,7 @@ package cluster
 import (
 	"testing"
 
-	"tidal/node/internal/wire"
+	"tidal/node/internal/format/wire"
 )
 
 // TestRetiredMembersAreNotMissed: a crash at the end of a removal must not make the remaining nodes unready.

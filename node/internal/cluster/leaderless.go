@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"time"
 
-	"tidal/node/internal/wire"
+	"tidal/node/internal/format/wire"
 )
 
 const (

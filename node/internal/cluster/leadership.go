@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/internal/notify"
+	"tidal/node/internal/sys/notify"
 )
 
 // A link that stays broken for linkBrokenAfter moves the metadata's leadership. That is before a lease expires.

@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/internal/notify"
-	"tidal/node/internal/ready"
-	"tidal/node/internal/wire"
+	"tidal/node/internal/format/wire"
+	"tidal/node/internal/placement/ready"
+	"tidal/node/internal/sys/notify"
 )
 
 // Default times of leases.

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/internal/rafthost"
-	"tidal/node/internal/wire"
+	"tidal/node/internal/format/wire"
+	"tidal/node/internal/raft/rafthost"
 )
 
 // onLog calls a function before each record.

@@ -9,11 +9,11 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/internal/meta"
-	"tidal/node/internal/rafthost"
-	"tidal/node/internal/ready"
-	"tidal/node/internal/store"
-	"tidal/node/internal/wire"
+	"tidal/node/internal/disk/store"
+	"tidal/node/internal/format/wire"
+	"tidal/node/internal/placement/ready"
+	"tidal/node/internal/raft/rafthost"
+	"tidal/node/internal/state/meta"
 )
 
 // Metadata is this node's replica of the meta group, and its access to the leader.

@@ -8,9 +8,9 @@ import (
 	"sync"
 
 	"tidal/node/api"
-	"tidal/node/internal/meta"
-	"tidal/node/internal/rafthost"
-	"tidal/node/internal/store"
+	"tidal/node/internal/disk/store"
+	"tidal/node/internal/raft/rafthost"
+	"tidal/node/internal/state/meta"
 )
 
 // machine adapts the metadata state to rafthost.Machine. Only the host's loop uses it.

@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/internal/place"
-	"tidal/node/internal/rafthost"
-	"tidal/node/internal/wire"
+	"tidal/node/internal/format/wire"
+	"tidal/node/internal/placement/place"
+	"tidal/node/internal/raft/rafthost"
 )
 
 // moveWaits tracks what the moves of this node's groups wait for, and since when.

@@ -6,9 +6,9 @@ import (
 	"sync"
 
 	"tidal/node/api"
-	"tidal/node/internal/meta"
-	"tidal/node/internal/place"
-	"tidal/node/internal/wire"
+	"tidal/node/internal/format/wire"
+	"tidal/node/internal/placement/place"
+	"tidal/node/internal/state/meta"
 )
 
 // chooseNodes picks the nodes for a new table's replicas. It runs only on the metadata leader, so

@@ -10,9 +10,9 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"tidal/node/api"
-	"tidal/node/internal/identity"
-	"tidal/node/internal/store"
-	"tidal/node/internal/wire"
+	"tidal/node/internal/disk/identity"
+	"tidal/node/internal/disk/store"
+	"tidal/node/internal/format/wire"
 )
 
 // refused returns the reason for a refusal if both nodes report it, or "".

@@ -6,9 +6,9 @@ import (
 	"slices"
 
 	"tidal/node/api"
-	"tidal/node/internal/apierr"
-	"tidal/node/internal/identity"
-	"tidal/node/internal/wire"
+	"tidal/node/internal/disk/identity"
+	"tidal/node/internal/format/apierr"
+	"tidal/node/internal/format/wire"
 )
 
 // refuseOtherCluster returns the refusal of a node whose cluster has this name and another id. The

@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"tidal/node/api"
-	"tidal/node/internal/notify"
+	"tidal/node/internal/sys/notify"
 )
 
 // Delays between hand-overs.

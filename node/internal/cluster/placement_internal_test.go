@@ -6,8 +6,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"tidal/node/internal/meta"
-	"tidal/node/internal/wire"
+	"tidal/node/internal/format/wire"
+	"tidal/node/internal/state/meta"
 )
 
 func TestPlacesSpreadTablesAndAvoidDrainingNodes(t *testing.T) {

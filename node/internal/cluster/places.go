@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/internal/meta"
-	"tidal/node/internal/place"
+	"tidal/node/internal/placement/place"
+	"tidal/node/internal/state/meta"
 )
 
 // placeCache caches the places of all tables for one view.

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/internal/notify"
-	"tidal/node/internal/wire"
+	"tidal/node/internal/format/wire"
+	"tidal/node/internal/sys/notify"
 )
 
 // newID returns a random request id.

@@ -5,8 +5,8 @@ import (
 	"strings"
 
 	"tidal/node/api"
-	"tidal/node/internal/apierr"
-	"tidal/node/internal/meta"
+	"tidal/node/internal/format/apierr"
+	"tidal/node/internal/state/meta"
 )
 
 const quorumHint = "`tidal status` shows the nodes that are down: start them"

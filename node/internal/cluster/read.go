@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/internal/notify"
-	"tidal/node/internal/wire"
+	"tidal/node/internal/format/wire"
+	"tidal/node/internal/sys/notify"
 )
 
 // readTimeout limits a linearizable read of the metadata.

@@ -6,10 +6,10 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/internal/meta"
-	"tidal/node/internal/owner"
-	"tidal/node/internal/ready"
-	"tidal/node/internal/wire"
+	"tidal/node/internal/format/wire"
+	"tidal/node/internal/placement/owner"
+	"tidal/node/internal/placement/ready"
+	"tidal/node/internal/state/meta"
 )
 
 // updateLatches advances the readiness latches, and reports whether all are set. Only maintain calls

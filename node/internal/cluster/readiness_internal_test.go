@@ -6,10 +6,10 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/internal/owner"
-	"tidal/node/internal/rafthost"
-	"tidal/node/internal/ready"
-	"tidal/node/internal/wire"
+	"tidal/node/internal/format/wire"
+	"tidal/node/internal/placement/owner"
+	"tidal/node/internal/placement/ready"
+	"tidal/node/internal/raft/rafthost"
 )
 
 // A node whose metadata have just come, and whose tables

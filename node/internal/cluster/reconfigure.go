@@ -8,11 +8,11 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"tidal/node/api"
-	"tidal/node/internal/meta"
-	"tidal/node/internal/notify"
-	"tidal/node/internal/place"
-	"tidal/node/internal/rafthost"
-	"tidal/node/internal/wire"
+	"tidal/node/internal/format/wire"
+	"tidal/node/internal/placement/place"
+	"tidal/node/internal/raft/rafthost"
+	"tidal/node/internal/state/meta"
+	"tidal/node/internal/sys/notify"
 )
 
 const (

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/internal/wire"
+	"tidal/node/internal/format/wire"
 )
 
 // This test has a table's owner die when it alone knows that a

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/internal/identity"
-	"tidal/node/internal/wire"
+	"tidal/node/internal/disk/identity"
+	"tidal/node/internal/format/wire"
 )
 
 const (

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/internal/identity"
-	"tidal/node/internal/notify"
+	"tidal/node/internal/disk/identity"
+	"tidal/node/internal/sys/notify"
 )
 
 const rejoinHint = "disable its service first, then delete its data directory: founders that start empty can found a second cluster; " +

@@ -11,9 +11,9 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"tidal/node/api"
-	"tidal/node/internal/apierr"
-	"tidal/node/internal/notify"
-	"tidal/node/internal/wire"
+	"tidal/node/internal/format/apierr"
+	"tidal/node/internal/format/wire"
+	"tidal/node/internal/sys/notify"
 )
 
 const (

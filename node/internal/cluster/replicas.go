@@ -9,11 +9,11 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/internal/meta"
-	"tidal/node/internal/notify"
-	"tidal/node/internal/rafthost"
-	"tidal/node/internal/ready"
-	"tidal/node/internal/wire"
+	"tidal/node/internal/format/wire"
+	"tidal/node/internal/placement/ready"
+	"tidal/node/internal/raft/rafthost"
+	"tidal/node/internal/state/meta"
+	"tidal/node/internal/sys/notify"
 )
 
 // Replicas opens and drops this node's replicas of tables, and tracks whether they have caught up.

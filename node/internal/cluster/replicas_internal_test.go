@@ -6,10 +6,10 @@ import (
 	"testing"
 	"time"
 
-	"tidal/node/internal/meta"
-	"tidal/node/internal/owner"
-	"tidal/node/internal/rafthost"
-	"tidal/node/internal/wire"
+	"tidal/node/internal/format/wire"
+	"tidal/node/internal/placement/owner"
+	"tidal/node/internal/raft/rafthost"
+	"tidal/node/internal/state/meta"
 )
 
 // Table ids are never reused, so the state of dropped tables must not accumulate.

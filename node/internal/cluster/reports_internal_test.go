@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/internal/wire"
+	"tidal/node/internal/format/wire"
 )
 
 // heardAt is a Net with fixed times of last contact.

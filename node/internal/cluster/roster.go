@@ -7,10 +7,10 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/internal/addressbook"
-	"tidal/node/internal/identity"
-	"tidal/node/internal/store"
-	"tidal/node/internal/wire"
+	"tidal/node/internal/cluster/addressbook"
+	"tidal/node/internal/disk/identity"
+	"tidal/node/internal/disk/store"
+	"tidal/node/internal/format/wire"
 )
 
 // Roster holds the members, their addresses and the progress of their disks. It may be ahead of

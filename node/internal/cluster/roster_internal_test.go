@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"tidal/node/api"
-	"tidal/node/internal/wire"
+	"tidal/node/internal/format/wire"
 )
 
 // TestNewestAddressWins: a late hello from an old incarnation does not replace a newer address.

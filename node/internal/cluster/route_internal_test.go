@@ -4,8 +4,8 @@ import (
 	"testing"
 
 	"tidal/node/api"
-	"tidal/node/internal/owner"
-	"tidal/node/internal/wire"
+	"tidal/node/internal/format/wire"
+	"tidal/node/internal/placement/owner"
 )
 
 // A new incarnation's hello voids the node's earlier ownership.

@@ -8,9 +8,9 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"tidal/node/api"
-	"tidal/node/internal/notify"
-	"tidal/node/internal/rafthost"
-	"tidal/node/internal/wire"
+	"tidal/node/internal/format/wire"
+	"tidal/node/internal/raft/rafthost"
+	"tidal/node/internal/sys/notify"
 )
 
 // Run forms or rejoins the cluster, then renews the lease and places tables until ctx ends. The node

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/internal/wire"
+	"tidal/node/internal/format/wire"
 )
 
 // outgrow gives the metadata's votes to nodes that join, so that the cluster works without its founders.

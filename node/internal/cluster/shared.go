@@ -4,10 +4,10 @@ import (
 	"sync/atomic"
 
 	"tidal/node/api"
-	"tidal/node/internal/bootstrap"
-	"tidal/node/internal/directory"
-	"tidal/node/internal/meta"
-	"tidal/node/internal/notify"
+	"tidal/node/internal/cluster/bootstrap"
+	"tidal/node/internal/placement/directory"
+	"tidal/node/internal/state/meta"
+	"tidal/node/internal/sys/notify"
 )
 
 // shared is the state that every part of a Cluster reads.

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/internal/rafthost"
-	"tidal/node/internal/store"
+	"tidal/node/internal/disk/store"
+	"tidal/node/internal/raft/rafthost"
 )
 
 // halt stalls a node's raft loop until the returned function is called.

@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"tidal/node/api"
-	"tidal/node/internal/wire"
+	"tidal/node/internal/format/wire"
 )
 
 // A replica lost with an old disk is not shown as live when its node returns.

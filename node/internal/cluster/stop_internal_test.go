@@ -5,8 +5,8 @@ import (
 	"testing"
 
 	"tidal/node/api"
-	"tidal/node/internal/meta"
-	"tidal/node/internal/wire"
+	"tidal/node/internal/format/wire"
+	"tidal/node/internal/state/meta"
 )
 
 // A node stops without approval only if no group has a quorum with it. Groups that can

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/internal/wire"
+	"tidal/node/internal/format/wire"
 )
 
 // Of two nodes that stop simultaneously, the second waits until the first is back.

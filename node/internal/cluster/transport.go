@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/internal/apierr"
-	"tidal/node/internal/store"
-	"tidal/node/internal/wire"
+	"tidal/node/internal/disk/store"
+	"tidal/node/internal/format/apierr"
+	"tidal/node/internal/format/wire"
 )
 
 // Up handles a new connection with a peer. It voids the ownership announcements of the peer's older incarnations.

@@ -5,7 +5,7 @@ import (
 	"math/rand/v2"
 
 	"tidal/node/api"
-	"tidal/node/internal/wire"
+	"tidal/node/internal/format/wire"
 )
 
 // maxChanges is the maximum number of changes in a batch.

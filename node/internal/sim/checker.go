@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/internal/rafthost"
-	"tidal/node/internal/table"
-	"tidal/node/internal/wire"
+	"tidal/node/internal/format/wire"
+	"tidal/node/internal/raft/rafthost"
+	"tidal/node/internal/state/table"
 )
 
 // checker records and checks the observations of clients and replicas. A finding is a violated guarantee.

@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/internal/table"
-	"tidal/node/internal/wire"
+	"tidal/node/internal/format/wire"
+	"tidal/node/internal/state/table"
 )
 
 // dedupWorkload tests exactly-once writes, in runs with even seeds. Clients use conditions and both kinds

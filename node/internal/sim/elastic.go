@@ -8,11 +8,11 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/internal/balance"
-	"tidal/node/internal/meta"
-	"tidal/node/internal/place"
-	"tidal/node/internal/rafthost"
-	"tidal/node/internal/wire"
+	"tidal/node/internal/format/wire"
+	"tidal/node/internal/placement/balance"
+	"tidal/node/internal/placement/place"
+	"tidal/node/internal/raft/rafthost"
+	"tidal/node/internal/state/meta"
 )
 
 // membersGroup is a table with the voters and learners of the metadata group. Clients write to it like any

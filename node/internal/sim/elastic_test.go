@@ -3,7 +3,7 @@ package sim_test
 import (
 	"testing"
 
-	"tidal/node/internal/balance"
+	"tidal/node/internal/placement/balance"
 	"tidal/node/internal/sim"
 )
 

@@ -3,9 +3,9 @@ package sim_test
 import (
 	"testing"
 
-	"tidal/node/internal/mvcc"
 	"tidal/node/internal/sim"
-	"tidal/node/internal/table"
+	"tidal/node/internal/state/mvcc"
+	"tidal/node/internal/state/table"
 )
 
 // This test runs the short list, or the seeds that TIDAL_SIM_SEEDS gives.

@@ -6,10 +6,10 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/internal/history"
-	"tidal/node/internal/mvcc"
-	"tidal/node/internal/table"
-	"tidal/node/internal/wire"
+	"tidal/node/internal/format/history"
+	"tidal/node/internal/format/wire"
+	"tidal/node/internal/state/mvcc"
+	"tidal/node/internal/state/table"
 )
 
 // Times of the clients of a history run, on the nodes' clocks.

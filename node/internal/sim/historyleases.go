@@ -4,10 +4,10 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/internal/history"
-	"tidal/node/internal/mvcc"
-	"tidal/node/internal/table"
-	"tidal/node/internal/wire"
+	"tidal/node/internal/format/history"
+	"tidal/node/internal/format/wire"
+	"tidal/node/internal/state/mvcc"
+	"tidal/node/internal/state/table"
 )
 
 // abandonedSlack is the time after its TTL for which an abandoned lease may exist in the scenario idle. Each hand-over stops the

@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/internal/history"
-	"tidal/node/internal/store"
-	"tidal/node/internal/table"
-	"tidal/node/internal/wire"
+	"tidal/node/internal/disk/store"
+	"tidal/node/internal/format/history"
+	"tidal/node/internal/format/wire"
+	"tidal/node/internal/state/table"
 )
 
 // query sends a linearizable read.

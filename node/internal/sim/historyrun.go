@@ -9,11 +9,11 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/internal/history"
-	"tidal/node/internal/mvcc"
-	"tidal/node/internal/rafthost"
-	"tidal/node/internal/table"
-	"tidal/node/internal/wire"
+	"tidal/node/internal/format/history"
+	"tidal/node/internal/format/wire"
+	"tidal/node/internal/raft/rafthost"
+	"tidal/node/internal/state/mvcc"
+	"tidal/node/internal/state/table"
 )
 
 const (

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/internal/history"
+	"tidal/node/internal/format/history"
 )
 
 // rowMap is all rows of a table at one moment. Once it is part of a model it does not change.

@@ -10,12 +10,12 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"tidal/node/api"
-	"tidal/node/internal/rafthost"
-	"tidal/node/internal/raftlog"
-	"tidal/node/internal/raftwire"
-	"tidal/node/internal/store"
-	"tidal/node/internal/table"
-	"tidal/node/internal/wire"
+	"tidal/node/internal/disk/store"
+	"tidal/node/internal/format/raftwire"
+	"tidal/node/internal/format/wire"
+	"tidal/node/internal/raft/rafthost"
+	"tidal/node/internal/raft/raftlog"
+	"tidal/node/internal/state/table"
 )
 
 // node is a simulated machine: a disk and, while it is up, a database and a Stepper.

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"tidal/node/internal/rafthost"
+	"tidal/node/internal/raft/rafthost"
 )
 
 // plan describes the tables and membership faults of a run with Options.Reshape. Each run draws its

@@ -5,8 +5,8 @@ import (
 	"fmt"
 
 	"tidal/node/api"
-	"tidal/node/internal/history"
-	"tidal/node/internal/wire"
+	"tidal/node/internal/format/history"
+	"tidal/node/internal/format/wire"
 )
 
 // sharedLeases is the number of lease ids that the random requests use, from 1.

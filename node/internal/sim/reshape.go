@@ -8,9 +8,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"tidal/node/internal/place"
-	"tidal/node/internal/rafthost"
-	"tidal/node/internal/raftlog"
+	"tidal/node/internal/placement/place"
+	"tidal/node/internal/raft/rafthost"
+	"tidal/node/internal/raft/raftlog"
 )
 
 // maxLag is the maximum lag, in entries, of a replica that replaces another.

@@ -3,7 +3,7 @@ package sim_test
 import (
 	"testing"
 
-	"tidal/node/internal/rafthost"
+	"tidal/node/internal/raft/rafthost"
 	"tidal/node/internal/sim"
 )
 

@@ -6,9 +6,9 @@ import (
 	"slices"
 
 	"tidal/node/api"
-	"tidal/node/internal/store"
-	"tidal/node/internal/table"
-	"tidal/node/internal/wire"
+	"tidal/node/internal/disk/store"
+	"tidal/node/internal/format/wire"
+	"tidal/node/internal/state/table"
 )
 
 // recordEffect records the row changes of a successful write.

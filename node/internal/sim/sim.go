@@ -14,11 +14,11 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"tidal/node/api"
-	"tidal/node/internal/balance"
-	"tidal/node/internal/mvcc"
-	"tidal/node/internal/rafthost"
-	"tidal/node/internal/store"
-	"tidal/node/internal/table"
+	"tidal/node/internal/disk/store"
+	"tidal/node/internal/placement/balance"
+	"tidal/node/internal/raft/rafthost"
+	"tidal/node/internal/state/mvcc"
+	"tidal/node/internal/state/table"
 )
 
 // Parameters of a run. Faults and new requests occur only in the fault phase; then the cluster must converge.

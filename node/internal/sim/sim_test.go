@@ -10,10 +10,10 @@ import (
 	"testing/cryptotest"
 	"testing/synctest"
 
-	"tidal/node/internal/rafthost"
+	"tidal/node/internal/disk/store"
+	"tidal/node/internal/raft/rafthost"
 	"tidal/node/internal/sim"
-	"tidal/node/internal/store"
-	"tidal/node/internal/table"
+	"tidal/node/internal/state/table"
 )
 
 // run runs one seed in a bubble of its own.

@@ -4,9 +4,9 @@ import (
 	"slices"
 	"time"
 
-	"tidal/node/internal/rafthost"
-	"tidal/node/internal/raftlog"
-	"tidal/node/internal/raftwire"
+	"tidal/node/internal/format/raftwire"
+	"tidal/node/internal/raft/rafthost"
+	"tidal/node/internal/raft/raftlog"
 )
 
 // slowLinks reports whether the run's snapshots are resumable, have small parts, lose

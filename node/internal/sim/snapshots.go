@@ -9,10 +9,10 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/internal/mvcc"
-	"tidal/node/internal/rafthost"
-	"tidal/node/internal/store"
-	"tidal/node/internal/table"
+	"tidal/node/internal/disk/store"
+	"tidal/node/internal/raft/rafthost"
+	"tidal/node/internal/state/mvcc"
+	"tidal/node/internal/state/table"
 )
 
 // staging is the folder for incoming snapshots.

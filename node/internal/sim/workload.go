@@ -5,8 +5,8 @@ import (
 	"strings"
 	"time"
 
-	"tidal/node/internal/rafthost"
-	"tidal/node/internal/table"
+	"tidal/node/internal/raft/rafthost"
+	"tidal/node/internal/state/table"
 )
 
 // workload is the clients of a run, with the checks that depend on what they ask for.

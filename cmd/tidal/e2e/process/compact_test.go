@@ -1,0 +1,63 @@
+package process_test
+
+import (
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"testing"
+
+	"tidal/node/api"
+)
+
+func TestCompactAsksFirstAndCanBeRepeated(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, clusterOptions{nodes: 1, direct: true})
+	c.startAll(t)
+	c.admin(t, 0, "tables create app")
+	c.admin(t, 1, "tables compact app --yes", "has no history", "needs no compaction")
+	c.admin(t, 0, "tables history app 1h")
+	for range 3 {
+		c.admin(t, 0, "rows put app k v")
+	}
+	c.admin(t, 7, "tables compact app", "before version 2-4", "nothing was done")
+	c.admin(t, 1, "tables compact app --to 2-9 --yes", "in the future")
+	c.admin(t, 1, "tables compact app --to 3-2 --yes", "is not of table app")
+	c.admin(t, 0, "tables compact app --to 2-3 --yes", "compacted to version 2-3")
+	c.admin(t, 0, "rows list app --at 2-3")
+	c.admin(t, 0, "tables compact app --yes", "compacted to version 2-4")
+	c.admin(t, 0, "tables compact app --to 2-3 --yes -o json", `"version": "2-4"`)
+	c.admin(t, 1, "rows list app --at 2-3", "compacted")
+	c.admin(t, 0, "tables describe app", "SIZE")
+}
+
+func TestDeleteByPrefixSaysWhenItNeedsSeveralRequests(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, clusterOptions{nodes: 1, direct: true})
+	c.startAll(t)
+	load := func(table, prefix string, rows int) {
+		var lines []byte
+		for i := range rows {
+			lines = api.AppendChange(lines, &api.Change{Key: prefix + strconv.Itoa(i)})
+		}
+		file := filepath.Join(c.dir, "rows.ndjson")
+		if err := os.WriteFile(file, lines, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		c.admin(t, 0, "rows load --batch 10000 "+table+" "+file)
+	}
+	c.admin(t, 0, "tables create plain")
+	load("plain", "a/", 2)
+	load("plain", "b/", api.MaxChanges+1)
+	if out := c.admin(t, 0, "rows delete plain --prefix a/", "deleted 2 rows"); strings.Contains(out, "atomic") {
+		t.Errorf("one request suffices, and the command says %q", out)
+	}
+	c.admin(t, 1, "rows delete plain --prefix b/ --idempotency-key once", "without --idempotency-key")
+	c.admin(t, 0, "rows delete plain --prefix b/", "not atomic", "10000 rows deleted so far", "deleted 10001 rows")
+
+	c.admin(t, 0, "tables create app --history 1h")
+	load("app", "a/\xff", 50_001)
+	load("app", "b/", 1)
+	c.admin(t, 0, "rows delete app --prefix a/", "not atomic", "deleted 50001 rows")
+	c.admin(t, 0, "rows list app --keys-only", "KEY\nb/0\n")
+}

@@ -1,0 +1,53 @@
+package process_test
+
+import (
+	"crypto/rand"
+	"fmt"
+	"net"
+	"net/http"
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+)
+
+// TestIdleConnectionsLeaveDescriptors opens more connections than a node has descriptors, and none of them begins its
+// TLS handshake. The node still flushes, and a peer and a new client connect.
+func TestIdleConnectionsLeaveDescriptors(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, clusterOptions{nodes: 2, joiners: 1, direct: true})
+	c.nodes[0].enter = []string{"sh", "-c", `ulimit -n 256 && exec "$@"`, "sh"}
+	c.startAll(t)
+	table := c.createTables(t, 1)[0]
+	for range 400 {
+		conn, err := net.DialTimeout("tcp", c.nodes[0].listen, time.Minute)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer conn.Close()
+	}
+	value := make([]byte, 200_000)
+	for i := range 100 { // more than a memtable
+		rand.Read(value)
+		eventually(t, time.Minute, func() error {
+			a, err := c.call(0, http.MethodPut, fmt.Sprintf("/v1/tables/%s/rows/%d", table, i), string(value), nil)
+			if err == nil && a.status/100 != 2 {
+				err = fmt.Errorf("write %d: %s", i, a)
+			}
+			return err
+		})
+	}
+	c.joinEmpty(t, c.nodes[1])
+	c.clients[0].CloseIdleConnections()
+	metrics := c.must(t, 0, http.MethodGet, "/metrics", "", nil).body
+	for _, want := range []string{`tidal_connections_limit 128`, `tidal_connections_shed_total [23]\d\d`} {
+		if !regexp.MustCompile(`(?m)^` + want + `$`).Match(metrics) {
+			t.Errorf("no metric %s", want)
+		}
+	}
+	log, err := os.ReadFile(c.nodes[0].logFile)
+	if err != nil || strings.Contains(string(log), "too many open files") || !strings.Contains(string(log), "too many client connections") {
+		t.Errorf("the node ran out of descriptors, or does not log that it closes connections: %v", err)
+	}
+}

@@ -1,0 +1,107 @@
+package process_test
+
+import (
+	"crypto/tls"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+)
+
+// denoFetch dials nodes as a program with rustls does: a URL with a client's certificate, and
+// more names on the port of the last argument, which a wildcard may cover.
+const denoFetch = `
+const [dir, url, port, ...names] = Deno.args;
+const read = (name) => Deno.readTextFileSync(dir + "/" + name);
+const caCerts = [read("bundle.crt")];
+const client = Deno.createHttpClient({ caCerts, cert: read("clients/admin/tls.crt"), key: read("clients/admin/tls.key") });
+console.log("fetch", (await fetch(url, { client })).status);
+for (const hostname of names) {
+  const conn = await Deno.startTls(await Deno.connect({ hostname: "127.0.0.1", port: Number(port) }), { hostname, caCerts });
+  await conn.handshake();
+  console.log("handshake", hostname);
+  conn.close();
+}
+Deno.exit(0);
+`
+
+// TestDenoTakesOurCertificates has rustls verify the chain of a node, and that of a pod with wildcard
+// names under the root's name constraints.
+func TestDenoTakesOurCertificates(t *testing.T) {
+	deno := foreign(t, "deno")
+	c := newCluster(t, clusterOptions{nodes: 1})
+	c.startAll(t)
+	pods := filepath.Join(t.TempDir(), "pods")
+	if code, out := c.tidal(t, "certs", "gen", "--dir", pods, "--cluster", "test", "--statefulset", "tidal", "--service", "tidal-peers", "--namespace", "ns", "--nodes", "1"); code != 0 {
+		t.Fatalf("exit %d\n%s", code, out)
+	}
+	leaf := filepath.Join(pods, "nodes", "tidal-0", "tls")
+	pair, err := tls.LoadX509KeyPair(leaf+".crt", leaf+".key")
+	if err != nil {
+		t.Fatal(err)
+	}
+	l, err := tls.Listen("tcp", "127.0.0.1:0", &tls.Config{Certificates: []tls.Certificate{pair}, MinVersion: tls.VersionTLS13})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	go func() { _ = http.Serve(l, http.NotFoundHandler()) }()
+
+	script := filepath.Join(t.TempDir(), "fetch.mjs")
+	if err = os.WriteFile(script, []byte(denoFetch), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	run := func(dir, url string, more ...string) string {
+		cmd := exec.CommandContext(t.Context(), deno, append([]string{"run", "--no-remote", "--allow-read", "--allow-net", script, dir, url}, more...)...)
+		cmd.Env = append(cleanEnv(), "DENO_DIR="+t.TempDir(), "DENO_NO_UPDATE_CHECK=1", "NO_COLOR=1")
+		out, err := cmd.CombinedOutput()
+		if err != nil {
+			t.Errorf("%s: %v\n%s", url, err, out)
+		}
+		return string(out)
+	}
+	if out := run(c.certs(), "https://"+c.nodes[0].listen+"/v1/nodes"); !strings.Contains(out, "fetch 200") {
+		t.Error(out)
+	}
+	port := l.Addr().String()[strings.LastIndexByte(l.Addr().String(), ':')+1:]
+	names := []string{"tidal-7.tidal-peers.ns.svc.cluster.local", "tidal-7.tidal-peers.ns", "tidal-peers.ns.svc", "localhost"}
+	if out := run(pods, "https://localhost:"+port, append([]string{port}, names...)...); strings.Count(out, "handshake") != len(names) || !strings.Contains(out, "fetch 404") {
+		t.Error(out)
+	}
+}
+
+// etcd admits any certificate of the authority, so an authority must
+// sign for only one cluster.
+func TestEtcdRefusesOtherClustersAndTakesOurCertificates(t *testing.T) {
+	bin := foreign(t, "etcd")
+	dir, ours := genCerts(t)
+	other := filepath.Join(t.TempDir(), "other")
+	if out, err := exec.CommandContext(t.Context(), binary(t), "certs", "gen", "--dir", other, "--cluster", "staging", "--node", "a=127.0.0.1").CombinedOutput(); err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
+	ports := freePorts(t, 2)
+	leaf := filepath.Join(dir, "nodes", "a", "tls")
+	launchForeign(t, bin, "--name", "a", "--data-dir", filepath.Join(t.TempDir(), "a"),
+		"--listen-client-urls", "https://"+ports[0], "--advertise-client-urls", "https://"+ports[0],
+		"--listen-peer-urls", "https://"+ports[1], "--initial-advertise-peer-urls", "https://"+ports[1], "--initial-cluster", "a=https://"+ports[1],
+		"--trusted-ca-file", filepath.Join(dir, "bundle.crt"), "--client-cert-auth", "--cert-file", leaf+".crt", "--key-file", leaf+".key",
+		"--peer-trusted-ca-file", filepath.Join(dir, "bundle.crt"), "--peer-client-cert-auth", "--peer-cert-file", leaf+".crt", "--peer-key-file", leaf+".key")
+	list := func(conf *tls.Config) error {
+		tr := transport(conf)
+		defer tr.CloseIdleConnections()
+		_, err := postEtcd(tr, "https://"+ports[0]+"/v3/cluster/member/list", "{}")
+		return err
+	}
+	eventually(t, 60*time.Second, func() error { return list(ours) })
+	theirs := ours.Clone()
+	theirs.Certificates = adminTLS(t, other).Certificates
+	if err := list(theirs); err == nil || !strings.Contains(err.Error(), "tls: ") {
+		t.Errorf("a client of another cluster: %v", err)
+	}
+	if err := list(ours); err != nil {
+		t.Error(err)
+	}
+}

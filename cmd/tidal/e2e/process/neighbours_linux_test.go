@@ -1,0 +1,239 @@
+package process_test
+
+import (
+	"cmp"
+	"crypto/tls"
+	"fmt"
+	"maps"
+	"os"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"tidal/node/api"
+	"tidal/node/client"
+	"tidal/pki"
+)
+
+const (
+	fullAnswer  = 255 << 20 // just below the limit of an answer
+	shortAnswer = 50 << 20  // in make test
+
+	phaseLength   = 3 * time.Second
+	phasePatience = 3 * time.Minute // for the first success
+	longestUnread = 15 * time.Second
+)
+
+func TestCostliestRequestsSpareNeighbours(t *testing.T) {
+	onDemand(t, "TIDAL_NEIGHBOURS", "neighbours")
+	demandNoViolations(t, selectCases(t, fullAnswer, os.Getenv("NEIGHBOURS_CASES")))
+}
+
+func TestSomeCostlyRequestsSpareNeighbours(t *testing.T) {
+	demandNoViolations(t, selectCases(t, shortAnswer, "(txn-compare|query-largest-answer|poll-large-revision)-grpc"))
+}
+
+func TestEveryOperationHasCostliestRequestOnEachProtocol(t *testing.T) {
+	cases := costlyCases(shortAnswer)
+	for _, op := range api.Ops() {
+		for _, p := range protocols() {
+			tried := slices.ContainsFunc(cases, func(k costlyCase) bool { return k.op == op && k.protocol == p })
+			offered := !slices.Contains(notOffered()[p], op)
+			if tried != offered {
+				t.Errorf("%s on %s must be either in costlyCases or in notOffered", op, p)
+			}
+		}
+	}
+}
+
+func TestControlNeighboursDetectMissingApplyTurns(t *testing.T) {
+	controlNeighbours(t, "no-apply-turns", "txn-compare-grpc", "the neighbour")
+}
+
+func TestControlNeighboursDetectMissingAnswerBudget(t *testing.T) {
+	controlNeighbours(t, "no-answer-budget", "query-largest-answer-grpc", "of memory")
+}
+
+func TestControlNeighboursDetectMissingScanTurns(t *testing.T) {
+	controlNeighbours(t, "no-scan-turns", "query-sort-grpc", "the neighbour")
+}
+
+// controlNeighbours switches a budget off, and demands a violation with the given words in every run of a case.
+func controlNeighbours(t *testing.T, faults, name, words string) {
+	t.Helper()
+	for i := range runs(t, "TIDAL_CONTROLS", 0) {
+		t.Run(strconv.Itoa(i+1), func(t *testing.T) {
+			violations := newNeighbourhood(t, faults).run(t, selectCases(t, fullAnswer, name)[0])
+			text := strings.Join(violations, "\n")
+			t.Log(text)
+			if !strings.Contains(text, words) {
+				t.Errorf("with %s no violation says %q", faults, words)
+			}
+		})
+	}
+}
+
+func selectCases(t *testing.T, answerBytes int, pattern string) []costlyCase {
+	t.Helper()
+	selected, err := regexp.Compile(pattern)
+	if err != nil {
+		t.Fatal(err)
+	}
+	cases := slices.DeleteFunc(costlyCases(answerBytes), func(k costlyCase) bool { return !selected.MatchString(k.String()) })
+	if len(cases) == 0 {
+		t.Fatalf("no case matches %s", pattern)
+	}
+	return cases
+}
+
+func demandNoViolations(t *testing.T, cases []costlyCase) {
+	t.Helper()
+	h := newNeighbourhood(t, "")
+	for i, k := range cases {
+		passed := t.Run(k.String(), func(t *testing.T) {
+			for _, violation := range h.run(t, k) {
+				t.Error(violation)
+			}
+		})
+		if !passed && i < len(cases)-1 { // what the case has left in the nodes must not fail the next one
+			for _, n := range h.c.nodes {
+				n.kill()
+			}
+			h = newNeighbourhood(t, "")
+		}
+	}
+}
+
+// neighbourhood is a cluster that a noisy client shares with a quiet one.
+type neighbourhood struct {
+	c       *cluster
+	admin   *client.Client
+	noisy   *tls.Config
+	callers int
+	bound   int             // of a node's resident bytes
+	loaded  map[string]bool // the tables whose data is ready
+}
+
+func newNeighbourhood(t *testing.T, faults string) *neighbourhood {
+	t.Helper()
+	c := newCluster(t, clusterOptions{direct: true, faults: faults})
+	c.startAll(t)
+	code, out := c.tidal(t, "certs", "issue", "client", "noisy=admin", "--dir", c.certs()) // a load needs that role
+	if code != 0 {
+		t.Fatalf("certs issue: exit %d\n%s", code, out)
+	}
+	pair, err := pki.LoadClient(pki.ClientFiles(c.certs(), "noisy"), time.Now())
+	if err != nil {
+		t.Fatal(err)
+	}
+	return &neighbourhood{
+		c: c, admin: c.appClient(t), noisy: pair.NodeTLS(""),
+		callers: runs(t, "NEIGHBOURS_CALLERS", 256), bound: manualMemoryBound(t), loaded: map[string]bool{},
+	}
+}
+
+// run sends a case's requests, first reading the answers and then not, and returns the violations.
+func (h *neighbourhood) run(t *testing.T, k costlyCase) (violations []string) {
+	t.Helper()
+	memory := sampleMemory(t, h.c.nodes)
+	quiet := startNeighbour(t, h.c, h.admin)
+	length := phaseLength
+	for _, phase := range []callerPhase{readingPhase, unreadPhase} {
+		version := h.prepare(t, k.data)
+		before := h.stability(t)
+		calls := h.call(t, k, version, phase, length)
+		if calls.succeeded > 0 {
+			length = min(calls.took, longestUnread) // the unread answers take as long to make
+		}
+		h.awaitCalm(t)
+		slowest, harm := quiet.report()
+		changes := h.changesSince(t, before)
+		peak := memory.takePeak(t)
+		t.Logf("%-7s %s; the neighbour's slowest write %v; peak memory %d MiB", phase, calls, slowest.Round(time.Millisecond), peak>>20)
+
+		found := slices.Concat(calls.violations(), harm, changes)
+		if peak > h.bound {
+			found = append(found, fmt.Sprintf("a node took %d MiB of memory, and the manual's bound is %d MiB", peak>>20, h.bound>>20))
+		}
+		for _, violation := range found {
+			violations = append(violations, fmt.Sprintf("%s: %s", phase, violation))
+		}
+		if !h.allRunning() {
+			break
+		}
+	}
+	return violations
+}
+
+func (h *neighbourhood) allRunning() bool { return len(h.c.runningNodes()) == len(h.c.nodes) }
+
+// awaitCalm waits until the nodes use less than half a core, so that the work that callers leave behind counts for
+// their own phase. It gives up after a while, because the database may compact for much longer.
+func (h *neighbourhood) awaitCalm(t *testing.T) {
+	t.Helper()
+	const interval, patience = 200 * time.Millisecond, 3 * time.Second
+	used := func() (sum time.Duration) {
+		for _, n := range h.c.runningNodes() {
+			sum += processorTimeOf(t, n.cmd.Process.Pid)
+		}
+		return sum
+	}
+	for range patience / interval {
+		before := used()
+		<-time.After(interval)
+		if used()-before < interval/2 {
+			return
+		}
+	}
+}
+
+// stability is what a phase must leave as it is.
+type stability struct {
+	terms  map[string]uint64 // by table; each new owner begins one
+	stalls float64
+}
+
+func (h *neighbourhood) stability(t *testing.T) stability {
+	t.Helper()
+	s := stability{terms: map[string]uint64{}}
+	eventually(t, time.Minute, func() error {
+		if !h.allRunning() {
+			return nil // changesSince reports that
+		}
+		tables, err := h.admin.Tables(t.Context())
+		for _, table := range tables {
+			s.terms[table.Name] = table.Term
+		}
+		s.stalls = 0
+		for i := range h.c.nodes {
+			stalls, failed := h.c.metric(i, "tidal_raft_stalls_total")
+			s.stalls += stalls
+			err = cmp.Or(err, failed)
+		}
+		return err
+	})
+	return s
+}
+
+func (h *neighbourhood) changesSince(t *testing.T, before stability) (violations []string) {
+	t.Helper()
+	after := h.stability(t)
+	for _, n := range h.c.nodes {
+		if !n.running() {
+			violations = append(violations, fmt.Sprintf("%s has ended: %s", n.id, n.cmd.ProcessState))
+		}
+	}
+	if len(violations) > 0 {
+		return violations
+	}
+	if !maps.Equal(before.terms, after.terms) {
+		violations = append(violations, fmt.Sprintf("an owner has changed: the terms were %v, and are %v", before.terms, after.terms))
+	}
+	if after.stalls > before.stalls {
+		violations = append(violations, fmt.Sprintf("the raft loops stalled %v times", after.stalls-before.stalls))
+	}
+	return violations
+}

@@ -1,0 +1,159 @@
+package process_test
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+	"runtime/debug"
+	"strings"
+	"testing"
+	"time"
+
+	"tidal/node/api"
+	"tidal/node/client"
+)
+
+const (
+	overloadFactor = 5
+	overloadMemory = 1229 << 20 // peak resident bytes of a node: see docs/sizing.md
+	recoveryTime   = 10 * time.Second
+)
+
+// This test sends five times the load that the cluster can take for OVERLOAD_MINUTES, and rolls it in the middle.
+func TestClusterSurvivesFivefoldLoadAndARoll(t *testing.T) {
+	length := time.Duration(runs(t, "OVERLOAD_MINUTES", 0)) * time.Minute
+	defer debug.SetGCPercent(debug.SetGCPercent(300)) // the clients share the processors with the nodes
+	c := newCluster(t, clusterOptions{direct: true})
+	c.startAll(t)
+	f := newFlood(c, c.createTables(t, 6))
+	gentle := func(length time.Duration) floodSummary {
+		return f.summary(f.openLoop(t.Context(), 200, 6000, length), "")
+	}
+	gentle(time.Second) // opens connections
+	t.Logf("empty: %v", gentle(10*time.Second))
+	f.closedLoop(64, 45*time.Second) // an empty database takes more, because it has nothing to compact
+	const probe = 20 * time.Second
+	capacity := float64(f.summary(f.closedLoop(64, probe), "").done) / probe.Seconds()
+	gentle(recoveryTime)
+	before, start := gentle(10*time.Second), c.leadership(t)
+	t.Logf("before: %v; the cluster takes %.0f requests a second", before, capacity)
+
+	flooded := make(chan []floodResult, 1)
+	rate := 1.2 * overloadFactor * capacity // makes up for skipped requests
+	go func() { flooded <- f.openLoop(t.Context(), rate, api.MaxBatch, length) }()
+	f.logProgress(t, capacity, length/2)
+	c.checkPeakMemory(t) // a restart resets the peak
+	middle, begun := c.leadership(t), time.Now()
+	out, err := c.command(t, c.asAdmin("roll", "--yes", "--settle", "2s", "--max-refusals", "1000000000")...).CombinedOutput()
+	if t.Logf("the roll took %v", time.Since(begun).Round(time.Second)); err != nil {
+		t.Errorf("roll: %v\n%s", err, out)
+	}
+	rolled, results := c.leadership(t), <-flooded
+	t.Logf("first %v after the load: %v", recoveryTime, gentle(recoveryTime))
+	after := gentle(10 * time.Second)
+	if t.Logf("then: %v", after); after.p99 > 2*before.p99 || after.refused+after.failed > 0 {
+		t.Errorf("the cluster has not recovered %v after the load", recoveryTime)
+	}
+	end := c.leadership(t)
+	t.Logf("leadership at the start %+v, before the roll %+v, after it %+v, at the end %+v", start, middle, rolled, end)
+	if middle != start || end.elections != start.elections || end.metaTerm != rolled.metaTerm {
+		t.Error("a leader changed without a fault")
+	}
+	c.checkPeakMemory(t)
+	f.checkAnswers(t, results, capacity*length.Seconds())
+	f.checkRows(t)
+}
+
+// logProgress logs the answers of each half minute, for a length of time.
+func (f *flood) logProgress(t *testing.T, capacity float64, length time.Duration) {
+	t.Helper()
+	const step = 30 * time.Second
+	results := func() []floodResult {
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		return f.results
+	}
+	for range length / step {
+		first := len(results())
+		<-time.After(step)
+		recent := results()[first:]
+		t.Logf("%.1f times the capacity: %v", float64(len(recent))/capacity/step.Seconds(), f.summary(recent, ""))
+	}
+}
+
+// checkAnswers checks that the load was an overload, and that each request succeeded or got 429.
+func (f *flood) checkAnswers(t *testing.T, results []floodResult, capacity float64) {
+	t.Helper()
+	for _, k := range floodKinds() {
+		t.Logf("%s: %v", k.name, f.summary(results, k.name))
+	}
+	factor := float64(len(results)) / capacity
+	if t.Logf("sent %.2f times the capacity", factor); factor < overloadFactor {
+		t.Error("the clients did not reach their rate")
+	}
+	if f.example != "" {
+		t.Errorf("requests failed; the first: %s", f.example)
+	}
+}
+
+// checkRows verifies all rows, and compares the replicas.
+func (f *flood) checkRows(t *testing.T) {
+	t.Helper()
+	cl, err := client.New(client.Options{Endpoints: []string{"https://" + f.c.nodes[0].listen}, TLS: f.c.tls})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer cl.Close()
+	rows := 0
+	for _, table := range f.tables {
+		rows += f.verify(t, table, cl.Rows(t.Context(), table, client.ScanOptions{}))
+		check, err := cl.CheckTable(t.Context(), table)
+		if err != nil || check.Count(api.ReplicaSame) != len(f.c.nodes) {
+			t.Errorf("table %s: %+v, %v", table, check, err)
+		}
+	}
+	t.Logf("verified %d rows", rows)
+}
+
+// leadership counts the changes of leaders.
+type leadership struct {
+	metaTerm  uint64
+	handOvers int
+	elections int // terms of tables that no hand-over began
+}
+
+func (c *cluster) leadership(t *testing.T) leadership {
+	t.Helper()
+	var status api.Status
+	if err := c.getAny("/cluster/status", &status); err != nil {
+		t.Fatal(err)
+	}
+	l := leadership{metaTerm: status.MetaTerm}
+	for _, n := range c.nodes {
+		log, err := os.ReadFile(n.logFile)
+		if err != nil {
+			t.Fatal(err)
+		}
+		l.handOvers += bytes.Count(log, []byte(`"table handed over"`))
+	}
+	for _, table := range status.Tables {
+		l.elections += int(table.Term) - 1
+	}
+	l.elections -= l.handOvers
+	return l
+}
+
+func (c *cluster) checkPeakMemory(t *testing.T) {
+	t.Helper()
+	for _, n := range c.nodes {
+		status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", n.cmd.Process.Pid))
+		_, peak, _ := strings.Cut(string(status), "VmHWM:")
+		var kilobytes int
+		if _, bad := fmt.Sscan(peak, &kilobytes); bad != nil {
+			t.Fatal(err, bad)
+		}
+		if t.Logf("%s: peak memory %d MiB", n.id, kilobytes>>10); kilobytes<<10 > overloadMemory {
+			t.Errorf("%s took more than %d MiB", n.id, overloadMemory>>20)
+		}
+	}
+}

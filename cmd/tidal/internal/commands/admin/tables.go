@@ -1,0 +1,223 @@
+package admin
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/api"
+	"tidal/node/client"
+)
+
+// TablesCommand returns `tidal tables`.
+func TablesCommand(sh shell.App) *cli.Command {
+	a := &app{sh}
+	return &cli.Command{
+		Name:  "tables",
+		Usage: "list, create, describe, move, replicate, hand over, compact, check and drop tables",
+		Subcommands: []*cli.Command{
+			{
+				Name:   "list",
+				Usage:  "list the tables with their owners and sizes",
+				Flags:  append(shell.ConnectFlags(), shell.OutputFlag()),
+				Action: a.tablesList,
+			},
+			{
+				Name:      "create",
+				Usage:     "create a table",
+				UsageText: "tidal tables create NAME [--replicas N] [--history RETENTION]",
+				Description: "Returns once every live node can route to the table. An existing table with the same settings is no\n" +
+					"error.",
+				Flags: append(shell.ConnectFlags(), shell.OutputFlag(),
+					&cli.IntFlag{Name: "replicas", Usage: "keep `N` replicas of the table", DefaultText: "3, or the number of nodes if that is less"},
+					&cli.StringFlag{Name: "history", Usage: "make a history table that keeps revisions for `RETENTION`: above 10m, or manual"}),
+				Action: a.tablesCreate,
+			},
+			{
+				Name:      "describe",
+				Usage:     "show a table's owner, size and replicas",
+				UsageText: "tidal tables describe NAME",
+				Flags:     append(shell.ConnectFlags(), shell.OutputFlag()),
+				Action:    a.tablesDescribe,
+			},
+			a.tablesMoveCommand(),
+			a.tablesReplicasCommand(),
+			a.tablesHistoryCommand(),
+			a.tablesCompactCommand(),
+			a.tablesHandoverCommand(),
+			a.tablesCheckCommand(),
+			{
+				Name:      "drop",
+				Usage:     "drop a table with all of its rows",
+				UsageText: "tidal tables drop NAME [--yes]",
+				Flags:     append(shell.ConnectFlags(), &cli.BoolFlag{Name: "yes", Usage: "skip the confirmation"}),
+				Action:    a.tablesDrop,
+			},
+		},
+	}
+}
+
+func (a *app) tablesList(c *cli.Context) error {
+	o, err := a.Open(c)
+	if err != nil {
+		return err
+	}
+	defer o.Client.Close()
+	s, err := o.Client.BestStatus(c.Context, allTables())
+	if err != nil {
+		return fmt.Errorf("list the tables: %w", err)
+	}
+	if o.Format == shell.FormatJSON {
+		return a.WriteJSON(api.TableList{Tables: s.Tables})
+	}
+	return a.writeTables(s.Tables)
+}
+
+func (a *app) tablesCreate(c *cli.Context) error {
+	args, err := shell.TableArgs(c, "NAME")
+	if err != nil {
+		return err
+	}
+	replicas := c.Int("replicas")
+	if c.IsSet("replicas") && (replicas < 1 || replicas > api.MaxReplicas) {
+		return shell.Usagef("tables create: --replicas is %d: want 1 to %d", replicas, api.MaxReplicas)
+	}
+	history := api.History(c.String("history"))
+	if _, err = history.Retention(); err != nil && c.IsSet("history") {
+		return shell.WithCode(shell.ExitUsage, err)
+	}
+	cl, err := a.ConnectToChange(c)
+	if err != nil {
+		return err
+	}
+	defer cl.Close()
+	table, created, err := cl.PutTable(c.Context, args[0], api.TableSettings{Replicas: replicas, History: history})
+	if err != nil {
+		return fmt.Errorf("create table %s: %w", args[0], err)
+	}
+	if created {
+		a.Notef("table %s is created", table.Name)
+	} else {
+		a.Notef("table %s already exists with these settings", table.Name)
+	}
+	return a.printTable(shell.Format(c), table)
+}
+
+func (a *app) tablesDescribe(c *cli.Context) error {
+	o, err := a.Open(c, "NAME")
+	if err != nil {
+		return err
+	}
+	defer o.Client.Close()
+	if err = api.CheckTable(o.Args[0]); err != nil {
+		return shell.WithCode(shell.ExitUsage, err)
+	}
+	table, err := tableWithState(c.Context, o.Client, o.Args[0])
+	if err != nil {
+		return fmt.Errorf("describe table %s: %w", o.Args[0], err)
+	}
+	if o.Format == shell.FormatJSON {
+		return a.WriteJSON(table)
+	}
+	if err := a.writeTables([]api.Table{table}); err != nil {
+		return err
+	}
+	if _, err := io.WriteString(a.Stdout, "\n"); err != nil {
+		return err
+	}
+	var rows [][]string
+	for _, r := range slices.SortedFunc(slices.Values(table.Replicas), func(x, y api.Replica) int { return strings.Compare(x.Node, y.Node) }) {
+		lag := "-"
+		if r.Lag != nil {
+			lag = strconv.FormatInt(*r.Lag, 10)
+		}
+		rows = append(rows, []string{r.ID, r.Node, strconv.FormatBool(r.Voter), strconv.FormatBool(r.Live), lag})
+	}
+	return a.WriteTable([]string{"REPLICA", "NODE", "VOTER", "LIVE", "LAG"}, rows)
+}
+
+// tableWithState returns a table with its state. A table that is too new for the status is
+// returned without a state.
+func tableWithState(ctx context.Context, cl *client.Client, name string) (api.Table, error) {
+	s, err := cl.BestStatus(ctx, api.TableQuery{Filter: "name=" + name, Limit: 1})
+	if err != nil {
+		return api.Table{}, err
+	}
+	if len(s.Tables) == 0 {
+		return cl.Table(ctx, name)
+	}
+	return s.Tables[0], nil
+}
+
+func (a *app) tablesDrop(c *cli.Context) error {
+	args, err := shell.TableArgs(c, "NAME")
+	if err != nil {
+		return err
+	}
+	name := args[0]
+	cl, err := a.ConnectToChange(c)
+	if err != nil {
+		return err
+	}
+	defer cl.Close()
+	if err := a.Confirm(c, "This drops table "+name+" with all of its rows.", name); err != nil {
+		return err
+	}
+	if err := cl.DropTable(c.Context, name); err != nil {
+		return fmt.Errorf("drop table %s: %w", name, err)
+	}
+	a.Notef("table %s is dropped", name)
+	a.noteGrants(c, cl, name)
+	return nil
+}
+
+// printTable prints one table in the given format.
+func (a *app) printTable(format string, t api.Table) error {
+	if format == shell.FormatJSON {
+		return a.WriteJSON(t)
+	}
+	return a.writeTables([]api.Table{t})
+}
+
+// writeTables prints tables, with their states and sizes on disk if these are known, and their history if any has one.
+func (a *app) writeTables(tables []api.Table) error {
+	headings := []string{"TABLE", "OWNER", "PLACE", "TERM", "REPLICAS"}
+	states := slices.ContainsFunc(tables, func(t api.Table) bool { return t.State != "" })
+	if states {
+		headings = slices.Insert(headings, 1, "STATE")
+	}
+	histories := slices.ContainsFunc(tables, func(t api.Table) bool { return t.History != "" })
+	if histories {
+		headings = append(headings, "HISTORY")
+	}
+	sizes := slices.ContainsFunc(tables, hasDiskSize)
+	if sizes {
+		headings = append(headings, "SIZE")
+	}
+	rows := make([][]string, 0, len(tables))
+	for _, t := range tables {
+		nodes := make([]string, 0, len(t.Replicas))
+		for _, r := range t.Replicas {
+			nodes = append(nodes, r.Node)
+		}
+		slices.Sort(nodes)
+		row := []string{t.Name, shell.OrDash(t.Owner), shell.OrDash(t.Place), strconv.FormatUint(t.Term, 10), shell.OrDash(strings.Join(nodes, ","))}
+		if states {
+			row = slices.Insert(row, 1, shell.OrDash(string(t.State)))
+		}
+		if histories {
+			row = append(row, shell.OrDash(string(t.History)))
+		}
+		if sizes {
+			row = append(row, diskSizeText(t))
+		}
+		rows = append(rows, row)
+	}
+	return a.WriteTable(headings, rows)
+}

@@ -1,0 +1,81 @@
+package certs
+
+import (
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/pki"
+)
+
+func (a *app) bundleCommand() *cli.Command {
+	flags := []cli.Flag{dirFlag(), shell.OutputFlag()}
+	return &cli.Command{
+		Name:  "bundle",
+		Usage: "manage the authorities that nodes and clients trust",
+		Subcommands: []*cli.Command{
+			{
+				Name: "show", Usage: "list the authorities in the trust bundle, and the certificates that need them",
+				UsageText: "tidal certs bundle show --dir DIR", Flags: flags, Action: inDir(a.bundleShow),
+			},
+			{
+				Name: "add", Usage: "add the authorities in a file to the trust bundle",
+				UsageText: "tidal certs bundle add FILE --dir DIR", Flags: flags, Action: inDir(a.bundleAdd),
+			},
+			{
+				Name: "rm", Usage: "remove an authority from the trust bundle, unless certificates in DIR need it",
+				UsageText: "tidal certs bundle rm FINGERPRINT --dir DIR", Flags: flags, Action: inDir(a.bundleRemove),
+			},
+		},
+	}
+}
+
+func (a *app) bundleShow(c *cli.Context, dir string) error {
+	if _, err := shell.Args(c); err != nil {
+		return err
+	}
+	roots, err := pki.Bundle(dir, time.Now())
+	if err != nil {
+		return err
+	}
+	return a.printRoots(c, roots)
+}
+
+func (a *app) bundleAdd(c *cli.Context, dir string) error {
+	args, err := shell.Args(c, "FILE")
+	if err != nil {
+		return err
+	}
+	roots, err := pki.AddRoots(c.Context, dir, args[0], time.Now())
+	if err != nil {
+		return err
+	}
+	return a.printRoots(c, roots)
+}
+
+func (a *app) bundleRemove(c *cli.Context, dir string) error {
+	args, err := shell.Args(c, "FINGERPRINT")
+	if err != nil {
+		return err
+	}
+	roots, err := pki.RemoveRoot(c.Context, dir, args[0], time.Now())
+	if err != nil {
+		return err
+	}
+	return a.printRoots(c, roots)
+}
+
+func (a *app) printRoots(c *cli.Context, roots []pki.Root) error {
+	if shell.Format(c) == shell.FormatJSON {
+		return a.WriteJSON(struct {
+			Roots []pki.Root `json:"roots"`
+		}{roots})
+	}
+	rows := make([][]string, 0, len(roots))
+	for _, r := range roots {
+		rows = append(rows, []string{r.Subject, r.State, r.NotAfter.Format(time.DateOnly), r.Fingerprint[:16], shell.OrDash(strings.Join(r.Use, ","))})
+	}
+	return a.WriteTable([]string{"AUTHORITY", "STATE", "EXPIRES", "FINGERPRINT", "NEEDED BY"}, rows)
+}

@@ -1,0 +1,173 @@
+package certs
+
+import (
+	"fmt"
+	"math"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/pki"
+)
+
+// app is the receiver of the commands in this package.
+type app struct{ shell.App }
+
+// Command returns `tidal certs`.
+func Command(sh shell.App) *cli.Command {
+	a := &app{sh}
+	return &cli.Command{
+		Name:  "certs",
+		Usage: "create, renew, check and rotate the certificates of a cluster",
+		Subcommands: []*cli.Command{
+			a.autoCommand(),
+			a.tokenCommand(),
+			a.enrolCommand(),
+			a.enrolledCommand(),
+			a.forgetCommand(),
+			a.issuerCommand(),
+			a.genCommand(),
+			a.caCommand(),
+			a.issueCommand(),
+			a.csrCommand(),
+			a.signCommand(),
+			a.renewCommand(),
+			a.checkCommand(),
+			a.lintCommand(),
+			a.coversCommand(),
+			a.verifyCommand(),
+			a.bundleCommand(),
+			a.exportCommand(),
+			a.reloadCommand(),
+			a.revokeCommand(),
+			a.rotateCommand(),
+		},
+	}
+}
+
+// dirFlag returns --dir, the directory of certificates.
+func dirFlag() cli.Flag {
+	return &cli.StringFlag{Name: "dir", Usage: "`DIR` of the certificates, as created by tidal certs gen"}
+}
+
+// inDir returns the action of a command that needs --dir.
+func inDir(action func(c *cli.Context, dir string) error) cli.ActionFunc {
+	return func(c *cli.Context) error {
+		dir := c.String("dir")
+		if dir == "" {
+			return shell.WithHint(shell.Usagef("%s: --dir is missing", c.Command.HelpName), "name the directory of certificates, as in --dir certs")
+		}
+		return action(c, dir)
+	}
+}
+
+// inClusterDir is inDir for a command that talks to a cluster. --dir defaults to the directory with the context's
+// bundle, if that has an authority.
+func (a *app) inClusterDir(action func(c *cli.Context, dir string) error) cli.ActionFunc {
+	return func(c *cli.Context) error {
+		if c.IsSet("dir") {
+			return inDir(action)(c)
+		}
+		if t, err := a.Target(c); err == nil && AuthorityOf(t) != "" {
+			return action(c, AuthorityOf(t))
+		}
+		return inDir(action)(c)
+	}
+}
+
+// AuthorityOf returns the directory with a target's bundle if it has an authority, or else "".
+func AuthorityOf(t shell.Target) string {
+	if dir := filepath.Dir(t.CA); t.CA != "" && hasAuthority(dir) {
+		return dir
+	}
+	return ""
+}
+
+func hasAuthority(dir string) bool {
+	_, err := os.Stat(rootFile(dir))
+	return err == nil
+}
+
+// lifeFlag returns --life, for the commands that sign.
+func lifeFlag(preset string) cli.Flag {
+	return &cli.StringFlag{Name: "life", Usage: "lifetime of the new certificates, a `DURATION` such as 90d or 12h", DefaultText: preset}
+}
+
+// maxDays is the longest time.Duration in days.
+const maxDays = int(math.MaxInt64 / (24 * time.Hour))
+
+// lifeOf returns the value of --life, or 0 if it is not set.
+func lifeOf(c *cli.Context) (time.Duration, error) {
+	text := c.String("life")
+	if text == "" {
+		return 0, nil
+	}
+	d, err := time.ParseDuration(text)
+	if days, ok := strings.CutSuffix(text, "d"); ok {
+		var n int
+		if n, err = strconv.Atoi(days); err == nil && n <= maxDays { // more would overflow
+			d = time.Duration(n) * 24 * time.Hour
+		}
+	}
+	if err != nil || d <= 0 {
+		return 0, shell.WithHint(shell.Usagef("%s: --life is %q", c.Command.HelpName, text), "use a duration such as 90d or 12h")
+	}
+	return d, nil
+}
+
+// printCerts prints the files that a command created, renewed or kept.
+func (a *app) printCerts(r pki.Report, format string) error {
+	for _, n := range r.Notes {
+		a.Notef("note: %s", n)
+	}
+	if format == shell.FormatJSON {
+		return a.WriteJSON(r)
+	}
+	var rows [][]string
+	for _, f := range r.Files {
+		expires := ""
+		if !f.NotAfter.IsZero() {
+			expires = f.NotAfter.Format(time.DateOnly)
+			if time.Until(f.NotAfter) < 48*time.Hour { // the date alone is too coarse
+				expires = f.NotAfter.Format(time.RFC3339)
+			}
+		}
+		rows = append(rows, []string{f.Kind, f.Name, f.State, expires, f.Path})
+	}
+	if err := a.WriteTable([]string{"KIND", "NAME", "STATE", "EXPIRES", "FILE"}, rows); err != nil {
+		return err
+	}
+	made := r.Made()
+	if made == 0 {
+		a.Notef("cluster %s: nothing to do, all %d files are there", r.Cluster, len(r.Files))
+	} else {
+		a.Notef("cluster %s: %s, %d kept", r.Cluster, madeText(r), len(r.Files)-made)
+	}
+	for _, f := range r.Files {
+		if f.State == string(pki.StateRevoked) {
+			a.Notef("note: %[1]s/%[2]s is revoked, and was not renewed: `tidal certs renew %[1]s/%[2]s --rekey` gives it a new key", f.Kind, f.Name)
+		}
+	}
+	return nil
+}
+
+func madeText(r pki.Report) string {
+	var parts []string
+	for _, state := range []string{"made", "renewed"} {
+		n := 0
+		for _, f := range r.Files {
+			if f.State == state {
+				n++
+			}
+		}
+		if n > 0 {
+			parts = append(parts, fmt.Sprintf("%d %s", n, state))
+		}
+	}
+	return strings.Join(parts, ", ")
+}

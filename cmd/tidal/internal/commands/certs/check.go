@@ -1,0 +1,309 @@
+package certs
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/api"
+	"tidal/node/client"
+	"tidal/pki"
+)
+
+// shownSerial is the number of a serial number's digits that tables show.
+const shownSerial = 8
+
+func (a *app) checkCommand() *cli.Command {
+	return &cli.Command{
+		Name:      "check",
+		Usage:     "show when certificates expire, in files and on running nodes",
+		UsageText: "tidal certs check [DIR-OR-FILE …] [--dir DIR] [--cluster NAME | --endpoint URL …]",
+		Description: "With --cluster or --endpoint, also fetches the certificate of every node and compares it with the files,\n" +
+			"and lists the last handshake of each client and node.\n" +
+			"The exit code is 10 if a certificate is due (less than a third of its lifetime is left), or if a node\n" +
+			"serves an older file or does not answer. It is 4 if no node answers, and 1 if a certificate is expired,\n" +
+			"revoked or unusable.",
+		Flags:  append(shell.ConnectFlags(), shell.OutputFlag(), &cli.StringFlag{Name: "dir", Usage: "`DIR` of certificates, the same as an argument"}),
+		Action: a.check,
+	}
+}
+
+// checkEntry is a checked certificate, from a file or from a server.
+type checkEntry struct {
+	pki.Entry
+
+	Served bool `json:"served,omitempty"` // by the server at Path
+	Stale  bool `json:"stale,omitempty"`  // the file of this node holds another certificate
+	Silent bool `json:"silent,omitempty"` // no answer at Path, so that the certificate and its State are unknown
+}
+
+func (a *app) check(c *cli.Context) error {
+	live := namesCluster(c)
+	paths := c.Args().Slice()
+	if c.IsSet("dir") {
+		paths = append(paths, c.String("dir"))
+	}
+	if len(paths) == 0 && !live {
+		return shell.WithHint(shell.Usagef("certs check: no file, directory or cluster is given"), "usage: "+c.Command.UsageText)
+	}
+	if err := shell.RefuseEmptyArgs(c, "DIR-OR-FILE"); err != nil {
+		return err
+	}
+	var all []checkEntry
+	for _, path := range paths {
+		entries, err := pki.Survey(path, time.Now())
+		if err != nil {
+			return err
+		}
+		for _, e := range entries {
+			if !superseded(path, &e) {
+				all = append(all, checkEntry{Entry: e})
+			}
+		}
+	}
+	report := checkReport{Certificates: all}
+	if live {
+		if err := a.checkCluster(c, &report); err != nil {
+			return err
+		}
+	}
+	if err := a.printChecked(&report, shell.Format(c)); err != nil {
+		return err
+	}
+	return cmp.Or(checkedVerdict(report.Certificates), renewalsVerdict(report.Renewals), dueClientsVerdict(report.dueClients))
+}
+
+// checkReport is the output of the command.
+type checkReport struct {
+	Certificates []checkEntry `json:"certificates"`
+	Handshakes   []handshake  `json:"handshakes,omitempty"`
+	Renewals     []renewal    `json:"renewals,omitempty"`
+
+	dueClients []api.Handshake
+}
+
+// checkCluster adds what the nodes serve, refuse and have seen to a report of files.
+func (a *app) checkCluster(c *cli.Context, report *checkReport) error {
+	t, err := a.Target(c)
+	if err != nil {
+		return err
+	}
+	cl, err := t.Connect()
+	if err != nil {
+		return err
+	}
+	defer cl.Close()
+	pair, err := pki.LoadClient(t.Files(), time.Now())
+	if err != nil {
+		return err
+	}
+	files := report.Certificates
+	var all sync.WaitGroup
+	servers, err := membersServed(c.Context, cl)
+	if err != nil {
+		a.Notef("note: the members cannot be listed, so only the endpoints are asked: %v", err)
+		for _, address := range t.Endpoints {
+			servers = append(servers, serverEntry(address, ""))
+		}
+	} else {
+		all.Go(func() { a.checkHandshakes(c.Context, cl, report) })
+	}
+	for i := range servers { // in parallel, since a silent server takes the whole timeout
+		all.Go(func() { servers[i].probe(c.Context, pair, files) })
+	}
+	all.Wait()
+	report.Certificates = append(files, servers...)
+	if err == nil {
+		a.markRevoked(c.Context, cl, report.Certificates)
+	}
+	return nil
+}
+
+// markRevoked sets the state of the certificates that the cluster refuses.
+func (a *app) markRevoked(ctx context.Context, cl *client.Client, all []checkEntry) {
+	list, err := cl.Revoked(ctx)
+	if err != nil {
+		a.Notef("note: the revoked certificates cannot be listed: %v", err)
+	}
+	for i := range all {
+		if isRevoked(&all[i].Entry, list) {
+			all[i].MarkRevoked()
+		}
+	}
+}
+
+// serverEntry returns the entry of a server that was not probed yet.
+func serverEntry(address, node string) checkEntry {
+	return checkEntry{Entry: pki.Entry{Kind: "served", Name: node, Path: address}, Served: true}
+}
+
+// membersServed returns an entry for each member, with its current address.
+func membersServed(ctx context.Context, cl *client.Client) ([]checkEntry, error) {
+	s, err := cl.Status(ctx)
+	if err != nil {
+		return nil, err
+	}
+	var all []checkEntry
+	for _, m := range s.Members {
+		address := m.Address
+		if m.Lease != nil {
+			address = m.Lease.Address
+		}
+		all = append(all, serverEntry(address, m.Node))
+	}
+	return all, nil
+}
+
+// probe fills in the certificate that the server presents.
+func (e *checkEntry) probe(ctx context.Context, pair *pki.Keypair, files []checkEntry) {
+	fail := func(problem, hint string) {
+		e.State, e.Problem, e.Hint = pki.StateBroken, problem, hint
+	}
+	host, port, err := hostPort(e.Path)
+	if err != nil {
+		fail(err.Error(), "")
+		return
+	}
+	exam, err := examine(ctx, host, port, "", pair)
+	if err != nil {
+		e.Silent, e.Problem, e.Hint = true, err.Error(), shell.HintOf(err)
+		return
+	}
+	e.Serial, e.Identity, e.NotBefore, e.NotAfter = exam.Serial, exam.Identity, exam.NotBefore, exam.NotAfter
+	e.State = exam.State
+	if id, ok := nodeIn(exam.Identity); ok {
+		e.Name = id
+	}
+	if bad := exam.Failed(); bad != nil {
+		// An error status or a wrong clock is not a fault of the certificate.
+		if bad.Name != "role" && bad.Name != "clock" && e.State != pki.StateExpired && e.State != pki.StateEarly {
+			fail(bad.Side+" is at fault: "+bad.Detail, bad.Hint)
+			return
+		}
+		e.Problem, e.Hint = bad.Detail, bad.Hint
+	}
+	for _, f := range files {
+		if f.Kind == "node" && f.Name == e.Name && f.Serial != "" && f.Serial != e.Serial {
+			e.Stale = true
+			e.Problem = fmt.Sprintf("serves %s, and the file %s holds %s", shortSerial(e.Serial), f.Path, shortSerial(f.Serial))
+			e.Hint = "`tidal certs renew --cluster` delivers the file; or copy the file to the node, where `tidal certs reload` shows errors"
+		}
+	}
+}
+
+// nodeIn returns the directory name, below nodes/, of a node's identity.
+func nodeIn(identity string) (string, bool) {
+	_, id, ok := strings.Cut(identity, "/node/")
+	if id == pki.AnyNode {
+		id = pki.Shared
+	}
+	return id, ok
+}
+
+func shortSerial(serial string) string { return serial[:min(shownSerial, len(serial))] }
+
+func (a *app) printChecked(report *checkReport, format string) error {
+	if format == shell.FormatJSON {
+		return a.WriteJSON(report)
+	}
+	all := report.Certificates
+	var rows [][]string
+	for _, e := range all {
+		expires, left := "-", "-"
+		if !e.NotAfter.IsZero() {
+			expires, left = e.NotAfter.Format(time.DateOnly), leftText(time.Until(e.NotAfter))
+		}
+		state := string(e.State)
+		switch {
+		case e.Silent:
+			state = "no answer"
+		case e.Stale:
+			state += ", old"
+		}
+		rows = append(rows, []string{e.Kind, shell.OrDash(e.Name), state, expires, left, shell.OrDash(shortSerial(e.Serial)), e.Path})
+	}
+	if err := a.WriteTable([]string{"KIND", "NAME", "STATE", "EXPIRES", "LEFT", "SERIAL", "WHERE"}, rows); err != nil {
+		return err
+	}
+	if err := a.printRenewals(report.Renewals); err != nil {
+		return err
+	}
+	if err := a.printHandshakes(report.Handshakes); err != nil {
+		return err
+	}
+	for _, e := range all {
+		if e.Problem != "" {
+			a.Notef("%s: %s", e.Path, strings.TrimPrefix(e.Problem, e.Path+": "))
+			if e.Hint != "" {
+				a.Notef("hint: %s", e.Hint)
+			}
+		}
+	}
+	return nil
+}
+
+// leftText formats a remaining time in the largest useful unit.
+func leftText(d time.Duration) string {
+	const day = 24 * time.Hour
+	switch {
+	case d <= 0:
+		return "none"
+	case d >= 2*day:
+		return fmt.Sprintf("%dd", d/day)
+	case d >= 2*time.Hour:
+		return fmt.Sprintf("%dh", d/time.Hour)
+	}
+	return d.Round(time.Second).String()
+}
+
+// checkedVerdict summarizes the problems of the entries as an error with an exit code, or returns nil.
+func checkedVerdict(all []checkEntry) error {
+	entries := make([]pki.Entry, 0, len(all))
+	counts := map[pki.State]int{}
+	served, stale, silent := 0, 0, 0
+	for _, e := range all {
+		entries = append(entries, e.Entry)
+		counts[e.State]++
+		if e.Served {
+			served++
+		}
+		if e.Stale {
+			stale++
+		}
+		if e.Silent {
+			silent++
+		}
+	}
+	var parts []string
+	for _, s := range []pki.State{pki.StateBroken, pki.StateRevoked, pki.StateExpired, pki.StateEarly, pki.StateDue} {
+		if n := counts[s]; n > 0 {
+			parts = append(parts, fmt.Sprintf("%d %s", n, s))
+		}
+	}
+	if stale > 0 {
+		parts = append(parts, fmt.Sprintf("%d served from an older file", stale))
+	}
+	if silent > 0 {
+		parts = append(parts, fmt.Sprintf("%d not known, since the server does not answer", silent))
+	}
+	if len(parts) == 0 {
+		return nil
+	}
+	err := errors.New("certificates: " + strings.Join(parts, ", "))
+	switch worst := pki.Worst(entries); {
+	case worst != pki.StateOK && worst != pki.StateDue:
+		return shell.WithCode(shell.ExitFailed, err)
+	case served > 0 && silent == served:
+		return shell.WithCode(shell.ExitUnreachable, err)
+	case worst == pki.StateDue:
+		err = shell.WithHint(err, "tidal certs renew --dir DIR renews what is due")
+	}
+	return shell.WithCode(shell.ExitDegraded, err)
+}

@@ -1,0 +1,129 @@
+package certs
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/api"
+	"tidal/pki"
+)
+
+// minIDPrefix is the number of digits by which an entry of the registry can be named.
+const minIDPrefix = 8
+
+func (a *app) enrolledCommand() *cli.Command {
+	return &cli.Command{
+		Name: "enrolled", Usage: "list the keys that get automatic certificates, and the open tokens",
+		UsageText: "tidal certs enrolled [--cluster NAME]",
+		Flags:     append(shell.ConnectFlags(), shell.OutputFlag()), Action: a.enrolled,
+	}
+}
+
+// enrolledKey is an entry in the JSON output of `certs enrolled`.
+type enrolledKey struct {
+	api.Enrolment
+
+	LastHandshake time.Time `json:"last_handshake,omitzero"` // at a live node
+}
+
+func (a *app) enrolled(c *cli.Context) error {
+	q, err := a.Open(c)
+	if err != nil {
+		return err
+	}
+	defer q.Client.Close()
+	r, err := automaticRegistry(c.Context, q.Client)
+	if err != nil {
+		return err
+	}
+	nodes, err := askMembers(c.Context, q.Client)
+	if err != nil {
+		return err
+	}
+	last := map[string]time.Time{} // by key
+	for _, n := range nodes {
+		for _, h := range n.Handshakes {
+			if h.Last.After(last[h.Key]) {
+				last[h.Key] = h.Last
+			}
+		}
+	}
+	keys, rows := []enrolledKey{}, [][]string(nil)
+	for _, e := range r.Enrolled {
+		state := "enrolled"
+		if e.Key == "" {
+			state = "token until " + timeText(e.Expires)
+		}
+		id, _ := pki.ParseIdentity(e.Identity)
+		keys = append(keys, enrolledKey{e, last[e.Key]})
+		rows = append(rows, []string{holderName(id), shell.OrDash(id.Role), fmt.Sprintf("%.16s", e.ID), state, timeText(last[e.Key])})
+	}
+	if q.Format == shell.FormatJSON {
+		return a.WriteJSON(keys)
+	}
+	return a.WriteTable([]string{"HOLDER", "ROLE", "ID", "STATE", "LAST HANDSHAKE"}, rows)
+}
+
+// holderName returns node/ID or client/NAME.
+func holderName(id pki.Identity) string {
+	if id.Node != "" {
+		return "node/" + id.Node
+	}
+	return "client/" + id.Name
+}
+
+func (a *app) forgetCommand() *cli.Command {
+	return &cli.Command{
+		Name: "forget", Usage: "revoke enrolled keys and withdraw tokens",
+		UsageText: "tidal certs forget client/NAME|node/ID|ID [--cluster NAME] [--yes]",
+		Description: "client/NAME selects all keys and tokens of that client; an ID from `tidal certs enrolled` selects one.\n" +
+			"The holder is refused at once, and needs a new token. A node is cut off, and stays a member.",
+		Flags:  append(shell.ConnectFlags(), &cli.BoolFlag{Name: "yes", Usage: "skip the confirmation, which is asked for a node"}),
+		Action: a.forget,
+	}
+}
+
+func (a *app) forget(c *cli.Context) error {
+	args, err := shell.Args(c, "HOLDER")
+	if err != nil {
+		return err
+	}
+	cl, err := a.ConnectToChange(c)
+	if err != nil {
+		return err
+	}
+	defer cl.Close()
+	r, err := automaticRegistry(c.Context, cl)
+	if err != nil {
+		return err
+	}
+	selected := slices.DeleteFunc(r.Enrolled, func(e api.Enrolment) bool {
+		id, _ := pki.ParseIdentity(e.Identity)
+		return holderName(id) != args[0] && (len(args[0]) < minIDPrefix || !strings.HasPrefix(e.ID, args[0]))
+	})
+	if len(selected) == 0 {
+		return shell.WithHint(fmt.Errorf("%q is not in the registry", args[0]), "`tidal certs enrolled` lists it")
+	}
+	if i := slices.IndexFunc(selected, func(e api.Enrolment) bool { return e.Key != "" && api.NodeOf(e.Identity) != "" }); i >= 0 {
+		node := api.NodeOf(selected[i].Identity)
+		if err = a.Confirm(c, "The key of node "+node+" is revoked permanently, and the node is cut off.", node); err != nil {
+			return err
+		}
+	}
+	for _, e := range selected {
+		if err = cl.ForgetKey(c.Context, e.ID); err != nil {
+			return fmt.Errorf("forget %.16s of %s: %w", e.ID, e.Identity, err)
+		}
+		if e.Key == "" {
+			a.Notef("%s: the token %.16s is withdrawn", e.Identity, e.ID)
+		} else {
+			a.Notef("%s: the key of %.16s is revoked", e.Identity, e.ID)
+		}
+	}
+	return nil
+}

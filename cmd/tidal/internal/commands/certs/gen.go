@@ -1,0 +1,148 @@
+package certs
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/pki"
+)
+
+func (a *app) genCommand() *cli.Command {
+	return &cli.Command{
+		Name:  "gen",
+		Usage: "create an authority, a certificate for each node, and an admin certificate",
+		UsageText: "tidal certs gen --dir DIR --cluster NAME --node ID[=NAME-OR-IP,…] [--node …]\n" +
+			"tidal certs gen --dir DIR --cluster NAME --statefulset S --service SVC --namespace NS --nodes N",
+		Description: "Existing files are kept: a second run only adds the certificates of new nodes and clients.\n" +
+			"A node's certificate is also valid for localhost, 127.0.0.1 and ::1.",
+		Flags:  genFlags(),
+		Action: a.gen,
+	}
+}
+
+func genFlags() []cli.Flag {
+	return []cli.Flag{
+		&cli.StringFlag{Name: "dir", Usage: "`DIR` for the certificates; created if missing"},
+		&cli.StringFlag{Name: "cluster", Usage: "`NAME` of the cluster, as in the nodes' configuration"},
+		&cli.StringSliceFlag{Name: "node", Usage: "a node's id, host names and addresses, `ID[=NAME-OR-IP,…]` (may be repeated)"},
+		&cli.StringSliceFlag{Name: "name", Usage: "add `NAME-OR-IP`, such as a load balancer's, to every node's certificate (may be repeated)"},
+		&cli.StringSliceFlag{Name: "client", Usage: "an additional client, `NAME=ROLE`, with role reader, writer or admin (may be repeated)"},
+		&cli.StringFlag{Name: "statefulset", Usage: "create certificates for the pods of StatefulSet `S`, instead of --node"},
+		&cli.StringFlag{Name: "service", Usage: "the StatefulSet's headless service `SVC`"},
+		&cli.StringFlag{Name: "namespace", Usage: "the StatefulSet's namespace `NS`"},
+		&cli.StringFlag{Name: "cluster-domain", Usage: "the Kubernetes cluster's `DOMAIN`", Value: "cluster.local"},
+		&cli.IntFlag{Name: "nodes", Usage: "create certificates for `N` pods"},
+		&cli.BoolFlag{Name: "shared-leaf", Usage: "create one certificate for all nodes; its key can impersonate any node"},
+		&cli.BoolFlag{Name: "overwrite", Usage: "replace the keys and certificates of the named nodes and clients; the authority is kept"},
+		lifeFlag("397d"),
+		shell.OutputFlag(),
+	}
+}
+
+func (a *app) gen(c *cli.Context) error {
+	if _, err := shell.Args(c); err != nil {
+		return err
+	}
+	for _, name := range []string{"dir", "cluster"} {
+		if c.String(name) == "" {
+			return shell.WithHint(shell.Usagef("certs gen: --%s is missing", name), "tidal certs gen --dir certs --cluster prod --node a=node-a.example.com --node b=… --node c=…")
+		}
+	}
+	plan, err := genPlan(c)
+	if err != nil {
+		return err
+	}
+	report, err := pki.Gen(c.Context, c.String("dir"), plan, time.Now())
+	if err != nil {
+		return err
+	}
+	if err := a.printCerts(report, shell.Format(c)); err != nil || shell.Format(c) == shell.FormatJSON {
+		return err
+	}
+	a.Notef("next: %s", nextStep(c, report))
+	return nil
+}
+
+func genPlan(c *cli.Context) (pki.Plan, error) {
+	life, err := lifeOf(c)
+	if err != nil {
+		return pki.Plan{}, err
+	}
+	plan := pki.Plan{Cluster: c.String("cluster"), Overwrite: c.Bool("overwrite"), Life: life, SharedLeaf: c.Bool("shared-leaf")}
+	switch set := c.String("statefulset"); {
+	case set != "" && len(c.StringSlice("node")) > 0:
+		return plan, shell.Usagef("certs gen: --node and --statefulset exclude each other")
+	case set != "":
+		plan.Nodes, err = pki.StatefulSet{
+			Name: set, Service: c.String("service"), Namespace: c.String("namespace"),
+			Domain: c.String("cluster-domain"), Nodes: c.Int("nodes"),
+		}.Expand()
+	default:
+		for _, name := range []string{"service", "namespace", "cluster-domain", "nodes"} {
+			if c.IsSet(name) {
+				return plan, shell.WithHint(shell.Usagef("certs gen: --%s is for pods, and no --statefulset is given", name), "name nodes with --node, or the StatefulSet with --statefulset")
+			}
+		}
+		plan.Nodes, err = parseNodes(c.StringSlice("node"))
+	}
+	if err != nil {
+		return plan, err
+	}
+	for i := range plan.Nodes {
+		plan.Nodes[i].Names = append(slices.Clone(plan.Nodes[i].Names), c.StringSlice("name")...)
+	}
+	plan.Clients, err = parseClients(c.StringSlice("client"))
+	return plan, err
+}
+
+// parseClients reads clients of the form NAME=ROLE.
+func parseClients(words []string) ([]pki.Client, error) {
+	var clients []pki.Client
+	for _, s := range words {
+		name, role, ok := strings.Cut(s, "=")
+		if !ok {
+			return nil, shell.WithHint(shell.Usagef("client %s has no role", s), "write it as "+s+"=writer; the roles are "+strings.Join(pki.Roles(), ", "))
+		}
+		clients = append(clients, pki.Client{Name: name, Role: role})
+	}
+	return clients, nil
+}
+
+// parseNodes reads nodes of the form ID[=NAME-OR-IP,…].
+func parseNodes(flags []string) ([]pki.Node, error) {
+	var nodes []pki.Node
+	for _, s := range flags {
+		id, names, ok := strings.Cut(s, "=")
+		n := pki.Node{ID: id}
+		if ok {
+			if names == "" {
+				return nil, shell.WithHint(shell.Usagef("node %s has no name or address after the =", s), "write "+id+"=NAME-OR-IP, or "+id+" for this machine alone")
+			}
+			n.Names = strings.Split(names, ",")
+		}
+		nodes = append(nodes, n)
+	}
+	return nodes, nil
+}
+
+// nextStep returns the operator's next steps with the certificates.
+func nextStep(c *cli.Context, r pki.Report) string {
+	if set := c.String("statefulset"); set != "" {
+		return fmt.Sprintf("tidal certs export k8s %s-tls --dir %s --namespace %s | kubectl apply -f -", set, r.Dir, c.String("namespace"))
+	}
+	for _, f := range r.Files {
+		files := pki.NodeFiles(r.Dir, f.Name)
+		switch {
+		case f.Kind == "node" && f.Name == pki.Shared:
+			return fmt.Sprintf("take bundle.crt and nodes/%s/tls.* to each node, then: tidal serve --config tidal.toml --tls-ca %s --tls-cert %s --tls-key %s", f.Name, files.CA, files.Cert, files.Key)
+		case f.Kind == "node":
+			return fmt.Sprintf("take bundle.crt and nodes/ID/tls.* to each node, then for node %s: tidal serve --config tidal.toml --tls-ca %s --tls-cert %s --tls-key %s", f.Name, files.CA, files.Cert, files.Key)
+		}
+	}
+	return "tidal serve --config tidal.toml"
+}

@@ -1,0 +1,104 @@
+package certs
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/api"
+	"tidal/node/client"
+	"tidal/pki"
+)
+
+// recentClient is the time for which a client counts as in use after its last handshake. It covers nightly jobs.
+const recentClient = 25 * time.Hour
+
+// handshake is a handshake with the node that accepted it.
+type handshake struct {
+	api.Handshake
+
+	Node string `json:"node"`
+}
+
+// lastHandshakes returns the last handshake of each identity and issuer, sorted by identity and then by age.
+func lastHandshakes(members []*member) []handshake {
+	var all []handshake
+	for _, m := range members {
+		for _, h := range m.Handshakes {
+			all = append(all, handshake{h, m.Node})
+		}
+	}
+	slices.SortFunc(all, func(a, b handshake) int {
+		return cmp.Or(cmp.Compare(a.Identity, b.Identity), cmp.Compare(a.Ago, b.Ago))
+	})
+	listed := map[[2]string]bool{}
+	return slices.DeleteFunc(all, func(h handshake) bool {
+		key := [2]string{h.Identity, h.Issuer}
+		again := listed[key]
+		listed[key] = true
+		return again
+	})
+}
+
+// checkHandshakes adds the members' handshakes to a report.
+func (a *app) checkHandshakes(ctx context.Context, cl *client.Client, report *checkReport) {
+	all, err := askMembers(ctx, cl)
+	if err != nil {
+		a.Notef("note: the handshakes cannot be listed: %v", err)
+	}
+	report.Handshakes, report.dueClients = lastHandshakes(all), api.DueClients(time.Now(), recentClient, statuses(all)...)
+	report.Renewals = renewalsOf(all)
+}
+
+func (a *app) printHandshakes(all []handshake) error {
+	if len(all) == 0 {
+		return nil
+	}
+	var rows [][]string
+	for _, h := range all {
+		state := pki.StateOK
+		if now := time.Now(); now.After(h.NotAfter) {
+			state = pki.StateExpired
+		} else if now.After(h.DueAt) {
+			state = pki.StateDue
+		}
+		rows = append(rows, []string{
+			h.Identity, leftText(max(h.Age(), time.Second)) + " ago", h.Node, string(state), leftText(time.Until(h.NotAfter)), shortSerial(h.Serial), h.Issuer,
+		})
+	}
+	if _, err := fmt.Fprintln(a.Stdout); err != nil {
+		return err
+	}
+	return a.WriteTable([]string{"IDENTITY", "LAST HANDSHAKE", "NODE", "STATE", "LEFT", "SERIAL", "ISSUER"}, rows)
+}
+
+// dueClientsVerdict returns an error with an exit code if there are due clients.
+func dueClientsVerdict(due []api.Handshake) error {
+	if len(due) == 0 {
+		return nil
+	}
+	return shell.WithHint(shell.WithCode(shell.ExitDegraded, errors.New(strings.Join(dueClientTexts(due, time.Now()), "\n"))),
+		"renew these certificates, and have the clients load them")
+}
+
+// ClientWarnings returns a warning for each client that uses a certificate that is due.
+func ClientWarnings(nodes []*api.LocalStatus, now time.Time) []string {
+	return dueClientTexts(api.DueClients(now, recentClient, nodes...), now)
+}
+
+func dueClientTexts(due []api.Handshake, now time.Time) []string {
+	var out []string
+	for _, h := range due {
+		what := "is due, and expires in " + leftText(h.NotAfter.Sub(now))
+		if now.After(h.NotAfter) {
+			what = "expired at " + h.NotAfter.Format(time.RFC3339)
+		}
+		out = append(out, "client "+h.Identity+": its certificate "+what)
+	}
+	return out
+}

@@ -1,0 +1,76 @@
+package certs
+
+import (
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/pki"
+)
+
+func (a *app) issueCommand() *cli.Command {
+	flags := func() []cli.Flag {
+		return []cli.Flag{
+			dirFlag(),
+			&cli.BoolFlag{Name: "overwrite", Usage: "replace existing keys and certificates"},
+			lifeFlag("397d"), shell.OutputFlag(),
+		}
+	}
+	name := &cli.StringSliceFlag{Name: "name", Usage: "add `NAME-OR-IP`, such as a load balancer's, to each certificate (may be repeated)"}
+	return &cli.Command{
+		Name:  "issue",
+		Usage: "create keys and certificates with an existing authority",
+		Subcommands: []*cli.Command{
+			{
+				Name:      "node",
+				Usage:     "issue node certificates, each for an id with its host names and addresses",
+				UsageText: "tidal certs issue node ID[=NAME-OR-IP,…] … --dir DIR",
+				Flags:     append(flags(), name),
+				Action:    inDir(a.issueNode),
+			},
+			{
+				Name:      "client",
+				Usage:     "issue client certificates, each for a name with the role reader, writer or admin",
+				UsageText: "tidal certs issue client NAME=ROLE … --dir DIR",
+				Flags:     flags(),
+				Action:    inDir(a.issueClient),
+			},
+		},
+	}
+}
+
+func (a *app) issueNode(c *cli.Context, dir string) error {
+	nodes, err := parseNodes(c.Args().Slice())
+	if err != nil {
+		return err
+	}
+	for i := range nodes {
+		nodes[i].Names = append(nodes[i].Names, c.StringSlice("name")...)
+	}
+	return a.issue(c, dir, pki.Plan{Nodes: nodes})
+}
+
+func (a *app) issueClient(c *cli.Context, dir string) error {
+	clients, err := parseClients(c.Args().Slice())
+	if err != nil {
+		return err
+	}
+	return a.issue(c, dir, pki.Plan{Clients: clients})
+}
+
+func (a *app) issue(c *cli.Context, dir string, plan pki.Plan) error {
+	if len(plan.Nodes)+len(plan.Clients) == 0 {
+		return shell.WithHint(shell.Usagef("%s: no node or client is named", c.Command.HelpName), "usage: "+c.Command.UsageText)
+	}
+	life, err := lifeOf(c)
+	if err != nil {
+		return err
+	}
+	plan.Life, plan.Overwrite = life, c.Bool("overwrite")
+	r, err := pki.Issue(c.Context, dir, plan, time.Now())
+	if err != nil {
+		return err
+	}
+	return a.printCerts(r, shell.Format(c))
+}

@@ -1,0 +1,234 @@
+package certs
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/api"
+	"tidal/node/client"
+	"tidal/pki"
+)
+
+// evacuation is the longest wait for the nodes to leave a stolen issuer before it is revoked.
+const evacuation = 20 * time.Second
+
+func (a *app) issuerCommand() *cli.Command {
+	return &cli.Command{
+		Name:  "issuer",
+		Usage: "list and change the nodes that sign automatic certificates",
+		Subcommands: []*cli.Command{
+			{
+				Name: "list", Usage: "list the issuers", UsageText: "tidal certs issuer list [--cluster NAME]",
+				Flags: append(shell.ConnectFlags(), shell.OutputFlag()), Action: a.issuerList,
+			},
+			{
+				Name: "add", Usage: "let a node sign certificates", UsageText: "tidal certs issuer add NODE --dir DIR [--cluster NAME]",
+				Description: "The node creates an issuer key, and the root in DIR certifies it. The key never leaves the node.",
+				Flags:       append(shell.ConnectFlags(), dirFlag(), followTimeoutFlag()), Action: inDir(a.issuerAdd),
+			},
+			{
+				Name: "remove", Usage: "stop a node from signing certificates",
+				UsageText: "tidal certs issuer remove NODE [--cluster NAME] [--compromised --dir DIR [--yes]]",
+				Description: "The node deletes its issuer key, and all nodes and clients renew elsewhere. The key is revoked when its last\n" +
+					"certificate has expired. --compromised revokes it at once, together with the node's own key, which cuts the node off.",
+				Flags: append(shell.ConnectFlags(), dirFlag(),
+					&cli.BoolFlag{Name: "compromised", Usage: "the node's disk was stolen or read"},
+					&cli.BoolFlag{Name: "yes", Usage: "skip the confirmation of --compromised"}),
+				Action: a.issuerRemove,
+			},
+		},
+	}
+}
+
+func (a *app) issuerList(c *cli.Context) error {
+	q, err := a.Open(c)
+	if err != nil {
+		return err
+	}
+	defer q.Client.Close()
+	r, err := automaticRegistry(c.Context, q.Client)
+	if err != nil {
+		return err
+	}
+	if q.Format == shell.FormatJSON {
+		return a.WriteJSON(r.Issuers)
+	}
+	var rows [][]string
+	for _, i := range r.Issuers {
+		rows = append(rows, []string{i.Node, i.State, fmt.Sprintf("%.16s", i.Key), timeText(i.RevokeAt)})
+	}
+	return a.WriteTable([]string{"NODE", "STATE", "KEY", "REVOKED AT"}, rows)
+}
+
+func timeText(t time.Time) string {
+	if t.IsZero() {
+		return "-"
+	}
+	return t.UTC().Format(time.RFC3339)
+}
+
+// connectForNode reads the argument NODE and connects to the cluster.
+func (a *app) connectForNode(c *cli.Context) (string, *client.Client, error) {
+	args, err := shell.Args(c, "NODE")
+	if err != nil {
+		return "", nil, err
+	}
+	if api.CheckNode(args[0]) != nil {
+		return "", nil, shell.Usagef("%s: %q is not a node id", c.Command.HelpName, args[0])
+	}
+	cl, err := a.ConnectToChange(c)
+	return args[0], cl, err
+}
+
+// editTrust returns a draft for a cluster whose certificates are automatic, and the rotation to publish it in.
+func editTrust(ctx context.Context, cl *client.Client, dir string) (*trustDraft, api.Rotation, error) {
+	rotation, err := cl.Rotation(ctx)
+	if err != nil {
+		return nil, rotation, fmt.Errorf("get the state of the rotation: %w", err)
+	}
+	d, err := draftTrust(ctx, cl, dir)
+	if err != nil {
+		return nil, rotation, err
+	}
+	if d.registry.Trust == nil {
+		return nil, rotation, errNotAutomatic()
+	}
+	signer, _ := authorities(rotation)
+	root, err := pki.OpenRoot(dir, signer) // before anything changes
+	if err == nil && !slices.ContainsFunc(parseCerts(d.current.Roots), root.Certificate().Equal) {
+		err = shell.WithHint(shell.WithCode(shell.ExitRefused, fmt.Errorf("the cluster does not trust the root in %s", dir)), "name the directory of this cluster's authority")
+	}
+	return d, rotation, err
+}
+
+func (a *app) issuerAdd(c *cli.Context, dir string) error {
+	node, cl, err := a.connectForNode(c)
+	if err != nil {
+		return err
+	}
+	defer cl.Close()
+	d, rotation, err := editTrust(c.Context, cl, dir)
+	if err != nil {
+		return err
+	}
+	s, err := cl.FreshStatus(c.Context)
+	if err != nil {
+		return fmt.Errorf("ask for the members: %w", err)
+	}
+	if err = d.addIssuer(c.Context, s.Members, node); err != nil {
+		return err
+	}
+	if err = d.publish(c.Context, rotation); err != nil {
+		return err
+	}
+	return a.reportTrust(c.Context, d, shell.Timeout(c))
+}
+
+func (a *app) issuerRemove(c *cli.Context) error {
+	if c.Bool("compromised") {
+		return inDir(a.issuerRevoke)(c)
+	}
+	node, cl, err := a.connectForNode(c)
+	if err != nil {
+		return err
+	}
+	defer cl.Close()
+	if _, err = automaticRegistry(c.Context, cl); err != nil {
+		return err
+	}
+	if err = cl.RetireIssuer(c.Context, node); err != nil {
+		return fmt.Errorf("retire the issuer of node %s: %w", node, err)
+	}
+	a.Notef("node %s signs no more certificates; `tidal certs issuer list` shows when its issuer key is revoked", node)
+	WarnOfFewIssuers(c.Context, a.App, cl)
+	return nil
+}
+
+// issuerRevoke revokes the keys on a stolen disk.
+func (a *app) issuerRevoke(c *cli.Context, dir string) error {
+	ctx := c.Context
+	node, cl, err := a.connectForNode(c)
+	if err != nil {
+		return err
+	}
+	defer cl.Close()
+	d, rotation, err := editTrust(ctx, cl, dir)
+	if err != nil {
+		return err
+	}
+	issuers, own := d.keysOf(node)
+	if d.stolen = slices.Concat(issuers, own); len(d.stolen) == 0 {
+		return shell.WithHint(shell.WithCode(shell.ExitRefused, fmt.Errorf("node %s has no key that is not revoked", node)), "`tidal certs issuer list` lists the issuers")
+	}
+	if err = a.Confirm(c, "The keys of node "+node+" are revoked permanently, and the node is cut off.", node); err != nil {
+		return err
+	}
+	if len(issuers) > 0 {
+		if err = cl.RetireIssuer(ctx, node); err != nil {
+			return fmt.Errorf("retire the issuer of node %s: %w", node, err)
+		}
+	}
+	if _, err = awaitNodes(ctx, cl, evacuation, func(r *api.RenewalStatus) bool { return r.IssuedBy != node }); err != nil {
+		a.Notef("warning: going on, although %v", err) // a stolen node need not cooperate
+	}
+	clients := signedBy(ctx, cl, issuers)
+	d.dropIssuer(node)
+	if err = d.publish(ctx, rotation); err != nil {
+		return err
+	}
+	for _, key := range d.stolen { // the node's own key last: this client may be connected to it
+		if err = cl.Revoke(ctx, api.Revocation{Key: key, Reason: "node " + node + " was compromised"}); err != nil {
+			return fmt.Errorf("revoke key %.16s: %w", key, err)
+		}
+	}
+	a.Notef("the keys of node %s are revoked", node)
+	if len(clients) > 0 {
+		a.Notef("these clients have connected with a certificate that it signed, and are refused until they renew: %s", strings.Join(clients, ", "))
+	}
+	a.Notef("next: `tidal node remove %s --dead`; then `tidal certs rotate`, because programs that only read bundle.crt do not see revocations", node)
+	WarnOfFewIssuers(ctx, a.App, cl)
+	return nil
+}
+
+// keysOf returns the fingerprints of a node's issuer keys and of its own key.
+func (d *trustDraft) keysOf(node string) (issuers, own []string) {
+	r := &d.registry
+	for _, i := range d.issuers { // these are signed, and the thief may have changed the registry
+		if i.Node == node {
+			issuers = append(issuers, pki.KeyFingerprint(i.PublicKey))
+		}
+	}
+	for _, i := range r.Issuers {
+		if i.Node == node && !slices.Contains(issuers, i.Key) {
+			issuers = append(issuers, i.Key)
+		}
+	}
+	for _, e := range r.Enrolled {
+		if e.Key != "" && api.NodeOf(e.Identity) == node {
+			own = append(own, e.Key)
+		}
+	}
+	return issuers, own
+}
+
+// signedBy returns the clients that the live nodes have seen with a valid certificate from one of the issuer keys.
+func signedBy(ctx context.Context, cl *client.Client, issuers []string) (clients []string) {
+	nodes, _ := askMembers(ctx, cl) // the list is only advice
+	for _, n := range nodes {
+		for _, h := range n.Handshakes {
+			// An issuer's common name ends with the beginning of its key's fingerprint.
+			named := func(key string) bool { return strings.HasSuffix(h.Issuer, " issuing "+key[:8]) }
+			if h.OfClient() && h.NotAfter.After(time.Now()) && slices.ContainsFunc(issuers, named) {
+				clients = append(clients, h.Identity)
+			}
+		}
+	}
+	slices.Sort(clients)
+	return slices.Compact(clients)
+}

@@ -1,0 +1,173 @@
+package certs
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"net/url"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/pelletier/go-toml/v2"
+	"github.com/urfave/cli/v2"
+
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/api"
+	"tidal/node/client"
+	"tidal/node/config"
+	"tidal/pki"
+)
+
+// The paths of the packages.
+const (
+	packageConfig = "/etc/tidal/tidal.toml"
+	packageData   = "/var/lib/tidal/data"
+	packageTLS    = "/var/lib/tidal/tls"
+)
+
+// JoinCommand returns `tidal join`.
+func JoinCommand(sh shell.App) *cli.Command {
+	a := &app{sh}
+	return &cli.Command{
+		Name:      "join",
+		Usage:     "prepare this machine as a node of a cluster, with a token",
+		UsageText: "tidal join TOKEN|- [--config FILE] [--data DIR]",
+		Description: "It creates the node's key and gets its certificate. - reads the token from stdin, which keeps it out of the process list.\n" +
+			"A configuration of the token's node is kept. Otherwise one is written, and a file that was there is renamed to FILE.old,\n" +
+			"unless its node has data. The node joins when it is started. `tidal certs token node ID=HOST` prints the token.",
+		Flags: []cli.Flag{
+			&cli.StringFlag{Name: "config", Usage: "`FILE` of the node's configuration", Value: packageConfig},
+			&cli.StringFlag{Name: "data", Usage: "data `DIR`, for a new configuration", Value: packageData},
+		},
+		Action: a.join,
+	}
+}
+
+func (a *app) join(c *cli.Context) error {
+	token, o, err := a.tokenArgument(c)
+	if err != nil {
+		return err
+	}
+	id, err := pki.ParseIdentity(o.Identity)
+	if err != nil || id.Node == "" {
+		return shell.WithHint(shell.Usagef("the token is for %s, which is not a node", o.Identity), "give it to `tidal certs enrol`")
+	}
+	path := c.String("config")
+	if path == "" || c.String("data") == "" {
+		return shell.Usagef("join: --config and --data must not be empty")
+	}
+	conf, keep, err := a.existingConfig(path, id, o.Advertise)
+	if err == nil && !keep {
+		if conf, err = joinConfig(id, &o, c.String("data")); err == nil {
+			err = writeConfig(path, conf) // first: a token must not be spent on a machine that cannot be set up
+		}
+	}
+	if err != nil {
+		return shell.WithCode(shell.ExitConfig, err)
+	}
+	if _, err = client.Enrol(c.Context, token, conf.TLSDir()); err != nil {
+		return folderError(err)
+	}
+	start := "tidal serve --config " + path
+	if path == packageConfig {
+		start = "systemctl enable --now tidal.socket tidal.service"
+	}
+	a.Notef("node %s of cluster %s has its certificate in %s, and its configuration in %s\nnext: %s", id.Node, id.Cluster, conf.TLSDir(), path, start)
+	return nil
+}
+
+// existingConfig returns the configuration in a file, and whether it is that of the token's node. It refuses to
+// replace the file of a node that has run.
+func (a *app) existingConfig(path string, id pki.Identity, advertise string) (c config.Config, keep bool, _ error) {
+	if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
+		return c, false, nil
+	}
+	e, err := config.Load(config.Sources{File: path, Env: a.Env})
+	if err != nil {
+		return c, false, shell.WithHint(err, "correct or delete that file")
+	}
+	c = e.Config
+	if c.Node.ID == id.Node && c.Cluster.Name == id.Cluster && !c.Plaintext() && strings.EqualFold(hostOf(c.Node.Advertise), hostOf(advertise)) {
+		return c, true, nil
+	}
+	if _, err = os.Stat(filepath.Join(c.Node.Data, "db")); c.Node.Data != "" && !errors.Is(err, fs.ErrNotExist) {
+		return c, false, shell.WithHint(
+			fmt.Errorf("%s is for node %s of cluster %s at %s, which has data in %s, and the token is for node %s of cluster %s at %s",
+				path, c.Node.ID, c.Cluster.Name, c.Node.Advertise, c.Node.Data, id.Node, id.Cluster, advertise),
+			"correct that file, or name another with --config; the token is still valid")
+	}
+	return c, false, nil
+}
+
+func hostOf(address string) string {
+	if u, err := url.Parse(address); err == nil {
+		return u.Hostname()
+	}
+	return ""
+}
+
+// joinConfig returns the configuration of a node that joins through the token's endpoints.
+func joinConfig(id pki.Identity, o *api.TokenOrder, data string) (config.Config, error) {
+	c := config.Default()
+	u, err := url.Parse(o.Advertise)
+	if err != nil {
+		return c, err
+	}
+	if c.Node.Data, err = filepath.Abs(data); err != nil {
+		return c, err
+	}
+	listen := "0.0.0.0"
+	switch ip := net.ParseIP(u.Hostname()); {
+	case ip.IsLoopback():
+		listen = u.Hostname()
+	case ip != nil && ip.To4() == nil:
+		listen = "::"
+	}
+	c.Node.ID, c.Node.Advertise, c.Node.Listen = id.Node, o.Advertise, net.JoinHostPort(listen, u.Port())
+	c.Cluster = config.Cluster{Name: id.Cluster, Join: o.Endpoints}
+	if c.TLS.Dir = c.TLSDir(); c.Node.Data == packageData {
+		c.TLS.Dir = packageTLS
+	}
+	return c, c.Validate()
+}
+
+// writeConfig writes a file that the node's user can read, and keeps the former one.
+func writeConfig(path string, c config.Config) error {
+	type file struct {
+		Node struct {
+			ID        string `toml:"id"`
+			Data      string `toml:"data"`
+			Listen    string `toml:"listen"`
+			Advertise string `toml:"advertise"`
+		} `toml:"node"`
+		Cluster struct {
+			Name string   `toml:"name"`
+			Join []string `toml:"join"`
+		} `toml:"cluster"`
+		TLS struct {
+			Dir string `toml:"dir"`
+		} `toml:"tls"`
+	}
+	var f file
+	f.Node.ID, f.Node.Data, f.Node.Listen, f.Node.Advertise = c.Node.ID, c.Node.Data, c.Node.Listen, c.Node.Advertise
+	f.Cluster.Name, f.Cluster.Join, f.TLS.Dir = c.Cluster.Name, c.Cluster.Join, c.TLS.Dir
+	text, err := toml.Marshal(f)
+	if err != nil {
+		return err
+	}
+	if err = os.Rename(path, path+".old"); errors.Is(err, fs.ErrNotExist) {
+		err = os.MkdirAll(filepath.Dir(path), 0o755) //nolint:gosec // it holds no secret
+	}
+	if err == nil {
+		err = shell.ReplaceFile(path, text)
+	}
+	if err == nil {
+		err = os.Chmod(path, 0o644) //nolint:gosec // likewise
+	}
+	if errors.Is(err, fs.ErrPermission) {
+		return shell.WithHint(err, "run it with sudo, or name another file with --config; the token is still valid")
+	}
+	return err
+}

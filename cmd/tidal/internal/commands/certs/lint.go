@@ -1,0 +1,72 @@
+package certs
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/pki"
+)
+
+func (a *app) lintCommand() *cli.Command {
+	return &cli.Command{
+		Name:      "lint",
+		Usage:     "find mistakes in certificates, or in names meant for them",
+		UsageText: "tidal certs lint DIR-OR-FILE … [--name NAME-OR-IP …]",
+		Description: "Checks certificates from any source for names that no client matches, missing key usages, chains in the\n" +
+			"wrong order and poorly supported keys. The exit code is 1 for errors, and 0 for warnings alone.",
+		Flags: []cli.Flag{
+			&cli.StringSliceFlag{Name: "name", Usage: "a `NAME-OR-IP` to check (may be repeated)"},
+			shell.OutputFlag(),
+		},
+		Action: a.lint,
+	}
+}
+
+func (a *app) lint(c *cli.Context) error {
+	files, names := c.Args().Slice(), c.StringSlice("name")
+	if len(files)+len(names) == 0 {
+		return shell.WithHint(shell.Usagef("certs lint: no file, directory or name is given"), "usage: "+c.Command.UsageText)
+	}
+	if err := shell.RefuseEmptyArgs(c, "DIR-OR-FILE"); err != nil {
+		return err
+	}
+	found := pki.LintNames(names)
+	for _, f := range files {
+		more, lintErr := pki.Lint(f, time.Now())
+		if lintErr != nil {
+			return lintErr
+		}
+		found = append(found, more...)
+	}
+	wrong := 0
+	rows := make([][]string, 0, len(found))
+	for _, f := range found {
+		if f.Severity == "error" {
+			wrong++
+		}
+		text := f.What
+		if f.Fix != "" {
+			text += "; " + f.Fix
+		}
+		rows = append(rows, []string{f.Severity, f.Where, text})
+	}
+	var err error
+	if shell.Format(c) == shell.FormatJSON {
+		err = a.WriteJSON(struct {
+			Findings []pki.Finding `json:"findings"`
+		}{append([]pki.Finding{}, found...)})
+	} else if len(rows) > 0 {
+		err = a.WriteTable([]string{"SEVERITY", "WHERE", "WHAT"}, rows)
+	}
+	if err != nil {
+		return err
+	}
+	if wrong > 0 {
+		return shell.WithCode(shell.ExitFailed, fmt.Errorf("errors: %d, warnings: %d", wrong, len(found)-wrong))
+	}
+	a.Notef("no errors, warnings: %d", len(found))
+	return nil
+}

@@ -1,0 +1,83 @@
+package certs
+
+import (
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/pki"
+)
+
+func (a *app) renewCommand() *cli.Command {
+	return &cli.Command{
+		Name:      "renew",
+		Usage:     "renew certificates that are due or named, and deliver them to the nodes",
+		UsageText: "tidal certs renew [node/ID | client/NAME | ca …] --dir DIR [--all] [--rekey] [--cluster NAME]",
+		Description: "A certificate is due if less than a third of its lifetime is left, or if it has expired. Names and\n" +
+			"lifetimes stay. Without --rekey the private key stays too, and need not be in DIR. A revoked key gets no\n" +
+			"certificate. The argument ca renews the intermediate authority.\n" +
+			"With --cluster or --endpoint, the nodes get their certificates and the bundle through the API. Otherwise,\n" +
+			"copy the files. Nodes load them without a restart.",
+		Flags: append(shell.ConnectFlags(),
+			dirFlag(),
+			&cli.BoolFlag{Name: "all", Usage: "renew the certificates of all nodes and clients, due or not"},
+			&cli.BoolFlag{Name: "rekey", Usage: "also create new private keys"},
+			&cli.BoolFlag{Name: "force", Usage: "deliver the bundle even if it lacks a root that a node trusts"},
+			lifeFlag("that of the old ones"), shell.OutputFlag()),
+		Action: func(c *cli.Context) error {
+			if namesCluster(c) {
+				return a.inClusterDir(a.renew)(c)
+			}
+			return inDir(a.renew)(c)
+		},
+	}
+}
+
+// namesCluster reports whether the command line selects a cluster, for commands that also work without one.
+func namesCluster(c *cli.Context) bool {
+	return c.IsSet("cluster") || c.IsSet("endpoint") || c.IsSet("ca") || c.IsSet("cert") || c.IsSet("key")
+}
+
+func (a *app) renew(c *cli.Context, dir string) error {
+	life, err := lifeOf(c)
+	if err != nil {
+		return err
+	}
+	renewFiles := func() error {
+		r, renewErr := pki.Renew(c.Context, dir, pki.Renewal{What: c.Args().Slice(), All: c.Bool("all"), Rekey: c.Bool("rekey"), Life: life}, time.Now())
+		if renewErr != nil {
+			return renewErr
+		}
+		return a.printCerts(r, shell.Format(c))
+	}
+	if !namesCluster(c) {
+		if c.IsSet("force") {
+			return shell.WithHint(shell.Usagef("certs renew: --force concerns the delivery, and no cluster is named"), "add --cluster NAME")
+		}
+		return renewFiles()
+	}
+	cl, err := a.ConnectToChange(c)
+	if err != nil {
+		return offlineHint(err)
+	}
+	defer cl.Close()
+	if err = CheckAuthority(c.Context, cl, dir); err != nil {
+		return offlineHint(err)
+	}
+	if err = renewFiles(); err != nil {
+		return err
+	}
+	if r, readErr := readRegistry(c.Context, cl); readErr != nil || r.Trust != nil {
+		return readErr // the nodes renew by themselves
+	}
+	return a.deliverAll(c.Context, courier{cl, dir}, func(string) bool { return c.Bool("force") })
+}
+
+// offlineHint points to the repair by hand, if an error may come from an expired certificate.
+func offlineHint(err error) error {
+	if shell.Expired(err) {
+		return shell.WithHint(err, "renew without --cluster, and copy the files to the nodes whose certificates have expired")
+	}
+	return err
+}

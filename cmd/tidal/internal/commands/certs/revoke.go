@@ -1,0 +1,252 @@
+package certs
+
+import (
+	"context"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/api"
+	"tidal/node/client"
+	"tidal/pki"
+)
+
+// revokeTimeout is the time limit for a node to learn of a revocation.
+const revokeTimeout = 10 * time.Second
+
+func (a *app) revokeCommand() *cli.Command {
+	return &cli.Command{
+		Name:      "revoke",
+		Usage:     "revoke a certificate and its key, for new and open connections",
+		UsageText: "tidal certs revoke FILE-OR-SERIAL [--reason TEXT] [--serial-only] [--dir DIR] [--cluster NAME]\ntidal certs revoke --list [--cluster NAME]",
+		Description: "A revocation is permanent. The command waits until every live node refuses the certificate.\n" +
+			"The key is revoked too, and the directory of certificates never signs it again. Only the serial number is\n" +
+			"revoked if a renewed certificate uses the same key, or if a SERIAL is not that of a file in the directory.\n" +
+			"A certificate that a live node uses needs --force, since the node would lose its peers: renew it first. A\n" +
+			"FILE from another cluster or an untrusted authority needs --force too, since the nodes refuse it already.\n" +
+			"The authority of a live node's certificate cannot be revoked: replace it with tidal certs rotate.",
+		Flags: append(shell.ConnectFlags(),
+			&cli.StringFlag{Name: "reason", Usage: "`TEXT` to store with the revocation"},
+			&cli.BoolFlag{Name: "serial-only", Usage: "leave other certificates of the same key valid"},
+			&cli.StringFlag{Name: "dir", Usage: "`DIR` of the certificates, which records the key", DefaultText: "that of FILE, or of the context's bundle"},
+			&cli.BoolFlag{Name: "list", Usage: "list the revoked certificates"},
+			&cli.BoolFlag{Name: "force", Usage: "revoke even a certificate of a live node, of this client or of another cluster"},
+			shell.OutputFlag()),
+		Action: a.revoke,
+	}
+}
+
+func (a *app) revoke(c *cli.Context) error {
+	if c.Bool("list") {
+		if _, err := shell.Args(c); err != nil {
+			return err
+		}
+		if c.IsSet("reason") || c.IsSet("force") || c.IsSet("serial-only") || c.IsSet("dir") {
+			return shell.Usagef("certs revoke: --list takes neither --reason nor --force, --serial-only or --dir")
+		}
+		return a.listRevoked(c, shell.Format(c))
+	}
+	args, err := shell.Args(c, "FILE-OR-SERIAL")
+	if err != nil {
+		return err
+	}
+	serial, cert, err := serialOf(args[0])
+	if err != nil {
+		return err
+	}
+	t, err := a.Target(c)
+	if err != nil {
+		return err
+	}
+	cl, err := t.Connect()
+	if err != nil {
+		return err
+	}
+	defer cl.Close()
+	a.Notef("cluster %s", t)
+	if cert != nil && !c.Bool("force") {
+		if err = refuseForeign(t, args[0]); err != nil {
+			return err
+		}
+	}
+	if err = mayRevoke(c, cl, t, serial); err != nil {
+		return err
+	}
+	k := keyRevocation{a: a, cl: cl, target: t, serial: serial, cert: cert, force: c.Bool("force")}
+	if k.dir, err = renewingDir(c.String("dir"), args[0], t); err != nil {
+		return err
+	}
+	r := api.Revocation{Serial: serial, Reason: c.String("reason")}
+	if err = k.commit(c.Context, &r, !c.Bool("serial-only")); err != nil {
+		return err
+	}
+	if err = awaitRefused(c.Context, cl, r); err != nil {
+		return err
+	}
+	if shell.Format(c) == shell.FormatJSON {
+		return a.WriteJSON(r)
+	}
+	also := ""
+	if r.Key != "" {
+		also = ", and so is every other certificate of its key"
+	}
+	_, err = fmt.Fprintf(a.Stdout, "%s is refused by every live node%s\n", serial, also)
+	return err
+}
+
+// droppedZeros is the maximum number of leading zeros that other programs may have dropped
+// from a serial number. Shorter input is a prefix copied from a table.
+const droppedZeros = 8
+
+// serialOf returns the serial number for an argument in hex or a certificate file, and the
+// file's certificate.
+func serialOf(arg string) (serial string, cert *x509.Certificate, _ error) {
+	serial = strings.ToLower(strings.ReplaceAll(arg, ":", "")) // other programs print colons
+	r := api.Revocation{Serial: strings.Repeat("0", max(0, api.MinSerial-len(serial))) + serial}
+	if _, err := os.Stat(arg); errors.Is(err, fs.ErrNotExist) && r.Check() == nil {
+		if len(serial) < api.MinSerial-droppedZeros {
+			return "", nil, shell.WithHint(shell.Usagef("certs revoke: %q has %d digits: it is not a complete serial number, and would revoke nothing", arg, len(serial)),
+				"name the certificate's file, or copy the number from `tidal certs check -o json` or serials.jsonl; pad a number that is really this short with leading zeros to 32 digits")
+		}
+		return r.Serial, nil, nil
+	}
+	cert, err := pki.ReadCert(arg)
+	if err != nil {
+		return "", nil, err
+	}
+	return pki.Serial(cert), cert, nil
+}
+
+// refuseForeign refuses a certificate that the cluster rejects anyway: the operator has
+// probably named the wrong file or cluster.
+func refuseForeign(t shell.Target, path string) error {
+	if t.CA == "" {
+		return nil // a cluster without TLS checks no certificates
+	}
+	own, err := pki.LoadClient(t.Files(), time.Now())
+	if err != nil {
+		return err
+	}
+	why, err := own.Foreign(path)
+	if err != nil || why == "" {
+		return err
+	}
+	return shell.WithHint(shell.WithCode(shell.ExitRefused, fmt.Errorf("%s: %s: the nodes refuse it already", path, why)),
+		"--cluster selects another cluster; --force revokes the certificate here anyway")
+}
+
+// inUseError refuses to revoke a certificate, for a reason that --force overrides.
+func inUseError(format string, args ...any) error {
+	return shell.WithHint(shell.WithCode(shell.ExitRefused, fmt.Errorf(format, args...)), "renew it first: tidal certs renew; --force revokes it anyway")
+}
+
+// mayRevoke returns an error if this client or a live node depends on the certificate.
+func mayRevoke(c *cli.Context, cl *client.Client, t shell.Target, serial string) error {
+	force := c.Bool("force")
+	if t.Cert != "" {
+		own, err := pki.LoadClient(t.Files(), time.Now())
+		switch {
+		case err != nil:
+			return err
+		case slices.ContainsFunc(own.Issuers(), func(i *x509.Certificate) bool { return pki.Serial(i) == serial }):
+			return issuerError("the client certificate of this command")
+		case pki.Serial(own.Leaf()) == serial && !force:
+			return inUseError("this is the client certificate of this command: the cluster would refuse you")
+		}
+	}
+	nodes, err := cl.Nodes(c.Context)
+	if err != nil {
+		return fmt.Errorf("list the nodes: %w", err)
+	}
+	for _, n := range nodes {
+		switch {
+		case n.Certificates == nil:
+		case slices.Contains(n.Certificates.Issuers, serial):
+			return issuerError("the certificate of node " + n.Node)
+		case n.Certificates.Serial == serial && !force:
+			return inUseError("node %s is live and uses this certificate: it would lose its peers", n.Node)
+		case keyDigits(serial) != "" && keyDigits(serial) == keyDigits(n.Certificates.Serial) && !force:
+			return inUseError("this is an automatic certificate of node %s, which is live: revoking one revokes its key", n.Node)
+		}
+	}
+	return nil
+}
+
+// issuerError refuses to revoke an authority in use, even with --force: the nodes would reject
+// each other, and a revocation is permanent.
+func issuerError(what string) error {
+	return shell.WithHint(shell.WithCode(shell.ExitRefused, errors.New("this is an authority under which "+what+" was signed: all that it signed would be refused for ever")),
+		"tidal certs rotate puts another authority in its place while the cluster serves; --force does not help here")
+}
+
+// awaitRefused waits until every live node enforces a revocation.
+func awaitRefused(ctx context.Context, cl *client.Client, want api.Revocation) error {
+	behind := []string{"the node that was asked"}
+	for end := time.Now().Add(revokeTimeout); ; {
+		list, err := cl.Revoked(ctx)
+		if err != nil {
+			return fmt.Errorf("list the revoked certificates: %w", err)
+		}
+		// The answering node may not have applied the revocation yet.
+		if slices.ContainsFunc(list, func(r api.Revocation) bool { return r.Key == want.Key && r.Covers(want.Serial, want.Key) }) {
+			if behind, err = nodesBehind(ctx, cl, len(list)); err != nil {
+				return err
+			}
+		}
+		if len(behind) == 0 {
+			return nil
+		}
+		if time.Now().After(end) {
+			return shell.WithHint(shell.WithCode(shell.ExitNotReady, fmt.Errorf("the revocation is committed, but not yet confirmed by %s", strings.Join(behind, ", "))),
+				"nodes apply the revocation when they catch up; run the command again to check")
+		}
+		select {
+		case <-time.After(100 * time.Millisecond):
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+// nodesBehind returns the live nodes that know fewer than the given number of revocations.
+func nodesBehind(ctx context.Context, cl *client.Client, than int) ([]string, error) {
+	nodes, err := cl.Nodes(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("ask the nodes: %w", err)
+	}
+	var behind []string
+	for _, n := range nodes {
+		if n.Live && (n.Certificates == nil || n.Certificates.Revoked < uint64(than)) {
+			behind = append(behind, "node "+n.Node)
+		}
+	}
+	return behind, nil
+}
+
+func (a *app) listRevoked(c *cli.Context, format string) error {
+	cl, err := a.Connect(c)
+	if err != nil {
+		return err
+	}
+	defer cl.Close()
+	list, err := cl.Revoked(c.Context)
+	if err != nil {
+		return fmt.Errorf("list the revoked certificates: %w", err)
+	}
+	if format == shell.FormatJSON {
+		return a.WriteJSON(api.RevocationList{Revoked: append([]api.Revocation{}, list...)})
+	}
+	rows := make([][]string, 0, len(list))
+	for _, r := range list {
+		rows = append(rows, []string{shell.OrDash(r.Serial), shell.OrDash(r.By), shell.OrDash(r.Reason), shell.OrDash(fmt.Sprintf("%.16s", r.Key))})
+	}
+	return a.WriteTable([]string{"SERIAL", "BY", "REASON", "KEY"}, rows)
+}

@@ -1,0 +1,189 @@
+package certs
+
+import (
+	"context"
+	"crypto/x509"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/api"
+	"tidal/node/client"
+	"tidal/pki"
+)
+
+// keyLevel is the feature level from which a cluster stores revoked keys.
+const keyLevel = 3
+
+func keyOf(c *x509.Certificate) string { return pki.KeyFingerprint(c.RawSubjectPublicKeyInfo) }
+
+// renewingDir returns the directory that would renew a certificate: the given one, the one that holds its file, or
+// the one with the target's bundle. It returns "" if there is none on this machine.
+func renewingDir(given, file string, t shell.Target) (string, error) {
+	if given != "" {
+		_, err := pki.ReadCert(rootFile(given))
+		return given, shell.WithHint(err, "name the directory from tidal certs gen, which contains the authority")
+	}
+	if _, err := os.Stat(file); err == nil {
+		if dir := filepath.Join(filepath.Dir(file), "..", ".."); hasAuthority(dir) {
+			return dir, nil
+		}
+	}
+	return AuthorityOf(t), nil
+}
+
+// leavesIn returns the certificates of the nodes and clients in a directory; none for "".
+func leavesIn(dir string) ([]pki.Entry, error) {
+	if dir == "" {
+		return nil, nil
+	}
+	all, err := pki.Survey(dir, time.Now())
+	return slices.DeleteFunc(all, func(e pki.Entry) bool { return e.Kind != "node" && e.Kind != "client" || e.Key == "" }), err
+}
+
+func isRevoked(e *pki.Entry, list []api.Revocation) bool {
+	return slices.ContainsFunc(list, func(r api.Revocation) bool { return r.Covers(e.Serial, e.Key) })
+}
+
+// learnRevoked records in a directory the keys of those of its certificates that the cluster refuses. They may have
+// been revoked on another machine, or by release 0.2.0.
+func learnRevoked(ctx context.Context, cl *client.Client, dir string) error {
+	list, err := cl.Revoked(ctx)
+	if err != nil {
+		return fmt.Errorf("list the revoked certificates: %w", err)
+	}
+	leaves, err := leavesIn(dir)
+	if err != nil {
+		return err
+	}
+	var keys []string
+	for i := range leaves {
+		if isRevoked(&leaves[i], list) {
+			keys = append(keys, leaves[i].Key)
+		}
+	}
+	return pki.RecordRevoked(ctx, dir, keys, time.Now())
+}
+
+// keyRevocation decides whether the revocation of a certificate includes its key, and records that key.
+type keyRevocation struct {
+	a      *app
+	cl     *client.Client
+	target shell.Target
+	dir    string // "" if there is none
+	serial string
+	cert   *x509.Certificate // nil if only the serial is known
+	force  bool
+}
+
+// commit stores a revocation in the cluster. With withKey it adds the key where it can, also in the directory, and says
+// where it could not.
+func (k *keyRevocation) commit(ctx context.Context, r *api.Revocation, withKey bool) error {
+	var key string
+	var level api.ClusterLevel
+	var err error
+	if withKey {
+		if key, err = k.key(ctx); err != nil {
+			return err
+		}
+	}
+	if key != "" {
+		if level, err = k.cl.Level(ctx); err != nil {
+			return fmt.Errorf("ask for the feature level: %w", err)
+		}
+	}
+	if level.Level >= keyLevel {
+		r.Key = key
+	}
+	if err = k.cl.Revoke(ctx, *r); err != nil {
+		return fmt.Errorf("revoke %s: %w", r.Serial, err)
+	}
+	if key == "" {
+		return nil
+	}
+	if r.Key == "" {
+		k.a.Notef("note: at feature level %d the nodes refuse only this serial, and would accept another certificate of its key; "+
+			"run the command again after `tidal cluster finalize`", level.Level)
+	}
+	if k.dir == "" {
+		k.a.Notef("note: no directory of certificates has recorded the key: if you have one, run the command again with --dir")
+		return nil
+	}
+	if err = pki.RecordRevoked(ctx, k.dir, []string{key}, time.Now()); err != nil {
+		return fmt.Errorf("the revocation is committed, but %s has not recorded the key: %w", k.dir, err)
+	}
+	k.a.Notef("%s has recorded the key, and never signs it again", k.dir)
+	return nil
+}
+
+// key returns the key to revoke. It returns "", and says why, if the key is unknown or the operator still uses it.
+func (k *keyRevocation) key(ctx context.Context) (string, error) {
+	if k.cert != nil && k.cert.IsCA {
+		return "", nil // a renewed intermediate keeps its key, and no node reports that one
+	}
+	leaves, err := leavesIn(k.dir)
+	if err != nil {
+		return "", err
+	}
+	var key string
+	var end time.Time
+	if k.cert != nil {
+		key, end = keyOf(k.cert), k.cert.NotAfter
+	} else if i := slices.IndexFunc(leaves, func(e pki.Entry) bool { return e.Serial == k.serial }); i >= 0 {
+		key, end = leaves[i].Key, leaves[i].NotAfter
+	} else {
+		k.a.Notef("note: only this serial is revoked; to revoke its key too, name the file of the key's current certificate")
+		return "", nil
+	}
+	all, err := askMembers(ctx, k.cl)
+	if err != nil {
+		return "", fmt.Errorf("list the nodes: %w", err)
+	}
+	if user := k.otherUse(key, leaves, all); user != "" {
+		k.a.Notef("note: only this serial is revoked, because %s has the same key; revoke that certificate if the key is lost", user)
+		return "", nil
+	}
+	return key, k.refuseRenewed(key, end, all)
+}
+
+// otherUse names a certificate with the same key that the operator relies on, or returns "".
+func (k *keyRevocation) otherUse(key string, leaves []pki.Entry, all []*member) string {
+	for _, e := range leaves {
+		if e.Key == key && e.Serial != k.serial && e.State != pki.StateRevoked {
+			return e.Path
+		}
+	}
+	for _, m := range all {
+		if m.answered() && m.Certificates.Key == key && m.Certificates.Serial != k.serial && !k.isCurrent(leaves) {
+			return "the certificate of node " + m.Node
+		}
+	}
+	if own, err := pki.ReadCert(k.target.Cert); err == nil && keyOf(own) == key && pki.Serial(own) != k.serial {
+		return "the client certificate of this command"
+	}
+	return ""
+}
+
+// isCurrent reports whether --force names the directory's certificate, whose key is then meant even if a node still
+// uses its predecessor.
+func (k *keyRevocation) isCurrent(leaves []pki.Entry) bool {
+	return k.force && slices.ContainsFunc(leaves, func(e pki.Entry) bool { return e.Serial == k.serial })
+}
+
+// refuseRenewed makes the operator decide if the nodes have seen a later certificate of the key. Its owner may have
+// renewed it, or a thief.
+func (k *keyRevocation) refuseRenewed(key string, end time.Time, all []*member) error {
+	for _, m := range all {
+		for _, h := range m.Handshakes {
+			if h.Key == key && h.Serial != k.serial && h.NotAfter.After(end) && !k.force {
+				return shell.WithHint(shell.WithCode(shell.ExitRefused,
+					fmt.Errorf("%s has connected to node %s with a later certificate of the same key, serial %s", h.Identity, m.Node, h.Serial)),
+					"--serial-only revokes only the old certificate; --force revokes the key, and so both")
+			}
+		}
+	}
+	return nil
+}

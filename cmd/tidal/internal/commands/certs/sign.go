@@ -1,0 +1,48 @@
+package certs
+
+import (
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/pki"
+)
+
+func (a *app) signCommand() *cli.Command {
+	return &cli.Command{
+		Name:      "sign",
+		Usage:     "sign a request from tidal certs csr",
+		UsageText: "tidal certs sign FILE.csr --dir DIR (--node ID[=NAME-OR-IP,…] | --client NAME=ROLE)",
+		Description: "The identity comes from --node or --client, not from the request. The requested names are checked, and\n" +
+			"limited to those of --node if it lists any. All other contents of the request are ignored.",
+		Flags: append(requestFlags(),
+			&cli.BoolFlag{Name: "overwrite", Usage: "replace an existing certificate"},
+			lifeFlag("397d"), shell.OutputFlag(),
+		),
+		Action: inDir(a.sign),
+	}
+}
+
+func (a *app) sign(c *cli.Context, dir string) error {
+	args, err := shell.Args(c, "FILE.csr")
+	if err != nil {
+		return err
+	}
+	plan, err := requestPlan(c)
+	if err != nil {
+		return err
+	}
+	if plan.Life, err = lifeOf(c); err != nil {
+		return err
+	}
+	r, err := pki.SignRequest(c.Context, dir, args[0], plan, time.Now())
+	if err != nil {
+		return err
+	}
+	if err = a.printCerts(r, shell.Format(c)); err == nil && shell.Format(c) != shell.FormatJSON {
+		last := r.Files[len(r.Files)-1]
+		a.Notef("next: take %s and bundle.crt to its machine, beside the key", last.Path)
+	}
+	return err
+}

@@ -1,0 +1,171 @@
+package certs
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/api"
+	"tidal/node/client"
+	"tidal/node/config"
+	"tidal/pki"
+)
+
+func (a *app) tokenCommand() *cli.Command {
+	flags := func(more ...cli.Flag) []cli.Flag {
+		return slices.Concat(shell.ConnectFlags(), more, []cli.Flag{
+			&cli.StringFlag{Name: "ttl", Usage: "the token expires after this `DURATION`", Value: "1h"},
+			&cli.StringSliceFlag{Name: "via", Usage: "`URL` at which the token is redeemed, such as a load balancer's (may be repeated)", DefaultText: "the members' addresses"},
+			shell.OutputFlag(),
+		})
+	}
+	return &cli.Command{
+		Name:  "token",
+		Usage: "print a token that lets one node or client enrol one key",
+		Subcommands: []*cli.Command{
+			{
+				Name: "node", Usage: "print a token for `tidal join`", UsageText: "tidal certs token node ID=HOST[:PORT][,NAME…] [--cluster NAME]",
+				Description: "HOST is the name or address by which the others reach the node; the port defaults to that of the members.\n" +
+					"Further names go into its certificate too. For a node that has lost its key, the id alone is enough.",
+				Flags: flags(), Action: a.token("ID=HOST", nodeOrder, "tidal join -"),
+			},
+			{
+				Name: "client", Usage: "print a token for `tidal certs enrol`", UsageText: "tidal certs token client NAME=ROLE [--cluster NAME] [--life 30d]",
+				Description: "The role is reader or writer: only the operator's authority signs admins. Each instance of an application takes a\n" +
+					"token of its own. Give a long --life to a program that reads its certificate only when it starts.",
+				Flags: flags(lifeFlag("the cluster's")), Action: a.token("NAME=ROLE", clientOrder, "tidal certs enrol - --dir DIR"),
+			},
+		},
+	}
+}
+
+// orderFunc turns an argument into the order of a token.
+type orderFunc func(arg string, s *api.Status, r *api.Registry) (api.TokenOrder, error)
+
+func (a *app) token(argument string, order orderFunc, redeem string) cli.ActionFunc {
+	return func(c *cli.Context) error {
+		args, err := shell.Args(c, argument)
+		if err != nil {
+			return err
+		}
+		life, err := lifeOf(c)
+		if err != nil {
+			return err
+		}
+		if c.Duration("ttl") < time.Second {
+			return shell.WithHint(shell.Usagef("%s: --ttl is %q", c.Command.HelpName, c.String("ttl")), "use a duration such as 10m or 24h")
+		}
+		cl, err := a.ConnectToChange(c)
+		if err != nil {
+			return err
+		}
+		defer cl.Close()
+		t, err := createToken(c.Context, cl, func(s *api.Status, r *api.Registry) (api.TokenOrder, error) {
+			o, orderErr := order(args[0], s, r)
+			o.Life, o.TTL, o.Endpoints = wholeSeconds(life), wholeSeconds(c.Duration("ttl")), c.StringSlice("via")
+			return o, orderErr
+		})
+		if err != nil {
+			return err
+		}
+		if shell.Format(c) == shell.FormatJSON {
+			return a.WriteJSON(t)
+		}
+		a.Notef("this token enrols one key as %s, until %s; give it to `%s` on that machine", t.Identity, timeText(t.Expires), redeem)
+		_, err = fmt.Fprintln(a.Stdout, t.Token)
+		return err
+	}
+}
+
+// wholeSeconds rounds up, because 0 selects a default.
+func wholeSeconds(d time.Duration) int64 { return int64(d/time.Second) + min(int64(d%time.Second), 1) }
+
+func createToken(ctx context.Context, cl *client.Client, order func(*api.Status, *api.Registry) (api.TokenOrder, error)) (api.Token, error) {
+	r, err := automaticRegistry(ctx, cl)
+	if err != nil {
+		return api.Token{}, err
+	}
+	s, err := cl.Status(ctx)
+	if err != nil {
+		return api.Token{}, fmt.Errorf("ask for the members: %w", err)
+	}
+	o, err := order(&s, &r)
+	if err != nil {
+		return api.Token{}, err
+	}
+	t, err := cl.CreateToken(ctx, o)
+	if api.CodeOf(err) == api.CodeBadRequest {
+		err = shell.WithCode(shell.ExitUsage, err)
+	}
+	return t, err
+}
+
+func clientOrder(arg string, s *api.Status, _ *api.Registry) (api.TokenOrder, error) {
+	clients, err := parseClients([]string{arg})
+	if err != nil {
+		return api.TokenOrder{}, err
+	}
+	return api.TokenOrder{Identity: pki.Identity{Cluster: s.Cluster, Role: clients[0].Role, Name: clients[0].Name}.String()}, nil
+}
+
+func nodeOrder(arg string, s *api.Status, r *api.Registry) (api.TokenOrder, error) {
+	nodes, err := parseNodes([]string{arg})
+	if err != nil {
+		return api.TokenOrder{}, err
+	}
+	id, names := nodes[0].ID, nodes[0].Names
+	if api.CheckNode(id) != nil {
+		return api.TokenOrder{}, shell.Usagef("%q is not a node id", id)
+	}
+	o := api.TokenOrder{Identity: pki.Identity{Cluster: s.Cluster, Node: id}.String()}
+	if len(names) > 0 {
+		host, port, splitErr := net.SplitHostPort(names[0])
+		if splitErr != nil {
+			host, port = strings.Trim(names[0], "[]"), membersPort(s)
+		}
+		o.Advertise, o.Names = "https://"+net.JoinHostPort(host, port), names[1:]
+		return o, nil
+	}
+	i := slices.IndexFunc(s.Members, func(m api.Member) bool { return m.Node == id })
+	if i < 0 {
+		return o, shell.WithHint(shell.Usagef("node %s is not a member, so its host is needed", id), "write it as "+id+"=HOST")
+	}
+	o.Advertise = s.Members[i].Address
+	if e := slices.IndexFunc(r.Enrolled, func(e api.Enrolment) bool { return e.Identity == o.Identity }); e >= 0 {
+		o.Names = r.Enrolled[e].Names
+	}
+	return o, nil
+}
+
+func membersPort(s *api.Status) string {
+	var port string
+	if len(s.Members) > 0 {
+		if u, err := url.Parse(s.Members[0].Address); err == nil {
+			port = u.Port()
+		}
+	}
+	return cmp.Or(port, strconv.Itoa(config.DefaultPort))
+}
+
+// OfferToken prints a token for a member that may have lost its key, if certificates are automatic.
+func OfferToken(ctx context.Context, sh shell.App, cl *client.Client, node string) {
+	if r, err := cl.Registry(ctx); err != nil || r.Trust == nil {
+		return
+	}
+	t, err := createToken(ctx, cl, func(s *api.Status, r *api.Registry) (api.TokenOrder, error) { return nodeOrder(node, s, r) })
+	if err != nil {
+		sh.Notef("if node %s has lost its folder of certificates too, it needs `tidal certs token node %s`, which has failed: %v", node, node, err)
+		return
+	}
+	sh.Notef("if node %s has lost its folder of certificates too, first give this token to `tidal join -` there, before %s", node, timeText(t.Expires))
+	_, _ = fmt.Fprintln(sh.Stdout, t.Token) // the replacement is done, and another token can be had
+}

@@ -1,0 +1,153 @@
+package certs
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"net/url"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/api"
+	"tidal/node/client"
+	"tidal/pki"
+)
+
+const (
+	defaultPort   = "8433"
+	verifyTimeout = 10 * time.Second // for one server
+)
+
+func (a *app) verifyCommand() *cli.Command {
+	return &cli.Command{
+		Name:      "verify",
+		Usage:     "connect to a server and check the certificates of both sides",
+		UsageText: "tidal certs verify HOST[:PORT] [--ca FILE --cert FILE --key FILE | --cluster NAME] [--node ID]",
+		Description: "Names the side that is at fault, and the fix. The exit code is 4 if the server does not answer, and 5 if\n" +
+			"a check fails. To test a connection between nodes, pass a node's certificate.",
+		Flags: []cli.Flag{
+			&cli.StringFlag{Name: "cluster", Usage: "use the certificates of the context `NAME`", DefaultText: "TIDAL_CLUSTER, or the current context"},
+			&cli.StringFlag{Name: "ca", Usage: "`FILE` of trusted authorities, instead of a context"},
+			&cli.StringFlag{Name: "cert", Usage: "`FILE` of the client certificate, with --ca"},
+			&cli.StringFlag{Name: "key", Usage: "`FILE` of the client's private key, with --ca"},
+			&cli.StringFlag{Name: "node", Usage: "`ID` of the node that should answer"},
+			shell.OutputFlag(),
+		},
+		Action: a.verify,
+	}
+}
+
+func (a *app) verify(c *cli.Context) error {
+	args, err := shell.Args(c, "HOST[:PORT]")
+	if err != nil {
+		return err
+	}
+	host, port, err := hostPort(args[0])
+	if err != nil {
+		return err
+	}
+	if err = checkVerify(c); err != nil {
+		return err
+	}
+	files := pki.Files{CA: c.String("ca"), Cert: c.String("cert"), Key: c.String("key")}
+	if files == (pki.Files{}) {
+		t, targetErr := a.Target(c)
+		if targetErr != nil {
+			return shell.WithHint(targetErr, "give --ca, --cert and --key, or a context with --cluster")
+		}
+		files = t.Files()
+	}
+	pair, err := pki.LoadClient(files, time.Now())
+	if err != nil {
+		return shell.WithCode(shell.ExitAuth, fmt.Errorf("this side: %w", err))
+	}
+	exam, err := examine(c.Context, host, port, c.String("node"), pair)
+	if err != nil {
+		return err
+	}
+	if shell.Format(c) == shell.FormatJSON {
+		err = a.WriteJSON(exam)
+	} else {
+		err = a.printExam(exam)
+	}
+	if err != nil {
+		return err
+	}
+	if bad := exam.Failed(); bad != nil {
+		return shell.WithHint(shell.WithCode(shell.ExitAuth, fmt.Errorf("%s: %s is at fault: %s", net.JoinHostPort(host, port), bad.Side, bad.Detail)), bad.Hint)
+	}
+	return nil
+}
+
+// checkVerify refuses conflicting flags.
+func checkVerify(c *cli.Context) error {
+	own := c.IsSet("cert") || c.IsSet("key")
+	switch {
+	case c.IsSet("cluster") && (own || c.IsSet("ca")):
+		return shell.Usagef("certs verify: --cluster cannot be combined with --ca, --cert or --key")
+	case own && !c.IsSet("ca"):
+		return shell.Usagef("certs verify: --cert and --key go with --ca")
+	}
+	if node := c.String("node"); node != "" {
+		return shell.WithCode(shell.ExitUsage, api.CheckNode(node))
+	}
+	return nil
+}
+
+// examine dials a server and checks the certificates of both sides.
+func examine(ctx context.Context, host, port, node string, pair *pki.Keypair) (pki.Exam, error) {
+	ctx, cancel := context.WithTimeout(ctx, verifyTimeout)
+	defer cancel()
+	address := net.JoinHostPort(host, port)
+	conn, err := (&net.Dialer{}).DialContext(ctx, "tcp", address)
+	if err != nil {
+		if op, ok := errors.AsType[*net.OpError](err); ok {
+			err = op.Err
+		}
+		return pki.Exam{}, shell.WithHint(fmt.Errorf("%w: %s: %w", client.ErrUnreachable, address, err), "is the node running, and is this its address?")
+	}
+	exam := pki.Examine(ctx, conn, host, node, pair, time.Now())
+	if exam.Serial == "" && ctx.Err() != nil {
+		return pki.Exam{}, shell.WithHint(fmt.Errorf("%w: %s accepts the connection but sends nothing for %s", client.ErrUnreachable, address, verifyTimeout), "the server's process is frozen, or its machine is overloaded")
+	}
+	return exam, nil
+}
+
+// hostPort parses HOST, HOST:PORT, an IP address or a URL.
+func hostPort(text string) (host, port string, err error) {
+	if strings.Contains(text, "://") {
+		u, urlErr := url.Parse(text)
+		if urlErr != nil || u.Hostname() == "" {
+			return "", "", shell.Usagef("%q is not a server address", text)
+		}
+		text = u.Host
+	}
+	host, port, err = net.SplitHostPort(text)
+	if err != nil { // no port
+		host, port = strings.Trim(text, "[]"), defaultPort
+	}
+	_, notIP := netip.ParseAddr(host)
+	n, err := strconv.ParseUint(port, 10, 16)
+	if host == "" || strings.Contains(host, ":") && notIP != nil || err != nil || n == 0 {
+		return "", "", shell.WithHint(shell.Usagef("%q is not a server address", text), "write HOST or HOST:PORT")
+	}
+	return host, port, nil
+}
+
+func (a *app) printExam(x pki.Exam) error {
+	var rows [][]string
+	for _, check := range x.Checks {
+		verdict := "ok"
+		if !check.OK {
+			verdict = "failed: " + check.Side
+		}
+		rows = append(rows, []string{check.Name, verdict, check.Detail})
+	}
+	return a.WriteTable([]string{"CHECK", "VERDICT", "DETAIL"}, rows)
+}

@@ -1,0 +1,206 @@
+package contexts
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"tidal/cmd/tidal/internal/shell"
+)
+
+// app is the receiver of the commands in this package.
+type app struct{ shell.App }
+
+// Command returns `tidal context`.
+func Command(sh shell.App) *cli.Command {
+	a := &app{sh}
+	return &cli.Command{
+		Name:  "context",
+		Usage: "list, select and edit the clusters that commands talk to",
+		Description: "A context has the endpoints and certificates of one cluster. Contexts are kept in the operator's file:\n" +
+			"$TIDAL_CONFIG, or ~/.config/tidal/config.toml. These commands contact no node.",
+		Subcommands: []*cli.Command{
+			{Name: "list", Usage: "list the contexts; * marks the one that commands use", Flags: []cli.Flag{shell.OutputFlag()}, Action: a.list},
+			{
+				Name: "show", Usage: "print a context, and what is known of its cluster", UsageText: "tidal context show [CONTEXT]",
+				Flags: []cli.Flag{shell.OutputFlag()}, Action: a.show,
+			},
+			{Name: "use", Usage: "make a context the current one", UsageText: "tidal context use CONTEXT", Action: a.use},
+			a.addCommand(),
+			{Name: "delete", Usage: "delete a context; its cluster and its certificates stay", UsageText: "tidal context delete CONTEXT", Action: a.delete},
+			{
+				Name: "forget", Usage: "forget the cluster id and the members that a context has seen", UsageText: "tidal context forget [CONTEXT]",
+				Description: "The next command accepts the cluster that answers at the endpoints.", Action: a.forget,
+			},
+		},
+	}
+}
+
+// operatorFile is the operator's file with the context that commands use.
+type operatorFile struct {
+	shell.Contexts
+
+	path, selected string
+}
+
+// open checks the arguments of a command, and reads the operator's file.
+func (a *app) open(c *cli.Context, names ...string) (f operatorFile, err error) {
+	if _, err = shell.Args(c, names...); err != nil {
+		return f, err
+	}
+	if err = shell.RefuseEmptyArgs(c, "CONTEXT"); err != nil {
+		return f, err
+	}
+	if f.path, err = a.ContextsPath(); err != nil {
+		return f, err
+	}
+	f.Contexts, err = shell.Interruptible(c.Context, func() (shell.Contexts, error) { return shell.ReadContexts(f.path) })
+	fromEnv, _ := a.Env("TIDAL_CLUSTER")
+	f.selected = cmp.Or(fromEnv, f.Current)
+	return f, err
+}
+
+// named is open for a command whose argument is an existing context, by default the selected one.
+func (a *app) named(c *cli.Context, argument string) (operatorFile, shell.Target, error) {
+	f, err := a.open(c, argument)
+	if err != nil {
+		return f, shell.Target{}, err
+	}
+	name := cmp.Or(c.Args().First(), f.selected)
+	if name == "" {
+		return f, shell.Target{}, shell.WithHint(shell.Usagef("%s has no current context", f.path), "name one; `tidal context list` lists them")
+	}
+	t, err := a.ContextTarget(f.path, f.Contexts, name)
+	return f, t, err
+}
+
+// contextOut is the output of list and show.
+type contextOut struct {
+	Name        string   `json:"name"`
+	Current     bool     `json:"current"`
+	Kind        string   `json:"kind"`
+	Endpoints   []string `json:"endpoints,omitempty"`
+	Nodes       []string `json:"nodes,omitempty"` // of a generic cluster
+	CA          string   `json:"ca,omitempty"`
+	Cert        string   `json:"cert,omitempty"`
+	Key         string   `json:"key,omitempty"`
+	KubeContext string   `json:"kube_context,omitempty"`
+	ClusterID   string   `json:"cluster_id,omitempty"`
+	SeenID      string   `json:"seen_cluster_id,omitempty"`
+	FormerIDs   []string `json:"former_cluster_ids,omitempty"`
+	Members     []string `json:"seen_members,omitempty"`
+}
+
+func (f *operatorFile) describe(name string) contextOut {
+	c := f.Clusters[name]
+	return contextOut{
+		Name: name, Current: name == f.selected, Kind: cmp.Or(c.Kind, "tidal"), Endpoints: c.Endpoints, Nodes: slices.Sorted(maps.Keys(c.Nodes)),
+		CA: c.CA, Cert: c.Cert, Key: c.Key, KubeContext: c.KubeContext, ClusterID: c.ClusterID,
+	}
+}
+
+func (a *app) list(c *cli.Context) error {
+	f, err := a.open(c)
+	if err != nil {
+		return err
+	}
+	all, rows := []contextOut{}, [][]string{}
+	for _, name := range slices.Sorted(maps.Keys(f.Clusters)) {
+		out, mark := f.describe(name), ""
+		if out.Current {
+			mark = "*"
+		}
+		all = append(all, out)
+		rows = append(rows, []string{mark, name, out.Kind, shell.OrDash(strings.Join(slices.Concat(out.Endpoints, out.Nodes), ","))})
+	}
+	if shell.Format(c) == shell.FormatJSON {
+		return a.WriteJSON(map[string][]contextOut{"contexts": all})
+	}
+	if len(all) == 0 {
+		a.Notef("%s has no contexts; `tidal context add` and `tidal dev` make one", f.path)
+		return nil
+	}
+	return a.WriteTable([]string{"CURRENT", "NAME", "KIND", "ENDPOINTS"}, rows)
+}
+
+func (a *app) show(c *cli.Context) error {
+	f, t, err := a.named(c, "[CONTEXT]")
+	if err != nil {
+		return err
+	}
+	out, seen := f.describe(t.Name), t.Remembered()
+	if !seen.Cluster.IsZero() {
+		out.SeenID, out.Members = seen.Cluster.String(), seen.Members
+	}
+	for _, former := range seen.Former {
+		out.FormerIDs = append(out.FormerIDs, former.Cluster.String())
+	}
+	if shell.Format(c) == shell.FormatJSON {
+		return a.WriteJSON(out)
+	}
+	rows := [][]string{
+		{"name", out.Name},
+		{"file", f.path},
+		{"kind", out.Kind},
+		{"endpoints", strings.Join(out.Endpoints, ",")},
+		{"nodes", strings.Join(out.Nodes, ",")},
+		{"ca", out.CA},
+		{"cert", out.Cert},
+		{"key", out.Key},
+		{"kube_context", out.KubeContext},
+		{"cluster_id", out.ClusterID},
+		{"seen_cluster_id", out.SeenID},
+		{"seen_members", strings.Join(out.Members, ",")},
+		{"former_cluster_ids", strings.Join(out.FormerIDs, ",")},
+	}
+	return a.WriteTable([]string{"KEY", "VALUE"}, slices.DeleteFunc(rows, func(r []string) bool { return r[1] == "" }))
+}
+
+func (a *app) use(c *cli.Context) error {
+	f, t, err := a.named(c, "CONTEXT")
+	if err != nil {
+		return err
+	}
+	if err = shell.UseContext(f.path, t.Name); err != nil {
+		return err
+	}
+	a.Notef("the current context is %s", t)
+	if fromEnv, _ := a.Env("TIDAL_CLUSTER"); fromEnv != "" && fromEnv != t.Name {
+		a.Notef("warning: commands in this shell still use context %s, which TIDAL_CLUSTER names; unset it", fromEnv)
+	}
+	return nil
+}
+
+func (a *app) delete(c *cli.Context) error {
+	f, t, err := a.named(c, "CONTEXT")
+	if err != nil {
+		return err
+	}
+	if err = shell.DeleteContext(f.path, t.Name); err != nil {
+		return err
+	}
+	a.Notef("deleted context %s", t)
+	if f.Current == t.Name && len(f.Clusters) > 1 {
+		a.Notef("no context is current; `tidal context use` selects one")
+	}
+	return t.Forget()
+}
+
+func (a *app) forget(c *cli.Context) error {
+	_, t, err := a.named(c, "[CONTEXT]")
+	if err != nil {
+		return err
+	}
+	if err = t.Forget(); err != nil {
+		return err
+	}
+	if t.ClusterID != "" {
+		a.Notef("context %s has forgotten the members, and still requires its cluster_id %s", t.Name, t.ClusterID)
+	} else {
+		a.Notef("context %s accepts the next cluster that answers at its endpoints", t.Name)
+	}
+	return nil
+}

@@ -1,0 +1,120 @@
+package roll
+
+import (
+	"encoding/json"
+	"fmt"
+
+	"github.com/urfave/cli/v2"
+
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/api"
+	"tidal/roll"
+)
+
+// app is the receiver of the commands in this package.
+type app struct{ shell.App }
+
+// Command returns `tidal roll`.
+func Command(sh shell.App) *cli.Command {
+	a := &app{sh}
+	id := func() []cli.Flag { return append(shell.ConnectFlags(), shell.OutputFlag()) }
+	return &cli.Command{
+		Name:      "roll",
+		Usage:     "restart or upgrade the nodes one by one, and report the effect on clients",
+		UsageText: "tidal roll [--yes] [--only NODE] [--settle 10s] [-o json]\ntidal roll plan [--out FILE]\ntidal roll --plan FILE",
+		Description: "Before each node, the roll checks that every table keeps its quorum. Afterwards it waits until the node\n" +
+			"has caught up and has its tables back. On a problem it pauses with exit code 8, and touches no further\n" +
+			"node. The final report shows refused requests and latencies.\n" +
+			"Ctrl-C pauses at the next safe point; a second Ctrl-C exits at once.",
+		Flags:  append(rollFlags(), &cli.BoolFlag{Name: "yes", Usage: "skip the confirmation"}, &cli.StringFlag{Name: "plan", Usage: "run the plan in `FILE` with its saved flags; refused if the cluster has changed"}),
+		Action: a.start,
+		Subcommands: []*cli.Command{
+			{
+				Name: "plan", Usage: "show the steps and checks of a roll, and change nothing",
+				Flags:  append(rollFlags(), &cli.StringFlag{Name: "out", Usage: "write the plan to `FILE` too"}),
+				Action: a.plan,
+			},
+			a.initCommand(),
+			{Name: "status", Usage: "show the progress of the newest roll", Flags: id(), Action: a.status},
+			{
+				Name: "watch", Usage: "follow the newest roll until it ends", Flags: id(), Action: a.watch,
+				Description: "The exit code is 0 if the roll is done, 8 if it is paused, and 11 if it was aborted.",
+			},
+			{Name: "pause", Usage: "pause the running roll at the next safe point", Flags: id(), Action: a.pause},
+			{
+				Name: "resume", Usage: "continue a roll that is paused, or whose operator is gone", Action: a.resume,
+				Flags: append(id(), &cli.BoolFlag{Name: "force", Usage: "take the roll over even from an operator that is still running"}),
+			},
+			{Name: "abort", Usage: "end a roll: nodes that were not restarted yet take their tables back", Flags: id(), Action: a.abort},
+			{
+				Name: "rollback", Usage: "roll the nodes back to the binary that they ran before the last --binary", Action: a.rollback,
+				Flags: append(rollFlags(), &cli.BoolFlag{Name: "yes", Usage: "skip the confirmation"}),
+				Description: "Runs a normal roll to the previous binary, which each node has kept. After `tidal cluster finalize` an\n" +
+					"older release cannot read the data, and the rollback is refused before any node stops.",
+			},
+			{
+				Name: "stage", Usage: "upload a binary to every node and check it there, without a restart", Action: a.stage,
+				Flags: append(id(), binaryFlag()),
+			},
+			{Name: "history", Usage: "list the last rolls", Flags: id(), Action: a.history},
+			{Name: "show", Usage: "show a roll's plan, journal and report", UsageText: "tidal roll show [ID]", Flags: id(), Action: a.show},
+			{
+				Name: "unlock", Usage: "end a roll in any state and release its lock", Action: a.unlock,
+				Flags: append(id(), &cli.BoolFlag{Name: "yes", Usage: "skip the confirmation"}, &cli.StringFlag{Name: "reason", Usage: "`TEXT` for the history"}),
+			},
+		},
+	}
+}
+
+// session is a roll command's open cluster and journal.
+type session struct {
+	app      *app
+	format   string
+	title    string // of the cluster, for announce
+	operator string // this process, in the journal
+	defaults shell.RollDefaults
+	journal  rollJournal
+	cluster  cluster
+}
+
+// openSession checks the arguments and opens the selected cluster. The caller closes the journal.
+func (a *app) openSession(c *cli.Context, args ...string) (*session, error) {
+	if _, err := shell.Args(c, args...); err != nil {
+		return nil, err
+	}
+	t, err := a.Target(c)
+	if err != nil {
+		return nil, err
+	}
+	w, err := a.openCluster(t, shell.Format(c))
+	if err != nil {
+		return nil, err
+	}
+	w.defaults, w.operator = t.Roll, t.Operator()
+	return w, nil
+}
+
+// announce prints the cluster that the command is about to change.
+func (w *session) announce() { w.app.Notef("cluster %s", w.title) }
+
+// lockError attaches the exit code and hint to an error about the roll's lock.
+func lockError(err error) error {
+	if api.CodeOf(err) == api.CodeRollLocked {
+		return shell.WithHint(shell.WithCode(shell.ExitLocked, err), "`tidal roll status` shows its progress; `tidal roll resume`, `abort` and `unlock` end it")
+	}
+	if api.CodeOf(err) == api.CodeStaleEpoch {
+		return shell.WithCode(shell.ExitLocked, err)
+	}
+	if api.CodeOf(err) == api.CodeConflict { // the roll has just ended
+		return shell.WithCode(shell.ExitFailed, err)
+	}
+	return err
+}
+
+func planOf(r *api.Roll) (*roll.Plan, error) {
+	p := &roll.Plan{}
+	if err := json.Unmarshal(r.Plan, p); err != nil {
+		return nil, fmt.Errorf("the plan of roll %d cannot be read: %w", r.ID, err)
+	}
+	return p, nil
+}

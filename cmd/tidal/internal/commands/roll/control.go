@@ -1,0 +1,204 @@
+package roll
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/api"
+	"tidal/roll"
+)
+
+// openRoll opens a session and finds the roll that holds the lock. It fails if there is none.
+func (a *app) openRoll(c *cli.Context, verb string) (*session, api.Roll, error) {
+	w, err := a.openSession(c)
+	if err != nil {
+		return nil, api.Roll{}, err
+	}
+	w.announce()
+	r, err := w.journal.Roll(c.Context, 0)
+	if err != nil {
+		err = fmt.Errorf("find the roll: %w", err)
+	} else if !r.Status.Open() {
+		err = nothingTo(verb, r)
+	}
+	if err != nil {
+		w.journal.Close()
+		return nil, r, w.notBegun(err)
+	}
+	return w, r, nil
+}
+
+func nothingTo(verb string, r api.Roll) error {
+	return shell.WithHint(shell.WithCode(shell.ExitFailed, fmt.Errorf("there is nothing to %s: roll %d is %s", verb, r.ID, r.Status)), "`tidal roll history` lists the last rolls")
+}
+
+func (a *app) resume(c *cli.Context) error {
+	w, r, err := a.openRoll(c, "resume")
+	if err != nil {
+		return err
+	}
+	defer w.journal.Close()
+	p, err := w.resumable(&r)
+	if err != nil {
+		return w.notBegun(err)
+	}
+	r, err = w.journal.ChangeRoll(c.Context, api.RollTake, r.ID, api.RollChange{Epoch: r.Epoch, By: w.operator, Force: c.Bool("force")})
+	if err != nil {
+		err = lockError(fmt.Errorf("resume the roll: %w", err))
+		if api.CodeOf(err) == api.CodeRollLocked {
+			err = shell.WithHint(err, "`tidal roll watch` follows the roll, `tidal roll pause` pauses it, and `tidal roll resume --force` takes over at once")
+		}
+		return w.notBegun(err)
+	}
+	return w.run(c.Context, r, p)
+}
+
+// resumable returns the plan of a roll that this session can resume. It is called before the
+// takeover, so that a refusal leaves the roll with its operator.
+func (w *session) resumable(r *api.Roll) (*roll.Plan, error) {
+	p, err := planOf(r)
+	if err != nil {
+		return nil, shell.WithHint(err, "resume it with the release that began it, or end it: tidal roll abort")
+	}
+	return p, w.cluster.checkResume(r.ID, p)
+}
+
+func (a *app) pause(c *cli.Context) error {
+	w, r, err := a.openRoll(c, "pause")
+	if err != nil {
+		return err
+	}
+	defer w.journal.Close()
+	if r.Status == api.RollPaused {
+		a.Notef("roll %d is paused already", r.ID)
+		return w.printRolls([]api.Roll{r})
+	}
+	before := r
+	if r, err = w.journal.ChangeRoll(c.Context, api.RollAsk, r.ID, api.RollChange{Ask: api.RollAskPause}); err != nil {
+		return lockError(fmt.Errorf("pause the roll: %w", err))
+	}
+	r.Silent = before.Silent // the request is no heartbeat of the roll's operator
+	if _, alone := r.Alone(); !alone {
+		a.Notef("roll %d pauses as soon as that is safe: `tidal roll watch` shows when%s", r.ID, w.livenessNote(&r))
+	}
+	return errors.Join(w.printRolls([]api.Roll{r}), w.checkOperatorAlive(&r))
+}
+
+func (a *app) abort(c *cli.Context) error {
+	w, r, err := a.openRoll(c, "abort")
+	if err != nil {
+		return err
+	}
+	defer w.journal.Close()
+	if r.Status == api.RollRunning {
+		if r, err = w.askToAbort(c.Context, r); err != nil {
+			return err
+		}
+	}
+	if r.Status.Open() {
+		if err = w.undo(c.Context, r); err != nil {
+			return lockError(fmt.Errorf("abort roll %d: %w", r.ID, err))
+		}
+	}
+	if r, err = w.journal.Roll(c.Context, r.ID); err != nil {
+		return err
+	}
+	a.Notef("roll %d is %s", r.ID, r.Status)
+	return errors.Join(w.printRolls([]api.Roll{r}), w.cluster.checkAborted(c.Context, &r))
+}
+
+// askToAbort requests an abort. It waits until the roll's operator has stopped, or has been
+// silent long enough for a takeover.
+func (w *session) askToAbort(ctx context.Context, r api.Roll) (api.Roll, error) {
+	if _, err := w.journal.ChangeRoll(ctx, api.RollAsk, r.ID, api.RollChange{Ask: api.RollAskAbort}); err != nil && api.CodeOf(err) != api.CodeConflict {
+		return r, fmt.Errorf("ask %s to abort: %w", r.By, err)
+	}
+	w.app.Notef("%s is asked to abort, and finishes its current node first", r.By)
+	err := shell.WaitFor(ctx, 10*time.Minute, time.Second, func(ctx context.Context) error {
+		now, err := w.journal.Roll(ctx, r.ID)
+		if err != nil {
+			return err
+		}
+		r = now
+		if r.Status != api.RollRunning {
+			return nil
+		}
+		// The takeover succeeds only if the operator is silent.
+		taken, err := w.journal.ChangeRoll(ctx, api.RollTake, r.ID, api.RollChange{Epoch: r.Epoch, By: w.operator})
+		if err == nil {
+			r = taken
+			return nil
+		}
+		return fmt.Errorf("%s has not aborted yet", r.By)
+	})
+	return r, err
+}
+
+// undo takes over an open roll, releases its claims and aborts it, keeping its report. The
+// roll stays paused if a claim that does not expire cannot be released.
+func (w *session) undo(ctx context.Context, r api.Roll) error {
+	by := w.operator
+	if r.Status == api.RollPaused || r.By != by {
+		taken, err := w.journal.ChangeRoll(ctx, api.RollTake, r.ID, api.RollChange{Epoch: r.Epoch, By: by})
+		if err != nil {
+			return err
+		}
+		r = taken
+	}
+	kept := strings.Join(w.releaseClaims(ctx, &r, by), ", ")
+	r.Status, r.Why = api.RollAborted, "asked for by "+by
+	var err error
+	if kept != "" && !w.cluster.claims().expire {
+		r.Status, r.Why = api.RollPaused, "asked to abort by "+by+"; still drained: "+kept
+		err = shell.WithHint(shell.WithCode(shell.ExitPaused, fmt.Errorf("the roll is paused; still drained: %s", kept)), "fix the undrain command, then run `tidal roll abort` again")
+	}
+	if lost := reconcileReport(&r); lost != nil { // a damaged report must not prevent the abort
+		w.app.Notef("the report of the last pause is lost: %v", lost)
+		r.Report = nil
+	}
+	_, endErr := w.journal.ChangeRoll(ctx, api.RollEnd, r.ID, api.RollChange{Epoch: r.Epoch, Status: r.Status, Why: r.Why, Data: r.Report})
+	return errors.Join(err, endErr)
+}
+
+// releaseClaims undrains the unfinished nodes of a roll, and returns those for which that failed.
+func (w *session) releaseClaims(ctx context.Context, r *api.Roll, by string) []string {
+	var kept []string
+	for _, n := range r.Nodes {
+		if roll.State(n.State) == roll.StateDone {
+			continue
+		}
+		if err := w.cluster.Undrain(ctx, n.Node, roll.Hold{Roll: r.ID, Epoch: r.Epoch, By: by}); err != nil {
+			w.app.Notef(w.cluster.claims().undrainFailed, n.Node, err)
+			kept = append(kept, n.Node)
+		}
+	}
+	return kept
+}
+
+func (a *app) unlock(c *cli.Context) error {
+	w, r, err := a.openRoll(c, "unlock")
+	if err != nil {
+		return err
+	}
+	defer w.journal.Close()
+	what := fmt.Sprintf("Roll %d of %s (%s) ends in its current state, and its operator loses the lock.", r.ID, r.By, r.Status)
+	if err = a.Confirm(c, what, strconv.FormatUint(r.ID, 10)); err != nil {
+		return err
+	}
+	why := "unlocked by " + w.operator
+	if reason := c.String("reason"); reason != "" {
+		why += ": " + reason
+	}
+	if r, err = w.journal.ChangeRoll(c.Context, api.RollUnlock, r.ID, api.RollChange{By: w.operator, Why: why}); err != nil {
+		return lockError(fmt.Errorf("unlock: %w", err))
+	}
+	a.Notef("roll %d is aborted; %s", r.ID, w.cluster.claims().afterUnlock)
+	return w.printRolls([]api.Roll{r})
+}

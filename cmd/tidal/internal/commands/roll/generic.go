@@ -1,0 +1,267 @@
+package roll
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/api"
+	"tidal/node/limited"
+	"tidal/roll"
+	"tidal/roll/generic"
+)
+
+// genericCluster is the rolledCluster of another program, driven by commands and probes.
+type genericCluster struct {
+	*generic.Cluster
+
+	app *app
+}
+
+// openGeneric opens a session for a generic cluster.
+func (a *app) openGeneric(t shell.Target, format string) (*session, error) {
+	conf, err := readGeneric(t)
+	if err != nil {
+		return nil, err
+	}
+	journal, err := a.journalOf(t, conf)
+	if err != nil {
+		return nil, err
+	}
+	probes, err := probeClient(t)
+	if err != nil {
+		return nil, err
+	}
+	holds := func(ctx context.Context, h roll.Hold) error {
+		_, err := journal.ChangeRoll(ctx, api.RollRenew, h.Roll, api.RollChange{Epoch: h.Epoch})
+		return err
+	}
+	env := []string{"TIDAL_ROLL_CA=" + t.CA, "TIDAL_ROLL_CERT=" + t.Cert, "TIDAL_ROLL_KEY=" + t.Key}
+	g := genericCluster{&generic.Cluster{Config: conf, HTTP: probes, Env: env, Holds: holds}, a}
+	return &session{app: a, format: format, title: fmt.Sprintf("%s, journal in %s", t, journal), journal: journal, cluster: g}, nil
+}
+
+func readGeneric(t shell.Target) (*generic.Config, error) {
+	conf, err := generic.Read(t.Name, &t.Settings)
+	if err != nil {
+		return nil, shell.WithHint(shell.WithCode(shell.ExitConfig, fmt.Errorf("cluster %s: %s", t.Name, strings.ReplaceAll(err.Error(), "\n", "; "))), "a generic cluster is part of the operator's file: "+shell.ContextsHint)
+	}
+	return conf, nil
+}
+
+// probeClient returns the HTTP client for probes. It reuses no connections, so each probe
+// reaches the current process.
+func probeClient(t shell.Target) (*http.Client, error) {
+	conf := &tls.Config{MinVersion: tls.VersionTLS12}
+	if t.CA != "" {
+		text, err := limited.ReadFile(t.CA, maxPEM)
+		if err != nil {
+			return nil, shell.WithCode(shell.ExitConfig, fmt.Errorf("read the trusted authorities: %w", err))
+		}
+		conf.RootCAs = x509.NewCertPool()
+		if !conf.RootCAs.AppendCertsFromPEM(text) {
+			return nil, shell.WithCode(shell.ExitConfig, fmt.Errorf("%s holds no certificate", t.CA))
+		}
+	}
+	if t.Cert != "" || t.Key != "" {
+		pair, err := readPair(t.Cert, t.Key)
+		if err != nil {
+			return nil, shell.WithCode(shell.ExitConfig, fmt.Errorf("read the client certificate: %w", err))
+		}
+		conf.Certificates = []tls.Certificate{pair}
+	}
+	return &http.Client{Transport: &http.Transport{TLSClientConfig: conf, DisableKeepAlives: true}}, nil
+}
+
+// maxPEM is the size limit of a file of certificates or of a key, in bytes.
+const maxPEM = 4 << 20
+
+// readPair reads a certificate of any system, to which pki's rules for tidal's do not apply.
+func readPair(certPath, keyPath string) (tls.Certificate, error) {
+	cert, err := limited.ReadFile(certPath, maxPEM)
+	if err != nil {
+		return tls.Certificate{}, err
+	}
+	key, err := limited.ReadFile(keyPath, maxPEM)
+	if err != nil {
+		return tls.Certificate{}, err
+	}
+	return tls.X509KeyPair(cert, key)
+}
+
+func (g genericCluster) fitOptions(c *cli.Context, o roll.Options) (roll.Options, error) {
+	for _, flag := range []string{"driver", "command", "binary"} {
+		if c.IsSet(flag) {
+			return o, shell.WithHint(shell.Usagef("%s: --%s is only for tidal clusters", c.Command.HelpName, flag), "the commands of "+g.Config.Name+" are in the operator's file")
+		}
+	}
+	if o.Version != "" && !g.Config.HasVersion() {
+		return o, shell.WithHint(shell.Usagef("%s: --upgrade-to: the version of a node of %s is not known", c.Command.HelpName, g.Config.Name), "give the cluster a probe: version = {url = …, find = …}")
+	}
+	switch {
+	case g.Canary() != nil:
+	case c.IsSet("max-refusals"):
+		return o, shell.WithHint(shell.Usagef("%s: --max-refusals: cluster %s has no canary to count refusals", c.Command.HelpName, g.Config.Name), canaryHint)
+	case o.MaxRefusals > 0:
+		return o, noCanary(g.Config.Name)
+	}
+	o.Driver, o.Command = roll.KindGeneric, ""
+	return o, g.checkSecrets()
+}
+
+const canaryHint = "give the cluster a canary: " + shell.ContextsHint
+
+func noCanary(name string) error {
+	return shell.WithHint(shell.WithCode(shell.ExitConfig, fmt.Errorf("cluster %s has roll.max_refusals, but no canary to count refusals", name)), canaryHint)
+}
+
+func (g genericCluster) checkSecrets() error {
+	return shell.WithHint(shell.WithCode(shell.ExitConfig, g.Config.CheckSecrets()), "export it, or take it out of the cluster's secrets in the operator's file")
+}
+
+// prepare uses the commands and the canary of the current operator's file, and reports
+// differences from the plan.
+func (g genericCluster) prepare(r *roll.Runner, tell func(string)) {
+	r.Driver, r.Canary, r.Safe, r.DrainStops = g.Cluster, g.Canary(), g.CheckSafe, g.Config.DrainStops()
+	r.Before, r.After = g.hidingSecrets(r.Before), g.hidingSecrets(r.After)
+	for _, n := range r.Roll.Nodes {
+		if roll.State(n.State) == roll.StateStop {
+			g.Begun(n.Node, r.Plan.Options.Stall)
+		}
+	}
+	now := *r.Plan
+	now.Commands = nil
+	g.Config.Describe(&now)
+	if !slices.Equal(now.Commands, r.Plan.Commands) {
+		tell("using the current commands of the operator's file, which differ from the plan")
+	}
+	if now.Canary != r.Plan.Canary {
+		tell(canaryChange(r.Plan.Canary, now.Canary))
+		r.Plan.Canary = now.Canary // the gate must count the canary that runs
+	}
+}
+
+// hidingSecrets returns a hook whose errors have no secrets, or nil for nil.
+func (g genericCluster) hidingSecrets(hook func(context.Context, string) error) func(context.Context, string) error {
+	if hook == nil {
+		return nil
+	}
+	return func(ctx context.Context, node string) error { return g.Config.HideSecrets(hook(ctx, node)) }
+}
+
+// canaryChange describes a change of the canary since the plan was made. "" means no canary.
+func canaryChange(was, now string) string {
+	switch {
+	case now == "":
+		return "the operator's file has no canary any more: refusals are not counted, and --max-refusals has no effect"
+	case was == "":
+		return "using the current canary of the operator's file: the plan had none, and its failures count from here on"
+	}
+	return "using the current canary of the operator's file: the plan had another"
+}
+
+func (g genericCluster) plan(ctx context.Context, v *roll.View, o roll.Options, _ *roll.Binary) (*roll.Plan, error) {
+	p, err := roll.NewPlan(v, o)
+	if err != nil {
+		return nil, shell.WithCode(shell.ExitUsage, err)
+	}
+	g.Config.Describe(p)
+	p.Checks = append(p.Checks, g.CheckSafe(ctx, p.Pick(v)))
+	return p, nil
+}
+
+// stage has nothing to do: the cluster's own commands install a new version.
+func (genericCluster) stage(context.Context, *roll.Plan, *roll.Binary) error { return nil }
+
+func (genericCluster) binaries(c *cli.Context) (*roll.Tidal, error) {
+	return nil, shell.WithHint(shell.Usagef("%s: only tidal nodes accept binaries", c.Command.HelpName), "install the binary yourself, then roll")
+}
+
+// checkResume compares the names, since two clusters may be configured with one journal.
+func (g genericCluster) checkResume(id uint64, p *roll.Plan) error {
+	if p.Cluster != g.Config.Name {
+		return shell.WithHint(shell.WithCode(shell.ExitRefused, fmt.Errorf("roll %d belongs to cluster %s, not to %s: the two share a journal", id, p.Cluster, g.Config.Name)),
+			"tidal roll resume --cluster "+p.Cluster+"; and give each cluster a journal of its own")
+	}
+	return g.checkSecrets()
+}
+
+// checkAborted probes the nodes that the roll has drained or stopped, and not finished.
+func (g genericCluster) checkAborted(ctx context.Context, r *api.Roll) error {
+	var touched []string
+	for _, n := range r.Nodes {
+		if roll.State(n.State) != roll.StateDone && slices.ContainsFunc(n.Steps, func(s api.RollStep) bool { return roll.State(s.State) != roll.StateCheck }) {
+			touched = append(touched, n.Node)
+		}
+	}
+	if len(touched) == 0 {
+		return nil
+	}
+	v, err := g.View(ctx)
+	if err != nil {
+		return shell.WithCode(shell.ExitFailed, fmt.Errorf("roll %d may have left node %s down: %w", r.ID, strings.Join(touched, ", "), err))
+	}
+	var down, only []string
+	for _, n := range v.Nodes {
+		if slices.Contains(touched, n.ID) && !n.Live() {
+			down, only = append(down, fmt.Sprintf("node %s down (%s)", n.ID, n.Silent)), append(only, "--only "+n.ID)
+		}
+	}
+	if len(down) == 0 {
+		return nil
+	}
+	return shell.WithHint(shell.WithCode(shell.ExitFailed, fmt.Errorf("roll %d has left %s", r.ID, strings.Join(down, ", and "))),
+		fmt.Sprintf("start it, or have its restart command run: tidal roll --cluster %s %s", g.Config.Name, strings.Join(only, " ")))
+}
+
+func (genericCluster) nextStep(context.Context, *roll.Plan) string { return "" }
+
+func (genericCluster) claims() claimRules {
+	return claimRules{
+		undrainFailed: "node %s could not be undrained, and stays drained: %v",
+		afterUnlock:   "a node that it drained stays drained until you undrain it or another roll restarts it",
+	}
+}
+
+// printReport prints the canary's results, since the nodes count no requests.
+func (g genericCluster) printReport(r *roll.Report) error {
+	if r.Canary == nil {
+		_, err := fmt.Fprintln(g.app.Stdout, shell.CleanLines(r.Unknown))
+		g.app.Notef("roll %d is %s; refusals were not counted: there was no canary", r.Roll, r.Status)
+		return err
+	}
+	if r.Canary.Unknown != "" {
+		g.app.Notef("not counted: %s", r.Canary.Unknown)
+	}
+	var rows, failures [][]string
+	for _, x := range []struct {
+		name string
+		p    roll.CanaryPhase
+	}{{"before", r.Canary.Before}, {"during", r.Canary.During}, {"after", r.Canary.After}} {
+		rows = append(rows, []string{
+			x.name, strconv.FormatUint(x.p.Attempts, 10), strconv.FormatUint(x.p.Failed, 10),
+			fmt.Sprintf("%d ms", x.p.GapMS), fmt.Sprintf("%d ms", x.p.SlowestMS),
+		})
+		for _, f := range x.p.Failures {
+			failures = append(failures, []string{x.name, strconv.FormatUint(f.Count, 10), f.How})
+		}
+	}
+	err := g.app.WriteTable([]string{"CANARY", "ATTEMPTS", "FAILED", "LONGEST GAP", "SLOWEST"}, rows)
+	if err == nil && len(failures) > 0 {
+		_, err = io.WriteString(g.app.Stdout, "\n")
+		err = errors.Join(err, g.app.WriteTable([]string{"CANARY", "TIMES", "FAILURE"}, failures))
+	}
+	g.app.Notef("only the canary's requests are counted: nodes of kind generic count nothing")
+	g.app.Notef("roll %d is %s: %d of %d attempts of the canary failed", r.Roll, r.Status, r.Refused, r.Canary.During.Attempts+r.Canary.After.Attempts)
+	return err
+}

@@ -1,0 +1,73 @@
+package roll
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/signal"
+	"sync/atomic"
+	"syscall"
+)
+
+// hangupWatcher detects a closed terminal or a broken output pipe, so that a roll can pause
+// instead of being killed by the signal.
+type hangupWatcher struct {
+	why  atomic.Pointer[error]
+	done func()
+}
+
+// watch starts watching, and returns a copy of a whose failed writes are recorded.
+func (l *hangupWatcher) watch(a *app) *app {
+	// The signals are caught rather than ignored, since child processes inherit ignored signals.
+	// Network connections raise SIGPIPE too, so only a failed write proves a broken output.
+	pipes := make(chan os.Signal, 1)
+	signal.Notify(pipes, syscall.SIGPIPE)
+	hangups, ended := make(chan os.Signal, 1), make(chan struct{})
+	if !signal.Ignored(syscall.SIGHUP) { // nohup ignores it
+		signal.Notify(hangups, syscall.SIGHUP)
+	}
+	go func() {
+		select {
+		case <-hangups:
+			l.lost(errors.New("its terminal was closed"))
+		case <-ended:
+		}
+	}()
+	l.done = func() {
+		signal.Stop(pipes)
+		signal.Stop(hangups)
+		close(ended)
+	}
+	out := *a
+	out.Stdout, out.Stderr = watchedWriter{a.Stdout, l}, watchedWriter{a.Stderr, l}
+	return &out
+}
+
+// end restores the default handling of the signals.
+func (l *hangupWatcher) end() { l.done() }
+
+// gone returns the reason that the output was lost, or nil.
+func (l *hangupWatcher) gone() error {
+	if why := l.why.Load(); why != nil {
+		return *why
+	}
+	return nil
+}
+
+func (l *hangupWatcher) lost(why error) { l.why.CompareAndSwap(nil, &why) }
+
+// watchedWriter reports failed writes to a hangupWatcher.
+type watchedWriter struct {
+	to io.Writer
+	l  *hangupWatcher
+}
+
+// Write implements io.Writer.
+func (h watchedWriter) Write(p []byte) (int, error) {
+	n, err := h.to.Write(p)
+	if err != nil {
+		h.l.lost(fmt.Errorf("its output was closed: %w", err))
+	}
+	return n, err
+}

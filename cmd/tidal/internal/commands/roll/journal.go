@@ -1,0 +1,153 @@
+package roll
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/api"
+	"tidal/roll"
+	"tidal/roll/generic"
+)
+
+// rollJournal is the store of rolls. For a tidal cluster it is a *client.Client.
+type rollJournal interface {
+	roll.Journal
+	Rolls(ctx context.Context) ([]api.Roll, error)
+	Roll(ctx context.Context, id uint64) (api.Roll, error)
+	Close()
+}
+
+// namedJournal is a journal with a printable location.
+type namedJournal interface {
+	rollJournal
+	fmt.Stringer
+}
+
+// localJournal is a journal that knows whether the operator's process is running.
+type localJournal interface {
+	Holder() (alive bool, who string)
+}
+
+// journalOf opens the journal of a generic cluster.
+func (a *app) journalOf(t shell.Target, conf *generic.Config) (namedJournal, error) {
+	path, err := a.ContextsPath()
+	if err != nil {
+		return nil, err
+	}
+	place, in, err := a.journalPlace(path, t, conf)
+	if err != nil {
+		return nil, err
+	}
+	if in == nil {
+		f, fileErr := generic.OpenFile(place)
+		return f, shell.WithCode(shell.ExitConfig, fileErr)
+	}
+	cl, err := in.Connect()
+	if err != nil {
+		return nil, err
+	}
+	return &generic.Row{Client: cl, Table: place, Key: t.Name}, nil
+}
+
+// journalPlace returns the file of a generic cluster's journal, or its table and the cluster that
+// holds it. The default is a file beside the operator's file, which is at path.
+func (a *app) journalPlace(path string, t shell.Target, conf *generic.Config) (place string, _ *shell.Target, _ error) {
+	place = cmp.Or(conf.Journal, filepath.Join("rolls", t.Name+".json"))
+	rest, inTidal := strings.CutPrefix(place, "tidal:")
+	if !inTidal {
+		if !filepath.IsAbs(place) {
+			place = filepath.Join(filepath.Dir(path), place)
+		}
+		return place, nil, nil
+	}
+	name, table, _ := strings.Cut(rest, "/")
+	file, err := shell.ReadContexts(path)
+	if err != nil {
+		return "", nil, err
+	}
+	in, err := a.ContextTarget(path, file, name)
+	if err != nil || table == "" {
+		return "", nil, shell.WithHint(shell.WithCode(shell.ExitConfig, fmt.Errorf("cluster %s: its journal is %q, and %s has no cluster %q", t.Name, conf.Journal, path, name)),
+			"want a file, or tidal:CLUSTER/TABLE with one of "+strings.Join(slices.Sorted(maps.Keys(file.Clusters)), ", "))
+	}
+	return table, &in, nil
+}
+
+// holderNote returns a suffix for a message if the roll's operator is known to be gone.
+func (w *session) holderNote(r *api.Roll) string {
+	f, ok := w.journal.(localJournal)
+	if !ok || r.Status != api.RollRunning {
+		return ""
+	}
+	if alive, who := f.Holder(); !alive {
+		return "; its operator is gone: " + who
+	}
+	return ""
+}
+
+// livenessNote returns a suffix for a message, on whether the roll's operator is alive.
+func (w *session) livenessNote(r *api.Roll) string {
+	silent, _ := r.Alone()
+	f, inFile := w.journal.(localJournal)
+	switch {
+	case inFile:
+		if alive, who := f.Holder(); alive {
+			return "; its operator is running: " + who
+		}
+	case r.Silent == nil:
+		return "; the state of its operator is unknown: `tidal roll watch` shows it"
+	case silent >= silenceThreshold:
+		return "; its operator has been silent for " + silent.Round(time.Second).String()
+	}
+	return ""
+}
+
+// checkOperatorAlive returns an error if the roll has no operator that could pause it.
+func (w *session) checkOperatorAlive(r *api.Roll) error {
+	silent, alone := r.Alone()
+	if !alone {
+		return nil
+	}
+	why := fmt.Sprintf("%s has been silent for %s, and pauses only if it returns", r.By, silent.Round(time.Second))
+	if w.seesProcess() {
+		why = fmt.Sprintf("the process of %s has ended", r.By)
+	}
+	return shell.WithHint(shell.WithCode(shell.ExitFailed, fmt.Errorf("no operator is running to pause roll %d: %s", r.ID, why)),
+		"`tidal roll resume` takes the roll over, `tidal roll abort` ends it")
+}
+
+// seesProcess reports whether the journal knows the state of the operator's process, beyond
+// its heartbeats.
+func (w *session) seesProcess() bool {
+	_, ok := w.journal.(localJournal)
+	return ok
+}
+
+// operatorGoneText returns the message for a roll whose operator is gone.
+func (w *session) operatorGoneText(r *api.Roll) string {
+	if w.seesProcess() {
+		return fmt.Sprintf("the process of %s has ended: `tidal roll resume` continues the roll", r.By)
+	}
+	silent, _ := r.Alone()
+	return fmt.Sprintf("%s has been silent for %s: `tidal roll resume` continues the roll", r.By, silent.Round(time.Second))
+}
+
+// noteOperator prints a message when the roll's operator goes or returns, and reports whether
+// it is gone.
+func (w *session) noteOperator(r *api.Roll, was bool) bool {
+	_, alone := r.Alone()
+	switch {
+	case alone && !was:
+		w.app.Notef("%s", w.operatorGoneText(r))
+	case was && !alone:
+		w.app.Notef("%s is active again", r.By)
+	}
+	return alone
+}

@@ -1,0 +1,108 @@
+package roll
+
+import (
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/roll"
+)
+
+// rollFlags returns the flags of the commands that make a plan.
+func rollFlags() []cli.Flag {
+	return append(append(shell.ConnectFlags(), shell.OutputFlag()), planFlags()...)
+}
+
+// planFlags returns the flags whose values are stored in a plan.
+func planFlags() []cli.Flag {
+	return []cli.Flag{
+		&cli.StringSliceFlag{Name: "only", Usage: "roll this `NODE` (may be repeated)", DefaultText: "every node"},
+		&cli.StringSliceFlag{Name: "skip", Usage: "skip this `NODE` (may be repeated)"},
+		&cli.IntFlag{Name: "max-unavailable", Usage: "restart up to `N` nodes at once, if every quorum survives", Value: 1},
+		&cli.BoolFlag{Name: "by-zone", Usage: "with --max-unavailable, restart only nodes of the same zone together"},
+		&cli.IntFlag{Name: "pause-after", Usage: "pause after `N` nodes", DefaultText: "never"},
+		&cli.StringFlag{Name: "settle", Usage: "`DURATION` for which a node must stay ready before the next node", Value: "10s"},
+		&cli.StringFlag{Name: "stall", Usage: "pause after this `DURATION` without progress", Value: "60s"},
+		&cli.Uint64Flag{Name: "max-refusals", Usage: "pause if more than `N` requests were refused"},
+		&cli.BoolFlag{Name: "allow-unavailable", Usage: "also restart nodes that hold the only replica of a table"},
+		&cli.StringFlag{Name: "upgrade-to", Usage: "`VERSION` that every node must run afterwards; nodes that already run it are skipped"},
+		binaryFlag(),
+		&cli.StringFlag{Name: "driver", Usage: "restart `METHOD`: inplace (the node itself), exec (a command), kubernetes (its StatefulSet) or manual (you)", Value: roll.DriverInPlace},
+		&cli.StringFlag{Name: "command", Usage: "shell `COMMAND` that restarts a node, with {node}, {host}, {label} and {address}; or the preset systemd-ssh or fly-machines", DefaultText: "none"},
+		&cli.StringFlag{Name: "hook-before", Usage: "shell `COMMAND` to run before each node, with TIDAL_NODE and TIDAL_ROLL set; a failure pauses the roll"},
+		&cli.StringFlag{Name: "hook-after", Usage: "shell `COMMAND` to run after each node"},
+	}
+}
+
+func binaryFlag() cli.Flag {
+	return &cli.StringFlag{Name: "binary", Usage: "`FILE` of the new binary; uploaded and checked on every node before the first restart"}
+}
+
+// refusePlanFlags refuses planFlags together with --plan, which has its own values for them.
+func refusePlanFlags(c *cli.Context) error {
+	if c.String("plan") == "" {
+		return nil
+	}
+	for _, name := range shell.FlagNames(planFlags()) {
+		if c.IsSet(name) {
+			return shell.WithHint(shell.Usagef("%s: --%s and --plan: a plan holds the flags that it was made with", c.Command.HelpName, name),
+				"make another plan: tidal roll plan --out FILE")
+		}
+	}
+	return nil
+}
+
+// flagOr returns the value of a flag that is set, else the file's value, else the flag's default.
+func flagOr[T comparable](c *cli.Context, name string, flag func(string) T, file T) T {
+	var unset T
+	if !c.IsSet(name) && file != unset {
+		return file
+	}
+	return flag(name)
+}
+
+// optionsOf merges the flags with the file's defaults, and validates the result.
+func optionsOf(c *cli.Context, file shell.RollDefaults) (roll.Options, error) {
+	if c.IsSet("driver") && c.String("driver") != file.Driver {
+		file.Command = "" // it belongs to another driver
+	}
+	o := roll.Options{
+		Only: c.StringSlice("only"), Skip: c.StringSlice("skip"), Version: c.String("upgrade-to"),
+		MaxUnavailable:   flagOr(c, "max-unavailable", c.Int, file.MaxUnavailable),
+		ByZone:           flagOr(c, "by-zone", c.Bool, file.ByZone),
+		PauseAfter:       flagOr(c, "pause-after", c.Int, file.PauseAfter),
+		MaxRefusals:      flagOr(c, "max-refusals", c.Uint64, file.MaxRefusals),
+		AllowUnavailable: flagOr(c, "allow-unavailable", c.Bool, file.AllowUnavailable),
+		Driver:           flagOr(c, "driver", c.String, file.Driver),
+		Command:          roll.Preset(flagOr(c, "command", c.String, file.Command)),
+		HookBefore:       flagOr(c, "hook-before", c.String, file.HookBefore),
+		HookAfter:        flagOr(c, "hook-after", c.String, file.HookAfter),
+	}
+	for _, d := range []struct {
+		flag, file string
+		to         *time.Duration
+	}{{"settle", file.Settle, &o.Settle}, {"stall", file.Stall, &o.Stall}} {
+		text := flagOr(c, d.flag, c.String, d.file)
+		var err error
+		*d.to, err = time.ParseDuration(text)
+		if err != nil || *d.to < 0 || d.flag == "stall" && *d.to < time.Second {
+			return o, shell.WithHint(shell.Usagef("%s: --%s is %q", c.Command.HelpName, d.flag, text), "use a duration such as 30s or 10m; --stall is at least 1s")
+		}
+	}
+	switch o.Driver {
+	case roll.DriverInPlace, roll.DriverExec, roll.DriverKubernetes, roll.DriverManual:
+	default:
+		return o, shell.WithHint(shell.Usagef("%s: unknown driver %q", c.Command.HelpName, o.Driver), "use inplace, exec, kubernetes or manual")
+	}
+	if (o.Driver == roll.DriverExec) != (o.Command != "") {
+		return o, shell.WithHint(shell.Usagef("%s: --driver exec and --command go together", c.Command.HelpName), "as in --driver exec --command systemd-ssh")
+	}
+	if o.MaxUnavailable < 1 || o.PauseAfter < 0 {
+		return o, shell.Usagef("%s: --max-unavailable is %d and --pause-after %d: want at least 1 and 0", c.Command.HelpName, o.MaxUnavailable, o.PauseAfter)
+	}
+	if c.IsSet("by-zone") && o.ByZone && o.MaxUnavailable < 2 { // in the file, by_zone is a default for larger batches
+		return o, shell.WithHint(shell.Usagef("%s: --by-zone needs a --max-unavailable of 2 or more", c.Command.HelpName), "set the number of nodes per batch, as in --by-zone --max-unavailable 2")
+	}
+	return o, nil
+}

@@ -1,0 +1,142 @@
+package profile_test
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"tidal/cmd/tidal/internal/commands/roll/profile"
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/roll"
+	"tidal/roll/generic"
+)
+
+// planned renders a cluster of three nodes, and returns its context and its commands for the first.
+func planned(t *testing.T, c profile.Cluster) (shell.ClusterContext, map[string]string) {
+	t.Helper()
+	c.Name, c.Nodes = "db", []profile.Node{{ID: "db-0", Host: "h0"}, {ID: "db-1", Host: "h1", Port: "7"}, {ID: "db-2", Host: "10.0.0.2"}}
+	text, err := profile.Render(c)
+	if err != nil {
+		t.Fatal(err)
+	}
+	file, err := shell.ParseContexts([]byte(text))
+	if err != nil {
+		t.Fatalf("%v\n%s", err, text)
+	}
+	context := file.Clusters["db"]
+	conf, err := generic.Read("db", &context.Settings)
+	if err != nil {
+		t.Fatalf("%v\n%s", err, text)
+	}
+	p := &roll.Plan{Nodes: []roll.Planned{{Node: "db-0"}}}
+	conf.Describe(p)
+	commands := map[string]string{"canary": p.Canary}
+	for _, command := range p.Commands {
+		commands[command.What] = command.Command
+	}
+	return context, commands
+}
+
+func TestEachProfileIsValidWithEachRestartAndTLS(t *testing.T) {
+	t.Parallel()
+	for _, name := range profile.Names() {
+		for _, c := range []profile.Cluster{{}, {StatefulSet: "db", Namespace: "n", CA: "/ca"}, {Command: "true", CA: "/ca", Cert: "/cert", Key: "/key"}} {
+			c.Profile = name
+			_, commands := planned(t, c)
+			if commands["safe"] == "" || commands["leader"] == "" || commands["version"] == "" || !strings.Contains(commands["canary"], "10.0.0.2") {
+				t.Errorf("%+v: %q", c, commands)
+			}
+			for what, command := range commands {
+				if script, ok := strings.CutPrefix(command, "/bin/sh -c "); ok {
+					script, _, _ = strings.Cut(script, "  finds ")
+					if out, err := exec.CommandContext(t.Context(), "/bin/sh", "-c", "/bin/sh -n -c "+script).CombinedOutput(); err != nil {
+						t.Errorf("%+v: %s: %s", c, what, out)
+					}
+				}
+			}
+		}
+	}
+}
+
+func TestRestartMethodsRunTheirExactCommands(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	for _, name := range []string{"ssh", "kubectl"} {
+		// A link, since a script that was just written may be busy in a forked child.
+		echo, err := exec.LookPath("echo")
+		if err != nil || os.Symlink(echo, filepath.Join(dir, name)) != nil {
+			t.Fatal("cannot link to echo: ", err)
+		}
+	}
+	const ssh = "-o BatchMode=yes -o ConnectTimeout=10 -- h0 sudo -n systemctl "
+	for _, tc := range []struct {
+		cluster    profile.Cluster
+		what, want string
+	}{
+		{profile.Cluster{Profile: "etcd"}, "restart", ssh + "restart etcd"},
+		{profile.Cluster{Profile: "valkey", Unit: "valkey@{node}"}, "restart", ssh + "restart valkey@db-0"},
+		{profile.Cluster{Profile: "nats"}, "restart", ssh + "start nats-server"},
+		{profile.Cluster{Profile: "patroni", StatefulSet: "db", Namespace: "n", KubeContext: "k"}, "restart", "--context=k --namespace=n delete pod db-0"},
+		{profile.Cluster{Profile: "etcd", Command: `ssh {host} "a  b" '\"' #'''`}, "restart", `h0 a  b \"`},
+	} {
+		_, commands := planned(t, tc.cluster)
+		cmd := exec.CommandContext(t.Context(), "/bin/sh", "-c", commands[tc.what])
+		cmd.Env = []string{"PATH=" + dir + ":" + os.Getenv("PATH")}
+		if out, err := cmd.CombinedOutput(); err != nil || string(out) != tc.want+"\n" {
+			t.Errorf("%s runs %q, want %q: %v", commands[tc.what], out, tc.want, err)
+		}
+	}
+}
+
+func TestPathsStayTextAndStayOutOfCommands(t *testing.T) {
+	t.Parallel()
+	const path = "/my \"certs\"\\'''$(touch x) {node}\n\t\x7f\u202e é\nrestart = 1"
+	for _, name := range profile.Names() {
+		context, commands := planned(t, profile.Cluster{Profile: name, CA: path, Cert: path, Key: path})
+		if !slices.Equal([]string{context.CA, context.Cert, context.Key}, []string{path, path, path}) {
+			t.Errorf("%s: the path became %q", name, context.CA)
+		}
+		for what, command := range commands {
+			if strings.Contains(command, "touch") {
+				t.Errorf("%s: %s is %s", name, what, command)
+			}
+		}
+	}
+}
+
+func TestNodesThatWouldStopTogetherOrCannotServeAreRefused(t *testing.T) {
+	t.Parallel()
+	shared := []profile.Node{{ID: "a", Host: "h", Port: "1"}, {ID: "b", Host: "H", Port: "2"}, {ID: "c", Host: "i"}}
+	for want, c := range map[string]profile.Cluster{
+		"its own unit":           {Profile: "valkey", Nodes: shared},
+		"nats has several ports": {Profile: "nats", Nodes: shared, Command: "true"},
+		"at least 3 nodes":       {Profile: "etcd", Nodes: shared[1:]},
+	} {
+		c.Name = "db"
+		if _, err := profile.Render(c); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%v, want %s", err, want)
+		}
+	}
+}
+
+// It is not parallel, since a script that was just written may be busy in a forked child.
+func TestPatroniIsUnsafeWhileAReplicaIsOnAnotherTimeline(t *testing.T) {
+	dir := t.TempDir()
+	if err := os.WriteFile(filepath.Join(dir, "curl"), []byte("#!/bin/sh\necho \"$ANSWER\"\n"), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	_, commands := planned(t, profile.Cluster{Profile: "patroni"})
+	for timeline, want := range map[string]string{"12": "", "1": "the members are on different timelines\n"} {
+		cmd := exec.CommandContext(t.Context(), "/bin/sh", "-c", commands["safe"])
+		cmd.Env = []string{
+			"PATH=" + dir + ":" + os.Getenv("PATH"),
+			`ANSWER={"members": [{"state": "running", "timeline": 12}, {"state": "running", "timeline": ` + timeline + `, "lag": 0}]}`,
+		}
+		if out, err := cmd.CombinedOutput(); string(out) != want || (err == nil) != (want == "") {
+			t.Errorf("a replica on timeline %s: %q, want %q: %v", timeline, out, want, err)
+		}
+	}
+}

@@ -1,0 +1,342 @@
+package roll
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/api"
+	"tidal/roll"
+)
+
+const (
+	watchInterval    = 500 * time.Millisecond // for polling in `tidal roll watch`
+	silenceThreshold = 5 * time.Second        // shorter silence of an operator is not shown; heartbeats come every 2 s
+)
+
+// display prints a line for each event of a roll. On a terminal, the line of a wait is overwritten.
+type display struct {
+	*session
+
+	terminal bool
+	mu       struct {
+		sync.Mutex      // drivers print from other goroutines
+		line       bool // the last line is to be overwritten
+	}
+}
+
+func (s *display) event(e roll.Event) {
+	if s.format == shell.FormatJSON {
+		b, err := json.Marshal(e)
+		if err == nil {
+			_, _ = s.app.Stdout.Write(append(b, '\n')) // hangupWatcher handles failures
+		}
+		return
+	}
+	text := e.Time.Local().Format(time.TimeOnly) + "  "
+	switch {
+	case e.Event == "state":
+		text += fmt.Sprintf("%-10s %-12s %s", e.Node, e.State, e.Note)
+	case e.Node != "":
+		text += fmt.Sprintf("%-10s %s", e.Node, e.Note)
+	default:
+		text += e.Note
+	}
+	text = strings.TrimRight(text, " ")
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.clearLocked()
+	if s.terminal && e.Event == "wait" {
+		s.mu.line = true
+		_, _ = fmt.Fprint(s.app.Stderr, text) // hangupWatcher handles failures
+		return
+	}
+	s.app.Notef("%s", text)
+}
+
+// message prints a line between the events.
+func (s *display) message(text string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.clearLocked()
+	s.app.Notef("%s", text)
+}
+
+// clear erases the line of a wait.
+func (s *display) clear() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.clearLocked()
+}
+
+func (s *display) clearLocked() {
+	if s.mu.line {
+		_, _ = fmt.Fprint(s.app.Stderr, "\r\x1b[K") // hangupWatcher handles failures
+		s.mu.line = false
+	}
+}
+
+// notBegun returns err for a roll that did not start. With -o json it prints a report first.
+func (w *session) notBegun(err error) error {
+	if w.format != shell.FormatJSON {
+		return err
+	}
+	r := roll.Report{Event: "report", Status: "not-begun", Nodes: []roll.NodeReport{}}
+	if err != nil {
+		r.Why = err.Error()
+	}
+	return errors.Join(w.writeLine(r), err)
+}
+
+func (w *session) writeLine(v any) error {
+	b, err := json.Marshal(v)
+	if err != nil {
+		return err
+	}
+	_, err = w.app.Stdout.Write(append(b, '\n'))
+	return err
+}
+
+func (w *session) printReport(r *roll.Report) error {
+	if w.format == shell.FormatJSON {
+		return w.writeLine(r)
+	}
+	return w.cluster.printReport(r)
+}
+
+func (w *session) printRolls(list []api.Roll) error {
+	if w.format == shell.FormatJSON {
+		for i := range list {
+			if err := reconcileReport(&list[i]); err != nil {
+				return err
+			}
+		}
+		return w.app.WriteJSON(api.RollList{Rolls: list})
+	}
+	rows := make([][]string, 0, len(list))
+	for _, r := range list {
+		status := string(r.Status)
+		if r.Ask != "" {
+			status += ", asked to " + r.Ask
+		}
+		if silent, gone := r.Alone(); gone && w.seesProcess() {
+			status += ", operator gone"
+		} else if silent >= silenceThreshold {
+			status += ", operator silent for " + silent.Round(time.Second).String()
+		}
+		rows = append(rows, []string{
+			strconv.FormatUint(r.ID, 10), status, r.By, strconv.FormatUint(r.Epoch, 10),
+			r.Began.Local().Format(time.DateTime), r.Changed.Local().Format(time.DateTime), purposeOf(&r).String(), shell.OrDash(r.Why),
+		})
+	}
+	return w.app.WriteTable([]string{"ROLL", "STATUS", "BY", "EPOCH", "BEGAN", "CHANGED", "WHAT", "WHY"}, rows)
+}
+
+// reconcileReport replaces the stored report with that of roll.ReportOf, so that a resumed
+// roll does not show the report of its last pause.
+func reconcileReport(r *api.Roll) error {
+	report, err := roll.ReportOf(r)
+	if err != nil {
+		return err
+	}
+	if r.Report = nil; report != nil {
+		r.Report, err = json.Marshal(report)
+	}
+	return err
+}
+
+func (a *app) history(c *cli.Context) error {
+	w, err := a.openSession(c)
+	if err != nil {
+		return err
+	}
+	defer w.journal.Close()
+	list, err := w.journal.Rolls(c.Context)
+	if err != nil {
+		return fmt.Errorf("list the rolls: %w", err)
+	}
+	return w.printHistory(c.Context, list)
+}
+
+func (a *app) status(c *cli.Context) error {
+	w, err := a.openSession(c)
+	if err != nil {
+		return err
+	}
+	defer w.journal.Close()
+	return w.show(c.Context, 0)
+}
+
+func (a *app) show(c *cli.Context) error {
+	w, err := a.openSession(c, "[ID]")
+	if err != nil {
+		return err
+	}
+	defer w.journal.Close()
+	id := uint64(0)
+	if text := c.Args().First(); text != "" {
+		if id, err = strconv.ParseUint(text, 10, 64); err != nil || id == 0 {
+			return shell.WithHint(shell.Usagef("roll show: %q is not a roll id", text), "`tidal roll history` lists them")
+		}
+	}
+	return w.show(c.Context, id)
+}
+
+// show prints a roll.
+func (w *session) show(ctx context.Context, id uint64) error {
+	r, err := w.journal.Roll(ctx, id)
+	if err != nil {
+		return rollNotFound(id, fmt.Errorf("read the roll: %w", err))
+	}
+	if w.format == shell.FormatJSON {
+		if err = reconcileReport(&r); err != nil {
+			return err
+		}
+		return w.app.WriteJSON(r)
+	}
+	if err = w.printRolls([]api.Roll{r}); err != nil {
+		return err
+	}
+	if _, alone := r.Alone(); alone {
+		w.app.Notef("%s", w.operatorGoneText(&r))
+	}
+	p, err := planOf(&r)
+	if err != nil {
+		return err
+	}
+	if _, err = io.WriteString(w.app.Stdout, "\n"); err != nil {
+		return err
+	}
+	if err = w.app.WriteTable([]string{"NODE", "STATE", "SINCE", "NOTE"}, journalRows(&r, p)); err != nil {
+		return err
+	}
+	report, err := roll.ReportOf(&r)
+	if report == nil {
+		return err
+	}
+	if _, err = io.WriteString(w.app.Stdout, "\n"); err != nil {
+		return err
+	}
+	return w.printReport(report)
+}
+
+// rollNotFound adds a hint to the error for an unknown roll id.
+func rollNotFound(id uint64, err error) error {
+	if id != 0 && api.CodeOf(err) == api.CodeRollNotFound {
+		return shell.WithHint(err, "`tidal roll history` lists the last rolls")
+	}
+	return err
+}
+
+func journalRows(r *api.Roll, p *roll.Plan) [][]string {
+	var rows [][]string
+	for _, n := range p.Nodes {
+		row := []string{n.Node, "waits", "-", "-"}
+		if n.Skip != "" {
+			row[1], row[3] = "skipped", n.Skip
+		}
+		for _, x := range r.Nodes {
+			if x.Node == n.Node && len(x.Steps) > 0 {
+				row = []string{n.Node, x.State, x.Steps[len(x.Steps)-1].At.Local().Format(time.TimeOnly), shell.OrDash(x.Note)}
+			}
+		}
+		rows = append(rows, row)
+	}
+	return rows
+}
+
+func (a *app) watch(c *cli.Context) error {
+	w, err := a.openSession(c)
+	if err != nil {
+		return err
+	}
+	defer w.journal.Close()
+	r, err := w.journal.Roll(c.Context, 0)
+	if err != nil {
+		return fmt.Errorf("read the roll: %w", err)
+	}
+	shown := &display{session: w}
+	seen, wasAlone, blind := map[string]api.RollStep{}, false, false
+	tick := time.NewTicker(watchInterval)
+	defer tick.Stop()
+	ctx := c.Context
+	for {
+		for _, e := range newSteps(&r, seen) {
+			shown.event(e)
+		}
+		if r.Status != api.RollRunning {
+			return w.ended(&r)
+		}
+		wasAlone = w.noteOperator(&r, wasAlone)
+		select {
+		case <-tick.C:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+		now, err := w.journal.Roll(ctx, r.ID)
+		switch {
+		case err == nil:
+			r = now
+			if blind {
+				a.Notef("the roll's journal is reachable again")
+			}
+		case api.CodeOf(err) == api.CodeRollNotFound:
+			return rollNotFound(r.ID, fmt.Errorf("read the roll: %w", err))
+		case ctx.Err() == nil && !blind:
+			a.Notef("the roll's journal is unreachable; still trying: %v", err)
+		}
+		blind = err != nil
+	}
+}
+
+// newSteps returns the unseen steps of a roll in order, and updates last, the last seen step
+// of each node. Indexes would not work, since the journal drops old steps.
+func newSteps(r *api.Roll, last map[string]api.RollStep) []roll.Event {
+	var out []roll.Event
+	for _, n := range r.Nodes {
+		fresh := n.Steps
+		if seen, ok := last[n.Node]; ok {
+			for i, s := range slices.Backward(n.Steps) {
+				if s.State == seen.State && s.At.Equal(seen.At) {
+					fresh = n.Steps[i+1:]
+					break
+				}
+			}
+		}
+		for _, s := range fresh {
+			out = append(out, roll.Event{Event: "state", Roll: r.ID, Time: s.At, Node: n.Node, State: roll.State(s.State)})
+			last[n.Node] = s
+		}
+	}
+	slices.SortStableFunc(out, func(a, b roll.Event) int { return a.Time.Compare(b.Time) })
+	return out
+}
+
+// ended prints the report of a watched roll, and returns the error for its status.
+func (w *session) ended(r *api.Roll) error {
+	report, err := roll.ReportOf(r)
+	if report != nil {
+		err = w.printReport(report)
+	}
+	if err != nil {
+		return err
+	}
+	switch r.Status {
+	case api.RollPaused:
+		return rollError(r.ID, &roll.TroubleError{Why: r.Why, Hint: "continue with `tidal roll resume`, or end the roll with `tidal roll abort`"})
+	case api.RollAborted:
+		return shell.WithCode(shell.ExitAborted, fmt.Errorf("roll %d was aborted: %s", r.ID, r.Why))
+	case api.RollRunning, api.RollDone:
+	}
+	return nil
+}

@@ -1,0 +1,101 @@
+package roll
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strconv"
+	"strings"
+
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/roll"
+)
+
+// printPlan prints the commands first: they are long, and the steps and checks belong next to the
+// confirmation.
+func (w *session) printPlan(p *roll.Plan) error {
+	if rows := commandRows(p); len(rows) > 0 {
+		if err := w.printSection([]string{"NODE", "WHAT", "COMMAND"}, rows); err != nil {
+			return err
+		}
+	}
+	if err := w.printSection(stepRows(p)); err != nil {
+		return err
+	}
+	var rows [][]string
+	for _, c := range p.Checks {
+		rows = append(rows, []string{c.Name, string(c.Level), c.Detail})
+	}
+	return w.app.WriteTable([]string{"CHECK", "LEVEL", "DETAIL"}, rows)
+}
+
+// printSection prints a table and an empty line.
+func (w *session) printSection(headings []string, rows [][]string) error {
+	tableErr := w.app.WriteTable(headings, rows)
+	_, err := io.WriteString(w.app.Stdout, "\n")
+	return errors.Join(tableErr, err)
+}
+
+// stepRows returns the table of a plan's nodes. Nodes that stop together have the same number.
+func stepRows(p *roll.Plan) (headings []string, rows [][]string) {
+	method := map[string]string{
+		roll.DriverInPlace: "restart in place", roll.DriverExec: "restart by command", roll.DriverManual: "you restart it",
+		roll.DriverKubernetes: "replace its pod",
+		roll.KindGeneric:      "restart by commands",
+	}[p.Options.Driver]
+	headings = []string{"NODE", "STEP", "READY", "ROLE", "TABLES", "ZONE", "VERSION", "INCARNATION"}
+	if p.Kind == roll.KindGeneric {
+		headings[4] = "GROUP"
+	}
+	for _, n := range p.Nodes {
+		step := fmt.Sprintf("%d. %s", n.Set, method)
+		if n.Skip != "" {
+			step = "skip: " + n.Skip
+		} else if others := p.StopsWith(n.Node); len(others) > 0 {
+			step += ", together with " + strings.Join(others, ", ")
+		}
+		ready, holds := "no", strconv.Itoa(n.Owned)
+		if n.Ready {
+			ready = "yes"
+		}
+		if p.Kind == roll.KindGeneric {
+			holds = shell.OrDash(n.Group)
+		}
+		rows = append(rows, []string{n.Node, step, ready, shell.OrDash(n.Role), holds, shell.OrDash(n.Zone), shell.OrDash(n.Version), shell.OrDash(n.Incarnation)})
+	}
+	return headings, rows
+}
+
+// commandRows returns a row for each line of the plan's commands.
+func commandRows(p *roll.Plan) [][]string {
+	all := p.Commands
+	if p.Canary != "" {
+		all = append(slices.Clip(all), roll.PlannedCommand{Node: "-", What: "canary", Command: p.Canary})
+	}
+	var rows [][]string
+	for _, c := range all {
+		for _, line := range commandLines(c.Command) {
+			rows = append(rows, []string{c.Node, c.What, line})
+			c.Node, c.What = "", ""
+		}
+	}
+	return rows
+}
+
+// commandLines splits a command into lines. A shell script of several lines is shown as it was
+// written, without the quoting for `/bin/sh -c`.
+func commandLines(command string) []string {
+	if !strings.Contains(command, "\n") {
+		return []string{command}
+	}
+	if quoted, ok := strings.CutPrefix(command, "/bin/sh -c '"); ok {
+		const inner = `'\''`
+		// The first quote that does not stand for an inner one ends the script.
+		if end := strings.IndexByte(strings.ReplaceAll(quoted, inner, "    "), '\''); end >= 0 {
+			command = strings.TrimRight(strings.ReplaceAll(quoted[:end], inner, "'"), "\r\n") + "\n" + strings.TrimSpace(quoted[end+1:])
+		}
+	}
+	command = strings.NewReplacer("\r\n", "\n", "\t", "    ").Replace(command)
+	return strings.Split(strings.Trim(command, "\n"), "\n")
+}

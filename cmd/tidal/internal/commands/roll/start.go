@@ -1,0 +1,254 @@
+package roll
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/api"
+	"tidal/node/limited"
+	"tidal/roll"
+)
+
+// options returns the options of a new plan, and the binary to upload or nil.
+func (w *session) options(c *cli.Context) (roll.Options, *roll.Binary, error) {
+	o, err := optionsOf(c, w.defaults)
+	if err != nil {
+		return o, nil, err
+	}
+	if o, err = w.cluster.fitOptions(c, o); err != nil {
+		return o, nil, err
+	}
+	b, err := readBinary(c, &o)
+	return o, b, err
+}
+
+func (a *app) plan(c *cli.Context) error {
+	w, err := a.openSession(c)
+	if err != nil {
+		return err
+	}
+	defer w.journal.Close()
+	o, b, err := w.options(c)
+	if err != nil {
+		return err
+	}
+	p, err := w.plan(c.Context, o, b)
+	if err != nil {
+		return err
+	}
+	if out := c.String("out"); out != "" {
+		var text []byte
+		if text, err = json.MarshalIndent(p, "", "  "); err != nil {
+			return err
+		}
+		if err = shell.ReplaceFile(out, append(text, '\n')); err != nil {
+			return shell.WithCode(shell.ExitConfig, fmt.Errorf("write the plan: %w", err))
+		}
+	}
+	if w.format == shell.FormatJSON {
+		err = a.WriteJSON(p)
+	} else {
+		err = w.printPlan(p)
+	}
+	if err != nil {
+		return err
+	}
+	return blocked(p)
+}
+
+// plan makes a plan from a fresh view. b is the binary to upload, or nil.
+func (w *session) plan(ctx context.Context, o roll.Options, b *roll.Binary) (*roll.Plan, error) {
+	v, err := w.cluster.View(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("get the state of the cluster: %w", err)
+	}
+	return w.cluster.plan(ctx, v, o, b)
+}
+
+// blocked returns an error if a check blocks the plan.
+func blocked(p *roll.Plan) error {
+	all := roll.Blocked(p.Checks)
+	if len(all) == 0 {
+		return nil
+	}
+	first := all[0]
+	return shell.WithHint(shell.WithCode(shell.ExitRefused, fmt.Errorf("check %s blocks the roll: %s", first.Name, first.Detail)), first.Hint)
+}
+
+func (a *app) start(c *cli.Context) error {
+	if err := refusePlanFlags(c); err != nil {
+		return err
+	}
+	w, err := a.openSession(c)
+	if err != nil {
+		return err
+	}
+	defer w.journal.Close()
+	o, b, err := w.options(c)
+	if err != nil {
+		return err
+	}
+	return w.start(c, b, func() (*roll.Plan, error) { return w.choosePlan(c, o, b) })
+}
+
+// start makes and prints a plan, asks for confirmation, stages the binary and runs the roll.
+func (w *session) start(c *cli.Context, b *roll.Binary, plan func() (*roll.Plan, error)) error {
+	w.announce()
+	// Report an open roll first: it may be the cause of a blocking check.
+	if last, lastErr := w.journal.Roll(c.Context, 0); lastErr == nil && last.Status.Open() {
+		return w.notBegun(lockError(&api.Error{
+			Code: api.CodeRollLocked, Message: fmt.Sprintf("roll %d of %s is %s, and only one roll goes on at a time%s", last.ID, last.By, last.Status, w.holderNote(&last)),
+		}))
+	}
+	p, err := plan()
+	if err != nil {
+		return w.notBegun(err)
+	}
+	if w.format != shell.FormatJSON {
+		if err = w.printPlan(p); err != nil {
+			return err
+		}
+	}
+	if err = blocked(p); err != nil {
+		return w.notBegun(err)
+	}
+	if len(p.Rolled()) == 0 {
+		w.app.Notef("there is nothing to roll")
+		return w.notBegun(nil)
+	}
+	if err = w.app.Confirm(c, fmt.Sprintf("%d of %s of cluster %s will be restarted, at most %d at a time.",
+		len(p.Rolled()), shell.Quantity(len(p.Nodes), "node"), p.Cluster, max(p.Options.MaxUnavailable, 1)), p.Cluster); err != nil {
+		return w.notBegun(err)
+	}
+	if err = w.cluster.stage(c.Context, p, b); err != nil {
+		return w.notBegun(err)
+	}
+	data, err := json.Marshal(p)
+	if err != nil {
+		return err
+	}
+	r, err := w.journal.ChangeRoll(c.Context, api.RollStart, 0, api.RollChange{By: w.operator, Data: data})
+	if err != nil {
+		return w.notBegun(lockError(fmt.Errorf("begin the roll: %w", err)))
+	}
+	return w.run(c.Context, r, p)
+}
+
+// choosePlan returns the plan of --plan, unless the cluster has changed since. Without the
+// flag it makes a new plan.
+func (w *session) choosePlan(c *cli.Context, o roll.Options, b *roll.Binary) (*roll.Plan, error) {
+	path := c.String("plan")
+	if path == "" {
+		return w.plan(c.Context, o, b)
+	}
+	text, err := shell.Interruptible(c.Context, func() ([]byte, error) {
+		text, err := limited.ReadFile(path, maxPlan)
+		return text, shell.WithCode(shell.ExitConfig, err)
+	})
+	if err != nil {
+		return nil, fmt.Errorf("read the plan: %w", err)
+	}
+	saved, err := parsePlan(text)
+	if err != nil {
+		return nil, shell.WithHint(shell.WithCode(shell.ExitConfig, fmt.Errorf("%s is not a plan: %w", path, err)), "tidal roll plan --out FILE writes one")
+	}
+	v, err := w.cluster.View(c.Context)
+	if err != nil {
+		return nil, fmt.Errorf("get the state of the cluster: %w", err)
+	}
+	if changes := saved.Changes(v); len(changes) > 0 {
+		return nil, shell.WithHint(shell.WithCode(shell.ExitRefused, fmt.Errorf("the cluster has changed since the plan was made: %s", shell.FirstFew(changes))),
+			"make a new plan: tidal roll plan --out "+path)
+	}
+	p, err := w.cluster.plan(c.Context, v, saved.Options, nil) // repeats the checks
+	if err != nil {
+		return nil, err
+	}
+	return p, checkSets(saved, p, path)
+}
+
+// checkSets refuses a repeated plan that stops nodes together which the saved plan keeps apart.
+func checkSets(saved, now *roll.Plan, path string) error {
+	for _, id := range now.Rolled() {
+		for _, other := range now.StopsWith(id) {
+			if !slices.Contains(saved.StopsWith(id), other) {
+				return shell.WithHint(shell.WithCode(shell.ExitRefused, fmt.Errorf("the cluster has changed since the plan was made: %s and %s would stop together", id, other)),
+					"make a new plan: tidal roll plan --out "+path)
+			}
+		}
+	}
+	return nil
+}
+
+// run executes a roll, and prints its events and its report.
+func (w *session) run(ctx context.Context, r api.Roll, p *roll.Plan) error {
+	terminal := shell.IsTerminal(w.app.Stderr)
+	gone := &hangupWatcher{}
+	w.app = gone.watch(w.app)
+	defer gone.end()
+	shown := &display{session: w, terminal: terminal}
+	w.app.Notef("roll %d, epoch %d, by %s", r.ID, r.Epoch, r.By)
+	runner := w.runner(r, p, shown.message)
+	runner.Say, runner.Stop, runner.Unheard = shown.event, ctx.Done(), gone.gone
+	report, err := runner.Run(context.WithoutCancel(ctx)) // a signal pauses the roll through Stop
+	shown.clear()
+	var printErr error
+	if report != nil {
+		printErr = w.printReport(report)
+	}
+	if err != nil {
+		return rollError(r.ID, err) // also covers a failed output, which pauses the roll
+	}
+	if advice := w.cluster.nextStep(ctx, p); advice != "" {
+		w.app.Notef("%s", advice)
+	}
+	return printErr
+}
+
+// runner returns the runner of a roll. The caller sets Say and Stop.
+func (w *session) runner(r api.Roll, p *roll.Plan, tell func(string)) *roll.Runner {
+	out := &roll.Runner{
+		Cluster: w.cluster, Journal: w.journal, Plan: p, Roll: r, By: r.By,
+		Before: hook(p.Options.HookBefore, p.Options.Limit(), r.ID), After: hook(p.Options.HookAfter, p.Options.Limit(), r.ID),
+	}
+	w.cluster.prepare(out, tell)
+	return out
+}
+
+// rollError attaches the exit code and hint to the error of a run.
+func rollError(id uint64, err error) error {
+	trouble, paused := errors.AsType[*roll.TroubleError](err)
+	untold, isUntold := errors.AsType[*roll.UntoldError](err)
+	switch {
+	case err == nil:
+		return nil
+	case paused:
+		return shell.WithHint(shell.WithCode(shell.ExitPaused, fmt.Errorf("roll %d is paused: %w", id, err)), trouble.Hint)
+	case isUntold && errors.Is(err, roll.ErrAborted):
+		return shell.WithHint(shell.WithCode(shell.ExitAborted, fmt.Errorf("roll %d: %w", id, err)), untold.Hint)
+	case isUntold:
+		return shell.WithHint(fmt.Errorf("roll %d is done: %w", id, err), untold.Hint)
+	case errors.Is(err, roll.ErrAborted):
+		return shell.WithCode(shell.ExitAborted, fmt.Errorf("roll %d: %w", id, err))
+	case errors.Is(err, roll.ErrTaken):
+		return shell.WithHint(shell.WithCode(shell.ExitLocked, fmt.Errorf("roll %d: %w: this command stops here, and has done nothing since", id, err)), "tidal roll status")
+	}
+	return fmt.Errorf("roll %d: %w", id, err)
+}
+
+// hook returns a function that runs a hook for a node, or nil for an empty command.
+func hook(command string, limit time.Duration, id uint64) func(context.Context, string) error {
+	if command == "" {
+		return nil
+	}
+	return func(ctx context.Context, node string) error {
+		return roll.Shell(ctx, limit, command, "TIDAL_NODE="+node, fmt.Sprintf("TIDAL_ROLL=%d", id))
+	}
+}

@@ -1,0 +1,182 @@
+package roll
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/api"
+	"tidal/roll"
+	"tidal/roll/kube"
+)
+
+// tidalCluster is the rolledCluster of tidal nodes.
+type tidalCluster struct {
+	*roll.Tidal
+
+	app *app
+}
+
+func (tidalCluster) fitOptions(_ *cli.Context, o roll.Options) (roll.Options, error) { return o, nil }
+
+func (t tidalCluster) binaries(*cli.Context) (*roll.Tidal, error) { return t.Tidal, nil }
+
+// checkResume accepts every plan: no other cluster writes to this journal.
+func (tidalCluster) checkResume(uint64, *roll.Plan) error { return nil }
+
+// checkAborted leaves nodes that are down to `tidal status`.
+func (tidalCluster) checkAborted(context.Context, *api.Roll) error { return nil }
+
+func (t tidalCluster) plan(ctx context.Context, v *roll.View, o roll.Options, b *roll.Binary) (*roll.Plan, error) {
+	var checks []func(p *roll.Plan) roll.Check
+	if o.Binary != "" || o.Version != "" {
+		all, problems := t.Ask(ctx, v)
+		checks = append(checks, func(p *roll.Plan) roll.Check { return roll.CheckBinary(p, b, all, problems) })
+	}
+	if o.Driver == roll.DriverExec {
+		d := &roll.Exec{Command: o.Command, Cluster: t.Tidal, Limit: o.Limit()}
+		checks = append(checks, func(p *roll.Plan) roll.Check { return d.CheckKillTime(ctx, p.Pick(v)) })
+	}
+	if o.Driver == roll.DriverKubernetes {
+		checks = append(checks, func(p *roll.Plan) roll.Check { return kube.NewDriver(t.Tidal, t.app.Env).CheckPods(ctx, p.Pick(v)) })
+	}
+	p, err := roll.NewPlan(v, o)
+	if err != nil {
+		return nil, shell.WithCode(shell.ExitUsage, err)
+	}
+	for _, check := range checks {
+		p.Checks = append(p.Checks, check(p))
+	}
+	return p, nil
+}
+
+// stage uploads b to the plan's nodes, has them check it, and stores its version in the plan.
+// For --upgrade-to alone, the nodes check their installed binaries.
+func (t tidalCluster) stage(ctx context.Context, p *roll.Plan, b *roll.Binary) error {
+	if p.Options.Binary == "" {
+		return t.checkInstalled(ctx, p)
+	}
+	version := ""
+	err := t.Stage(ctx, p.Rolled(), p.Options.Binary, b, func(s roll.Staged) {
+		version = s.Version
+		t.app.Notef("node %s: %s", s.Node, stagedText(s))
+	})
+	if err != nil {
+		return shell.WithCode(shell.ExitRefused, fmt.Errorf("no node was stopped: %w", err))
+	}
+	if want := p.Options.Version; want != "" && want != version {
+		return shell.WithCode(shell.ExitRefused, fmt.Errorf("no node was stopped: the binary is %s, but --upgrade-to is %s", version, want))
+	}
+	p.Options.Version = version
+	return nil
+}
+
+func (t tidalCluster) checkInstalled(ctx context.Context, p *roll.Plan) error {
+	if p.Options.Version == "" || p.Options.Driver != roll.DriverInPlace {
+		return nil
+	}
+	err := t.CheckInstalled(ctx, p.Rolled(), p.Options.Version, func(s roll.Staged) {
+		t.app.Notef("node %s: %s", s.Node, stagedText(s))
+	})
+	if err != nil {
+		return shell.WithCode(shell.ExitRefused, fmt.Errorf("no node was stopped: %w", err))
+	}
+	return nil
+}
+
+func stagedText(s roll.Staged) string {
+	switch {
+	case s.Problem != "":
+		return "the installed binary was not checked: " + s.Problem
+	case s.Sent:
+		return s.Version + " was sent, and passed the check"
+	}
+	return s.Version + " is already present, and passed the check"
+}
+
+func (t tidalCluster) prepare(r *roll.Runner, tell func(string)) {
+	o := &r.Plan.Options
+	t.Binary, r.Running = o.Binary, t.Running
+	switch o.Driver {
+	case roll.DriverExec:
+		r.Driver = &roll.Exec{Command: o.Command, Cluster: t.Tidal, Limit: o.Limit()}
+	case roll.DriverKubernetes:
+		r.Driver = kube.NewDriver(t.Tidal, t.app.Env)
+	case roll.DriverManual:
+		r.Driver = &roll.Manual{Tell: tell}
+	default:
+		r.Driver = t.Tidal
+	}
+}
+
+// nextStep explains how to end an upgrade that allows a higher feature level.
+func (t tidalCluster) nextStep(ctx context.Context, p *roll.Plan) string {
+	if p.Options.Binary == "" {
+		return ""
+	}
+	l, err := t.Client.Level(ctx)
+	if err != nil || l.Possible <= l.Level {
+		return ""
+	}
+	return fmt.Sprintf("the cluster uses feature level %d, and every member speaks %d: `tidal cluster finalize` raises the level, `tidal roll rollback` undoes the upgrade", l.Level, l.Possible)
+}
+
+func (tidalCluster) claims() claimRules {
+	return claimRules{
+		expire:        true,
+		undrainFailed: "the claim on node %s was not released, and will expire: %v",
+		afterUnlock:   fmt.Sprintf("its claims expire within %s", api.DefaultClaim),
+	}
+}
+
+func (t tidalCluster) printReport(r *roll.Report) error {
+	rows := make([][]string, 0, len(r.Nodes)+1)
+	line := func(name string, requests, refused uint64, longest float64, shut string, before, during float64) []string {
+		return []string{name, strconv.FormatUint(requests, 10), strconv.FormatUint(refused, 10), ms(longest), shut, p99(before), p99(during)}
+	}
+	for _, n := range r.Nodes {
+		shut := "-"
+		if n.ShutMS > 0 {
+			shut = fmt.Sprintf("%d ms", n.ShutMS)
+		}
+		rows = append(rows, line(n.Node, n.Requests, n.Refused, n.LongestMS, shut, n.P99Before, n.P99During))
+	}
+	rows = append(rows, line("all", r.Requests, r.Refused, r.LongestMS, "", r.P99Before, r.P99During))
+	if err := t.app.WriteTable([]string{"NODE", "REQUESTS", "REFUSED", "LONGEST", "PORT SHUT", "P99 BEFORE", "P99 DURING"}, rows); err != nil {
+		return err
+	}
+	for _, n := range r.Nodes {
+		if n.Unknown != "" {
+			t.app.Notef("node %s: not counted: %s", n.Node, n.Unknown)
+		}
+	}
+	t.app.Notef("roll %d is %s: %s", r.Roll, r.Status, reasonsOf(r))
+	return nil
+}
+
+func reasonsOf(r *roll.Report) string {
+	if r.Refused == 0 {
+		return fmt.Sprintf("0 of %d requests were refused", r.Requests)
+	}
+	var parts []string
+	for code, n := range r.ByReason {
+		parts = append(parts, fmt.Sprintf("%d %s", n, code))
+	}
+	slices.Sort(parts)
+	return fmt.Sprintf("%d of %d requests were refused: %s", r.Refused, r.Requests, strings.Join(parts, ", "))
+}
+
+func ms(v float64) string { return strconv.FormatFloat(v, 'f', 1, 64) + " ms" }
+
+// p99 formats a p99 latency, or "-" if there is none.
+func p99(v float64) string {
+	if v == 0 {
+		return "-"
+	}
+	return ms(v)
+}

@@ -1,0 +1,244 @@
+package roll
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"flag"
+	"fmt"
+	"strings"
+	"sync"
+
+	"github.com/urfave/cli/v2"
+
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/api"
+	"tidal/node/client"
+	"tidal/roll"
+	"tidal/tui"
+)
+
+// TopRoller implements tui.Roller. It rolls as `tidal roll` does without flags, and prints
+// nothing while the screen is open.
+type TopRoller struct {
+	w     *session
+	flags func() (roll.Options, error)
+	mu    struct {
+		sync.Mutex
+		run *topRun // the current or last run
+	}
+}
+
+// topRun is a roll that runs in the background of the screen.
+type topRun struct {
+	id     uint64
+	stop   chan struct{} // closed to request a pause
+	once   sync.Once
+	done   chan struct{} // closed when report and err are set
+	report *roll.Report
+	err    error
+	mu     struct {
+		sync.Mutex
+		doing string
+	}
+}
+
+// NewTopRoller returns a roller for the cluster that the command line names.
+func NewTopRoller(sh shell.App, c *cli.Context, cl *client.Client, operator string) *TopRoller {
+	a := &app{sh}
+	return &TopRoller{
+		w:     &session{app: a, format: shell.FormatTable, operator: operator, journal: cl, cluster: tidalCluster{&roll.Tidal{Client: cl}, a}},
+		flags: func() (roll.Options, error) { return a.defaultRoll(c) },
+	}
+}
+
+// defaultRoll returns the options of tidal roll without a flag.
+func (a *app) defaultRoll(c *cli.Context) (roll.Options, error) {
+	t, err := a.Target(c)
+	if err != nil {
+		return roll.Options{}, err
+	}
+	set := flag.NewFlagSet("roll", flag.ContinueOnError)
+	for _, f := range rollFlags() {
+		if err = f.Apply(set); err != nil {
+			return roll.Options{}, err
+		}
+	}
+	return optionsOf(cli.NewContext(c.App, set, nil), t.Roll)
+}
+
+// plan makes a plan, and fails if a check blocks it.
+func (t *TopRoller) plan(ctx context.Context) (*roll.Plan, error) {
+	o, err := t.flags()
+	if err == nil {
+		err = refuseManual(o)
+	}
+	if err != nil {
+		return nil, err
+	}
+	p, err := t.w.plan(ctx, o, nil)
+	if err != nil {
+		return nil, err
+	}
+	return p, blocked(p)
+}
+
+// refuseManual refuses the manual driver, whose prompts the screen cannot show.
+func refuseManual(o roll.Options) error {
+	if o.Driver == roll.DriverManual {
+		return errors.New("this cluster's nodes are restarted by hand, and the screen cannot show the prompts: use tidal roll, or tidal roll resume")
+	}
+	return nil
+}
+
+// Plan implements tui.Roller.
+func (t *TopRoller) Plan(ctx context.Context) (tui.RollPlan, error) {
+	p, err := t.plan(ctx)
+	if err != nil {
+		return tui.RollPlan{}, err
+	}
+	out := tui.RollPlan{Nodes: p.Rolled()}
+	for _, c := range p.Checks {
+		if c.Level == roll.Warn {
+			out.Notes = append(out.Notes, "check "+c.Name+": "+c.Detail)
+		}
+	}
+	return out, nil
+}
+
+// Start implements tui.Roller.
+func (t *TopRoller) Start(ctx context.Context) (string, error) {
+	p, err := t.plan(ctx)
+	if err != nil {
+		return "", err
+	}
+	data, err := json.Marshal(p)
+	if err != nil {
+		return "", err
+	}
+	r, err := t.w.journal.ChangeRoll(ctx, api.RollStart, 0, api.RollChange{By: t.w.operator, Data: data})
+	if err != nil {
+		return "", lockError(fmt.Errorf("begin the roll: %w", err))
+	}
+	t.begin(ctx, r, p)
+	return fmt.Sprintf("roll %d has begun", r.ID), nil
+}
+
+// Resume implements tui.Roller.
+func (t *TopRoller) Resume(ctx context.Context, id, epoch uint64) (string, error) {
+	r, err := t.w.journal.Roll(ctx, id)
+	if err != nil {
+		return "", fmt.Errorf("find the roll: %w", err)
+	}
+	p, err := planOf(&r)
+	if err != nil {
+		return "", err
+	}
+	if err = refuseManual(p.Options); err != nil {
+		return "", err
+	}
+	r, err = t.w.journal.ChangeRoll(ctx, api.RollTake, id, api.RollChange{Epoch: epoch, By: t.w.operator})
+	if err != nil {
+		return "", lockError(fmt.Errorf("resume the roll: %w", err))
+	}
+	t.begin(ctx, r, p)
+	return fmt.Sprintf("roll %d goes on", r.ID), nil
+}
+
+// Pause implements tui.Roller.
+func (t *TopRoller) Pause(ctx context.Context, id uint64) (string, error) {
+	if run := t.running(); run != nil && run.id == id {
+		run.pause()
+	} else if _, err := t.w.journal.ChangeRoll(ctx, api.RollAsk, id, api.RollChange{Ask: api.RollAskPause}); err != nil {
+		return "", fmt.Errorf("pause the roll: %w", err)
+	}
+	return fmt.Sprintf("roll %d pauses as soon as that is safe", id), nil
+}
+
+// Running implements tui.Roller.
+func (t *TopRoller) Running() (id uint64, doing string) {
+	run := t.running()
+	if run == nil {
+		return 0, ""
+	}
+	run.mu.Lock()
+	defer run.mu.Unlock()
+	return run.id, run.mu.doing
+}
+
+// running returns the active run, or nil.
+func (t *TopRoller) running() *topRun {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	run := t.mu.run
+	if run == nil {
+		return nil
+	}
+	select {
+	case <-run.done:
+		return nil
+	default:
+		return run
+	}
+}
+
+// begin starts a roll in the background.
+func (t *TopRoller) begin(ctx context.Context, r api.Roll, p *roll.Plan) {
+	run := &topRun{id: r.ID, stop: make(chan struct{}), done: make(chan struct{})}
+	runner := t.w.runner(r, p, nil) // the manual driver was refused
+	runner.Say, runner.Stop = run.record, run.stop
+	t.mu.Lock()
+	t.mu.run = run
+	t.mu.Unlock()
+	go func() {
+		defer close(run.done)
+		run.report, run.err = runner.Run(context.WithoutCancel(ctx)) // Leave pauses the roll
+	}()
+}
+
+func (run *topRun) pause() { run.once.Do(func() { close(run.stop) }) }
+
+// record stores the latest event for Running.
+func (run *topRun) record(e roll.Event) {
+	text := e.Note
+	if e.Event == "state" {
+		text = strings.TrimSpace(string(e.State) + " " + e.Note)
+	}
+	if e.Node != "" {
+		text = "node " + e.Node + ": " + text
+	}
+	run.mu.Lock()
+	defer run.mu.Unlock()
+	run.mu.doing = text
+}
+
+// Leave pauses an active roll, waits for it, and prints the report of the last run. A signal
+// ends the wait; the roll can then be resumed once its lock has expired. If a signal closed
+// the screen, the next signal kills the process anyway.
+func (t *TopRoller) Leave(ctx context.Context) error {
+	t.mu.Lock()
+	run := t.mu.run
+	t.mu.Unlock()
+	if run == nil {
+		return nil
+	}
+	if t.running() != nil {
+		run.pause()
+		t.w.app.Notef("roll %d pauses at the next safe point", run.id)
+		signal := ctx.Done()
+		if ctx.Err() != nil {
+			signal = nil
+		}
+		select {
+		case <-run.done:
+		case <-signal:
+			return shell.WithHint(shell.WithCode(shell.ExitInterrupted, fmt.Errorf("roll %d was interrupted before it could pause", run.id)), "tidal roll resume")
+		}
+	}
+	if run.report != nil {
+		if err := t.w.printReport(run.report); err != nil {
+			return err
+		}
+	}
+	return rollError(run.id, run.err)
+}

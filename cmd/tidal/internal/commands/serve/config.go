@@ -1,0 +1,136 @@
+package serve
+
+import (
+	"fmt"
+
+	"github.com/urfave/cli/v2"
+
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/config"
+)
+
+// configFlags returns --config, --single, and a flag for each configuration key.
+func configFlags() []cli.Flag {
+	flags := []cli.Flag{
+		&cli.StringFlag{Name: "config", Usage: "read the configuration from this `FILE`"},
+		&cli.BoolFlag{Name: "single", Usage: "run as a single-node cluster"},
+	}
+	for _, k := range config.Keys() {
+		flags = append(flags, &cli.StringFlag{
+			Name:     k.Flag(),
+			Usage:    fmt.Sprintf("%s (`%s`, or %s)", k.Doc, k.Form, k.Env()),
+			Category: "Configuration",
+		})
+	}
+	return flags
+}
+
+// loadConfig reads a node's configuration without validating it. Errors have exit code 3.
+func (a *app) loadConfig(c *cli.Context) (config.Effective, error) {
+	e, err := a.load(c, config.Sources{
+		File: c.String("config"),
+		Flag: func(name string) (string, bool) {
+			return c.String(name), c.IsSet(name)
+		},
+		Single: c.Bool("single"),
+	})
+	if err != nil || c.Command.Name != "serve" {
+		return e, err
+	}
+	if c.Bool("check") && e.Validate() == nil { // the caller reports the other errors
+		return e, shell.WithCode(shell.ExitConfig, wrongConfig(e.Check()))
+	}
+	log, err := a.logger(c)
+	if err != nil {
+		return e, err
+	}
+	for _, text := range append(a.MisspeltVariables(), warningsOf(&e)...) {
+		log.WarnContext(c.Context, "the configuration is probably wrong", "problem", text)
+	}
+	return e, nil
+}
+
+func warningsOf(e *config.Effective) (all []string) {
+	for _, w := range e.Warnings() {
+		all = append(all, w.Error())
+	}
+	return all
+}
+
+// checkValues returns the errors of a configuration. If it has none, it prints the warnings.
+func (a *app) checkValues(e *config.Effective) error {
+	if err := e.Check(); err != nil {
+		return shell.WithCode(shell.ExitConfig, wrongConfig(err))
+	}
+	for _, text := range warningsOf(e) {
+		a.Notef("warning: %s", text)
+	}
+	return nil
+}
+
+// load reads a configuration from the sources and the environment.
+func (a *app) load(c *cli.Context, s config.Sources) (config.Effective, error) {
+	s.Env = a.Env
+	return shell.Interruptible(c.Context, func() (config.Effective, error) {
+		e, err := config.Load(s)
+		return e, shell.WithHint(shell.WithCode(shell.ExitConfig, err), "`tidal config example` prints a whole file, `tidal serve --help` lists the keys")
+	})
+}
+
+// ConfigCommand returns `tidal config`.
+func ConfigCommand(sh shell.App, checkRolls ContextCheck) *cli.Command {
+	a := &app{sh}
+	return &cli.Command{
+		Name:  "config",
+		Usage: "print, check and explain the configuration of a node",
+		Subcommands: []*cli.Command{
+			a.configExampleCommand(),
+			a.configCheckCommand(checkRolls),
+			{
+				Name:   "explain",
+				Usage:  "print each value of a node's configuration and where it came from",
+				Flags:  append(configFlags(), shell.OutputFlag()),
+				Action: a.explainConfig,
+			},
+		},
+	}
+}
+
+func (a *app) explainConfig(c *cli.Context) error {
+	if _, err := shell.Args(c); err != nil {
+		return err
+	}
+	e, err := a.loadConfig(c)
+	if err != nil {
+		return err
+	}
+	type value struct {
+		Key    string `json:"key"`
+		Value  string `json:"value"`
+		Source string `json:"source"`
+	}
+	var values []value
+	var rows [][]string
+	for _, k := range config.Keys() {
+		v := value{Key: k.Name, Value: k.Value(e.Config), Source: e.Origin[k.Name]}
+		values = append(values, v)
+		rows = append(rows, []string{v.Key, shell.OrDash(v.Value), v.Source})
+	}
+	if shell.Format(c) == shell.FormatJSON {
+		err = a.WriteJSON(values)
+	} else {
+		err = a.WriteTable([]string{"KEY", "VALUE", "SOURCE"}, rows)
+	}
+	if err != nil {
+		return err
+	}
+	return a.checkValues(&e)
+}
+
+// wrongConfig adds a heading to the errors of Validate.
+func wrongConfig(err error) error {
+	if err == nil {
+		return nil
+	}
+	return fmt.Errorf("the configuration is invalid:\n%w", err)
+}

@@ -1,0 +1,161 @@
+package serve
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"strconv"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/node"
+	"tidal/node/api"
+)
+
+// DebugCommand returns `tidal debug`.
+func DebugCommand(sh shell.App) *cli.Command {
+	a := &app{sh}
+	flags := func(more ...cli.Flag) []cli.Flag {
+		return append([]cli.Flag{&cli.StringFlag{Name: "data", Usage: "data `DIRECTORY` of a stopped node"}, shell.OutputFlag()}, more...)
+	}
+	return &cli.Command{
+		Name:  "debug",
+		Usage: "inspect the data directory of a stopped node",
+		Description: "The directory is only read, and may be on a read-only mount.\n" +
+			"The exit code is 9 if a node is using it, and 3 if its data is unreadable.",
+		Subcommands: []*cli.Command{
+			{
+				Name: "identity", Usage: "show the ids of node, disk and cluster, the number of starts, and the last synced pass",
+				UsageText: "tidal debug identity --data DIRECTORY",
+				Flags:     flags(), Action: a.debugIdentity,
+			},
+			{
+				Name: "state", Usage: "list the replicas: applied position, terms, logs, rows, configuration",
+				UsageText: "tidal debug state --data DIRECTORY",
+				Flags:     flags(), Action: a.debugState,
+			},
+			{
+				Name: "log", Usage: "list the entries of a group's log", UsageText: "tidal debug log --data DIRECTORY [--group TABLE] [--from INDEX] [--limit N]",
+				Flags: flags(
+					&cli.StringFlag{Name: "group", Usage: "`TABLE`, its id, or meta", Value: "meta"},
+					&cli.Uint64Flag{Name: "from", Usage: "`INDEX` of the first entry"},
+					&cli.IntFlag{Name: "limit", Usage: "list at most `N` entries", Value: 100},
+				),
+				Action: a.debugLog,
+			},
+		},
+	}
+}
+
+// inspect opens the directory of --data and calls f.
+func (a *app) inspect(c *cli.Context, f func(s *node.Stopped, format string) error) error {
+	if _, err := shell.Args(c); err != nil {
+		return err
+	}
+	dir := c.String("data")
+	if dir == "" {
+		return shell.WithHint(shell.Usagef("%s: --data is missing", c.Command.HelpName), "use node.data from the node's configuration")
+	}
+	s, err := node.OpenStopped(dir)
+	switch {
+	case errors.Is(err, node.ErrLocked):
+		return shell.WithHint(shell.WithCode(shell.ExitLocked, err), "stop the node first; for a running node, use `tidal status` or /cluster/status/local")
+	case errors.Is(err, node.ErrNoDataDirectory):
+		return shell.WithHint(shell.WithCode(shell.ExitConfig, err), "--data takes node.data from the node's configuration")
+	case errors.Is(err, fs.ErrPermission):
+		return shell.WithHint(shell.WithCode(shell.ExitConfig, err), "run the command as the node's user, or as root")
+	case err != nil:
+		return shell.WithCode(shell.ExitConfig, err)
+	}
+	defer func() { _ = s.Close() }() // it was only read
+	return shell.WithCode(shell.ExitConfig, f(s, shell.Format(c)))
+}
+
+func (a *app) debugIdentity(c *cli.Context) error {
+	return a.inspect(c, func(s *node.Stopped, format string) error {
+		id, err := s.Identity()
+		if err != nil {
+			return err
+		}
+		if format == shell.FormatJSON {
+			return a.WriteJSON(id)
+		}
+		belongs := "-"
+		if id.ClusterID != nil {
+			belongs = id.ClusterID.String()
+		}
+		rows := [][]string{
+			{"node", id.Node},
+			{"disk", id.Disk.String()},
+			{"cluster", shell.OrDash(id.Cluster)},
+			{"cluster id", belongs},
+			{"started", strconv.FormatUint(id.Start, 10) + " times"},
+			{"last synced pass", shell.Number(id.Pass)},
+			{"format", fmt.Sprintf("%d (this binary reads up to %d)", id.Format, id.ReadsUpTo)},
+			{"admitted as replica", shell.OrDash(id.Admitted)},
+		}
+		for _, m := range id.Founders {
+			rows = append(rows, []string{"founder " + m.Node, m.Disk.String() + " " + m.Address})
+		}
+		return a.WriteTable([]string{"WHAT", "VALUE"}, rows)
+	})
+}
+
+func (a *app) debugState(c *cli.Context) error {
+	return a.inspect(c, func(s *node.Stopped, format string) error {
+		all, err := s.State()
+		if err != nil {
+			return err
+		}
+		if format == shell.FormatJSON {
+			return a.WriteJSON(all)
+		}
+		var rows [][]string
+		for _, r := range all {
+			rows = append(rows, stateRow(r))
+		}
+		return a.WriteTable([]string{"GROUP", "NAME", "REPLICA", "TERM", "VOTE", "COMMIT", "APPLIED", "LOG", "ROWS", "VOTERS", "LEARNERS"}, rows)
+	})
+}
+
+func stateRow(r api.DiskReplica) []string {
+	rows := "-"
+	if r.Rows >= 0 {
+		rows = strconv.Itoa(r.Rows)
+	}
+	voters := strings.Join(r.Voters, ",")
+	if len(r.Outgoing) > 0 {
+		voters += " (from " + strings.Join(r.Outgoing, ",") + ")"
+	}
+	log := "empty after " + shell.Number(r.Last)
+	if r.First <= r.Last {
+		log = shell.Number(r.First) + "-" + shell.Number(r.Last)
+	}
+	return []string{
+		r.Group.String(), shell.OrDash(r.Name), r.Replica, shell.Number(r.Term), r.Vote, shell.Number(r.Commit),
+		fmt.Sprintf("%d in term %d", r.Applied, r.AppliedTerm), log, rows, shell.OrDash(voters), shell.OrDash(strings.Join(r.Learners, ",")),
+	}
+}
+
+func (a *app) debugLog(c *cli.Context) error {
+	limit := c.Int("limit")
+	if limit < 1 {
+		return shell.Usagef("debug log: --limit is %d: want 1 or more", limit)
+	}
+	return a.inspect(c, func(s *node.Stopped, format string) error {
+		entries, err := s.Log(c.String("group"), c.Uint64("from"), limit)
+		if err != nil {
+			return err
+		}
+		if format == shell.FormatJSON {
+			return a.WriteJSON(entries)
+		}
+		var rows [][]string
+		for _, e := range entries {
+			rows = append(rows, []string{shell.Number(e.Index), shell.Number(e.Term), e.Kind, strconv.Itoa(e.Size)})
+		}
+		return a.WriteTable([]string{"INDEX", "TERM", "KIND", "BYTES"}, rows)
+	})
+}

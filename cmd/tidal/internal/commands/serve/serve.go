@@ -1,0 +1,217 @@
+package serve
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"net"
+	"os"
+	"os/signal"
+	"syscall"
+	"time"
+
+	"github.com/KimMachineGun/automemlimit/memlimit"
+	"github.com/urfave/cli/v2"
+
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/node"
+	"tidal/node/api"
+	"tidal/node/config"
+)
+
+// app is the receiver of the commands in this package.
+type app struct{ shell.App }
+
+const (
+	dialTimeout         = 5 * time.Second        // for a peer to accept a connection
+	configSettleTime    = time.Second            // a file that is unchanged for this long counts as complete
+	configRetryInterval = 100 * time.Millisecond // for rereading a younger file
+)
+
+// Command returns `tidal serve`. In a build for tests, faults injects defects into the node.
+func Command(sh shell.App, faults func(*node.Options) error) *cli.Command {
+	a := &app{sh}
+	return &cli.Command{
+		Name:  "serve",
+		Usage: "run a node",
+		Description: "The first SIGTERM or SIGINT drains the node and stops it gracefully; the second stops it at once. SIGHUP\n" +
+			"reloads the certificate files, which also happens every few seconds.\n" +
+			"Each configuration key is also a flag and an environment variable.\n" +
+			"--check tests whether the node could start. It reads the configuration, the certificates and the data's\n" +
+			"format, and opens neither the port nor a database that is in use.",
+		Flags: append(configFlags(),
+			&cli.BoolFlag{Name: "check", Usage: "check the configuration, the certificates and the data's format, and start nothing"},
+			&cli.StringFlag{Name: "log-format", Usage: "`FORMAT` of the log on stderr: text or json", Value: "text"},
+			&cli.StringFlag{Name: "log-level", Usage: "lowest `LEVEL` to log: debug, info, warn or error", Value: "info"},
+		),
+		Action: func(c *cli.Context) error { return a.serve(c, faults) },
+	}
+}
+
+func (a *app) serve(c *cli.Context, faults func(*node.Options) error) error {
+	if _, err := shell.Args(c); err != nil {
+		return err
+	}
+	log, err := a.logger(c)
+	if err != nil {
+		return err
+	}
+	conf, levels, err := a.serveConfig(c)
+	for err != nil && !c.Bool("check") && beingWritten(c.String("config")) {
+		time.Sleep(configRetryInterval)
+		conf, levels, err = a.serveConfig(c)
+	}
+	if err != nil {
+		return err
+	}
+	if c.Bool("check") {
+		return shell.WithCode(shell.ExitConfig, node.Check(conf, a.Version, levels))
+	}
+	program, err := ownProgram(os.Args[0])
+	if err != nil {
+		return err
+	}
+	given, err := inherit(a.Env)
+	if err != nil {
+		return shell.WithCode(shell.ExitConfig, err)
+	}
+	// A closed log pipe or terminal must not kill the node: without a drain, requests would be refused.
+	signal.Ignore(syscall.SIGPIPE)
+	reload := make(chan os.Signal, 1)
+	signal.Notify(reload, syscall.SIGHUP)
+	stopNow, done := secondSignal()
+	defer done()
+	defer paceGC(a.Env)()
+	defer limitHeap(c.Context, a.Env, memlimit.FromCgroup, log)()
+	o := node.Options{
+		Config:  conf,
+		Version: a.Version,
+		Levels:  levels,
+		Log:     log,
+		Listen:  given.listen,
+		Dial:    (&net.Dialer{Timeout: dialTimeout}).DialContext,
+		Lock:    given.lock,
+		Program: &binaries{path: program, args: os.Args, environ: os.Environ(), version: a.Version, levels: levels},
+		Notice:  a.notifier(c.Context),
+		Status:  a.statusNotifier(c.Context),
+		Alive:   a.watchdogNotifier(c.Context),
+		Reload:  reload,
+
+		PortInherited: given.port != nil,
+	}
+	if err = faults(&o); err != nil {
+		return shell.WithCode(shell.ExitConfig, errors.Join(err, given.close()))
+	}
+	err = errors.Join(node.Run(c.Context, stopNow, o), given.close())
+	select {
+	case <-stopNow:
+		return shell.WithCode(shell.ExitInterrupted, errors.Join(errors.New("stopped at once by a second signal"), err))
+	default:
+	}
+	if next, ok := errors.AsType[*node.RestartError](err); ok {
+		return restartInPlace(c.Context, log, program, next)
+	}
+	return exitError(err)
+}
+
+// exitError attaches the exit code and hint to the error of node.Run. A supervisor restarts
+// the node unless the code is 3.
+func exitError(err error) error {
+	if disk, ok := errors.AsType[*node.DiskError](err); ok {
+		code := shell.ExitConfig
+		if disk.Full { // a later start may find space
+			code = shell.ExitFailed
+		}
+		return shell.WithHint(shell.WithCode(code, err), disk.Hint)
+	}
+	switch {
+	case errors.Is(err, node.ErrMoved):
+		return shell.WithHint(shell.WithCode(shell.ExitFailed, err), "start the node again: it uses the data that is now at that path; make its supervisor wait until the volume is mounted")
+	case errors.Is(err, node.ErrLocked):
+		return shell.WithCode(shell.ExitLocked, err)
+	case errors.Is(err, node.ErrSetup):
+		return shell.WithCode(shell.ExitConfig, err)
+	case errors.Is(err, node.ErrSlowClose), errors.Is(err, node.ErrPort):
+		return shell.WithCode(shell.ExitFailed, err)
+	case errors.Is(err, node.ErrStalled):
+		return shell.WithHint(shell.WithCode(shell.ExitFailed, err), "the log has a dump of all goroutines; start the node again once that cause is gone")
+	}
+	return shell.WithCode(shell.ExitInternal, err)
+}
+
+// beingWritten reports whether a file changed so recently that it may be incomplete. Failing
+// on such a file would end with exit code 3, after which a supervisor gives up.
+func beingWritten(path string) bool {
+	info, err := os.Stat(path)
+	return err == nil && !info.IsDir() && time.Since(info.ModTime()).Abs() < configSettleTime
+}
+
+// serveConfig returns the validated configuration and the supported feature levels.
+func (a *app) serveConfig(c *cli.Context) (config.Config, api.Levels, error) {
+	e, err := a.loadConfig(c)
+	if err != nil {
+		return config.Config{}, api.Levels{}, err
+	}
+	if err = e.Validate(); err != nil {
+		return config.Config{}, api.Levels{}, shell.WithHint(shell.WithCode(shell.ExitConfig, wrongConfig(err)), "`tidal config explain` with the same flags shows where each value came from")
+	}
+	levels, err := a.Levels()
+	return e.Config, levels, shell.WithCode(shell.ExitConfig, err)
+}
+
+// restartInPlace replaces this process with the node's next incarnation, unless a stop signal
+// has arrived.
+func restartInPlace(ctx context.Context, log *slog.Logger, program string, files *node.RestartError) error {
+	if ctx.Err() != nil {
+		return files.Close()
+	}
+	log.InfoContext(ctx, "restarting in place", "program", program)
+	signal.Ignore(syscall.SIGHUP) // it would kill the next incarnation before that installs its handler
+	return errors.Join(execSelf(program, os.Args, os.Environ(), files), files.Close())
+}
+
+// logger returns the logger for --log-level and --log-format.
+func (a *app) logger(c *cli.Context) (*slog.Logger, error) {
+	var level slog.Level
+	switch text := c.String("log-level"); text {
+	case "debug", "info", "warn", "error":
+		if err := level.UnmarshalText([]byte(text)); err != nil {
+			return nil, err
+		}
+	default:
+		return nil, shell.WithHint(shell.Usagef("unknown --log-level %q", text), "use debug, info, warn or error")
+	}
+	options := &slog.HandlerOptions{Level: level}
+	switch text := c.String("log-format"); text {
+	case "text":
+		return slog.New(slog.NewTextHandler(a.Stderr, options)), nil
+	case "json":
+		return slog.New(slog.NewJSONHandler(a.Stderr, options)), nil
+	default:
+		return nil, shell.WithHint(shell.Usagef("unknown --log-format %q", text), "use text or json")
+	}
+}
+
+// secondSignal returns a channel that is closed when a second signal asks the
+// process to stop; the first one cancels main's context. done ends the watch.
+func secondSignal() (stopNow <-chan struct{}, done func()) {
+	signals := make(chan os.Signal, 2)
+	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
+	stop, ended, quit := make(chan struct{}), make(chan struct{}), make(chan struct{})
+	go func() {
+		defer close(ended)
+		for range 2 {
+			select {
+			case <-signals:
+			case <-quit:
+				return
+			}
+		}
+		close(stop)
+	}()
+	return stop, func() {
+		signal.Stop(signals)
+		close(quit)
+		<-ended
+	}
+}

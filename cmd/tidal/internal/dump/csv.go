@@ -1,0 +1,266 @@
+package dump
+
+import (
+	"bufio"
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"unicode/utf8"
+
+	"tidal/cmd/tidal/internal/shell"
+)
+
+// The separator and the header are sought in this many bytes and records.
+const (
+	sampleBytes   = 64 << 10
+	sampleRecords = 20
+)
+
+// layout is the way to read a CSV file.
+type layout struct {
+	separator  byte
+	trim       bool
+	header     record // zero: there is none
+	above      int    // records above the header
+	width      int    // columns
+	key, value int    // their indexes
+}
+
+func convertCSV(out *output, in *bufio.Reader, o Options) error {
+	in = bufio.NewReaderSize(o.Encoding.decode(in), sampleBytes)
+	head, err := peek(in, sampleBytes)
+	if err != nil {
+		return err
+	}
+	if err = checkText(head); err != nil {
+		return err
+	}
+	r := &recordReader{in: in}
+	if m := regexp.MustCompile(`^"?sep=([^"\r\n])"?(\r\n?|\n)`).FindSubmatch(head); m != nil && len(m[1]) == 1 { // as Excel reads it
+		o.Separator, r.ended = cmp.Or(o.Separator, m[1][0]), 1
+		head = head[len(m[0]):]
+		_, _ = in.Discard(len(m[0])) // it was peeked, and head stays valid until the next read
+	}
+	l, err := chooseLayout(head, r.ended, o)
+	if err != nil {
+		return err
+	}
+	l.describe(out)
+	for r.separator, r.trim = l.separator, l.trim; ; {
+		rec, err := r.next()
+		if errors.Is(err, io.EOF) {
+			return nil
+		}
+		if err == nil && rec.line > l.header.line {
+			if err = l.check(rec); err == nil {
+				err = out.add(rec.line, rec.cells[l.key].text, rec.cells[l.value].text)
+			}
+		}
+		if err != nil {
+			return err
+		}
+	}
+}
+
+// checkText refuses a file that is not text.
+func checkText(head []byte) error {
+	switch {
+	case bytes.HasPrefix(head, []byte("PK\x03\x04")), bytes.HasPrefix(head, []byte("\xd0\xcf\x11\xe0")):
+		return shell.WithHint(errors.New("it is a workbook or a ZIP archive"), "save the sheet as CSV in UTF-8")
+	case bytes.IndexByte(head, 0) >= 0:
+		return shell.WithHint(errors.New("it is binary, or UTF-16 without a byte order mark"), "a file of rows is JSON or CSV, in UTF-8")
+	}
+	return nil
+}
+
+// sample returns the first records of head, up to the first error.
+func sample(head []byte, ended int, separator byte, trim bool) (all []record, err error) {
+	r := &recordReader{in: bufio.NewReader(bytes.NewReader(head)), separator: separator, trim: trim, ended: ended}
+	for len(all) < sampleRecords {
+		rec, err := r.next()
+		if err != nil {
+			return all, err
+		}
+		all = append(all, rec)
+	}
+	return all, nil
+}
+
+// chooseLayout returns the layout of the only separator that fits.
+func chooseLayout(head []byte, ended int, o Options) (layout, error) {
+	separators := []byte(",;\t|")
+	if o.Separator != 0 {
+		separators = []byte{o.Separator}
+	}
+	var fits, even []layout // the latter fit every record of the sample
+	var widest record
+	var broken error
+	for _, separator := range separators {
+		records, err := sample(head, ended, separator, !o.NoHeader)
+		if len(records) == 0 {
+			broken = cmp.Or(broken, err)
+			continue
+		}
+		if widest.cells == nil || len(records[0].cells) > len(widest.cells) {
+			widest = records[0]
+		}
+		find := namedColumns
+		if o.NoHeader {
+			find = numberedColumns
+		}
+		if l, found := find(records, o); found {
+			l.separator = separator
+			if fits = append(fits, l); !slices.ContainsFunc(records[l.above:], l.lacks) {
+				even = append(even, l)
+			}
+		}
+	}
+	if len(even) > 0 {
+		fits = even
+	}
+	switch {
+	case len(fits) > 1:
+		return layout{}, shell.WithHint(fmt.Errorf("both %q and %q could separate its columns", fits[0].separator, fits[1].separator), "choose one with --separator")
+	case len(fits) == 1:
+		return fits[0].settle(head, ended, o)
+	case widest.cells != nil:
+		return layout{}, noColumns(widest, o)
+	case errors.Is(broken, io.EOF):
+		return layout{}, errors.New("it has no rows")
+	}
+	return layout{}, broken
+}
+
+// names returns the names of the key's and the value's column.
+func (o Options) names() (key, value string) {
+	if o.NoHeader {
+		return cmp.Or(o.KeyColumn, "1"), cmp.Or(o.ValueColumn, "2")
+	}
+	return cmp.Or(o.KeyColumn, "key"), cmp.Or(o.ValueColumn, "value")
+}
+
+// CheckColumns returns an error if the options cannot select two columns.
+func (o Options) CheckColumns() error {
+	key, value := o.names()
+	if strings.EqualFold(key, value) {
+		return fmt.Errorf("--key-column and --value-column are both %q", key)
+	}
+	for _, text := range []string{key, value} {
+		if n, _ := strconv.Atoi(text); o.NoHeader && n < 1 {
+			return fmt.Errorf("with --no-header, --key-column and --value-column are numbers from 1, and %q is none", text)
+		}
+	}
+	return nil
+}
+
+// named returns a test for a cell of the header.
+func named(name string) func(cell) bool {
+	return func(c cell) bool {
+		return strings.EqualFold(strings.TrimSpace(string(c.text)), strings.TrimSpace(name))
+	}
+}
+
+// namedColumns finds the first record that has both names.
+func namedColumns(records []record, o Options) (layout, bool) {
+	key, value := o.names()
+	for i, rec := range records {
+		l := layout{header: rec, above: i, width: rec.width(), key: slices.IndexFunc(rec.cells, named(key)), value: slices.IndexFunc(rec.cells, named(value))}
+		if l.key >= 0 && l.value >= 0 {
+			return l, true
+		}
+	}
+	return layout{}, false
+}
+
+// numberedColumns reports whether the first record has both columns.
+func numberedColumns(records []record, o Options) (layout, bool) {
+	key, value := o.names()
+	k, _ := strconv.Atoi(key) // CheckColumns has passed
+	v, _ := strconv.Atoi(value)
+	return layout{width: max(k, v, records[0].width()), key: k - 1, value: v - 1}, len(records[0].cells) >= max(k, v)
+}
+
+func noColumns(first record, o Options) error {
+	key, value := o.names()
+	if o.NoHeader {
+		return shell.WithHint(fmt.Errorf("line %d has %s, and lacks column %s or %s", first.line, shell.Quantity(len(first.cells), "cell"), key, value),
+			"--separator names another separator than a comma, a semicolon, a tab or |")
+	}
+	return shell.WithHint(
+		fmt.Errorf("it is not JSON, and as CSV it has no header with the columns %q and %q: line %d has %s", key, value, first.line, listCells(first.cells)),
+		"name the columns with --key-column and --value-column, or use --no-header")
+}
+
+func listCells(cells []cell) string {
+	var names []string
+	for _, c := range cells {
+		names = append(names, fmt.Sprintf("%.40q", c.text))
+	}
+	return shell.FirstFew(names)
+}
+
+// settle refuses an ambiguous choice of columns. A header with spaces around its names shows that the cells have them
+// only for alignment.
+func (l layout) settle(head []byte, ended int, o Options) (layout, error) {
+	if o.NoHeader {
+		if l.width > 2 && (o.KeyColumn == "" || o.ValueColumn == "") {
+			return l, shell.WithHint(fmt.Errorf("it has %d columns and no header", l.width), "give the numbers of two with --key-column and --value-column")
+		}
+		return l, nil
+	}
+	for _, i := range []int{l.key, l.value} {
+		if name := string(l.header.cells[i].text); slices.ContainsFunc(l.header.cells[i+1:], named(name)) {
+			return l, fmt.Errorf("line %d: two columns are named %q", l.header.line, name)
+		}
+	}
+	exact, _ := sample(head, ended, l.separator, false) // it ends early if a space follows a quote
+	l.trim = len(exact) <= l.above || slices.ContainsFunc(exact[l.above].cells, cell.padded)
+	return l, nil
+}
+
+// describe notes the parts of the file that are not loaded.
+func (l layout) describe(out *output) {
+	if l.above > 0 {
+		out.notef("the header is in line %d, and the text above it is not loaded", l.header.line)
+	}
+	var others []cell
+	for i, c := range l.header.cells {
+		if i != l.key && i != l.value && c.filled() {
+			others = append(others, c)
+		}
+	}
+	if len(others) > 0 {
+		out.notef("these columns are not loaded: %s", listCells(others))
+	}
+}
+
+// lacks reports whether a record ends before one of the two columns.
+func (l layout) lacks(rec record) bool { return len(rec.cells) <= max(l.key, l.value) }
+
+// check refuses a record that does not fit the layout.
+func (l layout) check(rec record) error {
+	bad := func(hint, format string, args ...any) error {
+		return shell.WithHint(fmt.Errorf("line %d: %s", rec.line, fmt.Sprintf(format, args...)), hint)
+	}
+	switch {
+	case rec.width() > l.width:
+		return bad(fmt.Sprintf("a cell that holds %q needs quotes", l.separator), "it has %d cells, and the first row has %d", rec.width(), l.width)
+	case l.lacks(rec):
+		return bad("remove text that is not a row; an empty value still has its separator", "it has %s, and the first row has %d", shell.Quantity(len(rec.cells), "cell"), l.width)
+	}
+	switch key, value := rec.cells[l.key], rec.cells[l.value]; {
+	case !utf8.Valid(key.text) || !utf8.Valid(value.text):
+		return bad("save it as CSV in UTF-8, or name its encoding, as in --encoding windows-1252", "it is not UTF-8")
+	case key.padded():
+		return bad("remove the spaces, or keep them by quotes", "spaces surround the key %.100q", key.text)
+	case l.header.cells != nil && named(string(l.header.cells[l.key].text))(key) && named(string(l.header.cells[l.value].text))(value):
+		return bad("load each part by itself", "it repeats the header")
+	}
+	return nil
+}

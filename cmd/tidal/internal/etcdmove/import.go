@@ -1,0 +1,312 @@
+package etcdmove
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/urfave/cli/v2"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"golang.org/x/sync/errgroup"
+
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/api"
+)
+
+const (
+	defaultHistory = "1h"
+	followEvery    = 200 * time.Millisecond
+	reportEvery    = 10 * time.Second
+	// quietTime is the least time without a write to etcd after which the table opens.
+	quietTime = time.Second
+)
+
+func (a *app) runImport(c *cli.Context) error {
+	history := api.History(c.String("history"))
+	if _, err := history.Retention(); err != nil && c.IsSet("history") {
+		return shell.WithCode(shell.ExitUsage, err)
+	}
+	m, err := a.open(c, "from")
+	if err != nil {
+		return err
+	}
+	defer m.close()
+	ctx := c.Context
+	keys, s, err := m.survey(ctx)
+	if err != nil {
+		return err
+	}
+	if c.Bool("dry-run") {
+		return a.writeSummary(c, s)
+	}
+	state, err := m.closeTable(ctx, keys, s.Revision, history)
+	if err != nil {
+		return fmt.Errorf("table %s: %w", m.table, err)
+	}
+	if !state.Closed {
+		a.Notef("table %s is open, and has these keys already", m.table)
+		return a.writeSummary(c, summary{Table: m.table, Rows: len(state.rows), Leases: len(state.leases), Revision: state.Revision})
+	}
+	im := &importer{move: m, to: loader{tableState: state, tidal: m.tidal}}
+	if s, err = im.run(ctx, c); err != nil {
+		a.Notef("the import is unfinished, and etcd is unchanged; the same command continues it")
+		return err
+	}
+	a.Notef("table %s equals etcd, and is open to clients", m.table)
+	return a.writeSummary(c, s)
+}
+
+// closeTable creates and closes the table, and returns its state. It leaves a table open that has exactly etcd's keys.
+func (m *move) closeTable(ctx context.Context, keys keyspace, revision int64, history api.History) (*tableState, error) {
+	_, err := m.tidal.Table(ctx, m.table)
+	if api.CodeOf(err) == api.CodeTableNotFound {
+		// It gets its history once it is closed, or an etcd client that reconnects would find it empty.
+		_, _, err = m.tidal.PutTable(ctx, m.table, api.TableSettings{})
+	}
+	if err != nil {
+		return nil, err
+	}
+	const otherTable = "name a new table with --table, or drop this one"
+	err = m.tidal.BeginLoad(ctx, m.table)
+	occupied := api.CodeOf(err) == api.CodePreconditionFailed
+	if err != nil && !occupied {
+		return nil, err
+	}
+	state, err := m.readTable(ctx, nil)
+	switch {
+	case err != nil:
+		return nil, err
+	case occupied && (len(keys) == 0 || len(state.rows.differences(keys)) > 0):
+		return nil, refusef(otherTable, "it is open to clients, and has other rows or leases than etcd")
+	case occupied:
+		return state, nil
+	}
+	for key, f := range state.rows {
+		if f.head.Modified > revision {
+			return nil, refusef(otherTable, "it has an unfinished import or restore from elsewhere: row %.100q is newer than etcd", key)
+		}
+	}
+	_, err = m.tidal.SetHistory(ctx, m.table, cmp.Or(history, state.History, defaultHistory))
+	return state, err
+}
+
+// importer copies etcd into a closed table.
+type importer struct {
+	*move
+
+	to      loader
+	applied int64 // the table has etcd's keys of this revision; 0: of none yet
+}
+
+func (im *importer) run(ctx context.Context, c *cli.Context) (summary, error) {
+	if err := im.catchUp(ctx); err != nil {
+		return summary{}, err
+	}
+	im.Notef("table %s has %s, and follows etcd from revision %d", im.table, shell.Quantity(len(im.to.rows), "row"), im.applied)
+	stopped := make(chan struct{})
+	g, both := errgroup.WithContext(ctx)
+	g.Go(func() error { return im.follow(both, stopped) })
+	var since time.Time
+	g.Go(func() error {
+		err := im.awaitWriters(both, c, "etcd")
+		if since = time.Now(); err == nil {
+			close(stopped)
+		}
+		return err
+	})
+	if err := g.Wait(); err != nil {
+		return summary{}, err
+	}
+	leases, err := im.finish(ctx)
+	return summary{
+		Table: im.table, Rows: len(im.to.rows), Leases: leases, Revision: max(im.applied, im.to.Revision), Switch: time.Since(since).Seconds(),
+	}, err
+}
+
+// follow applies etcd's changes until stopped is closed.
+func (im *importer) follow(ctx context.Context, stopped <-chan struct{}) error {
+	reported, at := im.applied, time.Now()
+	for {
+		select {
+		case <-stopped:
+			return nil
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-time.After(followEvery):
+		}
+		if err := im.catchUp(ctx); err != nil {
+			return err
+		}
+		if im.applied > reported && time.Since(at) >= reportEvery {
+			im.Notef("at revision %d, after %s in %s", im.applied, shell.Quantity(im.applied-reported, "write"), time.Since(at).Round(time.Second))
+			reported, at = im.applied, time.Now()
+		}
+	}
+}
+
+// catchUp brings the table to etcd's current revision. It compares all keys at first, and whenever etcd has compacted
+// the changes that the table lacks.
+func (im *importer) catchUp(ctx context.Context) error {
+	for {
+		last, err := im.etcd.revision(ctx)
+		switch {
+		case err != nil:
+		case last < im.applied:
+			err = refusef("drop the table, and import again", "etcd went back from revision %d to %d", im.applied, last)
+		case im.applied == 0:
+			err = im.copyAll(ctx, last)
+		default:
+			err = im.applyChanges(ctx, last, nil)
+		}
+		if !errors.Is(err, rpctypes.ErrCompacted) {
+			return err
+		}
+		im.Notef("etcd has compacted revisions that the table lacks; copying the keys that differ")
+		if im.applied, err = 0, im.to.flush(ctx); err != nil {
+			return err
+		}
+	}
+}
+
+// copyAll makes the table equal to etcd at a revision.
+func (im *importer) copyAll(ctx context.Context, revision int64) error {
+	progress, stale, n := im.NewProgressLine(), maps.Clone(im.to.rows), int64(0)
+	defer progress.End()
+	err := im.etcd.scan(ctx, revision, func(row *api.Change) error {
+		delete(stale, row.Key)
+		n++
+		progress.Show(im.table+", copying", n)
+		return im.to.put(ctx, row)
+	})
+	if err != nil {
+		return err
+	}
+	for key := range stale {
+		if err = im.to.remove(ctx, key); err != nil {
+			return err
+		}
+	}
+	im.applied = revision
+	return im.to.flush(ctx)
+}
+
+// applyChanges applies etcd's changes up to a revision. Unless it is nil, check sees them first.
+func (im *importer) applyChanges(ctx context.Context, last int64, check func([]*mvccpb.Event) error) error {
+	for im.applied < last {
+		events, err := im.etcd.changes(ctx, im.applied, last)
+		if err == nil && check != nil {
+			err = check(events)
+		}
+		if err == nil {
+			err = im.apply(ctx, events)
+		}
+		if err != nil {
+			return err
+		}
+		im.applied = last
+		if n := len(events); n > 0 {
+			im.applied = events[n-1].GetKv().GetModRevision()
+		}
+	}
+	return nil
+}
+
+// apply writes the last event of each key.
+func (im *importer) apply(ctx context.Context, events []*mvccpb.Event) (err error) {
+	seen := map[string]bool{}
+	for _, event := range slices.Backward(events) {
+		switch row := rowOf(event.GetKv()); {
+		case seen[row.Key]:
+		case event.GetType() == mvccpb.DELETE:
+			seen[row.Key], err = true, im.to.remove(ctx, row.Key)
+		default:
+			seen[row.Key], err = true, im.to.put(ctx, row)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return im.to.flush(ctx)
+}
+
+// finish copies the rest and the leases, compares all rows, and opens the table. It returns the number of leases.
+func (im *importer) finish(ctx context.Context) (int, error) {
+	if err := im.catchUp(ctx); err != nil {
+		return 0, err
+	}
+	quietAt := time.Now().Add(quietTime)
+	im.Notef("comparing all rows at revision %d", im.applied)
+	if err := im.compare(ctx); err != nil {
+		return 0, err
+	}
+	pause(ctx, time.Until(quietAt))
+	ids, err := im.etcd.leaseIDs(ctx)
+	if err != nil {
+		return 0, err
+	}
+	ttls, err := im.etcd.terms(ctx, ids)
+	if err != nil {
+		return 0, err
+	}
+	for id := range im.to.leases {
+		ids[id] = true
+	}
+	for id := range ids {
+		if err = im.to.setLease(ctx, id, max(ttls[id], endedTTL)); err != nil {
+			return 0, err
+		}
+	}
+	if err = im.to.flush(ctx); err != nil {
+		return 0, err
+	}
+	last, err := im.etcd.revision(ctx)
+	if err == nil {
+		err = im.applyChanges(ctx, last, func(events []*mvccpb.Event) error { return im.onlyExpiries(ctx, events) })
+	}
+	if err != nil {
+		return 0, err
+	}
+	return len(ttls), im.tidal.EndLoad(ctx, im.table, im.applied)
+}
+
+// compare reads both sides again.
+func (im *importer) compare(ctx context.Context) error {
+	var ours *tableState
+	var theirs keyspace
+	g, ctx := errgroup.WithContext(ctx)
+	g.Go(func() (err error) {
+		ours, err = im.readTable(ctx, nil)
+		return err
+	})
+	g.Go(func() (err error) {
+		theirs, err = im.readEtcd(ctx, im.applied)
+		return err
+	})
+	if err := g.Wait(); err != nil {
+		return err
+	}
+	if keys := ours.rows.differences(theirs); len(keys) > 0 {
+		return shell.WithHint(fmt.Errorf("table %s differs from etcd in %s: %s", im.table, shell.Quantity(len(keys), "row"), listKeys(keys)),
+			"run only one import into a table at a time")
+	}
+	return nil
+}
+
+// onlyExpiries refuses changes that a client has made. Leases go on expiring when their clients have stopped.
+func (im *importer) onlyExpiries(ctx context.Context, events []*mvccpb.Event) error {
+	live, err := im.etcd.leaseIDs(ctx)
+	if err != nil {
+		return err
+	}
+	for _, event := range events {
+		if lease := api.LeaseID(event.GetPrevKv().GetLease()); event.GetType() != mvccpb.DELETE || lease == 0 || live[lease] {
+			return refusef("stop that writer too", "a client of etcd wrote %.100q after the switch, so table %s stays closed", event.GetKv().GetKey(), im.table)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,74 @@
+package etcdmove
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/api"
+)
+
+// Limits of a history table that etcd lacks.
+const (
+	maxLeases    = 1_000_000
+	maxLeaseRows = 50_000
+)
+
+const limitsHint = "delete or change them in etcd, and run the command again"
+
+// checkSize returns an error if no table takes the row.
+func checkSize(row *api.Change) error {
+	switch {
+	case len(row.Key) > api.MaxKey:
+		return fmt.Errorf("the key %.100q has %d bytes: the limit is %d", row.Key, len(row.Key), api.MaxKey)
+	case len(row.Value) > api.MaxHistoryValue:
+		return fmt.Errorf("the value of %.100q has %d bytes: the limit is %d", row.Key, len(row.Value), api.MaxHistoryValue)
+	}
+	return nil
+}
+
+// survey reads all of etcd, and lists what exceeds the limits of a table. It returns etcd's keys.
+func (m *move) survey(ctx context.Context) (keyspace, summary, error) {
+	leases, err := m.etcd.leaseIDs(ctx)
+	if err != nil {
+		return nil, summary{}, err
+	}
+	s := summary{Table: m.table, Leases: len(leases)}
+	if s.Revision, err = m.etcd.revision(ctx); err != nil {
+		return nil, s, err
+	}
+	var over []error
+	rows, attached, size := keyspace{}, map[api.LeaseID]int{}, int64(0)
+	progress := m.NewProgressLine()
+	err = m.etcd.scan(ctx, s.Revision, func(row *api.Change) error {
+		if bad := checkSize(row); bad != nil {
+			over = append(over, bad)
+		}
+		rows[row.Key], size = fingerprintOf(row), size+int64(len(row.Key)+len(row.Value))
+		attached[row.Head.Lease]++
+		progress.Show(m.table+", checking etcd", int64(len(rows)))
+		return nil
+	})
+	if progress.End(); err != nil {
+		return nil, s, err
+	}
+	for _, id := range slices.Sorted(maps.Keys(attached)) {
+		if id != 0 && attached[id] > maxLeaseRows {
+			over = append(over, fmt.Errorf("lease %s has %d keys: the limit is %d", id, attached[id], maxLeaseRows))
+		}
+	}
+	if len(leases) > maxLeases {
+		over = append(over, fmt.Errorf("etcd has %d leases: the limit is %d", len(leases), maxLeases))
+	}
+	s.Rows = len(rows)
+	m.Notef("etcd has %s of %s and %s at revision %d", shell.Quantity(s.Rows, "key"), shell.ByteSize(size), shell.Quantity(s.Leases, "lease"), s.Revision)
+	for _, bad := range over {
+		m.Notef("%v", bad)
+	}
+	if len(over) > 0 {
+		return nil, s, refusef(limitsHint, "a table cannot hold %d of etcd's keys and leases, and nothing was copied", len(over))
+	}
+	return rows, s, nil
+}

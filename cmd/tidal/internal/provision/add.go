@@ -1,0 +1,203 @@
+package provision
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"tidal/cmd/tidal/internal/commands/certs"
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/api"
+	"tidal/node/client"
+	"tidal/node/config"
+	"tidal/pki"
+)
+
+// tokenLife is enough for one script on the host.
+const tokenLife = 5 * time.Minute
+
+// AddCommand returns `tidal node add`.
+func AddCommand(sh shell.App) *cli.Command {
+	a := &app{App: sh}
+	return &cli.Command{
+		Name:      "add",
+		Usage:     "set up and start a new node on a machine that has the package, over ssh",
+		UsageText: "tidal node add ID=[USER@]HOST[,NAME…] …",
+		Description: "The machine creates the node's key, and gets its certificate from the cluster. A cluster with certificates in\n" +
+			"files needs the authority in DIR instead. The command returns when the node serves, and can be repeated.\n" +
+			"It also sets up a member again after `tidal node replace`. It needs ssh as `tidal cluster create` does.",
+		Flags: slices.Concat(shell.ConnectFlags(), hostFlags(), []cli.Flag{
+			&cli.StringFlag{Name: "dir", Usage: "`DIR` of the authority, for certificates in files", DefaultText: "that of the context's bundle"},
+			shell.TimeoutFlag("time limit for the nodes to become ready", readyTimeout), shell.OutputFlag(),
+		}),
+		Action: a.add,
+	}
+}
+
+// addition is one run of `tidal node add`.
+type addition struct {
+	*app
+
+	cl        *client.Client
+	status    api.Status
+	level     uint64
+	automatic bool
+	dir       string // of the authority; used only for certificates in files
+}
+
+func (a *app) add(c *cli.Context) error {
+	all, err := hostsOf(c, c.Args().Slice())
+	if err != nil {
+		return err
+	}
+	dir, err := dirOf(c)
+	if err != nil {
+		return err
+	}
+	t, err := a.Target(c)
+	if err != nil {
+		return err
+	}
+	ad := &addition{app: a, dir: cmp.Or(dir, certs.AuthorityOf(t))}
+	if ad.cl, err = a.ConnectToChange(c); err != nil {
+		return err
+	}
+	defer ad.cl.Close()
+	ctx := c.Context
+	if err = ad.askCluster(ctx, t); err != nil {
+		return err
+	}
+	if err = onEach(all, func(h *host) error { return ad.admit(ctx, h) }); err != nil {
+		return err
+	}
+	for _, h := range all { // in turn, which detects two names of one machine
+		if err = ad.setUp(ctx, h, len(all) > 1); err != nil {
+			return err
+		}
+	}
+	if err = a.awaitServing(ctx, ad.cl, all, shell.Timeout(c)); err != nil {
+		return err
+	}
+	a.Notef("`tidal cluster balance` shows the replicas that move to new nodes")
+	return a.printResult(result{Cluster: ad.status.Cluster, Automatic: ad.automatic}, all, shell.Format(c))
+}
+
+// askCluster finds what a new node must match.
+func (ad *addition) askCluster(ctx context.Context, t shell.Target) (err error) {
+	if ad.status, err = ad.cl.FreshStatus(ctx); err != nil {
+		return fmt.Errorf("ask for the members: %w", err)
+	}
+	if t.CA == "" {
+		return shell.WithHint(shell.WithCode(shell.ExitRefused, errors.New("this is a plaintext cluster, which other machines cannot reach")), "`tidal cluster create` makes one with certificates")
+	}
+	level, err := ad.cl.Level(ctx)
+	if err != nil {
+		return fmt.Errorf("ask for the feature level: %w", err)
+	}
+	ad.level = max(level.Level, filesLevel)
+	if ad.automatic, err = isAutomatic(ctx, ad.cl); err != nil || ad.automatic {
+		return err
+	}
+	if ad.dir == "" {
+		return shell.WithHint(shell.Usagef("node add: the cluster's certificates are files, and --dir is missing"), "name the directory from tidal certs gen, which contains the authority")
+	}
+	return certs.CheckAuthority(ctx, ad.cl, ad.dir)
+}
+
+func (ad *addition) config(h *host) *config.Config {
+	c := h.nodeConfig(ad.status.Cluster, tlsFiles())
+	if ad.automatic {
+		c.TLS = config.TLS{Dir: tlsFolder}
+	}
+	for _, m := range ad.status.Members {
+		if m.Node != h.id && !m.Leaving {
+			c.Cluster.Join = append(c.Cluster.Join, m.Address)
+		}
+	}
+	return &c
+}
+
+// admit returns an error unless a host is free for its node, or has it already.
+func (ad *addition) admit(ctx context.Context, h *host) error {
+	var member *api.Member
+	for i, m := range ad.status.Members {
+		if m.Node == h.id {
+			member = &ad.status.Members[i]
+		} else if m.Address == h.address() {
+			return shell.WithCode(shell.ExitRefused, fmt.Errorf("%s is the address of node %s", m.Address, m.Node))
+		}
+	}
+	if member != nil && (member.Leaving || member.Live && member.Address != h.address()) {
+		return shell.WithHint(shell.WithCode(shell.ExitRefused, fmt.Errorf("node %s is a member, at %s", h.id, member.Address)), "choose another id; `tidal node list` shows the members")
+	}
+	if member == nil || !member.Live {
+		if err := ad.config(h).Validate(); err != nil {
+			return shell.WithCode(shell.ExitUsage, err)
+		}
+	}
+	if err := h.inspect(ctx); err != nil {
+		return err
+	}
+	ad.progress(h, "has release "+h.found.release.Version)
+	return ad.admitFacts(h, member)
+}
+
+func (ad *addition) admitFacts(h *host, member *api.Member) error {
+	switch f := &h.found; {
+	case f.inUse() && !f.isNode(ad.config(h)):
+		return h.refuseOccupied()
+	case member == nil && f.hasData && !f.running:
+		return h.refuseEarlier("this machine has the data of an earlier node " + h.id + ", which is not a member")
+	case member != nil && !f.inUse() && !member.Disk.IsZero():
+		return shell.WithHint(shell.WithCode(shell.ExitRefused, fmt.Errorf("%s: the node is a member, and this machine does not have its data", h)),
+			"if its disk is lost, run `tidal node replace "+h.id+"` first")
+	}
+	return h.refuseRelease(ad.level)
+}
+
+// setUp prepares and starts a node. With again, it first checks that the host is still free.
+func (ad *addition) setUp(ctx context.Context, h *host, again bool) error {
+	if again {
+		if err := ad.admit(ctx, h); err != nil {
+			return err
+		}
+	}
+	if h.found.inUse() {
+		return ad.start(ctx, h)
+	}
+	err := ad.configure(ctx, h, ad.config(h))
+	switch {
+	case err != nil:
+	case ad.automatic:
+		err = ad.enrol(ctx, h)
+	default:
+		err = ad.certify(ctx, h, ad.status.Cluster, ad.dir)
+	}
+	if err == nil {
+		err = h.check(ctx)
+	}
+	if err != nil {
+		return err
+	}
+	return ad.start(ctx, h)
+}
+
+// enrol has the host create its key, and get its certificate with a token.
+func (ad *addition) enrol(ctx context.Context, h *host) error {
+	token, err := ad.cl.CreateToken(ctx, api.TokenOrder{
+		Identity: pki.Identity{Cluster: ad.status.Cluster, Node: h.id}.String(), Advertise: h.address(), Names: h.names[1:], TTL: int64(tokenLife / time.Second),
+	})
+	if err != nil {
+		return fmt.Errorf("%s: create its token: %w", h, err)
+	}
+	if _, err = h.run(ctx, "get its certificate", "printf %s "+quote(token.Token)+" | tidal join - --config "+configFile); err != nil {
+		return err
+	}
+	ad.progress(h, "has its key and certificate")
+	return nil
+}

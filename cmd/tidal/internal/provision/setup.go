@@ -1,0 +1,174 @@
+package provision
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/config"
+	"tidal/pki"
+)
+
+// The feature levels that a host's package must support.
+const (
+	filesLevel     = 2 // for `tidal config check`
+	automaticLevel = 3
+)
+
+// nodeConfig returns the configuration of a host's node, without the way to find its cluster.
+func (h *host) nodeConfig(cluster string, tls config.TLS) config.Config {
+	c := config.Default()
+	c.Node.ID, c.Node.Data, c.Node.Listen, c.Node.Advertise, c.Node.Zone = h.id, dataFolder, "0.0.0.0:"+port, h.address(), h.zone
+	c.Node.Data = cmp.Or(h.found.config.Node.Data, c.Node.Data) // the operator may have chosen a volume
+	if old := h.found.config.Node; old.ID == h.id {
+		c.Node.Zone = cmp.Or(h.zone, old.Zone)
+	}
+	c.Cluster, c.TLS = config.Cluster{Name: cluster}, tls
+	return c
+}
+
+// tlsFiles returns the configuration of a node that has a certificate from the operator's directory.
+func tlsFiles() config.TLS { return config.TLS{CA: bundleFile, Cert: certFile, Key: keyFile} }
+
+// configText returns a node's file. It has only the keys that differ from the defaults, which every release reads.
+func configText(c *config.Config) string {
+	var b strings.Builder
+	key := func(name, value string) {
+		if value != "" {
+			fmt.Fprintf(&b, "%s = %q\n", name, value)
+		}
+	}
+	b.WriteString("# `tidal config example` prints all keys.\n\n[node]\n")
+	key("id", c.Node.ID)
+	key("data", c.Node.Data)
+	key("listen", c.Node.Listen)
+	key("advertise", c.Node.Advertise)
+	key("zone", c.Node.Zone)
+	b.WriteString("\n[cluster]\n")
+	key("name", c.Cluster.Name)
+	if len(c.Cluster.Join) > 0 {
+		fmt.Fprintf(&b, "join = [\"%s\"]\n", strings.Join(c.Cluster.Join, `", "`))
+	} else {
+		b.WriteString("\n[cluster.members]\n")
+	}
+	for _, id := range slices.Sorted(maps.Keys(c.Cluster.Members)) {
+		key(id, c.Cluster.Members[id])
+	}
+	b.WriteString("\n[tls]\n")
+	key("ca", c.TLS.CA)
+	key("cert", c.TLS.Cert)
+	key("key", c.TLS.Key)
+	key("dir", c.TLS.Dir)
+	return b.String()
+}
+
+// putScript replaces a public file atomically. Another file that was there is kept as FILE.old, and so is an earlier
+// FILE.old, under the number of the script's process.
+func putScript(path, text string) string {
+	return fmt.Sprintf(`file=%s
+printf %%s %s >"$file.new$$"
+chmod 644 "$file.new$$"
+if [ -e "$file" ] && [ "$(cat "$file")" != "$(cat "$file.new$$")" ]; then
+	[ ! -e "$file.old" ] || cp -p "$file.old" "$file.old$$"
+	cp -p "$file" "$file.old"
+fi
+sync "$file.new$$"
+mv "$file.new$$" "$file"
+`, quote(path), quote(text))
+}
+
+// configure writes the node's file. One that agrees with it stays, with the keys that the operator has added.
+func (a *app) configure(ctx context.Context, h *host, c *config.Config) error {
+	if configText(&h.found.config) == configText(c) {
+		a.progress(h, "keeps its "+configFile)
+		return nil
+	}
+	if _, err := h.run(ctx, "write its configuration", "install -d -m 755 "+configFolder+"\n"+putScript(configFile, configText(c))); err != nil {
+		return err
+	}
+	if h.found.config.Node.ID != "" {
+		a.progress(h, "configured; the former file is "+configFile+".old")
+	} else {
+		a.progress(h, "configured")
+	}
+	return nil
+}
+
+// requestScript creates the node's key unless it has one, and prints a signing request.
+func (h *host) requestScript(cluster string) string {
+	return fmt.Sprintf(`work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+leaf=$work/nodes/%[1]s
+[ ! -e %[2]s ] || install -Dm 600 %[2]s "$leaf/tls.key"
+tidal certs csr --dir "$work" --cluster %[3]s --node %[4]s >/dev/null 2>"$work/said" || { cat "$work/said" >&2; exit 1; }
+install -m 640 -g tidal "$leaf/tls.key" %[2]s.new
+sync %[2]s.new
+mv %[2]s.new %[2]s
+cat "$leaf/tls.csr"`, quote(h.id), keyFile, quote(cluster), quote(h.id+"="+strings.Join(h.names, ",")))
+}
+
+// certify has the host create its key, and gives it a certificate from the authority in dir.
+func (a *app) certify(ctx context.Context, h *host, cluster, dir string) error {
+	request, err := h.run(ctx, "create its key", h.requestScript(cluster))
+	if err != nil {
+		return err
+	}
+	chain, bundle, err := a.sign(ctx, h, request, dir)
+	if err != nil {
+		return fmt.Errorf("%s: %w", h, err)
+	}
+	if _, err = h.run(ctx, "install its certificate", putScript(bundleFile, string(bundle))+putScript(certFile, string(chain))); err != nil {
+		return err
+	}
+	a.progress(h, "has its key and certificate")
+	return nil
+}
+
+// sign signs a host's request, for no names but the host's.
+func (a *app) sign(ctx context.Context, h *host, request, dir string) (chain, bundle []byte, err error) {
+	file, err := os.CreateTemp("", "tidal-"+h.id+"-*.csr")
+	if err != nil {
+		return nil, nil, err
+	}
+	defer os.Remove(file.Name()) //nolint:errcheck // it is public
+	_, err = file.WriteString(request)
+	if err = errors.Join(err, file.Close()); err != nil {
+		return nil, nil, err
+	}
+	a.signing.Lock()
+	defer a.signing.Unlock()
+	if _, err = pki.SignRequest(ctx, dir, file.Name(), pki.Plan{Nodes: []pki.Node{{ID: h.id, Names: h.names}}, Overwrite: true}, time.Now()); err != nil {
+		return nil, nil, err
+	}
+	files := pki.NodeFiles(dir, h.id)
+	if chain, err = pki.PublicPEM(files.Cert); err == nil {
+		bundle, err = pki.PublicPEM(files.CA)
+	}
+	return chain, bundle, err
+}
+
+// check has a host that has not run yet verify its files, as the node's user.
+func (h *host) check(ctx context.Context) error {
+	_, err := h.run(ctx, "check its files", "runuser -u tidal -- tidal config check "+configFile)
+	return shell.WithCode(shell.ExitConfig, err)
+}
+
+// start enables and starts the node's units, without waiting for the cluster.
+func (a *app) start(ctx context.Context, h *host) error {
+	script := "systemctl enable --quiet --now --no-block tidal.socket tidal.service"
+	if !h.found.inUse() { // an earlier node's copy of the binary may be of another release
+		script = "rm -f " + nodeBinary + "\n" + script
+	}
+	if _, err := h.run(ctx, "start its service", script); err != nil {
+		return err
+	}
+	a.progress(h, "started")
+	return nil
+}

@@ -1,0 +1,83 @@
+package provision
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os/exec"
+	"strings"
+	"sync"
+	"time"
+
+	"tidal/cmd/tidal/internal/shell"
+)
+
+const (
+	scriptTimeout = 3 * time.Minute // for one script, which may wait for the cluster
+	sshFailed     = 255             // exit code of ssh itself
+	// outputMark precedes a script's output. A login shell may print before it.
+	outputMark = "tidal-output-follows\n"
+)
+
+// quote returns a word for sh that stands for exactly s.
+func quote(s string) string { return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'" }
+
+// asRoot returns a script that runs another as root, and stops at its first failure. printf is built into sh, so the
+// script, which may hold a token, is in no process's arguments.
+func asRoot(script string) string {
+	// The braces make sh read the whole script before a command in it can read stdin.
+	inner := "PATH=$PATH:/usr/sbin:/sbin\ncd /\nprintf %s " + quote(outputMark) + "\n{\n" + script + "\n} </dev/null\n"
+	return `root='sudo -n'; [ "$(id -u)" != 0 ] || root=` + "\nprintf %s " + quote(inner) + " | $root sh -eu\n"
+}
+
+// run runs a script as root on the host, and returns its output. The script goes through stdin, so that the login shell
+// does not matter.
+func (h *host) run(ctx context.Context, what, script string) (string, error) {
+	limited, cancel := context.WithTimeout(ctx, scriptTimeout)
+	defer cancel()
+	//nolint:gosec // the operator names the destination, and -- keeps it from being an option
+	cmd := exec.CommandContext(limited, "ssh", "-T", "-o", "BatchMode=yes", "-o", "ConnectTimeout=10", "--", h.login, "sh")
+	var stdout, stderr bytes.Buffer
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = strings.NewReader(asRoot(script)), &stdout, &stderr
+	cmd.WaitDelay = time.Second // a ControlMaster keeps the pipes open
+	err := cmd.Run()
+	_, output, began := strings.Cut(stdout.String(), outputMark)
+	failure := fmt.Errorf("%s: %s: %s", h, what, cmp.Or(lastLines(stderr.String()), fmt.Sprint(err)))
+	switch {
+	case ctx.Err() != nil:
+		return "", ctx.Err()
+	case began && (err == nil || errors.Is(err, exec.ErrWaitDelay)):
+		return output, nil
+	case errors.Is(err, exec.ErrNotFound):
+		return "", shell.WithHint(shell.WithCode(shell.ExitConfig, errors.New("this machine has no ssh")), "install the OpenSSH client")
+	case limited.Err() != nil:
+		return "", shell.WithCode(shell.ExitUnreachable, fmt.Errorf("%s: %s: no result within %s", h, what, scriptTimeout))
+	case cmd.ProcessState.ExitCode() == sshFailed:
+		return "", shell.WithHint(shell.WithCode(shell.ExitUnreachable, failure), "`ssh "+h.login+"` must log in without a question: accept its host key, and use a key or an agent")
+	case !began && err == nil:
+		return "", fmt.Errorf("%s: %s: the login runs no shell", h, what)
+	case !began:
+		return "", shell.WithHint(shell.WithCode(shell.ExitAuth, failure), "log in as root, or as a user who may use sudo without a password")
+	}
+	return "", failure
+}
+
+// lastLines returns the end of a program's messages.
+func lastLines(text string) string {
+	const most = 8
+	lines := strings.Split(strings.TrimSpace(strings.ReplaceAll(text, "\r", "")), "\n")
+	return strings.Join(lines[max(0, len(lines)-most):], "\n")
+}
+
+// onEach calls f for all hosts at once, and returns all errors.
+func onEach(all []*host, f func(*host) error) error {
+	errs := make([]error, len(all))
+	var running sync.WaitGroup
+	for i, h := range all {
+		running.Go(func() { errs[i] = f(h) })
+	}
+	running.Wait()
+	return errors.Join(errs...)
+}

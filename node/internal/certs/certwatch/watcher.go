@@ -1,0 +1,349 @@
+package certwatch
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"tidal/node/api"
+	"tidal/node/internal/front/server"
+	"tidal/node/internal/raft/peer"
+	"tidal/pki"
+)
+
+const (
+	certsPoll       = 3 * time.Second // between checks of the certificate files
+	connectionSweep = time.Second     // between checks for connections to close
+)
+
+// Metadata is the part of the cluster's metadata that concerns certificates. Its errors are *api.Error.
+type Metadata interface {
+	Revoked() []api.Revocation
+	Revoke(ctx context.Context, r api.Revocation) error
+	Rotation() api.Rotation
+	Rotate(ctx context.Context, r api.Rotation) error
+	// MayDeliver returns an error while a node may return to a release that ignores delivered files.
+	MayDeliver() error
+}
+
+// Clients are the open connections of clients.
+type Clients interface {
+	Conns() []server.Conn
+	Recycle()
+	RecycleIf(match func(server.Conn) bool)
+	CloseIf(check func(*tls.ConnectionState) error)
+	Tidy(now time.Time)
+}
+
+// Peers are the open connections to and from other nodes.
+type Peers interface {
+	Conns() []peer.Conn
+	Renew()
+	RenewIf(match func(peer.Conn) bool)
+	CloseIf(check func(*tls.ConnectionState) error)
+}
+
+// Options configure a Watcher.
+type Options struct {
+	Node, Cluster string
+	Keys          *pki.Keypair // nil in a plaintext cluster
+	Metadata      Metadata
+	Clients       Clients
+	Peers         Peers
+	Handshakes    *Handshakes // filled by the listener
+	Events        func(api.Event)
+	Log           *slog.Logger
+	CutOnChange   bool // a fault for tests: new certificates close all connections at once
+}
+
+// Watcher reloads the node's certificates, enforces revocations and identifies clients.
+// It implements server.Certs.
+type Watcher struct {
+	Metadata
+	node, cluster string
+	keys          *pki.Keypair // nil in a plaintext cluster
+	server        Clients
+	net           Peers
+	log           *slog.Logger
+	cutOnChange   bool
+	seen          *Handshakes
+	events        func(api.Event)
+	announced     map[string]time.Time // by serial; only Run uses it
+
+	revoked atomic.Uint64 // number of certificates that keys refuses
+}
+
+// New returns a Watcher, which does nothing before Run.
+func New(o Options) *Watcher {
+	return &Watcher{
+		Metadata: o.Metadata, node: o.Node, cluster: o.Cluster, keys: o.Keys, server: o.Clients, net: o.Peers, log: o.Log, cutOnChange: o.CutOnChange,
+		seen: o.Handshakes, events: o.Events, announced: map[string]time.Time{},
+	}
+}
+
+// Run reloads certificates when their files change, announces those that are due, and closes
+// connections whose certificate is expired or revoked.
+func (w *Watcher) Run(run context.Context, signals <-chan os.Signal, onSignal func(context.Context)) error {
+	look, tidy := time.NewTicker(certsPoll), time.NewTicker(connectionSweep)
+	defer look.Stop()
+	defer tidy.Stop()
+	for {
+		select {
+		case now := <-look.C:
+			w.Reload(run)
+			w.announceDue(run, now)
+		case <-signals:
+			onSignal(run)
+		case now := <-tidy.C:
+			w.RefuseRevoked(run)
+			w.renewOutdated()
+			w.server.Tidy(now)
+		case <-run.Done():
+			return nil
+		}
+	}
+}
+
+// RefuseRevoked applies the cluster's revocation list, and closes the connections that use a revoked
+// certificate.
+func (w *Watcher) RefuseRevoked(ctx context.Context) {
+	if w.keys == nil {
+		return
+	}
+	list := w.Revoked()
+	if len(list) == 0 {
+		return
+	}
+	// Check on every call: a handshake may have raced with the last update of the list.
+	defer func() {
+		w.server.CloseIf(w.keys.Revoked)
+		w.net.CloseIf(w.keys.Revoked)
+	}()
+	if uint64(len(list)) == w.revoked.Load() { // the list only grows
+		return
+	}
+	var serials, keys []string
+	for _, r := range list {
+		if r.Serial != "" {
+			serials = append(serials, r.Serial)
+		}
+		if r.Key != "" {
+			keys = append(keys, r.Key)
+		}
+	}
+	w.keys.Revoke(serials)
+	w.keys.RevokeKeys(keys)
+	w.revoked.Store(uint64(len(list)))
+	w.log.InfoContext(ctx, "revoked certificates are refused", "count", len(list))
+}
+
+// renewOutdated renews the connections that use an old certificate of this node, because their handshake
+// raced with a reload. It also makes clients verified by a retiring root reconnect, so that they
+// present their new certificates.
+func (w *Watcher) renewOutdated() {
+	if w.keys == nil {
+		return
+	}
+	leaf, retiring := w.keys.Leaf(), w.retiringRoot()
+	w.server.RecycleIf(func(c server.Conn) bool {
+		return c.Own != nil && !c.Own.Equal(leaf) || retiring != "" && verifiedBy(c.Peer, retiring)
+	})
+	w.net.RenewIf(func(c peer.Conn) bool { return c.Own != nil && !c.Own.Equal(leaf) })
+}
+
+// retiringRoot returns the fingerprint of the root that a rotation is about to remove, or "".
+func (w *Watcher) retiringRoot() string {
+	switch r := w.Rotation(); r.Phase {
+	case api.RotateIssue, api.RotateSoak, api.RotateDrop:
+		return r.Old
+	case api.RotateUndo:
+		return r.New
+	default:
+		return ""
+	}
+}
+
+// verifiedBy reports whether a verified chain of the remote ends in the root.
+func verifiedBy(cs *tls.ConnectionState, root string) bool {
+	for _, chain := range cs.VerifiedChains {
+		if pki.Fingerprint(chain[len(chain)-1]) == root {
+			return true
+		}
+	}
+	return false
+}
+
+// Reload reads the certificate files, and renews all connections if they have changed.
+func (w *Watcher) Reload(ctx context.Context) {
+	if w.keys == nil {
+		return
+	}
+	before, problem := w.keys.Leaf(), w.keys.Loads().Problem
+	changed, err := w.keys.Reload(time.Now())
+	switch {
+	case err != nil:
+		if problem == nil || problem.Error() != err.Error() {
+			w.log.ErrorContext(ctx, "new certificates cannot be used: those from before stay in use",
+				"error", err.Error(), "serial", pki.Serial(before), "not_after", before.NotAfter)
+		}
+	case changed:
+		now := w.keys.Leaf()
+		w.log.InfoContext(ctx, "certificates taken into use", "serial", pki.Serial(now), "not_after", now.NotAfter,
+			"serial_before", pki.Serial(before), "roots", len(w.keys.Roots()), "cert_file", w.keys.InUse().Cert, "ca_file", w.keys.InUse().CA)
+		if w.cutOnChange {
+			w.server.CloseIf(rejectAll)
+			w.net.CloseIf(rejectAll)
+		}
+		w.server.Recycle()
+		w.net.Renew()
+	case problem != nil:
+		w.log.InfoContext(ctx, "the certificate files match the certificates in use again", "serial", pki.Serial(before))
+	}
+}
+
+// rejectAll makes CloseIf close every connection.
+func rejectAll(*tls.ConnectionState) error { return errors.New("a certificate changed") }
+
+// Revoke implements server.Certs. It refuses to revoke an issuer of this node's certificate: the
+// nodes would reject each other, irreversibly.
+func (w *Watcher) Revoke(ctx context.Context, r api.Revocation) error {
+	covered := func(c *x509.Certificate) bool {
+		return r.Covers(pki.Serial(c), pki.KeyFingerprint(c.RawSubjectPublicKeyInfo))
+	}
+	if w.keys != nil && slices.ContainsFunc(w.keys.Issuers(), covered) {
+		return &api.Error{
+			Code: api.CodeConflict, Message: cmp.Or(r.Key, r.Serial) + " is the authority that signed the certificate of node " + w.node + ": the nodes would refuse each other for ever",
+			Hint: "put another authority in its place first: tidal certs rotate",
+		}
+	}
+	return w.Metadata.Revoke(ctx, r)
+}
+
+// OrderReload reloads the certificates on an operator's order.
+func (w *Watcher) OrderReload(ctx context.Context) error {
+	if w.keys == nil {
+		return errNoCertificates()
+	}
+	w.Reload(ctx)
+	return nil
+}
+
+func errNoCertificates() error {
+	return &api.Error{Code: api.CodeConflict, Message: "this is a plaintext cluster: it has no certificates"}
+}
+
+// Report describes the node's certificates; nil in plaintext.
+func (w *Watcher) Report() *api.Certificates {
+	if w.keys == nil {
+		return nil
+	}
+	chain, loads := w.keys.Chain(), w.keys.Loads()
+	leaf := chain[0]
+	c := &api.Certificates{
+		Serial: pki.Serial(leaf), NotBefore: leaf.NotBefore.UTC(), NotAfter: pki.ValidUntil(chain).UTC(),
+		Due: pki.Due(leaf, time.Now()), Revoked: w.revoked.Load(), Taken: loads.Taken, Failed: loads.Failed, Since: loads.Since.UTC().Truncate(time.Second),
+	}
+	c.Identity, c.Key = identityIn(leaf), pki.KeyFingerprint(leaf.RawSubjectPublicKeyInfo)
+	if len(chain) > 1 {
+		c.Issuer = pki.Fingerprint(chain[len(chain)-1])
+	}
+	for _, issuer := range w.keys.Issuers() {
+		c.Issuers = append(c.Issuers, pki.Serial(issuer))
+	}
+	for _, root := range w.keys.Roots() {
+		c.Roots = append(c.Roots, api.Root{Fingerprint: pki.Fingerprint(root), Subject: root.Subject.CommonName, NotAfter: root.NotAfter.UTC()})
+	}
+	if loads.Problem != nil {
+		c.Problem = loads.Problem.Error()
+	}
+	return c
+}
+
+// Expiry returns when the node's own certificate expires; nil in plaintext.
+func (w *Watcher) Expiry() *time.Time {
+	if w.keys == nil {
+		return nil
+	}
+	return new(w.keys.Leaf().NotAfter.UTC())
+}
+
+// Lifetime returns that of the node's own certificate; 0 in plaintext.
+func (w *Watcher) Lifetime() time.Duration {
+	if w.keys == nil {
+		return 0
+	}
+	return pki.Lifetime(w.keys.Leaf())
+}
+
+// Handshakes returns the last handshake with each certificate that is not revoked, the most recent first.
+func (w *Watcher) Handshakes(now time.Time) []api.Handshake {
+	if w.keys == nil {
+		return nil
+	}
+	return slices.DeleteFunc(w.seen.List(now), func(h api.Handshake) bool { return w.keys.Refuses(h.Serial, h.Key) })
+}
+
+// Connections counts the open connections by the certificates at their two ends.
+func (w *Watcher) Connections() []api.CertConns {
+	if w.keys == nil {
+		return nil
+	}
+	counts := map[api.CertConns]int{}
+	count := func(own *x509.Certificate, state *tls.ConnectionState) {
+		var c api.CertConns
+		if own != nil {
+			c.Own = pki.Serial(own)
+		}
+		if len(state.PeerCertificates) > 0 {
+			leaf := state.PeerCertificates[0]
+			c.Peer, c.NotAfter = pki.Serial(leaf), pki.ValidUntil(state.PeerCertificates).UTC()
+			c.Identity = identityIn(leaf)
+		}
+		counts[c]++
+	}
+	for _, c := range w.server.Conns() {
+		count(c.Own, c.Peer)
+	}
+	for _, c := range w.net.Conns() {
+		count(c.Own, c.Peer)
+	}
+	out := make([]api.CertConns, 0, len(counts))
+	for c, k := range counts {
+		c.Count = k
+		out = append(out, c)
+	}
+	api.SortCertConns(out)
+	return out
+}
+
+var errPlain = errors.New("its connection shows no certificate, in a cluster that is not in plaintext")
+
+// Principal identifies a client. A plaintext cluster listens only on loopback, and all its clients are admins.
+func (w *Watcher) Principal(cs *tls.ConnectionState) (api.Principal, error) {
+	switch {
+	case cs == nil && w.keys != nil:
+		return api.Principal{}, errPlain
+	case cs == nil:
+		return api.Principal{Name: "local", Role: api.RoleAdmin}, nil
+	}
+	name, role, err := pki.ClientRole(cs, w.cluster)
+	if err == nil {
+		err = w.keys.Revoked(cs)
+	}
+	if err != nil {
+		return api.Principal{}, err
+	}
+	r, ok := api.ParseRole(role)
+	if !ok {
+		return api.Principal{}, fmt.Errorf("role %q is not known here", role)
+	}
+	return api.Principal{Name: name, Role: r}, nil
+}

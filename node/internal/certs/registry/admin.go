@@ -1,0 +1,138 @@
+package registry
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"tidal/node/api"
+	"tidal/node/internal/certs/renew"
+	"tidal/node/internal/format/wire"
+	"tidal/node/internal/state/meta"
+	"tidal/pki"
+)
+
+// freshTimeout is the wait for a quorum after which the registry is read from the local replica.
+const freshTimeout = 3 * time.Second
+
+// Registry returns the trust record, the issuers, the enrolled keys and the open tokens.
+func (s *Service) Registry(ctx context.Context) api.Registry {
+	ctx, cancel := context.WithTimeout(ctx, freshTimeout)
+	defer cancel()
+	stale := s.o.Metadata.Fresh(ctx) != nil
+	v, now := s.o.Metadata.View(), unix(s.o.Folder.Now())
+	out := api.Registry{Stale: stale, Issuers: []api.Issuer{}, Enrolled: []api.Enrolment{}}
+	if v.Automatic() {
+		out.Trust = &v.Trust.Signed
+	}
+	for _, i := range v.Trust.Issuers {
+		if !v.KeyRevoked(i.Key) {
+			out.Issuers = append(out.Issuers, api.Issuer{Node: i.Node, Key: i.Key, State: issuerState(v, i), RevokeAt: timeOf(i.RevokeAt)})
+		}
+	}
+	for _, e := range v.Enrolled {
+		if e.Key != "" || e.Expires >= now {
+			out.Enrolled = append(out.Enrolled, api.Enrolment{
+				ID: e.ID, Identity: e.Identity, Names: e.Names, PublicKey: e.PublicKey, Key: e.Key,
+				Life: int64(e.Life), Expires: timeOf(e.Expires), Used: timeOf(e.Used),
+			})
+		}
+	}
+	slices.SortStableFunc(out.Enrolled, func(a, b api.Enrolment) int { return strings.Compare(a.Identity, b.Identity) })
+	return out
+}
+
+func issuerState(v *meta.View, i wire.Issuer) string {
+	switch _, member := v.Member(i.Node); {
+	case v.Withdrawn(i):
+		return api.IssuerRetired
+	case !member:
+		return api.IssuerAbsent
+	case !v.Live(i.Node):
+		return api.IssuerDown
+	}
+	return api.IssuerActive
+}
+
+// PublishTrust stores a trust record that one of the node's roots has signed.
+func (s *Service) PublishTrust(ctx context.Context, signed api.SignedTrust) error {
+	if s.o.Keys == nil {
+		return errPlaintext()
+	}
+	r, err := renew.Verify(signed, s.o.Cluster, renew.Among(s.o.Keys.Roots()))
+	if err != nil {
+		return &api.Error{Code: api.CodeConflict, Message: err.Error(), Hint: "sign it with the authority that the nodes trust"}
+	}
+	if above := s.o.Keys.Issuers(); len(above) > 0 && !slices.ContainsFunc(r.Roots, above[len(above)-1].Equal) {
+		return &api.Error{Code: api.CodeConflict, Message: "the trust record lacks the root that node " + s.o.Node + " depends on", Hint: "`tidal certs rotate` replaces a root"}
+	}
+	if len(r.Issuers) == 0 {
+		return badRequest("the trust record has no issuer")
+	}
+	if err = checkLife(int64(r.Life / time.Second)); err != nil {
+		return err
+	}
+	return s.publish(ctx, r)
+}
+
+// outdated reports whether the node has a newer trust record, or the metadata another one that is at least as new and
+// that a trusted root has signed.
+func (s *Service) outdated(r *renew.Record, v *meta.View) bool {
+	roots := s.o.Keys.Roots()
+	if h := s.holder.Load(); h != nil {
+		if h.Record().Number > r.Number {
+			return true
+		}
+		roots = slices.Concat(roots, h.Record().Roots)
+	}
+	stored, err := renew.Verify(v.Trust.Signed, s.o.Cluster, renew.Among(roots))
+	return err == nil && stored.Number >= r.Number && !bytes.Equal(stored.Signed.Record, r.Signed.Record)
+}
+
+// publish stores a verified record, unless there is a newer one.
+func (s *Service) publish(ctx context.Context, r *renew.Record) error {
+	if err := s.o.Metadata.Fresh(ctx); err != nil {
+		return err
+	}
+	v := s.o.Metadata.View()
+	if s.outdated(r, v) {
+		return &api.Error{Code: api.CodeConflict, Message: fmt.Sprintf("the cluster has a newer trust record than record %d", r.Number)}
+	}
+	t := wire.Trust{Number: r.Number, Life: uint64(r.Life / time.Second), Signed: r.Signed}
+	for _, i := range r.Issuers {
+		t.Issuers = append(t.Issuers, wire.Issuer{Node: i.Node, Key: i.Key})
+	}
+	return s.propose(ctx, wire.RegistryCommand{Action: wire.RegistryPublish, Base: v.Trust.Number, Trust: t})
+}
+
+// RestoreKey enrols a key without a token, unless it is revoked or its node has another.
+func (s *Service) RestoreKey(ctx context.Context, e api.Enrolment) error {
+	if _, err := s.checkHolder(e.Identity, e.Life); err != nil {
+		return err
+	}
+	if err := checkKey(e.PublicKey); err != nil {
+		return badRequest("the public key of %s: %v", e.Identity, err)
+	}
+	for _, name := range e.Names {
+		if _, err := pki.ParseName(name); err != nil {
+			return refusal(err)
+		}
+	}
+	key := pki.KeyFingerprint(e.PublicKey)
+	return s.propose(ctx, wire.RegistryCommand{Action: wire.RegistryRestore, Entry: wire.Enrolment{
+		ID: key, Identity: e.Identity, Names: e.Names, PublicKey: e.PublicKey, Key: key, Life: uint64(e.Life), Used: unix(s.o.Folder.Now()),
+	}})
+}
+
+// ForgetKey withdraws a token, or takes a key out of the registry and revokes it.
+func (s *Service) ForgetKey(ctx context.Context, id string) error {
+	return s.propose(ctx, wire.RegistryCommand{Action: wire.RegistryForget, Entry: wire.Enrolment{ID: id}})
+}
+
+// RetireIssuer makes a node stop signing. Its issuer key is revoked when its last certificate has expired.
+func (s *Service) RetireIssuer(ctx context.Context, node string) error {
+	return s.propose(ctx, wire.RegistryCommand{Action: wire.RegistryRetire, Node: node})
+}

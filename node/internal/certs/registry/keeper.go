@@ -1,0 +1,131 @@
+package registry
+
+import (
+	"context"
+	"crypto"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"tidal/node/internal/certs/renew"
+	"tidal/node/internal/state/meta"
+	"tidal/pki"
+)
+
+// maxBackoff is the longest pause of a node whose renewal fails, or that has no lease: its certificate may be the cause.
+const maxBackoff = 10 * time.Second
+
+// keeper renews the node's own certificate.
+type keeper struct {
+	*Service
+
+	seen    string    // the state of the metadata at the last attempt
+	last    time.Time // of that attempt
+	backoff time.Duration
+	loaded  uint64 // generation of the holder that is in use
+	logged  time.Time
+}
+
+func (k *keeper) step(ctx context.Context) {
+	v, h := k.o.Metadata.View(), k.holder.Load()
+	if h == nil {
+		if !v.Automatic() || !k.o.Leased() {
+			return
+		}
+		var err error
+		if h, err = k.convert(v); err != nil {
+			k.report(ctx, fmt.Errorf("the folder for automatic certificates, tls.dir: %w", err))
+			return
+		}
+		k.holder.Store(h)
+	}
+	names, own := namesOf(k.o.Keys.Leaf()), v.EnrolledNode(k.o.Node)
+	if own != nil {
+		names = own.Names
+	}
+	from := k.o.sources(ctx, h, k.issuer.Load(), names)
+	from.Retired, from.Informed = retired(v, h.Record()), k.o.Leased() && v.Automatic()
+	if !k.due(fmt.Sprint(v.Trust.Number, from.Retired, own != nil), h, from.Informed) {
+		return
+	}
+	from.Endpoints = append(addresses(v, v.Signers()), from.Endpoints...)
+	if v.Automatic() {
+		from.Trust = &v.Trust.Signed
+	}
+	if slices.Contains(from.Retired, from.Issuer) {
+		from.Issuer = ""
+	}
+	err := h.Renew(ctx, from)
+	if ctx.Err() == nil {
+		k.report(ctx, errors.Join(err, k.install(ctx, h)))
+	}
+}
+
+// due reports whether it is time for an attempt, and records it.
+func (k *keeper) due(state string, h *renew.Holder, informed bool) bool {
+	pause := h.Interval()
+	if !informed || *k.problem.Load() != "" {
+		pause = min(pause, k.backoff)
+	} else {
+		k.backoff = 0
+	}
+	if state == k.seen && time.Since(k.last) < pause-tick/2 {
+		return false
+	}
+	k.seen, k.last, k.backoff = state, time.Now(), min(k.backoff+tick, maxBackoff)
+	return true
+}
+
+// convert fills the folder of a node that has used files. It keeps the node's key, so that revoking that key also ends
+// the certificate in the files. A key that all nodes share is not kept.
+func (k *keeper) convert(v *meta.View) (*renew.Holder, error) {
+	if renew.Enrolled(k.o.Folder.Dir) {
+		return k.o.open()
+	}
+	r, err := renew.Verify(v.Trust.Signed, k.o.Cluster, renew.Among(k.o.Keys.Roots()))
+	if err != nil {
+		return nil, err
+	}
+	pair, err := k.o.Keys.NodeTLS("").GetClientCertificate(nil)
+	if err != nil {
+		return nil, err
+	}
+	key, _ := pair.PrivateKey.(crypto.Signer)
+	for _, u := range pair.Leaf.URIs {
+		if id, err := pki.ParseIdentity(u.String()); err == nil && id.Node == pki.AnyNode {
+			key = nil
+		}
+	}
+	return renew.Adopt(k.o.Folder, k.o.identity().String(), key, r)
+}
+
+// install takes the folder's files into use.
+func (k *keeper) install(ctx context.Context, h *renew.Holder) error {
+	files := k.o.folderFiles()
+	if h.Chain() == nil || k.loaded == h.Generation() && k.o.Keys.InUse() == files {
+		return nil
+	}
+	if err := k.o.Keys.Switch(files, time.Now()); err != nil {
+		return err
+	}
+	k.loaded = h.Generation()
+	k.o.Reload(ctx)
+	return nil
+}
+
+// report records the result of an attempt. It logs a failure from the second attempt on, and then hourly: the first one
+// may only have been ahead of the other nodes.
+func (k *keeper) report(ctx context.Context, err error) {
+	if err == nil {
+		if k.problem.Store(new("")); !k.logged.IsZero() {
+			k.logged = time.Time{}
+			k.o.Log.InfoContext(ctx, "the certificate renews again")
+		}
+		return
+	}
+	if before := k.problem.Swap(new(err.Error())); *before != "" && time.Since(k.logged) >= time.Hour {
+		k.logged = time.Now()
+		k.o.Log.WarnContext(ctx, "the certificate cannot be renewed", "error", err, "not_after", k.o.Keys.Leaf().NotAfter)
+	}
+}

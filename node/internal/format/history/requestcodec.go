@@ -1,0 +1,249 @@
+package history
+
+import (
+	"encoding/binary"
+	"fmt"
+
+	"tidal/node/api"
+	"tidal/node/internal/format/wire"
+)
+
+// format is the first byte of every request and answer.
+const format = 1
+
+// Kinds of a transaction's operations. They are in the log: append only.
+const (
+	kindRange = iota + 1
+	kindPut
+	kindDelete
+	kindTxn
+)
+
+// reader adds this package's values to a wire.Reader.
+type reader struct{ *wire.Reader }
+
+func newReader(b []byte) reader {
+	r := reader{wire.NewReader(b)}
+	if v := r.Byte("format"); v != format {
+		r.Fail("format", fmt.Sprintf("%d, this release reads %d", v, format))
+	}
+	return r
+}
+
+// number reads what binary.AppendVarint writes.
+func (r reader) number(field string) int64 {
+	u := r.Uvarint(field)
+	return int64(u>>1) ^ -int64(u&1)
+}
+
+func appendFlags(dst []byte, flags ...bool) []byte {
+	var b byte
+	for i, set := range flags {
+		if set {
+			b |= 1 << i
+		}
+	}
+	return append(dst, b)
+}
+
+// flags refuses unknown bits: an option that is not understood must not be skipped.
+func (r reader) flags(flags ...*bool) {
+	b := r.Byte("flags")
+	if b>>len(flags) != 0 {
+		r.Fail("flags", fmt.Sprintf("unknown bits in %#x", b))
+	}
+	for i, set := range flags {
+		*set = b&(1<<i) != 0
+	}
+}
+
+func (r reader) enum(field string, highest uint8) uint8 {
+	v := r.Byte(field)
+	if v > highest {
+		r.Fail(field, fmt.Sprintf("%d is unknown", v))
+	}
+	return v
+}
+
+func appendSpan(dst []byte, s Span) []byte {
+	dst = wire.AppendBool(wire.AppendString(dst, s.From), s.Single())
+	if s.Single() {
+		return dst
+	}
+	return wire.AppendString(dst, s.To)
+}
+
+func (r reader) span() Span {
+	from := r.Bytes("span", MaxRequest)
+	if r.Bool("span") {
+		to := string(from) + "\x00"
+		return Span{From: to[:len(from)], To: to}
+	}
+	return Span{From: string(from), To: r.String("span", MaxRequest)}
+}
+
+// AppendTxn appends the request of api.OpTxn and api.OpQuery.
+func AppendTxn(dst []byte, t *Txn) []byte { return appendTxn(append(dst, format), t) }
+
+func appendTxn(dst []byte, t *Txn) []byte {
+	dst = wire.AppendUvarint(dst, uint64(len(t.If)))
+	for i := range t.If {
+		c := &t.If[i]
+		dst = append(appendSpan(dst, c.Span), byte(c.Field), byte(c.Relation))
+		dst = wire.AppendBytes(binary.AppendVarint(dst, c.Number), c.Value)
+	}
+	for _, ops := range [2][]Op{t.Then, t.Else} {
+		dst = wire.AppendUvarint(dst, uint64(len(ops)))
+		for _, op := range ops {
+			dst = appendOp(dst, op)
+		}
+	}
+	return dst
+}
+
+func appendOp(dst []byte, op Op) []byte {
+	switch {
+	case op.Range != nil:
+		q := op.Range
+		dst = append(appendSpan(append(dst, kindRange), q.Span), byte(q.SortBy))
+		for _, n := range [...]int64{q.Revision, q.Limit, q.Created.Min, q.Created.Max, q.Modified.Min, q.Modified.Max} {
+			dst = binary.AppendVarint(dst, n)
+		}
+		return appendFlags(dst, q.Descending, q.KeysOnly, q.CountOnly, q.LimitFirst, q.Page)
+	case op.Put != nil:
+		p := op.Put
+		dst = wire.AppendBytes(wire.AppendString(append(dst, kindPut), p.Key), p.Value)
+		if dst = appendFlags(binary.AppendVarint(dst, int64(p.Lease)), p.KeepValue, p.KeepLease, p.Previous, p.TTL != 0); p.TTL != 0 {
+			dst = binary.AppendVarint(dst, p.TTL)
+		}
+		return dst
+	case op.Delete != nil:
+		return appendFlags(appendSpan(append(dst, kindDelete), op.Delete.Span), op.Delete.Previous)
+	}
+	return appendTxn(append(dst, kindTxn), op.Txn)
+}
+
+// DecodeTxn is the inverse of AppendTxn. Values alias b.
+func DecodeTxn(b []byte) (*Txn, error) {
+	r := newReader(b)
+	t := r.txn(0)
+	if err := r.Done(); err != nil {
+		return nil, err
+	}
+	return t, nil
+}
+
+func (r reader) txn(depth int) *Txn {
+	if depth > MaxOps {
+		r.Fail("transaction", "nested too deeply")
+	}
+	t := &Txn{}
+	if n := r.Count("compares", 6); n > 0 {
+		t.If = make([]Compare, n)
+	}
+	for i := range t.If {
+		t.If[i] = Compare{
+			Span: r.span(), Field: Field(r.enum("field", uint8(FieldLease))), Relation: Relation(r.enum("relation", uint8(NotEqual))),
+			Number: r.number("operand"), Value: r.Bytes("operand", MaxRequest),
+		}
+	}
+	t.Then = r.ops(depth)
+	t.Else = r.ops(depth)
+	return t
+}
+
+func (r reader) ops(depth int) []Op {
+	n := r.Count("operations", 4)
+	if n > MaxOps {
+		r.Fail("operations", fmt.Sprintf("%d of them, the limit is %d", n, MaxOps))
+	}
+	if n == 0 || r.Err() != nil {
+		return nil
+	}
+	ops := make([]Op, n)
+	for i := range ops {
+		ops[i] = r.op(depth)
+	}
+	return ops
+}
+
+func (r reader) op(depth int) Op {
+	switch kind := r.Byte("operation"); kind {
+	case kindRange:
+		q := &Range{Span: r.span(), SortBy: Field(r.enum("sort", uint8(FieldValue)))}
+		for _, n := range [...]*int64{&q.Revision, &q.Limit, &q.Created.Min, &q.Created.Max, &q.Modified.Min, &q.Modified.Max} {
+			*n = r.number("range")
+		}
+		r.flags(&q.Descending, &q.KeysOnly, &q.CountOnly, &q.LimitFirst, &q.Page)
+		return Op{Range: q}
+	case kindPut:
+		p := &Put{Key: r.String("key", api.MaxKey), Value: r.Bytes("value", MaxRequest), Lease: LeaseID(r.number("lease"))}
+		var expires bool
+		if r.flags(&p.KeepValue, &p.KeepLease, &p.Previous, &expires); expires {
+			if p.TTL = r.number("ttl"); p.TTL <= 0 || p.Lease != 0 || p.KeepLease {
+				r.Fail("ttl", "it is not positive, or the put has a lease")
+			}
+		}
+		return Op{Put: p}
+	case kindDelete:
+		d := &Delete{Span: r.span()}
+		r.flags(&d.Previous)
+		return Op{Delete: d}
+	case kindTxn:
+		return Op{Txn: r.txn(depth + 1)}
+	default:
+		r.Fail("operation", fmt.Sprintf("kind %d is unknown", kind))
+		return Op{}
+	}
+}
+
+// AppendCompact appends the request of api.OpCompact.
+func AppendCompact(dst []byte, revision int64) []byte {
+	return binary.AppendVarint(append(dst, format), revision)
+}
+
+// DecodeCompact is the inverse of AppendCompact.
+func DecodeCompact(b []byte) (revision int64, err error) {
+	r := newReader(b)
+	revision = r.number("revision")
+	return revision, r.Done()
+}
+
+// AppendLeaseRequest appends q.
+func AppendLeaseRequest(dst []byte, q LeaseRequest) []byte {
+	dst = binary.AppendVarint(binary.AppendVarint(append(dst, format), int64(q.ID)), q.TTL)
+	return appendFlags(dst, q.Keys, q.All, q.Locks)
+}
+
+// DecodeLeaseRequest is the inverse of AppendLeaseRequest.
+func DecodeLeaseRequest(b []byte) (LeaseRequest, error) {
+	r := newReader(b)
+	q := LeaseRequest{ID: LeaseID(r.number("lease")), TTL: r.number("ttl")}
+	r.flags(&q.Keys, &q.All, &q.Locks)
+	return q, r.Done()
+}
+
+// AppendPoll appends the request of api.OpPoll.
+func AppendPoll(dst []byte, p Poll) []byte {
+	return appendFlags(appendSpan(appendCursor(append(dst, format), p.From), p.Span), p.Previous, p.Confirm, p.Wait)
+}
+
+// DecodePoll is the inverse of AppendPoll.
+func DecodePoll(b []byte) (Poll, error) {
+	r := newReader(b)
+	p := Poll{From: r.cursor(), Span: r.span()}
+	r.flags(&p.Previous, &p.Confirm, &p.Wait)
+	return p, r.Done()
+}
+
+func appendCursor(dst []byte, c Cursor) []byte {
+	return wire.AppendUvarint(binary.AppendVarint(dst, c.Revision), uint64(c.N))
+}
+
+func (r reader) cursor() Cursor {
+	revision, n := r.number("cursor"), r.Uvarint("cursor")
+	if n > 1<<32-1 {
+		r.Fail("cursor", "the number has more than 32 bits")
+	}
+	return Cursor{Revision: revision, N: uint32(n)}
+}

@@ -1,0 +1,247 @@
+package etcd
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
+
+	"tidal/node/api"
+	"tidal/node/internal/rows/kv"
+	"tidal/node/internal/sys/answer"
+)
+
+const (
+	maxBody = maxMessage * 4 / 3 // keys and values are in base64
+	// A client has writeTimeout to read each chunk of a response.
+	writeTimeout = 30 * time.Second
+
+	statusClientLeft = 499
+)
+
+// ServeJSON answers /version and the paths of the JSON gateway. body reads the body of the request to a table, up to a limit.
+func (s *Service) ServeJSON(w http.ResponseWriter, r *http.Request, client Client, body func(table string, limit int) ([]byte, error)) {
+	w.Header().Set("Content-Type", "application/json")
+	w.Header().Set("Cache-Control", "no-store")
+	x := &exchange{w: w, r: r, control: http.NewResponseController(w), body: body, receiver: client.Receiver()}
+	if r.URL.Path == "/version" {
+		if x.allows(http.MethodGet, http.MethodHead) {
+			_ = x.write(http.StatusOK, fmt.Appendf(nil, `{"etcdserver":%[1]q,"etcdcluster":%[1]q,"storage":%[1]q}`, version), true, nil) // the client may have left
+		}
+		return
+	}
+	if !x.allows(http.MethodPost) {
+		return
+	}
+	_, path, _ := strings.Cut(r.URL.Path[1:], "/")
+	m := s.byPath["/"+path]
+	if m == nil {
+		m = unknownMethod("/" + path)
+	}
+	x.streams = m.streams
+	var helpers sync.WaitGroup
+	ctx, cancel := context.WithCancel(r.Context())
+	c := &call{
+		transport: x, s: s, receiver: x.receiver, receivers: &helpers,
+		requireLeader: r.Header.Get("Grpc-Metadata-"+rpctypes.MetadataRequireLeaderKey) == rpctypes.MetadataHasLeader,
+	}
+	x.call = c
+	if m.endless {
+		w.Header().Set("Connection", "close") // it ends only when the client must reconnect, or has left
+		c.ending = client.Leaving()
+		helpers.Go(func() { x.hurry(ctx, c.ending) })
+	}
+	err := s.serve(ctx, m, c, client)
+	cancel()
+	helpers.Wait()
+	if err != nil {
+		x.fail(status.Convert(err))
+	}
+}
+
+// exchange is a request of the gateway and its response. It implements transport.
+type exchange struct {
+	w        http.ResponseWriter
+	r        *http.Request
+	control  *http.ResponseController
+	body     func(table string, limit int) ([]byte, error)
+	call     *call
+	receiver *answer.Client
+	streams  bool
+
+	requests *json.Decoder // nil until the body is read
+	size     int           // of the body
+	wrote    bool
+	hurried  atomic.Bool
+}
+
+// allows reports whether the request has one of the methods, and refuses it otherwise.
+func (x *exchange) allows(methods ...string) bool {
+	if slices.Contains(methods, x.r.Method) {
+		return true
+	}
+	x.w.Header().Set("Allow", strings.Join(methods, ", "))
+	x.writeError(http.StatusMethodNotAllowed, status.New(codes.Unimplemented, "tidal: this path takes "+methods[0]))
+	return false
+}
+
+// receive returns the next JSON value of the body. An empty body is one empty request.
+func (x *exchange) receive(ctx context.Context, m proto.Message, decoded *kv.Body) error {
+	if x.requests == nil {
+		body, err := x.body(x.call.Table, maxBody)
+		if api.CodeOf(err) == api.CodeTooLarge {
+			return rpctypes.ErrGRPCRequestTooLarge
+		} else if err != nil {
+			return err
+		}
+		body = bytes.TrimSpace(bytes.TrimPrefix(body, []byte("\ufeff")))
+		x.requests, x.size = json.NewDecoder(bytes.NewReader(body)), len(body)
+		if len(body) == 0 {
+			return nil
+		}
+	}
+	left := x.size - int(x.requests.InputOffset())
+	_, err := patiently(ctx, func() (proto.Message, error) {
+		return m, x.call.s.o.Rows.Decode(ctx, x.call.Table, left, func() error { return x.decode(m) })
+	})
+	if err != nil {
+		return err
+	}
+	return decoded.Reserve(proto.Size(m)) // a request that waited for room here would hold its memory all the same
+}
+
+func (x *exchange) decode(m proto.Message) error {
+	var text json.RawMessage
+	err := x.requests.Decode(&text)
+	if errors.Is(err, io.EOF) {
+		return io.EOF
+	}
+	if err == nil && !x.streams && x.requests.More() {
+		err = errors.New("there is more after the first value")
+	}
+	if err == nil {
+		err = protojson.UnmarshalOptions{DiscardUnknown: true}.Unmarshal(text, m) // Patroni sends fields of its own
+	}
+	if err != nil {
+		return status.Errorf(codes.InvalidArgument, "tidal: the body is not a request of this call: %.200s", err)
+	}
+	return nil
+}
+
+func (x *exchange) send(ctx context.Context, m proto.Message, claim *answer.Claim) error {
+	defer claim.Release()
+	out := claim.NewWriter(ctx, func(part []byte, last bool) error { return x.write(http.StatusOK, part, last, claim) })
+	if x.streams {
+		out.Text(`{"result":`)
+	}
+	writeMessage(out, m.ProtoReflect())
+	if x.streams {
+		out.Text("}\n")
+	}
+	return out.Flush()
+}
+
+// write sends a part of the response, or of one message of a stream. claim may be nil.
+func (x *exchange) write(code int, part []byte, last bool, claim *answer.Claim) error {
+	if !x.wrote {
+		if last && !x.streams {
+			x.w.Header().Set("Content-Length", strconv.Itoa(len(part)))
+		}
+		x.wrote = true
+		x.w.WriteHeader(code)
+	}
+	err := claim.Send(x.receiver, x, part)
+	if err == nil && last {
+		err = x.control.Flush()
+	}
+	if err != nil {
+		return fmt.Errorf("%w: %w", context.Canceled, err) // the client has left
+	}
+	return nil
+}
+
+// Write implements io.Writer for one chunk.
+func (x *exchange) Write(chunk []byte) (int, error) {
+	x.expectRead()
+	return x.w.Write(chunk)
+}
+
+// expectRead sets the deadline of the next write.
+func (x *exchange) expectRead() {
+	timeout := writeTimeout
+	if x.hurried.Load() {
+		timeout = closeAfter
+	}
+	_ = x.control.SetWriteDeadline(time.Now().Add(timeout)) // fails only on connections without deadlines
+}
+
+// hurry shortens the deadlines once a stream must end, so that a frozen client does not keep the port shut.
+func (x *exchange) hurry(ctx context.Context, ending <-chan struct{}) {
+	select {
+	case <-ending:
+		x.hurried.Store(true)
+		x.expectRead()
+	case <-ctx.Done():
+	}
+}
+
+// begin has nothing to count: net/http knows that the connection is busy.
+func (*exchange) begin() func() { return func() {} }
+
+func (x *exchange) cut() bool {
+	cause := context.Cause(x.r.Context())
+	return cause != nil && !errors.Is(cause, context.Canceled) // net/http's cause for a disconnect
+}
+
+func (x *exchange) fail(s *status.Status) { x.writeError(httpStatus(s.Code()), s) }
+
+// writeError sends an error with the fields of etcd 3.6 and those of earlier releases, which older clients read.
+func (x *exchange) writeError(code int, s *status.Status) {
+	message, _ := json.Marshal(s.Message()) //nolint:errchkjson // a string never fails
+	text := fmt.Appendf(nil, `{"error":%s,"code":%d,"message":%[1]s}`, message, s.Code())
+	if x.streams {
+		text = fmt.Appendf(nil, `{"error":{"code":%d,"grpc_code":%[1]d,"http_code":%d,"message":%s}}`+"\n", s.Code(), code, message)
+	}
+	_ = x.write(code, text, true, nil) // the client may have left
+}
+
+// httpStatus returns the status that gRPC's gateway has for a code.
+func httpStatus(code codes.Code) int {
+	switch code {
+	case codes.InvalidArgument, codes.FailedPrecondition, codes.OutOfRange:
+		return http.StatusBadRequest
+	case codes.Unauthenticated:
+		return http.StatusUnauthorized
+	case codes.PermissionDenied:
+		return http.StatusForbidden
+	case codes.NotFound:
+		return http.StatusNotFound
+	case codes.ResourceExhausted:
+		return http.StatusTooManyRequests
+	case codes.Canceled:
+		return statusClientLeft
+	case codes.Unimplemented:
+		return http.StatusNotImplemented
+	case codes.Unavailable:
+		return http.StatusServiceUnavailable
+	case codes.DeadlineExceeded:
+		return http.StatusGatewayTimeout
+	default:
+		return http.StatusInternalServerError
+	}
+}

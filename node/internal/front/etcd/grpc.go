@@ -1,0 +1,271 @@
+package etcd
+
+import (
+	"context"
+	"io"
+	"net"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/keepalive"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+
+	"tidal/node/internal/sys/answer"
+)
+
+const (
+	maxCalls       = 4096 // open on a connection; further ones wait in the client
+	maxHeader      = 64 << 10
+	callWorkers    = 8 // goroutines that a connection reuses; growing a new one's stack costs 8 % of a read
+	prefaceTimeout = 10 * time.Second
+	// freeStreams of a connection need no room, so a client with many streams cannot keep out the ordinary ones. The
+	// limit of connections bounds them.
+	freeStreams = 4
+	// Fixed windows bound the unread bytes of a call. A call that reads a large message widens its own.
+	callWindow = 64 << 10
+	connWindow = 4 << 20
+
+	// clientPings is the shortest interval that etcd allows. grpc-go's default would disconnect kube-apiserver.
+	clientPings = 5 * time.Second
+	// A silent client is pinged after pingAfter, and disconnected after pingTimeout more.
+	pingAfter   = time.Minute
+	pingTimeout = 20 * time.Second
+
+	// endStreamsAfter is the time from GOAWAY to the end of the streams. By then the client opens new ones elsewhere.
+	endStreamsAfter = 100 * time.Millisecond
+	// closeAfter is the time without a request or a write after which a connection that drains is closed. A frozen
+	// client must not keep the port shut.
+	closeAfter = time.Second
+	lastWrite  = 100 * time.Millisecond
+)
+
+// connection is an HTTP/2 connection. It has a gRPC server of its own, because grpc-go sends GOAWAY only to all
+// connections of a server.
+type connection struct {
+	net.Conn
+
+	s      *Service
+	client Client
+	in     io.Reader // reads Conn
+	codec  codec
+	begun  time.Time
+
+	accepted  atomic.Bool
+	serving   chan struct{} // closed when gRPC reads; an earlier stop would close the connection without GOAWAY
+	ending    chan struct{} // closed when the streams must end
+	closed    chan struct{}
+	readOnce  sync.Once
+	closeOnce sync.Once
+	receivers sync.WaitGroup
+
+	writing sync.Mutex
+	mu      sync.Mutex // guards the next two
+	frames  frames
+	deaf    bool // gRPC gets no more input
+
+	unsent   unsent
+	arriving chan struct{} // a semaphore of maxArriving
+
+	streams  atomic.Int64 // open
+	requests atomic.Int64 // in progress, without the streams themselves
+	active   atomic.Int64 // last write, or start or end of a call, in nanoseconds after begun
+	stopped  atomic.Bool  // the node has cut the calls off
+}
+
+// ServeHTTP2 serves gRPC on a connection, from its preface on. It returns when the connection is closed and its calls
+// have ended. When ctx ends, it cuts them off.
+func (s *Service) ServeHTTP2(ctx context.Context, nc net.Conn, client Client) {
+	c := &connection{
+		Conn: nc, s: s, client: client, in: s.o.Rows.Paced(nc), codec: newCodec(), begun: time.Now(), frames: newFrames(),
+		serving: make(chan struct{}), ending: make(chan struct{}), closed: make(chan struct{}), arriving: make(chan struct{}, maxArriving),
+	}
+	server := grpc.NewServer(
+		grpc.UnknownServiceHandler(c.handle), grpc.NumStreamWorkers(callWorkers), grpc.ForceServerCodecV2(c.codec),
+		grpc.MaxConcurrentStreams(maxCalls), grpc.MaxHeaderListSize(maxHeader),
+		grpc.StaticStreamWindowSize(callWindow), grpc.StaticConnWindowSize(connWindow), grpc.ConnectionTimeout(prefaceTimeout),
+		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: clientPings, PermitWithoutStream: true}),
+		grpc.KeepaliveParams(keepalive.ServerParameters{Time: pingAfter, Timeout: pingTimeout}),
+	)
+	defer context.AfterFunc(ctx, func() {
+		c.stopped.Store(true)
+		_ = c.Close() // it may be closed already
+	})()
+	var running sync.WaitGroup
+	running.Go(func() { _ = server.Serve(&listener{c: c, closed: make(chan struct{})}) }) // fails only after a stop
+	select {
+	case <-client.Leaving():
+	case <-c.closed:
+	}
+	select {
+	case <-c.serving:
+	case <-c.closed:
+	}
+	running.Go(c.drain)
+	server.GracefulStop()
+	_ = c.Close() // it may be closed already
+	running.Wait()
+	c.unsent.releaseAll()
+	c.receivers.Wait()
+}
+
+// drain follows a GOAWAY: it ends the streams, and closes the connection unless the client does.
+func (c *connection) drain() {
+	c.touch()
+	select {
+	case <-time.After(endStreamsAfter):
+	case <-c.closed:
+	}
+	close(c.ending)
+	tick := time.NewTicker(closeAfter / 10)
+	defer tick.Stop()
+	for !c.stopReadingIfIdle() {
+		select {
+		case <-tick.C:
+		case <-c.closed:
+			return
+		}
+	}
+	// gRPC names the last stream only once the client has acknowledged the first GOAWAY, or after 5 s. Without that, a
+	// client that was too slow would fail the calls that it has sent meanwhile, instead of sending them elsewhere.
+	if c.writing.TryLock() { // or else the client does not read
+		_ = c.SetWriteDeadline(time.Now().Add(lastWrite)) // both fail only if the client is gone
+		_, _ = c.Conn.Write(c.frames.goAway())
+		c.writing.Unlock()
+	}
+	_ = c.Close() // it may be closed already
+}
+
+// stopReadingIfIdle ends the input of a connection that has been idle for closeAfter, and reports whether it did.
+func (c *connection) stopReadingIfIdle() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.deaf = c.requests.Load() == 0 && time.Since(c.begun)-time.Duration(c.active.Load()) >= closeAfter
+	return c.deaf
+}
+
+func (c *connection) touch() { c.active.Store(int64(time.Since(c.begun))) }
+
+// Read implements net.Conn.
+func (c *connection) Read(p []byte) (int, error) {
+	c.readOnce.Do(func() { close(c.serving) })
+	n, err := c.in.Read(p)
+	c.mu.Lock()
+	deaf := c.deaf
+	if !deaf && c.frames.scan(p[:n]) {
+		c.touch()
+	}
+	c.mu.Unlock()
+	if deaf {
+		<-c.closed
+		return 0, net.ErrClosed
+	}
+	return n, err
+}
+
+// Write implements net.Conn.
+func (c *connection) Write(p []byte) (int, error) {
+	c.writing.Lock()
+	defer c.writing.Unlock()
+	defer c.touch()
+	n, err := c.Conn.Write(p)
+	c.client.Receiver().Sent(n)
+	return n, err
+}
+
+// Close implements net.Conn.
+func (c *connection) Close() error {
+	c.closeOnce.Do(func() { close(c.closed) })
+	return c.Conn.Close()
+}
+
+// handle serves every call of the connection.
+func (c *connection) handle(_ any, stream grpc.ServerStream) error {
+	ctx := stream.Context()
+	name, _ := grpc.Method(ctx)
+	m := c.s.byName[name]
+	if m == nil {
+		m = unknownMethod(name)
+	}
+	in, ok := grpc.ServerTransportStreamFromContext(ctx).(messageReader)
+	if !ok {
+		return status.Error(codes.Internal, "tidal: it was built with an unsuitable release of grpc-go")
+	}
+	g := &grpcCall{stream: stream, in: in, c: c}
+	g.call = call{
+		transport: g, s: c.s, receiver: c.client.Receiver(), ending: c.ending, receivers: &c.receivers,
+		requireLeader: slices.Contains(metadata.ValueFromIncomingContext(ctx, rpctypes.MetadataRequireLeaderKey), rpctypes.MetadataHasLeader),
+	}
+	if m.streams {
+		g.call.budgeted = c.streams.Add(1) > freeStreams
+		defer c.streams.Add(-1)
+	}
+	return c.s.serve(ctx, m, &g.call, c.client)
+}
+
+// grpcCall implements transport.
+type grpcCall struct {
+	stream grpc.ServerStream
+	in     messageReader
+	header [messageHeader]byte
+	c      *connection
+	call   call
+}
+
+func (g *grpcCall) cut() bool { return g.c.stopped.Load() }
+
+// send returns once gRPC has queued the message, so the room passes to the message's buffer.
+func (g *grpcCall) send(_ context.Context, m proto.Message, claim *answer.Claim) error {
+	if claim.Bytes() == 0 {
+		claim.Release()
+		return g.stream.SendMsg(m)
+	}
+	out, err := g.c.unsent.encode(m, claim, g.c.client.Receiver())
+	if err != nil {
+		return err
+	}
+	err = g.stream.SendMsg(out)
+	if g.stream.Context().Err() != nil || err != nil { // gRPC may drop the buffer of a cancelled call without freeing it
+		out.release()
+	}
+	return err
+}
+
+func (g *grpcCall) begin() func() {
+	g.c.requests.Add(1)
+	return func() {
+		g.c.touch()
+		g.c.requests.Add(-1)
+	}
+}
+
+// listener yields one connection, and then waits for Close.
+type listener struct {
+	c      *connection
+	closed chan struct{}
+	once   sync.Once
+}
+
+// Accept implements net.Listener.
+func (l *listener) Accept() (net.Conn, error) {
+	if !l.c.accepted.Swap(true) {
+		return l.c, nil
+	}
+	<-l.closed
+	return nil, net.ErrClosed
+}
+
+// Close implements net.Listener.
+func (l *listener) Close() error {
+	l.once.Do(func() { close(l.closed) })
+	return nil
+}
+
+// Addr implements net.Listener.
+func (l *listener) Addr() net.Addr { return l.c.LocalAddr() }

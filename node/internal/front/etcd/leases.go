@@ -1,0 +1,142 @@
+package etcd
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"tidal/node/internal/format/history"
+	"tidal/node/internal/rows/kv"
+)
+
+// renewalsInFlight bounds the renewals of one stream. Each is a log entry, so a client with many leases could not
+// renew them in time one after another.
+const renewalsInFlight = 256
+
+// leaseIn returns the lease of an answer, or a lease with the TTL 0 if it has none.
+func leaseIn(a *history.Answer) history.Lease {
+	if len(a.Leases) == 0 {
+		return history.Lease{}
+	}
+	return a.Leases[0]
+}
+
+func (c *call) grant(ctx context.Context, req *pb.LeaseGrantRequest) (*pb.LeaseGrantResponse, error) {
+	a, err := c.s.o.Rows.Grant(ctx, c.Caller, history.LeaseID(req.GetID()), req.GetTTL())
+	if err != nil {
+		return nil, err
+	}
+	l := leaseIn(a)
+	return &pb.LeaseGrantResponse{Header: c.s.header(a.Header), ID: int64(l.ID), TTL: l.TTL}, nil
+}
+
+func (c *call) revoke(ctx context.Context, req *pb.LeaseRevokeRequest) (*pb.LeaseRevokeResponse, error) {
+	a, err := c.s.o.Rows.Revoke(ctx, c.Caller, history.LeaseID(req.GetID()))
+	if err != nil {
+		return nil, err
+	}
+	return &pb.LeaseRevokeResponse{Header: c.s.header(a.Header)}, nil
+}
+
+func (c *call) timeToLive(ctx context.Context, req *pb.LeaseTimeToLiveRequest) (*pb.LeaseTimeToLiveResponse, error) {
+	a, err := c.s.o.Rows.Lease(ctx, c.Caller, history.LeaseID(req.GetID()), req.GetKeys())
+	if err != nil {
+		return nil, err
+	}
+	out := &pb.LeaseTimeToLiveResponse{Header: c.s.header(a.Header), ID: req.GetID(), TTL: -1}
+	for _, l := range a.Leases {
+		out.TTL, out.GrantedTTL = l.Remaining, l.TTL
+		for _, key := range l.Keys {
+			out.Keys = append(out.Keys, []byte(key))
+		}
+	}
+	return out, nil
+}
+
+func (c *call) leases(ctx context.Context, _ *pb.LeaseLeasesRequest) (*pb.LeaseLeasesResponse, error) {
+	a, err := c.s.o.Rows.Leases(ctx, c.Caller)
+	if err != nil {
+		return nil, err
+	}
+	out := &pb.LeaseLeasesResponse{Header: c.s.header(a.Header), Leases: make([]*pb.LeaseStatus, len(a.Leases))}
+	for i := range a.Leases {
+		out.Leases[i] = &pb.LeaseStatus{ID: int64(a.Leases[i].ID)}
+	}
+	return out, nil
+}
+
+// renewal is a request of a keep-alive stream.
+type renewal struct {
+	id    int64
+	begun time.Time
+	room  kv.Body
+	done  chan struct{} // closed when answer or err is set
+
+	answer *history.Answer
+	err    error
+}
+
+// serveKeepAlive renews leases concurrently, and answers in the order of the requests. A renewal that finds no room
+// waits for those before it, and then needs none.
+func serveKeepAlive(ctx context.Context, c *call) error {
+	var renewing sync.WaitGroup
+	defer renewing.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	requests, ended := receiveAll[pb.LeaseKeepAliveRequest](ctx, c)
+	var queue []*renewal
+	var last error // the result of the call once the queue is empty
+	waits := false // the last of the queue has not started
+	for ending := c.ending; requests != nil || len(queue) > 0; {
+		if waits {
+			r := queue[len(queue)-1]
+			waits = len(queue) > 1 && r.room.Reserve(callBytes) != nil
+			if !waits {
+				renewing.Go(func() { c.renew(ctx, r) })
+			}
+		}
+		var first <-chan struct{}
+		more := requests
+		if len(queue) > 0 {
+			first = queue[0].done
+		}
+		if waits || len(queue) == renewalsInFlight {
+			more = nil
+		}
+		select {
+		case req := <-more:
+			queue = append(queue, &renewal{id: req.GetID(), begun: time.Now(), room: c.s.renewals.For(c.Table), done: make(chan struct{})})
+			waits = true
+		case last = <-ended:
+			requests, ending = nil, nil
+		case <-ending:
+			requests, ending, ended, last = nil, nil, nil, errStopping
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		case <-first:
+			if err := c.answerRenewal(ctx, queue[0]); err != nil {
+				return err
+			}
+			queue = queue[1:]
+		}
+	}
+	return last
+}
+
+func (c *call) renew(ctx context.Context, r *renewal) {
+	defer c.begin()()
+	defer close(r.done)
+	defer r.room.Release()
+	r.answer, r.err = patiently(ctx, func() (*history.Answer, error) { return c.s.o.Rows.Renew(ctx, c.Caller, history.LeaseID(r.id)) })
+}
+
+func (c *call) answerRenewal(ctx context.Context, r *renewal) error {
+	if r.err != nil {
+		return r.err
+	}
+	err := c.send(ctx, &pb.LeaseKeepAliveResponse{Header: c.s.header(r.answer.Header), ID: r.id, TTL: leaseIn(r.answer).TTL}, nil)
+	c.report(r.begun, err)
+	return err
+}

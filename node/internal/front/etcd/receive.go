@@ -1,0 +1,100 @@
+package etcd
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"io"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/mem"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+
+	"tidal/node/internal/rows/kv"
+)
+
+const (
+	messageHeader = 5 // bytes: a flag for compression, and the length
+	// maxArriving is the number of a connection's large messages that hold room while they arrive. A slow client thus
+	// holds little of its table's room.
+	maxArriving = 16
+)
+
+// messageReader is the part of grpc-go's stream on which RecvMsg is built. RecvMsg itself lets a client send the whole
+// message at once. The calls of one connection take turns, so 4,096 of them would buffer 8 GiB before the first returns.
+type messageReader interface {
+	ReadMessageHeader(header []byte) error
+	// Read widens the call's window to n bytes.
+	Read(n int) (mem.BufferSlice, error)
+}
+
+// receive leaves a message in the client, except for one window, until the node has room for it.
+func (g *grpcCall) receive(ctx context.Context, m proto.Message, body *kv.Body) error {
+	size, err := g.nextSize()
+	if err != nil {
+		return err
+	}
+	if size <= kv.SmallBody {
+		if err = body.Reserve(size); err != nil {
+			return err
+		}
+		return g.read(m, size)
+	}
+	window := g.c.s.calls.For(g.call.Table)
+	if err = window.Reserve(min(size, callWindow)); err != nil {
+		return err
+	}
+	defer window.Release()
+	select {
+	case g.c.arriving <- struct{}{}:
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	defer func() { <-g.c.arriving }()
+	_, err = patiently(ctx, func() (struct{}, error) { return struct{}{}, body.Reserve(size) })
+	if err != nil {
+		return err
+	}
+	return g.read(m, size)
+}
+
+// nextSize reads the header of the next message. Its errors have the codes and texts of RecvMsg.
+func (g *grpcCall) nextSize() (int, error) {
+	err := g.in.ReadMessageHeader(g.header[:])
+	if errors.Is(err, io.EOF) {
+		return 0, io.EOF
+	} else if err != nil {
+		return 0, readError(err)
+	}
+	size := binary.BigEndian.Uint32(g.header[1:])
+	if size > maxMessage {
+		return 0, status.Errorf(codes.ResourceExhausted, "grpc: received message larger than max (%d vs. %d)", size, maxMessage)
+	}
+	if g.header[0] != 0 { // gRPC has refused a call that names a compression
+		return 0, status.Error(codes.Internal, "grpc: compressed flag set with identity or empty encoding")
+	}
+	return int(size), nil
+}
+
+func (g *grpcCall) read(m proto.Message, size int) error {
+	data, err := g.in.Read(size)
+	if errors.Is(err, io.EOF) {
+		return readError(io.ErrUnexpectedEOF)
+	} else if err != nil {
+		return readError(err)
+	}
+	defer data.Free()
+	if err = g.c.codec.Unmarshal(data, m); err != nil {
+		return status.Errorf(codes.Internal, "grpc: failed to unmarshal the received message: %v", err)
+	}
+	return nil
+}
+
+// readError returns an error of the transport as a status.
+func readError(err error) error {
+	if _, known := status.FromError(err); known {
+		return err
+	}
+	return status.Error(codes.Internal, err.Error())
+}

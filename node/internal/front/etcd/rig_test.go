@@ -1,0 +1,208 @@
+package etcd_test
+
+import (
+	"context"
+	"crypto/tls"
+	"log/slog"
+	"net"
+	"net/http"
+	"slices"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/status"
+	"google.golang.org/grpc/test/bufconn"
+
+	"tidal/node/api"
+	"tidal/node/internal/format/history"
+	"tidal/node/internal/front/etcd"
+	"tidal/node/internal/front/server"
+	"tidal/node/internal/rows/kv"
+	"tidal/node/internal/sys/answer"
+)
+
+const revision = 7 // of the rig's table
+
+// owner stands for the router, so that a test decides when and how a request ends. Polls find no changes.
+type owner struct {
+	kv.Router
+
+	handle func(ctx context.Context, req *api.Request) error
+	rows   []history.Row // of the first result of each query
+}
+
+func (o *owner) Do(ctx context.Context, req *api.Request) (*api.Response, error) {
+	a := &history.Answer{Header: history.Header{Table: 1, Term: 2, Revision: revision}}
+	if req.Op == api.OpPoll {
+		if p, _ := history.DecodePoll(req.Value); p.Wait {
+			<-ctx.Done()
+			return nil, ctx.Err()
+		}
+	} else if err := o.handle(ctx, req); err != nil {
+		return nil, err
+	}
+	if t, err := history.DecodeTxn(req.Value); err == nil {
+		a.Result = resultOf(t)
+	}
+	if req.Op == api.OpQuery && o.rows != nil {
+		a.Result.Results[0].Rows = o.rows
+		if err := answer.From(ctx).Await(ctx, len(o.rows)*o.rows[0].Size()); err != nil {
+			return nil, err
+		}
+	}
+	if q, err := history.DecodeLeaseRequest(req.Value); err == nil && req.Op == api.OpRenew {
+		a.Leases = []history.Lease{{ID: q.ID, TTL: 5}}
+	}
+	return &api.Response{Value: history.EncodeAnswer(a)}, nil
+}
+
+func (*owner) Admit(api.Op, string, int) error { return nil }
+
+func resultOf(t *history.Txn) history.Result {
+	r := history.Result{Succeeded: true, Results: make([]history.Result, len(t.Then))}
+	for i, op := range t.Then {
+		if op.Txn != nil {
+			r.Results[i] = resultOf(op.Txn)
+		}
+	}
+	return r
+}
+
+// rig is the API on the connections of a real server. Its network is in memory, so it runs in a synctest bubble.
+type rig struct {
+	*server.Server
+
+	t     *testing.T
+	owner owner
+	rows  *kv.Service
+	etcd  *etcd.Service
+	full  []string
+	port  *bufconn.Listener
+	web   *http.Client
+
+	mu       sync.Mutex
+	outcomes []kv.Outcome
+}
+
+type front struct{ *etcd.Service }
+
+func (f front) ServeHTTP2(ctx context.Context, nc net.Conn, c *server.Caller) {
+	f.Service.ServeHTTP2(ctx, nc, c)
+}
+
+func (f front) ServeJSON(w http.ResponseWriter, r *http.Request, c *server.Caller, body func(string, int) ([]byte, error)) {
+	f.Service.ServeJSON(w, r, c, body)
+}
+
+// newStartingRig returns a rig whose node has not got its lease yet.
+func newStartingRig(t *testing.T) *rig {
+	t.Helper()
+	log := slog.New(slog.DiscardHandler)
+	g := &rig{t: t, Server: server.NewStarting(server.Startup{Node: "a", Log: log}), port: bufconn.Listen(1 << 20)}
+	g.owner.handle = func(context.Context, *api.Request) error { return nil }
+	g.rows = kv.New(kv.Options{
+		Node: "a", Router: &g.owner, Level: func() uint64 { return 3 }, NewID: func() api.RequestID { return api.RequestID{1} },
+		Report: func(o kv.Outcome) {
+			g.mu.Lock()
+			defer g.mu.Unlock()
+			g.outcomes = append(g.outcomes, o)
+		},
+	})
+	g.etcd = etcd.New(etcd.Options{
+		Node: "a", Rows: g.rows, Progress: 5 * time.Second, Log: log, Cluster: func() api.ClusterID { return api.ClusterID{1} },
+		Table:     func(string) (etcd.Table, bool) { return etcd.Table{ID: 1, Owner: "a", Term: 2, Full: g.full}, true },
+		DiskUsage: func(api.TableID) (uint64, error) { return 0, nil },
+		Members: func() []api.Member {
+			return []api.Member{
+				{Node: "a", Address: "http://old", Lease: &api.Lease{Address: "http://a"}},
+				{Node: "down", Address: "http://down"},
+				{Node: "leaves", Address: "http://leaves", Leaving: true},
+			}
+		},
+	})
+	g.Configure(server.Options{
+		Node: "a", Rows: g.rows, Log: log,
+		Identify: func(*tls.ConnectionState) (api.Principal, error) {
+			return api.Principal{Name: "app", Role: api.RoleWriter}, nil
+		},
+		Etcd: front{g.etcd},
+	})
+	g.Open()
+	return g
+}
+
+func newRig(t *testing.T) *rig {
+	t.Helper()
+	g := newStartingRig(t)
+	g.OpenHTTP2()
+	g.listen(nil)
+	return g
+}
+
+// listen serves the rig's port, with TLS unless conf is nil.
+func (g *rig) listen(conf *tls.Config) {
+	web, transport := g.HTTPServer(), &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) { return g.port.DialContext(ctx) }}
+	var l net.Listener = g.port
+	if conf != nil {
+		l = tls.NewListener(l, conf)
+	}
+	go func() { _ = web.Serve(l) }()
+	g.web = &http.Client{Transport: transport}
+	g.t.Cleanup(func() {
+		transport.CloseIdleConnections()
+		g.EndStreams(g.t.Context()) // that context has ended
+		_ = web.Close()
+	})
+}
+
+// dial returns a client that has not connected yet.
+func (g *rig) dial(options ...grpc.DialOption) *grpc.ClientConn {
+	g.t.Helper()
+	conn, err := grpc.NewClient("passthrough:///a", append([]grpc.DialOption{
+		grpc.WithTransportCredentials(insecure.NewCredentials()),
+		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return g.port.DialContext(ctx) }),
+	}, options...)...)
+	must(g.t, err)
+	g.t.Cleanup(func() { _ = conn.Close() })
+	return conn
+}
+
+// block makes requests wait until release is called.
+func (g *rig) block() (release func()) {
+	released := make(chan struct{})
+	g.owner.handle = func(ctx context.Context, _ *api.Request) error {
+		select {
+		case <-released:
+			return nil
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+	return func() { close(released) }
+}
+
+func (g *rig) reported() []kv.Outcome {
+	synctest.Wait()
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return slices.Clone(g.outcomes)
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// requireStatus compares the code and the text of an error, as clients do.
+func requireStatus(t *testing.T, got, want error) {
+	t.Helper()
+	if g, w := status.Convert(got), status.Convert(want); g.Code() != w.Code() || g.Message() != w.Message() {
+		t.Fatalf("got the error %v, want %v", got, want)
+	}
+}

@@ -1,0 +1,284 @@
+package etcd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"math/rand/v2"
+	"runtime/debug"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+
+	"tidal/node/api"
+	"tidal/node/internal/format/history"
+	"tidal/node/internal/rows/kv"
+	"tidal/node/internal/sys/answer"
+)
+
+const (
+	// maxMessage is the size of the largest request. As in etcd, it leaves room for the encoding, so that a request just
+	// over the limit gets the usual error.
+	maxMessage = history.MaxRequest + 512<<10
+
+	// A call that is no stream counts as callBytes, for its goroutine and gRPC's state, and a message that waits for room
+	// as its window. maxCallBytes bounds their sum.
+	callBytes    = 16 << 10
+	maxCallBytes = 512 << 20
+	// A stream has several goroutines, and a renewal in progress has one.
+	streamBytes     = 32 << 10
+	maxStreamBytes  = 1 << 30
+	maxRenewalBytes = 256 << 20
+
+	// Pauses between the attempts of a request that meets overload.
+	firstPause = 10 * time.Millisecond
+	lastPause  = 500 * time.Millisecond
+)
+
+// Table is a table as this node knows it, without asking another.
+type Table struct {
+	ID    api.TableID
+	Owner string // "" while there is none
+	Term  uint64
+	Index uint64   // of the last log entry that is known to be committed
+	Full  []string // nodes with a replica whose disks are full
+}
+
+// Options configure a Service. All are required.
+type Options struct {
+	Node string // own id
+	Rows *kv.Service
+	// Progress is the interval of a watch's periodic progress.
+	Progress time.Duration
+	Cluster  func() api.ClusterID
+	Members  func() []api.Member
+	Table    func(name string) (Table, bool)
+	// DiskUsage returns the bytes of this node's replica of a table.
+	DiskUsage func(api.TableID) (uint64, error)
+	Log       *slog.Logger
+}
+
+// Client is the remote end of a connection. server.Caller implements it.
+type Client interface {
+	// Enter authenticates a call. Unless it fails, Exit follows.
+	Enter() (api.Principal, error)
+	Exit()
+	// Request counts a request as in flight until done is called.
+	Request() (done func())
+	// Leaving is closed when the client must reconnect.
+	Leaving() <-chan struct{}
+	// Receiver returns the connection as the budget of answers knows it.
+	Receiver() *answer.Client
+}
+
+// Service serves the API on one node. It is safe for concurrent use.
+type Service struct {
+	o      Options
+	member uint64
+	byName map[string]*method
+	byPath map[string]*method
+
+	// The budgets are separate, so that a client that leaks streams or floods them does not keep out the calls of its table.
+	calls, streams, renewals *kv.Budget
+
+	lastCluster atomic.Pointer[tableCluster]
+}
+
+// New returns a service.
+func New(o Options) *Service {
+	s := &Service{
+		o: o, member: memberID(o.Node), byName: map[string]*method{}, byPath: map[string]*method{},
+		calls: kv.NewBudget(maxCallBytes), streams: kv.NewBudget(maxStreamBytes), renewals: kv.NewBudget(maxRenewalBytes),
+	}
+	for _, m := range methods() {
+		s.byName["/"+m.name] = &m
+		for _, path := range m.paths {
+			s.byPath[path] = &m
+		}
+	}
+	return s
+}
+
+// transport carries the messages of one call. One goroutine may receive while another sends.
+type transport interface {
+	// receive charges the next request to body. It returns io.EOF after the last one.
+	receive(ctx context.Context, m proto.Message, body *kv.Body) error
+	// send empties the claim of m, which may be nil, once the bytes have left.
+	send(ctx context.Context, m proto.Message, claim *answer.Claim) error
+	// begin counts a request that a drain must wait for, until end is called.
+	begin() (end func())
+	// cut reports whether the node has cut the call off.
+	cut() bool
+}
+
+// call is one call of a method.
+type call struct {
+	transport
+	kv.Caller
+
+	s             *Service
+	receiver      *answer.Client
+	requireLeader bool            // the client wants to learn that the table has no owner
+	budgeted      bool            // a stream beyond its connection's freeStreams
+	ending        <-chan struct{} // closed when a stream must end
+	receivers     *sync.WaitGroup // for goroutines that receive: they return only after the call has ended
+}
+
+var errPanic = errors.New("a handler panicked")
+
+// serve runs a call to its end. Its error is a gRPC status.
+func (s *Service) serve(ctx context.Context, m *method, c *call, client Client) (err error) {
+	defer func() {
+		if failure := recover(); failure != nil {
+			s.o.Log.ErrorContext(ctx, "a handler panicked", "method", m.name, "panic", fmt.Sprint(failure), "stack", string(debug.Stack()))
+			err = statusOf(api.AsError(errPanic), false)
+		}
+	}()
+	begun := time.Now()
+	principal, err := client.Enter()
+	if err == nil {
+		defer client.Exit()
+		c.Caller, err = s.o.Rows.EtcdCaller(principal)
+	}
+	if err == nil {
+		err = c.execute(ctx, m, client)
+	}
+	// A stream reports its own requests. One that fails is a refusal too.
+	if m.rows && (!m.streams || api.CodeOf(err) != "") {
+		if m.streams {
+			begun = time.Now()
+		}
+		c.report(begun, err)
+	}
+	if _, known := status.FromError(err); !known && api.CodeOf(err) == "" && ctx.Err() == nil {
+		s.o.Log.ErrorContext(ctx, "a request failed", "method", m.name, "error", err)
+	}
+	if err != nil && c.cut() {
+		return errStopping
+	}
+	return statusOf(explainTable(err, c.Table), c.requireLeader)
+}
+
+// execute serves an authorized call. A stream ends with the caller's grant.
+func (c *call) execute(ctx context.Context, m *method, client Client) error {
+	if !m.streams {
+		open := c.s.calls.For(c.Table)
+		if err := open.Reserve(callBytes); err != nil {
+			return err
+		}
+		defer open.Release()
+		defer client.Request()()
+		defer c.begin()()
+		return m.serve(ctx, c)
+	}
+	if c.budgeted {
+		open := c.s.streams.For(c.Table)
+		if open.Reserve(streamBytes) != nil {
+			return errTooManyStreams
+		}
+		defer open.Release()
+	}
+	ctx, release := c.s.o.Rows.WhileAllowed(ctx, c.Caller, api.RoleReader)
+	defer release()
+	err := m.serve(ctx, c)
+	if cause := context.Cause(ctx); api.CodeOf(cause) == api.CodeForbidden {
+		return cause
+	}
+	return err
+}
+
+// report counts a request for the report of a roll.
+func (c *call) report(begun time.Time, err error) {
+	code := api.CodeOf(err)
+	if _, known := status.FromError(err); !known && !errors.Is(err, context.Canceled) && !errors.Is(err, context.DeadlineExceeded) {
+		code = api.AsError(err).Code
+	}
+	c.s.o.Rows.Report(kv.Outcome{Code: code, Took: time.Since(begun), Cut: err != nil && c.cut()})
+}
+
+// message is the pointer type of a protobuf message.
+type message[T any] interface {
+	*T
+	proto.Message
+}
+
+// unary adapts a function from a request to a response.
+func unary[Q any, P message[Q], R proto.Message](f func(*call, context.Context, P) (R, error)) handler {
+	return func(ctx context.Context, c *call) error {
+		req := P(new(Q))
+		body := c.s.o.Rows.Bodies().For(c.Table)
+		defer body.Release()
+		if err := c.receive(ctx, req, &body); errors.Is(err, io.EOF) {
+			return status.Error(codes.InvalidArgument, "tidal: the call has no request")
+		} else if err != nil {
+			return err
+		}
+		claim := c.s.o.Rows.Answers().Claim(c.Table)
+		defer claim.Release()
+		claiming := answer.With(ctx, claim)
+		resp, err := patiently(ctx, func() (none R, _ error) {
+			if err := c.s.o.Rows.AdmitLarge(c.Table, int(body.Held())); err != nil { // before f copies the request
+				return none, err
+			}
+			return f(c, claiming, req)
+		})
+		if err != nil {
+			return err
+		}
+		return c.send(ctx, resp, claim)
+	}
+}
+
+// receiveAll passes on the requests of a stream until ctx ends. ended then gets the cause, or nil after the last request.
+func receiveAll[Q any, P message[Q]](ctx context.Context, c *call) (requests <-chan P, ended <-chan error) {
+	out, end := make(chan P), make(chan error, 1)
+	c.receivers.Go(func() {
+		body := c.s.o.Rows.Bodies().For(c.Table)
+		defer body.Release()
+		for {
+			req := P(new(Q))
+			if err := c.receive(ctx, req, &body); errors.Is(err, io.EOF) {
+				end <- nil
+				return
+			} else if err != nil {
+				end <- err
+				return
+			}
+			select {
+			case out <- req:
+				body.Release()
+			case <-ctx.Done():
+				end <- ctx.Err()
+				return
+			}
+		}
+	})
+	return out, end
+}
+
+// patiently repeats a request that meets overload, until shortly before its deadline. Such a request had no effect,
+// and etcd's clients do not repeat writes themselves.
+func patiently[R any](ctx context.Context, try func() (R, error)) (R, error) {
+	deadline, ok := ctx.Deadline()
+	if !ok {
+		deadline = time.Now().Add(api.Patience)
+	}
+	for pause := firstPause; ; pause = min(2*pause, lastPause) {
+		resp, err := try()
+		e, refused := errors.AsType[*api.Error](err)
+		if !refused || e.Code != api.CodeTooMany || e.RetryAfter == 0 || time.Until(deadline) < 2*pause {
+			return resp, err
+		}
+		select {
+		case <-time.After(pause/2 + rand.N(pause/2)): //nolint:gosec // spreads the attempts, not for security
+		case <-ctx.Done():
+			return resp, err
+		}
+	}
+}

@@ -1,0 +1,82 @@
+package etcd
+
+import (
+	"fmt"
+	"sync"
+
+	"google.golang.org/grpc/encoding"
+	protocodec "google.golang.org/grpc/encoding/proto"
+	"google.golang.org/grpc/mem"
+	"google.golang.org/protobuf/proto"
+
+	"tidal/node/internal/sys/answer"
+)
+
+// unsent holds the room of the large responses that gRPC has queued for a connection. gRPC tells that one has left only
+// by returning its buffer to a pool.
+type unsent struct {
+	mu    sync.Mutex
+	rooms map[*encoded]*answer.Claim
+}
+
+// encoded is a large response, and the mem.BufferPool of its bytes.
+type encoded struct {
+	mem.NopBufferPool
+
+	unsent *unsent
+	bytes  []byte
+}
+
+// encode encodes a response to a client, and takes over the room of its claim.
+func (u *unsent) encode(m proto.Message, claim *answer.Claim, client *answer.Client) (*encoded, error) {
+	defer claim.Release()
+	// gRPC returns no buffer of up to 1 KiB to its pool.
+	bytes, err := proto.MarshalOptions{}.MarshalAppend(make([]byte, 0, max(proto.Size(m), 1<<10+1)), m)
+	if err != nil {
+		return nil, fmt.Errorf("encode the response: %w", err)
+	}
+	e, room := &encoded{unsent: u, bytes: bytes}, claim.Detach()
+	room.SendTo(client)
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if u.rooms == nil {
+		u.rooms = map[*encoded]*answer.Claim{}
+	}
+	u.rooms[e] = room
+	return e, nil
+}
+
+// releaseAll follows the end of the connection, at which gRPC does not return every buffer.
+func (u *unsent) releaseAll() {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	for _, room := range u.rooms {
+		room.Release()
+	}
+	clear(u.rooms)
+}
+
+// release gives back the response's room, unless that has happened.
+func (e *encoded) release() {
+	u := e.unsent
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	u.rooms[e].Release()
+	delete(u.rooms, e)
+}
+
+// Put implements mem.BufferPool.
+func (e *encoded) Put(*[]byte) { e.release() }
+
+// codec is gRPC's codec for protobuf, which also passes on an *encoded.
+type codec struct{ encoding.CodecV2 }
+
+func newCodec() codec { return codec{encoding.GetCodecV2(protocodec.Name)} }
+
+// Marshal implements encoding.CodecV2.
+func (c codec) Marshal(v any) (mem.BufferSlice, error) {
+	if e, ok := v.(*encoded); ok {
+		return mem.BufferSlice{mem.NewBuffer(&e.bytes, e)}, nil
+	}
+	return c.CodecV2.Marshal(v)
+}

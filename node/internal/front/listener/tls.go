@@ -1,0 +1,135 @@
+package listener
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"net"
+	"os"
+	"runtime"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"tidal/node/internal/front/server"
+	"tidal/node/internal/raft/peer"
+	"tidal/node/internal/sys/pace"
+)
+
+// servedConn is the connection under TLS. It records the certificate that this node presented.
+type servedConn struct {
+	net.Conn
+
+	leaf  atomic.Pointer[x509.Certificate]
+	reads chan struct{} // closed at the first read
+	first sync.Once
+
+	silent atomic.Bool // nothing has arrived since the handshake
+	spare  func() bool
+}
+
+// Read implements net.Conn. net/http closes a connection whose first request is not there within the header timeout.
+// Client pools keep unused connections for longer, and a request that crosses the close fails. A spare connection
+// therefore gets the idle timeout.
+func (s *servedConn) Read(p []byte) (int, error) {
+	s.first.Do(func() { close(s.reads) })
+	n, err := s.Conn.Read(p)
+	if s.silent.Swap(false) && errors.Is(err, os.ErrDeadlineExceeded) && s.spare() {
+		_ = s.SetReadDeadline(time.Now().Add(server.IdleTimeout)) // fails only on a closed connection
+		return s.Conn.Read(p)
+	}
+	return n, err
+}
+
+// Show implements pki.Shown.
+func (s *servedConn) Show(leaf *x509.Certificate) { s.leaf.Store(leaf) }
+
+// Served returns the certificate; nil before the handshake.
+func (s *servedConn) Served() *x509.Certificate { return s.leaf.Load() }
+
+// handshakesPerGC is the number of handshakes between forced collections. Each leaves about 35 KB
+// of garbage, which accumulates once many connections have raised the heap target.
+const handshakesPerGC = 256
+
+const (
+	handshakesPerRound = 4                // for each processor
+	handshakeDelay     = 30 * time.Second // longest wait of a handshake for its turn
+	handshakeTimeout   = 10 * time.Second // for the handshake after that
+)
+
+var errNoTurn = errors.New("too many handshakes are waiting")
+
+// Server is told of handshakes, and decides which connections may stay unused.
+type Server interface {
+	HandshakeDone(c *tls.Conn)
+	Spare(c *tls.Conn) bool
+}
+
+// NewTurnstile returns the queue for the handshakes of clients, which waits while brake returns true.
+func NewTurnstile(brake func() bool) *pace.Turnstile {
+	return pace.NewTurnstile(handshakesPerRound, brake)
+}
+
+// NewTLS returns a listener whose connections are *tls.Conn. Its handshakes end with ctx. conf must have
+// GetConfigForClient.
+func NewTLS(ctx context.Context, inner net.Listener, conf *tls.Config, clients *pace.Turnstile, s Server) net.Listener {
+	conf = pacedTLS(conf, clients, NewTurnstile(nil)) //nolint:contextcheck // each handshake has its own
+	return &tlsListener{Listener: inner, conf: conf, spare: s.Spare, handshake: func(c *tls.Conn) {
+		_ = c.HandshakeContext(ctx) // the server gets the same error, and closes the connection
+		s.HandshakeDone(c)
+	}}
+}
+
+// pacedTLS makes handshakes take turns. A thousand clients that connect at once need a second of processor time, which
+// must not delay heartbeats. Peers have a queue of their own, because a restarted node can answer no client without
+// them.
+func pacedTLS(conf *tls.Config, clients, peers *pace.Turnstile) *tls.Config {
+	next := conf.GetConfigForClient
+	conf.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
+		turnstile := clients
+		if slices.Contains(hello.SupportedProtos, peer.HelloMark) {
+			turnstile = peers
+		}
+		if !turnstile.Pass(hello.Context(), handshakeDelay) {
+			return nil, errNoTurn
+		}
+		_ = hello.Conn.SetDeadline(time.Now().Add(handshakeTimeout)) // net/http clears it after the handshake
+		return next(hello)
+	}
+	return conf
+}
+
+// tlsListener runs each TLS handshake on a short-lived goroutine. A handshake needs a deep stack, which
+// would otherwise cost the serving goroutine 16 KB for the life of the connection: 80 MB of the 200
+// MB that `make slowclients` allows for 5,000 connections.
+type tlsListener struct {
+	net.Listener
+
+	conf      *tls.Config
+	handshake func(*tls.Conn)      // performs the handshake
+	spare     func(*tls.Conn) bool // see server.Server.Spare
+	count     atomic.Uint64        // finished handshakes
+}
+
+// Accept implements net.Listener. The server's own Handshake call waits for the running handshake
+// and gets its error, and the server's deadline applies to it.
+func (l *tlsListener) Accept() (net.Conn, error) {
+	c, err := l.Listener.Accept()
+	if err != nil {
+		return nil, err
+	}
+	s := &servedConn{Conn: c, reads: make(chan struct{})}
+	conn := tls.Server(s, l.conf)
+	s.spare = func() bool { return l.spare(conn) }
+	go func() { // ends with the handshake, or with the connection
+		l.handshake(conn)
+		s.silent.Store(true)
+		if l.count.Add(1)%handshakesPerGC == 0 {
+			runtime.GC()
+		}
+	}()
+	<-s.reads // the handshake has begun, so the server cannot start it
+	return conn, nil
+}

@@ -1,0 +1,137 @@
+package server
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net"
+	"net/http"
+	"strconv"
+	"time"
+
+	"tidal/node/api"
+	"tidal/node/internal/sys/answer"
+)
+
+// Answers returns the state of the budget of answers.
+func (s *Server) Answers() answer.Usage { return s.o.Rows.Answers().Usage() }
+
+// claiming gives the exchange a claim for an answer from a table, and returns the context that carries it.
+func (x *exchange) claiming(ctx context.Context, table string) context.Context {
+	x.claim = x.s.o.Rows.Answers().Claim(table)
+	return answer.With(ctx, x.claim)
+}
+
+// clientOf returns the receiver of the answers on a connection, or nil if that is unknown.
+func clientOf(nc net.Conn) *answer.Client {
+	if nc == nil {
+		return nil
+	}
+	return answer.NewClient(rawConn(nc))
+}
+
+// send writes a part of the response's body.
+func (x *exchange) send(part []byte) error {
+	if x.client == nil && x.claim.Bytes() > 0 {
+		nc, _ := x.r.Context().Value(connKey{}).(net.Conn)
+		x.client = clientOf(nc)
+	}
+	return x.claim.Send(x.client, timedWriter{x.w}, part)
+}
+
+// timedWriter gives a client a deadline for each whole chunk.
+type timedWriter struct{ w http.ResponseWriter }
+
+// Write implements io.Writer.
+func (t timedWriter) Write(chunk []byte) (int, error) {
+	if len(chunk) == answer.ChunkBytes {
+		expectRead(t.w)
+	}
+	return t.w.Write(chunk)
+}
+
+// expectRead sets the deadline of the next write: twice bodyTimeout, because net/http may first wait for the rest of the
+// request's body.
+func expectRead(w http.ResponseWriter) {
+	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(2 * bodyTimeout)) // fails only on connections without deadlines
+}
+
+// largeJSON answers with the JSON document that encode writes. Only a small one gets a Content-Length.
+func (x *exchange) largeJSON(encode func(*answer.Writer)) {
+	h := x.w.Header()
+	h.Set("Cache-Control", "no-store")
+	h.Set("Content-Type", "application/json")
+	out := x.claim.NewWriter(x.r.Context(), func(part []byte, last bool) error {
+		if !x.wrote && last {
+			h.Set("Content-Length", strconv.Itoa(len(part)))
+		}
+		if !x.wrote {
+			x.writeHeader(http.StatusOK)
+		}
+		return x.send(part)
+	})
+	encode(out)
+	out.Text("\n")
+	_ = out.Flush() // the client has disconnected or timed out, so it cannot be told
+}
+
+// The functions below write what json.Marshal would, without holding all of the text.
+
+func writeTxnResult(out *answer.Writer, r *api.TxnResult) {
+	out.Text(fmt.Sprintf(`{"succeeded":%t,"version":`, r.Succeeded))
+	writeItem(out, &r.Version)
+	out.Text(`,"results":`)
+	writeList(out, r.Results, writeOperationResult)
+	if r.Incomplete {
+		out.Text(`,"incomplete":true`)
+	}
+	out.Text("}")
+}
+
+func writeOperationResult(out *answer.Writer, r *api.OperationResult) {
+	if r.Rows == nil {
+		writeItem(out, r)
+		return
+	}
+	out.Text(`{"rows":`)
+	writeList(out, r.Rows, writeItem)
+	if r.More {
+		out.Text(`,"more":true`)
+	}
+	out.Text("}")
+}
+
+func writeLease(out *answer.Writer, l *api.TableLease) {
+	out.Text(fmt.Sprintf(`{"id":"%s","ttl_seconds":%d,"remaining_seconds":%d`, l.ID, l.TTL, l.Remaining))
+	if len(l.Keys) > 0 {
+		out.Text(`,"keys":`)
+		writeList(out, l.Keys, writeItem)
+	}
+	if len(l.BinaryKeys) > 0 {
+		out.Text(`,"keys_base64":`)
+		writeList(out, l.BinaryKeys, writeItem)
+	}
+	out.Text("}")
+}
+
+func writeLockList(out *answer.Writer, l *api.LockList) {
+	out.Text(`{"locks":`)
+	writeList(out, l.Locks, writeItem)
+	out.Text("}")
+}
+
+func writeList[T any](out *answer.Writer, items []T, write func(*answer.Writer, *T)) {
+	out.Text("[")
+	for i := 0; i < len(items) && !out.Failed(); i++ {
+		if i > 0 {
+			out.Text(",")
+		}
+		write(out, &items[i])
+	}
+	out.Text("]")
+}
+
+func writeItem[T any](out *answer.Writer, item *T) {
+	text, _ := json.Marshal(item) //nolint:errchkjson // no type of an answer fails
+	out.Bytes(text)
+}

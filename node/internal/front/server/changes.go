@@ -1,0 +1,211 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/url"
+	"strings"
+	"time"
+
+	"tidal/node/api"
+	"tidal/node/internal/format/history"
+	"tidal/node/internal/rows/kv"
+	"tidal/node/internal/rows/watch"
+)
+
+const (
+	// progressInterval is the interval at which an idle watch reports its version. Clients rely on it to notice a lost node.
+	progressInterval = 5 * time.Second
+	// watchEndTimeout is the time that a watch has for its last lines before its connection is closed.
+	watchEndTimeout = 500 * time.Millisecond
+
+	eventStream     = "text/event-stream"
+	headerLastEvent = "Last-Event-Id"
+)
+
+// watchChanges answers GET /v1/tables/{table}/changes. It continues until the client leaves, the watch fails, or
+// the client has to reconnect.
+func (x *exchange) watchChanges() error {
+	c, err := x.caller()
+	if err != nil {
+		return err
+	}
+	w, after, err := x.watchRequest()
+	if err != nil {
+		return err
+	}
+	x.claim = x.s.o.Rows.Answers().Claim(c.Table)
+	// A node that is cut off from the owner must not keep its clients from the changes that others can see.
+	stream, err := x.s.o.Rows.Watch(c, watch.Options{Interval: progressInterval, Backlog: true, RequireOwner: true, Room: x.claim})
+	if err != nil {
+		return err
+	}
+	defer stream.Close()
+	ctx, release := x.s.o.Rows.WhileAllowed(x.r.Context(), c, api.RoleReader)
+	defer release()
+	x.w.Header()["Connection"] = []string{"close"}
+	nc, _ := ctx.Value(connKey{}).(net.Conn)
+	x.s.addWatch(nc, stream)
+	if after, err = x.beginWatch(ctx, stream, c, w, after); err != nil {
+		return err
+	}
+	out := x.newChangeWriter(ctx)
+	x.writeHeader(http.StatusOK)
+	if x.r.Method == http.MethodHead {
+		return nil
+	}
+	out.progress(after)
+	if err = out.follow(ctx, stream); api.CodeOf(err) != "" {
+		out.problem(api.AsError(err))
+	}
+	return nil
+}
+
+// watchRequest parses the query and headers of a watch. The version is zero for a watch from now.
+func (x *exchange) watchRequest() (w watch.Watch, after api.Version, err error) {
+	q, err := x.query("prefix", "key", "after", "previous")
+	if err != nil {
+		return w, after, err
+	}
+	prefix, key := q.Get("prefix"), q.Get("key")
+	switch {
+	case len(prefix) > api.MaxKey, len(key) > api.MaxKey, q.Has("key") && key == "":
+		return w, after, badRequest("query parameters key and prefix have up to %d bytes, and key at least one", api.MaxKey)
+	case key != "" && prefix != "":
+		return w, after, badRequest("query parameters key and prefix exclude each other")
+	case key != "":
+		w.Span = history.Key(key)
+	default:
+		w.Span = history.Prefix(prefix)
+	}
+	w.Progress = true
+	if w.Previous, err = boolean(q, "previous"); err != nil {
+		return w, after, err
+	}
+	// A browser resumes with the header, and the URL of its first request.
+	if id := x.r.Header.Get(headerLastEvent); id != "" {
+		after, err = parseVersion("header Last-Event-ID", id)
+	} else if q.Has("after") {
+		after, err = parseVersion("query parameter after", q.Get("after"))
+	}
+	return w, after, err
+}
+
+func parseVersion(part, text string) (api.Version, error) {
+	v, err := api.ParseETag(text)
+	if err != nil || v.Table == 0 {
+		return v, &api.Error{
+			Code: api.CodeBadRequest, Message: fmt.Sprintf("%s: %q is not a version", part, clip(text)),
+			Hint: "send back the version of a row, a page, a transaction or a line of a watch, as 2-1f3",
+		}
+	}
+	return v, nil
+}
+
+// boolean parses a query parameter whose default is false.
+func boolean(q url.Values, name string) (bool, error) {
+	text := q.Get(name)
+	if q.Has(name) && text != "true" && text != "false" {
+		return false, badRequest("query parameter %s is %q: want true or false", name, clip(text))
+	}
+	return text == "true", nil
+}
+
+// beginWatch creates the watch, and returns the version that it begins after.
+func (x *exchange) beginWatch(ctx context.Context, stream *watch.Stream, c kv.Caller, w watch.Watch, after api.Version) (api.Version, error) {
+	limited, cancel := ctx, func() {}
+	if x.timeout > 0 {
+		limited, cancel = context.WithDeadline(ctx, x.deadline())
+	}
+	defer cancel()
+	after, err := x.s.o.Rows.WatchStart(limited, c, after)
+	if err != nil {
+		return after, err
+	}
+	w.Start = int64(after.Index) + 1
+	if err = stream.Add(limited, 1, w); err != nil {
+		return after, err
+	}
+	n, err := stream.Next(ctx)
+	switch {
+	case err != nil:
+		return after, err
+	case n.Header.Table != after.Table:
+		return after, &api.Error{Code: api.CodeTableNotFound, Message: "the table " + c.Table + " was dropped while the request was on its way"}
+	}
+	return after, n.Err
+}
+
+// follow writes the notices of a stream with one watch. It returns an *api.Error if the client should learn the cause
+// of the end.
+func (o *changeWriter) follow(ctx context.Context, stream *watch.Stream) error {
+	for o.flush() {
+		n, err := stream.Next(ctx)
+		switch {
+		case errors.Is(err, io.EOF):
+			return nil
+		case err != nil:
+			return err
+		}
+		switch n.Kind {
+		case watch.Events:
+			o.x.claim.Encode(ctx, o.x.claim.Bytes())
+			o.events(&n)
+		case watch.Progress:
+			o.progress(kv.Version(n.Header.Table, n.Header.Revision))
+		case watch.Compacted:
+			return kv.Compacted(n.Header.Table, n.Floor)
+		default:
+			return n.Err
+		}
+	}
+	return nil
+}
+
+// accepts reports whether the Accept header names a media type.
+func (x *exchange) accepts(mediaType string) bool {
+	return strings.Contains(strings.Join(x.r.Header["Accept"], ","), mediaType)
+}
+
+// addWatch registers the watch that a connection serves. The connection serves nothing after it.
+func (s *Server) addWatch(nc net.Conn, stream *watch.Stream) {
+	s.conns.mu.Lock()
+	defer s.conns.mu.Unlock()
+	if entry := s.conns.open[nc]; entry != nil {
+		if entry.watch = stream; s.draining.Load() || entry.stale {
+			endWatch(nc, entry, nil)
+		}
+	}
+}
+
+// endWatches calls endWatch for the matching connections. It does not block.
+func (c *conns) endWatches(cause error, match func(*conn) bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for nc, entry := range c.open {
+		if entry.watch != nil && match(entry) {
+			endWatch(nc, entry, cause)
+		}
+	}
+}
+
+// endWatch ends a watch with an error, or else after the changes that the node has and a last report of progress. A
+// client that does not read them is cut off. The caller holds conns.mu.
+func endWatch(nc net.Conn, entry *conn, cause error) {
+	if cause != nil {
+		entry.watch.End(cause)
+	}
+	entry.watch.Finish()
+	time.AfterFunc(watchEndTimeout, func() { _ = rawConn(nc).Close() }) // it may be closed already
+}
+
+func errUntrusted() error {
+	return &api.Error{
+		Code: api.CodeUnauthorized, Message: "the client certificate of this connection is revoked, or its issuer is not trusted any more",
+		Hint: "connect again with a new one",
+	}
+}

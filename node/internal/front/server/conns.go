@@ -1,0 +1,486 @@
+package server
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"net"
+	"net/http"
+	"sync"
+	"time"
+
+	"tidal/node/internal/rows/watch"
+)
+
+// IdleTimeout is the time without a request after which a connection is closed.
+const IdleTimeout = 2 * time.Minute
+
+// staleIdleTimeout is the idle time after which a stale connection, one that predates a certificate
+// change, is closed. Closing it while idle races with its reuse, so the server waits this long for one
+// more request and closes after the response.
+const staleIdleTimeout = 15 * time.Second
+
+// staleResponseTimeout limits a response on a stale connection. A stream would otherwise never
+// end; its client reconnects.
+const staleResponseTimeout = time.Minute
+
+// handshakeGrace is the time for which a connection in its TLS handshake counts as about to send a
+// request.
+const handshakeGrace = 3 * time.Second
+
+// conns tracks client connections, including streams (upgraded to tidal's own protocol), lanes (HTTP
+// row requests served without net/http) and the callers of etcd's API. Package peer tracks peer connections.
+//
+// A drain closes connections after their next response: DrainExisting those open at the call, Draining all.
+// Callers stay until DrainCallers.
+type conns struct {
+	mu              sync.Mutex
+	open            map[net.Conn]*conn
+	budget          connBudget
+	drainExistingAt time.Time      // last call of DrainExisting; zero: never
+	drainAllAt      time.Time      // last call of Draining; zero: never
+	drainCallersAt  time.Time      // call of DrainCallers; zero: never
+	streams         sync.WaitGroup // running streams, lanes and HTTP/2 connections
+	ended           bool           // no new ones are allowed
+}
+
+// conn is the state of one client connection.
+type conn struct {
+	standing    standing
+	active      bool // a request is under way
+	used        bool // at least one request has begun
+	accepted    time.Time
+	handshaking bool                 // the TLS handshake is in progress
+	stale       bool                 // certificates changed after the handshake, or the client's is about to expire
+	lastActive  time.Time            // last start or end of a request or of the handshake
+	tls         *tls.ConnectionState // nil during the handshake, and in plaintext
+	stream      *stream              // nil unless upgraded to a stream
+	lane        *lane                // nil unless a lane serves the connection
+	caller      *Caller              // nil unless it speaks HTTP/2, or has a request at the JSON gateway
+	watch       *watch.Stream        // nil unless its request is a watch
+	handedBack  bool                 // a lane has returned the connection to net/http for good
+	staleSince  time.Time            // time at which the connection was found stale or expired
+}
+
+// busy reports whether a request is in progress, and the time of the last activity.
+func (c *conn) busy() (active bool, lastActive time.Time) {
+	if st := c.stream; st != nil {
+		return st.inFlight.Load() > 0, st.s.started.Add(time.Duration(st.lastActive.Load()))
+	}
+	if c.http2() {
+		return c.caller.calls.Load() > 0, c.caller.s.started.Add(time.Duration(c.caller.lastActive.Load()))
+	}
+	return c.active, c.lastActive
+}
+
+// expired reports whether the client's certificate has expired.
+func (c *conn) expired(now time.Time) bool {
+	end := expiry(c.tls)
+	return !end.IsZero() && now.After(end)
+}
+
+// expiryNotice is the time before the end of its certificate at which a client must reconnect. It then presents the
+// renewed certificate before a request is refused.
+const expiryNotice = 10 * time.Second
+
+// expiresSoon reports whether the client must reconnect ahead of its certificate's end. One that comes back with the
+// same certificate stays until that end.
+func (c *conn) expiresSoon(now time.Time) bool {
+	end := expiry(c.tls)
+	notice := end.Add(-expiryNotice)
+	return !end.IsZero() && c.accepted.Before(notice) && now.After(notice)
+}
+
+// expiry returns the earliest expiry of the client's certificates; zero: never.
+func expiry(cs *tls.ConnectionState) (end time.Time) {
+	if cs == nil {
+		return end
+	}
+	for _, c := range cs.PeerCertificates {
+		if end.IsZero() || c.NotAfter.Before(end) {
+			end = c.NotAfter
+		}
+	}
+	return end
+}
+
+type connKey struct{}
+
+// connContext stores the connection in the context of its requests.
+func connContext(ctx context.Context, c net.Conn) context.Context {
+	return context.WithValue(ctx, connKey{}, c)
+}
+
+// track records a change of a connection's state.
+func (c *conns) track(nc net.Conn, state http.ConnState) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	now := time.Now()
+	switch state {
+	case http.StateHijacked, http.StateClosed:
+		if entry := c.open[nc]; entry == nil || entry.lane == nil && !entry.http2() {
+			c.forget(nc)
+		}
+		return
+	default:
+	}
+	entry := c.open[nc]
+	if entry != nil && entry.handedBack && state == http.StateNew {
+		return // stay active: the lane has already buffered a request
+	}
+	if entry == nil {
+		_, secure := nc.(*tls.Conn)
+		entry = &conn{accepted: now, handshaking: secure}
+		c.add(nc, entry)
+	}
+	entry.active, entry.lastActive = state == http.StateActive, now
+	entry.used = entry.used || entry.active
+	if t, ok := nc.(*tls.Conn); ok && entry.active && entry.tls == nil {
+		cs := t.ConnectionState() // the handshake is over
+		entry.tls, entry.handshaking = &cs, false
+	}
+}
+
+// HandshakeDone records the end of a connection's TLS handshake, successful or not.
+func (s *Server) HandshakeDone(nc *tls.Conn) {
+	cs := nc.ConnectionState()
+	s.conns.mu.Lock()
+	defer s.conns.mu.Unlock()
+	if entry := s.conns.open[nc]; entry != nil && entry.handshaking {
+		entry.handshaking, entry.lastActive = false, time.Now()
+		if cs.HandshakeComplete {
+			entry.tls = &cs
+		}
+	}
+}
+
+// HandshakesQueue reports whether connections arrive faster than their handshakes end.
+func (s *Server) HandshakesQueue() bool {
+	const many, late = 32, 500 * time.Millisecond
+	return len(s.connsWhere(func(entry *conn) bool { return entry.handshaking && time.Since(entry.accepted) >= late })) >= many
+}
+
+// Spare reports whether a connection has a client certificate and has not been used yet.
+func (s *Server) Spare(nc *tls.Conn) bool {
+	s.conns.mu.Lock()
+	defer s.conns.mu.Unlock()
+	entry := s.conns.open[nc]
+	return entry != nil && !entry.used && entry.stream == nil && entry.tls != nil && len(entry.tls.PeerCertificates) > 0
+}
+
+// awaitsFirstRequest reports whether an unused connection may be about to send a request: it is in
+// its handshake, or has been ready for less than quietPeriod.
+func (c *conn) awaitsFirstRequest(quietPeriod time.Duration) bool {
+	switch {
+	case c.used:
+		return false
+	case c.handshaking:
+		return time.Since(c.accepted) < handshakeGrace
+	case c.lastActive.After(c.accepted):
+		return time.Since(c.lastActive) < quietPeriod
+	}
+	return time.Since(c.accepted) < quietPeriod
+}
+
+// terms are the conditions under which a connection's next request is served.
+type terms struct {
+	last    bool // the connection must close after the response
+	expired bool // the client's certificate has expired
+	exempt  bool // from DrainExisting
+	waiting bool // the connection is not admitted
+}
+
+func (c *conns) termsOf(nc net.Conn, now time.Time) terms {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	entry := c.open[nc]
+	if entry == nil {
+		return terms{}
+	}
+	expired := entry.expired(now)
+	return terms{
+		last: entry.stale || expired, expired: expired, waiting: entry.standing != admitted,
+		exempt: !c.drainExistingAt.IsZero() && c.drainAllAt.IsZero() && entry.accepted.After(c.drainExistingAt),
+	}
+}
+
+// addStream tracks an upgraded connection. It returns false after EndStreams.
+func (c *conns) addStream(nc net.Conn, st *stream, cs *tls.ConnectionState) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.ended {
+		return false
+	}
+	c.streams.Add(1)
+	st.touch() // or it would count as the longest idle
+	c.add(nc, &conn{standing: admitted, accepted: time.Now(), tls: cs, stream: st})
+	return true
+}
+
+// addLane assigns a lane to a connection and returns the entry, or nil if no lane is allowed.
+func (c *conns) addLane(nc net.Conn, l *lane) *conn {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	entry := c.open[nc]
+	if entry == nil || entry.handedBack || c.ended {
+		return nil
+	}
+	c.streams.Add(1)
+	entry.lane = l
+	return entry
+}
+
+// handBack moves a lane's entry to the wrapped connection that net/http takes over.
+func (c *conns) handBack(nc, wrapped net.Conn) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	entry := c.open[nc]
+	c.forget(nc)
+	entry.lane, entry.handedBack, entry.active = nil, true, true
+	c.add(wrapped, entry)
+}
+
+// removeLane stops tracking a finished lane.
+func (c *conns) removeLane(nc net.Conn, l *lane) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if entry := c.open[nc]; entry != nil && entry.lane == l {
+		c.forget(nc)
+	}
+	c.streams.Done()
+}
+
+// setActive records the start or end of a request on a lane, and returns the current time.
+func (c *conns) setActive(entry *conn, active bool) time.Time {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	now := time.Now()
+	entry.active, entry.lastActive = active, now
+	return now
+}
+
+// removeStream stops tracking a finished stream.
+func (c *conns) removeStream(nc net.Conn) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.forget(nc)
+	c.streams.Done()
+}
+
+// goAway asks the clients of all streams to reconnect.
+func (c *conns) goAway() { c.goAwayIf(func(*conn) bool { return true }) }
+
+// goAwayIf asks the clients of the matching streams to reconnect. It does not block.
+func (c *conns) goAwayIf(match func(*conn) bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, entry := range c.open {
+		if entry.stream != nil && match(entry) {
+			c.streams.Go(entry.stream.goAway)
+		}
+	}
+}
+
+// EndStreams closes all streams, lanes and HTTP/2 connections after their pending requests, and allows no new ones.
+// When ctx ends, it cancels the requests. It returns when all have finished.
+func (s *Server) EndStreams(ctx context.Context) {
+	s.conns.mu.Lock()
+	s.conns.ended = true
+	var all []*stream
+	var lanes []*lane
+	var cancels []context.CancelCauseFunc
+	for _, entry := range s.conns.open {
+		if entry.caller != nil {
+			entry.caller.leave()
+		}
+		if entry.http2() {
+			cancels = append(cancels, entry.caller.cancel)
+		}
+		if entry.stream != nil {
+			all, cancels = append(all, entry.stream), append(cancels, entry.stream.cancel)
+		}
+		if entry.lane != nil {
+			lanes, cancels = append(lanes, entry.lane), append(cancels, entry.lane.cancel)
+		}
+	}
+	s.conns.mu.Unlock()
+	for _, st := range all {
+		st.end()
+	}
+	for _, l := range lanes {
+		l.end()
+	}
+	stop := context.AfterFunc(ctx, func() {
+		for _, cancel := range cancels {
+			cancel(errNodeStopping)
+		}
+	})
+	defer stop()
+	s.conns.streams.Wait()
+}
+
+// Recycle marks all connections as stale after a change of this node's certificate or trusted
+// roots. Each closes after its next response, and Tidy closes the idle ones.
+func (s *Server) Recycle() { s.recycleIf(func(net.Conn, *conn) bool { return true }) }
+
+// RecycleIf is Recycle for the matching TLS connections.
+func (s *Server) RecycleIf(match func(Conn) bool) {
+	s.recycleIf(func(nc net.Conn, entry *conn) bool { return entry.tls != nil && match(connOf(nc, entry)) })
+}
+
+func (s *Server) recycleIf(match func(net.Conn, *conn) bool) {
+	marked := false
+	s.conns.mu.Lock()
+	for nc, entry := range s.conns.open {
+		if !entry.stale && match(nc, entry) {
+			entry.stale, entry.staleSince, marked = true, time.Now(), true
+			if entry.caller != nil {
+				entry.caller.leaveSoon()
+			}
+		}
+	}
+	s.conns.mu.Unlock()
+	if !marked {
+		return
+	}
+	s.conns.goAwayIf(func(entry *conn) bool { return entry.stale })
+	s.conns.endWatches(nil, func(entry *conn) bool { return entry.stale })
+}
+
+// Tidy closes connections with an expired client certificate, and stale connections that are idle. It recycles those
+// whose certificate is about to expire. A response in progress gets staleResponseTimeout to finish.
+func (s *Server) Tidy(now time.Time) {
+	s.conns.endWatches(errExpired(), func(entry *conn) bool { return entry.expired(now) })
+	s.conns.leaveIf(func(entry *conn) bool { return entry.outstays(now) })
+	for _, nc := range s.connsWhere(func(entry *conn) bool {
+		if entry.watch != nil { // endWatch closes it
+			return false
+		}
+		expired := entry.expired(now)
+		active, lastActive := entry.busy()
+		if (expired || entry.stale) && entry.staleSince.IsZero() {
+			entry.staleSince = now
+		}
+		if active || entry.http2() { // an HTTP/2 connection closes itself once it is idle
+			if entry.stream != nil || entry.caller != nil { // a busy stream may never become idle
+				lastActive = entry.staleSince
+			}
+			return (expired || entry.stale) && now.Sub(lastActive) >= staleResponseTimeout
+		}
+		return expired || entry.stale && now.Sub(lastActive) >= staleIdleTimeout
+	}) {
+		_ = nc.Close() // it may be closed already
+	}
+	// This comes last, so that an idle stream has until the next call to leave by itself.
+	s.recycleIf(func(_ net.Conn, entry *conn) bool {
+		return entry.caller == nil && entry.expiresSoon(now) && !entry.expired(now)
+	})
+}
+
+// CloseIf calls check on each connection's TLS state and closes those that fail, even during a request.
+// A watch first gets the cause.
+func (s *Server) CloseIf(check func(*tls.ConnectionState) error) {
+	fails := func(entry *conn) bool { return entry.tls != nil && check(entry.tls) != nil }
+	s.conns.endWatches(errUntrusted(), fails)
+	for _, nc := range s.connsWhere(func(entry *conn) bool { return entry.watch == nil && fails(entry) }) {
+		// Skip the TLS alert. It blocks for up to 5 s on a client that does not read, and many such
+		// clients would block the caller for minutes.
+		_ = rawConn(nc).Close() // it may be closed already
+	}
+}
+
+// connsWhere returns the matching connections.
+func (s *Server) connsWhere(match func(*conn) bool) []net.Conn {
+	s.conns.mu.Lock()
+	defer s.conns.mu.Unlock()
+	var out []net.Conn
+	for nc, entry := range s.conns.open {
+		if match(entry) {
+			out = append(out, nc)
+		}
+	}
+	return out
+}
+
+// Conn is a connection of a client, as Conns lists it.
+type Conn struct {
+	Own  *x509.Certificate // certificate that this node presented; nil if unknown
+	Peer *tls.ConnectionState
+}
+
+// Conns lists the TLS connections of clients.
+func (s *Server) Conns() []Conn {
+	s.conns.mu.Lock()
+	defer s.conns.mu.Unlock()
+	var out []Conn
+	for nc, entry := range s.conns.open {
+		if entry.tls != nil {
+			out = append(out, connOf(nc, entry))
+		}
+	}
+	return out
+}
+
+func connOf(nc net.Conn, entry *conn) Conn {
+	c := Conn{Peer: entry.tls}
+	if t, ok := nc.(interface{ NetConn() net.Conn }); ok { // a tls.Conn, or a bufferedTLSConn
+		if served, ok := t.NetConn().(interface{ Served() *x509.Certificate }); ok {
+			c.Own = served.Served()
+		}
+	}
+	return c
+}
+
+// Settled is Quiet for the connections accepted before the last call of DrainExisting or Draining,
+// except those of callers. A restart waits for this while the port still accepts connections.
+func (s *Server) Settled(quietPeriod time.Duration) bool {
+	return s.quietExcept(quietPeriod, func(entry *conn) bool {
+		return entry.caller != nil ||
+			entry.accepted.After(s.conns.drainExistingAt) && (s.conns.drainAllAt.IsZero() || entry.accepted.After(s.conns.drainAllAt))
+	})
+}
+
+// Quiet reports whether the server can close without failing a request: none is in progress, and
+// each connection has been idle for quietPeriod since its drain began. A restart waits for this after it stops accepting.
+// Earlier
+// idle time does not count, because clients reuse their oldest idle connections when others close.
+func (s *Server) Quiet(quietPeriod time.Duration) bool {
+	return s.quietExcept(quietPeriod, func(*conn) bool { return false })
+}
+
+// Idle reports whether no HTTP request is in progress, and each unused connection has been ready for at
+// least quietPeriod. The final shutdown waits for this; EndStreams waits for the streams.
+func (s *Server) Idle(quietPeriod time.Duration) bool {
+	return len(s.connsWhere(func(entry *conn) bool { return entry.active || entry.awaitsFirstRequest(quietPeriod) })) == 0
+}
+
+// quietExcept is Quiet without the connections that except matches.
+func (s *Server) quietExcept(quietPeriod time.Duration, except func(*conn) bool) bool {
+	c := &s.conns
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, entry := range c.open {
+		if except(entry) {
+			continue
+		}
+		drainStart := c.drainAllAt
+		if !c.drainExistingAt.IsZero() && !entry.accepted.After(c.drainExistingAt) {
+			drainStart = c.drainExistingAt
+		}
+		active, lastActive := entry.busy()
+		if entry.http2() { // it closes itself
+			return false
+		}
+		if active || entry.awaitsFirstRequest(quietPeriod) || time.Since(lastActive) < quietPeriod || time.Since(drainStart) < quietPeriod {
+			return false
+		}
+	}
+	return true
+}
+
+// Connections returns the number of client connections.
+func (s *Server) Connections() int {
+	s.conns.mu.Lock()
+	defer s.conns.mu.Unlock()
+	return len(s.conns.open)
+}

@@ -1,0 +1,321 @@
+package server
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"os"
+	"runtime/debug"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"tidal/node/api"
+	"tidal/node/internal/rows/kv"
+	"tidal/node/internal/sys/answer"
+)
+
+const (
+	// headerTimeout is the time limit for reading a request's header.
+	headerTimeout = 10 * time.Second
+
+	// bodyTimeout is the time limit for each bodyChunk of a body.
+	bodyTimeout = 30 * time.Second
+	bodyChunk   = 64 << 10
+
+	// statusClientLeft marks events of requests without a response, because the client disconnected or
+	// the node stopped. It is never sent.
+	statusClientLeft = 499
+)
+
+// exchange is one HTTP request and its response.
+type exchange struct {
+	s     *Server
+	w     http.ResponseWriter
+	r     *http.Request
+	start time.Time
+
+	param     string // table, node or roll in the path, still escaped
+	rawKey    string // row key or lease in the path, still escaped
+	principal api.Principal
+	timeout   time.Duration // from Tidal-Timeout; 0: none
+	expired   bool          // the client's certificate expired after the handshake
+
+	rt            *route // nil for an unknown path
+	route, method string // for the event
+	status        int
+	code          api.Code
+	bodyRead      bool // the request's body was read to its end
+	wrote         bool // the response has begun
+
+	held   kv.Body        // of the request
+	claim  *answer.Claim  // of the response; nil unless that may be large
+	client *answer.Client // nil until a claim needs it
+}
+
+// finish turns a panic into an error response, and reports the request to Options.Observe.
+func (x *exchange) finish() {
+	if x.rt != nil && x.rt.awaited {
+		defer x.s.end() // after Observe, so that a stopping node has counted the request
+	}
+	defer x.release()
+	failure := recover()
+	if failure != nil {
+		x.s.o.Log.Error("a handler panicked", "route", x.route, "method", x.method,
+			"panic", fmt.Sprint(failure), "stack", string(debug.Stack()))
+	}
+	half := failure != nil && x.wrote
+	// Without an abort, net/http would send 200 for a handler that wrote nothing.
+	abort := half || x.status == statusClientLeft
+	if failure != nil && !abort {
+		x.fail(api.AsError(errPanic))
+	}
+	e := Event{Route: x.route, Method: x.method, Status: x.status, Code: x.code, Took: time.Since(x.start), Cut: half || x.aborted()}
+	if x.rt != nil && x.rt.counted {
+		x.s.observeRow(e)
+	} else {
+		x.s.o.Observe(e)
+	}
+	if abort {
+		panic(http.ErrAbortHandler) //nolint:forbidigo // net/http's way to abort a response
+	}
+}
+
+var errPanic = errors.New("a handler panicked")
+
+// fail writes an error response, unless the request was cancelled by a disconnect or a shutdown.
+func (x *exchange) fail(err error) {
+	if x.r.Context().Err() != nil && api.CodeOf(err) == "" {
+		x.status = statusClientLeft
+		return
+	}
+	e := api.AsError(err)
+	kind := api.KindOf(e.Code)
+	if kind.Code == api.CodeInternal && !errors.Is(err, e) {
+		x.s.o.Log.Error("a request failed", "route", x.route, "method", x.method, "error", err)
+	}
+	x.code = e.Code
+	h := x.w.Header()
+	h["Cache-Control"] = []string{"no-store"}
+	if e.Code == api.CodeUnauthorized {
+		h["Www-Authenticate"] = []string{`ClientCertificate realm="tidal"`}
+	}
+	if kind.Route {
+		h.Set(api.HeaderRouteError, string(e.Code))
+	}
+	if e.Code == api.CodePreconditionFailed && e.At.Index != 0 {
+		h.Set("ETag", api.ETag(e.At))
+	}
+	if e.RetryAfter > 0 {
+		seconds := (e.RetryAfter + time.Second - 1) / time.Second
+		h.Set("Retry-After", strconv.FormatInt(int64(seconds), 10))
+	}
+	body, err := json.Marshal(problemOf(e))
+	if err != nil {
+		x.s.o.Log.Error("cannot encode an error response", "error", err)
+	}
+	if kind.Code == api.CodeTooMany {
+		x.discardBody() // keeps the connection: a new one would cost the overloaded node a handshake
+	}
+	if kind.Code != api.CodeTooLarge {
+		x.write(kind.Status, "application/problem+json", body)
+		return
+	}
+	// Closing the connection while the client is still sending would discard the response.
+	control := http.NewResponseController(x.w)
+	_ = control.EnableFullDuplex() // a lane has read the whole body
+	x.write(kind.Status, "application/problem+json", body)
+	_ = control.Flush() // the client may have left
+	x.discardBody()
+}
+
+func problemOf(e *api.Error) api.Problem {
+	status := api.KindOf(e.Code).Status
+	return api.Problem{
+		Type: "about:blank", Title: http.StatusText(status), Status: status,
+		Detail: e.Message, Code: e.Code, Hint: e.Hint, Owner: e.Owner,
+	}
+}
+
+// Limits for draining a refused body, which lets the client read the response.
+const (
+	maxDiscard = 64 << 20
+	discardFor = 10 * time.Second
+)
+
+// discardBody drains the body of a refused request.
+func (x *exchange) discardBody() {
+	if x.r.Body == nil || x.r.ContentLength == 0 || x.bodyRead {
+		return
+	}
+	if len(x.r.Header["Expect"]) > 0 && x.held.Held() == 0 { // the client waits for 100 Continue
+		return
+	}
+	_ = http.NewResponseController(x.w).SetReadDeadline(time.Now().Add(discardFor))
+	_, _ = io.CopyN(io.Discard, x.input(), maxDiscard) // after an error, net/http closes the connection
+}
+
+// json answers with a JSON document.
+func (x *exchange) json(status int, v any) error {
+	body, err := json.Marshal(v)
+	if err != nil {
+		return fmt.Errorf("encode the response: %w", err)
+	}
+	x.w.Header().Set("Cache-Control", "no-store")
+	x.write(status, "application/json", append(body, '\n'))
+	return nil
+}
+
+// write sends the answer, without its body if the method is HEAD.
+func (x *exchange) write(status int, contentType string, body []byte) {
+	h := x.w.Header()
+	h["Content-Type"] = []string{contentType}
+	h["Content-Length"] = []string{strconv.Itoa(len(body))}
+	x.writeHeader(status)
+	if x.r.Method == http.MethodHead {
+		return
+	}
+	_ = x.send(body) // the client has disconnected or timed out, so it cannot be told
+}
+
+// writeHeader sends the status line and the headers.
+func (x *exchange) writeHeader(status int) {
+	x.status, x.wrote = status, true
+	x.w.WriteHeader(status)
+}
+
+// names returns the table of the path and, for a row's path, its key.
+func (x *exchange) names() (table, key string, err error) {
+	if table, err = url.PathUnescape(x.param); err != nil {
+		return "", "", badRequest("the table's name in the path has a broken escape: %s", clip(x.param))
+	}
+	if err = api.CheckTable(table); err != nil {
+		return "", "", err
+	}
+	if key, err = url.PathUnescape(x.rawKey); err != nil {
+		return "", "", badRequest("the key in the path has a broken escape: write %% as %%25")
+	}
+	return table, key, nil
+}
+
+// query parses the query string, and refuses unknown and repeated parameters.
+func (x *exchange) query(known ...string) (url.Values, error) {
+	if x.r.URL.RawQuery == "" {
+		return nil, nil
+	}
+	q, err := url.ParseQuery(x.r.URL.RawQuery)
+	if err != nil {
+		return nil, badRequest("the query is not well formed: %s", clip(x.r.URL.RawQuery))
+	}
+	for name, values := range q {
+		switch {
+		case !slices.Contains(known, name) && len(known) == 0:
+			return nil, badRequest("unknown query parameter %q: this endpoint takes none", clip(name))
+		case !slices.Contains(known, name):
+			return nil, badRequest("unknown query parameter %q: this endpoint takes %s", clip(name), strings.Join(known, ", "))
+		case len(values) > 1:
+			return nil, badRequest("query parameter %q is given %d times", name, len(values))
+		}
+	}
+	return q, nil
+}
+
+// parseTimeout returns the value of Tidal-Timeout, or 0 if the header is absent.
+func (x *exchange) parseTimeout() (time.Duration, error) {
+	given := x.r.Header[api.HeaderTimeout]
+	switch {
+	case len(given) == 0:
+		return 0, nil
+	case len(given) > 1:
+		return 0, badRequest("header %s is given %d times", api.HeaderTimeout, len(given))
+	}
+	d, err := time.ParseDuration(given[0])
+	if err != nil || d <= 0 {
+		return 0, &api.Error{
+			Code:    api.CodeBadRequest,
+			Message: fmt.Sprintf("header %s: %q is not a positive duration", api.HeaderTimeout, clip(given[0])),
+			Hint:    "write it with its unit, as 1.5s or 250ms",
+		}
+	}
+	return d, nil
+}
+
+// body reads the request's body of at most limit bytes into a buffer of its own.
+func (x *exchange) body(limit int, what string) ([]byte, error) {
+	n := x.r.ContentLength
+	if n > int64(limit) {
+		return nil, tooLarge(what, limit)
+	}
+	maximum := limit + 1
+	if n >= 0 {
+		maximum = int(n)
+	}
+	var buf []byte
+	in := x.input()
+	for mark := 0; len(buf) <= limit && len(buf) < maximum; {
+		if len(buf) == cap(buf) {
+			var err error
+			if buf, err = x.grow(buf, maximum); err != nil {
+				return nil, err
+			}
+		}
+		m, err := in.Read(buf[len(buf):cap(buf)])
+		buf = buf[:len(buf)+m]
+		if errors.Is(err, io.EOF) {
+			break
+		}
+		if err != nil {
+			return nil, bodyError(err)
+		}
+		if len(buf)-mark >= bodyChunk {
+			mark = len(buf)
+			x.expectBody()
+		}
+	}
+	if len(buf) > limit {
+		return nil, tooLarge(what, limit)
+	}
+	x.bodyRead = true
+	return buf, nil
+}
+
+// input returns the reader of the request's body.
+func (x *exchange) input() io.Reader {
+	if n := x.r.ContentLength; n >= 0 && n < kv.LargeBody {
+		return x.r.Body
+	}
+	return x.s.o.Rows.Paced(x.r.Body)
+}
+
+// expectBody sets the read deadline for the next chunk of the body. net/http clears it after the body.
+func (x *exchange) expectBody() {
+	// The call fails only on connections without deadlines.
+	_ = http.NewResponseController(x.w).SetReadDeadline(time.Now().Add(bodyTimeout))
+}
+
+func bodyError(err error) error {
+	if errors.Is(err, os.ErrDeadlineExceeded) {
+		return badRequest("the body came too slowly: a client has %s for each %d bytes", bodyTimeout, bodyChunk)
+	}
+	return badRequest("the body ended early: it is shorter than announced, or its encoding is broken")
+}
+
+func tooLarge(what string, limit int) error {
+	return &api.Error{Code: api.CodeTooLarge, Message: fmt.Sprintf("%s is too large: the limit is %d bytes", what, limit)}
+}
+
+func badRequest(format string, args ...any) error {
+	return &api.Error{Code: api.CodeBadRequest, Message: fmt.Sprintf(format, args...)}
+}
+
+// clip truncates client input for an error message.
+func clip(s string) string {
+	if len(s) > 100 {
+		return s[:100] + "…"
+	}
+	return s
+}

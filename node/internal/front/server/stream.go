@@ -1,0 +1,272 @@
+package server
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"tidal/node/api"
+	"tidal/node/internal/format/wire"
+	"tidal/node/internal/rows/kv"
+)
+
+const (
+	streamCalls    = 1024                 // in flight on a stream
+	streamIdle     = 2 * time.Minute      // idle time after which a stream closes
+	streamFrame    = api.MaxBatch + 8<<10 // largest frame from a client
+	maxIdleWorkers = 16                   // idle goroutines kept per stream
+)
+
+// stream is an upgraded client connection that multiplexes calls and replies in frames. It stays
+// in Server.conns.
+type stream struct {
+	s         *Server
+	conn      net.Conn
+	br        *bufio.Reader
+	principal api.Principal
+	expires   time.Time               // of the client's certificate; zero: never
+	cancel    context.CancelCauseFunc // cancels the calls in progress
+
+	work        chan wire.Call // passes a call to an idle worker
+	idleWorkers atomic.Int64   // number of idle workers
+	wg          sync.WaitGroup
+
+	inFlight   atomic.Int64
+	lastActive atomic.Int64 // last call or reply, in nanoseconds after Server.started
+	sentGoAway atomic.Bool  // the client was asked to reconnect
+	ending     atomic.Bool  // accept no further calls
+
+	out output
+}
+
+// stream turns the connection into a stream of frames, and serves it until it ends.
+func (x *exchange) stream() error {
+	if _, err := x.query(); err != nil {
+		return err
+	}
+	if !strings.EqualFold(x.r.Header.Get("Upgrade"), wire.ClientProtocol) {
+		return &api.Error{
+			Code:    api.CodeBadRequest,
+			Message: "this path requires an upgrade to the protocol " + wire.ClientProtocol,
+			Hint:    "rows are at /v1/tables/{table}/rows/{key} too, over plain HTTP",
+		}
+	}
+	if x.s.draining.Load() {
+		return &api.Error{Code: api.CodeNotReady, Message: "node " + x.s.o.Node + " is stopping: use another node", RetryAfter: time.Second}
+	}
+	conn, rw, err := http.NewResponseController(x.w).Hijack()
+	if err != nil {
+		return fmt.Errorf("take the connection over: %w", err)
+	}
+	x.status, x.wrote = http.StatusSwitchingProtocols, true
+	ahead, err := rw.Peek(rw.Reader.Buffered()) // bytes that net/http has read ahead
+	if err != nil {
+		return errors.Join(err, conn.Close())
+	}
+	in := x.s.o.Rows.Paced(io.MultiReader(bytes.NewReader(bytes.Clone(ahead)), conn))
+	st := &stream{s: x.s, conn: conn, principal: x.principal, work: make(chan wire.Call), br: bufio.NewReaderSize(in, bodyChunk)}
+	st.out.changed.L = &st.out.Mutex
+	st.out.client = clientOf(conn)
+	st.queueLocked(upgradeResponse(x.s.o.Node), nil) // must precede all frames; no other goroutine knows the stream
+	st.expires = expiry(x.r.TLS)
+	ctx, cancel := context.WithCancelCause(x.r.Context())
+	st.cancel = cancel
+	if !x.s.conns.addStream(conn, st, x.r.TLS) {
+		cancel(errStreamEnded)
+		st.close()
+		return nil
+	}
+	st.run(ctx)
+	return nil
+}
+
+// run serves the stream until it ends and all of its calls have returned.
+func (st *stream) run(ctx context.Context) {
+	stop := context.AfterFunc(ctx, st.close)
+	defer stop()
+	err := st.push(nil, nil)  // sends the upgrade response
+	if st.s.draining.Load() { // draining may have begun before the stream was tracked
+		st.goAway()
+	}
+	if err == nil {
+		err = st.read(ctx)
+	}
+	if !st.ending.Load() {
+		st.cancel(errClientLeft) // no client is left to read the replies
+	}
+	close(st.work)
+	st.wg.Wait()
+	st.flush()
+	st.cancel(errClientLeft)
+	st.close()
+	st.s.conns.removeStream(st.conn)
+	st.s.o.Log.DebugContext(ctx, "a client's stream ended", "client", st.principal.Name, "error", err.Error())
+}
+
+// upgradeResponse returns the HTTP 101 response.
+func upgradeResponse(node string) []byte {
+	return fmt.Appendf(nil, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: %s\r\n%s: %s\r\n\r\n",
+		wire.ClientProtocol, api.HeaderNode, node)
+}
+
+// end closes the stream after the replies to its pending calls.
+func (st *stream) end() {
+	st.ending.Store(true)
+	_ = st.conn.SetReadDeadline(time.Now()) // fails only on a closed connection
+}
+
+// rawConn returns the connection under TLS. Closing it skips the TLS alert, which would block on a
+// client that does not read.
+func rawConn(nc net.Conn) net.Conn {
+	if t, ok := nc.(interface{ NetConn() net.Conn }); ok { // a tls.Conn, or a bufferedTLSConn
+		return t.NetConn()
+	}
+	return nc
+}
+
+// setReadTimeout sets the read deadline. It fails if the stream is ending.
+func (st *stream) setReadTimeout(d time.Duration) error {
+	if err := st.conn.SetReadDeadline(time.Now().Add(d)); err != nil {
+		return err
+	}
+	if st.ending.Load() { // the call above may have overwritten the deadline of end
+		return errStreamEnded
+	}
+	return nil
+}
+
+// touch records activity on the stream.
+func (st *stream) touch() { st.lastActive.Store(int64(time.Since(st.s.started))) }
+
+// goAway asks the client, once, to reconnect to any node. The client stops sending calls, and
+// closes the stream after the last reply. goAway may block on a slow client.
+func (st *stream) goAway() {
+	if st.sentGoAway.Swap(true) {
+		return
+	}
+	_ = st.push(wire.AppendFrame(nil, wire.FrameRenew, nil), nil) // fails only on a closed stream
+}
+
+// read processes frames until an error, which it returns.
+func (st *stream) read(ctx context.Context) error {
+	for {
+		st.awaitOutput()
+		// streamIdle applies between frames; frameReader sets the deadlines within a frame.
+		if st.br.Buffered() < wire.FrameHeader {
+			if err := st.setReadTimeout(streamIdle); err != nil {
+				return err
+			}
+		}
+		if _, err := st.br.Peek(wire.FrameHeader); err != nil {
+			return err
+		}
+		p := frameReader{st: st}
+		kind, payload, err := wire.ReadFrame(&p, streamFrame)
+		p.held.Release()
+		if err != nil {
+			return err
+		}
+		switch kind {
+		case wire.FrameCall:
+			c, err := wire.DecodeCall(payload)
+			if err != nil {
+				return err
+			}
+			st.dispatch(ctx, c)
+		case wire.FramePing:
+			if err := st.push(wire.AppendFrame(nil, wire.FramePong, nil), nil); err != nil {
+				return err
+			}
+		default:
+			return fmt.Errorf("%w: a frame of kind %d is not allowed on a client's stream", wire.ErrMalformed, kind)
+		}
+	}
+}
+
+// frameReader reads one frame with a deadline for each chunk. It charges a partly received frame
+// to the body budget.
+type frameReader struct {
+	st          *stream
+	mark        int // bytes since the last deadline
+	deadlineSet bool
+	held        kv.Body
+}
+
+// Read implements io.Reader.
+func (p *frameReader) Read(b []byte) (int, error) {
+	if p.st.br.Buffered() == 0 && (!p.deadlineSet || p.mark >= bodyChunk) {
+		if err := p.charge(); err != nil {
+			return 0, err // no reply is possible before the call id is decoded
+		}
+		p.deadlineSet, p.mark = true, 0
+		if err := p.st.setReadTimeout(bodyTimeout); err != nil {
+			return 0, err
+		}
+	}
+	n, err := p.st.br.Read(b)
+	p.mark += n
+	return n, err
+}
+
+// charge reserves the bytes that were read since the last deadline.
+func (p *frameReader) charge() error {
+	if p.mark == 0 {
+		return nil
+	}
+	if p.held.Held() == 0 {
+		p.held = p.st.s.bodies.For("client/" + p.st.principal.Name)
+	}
+	return p.held.Reserve(p.mark)
+}
+
+// dispatch passes a call to an idle worker, or starts a new one.
+func (st *stream) dispatch(ctx context.Context, c wire.Call) {
+	st.touch()
+	if st.inFlight.Add(1) > streamCalls {
+		st.s.begin()
+		defer st.s.end()
+		st.s.observeRow(Event{Route: rowPath, Status: http.StatusTooManyRequests, Code: api.CodeTooMany})
+		_ = st.reply(c.ID, nil, &api.Error{
+			Code:       api.CodeTooMany,
+			Message:    fmt.Sprintf("a stream has at most %d requests under way", streamCalls),
+			RetryAfter: time.Second,
+		}, nil)
+		st.done()
+		return
+	}
+	select {
+	case st.work <- c:
+	default:
+		st.wg.Go(func() { st.worker(ctx, c) })
+	}
+}
+
+func (st *stream) done() {
+	st.touch()
+	st.inFlight.Add(-1)
+}
+
+// worker answers one call, and then further calls until enough other workers are idle. Reusing a
+// goroutine saves growing a new stack.
+func (st *stream) worker(ctx context.Context, c wire.Call) {
+	for ok := true; ok; {
+		st.answer(ctx, &c)
+		if st.idleWorkers.Add(1) > maxIdleWorkers {
+			ok = false
+		} else {
+			c, ok = <-st.work
+		}
+		st.idleWorkers.Add(-1)
+	}
+}
+
+var errStreamEnded = errors.New("the stream has ended")

@@ -1,0 +1,163 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"runtime/debug"
+	"time"
+
+	"tidal/node/api"
+	"tidal/node/internal/format/wire"
+	"tidal/node/internal/rows/kv"
+	"tidal/node/internal/sys/answer"
+)
+
+// rowCall is one request for a row on a stream, and its answer.
+type rowCall struct {
+	st    *stream
+	start time.Time
+	event Event
+	held  kv.Body       // of the request
+	claim *answer.Claim // of the reply; nil unless that may be large
+}
+
+// answer serves a call and replies to it. A call that is malformed ends the stream.
+func (st *stream) answer(ctx context.Context, c *wire.Call) {
+	a := rowCall{st: st, start: time.Now(), event: Event{Route: rowPath, Status: http.StatusOK}}
+	st.s.begin()
+	defer func() {
+		st.s.end()
+		st.done()
+	}()
+	payload, err := a.serve(ctx, c)
+	a.event.Took = time.Since(a.start) // before reply, which may also write other calls' replies
+	switch {
+	case errors.Is(err, wire.ErrMalformed):
+		st.s.o.Log.DebugContext(ctx, "a client's call is malformed", "client", st.principal.Name, "error", err.Error())
+		st.close()
+	case err != nil && ctx.Err() != nil && api.CodeOf(err) == "":
+		// The client disconnected or the node is stopping. Close the stream without an error reply, which
+		// would keep the client from retrying on another node.
+		a.event.Status, a.event.Cut = statusClientLeft, cancelledByNode(ctx)
+		st.close()
+	default:
+		a.event.Cut = st.reply(c.ID, payload, a.refusal(ctx, err), a.claim) != nil && cancelledByNode(ctx)
+	}
+	a.held.Release()
+	a.claim.Release()
+	st.s.observeRow(a.event)
+}
+
+// reply queues the reply to a call, and takes over the room of its claim. It fails only on a closed stream.
+func (st *stream) reply(id uint64, payload []byte, e *api.Error, claim *answer.Claim) error {
+	b := make([]byte, wire.FrameHeader, wire.FrameHeader+16+len(payload))
+	b = wire.AppendReply(b, wire.Reply{ID: id, Payload: payload, Err: e})
+	claim.Rest()
+	return st.push(wire.FinishFrame(b, wire.FrameReply), claim.Detach())
+}
+
+// refusal converts err for the client and records it in the event. It returns nil for nil.
+func (a *rowCall) refusal(ctx context.Context, err error) *api.Error {
+	if err == nil {
+		return nil
+	}
+	e := api.AsError(err)
+	kind := api.KindOf(e.Code)
+	if kind.Code == api.CodeInternal && !errors.Is(err, e) {
+		a.st.s.o.Log.ErrorContext(ctx, "a request failed", "route", rowPath, "method", a.event.Method, "error", err)
+	}
+	a.event.Status, a.event.Code = kind.Status, e.Code
+	return e
+}
+
+// serve executes the call and returns the payload of its reply.
+func (a *rowCall) serve(ctx context.Context, c *wire.Call) (payload []byte, err error) {
+	defer func() {
+		if failure := recover(); failure != nil {
+			a.st.s.o.Log.ErrorContext(ctx, "a handler panicked", "route", rowPath, "method", a.event.Method,
+				"panic", fmt.Sprint(failure), "stack", string(debug.Stack()))
+			err = api.AsError(errPanic)
+		}
+	}()
+	if c.Method != wire.ClientRow {
+		return nil, badRequest("this release knows no calls of kind %d on a client's stream", c.Method)
+	}
+	q, err := wire.DecodeClientRequest(c.Payload)
+	if err != nil {
+		return nil, err
+	}
+	if err = a.admit(q); err != nil {
+		return nil, err
+	}
+	req := &q.Request
+	if req.Op == api.OpBatch {
+		if err = a.parseBatch(ctx, req); err != nil {
+			return nil, err
+		}
+	}
+	if c.Timeout > 0 {
+		req.Deadline = a.start.Add(c.Timeout)
+	}
+	if !req.Op.Writes() {
+		a.claim = a.st.s.o.Rows.Answers().Claim(req.Table)
+		ctx = answer.With(ctx, a.claim)
+	}
+	resp, err := a.st.s.o.Rows.Do(ctx, req, q.Idem)
+	if err != nil {
+		return nil, err
+	}
+	switch {
+	case req.Op == api.OpBatch:
+	case req.Op.Writes():
+		a.event.Status = http.StatusNoContent
+	case !resp.Found:
+		a.event.Status, a.event.Code = http.StatusNotFound, api.CodeRowNotFound
+	}
+	return wire.AppendClientResponse(nil, &wire.ClientResponse{Response: *resp, Position: committedPosition(req, resp)}), nil
+}
+
+// admit checks what belongs to the stream, and gives the call the route and method of the same request over HTTP, under
+// which the metrics count it.
+func (a *rowCall) admit(q *wire.ClientRequest) error {
+	switch q.Op {
+	case api.OpGet:
+		a.event.Method = http.MethodGet
+	case api.OpHead:
+		a.event.Method = http.MethodHead
+	case api.OpPut:
+		a.event.Method = http.MethodPut
+	case api.OpDelete:
+		a.event.Method = http.MethodDelete
+	case api.OpBatch:
+		a.event.Method, a.event.Route = http.MethodPost, rowsPath
+		if q.IfNoneMatch { // that would be an import
+			return badRequest("a batch takes no conditions")
+		}
+	default:
+		return badRequest("a stream has no operation %s", q.Op)
+	}
+	if end := a.st.expires; !end.IsZero() && a.start.After(end) {
+		return errExpired()
+	}
+	q.Principal = a.st.principal
+	a.held = a.st.s.bodies.For(q.Table)
+	return a.held.Reserve(len(q.Value))
+}
+
+// parseBatch replaces the lines in a batch's value by their changes.
+func (a *rowCall) parseBatch(ctx context.Context, req *api.Request) (err error) {
+	lines := req.Value
+	req.Value = nil
+	if err = a.st.s.o.Rows.Check(req); err != nil {
+		return err
+	}
+	if err = a.held.Reserve(api.ParseBytes(lines)); err != nil {
+		return err
+	}
+	return a.st.s.o.Rows.Decode(ctx, req.Table, len(lines), func() (failed error) {
+		req.Changes, failed = api.ParseChanges(lines, 1)
+		return failed
+	})
+}

@@ -1,0 +1,138 @@
+package health
+
+import (
+	"context"
+	"strconv"
+	"time"
+
+	"tidal/node/api"
+	"tidal/node/internal/certs/certwatch"
+	"tidal/node/internal/cluster"
+	"tidal/node/internal/disk/identity"
+	"tidal/node/internal/disk/space"
+	"tidal/node/internal/front/server"
+	"tidal/node/internal/placement/owner"
+	"tidal/node/internal/placement/ready"
+	"tidal/node/internal/sys/process"
+)
+
+// liveAfter is the stall duration at which the liveness probe fails. A failed probe restarts the
+// node, so a briefly slow disk must not trigger it.
+const liveAfter = 10 * time.Second
+
+// Options name the parts that a State reports on.
+type Options struct {
+	Identity identity.Identity
+	Version  string
+	Started  time.Time
+	Phase    func() ready.Phase
+	Cluster  *cluster.Cluster
+	Tables   *owner.Tables
+	Space    *space.Monitor
+	Certs    *certwatch.Watcher
+	Renewal  func() *api.RenewalStatus
+	// Stall returns the time for which the raft loop has been blocked, and whether that counts as a stall.
+	Stall       func() (time.Duration, bool)
+	StallCause  func() string
+	Connections func() int // of clients
+	Requests    func() api.RequestReport
+}
+
+// State reports the node's status and health. It is safe for concurrent use.
+type State struct{ o Options }
+
+// New returns a State.
+func New(o Options) *State { return &State{o} }
+
+// Status implements server.State.
+func (s *State) Status() api.Status { return s.o.Cluster.Status() }
+
+// Fresh implements server.State.
+func (s *State) Fresh(ctx context.Context) error { return s.o.Cluster.Metadata.Fresh(ctx) }
+
+// Local implements server.State.
+func (s *State) Local(tables bool) api.LocalStatus {
+	reasons := s.Reasons()
+	out := api.LocalStatus{
+		Ready: len(reasons) == 0, Reasons: reasons, Started: s.o.Started.UTC(), Claim: s.o.Cluster.Drain.Claim(),
+		Owned: s.o.Cluster.Placement.Owned(), Held: s.o.Tables.Len(), Space: s.o.Space.Report(), Requests: s.Requests().Total,
+		Node: s.o.Identity.Incarnation.Node, Incarnation: s.o.Identity.Incarnation, Disk: s.o.Identity.Disk,
+		Version: s.o.Version, Draining: s.o.Cluster.Draining(), Phase: string(s.o.Phase()),
+		ClusterID: s.o.Cluster.ID(), Tables: []api.LocalTable{},
+		Certificate: s.o.Certs.Expiry(), Certificates: s.o.Certs.Report(), Connections: s.o.Certs.Connections(),
+		Handshakes: s.o.Certs.Handshakes(time.Now()), CertificateLifetime: int64(s.o.Certs.Lifetime() / time.Second), Renewal: s.o.Renewal(),
+		Process: process.Usage(s.o.Connections()), Members: s.o.Cluster.Roster.MemberAddresses(), WaitingSnapshots: s.o.Space.Waiting(),
+	}
+	if !tables {
+		return out
+	}
+	for _, l := range s.o.Tables.All() {
+		out.Tables = append(out.Tables, api.LocalTable{
+			Name: l.Name, ID: l.ID, Replica: strconv.FormatUint(l.State.Replica, 16), Leads: l.State.Leads,
+			Owns: l.State.Owns, Term: l.State.Term, Commit: l.Commit, Applied: l.Applied,
+		})
+	}
+	return out
+}
+
+// Health implements server.State.
+func (s *State) Health(check server.Check) api.Health {
+	h := api.Health{Status: "ok", Node: s.o.Identity.Incarnation.Node, Phase: string(s.o.Phase())}
+	switch check {
+	case server.CheckLive:
+		if stalledFor, stalled := s.o.Stall(); stalled && stalledFor >= liveAfter {
+			h.Reasons = []api.Reason{ready.Stalled(stalledFor, s.o.StallCause())}
+		}
+	case server.CheckStartup:
+		if p := s.o.Phase(); p == ready.Prepare || p == ready.Listen || p == ready.Start {
+			h.Reasons = s.Reasons()
+		}
+	case server.CheckReady:
+		h.Reasons = s.Reasons()
+	}
+	if len(h.Reasons) > 0 {
+		h.Status = "unavailable"
+	}
+	return h
+}
+
+// Reasons lists the reasons that the node is not ready; none if it is.
+func (s *State) Reasons() []api.Reason {
+	in := ready.Input{Phase: s.o.Phase()}
+	s.o.Cluster.Replicas.Ready(&in)
+	if stalledFor, stalled := s.o.Stall(); stalled {
+		in.Stalled, in.StallCause = stalledFor, s.o.StallCause()
+	}
+	in.Full = s.o.Space.FullReason()
+	for _, l := range s.o.Tables.Quarantined() {
+		in.Quarantined = append(in.Quarantined, l.Name)
+	}
+	out := ready.Reasons(in)
+	if len(out) == 0 {
+		return nil
+	}
+	s.o.Space.Explain(out)
+	explain(out, s.o.Cluster.Lease.Waiting())
+	for _, why := range s.o.Cluster.Gate.RefusedBy() {
+		out = append(out, api.Reason{Code: "refused", Detail: why})
+	}
+	return out
+}
+
+// explain appends the waiting message to the most relevant reason.
+func explain(reasons []api.Reason, waiting string) {
+	if waiting == "" {
+		return
+	}
+	for _, code := range []string{"forming", "no-lease", "starting"} {
+		for i := range reasons {
+			if reasons[i].Code == code {
+				reasons[i].Detail += ": " + waiting
+				return
+			}
+		}
+	}
+}
+
+// Requests implements server.State.
+func (s *State) Requests() api.RequestReport { return s.o.Requests() }

@@ -1,0 +1,253 @@
+package overview
+
+import (
+	"math"
+	"time"
+
+	"tidal/node/api"
+	"tidal/node/internal/format/wire"
+	"tidal/node/internal/placement/directory"
+	"tidal/node/internal/state/meta"
+)
+
+const (
+	noNode = -1 // node number for "none"
+
+	// writesTimed is the maximum number of tables whose write latency a node reports. At this limit, an
+	// unlisted table may have had writes too.
+	writesTimed = 1024
+)
+
+// index caches the rarely changing data of all tables for one view. It numbers the nodes, so that a
+// scan of 10,000 tables needs no lookups by name.
+type index struct {
+	view          *meta.View
+	nodes         []string // the members, then former members that tables refer to
+	members       []wire.Member
+	numbers       map[string]int16
+	replicas      []indexedReplica // of all tables, in table order
+	owners        []indexedOwner   // by table
+	places        []int16          // by table
+	ownersVersion uint64           // the directory's version in owners
+	placesVersion uint64           // the placement's version in places
+}
+
+// indexedReplica is a replica in an index.
+type indexedReplica struct {
+	node    int16
+	voter   bool
+	current bool // false if it was lost with its node's old disk
+}
+
+// indexedOwner is a table's owner in an index.
+type indexedOwner struct {
+	node int16
+	term uint64
+}
+
+// noVersion differs from every version of the directory and the placement.
+const noVersion = math.MaxUint64
+
+// currentIndex returns the up-to-date index of the current view.
+func (ov *Overview) currentIndex() *index {
+	v := ov.o.Metadata.View()
+	l := ov.cache.index
+	if l == nil || l.view != v {
+		l = newIndex(v)
+	} else { // snapshots still refer to the old index
+		l = new(*l)
+	}
+	ov.cache.index = l
+	owners := make([]indexedOwner, 0)
+	l.ownersVersion = ov.o.Directory.Read(ov.o.Node, v.Tables, l.ownersVersion, func(i int, o directory.Owner) {
+		if i == 0 {
+			owners = make([]indexedOwner, len(v.Tables))
+		}
+		owners[i] = indexedOwner{l.number(o.Node), o.Term}
+	})
+	if len(owners) > 0 {
+		l.owners = owners
+	}
+	if places, n := ov.o.Placement.Places(); n != l.placesVersion {
+		l.placesVersion, l.places = n, make([]int16, len(v.Tables))
+		for i, t := range v.Tables {
+			l.places[i] = l.number(places[t.ID])
+		}
+	}
+	return l
+}
+
+func newIndex(v *meta.View) *index {
+	l := &index{view: v, members: v.Members, numbers: map[string]int16{}, ownersVersion: noVersion, placesVersion: noVersion}
+	for _, m := range v.Members {
+		l.number(m.Node)
+	}
+	n := 0
+	for _, t := range v.Tables {
+		n += len(t.Replicas)
+	}
+	l.replicas = make([]indexedReplica, 0, n)
+	for _, t := range v.Tables {
+		for _, r := range t.Replicas {
+			newest, _ := t.Replica(r.Node)
+			l.replicas = append(l.replicas, indexedReplica{l.number(r.Node), r.Voter, newest.ID == r.ID})
+		}
+	}
+	return l
+}
+
+// number returns a node's number, assigning one if needed. "" yields noNode.
+func (l *index) number(node string) int16 {
+	if node == "" {
+		return noNode
+	}
+	n, known := l.numbers[node]
+	if !known {
+		n = int16(len(l.nodes))
+		l.numbers[node], l.nodes = n, append(l.nodes, node)
+	}
+	return n
+}
+
+// name is the inverse of number.
+func (l *index) name(n int16) string {
+	if n == noNode {
+		return ""
+	}
+	return l.nodes[n]
+}
+
+// tableScan is a cursor over the tables, in the order of their ids.
+type tableScan struct {
+	*index
+
+	now      []nodeScan       // by node number
+	states   [8]int           // tables, by the rank of their state
+	replicas []indexedReplica // of the remaining tables
+	is, was  frontierCursor
+	took     float64 // seconds between the two samples
+	fresh    bool    // a recent sample exists
+}
+
+// nodeScan is a node's state during a tableScan.
+type nodeScan struct {
+	leased    bool
+	heard     bool
+	full      bool // disk full
+	self      bool
+	positions cursor
+	p99       map[api.TableID]time.Duration
+	load      api.Load
+}
+
+func (ov *Overview) newTableScan(in *index, newest, older *sample) *tableScan {
+	l := &tableScan{index: in, replicas: in.replicas, now: make([]nodeScan, len(in.nodes)), fresh: newest != nil}
+	for i := range l.now {
+		n, id := &l.now[i], in.nodes[i]
+		if i < len(in.members) { // nothing is known about former members
+			n.full, n.self = ov.o.Peers.DiskFull(id), id == ov.o.Node
+			_, n.leased = in.view.Lease(id)
+			n.heard = n.leased && (id == ov.o.Node || ov.o.Peers.Heard(id))
+		}
+		if newest != nil {
+			s := newest.nodes[id]
+			n.positions.rest, n.p99 = s.all, s.p99
+		}
+	}
+	if newest != nil {
+		l.is.rest = newest.highest
+	}
+	if older != nil {
+		l.was.rest, l.took = older.highest, newest.at.Sub(older.at).Seconds()
+	}
+	return l
+}
+
+// table fills in the row of the i-th table, and returns the number of its replicas with unknown
+// positions. Calls must be in table order.
+func (l *tableScan) table(x *tableRow, i int) (silent int) {
+	x.table, x.index, x.place = l.view.Tables[i], l.index, l.places[i]
+	all := l.replicas[:len(x.table.Replicas)]
+	l.replicas = l.replicas[len(all):]
+	l.owner(x, l.owners[i], all)
+	l.tally(x, all)
+	return l.lag(x, all)
+}
+
+// owner fills in a table's owner and state. The announcement of a node without a lease is stale and ignored.
+func (l *tableScan) owner(x *tableRow, o indexedOwner, all []indexedReplica) {
+	x.owner = noNode
+	heard := false
+	if o.node != noNode && l.now[o.node].leased {
+		by := &l.now[o.node]
+		x.owner, x.term, heard = o.node, o.term, by.heard
+	}
+	voters, live, hearing, moving := 0, 0, 0, false
+	for i, r := range all {
+		n := &l.now[r.node]
+		n.load.Held++
+		moving = moving || x.table.Replicas[i].Leaving || !r.voter
+		if r.voter {
+			voters++
+		}
+		if r.voter && r.current && n.leased {
+			live++
+			if n.heard {
+				hearing++
+			}
+		}
+	}
+	switch {
+	case live <= voters/2, hearing <= voters/2 && (!heard || l.now[o.node].self):
+		x.state, x.owner = api.TableNoQuorum, noNode
+	case x.owner == noNode:
+		x.state = api.TableNoOwner
+	case !heard:
+		x.state = api.TableUnsure
+	case hearing < voters:
+		x.state = api.TableDegraded
+	case moving || x.owner != x.place:
+		x.state = api.TableMoving
+	default:
+		x.state = api.TableServing
+	}
+	l.states[x.state.Rank()]++
+}
+
+// lag fills in a table's frontier, lag, write rate and latency. It returns the number of replicas
+// with unknown positions.
+func (l *tableScan) lag(x *tableRow, all []indexedReplica) (silent int) {
+	x.frontier, x.lag, x.writes, x.p99 = math.NaN(), math.NaN(), math.NaN(), math.NaN()
+	if !l.fresh {
+		return len(all)
+	}
+	now, _ := l.is.at(x.table.ID)
+	if now == 0 { // no node reported the table
+		return len(all)
+	}
+	x.frontier = float64(now)
+	behind := uint64(0)
+	for _, r := range all {
+		p, here := l.now[r.node].positions.at(x.table.ID)
+		if !here {
+			silent++
+			continue
+		}
+		x.confirmed = x.confirmed || r.node == x.owner
+		behind = max(behind, now-min(now, p.applied))
+	}
+	if x.confirmed {
+		x.lag = float64(behind)
+	}
+	if before, had := l.was.at(x.table.ID); had && l.took > 0 {
+		x.writes = float64(now-min(now, before)) / l.took
+	}
+	if x.owner != noNode && l.now[x.owner].p99 != nil {
+		if d := l.now[x.owner].p99[x.table.ID]; d > 0 {
+			x.p99 = d.Seconds()
+		} else if len(l.now[x.owner].p99) < writesTimed {
+			x.writes = 0 // the entries came from elections and configuration changes
+		}
+	}
+	return silent
+}

@@ -1,0 +1,119 @@
+package overview
+
+import (
+	"maps"
+	"math"
+	"slices"
+
+	"tidal/node/api"
+	"tidal/node/internal/format/wire"
+)
+
+// usages are the measurements of one node's replicas.
+type usages map[api.TableID]*api.TableUsage
+
+// Flags of an encoded usage.
+const (
+	usagePartial = 1 << iota
+	usageHasReads
+)
+
+// appendUsages appends a section of a node's positions. Release 0.1.0 skips it.
+func appendUsages(b []byte, all usages) []byte {
+	b = wire.AppendUvarint(b, uint64(len(all)))
+	last := api.TableID(0)
+	for _, id := range slices.Sorted(maps.Keys(all)) {
+		u := all[id]
+		var flags, milliReads uint64
+		if u.Partial {
+			flags |= usagePartial
+		}
+		if u.Reads != nil {
+			flags, milliReads = flags|usageHasReads, uint64(*u.Reads*1000)
+		}
+		for _, n := range []uint64{uint64(id - last), flags, u.Rows, u.Bytes, milliReads} {
+			b = wire.AppendUvarint(b, n)
+		}
+		last = id
+	}
+	return b
+}
+
+// readUsages reads the section that appendUsages wrote. Release 0.1.0 sends none.
+func readUsages(b []byte) (all usages, rest []byte, _ error) {
+	all = usages{}
+	if len(b) == 0 {
+		return all, nil, nil
+	}
+	r, last := wire.NewReader(b), api.TableID(0)
+	for range r.Count("measured tables", 5) {
+		last += api.TableID(r.Uvarint("table id"))
+		flags := r.Uvarint("flags")
+		u := &api.TableUsage{Rows: r.Uvarint("rows"), Bytes: r.Uvarint("bytes"), Partial: flags&usagePartial != 0}
+		if milliReads := r.Uvarint("reads"); flags&usageHasReads != 0 {
+			u.Reads = new(float64(milliReads) / 1000)
+		}
+		all[last] = u
+	}
+	if err := r.Err(); err != nil {
+		return nil, nil, err
+	}
+	return all, r.Rest(), nil
+}
+
+// appendDiskSizes appends the last section of a node's positions. Releases up to 0.3.0 skip it.
+func appendDiskSizes(b []byte, all usages) []byte {
+	ids := slices.DeleteFunc(slices.Sorted(maps.Keys(all)), func(id api.TableID) bool { return all[id].DiskBytes == nil })
+	b = wire.AppendUvarint(b, uint64(len(ids)))
+	for _, id := range ids {
+		b = wire.AppendUvarint(wire.AppendUvarint(b, uint64(id)), *all[id].DiskBytes)
+	}
+	return b
+}
+
+// readDiskSizes adds the section that appendDiskSizes wrote to the usages. Releases up to 0.3.0 send none.
+func readDiskSizes(b []byte, all usages) error {
+	if len(b) == 0 {
+		return nil
+	}
+	r := wire.NewReader(b)
+	for range r.Count("sizes on disk", 2) {
+		u, bytes := all[api.TableID(r.Uvarint("table id"))], r.Uvarint("bytes on disk")
+		if u != nil {
+			u.DiskBytes = &bytes
+		}
+	}
+	return r.Err()
+}
+
+// addUsage fills in the size of the table as its owner counted it, and the reads of all replicas.
+func (x *tableRow) addUsage(nodes map[string]nodeReport) {
+	x.rows, x.size, x.reads = math.NaN(), math.NaN(), math.NaN()
+	own := nodes[x.index.name(x.owner)].usage[x.table.ID]
+	if own == nil {
+		return
+	}
+	x.counted, x.rows, x.size = own, float64(own.Rows), float64(own.Bytes)
+	if own.DiskBytes != nil {
+		x.size = float64(*own.DiskBytes)
+	}
+	if own.Reads == nil {
+		return
+	}
+	x.reads = 0
+	for _, r := range x.table.Replicas {
+		if u := nodes[r.Node].usage[x.table.ID]; u != nil && u.Reads != nil {
+			x.reads += *u.Reads
+		}
+	}
+}
+
+// usage returns the table's usage, or nil if it is not known.
+func (x *tableRow) usage() *api.TableUsage {
+	if x.counted == nil {
+		return nil
+	}
+	u := *x.counted
+	u.Reads = optionalFloat(x.reads)
+	return &u
+}

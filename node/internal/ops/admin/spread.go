@@ -1,0 +1,56 @@
+package admin
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"tidal/node/internal/format/wire"
+	"tidal/node/internal/sys/notify"
+)
+
+// spreadTimeout is the time that a member has to confirm a change of the metadata.
+const spreadTimeout = 3 * time.Second
+
+// spread makes every member apply the metadata's committed changes. It returns the members that did not
+// confirm that, sorted. The method needs wire.Level3.
+func (ad *Admin) spread(ctx context.Context) (unconfirmed []string) {
+	ctx, cancel := context.WithTimeout(ctx, spreadTimeout)
+	defer cancel()
+	members := ad.cluster.View().Members
+	unconfirmed = make([]string, len(members))
+	var wg sync.WaitGroup
+	for i, m := range members {
+		wg.Go(func() {
+			if !ad.confirms(ctx, m.Node) {
+				unconfirmed[i] = m.Node
+			}
+		})
+	}
+	wg.Wait()
+	return slices.DeleteFunc(unconfirmed, func(node string) bool { return node == "" })
+}
+
+// confirms asks a member until it has applied the changes. A member without a lease is asked once.
+func (ad *Admin) confirms(ctx context.Context, node string) bool {
+	if node == ad.node {
+		return ad.answerFresh(ctx) == nil
+	}
+	for {
+		if _, err := ad.cluster.Peers.Ask(ctx, node, wire.MethodFresh, nil); err == nil {
+			return true
+		}
+		if !ad.cluster.View().Live(node) || notify.Sleep(ctx, 100*time.Millisecond, nil) {
+			return false
+		}
+	}
+}
+
+// answerFresh returns once this node acts on all changes that were committed before the call.
+func (ad *Admin) answerFresh(ctx context.Context) error {
+	if err := ad.cluster.Metadata.Fresh(ctx); err != nil {
+		return err
+	}
+	return ad.cluster.Replicas.AwaitReconciled(ctx)
+}

@@ -1,0 +1,140 @@
+package export
+
+import (
+	"context"
+	"errors"
+	"iter"
+	"slices"
+	"strings"
+	"time"
+
+	"tidal/node/api"
+	"tidal/node/internal/cluster"
+	"tidal/node/internal/disk/store"
+	"tidal/node/internal/format/wire"
+	"tidal/node/internal/placement/owner"
+	"tidal/node/internal/raft/rafthost"
+)
+
+// Options configure an Exporter.
+type Options struct {
+	Node    string // this node's id
+	Cluster *cluster.Cluster
+	Tables  *owner.Tables
+	Host    *rafthost.Host
+	DB      *store.DB
+	// Authorize checks the client of a peer's export again, with this node's grants.
+	Authorize func(p api.Principal, table string) error
+}
+
+// Exporter opens snapshots of tables, for this node's clients and for peers. It is safe for concurrent use.
+type Exporter struct {
+	o       Options
+	cursors cursors
+}
+
+// New returns an Exporter. It needs Run.
+func New(o Options) *Exporter { return &Exporter{o: o} }
+
+// Snapshot is a table's rows at one moment.
+type Snapshot interface {
+	// Rows returns the rows in key order, once. A value is valid until the next row.
+	Rows(ctx context.Context) iter.Seq2[api.Change, error]
+	// Terms returns the leases.
+	Terms() []api.LeaseTerm
+	// Close must be called before the database is closed.
+	Close(ctx context.Context)
+}
+
+// moment is the state of the replica that a snapshot shows.
+type moment struct {
+	index    uint64 // applied
+	revision int64  // 0 unless the rows have heads
+	closed   bool
+}
+
+// Open returns a snapshot of a table, which outlives ctx. It has every write that was acknowledged before the call,
+// unless the read is local: then it needs no quorum. With revisions, a history table has its heads and leases. The code
+// stale-owner means that a node of an older release is in the way.
+func (ex *Exporter) Open(ctx context.Context, read *api.Request, revisions bool) (api.Export, Snapshot, error) {
+	name := read.Table
+	if err := ex.o.Cluster.Gate.Fence(); err != nil {
+		return api.Export{}, nil, err
+	}
+	info, err := ex.o.Cluster.Metadata.Named(ctx, name)
+	if err != nil {
+		return api.Export{}, nil, err
+	}
+	refusal := &api.Error{Code: api.CodeStaleOwner, RetryAfter: time.Second}
+	var reasons []string
+	call := wire.ExportCall{Table: info.ID, Local: read.Local, Extended: ex.o.Cluster.View().Level >= wire.Level3, Revisions: revisions, Principal: read.Principal}
+	for _, node := range ex.holders(info) {
+		snapshot, at, err := ex.openAt(ctx, node, call)
+		if api.CodeOf(err) == api.CodeForbidden {
+			return api.Export{}, nil, err
+		}
+		if err == nil {
+			return api.Export{
+				Table: name, ClusterID: ex.o.Cluster.ID(), Replicas: info.Wanted, Node: node,
+				Position: api.Position{Table: info.ID, Index: at.index}, Time: time.Now().UTC(),
+				History: info.History.Public(), Revision: at.revision, Closed: at.closed, Leases: len(snapshot.Terms()),
+			}, snapshot, nil
+		}
+		if api.CodeOf(err) != api.CodeStaleOwner {
+			refusal.Code = api.CodeNoOwner
+		}
+		if reason := reasonOf(node, err); !slices.Contains(reasons, reason) {
+			reasons = append(reasons, reason)
+		}
+	}
+	if len(reasons) == 0 {
+		refusal.Code, reasons = api.CodeNoOwner, []string{"node " + ex.o.Node + " hears no node that has a replica"}
+	}
+	refusal.Message = "table " + name + " cannot be exported: " + strings.Join(reasons, "; ")
+	return api.Export{}, nil, refusal
+}
+
+// holders returns the nodes that can be asked for a table, best first: this one, the followers, the owner.
+func (ex *Exporter) holders(info *wire.Table) []string {
+	route, _ := ex.o.Cluster.Peers.Find(info.Name)
+	var self, followers, last []string
+	for _, r := range info.Replicas {
+		switch {
+		case r.Node == ex.o.Node:
+			self = []string{r.Node}
+		case !ex.o.Cluster.Peers.Heard(r.Node):
+		case r.Node == route.Owner:
+			last = []string{r.Node}
+		case !slices.Contains(followers, r.Node):
+			followers = append(followers, r.Node)
+		}
+	}
+	return slices.Concat(self, followers, last)
+}
+
+// openAt opens a snapshot of a node's replica.
+func (ex *Exporter) openAt(ctx context.Context, node string, call wire.ExportCall) (Snapshot, moment, error) {
+	if node == ex.o.Node {
+		return ex.openLocal(ctx, call)
+	}
+	r := &relayed{node: node, ask: ex.ask, extended: call.Extended}
+	err := r.open(ctx, call)
+	return r, moment{r.part.Index, r.part.Revision, r.part.Closed}, err
+}
+
+// ask calls a peer. A method that the peer does not know gets the code stale-owner.
+func (ex *Exporter) ask(ctx context.Context, node string, m wire.Method, payload []byte) ([]byte, error) {
+	answer, err := ex.o.Cluster.Peers.Ask(ctx, node, m, payload)
+	if api.CodeOf(err) == api.CodeBadRequest {
+		return nil, &api.Error{Code: api.CodeStaleOwner, Message: "node " + node + " runs an older release"}
+	}
+	return answer, err
+}
+
+// reasonOf describes a node's failure to a client.
+func reasonOf(node string, err error) string {
+	if e, ok := errors.AsType[*api.Error](err); ok {
+		return e.Message
+	}
+	return "node " + node + " does not answer"
+}

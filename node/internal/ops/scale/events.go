@@ -1,0 +1,81 @@
+package scale
+
+import (
+	"slices"
+	"strings"
+
+	"tidal/node/api"
+	"tidal/node/internal/state/meta"
+)
+
+// emit publishes the changes between two views.
+func (c *Controller) emit(was, now *meta.View) {
+	if !was.Live(c.o.Node) {
+		return // a node that starts replays changes of the past
+	}
+	for _, e := range slices.Concat(memberEvents(was, now), moveEvents(was, now)) {
+		c.o.Events(e)
+	}
+}
+
+func memberEvents(was, now *meta.View) []api.Event {
+	var out []api.Event
+	for _, m := range now.Members {
+		switch old, known := was.Member(m.Node); {
+		case !known:
+			out = append(out, api.Event{Kind: api.EventNodeJoined, Member: m.Node})
+		case m.Leaving && !old.Leaving:
+			out = append(out, api.Event{Kind: api.EventNodeLeaving, Member: m.Node})
+		case old.Leaving && !m.Leaving:
+			out = append(out, api.Event{Kind: api.EventNodeStaying, Member: m.Node})
+		}
+	}
+	if from, to := voters(was), voters(now); from != to {
+		out = append(out, api.Event{Kind: api.EventMetaVoters, From: from, To: to})
+	}
+	for _, m := range was.Members {
+		if _, still := now.Member(m.Node); !still {
+			out = append(out, api.Event{Kind: api.EventNodeRemoved, Member: m.Node})
+		}
+	}
+	return out
+}
+
+func voters(v *meta.View) string {
+	var nodes []string
+	for _, m := range v.Members {
+		if m.Voter {
+			nodes = append(nodes, m.Node)
+		}
+	}
+	return strings.Join(nodes, ", ")
+}
+
+// moveEvents returns one event for all tables that began to move the same way for one reason.
+func moveEvents(was, now *meta.View) []api.Event {
+	var out []api.Event
+	for _, t := range now.Tables {
+		if !t.Moving() {
+			continue
+		}
+		from, to := t.Route()
+		if old, known := was.Table(t.ID); known {
+			if oldFrom, oldTo := old.Route(); subset(from, oldFrom) && subset(to, oldTo) {
+				continue
+			}
+		}
+		e := api.Event{Kind: api.EventMove, From: strings.Join(from, ", "), To: strings.Join(to, ", "), Why: string(t.Reason.Public())}
+		i := slices.IndexFunc(out, func(x api.Event) bool { return x.From == e.From && x.To == e.To && x.Why == e.Why })
+		if i < 0 {
+			i, out = len(out), append(out, e)
+		}
+		if out[i].Count++; out[i].Count <= api.MaxEventTables {
+			out[i].Tables = append(out[i].Tables, t.Name)
+		}
+	}
+	return out
+}
+
+func subset(some, all []string) bool {
+	return !slices.ContainsFunc(some, func(s string) bool { return !slices.Contains(all, s) })
+}

@@ -1,0 +1,101 @@
+package owner
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/semaphore"
+
+	"tidal/node/api"
+	"tidal/node/internal/disk/store"
+	"tidal/node/internal/raft/rafthost"
+)
+
+const (
+	bulkBytes    = 32 << 10              // minimum size of a write that needs admission
+	windowBytes  = 6 << 20               // bytes of such writes that a node replicates at a time
+	bulkWait     = 2 * time.Second       // longest wait for admission
+	busyPoll     = 10 * time.Millisecond // between checks of the backlog
+	minorityWait = time.Second           // longest wait for a replica that the quorum does not need
+	bulkOverdue  = 2 * time.Second       // a slower write counts against its table, not the window
+)
+
+const backlogHint = "retry later; that node's disk is slow, or many clients are connecting to it"
+
+// bulkWindow bounds the large writes that a node has in replication. A write that waits here can
+// still be refused with a known outcome; in the log it can only time out, and it delays the
+// small writes and raft messages behind it.
+type bulkWindow struct{ free *semaphore.Weighted }
+
+func newBulkWindow() bulkWindow { return bulkWindow{semaphore.NewWeighted(windowBytes)} }
+
+// backlog reports whether the database of any replica of a table is behind, and whether a write depends on one.
+type backlog func() (some, needed bool)
+
+// admit waits for space in the window, in order of arrival, and returns the function that ends the write.
+// overdue counts the table's overdue writes: a stuck table is refused, which leaves the window to the
+// others.
+func (w bulkWindow) admit(ctx context.Context, overdue *atomic.Int32, bytes int, behind backlog) (done func(), ok bool) {
+	if bytes < bulkBytes {
+		return func() {}, true
+	}
+	ctx, cancel := context.WithTimeout(ctx, bulkWait)
+	defer cancel()
+	n := int64(min(bytes, windowBytes))
+	if w.free.Acquire(ctx, n) != nil {
+		return nil, false
+	}
+	if overdue.Load() > 0 || !awaitDisks(ctx, behind) {
+		w.free.Release(n)
+		return nil, false
+	}
+	timer := time.AfterFunc(bulkOverdue, func() {
+		overdue.Add(1)
+		w.free.Release(n)
+	})
+	return func() {
+		if timer.Stop() {
+			w.free.Release(n)
+		} else {
+			overdue.Add(-1)
+		}
+	}, true
+}
+
+// awaitDisks waits until the replicas' databases have no backlog, and reports false if ctx ends first. Large writes
+// thus do not drive a replica to the point at which it refuses all entries. A slow minority only delays them.
+func awaitDisks(ctx context.Context, behind backlog) bool {
+	for begun := time.Now(); ; {
+		if some, needed := behind(); !needed && (!some || time.Since(begun) >= minorityWait) {
+			return true
+		}
+		select {
+		case <-time.After(busyPoll):
+		case <-ctx.Done():
+			return false
+		}
+	}
+}
+
+// backlog is the backlog of a table that this node owns.
+func (t *Tables) backlog(id api.TableID) (some, needed bool) {
+	if own := t.o.DB.Load() >= store.LoadBusy; own || t.o.Backlog == nil {
+		return own, own
+	}
+	return t.o.Backlog(id)
+}
+
+// notAdmitted returns the refusal of a large write, with its cause.
+func (t *Tables) notAdmitted(r *replica) error {
+	switch some, _ := t.backlog(r.info.ID); {
+	case t.o.DB.Load() >= store.LoadBusy:
+		return t.refusal(r, rafthost.ErrSlowDisk)
+	case some:
+		return &api.Error{
+			Code: api.CodeTooMany, RetryAfter: bulkWait, Hint: backlogHint,
+			Message: "the database of another replica of table " + r.info.Name + " does not keep up with the writes",
+		}
+	}
+	return t.refusal(r, rafthost.ErrBusy)
+}

@@ -1,0 +1,218 @@
+package owner
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"tidal/node/api"
+	"tidal/node/internal/format/history"
+	"tidal/node/internal/state/mvcc"
+	"tidal/node/internal/state/table"
+	"tidal/node/internal/sys/answer"
+	"tidal/node/internal/sys/notify"
+)
+
+// pollMargin is the time before its deadline at which a poll stops waiting, so that its answer arrives in time.
+const pollMargin = 500 * time.Millisecond
+
+// history returns the state of a history table, or nil for another table.
+func (r *replica) history() *mvcc.State { return r.table.Load().History() }
+
+// FollowedRevision returns the revision of this node's replica of a history table, or 0 unless the replica is a follower
+// that serves local reads.
+func (t *Tables) FollowedRevision(id api.TableID) int64 {
+	r := t.find(id)
+	if r == nil || r.state.Load().Leads || r.quarantined.Load() || !r.gauge.Whole.Load() {
+		return 0
+	}
+	if s := r.history(); s != nil {
+		return s.Revision
+	}
+	return 0
+}
+
+// configureEntry returns the entry that brings the table's log in line with the metadata, or nil.
+func (r *replica) configureEntry() []byte {
+	want := r.placement.Load().source.History
+	if !want.On {
+		return nil
+	}
+	if s := r.history(); s != nil && s.Retention == want.Retention {
+		return nil
+	}
+	return mvcc.ConfigureEntry(want.Retention)
+}
+
+// ensureHistory switches a table to history if the metadata says so, before the owner serves a request.
+func (t *Tables) ensureHistory(ctx context.Context, r *replica) error {
+	if r.history() != nil {
+		return nil // the upkeep changes the retention
+	}
+	entry := r.configureEntry()
+	if entry == nil {
+		return nil
+	}
+	if _, err := t.o.Host.Propose(ctx, uint64(r.info.ID), [16]byte{}, entry); err != nil {
+		return t.notDone(r, err)
+	}
+	return nil
+}
+
+// notDone is refusal for the failure of an entry that only prepares a request. The request itself had no effect.
+func (t *Tables) notDone(r *replica, err error) error {
+	if err = t.refusal(r, err); api.CodeOf(err) == api.CodeOutcomeUnknown {
+		return &api.Error{Code: api.CodeNoOwner, Message: "node " + t.o.Node + " could not reach a quorum of table " + r.info.Name + " in time"}
+	}
+	return err
+}
+
+func (r *replica) noHistoryError() error {
+	if r.placement.Load().source.History.On {
+		return &api.Error{Code: api.CodeNoOwner, Message: "table " + r.info.Name + " is being switched to history"}
+	}
+	return &api.Error{
+		Code: api.CodeNoHistory, Message: "table " + r.info.Name + " has no history",
+		Hint: "turn it on with tidal tables history " + r.info.Name + " 1h",
+	}
+}
+
+// checkOpen refuses a client's request while a table is being loaded.
+func (r *replica) checkOpen() error {
+	if s := r.history(); s != nil && s.Closed {
+		return mvcc.Closed.Err()
+	}
+	return nil
+}
+
+// applied returns the value of api.Response.Applied.
+func (r *replica) applied(index uint64) api.Position {
+	if r.history() == nil {
+		return api.Position{}
+	}
+	return api.Position{Table: r.info.ID, Index: index}
+}
+
+// executeCall serves a request of package history.
+func (t *Tables) executeCall(ctx context.Context, r *replica, req *api.Request) (*api.Response, error) {
+	call, err := table.DecodeCall(req.Op, req.Value)
+	if err != nil {
+		return nil, err
+	}
+	var a *history.Answer
+	index := r.gauge.Applied.Load()
+	switch {
+	case req.Op != api.OpLoad && r.history() == nil:
+		err = r.noHistoryError()
+	case req.Op == api.OpRenew:
+		a, err = t.renew(ctx, r, call.Lease.ID)
+	case req.Op.Writes():
+		a, index, err = t.writeCall(ctx, r, req, &call)
+	default:
+		a, err = t.readCall(ctx, r, req, &call)
+	}
+	if err != nil {
+		return nil, err
+	}
+	a.Table, a.Term = r.info.ID, r.state.Load().Term
+	return &api.Response{
+		Found: true, Value: history.EncodeAnswer(a),
+		Version: api.Version{Table: r.info.ID, Index: uint64(a.Revision)}, Applied: api.Position{Table: r.info.ID, Index: index},
+	}, nil
+}
+
+// writeCall also returns the index of the entry that applied the write.
+func (t *Tables) writeCall(ctx context.Context, r *replica, req *api.Request, call *table.Call) (*history.Answer, uint64, error) {
+	applied, err := t.write(ctx, r, req, call.Frees(), call.Wide())
+	if err != nil {
+		return nil, 0, err
+	}
+	a, err := answer.Read(ctx, func(costs answer.Costs) (*history.Answer, error) {
+		return call.Written(applied.History, func() (*mvcc.Reader, error) { return t.openHistory(r, costs) })
+	})
+	switch {
+	case errors.Is(err, table.ErrNoHistory): // the next owner repeats the answer
+		err = &api.Error{Code: api.CodeOutcomeUnknown, Message: "the replica of table " + r.info.Name + " left node " + t.o.Node + " before the write was answered"}
+	case api.CodeOf(err) == api.CodeTooMany:
+		err = answer.AfterWrite(err)
+	}
+	return a, applied.Index, err
+}
+
+func (t *Tables) openHistory(r *replica, costs answer.Costs) (*mvcc.Reader, error) {
+	reader, err := table.OpenHistory(t.o.DB, r.info.ID)
+	if err == nil {
+		reader.SetCosts(costs.Work, costs.Hold)
+	}
+	return reader, err
+}
+
+func (t *Tables) readCall(ctx context.Context, r *replica, req *api.Request, call *table.Call) (*history.Answer, error) {
+	if !req.Local && (req.Op != api.OpPoll || call.Poll.Confirm) {
+		if err := t.confirm(ctx, r); err != nil {
+			return nil, err
+		}
+	}
+	if req.Op != api.OpPoll {
+		r.usage.reads.Add(1)
+	} else if call.Poll.Wait {
+		if err := t.awaitRevision(ctx, r, call.Poll.From.Revision); err != nil {
+			return nil, err
+		}
+		if a := r.quietAnswer(call.Poll.From); a != nil {
+			return a, nil
+		}
+	}
+	return answer.Read(ctx, func(costs answer.Costs) (*history.Answer, error) { return t.readHistory(r, call, costs) })
+}
+
+// readHistory answers a call from the replica's present state.
+func (t *Tables) readHistory(r *replica, call *table.Call, costs answer.Costs) (*history.Answer, error) {
+	elapsed := t.o.Host.Clock() - max(time.Duration(r.gauge.Moved.Load()), r.opened)
+	reader, err := t.openHistory(r, costs)
+	if errors.Is(err, table.ErrNoHistory) { // the replica was removed
+		return nil, r.staleOwnerError(t.o.Node, r.state.Load())
+	}
+	if err != nil {
+		return nil, err
+	}
+	a, err := call.Read(reader, elapsed)
+	if closed := reader.Close(); closed != nil {
+		return nil, fmt.Errorf("table %s: %w", r.info.Name, closed)
+	}
+	return a, err
+}
+
+// quietAnswer returns the answer to a poll if nothing has happened from its cursor on, or else nil. It opens no view of
+// the database, which would be most of the cost of a quiet watch.
+func (r *replica) quietAnswer(from history.Cursor) *history.Answer {
+	s := r.history()
+	if s == nil || s.Closed || s.Revision >= from.Revision {
+		return nil
+	}
+	return &history.Answer{Header: history.Header{Revision: s.Revision}, Floor: s.Floor, Next: from}
+}
+
+// awaitRevision waits until the database shows a revision, for at most history.PollWait. It fails as soon as this node
+// does not lead the table. It needs no raft message, so a watched table still quiesces.
+func (t *Tables) awaitRevision(ctx context.Context, r *replica, revision int64) error {
+	// The polls of quiet tables end on the second, so that they share their wake-ups.
+	end := time.Now().Add(history.PollWait - time.Second + notify.UntilTick(time.Second))
+	if deadline, ok := ctx.Deadline(); ok && deadline.Add(-pollMargin).Before(end) {
+		end = deadline.Add(-pollMargin)
+	}
+	for {
+		changed := r.changed.Wait()
+		if s := r.state.Load(); !s.Leads {
+			return r.staleOwnerError(t.o.Node, s)
+		}
+		left := time.Until(end)
+		if s := r.history(); s == nil || s.Revision >= revision || left <= 0 {
+			return nil
+		}
+		if notify.Sleep(ctx, left, changed) {
+			return t.refusal(r, ctx.Err())
+		}
+	}
+}

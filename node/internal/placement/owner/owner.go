@@ -1,0 +1,575 @@
+package owner
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"tidal/node/api"
+	"tidal/node/internal/disk/store"
+	"tidal/node/internal/format/wire"
+	"tidal/node/internal/raft/rafthost"
+	"tidal/node/internal/state/table"
+	"tidal/node/internal/sys/notify"
+)
+
+// Reach is the maximum lag, in entries, of the target of a hand-over: the rest is sent while the
+// table's requests wait.
+const Reach = 1024
+
+// ErrBehind reports that the target of a hand-over lags too far, has not responded recently, or is quarantined.
+var ErrBehind = errors.New("the replica has not caught up")
+
+// Options configure Tables.
+type Options struct {
+	Node string // this node's id
+	DB   *store.DB
+	Host *rafthost.Host
+	// GeneratedBytes and KeyedBytes limit a table's two dedup caches, for generated request ids and for
+	// idempotency keys. NodeGeneratedBytes and NodeKeyedBytes limit the caches of all tables together. 0
+	// selects the default of package table.
+	GeneratedBytes, KeyedBytes         int64
+	NodeGeneratedBytes, NodeKeyedBytes int64
+	// DedupFull returns a peer that holds a replica of the table and whose dedup cache of that kind is full,
+	// or "". It may be nil.
+	DedupFull func(id api.TableID, keyed bool) string
+	// Backlog reports whether the database of any other replica of a table is behind, and whether every quorum includes
+	// one. It may be nil.
+	Backlog func(api.TableID) (some, quorum bool)
+	// MayWrite returns an error if full disks prevent writes to a table. Deletes do not ask. It may be nil.
+	MayWrite func(api.TableID) error
+	// Space is what an owner needs to protect full disks, and to free them.
+	Space SpaceOptions
+	// OnQuarantine is called when a local replica is quarantined. It may be nil.
+	OnQuarantine func(table string)
+	// IsQuarantined reports whether a node has declared its replica of a table quarantined. If it is nil,
+	// no replica is.
+	IsQuarantined func(id api.TableID, node string) bool
+	// Hold leaves a table without an owner for this long before each hand-over. It and the following
+	// fields inject faults for tests.
+	Hold time.Duration
+	// AnyTarget allows hand-overs to lagging replicas.
+	AnyTarget bool
+	// Defect injects a bug into the state machines.
+	Defect table.Defect
+	// NoIDs disables the deduplication of writes.
+	NoIDs bool
+	// StaleReads serves reads without confirming the leadership.
+	StaleReads bool
+	// NoTurns proposes every write at once, whatever work its table has left.
+	NoTurns bool
+}
+
+// Tables manages this node's replicas of tables. It is safe for concurrent use.
+type Tables struct {
+	o           Options
+	created     time.Time
+	histograms  atomic.Int32 // histograms in use; limited by maxHistograms
+	swept       atomic.Int64 // window in which idle histograms were last freed; -1: never
+	budget      *table.Budget
+	meter       meter
+	bulk        bulkWindow
+	claims      claims
+	acquired    notify.Signal // fires when this node becomes the owner of a history table
+	quarantined atomic.Int64  // number of quarantined replicas
+	mu          struct {
+		sync.RWMutex
+		open map[api.TableID]*replica
+		// order caches the values of open, sorted by table id; nil after a change.
+		order []*replica
+		// histories holds the open replicas of history tables: see noteHistory.
+		histories map[api.TableID]*replica
+	}
+}
+
+// replica is one table's replica on this node.
+type replica struct {
+	info      wire.Table // as of Open: only the name and the id stay valid
+	id        uint64
+	table     atomic.Pointer[table.Machine]
+	placement atomic.Pointer[placement]
+	gauge     rafthost.Gauge
+	state     atomic.Pointer[rafthost.State]
+	held      atomic.Bool // Options.Hold is in effect
+	marks     markWaiters
+	usage     usage
+	renewals  renewals
+	work      *workWindow
+	upkeep    upkeep
+	changed   notify.Signal             // fires when the database shows new changes of rows, and when state changes
+	unfired   bool                      // rows have changed since the last commit; raft loop only
+	latency   atomic.Pointer[histogram] // nil while its writes are not counted
+	// quarantined is set while the replica differs from the majority: see Quarantine.
+	quarantined atomic.Bool
+
+	opened        time.Duration // time of Open, on the host's clock
+	clockAdvanced atomic.Int64  // Unix nanoseconds of the last entry from advanceClock
+	overdue       atomic.Int32  // large writes that take too long: see bulkWindow
+}
+
+// placement is an immutable record of the nodes that hold a table's replicas.
+type placement struct {
+	source *wire.Table
+	nodes  map[uint64]string // by replica id
+}
+
+func newPlacement(info *wire.Table) *placement {
+	s := &placement{source: info, nodes: map[uint64]string{}}
+	for _, x := range info.Replicas {
+		s.nodes[x.ID] = x.Node
+	}
+	return s
+}
+
+// node returns the node of a replica, or "" for an unknown id.
+func (r *replica) node(id uint64) string { return r.placement.Load().nodes[id] }
+
+// New returns Tables without open replicas.
+func New(o Options) *Tables {
+	t := &Tables{bulk: newBulkWindow(), o: o, created: time.Now()}
+	t.swept.Store(-1)
+	t.budget = table.NewBudget(cmp.Or(o.NodeGeneratedBytes, table.NodeGeneratedBytes), cmp.Or(o.NodeKeyedBytes, table.NodeKeyedBytes))
+	t.mu.open, t.mu.histories = map[api.TableID]*replica{}, map[api.TableID]*replica{}
+	return t
+}
+
+// machine lets the host drive a table's state machine.
+type machine struct {
+	*table.Machine
+
+	r *replica
+	t *Tables
+}
+
+// Apply implements rafthost.Machine.
+func (m machine) Apply(b *store.Batch, e rafthost.Entry) ([16]byte, any, error) {
+	if len(e.Data) == 0 {
+		m.r.marks.applied(e.Index)
+	}
+	return m.Machine.Apply(b, e.Index, e.Term, e.Elapsed, e.Data)
+}
+
+// Open opens this node's replica of a table, and creates it if necessary.
+func (t *Tables) Open(ctx context.Context, info *wire.Table) error {
+	own, ok := info.Replica(t.o.Node)
+	if !ok {
+		return fmt.Errorf("table %s: no replica belongs on %s", info.Name, t.o.Node)
+	}
+	m, err := table.Open(t.o.DB, info.ID)
+	if err != nil {
+		return err
+	}
+	r := &replica{info: *info, id: own.ID, opened: t.o.Host.Clock(), work: newWorkWindow()}
+	t.configure(r, m)
+	r.table.Store(m)
+	r.placement.Store(newPlacement(info))
+	r.state.Store(&rafthost.State{Replica: own.ID})
+	if err := t.loadQuarantine(r); err != nil {
+		return err
+	}
+	g := rafthost.GroupOptions{
+		Group: uint64(info.ID), Replica: own.ID, Nodes: r.placement.Load().nodes, Voters: info.First,
+		Machine: machine{m, r, t}, Gauge: &r.gauge, Frees: wire.AddsNoRows,
+		Arrive: func() rafthost.SnapshotSink { return t.arrive(r) },
+	}
+	m.Join(t.budget)
+	t.mu.Lock()
+	t.mu.open[info.ID], t.mu.order = r, nil
+	t.mu.Unlock()
+	if err := t.o.Host.Add(ctx, g); err != nil {
+		t.forget(info.ID)
+		return fmt.Errorf("table %s: %w", info.Name, err)
+	}
+	return nil
+}
+
+func (t *Tables) configure(r *replica, m *table.Machine) {
+	m.OnChange(func(table.Change) { r.unfired = true })
+	m.Bound(t.o.GeneratedBytes, t.o.KeyedBytes)
+	m.InjectDefect(t.o.Defect)
+}
+
+// Cut implements rafthost.Cutter.
+func (m machine) Cut() bool { return m.r.marks.due != 0 }
+
+// Committed implements rafthost.Machine.
+func (m machine) Committed() {
+	m.Machine.Committed()
+	if m.r.unfired {
+		m.r.unfired = false
+		m.r.changed.Fire()
+	}
+	m.t.noteHistory(m.r)
+	m.r.marks.deliver(m.t.o.DB, m.r.info.ID)
+}
+
+// snapshotSink builds a table's state machine from an incoming snapshot.
+type snapshotSink struct {
+	*table.SnapshotLoader
+
+	t *Tables
+	r *replica
+}
+
+func (t *Tables) arrive(r *replica) rafthost.SnapshotSink {
+	return snapshotSink{table.NewSnapshotLoader(t.o.DB, r.info.ID), t, r}
+}
+
+// Done implements rafthost.SnapshotSink.
+func (a snapshotSink) Done() error {
+	a.t.configure(a.r, a.SnapshotLoader.Machine())
+	return nil
+}
+
+// Machine implements rafthost.SnapshotSink.
+func (a snapshotSink) Machine() (rafthost.Machine, error) {
+	m := a.SnapshotLoader.Machine()
+	a.r.table.Load().Leave()
+	m.Join(a.t.budget)
+	a.r.table.Store(m)
+	return machine{m, a.r, a.t}, a.t.liftQuarantine(a.r)
+}
+
+// Update applies a new placement to an open table. It fails like rafthost.Host.SetNodes.
+func (t *Tables) Update(info *wire.Table) error {
+	r := t.find(info.ID)
+	if r == nil || r.placement.Load().source == info {
+		return nil
+	}
+	s := newPlacement(info)
+	if err := t.o.Host.SetNodes(uint64(info.ID), s.nodes); err != nil {
+		return err
+	}
+	r.placement.Store(s)
+	t.noteHistory(r)
+	return nil
+}
+
+// Drop deletes this node's replica of a table permanently.
+func (t *Tables) Drop(ctx context.Context, id api.TableID) error {
+	if err := t.o.Host.Remove(ctx, uint64(id)); err != nil && !errors.Is(err, rafthost.ErrNoGroup) {
+		return fmt.Errorf("drop table %s: %w", id, err)
+	}
+	r := t.find(id)
+	t.forget(id)
+	if r == nil {
+		return nil
+	}
+	return t.liftQuarantine(r)
+}
+
+// forget unregisters a replica that the host has removed or failed to add.
+func (t *Tables) forget(id api.TableID) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if r := t.mu.open[id]; r != nil {
+		r.table.Load().Leave()
+		if r.latency.Swap(nil) != nil {
+			t.histograms.Add(-1)
+		}
+	}
+	delete(t.mu.open, id)
+	delete(t.mu.histories, id)
+	t.mu.order = nil
+}
+
+func (t *Tables) find(id api.TableID) *replica {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	return t.mu.open[id]
+}
+
+// Observe records a group's new raft state, and reports whether the group is an open table.
+func (t *Tables) Observe(e rafthost.Event) bool {
+	r := t.find(api.TableID(e.Group))
+	if r == nil {
+		return false
+	}
+	s := e.State
+	r.state.Store(&s)
+	r.changed.Fire()
+	if s.Owns && r.upkeep.listed.Load() {
+		t.acquired.Fire()
+	}
+	return true
+}
+
+// Local is the state of this node's replica of a table.
+type Local struct {
+	Name            string
+	ID              api.TableID
+	State           rafthost.State
+	Leader          string // node of the known leader, or ""
+	Commit, Applied uint64
+	Frontier        uint64        // highest commit index announced by a leader
+	Moved           time.Duration // when Applied last moved, on the host's clock
+}
+
+func (r *replica) local() Local {
+	s := *r.state.Load()
+	return Local{
+		Name: r.info.Name, ID: r.info.ID, State: s, Leader: r.node(s.Lead),
+		Applied: r.gauge.Applied.Load(), Commit: r.gauge.Commit.Load(),
+		Frontier: r.gauge.Frontier.Load(), Moved: time.Duration(r.gauge.Moved.Load()),
+	}
+}
+
+// Local returns the state of this node's replica of a table, or false if there is none.
+func (t *Tables) Local(id api.TableID) (Local, bool) {
+	r := t.find(id)
+	if r == nil {
+		return Local{}, false
+	}
+	return r.local(), true
+}
+
+// Len returns how many replicas are here.
+func (t *Tables) Len() int {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	return len(t.mu.open)
+}
+
+// All returns the states of all local replicas, sorted by table id.
+func (t *Tables) All() []Local {
+	order := t.ordered()
+	out := make([]Local, len(order))
+	for i, r := range order {
+		out[i] = r.local()
+	}
+	return out
+}
+
+// ordered returns the replicas sorted by table id. The slice is shared and must not be modified.
+func (t *Tables) ordered() []*replica {
+	t.mu.RLock()
+	order := t.mu.order
+	t.mu.RUnlock()
+	if order != nil {
+		return order
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.mu.order = make([]*replica, 0, len(t.mu.open))
+	for _, r := range t.mu.open {
+		t.mu.order = append(t.mu.order, r)
+	}
+	slices.SortFunc(t.mu.order, func(a, b *replica) int { return cmp.Compare(a.info.ID, b.info.ID) })
+	return t.mu.order
+}
+
+// Execute serves a request as the table's owner, or a local read on any replica. Besides the table's own
+// errors it returns an *api.Error with one of these codes: stale-owner if this node does not own the
+// table, no-owner if it could not confirm its leadership in time (nothing was done in either case), and
+// outcome-unknown if a write may have been applied.
+func (t *Tables) Execute(ctx context.Context, id api.TableID, req *api.Request) (*api.Response, error) {
+	r := t.find(id)
+	switch {
+	case r == nil:
+		return nil, &api.Error{Code: api.CodeStaleOwner, Message: "node " + t.o.Node + " holds no replica of the table"}
+	case req.Local && r.quarantined.Load():
+		return nil, &api.Error{
+			Code: api.CodeNotReady, Message: "the replica of table " + r.info.Name + " on node " + t.o.Node + " differs from the others and is quarantined",
+			Hint: "read without consistency=local, or from another node",
+		}
+	case req.Local && !r.gauge.Whole.Load():
+		return nil, &api.Error{
+			Code: api.CodeStaleOwner, Message: "the replica of table " + r.info.Name + " on node " + t.o.Node + " is new and has not caught up yet",
+			Hint: "read without consistency=local, or from another node",
+		}
+	case req.Local && !isRowOp(req.Op):
+		return t.executeCall(ctx, r, req)
+	case req.Local:
+		return t.read(ctx, r, req)
+	case r.held.Load():
+		return nil, &api.Error{Code: api.CodeNoOwner, Message: "the table is being handed over"}
+	case r.quarantined.Load() && r.state.Load().Leads:
+		return nil, &api.Error{
+			Code: api.CodeNoOwner, Message: "the replica of table " + r.info.Name + " on node " + t.o.Node + " differs from the others and is quarantined, and no other replica has taken the table over yet",
+		}
+	}
+	if s := r.state.Load(); !s.Leads {
+		return nil, r.staleOwnerError(t.o.Node, s)
+	}
+	return t.serve(ctx, r, req)
+}
+
+// isRowOp reports whether an operation is one that every table has.
+func isRowOp(op api.Op) bool {
+	return op == api.OpGet || op == api.OpHead || op == api.OpScan || op == api.OpPut || op == api.OpDelete || op == api.OpBatch
+}
+
+// serve executes a request on a replica that leads.
+func (t *Tables) serve(ctx context.Context, r *replica, req *api.Request) (*api.Response, error) {
+	if err := t.ensureHistory(ctx, r); err != nil {
+		return nil, err
+	}
+	switch {
+	case !isRowOp(req.Op):
+		return t.executeCall(ctx, r, req)
+	case req.Op.Writes():
+		a, err := t.write(ctx, r, req, !addsRows(req), len(req.Changes) > narrowChanges)
+		if err != nil {
+			return nil, err
+		}
+		return &api.Response{Found: true, Version: api.Version{Table: r.info.ID, Index: a.Version}, Applied: r.applied(a.Index)}, nil
+	}
+	if err := t.confirm(ctx, r); err != nil {
+		return nil, err
+	}
+	return t.read(ctx, r, req)
+}
+
+// confirm returns once this replica has applied every write that was acknowledged before the call.
+func (t *Tables) confirm(ctx context.Context, r *replica) error {
+	if t.o.StaleReads {
+		return nil
+	}
+	if err := t.o.Host.ReadIndex(ctx, uint64(r.info.ID)); err != nil {
+		return t.refusal(r, err)
+	}
+	return nil
+}
+
+func (r *replica) staleOwnerError(node string, s *rafthost.State) *api.Error {
+	return &api.Error{
+		Code: api.CodeStaleOwner, Owner: r.node(s.Lead),
+		Message: "node " + node + " does not own table " + r.info.Name,
+	}
+}
+
+// write replicates a write, and returns the machine's answer if it succeeded. frees tells that a full disk takes it,
+// and wide that it may visit many rows.
+func (t *Tables) write(ctx context.Context, r *replica, req *api.Request, frees, wide bool) (*table.Answer, error) {
+	begun := time.Now()
+	// A new leader that has not applied its log may still know the table as closed. The machine decides then.
+	if err := r.checkOpen(); err != nil && req.Op != api.OpLoad && r.state.Load().Owns {
+		return nil, err
+	}
+	if t.o.MayWrite != nil && !frees {
+		if err := t.o.MayWrite(r.info.ID); err != nil {
+			return nil, t.explainFull(req.Principal, err)
+		}
+	}
+	if err := t.checkDedupSpace(ctx, r, req); err != nil {
+		return nil, err
+	}
+	done, err := t.admitWork(ctx, r, wide)
+	if err != nil {
+		return nil, err
+	}
+	a, err := t.replicate(ctx, r, req, frees)
+	done(err)
+	if err == nil {
+		t.recordWrite(r, begun)
+	}
+	return a, err
+}
+
+// replicate is write for a request that its table has room for.
+func (t *Tables) replicate(ctx context.Context, r *replica, req *api.Request, frees bool) (*table.Answer, error) {
+	done, admitted := t.bulk.admit(ctx, &r.overdue, req.Size(), func() (bool, bool) { return t.backlog(r.info.ID) })
+	if !admitted {
+		return nil, t.notAdmitted(r)
+	}
+	defer done()
+	c := wire.CommandOf(r.info.ID, req)
+	if len(c.Value) > api.MaxBatch {
+		return nil, &api.Error{Code: api.CodeTooLarge, Message: fmt.Sprintf("the batch is too large: the limit is %d bytes", api.MaxBatch)}
+	}
+	c.NoPuts = frees && req.Op == api.OpTxn
+	if t.o.NoIDs {
+		c.ID = api.RequestID{}
+	}
+	answer, err := t.propose(ctx, r, &c, req.Changes)
+	if err != nil {
+		return nil, err
+	}
+	a, err := r.answerOf(answer)
+	if err != nil && a != nil && a.FailedChange > 0 && a.FailedChange <= len(req.Changes) {
+		failed := &req.Changes[a.FailedChange-1]
+		err = &api.Error{
+			Code: a.Code, Message: fmt.Sprintf("change %d of the batch: row %q does not have version %s", a.FailedChange, failed.Key, failed.IfVersion),
+			Hint: "read the row again, or leave its change out",
+		}
+	}
+	return a, err
+}
+
+// addsRows reports whether a write contains a put.
+func addsRows(req *api.Request) bool {
+	return req.Op == api.OpPut || slices.ContainsFunc(req.Changes, func(c api.Change) bool { return !c.Delete })
+}
+
+// refusal converts an error of the host into an *api.Error for the router.
+func (t *Tables) refusal(r *replica, err error) error {
+	switch {
+	case errors.Is(err, rafthost.ErrUnknown):
+		return &api.Error{Code: api.CodeOutcomeUnknown, Message: "the write was not committed in time, or the owner lost the table meanwhile: it may still be applied"}
+	case errors.Is(err, rafthost.ErrBusy):
+		return &api.Error{
+			Code: api.CodeTooMany, Message: "node " + t.o.Node + " has too many pending writes for table " + r.info.Name,
+			RetryAfter: time.Second,
+		}
+	case errors.Is(err, rafthost.ErrSlowDisk):
+		return &api.Error{
+			Code: api.CodeTooMany, Message: "the database of node " + t.o.Node + ", which owns table " + r.info.Name + ", does not keep up with the writes",
+			Hint: backlogHint, RetryAfter: time.Second,
+		}
+	case errors.Is(err, context.DeadlineExceeded) && t.late(r):
+		return r.busyError()
+	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled):
+		return &api.Error{Code: api.CodeNoOwner, Message: "node " + t.o.Node + " could not reach a quorum of table " + r.info.Name + " in time"}
+	case errors.Is(err, rafthost.ErrStopped):
+		return &api.Error{Code: api.CodeNoOwner, Message: "node " + t.o.Node + " is stopping"}
+	}
+	return r.staleOwnerError(t.o.Node, r.state.Load())
+}
+
+// HandOver gives a table that this node owns to another node and returns once
+// this one does not lead it any more. Errors: ErrBehind and those of
+// rafthost.Host.Transfer.
+func (t *Tables) HandOver(ctx context.Context, id api.TableID, node string) error {
+	r := t.find(id)
+	if r == nil {
+		return rafthost.ErrNoGroup
+	}
+	to, err := t.target(ctx, r, node)
+	if err != nil {
+		return err
+	}
+	t.saveClock(ctx, r)
+	if t.o.Hold > 0 {
+		r.held.Store(true)
+		defer r.held.Store(false)
+		select {
+		case <-time.After(t.o.Hold):
+		case <-ctx.Done():
+		}
+	}
+	return t.o.Host.Transfer(ctx, uint64(id), to)
+}
+
+// target returns the id of node's replica, or ErrBehind if it cannot take the table over.
+func (t *Tables) target(ctx context.Context, r *replica, node string) (uint64, error) {
+	if t.o.AnyTarget {
+		for id, n := range r.placement.Load().nodes {
+			if n == node {
+				return id, nil
+			}
+		}
+	}
+	if t.o.IsQuarantined != nil && t.o.IsQuarantined(r.info.ID, node) {
+		return 0, ErrBehind
+	}
+	to, err := t.o.Host.CaughtUpVoter(ctx, uint64(r.info.ID), node, Reach)
+	if err == nil && to == 0 {
+		err = ErrBehind
+	}
+	return to, err
+}

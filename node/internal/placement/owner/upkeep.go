@@ -1,0 +1,120 @@
+package owner
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"tidal/node/internal/state/mvcc"
+	"tidal/node/internal/sys/notify"
+)
+
+const (
+	upkeepTimeout = 2 * time.Second        // for one entry
+	clockTimeout  = 500 * time.Millisecond // for the entry before a hand-over
+	stalledLoop   = time.Second            // without an iteration, the raft loop has held renewals up
+)
+
+// upkeep is the state of the upkeep of one history table. The goroutine that has set busy owns policy.
+type upkeep struct {
+	listed atomic.Bool // noteHistory has added the replica
+	busy   atomic.Bool
+	failed atomic.Bool  // a proposal has failed since the last round, so renewals may be waiting
+	policy *mvcc.Upkeep // nil until this node first owns the table
+}
+
+// noteHistory includes a replica in the upkeep if its table has history. Either the metadata or the table's log may show
+// that first, so it is called after a change of each. Open need not: a replica applies an entry before it owns the table.
+func (t *Tables) noteHistory(r *replica) {
+	if r.history() == nil && !r.placement.Load().source.History.On || r.upkeep.listed.Swap(true) {
+		return
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.mu.open[r.info.ID] == r {
+		t.mu.histories[r.info.ID] = r
+	}
+}
+
+func (t *Tables) histories() []*replica {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	return slices.Collect(maps.Values(t.mu.histories))
+}
+
+// keepHistories proposes the switches, ticks and expiries of the history tables owned here, until ctx ends. Each table
+// has at most one entry in flight, so a table without a quorum delays no other.
+func (t *Tables) keepHistories(ctx context.Context) {
+	var running sync.WaitGroup
+	defer running.Wait()
+	var acquired <-chan struct{}
+	for pause := mvcc.UpkeepEvery; !notify.Sleep(ctx, notify.UntilTick(pause), acquired); {
+		// The pause is long while no history table is owned here. The first one ends it, because its clock stands still.
+		pause, acquired = maintainEvery, t.acquired.Wait()
+		for _, r := range t.histories() {
+			if !r.state.Load().Owns {
+				continue
+			}
+			if pause, acquired = mvcc.UpkeepEvery, nil; !r.upkeep.busy.CompareAndSwap(false, true) {
+				continue
+			}
+			if entry := t.nextUpkeep(r); entry != nil {
+				running.Go(func() { t.runUpkeep(ctx, r, entry) })
+			} else {
+				r.upkeep.busy.Store(false)
+			}
+		}
+	}
+}
+
+// runUpkeep proposes an entry and those that follow from it. After a failure, a later round tries again.
+func (t *Tables) runUpkeep(ctx context.Context, r *replica, entry []byte) {
+	defer r.upkeep.busy.Store(false)
+	for ; entry != nil; entry = t.nextUpkeep(r) {
+		limited, cancel := context.WithTimeout(ctx, upkeepTimeout)
+		err := t.proposeUpkeep(limited, r, entry)
+		cancel()
+		if err != nil {
+			r.upkeep.failed.Store(true)
+			return
+		}
+	}
+}
+
+// nextUpkeep returns the entry that a table needs now, or nil.
+func (t *Tables) nextUpkeep(r *replica) []byte {
+	raft, state := r.state.Load(), r.history()
+	if !raft.Owns || r.quarantined.Load() {
+		return nil
+	}
+	if entry := r.configureEntry(); entry != nil || state == nil {
+		return entry
+	}
+	u, now := &r.upkeep, t.o.Host.Clock()
+	if u.policy == nil {
+		u.policy = mvcc.NewUpkeep(r.info.ID)
+	}
+	if u.failed.Swap(false) || t.o.Host.Idle() > stalledLoop {
+		u.policy.Pause(now)
+	}
+	// After an error there is no entry. The store reports its own failures.
+	entry, _ := u.policy.Next(t.o.DB, mvcc.Ownership{State: *state, Term: raft.Term, Level: t.o.Space.level(), Now: now, Applied: time.Duration(r.gauge.Moved.Load())})
+	return entry
+}
+
+// saveClock puts the time since the last entry into the log before a hand-over, if the table has leases. After a
+// failure they only last longer.
+func (t *Tables) saveClock(ctx context.Context, r *replica) {
+	state := r.history()
+	if state == nil {
+		return
+	}
+	if entry := mvcc.HandOverEntry(state); entry != nil {
+		limited, cancel := context.WithTimeout(ctx, clockTimeout)
+		defer cancel()
+		_, _ = t.o.Host.Propose(limited, uint64(r.info.ID), [16]byte{}, entry)
+	}
+}

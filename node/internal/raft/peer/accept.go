@@ -1,0 +1,215 @@
+package peer
+
+import (
+	"bytes"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net/http"
+	"strings"
+	"time"
+
+	"tidal/node/api"
+	"tidal/node/internal/format/wire"
+)
+
+// ServeHTTP upgrades a connection to the peer protocol and serves it until it closes.
+func (t *Transport) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	if r.Method != http.MethodGet || !strings.EqualFold(r.Header.Get("Upgrade"), Upgrade) {
+		w.Header().Set("Upgrade", Upgrade)
+		w.Header().Set("Connection", "Upgrade")
+		http.Error(w, "this path is for the nodes of the cluster, and requires an upgrade to the protocol "+Upgrade, http.StatusUpgradeRequired)
+		return
+	}
+	// Check this first, so that clients without a certificate cannot use up the handshake slots.
+	if t.o.Names != nil && (r.TLS == nil || len(r.TLS.PeerCertificates) == 0) {
+		http.Error(w, "this path is for the nodes of the cluster, and requires a certificate", http.StatusForbidden)
+		return
+	}
+	if why := t.beginInbound(); why != nil {
+		w.Header().Set("Retry-After", "1")
+		http.Error(w, why.Error(), http.StatusServiceUnavailable)
+		return
+	}
+	defer t.inbound.Done()
+	ctx := r.Context()
+	s, err := t.accept(w, r)
+	t.handshakes.Add(-1)
+	if err != nil {
+		level := slog.LevelDebug
+		if t.shouldWarn(err) {
+			level = slog.LevelWarn
+		}
+		t.o.Log.Log(ctx, level, "refused a peer's connection", "remote", r.RemoteAddr, "error", err.Error())
+		return
+	}
+	defer t.untrack(s)
+	t.serve(ctx, s)
+}
+
+// shouldWarn rate-limits the warnings for each refusal reason. A refused peer redials several
+// times a second.
+func (t *Transport) shouldWarn(err error) bool {
+	reason, now := withoutDigits(err), time.Now()
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if last, logged := t.mu.refused[reason]; logged && now.Sub(last) < refusalLogInterval {
+		return false
+	}
+	if len(t.mu.refused) >= maxLoggedRefusals { // the text comes partly from the remote's hello
+		clear(t.mu.refused)
+	}
+	t.mu.refused[reason] = now
+	return true
+}
+
+// beginInbound reserves a handshake slot and makes Run wait for the connection.
+func (t *Transport) beginInbound() error {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	switch {
+	case t.mu.stopped:
+		return errStopped
+	case t.mu.fenced != nil:
+		return errFenced
+	}
+	if t.handshakes.Load() >= maxHandshakes {
+		return fmt.Errorf("%d peer handshakes are in progress: try again", maxHandshakes)
+	}
+	t.handshakes.Add(1)
+	t.inbound.Add(1)
+	return nil
+}
+
+// track registers an inbound session, so that stop closes it.
+func (t *Transport) track(s *session) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.mu.accepted[s] = ""
+	switch {
+	case t.mu.stopped:
+		s.close(errStopped)
+	case t.mu.fenced != nil:
+		s.close(errFenced)
+	}
+}
+
+func (t *Transport) untrack(s *session) {
+	s.close(errClosedByPeer)
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	delete(t.mu.accepted, s)
+}
+
+// accept hijacks the connection and performs the handshake.
+func (t *Transport) accept(w http.ResponseWriter, r *http.Request) (*session, error) {
+	conn, rw, err := http.NewResponseController(w).Hijack()
+	if err != nil {
+		return nil, err
+	}
+	// Keep the bytes that net/http has already buffered.
+	ahead, err := rw.Peek(rw.Reader.Buffered())
+	if err != nil {
+		_ = conn.Close()
+		return nil, err
+	}
+	s := newSession(conn, io.MultiReader(bytes.NewReader(bytes.Clone(ahead)), conn), t.started)
+	if served, ok := rawConn(conn).(interface{ Served() *x509.Certificate }); ok {
+		s.own = served.Served()
+	}
+	s.setTLS(r.TLS)
+	t.track(s)
+	if err := t.acceptHandshake(s, r.TLS); err != nil {
+		t.untrack(s)
+		return nil, err
+	}
+	return s, nil
+}
+
+// acceptHandshake is the accepting side of the handshake.
+func (t *Transport) acceptHandshake(s *session, state *tls.ConnectionState) error {
+	if err := s.conn.SetDeadline(time.Now().Add(handshakeTimeout)); err != nil {
+		return err
+	}
+	const switching = "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: " + Upgrade + "\r\n\r\n"
+	if _, err := io.WriteString(s.conn, switching); err != nil {
+		return err
+	}
+	var refusal *api.Error
+	var local wire.Hello
+	switch err := s.readHello(); {
+	case err == nil && s.remote.Kind >= wire.ConnRaft && s.remote.Kind <= wire.ConnSnapshot:
+		local = t.hello(s.remote.Kind)
+		refusal = t.checkHello(&local, &s.remote, state, "")
+	case err == nil:
+		local = t.hello(wire.ConnCall)
+		refusal = refuse(fmt.Errorf("this release does not support a connection of kind %d", s.remote.Kind))
+	case errors.Is(err, wire.ErrMalformed):
+		local = t.hello(wire.ConnCall)
+		refusal = refuse(fmt.Errorf("the hello: %w", err))
+	default:
+		return err
+	}
+	t.reportRefusal(&s.remote, refusal)
+	if _, err := s.conn.Write(frameVerdict(frameHello(nil, &local), refusal)); err != nil {
+		return err
+	}
+	if refusal != nil {
+		return refusal
+	}
+	if err := s.readVerdict(); err != nil {
+		t.fenceIfWrongDisk(err)
+		return err
+	}
+	return t.establish(s, &local)
+}
+
+// serve runs an inbound session until it ends and its calls have returned.
+func (t *Transport) serve(ctx context.Context, s *session) {
+	from := s.remote.Incarnation
+	t.o.Log.DebugContext(ctx, "accepted peer", "peer", from.Node, "connection", s.remote.Kind.String(), "peer_incarnation", from.String())
+	p := timing{silence: acceptSilence}
+	var err error
+	switch s.remote.Kind {
+	case wire.ConnRaft:
+		t.o.Handler.Up(s.remote)
+		err = s.run(ctx, p, t.receiveRaft(from))
+	case wire.ConnSnapshot:
+		err = t.serveSnapshot(ctx, s)
+	case wire.ConnCall:
+		c := callee{session: s, handler: t.o.Handler, log: t.o.Log, work: make(chan wire.Call)}
+		cctx, cancel := context.WithCancelCause(ctx)
+		err = s.run(ctx, p, func(kind wire.FrameKind, payload []byte) error { return c.receive(cctx, kind, payload) })
+		cancel(err)
+		c.stopWorkers()
+	}
+	level := slog.LevelDebug // the dialling side logs disconnects
+	if errors.Is(err, wire.ErrMalformed) {
+		level = slog.LevelWarn // the sender cannot know that its frame was malformed
+	}
+	t.o.Log.Log(ctx, level, "accepted peer's connection ended",
+		"peer", from.Node, "connection", s.remote.Kind.String(), "peer_incarnation", from.String(), "error", err.Error())
+}
+
+// receiveRaft returns the frame handler of a raft connection.
+func (t *Transport) receiveRaft(from api.Incarnation) func(wire.FrameKind, []byte) error {
+	return func(kind wire.FrameKind, payload []byte) error {
+		if kind == wire.FrameRaft {
+			t.o.Handler.Raft(from, payload)
+			return nil
+		}
+		if kind != wire.FrameHeartbeat {
+			return unexpected(kind)
+		}
+		hb, err := wire.DecodeHeartbeat(payload)
+		if err != nil {
+			return err
+		}
+		t.o.Handler.Heartbeat(from, hb)
+		return nil
+	}
+}

@@ -1,0 +1,119 @@
+package rafthost
+
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+	"time"
+
+	"tidal/node/internal/format/raftwire"
+)
+
+// Both ends keep an interrupted snapshot for resumeWindow, or for resumeGrace if other snapshots wait.
+const (
+	resumeWindow = time.Minute
+	resumeGrace  = 5 * time.Second
+	resumeRetry  = 200 * time.Millisecond // between two attempts
+)
+
+// delivery is the sending end of one snapshot, over as many connections as it takes.
+type delivery struct {
+	box       *Outbox
+	host      *Host
+	shipment  Shipment
+	resumable bool
+
+	id        uint64    // identifies the transfer across connections
+	export    *Export   // nil until the receiver is ready
+	confirmed uint64    // parts that the receiver had at the last reconnection
+	advanced  time.Time // time of the last progress
+	furthest  int64     // highest byte position sent
+}
+
+// deliver sends a snapshot and returns nil once the receiver has installed it.
+func (b *Outbox) deliver(ctx context.Context, h *Host, s Shipment) error {
+	d := &delivery{box: b, host: h, shipment: s, resumable: b.o.Resumable(), id: rand.Uint64()} //nolint:gosec // the id is no secret
+	err := d.run(ctx)
+	return errors.Join(err, d.close())
+}
+
+func (d *delivery) run(ctx context.Context) error {
+	if !d.resumable { // the first part is the head, which needs the view
+		if err := d.open(); err != nil {
+			return err
+		}
+	}
+	for {
+		err := d.attempt(ctx)
+		if !errors.Is(err, ErrInterrupted) || !d.mayResume() {
+			return err
+		}
+		select {
+		case <-time.After(resumeRetry):
+		case <-ctx.Done():
+			return err
+		}
+	}
+}
+
+// attempt uses one connection.
+func (d *delivery) attempt(ctx context.Context) error {
+	offer := d.resumable
+	return d.box.o.Carrier(ctx, d.shipment.Node, func() ([]byte, error) {
+		if offer {
+			offer = false
+			return raftwire.AppendSnapshotOffer(nil, d.id), nil
+		}
+		return d.next(ctx)
+	}, func(parts uint64) error { return d.seek(ctx, parts) })
+}
+
+func (d *delivery) mayResume() bool {
+	idle := time.Since(d.advanced)
+	return d.resumable && d.export != nil && (idle < resumeGrace || idle < resumeWindow && !d.box.waitsForOther(d.shipment.Node))
+}
+
+// seek continues after the parts that the receiver has. If it has none, the view is taken now:
+// a snapshot must not age while it waits for its turn.
+func (d *delivery) seek(ctx context.Context, parts uint64) error {
+	switch {
+	case !d.resumable:
+		return nil
+	case parts == 0 && d.export == nil:
+		return d.open()
+	case parts == 0 || d.export == nil:
+		return errNoCheckpoint // the receiver has restarted; raft asks again if it still has to
+	}
+	if parts > d.confirmed {
+		d.confirmed, d.advanced = parts, time.Now()
+	}
+	d.box.resumed.Add(1)
+	d.box.o.Log.InfoContext(ctx, "snapshot resumed", "group", d.shipment.Group, "to", d.shipment.Node, "parts", parts)
+	return d.export.Resume(parts)
+}
+
+func (d *delivery) open() (err error) {
+	d.export, err = NewExport(d.box.o.DB, d.shipment, ExportOptions{Estimate: d.resumable})
+	return err
+}
+
+func (d *delivery) next(ctx context.Context) ([]byte, error) {
+	part, err := d.export.Next()
+	if err != nil {
+		return nil, err // io.EOF too
+	}
+	d.box.bytes.Add(uint64(len(part)))
+	if index, sent := d.export.Progress(); sent > d.furthest {
+		d.furthest, d.advanced = sent, time.Now()
+		// If the inbox is full, the next part reports for both.
+		_ = d.host.post(0, func(s *Stepper) { s.SnapshotProgress(d.shipment, index, sent) })
+	}
+	return part, d.box.o.Pace(ctx, len(part))
+}
+
+func (d *delivery) close() error {
+	if d.export == nil {
+		return nil
+	}
+	return d.export.Close()
+}

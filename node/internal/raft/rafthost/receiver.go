@@ -1,0 +1,203 @@
+package rafthost
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"path/filepath"
+	"strconv"
+	"sync"
+	"sync/atomic"
+
+	"tidal/node/internal/disk/store"
+	"tidal/node/internal/format/raftwire"
+)
+
+// ReceiverOptions configure a Receiver.
+type ReceiverOptions struct {
+	DB  *store.DB
+	Dir string // used only for staging; on the file system of the database
+	Log *slog.Logger
+	// Room returns an error if the disk has no space for the rest of a group's snapshot; nil: no check.
+	Room func(group uint64, received, total int64) error
+	Pace Pacer
+}
+
+// Receiver stages and installs incoming snapshots, one at a time in order of arrival.
+type Receiver struct {
+	o         ReceiverOptions
+	slots     chan struct{}
+	count     atomic.Uint64 // numbers the staging directories
+	installed atomic.Uint64
+	waiting   atomic.Int64 // snapshots that wait for a slot
+
+	mu struct {
+		sync.Mutex
+		receiving map[uint64]progress // by group
+		// latest has the last offer of each sender, also after its end: the result may have been
+		// lost with a connection.
+		latest map[string]*reception
+	}
+}
+
+type progress struct{ received, total uint64 }
+
+// NewReceiver returns a Receiver, and removes files staged by an earlier run.
+func NewReceiver(o ReceiverOptions) (*Receiver, error) {
+	if o.Room == nil {
+		o.Room = func(uint64, int64, int64) error { return nil }
+	}
+	r := &Receiver{o: o, slots: make(chan struct{}, snapshotsAtOnce)}
+	r.mu.receiving = map[uint64]progress{}
+	r.mu.latest = map[string]*reception{}
+	return r, o.DB.RemoveFolder(o.Dir)
+}
+
+// Taken returns the number of snapshots installed.
+func (r *Receiver) Taken() uint64 { return r.installed.Load() }
+
+// Progress returns the received fraction of a group's snapshot, and whether one is being received.
+func (r *Receiver) Progress(group uint64) (float64, bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	p, ok := r.mu.receiving[group]
+	if !ok || p.total == 0 {
+		return 0, ok
+	}
+	return min(float64(p.received)/float64(p.total), 1), true
+}
+
+func (r *Receiver) setProgress(group uint64, p progress) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.mu.receiving[group] = p
+}
+
+func (r *Receiver) clearProgress(group uint64) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	delete(r.mu.receiving, group)
+}
+
+// Receive reads a snapshot, or the rest of an interrupted one, and returns nil once it is installed. It
+// waits for a slot, and stages all parts before offering them to raft. ctx belongs to the connection: a
+// started snapshot outlives it, but not the host.
+func (r *Receiver) Receive(ctx context.Context, from string, h *Host, in Inbound) error {
+	first, err := in.Next()
+	if err != nil {
+		return err
+	}
+	t := newReception(in)
+	if t.id, t.resumable = raftwire.DecodeSnapshotOffer(first); t.resumable {
+		switch earlier := r.register(from, t); {
+		case earlier == nil:
+		case earlier.id == t.id:
+			return earlier.resume(ctx, in)
+		default:
+			earlier.supersede()
+		}
+	}
+	defer close(t.done)
+	if t.result = r.acquire(ctx); t.result == nil {
+		t.result = r.receive(context.WithoutCancel(ctx), from, h, t, first)
+		<-r.slots
+	}
+	return t.result
+}
+
+// register returns a sender's latest reception, and replaces it by t if the ids differ.
+func (r *Receiver) register(from string, t *reception) *reception {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	earlier := r.mu.latest[from]
+	if earlier == nil || earlier.id != t.id {
+		r.mu.latest[from] = t
+	}
+	return earlier
+}
+
+// acquire waits for a slot.
+func (r *Receiver) acquire(ctx context.Context) error {
+	r.waiting.Add(1)
+	defer r.waiting.Add(-1)
+	select {
+	case r.slots <- struct{}{}:
+		return nil
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}
+
+func (r *Receiver) receive(ctx context.Context, from string, h *Host, t *reception, first []byte) (err error) {
+	if t.resumable { // the head follows the offer
+		if err = t.conn().Ready(0); err != nil {
+			return err
+		}
+		if first, err = r.nextPart(h, t); err != nil {
+			return err
+		}
+	}
+	dir := filepath.Join(r.o.Dir, strconv.FormatUint(r.count.Add(1), 10))
+	stage, err := NewStage(r.o.DB, dir, first, func(group, replica uint64) (SnapshotSink, error) { return h.Arrive(ctx, group, replica) })
+	if err != nil {
+		return err
+	}
+	defer func() {
+		r.clearProgress(stage.head.Group)
+		err = errors.Join(err, stage.Drop())
+		r.log(ctx, from, stage, err)
+	}()
+	if err := r.o.Room(stage.head.Group, 0, int64(stage.head.Bytes)); err != nil {
+		return err
+	}
+	r.setProgress(stage.head.Group, stage.progress())
+	if !t.resumable {
+		if err := t.conn().Ready(0); err != nil {
+			return err
+		}
+	}
+	if err := r.stageParts(ctx, h, t, stage); err != nil {
+		return fmt.Errorf("after %d bytes: %w", stage.Received(), err)
+	}
+	if err := h.Install(ctx, stage); err != nil {
+		return err
+	}
+	r.installed.Add(1)
+	return nil
+}
+
+// stageParts stages the parts after the head.
+func (r *Receiver) stageParts(ctx context.Context, h *Host, t *reception, stage *Stage) error {
+	for {
+		part, err := r.nextPart(h, t)
+		if err != nil {
+			return err
+		}
+		whole, err := stage.Take(part)
+		if err != nil {
+			return err
+		}
+		at := stage.progress()
+		r.setProgress(stage.head.Group, at)
+		if whole {
+			return nil
+		}
+		// The announced size may be too low, and others write to the disk too.
+		if err := errors.Join(r.o.Room(stage.head.Group, int64(at.received), int64(at.total)), r.o.Pace(ctx, len(part))); err != nil {
+			return err
+		}
+	}
+}
+
+func (r *Receiver) log(ctx context.Context, from string, s *Stage, err error) {
+	l := r.o.Log.With("group", s.head.Group, "from", from, "index", s.head.Index, "bytes", s.bytes)
+	switch {
+	case err == nil:
+		l.InfoContext(ctx, "snapshot installed")
+	case errors.Is(err, ErrUnwanted):
+		l.DebugContext(ctx, "snapshot not wanted")
+	default:
+		l.WarnContext(ctx, "snapshot failed", "error", err.Error())
+	}
+}

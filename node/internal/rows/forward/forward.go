@@ -1,0 +1,155 @@
+package forward
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"tidal/node/api"
+	"tidal/node/internal/format/wire"
+	"tidal/node/internal/raft/peer"
+	"tidal/node/internal/sys/answer"
+)
+
+// Client forwards row requests to the Server of other nodes. It implements router.Remote.
+type Client struct {
+	// Ask calls a method of a peer.
+	Ask func(ctx context.Context, node string, m wire.Method, payload []byte) ([]byte, error)
+}
+
+// Forward sends a request to its table's owner.
+func (c Client) Forward(ctx context.Context, node string, req *api.Request) (*api.Response, error) {
+	return c.send(ctx, node, wire.MethodForward, req)
+}
+
+// Relay sends a request to a node that reaches the owner.
+func (c Client) Relay(ctx context.Context, node string, req *api.Request) (*api.Response, error) {
+	return c.send(ctx, node, wire.MethodRelay, req)
+}
+
+func (c Client) send(ctx context.Context, node string, m wire.Method, req *api.Request) (*api.Response, error) {
+	var prefix []byte
+	if req.Op == api.OpBatch && req.IfNoneMatch { // a batch travels without conditions, so the method stands for this one
+		batch := *req
+		batch.IfNoneMatch = false
+		m, prefix, req = wire.MethodImport, []byte{byte(m)}, &batch
+	}
+	answered := false
+	for {
+		resp, room, err := c.attempt(ctx, node, m, wire.AppendRequest(prefix, req, time.Now()))
+		if resp != nil {
+			return resp, nil
+		}
+		answered = answered || room > 0
+		if err == nil {
+			err = answer.From(ctx).Await(ctx, room)
+		}
+		switch {
+		case err == nil: // a write is repeated under its id
+		case answered && req.Op.Writes():
+			return nil, answer.AfterWrite(err)
+		default:
+			return nil, err
+		}
+	}
+}
+
+// attempt sends a request once. room is the memory of the owner's answer, or 0 without one. If the request's claim
+// lacks that room, the answer is dropped, and both other results are nil.
+func (c Client) attempt(ctx context.Context, node string, m wire.Method, request []byte) (_ *api.Response, room int, err error) {
+	reply, err := c.Ask(ctx, node, m, request)
+	if err != nil {
+		return nil, 0, callError(err)
+	}
+	room, reply, err = wire.CutAnswerRoom(reply)
+	if err != nil {
+		return nil, 0, err
+	}
+	room = max(room, len(reply))
+	switch {
+	case wire.IsAnswerPart(reply):
+		reply, err = c.fetch(ctx, node, reply, room)
+	case !answer.From(ctx).Try(room):
+		return nil, room, nil
+	}
+	if err != nil {
+		return nil, room, err
+	}
+	resp, err := wire.DecodeResponse(reply)
+	return resp, room, err
+}
+
+// callError returns the error of a request whose call has failed.
+func callError(err error) error {
+	var answered *api.Error
+	switch {
+	case errors.As(err, &answered):
+		return answered
+	case errors.Is(err, peer.ErrUnreachable):
+		return &api.Error{Code: api.CodeOwnerUnreachable, Message: "the owner cannot be reached: " + err.Error(), RetryAfter: time.Second}
+	}
+	return &api.Error{Code: api.CodeOutcomeUnknown, Message: "the connection to the owner broke after the request was sent: " + err.Error()}
+}
+
+// Rows executes the requests of other nodes. kv.Service implements it.
+type Rows interface {
+	Serve(ctx context.Context, req *api.Request) (*api.Response, error)
+	Relay(ctx context.Context, req *api.Request) (*api.Response, error)
+	Answers() *answer.Budget
+}
+
+// Server answers the Client of other nodes. It is safe for concurrent use.
+type Server struct {
+	rows  Rows
+	level func() uint64
+	large largeAnswers
+}
+
+// NewServer returns a server of rows. level returns the cluster's feature level.
+func NewServer(rows Rows, level func() uint64) *Server { return &Server{rows: rows, level: level} }
+
+// Answer serves wire.MethodForward, MethodRelay, MethodImport and MethodAnswerPart. The reply holds room in the
+// node's budget until ctx ends.
+func (s *Server) Answer(ctx context.Context, m wire.Method, payload []byte) ([]byte, error) {
+	if m == wire.MethodAnswerPart {
+		return s.large.part(payload)
+	}
+	imports := m == wire.MethodImport
+	if imports && len(payload) > 0 {
+		m, payload = wire.Method(payload[0]), payload[1:]
+	}
+	req, err := wire.DecodeRequest(payload, time.Now())
+	if err != nil {
+		return nil, err
+	}
+	req.IfNoneMatch = req.IfNoneMatch || imports
+	serve := s.rows.Serve
+	if m == wire.MethodRelay {
+		serve = s.rows.Relay
+	}
+	var claim *answer.Claim
+	if req.Op != api.OpPoll { // a node's watches bound their own polls
+		claim = s.rows.Answers().Claim(req.Table)
+	}
+	defer claim.Release()
+	resp, err := serve(answer.With(ctx, claim), req)
+	if err != nil {
+		return nil, err
+	}
+	return s.reply(ctx, resp, claim.Detach()), nil
+}
+
+// reply encodes a response, and releases its room when the reply has left.
+func (s *Server) reply(ctx context.Context, resp *api.Response, room *answer.Claim) []byte {
+	var prefix []byte
+	if room != nil && s.level() >= wire.Level4 {
+		prefix = wire.AppendAnswerRoom(nil, room.Bytes())
+	}
+	if len(resp.Value) > partBytes {
+		return wire.AppendAnswerPart(prefix, s.large.keep(wire.SplitResponse(resp), room))
+	}
+	if room != nil {
+		context.AfterFunc(ctx, room.Release)
+	}
+	return wire.AppendResponse(prefix, resp)
+}

@@ -1,0 +1,34 @@
+package kv
+
+import (
+	"context"
+	"fmt"
+
+	"tidal/node/api"
+	"tidal/node/internal/format/history"
+	"tidal/node/internal/format/wire"
+)
+
+// CompactTo discards the history before a version, or before the current one if that is zero. Unlike Compact, it takes
+// a version that is compacted already.
+func (s *Service) CompactTo(ctx context.Context, c Caller, v api.Version) (api.Compaction, error) {
+	now, err := s.Head(ctx, c)
+	if err != nil {
+		return api.Compaction{}, err
+	}
+	current := Version(now.Table, now.Revision)
+	switch {
+	case v == api.Version{}:
+		v = current
+	case v.Table != now.Table:
+		return api.Compaction{}, badRequest("version %s is not of table %s, which is at %s", v, c.Table, current)
+	case v.Index > current.Index:
+		return api.Compaction{}, &api.Error{Code: api.CodeFutureRevision, Message: fmt.Sprintf("version %s is in the future: the table is at %s", v, current)}
+	}
+	req := c.request(ctx, api.OpCompact, history.AppendCompact(nil, int64(v.Index)))
+	req.Born.Table = now.Table // not another table of that name
+	if _, err = s.call(ctx, req); err != nil && api.CodeOf(err) != api.CodeCompacted {
+		return api.Compaction{}, err
+	}
+	return api.Compaction{Version: Version(now.Table, max(int64(v.Index), now.Floor)), KeepsReplaced: s.o.Level() < wire.Level4}, nil
+}

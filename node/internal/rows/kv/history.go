@@ -1,0 +1,162 @@
+package kv
+
+import (
+	"context"
+	"encoding/binary"
+	"fmt"
+	"time"
+
+	"tidal/node/api"
+	"tidal/node/internal/format/history"
+	"tidal/node/internal/rows/watch"
+	"tidal/node/internal/sys/answer"
+)
+
+// ownerlessWait is the wait for an owner of a read that has a fallback. It covers a hand-over.
+const ownerlessWait = 500 * time.Millisecond
+
+// Caller is a client of one history table. Its requests end at the deadline of their context, or after api.Patience.
+type Caller struct {
+	Principal api.Principal
+	Table     string
+
+	etcd bool // the table is that of the client's etcd calls
+}
+
+func (c Caller) request(ctx context.Context, op api.Op, arguments []byte) *api.Request {
+	deadline, _ := ctx.Deadline()
+	return &api.Request{Op: op, Table: c.Table, Value: arguments, Principal: c.Principal, Deadline: deadline}
+}
+
+// call checks and routes a request with encoded arguments, and decodes its answer.
+func (s *Service) call(ctx context.Context, req *api.Request) (*history.Answer, error) {
+	a, _, err := s.callOnce(ctx, req, "")
+	return a, err
+}
+
+// callOnce is call with an idempotency key, which may be empty. It also returns the response.
+func (s *Service) callOnce(ctx context.Context, req *api.Request, idempotencyKey string) (*history.Answer, *api.Response, error) {
+	if err := s.Check(req); err != nil {
+		return nil, nil, err
+	}
+	resp, err := s.route(ctx, req, idempotencyKey)
+	if err != nil {
+		return nil, nil, err
+	}
+	answer.From(ctx).Encode(ctx, len(resp.Value))
+	a, err := history.DecodeAnswer(resp.Value)
+	if err != nil {
+		return nil, nil, fmt.Errorf("the answer of node %s: %w", resp.Owner, err)
+	}
+	return a, resp, nil
+}
+
+// Txn runs a transaction exactly once. One without writes needs only the role reader, and no log entry.
+func (s *Service) Txn(ctx context.Context, c Caller, t *history.Txn) (*history.Answer, error) {
+	a, _, err := s.transact(ctx, c.request(ctx, api.OpTxn, nil), t, "")
+	return a, err
+}
+
+// Serializable runs a transaction without writes whose client accepts an old state. The owner serves it all the same,
+// since followers learn of commits late and a client would miss its own writes. This node's replica answers only
+// while no owner does.
+func (s *Service) Serializable(ctx context.Context, c Caller, t *history.Txn) (*history.Answer, error) {
+	if t.Writes() {
+		return s.Txn(ctx, c, t)
+	}
+	if err := t.Check(); err != nil {
+		return nil, err
+	}
+	req := c.request(ctx, api.OpQuery, history.AppendTxn(nil, t))
+	fallback := *req
+	if !s.o.Owned(c.Table) {
+		endWithin(req, ownerlessWait)
+	}
+	a, err := s.call(ctx, req)
+	if !api.KindOf(api.CodeOf(err)).Route {
+		return a, err
+	}
+	fallback.Local = true
+	if a, failed := s.call(ctx, &fallback); !api.KindOf(api.CodeOf(failed)).Route {
+		return a, failed
+	}
+	return nil, err
+}
+
+// Compact discards the history before a revision.
+func (s *Service) Compact(ctx context.Context, c Caller, revision int64) (*history.Answer, error) {
+	return s.call(ctx, c.request(ctx, api.OpCompact, history.AppendCompact(nil, revision)))
+}
+
+// Grant creates a lease of ttl seconds. If id is 0, this node chooses one, so that a repeated request has the same.
+func (s *Service) Grant(ctx context.Context, c Caller, id history.LeaseID, ttl int64) (*history.Answer, error) {
+	for id == 0 {
+		random := s.o.NewID()
+		id = history.LeaseID(binary.BigEndian.Uint64(random[:]) >> 1)
+	}
+	return s.lease(ctx, c, api.OpGrant, history.LeaseRequest{ID: id, TTL: max(ttl, history.MinTTL)})
+}
+
+// Revoke ends a lease and deletes its rows.
+func (s *Service) Revoke(ctx context.Context, c Caller, id history.LeaseID) (*history.Answer, error) {
+	return s.lease(ctx, c, api.OpRevoke, history.LeaseRequest{ID: id})
+}
+
+// Renew restarts the TTL of a lease. The answer has no lease if it has ended.
+func (s *Service) Renew(ctx context.Context, c Caller, id history.LeaseID) (*history.Answer, error) {
+	return s.lease(ctx, c, api.OpRenew, history.LeaseRequest{ID: id})
+}
+
+// Lease describes a lease, with its keys if they are wanted. The answer has no lease if it has ended.
+func (s *Service) Lease(ctx context.Context, c Caller, id history.LeaseID, keys bool) (*history.Answer, error) {
+	return s.lease(ctx, c, api.OpLeases, history.LeaseRequest{ID: id, Keys: keys})
+}
+
+// Leases lists the table's leases.
+func (s *Service) Leases(ctx context.Context, c Caller) (*history.Answer, error) {
+	return s.lease(ctx, c, api.OpLeases, history.LeaseRequest{All: true})
+}
+
+func (s *Service) lease(ctx context.Context, c Caller, op api.Op, q history.LeaseRequest) (*history.Answer, error) {
+	if err := q.Check(); err != nil {
+		return nil, err
+	}
+	return s.call(ctx, c.request(ctx, op, history.AppendLeaseRequest(nil, q)))
+}
+
+// Head returns the table's current header and floor.
+func (s *Service) Head(ctx context.Context, c Caller) (*history.Answer, error) {
+	return s.call(ctx, c.request(ctx, api.OpPoll, history.AppendPoll(nil, history.Poll{Confirm: true})))
+}
+
+// Watch opens a stream for watches of the caller's table, which replaces o.Table. The caller must close it,
+// and read it under a context from WhileAllowed.
+func (s *Service) Watch(c Caller, o watch.Options) (*watch.Stream, error) {
+	if err := s.Check(&api.Request{Op: api.OpPoll, Table: c.Table, Principal: c.Principal}); err != nil {
+		return nil, err
+	}
+	o.Table = c.Table
+	o.Current = func(ctx context.Context, t watch.Table, p history.Poll) (*history.Answer, error) {
+		return s.pollAs(ctx, c.Principal, t, p) // so that the owner checks the client too
+	}
+	return s.watches.Open(o), nil
+}
+
+// Watches returns the number of open watches.
+func (s *Service) Watches() int64 { return s.watches.Watches() }
+
+// WatchLoads reports the watches that this node serves, as watch.Hub.Loads does.
+func (s *Service) WatchLoads(report func(table api.TableID, watches, lag int64)) {
+	s.watches.Loads(report)
+}
+
+// poll implements watch.Source. A feed serves all of a table's watchers, so the node polls in its own name.
+func (s *Service) poll(ctx context.Context, t watch.Table, p history.Poll) (*history.Answer, error) {
+	return s.pollAs(ctx, api.Principal{Name: "node/" + s.o.Node, Role: api.RoleReader}, t, p)
+}
+
+func (s *Service) pollAs(ctx context.Context, who api.Principal, t watch.Table, p history.Poll) (*history.Answer, error) {
+	req := Caller{Principal: who, Table: t.Name}.request(ctx, api.OpPoll, history.AppendPoll(nil, p))
+	req.Born.Table = t.ID
+	return s.call(ctx, req)
+}

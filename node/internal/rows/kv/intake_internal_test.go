@@ -1,0 +1,68 @@
+package kv
+
+import (
+	"bytes"
+	"io"
+	"testing"
+	"testing/synctest"
+
+	"tidal/node/api"
+	"tidal/node/internal/sys/answer"
+)
+
+// refuser is a router that admits no large write to the table "busy".
+type refuser struct{ Router }
+
+func (refuser) Admit(_ api.Op, table string, _ int) error {
+	if table == "busy" {
+		return &api.Error{Code: api.CodeTooMany}
+	}
+	return nil
+}
+
+func TestPacedReaderGivesWayAfterEachPart(t *testing.T) {
+	t.Parallel()
+	waits := 0
+	s := New(Options{PaceBody: func() { waits++ }})
+	const size = 4*pacedBytes + 1
+	n, err := io.Copy(io.Discard, s.Paced(bytes.NewReader(make([]byte, size))))
+	if err != nil || n != size || waits != 4 {
+		t.Errorf("%d bytes were read with %d waits: %v", n, waits, err)
+	}
+}
+
+func TestOnlyLargeRequestsWaitToBeDecoded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := New(Options{Router: refuser{}, Answers: answer.New(answer.Options{Turns: 1})})
+		decoded, resume := make(chan int, 3), make(chan struct{})
+		for _, size := range []int{LargeBody, LargeBody + 1, LargeBody - 1} {
+			go func() {
+				_ = s.Decode(t.Context(), "t", size, func() error { // the channel shows the result
+					decoded <- size
+					<-resume
+					return nil
+				})
+			}()
+			synctest.Wait()
+		}
+		close(resume)
+		if order := [...]int{<-decoded, <-decoded, <-decoded}; order != [...]int{LargeBody, LargeBody - 1, LargeBody + 1} {
+			t.Errorf("the requests were decoded in the order %v", order)
+		}
+	})
+}
+
+func TestLargeRequestThatWouldBeRefusedIsNotDecoded(t *testing.T) {
+	t.Parallel()
+	s := New(Options{Router: refuser{}})
+	for size, want := range map[int]api.Code{LargeBody - 1: "", LargeBody: api.CodeTooMany} {
+		decoded := false
+		err := s.Decode(t.Context(), "busy", size, func() error {
+			decoded = true
+			return nil
+		})
+		if api.CodeOf(err) != want || decoded != (err == nil) {
+			t.Errorf("%d bytes: decoded is %t: %v", size, decoded, err)
+		}
+	}
+}

@@ -1,0 +1,118 @@
+package kv
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"strings"
+
+	"tidal/node/api"
+	"tidal/node/internal/format/history"
+)
+
+// Scan holds the options of a history table's scan, besides its range.
+type Scan struct {
+	At       api.Version // zero: the current one
+	KeysOnly bool
+	Count    bool // instead of rows
+}
+
+// ScanAt is Do for a scan of one revision, which is the version of the response. It also returns the count.
+func (s *Service) ScanAt(ctx context.Context, req *api.Request, o Scan) (*api.Response, int64, error) {
+	table, err := s.pin(ctx, req)
+	if err != nil {
+		return nil, 0, err
+	}
+	q := &history.Range{
+		Span:  history.Span{From: cmp.Or(req.Range.From, "\x00"), To: req.Range.To},
+		Limit: int64(req.Range.Limit), KeysOnly: o.KeysOnly, CountOnly: o.Count, Page: !o.Count,
+	}
+	if o.At != (api.Version{}) {
+		if q.Revision, err = revisionOf(req.Table, table, o.At); err != nil {
+			return nil, 0, err
+		}
+		q.Revision = max(q.Revision, 1) // the empty table; 0 would be the current state
+	}
+	req.Range = api.Range{}
+	a, resp, err := s.transact(ctx, req, &history.Txn{Then: []history.Op{{Range: q}}}, "")
+	if err != nil {
+		return nil, 0, err
+	}
+	r := &a.Result.Results[0]
+	resp.Version, resp.More, resp.Rows = Version(table, cmp.Or(q.Revision, a.Result.Revision)), r.More, make([]api.Row, len(r.Rows))
+	for i := range r.Rows {
+		resp.Rows[i] = api.Row{Key: r.Rows[i].Key, Version: Version(table, r.Rows[i].Modified), Value: r.Rows[i].Value}
+	}
+	return resp, r.Count, nil
+}
+
+// revisionOf returns the revision of a version that a client wants to read or to watch from. The history of another
+// table is as lost to the client as a compacted one, and needs the same remedy.
+func revisionOf(name string, table api.TableID, v api.Version) (int64, error) {
+	if v.Table != table {
+		return 0, &api.Error{
+			Code: api.CodeCompacted, Hint: compactedHint,
+			Message: fmt.Sprintf("version %s is not of this table %s: it is of another table, or of one that was dropped", v, name),
+		}
+	}
+	return int64(min(v.Index, math.MaxInt64-1)), nil
+}
+
+const compactedHint = "read the current rows, and watch from their version"
+
+// Compacted returns the error of a watch whose next revision is below the floor.
+func Compacted(table api.TableID, floor int64) error {
+	return &api.Error{
+		Code: api.CodeCompacted, Hint: compactedHint,
+		Message: fmt.Sprintf("the changes are compacted: the table's history begins at version %s", Version(table, floor)),
+	}
+}
+
+// WatchStart checks that a watch can begin after a version, or now if that is zero, and returns the version that it
+// begins after.
+func (s *Service) WatchStart(ctx context.Context, c Caller, after api.Version) (api.Version, error) {
+	now, err := s.Head(ctx, c)
+	if err != nil {
+		return after, err
+	}
+	current := Version(now.Table, now.Revision)
+	if after == (api.Version{}) {
+		return current, nil
+	}
+	revision, err := revisionOf(c.Table, now.Table, after)
+	switch {
+	case err != nil:
+	case revision > now.Revision:
+		err = &api.Error{Code: api.CodeFutureRevision, Message: fmt.Sprintf("version %s is in the future: the table is at %s", after, current)}
+	case revision+1 < now.Floor:
+		err = Compacted(now.Table, now.Floor)
+	}
+	return after, err
+}
+
+// Locks lists the locks and elections that follow the convention of etcd's package concurrency.
+func (s *Service) Locks(ctx context.Context, c Caller) (api.LockList, error) {
+	a, err := s.lease(ctx, c, api.OpLeases, history.LeaseRequest{Locks: true})
+	if err != nil {
+		return api.LockList{}, err
+	}
+	locks := map[string]api.Lock{}
+	for i := range a.Result.Rows {
+		row := rowOf(a.Table, &a.Result.Rows[i], true)
+		name := row.Key[:strings.LastIndexByte(row.Key, '/')]
+		l, known := locks[name]
+		if known {
+			l.Waiters++
+		}
+		if !known || row.Created.Index < l.Holder.Created.Index {
+			l.Name, l.Holder = name, row
+		}
+		locks[name] = l
+	}
+	list := api.LockList{Locks: slices.AppendSeq([]api.Lock{}, maps.Values(locks))}
+	slices.SortFunc(list.Locks, func(a, b api.Lock) int { return strings.Compare(a.Name, b.Name) })
+	return list, nil
+}

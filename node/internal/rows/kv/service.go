@@ -1,0 +1,183 @@
+package kv
+
+import (
+	"context"
+	"time"
+
+	"tidal/node/api"
+	"tidal/node/internal/rows/watch"
+	"tidal/node/internal/sys/answer"
+)
+
+// Router delivers requests to the owners of their tables. The methods are those of router.Router.
+type Router interface {
+	Do(ctx context.Context, req *api.Request) (*api.Response, error)
+	Serve(ctx context.Context, req *api.Request) (*api.Response, error)
+	Relay(ctx context.Context, req *api.Request) (*api.Response, error)
+	Admit(op api.Op, table string, bytes int) error
+}
+
+// Outcome is the result of a row request, as its client saw it.
+type Outcome struct {
+	Code api.Code // "" on success, or if the client left
+	Took time.Duration
+	Cut  bool // the node ended the request without an answer
+}
+
+// Options configure a Service. Answers, Access, HasHistory, Fence, Explain, Owned, Followed, PaceBody, Latency and Report may be nil.
+type Options struct {
+	Node   string // own id
+	Router Router
+	// Answers is the budget of the answers to all clients, and to the requests that other nodes forward.
+	Answers *answer.Budget
+	// TableID resolves a table's name. Its errors are *api.Error.
+	TableID func(ctx context.Context, name string) (api.TableID, error)
+	// Level returns the cluster's feature level, or 0 while this node has no metadata.
+	Level func() uint64
+	NewID func() api.RequestID
+	// Access returns the grants of a client in this node's metadata, or nil if the client is not confined.
+	Access func(client string) *api.Access
+	// HasHistory reports whether this node knows a table as a history table.
+	HasHistory func(table string) bool
+	// Fence returns an error while this node must not serve.
+	Fence func() error
+	// Explain adds its cause to the error of a request that found no owner.
+	Explain func(table string, err error) error
+	// Owned reports whether this node knows an owner of the table.
+	Owned func(table string) bool
+	// Followed returns the revision of this node's replica of the table, or 0 unless that is a working follower.
+	Followed func(table string) int64
+	// PaceBody waits before a further part of a large request is read.
+	PaceBody func()
+	// Latency is told how long each routed request took.
+	Latency func(now time.Time, took time.Duration)
+	// Report counts an outcome for the report of a roll.
+	Report func(Outcome)
+}
+
+// Service serves the row requests of one node. It is safe for concurrent use.
+type Service struct {
+	o       Options
+	bodies  *Budget
+	watches *watch.Hub
+	guards  guards
+}
+
+// New returns a service.
+func New(o Options) *Service {
+	if o.Answers == nil {
+		o.Answers = answer.New(answer.Options{Node: o.Node})
+	}
+	if o.Access == nil {
+		o.Access = func(string) *api.Access { return nil }
+	}
+	if o.HasHistory == nil {
+		o.HasHistory = func(string) bool { return false }
+	}
+	if o.Fence == nil {
+		o.Fence = func() error { return nil }
+	}
+	if o.Explain == nil {
+		o.Explain = func(_ string, err error) error { return err }
+	}
+	if o.Owned == nil {
+		o.Owned = func(string) bool { return true }
+	}
+	if o.Followed == nil {
+		o.Followed = func(string) int64 { return 0 }
+	}
+	if o.PaceBody == nil {
+		o.PaceBody = func() {}
+	}
+	if o.Latency == nil {
+		o.Latency = func(time.Time, time.Duration) {}
+	}
+	if o.Report == nil {
+		o.Report = func(Outcome) {}
+	}
+	s := &Service{o: o, bodies: NewBudget(maxBodies)}
+	s.watches = watch.NewHub(s.poll)
+	return s
+}
+
+// Do serves a get, head, scan, put, delete or batch that a client sent to this node. A write with an idempotency key
+// is applied once, however often it is sent; req.Born then holds the client's position, if it sent one. Do takes
+// ownership of req. Its errors are *api.Error, unless ctx has ended.
+func (s *Service) Do(ctx context.Context, req *api.Request, idempotencyKey string) (*api.Response, error) {
+	op, err := s.check(req)
+	switch {
+	case err != nil:
+		return nil, err
+	case op.takes&arguments != 0: // the methods of history.go check and encode them
+		return nil, badRequest("the operation %s is not available over this protocol", req.Op)
+	}
+	return s.route(ctx, req, idempotencyKey)
+}
+
+// route sends a checked request to its table's owner.
+func (s *Service) route(ctx context.Context, req *api.Request, idempotencyKey string) (*api.Response, error) {
+	if err := s.assignID(ctx, req, idempotencyKey); err != nil {
+		return nil, err
+	}
+	if err := s.o.Fence(); err != nil {
+		return nil, err
+	}
+	defer s.observe(req.Op, time.Now())
+	resp, err := s.o.Router.Do(ctx, req)
+	if err != nil {
+		return nil, s.o.Explain(req.Table, err)
+	}
+	return resp, nil
+}
+
+// Serve executes a request that another node has forwarded. The owner does not rely on that node's checks.
+func (s *Service) Serve(ctx context.Context, req *api.Request) (*api.Response, error) {
+	if err := s.Check(req); err != nil {
+		return nil, err
+	}
+	defer s.observe(req.Op, time.Now())
+	return s.o.Router.Serve(ctx, req)
+}
+
+// Relay passes a request to the owner for a node that cannot reach the owner.
+func (s *Service) Relay(ctx context.Context, req *api.Request) (*api.Response, error) {
+	if err := s.Check(req); err != nil {
+		return nil, err
+	}
+	defer s.observe(req.Op, time.Now())
+	return s.o.Router.Relay(ctx, req)
+}
+
+// observe reports the latency of a request. That of a poll is a wait for changes, and says nothing about load.
+func (s *Service) observe(op api.Op, begun time.Time) {
+	if op != api.OpPoll {
+		now := time.Now()
+		s.o.Latency(now, now.Sub(begun))
+	}
+}
+
+// Check returns the error with which Do would refuse the request for its role or its fields so far, or nil.
+func (s *Service) Check(req *api.Request) error {
+	_, err := s.check(req)
+	return err
+}
+
+// Admit returns the error with which Do would refuse the request once it has a body of that size, or nil. It lets a
+// front end refuse a large write before it reads or parses the body.
+func (s *Service) Admit(req *api.Request, bytes int) error {
+	if err := s.Check(req); err != nil {
+		return err
+	}
+	return s.o.Router.Admit(req.Op, req.Table, bytes)
+}
+
+// Report counts a row request. A front end calls it once for each, after its reply, also for those that it refused
+// itself: a roll proves by these counts that no request failed.
+func (s *Service) Report(o Outcome) { s.o.Report(o) }
+
+// Bodies returns the budget of requests that all front ends share.
+func (s *Service) Bodies() *Budget { return s.bodies }
+
+// Answers returns the budget of answers. A front end puts a claim into the context of each request whose answer may be
+// large, and releases it when the bytes have left. A watch's claim is its watch.Room instead.
+func (s *Service) Answers() *answer.Budget { return s.o.Answers }

@@ -1,0 +1,147 @@
+package watch
+
+import (
+	"context"
+	"fmt"
+	"math/bits"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"tidal/node/api"
+	"tidal/node/internal/format/history"
+)
+
+// MaxWatches is the number of watches that one node serves.
+const MaxWatches = 200_000
+
+const (
+	feedBytes     = 8 << 20  // of one feed's ring and unfinished revisions
+	nodeFeedBytes = 64 << 20 // of all feeds; they get equal shares
+	cacheBytes    = 32 << 20
+	historyReads  = 4 // polls at a time, for the watches that no page serves
+	retryPause    = 100 * time.Millisecond
+)
+
+// Table names a table and pins it to its id, so that a watch never continues in a new table of the same name.
+type Table struct {
+	Name string
+	ID   api.TableID // 0: the table that has the name
+}
+
+// Source polls the owner of a table. Its errors are *api.Error, unless ctx has ended.
+type Source func(ctx context.Context, t Table, p history.Poll) (*history.Answer, error)
+
+// Hub holds a node's feeds. It is safe for concurrent use.
+type Hub struct {
+	source     Source
+	feedBytes  int
+	maxWatches int64
+	slots      chan struct{} // semaphore of historyReads
+	cache      cache
+	shares     atomic.Int64 // the number of feeds, rounded up to a power of two
+	watches    atomic.Int64
+
+	mu    sync.Mutex
+	feeds map[api.TableID]*feed
+}
+
+// NewHub returns a hub without feeds. A feed runs from a table's first watch until its last stream is closed.
+func NewHub(source Source) *Hub {
+	return &Hub{
+		source: source, feedBytes: feedBytes, maxWatches: MaxWatches, cache: cache{limit: cacheBytes},
+		slots: make(chan struct{}, historyReads), feeds: map[api.TableID]*feed{},
+	}
+}
+
+// Watches returns the number of open watches.
+func (h *Hub) Watches() int64 { return h.watches.Load() }
+
+// admit counts a new watch, or refuses it.
+func (h *Hub) admit() error {
+	if h.watches.Add(1) <= h.maxWatches {
+		return nil
+	}
+	h.watches.Add(-1)
+	return &api.Error{
+		Code: api.CodeTooMany, Message: fmt.Sprintf("this node has too many watches: the limit is %d", h.maxWatches),
+		Hint: "watch a prefix instead of many keys, or use another node",
+	}
+}
+
+// join adds a stream to the feed of a table. A new feed begins after the header's revision.
+func (h *Hub) join(ctx context.Context, s *Stream, at history.Header) *feed {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	f := h.feeds[at.Table]
+	if f == nil {
+		f = newFeed(h, Table{Name: s.o.Table, ID: at.Table}, at)
+		h.feeds[at.Table] = f
+		h.divideLocked()
+		f.start(context.WithoutCancel(ctx))
+	}
+	f.join(s)
+	return f
+}
+
+// leave removes a stream from its feed, and stops the feed after its last stream.
+func (h *Hub) leave(s *Stream, f *feed) {
+	h.mu.Lock()
+	last := f.leave(s)
+	if last && h.feeds[f.table.ID] == f {
+		delete(h.feeds, f.table.ID)
+		h.divideLocked()
+	}
+	h.mu.Unlock()
+	if last {
+		f.stop()
+	}
+}
+
+// retire keeps new streams from a feed that has failed.
+func (h *Hub) retire(f *feed) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.feeds[f.table.ID] == f {
+		delete(h.feeds, f.table.ID)
+	}
+}
+
+// divideLocked sets the shares after the number of feeds has changed. An idle feed would not notice that its share has
+// shrunk, so all are visited. Shares shrink by halves to make that rare.
+func (h *Hub) divideLocked() {
+	before := h.share()
+	h.shares.Store(1 << bits.Len(uint(max(len(h.feeds)-1, 0))))
+	if h.share() < before {
+		for _, f := range h.feeds {
+			f.fit()
+		}
+	}
+}
+
+// share returns the bytes that each feed may hold.
+func (h *Hub) share() int { return min(h.feedBytes, nodeFeedBytes/int(max(h.shares.Load(), 1))) }
+
+// permanent reports whether repeating a poll at this node would fail in the same way.
+func permanent(err error) bool {
+	e := api.AsError(err)
+	return e.Outcome() == api.OutcomeDone || e.Code == api.CodeWrongDisk
+}
+
+// signal wakes the receiver of a channel with capacity 1, now or at its next wait.
+func signal(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}
+
+// pause waits for d, or until ctx ends.
+func pause(ctx context.Context, d time.Duration) {
+	t := time.NewTimer(d)
+	defer t.Stop()
+	select {
+	case <-t.C:
+	case <-ctx.Done():
+	}
+}

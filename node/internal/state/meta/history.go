@@ -1,0 +1,35 @@
+package meta
+
+import (
+	"fmt"
+
+	"tidal/node/api"
+	"tidal/node/internal/format/wire"
+)
+
+// setHistory turns a table's history on, or changes its retention.
+func (d *draft) setHistory(c *wire.MetaCommand) wire.MetaAnswer {
+	t, exists := d.Table(c.Table)
+	if !exists {
+		return wire.MetaAnswer{Code: api.CodeTableNotFound, Message: "table " + c.Name + " has been dropped"}
+	}
+	if t.History == c.History {
+		return wire.MetaAnswer{Table: t.ID}
+	}
+	next := *t
+	next.History = c.History
+	d.record(d.putTable(&next))
+	return wire.MetaAnswer{Changed: true, Table: t.ID}
+}
+
+// otherHistory refuses to create a table that exists with another history setting.
+func otherHistory(t *wire.Table, want wire.History) wire.MetaAnswer {
+	have := "without history"
+	if t.History.On {
+		have = fmt.Sprintf("with history %s", t.History.Public())
+	}
+	return wire.MetaAnswer{
+		Code:    api.CodeTableExists,
+		Message: fmt.Sprintf("table %s exists %s: `tidal tables history %s %s` changes that", t.Name, have, t.Name, want.Public()),
+	}
+}

@@ -1,0 +1,207 @@
+package meta
+
+import (
+	"fmt"
+	"slices"
+
+	"tidal/node/api"
+	"tidal/node/internal/format/wire"
+)
+
+func conflict(format string, args ...any) wire.MetaAnswer {
+	return wire.MetaAnswer{Code: api.CodeConflict, Message: fmt.Sprintf(format, args...)}
+}
+
+func noNode(node string) wire.MetaAnswer {
+	e := api.NoNode(node)
+	return wire.MetaAnswer{Code: e.Code, Message: e.Message}
+}
+
+// newReplica allocates a raft id. Ids are never reused: a delayed response from the old replica would
+// credit the new one with entries that it lacks.
+func (d *draft) newReplica() uint64 {
+	id := d.NextReplica
+	d.NextReplica++
+	d.record(Change{Key: []byte(keyNextReplica), Value: appendCounter(d.NextReplica)})
+	return id
+}
+
+// admit adds a node with an empty disk as a member, or registers a member's replacement disk.
+func (d *draft) admit(c *wire.MetaCommand) wire.MetaAnswer {
+	j := c.Joiner
+	m, known := d.Member(j.Node)
+	switch {
+	case api.CheckNode(j.Node) != nil || j.Disk.IsZero() || j.Address == "":
+		return refuse("node %q cannot be admitted with disk %s and address %q", j.Node, j.Disk, j.Address)
+	case d.Dead(j.Disk):
+		return conflict("disk %s of node %s was replaced, and is dead for ever: wipe it", j.Disk, j.Node)
+	case m.Leaving:
+		return conflict("node %s is being removed: it can join again when that is done", j.Node)
+	case known && m.Disk == j.Disk && !m.Last.IsZero():
+		return conflict("disk %s ran as %s, and has lost the data of that run: it went back in time", j.Disk, m.Last)
+	case known && m.Disk == j.Disk:
+		return wire.MetaAnswer{Replica: m.Replica}
+	case known && !m.Disk.IsZero():
+		return conflict("node %s is known here with disk %s, and comes with the empty disk %s: "+
+			"if its data is gone for good, `tidal node replace %s` lets it back in", j.Node, m.Disk, j.Disk, j.Node)
+	case !known && c.Known:
+		return conflict("node %s is not a member of cluster %s: set cluster.join to have it admitted", j.Node, d.Formation.Cluster)
+	case !known && d.unenrolled(j.Node):
+		return conflict("node %s has no key in the registry of certificates: it needs `tidal certs token node %s=HOST` and `tidal join`", j.Node, j.Node)
+	case !known:
+		m = wire.Member{Node: j.Node, Replica: d.newReplica()}
+	}
+	m.Disk, m.Address, m.Zone = j.Disk, j.Address, j.Zone
+	d.record(d.putMember(m))
+	return wire.MetaAnswer{Changed: true, Replica: m.Replica}
+}
+
+// replaceDisk permanently retires a member's disk and its replicas. It adds replicas with new ids, which
+// are filled when the node returns with an empty disk.
+func (d *draft) replaceDisk(node string) wire.MetaAnswer {
+	m, known := d.Member(node)
+	switch {
+	case !known:
+		return noNode(node)
+	case m.Leaving:
+		return conflict("node %s is being removed: `tidal node remove %s --cancel` keeps it", node, node)
+	case m.Disk.IsZero():
+		return wire.MetaAnswer{Replica: m.Replica}
+	}
+	if l, held := d.Lease(node); held {
+		return conflict("node %s is alive as %s: only a lost disk can be replaced", node, l.Incarnation)
+	}
+	if why := d.quorumLoss(m); why != "" {
+		return conflict("the disk of node %s is not to be replaced: %s", node, why)
+	}
+	d.record(d.putDead(m.Disk, node))
+	if _, seen := d.Seen(node); seen {
+		d.record(d.dropSeen(node))
+	}
+	m.Disk, m.Last, m.Left, m.Replica = api.DiskID{}, api.Incarnation{}, false, d.newReplica()
+	m.Voter, m.Promoting = false, m.WillVote()
+	d.record(d.putMember(m))
+	for _, t := range d.Tables {
+		r, holds := t.Replica(node)
+		if !holds || r.Leaving {
+			continue // no replica to replace
+		}
+		next := *t
+		next.Replicas = slices.Clone(t.Replicas)
+		for i := range next.Replicas {
+			if next.Replicas[i].Node == node {
+				next.Replicas[i].Leaving = true
+			}
+		}
+		next.Replicas = append(next.Replicas, wire.Replica{Node: node, ID: d.newReplica()})
+		d.record(d.putTable(&next))
+	}
+	return wire.MetaAnswer{Changed: true, Replica: m.Replica}
+}
+
+// moveReplica starts moving a table's replica to another node, or reverses a move in progress.
+func (d *draft) moveReplica(c *wire.MetaCommand) wire.MetaAnswer {
+	t, exists := d.Table(c.Table)
+	if !exists {
+		return wire.MetaAnswer{Code: api.CodeTableNotFound, Message: "the table no longer exists"}
+	}
+	from, held := t.Replica(c.From)
+	to, there := t.Replica(c.To)
+	_, leaves := d.Member(c.From)
+	m, comes := d.Member(c.To)
+	switch {
+	case !leaves:
+		return noNode(c.From)
+	case !comes:
+		return noNode(c.To)
+	case there && !to.Leaving && (!held || from.Leaving):
+		return wire.MetaAnswer{Table: t.ID} // already done or in progress
+	case !held:
+		return conflict("node %s holds no replica of table %s", c.From, t.Name)
+	case m.Leaving:
+		return conflict("node %s is being removed: it cannot be given a replica", c.To)
+	case c.From == c.To:
+		return refuse("table %s: from and to are both node %s", t.Name, c.From)
+	}
+	next := *t
+	next.Replicas, next.Reason = slices.Clone(t.Replicas), wire.ReasonOperator
+	back := there && to.Leaving && !from.Voter && !from.Leaving
+	switch {
+	case back:
+		return d.moveBack(&next, from, to)
+	case there:
+		return conflict("node %s holds a replica of table %s already", c.To, t.Name)
+	case t.Moving():
+		return conflict("a replica of table %s is already moving: %s", t.Name, t.Moves())
+	default:
+		if m.Disk.IsZero() {
+			return conflict("node %s has no disk yet: it cannot be given a replica", c.To)
+		}
+		if l, live := d.Lease(c.To); !live || l.Draining {
+			return conflict("node %s has no live lease, or is draining: it cannot be given a replica", c.To)
+		}
+		next.Replicas = append(next.Replicas, wire.Replica{Node: c.To, ID: d.newReplica()})
+	}
+	next.Replicas[replicaIndex(&next, from.ID)].Leaving = true
+	d.record(d.putTable(&next))
+	return wire.MetaAnswer{Changed: true, Table: t.ID}
+}
+
+// moveBack reverses a move: the incoming replica leaves, and the outgoing one stays.
+func (d *draft) moveBack(t *wire.Table, incoming, outgoing wire.Replica) wire.MetaAnswer {
+	if d.Level >= wire.LevelScale {
+		if d.Lost(outgoing) {
+			return conflict("the replica of table %s on node %s was lost with its disk", t.Name, outgoing.Node)
+		}
+		d.newReplica() // raises the layout
+	}
+	t.Replicas[replicaIndex(t, incoming.ID)].Leaving, t.Replicas[replicaIndex(t, outgoing.ID)].Leaving = true, false
+	d.record(d.putTable(t))
+	return wire.MetaAnswer{Changed: true, Table: t.ID}
+}
+
+func replicaIndex(t *wire.Table, id uint64) int {
+	return slices.IndexFunc(t.Replicas, func(r wire.Replica) bool { return r.ID == id })
+}
+
+// settleMeta records the promotions and demotions that the meta group has settled on.
+func (d *draft) settleMeta(c *wire.MetaCommand) wire.MetaAnswer {
+	changed := false
+	for _, m := range d.Members {
+		if votes := slices.Contains(c.Voters, m.Replica); m.Promoting && votes || m.Demoting && !votes {
+			m.Voter, m.Promoting, m.Demoting, changed = votes, false, false, true
+			d.record(d.putMember(m))
+		}
+	}
+	return wire.MetaAnswer{Table: c.Table, Changed: changed}
+}
+
+// settle records the configuration that a table's group has applied: it updates the voters, and deletes
+// the leaving replicas that the group has removed.
+func (d *draft) settle(c *wire.MetaCommand) wire.MetaAnswer {
+	if c.Table == api.MetaGroup {
+		return d.settleMeta(c)
+	}
+	t, exists := d.Table(c.Table)
+	if !exists || c.Index <= t.Settled {
+		return wire.MetaAnswer{Table: c.Table} // a stale report
+	}
+	next := *t
+	next.Settled, next.Replicas = c.Index, nil
+	for _, r := range t.Replicas {
+		voter := slices.Contains(c.Voters, r.ID)
+		if r.Leaving && !voter && !slices.Contains(c.Learners, r.ID) {
+			continue
+		}
+		r.Voter = voter
+		next.Replicas = append(next.Replicas, r)
+	}
+	if slices.Equal(next.Replicas, t.Replicas) {
+		return wire.MetaAnswer{Table: t.ID}
+	}
+	if !next.Moving() {
+		next.Reason = wire.ReasonOperator
+	}
+	d.record(d.putTable(&next))
+	return wire.MetaAnswer{Changed: true, Table: t.ID}
+}

@@ -1,0 +1,143 @@
+package mvcc
+
+import (
+	"bytes"
+
+	"tidal/node/internal/disk/store"
+	"tidal/node/internal/format/history"
+)
+
+const (
+	stepsPerSeek = 6  // about how many steps of a view cost as much as one seek
+	firstEvents  = 16 // events that are read before any past head; few places have more after them
+)
+
+// eachPast is each for a place that later changes follow. It merges the current heads with the past ones: a row's
+// head at that place is the first one that was replaced there or later, or else the current one. If that head was put
+// later too, the row did not exist.
+func (d *data) eachPast(span history.Span, at history.Cursor, f func(key, stored []byte) error) error {
+	events, err := d.src.View(bytes.Clone(d.event(at)), d.end(SubEvent))
+	if err != nil {
+		return err
+	}
+	changed := &changedRows{keys: &d.keys, span: span, at: at, events: events, found: map[string]bool{}}
+	changed.more = events.Seek(nil)
+	err = d.mergePast(span, changed, f)
+	return closeAfter(events, err)
+}
+
+func (d *data) mergePast(span history.Span, changed *changedRows, f func(key, stored []byte) error) error {
+	heads, err := d.src.View(d.rowBounds(span))
+	if err != nil {
+		return err
+	}
+	lo, hi := bytes.Clone(d.pastBound(span.From)), d.end(SubPast)
+	if span.To != "" {
+		hi = d.pastBound(span.To)
+	}
+	past, err := d.src.View(lo, hi)
+	if err == nil {
+		err = closeAfter(past, merge(heads, &pastRows{view: past, at: changed.at, changed: changed}, f))
+	}
+	return closeAfter(heads, err)
+}
+
+func merge(heads *store.View, past *pastRows, f func(key, stored []byte) error) error {
+	emit := func(key, stored []byte) error {
+		if valid, err := writtenBefore(stored, past.at); !valid {
+			return err
+		}
+		return f(key, stored)
+	}
+	more, err := heads.Seek(nil), past.start()
+	for err == nil && (more || past.valid) {
+		order := 1
+		switch {
+		case !past.valid:
+			order = -1
+		case more:
+			order = bytes.Compare(heads.Key()[prefixBytes:], past.key)
+		}
+		if order < 0 {
+			err = emit(heads.Key()[prefixBytes:], heads.Value())
+		} else if err = emit(past.key, past.view.Value()); err == nil {
+			err = past.next()
+		}
+		if order <= 0 {
+			more = heads.Next()
+		}
+	}
+	return err
+}
+
+// pastRows walks the rows that were replaced or deleted at a place or later. For each, the view stands at the first
+// such head.
+//
+// The span may have millions of earlier heads, and the table millions of later events. So for each step that leads to an
+// earlier head it reads one event, and when the events end it visits only the rows that they name. That costs about
+// twice the cheaper of the two ways.
+type pastRows struct {
+	view    *store.View
+	at      history.Cursor
+	changed *changedRows
+	valid   bool   // the view stands at a head
+	key     []byte // of that row
+	target  []byte // database key to advance to
+	steps   int    // the cost of the last advance
+}
+
+// start moves to the first row.
+func (p *pastRows) start() error {
+	if err := p.changed.read(firstEvents); err != nil {
+		return err
+	}
+	if p.changed.complete {
+		return p.settle(p.advance())
+	}
+	return p.settle(p.view.Seek(nil))
+}
+
+// settle moves on from the view's position, if it has one, to the first head that was replaced at the place or later.
+func (p *pastRows) settle(valid bool) error {
+	for p.valid = valid; p.valid; p.valid = p.advance() {
+		shared, replaced, err := splitPast(p.view.Key())
+		if err != nil {
+			return err
+		}
+		p.target = append(p.target[:0], shared...)
+		if !replaced.Before(p.at) {
+			p.key = appendUnescaped(p.key[:0], shared)
+			return nil
+		}
+		p.target = appendPlace(p.target, p.at)
+		if err = p.changed.read(p.steps); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// next moves to the next row.
+func (p *pastRows) next() error {
+	p.target = append(p.target, 0xff)
+	return p.settle(p.advance())
+}
+
+// advance moves the view to the target, which is ahead of it, or on to the next changed row if those are known. Most
+// rows have few past heads, and some have millions.
+func (p *pastRows) advance() bool {
+	if p.changed.complete {
+		target, found := p.changed.first(p.target)
+		return found && p.view.Seek(target)
+	}
+	for p.steps = 1; p.steps <= stepsPerSeek; p.steps++ {
+		if !p.view.Next() {
+			return false
+		}
+		if bytes.Compare(p.view.Key(), p.target) >= 0 {
+			return true
+		}
+	}
+	p.steps = 2 * stepsPerSeek
+	return p.view.Seek(p.target)
+}

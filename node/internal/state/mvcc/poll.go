@@ -1,0 +1,77 @@
+package mvcc
+
+import (
+	"bytes"
+	"fmt"
+
+	"tidal/node/internal/disk/store"
+	"tidal/node/internal/format/history"
+)
+
+// pollEvents is the number of events that one poll looks at, whether they are in its span or not.
+const pollEvents = 16 << 10
+
+// Poll returns the events that p asks for, up to about maxBytes of them. The answer has no table and no term.
+func (r *Reader) Poll(p history.Poll, maxBytes int) (*history.Answer, error) {
+	a := &history.Answer{Header: history.Header{Revision: r.state.Revision}, Floor: r.state.Floor, Next: p.From}
+	switch {
+	case p.From.Revision <= 0 || p.From.Revision > r.state.Revision:
+		return a, nil
+	case p.From.Revision < r.state.kept:
+		a.Lost = true
+		return a, nil
+	}
+	a.Next = after(r.state.Revision)
+	seen, size := 0, 0
+	err := scan(r.src, bytes.Clone(r.event(p.From)), r.end(SubEvent), func(key, value []byte) error {
+		at, e, err := decodeEvent(key, value)
+		if err != nil {
+			return err
+		}
+		if seen++; seen > pollEvents || size >= maxBytes {
+			a.Next = r.resumeAt(at)
+			return store.ErrStop
+		}
+		if !p.Span.Contains(string(e.key)) {
+			return nil
+		}
+		change, err := r.expand(at, &e, p.Previous)
+		a.Events, size = append(a.Events, change), size+change.Size()
+		return err
+	})
+	return a, err
+}
+
+// resumeAt returns the cursor of a poll that ends before a place.
+func (r *Reader) resumeAt(at history.Cursor) history.Cursor {
+	switch {
+	case r.defect == PollSkipsEvent:
+		at.N++
+	case r.defect == PollOvertakes && at.N > 0:
+		return after(at.Revision)
+	}
+	return at
+}
+
+// expand reads the rows of a stored event. One of the floor may have lost its previous row.
+func (r *Reader) expand(at history.Cursor, e *event, withPrevious bool) (change history.Event, err error) {
+	key := string(e.key)
+	if change.Deleted = len(e.head) == 0; change.Deleted {
+		change.Row = history.Row{Key: key, Modified: at.Revision}
+	} else {
+		change.Row, err = r.wholeRow(key, e.head)
+	}
+	if err != nil || !withPrevious || !e.replaced || r.state.lacksPast(at) {
+		return change, err
+	}
+	stored, found, err := r.src.Get(r.past(key, at))
+	if err != nil {
+		return change, err
+	}
+	if !found {
+		return change, fmt.Errorf("the row that revision %d replaced is missing", at.Revision)
+	}
+	old, err := r.wholeRow(key, stored)
+	change.Previous = &old
+	return change, err
+}

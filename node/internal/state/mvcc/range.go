@@ -1,0 +1,165 @@
+package mvcc
+
+import (
+	"bytes"
+	"cmp"
+	"math"
+	"slices"
+	"strings"
+
+	"tidal/node/api"
+	"tidal/node/internal/disk/store"
+	"tidal/node/internal/format/history"
+)
+
+// sortSlack is the number of rows beyond twice its limit that a sorted range holds before it drops the worst.
+const sortSlack = 1024
+
+// candidate is a row of a range whose value, if it is stored apart, may not have been read yet.
+type candidate struct {
+	key  string
+	head Head
+}
+
+// selection collects the rows of a range.
+type selection struct {
+	r      *Reader
+	q      *history.Range
+	wanted int  // rows to hold: the limit, and one more to tell whether there are more
+	sorted bool // by anything but ascending keys
+	all    bool // any row of the span may be among the wanted ones, not only the first
+	rows   []candidate
+	pruned bool // the first wanted rows are sorted, so no row behind the last of them is among the best
+	bytes  int  // of the keys and values that were added
+}
+
+// readRange reads the rows that a range had before a place.
+func (r *Reader) readRange(q *history.Range, at history.Cursor, result *history.Result) error {
+	s := selection{r: r, q: q, wanted: math.MaxInt / 4, sorted: q.SortBy != history.FieldKey || q.Descending}
+	s.all = s.sorted && (!q.LimitFirst || q.Created != history.Bounds{} || q.Modified != history.Bounds{})
+	switch {
+	case q.CountOnly:
+		s.wanted, s.all = 0, false
+	case q.Limit > 0 && q.Limit < int64(s.wanted):
+		s.wanted = int(q.Limit) + 1
+	}
+	err := r.each(q.Span, at, func(key, stored []byte) error {
+		if q.Page && !s.sorted && !q.CountOnly && (len(s.rows) >= s.wanted-1 || s.bytes >= api.PageBytes) {
+			result.More = true
+			return store.ErrStop
+		}
+		if result.Count++; !s.all && len(s.rows) >= s.wanted {
+			return nil
+		}
+		return s.add(key, stored)
+	})
+	if err != nil {
+		return err
+	}
+	s.sort()
+	if len(s.rows) > 0 && len(s.rows) >= s.wanted {
+		result.More = true
+		if err = s.truncate(s.wanted - 1); err != nil {
+			return err
+		}
+	}
+	result.Rows, err = s.finish()
+	return err
+}
+
+func (c *candidate) size() int {
+	return (&history.Row{Key: c.key, Value: c.head.inline}).Size()
+}
+
+func (s *selection) add(key, stored []byte) error {
+	h, err := DecodeHead(stored)
+	if err != nil || !s.q.Created.Contains(h.created) || !s.q.Modified.Contains(h.Modified) {
+		return err
+	}
+	byValue := s.q.SortBy == history.FieldValue
+	switch {
+	case byValue && h.Apart():
+		if h.inline, err = s.r.valueOf(&h); err != nil {
+			return err
+		}
+		h.number = 0
+	case !byValue && (s.q.KeysOnly || h.Apart()):
+		h.inline = nil
+	}
+	if s.pruned && s.order(&candidate{string(key), h}, &s.rows[s.wanted-1]) > 0 {
+		return nil
+	}
+	h.inline = bytes.Clone(h.inline)
+	if s.bytes += len(key); !s.q.KeysOnly {
+		s.bytes += h.Size
+	}
+	s.rows = append(s.rows, candidate{string(key), h})
+	err = s.r.take(s.rows[len(s.rows)-1].size(), 1)
+	if len(s.rows) > s.wanted && (err != nil || len(s.rows) > 2*s.wanted+sortSlack) {
+		s.sort()
+		s.pruned = true
+		return s.truncate(s.wanted)
+	}
+	return err
+}
+
+func (s *selection) sort() {
+	if s.sorted {
+		slices.SortFunc(s.rows, func(a, b candidate) int { return s.order(&a, &b) })
+	}
+}
+
+// order compares two rows. Those that tie keep the order of their keys.
+func (s *selection) order(a, b *candidate) int {
+	var order int
+	switch s.q.SortBy {
+	case history.FieldKey:
+		order = strings.Compare(a.key, b.key)
+	case history.FieldValue:
+		order = bytes.Compare(a.head.inline, b.head.inline)
+	default:
+		order = cmp.Compare(a.head.field(s.q.SortBy), b.head.field(s.q.SortBy))
+	}
+	if s.q.Descending {
+		order = -order
+	}
+	return cmp.Or(order, strings.Compare(a.key, b.key))
+}
+
+// truncate keeps the first n rows. It fails if the answer is too large even so.
+func (s *selection) truncate(n int) error {
+	size, dropped := 0, s.rows[n:]
+	for i := range dropped {
+		size += dropped[i].size()
+	}
+	s.rows = slices.Delete(s.rows, n, len(s.rows))
+	return s.r.take(-size, -len(dropped))
+}
+
+// finish reads the values that are still missing. It first checks that they fit into the answer.
+func (s *selection) finish() (rows []history.Row, err error) {
+	if len(s.rows) == 0 {
+		return nil, nil
+	}
+	missing := 0
+	for i := 0; i < len(s.rows) && !s.q.KeysOnly; i++ {
+		if h := &s.rows[i].head; h.Apart() {
+			missing += h.Size
+		}
+	}
+	if err = s.r.take(missing, 0); err != nil {
+		return nil, err
+	}
+	rows = make([]history.Row, len(s.rows))
+	for i := 0; i < len(rows) && err == nil; i++ {
+		h := &s.rows[i].head
+		switch rows[i] = h.row(s.rows[i].key); {
+		case s.q.KeysOnly:
+		case h.Apart():
+			rows[i].Value, err = s.r.valueOf(h)
+		default:
+			rows[i].Value = h.inline
+		}
+	}
+	return rows, err
+}

@@ -1,0 +1,201 @@
+package mvcc
+
+import (
+	"bytes"
+	"fmt"
+	"time"
+
+	"tidal/node/internal/disk/store"
+	"tidal/node/internal/format/history"
+	"tidal/node/internal/format/wire"
+)
+
+const (
+	// TrimDelay is the least time from a compaction to the trimming of its history. Until then a repeated transaction
+	// gets the same response, and a node whose watches are a moment behind gets its events.
+	TrimDelay = time.Minute
+
+	trimEvents     = 2048 // events that one tick trims
+	retentionSteps = 60   // compactions in one period of the retention, at most
+)
+
+func (w *Writer) configure(request []byte) error {
+	r := wire.NewReader(request)
+	retention := time.Duration(min(r.Uvarint("retention"), uint64(never/2)))
+	if err := r.Done(); err != nil {
+		return err
+	}
+	if s := &w.state; retention != s.Retention {
+		s.Retention, s.retainAt = retention, min(s.retainAt, s.Clock)
+		if s.Revision <= max(s.Floor, 1) {
+			s.retainAt = s.Clock + retention
+		}
+	}
+	return nil
+}
+
+func (w *Writer) compact(request []byte) error {
+	revision, err := history.DecodeCompact(request)
+	switch {
+	case err != nil:
+		return err
+	case revision <= w.state.Floor:
+		return refusalError(Compacted)
+	case revision > w.state.Revision:
+		return refusalError(FutureRevision)
+	}
+	w.state.Floor = revision
+	w.scheduleTrim()
+	return nil
+}
+
+// scheduleTrim schedules the trimming of the history below the floor. While an earlier floor waits, a later one does
+// not replace it: frequent compactions would put the trimming off for ever.
+func (w *Writer) scheduleTrim() {
+	s := &w.state
+	if s.nextKept == 0 && s.Floor > s.kept {
+		s.nextKept, s.keptAt = s.Floor, s.Clock+TrimDelay
+		if w.defect == TrimAtOnce {
+			s.keptAt = s.Clock
+		}
+	}
+}
+
+// tick does a bounded part of the work that is due.
+func (w *Writer) tick(request []byte) error {
+	freesFloor := string(request) == tickFreesFloor
+	if len(request) > 0 && !freesFloor {
+		return fmt.Errorf("tick of kind %d: %w", request[0], wire.ErrNewer)
+	}
+	s := &w.state
+	if s.retains() && s.Clock >= s.retainAt {
+		if err := w.applyRetention(); err != nil {
+			return err
+		}
+	}
+	if s.nextKept != 0 && s.Clock >= s.keptAt {
+		s.kept, s.nextKept, s.trimming = s.nextKept, 0, true
+		w.scheduleTrim()
+	}
+	switch {
+	case s.trimming:
+		return w.trim()
+	case freesFloor && s.holdsReplaced():
+		return w.freeReplaced()
+	}
+	return nil
+}
+
+// applyRetention raises the floor to the newest revision that is as old as the retention. Revisions are dense and
+// their times ascend, so it bisects.
+func (w *Writer) applyRetention() error {
+	s := &w.state
+	old, young := max(s.Floor, 1), s.Revision+1 // neither has an event to look at
+	youngAt := s.Clock
+	for young-old > 1 {
+		middle := old + (young-old)/2
+		at, err := w.timeOf(middle)
+		if err != nil {
+			return err
+		}
+		if s.Clock-at >= s.Retention {
+			old, s.Floor = middle, middle
+		} else {
+			young, youngAt = middle, at
+		}
+	}
+	s.retainAt = max(youngAt+s.Retention, s.Clock+max(s.Retention/retentionSteps, time.Second))
+	w.scheduleTrim()
+	return nil
+}
+
+func (w *Writer) timeOf(revision int64) (time.Duration, error) {
+	key := w.event(history.Cursor{Revision: revision})
+	value, found, err := w.src.Get(key)
+	if err != nil {
+		return 0, err
+	}
+	if !found {
+		return 0, fmt.Errorf("the event of revision %d is missing", revision)
+	}
+	_, e, err := decodeEvent(key, value)
+	return e.clock, err
+}
+
+// trim deletes the oldest events before State.kept, with the heads that they replaced and those heads' values.
+func (w *Writer) trim() error {
+	end := history.Cursor{Revision: w.state.kept}
+	if w.defect == TrimTakesFloor {
+		end.Revision++
+	}
+	var first []byte
+	n := 0
+	w.state.trimming = false
+	err := scan(w.src, bytes.Clone(w.start(SubEvent)), w.event(end), func(key, value []byte) error {
+		at, e, err := decodeEvent(key, value)
+		switch n++; {
+		case err != nil:
+			return err
+		case n > trimEvents:
+			end, w.state.trimming = at, true
+			return store.ErrStop
+		case n == 1:
+			first = bytes.Clone(key)
+		}
+		if e.replaced && !at.Before(w.state.freed) {
+			w.b.Delete(w.past(string(e.key), at))
+		}
+		if e.frees != 0 {
+			w.b.Delete(w.value(e.frees))
+		}
+		return nil
+	})
+	if err == nil && first != nil {
+		w.b.DeleteRange(first, w.event(end))
+	}
+	return err
+}
+
+// freeReplaced deletes the next heads that the revision State.kept replaced, with their values. No read reaches them.
+// The events stay, because a watch may start there.
+func (w *Writer) freeReplaced() error {
+	s := &w.state
+	from, end := history.Cursor{Revision: s.kept}, after(s.kept)
+	if from.Before(s.freed) {
+		from = s.freed
+	}
+	s.freed = end
+	return scan(w.src, bytes.Clone(w.event(from)), w.event(end), func(key, value []byte) error {
+		at, e, err := decodeEvent(key, value)
+		switch {
+		case err != nil:
+			return err
+		case at.N-from.N == trimEvents:
+			s.freed = at
+			return store.ErrStop
+		case !e.replaced:
+			return nil
+		}
+		return w.freePast(at, &e)
+	})
+}
+
+// freePast deletes the head that an event replaced. A value that the event's own revision put is left to trim, because
+// the event of that put still needs it.
+func (w *Writer) freePast(at history.Cursor, e *event) error {
+	if e.frees != 0 {
+		stored, _, err := w.src.Get(w.past(string(e.key), at))
+		if err != nil {
+			return err
+		}
+		older, err := writtenBefore(stored, history.Cursor{Revision: at.Revision})
+		if err != nil {
+			return err
+		}
+		if older {
+			w.b.Delete(w.value(e.frees))
+		}
+	}
+	w.b.Delete(w.past(string(e.key), at))
+	return nil
+}
