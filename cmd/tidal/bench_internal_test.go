@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"tidal/cmd/tidal/internal/commands/data"
+	"tidal/cmd/tidal/internal/commands/bench"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
 )
@@ -75,7 +75,7 @@ func (n *benchNode) serve(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-func (n *benchNode) bench(ctx context.Context, t *testing.T, line string) (code shell.ExitCode, out data.BenchResult, stdout, stderr string) { //nolint:revive // all belong together
+func (n *benchNode) bench(ctx context.Context, t *testing.T, line string) (code shell.ExitCode, out bench.Result, stdout, stderr string) { //nolint:revive // all belong together
 	t.Helper()
 	var printed, talk bytes.Buffer
 	args := append([]string{"tidal", "bench", "--endpoint", n.URL}, strings.Fields(line)...)

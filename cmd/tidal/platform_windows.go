@@ -3,7 +3,6 @@ package main
 import (
 	"os"
 
-	"tidal/cmd/tidal/internal/commands/admin"
 	"tidal/node/api"
 )
 
@@ -11,10 +10,10 @@ import (
 
 func (a *app) serverCommands() serverCommands {
 	return serverCommands{
-		serve:  admin.Unavailable("serve"),
-		dev:    admin.Unavailable("dev"),
-		config: admin.Unavailable("config"),
-		debug:  admin.Unavailable("debug"),
+		serve:  shell.Unavailable("serve"),
+		dev:    shell.Unavailable("dev"),
+		config: shell.Unavailable("config"),
+		debug:  shell.Unavailable("debug"),
 	}
 }
 

@@ -10,12 +10,22 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/commands/admin"
+	"tidal/cmd/tidal/internal/commands/access"
+	"tidal/cmd/tidal/internal/commands/backup"
+	"tidal/cmd/tidal/internal/commands/bench"
 	"tidal/cmd/tidal/internal/commands/certs"
+	"tidal/cmd/tidal/internal/commands/check"
+	"tidal/cmd/tidal/internal/commands/cluster"
 	"tidal/cmd/tidal/internal/commands/contexts"
-	"tidal/cmd/tidal/internal/commands/data"
+	"tidal/cmd/tidal/internal/commands/leases"
 	"tidal/cmd/tidal/internal/commands/lock"
+	"tidal/cmd/tidal/internal/commands/nodes"
 	"tidal/cmd/tidal/internal/commands/roll"
+	"tidal/cmd/tidal/internal/commands/rows"
+	"tidal/cmd/tidal/internal/commands/status"
+	"tidal/cmd/tidal/internal/commands/tables"
+	"tidal/cmd/tidal/internal/commands/top"
+	"tidal/cmd/tidal/internal/commands/wait"
 	"tidal/cmd/tidal/internal/etcdmove"
 	"tidal/cmd/tidal/internal/shell"
 )
@@ -29,7 +39,7 @@ func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.
 	a := &app{shell.App{Stdin: stdin, Stdout: stdout, Stderr: stderr, Env: env, Version: version(), Levels: levels}}
 	defer func() {
 		if p := recover(); p != nil {
-			if admin.IsScreen(a.Env) {
+			if top.IsScreen(a.Env) {
 				panic(p) //nolint:forbidigo // the parent prints it after restoring the terminal
 			}
 			_, _ = fmt.Fprintf(stderr, "tidal: internal error: %v\n%s", p, debug.Stack())
@@ -50,7 +60,7 @@ func (a *app) runLine(ctx context.Context, args []string) error {
 		return err
 	}
 	// A node logs these warnings, and the screen of top is a second process.
-	if len(l.path) > 0 && !l.path[0].Hidden && l.path[0].Name != "serve" && !admin.IsScreen(a.Env) {
+	if len(l.path) > 0 && !l.path[0].Hidden && l.path[0].Name != "serve" && !top.IsScreen(a.Env) {
 		for _, text := range a.MisspeltVariables() {
 			a.Notef("warning: %s", text)
 		}
@@ -96,21 +106,21 @@ func (a *app) commands() []*cli.Command {
 		server.serve,
 		server.dev,
 		certs.JoinCommand(a.App),
-		admin.TablesCommand(a.App),
-		data.RowsCommand(a.App),
-		data.LeasesCommand(a.App),
+		tables.Command(a.App),
+		rows.Command(a.App),
+		leases.Command(a.App),
 		lock.Command(a.App),
-		admin.AccessCommand(a.App),
-		admin.StatusCommand(a.App),
-		admin.NodeCommand(a.App),
-		admin.ClusterCommand(a.App),
-		data.BackupCommand(a.App),
+		access.Command(a.App),
+		status.Command(a.App),
+		nodes.Command(a.App),
+		cluster.Command(a.App),
+		backup.Command(a.App),
 		etcdmove.Command(a.App),
 		roll.Command(a.App),
-		admin.TopCommand(a.App, a.topFault),
-		admin.CheckCommand(a.App),
-		data.BenchCommand(a.App),
-		admin.WaitCommand(a.App),
+		top.Command(a.App, a.topFault),
+		check.Command(a.App),
+		bench.Command(a.App),
+		wait.Command(a.App),
 		certs.Command(a.App),
 		contexts.Command(a.App),
 		server.config,

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
+	"unicode/utf8"
 )
 
 // OrDash returns s, or "-" for an empty table cell.
@@ -50,3 +51,20 @@ func FirstFew(list []string) string {
 
 // maxListed is the number of entries that FirstFew lists.
 const maxListed = 10
+
+// Clipped shortens a value for the table format.
+func Clipped(text string) string {
+	const most = 100
+	if utf8.RuneCountInString(text) <= most {
+		return text
+	}
+	return string([]rune(text)[:most]) + "…"
+}
+
+// Printable quotes text that is empty or has unprintable characters.
+func Printable(text string) string {
+	if text == "" || strings.ContainsFunc(text, func(r rune) bool { return !strconv.IsPrint(r) || r == utf8.RuneError }) {
+		return strconv.Quote(text)
+	}
+	return text
+}

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"os/exec"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -156,4 +158,26 @@ func execSelf(program string, args, environ []string, files *node.RestartError) 
 		return fmt.Errorf("run %s: %w", program, err)
 	}
 	return nil
+}
+
+// ownProgram returns the path that started this process, so that a restart follows a changed
+// symbolic link. It falls back to the executable's own path.
+func ownProgram(argv0 string) (string, error) {
+	file, err := os.Executable()
+	if err != nil {
+		return "", err
+	}
+	called, err := exec.LookPath(argv0)
+	if err != nil {
+		return file, nil //nolint:nilerr // called by another name than its own
+	}
+	if called, err = filepath.Abs(called); err != nil {
+		return "", err
+	}
+	a, err1 := os.Stat(called) //nolint:gosec // this program, as it was called
+	b, err2 := os.Stat(file)
+	if err1 != nil || err2 != nil || !os.SameFile(a, b) {
+		return file, nil //nolint:nilerr // likewise
+	}
+	return called, nil
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/KimMachineGun/automemlimit/memlimit"
 	"github.com/urfave/cli/v2"
 
+	"tidal/cmd/tidal/internal/binaries"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node"
 	"tidal/node/api"
@@ -91,7 +92,7 @@ func (a *app) serve(c *cli.Context, faults func(*node.Options) error) error {
 		Listen:  given.listen,
 		Dial:    (&net.Dialer{Timeout: dialTimeout}).DialContext,
 		Lock:    given.lock,
-		Program: &binaries{path: program, args: os.Args, environ: os.Environ(), version: a.Version, levels: levels},
+		Program: binaries.New(program, os.Args, cleanEnviron(os.Environ()), a.Version, levels),
 		Notice:  a.notifier(c.Context),
 		Status:  a.statusNotifier(c.Context),
 		Alive:   a.watchdogNotifier(c.Context),

@@ -1,0 +1,2 @@
+// Package binaries keeps a node's binary and its replacements on disk: it receives, checks, installs and rolls them back.
+package binaries

@@ -1,0 +1,491 @@
+package binaries
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"runtime"
+	"strings"
+	"sync"
+	"time"
+
+	"tidal/node/api"
+)
+
+// staleUploadAge is the idle time after which a partial upload counts as abandoned. A younger
+// file may belong to another node that shares the path.
+const staleUploadAge = time.Hour
+
+// Uploads are written in chunks with pauses, at 32 MiB/s at most, to leave the disk to the database.
+const (
+	uploadChunk = 1 << 20
+	uploadPause = time.Second / 32
+)
+
+// Store manages the node's binary and its replacements. All are in one directory, and are
+// named after the path that started the process:
+//
+//	tidal                    installed: run by a restart and by the supervisor
+//	tidal.previous           the binary that was installed before
+//	.tidal.staged-SHA256     uploaded, not installed
+//	.tidal.sending-RANDOM    an upload in progress
+//	.tidal.next              prepared for the next restart
+//	.tidal.kept              a link to the installed binary; becomes tidal.previous
+//
+// A binary is replaced by a rename, so the path always holds a complete file. A symbolic link
+// is replaced, not its target. Nodes that were started by the same path share these files.
+type Store struct {
+	path    string // absolute
+	args    []string
+	environ []string
+	version string
+	levels  api.Levels
+	link    func(from, to string) error // nil: os.Link
+
+	uploading sync.Mutex // held by Stage
+	preparing sync.Mutex // held by Prepare
+	mu        struct {
+		sync.Mutex
+		running  string                 // hash of this process's binary
+		hashes   map[string]cachedHash  // by path
+		releases map[string]api.Release // cached output of `version`, by hash
+	}
+}
+
+// New returns the store of the binary at an absolute path. Other binaries are checked with the arguments and the
+// environment of this process.
+func New(path string, args, environ []string, version string, levels api.Levels) *Store {
+	return &Store{path: path, args: args, environ: environ, version: version, levels: levels}
+}
+
+// cachedHash is a cached hash with the identity of its file.
+type cachedHash struct {
+	info fs.FileInfo
+	sum  string
+}
+
+func (b *Store) previous() string { return b.path + ".previous" }
+
+// hidden returns the path of a hidden file beside the binary.
+func (b *Store) hidden(what string) string {
+	dir, name := filepath.Split(b.path)
+	return dir + "." + name + "." + what
+}
+
+func (b *Store) staged(sum string) string { return b.hidden("staged-" + sum) }
+
+// hiddenFiles returns the hidden files with the given prefix.
+func (b *Store) hiddenFiles(what string) ([]string, error) {
+	return filepath.Glob(escapeGlob(b.hidden(what)) + "*")
+}
+
+// hash returns the SHA-256 of a file, "" if there is none.
+func (b *Store) hash(path string) (string, error) {
+	f, err := os.Open(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return "", nil
+	}
+	if err != nil {
+		return "", err
+	}
+	sum, err := b.hashOf(path, f)
+	return sum, errors.Join(err, f.Close())
+}
+
+func (b *Store) hashOf(path string, f *os.File) (string, error) {
+	info, err := f.Stat()
+	if err != nil {
+		return "", err
+	}
+	sum, known := b.lookupHash(info)
+	if !known {
+		h := sha256.New()
+		if _, err = io.Copy(h, f); err != nil {
+			return "", err
+		}
+		sum = hex.EncodeToString(h.Sum(nil))
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.mu.hashes == nil {
+		b.mu.hashes = map[string]cachedHash{}
+	}
+	b.mu.hashes[path] = cachedHash{info, sum}
+	return sum, nil
+}
+
+// lookupHash returns the cached hash of an unchanged file, even after a rename.
+func (b *Store) lookupHash(info fs.FileInfo) (sum string, known bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for _, h := range b.mu.hashes {
+		if os.SameFile(h.info, info) && h.info.Size() == info.Size() && h.info.ModTime().Equal(info.ModTime()) {
+			return h.sum, true
+		}
+	}
+	return "", false
+}
+
+// running returns the hash of the running binary, even if its path holds another file by now.
+func (b *Store) running() (string, error) {
+	b.mu.Lock()
+	sum := b.mu.running
+	b.mu.Unlock()
+	if sum != "" {
+		return sum, nil
+	}
+	own := "/proc/self/exe" // works for a deleted file too
+	if _, err := os.Stat(own); err != nil {
+		own = b.path
+	}
+	sum, err := b.hash(own)
+	if err != nil {
+		return "", fmt.Errorf("hash the running binary: %w", err)
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.mu.running = sum
+	return sum, nil
+}
+
+// find returns the path of the binary with that hash.
+func (b *Store) find(sum string) (string, error) {
+	for _, path := range []string{b.path, b.previous(), b.staged(sum)} {
+		got, err := b.hash(path)
+		if err != nil {
+			return "", err
+		}
+		if got == sum {
+			return path, nil
+		}
+	}
+	return "", &api.Error{
+		Code: api.CodeNotFound, Message: fmt.Sprintf("there is no binary %.12s beside %s", sum, b.path),
+		Hint: "send it: tidal roll stage --binary FILE",
+	}
+}
+
+// Check implements node.Program.
+func (b *Store) Check(ctx context.Context, sum string) (api.Program, error) {
+	path := b.path
+	if sum != "" {
+		var err error
+		if path, err = b.find(sum); err != nil {
+			return api.Program{}, err
+		}
+	}
+	return b.verify(ctx, path)
+}
+
+// verify describes a binary and checks that it could start as this node.
+func (b *Store) verify(ctx context.Context, path string) (api.Program, error) {
+	p, err := b.describe(ctx, path)
+	if err != nil {
+		return p, err
+	}
+	return p, checkProgram(ctx, path, b.args, b.environ)
+}
+
+// describe returns the hash and the release of a binary.
+func (b *Store) describe(ctx context.Context, path string) (api.Program, error) {
+	p := api.Program{Path: path}
+	var err error
+	if p.SHA256, err = b.hash(path); err != nil {
+		return p, err
+	}
+	if p.SHA256 == "" {
+		return p, fmt.Errorf("there is no file %s", path)
+	}
+	if known, is := b.cachedRelease(p.SHA256); is {
+		p.Release = known
+		return p, nil
+	}
+	answer, err := runProgram(ctx, path, b.environ, "version", "-o", "json")
+	if errors.Is(err, errCheckTimeout) || errors.Is(err, context.Canceled) {
+		return p, err
+	}
+	if err != nil {
+		if at, ok := errors.AsType[*fs.PathError](err); ok {
+			err = at.Err // the temporary path means nothing to the sender
+		}
+		return p, fmt.Errorf("the binary does not run on this machine (%s/%s): %w", runtime.GOOS, runtime.GOARCH, err)
+	}
+	if err = json.Unmarshal(answer, &p.Release); err != nil || p.Version == "" {
+		return p, fmt.Errorf("the binary is not tidal: `version -o json` prints %.100q", answer)
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.mu.releases == nil {
+		b.mu.releases = map[string]api.Release{}
+	}
+	b.mu.releases[p.SHA256] = p.Release
+	return p, nil
+}
+
+// cachedRelease returns the release of the running binary or of one described earlier, which
+// saves starting a process.
+func (b *Store) cachedRelease(sum string) (r api.Release, is bool) {
+	if own, err := b.running(); err == nil && own == sum {
+		return b.release(), true
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	r, is = b.mu.releases[sum]
+	return r, is
+}
+
+// release describes the running binary.
+func (b *Store) release() api.Release {
+	return api.Release{Version: b.version, Go: runtime.Version(), OS: runtime.GOOS, Arch: runtime.GOARCH, Levels: b.levels}
+}
+
+// List implements node.Program.
+func (b *Store) List(ctx context.Context) (api.Programs, error) {
+	sum, err := b.running()
+	if err != nil {
+		return api.Programs{}, err
+	}
+	list := api.Programs{Staged: []api.Program{}}
+	list.Running = api.Program{SHA256: sum, Path: b.path, Release: b.release()}
+	list.Installed = b.describeIfPresent(ctx, b.path)
+	list.Previous = b.describeIfPresent(ctx, b.previous())
+	files, err := b.hiddenFiles("staged-")
+	if err != nil {
+		return list, err
+	}
+	for _, path := range files {
+		if p := b.describeIfPresent(ctx, path); p != nil {
+			list.Staged = append(list.Staged, *p)
+		}
+	}
+	return list, nil
+}
+
+// escapeGlob escapes a path for filepath.Glob.
+func escapeGlob(path string) string {
+	return strings.NewReplacer(`\`, `\\`, "*", `\*`, "?", `\?`, "[", `\[`).Replace(path)
+}
+
+// describeIfPresent describes a binary, or returns nil if the file is missing.
+func (b *Store) describeIfPresent(ctx context.Context, path string) *api.Program {
+	p, err := b.describe(ctx, path)
+	if err != nil && p.SHA256 == "" {
+		if _, gone := os.Stat(path); errors.Is(gone, fs.ErrNotExist) {
+			return nil
+		}
+	}
+	if err != nil {
+		p.Problem = err.Error()
+	}
+	return &p
+}
+
+// Stage implements node.Program.
+func (b *Store) Stage(ctx context.Context, sum string, content io.Reader) (api.Program, error) {
+	if !b.uploading.TryLock() {
+		return api.Program{}, &api.Error{Code: api.CodeConflict, Message: "another binary is being sent to this node", Hint: "try again after that upload"}
+	}
+	defer b.uploading.Unlock()
+	if err := b.dropStaleUploads(); err != nil {
+		return api.Program{}, err
+	}
+	p, err := b.receive(ctx, sum, content)
+	if err != nil {
+		return p, err
+	}
+	return p, b.dropStaged(sum)
+}
+
+// receive stages an upload that has the announced hash and can run this node. The checks
+// precede the rename, which shows the file to other nodes that share the path.
+func (b *Store) receive(ctx context.Context, sum string, content io.Reader) (p api.Program, err error) {
+	h := sha256.New()
+	err = b.write(io.TeeReader(content, h), b.staged(sum), func(path string) (err error) {
+		if got := hex.EncodeToString(h.Sum(nil)); got != sum {
+			return &api.Error{Code: api.CodeBadRequest, Message: fmt.Sprintf("the uploaded binary is %.12s, but %.12s was announced", got, sum)}
+		}
+		p, err = b.verify(ctx, path)
+		p.Path = b.staged(sum)
+		return err
+	})
+	return p, err
+}
+
+// write writes a binary to a temporary file, and renames it once it is complete and approved.
+func (b *Store) write(content io.Reader, to string, approve func(path string) error) error {
+	f, err := os.CreateTemp(filepath.Dir(b.path), filepath.Base(b.hidden("sending-*")))
+	if err != nil {
+		return notWritable(b.path, err)
+	}
+	if err = copyThrottled(f, content); err == nil {
+		err = f.Chmod(0o755)
+	}
+	if err = errors.Join(err, f.Sync(), f.Close()); err == nil {
+		err = approve(f.Name())
+	}
+	if err == nil {
+		err = os.Rename(f.Name(), to)
+	}
+	if err != nil {
+		return errors.Join(err, os.Remove(f.Name()))
+	}
+	return nil
+}
+
+// copyThrottled copies and syncs chunk by chunk. One large write and sync would delay client
+// requests and the database on the same disk.
+func copyThrottled(to *os.File, from io.Reader) error {
+	for {
+		switch _, err := io.CopyN(to, from, uploadChunk); {
+		case errors.Is(err, io.EOF):
+			return nil
+		case err != nil:
+			return err
+		}
+		if err := to.Sync(); err != nil {
+			return err
+		}
+		time.Sleep(uploadPause)
+	}
+}
+
+// notWritable returns the error for a directory that takes no new binary.
+func notWritable(path string, err error) error {
+	return &api.Error{
+		Code: api.CodeConflict, Message: fmt.Sprintf("no binary can be put beside %s: %v", path, err),
+		Hint: "keep the binary in a directory that the node's user can write to; or install the new binary yourself, and roll with --upgrade-to",
+	}
+}
+
+// dropStaleUploads removes abandoned partial uploads.
+func (b *Store) dropStaleUploads() error {
+	files, err := b.hiddenFiles("sending-")
+	for _, path := range files {
+		if info, statErr := os.Stat(path); statErr == nil && time.Since(info.ModTime()) > staleUploadAge {
+			err = errors.Join(err, remove(path))
+		}
+	}
+	if err != nil {
+		return notWritable(b.path, err)
+	}
+	return nil
+}
+
+// dropStaged removes all staged binaries except the one with the given hash.
+func (b *Store) dropStaged(but string) error {
+	files, err := b.hiddenFiles("staged-")
+	for _, path := range files {
+		if path != b.staged(but) {
+			err = errors.Join(err, remove(path))
+		}
+	}
+	return err
+}
+
+// Prepare implements node.Program.
+func (b *Store) Prepare(sum, checked string) error {
+	if sum == "" {
+		return b.checkUnchanged(checked)
+	}
+	b.preparing.Lock()
+	defer b.preparing.Unlock()
+	from, err := b.find(sum)
+	if err != nil || from == b.path {
+		return err
+	}
+	if err = errors.Join(b.linkOrCopy(from, b.hidden("next")), b.linkOrCopy(b.path, b.hidden("kept"))); err != nil {
+		return notWritable(b.path, err)
+	}
+	return nil
+}
+
+// checkUnchanged returns an error if the installed binary has changed since its check.
+func (b *Store) checkUnchanged(checked string) error {
+	now, err := b.hash(b.path)
+	if err == nil && now != checked {
+		err = fmt.Errorf("%s has changed since it was checked: it was %.12s, and is %.12s", b.path, checked, now)
+	}
+	return err
+}
+
+// linkOrCopy makes a hard link to a binary, unless the target has the same content. It falls
+// back to a copy: most systems forbid links to another user's file.
+func (b *Store) linkOrCopy(from, to string) error {
+	want, err := b.hash(from)
+	if err == nil && want == "" {
+		err = fmt.Errorf("there is no file %s", from)
+	}
+	if err != nil {
+		return err
+	}
+	if got, err := b.hash(to); err != nil || got == want {
+		return err
+	}
+	if err := remove(to); err != nil {
+		return err
+	}
+	link := os.Link
+	if b.link != nil {
+		link = b.link
+	}
+	if link(from, to) == nil {
+		return nil
+	}
+	return b.duplicate(from, to)
+}
+
+// duplicate copies a file, or recreates a symbolic link.
+func (b *Store) duplicate(from, to string) error {
+	if leads, err := os.Readlink(from); err == nil {
+		return os.Symlink(leads, to)
+	}
+	f, err := os.Open(from)
+	if err != nil {
+		return err
+	}
+	return errors.Join(b.write(f, to, func(string) error { return nil }), f.Close())
+}
+
+// Install implements node.Program.
+func (b *Store) Install(sum string) error {
+	if sum == "" {
+		return nil
+	}
+	if at, err := b.hash(b.path); err != nil || at == sum {
+		return err
+	}
+	next, kept := b.hidden("next"), b.hidden("kept")
+	switch got, err := b.hash(next); {
+	case err != nil:
+		return err
+	case got != sum:
+		return fmt.Errorf("%s is not %.12s: it has changed since it was prepared", next, sum)
+	}
+	err := os.Rename(kept, b.previous())
+	if err == nil {
+		err = os.Rename(next, b.path)
+	}
+	if err != nil {
+		return notWritable(b.path, err)
+	}
+	dir, err := os.Open(filepath.Dir(b.path))
+	if err != nil {
+		return fmt.Errorf("sync the folder of %s: %w", b.path, err)
+	}
+	return errors.Join(dir.Sync(), dir.Close(), remove(kept), remove(b.staged(sum)))
+}
+
+// remove removes a file if it exists.
+func remove(path string) error {
+	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return nil
+}

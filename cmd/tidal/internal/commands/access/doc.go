@@ -1,0 +1,2 @@
+// Package access implements `tidal access`, which gives clients roles on tables.
+package access

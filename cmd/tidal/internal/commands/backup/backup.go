@@ -1,0 +1,158 @@
+package backup
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/api"
+	"tidal/node/backup"
+)
+
+// app is the receiver of the commands in this package.
+type app struct{ shell.App }
+
+// Command returns `tidal backup`.
+func Command(sh shell.App) *cli.Command {
+	a := &app{sh}
+	return &cli.Command{
+		Name:  "backup",
+		Usage: "create, check and restore backups",
+		Subcommands: []*cli.Command{
+			a.backupCreateCommand(),
+			{
+				Name: "list", Usage: "list the tables in a backup", UsageText: "tidal backup list FILE|-",
+				Description: "Shows the rows, position and time of each table, and names the tables that are missing. No cluster is needed.",
+				Flags:       []cli.Flag{shell.OutputFlag()}, Action: a.backupList,
+			},
+			{
+				Name: "verify", Usage: "check that a backup is complete and undamaged", UsageText: "tidal backup verify FILE|- [INCREMENTAL…]",
+				Description: "Reads every row and compares the checksum. Several files must form a chain: a full backup, then its\n" +
+					"incremental backups, oldest first. No cluster is needed. A bad file ends with exit code 3, and a backup that\n" +
+					"lacks a table with 10.",
+				Flags: []cli.Flag{shell.OutputFlag()}, Action: a.backupVerify,
+			},
+			a.backupRestoreCommand(),
+		},
+	}
+}
+
+func (a *app) backupList(c *cli.Context) error {
+	paths, err := shell.Args(c, "FILE|-")
+	if err != nil {
+		return err
+	}
+	files, err := a.openBackups(c.Context, paths, verifyBackup)
+	if err != nil {
+		return err
+	}
+	defer files.Close()
+	f := files[0]
+	if shell.Format(c) == shell.FormatJSON {
+		return a.WriteJSON(f)
+	}
+	a.Notef("%s", describeBackup(&f.Contents))
+	a.noteGaps("missing", f.Missing)
+	a.noteLimits(files, selection{})
+	headings := []string{"TABLE", "ROWS", "DELETED", "DATA", "REPLICAS", "POSITION", "NODE", "TIME"}
+	if slices.ContainsFunc(f.Tables, func(t backup.Table) bool { return t.History != "" }) {
+		headings = append(headings, "HISTORY", "REVISION", "LEASES")
+	}
+	var rows [][]string
+	for _, t := range f.Tables {
+		replicas := "default"
+		if t.Replicas != 0 {
+			replicas = strconv.Itoa(t.Replicas)
+		}
+		rows = append(rows, []string{
+			t.Name, shell.Number(uint64(t.Rows)), shell.Number(uint64(t.Deleted)), shell.ByteSize(t.Bytes), replicas, t.Position.String(), t.Node, t.Time.Format(time.RFC3339),
+			shell.OrDash(string(t.History)), revisionText(t.Revision), strconv.Itoa(t.Leases),
+		}[:len(headings)])
+	}
+	return a.WriteTable(headings, rows)
+}
+
+// revisionText returns a revision, or a dash for a table without one.
+func revisionText(revision int64) string {
+	if revision == 0 {
+		return "-"
+	}
+	return strconv.FormatInt(revision, 10)
+}
+
+func (a *app) backupVerify(c *cli.Context) error {
+	paths, err := backupPaths(c)
+	if err != nil {
+		return err
+	}
+	files, err := a.openBackups(c.Context, paths, verifyBackup)
+	if err != nil {
+		return err
+	}
+	defer files.Close()
+	if err = files.Check(); err != nil && len(files) > 1 {
+		return backupError(err)
+	}
+	if err = a.writeVerified(files, shell.Format(c)); err != nil {
+		return err
+	}
+	a.noteLimits(files, selection{})
+	if last := files[len(files)-1]; len(last.Missing) > 0 {
+		return partialError(last.Name, last.Missing)
+	}
+	return nil
+}
+
+func (a *app) writeVerified(files backup.Chain, format string) error {
+	if format == shell.FormatJSON {
+		return a.WriteJSON(map[string]backup.Chain{"backups": files})
+	}
+	for _, f := range files {
+		verdict := ": ok: "
+		if len(f.Missing) > 0 {
+			verdict = ": undamaged: "
+		}
+		if _, err := fmt.Fprintln(a.Stdout, shell.CleanLines(f.Name+verdict+describeBackup(&f.Contents))); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// backupPaths returns the arguments of a command that takes a chain of backups.
+func backupPaths(c *cli.Context) ([]string, error) {
+	return shell.Args(c, slices.Repeat([]string{"FILE|-"}, max(1, c.NArg()))...)
+}
+
+// selection is the tables that --table and --exclude select. The zero value selects all.
+type selection struct{ only, except []string }
+
+func readSelection(c *cli.Context) (selection, error) {
+	for _, flag := range []string{"table", "exclude"} {
+		for _, name := range c.StringSlice(flag) {
+			if err := api.CheckTable(name); err != nil {
+				return selection{}, shell.Usagef("--%s: %w", flag, err)
+			}
+		}
+	}
+	s := selection{c.StringSlice("table"), c.StringSlice("exclude")}
+	for _, name := range s.only {
+		if !s.has(name) {
+			return selection{}, shell.Usagef("--table and --exclude both name table %s", name)
+		}
+	}
+	return s, nil
+}
+
+func (s selection) has(table string) bool {
+	return (len(s.only) == 0 || slices.Contains(s.only, table)) && !slices.Contains(s.except, table)
+}
+
+// gaps returns the gaps of the selected tables.
+func (s selection) gaps(all []backup.Gap) []backup.Gap {
+	return slices.DeleteFunc(slices.Clone(all), func(g backup.Gap) bool { return !s.has(g.Table) })
+}

@@ -1,0 +1,145 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/backup"
+)
+
+// interruptGrace is the time in which work that does not wait for a pipe notices an interrupt.
+const interruptGrace = 200 * time.Millisecond
+
+// backupReader reads the backup in stdin if that is not nil, and otherwise the one at path.
+type backupReader func(ctx context.Context, path string, stdin io.Reader) (*backup.File, error)
+
+// openBackup is the backupReader for a command that needs the rows.
+func openBackup(ctx context.Context, path string, stdin io.Reader) (*backup.File, error) {
+	if stdin != nil {
+		return backup.OpenStream(ctx, "stdin", stdin)
+	}
+	return backup.Open(ctx, path)
+}
+
+// verifyBackup is the backupReader that keeps no copy of a pipe.
+func verifyBackup(ctx context.Context, path string, stdin io.Reader) (*backup.File, error) {
+	if stdin != nil {
+		return backup.Verify(ctx, "stdin", stdin)
+	}
+	f, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = f.Close() }() // it was only read
+	return backup.Verify(ctx, path, f)
+}
+
+// openBackups reads and verifies backups.
+func (a *app) openBackups(ctx context.Context, paths []string, read backupReader) (backup.Chain, error) {
+	isStdin := func(path string) bool { return namesStream(path, 0) }
+	switch i := slices.IndexFunc(paths, isStdin); {
+	case i < 0:
+	case slices.ContainsFunc(paths[i+1:], isStdin):
+		return nil, shell.WithHint(shell.Usagef("stdin is named twice, and holds one backup"), "give the others as files, or as <(COMMAND)")
+	case shell.IsTerminal(a.Stdin):
+		return nil, shell.WithCode(shell.ExitConfig, errors.New("stdin is a terminal: pipe a backup into it, or name a file"))
+	}
+	var files backup.Chain
+	for _, path := range paths {
+		var stdin io.Reader
+		if isStdin(path) {
+			stdin = a.Stdin
+		}
+		f, err := untilInterrupted(ctx, func() (*backup.File, error) { return read(ctx, path, stdin) })
+		if err != nil {
+			files.Close()
+			if ctx.Err() != nil || errors.Is(err, backup.ErrNoRoom) {
+				return nil, backupError(err)
+			}
+			return nil, shell.WithCode(shell.ExitConfig, backupError(err))
+		}
+		if f.Trailing > 0 {
+			a.Notef("%s: the backup is whole; the %s after its end are ignored", f.Name, shell.ByteSize(f.Trailing))
+		}
+		files = append(files, f)
+	}
+	return files, nil
+}
+
+// backupError adds the hint to an error about backup files.
+func backupError(err error) error {
+	switch {
+	case errors.Is(err, backup.ErrChain):
+		return shell.WithHint(shell.WithCode(shell.ExitConfig, err), "name the full backup first, then its incremental backups, oldest first; `tidal backup list` shows checksums")
+	case errors.Is(err, backup.ErrNotBackup):
+		return shell.WithHint(err, "`tidal backup create` writes backups; decrypt or unpack the file first if it was stored that way")
+	case errors.Is(err, backup.ErrTruncated), errors.Is(err, backup.ErrDamaged):
+		return shell.WithHint(err, "fetch the file again, or use another backup")
+	case errors.Is(err, backup.ErrSeveral):
+		return shell.WithHint(err, "give each backup as an argument of its own; `gzip -dc FILE | csplit -z - '/^{\"tidal_backup\"/' '{*}'` splits a file")
+	case errors.Is(err, backup.ErrNoRoom):
+		return shell.WithHint(err, "set TMPDIR to a directory with room for it, or give the backup as a file")
+	}
+	return err
+}
+
+// namesStream reports whether a path stands for the standard stream with a descriptor, 0 or 1. Its device cannot be
+// opened if the stream is a socket, and a container may lack it.
+func namesStream(path string, descriptor int) bool {
+	return slices.Contains([]string{
+		"-", []string{"/dev/stdin", "/dev/stdout"}[descriptor], fmt.Sprint("/dev/fd/", descriptor), fmt.Sprint("/proc/self/fd/", descriptor),
+	}, path)
+}
+
+// isStream reports whether a path is a pipe, a character device or an inherited descriptor.
+func isStream(path string) bool {
+	if dir := filepath.Dir(path); dir == "/dev/fd" || dir == "/proc/self/fd" {
+		return true
+	}
+	info, err := os.Stat(path)
+	return err == nil && info.Mode()&(fs.ModeNamedPipe|fs.ModeCharDevice) != 0
+}
+
+// sameFile reports whether two streams lead to the same file or pipe.
+func sameFile(a, b io.Writer) bool {
+	var infos []fs.FileInfo
+	for _, stream := range []io.Writer{a, b} {
+		if f, ok := stream.(*os.File); ok {
+			if info, err := f.Stat(); err == nil {
+				infos = append(infos, info)
+			}
+		}
+	}
+	return len(infos) == 2 && os.SameFile(infos[0], infos[1])
+}
+
+// untilInterrupted returns the result of work, or the error of ctx. A call that waits for the other end of a pipe cannot
+// be cancelled, so work runs in a goroutine, which may last until the process exits.
+func untilInterrupted[T backup.Contents | *backup.File](ctx context.Context, work func() (T, error)) (none T, _ error) {
+	var result T
+	done := make(chan error, 1)
+	go func() {
+		var err error
+		result, err = work()
+		done <- err
+	}()
+	select {
+	case err := <-done:
+		return result, err
+	case <-ctx.Done():
+	}
+	select {
+	case err := <-done:
+		return result, err
+	case <-time.After(interruptGrace):
+		return none, ctx.Err()
+	}
+}

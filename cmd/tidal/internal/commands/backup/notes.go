@@ -1,0 +1,63 @@
+package backup
+
+import (
+	"fmt"
+	"time"
+
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/backup"
+)
+
+func describeBackup(c *backup.Contents) string {
+	var rows int64
+	for _, t := range c.Tables {
+		rows += t.Rows + t.Deleted
+	}
+	kind, unit, base := "full", "row", ""
+	if c.Base != "" {
+		kind, unit, base = "incremental", "change", fmt.Sprintf(", needs base %.12s", c.Base)
+	}
+	switch {
+	case len(c.Missing) > 0 && c.Base == "":
+		kind = "partial"
+	case len(c.Missing) > 0:
+		kind = "partial " + kind
+	}
+	grants := ""
+	if len(c.Access) > 0 {
+		grants = ", grants of " + shell.Quantity(len(c.Access), "client")
+	}
+	return fmt.Sprintf("%s backup of cluster %s from %s: %s, %s%s, %s, checksum %.12s%s",
+		kind, c.Cluster, c.Created.Format(time.RFC3339), shell.Quantity(len(c.Tables), "table"), shell.Quantity(rows, unit), grants, shell.ByteSize(c.Size), c.SHA256, base)
+}
+
+// noteLimits names the selected tables that a chain does not have at one moment of its last backup, except for the
+// missing ones.
+func (a *app) noteLimits(files backup.Chain, selected selection) {
+	last := files[len(files)-1]
+	var carried, scanned []backup.Gap
+	for _, t := range last.Tables {
+		if t.Carried {
+			carried = append(carried, backup.Gap{Table: t.Name, Reason: "not read for " + last.Name + "; the rows are those of " + t.Time.Format("2006-01-02T15:04Z07:00")})
+		}
+		if t.Scanned {
+			scanned = append(scanned, backup.Gap{Table: t.Name, Reason: "read page by page, because a node ran an older release"})
+		}
+	}
+	a.noteGaps("possibly stale", selected.gaps(last.Stale))
+	a.noteGaps("from an earlier backup", selected.gaps(carried))
+	a.noteGaps("not at one moment", selected.gaps(scanned))
+	a.noteGaps("left out", selected.gaps(files.LeftOut()))
+}
+
+func (a *app) noteGaps(label string, gaps []backup.Gap) {
+	for _, line := range backup.DescribeGaps(gaps) {
+		a.Notef("%s: %s", label, line)
+	}
+}
+
+// partialError is the result of a command that has done its work with a partial backup.
+func partialError(file string, missing []backup.Gap) error {
+	err := fmt.Errorf("%s: %w", file, &backup.GapError{Err: backup.ErrPartial, Missing: missing})
+	return shell.WithHint(shell.WithCode(shell.ExitDegraded, err), "another backup may have these tables: `tidal backup restore FILE --table NAME` restores one")
+}

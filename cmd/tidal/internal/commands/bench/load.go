@@ -1,0 +1,183 @@
+package bench
+
+import (
+	"context"
+	crand "crypto/rand"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"tidal/node/api"
+	"tidal/node/client"
+)
+
+// benchBackoff is a client's pause after a request that reached no node. Such requests fail at
+// once, and would inflate the count of failures.
+const benchBackoff = 50 * time.Millisecond
+
+// bench is one run of `tidal bench`.
+type bench struct {
+	plan        benchPlan
+	cl          *client.Client
+	tables      []string
+	value       []byte
+	write, read *series
+	out         Result
+}
+
+func newBench(plan benchPlan, cl *client.Client) *bench {
+	b := &bench{plan: plan, cl: cl, value: make([]byte, plan.Size)}
+	_, _ = crand.Read(b.value) // never fails; random bytes do not compress
+	b.reset()
+	return b
+}
+
+// reset clears the results.
+func (b *bench) reset() {
+	b.write, b.read = newSeries(), newSeries()
+	b.out = Result{Cluster: b.out.Cluster, Endpoints: b.out.Endpoints, Plan: b.plan}
+}
+
+// row returns the table and key of row n.
+func (b *bench) row(n int) (table, key string) {
+	return b.tables[n%len(b.tables)], fmt.Sprintf("k%08d", n)
+}
+
+// fill writes every row once.
+func (b *bench) fill(ctx context.Context) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	var next atomic.Int64
+	var wg sync.WaitGroup
+	for range b.plan.workers() {
+		wg.Go(func() {
+			for ctx.Err() == nil {
+				n := int(next.Add(1)) - 1
+				if n >= b.plan.Keys {
+					return
+				}
+				if err := b.fillRow(ctx, n); err != nil {
+					cancel(fmt.Errorf("write the rows to read: %w", err))
+				}
+			}
+		})
+	}
+	wg.Wait()
+	return context.Cause(ctx)
+}
+
+// fillRow writes a row, and retries temporary failures.
+func (b *bench) fillRow(ctx context.Context, n int) error {
+	table, key := b.row(n)
+	for try := 0; ; try++ {
+		_, err := b.cl.Put(ctx, table, key, b.value, client.WriteOptions{})
+		var e *api.Error
+		if err == nil || try == 20 || errors.As(err, &e) && e.Outcome() == api.OutcomeDone {
+			return err
+		}
+		if !sleep(ctx, 2*benchBackoff) {
+			return ctx.Err()
+		}
+	}
+}
+
+// load runs the clients for length, or until ctx ends, and records the results. It returns ctx.Err().
+func (b *bench) load(ctx context.Context, length time.Duration, say func(since time.Duration)) error {
+	began := time.Now()
+	d := &schedule{rate: b.plan.Rate, began: began, end: began.Add(length)}
+	var wg sync.WaitGroup
+	for i := range b.plan.workers() {
+		reads := b.plan.Reads / 100
+		switch {
+		case i < b.plan.Writers:
+			reads = 0
+		case i < b.plan.Writers+b.plan.Readers:
+			reads = 1
+		}
+		wg.Go(func() { b.work(ctx, d, reads) })
+	}
+	done := make(chan struct{})
+	go func() {
+		wg.Wait()
+		close(done)
+	}()
+	tick := time.NewTicker(benchProgressInterval)
+	defer tick.Stop()
+	for {
+		select {
+		case <-tick.C:
+			say(time.Since(began))
+			continue
+		case <-done:
+		}
+		b.out.finish(b, time.Since(began))
+		return ctx.Err()
+	}
+}
+
+// work is the loop of one client.
+func (b *bench) work(ctx context.Context, d *schedule, reads float64) {
+	for {
+		from, more := d.next(ctx)
+		if !more {
+			return
+		}
+		table, key := b.row(rand.IntN(b.plan.Keys)) //nolint:gosec // any row will do
+		var err error
+		s := b.write
+		if reads > 0 && rand.Float64() < reads { //nolint:gosec // the mix is no secret
+			s = b.read
+			_, err = b.cl.Get(ctx, table, key, client.ReadOptions{Local: b.plan.Local})
+		} else {
+			_, err = b.cl.Put(ctx, table, key, b.value, client.WriteOptions{})
+		}
+		if ctx.Err() != nil {
+			return // a cancelled request is not counted
+		}
+		s.record(time.Since(from), err)
+		if errors.Is(err, client.ErrUnreachable) {
+			sleep(ctx, benchBackoff)
+		}
+	}
+}
+
+// schedule assigns start times to requests.
+type schedule struct {
+	rate       float64 // 0: as soon as a client is free
+	began, end time.Time
+	taken      atomic.Int64
+}
+
+// next waits until the next request is due and returns that time, from which its latency
+// counts. It returns false at the end of the run.
+func (d *schedule) next(ctx context.Context) (time.Time, bool) {
+	now := time.Now()
+	if d.rate == 0 {
+		return now, now.Before(d.end) && ctx.Err() == nil
+	}
+	seconds := float64(d.taken.Add(1)-1) / d.rate // may overflow a Duration
+	if seconds >= d.end.Sub(d.began).Seconds() || now.After(d.end) {
+		sleep(ctx, d.end.Sub(now)) // an early end would inflate the measured rate
+		return d.end, false
+	}
+	at := d.began.Add(time.Duration(seconds * float64(time.Second)))
+	return at, sleep(ctx, at.Sub(now))
+}
+
+// sleep waits for d. It returns false if ctx ended.
+func sleep(ctx context.Context, d time.Duration) bool {
+	if d <= 0 {
+		return ctx.Err() == nil
+	}
+	t := time.NewTimer(d)
+	defer t.Stop()
+	select {
+	case <-t.C:
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}

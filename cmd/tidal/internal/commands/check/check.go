@@ -1,0 +1,174 @@
+package check
+
+import (
+	"errors"
+	"fmt"
+	"math"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/api"
+	"tidal/tui"
+)
+
+// app is the receiver of the commands in this package.
+type app struct{ shell.App }
+
+// Command returns `tidal check`.
+func Command(sh shell.App) *cli.Command {
+	a := &app{sh}
+	return &cli.Command{
+		Name:  "check",
+		Usage: "check a cluster against conditions, for scripts and monitoring",
+		Description: "Prints the result of each condition. The exit code is 10 if a condition fails or cannot be evaluated.\n" +
+			"Without flags, the condition is that nothing is degraded.",
+		UsageText: "tidal check [--max-lag N] [--min-ready N] [--cert-days N]",
+		Flags: append(shell.ConnectFlags(), shell.OutputFlag(),
+			&cli.Int64Flag{Name: "max-lag", Usage: "maximum lag of any replica, in `ENTRIES`", Value: -1, DefaultText: "not checked"},
+			&cli.IntFlag{Name: "min-ready", Usage: "minimum number of ready `NODES`", Value: -1, DefaultText: "not checked"},
+			&cli.IntFlag{Name: "cert-days", Usage: "minimum validity left on every node's certificate, in `DAYS`", Value: -1, DefaultText: "not checked"},
+		),
+		Action: a.check,
+	}
+}
+
+// condition is one result of `tidal check`.
+type condition struct {
+	Name  string `json:"name"`
+	Holds bool   `json:"holds"`
+	Found string `json:"found"`
+}
+
+func (a *app) check(c *cli.Context) error {
+	if _, err := shell.Args(c); err != nil {
+		return err
+	}
+	for name, n := range map[string]int64{"max-lag": c.Int64("max-lag"), "min-ready": int64(c.Int("min-ready")), "cert-days": int64(c.Int("cert-days"))} {
+		if c.IsSet(name) && n < 0 { // a negative value would switch the check off
+			return shell.Usagef("check: --%s is %d: want 0 or more", name, n)
+		}
+	}
+	t, err := a.Target(c)
+	if err != nil {
+		return err
+	}
+	cl, err := t.Connect()
+	if err != nil {
+		return err
+	}
+	defer cl.Close()
+	r, err := tui.Once(c.Context, cl, tui.Options{Cluster: t.ShortName()})
+	if err != nil {
+		return fmt.Errorf("ask for the status: %w", err)
+	}
+	list := conditions(c, r)
+	if shell.Format(c) == shell.FormatJSON {
+		err = a.WriteJSON(map[string][]condition{"conditions": list})
+	} else {
+		rows := make([][]string, 0, len(list))
+		for _, x := range list {
+			rows = append(rows, []string{x.Name, map[bool]string{true: "ok", false: "FAILED"}[x.Holds], x.Found})
+		}
+		err = a.WriteTable([]string{"CONDITION", "RESULT", "FOUND"}, rows)
+	}
+	if err != nil {
+		return err
+	}
+	var failed []string
+	for _, x := range list {
+		if !x.Holds {
+			failed = append(failed, x.Name+": "+x.Found)
+		}
+	}
+	if len(failed) > 0 {
+		return shell.WithCode(shell.ExitDegraded, errors.New("check failed: "+strings.Join(failed, "; ")))
+	}
+	return nil
+}
+
+// conditions evaluates the conditions of the flags. The default condition is that nothing is degraded.
+func conditions(c *cli.Context, r *tui.Report) []condition {
+	var out []condition
+	if n := c.Int64("max-lag"); n >= 0 {
+		out = append(out, maxLag(r, n))
+	}
+	if n := c.Int("min-ready"); n >= 0 {
+		out = append(out, minReady(r, n))
+	}
+	if n := c.Int("cert-days"); n >= 0 {
+		out = append(out, certDays(r, n))
+	}
+	if len(out) > 0 {
+		return out
+	}
+	found := "nothing"
+	if r.Degraded {
+		found = strings.Join(r.Problems, "; ")
+	}
+	return []condition{{"degraded", !r.Degraded, found}}
+}
+
+func maxLag(r *tui.Report, most int64) condition {
+	x := condition{Name: fmt.Sprintf("max-lag %d", most)}
+	w := r.Status.Window
+	switch {
+	case w == nil || w.MaxLag == nil && w.Total > 0:
+		x.Found = "no replica reports its lag"
+	case w.Unknown > 0:
+		x.Found = "the lag of " + shell.Quantity(w.Unknown, "replica") + " is unknown"
+	case w.Total == 0:
+		x.Holds, x.Found = true, "there is no table"
+	default:
+		x.Holds, x.Found = *w.MaxLag <= most, "the replica furthest behind lacks "+shell.Quantity(*w.MaxLag, "entry")
+	}
+	return x
+}
+
+func minReady(r *tui.Report, least int) condition {
+	ready := 0
+	var others []string
+	for _, n := range r.Nodes {
+		if n.Local != nil && n.State == string(api.MemberServing) {
+			ready++
+		} else {
+			others = append(others, n.Node)
+		}
+	}
+	x := condition{
+		Name: fmt.Sprintf("min-ready %d", least), Holds: ready >= least,
+		Found: fmt.Sprintf("%d of %d nodes are ready", ready, len(r.Nodes)),
+	}
+	if len(others) > 0 {
+		x.Found += ", and not " + strings.Join(others, ", ")
+	}
+	return x
+}
+
+func certDays(r *tui.Report, days int) condition {
+	x := condition{Name: fmt.Sprintf("cert-days %d", days), Holds: true}
+	left, who := math.Inf(1), ""
+	var silent []string
+	for _, n := range r.Nodes {
+		switch {
+		case n.Local == nil:
+			silent = append(silent, n.Node)
+		case n.Local.Certificate != nil:
+			if d := time.Until(*n.Local.Certificate).Hours() / 24; d < left {
+				left, who = d, n.Node
+			}
+		}
+	}
+	x.Found = "no node has a certificate"
+	if who != "" {
+		x.Found = fmt.Sprintf("the first to expire is node %s's, in %.1f days", who, left)
+		x.Holds = left > float64(days)
+	}
+	if len(silent) > 0 {
+		x.Holds = false
+		x.Found += "; no answer from " + strings.Join(silent, ", ")
+	}
+	return x
+}

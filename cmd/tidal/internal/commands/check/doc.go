@@ -1,0 +1,2 @@
+// Package check implements `tidal check`.
+package check

@@ -1,0 +1,160 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"tidal/cmd/tidal/internal/await"
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/view"
+	"tidal/node/api"
+	"tidal/node/client"
+)
+
+func (a *app) clusterBalanceCommand() *cli.Command {
+	return &cli.Command{
+		Name:      "balance",
+		Usage:     "show how replicas are spread and which ones move; switch the balancer on or off",
+		UsageText: "tidal cluster balance [on|off|plan] [--repair-after 10m] [--wait] [--timeout 1h]",
+		Description: "The balancer fills new nodes, spreads replicas over nodes and zones, and rebuilds those of dead nodes. `plan` also\n" +
+			"lists the moves that it would make, with their reasons, and changes nothing. `off` stops new moves, repairs included;\n" +
+			"removals of nodes and exchanges of metadata voters continue.",
+		Flags: append(shell.ConnectFlags(), shell.OutputFlag(), await.CopyTimeoutFlag(),
+			&cli.StringFlag{Name: "repair-after", Usage: "set the `DURATION` for which a node may be down before its replicas are rebuilt"},
+			&cli.BoolFlag{Name: "wait", Usage: "return when the balancer is not paused and has nothing left to move"}),
+		Action: a.clusterBalance,
+	}
+}
+
+// balanceSettings returns the settings that the command line changes.
+func balanceSettings(c *cli.Context) (api.BalanceSettings, error) {
+	s := api.BalanceSettings{RepairAfter: c.String("repair-after")}
+	args, err := shell.Args(c, "[on|off|plan]")
+	if err != nil {
+		return s, err
+	}
+	if c.IsSet("repair-after") && s.RepairAfter == "" {
+		return s, shell.Usagef("cluster balance: --repair-after is empty: want a duration, as 10m")
+	}
+	if _, err = s.Duration(); err != nil {
+		return s, shell.Usagef("cluster balance: --repair-after: %s", api.AsError(err).Message)
+	}
+	switch {
+	case len(args) == 0:
+	case args[0] == "on" || args[0] == "off":
+		s.Enabled = new(args[0] == "on")
+	case args[0] != "plan":
+		return s, shell.Usagef("cluster balance: unexpected argument %q: want on, off or plan", args[0])
+	case s.RepairAfter != "":
+		return s, shell.Usagef("cluster balance: plan changes nothing, and takes no --repair-after")
+	}
+	return s, nil
+}
+
+func (a *app) clusterBalance(c *cli.Context) error {
+	settings, err := balanceSettings(c)
+	if err != nil {
+		return err
+	}
+	connect, changes := a.Connect, settings != api.BalanceSettings{}
+	if changes {
+		connect = a.ConnectToChange
+	}
+	cl, err := connect(c)
+	if err != nil {
+		return err
+	}
+	defer cl.Close()
+	if changes {
+		if err = cl.SetBalance(c.Context, settings); err != nil {
+			return fmt.Errorf("change the balancer: %w", err)
+		}
+	}
+	b, err := cl.Balance(c.Context)
+	if err != nil {
+		return fmt.Errorf("ask for the balance: %w", err)
+	}
+	if c.Bool("wait") {
+		err = await.Moves(c.Context, a.App, shell.Timeout(c), func(ctx context.Context) (string, error) { return balanceLeft(ctx, cl, &b) })
+	}
+	switch {
+	case err != nil:
+		return err
+	case shell.Format(c) == shell.FormatJSON:
+		return a.WriteJSON(b)
+	case c.Args().First() != "plan":
+		b.Plan = nil
+	}
+	return a.printBalance(&b)
+}
+
+// balanceLeft updates b, and returns the work that the balancer has left, or "".
+func balanceLeft(ctx context.Context, cl *client.Client, b *api.Balance) (left string, err error) {
+	if *b, err = cl.Balance(ctx); err != nil {
+		return "", err
+	}
+	var parts []string
+	if b.Moving > 0 || b.Enabled && b.Planned > 0 {
+		parts = append(parts, fmt.Sprintf("tables moving: %d, planned: %d", b.Moving, b.Planned))
+	}
+	for _, n := range b.Nodes {
+		if n.Leaving {
+			parts = append(parts, view.Leaver(&n))
+		} else if n.Voter != n.PlannedVoter {
+			parts = append(parts, "node "+n.Node+" becomes a metadata "+view.MetaRole(n.PlannedVoter))
+		}
+	}
+	// The plan leaves out nodes that are down or draining, so it proves nothing during a pause.
+	if (b.Enabled || len(parts) > 0) && b.Moving == 0 && b.Paused != "" {
+		parts = []string{"paused: " + b.Paused}
+	}
+	return strings.Join(append(parts, view.MoveDetails(b)...), "; "), nil
+}
+
+func (a *app) printBalance(b *api.Balance) error {
+	state := "on"
+	switch {
+	case !b.Enabled:
+		state = "off"
+	case b.Paused != "":
+		state = "paused: " + b.Paused
+	}
+	head := fmt.Sprintf("balancer: %s\nrepair after: %s\ntables moving: %d, planned: %d\n", state, b.RepairAfter, b.Moving, b.Planned)
+	if len(b.Blocked) > 0 {
+		head += "blocked: " + strings.Join(b.Blocked, "\nblocked: ") + "\n"
+	}
+	if _, err := fmt.Fprintln(a.Stdout, shell.CleanLines(head)); err != nil {
+		return err
+	}
+	rows := make([][]string, 0, len(b.Nodes))
+	for _, n := range b.Nodes {
+		state = "down"
+		if n.Live {
+			state = "live"
+		}
+		if n.Leaving {
+			state += ", leaving"
+		}
+		rows = append(rows, []string{
+			n.Node, state, shell.OrDash(n.Zone), towards(view.MetaRole(n.Voter), view.MetaRole(n.PlannedVoter)),
+			towards(strconv.Itoa(n.Replicas), strconv.Itoa(n.PlannedReplicas)), towards(shell.ByteSize(n.Bytes), shell.ByteSize(n.PlannedBytes)),
+		})
+	}
+	return errors.Join(
+		a.WriteTable([]string{"NODE", "STATE", "ZONE", "META", "REPLICAS", "SIZE"}, rows),
+		view.WriteTransfers(a.App, "MOVING", b.Moves, b.Moving),
+		view.WriteTransfers(a.App, "PLANNED", b.Plan, b.Planned),
+	)
+}
+
+func towards(now, planned string) string {
+	if now == planned {
+		return now
+	}
+	return now + " -> " + planned
+}

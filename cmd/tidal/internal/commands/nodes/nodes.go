@@ -1,0 +1,330 @@
+package nodes
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"tidal/cmd/tidal/internal/await"
+	"tidal/cmd/tidal/internal/provision"
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/view"
+	"tidal/node/api"
+	"tidal/node/client"
+)
+
+// app is the receiver of the commands in this package.
+type app struct{ shell.App }
+
+// Command returns `tidal node`.
+func Command(sh shell.App) *cli.Command {
+	a := &app{sh}
+	wait := &cli.BoolFlag{Name: "wait", Usage: "wait for the operation to finish"}
+	timeout := shell.TimeoutFlag("time limit for --wait", time.Minute)
+	return &cli.Command{
+		Name:  "node",
+		Usage: "list, add, drain, restart, replace and remove nodes",
+		Subcommands: []*cli.Command{
+			{
+				Name:   "list",
+				Usage:  "list the nodes with their states and drain claims",
+				Flags:  append(shell.ConnectFlags(), shell.OutputFlag()),
+				Action: a.nodeList,
+			},
+			{
+				Name:      "drain",
+				Usage:     "hand over a node's tables, and keep it from owning any for a time",
+				UsageText: "tidal node drain NODE [--ttl 10m] [--wait] [--hold]",
+				Description: "A drain is a claim that expires after --ttl; the node then takes tables again. With --hold, the command\n" +
+					"renews the claim until it is interrupted, and then releases it. If the command dies, the claim expires\n" +
+					"after --ttl.",
+				Flags: append(shell.ConnectFlags(), shell.OutputFlag(), wait, timeout,
+					&cli.StringFlag{Name: "ttl", Usage: "`DURATION` of the claim", DefaultText: "10m, or 30s with --hold"},
+					&cli.BoolFlag{Name: "hold", Usage: "keep the claim until interrupted"}),
+				Action: a.nodeDrain,
+			},
+			{
+				Name:      "undrain",
+				Usage:     "end a node's drain, even if another operator holds the claim",
+				UsageText: "tidal node undrain NODE",
+				Flags:     append(shell.ConnectFlags(), shell.OutputFlag()),
+				Action:    a.nodeUndrain,
+			},
+			{
+				Name:      "restart",
+				Usage:     "restart a node in place, with its installed binary and current configuration",
+				UsageText: "tidal node restart NODE [--wait]",
+				Description: "The restart is refused if the new binary fails `tidal serve --check`. The node's port stays open, so no\n" +
+					"client is refused. With --wait, the command returns when the node is ready again.",
+				Flags:  append(shell.ConnectFlags(), shell.OutputFlag(), wait, timeout),
+				Action: a.nodeRestart,
+			},
+			provision.AddCommand(sh),
+			a.nodeReplaceCommand(),
+			a.nodeRemoveCommand(),
+		},
+	}
+}
+
+func (a *app) nodeList(c *cli.Context) error {
+	o, err := a.Open(c)
+	if err != nil {
+		return err
+	}
+	defer o.Client.Close()
+	overview, err := o.Client.Overview(c.Context, api.TableQuery{})
+	if err != nil {
+		return fmt.Errorf("list the nodes: %w", err)
+	}
+	nodes := view.Nodes(overview)
+	if o.Format == shell.FormatJSON {
+		return a.WriteJSON(map[string][]view.Node{"nodes": nodes})
+	}
+	rows := make([][]string, 0, len(nodes))
+	for i := range nodes {
+		n := &nodes[i]
+		row := n.Row() // node, state, tables, meta, address, zone, version, incarnation
+		rows = append(rows, []string{row[0], row[1], shell.OrDash(n.Phase), row[2], row[3], claimText(n.Claim), row[4], row[6], row[7], shell.OrDash(n.Why)})
+	}
+	return a.WriteTable([]string{"NODE", "STATE", "PHASE", "TABLES", "META", "CLAIM", "ADDRESS", "VERSION", "INCARNATION", "REASON"}, rows)
+}
+
+func claimText(c *api.Claim) string {
+	if c == nil {
+		return "-"
+	}
+	return fmt.Sprintf("%s, epoch %d, %s left", c.By, c.Epoch, c.EndsIn)
+}
+
+// openNode returns the argument NODE and a client, for a command that changes a node.
+func (a *app) openNode(c *cli.Context) (node string, cl *client.Client, err error) {
+	args, err := shell.Args(c, "NODE")
+	if err != nil {
+		return "", nil, err
+	}
+	if err = api.CheckNode(args[0]); err != nil {
+		return "", nil, shell.WithCode(shell.ExitUsage, err)
+	}
+	cl, err = a.ConnectToChange(c)
+	return args[0], cl, err
+}
+
+func (a *app) nodeDrain(c *cli.Context) error {
+	o := api.NodeOrder{TTL: c.String("ttl"), By: shell.Claimant()}
+	if o.TTL == "" {
+		o.TTL = "10m"
+		if c.Bool("hold") {
+			o.TTL = api.DefaultClaim.String()
+		}
+	}
+	ttl, err := o.Duration()
+	if err != nil {
+		return shell.Usagef("node drain: --ttl is %q: want 1s to %s, as in 10m", o.TTL, api.MaxClaim)
+	}
+	node, cl, err := a.openNode(c)
+	if err != nil {
+		return err
+	}
+	defer cl.Close()
+	d := &drain{app: a, cl: cl, node: node, order: o}
+	if err = d.renew(c.Context); err != nil {
+		return fmt.Errorf("drain node %s: %w", node, claimError(err))
+	}
+	a.Notef("node %s hands over its %s; %s", node, shell.Quantity(d.report.Owned, "table"), claimText(d.report.Claim))
+	if c.Bool("wait") || c.Bool("hold") {
+		if err = d.awaitEmpty(c.Context, shell.Timeout(c), ttl); err != nil {
+			return err
+		}
+		a.Notef("node %s owns nothing", node)
+	}
+	if c.Bool("hold") {
+		return d.hold(c.Context, ttl)
+	}
+	return a.printReport(shell.Format(c), d.report)
+}
+
+// claimError attaches the exit code to a foreign claim or a failed check.
+func claimError(err error) error {
+	switch api.CodeOf(err) {
+	case api.CodeClaimed:
+		return shell.WithCode(shell.ExitLocked, err)
+	case api.CodeCheckFailed:
+		return shell.WithCode(shell.ExitRefused, err)
+	default:
+		return err
+	}
+}
+
+// drain is a claim that this command holds.
+type drain struct {
+	app    *app
+	cl     *client.Client
+	node   string
+	order  api.NodeOrder
+	report api.NodeReport
+}
+
+// renew takes the claim, or renews it with the epoch of the first answer.
+func (d *drain) renew(ctx context.Context) error {
+	r, err := d.cl.DrainNode(ctx, d.node, d.order)
+	if err != nil {
+		return err
+	}
+	d.report = r
+	if r.Claim != nil {
+		d.order.Epoch = r.Claim.Epoch
+	}
+	return nil
+}
+
+// awaitEmpty waits until the node owns nothing, and renews the claim meanwhile.
+func (d *drain) awaitEmpty(ctx context.Context, timeout, ttl time.Duration) error {
+	return shell.WaitFor(ctx, timeout, min(ttl/3, await.NodeInterval), func(ctx context.Context) error {
+		if err := d.renew(ctx); err != nil {
+			if api.CodeOf(err) == api.CodeClaimed {
+				return &shell.FinalError{Err: claimError(err)}
+			}
+			return err
+		}
+		if d.report.Owned > 0 {
+			return fmt.Errorf("node %s still owns %s, which no other node can take now", d.node, shell.Quantity(d.report.Owned, "table"))
+		}
+		return nil
+	})
+}
+
+// hold renews the claim until the command is interrupted, and then releases it.
+func (d *drain) hold(ctx context.Context, ttl time.Duration) error {
+	d.app.Notef("holding the claim; interrupt this command to give it up")
+	tick := time.NewTicker(ttl / 3)
+	defer tick.Stop()
+	for {
+		select {
+		case <-tick.C:
+			switch err := d.renew(ctx); {
+			case err == nil || ctx.Err() != nil:
+			case api.CodeOf(err) == api.CodeClaimed:
+				return fmt.Errorf("hold the claim on node %s: %w", d.node, claimError(err))
+			default:
+				d.app.Notef("tidal: the claim on node %s could not be renewed: %v", d.node, err)
+			}
+		case <-ctx.Done():
+			end, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
+			defer cancel()
+			if _, err := d.cl.UndrainNode(end, d.node, d.order); err != nil {
+				return fmt.Errorf("give up the claim on node %s: %w", d.node, err)
+			}
+			d.app.Notef("the claim on node %s is given up", d.node)
+			return nil
+		}
+	}
+}
+
+func (a *app) nodeUndrain(c *cli.Context) error {
+	node, cl, err := a.openNode(c)
+	if err != nil {
+		return err
+	}
+	defer cl.Close()
+	r, err := cl.UndrainNode(c.Context, node, api.NodeOrder{By: shell.Claimant()})
+	if err != nil {
+		return fmt.Errorf("undrain node %s: %w", node, claimError(err))
+	}
+	a.Notef("node %s takes tables again", node)
+	return a.printReport(shell.Format(c), r)
+}
+
+func (a *app) nodeRestart(c *cli.Context) error {
+	node, cl, err := a.openNode(c)
+	if err != nil {
+		return err
+	}
+	defer cl.Close()
+	r, err := cl.RestartNode(c.Context, node, api.NodeOrder{By: shell.Claimant()})
+	if err != nil {
+		return fmt.Errorf("restart node %s: %w", node, claimError(err))
+	}
+	a.Notef("node %s restarts in place; it is %s", node, r.Incarnation)
+	if !c.Bool("wait") {
+		return a.printReport(shell.Format(c), r)
+	}
+	if err = awaitNext(c.Context, cl, r, shell.Timeout(c)); err != nil {
+		return err
+	}
+	if r, err = nodeReport(c.Context, cl, node); err != nil {
+		return fmt.Errorf("node %s has restarted: %w", node, err)
+	}
+	a.Notef("node %s is ready as %s", node, r.Incarnation)
+	return a.printReport(shell.Format(c), r)
+}
+
+// nodeReport fetches a node's current report. The phase is empty if the node does not answer.
+func nodeReport(ctx context.Context, cl *client.Client, node string) (r api.NodeReport, err error) {
+	all, err := cl.Nodes(ctx)
+	if err != nil {
+		return r, err
+	}
+	for _, n := range all {
+		if n.Node == node && n.Lease != nil {
+			r = api.NodeReport{
+				Node: node, Incarnation: n.Lease.Incarnation, Phase: n.Phase, Draining: n.Lease.Draining, Owned: n.Owned,
+				Claim: n.Claim, Certificates: n.Certificates,
+			}
+		}
+	}
+	if r.Node == "" {
+		return r, shell.WithCode(shell.ExitNotReady, errors.New("it has no lease any more"))
+	}
+	return r, nil
+}
+
+// awaitNext waits until a new incarnation of the node has a lease and is ready.
+func awaitNext(ctx context.Context, cl *client.Client, was api.NodeReport, timeout time.Duration) error {
+	return shell.WaitFor(ctx, timeout, await.NodeInterval, func(ctx context.Context) error {
+		now, err := memberNamed(ctx, cl, was.Node)
+		if err != nil {
+			return err
+		}
+		if now.Lease == nil || now.Lease.Incarnation == was.Incarnation {
+			return fmt.Errorf("the other nodes do not see a new incarnation of %s yet", was.Node)
+		}
+		if why := await.LacksReady(now); why != "" {
+			return fmt.Errorf("node %s: %s", was.Node, why)
+		}
+		return nil
+	})
+}
+
+func (a *app) printReport(format string, r api.NodeReport) error {
+	if format == shell.FormatJSON {
+		return a.WriteJSON(r)
+	}
+	draining := strconv.FormatBool(r.Draining)
+	return a.WriteTable([]string{"NODE", "PHASE", "DRAINING", "TABLES", "CLAIM", "INCARNATION"}, [][]string{
+		{r.Node, r.Phase, draining, strconv.Itoa(r.Owned), claimText(r.Claim), r.Incarnation.String()},
+	})
+}
+
+// memberNamed returns a node's record with its own answer.
+func memberNamed(ctx context.Context, cl *client.Client, node string) (*api.MemberView, error) {
+	o, err := cl.Overview(ctx, api.TableQuery{})
+	if err != nil {
+		return nil, err
+	}
+	var names []string
+	for i := range o.Members {
+		if o.Members[i].Node == node {
+			return &o.Members[i], nil
+		}
+		names = append(names, o.Members[i].Node)
+	}
+	return nil, &shell.FinalError{Err: shell.WithHint(
+		&api.Error{Code: api.CodeNodeNotFound, Message: "there is no node " + node + " in cluster " + o.Status.Cluster},
+		"its nodes are "+strings.Join(names, ", "),
+	)}
+}

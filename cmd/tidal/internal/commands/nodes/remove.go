@@ -1,0 +1,135 @@
+package nodes
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"tidal/cmd/tidal/internal/await"
+	"tidal/cmd/tidal/internal/commands/certs"
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/view"
+	"tidal/node/api"
+	"tidal/node/client"
+)
+
+// disableFirst covers the case that no message can reach: the cluster never calls a removed node.
+const disableFirst = "disable the service of a removed node before you delete its data directory: founders that start empty form a second cluster of the same name"
+
+func (a *app) nodeRemoveCommand() *cli.Command {
+	return &cli.Command{
+		Name:      "remove",
+		Usage:     "move all replicas off nodes and take the nodes out of the cluster",
+		UsageText: "tidal node remove NODE... [--dead | --cancel] [--yes] [--no-wait] [--timeout 1h]",
+		Description: "A removal that cannot finish is refused before anything moves. Each replica is copied before the old one is dropped.\n" +
+			"At the end the node marks its data directory as removed and exits with code 0. The removal continues if this command\n" +
+			"is interrupted; run it again to follow the progress.",
+		Flags: append(shell.ConnectFlags(), await.CopyTimeoutFlag(),
+			&cli.BoolFlag{Name: "dead", Usage: "the nodes are down and will not return"},
+			&cli.BoolFlag{Name: "cancel", Usage: "keep nodes whose removal has not finished"},
+			&cli.BoolFlag{Name: "yes", Usage: "skip the confirmation, which is asked for only on a terminal"},
+			&cli.BoolFlag{Name: "no-wait", Usage: "return once the removal has started"}),
+		Action: a.nodeRemove,
+	}
+}
+
+func (a *app) nodeRemove(c *cli.Context) error {
+	if !c.Args().Present() {
+		_, err := shell.Args(c, "NODE...")
+		return err
+	}
+	r := api.Removal{Nodes: c.Args().Slice(), Dead: c.Bool("dead"), Cancel: c.Bool("cancel")}
+	if err := r.Check(); err != nil {
+		return shell.Usagef("node remove: %s", api.AsError(err).Message)
+	}
+	cl, err := a.ConnectToChange(c)
+	if err != nil {
+		return err
+	}
+	defer cl.Close()
+	s, err := cl.Status(c.Context)
+	if err != nil {
+		return fmt.Errorf("ask for the members: %w", err)
+	}
+	nodes := strings.Join(r.Nodes, ", ")
+	if !r.Cancel && shell.IsTerminal(a.Stdin) { // scripts for release 0.2.0 pass no --yes
+		what := fmt.Sprintf("Cluster %s gives up %s and the data there permanently.", s.Cluster, nodes)
+		if err = a.Confirm(c, what, strings.Join(r.Nodes, " ")); err != nil {
+			return err
+		}
+	}
+	switch err = cl.RemoveNodes(c.Context, r); {
+	case err != nil && r.Cancel:
+		return fmt.Errorf("cancel the removal of %s: %w", nodes, err)
+	case err != nil:
+		return fmt.Errorf("remove %s: %w", nodes, err)
+	case r.Cancel:
+		a.Notef("staying in the cluster: %s", nodes)
+		return nil
+	case c.Bool("no-wait"):
+		a.Notef("removing %s: `tidal cluster balance` shows the progress", nodes)
+		a.Notef("%s", disableFirst)
+		return nil
+	}
+	return a.awaitRemoval(c, s.Members, r.Nodes, shell.Timeout(c))
+}
+
+func (a *app) awaitRemoval(c *cli.Context, members []api.Member, nodes []string, timeout time.Duration) error {
+	t, err := a.Target(c)
+	if err != nil {
+		return err
+	}
+	for _, m := range members { // all given endpoints may be leaving
+		if !slices.Contains(nodes, m.Node) && !slices.Contains(t.Endpoints, m.Address) {
+			t.Endpoints = append(t.Endpoints, m.Address)
+		}
+	}
+	cl, err := t.Connect()
+	if err != nil {
+		return err
+	}
+	defer cl.Close()
+	w := removalWatch{cl: cl, nodes: slices.Clone(nodes), retired: map[string]bool{}}
+	if err = await.Moves(c.Context, a.App, timeout, w.left); err != nil {
+		return err
+	}
+	a.Notef("removed from the cluster: %s", strings.Join(nodes, ", "))
+	certs.WarnOfFewIssuers(c.Context, a.App, cl)
+	a.Notef("%s", disableFirst)
+	return nil
+}
+
+// removalWatch follows the removal of some nodes.
+type removalWatch struct {
+	cl      *client.Client
+	nodes   []string
+	retired map[string]bool // after that, a member of the same name is a new node
+}
+
+// left describes the remaining work, or returns "" once all nodes are removed.
+func (w *removalWatch) left(ctx context.Context) (string, error) {
+	b, err := w.cl.Balance(ctx)
+	if err != nil {
+		return "", err
+	}
+	var parts []string
+	for _, node := range w.nodes {
+		switch i := slices.IndexFunc(b.Nodes, func(n api.NodeLoad) bool { return n.Node == node }); {
+		case i < 0:
+			w.retired[node] = true
+		case b.Nodes[i].Leaving:
+			w.retired[node] = b.Nodes[i].Retired
+			parts = append(parts, view.Leaver(&b.Nodes[i]))
+		case !w.retired[node]:
+			return "", &shell.FinalError{Err: shell.WithCode(shell.ExitRefused, fmt.Errorf("the removal of node %s was cancelled", node))}
+		}
+	}
+	if len(parts) == 0 {
+		return "", nil
+	}
+	return strings.Join(append(parts, view.MoveDetails(&b)...), "; "), nil
+}

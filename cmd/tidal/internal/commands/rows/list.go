@@ -1,0 +1,177 @@
+package rows
+
+import (
+	"fmt"
+	"strconv"
+
+	"github.com/urfave/cli/v2"
+
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/api"
+	"tidal/node/client"
+)
+
+func (a *app) rowsListCommand() *cli.Command {
+	return &cli.Command{
+		Name:      "list",
+		Usage:     "print rows in the order of their keys",
+		UsageText: "tidal rows list TABLE [--prefix P] [--limit N] [--keys-only] [--count] [-o wide|json|ndjson]",
+		Description: "Rows are read in pages; each page is a consistent snapshot. -o ndjson prints the input format of `tidal\n" +
+			"rows load`. The table format shortens long values, and -o wide does not. Binary keys and values are\n" +
+			"quoted; in JSON, binary values are base64.\n\n" +
+			"In a history table, --at shows all rows at one moment, and --count prints only their number.",
+		Flags: append(shell.RowFlags(), shell.ConsistencyFlag(), shell.FormatFlag(shell.FormatTable, shell.FormatWide, shell.FormatJSON, shell.FormatLines),
+			&cli.StringFlag{Name: "prefix", Usage: "only keys that begin with `P`"},
+			&cli.StringFlag{Name: "from", Usage: "only keys from `KEY` on"},
+			&cli.StringFlag{Name: "to", Usage: "only keys before `KEY`"},
+			&cli.StringFlag{Name: "after", Usage: "only keys after `KEY`"},
+			&cli.IntFlag{Name: "limit", Usage: "at most `N` rows; 0 for all"},
+			&cli.BoolFlag{Name: "keys-only", Usage: "leave the values out"},
+			&cli.BoolFlag{Name: "count", Usage: "print the number of rows instead"},
+			&cli.StringFlag{Name: "at", Usage: "read the table as it was at this `VERSION`, or now"},
+		),
+		Action: a.rowsList,
+	}
+}
+
+func (a *app) rowsList(c *cli.Context) error {
+	args, err := shell.TableArgs(c, "TABLE")
+	if err != nil {
+		return err
+	}
+	format := shell.Format(c)
+	read, err := shell.ReadOptions(c)
+	if err != nil {
+		return err
+	}
+	o := client.ScanOptions{
+		Prefix: c.String("prefix"), From: c.String("from"), To: c.String("to"), After: c.String("after"),
+		Limit: c.Int("limit"), Local: read.Local, KeysOnly: c.Bool("keys-only"),
+	}
+	if o.Limit < 0 {
+		return shell.Usagef("--limit: %d is less than 0", o.Limit)
+	}
+	if c.Bool("count") && (o.Limit > 0 || o.KeysOnly) {
+		return shell.Usagef("--count excludes --limit and --keys-only")
+	}
+	now := c.String("at") == "now"
+	if !now {
+		if o.At, err = versionFlag(c, "at"); err != nil {
+			return err
+		}
+	}
+	cl, err := a.Connect(c)
+	if err != nil {
+		return err
+	}
+	defer cl.Close()
+	if now {
+		if o.At, err = cl.CurrentVersion(c.Context, args[0]); err != nil {
+			return fmt.Errorf("list the rows of table %s: %w", args[0], err)
+		}
+		a.Notef("table %s at version %s", args[0], o.At)
+	}
+	if c.Bool("count") {
+		return a.rowsCount(c, cl, args[0], o)
+	}
+	l := rowLister{a: a, table: args[0], format: format, keysOnly: o.KeysOnly}
+	for row, err := range cl.Rows(c.Context, args[0], o) {
+		if err == nil {
+			err = l.add(&row)
+		}
+		if err != nil {
+			return fmt.Errorf("list the rows of table %s: %w", args[0], err)
+		}
+	}
+	return l.flush(true)
+}
+
+// rowsCount prints a number, which is also JSON.
+func (a *app) rowsCount(c *cli.Context, cl *client.Client, table string, o client.ScanOptions) error {
+	n, err := cl.Count(c.Context, table, o)
+	if err != nil {
+		return fmt.Errorf("count the rows of table %s: %w", table, err)
+	}
+	_, err = fmt.Fprintln(a.Stdout, n)
+	return err
+}
+
+// rowLister prints rows as they arrive. It aligns them in blocks, to bound its memory.
+type rowLister struct {
+	a        *app
+	table    string
+	format   string
+	rows     []rowOut
+	cells    [][]string
+	began    bool
+	keysOnly bool
+}
+
+// alignedRows is the number of rows that are aligned together.
+const alignedRows = 1000
+
+func (l *rowLister) add(row *api.Row) error {
+	if l.keysOnly {
+		return l.addKey(row)
+	}
+	switch l.format {
+	case shell.FormatLines:
+		_, err := l.a.Stdout.Write(api.AppendChange(nil, &api.Change{Key: row.Key, Value: row.Value}))
+		return err
+	case shell.FormatJSON:
+		out := namedRow(l.table, row.Key, row.Version)
+		out.Size = new(int64(len(row.Value)))
+		out.setValue(row.Value)
+		l.rows = append(l.rows, out)
+		return nil
+	}
+	cells := []string{shell.Printable(row.Key), shell.Clipped(shell.Printable(string(row.Value)))}
+	if l.format == shell.FormatWide {
+		cells = []string{shell.Printable(row.Key), api.ETag(row.Version), strconv.Itoa(len(row.Value)), shell.Printable(string(row.Value))}
+	}
+	l.cells = append(l.cells, cells)
+	return l.flush(false)
+}
+
+// addKey is add for a row without its value. No format can be loaded as a row with an empty value.
+func (l *rowLister) addKey(row *api.Row) error {
+	switch l.format {
+	case shell.FormatLines:
+		line, _ := api.HistoryRow{Key: row.Key, Version: row.Version}.MarshalJSON() // never fails
+		_, err := l.a.Stdout.Write(append(line, '\n'))
+		return err
+	case shell.FormatJSON:
+		l.rows = append(l.rows, namedRow(l.table, row.Key, row.Version))
+		return nil
+	case shell.FormatWide:
+		l.cells = append(l.cells, []string{shell.Printable(row.Key), api.ETag(row.Version)})
+	default:
+		l.cells = append(l.cells, []string{shell.Printable(row.Key)})
+	}
+	return l.flush(false)
+}
+
+// flush prints the buffered rows if the block is full or all is set.
+func (l *rowLister) flush(all bool) error {
+	switch {
+	case l.format == shell.FormatLines:
+		return nil
+	case l.format == shell.FormatJSON:
+		return l.a.WriteJSON(map[string]any{"rows": append([]rowOut{}, l.rows...)})
+	case !all && len(l.cells) < alignedRows, l.began && len(l.cells) == 0:
+		return nil
+	}
+	headings := []string{"KEY", "VALUE"}
+	if l.format == shell.FormatWide {
+		headings = []string{"KEY", "ETAG", "SIZE", "VALUE"}
+	}
+	if l.keysOnly {
+		headings = headings[:len(headings)/2]
+	}
+	if l.began {
+		headings, l.cells = l.cells[0], l.cells[1:]
+	}
+	err := l.a.WriteTable(headings, l.cells)
+	l.cells, l.began = nil, true
+	return err
+}

@@ -1,0 +1,306 @@
+package rows
+
+import (
+	"bufio"
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"strconv"
+
+	"github.com/urfave/cli/v2"
+
+	"tidal/cmd/tidal/internal/dump"
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/api"
+	"tidal/node/client"
+)
+
+// loadBytes is the size of a batch, unless a single line is longer.
+const loadBytes = 1 << 20
+
+func (a *app) rowsLoadCommand() *cli.Command {
+	return &cli.Command{
+		Name:      "load",
+		Usage:     "write rows from a file of JSON or CSV, or from a dump of Consul or etcd",
+		UsageText: "tidal rows load TABLE FILE|- [--whole]",
+		Description: `A line is {"key":"k","value":"text"}, {"key":"k","value_base64":"…"} or {"key":"k","delete":true}.` +
+			"\nA JSON array of such objects, a page from the HTTP API and the JSON of `tidal rows list` work too, also in\n" +
+			"gzip. A file is validated first; a pipe is validated as it is sent. The rows are sent in order, in atomic\n" +
+			"batches. If a batch fails, the error names the first line that was not applied.\n" +
+			"A batch that is too large for the table's disks is split, except with --whole or --idempotency-key.\n" +
+			"With --whole, all lines form one batch of up to " +
+			strconv.Itoa(api.MaxChanges) + " lines and 8 MiB.\n" +
+			"With --idempotency-key, the same file can be loaded again within 15 minutes; each batch is applied once.\n\n" +
+			"CSV, TSV and the output of `consul kv export` and `etcdctl get -w json` are recognised by their content. They\n" +
+			"are validated first, also from a pipe. CSV needs a header with the columns key and value, or the flags below.",
+		Flags: slices.Concat(shell.RowFlags(), []cli.Flag{
+			shell.OutputFlag(),
+			&cli.IntFlag{Name: "batch", Usage: "send `N` lines in each batch, up to " + strconv.Itoa(api.MaxChanges), Value: 1000},
+			&cli.BoolFlag{Name: "whole", Usage: "apply all lines or none"},
+			&cli.StringFlag{Name: "idempotency-key", Usage: "`KEY` that makes this load safe to repeat for 15 minutes"},
+			&cli.StringFlag{Name: "format", Usage: "read the file as `FORMAT`: json, csv, tsv, consul or etcd", DefaultText: "by its content"},
+		}, csvFlags()),
+		Action: a.rowsLoad,
+	}
+}
+
+// loadOut is the output of load.
+type loadOut struct {
+	Table   string `json:"table"`
+	Changes int    `json:"changes"`
+	Batches int    `json:"batches"`
+	Version string `json:"version,omitempty"` // of the last batch
+}
+
+func (a *app) rowsLoad(c *cli.Context) error {
+	args, err := shell.TableArgs(c, "TABLE", "FILE|-")
+	if err != nil {
+		return err
+	}
+	l := load{table: args[0], name: args[1], lines: c.Int("batch"), whole: c.Bool("whole"), key: c.String("idempotency-key")}
+	if l.whole && c.IsSet("batch") {
+		return shell.Usagef("rows load: --whole and --batch exclude each other")
+	}
+	if l.lines < 1 || l.lines > api.MaxChanges {
+		return shell.Usagef("--batch: %d is not from 1 to %d", l.lines, api.MaxChanges)
+	}
+	if room := api.MaxIdem - len("/") - 19; len(l.key) > room {
+		return shell.Usagef("--idempotency-key of a load has 1 to %d bytes", room)
+	}
+	if l.dump, err = dumpOptions(c); err != nil {
+		return err
+	}
+	in, done, err := a.loadFrom(c.Context, &l)
+	if err != nil {
+		return err
+	}
+	defer done()
+	if l.client, err = a.ConnectToChange(c); err != nil {
+		return err
+	}
+	defer l.client.Close()
+	l.out.Table = l.table
+	progress := a.NewProgressLine()
+	err = l.each(interruptible(c.Context, in), func(body []byte) error {
+		defer func() { progress.Show(l.table, int64(l.out.Changes)) }()
+		return a.sendInParts(c.Context, &l, body)
+	})
+	if progress.End(); err != nil {
+		return fmt.Errorf("load %s: %s: %w", l.name, l.reached(err), err)
+	}
+	if shell.Format(c) == shell.FormatJSON {
+		return a.WriteJSON(l.out)
+	}
+	return a.WriteTable([]string{"TABLE", "CHANGES", "BATCHES", "VERSION"},
+		[][]string{{l.table, strconv.Itoa(l.out.Changes), strconv.Itoa(l.out.Batches), shell.OrDash(l.out.Version)}})
+}
+
+// loadFrom opens the input, and returns it as JSON.
+func (a *app) loadFrom(ctx context.Context, l *load) (in io.Reader, done func(), err error) {
+	if l.name == "-" {
+		l.name = "stdin"
+		in, done, err = a.prepare(ctx, l, a.Stdin, nil)
+		return in, done, l.unsent(err)
+	}
+	f, err := shell.Interruptible(ctx, func() (*os.File, error) {
+		f, bad := os.Open(l.name)
+		return f, shell.WithCode(shell.ExitUsage, bad)
+	})
+	if err != nil {
+		return nil, nil, err
+	}
+	regular := f
+	if info, bad := f.Stat(); bad == nil && info.Mode()&(os.ModeNamedPipe|os.ModeSocket|os.ModeCharDevice) != 0 && l.name != os.DevNull {
+		regular = nil // it can be read only once
+	}
+	in, release, err := a.prepare(ctx, l, f, regular)
+	if err != nil {
+		_ = f.Close() // it was only read
+		return nil, nil, l.unsent(err)
+	}
+	return in, func() {
+		release()
+		_ = f.Close()
+	}, nil
+}
+
+// prepare converts the input if it is not JSON, and validates it completely unless it is JSON from a pipe. file is the
+// input if that can be read twice.
+func (a *app) prepare(ctx context.Context, l *load, r io.Reader, file *os.File) (in io.Reader, done func(), err error) {
+	text, err := l.recognise(interruptible(ctx, r))
+	done = func() {}
+	switch {
+	case err != nil:
+	case l.dump.Format != dump.JSON:
+		file, done, err = a.convert(l, text)
+	case file == nil:
+		return text, done, nil
+	default:
+		_, err = file.Seek(0, io.SeekStart)
+	}
+	if err != nil {
+		return nil, nil, err
+	}
+	if err = a.validate(ctx, l, file); err != nil {
+		done()
+		return nil, nil, err
+	}
+	return file, done, nil
+}
+
+// unsent describes an error that came before the first batch. It returns nil for nil.
+func (l *load) unsent(err error) error {
+	if err == nil {
+		return nil
+	}
+	return shell.WithHint(fmt.Errorf("%s, and nothing was sent: %w", l.name, err), shell.HintOf(err))
+}
+
+// validate parses a whole file, and returns to its start.
+func (a *app) validate(ctx context.Context, l *load, f *os.File) error {
+	progress, rows := a.NewProgressLine(), 0
+	defer progress.End()
+	err := l.each(interruptible(ctx, f), func(body []byte) error {
+		changes, bad := api.ParseChanges(body, l.first)
+		rows += len(changes)
+		progress.Show(l.table+", checking the file", int64(rows))
+		return bad
+	})
+	if err != nil {
+		return err
+	}
+	if !l.any {
+		return shell.WithHint(errors.New("it has no lines"), `a line is {"key":"k","value":"text"}`)
+	}
+	_, err = f.Seek(0, io.SeekStart)
+	return err
+}
+
+// load is one run of `tidal rows load`.
+type load struct {
+	table, name string
+	lines       int // limit for a batch
+	whole       bool
+	key         string
+	dump        dump.Options
+	client      *client.Client
+	parts       splitter
+	out         loadOut
+	any         bool   // the input is not empty
+	first       int    // number of the current batch's first line
+	unit        string // of first
+}
+
+// each calls f with each batch.
+func (l *load) each(r io.Reader, f func(body []byte) error) error {
+	l.first = 1
+	in, err := dump.Lines(r)
+	if err != nil {
+		return err
+	}
+	for l.unit = cmp.Or(l.unit, in.Unit); ; {
+		body, n, err := l.batch(in.Reader)
+		end := errors.Is(err, io.EOF)
+		if err != nil && !end {
+			return err
+		}
+		if len(bytes.TrimSpace(body)) > 0 {
+			l.any = true
+			if err = f(body); err != nil {
+				return err
+			}
+		}
+		if end {
+			return nil
+		}
+		l.first += n
+	}
+}
+
+// batch reads the next batch and counts its lines. It returns io.EOF with the last batch.
+func (l *load) batch(in *bufio.Reader) (body []byte, n int, err error) {
+	for line := 0; ; {
+		part, err := in.ReadSlice('\n')
+		if body = append(body, part...); len(body) > api.MaxBatch {
+			if l.whole {
+				return nil, 0, fmt.Errorf("the input exceeds the batch limit of %d bytes: load it without --whole", api.MaxBatch)
+			}
+			return nil, 0, fmt.Errorf("%s %d exceeds the batch limit of %d bytes", l.unit, l.first+n, api.MaxBatch)
+		}
+		if errors.Is(err, bufio.ErrBufferFull) {
+			continue
+		}
+		if dump.BlankOutput(body[line:]); err != nil {
+			return body, n, err
+		}
+		n, line = n+1, len(body)
+		if !l.whole && (n == l.lines || len(body) >= loadBytes) {
+			return body, n, nil
+		}
+	}
+}
+
+// sendInParts sends a batch, and splits it if it is too large for the table. A repeat with the same idempotency key might
+// be split differently, so such a batch stays whole.
+func (a *app) sendInParts(ctx context.Context, l *load, body []byte) error {
+	if l.whole || l.key != "" {
+		return l.send(ctx, body)
+	}
+	lines, first := slices.Collect(bytes.Lines(body)), l.first
+	err := l.parts.send(len(lines), func(from, to int) error {
+		l.first = first + from
+		part := bytes.Join(lines[from:to], nil)
+		if len(bytes.TrimSpace(part)) == 0 {
+			return nil
+		}
+		failed := l.send(ctx, part)
+		if api.CodeOf(failed) == api.CodeTooLarge && l.parts.most == 0 && to-from > 1 {
+			a.Notef("a batch is too large for table %s or its disks: sending smaller ones", l.table)
+		}
+		return failed
+	})
+	if err == nil {
+		l.first = first
+	}
+	return err
+}
+
+// send sends a batch.
+func (l *load) send(ctx context.Context, body []byte) error {
+	changes, err := api.ParseChanges(body, l.first)
+	if err != nil {
+		return err
+	}
+	o := client.BatchOptions{}
+	if l.key != "" {
+		o.Key = l.key + "/" + strconv.Itoa(l.first)
+	}
+	v, err := l.client.BatchLines(ctx, l.table, body, o)
+	if err != nil {
+		return err
+	}
+	l.out.Changes += len(changes)
+	l.out.Batches++
+	l.out.Version = v.String()
+	return nil
+}
+
+// reached describes how far the load had come when err ended it.
+func (l *load) reached(err error) string {
+	done := strconv.Itoa(l.out.Changes) + " changes were done"
+	if l.out.Changes == 1 {
+		done = "1 change was done"
+	}
+	switch {
+	case api.CodeOf(err) == api.CodeOutcomeUnknown:
+		return fmt.Sprintf("%s; the outcome of the batch from %s %d on is unknown", done, l.unit, l.first)
+	case l.first > 1:
+		return fmt.Sprintf("%s, and nothing from %s %d on", done, l.unit, l.first)
+	}
+	return "nothing was done"
+}

@@ -1,0 +1,148 @@
+package rows
+
+import (
+	"bytes"
+	"compress/gzip"
+	"encoding/json"
+	"errors"
+	"io"
+	"strings"
+	"testing"
+
+	"tidal/cmd/tidal/internal/dump"
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/api"
+)
+
+// Rows are read as lines, in whichever of the usual forms they come.
+func TestRowsAreReadAsLinesFromEveryUsualForm(t *testing.T) {
+	const want = `{"key":"a","value":"[1, 2]"}` + "\n" + `{"key":"b","delete":true}` + "\n"
+	for _, text := range []string{
+		want,
+		shell.ByteOrderMark + want,
+		`[{"key":"a","value":"[1, 2]"},{"key":"b","delete":true}]`,
+		shell.ByteOrderMark + "\n[\r\n  {\"key\": \"a\",\r\n \"value\": \"[1, 2]\"},\n {\"key\":\"b\",\"delete\":true}\n]\n",
+		`{"rows":[{"key":"a","value":"[1, 2]"},{"key":"b","delete":true}],"next":"b"}`,
+	} {
+		in, err := dump.Lines(strings.NewReader(text))
+		if err != nil {
+			t.Fatalf("%q: %v", text, err)
+		}
+		if got, err := io.ReadAll(in); err != nil || string(got) != want {
+			t.Errorf("%q: %q, %v", text, got, err)
+		}
+	}
+}
+
+// readRows returns the changes in a load's input, as lines.
+func readRows(r io.Reader) (string, error) {
+	var out []byte
+	l := load{lines: 2}
+	err := l.each(r, func(body []byte) error {
+		changes, err := api.ParseChanges(body, l.first)
+		for i := range changes {
+			out = api.AppendChange(out, &changes[i])
+		}
+		return err
+	})
+	return string(out), err
+}
+
+func TestLoadTakesTheOutputOfCommandsAndGzip(t *testing.T) {
+	const want = `{"key":"a","value":"} \"etag\""}` + "\n"
+	row := rowOut{Table: "t", Key: "a", ETag: `"1-2"`, Version: "1-2", Size: new(int64(8)), Node: "a", Value: new(`} "etag"`)}
+	line, err1 := json.Marshal(row)
+	indented, err2 := json.MarshalIndent(row, "", "  ")
+	list, err3 := json.MarshalIndent(map[string][]rowOut{"rows": {row}}, "", "  ")
+	if err := errors.Join(err1, err2, err3); err != nil {
+		t.Fatal(err)
+	}
+	for _, text := range [][]byte{line, indented, list} {
+		var packed bytes.Buffer
+		w := gzip.NewWriter(&packed)
+		w.Write(text)
+		w.Close()
+		for _, in := range [][]byte{text, packed.Bytes()} {
+			if got, err := readRows(bytes.NewReader(in)); got != want || err != nil {
+				t.Errorf("%q: %q, %v", in, got, err)
+			}
+		}
+		if _, err := readRows(bytes.NewReader(packed.Bytes()[:packed.Len()-3])); err == nil || !strings.Contains(err.Error(), "gzip") {
+			t.Errorf("cut gzip of %s: %v", text, err)
+		}
+	}
+}
+
+func TestErrorsOfAnArrayNameTheLineInTheFile(t *testing.T) {
+	const row = `{"key":"a","value":"1"}`
+	for text, want := range map[string]string{
+		"[\n {\n  \"key\": \"a\",\n  \"flags\": 0\n }\n]":    `row 1: line 4: unknown field "flags"`,
+		"[" + row + ",\n\n{\n\"key\":\"b\"\n}]":              "row 2: line 3: it needs exactly one of",
+		"[" + row + `,{"key`:                                 "row 2: line 1: a field's name does not end",
+		"[" + row:                                            "ends after row 1 without a ]",
+		"[" + row + ",\n]":                                   "line 2: a comma follows the last row",
+		"[" + row + "\n" + row + "]":                         "line 2: a comma or ] is missing",
+		`[{"key":"a","value":{"b":1}}]`:                      "value is not a string, but an object",
+		`{"rows":[` + row + "]":                              "its end is missing",
+		`{"table":"t","etag":"1-2","key":"a","delete":true}`: `unknown field "table"`,
+	} {
+		if _, err := readRows(strings.NewReader(text)); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%q: %v, want %q", text, err, want)
+		}
+	}
+}
+
+func TestEndlessRowIsRefusedAtTheLimit(t *testing.T) {
+	for start, more := range map[string]string{`[{"key":"k","value":"`: "x", `{"rows":`: `{"a":`, `[`: `[`, `[{"key":`: `{"a":`, `{"rows":[],"a":`: "["} {
+		read := 0
+		endless := readerFunc(func(p []byte) (int, error) {
+			if read += len(p); read > 2*api.MaxBatch {
+				t.Fatalf("%s: %d bytes were read", start, read)
+			}
+			return copy(p, strings.Repeat(more, len(p)/len(more)+1)), nil
+		})
+		if _, err := readRows(io.MultiReader(strings.NewReader(start), endless)); err == nil {
+			t.Errorf("%s: no error", start)
+		}
+	}
+}
+
+// FuzzLoadArray: an array that is accepted has the rows that a JSON decoder finds in it.
+func FuzzLoadArray(f *testing.F) {
+	f.Add(`{"key":"a","value":"\"}"}, {"table":"t","etag":"x","key":"b","value":""}`)
+	f.Fuzz(func(t *testing.T, rows string) {
+		got, err := readRows(strings.NewReader("[" + rows + "]"))
+		if err != nil {
+			return
+		}
+		var want []json.RawMessage
+		if err = json.Unmarshal([]byte("["+rows+"]"), &want); err != nil || len(want) != strings.Count(got, "\n") {
+			t.Errorf("%q was read as %q: %v", rows, got, err)
+		}
+	})
+}
+
+func TestMalformedSavedRowsAreRefused(t *testing.T) {
+	const row = `{"key":"a","value":"1"}`
+	for text, cause := range map[string]string{
+		row + row:                  "--data-binary",
+		row + "\r" + row:           "carriage return",
+		"[" + row + "]":            "JSON array",
+		`{"key":"a","value":"1",}`: "comma",
+	} {
+		if _, err := api.ParseChanges([]byte(text), 1); err == nil || !strings.Contains(err.Error(), cause) {
+			t.Errorf("%q: %v, want %q", text, err, cause)
+		}
+	}
+	for _, one := range []string{"[" + row + "]\n", `{"rows":[` + row + `],"next":"a"}` + "\n"} {
+		for n := 1; n <= 2; n++ { // the rows of a second array must not be dropped silently
+			in, err := dump.Lines(strings.NewReader(strings.Repeat(one, n)))
+			if err == nil {
+				_, err = io.ReadAll(in)
+			}
+			if (err == nil) != (n == 1) {
+				t.Errorf("%d times %q: %v", n, one, err)
+			}
+		}
+	}
+}

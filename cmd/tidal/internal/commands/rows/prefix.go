@@ -1,0 +1,123 @@
+package rows
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/api"
+	"tidal/node/client"
+)
+
+// noteEvery is the least time between two notes of progress, where stderr is no terminal.
+const noteEvery = 5 * time.Second
+
+// rowsDeletePrefix is rows delete with --prefix.
+func (a *app) rowsDeletePrefix(c *cli.Context) error {
+	if c.NArg() > 1 || c.IsSet("if-match") || c.IsSet("if-none-match") {
+		return shell.Usagef("--prefix excludes KEY, --if-match and --if-none-match")
+	}
+	args, err := shell.TableArgs(c, "TABLE")
+	if err != nil {
+		return err
+	}
+	prefix := c.String("prefix")
+	if prefix == "" {
+		return shell.WithHint(shell.Usagef("--prefix is empty, which would delete every row"), "`tidal tables drop TABLE` deletes a whole table")
+	}
+	o, err := writeOptions(c)
+	if err != nil {
+		return err
+	}
+	cl, err := a.ConnectToChange(c)
+	if err != nil {
+		return err
+	}
+	defer cl.Close()
+	d, err := cl.DeletePrefix(c.Context, args[0], prefix, client.BatchOptions{Key: o.Key})
+	code := api.CodeOf(err)
+	switch {
+	case code != api.CodeTooLarge && code != api.CodeNoHistory:
+	case o.Key != "":
+		err = shell.WithHint(err, "without --idempotency-key, the rows are deleted in several requests")
+	default:
+		p := prefixDelete{app: a, client: cl, table: args[0], prefix: prefix}
+		d.Deleted, err = p.run(c.Context, code == api.CodeTooLarge)
+	}
+	if err != nil {
+		return fmt.Errorf("delete the rows of table %s with prefix %q: %w", args[0], prefix, err)
+	}
+	_, err = fmt.Fprintf(a.Stdout, "deleted %s\n", shell.Quantity(d.Deleted, "row"))
+	return err
+}
+
+// prefixDelete lists the keys of a prefix, and deletes them in batches.
+type prefixDelete struct {
+	app           *app
+	client        *client.Client
+	table, prefix string
+
+	progress *shell.ProgressLine
+	parts    splitter
+	deleted  int64
+	warned   bool
+	noted    time.Time // of the last note of progress
+}
+
+// run returns the number of deleted rows. several tells that one request is known not to suffice.
+func (p *prefixDelete) run(ctx context.Context, several bool) (int64, error) {
+	if several {
+		p.warn()
+	}
+	p.progress = p.app.NewProgressLine()
+	defer p.progress.End()
+	err := p.deleteAll(ctx)
+	if err != nil && p.warned {
+		err = fmt.Errorf("at least %s deleted, and the same command goes on from there: %w", shell.Quantity(p.deleted, "row"), err)
+	}
+	return p.deleted, err
+}
+
+func (p *prefixDelete) warn() {
+	if !p.warned {
+		p.app.Notef("the rows do not fit into one request, so this delete is not atomic; if it is interrupted, repeat it")
+	}
+	p.warned = true
+}
+
+func (p *prefixDelete) deleteAll(ctx context.Context) error {
+	var batch []api.Change
+	size := 0
+	for row, err := range p.client.Rows(ctx, p.table, client.ScanOptions{Prefix: p.prefix, KeysOnly: true}) {
+		if err != nil {
+			return err
+		}
+		if len(batch) == api.MaxChanges || size >= loadBytes {
+			p.warn()
+			if err = p.send(ctx, batch); err != nil {
+				return err
+			}
+			batch, size = batch[:0], 0
+		}
+		batch, size = append(batch, api.Change{Key: row.Key, Delete: true}), size+len(row.Key)
+	}
+	return p.send(ctx, batch)
+}
+
+func (p *prefixDelete) send(ctx context.Context, batch []api.Change) error {
+	return p.parts.send(len(batch), func(from, to int) error {
+		if _, err := p.client.Batch(ctx, p.table, batch[from:to], client.BatchOptions{}); err != nil {
+			return err
+		}
+		p.deleted += int64(to - from)
+		p.progress.Show(p.table, p.deleted)
+		if p.warned && !shell.IsTerminal(p.app.Stderr) && time.Since(p.noted) >= noteEvery {
+			p.noted = time.Now()
+			p.app.Notef("%s deleted so far", shell.Quantity(p.deleted, "row"))
+		}
+		return nil
+	})
+}

@@ -1,0 +1,322 @@
+package rows
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strconv"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/urfave/cli/v2"
+
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/api"
+	"tidal/node/client"
+)
+
+// app is the receiver of the commands in this package.
+type app struct{ shell.App }
+
+// Command returns `tidal rows`.
+func Command(sh shell.App) *cli.Command {
+	a := &app{sh}
+	return &cli.Command{
+		Name:  "rows",
+		Usage: "read and write rows",
+		Subcommands: []*cli.Command{
+			{
+				Name:      "put",
+				Usage:     "write a row",
+				UsageText: "tidal rows put TABLE KEY VALUE|- [--ttl DURATION]",
+				Description: "Prints the row's new version. If VALUE is -, the value is read from stdin unchanged. In a history table,\n" +
+					"--ttl or --lease makes the row expire; a put with neither makes it permanent again.\n\n" + conditionsText,
+				Flags: slices.Concat(shell.RowFlags(), conditionFlags(), []cli.Flag{
+					shell.OutputFlag(), shell.TTLFlag("delete the row after this `DURATION`, as 30s"),
+					&cli.StringFlag{Name: "lease", Usage: "delete the row when the lease with this `ID` ends"},
+				}),
+				Action: a.rowsPut,
+			},
+			{
+				Name:      "get",
+				Usage:     "print a row's value, byte for byte",
+				UsageText: "tidal rows get TABLE KEY [-o wide|json] [--consistency local]",
+				Description: "-o wide and -o json add the row's version, for --if-match. A binary value is then quoted, or base64 in\n" +
+					"JSON.",
+				Flags:  append(shell.RowFlags(), shell.ConsistencyFlag(), shell.FormatFlag(shell.FormatTable, shell.FormatWide, shell.FormatJSON)),
+				Action: a.rowsGet,
+			},
+			{
+				Name:      "head",
+				Usage:     "print a row's version and size",
+				UsageText: "tidal rows head TABLE KEY [--consistency local]",
+				Flags:     append(shell.RowFlags(), shell.ConsistencyFlag(), shell.OutputFlag()),
+				Action:    a.rowsHead,
+			},
+			{
+				Name:      "delete",
+				Usage:     "delete a row; a missing row is no error",
+				UsageText: "tidal rows delete TABLE KEY\ntidal rows delete TABLE --prefix P",
+				Description: "--prefix deletes any number of rows. In a history table that is atomic if one request takes them: up to 50,000\n" +
+					"rows. Otherwise it lists the keys and deletes them in batches, and says so first if it needs several. After an\n" +
+					"interruption, repeat it.\n\n" + conditionsText,
+				Flags: slices.Concat(shell.RowFlags(), conditionFlags(), []cli.Flag{
+					&cli.StringFlag{Name: "prefix", Usage: "delete all rows whose keys begin with `P`"},
+				}),
+				Action: a.rowsDelete,
+			},
+			a.rowsListCommand(),
+			a.rowsWatchCommand(),
+			a.rowsTxnCommand(),
+			a.rowsLoadCommand(),
+		},
+	}
+}
+
+const conditionsText = "--if-match requires one of the given versions, or with * an existing row. --if-none-match '*' requires\n" +
+	"that the row does not exist. If a condition fails, nothing changes and the exit code is 7. With\n" +
+	"--idempotency-key, a repeated command takes effect only once."
+
+// conditionFlags returns the flags for conditional and idempotent writes.
+func conditionFlags() []cli.Flag {
+	return []cli.Flag{
+		&cli.StringSliceFlag{Name: "if-match", Usage: "require this `VERSION`, as printed by put, head and get -o wide, or * for any (may be repeated)"},
+		&cli.StringFlag{Name: "if-none-match", Usage: "with `*`, require that the row does not exist"},
+		idempotencyFlag(),
+	}
+}
+
+func idempotencyFlag() cli.Flag {
+	return &cli.StringFlag{Name: "idempotency-key", Usage: "`KEY` that makes this write safe to repeat for 15 minutes"}
+}
+
+// writeOptions reads those of conditionFlags, --ttl and --lease that the command has.
+func writeOptions(c *cli.Context) (o client.WriteOptions, err error) {
+	for _, tag := range c.StringSlice("if-match") {
+		if tag == "*" {
+			o.IfExists = true
+			continue
+		}
+		v, ok := api.ParsePosition(strings.Trim(tag, `"`))
+		if !ok {
+			return o, shell.WithHint(shell.Usagef("--if-match: %q is not a row version", tag), "tidal rows get TABLE KEY -o wide shows it, as 2-12")
+		}
+		o.IfMatch = append(o.IfMatch, v)
+	}
+	switch none := c.String("if-none-match"); none {
+	case "":
+	case "*":
+		o.IfAbsent = true
+	default:
+		return o, shell.WithHint(shell.Usagef("--if-none-match: %q is not *", none), "a write supports only *, which requires that the row does not exist")
+	}
+	if o.IfAbsent && c.IsSet("if-match") {
+		return o, shell.Usagef("--if-match and --if-none-match exclude each other")
+	}
+	if o.Key = c.String("idempotency-key"); len(o.Key) > api.MaxIdem {
+		return o, shell.Usagef("--idempotency-key has 1 to %d bytes", api.MaxIdem)
+	}
+	switch {
+	case c.IsSet("lease") && c.IsSet("ttl"):
+		err = shell.Usagef("--ttl and --lease exclude each other")
+	case c.IsSet("lease"):
+		o.Lease, err = shell.ParseLease("--lease", c.String("lease"))
+	default:
+		o.TTL, err = shell.TTL(c)
+	}
+	return o, err
+}
+
+// rowOut is the output of put, get and head.
+type rowOut struct {
+	Table     string  `json:"table"`
+	Key       string  `json:"key"`
+	KeyBase64 []byte  `json:"key_base64,omitempty"` // beside an empty Key, if the key is not UTF-8
+	ETag      string  `json:"etag"`
+	Version   string  `json:"version"` // the ETag without its quotes, as in the HTTP API
+	Size      *int64  `json:"size,omitempty"`
+	Node      string  `json:"node,omitempty"`
+	Owner     string  `json:"owner,omitempty"`
+	Lag       *uint64 `json:"lag,omitempty"`
+
+	Value  *string `json:"value,omitempty"`        // for valid UTF-8
+	Base64 []byte  `json:"value_base64,omitempty"` // for other values
+}
+
+// setValue sets Value or Base64.
+func (r *rowOut) setValue(value []byte) {
+	if text := string(value); utf8.ValidString(text) {
+		r.Value = &text
+	} else {
+		r.Base64 = value
+	}
+}
+
+// namedRow returns the output for a row's name and version.
+func namedRow(table, key string, v api.Version) rowOut {
+	out := rowOut{Table: table, Key: key, ETag: api.ETag(v), Version: v.String()}
+	if !utf8.ValidString(key) {
+		out.Key, out.KeyBase64 = "", []byte(key)
+	}
+	return out
+}
+
+// newRowOut describes a row that was read.
+func newRowOut(table, key string, row *client.Row) rowOut {
+	out := namedRow(table, key, row.Version)
+	out.Node, out.Owner = row.Node, row.Owner
+	if row.Size >= 0 {
+		out.Size = &row.Size
+	}
+	if row.Owner == "" && row.Lag != api.UnknownLag { // a local read
+		out.Lag = &row.Lag
+	}
+	return out
+}
+
+// rowTable prints a row's metadata as a table. more is the optional value column.
+func (a *app) rowTable(out *rowOut, more ...string) error {
+	size, lag := "-", "-"
+	if out.Size != nil {
+		size = strconv.FormatInt(*out.Size, 10)
+	}
+	if out.Lag != nil {
+		lag = strconv.FormatUint(*out.Lag, 10)
+	}
+	headings := []string{"ETAG", "SIZE", "NODE", "OWNER", "LAG"}
+	cells := []string{out.ETag, size, shell.OrDash(out.Node), shell.OrDash(out.Owner), lag}
+	if len(more) > 0 {
+		headings = append(headings, "VALUE")
+	}
+	return a.WriteTable(headings, [][]string{append(cells, more...)})
+}
+
+func (a *app) rowsPut(c *cli.Context) error {
+	args, err := rowArgs(c, "VALUE|-")
+	if err != nil {
+		return err
+	}
+	value := []byte(args[2])
+	if args[2] == "-" {
+		if value, err = io.ReadAll(io.LimitReader(interruptible(c.Context, a.Stdin), api.MaxValue+1)); err != nil {
+			return fmt.Errorf("read the value from stdin: %w", err)
+		}
+	}
+	if len(value) > api.MaxValue {
+		return shell.WithHint(fmt.Errorf("the row's value is too large: the limit is %d bytes", api.MaxValue), "split the value over several rows")
+	}
+	o, err := writeOptions(c)
+	if err != nil {
+		return err
+	}
+	cl, err := a.ConnectToChange(c)
+	if err != nil {
+		return err
+	}
+	defer cl.Close()
+	v, err := cl.Put(c.Context, args[0], args[1], value, o)
+	if err != nil {
+		return fmt.Errorf("put %s/%s: %w", args[0], args[1], err)
+	}
+	if shell.Format(c) == shell.FormatJSON {
+		return a.WriteJSON(namedRow(args[0], args[1], v))
+	}
+	_, err = io.WriteString(a.Stdout, api.ETag(v)+"\n")
+	return err
+}
+
+func (a *app) rowsGet(c *cli.Context) error {
+	format := shell.Format(c)
+	args, row, err := a.readRow(c, (*client.Client).Get)
+	if err != nil {
+		return err
+	}
+	switch {
+	case row.Lag == api.UnknownLag:
+		a.Notef("node %s follows no owner of table %s, so its lag is unknown", row.Node, args[0])
+	case row.Lag > 0:
+		a.Notef("node %s lacks %s of table %s", row.Node, shell.Quantity(row.Lag, "entry"), args[0])
+	}
+	out := newRowOut(args[0], args[1], &row)
+	switch format {
+	case shell.FormatTable:
+		_, err = a.Stdout.Write(row.Value)
+		return err
+	case shell.FormatWide:
+		return a.rowTable(&out, shell.Printable(string(row.Value)))
+	}
+	out.setValue(row.Value)
+	return a.WriteJSON(out)
+}
+
+func (a *app) rowsHead(c *cli.Context) error {
+	args, row, err := a.readRow(c, (*client.Client).Head)
+	if err != nil {
+		return err
+	}
+	out := newRowOut(args[0], args[1], &row)
+	if shell.Format(c) == shell.FormatJSON {
+		return a.WriteJSON(out)
+	}
+	return a.rowTable(&out)
+}
+
+func (a *app) rowsDelete(c *cli.Context) error {
+	if c.IsSet("prefix") {
+		return a.rowsDeletePrefix(c)
+	}
+	args, err := rowArgs(c)
+	if err != nil {
+		return err
+	}
+	o, err := writeOptions(c)
+	if err != nil {
+		return err
+	}
+	cl, err := a.ConnectToChange(c)
+	if err != nil {
+		return err
+	}
+	defer cl.Close()
+	if err := cl.Delete(c.Context, args[0], args[1], o); err != nil {
+		return fmt.Errorf("delete %s/%s: %w", args[0], args[1], err)
+	}
+	return nil
+}
+
+// readRow is the common part of get and head. read is the client's method.
+func (a *app) readRow(
+	c *cli.Context,
+	read func(cl *client.Client, ctx context.Context, table, key string, o client.ReadOptions) (client.Row, error),
+) ([]string, client.Row, error) {
+	args, err := rowArgs(c)
+	if err != nil {
+		return nil, client.Row{}, err
+	}
+	o, err := shell.ReadOptions(c)
+	if err != nil {
+		return nil, client.Row{}, err
+	}
+	cl, err := a.Connect(c)
+	if err != nil {
+		return nil, client.Row{}, err
+	}
+	defer cl.Close()
+	row, err := read(cl, c.Context, args[0], args[1], o)
+	if err != nil {
+		err = fmt.Errorf("%s %s/%s: %w", c.Command.Name, args[0], args[1], err)
+	}
+	return args, row, err
+}
+
+// rowArgs returns the arguments TABLE KEY and more, after checking the first two.
+func rowArgs(c *cli.Context, more ...string) ([]string, error) {
+	args, err := shell.Args(c, append([]string{"TABLE", "KEY"}, more...)...)
+	if err != nil {
+		return nil, err
+	}
+	err = errors.Join(api.CheckTable(args[0]), api.CheckKeyBytes(args[1]))
+	return args, shell.WithCode(shell.ExitUsage, err)
+}

@@ -1,0 +1,82 @@
+package rows
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+
+	"github.com/urfave/cli/v2"
+
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/api"
+	"tidal/node/client"
+)
+
+func (a *app) rowsTxnCommand() *cli.Command {
+	return &cli.Command{
+		Name:      "txn",
+		Usage:     "change several rows of a history table if conditions hold",
+		UsageText: "tidal rows txn TABLE FILE|-",
+		Description: "The file is a transaction in JSON:\n\n" +
+			`  {"if":   [{"key":"jobs/7","version":"2-1f3"}, {"key":"results/7","exists":false}],` + "\n" +
+			`   "then": [{"key":"jobs/7","delete":true}, {"key":"results/7","value":"done","ttl":"1h"}],` + "\n" +
+			`   "else": [{"key":"jobs/7","get":true}]}` + "\n\n" +
+			"A condition has exists, version, created or value. A get or a delete may have a prefix instead of a key.\n" +
+			"The result is printed as JSON. If a condition fails, else runs and the exit code is 7.",
+		Flags:  append(shell.RowFlags(), idempotencyFlag()),
+		Action: a.rowsTxn,
+	}
+}
+
+func (a *app) rowsTxn(c *cli.Context) error {
+	args, err := shell.TableArgs(c, "TABLE", "FILE|-")
+	if err != nil {
+		return err
+	}
+	o, err := writeOptions(c)
+	if err != nil {
+		return err
+	}
+	cl, err := a.ConnectToChange(c)
+	if err != nil {
+		return err
+	}
+	defer cl.Close()
+	t, err := a.readTxn(c, args[1])
+	if err != nil {
+		return fmt.Errorf("read the transaction: %w", err)
+	}
+	result, err := cl.Txn(c.Context, args[0], t, client.BatchOptions{Key: o.Key})
+	if err != nil {
+		return fmt.Errorf("transaction on table %s: %w", args[0], err)
+	}
+	if err = a.WriteJSON(result); err != nil || result.Succeeded {
+		return err
+	}
+	return shell.WithCode(shell.ExitRefused, errors.New("a condition of the transaction does not hold"))
+}
+
+func (a *app) readTxn(c *cli.Context, path string) (t api.Txn, err error) {
+	in := a.Stdin
+	if path != "-" {
+		f, failed := os.Open(path)
+		if failed != nil {
+			return t, failed
+		}
+		defer func() { _ = f.Close() }() // it was only read
+		in = f
+	}
+	body, err := io.ReadAll(io.LimitReader(interruptible(c.Context, in), api.MaxBatch+1))
+	switch {
+	case err != nil:
+		return t, err
+	case len(body) > api.MaxBatch:
+		return t, fmt.Errorf("it is too large: the limit is %d bytes", api.MaxBatch)
+	case bytes.HasPrefix(body, []byte("\xff\xfe")), bytes.HasPrefix(body, []byte("\xfe\xff")):
+		return t, shell.WithHint(errors.New("it is UTF-16"), "save the file as UTF-8")
+	}
+	err = t.UnmarshalJSON(bytes.TrimPrefix(body, []byte(shell.ByteOrderMark)))
+	return t, err
+}

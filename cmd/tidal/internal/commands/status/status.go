@@ -1,0 +1,193 @@
+package status
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"tidal/cmd/tidal/internal/commands/certs"
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/view"
+	"tidal/node/api"
+	"tidal/node/client"
+)
+
+// app is the receiver of the commands in this package.
+type app struct{ shell.App }
+
+// Command returns `tidal status`.
+func Command(sh shell.App) *cli.Command {
+	a := &app{sh}
+	return &cli.Command{
+		Name:  "status",
+		Usage: "show a cluster's nodes, tables and problems",
+		Description: "If the cluster is degraded, the exit code is 10 and the reasons are listed. Warnings about certificates\n" +
+			"and about tables with one replica go to stderr.",
+		Flags:  append(shell.ConnectFlags(), shell.OutputFlag()),
+		Action: a.status,
+	}
+}
+
+// statusReport is the output of `tidal status -o json`.
+type statusReport struct {
+	api.Status
+
+	Nodes    []view.Node `json:"nodes"`
+	Problems []string    `json:"problems"`
+	Degraded bool        `json:"degraded"`
+	// Balance is present while replicas move or nodes leave.
+	Balance *api.Balance `json:"balance,omitempty"`
+}
+
+func (a *app) status(c *cli.Context) error {
+	o, err := a.Open(c)
+	if err != nil {
+		return err
+	}
+	defer o.Client.Close()
+	overview, err := o.Client.Overview(c.Context, view.AllTables())
+	if err != nil {
+		return fmt.Errorf("ask for the status: %w", err)
+	}
+	r := statusReport{Status: overview.Status, Nodes: view.Nodes(overview), Problems: []string{}}
+	found := overview.Findings()
+	for _, f := range found {
+		r.Problems = append(r.Problems, f.Text)
+	}
+	r.Degraded = api.Degraded(found)
+	r.Balance = movesOf(c.Context, o.Client, &overview.Status)
+	if o.Format == shell.FormatJSON {
+		err = a.WriteJSON(r)
+	} else {
+		err = a.printStatus(&r)
+	}
+	if err != nil {
+		return err
+	}
+	nodes := make([]api.Node, 0, len(r.Nodes))
+	for _, n := range r.Nodes {
+		nodes = append(nodes, n.Node)
+	}
+	var locals []*api.LocalStatus
+	for i := range overview.Members {
+		if l := overview.Members[i].Local; l != nil {
+			locals = append(locals, l)
+		}
+	}
+	for _, w := range slices.Concat(certs.Warnings(nodes, time.Now()), certs.RenewalWarnings(locals), certs.ClientWarnings(locals, time.Now())) {
+		a.Notef("warning: %s", w)
+	}
+	if names := withOneReplica(r.Tables); len(names) > 0 {
+		a.Notef("warning: the loss of one disk loses the tables that have one replica: %s", shell.FirstFew(names))
+	}
+	a.noteFullDisks(&r.Status)
+	return shell.WithCode(shell.ExitDegraded, degraded(found))
+}
+
+// withOneReplica returns the names of the tables that have one complete copy, as all have after a recovery.
+func withOneReplica(tables []api.Table) []string {
+	var names []string
+	for _, t := range tables {
+		if len(slices.DeleteFunc(slices.Clone(t.Replicas), func(r api.Replica) bool { return !r.Voter })) == 1 {
+			names = append(names, t.Name)
+		}
+	}
+	return names
+}
+
+func (a *app) printStatus(r *statusReport) error {
+	serve := 0
+	for _, n := range r.Nodes {
+		if n.State == api.MemberServing {
+			serve++
+		}
+	}
+	metadata := "the metadata has no leader"
+	if r.MetaLeader != "" {
+		metadata = fmt.Sprintf("metadata led by %s in term %d", r.MetaLeader, r.MetaTerm)
+	}
+	if _, err := fmt.Fprintf(a.Stdout, "cluster %s (%s) as node %s sees it: %d of %d nodes serve; %s\n\n",
+		r.Cluster, r.ClusterID, r.Node, serve, len(r.Nodes), metadata); err != nil {
+		return err
+	}
+	rows := make([][]string, 0, len(r.Nodes))
+	for i := range r.Nodes {
+		rows = append(rows, r.Nodes[i].Row())
+	}
+	if err := a.WriteTable([]string{"NODE", "STATE", "TABLES", "META", "ADDRESS", "ZONE", "VERSION", "INCARNATION"}, rows); err != nil {
+		return err
+	}
+	if _, err := io.WriteString(a.Stdout, "\n"); err != nil {
+		return err
+	}
+	if err := view.WriteTables(a.App, r.Tables); err != nil {
+		return err
+	}
+	if b := r.Balance; b != nil {
+		if err := view.WriteTransfers(a.App, "MOVING", b.Moves, b.Moving); err != nil {
+			return err
+		}
+		for _, why := range b.Blocked {
+			a.Notef("blocked: %s", why)
+		}
+	}
+	return a.printRefusals(r.Refusals)
+}
+
+// movesOf returns the balance while replicas move or nodes leave. Without a prompt answer the
+// status is shown without it.
+func movesOf(ctx context.Context, cl *client.Client, s *api.Status) *api.Balance {
+	if !s.Rescaling() {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, 2*shell.AnswerTime)
+	defer cancel()
+	b, err := cl.Balance(ctx)
+	if err != nil {
+		return nil
+	}
+	return &b
+}
+
+// printRefusals lists the rejected nodes, with the rejecting node, the reason and a hint.
+func (a *app) printRefusals(all []api.Refusal) error {
+	for i, r := range all {
+		head := "\nREFUSED\n"
+		if i > 0 {
+			head = ""
+		}
+		refused := r.Incarnation.String()
+		if r.Incarnation.Start == 0 { // its certificate was refused, before it named its incarnation
+			refused = r.Node
+		}
+		if _, err := fmt.Fprintf(a.Stdout, "%s%s by %s, since %s: %s\n", head, refused, r.By, r.Since.Format(time.RFC3339), r.Reason); err != nil {
+			return err
+		}
+		if r.Hint == "" {
+			continue
+		}
+		if _, err := fmt.Fprintf(a.Stdout, "  hint: %s\n", r.Hint); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// degraded returns an error that lists the unplanned findings, or nil.
+func degraded(found []api.Finding) error {
+	var reasons []string
+	for _, f := range found {
+		if !f.Planned {
+			reasons = append(reasons, f.Text)
+		}
+	}
+	if len(reasons) == 0 {
+		return nil
+	}
+	return errors.New("degraded: " + shell.FirstFew(reasons))
+}

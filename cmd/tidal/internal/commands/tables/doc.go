@@ -1,0 +1,2 @@
+// Package tables implements `tidal tables`, which creates, describes, changes and drops tables.
+package tables

@@ -1,0 +1,80 @@
+package tables
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"tidal/cmd/tidal/internal/await"
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/view"
+	"tidal/node/api"
+	"tidal/node/client"
+)
+
+func (a *app) tablesReplicasCommand() *cli.Command {
+	return &cli.Command{
+		Name:      "replicas",
+		Usage:     "change the number of replicas of a table",
+		UsageText: "tidal tables replicas NAME N [--no-wait] [--timeout 1h]",
+		Description: "New replicas catch up first, then all voters change in one step; the table is served throughout. A table of 3\n" +
+			"replicas survives the loss of one node, a table of 5 that of two. An even count survives no more than the odd one below it.",
+		Flags: append(shell.ConnectFlags(), shell.OutputFlag(), await.CopyTimeoutFlag(),
+			&cli.BoolFlag{Name: "no-wait", Usage: "return once the change has started"}),
+		Action: a.tablesReplicas,
+	}
+}
+
+func (a *app) tablesReplicas(c *cli.Context) error {
+	args, err := shell.TableArgs(c, "NAME", "N")
+	if err != nil {
+		return err
+	}
+	name := args[0]
+	n, err := strconv.Atoi(args[1])
+	if err != nil || (api.ReplicaCount{Replicas: n}).Check() != nil {
+		return shell.Usagef("tables replicas: N is %q: want 1 to %d", args[1], api.MaxReplicas)
+	}
+	cl, err := a.ConnectToChange(c)
+	if err != nil {
+		return err
+	}
+	defer cl.Close()
+	if err = cl.SetReplicas(c.Context, name, n); err != nil {
+		return fmt.Errorf("set the replica count of table %s to %d: %w", name, n, err)
+	}
+	if !c.Bool("no-wait") {
+		if err = await.Moves(c.Context, a.App, shell.Timeout(c), func(ctx context.Context) (string, error) { return resizeLeft(ctx, cl, name, n) }); err != nil {
+			return err
+		}
+	}
+	table, err := cl.Table(c.Context, name)
+	if err != nil {
+		return fmt.Errorf("describe table %s: %w", name, err)
+	}
+	return a.printTable(shell.Format(c), table)
+}
+
+// resizeLeft returns the progress of a table towards n replicas, or "" once it has them.
+func resizeLeft(ctx context.Context, cl *client.Client, name string, n int) (string, error) {
+	b, err := cl.Balance(ctx) // first: it brings the node's metadata up to date
+	if err != nil {
+		return "", err
+	}
+	t, err := cl.Table(ctx, name)
+	switch {
+	case err != nil:
+		return "", err
+	case t.Moving == "" && len(t.Replicas) == n:
+		return "", nil
+	case t.Moving == "":
+		return "", &shell.FinalError{Err: shell.WithCode(shell.ExitRefused, fmt.Errorf("another command has set the replica count of table %s to %d", name, len(t.Replicas)))}
+	}
+	b.Moves = slices.DeleteFunc(b.Moves, func(m api.Transfer) bool { return m.Table != name })
+	voters := len(slices.DeleteFunc(t.Replicas, func(r api.Replica) bool { return !r.Voter }))
+	return strings.Join(append([]string{fmt.Sprintf("table %s: replica count %d, changing to %d", name, voters, n)}, view.MoveDetails(&b)...), "; "), nil
+}

@@ -1,0 +1,204 @@
+package tables
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/view"
+	"tidal/node/api"
+	"tidal/node/client"
+)
+
+// app is the receiver of the commands in this package.
+type app struct{ shell.App }
+
+// Command returns `tidal tables`.
+func Command(sh shell.App) *cli.Command {
+	a := &app{sh}
+	return &cli.Command{
+		Name:  "tables",
+		Usage: "list, create, describe, move, replicate, hand over, compact, check and drop tables",
+		Subcommands: []*cli.Command{
+			{
+				Name:   "list",
+				Usage:  "list the tables with their owners and sizes",
+				Flags:  append(shell.ConnectFlags(), shell.OutputFlag()),
+				Action: a.tablesList,
+			},
+			{
+				Name:      "create",
+				Usage:     "create a table",
+				UsageText: "tidal tables create NAME [--replicas N] [--history RETENTION]",
+				Description: "Returns once every live node can route to the table. An existing table with the same settings is no\n" +
+					"error.",
+				Flags: append(shell.ConnectFlags(), shell.OutputFlag(),
+					&cli.IntFlag{Name: "replicas", Usage: "keep `N` replicas of the table", DefaultText: "3, or the number of nodes if that is less"},
+					&cli.StringFlag{Name: "history", Usage: "make a history table that keeps revisions for `RETENTION`: above 10m, or manual"}),
+				Action: a.tablesCreate,
+			},
+			{
+				Name:      "describe",
+				Usage:     "show a table's owner, size and replicas",
+				UsageText: "tidal tables describe NAME",
+				Flags:     append(shell.ConnectFlags(), shell.OutputFlag()),
+				Action:    a.tablesDescribe,
+			},
+			a.tablesMoveCommand(),
+			a.tablesReplicasCommand(),
+			a.tablesHistoryCommand(),
+			a.tablesCompactCommand(),
+			a.tablesHandoverCommand(),
+			a.tablesCheckCommand(),
+			{
+				Name:      "drop",
+				Usage:     "drop a table with all of its rows",
+				UsageText: "tidal tables drop NAME [--yes]",
+				Flags:     append(shell.ConnectFlags(), &cli.BoolFlag{Name: "yes", Usage: "skip the confirmation"}),
+				Action:    a.tablesDrop,
+			},
+		},
+	}
+}
+
+func (a *app) tablesList(c *cli.Context) error {
+	o, err := a.Open(c)
+	if err != nil {
+		return err
+	}
+	defer o.Client.Close()
+	s, err := o.Client.BestStatus(c.Context, view.AllTables())
+	if err != nil {
+		return fmt.Errorf("list the tables: %w", err)
+	}
+	if o.Format == shell.FormatJSON {
+		return a.WriteJSON(api.TableList{Tables: s.Tables})
+	}
+	return view.WriteTables(a.App, s.Tables)
+}
+
+func (a *app) tablesCreate(c *cli.Context) error {
+	args, err := shell.TableArgs(c, "NAME")
+	if err != nil {
+		return err
+	}
+	replicas := c.Int("replicas")
+	if c.IsSet("replicas") && (replicas < 1 || replicas > api.MaxReplicas) {
+		return shell.Usagef("tables create: --replicas is %d: want 1 to %d", replicas, api.MaxReplicas)
+	}
+	history := api.History(c.String("history"))
+	if _, err = history.Retention(); err != nil && c.IsSet("history") {
+		return shell.WithCode(shell.ExitUsage, err)
+	}
+	cl, err := a.ConnectToChange(c)
+	if err != nil {
+		return err
+	}
+	defer cl.Close()
+	table, created, err := cl.PutTable(c.Context, args[0], api.TableSettings{Replicas: replicas, History: history})
+	if err != nil {
+		return fmt.Errorf("create table %s: %w", args[0], err)
+	}
+	if created {
+		a.Notef("table %s is created", table.Name)
+	} else {
+		a.Notef("table %s already exists with these settings", table.Name)
+	}
+	return a.printTable(shell.Format(c), table)
+}
+
+func (a *app) tablesDescribe(c *cli.Context) error {
+	o, err := a.Open(c, "NAME")
+	if err != nil {
+		return err
+	}
+	defer o.Client.Close()
+	if err = api.CheckTable(o.Args[0]); err != nil {
+		return shell.WithCode(shell.ExitUsage, err)
+	}
+	table, err := tableWithState(c.Context, o.Client, o.Args[0])
+	if err != nil {
+		return fmt.Errorf("describe table %s: %w", o.Args[0], err)
+	}
+	if o.Format == shell.FormatJSON {
+		return a.WriteJSON(table)
+	}
+	if err := view.WriteTables(a.App, []api.Table{table}); err != nil {
+		return err
+	}
+	if _, err := io.WriteString(a.Stdout, "\n"); err != nil {
+		return err
+	}
+	var rows [][]string
+	for _, r := range slices.SortedFunc(slices.Values(table.Replicas), func(x, y api.Replica) int { return strings.Compare(x.Node, y.Node) }) {
+		lag := "-"
+		if r.Lag != nil {
+			lag = strconv.FormatInt(*r.Lag, 10)
+		}
+		rows = append(rows, []string{r.ID, r.Node, strconv.FormatBool(r.Voter), strconv.FormatBool(r.Live), lag})
+	}
+	return a.WriteTable([]string{"REPLICA", "NODE", "VOTER", "LIVE", "LAG"}, rows)
+}
+
+// tableWithState returns a table with its state. A table that is too new for the status is
+// returned without a state.
+func tableWithState(ctx context.Context, cl *client.Client, name string) (api.Table, error) {
+	s, err := cl.BestStatus(ctx, api.TableQuery{Filter: "name=" + name, Limit: 1})
+	if err != nil {
+		return api.Table{}, err
+	}
+	if len(s.Tables) == 0 {
+		return cl.Table(ctx, name)
+	}
+	return s.Tables[0], nil
+}
+
+func (a *app) tablesDrop(c *cli.Context) error {
+	args, err := shell.TableArgs(c, "NAME")
+	if err != nil {
+		return err
+	}
+	name := args[0]
+	cl, err := a.ConnectToChange(c)
+	if err != nil {
+		return err
+	}
+	defer cl.Close()
+	if err := a.Confirm(c, "This drops table "+name+" with all of its rows.", name); err != nil {
+		return err
+	}
+	if err := cl.DropTable(c.Context, name); err != nil {
+		return fmt.Errorf("drop table %s: %w", name, err)
+	}
+	a.Notef("table %s is dropped", name)
+	a.noteGrants(c, cl, name)
+	return nil
+}
+
+// printTable prints one table in the given format.
+func (a *app) printTable(format string, t api.Table) error {
+	if format == shell.FormatJSON {
+		return a.WriteJSON(t)
+	}
+	return view.WriteTables(a.App, []api.Table{t})
+}
+
+// noteGrants names the clients whose grants outlive a dropped table. It says nothing if it cannot learn them.
+func (a *app) noteGrants(c *cli.Context, cl *client.Client, table string) {
+	list, _ := cl.Access(c.Context) // an older release has no grants
+	var names []string
+	for i := range list.Clients {
+		if list.Clients[i].RoleOn(table) != api.RoleNone {
+			names = append(names, list.Clients[i].Client)
+		}
+	}
+	if len(names) > 0 {
+		a.Notef("the grants of %s stay, and apply to a new table of this name; `tidal access revoke` ends them", strings.Join(names, ", "))
+	}
+}

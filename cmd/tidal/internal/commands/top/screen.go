@@ -1,0 +1,176 @@
+package top
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"os/signal"
+	"runtime"
+	"runtime/debug"
+	"strconv"
+	"strings"
+	"syscall"
+	"unicode"
+
+	"golang.org/x/term"
+
+	"tidal/cmd/tidal/internal/shell"
+)
+
+// A crash leaves the terminal in raw mode, and recover catches neither fatal errors nor panics
+// in the goroutines of libraries. So a child process shows the screen, while the parent waits,
+// restores the terminal and reports the crash.
+//
+// The processes share the terminal and two pipes. One pipe carries the runtime's crash output.
+// The other carries no data: it closes when the parent is signalled or exits.
+
+const (
+	screenEnv   = "TIDAL_SCREEN" // the parent's pid
+	screenCrash = 3              // the child's descriptor for crash output
+	screenLife  = 4              // the child's descriptor whose EOF requests an exit
+
+	maxCrashBytes = 64 << 10 // limit for the printed crash output
+)
+
+// screenProcess is false on Windows, which passes no further pipes to a child: there one process does all.
+const screenProcess = runtime.GOOS != "windows"
+
+// IsScreen reports whether this process is the screen process of `tidal top`.
+func IsScreen(env func(string) (string, bool)) bool {
+	parent, ok := env(screenEnv)
+	return ok && parent == strconv.Itoa(os.Getppid())
+}
+
+// asScreen redirects crash output to the parent. The returned context ends at the parent's request.
+func asScreen(ctx context.Context) (context.Context, error) {
+	if !screenProcess {
+		return ctx, nil
+	}
+	syscall.CloseOnExec(screenCrash)
+	syscall.CloseOnExec(screenLife)
+	crash, life := os.NewFile(screenCrash, "crash"), os.NewFile(screenLife, "life")
+	if err := errors.Join(debug.SetCrashOutput(crash, debug.CrashOptions{}), crash.Close()); err != nil {
+		return nil, fmt.Errorf("%s: %w", screenEnv, err)
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	go func() { // ends with the parent or with this process
+		_, _ = io.Copy(io.Discard, life)
+		cancel()
+	}()
+	return ctx, nil
+}
+
+// watchScreen runs this command line again as the screen process, restores the terminal
+// afterwards, and returns the child's result.
+func (a *app) watchScreen(ctx context.Context, out *os.File) error {
+	program, err := os.Executable()
+	if err != nil {
+		return err
+	}
+	crash, crashEnd, err1 := os.Pipe()
+	lifeEnd, life, err2 := os.Pipe()
+	if err = errors.Join(err1, err2); err != nil {
+		return err // the exit closes the pipes
+	}
+	cmd := exec.Command(program) //nolint:gosec,noctx // this program; it is told to end, not killed
+	cmd.Args = os.Args
+	cmd.Env = append(os.Environ(), screenEnv+"="+strconv.Itoa(os.Getpid()))
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = a.Stdin, a.Stdout, a.Stderr
+	cmd.ExtraFiles = []*os.File{crashEnd, lifeEnd}
+
+	signals := make(chan os.Signal, 8)
+	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
+	defer signal.Stop(signals)
+	before := terminalsOf(a.Stdin, out)
+	err = cmd.Start()
+	if err = errors.Join(err, crashEnd.Close(), lifeEnd.Close()); err != nil {
+		return err
+	}
+	errOutput := make(chan string, 1)
+	go func() { // ends with the child
+		text, _ := io.ReadAll(io.LimitReader(crash, maxCrashBytes))
+		_, _ = io.Copy(io.Discard, crash)
+		errOutput <- string(text)
+	}()
+	ended := make(chan error, 1)
+	go func() { ended <- cmd.Wait() }() // likewise
+	asked := ctx.Done()
+	for first := true; ; {
+		select {
+		case <-asked:
+			asked, _ = nil, life.Close()
+		case s := <-signals: // the first signal has cancelled ctx
+			if !first {
+				_ = cmd.Process.Signal(s) // fails if the child has just exited
+			}
+			first = false
+		case err = <-ended:
+			return before.screenError(out, cmd.ProcessState, <-errOutput, err)
+		}
+	}
+}
+
+// screenError restores the terminal and converts the child's exit into an error.
+func (ts terminals) screenError(out io.Writer, state *os.ProcessState, crash string, err error) error {
+	restored := ts.restore(out)
+	switch status, _ := state.Sys().(syscall.WaitStatus); {
+	case crash != "":
+		err = shell.WithCode(shell.ExitInternal, errors.New("internal error: "+sanitize(crash)))
+	case status.Signaled():
+		err = shell.WithCode(shell.ExitInterrupted, fmt.Errorf("the screen was ended by a signal: %s", status.Signal()))
+	case state.ExitCode() > 0:
+		err = shell.WithCode(shell.ExitCode(state.ExitCode()), shell.ErrReported)
+	}
+	return errors.Join(err, restored)
+}
+
+// terminals holds the saved state of each terminal, by descriptor.
+type terminals map[int]term.State
+
+func terminalsOf(files ...any) terminals {
+	ts := terminals{}
+	for _, x := range files {
+		if f, ok := x.(*os.File); ok {
+			if state, err := term.GetState(int(f.Fd())); err == nil {
+				ts[int(f.Fd())] = *state
+			}
+		}
+	}
+	return ts
+}
+
+// leaveScreen resets bracketed paste, the alternate screen, the cursor and colours.
+const leaveScreen = "\x1b[?2004l\x1b[?1049l\x1b[?25h\x1b[m"
+
+// restore resets the terminals that have changed, and skips closed terminals.
+func (ts terminals) restore(out io.Writer) error {
+	var err error
+	wild := false
+	for fd, before := range ts {
+		if now, gone := term.GetState(fd); gone == nil && *now != before {
+			wild = true
+			err = errors.Join(err, term.Restore(fd, &before))
+		}
+	}
+	if wild {
+		_, werr := io.WriteString(out, leaveScreen)
+		err = errors.Join(err, werr)
+	}
+	if err != nil {
+		return fmt.Errorf("restore the terminal: %w", err)
+	}
+	return nil
+}
+
+// sanitize replaces control characters in crash output, which may contain names from users.
+func sanitize(text string) string {
+	return strings.Map(func(r rune) rune {
+		if r != '\n' && r != '\t' && !unicode.IsPrint(r) {
+			return '?'
+		}
+		return r
+	}, strings.TrimSpace(text))
+}

@@ -1,0 +1,172 @@
+package top
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+	"golang.org/x/term"
+
+	"tidal/cmd/tidal/internal/commands/roll"
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/client"
+	"tidal/tui"
+)
+
+// topApp is the receiver of `tidal top`.
+type topApp struct {
+	app
+
+	fault func() string
+}
+
+// app is the receiver of the commands in this package.
+type app struct{ shell.App }
+
+// Command returns `tidal top`. In a build for tests, fault names a defect to inject.
+func Command(sh shell.App, fault func() string) *cli.Command {
+	a := &topApp{app{sh}, fault}
+	return &cli.Command{
+		Name:  "top",
+		Usage: "watch a cluster's nodes, tables and events",
+		Description: "On a terminal, shows the cluster until you press q; ? lists the keys. If the cluster becomes unreachable,\n" +
+			"the screen keeps the last data and shows its age.\n" +
+			"With --once, with -o json, or without a terminal, prints one snapshot. The exit code is then 10 if the\n" +
+			"cluster is degraded.",
+		Flags: append(shell.ConnectFlags(), shell.OutputFlag(),
+			&cli.BoolFlag{Name: "once", Usage: "print one snapshot and exit"},
+			&cli.StringFlag{Name: "sort", Usage: "sort the tables by `COLUMN`; a minus reverses the order, as in --sort=-lag", DefaultText: "-state on the screen, else name"},
+			&cli.StringFlag{Name: "filter", Usage: "show only the tables that match `FILTER`, such as 'owner=a lag>100'"},
+			&cli.StringFlag{Name: "interval", Usage: "`DURATION` between two refreshes", Value: tui.DefaultInterval.String()},
+			&cli.BoolFlag{Name: "read-only", Usage: "disable the actions that change the cluster"},
+			&cli.StringFlag{Name: "theme", Usage: "colour `THEME`: " + strings.Join(tui.Themes(), ", "), Value: "auto"},
+			&cli.BoolFlag{Name: "ascii", Usage: "draw with ASCII only; automatic if the locale is not UTF-8"},
+		),
+		Action: a.top,
+	}
+}
+
+// Bounds of --interval.
+const (
+	minInterval = 100 * time.Millisecond
+	maxInterval = time.Minute
+)
+
+func (a *topApp) top(c *cli.Context) error {
+	if _, err := shell.Args(c); err != nil {
+		return err
+	}
+	o, err := a.topOptions(c)
+	if err != nil {
+		return err
+	}
+	out, screen := a.Stdout.(*os.File)
+	screen = screen && shell.Format(c) == shell.FormatTable && !c.Bool("once") && term.IsTerminal(int(out.Fd()))
+	if screen && screenProcess && !IsScreen(a.Env) {
+		return a.watchScreen(c.Context, out)
+	}
+	t, err := a.Target(c)
+	if err != nil {
+		return err
+	}
+	cl, err := t.Connect()
+	if err != nil {
+		return err
+	}
+	defer cl.Close()
+	o.Source, o.Journal, o.Cluster = cl, cl, t.ShortName()
+	if !screen {
+		return a.topOnce(c, cl, o, shell.Format(c))
+	}
+	ctx, err := asScreen(c.Context)
+	if err != nil {
+		return err
+	}
+	if err = cl.Choose(ctx); err != nil {
+		return err
+	}
+	a.detectTerminal(&o)
+	o.In, o.Out, o.Fault = a.Stdin, out, a.fault()
+	r := roll.NewTopRoller(a.App, c, cl, t.Operator())
+	o.Roller = r
+	return errors.Join(topError(tui.Run(ctx, o)), r.Leave(ctx))
+}
+
+// topOptions reads the flags.
+func (a *app) topOptions(c *cli.Context) (tui.Options, error) {
+	interval, err := time.ParseDuration(c.String("interval"))
+	if err != nil || interval < minInterval || interval > maxInterval {
+		return tui.Options{}, shell.Usagef("top: --interval is %q: want %s to %s, as in 500ms", c.String("interval"), minInterval, maxInterval)
+	}
+	o := tui.Options{
+		By: shell.Claimant(), Theme: c.String("theme"), ASCII: c.Bool("ascii"), ReadOnly: c.Bool("read-only"),
+		Sort: c.String("sort"), Filter: c.String("filter"), Interval: interval,
+	}
+	if !slices.Contains(tui.Themes(), o.Theme) {
+		return o, shell.Usagef("top: there is no theme %q: the themes are %s", o.Theme, strings.Join(tui.Themes(), ", "))
+	}
+	if err = tui.CheckTables(o.Sort, o.Filter); err != nil {
+		return o, shell.WithCode(shell.ExitUsage, err)
+	}
+	return o, nil
+}
+
+// detectTerminal derives the terminal's capabilities from the environment.
+func (a *app) detectTerminal(o *tui.Options) {
+	env := func(name string) string { v, _ := a.Env(name); return v }
+	locale := env("LC_ALL")
+	for _, name := range []string{"LC_CTYPE", "LANG"} {
+		if locale == "" {
+			locale = env(name)
+		}
+	}
+	utf8 := strings.Contains(strings.ToLower(strings.ReplaceAll(locale, "-", "")), "utf8")
+	o.ASCII = o.ASCII || !utf8
+	o.NoColor = env("NO_COLOR") != ""
+	o.Tmux = env("TMUX") != ""
+	if env("TERM") == "dumb" {
+		o.Theme, o.ASCII, o.NoColor = "mono", true, true
+	}
+	// The default background is dark. The last number of COLORFGBG is the background colour: 7,
+	// and 9 or more, are light.
+	if _, background, ok := strings.Cut(env("COLORFGBG"), ";"); ok && o.Theme == "auto" {
+		if i := strings.LastIndex(background, ";"); i >= 0 {
+			background = background[i+1:]
+		}
+		if background == "7" || background >= "9" || len(background) > 1 {
+			o.Theme = "light"
+		}
+	}
+}
+
+// topError attaches the exit code to an interrupt.
+func topError(err error) error {
+	if errors.Is(err, tui.ErrInterrupted) {
+		return shell.WithCode(shell.ExitInterrupted, err)
+	}
+	return err
+}
+
+// topOnce prints one snapshot of the cluster.
+func (a *app) topOnce(c *cli.Context, cl *client.Client, o tui.Options, format string) error {
+	r, err := tui.Once(c.Context, cl, o)
+	if err != nil {
+		return fmt.Errorf("ask for the status: %w", err)
+	}
+	if format == shell.FormatJSON {
+		err = a.WriteJSON(r)
+	} else {
+		err = r.Write(a.Stdout)
+	}
+	if err != nil {
+		return err
+	}
+	if r.Degraded {
+		return shell.WithCode(shell.ExitDegraded, errors.New("degraded: "+strings.Join(r.Problems, "; ")))
+	}
+	return nil
+}

@@ -1,0 +1,63 @@
+package wait
+
+import (
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"tidal/cmd/tidal/internal/await"
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/api"
+)
+
+// app is the receiver of the commands in this package.
+type app struct{ shell.App }
+
+// Command returns `tidal wait`.
+func Command(sh shell.App) *cli.Command {
+	a := &app{sh}
+	flags := func() []cli.Flag {
+		return append(shell.ConnectFlags(),
+			&cli.StringSliceFlag{Name: "node", Usage: "`NODE` to wait for (may be repeated)", DefaultText: "every node of the cluster"},
+			shell.TimeoutFlag("time limit", time.Minute))
+	}
+	return &cli.Command{
+		Name:  "wait",
+		Usage: "wait until nodes are ready or have caught up",
+		Description: "Queries each node directly, and keeps trying while the cluster is unreachable. After the timeout, the\n" +
+			"exit code is 6 and the unmet conditions are listed.",
+		Subcommands: []*cli.Command{
+			{
+				Name:   "ready",
+				Usage:  "wait until nodes can take traffic: /health answers 200",
+				Flags:  flags(),
+				Action: func(c *cli.Context) error { return a.wait(c, "ready", await.LacksReady) },
+			},
+			{
+				Name:   "level",
+				Usage:  "wait until all replicas on the nodes have caught up, even on draining nodes",
+				Flags:  flags(),
+				Action: func(c *cli.Context) error { return a.wait(c, "level", await.NotCaughtUp) },
+			},
+		},
+	}
+}
+
+func (a *app) wait(c *cli.Context, what string, missing func(*api.MemberView) string) error {
+	if _, err := shell.Args(c); err != nil {
+		return err
+	}
+	wanted := c.StringSlice("node")
+	for _, n := range wanted {
+		if err := api.CheckNode(n); err != nil {
+			return shell.WithCode(shell.ExitUsage, err)
+		}
+	}
+	cl, err := a.Connect(c)
+	if err != nil {
+		return err
+	}
+	defer cl.Close()
+	w := await.Condition{Client: cl, Name: what, Missing: missing, Nodes: wanted}
+	return shell.WaitFor(c.Context, shell.Timeout(c), await.NodeInterval, w.Check)
+}

@@ -1,0 +1,21 @@
+package shell
+
+import (
+	"errors"
+
+	"github.com/urfave/cli/v2"
+)
+
+// Unavailable returns a hidden command that refuses to run, in place of one that needs the node.
+func Unavailable(name string) *cli.Command {
+	return &cli.Command{
+		Name:            name,
+		Usage:           "not available on Windows",
+		Hidden:          true,
+		SkipFlagParsing: true,
+		Action: func(c *cli.Context) error {
+			err := errors.New(c.Command.HelpName + " is not available on Windows, which has only the commands that talk to a cluster")
+			return WithHint(WithCode(ExitUsage, err), "use the Linux binary, on the server or in WSL")
+		},
+	}
+}

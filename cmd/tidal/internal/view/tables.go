@@ -1,0 +1,60 @@
+package view
+
+import (
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/api"
+)
+
+// AllTables is the query for every table.
+func AllTables() api.TableQuery { return api.TableQuery{Limit: math.MaxInt} }
+
+// WriteTables prints tables, with their states and sizes on disk if these are known, and their history if any has one.
+func WriteTables(a shell.App, tables []api.Table) error {
+	headings := []string{"TABLE", "OWNER", "PLACE", "TERM", "REPLICAS"}
+	states := slices.ContainsFunc(tables, func(t api.Table) bool { return t.State != "" })
+	if states {
+		headings = slices.Insert(headings, 1, "STATE")
+	}
+	histories := slices.ContainsFunc(tables, func(t api.Table) bool { return t.History != "" })
+	if histories {
+		headings = append(headings, "HISTORY")
+	}
+	sizes := slices.ContainsFunc(tables, HasDiskSize)
+	if sizes {
+		headings = append(headings, "SIZE")
+	}
+	rows := make([][]string, 0, len(tables))
+	for _, t := range tables {
+		nodes := make([]string, 0, len(t.Replicas))
+		for _, r := range t.Replicas {
+			nodes = append(nodes, r.Node)
+		}
+		slices.Sort(nodes)
+		row := []string{t.Name, shell.OrDash(t.Owner), shell.OrDash(t.Place), strconv.FormatUint(t.Term, 10), shell.OrDash(strings.Join(nodes, ","))}
+		if states {
+			row = slices.Insert(row, 1, shell.OrDash(string(t.State)))
+		}
+		if histories {
+			row = append(row, shell.OrDash(string(t.History)))
+		}
+		if sizes {
+			row = append(row, DiskSize(t))
+		}
+		rows = append(rows, row)
+	}
+	return a.WriteTable(headings, rows)
+}
+
+func HasDiskSize(t api.Table) bool { return t.Usage != nil && t.Usage.DiskBytes != nil }
+
+func DiskSize(t api.Table) string {
+	if !HasDiskSize(t) {
+		return "-"
+	}
+	return shell.ByteSize(int64(*t.Usage.DiskBytes))
+}
