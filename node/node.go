@@ -40,6 +40,7 @@ import (
 	"tidal/node/internal/sys/pace"
 	"tidal/node/internal/sys/process"
 	"tidal/node/internal/sys/watchdog"
+	"tidal/node/unstable/sleep"
 	"tidal/pki"
 )
 
@@ -286,7 +287,7 @@ func (n *node) lifecycle(ctx, run context.Context, g *errgroup.Group) error {
 		n.awaitLease(ctx, run)
 	}
 	n.certs.RefuseRevoked(run) // from the stored metadata
-	pause(run, n.o.Faults.ListenDelay)
+	sleep.For(run, n.o.Faults.ListenDelay)
 	n.enter(ready.Listen)
 	start, begun := until(ctx, run.Done())
 	defer begun()
@@ -357,16 +358,6 @@ func until(ctx context.Context, done <-chan struct{}) (context.Context, context.
 		}
 	}()
 	return both, cancel
-}
-
-func pause(ctx context.Context, d time.Duration) {
-	if d <= 0 {
-		return
-	}
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
 }
 
 // reload reloads the certificates on a signal. It notifies the supervisor only while serving, since

@@ -6,6 +6,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/internal/cluster"
+	"tidal/node/internal/format/apierr"
 	"tidal/node/internal/format/raftwire"
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/ops/compare"
@@ -53,7 +54,7 @@ func (h *peerHandler) Call(ctx context.Context, from wire.Hello, m wire.Method, 
 		return h.cluster.Call(ctx, from, m, payload)
 	}
 	if from.ClusterID.IsZero() {
-		return nil, &api.Error{Code: api.CodeForbidden, Message: "node " + from.Incarnation.Node + " does not belong to the cluster"}
+		return nil, apierr.Forbidden("node %s does not belong to the cluster", from.Incarnation.Node)
 	}
 	switch m {
 	case wire.MethodNode:

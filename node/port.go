@@ -14,6 +14,7 @@ import (
 	"tidal/node/internal/front/server"
 	"tidal/node/internal/placement/ready"
 	"tidal/node/internal/sys/socket"
+	"tidal/node/unstable/sleep"
 )
 
 // startupHold bounds the time from the start in which requests wait for storage to open.
@@ -127,7 +128,7 @@ func (n *node) brakeHandshakes() bool {
 // tried again: monitoring must not keep the node from serving rows.
 func (n *node) serveMetrics(ctx context.Context) error {
 	address := n.o.Config.Metrics.Listen
-	for logged := ""; address != "" && ctx.Err() == nil; pause(ctx, startRetry) {
+	for logged := ""; address != "" && ctx.Err() == nil; sleep.For(ctx, startRetry) {
 		l, err := n.o.Listen(ctx, "tcp", address)
 		if err == nil {
 			err = n.meters.Serve(ctx, l, n.files.Metrics, n.log)

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 
 	"tidal/node/api"
+	"tidal/node/internal/format/apierr"
 	"tidal/node/internal/format/raftwire"
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/raft/peer"
@@ -47,7 +48,7 @@ func (n *node) sendSnapshot(ctx context.Context, to string, next func() ([]byte,
 func (n *node) receiveSnapshot(ctx context.Context, from wire.Hello, in *peer.Inbound) error {
 	node := from.Incarnation.Node
 	if from.ClusterID.IsZero() || !n.cluster.Formed() {
-		return &api.Error{Code: api.CodeForbidden, Message: "node " + node + " or this one does not belong to a cluster yet"}
+		return apierr.Forbidden("node %s or this one does not belong to a cluster yet", node)
 	}
 	return n.receiver.Receive(ctx, node, n.host, in)
 }

@@ -12,6 +12,7 @@ import (
 	"tidal/node/internal/disk/store"
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/placement/ready"
+	"tidal/node/unstable/sleep"
 )
 
 // Timeouts of a graceful stop. The hand-over and all waits share drainBudget.
@@ -117,7 +118,7 @@ func (n *node) linger(ctx context.Context) {
 		return
 	}
 	n.log.InfoContext(ctx, "serving until load balancers have left", "duration", left)
-	pause(ctx, left)
+	sleep.For(ctx, left)
 }
 
 // gracePeriod keeps serving after a hand-over until requests cease. err is the result of handOver.

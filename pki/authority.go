@@ -18,6 +18,8 @@ import (
 	"strings"
 	"time"
 
+	"tidal/node/unstable/certrules"
+
 	"github.com/smallstep/certificates/cas/apiv1"
 	"github.com/smallstep/certificates/cas/softcas"
 	"go.step.sm/crypto/keyutil"
@@ -30,7 +32,6 @@ const (
 	interLife   = 2 * 365 * 24 * time.Hour
 	leafLife    = 397 * 24 * time.Hour
 	caBackdate  = 25 * time.Hour
-	leafBefore  = time.Hour
 	minLife     = time.Minute
 	minIssuer   = 4 // an issuer needs at least 1/minIssuer of the requested lifetime left
 	rootPathLen = 2 // allows this root to sign its successor in a rotation
@@ -163,7 +164,7 @@ func (a *authority) issue(ctx context.Context, l leaf, pub crypto.PublicKey, now
 	}
 	t := &x509.Certificate{
 		Subject: l.subjectName(), PublicKey: pub, URIs: []*url.URL{l.id.uri()},
-		NotBefore: now.Add(-leafBefore), NotAfter: until, BasicConstraintsValid: true,
+		NotBefore: now.Add(-certrules.Backdate), NotAfter: until, BasicConstraintsValid: true,
 		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: l.id.keyUsages(), SerialNumber: l.serial,
 	}
 	t.DNSNames, t.IPAddresses = split(l.names)
@@ -178,9 +179,7 @@ func (a *authority) issue(ctx context.Context, l leaf, pub crypto.PublicKey, now
 }
 
 func (a *authority) verifyIssued(c *x509.Certificate, l leaf, now time.Time) error {
-	roots, inter := x509.NewCertPool(), x509.NewCertPool()
-	roots.AddCert(a.root)
-	inter.AddCert(a.inter)
+	roots, inter := certrules.Pool(a.root), certrules.Pool(a.inter)
 	_, err := verify(c, x509.VerifyOptions{Roots: roots, Intermediates: inter, CurrentTime: now, KeyUsages: l.id.keyUsages()})
 	var invalid x509.CertificateInvalidError
 	if errors.As(err, &invalid) && invalid.Reason == x509.CANotAuthorizedForThisName {

@@ -2,13 +2,14 @@ package pki
 
 import (
 	"context"
-	"crypto/sha256"
 	"crypto/x509"
-	"encoding/hex"
 	"fmt"
 	"slices"
 	"strings"
 	"time"
+
+	"tidal/node/unstable/certrules"
+	"tidal/node/unstable/clip"
 )
 
 // Root is an authority in a trust bundle.
@@ -21,10 +22,7 @@ type Root struct {
 }
 
 // Fingerprint returns the SHA-256 of a certificate in hex.
-func Fingerprint(c *x509.Certificate) string {
-	sum := sha256.Sum256(c.Raw)
-	return hex.EncodeToString(sum[:])
-}
+func Fingerprint(c *x509.Certificate) string { return certrules.Fingerprint(c.Raw) }
 
 // Bundle lists the roots in a directory's trust bundle.
 func Bundle(dir string, now time.Time) ([]Root, error) {
@@ -65,7 +63,7 @@ func (d directory) uses(roots []*x509.Certificate) (map[string][]string, error) 
 		if err != nil {
 			return nil, err
 		}
-		if revoked[keyOf(certs[0])] {
+		if revoked[certrules.KeyOf(certs[0])] {
 			continue
 		}
 		chain := chainOf(certs[0], certs)
@@ -88,11 +86,11 @@ func AddRoots(ctx context.Context, dir, file string, now time.Time) ([]Root, err
 	for _, c := range more {
 		switch {
 		case !c.IsCA:
-			return nil, badFile(file, "give the ca/root.crt or the bundle.crt of the other authority", "%s is not an authority's certificate", clip(c.Subject.CommonName))
+			return nil, badFile(file, "give the ca/root.crt or the bundle.crt of the other authority", "%s is not an authority's certificate", clip.Input(c.Subject.CommonName))
 		case c.CheckSignatureFrom(c) != nil:
-			return nil, badFile(file, "give its root", "%s is an intermediate, and a trust bundle holds roots", clip(c.Subject.CommonName))
+			return nil, badFile(file, "give its root", "%s is an intermediate, and a trust bundle holds roots", clip.Input(c.Subject.CommonName))
 		case now.After(c.NotAfter):
-			return nil, badFile(file, "", "%s expired at %s", clip(c.Subject.CommonName), stamp(c.NotAfter))
+			return nil, badFile(file, "", "%s expired at %s", clip.Input(c.Subject.CommonName), stamp(c.NotAfter))
 		}
 	}
 	return changeBundle(ctx, dir, now, func(r *run, certs []*x509.Certificate) ([]*x509.Certificate, []Root, error) {
@@ -127,7 +125,7 @@ func RemoveRoot(ctx context.Context, dir, which string, now time.Time) ([]Root, 
 			}
 		}
 		if len(hits) != 1 {
-			return nil, nil, usage("tidal certs bundle show lists them; give at least 6 digits of a fingerprint", "%d roots in the bundle match %q", len(hits), clip(which))
+			return nil, nil, usage("tidal certs bundle show lists them; give at least 6 digits of a fingerprint", "%d roots in the bundle match %q", len(hits), clip.Input(which))
 		}
 		i := hits[0]
 		path := r.dir.join(bundleFile)

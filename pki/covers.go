@@ -4,6 +4,8 @@ import (
 	"crypto/x509"
 	"fmt"
 	"strings"
+
+	"tidal/node/unstable/clip"
 )
 
 // ReadCert returns the first leaf certificate in a file, or the first certificate if all are CAs.
@@ -41,7 +43,7 @@ func Covers(c *x509.Certificate, name string) (Coverage, error) {
 		return Coverage{}, err
 	}
 	if strings.HasPrefix(n.DNS, "*") {
-		return Coverage{}, usage("give a concrete host name, as in tidal-7"+n.DNS[1:], "name %q is a wildcard, which clients cannot dial", clip(name))
+		return Coverage{}, usage("give a concrete host name, as in tidal-7"+n.DNS[1:], "name %q is a wildcard, which clients cannot dial", clip.Input(name))
 	}
 	out := Coverage{Name: n.String(), Names: certNames(c)}
 	for _, have := range out.Names {
@@ -82,7 +84,7 @@ func uncovered(c *x509.Certificate, n Name, names []string) string {
 	}
 	switch {
 	case len(names) == 0 && c.Subject.CommonName != "":
-		return fmt.Sprintf("it names no host at all; the common name %q is ignored by every client", clip(c.Subject.CommonName))
+		return fmt.Sprintf("it names no host at all; the common name %q is ignored by every client", clip.Input(c.Subject.CommonName))
 	case len(names) == 0:
 		return "it names no host at all: it is not for serving"
 	case n.DNS == "":

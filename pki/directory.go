@@ -16,12 +16,15 @@ import (
 	"strings"
 	"time"
 
+	"tidal/node/unstable/certrules"
+	"tidal/node/unstable/files"
+
 	"go.step.sm/crypto/pemutil"
 )
 
 // The layout of a directory, relative to it.
 const (
-	bundleFile   = "bundle.crt"
+	bundleFile   = certrules.BundleFile
 	rootCert     = "ca/root.crt"
 	rootKeyFile  = "ca/root.key"
 	interCert    = "ca/intermediate.crt"
@@ -43,8 +46,8 @@ func ClientFiles(dir, name string) Files { return leafFiles(dir, "clients/"+name
 func leafFiles(dir, folder string) Files {
 	return Files{
 		CA:   filepath.Join(dir, bundleFile),
-		Cert: filepath.Join(dir, folder, "tls.crt"),
-		Key:  filepath.Join(dir, folder, "tls.key"),
+		Cert: filepath.Join(dir, folder, certrules.CertFile),
+		Key:  filepath.Join(dir, folder, certrules.KeyFile),
 	}
 }
 
@@ -66,11 +69,7 @@ func writeKey(path string, key crypto.Signer) (write, error) {
 }
 
 func writeCerts(path string, certs ...*x509.Certificate) write {
-	var b bytes.Buffer
-	for _, c := range certs {
-		b.Write(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: c.Raw}))
-	}
-	return write{path: path, mode: certMode, data: b.Bytes()}
+	return write{path: path, mode: certMode, data: certrules.EncodePEM(certs...)}
 }
 
 // serialRecord is a line of serials.jsonl, the log of all signed certificates. The line is written before its
@@ -155,7 +154,7 @@ func (d directory) commit(writes []write) (err error) {
 			err = appendFile(path, w.data, w.mode)
 		} else if err = os.Rename(staged[i], path); err == nil {
 			staged[i] = ""
-			err = syncDir(filepath.Dir(path))
+			err = files.SyncDir(filepath.Dir(path))
 		}
 		if err != nil {
 			return fileError(path, err)
@@ -205,7 +204,7 @@ func (d directory) sweep() error {
 			folders = append(folders, kind+"/"+e.Name())
 		}
 	}
-	names := []string{bundleFile, "root.crt", "root.key", "intermediate.crt", "intermediate.key", "tls.crt", "tls.key", "tls.csr"}
+	names := []string{bundleFile, "root.crt", "root.key", "intermediate.crt", "intermediate.key", certrules.CertFile, certrules.KeyFile, "tls.csr"}
 	for _, folder := range folders {
 		entries, err := os.ReadDir(d.join(folder))
 		if err != nil {
@@ -240,7 +239,7 @@ func makeDir(dir string) error {
 	if err := os.Mkdir(dir, dirMode); err != nil && !errors.Is(err, fs.ErrExist) {
 		return fileError(dir, err)
 	}
-	if err := syncDir(filepath.Dir(dir)); err != nil {
+	if err := files.SyncDir(filepath.Dir(dir)); err != nil {
 		return fileError(dir, err)
 	}
 	return nil
@@ -265,5 +264,5 @@ func appendFile(path string, data []byte, mode fs.FileMode) error {
 	if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
 		return err
 	}
-	return syncDir(filepath.Dir(path))
+	return files.SyncDir(filepath.Dir(path))
 }

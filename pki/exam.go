@@ -12,6 +12,9 @@ import (
 	"net/http"
 	"strings"
 	"time"
+
+	"tidal/node/unstable/certrules"
+	"tidal/node/unstable/clip"
 )
 
 // The sides of a connection that can be at fault.
@@ -139,7 +142,7 @@ func (x *Exam) checkServer(certs []*x509.Certificate, roots *x509.CertPool, clus
 }
 
 func (x *Exam) checkChain(chain []*x509.Certificate, roots *x509.CertPool, now time.Time) {
-	inter := poolOf(chain[1:])
+	inter := certrules.Pool(chain[1:]...)
 	at := now // dates are checked separately
 	if now.Before(chain[0].NotBefore) || now.After(chain[0].NotAfter) {
 		at = chain[0].NotAfter
@@ -152,9 +155,9 @@ func (x *Exam) checkChain(chain []*x509.Certificate, roots *x509.CertPool, now t
 	case err == nil:
 		x.pass("chain", "%d certificates up to a root that is trusted here", len(chain))
 	case errors.As(err, &unknown) && len(chain) == 1 && strings.Contains(last.Issuer.CommonName, " issuing "):
-		x.fail("chain", SideServer, "its tls.crt must hold the certificate and then its intermediate", "it does not send the intermediate %q that signed its certificate", clip(last.Issuer.CommonName))
+		x.fail("chain", SideServer, "its tls.crt must hold the certificate and then its intermediate", "it does not send the intermediate %q that signed its certificate", clip.Input(last.Issuer.CommonName))
 	case errors.As(err, &unknown):
-		x.fail("chain", SideThis, "is the trust bundle that of this cluster, and up to date? if so, another cluster answers here", "no root in the trust bundle signed its chain, which ends at the issuer %q", clip(last.Issuer.CommonName))
+		x.fail("chain", SideThis, "is the trust bundle that of this cluster, and up to date? if so, another cluster answers here", "no root in the trust bundle signed its chain, which ends at the issuer %q", clip.Input(last.Issuer.CommonName))
 	case errors.As(err, &invalid) && invalid.Reason == x509.IncompatibleUsage:
 		x.fail("chain", SideServer, "a node's certificate needs both server and client authentication", "its certificate is not made for serving")
 	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:
@@ -242,7 +245,7 @@ func (x *Exam) explainRefusal(err error, own *tls.Certificate, now time.Time) {
 		x.fail("accepted", SideThis, dateHint(now, []*x509.Certificate{own.Leaf}), "our certificate: %s", dateProblem(now, []*x509.Certificate{own.Leaf}))
 	case has("unknown certificate authority"):
 		x.fail("accepted", SideServer, "the server's trust bundle needs our root, or our certificate must come from its authority; is our intermediate in our file?",
-			"no root in its trust bundle signed our certificate, issued by %q", clip(own.Leaf.Issuer.CommonName))
+			"no root in its trust bundle signed our certificate, issued by %q", clip.Input(own.Leaf.Issuer.CommonName))
 	case has("bad certificate"), has("unsupported certificate"), has("certificate unknown"), has("revoked certificate"):
 		x.fail("accepted", SideThis, "check the server's log for the reason, and the certificate with tidal certs lint",
 			"it refuses our certificate %s (serial %s): another cluster's, revoked, without an identity, or not made for dialling", uriOf(own.Leaf), Serial(own.Leaf))

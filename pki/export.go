@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"tidal/node/unstable/clip"
 )
 
 // Secret selects the certificates for ExportSecret and names the Kubernetes secret.
@@ -61,10 +63,10 @@ func (s Secret) check() error {
 		return usage("give one of the two", "a secret cannot be for both a node and a client")
 	}
 	if s.Namespace != "" && !isLabel(s.Namespace) {
-		return usage("use lower-case letters, digits and hyphens", "namespace %q is not a valid Kubernetes name", clip(s.Namespace))
+		return usage("use lower-case letters, digits and hyphens", "namespace %q is not a valid Kubernetes name", clip.Input(s.Namespace))
 	}
 	if len(s.Name) > 253 || slices.ContainsFunc(strings.Split(s.Name, "."), func(l string) bool { return !isLabel(l) }) {
-		return usage("use lower-case letters, digits and hyphens, with dots between", "secret %q is not a valid Kubernetes name", clip(s.Name))
+		return usage("use lower-case letters, digits and hyphens, with dots between", "secret %q is not a valid Kubernetes name", clip.Input(s.Name))
 	}
 	return nil
 }

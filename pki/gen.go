@@ -11,6 +11,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"tidal/node/unstable/certrules"
 )
 
 // maxNodes limits the nodes of one run to four times the maximum cluster size.
@@ -340,10 +342,10 @@ func (r *run) prepareRoot() error {
 		return err
 	}
 	if c != nil {
-		if signsFor(c) == "" {
+		if certrules.SignsFor(c) == "" {
 			return foreignRoot(r.dir.join(rootCert))
 		}
-		if got := signsFor(c); got != r.plan.Cluster {
+		if got := certrules.SignsFor(c); got != r.plan.Cluster {
 			return &Error{
 				Kind: KindRefused, Hint: "give that cluster's name, or another --dir",
 				Message: fmt.Sprintf("%s is the authority of cluster %q, and certificates of cluster %q are asked for", r.dir.join(rootCert), got, r.plan.Cluster),
@@ -421,7 +423,7 @@ func (r *run) prepareBundle() error {
 	if !slices.ContainsFunc(certs, r.ca.root.Equal) {
 		return badFile(r.dir.join(bundleFile), "append ca/root.crt to it", "does not hold the root in %s, so new certificates would not be trusted", r.dir.join(rootCert))
 	}
-	r.roots = poolOf(certs)
+	r.roots = certrules.Pool(certs...)
 	r.add("bundle", "", state, bundleFile, r.ca.root)
 	return nil
 }
@@ -496,7 +498,7 @@ func (r *run) keepLeaf(l leaf) error {
 	if p.broken() {
 		return badFile(f.Cert, overwriteHint, "was not made for the private key beside it")
 	}
-	if r.revoked[keyOf(p.leaf)] {
+	if r.revoked[certrules.KeyOf(p.leaf)] {
 		return refused(f.Cert, "the key of %s was revoked", l)
 	}
 	c, chain := p.leaf, chainOf(p.leaf, p.certs)

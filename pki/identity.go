@@ -7,6 +7,9 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+
+	"tidal/node/unstable/certrules"
+	"tidal/node/unstable/clip"
 )
 
 // Identity is the subject of a certificate: a node of a cluster, or a client with a role in it.
@@ -37,7 +40,7 @@ func CheckCluster(name string) error {
 		return nil
 	}
 	return usage("use lower-case letters, digits and hyphens, as in prod-1",
-		"cluster name %q is not of the form [a-z0-9][a-z0-9-]{0,%d} without a hyphen at its end", clip(name), maxCluster-1)
+		"cluster name %q is not of the form [a-z0-9][a-z0-9-]{0,%d} without a hyphen at its end", clip.Input(name), maxCluster-1)
 }
 
 func checkNode(id string) error {
@@ -45,16 +48,16 @@ func checkNode(id string) error {
 		return nil
 	}
 	return usage("use lower-case letters, digits and hyphens, as in node-1",
-		"node id %q is not of the form [a-z0-9][a-z0-9-]{0,%d}", clip(id), maxNode-1)
+		"node id %q is not of the form [a-z0-9][a-z0-9-]{0,%d}", clip.Input(id), maxNode-1)
 }
 
 func checkClient(name, role string) error {
 	if !wordOK(name, maxClient, "-._") {
 		return usage("use lower-case letters, digits, dots, hyphens and underscores, as in billing-api",
-			"client name %q is not of the form [a-z0-9][a-z0-9._-]{0,%d}", clip(name), maxClient-1)
+			"client name %q is not of the form [a-z0-9][a-z0-9._-]{0,%d}", clip.Input(name), maxClient-1)
 	}
 	if !slices.Contains(Roles(), role) {
-		return usage("the roles are "+strings.Join(Roles(), ", "), "client %s: there is no role %q", name, clip(role))
+		return usage("the roles are "+strings.Join(Roles(), ", "), "client %s: there is no role %q", name, clip.Input(role))
 	}
 	return nil
 }
@@ -111,30 +114,25 @@ func ParseIdentity(s string) (Identity, error) {
 	case ok && len(parts) == 4 && parts[1] == "role":
 		id = Identity{Cluster: parts[0], Role: parts[2], Name: parts[3]}
 	default:
-		return Identity{}, fmt.Errorf("identity %q is not of the form spiffe://CLUSTER/node/ID or spiffe://CLUSTER/role/ROLE/NAME", clip(s))
+		return Identity{}, fmt.Errorf("identity %q is not of the form spiffe://CLUSTER/node/ID or spiffe://CLUSTER/role/ROLE/NAME", clip.Input(s))
 	}
 	if err := id.check(); err != nil {
-		return Identity{}, fmt.Errorf("identity %q: %w", clip(s), err)
+		return Identity{}, fmt.Errorf("identity %q: %w", clip.Input(s), err)
 	}
 	return id, nil
 }
 
 // identityOf returns a certificate's identity. More than one is ambiguous, and an error.
 func identityOf(c *x509.Certificate) (Identity, error) {
-	var found []string
-	for _, u := range c.URIs {
-		if strings.EqualFold(u.Scheme, "spiffe") {
-			found = append(found, u.String())
-		}
-	}
+	found := certrules.Identities(c)
 	switch len(found) {
 	case 0:
-		return Identity{}, fmt.Errorf("the certificate of %q names no tidal identity (a URI spiffe://CLUSTER/…)", clip(c.Subject.CommonName))
+		return Identity{}, fmt.Errorf("the certificate of %q names no tidal identity (a URI spiffe://CLUSTER/…)", clip.Input(c.Subject.CommonName))
 	case 1:
 		return ParseIdentity(found[0])
 	}
 	return Identity{}, fmt.Errorf("the certificate of %q names %d identities, and may name one: %s",
-		clip(c.Subject.CommonName), len(found), clip(strings.Join(found, ", ")))
+		clip.Input(c.Subject.CommonName), len(found), clip.Input(strings.Join(found, ", ")))
 }
 
 // peer returns the identity of a connection's peer, which must belong to cluster unless that is "". It uses only
@@ -201,12 +199,4 @@ func wordOK(s string, limit int, more string) bool {
 		}
 	}
 	return true
-}
-
-// clip truncates untrusted text for a message.
-func clip(s string) string {
-	if len(s) > 100 {
-		return s[:100] + "…"
-	}
-	return s
 }

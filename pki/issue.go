@@ -5,6 +5,8 @@ import (
 	"net/netip"
 	"strings"
 	"time"
+
+	"tidal/node/unstable/certrules"
 )
 
 // Scope is the set of names that a new authority may sign, besides its cluster's identities,
@@ -100,7 +102,7 @@ func clusterOf(dir, asked string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	cluster := signsFor(certs[0])
+	cluster := certrules.SignsFor(certs[0])
 	if cluster == "" {
 		return "", foreignRoot(d.join(rootCert))
 	}

@@ -13,6 +13,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"tidal/node/unstable/clip"
 )
 
 // Finding is an error or a portability problem in a certificate.
@@ -99,7 +101,7 @@ func lintFile(path string, now time.Time) (f findings, root *x509.Certificate, e
 		root = rootBeside(path, chainOf(certs[leaf], certs))
 	}
 	for i, c := range certs {
-		f.where = fmt.Sprintf("%s: certificate %d (%s)", path, i+1, clip(c.Subject.CommonName))
+		f.where = fmt.Sprintf("%s: certificate %d (%s)", path, i+1, clip.Input(c.Subject.CommonName))
 		f.lintCommon(c, now)
 		f.lintURIs(c, "it ")
 		switch {
@@ -141,13 +143,13 @@ func (f *findings) lintChain(certs []*x509.Certificate, leaf int) {
 	chain := chainOf(certs[leaf], certs)
 	for _, c := range certs {
 		if c.IsCA && c.CheckSignatureFrom(c) == nil {
-			f.warn("take it out: the other side has the root or does not trust it", "the root %s is in it", clip(c.Subject.CommonName))
+			f.warn("take it out: the other side has the root or does not trust it", "the root %s is in it", clip.Input(c.Subject.CommonName))
 		} else if !slices.Contains(chain, c) && c.IsCA {
-			f.warn("take it out", "%s is in it and did not sign the leaf", clip(c.Subject.CommonName))
+			f.warn("take it out", "%s is in it and did not sign the leaf", clip.Input(c.Subject.CommonName))
 		}
 	}
 	if len(chain) == 1 && !bytes.Equal(certs[leaf].RawIssuer, certs[leaf].RawSubject) {
-		f.warn("append the intermediate, unless a root signed it itself", "it holds the leaf alone: a peer that trusts only the root of %q cannot verify it", clip(certs[leaf].Issuer.CommonName))
+		f.warn("append the intermediate, unless a root signed it itself", "it holds the leaf alone: a peer that trusts only the root of %q cannot verify it", clip.Input(certs[leaf].Issuer.CommonName))
 	}
 }
 
@@ -206,7 +208,7 @@ func (f *findings) lintLeaf(c *x509.Certificate) {
 		f.warn("make it without serverAuth", "a client's certificate that may also serve")
 	}
 	if len(certNames(c)) == 0 && serves {
-		f.fail("name the hosts as subject alternative names", "it names no host: the common name %q is ignored", clip(c.Subject.CommonName))
+		f.fail("name the hosts as subject alternative names", "it names no host: the common name %q is ignored", clip.Input(c.Subject.CommonName))
 	}
 	f.lintNames(c)
 	f.lintOrdinals(c)
@@ -232,11 +234,11 @@ func (f *findings) lintNames(c *x509.Certificate) {
 		case ok:
 			f.fail(e.Hint, "%s", e.Message)
 		case n.DNS == "":
-			f.fail("write it as an IP address", "the address %s is written as a host name, where no client looks for it", clip(d))
+			f.fail("write it as an IP address", "the address %s is written as a host name, where no client looks for it", clip.Input(d))
 		case strings.HasSuffix(d, "."):
-			f.fail("write it without the dot", "the name %s ends in a dot, and no client matches that", clip(d))
+			f.fail("write it without the dot", "the name %s ends in a dot, and no client matches that", clip.Input(d))
 		case n.DNS != d:
-			f.warn("write it in lower case", "the name %s is not in lower case, and some clients compare bytes", clip(d))
+			f.warn("write it in lower case", "the name %s is not in lower case, and some clients compare bytes", clip.Input(d))
 		case n.Note != "":
 			f.warn("", "%s", n.Note)
 		}
@@ -253,7 +255,7 @@ func (f *findings) lintNames(c *x509.Certificate) {
 			continue
 		}
 		if _, err := ParseName(u.String()); err != nil || !strings.Contains(u.String(), "://") {
-			f.fail("write host names and addresses as such", "%s is written as a URI, where no client looks for a host", clip(u.String()))
+			f.fail("write host names and addresses as such", "%s is written as a URI, where no client looks for a host", clip.Input(u.String()))
 		}
 	}
 }

@@ -19,6 +19,3 @@ func lock(dir string) (io.Closer, error) {
 	}
 	return f, nil
 }
-
-// syncDir does nothing: this platform cannot sync directories.
-func syncDir(string) error { return nil }

@@ -8,6 +8,8 @@ import (
 	"io/fs"
 	"os"
 	"syscall"
+
+	"tidal/node/unstable/files"
 )
 
 // checkMode refuses a key that others can read. A group may read it if root or
@@ -23,14 +25,11 @@ func checkMode(path string, info fs.FileInfo) error {
 	return nil
 }
 
-// dirLock is a flock on a directory.
+// dirLock is the lock of a directory.
 type dirLock struct{ f *os.File }
 
-// Close releases the lock. It unlocks explicitly, because a child forked by another goroutine holds a copy of the
-// descriptor until its exec.
-func (l dirLock) Close() error {
-	return errors.Join(syscall.Flock(int(l.f.Fd()), syscall.LOCK_UN), l.f.Close())
-}
+// Close releases the lock.
+func (l dirLock) Close() error { return files.Unlock(l.f) }
 
 // lock locks a directory exclusively, until Close or the end of the process.
 func lock(dir string) (io.Closer, error) {
@@ -38,22 +37,13 @@ func lock(dir string) (io.Closer, error) {
 	if err != nil {
 		return nil, fileError(dir, err)
 	}
-	err = syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB)
+	err = files.TryLock(f)
 	if err == nil {
 		return dirLock{f}, nil
 	}
 	f.Close() //nolint:errcheck,gosec // nothing was written
-	if errors.Is(err, syscall.EWOULDBLOCK) {
+	if errors.Is(err, files.ErrLocked) {
 		return nil, &Error{Kind: KindLocked, Message: dir + ": another tidal command is making certificates here", Hint: "wait for it to end, then run this again"}
 	}
 	return nil, fileError(dir, err)
-}
-
-// syncDir makes a directory's entries durable.
-func syncDir(dir string) error {
-	f, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	return errors.Join(f.Sync(), f.Close())
 }

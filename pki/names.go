@@ -6,6 +6,8 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+
+	"tidal/node/unstable/clip"
 )
 
 // Name is one host name or address in a certificate.
@@ -35,7 +37,7 @@ func ParseName(s string) (Name, error) {
 		case "dns", "ip":
 			bare = rest
 		case "uri", "email", "http", "https":
-			return Name{}, usage("give the host alone, as in node-a.example.com", "name %q is a %s, not a host name or an IP address", clip(s), strings.ToUpper(kind))
+			return Name{}, usage("give the host alone, as in node-a.example.com", "name %q is a %s, not a host name or an IP address", clip.Input(s), strings.ToUpper(kind))
 		}
 	}
 	if err := checkShape(s, bare); err != nil {
@@ -59,13 +61,13 @@ func ParseName(s string) (Name, error) {
 func checkShape(s, bare string) error {
 	switch {
 	case bare == "":
-		return usage("name a host, as in node-a.example.com or 10.0.0.1", "name %q is empty", clip(s))
+		return usage("name a host, as in node-a.example.com or 10.0.0.1", "name %q is empty", clip.Input(s))
 	case strings.ContainsFunc(bare, func(r rune) bool { return r <= ' ' || r == 0x7f }):
-		return usage("remove the blank", "name %q holds a blank or a control character", clip(s))
+		return usage("remove the blank", "name %q holds a blank or a control character", clip.Input(s))
 	case strings.ContainsFunc(bare, func(r rune) bool { return r > 0x7f }):
-		return usage("give its ASCII form, which begins with xn--", "name %q is not ASCII", clip(s))
+		return usage("give its ASCII form, which begins with xn--", "name %q is not ASCII", clip.Input(s))
 	case strings.Contains(bare, "%"):
-		return usage("give the address that other machines use", "name %q has a zone, which means something on one machine only", clip(s))
+		return usage("give the address that other machines use", "name %q has a zone, which means something on one machine only", clip.Input(s))
 	}
 	return nil
 }
@@ -77,11 +79,11 @@ func addressName(s string, ip netip.Addr) (Name, error) {
 	}
 	switch {
 	case n.IP.IsUnspecified():
-		return Name{}, usage("give the address that other machines dial", "name %q is every address of a machine, and no certificate matches that", clip(s))
+		return Name{}, usage("give the address that other machines dial", "name %q is every address of a machine, and no certificate matches that", clip.Input(s))
 	case n.IP.IsMulticast():
-		return Name{}, usage("give the address of one machine", "name %q is a multicast address", clip(s))
+		return Name{}, usage("give the address of one machine", "name %q is a multicast address", clip.Input(s))
 	case n.IP.Is6() && n.IP.IsLinkLocalUnicast():
-		return Name{}, usage("give an address that needs no zone", "name %q is a link-local address, which is only reached with a zone, and no certificate matches that", clip(s))
+		return Name{}, usage("give an address that needs no zone", "name %q is a link-local address, which is only reached with a zone, and no certificate matches that", clip.Input(s))
 	}
 	return n, nil
 }
@@ -89,19 +91,19 @@ func addressName(s string, ip netip.Addr) (Name, error) {
 // checkNotAddress rejects networks, malformed addresses, and names with a port.
 func checkNotAddress(s, bare string) error {
 	if _, err := netip.ParsePrefix(bare); err == nil {
-		return usage("name each address", "name %q is a network, and certificates name single addresses", clip(s))
+		return usage("name each address", "name %q is a network, and certificates name single addresses", clip.Input(s))
 	}
 	if host, port, err := net.SplitHostPort(bare); err == nil && host != "" {
-		return usage(fmt.Sprintf("give %s alone", clip(host)), "name %q has a port (%s), and certificates are for all ports of a name", clip(s), clip(port))
+		return usage(fmt.Sprintf("give %s alone", clip.Input(host)), "name %q has a port (%s), and certificates are for all ports of a name", clip.Input(s), clip.Input(port))
 	}
 	if strings.ContainsAny(bare, ":[]") {
-		return usage("an IPv6 address looks like 2001:db8::1", "name %q is neither a host name nor an IP address", clip(s))
+		return usage("an IPv6 address looks like 2001:db8::1", "name %q is neither a host name nor an IP address", clip.Input(s))
 	}
 	labels := strings.Split(strings.TrimSuffix(bare, "."), ".")
 	last := labels[len(labels)-1]
 	if strings.Trim(last, "0123456789") == "" && last != "" {
 		return usage("an IPv4 address has four numbers without leading zeros, as in 10.0.0.1",
-			"name %q is not a valid IPv4 address", clip(s))
+			"name %q is not a valid IPv4 address", clip.Input(s))
 	}
 	return nil
 }
@@ -115,13 +117,13 @@ func hostName(s, bare string) (Name, error) {
 		n.Note = s + " has an underscore, which some clients refuse in host names"
 	}
 	if len(n.DNS) > 253 {
-		return Name{}, usage("", "name %q has %d bytes, and a host name has at most 253", clip(s), len(n.DNS))
+		return Name{}, usage("", "name %q has %d bytes, and a host name has at most 253", clip.Input(s), len(n.DNS))
 	}
 	labels := strings.Split(n.DNS, ".")
 	if labels[0] == "*" {
 		if len(labels) < 3 || slices.Contains(labels[1:], "*") {
 			return Name{}, usage("a wildcard stands once, in front of at least two labels, as in *.tidal.example.com",
-				"name %q has a wildcard that not every client matches", clip(s))
+				"name %q has a wildcard that not every client matches", clip.Input(s))
 		}
 		labels = labels[1:]
 	}
@@ -136,17 +138,17 @@ func hostName(s, bare string) (Name, error) {
 func checkLabel(s, l string) error {
 	switch {
 	case l == "":
-		return usage("remove the dot", "name %q has an empty label", clip(s))
+		return usage("remove the dot", "name %q has an empty label", clip.Input(s))
 	case strings.Contains(l, "*"):
-		return usage("a wildcard is the whole first label, as in *.tidal.example.com", "name %q has a wildcard inside or behind a label", clip(s))
+		return usage("a wildcard is the whole first label, as in *.tidal.example.com", "name %q has a wildcard inside or behind a label", clip.Input(s))
 	case len(l) > 63:
-		return usage("", "name %q has a label of %d bytes, and the limit is 63", clip(s), len(l))
+		return usage("", "name %q has a label of %d bytes, and the limit is 63", clip.Input(s), len(l))
 	case l[0] == '-' || l[len(l)-1] == '-':
-		return usage("", "name %q has a label that begins or ends with a hyphen", clip(s))
+		return usage("", "name %q has a label that begins or ends with a hyphen", clip.Input(s))
 	}
 	for i := range len(l) {
 		if !wordOK("0"+l[i:i+1], 2, "-_") {
-			return usage("host names have letters, digits, hyphens and dots", "name %q holds the character %q", clip(s), l[i])
+			return usage("host names have letters, digits, hyphens and dots", "name %q holds the character %q", clip.Input(s), l[i])
 		}
 	}
 	return nil
@@ -185,11 +187,11 @@ func (s StatefulSet) Expand() ([]Node, error) {
 	}
 	for _, l := range [][2]string{{"statefulset", s.Name}, {"service", s.Service}, {"namespace", s.Namespace}} {
 		if !isLabel(l[1]) {
-			return nil, usage("use the name that Kubernetes has for it", "%s %q is not a valid Kubernetes name: lower-case letters, digits and hyphens", l[0], clip(l[1]))
+			return nil, usage("use the name that Kubernetes has for it", "%s %q is not a valid Kubernetes name: lower-case letters, digits and hyphens", l[0], clip.Input(l[1]))
 		}
 	}
 	if d, err := ParseName(domain); err != nil || d.DNS == "" || strings.Contains(d.DNS, "*") {
-		return nil, usage("it is cluster.local unless the cluster was set up with another", "cluster domain %q is not a domain", clip(domain))
+		return nil, usage("it is cluster.local unless the cluster was set up with another", "cluster domain %q is not a domain", clip.Input(domain))
 	}
 	if s.Nodes < 1 || s.Nodes > maxNodes {
 		return nil, usage("give the number of pods with --nodes", "the number of nodes is %d, and 1 to %d can be made at once", s.Nodes, maxNodes)

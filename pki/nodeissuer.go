@@ -13,6 +13,9 @@ import (
 	"net/url"
 	"slices"
 	"time"
+
+	"tidal/node/unstable/certrules"
+	"tidal/node/unstable/clip"
 )
 
 // nodeIssuerUnit is the organizational unit of a node's issuer. The root has signed it, so the node cannot hide it.
@@ -22,7 +25,7 @@ const nodeIssuerUnit = "node issuer"
 // Otherwise one stolen disk could upload a binary to every node.
 func checkNodeIssuer(id Identity, ca *x509.Certificate) error {
 	if (id.Role == "admin" || id.Node == AnyNode) && slices.Contains(ca.Subject.OrganizationalUnit, nodeIssuerUnit) {
-		return fmt.Errorf("the certificate is %s, which the issuer of node %s may not sign", id, clip(ca.Subject.SerialNumber))
+		return fmt.Errorf("the certificate is %s, which the issuer of node %s may not sign", id, clip.Input(ca.Subject.SerialNumber))
 	}
 	return nil
 }
@@ -67,7 +70,7 @@ func (k *RootKey) Sign(message []byte) ([]byte, error) {
 // CertifyIssuer certifies the issuer key of a node, given in DER, until the root's own end. The subject's serial number
 // attribute holds the node's id.
 func (k *RootKey) CertifyIssuer(ctx context.Context, node string, publicKey []byte, now time.Time) (*x509.Certificate, error) {
-	root, cluster := k.ca.root, signsFor(k.ca.root)
+	root, cluster := k.ca.root, certrules.SignsFor(k.ca.root)
 	pub, err := x509.ParsePKIXPublicKey(publicKey)
 	if err != nil {
 		return nil, fmt.Errorf("the issuer key of node %s: %w", node, err)

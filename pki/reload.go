@@ -9,6 +9,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"tidal/node/unstable/certrules"
 )
 
 // Loads holds the results of a Keypair's reloads.
@@ -152,7 +154,7 @@ func (k *Keypair) ClientTLS(every time.Duration) *tls.Config {
 }
 
 func verifyServer(cs *tls.ConnectionState, roots *x509.CertPool) ([][]*x509.Certificate, error) {
-	inter := poolOf(cs.PeerCertificates[1:])
+	inter := certrules.Pool(cs.PeerCertificates[1:]...)
 	return verify(cs.PeerCertificates[0], x509.VerifyOptions{
 		DNSName: cs.ServerName, Roots: roots, Intermediates: inter,
 		KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},

@@ -11,6 +11,9 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"tidal/node/unstable/certrules"
+	"tidal/node/unstable/clip"
 )
 
 // Renewal holds the options of Renew.
@@ -33,7 +36,7 @@ func Due(c *x509.Certificate, now time.Time) bool { return c.NotAfter.Sub(now) <
 func Lifetime(c *x509.Certificate) time.Duration {
 	life := c.NotAfter.Sub(c.NotBefore)
 	if id, err := identityOf(c); err == nil && issuedByTidal(c, id.Cluster) {
-		life -= leafBefore
+		life -= certrules.Backdate
 	}
 	return life
 }
@@ -116,7 +119,7 @@ func (r *run) renewLeaves(w Renewal) error {
 	}
 	for _, what := range w.What {
 		if what != "ca" && !slices.ContainsFunc(all, func(o subject) bool { return o.String() == what }) {
-			return usage("tidal certs check lists the certificates", "there is no certificate of %q in %s: name node/ID, client/NAME or ca", clip(what), r.dir.path)
+			return usage("tidal certs check lists the certificates", "there is no certificate of %q in %s: name node/ID, client/NAME or ca", clip.Input(what), r.dir.path)
 		}
 	}
 	for _, o := range all {

@@ -12,6 +12,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"tidal/node/unstable/clip"
 )
 
 // MakeRequest creates a certificate signing request, and a private key if there is none, for the plan's single node or
@@ -147,7 +149,7 @@ func requestNames(csr *x509.CertificateRequest, path string) ([]Name, error) {
 	}
 	for _, d := range csr.DNSNames {
 		if n, _ := ParseName(d); n.DNS == "" { // parseNames accepted it above
-			return nil, badFile(path, "ask for it as an address", "asks for the host name %q, which is an address", clip(d))
+			return nil, badFile(path, "ask for it as an address", "asks for the host name %q, which is an address", clip.Input(d))
 		}
 	}
 	return names, nil

@@ -4,26 +4,21 @@ import (
 	"bytes"
 	"context"
 	"crypto"
-	"crypto/sha256"
 	"crypto/tls"
 	"crypto/x509"
-	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
 	"slices"
 	"time"
+
+	"tidal/node/unstable/certrules"
 )
 
 // KeyFingerprint returns the SHA-256 of a public key in hex. spki is its DER SubjectPublicKeyInfo, as in
 // x509.Certificate.RawSubjectPublicKeyInfo.
-func KeyFingerprint(spki []byte) string {
-	sum := sha256.Sum256(spki)
-	return hex.EncodeToString(sum[:])
-}
-
-func keyOf(c *x509.Certificate) string { return KeyFingerprint(c.RawSubjectPublicKeyInfo) }
+func KeyFingerprint(spki []byte) string { return certrules.Fingerprint(spki) }
 
 func setOf(all []string) *map[string]bool {
 	set := make(map[string]bool, len(all))
@@ -48,7 +43,7 @@ func (k *Keypair) Refuses(serial, key string) bool {
 }
 
 // refuses reports whether a certificate is revoked, by its serial number or by its key.
-func (k *Keypair) refuses(c *x509.Certificate) bool { return k.Refuses(Serial(c), keyOf(c)) }
+func (k *Keypair) refuses(c *x509.Certificate) bool { return k.Refuses(Serial(c), certrules.KeyOf(c)) }
 
 // Revoked returns an error if the peer's certificate or one of its issuers is revoked.
 func (k *Keypair) Revoked(cs *tls.ConnectionState) error {
@@ -149,7 +144,7 @@ func (r *run) refuseRevoked(o subject, pub crypto.PublicKey) error {
 
 // skipRevoked reports a certificate as revoked, if its key is.
 func (r *run) skipRevoked(o subject, c *x509.Certificate) bool {
-	if !r.revoked[keyOf(c)] {
+	if !r.revoked[certrules.KeyOf(c)] {
 		return false
 	}
 	r.add(o.kind, o.name, string(StateRevoked), o.folder()+"/tls.crt", c)

@@ -10,6 +10,8 @@ import (
 	"os"
 	"slices"
 	"time"
+
+	"tidal/node/unstable/files"
 )
 
 // Folders of the authorities during a rotation.
@@ -193,7 +195,7 @@ func (d directory) rename(from, to string) error {
 	if err := os.Rename(d.join(from), d.join(to)); err != nil {
 		return fileError(d.join(from), err)
 	}
-	if err := syncDir(d.path); err != nil {
+	if err := files.SyncDir(d.path); err != nil {
 		return fileError(d.path, err)
 	}
 	return d.afterWrite(to)

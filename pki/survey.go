@@ -9,6 +9,9 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"tidal/node/unstable/certrules"
+	"tidal/node/unstable/clip"
 )
 
 // State is the health of a certificate.
@@ -222,7 +225,7 @@ func surveyFile(kind, path string, now time.Time) []Entry {
 	for _, c := range certs {
 		e := entryOf(kind, c.Subject.CommonName, path, c, now)
 		if kind != "file" && !c.IsCA {
-			e.setProblem(badFile(path, "take it out of this file", "%s is not an authority's certificate", clip(c.Subject.CommonName)))
+			e.setProblem(badFile(path, "take it out of this file", "%s is not an authority's certificate", clip.Input(c.Subject.CommonName)))
 		}
 		out = append(out, e)
 	}
@@ -232,7 +235,7 @@ func surveyFile(kind, path string, now time.Time) []Entry {
 func entryOf(kind, name, path string, c *x509.Certificate, now time.Time) Entry {
 	e := Entry{
 		Kind: kind, Name: name, State: stateOf(c, now), NotBefore: c.NotBefore.UTC(), NotAfter: c.NotAfter.UTC(),
-		Serial: Serial(c), Key: keyOf(c), Issuer: c.Issuer.CommonName, Identity: uriOf(c), Path: path,
+		Serial: Serial(c), Key: certrules.KeyOf(c), Issuer: c.Issuer.CommonName, Identity: uriOf(c), Path: path,
 	}
 	switch e.State {
 	case StateEarly, StateExpired:

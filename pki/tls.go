@@ -10,6 +10,9 @@ import (
 	"fmt"
 	"sync/atomic"
 	"time"
+
+	"tidal/node/unstable/certrules"
+	"tidal/node/unstable/clip"
 )
 
 // Files holds the paths of a process's TLS files.
@@ -99,7 +102,7 @@ func (k *Keypair) read(f Files, now time.Time) (*material, error) {
 	if err != nil {
 		return nil, err
 	}
-	m := &material{files: f, trusted: trusted, roots: poolOf(trusted)}
+	m := &material{files: f, trusted: trusted, roots: certrules.Pool(trusted...)}
 	if k.node == "" && f.Cert == "" && f.Key == "" {
 		return m, nil
 	}
@@ -240,15 +243,7 @@ func loadRoots(path string) (*x509.CertPool, error) {
 	if err != nil {
 		return nil, err
 	}
-	return poolOf(certs), nil
-}
-
-func poolOf(certs []*x509.Certificate) *x509.CertPool {
-	pool := x509.NewCertPool()
-	for _, c := range certs {
-		pool.AddCert(c)
-	}
-	return pool
+	return certrules.Pool(certs...), nil
 }
 
 // readRoots reads a trust bundle.
@@ -262,7 +257,7 @@ func readRoots(path string) ([]*x509.Certificate, error) {
 	}
 	for i, c := range certs {
 		if !c.IsCA {
-			return nil, badFile(path, "the trust bundle is bundle.crt, not a node's tls.crt", "certificate %d (%s) is not an authority's", i+1, clip(c.Subject.CommonName))
+			return nil, badFile(path, "the trust bundle is bundle.crt, not a node's tls.crt", "certificate %d (%s) is not an authority's", i+1, clip.Input(c.Subject.CommonName))
 		}
 	}
 	return certs, nil
@@ -344,7 +339,7 @@ type verifyFor struct {
 
 func verifyLeaf(f Files, chain []*x509.Certificate, v verifyFor) error {
 	leaf := chain[0]
-	inter := poolOf(chain[1:])
+	inter := certrules.Pool(chain[1:]...)
 	_, err := verify(leaf, x509.VerifyOptions{Roots: v.roots, Intermediates: inter, CurrentTime: v.now, KeyUsages: []x509.ExtKeyUsage{v.use}})
 	if err == nil {
 		return nil
@@ -361,7 +356,7 @@ func verifyLeaf(f Files, chain []*x509.Certificate, v verifyFor) error {
 	switch {
 	case errors.As(err, &unknown):
 		return fail("tls.crt holds the certificate and then its intermediate; the bundle holds the root; both must be of the same authority",
-			"no root in %s has signed it: it ends at an issuer %q, which is in neither file", f.CA, clip(last.Issuer.CommonName))
+			"no root in %s has signed it: it ends at an issuer %q, which is in neither file", f.CA, clip.Input(last.Issuer.CommonName))
 	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:
 		return fail(dateHint(v.now, chain), "%s", dateProblem(v.now, chain))
 	case errors.As(err, &invalid) && invalid.Reason == x509.IncompatibleUsage:
@@ -380,7 +375,7 @@ func dateProblem(now time.Time, chain []*x509.Certificate) string {
 	for i, c := range chain {
 		what := "the certificate"
 		if i > 0 {
-			what = fmt.Sprintf("its issuer %q", clip(c.Subject.CommonName))
+			what = fmt.Sprintf("its issuer %q", clip.Input(c.Subject.CommonName))
 		}
 		if now.Before(c.NotBefore) {
 			return fmt.Sprintf("%s is not valid before %s, and the clock says %s", what, stamp(c.NotBefore), stamp(now))
@@ -397,7 +392,7 @@ func dateHint(now time.Time, chain []*x509.Certificate) string {
 		return "check this machine's clock"
 	}
 	if id, err := identityOf(chain[0]); err == nil && !issuedByTidal(chain[0], id.Cluster) {
-		return fmt.Sprintf("renew it at its authority, %q", clip(chain[0].Issuer.CommonName))
+		return fmt.Sprintf("renew it at its authority, %q", clip.Input(chain[0].Issuer.CommonName))
 	}
 	return renewHint
 }

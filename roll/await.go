@@ -7,6 +7,8 @@ import (
 	"regexp"
 	"strconv"
 	"time"
+
+	"tidal/node/unstable/sleep"
 )
 
 // wait holds the options of await. what and node label the wait in messages.
@@ -45,7 +47,7 @@ func (r *Runner) await(ctx context.Context, w wait, f func(v *View) (done bool, 
 		}
 		r.publish(ctx, w, &p)
 		pause, sleepStart := max(interval, time.Since(began)), time.Now() // sleep at least as long as the poll took
-		if !sleep(ctx, pause) {
+		if !sleep.For(ctx, pause) {
 			return context.Cause(ctx)
 		}
 		if overslept := time.Since(sleepStart) - pause; overslept > time.Second { // time that this process was suspended does not count
@@ -130,15 +132,4 @@ func (r *Runner) poll(ctx context.Context, p *progress, f func(v *View) (done bo
 		err = context.Cause(ctx)
 	}
 	return done, err
-}
-
-func sleep(ctx context.Context, d time.Duration) bool {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return true
-	case <-ctx.Done():
-		return false
-	}
 }

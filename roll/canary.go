@@ -6,6 +6,8 @@ import (
 	"sync"
 	"time"
 
+	"tidal/node/unstable/sleep"
+
 	"golang.org/x/sync/errgroup"
 )
 
@@ -129,7 +131,7 @@ func (c *Canary) record(began time.Time, how string) {
 		return
 	}
 	p.Failed++
-	p.failed(clip(how, canaryTextBytes), 1)
+	p.failed(journalText(how, canaryTextBytes), 1)
 }
 
 // failed returns the number of failed attempts since the roll began.
@@ -179,7 +181,7 @@ func (r *Runner) rollWithCanary(ctx context.Context) error {
 		if err := r.checkStop(ctx); err != nil {
 			return r.giveUp(ctx, err)
 		}
-		if !sleep(ctx, canaryInterval) {
+		if !sleep.For(ctx, canaryInterval) {
 			return context.Cause(ctx)
 		}
 	}
@@ -205,7 +207,7 @@ func (r *Runner) rollWithCanary(ctx context.Context) error {
 				time.Since(began).Round(canaryInterval), c.Around)})
 			return nil
 		}
-		if !sleep(ctx, canaryInterval) {
+		if !sleep.For(ctx, canaryInterval) {
 			return context.Cause(ctx)
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/unstable/sleep"
 )
 
 // Times for releasing the claims of a roll that stops.
@@ -106,7 +107,7 @@ func (r *Runner) undrainUnstopped(ctx context.Context, id string) error {
 	}
 	for began := time.Now(); ; {
 		err := r.Cluster.Undrain(ctx, id, r.identity())
-		if !notYet(err) || time.Since(began) > r.Plan.Options.Stall || !sleep(ctx, undrainRetry) {
+		if !notYet(err) || time.Since(began) > r.Plan.Options.Stall || !sleep.For(ctx, undrainRetry) {
 			return err
 		}
 	}

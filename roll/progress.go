@@ -27,7 +27,7 @@ func (r *Runner) change(node string, e entry, waiting string) (api.RollChange, e
 		sum := r.counter.report(r.Roll.ID, r.Plan)
 		r.earlier.addTo(sum)
 		record.Progress = &api.RollProgress{
-			At: time.Now().UTC(), Waiting: clip(waiting, api.MaxRollText),
+			At: time.Now().UTC(), Waiting: journalText(waiting, api.MaxRollText),
 			Requests: sum.Requests, Refused: sum.Refused, P99Before: sum.P99Before, P99During: sum.P99During,
 		}
 	}

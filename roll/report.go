@@ -207,7 +207,7 @@ func joinGaps(was, more string) string {
 	case strings.Contains(was, more):
 		return was
 	}
-	return clip(was+"; "+more, maxUnknown)
+	return journalText(was+"; "+more, maxUnknown)
 }
 
 func (c *counter) refused() uint64 {

@@ -9,11 +9,11 @@ import (
 	"strings"
 	"sync"
 	"time"
-	"unicode/utf8"
 
 	"golang.org/x/sync/errgroup"
 
 	"tidal/node/api"
+	"tidal/node/unstable/clip"
 )
 
 // State is a node's step in a roll. Each step is recorded before it is taken, and can be repeated.
@@ -255,7 +255,7 @@ func (r *Runner) finish(ctx context.Context, err error) (*Report, error) {
 	if encodeErr != nil {
 		return report, errors.Join(err, fmt.Errorf("write the report: %w", encodeErr))
 	}
-	end.Data, end.Why = data, clip(end.Why, api.MaxRollText)
+	end.Data, end.Why = data, journalText(end.Why, api.MaxRollText)
 	if _, endErr := r.Journal.ChangeRoll(ctx, api.RollEnd, r.Roll.ID, end); notHeld(endErr) {
 		err = ErrTaken // the new operator deals with the original error
 	} else if endErr != nil {
@@ -282,19 +282,6 @@ func untoldHint(s api.RollStatus) string {
 		api.RollAborted: "`tidal roll abort`",
 	}[s]
 	return fmt.Sprintf("its lock is free within %s: then %s", api.RollSilence, next)
-}
-
-// clip truncates a text to most bytes at a character boundary. It replaces invalid UTF-8
-// first, since JSON would do so later and lengthen the text.
-func clip(text string, most int) string {
-	text = strings.ToValidUTF8(text, "\ufffd")
-	if len(text) <= most {
-		return text
-	}
-	for !utf8.RuneStart(text[most]) {
-		most--
-	}
-	return text[:most]
 }
 
 // rollAll rolls batch after batch.
@@ -534,4 +521,9 @@ func (r *Runner) renewLoop(ctx context.Context, taken context.CancelCauseFunc) {
 			return
 		}
 	}
+}
+
+// journalText returns a program's output as valid UTF-8 of at most so many bytes.
+func journalText(text string, most int) string {
+	return clip.To(strings.ToValidUTF8(text, "\ufffd"), most)
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/unstable/sleep"
 )
 
 // rollNode takes a node from its current state to done.
@@ -131,7 +132,7 @@ func (r *Runner) restart(ctx context.Context, at Node, passed time.Time, batch [
 		case code != api.CodeNotReady || time.Since(began) > r.Plan.Options.Stall:
 			return notRestarted(at.ID, err)
 		}
-		if !sleep(ctx, 500*time.Millisecond) {
+		if !sleep.For(ctx, 500*time.Millisecond) {
 			return context.Cause(ctx)
 		}
 	}

@@ -13,6 +13,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/client"
+	"tidal/node/unstable/sleep"
 )
 
 // Limits for querying the nodes.
@@ -52,7 +53,7 @@ func (c *Tidal) View(ctx context.Context) (*View, error) {
 	c.remember(v)
 	ends, held := frontiers{}, c.locals(ctx, v, &s)
 	for n := range catchUpPolls {
-		if n > 0 && !sleep(ctx, catchUpInterval) {
+		if n > 0 && !sleep.For(ctx, catchUpInterval) {
 			break
 		}
 		if n > 0 && len(ends) < len(s.Tables) { // a table has just changed its owner

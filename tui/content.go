@@ -8,6 +8,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/client"
+	"tidal/node/unstable/sleep"
 )
 
 // Limits of the content of a table that the dashboard reads.
@@ -105,7 +106,7 @@ func (f *feed) pollContent(ctx context.Context, src rowSource, of focus) {
 		}
 		return
 	}
-	for ; ctx.Err() == nil; f.sleep(ctx, max(contentEvery, f.interval)) {
+	for ; ctx.Err() == nil; sleep.For(ctx, max(contentEvery, f.interval)) {
 		call, end := context.WithTimeout(ctx, actionTimeout)
 		if of.view == viewTable {
 			list, err := src.Locks(call, of.table)

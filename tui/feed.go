@@ -10,7 +10,11 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/unstable/sleep"
 )
+
+// leastRest keeps a loop whose requests fail at once from spinning.
+const leastRest = 20 * time.Millisecond
 
 // Source provides the dashboard's data. *client.Client implements it.
 type Source interface {
@@ -142,19 +146,9 @@ func (f *feed) run(ctx context.Context) {
 			if failures > 0 {
 				rest = min(maxBackoff, 250*time.Millisecond<<min(failures, 4))
 			}
-			f.sleepOrWake(ctx, rest-time.Since(begun))
+			sleep.OrWake(ctx, max(rest-time.Since(begun), leastRest), f.wake)
 		}
 	})
-}
-
-func (f *feed) sleepOrWake(ctx context.Context, d time.Duration) {
-	t := time.NewTimer(max(d, 20*time.Millisecond))
-	defer t.Stop()
-	select {
-	case <-t.C:
-	case <-f.wake:
-	case <-ctx.Done():
-	}
 }
 
 // heartbeatOverdue reports whether a node has missed heartbeats but is not yet reported as stale.
@@ -182,7 +176,7 @@ func (f *feed) pollRolls(ctx context.Context, j Journal) {
 		if r := f.snapshot(time.Now()).Roll; r != nil && r.Status == api.RollRunning {
 			rest = min(rest, f.interval)
 		}
-		f.sleep(ctx, rest)
+		sleep.For(ctx, max(rest, leastRest))
 	}
 }
 
@@ -387,16 +381,7 @@ func (f *feed) pollNode(ctx context.Context, node, address string) {
 			err = fmt.Errorf("%s answers at its address", s.Node)
 		}
 		rest := f.recordLocal(node, s, err)
-		f.sleep(ctx, rest-time.Since(begun))
-	}
-}
-
-func (f *feed) sleep(ctx context.Context, d time.Duration) {
-	t := time.NewTimer(max(d, 20*time.Millisecond))
-	defer t.Stop()
-	select {
-	case <-t.C:
-	case <-ctx.Done():
+		sleep.For(ctx, max(rest-time.Since(begun), leastRest))
 	}
 }
 
@@ -465,7 +450,7 @@ func (f *feed) followEvents(ctx context.Context, node, address string) {
 		f.mu.Unlock()
 		_ = f.src.Events(ctx, address, last, func(e api.Event) { f.event(node, e) }) // the loop retries
 		f.streamEnded(node)
-		f.sleep(ctx, f.interval*2)
+		sleep.For(ctx, max(f.interval*2, leastRest))
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/unstable/sleep"
 )
 
 const (
@@ -42,7 +43,7 @@ func (f *feed) pollMoves(ctx context.Context) {
 		f.mu.Lock()
 		f.mu.picture.Balance = b
 		f.mu.Unlock()
-		f.sleep(ctx, max(movesEvery, f.interval))
+		sleep.For(ctx, max(movesEvery, f.interval))
 	}
 }
 

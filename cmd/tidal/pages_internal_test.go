@@ -12,7 +12,7 @@ import (
 	"strings"
 	"testing"
 
-	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/unstable/files"
 )
 
 // page is a page of the docs whose commands run in order in one shell.
@@ -99,7 +99,7 @@ func guardOtherClusters(t *testing.T, home string) {
 	}))
 	path := filepath.Join(home, ".config", "tidal", "config.toml")
 	text := fmt.Sprintf("version = 1\ncurrent = 'prod'\n[clusters.prod]\nendpoints = [%[1]q]\n[clusters.dev]\nendpoints = [%[1]q]\n", prod.URL)
-	if err := shell.ReplaceFile(path, []byte(text)); err != nil {
+	if err := files.Replace(path, []byte(text), files.Private); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {

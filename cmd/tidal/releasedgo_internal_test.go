@@ -43,6 +43,17 @@ type goTree struct {
 	types.Importer
 
 	exported []string // packages that programs of others may import
+	internal []string // below node/internal
+}
+
+// currentPath follows an internal package that has moved. No program of others can import it, so its path is not promised.
+func (g *goTree) currentPath(recorded string) string {
+	for _, current := range g.internal {
+		if strings.HasPrefix(recorded, "tidal/node/internal/") && filepath.Base(current) == filepath.Base(recorded) {
+			return current
+		}
+	}
+	return recorded
 }
 
 // readTree asks the go command, which compiles what has changed.
@@ -59,7 +70,10 @@ var readTree = sync.OnceValues(func() (*goTree, error) {
 	for line := range strings.Lines(string(out)) {
 		p := strings.Split(strings.TrimSpace(line), "\t")
 		files[p[0]] = p[1]
-		hidden := p[2] == "true" || p[3] == "main" || slices.ContainsFunc([]string{"/internal/", "/cmd/"}, func(dir string) bool { return strings.Contains(p[0], dir) })
+		hidden := p[2] == "true" || p[3] == "main" || slices.ContainsFunc([]string{"/internal/", "/unstable/", "/cmd/"}, func(dir string) bool { return strings.Contains(p[0], dir) })
+		if strings.HasPrefix(p[0], "tidal/node/internal/") {
+			tree.internal = append(tree.internal, p[0])
+		}
 		if !hidden {
 			tree.exported = append(tree.exported, p[0])
 		}
@@ -177,7 +191,7 @@ func (r *recorded) Import(path string) (*types.Package, error) {
 	}
 	text, err := os.ReadFile(filepath.Join(r.dir, strings.TrimPrefix(path, "tidal/")+".go"))
 	if err != nil {
-		return r.tree.Import(path)
+		return r.tree.Import(r.tree.currentPath(path))
 	}
 	r.read[path], err = oneFile(path, string(text), r)
 	return r.read[path], err

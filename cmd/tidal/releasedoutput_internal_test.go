@@ -8,6 +8,7 @@ import (
 	"go/parser"
 	"go/token"
 	"go/types"
+	"io/fs"
 	"path/filepath"
 	"reflect"
 	"slices"
@@ -32,12 +33,18 @@ type program struct {
 // a release builds them.
 func commandSources(t *testing.T) (packages [][]string) {
 	t.Helper()
-	docs, err := filepath.Glob("*/doc.go")
+	folders := []string{"."}
+	err := filepath.WalkDir("internal", func(path string, _ fs.DirEntry, err error) error {
+		if filepath.Base(path) == "doc.go" {
+			folders = append(folders, filepath.Dir(path))
+		}
+		return err
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, doc := range append(docs, "doc.go") {
-		p, err := build.ImportDir(filepath.Dir(doc), 0)
+	for _, folder := range folders {
+		p, err := build.ImportDir(folder, 0)
 		if err != nil {
 			t.Fatal(err)
 		}

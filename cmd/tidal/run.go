@@ -17,6 +17,7 @@ import (
 	"tidal/cmd/tidal/internal/commands/check"
 	"tidal/cmd/tidal/internal/commands/cluster"
 	"tidal/cmd/tidal/internal/commands/contexts"
+	"tidal/cmd/tidal/internal/commands/etcd"
 	"tidal/cmd/tidal/internal/commands/leases"
 	"tidal/cmd/tidal/internal/commands/lock"
 	"tidal/cmd/tidal/internal/commands/nodes"
@@ -26,7 +27,6 @@ import (
 	"tidal/cmd/tidal/internal/commands/tables"
 	"tidal/cmd/tidal/internal/commands/top"
 	"tidal/cmd/tidal/internal/commands/wait"
-	"tidal/cmd/tidal/internal/etcdmove"
 	"tidal/cmd/tidal/internal/shell"
 )
 
@@ -115,7 +115,7 @@ func (a *app) commands() []*cli.Command {
 		nodes.Command(a.App),
 		cluster.Command(a.App),
 		backup.Command(a.App),
-		etcdmove.Command(a.App),
+		etcd.Command(a.App),
 		roll.Command(a.App),
 		top.Command(a.App, a.topFault),
 		check.Command(a.App),

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"tidal/node/unstable/clip"
 )
 
 // Limits of grants.
@@ -68,7 +70,7 @@ func (a *Access) Check() error {
 		}
 	}
 	if a.Etcd != "" && a.RoleOn(a.Etcd) == RoleNone {
-		return badAccess("client %s has no grant on its etcd table %q", a.Client, clip(a.Etcd))
+		return badAccess("client %s has no grant on its etcd table %q", a.Client, clip.Input(a.Etcd))
 	}
 	return nil
 }
@@ -130,7 +132,7 @@ func CheckClient(name string) error {
 	}
 	return &Error{
 		Code:    CodeBadRequest,
-		Message: fmt.Sprintf("client name %q is not of the form [a-z0-9][a-z0-9._-]{0,%d}", clip(name), MaxClient-1),
+		Message: fmt.Sprintf("client name %q is not of the form [a-z0-9][a-z0-9._-]{0,%d}", clip.Input(name), MaxClient-1),
 		Hint:    "it is the last part of the identity in the client's certificate, spiffe://CLUSTER/role/ROLE/NAME",
 	}
 }
@@ -149,7 +151,7 @@ func checkGrantTables(tables []string) error {
 
 func checkGrantRole(name string) error {
 	if role, _ := ParseRole(name); role != RoleReader && role != RoleWriter {
-		return badAccess("the role is %q: a grant gives reader or writer", clip(name))
+		return badAccess("the role is %q: a grant gives reader or writer", clip.Input(name))
 	}
 	return nil
 }

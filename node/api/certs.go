@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"tidal/node/unstable/clip"
 )
 
 // Length limits of a certificate's serial number, in hex digits. Shorter serials are padded with
@@ -88,12 +90,12 @@ func (r *Revocation) Check() error {
 	switch {
 	case r.Key != "" && (len(r.Key) != 64 || strings.Trim(r.Key, "0123456789abcdef") != ""):
 		return &Error{
-			Code: CodeBadRequest, Message: fmt.Sprintf("key %q is not a SHA-256 in 64 digits of lower-case hex", clip(r.Key)),
+			Code: CodeBadRequest, Message: fmt.Sprintf("key %q is not a SHA-256 in 64 digits of lower-case hex", clip.Input(r.Key)),
 			Hint: "tidal certs check -o json shows keys; tidal certs revoke takes the certificate's file",
 		}
 	case (r.Serial != "" || r.Key == "") && (len(r.Serial) < MinSerial || len(r.Serial) > MaxSerial || strings.Trim(r.Serial, "0123456789abcdef") != ""):
 		return &Error{
-			Code: CodeBadRequest, Message: fmt.Sprintf("serial %q is not %d to %d digits of lower-case hex", clip(r.Serial), MinSerial, MaxSerial),
+			Code: CodeBadRequest, Message: fmt.Sprintf("serial %q is not %d to %d digits of lower-case hex", clip.Input(r.Serial), MinSerial, MaxSerial),
 			Hint: "tidal certs check shows serials; tidal certs revoke takes the certificate's file",
 		}
 	case len(r.Reason) > 200 || len(r.By) > 200:
@@ -167,7 +169,7 @@ func Follows(phase, next string) bool {
 func (r *Rotation) Check() error {
 	for _, f := range []string{r.Old, r.New} {
 		if len(f) != 64 || strings.Trim(f, "0123456789abcdef") != "" {
-			return &Error{Code: CodeBadRequest, Message: fmt.Sprintf("%q is not the SHA-256 fingerprint of a root, in 64 digits of lower-case hex", clip(f))}
+			return &Error{Code: CodeBadRequest, Message: fmt.Sprintf("%q is not the SHA-256 fingerprint of a root, in 64 digits of lower-case hex", clip.Input(f))}
 		}
 	}
 	switch {
@@ -175,7 +177,7 @@ func (r *Rotation) Check() error {
 		return &Error{Code: CodeBadRequest, Message: "the old and the new root are the same"}
 	case r.Phase != RotateTrust && !Follows(RotateTrust, r.Phase) && !Follows(RotateIssue, r.Phase) && !Follows(RotateSoak, r.Phase) &&
 		!Follows(RotateDrop, r.Phase) && !Follows(RotateUndo, r.Phase):
-		return &Error{Code: CodeBadRequest, Message: fmt.Sprintf("%q is not a phase of a rotation", clip(r.Phase)), Hint: "use trust, issue, soak, drop, done, undo or undone"}
+		return &Error{Code: CodeBadRequest, Message: fmt.Sprintf("%q is not a phase of a rotation", clip.Input(r.Phase)), Hint: "use trust, issue, soak, drop, done, undo or undone"}
 	case len(r.By) > 200:
 		return &Error{Code: CodeBadRequest, Message: "the name has at most 200 bytes"}
 	}

@@ -5,6 +5,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"tidal/node/unstable/clip"
 )
 
 // EventKind is the type of an event.
@@ -87,11 +89,11 @@ func ParseEventID(id string) (Incarnation, uint64, error) {
 	of, number, ok := strings.Cut(id, "/")
 	n, err := strconv.ParseUint(number, 10, 64)
 	if !ok || err != nil {
-		return Incarnation{}, 0, fmt.Errorf("event id %q: want INCARNATION/NUMBER", clip(id))
+		return Incarnation{}, 0, fmt.Errorf("event id %q: want INCARNATION/NUMBER", clip.Input(id))
 	}
 	inc, err := ParseIncarnation(of)
 	if err != nil {
-		return Incarnation{}, 0, fmt.Errorf("event id %q: %w", clip(id), err)
+		return Incarnation{}, 0, fmt.Errorf("event id %q: %w", clip.Input(id), err)
 	}
 	return inc, n, nil
 }

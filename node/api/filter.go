@@ -7,6 +7,8 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
+
+	"tidal/node/unstable/clip"
 )
 
 // Filter selects rows of a list. All of its terms must match.
@@ -70,7 +72,7 @@ func parseTerm(word string, fields []string) (term, error) {
 	if len(body) > 1 && body[0] == '/' {
 		re, err := regexp.Compile("(?i)" + strings.TrimSuffix(body[1:], "/"))
 		if err != nil {
-			return t, badFilter("%s is not a regular expression: %v", clip(body), err)
+			return t, badFilter("%s is not a regular expression: %v", clip.Input(body), err)
 		}
 		t.op, t.re = "/", re
 		return t, nil
@@ -95,15 +97,15 @@ func (t *term) check(fields []string) error {
 		known = known || f == t.field
 	}
 	if !known {
-		return badFilter("there is no field %q: the fields are name, %s", clip(t.field), strings.Join(fields, ", "))
+		return badFilter("there is no field %q: the fields are name, %s", clip.Input(t.field), strings.Join(fields, ", "))
 	}
 	if t.op == "!" {
-		return badFilter("%s!%s: write %s!=%s", t.field, clip(t.value), t.field, clip(t.value))
+		return badFilter("%s!%s: write %s!=%s", t.field, clip.Input(t.value), t.field, clip.Input(t.value))
 	}
 	if t.op == "<" || t.op == ">" {
 		n, err := strconv.ParseFloat(t.value, 64)
 		if err != nil {
-			return badFilter("%s%s%s: want a number after %s", t.field, t.op, clip(t.value), t.op)
+			return badFilter("%s%s%s: want a number after %s", t.field, t.op, clip.Input(t.value), t.op)
 		}
 		t.num = n
 	}

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"tidal/node/unstable/clip"
 )
 
 // Founding is the body of POST /v1/cluster/init: the subset of the configured members that forms
@@ -28,7 +30,7 @@ func (f *Founding) Check() error {
 	}
 	for i, m := range f.Members {
 		if CheckNode(m) != nil {
-			return &Error{Code: CodeBadRequest, Message: fmt.Sprintf("%q is no node id", clip(m))}
+			return &Error{Code: CodeBadRequest, Message: fmt.Sprintf("%q is no node id", clip.Input(m))}
 		}
 		if slices.Contains(f.Members[:i], m) {
 			return &Error{Code: CodeBadRequest, Message: "node " + m + " is named twice in " + strings.Join(f.Members, ", ")}

@@ -5,6 +5,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"tidal/node/unstable/clip"
 )
 
 // History is a table's history setting: a retention such as "1h", HistoryManual, or "" for a table
@@ -54,7 +56,7 @@ func (h History) Retention() (time.Duration, error) {
 	e := &Error{
 		Code: CodeBadRequest,
 		Message: fmt.Sprintf("the history is %q: want a retention above %s and up to %s, as in 1h or 7d, or %s",
-			clip(string(h)), HistoryOf(retentionAbove), HistoryOf(maxRetention), HistoryManual),
+			clip.Input(string(h)), HistoryOf(retentionAbove), HistoryOf(maxRetention), HistoryManual),
 	}
 	switch string(h) {
 	case "off", "none", "false", "0":

@@ -3,6 +3,8 @@ package api
 import (
 	"fmt"
 	"strconv"
+
+	"tidal/node/unstable/clip"
 )
 
 // LeaseID identifies a lease in its table. It is the number that etcd's API has for the lease. 0 is no lease.
@@ -15,7 +17,7 @@ func (id LeaseID) String() string { return fmt.Sprintf("%016x", uint64(id)) }
 func ParseLeaseID(s string) (LeaseID, error) {
 	n, err := strconv.ParseUint(s, 16, 64)
 	if err != nil || n == 0 {
-		return 0, &Error{Code: CodeBadRequest, Message: fmt.Sprintf("%q is not the id of a lease, which has 16 hex digits", clip(s))}
+		return 0, &Error{Code: CodeBadRequest, Message: fmt.Sprintf("%q is not the id of a lease, which has 16 hex digits", clip.Input(s))}
 	}
 	return LeaseID(n), nil
 }

@@ -3,6 +3,8 @@ package api
 import (
 	"fmt"
 	"time"
+
+	"tidal/node/unstable/clip"
 )
 
 // maxTTL is the longest time to live, which is etcd's.
@@ -13,7 +15,7 @@ func ParseTTL(s string) (time.Duration, error) {
 	d, err := time.ParseDuration(s)
 	if err != nil || d <= 0 || d > maxTTL {
 		return 0, &Error{
-			Code: CodeBadRequest, Message: fmt.Sprintf("%q is not a positive duration of up to %dh", clip(s), maxTTL/time.Hour),
+			Code: CodeBadRequest, Message: fmt.Sprintf("%q is not a positive duration of up to %dh", clip.Input(s), maxTTL/time.Hour),
 			Hint: "write it with the unit s, m or h, as 30s or 24h",
 		}
 	}

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"time"
 	"unicode/utf8"
+
+	"tidal/node/unstable/clip"
 )
 
 // Limits of API version 1. A request that exceeds one gets an error that names the limit.
@@ -37,7 +39,7 @@ func CheckTable(name string) error {
 	}
 	return &Error{
 		Code:    CodeBadRequest,
-		Message: fmt.Sprintf("table name %q is not of the form [a-z0-9][a-z0-9_-]{0,%d}", clip(name), MaxTable-1),
+		Message: fmt.Sprintf("table name %q is not of the form [a-z0-9][a-z0-9_-]{0,%d}", clip.Input(name), MaxTable-1),
 	}
 }
 
@@ -49,7 +51,7 @@ func CheckNode(id string) error {
 	}
 	return &Error{
 		Code:    CodeBadRequest,
-		Message: fmt.Sprintf("node id %q is not of the form [a-z0-9][a-z0-9-]{0,%d}", clip(id), MaxNode-1),
+		Message: fmt.Sprintf("node id %q is not of the form [a-z0-9][a-z0-9-]{0,%d}", clip.Input(id), MaxNode-1),
 	}
 }
 
@@ -94,11 +96,3 @@ func validName(s string, limit int, underscore bool) bool {
 
 // StopMost is the maximum duration of a stop by SIGTERM. Killing the node earlier aborts requests.
 const StopMost = 22 * time.Second
-
-// clip truncates user input for an error message.
-func clip(s string) string {
-	if len(s) > 100 {
-		return s[:100] + "…"
-	}
-	return s
-}

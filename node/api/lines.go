@@ -8,6 +8,8 @@ import (
 	"fmt"
 	"unicode/utf16"
 	"unicode/utf8"
+
+	"tidal/node/unstable/clip"
 )
 
 // batchParser parses a batch: one JSON object per line. It handles only the fields of a change,
@@ -237,7 +239,7 @@ func (p *batchParser) field(c *Change) (field, *Error) {
 		return 0, err
 	}
 	if !p.next(':') {
-		return 0, badLine("a colon is missing after %q", clip(string(name)))
+		return 0, badLine("a colon is missing after %q", clip.Input(string(name)))
 	}
 	switch string(name) {
 	case fieldKey:
@@ -271,7 +273,7 @@ func (p *batchParser) field(c *Change) (field, *Error) {
 			return f, wrong
 		}
 	}
-	return 0, badLine("unknown field %q", clip(string(name)))
+	return 0, badLine("unknown field %q", clip.Input(string(name)))
 }
 
 // setKey takes the value of key or key_base64. A line may have both, if one is empty.

@@ -3,6 +3,8 @@ package api
 import (
 	"fmt"
 	"time"
+
+	"tidal/node/unstable/clip"
 )
 
 // Lifetimes of a claim on a node's drain.
@@ -69,7 +71,7 @@ func parseTTL(text string, fallback time.Duration) (time.Duration, error) {
 	if err != nil || d < time.Second || d > MaxClaim {
 		return 0, &Error{
 			Code:    CodeBadRequest,
-			Message: fmt.Sprintf("the ttl is %q: want 1s to %s, as in 30s or 10m", clip(text), MaxClaim),
+			Message: fmt.Sprintf("the ttl is %q: want 1s to %s, as in 30s or 10m", clip.Input(text), MaxClaim),
 		}
 	}
 	return d, nil

@@ -1,5 +1,7 @@
 package api
 
+import "tidal/node/unstable/clip"
+
 // MaxProgram is the size limit of an uploaded binary, in bytes.
 const MaxProgram = 256 << 20
 
@@ -37,5 +39,5 @@ func CheckSHA256(text string) error {
 	if ok {
 		return nil
 	}
-	return &Error{Code: CodeBadRequest, Message: "the sha256 is \"" + clip(text) + "\": want 64 digits in lower case hex"}
+	return &Error{Code: CodeBadRequest, Message: "the sha256 is \"" + clip.Input(text) + "\": want 64 digits in lower case hex"}
 }

@@ -6,6 +6,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"tidal/node/unstable/clip"
 )
 
 // Op is a request's operation on a row.
@@ -132,7 +134,7 @@ func (p Position) MarshalText() ([]byte, error) { return []byte(p.String()), nil
 func (p *Position) UnmarshalText(b []byte) error {
 	v, ok := ParsePosition(string(b))
 	if !ok {
-		return fmt.Errorf("position %q: want TABLE-INDEX in hex", clip(string(b)))
+		return fmt.Errorf("position %q: want TABLE-INDEX in hex", clip.Input(string(b)))
 	}
 	*p = v
 	return nil
@@ -150,7 +152,7 @@ func ParseETag(s string) (Version, error) {
 	}
 	return Version{}, &Error{
 		Code:    CodeBadRequest,
-		Message: fmt.Sprintf("entity tag %s is not one that this server gave", clip(s)),
+		Message: fmt.Sprintf("entity tag %s is not one that this server gave", clip.Input(s)),
 		Hint:    `send back the ETag header or the version of an earlier answer`,
 	}
 }

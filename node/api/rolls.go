@@ -4,6 +4,8 @@ import (
 	"encoding/json"
 	"fmt"
 	"time"
+
+	"tidal/node/unstable/clip"
 )
 
 // Size limits of a roll's journal, in bytes.
@@ -149,11 +151,11 @@ func (c *RollChange) Check(a RollAction) error {
 		}
 	case RollEnd:
 		if c.Status != RollPaused && c.Status != RollDone && c.Status != RollAborted {
-			return &Error{Code: CodeBadRequest, Message: fmt.Sprintf("the status is %q: want paused, done or aborted", clip(string(c.Status)))}
+			return &Error{Code: CodeBadRequest, Message: fmt.Sprintf("the status is %q: want paused, done or aborted", clip.Input(string(c.Status)))}
 		}
 	case RollAsk:
 		if c.Ask != RollAskPause && c.Ask != RollAskAbort {
-			return &Error{Code: CodeBadRequest, Message: fmt.Sprintf("the field ask is %q: want pause or abort", clip(c.Ask))}
+			return &Error{Code: CodeBadRequest, Message: fmt.Sprintf("the field ask is %q: want pause or abort", clip.Input(c.Ask))}
 		}
 	case RollStart, RollTake, RollUnlock, RollRenew:
 	}

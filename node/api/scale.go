@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"tidal/node/unstable/clip"
 )
 
 // Bounds of the time for which a node may be down before its replicas are rebuilt elsewhere.
@@ -107,7 +109,7 @@ func (s *BalanceSettings) Duration() (time.Duration, error) {
 	if err != nil || d < MinRepairAfter || d > MaxRepairAfter {
 		return 0, &Error{
 			Code:    CodeBadRequest,
-			Message: fmt.Sprintf("the repair delay is %q: want %s to %.0fh, as in 10m", clip(s.RepairAfter), MinRepairAfter, MaxRepairAfter.Hours()),
+			Message: fmt.Sprintf("the repair delay is %q: want %s to %.0fh, as in 10m", clip.Input(s.RepairAfter), MinRepairAfter, MaxRepairAfter.Hours()),
 		}
 	}
 	return d, nil

@@ -7,6 +7,8 @@ import (
 	"strconv"
 	"strings"
 	"unicode/utf8"
+
+	"tidal/node/unstable/clip"
 )
 
 const txnHint = `a transaction is like {"if":[{"key":"a","exists":false}],"then":[{"key":"a","value":"1"}],"else":[{"key":"a","get":true}]}`
@@ -43,7 +45,7 @@ func (p *batchParser) txn() (t Txn, _ *Error) {
 		case "else":
 			t.Else, err = parseList(p, name, p.operation)
 		default:
-			err = badLine("unknown field %q: a transaction has if, then and else", clip(name))
+			err = badLine("unknown field %q: a transaction has if, then and else", clip.Input(name))
 		}
 		return err
 	})
@@ -73,7 +75,7 @@ func (p *batchParser) fields(what string, value func(name string) *Error) (seen 
 		plain := strings.TrimSuffix(name, "_base64")
 		switch {
 		case !p.next(':'):
-			return nil, badLine("a colon is missing after %q", clip(name))
+			return nil, badLine("a colon is missing after %q", clip.Input(name))
 		case slices.Contains(seen, plain):
 			return nil, badLine("field %q appears twice", plain)
 		}
@@ -126,7 +128,7 @@ func (p *batchParser) condition() (c Condition, _ *Error) {
 		case "created":
 			c.Created, err = p.version(name)
 		default:
-			err = badLine("unknown field %q in a condition", clip(name))
+			err = badLine("unknown field %q in a condition", clip.Input(name))
 		}
 		return err
 	})
@@ -187,7 +189,7 @@ func (p *batchParser) operationField(op *Operation, name string) (err *Error) {
 	case "limit":
 		op.Limit, err = p.limit()
 	default:
-		err = badLine("unknown field %q in an operation", clip(name))
+		err = badLine("unknown field %q in an operation", clip.Input(name))
 	}
 	return err
 }
@@ -240,7 +242,7 @@ func (p *batchParser) version(name string) (Version, *Error) {
 	return parseText(p, name, func(s string) (Version, error) {
 		v, err := ParseETag(s)
 		if err != nil || v.Table == 0 || v.Index == 0 {
-			return v, &Error{Code: CodeBadRequest, Message: fmt.Sprintf("%q is not a version", clip(s)), Hint: "send back a row's version, as 2-1f3"}
+			return v, &Error{Code: CodeBadRequest, Message: fmt.Sprintf("%q is not a version", clip.Input(s)), Hint: "send back a row's version, as 2-1f3"}
 		}
 		return v, nil
 	})

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"tidal/node/unstable/clip"
 )
 
 // MaxWindow is the maximum number of tables in a window.
@@ -109,7 +111,7 @@ func ParseSort(text string, columns []string) (column string, down bool, err err
 	}
 	return "", false, &Error{
 		Code:    CodeBadRequest,
-		Message: fmt.Sprintf("cannot sort by %q: the columns are %s", clip(column), strings.Join(columns, ", ")),
+		Message: fmt.Sprintf("cannot sort by %q: the columns are %s", clip.Input(column), strings.Join(columns, ", ")),
 		Hint:    "a leading minus reverses the order, as in -lag",
 	}
 }

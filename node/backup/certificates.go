@@ -2,7 +2,6 @@ package backup
 
 import (
 	"context"
-	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -10,6 +9,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/client"
+	"tidal/node/unstable/certrules"
 )
 
 // ErrOtherAuthority is returned by Certificates.Restore for a cluster to which the backup's certificates mean nothing.
@@ -22,8 +22,6 @@ type Certificates struct {
 	Enrolled []api.Enrolment  `json:"enrolled"`
 	Revoked  []api.Revocation `json:"revoked,omitempty"`
 }
-
-func rootFingerprint(der []byte) string { return fmt.Sprintf("%x", sha256.Sum256(der)) }
 
 // readCertificates returns nil unless the cluster's certificates are automatic.
 func readCertificates(ctx context.Context, cl *client.Client) (*Certificates, error) {
@@ -43,7 +41,7 @@ func readCertificates(ctx context.Context, cl *client.Client) (*Certificates, er
 		return nil, err
 	}
 	for _, root := range trust.Roots {
-		c.Roots = append(c.Roots, rootFingerprint(root))
+		c.Roots = append(c.Roots, certrules.Fingerprint(root))
 	}
 	for _, i := range r.Issuers {
 		if !i.RevokeAt.IsZero() { // a restored cluster would not know that it is retired
@@ -104,7 +102,7 @@ func knownRoots(ctx context.Context, cl *client.Client) (roots []string, _ error
 	}
 	trust, err := r.Trust.Decode()
 	for _, s := range trust.Successions {
-		roots = append(roots, rootFingerprint(s.Old))
+		roots = append(roots, certrules.Fingerprint(s.Old))
 	}
 	return roots, err
 }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/unstable/sleep"
 )
 
 const (
@@ -88,7 +89,7 @@ func (c *creation) copyCurrent(ctx context.Context, name string) error {
 		if last {
 			break
 		}
-		pause(ctx, time.Duration(round)*roundPause)
+		sleep.For(ctx, time.Duration(round)*roundPause)
 		c.view.refresh(ctx)
 		waited += time.Since(began)
 	}

@@ -8,10 +8,10 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"runtime"
 	"syscall"
 
 	"tidal/node/client"
+	"tidal/node/unstable/files"
 )
 
 // CreateFile is Create into a new file that only its owner can read. The file appears once it is synced, and is kept
@@ -21,7 +21,7 @@ func CreateFile(ctx context.Context, cl *client.Client, path string, o CreateOpt
 		return Contents{}, err
 	}
 	dir := filepath.Dir(path)
-	hidden, err := os.CreateTemp(dir, fmt.Sprintf(".%.50s.partial-*", filepath.Base(path)))
+	hidden, err := files.NewDraft(dir, fmt.Sprintf(".%.50s.partial-*", filepath.Base(path)))
 	if failed, ok := errors.AsType[*fs.PathError](err); ok { // the user does not know the hidden name
 		return Contents{}, fmt.Errorf("%s: directory %s: %w", path, dir, failed.Err)
 	}
@@ -29,17 +29,15 @@ func CreateFile(ctx context.Context, cl *client.Client, path string, o CreateOpt
 		return Contents{}, err
 	}
 	o.SpoolDir = cmp.Or(o.SpoolDir, dir)
-	contents, result := Create(ctx, cl, hidden, o)
-	if err = result; result == nil || errors.Is(result, ErrPartial) {
+	contents, result := Create(ctx, cl, hidden.File, o)
+	err = result
+	if result == nil || errors.Is(result, ErrPartial) {
 		err = errors.Join(o.unlessUnsupported(hidden.Sync()), checkUnused(path))
 	}
-	if err = errors.Join(err, hidden.Close()); err == nil {
-		err = os.Rename(hidden.Name(), path)
+	if err = hidden.Finish(path, err); err != nil {
+		return Contents{}, err
 	}
-	if err != nil {
-		return Contents{}, errors.Join(err, os.Remove(hidden.Name()))
-	}
-	if err = syncDir(dir); err != nil {
+	if err = files.SyncDir(dir); err != nil {
 		o.warn("%s is written, but its directory could not be synced, so a power loss may remove it: %v", path, err)
 	}
 	return contents, result
@@ -52,17 +50,6 @@ func (o *CreateOptions) unlessUnsupported(err error) error {
 		return nil
 	}
 	return err
-}
-
-func syncDir(path string) error {
-	if runtime.GOOS == "windows" { // it cannot sync a directory
-		return nil
-	}
-	dir, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	return errors.Join(dir.Sync(), dir.Close())
 }
 
 func checkUnused(path string) error {

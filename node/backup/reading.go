@@ -9,6 +9,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/client"
+	"tidal/node/unstable/sleep"
 )
 
 // reading is a table as one source delivers it.
@@ -83,7 +84,7 @@ func (c *creation) pages(ctx context.Context, address, table string, o client.Sc
 			if o.After = page.Next; o.After == "" {
 				return
 			}
-			pause(ctx, time.Until(due.Add(time.Duration(size*int64(time.Second)/cmp.Or(c.o.Rate, api.DefaultExportRate)))))
+			sleep.For(ctx, time.Until(due.Add(time.Duration(size*int64(time.Second)/cmp.Or(c.o.Rate, api.DefaultExportRate)))))
 			due = time.Now()
 			var err error
 			if page, err = c.cl.PageAt(ctx, address, table, o); err != nil {

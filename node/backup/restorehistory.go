@@ -11,6 +11,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/client"
+	"tidal/node/unstable/sleep"
 )
 
 // A restore raises a table's revision by revisionStep for each ageStep of its source's age that has begun. No table
@@ -83,7 +84,7 @@ func (l *historyLoader) exportTarget(ctx context.Context) (*client.Export, error
 			}
 			failed = err
 		}
-		if time.Now().After(end) || !pause(ctx, roundPause) {
+		if time.Now().After(end) || !sleep.For(ctx, roundPause) {
 			return nil, cmp.Or(ctx.Err(), failed)
 		}
 	}

@@ -12,6 +12,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/client"
+	"tidal/node/unstable/sleep"
 )
 
 const (
@@ -161,7 +162,7 @@ func (ss *sources) watch(ctx context.Context, address string, rows *atomic.Int64
 	ctx, cancel := context.WithCancelCause(ctx)
 	var watcher sync.WaitGroup
 	watcher.Go(func() {
-		for seen := int64(0); pause(ctx, stallAfter); seen = rows.Load() {
+		for seen := int64(0); sleep.For(ctx, stallAfter); seen = rows.Load() {
 			if rows.Load() != seen || len(ss.answering()) < 2 {
 				continue
 			}
@@ -173,14 +174,4 @@ func (ss *sources) watch(ctx context.Context, address string, rows *atomic.Int64
 		}
 	})
 	return ctx, func() { cancel(nil); watcher.Wait() }
-}
-
-// pause waits for d, and returns false if ctx ends first.
-func pause(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
-	}
 }

@@ -10,6 +10,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/client"
+	"tidal/node/unstable/sleep"
 )
 
 // silentLimit is the time after which a member that its peers do not hear counts as down, in milliseconds.
@@ -56,7 +57,7 @@ func (v *view) load(ctx context.Context) (err error) {
 		if time.Since(began) > patience {
 			break
 		}
-		pause(ctx, roundPause)
+		sleep.For(ctx, roundPause)
 	}
 	for _, t := range v.status.Tables {
 		v.tables[t.Name] = t

@@ -111,7 +111,7 @@ func (r *renewer) start(endpoints []string) {
 	r.sources.Endpoints = endpoints
 	go func() {
 		defer close(r.done)
-		for sleep(ctx, r.holder.Interval()) {
+		for sleepInTime(ctx, r.holder.Interval()) {
 			if err := r.holder.Renew(ctx, r.sources); ctx.Err() == nil {
 				r.report(err)
 			}

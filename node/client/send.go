@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/unstable/sleep"
 )
 
 const (
@@ -97,7 +98,7 @@ func (c *Client) doAfter(ctx context.Context, q call, t *attempts) (*answer, err
 		if time.Since(begun) > DefaultTimeout {
 			failingSince = time.Now() // no refusal takes that long: the work was interrupted
 		}
-		if !again || time.Since(failingSince) > c.o.Timeout || !sleep(ctx, wait) {
+		if !again || time.Since(failingSince) > c.o.Timeout || !sleepInTime(ctx, wait) {
 			return nil, t.final(ctx, err)
 		}
 	}
@@ -240,21 +241,6 @@ func (t *attempts) final(ctx context.Context, last error) error {
 	return last
 }
 
-// sleep waits for d. It returns false if ctx ends, or would end, first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) < d {
-		return false
-	}
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-ctx.Done():
-		return false
-	case <-timer.C:
-		return ctx.Err() == nil
-	}
-}
-
 // send makes one attempt at one endpoint. It returns a *transportError, an *api.Error, or another error if the response
 // is not from tidal.
 func (c *Client) send(ctx context.Context, endpoint string, q call) (*answer, error) {
@@ -384,4 +370,12 @@ func headCode(a *answer) api.Code {
 		return api.CodeTooMany
 	}
 	return api.CodeInternal
+}
+
+// sleepInTime waits for d. It returns false if ctx ends, or would end, first.
+func sleepInTime(ctx context.Context, d time.Duration) bool {
+	if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) < d {
+		return false
+	}
+	return sleep.For(ctx, d)
 }

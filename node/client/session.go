@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/unstable/sleep"
 )
 
 // ErrSessionEnded is wrapped by the cause with which the context of a Session or a Lock ends, unless its parent has.
@@ -71,9 +72,7 @@ func (s *Session) fail(cause error) { s.end(fmt.Errorf("%w: %w", ErrSessionEnded
 // renew keeps the lease until that fails or ctx ends.
 func (s *Session) renew(ctx context.Context) error {
 	for {
-		select {
-		case <-time.After(time.Until(s.Expires().Add(s.ttl/renewalsPerTTL - s.ttl))):
-		case <-ctx.Done():
+		if !sleep.For(ctx, time.Until(s.Expires().Add(s.ttl/renewalsPerTTL-s.ttl))) {
 			return ctx.Err()
 		}
 		if err := s.renewOnce(ctx); err != nil {

@@ -268,7 +268,7 @@ func (ss *streams) row(ctx context.Context, q *wire.ClientRequest, t *attempts) 
 			ss.setOwner(q.Table, "")
 		}
 		wait, again := t.failed(s.endpoint, call{writes: q.Op.Writes(), idempotent: q.Idem != "" || !q.Op.Writes()}, err)
-		if ss.c.o.Once || !again || !sleep(ctx, wait) {
+		if ss.c.o.Once || !again || !sleepInTime(ctx, wait) {
 			return r, true, t.final(ctx, err)
 		}
 	}

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"tidal/node/unstable/clip"
+
 	"github.com/pelletier/go-toml/v2"
 )
 
@@ -34,7 +36,7 @@ func Decode(text []byte, to any, suggest func(key []string) string) []*KeyError 
 		if i == maxUnknown {
 			return append(problems, w.problem(u.offset, "%d more keys are unknown", len(w.unknown)-i))
 		}
-		p := w.problem(u.offset, "unknown key %s", clip(strings.Join(u.key, ".")))
+		p := w.problem(u.offset, "unknown key %s", clip.Marked(strings.Join(u.key, "."), maxProblem))
 		if near := suggest(u.key); near != "" {
 			p.Hint = "did you mean " + near + "?"
 		}
@@ -52,7 +54,7 @@ const (
 func explain(file []byte, t reflect.Type, err error) *KeyError {
 	at, ok := errors.AsType[*toml.DecodeError](err)
 	if !ok {
-		return &KeyError{Key: "1:1", Text: clip(strings.TrimPrefix(err.Error(), "toml: "))}
+		return &KeyError{Key: "1:1", Text: clip.Marked(strings.TrimPrefix(err.Error(), "toml: "), maxProblem)}
 	}
 	line, column := at.Position()
 	if where, odd, found := strings.Cut(OddCharacter(file, line), ": "); found {
@@ -68,9 +70,9 @@ func explain(file []byte, t reflect.Type, err error) *KeyError {
 		text = fmt.Sprintf("%s where %s belongs", withArticle(strings.TrimPrefix(what, "cannot decode TOML ")), expectedType(t))
 	}
 	if key := strings.Join(at.Key(), "."); key != "" {
-		text = clip(key) + ": " + text
+		text = clip.Marked(key, maxProblem) + ": " + text
 	}
-	return &KeyError{Key: fmt.Sprintf("%d:%d", line, column), Text: clip(text)}
+	return &KeyError{Key: fmt.Sprintf("%d:%d", line, column), Text: clip.Marked(text, maxProblem)}
 }
 
 // expectedType describes the TOML value that decodes into t.
@@ -99,11 +101,5 @@ func withArticle(noun string) string {
 	return "a " + noun
 }
 
-// clip shortens text from a file for a message.
-func clip(text string) string {
-	const most = 300
-	if len(text) <= most {
-		return text
-	}
-	return strings.ToValidUTF8(text[:most], "") + "…"
-}
+// maxProblem bounds the text of a problem, which may quote the file.
+const maxProblem = 300

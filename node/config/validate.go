@@ -13,6 +13,7 @@ import (
 	"strings"
 
 	"tidal/node/api"
+	"tidal/node/unstable/clip"
 )
 
 // KeyError is a problem with one configuration key.
@@ -62,7 +63,7 @@ type validator struct {
 }
 
 func (v *validator) add(key, hint, format string, args ...any) {
-	text := clip(fmt.Sprintf(format, args...))
+	text := clip.Marked(fmt.Sprintf(format, args...), maxProblem)
 	if variable, ok := strings.CutPrefix(v.origin[key], fromEnvironment); ok {
 		text += ", from the environment variable " + variable
 	}

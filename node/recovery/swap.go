@@ -11,6 +11,7 @@ import (
 	"syscall"
 
 	"tidal/node"
+	"tidal/node/unstable/files"
 )
 
 // The databases are swapped inside the data directory, because it may be a mount point. The swap takes two renames:
@@ -83,14 +84,14 @@ func retire(dir, kept string) error {
 	if err := os.Mkdir(kept, 0o700); err != nil {
 		return err
 	}
-	err := errors.Join(os.WriteFile(filepath.Join(kept, layout.Lock), nil, 0o600), copyOwner(db, kept), copyOwner(db, work), syncDir(work), syncDir(dir))
+	err := errors.Join(os.WriteFile(filepath.Join(kept, layout.Lock), nil, 0o600), copyOwner(db, kept), copyOwner(db, work), files.SyncDir(work), files.SyncDir(dir))
 	if err == nil {
 		err = os.Rename(db, filepath.Join(kept, layout.Database))
 	}
 	if err != nil {
 		return fmt.Errorf("set the old database aside: %w", err)
 	}
-	return errors.Join(syncDir(kept), syncDir(dir))
+	return errors.Join(files.SyncDir(kept), files.SyncDir(dir))
 }
 
 // install moves the new format and level files, and then the new database, into the data directory.
@@ -102,7 +103,7 @@ func install(dir string, result Result) (Result, error) {
 			return Result{}, changeError(fmt.Errorf("install the new database: %w", err))
 		}
 	}
-	if err := syncDir(dir); err != nil {
+	if err := files.SyncDir(dir); err != nil {
 		result.Warning = "the data directory could not be synced, so run sync before the node starts: " + err.Error()
 	} else if err = os.RemoveAll(work); err != nil {
 		result.Warning = work + " is not needed any more, and could not be removed: " + err.Error()
@@ -138,12 +139,4 @@ func renameIfExists(from, to string) error {
 		return err
 	}
 	return nil
-}
-
-func syncDir(path string) error {
-	dir, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	return errors.Join(dir.Sync(), dir.Close())
 }

@@ -1,22 +1,22 @@
 package generic
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
-	"runtime"
 	"strings"
 	"time"
 
 	"tidal/node/api"
 	"tidal/node/limited"
+	"tidal/node/unstable/files"
 )
 
 const (
-	lockRetry     = 10 * time.Millisecond
 	holderTimeout = 5 * time.Second  // for readers to release the holder's lock
 	lockTimeout   = 10 * time.Second // for another change of the journal, which takes milliseconds
 )
@@ -33,9 +33,6 @@ func (e *BusyError) Error() string { return fmt.Sprintf("another process has hel
 
 // Is matches context.DeadlineExceeded, so that callers retry.
 func (*BusyError) Is(target error) bool { return target == context.DeadlineExceeded }
-
-// errHeld is returned for a lock that another process holds.
-var errHeld = errors.New("another process holds the lock")
 
 // File is a journal in a local file, invisible to operators on other machines. A lock on
 // PATH.lock serializes changes. The rolling process locks PATH.holder, so that other processes
@@ -59,7 +56,7 @@ func (f *File) String() string { return f.path }
 // Close releases the lock, if this process holds it.
 func (f *File) Close() {
 	if f.holder != nil {
-		_ = errors.Join(unlockFile(f.holder), f.holder.Close()) // no write is pending
+		_ = files.Unlock(f.holder) // no write is pending
 		f.holder = nil
 	}
 }
@@ -127,7 +124,7 @@ func (f *File) ChangeRoll(ctx context.Context, a api.RollAction, id uint64, c ap
 	if err != nil {
 		return api.Roll{}, err
 	}
-	defer func() { _ = errors.Join(unlockFile(mutex), mutex.Close()) }() // nothing was written to it
+	defer func() { _ = files.Unlock(mutex) }() // nothing was written to it
 	b, err := f.read()
 	if err != nil {
 		return api.Roll{}, err
@@ -148,7 +145,7 @@ func (f *File) ChangeRoll(ctx context.Context, a api.RollAction, id uint64, c ap
 	}
 	text, err := b.text()
 	if err == nil {
-		err = replace(f.path, text)
+		err = files.Replace(f.path, text, files.Private)
 	}
 	if err != nil {
 		return r, fmt.Errorf("write the journal: %w", err)
@@ -184,21 +181,11 @@ func (f *File) lock(ctx context.Context) (*os.File, error) {
 
 // awaitLock locks a file, waiting up to most.
 func awaitLock(ctx context.Context, file *os.File, most time.Duration) error {
-	t := time.NewTicker(lockRetry)
-	defer t.Stop()
-	ctx, cancel := context.WithTimeoutCause(ctx, most, &BusyError{Path: file.Name(), For: most})
-	defer cancel()
-	for {
-		err := lockFile(file)
-		if !errors.Is(err, errHeld) {
-			return err
-		}
-		select {
-		case <-t.C:
-		case <-ctx.Done():
-			return fmt.Errorf("%s: %w", file.Name(), context.Cause(ctx))
-		}
+	err := files.Lock(file, most, ctx.Done())
+	if !errors.Is(err, files.ErrLocked) {
+		return err
 	}
+	return fmt.Errorf("%s: %w", file.Name(), cmp.Or[error](context.Cause(ctx), &BusyError{Path: file.Name(), For: most}))
 }
 
 // Holder reports whether the process that holds the newest roll is running, and describes it.
@@ -214,7 +201,7 @@ func (f *File) Holder() (alive bool, who string) {
 	b := make([]byte, 256)
 	n, _ := held.ReadAt(b, 0) // the description is optional
 	who = "process " + strings.TrimSpace(string(b[:n]))
-	return testLock(held) != nil, who
+	return files.IsLocked(held), who
 }
 
 // hold takes the holder's lock, with force even from a running process. Changes are
@@ -247,32 +234,4 @@ func (f *File) hold(ctx context.Context, by string, force bool) error {
 func writeAt(f *os.File, text string) error {
 	_, err := f.WriteAt([]byte(text), 0)
 	return err
-}
-
-// replace writes a file atomically and syncs it.
-func replace(path string, text []byte) error {
-	t, err := os.CreateTemp(filepath.Dir(path), ".roll-*")
-	if err != nil {
-		return err
-	}
-	_, err = t.Write(text)
-	err = errors.Join(err, t.Sync(), t.Close())
-	if err == nil {
-		err = os.Rename(t.Name(), path)
-	}
-	if err != nil {
-		return errors.Join(err, os.Remove(t.Name()))
-	}
-	return syncDir(filepath.Dir(path))
-}
-
-func syncDir(dir string) error {
-	if runtime.GOOS == "windows" { // it cannot sync a directory
-		return nil
-	}
-	d, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	return errors.Join(d.Sync(), d.Close())
 }

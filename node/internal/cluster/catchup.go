@@ -10,6 +10,7 @@ import (
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/placement/ready"
 	"tidal/node/internal/sys/notify"
+	"tidal/node/unstable/sleep"
 )
 
 // Backoff between rounds of roster requests.
@@ -98,7 +99,7 @@ func (md *Metadata) catchUp(ctx context.Context) error {
 		if md.follows() {
 			ask, delay = false, rosterRetry
 			md.setLeaderless(false)
-			notify.Sleep(ctx, notify.UntilTick(followCheck), change)
+			sleep.OrWake(ctx, notify.UntilTick(followCheck), change)
 			continue
 		}
 		md.setLeaderless(true)
@@ -106,7 +107,7 @@ func (md *Metadata) catchUp(ctx context.Context) error {
 			md.askRosters(ctx)
 		}
 		ask = true
-		notify.Sleep(ctx, delay, nil)
+		sleep.For(ctx, delay)
 		delay = min(2*delay, maxRosterRetry)
 	}
 	return nil

@@ -7,7 +7,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/internal/cluster/claims"
 	"tidal/node/internal/format/wire"
-	"tidal/node/internal/sys/notify"
+	"tidal/node/unstable/sleep"
 )
 
 // Drain takes this node out of service: for a claim, a full disk, a stop or its removal.
@@ -93,7 +93,7 @@ func (dr *Drain) watchClaim(ctx context.Context) error {
 		if claim != nil {
 			delay = 100 * time.Millisecond
 		}
-		if notify.Sleep(ctx, delay, change) {
+		if !sleep.OrWake(ctx, delay, change) {
 			return nil
 		}
 	}
@@ -118,7 +118,7 @@ func (dr *Drain) ForStop(ctx context.Context) {
 	dr.markLease(mark, true) // watchClaim retries
 	cancel()
 	for dr.placement.ownsMovable() {
-		if notify.Sleep(ctx, 10*time.Millisecond, dr.changed.Wait()) {
+		if !sleep.OrWake(ctx, 10*time.Millisecond, dr.changed.Wait()) {
 			dr.o.Log.WarnContext(ctx, "tables were not handed over in time", "tables", dr.placement.Owned())
 			break
 		}

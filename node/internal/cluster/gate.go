@@ -150,7 +150,7 @@ func (gt *Gate) checkFeatureLevel(remote *wire.Hello) error {
 func (gt *Gate) answerJoin(ctx context.Context, from wire.Hello, payload []byte) ([]byte, error) {
 	f := gt.boot.Formation()
 	if f == nil {
-		return nil, &api.Error{Code: api.CodeNotReady, Message: fmt.Sprintf("node %s does not belong to a cluster itself yet", gt.o.Node)}
+		return nil, apierr.NotReady("node %s does not belong to a cluster itself yet", gt.o.Node)
 	}
 	j, err := wire.DecodeJoinRequest(payload)
 	if err != nil {

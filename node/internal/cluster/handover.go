@@ -12,7 +12,7 @@ import (
 	"tidal/node/internal/format/apierr"
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/state/meta"
-	"tidal/node/internal/sys/notify"
+	"tidal/node/unstable/sleep"
 )
 
 const (
@@ -177,7 +177,7 @@ func (pl *Placement) awaitHandOver(ctx context.Context, t *wire.Table, w *wire.H
 				why = err
 			}
 		}
-		if notify.Sleep(ctx, handOverPoll, change) {
+		if !sleep.OrWake(ctx, handOverPoll, change) {
 			return why
 		}
 	}
@@ -204,7 +204,7 @@ func (pl *Placement) answerHandOver(ctx context.Context, payload []byte) ([]byte
 		return nil, err
 	}
 	if w.Principal.Role < api.RoleAdmin {
-		return nil, &api.Error{Code: api.CodeForbidden, Message: w.Principal.Name + " is not an admin: a hand-over needs the role admin"}
+		return nil, apierr.Forbidden("%s is not an admin: a hand-over needs the role admin", w.Principal.Name)
 	}
 	if w.Keep {
 		pl.pinTable(&w)

@@ -7,6 +7,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/internal/sys/notify"
+	"tidal/node/unstable/sleep"
 )
 
 // A link that stays broken for linkBrokenAfter moves the metadata's leadership. That is before a lease expires.
@@ -31,7 +32,7 @@ func (md *Metadata) successors() []string {
 func (md *Metadata) transferLeadership(ctx context.Context) {
 	for ctx.Err() == nil && md.state.Load().Leads {
 		change, successors := md.changed.Wait(), md.successors()
-		if len(successors) == 0 || md.transferToAny(ctx, successors) || notify.Sleep(ctx, 50*time.Millisecond, change) {
+		if len(successors) == 0 || md.transferToAny(ctx, successors) || !sleep.OrWake(ctx, 50*time.Millisecond, change) {
 			return
 		}
 	}
@@ -53,7 +54,7 @@ func (md *Metadata) transferToAny(ctx context.Context, nodes []string) bool {
 // metadata travel only on a member's link to the leader, so one broken link would cut it off from both.
 func (md *Metadata) avoidBrokenLinks(ctx context.Context) error {
 	var since time.Time // zero while no voter is better connected
-	for !notify.Sleep(ctx, notify.UntilTick(linkCheck), nil) {
+	for sleep.For(ctx, notify.UntilTick(linkCheck)) {
 		switch better := md.betterConnected(); {
 		case len(better) == 0:
 			since = time.Time{}

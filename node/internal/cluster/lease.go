@@ -12,6 +12,7 @@ import (
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/placement/ready"
 	"tidal/node/internal/sys/notify"
+	"tidal/node/unstable/sleep"
 )
 
 // Default times of leases.
@@ -79,7 +80,7 @@ func (ls *Lease) renewLease(ctx context.Context) error {
 		if err == nil || !errors.Is(err, errNoMetaLeader) && api.CodeOf(err) != api.CodeStaleOwner {
 			change = nil // only a change of leader justifies an early retry
 		}
-		if notify.Sleep(ctx, notify.UntilTick(leaseRenew), change) {
+		if !sleep.OrWake(ctx, notify.UntilTick(leaseRenew), change) {
 			break
 		}
 	}
@@ -90,7 +91,7 @@ func (ls *Lease) renewLease(ctx context.Context) error {
 func (ls *Lease) awaitMeta(ctx context.Context) bool {
 	ls.setLeaseCause("the metadata is not here yet")
 	for !ls.metadata.metaCaughtUp() {
-		if notify.Sleep(ctx, 20*time.Millisecond, nil) {
+		if !sleep.For(ctx, 20*time.Millisecond) {
 			return false
 		}
 	}

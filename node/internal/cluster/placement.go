@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"tidal/node/api"
-	"tidal/node/internal/sys/notify"
+	"tidal/node/unstable/sleep"
 )
 
 // Delays between hand-overs.
@@ -51,7 +51,7 @@ func (pl *Placement) move(ctx context.Context) error {
 		if pl.draining.Load() {
 			delay = 20 * time.Millisecond
 		}
-		if notify.Sleep(ctx, delay, change) {
+		if !sleep.OrWake(ctx, delay, change) {
 			return nil
 		}
 	}

@@ -8,8 +8,9 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/internal/format/apierr"
 	"tidal/node/internal/format/wire"
-	"tidal/node/internal/sys/notify"
+	"tidal/node/unstable/sleep"
 )
 
 // newID returns a random request id.
@@ -48,7 +49,7 @@ func (md *Metadata) propose(ctx context.Context, cmd *wire.MetaCommand) (wire.Me
 		if code := api.CodeOf(err); code != "" && (&api.Error{Code: code}).Outcome() == api.OutcomeDone {
 			return a, err
 		}
-		if notify.Sleep(ctx, 100*time.Millisecond, change) {
+		if !sleep.OrWake(ctx, 100*time.Millisecond, change) {
 			return a, md.unanswered("the meta group did not answer in time, and the change may still take effect", err)
 		}
 	}
@@ -122,7 +123,7 @@ func (md *Metadata) commit(ctx context.Context, cmd *wire.MetaCommand) (wire.Met
 	}
 	a, err := md.o.Host.Propose(ctx, uint64(api.MetaGroup), cmd.ID, b)
 	if err != nil {
-		return wire.MetaAnswer{}, &api.Error{Code: api.CodeNotReady, Message: "the meta group: " + err.Error()}
+		return wire.MetaAnswer{}, apierr.NotReady("the meta group: %s", err.Error())
 	}
 	answer, ok := a.(*wire.MetaAnswer)
 	if !ok {

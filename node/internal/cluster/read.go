@@ -6,8 +6,9 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/internal/format/apierr"
 	"tidal/node/internal/format/wire"
-	"tidal/node/internal/sys/notify"
+	"tidal/node/unstable/sleep"
 )
 
 // readTimeout limits a linearizable read of the metadata.
@@ -30,12 +31,12 @@ func (md *Metadata) Read(ctx context.Context, epoch uint64) (wire.MetaRead, erro
 		if read, err = md.readMeta(ctx, epoch); err == nil {
 			break
 		}
-		if notify.Sleep(ctx, 100*time.Millisecond, change) {
+		if !sleep.OrWake(ctx, 100*time.Millisecond, change) {
 			return read, md.unanswered("the meta group has no leader that a quorum confirms", err)
 		}
 	}
 	for md.gauge.Applied.Load() < read.Index {
-		if notify.Sleep(ctx, 10*time.Millisecond, md.changed.Wait()) {
+		if !sleep.OrWake(ctx, 10*time.Millisecond, md.changed.Wait()) {
 			return read, &api.Error{
 				Code: api.CodeNotReady, Message: fmt.Sprintf("node %s is behind the meta group: it has applied %d of %d", md.o.Node, md.gauge.Applied.Load(), read.Index),
 			}
@@ -53,7 +54,7 @@ func (md *Metadata) readMeta(ctx context.Context, epoch uint64) (wire.MetaRead, 
 	var err error
 	switch leader := md.leader(); leader {
 	case "":
-		return wire.MetaRead{}, &api.Error{Code: api.CodeNotReady, Message: "the meta group has no leader"}
+		return wire.MetaRead{}, apierr.NotReady("the meta group has no leader")
 	case md.o.Node:
 		b, err = md.answerMetaRead(ctx, payload)
 	default:
@@ -76,7 +77,7 @@ func (md *Metadata) answerMetaRead(ctx context.Context, payload []byte) ([]byte,
 		return nil, md.notMetaLeader()
 	}
 	if err := md.o.Host.ReadIndex(ctx, uint64(api.MetaGroup)); err != nil {
-		return nil, &api.Error{Code: api.CodeNotReady, Message: "the meta group: " + err.Error()}
+		return nil, apierr.NotReady("the meta group: %s", err.Error())
 	}
 	if epoch != 0 {
 		md.rolls.renew(epoch, time.Now())

@@ -12,7 +12,7 @@ import (
 	"tidal/node/internal/placement/place"
 	"tidal/node/internal/raft/rafthost"
 	"tidal/node/internal/state/meta"
-	"tidal/node/internal/sys/notify"
+	"tidal/node/unstable/sleep"
 )
 
 const (
@@ -55,7 +55,7 @@ func (pl *Placement) reconfigure(ctx context.Context) error {
 			change = nil // ignore changes: the wait may be long, and they may be frequent
 		case idle:
 		}
-		if notify.Sleep(ctx, delay, change) {
+		if !sleep.OrWake(ctx, delay, change) {
 			return nil
 		}
 	}

@@ -7,7 +7,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/internal/disk/identity"
-	"tidal/node/internal/sys/notify"
+	"tidal/node/unstable/sleep"
 )
 
 const rejoinHint = "disable its service first, then delete its data directory: founders that start empty can found a second cluster; " +
@@ -29,7 +29,7 @@ func (dr *Drain) followRemoval(ctx context.Context) error {
 		if own && m.Retired {
 			break
 		}
-		if notify.Sleep(ctx, time.Minute, change) {
+		if !sleep.OrWake(ctx, time.Minute, change) {
 			return nil
 		}
 	}

@@ -13,7 +13,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/internal/format/apierr"
 	"tidal/node/internal/format/wire"
-	"tidal/node/internal/sys/notify"
+	"tidal/node/unstable/sleep"
 )
 
 const (
@@ -49,7 +49,7 @@ func (md *Metadata) replaceAsLeader(ctx context.Context, cmd *wire.MetaCommand) 
 	case m.Disk.IsZero():
 		return wire.MetaAnswer{}, nil // already replaced, and the log may hold the new disk's admission
 	case m.Last.IsZero() && md.newDisks.age(m.Disk, time.Now()) < firstLeaseWait:
-		return wire.MetaAnswer{}, &api.Error{Code: api.CodeNotReady, Message: "node " + m.Node + " may be starting on a new disk"}
+		return wire.MetaAnswer{}, apierr.NotReady("node %s may be starting on a new disk", m.Node)
 	}
 	// A copy whose caller gave up may still be uncommitted. This entry changes nothing, and is applied after it.
 	barrier := &wire.MetaCommand{Kind: wire.MetaExpireLease, ID: newID()}
@@ -233,8 +233,8 @@ func (md *Metadata) awaitSettled(ctx context.Context, from string, cmd *wire.Met
 	if api.CodeOf(err) != api.CodeBadRequest {
 		return err
 	}
-	if notify.Sleep(ctx, commitSpread, nil) || md.peers.silence(from) > md.peers.detector.SilentAfter() {
-		return &api.Error{Code: api.CodeNotReady, Message: "node " + from + " went silent before the voters of table " + cmd.Table.String() + " knew of the change"}
+	if !sleep.For(ctx, commitSpread) || md.peers.silence(from) > md.peers.detector.SilentAfter() {
+		return apierr.NotReady("node %s went silent before the voters of table %s knew of the change", from, cmd.Table.String())
 	}
 	return nil
 }

@@ -9,11 +9,12 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/internal/format/apierr"
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/placement/ready"
 	"tidal/node/internal/raft/rafthost"
 	"tidal/node/internal/state/meta"
-	"tidal/node/internal/sys/notify"
+	"tidal/node/unstable/sleep"
 )
 
 // Replicas opens and drops this node's replicas of tables, and tracks whether they have caught up.
@@ -126,8 +127,8 @@ func (rp *Replicas) AwaitReconciled(ctx context.Context) error {
 		if done := rp.reconciled.Load(); done == v || done == rp.View() {
 			return nil
 		}
-		if notify.Sleep(ctx, 5*time.Millisecond, nil) {
-			return &api.Error{Code: api.CodeNotReady, Message: "node " + rp.o.Node + " has not updated its replicas in time"}
+		if !sleep.For(ctx, 5*time.Millisecond) {
+			return apierr.NotReady("node %s has not updated its replicas in time", rp.o.Node)
 		}
 	}
 }

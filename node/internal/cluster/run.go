@@ -11,6 +11,7 @@ import (
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/raft/rafthost"
 	"tidal/node/internal/sys/notify"
+	"tidal/node/unstable/sleep"
 )
 
 // Run forms or rejoins the cluster, then renews the lease and places tables until ctx ends. The node
@@ -99,7 +100,7 @@ func (c *Cluster) maintain(ctx context.Context) error {
 			change = nil // poll instead of waking on every change
 			delay = 50 * time.Millisecond
 		}
-		if notify.Sleep(ctx, delay, change) {
+		if !sleep.OrWake(ctx, delay, change) {
 			return nil
 		}
 	}

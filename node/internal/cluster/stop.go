@@ -15,7 +15,7 @@ import (
 	"tidal/node/internal/format/apierr"
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/state/meta"
-	"tidal/node/internal/sys/notify"
+	"tidal/node/unstable/sleep"
 )
 
 const (
@@ -102,7 +102,7 @@ func (dr *Drain) releasedBy(ctx context.Context, node string) bool {
 		if err == nil || api.CodeOf(err) == api.CodeBadRequest { // an older release lacks the method
 			return true
 		}
-		if notify.Sleep(ctx, 50*time.Millisecond, nil) {
+		if !sleep.For(ctx, 50*time.Millisecond) {
 			return false
 		}
 	}
@@ -124,8 +124,8 @@ func (dr *Drain) answerReleased(ctx context.Context, node string, payload []byte
 		if name == "" {
 			return nil
 		}
-		if notify.Sleep(ctx, 100*time.Millisecond, change) {
-			return &api.Error{Code: api.CodeNotReady, Message: fmt.Sprintf("node %s still routes table %s to node %s", dr.o.Node, name, node)}
+		if !sleep.OrWake(ctx, 100*time.Millisecond, change) {
+			return apierr.NotReady("node %s still routes table %s to node %s", dr.o.Node, name, node)
 		}
 	}
 }
@@ -172,7 +172,7 @@ func (dr *Drain) AwaitStopApproval(ctx context.Context) error {
 			}
 			last = err
 		}
-		if notify.Sleep(ctx, stopRetry, change) && !dr.lease.Withdrawn() {
+		if !sleep.OrWake(ctx, stopRetry, change) && !dr.lease.Withdrawn() {
 			return last
 		}
 	}
@@ -217,7 +217,7 @@ func (dr *Drain) requestStop(ctx context.Context) error {
 	defer cancel()
 	switch leader := dr.metadata.leader(); leader {
 	case "":
-		return &api.Error{Code: api.CodeNotReady, Message: "the meta group has no leader"}
+		return apierr.NotReady("the meta group has no leader")
 	case dr.o.Node:
 		return dr.approveStop(ctx, dr.o.Identity.Incarnation)
 	default:

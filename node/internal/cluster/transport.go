@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"context"
-	"fmt"
 	"time"
 
 	"tidal/node/api"
@@ -126,5 +125,5 @@ func (c *Cluster) Call(ctx context.Context, from wire.Hello, method wire.Method,
 	if h := c.handlers[method]; h != nil {
 		return h(ctx, payload)
 	}
-	return nil, &api.Error{Code: api.CodeBadRequest, Message: fmt.Sprintf("node %s does not know method %d", c.o.Node, method)}
+	return nil, apierr.BadRequest("node %s does not know method %d", c.o.Node, method)
 }

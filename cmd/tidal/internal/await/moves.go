@@ -5,8 +5,6 @@ import (
 	"errors"
 	"time"
 
-	"github.com/urfave/cli/v2"
-
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
 )
@@ -19,11 +17,6 @@ const (
 	progressStep     = time.Second
 	progressMaxPause = 15 * time.Second
 )
-
-// CopyTimeoutFlag returns --timeout for commands that wait while tables are copied.
-func CopyTimeoutFlag() cli.Flag {
-	return shell.TimeoutFlag("time limit for the moves", time.Hour)
-}
 
 // Moves prints the work that is left until there is none. It rides out elections and
 // restarts of nodes. The moves continue when it returns early.

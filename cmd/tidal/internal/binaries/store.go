@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/unstable/files"
 )
 
 // staleUploadAge is the idle time after which a partial upload counts as abandoned. A younger
@@ -320,23 +321,17 @@ func (b *Store) receive(ctx context.Context, sum string, content io.Reader) (p a
 
 // write writes a binary to a temporary file, and renames it once it is complete and approved.
 func (b *Store) write(content io.Reader, to string, approve func(path string) error) error {
-	f, err := os.CreateTemp(filepath.Dir(b.path), filepath.Base(b.hidden("sending-*")))
+	f, err := files.NewDraft(filepath.Dir(b.path), filepath.Base(b.hidden("sending-*")))
 	if err != nil {
 		return notWritable(b.path, err)
 	}
-	if err = copyThrottled(f, content); err == nil {
+	if err = copyThrottled(f.File, content); err == nil {
 		err = f.Chmod(0o755)
 	}
 	if err = errors.Join(err, f.Sync(), f.Close()); err == nil {
 		err = approve(f.Name())
 	}
-	if err == nil {
-		err = os.Rename(f.Name(), to)
-	}
-	if err != nil {
-		return errors.Join(err, os.Remove(f.Name()))
-	}
-	return nil
+	return f.Finish(to, err)
 }
 
 // copyThrottled copies and syncs chunk by chunk. One large write and sync would delay client
@@ -475,11 +470,10 @@ func (b *Store) Install(sum string) error {
 	if err != nil {
 		return notWritable(b.path, err)
 	}
-	dir, err := os.Open(filepath.Dir(b.path))
-	if err != nil {
+	if err = files.SyncDir(filepath.Dir(b.path)); err != nil {
 		return fmt.Errorf("sync the folder of %s: %w", b.path, err)
 	}
-	return errors.Join(dir.Sync(), dir.Close(), remove(kept), remove(b.staged(sum)))
+	return errors.Join(remove(kept), remove(b.staged(sum)))
 }
 
 // remove removes a file if it exists.

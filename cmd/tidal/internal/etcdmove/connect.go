@@ -1,7 +1,6 @@
 package etcdmove
 
 import (
-	"cmp"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
@@ -9,8 +8,8 @@ import (
 	"math"
 	"net/url"
 	"strings"
+	"time"
 
-	"github.com/urfave/cli/v2"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
@@ -26,41 +25,29 @@ const maxPEM = 4 << 20
 
 const tlsHint = "--etcd-cacert, --etcd-cert and --etcd-key take the files that etcdctl uses"
 
-// etcdFlags returns etcdctl's flags for TLS and passwords. They have a prefix, because --cert and --key are tidal's.
-func etcdFlags() []cli.Flag {
-	return []cli.Flag{
-		&cli.StringFlag{Name: "etcd-cacert", Usage: "verify etcd by the authorities in `FILE`", DefaultText: "$ETCDCTL_CACERT, or those of the system"},
-		&cli.StringFlag{Name: "etcd-cert", Usage: "`FILE` with a client certificate for etcd", DefaultText: "$ETCDCTL_CERT"},
-		&cli.StringFlag{Name: "etcd-key", Usage: "`FILE` with the key of that certificate", DefaultText: "$ETCDCTL_KEY"},
-		&cli.StringFlag{Name: "etcd-user", Usage: "`USER` of etcd, as NAME:PASSWORD, or as NAME with $ETCDCTL_PASSWORD", DefaultText: "$ETCDCTL_USER"},
-	}
+// EtcdOptions say how to reach an etcd.
+type EtcdOptions struct {
+	URLs           string // with commas
+	URLFlag        string // that has the URLs, for errors
+	CA, Cert, Key  string // files
+	RequireTLS     bool
+	User, Password string
+	Patience       time.Duration // for a call with its retries
 }
 
-// setting returns the value of a flag of etcdFlags, or of etcdctl's variable.
-func (a *app) setting(c *cli.Context, name string) string {
-	variable, _ := a.Env("ETCDCTL_" + strings.ToUpper(name))
-	return cmp.Or(c.String("etcd-"+name), variable)
-}
-
-// connectEtcd returns a client for the URLs in a flag, without dialing.
-func (a *app) connectEtcd(c *cli.Context, urlFlag string) (*etcd, error) {
-	ca, cert, key := a.setting(c, "cacert"), a.setting(c, "cert"), a.setting(c, "key")
-	addresses, secure, err := parseURLs(c.String(urlFlag), ca != "" || cert != "")
+// Connect returns a client, without dialing.
+func Connect(o EtcdOptions) (*Etcd, error) {
+	addresses, secure, err := parseURLs(o.URLs, o.CA != "" || o.Cert != "")
 	if err != nil {
-		return nil, shell.Usagef("--%s: %v", urlFlag, err)
+		return nil, shell.Usagef("--%s: %v", o.URLFlag, err)
 	}
-	e := &etcd{name: c.String(urlFlag), patience: shell.Timeout(c), user: a.setting(c, "user")}
-	if e.password, _ = a.Env("ETCDCTL_PASSWORD"); e.password == "" && e.user != "" {
-		if e.user, e.password, _ = strings.Cut(e.user, ":"); e.password == "" {
-			return nil, shell.WithHint(shell.Usagef("--etcd-user has no password"), "write NAME:PASSWORD, or set ETCDCTL_PASSWORD")
-		}
-	}
+	e := &Etcd{name: o.URLs, patience: o.Patience, user: o.User, password: o.Password}
 	transport := insecure.NewCredentials()
-	if !secure && (c.IsSet("etcd-cacert") || c.IsSet("etcd-cert") || c.IsSet("etcd-key")) {
-		return nil, shell.Usagef("--etcd-cacert, --etcd-cert and --etcd-key need an https URL in --%s", urlFlag)
+	if !secure && o.RequireTLS {
+		return nil, shell.Usagef("--etcd-cacert, --etcd-cert and --etcd-key need an https URL in --%s", o.URLFlag)
 	}
 	if secure {
-		conf, bad := loadTLS(ca, cert, key)
+		conf, bad := loadTLS(o.CA, o.Cert, o.Key)
 		if bad != nil {
 			return nil, bad
 		}
@@ -71,6 +58,11 @@ func (a *app) connectEtcd(c *cli.Context, urlFlag string) (*etcd, error) {
 	e.conn, err = grpc.NewClient("etcd:///members", grpc.WithResolvers(members), grpc.WithTransportCredentials(transport), grpc.WithNoProxy(),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(math.MaxInt32)))
 	return e, err
+}
+
+// Close ends the connection, after all calls.
+func (e *Etcd) Close() {
+	_ = e.conn.Close() // it fails only if it is closed already
 }
 
 // parseURLs reads a list of endpoints. As in etcdctl, one without a scheme uses TLS if certificates are given.

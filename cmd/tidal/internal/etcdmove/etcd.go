@@ -20,6 +20,7 @@ import (
 
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
+	"tidal/node/unstable/sleep"
 )
 
 const (
@@ -32,8 +33,8 @@ const (
 	everyKey = "\x00" // as both ends of a range
 )
 
-// etcd is a client of an etcd cluster. It is safe for concurrent use.
-type etcd struct {
+// Etcd is a client of an etcd cluster. It is safe for concurrent use.
+type Etcd struct {
 	name           string
 	conn           *grpc.ClientConn
 	patience       time.Duration // for a call with its retries
@@ -49,7 +50,7 @@ type answer interface {
 }
 
 // call sends a request that may be repeated, until etcd answers it. The errors of etcd match those of rpctypes.
-func call[Q any, A answer](ctx context.Context, e *etcd, method func(context.Context, Q, ...grpc.CallOption) (A, error), request Q) (a A, err error) {
+func call[Q any, A answer](ctx context.Context, e *Etcd, method func(context.Context, Q, ...grpc.CallOption) (A, error), request Q) (a A, err error) {
 	err = e.retry(ctx, func(ctx context.Context) (failed error) {
 		a, failed = method(ctx, request)
 		return failed
@@ -65,7 +66,7 @@ func call[Q any, A answer](ctx context.Context, e *etcd, method func(context.Con
 
 // retry runs try with credentials, again after transient errors. An etcd that has never answered gets one attempt, so
 // that a wrong address or certificate is reported at once.
-func (e *etcd) retry(ctx context.Context, try func(context.Context) error) error {
+func (e *Etcd) retry(ctx context.Context, try func(context.Context) error) error {
 	limited, cancel := context.WithTimeout(ctx, e.patience)
 	defer cancel()
 	for {
@@ -79,14 +80,14 @@ func (e *etcd) retry(ctx context.Context, try func(context.Context) error) error
 			e.token.Store(nil)
 		}
 		transient := expired || errors.Is(known, rpctypes.ErrTooManyRequests) || status.Code(err) == codes.Unavailable
-		if !transient || e.cluster.Load() == 0 || !pause(limited, retryPause) {
+		if !transient || e.cluster.Load() == 0 || !sleep.For(limited, retryPause) {
 			return orEnded(ctx, e.explain(err))
 		}
 	}
 }
 
 // sign adds the user's token to ctx.
-func (e *etcd) sign(ctx context.Context) (context.Context, error) {
+func (e *Etcd) sign(ctx context.Context) (context.Context, error) {
 	if e.user == "" {
 		return ctx, nil
 	}
@@ -106,7 +107,7 @@ func (e *etcd) sign(ctx context.Context) (context.Context, error) {
 }
 
 // explain gives an error of gRPC its exit code and its hint. It returns nil for nil.
-func (e *etcd) explain(err error) error {
+func (e *Etcd) explain(err error) error {
 	s, ok := status.FromError(err)
 	if err == nil || !ok {
 		return err
@@ -127,18 +128,8 @@ func (e *etcd) explain(err error) error {
 	return err
 }
 
-// pause waits for d, and reports false if ctx ends first.
-func pause(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
-	}
-}
-
 // revision returns etcd's current revision.
-func (e *etcd) revision(ctx context.Context) (int64, error) {
+func (e *Etcd) revision(ctx context.Context) (int64, error) {
 	a, err := call(ctx, e, etcdserverpb.NewKVClient(e.conn).Range, &etcdserverpb.RangeRequest{Key: []byte(everyKey), CountOnly: true})
 	return a.GetHeader().GetRevision(), err
 }
@@ -149,7 +140,7 @@ func rowOf(kv *mvccpb.KeyValue) *api.Change {
 }
 
 // scan calls f for all keys at a revision, in their order.
-func (e *etcd) scan(ctx context.Context, revision int64, f func(*api.Change) error) error {
+func (e *Etcd) scan(ctx context.Context, revision int64, f func(*api.Change) error) error {
 	q := &etcdserverpb.RangeRequest{Key: []byte(everyKey), RangeEnd: []byte(everyKey), Revision: revision, Limit: firstPage}
 	for {
 		page, err := call(ctx, e, etcdserverpb.NewKVClient(e.conn).Range, q)
@@ -173,7 +164,7 @@ func (e *etcd) scan(ctx context.Context, revision int64, f func(*api.Change) err
 
 // changes returns whole revisions after one, with their previous keys: at least one, and no more than up to last. A
 // watch that is opened for each call needs no goroutine, and resumes on any member.
-func (e *etcd) changes(ctx context.Context, after, last int64) (events []*mvccpb.Event, err error) {
+func (e *Etcd) changes(ctx context.Context, after, last int64) (events []*mvccpb.Event, err error) {
 	create := &etcdserverpb.WatchCreateRequest{Key: []byte(everyKey), RangeEnd: []byte(everyKey), StartRevision: after + 1, PrevKv: true}
 	err = e.retry(ctx, func(ctx context.Context) error {
 		ctx, cancel := context.WithCancel(ctx)
@@ -213,7 +204,7 @@ func receive(stream etcdserverpb.Watch_WatchClient, last int64) (events []*mvccp
 }
 
 // leaseIDs lists etcd's leases.
-func (e *etcd) leaseIDs(ctx context.Context) (map[api.LeaseID]bool, error) {
+func (e *Etcd) leaseIDs(ctx context.Context) (map[api.LeaseID]bool, error) {
 	a, err := call(ctx, e, etcdserverpb.NewLeaseClient(e.conn).LeaseLeases, &etcdserverpb.LeaseLeasesRequest{})
 	ids := map[api.LeaseID]bool{}
 	for _, l := range a.GetLeases() {
@@ -223,7 +214,7 @@ func (e *etcd) leaseIDs(ctx context.Context) (map[api.LeaseID]bool, error) {
 }
 
 // terms returns the granted TTLs of those leases that have not ended.
-func (e *etcd) terms(ctx context.Context, ids map[api.LeaseID]bool) (map[api.LeaseID]int64, error) {
+func (e *Etcd) terms(ctx context.Context, ids map[api.LeaseID]bool) (map[api.LeaseID]int64, error) {
 	var mu sync.Mutex
 	ttls := map[api.LeaseID]int64{}
 	g, ctx := errgroup.WithContext(ctx)

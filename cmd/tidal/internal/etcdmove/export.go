@@ -10,7 +10,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/urfave/cli/v2"
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"golang.org/x/sync/errgroup"
@@ -30,43 +29,45 @@ const revisionMargin = 1_000_000_000
 
 // exporter copies a table into etcd.
 type exporter struct {
-	*move
+	*Move
 
 	anyRevision bool
 }
 
-func (a *app) runExport(c *cli.Context) error {
-	m, err := a.open(c, "to")
-	if err != nil {
-		return err
-	}
-	defer m.close()
-	ctx, x := c.Context, &exporter{move: m, anyRevision: c.Bool("allow-lower-revision")}
-	if !c.Bool("yes") { // a refusal must come before the outage
-		if _, _, err = x.prepare(ctx); err != nil {
-			return err
+// ExportOptions configure Export.
+type ExportOptions struct {
+	Stopped     bool // the table's writers have stopped already
+	AnyRevision bool // etcd's revision may be below the table's
+}
+
+// Export copies the table into etcd once the table's writers have stopped. A repeated export continues the copy.
+func (m *Move) Export(ctx context.Context, o ExportOptions) (Summary, error) {
+	x := &exporter{Move: m, anyRevision: o.AnyRevision}
+	if !o.Stopped { // a refusal must come before the outage
+		if _, _, err := x.prepare(ctx); err != nil {
+			return Summary{}, err
 		}
 	}
-	if err = a.awaitWriters(ctx, c, "table "+m.table); err != nil {
-		return err
+	if err := m.AwaitWriters(ctx, "table "+m.table); err != nil {
+		return Summary{}, err
 	}
 	since := time.Now()
 	state, missing, err := x.prepare(ctx)
 	if err != nil {
-		return err
+		return Summary{}, err
 	}
-	a.Notef("table %s has %s and %s at revision %d; writing %d", m.table, shell.Quantity(len(state.rows), "row"), shell.Quantity(len(state.leases), "lease"), state.Revision, len(missing))
+	m.Notef("table %s has %s and %s at revision %d; writing %d", m.table, shell.Quantity(len(state.rows), "row"), shell.Quantity(len(state.leases), "lease"), state.Revision, len(missing))
 	if err = x.write(ctx, state.leases, missing); err != nil {
-		a.Notef("the export is unfinished, and the table is unchanged; the same command continues it")
-		return err
+		m.Notef("the export is unfinished, and the table is unchanged; the same command continues it")
+		return Summary{}, err
 	}
 	s, err := x.compare(ctx, state)
 	if err != nil {
-		return err
+		return Summary{}, err
 	}
 	s.Switch = time.Since(since).Seconds()
-	a.Notef("etcd equals table %s", m.table)
-	return a.writeSummary(c, s)
+	m.Notef("etcd equals table %s", m.table)
+	return s, nil
 }
 
 // withoutRevisions keeps of each row what an export preserves.
@@ -195,7 +196,7 @@ func (x *exporter) create(ctx context.Context, rows []api.Change) error {
 
 // compare reads both sides again. It disregards the rows of leases that have ended on either side, since their clients
 // have stopped.
-func (x *exporter) compare(ctx context.Context, copied *tableState) (s summary, err error) {
+func (x *exporter) compare(ctx context.Context, copied *tableState) (s Summary, err error) {
 	if s.Revision, err = x.etcd.revision(ctx); err != nil {
 		return s, err
 	}

@@ -9,13 +9,13 @@ import (
 	"slices"
 	"time"
 
-	"github.com/urfave/cli/v2"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"golang.org/x/sync/errgroup"
 
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
+	"tidal/node/unstable/sleep"
 )
 
 const (
@@ -26,43 +26,38 @@ const (
 	quietTime = time.Second
 )
 
-func (a *app) runImport(c *cli.Context) error {
-	history := api.History(c.String("history"))
-	if _, err := history.Retention(); err != nil && c.IsSet("history") {
-		return shell.WithCode(shell.ExitUsage, err)
-	}
-	m, err := a.open(c, "from")
-	if err != nil {
-		return err
-	}
-	defer m.close()
-	ctx := c.Context
+// Survey checks etcd's keys and leases against the limits of a table.
+func (m *Move) Survey(ctx context.Context) (Summary, error) {
+	_, s, err := m.survey(ctx)
+	return s, err
+}
+
+// Import copies etcd into the table, and opens the table once etcd's writers have stopped. An empty history keeps the
+// table's setting. A repeated import continues the copy.
+func (m *Move) Import(ctx context.Context, history api.History) (Summary, error) {
 	keys, s, err := m.survey(ctx)
 	if err != nil {
-		return err
-	}
-	if c.Bool("dry-run") {
-		return a.writeSummary(c, s)
+		return Summary{}, err
 	}
 	state, err := m.closeTable(ctx, keys, s.Revision, history)
 	if err != nil {
-		return fmt.Errorf("table %s: %w", m.table, err)
+		return Summary{}, fmt.Errorf("table %s: %w", m.table, err)
 	}
 	if !state.Closed {
-		a.Notef("table %s is open, and has these keys already", m.table)
-		return a.writeSummary(c, summary{Table: m.table, Rows: len(state.rows), Leases: len(state.leases), Revision: state.Revision})
+		m.Notef("table %s is open, and has these keys already", m.table)
+		return Summary{Table: m.table, Rows: len(state.rows), Leases: len(state.leases), Revision: state.Revision}, nil
 	}
-	im := &importer{move: m, to: loader{tableState: state, tidal: m.tidal}}
-	if s, err = im.run(ctx, c); err != nil {
-		a.Notef("the import is unfinished, and etcd is unchanged; the same command continues it")
-		return err
+	im := &importer{Move: m, to: loader{tableState: state, tidal: m.tidal}}
+	if s, err = im.run(ctx); err != nil {
+		m.Notef("the import is unfinished, and etcd is unchanged; the same command continues it")
+		return Summary{}, err
 	}
-	a.Notef("table %s equals etcd, and is open to clients", m.table)
-	return a.writeSummary(c, s)
+	m.Notef("table %s equals etcd, and is open to clients", m.table)
+	return s, nil
 }
 
 // closeTable creates and closes the table, and returns its state. It leaves a table open that has exactly etcd's keys.
-func (m *move) closeTable(ctx context.Context, keys keyspace, revision int64, history api.History) (*tableState, error) {
+func (m *Move) closeTable(ctx context.Context, keys keyspace, revision int64, history api.History) (*tableState, error) {
 	_, err := m.tidal.Table(ctx, m.table)
 	if api.CodeOf(err) == api.CodeTableNotFound {
 		// It gets its history once it is closed, or an etcd client that reconnects would find it empty.
@@ -97,15 +92,15 @@ func (m *move) closeTable(ctx context.Context, keys keyspace, revision int64, hi
 
 // importer copies etcd into a closed table.
 type importer struct {
-	*move
+	*Move
 
 	to      loader
 	applied int64 // the table has etcd's keys of this revision; 0: of none yet
 }
 
-func (im *importer) run(ctx context.Context, c *cli.Context) (summary, error) {
+func (im *importer) run(ctx context.Context) (Summary, error) {
 	if err := im.catchUp(ctx); err != nil {
-		return summary{}, err
+		return Summary{}, err
 	}
 	im.Notef("table %s has %s, and follows etcd from revision %d", im.table, shell.Quantity(len(im.to.rows), "row"), im.applied)
 	stopped := make(chan struct{})
@@ -113,17 +108,17 @@ func (im *importer) run(ctx context.Context, c *cli.Context) (summary, error) {
 	g.Go(func() error { return im.follow(both, stopped) })
 	var since time.Time
 	g.Go(func() error {
-		err := im.awaitWriters(both, c, "etcd")
+		err := im.AwaitWriters(both, "etcd")
 		if since = time.Now(); err == nil {
 			close(stopped)
 		}
 		return err
 	})
 	if err := g.Wait(); err != nil {
-		return summary{}, err
+		return Summary{}, err
 	}
 	leases, err := im.finish(ctx)
-	return summary{
+	return Summary{
 		Table: im.table, Rows: len(im.to.rows), Leases: leases, Revision: max(im.applied, im.to.Revision), Switch: time.Since(since).Seconds(),
 	}, err
 }
@@ -244,7 +239,7 @@ func (im *importer) finish(ctx context.Context) (int, error) {
 	if err := im.compare(ctx); err != nil {
 		return 0, err
 	}
-	pause(ctx, time.Until(quietAt))
+	sleep.For(ctx, time.Until(quietAt))
 	ids, err := im.etcd.leaseIDs(ctx)
 	if err != nil {
 		return 0, err

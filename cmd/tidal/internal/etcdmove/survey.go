@@ -30,12 +30,12 @@ func checkSize(row *api.Change) error {
 }
 
 // survey reads all of etcd, and lists what exceeds the limits of a table. It returns etcd's keys.
-func (m *move) survey(ctx context.Context) (keyspace, summary, error) {
+func (m *Move) survey(ctx context.Context) (keyspace, Summary, error) {
 	leases, err := m.etcd.leaseIDs(ctx)
 	if err != nil {
-		return nil, summary{}, err
+		return nil, Summary{}, err
 	}
-	s := summary{Table: m.table, Leases: len(leases)}
+	s := Summary{Table: m.table, Leases: len(leases)}
 	if s.Revision, err = m.etcd.revision(ctx); err != nil {
 		return nil, s, err
 	}

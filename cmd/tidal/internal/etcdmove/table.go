@@ -12,6 +12,7 @@ import (
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
 	"tidal/node/client"
+	"tidal/node/unstable/sleep"
 )
 
 // loadBytes is the size after which the lines of a load are sent.
@@ -60,7 +61,7 @@ func listKeys(keys []string) string {
 }
 
 // readEtcd returns etcd's keys at a revision.
-func (m *move) readEtcd(ctx context.Context, revision int64) (keyspace, error) {
+func (m *Move) readEtcd(ctx context.Context, revision int64) (keyspace, error) {
 	rows, progress := keyspace{}, m.NewProgressLine()
 	defer progress.End()
 	return rows, m.etcd.scan(ctx, revision, func(row *api.Change) error {
@@ -79,7 +80,7 @@ type tableState struct {
 }
 
 // openTable starts an export of the table through the first node that can. Only an export reads a closed table.
-func (m *move) openTable(ctx context.Context) (e *client.Export, err error) {
+func (m *Move) openTable(ctx context.Context) (e *client.Export, err error) {
 	for end := time.Now().Add(m.etcd.patience); ; {
 		for _, endpoint := range m.tidal.Endpoints() {
 			e, err = m.tidal.ExportWith(ctx, endpoint, m.table, client.ExportOptions{Revisions: true, Rate: math.MaxInt32})
@@ -87,14 +88,14 @@ func (m *move) openTable(ctx context.Context) (e *client.Export, err error) {
 				return e, err
 			}
 		}
-		if time.Now().After(end) || !pause(ctx, retryPause) {
+		if time.Now().After(end) || !sleep.For(ctx, retryPause) {
 			return nil, orEnded(ctx, err)
 		}
 	}
 }
 
 // readTable reads the table. Unless it is nil, each gets every row, which is valid only during the call.
-func (m *move) readTable(ctx context.Context, each func(*api.Change)) (*tableState, error) {
+func (m *Move) readTable(ctx context.Context, each func(*api.Change)) (*tableState, error) {
 	e, err := m.openTable(ctx)
 	if err != nil {
 		return nil, err

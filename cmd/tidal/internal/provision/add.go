@@ -5,15 +5,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
-	"github.com/urfave/cli/v2"
-
-	"tidal/cmd/tidal/internal/commands/certs"
+	"tidal/cmd/tidal/internal/authority"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
-	"tidal/node/client"
 	"tidal/node/config"
 	"tidal/pki"
 )
@@ -21,70 +17,36 @@ import (
 // tokenLife is enough for one script on the host.
 const tokenLife = 5 * time.Minute
 
-// AddCommand returns `tidal node add`.
-func AddCommand(sh shell.App) *cli.Command {
-	a := &app{App: sh}
-	return &cli.Command{
-		Name:      "add",
-		Usage:     "set up and start a new node on a machine that has the package, over ssh",
-		UsageText: "tidal node add ID=[USER@]HOST[,NAME…] …",
-		Description: "The machine creates the node's key, and gets its certificate from the cluster. A cluster with certificates in\n" +
-			"files needs the authority in DIR instead. The command returns when the node serves, and can be repeated.\n" +
-			"It also sets up a member again after `tidal node replace`. It needs ssh as `tidal cluster create` does.",
-		Flags: slices.Concat(shell.ConnectFlags(), hostFlags(), []cli.Flag{
-			&cli.StringFlag{Name: "dir", Usage: "`DIR` of the authority, for certificates in files", DefaultText: "that of the context's bundle"},
-			shell.TimeoutFlag("time limit for the nodes to become ready", readyTimeout), shell.OutputFlag(),
-		}),
-		Action: a.add,
-	}
-}
-
 // addition is one run of `tidal node add`.
 type addition struct {
-	*app
+	job
 
-	cl        *client.Client
+	cl        Cluster
 	status    api.Status
 	level     uint64
 	automatic bool
 	dir       string // of the authority; used only for certificates in files
 }
 
-func (a *app) add(c *cli.Context) error {
-	all, err := hostsOf(c, c.Args().Slice())
-	if err != nil {
-		return err
+// Add sets up new nodes of a cluster, and returns when they serve. It can be repeated.
+func Add(ctx context.Context, cl Cluster, t shell.Target, o Options) (Result, error) {
+	ad := &addition{job: job{Notes: o.Notes}, cl: cl, dir: cmp.Or(o.Dir, authority.DirectoryOf(t))}
+	if err := ad.askCluster(ctx, t); err != nil {
+		return Result{}, err
 	}
-	dir, err := dirOf(c)
-	if err != nil {
-		return err
+	if err := onEach(o.Hosts, func(h *host) error { return ad.admit(ctx, h) }); err != nil {
+		return Result{}, err
 	}
-	t, err := a.Target(c)
-	if err != nil {
-		return err
-	}
-	ad := &addition{app: a, dir: cmp.Or(dir, certs.AuthorityOf(t))}
-	if ad.cl, err = a.ConnectToChange(c); err != nil {
-		return err
-	}
-	defer ad.cl.Close()
-	ctx := c.Context
-	if err = ad.askCluster(ctx, t); err != nil {
-		return err
-	}
-	if err = onEach(all, func(h *host) error { return ad.admit(ctx, h) }); err != nil {
-		return err
-	}
-	for _, h := range all { // in turn, which detects two names of one machine
-		if err = ad.setUp(ctx, h, len(all) > 1); err != nil {
-			return err
+	for _, h := range o.Hosts { // in turn, which detects two names of one machine
+		if err := ad.setUp(ctx, h, len(o.Hosts) > 1); err != nil {
+			return Result{}, err
 		}
 	}
-	if err = a.awaitServing(ctx, ad.cl, all, shell.Timeout(c)); err != nil {
-		return err
+	if err := ad.awaitServing(ctx, cl, o.Hosts, o.Timeout); err != nil {
+		return Result{}, err
 	}
-	a.Notef("`tidal cluster balance` shows the replicas that move to new nodes")
-	return a.printResult(result{Cluster: ad.status.Cluster, Automatic: ad.automatic}, all, shell.Format(c))
+	ad.Notef("`tidal cluster balance` shows the replicas that move to new nodes")
+	return Result{Cluster: ad.status.Cluster, Automatic: ad.automatic, Nodes: o.Hosts.nodes()}, nil
 }
 
 // askCluster finds what a new node must match.
@@ -106,7 +68,7 @@ func (ad *addition) askCluster(ctx context.Context, t shell.Target) (err error) 
 	if ad.dir == "" {
 		return shell.WithHint(shell.Usagef("node add: the cluster's certificates are files, and --dir is missing"), "name the directory from tidal certs gen, which contains the authority")
 	}
-	return certs.CheckAuthority(ctx, ad.cl, ad.dir)
+	return authority.Check(ctx, ad.cl, ad.dir)
 }
 
 func (ad *addition) config(h *host) *config.Config {

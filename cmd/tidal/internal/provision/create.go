@@ -3,46 +3,33 @@ package provision
 import (
 	"context"
 	"fmt"
-	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"time"
 
-	"github.com/urfave/cli/v2"
-
-	"tidal/cmd/tidal/internal/commands/certs"
+	"tidal/cmd/tidal/internal/authority"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
-	"tidal/node/client"
 	"tidal/node/config"
 	"tidal/pki"
 )
 
-// CreateCommand returns `tidal cluster create`.
-func CreateCommand(sh shell.App) *cli.Command {
-	a := &app{App: sh}
-	return &cli.Command{
-		Name:      "create",
-		Usage:     "set up and start a cluster on machines that have the package, over ssh",
-		UsageText: "tidal cluster create NAME ID=[USER@]HOST[,NAME…] … [--dir DIR] [--files]",
-		Description: "Creates an authority on this machine, and a key and a configuration on each HOST. Then it starts the nodes,\n" +
-			"makes their certificates automatic, and writes the context NAME. No private key leaves its machine.\n" +
-			"It needs ssh without a question, and root or sudo without a password. Nodes and clients dial HOST on port " + port + ".\n" +
-			"After an interruption, run it again. It never replaces the files of a node that has run.",
-		Flags: append(hostFlags(),
-			&cli.StringFlag{Name: "dir", Usage: "`DIR` for the authority and the admin's certificate", DefaultText: "NAME, beside the operator's file"},
-			&cli.StringSliceFlag{Name: "allow", Usage: "let a new authority also sign for this `DOMAIN` or network, for later nodes (may be repeated)"},
-			&cli.BoolFlag{Name: "files", Usage: "keep certificates in files, which you renew with tidal certs renew"},
-			shell.TimeoutFlag("time limit for the nodes to become ready", readyTimeout), shell.OutputFlag()),
-		Action: a.create,
-	}
+// CreateOptions configure Create.
+type CreateOptions struct {
+	Options
+
+	Name      string
+	Allow     []string // further domains and networks for a new authority
+	Automatic bool     // the certificates become automatic
+	Contexts  string   // path of the operator's file
+	Connect   func(shell.ClusterContext) (Cluster, error)
 }
 
 // creation is one run of `tidal cluster create`.
 type creation struct {
-	*app
+	job
 
 	name      string
 	hosts     []*host
@@ -51,79 +38,56 @@ type creation struct {
 	automatic bool
 	contexts  string // path of the operator's file
 	context   shell.ClusterContext
+	connect   func(shell.ClusterContext) (Cluster, error)
 }
 
-func (a *app) create(c *cli.Context) error {
-	cr, err := a.newCreation(c)
-	if err != nil {
-		return err
+// Create sets up a cluster, and writes its context. After an interruption it continues.
+func Create(ctx context.Context, o CreateOptions) (Result, error) {
+	cr := &creation{
+		job: job{Notes: o.Notes}, name: o.Name, hosts: o.Hosts, dir: o.Dir, allow: o.Allow, automatic: o.Automatic, contexts: o.Contexts, connect: o.Connect,
 	}
-	ctx := c.Context
+	if err := cr.chooseContext(); err != nil {
+		return Result{}, err
+	}
 	formed, err := cr.formed(ctx)
 	if err == nil && !formed {
 		err = cr.setUp(ctx)
 	}
 	if err != nil {
-		return err
+		return Result{}, err
 	}
 	current, err := shell.WriteContext(cr.contexts, cr.name, cr.context)
 	if err != nil {
-		return err
+		return Result{}, err
 	}
-	cl, err := cr.connect()
+	automatic, err := cr.complete(ctx, o.Timeout)
 	if err != nil {
-		return err
+		return Result{}, err
 	}
-	defer cl.Close()
-	if err = a.awaitServing(ctx, cl, cr.hosts, shell.Timeout(c)); err != nil {
-		return err
-	}
-	automatic, err := isAutomatic(ctx, cl)
-	if err == nil && cr.automatic && !automatic {
-		a.Notef("all nodes serve")
-		err, automatic = certs.AutoOn(ctx, a.App, cl, cr.dir), true
-	}
-	if err != nil {
-		return err
-	}
-	a.Notef("cluster %[1]s is ready, and context %[1]s is in %[2]s", cr.name, cr.contexts)
+	cr.Notef("cluster %[1]s is ready, and context %[1]s is in %[2]s", cr.name, cr.contexts)
 	if !current {
-		a.Notef("the current context is another: `tidal context use %[1]s` or --cluster %[1]s selects this one", cr.name)
+		cr.Notef("the current context is another: `tidal context use %[1]s` or --cluster %[1]s selects this one", cr.name)
 	}
-	a.Notef("%s has the authority's keys: keep it private, and keep a copy", cr.dir)
-	return a.printResult(result{Cluster: cr.name, Automatic: automatic, Dir: cr.dir}, cr.hosts, shell.Format(c))
+	cr.Notef("%s has the authority's keys: keep it private, and keep a copy", cr.dir)
+	return Result{Cluster: cr.name, Automatic: automatic, Dir: cr.dir, Nodes: o.Hosts.nodes()}, nil
 }
 
-// newCreation reads and checks the command line.
-func (a *app) newCreation(c *cli.Context) (*creation, error) {
-	cr := &creation{app: a, name: c.Args().First(), allow: c.StringSlice("allow"), automatic: !c.Bool("files")}
-	if cr.name == "" || strings.Contains(cr.name, "=") {
-		return nil, shell.WithHint(shell.Usagef("cluster create: the cluster's NAME is missing"), "usage: "+c.Command.UsageText)
-	}
-	err := pki.CheckCluster(cr.name)
+// complete waits for the nodes, and makes their certificates automatic if that is wanted. It reports whether they are.
+func (cr *creation) complete(ctx context.Context, timeout time.Duration) (automatic bool, _ error) {
+	cl, err := cr.connect(cr.context)
 	if err != nil {
-		return nil, err
+		return false, err
 	}
-	if cr.hosts, err = hostsOf(c, c.Args().Tail()); err != nil {
-		return nil, err
+	defer cl.Close()
+	if err = cr.awaitServing(ctx, cl, cr.hosts, timeout); err != nil {
+		return false, err
 	}
-	if len(cr.hosts) > config.MaxMembers {
-		return nil, shell.WithHint(shell.Usagef("cluster create: %d nodes are named, and a cluster has at most %d founders", len(cr.hosts), config.MaxMembers), "`tidal node add` adds the others")
+	automatic, err = isAutomatic(ctx, cl)
+	if err != nil || automatic || !cr.automatic {
+		return automatic, err
 	}
-	for _, text := range cr.allow { // the authority is created only after the machines have answered
-		if _, notNetwork := netip.ParsePrefix(text); notNetwork != nil {
-			if _, err = pki.ParseName(text); err != nil {
-				return nil, err
-			}
-		}
-	}
-	if cr.contexts, err = a.ContextsPath(); err != nil {
-		return nil, err
-	}
-	if cr.dir, err = dirOf(c); err != nil {
-		return nil, err
-	}
-	return cr, cr.chooseContext()
+	cr.Notef("all nodes serve")
+	return true, authority.MakeAutomatic(ctx, cr, cl, cr.dir, authority.Conversion{Timeout: authority.FollowTimeout})
 }
 
 // chooseContext sets the directory and the context. An existing context of that name must be from an earlier run.
@@ -134,7 +98,7 @@ func (cr *creation) chooseContext() error {
 	}
 	old, exists := file.Clusters[cr.name]
 	if cr.dir == "" && exists {
-		cr.dir = certs.AuthorityOf(shell.Target{ClusterContext: old})
+		cr.dir = authority.DirectoryOf(shell.Target{ClusterContext: old})
 	}
 	if cr.dir == "" {
 		cr.dir = filepath.Join(filepath.Dir(cr.contexts), cr.name)
@@ -170,17 +134,13 @@ func (cr *creation) config(h *host) *config.Config {
 	return &c
 }
 
-func (cr *creation) connect() (*client.Client, error) {
-	return shell.Target{ClusterContext: cr.context}.Connect()
-}
-
 // formed reports whether an earlier run has come as far as a cluster. Its machines must then be left alone: one without
 // data has lost its disk, and is no new founder.
 func (cr *creation) formed(ctx context.Context) (bool, error) {
 	if _, err := os.Stat(cr.context.Cert); err != nil {
 		return false, nil // there was no earlier run
 	}
-	cl, err := cr.connect()
+	cl, err := cr.connect(cr.context)
 	if err != nil {
 		return false, err
 	}

@@ -1,3 +1,3 @@
-// Package provision sets up nodes on machines that have the package, over the system's ssh: `tidal cluster create` and
-// `tidal node add`. Keys are created on the machines, and only public files and tokens are sent.
+// Package provision sets up nodes on machines that have the package, over ssh. Keys are created on the machines, and only
+// public files and tokens are sent.
 package provision

@@ -1,24 +1,18 @@
 package provision
 
 import (
-	"cmp"
-	"errors"
 	"fmt"
-	"io/fs"
 	"net"
-	"os"
 	"slices"
 	"strings"
-
-	"github.com/urfave/cli/v2"
 
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
 	"tidal/pki"
 )
 
-// port is the one of the package's tidal.socket.
-const port = "8433"
+// Port is the one of the package's tidal.socket.
+const Port = "8433"
 
 // host is a machine and the node that is to run on it.
 type host struct {
@@ -26,41 +20,54 @@ type host struct {
 	names []string // for its certificate; others dial the first
 	login string   // destination for ssh
 	zone  string
+	ssh   Runner
 
 	found facts // set by inspect
 }
 
-func (h *host) address() string { return "https://" + net.JoinHostPort(h.names[0], port) }
+func (h *host) address() string { return "https://" + net.JoinHostPort(h.names[0], Port) }
 
 // String names the node and its machine, for messages.
 func (h *host) String() string { return "node " + h.id + " (" + h.login + ")" }
 
-// hostFlags returns the flags that parseHosts reads.
-func hostFlags() []cli.Flag {
-	return []cli.Flag{
-		&cli.StringSliceFlag{Name: "ssh", Usage: "log in to a node's machine by another name, `ID=DESTINATION` (may be repeated)", DefaultText: "its HOST"},
-		&cli.StringSliceFlag{Name: "zone", Usage: "a node's failure domain, `ID=ZONE` (may be repeated)"},
-		&cli.StringSliceFlag{Name: "name", Usage: "another `NAME` for every node's certificate, such as a load balancer's (may be repeated)"},
-	}
+// Hosts are the machines of new nodes.
+type Hosts []*host
+
+// HostArguments name machines as the command line does.
+type HostArguments struct {
+	Nodes  []string // ID=[USER@]HOST[,NAME…]
+	Names  []string // for the certificates of all nodes
+	Logins []string // ID=DESTINATION
+	Zones  []string // ID=ZONE
 }
 
-// hostsOf returns the hosts of a command line.
-func hostsOf(c *cli.Context, args []string) ([]*host, error) {
-	all, err := parseHosts(args, c.StringSlice("name"))
-	if err == nil {
-		err = assign(all, "ssh", c.StringSlice("ssh"), func(h *host, v string) { h.login = v })
+// ParseHosts returns the machines, which are reached through ssh.
+func ParseHosts(args HostArguments, ssh Runner) (Hosts, error) {
+	all, err := parseHosts(args.Nodes, args.Names)
+	if err != nil {
+		return nil, err
 	}
-	if err == nil {
-		err = assign(all, "zone", c.StringSlice("zone"), func(h *host, v string) { h.zone = v })
+	if err = assign(all, "ssh", args.Logins, func(h *host, v string) { h.login = v }); err != nil {
+		return nil, err
 	}
-	for i := 0; err == nil && i < len(all); i++ {
-		err = all[i].validate()
+	if err = assign(all, "zone", args.Zones, func(h *host, v string) { h.zone = v }); err != nil {
+		return nil, err
 	}
-	if err == nil {
-		return all, nil
+	for _, h := range all {
+		h.ssh = ssh
+		if err = h.validate(); err != nil {
+			return nil, err
+		}
 	}
-	err = shell.Usagef("%s: %w", strings.TrimPrefix(c.Command.HelpName, "tidal "), err)
-	return nil, shell.WithHint(err, cmp.Or(shell.HintOf(err), "usage: "+c.Command.UsageText))
+	return all, nil
+}
+
+func (all Hosts) nodes() []Node {
+	nodes := make([]Node, len(all))
+	for i, h := range all {
+		nodes[i] = Node{h.id, h.address()}
+	}
+	return nodes
 }
 
 // validate returns an error unless a node accepts the host's id, address and zone.
@@ -68,19 +75,6 @@ func (h *host) validate() error {
 	alone := h.nodeConfig("any", tlsFiles())
 	alone.Cluster.Members = map[string]string{h.id: h.address()}
 	return alone.Validate()
-}
-
-// dirOf returns the value of --dir, which need not exist yet.
-func dirOf(c *cli.Context) (string, error) {
-	dir := c.String("dir")
-	info, err := os.Stat(dir)
-	switch {
-	case errors.Is(err, fs.ErrNotExist):
-		return dir, nil
-	case err == nil && !info.IsDir():
-		err = errors.New(dir + " is not a directory")
-	}
-	return dir, shell.WithCode(shell.ExitConfig, err)
 }
 
 // parseHosts reads arguments of the form ID=[USER@]HOST[,NAME…]. Each host also gets the shared names.
@@ -120,7 +114,7 @@ func parseHost(id string, names []string) (*host, error) {
 	user := names[0][:at]
 	names[0] = names[0][at:]
 	if _, _, err := net.SplitHostPort(names[0]); err == nil {
-		return nil, shell.WithHint(shell.Usagef("%q has a port, and nodes use %s", names[0], port), "for another port of ssh, add --ssh "+id+"=ssh://HOST:PORT")
+		return nil, shell.WithHint(shell.Usagef("%q has a port, and nodes use %s", names[0], Port), "for another port of ssh, add --ssh "+id+"=ssh://HOST:PORT")
 	}
 	h := &host{id: id}
 	for i, text := range names {

@@ -7,36 +7,19 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
-	"tidal/node/client"
 )
 
 const (
 	readyInterval = 300 * time.Millisecond
 	readyReport   = 5 * time.Second // between messages about what is missing
-	readyTimeout  = 5 * time.Minute
 )
 
-// app is the receiver of the commands in this package.
-type app struct {
-	shell.App
-
-	talking sync.Mutex // hosts are set up in parallel
-	signing sync.Mutex // a directory of certificates takes one writer
-}
-
-func (a *app) progress(h *host, text string) {
-	a.talking.Lock()
-	defer a.talking.Unlock()
-	a.Notef("%s: %s", h, text)
-}
-
 // awaitServing waits until the hosts' nodes serve, and says what is missing meanwhile.
-func (a *app) awaitServing(ctx context.Context, cl *client.Client, all []*host, timeout time.Duration) error {
+func (j *job) awaitServing(ctx context.Context, cl Cluster, all []*host, timeout time.Duration) error {
 	told, toldAt := "", time.Now()
 	late := all
 	err := shell.WaitFor(ctx, timeout, readyInterval, func(ctx context.Context) error {
@@ -46,7 +29,7 @@ func (a *app) awaitServing(ctx context.Context, cl *client.Client, all []*host, 
 		}
 		if err != nil && err.Error() != told && time.Since(toldAt) > readyReport {
 			told, toldAt = err.Error(), time.Now()
-			a.Notef("waiting: %s", told)
+			j.Notef("waiting: %s", told)
 		}
 		return err
 	})
@@ -56,11 +39,11 @@ func (a *app) awaitServing(ctx context.Context, cl *client.Client, all []*host, 
 	_ = onEach(late, func(h *host) error { // the logs are only a help
 		log, runErr := h.run(ctx, "read its log", "journalctl --quiet --unit tidal --lines 5 --output cat")
 		if runErr == nil {
-			a.progress(h, "its log ends with\n"+strings.TrimSpace(log))
+			j.progress(h, "its log ends with\n"+strings.TrimSpace(log))
 		}
 		return runErr
 	})
-	return shell.WithHint(err, "all machines and this one must reach each other on TCP port "+port+"; the nodes keep trying, and the command can be run again")
+	return shell.WithHint(err, "all machines and this one must reach each other on TCP port "+Port+"; the nodes keep trying, and the command can be run again")
 }
 
 // notServing returns the hosts whose nodes do not serve, with an error that says why.
@@ -87,32 +70,8 @@ func notServing(o *api.Overview, all []*host) (late []*host, _ error) {
 	return late, errors.New(strings.Join(why, "; "))
 }
 
-// result is the output of the commands.
-type result struct {
-	Cluster   string       `json:"cluster"`
-	Automatic bool         `json:"automatic_certificates"`
-	Dir       string       `json:"dir,omitempty"` // of the authority
-	Nodes     []resultNode `json:"nodes"`
-}
-
-type resultNode struct {
-	Node    string `json:"node"`
-	Address string `json:"address"`
-}
-
-func (a *app) printResult(r result, all []*host, format string) error {
-	var rows [][]string
-	for _, h := range all {
-		r.Nodes, rows = append(r.Nodes, resultNode{h.id, h.address()}), append(rows, []string{h.id, h.address()})
-	}
-	if format == shell.FormatJSON {
-		return a.WriteJSON(r)
-	}
-	return a.WriteTable([]string{"NODE", "ADDRESS"}, rows)
-}
-
 // isAutomatic reports whether a cluster issues its certificates.
-func isAutomatic(ctx context.Context, cl *client.Client) (bool, error) {
+func isAutomatic(ctx context.Context, cl Cluster) (bool, error) {
 	r, err := cl.Registry(ctx)
 	if err != nil && api.CodeOf(err) != api.CodeNotFound { // release 0.2.0 has no registry
 		return false, fmt.Errorf("ask how the cluster gets its certificates: %w", err)

@@ -5,12 +5,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"os"
-	"slices"
 	"strings"
 	"time"
 
+	"tidal/cmd/tidal/internal/nodefile"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/config"
 	"tidal/pki"
@@ -25,7 +24,7 @@ const (
 // nodeConfig returns the configuration of a host's node, without the way to find its cluster.
 func (h *host) nodeConfig(cluster string, tls config.TLS) config.Config {
 	c := config.Default()
-	c.Node.ID, c.Node.Data, c.Node.Listen, c.Node.Advertise, c.Node.Zone = h.id, dataFolder, "0.0.0.0:"+port, h.address(), h.zone
+	c.Node.ID, c.Node.Data, c.Node.Listen, c.Node.Advertise, c.Node.Zone = h.id, dataFolder, "0.0.0.0:"+Port, h.address(), h.zone
 	c.Node.Data = cmp.Or(h.found.config.Node.Data, c.Node.Data) // the operator may have chosen a volume
 	if old := h.found.config.Node; old.ID == h.id {
 		c.Node.Zone = cmp.Or(h.zone, old.Zone)
@@ -37,36 +36,11 @@ func (h *host) nodeConfig(cluster string, tls config.TLS) config.Config {
 // tlsFiles returns the configuration of a node that has a certificate from the operator's directory.
 func tlsFiles() config.TLS { return config.TLS{CA: bundleFile, Cert: certFile, Key: keyFile} }
 
-// configText returns a node's file. It has only the keys that differ from the defaults, which every release reads.
+// configText returns a node's file, without the keys that are the operator's choice.
 func configText(c *config.Config) string {
-	var b strings.Builder
-	key := func(name, value string) {
-		if value != "" {
-			fmt.Fprintf(&b, "%s = %q\n", name, value)
-		}
-	}
-	b.WriteString("# `tidal config example` prints all keys.\n\n[node]\n")
-	key("id", c.Node.ID)
-	key("data", c.Node.Data)
-	key("listen", c.Node.Listen)
-	key("advertise", c.Node.Advertise)
-	key("zone", c.Node.Zone)
-	b.WriteString("\n[cluster]\n")
-	key("name", c.Cluster.Name)
-	if len(c.Cluster.Join) > 0 {
-		fmt.Fprintf(&b, "join = [\"%s\"]\n", strings.Join(c.Cluster.Join, `", "`))
-	} else {
-		b.WriteString("\n[cluster.members]\n")
-	}
-	for _, id := range slices.Sorted(maps.Keys(c.Cluster.Members)) {
-		key(id, c.Cluster.Members[id])
-	}
-	b.WriteString("\n[tls]\n")
-	key("ca", c.TLS.CA)
-	key("cert", c.TLS.Cert)
-	key("key", c.TLS.Key)
-	key("dir", c.TLS.Dir)
-	return b.String()
+	plain := *c
+	plain.Disk = config.Default().Disk
+	return nodefile.Text(&plain)
 }
 
 // putScript replaces a public file atomically. Another file that was there is kept as FILE.old, and so is an earlier
@@ -85,18 +59,18 @@ mv "$file.new$$" "$file"
 }
 
 // configure writes the node's file. One that agrees with it stays, with the keys that the operator has added.
-func (a *app) configure(ctx context.Context, h *host, c *config.Config) error {
+func (j *job) configure(ctx context.Context, h *host, c *config.Config) error {
 	if configText(&h.found.config) == configText(c) {
-		a.progress(h, "keeps its "+configFile)
+		j.progress(h, "keeps its "+configFile)
 		return nil
 	}
 	if _, err := h.run(ctx, "write its configuration", "install -d -m 755 "+configFolder+"\n"+putScript(configFile, configText(c))); err != nil {
 		return err
 	}
 	if h.found.config.Node.ID != "" {
-		a.progress(h, "configured; the former file is "+configFile+".old")
+		j.progress(h, "configured; the former file is "+configFile+".old")
 	} else {
-		a.progress(h, "configured")
+		j.progress(h, "configured")
 	}
 	return nil
 }
@@ -115,24 +89,24 @@ cat "$leaf/tls.csr"`, quote(h.id), keyFile, quote(cluster), quote(h.id+"="+strin
 }
 
 // certify has the host create its key, and gives it a certificate from the authority in dir.
-func (a *app) certify(ctx context.Context, h *host, cluster, dir string) error {
+func (j *job) certify(ctx context.Context, h *host, cluster, dir string) error {
 	request, err := h.run(ctx, "create its key", h.requestScript(cluster))
 	if err != nil {
 		return err
 	}
-	chain, bundle, err := a.sign(ctx, h, request, dir)
+	chain, bundle, err := j.sign(ctx, h, request, dir)
 	if err != nil {
 		return fmt.Errorf("%s: %w", h, err)
 	}
 	if _, err = h.run(ctx, "install its certificate", putScript(bundleFile, string(bundle))+putScript(certFile, string(chain))); err != nil {
 		return err
 	}
-	a.progress(h, "has its key and certificate")
+	j.progress(h, "has its key and certificate")
 	return nil
 }
 
 // sign signs a host's request, for no names but the host's.
-func (a *app) sign(ctx context.Context, h *host, request, dir string) (chain, bundle []byte, err error) {
+func (j *job) sign(ctx context.Context, h *host, request, dir string) (chain, bundle []byte, err error) {
 	file, err := os.CreateTemp("", "tidal-"+h.id+"-*.csr")
 	if err != nil {
 		return nil, nil, err
@@ -142,8 +116,8 @@ func (a *app) sign(ctx context.Context, h *host, request, dir string) (chain, bu
 	if err = errors.Join(err, file.Close()); err != nil {
 		return nil, nil, err
 	}
-	a.signing.Lock()
-	defer a.signing.Unlock()
+	j.signing.Lock()
+	defer j.signing.Unlock()
 	if _, err = pki.SignRequest(ctx, dir, file.Name(), pki.Plan{Nodes: []pki.Node{{ID: h.id, Names: h.names}}, Overwrite: true}, time.Now()); err != nil {
 		return nil, nil, err
 	}
@@ -161,7 +135,7 @@ func (h *host) check(ctx context.Context) error {
 }
 
 // start enables and starts the node's units, without waiting for the cluster.
-func (a *app) start(ctx context.Context, h *host) error {
+func (j *job) start(ctx context.Context, h *host) error {
 	script := "systemctl enable --quiet --now --no-block tidal.socket tidal.service"
 	if !h.found.inUse() { // an earlier node's copy of the binary may be of another release
 		script = "rm -f " + nodeBinary + "\n" + script
@@ -169,6 +143,6 @@ func (a *app) start(ctx context.Context, h *host) error {
 	if _, err := h.run(ctx, "start its service", script); err != nil {
 		return err
 	}
-	a.progress(h, "started")
+	j.progress(h, "started")
 	return nil
 }

@@ -32,19 +32,32 @@ func asRoot(script string) string {
 	return `root='sudo -n'; [ "$(id -u)" != 0 ] || root=` + "\nprintf %s " + quote(inner) + " | $root sh -eu\n"
 }
 
-// run runs a script as root on the host, and returns its output. The script goes through stdin, so that the login shell
-// does not matter.
+// Script is work for a machine.
+type Script struct {
+	Login string // destination for ssh
+	Task  string // names the node and the work, for errors
+	Text  string
+}
+
+// Runner runs a script as root, and returns its output.
+type Runner func(ctx context.Context, s Script) (string, error)
+
 func (h *host) run(ctx context.Context, what, script string) (string, error) {
+	return h.ssh(ctx, Script{Login: h.login, Task: h.String() + ": " + what, Text: script})
+}
+
+// SSH is the Runner that uses the system's ssh. The script goes through stdin, so that the login shell does not matter.
+func SSH(ctx context.Context, s Script) (string, error) {
 	limited, cancel := context.WithTimeout(ctx, scriptTimeout)
 	defer cancel()
 	//nolint:gosec // the operator names the destination, and -- keeps it from being an option
-	cmd := exec.CommandContext(limited, "ssh", "-T", "-o", "BatchMode=yes", "-o", "ConnectTimeout=10", "--", h.login, "sh")
+	cmd := exec.CommandContext(limited, "ssh", "-T", "-o", "BatchMode=yes", "-o", "ConnectTimeout=10", "--", s.Login, "sh")
 	var stdout, stderr bytes.Buffer
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = strings.NewReader(asRoot(script)), &stdout, &stderr
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = strings.NewReader(asRoot(s.Text)), &stdout, &stderr
 	cmd.WaitDelay = time.Second // a ControlMaster keeps the pipes open
 	err := cmd.Run()
 	_, output, began := strings.Cut(stdout.String(), outputMark)
-	failure := fmt.Errorf("%s: %s: %s", h, what, cmp.Or(lastLines(stderr.String()), fmt.Sprint(err)))
+	failure := fmt.Errorf("%s: %s", s.Task, cmp.Or(lastLines(stderr.String()), fmt.Sprint(err)))
 	switch {
 	case ctx.Err() != nil:
 		return "", ctx.Err()
@@ -53,11 +66,11 @@ func (h *host) run(ctx context.Context, what, script string) (string, error) {
 	case errors.Is(err, exec.ErrNotFound):
 		return "", shell.WithHint(shell.WithCode(shell.ExitConfig, errors.New("this machine has no ssh")), "install the OpenSSH client")
 	case limited.Err() != nil:
-		return "", shell.WithCode(shell.ExitUnreachable, fmt.Errorf("%s: %s: no result within %s", h, what, scriptTimeout))
+		return "", shell.WithCode(shell.ExitUnreachable, fmt.Errorf("%s: no result within %s", s.Task, scriptTimeout))
 	case cmd.ProcessState.ExitCode() == sshFailed:
-		return "", shell.WithHint(shell.WithCode(shell.ExitUnreachable, failure), "`ssh "+h.login+"` must log in without a question: accept its host key, and use a key or an agent")
+		return "", shell.WithHint(shell.WithCode(shell.ExitUnreachable, failure), "`ssh "+s.Login+"` must log in without a question: accept its host key, and use a key or an agent")
 	case !began && err == nil:
-		return "", fmt.Errorf("%s: %s: the login runs no shell", h, what)
+		return "", fmt.Errorf("%s: the login runs no shell", s.Task)
 	case !began:
 		return "", shell.WithHint(shell.WithCode(shell.ExitAuth, failure), "log in as root, or as a user who may use sudo without a password")
 	}

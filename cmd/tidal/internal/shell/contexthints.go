@@ -8,6 +8,7 @@ import (
 	"tidal/node/client"
 	"tidal/node/config"
 	"tidal/node/limited"
+	"tidal/node/unstable/files"
 )
 
 // hintsSuffix is appended to the path of the operator's file to name its cache.
@@ -68,7 +69,7 @@ func (s contextHints) write(file hintsFile) error {
 	if err != nil {
 		return err
 	}
-	return ReplaceFile(s.path, text)
+	return files.Replace(s.path, text, files.Private)
 }
 
 // Remembered returns the cache of the target's context.

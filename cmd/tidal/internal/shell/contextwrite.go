@@ -12,11 +12,13 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/pelletier/go-toml/v2/unstable"
 
 	"tidal/node/config"
 	"tidal/node/limited"
+	"tidal/node/unstable/files"
 )
 
 // WriteContext stores a cluster in the operator's file, and makes it current if no cluster is.
@@ -26,29 +28,58 @@ func WriteContext(path, name string, c ClusterContext) (current bool, _ error) {
 	return file.Current == name, err
 }
 
+// lockPatience is the time for which a command waits for others that change the operator's file.
+const lockPatience = 10 * time.Second
+
 // changeContexts applies edit to the text of the operator's file, and returns the new content. what begins its errors.
 func changeContexts(path, what string, edit func(old []byte) ([]byte, error)) (Contexts, error) {
-	if resolved, err := filepath.EvalSymlinks(path); err == nil {
-		path = resolved // a linked file stays linked
+	resolved, err := files.Resolve(path)
+	if failed, ok := errors.AsType[*fs.PathError](err); ok {
+		return Contexts{}, WithHint(WithCode(ExitConfig, fmt.Errorf("%s %s: %w", what, path, failed.Err)), "set TIDAL_CONFIG to another")
 	}
-	if info, err := os.Stat(path); err == nil && !info.Mode().IsRegular() {
-		return Contexts{}, WithHint(WithCode(ExitConfig, fmt.Errorf("%s %s: it is not a regular file", what, path)), "set TIDAL_CONFIG to another")
-	}
-	old, err := limited.ReadFile(path, config.MaxFile)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return Contexts{}, WithCode(ExitConfig, fmt.Errorf("read the contexts: %w", err))
-	}
-	text, err := edit(old)
+	text, changed, err := editedContexts(resolved, what, edit)
 	if err != nil {
-		return Contexts{}, WithHint(WithCode(ExitConfig, fmt.Errorf("%s %s: %w", what, path, err)),
-			"nothing was changed; correct the file, or set TIDAL_CONFIG to another")
+		return Contexts{}, err
 	}
-	if !bytes.Equal(text, old) {
-		if err = ReplaceFile(path, text); err != nil {
-			return Contexts{}, WithCode(ExitConfig, fmt.Errorf("write the contexts: %w", err))
-		}
+	if !changed { // which needs no right to write
+		return ParseContexts(text)
+	}
+	lock, err := lockContexts(resolved)
+	if err != nil {
+		return Contexts{}, WithCode(ExitConfig, fmt.Errorf("write the contexts: %w", err))
+	}
+	defer files.Unlock(lock)                                             //nolint:errcheck // nothing is written to it
+	if text, _, err = editedContexts(resolved, what, edit); err != nil { // another command may have come first
+		return Contexts{}, err
+	}
+	if err = files.Replace(resolved, text, files.Private); err != nil {
+		return Contexts{}, WithCode(ExitConfig, fmt.Errorf("write the contexts: %w", err))
 	}
 	return ParseContexts(text)
+}
+
+func editedContexts(path, what string, edit func(old []byte) ([]byte, error)) (text []byte, changed bool, _ error) {
+	old, err := limited.ReadFile(path, config.MaxFile)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, false, WithCode(ExitConfig, fmt.Errorf("read the contexts: %w", err))
+	}
+	if text, err = edit(old); err != nil {
+		return nil, false, WithHint(WithCode(ExitConfig, fmt.Errorf("%s %s: %w", what, path, err)),
+			"nothing was changed; correct the file, or set TIDAL_CONFIG to another")
+	}
+	return text, !bytes.Equal(text, old), nil
+}
+
+// lockContexts locks an empty file beside the operator's, which is itself replaced at each change.
+func lockContexts(path string) (*os.File, error) {
+	lock, err := files.OpenLock(filepath.Join(filepath.Dir(path), "."+filepath.Base(path)+".lock"))
+	if err != nil {
+		return nil, err
+	}
+	if err = files.Lock(lock, lockPatience, nil); err != nil {
+		return nil, fmt.Errorf("%s: %w", lock.Name(), errors.Join(err, lock.Close()))
+	}
+	return lock, nil
 }
 
 // editContexts returns the file's text with the cluster set. It rewrites only changed values,

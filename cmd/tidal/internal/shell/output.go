@@ -67,6 +67,11 @@ func (a *App) WriteTable(headings []string, rows [][]string) error {
 	return w.Flush()
 }
 
+// Notes takes the messages of an engine, which prints nothing itself. App implements it.
+type Notes interface {
+	Notef(format string, args ...any)
+}
+
 // Notef prints a message to stderr. Write errors are ignored, since they cannot be reported.
 func (a *App) Notef(format string, args ...any) {
 	_, _ = fmt.Fprintln(a.Stderr, CleanLines(fmt.Sprintf(format, args...)))

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"tidal/node/unstable/certrules"
 	"tidal/pki"
 )
 
@@ -22,7 +23,7 @@ func exists(path ...string) bool {
 func (t Target) enrolledFolder() string {
 	dir := filepath.Dir(t.Cert)
 	is := func(path, name string) bool { return filepath.Clean(path) == filepath.Join(dir, name) }
-	if is(t.Cert, "tls.crt") && is(t.Key, "tls.key") && is(t.CA, "bundle.crt") && exists(dir, "renewal.json") {
+	if is(t.Cert, certrules.CertFile) && is(t.Key, certrules.KeyFile) && is(t.CA, certrules.BundleFile) && exists(dir, certrules.RenewalFile) {
 		return dir
 	}
 	return ""

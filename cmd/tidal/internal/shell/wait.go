@@ -66,3 +66,8 @@ func WaitFor(ctx context.Context, timeout, every time.Duration, f func(context.C
 		}
 	}
 }
+
+// CopyTimeoutFlag returns --timeout for commands that wait while tables are copied.
+func CopyTimeoutFlag() cli.Flag {
+	return TimeoutFlag("time limit for the moves", time.Hour)
+}

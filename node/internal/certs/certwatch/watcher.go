@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/internal/format/apierr"
 	"tidal/node/internal/front/server"
 	"tidal/node/internal/raft/peer"
 	"tidal/pki"
@@ -237,7 +238,7 @@ func (w *Watcher) OrderReload(ctx context.Context) error {
 }
 
 func errNoCertificates() error {
-	return &api.Error{Code: api.CodeConflict, Message: "this is a plaintext cluster: it has no certificates"}
+	return apierr.Conflict("this is a plaintext cluster: it has no certificates")
 }
 
 // Report describes the node's certificates; nil in plaintext.

@@ -3,13 +3,13 @@ package registry
 import (
 	"bytes"
 	"context"
-	"fmt"
 	"slices"
 	"strings"
 	"time"
 
 	"tidal/node/api"
 	"tidal/node/internal/certs/renew"
+	"tidal/node/internal/format/apierr"
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/state/meta"
 	"tidal/pki"
@@ -70,7 +70,7 @@ func (s *Service) PublishTrust(ctx context.Context, signed api.SignedTrust) erro
 		return &api.Error{Code: api.CodeConflict, Message: "the trust record lacks the root that node " + s.o.Node + " depends on", Hint: "`tidal certs rotate` replaces a root"}
 	}
 	if len(r.Issuers) == 0 {
-		return badRequest("the trust record has no issuer")
+		return apierr.BadRequest("the trust record has no issuer")
 	}
 	if err = checkLife(int64(r.Life / time.Second)); err != nil {
 		return err
@@ -99,7 +99,7 @@ func (s *Service) publish(ctx context.Context, r *renew.Record) error {
 	}
 	v := s.o.Metadata.View()
 	if s.outdated(r, v) {
-		return &api.Error{Code: api.CodeConflict, Message: fmt.Sprintf("the cluster has a newer trust record than record %d", r.Number)}
+		return apierr.Conflict("the cluster has a newer trust record than record %d", r.Number)
 	}
 	t := wire.Trust{Number: r.Number, Life: uint64(r.Life / time.Second), Signed: r.Signed}
 	for _, i := range r.Issuers {
@@ -114,7 +114,7 @@ func (s *Service) RestoreKey(ctx context.Context, e api.Enrolment) error {
 		return err
 	}
 	if err := checkKey(e.PublicKey); err != nil {
-		return badRequest("the public key of %s: %v", e.Identity, err)
+		return apierr.BadRequest("the public key of %s: %v", e.Identity, err)
 	}
 	for _, name := range e.Names {
 		if _, err := pki.ParseName(name); err != nil {

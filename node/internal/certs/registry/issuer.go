@@ -12,6 +12,7 @@ import (
 	"tidal/node/internal/certs/renew"
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/state/meta"
+	"tidal/node/unstable/certrules"
 	"tidal/pki"
 )
 
@@ -56,7 +57,7 @@ func (s *Service) Certificate(ctx context.Context, key string, relay bool) (api.
 		return api.Renewal{}, err
 	}
 	return api.Renewal{
-		Chain: string(renew.EncodeChain(chain)), Bundle: string(renew.EncodeChain(r.Roots)),
+		Chain: string(certrules.EncodePEM(chain...)), Bundle: string(certrules.EncodePEM(r.Roots...)),
 		Trust: r.Signed, Retired: withdrawn, Endpoints: endpoints(v, ""),
 	}, nil
 }

@@ -13,6 +13,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/internal/certs/renew"
+	"tidal/node/internal/format/apierr"
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/state/meta"
 	"tidal/pki"
@@ -190,13 +191,9 @@ func (s *Service) automatic() (*renew.Holder, error) {
 }
 
 func errPlaintext() error {
-	return &api.Error{Code: api.CodeConflict, Message: "this is a plaintext cluster: it has no certificates"}
+	return apierr.Conflict("this is a plaintext cluster: it has no certificates")
 }
 
 func (s *Service) notReady(format string, args ...any) error {
 	return &api.Error{Code: api.CodeNotReady, Message: "node " + s.o.Node + " " + fmt.Sprintf(format, args...), RetryAfter: time.Second}
-}
-
-func badRequest(format string, args ...any) error {
-	return &api.Error{Code: api.CodeBadRequest, Message: fmt.Sprintf(format, args...)}
 }

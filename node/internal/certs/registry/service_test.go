@@ -20,6 +20,7 @@ import (
 	"tidal/node/internal/certs/renew"
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/state/meta"
+	"tidal/node/unstable/certrules"
 	"tidal/pki"
 )
 
@@ -248,7 +249,7 @@ func TestChangedMetadataMakesNoAdminAndNoTrustRecord(t *testing.T) {
 
 func TestStartRenewsFirstAndThenFallsBackOnTheConfiguredFiles(t *testing.T) {
 	withFixture(t, func(f *fixture) {
-		own := filepath.Join(f.setup.Folder.Dir, renew.CertFile)
+		own := filepath.Join(f.setup.Folder.Dir, certrules.CertFile)
 		f.setup.Folder.Host = "localhost"
 		for _, want := range []string{own, f.setup.Files.Cert} {
 			if err := os.Remove(own); err != nil {

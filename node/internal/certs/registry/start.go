@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"tidal/node/internal/certs/renew"
+	"tidal/node/unstable/certrules"
 	"tidal/pki"
 )
 
@@ -27,7 +28,7 @@ func (s *Setup) identity() pki.Identity { return pki.Identity{Cluster: s.Cluster
 
 func (s *Setup) folderFiles() pki.Files {
 	in := func(name string) string { return filepath.Join(s.Folder.Dir, name) }
-	return pki.Files{CA: in(renew.BundleFile), Cert: in(renew.CertFile), Key: in(renew.KeyFile), Dialled: s.Folder.Host}
+	return pki.Files{CA: in(certrules.BundleFile), Cert: in(certrules.CertFile), Key: in(certrules.KeyFile), Dialled: s.Folder.Host}
 }
 
 func (s *Setup) load(f pki.Files) (*pki.Keypair, error) {

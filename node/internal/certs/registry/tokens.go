@@ -13,6 +13,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/internal/certs/renew"
+	"tidal/node/internal/format/apierr"
 	"tidal/node/internal/format/wire"
 	"tidal/pki"
 )
@@ -47,7 +48,7 @@ func (s *Service) CreateToken(ctx context.Context, o api.TokenOrder) (api.Token,
 		t.Endpoints = endpoints(v, api.NodeOf(o.Identity))
 	}
 	if err = t.Check(); err != nil {
-		return api.Token{}, badRequest("the token: %v", err)
+		return api.Token{}, apierr.BadRequest("the token: %v", err)
 	}
 	_, _ = rand.Read(t.Secret[:]) // never fails
 	e.ID = renew.TokenID(t.Secret[:])
@@ -65,18 +66,18 @@ func (s *Service) tokenEntry(o *api.TokenOrder, root *x509.Certificate) (wire.En
 		return wire.Enrolment{}, err
 	}
 	if o.TTL < 0 || o.TTL > maxTTL {
-		return wire.Enrolment{}, badRequest("a token cannot last %d seconds: the limit is %d days", o.TTL, maxTTL/(24*3600))
+		return wire.Enrolment{}, apierr.BadRequest("a token cannot last %d seconds: the limit is %d days", o.TTL, maxTTL/(24*3600))
 	}
 	e := wire.Enrolment{Identity: o.Identity, Life: uint64(o.Life), Expires: unix(s.o.Folder.Now()) + uint64(cmp.Or(o.TTL, defaultTTL))}
 	if id.Node == "" {
 		if o.Advertise != "" || len(o.Names) > 0 {
-			return wire.Enrolment{}, badRequest("a client has neither names nor an address")
+			return wire.Enrolment{}, apierr.BadRequest("a client has neither names nor an address")
 		}
 		return e, nil
 	}
 	u, err := url.Parse(o.Advertise)
 	if err != nil || u.Hostname() == "" || o.Life != 0 {
-		return wire.Enrolment{}, badRequest("the token of a node needs its address in advertise, as https://HOST:PORT, and takes no lifetime")
+		return wire.Enrolment{}, apierr.BadRequest("the token of a node needs its address in advertise, as https://HOST:PORT, and takes no lifetime")
 	}
 	if e.Names, err = pki.NodeNames(root, append([]string{u.Hostname()}, o.Names...)); err != nil {
 		return wire.Enrolment{}, refusal(err)
@@ -91,7 +92,7 @@ func (s *Service) checkHolder(identity string, life int64) (pki.Identity, error)
 	case err != nil:
 		return id, refusal(err)
 	case id.Cluster != s.o.Cluster:
-		return id, badRequest("%s is not an identity of cluster %s", id, s.o.Cluster)
+		return id, apierr.BadRequest("%s is not an identity of cluster %s", id, s.o.Cluster)
 	case id.Role == api.RoleAdmin.String() || id.Node == pki.AnyNode:
 		return id, &api.Error{
 			Code: api.CodeBadRequest, Message: "the issuers of nodes may not sign " + identity,
@@ -105,7 +106,7 @@ func (s *Service) checkHolder(identity string, life int64) (pki.Identity, error)
 
 func checkLife(seconds int64) error {
 	if seconds < minLife || seconds > maxLife {
-		return badRequest("a lifetime of %d seconds is out of range: use %d seconds to %d days", seconds, minLife, maxLife/(24*3600))
+		return apierr.BadRequest("a lifetime of %d seconds is out of range: use %d seconds to %d days", seconds, minLife, maxLife/(24*3600))
 	}
 	return nil
 }
@@ -137,7 +138,7 @@ func (s *Service) Redeem(ctx context.Context, r api.Redemption) error {
 		err = csr.CheckSignature()
 	}
 	if err != nil {
-		return badRequest("the signing request: %v", err)
+		return apierr.BadRequest("the signing request: %v", err)
 	}
 	key := pki.KeyFingerprint(csr.RawSubjectPublicKeyInfo)
 	cmd := wire.RegistryCommand{Action: wire.RegistryRedeem, Now: unix(s.o.Folder.Now()), Entry: wire.Enrolment{ID: id, PublicKey: csr.RawSubjectPublicKeyInfo, Key: key}}

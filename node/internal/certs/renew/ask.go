@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/unstable/certrules"
 )
 
 const (
@@ -80,7 +81,9 @@ type answer struct {
 }
 
 // keyPath returns the path at which a key's certificate is.
-func keyPath(public []byte) string { return "/v1/certs/keys/" + url.PathEscape(fingerprint(public)) }
+func keyPath(public []byte) string {
+	return "/v1/certs/keys/" + url.PathEscape(certrules.Fingerprint(public))
+}
 
 // askAll asks all endpoints at once: a revoked issuer is cut off, never learns of it, and keeps answering. After an
 // answer for which settled is true, it waits only briefly for the others.

@@ -9,13 +9,11 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/unstable/certrules"
 )
 
-// backdate is the time by which pki dates a certificate back.
-const backdate = time.Hour
-
 func lifetime(leaf *x509.Certificate) time.Duration {
-	return max(leaf.NotAfter.Sub(leaf.NotBefore)-backdate, 0)
+	return max(leaf.NotAfter.Sub(leaf.NotBefore)-certrules.Backdate, 0)
 }
 
 // DueAt returns the time to renew a certificate: after 40 to 50 % of its life. The serial number supplies the jitter.
@@ -84,11 +82,11 @@ func (j *judge) grade(chain []*x509.Certificate) grade {
 	switch {
 	case j.check(chain) != nil:
 		return unusable
-	case slices.Contains(j.retired, KeyOf(chain[1])):
+	case slices.Contains(j.retired, certrules.KeyOf(chain[1])):
 		return withdrawn
 	case !j.now.Before(DueAt(chain[0])):
 		return due
-	case KeyOf(chain[1]) == j.own:
+	case certrules.KeyOf(chain[1]) == j.own:
 		return selfSigned
 	}
 	return good
@@ -119,8 +117,8 @@ func (j *judge) works(chain []*x509.Certificate) bool {
 func (j *judge) outvoted(offers [][]*x509.Certificate) bool {
 	issuers := map[string]bool{}
 	for _, offer := range offers {
-		if misdated(j.check(offer)) && KeyOf(offer[1]) != j.own {
-			issuers[KeyOf(offer[1])] = true
+		if misdated(j.check(offer)) && certrules.KeyOf(offer[1]) != j.own {
+			issuers[certrules.KeyOf(offer[1])] = true
 		}
 	}
 	return len(issuers) >= 2
@@ -132,7 +130,7 @@ func (j *judge) explain(answers []answer) error {
 	for _, a := range answers {
 		if a.err != nil {
 			errs = append(errs, a.err)
-		} else if err := j.check(DecodeChain([]byte(a.Chain))); err != nil {
+		} else if err := j.check(decodeChain([]byte(a.Chain))); err != nil {
 			errs = append(errs, fmt.Errorf("an offered certificate is not valid: %w", err))
 		} else {
 			errs = append(errs, errors.New("an offered certificate is due, or its issuer is retired"))
@@ -144,7 +142,7 @@ func (j *judge) explain(answers []answer) error {
 func offersOf(answers []answer) (offers [][]*x509.Certificate) {
 	for _, a := range answers {
 		if a.err == nil {
-			offers = append(offers, DecodeChain([]byte(a.Chain)))
+			offers = append(offers, decodeChain([]byte(a.Chain)))
 		}
 	}
 	return offers

@@ -15,6 +15,8 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/unstable/certrules"
+	"tidal/node/unstable/sleep"
 )
 
 const (
@@ -39,8 +41,8 @@ func Enrol(ctx context.Context, o Options, t Token) (*Holder, error) {
 	case err == nil && held.Token == id:
 		h := newHolder(o, held)
 		return h, errors.Join(remove(next), h.Renew(ctx, Sources{}))
-	case !Enrolled(o.Dir) && !exists(next) && (exists(filepath.Join(o.Dir, KeyFile)) || exists(filepath.Join(o.Dir, BundleFile))):
-		return nil, occupied("%s has a %s or %s that no token has made", o.Dir, KeyFile, BundleFile)
+	case !Enrolled(o.Dir) && !exists(next) && (exists(filepath.Join(o.Dir, certrules.KeyFile)) || exists(filepath.Join(o.Dir, certrules.BundleFile))):
+		return nil, occupied("%s has a %s or %s that no token has made", o.Dir, certrules.KeyFile, certrules.BundleFile)
 	}
 	key, err := KeyOrNew(next) // on disk before the token is spent on it
 	if err != nil {
@@ -57,7 +59,7 @@ func Enrol(ctx context.Context, o Options, t Token) (*Holder, error) {
 		err = patiently(ctx, func() error { return o.renew(ctx, held, Sources{}) })
 	}
 	if err == nil {
-		err = writeKey(filepath.Join(o.Dir, KeyFile), key)
+		err = writeKey(filepath.Join(o.Dir, certrules.KeyFile), key)
 	}
 	if err == nil {
 		err = held.save(o.Dir)
@@ -83,9 +85,7 @@ func patiently(ctx context.Context, f func() error) error {
 		if !waits || time.Now().After(end) {
 			return err
 		}
-		select {
-		case <-time.After(enrolRetry):
-		case <-ctx.Done():
+		if !sleep.For(ctx, enrolRetry) {
 			return errors.Join(err, ctx.Err())
 		}
 	}

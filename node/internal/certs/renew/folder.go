@@ -14,18 +14,15 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"runtime"
 
 	"tidal/node/api"
 	"tidal/node/limited"
+	"tidal/node/unstable/certrules"
+	"tidal/node/unstable/files"
 )
 
-// The files of a holder's folder.
+// The files of a holder's folder, besides those of package certrules.
 const (
-	BundleFile = "bundle.crt"
-	CertFile   = "tls.crt"
-	KeyFile    = "tls.key"
-	StateFile  = "renewal.json"
 	IssuerFile = "issuer.key" // only on an issuer
 
 	nextKeyFile = "next.key" // during an enrolment
@@ -34,11 +31,9 @@ const (
 const (
 	stateVersion = 1
 	maxFile      = 1 << 20
-	publicMode   = 0o644
-	secretMode   = 0o600
 )
 
-// state is the content of StateFile.
+// state is the content of certrules.RenewalFile.
 type state struct {
 	Version   int             `json:"version"`
 	Identity  string          `json:"identity"`
@@ -60,13 +55,13 @@ type holding struct {
 
 // Enrolled reports whether a folder holds an automatic certificate, or the key for one.
 func Enrolled(dir string) bool {
-	_, err := os.Stat(filepath.Join(dir, StateFile))
+	_, err := os.Stat(filepath.Join(dir, certrules.RenewalFile))
 	return err == nil
 }
 
 // load reads a folder. A missing or damaged certificate is no error, because renewal replaces it.
 func load(dir string) (*holding, error) {
-	h, path := &holding{}, filepath.Join(dir, StateFile)
+	h, path := &holding{}, filepath.Join(dir, certrules.RenewalFile)
 	text, err := limited.ReadFile(path, maxFile)
 	if err != nil {
 		return nil, err
@@ -80,15 +75,15 @@ func load(dir string) (*holding, error) {
 	if err != nil {
 		return nil, &fs.PathError{Op: "read", Path: path, Err: err}
 	}
-	key, err := ReadKey(filepath.Join(dir, KeyFile))
+	key, err := ReadKey(filepath.Join(dir, certrules.KeyFile))
 	if err != nil {
 		return nil, err
 	}
 	if err = h.setKey(key); err != nil {
 		return nil, err
 	}
-	text, _ = limited.ReadFile(filepath.Join(dir, CertFile), maxFile)
-	if chain := DecodeChain(text); len(chain) > 0 && bytes.Equal(chain[0].RawSubjectPublicKeyInfo, h.public) {
+	text, _ = limited.ReadFile(filepath.Join(dir, certrules.CertFile), maxFile)
+	if chain := decodeChain(text); len(chain) > 0 && bytes.Equal(chain[0].RawSubjectPublicKeyInfo, h.public) {
 		h.chain = chain
 	}
 	return h, nil
@@ -108,73 +103,23 @@ func (h *holding) save(dir string) error {
 	if err != nil {
 		return err
 	}
-	if err = writeFile(filepath.Join(dir, BundleFile), EncodeChain(h.record.Roots), publicMode); err != nil {
+	if err = writeFile(filepath.Join(dir, certrules.BundleFile), certrules.EncodePEM(h.record.Roots...), files.Public); err != nil {
 		return err
 	}
 	if h.chain != nil {
-		if err = writeFile(filepath.Join(dir, CertFile), EncodeChain(h.chain), publicMode); err != nil {
+		if err = writeFile(filepath.Join(dir, certrules.CertFile), certrules.EncodePEM(h.chain...), files.Public); err != nil {
 			return err
 		}
 	}
-	return writeFile(filepath.Join(dir, StateFile), append(text, '\n'), publicMode)
+	return writeFile(filepath.Join(dir, certrules.RenewalFile), append(text, '\n'), files.Public)
 }
 
-// writeFile replaces a file atomically and durably, unless it has that content. It keeps the mode and the owner of an
-// existing file, which another user may need to read it.
+// writeFile replaces a file, unless it has that content.
 func writeFile(path string, content []byte, mode fs.FileMode) error {
 	if old, err := limited.ReadFile(path, maxFile); err == nil && bytes.Equal(old, content) {
 		return nil
 	}
-	dir := filepath.Dir(path)
-	if err := makeDir(dir); err != nil {
-		return err
-	}
-	f, err := os.CreateTemp(dir, "."+filepath.Base(path)+".*")
-	if err != nil {
-		return err
-	}
-	if old, statErr := os.Stat(path); statErr == nil {
-		mode = old.Mode().Perm()
-		keepOwner(f, old)
-	} else if folder, dirErr := os.Stat(dir); dirErr == nil {
-		keepOwner(f, folder)
-	}
-	_, err = f.Write(content)
-	if err = errors.Join(err, f.Chmod(mode), f.Sync(), f.Close()); err == nil {
-		err = os.Rename(f.Name(), path)
-	}
-	if err != nil {
-		return errors.Join(err, os.Remove(f.Name()))
-	}
-	return syncDir(dir)
-}
-
-// makeDir creates a private folder with the owner of its parent, so that root can enrol a node that runs as its own user.
-func makeDir(dir string) error {
-	if exists(dir) {
-		return nil
-	}
-	parent, parentErr := os.Stat(filepath.Dir(dir))
-	if err := os.MkdirAll(dir, 0o700); err != nil || parentErr != nil {
-		return err
-	}
-	d, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	keepOwner(d, parent)
-	return errors.Join(d.Close(), syncDir(filepath.Dir(dir)))
-}
-
-func syncDir(dir string) error {
-	if runtime.GOOS == "windows" { // it cannot sync a directory
-		return nil
-	}
-	d, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	return errors.Join(d.Sync(), d.Close())
+	return files.Replace(path, content, mode)
 }
 
 // ReadKey reads a private key that this package has written.
@@ -209,7 +154,7 @@ func writeKey(path string, key crypto.Signer) error {
 	if err != nil {
 		return err
 	}
-	return writeFile(path, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der}), secretMode)
+	return writeFile(path, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der}), files.Private)
 }
 
 // DeleteIssuerKey deletes the issuer key in a folder.
@@ -220,22 +165,4 @@ func remove(path string) error {
 		return err
 	}
 	return nil
-}
-
-// EncodeChain returns certificates in PEM.
-func EncodeChain(certs []*x509.Certificate) (text []byte) {
-	for _, c := range certs {
-		text = append(text, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: c.Raw})...)
-	}
-	return text
-}
-
-// DecodeChain is the inverse of EncodeChain. It returns nil if a certificate is not valid.
-func DecodeChain(text []byte) []*x509.Certificate {
-	var der [][]byte
-	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
-		der = append(der, block.Bytes)
-	}
-	certs, _ := parseAll(der)
-	return certs
 }

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/unstable/certrules"
 )
 
 // Options connect a Holder to its environment.
@@ -56,7 +57,7 @@ func newHolder(o Options, held *holding) *Holder {
 
 // Adopt fills a folder for a key that needs no token. With a nil key it creates one. Renew gets the first certificate.
 func Adopt(o Options, identity string, key crypto.Signer, r *Record) (*Holder, error) {
-	path := filepath.Join(o.Dir, KeyFile)
+	path := filepath.Join(o.Dir, certrules.KeyFile)
 	var err error
 	if key == nil {
 		_, err = KeyOrNew(path)
@@ -198,7 +199,7 @@ func (o *Options) renew(ctx context.Context, held *holding, s Sources) error {
 	}
 	others := slices.DeleteFunc(distinct(2*MaxEndpoints, s.Endpoints, held.Endpoints, held.Members), func(e string) bool { return e == o.Self })
 	answers := o.askAll(ctx, others, keyPath(held.public), func(a *answer) bool {
-		return fine && bytes.Equal(a.Trust.Record, held.record.Signed.Record) && !slices.Contains(a.Retired, KeyOf(held.chain[1]))
+		return fine && bytes.Equal(a.Trust.Record, held.record.Signed.Record) && !slices.Contains(a.Retired, certrules.KeyOf(held.chain[1]))
 	})
 	j.now = o.Now()
 	j.retired = append(j.retired, held.learn(answers, j.now)...)

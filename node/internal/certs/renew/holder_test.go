@@ -20,6 +20,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/internal/certs/renew"
+	"tidal/node/unstable/certrules"
 	"tidal/pki"
 )
 
@@ -80,7 +81,7 @@ func (a *authority) succession(next *authority) api.Succession {
 	return s
 }
 
-func (a *authority) key(issuer int) string { return renew.KeyOf(a.issuers[issuer].Cert) }
+func (a *authority) key(issuer int) string { return certrules.KeyOf(a.issuers[issuer].Cert) }
 
 func (a *authority) chain(issuer int, uri string, public []byte, at time.Time) []*x509.Certificate {
 	i := a.issuers[issuer]
@@ -101,7 +102,7 @@ func (a *authority) serve(issuer int, h http.HandlerFunc) string {
 
 // offer starts an issuer that answers with a record, and with a certificate that it dates off by skew.
 func (a *authority) offer(h *renew.Holder, issuer int, skew time.Duration, record api.SignedTrust, retired ...string) string {
-	r := api.Renewal{Chain: string(renew.EncodeChain(a.chain(issuer, identity, h.PublicKey(), time.Now().Add(skew)))), Trust: record, Retired: retired}
+	r := api.Renewal{Chain: string(certrules.EncodePEM(a.chain(issuer, identity, h.PublicKey(), time.Now().Add(skew))...)), Trust: record, Retired: retired}
 	return a.serve(issuer, func(w http.ResponseWriter, _ *http.Request) { _ = json.NewEncoder(w).Encode(r) })
 }
 
@@ -119,7 +120,7 @@ func (a *authority) holder(age time.Duration) *holder {
 	h := &holder{t: a.t}
 	h.o = renew.Options{Dir: filepath.Join(a.t.TempDir(), "app"), Dial: (&net.Dialer{}).DialContext, Now: func() time.Time { return time.Now().Add(h.skew) }}
 	first := must(renew.Adopt(h.o, identity, nil, must(renew.Verify(a.record(5, nil), "prod", a.root.Certificate().Equal))))
-	if err := os.WriteFile(filepath.Join(h.o.Dir, renew.CertFile), renew.EncodeChain(a.chain(0, identity, first.PublicKey(), time.Now().Add(-age))), 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(h.o.Dir, certrules.CertFile), certrules.EncodePEM(a.chain(0, identity, first.PublicKey(), time.Now().Add(-age))...), 0o600); err != nil {
 		a.t.Fatal(err)
 	}
 	h.Holder = must(renew.Open(h.o))
@@ -134,7 +135,7 @@ func (h *holder) renew(endpoints ...string) error {
 func (h *holder) want(issuer string, number uint64) {
 	h.t.Helper()
 	for _, got := range []*renew.Holder{h.Holder, must(renew.Open(h.o))} {
-		if renew.KeyOf(got.Chain()[1]) != issuer || got.Record().Number != number {
+		if certrules.KeyOf(got.Chain()[1]) != issuer || got.Record().Number != number {
 			h.t.Errorf("has a certificate from node %s and record %d", got.Chain()[1].Subject.SerialNumber, got.Record().Number)
 		}
 	}
@@ -277,7 +278,7 @@ func TestHolderCatchesUpWithTwoMissedRotations(t *testing.T) {
 func TestRenewalGoesOnInMemoryIfTheFolderCannotBeWritten(t *testing.T) {
 	a := newAuthority(t, "prod")
 	h := a.holder(0)
-	bundle := filepath.Join(h.o.Dir, renew.BundleFile)
+	bundle := filepath.Join(h.o.Dir, certrules.BundleFile)
 	if err := errors.Join(os.Remove(bundle), os.Mkdir(bundle, 0o700)); err != nil { // stops root too
 		t.Fatal(err)
 	}
@@ -309,12 +310,12 @@ func TestSecretIsSentOnlyToANodeUnderThePinnedRoot(t *testing.T) {
 
 func TestEnrolKeepsOtherCredentialsInTheFolder(t *testing.T) {
 	h := newAuthority(t, "prod").holder(0)
-	key := must(os.ReadFile(filepath.Join(h.o.Dir, renew.KeyFile)))
+	key := must(os.ReadFile(filepath.Join(h.o.Dir, certrules.KeyFile)))
 	token := renew.Token{Identity: "spiffe://prod/role/reader/other"}
 	for range 2 { // an enrolment of another identity, and then plain files
-		if _, err := renew.Enrol(t.Context(), h.o, token); api.CodeOf(err) != api.CodeConflict || string(must(os.ReadFile(filepath.Join(h.o.Dir, renew.KeyFile)))) != string(key) {
+		if _, err := renew.Enrol(t.Context(), h.o, token); api.CodeOf(err) != api.CodeConflict || string(must(os.ReadFile(filepath.Join(h.o.Dir, certrules.KeyFile)))) != string(key) {
 			t.Errorf("got %v", err)
 		}
-		_ = os.Remove(filepath.Join(h.o.Dir, renew.StateFile))
+		_ = os.Remove(filepath.Join(h.o.Dir, certrules.RenewalFile))
 	}
 }

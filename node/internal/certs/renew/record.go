@@ -1,16 +1,14 @@
 package renew
 
 import (
-	"crypto/sha256"
 	"crypto/x509"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/unstable/certrules"
 )
 
 // ErrUntrusted is wrapped by errors about a trust record or a server that does not belong to the holder's cluster.
@@ -78,17 +76,7 @@ func successorsOf(trusted func(*x509.Certificate) bool, all []api.Succession, cl
 
 // signed reports whether a root of the cluster has signed a message. Other roots in the bundle have no say.
 func signed(root *x509.Certificate, cluster string, message, signature []byte) bool {
-	return boundTo(root) == cluster && root.CheckSignature(x509.ECDSAWithSHA256, message, signature) == nil
-}
-
-// boundTo returns the only cluster that an authority of tidal may sign for, or "" for another authority.
-func boundTo(ca *x509.Certificate) string {
-	for _, u := range ca.URIs {
-		if u.Scheme == "spiffe" && u.Path == "" && strings.HasPrefix(ca.Subject.CommonName, "tidal "+u.Host+" ") {
-			return u.Host
-		}
-	}
-	return strings.Join(ca.PermittedURIDomains, ",") // release 0.1.0
+	return certrules.SignsFor(root) == cluster && root.CheckSignature(x509.ECDSAWithSHA256, message, signature) == nil
 }
 
 func (r *Record) addIssuers(der [][]byte) error {
@@ -100,7 +88,7 @@ func (r *Record) addIssuers(der [][]byte) error {
 		root := slices.IndexFunc(r.Roots, func(root *x509.Certificate) bool { return c.CheckSignatureFrom(root) == nil })
 		// pki puts the node's id there.
 		if node := c.Subject.SerialNumber; root >= 0 && api.CheckNode(node) == nil {
-			r.Issuers = append(r.Issuers, Issuer{Node: node, Key: KeyOf(c), Cert: c, Root: r.Roots[root]})
+			r.Issuers = append(r.Issuers, Issuer{Node: node, Key: certrules.KeyOf(c), Cert: c, Root: r.Roots[root]})
 			continue
 		}
 		return fmt.Errorf("the trust record is not valid: %q is not a node's issuer under one of its roots", c.Subject.CommonName)
@@ -121,7 +109,7 @@ func (r *Record) IssuerOf(chain []*x509.Certificate) *Issuer {
 	if len(chain) != 2 {
 		return nil
 	}
-	if i := r.Issuer(KeyOf(chain[1])); i != nil && i.Cert.Equal(chain[1]) {
+	if i := r.Issuer(certrules.KeyOf(chain[1])); i != nil && i.Cert.Equal(chain[1]) {
 		return i
 	}
 	return nil
@@ -136,39 +124,18 @@ func (r *Record) verifyNode(chain []*x509.Certificate, host string, now time.Tim
 }
 
 func (r *Record) verifyChain(chain []*x509.Certificate, o x509.VerifyOptions) error {
-	o.Roots, o.Intermediates = poolOf(r.Roots), poolOf(chain[1:])
+	o.Roots, o.Intermediates = certrules.Pool(r.Roots...), certrules.Pool(chain[1:]...)
 	paths, err := chain[0].Verify(o)
 	if err != nil {
 		return err
 	}
 	barred := func(c *x509.Certificate) bool {
-		return slices.Contains(r.revoked, KeyOf(c)) || c.IsCA && boundTo(c) != "" && boundTo(c) != r.Cluster
+		return slices.Contains(r.revoked, certrules.KeyOf(c)) || (c.IsCA && !certrules.MaySign(c, r.Cluster))
 	}
 	if slices.ContainsFunc(paths, func(path []*x509.Certificate) bool { return !slices.ContainsFunc(path, barred) }) {
 		return nil
 	}
 	return fmt.Errorf("%w: the certificate or its issuer is revoked, or of another cluster", ErrUntrusted)
-}
-
-// identityOf returns the only identity in a certificate, or "".
-func identityOf(c *x509.Certificate) (identity string) {
-	for _, u := range c.URIs {
-		if u.Scheme == "spiffe" {
-			if identity != "" {
-				return ""
-			}
-			identity = u.String()
-		}
-	}
-	return identity
-}
-
-// KeyOf returns the fingerprint of a certificate's public key.
-func KeyOf(c *x509.Certificate) string { return fingerprint(c.RawSubjectPublicKeyInfo) }
-
-func fingerprint(b []byte) string {
-	sum := sha256.Sum256(b)
-	return hex.EncodeToString(sum[:])
 }
 
 func parseAll(der [][]byte) ([]*x509.Certificate, error) {
@@ -183,10 +150,16 @@ func parseAll(der [][]byte) ([]*x509.Certificate, error) {
 	return certs, nil
 }
 
-func poolOf(certs []*x509.Certificate) *x509.CertPool {
-	pool := x509.NewCertPool()
-	for _, c := range certs {
-		pool.AddCert(c)
+// identityOf returns the only identity in a certificate, or "".
+func identityOf(c *x509.Certificate) string {
+	if all := certrules.Identities(c); len(all) == 1 {
+		return all[0]
 	}
-	return pool
+	return ""
+}
+
+// decodeChain returns nil if a certificate is not valid.
+func decodeChain(text []byte) []*x509.Certificate {
+	certs, _ := parseAll(certrules.DecodePEM(text))
+	return certs
 }

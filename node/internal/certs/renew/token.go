@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"tidal/node/internal/format/wire"
+	"tidal/node/unstable/certrules"
 )
 
 // tokenPrefix names the format, and lets scanners for leaked secrets find a token.
@@ -37,7 +38,9 @@ type Token struct {
 
 // TokenID returns the name under which the cluster knows a token's secret. The prefix keeps it apart from
 // the fingerprint of a key, which is the id of other entries and has a public preimage.
-func TokenID(secret []byte) string { return fingerprint(append([]byte(tokenPrefix), secret...)) }
+func TokenID(secret []byte) string {
+	return certrules.Fingerprint(append([]byte(tokenPrefix), secret...))
+}
 
 // Encode returns the token's text.
 func (t *Token) Encode() string {

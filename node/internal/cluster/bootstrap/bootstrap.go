@@ -13,7 +13,7 @@ import (
 	"tidal/node/internal/disk/store"
 	"tidal/node/internal/format/apierr"
 	"tidal/node/internal/format/wire"
-	"tidal/node/internal/sys/notify"
+	"tidal/node/unstable/sleep"
 )
 
 // Net calls nodes by their addresses.
@@ -139,7 +139,7 @@ func (bs *Bootstrap) Run(ctx context.Context) error {
 			return err
 		}
 		bs.setWaiting(why)
-		if notify.Sleep(ctx, 250*time.Millisecond, nil) {
+		if !sleep.For(ctx, 250*time.Millisecond) {
 			return nil
 		}
 	}

@@ -12,7 +12,7 @@ import (
 	"tidal/node/internal/format/apierr"
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/state/meta"
-	"tidal/node/internal/sys/notify"
+	"tidal/node/unstable/sleep"
 )
 
 // probeTimeout limits a probe or the delivery of a proposal.
@@ -145,7 +145,7 @@ func (bs *Bootstrap) Deliver(ctx context.Context, view func() *meta.View, afterR
 			return err == nil
 		})
 		afterRound()
-		if notify.Sleep(ctx, 250*time.Millisecond, nil) {
+		if !sleep.For(ctx, 250*time.Millisecond) {
 			break
 		}
 	}

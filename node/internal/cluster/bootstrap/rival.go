@@ -8,7 +8,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/internal/format/wire"
-	"tidal/node/internal/sys/notify"
+	"tidal/node/unstable/sleep"
 )
 
 // Founders that the old cluster cannot reach in listenTime do form a second cluster. They notice when
@@ -48,7 +48,7 @@ func (bs *Bootstrap) AwaitRival(ctx context.Context) *api.Error {
 				return bs.secondCluster(&h)
 			}
 		}
-		notify.Sleep(ctx, rivalPause, nil)
+		sleep.For(ctx, rivalPause)
 	}
 }
 

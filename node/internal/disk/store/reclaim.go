@@ -9,6 +9,8 @@ import (
 	"slices"
 	"time"
 
+	"tidal/node/unstable/sleep"
+
 	"github.com/cockroachdb/pebble/v2"
 )
 
@@ -67,22 +69,12 @@ type reclaimInput struct {
 // while few writes arrive. It also purges the ranges where such data slows views down. It needs Options.Paced.
 func (d *DB) RunReclaim(ctx context.Context) error {
 	r := &reclaimer{db: d, ended: time.Now(), owed: true}
-	for wait(ctx, reclaimPoll) {
+	for sleep.For(ctx, reclaimPoll) {
 		if err := errors.Join(r.watchSpace(), r.poll(ctx), r.purge(ctx)); err != nil && ctx.Err() == nil {
 			d.events.backgroundError(err)
 		}
 	}
 	return nil
-}
-
-// wait waits for a duration, and returns false if ctx ends first.
-func wait(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-ctx.Done():
-		return false
-	case <-time.After(d):
-		return true
-	}
 }
 
 func (r *reclaimer) free() int64 {
@@ -306,7 +298,7 @@ func (r *reclaimer) compact(ctx context.Context, g garbage) bool {
 	if r.db.pacer.diskFull() {
 		return r.awaitDeletions(ctx, obsolete)
 	}
-	return wait(ctx, min(time.Duration(g.cost/(readRate/1000))*time.Millisecond, reclaimPoll))
+	return sleep.For(ctx, min(time.Duration(g.cost/(readRate/1000))*time.Millisecond, reclaimPoll))
 }
 
 // awaitDeletions waits until at most some bytes of obsolete sstables remain, and returns false if ctx ends. Pebble deletes
@@ -314,7 +306,7 @@ func (r *reclaimer) compact(ctx context.Context, g garbage) bool {
 // iterator can keep the files.
 func (r *reclaimer) awaitDeletions(ctx context.Context, most uint64) bool {
 	for begun := time.Now(); ctx.Err() == nil && r.db.obsoleteBytes() > most && time.Since(begun) < reclaimPoll; {
-		wait(ctx, pauseStep)
+		sleep.For(ctx, pauseStep)
 	}
 	return ctx.Err() == nil
 }

@@ -17,6 +17,16 @@ func Conflict(format string, args ...any) *api.Error {
 	return &api.Error{Code: api.CodeConflict, Message: fmt.Sprintf(format, args...)}
 }
 
+// BadRequest returns an error with the code bad-request.
+func BadRequest(format string, args ...any) *api.Error {
+	return &api.Error{Code: api.CodeBadRequest, Message: fmt.Sprintf(format, args...)}
+}
+
+// NotReady returns an error with the code not-ready.
+func NotReady(format string, args ...any) *api.Error {
+	return &api.Error{Code: api.CodeNotReady, Message: fmt.Sprintf(format, args...)}
+}
+
 // Message returns the message of the *api.Error in err, or else the text of err.
 func Message(err error) string {
 	if e, ok := errors.AsType[*api.Error](err); ok {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/internal/format/apierr"
 	"tidal/node/internal/format/wire"
 )
 
@@ -111,7 +112,7 @@ func (p *Put) check() error {
 	case p.KeepLease && p.Lease != 0:
 		return refuse(api.CodeBadRequest, ErrLeaseProvided, "")
 	case len(p.Key) > api.MaxKey:
-		return &api.Error{Code: api.CodeBadRequest, Message: fmt.Sprintf("a key has %d bytes: the limit is %d", len(p.Key), api.MaxKey)}
+		return apierr.BadRequest("a key has %d bytes: the limit is %d", len(p.Key), api.MaxKey)
 	}
 	return nil
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"tidal/node/api"
+	"tidal/node/internal/format/apierr"
 	"tidal/node/internal/format/wire"
 )
 
@@ -40,7 +41,7 @@ type Load struct {
 // Check returns an error if the load is invalid whatever the table holds.
 func (l *Load) Check() error {
 	bad := func(format string, args ...any) error {
-		return &api.Error{Code: api.CodeBadRequest, Message: fmt.Sprintf(format, args...)}
+		return apierr.BadRequest(format, args...)
 	}
 	if n := len(l.Leases) + len(l.Rows) + len(l.Deletes); n > MaxRows {
 		return &api.Error{Code: api.CodeTooLarge, Message: fmt.Sprintf("a load has %d rows and leases: the limit is %d", n, MaxRows)}

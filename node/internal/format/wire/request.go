@@ -3,10 +3,10 @@ package wire
 import (
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/unstable/clip"
 )
 
 const (
@@ -203,11 +203,11 @@ func DecodeResponse(b []byte) (*api.Response, error) {
 // AppendError appends e. Message and hint are truncated to 4 KiB each.
 func AppendError(dst []byte, e *api.Error) []byte {
 	dst = append(dst, errorFormat)
-	dst = AppendString(dst, clip(string(e.Code), maxCode))
-	dst = AppendString(dst, clip(e.Message, maxErrorText))
-	dst = AppendString(dst, clip(e.Hint, maxErrorText))
+	dst = AppendString(dst, clip.To(string(e.Code), maxCode))
+	dst = AppendString(dst, clip.To(e.Message, maxErrorText))
+	dst = AppendString(dst, clip.To(e.Hint, maxErrorText))
 	dst = AppendUvarint(dst, millis(max(e.RetryAfter, 0)))
-	dst = AppendString(dst, clip(e.Owner, api.MaxNode))
+	dst = AppendString(dst, clip.To(e.Owner, api.MaxNode))
 	return appendPosition(dst, e.At)
 }
 
@@ -227,13 +227,6 @@ func DecodeError(b []byte) (*api.Error, error) {
 		return nil, err
 	}
 	return e, nil
-}
-
-func clip(s string, limit int) string {
-	if len(s) > limit {
-		return strings.ToValidUTF8(s[:limit], "")
-	}
-	return s
 }
 
 func appendPosition(dst []byte, p api.Position) []byte {

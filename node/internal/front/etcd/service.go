@@ -20,6 +20,7 @@ import (
 	"tidal/node/internal/format/history"
 	"tidal/node/internal/rows/kv"
 	"tidal/node/internal/sys/answer"
+	"tidal/node/unstable/sleep"
 )
 
 const (
@@ -275,9 +276,7 @@ func patiently[R any](ctx context.Context, try func() (R, error)) (R, error) {
 		if !refused || e.Code != api.CodeTooMany || e.RetryAfter == 0 || time.Until(deadline) < 2*pause {
 			return resp, err
 		}
-		select {
-		case <-time.After(pause/2 + rand.N(pause/2)): //nolint:gosec // spreads the attempts, not for security
-		case <-ctx.Done():
+		if !sleep.For(ctx, pause/2+rand.N(pause/2)) { //nolint:gosec // spreads the attempts, not for security
 			return resp, err
 		}
 	}

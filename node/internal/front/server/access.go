@@ -6,6 +6,8 @@ import (
 	"slices"
 
 	"tidal/node/api"
+	"tidal/node/internal/format/apierr"
+	"tidal/node/unstable/clip"
 )
 
 // Access stores the grants of clients. Its errors are *api.Error.
@@ -55,7 +57,7 @@ func (x *exchange) revokeGrants() error {
 func (x *exchange) putAccess() error {
 	return changeAccessBy(x, "the access", func(ctx context.Context, client string, a api.Access) (api.AccessResult, error) {
 		if a.Client != client {
-			return api.AccessResult{}, badRequest("the body names client %q, and the path client %q", clip(a.Client), clip(client))
+			return api.AccessResult{}, apierr.BadRequest("the body names client %q, and the path client %q", clip.Input(a.Client), clip.Input(client))
 		}
 		return x.s.o.Access.CreateAccess(ctx, a)
 	})

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"tidal/node/api"
+	"tidal/node/internal/format/apierr"
 	"tidal/node/internal/rows/kv"
 )
 
@@ -73,7 +74,7 @@ func checkCertificate(cs *tls.ConnectionState, expired bool) error {
 func (s *Server) identify(cs *tls.ConnectionState) (api.Principal, error) {
 	principal, err := s.o.Identify(cs)
 	if _, ok := errors.AsType[*api.Error](err); err != nil && !ok {
-		err = &api.Error{Code: api.CodeForbidden, Message: "the client certificate gives no role here: " + err.Error()}
+		err = apierr.Forbidden("the client certificate gives no role here: %s", err.Error())
 	}
 	return principal, err
 }

@@ -12,9 +12,11 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/internal/format/apierr"
 	"tidal/node/internal/format/history"
 	"tidal/node/internal/rows/kv"
 	"tidal/node/internal/rows/watch"
+	"tidal/node/unstable/clip"
 )
 
 const (
@@ -74,9 +76,9 @@ func (x *exchange) watchRequest() (w watch.Watch, after api.Version, err error) 
 	prefix, key := q.Get("prefix"), q.Get("key")
 	switch {
 	case len(prefix) > api.MaxKey, len(key) > api.MaxKey, q.Has("key") && key == "":
-		return w, after, badRequest("query parameters key and prefix have up to %d bytes, and key at least one", api.MaxKey)
+		return w, after, apierr.BadRequest("query parameters key and prefix have up to %d bytes, and key at least one", api.MaxKey)
 	case key != "" && prefix != "":
-		return w, after, badRequest("query parameters key and prefix exclude each other")
+		return w, after, apierr.BadRequest("query parameters key and prefix exclude each other")
 	case key != "":
 		w.Span = history.Key(key)
 	default:
@@ -99,7 +101,7 @@ func parseVersion(part, text string) (api.Version, error) {
 	v, err := api.ParseETag(text)
 	if err != nil || v.Table == 0 {
 		return v, &api.Error{
-			Code: api.CodeBadRequest, Message: fmt.Sprintf("%s: %q is not a version", part, clip(text)),
+			Code: api.CodeBadRequest, Message: fmt.Sprintf("%s: %q is not a version", part, clip.Input(text)),
 			Hint: "send back the version of a row, a page, a transaction or a line of a watch, as 2-1f3",
 		}
 	}
@@ -110,7 +112,7 @@ func parseVersion(part, text string) (api.Version, error) {
 func boolean(q url.Values, name string) (bool, error) {
 	text := q.Get(name)
 	if q.Has(name) && text != "true" && text != "false" {
-		return false, badRequest("query parameter %s is %q: want true or false", name, clip(text))
+		return false, apierr.BadRequest("query parameter %s is %q: want true or false", name, clip.Input(text))
 	}
 	return text == "true", nil
 }

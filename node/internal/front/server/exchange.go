@@ -15,8 +15,10 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/internal/format/apierr"
 	"tidal/node/internal/rows/kv"
 	"tidal/node/internal/sys/answer"
+	"tidal/node/unstable/clip"
 )
 
 const (
@@ -191,13 +193,13 @@ func (x *exchange) writeHeader(status int) {
 // names returns the table of the path and, for a row's path, its key.
 func (x *exchange) names() (table, key string, err error) {
 	if table, err = url.PathUnescape(x.param); err != nil {
-		return "", "", badRequest("the table's name in the path has a broken escape: %s", clip(x.param))
+		return "", "", apierr.BadRequest("the table's name in the path has a broken escape: %s", clip.Input(x.param))
 	}
 	if err = api.CheckTable(table); err != nil {
 		return "", "", err
 	}
 	if key, err = url.PathUnescape(x.rawKey); err != nil {
-		return "", "", badRequest("the key in the path has a broken escape: write %% as %%25")
+		return "", "", apierr.BadRequest("the key in the path has a broken escape: write %% as %%25")
 	}
 	return table, key, nil
 }
@@ -209,16 +211,16 @@ func (x *exchange) query(known ...string) (url.Values, error) {
 	}
 	q, err := url.ParseQuery(x.r.URL.RawQuery)
 	if err != nil {
-		return nil, badRequest("the query is not well formed: %s", clip(x.r.URL.RawQuery))
+		return nil, apierr.BadRequest("the query is not well formed: %s", clip.Input(x.r.URL.RawQuery))
 	}
 	for name, values := range q {
 		switch {
 		case !slices.Contains(known, name) && len(known) == 0:
-			return nil, badRequest("unknown query parameter %q: this endpoint takes none", clip(name))
+			return nil, apierr.BadRequest("unknown query parameter %q: this endpoint takes none", clip.Input(name))
 		case !slices.Contains(known, name):
-			return nil, badRequest("unknown query parameter %q: this endpoint takes %s", clip(name), strings.Join(known, ", "))
+			return nil, apierr.BadRequest("unknown query parameter %q: this endpoint takes %s", clip.Input(name), strings.Join(known, ", "))
 		case len(values) > 1:
-			return nil, badRequest("query parameter %q is given %d times", name, len(values))
+			return nil, apierr.BadRequest("query parameter %q is given %d times", name, len(values))
 		}
 	}
 	return q, nil
@@ -231,13 +233,13 @@ func (x *exchange) parseTimeout() (time.Duration, error) {
 	case len(given) == 0:
 		return 0, nil
 	case len(given) > 1:
-		return 0, badRequest("header %s is given %d times", api.HeaderTimeout, len(given))
+		return 0, apierr.BadRequest("header %s is given %d times", api.HeaderTimeout, len(given))
 	}
 	d, err := time.ParseDuration(given[0])
 	if err != nil || d <= 0 {
 		return 0, &api.Error{
 			Code:    api.CodeBadRequest,
-			Message: fmt.Sprintf("header %s: %q is not a positive duration", api.HeaderTimeout, clip(given[0])),
+			Message: fmt.Sprintf("header %s: %q is not a positive duration", api.HeaderTimeout, clip.Input(given[0])),
 			Hint:    "write it with its unit, as 1.5s or 250ms",
 		}
 	}
@@ -299,23 +301,11 @@ func (x *exchange) expectBody() {
 
 func bodyError(err error) error {
 	if errors.Is(err, os.ErrDeadlineExceeded) {
-		return badRequest("the body came too slowly: a client has %s for each %d bytes", bodyTimeout, bodyChunk)
+		return apierr.BadRequest("the body came too slowly: a client has %s for each %d bytes", bodyTimeout, bodyChunk)
 	}
-	return badRequest("the body ended early: it is shorter than announced, or its encoding is broken")
+	return apierr.BadRequest("the body ended early: it is shorter than announced, or its encoding is broken")
 }
 
 func tooLarge(what string, limit int) error {
 	return &api.Error{Code: api.CodeTooLarge, Message: fmt.Sprintf("%s is too large: the limit is %d bytes", what, limit)}
-}
-
-func badRequest(format string, args ...any) error {
-	return &api.Error{Code: api.CodeBadRequest, Message: fmt.Sprintf(format, args...)}
-}
-
-// clip truncates client input for an error message.
-func clip(s string) string {
-	if len(s) > 100 {
-		return s[:100] + "…"
-	}
-	return s
 }

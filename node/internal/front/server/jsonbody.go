@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"tidal/node/api"
+	"tidal/node/unstable/clip"
 )
 
 // readJSON reads a request without query parameters whose body is a JSON object of type T, of at
@@ -83,7 +84,7 @@ func checkFields(body []byte, to any) (why string, offset int64) {
 		seen, ok := known[name]
 		switch {
 		case !ok:
-			return fmt.Sprintf("unknown field %q", clip(name)), d.InputOffset()
+			return fmt.Sprintf("unknown field %q", clip.Input(name)), d.InputOffset()
 		case seen:
 			return fmt.Sprintf("field %q appears twice", name), d.InputOffset()
 		}

@@ -7,6 +7,7 @@ import (
 	"unicode/utf8"
 
 	"tidal/node/api"
+	"tidal/node/internal/format/apierr"
 	"tidal/node/internal/format/history"
 	"tidal/node/internal/rows/kv"
 	"tidal/node/internal/sys/answer"
@@ -20,7 +21,7 @@ func (x *exchange) expiry() (lease api.LeaseID, ttl time.Duration, err error) {
 	leases, ttls := x.r.Header[api.HeaderLease], x.r.Header[headerTTL]
 	switch {
 	case len(leases)+len(ttls) > 1:
-		err = badRequest("a put takes either one header %s or one header %s", api.HeaderTTL, api.HeaderLease)
+		err = apierr.BadRequest("a put takes either one header %s or one header %s", api.HeaderTTL, api.HeaderLease)
 	case len(leases) > 0:
 		lease, err = api.ParseLeaseID(leases[0])
 		err = about("header "+api.HeaderLease, err)

@@ -6,6 +6,8 @@ import (
 	"net/http"
 
 	"tidal/node/api"
+	"tidal/node/internal/format/apierr"
+	"tidal/node/unstable/clip"
 )
 
 // Members changes membership, replica placement and ownership. Its errors are *api.Error.
@@ -46,7 +48,7 @@ func checkMove(m api.Move) error {
 	for _, n := range []struct{ field, node string }{{"from", m.From}, {"to", m.To}} {
 		if api.CheckNode(n.node) != nil {
 			return &api.Error{
-				Code: api.CodeBadRequest, Message: fmt.Sprintf("the move: %s is %q, which is not a node id", n.field, clip(n.node)),
+				Code: api.CodeBadRequest, Message: fmt.Sprintf("the move: %s is %q, which is not a node id", n.field, clip.Input(n.node)),
 				Hint: `it is a JSON object with the node ids "from" and "to"`,
 			}
 		}
@@ -60,7 +62,7 @@ func (x *exchange) replaceNode() error {
 		return err
 	}
 	if api.CheckNode(x.param) != nil {
-		return badRequest("%q in the path is not a node id", clip(x.param))
+		return apierr.BadRequest("%q in the path is not a node id", clip.Input(x.param))
 	}
 	ctx, cancel := x.adminContext()
 	defer cancel()

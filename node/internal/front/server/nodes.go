@@ -5,6 +5,7 @@ import (
 	"net/http"
 
 	"tidal/node/api"
+	"tidal/node/internal/format/apierr"
 )
 
 // Nodes lists the members and gives them orders.
@@ -48,11 +49,11 @@ func (x *exchange) order(action api.NodeAction) error {
 		o.By = x.principal.Name
 	}
 	if o.Roll != 0 && o.Epoch == 0 {
-		return badRequest("the order has roll %d but no epoch", o.Roll)
+		return apierr.BadRequest("the order has roll %d but no epoch", o.Roll)
 	}
 	if o.Binary != "" {
 		if action != api.NodeRestart {
-			return badRequest("%s takes no %q", action, "binary")
+			return apierr.BadRequest("%s takes no %q", action, "binary")
 		}
 		if err = api.CheckSHA256(o.Binary); err != nil {
 			return err

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/internal/format/apierr"
+	"tidal/node/unstable/clip"
 )
 
 // Registry administers automatic certificates. Its errors are *api.Error.
@@ -84,7 +86,7 @@ func (x *exchange) getCertificate() error {
 		return err
 	}
 	if relay := q.Get("relay"); q.Has("relay") && relay != "true" && relay != "false" {
-		return badRequest("relay is %q: want true or false", clip(relay))
+		return apierr.BadRequest("relay is %q: want true or false", clip.Input(relay))
 	}
 	if err = x.checkFingerprint(); err != nil {
 		return err
@@ -98,7 +100,7 @@ func (x *exchange) getCertificate() error {
 
 func (x *exchange) checkFingerprint() error {
 	if len(x.param) != 64 || strings.Trim(x.param, "0123456789abcdef") != "" {
-		return badRequest("%q in the path is not a SHA-256 in 64 digits of lower-case hex", clip(x.param))
+		return apierr.BadRequest("%q in the path is not a SHA-256 in 64 digits of lower-case hex", clip.Input(x.param))
 	}
 	return nil
 }
@@ -178,7 +180,7 @@ func (x *exchange) forgetKey() error {
 // retireIssuer answers DELETE /v1/certs/issuers/{node}.
 func (x *exchange) retireIssuer() error {
 	if api.CheckNode(x.param) != nil {
-		return badRequest("%q in the path is not a node id", clip(x.param))
+		return apierr.BadRequest("%q in the path is not a node id", clip.Input(x.param))
 	}
 	return x.changeRegistry(func(ctx context.Context) error { return x.s.o.Registry.RetireIssuer(ctx, x.param) })
 }

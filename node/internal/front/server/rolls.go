@@ -6,6 +6,8 @@ import (
 	"strconv"
 
 	"tidal/node/api"
+	"tidal/node/internal/format/apierr"
+	"tidal/node/unstable/clip"
 )
 
 // Rolls keeps the lock and the journal of rolls. Its errors are *api.Error.
@@ -60,7 +62,7 @@ func (x *exchange) rollID() (uint64, error) {
 	}
 	id, err := strconv.ParseUint(x.param, 10, 64)
 	if err != nil || id == 0 {
-		return 0, badRequest("%q in the path is not a roll number", clip(x.param))
+		return 0, apierr.BadRequest("%q in the path is not a roll number", clip.Input(x.param))
 	}
 	return id, nil
 }
@@ -77,7 +79,7 @@ func (x *exchange) changeRoll(a api.RollAction) error {
 			return err
 		}
 		if id == 0 {
-			return badRequest("a change needs the roll's number, because a newer roll may have started; GET /v1/rolls/last shows the number")
+			return apierr.BadRequest("a change needs the roll's number, because a newer roll may have started; GET /v1/rolls/last shows the number")
 		}
 	}
 	if c.By == "" {

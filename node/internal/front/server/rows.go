@@ -8,7 +8,9 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/internal/format/apierr"
 	"tidal/node/internal/rows/kv"
+	"tidal/node/unstable/clip"
 )
 
 // readRow answers a GET or a HEAD of a row.
@@ -56,7 +58,7 @@ func (x *exchange) putRow() error {
 		return err
 	}
 	if len(x.r.Header["Content-Range"]) > 0 {
-		return badRequest("header Content-Range: the body of a PUT is the row's whole value, and never a part of it")
+		return apierr.BadRequest("header Content-Range: the body of a PUT is the row's whole value, and never a part of it")
 	}
 	lease, ttl, err := x.expiry()
 	if err != nil {
@@ -149,11 +151,11 @@ func (x *exchange) readOptions(req *api.Request, q url.Values) error {
 			req.Local = true
 		case "linearizable":
 		default:
-			return badRequest("query parameter consistency: %q is neither local nor linearizable", clip(c))
+			return apierr.BadRequest("query parameter consistency: %q is neither local nor linearizable", clip.Input(c))
 		}
 	}
 	if len(x.r.Header["If-Match"]) > 0 {
-		return badRequest("header If-Match is for PUT and DELETE: a read takes If-None-Match")
+		return apierr.BadRequest("header If-Match is for PUT and DELETE: a read takes If-None-Match")
 	}
 	return nil
 }
@@ -183,7 +185,7 @@ func (x *exchange) conditions(req *api.Request) (err error) {
 	}
 	if none := x.r.Header["If-None-Match"]; len(none) > 0 {
 		if len(none) > 1 || strings.TrimSpace(none[0]) != "*" || len(req.IfMatch) > 0 || req.IfExists {
-			return badRequest("header If-None-Match on a write must be * and cannot be combined with If-Match")
+			return apierr.BadRequest("header If-None-Match on a write must be * and cannot be combined with If-Match")
 		}
 		req.IfNoneMatch = true
 	}
@@ -195,17 +197,17 @@ func (x *exchange) idempotencyKey(req *api.Request) (string, error) {
 	keys, known := x.r.Header[api.HeaderIdempotency], x.r.Header[api.HeaderPosition]
 	if len(keys) == 0 {
 		if len(known) > 0 {
-			return "", badRequest("header %s requires an %s", api.HeaderPosition, api.HeaderIdempotency)
+			return "", apierr.BadRequest("header %s requires an %s", api.HeaderPosition, api.HeaderIdempotency)
 		}
 		return "", nil
 	}
 	if len(keys) > 1 || keys[0] == "" {
-		return "", badRequest("header %s must appear once and have 1 to %d bytes", api.HeaderIdempotency, api.MaxIdem)
+		return "", apierr.BadRequest("header %s must appear once and have 1 to %d bytes", api.HeaderIdempotency, api.MaxIdem)
 	}
 	if len(known) > 0 {
 		at, ok := api.ParsePosition(known[0])
 		if !ok || len(known) > 1 {
-			return "", badRequest("header %s must be one position from an earlier response for this table, not %q", api.HeaderPosition, clip(known[0]))
+			return "", apierr.BadRequest("header %s must be one position from an earlier response for this table, not %q", api.HeaderPosition, clip.Input(known[0]))
 		}
 		req.Born = at
 	}

@@ -11,8 +11,10 @@ import (
 	"unicode/utf8"
 
 	"tidal/node/api"
+	"tidal/node/internal/format/apierr"
 	"tidal/node/internal/format/history"
 	"tidal/node/internal/rows/kv"
+	"tidal/node/unstable/clip"
 )
 
 // ndjson is the type of a body that has a JSON object on each line.
@@ -166,7 +168,7 @@ func (x *exchange) scanRequest() (*api.Request, url.Values, error) {
 func scanRange(q url.Values) (r api.Range, err error) {
 	for _, name := range []string{"prefix", "from", "to", "after"} {
 		if v := q.Get(name); len(v) > api.MaxKey {
-			return r, badRequest("query parameter %s must be at most %d bytes, like a row key", name, api.MaxKey)
+			return r, apierr.BadRequest("query parameter %s must be at most %d bytes, like a row key", name, api.MaxKey)
 		}
 	}
 	prefix := q.Get("prefix")
@@ -180,7 +182,7 @@ func scanRange(q url.Values) (r api.Range, err error) {
 	if q.Has("limit") {
 		r.Limit, err = strconv.Atoi(q.Get("limit"))
 		if err != nil || r.Limit < 1 || r.Limit > api.MaxRows {
-			return r, badRequest("query parameter limit: %q is not a number from 1 to %d", clip(q.Get("limit")), api.MaxRows)
+			return r, apierr.BadRequest("query parameter limit: %q is not a number from 1 to %d", clip.Input(q.Get("limit")), api.MaxRows)
 		}
 	}
 	return r, nil

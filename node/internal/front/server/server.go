@@ -13,6 +13,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/internal/rows/kv"
+	"tidal/node/unstable/clip"
 )
 
 // Tables creates, drops and describes tables.
@@ -259,7 +260,7 @@ func (s *Server) handle(w http.ResponseWriter, r *http.Request) (x *exchange) {
 		h.Set("Allow", rt.allow())
 		x.fail(&api.Error{
 			Code:    api.CodeMethodNotAllowed,
-			Message: fmt.Sprintf("%s is not allowed at %s: use %s", clip(r.Method), rt.path, rt.allow()),
+			Message: fmt.Sprintf("%s is not allowed at %s: use %s", clip.Input(r.Method), rt.path, rt.allow()),
 		})
 		return x
 	}

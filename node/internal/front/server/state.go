@@ -5,6 +5,8 @@ import (
 	"strconv"
 
 	"tidal/node/api"
+	"tidal/node/internal/format/apierr"
+	"tidal/node/unstable/clip"
 )
 
 // health returns the handler of a health probe.
@@ -47,7 +49,7 @@ func (x *exchange) localStatus() error {
 	}
 	tables := q.Get("tables")
 	if tables != "" && tables != "true" && tables != "false" {
-		return badRequest("query parameter tables is %q: want true or false", clip(tables))
+		return apierr.BadRequest("query parameter tables is %q: want true or false", clip.Input(tables))
 	}
 	status := x.s.o.State.Local(tables != "false")
 	status.Tables = visible(x, status.Tables, func(t *api.LocalTable) string { return t.Name })

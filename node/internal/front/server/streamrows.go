@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/internal/format/apierr"
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/rows/kv"
 	"tidal/node/internal/sys/answer"
@@ -82,7 +83,7 @@ func (a *rowCall) serve(ctx context.Context, c *wire.Call) (payload []byte, err 
 		}
 	}()
 	if c.Method != wire.ClientRow {
-		return nil, badRequest("this release knows no calls of kind %d on a client's stream", c.Method)
+		return nil, apierr.BadRequest("this release knows no calls of kind %d on a client's stream", c.Method)
 	}
 	q, err := wire.DecodeClientRequest(c.Payload)
 	if err != nil {
@@ -133,10 +134,10 @@ func (a *rowCall) admit(q *wire.ClientRequest) error {
 	case api.OpBatch:
 		a.event.Method, a.event.Route = http.MethodPost, rowsPath
 		if q.IfNoneMatch { // that would be an import
-			return badRequest("a batch takes no conditions")
+			return apierr.BadRequest("a batch takes no conditions")
 		}
 	default:
-		return badRequest("a stream has no operation %s", q.Op)
+		return apierr.BadRequest("a stream has no operation %s", q.Op)
 	}
 	if end := a.st.expires; !end.IsZero() && a.start.After(end) {
 		return errExpired()

@@ -13,7 +13,9 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/internal/format/apierr"
 	"tidal/node/internal/rows/kv"
+	"tidal/node/unstable/clip"
 )
 
 const (
@@ -46,7 +48,7 @@ func (x *exchange) exportTable() error {
 	}
 	revisions := q.Get("revisions")
 	if q.Has("revisions") && revisions != "true" && revisions != "false" {
-		return badRequest("query parameter revisions is %q: want true or false", clip(revisions))
+		return apierr.BadRequest("query parameter revisions is %q: want true or false", clip.Input(revisions))
 	}
 	read := api.Request{Table: name, Principal: x.principal}
 	if err = x.readOptions(&read, q); err != nil {
@@ -89,7 +91,7 @@ func exportRate(q url.Values) (int64, error) {
 	}
 	rate, err := strconv.ParseInt(q.Get("rate"), 10, 64)
 	if err != nil || rate < api.MinExportRate {
-		return 0, badRequest("query parameter rate is %q: want at least %d bytes a second", clip(q.Get("rate")), api.MinExportRate)
+		return 0, apierr.BadRequest("query parameter rate is %q: want at least %d bytes a second", clip.Input(q.Get("rate")), api.MinExportRate)
 	}
 	return rate, nil
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/internal/format/apierr"
 )
 
 const (
@@ -62,7 +63,7 @@ func (x *exchange) putTable() error {
 		return err
 	}
 	if settings.Replicas < 0 || settings.Replicas > api.MaxReplicas {
-		return badRequest("the table's replicas are %d: want 1 to %d, or 0 for the default", settings.Replicas, api.MaxReplicas)
+		return apierr.BadRequest("the table's replicas are %d: want 1 to %d, or 0 for the default", settings.Replicas, api.MaxReplicas)
 	}
 	ctx, cancel := x.adminContext()
 	defer cancel()

@@ -4,6 +4,7 @@ import (
 	"net/http"
 
 	"tidal/node/api"
+	"tidal/node/internal/format/apierr"
 	"tidal/node/internal/rows/kv"
 	"tidal/node/internal/sys/answer"
 )
@@ -79,7 +80,7 @@ func (x *exchange) tableRequest(op api.Op, noConditions string, params ...string
 	}
 	for _, name := range []string{"If-Match", "If-None-Match"} {
 		if len(x.r.Header[name]) > 0 {
-			return nil, badRequest("header %s is for a single row: %s", name, noConditions)
+			return nil, apierr.BadRequest("header %s is for a single row: %s", name, noConditions)
 		}
 	}
 	return &api.Request{Op: op, Table: table, Principal: x.principal, Deadline: x.deadline()}, x.refuseExpiry()

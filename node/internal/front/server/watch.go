@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/internal/format/apierr"
+	"tidal/node/unstable/clip"
 )
 
 const (
@@ -45,7 +47,7 @@ func (x *exchange) window() error {
 	if id := values.Get("follow"); id != "" {
 		q.Follow = new(api.TableID)
 		if err = q.Follow.UnmarshalText([]byte(id)); err != nil {
-			return badRequest("query parameter follow: %v", err)
+			return apierr.BadRequest("query parameter follow: %v", err)
 		}
 	}
 	s, err := x.s.o.Watch.Window(x.r.Context(), q, x.s.o.Rows.Visible(x.principal))
@@ -62,7 +64,7 @@ func number(text, name string, fallback, maximum int) (int, error) {
 	}
 	n, err := strconv.Atoi(text)
 	if err != nil || n < 0 || n > maximum {
-		return 0, badRequest("query parameter %s is %q: want 0 to %d", name, clip(text), maximum)
+		return 0, apierr.BadRequest("query parameter %s is %q: want 0 to %d", name, clip.Input(text), maximum)
 	}
 	return n, nil
 }
@@ -76,7 +78,7 @@ func (x *exchange) events() error {
 	}
 	follow := q.Get("follow")
 	if follow != "" && follow != "true" && follow != "false" {
-		return badRequest("query parameter follow is %q: want true or false", clip(follow))
+		return apierr.BadRequest("query parameter follow is %q: want true or false", clip.Input(follow))
 	}
 	list, last, more, err := x.s.o.Watch.After(q.Get("after"))
 	if err != nil {

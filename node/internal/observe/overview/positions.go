@@ -15,6 +15,7 @@ import (
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/placement/owner"
 	"tidal/node/internal/sys/notify"
+	"tidal/node/unstable/sleep"
 )
 
 // Settings for sampling the positions of replicas. Sampling runs only while there are queries.
@@ -126,7 +127,7 @@ func (ov *Overview) collect(ctx context.Context) error {
 		}
 		for time.Since(time.Unix(0, g.lastQuery.Load())) < sampleLinger {
 			g.add(ov.collectOnce(ctx))
-			if notify.Sleep(ctx, sampleInterval, nil) {
+			if !sleep.For(ctx, sampleInterval) {
 				return nil
 			}
 		}

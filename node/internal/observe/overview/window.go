@@ -12,7 +12,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/internal/format/wire"
-	"tidal/node/internal/sys/notify"
+	"tidal/node/unstable/sleep"
 )
 
 const (
@@ -73,7 +73,7 @@ func (ov *Overview) Window(ctx context.Context, q api.TableQuery, visible func(t
 	change := ov.samples.changed.Wait()
 	ov.samples.want()
 	if newest, _ := ov.samples.pair(time.Now()); newest == nil && ov.o.Metadata.Formed() {
-		notify.Sleep(ctx, firstSampleWait, change)
+		sleep.OrWake(ctx, firstSampleWait, change)
 	}
 	p := ov.snapshot(time.Now())
 	s := ov.o.Head()

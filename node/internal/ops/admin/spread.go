@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"tidal/node/internal/format/wire"
-	"tidal/node/internal/sys/notify"
+	"tidal/node/unstable/sleep"
 )
 
 // spreadTimeout is the time that a member has to confirm a change of the metadata.
@@ -41,7 +41,7 @@ func (ad *Admin) confirms(ctx context.Context, node string) bool {
 		if _, err := ad.cluster.Peers.Ask(ctx, node, wire.MethodFresh, nil); err == nil {
 			return true
 		}
-		if !ad.cluster.View().Live(node) || notify.Sleep(ctx, 100*time.Millisecond, nil) {
+		if !ad.cluster.View().Live(node) || !sleep.For(ctx, 100*time.Millisecond) {
 			return false
 		}
 	}

@@ -8,9 +8,10 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/internal/format/apierr"
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/raft/rafthost"
-	"tidal/node/internal/sys/notify"
+	"tidal/node/unstable/sleep"
 )
 
 // CreateTable creates a table, or finds an existing one with the same settings. It returns once the
@@ -62,7 +63,7 @@ func (ad *Admin) SetHistory(ctx context.Context, name string, h api.History) (ap
 		return api.Table{}, err
 	}
 	if slices.Contains(ad.spread(ctx), ad.node) {
-		return api.Table{}, &api.Error{Code: api.CodeNotReady, Message: fmt.Sprintf("the change of table %s is made, and node %s has not applied it in time", name, ad.node)}
+		return api.Table{}, apierr.NotReady("the change of table %s is made, and node %s has not applied it in time", name, ad.node)
 	}
 	return ad.Table(ctx, name)
 }
@@ -92,7 +93,7 @@ func (ad *Admin) awaitLoop(ctx context.Context) error {
 		return err
 	}
 	for ad.cluster.Peers.Stalled(ad.node) {
-		if notify.Sleep(ctx, 100*time.Millisecond, nil) {
+		if !sleep.For(ctx, 100*time.Millisecond) {
 			return &api.Error{
 				Code: api.CodeNotReady, Message: fmt.Sprintf("the raft loop of node %s is stalled: tidal status shows the cause", ad.node),
 				Hint: "nothing was done: ask another node",
@@ -122,7 +123,7 @@ func (ad *Admin) awaitRoutes(ctx context.Context, name string, id api.TableID, p
 			if err == nil {
 				break
 			}
-			if notify.Sleep(ctx, 100*time.Millisecond, nil) {
+			if !sleep.For(ctx, 100*time.Millisecond) {
 				return &api.Error{
 					Code:    api.CodeNotReady,
 					Message: fmt.Sprintf("the change of table %s is made, and node %s has not applied it in time", name, m.Node),
@@ -149,8 +150,8 @@ func (ad *Admin) answerAwait(ctx context.Context, payload []byte) error {
 		if is && present && (route.Owner != "" || ad.ownerMayBeHidden(id)) || !is && !present {
 			return nil
 		}
-		if notify.Sleep(ctx, 250*time.Millisecond, change) {
-			return &api.Error{Code: api.CodeNotReady, Message: fmt.Sprintf("node %s does not see the change of table %s yet", ad.node, name)}
+		if !sleep.OrWake(ctx, 250*time.Millisecond, change) {
+			return apierr.NotReady("node %s does not see the change of table %s yet", ad.node, name)
 		}
 	}
 }

@@ -13,7 +13,7 @@ import (
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/placement/owner"
 	"tidal/node/internal/state/meta"
-	"tidal/node/internal/sys/notify"
+	"tidal/node/unstable/sleep"
 )
 
 // Each owned table is due once an hour at its own offset, unless it had no
@@ -68,7 +68,7 @@ func TestLargeTableIsComparedOrLogsAWarning(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			call := func(ctx context.Context, _ string, _ wire.Method, payload []byte) ([]byte, error) {
 				if c, _ := wire.DecodeDigestCall(payload); c.Kind == wire.DigestAsk {
-					notify.Sleep(ctx, time.Duration(gib<<30/owner.IdleRate)*time.Second, nil)
+					sleep.For(ctx, time.Duration(gib<<30/owner.IdleRate)*time.Second)
 				}
 				return wire.AppendDigest(nil, wire.Digest{Index: 7}), ctx.Err()
 			}

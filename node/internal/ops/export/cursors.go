@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/internal/format/apierr"
 	"tidal/node/internal/format/wire"
 )
 
@@ -145,7 +146,7 @@ func (ex *Exporter) Answer(ctx context.Context, payload []byte) ([]byte, error) 
 			return nil, err
 		}
 	case c == nil:
-		return nil, notReady("node %s has ended the export", ex.o.Node)
+		return nil, apierr.NotReady("node %s has ended the export", ex.o.Node)
 	case call.Close:
 		c.close(ctx)
 		return nil, nil
@@ -183,7 +184,7 @@ func (ex *Exporter) nextPart(ctx context.Context, c *cursor) ([]byte, error) {
 	case err != nil:
 		return nil, ex.unreadable(err)
 	case more && part.Cursor == 0:
-		return nil, notReady("node %s is stopping", ex.o.Node)
+		return nil, apierr.NotReady("node %s is stopping", ex.o.Node)
 	}
 	return wire.AppendExportPart(nil, part), nil
 }

@@ -3,14 +3,15 @@ package export
 import (
 	"context"
 	"errors"
-	"fmt"
 	"iter"
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/internal/format/apierr"
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/raft/raftlog"
 	"tidal/node/internal/state/table"
+	"tidal/node/unstable/sleep"
 )
 
 const (
@@ -75,7 +76,7 @@ func describe(snapshot *table.Snapshot, revisions bool) (stored, moment, error) 
 		s.heads, at.revision, at.closed = true, h.Revision, h.Closed
 		s.terms, err = snapshot.Terms()
 	case h.Closed:
-		err = notReady("the table is being restored")
+		err = apierr.NotReady("the table is being restored")
 	}
 	return s, at, err
 }
@@ -83,13 +84,9 @@ func describe(snapshot *table.Snapshot, revisions bool) (stored, moment, error) 
 // unreadable returns the refusal for a local replica that cannot be read.
 func (ex *Exporter) unreadable(err error) error {
 	if e, ok := errors.AsType[*api.Error](err); ok {
-		return notReady("%s", e.Message)
+		return apierr.NotReady("%s", e.Message)
 	}
-	return notReady("node %s cannot read its replica: %v", ex.o.Node, err)
-}
-
-func notReady(format string, args ...any) error {
-	return &api.Error{Code: api.CodeNotReady, Message: fmt.Sprintf(format, args...)}
+	return apierr.NotReady("node %s cannot read its replica: %v", ex.o.Node, err)
 }
 
 // awaitAcknowledged waits until the local replica has applied all acknowledged writes.
@@ -105,10 +102,8 @@ func (ex *Exporter) awaitAcknowledged(ctx context.Context, id api.TableID) error
 		if local.Applied >= index {
 			return nil
 		}
-		select {
-		case <-time.After(catchUpPoll):
-		case <-ctx.Done():
-			return notReady("the replica on node %s is behind", ex.o.Node)
+		if !sleep.For(ctx, catchUpPoll) {
+			return apierr.NotReady("the replica on node %s is behind", ex.o.Node)
 		}
 	}
 }
@@ -120,7 +115,7 @@ func (ex *Exporter) confirmedIndex(ctx context.Context, id api.TableID) (uint64,
 	route, _ := ex.o.Cluster.Peers.Find(local.Name)
 	switch route.Owner {
 	case "":
-		return 0, notReady("no node owns it")
+		return 0, apierr.NotReady("no node owns it")
 	case ex.o.Node:
 		if ex.o.Host.ReadIndex(ctx, uint64(id)) == nil {
 			local, _ = ex.o.Tables.Local(id)
@@ -132,7 +127,7 @@ func (ex *Exporter) confirmedIndex(ctx context.Context, id api.TableID) (uint64,
 			return 0, err
 		}
 		if err != nil {
-			return 0, notReady("its owner, node %s, does not answer", route.Owner)
+			return 0, apierr.NotReady("its owner, node %s, does not answer", route.Owner)
 		}
 		confs, err := wire.DecodeConfs(answer)
 		if err != nil {
@@ -142,5 +137,5 @@ func (ex *Exporter) confirmedIndex(ctx context.Context, id api.TableID) (uint64,
 			return confs[0].Index, nil
 		}
 	}
-	return 0, notReady("its owner, node %s, reaches no quorum", route.Owner)
+	return 0, apierr.NotReady("its owner, node %s, reaches no quorum", route.Owner)
 }

@@ -10,6 +10,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/internal/certs/certwatch"
 	"tidal/node/internal/cluster"
+	"tidal/node/internal/format/apierr"
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/placement/ready"
 	"tidal/node/internal/raft/peer"
@@ -87,7 +88,7 @@ func (s *Nodes) Order(ctx context.Context, node string, action api.NodeAction, o
 func (s *Nodes) execute(ctx context.Context, w wire.Order) (api.NodeReport, error) {
 	var err error
 	if w.Action != api.NodeState && w.Principal.Role < api.RoleAdmin {
-		return api.NodeReport{}, &api.Error{Code: api.CodeForbidden, Message: w.Principal.Name + " is not an admin: orders to nodes need the role admin"}
+		return api.NodeReport{}, apierr.Forbidden("%s is not an admin: orders to nodes need the role admin", w.Principal.Name)
 	}
 	if w.Order.Roll != 0 && w.Action != api.NodeState {
 		if err = s.o.HoldsRoll(ctx, w.Order.Roll, w.Order.Epoch); err != nil {
@@ -108,7 +109,7 @@ func (s *Nodes) execute(ctx context.Context, w wire.Order) (api.NodeReport, erro
 	case api.NodeCerts:
 		err = s.o.Certs.OrderReload(ctx)
 	default:
-		err = &api.Error{Code: api.CodeBadRequest, Message: "node " + s.o.Self.Node + " does not know the order " + w.Action.String()}
+		err = apierr.BadRequest("node %s does not know the order %s", s.o.Self.Node, w.Action.String())
 	}
 	if err != nil {
 		return api.NodeReport{}, err

@@ -13,6 +13,7 @@ import (
 	"tidal/node/internal/placement/balance"
 	"tidal/node/internal/state/meta"
 	"tidal/node/internal/sys/notify"
+	"tidal/node/unstable/sleep"
 )
 
 const (
@@ -94,8 +95,8 @@ func (c *Controller) Run(ctx context.Context) error {
 		if in.Leader == c.o.Node && in.View.Level >= wire.LevelScale && time.Now().After(idleUntil) && c.step(ctx) {
 			idleUntil = time.Now().Add(idleEvery)
 		}
-		notify.Sleep(ctx, minRoundInterval, nil)
-		notify.Sleep(ctx, notify.UntilTick(maxRoundInterval), change)
+		sleep.For(ctx, minRoundInterval)
+		sleep.OrWake(ctx, notify.UntilTick(maxRoundInterval), change)
 	}
 	return nil
 }
@@ -116,7 +117,7 @@ func (c *Controller) step(ctx context.Context) (idle bool) {
 	defer cancel()
 	if err := c.o.Cluster.Propose(limited, cmd); err != nil && ctx.Err() == nil && api.CodeOf(err) != api.CodePreconditionFailed {
 		c.o.Log.WarnContext(ctx, "balancer command failed", "command", cmd.Kind.String(), "error", err)
-		notify.Sleep(ctx, maxRoundInterval, nil)
+		sleep.For(ctx, maxRoundInterval)
 	}
 	return false
 }

@@ -7,7 +7,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/placement/balance"
-	"tidal/node/internal/sys/notify"
+	"tidal/node/unstable/sleep"
 )
 
 // Balance reports the load of the nodes and the moves. Errors: not-ready.
@@ -69,7 +69,7 @@ const undrainTime = 2 * time.Second
 
 // checkRemoval refuses a removal that the metadata would accept and the balancer could not carry out.
 func (c *Controller) checkRemoval(ctx context.Context, cmd *wire.MetaCommand) error {
-	for end := time.Now().Add(undrainTime); ; notify.Sleep(ctx, minRoundInterval, nil) {
+	for end := time.Now().Add(undrainTime); ; sleep.For(ctx, minRoundInterval) {
 		in, _ := c.measured(ctx, surveyFresh)
 		cmd.Layout = in.View.Layout()
 		after, err := in.View.Try(cmd)

@@ -10,6 +10,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/internal/disk/store"
 	"tidal/node/internal/raft/rafthost"
+	"tidal/node/unstable/sleep"
 )
 
 const (
@@ -70,9 +71,7 @@ func awaitDisks(ctx context.Context, behind backlog) bool {
 		if some, needed := behind(); !needed && (!some || time.Since(begun) >= minorityWait) {
 			return true
 		}
-		select {
-		case <-time.After(busyPoll):
-		case <-ctx.Done():
+		if !sleep.For(ctx, busyPoll) {
 			return false
 		}
 	}

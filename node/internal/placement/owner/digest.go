@@ -9,6 +9,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/internal/disk/store"
+	"tidal/node/internal/format/apierr"
 	"tidal/node/internal/raft/rafthost"
 	"tidal/node/internal/state/table"
 )
@@ -118,7 +119,7 @@ func (t *Tables) Digest(ctx context.Context, id api.TableID, rate int) (index ui
 		return 0, hash, context.Cause(ctx)
 	case <-time.After(markTimeout):
 		end()
-		return 0, hash, &api.Error{Code: api.CodeNotReady, Message: "the replica did not reach the position of the check within " + markTimeout.String()}
+		return 0, hash, apierr.NotReady("the replica did not reach the position of the check within %s", markTimeout.String())
 	case got := <-c:
 		if got.err != nil {
 			return 0, hash, got.err

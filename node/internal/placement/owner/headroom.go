@@ -12,7 +12,7 @@ import (
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/state/mvcc"
 	"tidal/node/internal/state/table"
-	"tidal/node/internal/sys/notify"
+	"tidal/node/unstable/sleep"
 )
 
 // A small entry can make each replica of a history table write hundreds of megabytes: see mvcc.Growth. A replica cannot
@@ -131,7 +131,7 @@ func (t *Tables) awaitRoom(ctx context.Context, r *replica, growth int64, wait t
 		if taken {
 			return func() { time.AfterFunc(reportDelay, release) }, true
 		}
-		if notify.Sleep(ctx, busyPoll, nil) {
+		if !sleep.For(ctx, busyPoll) {
 			return nil, false
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"tidal/node/internal/state/table"
 	"tidal/node/internal/sys/answer"
 	"tidal/node/internal/sys/notify"
+	"tidal/node/unstable/sleep"
 )
 
 // pollMargin is the time before its deadline at which a poll stops waiting, so that its answer arrives in time.
@@ -211,7 +212,7 @@ func (t *Tables) awaitRevision(ctx context.Context, r *replica, revision int64) 
 		if s := r.history(); s == nil || s.Revision >= revision || left <= 0 {
 			return nil
 		}
-		if notify.Sleep(ctx, left, changed) {
+		if !sleep.OrWake(ctx, left, changed) {
 			return t.refusal(r, ctx.Err())
 		}
 	}

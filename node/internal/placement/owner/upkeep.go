@@ -10,6 +10,7 @@ import (
 
 	"tidal/node/internal/state/mvcc"
 	"tidal/node/internal/sys/notify"
+	"tidal/node/unstable/sleep"
 )
 
 const (
@@ -51,7 +52,7 @@ func (t *Tables) keepHistories(ctx context.Context) {
 	var running sync.WaitGroup
 	defer running.Wait()
 	var acquired <-chan struct{}
-	for pause := mvcc.UpkeepEvery; !notify.Sleep(ctx, notify.UntilTick(pause), acquired); {
+	for pause := mvcc.UpkeepEvery; sleep.OrWake(ctx, notify.UntilTick(pause), acquired); {
 		// The pause is long while no history table is owned here. The first one ends it, because its clock stands still.
 		pause, acquired = maintainEvery, t.acquired.Wait()
 		for _, r := range t.histories() {

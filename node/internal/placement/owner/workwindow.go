@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"tidal/node/api"
-	"tidal/node/internal/sys/notify"
+	"tidal/node/unstable/sleep"
 )
 
 const (
@@ -61,7 +61,7 @@ func (t *Tables) admitWork(ctx context.Context, r *replica, wide bool) (done fun
 		return nil, t.heldBack(r)
 	}
 	for t.late(r) {
-		if notify.Sleep(ctx, busyPoll, nil) {
+		if !sleep.For(ctx, busyPoll) {
 			return nil, t.heldBack(r)
 		}
 	}

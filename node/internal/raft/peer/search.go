@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"tidal/node/internal/format/wire"
+	"tidal/node/unstable/sleep"
 )
 
 // SetPeers gives one address for each peer. While the peer does not answer there, the
@@ -43,9 +44,7 @@ func (l *link) search(ctx context.Context) {
 			return
 		}
 		l.searchOnce(ctx)
-		select {
-		case <-time.After(searchPause):
-		case <-ctx.Done():
+		if !sleep.For(ctx, searchPause) {
 			return
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"tidal/node/internal/format/raftwire"
+	"tidal/node/unstable/sleep"
 )
 
 // Both ends keep an interrupted snapshot for resumeWindow, or for resumeGrace if other snapshots wait.
@@ -48,9 +49,7 @@ func (d *delivery) run(ctx context.Context) error {
 		if !errors.Is(err, ErrInterrupted) || !d.mayResume() {
 			return err
 		}
-		select {
-		case <-time.After(resumeRetry):
-		case <-ctx.Done():
+		if !sleep.For(ctx, resumeRetry) {
 			return err
 		}
 	}

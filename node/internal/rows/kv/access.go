@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	"tidal/node/api"
+	"tidal/node/internal/format/apierr"
 )
 
 // RequireRole returns a forbidden error if the role of the principal's certificate is too low.
@@ -118,7 +119,7 @@ func (s *Service) recheck(g *guard) {
 	err := s.Authorize(c.Principal, c.Table, g.need)
 	if err == nil && c.etcd {
 		if now, _ := s.EtcdCaller(c.Principal); now.Table != c.Table {
-			err = &api.Error{Code: api.CodeForbidden, Message: fmt.Sprintf("table %s has ceased to be the etcd table of %s", c.Table, c.Principal.Name)}
+			err = apierr.Forbidden("table %s has ceased to be the etcd table of %s", c.Table, c.Principal.Name)
 		}
 	}
 	if err != nil {

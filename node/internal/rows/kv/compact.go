@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"tidal/node/api"
+	"tidal/node/internal/format/apierr"
 	"tidal/node/internal/format/history"
 	"tidal/node/internal/format/wire"
 )
@@ -21,7 +22,7 @@ func (s *Service) CompactTo(ctx context.Context, c Caller, v api.Version) (api.C
 	case v == api.Version{}:
 		v = current
 	case v.Table != now.Table:
-		return api.Compaction{}, badRequest("version %s is not of table %s, which is at %s", v, c.Table, current)
+		return api.Compaction{}, apierr.BadRequest("version %s is not of table %s, which is at %s", v, c.Table, current)
 	case v.Index > current.Index:
 		return api.Compaction{}, &api.Error{Code: api.CodeFutureRevision, Message: fmt.Sprintf("version %s is in the future: the table is at %s", v, current)}
 	}

@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 
 	"tidal/node/api"
+	"tidal/node/internal/format/apierr"
 )
 
 // assignID gives a write a new request id, or derives one from its idempotency key. A derived id includes the table
@@ -13,9 +14,9 @@ import (
 func (s *Service) assignID(ctx context.Context, req *api.Request, key string) error {
 	switch {
 	case len(key) > api.MaxIdem:
-		return badRequest("the idempotency key is too long: it has %d bytes, and the limit is %d bytes", len(key), api.MaxIdem)
+		return apierr.BadRequest("the idempotency key is too long: it has %d bytes, and the limit is %d bytes", len(key), api.MaxIdem)
 	case key != "" && !req.Op.Writes():
-		return badRequest("the operation %s takes no idempotency key", req.Op)
+		return apierr.BadRequest("the operation %s takes no idempotency key", req.Op)
 	case !req.Op.Writes():
 		return nil
 	case key == "":

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"tidal/node/api"
+	"tidal/node/internal/format/apierr"
 	"tidal/node/internal/format/history"
 )
 
@@ -23,7 +24,7 @@ func (s *Service) LoadRows(ctx context.Context, c Caller, terms []api.LeaseTerm,
 		case row.Delete:
 			l.Deletes = append(l.Deletes, row.Key)
 		case h == nil:
-			return badRequest("row %q of the load lacks created, modified and writes", row.Key)
+			return apierr.BadRequest("row %q of the load lacks created, modified and writes", row.Key)
 		default:
 			l.Rows = append(l.Rows, history.Row{
 				Key: row.Key, Value: row.Value, Created: h.Created, Modified: h.Modified, Writes: h.Writes, Lease: history.LeaseID(h.Lease),

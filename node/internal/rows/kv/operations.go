@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"tidal/node/api"
+	"tidal/node/internal/format/apierr"
 	"tidal/node/internal/format/wire"
 )
 
@@ -61,7 +62,7 @@ func describe(op api.Op) (operation, bool) {
 func (s *Service) check(req *api.Request) (operation, error) {
 	op, known := describe(req.Op)
 	if !known {
-		return op, badRequest("there is no operation %d", req.Op)
+		return op, apierr.BadRequest("there is no operation %d", req.Op)
 	}
 	if err := s.Authorize(req.Principal, req.Table, op.role); err != nil {
 		return op, err
@@ -135,18 +136,14 @@ func (op operation) checkParts(req *api.Request) error {
 		{"local consistency", req.Local, local},
 	} {
 		if p.given && op.takes&p.allowed == 0 {
-			return badRequest("the operation %s takes no %s", req.Op, p.name)
+			return apierr.BadRequest("the operation %s takes no %s", req.Op, p.name)
 		}
 	}
 	switch {
 	case req.IfNoneMatch && (len(req.IfMatch) > 0 || req.IfExists), req.IfExists && len(req.IfMatch) > 0:
-		return badRequest("the conditions of the write exclude each other")
+		return apierr.BadRequest("the conditions of the write exclude each other")
 	case op.takes&value != 0 && len(req.Value) > api.MaxValue:
 		return &api.Error{Code: api.CodeTooLarge, Message: fmt.Sprintf("the row's value is too large: the limit is %d bytes", api.MaxValue)}
 	}
 	return nil
-}
-
-func badRequest(format string, args ...any) error {
-	return &api.Error{Code: api.CodeBadRequest, Message: fmt.Sprintf(format, args...)}
 }

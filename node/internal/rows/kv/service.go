@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/internal/format/apierr"
 	"tidal/node/internal/rows/watch"
 	"tidal/node/internal/sys/answer"
 )
@@ -109,7 +110,7 @@ func (s *Service) Do(ctx context.Context, req *api.Request, idempotencyKey strin
 	case err != nil:
 		return nil, err
 	case op.takes&arguments != 0: // the methods of history.go check and encode them
-		return nil, badRequest("the operation %s is not available over this protocol", req.Op)
+		return nil, apierr.BadRequest("the operation %s is not available over this protocol", req.Op)
 	}
 	return s.route(ctx, req, idempotencyKey)
 }

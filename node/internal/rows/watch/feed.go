@@ -9,6 +9,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/internal/format/history"
+	"tidal/node/unstable/sleep"
 )
 
 const (
@@ -135,7 +136,7 @@ func (f *feed) follow(ctx context.Context) {
 			return
 		default:
 			f.confirm(ctx, err)
-			pause(ctx, retryPause)
+			sleep.For(ctx, retryPause)
 		}
 	}
 }

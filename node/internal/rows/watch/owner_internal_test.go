@@ -11,6 +11,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/internal/format/history"
+	"tidal/node/unstable/sleep"
 )
 
 // fakeOwner answers polls from a list of events, in short pages that end anywhere.
@@ -68,7 +69,7 @@ func (o *fakeOwner) write(value []byte, keys ...string) (revision int64) {
 
 func (o *fakeOwner) poll(ctx context.Context, t Table, p history.Poll) (*history.Answer, error) {
 	if !p.Wait && !p.Confirm {
-		pause(ctx, o.delay)
+		sleep.For(ctx, o.delay)
 	}
 	timeout := time.After(history.PollWait)
 	o.mu.Lock()
@@ -90,7 +91,7 @@ func (o *fakeOwner) poll(ctx context.Context, t Table, p history.Poll) (*history
 	}
 	if o.gone {
 		o.mu.Unlock()
-		pause(ctx, api.Patience)
+		sleep.For(ctx, api.Patience)
 		o.mu.Lock()
 		return nil, noOwner()
 	}

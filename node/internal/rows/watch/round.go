@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"tidal/node/internal/format/history"
+	"tidal/node/unstable/sleep"
 )
 
 // round brings a stream's pending watches up to one revision. No watch is sent a later one meanwhile, so progress
@@ -51,7 +52,7 @@ func (s *Stream) serve(ctx context.Context, w *watcher) bool {
 		b, err = s.nextBatch(ctx, w, due)
 	}
 	if errors.Is(err, errRetry) {
-		pause(ctx, retryPause)
+		sleep.For(ctx, retryPause)
 	} else if err != nil {
 		s.fail(w, b.through+1, err)
 		return true

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"tidal/node/internal/format/history"
+	"tidal/node/unstable/sleep"
 )
 
 // scan reads a table's history for all its watches that no page serves. It passes over the revisions without events of
@@ -93,7 +94,7 @@ func (f *feed) scanPage(ctx context.Context, p history.Poll) {
 	for {
 		a, err := f.read(ctx, p)
 		if errors.Is(err, errRetry) {
-			pause(ctx, retryPause)
+			sleep.For(ctx, retryPause)
 			return
 		}
 		if err != nil {

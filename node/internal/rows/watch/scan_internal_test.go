@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"tidal/node/internal/format/history"
+	"tidal/node/unstable/sleep"
 )
 
 // backlogPolls is the number of polls that read the history of withBacklog once.
@@ -53,7 +54,7 @@ func TestWatchesThatResumeALittleApartShareTheScan(t *testing.T) {
 						t.Errorf("%+v got %d events, want %d", w, got, want)
 					}
 				})
-				pause(t.Context(), time.Millisecond)
+				sleep.For(t.Context(), time.Millisecond)
 			}
 			clients.Wait()
 			if reads := o.count(&o.reads); reads > 5*backlogPolls/2 {
@@ -109,7 +110,7 @@ func TestTablesWithoutOwnersHoldNoSlots(t *testing.T) {
 				t.Errorf("the event came after %v, want at most %v", took, limit)
 			}
 			s.Close()
-			pause(t.Context(), 8*time.Second+2*retryPause-time.Since(begun))
+			sleep.For(t.Context(), 8*time.Second+2*retryPause-time.Since(begun))
 		}
 	})
 }

@@ -5,6 +5,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/internal/disk/store"
+	"tidal/node/internal/format/apierr"
 	"tidal/node/internal/format/history"
 )
 
@@ -43,7 +44,7 @@ func (r *Reader) Close() error { return r.view.Close() }
 // Query runs a transaction that does not write.
 func (r *Reader) Query(t *history.Txn) (history.Result, error) {
 	if t.Writes() {
-		return history.Result{}, &api.Error{Code: api.CodeBadRequest, Message: "a query cannot put or delete"}
+		return history.Result{}, apierr.BadRequest("a query cannot put or delete")
 	}
 	o := Outcome{Revision: r.state.Revision, Floor: r.state.Floor}
 	p, err := r.prepare(t, noBudget())

@@ -1,11 +1,11 @@
 package table
 
 import (
-	"fmt"
 	"slices"
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/internal/format/apierr"
 	"tidal/node/internal/format/history"
 	"tidal/node/internal/state/mvcc"
 )
@@ -34,10 +34,10 @@ func DecodeCall(op api.Op, value []byte) (Call, error) {
 	case api.OpLoad:
 		_, err = history.DecodeLoad(value)
 	default:
-		return c, &api.Error{Code: api.CodeBadRequest, Message: fmt.Sprintf("there is no operation %s", op)}
+		return c, apierr.BadRequest("there is no operation %s", op)
 	}
 	if err != nil && api.CodeOf(err) == "" {
-		err = &api.Error{Code: api.CodeBadRequest, Message: fmt.Sprintf("the request of the operation %s cannot be read: %v", op, err)}
+		err = apierr.BadRequest("the request of the operation %s cannot be read: %v", op, err)
 	}
 	return c, err
 }

@@ -1,9 +1,7 @@
 package notify
 
 import (
-	"context"
 	"sync"
-	"time"
 )
 
 // Signal wakes all goroutines that wait for the next change. The zero value is ready for use.
@@ -30,16 +28,4 @@ func (s *Signal) Fire() {
 		close(s.ch)
 		s.ch = nil
 	}
-}
-
-// Sleep waits for d, a change or the end of ctx, and reports whether ctx has ended. change may be nil.
-func Sleep(ctx context.Context, d time.Duration, change <-chan struct{}) (ended bool) {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-	case <-change:
-	case <-ctx.Done():
-	}
-	return ctx.Err() != nil
 }

@@ -12,6 +12,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/client"
+	"tidal/node/unstable/sleep"
 )
 
 // benchBackoff is a client's pause after a request that reached no node. Such requests fail at
@@ -78,7 +79,7 @@ func (b *bench) fillRow(ctx context.Context, n int) error {
 		if err == nil || try == 20 || errors.As(err, &e) && e.Outcome() == api.OutcomeDone {
 			return err
 		}
-		if !sleep(ctx, 2*benchBackoff) {
+		if !sleep.For(ctx, 2*benchBackoff) {
 			return ctx.Err()
 		}
 	}
@@ -139,7 +140,7 @@ func (b *bench) work(ctx context.Context, d *schedule, reads float64) {
 		}
 		s.record(time.Since(from), err)
 		if errors.Is(err, client.ErrUnreachable) {
-			sleep(ctx, benchBackoff)
+			sleep.For(ctx, benchBackoff)
 		}
 	}
 }
@@ -160,24 +161,9 @@ func (d *schedule) next(ctx context.Context) (time.Time, bool) {
 	}
 	seconds := float64(d.taken.Add(1)-1) / d.rate // may overflow a Duration
 	if seconds >= d.end.Sub(d.began).Seconds() || now.After(d.end) {
-		sleep(ctx, d.end.Sub(now)) // an early end would inflate the measured rate
+		sleep.For(ctx, d.end.Sub(now)) // an early end would inflate the measured rate
 		return d.end, false
 	}
 	at := d.began.Add(time.Duration(seconds * float64(time.Second)))
-	return at, sleep(ctx, at.Sub(now))
-}
-
-// sleep waits for d. It returns false if ctx ended.
-func sleep(ctx context.Context, d time.Duration) bool {
-	if d <= 0 {
-		return ctx.Err() == nil
-	}
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return true
-	case <-ctx.Done():
-		return false
-	}
+	return at, sleep.For(ctx, at.Sub(now))
 }

@@ -3,14 +3,13 @@ package certs
 import (
 	"fmt"
 	"math"
-	"os"
-	"path/filepath"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/urfave/cli/v2"
 
+	"tidal/cmd/tidal/internal/authority"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/pki"
 )
@@ -73,24 +72,11 @@ func (a *app) inClusterDir(action func(c *cli.Context, dir string) error) cli.Ac
 		if c.IsSet("dir") {
 			return inDir(action)(c)
 		}
-		if t, err := a.Target(c); err == nil && AuthorityOf(t) != "" {
-			return action(c, AuthorityOf(t))
+		if t, err := a.Target(c); err == nil && authority.DirectoryOf(t) != "" {
+			return action(c, authority.DirectoryOf(t))
 		}
 		return inDir(action)(c)
 	}
-}
-
-// AuthorityOf returns the directory with a target's bundle if it has an authority, or else "".
-func AuthorityOf(t shell.Target) string {
-	if dir := filepath.Dir(t.CA); t.CA != "" && hasAuthority(dir) {
-		return dir
-	}
-	return ""
-}
-
-func hasAuthority(dir string) bool {
-	_, err := os.Stat(rootFile(dir))
-	return err == nil
 }
 
 // lifeFlag returns --life, for the commands that sign.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"tidal/cmd/tidal/internal/authority"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
 	"tidal/node/client"
@@ -82,9 +83,9 @@ func (a *app) check(c *cli.Context) error {
 
 // checkReport is the output of the command.
 type checkReport struct {
-	Certificates []checkEntry `json:"certificates"`
-	Handshakes   []handshake  `json:"handshakes,omitempty"`
-	Renewals     []renewal    `json:"renewals,omitempty"`
+	Certificates []checkEntry          `json:"certificates"`
+	Handshakes   []authority.Handshake `json:"handshakes,omitempty"`
+	Renewals     []renewal             `json:"renewals,omitempty"`
 
 	dueClients []api.Handshake
 }
@@ -133,7 +134,7 @@ func (a *app) markRevoked(ctx context.Context, cl *client.Client, all []checkEnt
 		a.Notef("note: the revoked certificates cannot be listed: %v", err)
 	}
 	for i := range all {
-		if isRevoked(&all[i].Entry, list) {
+		if authority.IsRevoked(&all[i].Entry, list) {
 			all[i].MarkRevoked()
 		}
 	}
@@ -178,7 +179,7 @@ func (e *checkEntry) probe(ctx context.Context, pair *pki.Keypair, files []check
 	}
 	e.Serial, e.Identity, e.NotBefore, e.NotAfter = exam.Serial, exam.Identity, exam.NotBefore, exam.NotAfter
 	e.State = exam.State
-	if id, ok := nodeIn(exam.Identity); ok {
+	if id, ok := authority.NodeFolder(exam.Identity); ok {
 		e.Name = id
 	}
 	if bad := exam.Failed(); bad != nil {
@@ -196,15 +197,6 @@ func (e *checkEntry) probe(ctx context.Context, pair *pki.Keypair, files []check
 			e.Hint = "`tidal certs renew --cluster` delivers the file; or copy the file to the node, where `tidal certs reload` shows errors"
 		}
 	}
-}
-
-// nodeIn returns the directory name, below nodes/, of a node's identity.
-func nodeIn(identity string) (string, bool) {
-	_, id, ok := strings.Cut(identity, "/node/")
-	if id == pki.AnyNode {
-		id = pki.Shared
-	}
-	return id, ok
 }
 
 func shortSerial(serial string) string { return serial[:min(shownSerial, len(serial))] }

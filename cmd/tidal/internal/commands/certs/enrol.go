@@ -19,6 +19,8 @@ import (
 	"tidal/node/api"
 	"tidal/node/client"
 	"tidal/node/limited"
+	"tidal/node/unstable/certrules"
+	"tidal/node/unstable/sleep"
 )
 
 const (
@@ -121,7 +123,7 @@ func (a *app) enrolOnce(c *cli.Context, dir string) (client.Credentials, error) 
 }
 
 func heldText(dir string, held *client.Credentials) string {
-	return fmt.Sprintf("%s holds %s: valid until %s, due at %s", dir, held.Identity, timeText(held.NotAfter), timeText(held.RenewAt))
+	return fmt.Sprintf("%s holds %s: valid until %s, due at %s", dir, held.Identity, shell.TimeText(held.NotAfter), shell.TimeText(held.RenewAt))
 }
 
 // folderWatch runs a command when the files of a folder have changed, whichever process has renewed them.
@@ -133,7 +135,7 @@ type folderWatch struct {
 }
 
 func publicFiles(dir string) (content []byte) {
-	for _, name := range []string{"tls.crt", "bundle.crt"} {
+	for _, name := range []string{certrules.CertFile, certrules.BundleFile} {
 		text, _ := limited.ReadFile(filepath.Join(dir, name), api.MaxTrust) // a missing file differs from any other
 		content = append(content, text...)
 	}
@@ -174,9 +176,7 @@ func (f *folderWatch) run(ctx context.Context, held client.Credentials, err erro
 			problem = err.Error()
 			f.a.Notef("warning: %s; trying again", problem)
 		}
-		select {
-		case <-time.After(cmp.Or(held.Interval, time.Minute)):
-		case <-ctx.Done():
+		if !sleep.For(ctx, cmp.Or(held.Interval, time.Minute)) {
 			return nil
 		}
 		held, err = client.Renew(ctx, f.dir)

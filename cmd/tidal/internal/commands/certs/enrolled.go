@@ -8,6 +8,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"tidal/cmd/tidal/internal/authority"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
 	"tidal/pki"
@@ -37,11 +38,11 @@ func (a *app) enrolled(c *cli.Context) error {
 		return err
 	}
 	defer q.Client.Close()
-	r, err := automaticRegistry(c.Context, q.Client)
+	r, err := authority.AutomaticRegistry(c.Context, q.Client)
 	if err != nil {
 		return err
 	}
-	nodes, err := askMembers(c.Context, q.Client)
+	nodes, err := authority.AskMembers(c.Context, q.Client)
 	if err != nil {
 		return err
 	}
@@ -57,11 +58,11 @@ func (a *app) enrolled(c *cli.Context) error {
 	for _, e := range r.Enrolled {
 		state := "enrolled"
 		if e.Key == "" {
-			state = "token until " + timeText(e.Expires)
+			state = "token until " + shell.TimeText(e.Expires)
 		}
 		id, _ := pki.ParseIdentity(e.Identity)
 		keys = append(keys, enrolledKey{e, last[e.Key]})
-		rows = append(rows, []string{holderName(id), shell.OrDash(id.Role), fmt.Sprintf("%.16s", e.ID), state, timeText(last[e.Key])})
+		rows = append(rows, []string{holderName(id), shell.OrDash(id.Role), fmt.Sprintf("%.16s", e.ID), state, shell.TimeText(last[e.Key])})
 	}
 	if q.Format == shell.FormatJSON {
 		return a.WriteJSON(keys)
@@ -98,7 +99,7 @@ func (a *app) forget(c *cli.Context) error {
 		return err
 	}
 	defer cl.Close()
-	r, err := automaticRegistry(c.Context, cl)
+	r, err := authority.AutomaticRegistry(c.Context, cl)
 	if err != nil {
 		return err
 	}

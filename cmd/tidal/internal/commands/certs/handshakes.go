@@ -1,61 +1,30 @@
 package certs
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
+	"tidal/cmd/tidal/internal/authority"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
 	"tidal/node/client"
 	"tidal/pki"
 )
 
-// recentClient is the time for which a client counts as in use after its last handshake. It covers nightly jobs.
-const recentClient = 25 * time.Hour
-
-// handshake is a handshake with the node that accepted it.
-type handshake struct {
-	api.Handshake
-
-	Node string `json:"node"`
-}
-
-// lastHandshakes returns the last handshake of each identity and issuer, sorted by identity and then by age.
-func lastHandshakes(members []*member) []handshake {
-	var all []handshake
-	for _, m := range members {
-		for _, h := range m.Handshakes {
-			all = append(all, handshake{h, m.Node})
-		}
-	}
-	slices.SortFunc(all, func(a, b handshake) int {
-		return cmp.Or(cmp.Compare(a.Identity, b.Identity), cmp.Compare(a.Ago, b.Ago))
-	})
-	listed := map[[2]string]bool{}
-	return slices.DeleteFunc(all, func(h handshake) bool {
-		key := [2]string{h.Identity, h.Issuer}
-		again := listed[key]
-		listed[key] = true
-		return again
-	})
-}
-
 // checkHandshakes adds the members' handshakes to a report.
 func (a *app) checkHandshakes(ctx context.Context, cl *client.Client, report *checkReport) {
-	all, err := askMembers(ctx, cl)
+	all, err := authority.AskMembers(ctx, cl)
 	if err != nil {
 		a.Notef("note: the handshakes cannot be listed: %v", err)
 	}
-	report.Handshakes, report.dueClients = lastHandshakes(all), api.DueClients(time.Now(), recentClient, statuses(all)...)
+	report.Handshakes, report.dueClients = authority.LastHandshakes(all), api.DueClients(time.Now(), authority.RecentClient, authority.Statuses(all)...)
 	report.Renewals = renewalsOf(all)
 }
 
-func (a *app) printHandshakes(all []handshake) error {
+func (a *app) printHandshakes(all []authority.Handshake) error {
 	if len(all) == 0 {
 		return nil
 	}
@@ -88,7 +57,7 @@ func dueClientsVerdict(due []api.Handshake) error {
 
 // ClientWarnings returns a warning for each client that uses a certificate that is due.
 func ClientWarnings(nodes []*api.LocalStatus, now time.Time) []string {
-	return dueClientTexts(api.DueClients(now, recentClient, nodes...), now)
+	return dueClientTexts(api.DueClients(now, authority.RecentClient, nodes...), now)
 }
 
 func dueClientTexts(due []api.Handshake, now time.Time) []string {

@@ -9,10 +9,10 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"tidal/cmd/tidal/internal/authority"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
 	"tidal/node/client"
-	"tidal/pki"
 )
 
 // evacuation is the longest wait for the nodes to leave a stolen issuer before it is revoked.
@@ -52,7 +52,7 @@ func (a *app) issuerList(c *cli.Context) error {
 		return err
 	}
 	defer q.Client.Close()
-	r, err := automaticRegistry(c.Context, q.Client)
+	r, err := authority.AutomaticRegistry(c.Context, q.Client)
 	if err != nil {
 		return err
 	}
@@ -61,16 +61,9 @@ func (a *app) issuerList(c *cli.Context) error {
 	}
 	var rows [][]string
 	for _, i := range r.Issuers {
-		rows = append(rows, []string{i.Node, i.State, fmt.Sprintf("%.16s", i.Key), timeText(i.RevokeAt)})
+		rows = append(rows, []string{i.Node, i.State, fmt.Sprintf("%.16s", i.Key), shell.TimeText(i.RevokeAt)})
 	}
 	return a.WriteTable([]string{"NODE", "STATE", "KEY", "REVOKED AT"}, rows)
-}
-
-func timeText(t time.Time) string {
-	if t.IsZero() {
-		return "-"
-	}
-	return t.UTC().Format(time.RFC3339)
 }
 
 // connectForNode reads the argument NODE and connects to the cluster.
@@ -86,34 +79,13 @@ func (a *app) connectForNode(c *cli.Context) (string, *client.Client, error) {
 	return args[0], cl, err
 }
 
-// editTrust returns a draft for a cluster whose certificates are automatic, and the rotation to publish it in.
-func editTrust(ctx context.Context, cl *client.Client, dir string) (*trustDraft, api.Rotation, error) {
-	rotation, err := cl.Rotation(ctx)
-	if err != nil {
-		return nil, rotation, fmt.Errorf("get the state of the rotation: %w", err)
-	}
-	d, err := draftTrust(ctx, cl, dir)
-	if err != nil {
-		return nil, rotation, err
-	}
-	if d.registry.Trust == nil {
-		return nil, rotation, errNotAutomatic()
-	}
-	signer, _ := authorities(rotation)
-	root, err := pki.OpenRoot(dir, signer) // before anything changes
-	if err == nil && !slices.ContainsFunc(parseCerts(d.current.Roots), root.Certificate().Equal) {
-		err = shell.WithHint(shell.WithCode(shell.ExitRefused, fmt.Errorf("the cluster does not trust the root in %s", dir)), "name the directory of this cluster's authority")
-	}
-	return d, rotation, err
-}
-
 func (a *app) issuerAdd(c *cli.Context, dir string) error {
 	node, cl, err := a.connectForNode(c)
 	if err != nil {
 		return err
 	}
 	defer cl.Close()
-	d, rotation, err := editTrust(c.Context, cl, dir)
+	d, rotation, err := authority.EditTrust(c.Context, cl, dir)
 	if err != nil {
 		return err
 	}
@@ -121,13 +93,13 @@ func (a *app) issuerAdd(c *cli.Context, dir string) error {
 	if err != nil {
 		return fmt.Errorf("ask for the members: %w", err)
 	}
-	if err = d.addIssuer(c.Context, s.Members, node); err != nil {
+	if err = d.AddIssuer(c.Context, s.Members, node); err != nil {
 		return err
 	}
-	if err = d.publish(c.Context, rotation); err != nil {
+	if err = d.Publish(c.Context, rotation); err != nil {
 		return err
 	}
-	return a.reportTrust(c.Context, d, shell.Timeout(c))
+	return d.Report(c.Context, a, shell.Timeout(c))
 }
 
 func (a *app) issuerRemove(c *cli.Context) error {
@@ -139,14 +111,14 @@ func (a *app) issuerRemove(c *cli.Context) error {
 		return err
 	}
 	defer cl.Close()
-	if _, err = automaticRegistry(c.Context, cl); err != nil {
+	if _, err = authority.AutomaticRegistry(c.Context, cl); err != nil {
 		return err
 	}
 	if err = cl.RetireIssuer(c.Context, node); err != nil {
 		return fmt.Errorf("retire the issuer of node %s: %w", node, err)
 	}
 	a.Notef("node %s signs no more certificates; `tidal certs issuer list` shows when its issuer key is revoked", node)
-	WarnOfFewIssuers(c.Context, a.App, cl)
+	authority.WarnOfFewIssuers(c.Context, a, cl)
 	return nil
 }
 
@@ -158,12 +130,12 @@ func (a *app) issuerRevoke(c *cli.Context, dir string) error {
 		return err
 	}
 	defer cl.Close()
-	d, rotation, err := editTrust(ctx, cl, dir)
+	d, rotation, err := authority.EditTrust(ctx, cl, dir)
 	if err != nil {
 		return err
 	}
-	issuers, own := d.keysOf(node)
-	if d.stolen = slices.Concat(issuers, own); len(d.stolen) == 0 {
+	issuers, own := d.KeysOf(node)
+	if d.Stolen = slices.Concat(issuers, own); len(d.Stolen) == 0 {
 		return shell.WithHint(shell.WithCode(shell.ExitRefused, fmt.Errorf("node %s has no key that is not revoked", node)), "`tidal certs issuer list` lists the issuers")
 	}
 	if err = a.Confirm(c, "The keys of node "+node+" are revoked permanently, and the node is cut off.", node); err != nil {
@@ -174,15 +146,15 @@ func (a *app) issuerRevoke(c *cli.Context, dir string) error {
 			return fmt.Errorf("retire the issuer of node %s: %w", node, err)
 		}
 	}
-	if _, err = awaitNodes(ctx, cl, evacuation, func(r *api.RenewalStatus) bool { return r.IssuedBy != node }); err != nil {
+	if _, err = authority.AwaitNodes(ctx, cl, evacuation, func(r *api.RenewalStatus) bool { return r.IssuedBy != node }); err != nil {
 		a.Notef("warning: going on, although %v", err) // a stolen node need not cooperate
 	}
 	clients := signedBy(ctx, cl, issuers)
-	d.dropIssuer(node)
-	if err = d.publish(ctx, rotation); err != nil {
+	d.DropIssuer(node)
+	if err = d.Publish(ctx, rotation); err != nil {
 		return err
 	}
-	for _, key := range d.stolen { // the node's own key last: this client may be connected to it
+	for _, key := range d.Stolen { // the node's own key last: this client may be connected to it
 		if err = cl.Revoke(ctx, api.Revocation{Key: key, Reason: "node " + node + " was compromised"}); err != nil {
 			return fmt.Errorf("revoke key %.16s: %w", key, err)
 		}
@@ -192,34 +164,13 @@ func (a *app) issuerRevoke(c *cli.Context, dir string) error {
 		a.Notef("these clients have connected with a certificate that it signed, and are refused until they renew: %s", strings.Join(clients, ", "))
 	}
 	a.Notef("next: `tidal node remove %s --dead`; then `tidal certs rotate`, because programs that only read bundle.crt do not see revocations", node)
-	WarnOfFewIssuers(ctx, a.App, cl)
+	authority.WarnOfFewIssuers(ctx, a, cl)
 	return nil
-}
-
-// keysOf returns the fingerprints of a node's issuer keys and of its own key.
-func (d *trustDraft) keysOf(node string) (issuers, own []string) {
-	r := &d.registry
-	for _, i := range d.issuers { // these are signed, and the thief may have changed the registry
-		if i.Node == node {
-			issuers = append(issuers, pki.KeyFingerprint(i.PublicKey))
-		}
-	}
-	for _, i := range r.Issuers {
-		if i.Node == node && !slices.Contains(issuers, i.Key) {
-			issuers = append(issuers, i.Key)
-		}
-	}
-	for _, e := range r.Enrolled {
-		if e.Key != "" && api.NodeOf(e.Identity) == node {
-			own = append(own, e.Key)
-		}
-	}
-	return issuers, own
 }
 
 // signedBy returns the clients that the live nodes have seen with a valid certificate from one of the issuer keys.
 func signedBy(ctx context.Context, cl *client.Client, issuers []string) (clients []string) {
-	nodes, _ := askMembers(ctx, cl) // the list is only advice
+	nodes, _ := authority.AskMembers(ctx, cl) // the list is only advice
 	for _, n := range nodes {
 		for _, h := range n.Handshakes {
 			// An issuer's common name ends with the beginning of its key's fingerprint.

@@ -10,13 +10,14 @@ import (
 	"path/filepath"
 	"strings"
 
-	"github.com/pelletier/go-toml/v2"
 	"github.com/urfave/cli/v2"
 
+	"tidal/cmd/tidal/internal/nodefile"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
 	"tidal/node/client"
 	"tidal/node/config"
+	"tidal/node/unstable/files"
 	"tidal/pki"
 )
 
@@ -135,25 +136,7 @@ func joinConfig(id pki.Identity, o *api.TokenOrder, data string) (config.Config,
 
 // writeConfig writes a file that the node's user can read, and keeps the former one.
 func writeConfig(path string, c config.Config) error {
-	type file struct {
-		Node struct {
-			ID        string `toml:"id"`
-			Data      string `toml:"data"`
-			Listen    string `toml:"listen"`
-			Advertise string `toml:"advertise"`
-		} `toml:"node"`
-		Cluster struct {
-			Name string   `toml:"name"`
-			Join []string `toml:"join"`
-		} `toml:"cluster"`
-		TLS struct {
-			Dir string `toml:"dir"`
-		} `toml:"tls"`
-	}
-	var f file
-	f.Node.ID, f.Node.Data, f.Node.Listen, f.Node.Advertise = c.Node.ID, c.Node.Data, c.Node.Listen, c.Node.Advertise
-	f.Cluster.Name, f.Cluster.Join, f.TLS.Dir = c.Cluster.Name, c.Cluster.Join, c.TLS.Dir
-	text, err := toml.Marshal(f)
+	path, err := files.Resolve(path)
 	if err != nil {
 		return err
 	}
@@ -161,10 +144,7 @@ func writeConfig(path string, c config.Config) error {
 		err = os.MkdirAll(filepath.Dir(path), 0o755) //nolint:gosec // it holds no secret
 	}
 	if err == nil {
-		err = shell.ReplaceFile(path, text)
-	}
-	if err == nil {
-		err = os.Chmod(path, 0o644) //nolint:gosec // likewise
+		err = files.Replace(path, []byte(nodefile.Text(&c)), files.Public)
 	}
 	if errors.Is(err, fs.ErrPermission) {
 		return shell.WithHint(err, "run it with sudo, or name another file with --config; the token is still valid")

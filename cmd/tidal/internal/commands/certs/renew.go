@@ -5,6 +5,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"tidal/cmd/tidal/internal/authority"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/pki"
 )
@@ -62,16 +63,16 @@ func (a *app) renew(c *cli.Context, dir string) error {
 		return offlineHint(err)
 	}
 	defer cl.Close()
-	if err = CheckAuthority(c.Context, cl, dir); err != nil {
+	if err = authority.Check(c.Context, cl, dir); err != nil {
 		return offlineHint(err)
 	}
 	if err = renewFiles(); err != nil {
 		return err
 	}
-	if r, readErr := readRegistry(c.Context, cl); readErr != nil || r.Trust != nil {
+	if r, readErr := authority.ReadRegistry(c.Context, cl); readErr != nil || r.Trust != nil {
 		return readErr // the nodes renew by themselves
 	}
-	return a.deliverAll(c.Context, courier{cl, dir}, func(string) bool { return c.Bool("force") })
+	return authority.Courier{Cluster: cl, Dir: dir}.DeliverAll(c.Context, a, func(string) bool { return c.Bool("force") })
 }
 
 // offlineHint points to the repair by hand, if an error may come from an expired certificate.

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"tidal/cmd/tidal/internal/authority"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
 	"tidal/pki"
@@ -20,7 +21,7 @@ type renewal struct {
 	api.RenewalStatus
 }
 
-func renewalsOf(all []*member) (out []renewal) {
+func renewalsOf(all []*authority.Member) (out []renewal) {
 	for _, m := range all {
 		if m.Renewal != nil {
 			out = append(out, renewal{m.Node, *m.Renewal})
@@ -53,7 +54,7 @@ func (a *app) printRenewals(all []renewal) error {
 		if r.Issuer {
 			signs = "yes"
 		}
-		rows = append(rows, []string{r.Node, signs, cmp.Or(r.IssuedBy, "the operator"), timeText(r.Next)})
+		rows = append(rows, []string{r.Node, signs, cmp.Or(r.IssuedBy, "the operator"), shell.TimeText(r.Next)})
 	}
 	if _, err := fmt.Fprintln(a.Stdout); err != nil {
 		return err

@@ -16,6 +16,7 @@ import (
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
 	"tidal/node/client"
+	"tidal/node/unstable/sleep"
 	"tidal/pki"
 )
 
@@ -208,9 +209,7 @@ func awaitRefused(ctx context.Context, cl *client.Client, want api.Revocation) e
 			return shell.WithHint(shell.WithCode(shell.ExitNotReady, fmt.Errorf("the revocation is committed, but not yet confirmed by %s", strings.Join(behind, ", "))),
 				"nodes apply the revocation when they catch up; run the command again to check")
 		}
-		select {
-		case <-time.After(100 * time.Millisecond):
-		case <-ctx.Done():
+		if !sleep.For(ctx, 100*time.Millisecond) {
 			return ctx.Err()
 		}
 	}

@@ -9,63 +9,30 @@ import (
 	"slices"
 	"time"
 
+	"tidal/cmd/tidal/internal/authority"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
 	"tidal/node/client"
+	"tidal/node/unstable/certrules"
 	"tidal/pki"
 )
 
 // keyLevel is the feature level from which a cluster stores revoked keys.
 const keyLevel = 3
 
-func keyOf(c *x509.Certificate) string { return pki.KeyFingerprint(c.RawSubjectPublicKeyInfo) }
-
 // renewingDir returns the directory that would renew a certificate: the given one, the one that holds its file, or
 // the one with the target's bundle. It returns "" if there is none on this machine.
 func renewingDir(given, file string, t shell.Target) (string, error) {
 	if given != "" {
-		_, err := pki.ReadCert(rootFile(given))
+		_, err := pki.ReadCert(authority.RootFile(given))
 		return given, shell.WithHint(err, "name the directory from tidal certs gen, which contains the authority")
 	}
 	if _, err := os.Stat(file); err == nil {
-		if dir := filepath.Join(filepath.Dir(file), "..", ".."); hasAuthority(dir) {
+		if dir := filepath.Join(filepath.Dir(file), "..", ".."); authority.IsIn(dir) {
 			return dir, nil
 		}
 	}
-	return AuthorityOf(t), nil
-}
-
-// leavesIn returns the certificates of the nodes and clients in a directory; none for "".
-func leavesIn(dir string) ([]pki.Entry, error) {
-	if dir == "" {
-		return nil, nil
-	}
-	all, err := pki.Survey(dir, time.Now())
-	return slices.DeleteFunc(all, func(e pki.Entry) bool { return e.Kind != "node" && e.Kind != "client" || e.Key == "" }), err
-}
-
-func isRevoked(e *pki.Entry, list []api.Revocation) bool {
-	return slices.ContainsFunc(list, func(r api.Revocation) bool { return r.Covers(e.Serial, e.Key) })
-}
-
-// learnRevoked records in a directory the keys of those of its certificates that the cluster refuses. They may have
-// been revoked on another machine, or by release 0.2.0.
-func learnRevoked(ctx context.Context, cl *client.Client, dir string) error {
-	list, err := cl.Revoked(ctx)
-	if err != nil {
-		return fmt.Errorf("list the revoked certificates: %w", err)
-	}
-	leaves, err := leavesIn(dir)
-	if err != nil {
-		return err
-	}
-	var keys []string
-	for i := range leaves {
-		if isRevoked(&leaves[i], list) {
-			keys = append(keys, leaves[i].Key)
-		}
-	}
-	return pki.RecordRevoked(ctx, dir, keys, time.Now())
+	return authority.DirectoryOf(t), nil
 }
 
 // keyRevocation decides whether the revocation of a certificate includes its key, and records that key.
@@ -124,21 +91,21 @@ func (k *keyRevocation) key(ctx context.Context) (string, error) {
 	if k.cert != nil && k.cert.IsCA {
 		return "", nil // a renewed intermediate keeps its key, and no node reports that one
 	}
-	leaves, err := leavesIn(k.dir)
+	leaves, err := authority.Leaves(k.dir)
 	if err != nil {
 		return "", err
 	}
 	var key string
 	var end time.Time
 	if k.cert != nil {
-		key, end = keyOf(k.cert), k.cert.NotAfter
+		key, end = certrules.KeyOf(k.cert), k.cert.NotAfter
 	} else if i := slices.IndexFunc(leaves, func(e pki.Entry) bool { return e.Serial == k.serial }); i >= 0 {
 		key, end = leaves[i].Key, leaves[i].NotAfter
 	} else {
 		k.a.Notef("note: only this serial is revoked; to revoke its key too, name the file of the key's current certificate")
 		return "", nil
 	}
-	all, err := askMembers(ctx, k.cl)
+	all, err := authority.AskMembers(ctx, k.cl)
 	if err != nil {
 		return "", fmt.Errorf("list the nodes: %w", err)
 	}
@@ -150,18 +117,18 @@ func (k *keyRevocation) key(ctx context.Context) (string, error) {
 }
 
 // otherUse names a certificate with the same key that the operator relies on, or returns "".
-func (k *keyRevocation) otherUse(key string, leaves []pki.Entry, all []*member) string {
+func (k *keyRevocation) otherUse(key string, leaves []pki.Entry, all []*authority.Member) string {
 	for _, e := range leaves {
 		if e.Key == key && e.Serial != k.serial && e.State != pki.StateRevoked {
 			return e.Path
 		}
 	}
 	for _, m := range all {
-		if m.answered() && m.Certificates.Key == key && m.Certificates.Serial != k.serial && !k.isCurrent(leaves) {
+		if m.Answered() && m.Certificates.Key == key && m.Certificates.Serial != k.serial && !k.isCurrent(leaves) {
 			return "the certificate of node " + m.Node
 		}
 	}
-	if own, err := pki.ReadCert(k.target.Cert); err == nil && keyOf(own) == key && pki.Serial(own) != k.serial {
+	if own, err := pki.ReadCert(k.target.Cert); err == nil && certrules.KeyOf(own) == key && pki.Serial(own) != k.serial {
 		return "the client certificate of this command"
 	}
 	return ""
@@ -175,7 +142,7 @@ func (k *keyRevocation) isCurrent(leaves []pki.Entry) bool {
 
 // refuseRenewed makes the operator decide if the nodes have seen a later certificate of the key. Its owner may have
 // renewed it, or a thief.
-func (k *keyRevocation) refuseRenewed(key string, end time.Time, all []*member) error {
+func (k *keyRevocation) refuseRenewed(key string, end time.Time, all []*authority.Member) error {
 	for _, m := range all {
 		for _, h := range m.Handshakes {
 			if h.Key == key && h.Serial != k.serial && h.NotAfter.After(end) && !k.force {

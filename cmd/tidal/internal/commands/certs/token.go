@@ -13,6 +13,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"tidal/cmd/tidal/internal/authority"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
 	"tidal/node/client"
@@ -80,7 +81,7 @@ func (a *app) token(argument string, order orderFunc, redeem string) cli.ActionF
 		if shell.Format(c) == shell.FormatJSON {
 			return a.WriteJSON(t)
 		}
-		a.Notef("this token enrols one key as %s, until %s; give it to `%s` on that machine", t.Identity, timeText(t.Expires), redeem)
+		a.Notef("this token enrols one key as %s, until %s; give it to `%s` on that machine", t.Identity, shell.TimeText(t.Expires), redeem)
 		_, err = fmt.Fprintln(a.Stdout, t.Token)
 		return err
 	}
@@ -90,7 +91,7 @@ func (a *app) token(argument string, order orderFunc, redeem string) cli.ActionF
 func wholeSeconds(d time.Duration) int64 { return int64(d/time.Second) + min(int64(d%time.Second), 1) }
 
 func createToken(ctx context.Context, cl *client.Client, order func(*api.Status, *api.Registry) (api.TokenOrder, error)) (api.Token, error) {
-	r, err := automaticRegistry(ctx, cl)
+	r, err := authority.AutomaticRegistry(ctx, cl)
 	if err != nil {
 		return api.Token{}, err
 	}
@@ -166,6 +167,6 @@ func OfferToken(ctx context.Context, sh shell.App, cl *client.Client, node strin
 		sh.Notef("if node %s has lost its folder of certificates too, it needs `tidal certs token node %s`, which has failed: %v", node, node, err)
 		return
 	}
-	sh.Notef("if node %s has lost its folder of certificates too, first give this token to `tidal join -` there, before %s", node, timeText(t.Expires))
+	sh.Notef("if node %s has lost its folder of certificates too, first give this token to `tidal join -` there, before %s", node, shell.TimeText(t.Expires))
 	_, _ = fmt.Fprintln(sh.Stdout, t.Token) // the replacement is done, and another token can be had
 }

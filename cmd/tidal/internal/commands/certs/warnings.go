@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"tidal/cmd/tidal/internal/authority"
 	"tidal/node/api"
 	"tidal/pki"
 )
@@ -21,7 +22,7 @@ func Warnings(nodes []api.Node, now time.Time) []string {
 			continue
 		}
 		left := c.NotAfter.Sub(now)
-		file, _ := nodeIn(c.Identity)
+		file, _ := authority.NodeFolder(c.Identity)
 		if file == pki.Shared {
 			sharing = append(sharing, n.Node)
 		}
@@ -65,6 +66,6 @@ func renewAdvice(c *api.Certificates) string {
 	if digits := keyDigits(c.Serial); digits != "" && strings.HasPrefix(c.Key, digits) {
 		return "it has failed to renew itself"
 	}
-	folder, _ := nodeIn(c.Identity)
+	folder, _ := authority.NodeFolder(c.Identity)
 	return "tidal certs renew node/" + folder
 }

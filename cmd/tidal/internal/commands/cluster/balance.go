@@ -24,7 +24,7 @@ func (a *app) clusterBalanceCommand() *cli.Command {
 		Description: "The balancer fills new nodes, spreads replicas over nodes and zones, and rebuilds those of dead nodes. `plan` also\n" +
 			"lists the moves that it would make, with their reasons, and changes nothing. `off` stops new moves, repairs included;\n" +
 			"removals of nodes and exchanges of metadata voters continue.",
-		Flags: append(shell.ConnectFlags(), shell.OutputFlag(), await.CopyTimeoutFlag(),
+		Flags: append(shell.ConnectFlags(), shell.OutputFlag(), shell.CopyTimeoutFlag(),
 			&cli.StringFlag{Name: "repair-after", Usage: "set the `DURATION` for which a node may be down before its replicas are rebuilt"},
 			&cli.BoolFlag{Name: "wait", Usage: "return when the balancer is not paused and has nothing left to move"}),
 		Action: a.clusterBalance,

@@ -8,7 +8,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"tidal/cmd/tidal/internal/await"
-	"tidal/cmd/tidal/internal/provision"
+	"tidal/cmd/tidal/internal/commands/hosts"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
 )
@@ -23,7 +23,7 @@ func Command(sh shell.App) *cli.Command {
 		Name:  "cluster",
 		Usage: "create, form, balance or recover a cluster; show and raise its feature level",
 		Subcommands: []*cli.Command{
-			provision.CreateCommand(sh),
+			hosts.CreateCommand(sh),
 			a.clusterInitCommand(),
 			a.clusterBalanceCommand(),
 			a.clusterRecoverCommand(),

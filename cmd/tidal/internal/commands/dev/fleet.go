@@ -12,14 +12,14 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
-	"syscall"
 	"time"
 
-	"github.com/pelletier/go-toml/v2"
-
+	"tidal/cmd/tidal/internal/nodefile"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/config"
 	"tidal/node/limited"
+	"tidal/node/unstable/certrules"
+	"tidal/node/unstable/files"
 	"tidal/pki"
 )
 
@@ -115,12 +115,12 @@ func lockFolder(dir string) (*os.File, error) {
 	if err != nil {
 		return nil, shell.WithCode(shell.ExitConfig, err)
 	}
-	err = syscall.Flock(int(lock.Fd()), syscall.LOCK_EX|syscall.LOCK_NB)
+	err = files.TryLock(lock)
 	if err == nil {
 		return lock, nil
 	}
 	err = fmt.Errorf("lock %s: %w", dir, errors.Join(err, lock.Close()))
-	if errors.Is(err, syscall.EWOULDBLOCK) {
+	if errors.Is(err, files.ErrLocked) {
 		return nil, shell.WithHint(shell.WithCode(shell.ExitLocked, fmt.Errorf("another `tidal dev` runs in %s", dir)),
 			fmt.Sprintf("`tidal dev stop --dir %s` stops its nodes", dir))
 	}
@@ -153,14 +153,10 @@ func (f *fleet) save() error {
 	if err != nil {
 		return err
 	}
-	return shell.WithCode(shell.ExitConfig, shell.ReplaceFile(filepath.Join(f.dir, "dev.json"), append(text, '\n')))
+	return shell.WithCode(shell.ExitConfig, files.Replace(filepath.Join(f.dir, "dev.json"), append(text, '\n'), files.Private))
 }
 
-// close unlocks the directory explicitly, since a child that was just forked may hold a copy
-// of the descriptor.
-func (f *fleet) close() error {
-	return errors.Join(syscall.Flock(int(f.lock.Fd()), syscall.LOCK_UN), f.lock.Close())
-}
+func (f *fleet) close() error { return files.Unlock(f.lock) }
 
 // newNodes assigns a free port to each node. The ports lie below the ephemeral range, so they
 // are likely to be free at the next start too.
@@ -206,17 +202,14 @@ func (f *fleet) prepare(ctx context.Context) error {
 		return shell.WithCode(shell.ExitConfig, err)
 	}
 	for _, n := range f.state.Nodes {
-		text, err := toml.Marshal(config.Config{
+		own := pki.NodeFiles(f.cert(), n.ID)
+		text := "# Written by `tidal dev` at each start.\n" + nodefile.Text(&config.Config{
 			Node:    config.Node{ID: n.ID, Data: filepath.Join(f.dir, "nodes", n.ID, "data"), Listen: n.address(), Advertise: n.url()},
 			Disk:    config.Disk{Ballast: "16MiB", Reserve: "64MiB"}, // the defaults are a share of the disk, too much for a trial
 			Cluster: config.Cluster{Name: contextName, Members: members},
-			TLS:     config.TLS{CA: f.cert("bundle.crt"), Cert: f.cert("nodes", n.ID, "tls.crt"), Key: f.cert("nodes", n.ID, "tls.key")},
+			TLS:     config.TLS{CA: own.CA, Cert: own.Cert, Key: own.Key},
 		})
-		if err != nil {
-			return err
-		}
-		text = append([]byte("# Written by `tidal dev` at each start.\n"), text...)
-		if err := shell.ReplaceFile(f.configPath(n), text); err != nil {
+		if err := files.Replace(f.configPath(n), []byte(text), files.Private); err != nil {
 			return shell.WithCode(shell.ExitConfig, fmt.Errorf("write the configuration of node %s: %w", n.ID, err))
 		}
 	}
@@ -226,9 +219,9 @@ func (f *fleet) prepare(ctx context.Context) error {
 // context returns the operator's context for the cluster.
 func (f *fleet) context() shell.ClusterContext {
 	c := shell.ClusterContext{
-		CA:   f.cert("bundle.crt"),
-		Cert: f.cert("clients", "admin", "tls.crt"),
-		Key:  f.cert("clients", "admin", "tls.key"),
+		CA:   f.cert(certrules.BundleFile),
+		Cert: f.cert("clients", "admin", certrules.CertFile),
+		Key:  f.cert("clients", "admin", certrules.KeyFile),
 	}
 	for _, n := range f.state.Nodes {
 		c.Endpoints = append(c.Endpoints, n.url())

@@ -11,7 +11,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"tidal/cmd/tidal/internal/await"
-	"tidal/cmd/tidal/internal/provision"
+	"tidal/cmd/tidal/internal/commands/hosts"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/cmd/tidal/internal/view"
 	"tidal/node/api"
@@ -64,7 +64,7 @@ func Command(sh shell.App) *cli.Command {
 				Flags:  append(shell.ConnectFlags(), shell.OutputFlag(), wait, timeout),
 				Action: a.nodeRestart,
 			},
-			provision.AddCommand(sh),
+			hosts.AddCommand(sh),
 			a.nodeReplaceCommand(),
 			a.nodeRemoveCommand(),
 		},

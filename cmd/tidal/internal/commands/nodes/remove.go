@@ -9,8 +9,8 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"tidal/cmd/tidal/internal/authority"
 	"tidal/cmd/tidal/internal/await"
-	"tidal/cmd/tidal/internal/commands/certs"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/cmd/tidal/internal/view"
 	"tidal/node/api"
@@ -28,7 +28,7 @@ func (a *app) nodeRemoveCommand() *cli.Command {
 		Description: "A removal that cannot finish is refused before anything moves. Each replica is copied before the old one is dropped.\n" +
 			"At the end the node marks its data directory as removed and exits with code 0. The removal continues if this command\n" +
 			"is interrupted; run it again to follow the progress.",
-		Flags: append(shell.ConnectFlags(), await.CopyTimeoutFlag(),
+		Flags: append(shell.ConnectFlags(), shell.CopyTimeoutFlag(),
 			&cli.BoolFlag{Name: "dead", Usage: "the nodes are down and will not return"},
 			&cli.BoolFlag{Name: "cancel", Usage: "keep nodes whose removal has not finished"},
 			&cli.BoolFlag{Name: "yes", Usage: "skip the confirmation, which is asked for only on a terminal"},
@@ -98,7 +98,7 @@ func (a *app) awaitRemoval(c *cli.Context, members []api.Member, nodes []string,
 		return err
 	}
 	a.Notef("removed from the cluster: %s", strings.Join(nodes, ", "))
-	certs.WarnOfFewIssuers(c.Context, a.App, cl)
+	authority.WarnOfFewIssuers(c.Context, a, cl)
 	a.Notef("%s", disableFirst)
 	return nil
 }

@@ -13,6 +13,7 @@ import (
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
 	"tidal/node/limited"
+	"tidal/node/unstable/files"
 	"tidal/roll"
 )
 
@@ -48,7 +49,7 @@ func (a *app) plan(c *cli.Context) error {
 		if text, err = json.MarshalIndent(p, "", "  "); err != nil {
 			return err
 		}
-		if err = shell.ReplaceFile(out, append(text, '\n')); err != nil {
+		if err = files.Replace(out, append(text, '\n'), files.Private); err != nil {
 			return shell.WithCode(shell.ExitConfig, fmt.Errorf("write the plan: %w", err))
 		}
 	}

@@ -23,7 +23,7 @@ func (a *app) tablesReplicasCommand() *cli.Command {
 		UsageText: "tidal tables replicas NAME N [--no-wait] [--timeout 1h]",
 		Description: "New replicas catch up first, then all voters change in one step; the table is served throughout. A table of 3\n" +
 			"replicas survives the loss of one node, a table of 5 that of two. An even count survives no more than the odd one below it.",
-		Flags: append(shell.ConnectFlags(), shell.OutputFlag(), await.CopyTimeoutFlag(),
+		Flags: append(shell.ConnectFlags(), shell.OutputFlag(), shell.CopyTimeoutFlag(),
 			&cli.BoolFlag{Name: "no-wait", Usage: "return once the change has started"}),
 		Action: a.tablesReplicas,
 	}

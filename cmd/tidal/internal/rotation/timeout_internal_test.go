@@ -1,4 +1,4 @@
-package certs
+package rotation
 
 import (
 	"bytes"
@@ -30,7 +30,7 @@ func TestRotationTimeoutExcludesSoak(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				var talk bytes.Buffer
-				r := &rotation{a: &app{shell.App{Stdout: &talk, Stderr: &talk}}, soak: tt.soak, timeout: tt.most}
+				r := &Rotation{o: Options{Notes: &shell.App{Stderr: &talk}, Soak: tt.soak, Timeout: tt.most}}
 				begun := time.Now()
 				err := r.runPhase(t.Context(), api.RotateSoak, r.nothing, func(context.Context) ([]string, error) {
 					if !tt.clean(time.Since(begun)) {

@@ -1,10 +1,9 @@
-package certs
+package authority
 
 import (
 	"context"
 	"crypto/x509"
 	"encoding/json"
-	"encoding/pem"
 	"errors"
 	"fmt"
 	"path/filepath"
@@ -15,8 +14,9 @@ import (
 
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
-	"tidal/node/client"
 	"tidal/node/limited"
+	"tidal/node/unstable/certrules"
+	"tidal/node/unstable/files"
 	"tidal/pki"
 )
 
@@ -27,21 +27,21 @@ const (
 	maxStolenKeys  = 128
 )
 
-// trustDraft is the next trust record of a cluster.
-type trustDraft struct {
-	cl       *client.Client
+// Draft is the next trust record of a cluster.
+type Draft struct {
+	cl       Cluster
 	dir      string
-	registry api.Registry
-	current  api.Trust        // zero if there is none
-	signed   *api.SignedTrust // current, or nil
+	Registry api.Registry
+	Current  api.Trust        // zero if there is none
+	signed   *api.SignedTrust // Current, or nil
 
 	life    time.Duration
 	issuers []api.IssuerKey
-	stolen  []string // fingerprints of keys
+	Stolen  []string // fingerprints of keys
 }
 
-// readRegistry returns the registry, which is empty for a cluster of an older release.
-func readRegistry(ctx context.Context, cl *client.Client) (api.Registry, error) {
+// ReadRegistry returns the registry, which is empty for a cluster of an older release.
+func ReadRegistry(ctx context.Context, cl Cluster) (api.Registry, error) {
 	r, err := cl.Registry(ctx)
 	if err != nil && api.CodeOf(err) != api.CodeNotFound {
 		return r, fmt.Errorf("read the registry of certificates: %w", err)
@@ -49,9 +49,9 @@ func readRegistry(ctx context.Context, cl *client.Client) (api.Registry, error) 
 	return r, nil
 }
 
-// automaticRegistry is readRegistry for a command that needs automatic certificates.
-func automaticRegistry(ctx context.Context, cl *client.Client) (api.Registry, error) {
-	r, err := readRegistry(ctx, cl)
+// AutomaticRegistry is ReadRegistry for a command that needs automatic certificates.
+func AutomaticRegistry(ctx context.Context, cl Cluster) (api.Registry, error) {
+	r, err := ReadRegistry(ctx, cl)
 	if err == nil && r.Trust == nil {
 		err = errNotAutomatic()
 	}
@@ -63,29 +63,29 @@ func errNotAutomatic() error {
 		"`tidal certs auto on --dir DIR` makes them so")
 }
 
-// draftTrust returns a draft with the newest record, without the issuers that are retired or revoked. That record is the
+// DraftTrust returns a draft with the newest record, without the issuers that are retired or revoked. That record is the
 // cluster's or the directory's copy, which lets the clients of a lost cluster follow a new one. The root will sign the
 // draft's content, so a record that it has not signed counts for nothing: a stolen node can change the metadata.
-func draftTrust(ctx context.Context, cl *client.Client, dir string) (*trustDraft, error) {
-	d := &trustDraft{cl: cl, dir: dir, life: defaultAutoLife}
+func DraftTrust(ctx context.Context, cl Cluster, dir string) (*Draft, error) {
+	d := &Draft{cl: cl, dir: dir, life: defaultAutoLife}
 	var err error
-	if d.registry, err = readRegistry(ctx, cl); err != nil {
+	if d.Registry, err = ReadRegistry(ctx, cl); err != nil {
 		return nil, err
 	}
 	var copied api.SignedTrust
 	if text, readErr := limited.ReadFile(filepath.Join(dir, shell.TrustFile), api.MaxTrust); readErr == nil {
 		_ = json.Unmarshal(text, &copied) // a damaged copy is like none
 	}
-	for _, s := range []*api.SignedTrust{d.registry.Trust, &copied} {
+	for _, s := range []*api.SignedTrust{d.Registry.Trust, &copied} {
 		if s == nil || !signedIn(dir, s) {
 			continue
 		}
-		if t, decodeErr := s.Decode(); decodeErr == nil && t.Number > d.current.Number {
-			d.current, d.signed, d.life = t, s, t.Lifetime()
+		if t, decodeErr := s.Decode(); decodeErr == nil && t.Number > d.Current.Number {
+			d.Current, d.signed, d.life = t, s, t.Lifetime()
 		}
 	}
-	for _, c := range parseCerts(d.current.Issuers) {
-		if slices.ContainsFunc(d.registry.Issuers, func(i api.Issuer) bool { return i.Key == keyOf(c) && i.State != api.IssuerRetired }) {
+	for _, c := range ParseCerts(d.Current.Issuers) {
+		if slices.ContainsFunc(d.Registry.Issuers, func(i api.Issuer) bool { return i.Key == certrules.KeyOf(c) && i.State != api.IssuerRetired }) {
 			d.issuers = append(d.issuers, api.IssuerKey{Node: c.Subject.SerialNumber, PublicKey: c.RawSubjectPublicKeyInfo})
 		}
 	}
@@ -100,8 +100,8 @@ func signedIn(dir string, s *api.SignedTrust) bool {
 	})
 }
 
-// parseCerts parses certificates that a node has accepted.
-func parseCerts(der [][]byte) (certs []*x509.Certificate) {
+// ParseCerts parses certificates that a node has accepted.
+func ParseCerts(der [][]byte) (certs []*x509.Certificate) {
 	for _, b := range der {
 		if c, err := x509.ParseCertificate(b); err == nil {
 			certs = append(certs, c)
@@ -110,12 +110,13 @@ func parseCerts(der [][]byte) (certs []*x509.Certificate) {
 	return certs
 }
 
-func (d *trustDraft) dropIssuer(node string) {
+// DropIssuer leaves a node's issuer key out of the record.
+func (d *Draft) DropIssuer(node string) {
 	d.issuers = slices.DeleteFunc(d.issuers, func(i api.IssuerKey) bool { return i.Node == node })
 }
 
-// addIssuer asks a member for its issuer key.
-func (d *trustDraft) addIssuer(ctx context.Context, members []api.Member, node string) error {
+// AddIssuer asks a member for its issuer key.
+func (d *Draft) AddIssuer(ctx context.Context, members []api.Member, node string) error {
 	i := slices.IndexFunc(members, func(m api.Member) bool { return m.Node == node })
 	switch {
 	case i < 0:
@@ -130,14 +131,14 @@ func (d *trustDraft) addIssuer(ctx context.Context, members []api.Member, node s
 	if key.Node != node {
 		return shell.WithCode(shell.ExitRefused, fmt.Errorf("node %s answers at %s, the address of node %s", key.Node, members[i].Lease.Address, node))
 	}
-	d.dropIssuer(node)
+	d.DropIssuer(node)
 	d.issuers = append(d.issuers, key)
 	return nil
 }
 
-// authorities returns the roots that sign the record and the issuers in a phase of a rotation. The old root signs the
+// Signers returns the roots that sign the record and the issuers in a phase of a rotation. The old root signs the
 // record until it is dropped, so that a rollback leaves nothing behind that the abandoned root could use.
-func authorities(r api.Rotation) (record, issuers string) {
+func Signers(r api.Rotation) (record, issuers string) {
 	switch r.Phase {
 	case api.RotateTrust, api.RotateUndo:
 		return r.Old, r.Old
@@ -150,9 +151,9 @@ func authorities(r api.Rotation) (record, issuers string) {
 	}
 }
 
-// publish signs and stores the record, with the roots of the directory's bundle. An unchanged record keeps its number.
-func (d *trustDraft) publish(ctx context.Context, rotation api.Rotation) error {
-	recordRoot, issuerRoot := authorities(rotation)
+// Publish signs and stores the record, with the roots of the directory's bundle. An unchanged record keeps its number.
+func (d *Draft) Publish(ctx context.Context, rotation api.Rotation) error {
+	recordRoot, issuerRoot := Signers(rotation)
 	signer, err := pki.OpenRoot(d.dir, recordRoot)
 	if err != nil {
 		return err
@@ -161,9 +162,11 @@ func (d *trustDraft) publish(ctx context.Context, rotation api.Rotation) error {
 	if next.Cluster, err = clusterName(ctx, d.cl); err != nil {
 		return err
 	}
-	if next.Roots, err = readBundle(d.dir); err != nil {
+	bundle, err := pki.PublicPEM(BundleFile(d.dir))
+	if err != nil {
 		return err
 	}
+	next.Roots = certrules.DecodePEM(bundle)
 	if next.Issuers, err = d.certify(ctx, issuerRoot); err != nil {
 		return err
 	}
@@ -173,7 +176,7 @@ func (d *trustDraft) publish(ctx context.Context, rotation api.Rotation) error {
 		}
 	}
 	signed := d.signed
-	if !reflect.DeepEqual(next, d.current) {
+	if !reflect.DeepEqual(next, d.Current) {
 		// The time orders the records of a cluster that is founded again under the same authority.
 		next.Number = max(next.Number+1, uint64(time.Now().Unix()))
 		if signed, err = signTrust(signer, &next); err != nil {
@@ -186,19 +189,19 @@ func (d *trustDraft) publish(ctx context.Context, rotation api.Rotation) error {
 	case err != nil:
 		return fmt.Errorf("publish the trust record: %w", err)
 	}
-	d.current, d.signed = next, signed
+	d.Current, d.signed = next, signed
 	text, err := json.Marshal(signed)
 	if err != nil {
 		return err
 	}
-	return shell.WithCode(shell.ExitConfig, shell.ReplaceFile(filepath.Join(d.dir, shell.TrustFile), append(text, '\n')))
+	return shell.WithCode(shell.ExitConfig, files.Replace(filepath.Join(d.dir, shell.TrustFile), append(text, '\n'), files.Private))
 }
 
 // base returns the current record with the draft's settings.
-func (d *trustDraft) base() api.Trust {
-	t := d.current
+func (d *Draft) base() api.Trust {
+	t := d.Current
 	t.Life = int64(d.life / time.Second)
-	for _, key := range d.stolen {
+	for _, key := range d.Stolen {
 		if !slices.Contains(t.Revoked, key) {
 			t.Revoked = lastOf(append(slices.Clone(t.Revoked), key), maxStolenKeys)
 		}
@@ -208,7 +211,7 @@ func (d *trustDraft) base() api.Trust {
 
 func lastOf[T any](all []T, n int) []T { return all[max(0, len(all)-n):] }
 
-func clusterName(ctx context.Context, cl *client.Client) (string, error) {
+func clusterName(ctx context.Context, cl Cluster) (string, error) {
 	s, err := cl.Status(ctx)
 	if err != nil {
 		return "", fmt.Errorf("ask for the cluster's name: %w", err)
@@ -216,21 +219,13 @@ func clusterName(ctx context.Context, cl *client.Client) (string, error) {
 	return s.Cluster, nil
 }
 
-func readBundle(dir string) (der [][]byte, _ error) {
-	text, err := pki.PublicPEM(bundleFile(dir))
-	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
-		der = append(der, block.Bytes)
-	}
-	return der, err
-}
-
 // certify returns the issuers' certificates under a root, in the order of their nodes. It keeps those that exist.
-func (d *trustDraft) certify(ctx context.Context, fingerprint string) (der [][]byte, _ error) {
+func (d *Draft) certify(ctx context.Context, fingerprint string) (der [][]byte, _ error) {
 	root, err := pki.OpenRoot(d.dir, fingerprint)
 	if err != nil {
 		return nil, err
 	}
-	have := parseCerts(d.current.Issuers)
+	have := ParseCerts(d.Current.Issuers)
 	slices.SortFunc(d.issuers, func(a, b api.IssuerKey) int { return strings.Compare(a.Node, b.Node) })
 	for _, key := range d.issuers {
 		i := slices.IndexFunc(have, func(c *x509.Certificate) bool {
@@ -250,7 +245,7 @@ func (d *trustDraft) certify(ctx context.Context, fingerprint string) (der [][]b
 }
 
 // succeed adds the old root's statement that the new one replaces it, for holders that have missed the rotation.
-func (d *trustDraft) succeed(t *api.Trust, old string, next *x509.Certificate) error {
+func (d *Draft) succeed(t *api.Trust, old string, next *x509.Certificate) error {
 	if slices.ContainsFunc(t.Successions, func(s api.Succession) bool { return slices.Equal(s.New, next.Raw) }) {
 		return nil
 	}
@@ -274,4 +269,46 @@ func signTrust(root *pki.RootKey, t *api.Trust) (*api.SignedTrust, error) {
 	s := &api.SignedTrust{Record: record}
 	s.Signature, err = root.Sign(s.Message())
 	return s, err
+}
+
+// EditTrust returns a draft for a cluster whose certificates are automatic, and the rotation to publish it in.
+func EditTrust(ctx context.Context, cl Cluster, dir string) (*Draft, api.Rotation, error) {
+	rotation, err := cl.Rotation(ctx)
+	if err != nil {
+		return nil, rotation, fmt.Errorf("get the state of the rotation: %w", err)
+	}
+	d, err := DraftTrust(ctx, cl, dir)
+	if err != nil {
+		return nil, rotation, err
+	}
+	if d.Registry.Trust == nil {
+		return nil, rotation, errNotAutomatic()
+	}
+	signer, _ := Signers(rotation)
+	root, err := pki.OpenRoot(dir, signer) // before anything changes
+	if err == nil && !slices.ContainsFunc(ParseCerts(d.Current.Roots), root.Certificate().Equal) {
+		err = shell.WithHint(shell.WithCode(shell.ExitRefused, fmt.Errorf("the cluster does not trust the root in %s", dir)), "name the directory of this cluster's authority")
+	}
+	return d, rotation, err
+}
+
+// KeysOf returns the fingerprints of a node's issuer keys and of its own key.
+func (d *Draft) KeysOf(node string) (issuers, own []string) {
+	r := &d.Registry
+	for _, i := range d.issuers { // these are signed, and the thief may have changed the registry
+		if i.Node == node {
+			issuers = append(issuers, pki.KeyFingerprint(i.PublicKey))
+		}
+	}
+	for _, i := range r.Issuers {
+		if i.Node == node && !slices.Contains(issuers, i.Key) {
+			issuers = append(issuers, i.Key)
+		}
+	}
+	for _, e := range r.Enrolled {
+		if e.Key != "" && api.NodeOf(e.Identity) == node {
+			own = append(own, e.Key)
+		}
+	}
+	return issuers, own
 }

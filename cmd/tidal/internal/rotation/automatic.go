@@ -1,4 +1,4 @@
-package certs
+package rotation
 
 import (
 	"cmp"
@@ -7,6 +7,8 @@ import (
 	"slices"
 	"time"
 
+	"tidal/cmd/tidal/internal/authority"
+	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
 	"tidal/pki"
 )
@@ -28,10 +30,10 @@ type autoRotation struct {
 }
 
 // loadAuto sets r.auto if certificates are automatic.
-func (r *rotation) loadAuto(ctx context.Context) error {
-	d, err := draftTrust(ctx, r.cl, r.dir)
-	if err == nil && d.registry.Trust != nil {
-		r.auto = &autoRotation{registry: d.registry, record: d.current}
+func (r *Rotation) loadAuto(ctx context.Context) error {
+	d, err := authority.DraftTrust(ctx, r.o.Cluster, r.o.Dir)
+	if err == nil && d.Registry.Trust != nil {
+		r.auto = &autoRotation{registry: d.Registry, record: d.Current}
 	}
 	return err
 }
@@ -51,25 +53,25 @@ func (a *autoRotation) hasKey(key string) bool {
 
 // issuedUnder reports whether the record's issuers are those of a root.
 func (a *autoRotation) issuedUnder(root string) bool {
-	roots, issuers := parseCerts(a.record.Roots), parseCerts(a.record.Issuers)
+	roots, issuers := authority.ParseCerts(a.record.Roots), authority.ParseCerts(a.record.Issuers)
 	i := slices.IndexFunc(roots, func(c *x509.Certificate) bool { return pki.Fingerprint(c) == root })
 	return i >= 0 && len(issuers) > 0 && issuers[0].CheckSignatureFrom(roots[i]) == nil
 }
 
 // publish publishes the record of the current phase, unless the cluster has it.
-func (r *rotation) publish(ctx context.Context) error {
-	d, err := draftTrust(ctx, r.cl, r.dir)
+func (r *Rotation) publish(ctx context.Context) error {
+	d, err := authority.DraftTrust(ctx, r.o.Cluster, r.o.Dir)
 	if err == nil {
-		err = d.publish(ctx, r.state)
+		err = d.Publish(ctx, r.state)
 	}
 	if err == nil {
-		r.auto = &autoRotation{registry: d.registry, record: d.current}
+		r.auto = &autoRotation{registry: d.Registry, record: d.Current}
 	}
 	return err
 }
 
 // autoPhase extends the step and the gate of a phase.
-func (r *rotation) autoPhase(do func(context.Context) error, open gate) (func(context.Context) error, gate) {
+func (r *Rotation) autoPhase(do func(context.Context) error, open gate) (func(context.Context) error, gate) {
 	step := func(ctx context.Context) error {
 		if err := do(ctx); err != nil || r.state.Phase == api.RotateIssue { // its gate publishes
 			return err
@@ -95,22 +97,22 @@ func (r *rotation) autoPhase(do func(context.Context) error, open gate) (func(co
 
 // autoObstacles returns the members that have not followed the record. Before the issuers change, it returns the clients
 // with files that would be locked out.
-func (r *rotation) autoObstacles(ctx context.Context) ([]string, error) {
+func (r *Rotation) autoObstacles(ctx context.Context) ([]string, error) {
 	all, open, err := r.members(ctx)
 	if err != nil {
 		return nil, err
 	}
 	if r.state.Phase == api.RotateIssue && !r.auto.issuedUnder(r.state.New) {
-		if r.force {
+		if r.o.Force {
 			return open, nil
 		}
 		for _, m := range all {
 			m.Handshakes = slices.DeleteFunc(m.Handshakes, func(h api.Handshake) bool { return r.auto.hasKey(h.Key) })
 		}
-		return append(open, r.clientsBehind(all, r.state.Old, max(r.soak, recentClient))...), nil
+		return append(open, r.clientsBehind(all, r.state.Old, max(r.o.Soak, authority.RecentClient))...), nil
 	}
-	_, root := authorities(r.state)
-	return append(open, obstaclesOf(all, func(m *member) string {
+	_, root := authority.Signers(r.state)
+	return append(open, obstaclesOf(all, func(m *authority.Member) string {
 		switch {
 		case m.Renewal == nil:
 			return "has no automatic certificate"
@@ -123,10 +125,10 @@ func (r *rotation) autoObstacles(ctx context.Context) ([]string, error) {
 
 // awaitClients returns an obstacle until every running client has checked for the record, while that has both roots.
 // No node sees a client's bundle, so only time can tell.
-func (r *rotation) awaitClients() []string {
+func (r *Rotation) awaitClients() []string {
 	a := r.auto
 	both := 0
-	for _, root := range parseCerts(a.record.Roots) {
+	for _, root := range authority.ParseCerts(a.record.Roots) {
 		if f := pki.Fingerprint(root); f == r.state.Old || f == r.state.New {
 			both++
 		}
@@ -138,7 +140,7 @@ func (r *rotation) awaitClients() []string {
 		a.followed = time.Now()
 	}
 	if end := a.followed.Add(2*api.RenewalInterval(a.record.Lifetime()) + checkTime); time.Now().Before(end) {
-		return []string{"the enrolled clients' next check, until " + timeText(end)}
+		return []string{"the enrolled clients' next check, until " + shell.TimeText(end)}
 	}
 	return nil
 }

@@ -1,6 +1,6 @@
 //go:build !unix
 
-package renew
+package files
 
 import (
 	"io/fs"
@@ -9,3 +9,5 @@ import (
 
 // keepOwner does nothing: a new file inherits the permissions of its folder.
 func keepOwner(*os.File, fs.FileInfo) {}
+
+func mayFollow(_, _ fs.FileInfo) bool { return true }

@@ -1,4 +1,4 @@
-package certs
+package rotation
 
 import (
 	"context"
@@ -8,27 +8,28 @@ import (
 	"strings"
 	"time"
 
+	"tidal/cmd/tidal/internal/authority"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
 	"tidal/pki"
 )
 
 // This file holds the gates of a rotation. Each gate queries the members and returns the
-// obstacles to the next phase.
+// Obstacles to the next phase.
 
 // activeClient is the time for which a client under the outgoing root holds up its removal even without a soak.
 const activeClient = time.Minute
 
 // members returns the members that have answered, and an obstacle for each of the others.
-func (r *rotation) members(ctx context.Context) (answered []*member, open []string, _ error) {
-	all, err := askMembers(ctx, r.cl)
+func (r *Rotation) members(ctx context.Context) (answered []*authority.Member, open []string, _ error) {
+	all, err := authority.AskMembers(ctx, r.o.Cluster)
 	for _, m := range all {
 		switch {
-		case m.answered():
+		case m.Answered():
 			answered = append(answered, m)
-		case m.address != "":
-			open = append(open, m.silence())
-		case !r.force && !r.auto.hasNode(m.Node):
+		case m.Address != "":
+			open = append(open, m.Silence())
+		case !r.o.Force && !r.auto.hasNode(m.Node):
 			open = append(open, "node "+m.Node+" is down, and would come back with an untrusted certificate")
 		}
 	}
@@ -36,7 +37,7 @@ func (r *rotation) members(ctx context.Context) (answered []*member, open []stri
 }
 
 // each collects the obstacles that why finds on the members.
-func (r *rotation) each(ctx context.Context, why func(*member) string) ([]string, error) {
+func (r *Rotation) each(ctx context.Context, why func(*authority.Member) string) ([]string, error) {
 	all, open, err := r.members(ctx)
 	if err != nil {
 		return nil, err
@@ -44,7 +45,7 @@ func (r *rotation) each(ctx context.Context, why func(*member) string) ([]string
 	return append(open, obstaclesOf(all, why)...), nil
 }
 
-func obstaclesOf(all []*member, why func(*member) string) (open []string) {
+func obstaclesOf(all []*authority.Member, why func(*authority.Member) string) (open []string) {
 	for _, m := range all {
 		if w := why(m); w != "" {
 			if p := m.Certificates.Problem; p != "" {
@@ -57,12 +58,12 @@ func obstaclesOf(all []*member, why func(*member) string) (open []string) {
 }
 
 // ready is the gate for starting a rotation.
-func (r *rotation) ready(ctx context.Context) ([]string, error) {
+func (r *Rotation) ready(ctx context.Context) ([]string, error) {
 	all, open, err := r.members(ctx)
 	if err == nil {
-		err = refuseOtherAuthority(r.dir, all)
+		err = authority.RefuseOther(r.o.Dir, all)
 	}
-	return append(open, obstaclesOf(all, func(m *member) string {
+	return append(open, obstaclesOf(all, func(m *authority.Member) string {
 		if m.Certificates.Problem != "" {
 			return "has not loaded its current files"
 		}
@@ -72,7 +73,7 @@ func (r *rotation) ready(ctx context.Context) ([]string, error) {
 
 // supply delivers a file to a member that lacks it. It returns the obstacle: what the member lacks and, if the delivery
 // has failed, how to copy the file.
-func (r *rotation) supply(m *member, lacks, file string, deliver func() (bool, error)) string {
+func (r *Rotation) supply(m *authority.Member, lacks, file string, deliver func() (bool, error)) string {
 	byHand := lacks + ": give it the " + file
 	if !r.delivers {
 		return byHand
@@ -89,21 +90,25 @@ func (r *rotation) supply(m *member, lacks, file string, deliver func() (bool, e
 	return lacks
 }
 
-func (r *rotation) supplyBundle(ctx context.Context, m *member, lacks string) string {
-	return r.supply(m, lacks, "bundle.crt from "+r.dir, func() (bool, error) {
-		return courier{r.cl, r.dir}.bundle(ctx, m, func(root string) bool { return root == r.state.Old || root == r.state.New })
+func (r *Rotation) courier() authority.Courier {
+	return authority.Courier{Cluster: r.o.Cluster, Dir: r.o.Dir}
+}
+
+func (r *Rotation) supplyBundle(ctx context.Context, m *authority.Member, lacks string) string {
+	return r.supply(m, lacks, "bundle.crt from "+r.o.Dir, func() (bool, error) {
+		return r.courier().Bundle(ctx, m, func(root string) bool { return root == r.state.Old || root == r.state.New })
 	})
 }
 
-func (r *rotation) supplyCertificate(ctx context.Context, m *member) string {
-	return r.supply(m, "does not use its new certificate yet", "tls.crt from "+r.dir+"/nodes/"+m.folder(), func() (bool, error) {
-		return courier{r.cl, r.dir}.certificate(ctx, m)
+func (r *Rotation) supplyCertificate(ctx context.Context, m *authority.Member) string {
+	return r.supply(m, "does not use its new certificate yet", "tls.crt from "+r.o.Dir+"/nodes/"+m.Folder(), func() (bool, error) {
+		return r.courier().Certificate(ctx, m)
 	})
 }
 
-func (r *rotation) trustsBoth(ctx context.Context) ([]string, error) {
-	return r.each(ctx, func(m *member) string {
-		if !m.trusts(r.state.Old) || !m.trusts(r.state.New) {
+func (r *Rotation) trustsBoth(ctx context.Context) ([]string, error) {
+	return r.each(ctx, func(m *authority.Member) string {
+		if !m.Trusts(r.state.Old) || !m.Trusts(r.state.New) {
 			return r.supplyBundle(ctx, m, "does not trust both roots yet")
 		}
 		return ""
@@ -112,23 +117,23 @@ func (r *rotation) trustsBoth(ctx context.Context) ([]string, error) {
 
 // usesNew requires that every member uses its new certificate. A client with the old bundle cannot verify that one, and
 // no node sees a client's bundle. The deliveries therefore wait until the clients show their own new certificates.
-func (r *rotation) usesNew(ctx context.Context) ([]string, error) {
+func (r *Rotation) usesNew(ctx context.Context) ([]string, error) {
 	all, open, err := r.members(ctx)
 	if err != nil {
 		return nil, err
 	}
-	behind := slices.DeleteFunc(slices.Clone(all), func(m *member) bool { return m.Certificates.Issuer == r.files.NewIssuer })
-	if len(behind) == len(all) && !r.force {
-		if clients := r.clientsBehind(all, r.state.Old, max(r.soak, recentClient)); len(clients) > 0 {
+	behind := slices.DeleteFunc(slices.Clone(all), func(m *authority.Member) bool { return m.Certificates.Issuer == r.files.NewIssuer })
+	if len(behind) == len(all) && !r.o.Force {
+		if clients := r.clientsBehind(all, r.state.Old, max(r.o.Soak, authority.RecentClient)); len(clients) > 0 {
 			return append(open, clients...), nil
 		}
 	}
-	return append(open, obstaclesOf(behind, func(m *member) string { return r.supplyCertificate(ctx, m) })...), nil
+	return append(open, obstaclesOf(behind, func(m *authority.Member) string { return r.supplyCertificate(ctx, m) })...), nil
 }
 
 // clientsBehind returns an obstacle for each client whose last handshake was under a root, within the given time.
-func (r *rotation) clientsBehind(all []*member, root string, within time.Duration) (open []string) {
-	for _, h := range api.LastHandshakes(statuses(all)...) {
+func (r *Rotation) clientsBehind(all []*authority.Member, root string, within time.Duration) (open []string) {
+	for _, h := range api.LastHandshakes(authority.Statuses(all)...) {
 		if h.OfClient() && h.Root == root && h.Age() < within && time.Now().Before(h.NotAfter) {
 			open = append(open, r.oldClient(&h)+", or revoke it")
 		}
@@ -136,16 +141,16 @@ func (r *rotation) clientsBehind(all []*member, root string, within time.Duratio
 	return open
 }
 
-func (r *rotation) oldClient(h *api.Handshake) string {
+func (r *Rotation) oldClient(h *api.Handshake) string {
 	if r.auto.hasKey(h.Key) {
 		return "client " + h.Identity + " last connected with its old certificate: have it load the renewed one"
 	}
-	return "client " + h.Identity + " connects with its old certificate: give it the new tls.crt and bundle.crt from " + r.dir
+	return "client " + h.Identity + " connects with its old certificate: give it the new tls.crt and bundle.crt from " + r.o.Dir
 }
 
 // noOldConnection requires that no connection has used a certificate of the old authority, on
 // either side, for the soak time.
-func (r *rotation) noOldConnection(ctx context.Context) ([]string, error) {
+func (r *Rotation) noOldConnection(ctx context.Context) ([]string, error) {
 	all, open, err := r.members(ctx)
 	var conns []string
 	if err == nil {
@@ -160,8 +165,8 @@ func (r *rotation) noOldConnection(ctx context.Context) ([]string, error) {
 		return open, nil
 	}
 	// Short connections are rarely open when a node is asked.
-	short := r.oldHandshakes(all, min(r.soak, time.Since(r.cleanSince)))
-	if len(short) == 0 && !r.force {
+	short := r.oldHandshakes(all, min(r.o.Soak, time.Since(r.cleanSince)))
+	if len(short) == 0 && !r.o.Force {
 		short = r.clientsBehind(all, r.state.Old, activeClient)
 	}
 	if len(short) > 0 {
@@ -172,8 +177,8 @@ func (r *rotation) noOldConnection(ctx context.Context) ([]string, error) {
 
 // oldHandshakes returns an obstacle for each client that has made a handshake under the old root within the given time,
 // even if it has made a later one: it may run more than once.
-func (r *rotation) oldHandshakes(all []*member, within time.Duration) (open []string) {
-	for _, h := range lastHandshakes(all) {
+func (r *Rotation) oldHandshakes(all []*authority.Member, within time.Duration) (open []string) {
+	for _, h := range authority.LastHandshakes(all) {
 		if h.OfClient() && h.Root == r.state.Old && h.Age() < within {
 			open = append(open, r.oldClient(&h.Handshake))
 		}
@@ -182,7 +187,7 @@ func (r *rotation) oldHandshakes(all []*member, within time.Duration) (open []st
 }
 
 // soaked restarts the soak if there are obstacles, and otherwise reports an unfinished soak as one.
-func (r *rotation) soaked(open []string) []string {
+func (r *Rotation) soaked(open []string) []string {
 	if len(open) > 0 {
 		r.cleanSince = time.Time{}
 		return open
@@ -190,19 +195,19 @@ func (r *rotation) soaked(open []string) []string {
 	if r.cleanSince.IsZero() {
 		r.cleanSince = time.Now()
 	}
-	if end := r.cleanSince.Add(r.soak); time.Now().Before(end) {
+	if end := r.cleanSince.Add(r.o.Soak); time.Now().Before(end) {
 		return []string{"the soak, until " + end.UTC().Format(time.RFC3339)}
 	}
 	return nil
 }
 
 // connections returns an obstacle for each member with an open connection under the outgoing authority.
-func (r *rotation) connections(all []*member, undo bool) ([]string, error) {
-	old, err := r.files.OldSerials(r.dir, undo)
+func (r *Rotation) connections(all []*authority.Member, undo bool) ([]string, error) {
+	old, err := r.files.OldSerials(r.o.Dir, undo)
 	if err != nil {
 		return nil, err
 	}
-	return obstaclesOf(all, func(m *member) string {
+	return obstaclesOf(all, func(m *authority.Member) string {
 		for _, conn := range m.Connections {
 			switch {
 			case old[conn.Own]:
@@ -215,9 +220,9 @@ func (r *rotation) connections(all []*member, undo bool) ([]string, error) {
 	}), nil
 }
 
-func (r *rotation) trustsNewAlone(ctx context.Context) ([]string, error) {
-	return r.each(ctx, func(m *member) string {
-		if m.trusts(r.state.Old) || !m.trusts(r.state.New) {
+func (r *Rotation) trustsNewAlone(ctx context.Context) ([]string, error) {
+	return r.each(ctx, func(m *authority.Member) string {
+		if m.Trusts(r.state.Old) || !m.Trusts(r.state.New) {
 			return r.supplyBundle(ctx, m, "still trusts the old root")
 		}
 		return ""
@@ -226,9 +231,9 @@ func (r *rotation) trustsNewAlone(ctx context.Context) ([]string, error) {
 
 // usesOld requires that no member or client uses the new authority. It does not ask for the old one: release 0.2.0 began
 // rotations from any directory.
-func (r *rotation) usesOld(ctx context.Context) ([]string, error) {
+func (r *Rotation) usesOld(ctx context.Context) ([]string, error) {
 	all, open, err := r.members(ctx)
-	open = append(open, obstaclesOf(all, func(m *member) string {
+	open = append(open, obstaclesOf(all, func(m *authority.Member) string {
 		if m.Certificates.Issuer == r.files.NewIssuer {
 			return r.supplyCertificate(ctx, m)
 		}
@@ -237,29 +242,29 @@ func (r *rotation) usesOld(ctx context.Context) ([]string, error) {
 	if err != nil || len(open) > 0 {
 		return open, err
 	}
-	if open, err = r.connections(all, true); err != nil || len(open) > 0 || r.force {
+	if open, err = r.connections(all, true); err != nil || len(open) > 0 || r.o.Force {
 		return open, err
 	}
 	return r.clientsBehind(all, r.state.New, activeClient), nil
 }
 
-func (r *rotation) trustsOldAlone(ctx context.Context) ([]string, error) {
-	return r.each(ctx, func(m *member) string {
-		if m.trusts(r.state.New) {
+func (r *Rotation) trustsOldAlone(ctx context.Context) ([]string, error) {
+	return r.each(ctx, func(m *authority.Member) string {
+		if m.Trusts(r.state.New) {
 			return r.supplyBundle(ctx, m, "still trusts the new root")
 		}
 		return ""
 	})
 }
 
-// noteUnseen names the clients that will be refused unless they get new certificates: those in the directory or known
+// NoteUnseen names the clients that will be refused unless they get new certificates: those in the directory or known
 // to the nodes that no node has seen under the new root.
-func (r *rotation) noteUnseen(ctx context.Context) error {
+func (r *Rotation) NoteUnseen(ctx context.Context) error {
 	all, _, err := r.members(ctx)
 	if err != nil {
 		return err
 	}
-	leaves, err := leavesIn(r.dir)
+	leaves, err := authority.Leaves(r.o.Dir)
 	if err != nil {
 		return err
 	}
@@ -267,19 +272,19 @@ func (r *rotation) noteUnseen(ctx context.Context) error {
 	for _, e := range leaves {
 		unseen[e.Identity] = e.Kind == "client" && e.State != pki.StateRevoked
 	}
-	for _, h := range api.LastHandshakes(statuses(all)...) {
+	for _, h := range api.LastHandshakes(authority.Statuses(all)...) {
 		unseen[h.Identity] = h.OfClient() && !r.auto.hasKey(h.Key) && h.Root == r.state.Old && time.Now().Before(h.NotAfter)
 	}
 	for _, m := range all {
 		if len(m.Handshakes) == 0 { // it would list this command's
-			r.a.Notef("note: node %s runs release %s, which records no handshakes: clients with short connections may go unnoticed", m.Node, m.Version)
+			r.o.Notes.Notef("note: node %s runs release %s, which records no handshakes: clients with short connections may go unnoticed", m.Node, m.Version)
 			return nil
 		}
 	}
 	maps.DeleteFunc(unseen, func(_ string, is bool) bool { return !is })
 	if len(unseen) > 0 {
-		r.a.Notef("note: these clients were not seen with a new certificate, and need their tls.crt and bundle.crt from %s: %s",
-			r.dir, strings.Join(slices.Sorted(maps.Keys(unseen)), ", "))
+		r.o.Notes.Notef("note: these clients were not seen with a new certificate, and need their tls.crt and bundle.crt from %s: %s",
+			r.o.Dir, strings.Join(slices.Sorted(maps.Keys(unseen)), ", "))
 	}
 	return nil
 }

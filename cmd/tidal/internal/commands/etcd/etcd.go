@@ -1,4 +1,4 @@
-package etcdmove
+package etcd
 
 import (
 	"context"
@@ -10,6 +10,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"tidal/cmd/tidal/internal/etcdmove"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
 	"tidal/node/client"
@@ -68,90 +69,89 @@ func moveFlags(own ...cli.Flag) []cli.Flag {
 	}, etcdFlags(), shell.ConnectFlags(), []cli.Flag{shell.RequestTimeoutFlag(), shell.OutputFlag()})
 }
 
-// move is the state shared by import and export.
-type move struct {
-	*app
-
-	table string
-	tidal *client.Client
-	etcd  *etcd
+func (a *app) runImport(c *cli.Context) error {
+	history := api.History(c.String("history"))
+	if _, err := history.Retention(); err != nil && c.IsSet("history") {
+		return shell.WithCode(shell.ExitUsage, err)
+	}
+	return a.move(c, "from", func(m *etcdmove.Move) (etcdmove.Summary, error) {
+		if c.Bool("dry-run") {
+			return m.Survey(c.Context)
+		}
+		return m.Import(c.Context, history)
+	})
 }
 
-// open validates the common flags, and returns the clients without dialing. urlFlag names etcd. The caller closes the move.
-func (a *app) open(c *cli.Context, urlFlag string) (*move, error) {
+func (a *app) runExport(c *cli.Context) error {
+	return a.move(c, "to", func(m *etcdmove.Move) (etcdmove.Summary, error) {
+		return m.Export(c.Context, etcdmove.ExportOptions{Stopped: c.Bool("yes"), AnyRevision: c.Bool("allow-lower-revision")})
+	})
+}
+
+// move validates the common flags, runs a move and prints its summary. urlFlag names etcd.
+func (a *app) move(c *cli.Context, urlFlag string, run func(*etcdmove.Move) (etcdmove.Summary, error)) error {
 	if _, err := shell.Args(c); err != nil {
-		return nil, err
+		return err
 	}
 	for _, name := range []string{urlFlag, "table"} {
 		if !c.IsSet(name) {
-			return nil, shell.Usagef("etcd %s: --%s is missing", c.Command.Name, name)
+			return shell.Usagef("etcd %s: --%s is missing", c.Command.Name, name)
 		}
 	}
 	if c.Bool("yes") && c.IsSet("stop-writers") {
-		return nil, shell.Usagef("etcd %s: --yes and --stop-writers exclude each other", c.Command.Name)
+		return shell.Usagef("etcd %s: --yes and --stop-writers exclude each other", c.Command.Name)
 	}
-	m := &move{app: a, table: c.String("table")}
-	err := api.CheckTable(m.table)
+	if err := api.CheckTable(c.String("table")); err != nil {
+		return shell.WithCode(shell.ExitUsage, fmt.Errorf("--table: %w", err))
+	}
+	etcd, err := a.connectEtcd(c, urlFlag)
 	if err != nil {
-		return nil, shell.WithCode(shell.ExitUsage, fmt.Errorf("--table: %w", err))
+		return err
 	}
-	if m.etcd, err = a.connectEtcd(c, urlFlag); err != nil || c.Bool("dry-run") {
-		return m, err
+	defer etcd.Close()
+	var tidal *client.Client
+	if !c.Bool("dry-run") {
+		if tidal, err = a.ConnectToChange(c); err != nil {
+			return err
+		}
+		defer tidal.Close()
 	}
-	if m.tidal, err = a.ConnectToChange(c); err != nil {
-		m.close()
+	summary, err := run(etcdmove.New(operator{a, c}, etcd, tidal, c.String("table")))
+	if err != nil {
+		return err
 	}
-	return m, err
+	return a.writeSummary(c, summary)
 }
 
-func (m *move) close() {
-	_ = m.etcd.conn.Close() // every call has ended
-	if m.tidal != nil {
-		m.tidal.Close()
-	}
+// operator implements etcdmove.Operator with the flags and the terminal.
+type operator struct {
+	*app
+
+	c *cli.Context
 }
 
-// awaitWriters returns once the operator has said that the writers of a source have stopped.
-func (a *app) awaitWriters(ctx context.Context, c *cli.Context, source string) error {
-	if command := c.String("stop-writers"); command != "" {
-		a.Notef("stopping the writers of %s", source) // the command may hold a password
+// AwaitWriters returns once the operator has said that the writers of a source have stopped.
+func (o operator) AwaitWriters(ctx context.Context, source string) error {
+	if command := o.c.String("stop-writers"); command != "" {
+		o.Notef("stopping the writers of %s", source) // the command may hold a password
 		if err := roll.Shell(ctx, stopTimeout, command); err != nil {
 			return fmt.Errorf("--stop-writers: %w", err)
 		}
 		return nil
 	}
-	asking := *c
+	asking := *o.c
 	asking.Context = ctx
-	err := a.Confirm(&asking, "Stop everything that writes to "+source+".", switchWord)
+	err := o.Confirm(&asking, "Stop everything that writes to "+source+".", switchWord)
 	if code := shell.CodeOf(err); code == shell.ExitRefused {
 		return shell.WithHint(shell.WithCode(code, errors.New("the switch was not confirmed")), "a script uses --stop-writers COMMAND, or --yes once the writers have stopped")
 	}
-	return orEnded(ctx, err)
-}
-
-// orEnded replaces an error by that of ctx, if ctx has ended.
-func orEnded(ctx context.Context, err error) error {
 	if err != nil && ctx.Err() != nil {
 		return ctx.Err()
 	}
 	return err
 }
 
-func refusef(hint, format string, args ...any) error {
-	return shell.WithHint(shell.WithCode(shell.ExitRefused, fmt.Errorf(format, args...)), hint)
-}
-
-// summary is the output of both directions.
-type summary struct {
-	Table    string `json:"table"`
-	Rows     int    `json:"rows"`
-	Leases   int    `json:"leases"`
-	Revision int64  `json:"revision"` // of the destination
-	// Switch is the time from the stop of the writers until the destination was ready.
-	Switch float64 `json:"switch_seconds"`
-}
-
-func (a *app) writeSummary(c *cli.Context, s summary) error {
+func (a *app) writeSummary(c *cli.Context, s etcdmove.Summary) error {
 	if shell.Format(c) == shell.FormatJSON {
 		return a.WriteJSON(s)
 	}

@@ -1,4 +1,4 @@
-package etcdmove_test
+package etcd_test
 
 import (
 	"bytes"
@@ -18,7 +18,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
-	"tidal/cmd/tidal/internal/etcdmove"
+	"tidal/cmd/tidal/internal/commands/etcd"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node"
 	"tidal/node/api"
@@ -141,7 +141,7 @@ func (s *site) run(line, stdin string, on cues, code shell.ExitCode, says string
 	s.t.Helper()
 	o := &operator{cues: on}
 	sh := shell.App{Stdin: strings.NewReader(stdin), Stdout: io.Discard, Stderr: o, Env: func(string) (string, bool) { return "", false }}
-	app := &cli.App{Commands: []*cli.Command{etcdmove.Command(sh)}, ExitErrHandler: func(*cli.Context, error) {}}
+	app := &cli.App{Commands: []*cli.Command{etcd.Command(sh)}, ExitErrHandler: func(*cli.Context, error) {}}
 	err := app.RunContext(s.t.Context(), strings.Fields("tidal etcd "+line+" --endpoint "+s.url))
 	if said := fmt.Sprint(o.said.String(), err); shell.CodeOf(err) != code || !strings.Contains(said, says) {
 		s.t.Fatalf("%s: exit code %d, want %d and %q:\n%s", line, shell.CodeOf(err), code, says, said)

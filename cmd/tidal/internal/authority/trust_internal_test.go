@@ -1,4 +1,4 @@
-package certs
+package authority
 
 import (
 	"encoding/json"
@@ -9,6 +9,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/client"
+	"tidal/node/unstable/certrules"
 	"tidal/pki"
 )
 
@@ -28,12 +29,12 @@ func TestDraftContinuesOnlyARecordThatTheDirectorysRootHasSigned(t *testing.T) {
 			t.Fatal(err)
 		}
 		node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-			_ = json.NewEncoder(w).Encode(api.Registry{Trust: signed, Issuers: []api.Issuer{{Key: keyOf(root.Certificate()), State: api.IssuerActive}}})
+			_ = json.NewEncoder(w).Encode(api.Registry{Trust: signed, Issuers: []api.Issuer{{Key: certrules.KeyOf(root.Certificate()), State: api.IssuerActive}}})
 		}))
 		t.Cleanup(node.Close)
 		cl, _ := client.New(client.Options{Endpoints: []string{node.URL}})
 		t.Cleanup(cl.Close)
-		if d, err := draftTrust(t.Context(), cl, own); err != nil || len(d.issuers) != want {
+		if d, err := DraftTrust(t.Context(), cl, own); err != nil || len(d.issuers) != want {
 			t.Errorf("got %+v, %v; want %d issuers", d, err, want)
 		}
 	}

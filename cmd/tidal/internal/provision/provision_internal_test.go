@@ -48,7 +48,7 @@ func logsInHere(t *testing.T, login string) (arguments string) {
 
 func TestFileReachesHostAsTextAndIsInNoArgument(t *testing.T) {
 	arguments := logsInHere(t, "echo Welcome")
-	h, path := &host{id: "a", login: "here"}, filepath.Join(t.TempDir(), "a file")
+	h, path := &host{id: "a", login: "here", ssh: SSH}, filepath.Join(t.TempDir(), "a file")
 	const text = "secret ' \" $(echo ran) `echo ran` \\n %s\n}\n"
 	for _, content := range []string{"former", text, text} {
 		if out, err := h.run(t.Context(), "write", "cat\n"+putScript(path, content)+"cat "+quote(path)); err != nil || out != content {
@@ -74,7 +74,7 @@ func TestFailureOnHostNamesItsCause(t *testing.T) {
 		{"", "ls /no/such/file\necho goes on", "/no/such/file", shell.ExitFailed},
 	} {
 		logsInHere(t, tt.login)
-		_, err := (&host{id: "a", login: "here"}).run(t.Context(), "try", tt.script)
+		_, err := (&host{id: "a", login: "here", ssh: SSH}).run(t.Context(), "try", tt.script)
 		if shell.CodeOf(err) != tt.code || !strings.Contains(err.Error(), "node a (here): try: ") || !strings.Contains(err.Error(), tt.say) {
 			t.Errorf("exit %d, %v; want %d, %q", shell.CodeOf(err), err, tt.code, tt.say)
 		}
@@ -104,7 +104,7 @@ func refusal(err error) string {
 
 func TestCreationTakesOnlyFreeHostsAndItsOwn(t *testing.T) {
 	a := withFacts(t, nil, "")
-	cr := &creation{app: &app{App: shell.App{Stderr: t.Output()}}, name: "prod", hosts: []*host{a}, dir: t.TempDir(), automatic: true}
+	cr := &creation{job: job{Notes: &shell.App{Stderr: t.Output()}}, name: "prod", hosts: []*host{a}, dir: t.TempDir(), automatic: true}
 	if err := cr.makeAuthority(t.Context()); err != nil {
 		t.Fatal(err)
 	}

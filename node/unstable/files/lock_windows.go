@@ -1,4 +1,4 @@
-package generic
+package files
 
 import (
 	"errors"
@@ -10,37 +10,26 @@ import (
 // Values of LockFileEx.
 const (
 	failImmediately = 1
+	sharedLock      = 0
 	exclusiveLock   = 2
 	lockViolation   = syscall.Errno(33)
 )
 
-// lockFile takes the lock of an open file, or returns errHeld.
-func lockFile(f *os.File) error { return lockByte(f, exclusiveLock) }
-
-// testLock returns errHeld if the file is locked exclusively.
-func testLock(f *os.File) error {
-	err := lockByte(f, 0)
-	if err == nil {
-		err = unlockFile(f)
-	}
-	return err
-}
-
 // lockedByte lies far beyond the end of the file, since a lock on Windows also keeps readers out.
 func lockedByte() *syscall.Overlapped { return &syscall.Overlapped{OffsetHigh: 1} }
 
-func lockByte(f *os.File, how uintptr) error {
+func lock(f *os.File, how uintptr) error {
 	done, _, err := kernel32("LockFileEx").Call(f.Fd(), how|failImmediately, 0, 1, 0, uintptr(unsafe.Pointer(lockedByte())))
 	switch {
 	case done != 0:
 		return nil
 	case errors.Is(err, lockViolation):
-		return errHeld
+		return ErrLocked
 	}
 	return err
 }
 
-func unlockFile(f *os.File) error {
+func unlock(f *os.File) error {
 	if done, _, err := kernel32("UnlockFileEx").Call(f.Fd(), 0, 1, 0, uintptr(unsafe.Pointer(lockedByte()))); done == 0 {
 		return err
 	}

@@ -1,0 +1,44 @@
+package etcd
+
+import (
+	"cmp"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"tidal/cmd/tidal/internal/etcdmove"
+	"tidal/cmd/tidal/internal/shell"
+)
+
+// etcdFlags returns etcdctl's flags for TLS and passwords. They have a prefix, because --cert and --key are tidal's.
+func etcdFlags() []cli.Flag {
+	return []cli.Flag{
+		&cli.StringFlag{Name: "etcd-cacert", Usage: "verify etcd by the authorities in `FILE`", DefaultText: "$ETCDCTL_CACERT, or those of the system"},
+		&cli.StringFlag{Name: "etcd-cert", Usage: "`FILE` with a client certificate for etcd", DefaultText: "$ETCDCTL_CERT"},
+		&cli.StringFlag{Name: "etcd-key", Usage: "`FILE` with the key of that certificate", DefaultText: "$ETCDCTL_KEY"},
+		&cli.StringFlag{Name: "etcd-user", Usage: "`USER` of etcd, as NAME:PASSWORD, or as NAME with $ETCDCTL_PASSWORD", DefaultText: "$ETCDCTL_USER"},
+	}
+}
+
+// setting returns the value of a flag of etcdFlags, or of etcdctl's variable.
+func (a *app) setting(c *cli.Context, name string) string {
+	variable, _ := a.Env("ETCDCTL_" + strings.ToUpper(name))
+	return cmp.Or(c.String("etcd-"+name), variable)
+}
+
+// connectEtcd returns a client for the URLs in a flag, without dialing.
+func (a *app) connectEtcd(c *cli.Context, urlFlag string) (*etcdmove.Etcd, error) {
+	o := etcdmove.EtcdOptions{
+		URLs: c.String(urlFlag), URLFlag: urlFlag, Patience: shell.Timeout(c), User: a.setting(c, "user"),
+		CA: a.setting(c, "cacert"), Cert: a.setting(c, "cert"), Key: a.setting(c, "key"),
+		RequireTLS: c.IsSet("etcd-cacert") || c.IsSet("etcd-cert") || c.IsSet("etcd-key"),
+	}
+	o.Password, _ = a.Env("ETCDCTL_PASSWORD")
+	if o.Password == "" && o.User != "" {
+		o.User, o.Password, _ = strings.Cut(o.User, ":")
+		if o.Password == "" {
+			return nil, shell.WithHint(shell.Usagef("--etcd-user has no password"), "write NAME:PASSWORD, or set ETCDCTL_PASSWORD")
+		}
+	}
+	return etcdmove.Connect(o)
+}

@@ -1,0 +1,2 @@
+// Package etcd implements `tidal etcd import` and `tidal etcd export`.
+package etcd

@@ -1,0 +1,75 @@
+package hosts
+
+import (
+	"net/netip"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"tidal/cmd/tidal/internal/provision"
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/config"
+	"tidal/pki"
+)
+
+// CreateCommand returns `tidal cluster create`.
+func CreateCommand(sh shell.App) *cli.Command {
+	a := &app{sh}
+	return &cli.Command{
+		Name:      "create",
+		Usage:     "set up and start a cluster on machines that have the package, over ssh",
+		UsageText: "tidal cluster create NAME ID=[USER@]HOST[,NAME…] … [--dir DIR] [--files]",
+		Description: "Creates an authority on this machine, and a key and a configuration on each HOST. Then it starts the nodes,\n" +
+			"makes their certificates automatic, and writes the context NAME. No private key leaves its machine.\n" +
+			"It needs ssh without a question, and root or sudo without a password. Nodes and clients dial HOST on port " + provision.Port + ".\n" +
+			"After an interruption, run it again. It never replaces the files of a node that has run.",
+		Flags: append(hostFlags(),
+			&cli.StringFlag{Name: "dir", Usage: "`DIR` for the authority and the admin's certificate", DefaultText: "NAME, beside the operator's file"},
+			&cli.StringSliceFlag{Name: "allow", Usage: "let a new authority also sign for this `DOMAIN` or network, for later nodes (may be repeated)"},
+			&cli.BoolFlag{Name: "files", Usage: "keep certificates in files, which you renew with tidal certs renew"},
+			shell.TimeoutFlag("time limit for the nodes to become ready", readyTimeout), shell.OutputFlag()),
+		Action: a.create,
+	}
+}
+
+func (a *app) create(c *cli.Context) error {
+	o, err := a.createOptions(c)
+	if err != nil {
+		return err
+	}
+	result, err := provision.Create(c.Context, o)
+	if err != nil {
+		return err
+	}
+	return a.printResult(result, shell.Format(c))
+}
+
+// createOptions reads and checks the command line.
+func (a *app) createOptions(c *cli.Context) (o provision.CreateOptions, err error) {
+	o = provision.CreateOptions{Name: c.Args().First(), Allow: c.StringSlice("allow"), Automatic: !c.Bool("files"), Connect: connect}
+	if o.Name == "" || strings.Contains(o.Name, "=") {
+		return o, shell.WithHint(shell.Usagef("cluster create: the cluster's NAME is missing"), "usage: "+c.Command.UsageText)
+	}
+	if err = pki.CheckCluster(o.Name); err != nil {
+		return o, err
+	}
+	if o.Options, err = a.options(c, c.Args().Tail()); err != nil {
+		return o, err
+	}
+	if len(o.Hosts) > config.MaxMembers {
+		return o, shell.WithHint(shell.Usagef("cluster create: %d nodes are named, and a cluster has at most %d founders", len(o.Hosts), config.MaxMembers), "`tidal node add` adds the others")
+	}
+	for _, text := range o.Allow { // the authority is created only after the machines have answered
+		if _, notNetwork := netip.ParsePrefix(text); notNetwork != nil {
+			if _, err = pki.ParseName(text); err != nil {
+				return o, err
+			}
+		}
+	}
+	o.Contexts, err = a.ContextsPath()
+	return o, err
+}
+
+func connect(c shell.ClusterContext) (provision.Cluster, error) {
+	return shell.Target{ClusterContext: c}.Connect()
+}

@@ -1,0 +1,65 @@
+package hosts
+
+import (
+	"cmp"
+	"errors"
+	"io/fs"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"tidal/cmd/tidal/internal/provision"
+	"tidal/cmd/tidal/internal/shell"
+)
+
+const readyTimeout = 5 * time.Minute
+
+// app is the receiver of the commands in this package.
+type app struct{ shell.App }
+
+// hostFlags returns the flags that describe the machines.
+func hostFlags() []cli.Flag {
+	return []cli.Flag{
+		&cli.StringSliceFlag{Name: "ssh", Usage: "log in to a node's machine by another name, `ID=DESTINATION` (may be repeated)", DefaultText: "its HOST"},
+		&cli.StringSliceFlag{Name: "zone", Usage: "a node's failure domain, `ID=ZONE` (may be repeated)"},
+		&cli.StringSliceFlag{Name: "name", Usage: "another `NAME` for every node's certificate, such as a load balancer's (may be repeated)"},
+	}
+}
+
+// dirOf returns the value of --dir, which need not exist yet.
+func dirOf(c *cli.Context) (string, error) {
+	dir := c.String("dir")
+	info, err := os.Stat(dir)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return dir, nil
+	case err == nil && !info.IsDir():
+		err = errors.New(dir + " is not a directory")
+	}
+	return dir, shell.WithCode(shell.ExitConfig, err)
+}
+
+// options reads the machines in args, and the flags that both commands have.
+func (a *app) options(c *cli.Context, args []string) (provision.Options, error) {
+	hosts, err := provision.ParseHosts(
+		provision.HostArguments{Nodes: args, Names: c.StringSlice("name"), Logins: c.StringSlice("ssh"), Zones: c.StringSlice("zone")}, provision.SSH)
+	if err != nil {
+		err = shell.Usagef("%s: %w", strings.TrimPrefix(c.Command.HelpName, "tidal "), err)
+		return provision.Options{}, shell.WithHint(err, cmp.Or(shell.HintOf(err), "usage: "+c.Command.UsageText))
+	}
+	dir, err := dirOf(c)
+	return provision.Options{Hosts: hosts, Dir: dir, Timeout: shell.Timeout(c), Notes: a}, err
+}
+
+func (a *app) printResult(r provision.Result, format string) error {
+	if format == shell.FormatJSON {
+		return a.WriteJSON(r)
+	}
+	var rows [][]string
+	for _, n := range r.Nodes {
+		rows = append(rows, []string{n.Node, n.Address})
+	}
+	return a.WriteTable([]string{"NODE", "ADDRESS"}, rows)
+}

@@ -1,0 +1,2 @@
+// Package nodefile writes the configuration of a node that a command sets up.
+package nodefile

@@ -1,0 +1,56 @@
+package provision
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"tidal/cmd/tidal/internal/authority"
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/api"
+)
+
+// Options hold the settings that Create and Add share.
+type Options struct {
+	Hosts   Hosts
+	Dir     string        // of the authority
+	Timeout time.Duration // for the nodes to become ready
+	Notes   shell.Notes
+}
+
+// Cluster is a running cluster. client.Client implements it.
+type Cluster interface {
+	authority.Cluster
+	Overview(ctx context.Context, q api.TableQuery) (*api.Overview, error)
+	Level(ctx context.Context) (api.ClusterLevel, error)
+	CreateToken(ctx context.Context, o api.TokenOrder) (api.Token, error)
+	Close()
+}
+
+// Result describes the nodes that were set up.
+type Result struct {
+	Cluster   string `json:"cluster"`
+	Automatic bool   `json:"automatic_certificates"`
+	Dir       string `json:"dir,omitempty"` // of the authority
+	Nodes     []Node `json:"nodes"`
+}
+
+// Node is a node that serves.
+type Node struct {
+	Node    string `json:"node"`
+	Address string `json:"address"`
+}
+
+// job is the state that a creation and an addition share.
+type job struct {
+	shell.Notes
+
+	talking sync.Mutex // hosts are set up in parallel
+	signing sync.Mutex // a directory of certificates takes one writer
+}
+
+func (j *job) progress(h *host, text string) {
+	j.talking.Lock()
+	defer j.talking.Unlock()
+	j.Notef("%s: %s", h, text)
+}

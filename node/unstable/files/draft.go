@@ -1,0 +1,30 @@
+package files
+
+import (
+	"errors"
+	"os"
+)
+
+// Draft is a private file that gets its name once it is complete.
+type Draft struct{ *os.File }
+
+// NewDraft creates a draft in the folder of its later name. pattern is that of os.CreateTemp.
+func NewDraft(dir, pattern string) (Draft, error) {
+	f, err := os.CreateTemp(dir, pattern)
+	return Draft{f}, err
+}
+
+// Finish closes the draft unless it is closed, and renames it to path. After a failure, its own or the given one, it
+// removes the draft instead. It syncs nothing.
+func (d Draft) Finish(path string, failure error) error {
+	if err := d.Close(); !errors.Is(err, os.ErrClosed) {
+		failure = errors.Join(failure, err)
+	}
+	if failure == nil {
+		failure = os.Rename(d.Name(), path)
+	}
+	if failure != nil {
+		return errors.Join(failure, os.Remove(d.Name()))
+	}
+	return nil
+}
