@@ -36,7 +36,7 @@ func TestConfinedClientReachesOnlyItsTablesOnEveryNode(t *testing.T) {
 	writes := func(table string, want api.Code) {
 		t.Helper()
 		for id, app := range apps { // on streams that stay open
-			if _, err := app.Put(ctx, table, "k", nil, client.WriteOptions{}); api.CodeOf(err) != want || want == "" && err != nil {
+			if _, err := app.Put(ctx, table, "k", nil, client.WriteOptions{}); api.CodeOf(err) != want || (want == "" && err != nil) {
 				t.Fatalf("table %s at node %s: %v, want %q", table, id, err, want)
 			}
 		}

@@ -135,7 +135,8 @@ func (a *application) transactions() {
 		a.t.Error(diff)
 	}
 	d, err := a.DeletePrefix(a.t.Context(), a.table, "r/", client.BatchOptions{})
-	if a.must(err); d.Deleted != 2 || d.Version.Index != next.Index+1 {
+	a.must(err)
+	if d.Deleted != 2 || d.Version.Index != next.Index+1 {
 		a.t.Errorf("%+v", d)
 	}
 	_, err = a.DeletePrefix(a.t.Context(), a.table, "", client.BatchOptions{})
@@ -231,7 +232,8 @@ func (a *application) scans() {
 	}
 	_, body, h := a.c.do(http.MethodGet, "a", "/v1/tables/"+a.table+"/rows?at=now&limit=1&keys_only=true", nil)
 	now, err := a.CurrentVersion(ctx, a.table)
-	if a.must(err); !strings.Contains(h.Get("Link"), "at="+now.String()) || strings.Contains(string(body), "value") {
+	a.must(err)
+	if !strings.Contains(h.Get("Link"), "at="+now.String()) || strings.Contains(string(body), "value") {
 		a.t.Errorf("%s\n%s", h.Get("Link"), body)
 	}
 	_, err = a.Page(ctx, a.table, client.ScanOptions{At: api.Version{Table: at.Table + 100, Index: 2}})
@@ -245,7 +247,8 @@ func (a *application) batchConditions() {
 		old := a.put("k", "old", client.WriteOptions{})
 		newer := a.put("k", "newer", client.WriteOptions{})
 		_, err = a.Batch(a.t.Context(), a.table, []api.Change{{Key: "other"}, {Key: "k", Delete: true, IfVersion: old}}, client.BatchOptions{})
-		if a.wantCode(err, api.CodePreconditionFailed); !strings.Contains(fmt.Sprint(err), `change 2 of the batch: row "k"`) {
+		a.wantCode(err, api.CodePreconditionFailed)
+		if !strings.Contains(fmt.Sprint(err), `change 2 of the batch: row "k"`) {
 			a.t.Error(err)
 		}
 		_, err = a.Batch(a.t.Context(), a.table, []api.Change{{Key: "k", Delete: true, IfVersion: newer}}, client.BatchOptions{})
@@ -300,7 +303,8 @@ func (a *application) locks() {
 		}()
 		contenders(i + 1)
 	}
-	if leave(); <-got != nil {
+	leave()
+	if <-got != nil {
 		a.t.Fatal("two contenders hold the lock")
 	}
 	contenders(2)

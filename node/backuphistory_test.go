@@ -83,7 +83,8 @@ func TestInterruptedRestoreOfHistoryTableStaysClosedAndContinues(t *testing.T) {
 		e.Close()
 	}
 	page, err := d.cl.Page(ctx, "h", client.ScanOptions{After: "a", Limit: 1})
-	if d.check(err); page.Rows[0].Key != "\xfe" || page.Next != "\xfe" {
+	d.check(err)
+	if page.Rows[0].Key != "\xfe" || page.Next != "\xfe" {
 		t.Errorf("a scan of keys that are not UTF-8: %+v", page)
 	}
 	d.create("plain", 1)
@@ -109,7 +110,8 @@ func TestRestoreConfinesClientsAndUndoesNoRevocation(t *testing.T) {
 	d.check(err)
 	list, err := d.cl.Access(ctx)
 	d.check(err)
-	if access[2].Grants = []api.TableGrant{}; !reflect.DeepEqual(list.Clients, access) || !slices.Equal(result.Kept, []string{"revoked"}) {
+	access[2].Grants = []api.TableGrant{}
+	if !reflect.DeepEqual(list.Clients, access) || !slices.Equal(result.Kept, []string{"revoked"}) {
 		t.Errorf("got %+v and %+v", list.Clients, result)
 	}
 	d.create("x", 1)
@@ -127,7 +129,8 @@ func TestBackupHasFormat2OnlyIfItNeedsIt(t *testing.T) {
 	format := func(want int, exclude ...string) {
 		t.Helper()
 		contents, err := backup.Create(ctx, d.cl, new(strings.Builder), backup.CreateOptions{Exclude: exclude})
-		if d.check(err); contents.Format != want {
+		d.check(err)
+		if contents.Format != want {
 			t.Errorf("format %d, want %d", contents.Format, want)
 		}
 	}

@@ -40,7 +40,7 @@ func (n *node) build() error {
 	if err != nil {
 		return err
 	}
-	defect := rafthost.Sound
+	defect := rafthost.NoDefect
 	if f.AckBeforeSync {
 		defect = rafthost.AckBeforeSync
 	} else if f.NoApplyTurns {
@@ -279,7 +279,7 @@ func tableDefect(f Faults) table.Defect {
 	if f.FlipValues {
 		return table.ValueFlipped
 	}
-	return table.Sound
+	return table.NoDefect
 }
 
 // level returns the cluster's feature level, or 0 while this node has no metadata.

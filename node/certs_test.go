@@ -71,7 +71,7 @@ func (c *testCluster) outdated(id string, now map[string]string) string {
 	}
 	for _, conn := range s.Connections {
 		want, isNode := now[conn.Identity]
-		if conn.Own != s.Certificates.Serial || isNode && conn.Peer != want {
+		if conn.Own != s.Certificates.Serial || (isNode && conn.Peer != want) {
 			return fmt.Sprintf("%d connections with %s show %s and %s", conn.Count, conn.Identity, conn.Own, conn.Peer)
 		}
 	}

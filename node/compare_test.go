@@ -61,7 +61,7 @@ func TestReplicaThatDiffersIsQuarantined(t *testing.T) {
 				t.Errorf("get on %s: %d %q", id, code, body)
 			}
 			code, body, _ := c.do(http.MethodGet, id, "/v1/tables/t/rows/k?consistency=local", nil)
-			if id != "c" && (code != http.StatusOK || string(body) != "value") || id == "c" && code != http.StatusServiceUnavailable {
+			if (id != "c" && (code != http.StatusOK || string(body) != "value")) || (id == "c" && code != http.StatusServiceUnavailable) {
 				t.Errorf("local get on %s: %d %q", id, code, body)
 			}
 			if bad, body := fenced(id); bad != (id == "c") {

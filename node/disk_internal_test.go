@@ -36,7 +36,7 @@ func TestGuardedStepReturnsFatalDiskError(t *testing.T) {
 			return c.f()
 		})
 		_, disk := errors.AsType[*DiskError](err)
-		if failed != c.failed || disk != c.failed || (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
+		if failed != c.failed || disk != c.failed || (err == nil) != (c.want == "") || (err != nil && !strings.Contains(err.Error(), c.want)) {
 			t.Errorf("%d: failed %t, %v", i, failed, err)
 		}
 	}

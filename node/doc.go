@@ -12,4 +12,6 @@
 //
 // node.go has the startup, build.go the wiring, and stop.go the shutdown. Row requests enter
 // through package kv.
+//
+// It is for the tidal command. Its names keep working, but it gets no new ones for other programs.
 package node

@@ -39,11 +39,11 @@ func (n *node) etcdTable(name string) (etcd.Table, bool) {
 }
 
 // ServeHTTP2 implements server.Etcd.
-func (f etcdFront) ServeHTTP2(ctx context.Context, nc net.Conn, c *server.Caller) {
+func (f etcdFront) ServeHTTP2(ctx context.Context, nc net.Conn, c *server.EtcdClient) {
 	f.service.ServeHTTP2(ctx, nc, c)
 }
 
 // ServeJSON implements server.Etcd.
-func (f etcdFront) ServeJSON(w http.ResponseWriter, r *http.Request, c *server.Caller, body func(table string, limit int) ([]byte, error)) {
+func (f etcdFront) ServeJSON(w http.ResponseWriter, r *http.Request, c *server.EtcdClient, body func(table string, limit int) ([]byte, error)) {
 	f.service.ServeJSON(w, r, c, body)
 }

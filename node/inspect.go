@@ -43,7 +43,8 @@ func OpenStopped(dir string) (*Stopped, error) {
 }
 
 func (s *Stopped) open(dir string) (err error) {
-	switch s.lock, s.readOnly = LockStopped(dir); {
+	s.lock, s.readOnly = LockStopped(dir)
+	switch {
 	case s.readOnly == nil:
 		s.readOnly = datadir.Check(dir)
 	case errors.Is(s.readOnly, ErrLocked):

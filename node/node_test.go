@@ -139,7 +139,8 @@ func TestHarnessGivesEachNodeItsOwnPort(t *testing.T) {
 	for _, c := range []*testCluster{newTestCluster(t), newTestCluster(t)} {
 		for i := range 250 {
 			id := strconv.Itoa(i)
-			if c.port(id); taken[c.ports[id]] {
+			c.port(id)
+			if taken[c.ports[id]] {
 				t.Fatalf("two nodes got %s", c.ports[id])
 			}
 			taken[c.ports[id]] = true

@@ -73,7 +73,7 @@ func (s *spec) wrong(c schema, at string, v any) string {
 	switch x := v.(type) {
 	case string:
 		kind = "string"
-		if c.Pattern != "" && !regexp.MustCompile(c.Pattern).MatchString(x) || c.Enum != nil && !slices.Contains(c.Enum, x) {
+		if (c.Pattern != "" && !regexp.MustCompile(c.Pattern).MatchString(x)) || (c.Enum != nil && !slices.Contains(c.Enum, x)) {
 			return fmt.Sprintf("%s: %q is not of %s%v", at, x, c.Pattern, c.Enum)
 		}
 	case bool:

@@ -96,6 +96,8 @@ const (
 
 // Faults are ways to break a node on purpose. Each reproduces a defect that its
 // test must catch; a released binary has no way to set them.
+//
+// Deprecated: internal to tidal.
 type Faults struct {
 	ListenDelay       time.Duration // between opening storage and serving requests
 	LeaseBeforeListen bool          // publish the lease before anything listens

@@ -84,7 +84,7 @@ func TestFullDisksRefusePutsOnlyWithoutAQuorumWithSpace(t *testing.T) {
 		for i := range 6 {
 			for _, id := range ids {
 				path := fmt.Sprintf("/v1/tables/t%d/rows/%d-%s", i, round, id)
-				if code, body, h := c.do(http.MethodPut, id, path, []byte("v")); code != want && code/100 != want/100 || code == 507 && h.Get("Retry-After") == "" {
+				if code, body, h := c.do(http.MethodPut, id, path, []byte("v")); (code != want && code/100 != want/100) || (code == 507 && h.Get("Retry-After") == "") {
 					t.Fatalf("%s: put %s on %s: %d %s", what, path, id, code, body)
 				}
 			}

@@ -129,7 +129,7 @@ func (n *node) gracePeriod(ctx context.Context, err error) {
 	n.linger(ctx)
 	n.flush() // Close waits for it
 	n.server.Draining()
-	n.server.DrainCallers()
+	n.server.DrainEtcdClients()
 	grace := time.Now()
 	t := time.NewTicker(20 * time.Millisecond)
 	defer t.Stop()
@@ -217,7 +217,7 @@ func (n *node) settleConnections(ctx context.Context) {
 	}
 	n.server.DrainExisting()
 	n.await(ctx, oldConnsTimeout, func(silence time.Duration) bool {
-		return flushed() && n.server.Settled(silence) || n.server.HandshakesQueue()
+		return (flushed() && n.server.Settled(silence)) || n.server.HandshakesQueue()
 	})
 	n.server.Draining()
 	n.await(ctx, settleTimeout, func(silence time.Duration) bool { return n.server.Settled(silence) || n.server.HandshakesQueue() })
@@ -240,7 +240,7 @@ func (n *node) shutPort(waits context.Context, port *os.File) {
 		return
 	}
 	n.restart.port, n.restart.shut = port, time.Now()
-	n.server.DrainCallers()
+	n.server.DrainEtcdClients()
 	time.AfterFunc(closeTimeout, func() { close(n.restart.timedOut) })
 	n.await(waits, endTimeout-lastAnswers, n.server.Quiet)
 	n.log.InfoContext(waits, "connections ended", "left", n.server.Connections(), "duration", time.Since(n.restart.shut))

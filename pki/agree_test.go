@@ -111,7 +111,7 @@ func TestOpenSSLDialsNode(t *testing.T) {
 		return string(out)
 	}
 	for host, ok := range agreed() {
-		if got := run(host, pki.ClientFiles(dir, "admin")); strings.Contains(got, "HTTP/1.1 200") != ok || !ok && !strings.Contains(got, "mismatch") {
+		if got := run(host, pki.ClientFiles(dir, "admin")); strings.Contains(got, "HTTP/1.1 200") != ok || (!ok && !strings.Contains(got, "mismatch")) {
 			t.Errorf("%s: want it accepted: %t\n%s", host, ok, got)
 		}
 	}
@@ -153,7 +153,7 @@ func TestOpenSSLServesOnlyWithNodeCertificate(t *testing.T) {
 			t.Fatal("s_server does not say where it listens")
 		}
 		x := exam(t, address, "localhost", "", node, time.Now())
-		if bad := x.Failed(); tt.fail == "" && bad != nil || tt.fail != "" && (bad == nil || !strings.Contains(bad.Detail, tt.fail)) {
+		if bad := x.Failed(); (tt.fail == "" && bad != nil) || (tt.fail != "" && (bad == nil || !strings.Contains(bad.Detail, tt.fail))) {
 			t.Errorf("%s: %+v, want %q", tt.f.Cert, bad, tt.fail)
 		}
 		cancel()

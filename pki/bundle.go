@@ -120,7 +120,7 @@ func RemoveRoot(ctx context.Context, dir, which string, now time.Time) ([]Root, 
 		}
 		var hits []int
 		for i, root := range roots {
-			if which != "" && (root.Subject == which || len(which) >= 6 && strings.HasPrefix(root.Fingerprint, strings.ToLower(which))) {
+			if which != "" && (root.Subject == which || (len(which) >= 6 && strings.HasPrefix(root.Fingerprint, strings.ToLower(which)))) {
 				hits = append(hits, i)
 			}
 		}
@@ -167,7 +167,8 @@ func changeBundle(ctx context.Context, dir string, now time.Time, change bundleC
 		if err != nil {
 			return err
 		}
-		if roots = listed; len(next) != had {
+		roots = listed
+		if len(next) != had {
 			r.writes = append(r.writes, writeCerts(bundleFile, next...))
 		}
 		return nil

@@ -14,7 +14,8 @@ func TestConnectionsShareCertificates(t *testing.T) {
 	b := server(t, dir, "b")
 	share(t, dir, b)
 	for range 100 { // the cleanups run after a collection, and not in it
-		if runtime.GC(); b.Copies() <= 1 { // the root lives on with the bundle
+		runtime.GC()
+		if b.Copies() <= 1 { // the root lives on with the bundle
 			return
 		}
 		runtime.Gosched()

@@ -51,7 +51,7 @@ func Covers(c *x509.Certificate, name string) (Coverage, error) {
 		if err != nil || got.String() != strings.ToLower(have) {
 			continue // clients disagree about such a name
 		}
-		if got.IP == n.IP && got.DNS == "" && n.DNS == "" || got.DNS != "" && n.DNS != "" && matches(got.DNS, n.DNS) {
+		if (got.IP == n.IP && got.DNS == "" && n.DNS == "") || (got.DNS != "" && n.DNS != "" && matches(got.DNS, n.DNS)) {
 			out.Covers, out.By = true, have
 			return out, nil
 		}

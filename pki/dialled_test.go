@@ -24,7 +24,7 @@ func TestCertificateMustCoverAdvertisedHost(t *testing.T) {
 		f := pki.NodeFiles(dir, "a")
 		f.Dialled = tt.host
 		_, err := pki.LoadServer(f, "prod", "a", start())
-		if tt.say == "" && err != nil || tt.say != "" && (err == nil || !strings.Contains(err.Error(), tt.say)) {
+		if (tt.say == "" && err != nil) || (tt.say != "" && (err == nil || !strings.Contains(err.Error(), tt.say))) {
 			t.Errorf("%q: %v, want %q", tt.host, err, tt.say)
 		}
 	}

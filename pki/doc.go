@@ -5,4 +5,6 @@
 // names are ignored. A tidal authority may sign only for its own cluster, and every verification in this package
 // enforces that. Signing is done by softcas. This package adds the checks of names, lifetimes, constraints and existing
 // files.
+//
+// It is for tools that make or load a cluster's certificates.
 package pki

@@ -13,7 +13,8 @@ var ErrStopped = errors.New("stopped")
 // GenStop is Gen, interrupted after a number of writes as if by kill -9.
 func GenStop(ctx context.Context, dir string, p Plan, now time.Time, after int) (Report, error) {
 	return gen(ctx, directory{path: dir, wrote: func(string) error {
-		if after--; after == 0 {
+		after--
+		if after == 0 {
 			return ErrStopped
 		}
 		return nil
@@ -23,7 +24,8 @@ func GenStop(ctx context.Context, dir string, p Plan, now time.Time, after int) 
 // RenewStop is Renew, interrupted after a number of writes.
 func RenewStop(ctx context.Context, dir string, w Renewal, now time.Time, after int) (Report, error) {
 	return renew(ctx, directory{path: dir, wrote: func(string) error {
-		if after--; after == 0 {
+		after--
+		if after == 0 {
 			return ErrStopped
 		}
 		return nil
@@ -33,7 +35,8 @@ func RenewStop(ctx context.Context, dir string, w Renewal, now time.Time, after 
 // RotateStop runs a numbered step of a rotation, interrupted after a number of writes and renames.
 func RotateStop(ctx context.Context, dir string, now time.Time, step, after int) error {
 	d := directory{path: dir, wrote: func(string) error {
-		if after--; after == 0 {
+		after--
+		if after == 0 {
 			return ErrStopped
 		}
 		return nil

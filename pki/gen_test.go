@@ -155,7 +155,7 @@ func TestGenCompletesAKilledRun(t *testing.T) {
 		mustGen(t, dir, abc(), start().Add(time.Hour))
 		whole := tree(t, dir)
 		for name, data := range half {
-			if !strings.HasPrefix(whole[name], data) || name != "serials.jsonl" && whole[name] != data {
+			if !strings.HasPrefix(whole[name], data) || (name != "serials.jsonl" && whole[name] != data) {
 				t.Errorf("stop %d: %s was replaced", stop, name)
 			}
 		}

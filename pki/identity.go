@@ -99,7 +99,7 @@ func (i Identity) keyUsages() []x509.ExtKeyUsage {
 
 // matchesNode reports whether the identity is valid for the given node id.
 func (i Identity) matchesNode(node string) bool {
-	return i.Node == node || i.Node == AnyNode && node != ""
+	return i.Node == node || (i.Node == AnyNode && node != "")
 }
 
 // ParseIdentity reads the form of Identity.String and no other: no port, query,

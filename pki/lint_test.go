@@ -121,7 +121,7 @@ func TestLintReportsEachCertificateDefect(t *testing.T) {
 			for _, f := range found {
 				said = append(said, f.Severity+": "+f.What)
 			}
-			if all := strings.Join(said, "\n"); !strings.Contains(all, tt.say) || tt.say == "" && all != "" {
+			if all := strings.Join(said, "\n"); !strings.Contains(all, tt.say) || (tt.say == "" && all != "") {
 				t.Errorf("found\n%s\nwant %q", all, tt.say)
 			}
 		})

@@ -44,7 +44,8 @@ func ParseName(s string) (Name, error) {
 		return Name{}, err
 	}
 	if in, ok := strings.CutPrefix(bare, "["); ok {
-		if in, ok = strings.CutSuffix(in, "]"); ok && strings.Contains(in, ":") {
+		in, ok = strings.CutSuffix(in, "]")
+		if ok && strings.Contains(in, ":") {
 			bare = in
 		}
 	}

@@ -48,7 +48,7 @@ func OpenRoot(dir, fingerprint string) (*RootKey, error) {
 		switch {
 		case err != nil:
 			return nil, err
-		case root == nil || fingerprint != "" && Fingerprint(root) != fingerprint:
+		case root == nil || (fingerprint != "" && Fingerprint(root) != fingerprint):
 			continue
 		case key == nil:
 			return nil, badFile(r.dir.join(folder+"/root.key"), "put it back for this run", "is missing, and it signs the trust record")

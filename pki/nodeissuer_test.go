@@ -47,7 +47,7 @@ func TestNodeIssuerCannotVouchForAnAdminOrEveryNode(t *testing.T) {
 		if _, _, err = pki.ClientRole(cs, "prod"); strings.HasPrefix(path, "node/") {
 			_, err = pki.PeerNode(cs, "prod")
 		}
-		if (err == nil) != allowed || err != nil && !strings.Contains(err.Error(), "the issuer of node a may not sign") {
+		if (err == nil) != allowed || (err != nil && !strings.Contains(err.Error(), "the issuer of node a may not sign")) {
 			t.Errorf("%s: %v", path, err)
 		}
 	}
@@ -67,7 +67,7 @@ func TestAutomaticCertificateHasItsLifetimeAndNamesItsKeyInTheSerial(t *testing.
 func TestNodeNamesRefusesWhatTheRootMayNotSign(t *testing.T) {
 	issuer, _ := newNodeIssuer(t, pki.Scope{Allow: []string{"example.com"}})
 	for name, allowed := range map[string]bool{"D.Example.com": true, "10.1.2.3": true, "d.example.org": false, "notexample.com": false, "203.0.113.1": false} {
-		if names, err := pki.NodeNames(issuer.Root, []string{name}); (err == nil) != allowed || allowed && names[0] != strings.ToLower(name) {
+		if names, err := pki.NodeNames(issuer.Root, []string{name}); (err == nil) != allowed || (allowed && names[0] != strings.ToLower(name)) {
 			t.Errorf("%s: %v, %v", name, names, err)
 		}
 	}

@@ -47,7 +47,7 @@ func TestReloadKeepsTheLastGoodSet(t *testing.T) {
 	look := func(changed bool, say string, want pki.Loads) {
 		t.Helper()
 		got, err := b.Reload(time.Now())
-		if got != changed || (err == nil) != (say == "") || err != nil && !strings.Contains(err.Error(), say) {
+		if got != changed || (err == nil) != (say == "") || (err != nil && !strings.Contains(err.Error(), say)) {
 			t.Fatalf("changed %t, %v; want %t, %q", got, err, changed, say)
 		}
 		l := b.Loads()
@@ -109,10 +109,12 @@ func TestChangedRootsApplyAtNextHandshake(t *testing.T) {
 		if accepted := m.dialError == nil || !errors.As(m.dialError, &unverified); accepted != trusts {
 			t.Errorf("the client meets a node of the other root: %v, want it accepted: %t", m.dialError, trusts)
 		}
-		if m = meet(t, listen, dial, "localhost"); m.dialError != nil || m.acceptError != nil {
+		m = meet(t, listen, dial, "localhost")
+		if m.dialError != nil || m.acceptError != nil {
 			t.Errorf("the client meets its node: %v, %v", m.dialError, m.acceptError)
 		}
-		if m = meet(t, listen, dial, "node-a.example.com"); m.dialError == nil || !strings.Contains(m.dialError.Error(), "node-b.example.com") {
+		m = meet(t, listen, dial, "node-a.example.com")
+		if m.dialError == nil || !strings.Contains(m.dialError.Error(), "node-b.example.com") {
 			t.Errorf("the client takes any name: %v", m.dialError)
 		}
 	}

@@ -140,7 +140,7 @@ func (r *run) renewLeaf(o subject, w Renewal) error {
 	if !named && r.skipRevoked(o, p.leaf) {
 		return nil
 	}
-	if !named && !w.All && (len(w.What) > 0 || !Due(p.leaf, r.now) && !p.broken()) {
+	if !named && !w.All && (len(w.What) > 0 || (!Due(p.leaf, r.now) && !p.broken())) {
 		r.keep(o, p)
 		return nil
 	}
@@ -148,7 +148,8 @@ func (r *run) renewLeaf(o subject, w Renewal) error {
 	if err != nil {
 		return err
 	}
-	if l.life = w.Life; l.life == 0 {
+	l.life = w.Life
+	if l.life == 0 {
 		if l.life, err = r.keptLife(p); err != nil {
 			return err
 		}

@@ -45,7 +45,7 @@ func TestRenewReplacesOnlyDueCertificates(t *testing.T) {
 	}
 	after := tree(t, dir)
 	for name, data := range before {
-		if name != "serials.jsonl" && (after[name] == data) != (name[:3] != "nod" && name[:3] != "cli" || name[len(name)-3:] == "key") {
+		if name != "serials.jsonl" && (after[name] == data) != ((name[:3] != "nod" && name[:3] != "cli") || name[len(name)-3:] == "key") {
 			t.Errorf("%s changed, or did not", name)
 		}
 	}

@@ -175,7 +175,7 @@ func TestUndoRestoresStateAfterAnyRotationStep(t *testing.T) {
 		}
 		after := tree(t, dir)
 		for name, data := range before {
-			changes := name == "serials.jsonl" || steps == 2 && strings.HasSuffix(name, "/tls.crt")
+			changes := name == "serials.jsonl" || (steps == 2 && strings.HasSuffix(name, "/tls.crt"))
 			if (after[name] != data) != changes {
 				t.Errorf("%d steps and back: %s changed, or did not", steps, name)
 			}

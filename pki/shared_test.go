@@ -27,7 +27,8 @@ func TestSharedLeafIsValidForEveryNodeOfItsClusterOnly(t *testing.T) {
 	if c := cert(t, f.Cert); c.URIs[0].String() != "spiffe://prod/node/*" {
 		t.Errorf("the identity is %s", c.URIs[0])
 	}
-	if r = mustGen(t, dir, p, start().Add(day)); r.Made() != 0 {
+	r = mustGen(t, dir, p, start().Add(day))
+	if r.Made() != 0 {
 		t.Errorf("again: %+v", r)
 	}
 	for _, node := range []string{"a", "z"} {
@@ -67,7 +68,8 @@ func TestSharedLeafIsValidForEveryNodeOfItsClusterOnly(t *testing.T) {
 	}
 	// Returning to one certificate per node keeps the shared one.
 	p.SharedLeaf = false
-	if r = mustGen(t, dir, p, start().Add(day)); r.Made() != 3 {
+	r = mustGen(t, dir, p, start().Add(day))
+	if r.Made() != 3 {
 		t.Errorf("one each: %+v", r)
 	}
 	if _, err = os.Stat(f.Cert); err != nil {

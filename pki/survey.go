@@ -200,7 +200,7 @@ func (d directory) loose(bundle string) ([]string, error) {
 	for _, e := range entries {
 		path := d.join(e.Name())
 		ext := strings.ToLower(filepath.Ext(path))
-		if path == bundle || strings.HasPrefix(e.Name(), ".") || ext != ".crt" && ext != ".pem" && ext != ".cer" {
+		if path == bundle || strings.HasPrefix(e.Name(), ".") || (ext != ".crt" && ext != ".pem" && ext != ".cer") {
 			continue
 		}
 		if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() {

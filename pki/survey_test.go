@@ -99,7 +99,7 @@ func TestSurveyFindsWhatIsBroken(t *testing.T) {
 				t.Fatal(err)
 			}
 			got := survey(t, dir, start())
-			if e := got[tt.where]; e.State != pki.StateBroken && tt.where != "bundle" || !strings.Contains(e.Problem, tt.say) && tt.name != "leaf in the bundle" {
+			if e := got[tt.where]; (e.State != pki.StateBroken && tt.where != "bundle") || (!strings.Contains(e.Problem, tt.say) && tt.name != "leaf in the bundle") {
 				t.Errorf("%s is %s: %s", tt.where, e.State, e.Problem)
 			}
 			if tt.where == "bundle" {

@@ -72,12 +72,14 @@ func meet(t *testing.T, listen, dial *tls.Config, host string) handshakeResult {
 	go func() {
 		defer close(done)
 		var accepted net.Conn
-		if accepted, m.acceptError = l.Accept(); m.acceptError != nil {
+		accepted, m.acceptError = l.Accept()
+		if m.acceptError != nil {
 			return
 		}
 		c := tls.Server(accepted, listen)
 		defer c.Close()
-		if m.acceptError = c.HandshakeContext(ctx); m.acceptError != nil {
+		m.acceptError = c.HandshakeContext(ctx)
+		if m.acceptError != nil {
 			return
 		}
 		m.accepted = c.ConnectionState()
@@ -91,7 +93,8 @@ func meet(t *testing.T, listen, dial *tls.Config, host string) handshakeResult {
 	dial = dial.Clone()
 	dial.ServerName = host
 	c := tls.Client(raw, dial)
-	if m.dialError = c.HandshakeContext(ctx); m.dialError == nil {
+	m.dialError = c.HandshakeContext(ctx)
+	if m.dialError == nil {
 		m.dialed = c.ConnectionState()
 		_, m.dialError = c.Read(make([]byte, 1))
 	}
@@ -185,16 +188,19 @@ func TestHandshakeRefusesWrongNodeHostOrAuthority(t *testing.T) {
 	}
 	old := a.NodeTLS("")
 	old.MinVersion, old.MaxVersion = tls.VersionTLS12, tls.VersionTLS12
-	if m = meet(t, b.ServerTLS(), old, "localhost"); m.acceptError == nil {
+	m = meet(t, b.ServerTLS(), old, "localhost")
+	if m.acceptError == nil {
 		t.Error("TLS 1.2 was accepted")
 	}
 	h2 := a.NodeTLS("")
 	h2.NextProtos = []string{"h2"}
-	if m = meet(t, b.ServerTLS(), h2, "localhost"); m.accepted.NegotiatedProtocol != "h2" {
+	m = meet(t, b.ServerTLS(), h2, "localhost")
+	if m.accepted.NegotiatedProtocol != "h2" {
 		t.Errorf("a client that speaks HTTP/2 alone negotiated %q, %v", m.accepted.NegotiatedProtocol, m.acceptError)
 	}
 	h2.NextProtos = []string{"h2", "http/1.1"}
-	if m = meet(t, b.ServerTLS(), h2, "localhost"); m.accepted.NegotiatedProtocol != "http/1.1" {
+	m = meet(t, b.ServerTLS(), h2, "localhost")
+	if m.accepted.NegotiatedProtocol != "http/1.1" {
 		t.Errorf("negotiated %q, %v", m.accepted.NegotiatedProtocol, m.acceptError)
 	}
 }

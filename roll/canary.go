@@ -177,7 +177,7 @@ func (r *Runner) rollWithCanary(ctx context.Context) error {
 	defer func() { end(); _ = g.Wait() }() // the function returns no error
 	c.enter(canaryBefore)
 	g.Go(func() error { c.run(life); return nil })
-	for began := time.Now(); time.Since(began) < c.Around || c.report().Before.Attempts == 0 && time.Since(began) < r.Plan.Options.Stall; {
+	for began := time.Now(); time.Since(began) < c.Around || (c.report().Before.Attempts == 0 && time.Since(began) < r.Plan.Options.Stall); {
 		if err := r.checkStop(ctx); err != nil {
 			return r.giveUp(ctx, err)
 		}
@@ -217,7 +217,8 @@ func (r *Runner) rollWithCanary(ctx context.Context) error {
 // addCanary adds the kind and the canary's results to a report, and marks nodes that count no
 // requests.
 func (r *Runner) addCanary(report *Report) {
-	if report.Kind = r.Plan.Kind; !r.Plan.traits().countsRequests {
+	report.Kind = r.Plan.Kind
+	if !r.Plan.traits().countsRequests {
 		for i := range report.Nodes {
 			report.Nodes[i].Unknown = "everything: nodes of kind " + report.Kind + " count nothing"
 		}

@@ -48,7 +48,7 @@ func TestPauseRequestDoesNotWaitForCanary(t *testing.T) {
 					t.Errorf("it is %s, and the journal says %s: %v", report.Status, s.roll.Status, err)
 				}
 				trouble, paused := errors.AsType[*roll.TroubleError](err)
-				if tc.status == "paused" && (!paused || trouble.Why != "asked to pause") || tc.status == "done" && err != nil {
+				if (tc.status == "paused" && (!paused || trouble.Why != "asked to pause")) || (tc.status == "done" && err != nil) {
 					t.Errorf("%v", err)
 				}
 				if tc.status == "done" && !strings.Contains(s.events[len(s.events)-1].Note, "instead of 1m0s: asked to stop") {

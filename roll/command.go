@@ -119,7 +119,8 @@ func LastLine(text string) string {
 func Verbatim(argv []string) string {
 	words := make([]string, len(argv))
 	for i, w := range argv {
-		if words[i] = w; w == "" || strings.ContainsFunc(w, func(r rune) bool { return !plain(r) }) {
+		words[i] = w
+		if w == "" || strings.ContainsFunc(w, func(r rune) bool { return !plain(r) }) {
 			words[i] = quoted(w)
 		}
 	}
@@ -130,7 +131,7 @@ func quoted(s string) string { return "'" + strings.ReplaceAll(s, "'", `'\''`) +
 
 // plain reports whether a character needs no quoting in any shell.
 func plain(r rune) bool {
-	return r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || strings.ContainsRune("@%_+=:,./-", r)
+	return (r >= 'a' && r <= 'z') || (r >= 'A' && r <= 'Z') || (r >= '0' && r <= '9') || strings.ContainsRune("@%_+=:,./-", r)
 }
 
 // CheckWord refuses a value that is unsafe for a placeholder in a command. Quoting would not

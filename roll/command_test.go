@@ -18,7 +18,7 @@ func TestStderrIsNotPartOfCommandAnswer(t *testing.T) {
 			t.Errorf("%s: %q, %v", end, out, err)
 		}
 		failed, ok := errors.AsType[*roll.CommandError](err)
-		if ok != fails || ok && (!strings.Contains(failed.Output, "a host was added") || !strings.Contains(failed.Output, "42")) {
+		if ok != fails || (ok && (!strings.Contains(failed.Output, "a host was added") || !strings.Contains(failed.Output, "42"))) {
 			t.Errorf("%s: %v", end, err)
 		}
 	}

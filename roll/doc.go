@@ -6,4 +6,6 @@
 // through the interface Cluster, and records each step in a Journal before taking it, so that
 // another process can resume the roll. On a problem the runner pauses: it never forces a step
 // or goes on to another node.
+//
+// It is for tools that roll a cluster.
 package roll

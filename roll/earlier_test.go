@@ -81,7 +81,8 @@ func TestReportIncludesEarlierRunsButNotPauses(t *testing.T) {
 		refuse := func(at roll.State, node string, n uint64, into *[]roll.Event) func(r *roll.Runner) {
 			return func(r *roll.Runner) {
 				r.Say = func(e roll.Event) {
-					if *into = append(*into, e); e.State == at && e.Node == node {
+					*into = append(*into, e)
+					if e.State == at && e.Node == node {
 						s.meets(40, n)
 					}
 				}
@@ -234,7 +235,7 @@ func TestRollEndedFromOutsideKeepsItsFigures(t *testing.T) {
 			}
 			continue
 		}
-		if n := report.Nodes[0]; report.Refused != tc.refused || n.Refused != tc.refused || !strings.Contains(n.Unknown, tc.unknown) || tc.unknown == "" && n.Unknown != "" {
+		if n := report.Nodes[0]; report.Refused != tc.refused || n.Refused != tc.refused || !strings.Contains(n.Unknown, tc.unknown) || (tc.unknown == "" && n.Unknown != "") {
 			t.Errorf("%s: the report is %+v", tc.name, report)
 		}
 		if report.Status != string(tc.roll.Status) || report.Why != tc.roll.Why {

@@ -58,11 +58,11 @@ func TestGenericClusterReportsUnevaluableChecksAsUnknown(t *testing.T) {
 					first = c
 				}
 			}
-			if want := 6; q.Canary && unknown != want-1 || !q.Canary && unknown != want {
+			if want := 6; (q.Canary && unknown != want-1) || (!q.Canary && unknown != want) {
 				t.Errorf("%d checks are unknown: %+v", unknown, all)
 			}
 			blocked := roll.Blocked(all)
-			if tc.check == "" && len(blocked) > 0 || tc.check != "" && !strings.Contains(first.Detail, tc.detail) {
+			if (tc.check == "" && len(blocked) > 0) || (tc.check != "" && !strings.Contains(first.Detail, tc.detail)) {
 				t.Errorf("%+v", blocked)
 			}
 		})

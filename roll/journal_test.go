@@ -50,7 +50,8 @@ func TestJournalWriteWithUnknownOutcomeIsRetried(t *testing.T) {
 			told := 0
 			s.notes = func(a api.RollAction, n api.RollChange) error {
 				if a == api.RollNote && n.Node == "c" && n.State == string(roll.StateDrain) {
-					if told++; told <= c.lost {
+					told++
+					if told <= c.lost {
 						return c.answer
 					}
 				}

@@ -95,7 +95,8 @@ func NewPlan(v *View, o Options) (*Plan, error) {
 			Node: id, Disk: n.Disk, Incarnation: n.Incarnation, Version: n.Version, Zone: n.Zone, Owned: n.Owned, Binary: n.Binary, Silent: n.Silent,
 			Skip: o.skips(n), Ready: n.Ready(), Role: v.role(n), Group: n.Group,
 		}
-		if p.Nodes = append(p.Nodes, x); x.Skip == "" {
+		p.Nodes = append(p.Nodes, x)
+		if x.Skip == "" {
 			rolled = append(rolled, id)
 		}
 	}

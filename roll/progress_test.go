@@ -22,7 +22,8 @@ func TestProgressIsRecorded(t *testing.T) {
 				if a != api.RollNote || p == nil || p.Waiting == "" {
 					return nil
 				}
-				if last = *p; s.last() != c.Node+" "+c.State {
+				last = *p
+				if s.last() != c.Node+" "+c.State {
 					t.Errorf("a wait changes %q to %s", s.last(), c.State)
 				}
 				s.counts["a"] = api.RequestCounts{Answered: 70, Refused: map[api.Code]uint64{api.CodeNoOwner: 2}}

@@ -164,7 +164,8 @@ func (x *readings) take(now *api.RequestReport) {
 	}
 	switch {
 	case !x.seen:
-		if x.seen = true; !x.missed { // otherwise the last minute overlaps the roll
+		x.seen = true
+		if !x.missed { // otherwise the last minute overlaps the roll
 			x.before = now.Recent
 		}
 	case now.Incarnation == x.last.Incarnation:

@@ -23,7 +23,8 @@ func TestNodeRestartedBeforeResumeIsNotFlapping(t *testing.T) {
 	}{
 		{"it was killed and started", func(s *fakeCluster, since time.Duration) {
 			n := s.nodeLocked("b")
-			if n.Silent = ""; since < 3*time.Second {
+			n.Silent = ""
+			if since < 3*time.Second {
 				n.Silent = "at its address answers b.3.00000001"
 				return
 			}
@@ -65,7 +66,7 @@ func TestNodeRestartedBeforeResumeIsNotFlapping(t *testing.T) {
 				s.views = func(s *fakeCluster) error { tc.views(s, time.Since(began)); return nil }
 				_, err = s.run(t, o, func(r *roll.Runner) { r.Plan = p })
 				trouble, paused := errors.AsType[*roll.TroubleError](err)
-				if tc.why == "" && (err != nil || s.last() != "b done") || tc.why != "" && (!paused || !strings.Contains(trouble.Why, tc.why)) {
+				if (tc.why == "" && (err != nil || s.last() != "b done")) || (tc.why != "" && (!paused || !strings.Contains(trouble.Why, tc.why))) {
 					t.Errorf("%v; the journal is %v", err, s.journal)
 				}
 				s.wantTouched(t)

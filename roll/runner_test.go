@@ -388,7 +388,8 @@ func TestProgressingNodeMayExceedStallTime(t *testing.T) {
 		s.views = func(s *fakeCluster) error {
 			if n := s.nodeLocked("b"); len(n.Wrong) > 0 && time.Now().After(next) {
 				next = time.Now().Add(20 * time.Second)
-				if lag--; lag > 90 {
+				lag--
+				if lag > 90 {
 					n.Wrong = []string{fmt.Sprint(lag)}
 				} else {
 					n.Wrong = nil
@@ -419,7 +420,7 @@ func TestRunnerStopsAfterTakeover(t *testing.T) {
 			if !errors.Is(err, roll.ErrTaken) {
 				t.Errorf("taken over in %s: %v", at, err)
 			}
-			if len(s.touched) > 1 || slices.Contains(roll.States()[:6], at) && len(s.touched) > 0 {
+			if len(s.touched) > 1 || (slices.Contains(roll.States()[:6], at) && len(s.touched) > 0) {
 				t.Errorf("taken over in %s: restarted %v", at, s.touched)
 			}
 			if s.roll.Status != api.RollRunning {
@@ -599,7 +600,7 @@ func TestPauseUndrainsRunningNodeAndFinishesStoppedOne(t *testing.T) {
 			})
 			s.wantTouched(t, tc.told...)
 			_, paused := errors.AsType[*roll.TroubleError](err)
-			if tc.want != nil && !errors.Is(err, tc.want) || tc.want == nil && !paused {
+			if (tc.want != nil && !errors.Is(err, tc.want)) || (tc.want == nil && !paused) {
 				t.Errorf("asked to %s in %s: %v", tc.ask, tc.at, err)
 			}
 		})

@@ -15,7 +15,8 @@ func shards(groups string) *roll.View {
 	v.Nodes, v.Quorum, v.MetaLeader = nil, 1, ""
 	for i, g := range groups {
 		n := roll.Node{ID: fmt.Sprint("n", i+1), Incarnation: fmt.Sprint(i), Group: strings.ToLower(string(g)), MetaVoter: true, Role: roll.RoleFollower}
-		if n.Leads = n.Group != string(g); n.Leads {
+		n.Leads = n.Group != string(g)
+		if n.Leads {
 			n.Role = roll.RoleLeader
 		}
 		v.Nodes = append(v.Nodes, n)

@@ -46,7 +46,7 @@ func TestReportNamesUnreadCounts(t *testing.T) {
 					t.Fatal(err)
 				}
 				n := report.Nodes[tc.node]
-				if tc.want == "" && n.Unknown != "" || !strings.HasPrefix(n.Unknown, tc.want) {
+				if (tc.want == "" && n.Unknown != "") || !strings.HasPrefix(n.Unknown, tc.want) {
 					t.Errorf("of node %s not counted is %q, want %q", n.Node, n.Unknown, tc.want)
 				}
 				if (n.P99Before > 0) != tc.before {

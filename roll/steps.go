@@ -52,7 +52,8 @@ func (r *Runner) stopNode(ctx context.Context, id string, batch []string) (entry
 	for range maxAttempts {
 		e, err := r.tryStop(ctx, id, batch)
 		var again bool
-		if retry, again = errors.AsType[*retryError](err); !again {
+		retry, again = errors.AsType[*retryError](err)
+		if !again {
 			return e, err
 		}
 		r.emit(Event{Event: "note", Node: id, Note: retry.Error()})
@@ -193,7 +194,8 @@ func (r *Runner) awaitGate(ctx context.Context, id string, batch []string, answe
 		if c := r.Plan.traits().checkRefused(q); c.Level == Block { // the count never falls
 			return false, "", &TroubleError{Node: id, Why: c.Detail, Hint: c.Hint}
 		}
-		if blocked = r.blockedNow(ctx, v, q, id); len(blocked) > 0 {
+		blocked = r.blockedNow(ctx, v, q, id)
+		if len(blocked) > 0 {
 			how := blocked[0].Name + ": " + blocked[0].Detail
 			if v.othersSilent(batch) {
 				return false, "", &unobservedError{how}
@@ -201,7 +203,8 @@ func (r *Runner) awaitGate(ctx context.Context, id string, batch []string, answe
 			return false, how, nil
 		}
 		n, _ := v.Node(id)
-		if at, hidden = *n, answered && n.Silent != ""; hidden {
+		at, hidden = *n, answered && n.Silent != ""
+		if hidden {
 			return false, "", &unobservedError{fmt.Sprintf("node %s has stopped answering: %s", id, n.Silent)}
 		}
 		r.mu.Lock()
@@ -476,7 +479,8 @@ func (x *rejoin) check(v *View, is func(v *View, n *Node) (bool, string)) (done 
 	if err != nil {
 		return false, "", err
 	}
-	if done, how = is(v, n); done { // also after a resume
+	done, how = is(v, n)
+	if done { // also after a resume
 		err = x.checkRelease(n)
 	}
 	return done, how, err
@@ -553,7 +557,8 @@ func (r *Runner) settle(ctx context.Context, id string, d nodeData) error {
 			if ready {
 				lost++
 			}
-			if began, ready = time.Now(), false; lost > maxFlaps {
+			began, ready = time.Now(), false
+			if lost > maxFlaps {
 				return false, "", &TroubleError{
 					Node: id, Why: fmt.Sprintf("node %s does not stay ready: it lost readiness %d times; the last time: %s", id, lost, n.why()),
 					Hint: "the node's log shows the cause; when it stays ready: `tidal roll resume`",

@@ -62,7 +62,8 @@ func (c *Tidal) View(ctx context.Context) (*View, error) {
 			}
 		}
 		ends.note(s.Tables, held)
-		if held = c.locals(ctx, v, &s); ctx.Err() != nil {
+		held = c.locals(ctx, v, &s)
+		if ctx.Err() != nil {
 			if n == 0 {
 				return nil, fmt.Errorf("not every node could be asked: %w", ctx.Err())
 			}

@@ -68,7 +68,7 @@ func TestTableChangingOwnerDuringViewHasCaughtUpReplicas(t *testing.T) {
 		if err != nil || len(v.Tables) != 1 || len(v.Tables[0].Replicas) != 1 {
 			t.Fatalf("%+v, %v", v, err)
 		}
-		if got := v.Tables[0]; got.Replicas[0].Level != comes || comes && got.Owner != "a" {
+		if got := v.Tables[0]; got.Replicas[0].Level != comes || (comes && got.Owner != "a") {
 			t.Errorf("the table moves to a: %t, and the view has %+v", comes, got)
 		}
 	}

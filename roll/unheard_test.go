@@ -42,7 +42,7 @@ func TestLostOutputPausesRoll(t *testing.T) {
 			}
 			all := strings.Join(said, "\n")
 			note, settled := strings.Index(all, "asked to pause: "), strings.Index(all, string(roll.StateSettled))
-			if note < 0 || settled >= 0 && settled < note {
+			if note < 0 || (settled >= 0 && settled < note) {
 				t.Errorf("lost in %s, the output is:\n%s", tc.at, all)
 			}
 		})

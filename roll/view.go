@@ -103,7 +103,7 @@ func (v *View) Node(id string) (*Node, bool) {
 // leads reports whether a node leads the metadata or a generic cluster.
 func (v *View) leads(id string) bool {
 	n, ok := v.Node(id)
-	return v.MetaLeader == id || ok && n.Leads
+	return v.MetaLeader == id || (ok && n.Leads)
 }
 
 // role returns a node's role, or "" if it has none.

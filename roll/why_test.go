@@ -36,7 +36,7 @@ func TestLongOrInvalidPauseReasonReachesJournal(t *testing.T) {
 				if err = json.Unmarshal(sent, &came); err != nil {
 					t.Fatal(err)
 				}
-				if err = came.Check(api.RollEnd); err != nil || utf8.ValidString(long) && len(came.Why) < api.MaxRollText-3 {
+				if err = came.Check(api.RollEnd); err != nil || (utf8.ValidString(long) && len(came.Why) < api.MaxRollText-3) {
 					t.Errorf("%q from %d: the journal has %d bytes of why, %v", long, begin, len(came.Why), err)
 				}
 			})

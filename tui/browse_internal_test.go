@@ -90,7 +90,8 @@ func TestRowsChangesAndLocksAreShownEscapedAndReadOnlyWhileShown(t *testing.T) {
 			synctest.Wait()
 			m.settled()
 			screen := m.View()
-			if check(t, step.keys, screen, 80, 24); !strings.Contains(screen, step.shows) || strings.ContainsAny(screen, "\x1b\x07\u202e") {
+			check(t, step.keys, screen, 80, 24)
+			if !strings.Contains(screen, step.shows) || strings.ContainsAny(screen, "\x1b\x07\u202e") {
 				t.Fatalf("after %q, want %q and no control characters:\n%s", step.keys, step.shows, screen)
 			}
 			for _, size := range [][2]int{{20, 4}, {30, 7}, {160, 50}, {80, 24}} {

@@ -131,7 +131,7 @@ func (m *model) readOnly(verb string) bool {
 func (m *model) dialogKey(name, text string) tea.Cmd {
 	d := m.dialog
 	switch {
-	case name == "esc" || d.want == "" && (name == "n" || name == "q" || name == "enter"):
+	case name == "esc" || (d.want == "" && (name == "n" || name == "q" || name == "enter")):
 		m.dialog = nil
 		m.notify(false, "nothing was done")
 	case d.want == "" && (name == "y" || name == "Y"), d.want != "" && name == "enter" && d.typed == d.want:

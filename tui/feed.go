@@ -348,7 +348,7 @@ func (f *feed) followNodes(ctx context.Context) {
 			address = m.Lease.Address
 		}
 		x := f.mu.nodes[m.Node]
-		if x != nil && x.address == address || address == "" {
+		if (x != nil && x.address == address) || address == "" {
 			continue
 		}
 		if x != nil {

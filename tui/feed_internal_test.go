@@ -283,7 +283,8 @@ func TestDataTurnsStaleOnlyAfterMissedPoll(t *testing.T) {
 		}
 		n.set(func() { n.down = map[string]bool{"http://a": true, "http://b": true, "http://c": true} })
 		<-time.After(time.Second)
-		if p = x.snapshot(time.Now()); !p.stale() {
+		p = x.snapshot(time.Now())
+		if !p.stale() {
 			t.Error("the status is current after a missed poll")
 		}
 	})

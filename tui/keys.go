@@ -11,7 +11,7 @@ import (
 
 // keys handles a key message, which may hold several keys that arrived together.
 func (m *model) keys(msg tea.KeyMsg) tea.Cmd {
-	if msg.Type != tea.KeyRunes || len(msg.Runes) <= 1 && !msg.Paste {
+	if msg.Type != tea.KeyRunes || (len(msg.Runes) <= 1 && !msg.Paste) {
 		return m.key(msg.String(), string(msg.Runes))
 	}
 	if msg.Paste {

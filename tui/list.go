@@ -22,7 +22,8 @@ func (l *list) sync(n, height int, find func(string) (int, bool), keyOf func(int
 		l.index = i
 	default: // the row is gone: select its neighbour
 		l.key = ""
-		if i = min(l.index, n-1); i > 0 {
+		i = min(l.index, n-1)
+		if i > 0 {
 			l.index, l.key = i, keyOf(i)
 		} else {
 			l.index = 0

@@ -230,7 +230,7 @@ func (p *Picture) problems() []api.Finding {
 
 // scaling reports whether replicas move, or a node joins or leaves.
 func (p *Picture) scaling() bool {
-	return len(p.moves()) > 0 || p.Status != nil && slices.ContainsFunc(p.overview().Members, func(m api.MemberView) bool { return m.Leaving || justJoined(&m, p.Now) })
+	return len(p.moves()) > 0 || (p.Status != nil && slices.ContainsFunc(p.overview().Members, func(m api.MemberView) bool { return m.Leaving || justJoined(&m, p.Now) }))
 }
 
 // justJoined reports whether a node is a new member that has not become ready yet. Nothing depends on it so far.

@@ -26,7 +26,8 @@ func TestBrokenRowsComeFirst(t *testing.T) {
 	m := screenOf(t, f, "none", true, 140, 100)
 	m.matches(t, `> c +x down 92s .* v1\.3\.9.*\n  d .*\n  e .*\n  b .*\n  a `, "tables users, carts have no owner",
 		"can lose no node", "one more node failure stops writes to 4 tables")
-	if m.press("2"); f.query.Sort != "-state" {
+	m.press("2")
+	if f.query.Sort != "-state" {
 		t.Errorf("tables are sorted by %q", f.query.Sort)
 	}
 }

@@ -131,7 +131,7 @@ func TestASCIIModeDrawsOnlyASCIIFrames(t *testing.T) {
 		m := screenOf(t, troubledCluster(3), "none", true, 200, 50)
 		m.press(keys...)
 		for _, r := range m.View() {
-			if r >= 0x80 || r < ' ' && r != '\n' {
+			if r >= 0x80 || (r < ' ' && r != '\n') {
 				t.Fatalf("keys %q: %q in\n%s", keys, r, m.View())
 			}
 		}

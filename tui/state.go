@@ -208,7 +208,8 @@ func (vs *viewState) selectedNode() *nodeRow {
 		if vs.view != viewNodes {
 			return nil
 		}
-		if rows = vs.nodeRows(); vs.nodes.index < len(rows) {
+		rows = vs.nodeRows()
+		if vs.nodes.index < len(rows) {
 			want = rows[vs.nodes.index].id
 		}
 	}

@@ -136,7 +136,8 @@ func runs(l string) []coloured {
 			now.text = l[:at]
 			out = append(out, now)
 		}
-		if l = l[at:]; l == "" {
+		l = l[at:]
+		if l == "" {
 			break
 		}
 		end := strings.IndexByte(l, 'm')

@@ -43,7 +43,7 @@ func clean(s string) string {
 const joiner = '\u200d'
 
 func harmful(r rune) bool {
-	return unicode.IsControl(r) || unicode.Is(unicode.Cf, r) && r != joiner || r == '\u2028' || r == '\u2029'
+	return unicode.IsControl(r) || (unicode.Is(unicode.Cf, r) && r != joiner) || r == '\u2028' || r == '\u2029'
 }
 
 // width returns the width of s in terminal cells.
@@ -83,7 +83,8 @@ func fit(s string, w int, right bool, mark string) string {
 	n := width(s)
 	if n > w {
 		s = cut(s, w-width(mark)) + mark
-		if n = width(s); n > w {
+		n = width(s)
+		if n > w {
 			s, n = cut(s, w), width(cut(s, w))
 		}
 	}
@@ -117,7 +118,7 @@ func amount(n float64) string {
 		n /= 1000
 		i++
 	}
-	if i == 0 && n == math.Trunc(n) || math.Abs(n) >= 99.95 {
+	if (i == 0 && n == math.Trunc(n)) || math.Abs(n) >= 99.95 {
 		return strconv.FormatFloat(n, 'f', 0, 64) + units[i]
 	}
 	return strconv.FormatFloat(n, 'f', 1, 64) + units[i]

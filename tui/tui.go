@@ -29,6 +29,8 @@ type Options struct {
 	In       io.Reader
 	Out      *os.File
 	// Fault injects a crash for tests; "" in a release.
+	//
+	// Deprecated: internal to tidal.
 	Fault string
 
 	ctx context.Context //nolint:containedctx // actions of keys end with the program

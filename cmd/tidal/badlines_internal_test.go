@@ -112,18 +112,18 @@ func (g *badInputs) refusesAll(w wrong, words ...string) {
 			what++
 		case strings.HasPrefix(line, "hint: "):
 			hints++
-		case code == shell.ExitUsage && !w.asks || !strings.HasPrefix(line, "cluster "):
+		case (code == shell.ExitUsage && !w.asks) || !strings.HasPrefix(line, "cluster "):
 			g.t.Errorf("%q: a line that is neither the error nor its hint: %s", words, line)
 		}
 	}
-	if what != 1 || hints > 1 || hints == 0 && !ofSystem(text) {
+	if what != 1 || hints > 1 || (hints == 0 && !ofSystem(text)) {
 		g.t.Errorf("%q: %d errors and %d hints, want one of each:\n%s", words, what, hints, text)
 	}
 	if strings.Contains(text, "goroutine ") || strings.Contains(text, ".go:") || strings.Contains(text, "%!") {
 		g.t.Errorf("%q: not for users: %s", words, text)
 	}
 	for _, asked := range g.node.asked {
-		if code == shell.ExitUsage && !w.asks || !strings.HasPrefix(asked, "GET ") {
+		if (code == shell.ExitUsage && !w.asks) || !strings.HasPrefix(asked, "GET ") {
 			g.t.Errorf("%q: asked for %s", words, asked)
 		}
 	}
@@ -180,7 +180,7 @@ func TestMisspeltCommandsAndFlagsAreExplained(t *testing.T) {
 		typo := slices.Clone(words)
 		typo[len(typo)-1] = "z" + c.Name
 		parent := strings.Join(append([]string{"tidal"}, words[:len(words)-1]...), " ")
-		if len(words) == 1 || find(root.Commands, words[0]).Action == nil && len(words) == 2 {
+		if len(words) == 1 || (find(root.Commands, words[0]).Action == nil && len(words) == 2) {
 			refuses("no command `tidal "+strings.Join(typo, " ")+"`", "did you mean `"+parent+" "+c.Name+"`?", typo...)
 		}
 		for _, f := range c.Flags {
@@ -369,7 +369,7 @@ func TestEveryConfigurationKeyRefusesInvalidValues(t *testing.T) {
 				}
 				talk.Reset()
 				code := run(t.Context(), words, strings.NewReader(""), &out, &talk, func(name string) (string, bool) { v, ok := env[name]; return v, ok })
-				if code != int(shell.ExitConfig) || !strings.Contains(talk.String(), says) || strings.Count(talk.String(), "hint: ") != 1 && !ofSystem(talk.String()) {
+				if code != int(shell.ExitConfig) || !strings.Contains(talk.String(), says) || (strings.Count(talk.String(), "hint: ") != 1 && !ofSystem(talk.String())) {
 					t.Errorf("%s=%q: exit code %d, want %d with %q and a hint:\n%s", by, value, code, shell.ExitConfig, says, talk.String())
 				}
 			}

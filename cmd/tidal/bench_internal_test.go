@@ -55,7 +55,8 @@ func (n *benchNode) serve(w http.ResponseWriter, r *http.Request) {
 		n.tables = slices.DeleteFunc(n.tables, func(t string) bool { return t == name })
 		w.WriteHeader(http.StatusNoContent)
 	case r.Method == http.MethodPut:
-		if n.puts++; n.puts == 1 {
+		n.puts++
+		if n.puts == 1 {
 			close(n.measured)
 		}
 		if len(r.Header[api.HeaderIdempotency]) > 0 {

@@ -268,7 +268,7 @@ func TestClusterCommandsSendRequestsAndPrintAnswers(t *testing.T) {
 				t.Errorf("exit code %d, want %d", code, tt.code)
 			}
 			whole := tt.stdout == "" || strings.HasSuffix(tt.stdout, "\n")
-			if whole && stdout != tt.stdout || !strings.Contains(stdout, tt.stdout) {
+			if (whole && stdout != tt.stdout) || !strings.Contains(stdout, tt.stdout) {
 				t.Errorf("stdout %q\nwant   %q", stdout, tt.stdout)
 			}
 			if !strings.Contains(stderr, tt.stderr) {

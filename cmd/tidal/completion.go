@@ -292,7 +292,8 @@ func choices(words ...string) (all []candidate) {
 func (a *app) argument(ctx context.Context, u *partialLine) []candidate {
 	var names []string
 	for w := range strings.FieldsSeq(u.command.UsageText) {
-		if w = strings.Trim(w, "[]."); w == strings.ToUpper(w) && strings.ContainsAny(w, "ABCDEFGHIJKLMNOPQRSTUVWXYZ") {
+		w = strings.Trim(w, "[].")
+		if w == strings.ToUpper(w) && strings.ContainsAny(w, "ABCDEFGHIJKLMNOPQRSTUVWXYZ") {
 			names = append(names, w)
 		} else if strings.HasPrefix(w, "-") {
 			break // later placeholders belong to flags
@@ -424,7 +425,8 @@ func filterFlags(words, names []string) (out []string) {
 		if !strings.HasPrefix(words[i], "-") || !slices.Contains(names, name) {
 			continue
 		}
-		if out = append(out, words[i]); !assigned && i+1 < len(words) {
+		out = append(out, words[i])
+		if !assigned && i+1 < len(words) {
 			i++
 			out = append(out, words[i])
 		}

@@ -89,7 +89,7 @@ func TestErrorCodesAreDocumented(t *testing.T) {
 	for _, k := range api.Kinds() {
 		found := false
 		for line := range strings.Lines(page) {
-			found = found || strings.Contains(line, "`"+string(k.Code)+"`") && strings.Contains(line, strconv.Itoa(k.Status))
+			found = found || (strings.Contains(line, "`"+string(k.Code)+"`") && strings.Contains(line, strconv.Itoa(k.Status)))
 		}
 		if !found {
 			t.Errorf("docs/http-api.md has no line with `%s` and %d", k.Code, k.Status)

@@ -37,7 +37,7 @@ func parse(app *cli.App, words []string) (commandLine, error) {
 			l.args = append(l.args, w)
 		case w == "--":
 			dashes = true
-		case w == "-h" || w == "--help" || w == "help" && len(l.path) == 0 && len(l.args) == 0:
+		case w == "-h" || w == "--help" || (w == "help" && len(l.path) == 0 && len(l.args) == 0):
 			l.help = true
 		case w == "--version" && len(l.path) == 0:
 			// Scripts expect this flag, since most programs have it.
@@ -72,7 +72,7 @@ func (l *commandLine) addFlag(words []string, takesValue map[string]bool) (int, 
 		return 1, unexpandedHome(name, value)
 	}
 	// A value that looks like a flag is nearly always a forgotten value.
-	if len(words) == 1 || len(words[1]) > 1 && words[1][0] == '-' {
+	if len(words) == 1 || (len(words[1]) > 1 && words[1][0] == '-') {
 		return 0, shell.WithHint(shell.Usagef("flag %s needs a value", words[0]),
 			fmt.Sprintf("a value that begins with a dash is written %s=VALUE", words[0]))
 	}
@@ -137,6 +137,22 @@ func (l *commandLine) check(app *cli.App) error {
 			fmt.Sprintf("`%s --help` describes the commands", called))
 	}
 	return nil
+}
+
+// repeatedFlags returns the flags that take one value, and are given several times. Only the last value counts.
+func (l *commandLine) repeatedFlags() (repeated []string) {
+	if len(l.path) == 0 {
+		return nil
+	}
+	for _, f := range l.path[len(l.path)-1].Flags {
+		names := shell.NamesOf(f)
+		given := slices.DeleteFunc(slices.Clone(l.names), func(n string) bool { return !slices.Contains(names, n) })
+		_, isString := f.(*cli.StringFlag)
+		if isString && len(given) > 1 {
+			repeated = append(repeated, dashed(names[0]))
+		}
+	}
+	return repeated
 }
 
 // words returns the line in the order that urfave/cli wants.

@@ -52,7 +52,7 @@ func TestDocumentsCiteOnlyExistingTests(t *testing.T) {
 	citation := regexp.MustCompile(`(-run '?\^?)?\b(Test[A-Z]\w+)`)
 	for path, text := range projectFiles(t, ".md") {
 		for _, m := range citation.FindAllStringSubmatch(text, -1) {
-			if !slices.ContainsFunc(names, func(n string) bool { return n == m[2] || m[1] != "" && strings.HasPrefix(n, m[2]) }) {
+			if !slices.ContainsFunc(names, func(n string) bool { return n == m[2] || (m[1] != "" && strings.HasPrefix(n, m[2])) }) {
 				t.Errorf("%s cites %s, which does not exist", path, m[2])
 			}
 		}
@@ -152,7 +152,8 @@ func TestWorkflowNamesEveryNightlyGroup(t *testing.T) {
 	}
 	got := append(strings.Split(strings.Join(submatches(`group: \[(.*)\]`, string(workflow)), ", "), ", "), "tools", "kubernetes")
 	want := submatches(`(?m)^\t@echo '([a-z]+): `, projectFiles(t, "Makefile")["Makefile"])
-	if slices.Sort(got); !slices.Equal(got, slices.Sorted(slices.Values(want))) {
+	slices.Sort(got)
+	if !slices.Equal(got, slices.Sorted(slices.Values(want))) {
 		t.Errorf("the workflow runs or exempts the groups %v, and make help-long has %v", got, want)
 	}
 }

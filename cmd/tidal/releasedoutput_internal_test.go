@@ -161,7 +161,7 @@ func (p *program) printed(o releasedFacts, under string, body ast.Node) {
 	writes := false
 	ast.Inspect(body, func(n ast.Node) bool {
 		name, ok := n.(*ast.Ident)
-		writes = writes || ok && name.Name == "Stdout"
+		writes = writes || (ok && name.Name == "Stdout")
 		return true
 	})
 	ast.Inspect(body, func(n ast.Node) bool {
@@ -170,7 +170,7 @@ func (p *program) printed(o releasedFacts, under string, body ast.Node) {
 			return true
 		}
 		f, ok := call.Fun.(*ast.SelectorExpr)
-		if ok && (f.Sel.Name == "WriteJSON" || f.Sel.Name == "writeLine" || writes && f.Sel.Name == "Marshal") {
+		if ok && (f.Sel.Name == "WriteJSON" || f.Sel.Name == "writeLine" || (writes && f.Sel.Name == "Marshal")) {
 			p.value(o, under, call.Args[0])
 		}
 		return true

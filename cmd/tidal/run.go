@@ -65,6 +65,9 @@ func (a *app) runLine(ctx context.Context, args []string) error {
 			a.Notef("warning: %s", text)
 		}
 	}
+	for _, flag := range l.repeatedFlags() {
+		a.Notef("warning: %s is given more than once, and only its last value counts", flag)
+	}
 	err = root.RunContext(ctx, l.words(root))
 	if err == nil && (l.help || len(l.path) == 0) {
 		return writeExamples(a.Stdout, l.called(root.Name))

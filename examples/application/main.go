@@ -24,7 +24,8 @@ func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	err := run(ctx, strings.Split(*endpoints, ","), *certs, flag.Arg(0), flag.Arg(1))
 	failed := ctx.Err() == nil
-	if stop(); failed {
+	stop()
+	if failed {
 		fmt.Fprintln(os.Stderr, "application:", err)
 		os.Exit(1)
 	}

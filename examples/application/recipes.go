@@ -36,7 +36,8 @@ func followConfig(ctx context.Context, c *client.Client, apply func(map[string]s
 			return err
 		}
 		for _, change := range revision.Changes {
-			if config[change.Key] = string(change.Value); change.Deleted {
+			config[change.Key] = string(change.Value)
+			if change.Deleted {
 				delete(config, change.Key)
 			}
 		}

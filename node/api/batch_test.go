@@ -80,7 +80,7 @@ func TestParseChangesRefusesBadLinesByNumber(t *testing.T) {
 	} {
 		_, err := api.ParseChanges([]byte(body), 1)
 		var e *api.Error
-		if !errors.As(err, &e) || !strings.Contains(e.Message, want) || e.Hint == "" && e.Code != api.CodeTooLarge {
+		if !errors.As(err, &e) || !strings.Contains(e.Message, want) || (e.Hint == "" && e.Code != api.CodeTooLarge) {
 			t.Errorf("%.80q: %v, want %q", body, err, want)
 		}
 	}

@@ -58,6 +58,8 @@ type CertConns struct {
 }
 
 // SortCertConns sorts by the other side's identity, then by serials.
+//
+// Deprecated: internal to tidal.
 func SortCertConns(all []CertConns) {
 	slices.SortFunc(all, func(a, b CertConns) int {
 		return cmp.Or(cmp.Compare(a.Identity, b.Identity), cmp.Compare(a.Peer, b.Peer), cmp.Compare(a.Own, b.Own))
@@ -82,7 +84,7 @@ type RevocationList struct {
 
 // Covers reports whether the revocation refuses a certificate with that serial and key.
 func (r *Revocation) Covers(serial, key string) bool {
-	return r.Serial != "" && r.Serial == serial || r.Key != "" && r.Key == key
+	return (r.Serial != "" && r.Serial == serial) || (r.Key != "" && r.Key == key)
 }
 
 // Check returns a bad-request error if the revocation is invalid.

@@ -41,7 +41,8 @@ func (r HistoryRow) object() *jsonObject {
 // MarshalJSON writes a key or value that is not UTF-8 in base64.
 func (c RowChange) MarshalJSON() ([]byte, error) {
 	o := c.object()
-	if o.flag("deleted", c.Deleted); c.Previous != nil {
+	o.flag("deleted", c.Deleted)
+	if c.Previous != nil {
 		o.name("previous")
 		o.b = append(o.b, c.Previous.object().close()...)
 	}

@@ -2,4 +2,6 @@
 // requests, responses and errors.
 //
 // It has no behaviour beyond parsing and printing them.
+//
+// Applications use the types that package client takes and returns. The deprecated names are internal to tidal.
 package api

@@ -116,7 +116,7 @@ func TestEachEventKindHasItsOwnSentence(t *testing.T) {
 	for _, k := range api.EventKinds() {
 		e := api.Event{Kind: k, Time: time.Unix(0, 0), Member: "c", From: "a", To: "b", Tables: []string{"t"}, Count: 1, Why: "x"}
 		text := e.String()
-		if other, twice := seen[text]; text == "" || twice || k != api.EventHeartbeat && text == string(k) {
+		if other, twice := seen[text]; text == "" || twice || (k != api.EventHeartbeat && text == string(k)) {
 			t.Errorf("%s says %q, like %q", k, text, other)
 		}
 		seen[text] = k

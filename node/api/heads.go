@@ -19,7 +19,7 @@ type RowHead struct {
 
 // Same reports whether two puts have the same value and the same head.
 func (c *Change) Same(d *Change) bool {
-	return bytes.Equal(c.Value, d.Value) && (c.Head == d.Head || c.Head != nil && d.Head != nil && *c.Head == *d.Head)
+	return bytes.Equal(c.Value, d.Value) && (c.Head == d.Head || (c.Head != nil && d.Head != nil && *c.Head == *d.Head))
 }
 
 // LeaseTerm is a lease in an export, a backup or a load.
@@ -38,6 +38,8 @@ func AppendLeaseTerm(dst []byte, l LeaseTerm) []byte {
 }
 
 // ParseLeaseLine is the inverse of AppendLeaseTerm. The error is an *Error that names the line by its number.
+//
+// Deprecated: internal to tidal.
 func ParseLeaseLine(line []byte, number int) (LeaseTerm, error) {
 	var l LeaseTerm
 	if json.Unmarshal(line, &l) != nil || l.ID == 0 || l.TTL < 1 {
@@ -49,6 +51,8 @@ func ParseLeaseLine(line []byte, number int) (LeaseTerm, error) {
 
 // ParseRowLine reads a line of an export, a backup or a load. Unlike a change of a batch, it may have a head and a value
 // of MaxHistoryValue bytes. The value may alias line. The error is an *Error that names the line by its number.
+//
+// Deprecated: internal to tidal.
 func ParseRowLine(line []byte, number int) (Change, error) {
 	p := batchParser{b: bytes.TrimRight(line, " \t\r\n"), arena: make([]byte, 0, ParseBytes(line)), stored: true}
 	c, err := p.line()

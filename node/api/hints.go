@@ -2,6 +2,8 @@ package api
 
 // KeepDiskHint is the advice for a node whose disk cannot be used. A single node cannot know
 // whether that disk is the last copy, so the hint leaves the verdict to a quorum.
+//
+// Deprecated: internal to tidal.
 func KeepDiskHint(node string) string {
 	return "keep its data directory, stop the node, and run `tidal node replace " + node + "`, which asks the other nodes whether they have all data; " +
 		MajorityLostHint

@@ -50,7 +50,8 @@ func (h History) Retention() (time.Duration, error) {
 		days, err = strconv.ParseUint(number, 10, 16)
 		d = time.Duration(days) * 24 * time.Hour
 	}
-	if d = d.Truncate(time.Second); err == nil && d > retentionAbove && d <= maxRetention {
+	d = d.Truncate(time.Second)
+	if err == nil && d > retentionAbove && d <= maxRetention {
 		return d, nil
 	}
 	e := &Error{
@@ -72,7 +73,7 @@ type HistoryChange struct {
 
 // Compact is the body of POST /v1/tables/{table}/compact.
 type Compact struct {
-	Version Version `json:"version,omitzero"` // the oldest one to keep; absent: the current one
+	Version *Version `json:"version,omitempty"` // the oldest one to keep; absent: the current one
 }
 
 // Compaction is the response to a Compact.

@@ -12,7 +12,7 @@ func TestHistorySettingIsBoundedAndHasOneSpelling(t *testing.T) {
 		"": "", "10m": "", "10m0.5s": "", "-1h": "", "0": "", "8761h": "", "366d": "", "0.5d": "", "off": "",
 	} {
 		d, err := in.Retention()
-		if (err != nil) != (want == "") || err == nil && api.HistoryOf(d) != want {
+		if (err != nil) != (want == "") || (err == nil && api.HistoryOf(d) != want) {
 			t.Errorf("%q: got %s, %v, want %q", in, api.HistoryOf(d), err, want)
 		}
 	}

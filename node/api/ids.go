@@ -19,6 +19,8 @@ type ClusterID [16]byte
 type DiskID [16]byte
 
 // RequestID identifies a write across all of its retries.
+//
+// Deprecated: internal to tidal.
 type RequestID [16]byte
 
 // TableID identifies a table and its raft group. It is never reused: a table that is dropped and

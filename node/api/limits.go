@@ -86,7 +86,7 @@ func validName(s string, limit int, underscore bool) bool {
 		c := s[i]
 		switch {
 		case c >= 'a' && c <= 'z', c >= '0' && c <= '9':
-		case i > 0 && (c == '-' || c == '_' && underscore):
+		case i > 0 && (c == '-' || (c == '_' && underscore)):
 		default:
 			return false
 		}

@@ -29,7 +29,8 @@ func ParseChanges(body []byte, first int) ([]Change, error) {
 	for n := first; len(body) > 0; n++ {
 		var line []byte
 		line, body, _ = bytes.Cut(body, []byte{'\n'})
-		if p.b = bytes.TrimRight(line, " \t\r"); len(p.b) == 0 {
+		p.b = bytes.TrimRight(line, " \t\r")
+		if len(p.b) == 0 {
 			continue
 		}
 		if len(changes) == MaxChanges {
@@ -87,7 +88,8 @@ func (p *batchParser) array() (changes []Change, _ *Error) {
 		}
 		changes = append(changes, c)
 	}
-	if p.space(); len(p.b) > 0 {
+	p.space()
+	if len(p.b) > 0 {
 		return nil, badLine("unexpected data follows the JSON array")
 	}
 	if len(changes) == 0 {
@@ -107,6 +109,8 @@ func (e *Error) inLine(n int) *Error {
 }
 
 // ParseBytes returns how many bytes ParseChanges allocates for values at most.
+//
+// Deprecated: internal to tidal.
 func ParseBytes(body []byte) int {
 	if bytes.IndexByte(body, '\\') < 0 && !bytes.Contains(body, []byte("_base64")) {
 		return 0
@@ -261,7 +265,8 @@ func (p *batchParser) field(c *Change) (field, *Error) {
 		_, err = p.string(fieldVersion)
 		return hasVersion, err
 	case fieldDelete:
-		if p.space(); !bytes.HasPrefix(p.b, []byte("true")) {
+		p.space()
+		if !bytes.HasPrefix(p.b, []byte("true")) {
 			return 0, badLine("delete is not true")
 		}
 		p.b = p.b[len("true"):]
@@ -350,7 +355,7 @@ func (p *batchParser) noString(what string) *Error {
 		kind = "an object"
 	case ch == '[':
 		kind = "an array"
-	case ch == '-' || ch >= '0' && ch <= '9':
+	case ch == '-' || (ch >= '0' && ch <= '9'):
 		kind = "a number"
 	case bytes.HasPrefix(p.b, []byte("null")):
 		kind = "null"

@@ -135,7 +135,7 @@ func (s *LocalStatus) CertificateMargin() time.Duration {
 
 // Hears reports whether the answering node is the member, or receives its heartbeats.
 func (s *Status) Hears(m *Member) bool {
-	return m.Node == s.Node || m.Silent != nil && time.Duration(*m.Silent)*time.Millisecond <= HeartbeatLate
+	return m.Node == s.Node || (m.Silent != nil && time.Duration(*m.Silent)*time.Millisecond <= HeartbeatLate)
 }
 
 // HearsQuorum reports whether the answering node hears a majority of the metadata's voters.

@@ -13,7 +13,8 @@ func TestNodeDrainedByFaultDegradesCluster(t *testing.T) {
 		o := api.Overview{Status: api.Status{ClusterID: api.ClusterID{1}, Node: "a", MetaLeader: "a"}}
 		local := &api.LocalStatus{Reasons: []api.Reason{{Code: "no-lease", Detail: "effect"}, {Code: code, Detail: "cause"}}}
 		v := o.View(&api.Member{Node: "b", Live: lease != nil, Lease: lease}, local, "")
-		if o.Members = append(o.Members, v); v.State != api.MemberNotReady || v.Why != "cause" || !api.Degraded(o.Findings()) {
+		o.Members = append(o.Members, v)
+		if v.State != api.MemberNotReady || v.Why != "cause" || !api.Degraded(o.Findings()) {
 			t.Errorf("%s: %s (%s), findings %+v", code, v.State, v.Why, o.Findings())
 		}
 	}
@@ -32,7 +33,8 @@ func TestNodeShowsAsDrainingBeforeItsLeaseDoes(t *testing.T) {
 	o := api.Overview{Status: api.Status{ClusterID: api.ClusterID{1}, Node: "a", MetaLeader: "a"}}
 	local := &api.LocalStatus{Reasons: []api.Reason{{Code: "draining"}}}
 	v := o.View(&api.Member{Node: "b", Live: true, Lease: &api.Lease{}}, local, "")
-	if o.Members = append(o.Members, v); v.State != api.MemberDraining || api.Degraded(o.Findings()) {
+	o.Members = append(o.Members, v)
+	if v.State != api.MemberDraining || api.Degraded(o.Findings()) {
 		t.Errorf("%s, findings %+v", v.State, o.Findings())
 	}
 }

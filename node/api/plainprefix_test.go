@@ -15,7 +15,7 @@ func TestFastScanAgreesWithJSONOnEveryByte(t *testing.T) {
 			line := []byte(`{"key":"k","value":"` + strings.Repeat("n", at) + string(ch) + `nnnnnnnnnnnnnnnn"}`)
 			var want struct{ Value string }
 			bad := json.Unmarshal(line, &want)
-			if got, err := api.ParseChanges(line, 1); (err == nil) != (bad == nil) || err == nil && string(got[0].Value) != want.Value {
+			if got, err := api.ParseChanges(line, 1); (err == nil) != (bad == nil) || (err == nil && string(got[0].Value) != want.Value) {
 				t.Fatalf("%q: %v, %v; encoding/json has %q, %v", line, got, err, want.Value, bad)
 			}
 		}

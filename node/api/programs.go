@@ -34,7 +34,7 @@ type ProgramCheck struct {
 func CheckSHA256(text string) error {
 	ok := len(text) == 64
 	for _, c := range text {
-		ok = ok && (c >= '0' && c <= '9' || c >= 'a' && c <= 'f')
+		ok = ok && ((c >= '0' && c <= '9') || (c >= 'a' && c <= 'f'))
 	}
 	if ok {
 		return nil

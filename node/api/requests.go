@@ -46,6 +46,8 @@ const bucketsPerDoubling = 16
 const RequestBuckets = 24*bucketsPerDoubling + 1
 
 // BucketOf returns the bucket of a time in microseconds.
+//
+// Deprecated: internal to tidal.
 func BucketOf(micros int64) int {
 	if micros < 1 {
 		return 0
@@ -54,6 +56,8 @@ func BucketOf(micros int64) int {
 }
 
 // BucketEnd returns the time in microseconds at which a bucket ends.
+//
+// Deprecated: internal to tidal.
 func BucketEnd(bucket int) int64 {
 	return int64(math.Ceil(math.Exp2(float64(bucket+1) / bucketsPerDoubling)))
 }
@@ -67,7 +71,8 @@ func (c *RequestCounts) Quantile(q float64) int64 {
 	}
 	var sum uint64
 	for _, b := range c.Buckets {
-		if sum += b.Count; float64(sum) >= q*float64(all) {
+		sum += b.Count
+		if float64(sum) >= q*float64(all) {
 			return min(BucketEnd(b.Bucket), max(c.LongestMicros, 1))
 		}
 	}

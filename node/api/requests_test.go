@@ -24,7 +24,7 @@ func TestLatencyFallsIntoItsBucket(t *testing.T) {
 		if b < 0 || b >= api.RequestBuckets {
 			t.Errorf("%d µs is in bucket %d", m, b)
 		}
-		if end := api.BucketEnd(b); m < 1<<24 && (end < m || m > 100 && float64(end) > float64(m)*1.06) {
+		if end := api.BucketEnd(b); m < 1<<24 && (end < m || (m > 100 && float64(end) > float64(m)*1.06)) {
 			t.Errorf("%d µs is in bucket %d, which ends at %d", m, b, end)
 		}
 	}

@@ -175,7 +175,7 @@ func route(from, to string) string {
 
 // Rescaling reports whether a node is leaving, a repair may be due, or a replica may be moving, also outside the window.
 func (s *Status) Rescaling() bool {
-	return s.Window != nil && s.Window.Total > len(s.Tables) && s.Window.States[TableMoving]+s.Window.States[TableDegraded] > 0 ||
-		slices.ContainsFunc(s.Members, func(m Member) bool { return m.Leaving || s.MetaLeader != "" && (!m.Live || m.DiskFull) }) ||
+	return (s.Window != nil && s.Window.Total > len(s.Tables) && s.Window.States[TableMoving]+s.Window.States[TableDegraded] > 0) ||
+		slices.ContainsFunc(s.Members, func(m Member) bool { return m.Leaving || (s.MetaLeader != "" && (!m.Live || m.DiskFull)) }) ||
 		slices.ContainsFunc(s.Tables, func(t Table) bool { return t.Moving != "" })
 }

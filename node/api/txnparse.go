@@ -49,7 +49,8 @@ func (p *batchParser) txn() (t Txn, _ *Error) {
 		}
 		return err
 	})
-	if p.space(); err == nil && len(p.b) > 0 {
+	p.space()
+	if err == nil && len(p.b) > 0 {
 		err = badLine("unexpected data follows the JSON object")
 	}
 	return t, err
@@ -232,7 +233,8 @@ func (p *batchParser) limit() (int, *Error) {
 	p.space()
 	rest := bytes.TrimLeft(p.b, "0123456789")
 	n, err := strconv.Atoi(string(p.b[:len(p.b)-len(rest)]))
-	if p.b = rest; err != nil || n < 1 || n > MaxRows {
+	p.b = rest
+	if err != nil || n < 1 || n > MaxRows {
 		return 0, badLine("limit is not a number from 1 to %d", MaxRows)
 	}
 	return n, nil

@@ -47,6 +47,8 @@ func (s TableState) Broken() bool { return s.Rank() >= TableDegraded.Rank() }
 func TableFields() []string { return append(TableColumns()[1:], "node") }
 
 // TableColumns returns the sort keys of a window. A leading minus reverses the order.
+//
+// Deprecated: internal to tidal.
 func TableColumns() []string {
 	return []string{
 		"name", "state", "owner", "place", "term", "frontier", "lag", "writes", "p99", "reads", "rows", "size", "replicas", "id",

@@ -26,7 +26,7 @@ type Certificates struct {
 // readCertificates returns nil unless the cluster's certificates are automatic.
 func readCertificates(ctx context.Context, cl *client.Client) (*Certificates, error) {
 	r, err := cl.Registry(ctx)
-	if api.CodeOf(err) == api.CodeNotFound || err == nil && r.Trust == nil {
+	if api.CodeOf(err) == api.CodeNotFound || (err == nil && r.Trust == nil) {
 		return nil, nil
 	}
 	if err != nil {

@@ -136,7 +136,7 @@ func (c *creation) explain(table string, failures []*sourceError) string {
 func (c *creation) round(ctx context.Context, a attempt) ([]*sourceError, error) {
 	failures, err := c.tryEach(ctx, c.view.sourcesOf(a.table), a)
 	refusedOtherwise := func(e *sourceError) bool { return !e.olderRelease() && api.CodeOf(e) != "" }
-	if c.hasHistory(a.table) || !slices.ContainsFunc(failures, (*sourceError).olderRelease) || !a.last && slices.ContainsFunc(failures, refusedOtherwise) {
+	if c.hasHistory(a.table) || !slices.ContainsFunc(failures, (*sourceError).olderRelease) || (!a.last && slices.ContainsFunc(failures, refusedOtherwise)) {
 		return failures, err
 	}
 	a.scan = true
@@ -222,7 +222,8 @@ func (c *creation) copyFrom(ctx context.Context, s source, a attempt) error {
 		c.view.demote(s.address) // it relays because its own replica is behind
 	}
 	rows := c.counting(a.table, r.rows, &count, failed)
-	if r.header.Incremental = c.o.Since.has(a.table); r.header.Incremental {
+	r.header.Incremental = c.o.Since.has(a.table)
+	if r.header.Incremental {
 		rows = diff(c.o.Since.rows(a.table), rows)
 	}
 	return c.w.table(r.header, rows, r.terms...)
@@ -237,11 +238,13 @@ func (c *creation) counting(table string, rows Rows, count *atomic.Int64, failed
 				yield(row, failed(err))
 				return
 			}
-			if unreported += len(row.Key) + len(row.Value); unreported >= progressBytes {
+			unreported += len(row.Key) + len(row.Value)
+			if unreported >= progressBytes {
 				c.o.Progress.report(table, count.Load())
 				unreported = 0
 			}
-			if count.Add(1); !yield(row, nil) {
+			count.Add(1)
+			if !yield(row, nil) {
 				return
 			}
 		}

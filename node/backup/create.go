@@ -104,7 +104,7 @@ type creation struct {
 
 // format returns the lowest format that can hold the backup.
 func (c *creation) format(excluded []string, access []api.Access) int {
-	needed := len(access) > 0 || len(c.o.Since) > 0 && c.o.Since.last().Format >= historyFormat
+	needed := len(access) > 0 || (len(c.o.Since) > 0 && c.o.Since.last().Format >= historyFormat)
 	for name, t := range c.view.tables {
 		if _, skipped := slices.BinarySearch(excluded, name); t.History != "" && !skipped {
 			needed = true
@@ -134,7 +134,7 @@ func (c *creation) excluded() (names []string, _ error) {
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(c.view.tables)) {
-		if slices.Contains(c.o.Exclude, name) || len(c.o.Tables) > 0 && !slices.Contains(c.o.Tables, name) {
+		if slices.Contains(c.o.Exclude, name) || (len(c.o.Tables) > 0 && !slices.Contains(c.o.Tables, name)) {
 			names = append(names, name)
 		}
 	}
@@ -155,7 +155,8 @@ func (c *creation) copyTable(ctx context.Context, name string) error {
 		if err = c.copyStale(ctx, name); err == nil {
 			return c.w.remark(remark{Stale: name, Reason: current.reason})
 		}
-		if _, unavailable = errors.AsType[*unavailableError](err); !unavailable {
+		_, unavailable = errors.AsType[*unavailableError](err)
+		if !unavailable {
 			return err
 		}
 	}

@@ -8,4 +8,6 @@
 //
 // Create assumes nothing about the cluster's health: it reads through the nodes that answer, and records the tables
 // that it cannot read.
+//
+// It is for tools that make, check or restore backups.
 package backup

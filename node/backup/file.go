@@ -81,7 +81,8 @@ func Verify(ctx context.Context, name string, r io.Reader) (*File, error) {
 	var size int64
 	var failed error // the parser may read on after an error
 	contents, err := verify(readerFunc(func(p []byte) (n int, _ error) {
-		if failed = cmp.Or(failed, ctx.Err()); failed == nil {
+		failed = cmp.Or(failed, ctx.Err())
+		if failed == nil {
 			n, failed = r.Read(p)
 		}
 		size += int64(n)

@@ -48,7 +48,7 @@ func TestDamageAtEveryByteIsDetected(t *testing.T) {
 	for _, file := range [][]byte{zipped, unzip(zipped)} {
 		want := must(verify(bytes.NewReader(file))).SHA256
 		for i := range file {
-			if _, err := verify(bytes.NewReader(file[:i])); err == nil || i > len(magic) && !errors.Is(err, ErrTruncated) {
+			if _, err := verify(bytes.NewReader(file[:i])); err == nil || (i > len(magic) && !errors.Is(err, ErrTruncated)) {
 				t.Fatalf("cut at byte %d: %v", i, err)
 			}
 			flipped := slices.Clone(file)

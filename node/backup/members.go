@@ -34,7 +34,8 @@ func (m *members) Read(p []byte) (int, error) {
 		if !errors.Is(err, io.EOF) {
 			return n, err
 		}
-		if m.inside = false; n > 0 {
+		m.inside = false
+		if n > 0 {
 			return n, nil
 		}
 	}

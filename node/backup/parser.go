@@ -187,7 +187,8 @@ func (p *parser) rows(yield func(api.Change, error) bool) {
 			yield(api.Change{}, err)
 			return
 		}
-		if p.pending = !bytes.HasPrefix(p.line, []byte(api.RowLinePrefix)); p.pending {
+		p.pending = !bytes.HasPrefix(p.line, []byte(api.RowLinePrefix))
+		if p.pending {
 			return
 		}
 		if row, err := p.parseRow(); !yield(row, err) || err != nil {
@@ -208,7 +209,7 @@ func (p *parser) parseRow() (api.Change, error) {
 		return row, p.damaged("the keys are out of order")
 	case row.Delete && !p.table.Incremental:
 		return row, p.damaged("a full table contains a deletion")
-	case p.table.History == "" && (row.Head != nil || len(row.Value) > api.MaxValue || !row.Delete && api.CheckKey(row.Key) != nil):
+	case p.table.History == "" && (row.Head != nil || len(row.Value) > api.MaxValue || (!row.Delete && api.CheckKey(row.Key) != nil)):
 		return row, p.damaged("only a history table can have this row")
 	case row.Head != nil && row.Head.Modified > p.table.Revision:
 		return row, p.damaged("the row is newer than its table")

@@ -73,15 +73,18 @@ func (c *creation) pages(ctx context.Context, address, table string, o client.Sc
 		for due := time.Now(); ; {
 			size := int64(0)
 			for _, row := range page.Rows {
-				if id = cmp.Or(id, row.Version.Table); id != row.Version.Table {
+				id = cmp.Or(id, row.Version.Table)
+				if id != row.Version.Table {
 					yield(api.Change{}, errors.New("the table was dropped and created again"))
 					return
 				}
-				if size += int64(len(row.Key) + len(row.Value)); !yield(api.Change{Key: row.Key, Value: row.Value}, nil) {
+				size += int64(len(row.Key) + len(row.Value))
+				if !yield(api.Change{Key: row.Key, Value: row.Value}, nil) {
 					return
 				}
 			}
-			if o.After = page.Next; o.After == "" {
+			o.After = page.Next
+			if o.After == "" {
 				return
 			}
 			sleep.For(ctx, time.Until(due.Add(time.Duration(size*int64(time.Second)/cmp.Or(c.o.Rate, api.DefaultExportRate)))))

@@ -79,7 +79,8 @@ func RestoreWith(ctx context.Context, cl *client.Client, sources []Source, acces
 	results := make([]Restored, len(sources))
 	for i, l := range loaders {
 		err = l.load(ctx)
-		if results[i] = l.result(); err != nil {
+		results[i] = l.result()
+		if err != nil {
 			return nil, granted, fmt.Errorf("table %s is incomplete after %d rows: %w", results[i].Table, results[i].Present+results[i].Written, err)
 		}
 	}
@@ -107,7 +108,8 @@ func checkTables(ctx context.Context, cl *client.Client, sources []Source, progr
 	loaders := make([]tableLoader, len(sources))
 	for i, s := range sources {
 		l := &loader{Source: s, cl: cl, progress: progress, exists: exists[s.Name]}
-		if loaders[i] = l; s.History != "" {
+		loaders[i] = l
+		if s.History != "" {
 			loaders[i] = &historyLoader{loader: l}
 		}
 		if err := loaders[i].check(ctx, len(status.Members)); err != nil {
@@ -166,7 +168,8 @@ func (l *loader) matchPrefix(have Rows, want *cursor) error {
 			return fmt.Errorf("%w: row %q differs from the backup", ErrOccupied, row.Key)
 		}
 		l.last = row.Key
-		if l.present++; l.present%api.DefaultRows == 0 {
+		l.present++
+		if l.present%api.DefaultRows == 0 {
 			l.progress.report(l.Name, l.present)
 		}
 		want.advance()
@@ -272,7 +275,8 @@ func (l *loader) putEach(ctx context.Context, lines []byte) error {
 	defer stop(nil)
 	var done atomic.Int64
 	for _, row := range rows {
-		if slots <- struct{}{}; going.Err() != nil {
+		slots <- struct{}{}
+		if going.Err() != nil {
 			break
 		}
 		puts.Go(func() {
@@ -284,7 +288,8 @@ func (l *loader) putEach(ctx context.Context, lines []byte) error {
 			<-slots
 		})
 	}
-	if puts.Wait(); done.Load() == int64(len(rows)) {
+	puts.Wait()
+	if done.Load() == int64(len(rows)) {
 		return nil
 	}
 	l.written += done.Load() // for the error's count

@@ -67,7 +67,8 @@ func (l *historyLoader) check(ctx context.Context, nodes int) error {
 	if err = l.matchPrefix(e.Rows, want); err != nil {
 		return err
 	}
-	if l.complete = !e.Closed && (l.present > 0 || e.Leases > 0); l.complete && (want.valid || want.err != nil) {
+	l.complete = !e.Closed && (l.present > 0 || e.Leases > 0)
+	if l.complete && (want.valid || want.err != nil) {
 		return cmp.Or(want.err, fmt.Errorf("%w: it is open to clients, and lacks row %q", ErrOccupied, want.row.Key))
 	}
 	return nil
@@ -79,7 +80,7 @@ func (l *historyLoader) exportTarget(ctx context.Context) (*client.Export, error
 		var failed error
 		for _, endpoint := range l.cl.Endpoints() {
 			e, err := l.cl.ExportWith(ctx, endpoint, l.Name, client.ExportOptions{Revisions: true, Rate: math.MaxInt32})
-			if refusal, ok := errors.AsType[*api.Error](err); err == nil || ok && refusal.Outcome() == api.OutcomeDone {
+			if refusal, ok := errors.AsType[*api.Error](err); err == nil || (ok && refusal.Outcome() == api.OutcomeDone) {
 				return e, err
 			}
 			failed = err
@@ -94,7 +95,8 @@ func (l *historyLoader) exportTarget(ctx context.Context) (*client.Export, error
 func (l *historyLoader) headRows(yield func(api.Change, error) bool) {
 	unswitched := &api.RowHead{Created: max(l.Revision, 1), Modified: max(l.Revision, 1), Writes: 1}
 	for row, err := range l.Rows {
-		if row.Head = cmp.Or(row.Head, unswitched); !yield(row, err) {
+		row.Head = cmp.Or(row.Head, unswitched)
+		if !yield(row, err) {
 			return
 		}
 	}

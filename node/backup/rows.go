@@ -77,7 +77,7 @@ func (c *cursor) advance() { c.row, c.err, c.valid = c.next() }
 
 // unlessAfter returns the current row; nil at the end, or if other is at a lower key.
 func (c *cursor) unlessAfter(other *cursor) *api.Change {
-	if !c.valid || other.valid && other.row.Key < c.row.Key {
+	if !c.valid || (other.valid && other.row.Key < c.row.Key) {
 		return nil
 	}
 	return &c.row

@@ -168,7 +168,8 @@ func (ss *sources) watch(ctx context.Context, address string, rows *atomic.Int64
 			}
 			limited, end := context.WithTimeout(ctx, stallAfter)
 			_, err := ss.cl.Brief(limited, address)
-			if end(); errors.Is(err, client.ErrUnreachable) && rows.Load() == seen {
+			end()
+			if errors.Is(err, client.ErrUnreachable) && rows.Load() == seen {
 				cancel(errStalled)
 			}
 		}

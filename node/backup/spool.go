@@ -77,7 +77,8 @@ func (c *pipeCopy) ReadAt(p []byte, at int64) (n int, _ error) {
 }
 
 func (c *pipeCopy) Close() error {
-	if c.blocks = nil; c.file == nil {
+	c.blocks = nil
+	if c.file == nil {
 		return nil
 	}
 	return c.file.Close()

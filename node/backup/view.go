@@ -41,7 +41,8 @@ func (v *view) load(ctx context.Context) (err error) {
 		v.probe(ctx, &v.status)
 		limited, cancel := context.WithTimeout(ctx, time.Duration(round)*shortPatience)
 		fresh, err := v.cl.FreshStatus(limited)
-		if cancel(); err == nil {
+		cancel()
+		if err == nil {
 			v.status, v.unconfirmed = fresh, ""
 			break
 		}
@@ -74,7 +75,8 @@ func (v *view) refresh(ctx context.Context) {
 	for _, s := range v.answering() {
 		limited, cancel := context.WithTimeout(ctx, shortPatience)
 		status, err := v.cl.StatusOf(limited, s.address)
-		if cancel(); err != nil || status.ClusterID != v.status.ClusterID {
+		cancel()
+		if err != nil || status.ClusterID != v.status.ClusterID {
 			continue
 		}
 		v.status = status
@@ -123,7 +125,7 @@ func (v *view) downAmong(voters []string) (down []string, fatal bool) {
 			continue
 		}
 		// Without a quorum of the metadata, no lease ends.
-		if !m.Live || m.Silent != nil && *m.Silent > silentLimit || m.Silent == nil && v.unconfirmed != "" {
+		if !m.Live || (m.Silent != nil && *m.Silent > silentLimit) || (m.Silent == nil && v.unconfirmed != "") {
 			down = append(down, m.Node)
 		}
 	}

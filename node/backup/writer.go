@@ -129,7 +129,8 @@ func (w *writer) spooled(fill func(lines io.Writer) error) error {
 	var size int64
 	err = w.member(writerFunc(func(p []byte) (int, error) {
 		n, failed := w.spool.WriteAt(p, size)
-		if size += int64(n); failed != nil {
+		size += int64(n)
+		if failed != nil {
 			return n, errSpoolFailed
 		}
 		return n, nil

@@ -145,7 +145,8 @@ func (w *watch) read(ctx context.Context, endpoint string, f func(api.Revision) 
 		case w.begun && line.Version.Index <= w.o.After.Index:
 			continue // no progress
 		}
-		if w.o.After, w.begun = line.Version, true; !f(line.Revision) {
+		w.o.After, w.begun = line.Version, true
+		if !f(line.Revision) {
 			return nil
 		}
 	}

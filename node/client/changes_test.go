@@ -53,7 +53,8 @@ func TestWatchResumesAfterItsLastWholeLineAtAnotherNode(t *testing.T) {
 			}
 			after := r.URL.Query().Get("after")
 			asked <- fmt.Sprint(node, ":", after)
-			switch fmt.Fprint(w, progressLine(after)); after {
+			fmt.Fprint(w, progressLine(after))
+			switch after {
 			case "2-1": // a crash within a line
 				fmt.Fprint(w, revisionLine(2, "a"), revisionLine(3, "b")[:30])
 			case "2-2": // a stop
@@ -168,7 +169,7 @@ func TestLockIsNotTakenWithoutItsRow(t *testing.T) {
 				}
 			})
 			l, err := c.Lock(t.Context(), "t", "l", client.LockOptions{})
-			if reads.Load() != 2 || rowKept != (err == nil) || rowKept && (l.Token() != 5 || l.Unlock(t.Context()) != nil) {
+			if reads.Load() != 2 || rowKept != (err == nil) || (rowKept && (l.Token() != 5 || l.Unlock(t.Context()) != nil)) {
 				t.Errorf("row kept: %v; %d reads, %v", rowKept, reads.Load(), err)
 			}
 		})

@@ -50,7 +50,7 @@ type HintStore interface {
 // Options.Choose, or after a run in which a node responded. It returns a *MixedClustersError, a *ChangedClusterError or
 // the error of ctx.
 func (c *Client) Choose(ctx context.Context) error {
-	if !c.o.Choose || len(c.endpoints) == 1 && c.o.Hints == nil && c.o.Cluster.IsZero() || c.chosen.Load() != nil {
+	if !c.o.Choose || (len(c.endpoints) == 1 && c.o.Hints == nil && c.o.Cluster.IsZero()) || c.chosen.Load() != nil {
 		return nil
 	}
 	select {
@@ -198,7 +198,7 @@ func (ch *choice) run(ctx context.Context) error {
 func (ch *choice) worthWaiting() bool {
 	answered := ch.ranks[ch.order()[0]] > rankFailed
 	for address, rank := range ch.ranks {
-		if rank == rankSilent && (!ch.overdue || !answered && (!ch.hints.Cluster.IsZero() || !slices.Contains(ch.c.endpoints, address))) {
+		if rank == rankSilent && (!ch.overdue || (!answered && (!ch.hints.Cluster.IsZero() || !slices.Contains(ch.c.endpoints, address)))) {
 			return true
 		}
 	}
@@ -264,7 +264,8 @@ func (ch *choice) record(p *probe) error {
 	case !slices.Contains(ch.c.endpoints, p.address):
 		ch.members = append(ch.members, *p)
 	case ch.first == nil:
-		if ch.first = p; id != ch.hints.Cluster {
+		ch.first = p
+		if id != ch.hints.Cluster {
 			if err := ch.follow(p); err != nil {
 				return err
 			}

@@ -192,7 +192,7 @@ func (c *Client) Close() {
 // portOK reports whether port is valid in a URL; "" is the scheme's default.
 func portOK(port string) bool {
 	n, err := strconv.ParseUint(port, 10, 16)
-	return port == "" || err == nil && n > 0
+	return port == "" || (err == nil && n > 0)
 }
 
 func checkEndpoint(text string) (string, error) {

@@ -343,7 +343,7 @@ func TestRequestIsResentOnlyWhereOutcomeAllows(t *testing.T) {
 			// The same node twice: the second attempt goes to another endpoint.
 			c := newClient(t, s.URL, strings.Replace(s.URL, "127.0.0.1", "localhost", 1))
 			err := tt.do(t.Context(), c)
-			if api.CodeOf(err) != tt.want || tt.want == "" && err != nil {
+			if api.CodeOf(err) != tt.want || (tt.want == "" && err != nil) {
 				t.Errorf("error %v, want %q", err, tt.want)
 			}
 			got := s.asked()

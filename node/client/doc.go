@@ -5,4 +5,6 @@
 //
 // A history table also has Client.Watch, Client.Txn, rows that expire, Client.NewSession and Client.Lock. On another
 // table they fail with api.CodeNoHistory.
+//
+// It is for applications and tools.
 package client

@@ -102,7 +102,7 @@ func isNetwork(err error) bool {
 		dns *net.DNSError
 		out net.Error
 	)
-	return errors.As(err, &op) || errors.As(err, &dns) || errors.As(err, &out) && out.Timeout() ||
+	return errors.As(err, &op) || errors.As(err, &dns) || (errors.As(err, &out) && out.Timeout()) ||
 		errors.Is(err, io.EOF) || errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded)
 }
 

@@ -48,7 +48,8 @@ func (ch *choice) follow(p *probe) error {
 	if want := ch.c.o.Cluster; !want.IsZero() {
 		return &ChangedClusterError{Endpoint: p.address, Got: id, Want: want}
 	}
-	if ch.changed = !h.Cluster.IsZero(); ch.changed {
+	ch.changed = !h.Cluster.IsZero()
+	if ch.changed {
 		h.Former = slices.DeleteFunc(h.Former, func(f FormerCluster) bool { return f.Cluster == id })
 		h.Former = append(h.Former, FormerCluster{Cluster: h.Cluster, Members: h.Members, Left: time.Now()})
 		h.Former = h.Former[max(0, len(h.Former)-maxFormer):]
@@ -73,7 +74,7 @@ func (ch *choice) witnesses() []string {
 func (ch *choice) awaitsWitness() bool {
 	return slices.ContainsFunc(ch.witnesses(), func(address string) bool {
 		_, silent := ch.hints.Silent[address]
-		return ch.ranks[address] == rankSilent && (ch.changed || !silent && !ch.overdue)
+		return ch.ranks[address] == rankSilent && (ch.changed || (!silent && !ch.overdue))
 	})
 }
 
@@ -100,7 +101,7 @@ type identity struct {
 
 // keepIdentity gives the client the result of the run, for sendVerified.
 func (ch *choice) keepIdentity() {
-	if ch.hints.Cluster.IsZero() || ch.c.o.Hints == nil && ch.c.o.Cluster.IsZero() {
+	if ch.hints.Cluster.IsZero() || (ch.c.o.Hints == nil && ch.c.o.Cluster.IsZero()) {
 		return
 	}
 	known := &identity{cluster: ch.hints.Cluster}

@@ -42,7 +42,8 @@ func TestChangedClusterIsReportedOnceAndRefusedWhenTheFormerReturns(t *testing.T
 		x.fault.Store("c", "frozen")
 		reports := 0
 		o := client.Options{Endpoints: x.urls[:1], Choose: true, Hints: x, Changed: func(from, to api.ClusterID) {
-			if reports++; from != (api.ClusterID{1}) || to != (api.ClusterID{2}) {
+			reports++
+			if from != (api.ClusterID{1}) || to != (api.ClusterID{2}) {
 				t.Errorf("a change from %s to %s", from, to)
 			}
 		}}

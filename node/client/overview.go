@@ -170,7 +170,8 @@ func firstStatus(ctx context.Context, src Source, q api.TableQuery) (*statusAnsw
 			if best == nil {
 				enough = time.After(betterLimit)
 			}
-			if best = better(best, &a); knowledge(&best.status) >= knowsLeader {
+			best = better(best, &a)
+			if knowledge(&best.status) >= knowsLeader {
 				return best, refusals, nil
 			}
 			queue = withMembers(queue, &best.status)

@@ -120,7 +120,8 @@ func (c *Client) Rows(ctx context.Context, table string, o ScanOptions) iter.Seq
 		for {
 			one := o
 			one.After = after
-			if one.Limit = 0; o.Limit > 0 {
+			one.Limit = 0
+			if o.Limit > 0 {
 				one.Limit = min(left, api.MaxRows)
 			}
 			p, err := c.Page(ctx, table, one)
@@ -133,7 +134,8 @@ func (c *Client) Rows(ctx context.Context, table string, o ScanOptions) iter.Seq
 					return
 				}
 			}
-			if left -= len(p.Rows); p.Next == "" || left == 0 {
+			left -= len(p.Rows)
+			if p.Next == "" || left == 0 {
 				return
 			}
 			after = p.Next

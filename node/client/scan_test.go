@@ -57,7 +57,8 @@ func TestScanFollowsPages(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if got += row.Key; string(row.Value) != "v" || row.Version.Table != 2 {
+			got += row.Key
+			if string(row.Value) != "v" || row.Version.Table != 2 {
 				t.Errorf("row %+v", row)
 			}
 		}

@@ -278,7 +278,8 @@ func (c *Client) exchange(ctx context.Context, endpoint string, q call) (*answer
 	web := c.currentPool()
 	defer c.releasePool(web)
 	resp, err := web.http.Do(req)
-	if begun(); err != nil {
+	begun()
+	if err != nil {
 		if inner, ok := errors.AsType[*url.Error](err); ok {
 			err = inner.Err // the caller adds the endpoint
 		}

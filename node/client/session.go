@@ -55,7 +55,8 @@ func (c *Client) newSession(ctx context.Context, table string, ttl time.Duration
 			return nil, nil, err
 		}
 		// A grant that has waited for an owner leaves too little time for a renewal. Its lease expires unused.
-		if s.ttl = time.Duration(l.TTL) * time.Second; time.Since(sent) < s.ttl/2 {
+		s.ttl = time.Duration(l.TTL) * time.Second
+		if time.Since(sent) < s.ttl/2 {
 			s.lease = l.ID
 			s.expires.Store(new(sent.Add(s.ttl)))
 		}

@@ -229,11 +229,13 @@ func (s *stream) watch() {
 		s.mu.Lock()
 		owed, made := len(s.mu.pending), s.mu.last
 		s.mu.Unlock()
-		if idle++; made != calls || owed > 0 {
+		idle++
+		if made != calls || owed > 0 {
 			calls, idle = made, 0
 		}
 		now := s.received.Load()
-		if silent++; now != heard || owed == 0 || late {
+		silent++
+		if now != heard || owed == 0 || late {
 			heard, silent = now, 0
 		}
 		switch {

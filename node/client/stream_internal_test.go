@@ -25,7 +25,8 @@ func (c *countingConn) Write(b []byte) (int, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.mu.writes++
-	if c.mu.bytes += len(b); c.mu.bytes%c.each == 0 {
+	c.mu.bytes += len(b)
+	if c.mu.bytes%c.each == 0 {
 		c.full <- struct{}{}
 	}
 	return len(b), nil

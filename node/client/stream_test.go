@@ -288,7 +288,8 @@ func TestStreamResendsOnlyWhereOutcomeAllows(t *testing.T) {
 	n.row = func(s *served, id uint64, q *wire.ClientRequest) {
 		mu.Lock()
 		defer mu.Unlock()
-		if keys = append(keys, q.Idem); len(keys) == 1 {
+		keys = append(keys, q.Idem)
+		if len(keys) == 1 {
 			first(s, id)
 			return
 		}
@@ -331,7 +332,7 @@ func TestStreamResendsOnlyWhereOutcomeAllows(t *testing.T) {
 			if api.CodeOf(err) != tt.code || len(keys) != tt.sent {
 				t.Errorf("%v, sent %d times", err, len(keys))
 			}
-			if tt.sent == 2 && (keys[0] != keys[1] || keys[0] == "") || tt.once && keys[0] != "" {
+			if (tt.sent == 2 && (keys[0] != keys[1] || keys[0] == "")) || (tt.once && keys[0] != "") {
 				t.Errorf("keys %q", keys)
 			}
 		})

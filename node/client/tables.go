@@ -34,11 +34,11 @@ func (c *Client) SetHistory(ctx context.Context, name string, h api.History) (ap
 	return table, err
 }
 
-// Compact discards the past of a history table before a version, or before the current one if that is zero. It cannot be
+// Compact discards the past of a history table before a version, such as that of CurrentVersion. It cannot be
 // undone. A version that is compacted already is no error. The space returns within about 2 minutes.
 func (c *Client) Compact(ctx context.Context, name string, to api.Version) (api.Compaction, error) {
 	var done api.Compaction
-	err := c.doJSON(ctx, call{method: http.MethodPost, path: tablePath(name) + "/compact", table: name, idempotent: true, writes: true}, api.Compact{Version: to}, &done)
+	err := c.doJSON(ctx, call{method: http.MethodPost, path: tablePath(name) + "/compact", table: name, idempotent: true, writes: true}, api.Compact{Version: &to}, &done)
 	return done, err
 }
 

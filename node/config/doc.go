@@ -3,4 +3,6 @@
 //
 // The order of precedence is flags, environment, file, defaults. Load reads the values and Validate checks them.
 // Neither accesses the network or any other file.
+//
+// It is for tools that write or check a node's configuration.
 package config

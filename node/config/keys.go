@@ -62,7 +62,7 @@ func localKeys() []Key {
 			text: func(c *Config) *string { return &c.Disk.Ballast },
 		},
 		{
-			Name: "disk.reserve", Form: "SIZE", Doc: "free space below which the node refuses new rows, or auto: 5 %, at most 2GiB",
+			Name: "disk.reserve", Form: "SIZE", Doc: "free space below which the node refuses new rows, or auto: 5 %, from 64MiB to 2GiB",
 			text: func(c *Config) *string { return &c.Disk.Reserve },
 		},
 		{

@@ -18,11 +18,15 @@ const (
 	autoReserve, maxReserve = 20, 2 << 30  // 5%
 )
 
+// minReserve is the least automatic reserve, up to a quarter of the file system. The database needs it for the writes
+// that are in memory when the disk becomes full.
+const minReserve = 64 << 20
+
 // ParseSize reads a number of bytes: 1048576, 512MB, 1.5GiB or 2G. kB, MB, GB and TB are powers of 1000. KiB, Ki and K,
 // and the like, are powers of 1024. Case is ignored.
 func ParseSize(text string) (int64, error) {
 	m := regexp.MustCompile(`(?i)^\+?(\d{1,30}(?:\.\d{1,30})?) *(?:([kmgt])(ib|i|b)?|b)?$`).FindStringSubmatch(text)
-	if m == nil || m[2] == "" && strings.Contains(m[1], ".") {
+	if m == nil || (m[2] == "" && strings.Contains(m[1], ".")) {
 		return 0, fmt.Errorf("%q is not a size", text)
 	}
 	base := big.NewRat(1024, 1)
@@ -73,6 +77,6 @@ func (d Disk) CacheBytes() int64 {
 // Sizes returns the ballast and the reserve in bytes, for a file system of total bytes. An invalid size is 0.
 func (d Disk) Sizes(total int64) (ballast, reserve int64) {
 	ballast, _ = sizeOf(d.Ballast, min(total/autoBallast, maxBallast), total)
-	reserve, _ = sizeOf(d.Reserve, min(total/autoReserve, maxReserve), total)
+	reserve, _ = sizeOf(d.Reserve, max(min(total/autoReserve, maxReserve), min(total/4, minReserve)), total)
 	return ballast, reserve
 }

@@ -28,11 +28,13 @@ func TestBallastAndReserveFollowDiskSize(t *testing.T) {
 		total            int64
 		ballast, reserve int64
 	}{
-		{config.Default().Disk, 1 << 30, 1 << 30 / 100, 1 << 30 / 20},
+		{config.Default().Disk, 2 << 30, 2 << 30 / 100, 2 << 30 / 20},
 		{config.Default().Disk, 1 << 40, 1 << 30, 2 << 30},
 		{config.Disk{Ballast: "16MiB", Reserve: "64MiB"}, 1 << 40, 16 << 20, 64 << 20},
+		{config.Disk{Ballast: "0", Reserve: config.Auto}, 400 << 20, 0, 64 << 20},
+		{config.Disk{Ballast: "0", Reserve: config.Auto}, 100 << 20, 0, 25 << 20},
 		{config.Disk{Ballast: "0.5%", Reserve: "5 %"}, 1e9, 5e6, 5e7},
-		{config.Disk{Ballast: "0", Reserve: config.Auto}, 1 << 30, 0, 1 << 30 / 20},
+		{config.Disk{Ballast: "0", Reserve: config.Auto}, 2 << 30, 0, 2 << 30 / 20},
 	} {
 		if ballast, reserve := x.disk.Sizes(x.total); ballast != x.ballast || reserve != x.reserve {
 			t.Errorf("%+v of %d: ballast %d, reserve %d", x.disk, x.total, ballast, reserve)

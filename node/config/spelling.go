@@ -82,10 +82,12 @@ func (w *walker) keys(e *unstable.Node, s scope) (scope, *KeyError) {
 	unknown, first := false, -1
 	for keys := e.Key(); keys.Next(); {
 		name := string(keys.Node().Data)
-		if w.offset = int(keys.Node().Raw.Offset); first < 0 {
+		w.offset = int(keys.Node().Raw.Offset)
+		if first < 0 {
 			first = w.offset
 		}
-		if w.entries++; w.entries > maxEntries {
+		w.entries++
+		if w.entries > maxEntries {
 			return s, w.tooMany()
 		}
 		next, right := field(s.t, name)
@@ -95,7 +97,7 @@ func (w *walker) keys(e *unstable.Node, s scope) (scope, *KeyError) {
 		if s.t != nil || unknown {
 			s.path = append(s.path, name)
 		}
-		unknown = unknown || next == nil && s.t != nil && indirect(s.t).Kind() == reflect.Struct
+		unknown = unknown || (next == nil && s.t != nil && indirect(s.t).Kind() == reflect.Struct)
 		s.t = next
 	}
 	if unknown {
@@ -113,10 +115,13 @@ func (w *walker) value(v *unstable.Node, s scope) (problem *KeyError) {
 	for parts := v.Children(); problem == nil && parts.Next(); {
 		if v.Kind == unstable.InlineTable {
 			_, problem = w.keys(parts.Node(), s)
-		} else if w.entries++; w.entries > maxEntries {
-			problem = w.tooMany()
 		} else {
-			problem = w.value(parts.Node(), s)
+			w.entries++
+			if w.entries > maxEntries {
+				problem = w.tooMany()
+			} else {
+				problem = w.value(parts.Node(), s)
+			}
 		}
 	}
 	return problem
@@ -132,7 +137,8 @@ func indirect(t reflect.Type) reflect.Type {
 // field returns the type of the field with a TOML name, or nil. If only the case differs, right is the correct
 // spelling.
 func field(t reflect.Type, name string) (next reflect.Type, right string) {
-	switch t = indirect(t); {
+	t = indirect(t)
+	switch {
 	case t == nil:
 		return nil, ""
 	case t.Kind() == reflect.Map:

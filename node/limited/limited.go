@@ -14,6 +14,8 @@ const chunk = 64 << 10
 
 // ReadFile returns the content of a file, pipe or device of at most limit bytes. It refuses a larger regular file
 // without reading it. Errors are *fs.PathError.
+//
+// Deprecated: internal to tidal.
 func ReadFile(path string, limit int64) ([]byte, error) {
 	f, err := os.Open(path)
 	if err != nil {

@@ -29,7 +29,7 @@ func TestFilesAndPipesAreReadUpToTheLimit(t *testing.T) {
 		}()
 		for _, path := range []string{file, "/dev/fd/" + strconv.Itoa(int(r.Fd()))} {
 			got, err := limited.ReadFile(path, limit)
-			if n <= limit && (err != nil || !bytes.Equal(got, text)) || n > limit && err == nil {
+			if (n <= limit && (err != nil || !bytes.Equal(got, text))) || (n > limit && err == nil) {
 				t.Errorf("%s of %d bytes: %d bytes, %v", path, n, len(got), err)
 			}
 		}

@@ -120,7 +120,8 @@ func walk(t *testing.T, steps []walkStep) {
 		stored, err := table.OpenSnapshot(db, walkedTable)
 		noError(t, err)
 		live, recovered := describeRows(t, stored.Rows), describeRows(t, logAlone(t, db).rows)
-		if noError(t, stored.Close()); live != s.rows || recovered != s.rows {
+		noError(t, stored.Close())
+		if live != s.rows || recovered != s.rows {
 			t.Errorf("step %d, %s: the table has %q, and recovery finds %q; want %q", i, s.req.Op, live, recovered, s.rows)
 		}
 	}

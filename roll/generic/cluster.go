@@ -171,7 +171,8 @@ func (c *Cluster) probeNode(ctx context.Context, m *member) roll.Node {
 		return n
 	}
 	c.mu.Lock()
-	if w.incarnation = n.Incarnation; w.drained && w.drainedAs != w.incarnation {
+	w.incarnation = n.Incarnation
+	if w.drained && w.drainedAs != w.incarnation {
 		w.drained = false
 	}
 	c.mu.Unlock()

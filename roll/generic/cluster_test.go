@@ -443,7 +443,7 @@ func TestCanaryFailuresAreReportedAndPauseRoll(t *testing.T) {
 			o := newOperator(t, s)
 			o.begin(t, roll.Options{Settle: 100 * time.Millisecond, MaxRefusals: tc.max})
 			report, err := o.runner.Run(t.Context())
-			if report.Status != tc.status || len(p.restarted()) != tc.told || (err != nil) != (tc.why != "") || err != nil && !strings.Contains(err.Error(), tc.why) {
+			if report.Status != tc.status || len(p.restarted()) != tc.told || (err != nil) != (tc.why != "") || (err != nil && !strings.Contains(err.Error(), tc.why)) {
 				t.Fatalf("%+v, %v; restarted were %v", report, err, p.restarted())
 			}
 			c := report.Canary

@@ -240,7 +240,8 @@ func TestPlaceholdersAreFilledFromValuesAndBracesCanBeLiteral(t *testing.T) {
 			conf.Describe(p)
 			got = p.Commands[0].Command
 		}
-		if got = strings.Replace(got, "{own} ", "", 1); !strings.Contains(got, want) {
+		got = strings.Replace(got, "{own} ", "", 1)
+		if !strings.Contains(got, want) {
 			t.Errorf("%s gives %s, want %s", text, got, want)
 		}
 	}

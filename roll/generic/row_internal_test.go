@@ -47,7 +47,7 @@ func (s *rows) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		s.version++
 	}
 	want := r.Header.Get("If-Match")
-	if s.version == 0 && r.Header.Get("If-None-Match") != "*" || s.version > 0 && !strings.HasSuffix(want, "-"+strconv.FormatUint(s.version, 10)+`"`) {
+	if (s.version == 0 && r.Header.Get("If-None-Match") != "*") || (s.version > 0 && !strings.HasSuffix(want, "-"+strconv.FormatUint(s.version, 10)+`"`)) {
 		fail(http.StatusPreconditionFailed, api.CodePreconditionFailed)
 		return
 	}

@@ -22,7 +22,8 @@ func (c *Cluster) CheckSafe(ctx context.Context, nodes []roll.Node) roll.Check {
 		if nodes[i].Live() {
 			g.Go(func() error {
 				m, err := c.Config.member(nodes[i].ID)
-				if refusals[i] = err; err == nil {
+				refusals[i] = err
+				if err == nil {
 					refusals[i] = c.probeWithPeer(ctx, c.Config.safe, m)
 				}
 				return nil

@@ -13,7 +13,7 @@ func FuzzFillLeavesNoKnownPlaceholder(f *testing.F) {
 	vars := map[string]string{"node": "N", "peer.node": "P"}
 	f.Fuzz(func(t *testing.T, text string) {
 		got := fill(text, vars)
-		if want := strings.Count(text, "${node}"); strings.Count(got, "{node}") != want || !strings.Contains(text, "{") && got != text {
+		if want := strings.Count(text, "${node}"); strings.Count(got, "{node}") != want || (!strings.Contains(text, "{") && got != text) {
 			t.Errorf("%q gives %q", text, got)
 		}
 	})

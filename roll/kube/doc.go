@@ -3,4 +3,6 @@
 // A node is mapped to its pod by its advertised host, POD.SERVICE.NAMESPACE.svc. Inside a pod the
 // package calls the API server with the service account. Elsewhere it runs kubectl, which brings the
 // user's contexts and credential plugins.
+//
+// It is for the tidal command. Its names keep working, but it gets no new ones for other programs.
 package kube

@@ -20,7 +20,8 @@ func TestRevocationNamesTheNodesThatMayNotHaveIt(t *testing.T) {
 		revoke := func(want ...string) {
 			t.Helper()
 			result, failed := leader.admin.RevokeGrants(b.Context(), "app", api.AccessRevocation{Tables: []string{"t"}})
-			if b.check(failed); !slices.Equal(result.Unconfirmed, want) {
+			b.check(failed)
+			if !slices.Equal(result.Unconfirmed, want) {
 				t.Fatalf("unconfirmed: %v, want %v", result.Unconfirmed, want)
 			}
 			for _, node := range b.ids {

@@ -24,7 +24,8 @@ func (ps *Peers) Ask(ctx context.Context, node string, method wire.Method, paylo
 	}
 	defer leave()
 	b, err := ps.o.Net.Call(ctx, node, method, payload)
-	if over = l.Err(); err != nil && over != nil {
+	over = l.Err()
+	if err != nil && over != nil {
 		return nil, fmt.Errorf("%w (%w)", err, over)
 	}
 	return b, err

@@ -123,7 +123,7 @@ func TestFormingCompletesAfterProposerCrash(t *testing.T) {
 	inBubble(t, func(b *harness) {
 		// c must not join either, which it could as soon as a and b have elected a leader.
 		b.block(func(_, to string, m wire.Method) bool {
-			return to == "c" && m == wire.MethodFormAccept || m == wire.MethodJoin
+			return (to == "c" && m == wire.MethodFormAccept) || m == wire.MethodJoin
 		})
 		b.start("a", "b", "c")
 		b.within(10*time.Second, "b takes the list", func() bool { return b.at("b").cluster.Formed() })

@@ -31,7 +31,8 @@ func (r *fullDisks) setPeer(node string, full bool) (others map[string]bool, cha
 	if others == nil {
 		others = map[string]bool{}
 	}
-	if delete(others, node); full {
+	delete(others, node)
+	if full {
 		others[node] = true
 	}
 	r.mu.others = others

@@ -38,7 +38,7 @@ func TestPeerWithoutClusterFeatureLevelIsRefused(t *testing.T) {
 		if test.joins {
 			h.ClusterID = api.ClusterID{}
 		}
-		if err := c.Gate.Admit(h); (err == nil) != (test.want == "") || err != nil && !strings.Contains(err.Error(), test.want) {
+		if err := c.Gate.Admit(h); (err == nil) != (test.want == "") || (err != nil && !strings.Contains(err.Error(), test.want)) {
 			t.Errorf("%s: %v, want %q", test.name, err, test.want)
 		}
 	}

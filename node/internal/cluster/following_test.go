@@ -12,7 +12,7 @@ import (
 )
 
 func (b *harness) cut(x, y string) {
-	b.block(func(from, to string, _ wire.Method) bool { return from == x && to == y || from == y && to == x })
+	b.block(func(from, to string, _ wire.Method) bool { return (from == x && to == y) || (from == y && to == x) })
 }
 
 func (r *running) notReadyBy(code string) bool {

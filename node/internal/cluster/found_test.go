@@ -106,7 +106,7 @@ func TestLoserOfConcurrentFoundingCanRejoin(t *testing.T) {
 		b.within(10*time.Second, "a waits for c", func() bool { return strings.Contains(b.at("a").cluster.Lease.Waiting(), "member c") })
 		// a is partitioned after b has answered its probe.
 		b.block(func(from, to string, m wire.Method) bool {
-			return to == "c" || from == "a" && m == wire.MethodFormAccept
+			return to == "c" || (from == "a" && m == wire.MethodFormAccept)
 		})
 		lost, err := b.at("a").admin.Found(b.Context(), []string{"a", "b"})
 		b.check(err)
@@ -139,13 +139,13 @@ func foundings(t *testing.T, seed uint64) (led int) {
 		cut, lost := r.IntN(3) > 0, r.IntN(60)
 		losing := rand.New(rand.NewPCG(seed, 2)) // under the harness's lock
 		b.block(func(from, to string, m wire.Method) bool {
-			return cut && side[from] != side[to] || m == wire.MethodFormAccept && losing.IntN(100) < lost
+			return (cut && side[from] != side[to]) || (m == wire.MethodFormAccept && losing.IntN(100) < lost)
 		})
 		b.start(b.ids...)
 		var operators sync.WaitGroup
 		for range 3 {
 			at := b.ids[r.IntN(len(b.ids))]
-			named := slices.DeleteFunc(slices.Clone(b.ids), func(id string) bool { return cut && side[id] != side[at] || !cut && r.IntN(4) == 0 })
+			named := slices.DeleteFunc(slices.Clone(b.ids), func(id string) bool { return (cut && side[id] != side[at]) || (!cut && r.IntN(4) == 0) })
 			late, run := time.Duration(r.IntN(50))*time.Millisecond, b.at(at)
 			operators.Go(func() {
 				<-time.After(late)

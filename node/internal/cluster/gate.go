@@ -139,7 +139,7 @@ func (gt *Gate) deadDisk(remote *wire.Hello) *api.Error {
 // while this node's metadata may be stale.
 func (gt *Gate) checkFeatureLevel(remote *wire.Hello) error {
 	level, speaks := gt.View().Level, remote.Levels()
-	if level == 0 || speaks.Speaks(level) || speaks.Min > level && gt.metadata.mayBeStale() {
+	if level == 0 || speaks.Speaks(level) || (speaks.Min > level && gt.metadata.mayBeStale()) {
 		return nil
 	}
 	return meta.LevelError(remote.Incarnation.Node, remote.Version, speaks, level)

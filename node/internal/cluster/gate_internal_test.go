@@ -42,7 +42,7 @@ func TestGateAdmitsOnlyCurrentDisksOfMembers(t *testing.T) {
 		c := idleCluster(w.state.View())
 		c.Metadata.mu.meta.Lead() // it has missed nothing
 		err := c.Gate.Admit(hello(test.set))
-		if (err == nil) != (test.want == "") || err != nil && !strings.Contains(err.Error(), test.want) {
+		if (err == nil) != (test.want == "") || (err != nil && !strings.Contains(err.Error(), test.want)) {
 			t.Errorf("%s: %v, want %q", test.name, err, test.want)
 		}
 		if err == nil {

@@ -23,7 +23,7 @@ func (b *harness) hand(at, table string, o api.HandOver, want api.Code) api.Tabl
 		<-time.After(20 * time.Millisecond)
 		t, err = b.at(at).admin.HandTable(b.Context(), table, o, operator())
 	}
-	if api.CodeOf(err) != want || want == "" && err != nil {
+	if api.CodeOf(err) != want || (want == "" && err != nil) {
 		b.Fatalf("asked at %s for %+v: %v, want %q", at, o, err, want)
 	}
 	return t
@@ -34,7 +34,7 @@ func (b *harness) ownerOf(table string) string {
 	owner := ""
 	for _, id := range b.ids {
 		r, _ := b.at(id).cluster.Peers.Find(table)
-		if r.Owner == "" || owner != "" && owner != r.Owner {
+		if r.Owner == "" || (owner != "" && owner != r.Owner) {
 			return ""
 		}
 		owner = r.Owner

@@ -236,7 +236,7 @@ func (n *node) kill() {
 func (b *harness) reach(from, to string, m wire.Method) *running {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.mu.block != nil && b.mu.block(from, to, m) || b.nodes[from].frozen.Load() || b.nodes[to].frozen.Load() {
+	if (b.mu.block != nil && b.mu.block(from, to, m)) || b.nodes[from].frozen.Load() || b.nodes[to].frozen.Load() {
 		return nil
 	}
 	at, there := b.nodes[from].run, b.nodes[to].run
@@ -442,7 +442,8 @@ func (r *running) beat(ctx context.Context) error {
 				continue
 			}
 			full := connected[id] != to
-			if connected[id] = to; full {
+			connected[id] = to
+			if full {
 				r.cluster.Up(to.cluster.Gate.Hello(wire.ConnRaft))
 				to.cluster.Up(r.cluster.Gate.Hello(wire.ConnRaft))
 			}

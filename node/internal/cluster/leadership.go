@@ -84,7 +84,7 @@ func (md *Metadata) betterConnected() []string {
 			if here && !slices.Contains(there, m.Node) {
 				return true
 			}
-			more = more || !here && slices.Contains(there, m.Node)
+			more = more || (!here && slices.Contains(there, m.Node))
 		}
 		return !more
 	})

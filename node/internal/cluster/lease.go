@@ -77,7 +77,7 @@ func (ls *Lease) renewLease(ctx context.Context) error {
 		default:
 			ls.setLeaseCause(err.Error())
 		}
-		if err == nil || !errors.Is(err, errNoMetaLeader) && api.CodeOf(err) != api.CodeStaleOwner {
+		if err == nil || (!errors.Is(err, errNoMetaLeader) && api.CodeOf(err) != api.CodeStaleOwner) {
 			change = nil // only a change of leader justifies an early retry
 		}
 		if !sleep.OrWake(ctx, notify.UntilTick(leaseRenew), change) {

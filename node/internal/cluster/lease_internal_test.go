@@ -90,7 +90,7 @@ func TestLeaderExpiresLeaseOnTime(t *testing.T) {
 	l = fresh()
 	for s := range 20 {
 		l.renew(inc("b", 1), at(time.Duration(s)*time.Second))
-		if dead := look(l, time.Duration(s)*time.Second, time.Duration(s)*time.Second+750*time.Millisecond); s < 3 && dead != nil || s > 4 && fmt.Sprint(dead) != fmt.Sprint([]api.Incarnation{inc("c", 1)}) {
+		if dead := look(l, time.Duration(s)*time.Second, time.Duration(s)*time.Second+750*time.Millisecond); (s < 3 && dead != nil) || (s > 4 && fmt.Sprint(dead) != fmt.Sprint([]api.Incarnation{inc("c", 1)})) {
 			t.Fatalf("after %d s the leases of %v are expired, and only c does not renew", s, dead)
 		}
 	}
@@ -142,7 +142,7 @@ func TestFrozenPeerDoesNotDelayLeadersAddressCheck(t *testing.T) {
 				ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
 				defer cancel()
 				err := c.Lease.prove(ctx, c.Lease.request())
-				if (err == nil) != (test.want == "") || err != nil && !strings.Contains(err.Error(), test.want) {
+				if (err == nil) != (test.want == "") || (err != nil && !strings.Contains(err.Error(), test.want)) {
 					t.Errorf("%v, want %q", err, test.want)
 				}
 				if got := fmt.Sprint(p.asked); got != test.asked {

@@ -75,7 +75,7 @@ func (pl *Placement) moveOnce(ctx context.Context) bool {
 		}
 		slow := pl.peers.backlogs.of(to) || pl.peers.detector.Sluggish(to, time.Now()) > 0
 		stays := pl.lostByOutage(id, to, time.Now()) || crashed[to] || slow || pinned[id] || pl.copying(id)
-		if !pl.mayMove(id) || stays && !pl.draining.Load() {
+		if !pl.mayMove(id) || (stays && !pl.draining.Load()) {
 			continue
 		}
 		tried = true

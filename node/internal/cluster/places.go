@@ -30,7 +30,7 @@ func (p *placeCache) get(v *meta.View, draining bool, owners func() map[api.Tabl
 	defer p.mu.Unlock()
 	now := time.Now()
 	if p.view != nil && p.draining == draining {
-		if p.view == v || sameLeases(p.view, v) && now.Sub(p.at) < placeShare*p.took {
+		if p.view == v || (sameLeases(p.view, v) && now.Sub(p.at) < placeShare*p.took) {
 			return p.owners, p.version
 		}
 	}
@@ -62,7 +62,7 @@ func (pl *Placement) Places() (map[api.TableID]string, uint64) {
 func (pl *Placement) candidates(v *meta.View, draining bool) place.Input {
 	in := place.Input{Tables: make([]place.Table, len(v.Tables))}
 	for _, l := range v.Leases {
-		leaving := l.Draining || l.Incarnation.Node == pl.o.Node && draining
+		leaving := l.Draining || (l.Incarnation.Node == pl.o.Node && draining)
 		if !leaving {
 			in.Nodes = append(in.Nodes, l.Incarnation.Node)
 		}

@@ -42,7 +42,8 @@ func TestTableIsCreatedWhileANodeIsAway(t *testing.T) {
 					table := fmt.Sprint("t", replicas)
 					_, _, err := b.at("a").admin.CreateTable(b.Context(), table, api.TableSettings{Replicas: replicas})
 					b.check(err)
-					if b.put(table, "row"); b.where(table) != want {
+					b.put(table, "row")
+					if b.where(table) != want {
 						b.Errorf("table %s is on %s, want %s", table, b.where(table), want)
 					}
 				}
@@ -104,7 +105,8 @@ func TestOwnerNamesWhatItsMoveWaitsFor(t *testing.T) {
 				waits := b.waits()
 				return len(waits) == 1 && waits[0].For >= 10*time.Second && strings.HasPrefix(waits[0].What, want)
 			})
-			if b.block(nil); b.nodes["d"].run == nil {
+			b.block(nil)
+			if b.nodes["d"].run == nil {
 				b.start("d")
 			}
 			b.within(20*time.Second, "the move ends, and no node reports on it", func() bool {

@@ -26,7 +26,7 @@ func (rp *Replicas) updateLatches() bool {
 		latch := rp.mu.latches[id]
 		frontier := rp.frontierLocked(&l)
 		latch.Heard(frontier)
-		if l.State.Owns || rp.o.UnsetFrontier && frontier == (ready.Frontier{}) {
+		if l.State.Owns || (rp.o.UnsetFrontier && frontier == (ready.Frontier{})) {
 			latch.Lead()
 		}
 		if latch.Applied(l.Applied) && !rp.unpromoted(id) {
@@ -147,7 +147,8 @@ func (rp *Replicas) addedLaterLocked(id api.TableID) bool {
 // Retired members shut down before they are forgotten, so they do not count.
 func countHeard(members []wire.Member, contacts []string) (all, voters ready.Contact) {
 	count := func(c *ready.Contact, node string) {
-		if c.Total++; slices.Contains(contacts, node) {
+		c.Total++
+		if slices.Contains(contacts, node) {
 			c.Heard++
 		}
 	}

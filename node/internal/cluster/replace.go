@@ -149,7 +149,7 @@ func (md *Metadata) askConfs(ctx context.Context, tables []*wire.Table, except s
 				silent[node] = "does not answer"
 			}
 			for _, conf := range confs {
-				if was := newest[conf.Table]; conf.Current && !was.Current || conf.Current == was.Current && conf.Index >= was.Index {
+				if was := newest[conf.Table]; (conf.Current && !was.Current) || (conf.Current == was.Current && conf.Index >= was.Index) {
 					newest[conf.Table] = conf
 				}
 			}

@@ -28,7 +28,8 @@ func (s *reports[T]) set(node string, x T, nothing bool) {
 	if s.mu.nodes == nil {
 		s.mu.nodes = map[string]T{}
 	}
-	if s.mu.nodes[node] = x; nothing {
+	s.mu.nodes[node] = x
+	if nothing {
 		delete(s.mu.nodes, node)
 	}
 	s.any.Store(len(s.mu.nodes) > 0)
@@ -81,7 +82,8 @@ func (ps *Peers) Backlog(id api.TableID) (some, quorum bool) {
 		if !r.Voter {
 			continue
 		}
-		switch voters++; {
+		voters++
+		switch {
 		case r.Node == ps.o.Node:
 			quick++
 		case ps.DownText(r.Node) != "":

@@ -84,7 +84,8 @@ func TestLoopStarvesOnlyInSlowPassOfOverloadedNode(t *testing.T) {
 			for i := 0; c.overloaded && i < 10; i++ {
 				ps.detector.Check(time.Now(), time.Second, 0, (&peers{}).Heard) // each a second late
 			}
-			if <-time.After(c.pass); ps.LoopStarves() != c.want {
+			<-time.After(c.pass)
+			if ps.LoopStarves() != c.want {
 				t.Errorf("%+v: starves is %t", c, ps.LoopStarves())
 			}
 		})

@@ -16,7 +16,7 @@ type rolls struct {
 func (r rolls) do(a api.RollAction, id uint64, c api.RollChange, want api.Code) api.Roll {
 	r.b.Helper()
 	got, err := r.b.at(r.node).admin.ChangeRoll(r.b.Context(), a, id, c)
-	if api.CodeOf(err) != want || want == "" && err != nil {
+	if api.CodeOf(err) != want || (want == "" && err != nil) {
 		r.b.Errorf("%s of roll %d at %s with %+v: %v, want %q", a, id, r.node, c, err, want)
 	}
 	return got
@@ -48,7 +48,8 @@ func TestRollLockHasOneHolderAcrossLeaderChanges(t *testing.T) {
 		}
 		bob.do(api.RollTake, 1, api.RollChange{Epoch: 1, By: "bob"}, api.CodeRollLocked)
 		bob.do(api.RollAsk, 0, api.RollChange{Ask: api.RollAskPause}, "")
-		if r = ann.do(api.RollRenew, 1, api.RollChange{Epoch: 1}, ""); r.Ask != api.RollAskPause {
+		r = ann.do(api.RollRenew, 1, api.RollChange{Epoch: 1}, "")
+		if r.Ask != api.RollAskPause {
 			t.Errorf("the holder does not get the request: %+v", r)
 		}
 		// A new leader has no contact times, and must not treat that as silence.

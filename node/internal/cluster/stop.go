@@ -261,7 +261,7 @@ func (dr *Drain) remainingNodes(v *meta.View, except string, now time.Time) (sta
 	for _, l := range v.Leases {
 		n := l.Incarnation.Node
 		asking, gone := dr.stopRequests.status(n, now)
-		if n == except || gone || n != dr.o.Node && !dr.peers.inContact(n) {
+		if n == except || gone || (n != dr.o.Node && !dr.peers.inContact(n)) {
 			continue
 		}
 		stays[n] = true

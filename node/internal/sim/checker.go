@@ -114,7 +114,7 @@ func (h *checker) checkGap(at replicaOf, next, index uint64) {
 	if next == 0 {
 		next = min(index, uint64(len(t.entries))+1)
 	}
-	if index != next && !h.reshapes || index < next {
+	if (index != next && !h.reshapes) || index < next {
 		h.violation("group %d: replica %d applies entry %d, and entry %d comes next", at.group, at.replica, index, next)
 		return
 	}

@@ -35,7 +35,8 @@ type op struct {
 
 // next begins another request, until the end of the run.
 func (c *client) next() {
-	if c.op = nil; c.w.healed {
+	c.op = nil
+	if c.w.healed {
 		return
 	}
 	if wait := c.w.idleUntil - c.w.now; wait > 0 {

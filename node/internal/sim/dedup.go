@@ -99,7 +99,7 @@ func (o *op) proposal(n *node) []byte {
 func conditionsHold(c *wire.Command, of api.TableID, now uint64) bool {
 	matches := len(c.IfMatch) == 0
 	for _, v := range c.IfMatch {
-		matches = matches || now != 0 && v.Table == of && v.Index == now
+		matches = matches || (now != 0 && v.Table == of && v.Index == now)
 	}
 	return matches && (!c.IfAbsent || now == 0) && (!c.IfExists || now != 0)
 }

@@ -93,7 +93,8 @@ func (e *elastic) roster(group uint64) *roster {
 	r, v := &roster{nodes: map[uint64]*node{}}, e.state.View()
 	if t, isTable := v.Table(api.TableID(group)); isTable {
 		for _, x := range t.Replicas {
-			if r.nodes[x.ID] = e.node(x.Node); x.Leaving {
+			r.nodes[x.ID] = e.node(x.Node)
+			if x.Leaving {
 				r.leaving = append(r.leaving, x.ID)
 			} else if !x.Voter {
 				r.joining = append(r.joining, x.ID)
@@ -187,7 +188,8 @@ func (e *elastic) join(n *node) {
 	e.submit(wire.MetaCommand{Kind: wire.MetaAdmitNode, Joiner: e.emptyDisk(n)})
 	e.leased[n.name] = e.w.now
 	if n == e.w.lost {
-		if e.w.lost = nil; n.stepper == nil {
+		e.w.lost = nil
+		if n.stepper == nil {
 			n.start()
 		}
 	}
@@ -279,7 +281,7 @@ func (e *elastic) input() *balance.Input {
 func (e *elastic) converged() bool {
 	in := e.input()
 	for _, n := range e.w.nodes {
-		if m, member := in.View.Member(n.name); !member || n == e.w.lost && !in.View.Vacant(m) {
+		if m, member := in.View.Member(n.name); !member || (n == e.w.lost && !in.View.Vacant(m)) {
 			return false
 		}
 	}

@@ -118,7 +118,7 @@ func (w *world) elected(leader *node) {
 	}
 	w.after(w.between(0, 4*time.Millisecond), func() {
 		for _, n := range w.nodes {
-			if n == leader && w.chance(0.6) || w.chance(0.3) {
+			if (n == leader && w.chance(0.6)) || w.chance(0.3) {
 				w.crash(n)
 			}
 		}
@@ -134,7 +134,7 @@ func (w *world) cut(wait time.Duration) {
 	both, all := w.chance(0.5), w.chance(0.5)
 	var links []link
 	for _, n := range w.nodes {
-		if n == a || !all && n != b {
+		if n == a || (!all && n != b) {
 			continue
 		}
 		links = append(links, link{a.name, n.name})

@@ -49,7 +49,8 @@ func (x *historyWorkload) retry(attempt func(n *node, answered func() (first boo
 			x.reach(func(n *node) {
 				attempt(n, func() bool {
 					first := !done
-					if done = true; first {
+					done = true
+					if first {
 						x.waiting--
 					}
 					return first
@@ -101,7 +102,8 @@ func (s *sender) send(c wire.Command, done func(*table.Answer)) {
 			if !answered() {
 				return
 			}
-			if s.born = max(s.born, a.Index); x.w.o.History == RevisionAsPosition {
+			s.born = max(s.born, a.Index)
+			if x.w.o.History == RevisionAsPosition {
 				s.born = max(s.born, a.Version)
 			}
 			if a.Code == "" && x.log.on {
@@ -163,7 +165,8 @@ func (x *historyWorkload) runScript(s *sender, commands []wire.Command, early in
 	}
 	s.send(commands[0], func(a *table.Answer) {
 		if a.Code != api.CodeBehind { // otherwise it is sent again, with a later Born
-			if commands, early = commands[1:], early-1; early == 0 {
+			commands, early = commands[1:], early-1
+			if early == 0 {
 				x.startClients()
 			}
 		}

@@ -31,7 +31,8 @@ func (x *historyWorkload) expired(id history.LeaseID) {
 		return
 	}
 	h.expired = x.w.clock()
-	if x.checkPromise(h); h.renewing && x.scenario != unplanned {
+	x.checkPromise(h)
+	if h.renewing && x.scenario != unplanned {
 		x.w.check.violation("lease %d, which its holder renews, has expired without a fault", id)
 	}
 }
@@ -94,7 +95,8 @@ func (x *historyWorkload) keepAlive(s *sender, h *holder, renewals int) {
 }
 
 func (x *historyWorkload) abandon(s *sender, h *holder) {
-	if h.renewing = false; x.scenario != idle {
+	h.renewing = false
+	if x.scenario != idle {
 		x.hold(s)
 		return
 	}
@@ -116,7 +118,8 @@ func (x *historyWorkload) renew(id history.LeaseID, done func(ttl int64, sent ti
 		x.propose(n, request, mvcc.RenewalEntry(request, []history.LeaseID{id}), func(a *table.Answer) {
 			ttl := int64(0)
 			if a.Code == "" {
-				if ttl = a.History.TTLs[0]; ttl != x.log.decisions[a.Index].answer.Leases[0].TTL {
+				ttl = a.History.TTLs[0]
+				if ttl != x.log.decisions[a.Index].answer.Leases[0].TTL {
 					x.w.check.violation("entry %d renews lease %d for %d s, and the model does not", a.Index, id, ttl)
 				}
 			}

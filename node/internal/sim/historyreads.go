@@ -28,7 +28,8 @@ func (x *historyWorkload) query(call *table.Call, done func()) {
 				x.w.check.violation("node %s reads at revision %d, and %d was acknowledged before", n.name, s.revision, newest)
 			}
 			x.w.report.Reads++
-			if x.checkRead(n, n.applied(), call); answered() {
+			x.checkRead(n, n.applied(), call)
+			if answered() {
 				done()
 			}
 		})
@@ -45,7 +46,7 @@ func (x *historyWorkload) checkRead(n *node, applied uint64, call *table.Call) {
 		err = errors.Join(err, r.Close())
 	}
 	switch what := fmt.Sprintf("a read of node %s after entry %d", n.name, applied); {
-	case api.CodeOf(err) != code || err != nil && code == "":
+	case api.CodeOf(err) != code || (err != nil && code == ""):
 		x.w.check.violation("%s: %v, and the model has %q", what, err, code)
 	case err == nil:
 		x.compare(what, got, want)
@@ -120,7 +121,7 @@ func (x *historyWorkload) checkPoll(n *node, applied uint64, p history.Poll, max
 		return history.Cursor{}
 	case got.Lost || p.From.Revision < min(x.log.loadedAt, s.floor):
 		x.w.check.violation("%s: lost is %t at the floor %d", what, got.Lost, s.floor)
-	case p.From.Before(end) && (end.Before(got.Next) || !p.From.Before(got.Next) && len(x.log.eventsIn(p, end)) > 0),
+	case p.From.Before(end) && (end.Before(got.Next) || (!p.From.Before(got.Next) && len(x.log.eventsIn(p, end)) > 0)),
 		!p.From.Before(end) && got.Next != p.From:
 		x.w.check.violation("%s: the cursor moves to %+v at revision %d", what, got.Next, s.revision)
 	}

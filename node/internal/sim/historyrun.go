@@ -229,7 +229,8 @@ func (x *historyWorkload) upkeepRound() {
 
 func (x *historyWorkload) upkeep(n *node, o *ownerState) {
 	const group = uint64(historyTable)
-	if o.busy = false; !n.running() || n.incarnation != o.incarnation || !n.states[group].Owns || n.machines[group].History() == nil {
+	o.busy = false
+	if !n.running() || n.incarnation != o.incarnation || !n.states[group].Owns || n.machines[group].History() == nil {
 		return
 	}
 	entry, err := o.upkeep.Next(n.db, mvcc.Ownership{

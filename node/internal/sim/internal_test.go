@@ -157,7 +157,7 @@ func TestCheckerDetectsEachViolation(t *testing.T) {
 			h := sampleChecker()
 			c.do(h)
 			got := strings.Join(h.findings, "\n")
-			if c.want == "" && got != "" || !strings.Contains(got, c.want) {
+			if (c.want == "" && got != "") || !strings.Contains(got, c.want) {
 				t.Errorf("found %q, want %q", got, c.want)
 			}
 		})
@@ -229,7 +229,7 @@ func TestCheckerDetectsViolationsInBatches(t *testing.T) {
 			h.recordApply(at, e, &table.Answer{Version: 6}, 0)
 			test.do(h)
 			got := strings.Join(h.findings, "\n")
-			if test.want == "" && got != "" || !strings.Contains(got, test.want) {
+			if (test.want == "" && got != "") || !strings.Contains(got, test.want) {
 				t.Errorf("found %q, want %q", got, test.want)
 			}
 		})
@@ -272,7 +272,7 @@ func TestCheckerAllowsConfigurationEntries(t *testing.T) {
 			h.reshapes = true
 			c.do(h)
 			got := strings.Join(h.findings, "\n")
-			if c.want == "" && got != "" || !strings.Contains(got, c.want) {
+			if (c.want == "" && got != "") || !strings.Contains(got, c.want) {
 				t.Errorf("found %q, want %q", got, c.want)
 			}
 		})

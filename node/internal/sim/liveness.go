@@ -35,7 +35,8 @@ func (n *node) checkPeers() {
 		if !known || p.dead || elapsed > maxCheckGap {
 			continue
 		}
-		if p.silent += elapsed; p.silent > suspectAfter {
+		p.silent += elapsed
+		if p.silent > suspectAfter {
 			p.dead = true
 			n.stepper.Dead(x.name)
 		}
@@ -53,7 +54,7 @@ func (n *node) receiveHeartbeat(from string, incarnation int, stalled bool) {
 		return
 	}
 	was, known := n.peers[from]
-	if known && (incarnation < was.incarnation || incarnation == was.incarnation && was.refused) {
+	if known && (incarnation < was.incarnation || (incarnation == was.incarnation && was.refused)) {
 		return
 	}
 	fresh := !known || incarnation > was.incarnation
@@ -61,7 +62,7 @@ func (n *node) receiveHeartbeat(from string, incarnation int, stalled bool) {
 	if fresh || !stalled {
 		n.stepper.Alive(from, uint64(incarnation))
 	}
-	if fresh || was.dead && !stalled && n.w.chance(0.5) {
+	if fresh || (was.dead && !stalled && n.w.chance(0.5)) {
 		n.stepper.PeerConnected(from)
 	}
 	if stalled {

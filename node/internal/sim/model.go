@@ -85,7 +85,8 @@ func compareField(f history.Field, a, b *history.Row) int {
 func (m rowMap) holds(c history.Compare) bool {
 	rows := m.in(c.Span)
 	if len(rows) == 0 {
-		if rows = make([]history.Row, 1); c.Field == history.FieldValue {
+		rows = make([]history.Row, 1)
+		if c.Field == history.FieldValue {
 			return false
 		}
 	}
@@ -229,7 +230,8 @@ func (e *evaluation) remove(d *history.Delete) (result history.Result) {
 		delete(e.rows, old.Key)
 		e.changes = append(e.changes, history.Event{Row: history.Row{Key: old.Key, Modified: e.before.revision + 1}, Deleted: true, Previous: &old})
 	}
-	if result.Count = int64(len(rows)); d.Previous {
+	result.Count = int64(len(rows))
+	if d.Previous {
 		result.Rows = rows
 	}
 	return result

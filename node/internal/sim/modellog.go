@@ -91,7 +91,8 @@ func (l *modelLog) apply(e rafthost.Entry, got *table.Answer) (*decision, error)
 		l.first[c.ID] = d
 	}
 	err = l.execute(e.Index, &c, got, d)
-	if d.answer.Revision, d.answer.Floor = l.revision, l.floor; d.code == "" {
+	d.answer.Revision, d.answer.Floor = l.revision, l.floor
+	if d.code == "" {
 		d.version = cmp.Or(d.version, uint64(l.revision))
 	}
 	for _, change := range l.changes {
@@ -131,7 +132,8 @@ func (l *modelLog) switchOn(index uint64) {
 	if l.on {
 		return
 	}
-	if l.on, l.revision = true, 1; l.written {
+	l.on, l.revision = true, 1
+	if l.written {
 		l.revision, l.floor, l.loadedAt = int64(index), int64(index), int64(index)
 	}
 	l.rowsAt[l.revision] = l.rows
@@ -221,7 +223,8 @@ func (l *modelLog) renewOrExpire(c *wire.Command, d *decision) error {
 		id := history.LeaseID(r.Uvarint("lease"))
 		lease, exists := l.leases[id]
 		if c.Op == api.OpRenew {
-			if d.answer.Leases = append(d.answer.Leases, history.Lease{ID: id, TTL: lease.ttl}); exists {
+			d.answer.Leases = append(d.answer.Leases, history.Lease{ID: id, TTL: lease.ttl})
+			if exists {
 				l.startLease(id, lease.ttl)
 			}
 		} else if seen := time.Duration(r.Uvarint("deadline")) * time.Millisecond; exists && seen == lease.deadline && l.clock > seen {

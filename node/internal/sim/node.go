@@ -269,7 +269,7 @@ func (n *node) wake() {
 func (n *node) setAlarm() {
 	due, waits := n.stepper.NextCampaign()
 	wait := n.w.inEventTime(max(due-(n.w.clock()-n.started), 0))
-	if !waits || n.alarm > n.w.now && n.alarm <= n.w.now+wait {
+	if !waits || (n.alarm > n.w.now && n.alarm <= n.w.now+wait) {
 		return
 	}
 	n.alarm = n.w.now + wait

@@ -45,10 +45,16 @@ func (w *world) drawPlan() plan {
 // inQuietTail reports whether the run is in plan.quietTail.
 func (w *world) inQuietTail() bool { return w.now >= faultPhase-w.plan.quietTail && w.now < faultPhase }
 
-// lose stops a node permanently, unless one is lost already.
+// lose stops a node permanently, unless one is lost already or a group would not survive that.
 func (w *world) lose(n *node) {
 	if !w.plan.loses || w.lost != nil || w.healed {
 		return
+	}
+	for _, r := range w.rosters {
+		// The metadata can have two voters while the member that would be the third is down.
+		if len(r.wanted()) < 3 || len(r.nodes)-len(r.joining)-len(r.learners) < 3 {
+			return
+		}
 	}
 	w.trace("lose %s", n.name)
 	w.lost = n
@@ -110,7 +116,8 @@ func (w *world) free(r *roster) []*node {
 // configuration: never four between three and five. A single voter may get a second one to hand over to.
 func (w *world) checkVoterCount(group uint64, p *rafthost.Progress) {
 	r := w.rosters[group]
-	if r.term = max(r.term, p.Term); p.Term < r.term {
+	r.term = max(r.term, p.Term)
+	if p.Term < r.term {
 		return // a deposed leader has an old configuration
 	}
 	n := len(p.Conf.Voters)

@@ -77,7 +77,8 @@ func (g generator) read() history.Op {
 
 func (g generator) put() history.Op {
 	p := &history.Put{Key: g.key(), Previous: g.oneIn(3), KeepLease: g.oneIn(12)}
-	if p.KeepValue = len(g.m.rows[p.Key].Value) > 256 && !g.oneIn(4) || g.oneIn(15); !p.KeepValue {
+	p.KeepValue = (len(g.m.rows[p.Key].Value) > 256 && !g.oneIn(4)) || g.oneIn(15)
+	if !p.KeepValue {
 		p.Value = g.value()
 	}
 	if id := g.lease(); !p.KeepLease && g.oneIn(3) && (g.m.leases[id].ttl > 0 || g.oneIn(5)) {
@@ -94,7 +95,8 @@ func (g generator) compare() history.Compare {
 	c.Number = [...]int64{
 		history.FieldWrites: row.Writes, history.FieldCreated: row.Created, history.FieldModified: row.Modified, history.FieldLease: int64(row.Lease),
 	}[c.Field]
-	if c.Value = row.Value; g.oneIn(3) {
+	c.Value = row.Value
+	if g.oneIn(3) {
 		c.Value = g.value()
 	}
 	if g.oneIn(2) {
@@ -113,7 +115,8 @@ func (g generator) txn(depth int, query bool) *history.Txn {
 		for range g.w.rng.IntN(3) {
 			t.If = append(t.If, g.compare())
 		}
-		if t.Then, t.Else = g.ops(depth, query), g.ops(depth, query); t.Check() == nil {
+		t.Then, t.Else = g.ops(depth, query), g.ops(depth, query)
+		if t.Check() == nil {
 			return t
 		}
 	}

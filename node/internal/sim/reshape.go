@@ -227,7 +227,8 @@ func (w *world) settle(group uint64, lead *node, conf *rafthost.Conf) {
 	w.trace("settled %d: %+v", group, *conf)
 	var from []*node
 	for _, x := range r.record() {
-		if r.voters[x.ID] = slices.Contains(conf.Voters, x.ID); x.Leaving && !r.voters[x.ID] && !slices.Contains(conf.Learners, x.ID) {
+		r.voters[x.ID] = slices.Contains(conf.Voters, x.ID)
+		if x.Leaving && !r.voters[x.ID] && !slices.Contains(conf.Learners, x.ID) {
 			from = append(from, r.nodes[x.ID])
 			delete(r.nodes, x.ID)
 		}
@@ -308,7 +309,7 @@ func (n *node) runCrashable(f func() error) {
 func (n *node) dropStale(s *rafthost.Stepper, group uint64) error {
 	stored, err := raftlog.Replica(n.db, group)
 	switch {
-	case errors.Is(err, raftlog.ErrNoReplica) || err == nil && stored == n.w.replica(group, n):
+	case errors.Is(err, raftlog.ErrNoReplica) || (err == nil && stored == n.w.replica(group, n)):
 		return nil
 	case err != nil:
 		return err

@@ -244,7 +244,7 @@ func (w *world) groupConverged(group uint64) bool {
 		if p.Owns {
 			leaders++
 		}
-		if p.Last == 0 || p.Applied != p.Last || last > 0 && p.Last != last || !r.matches(&p) {
+		if p.Last == 0 || p.Applied != p.Last || (last > 0 && p.Last != last) || !r.matches(&p) {
 			return false
 		}
 		last = p.Last
@@ -356,7 +356,7 @@ func (q *queue) Len() int { return len(*q) }
 
 func (q *queue) Less(i, j int) bool {
 	a, b := &(*q)[i], &(*q)[j]
-	return a.at < b.at || a.at == b.at && a.number < b.number
+	return a.at < b.at || (a.at == b.at && a.number < b.number)
 }
 
 func (q *queue) Swap(i, j int) { (*q)[i], (*q)[j] = (*q)[j], (*q)[i] }

@@ -119,7 +119,7 @@ func TestGuaranteesHoldForChosenSeed(t *testing.T) {
 	if err != nil {
 		t.Fatalf("TIDAL_SIM_SEED: %v", err)
 	}
-	defect := uint64(rafthost.Sound)
+	defect := uint64(rafthost.NoDefect)
 	if text := os.Getenv("TIDAL_SIM_DEFECT"); text != "" {
 		if defect, err = strconv.ParseUint(text, 10, 8); err != nil {
 			t.Fatalf("TIDAL_SIM_DEFECT: %v", err)

@@ -12,7 +12,8 @@ func measureIdle(ctx context.Context, t *trial) error {
 		return err
 	}
 	err = c.createTables(ctx, t.scaled(10_000))
-	if c.close(); err != nil {
+	c.close()
+	if err != nil {
 		return err
 	}
 	if err = sleep(ctx, time.Minute); err != nil {

@@ -27,8 +27,11 @@ func (m *meter) add(begun time.Time, err error) {
 	defer m.mu.Unlock()
 	if err == nil {
 		m.samples = append(m.samples, sample{begun.Sub(m.begun), took})
-	} else if m.failed++; m.first == nil {
-		m.first = err
+	} else {
+		m.failed++
+		if m.first == nil {
+			m.first = err
+		}
 	}
 }
 

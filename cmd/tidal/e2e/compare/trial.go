@@ -188,7 +188,8 @@ func freePorts(n int) ([]string, error) {
 			continue
 		}
 		defer func() { _ = ln.Close() }() // held until the end, so that the ports are distinct
-		if addrs = append(addrs, ln.Addr().String()); len(addrs) == n {
+		addrs = append(addrs, ln.Addr().String())
+		if len(addrs) == n {
 			return addrs, nil
 		}
 	}

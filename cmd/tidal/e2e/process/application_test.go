@@ -293,7 +293,8 @@ func TestLockCommandStopsItsCommandWhenTheLockIsLost(t *testing.T) {
 	c.startAll(t)
 	cl := c.appClient(t)
 	plain := startBackground(t, c.lockCommand(t, "l", `echo "token $TIDAL_LOCK_TOKEN"; exit 42`))
-	if plain.exits(t, 42); plain.output() != "token 2\n" {
+	plain.exits(t, 42)
+	if plain.output() != "token 2\n" {
 		t.Errorf("it printed %q", plain.output())
 	}
 

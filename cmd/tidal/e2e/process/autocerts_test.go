@@ -56,7 +56,8 @@ func TestAutomaticTokenEnrolsOneKeyAndLeavesNoSecretBehind(t *testing.T) {
 	}
 	racers.Wait()
 	winner := fmt.Sprint("app", slices.Index(codes, 0))
-	if slices.Sort(codes); !slices.Equal(codes, []int{0, 5, 5}) {
+	slices.Sort(codes)
+	if !slices.Equal(codes, []int{0, 5, 5}) {
 		t.Fatalf("exit codes %v, want one winner", codes)
 	}
 	c.mustRedeem(t, token, 0, "role/writer/app", enrolIn(winner)...)

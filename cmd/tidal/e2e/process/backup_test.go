@@ -31,7 +31,8 @@ func loadSmallRows(t *testing.T, cl *client.Client, table string, count int) map
 	for n := range count {
 		row := smallRow(n)
 		rows[row.Key] = string(row.Value)
-		if batch = append(batch, row); len(batch) == api.MaxChanges || n == count-1 {
+		batch = append(batch, row)
+		if len(batch) == api.MaxChanges || n == count-1 {
 			if _, err := cl.Batch(t.Context(), table, batch, client.BatchOptions{}); err != nil {
 				t.Fatal(err)
 			}

@@ -29,7 +29,7 @@ func (c *cluster) serials(t *testing.T) (now map[string]string, outdated error) 
 	for _, s := range all {
 		for _, conn := range s.Connections {
 			want, isNode := now[conn.Identity]
-			if conn.Own != s.Certificates.Serial || isNode && conn.Peer != want {
+			if conn.Own != s.Certificates.Serial || (isNode && conn.Peer != want) {
 				return now, fmt.Errorf("%s: %d connections with %s show %.8s and %.8s", s.Node, conn.Count, conn.Identity, conn.Own, conn.Peer)
 			}
 		}

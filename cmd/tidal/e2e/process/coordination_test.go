@@ -287,7 +287,7 @@ func (x *coordination) verifyLock() {
 		kinds[kind]++
 		highest = max(highest, token)
 	}
-	if kinds["go"] == 0 || kinds["tidal"] == 0 || kinds["etcdctl"] == 0 && os.Getenv("TIDAL_INTEROP") != "" {
+	if kinds["go"] == 0 || kinds["tidal"] == 0 || (kinds["etcdctl"] == 0 && os.Getenv("TIDAL_INTEROP") != "") {
 		x.t.Error("a kind of contender never held the lock")
 	}
 	x.t.Logf("the lock had one holder at a time: %v", kinds)

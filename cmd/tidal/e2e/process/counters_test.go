@@ -149,7 +149,7 @@ func (k *counters) disturb(ctx context.Context, t *testing.T) {
 	began := time.Now()
 	for round := 0; ; round++ {
 		pause(600 * time.Millisecond)
-		if ctx.Err() != nil || time.Since(began) > countersLast && k.enough() {
+		if ctx.Err() != nil || (time.Since(began) > countersLast && k.enough()) {
 			break
 		}
 		i := k.ownerOf(round % len(k.tables))
@@ -222,7 +222,8 @@ func (k *counters) compare(ctx context.Context, worker int) {
 		value := []byte(strconv.Itoa(at + 1))
 		_, err = cl.Put(context.Background(), k.tables[table], "counter", value, o)
 		for until := time.Now().Add(30 * time.Second); err != nil && api.CodeOf(err) != api.CodePreconditionFailed; {
-			if k.again.Add(1); time.Now().After(until) {
+			k.again.Add(1)
+			if time.Now().After(until) {
 				k.problem("an addition is not decided after 30 s: %v", err)
 				return
 			}
@@ -254,7 +255,8 @@ func (k *counters) plain(ctx context.Context, kind string, worker int) {
 		}
 		a, err := k.send(hc, http.MethodPut, path, strconv.Itoa(at+1), key)
 		for until := time.Now().Add(30 * time.Second); key != "" && (err != nil || a.status != http.StatusNoContent); {
-			if k.again.Add(1); time.Now().After(until) {
+			k.again.Add(1)
+			if time.Now().After(until) {
 				k.problem("%s is not written after 30 s: %v %s", path, err, a)
 				return
 			}

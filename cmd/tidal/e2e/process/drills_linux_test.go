@@ -120,7 +120,8 @@ func (d *drill) followPage(name, heading string, blocks ...int) string {
 		on := machines["your machine"]
 		for line := range strings.SplitSeq(strings.TrimSpace(strings.Split(section, "```")[2*block+1]), "\n") {
 			if where, ok := strings.CutPrefix(line, "# on "); ok {
-				if on = machines[where]; on == nil {
+				on = machines[where]
+				if on == nil {
 					d.t.Fatalf("unknown machines %q", where)
 				}
 				continue
@@ -142,7 +143,8 @@ func (d *drill) mustShell(on *node, line string) string {
 		}
 		return nil
 	})
-	if d.t.Logf("%s$ %s\n%s", on.id, line, out); err != nil {
+	d.t.Logf("%s$ %s\n%s", on.id, line, out)
+	if err != nil {
 		d.t.Fatal(err)
 	}
 	return out

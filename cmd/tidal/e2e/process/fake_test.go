@@ -151,8 +151,8 @@ func (f *fake) scan(node int, w http.ResponseWriter, r *http.Request) {
 	for _, path := range slices.Sorted(maps.Keys(f.mu.rows)) {
 		row := f.mu.rows[path]
 		key, inTable := strings.CutPrefix(path, r.URL.Path+"/")
-		hidden := every(row.n, f.hide) && node == 1 || row.hung && f.differ && node == 2 || time.Now().Before(row.since)
-		if !inTable || key <= after || local && hidden {
+		hidden := (every(row.n, f.hide) && node == 1) || (row.hung && f.differ && node == 2) || time.Now().Before(row.since)
+		if !inTable || key <= after || (local && hidden) {
 			continue
 		}
 		if len(page.Rows) == pageRows {

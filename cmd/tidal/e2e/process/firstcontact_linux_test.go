@@ -78,7 +78,8 @@ func TestResponsesCarryWhatCachesAndScrapersRead(t *testing.T) {
 		t.Errorf("the usage of the process: %s, %v", a, err)
 	}
 	eventually(t, time.Minute, func() error {
-		if a = c.must(t, 0, http.MethodGet, "/cluster/status?limit=1", "", nil); !strings.Contains(string(a.body), `"usage":{"rows":1,`) {
+		a = c.must(t, 0, http.MethodGet, "/cluster/status?limit=1", "", nil)
+		if !strings.Contains(string(a.body), `"usage":{"rows":1,`) {
 			return fmt.Errorf("the row is not counted: %s", a)
 		}
 		return nil

@@ -125,7 +125,8 @@ func TestWritersAvoidUnhealthyNode(t *testing.T) {
 		if w.at < left+10*time.Millisecond {
 			continue
 		}
-		if after++; w.node == "n1" {
+		after++
+		if w.node == "n1" {
 			t.Errorf("%s went to n1 at %v; it left the rotation at %v", w.key, w.at, left)
 		}
 	}

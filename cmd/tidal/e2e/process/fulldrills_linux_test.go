@@ -78,7 +78,8 @@ func (d *drill) putRandom(table string, row int) (status int) {
 	_, _ = rand.Read(value)
 	eventually(d.t, time.Minute, func() error {
 		a := d.must(d.t, 0, http.MethodPut, fmt.Sprintf("/v1/tables/%s/rows/2025-%03d", table, row), string(value), nil)
-		if status = a.status; status != http.StatusNoContent && status != http.StatusInsufficientStorage {
+		status = a.status
+		if status != http.StatusNoContent && status != http.StatusInsufficientStorage {
 			return errors.New(a.String())
 		}
 		return nil
@@ -128,7 +129,8 @@ func (d *drill) troubleshoot(heading string, block int) string {
 			if strings.Contains(out, "too little disk space") && err != nil { // the page says so
 				return err
 			}
-			if d.t.Logf("$ %s\n%s", line, out); err != nil && !strings.Contains(out, "tidal: degraded") {
+			d.t.Logf("$ %s\n%s", line, out)
+			if err != nil && !strings.Contains(out, "tidal: degraded") {
 				d.t.Fatal(err)
 			}
 			all.WriteString(out)

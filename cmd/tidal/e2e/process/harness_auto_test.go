@@ -144,7 +144,8 @@ func awaitRenewals(t *testing.T, n int, seen func(dir string, leaf *x509.Certifi
 	eventually(t, time.Duration(n)*autoPatience/2, func() (err error) {
 		for _, dir := range dirs {
 			if leaf := leafIn(t, dir); !slices.Contains(serials[dir], pki.Serial(leaf)) {
-				if serials[dir] = append(serials[dir], pki.Serial(leaf)); seen != nil {
+				serials[dir] = append(serials[dir], pki.Serial(leaf))
+				if seen != nil {
 					seen(dir, leaf)
 				}
 			}

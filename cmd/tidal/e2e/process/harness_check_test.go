@@ -69,7 +69,8 @@ func readBack(targets []target, writes []write, late time.Duration) (wrong []str
 	for _, tg := range targets {
 		bad := sound
 		_ = poll(late, func() error {
-			if bad = pass(tg, "local", bad); len(bad) > 0 {
+			bad = pass(tg, "local", bad)
+			if len(bad) > 0 {
 				return fmt.Errorf("%d rows", len(bad))
 			}
 			return nil

@@ -99,7 +99,8 @@ func (c *sharedRowClients) run(client int) {
 			last = act{key: key}
 		}
 		a := act{client: client, key: key, asked: choose(last.told, fmt.Sprintf("%d.%d", client, n))}
-		if c.ask(rand.IntN(len(c.targets)), &a); a.told.known {
+		c.ask(rand.IntN(len(c.targets)), &a)
+		if a.told.known {
 			last = a
 			if a.asked.kind == actDelete && !a.told.failed {
 				last.told.at = 0
@@ -204,7 +205,7 @@ func (c *sharedRowClients) note(a act, became outcome) {
 	if !a.told.known {
 		c.mu.refused[a.why]++
 	}
-	if a.told.known || a.asked.kind != actGet && became != refused {
+	if a.told.known || (a.asked.kind != actGet && became != refused) {
 		c.mu.acts = append(c.mu.acts, a)
 	}
 }
@@ -214,7 +215,8 @@ func (c *sharedRowClients) final(nodes []int) (refusals []string) {
 	for _, key := range slices.Sorted(maps.Keys(c.rows())) {
 		for _, node := range nodes {
 			a := act{client: crowdKeys*crowdClients + node, key: key}
-			if c.ask(node, &a); !a.told.known {
+			c.ask(node, &a)
+			if !a.told.known {
 				refusals = append(refusals, fmt.Sprintf("%s at %s: %s", key, c.targets[node].name, a.why))
 			}
 			if len(refusals) == 10 { // each takes seconds

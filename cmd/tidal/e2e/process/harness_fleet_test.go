@@ -330,7 +330,8 @@ var number = regexp.MustCompile(`[0-9]+(\.[0-9]+)?`)
 
 // plainText removes the variable parts of an error text, for grouping.
 func plainText(s string) string {
-	if s = number.ReplaceAllString(s, "#"); len(s) > 200 {
+	s = number.ReplaceAllString(s, "#")
+	if len(s) > 200 {
 		s = s[:200] + "…"
 	}
 	return s

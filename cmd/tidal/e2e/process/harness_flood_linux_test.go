@@ -126,7 +126,8 @@ func (f *flood) send(n int) {
 	r := floodResult{n, status, time.Since(begun)}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.results = append(f.results, r); f.example == "" && r.failed() {
+	f.results = append(f.results, r)
+	if f.example == "" && r.failed() {
 		f.example = fmt.Sprintf("%s, %s after %v: %d %s", begun.Format(time.TimeOnly), k.name, r.took, status, text)
 	}
 }
@@ -248,7 +249,8 @@ func (f *flood) summary(results []floodResult, kind string) (s floodSummary) {
 			s.failed++
 		}
 	}
-	if s.done = len(took); s.done > 0 {
+	s.done = len(took)
+	if s.done > 0 {
 		slices.Sort(took)
 		s.p50, s.p99, s.longest = took[s.done/2], took[s.done*99/100], took[s.done-1]
 	}

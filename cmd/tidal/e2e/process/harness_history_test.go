@@ -87,7 +87,7 @@ func (r register) holds(a asked) bool {
 }
 
 // is reports whether the last write can have been at a version.
-func (r register) is(at uint64) bool { return r.at == at && r.sure || r.at < at && !r.sure }
+func (r register) is(at uint64) bool { return (r.at == at && r.sure) || (r.at < at && !r.sure) }
 
 // step is the model's transition: whether the operation is legal in state r, and the next state.
 func (r register) step(a asked, t told) (bool, register) {
@@ -186,7 +186,7 @@ func leaveOut(acts []act, seen map[uint64]bool) []act {
 	}
 	can := func(a act) bool {
 		for v, b := range versions {
-			if a.began <= b.by && (a.asked.match == 0 || a.asked.match >= b.before && a.asked.match < v) {
+			if a.began <= b.by && (a.asked.match == 0 || (a.asked.match >= b.before && a.asked.match < v)) {
 				return true
 			}
 		}

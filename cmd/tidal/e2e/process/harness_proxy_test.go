@@ -60,7 +60,7 @@ func (p *proxy) addr() string { return p.ln.Addr().String() }
 func (p *proxy) set(m proxyMode) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if m == proxyCut || p.mu.mode == proxyBlack && m != proxyBlack {
+	if m == proxyCut || (p.mu.mode == proxyBlack && m != proxyBlack) {
 		for c := range p.mu.conns {
 			reset(c)
 		}

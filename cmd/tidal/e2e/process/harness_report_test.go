@@ -62,7 +62,8 @@ func summarise(writes []write, lasted time.Duration) *report {
 		tr.acked++
 		tr.second[int((w.at+w.took)/time.Second)]++
 	}
-	if slices.Sort(took); len(took) > 0 {
+	slices.Sort(took)
+	if len(took) > 0 {
 		r.p50, r.p99 = took[len(took)/2], took[len(took)*99/100]
 	}
 	return r

@@ -70,7 +70,8 @@ func (k keyspace) continues(state *pb.RangeResponse, lease, seen int64) {
 		k.t.Errorf("the revision is %d, want %d", raised, want)
 	}
 	left, err := pb.NewLeaseClient(k.conn).LeaseTimeToLive(k.t.Context(), &pb.LeaseTimeToLiveRequest{ID: lease, Keys: true})
-	if k.check(err); left.GetGrantedTTL() != 3600 || left.GetTTL() < 3500 || len(left.GetKeys()) != 1 {
+	k.check(err)
+	if left.GetGrantedTTL() != 3600 || left.GetTTL() < 3500 || len(left.GetKeys()) != 1 {
 		k.t.Errorf("the lease is %v", left)
 	}
 	watch, err := pb.NewWatchClient(k.conn).Watch(k.t.Context())
@@ -82,7 +83,8 @@ func (k keyspace) continues(state *pb.RangeResponse, lease, seen int64) {
 	}
 	for range 2 { // created, then cancelled
 		resp, failed := watch.Recv()
-		if k.check(failed); !resp.GetCreated() && resp.GetCompactRevision() != raised {
+		k.check(failed)
+		if !resp.GetCreated() && resp.GetCompactRevision() != raised {
 			k.t.Errorf("the old watch got %v", resp)
 		}
 	}

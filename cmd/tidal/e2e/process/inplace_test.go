@@ -179,7 +179,8 @@ func TestSlowClientDoesNotBlockRestartInPlace(t *testing.T) {
 	}
 	// The wait after the cut depends on the disk, so it does not count.
 	held := (<-cut).Sub(asked)
-	if t.Logf("the slow client held a newcomer up for %v", held); held > api.Patience {
+	t.Logf("the slow client held a newcomer up for %v", held)
+	if held > api.Patience {
 		t.Errorf("want at most %v", api.Patience)
 	}
 	if !n.running() || n.cmd.Process.Pid != pid {

@@ -119,7 +119,8 @@ func TestClusterRunsOnStepCACertificatesThroughRenewals(t *testing.T) {
 	lasted := time.Since(f.began)
 	f.stop()
 	r := summarise(f.writes(), lasted)
-	if t.Logf("%s", r); r.refused > 0 {
+	t.Logf("%s", r)
+	if r.refused > 0 {
 		t.Errorf("%d of %d writes were not answered 2xx", r.refused, r.total)
 	}
 	if _, err := pki.LoadClient(lost, time.Now()); err != nil || c.askOnce(lost) == nil {

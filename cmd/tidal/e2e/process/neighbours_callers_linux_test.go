@@ -119,6 +119,15 @@ func (c *noisyCalls) use(ctx context.Context, conn *callerConn, r encodedRequest
 	defer conn.close()
 	stop := context.AfterFunc(ctx, conn.close)
 	defer stop()
+	for range c.k.streams {
+		_, err := conn.send(ctx, r)
+		if _, refused := errors.AsType[refusedError](err); err != nil && !refused {
+			break // the next request reports it
+		}
+	}
+	if c.k.streams > 0 && c.k.op == api.OpPoll {
+		defer func() { <-ctx.Done() }() // the streams stay open
+	}
 	for {
 		body, err := conn.send(ctx, r)
 		if err == nil && c.phase == readingPhase {

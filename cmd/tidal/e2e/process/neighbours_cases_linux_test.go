@@ -19,6 +19,7 @@ type costlyCase struct {
 	data     dataset
 	least    int    // bytes of an answer, which show that the request did its work
 	repeated string // the refusal of a request that can succeed only once
+	streams  int    // further calls that each caller keeps open on its connection, and does not read
 
 	protocol protocol
 	requests []encodedRequest // the callers share them out
@@ -54,7 +55,21 @@ func notOffered() map[protocol][]api.Op {
 // costlyCases returns all cases. The largest answers have about answerBytes.
 func costlyCases(answerBytes int) []costlyCase {
 	return slices.Concat(
-		rowCases(), queryCases(answerBytes), watchCases(answerBytes), txnCases(answerBytes), deleteCases(), leaseCases(), upkeepCases())
+		rowCases(), queryCases(answerBytes), watchCases(answerBytes), txnCases(answerBytes), deleteCases(), leaseCases(), streamCases(),
+		upkeepCases())
+}
+
+// streamCases multiply the streams of gRPC, which need no connection each.
+func streamCases() []costlyCase {
+	const refused = "too many open watch and keep-alive streams"
+	tiny := tinyRows()
+	create := &pb.WatchCreateRequest{Key: []byte("quiet")}
+	watch := etcdRequests("Watch/Watch", "", &pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}}, 1)
+	renew := etcdRequests("Lease/LeaseKeepAlive", "", &pb.LeaseKeepAliveRequest{ID: 1}, 200)
+	return slices.Concat(
+		costlyCase{op: api.OpPoll, name: "many-streams", data: tiny, streams: 600, least: 1, repeated: refused}.by(watch[:1]),
+		costlyCase{op: api.OpRenew, name: "many-streams", data: tiny, streams: 8}.by(renew[:1]),
+	)
 }
 
 func rowCases() []costlyCase {

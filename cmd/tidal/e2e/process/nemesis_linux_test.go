@@ -180,7 +180,7 @@ func (k *nemesis) run(t *testing.T, kinds [][]fault, operate func(until time.Tim
 		operate(until)
 	})
 	active := func(l *lane) bool { return l.end != nil }
-	faulty := func() bool { return time.Now().Before(until) || !operated.Load() && time.Since(until) < long }
+	faulty := func() bool { return time.Now().Before(until) || (!operated.Load() && time.Since(until) < long) }
 	for ; faulty() || !operated.Load() || slices.ContainsFunc(lanes, active); pause(20 * time.Millisecond) {
 		k.locked(func() {
 			for _, l := range lanes {

@@ -384,7 +384,8 @@ func (k *nemesis) oneCluster() error {
 			for _, m := range s.Members {
 				got = append(got, m.Node)
 			}
-			if slices.Sort(got); s.ClusterID != k.clusterID || !slices.Equal(got, want) {
+			slices.Sort(got)
+			if s.ClusterID != k.clusterID || !slices.Equal(got, want) {
 				return fmt.Errorf("%s is in cluster %s of %v, want %s of %v", id, s.ClusterID, got, k.clusterID, want)
 			}
 			row := "/v1/tables/last/rows/" + id

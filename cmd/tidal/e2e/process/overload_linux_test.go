@@ -45,13 +45,15 @@ func TestClusterSurvivesFivefoldLoadAndARoll(t *testing.T) {
 	c.checkPeakMemory(t) // a restart resets the peak
 	middle, begun := c.leadership(t), time.Now()
 	out, err := c.command(t, c.asAdmin("roll", "--yes", "--settle", "2s", "--max-refusals", "1000000000")...).CombinedOutput()
-	if t.Logf("the roll took %v", time.Since(begun).Round(time.Second)); err != nil {
+	t.Logf("the roll took %v", time.Since(begun).Round(time.Second))
+	if err != nil {
 		t.Errorf("roll: %v\n%s", err, out)
 	}
 	rolled, results := c.leadership(t), <-flooded
 	t.Logf("first %v after the load: %v", recoveryTime, gentle(recoveryTime))
 	after := gentle(10 * time.Second)
-	if t.Logf("then: %v", after); after.p99 > 2*before.p99 || after.refused+after.failed > 0 {
+	t.Logf("then: %v", after)
+	if after.p99 > 2*before.p99 || after.refused+after.failed > 0 {
 		t.Errorf("the cluster has not recovered %v after the load", recoveryTime)
 	}
 	end := c.leadership(t)
@@ -88,7 +90,8 @@ func (f *flood) checkAnswers(t *testing.T, results []floodResult, capacity float
 		t.Logf("%s: %v", k.name, f.summary(results, k.name))
 	}
 	factor := float64(len(results)) / capacity
-	if t.Logf("sent %.2f times the capacity", factor); factor < overloadFactor {
+	t.Logf("sent %.2f times the capacity", factor)
+	if factor < overloadFactor {
 		t.Error("the clients did not reach their rate")
 	}
 	if f.example != "" {
@@ -152,7 +155,8 @@ func (c *cluster) checkPeakMemory(t *testing.T) {
 		if _, bad := fmt.Sscan(peak, &kilobytes); bad != nil {
 			t.Fatal(err, bad)
 		}
-		if t.Logf("%s: peak memory %d MiB", n.id, kilobytes>>10); kilobytes<<10 > overloadMemory {
+		t.Logf("%s: peak memory %d MiB", n.id, kilobytes>>10)
+		if kilobytes<<10 > overloadMemory {
 			t.Errorf("%s took more than %d MiB", n.id, overloadMemory>>20)
 		}
 	}

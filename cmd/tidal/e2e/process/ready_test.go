@@ -291,7 +291,8 @@ func (c *cluster) comeBack(t *testing.T, i int) *readinessRecord {
 	if err != nil {
 		t.Fatalf("%s: time since it caught up: %v", n.id, err)
 	}
-	if b.level = said.Add(-ago); b.level.Before(leased) {
+	b.level = said.Add(-ago)
+	if b.level.Before(leased) {
 		b.level = leased
 	}
 	return b

@@ -53,8 +53,11 @@ func recoverRun(t *testing.T, seed int) {
 		if i == at {
 			had = scanTable(t, c.clientOf(t, survivor), table, client.ScanOptions{Local: true})
 			survivor.kill()
-		} else if c.destroyDisks(t, c.nodes[i]); needed.IsZero() {
-			needed = time.Now()
+		} else {
+			c.destroyDisks(t, c.nodes[i])
+			if needed.IsZero() {
+				needed = time.Now()
+			}
 		}
 	}
 	giveUp()

@@ -276,7 +276,8 @@ func (o rolled) events(t *testing.T) (first, last time.Time) {
 		if e.Event == "report" {
 			continue
 		}
-		if last = e.Time; first.IsZero() {
+		last = e.Time
+		if first.IsZero() {
 			first = e.Time
 		}
 	}

@@ -66,7 +66,7 @@ func checkProfile(t *testing.T, profile string, c *foreignSystem) {
 	byLoop, byRoll := totalCost(loop), totalCost(rolled)
 	t.Logf("%s: failed requests: %d of %d in a plain loop, %d of %d in tidal roll; longest pause: %s and %s",
 		profile, byLoop.failed, byLoop.sent, byRoll.failed, byRoll.sent, byLoop.pause, byRoll.pause)
-	if byRoll.failed > byLoop.failed || profile == "valkey" && (byRoll.failed > 0 || byLoop.failed == 0) {
+	if byRoll.failed > byLoop.failed || (profile == "valkey" && (byRoll.failed > 0 || byLoop.failed == 0)) {
 		t.Errorf("the roll failed %d requests, and the loop %d", byRoll.failed, byLoop.failed)
 	}
 	c.checkRefusals(t)
@@ -110,7 +110,8 @@ func (c *foreignSystem) printFile(t *testing.T, profile string) {
 	}
 	path := filepath.Join(c.dir, "config.toml")
 	file(t, path, string(text), 0o600)
-	if code, _, talk = c.tidal(t, "config", "check", path); code != 0 {
+	code, _, talk = c.tidal(t, "config", "check", path)
+	if code != 0 {
 		t.Fatalf("config check: exit %d\n%s", code, talk)
 	}
 }
@@ -121,7 +122,8 @@ func (c *foreignSystem) planWhen(t *testing.T, accept func(p *roll.Plan) bool) *
 	var p *roll.Plan
 	eventually(t, 2*time.Minute, func() error {
 		_, out, talk := c.tidal(t, "roll", "plan", "-o", "json")
-		if p = new(roll.Plan); json.Unmarshal(out, p) != nil || !accept(p) {
+		p = new(roll.Plan)
+		if json.Unmarshal(out, p) != nil || !accept(p) {
 			<-time.After(time.Second)
 			return fmt.Errorf("%s%+v", talk, p.Checks)
 		}

@@ -54,7 +54,7 @@ func startValkey(t *testing.T) *foreignSystem {
 		ready: func(s *service) error {
 			state, stateErr := ask(s, "CLUSTER INFO")
 			link, err := ask(s, "INFO replication")
-			if !strings.Contains(state, "cluster_state:ok") || !strings.Contains(link, "role:master") && !strings.Contains(link, "master_link_status:up") {
+			if !strings.Contains(state, "cluster_state:ok") || (!strings.Contains(link, "role:master") && !strings.Contains(link, "master_link_status:up")) {
 				return errors.Join(errors.New("not ready"), stateErr, err)
 			}
 			return nil

@@ -101,14 +101,16 @@ func (s *scaling) command(t *testing.T, leaving []*node, args ...string) {
 		for ; s.kills && kills > 0 && !killed; kills-- {
 			role, victim := s.chooseVictim(t)
 			s.victims[role]++
-			if killed = victim == nil; killed {
+			killed = victim == nil
+			if killed {
 				_ = cmd.Process.Kill()
 			} else {
 				s.crash(t, victim, leaving)
 			}
 		}
 		if err := cmd.Wait(); !killed {
-			if t.Logf("tidal %s\n%s", strings.Join(args, " "), &out); err != nil {
+			t.Logf("tidal %s\n%s", strings.Join(args, " "), &out)
+			if err != nil {
 				t.Fatal(err)
 			}
 			return
@@ -126,7 +128,8 @@ func (s *scaling) chooseVictim(t *testing.T) (role string, victim *node) {
 	role, id := "metadata leader, after the moves", status.MetaLeader
 	if len(b.Moves) > 0 {
 		move := b.Moves[rand.N(len(b.Moves))]
-		switch role = []string{"metadata leader", "sender", "receiver", "command"}[rand.N(4)]; role {
+		role = []string{"metadata leader", "sender", "receiver", "command"}[rand.N(4)]
+		switch role {
 		case "sender":
 			id = status.Tables[slices.IndexFunc(status.Tables, func(x api.Table) bool { return x.Name == move.Table })].Owner
 		case "receiver":

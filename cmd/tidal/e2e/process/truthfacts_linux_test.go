@@ -214,7 +214,7 @@ func (f *facts) describe(p printed) error {
 func (f *facts) silent(id string) bool { return !f.heard && slices.Contains(f.broken, id) }
 
 func (f *facts) overall(s *api.Status) error {
-	if f.silent(s.MetaLeader) || !f.quorum() && s.MetaLeader != "" || f.quorum() && f.settled && s.MetaLeader == "" {
+	if f.silent(s.MetaLeader) || (!f.quorum() && s.MetaLeader != "") || (f.quorum() && f.settled && s.MetaLeader == "") {
 		return fmt.Errorf("the metadata is led by %q", s.MetaLeader)
 	}
 	if s.Window == nil || s.Window.Tolerance == nil || s.Window.Tolerance.Failures != 1-len(f.broken) {
@@ -242,7 +242,7 @@ func (f *facts) nodes(all []shownNode) error {
 		case !f.quorum():
 			want = api.MemberNotReady
 		}
-		if n.State != want && (f.settled || n.State != early) || !strings.Contains(n.Why, cause) {
+		if (n.State != want && (f.settled || n.State != early)) || !strings.Contains(n.Why, cause) {
 			return fmt.Errorf("%s is %s (%s), want %s (%s)", n.Node, n.State, n.Why, want, cause)
 		}
 	}
@@ -271,7 +271,7 @@ func (f *facts) table(x *api.Table) error {
 	case !f.settled: // the election may still run
 		want = append(want, api.TableUnsure, api.TableNoOwner)
 	}
-	if !slices.Contains(want, x.State) || f.silent(x.Owner) && x.State != api.TableUnsure || f.settled && slices.Contains(f.broken, x.Owner) {
+	if !slices.Contains(want, x.State) || (f.silent(x.Owner) && x.State != api.TableUnsure) || (f.settled && slices.Contains(f.broken, x.Owner)) {
 		return fmt.Errorf("table %s is %s with owner %q, want %v", x.Name, x.State, x.Owner, want)
 	}
 	for _, r := range x.Replicas {

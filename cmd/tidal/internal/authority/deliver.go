@@ -44,7 +44,7 @@ func (c Courier) bundleChange(m *Member) (adds bool, drops []api.Root, _ error) 
 // root from the node unless mayDrop accepts it: that would lock out the root's clients.
 func (c Courier) Bundle(ctx context.Context, m *Member, mayDrop func(root string) bool) (sent bool, _ error) {
 	adds, drops, err := c.bundleChange(m)
-	if err != nil || !adds && len(drops) == 0 {
+	if err != nil || (!adds && len(drops) == 0) {
 		return false, err
 	}
 	for _, root := range drops {

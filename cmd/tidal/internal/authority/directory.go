@@ -50,7 +50,7 @@ func Leaves(dir string) ([]pki.Entry, error) {
 		return nil, nil
 	}
 	all, err := pki.Survey(dir, time.Now())
-	return slices.DeleteFunc(all, func(e pki.Entry) bool { return e.Kind != "node" && e.Kind != "client" || e.Key == "" }), err
+	return slices.DeleteFunc(all, func(e pki.Entry) bool { return (e.Kind != "node" && e.Kind != "client") || e.Key == "" }), err
 }
 
 // IsRevoked reports whether a list covers a certificate.

@@ -27,7 +27,7 @@ func Moves(ctx context.Context, a shell.App, timeout time.Duration, left func(co
 	err := shell.WaitFor(ctx, timeout, MoveInterval, func(ctx context.Context) error {
 		text, err := left(ctx)
 		switch _, final := errors.AsType[*shell.FinalError](err); {
-		case final || ctx.Err() != nil && err != nil:
+		case final || (ctx.Err() != nil && err != nil):
 			return err
 		case err != nil && api.AsError(err).Outcome() == api.OutcomeDone:
 			return &shell.FinalError{Err: err}

@@ -35,7 +35,8 @@ func openArray(in *bufio.Reader, head []byte) (*rowArray, error) {
 	if a.series {
 		return a, nil
 	}
-	if a.line += bytes.Count(m[0], []byte{'\n'}); a.page && m[3] == nil {
+	a.line += bytes.Count(m[0], []byte{'\n'})
+	if a.page && m[3] == nil {
 		return nil, fmt.Errorf("line %d: the field rows is not a JSON array", a.line)
 	}
 	_, err := in.Discard(len(m[0]))
@@ -112,7 +113,8 @@ func (a *rowArray) readObject() error {
 		if err != nil {
 			return err
 		}
-		switch a.row = append(a.row, ch); {
+		a.row = append(a.row, ch)
+		switch {
 		case escaped:
 			escaped = false
 		case quoted && ch == '\n', !quoted && ch == '}':

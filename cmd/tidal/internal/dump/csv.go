@@ -116,7 +116,8 @@ func chooseLayout(head []byte, ended int, o Options) (layout, error) {
 		}
 		if l, found := find(records, o); found {
 			l.separator = separator
-			if fits = append(fits, l); !slices.ContainsFunc(records[l.above:], l.lacks) {
+			fits = append(fits, l)
+			if !slices.ContainsFunc(records[l.above:], l.lacks) {
 				even = append(even, l)
 			}
 		}

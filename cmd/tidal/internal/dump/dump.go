@@ -35,7 +35,8 @@ func Detect(in *bufio.Reader) (Format, error) {
 	if err != nil {
 		return "", err
 	}
-	if head = bytes.TrimLeft(head, " \t\r\n"); len(head) > 0 && head[0] != '{' && head[0] != '[' {
+	head = bytes.TrimLeft(head, " \t\r\n")
+	if len(head) > 0 && head[0] != '{' && head[0] != '[' {
 		return CSV, nil
 	}
 	switch names := firstNames(head); {
@@ -65,7 +66,8 @@ func firstNames(head []byte) (names []string) {
 	for d.More() {
 		token, _ := d.Token() // after an error, Decode fails too
 		name, _ := token.(string)
-		if names = append(names, strings.ToLower(name)); d.Decode(new(json.RawMessage)) != nil {
+		names = append(names, strings.ToLower(name))
+		if d.Decode(new(json.RawMessage)) != nil {
 			break
 		}
 	}

@@ -17,7 +17,8 @@ import (
 // convert returns the rows of a file as KEY=VALUE| each, and its notes.
 func convert(file io.Reader, o dump.Options) (rows, notes string, err error) {
 	in, _, err := dump.Unmarked(bufio.NewReader(file))
-	if o.Stated = o.Format != ""; err == nil && !o.Stated {
+	o.Stated = o.Format != ""
+	if err == nil && !o.Stated {
 		o.Format, err = dump.Detect(in)
 	}
 	if err != nil {
@@ -81,7 +82,7 @@ func TestEveryWayToSaveTheRowsGivesTheSameRows(t *testing.T) {
 		{text: "é, 1;x;a\n;y;b\n", o: dump.Options{NoHeader: true, KeyColumn: "3", ValueColumn: "1"}},
 	} {
 		rows, notes, err := convert(strings.NewReader(c.text), c.o)
-		if err != nil || rows != "a=é, 1|b=|" || !strings.Contains(notes, c.note) || c.note == "" && notes != "" {
+		if err != nil || rows != "a=é, 1|b=|" || !strings.Contains(notes, c.note) || (c.note == "" && notes != "") {
 			t.Errorf("%q: rows %q, notes %q, %v", c.text, rows, notes, err)
 		}
 	}

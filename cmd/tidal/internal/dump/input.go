@@ -95,7 +95,8 @@ func BlankOutput(row []byte) {
 	kept := false
 	for i, name := range names {
 		field := row[from:ends[i]] // with the comma before it
-		switch from = ends[i]; {
+		from = ends[i]
+		switch {
 		case slices.Contains([]string{"table", "etag", "size", "node", "owner", "lag"}, name):
 			blank(field)
 		case !kept:

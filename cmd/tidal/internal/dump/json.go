@@ -94,7 +94,8 @@ func decodeEntry[E consulEntry | etcdEntry](r *entryReader) (e E, err error) {
 		return e, fmt.Errorf("row %d is not UTF-8", r.n)
 	}
 	names := firstNames(text)
-	if slices.Sort(names); len(slices.Compact(slices.Clone(names))) < len(names) {
+	slices.Sort(names)
+	if len(slices.Compact(slices.Clone(names))) < len(names) {
 		return e, fmt.Errorf("row %d: a field appears twice", r.n)
 	}
 	d := json.NewDecoder(bytes.NewReader(text))

@@ -125,11 +125,12 @@ func (r *recordReader) quoted() (text []byte, err error) {
 
 // read returns the next byte, and counts lines.
 func (r *recordReader) read() (byte, error) {
-	if r.size++; r.size > maxRecord {
+	r.size++
+	if r.size > maxRecord {
 		return 0, fmt.Errorf("it exceeds the limit of %d bytes, or a quote is not closed", maxRecord)
 	}
 	ch, err := r.in.ReadByte()
-	if ch == '\n' || ch == '\r' && !r.follows('\n') {
+	if ch == '\n' || (ch == '\r' && !r.follows('\n')) {
 		r.ended++
 	}
 	return ch, err

@@ -105,7 +105,8 @@ func loadTLS(ca, cert, key string) (*tls.Config, error) {
 	}
 	conf := &tls.Config{MinVersion: tls.VersionTLS12}
 	if ca != "" {
-		if conf.RootCAs = x509.NewCertPool(); !conf.RootCAs.AppendCertsFromPEM(text[ca]) {
+		conf.RootCAs = x509.NewCertPool()
+		if !conf.RootCAs.AppendCertsFromPEM(text[ca]) {
 			return nil, unusable(fmt.Errorf("--etcd-cacert: %s has no certificate in PEM", ca))
 		}
 	}

@@ -195,7 +195,8 @@ func receive(stream etcdserverpb.Watch_WatchClient, last int64) (events []*mvccp
 			return nil, status.Error(codes.Aborted, "the watch was cancelled: "+a.GetCancelReason())
 		}
 		for _, event := range a.GetEvents() {
-			if reached = event.GetKv().GetModRevision(); reached <= last {
+			reached = event.GetKv().GetModRevision()
+			if reached <= last {
 				events, size = append(events, event), size+len(event.GetKv().GetKey())+len(event.GetKv().GetValue())
 			}
 		}
@@ -222,7 +223,8 @@ func (e *Etcd) terms(ctx context.Context, ids map[api.LeaseID]bool) (map[api.Lea
 	for id := range ids {
 		g.Go(func() error {
 			a, err := call(ctx, e, etcdserverpb.NewLeaseClient(e.conn).LeaseTimeToLive, &etcdserverpb.LeaseTimeToLiveRequest{ID: int64(id)})
-			if mu.Lock(); a.GetGrantedTTL() > 0 {
+			mu.Lock()
+			if a.GetGrantedTTL() > 0 {
 				ttls[id] = a.GetGrantedTTL()
 			}
 			mu.Unlock()

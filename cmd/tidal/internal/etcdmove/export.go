@@ -175,7 +175,8 @@ func sameRevision(rows []api.Change) int {
 	size, lease := 0, api.LeaseID(0)
 	for n, row := range rows {
 		size += 2*len(row.Key) + len(row.Value) // the key is also compared
-		if lease = cmp.Or(lease, row.Head.Lease); n > 0 && (n == txnRows || size > txnBytes || row.Head.Lease != 0 && row.Head.Lease != lease) {
+		lease = cmp.Or(lease, row.Head.Lease)
+		if n > 0 && (n == txnRows || size > txnBytes || (row.Head.Lease != 0 && row.Head.Lease != lease)) {
 			return n
 		}
 	}
@@ -220,7 +221,7 @@ func (x *exporter) compare(ctx context.Context, copied *tableState) (s Summary, 
 	}
 	for _, rows := range []keyspace{now.rows, theirs} {
 		maps.DeleteFunc(rows, func(key string, f fingerprint) bool {
-			return endedHere(key, f) || f.head.Lease != 0 && !live[f.head.Lease]
+			return endedHere(key, f) || (f.head.Lease != 0 && !live[f.head.Lease])
 		})
 	}
 	if keys := withoutRevisions(now.rows).differences(withoutRevisions(theirs)); len(keys) > 0 {

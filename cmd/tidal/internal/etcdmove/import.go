@@ -109,7 +109,8 @@ func (im *importer) run(ctx context.Context) (Summary, error) {
 	var since time.Time
 	g.Go(func() error {
 		err := im.AwaitWriters(both, "etcd")
-		if since = time.Now(); err == nil {
+		since = time.Now()
+		if err == nil {
 			close(stopped)
 		}
 		return err
@@ -162,7 +163,8 @@ func (im *importer) catchUp(ctx context.Context) error {
 			return err
 		}
 		im.Notef("etcd has compacted revisions that the table lacks; copying the keys that differ")
-		if im.applied, err = 0, im.to.flush(ctx); err != nil {
+		im.applied, err = 0, im.to.flush(ctx)
+		if err != nil {
 			return err
 		}
 	}

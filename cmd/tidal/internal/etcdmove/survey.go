@@ -51,7 +51,8 @@ func (m *Move) survey(ctx context.Context) (keyspace, Summary, error) {
 		progress.Show(m.table+", checking etcd", int64(len(rows)))
 		return nil
 	})
-	if progress.End(); err != nil {
+	progress.End()
+	if err != nil {
 		return nil, s, err
 	}
 	for _, id := range slices.Sorted(maps.Keys(attached)) {

@@ -84,7 +84,7 @@ func (m *Move) openTable(ctx context.Context) (e *client.Export, err error) {
 	for end := time.Now().Add(m.etcd.patience); ; {
 		for _, endpoint := range m.tidal.Endpoints() {
 			e, err = m.tidal.ExportWith(ctx, endpoint, m.table, client.ExportOptions{Revisions: true, Rate: math.MaxInt32})
-			if refusal, ok := errors.AsType[*api.Error](err); err == nil || ok && refusal.Outcome() == api.OutcomeDone {
+			if refusal, ok := errors.AsType[*api.Error](err); err == nil || (ok && refusal.Outcome() == api.OutcomeDone) {
 				return e, err
 			}
 		}
@@ -109,7 +109,8 @@ func (m *Move) readTable(ctx context.Context, each func(*api.Change)) (*tableSta
 		if err != nil {
 			return nil, orEnded(ctx, err)
 		}
-		if s.rows[row.Key] = fingerprintOf(&row); each != nil {
+		s.rows[row.Key] = fingerprintOf(&row)
+		if each != nil {
 			each(&row)
 		}
 	}
@@ -165,7 +166,8 @@ func (l *loader) setLease(ctx context.Context, id api.LeaseID, ttl int64) error 
 }
 
 func (l *loader) added(ctx context.Context) error {
-	if l.count++; l.count < api.MaxChanges && len(l.lines) < loadBytes {
+	l.count++
+	if l.count < api.MaxChanges && len(l.lines) < loadBytes {
 		return nil
 	}
 	return l.flush(ctx)

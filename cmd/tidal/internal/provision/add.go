@@ -94,7 +94,7 @@ func (ad *addition) admit(ctx context.Context, h *host) error {
 			return shell.WithCode(shell.ExitRefused, fmt.Errorf("%s is the address of node %s", m.Address, m.Node))
 		}
 	}
-	if member != nil && (member.Leaving || member.Live && member.Address != h.address()) {
+	if member != nil && (member.Leaving || (member.Live && member.Address != h.address())) {
 		return shell.WithHint(shell.WithCode(shell.ExitRefused, fmt.Errorf("node %s is a member, at %s", h.id, member.Address)), "choose another id; `tidal node list` shows the members")
 	}
 	if member == nil || !member.Live {

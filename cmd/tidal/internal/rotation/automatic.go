@@ -88,7 +88,8 @@ func (r *Rotation) autoPhase(do func(context.Context) error, open gate) (func(co
 		if err != nil || len(left) > 0 || r.state.Phase == api.RotateIssue {
 			return left, err
 		}
-		if left = r.awaitClients(); len(left) > 0 {
+		left = r.awaitClients()
+		if len(left) > 0 {
 			return left, nil
 		}
 		return open(ctx)

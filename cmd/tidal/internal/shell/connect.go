@@ -98,7 +98,8 @@ func (t Target) ConnectWith(o client.Options) (*client.Client, error) {
 	if err := t.expectCluster(&o); err != nil {
 		return nil, err
 	}
-	if o.Credentials = t.enrolledFolder(); o.Credentials != "" {
+	o.Credentials = t.enrolledFolder()
+	if o.Credentials != "" {
 		o.RenewalFailed = t.warnRenewal()
 	} else if t.Files() != (pki.Files{}) {
 		t.renewOwn()

@@ -172,7 +172,8 @@ func TestContextHintsSurviveDamageAndIgnoreOtherEndpoints(t *testing.T) {
 	if h := s.Load(); len(h.Members) != 1 || h.Cluster.IsZero() {
 		t.Errorf("saved and loaded: %+v", h)
 	}
-	if s.endpoints = []string{"https://x"}; len(s.Load().Members) > 0 {
+	s.endpoints = []string{"https://x"}
+	if len(s.Load().Members) > 0 {
 		t.Error("a context that was edited keeps the members of its former cluster")
 	}
 }

@@ -81,7 +81,7 @@ func wrote(t *testing.T, before, after, name string, c ClusterContext) {
 	}
 	maps.DeleteFunc(was.Clusters, func(k string, _ ClusterContext) bool { return k == name })
 	maps.DeleteFunc(is.Clusters, func(k string, _ ClusterContext) bool { return k == name })
-	if len(was.Clusters)+len(is.Clusters) > 0 && !reflect.DeepEqual(is.Clusters, was.Clusters) || was.Current != "" && is.Current != was.Current {
+	if (len(was.Clusters)+len(is.Clusters) > 0 && !reflect.DeepEqual(is.Clusters, was.Clusters)) || (was.Current != "" && is.Current != was.Current) {
 		t.Errorf("%q became %q: other clusters, or the current one, changed", before, after)
 	}
 	if a, b := comments(after), comments(before); !slices.Equal(a, b) {

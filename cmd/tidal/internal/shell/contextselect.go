@@ -25,7 +25,8 @@ func DeleteContext(path, name string) error {
 			return without(text, "clusters", name)
 		},
 		func(file *Contexts) {
-			if delete(file.Clusters, name); file.Current == name {
+			delete(file.Clusters, name)
+			if file.Current == name {
 				file.Current = ""
 			}
 		})

@@ -156,7 +156,8 @@ func findSection(text, name string) (section, bool) {
 	for _, e := range expressions(text) {
 		switch {
 		case e.heading:
-			if inside = slices.Equal(e.path, []string{"clusters", name}); inside {
+			inside = slices.Equal(e.path, []string{"clusters", name})
+			if inside {
 				found, s.end = true, e.lines.to
 			}
 		case inside:

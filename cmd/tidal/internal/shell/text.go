@@ -34,7 +34,8 @@ func Quantity[N int | int64 | uint64](n N, noun string) string {
 func ByteSize(n int64) string {
 	text, size := fmt.Sprintf("%d B", n), float64(n)
 	for _, unit := range []string{"KiB", "MiB", "GiB", "TiB"} {
-		if size /= 1024; size >= 1 {
+		size /= 1024
+		if size >= 1 {
 			text = fmt.Sprintf("%.1f %s", size, unit)
 		}
 	}

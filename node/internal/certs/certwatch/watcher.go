@@ -155,7 +155,7 @@ func (w *Watcher) renewOutdated() {
 	}
 	leaf, retiring := w.keys.Leaf(), w.retiringRoot()
 	w.server.RecycleIf(func(c server.Conn) bool {
-		return c.Own != nil && !c.Own.Equal(leaf) || retiring != "" && verifiedBy(c.Peer, retiring)
+		return (c.Own != nil && !c.Own.Equal(leaf)) || (retiring != "" && verifiedBy(c.Peer, retiring))
 	})
 	w.net.RenewIf(func(c peer.Conn) bool { return c.Own != nil && !c.Own.Equal(leaf) })
 }

@@ -103,7 +103,7 @@ func (k *keeper) convert(v *meta.View) (*renew.Holder, error) {
 // install takes the folder's files into use.
 func (k *keeper) install(ctx context.Context, h *renew.Holder) error {
 	files := k.o.folderFiles()
-	if h.Chain() == nil || k.loaded == h.Generation() && k.o.Keys.InUse() == files {
+	if h.Chain() == nil || (k.loaded == h.Generation() && k.o.Keys.InUse() == files) {
 		return nil
 	}
 	if err := k.o.Keys.Switch(files, time.Now()); err != nil {
@@ -118,7 +118,8 @@ func (k *keeper) install(ctx context.Context, h *renew.Holder) error {
 // may only have been ahead of the other nodes.
 func (k *keeper) report(ctx context.Context, err error) {
 	if err == nil {
-		if k.problem.Store(new("")); !k.logged.IsZero() {
+		k.problem.Store(new(""))
+		if !k.logged.IsZero() {
 			k.logged = time.Time{}
 			k.o.Log.InfoContext(ctx, "the certificate renews again")
 		}

@@ -106,7 +106,7 @@ func (s *Service) Run(ctx context.Context) error {
 // Status describes the node's automatic certificate, or returns nil if the node and the cluster use files.
 func (s *Service) Status() *api.RenewalStatus {
 	h, v := s.holder.Load(), s.o.Metadata.View()
-	if s.o.Keys == nil || h == nil && !v.Automatic() {
+	if s.o.Keys == nil || (h == nil && !v.Automatic()) {
 		return nil
 	}
 	out := &api.RenewalStatus{Problem: *s.problem.Load()}

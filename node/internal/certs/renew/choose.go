@@ -101,7 +101,7 @@ func (j *judge) best(current []*x509.Certificate, offers [][]*x509.Certificate) 
 		if g == withdrawn && j.works(current) {
 			continue
 		}
-		if g > have || g == due && have == due && offer[0].NotAfter.After(best[0].NotAfter) {
+		if g > have || (g == due && have == due && offer[0].NotAfter.After(best[0].NotAfter)) {
 			best, have = offer, g
 		}
 	}

@@ -81,7 +81,7 @@ func patiently(ctx context.Context, f func() error) error {
 	for end := time.Now().Add(enrolPatience); ; {
 		err := f()
 		// A node may not have applied the enrolment yet.
-		waits := api.CodeOf(err) == api.CodeNotFound || api.CodeOf(err) != "" && !final(err)
+		waits := api.CodeOf(err) == api.CodeNotFound || (api.CodeOf(err) != "" && !final(err))
 		if !waits || time.Now().After(end) {
 			return err
 		}

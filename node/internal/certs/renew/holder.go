@@ -115,7 +115,7 @@ func (h *Holder) Doubt() { h.doubted.Store(true) }
 // outdated reports whether a connection should wait for a check.
 func (h *Holder) outdated() bool {
 	since := h.o.Now().Sub(*h.checked.Load()).Abs()
-	return since >= 2*h.Interval() || since >= time.Second && (h.doubted.Load() || !h.Valid())
+	return since >= 2*h.Interval() || (since >= time.Second && (h.doubted.Load() || !h.Valid()))
 }
 
 // Refresh is Renew for a client that is about to connect. It does nothing if the last check is recent.
@@ -166,7 +166,7 @@ func (h *Holder) exclusively(ctx context.Context, f func() error) error {
 func (h *Holder) update(ctx context.Context, s Sources) error {
 	next := *h.current.Load()
 	// Another process may have renewed, or enrolled a new key.
-	if stored, err := load(h.o.Dir); err == nil && (!bytes.Equal(stored.public, next.public) || !h.unsaved && stored.record.Number >= next.record.Number) {
+	if stored, err := load(h.o.Dir); err == nil && (!bytes.Equal(stored.public, next.public) || (!h.unsaved && stored.record.Number >= next.record.Number)) {
 		next = *stored
 	}
 	renewErr := h.o.renew(ctx, &next, s)

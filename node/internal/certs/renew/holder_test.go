@@ -254,7 +254,8 @@ func TestOnlyANewerRecordFromTheClustersRootIsFollowed(t *testing.T) {
 		"by another root of the bundle": staging.record(9, withStaging),
 		"of another cluster":            a.record(9, func(t *api.Trust) { t.Cluster = "staging" }),
 	} {
-		if _ = h.renew(a.offer(h.Holder, 0, 0, record)); h.Record().Number != 6 {
+		_ = h.renew(a.offer(h.Holder, 0, 0, record))
+		if h.Record().Number != 6 {
 			t.Fatalf("has followed a record: %s", name)
 		}
 	}

@@ -40,7 +40,7 @@ func (s *State) Acquire(epoch uint64, by string, now time.Time, ttl time.Duratio
 		epoch = s.epoch + 1
 	case epoch == 0:
 		epoch = s.epoch // the holder renews without its epoch
-	case epoch < s.epoch || epoch == s.epoch && live && by != s.by:
+	case epoch < s.epoch || (epoch == s.epoch && live && by != s.by):
 		return 0, s.takenLocked()
 	case epoch == s.epoch && !live:
 		return 0, &api.Error{

@@ -81,7 +81,8 @@ func (m *Progress) Passed(from api.Incarnation, pass uint64, now time.Time) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if s := m.mu.nodes[from.Node]; s != nil && s.Incarnation == from {
-		if s.At = now; pass > s.Pass {
+		s.At = now
+		if pass > s.Pass {
 			s.Pass = pass
 			m.mu.dirty[from.Node] = true
 		}

@@ -26,8 +26,8 @@ type Snapshot struct {
 func (s *Monitor) Fits(x Snapshot) bool {
 	free, reserve := s.free.Load(), s.reserve.Load()
 	lowest := free - (x.Total - x.Received)
-	gains := x.Replaces > x.Total || lowest+x.Replaces >= reserve && (x.Received > 0 || !s.Full())
-	return s.total.Load() == 0 || gains && lowest >= floor(reserve)
+	gains := x.Replaces > x.Total || (lowest+x.Replaces >= reserve && (x.Received > 0 || !s.Full()))
+	return s.total.Load() == 0 || (gains && lowest >= floor(reserve))
 }
 
 // Admit returns an error with the code disk-full unless a snapshot fits. A refused snapshot counts as waiting.

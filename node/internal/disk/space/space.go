@@ -106,7 +106,7 @@ func (s *Monitor) Room() int64 {
 // leaves at least 125%.
 func policy(free, reserve, ballast int64, was bool) (full, drop, fill bool) {
 	back := recovery(reserve)
-	full = free < reserve || was && free < back
+	full = free < reserve || (was && free < back)
 	return full, free < reserve/4, !full && free >= back+ballast
 }
 

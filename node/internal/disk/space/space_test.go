@@ -51,7 +51,7 @@ func TestSnapshotUsesTheReserveOnlyToFreeSpace(t *testing.T) {
 		"full, frees space":          {900, space.Snapshot{Total: 400, Replaces: 401}, true},
 		"full, frees nothing":        {900, space.Snapshot{Total: 100, Replaces: 100}, false},
 	} {
-		if err := monitor(x.free).Admit(x.snapshot); (err == nil) != x.admitted || err != nil && api.CodeOf(err) != api.CodeDiskFull {
+		if err := monitor(x.free).Admit(x.snapshot); (err == nil) != x.admitted || (err != nil && api.CodeOf(err) != api.CodeDiskFull) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
@@ -67,13 +67,15 @@ func TestRefusedSnapshotIsReportedWhileItWaits(t *testing.T) {
 			m := monitor(3000)
 			_ = m.Admit(space.Snapshot{Table: 7, Name: "t", Total: 5000})
 			reasons := []api.Reason{{Code: "table-behind", Table: "t"}, {Code: "table-behind", Table: "u"}}
-			if m.Explain(reasons); !strings.Contains(reasons[0].Detail, "no room") || reasons[1].Detail != "" {
+			m.Explain(reasons)
+			if !strings.Contains(reasons[0].Detail, "no room") || reasons[1].Detail != "" {
 				t.Errorf("the reasons are %+v", reasons)
 			}
 			if got := m.Waiting(); !slices.Equal(got, []api.WaitingSnapshot{{Table: "t", Bytes: 5000}}) || m.Room() != 0 {
 				t.Errorf("%+v wait, and the room is %d", got, m.Room())
 			}
-			if end(m); len(m.Waiting()) > 0 || m.Room() != 2000 {
+			end(m)
+			if len(m.Waiting()) > 0 || m.Room() != 2000 {
 				t.Errorf("%s: %+v wait, and the room is %d", name, m.Waiting(), m.Room())
 			}
 		})

@@ -35,7 +35,7 @@ func (fs pacedFS) bound(f vfs.File, name string) *boundedFile {
 
 // Write implements vfs.File.
 func (f *boundedFile) Write(p []byte) (int, error) {
-	if f.failed || len(p) >= tableBuffer && !f.hasRoom() { // a small output may be what frees the disk
+	if f.failed || (len(p) >= tableBuffer && !f.hasRoom()) { // a small output may be what frees the disk
 		return 0, f.fail()
 	}
 	n, err := f.File.Write(p)

@@ -68,11 +68,12 @@ func TestANoteIsWholeAfterACrash(t *testing.T) {
 				ops++
 				return nil
 			})), "LEVEL", 2))
-			if done = left == nil; done {
+			done = left == nil
+			if done {
 				left = crash()
 			}
 			n, found, err := store.ReadNote(left, "LEVEL")
-			if err != nil || !found || n != 1 && n != 2 || done && n != 2 {
+			if err != nil || !found || (n != 1 && n != 2) || (done && n != 2) {
 				t.Fatalf("power cut before operation %d of %d, seed %d: %d, %t, %v", at, ops, seed, n, found, err)
 			}
 			news += int(n - 1)

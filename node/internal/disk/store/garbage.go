@@ -113,7 +113,8 @@ func (l levels) garbageBelow(level int, f *pebble.SSTableInfo) garbage {
 	gain := int64(stats.RangeDeletionsBytesEstimate)
 	if level == 0 {
 		older := slices.DeleteFunc(l[:1].overlapping(0, lo, hi), func(o *pebble.SSTableInfo) bool { return o.LargestSeqNum >= f.LargestSeqNum })
-		if below = append(below, older...); stats.NumDeletions > 0 {
+		below = append(below, older...)
+		if stats.NumDeletions > 0 {
 			gain += sizeOf(older) // pebble's estimate for deleted ranges leaves level 0 out
 		}
 	}

@@ -125,7 +125,8 @@ func (r *reclaiming) put(group uint64, rows, size int) {
 	b := r.NewBatch()
 	for i := range rows {
 		_, _ = r.random.Read(value)
-		if b.Set(rowKey(group, i), value); i%(mib/size) == 0 {
+		b.Set(rowKey(group, i), value)
+		if i%(mib/size) == 0 {
 			b.Set(store.NodeKey(store.NodeSeen), nil)
 			check(r.t, b.Cut())
 			synctest.Wait() // or the layout of the files would depend on the scheduler

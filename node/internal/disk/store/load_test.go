@@ -146,7 +146,8 @@ func TestLoadCountsWritesWhileSamplerIsBlocked(t *testing.T) {
 	l := newLoaded(t)
 	defer close(l.gate)
 	for l.db.Load() != store.LoadFull {
-		if l.write(); l.n*256 > 64<<10 {
+		l.write()
+		if l.n*256 > 64<<10 {
 			t.Fatal("the load is not full after 64 MiB")
 		}
 	}

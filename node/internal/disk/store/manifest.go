@@ -130,4 +130,4 @@ func (d *DB) checkManifest(dir string, whole *extent) error {
 }
 
 // older reports whether manifest a precedes b. Names end in a zero-padded number that can outgrow its padding.
-func older(a, b string) bool { return len(a) < len(b) || len(a) == len(b) && a < b }
+func older(a, b string) bool { return len(a) < len(b) || (len(a) == len(b) && a < b) }

@@ -73,7 +73,7 @@ func opens(t *testing.T, fs vfs.FS, what string, want bool) {
 			err = db.Close()
 		}
 		refused := errors.Is(err, store.ErrDamaged)
-		if err != nil && !refused || refused == want {
+		if (err != nil && !refused) || refused == want {
 			t.Fatalf("%s: %v", what, err)
 		}
 		if refused && !strings.Contains(err.Error(), "batch 20 was confirmed") {

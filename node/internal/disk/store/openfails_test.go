@@ -44,7 +44,8 @@ func failsAt(t *testing.T, fs vfs.FS, at int64) (failed *errorfs.Op, known error
 	case <-late:
 		t.Fatalf("operation %d, %+v, failed: the database hangs, and Fatal was not called", at, op.Load())
 	}
-	if failed = op.Load(); failed == nil || failsAs(failed) == "" {
+	failed = op.Load()
+	if failed == nil || failsAs(failed) == "" {
 		return failed, known
 	}
 	select {
@@ -93,7 +94,7 @@ func TestOpenNamesFailedDiskOperation(t *testing.T) {
 				t.Errorf("%s: want a %s that failed, and its file", what, want)
 			}
 		}
-		if count["sync"] < 4 || state == "log" && count["read"] < 5 {
+		if count["sync"] < 4 || (state == "log" && count["read"] < 5) {
 			t.Errorf("%s: %v failed: the test sees too little", state, count)
 		}
 	}

@@ -129,7 +129,7 @@ func (fs pacedFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error)
 	if err == nil && isLog(name) {
 		return walFile{f, fs.FS, fs.PathDir(name)}, nil
 	}
-	if err != nil || c != flushOutput && c != compactionOutput {
+	if err != nil || (c != flushOutput && c != compactionOutput) {
 		return f, err
 	}
 	if c == compactionOutput {

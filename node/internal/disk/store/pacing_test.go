@@ -122,7 +122,8 @@ func TestPrepareCloseEndsCompactionWithoutStallingWrites(t *testing.T) {
 		for i := range 24 { // each adds a sublevel, and 10 are a backlog
 			writeRandom(t, db)
 			timeFlush(t, db)
-			if <-time.After(time.Minute); db.Load() != store.LoadLight {
+			<-time.After(time.Minute)
+			if db.Load() != store.LoadLight {
 				t.Errorf("the load is %d a minute after flush %d", db.Load(), i)
 				break
 			}

@@ -126,13 +126,14 @@ func (r *reclaimer) poll(ctx context.Context) error {
 	e, may := r.effort()
 	in := reclaimInput{e, r.db.changes.commits.Load(), r.db.changes.excised.Load(), r.backingOff()}
 	retry := !r.failed.IsZero() && (time.Since(r.failed) >= failedPause || r.free()-r.room >= moreRoom)
-	if !may || time.Since(r.ended) < e.interval || in == r.seen && !retry {
+	if !may || time.Since(r.ended) < e.interval || (in == r.seen && !retry) {
 		return nil
 	}
 	r.owed = r.owed || retry || in.excised != r.seen.excised
 	r.failed = time.Time{}
 	complete, err := r.round(ctx, e)
-	if r.ended, r.owed = time.Now(), !complete; complete {
+	r.ended, r.owed = time.Now(), !complete
+	if complete {
 		r.seen = in
 	}
 	return err
@@ -152,13 +153,14 @@ func (r *reclaimer) round(ctx context.Context, e effort) (complete bool, err err
 	}
 	// Deletes in a history table write more than they free, and wait for the space that WALs and memtables tie up.
 	dropWALs := e == fullEffort() && max(deleted, d.Unflushed()) >= dropBytes
-	flush := dropWALs || deleted >= e.flush || deleted+other >= e.flush && !r.backingOff() || d.changes.len() > maxChanges
+	flush := dropWALs || deleted >= e.flush || (deleted+other >= e.flush && !r.backingOff()) || d.changes.len() > maxChanges
 	if !flush && !r.owed && e == busyEffort() {
 		return true, nil
 	}
 	d.cutFiles(l, r.free())
 	excised := slices.DeleteFunc(d.excisedGarbage(l), func(g garbage) bool { return !e.worth(g) })
-	if flush = flush || len(excised) > 0; flush {
+	flush = flush || len(excised) > 0
+	if flush {
 		obsolete := d.walFiles()
 		if err = r.flush(ctx, excised); err != nil {
 			return false, err
@@ -172,7 +174,8 @@ func (r *reclaimer) round(ctx context.Context, e effort) (complete bool, err err
 	}
 	if l, complete, err = r.compactAll(ctx, e); complete && flush {
 		// A set may overwrite nothing, so a steady workload could cause a useless flush in every round.
-		if r.backoff = min(max(2*r.backoff, e.interval), maxBackoff); before-sizeOf(l.from(0)) >= e.flush {
+		r.backoff = min(max(2*r.backoff, e.interval), maxBackoff)
+		if before-sizeOf(l.from(0)) >= e.flush {
 			r.backoff = 0
 		}
 	}
@@ -258,7 +261,8 @@ func (r *reclaimer) compactAll(ctx context.Context, e effort) (l levels, complet
 			// With the statistics, pebble drops the files that a deleted range covers without reading them.
 			return l, false, nil
 		}
-		if all = slices.DeleteFunc(all, func(g garbage) bool { return tried[g.file] || !e.worth(g) }); len(all) == 0 {
+		all = slices.DeleteFunc(all, func(g garbage) bool { return tried[g.file] || !e.worth(g) })
+		if len(all) == 0 {
 			return l, known, nil
 		}
 		best := slices.MaxFunc(all, func(a, b garbage) int {
@@ -279,7 +283,7 @@ func (r *reclaimer) outdated(l levels, e effort, bytes int64) bool {
 		return true
 	}
 	deleted, _, err := r.unflushedGarbage(l, now)
-	return err != nil || now != busyEffort() && deleted > max(bytes, now.flush)
+	return err != nil || (now != busyEffort() && deleted > max(bytes, now.flush))
 }
 
 // compact compacts the files that hold the key of some garbage, down to the last level. It returns false if the round

@@ -121,7 +121,8 @@ func (s *sideFiles) recycle(files []*sideFile) (expired []*sideFile) {
 	}
 	bytes, backlog := 0, len(s.mu.free)/8 // deletion must keep up with any rate of writes
 	s.mu.free = slices.DeleteFunc(append(s.mu.free, files...), func(f *sideFile) bool {
-		if f.idle++; f.idle <= keepSweeps || bytes >= sweepBytes && len(expired) >= backlog {
+		f.idle++
+		if f.idle <= keepSweeps || (bytes >= sweepBytes && len(expired) >= backlog) {
 			return false
 		}
 		bytes += cmp.Or(f.size, sweepBytes/4)

@@ -99,7 +99,7 @@ func TestSideloadIsDeclinedAtFeatureLevel1OrBeyondLimits(t *testing.T) {
 // TestSideFilesAreReusedAndDeleted also sweeps while a batch is open, and after a crash.
 func TestSideFilesAreReusedAndDeleted(t *testing.T) {
 	fs := vfs.NewCrashableMem()
-	db := openSideloading(t, fs, store.Sound)
+	db := openSideloading(t, fs, store.NoDefect)
 	for index := uint64(2); index <= 50; index++ {
 		b := sideload(t, db, index)
 		truncate(t, db, index-1)
@@ -109,7 +109,7 @@ func TestSideFilesAreReusedAndDeleted(t *testing.T) {
 		t.Errorf("%d files, want 3", n)
 	}
 	fs = fs.CrashClone(vfs.CrashCloneCfg{})
-	db = openSideloading(t, fs, store.Sound)
+	db = openSideloading(t, fs, store.NoDefect)
 	for range 10 {
 		truncate(t, db, 50)
 	}
@@ -120,15 +120,17 @@ func TestSideFilesAreReusedAndDeleted(t *testing.T) {
 
 // TestSideloadSurvivesPowerLoss cuts the power after a commit, and after a file is overwritten. Each defect must lose a payload.
 func TestSideloadSurvivesPowerLoss(t *testing.T) {
-	for _, defect := range []store.Defect{store.Sound, store.SideloadNotSynced, store.SideloadNotLinked, store.SideloadFreedEarly} {
+	for _, defect := range []store.Defect{store.NoDefect, store.SideloadNotSynced, store.SideloadNotLinked, store.SideloadFreedEarly} {
 		fs := vfs.NewCrashableMem()
 		db := openSideloading(t, fs, defect)
-		afterCrash := func() error { return readEntry(openSideloading(t, fs.CrashClone(vfs.CrashCloneCfg{}), store.Sound), 1) }
+		afterCrash := func() error {
+			return readEntry(openSideloading(t, fs.CrashClone(vfs.CrashCloneCfg{}), store.NoDefect), 1)
+		}
 		check(t, sideload(t, db, 1).Commit(true))
 		err := afterCrash()
 		truncate(t, db, 2)
 		check(t, sideload(t, db, 2).Close())
-		if err = errors.Join(err, afterCrash()); (err == nil) != (defect == store.Sound) {
+		if err = errors.Join(err, afterCrash()); (err == nil) != (defect == store.NoDefect) {
 			t.Errorf("defect %d: %v", defect, err)
 		}
 	}
@@ -138,7 +140,7 @@ func TestSideloadSurvivesPowerLoss(t *testing.T) {
 func sideloadedImage(t *testing.T) *crashImage {
 	t.Helper()
 	fs := vfs.NewMem()
-	check(t, sideload(t, openSideloading(t, fs, store.Sound), 1).Commit(true))
+	check(t, sideload(t, openSideloading(t, fs, store.NoDefect), 1).Commit(true))
 	return &crashImage{files: filesOf(t, fs)}
 }
 
@@ -154,7 +156,7 @@ func TestDamagedSideFileIsDetected(t *testing.T) {
 		disks = append(disks, d.with(t, sideFile, flipped), d.with(t, sideFile, flipped[:at]))
 	}
 	for i, fs := range disks {
-		db := openSideloading(t, fs, store.Sound)
+		db := openSideloading(t, fs, store.NoDefect)
 		check(t, db.Sweep())
 		if err := readEntry(db, 1); !errors.Is(err, store.ErrDamaged) || !strings.Contains(err.Error(), sideFile) {
 			t.Errorf("damage %d: %v", i, err)
@@ -167,7 +169,7 @@ func FuzzSideFile(f *testing.F) {
 	f.Add(slices.Concat([]byte{1, 18}, store.EntryKey(7, 1), payloadOf(1)))
 	f.Add([]byte{1, 255, 0})
 	f.Fuzz(func(t *testing.T, content []byte) {
-		db := openSideloading(t, sideloadedImage(t).with(t, sideFile, content), store.Sound)
+		db := openSideloading(t, sideloadedImage(t).with(t, sideFile, content), store.NoDefect)
 		check(t, db.Sweep())
 		if err := readEntry(db, 1); !errors.Is(err, store.ErrDamaged) {
 			check(t, err)
@@ -182,7 +184,8 @@ func TestSlowBatchStopsSideloading(t *testing.T) {
 		check(t, db.Upgrade(2))
 		b := db.NewBatch()
 		for i, want := range []bool{true, true, false} {
-			if <-time.After(60 * time.Millisecond); b.Sideload(store.EntryKey(7, uint64(i)), nil, payloadOf(1)) != want {
+			<-time.After(60 * time.Millisecond)
+			if b.Sideload(store.EntryKey(7, uint64(i)), nil, payloadOf(1)) != want {
 				t.Errorf("entry %d: sideloaded: %t", i, !want)
 			}
 		}

@@ -54,7 +54,8 @@ func (s *bulkSpans) count(changes []change) {
 		if s.mu.volume == nil {
 			s.mu.volume = map[uint64]int64{}
 		}
-		if s.mu.volume[c.group] += c.bytes; s.mu.volume[c.group] >= bulkVolume {
+		s.mu.volume[c.group] += c.bytes
+		if s.mu.volume[c.group] >= bulkVolume {
 			s.markLocked(c.keyspace)
 		}
 	}

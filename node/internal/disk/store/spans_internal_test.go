@@ -91,11 +91,13 @@ func TestFilesOfAscendingKeysLeaveLevel0(t *testing.T) {
 		defer d.Close()
 		for n := range uint64(2 * maxLevel0Files) {
 			b := d.NewBatch()
-			if b.Set(binary.BigEndian.AppendUint64(GroupKey(1, SubValue), n), nil); b.Commit(false) != nil || d.db.Flush() != nil {
+			b.Set(binary.BigEndian.AppendUint64(GroupKey(1, SubValue), n), nil)
+			if b.Commit(false) != nil || d.db.Flush() != nil {
 				t.Fatal("the database takes no writes")
 			}
 		}
-		if synctest.Wait(); d.db.Metrics().Levels[0].TablesCount > maxLevel0Files {
+		synctest.Wait()
+		if d.db.Metrics().Levels[0].TablesCount > maxLevel0Files {
 			t.Errorf("level 0 has %d files", d.db.Metrics().Levels[0].TablesCount)
 		}
 	})

@@ -64,7 +64,7 @@ type Defect uint8
 
 // The defects.
 const (
-	Sound              Defect = iota
+	NoDefect           Defect = iota
 	SideloadNotSynced         // a sideloaded payload is not synced
 	SideloadNotLinked         // the directory entry of its file is not synced
 	SideloadFreedEarly        // its file is reused before the deletion of its key is synced
@@ -256,7 +256,8 @@ func (d *DB) LastKey(lo, hi []byte) (key []byte, found bool, err error) {
 	if err != nil {
 		return nil, false, fmt.Errorf("scan the database: %w", err)
 	}
-	if found = it.Last(); found {
+	found = it.Last()
+	if found {
 		key = append([]byte(nil), it.Key()...)
 	}
 	return key, found, it.Close()

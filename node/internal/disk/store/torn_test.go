@@ -69,7 +69,8 @@ func makeCrashImage(t *testing.T, size int) *crashImage {
 	check(t, db.Close())
 	db = open(t, fs) // flushes the WAL to an sstable
 	for range tornBatches {
-		if write(); len(d.states) == 2*tornBatches-3 {
+		write()
+		if len(d.states) == 2*tornBatches-3 {
 			d.synced = int64(len(logOf(t, filesOf(t, fs))))
 		}
 	}

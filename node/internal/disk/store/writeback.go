@@ -23,7 +23,8 @@ type syncedFile struct {
 func (f *syncedFile) Write(p []byte) (int, error) {
 	n, err := f.File.Write(p)
 	begun := time.Now()
-	if f.unsynced += n; err != nil || f.unsynced < writeBackBytes || begun.Before(f.next) {
+	f.unsynced += n
+	if err != nil || f.unsynced < writeBackBytes || begun.Before(f.next) {
 		return n, err
 	}
 	if err = f.SyncData(); f.uncached {

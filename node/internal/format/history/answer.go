@@ -47,7 +47,7 @@ type Lease struct {
 	Keys      []string
 }
 
-// Cursor is the place of a change: the N-th of its revision, from 0.
+// Cursor is the position of a change: the N-th of its revision, from 0.
 type Cursor struct {
 	Revision int64
 	N        uint32
@@ -55,7 +55,7 @@ type Cursor struct {
 
 // Before reports whether c precedes d.
 func (c Cursor) Before(d Cursor) bool {
-	return c.Revision < d.Revision || c.Revision == d.Revision && c.N < d.N
+	return c.Revision < d.Revision || (c.Revision == d.Revision && c.N < d.N)
 }
 
 // Event is one change of a row.
@@ -71,7 +71,7 @@ type Event struct {
 // A poll may begin below the floor as long as those events are not trimmed: a compaction must not cancel the watches
 // whose node is a moment behind.
 type Poll struct {
-	From     Cursor // the first place wanted; if its revision is 0, the answer is only a header and the floor
+	From     Cursor // the first change wanted; if its revision is 0, the answer is only a header and the floor
 	Span     Span
 	Previous bool // events have their previous rows
 	Confirm  bool // the owner first confirms its leadership, so that the header is current

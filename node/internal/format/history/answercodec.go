@@ -67,7 +67,8 @@ func EncodeAnswer(a *Answer) []byte {
 	dst = wire.AppendUvarint(dst, uint64(len(a.Events)))
 	for i := range a.Events {
 		e := &a.Events[i]
-		if dst = appendFlags(appendRow(dst, &e.Row), e.Deleted, e.Previous != nil); e.Previous != nil {
+		dst = appendFlags(appendRow(dst, &e.Row), e.Deleted, e.Previous != nil)
+		if e.Previous != nil {
 			dst = appendRow(dst, e.Previous)
 		}
 	}
@@ -121,7 +122,8 @@ func (r reader) key() string { return r.String("key", api.MaxKey) }
 func (r reader) event() Event {
 	e := Event{Row: r.row()}
 	var previous bool
-	if r.flags(&e.Deleted, &previous); previous {
+	r.flags(&e.Deleted, &previous)
+	if previous {
 		e.Previous = new(r.row())
 	}
 	return e

@@ -46,7 +46,7 @@ func TestCheckRefusesInvalidTransactions(t *testing.T) {
 		"a large nested value":                 {branch(nest(nil, branch(Op{Put: &Put{Key: "a", Value: make([]byte, MaxRequest)}}))), ErrRequestSize},
 	} {
 		err := (&Txn{Then: c.then}).Check()
-		if !errors.Is(err, c.want) || err != nil && api.CodeOf(err) == "" {
+		if !errors.Is(err, c.want) || (err != nil && api.CodeOf(err) == "") {
 			t.Errorf("%s: got %v, want %v as an API error", name, err, c.want)
 		}
 	}

@@ -113,7 +113,8 @@ func appendOp(dst []byte, op Op) []byte {
 	case op.Put != nil:
 		p := op.Put
 		dst = wire.AppendBytes(wire.AppendString(append(dst, kindPut), p.Key), p.Value)
-		if dst = appendFlags(binary.AppendVarint(dst, int64(p.Lease)), p.KeepValue, p.KeepLease, p.Previous, p.TTL != 0); p.TTL != 0 {
+		dst = appendFlags(binary.AppendVarint(dst, int64(p.Lease)), p.KeepValue, p.KeepLease, p.Previous, p.TTL != 0)
+		if p.TTL != 0 {
 			dst = binary.AppendVarint(dst, p.TTL)
 		}
 		return dst
@@ -179,8 +180,10 @@ func (r reader) op(depth int) Op {
 	case kindPut:
 		p := &Put{Key: r.String("key", api.MaxKey), Value: r.Bytes("value", MaxRequest), Lease: LeaseID(r.number("lease"))}
 		var expires bool
-		if r.flags(&p.KeepValue, &p.KeepLease, &p.Previous, &expires); expires {
-			if p.TTL = r.number("ttl"); p.TTL <= 0 || p.Lease != 0 || p.KeepLease {
+		r.flags(&p.KeepValue, &p.KeepLease, &p.Previous, &expires)
+		if expires {
+			p.TTL = r.number("ttl")
+			if p.TTL <= 0 || p.Lease != 0 || p.KeepLease {
 				r.Fail("ttl", "it is not positive, or the put has a lease")
 			}
 		}

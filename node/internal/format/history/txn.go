@@ -134,7 +134,7 @@ type Txn struct {
 func (t *Txn) Any(f func(Op) bool) bool {
 	for _, ops := range [2][]Op{t.Then, t.Else} {
 		for _, op := range ops {
-			if f(op) || op.Txn != nil && op.Txn.Any(f) {
+			if f(op) || (op.Txn != nil && op.Txn.Any(f)) {
 				return true
 			}
 		}

@@ -32,7 +32,7 @@ func TestGroupHeartbeatsShareBatchWithRaftMessages(t *testing.T) {
 	for i, s := range samples {
 		one := raftwire.AppendGroupHeartbeat(raftwire.NewRaftBatch(), uint64(i), s.m, s.w)
 		for cut := range one {
-			if got, err := decodeRaft(one[:cut]); cut != 1 && !errors.Is(err, wire.ErrMalformed) || len(got) != 0 {
+			if got, err := decodeRaft(one[:cut]); (cut != 1 && !errors.Is(err, wire.ErrMalformed)) || len(got) != 0 {
 				t.Errorf("group heartbeat %d cut after %d of %d bytes: %d messages, %v", i, cut, len(one), len(got), err)
 			}
 		}

@@ -87,7 +87,7 @@ func TestRaftMessagesSurviveRoundTrip(t *testing.T) {
 			if n := len(b); cut > 200 && cut < n-200 {
 				continue // inside one long value
 			}
-			if got, err := decodeRaft(b[:cut]); cut != 1 && !errors.Is(err, wire.ErrMalformed) || len(got) != 0 {
+			if got, err := decodeRaft(b[:cut]); (cut != 1 && !errors.Is(err, wire.ErrMalformed)) || len(got) != 0 {
 				t.Errorf("%s cut after %d of %d bytes: %d messages, %v", m.GetType(), cut, len(b), len(got), err)
 			}
 		}
@@ -247,7 +247,7 @@ func FuzzDecodeEntry(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte) {
 		e, err := raftwire.DecodeEntry(5, b)
 		term, err2 := raftwire.EntryTerm(b)
-		if (err == nil) != (err2 == nil) || err == nil && term != e.GetTerm() {
+		if (err == nil) != (err2 == nil) || (err == nil && term != e.GetTerm()) {
 			t.Fatalf("entry %v (%v), term %d (%v)", e, err, term, err2)
 		}
 		if err != nil {

@@ -33,10 +33,12 @@ func AppendChanges(dst []byte, changes []api.Change) []byte {
 	for i := range changes {
 		c := &changes[i]
 		conditional := c.IfVersion != api.Version{}
-		if dst = append(dst, byte(bit(!c.Delete, changePut)|bit(conditional, changeIf))); conditional {
+		dst = append(dst, byte(bit(!c.Delete, changePut)|bit(conditional, changeIf)))
+		if conditional {
 			dst = appendPosition(dst, c.IfVersion)
 		}
-		if dst = AppendString(dst, c.Key); !c.Delete {
+		dst = AppendString(dst, c.Key)
+		if !c.Delete {
 			dst = AppendBytes(dst, c.Value)
 		}
 	}
@@ -86,8 +88,10 @@ func (c *Changes) Next() bool {
 	if kind > changePut|changeIf {
 		c.r.Fail("change", fmt.Sprintf("unknown: %d", kind))
 	}
-	if c.Delete, c.IfVersion = kind&^changeIf == changeDelete, (api.Version{}); kind&changeIf != 0 {
-		if c.IfVersion = c.r.position("condition"); c.IfVersion == (api.Version{}) {
+	c.Delete, c.IfVersion = kind&^changeIf == changeDelete, (api.Version{})
+	if kind&changeIf != 0 {
+		c.IfVersion = c.r.position("condition")
+		if c.IfVersion == (api.Version{}) {
 			c.r.Fail("condition", "the version is zero")
 		}
 	}

@@ -52,7 +52,8 @@ func DecodeClientRequest(b []byte) (*ClientRequest, error) {
 	q.Table = r.String("table", api.MaxTable)
 	q.Key = r.String("key", api.MaxKey)
 	if flags&requestKeyed != 0 {
-		if q.Idem = r.String("idempotency key", api.MaxIdem); q.Idem == "" {
+		q.Idem = r.String("idempotency key", api.MaxIdem)
+		if q.Idem == "" {
 			r.Fail("idempotency key", "it is empty")
 		}
 		q.Born = r.position("position")

@@ -105,7 +105,8 @@ func DecodeCommand(b []byte) (Command, error) {
 	}
 	c := Command{Op: api.Op(r.Byte("op"))}
 	flags := r.Byte("flags")
-	if c.NoPuts = c.Op == api.OpTxn && flags&flagNoPuts != 0; c.NoPuts {
+	c.NoPuts = c.Op == api.OpTxn && flags&flagNoPuts != 0
+	if c.NoPuts {
 		flags &^= flagNoPuts
 	}
 	ofRow := c.Op == api.OpPut || c.Op == api.OpDelete
@@ -143,7 +144,7 @@ func DecodeCommand(b []byte) (Command, error) {
 // AddsNoRows reports whether an encoded command adds no row and no lease, so that a full disk takes it.
 func AddsNoRows(b []byte) bool {
 	// Every appended entry is checked, and most have puts.
-	if len(b) < 3 || api.Op(b[1]) == api.OpPut || api.Op(b[1]) == api.OpTxn && b[2]&flagNoPuts == 0 {
+	if len(b) < 3 || api.Op(b[1]) == api.OpPut || (api.Op(b[1]) == api.OpTxn && b[2]&flagNoPuts == 0) {
 		return false
 	}
 	c, err := DecodeCommand(b)

@@ -150,7 +150,7 @@ func TestAllFieldsSurviveRoundTrip(t *testing.T) {
 				if name == "call" && cut == len(b)-1 {
 					continue // its payload may have any length
 				}
-				if name == "hello" && cut == len(b)-len(hello.Address)-1 || name == "heartbeat" && cut == len(b)-2 {
+				if (name == "hello" && cut == len(b)-len(hello.Address)-1) || (name == "heartbeat" && cut == len(b)-2) {
 					continue // release 0.1.0 ends there
 				}
 				if _, err := s.decode(b[:cut]); !errors.Is(err, wire.ErrMalformed) {

@@ -101,7 +101,8 @@ func readPayload(buf []byte, r io.Reader, n int) ([]byte, error) {
 	}
 	for have := 0; ; {
 		k, err := io.ReadFull(r, payload[have:])
-		if have += k; err != nil {
+		have += k
+		if err != nil {
 			if err == io.EOF {
 				err = io.ErrUnexpectedEOF
 			}

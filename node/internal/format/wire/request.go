@@ -177,7 +177,8 @@ func DecodeResponse(b []byte) (*api.Response, error) {
 	var applied api.Position
 	if len(b) > 0 && b[0] == responseApplied {
 		r.Byte("response format")
-		if applied = r.position("applied"); applied == (api.Position{}) {
+		applied = r.position("applied")
+		if applied == (api.Position{}) {
 			r.Fail("applied", "the position is zero")
 		}
 	}

@@ -104,7 +104,8 @@ func TestRequestsCountAgainstBodyBudget(t *testing.T) {
 		requireStatus(t, put(ctx, conn), rpctypes.ErrGRPCRequestTooManyRequests)
 		release()
 		must(t, <-first)
-		if synctest.Wait(); g.Bodies() != 0 {
+		synctest.Wait()
+		if g.Bodies() != 0 {
 			t.Errorf("%d bytes are still charged", g.Bodies())
 		}
 	})
@@ -136,7 +137,7 @@ func TestEachCallOfEtcdIsServedOrNamesAnAlternative(t *testing.T) {
 		for _, service := range []grpc.ServiceDesc{pb.KV_ServiceDesc, pb.Lease_ServiceDesc, pb.Cluster_ServiceDesc, pb.Maintenance_ServiceDesc, pb.Auth_ServiceDesc} {
 			for _, m := range service.Methods {
 				err := conn.Invoke(t.Context(), "/"+service.ServiceName+"/"+m.MethodName, &pb.StatusRequest{}, &pb.DefragmentResponse{})
-				if text := status.Convert(err).Message(); status.Code(err) == codes.Unimplemented && !strings.Contains(text[len("tidal"):], "tidal ") || strings.Contains(text, "etcd's services") {
+				if text := status.Convert(err).Message(); (status.Code(err) == codes.Unimplemented && !strings.Contains(text[len("tidal"):], "tidal ")) || strings.Contains(text, "etcd's services") {
 					t.Errorf("%s: %v", m.MethodName, err)
 				}
 			}

@@ -57,7 +57,7 @@ func (c *call) memberList(context.Context, *pb.MemberListRequest) (*pb.MemberLis
 func (c *call) status(ctx context.Context, _ *pb.StatusRequest) (*pb.StatusResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, statusWait)
 	defer cancel()
-	a, err := c.s.o.Rows.Head(ctx, c.Caller)
+	a, err := c.s.o.Rows.CurrentRevision(ctx, c.Caller)
 	if err != nil && !api.KindOf(api.CodeOf(err)).Route {
 		return nil, err
 	}

@@ -57,7 +57,8 @@ func create(t *testing.T, stream pb.Watch_WatchClient, req *pb.WatchCreateReques
 
 func requireState(t *testing.T, conn *grpc.ClientConn, want connectivity.State) {
 	t.Helper()
-	if synctest.Wait(); conn.GetState() != want {
+	synctest.Wait()
+	if conn.GetState() != want {
 		t.Fatalf("the connection is %v, want %v", conn.GetState(), want)
 	}
 }
@@ -78,7 +79,7 @@ func TestDrainFinishesCallsAndEndsStreamsWithUnavailable(t *testing.T) {
 		if !g.Settled(time.Second) {
 			t.Error("a restart waits for an HTTP/2 connection while the port still accepts")
 		}
-		g.DrainCallers()
+		g.DrainEtcdClients()
 		requireState(t, conn, connectivity.Idle)
 
 		if last, failed := watching.Recv(); failed != nil || last.GetHeader().GetRevision() != revision {
@@ -86,7 +87,8 @@ func TestDrainFinishesCallsAndEndsStreamsWithUnavailable(t *testing.T) {
 		}
 		_, err = watching.Recv()
 		requireStatus(t, err, rpctypes.ErrGRPCStopped)
-		if <-time.After(3 * time.Second); g.Quiet(time.Second) {
+		<-time.After(3 * time.Second)
+		if g.Quiet(time.Second) {
 			t.Error("the server is quiet during a call")
 		}
 		release()
@@ -95,7 +97,8 @@ func TestDrainFinishesCallsAndEndsStreamsWithUnavailable(t *testing.T) {
 		must(t, err)
 		_, err = renewing.Recv()
 		requireStatus(t, err, rpctypes.ErrGRPCStopped)
-		if synctest.Wait(); !g.Quiet(time.Second) || g.Connections() != 0 {
+		synctest.Wait()
+		if !g.Quiet(time.Second) || g.Connections() != 0 {
 			t.Errorf("%d connections are left", g.Connections())
 		}
 		for _, o := range g.reported() {
@@ -117,11 +120,13 @@ func TestDrainClosesFrozenClientAfterASecond(t *testing.T) {
 		_, err = io.WriteString(nc, "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"+emptySettings)
 		must(t, err)
 		synctest.Wait()
-		g.DrainCallers()
-		if <-time.After(900 * time.Millisecond); g.Connections() != 1 {
+		g.DrainEtcdClients()
+		<-time.After(900 * time.Millisecond)
+		if g.Connections() != 1 {
 			t.Fatal("the client had no time to read the GOAWAY")
 		}
-		if <-time.After(400 * time.Millisecond); g.Connections() != 0 {
+		<-time.After(400 * time.Millisecond)
+		if g.Connections() != 0 {
 			t.Error("the connection is still open")
 		}
 	})
@@ -163,7 +168,8 @@ func TestSlowClientRepeatsWriteThatMetClosedConnection(t *testing.T) {
 		<-time.After(time.Second)
 		frozen.Store(true)
 		g.Recycle()
-		if <-time.After(4500 * time.Millisecond); g.Connections() != 0 {
+		<-time.After(4500 * time.Millisecond)
+		if g.Connections() != 0 {
 			t.Error("the connection is still open")
 		}
 		putting := startPut(t, conn)
@@ -186,10 +192,12 @@ func TestRenewalSpreadsReconnections(t *testing.T) {
 		now := <-time.After(30 * time.Second)
 		g.Recycle()
 		g.Tidy(now)
-		if <-time.After(1500 * time.Millisecond); g.Connections() == 0 || g.Connections() == clients {
+		<-time.After(1500 * time.Millisecond)
+		if g.Connections() == 0 || g.Connections() == clients {
 			t.Errorf("%d of %d connections are left after half the time", g.Connections(), clients)
 		}
-		if <-time.After(2 * time.Second); g.Connections() != 0 {
+		<-time.After(2 * time.Second)
+		if g.Connections() != 0 {
 			t.Errorf("%d connections are left", g.Connections())
 		}
 	})
@@ -199,7 +207,7 @@ func TestConnectionAfterDrainIsNeverReady(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		g := newRig(t)
-		g.DrainCallers()
+		g.DrainEtcdClients()
 		<-time.After(time.Millisecond)
 		conn := g.dial()
 		conn.Connect()

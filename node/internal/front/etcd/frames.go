@@ -26,7 +26,8 @@ func (f *frames) scan(p []byte) (opened bool) {
 		n := min(f.skip, len(p))
 		f.skip, p = f.skip-n, p[n:]
 		n = copy(f.header[f.filled:], p)
-		if f.filled, p = f.filled+n, p[n:]; f.filled < frameHeader {
+		f.filled, p = f.filled+n, p[n:]
+		if f.filled < frameHeader {
 			break
 		}
 		f.filled, f.skip = 0, int(binary.BigEndian.Uint32(f.header[:])>>8)

@@ -71,7 +71,7 @@ func TestGatewayWatchLastsUntilCallersDrain(t *testing.T) {
 				t.Fatalf("after %v the watch got %q", time.Since(begun), lines.Text())
 			}
 		}
-		g.DrainCallers()
+		g.DrainEtcdClients()
 		var last string
 		for lines.Scan() {
 			last = lines.Text()
@@ -89,7 +89,8 @@ func TestGatewayWatchEndsWhenItsClientLeaves(t *testing.T) {
 		resp := g.request("POST", "/v3/watch", `{"create_request":{"key":"aw=="}}`)
 		before := g.rows.Watches()
 		must(t, resp.Body.Close())
-		if synctest.Wait(); before != 1 || g.rows.Watches() != 0 {
+		synctest.Wait()
+		if before != 1 || g.rows.Watches() != 0 {
 			t.Errorf("there were %d watches, and there are %d", before, g.rows.Watches())
 		}
 	})

@@ -28,6 +28,9 @@ const (
 	// freeStreams of a connection need no room, so a client with many streams cannot keep out the ordinary ones. The
 	// limit of connections bounds them.
 	freeStreams = 4
+	// A small response counts as its size and gRPC's state for it. A stream has at most twice markerBytes of them unsent.
+	queuedBytes = 256
+	markerBytes = 8 << 10
 	// Fixed windows bound the unread bytes of a call. A call that reads a large message widens its own.
 	callWindow = 64 << 10
 	connWindow = 4 << 20
@@ -197,7 +200,7 @@ func (c *connection) handle(_ any, stream grpc.ServerStream) error {
 	if !ok {
 		return status.Error(codes.Internal, "tidal: it was built with an unsuitable release of grpc-go")
 	}
-	g := &grpcCall{stream: stream, in: in, c: c}
+	g := &grpcCall{stream: stream, in: in, c: c, streams: m.streams}
 	g.call = call{
 		transport: g, s: c.s, receiver: c.client.Receiver(), ending: c.ending, receivers: &c.receivers,
 		requireLeader: slices.Contains(metadata.ValueFromIncomingContext(ctx, rpctypes.MetadataRequireLeaderKey), rpctypes.MetadataHasLeader),
@@ -216,25 +219,57 @@ type grpcCall struct {
 	header [messageHeader]byte
 	c      *connection
 	call   call
+
+	streams  bool
+	unmarked int             // cost of the small responses since the last marker
+	marker   <-chan struct{} // closed when that marker has left
 }
 
 func (g *grpcCall) cut() bool { return g.c.stopped.Load() }
 
 // send returns once gRPC has queued the message, so the room passes to the message's buffer.
-func (g *grpcCall) send(_ context.Context, m proto.Message, claim *answer.Claim) error {
-	if claim.Bytes() == 0 {
-		claim.Release()
+func (g *grpcCall) send(ctx context.Context, m proto.Message, claim *answer.Claim) error {
+	if claim.Bytes() > 0 {
+		_, err := g.sendWatched(m, claim)
+		return err
+	}
+	claim.Release()
+	if !g.streams {
 		return g.stream.SendMsg(m)
 	}
+	return g.sendSmall(ctx, m)
+}
+
+// sendSmall sends a response of a stream that holds no room. gRPC would queue 64 KiB of them for a client that does not
+// read, which takes up to six times that memory. Instead, a marker follows each markerBytes, and waits for the one before.
+func (g *grpcCall) sendSmall(ctx context.Context, m proto.Message) (err error) {
+	g.unmarked += proto.Size(m) + queuedBytes
+	if g.unmarked < markerBytes {
+		return g.stream.SendMsg(m)
+	}
+	if g.marker != nil {
+		select {
+		case <-g.marker:
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+	}
+	g.unmarked = 0
+	g.marker, err = g.sendWatched(m, nil)
+	return err
+}
+
+// sendWatched returns a channel that is closed when the response has left.
+func (g *grpcCall) sendWatched(m proto.Message, claim *answer.Claim) (left <-chan struct{}, _ error) {
 	out, err := g.c.unsent.encode(m, claim, g.c.client.Receiver())
 	if err != nil {
-		return err
+		return nil, err
 	}
 	err = g.stream.SendMsg(out)
 	if g.stream.Context().Err() != nil || err != nil { // gRPC may drop the buffer of a cancelled call without freeing it
 		out.release()
 	}
-	return err
+	return out.left, err
 }
 
 func (g *grpcCall) begin() func() {

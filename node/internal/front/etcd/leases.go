@@ -24,7 +24,7 @@ func leaseIn(a *history.Answer) history.Lease {
 }
 
 func (c *call) grant(ctx context.Context, req *pb.LeaseGrantRequest) (*pb.LeaseGrantResponse, error) {
-	a, err := c.s.o.Rows.Grant(ctx, c.Caller, history.LeaseID(req.GetID()), req.GetTTL())
+	a, err := c.s.o.Rows.GrantLease(ctx, c.Caller, history.LeaseID(req.GetID()), req.GetTTL())
 	if err != nil {
 		return nil, err
 	}
@@ -33,7 +33,7 @@ func (c *call) grant(ctx context.Context, req *pb.LeaseGrantRequest) (*pb.LeaseG
 }
 
 func (c *call) revoke(ctx context.Context, req *pb.LeaseRevokeRequest) (*pb.LeaseRevokeResponse, error) {
-	a, err := c.s.o.Rows.Revoke(ctx, c.Caller, history.LeaseID(req.GetID()))
+	a, err := c.s.o.Rows.RevokeLease(ctx, c.Caller, history.LeaseID(req.GetID()))
 	if err != nil {
 		return nil, err
 	}
@@ -129,7 +129,7 @@ func (c *call) renew(ctx context.Context, r *renewal) {
 	defer c.begin()()
 	defer close(r.done)
 	defer r.room.Release()
-	r.answer, r.err = patiently(ctx, func() (*history.Answer, error) { return c.s.o.Rows.Renew(ctx, c.Caller, history.LeaseID(r.id)) })
+	r.answer, r.err = patiently(ctx, func() (*history.Answer, error) { return c.s.o.Rows.RenewLease(ctx, c.Caller, history.LeaseID(r.id)) })
 }
 
 func (c *call) answerRenewal(ctx context.Context, r *renewal) error {

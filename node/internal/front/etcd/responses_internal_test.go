@@ -17,7 +17,7 @@ func TestClusterIDDependsOnlyOnClusterAndTable(t *testing.T) {
 	for _, table := range []api.TableID{0, 1, 1, 2, 1} {
 		h := history.Header{Table: table}
 		got, want := used.header(h).GetClusterId(), New(o).header(h).GetClusterId()
-		if other, seen := tables[got]; got != want || seen && other != table {
+		if other, seen := tables[got]; got != want || (seen && other != table) {
 			t.Errorf("table %s has the id %x, want %x; the tables so far have %v", table, got, want, tables)
 		}
 		tables[got] = table

@@ -90,11 +90,11 @@ type rig struct {
 
 type front struct{ *etcd.Service }
 
-func (f front) ServeHTTP2(ctx context.Context, nc net.Conn, c *server.Caller) {
+func (f front) ServeHTTP2(ctx context.Context, nc net.Conn, c *server.EtcdClient) {
 	f.Service.ServeHTTP2(ctx, nc, c)
 }
 
-func (f front) ServeJSON(w http.ResponseWriter, r *http.Request, c *server.Caller, body func(string, int) ([]byte, error)) {
+func (f front) ServeJSON(w http.ResponseWriter, r *http.Request, c *server.EtcdClient, body func(string, int) ([]byte, error)) {
 	f.Service.ServeJSON(w, r, c, body)
 }
 

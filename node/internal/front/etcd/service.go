@@ -32,10 +32,12 @@ const (
 	// as its window. maxCallBytes bounds their sum.
 	callBytes    = 16 << 10
 	maxCallBytes = 512 << 20
-	// A stream has several goroutines, and a renewal in progress has one.
-	streamBytes     = 32 << 10
-	maxStreamBytes  = 1 << 30
-	maxRenewalBytes = 256 << 20
+	// A stream has several goroutines.
+	streamBytes    = 32 << 10
+	maxStreamBytes = 1 << 30
+	// maxRenewalBytes lets a table have 1,024 renewals in progress. More would not be faster, and their goroutines would
+	// delay the requests of other tables.
+	maxRenewalBytes = 2048 * callBytes
 
 	// Pauses between the attempts of a request that meets overload.
 	firstPause = 10 * time.Millisecond
@@ -65,7 +67,7 @@ type Options struct {
 	Log       *slog.Logger
 }
 
-// Client is the remote end of a connection. server.Caller implements it.
+// Client is the remote end of a connection. server.EtcdClient implements it.
 type Client interface {
 	// Enter authenticates a call. Unless it fails, Exit follows.
 	Enter() (api.Principal, error)

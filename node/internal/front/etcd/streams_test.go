@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
 
 	"tidal/node/api"
 )
@@ -91,6 +92,29 @@ func TestRenewalsBeyondTheirBudgetWaitAndAreAllAnswered(t *testing.T) {
 					t.Fatalf("response %d: %v, %v", id, resp, err)
 				}
 			}
+		}
+	})
+}
+
+func TestStreamThatIsNotReadQueuesFewSmallResponses(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const window, renewals = 64 << 10, 5000
+		g := newRig(t)
+		stream, err := pb.NewLeaseClient(g.dial(grpc.WithStaticStreamWindowSize(window))).LeaseKeepAlive(t.Context())
+		must(t, err)
+		for range renewals {
+			must(t, stream.Send(&pb.LeaseKeepAliveRequest{ID: 1}))
+		}
+		queued := len(g.reported())
+		size := 0
+		for range renewals {
+			resp, err := stream.Recv()
+			must(t, err)
+			size = proto.Size(resp) + 5 // with gRPC's header
+		}
+		if inClient := window / size; queued > inClient+100 {
+			t.Errorf("the node has queued %d responses, and the client's window takes %d", queued, inClient)
 		}
 	})
 }

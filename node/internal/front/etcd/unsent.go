@@ -19,15 +19,16 @@ type unsent struct {
 	rooms map[*encoded]*answer.Claim
 }
 
-// encoded is a large response, and the mem.BufferPool of its bytes.
+// encoded is a response whose departure is watched, and the mem.BufferPool of its bytes.
 type encoded struct {
 	mem.NopBufferPool
 
 	unsent *unsent
 	bytes  []byte
+	left   chan struct{} // closed when gRPC has written or dropped the bytes
 }
 
-// encode encodes a response to a client, and takes over the room of its claim.
+// encode encodes a response to a client, and takes over the room of its claim, which may be nil.
 func (u *unsent) encode(m proto.Message, claim *answer.Claim, client *answer.Client) (*encoded, error) {
 	defer claim.Release()
 	// gRPC returns no buffer of up to 1 KiB to its pool.
@@ -35,7 +36,7 @@ func (u *unsent) encode(m proto.Message, claim *answer.Claim, client *answer.Cli
 	if err != nil {
 		return nil, fmt.Errorf("encode the response: %w", err)
 	}
-	e, room := &encoded{unsent: u, bytes: bytes}, claim.Detach()
+	e, room := &encoded{unsent: u, bytes: bytes, left: make(chan struct{})}, claim.Detach()
 	room.SendTo(client)
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -61,8 +62,11 @@ func (e *encoded) release() {
 	u := e.unsent
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	u.rooms[e].Release()
-	delete(u.rooms, e)
+	if room, held := u.rooms[e]; held {
+		room.Release()
+		delete(u.rooms, e)
+		close(e.left)
+	}
 }
 
 // Put implements mem.BufferPool.

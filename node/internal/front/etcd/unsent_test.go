@@ -52,7 +52,8 @@ func TestLargeResponseHoldsItsRoomUntilItIsReadOrItsCallEnds(t *testing.T) {
 			default:
 				must(t, conn.Close())
 			}
-			if synctest.Wait(); g.Bodies() != 0 {
+			synctest.Wait()
+			if g.Bodies() != 0 {
 				t.Errorf("after it is %s, it holds %d bytes", how, g.Bodies())
 			}
 			cancel()

@@ -175,7 +175,7 @@ func (w *watchCall) register(req *pb.WatchCreateRequest) (watch.ID, bool) {
 }
 
 func (w *watchCall) refuse(ctx context.Context, reason string) error {
-	a, err := w.s.o.Rows.Head(ctx, w.Caller)
+	a, err := w.s.o.Rows.CurrentRevision(ctx, w.Caller)
 	if err != nil {
 		return err
 	}
@@ -248,7 +248,8 @@ func (w *watchCall) sendEvents(ctx context.Context, h *pb.ResponseHeader, state 
 		if e.Row.Modified <= state.floor {
 			e.Previous = nil // etcd has discarded it, and Kubernetes' tests require that
 		}
-		if size += e.Size(); state.fragment && size > fragmentBytes && len(resp.GetEvents()) > 0 {
+		size += e.Size()
+		if state.fragment && size > fragmentBytes && len(resp.GetEvents()) > 0 {
 			resp.Fragment = true
 			w.room.SendTo(w.receiver) // it stays, for the events of the later fragments
 			if err := w.send(ctx, resp, nil); err != nil {

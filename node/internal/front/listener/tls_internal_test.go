@@ -52,7 +52,8 @@ func TestOnlySilentSpareConnectionOutlivesHeaderTimeout(t *testing.T) {
 				t.Fatal(err)
 			}
 			_, _ = here.Write([]byte{22})
-			if synctest.Wait(); c.drips {
+			synctest.Wait()
+			if c.drips {
 				go func() { _, _ = here.Write([]byte{23}) }()
 			}
 			begun := time.Now()
@@ -91,7 +92,8 @@ type once struct {
 
 func (o *once) Accept() (net.Conn, error) {
 	c := o.conn
-	if o.conn = nil; c == nil {
+	o.conn = nil
+	if c == nil {
 		return nil, net.ErrClosed
 	}
 	return c, nil

@@ -54,7 +54,8 @@ func (e *abortFixture) laned() {
 	e.t.Helper()
 	_, _ = io.WriteString(e.conn, getRow)
 	readResponse(e.t, e.br)
-	if synctest.Wait(); e.Lanes() != 1 {
+	synctest.Wait()
+	if e.Lanes() != 1 {
 		e.t.Fatal("it is no lane")
 	}
 }

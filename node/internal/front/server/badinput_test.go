@@ -37,7 +37,7 @@ func refuses(t *testing.T, want api.Code, says, line, body string, change ...fun
 	g := newFixture(t)
 	w := g.ask(method, target, body, change...)
 	status := api.KindOf(want).Status
-	if w.Code != status || method != http.MethodHead && !strings.Contains(w.Body.String(), says) {
+	if w.Code != status || (method != http.MethodHead && !strings.Contains(w.Body.String(), says)) {
 		t.Errorf("%s %.80s with %.80q: %d %s, want %d with %q", method, target, body, w.Code, w.Body, status, says)
 	}
 	if method != http.MethodHead && w.Code == status {

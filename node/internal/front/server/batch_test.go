@@ -66,7 +66,8 @@ func TestIdempotencyKeyCoversBatch(t *testing.T) {
 	if !g.req.Keyed || g.req.Born.Table != 2 || w.Header().Get(api.HeaderPosition) != "2-13" {
 		t.Errorf("%+v, %v", g.req, w.Header())
 	}
-	if g.ask("PUT", rowK, "v", header("Idempotency-Key: one")); g.req.ID != id {
+	g.ask("PUT", rowK, "v", header("Idempotency-Key: one"))
+	if g.req.ID != id {
 		t.Error("the same key for the same table gives another id")
 	}
 	g.ask("POST", rowsT, line, headers([]string{"Idempotency-Key: two", "Tidal-Position: 2-ff"}))

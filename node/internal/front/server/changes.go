@@ -173,36 +173,43 @@ func (x *exchange) accepts(mediaType string) bool {
 	return strings.Contains(strings.Join(x.r.Header["Accept"], ","), mediaType)
 }
 
-// addWatch registers the watch that a connection serves. The connection serves nothing after it.
+// watching is the occupant of a connection that serves a watch, and nothing after it.
+type watching struct {
+	plainRequests
+
+	nc     net.Conn
+	stream *watch.Stream
+}
+
 func (s *Server) addWatch(nc net.Conn, stream *watch.Stream) {
 	s.conns.mu.Lock()
 	defer s.conns.mu.Unlock()
-	if entry := s.conns.open[nc]; entry != nil {
-		if entry.watch = stream; s.draining.Load() || entry.stale {
-			endWatch(nc, entry, nil)
-		}
+	entry := s.conns.open[nc]
+	if entry == nil {
+		return
+	}
+	entry.occupant = watching{nc: nc, stream: stream}
+	if s.draining.Load() || entry.stale {
+		entry.occupant.leave(nodeDrains)
 	}
 }
 
-// endWatches calls endWatch for the matching connections. It does not block.
-func (c *conns) endWatches(cause error, match func(*conn) bool) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	for nc, entry := range c.open {
-		if entry.watch != nil && match(entry) {
-			endWatch(nc, entry, cause)
-		}
-	}
-}
+func (watching) traits() traits { return traits{endless: true, tellsCause: true} }
 
-// endWatch ends a watch with an error, or else after the changes that the node has and a last report of progress. A
-// client that does not read them is cut off. The caller holds conns.mu.
-func endWatch(nc net.Conn, entry *conn, cause error) {
-	if cause != nil {
-		entry.watch.End(cause)
+// leave ends the watch with an error, or else after the changes that the node has and a last report of progress. A
+// client that does not read them is cut off.
+func (w watching) leave(why reason) {
+	switch why {
+	case nodeDrains, connStale:
+	case certExpired:
+		w.stream.End(errExpired())
+	case certUntrusted:
+		w.stream.End(errUntrusted())
+	default:
+		return
 	}
-	entry.watch.Finish()
-	time.AfterFunc(watchEndTimeout, func() { _ = rawConn(nc).Close() }) // it may be closed already
+	w.stream.Finish()
+	time.AfterFunc(watchEndTimeout, func() { _ = rawConn(w.nc).Close() }) // it may be closed already
 }
 
 func errUntrusted() error {

@@ -56,7 +56,8 @@ func (p *polledTable) Do(ctx context.Context, req *api.Request) (*api.Response, 
 	for err == nil {
 		p.mu.Lock()
 		a := &history.Answer{Header: history.Header{Table: 2, Revision: int64(len(p.events)) + 1}, Floor: p.floor}
-		if a.Next.Revision = a.Revision + 1; q.From.Revision > 0 {
+		a.Next.Revision = a.Revision + 1
+		if q.From.Revision > 0 {
 			a.Events = slices.Clone(p.events[min(max(int(q.From.Revision)-2, 0), len(p.events)):])
 		}
 		changed, failure := p.changed, p.err
@@ -116,7 +117,8 @@ func readRest(t *testing.T, resp *http.Response) func() string {
 	synctest.Wait()
 	return func() string {
 		t.Helper()
-		if reading.Wait(); err != nil {
+		reading.Wait()
+		if err != nil {
 			t.Errorf("the watch broke off after %q: %v", body, err)
 		}
 		return string(body)
@@ -270,7 +272,8 @@ func TestStalledWatchersCostBoundedMemoryAndDelayNoStop(t *testing.T) {
 			t.Errorf("the fast watcher got %d changes", n)
 		}
 		<-time.After(501 * time.Millisecond)
-		if synctest.Wait(); g.Connections() != 0 || g.Bodies() != 0 {
+		synctest.Wait()
+		if g.Connections() != 0 || g.Bodies() != 0 {
 			t.Errorf("%d connections and %d bytes are left", g.Connections(), g.Bodies())
 		}
 	})

@@ -22,7 +22,8 @@ func (x *exchange) newChangeWriter(ctx context.Context) *changeWriter {
 	o := &changeWriter{x: x, sse: x.accepts(eventStream)}
 	o.out = x.claim.NewWriter(ctx, o.send)
 	h := x.w.Header()
-	if h.Set("Content-Type", ndjson); o.sse {
+	h.Set("Content-Type", ndjson)
+	if o.sse {
 		h.Set("Content-Type", eventStream)
 	}
 	h.Set("Cache-Control", "no-store")
@@ -56,7 +57,8 @@ func (o *changeWriter) begin(event string, v api.Version) {
 }
 
 func (o *changeWriter) end(rest string) {
-	if o.out.Text(rest + "\n"); o.sse {
+	o.out.Text(rest + "\n")
+	if o.sse {
 		o.out.Text("\n")
 	}
 }

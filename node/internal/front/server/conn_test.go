@@ -257,7 +257,8 @@ func TestThinClosesExistingConnectionsAfterNextResponse(t *testing.T) {
 		}
 		settled := func(what string, want bool) {
 			t.Helper()
-			if synctest.Wait(); g.Settled(time.Second) != want {
+			synctest.Wait()
+			if g.Settled(time.Second) != want {
 				t.Errorf("%s: settled is %t", what, !want)
 			}
 		}

@@ -8,8 +8,6 @@ import (
 	"net/http"
 	"sync"
 	"time"
-
-	"tidal/node/internal/rows/watch"
 )
 
 // IdleTimeout is the time without a request after which a connection is closed.
@@ -29,17 +27,17 @@ const staleResponseTimeout = time.Minute
 const handshakeGrace = 3 * time.Second
 
 // conns tracks client connections, including streams (upgraded to tidal's own protocol), lanes (HTTP
-// row requests served without net/http) and the callers of etcd's API. Package peer tracks peer connections.
+// row requests served without net/http) and the clients of etcd's API. Package peer tracks peer connections.
 //
 // A drain closes connections after their next response: DrainExisting those open at the call, Draining all.
-// Callers stay until DrainCallers.
+// etcd's clients stay until DrainEtcdClients.
 type conns struct {
 	mu              sync.Mutex
 	open            map[net.Conn]*conn
 	budget          connBudget
 	drainExistingAt time.Time      // last call of DrainExisting; zero: never
 	drainAllAt      time.Time      // last call of Draining; zero: never
-	drainCallersAt  time.Time      // call of DrainCallers; zero: never
+	drainEtcdAt     time.Time      // call of DrainEtcdClients; zero: never
 	streams         sync.WaitGroup // running streams, lanes and HTTP/2 connections
 	ended           bool           // no new ones are allowed
 }
@@ -54,24 +52,12 @@ type conn struct {
 	stale       bool                 // certificates changed after the handshake, or the client's is about to expire
 	lastActive  time.Time            // last start or end of a request or of the handshake
 	tls         *tls.ConnectionState // nil during the handshake, and in plaintext
-	stream      *stream              // nil unless upgraded to a stream
-	lane        *lane                // nil unless a lane serves the connection
-	caller      *Caller              // nil unless it speaks HTTP/2, or has a request at the JSON gateway
-	watch       *watch.Stream        // nil unless its request is a watch
-	handedBack  bool                 // a lane has returned the connection to net/http for good
-	staleSince  time.Time            // time at which the connection was found stale or expired
+	occupant    occupant
+	handedBack  bool      // a lane has returned the connection to net/http for good
+	staleSince  time.Time // time at which the connection was found stale or expired
 }
 
-// busy reports whether a request is in progress, and the time of the last activity.
-func (c *conn) busy() (active bool, lastActive time.Time) {
-	if st := c.stream; st != nil {
-		return st.inFlight.Load() > 0, st.s.started.Add(time.Duration(st.lastActive.Load()))
-	}
-	if c.http2() {
-		return c.caller.calls.Load() > 0, c.caller.s.started.Add(time.Duration(c.caller.lastActive.Load()))
-	}
-	return c.active, c.lastActive
-}
+func (c *conn) busy() (active bool, lastActive time.Time) { return c.occupant.busy(c) }
 
 // expired reports whether the client's certificate has expired.
 func (c *conn) expired(now time.Time) bool {
@@ -118,7 +104,7 @@ func (c *conns) track(nc net.Conn, state http.ConnState) {
 	now := time.Now()
 	switch state {
 	case http.StateHijacked, http.StateClosed:
-		if entry := c.open[nc]; entry == nil || entry.lane == nil && !entry.http2() {
+		if entry := c.open[nc]; entry == nil || !entry.occupant.traits().detached {
 			c.forget(nc)
 		}
 		return
@@ -130,7 +116,7 @@ func (c *conns) track(nc net.Conn, state http.ConnState) {
 	}
 	if entry == nil {
 		_, secure := nc.(*tls.Conn)
-		entry = &conn{accepted: now, handshaking: secure}
+		entry = &conn{accepted: now, handshaking: secure, occupant: plainRequests{}}
 		c.add(nc, entry)
 	}
 	entry.active, entry.lastActive = state == http.StateActive, now
@@ -165,7 +151,7 @@ func (s *Server) Spare(nc *tls.Conn) bool {
 	s.conns.mu.Lock()
 	defer s.conns.mu.Unlock()
 	entry := s.conns.open[nc]
-	return entry != nil && !entry.used && entry.stream == nil && entry.tls != nil && len(entry.tls.PeerCertificates) > 0
+	return entry != nil && !entry.used && !entry.occupant.traits().endless && entry.tls != nil && len(entry.tls.PeerCertificates) > 0
 }
 
 // awaitsFirstRequest reports whether an unused connection may be about to send a request: it is in
@@ -213,7 +199,7 @@ func (c *conns) addStream(nc net.Conn, st *stream, cs *tls.ConnectionState) bool
 	}
 	c.streams.Add(1)
 	st.touch() // or it would count as the longest idle
-	c.add(nc, &conn{standing: admitted, accepted: time.Now(), tls: cs, stream: st})
+	c.add(nc, &conn{standing: admitted, accepted: time.Now(), tls: cs, occupant: st})
 	return true
 }
 
@@ -226,7 +212,7 @@ func (c *conns) addLane(nc net.Conn, l *lane) *conn {
 		return nil
 	}
 	c.streams.Add(1)
-	entry.lane = l
+	entry.occupant = l
 	return entry
 }
 
@@ -236,7 +222,8 @@ func (c *conns) handBack(nc, wrapped net.Conn) {
 	defer c.mu.Unlock()
 	entry := c.open[nc]
 	c.forget(nc)
-	entry.lane, entry.handedBack, entry.active = nil, true, true
+	entry.occupant = plainRequests{}
+	entry.handedBack, entry.active = true, true
 	c.add(wrapped, entry)
 }
 
@@ -244,7 +231,7 @@ func (c *conns) handBack(nc, wrapped net.Conn) {
 func (c *conns) removeLane(nc net.Conn, l *lane) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if entry := c.open[nc]; entry != nil && entry.lane == l {
+	if entry := c.open[nc]; entry != nil && entry.occupant == l {
 		c.forget(nc)
 	}
 	c.streams.Done()
@@ -259,7 +246,7 @@ func (c *conns) setActive(entry *conn, active bool) time.Time {
 	return now
 }
 
-// removeStream stops tracking a finished stream.
+// removeStream stops tracking a finished stream or HTTP/2 connection.
 func (c *conns) removeStream(nc net.Conn) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -267,52 +254,20 @@ func (c *conns) removeStream(nc net.Conn) {
 	c.streams.Done()
 }
 
-// goAway asks the clients of all streams to reconnect.
-func (c *conns) goAway() { c.goAwayIf(func(*conn) bool { return true }) }
-
-// goAwayIf asks the clients of the matching streams to reconnect. It does not block.
-func (c *conns) goAwayIf(match func(*conn) bool) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	for _, entry := range c.open {
-		if entry.stream != nil && match(entry) {
-			c.streams.Go(entry.stream.goAway)
-		}
-	}
-}
-
 // EndStreams closes all streams, lanes and HTTP/2 connections after their pending requests, and allows no new ones.
 // When ctx ends, it cancels the requests. It returns when all have finished.
 func (s *Server) EndStreams(ctx context.Context) {
 	s.conns.mu.Lock()
 	s.conns.ended = true
-	var all []*stream
-	var lanes []*lane
-	var cancels []context.CancelCauseFunc
+	var all []occupant
 	for _, entry := range s.conns.open {
-		if entry.caller != nil {
-			entry.caller.leave()
-		}
-		if entry.http2() {
-			cancels = append(cancels, entry.caller.cancel)
-		}
-		if entry.stream != nil {
-			all, cancels = append(all, entry.stream), append(cancels, entry.stream.cancel)
-		}
-		if entry.lane != nil {
-			lanes, cancels = append(lanes, entry.lane), append(cancels, entry.lane.cancel)
-		}
+		entry.occupant.leave(nodeStops)
+		all = append(all, entry.occupant)
 	}
 	s.conns.mu.Unlock()
-	for _, st := range all {
-		st.end()
-	}
-	for _, l := range lanes {
-		l.end()
-	}
 	stop := context.AfterFunc(ctx, func() {
-		for _, cancel := range cancels {
-			cancel(errNodeStopping)
+		for _, o := range all {
+			o.cut()
 		}
 	})
 	defer stop()
@@ -329,60 +284,60 @@ func (s *Server) RecycleIf(match func(Conn) bool) {
 }
 
 func (s *Server) recycleIf(match func(net.Conn, *conn) bool) {
-	marked := false
 	s.conns.mu.Lock()
+	defer s.conns.mu.Unlock()
 	for nc, entry := range s.conns.open {
 		if !entry.stale && match(nc, entry) {
-			entry.stale, entry.staleSince, marked = true, time.Now(), true
-			if entry.caller != nil {
-				entry.caller.leaveSoon()
-			}
+			entry.stale, entry.staleSince = true, time.Now()
+			entry.occupant.leave(connStale)
 		}
 	}
-	s.conns.mu.Unlock()
-	if !marked {
-		return
-	}
-	s.conns.goAwayIf(func(entry *conn) bool { return entry.stale })
-	s.conns.endWatches(nil, func(entry *conn) bool { return entry.stale })
 }
 
 // Tidy closes connections with an expired client certificate, and stale connections that are idle. It recycles those
 // whose certificate is about to expire. A response in progress gets staleResponseTimeout to finish.
 func (s *Server) Tidy(now time.Time) {
-	s.conns.endWatches(errExpired(), func(entry *conn) bool { return entry.expired(now) })
-	s.conns.leaveIf(func(entry *conn) bool { return entry.outstays(now) })
-	for _, nc := range s.connsWhere(func(entry *conn) bool {
-		if entry.watch != nil { // endWatch closes it
-			return false
-		}
-		expired := entry.expired(now)
-		active, lastActive := entry.busy()
-		if (expired || entry.stale) && entry.staleSince.IsZero() {
-			entry.staleSince = now
-		}
-		if active || entry.http2() { // an HTTP/2 connection closes itself once it is idle
-			if entry.stream != nil || entry.caller != nil { // a busy stream may never become idle
-				lastActive = entry.staleSince
-			}
-			return (expired || entry.stale) && now.Sub(lastActive) >= staleResponseTimeout
-		}
-		return expired || entry.stale && now.Sub(lastActive) >= staleIdleTimeout
-	}) {
+	s.conns.leaveIf(certExpired, func(entry *conn) bool { return entry.expired(now) })
+	s.conns.leaveIf(connOutstays, func(entry *conn) bool { return entry.outstays(now) })
+	for _, nc := range s.connsWhere(func(entry *conn) bool { return entry.overdue(now) }) {
 		_ = nc.Close() // it may be closed already
 	}
 	// This comes last, so that an idle stream has until the next call to leave by itself.
 	s.recycleIf(func(_ net.Conn, entry *conn) bool {
-		return entry.caller == nil && entry.expiresSoon(now) && !entry.expired(now)
+		return !entry.occupant.traits().staysInDrain && entry.expiresSoon(now) && !entry.expired(now)
 	})
+}
+
+// overdue reports whether a stale or expired connection has had its time to end. It notes when it first finds one.
+func (c *conn) overdue(now time.Time) bool {
+	expired := c.expired(now)
+	if !expired && !c.stale {
+		return false
+	}
+	if c.staleSince.IsZero() {
+		c.staleSince = now
+	}
+	active, lastActive := c.busy()
+	is := c.occupant.traits()
+	switch {
+	case !active && !is.closesItself:
+		return expired || now.Sub(lastActive) >= staleIdleTimeout
+	case is.endless:
+		return now.Sub(c.staleSince) >= staleResponseTimeout
+	}
+	return now.Sub(lastActive) >= staleResponseTimeout
 }
 
 // CloseIf calls check on each connection's TLS state and closes those that fail, even during a request.
 // A watch first gets the cause.
 func (s *Server) CloseIf(check func(*tls.ConnectionState) error) {
-	fails := func(entry *conn) bool { return entry.tls != nil && check(entry.tls) != nil }
-	s.conns.endWatches(errUntrusted(), fails)
-	for _, nc := range s.connsWhere(func(entry *conn) bool { return entry.watch == nil && fails(entry) }) {
+	for _, nc := range s.connsWhere(func(entry *conn) bool {
+		if entry.tls == nil || check(entry.tls) == nil {
+			return false
+		}
+		entry.occupant.leave(certUntrusted)
+		return !entry.occupant.traits().tellsCause
+	}) {
 		// Skip the TLS alert. It blocks for up to 5 s on a client that does not read, and many such
 		// clients would block the caller for minutes.
 		_ = rawConn(nc).Close() // it may be closed already
@@ -432,11 +387,11 @@ func connOf(nc net.Conn, entry *conn) Conn {
 }
 
 // Settled is Quiet for the connections accepted before the last call of DrainExisting or Draining,
-// except those of callers. A restart waits for this while the port still accepts connections.
+// except those of etcd clients. A restart waits for this while the port still accepts connections.
 func (s *Server) Settled(quietPeriod time.Duration) bool {
 	return s.quietExcept(quietPeriod, func(entry *conn) bool {
-		return entry.caller != nil ||
-			entry.accepted.After(s.conns.drainExistingAt) && (s.conns.drainAllAt.IsZero() || entry.accepted.After(s.conns.drainAllAt))
+		return entry.occupant.traits().staysInDrain ||
+			(entry.accepted.After(s.conns.drainExistingAt) && (s.conns.drainAllAt.IsZero() || entry.accepted.After(s.conns.drainAllAt)))
 	})
 }
 
@@ -468,7 +423,7 @@ func (s *Server) quietExcept(quietPeriod time.Duration, except func(*conn) bool)
 			drainStart = c.drainExistingAt
 		}
 		active, lastActive := entry.busy()
-		if entry.http2() { // it closes itself
+		if entry.occupant.traits().closesItself {
 			return false
 		}
 		if active || entry.awaitsFirstRequest(quietPeriod) || time.Since(lastActive) < quietPeriod || time.Since(drainStart) < quietPeriod {

@@ -20,7 +20,7 @@ import (
 const (
 	// http2Hold is the longest wait of an HTTP/2 connection for OpenHTTP2. gRPC clients give an attempt 20 s.
 	http2Hold = 10 * time.Second
-	// recycleSpread is the time over which callers reconnect after a change of certificates. All nodes may renew
+	// recycleSpread is the time over which etcd clients reconnect after a change of certificates. All nodes may renew
 	// together, and kube-apiserver has some 60 connections to each: at once, its calls would wait for all the handshakes.
 	recycleSpread = 3 * time.Second
 	// prefaceStart is the part of the HTTP/2 preface that net/http takes for a request.
@@ -33,18 +33,17 @@ const (
 type Etcd interface {
 	// ServeHTTP2 serves a connection from its preface on. It returns when the connection is closed and its calls have
 	// ended. When ctx ends, it cuts them off.
-	ServeHTTP2(ctx context.Context, nc net.Conn, c *Caller)
+	ServeHTTP2(ctx context.Context, nc net.Conn, c *EtcdClient)
 	// ServeJSON answers a request of the JSON gateway. body reads the body of the request to a table, up to a limit.
-	ServeJSON(w http.ResponseWriter, r *http.Request, c *Caller, body func(table string, limit int) ([]byte, error))
+	ServeJSON(w http.ResponseWriter, r *http.Request, c *EtcdClient, body func(table string, limit int) ([]byte, error))
 }
 
-// Caller is the client of an HTTP/2 connection, or of one request to the JSON gateway.
-type Caller struct {
+// EtcdClient is the client of an HTTP/2 connection, or of one request to the JSON gateway.
+type EtcdClient struct {
 	s      *Server
 	client *answer.Client
 	tls    *tls.ConnectionState
-	admit  func() error            // takes a place in the budget of connections
-	cancel context.CancelCauseFunc // cuts off an HTTP/2 connection; nil at the gateway
+	admit  func() error // takes a place in the budget of connections
 
 	calls      atomic.Int64 // open, including streams
 	lastActive atomic.Int64 // last end of a call, in nanoseconds after Server.started
@@ -52,14 +51,14 @@ type Caller struct {
 	leaveOnce  sync.Once
 }
 
-func (s *Server) newCaller(nc net.Conn, cs *tls.ConnectionState) *Caller {
-	c := &Caller{s: s, client: clientOf(nc), tls: cs, leaving: make(chan struct{}), admit: func() error { return nil }}
+func (s *Server) newEtcdClient(nc net.Conn, cs *tls.ConnectionState) *EtcdClient {
+	c := &EtcdClient{s: s, client: clientOf(nc), tls: cs, leaving: make(chan struct{}), admit: func() error { return nil }}
 	c.touch()
 	return c
 }
 
 // Enter authenticates a call. Unless it returns an error, which is an *api.Error, Exit must follow.
-func (c *Caller) Enter() (api.Principal, error) {
+func (c *EtcdClient) Enter() (api.Principal, error) {
 	principal, err := c.identify()
 	if err == nil {
 		err = c.admit()
@@ -71,33 +70,26 @@ func (c *Caller) Enter() (api.Principal, error) {
 }
 
 // Exit ends a call.
-func (c *Caller) Exit() {
+func (c *EtcdClient) Exit() {
 	c.touch()
 	c.calls.Add(-1)
 }
 
 // Request counts a request in Server.Activity until done is called.
-func (c *Caller) Request() (done func()) {
+func (c *EtcdClient) Request() (done func()) {
 	c.s.begin()
 	return c.s.end
 }
 
 // Receiver returns the connection as the budget of answers knows it.
-func (c *Caller) Receiver() *answer.Client { return c.client }
+func (c *EtcdClient) Receiver() *answer.Client { return c.client }
 
 // Leaving is closed when the client must reconnect: the node stops, or a certificate has changed or ends.
-func (c *Caller) Leaving() <-chan struct{} { return c.leaving }
+func (c *EtcdClient) Leaving() <-chan struct{} { return c.leaving }
 
-func (c *Caller) leave() { c.leaveOnce.Do(func() { close(c.leaving) }) }
+func (c *EtcdClient) touch() { c.lastActive.Store(int64(time.Since(c.s.started))) }
 
-// leaveSoon is leave at a random time within recycleSpread.
-func (c *Caller) leaveSoon() {
-	time.AfterFunc(rand.N(recycleSpread), c.leave) //nolint:gosec // not for security
-}
-
-func (c *Caller) touch() { c.lastActive.Store(int64(time.Since(c.s.started))) }
-
-func (c *Caller) identify() (api.Principal, error) {
+func (c *EtcdClient) identify() (api.Principal, error) {
 	end := expiry(c.tls)
 	if err := checkCertificate(c.tls, !end.IsZero() && time.Now().After(end)); err != nil {
 		return api.Principal{}, err
@@ -105,64 +97,84 @@ func (c *Caller) identify() (api.Principal, error) {
 	return c.s.identify(c.tls)
 }
 
-// http2 reports whether the connection speaks HTTP/2.
-func (c *conn) http2() bool { return c.caller != nil && c.caller.cancel != nil }
+// atGateway is the occupant of a connection during a request at the JSON gateway.
+type atGateway struct {
+	plainRequests
 
-// outstays reports whether the connection's caller must reconnect because of its own certificate.
-func (c *conn) outstays(now time.Time) bool {
-	if c.caller == nil {
-		return false
-	}
-	if c.http2() && c.standing != admitted {
-		return now.Sub(c.accepted) >= headerTimeout+http2Hold
-	}
-	return c.expiresSoon(now) || c.expired(now)
+	client *EtcdClient
 }
 
-// addCaller assigns a caller to a connection. It returns false if the connection is not tracked, or is an HTTP/2
-// connection that comes too late.
-func (c *conns) addCaller(nc net.Conn, caller *Caller) bool {
+func (atGateway) traits() traits { return traits{endless: true, staysInDrain: true} }
+
+func (g atGateway) leave(why reason) {
+	leave := func() { g.client.leaveOnce.Do(func() { close(g.client.leaving) }) }
+	switch why {
+	case portShut, nodeStops, connOutstays, certExpired:
+		leave()
+	case connStale:
+		time.AfterFunc(rand.N(recycleSpread), leave) //nolint:gosec // not for security
+	default:
+	}
+}
+
+// http2Conn is the occupant of an HTTP/2 connection. It leaves as a request at the gateway does.
+type http2Conn struct {
+	atGateway
+
+	cancel context.CancelCauseFunc
+}
+
+func (*http2Conn) traits() traits {
+	return traits{detached: true, endless: true, staysInDrain: true, closesItself: true}
+}
+
+func (h *http2Conn) busy(*conn) (bool, time.Time) {
+	c := h.client
+	return c.calls.Load() > 0, c.s.started.Add(time.Duration(c.lastActive.Load()))
+}
+
+func (h *http2Conn) cut() { h.cancel(errNodeStopping) }
+
+// outstays reports whether the client's certificate is about to expire, or it has found no admission in time for a
+// connection that only it would close.
+func (c *conn) outstays(now time.Time) bool {
+	if c.occupant.traits().closesItself && c.standing != admitted {
+		return now.Sub(c.accepted) >= headerTimeout+http2Hold
+	}
+	return c.expiresSoon(now)
+}
+
+// addEtcdClient assigns the occupant of an etcd client to a connection. It returns false if the connection is not tracked, or is
+// an HTTP/2 connection that comes too late.
+func (c *conns) addEtcdClient(nc net.Conn, o occupant, cs *tls.ConnectionState) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	entry, draining := c.open[nc], !c.drainCallersAt.IsZero()
+	entry, draining := c.open[nc], !c.drainEtcdAt.IsZero()
 	if entry == nil {
 		return false
 	}
-	late := draining && entry.accepted.After(c.drainCallersAt)
-	if caller.cancel != nil {
+	late := draining && entry.accepted.After(c.drainEtcdAt)
+	if o.traits().detached {
 		if late || c.ended {
 			return false
 		}
 		c.streams.Add(1)
-		entry.tls, entry.handshaking, entry.used, entry.active = caller.tls, false, true, false
+		entry.tls, entry.handshaking = cs, false
+		entry.used, entry.active = true, false
 	}
-	entry.caller = caller
-	if entry.stale || c.ended || draining && !late {
-		caller.leave()
+	entry.occupant = o
+	if entry.stale || c.ended || (draining && !late) {
+		o.leave(portShut)
 	}
 	return true
 }
 
-// removeCaller undoes addCaller.
-func (c *conns) removeCaller(nc net.Conn, caller *Caller) {
+// endGateway returns a connection to plain requests.
+func (c *conns) endGateway(nc net.Conn) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if caller.cancel != nil {
-		c.forget(nc)
-		c.streams.Done()
-	} else if entry := c.open[nc]; entry != nil {
-		entry.caller = nil
-	}
-}
-
-// leaveIf asks the callers of the matching connections to reconnect.
-func (c *conns) leaveIf(match func(*conn) bool) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	for _, entry := range c.open {
-		if entry.caller != nil && match(entry) {
-			entry.caller.leave()
-		}
+	if entry := c.open[nc]; entry != nil {
+		entry.occupant = plainRequests{}
 	}
 }
 
@@ -170,13 +182,13 @@ func (c *conns) leaveIf(match func(*conn) bool) {
 // client that knows other nodes sends its calls there.
 func (s *Server) OpenHTTP2() { close(s.gate.http2) }
 
-// DrainCallers asks all callers to reconnect, and closes later HTTP/2 connections unserved. Their clients come back at
+// DrainEtcdClients asks all etcd clients to reconnect, and closes later HTTP/2 connections unserved. Their clients come back at
 // once, so a restart calls it only after it has stopped accepting.
-func (s *Server) DrainCallers() {
+func (s *Server) DrainEtcdClients() {
 	s.conns.mu.Lock()
-	s.conns.drainCallersAt = time.Now()
+	s.conns.drainEtcdAt = time.Now()
 	s.conns.mu.Unlock()
-	s.conns.leaveIf(func(*conn) bool { return true })
+	s.conns.leaveAll(portShut)
 }
 
 // serveALPN serves a connection whose TLS handshake chose HTTP/2.
@@ -224,12 +236,11 @@ func (s *Server) serveHTTP2(ctx context.Context, nc net.Conn, cs *tls.Connection
 	defer rawConn(nc).Close() //nolint:errcheck // it may be closed already
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(errClientLeft)
-	c := s.newCaller(nc, cs)
-	c.cancel = cancel
-	if !s.conns.addCaller(nc, c) {
+	c := s.newEtcdClient(nc, cs)
+	if !s.conns.addEtcdClient(nc, &http2Conn{atGateway{client: c}, cancel}, cs) {
 		return
 	}
-	defer s.conns.removeCaller(nc, c)
+	defer s.conns.removeStream(nc)
 	in, err := take()
 	if err != nil || !s.awaitHTTP2(ctx, c) || s.o.Etcd == nil {
 		return
@@ -242,7 +253,7 @@ func (s *Server) serveHTTP2(ctx context.Context, nc net.Conn, cs *tls.Connection
 }
 
 // awaitHTTP2 waits for OpenHTTP2, and reports whether it came.
-func (s *Server) awaitHTTP2(ctx context.Context, c *Caller) bool {
+func (s *Server) awaitHTTP2(ctx context.Context, c *EtcdClient) bool {
 	if s.gate == nil {
 		return true
 	}
@@ -275,12 +286,13 @@ func (s *Server) isGateway(r *http.Request) bool {
 
 // gateway passes a request to Options.Etcd. nc is its connection.
 func (x *exchange) gateway(nc net.Conn) {
-	c := x.s.newCaller(nc, x.r.TLS)
+	c := x.s.newEtcdClient(nc, x.r.TLS)
 	c.admit = func() error { return x.admitConn(nc) }
-	if x.s.conns.addCaller(nc, c) {
-		defer x.s.conns.removeCaller(nc, c)
+	if x.s.conns.addEtcdClient(nc, atGateway{client: c}, x.r.TLS) {
+		defer x.s.conns.endGateway(nc)
 	}
-	if x.route = gatewayRoute; x.r.Method == http.MethodPost || x.r.Method == http.MethodGet {
+	x.route = gatewayRoute
+	if x.r.Method == http.MethodPost || x.r.Method == http.MethodGet {
 		x.method = x.r.Method
 	}
 	if x.r.ContentLength != 0 {

@@ -35,8 +35,8 @@ func (s *Server) BoundUnsent(bytes int64) { s.maxUnsent = bytes }
 
 // Kept returns the total capacity of the streams' write buffers.
 func (s *Server) Kept() (bytes int) {
-	for _, nc := range s.connsWhere(func(entry *conn) bool { return entry.stream != nil }) {
-		st := s.conns.open[nc].stream
+	for _, nc := range s.connsWhere(occupiedBy[*stream]) {
+		st := s.conns.open[nc].occupant.(*stream)
 		st.out.Lock()
 		bytes += cap(st.out.queued.bytes) + cap(st.out.spare)
 		st.out.Unlock()
@@ -46,7 +46,7 @@ func (s *Server) Kept() (bytes int) {
 
 // Lanes returns how many connections are lanes.
 func (s *Server) Lanes() int {
-	return len(s.connsWhere(func(entry *conn) bool { return entry.lane != nil }))
+	return len(s.connsWhere(occupiedBy[*lane]))
 }
 
 // Plain parses the start of b as a lane does. It returns the request, the length of its head, and
@@ -60,3 +60,8 @@ func Plain(b []byte) (*http.Request, int, bool) {
 
 // CloseWeb closes all connections that net/http has.
 func (s *Server) CloseWeb() error { return s.web.Close() }
+
+func occupiedBy[O occupant](entry *conn) bool {
+	_, is := entry.occupant.(O)
+	return is
+}

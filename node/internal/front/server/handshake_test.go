@@ -71,11 +71,13 @@ func TestUnusedConnectionIsSpareUntilRevoked(t *testing.T) {
 		_, anonymous := dial(nil)
 		client, used := dial(certs)
 		_, _ = io.WriteString(client, "GET /health HTTP/1.1\r\nHost: a\r\n\r\n")
-		if synctest.Wait(); !g.Spare(unused) || g.Spare(anonymous) || g.Spare(used) {
+		synctest.Wait()
+		if !g.Spare(unused) || g.Spare(anonymous) || g.Spare(used) {
 			t.Errorf("spare: unused %t, anonymous %t, used %t", g.Spare(unused), g.Spare(anonymous), g.Spare(used))
 		}
 		g.CloseIf(func(*tls.ConnectionState) error { return errors.New("revoked") })
-		if synctest.Wait(); g.Connections() != 0 {
+		synctest.Wait()
+		if g.Connections() != 0 {
 			t.Errorf("%d connections are open after the revocation", g.Connections())
 		}
 	})
@@ -94,7 +96,8 @@ func TestBurstOrFewSlowHandshakesAreNoQueue(t *testing.T) {
 			}
 			synctest.Wait()
 			atOnce := g.HandshakesQueue()
-			if <-time.After(time.Second); atOnce || g.HandshakesQueue() != want {
+			<-time.After(time.Second)
+			if atOnce || g.HandshakesQueue() != want {
 				t.Errorf("%d handshakes: a queue at once: %t, later: %t", g.Connections(), atOnce, g.HandshakesQueue())
 			}
 		}

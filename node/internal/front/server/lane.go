@@ -34,6 +34,8 @@ var errClientLeft = errors.New("the client closed its connection")
 // first row request and calls the same handlers as net/http. At the first unusual request, it
 // hands the connection back to net/http for good.
 type lane struct {
+	plainRequests
+
 	s      *Server
 	nc     net.Conn
 	br     *bufio.Reader
@@ -79,7 +81,8 @@ func (x *exchange) runLane(ctx context.Context) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(errClientLeft)
 	l := &lane{s: x.s, nc: nc, cancel: cancel, watchDone: make(chan struct{}, 1)}
-	if l.entry = x.s.conns.addLane(nc, l); l.entry == nil {
+	l.entry = x.s.conns.addLane(nc, l)
+	if l.entry == nil {
 		return
 	}
 	defer x.s.conns.removeLane(nc, l)
@@ -119,7 +122,8 @@ func (l *lane) run(ctx context.Context) {
 	stop := context.AfterFunc(ctx, func() { _ = rawConn(l.nc).Close() })
 	handedBack := false
 	defer func() { // also closes the connection after a panic
-		if stop(); !handedBack {
+		stop()
+		if !handedBack {
 			_ = l.nc.Close() // it may be closed already
 		}
 	}()
@@ -131,7 +135,8 @@ func (l *lane) run(ctx context.Context) {
 		case stepServe:
 			open = l.serve()
 		case stepHandBack:
-			if open, handedBack = false, stop(); handedBack {
+			open, handedBack = false, stop()
+			if handedBack {
 				l.handBack()
 			}
 		case stepClose:
@@ -253,12 +258,6 @@ func (l *lane) unwatch() {
 	<-l.watchDone
 }
 
-// end stops the lane after the response in progress, if any.
-func (l *lane) end() {
-	l.ending.Store(true)
-	_ = l.nc.SetReadDeadline(time.Now()) // fails only on a closed connection
-}
-
 // handBack passes the connection and its unprocessed input to net/http.
 func (l *lane) handBack() {
 	g := bufferedConn{Conn: l.nc, br: l.br}
@@ -283,7 +282,8 @@ type oneShotListener struct{ nc net.Conn }
 // Accept implements net.Listener.
 func (s *oneShotListener) Accept() (net.Conn, error) {
 	nc := s.nc
-	if s.nc = nil; nc == nil {
+	s.nc = nil
+	if nc == nil {
 		return nil, errListenerUsed
 	}
 	return nc, nil
@@ -326,3 +326,15 @@ func (g *bufferedTLSConn) ConnectionState() tls.ConnectionState { return g.tls.C
 
 // NetConn returns the connection under TLS.
 func (g *bufferedTLSConn) NetConn() net.Conn { return g.tls.NetConn() }
+
+func (l *lane) traits() traits { return traits{detached: true} }
+
+// leave stops the lane after the response in progress, if any. In a drain, each response says that it is the last.
+func (l *lane) leave(why reason) {
+	if why == nodeStops {
+		l.ending.Store(true)
+		_ = l.nc.SetReadDeadline(time.Now()) // fails only on a closed connection
+	}
+}
+
+func (l *lane) cut() { l.cancel(errNodeStopping) }

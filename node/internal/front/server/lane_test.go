@@ -136,7 +136,8 @@ func observe(t *testing.T, text string, second bool) (h observed, lane bool) {
 		h.req = *g.req
 		h.req.Deadline = time.Time{}
 	}
-	if answer.Header.Del("Date"); answer.Close {
+	answer.Header.Del("Date")
+	if answer.Close {
 		assertClosed(t, r)
 		return h, lane
 	}
@@ -476,11 +477,13 @@ func TestLaneCountsAsIdleBetweenRequests(t *testing.T) {
 			_, _ = io.WriteString(conn, getRow)
 			readResponse(t, r)
 		}
-		if g.Draining(); g.Quiet(time.Second) {
+		g.Draining()
+		if g.Quiet(time.Second) {
 			t.Error("quiet at once")
 		}
 		<-time.After(time.Second)
-		if synctest.Wait(); !g.Quiet(time.Second) || !g.Idle(time.Second) || g.Lanes() != 1 {
+		synctest.Wait()
+		if !g.Quiet(time.Second) || !g.Idle(time.Second) || g.Lanes() != 1 {
 			t.Errorf("quiet %v, idle %v, %d lanes", g.Quiet(time.Second), g.Idle(time.Second), g.Lanes())
 		}
 		_, _ = io.WriteString(conn, getRow)

@@ -177,11 +177,11 @@ func allBytes(s string, ok func(byte) bool) bool {
 }
 
 func alnum(c byte) bool {
-	return 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z' || '0' <= c && c <= '9'
+	return ('a' <= c && c <= 'z') || ('A' <= c && c <= 'Z') || ('0' <= c && c <= '9')
 }
 
 func pathByte(c byte) bool    { return alnum(c) || strings.IndexByte("-_./~:@$&+,;=", c) >= 0 }
 func visibleByte(c byte) bool { return c > ' ' && c < 0x7f }
 func nameByte(c byte) bool    { return alnum(c) || c == '-' }
-func valueByte(c byte) bool   { return c >= ' ' && c < 0x7f || c == '\t' }
+func valueByte(c byte) bool   { return (c >= ' ' && c < 0x7f) || c == '\t' }
 func hostByte(c byte) bool    { return alnum(c) || strings.IndexByte("-_.:[]", c) >= 0 }

@@ -94,7 +94,8 @@ func (a *laneResponse) writeBuffer() bool {
 	if a.err == nil && len(a.out) > 0 {
 		_, a.err = a.l.nc.Write(a.out)
 	}
-	if a.out = a.out[:0]; cap(a.out) > 2*laneBuffer {
+	a.out = a.out[:0]
+	if cap(a.out) > 2*laneBuffer {
 		a.out = nil
 	}
 	return a.err == nil

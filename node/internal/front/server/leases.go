@@ -72,7 +72,7 @@ func (x *exchange) grantLease() error {
 	if err != nil {
 		return err
 	}
-	lease, resp, err := x.s.o.Rows.GrantOnce(x.r.Context(), req, ttl, key)
+	lease, resp, err := x.s.o.Rows.GrantLeaseOnce(x.r.Context(), req, ttl, key)
 	if err != nil {
 		return err
 	}
@@ -120,13 +120,13 @@ func (x *exchange) leaseRequest(op api.Op) error {
 	switch op {
 	case api.OpRevoke:
 		// As with a row, a missing one is no error, which makes the request safe to repeat.
-		if _, err = x.s.o.Rows.Revoke(ctx, c, id); err != nil && api.CodeOf(err) != api.CodeLeaseNotFound {
+		if _, err = x.s.o.Rows.RevokeLease(ctx, c, id); err != nil && api.CodeOf(err) != api.CodeLeaseNotFound {
 			return err
 		}
 		x.writeHeader(http.StatusNoContent)
 		return nil
 	case api.OpRenew:
-		a, err = x.s.o.Rows.Renew(ctx, c, id)
+		a, err = x.s.o.Rows.RenewLease(ctx, c, id)
 	default:
 		a, err = x.s.o.Rows.Lease(x.claiming(ctx, c.Table), c, id, true)
 	}

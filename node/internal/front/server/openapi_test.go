@@ -223,7 +223,8 @@ func (b *schemaBuilder) schema(t reflect.Type) object {
 		if about := b.texts[t.Name()]; about != "" {
 			s["description"] = about
 		}
-		if b.fields(t, s); slices.Contains([]string{"Condition", "Operation", "HistoryRow", "RowChange"}, t.Name()) {
+		b.fields(t, s)
+		if slices.Contains([]string{"Condition", "Operation", "HistoryRow", "RowChange"}, t.Name()) {
 			textOrBase64(s)
 		}
 		return s

@@ -33,7 +33,7 @@ func TestHandOverRouteValidatesAndCallsBackend(t *testing.T) {
 		`{"to":` + strings.Repeat(" ", 5<<10) + `"b"}`: "too large",
 	} {
 		p := problemOf(t, g.ask(http.MethodPut, "/v1/tables/orders/owner", body))
-		if p.Code != api.CodeBadRequest && p.Code != api.CodeTooLarge || !strings.Contains(p.Detail, want) {
+		if (p.Code != api.CodeBadRequest && p.Code != api.CodeTooLarge) || !strings.Contains(p.Detail, want) {
 			t.Errorf("%.40s: %+v", body, p)
 		}
 	}

@@ -87,11 +87,13 @@ type upload struct {
 // Read implements io.Reader.
 func (s *upload) Read(p []byte) (int, error) {
 	n, err := s.x.r.Body.Read(p[:min(len(p), s.left+1)])
-	if s.left -= n; s.left < 0 {
+	s.left -= n
+	if s.left < 0 {
 		s.err = tooLarge("the binary", api.MaxProgram)
 		return 0, s.err
 	}
-	if s.mark += n; s.mark >= bodyChunk {
+	s.mark += n
+	if s.mark >= bodyChunk {
 		s.mark = 0
 		s.x.expectBody()
 	}

@@ -93,7 +93,8 @@ func TestBadRowRequestsGetTheSameCodeOnEveryProtocol(t *testing.T) {
 				conn, r = dial()
 				lanes := func() int { synctest.Wait(); return g.Lanes() }
 				before := lanes()
-				if codeOverHTTP(t, conn, r, getRow); lanes() != before+1 {
+				codeOverHTTP(t, conn, r, getRow)
+				if lanes() != before+1 {
 					t.Fatal("the connection is no lane")
 				}
 				g.req = nil

@@ -27,7 +27,8 @@ func TestRoutesWithoutCertificateLimitSizeAndRateByAddress(t *testing.T) {
 			method, path, _ := strings.Cut(route, " ")
 			r, w := httptest.NewRequest(method, path, strings.NewReader(body)), httptest.NewRecorder()
 			r.RemoteAddr = from
-			if h.ServeHTTP(w, r); w.Code != status {
+			h.ServeHTTP(w, r)
+			if w.Code != status {
 				t.Fatalf("%s from %s: %d %s, want %d", route, from, w.Code, w.Body, status)
 			}
 		}

@@ -214,7 +214,8 @@ func (rs routes) match(r *http.Request) (found *route, param, key string) {
 	}
 	for _, rt := range rs {
 		var ok bool
-		if param, key, ok = rt.match(path); ok {
+		param, key, ok = rt.match(path)
+		if ok {
 			return rt, param, key
 		}
 	}

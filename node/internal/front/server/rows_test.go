@@ -48,7 +48,8 @@ func TestOnlyLocalReadIsServedLocally(t *testing.T) {
 	if w.Code != http.StatusOK || !g.req.Local || w.Header().Get(api.HeaderLag) != "5" || w.Header().Get(api.HeaderOwner) != "" {
 		t.Errorf("%d, %+v, %v", w.Code, g.req, w.Header())
 	}
-	if g.ask("GET", rowK+"?consistency=linearizable", ""); g.req.Local {
+	g.ask("GET", rowK+"?consistency=linearizable", "")
+	if g.req.Local {
 		t.Error("a linearizable read went local")
 	}
 	g.resp.Found = false
@@ -66,7 +67,8 @@ func TestHeadRowReturnsHeadersWithoutBody(t *testing.T) {
 		t.Errorf("%d, %+v, %v, %q", w.Code, g.req, w.Header(), w.Body)
 	}
 	g.resp.Found = false
-	if w = g.ask("HEAD", rowK, ""); w.Code != http.StatusNotFound || w.Body.Len() != 0 {
+	w = g.ask("HEAD", rowK, "")
+	if w.Code != http.StatusNotFound || w.Body.Len() != 0 {
 		t.Errorf("%d %q", w.Code, w.Body)
 	}
 }

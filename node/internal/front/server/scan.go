@@ -47,7 +47,8 @@ func (x *exchange) listRows() error {
 	if o.Count {
 		return x.json(http.StatusOK, api.Page{Rows: []api.Row{}, Version: resp.Version, Count: &count})
 	}
-	if page.Rows = resp.Rows; q.Has("at") {
+	page.Rows = resp.Rows
+	if q.Has("at") {
 		page.Version = resp.Version
 		q.Set("at", page.Version.String())
 	}

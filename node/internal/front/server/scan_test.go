@@ -45,7 +45,8 @@ func TestScanReturnsRowsAndHeaders(t *testing.T) {
 	}
 	link := w.Header().Get("Link")
 	next, ok := strings.CutSuffix(strings.TrimPrefix(link, "<"), `>; rel="next"`)
-	if g.ask("GET", next, ""); !ok || g.req.Range != (api.Range{From: "é<&\"\n\x00", To: "b", Limit: 2}) || !g.req.Local {
+	g.ask("GET", next, "")
+	if !ok || g.req.Range != (api.Range{From: "é<&\"\n\x00", To: "b", Limit: 2}) || !g.req.Local {
 		t.Errorf("link %q asks for %+v", link, g.req)
 	}
 	w = g.ask("GET", rowsT, "", header("Accept: text/html, application/x-ndjson;q=0.9"))
@@ -53,10 +54,12 @@ func TestScanReturnsRowsAndHeaders(t *testing.T) {
 		t.Errorf("%v %s", w.Header(), w.Body)
 	}
 	g.resp = api.Response{}
-	if w = g.ask("GET", rowsT, ""); w.Body.String() != `{"rows":[]}`+"\n" {
+	w = g.ask("GET", rowsT, "")
+	if w.Body.String() != `{"rows":[]}`+"\n" {
 		t.Errorf("no rows: %s", w.Body)
 	}
-	if w = g.ask("HEAD", rowsT, ""); w.Code != http.StatusOK || w.Body.Len() != 0 {
+	w = g.ask("HEAD", rowsT, "")
+	if w.Code != http.StatusOK || w.Body.Len() != 0 {
 		t.Errorf("head: %d %q", w.Code, w.Body)
 	}
 }

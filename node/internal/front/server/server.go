@@ -178,8 +178,7 @@ func (s *Server) drainSince(when *time.Time) {
 	s.conns.mu.Unlock()
 	s.draining.Store(true)
 	s.drainOnce.Do(func() { close(s.drainStarted) })
-	s.conns.goAway()
-	s.conns.endWatches(nil, func(*conn) bool { return true })
+	s.conns.leaveAll(nodeDrains)
 }
 
 // onDrain calls f once the server drains, unless ctx ends before.
@@ -233,7 +232,7 @@ func (s *Server) handle(w http.ResponseWriter, r *http.Request) (x *exchange) {
 	link := s.conns.termsOf(nc, x.start)
 	x.expired = link.expired
 	rt, param, key := s.routes.match(r)
-	if link.last || s.draining.Load() && (!link.exempt || !rt.isRow()) {
+	if link.last || (s.draining.Load() && (!link.exempt || !rt.isRow())) {
 		h["Connection"] = []string{"close"}
 	}
 	if rt == nil && s.isGateway(r) {

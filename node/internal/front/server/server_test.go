@@ -207,7 +207,7 @@ func TestUnknownParametersAreRefused(t *testing.T) {
 		}
 		path = strings.NewReplacer("{table}", "t", "{key}", "k", "{node}", "a", "{entry}", strings.Repeat("0", 64)).Replace(path)
 		w := newFixture(t).ask(method, path+"?surely=not", "")
-		if w.Code != http.StatusBadRequest || method != http.MethodHead && !strings.Contains(w.Body.String(), "surely") {
+		if w.Code != http.StatusBadRequest || (method != http.MethodHead && !strings.Contains(w.Body.String(), "surely")) {
 			t.Errorf("%s: %d %s", line, w.Code, w.Body)
 		}
 	}

@@ -17,7 +17,8 @@ func health(probe func(Check) api.Health, check Check) handler {
 		}
 		answer := probe(check)
 		status := http.StatusOK
-		if answer.Health = strconv.FormatBool(answer.Status == "ok"); answer.Status != "ok" {
+		answer.Health = strconv.FormatBool(answer.Status == "ok")
+		if answer.Status != "ok" {
 			status = http.StatusServiceUnavailable
 		}
 		return x.json(status, answer)

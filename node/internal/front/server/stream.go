@@ -147,6 +147,24 @@ func (st *stream) setReadTimeout(d time.Duration) error {
 // touch records activity on the stream.
 func (st *stream) touch() { st.lastActive.Store(int64(time.Since(st.s.started))) }
 
+func (st *stream) traits() traits { return traits{endless: true} }
+
+func (st *stream) busy(*conn) (bool, time.Time) {
+	return st.inFlight.Load() > 0, st.s.started.Add(time.Duration(st.lastActive.Load()))
+}
+
+func (st *stream) leave(why reason) {
+	switch why {
+	case nodeDrains, connStale:
+		st.s.conns.streams.Go(st.goAway)
+	case nodeStops:
+		st.end()
+	default:
+	}
+}
+
+func (st *stream) cut() { st.cancel(errNodeStopping) }
+
 // goAway asks the client, once, to reconnect to any node. The client stops sending calls, and
 // closes the stream after the last reply. goAway may block on a slow client.
 func (st *stream) goAway() {

@@ -204,7 +204,7 @@ func TestStreamRefusesSameRequestsAsHTTP(t *testing.T) {
 			g := newFixture(t)
 			s := g.secureStream(t, tt.who, time.Hour)
 			_, e := s.do(tt.q)
-			if (e == nil) != (tt.code == "") || e != nil && e.Code != tt.code || (g.req == nil) != (e != nil) {
+			if (e == nil) != (tt.code == "") || (e != nil && e.Code != tt.code) || (g.req == nil) != (e != nil) {
 				t.Errorf("%s: %+v: %v, handed down %v", tt.who, tt.q, e, g.req)
 			}
 		})

@@ -185,7 +185,8 @@ func TestStreamWithManyUnreadSmallRepliesIsClosedOnlyBeyondTheirLimit(t *testing
 				synctest.Wait()
 			}
 		}
-		if synctest.Wait(); g.Connections() != 1 || g.Bodies() < 200_000 || g.Bodies() > 300<<10 {
+		synctest.Wait()
+		if g.Connections() != 1 || g.Bodies() < 200_000 || g.Bodies() > 300<<10 {
 			t.Errorf("%d connections hold %d bytes", g.Connections(), g.Bodies())
 		}
 	})

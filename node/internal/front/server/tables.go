@@ -26,7 +26,8 @@ func (x *exchange) listTables() error {
 	if err != nil {
 		return err
 	}
-	if tables = visible(x, tables, nameOfTable); tables == nil {
+	tables = visible(x, tables, nameOfTable)
+	if tables == nil {
 		tables = []api.Table{} // [] and not null
 	}
 	return x.json(http.StatusOK, api.TableList{Tables: tables})

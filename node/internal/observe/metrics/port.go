@@ -50,7 +50,8 @@ func (s *scrapers) track(c net.Conn, state http.ConnState) {
 	switch state {
 	case http.StateNew:
 		s.served.Add(1)
-		if s.open = append(s.open, c); len(s.open) > s.limit {
+		s.open = append(s.open, c)
+		if len(s.open) > s.limit {
 			_ = s.open[0].Close() // it may be closed already
 			s.open = slices.Delete(s.open, 0, 1)
 		}

@@ -88,7 +88,7 @@ func (ov *Overview) emitLeases(was, now *meta.View) {
 		if l.Draining {
 			kind = api.EventDraining
 		}
-		if had && old.Draining != l.Draining || !had && l.Draining {
+		if (had && old.Draining != l.Draining) || (!had && l.Draining) {
 			ov.o.Events(api.Event{Kind: kind, Member: l.Incarnation.Node, Incarnation: &l.Incarnation})
 		}
 	}
@@ -126,7 +126,8 @@ func addTable(e *api.Event, name string) {
 
 // noteCreated sets now.unowned. A node without a lease is catching up, and the tables that it learns of are not new.
 func (ov *Overview) noteCreated(was, now *observation) {
-	if now.unowned = was.unowned; now.unowned == nil {
+	now.unowned = was.unowned
+	if now.unowned == nil {
 		now.unowned = map[api.TableID]bool{}
 	}
 	_, live := was.view.Lease(ov.o.Node)
@@ -195,7 +196,7 @@ func (ov *Overview) moveReason(before *meta.View, from string, home bool) string
 	switch {
 	case !live:
 		return from + " has no lease"
-	case l.Draining || from == ov.o.Node && ov.o.Metadata.Draining():
+	case l.Draining || (from == ov.o.Node && ov.o.Metadata.Draining()):
 		return from + " drains"
 	case from != ov.o.Node && ov.o.Peers.DownText(from) != "":
 		return from + " " + ov.o.Peers.DownText(from)

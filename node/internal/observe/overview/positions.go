@@ -108,7 +108,8 @@ func (g *samples) pair(now time.Time) (newest, older *sample) {
 		case newest.at.Sub(x.at) > samplesKept*2*sampleInterval:
 			return newest, older
 		default:
-			if older = x; newest.at.Sub(x.at) >= rateWindow {
+			older = x
+			if newest.at.Sub(x.at) >= rateWindow {
 				return newest, older
 			}
 		}

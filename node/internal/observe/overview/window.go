@@ -102,7 +102,8 @@ func (p *snapshot) statesOf(rows []int32) (map[api.TableState]int, map[api.Table
 	states, broken := map[api.TableState]int{}, map[api.TableState][]string{}
 	for _, i := range rows {
 		x := &p.tables[i]
-		if states[x.state]++; x.state.Broken() && len(broken[x.state]) < api.NamedTables {
+		states[x.state]++
+		if x.state.Broken() && len(broken[x.state]) < api.NamedTables {
 			broken[x.state] = append(broken[x.state], x.table.Name)
 		}
 	}
@@ -236,7 +237,8 @@ func (p *snapshotCache) byName(of *snapshot) []int32 {
 	defer p.mu.Unlock()
 	same := len(p.names) == len(of.tables) && len(p.ids) == len(of.tables)
 	for i := range of.tables {
-		if same = same && p.ids[i] == of.tables[i].table.ID; !same {
+		same = same && p.ids[i] == of.tables[i].table.ID
+		if !same {
 			break
 		}
 	}
@@ -391,7 +393,7 @@ func positionIn(list []position, id api.TableID) (position, bool) {
 // the last leader until the next election, and without a quorum there is none.
 func dropSilentLeader(s *api.Status) {
 	heard := slices.ContainsFunc(s.Members, func(m api.Member) bool { return m.Node == s.MetaLeader && s.Hears(&m) })
-	if !heard || s.MetaLeader == s.Node && !s.HearsQuorum() {
+	if !heard || (s.MetaLeader == s.Node && !s.HearsQuorum()) {
 		s.MetaLeader = ""
 	}
 }

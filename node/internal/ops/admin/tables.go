@@ -147,7 +147,7 @@ func (ad *Admin) answerAwait(ctx context.Context, payload []byte) error {
 		change := ad.cluster.Changed()
 		route, ok := ad.cluster.Peers.Find(name)
 		is := ok && route.Table == id
-		if is && present && (route.Owner != "" || ad.ownerMayBeHidden(id)) || !is && !present {
+		if (is && present && (route.Owner != "" || ad.ownerMayBeHidden(id))) || (!is && !present) {
 			return nil
 		}
 		if !sleep.OrWake(ctx, 250*time.Millisecond, change) {

@@ -39,7 +39,7 @@ func TestDigestComparisonNamesReplicasThatDiffer(t *testing.T) {
 				t.Errorf("%s: %+v", answers, r)
 			}
 		}
-		if s := strings.Join(got, " "); s != want || fmt.Sprint(check.Position) != "2-9" && answers != "---" {
+		if s := strings.Join(got, " "); s != want || (fmt.Sprint(check.Position) != "2-9" && answers != "---") {
 			t.Errorf("%s: %s at %s, want %s", answers, s, check.Position, want)
 		}
 	}

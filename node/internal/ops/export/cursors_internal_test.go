@@ -51,7 +51,8 @@ func TestEveryCursorIsReleased(t *testing.T) {
 		}
 		expect := func(when string, want int64) {
 			t.Helper()
-			if synctest.Wait(); open.Load() != want {
+			synctest.Wait()
+			if open.Load() != want {
 				t.Errorf("%s: %d snapshots are open, want %d", when, open.Load(), want)
 			}
 		}

@@ -69,7 +69,8 @@ func moveEvents(was, now *meta.View) []api.Event {
 		if i < 0 {
 			i, out = len(out), append(out, e)
 		}
-		if out[i].Count++; out[i].Count <= api.MaxEventTables {
+		out[i].Count++
+		if out[i].Count <= api.MaxEventTables {
 			out[i].Tables = append(out[i].Tables, t.Name)
 		}
 	}

@@ -57,7 +57,8 @@ func (c *Controller) RemoveNodes(ctx context.Context, r api.Removal) error {
 		kind = wire.MetaKeepNodes
 	}
 	return c.submit(ctx, kind, func(cmd *wire.MetaCommand) error {
-		if cmd.Nodes, cmd.Dead = r.Nodes, r.Dead; r.Cancel {
+		cmd.Nodes, cmd.Dead = r.Nodes, r.Dead
+		if r.Cancel {
 			return nil
 		}
 		return c.checkRemoval(ctx, cmd)

@@ -47,7 +47,7 @@ type Defect uint8
 
 // The defects.
 const (
-	Sound            Defect = iota
+	NoDefect         Defect = iota
 	NoMargin                // any gain is worth a move
 	MovesNotCounted         // moving replicas count where they come from
 	DeadVoterDropped        // the number of metadata voters follows the live members
@@ -170,7 +170,8 @@ func Resize(in *Input, id api.TableID, n int) (wire.Placement, error) {
 	for _, x := range l.nodes { // draining nodes come last, as for a new table
 		x.usable = x.live && !x.Leaving && !x.full
 	}
-	if holders = l.fill(t, holders, n); len(holders) < n {
+	holders = l.fill(t, holders, n)
+	if len(holders) < n {
 		return wire.Placement{}, &api.Error{Code: api.CodeNotEnoughNodes, Message: l.shortage(t, holders, n), Hint: "add nodes, or ask for fewer replicas"}
 	}
 	return wire.Placement{Table: id, Wanted: n, Nodes: names(holders)}, nil

@@ -80,7 +80,8 @@ func TestNothingMovesWhileOffPausedOrWithoutRoom(t *testing.T) {
 		}, "node a is draining"},
 	} {
 		c := grown(t, 4, gigabyte, "d")
-		if x.cause(c); c.decide() || c.Paused() != x.paused {
+		x.cause(c)
+		if c.decide() || c.Paused() != x.paused {
 			t.Errorf("%s: %+v", name, balance.Report(&c.Input))
 		}
 	}
@@ -120,7 +121,8 @@ func TestMoveToDeadNodeIsTakenBack(t *testing.T) {
 		t.Errorf("blocked: %q", b.Blocked)
 	}
 	c.down("d", time.Hour)
-	if c.expect("a4* b4* c4* d0"); c.copies != 0 || balance.Report(&c.Input).Moving != 0 {
+	c.expect("a4* b4* c4* d0")
+	if c.copies != 0 || balance.Report(&c.Input).Moving != 0 {
 		t.Errorf("%d copies: %+v", c.copies, balance.Report(&c.Input))
 	}
 }
@@ -174,10 +176,12 @@ func TestStalledMoveDoesNotOccupyItsReceiver(t *testing.T) {
 	c := grown(t, 4, gigabyte, "d")
 	c.decide()
 	moving := c.View.Tables[slices.IndexFunc(c.View.Tables, (*wire.Table).Moving)].ID
-	if c.Stalls = map[api.TableID]balance.Stall{moving: {For: "its turn", Queued: true}}; c.decide() {
+	c.Stalls = map[api.TableID]balance.Stall{moving: {For: "its turn", Queued: true}}
+	if c.decide() {
 		t.Error("a second large table moves behind a queued one")
 	}
-	if c.Stalls[moving] = (balance.Stall{For: "a quorum"}); !c.decide() {
+	c.Stalls[moving] = (balance.Stall{For: "a quorum"})
+	if !c.decide() {
 		t.Error("a stalled move holds up the next")
 	}
 }

@@ -121,7 +121,8 @@ func (c *cluster) finish(pick func() bool) (pending bool) {
 		if !t.Moving() || slices.ContainsFunc(to, func(n string) bool { return !c.View.Live(n) }) {
 			continue
 		}
-		if pending = true; !pick() {
+		pending = true
+		if !pick() {
 			continue
 		}
 		settle := wire.MetaCommand{Kind: wire.MetaSettleTable, Table: t.ID}

@@ -173,7 +173,8 @@ func (l *layout) assign(t *table, holders []*node, reason wire.Reason) bool {
 		n.carry(t, 1)
 		n.receive(t)
 	}
-	if t.holders = holders; !t.changed {
+	t.holders = holders
+	if !t.changed {
 		t.changed, t.reason = true, reason
 	}
 	return true

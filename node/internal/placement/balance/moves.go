@@ -55,7 +55,7 @@ func (l *layout) improve() bool {
 func (l *layout) evacuate(t *table) ([]*node, wire.Reason) {
 	var unfit []*node
 	for _, n := range t.holders {
-		if n.Leaving || l.repairs && (n.dead || (n.full || l.hasNoRoom(n)) && !l.votes(t, n)) {
+		if n.Leaving || (l.repairs && (n.dead || ((n.full || l.hasNoRoom(n)) && !l.votes(t, n)))) {
 			unfit = append(unfit, n)
 		}
 	}
@@ -76,7 +76,8 @@ func (l *layout) evacuate(t *table) ([]*node, wire.Reason) {
 	if missing > 0 {
 		l.blocked = append(l.blocked, l.shortage(t, holders, len(t.holders)))
 	}
-	switch holders = append(holders, unfit[len(unfit)-missing:]...); {
+	holders = append(holders, unfit[len(unfit)-missing:]...)
+	switch {
 	case missing == len(unfit):
 		return nil, 0
 	case unfit[0].Leaving:

@@ -112,7 +112,7 @@ func misplaced(c *cluster) string {
 
 func TestRandomClustersConverge(t *testing.T) {
 	for seed := range uint64(propertySeeds) {
-		if why := violation(t, seed, balance.Sound); why != "" {
+		if why := violation(t, seed, balance.NoDefect); why != "" {
 			t.Errorf("seed %d: %s", seed, why)
 		}
 	}

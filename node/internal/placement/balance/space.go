@@ -34,7 +34,7 @@ func (l *layout) hasNoRoom(n *node) bool { return l.measured(n) && l.in.Nodes[n.
 
 // hasAmpleRoom reports whether an optional move may bring a table to a node.
 func (l *layout) hasAmpleRoom(t *table, n *node) bool {
-	return !l.measured(n) || n.keeps(t.bytes, ampleShare) && n.room-t.bytes >= ampleBytes
+	return !l.measured(n) || (n.keeps(t.bytes, ampleShare) && n.room-t.bytes >= ampleBytes)
 }
 
 // leaveFull returns a table's holders after those with full disks are replaced, or nil if none is. Such a replica takes

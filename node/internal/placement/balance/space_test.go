@@ -37,7 +37,8 @@ func (c *cluster) runOn(capacity map[string]int64) int {
 func TestSmallDiskIsNotFilled(t *testing.T) {
 	for capacity, want := range map[int64]int64{20 * gigabyte: 14 * gigabyte, 100 << 20: 0} {
 		c := grown(t, 40, min(gigabyte, capacity/2), "d")
-		if c.runOn(map[string]int64{"d": capacity}); c.held("d") != want {
+		c.runOn(map[string]int64{"d": capacity})
+		if c.held("d") != want {
 			t.Errorf("a disk of %d MiB holds %d MiB, want %d", capacity>>20, c.held("d")>>20, want>>20)
 		}
 	}
@@ -115,7 +116,8 @@ func TestFullDiskCountsBeforeItsSpaceIsMeasured(t *testing.T) {
 	c := grown(t, 1, gigabyte, "d")
 	c.Unsettled = 1 << 40
 	c.Nodes["c"] = balance.Node{Full: true, Room: 100 * gigabyte}
-	if c.decide(); !c.View.Tables[0].Moving() {
+	c.decide()
+	if !c.View.Tables[0].Moving() {
 		t.Error("the replica stays")
 	}
 }

@@ -62,14 +62,15 @@ func (in *Input) notStarted(plan []api.Transfer) []string {
 	}
 	leaving := slices.ContainsFunc(in.View.Members, func(m wire.Member) bool { return m.Leaving && !m.Retired })
 	switch {
-	case !leaving && !planned(api.MoveRepair) || in.View.Level < wire.LevelScale:
+	case (!leaving && !planned(api.MoveRepair)) || in.View.Level < wire.LevelScale:
 		return out
 	case !leaving && in.View.Balancing.Off:
 		return append(out, "the repair waits for `tidal cluster balance on`")
 	}
 	// The plan counts on nodes that did not answer, and the balancer does not.
 	l := newLayout(in, scope{repairs: !in.View.Balancing.Off})
-	if l.improve(); len(l.blocked) == 0 {
+	l.improve()
+	if len(l.blocked) == 0 {
 		return append(out, "the next step waits for the balancer on the metadata leader, node "+in.Leader+": see its log")
 	}
 	return append(out, l.blocked...)

@@ -33,7 +33,7 @@ func (in *Input) voters(s scope) (nodes []string, blocked string) {
 	candidates := slices.DeleteFunc(slices.Clone(v.Members), func(m wire.Member) bool {
 		// A promotion that waits for a dead node holds up all others.
 		stuck := !m.Voter && !m.Disk.IsZero() && in.deadVoter(m)
-		return m.Leaving || stuck || !m.WillVote() && !in.usable(&m)
+		return m.Leaving || stuck || (!m.WillVote() && !in.usable(&m))
 	})
 	n, fewest := min(meta.VoterCount(len(candidates)), len(candidates)), v.FewestVoters()
 	if in.Defect == DeadVoterDropped {

@@ -164,7 +164,8 @@ func (d *Directory) SetDisk(node string, disk api.DiskID) (replaced bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	old, met := d.mu.disks[node]
-	if replaced = met && old != disk; replaced {
+	replaced = met && old != disk
+	if replaced {
 		d.mu.replaced[node] = d.mu.incarnations[node]
 		delete(d.mu.incarnations, node)
 	}

@@ -27,7 +27,8 @@ func (c *testCluster) digests(ctx context.Context) (index map[string]uint64, has
 			i, h, err := n.tables.Digest(ctx, table, owner.DigestRate)
 			mu.Lock()
 			defer mu.Unlock()
-			if index[id], hash[id] = i, h; err != nil {
+			index[id], hash[id] = i, h
+			if err != nil {
 				c.Errorf("%s: %v", id, err)
 			}
 		})

@@ -180,7 +180,8 @@ func TestOwnerCountsLocksAndTheirWaiters(t *testing.T) {
 		check := func(want api.TableActivity) {
 			<-time.After(time.Second) // the least time between two steps
 			a.tables.Positions(func(p owner.Position) {
-				if want.Compacted = p.Activity.Compacted; *p.Activity != want {
+				want.Compacted = p.Activity.Compacted
+				if *p.Activity != want {
 					c.Errorf("%+v, want %+v", *p.Activity, want)
 				}
 			})
@@ -240,7 +241,8 @@ func TestPollWaitsForTheNextRevisionAndEndsWithTheOwnership(t *testing.T) {
 		}
 		time.AfterFunc(time.Second, func() { c.check(a.tables.HandOver(c.Context(), table, "b")) })
 		_, took, err := poll(3)
-		if c.code("with a hand-over", err, api.CodeStaleOwner); took > 1100*time.Millisecond {
+		c.code("with a hand-over", err, api.CodeStaleOwner)
+		if took > 1100*time.Millisecond {
 			c.Errorf("the poll ended after %s", took)
 		}
 	})

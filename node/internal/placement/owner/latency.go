@@ -74,7 +74,8 @@ func (l *histogram) p99(span int64) time.Duration {
 		all += uint64(l.current[i]) + uint64(l.previous[i])
 	}
 	for i := range l.current {
-		if sum += uint64(l.current[i]) + uint64(l.previous[i]); sum > 0 && 100*sum >= 99*all {
+		sum += uint64(l.current[i]) + uint64(l.previous[i])
+		if sum > 0 && 100*sum >= 99*all {
 			return bucketEnd(i)
 		}
 	}
@@ -89,7 +90,8 @@ func (t *Tables) recordWrite(r *replica, begun time.Time) {
 	span := t.spanAt(now)
 	l := r.latency.Load()
 	if l == nil {
-		if l = t.trackWrites(r, span); l == nil {
+		l = t.trackWrites(r, span)
+		if l == nil {
 			return
 		}
 	}

@@ -44,7 +44,7 @@ func TestLatencyFallsIntoItsBucket(t *testing.T) {
 	for us := int64(1); us < 40_000_000; us += 1 + us/50 {
 		d := time.Duration(us) * time.Microsecond
 		b := bucketOf(d)
-		if end := bucketEnd(b); b < numBuckets-1 && (end <= d || us >= 64 && end > d*113/100) {
+		if end := bucketEnd(b); b < numBuckets-1 && (end <= d || (us >= 64 && end > d*113/100)) {
 			t.Fatalf("%v is in bucket %d, which ends at %v", d, b, end)
 		}
 	}
@@ -84,7 +84,8 @@ func TestLatencyHistogramsAreBounded(t *testing.T) {
 		t.Errorf("after an idle period %d tables are counted, and %d have a histogram", n, x.histograms.Load())
 	}
 	last.table.Store(&table.Machine{})
-	if x.forget(last.info.ID); x.histograms.Load() != 0 {
+	x.forget(last.info.ID)
+	if x.histograms.Load() != 0 {
 		t.Error("a dropped replica keeps its histogram")
 	}
 }

@@ -48,7 +48,8 @@ func (t *Tables) expireAnswers(ctx context.Context) {
 			err := t.Mark(limited, r.info.ID)
 			cancel()
 			// A later round retries after a failure; a duplicate entry is harmless.
-			if done++; done == maxExpiryEntries || err != nil {
+			done++
+			if done == maxExpiryEntries || err != nil {
 				return
 			}
 		}

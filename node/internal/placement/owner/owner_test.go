@@ -411,7 +411,8 @@ func TestFullInboxIsTooManyRequests(t *testing.T) {
 	stop()
 	var last error
 	for range 1 << 18 {
-		if _, last = tables.Execute(over, table, request(api.OpPut, "k", "v")); api.CodeOf(last) == api.CodeTooMany {
+		_, last = tables.Execute(over, table, request(api.OpPut, "k", "v"))
+		if api.CodeOf(last) == api.CodeTooMany {
 			break
 		}
 	}

@@ -68,8 +68,8 @@ func (t *Tables) Largest(visible func(table string) bool) (tables, remedy string
 	var largest []tableSize
 	for _, r := range t.ordered() {
 		size := r.usage.size.Load()
-		small := size == nil || len(largest) == namedTables && size.bytes <= largest[namedTables-1].bytes
-		if small || visible != nil && !visible(r.info.Name) {
+		small := size == nil || (len(largest) == namedTables && size.bytes <= largest[namedTables-1].bytes)
+		if small || (visible != nil && !visible(r.info.Name)) {
 			continue
 		}
 		largest = append(largest, tableSize{r.info.Name, size.bytes, r.history() != nil})

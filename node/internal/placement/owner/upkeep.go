@@ -30,7 +30,7 @@ type upkeep struct {
 // noteHistory includes a replica in the upkeep if its table has history. Either the metadata or the table's log may show
 // that first, so it is called after a change of each. Open need not: a replica applies an entry before it owns the table.
 func (t *Tables) noteHistory(r *replica) {
-	if r.history() == nil && !r.placement.Load().source.History.On || r.upkeep.listed.Swap(true) {
+	if (r.history() == nil && !r.placement.Load().source.History.On) || r.upkeep.listed.Swap(true) {
 		return
 	}
 	t.mu.Lock()
@@ -59,7 +59,8 @@ func (t *Tables) keepHistories(ctx context.Context) {
 			if !r.state.Load().Owns {
 				continue
 			}
-			if pause, acquired = mvcc.UpkeepEvery, nil; !r.upkeep.busy.CompareAndSwap(false, true) {
+			pause, acquired = mvcc.UpkeepEvery, nil
+			if !r.upkeep.busy.CompareAndSwap(false, true) {
 				continue
 			}
 			if entry := t.nextUpkeep(r); entry != nil {

@@ -127,8 +127,11 @@ func (u *usage) publish(elapsed time.Duration, owns bool) {
 	out := &api.TableUsage{Partial: u.complete == nil}
 	if c := u.complete; c != nil {
 		out.Rows, out.Bytes = c.rows, c.bytes
-	} else if c = u.running; c != nil {
-		out.Rows, out.Bytes = c.rows, c.bytes
+	} else {
+		c = u.running
+		if c != nil {
+			out.Rows, out.Bytes = c.rows, c.bytes
+		}
 	}
 	size := u.size.Load()
 	if owns && size != nil {

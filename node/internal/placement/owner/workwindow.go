@@ -49,7 +49,7 @@ func (t *Tables) late(r *replica) bool {
 
 // admitWork waits until a write may be proposed, in order of arrival. The caller passes the proposal's error to done.
 func (t *Tables) admitWork(ctx context.Context, r *replica, wide bool) (done func(error), err error) {
-	if t.o.NoTurns || !wide && !t.late(r) {
+	if t.o.NoTurns || (!wide && !t.late(r)) {
 		return func(error) {}, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, workWait)

@@ -178,7 +178,7 @@ func before(id api.TableID, a, b *load, bound int) bool {
 		return a.owned < b.owned
 	}
 	x, y := score(uint64(id), a.hash), score(uint64(id), b.hash)
-	return x > y || x == y && a.node < b.node
+	return x > y || (x == y && a.node < b.node)
 }
 
 // Preference returns a table's rendezvous score for a node. The highest score wins among nodes below the bound.

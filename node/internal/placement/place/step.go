@@ -119,7 +119,8 @@ func exchange(g *Group, promoted, leaving []uint64) Step {
 	for _, id := range g.Voters {
 		switch {
 		case !slices.Contains(leaving, id):
-			if voters++; id == g.Leader || slices.Contains(g.CaughtUp, id) {
+			voters++
+			if id == g.Leader || slices.Contains(g.CaughtUp, id) {
 				caughtUp++
 			}
 		case slices.Contains(g.WantLearners, id):

@@ -150,7 +150,7 @@ func tablesBehind(replicas []Replica) []api.Reason {
 	for i := range replicas {
 		r := &replicas[i]
 		switch {
-		case r.Latch.CaughtUp() && !r.Unpromoted || !r.HasLeader:
+		case (r.Latch.CaughtUp() && !r.Unpromoted) || !r.HasLeader:
 		case len(reasons) < maxBehind:
 			reasons = append(reasons, behind(r))
 		default:

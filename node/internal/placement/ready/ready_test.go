@@ -145,7 +145,8 @@ func TestReasonsOfManyTablesAreSummarized(t *testing.T) {
 	}
 	in = serving()
 	in.Quarantined = make([]string, 30)
-	if got = ready.Reasons(in); len(got) != 21 || got[20].Detail != "and 10 more tables" {
+	got = ready.Reasons(in)
+	if len(got) != 21 || got[20].Detail != "and 10 more tables" {
 		t.Errorf("%d reasons, the last is %+v", len(got), got[len(got)-1])
 	}
 }

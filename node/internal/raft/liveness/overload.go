@@ -23,7 +23,8 @@ type delays struct {
 
 // add records the delay of a check, and reports whether the node is overloaded.
 func (d *delays) add(now time.Time, delay time.Duration) bool {
-	if d.average += (min(max(delay, 0), maxDelay) - d.average) / 12; d.average >= overloadedFrom {
+	d.average += (min(max(delay, 0), maxDelay) - d.average) / 12
+	if d.average >= overloadedFrom {
 		d.until = now.Add(overloadKept)
 	}
 	return now.Before(d.until)
@@ -48,7 +49,7 @@ func (d *Detector) AnyOverloaded() bool {
 // node is saturated, because the clients that wait for it have not reached it yet.
 func (d *Detector) noteSluggishLocked(p *peer, now time.Time) {
 	saturated := d.mu.delays.until.Sub(now) > overloadKept-saturatedKept
-	if p.overloaded && p.stalled >= slowPass || p.restarted && saturated {
+	if (p.overloaded && p.stalled >= slowPass) || (p.restarted && saturated) {
 		p.slowAt = now
 	}
 	p.restarted = false

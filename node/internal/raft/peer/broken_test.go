@@ -169,7 +169,8 @@ func TestQueueIsBounded(t *testing.T) {
 		taken := 0
 		for a.SendRaft("b", make([]byte, size)) {
 			synctest.Wait()
-			if taken++; taken > 100 {
+			taken++
+			if taken > 100 {
 				t.Fatal("a queue without a bound")
 			}
 		}
@@ -210,7 +211,8 @@ func TestHeartbeatsOvertakeQueuedFrames(t *testing.T) {
 				frames++
 			}
 			if strings.HasPrefix(e.text, "beat") {
-				if beats++; beats == before+1 {
+				beats++
+				if beats == before+1 {
 					break
 				}
 			}

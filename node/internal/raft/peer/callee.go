@@ -35,7 +35,7 @@ func (c *callee) receive(ctx context.Context, kind wire.FrameKind, payload []byt
 	if err != nil {
 		return err
 	}
-	if n := c.inFlight.Load(); n >= maxCalls+controlCalls || n >= maxCalls && req.Method.ForClient() {
+	if n := c.inFlight.Load(); n >= maxCalls+controlCalls || (n >= maxCalls && req.Method.ForClient()) {
 		busy := &api.Error{
 			Code:       api.CodeTooMany,
 			Message:    "too many calls from this node are in progress",

@@ -36,7 +36,7 @@ func parseAddress(address string) (target, error) {
 	if err != nil {
 		return target{}, fmt.Errorf("address %q is not a URL of the form https://host:port", address)
 	}
-	if u.Scheme != "https" && u.Scheme != "http" || u.Hostname() == "" || u.Port() == "" {
+	if (u.Scheme != "https" && u.Scheme != "http") || u.Hostname() == "" || u.Port() == "" {
 		return target{}, fmt.Errorf("address %q is not of the form https://host:port", address)
 	}
 	return target{

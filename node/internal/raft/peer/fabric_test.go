@@ -111,7 +111,8 @@ func (n *line) carry(to, from net.Conn, pass func(net.Conn, []byte) []byte) {
 		n.mu.Lock()
 		cut := n.cut
 		n.mu.Unlock()
-		if taken = append(taken, buf[:k]...); !cut && len(taken) > 0 {
+		taken = append(taken, buf[:k]...)
+		if !cut && len(taken) > 0 {
 			_, _ = to.Write(taken)
 		}
 		if err != nil {
@@ -134,7 +135,8 @@ func (n *line) pass(from net.Conn, buf []byte) (taken []byte) {
 	}
 	for len(taken) < room {
 		k, err := from.Read(buf)
-		if taken = append(taken, buf[:k]...); err != nil {
+		taken = append(taken, buf[:k]...)
+		if err != nil {
 			return taken
 		}
 	}

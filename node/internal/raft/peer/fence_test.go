@@ -81,7 +81,7 @@ func TestWrongDiskRefusalEndsAllConnections(t *testing.T) {
 				ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 				defer cancel()
 				_, _, err = b.CallAddress(ctx, "http://c:1", wire.MethodStatus, nil)
-				if test.fenced != errors.Is(err, peer.ErrUnreachable) || err != nil && !strings.Contains(err.Error(), "a.1.00000abc refuses this node: the disk is older") {
+				if test.fenced != errors.Is(err, peer.ErrUnreachable) || (err != nil && !strings.Contains(err.Error(), "a.1.00000abc refuses this node: the disk is older")) {
 					t.Errorf("a call from b to the address of c: %v", err)
 				}
 				_, err = c.Call(t.Context(), "b", wire.MethodStatus, nil)

@@ -92,7 +92,7 @@ func certificateRefusal(err error) *api.Error {
 		e.Code = api.CodeUnauthorized
 	}
 	// Expired also means not yet valid. Package tls does not export its alerts.
-	if invalid, ok := errors.AsType[x509.CertificateInvalidError](err); ok && invalid.Reason == x509.Expired || strings.HasSuffix(e.Message, "tls: expired certificate") {
+	if invalid, ok := errors.AsType[x509.CertificateInvalidError](err); (ok && invalid.Reason == x509.Expired) || strings.HasSuffix(e.Message, "tls: expired certificate") {
 		e.Hint = "check the clocks of both nodes; if they are right, renew the certificate: `tidal certs renew`"
 	}
 	return e

@@ -406,11 +406,13 @@ type silence struct {
 // the count restarts, because the peer is not at fault.
 func (q *silence) check(now time.Time, bytes uint64) error {
 	late := now.Sub(q.last) > pingInterval+pingInterval/2
-	if q.last = now; bytes != q.bytes || late {
+	q.last = now
+	if bytes != q.bytes || late {
 		q.bytes, q.count = bytes, 0
 		return nil
 	}
-	if q.count++; q.count >= q.limit {
+	q.count++
+	if q.count >= q.limit {
 		return fmt.Errorf("no data received for %s", time.Duration(q.limit)*pingInterval)
 	}
 	return nil

@@ -98,7 +98,7 @@ func (s *Stepper) fill(g *group, a *application) error {
 		if err := g.applyEntry(a, e); err != nil {
 			return fmt.Errorf("apply entry %d: %w", e.GetIndex(), err)
 		}
-		if a.conf != nil || cuts && cutter.Cut() || s.turn.number != turn || s.turn.nearlyOver() {
+		if a.conf != nil || (cuts && cutter.Cut()) || s.turn.number != turn || s.turn.nearlyOver() {
 			break
 		}
 	}

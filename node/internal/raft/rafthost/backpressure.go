@@ -48,7 +48,7 @@ const maxBacklog = 16 << 20
 
 // refuses reports whether a message must be dropped. It may shorten an append instead.
 func (s *Stepper) refuses(g *group, m *pb.Message) bool {
-	if g.vital || !s.pressure.diskFull && !s.pressure.slowDisk && !g.lags(s.now) {
+	if g.vital || (!s.pressure.diskFull && !s.pressure.slowDisk && !g.lags(s.now)) {
 		return false
 	}
 	switch m.GetType() { //nolint:exhaustive // the others carry no entries
@@ -79,7 +79,7 @@ func (s *Stepper) admit(g *group, m *pb.Message) int {
 		case !p.diskFull, g.frees(data):
 		case e.GetIndex() <= g.log.Last(): // already stored, or overwrites an entry
 		case needed && s.o.Spare(size):
-		case (older || needed && e.GetIndex() > m.GetCommit()) && p.backlog+size <= maxBacklog:
+		case (older || (needed && e.GetIndex() > m.GetCommit())) && p.backlog+size <= maxBacklog:
 			p.backlog += size
 		default:
 			return i
@@ -137,7 +137,8 @@ func (s *Stepper) addRequiredIndex(g *group, m *pb.Message) {
 // SetDiskFull sets whether the disk is nearly full. Except in vital groups, the node then refuses rows and
 // hand-overs, and leaves elections to other voters.
 func (s *Stepper) SetDiskFull(full bool) {
-	if s.pressure.diskFull = full; !full {
+	s.pressure.diskFull = full
+	if !full {
 		s.pressure.backlog = 0
 	}
 }
@@ -174,7 +175,7 @@ func (h *Host) SetFullPeers(nodes map[string]bool) {
 // voter has space. The replica still votes. Every voter campaigns within two election timeouts; if none
 // has won by then, this replica campaigns too, since it may have the only complete log.
 func (s *Stepper) yieldsElection(g *group, m *pb.Message) bool {
-	if !s.pressure.diskFull || g.vital || m.GetType() != pb.MsgVote && m.GetType() != pb.MsgPreVote || g.campaign.leaderless >= 2*s.o.ElectionTicks {
+	if !s.pressure.diskFull || g.vital || (m.GetType() != pb.MsgVote && m.GetType() != pb.MsgPreVote) || g.campaign.leaderless >= 2*s.o.ElectionTicks {
 		return false
 	}
 	for _, id := range g.log.Applied().Conf.GetVoters() {

@@ -71,7 +71,8 @@ func TestHeldFollowerRefusesEntriesButVotes(t *testing.T) {
 			f.isolate(leader.id)
 			next := f.nodes[1]
 			for range 200 {
-				if f.tick(); next.state[1].Leads {
+				f.tick()
+				if next.state[1].Leads {
 					break
 				}
 			}

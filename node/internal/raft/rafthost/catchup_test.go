@@ -69,7 +69,7 @@ func (c *catchingUp) retains() bool {
 
 // This test writes many times the log's bound while a snapshot travels.
 func TestOneSnapshotIsEnoughUnderHeavyWrites(t *testing.T) {
-	for defect, wantOwed := range map[rafthost.Defect]int{rafthost.Sound: 0, rafthost.CutBehindSnapshot: 1} {
+	for defect, wantOwed := range map[rafthost.Defect]int{rafthost.NoDefect: 0, rafthost.CutBehindSnapshot: 1} {
 		c := newCatchingUp(t, defect)
 		if written := c.run(60, 32<<10); written < 10*catchUpLog {
 			t.Fatalf("only %d bytes were written", written)
@@ -83,14 +83,14 @@ func TestOneSnapshotIsEnoughUnderHeavyWrites(t *testing.T) {
 		if len(c.lead.owed) != wantOwed {
 			t.Errorf("defect %d: %d more snapshots are owed, want %d", defect, len(c.lead.owed), wantOwed)
 		}
-		if defect == rafthost.Sound && (c.retains() || !slices.Equal(c.follower.texts(1), c.lead.texts(1))) {
+		if defect == rafthost.NoDefect && (c.retains() || !slices.Equal(c.follower.texts(1), c.lead.texts(1))) {
 			t.Errorf("the follower has %d of %d rows; log retained: %t", len(c.follower.texts(1)), len(c.lead.texts(1)), c.retains())
 		}
 	}
 }
 
 func TestCatchUpThrottlesWriters(t *testing.T) {
-	c := newCatchingUp(t, rafthost.Sound)
+	c := newCatchingUp(t, rafthost.NoDefect)
 	if got := c.run(7, 1); got != 7*4*catchUpRow {
 		t.Errorf("within the free allowance %d bytes were written", got)
 	}
@@ -105,12 +105,13 @@ func TestCatchUpThrottlesWriters(t *testing.T) {
 // A replica without progress holds up neither the writers nor, past its
 // bound, the log.
 func TestStalledCatchUpHoldsNeitherWritersNorLog(t *testing.T) {
-	c := newCatchingUp(t, rafthost.Sound)
+	c := newCatchingUp(t, rafthost.NoDefect)
 	c.run(22, 0)
 	if got := c.run(4, 0); got != 4*4*catchUpRow || !c.retains() {
 		t.Errorf("%d bytes were written; log retained: %t", got, c.retains())
 	}
-	if c.run(30, 0); c.retains() {
+	c.run(30, 0)
+	if c.retains() {
 		t.Error("the log is retained past its bound")
 	}
 }
@@ -125,12 +126,14 @@ func TestCatchUpReleasesTheLog(t *testing.T) {
 			}
 		},
 	} {
-		c := newCatchingUp(t, rafthost.Sound)
-		if c.run(20, 64<<10); !c.retains() {
+		c := newCatchingUp(t, rafthost.NoDefect)
+		c.run(20, 64<<10)
+		if !c.retains() {
 			t.Fatal("the log is not retained")
 		}
 		end(c)
-		if c.ticks(); c.retains() {
+		c.ticks()
+		if c.retains() {
 			t.Errorf("%s: the log is still retained", name)
 		}
 	}

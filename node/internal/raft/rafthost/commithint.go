@@ -18,7 +18,7 @@ import (
 
 // addCommitHint adds the hint to a pre-vote request, and to a non-voter's rejection of one.
 func (g *group) addCommitHint(m *pb.Message) {
-	if m.GetType() == pb.MsgPreVote || m.GetType() == pb.MsgPreVoteResp && m.GetReject() && !g.isVoter() {
+	if m.GetType() == pb.MsgPreVote || (m.GetType() == pb.MsgPreVoteResp && m.GetReject() && !g.isVoter()) {
 		a := g.log.Applied()
 		m.Commit, m.RejectHint = &a.Index, &a.Term
 	}

@@ -10,7 +10,7 @@ import (
 // The leader exchanges the voter n3 for a learner, and dies. Only n3 has learned that the change
 // is complete: it has the longest log and does not campaign, and the others still need its vote.
 func TestGroupElectsAfterLeaderDiesDuringDemotion(t *testing.T) {
-	f := newClusterWithDefect(t, rafthost.Sound, 1)
+	f := newClusterWithDefect(t, rafthost.NoDefect, 1)
 	lead := f.elect(1)
 	f.awaitReply("a write before", lead.propose(1, "before"), nil)
 	f.join(99)

@@ -38,7 +38,7 @@ func swap(t *testing.T, defect rafthost.Defect) uint64 {
 	entry := p.Last + 1
 	f.drop = func(from, to string, m raftwire.RaftMessage) bool {
 		// n2 receives nothing, and n3 no commit index that covers the change.
-		return from == "n2" || to == "n2" || to == "n3" && m.GetCommit() >= entry
+		return from == "n2" || to == "n2" || (to == "n3" && m.GetCommit() >= entry)
 	}
 	lead.change(1,
 		rafthost.Change{Kind: rafthost.AddVoter, Replica: 98}, rafthost.Change{Kind: rafthost.AddVoter, Replica: 99},
@@ -70,7 +70,7 @@ func swap(t *testing.T, defect rafthost.Defect) uint64 {
 // Without a joint configuration, replacing two voters at once leaves two
 // disjoint quorums.
 func TestVoterChangeNeedsJointConfiguration(t *testing.T) {
-	if at := swap(t, rafthost.Sound); at != 0 {
+	if at := swap(t, rafthost.NoDefect); at != 0 {
 		t.Errorf("two entries are entry %d", at)
 	}
 	if at := swap(t, rafthost.VotersAtOnce); at == 0 {
@@ -95,7 +95,7 @@ func TestConfIsStoredWithTheRows(t *testing.T) {
 		}
 		return p
 	}
-	if p := crashed(rafthost.Sound); len(p.Conf.Learners) != 1 {
+	if p := crashed(rafthost.NoDefect); len(p.Conf.Learners) != 1 {
 		t.Errorf("entry %d is applied, and the configuration is %+v", p.Applied, p.Conf)
 	}
 	if p := crashed(rafthost.ConfNotWithRows); len(p.Conf.Learners) != 0 {

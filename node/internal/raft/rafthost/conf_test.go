@@ -224,7 +224,8 @@ func TestCampaignOfRemovedReplicaIsIgnored(t *testing.T) {
 	if s := lead.state[1]; s.Term != was || !s.Owns {
 		t.Errorf("the leader became %+v", s)
 	}
-	if lead.out = nil; len(f.nodes[2].machines[1].texts()) != 0 {
+	lead.out = nil
+	if len(f.nodes[2].machines[1].texts()) != 0 {
 		t.Error("the removed replica was sent entries")
 	}
 }

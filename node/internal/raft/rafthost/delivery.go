@@ -69,7 +69,7 @@ func (d *delivery) attempt(ctx context.Context) error {
 
 func (d *delivery) mayResume() bool {
 	idle := time.Since(d.advanced)
-	return d.resumable && d.export != nil && (idle < resumeGrace || idle < resumeWindow && !d.box.waitsForOther(d.shipment.Node))
+	return d.resumable && d.export != nil && (idle < resumeGrace || (idle < resumeWindow && !d.box.waitsForOther(d.shipment.Node)))
 }
 
 // seek continues after the parts that the receiver has. If it has none, the view is taken now:

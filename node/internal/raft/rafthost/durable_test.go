@@ -59,7 +59,7 @@ func TestVotesAndAcksAreSentAfterSync(t *testing.T) {
 		defect rafthost.Defect
 		want   bool
 	}{
-		{"sound", rafthost.Sound, false},
+		{"sound", rafthost.NoDefect, false},
 		{"ack before sync", rafthost.AckBeforeSync, true},
 		{"vote not persisted", rafthost.VoteNotPersisted, true},
 	} {
@@ -217,7 +217,7 @@ func TestCommitIndexIsStoredWithRows(t *testing.T) {
 		defect rafthost.Defect
 		behind bool
 	}{
-		{"sound", rafthost.Sound, false},
+		{"sound", rafthost.NoDefect, false},
 		{"commit not with rows", rafthost.CommitNotWithRows, true},
 	} {
 		t.Run(test.name, func(t *testing.T) {

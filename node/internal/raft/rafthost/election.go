@@ -98,7 +98,7 @@ func (s *Stepper) RunCampaigns(now time.Duration) {
 func (s *Stepper) runCampaign(g *group, now time.Duration) bool {
 	r := &g.campaign
 	lead := g.rn.BasicStatus().Lead
-	if s.groups[g.id] != g || lead != raft.None && (lead != r.suspect || s.forgetsLeader()) {
+	if s.groups[g.id] != g || (lead != raft.None && (lead != r.suspect || s.forgetsLeader())) {
 		return true
 	}
 	rank, count := s.rank(g, r.suspect)
@@ -140,7 +140,8 @@ func (s *Stepper) rank(g *group, suspect uint64) (rank, count int) {
 	slices.SortFunc(candidates, func(a, b uint64) int {
 		return cmp.Or(cmp.Compare(s.o.Prefer(g.id, g.nodes[b]), s.o.Prefer(g.id, g.nodes[a])), cmp.Compare(a, b))
 	})
-	if rank = slices.Index(candidates, g.state.Replica); rank < 0 {
+	rank = slices.Index(candidates, g.state.Replica)
+	if rank < 0 {
 		return 0, 0
 	}
 	return rank, len(candidates)
@@ -153,7 +154,8 @@ func (s *Stepper) SetOverloaded(overloaded bool) { s.overloaded = overloaded }
 // failed election or hand-over does not cost a full election timeout. Under overload the votes for a leader's
 // successor can take longer than that, so that term is left to raft's timeout.
 func (s *Stepper) tickLeaderless(g *group) {
-	if g.campaign.leaderless++; g.state.Lead != raft.None {
+	g.campaign.leaderless++
+	if g.state.Lead != raft.None {
 		g.campaign.leaderless, g.campaign.ledTerm = 0, g.state.Term
 	}
 	slowVotes := s.overloaded && g.campaign.ledTerm != 0 && g.state.Term == g.campaign.ledTerm+1
@@ -178,7 +180,7 @@ func (s *Stepper) parksProposals(g *group) bool {
 	if !g.state.Leads || len(g.queued) == 0 || s.peers.down+len(g.silent) == 0 {
 		return false
 	}
-	return !g.quorum(func(id uint64) bool { return id == g.state.Replica || !g.silent[id] && !s.peers.isDown(g.nodes[id]) })
+	return !g.quorum(func(id uint64) bool { return id == g.state.Replica || (!g.silent[id] && !s.peers.isDown(g.nodes[id])) })
 }
 
 // markSilent records that a follower's node went down. It counts for the quorum again once its replica responds.

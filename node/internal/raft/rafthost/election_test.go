@@ -51,7 +51,7 @@ func electsWithoutTicks(t *testing.T, d rafthost.Defect) bool {
 }
 
 func TestDeadLeaderIsReplacedWithoutTimeout(t *testing.T) {
-	if !electsWithoutTicks(t, rafthost.Sound) {
+	if !electsWithoutTicks(t, rafthost.NoDefect) {
 		t.Error("no leader was elected")
 	}
 	if electsWithoutTicks(t, rafthost.CampaignOnly) {
@@ -134,7 +134,7 @@ func partial(t *testing.T, d rafthost.Defect) (before, after uint64) {
 	f.markAllAlive()
 	f.awaitQuiescence()
 	f.drop = func(from, to string, _ raftwire.RaftMessage) bool {
-		return from == "n1" && to == "n2" || from == "n2" && to == "n1"
+		return (from == "n1" && to == "n2") || (from == "n2" && to == "n1")
 	}
 	before = lead.state[1].Term
 	f.nodes[0].stepper.Dead("n2")
@@ -148,7 +148,7 @@ func partial(t *testing.T, d rafthost.Defect) (before, after uint64) {
 
 // A follower cut off from a healthy leader disrupts nothing.
 func TestCutOffFollowerDisruptsNothing(t *testing.T) {
-	if before, after := partial(t, rafthost.Sound); after != before {
+	if before, after := partial(t, rafthost.NoDefect); after != before {
 		t.Errorf("term %d became %d", before, after)
 	}
 	if before, after := partial(t, rafthost.TimeoutNowFromAnyone); after == before {
@@ -169,7 +169,7 @@ func obeysFollower(t *testing.T, d rafthost.Defect) bool {
 
 // A group is handed over by its leader alone.
 func TestOnlyLeaderCanOrderTransfer(t *testing.T) {
-	if obeysFollower(t, rafthost.Sound) {
+	if obeysFollower(t, rafthost.NoDefect) {
 		t.Error("the leader was deposed")
 	}
 	if !obeysFollower(t, rafthost.TimeoutNowFromAnyone) {
@@ -229,7 +229,7 @@ func electsDespiteLateHeartbeats(t *testing.T, d rafthost.Defect) bool {
 }
 
 func TestDelayedMessagesDoNotRestoreDeadLeader(t *testing.T) {
-	if !electsDespiteLateHeartbeats(t, rafthost.Sound) {
+	if !electsDespiteLateHeartbeats(t, rafthost.NoDefect) {
 		t.Error("no leader was elected")
 	}
 	if electsDespiteLateHeartbeats(t, rafthost.DeadFrames) {
@@ -282,7 +282,8 @@ func TestProposalsAreParkedWithoutLiveQuorum(t *testing.T) {
 	r := lead.propose(1, "with one of two")
 	f.settle()
 	f.checkReply("a write with a quorum", r, nil)
-	if was++; last() != was {
+	was++
+	if last() != was {
 		t.Fatalf("the log ends at %d, want %d", last(), was)
 	}
 	lead.stepper.Dead("n3")
@@ -344,7 +345,7 @@ func deposed(t *testing.T, d rafthost.Defect) *reply {
 
 func TestAppendedWriteIsNeverReportedAsNotDone(t *testing.T) {
 	f := &testCluster{T: t}
-	f.checkReply("a write that was appended", deposed(t, rafthost.Sound), rafthost.ErrUnknown)
+	f.checkReply("a write that was appended", deposed(t, rafthost.NoDefect), rafthost.ErrUnknown)
 	if r := deposed(t, rafthost.StaleAppended); r.err != rafthost.ErrNotLeader { //nolint:errorlint // the very error
 		t.Errorf("with the defect the result is %v: the test proves nothing", r.err)
 	}

@@ -161,7 +161,8 @@ func (e *Export) Next() (part []byte, err error) {
 	}
 	e.at.parts++
 	e.at.bytes += int64(len(part))
-	if e.at.key = nil; more {
+	e.at.key = nil
+	if more {
 		e.at.key = slices.Clone(e.view.Key())
 	}
 	e.checkpoints = append(e.checkpoints[max(len(e.checkpoints)-maxCheckpoints, 0):], e.at)

@@ -109,7 +109,8 @@ func TestFullReplicaIsOfferedSnapshotAfterDelete(t *testing.T) {
 	f, leader, full := behindTheLog(t)
 	f.fill(full)
 	leader.propose(1, "delete x")
-	if f.ticks(); len(leader.owed) != 1 {
+	f.ticks()
+	if len(leader.owed) != 1 {
 		t.Errorf("%d snapshots are owed", len(leader.owed))
 	}
 }
@@ -143,7 +144,8 @@ func TestReturningFollowerTruncatesItsLog(t *testing.T) {
 	f.ticks()
 	f.drop = nil
 	leader.stepper.PeerConnected(away.id)
-	if f.ticks(); away.stepper.LogBytes() > 0 {
+	f.ticks()
+	if away.stepper.LogBytes() > 0 {
 		t.Errorf("its log has %d bytes", away.stepper.LogBytes())
 	}
 }

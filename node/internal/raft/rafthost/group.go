@@ -407,7 +407,8 @@ func (g *group) takeProposals(id [16]byte, data []byte, answer any) func() {
 			others = append(others, p)
 		}
 	}
-	if g.appended[id] = others; others == nil {
+	g.appended[id] = others
+	if others == nil {
 		delete(g.appended, id)
 	}
 	return func() {

@@ -65,12 +65,12 @@ func (s *Stepper) handleHeartbeat(g *group, m raftwire.RaftMessage) {
 // updateCurrent recomputes Gauge.Current.
 func (g *group) updateCurrent() {
 	s := &g.state
-	g.gauge.Current.Store(s.Owns || !s.Leads && s.Lead != raft.None && g.frontierTerm == s.Term)
+	g.gauge.Current.Store(s.Owns || (!s.Leads && s.Lead != raft.None && g.frontierTerm == s.Term))
 }
 
 // markWhole records in b that a new replica is whole, once it owns the group or has applied its first frontier.
 func (g *group) markWhole(b *store.Batch) {
-	if !g.log.Whole() && (g.state.Owns || g.firstFrontier > 0 && g.log.Applied().Index >= g.firstFrontier) {
+	if !g.log.Whole() && (g.state.Owns || (g.firstFrontier > 0 && g.log.Applied().Index >= g.firstFrontier)) {
 		g.log.MakeWhole(b)
 		g.gauge.Whole.Store(true)
 	}
@@ -206,7 +206,7 @@ func (s *Stepper) finishHeartbeats(g *group, rd *raft.Ready, allQuiesced bool) {
 		s.answerQuiesceRequest(g, rd)
 	}
 	switch {
-	case g.quiescing && allQuiesced || s.quiescesLeaderless(g, rd):
+	case (g.quiescing && allQuiesced) || s.quiescesLeaderless(g, rd):
 		s.ticking.quiesce(g)
 	case g.ticked && !g.state.Leads && g.state.Lead != raft.None:
 		s.sendHeartbeatResp(g, false)

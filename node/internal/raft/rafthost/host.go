@@ -221,7 +221,7 @@ func (h *Host) post(size int, f func(*Stepper)) error {
 	switch {
 	case h.mu.ended:
 		return ErrStopped
-	case h.mu.calls >= maxInboxCalls || size > 0 && h.mu.callBytes+size > maxInboxBytes:
+	case h.mu.calls >= maxInboxCalls || (size > 0 && h.mu.callBytes+size > maxInboxBytes):
 		return ErrBusy
 	}
 	h.mu.items = append(h.mu.items, item{call: f})

@@ -9,7 +9,7 @@ import (
 // CheckInvariants returns the violations of the invariants that the fields of Stepper and group state. The test
 // cluster calls it after each pass. A Stepper with a deliberate defect is exempt.
 func (s *Stepper) CheckInvariants() error {
-	if s.o.Defect != Sound {
+	if s.o.Defect != NoDefect {
 		return nil
 	}
 	var errs []error
@@ -54,10 +54,10 @@ func (s *Stepper) invariantsOf(g *group) map[string]bool {
 		"queuedBytes is the size of the queue":     g.queuedBytes == queued && queued <= maxQueued,
 		"only a leader has appended proposals":     leads || len(g.appended) == 0,
 		"only an owner has reads, in order":        (g.state.Owns || len(g.reads) == 0) && ascending && seq <= g.readSeq,
-		"only a leader transfers or reconfigures":  leads || g.transfer == nil && g.conf == nil,
+		"only a leader transfers or reconfigures":  leads || (g.transfer == nil && g.conf == nil),
 		"only a leader has catch-ups and backoffs": leads || len(g.catchUps)+len(g.backoffs) == 0,
 		"only applied entries are truncated":       g.truncateTo <= applied,
-		"a group that must tick is awake":          g.awake || g.state.Lead != 0 && !g.neverQuiesce,
+		"a group that must tick is awake":          g.awake || (g.state.Lead != 0 && !g.neverQuiesce),
 		"an awake group is listed":                 (!g.awake || g.listed) && listedIf(s.ticking.groups, g.listed),
 		"a log with work is listed":                (!g.needsLogScan() || g.logListed) && listedIf(s.logs, g.logListed),
 		"a group with unapplied entries is dirty":  g.dirty || len(g.unapplied) == 0,

@@ -23,13 +23,13 @@ func (p *peerLiveness) isDown(node string) bool {
 // isStale reports whether a start of a node is superseded or considered down.
 func (p *peerLiveness) isStale(node string, start uint64) bool {
 	n := p.nodes[node]
-	return n.start != 0 && (start < n.start || start == n.start && !n.alive)
+	return n.start != 0 && (start < n.start || (start == n.start && !n.alive))
 }
 
 // markUp records that a start of a node is up. It ignores outdated and repeated reports.
 func (p *peerLiveness) markUp(node string, start uint64) (changed, restarted bool) {
 	was := p.nodes[node]
-	if start < was.start || start == was.start && was.alive {
+	if start < was.start || (start == was.start && was.alive) {
 		return false, false
 	}
 	if p.isDown(node) {
@@ -78,7 +78,7 @@ func (s *Stepper) Unreachable(node string) {
 // however briefly: its followers forget it and campaign.
 func (s *Stepper) Alive(node string, start uint64) {
 	changed, restarted := s.peers.markUp(node, start)
-	if !changed || restarted && s.o.Defect == IncarnationNoDeath {
+	if !changed || (restarted && s.o.Defect == IncarnationNoDeath) {
 		return
 	}
 	s.forEachShared(node, func(g *group, id uint64) {

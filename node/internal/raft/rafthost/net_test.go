@@ -142,7 +142,7 @@ func replica(group uint64, at int) uint64 { return group*10 + uint64(at) }
 
 func newTestCluster(t *testing.T, groups ...uint64) *testCluster {
 	t.Helper()
-	return newClusterWithDefect(t, rafthost.Sound, groups...)
+	return newClusterWithDefect(t, rafthost.NoDefect, groups...)
 }
 
 func newClusterWithDefect(t *testing.T, defect rafthost.Defect, groups ...uint64) *testCluster {

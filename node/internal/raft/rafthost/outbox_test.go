@@ -161,7 +161,8 @@ func TestEveryShipmentOutcomeIsReportedToRaft(t *testing.T) {
 	lead, follower, want := f.behind(1)
 	for range 3 {
 		for range 30 {
-			if f.tick(); len(lead.owed) > 0 {
+			f.tick()
+			if len(lead.owed) > 0 {
 				break
 			}
 		}
@@ -215,7 +216,7 @@ func newReceiving(t *testing.T) *receiving {
 	for len(lead.owed) == 0 {
 		f.tick()
 	}
-	r := &receiving{testCluster: f, lead: lead, follower: follower, parts: lead.parts(lead.owed[0], rafthost.Sound)}
+	r := &receiving{testCluster: f, lead: lead, follower: follower, parts: lead.parts(lead.owed[0], rafthost.NoDefect)}
 	left, err := follower.fs.Create("staging", vfs.WriteCategoryUnspecified)
 	f.check(err)
 	f.check(left.Close())
@@ -288,7 +289,7 @@ func TestReceiverTakesOneSnapshotAtATime(t *testing.T) {
 	}
 	close(feed)
 	<-second
-	if one, other := <-ended, <-ended; !errors.Is(errors.Join(one, other), io.ErrUnexpectedEOF) || one != nil && other != nil {
+	if one, other := <-ended, <-ended; !errors.Is(errors.Join(one, other), io.ErrUnexpectedEOF) || (one != nil && other != nil) {
 		t.Errorf("one breaks off and one is whole: %v, %v", one, other)
 	}
 	if _, on := r.receiver.Progress(1); on || r.receiver.Taken() != 1 {

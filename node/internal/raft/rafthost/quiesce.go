@@ -133,7 +133,7 @@ func (s *Stepper) setActive(g *group, peers []Peer) {
 			continue
 		}
 		at, known := g.lastResponse[p.Replica]
-		p.Active = p.Active || known && s.ticks-at <= s.o.ElectionTicks
+		p.Active = p.Active || (known && s.ticks-at <= s.o.ElectionTicks)
 	}
 }
 

@@ -374,7 +374,7 @@ func electsAfterRestart(t *testing.T, d rafthost.Defect) bool {
 
 // A restart too short for the failure detector still ends the node's leaderships.
 func TestNewIncarnationEndsLeaderships(t *testing.T) {
-	if !electsAfterRestart(t, rafthost.Sound) {
+	if !electsAfterRestart(t, rafthost.NoDefect) {
 		t.Error("no leader was elected")
 	}
 	if electsAfterRestart(t, rafthost.IncarnationNoDeath) {
@@ -435,7 +435,7 @@ func orphan(t *testing.T, d rafthost.Defect) bool {
 }
 
 func TestLeaderlessGroupNeverQuiesces(t *testing.T) {
-	if !orphan(t, rafthost.Sound) {
+	if !orphan(t, rafthost.NoDefect) {
 		t.Error("no leader was elected")
 	}
 	if orphan(t, rafthost.QuietWithoutLeader) {
@@ -468,7 +468,7 @@ func catchesUpOnReconnect(t *testing.T, d rafthost.Defect) bool {
 
 // A new connection probes the followers of all groups, even quiesced ones.
 func TestNewConnectionProbesQuiescedFollowers(t *testing.T) {
-	if !catchesUpOnReconnect(t, rafthost.Sound) {
+	if !catchesUpOnReconnect(t, rafthost.NoDefect) {
 		t.Error("the follower lacks the entry")
 	}
 	if catchesUpOnReconnect(t, rafthost.NoWordToReturning) {
@@ -498,7 +498,7 @@ func diverged(t *testing.T, d rafthost.Defect) (texts []string) {
 }
 
 func TestHeartbeatCommitsOnlyEntriesItsReceiverHas(t *testing.T) {
-	if got := diverged(t, rafthost.Sound); len(got) != 0 {
+	if got := diverged(t, rafthost.NoDefect); len(got) != 0 {
 		t.Errorf("a deposed leader applied %q", got)
 	}
 	if got := diverged(t, rafthost.CommitNotCapped); len(got) == 0 {

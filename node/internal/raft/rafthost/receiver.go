@@ -89,7 +89,8 @@ func (r *Receiver) Receive(ctx context.Context, from string, h *Host, in Inbound
 		return err
 	}
 	t := newReception(in)
-	if t.id, t.resumable = raftwire.DecodeSnapshotOffer(first); t.resumable {
+	t.id, t.resumable = raftwire.DecodeSnapshotOffer(first)
+	if t.resumable {
 		switch earlier := r.register(from, t); {
 		case earlier == nil:
 		case earlier.id == t.id:
@@ -99,7 +100,8 @@ func (r *Receiver) Receive(ctx context.Context, from string, h *Host, in Inbound
 		}
 	}
 	defer close(t.done)
-	if t.result = r.acquire(ctx); t.result == nil {
+	t.result = r.acquire(ctx)
+	if t.result == nil {
 		t.result = r.receive(context.WithoutCancel(ctx), from, h, t, first)
 		<-r.slots
 	}

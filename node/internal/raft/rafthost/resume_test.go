@@ -108,7 +108,8 @@ func TestSenderGivesUpOnVanishedReceiver(t *testing.T) {
 		r := newReceiving(t)
 		attempts := 0
 		box := r.ship(func(ctx context.Context, node string, next func() ([]byte, error), ready func(uint64) error) error {
-			if attempts++; attempts > 1 {
+			attempts++
+			if attempts > 1 {
 				return rafthost.ErrInterrupted
 			}
 			return r.carryOnePart(ctx, node, next, ready)

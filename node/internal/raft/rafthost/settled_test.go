@@ -90,7 +90,7 @@ func survivesLeaderLoss(t *testing.T, d rafthost.Defect) bool {
 // This test shows the need for Conf.Settled: while only the leader knows that the joint
 // configuration was left, the others need both majorities.
 func TestReplicaIsDroppedOnlyAfterConfigurationSettles(t *testing.T) {
-	if !survivesLeaderLoss(t, rafthost.Sound) {
+	if !survivesLeaderLoss(t, rafthost.NoDefect) {
 		t.Error("two of three voters are live, and there is no leader")
 	}
 	if survivesLeaderLoss(t, rafthost.LeadersWord) {
@@ -161,7 +161,7 @@ func soleVoterRecovers(t *testing.T, d rafthost.Defect) bool {
 // This test is TestReplicaIsDroppedOnlyAfterConfigurationSettles with one voter, which is a
 // majority by itself: it must know from its disk.
 func TestSoleVoterKeepsSettledConfigurationAcrossCrash(t *testing.T) {
-	if !soleVoterRecovers(t, rafthost.Sound) {
+	if !soleVoterRecovers(t, rafthost.NoDefect) {
 		t.Error("the only voter lives, and does not lead")
 	}
 	if soleVoterRecovers(t, rafthost.LeadersWord) {
@@ -194,7 +194,7 @@ func staysJoint(t *testing.T, d rafthost.Defect) bool {
 
 // This test makes raft drop its proposal to leave a joint configuration.
 func TestJointConfigurationIsLeftWithoutWrites(t *testing.T) {
-	if staysJoint(t, rafthost.Sound) {
+	if staysJoint(t, rafthost.NoDefect) {
 		t.Error("the group stays in a joint configuration without writes")
 	}
 	if !staysJoint(t, rafthost.JointLeftByRaft) {
@@ -311,7 +311,8 @@ func TestNoWriteIsAppendedBehindPendingChange(t *testing.T) {
 	lead.propose(1, "behind")
 	f.settle()
 	f.tick()
-	if f.sent = nil; left == nil {
+	f.sent = nil
+	if left == nil {
 		left = lead.fs.CrashClone(vfs.CrashCloneCfg{})
 	}
 	f.check(lead.db.Close())

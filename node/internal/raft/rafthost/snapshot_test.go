@@ -50,7 +50,7 @@ func (a *arriving) outside() {
 
 // Machine implements rafthost.SnapshotSink.
 func (a *arriving) Machine() (rafthost.Machine, error) {
-	if !a.n.passing && !a.n.hosted || !a.whole {
+	if (!a.n.passing && !a.n.hosted) || !a.whole {
 		a.n.f.Errorf("%s takes over a snapshot outside the loop, or before it is whole", a.n.id)
 	}
 	a.n.machines[a.m.group] = a.m
@@ -181,7 +181,8 @@ func TestReplicatedEntriesAreTruncatedWithoutWrites(t *testing.T) {
 		t.Errorf("and that of a follower has (%d, %d]", start, last)
 	}
 	for range 30 { // the clocks go on until raft asks
-		if f.tick(); len(lead.owed) > 0 {
+		f.tick()
+		if len(lead.owed) > 0 {
 			break
 		}
 	}
@@ -309,7 +310,7 @@ func TestUnwantedSnapshotIsRefused(t *testing.T) {
 		{"of itself", replica(1, 2), replica(1, 2), rafthost.ErrNoGroup},
 	} {
 		s := rafthost.Shipment{Group: 1, From: test.from, To: test.to, Term: lead.state[1].Term, Node: follower.id}
-		st := follower.stageIn(lead.parts(s, rafthost.Sound), func(group, _ uint64) (rafthost.SnapshotSink, error) {
+		st := follower.stageIn(lead.parts(s, rafthost.NoDefect), func(group, _ uint64) (rafthost.SnapshotSink, error) {
 			return follower.stepper.Arrive(group, replica(1, 2)) // the replica had another id when the snapshot began
 		})
 		r := &reply{}
@@ -357,7 +358,7 @@ func TestQuarantinedReplicaSendsNoSnapshot(t *testing.T) {
 		t.Error("it begins to send its state")
 	}
 	mark(s.From + 1)
-	lead.parts(s, rafthost.Sound)
+	lead.parts(s, rafthost.NoDefect)
 }
 
 // This test damages a snapshot on its way.
@@ -369,7 +370,7 @@ func TestStagingDetectsDamagedSnapshot(t *testing.T) {
 	}
 	f.settle()
 	s := rafthost.Shipment{Group: 1, From: replica(1, 1), To: replica(1, 2), Term: lead.state[1].Term, Node: "n2"}
-	parts := lead.parts(s, rafthost.Sound)
+	parts := lead.parts(s, rafthost.NoDefect)
 	if len(parts) < 5 {
 		t.Fatalf("the snapshot has %d parts", len(parts))
 	}
@@ -416,7 +417,7 @@ func TestStagingDetectsDamagedSnapshot(t *testing.T) {
 		t.Error("a snapshot begins with pairs")
 	}
 	s.To = replica(1, 3) // of another node, as one that comes later would be
-	if _, err := rafthost.NewStage(f.nodes[1].db, "staging/1", lead.parts(s, rafthost.Sound)[0], f.nodes[1].stepper.Arrive); !errors.Is(err, rafthost.ErrNoGroup) {
+	if _, err := rafthost.NewStage(f.nodes[1].db, "staging/1", lead.parts(s, rafthost.NoDefect)[0], f.nodes[1].stepper.Arrive); !errors.Is(err, rafthost.ErrNoGroup) {
 		t.Errorf("a snapshot for a replica that is not here: %v", err)
 	}
 }
@@ -433,7 +434,7 @@ func TestSnapshotDefectsAreDetected(t *testing.T) {
 		{"vote overwritten by an ingest", rafthost.VoteNotInIngest, lostVote},
 		{"cut above applied", rafthost.CutAboveApplied, cutTooFar},
 	} {
-		for _, defect := range []rafthost.Defect{rafthost.Sound, test.defect} {
+		for _, defect := range []rafthost.Defect{rafthost.NoDefect, test.defect} {
 			t.Run(fmt.Sprintf("%s/%d", test.name, defect), func(t *testing.T) {
 				f := newClusterWithDefect(t, defect, 1)
 				f.logBytes = 64 << 10
@@ -441,9 +442,9 @@ func TestSnapshotDefectsAreDetected(t *testing.T) {
 					n.crash()
 				}
 				switch found := test.look(f); {
-				case defect == rafthost.Sound && found != "":
+				case defect == rafthost.NoDefect && found != "":
 					t.Error(found)
-				case defect != rafthost.Sound && found == "":
+				case defect != rafthost.NoDefect && found == "":
 					t.Error("it was not found")
 				default:
 					t.Log(found)
@@ -466,7 +467,7 @@ func earlyAck(f *testCluster) string {
 		if n == follower {
 			found = append(found, unsyncedPromises(n, batch)...)
 			f.check(raftwire.DecodeRaft(batch, func(m raftwire.RaftMessage) {
-				looked = looked || m.GetType() == pb.MsgAppResp && m.GetIndex() >= 42
+				looked = looked || (m.GetType() == pb.MsgAppResp && m.GetIndex() >= 42)
 			}))
 		}
 	}
@@ -533,7 +534,7 @@ func cutTooFar(f *testCluster) string {
 	f.tick()
 	f.checkReply("a write", w, nil)
 	f.drop = func(_, to string, m raftwire.RaftMessage) bool {
-		return to == follower.id && (m.GetType() == pb.MsgHeartbeat || m.GetType() == pb.MsgApp && len(m.GetEntries()) == 0)
+		return to == follower.id && (m.GetType() == pb.MsgHeartbeat || (m.GetType() == pb.MsgApp && len(m.GetEntries()) == 0))
 	}
 	w = lead.propose(1, "second")
 	f.settle()

@@ -88,7 +88,7 @@ func (s *Stage) Take(part []byte) (whole bool, err error) {
 		s.sum.Add(part)
 		return false, nil
 	}
-	if s.sum != sum || !s.head.Estimated && (s.pairs != s.head.Pairs || s.bytes != s.head.Bytes) {
+	if s.sum != sum || (!s.head.Estimated && (s.pairs != s.head.Pairs || s.bytes != s.head.Bytes)) {
 		return false, fmt.Errorf("%w: received %d pairs, %d bytes, checksum %08x; expected %d pairs, %d bytes, checksum %08x",
 			errDamaged, s.pairs, s.bytes, s.sum, s.head.Pairs, s.head.Bytes, sum)
 	}
@@ -114,7 +114,8 @@ func (s *Stage) add(key, value []byte) error {
 	s.lastKey = append(s.lastKey[:0], key...)
 	s.pairs++
 	s.bytes += uint64(len(key) + len(value))
-	if s.size += len(key) + len(value); s.size >= stagedFile {
+	s.size += len(key) + len(value)
+	if s.size >= stagedFile {
 		return s.rotateFile()
 	}
 	return nil

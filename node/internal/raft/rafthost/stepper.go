@@ -235,7 +235,7 @@ func (s *Stepper) ProposeIf(group uint64, id [16]byte, data []byte, condition fu
 		done(nil, ErrNoGroup)
 		return
 	}
-	if g.queuedBytes+len(data) > maxQueued || g.queuedBytes >= maxThrottled && g.throttled() {
+	if g.queuedBytes+len(data) > maxQueued || (g.queuedBytes >= maxThrottled && g.throttled()) {
 		done(nil, ErrBusy)
 		return
 	}
@@ -431,7 +431,7 @@ func (s *Stepper) write(works []work) error {
 			return errors.Join(err, b.Close())
 		}
 		w.g.markWhole(b)
-		sync = sync || w.appendMsg != nil && len(w.appendResps) > 0
+		sync = sync || (w.appendMsg != nil && len(w.appendResps) > 0)
 	}
 	if b.Empty() {
 		return b.Close()

@@ -96,7 +96,7 @@ func TestProposalOfCutOffLeaderEndsAsUnknown(t *testing.T) {
 		f := newTestCluster(t, 1)
 		old := f.elect(1)
 		f.drop = func(from, to string, m raftwire.RaftMessage) bool {
-			return to == old.id || from == old.id && (!arrives || m.GetType() != pb.MsgApp)
+			return to == old.id || (from == old.id && (!arrives || m.GetType() != pb.MsgApp))
 		}
 		appended := old.propose(1, "appended")
 		reading := old.read(1)

@@ -49,7 +49,7 @@ func (f *testCluster) halfApply(lead, follower *node) {
 }
 
 func TestCostlyEntryTakesSeveralPassesAndDelaysNoOtherGroup(t *testing.T) {
-	for defect, takesTurns := range map[rafthost.Defect]bool{rafthost.Sound: true, rafthost.NoTurns: false} {
+	for defect, takesTurns := range map[rafthost.Defect]bool{rafthost.NoDefect: true, rafthost.NoTurns: false} {
 		f := newClusterWithDefect(t, defect, 1, 2)
 		lead := f.elect(1)
 		costly, behind, other := lead.propose(1, "costly"), lead.propose(1, "behind"), lead.propose(2, "other")
@@ -163,7 +163,7 @@ func TestSnapshotReplacesAHalfAppliedEntry(t *testing.T) {
 	lead.pass()
 	shipment := rafthost.Shipment{Group: 1, From: replica(1, 1), To: replica(1, 2), Term: lead.state[1].Term, Node: follower.id}
 	installed := &reply{}
-	follower.stepper.Install(follower.stage(lead.parts(shipment, rafthost.Sound)), installed.ended)
+	follower.stepper.Install(follower.stage(lead.parts(shipment, rafthost.NoDefect)), installed.ended)
 	follower.pass()
 	f.checkReply("the snapshot", installed, nil)
 	f.drop = nil

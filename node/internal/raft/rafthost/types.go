@@ -159,7 +159,7 @@ type Defect uint8
 
 // The defects.
 const (
-	Sound                Defect = iota
+	NoDefect             Defect = iota
 	AckBeforeSync               // responses are sent without a sync
 	VoteNotPersisted            // a vote is not written
 	CommitNotWithRows           // the stored commit does not move with the applied rows

@@ -120,7 +120,8 @@ func (l *Log) cut(b *store.Batch, index uint64) error {
 		l.evict(int(index - first + 1))
 	}
 	l.startIndex, l.startTerm = index, term
-	if l.sizes.dropPrefix(index); index == l.last {
+	l.sizes.dropPrefix(index)
+	if index == l.last {
 		l.sizes.reset(index)
 	}
 	return nil

@@ -133,7 +133,7 @@ func TestSizeIsAccurateToOneStep(t *testing.T) {
 		for _, keep := range []int64{0, 100 << 10, 500 << 10, 10 << 20} {
 			at := d.log.Behind(keep)
 			left := int64(d.log.Last()-at) * each
-			if left > keep+slack || at > d.log.Start() && left < keep-2*slack {
+			if left > keep+slack || (at > d.log.Start() && left < keep-2*slack) {
 				t.Errorf("%s it keeps %d bytes behind entry %d, of %d that it may", when, left, at, keep)
 			}
 		}

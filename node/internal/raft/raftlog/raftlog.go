@@ -289,7 +289,8 @@ func (l *Log) evict(n int) {
 	for _, e := range l.tail[:n] {
 		l.cache.used -= len(e.GetData()) + entryOverhead
 	}
-	if l.tail = l.tail[n:]; len(l.tail) == 0 {
+	l.tail = l.tail[n:]
+	if len(l.tail) == 0 {
 		l.tail = nil
 	}
 }
@@ -331,10 +332,12 @@ func (l *Log) Entries(lo, hi, maxSize uint64) ([]*pb.Entry, error) {
 		if err != nil {
 			return err
 		}
-		if size += uint64(proto.Size(e)); size > maxSize && len(out) > 0 {
+		size += uint64(proto.Size(e))
+		if size > maxSize && len(out) > 0 {
 			return store.ErrStop
 		}
-		if out = append(out, e); size >= maxSize {
+		out = append(out, e)
+		if size >= maxSize {
 			return store.ErrStop // without reading another large entry
 		}
 		return nil
@@ -355,7 +358,8 @@ func missing(group, index uint64) error {
 func limit(entries []*pb.Entry, maxSize uint64) []*pb.Entry {
 	size := uint64(0)
 	for i, e := range entries {
-		if size += uint64(proto.Size(e)); size > maxSize && i > 0 {
+		size += uint64(proto.Size(e))
+		if size > maxSize && i > 0 {
 			return entries[:i:i]
 		}
 	}

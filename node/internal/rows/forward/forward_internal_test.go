@@ -44,7 +44,8 @@ func (o *owner) forward(t *testing.T, op api.Op, claim *answer.Claim) (*api.Resp
 	t.Helper()
 	s := NewServer(o, func() uint64 { return o.level })
 	c := Client{Ask: func(ctx context.Context, _ string, m wire.Method, payload []byte) ([]byte, error) {
-		if o.calls--; o.calls < 0 {
+		o.calls--
+		if o.calls < 0 {
 			return nil, errors.New("the connection broke")
 		}
 		ctx, cancel := context.WithCancel(ctx)
@@ -83,7 +84,8 @@ func TestLostPartLeavesOutcomeUnknownAndAnswerExpires(t *testing.T) {
 			t.Error(err)
 		}
 		<-time.After(api.Patience)
-		if synctest.Wait(); o.budget.Usage().Bytes != 0 {
+		synctest.Wait()
+		if o.budget.Usage().Bytes != 0 {
 			t.Error("the answer is still kept")
 		}
 	})

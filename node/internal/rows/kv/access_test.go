@@ -62,7 +62,8 @@ func TestLongCallsEndWithTheirGrantOrEtcdTable(t *testing.T) {
 	change := func(ctx context.Context, ends bool, etcd string, grants ...api.TableGrant) {
 		t.Helper()
 		access = &api.Access{Client: "app", Etcd: etcd, Grants: grants}
-		if s.RecheckAccess(); ends != (api.CodeOf(context.Cause(ctx)) == api.CodeForbidden) {
+		s.RecheckAccess()
+		if ends != (api.CodeOf(context.Cause(ctx)) == api.CodeForbidden) {
 			t.Fatalf("with %+v: %v", access, context.Cause(ctx))
 		}
 	}

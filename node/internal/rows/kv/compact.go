@@ -1,6 +1,7 @@
 package kv
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 
@@ -10,17 +11,16 @@ import (
 	"tidal/node/internal/format/wire"
 )
 
-// CompactTo discards the history before a version, or before the current one if that is zero. Unlike Compact, it takes
+// CompactTo discards the history before a version, or before the current one if that is nil. Unlike Compact, it takes
 // a version that is compacted already.
-func (s *Service) CompactTo(ctx context.Context, c Caller, v api.Version) (api.Compaction, error) {
-	now, err := s.Head(ctx, c)
+func (s *Service) CompactTo(ctx context.Context, c Caller, to *api.Version) (api.Compaction, error) {
+	now, err := s.CurrentRevision(ctx, c)
 	if err != nil {
 		return api.Compaction{}, err
 	}
 	current := Version(now.Table, now.Revision)
+	v := *cmp.Or(to, &current)
 	switch {
-	case v == api.Version{}:
-		v = current
 	case v.Table != now.Table:
 		return api.Compaction{}, apierr.BadRequest("version %s is not of table %s, which is at %s", v, c.Table, current)
 	case v.Index > current.Index:

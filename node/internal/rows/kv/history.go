@@ -88,22 +88,26 @@ func (s *Service) Compact(ctx context.Context, c Caller, revision int64) (*histo
 	return s.call(ctx, c.request(ctx, api.OpCompact, history.AppendCompact(nil, revision)))
 }
 
-// Grant creates a lease of ttl seconds. If id is 0, this node chooses one, so that a repeated request has the same.
-func (s *Service) Grant(ctx context.Context, c Caller, id history.LeaseID, ttl int64) (*history.Answer, error) {
-	for id == 0 {
-		random := s.o.NewID()
-		id = history.LeaseID(binary.BigEndian.Uint64(random[:]) >> 1)
+// GrantLease creates a lease of ttl seconds. If id is 0, this node chooses one, so that a repeated request has the same.
+func (s *Service) GrantLease(ctx context.Context, c Caller, id history.LeaseID, ttl int64) (*history.Answer, error) {
+	if id == 0 {
+		id = leaseID(s.o.NewID())
 	}
 	return s.lease(ctx, c, api.OpGrant, history.LeaseRequest{ID: id, TTL: max(ttl, history.MinTTL)})
 }
 
-// Revoke ends a lease and deletes its rows.
-func (s *Service) Revoke(ctx context.Context, c Caller, id history.LeaseID) (*history.Answer, error) {
+// leaseID derives a positive id from random bytes.
+func leaseID(random api.RequestID) history.LeaseID {
+	return history.LeaseID(max(binary.BigEndian.Uint64(random[:])>>1, 1))
+}
+
+// RevokeLease ends a lease and deletes its rows.
+func (s *Service) RevokeLease(ctx context.Context, c Caller, id history.LeaseID) (*history.Answer, error) {
 	return s.lease(ctx, c, api.OpRevoke, history.LeaseRequest{ID: id})
 }
 
-// Renew restarts the TTL of a lease. The answer has no lease if it has ended.
-func (s *Service) Renew(ctx context.Context, c Caller, id history.LeaseID) (*history.Answer, error) {
+// RenewLease restarts the TTL of a lease. The answer has no lease if it has ended.
+func (s *Service) RenewLease(ctx context.Context, c Caller, id history.LeaseID) (*history.Answer, error) {
 	return s.lease(ctx, c, api.OpRenew, history.LeaseRequest{ID: id})
 }
 
@@ -124,8 +128,8 @@ func (s *Service) lease(ctx context.Context, c Caller, op api.Op, q history.Leas
 	return s.call(ctx, c.request(ctx, op, history.AppendLeaseRequest(nil, q)))
 }
 
-// Head returns the table's current header and floor.
-func (s *Service) Head(ctx context.Context, c Caller) (*history.Answer, error) {
+// CurrentRevision returns the table's current header and floor.
+func (s *Service) CurrentRevision(ctx context.Context, c Caller) (*history.Answer, error) {
 	return s.call(ctx, c.request(ctx, api.OpPoll, history.AppendPoll(nil, history.Poll{Confirm: true})))
 }
 

@@ -30,7 +30,8 @@ func (p *replicaPair) Do(_ context.Context, req *api.Request) (*api.Response, er
 	} else if req.Local && req.Born.Table == 2 {
 		step, a.Revision = "replica", 7
 	}
-	if p.steps = append(p.steps, step); step == p.failing {
+	p.steps = append(p.steps, step)
+	if step == p.failing {
 		return nil, errors.New("failed")
 	}
 	a.Result = history.Result{Revision: a.Revision, Results: []history.Result{{Revision: a.Revision, Rows: []history.Row{{Key: step}}}}}

@@ -74,7 +74,7 @@ func Compacted(table api.TableID, floor int64) error {
 // WatchStart checks that a watch can begin after a version, or now if that is zero, and returns the version that it
 // begins after.
 func (s *Service) WatchStart(ctx context.Context, c Caller, after api.Version) (api.Version, error) {
-	now, err := s.Head(ctx, c)
+	now, err := s.CurrentRevision(ctx, c)
 	if err != nil {
 		return after, err
 	}

@@ -68,7 +68,7 @@ func TestOwnerChecksRoleOfForwardedRequest(t *testing.T) {
 			if role >= d.role {
 				want = ""
 			}
-			if api.CodeOf(served) != want || api.CodeOf(relayed) != want || want == "" && (role == api.RoleNone || role == api.RoleReader && op.Writes()) {
+			if api.CodeOf(served) != want || api.CodeOf(relayed) != want || (want == "" && (role == api.RoleNone || (role == api.RoleReader && op.Writes()))) {
 				t.Errorf("%s by a %s: %v, %v", op, role, served, relayed)
 			}
 		}
@@ -117,7 +117,7 @@ func TestTransactionWithoutWritesIsAQuery(t *testing.T) {
 func TestGrantGetsItsLeaseIDAndLeastTTLAtTheEntry(t *testing.T) {
 	t.Parallel()
 	s, r := newService(wire.Level3)
-	if _, err := s.Grant(t.Context(), writer(), 0, -1); err != nil {
+	if _, err := s.GrantLease(t.Context(), writer(), 0, -1); err != nil {
 		t.Fatal(err)
 	}
 	if q, err := history.DecodeLeaseRequest(r.requests[0].Value); err != nil || q.ID <= 0 || q.TTL != history.MinTTL {
@@ -144,8 +144,8 @@ func TestPollsStayOutOfTheLatency(t *testing.T) {
 	s, _ := newService(wire.Level3)
 	observed := 0
 	s.o.Latency = func(time.Time, time.Duration) { observed++ }
-	_, polled := s.Head(t.Context(), writer())
-	_, renewed := s.Renew(t.Context(), writer(), 1)
+	_, polled := s.CurrentRevision(t.Context(), writer())
+	_, renewed := s.RenewLease(t.Context(), writer(), 1)
 	if polled != nil || renewed != nil || observed != 1 {
 		t.Errorf("%v, %v: %d latencies", polled, renewed, observed)
 	}

@@ -3,7 +3,6 @@ package kv
 import (
 	"cmp"
 	"context"
-	"encoding/binary"
 	"math"
 	"slices"
 	"time"
@@ -111,14 +110,14 @@ func violations(table api.TableID, req *api.Request) (all []history.Compare) {
 	return all
 }
 
-// GrantOnce is Grant for a client that may send an idempotency key. The key then determines the lease's id, so that a
+// GrantLeaseOnce is GrantLease for a client that may send an idempotency key. The key then determines the lease's id, so that a
 // repeated request is the same request.
-func (s *Service) GrantOnce(ctx context.Context, req *api.Request, ttl time.Duration, idempotencyKey string) (api.TableLease, *api.Response, error) {
+func (s *Service) GrantLeaseOnce(ctx context.Context, req *api.Request, ttl time.Duration, idempotencyKey string) (api.TableLease, *api.Response, error) {
 	random := s.o.NewID()
 	if idempotencyKey != "" {
 		random = keyedID(0, req.Principal.Name, idempotencyKey)
 	}
-	q := history.LeaseRequest{ID: history.LeaseID(max(binary.BigEndian.Uint64(random[:])>>1, 1)), TTL: seconds(ttl)}
+	q := history.LeaseRequest{ID: leaseID(random), TTL: seconds(ttl)}
 	req.Op, req.Value = api.OpGrant, history.AppendLeaseRequest(nil, q)
 	_, resp, err := s.callOnce(ctx, req, idempotencyKey)
 	return api.TableLease{ID: api.LeaseID(q.ID), TTL: q.TTL, Remaining: q.TTL}, resp, err
@@ -189,7 +188,8 @@ func rowOf(table api.TableID, r *history.Row, withValue bool) api.HistoryRow {
 		out.Created = Version(table, r.Created)
 	}
 	if withValue {
-		if out.Value = r.Value; out.Value == nil {
+		out.Value = r.Value
+		if out.Value == nil {
 			out.Value = []byte{}
 		}
 	}

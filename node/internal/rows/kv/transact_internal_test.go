@@ -28,8 +28,9 @@ func TestRepeatedGrantIsTheSameRequest(t *testing.T) {
 	s, r := newService(wire.Level3)
 	var ids []api.LeaseID
 	for _, key := range []string{"first", "first", "second"} {
-		l, _, err := s.GrantOnce(t.Context(), &api.Request{Table: "t", Principal: writer().Principal}, 2001*time.Millisecond, key)
-		if ids = append(ids, l.ID); err != nil || l.TTL != 3 {
+		l, _, err := s.GrantLeaseOnce(t.Context(), &api.Request{Table: "t", Principal: writer().Principal}, 2001*time.Millisecond, key)
+		ids = append(ids, l.ID)
+		if err != nil || l.TTL != 3 {
 			t.Fatalf("%+v, %v", l, err)
 		}
 	}

@@ -34,11 +34,13 @@ func TestRequestsAreCountedInTotalAndRecently(t *testing.T) {
 	now = now.Add(40 * time.Second)
 	row(2*time.Millisecond, "")
 	now = now.Add(30 * time.Second)
-	if _, recent = q.counts(now); recent.Answered != 1 || recent.LongestMicros != 2000 {
+	_, recent = q.counts(now)
+	if recent.Answered != 1 || recent.LongestMicros != 2000 {
 		t.Errorf("after more than a minute, recent is %+v", recent)
 	}
 	now = now.Add(time.Hour)
-	if total, recent = q.counts(now); recent.Answered != 0 || total.Answered != 6 {
+	total, recent = q.counts(now)
+	if recent.Answered != 0 || total.Answered != 6 {
 		t.Errorf("after an hour: %+v, recent %+v", total, recent)
 	}
 }
@@ -109,11 +111,12 @@ func TestCountsAreWholeAfterACrash(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if done = cut == nil; done {
+		done = cut == nil
+		if done {
 			cut = disk.CrashClone(vfs.CrashCloneCfg{})
 		}
 		before, err := readCounts(cut, "f", own, time.Now())
-		if err != nil || done && (before == nil || before.Total.Answered != 31) {
+		if err != nil || (done && (before == nil || before.Total.Answered != 31)) {
 			t.Errorf("power cut before operation %d of %d: %+v, %v", at, ops, before, err)
 		}
 	}

@@ -185,7 +185,8 @@ func (t *ticket) release() {
 
 // observe adds a successful request to the average latency.
 func (b *budget) observe(took time.Duration) {
-	if b.latency.Add((int64(took) - b.latency.Load()) / 8); b.congested() {
+	b.latency.Add((int64(took) - b.latency.Load()) / 8)
+	if b.congested() {
 		b.congestedAt.Store(new(time.Now()))
 	}
 }

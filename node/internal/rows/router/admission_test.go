@@ -55,7 +55,8 @@ func TestStuckTableIsRefusedEarly(t *testing.T) {
 			others := 0
 			for i := range 60 {
 				go func() { _, _ = g.Do(t.Context(), largePut()) }()
-				if synctest.Wait(); g.Admit(api.OpPut, fmt.Sprint("other", i), 1<<20) == nil {
+				synctest.Wait()
+				if g.Admit(api.OpPut, fmt.Sprint("other", i), 1<<20) == nil {
 					others++
 				}
 			}
@@ -92,7 +93,8 @@ func TestLargeWritesYieldOnlyToManySlowSmallOnes(t *testing.T) {
 			if got := admitted(40, largePut); got != c.want || g.Congested() != (c.want == 2) {
 				t.Errorf("%+v: %d large writes were admitted; congested: %t", c, got, g.Congested())
 			}
-			if <-time.After(time.Minute); g.Congested() {
+			<-time.After(time.Minute)
+			if g.Congested() {
 				t.Errorf("%+v: the congestion does not end", c)
 			}
 		})

@@ -90,7 +90,8 @@ func TestBehindAfterPossibleApplyIsUnknownOutcome(t *testing.T) {
 		g.dir.put(routeTo("b", 100))
 		n := 0
 		g.cluster.answer = func(ctx context.Context, c call) error {
-			if n++; n == 1 {
+			n++
+			if n == 1 {
 				return &api.Error{Code: api.CodeOutcomeUnknown, Message: "it broke"}
 			}
 			return forgetful(500, 900)(ctx, c)

@@ -102,7 +102,7 @@ func (d *delivery) relayUnpinned(ctx context.Context, via string, changed <-chan
 		return nil, d.wait(ctx, changed)
 	}
 	resp, err := d.send(ctx, Route{}, to)
-	if err == nil || d.retryable(to, api.AsError(err)) && d.unknown == nil {
+	if err == nil || (d.retryable(to, api.AsError(err)) && d.unknown == nil) {
 		return resp, nil
 	}
 	return nil, err

@@ -29,7 +29,7 @@ func (p *positions) observe(at api.Position) {
 	if at.Index <= known {
 		return
 	}
-	if p.mu.known == nil || !old && len(p.mu.known) >= maxPositions {
+	if p.mu.known == nil || (!old && len(p.mu.known) >= maxPositions) {
 		p.mu.known = map[api.TableID]uint64{}
 	}
 	p.mu.known[at.Table] = at.Index

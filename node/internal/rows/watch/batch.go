@@ -50,7 +50,7 @@ func (b *batch) take(p *page, w *watcher, last int64) {
 			return
 		}
 		e := *found
-		if e.Deleted && w.NoDeletes || !e.Deleted && w.NoPuts {
+		if (e.Deleted && w.NoDeletes) || (!e.Deleted && w.NoPuts) {
 			continue
 		}
 		if !w.Previous {
@@ -74,7 +74,7 @@ func (f *feed) collect(w *watcher, r revisions) batch {
 		if b.omitted > 0 {
 			break
 		}
-		b.take(p, w, min(r.last, p.head))
+		b.take(p, w, min(r.last, p.newest))
 	}
 	return b
 }

@@ -25,6 +25,6 @@ func BenchmarkKeyInFullRing(b *testing.B) {
 	}
 	w := &watcher{Watch: Watch{Span: history.Key(keys[len(keys)/2])}}
 	for b.Loop() {
-		f.collect(w, revisions{f.ring.base, f.ring.head})
+		f.collect(w, revisions{f.ring.base, f.ring.newest})
 	}
 }

@@ -68,7 +68,7 @@ func (s *sieve) add(x *index, e *history.Event, first *group, limit int) {
 		p.bytes += size
 		p.previous += e.Size() - bare.Size()
 		p.large = p.large || p.bytes > small
-		wanted := g == first || (first == nil || g.behind > 0) && s.bytes+size <= limit-small
+		wanted := g == first || ((first == nil || g.behind > 0) && s.bytes+size <= limit-small)
 		p.dropped = p.dropped || p.large || !wanted
 		keep = keep || !p.dropped
 		s.parts[g] = p

@@ -30,10 +30,10 @@ type watcher struct {
 
 	// The feed's lock guards the rest.
 	// Invariant: the watch has been sent all its events before next. Unless it is pending, it has no event from next
-	// to the ring's head. A pending watch either waits for the scan, or is in its stream's ready list or round, and
+	// to the ring's newest revision. A pending watch either waits for the scan, or is in its stream's ready list or round, and
 	// only that holder changes next.
 	next   int64
-	latest int64 // the watch has no event after this revision, up to the ring's head
+	latest int64 // the watch has no event after this revision, up to the ring's newest revision
 	err    error // why the scan cannot read next
 }
 
@@ -100,7 +100,7 @@ func (f *feed) add(w *watcher) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.index.add(w)
-	f.markLocked(w, w.next, f.ring.head)
+	f.markLocked(w, w.next, f.ring.newest)
 }
 
 func (f *feed) remove(w *watcher) {
@@ -118,7 +118,7 @@ func (f *feed) header() history.Header {
 }
 
 func (f *feed) headerLocked() history.Header {
-	return history.Header{Table: f.table.ID, Term: f.term, Revision: f.ring.head}
+	return history.Header{Table: f.table.ID, Term: f.term, Revision: f.ring.newest}
 }
 
 // follow polls the owner until ctx ends or the table is gone.
@@ -201,7 +201,7 @@ func (f *feed) changedLocked(p *page) map[*group]revisions {
 	if p.digest != nil {
 		for _, g := range f.index.groups {
 			if p.digest.touches(g) {
-				changed[g] = revisions{p.base, p.head}
+				changed[g] = revisions{p.base, p.newest}
 			}
 		}
 		return changed
@@ -235,13 +235,13 @@ func (f *feed) fitLocked() {
 
 // skipLocked continues the feed after a revision without the events up to it. Every watch looks for them in the
 // owner's history.
-func (f *feed) skipLocked(head int64) {
-	missed := f.ring.head + 1
-	f.ring.skip(max(head, f.ring.head))
+func (f *feed) skipLocked(newest int64) {
+	missed := f.ring.newest + 1
+	f.ring.skip(max(newest, f.ring.newest))
 	f.pager.restart(f.ring.base)
 	for _, g := range f.index.groups {
 		for w := range g.watchers {
-			f.markLocked(w, missed, f.ring.head)
+			f.markLocked(w, missed, f.ring.newest)
 		}
 	}
 	f.wakeWaitingLocked()

@@ -12,8 +12,12 @@ import (
 	"tidal/node/internal/format/history"
 )
 
-// MaxWatches is the number of watches that one node serves.
-const MaxWatches = 200_000
+const (
+	// maxWatches is the number of watches that one node serves.
+	maxWatches = 250_000
+	// tableShare is the multiple of the unused watches that a table may have, which is at most 200,000.
+	tableShare = 4
+)
 
 const (
 	feedBytes     = 8 << 20  // of one feed's ring and unfinished revisions
@@ -42,14 +46,15 @@ type Hub struct {
 	shares     atomic.Int64 // the number of feeds, rounded up to a power of two
 	watches    atomic.Int64
 
-	mu    sync.Mutex
-	feeds map[api.TableID]*feed
+	mu      sync.Mutex
+	feeds   map[api.TableID]*feed
+	byTable map[string]int64 // the number of watches
 }
 
 // NewHub returns a hub without feeds. A feed runs from a table's first watch until its last stream is closed.
 func NewHub(source Source) *Hub {
 	return &Hub{
-		source: source, feedBytes: feedBytes, maxWatches: MaxWatches, cache: cache{limit: cacheBytes},
+		source: source, feedBytes: feedBytes, maxWatches: maxWatches, byTable: map[string]int64{}, cache: cache{limit: cacheBytes},
 		slots: make(chan struct{}, historyReads), feeds: map[api.TableID]*feed{},
 	}
 }
@@ -57,15 +62,30 @@ func NewHub(source Source) *Hub {
 // Watches returns the number of open watches.
 func (h *Hub) Watches() int64 { return h.watches.Load() }
 
-// admit counts a new watch, or refuses it.
-func (h *Hub) admit() error {
-	if h.watches.Add(1) <= h.maxWatches {
-		return nil
+// admit counts a new watch of a table, or refuses it. Each table leaves room for the others.
+func (h *Hub) admit(table string) error {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	own, all := h.byTable[table], h.watches.Load()
+	if own >= tableShare*(h.maxWatches-all) {
+		return &api.Error{
+			Code: api.CodeTooMany, Message: fmt.Sprintf("this node has too many watches: %d of table %s, and %d in all", own, table, all),
+			Hint: "watch a prefix instead of many keys, or use another node",
+		}
 	}
-	h.watches.Add(-1)
-	return &api.Error{
-		Code: api.CodeTooMany, Message: fmt.Sprintf("this node has too many watches: the limit is %d", h.maxWatches),
-		Hint: "watch a prefix instead of many keys, or use another node",
+	h.byTable[table]++
+	h.watches.Add(1)
+	return nil
+}
+
+// dismiss counts watches of a table that have ended.
+func (h *Hub) dismiss(table string, watches int) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.watches.Add(-int64(watches))
+	h.byTable[table] -= int64(watches)
+	if h.byTable[table] == 0 {
+		delete(h.byTable, table)
 	}
 }
 

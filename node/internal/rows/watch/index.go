@@ -70,7 +70,7 @@ func (x *index) remove(w *watcher) {
 
 // match calls f for each group in the subtree whose span has the key. It returns the number of groups that it tried.
 func (g *group) match(key string, f func(*group)) int {
-	if g == nil || g.end != "" && key >= g.end {
+	if g == nil || (g.end != "" && key >= g.end) {
 		return 0
 	}
 	tried := 1 + g.left.match(key, f)

@@ -24,7 +24,7 @@ func (f *feed) load() (watches, lag int64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for w := range f.pending {
-		lag = max(lag, f.ring.head+1-w.next)
+		lag = max(lag, f.ring.newest+1-w.next)
 	}
 	return f.index.watches, lag
 }

@@ -70,13 +70,13 @@ func (c *client) due(w *followed, last int64) (events []history.Event) {
 	c.owner.mu.Lock()
 	defer c.owner.mu.Unlock()
 	for _, e := range c.owner.events {
-		if e.Row.Modified < w.resume || e.Row.Modified > last || e.Row.Key < w.Span.From || w.Span.To != "" && e.Row.Key >= w.Span.To {
+		if e.Row.Modified < w.resume || e.Row.Modified > last || e.Row.Key < w.Span.From || (w.Span.To != "" && e.Row.Key >= w.Span.To) {
 			continue
 		}
 		if !w.Previous {
 			e.Previous = nil
 		}
-		if e.Deleted && !w.NoDeletes || !e.Deleted && !w.NoPuts {
+		if (e.Deleted && !w.NoDeletes) || (!e.Deleted && !w.NoPuts) {
 			events = append(events, e)
 		}
 	}
@@ -104,7 +104,8 @@ func (c *client) take() bool {
 	switch n.Kind {
 	case Created:
 		w := c.watches[n.Watch]
-		if w.resume = w.Start; w.Start == 0 {
+		w.resume = w.Start
+		if w.Start == 0 {
 			w.resume = w.created + 1
 		}
 	case Events, Progress:

@@ -58,7 +58,8 @@ func (o *fakeOwner) write(value []byte, keys ...string) (revision int64) {
 			if old, ok := o.rows[key]; ok {
 				e.Previous = &old
 			}
-			if o.rows[key] = e.Row; e.Deleted {
+			o.rows[key] = e.Row
+			if e.Deleted {
 				delete(o.rows, key)
 			}
 			o.events = append(o.events, e)
@@ -115,7 +116,7 @@ func (o *fakeOwner) poll(ctx context.Context, t Table, p history.Poll) (*history
 	return a, nil
 }
 
-func (o *fakeOwner) holds(p history.Poll) bool { return o.held || o.stuck && p.From.N > 0 }
+func (o *fakeOwner) holds(p history.Poll) bool { return o.held || (o.stuck && p.From.N > 0) }
 
 func (o *fakeOwner) fill(a *history.Answer, p history.Poll) {
 	first := search(o.events, p.From.Revision) + int(p.From.N)

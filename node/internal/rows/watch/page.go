@@ -52,25 +52,25 @@ func (s scope) includes(w *watcher) bool {
 	return (s.previous || !w.Previous) && hull(s.span, w.Span) == s.span
 }
 
-// page is the events of a scope in the revisions from base to head. It never changes, so it is read without a lock.
+// page is the events of a scope in the revisions from base to newest. It never changes, so it is read without a lock.
 type page struct {
 	scope
 
-	base, head int64
-	events     []history.Event
-	bytes      int
-	digest     *digest // nil unless the page is one large revision, of which it has only some events
+	base, newest int64
+	events       []history.Event
+	bytes        int
+	digest       *digest // nil unless the page is one large revision, of which it has only some events
 
 	sorting sync.Once
 	byKey   []int // indexes of events
 }
 
 // newPage takes ownership of the events.
-func newPage(s scope, base, head int64, events []history.Event) *page {
+func newPage(s scope, base, newest int64, events []history.Event) *page {
 	if s.previous {
 		skipUnseenRows(events)
 	}
-	return &page{scope: s, base: base, head: head, events: events, bytes: sizeOf(events)}
+	return &page{scope: s, base: base, newest: newest, events: events, bytes: sizeOf(events)}
 }
 
 // skipUnseenRows corrects the previous row of a delete whose transaction has put the key before. No reader has seen the
@@ -89,7 +89,7 @@ func skipUnseenRows(events []history.Event) {
 
 // serves reports whether the page has the watch's events of a revision, or tells it to read them for itself.
 func (p *page) serves(w *watcher, revision int64) bool {
-	return p.base <= revision && revision <= p.head && p.includes(w) && (p.digest == nil || p.digest.serves(w))
+	return p.base <= revision && revision <= p.newest && p.includes(w) && (p.digest == nil || p.digest.serves(w))
 }
 
 // omitted returns the size of the watch's events if the page leaves it to read them for itself, or else 0.
@@ -105,10 +105,10 @@ func (p *page) firstChange(w *watcher) int64 {
 	if p.omitted(w) > 0 {
 		return p.base
 	}
-	for e := range p.find(w.Span, w.next, p.head) {
+	for e := range p.find(w.Span, w.next, p.newest) {
 		return e.Row.Modified
 	}
-	return p.head + 1
+	return p.newest + 1
 }
 
 // find iterates over the events of a span in the revisions from first to last, in order.

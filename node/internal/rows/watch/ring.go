@@ -10,22 +10,22 @@ const ringPageEvents = 512
 
 // ring holds a table's latest revisions.
 type ring struct {
-	// Invariant: the pages have the revisions from base to head without a gap, and base <= head+1.
-	pages      []*page
-	base, head int64
-	bytes      int
+	// Invariant: the pages have the revisions from base to newest without a gap, and base <= newest+1.
+	pages        []*page
+	base, newest int64
+	bytes        int
 }
 
-// add appends the page that follows head. Pages are dropped whole, so a merged one is a small part of the limit.
+// add appends the page that follows newest. Pages are dropped whole, so a merged one is a small part of the limit.
 func (r *ring) add(p *page, limit int) {
-	r.head = p.head
+	r.newest = p.newest
 	r.bytes += p.bytes
 	if len(r.pages) > 0 {
 		last := r.pages[len(r.pages)-1]
 		small := len(last.events)+len(p.events) <= ringPageEvents && last.bytes+p.bytes <= limit/8
 		if small && last.scope == p.scope && last.digest == nil && p.digest == nil {
 			// Readers of last do not see what is appended to its array.
-			p = &page{scope: p.scope, base: last.base, head: p.head, events: append(last.events, p.events...), bytes: last.bytes + p.bytes}
+			p = &page{scope: p.scope, base: last.base, newest: p.newest, events: append(last.events, p.events...), bytes: last.bytes + p.bytes}
 			r.pages = r.pages[:len(r.pages)-1]
 		}
 	}
@@ -35,18 +35,18 @@ func (r *ring) add(p *page, limit int) {
 // trim drops the oldest pages beyond limit.
 func (r *ring) trim(limit int) {
 	for len(r.pages) > 0 && r.bytes > limit {
-		r.base = r.pages[0].head + 1
+		r.base = r.pages[0].newest + 1
 		r.bytes -= r.pages[0].bytes
 		r.pages[0], r.pages = nil, r.pages[1:]
 	}
 }
 
-// skip empties the ring, and continues it after head.
-func (r *ring) skip(head int64) { *r = ring{base: head + 1, head: head} }
+// skip empties the ring, and continues it after newest.
+func (r *ring) skip(newest int64) { *r = ring{base: newest + 1, newest: newest} }
 
 // find returns the page that serves a watch at a revision, or nil.
 func (r *ring) find(w *watcher, revision int64) *page {
-	i, _ := slices.BinarySearchFunc(r.pages, revision, func(p *page, r int64) int { return cmp.Compare(p.head, r) })
+	i, _ := slices.BinarySearchFunc(r.pages, revision, func(p *page, r int64) int { return cmp.Compare(p.newest, r) })
 	if i < len(r.pages) && r.pages[i].serves(w, revision) {
 		return r.pages[i]
 	}

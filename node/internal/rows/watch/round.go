@@ -118,7 +118,7 @@ func (s *Stream) endRound() bool {
 	if s.wanted > 0 {
 		s.reportStreamLocked()
 	}
-	moved := s.wanted > 0 && f.ring.head > s.round.header.Revision
+	moved := s.wanted > 0 && f.ring.newest > s.round.header.Revision
 	return len(s.outbox) > 0 || len(s.ready) > 0 || s.round.last || moved
 }
 

@@ -131,7 +131,7 @@ func (s *Stream) Close() {
 			s.feed.remove(w)
 		}
 		s.hub.leave(s, s.feed)
-		s.hub.watches.Add(-int64(len(s.watchers)))
+		s.hub.dismiss(s.o.Table, len(s.watchers))
 		s.feed = nil
 	}
 }
@@ -213,7 +213,7 @@ func (s *Stream) order(ctx context.Context, f func(context.Context)) error {
 }
 
 func (s *Stream) add(ctx context.Context, id ID, spec Watch, now *history.Answer) {
-	if err := s.hub.admit(); err != nil {
+	if err := s.hub.admit(s.o.Table); err != nil {
 		s.outbox = append(s.outbox, Notice{Kind: Refused, Watch: id, Header: now.Header, Err: err})
 		return
 	}
@@ -243,7 +243,7 @@ func (s *Stream) remove(w *watcher, last Notice) {
 	delete(s.watchers, w.id)
 	delete(s.reporting, w.id)
 	delete(s.future, w.id)
-	s.hub.watches.Add(-1)
+	s.hub.dismiss(s.o.Table, 1)
 	s.feed.remove(w)
 	last.Watch, last.Header = w.id, s.feed.header()
 	s.outbox = append(s.outbox, last)

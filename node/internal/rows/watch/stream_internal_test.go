@@ -185,7 +185,8 @@ func TestDroppedTableEndsItsStreams(t *testing.T) {
 		if _, err := s.Next(t.Context()); api.CodeOf(err) != api.CodeTableNotFound {
 			t.Error(err)
 		}
-		if s.Close(); h.Watches() != 0 || len(h.feeds) != 0 {
+		s.Close()
+		if h.Watches() != 0 || len(h.feeds) != 0 {
 			t.Errorf("%d watches and %d feeds are left", h.Watches(), len(h.feeds))
 		}
 	})
@@ -200,4 +201,21 @@ func TestWatchBeyondTheLimitIsRefusedAlone(t *testing.T) {
 		}
 		expect(t, s, Events, o.write([]byte("v"), "a"))
 	})
+}
+
+func TestEachTableLeavesWatchesForOthers(t *testing.T) {
+	h := NewHub(nil)
+	take := func(table string) (n int) {
+		for h.admit(table) == nil {
+			n++
+		}
+		return n
+	}
+	if a, b := take("a"), take("b"); a != 200_000 || b != 40_000 {
+		t.Errorf("the first table gets %d watches, and the second %d", a, b)
+	}
+	h.dismiss("a", 200_000)
+	if got := take("c"); got != 168_000 {
+		t.Errorf("after the first table's watches have ended, a third gets %d", got)
+	}
 }

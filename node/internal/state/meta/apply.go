@@ -217,7 +217,7 @@ func (d *draft) createTable(c *wire.MetaCommand) wire.MetaAnswer {
 	if err := api.CheckTable(c.Name); err != nil {
 		return refuse("table name %q is not a table name", c.Name)
 	}
-	if len(c.Nodes) == 0 || len(c.Nodes) > api.MaxReplicas || c.Wanted != 0 && c.Wanted != len(c.Nodes) {
+	if len(c.Nodes) == 0 || len(c.Nodes) > api.MaxReplicas || (c.Wanted != 0 && c.Wanted != len(c.Nodes)) {
 		return refuse("table %s: %d nodes for %d replicas", c.Name, len(c.Nodes), c.Wanted)
 	}
 	t := &wire.Table{ID: api.TableID(d.NextTable), Name: c.Name, Wanted: c.Wanted, History: c.History}

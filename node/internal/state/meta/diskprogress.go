@@ -26,7 +26,7 @@ func (d *draft) recordDiskProgress(s wire.Sighting) wire.MetaAnswer {
 	}
 	old, noted := d.Seen(m.Node)
 	if noted && old.Disk == s.Disk {
-		if s.Incarnation.Start < old.Incarnation.Start || s.Pass < old.Pass || s.Incarnation.Start == old.Incarnation.Start && s.Pass == old.Pass {
+		if s.Incarnation.Start < old.Incarnation.Start || s.Pass < old.Pass || (s.Incarnation.Start == old.Incarnation.Start && s.Pass == old.Pass) {
 			return wire.MetaAnswer{}
 		}
 	}

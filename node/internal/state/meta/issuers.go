@@ -91,7 +91,7 @@ func (d *draft) keepsIssuer(signers []string) wire.MetaAnswer {
 
 // NeedsSweep reports whether a sweep at this Unix time would change an issuer.
 func (v *View) NeedsSweep(now uint64) bool {
-	return slices.ContainsFunc(v.Trust.Issuers, func(i wire.Issuer) bool { return i.Retired && i.RevokeAt <= now || v.KeyRevoked(i.Key) })
+	return slices.ContainsFunc(v.Trust.Issuers, func(i wire.Issuer) bool { return (i.Retired && i.RevokeAt <= now) || v.KeyRevoked(i.Key) })
 }
 
 // sweepIssuers sets the deadline of each newly retired issuer, and revokes those whose deadline has come.

@@ -168,7 +168,7 @@ func replicaIndex(t *wire.Table, id uint64) int {
 func (d *draft) settleMeta(c *wire.MetaCommand) wire.MetaAnswer {
 	changed := false
 	for _, m := range d.Members {
-		if votes := slices.Contains(c.Voters, m.Replica); m.Promoting && votes || m.Demoting && !votes {
+		if votes := slices.Contains(c.Voters, m.Replica); (m.Promoting && votes) || (m.Demoting && !votes) {
 			m.Voter, m.Promoting, m.Demoting, changed = votes, false, false, true
 			d.record(d.putMember(m))
 		}

@@ -115,7 +115,7 @@ func (d *draft) offerToken(e wire.Enrolment, now uint64) wire.MetaAnswer {
 		return conflict("node %s is running: a token would replace its key and cut it off", node)
 	}
 	d.dropEnrolments(func(old *wire.Enrolment) bool {
-		return old.Key == "" && (old.Expires < now || node != "" && old.Identity == e.Identity)
+		return old.Key == "" && (old.Expires < now || (node != "" && old.Identity == e.Identity))
 	})
 	return d.addEnrolment(&e)
 }
@@ -159,7 +159,7 @@ func (d *draft) redeemToken(c *wire.Enrolment, now uint64) wire.MetaAnswer {
 // restoreKey adds a key from a backup. What has happened since takes precedence.
 func (d *draft) restoreKey(e wire.Enrolment) wire.MetaAnswer {
 	node := api.NodeOf(e.Identity)
-	if d.KeyRevoked(e.Key) || d.EnrolledKey(e.Key) != nil || d.Enrolment(e.ID) != nil || node != "" && d.EnrolledNode(node) != nil {
+	if d.KeyRevoked(e.Key) || d.EnrolledKey(e.Key) != nil || d.Enrolment(e.ID) != nil || (node != "" && d.EnrolledNode(node) != nil) {
 		return wire.MetaAnswer{}
 	}
 	return d.addEnrolment(&e)

@@ -59,7 +59,8 @@ func (f *registryFixture) lease(node string) {
 
 func (f *registryFixture) store(changes []meta.Change) {
 	for _, c := range changes {
-		if f.records[string(c.Key)] = c.Value; c.Value == nil {
+		f.records[string(c.Key)] = c.Value
+		if c.Value == nil {
 			delete(f.records, string(c.Key))
 		}
 	}
@@ -70,7 +71,7 @@ func (f *registryFixture) apply(c wire.MetaCommand, refusal string) *meta.View {
 	f.t.Helper()
 	c.Layout = f.s.View().Layout()
 	r, err := f.s.Apply(1, wire.AppendMetaCommand(nil, &c))
-	if err != nil || (refusal == "") != (r.Answer.Code == "") || !strings.Contains(r.Answer.Message, refusal) || refusal != "" && len(r.Changes) > 0 {
+	if err != nil || (refusal == "") != (r.Answer.Code == "") || !strings.Contains(r.Answer.Message, refusal) || (refusal != "" && len(r.Changes) > 0) {
 		f.t.Fatalf("got %+v, %v; want the refusal %q", r, err, refusal)
 	}
 	f.store(r.Changes)

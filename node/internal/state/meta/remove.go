@@ -49,7 +49,8 @@ func (v *View) NoQuorum(t *wire.Table) string {
 		if !r.Voter {
 			continue
 		}
-		if voters++; v.Lost(r) || !v.Live(r.Node) {
+		voters++
+		if v.Lost(r) || !v.Live(r.Node) {
 			down = append(down, r.Node)
 		}
 	}

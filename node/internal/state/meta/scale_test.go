@@ -31,12 +31,13 @@ func scaleScript(t *testing.T, script string) {
 		command, stale := strings.CutPrefix(command, "stale ")
 		before := g.s.View()
 		c := parseScale(t, strings.Fields(command))
-		if c.Layout = before.Layout(); stale {
+		c.Layout = before.Layout()
+		if stale {
 			c.Layout = previous
 		}
 		previous = before.Layout()
 		r := g.apply(c)
-		if (refusal == "") != (r.Answer.Code == "") || !strings.Contains(r.Answer.Message, refusal) || refusal != "" && g.s.View() != before {
+		if (refusal == "") != (r.Answer.Code == "") || !strings.Contains(r.Answer.Message, refusal) || (refusal != "" && g.s.View() != before) {
 			t.Fatalf("%s: got %s\n%s", line, say(r), show(g.s.View()))
 		}
 		applied := g.s.View()

@@ -13,13 +13,13 @@ const (
 	changedRowBytes = 64      // about what one of them takes besides its key
 )
 
-// changedRows finds the rows of a span that were replaced or deleted at a place or later, a few events at a time. It
+// changedRows finds the rows of a span that were replaced or deleted at a cursor or later, a few events at a time. It
 // misses none: a past head is written with its event, and never outlives it.
 type changedRows struct {
 	keys   *keys
 	span   history.Span
 	at     history.Cursor
-	events *store.View // from the place on
+	events *store.View // from the cursor on
 	more   bool        // events stands at one that is still to be read
 	found  map[string]bool
 	bytes  int // of found

@@ -36,7 +36,7 @@ type data struct {
 	heads map[string][]byte
 }
 
-// latest is a place after all changes.
+// latest is a cursor after all changes.
 func latest() history.Cursor { return history.Cursor{Revision: math.MaxInt64} }
 
 // scan calls f for each pair of [lo, hi), until it returns an error. store.ErrStop is no error.
@@ -109,7 +109,8 @@ type rowWalk struct {
 func (w *rowWalk) read() (history.Row, error) {
 	h, err := DecodeHead(w.heads.Value())
 	row := h.row(string(w.heads.Key()[prefixBytes:]))
-	if row.Value = h.inline; err != nil || !h.Apart() {
+	row.Value = h.inline
+	if err != nil || !h.Apart() {
 		return row, err
 	}
 	if w.values == nil {
@@ -134,13 +135,13 @@ func (d *data) current(key string) ([]byte, error) {
 	return stored, err
 }
 
-// writtenBefore reports whether a stored head was put before a place.
+// writtenBefore reports whether a stored head was put before a cursor.
 func writtenBefore(stored []byte, at history.Cursor) (bool, error) {
 	h, err := DecodeHead(stored)
-	return err == nil && h.place().Before(at), err
+	return err == nil && h.cursor().Before(at), err
 }
 
-// headAt returns the stored head that a row had before a place, or nil.
+// headAt returns the stored head that a row had before a cursor, or nil.
 func (d *data) headAt(key string, at history.Cursor) ([]byte, error) {
 	stored, err := d.current(key)
 	if err != nil || at.Revision > d.state.Revision {
@@ -165,7 +166,7 @@ func (d *data) headAt(key string, at history.Cursor) ([]byte, error) {
 	return stored, err
 }
 
-// each calls f with the key and the stored head of each row that a span had before a place, in key order, until f
+// each calls f with the key and the stored head of each row that a span had before a cursor, in key order, until f
 // returns an error. store.ErrStop is no error. The slices are valid during the call.
 func (d *data) each(span history.Span, at history.Cursor, f func(key, stored []byte) error) error {
 	switch {

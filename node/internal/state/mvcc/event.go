@@ -15,7 +15,7 @@ const eventFormat = 1
 // event is the record of one change. It names all that the change made obsolete, so trimming reads nothing else.
 type event struct {
 	clock    time.Duration // in whole milliseconds
-	replaced bool          // SubPast has a head at the event's place
+	replaced bool          // SubPast has a head at the event's cursor
 	frees    uint64        // the value that only the replaced head uses; 0: none
 	key      []byte
 	head     []byte // the stored new head; empty for a delete
@@ -38,9 +38,10 @@ func decodeEvent(key, value []byte) (history.Cursor, event, error) {
 		frees: r.Uvarint("freed value"), key: r.Bytes("key", api.MaxKey),
 	}
 	if len(key) != prefixBytes+placeBytes {
-		r.Fail("place", "its length is wrong")
+		r.Fail("cursor", "its length is wrong")
 	}
-	if e.head = r.Rest(); r.Err() != nil {
+	e.head = r.Rest()
+	if r.Err() != nil {
 		return history.Cursor{}, event{}, fmt.Errorf("event: %w", r.Err())
 	}
 	return placeOf(key[prefixBytes:]), e, nil

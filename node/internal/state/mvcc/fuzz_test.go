@@ -52,13 +52,15 @@ func FuzzApplyCommand(f *testing.F) {
 		request, undecodable := history.DecodeTxn(value)
 		isTxn := api.Op(op) == api.OpTxn && undecodable == nil
 		if err != nil {
-			if x.check(b.Close()); isTxn {
+			x.check(b.Close())
+			if isTxn {
 				t.Fatal(err)
 			}
 			return
 		}
 		x.check(b.Commit(false))
-		if x.w.Committed(); isTxn && o.Refusal == 0 {
+		x.w.Committed()
+		if isTxn && o.Refusal == 0 {
 			result, _, err := mvcc.Replay(request, o, x.open)
 			if err != nil || result.Revision != o.Revision {
 				t.Errorf("outcome %+v has the result %+v, %v", o, result, err)

@@ -28,7 +28,7 @@ type Head struct {
 	Modified int64 // the row's version
 	Size     int   // of the value
 
-	n       uint32 // with Modified, the place of the put
+	n       uint32 // with Modified, the cursor of the put
 	created int64
 	writes  int64
 	lease   history.LeaseID
@@ -99,7 +99,7 @@ func (h *Head) readValue(db Getter, k *keys) ([]byte, error) {
 	return v, err
 }
 
-func (h *Head) place() history.Cursor { return history.Cursor{Revision: h.Modified, N: h.n} }
+func (h *Head) cursor() history.Cursor { return history.Cursor{Revision: h.Modified, N: h.n} }
 
 // row returns the row without its value.
 func (h *Head) row(key string) history.Row {

@@ -14,9 +14,9 @@ import (
 // Keyspaces of a table inside its group's. Package table has the two after SubRow. The numbers are on disk: append only.
 const (
 	SubRow      = store.SubState     // key -> head
-	SubPast     = store.SubPast      // escaped key, place -> the head that the change at this place replaced
+	SubPast     = store.SubPast      // escaped key, cursor -> the head that the change at this cursor replaced
 	SubValue    = store.SubValue     // number -> value
-	SubEvent    = store.SubState + 5 // place -> event
+	SubEvent    = store.SubState + 5 // cursor -> event
 	SubLease    = store.SubState + 6 // id -> lease
 	SubAttached = store.SubState + 7 // id, key -> nothing
 	SubDue      = store.SubState + 8 // deadline, id -> TTL
@@ -65,7 +65,7 @@ func (k *keys) due(deadline int64, id history.LeaseID) []byte {
 	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(k.start(SubDue), uint64(deadline)), uint64(id))
 }
 
-// In SubPast a place follows the key. Without escaping, the entries of "a" and "a\x00" would interleave.
+// In SubPast a cursor follows the key. Without escaping, the entries of "a" and "a\x00" would interleave.
 const (
 	escapedZero = "\x00\xff"
 	keyEnd      = "\x00\x01"
@@ -88,7 +88,7 @@ func (k *keys) past(key string, at history.Cursor) []byte {
 	return appendPlace(append(k.pastBound(key), keyEnd...), at)
 }
 
-// splitPast splits a database key of SubPast into what all past heads of a row share, and the place.
+// splitPast splits a database key of SubPast into what all past heads of a row share, and the cursor.
 func splitPast(key []byte) (shared []byte, at history.Cursor, err error) {
 	n := len(key) - placeBytes
 	if n < prefixBytes+len(keyEnd) {
@@ -102,7 +102,8 @@ func appendUnescaped(dst, shared []byte) []byte {
 	rest := shared[prefixBytes : len(shared)-len(keyEnd)]
 	for {
 		before, after, found := bytes.Cut(rest, []byte(escapedZero))
-		if dst = append(dst, before...); !found {
+		dst = append(dst, before...)
+		if !found {
 			return dst
 		}
 		dst, rest = append(dst, 0), after
@@ -117,5 +118,5 @@ func placeOf(b []byte) history.Cursor {
 	return history.Cursor{Revision: int64(binary.BigEndian.Uint64(b)), N: binary.BigEndian.Uint32(b[8:])}
 }
 
-// after returns the first place after a revision. The state before that place is the state at the revision.
+// after returns the first cursor after a revision. The state before that cursor is the state at the revision.
 func after(revision int64) history.Cursor { return history.Cursor{Revision: revision + 1} }

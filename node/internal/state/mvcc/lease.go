@@ -125,7 +125,8 @@ func (w *Writer) saveRowCounts() error {
 		if err != nil {
 			return err
 		}
-		switch l.rows += change; {
+		l.rows += change
+		switch {
 		case !found:
 		case l.own && l.rows == 0:
 			w.deleteLease(id, l)
@@ -161,7 +162,7 @@ func (w *Writer) grant(request []byte) error {
 	return nil
 }
 
-// grantOwn creates the lease of a put with a TTL. Every replica derives the same id from the change's place. It is
+// grantOwn creates the lease of a put with a TTL. Every replica derives the same id from the change's cursor. It is
 // scattered, so that it stays clear of the small ids that clients choose.
 func (w *Writer) grantOwn(ttl int64) (history.LeaseID, error) {
 	const scatter = 0x9e3779b97f4a7c15 // 2^64 divided by the golden ratio
@@ -218,7 +219,8 @@ func (w *Writer) renew(request []byte, o *Outcome) error {
 		if err != nil {
 			return err
 		}
-		if o.TTLs[i] = l.ttl; found {
+		o.TTLs[i] = l.ttl
+		if found {
 			w.restart(id, l)
 		}
 	}

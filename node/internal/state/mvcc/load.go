@@ -60,7 +60,8 @@ func (w *Writer) checkLoad(l *history.Load) error {
 		if err != nil {
 			return err
 		}
-		if rows[loaded.ID] = old.rows; !found {
+		rows[loaded.ID] = old.rows
+		if !found {
 			leases++
 		}
 	}

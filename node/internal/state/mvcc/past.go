@@ -9,11 +9,11 @@ import (
 
 const (
 	stepsPerSeek = 6  // about how many steps of a view cost as much as one seek
-	firstEvents  = 16 // events that are read before any past head; few places have more after them
+	firstEvents  = 16 // events that are read before any past head; few cursors have more after them
 )
 
-// eachPast is each for a place that later changes follow. It merges the current heads with the past ones: a row's
-// head at that place is the first one that was replaced there or later, or else the current one. If that head was put
+// eachPast is each for a cursor that later changes follow. It merges the current heads with the past ones: a row's
+// head at that cursor is the first one that was replaced there or later, or else the current one. If that head was put
 // later too, the row did not exist.
 func (d *data) eachPast(span history.Span, at history.Cursor, f func(key, stored []byte) error) error {
 	events, err := d.src.View(bytes.Clone(d.event(at)), d.end(SubEvent))
@@ -70,7 +70,7 @@ func merge(heads *store.View, past *pastRows, f func(key, stored []byte) error) 
 	return err
 }
 
-// pastRows walks the rows that were replaced or deleted at a place or later. For each, the view stands at the first
+// pastRows walks the rows that were replaced or deleted at a cursor or later. For each, the view stands at the first
 // such head.
 //
 // The span may have millions of earlier heads, and the table millions of later events. So for each step that leads to an
@@ -97,7 +97,7 @@ func (p *pastRows) start() error {
 	return p.settle(p.view.Seek(nil))
 }
 
-// settle moves on from the view's position, if it has one, to the first head that was replaced at the place or later.
+// settle moves on from the view's position, if it has one, to the first head that was replaced at the cursor or later.
 func (p *pastRows) settle(valid bool) error {
 	for p.valid = valid; p.valid; p.valid = p.advance() {
 		shared, replaced, err := splitPast(p.view.Key())

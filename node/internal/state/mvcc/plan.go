@@ -93,11 +93,13 @@ func (p *plan) compare(c *history.Compare) (holds bool, err error) {
 	err = p.d.each(c.Span, latest(), func(_, stored []byte) error {
 		rows++
 		h, failed := DecodeHead(stored)
-		if failed = cmp.Or(failed, p.budget.spend(1, 0, len(h.inline))); failed != nil {
+		failed = cmp.Or(failed, p.budget.spend(1, 0, len(h.inline)))
+		if failed != nil {
 			return failed
 		}
 		order, failed := p.order(c, &h)
-		if holds = satisfies(c.Relation, order); failed == nil && !holds {
+		holds = satisfies(c.Relation, order)
+		if failed == nil && !holds {
 			return store.ErrStop
 		}
 		return failed
@@ -171,7 +173,8 @@ func (p *plan) checkPut(put *history.Put) error {
 		return err
 	}
 	if put.TTL != 0 {
-		if p.granted++; p.d.state.Leases+p.granted > history.MaxLeases {
+		p.granted++
+		if p.d.state.Leases+p.granted > history.MaxLeases {
 			return refusalError(TooManyLeases)
 		}
 	}
@@ -209,7 +212,8 @@ func (p *plan) join(id history.LeaseID, rows int64, stored []byte) error {
 	if p.joining == nil {
 		p.joining = map[history.LeaseID]int{}
 	}
-	if p.joining[id]++; rows+int64(p.joining[id]) > history.MaxRows {
+	p.joining[id]++
+	if rows+int64(p.joining[id]) > history.MaxRows {
 		return refusalError(LeaseFull)
 	}
 	return nil

@@ -28,7 +28,8 @@ func (r *Reader) Poll(p history.Poll, maxBytes int) (*history.Answer, error) {
 		if err != nil {
 			return err
 		}
-		if seen++; seen > pollEvents || size >= maxBytes {
+		seen++
+		if seen > pollEvents || size >= maxBytes {
 			a.Next = r.resumeAt(at)
 			return store.ErrStop
 		}
@@ -42,7 +43,7 @@ func (r *Reader) Poll(p history.Poll, maxBytes int) (*history.Answer, error) {
 	return a, err
 }
 
-// resumeAt returns the cursor of a poll that ends before a place.
+// resumeAt returns the cursor of a poll that ends before a cursor.
 func (r *Reader) resumeAt(at history.Cursor) history.Cursor {
 	switch {
 	case r.defect == PollSkipsEvent:
@@ -56,7 +57,8 @@ func (r *Reader) resumeAt(at history.Cursor) history.Cursor {
 // expand reads the rows of a stored event. One of the floor may have lost its previous row.
 func (r *Reader) expand(at history.Cursor, e *event, withPrevious bool) (change history.Event, err error) {
 	key := string(e.key)
-	if change.Deleted = len(e.head) == 0; change.Deleted {
+	change.Deleted = len(e.head) == 0
+	if change.Deleted {
 		change.Row = history.Row{Key: key, Modified: at.Revision}
 	} else {
 		change.Row, err = r.wholeRow(key, e.head)

@@ -33,7 +33,7 @@ type selection struct {
 	bytes  int  // of the keys and values that were added
 }
 
-// readRange reads the rows that a range had before a place.
+// readRange reads the rows that a range had before a cursor.
 func (r *Reader) readRange(q *history.Range, at history.Cursor, result *history.Result) error {
 	s := selection{r: r, q: q, wanted: math.MaxInt / 4, sorted: q.SortBy != history.FieldKey || q.Descending}
 	s.all = s.sorted && (!q.LimitFirst || q.Created != history.Bounds{} || q.Modified != history.Bounds{})
@@ -48,7 +48,8 @@ func (r *Reader) readRange(q *history.Range, at history.Cursor, result *history.
 			result.More = true
 			return store.ErrStop
 		}
-		if result.Count++; !s.all && len(s.rows) >= s.wanted {
+		result.Count++
+		if !s.all && len(s.rows) >= s.wanted {
 			return nil
 		}
 		return s.add(key, stored)
@@ -90,7 +91,8 @@ func (s *selection) add(key, stored []byte) error {
 		return nil
 	}
 	h.inline = bytes.Clone(h.inline)
-	if s.bytes += len(key); !s.q.KeysOnly {
+	s.bytes += len(key)
+	if !s.q.KeysOnly {
 		s.bytes += h.Size
 	}
 	s.rows = append(s.rows, candidate{string(key), h})
@@ -153,7 +155,8 @@ func (s *selection) finish() (rows []history.Row, err error) {
 	rows = make([]history.Row, len(s.rows))
 	for i := 0; i < len(rows) && err == nil; i++ {
 		h := &s.rows[i].head
-		switch rows[i] = h.row(s.rows[i].key); {
+		rows[i] = h.row(s.rows[i].key)
+		switch {
 		case s.q.KeysOnly:
 		case h.Apart():
 			rows[i].Value, err = s.r.valueOf(h)

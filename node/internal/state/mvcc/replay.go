@@ -58,7 +58,7 @@ func (b *branches) lastWrite(t *history.Txn) (last history.Op, err error) {
 type replay struct {
 	branches
 
-	at        history.Cursor // the place of the transaction's next change: an operation sees what is before it
+	at        history.Cursor // the cursor of the transaction's next change: an operation sees what is before it
 	changes   uint32         // of the whole transaction
 	lastWrite history.Op
 	open      func() (*Reader, error)
@@ -105,7 +105,7 @@ func (x *replay) txn(t *history.Txn) (result history.Result, err error) {
 	return result, err
 }
 
-// readable reports whether the state before a place can still be read, and returns the place to read at.
+// readable reports whether the state before a cursor can still be read, and returns the cursor to read at.
 func (x *replay) readable(at history.Cursor) (_ history.Cursor, ok bool, err error) {
 	if x.reader == nil {
 		if x.reader, err = x.open(); err != nil {

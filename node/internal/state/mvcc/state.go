@@ -30,7 +30,7 @@ type State struct {
 	keptAt   time.Duration // on Clock
 	retainAt time.Duration // on Clock: the next check of the retention
 
-	// freed is the place before which replaced heads are deleted, although the events of kept stay. It is zero until
+	// freed is the cursor before which replaced heads are deleted, although the events of kept stay. It is zero until
 	// feature level 4.
 	freed history.Cursor
 }
@@ -66,7 +66,7 @@ func ReadState(r *wire.Reader) State {
 	return s
 }
 
-// lacksPast reports whether heads that were replaced at a place or later may be deleted.
+// lacksPast reports whether heads that were replaced at a cursor or later may be deleted.
 func (s *State) lacksPast(at history.Cursor) bool { return at.Revision < s.kept || at.Before(s.freed) }
 
 // holdsReplaced reports whether heads that the revision kept replaced may be left.
@@ -84,7 +84,7 @@ func (s *State) tickDue(level uint64) time.Duration {
 	if s.nextKept != 0 && !s.Closed {
 		due = min(due, s.keptAt)
 	}
-	if s.trimming || level >= wire.Level4 && s.holdsReplaced() {
+	if s.trimming || (level >= wire.Level4 && s.holdsReplaced()) {
 		due = 0
 	}
 	return due

@@ -133,7 +133,8 @@ func (w *Writer) trim() error {
 	w.state.trimming = false
 	err := scan(w.src, bytes.Clone(w.start(SubEvent)), w.event(end), func(key, value []byte) error {
 		at, e, err := decodeEvent(key, value)
-		switch n++; {
+		n++
+		switch {
 		case err != nil:
 			return err
 		case n > trimEvents:

@@ -61,7 +61,8 @@ func TestRetentionCompactsToTheNewestRevisionOfItsAge(t *testing.T) {
 		after time.Duration
 		floor int64
 	}{{0, 42}, {30 * time.Second, 42}, {30 * time.Second, 43}, {2 * time.Hour, 101}} {
-		if x.tickAfter(step.after); x.w.State().Floor != step.floor {
+		x.tickAfter(step.after)
+		if x.w.State().Floor != step.floor {
 			t.Errorf("at %s the floor is %d, want %d", x.w.State().Clock, x.w.State().Floor, step.floor)
 		}
 	}

@@ -105,7 +105,7 @@ func (u *Upkeep) choose(db Viewer, o *Ownership) ([]byte, error) {
 		}
 	}
 	// The first entry of a term carries no time: the clock runs only from there.
-	if u.clock+idle >= due || leases && u.needsLeaseTick(idle) || !u.started && (leases || due != never) {
+	if u.clock+idle >= due || (leases && u.needsLeaseTick(idle)) || (!u.started && (leases || due != never)) {
 		return TickEntryAt(o.Level), nil
 	}
 	return nil, nil
@@ -129,7 +129,8 @@ func (u *Upkeep) overdue(db Viewer, o *Ownership) (list []overdue, err error) {
 		first = math.MaxInt64
 	}
 	err = u.eachDue(db, min(u.from, now), first, func(id history.LeaseID, l lease) error {
-		if first = min(first, l.deadline); l.deadline >= now || len(list) == expiryLeases {
+		first = min(first, l.deadline)
+		if l.deadline >= now || len(list) == expiryLeases {
 			return store.ErrStop
 		}
 		list = append(list, overdue{id, l.deadline})

@@ -230,7 +230,8 @@ func (w *Writer) put(p *history.Put) error {
 
 // storeValue makes a value that of a head.
 func (w *Writer) storeValue(h *Head, value []byte) {
-	if h.Size = len(value); h.Size <= maxInline {
+	h.Size = len(value)
+	if h.Size <= maxInline {
 		h.inline = value
 		return
 	}
@@ -242,7 +243,7 @@ func (w *Writer) storeValue(h *Head, value []byte) {
 func (w *Writer) deleteSpan(span history.Span) error {
 	return w.each(span, latest(), func(key, stored []byte) error {
 		h, err := DecodeHead(stored)
-		if err != nil || w.defect == DeleteMissesBatch && !span.Single() && h.Modified > w.committed {
+		if err != nil || (w.defect == DeleteMissesBatch && !span.Single() && h.Modified > w.committed) {
 			return err
 		}
 		w.write(api.Change{Key: string(key), Delete: true}, &previous{h, stored}, nil)

@@ -59,7 +59,7 @@ func (r *replica) crashed(part, of int) *replica {
 // All rows must come from one batch. An injected defect must be detected.
 func TestBatchIsAtomicAcrossCrashes(t *testing.T) {
 	const crashes = 24
-	for _, defect := range []table.Defect{table.Sound, table.BatchInParts} {
+	for _, defect := range []table.Defect{table.NoDefect, table.BatchInParts} {
 		r := &replica{tb: t, fs: vfs.NewCrashableMem(), defect: defect}
 		r.open()
 		t.Cleanup(func() { r.check(r.db.Close()) })

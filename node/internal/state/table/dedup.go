@@ -288,7 +288,8 @@ func decodeRecord(index uint64, v []byte) (dedupRecord, error) {
 		index: index, keyed: r.Bool("keyed"), id: r.Array16("request id"), hash: r.Array16("hash"),
 		at: time.Duration(r.Uvarint("time")),
 	}
-	switch a.outcome = outcome(r.Byte("outcome")); {
+	a.outcome = outcome(r.Byte("outcome"))
+	switch {
 	case a.outcome == outcomeHistory:
 		a.history = mvcc.ReadOutcome(r)
 	case a.outcome == outcomeDone || a.outcome == outcomeFailed || a.outcome == outcomeChangeFailed:

@@ -38,7 +38,7 @@ func TestDedupIndexShrinksAfterBurst(t *testing.T) {
 		t.Errorf("%d ids take %d bytes after %d were forgotten", few, took, many-few)
 	}
 	for n := range uint64(many) {
-		if index, known := i.find(id(n)); known != (n >= many-few) || known && index != n {
+		if index, known := i.find(id(n)); known != (n >= many-few) || (known && index != n) {
 			t.Fatalf("id %d is found as %d, %t", n, index, known)
 		}
 	}

@@ -20,7 +20,8 @@ func (m *Machine) History() *mvcc.State { return m.published.Load() }
 
 // InjectHistoryDefect gives a history table a defect, before the machine's first entry.
 func (m *Machine) InjectHistoryDefect(d mvcc.Defect) {
-	if m.historyDefect = d; m.history != nil {
+	m.historyDefect = d
+	if m.history != nil {
 		m.history.InjectDefect(d)
 	}
 }

@@ -41,7 +41,8 @@ func TestHashCoversEveryKeyspaceOfAHistoryTable(t *testing.T) {
 		r.check(view.Close())
 		b := r.db.NewBatch()
 		b.DeleteRange(store.GroupKey(uint64(tableID), sub), store.GroupEnd(uint64(tableID), sub))
-		if r.check(b.Commit(false)); r.hash() == before || ofView != before {
+		r.check(b.Commit(false))
+		if r.hash() == before || ofView != before {
 			t.Errorf("the hash misses keyspace %#x", sub)
 		}
 	}
@@ -92,7 +93,8 @@ func TestRefusedLoadLeavesATableWithoutHistory(t *testing.T) {
 		r.apply(historyEntry(api.OpLoad, history.AppendLoad(nil, &history.Load{Step: step})), parse(t, "put a 1"))
 	}
 	a := r.apply(historyEntry(api.OpTxn, history.AppendTxn(nil, &history.Txn{})))[0]
-	if r.reopen(); a.Code != api.CodeNoHistory || r.m.History() != nil {
+	r.reopen()
+	if a.Code != api.CodeNoHistory || r.m.History() != nil {
 		t.Errorf("answer %+v, state %+v", a, r.m.History())
 	}
 }

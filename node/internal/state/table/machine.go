@@ -104,7 +104,7 @@ type Defect uint8
 
 // The defects.
 const (
-	Sound           Defect = iota
+	NoDefect        Defect = iota
 	BornNotCompared        // a write older than the dedup cache is applied
 	HashNotCompared        // a different request with a reused id gets the first result
 	ForgottenEarly         // dedup records expire after 1 % of their lifetime
@@ -119,7 +119,8 @@ const (
 
 // InjectDefect gives the machine a defect, before its first entry.
 func (m *Machine) InjectDefect(d Defect) {
-	if m.defect = d; d == ForgottenEarly {
+	m.defect = d
+	if d == ForgottenEarly {
 		m.generated.early, m.keyed.early = GeneratedTTL-GeneratedTTL/100, KeyedTTL-KeyedTTL/100
 	}
 }
@@ -301,7 +302,7 @@ func (m *Machine) Knows(id api.RequestID) bool {
 
 func (m *Machine) applyOnce(b *store.Batch, index uint64, c *wire.Command) (*Answer, error) {
 	at, known := m.ids.find(c.ID)
-	if c.Op == api.OpRenew || known && m.defect == TxnAgain && c.Op == api.OpTxn { // a repeated renewal does no harm
+	if c.Op == api.OpRenew || (known && m.defect == TxnAgain && c.Op == api.OpTxn) { // a repeated renewal does no harm
 		r, err := m.execute(b, index, c)
 		return m.answer(r, index), err
 	}
@@ -404,7 +405,8 @@ func (m *Machine) checkVersions(b *store.Batch, c *wire.Command) (result, error)
 		if err != nil || !found || each.IfVersion != (api.Version{Table: m.id, Index: uint64(head.Modified)}) {
 			return result{outcome: outcomeChangeFailed, version: n}, err
 		}
-		if read += len(stored); read > mvcc.MaxApplyBytes {
+		read += len(stored)
+		if read > mvcc.MaxApplyBytes {
 			return historyResult(c, &mvcc.Outcome{Refusal: mvcc.TooManyBytes}), nil
 		}
 	}

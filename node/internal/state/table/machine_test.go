@@ -529,7 +529,8 @@ func TestDedupClassesFillIndependently(t *testing.T) {
 			keep = table.KeyedTTL
 		}
 		r := newReplica(t)
-		if r.m.Bound(3*table.IDCost, 0); keyed {
+		r.m.Bound(3*table.IDCost, 0)
+		if keyed {
 			r.m.Bound(0, 3*table.IDCost)
 		}
 		write := func(id byte) *table.Answer {
@@ -575,7 +576,7 @@ func TestRetryAfterDedupExpiryIsRefused(t *testing.T) {
 			c := wire.Command{Op: api.OpPut, ID: api.RequestID{byte(born) + 1}, Keyed: keyed, Key: "counter", Born: born}
 			a := r.apply(entry{data: encode(c)})[0]
 			// The newest answer forgotten is that of entry 3.
-			if done := a.Code == ""; done != (born >= 3) || !done && (a.Code != api.CodeBehind || a.Index != r.index) {
+			if done := a.Code == ""; done != (born >= 3) || (!done && (a.Code != api.CodeBehind || a.Index != r.index)) {
 				t.Errorf("keyed %t, born %d: %s", keyed, born, describeAnswer(a))
 			}
 		}

@@ -19,7 +19,7 @@ func TestQueueBehavesLikeSlice(t *testing.T) {
 		}
 		for range rnd.IntN(2*queueChunk + queueChunk/8) {
 			e, ok := q.oldest()
-			if ok != (len(want) > 0) || ok && e.index != want[0] {
+			if ok != (len(want) > 0) || (ok && e.index != want[0]) {
 				t.Fatalf("oldest is %d, %t of %d", e.index, ok, len(want))
 			}
 			if !ok {

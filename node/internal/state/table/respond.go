@@ -61,7 +61,7 @@ func (c *Call) Wide() bool {
 	t := c.Txn
 	return len(t.If)+max(len(t.Then), len(t.Else)) > narrowParts ||
 		slices.ContainsFunc(t.If, func(c history.Compare) bool { return !c.Span.Single() }) ||
-		t.Any(func(op history.Op) bool { return op.Txn != nil || op.Delete != nil && !op.Delete.Span.Single() })
+		t.Any(func(op history.Op) bool { return op.Txn != nil || (op.Delete != nil && !op.Delete.Span.Single()) })
 }
 
 // Written returns the answer to a write that succeeded with an outcome, without its table and term. open is that of

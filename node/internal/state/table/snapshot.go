@@ -57,7 +57,8 @@ func (s *Snapshot) Rows(yield func(api.Change, error) bool) {
 func (s *Snapshot) HistoryRows(yield func(history.Row, error) bool) {
 	stopped := false
 	err := mvcc.Rows(s.view, s.id, history.Span{}, func(row history.Row) error {
-		if stopped = !yield(row, nil); stopped {
+		stopped = !yield(row, nil)
+		if stopped {
 			return store.ErrStop
 		}
 		return nil
@@ -71,7 +72,8 @@ func (s *Snapshot) HistoryRows(yield func(history.Row, error) bool) {
 func (s *Snapshot) Leases(yield func(history.Lease, error) bool) {
 	stopped := false
 	err := mvcc.Leases(s.view, s.id, func(l history.Lease) error {
-		if stopped = !yield(l, nil); stopped {
+		stopped = !yield(l, nil)
+		if stopped {
 			return store.ErrStop
 		}
 		return nil

@@ -83,15 +83,24 @@ func TestLargeAnswerIsNotOvertakenForEver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		end(t)
 		b := answer.New(answer.Options{})
-		first := hold(t, b, "a", 40*mib)
+		first := hold(t, b, "a", 160*mib)
 		granted := await(t, b.Claim("b"), 250*mib)
 		if granted() || b.Claim("c").Try(40*mib) {
 			t.Error("the budget is exceeded, or a later answer takes the room")
 		}
-		if first.Release(); !granted() {
+		first.Release()
+		if !granted() {
 			t.Error("the room is free, and the answer still waits")
 		}
 	})
+}
+
+func TestLargestAnswerLeavesRoomForAnotherTable(t *testing.T) {
+	t.Parallel()
+	b := answer.New(answer.Options{})
+	if !b.Claim("a").Try(256*mib) || b.Claim("a").Try(40*mib) || !b.Claim("b").Try(128*mib) {
+		t.Errorf("the answers hold %d MiB, want 256 of one table and 128 of the other", b.Usage().Bytes/mib)
+	}
 }
 
 func TestReadWaitsWithoutRowsAndIsRefusedHalfwayToItsDeadline(t *testing.T) {
@@ -100,6 +109,7 @@ func TestReadWaitsWithoutRowsAndIsRefusedHalfwayToItsDeadline(t *testing.T) {
 		end(t)
 		b := answer.New(answer.Options{Node: "n"})
 		other := hold(t, b, "a", 256*mib)
+		hold(t, b, "c", 100*mib)
 		attempts := 0
 		large := func(costs answer.Costs) error {
 			attempts++
@@ -164,7 +174,7 @@ func TestOnlyASlowClientInTheWayIsDisconnected(t *testing.T) {
 				begun := time.Now()
 				err := c.Send(answer.NewClient(conn), conn, make([]byte, 32*mib))
 				c.Release()
-				if cut := err != nil; cut != k.want || cut && time.Since(begun) > 3*time.Second || !granted() {
+				if cut := err != nil; cut != k.want || (cut && time.Since(begun) > 3*time.Second) || !granted() {
 					t.Errorf("%v after %v; the waiter has room: %v", err, time.Since(begun), granted())
 				}
 			})
@@ -232,7 +242,7 @@ func TestRandomClaimsStayWithinTheBudgetAndLeaveNothing(t *testing.T) {
 					cancel()
 					sent := c.Detach()
 					c.Release()
-					if held := b.Usage().Bytes; held > 448*mib || err == nil && size > answer.FreeBytes && sent.Bytes() < min(size, 256*mib) {
+					if held := b.Usage().Bytes; held > 576*mib || (err == nil && size > answer.FreeBytes && sent.Bytes() < min(size, 256*mib)) {
 						t.Errorf("seed %d: an answer of %d bytes has %d of %d", seed, size, sent.Bytes(), held)
 					}
 					<-time.After(time.Duration(r.IntN(20)) * time.Millisecond)

@@ -47,8 +47,9 @@ func New(o Options) *Budget {
 		o.Log = slog.New(slog.DiscardHandler)
 	}
 	return &Budget{
-		o:     o,
-		pools: [...]pool{newPool(2*mib, 64*mib), newPool(32*mib, 128*mib), newPool(256*mib, 256*mib)},
+		o: o,
+		// The largest answer leaves room in its pool for another table.
+		pools: [...]pool{newPool(2*mib, 64*mib), newPool(32*mib, 128*mib), newPool(256*mib, 384*mib)},
 		turns: turns{free: o.Turns, tables: map[string]*turnQueue{}},
 	}
 }

@@ -49,7 +49,7 @@ func (c *Claim) Bytes() int {
 
 // Try sets the claim's room to a size, unless it would have to wait for that. Shrinking always succeeds.
 func (c *Claim) Try(bytes int) bool {
-	if c == nil || c.pool == nil && bytes <= FreeBytes {
+	if c == nil || (c.pool == nil && bytes <= FreeBytes) {
 		return true
 	}
 	b := c.budget

@@ -95,7 +95,7 @@ func (c *Claim) Await(ctx context.Context, bytes int) error {
 	defer cancel()
 	if err := c.Wait(limited, bytes); err != nil {
 		return refusal("retry later, and read large ranges in pages",
-			"node %s has no room for a further large answer from table %s: earlier ones are still being sent", c.budget.o.Node, c.table)
+			"node %s has no room for a large answer from table %s: other answers, of this table or of others, are still being sent", c.budget.o.Node, c.table)
 	}
 	return nil
 }

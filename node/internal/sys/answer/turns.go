@@ -60,7 +60,7 @@ func (t *turns) grant() {
 	for t.free > 0 && len(t.order) > 0 {
 		q := t.order[0]
 		from := &q.begun
-		q.lastFresh = len(q.fresh) > 0 && (len(q.begun) == 0 || len(q.begun) < interleaved && !q.lastFresh)
+		q.lastFresh = len(q.fresh) > 0 && (len(q.begun) == 0 || (len(q.begun) < interleaved && !q.lastFresh))
 		if q.lastFresh {
 			from = &q.fresh
 		}

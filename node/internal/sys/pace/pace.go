@@ -155,7 +155,8 @@ type histogram struct {
 
 func (h *histogram) add(now time.Time, took time.Duration) {
 	h.buckets[api.BucketOf(took.Microseconds())]++
-	if h.total++; h.total < baselineKept || now.Sub(h.halved) < halfLife {
+	h.total++
+	if h.total < baselineKept || now.Sub(h.halved) < halfLife {
 		return
 	}
 	if p := h.p99(); p <= h.usual(now) {

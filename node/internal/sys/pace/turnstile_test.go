@@ -30,7 +30,8 @@ func TestTurnstileKeepsTheRunQueueShort(t *testing.T) {
 	for close(start); passed.Load() < crowd; turns++ {
 		runtime.Gosched()
 	}
-	if g.Wait(); turns < 200 || turnstile.InUse() {
+	g.Wait()
+	if turns < 200 || turnstile.InUse() {
 		t.Errorf("%d turns beside %d goroutines; in use: %t", turns, crowd, turnstile.InUse())
 	}
 }
@@ -73,10 +74,12 @@ func TestTurnstileIsCrowdedOnlyWithLongSlowQueue(t *testing.T) {
 			for range c.waiters {
 				g.Go(func() { closed.Pass(t.Context(), c.wait) })
 			}
-			if g.Wait(); closed.Crowded() != c.want {
+			g.Wait()
+			if closed.Crowded() != c.want {
 				t.Errorf("%+v: crowded is %t", c, !c.want)
 			}
-			if <-time.After(time.Second); closed.Crowded() {
+			<-time.After(time.Second)
+			if closed.Crowded() {
 				t.Errorf("%+v: it stays crowded", c)
 			}
 		})

@@ -49,7 +49,8 @@ type activity struct{ polls, busy int }
 // with leases wakes at a fixed interval, also without clients.
 func (a *activity) idleAfter(groupsAwake int) bool {
 	busy := groupsAwake > 1 // the metadata group is always awake
-	if a.polls++; busy {
+	a.polls++
+	if busy {
 		a.busy++
 	}
 	idle := 2*a.busy < trimSamples

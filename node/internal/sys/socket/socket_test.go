@@ -59,7 +59,8 @@ func TestTransfersEverything(t *testing.T) {
 	sizes, buf := rand.New(rand.NewPCG(2, 2)), make([]byte, 80<<10)
 	for {
 		n, err := to.Read(buf[:sizes.IntN(len(buf))])
-		if got = append(got, buf[:n]...); errors.Is(err, io.EOF) {
+		got = append(got, buf[:n]...)
+		if errors.Is(err, io.EOF) {
 			break
 		}
 		check(t, err)

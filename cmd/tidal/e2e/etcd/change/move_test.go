@@ -97,7 +97,8 @@ func startMover(t *testing.T, tidal *fleet.Tidal, etcd *fleet.Etcd, direction, u
 	m.stdin, m.stderr, m.cmd.Stdout = stdin, bufio.NewScanner(stderr), &m.stdout
 	fleet.Must(t, m.cmd.Start())
 	for m.stderr.Scan() {
-		if t.Log(m.stderr.Text()); strings.Contains(m.stderr.Text(), "Type switch") {
+		t.Log(m.stderr.Text())
+		if strings.Contains(m.stderr.Text(), "Type switch") {
 			return m
 		}
 	}
@@ -160,7 +161,8 @@ func TestAPIServerMovesToTidalAndBack(t *testing.T) {
 			}
 			work(t, s)
 			want, stopped = s.list(t), time.Now()
-			if t.Logf("%d objects", len(want)); len(want) < movedObjects {
+			t.Logf("%d objects", len(want))
+			if len(want) < movedObjects {
 				t.Errorf("want at least %d", movedObjects)
 			}
 		}) {

@@ -82,7 +82,8 @@ func (s *side) openStream(ctx context.Context) (err error) {
 		defer close(s.incoming)
 		for {
 			resp, err := s.stream.Recv()
-			if s.broken = err; err != nil {
+			s.broken = err
+			if err != nil {
 				return
 			}
 			shift(resp.ProtoReflect(), -s.offset)

@@ -107,7 +107,8 @@ func check(t *testing.T, mix traffic.Traffic, sent, observed []report.ClientRepo
 	for what, result := range map[string]validate.Result{
 		"linearizability": ordered.Linearization.Result, "watches": ordered.Watch, "reads of past revisions": ordered.Serializable,
 	} {
-		if t.Logf("%s: %s %s", what, result.Status, result.Message); result.Status != validate.Success {
+		t.Logf("%s: %s %s", what, result.Status, result.Message)
+		if result.Status != validate.Success {
 			t.Fail()
 		}
 	}

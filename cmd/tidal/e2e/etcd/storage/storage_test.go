@@ -116,7 +116,8 @@ func (r *rig) compact(ctx context.Context, t *testing.T, resourceVersion string)
 		t.Fatal(err)
 	}
 	for r.CompactRevision() != rev {
-		if <-time.After(20 * time.Millisecond); ctx.Err() != nil {
+		<-time.After(20 * time.Millisecond)
+		if ctx.Err() != nil {
 			t.Fatalf("the store has not seen the compaction at %d", rev)
 		}
 	}

@@ -99,8 +99,11 @@ func write(web *http.Transport, tables []string) (rows []string, refused int) {
 			longest = max(longest, time.Since(began))
 			if err == nil {
 				rows = append(rows, row)
-			} else if refused++; refused <= 5 {
-				fmt.Println("refused at", began.Format(time.TimeOnly), err)
+			} else {
+				refused++
+				if refused <= 5 {
+					fmt.Println("refused at", began.Format(time.TimeOnly), err)
+				}
 			}
 		})
 	}

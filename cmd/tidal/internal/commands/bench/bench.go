@@ -79,7 +79,7 @@ type benchPlan struct {
 func (p *benchPlan) workers() int { return p.Writers + p.Readers + p.Mixed }
 
 // reads reports whether any request is a read.
-func (p *benchPlan) reads() bool { return p.Readers > 0 || p.Mixed > 0 && p.Reads > 0 }
+func (p *benchPlan) reads() bool { return p.Readers > 0 || (p.Mixed > 0 && p.Reads > 0) }
 
 // benchPlanOf reads the flags.
 func benchPlanOf(c *cli.Context) (benchPlan, error) {
@@ -117,7 +117,7 @@ func benchPlanOf(c *cli.Context) (benchPlan, error) {
 		return p, shell.Usagef("bench: no clients: there is nothing to do")
 	case !within(p.Reads, 0, 100):
 		return p, shell.Usagef("bench: --reads is %g: want a percentage", p.Reads)
-	case !within(p.Rate, 0, maxRate) || c.IsSet("rate") && p.Rate == 0:
+	case !within(p.Rate, 0, maxRate) || (c.IsSet("rate") && p.Rate == 0):
 		return p, shell.Usagef("bench: --rate is %g: want requests a second, up to %g", p.Rate, maxRate)
 	}
 	return p, p.parseTextFlags(c)
@@ -134,7 +134,7 @@ func (p *benchPlan) parseTextFlags(c *cli.Context) error {
 	}
 	p.Size = int(size)
 	for flag, to := range map[string]*time.Duration{"for": &p.length, "warmup": &p.warmup} {
-		if *to, err = time.ParseDuration(c.String(flag)); err != nil || *to < 0 || flag == "for" && *to == 0 {
+		if *to, err = time.ParseDuration(c.String(flag)); err != nil || *to < 0 || (flag == "for" && *to == 0) {
 			return shell.WithHint(shell.Usagef("bench: --%s is %q", flag, c.String(flag)), "use a duration above 0, such as 30s or 10m; --warmup may be 0s")
 		}
 	}

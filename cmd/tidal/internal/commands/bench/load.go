@@ -76,7 +76,7 @@ func (b *bench) fillRow(ctx context.Context, n int) error {
 	for try := 0; ; try++ {
 		_, err := b.cl.Put(ctx, table, key, b.value, client.WriteOptions{})
 		var e *api.Error
-		if err == nil || try == 20 || errors.As(err, &e) && e.Outcome() == api.OutcomeDone {
+		if err == nil || try == 20 || (errors.As(err, &e) && e.Outcome() == api.OutcomeDone) {
 			return err
 		}
 		if !sleep.For(ctx, 2*benchBackoff) {

@@ -46,7 +46,8 @@ func bucketOf(n uint64) int {
 func (h *histogram) quantile(q float64) time.Duration {
 	rank, seen := uint64(math.Ceil(q*float64(h.count))), uint64(0)
 	for i, n := range h.buckets {
-		if seen += n; n > 0 && seen >= rank {
+		seen += n
+		if n > 0 && seen >= rank {
 			return min(bucketEnd(i), h.longest)
 		}
 	}

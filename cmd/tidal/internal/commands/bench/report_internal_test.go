@@ -24,7 +24,7 @@ func TestHistogramGivesQuantilesToABucket(t *testing.T) {
 		}
 	}
 	for _, n := range []uint64{0, 1, 127, 128, 129, 255, 256, 1 << 40, 1<<63 - 1} {
-		if b := bucketOf(n); uint64(bucketEnd(b)) < n || b > 0 && uint64(bucketEnd(b-1)) >= n {
+		if b := bucketOf(n); uint64(bucketEnd(b)) < n || (b > 0 && uint64(bucketEnd(b-1)) >= n) {
 			t.Errorf("%d is in bucket %d, which ends at %d", n, b, bucketEnd(b))
 		}
 	}

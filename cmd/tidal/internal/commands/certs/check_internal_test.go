@@ -71,7 +71,7 @@ func TestCheckReportsSilentServerAsUnknown(t *testing.T) {
 		{[]checkEntry{expired, b}, shell.ExitFailed, "1 expired, 1 not known"},
 	} {
 		err := checkedVerdict(tt.all)
-		if shell.CodeOf(err) != tt.code || err != nil && !strings.Contains(err.Error(), tt.say) {
+		if shell.CodeOf(err) != tt.code || (err != nil && !strings.Contains(err.Error(), tt.say)) {
 			t.Errorf("%v, exit %d; want %q, exit %d", err, shell.CodeOf(err), tt.say, tt.code)
 		}
 	}

@@ -135,7 +135,8 @@ func (a *app) issuerRevoke(c *cli.Context, dir string) error {
 		return err
 	}
 	issuers, own := d.KeysOf(node)
-	if d.Stolen = slices.Concat(issuers, own); len(d.Stolen) == 0 {
+	d.Stolen = slices.Concat(issuers, own)
+	if len(d.Stolen) == 0 {
 		return shell.WithHint(shell.WithCode(shell.ExitRefused, fmt.Errorf("node %s has no key that is not revoked", node)), "`tidal certs issuer list` lists the issuers")
 	}
 	if err = a.Confirm(c, "The keys of node "+node+" are revoked permanently, and the node is cut off.", node); err != nil {

@@ -128,7 +128,8 @@ func joinConfig(id pki.Identity, o *api.TokenOrder, data string) (config.Config,
 	}
 	c.Node.ID, c.Node.Advertise, c.Node.Listen = id.Node, o.Advertise, net.JoinHostPort(listen, u.Port())
 	c.Cluster = config.Cluster{Name: id.Cluster, Join: o.Endpoints}
-	if c.TLS.Dir = c.TLSDir(); c.Node.Data == packageData {
+	c.TLS.Dir = c.TLSDir()
+	if c.Node.Data == packageData {
 		c.TLS.Dir = packageTLS
 	}
 	return c, c.Validate()

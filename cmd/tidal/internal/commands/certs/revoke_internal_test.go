@@ -18,14 +18,16 @@ func TestRevokeWaitsForNodeWithStaleList(t *testing.T) {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /v1/certs/revoked", func(w http.ResponseWriter, _ *http.Request) {
 		var list api.RevocationList
-		if lists++; lists > 2 {
+		lists++
+		if lists > 2 {
 			list.Revoked = []api.Revocation{{Serial: serial}}
 		}
 		_ = json.NewEncoder(w).Encode(list)
 	})
 	mux.HandleFunc("GET /v1/nodes", func(w http.ResponseWriter, _ *http.Request) {
 		n := api.Node{Member: api.Member{Node: "a", Live: true}, Certificates: &api.Certificates{}}
-		if asked++; asked > 2 {
+		asked++
+		if asked > 2 {
 			n.Certificates.Revoked = 1
 		}
 		_ = json.NewEncoder(w).Encode(api.NodeList{Nodes: []api.Node{n}})

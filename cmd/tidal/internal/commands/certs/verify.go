@@ -134,7 +134,7 @@ func hostPort(text string) (host, port string, err error) {
 	}
 	_, notIP := netip.ParseAddr(host)
 	n, err := strconv.ParseUint(port, 10, 16)
-	if host == "" || strings.Contains(host, ":") && notIP != nil || err != nil || n == 0 {
+	if host == "" || (strings.Contains(host, ":") && notIP != nil) || err != nil || n == 0 {
 		return "", "", shell.WithHint(shell.Usagef("%q is not a server address", text), "write HOST or HOST:PORT")
 	}
 	return host, port, nil

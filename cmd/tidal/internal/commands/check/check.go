@@ -115,7 +115,7 @@ func maxLag(r *tui.Report, most int64) condition {
 	x := condition{Name: fmt.Sprintf("max-lag %d", most)}
 	w := r.Status.Window
 	switch {
-	case w == nil || w.MaxLag == nil && w.Total > 0:
+	case w == nil || (w.MaxLag == nil && w.Total > 0):
 		x.Found = "no replica reports its lag"
 	case w.Unknown > 0:
 		x.Found = "the lag of " + shell.Quantity(w.Unknown, "replica") + " is unknown"

@@ -99,7 +99,7 @@ func balanceLeft(ctx context.Context, cl *client.Client, b *api.Balance) (left s
 		return "", err
 	}
 	var parts []string
-	if b.Moving > 0 || b.Enabled && b.Planned > 0 {
+	if b.Moving > 0 || (b.Enabled && b.Planned > 0) {
 		parts = append(parts, fmt.Sprintf("tables moving: %d, planned: %d", b.Moving, b.Planned))
 	}
 	for _, n := range b.Nodes {

@@ -129,7 +129,8 @@ func survivorDirs(c *cli.Context) ([]string, error) {
 	}
 	var dirs []string
 	for _, dir := range c.StringSlice("data") {
-		if dir = filepath.Clean(dir); !slices.ContainsFunc(dirs, func(other string) bool { return sameDirectory(dir, other) }) {
+		dir = filepath.Clean(dir)
+		if !slices.ContainsFunc(dirs, func(other string) bool { return sameDirectory(dir, other) }) {
 			dirs = append(dirs, dir)
 		}
 	}

@@ -97,7 +97,7 @@ func TestBinariesAreCheckedBeforeAnyNodeStops(t *testing.T) {
 		if !slices.Equal(tc.m.checked, tc.checked) || !strings.Contains(said, tc.says) {
 			t.Errorf("%s: checked %v, printed %q", tc.name, tc.m.checked, said)
 		}
-		if (err == nil) != (tc.err == "") || err != nil && (!strings.Contains(err.Error(), tc.err) || shell.CodeOf(err) != shell.ExitRefused) {
+		if (err == nil) != (tc.err == "") || (err != nil && (!strings.Contains(err.Error(), tc.err) || shell.CodeOf(err) != shell.ExitRefused)) {
 			t.Errorf("%s: %v, want %q", tc.name, err, tc.err)
 		}
 	}

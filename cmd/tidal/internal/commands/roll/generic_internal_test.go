@@ -36,7 +36,7 @@ func TestResumedRollUsesCurrentCanary(t *testing.T) {
 		if (r.Canary != nil) != (x.now != "") || (r.Plan.Canary != "") != (x.now != "") {
 			t.Errorf("%s: the gate counts those of %q, and asked is one: %t", name, r.Plan.Canary, r.Canary != nil)
 		}
-		if got := talk.String(); !strings.Contains(got, x.says) || x.says == "" && got != "" {
+		if got := talk.String(); !strings.Contains(got, x.says) || (x.says == "" && got != "") {
 			t.Errorf("%s: printed %q", name, got)
 		}
 	}

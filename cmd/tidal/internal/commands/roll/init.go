@@ -93,7 +93,8 @@ func profileCluster(c *cli.Context) (profile.Cluster, error) {
 	for _, text := range c.StringSlice("node") {
 		n := profile.Node{}
 		var ok bool
-		if n.ID, n.Host, ok = strings.Cut(text, "="); !ok {
+		n.ID, n.Host, ok = strings.Cut(text, "=")
+		if !ok {
 			return out, fmt.Errorf("--node is %q: want ID=HOST or ID=HOST:PORT", text)
 		}
 		if host, port, err := net.SplitHostPort(n.Host); err == nil && port != "" && !strings.HasPrefix(port, "/") {

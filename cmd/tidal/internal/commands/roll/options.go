@@ -86,7 +86,7 @@ func optionsOf(c *cli.Context, file shell.RollDefaults) (roll.Options, error) {
 		text := flagOr(c, d.flag, c.String, d.file)
 		var err error
 		*d.to, err = time.ParseDuration(text)
-		if err != nil || *d.to < 0 || d.flag == "stall" && *d.to < time.Second {
+		if err != nil || *d.to < 0 || (d.flag == "stall" && *d.to < time.Second) {
 			return o, shell.WithHint(shell.Usagef("%s: --%s is %q", c.Command.HelpName, d.flag, text), "use a duration such as 30s or 10m; --stall is at least 1s")
 		}
 	}

@@ -25,10 +25,10 @@ func TestPauseReportsSilentOperator(t *testing.T) {
 	} {
 		r := &api.Roll{ID: 3, By: "ann", Status: api.RollRunning, Silent: x.silent}
 		err := w.checkOperatorAlive(r)
-		if shell.CodeOf(err) != x.code || err != nil && (!strings.Contains(err.Error(), x.says) || !strings.Contains(shell.HintOf(err), "tidal roll resume")) {
+		if shell.CodeOf(err) != x.code || (err != nil && (!strings.Contains(err.Error(), x.says) || !strings.Contains(shell.HintOf(err), "tidal roll resume"))) {
 			t.Errorf("of %v: %v", x, err)
 		}
-		if got := w.livenessNote(r); err == nil && (!strings.Contains(got, x.heard) || x.heard == "" && got != "") {
+		if got := w.livenessNote(r); err == nil && (!strings.Contains(got, x.heard) || (x.heard == "" && got != "")) {
 			t.Errorf("for %v it printed %q", x, got)
 		}
 	}

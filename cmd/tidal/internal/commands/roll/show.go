@@ -149,7 +149,8 @@ func reconcileReport(r *api.Roll) error {
 	if err != nil {
 		return err
 	}
-	if r.Report = nil; report != nil {
+	r.Report = nil
+	if report != nil {
 		r.Report, err = json.Marshal(report)
 	}
 	return err

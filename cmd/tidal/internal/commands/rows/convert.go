@@ -83,7 +83,8 @@ func (a *app) convert(l *load, in *bufio.Reader) (lines *os.File, done func(), e
 	}
 	kept := os.Remove(lines.Name()) != nil // Windows removes no open file
 	done = func() {
-		if _ = lines.Close(); kept {
+		_ = lines.Close()
+		if kept {
 			_ = os.Remove(lines.Name()) // the load has its own result
 		}
 	}

@@ -90,7 +90,8 @@ func (a *app) rowsLoad(c *cli.Context) error {
 		defer func() { progress.Show(l.table, int64(l.out.Changes)) }()
 		return a.sendInParts(c.Context, &l, body)
 	})
-	if progress.End(); err != nil {
+	progress.End()
+	if err != nil {
 		return fmt.Errorf("load %s: %s: %w", l.name, l.reached(err), err)
 	}
 	if shell.Format(c) == shell.FormatJSON {
@@ -226,7 +227,8 @@ func (l *load) each(r io.Reader, f func(body []byte) error) error {
 func (l *load) batch(in *bufio.Reader) (body []byte, n int, err error) {
 	for line := 0; ; {
 		part, err := in.ReadSlice('\n')
-		if body = append(body, part...); len(body) > api.MaxBatch {
+		body = append(body, part...)
+		if len(body) > api.MaxBatch {
 			if l.whole {
 				return nil, 0, fmt.Errorf("the input exceeds the batch limit of %d bytes: load it without --whole", api.MaxBatch)
 			}
@@ -235,7 +237,8 @@ func (l *load) batch(in *bufio.Reader) (body []byte, n int, err error) {
 		if errors.Is(err, bufio.ErrBufferFull) {
 			continue
 		}
-		if dump.BlankOutput(body[line:]); err != nil {
+		dump.BlankOutput(body[line:])
+		if err != nil {
 			return body, n, err
 		}
 		n, line = n+1, len(body)

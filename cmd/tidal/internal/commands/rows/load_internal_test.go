@@ -96,7 +96,8 @@ func TestEndlessRowIsRefusedAtTheLimit(t *testing.T) {
 	for start, more := range map[string]string{`[{"key":"k","value":"`: "x", `{"rows":`: `{"a":`, `[`: `[`, `[{"key":`: `{"a":`, `{"rows":[],"a":`: "["} {
 		read := 0
 		endless := readerFunc(func(p []byte) (int, error) {
-			if read += len(p); read > 2*api.MaxBatch {
+			read += len(p)
+			if read > 2*api.MaxBatch {
 				t.Fatalf("%s: %d bytes were read", start, read)
 			}
 			return copy(p, strings.Repeat(more, len(p)/len(more)+1)), nil

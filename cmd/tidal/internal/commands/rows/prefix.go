@@ -77,6 +77,9 @@ func (p *prefixDelete) run(ctx context.Context, several bool) (int64, error) {
 	err := p.deleteAll(ctx)
 	if err != nil && p.warned {
 		err = fmt.Errorf("at least %s deleted, and the same command goes on from there: %w", shell.Quantity(p.deleted, "row"), err)
+		if api.CodeOf(err) == api.CodeOutcomeUnknown {
+			err = shell.WithHint(err, "run the same command again")
+		}
 	}
 	return p.deleted, err
 }

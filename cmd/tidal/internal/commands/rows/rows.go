@@ -115,7 +115,8 @@ func writeOptions(c *cli.Context) (o client.WriteOptions, err error) {
 	if o.IfAbsent && c.IsSet("if-match") {
 		return o, shell.Usagef("--if-match and --if-none-match exclude each other")
 	}
-	if o.Key = c.String("idempotency-key"); len(o.Key) > api.MaxIdem {
+	o.Key = c.String("idempotency-key")
+	if len(o.Key) > api.MaxIdem {
 		return o, shell.Usagef("--idempotency-key has 1 to %d bytes", api.MaxIdem)
 	}
 	switch {

@@ -95,7 +95,8 @@ func (a *app) rowsWatch(c *cli.Context) error {
 		if err = a.writeRevision(&r, shell.Format(c)); err != nil {
 			return err
 		}
-		if left--; left == 0 {
+		left--
+		if left == 0 {
 			break
 		}
 	}

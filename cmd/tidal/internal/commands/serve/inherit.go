@@ -124,7 +124,7 @@ func sameAddress(have net.Addr, address string) (bool, error) {
 		return false, fmt.Errorf("node.listen %s: %w", address, err)
 	}
 	every := func(ip net.IP) bool { return len(ip) == 0 || ip.IsUnspecified() }
-	return bound.Port == want.Port && (bound.IP.Equal(want.IP) || every(bound.IP) && every(want.IP)), nil
+	return bound.Port == want.Port && (bound.IP.Equal(want.IP) || (every(bound.IP) && every(want.IP))), nil
 }
 
 // close closes an unused listener.

@@ -68,7 +68,7 @@ func (a *app) watchdogNotifier(ctx context.Context) func() {
 	text, _ := a.Env("WATCHDOG_USEC")
 	micros, err := strconv.ParseInt(text, 10, 64)
 	pid, ofOne := a.Env("WATCHDOG_PID")
-	if path == "" || err != nil || micros <= 0 || ofOne && pid != strconv.Itoa(os.Getpid()) {
+	if path == "" || err != nil || micros <= 0 || (ofOne && pid != strconv.Itoa(os.Getpid())) {
 		return nil
 	}
 	var fed atomic.Pointer[time.Time]

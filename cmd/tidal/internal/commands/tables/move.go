@@ -116,7 +116,7 @@ func moved(t api.Table, m replicaMove) bool {
 		if r.Node == m.from {
 			return false
 		}
-		there = there || r.Node == m.to && r.Voter && !r.Leaving
+		there = there || (r.Node == m.to && r.Voter && !r.Leaving)
 	}
 	return there
 }

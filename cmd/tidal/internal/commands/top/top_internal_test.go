@@ -31,7 +31,8 @@ func TestTopASCIIFlagOverridesUTF8Locale(t *testing.T) {
 		if err := (&cli.App{Commands: []*cli.Command{top}}).RunContext(t.Context(), words); err != nil {
 			t.Fatal(err)
 		}
-		if a.detectTerminal(&o); o.ASCII != ascii {
+		a.detectTerminal(&o)
+		if o.ASCII != ascii {
 			t.Errorf("%v: ASCII is %t", words, o.ASCII)
 		}
 	}

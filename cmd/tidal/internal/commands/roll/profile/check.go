@@ -24,7 +24,7 @@ func (c Cluster) check(d defaults) error {
 	if !utf8.ValidString(c.CA + " " + c.Cert + " " + c.Key + " " + c.Command + " " + c.KubeContext) {
 		return errors.New("a path or the command is not UTF-8, which the file must be")
 	}
-	if (c.Cert == "") != (c.Key == "") || c.Cert != "" && c.CA == "" {
+	if (c.Cert == "") != (c.Key == "") || (c.Cert != "" && c.CA == "") {
 		return errors.New("a client certificate needs --ca, --cert and --key")
 	}
 	return cmp.Or(c.checkNodes(d), c.checkValues(d), c.checkRestart())
@@ -65,7 +65,7 @@ func (c Cluster) checkApart(d defaults, i int) error {
 		if d.severalPorts() {
 			return fmt.Errorf("nodes %s and %s are both on %s, and %s has several ports: name another host, then edit the nodes in the file", other.ID, n.ID, n.Host, c.Profile)
 		}
-		if other.Port == n.Port || c.Unit != "" && !strings.Contains(c.Unit, "{node}") {
+		if other.Port == n.Port || (c.Unit != "" && !strings.Contains(c.Unit, "{node}")) {
 			return fmt.Errorf("nodes %s and %s are both on %s: each needs its own port, and its own unit as in --unit 'NAME@{node}'", other.ID, n.ID, n.Host)
 		}
 	}
