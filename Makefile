@@ -14,7 +14,6 @@ export HOME := $(or $(HOME),$(CURDIR)/.home)
 TOOLS    = $(GO) tool -modfile=.ci/tools/go.mod
 BUILD    = CGO_ENABLED=0 $(GO) build -buildvcs=false -ldflags '-X main.stamped=$(VERSION) -X main.commit=$(REVISION)'
 PROCESS  = tidal/cmd/tidal/e2e/process
-SIM      = tidal/node/internal/sim
 TESTED   = $(GO) run ./.ci/tested $(GO)
 
 .PHONY: help build demo test check lint bench sim graceful failover controls idle ready gap planned top topcost roll rolltrouble interop rotate clean torn figures release-check nemesis slowclients
@@ -134,19 +133,21 @@ quick: export GOGC = 400
 quick:
 	$(TESTED) -short -vet=off -p 4 -parallel 8 -timeout 10m $$($(GO) list -f '{{if ne .ImportPath "$(PROCESS)"}}{{.ImportPath}}{{end}}' ./...)
 
-# The tests of real processes have a run of their own, since they measure time: the other
-# packages must not take the processor from them, nor the race detector. Those that run side by
-# side wait most of the time. The simulator has one goroutine: the race detector would only slow it.
-# Package store runs again beside it, with the tests that write too much for the race detector.
-# The race detector needs -cpu 1. Go 1.26 runs all timers of a synctest bubble in one race context,
-# and the detector crashes when two threads run timers at once.
+# Each package is tested once, in one of three stages.
+# PLAIN has the packages that start no goroutines, or hardly any, and so get no race detector. The goroutines of store
+# and of the commands run under it in the tests of whole nodes and of the engines.
+# The race detector needs -cpu 1. Go 1.26 runs all timers of a synctest bubble in one race context, and the detector
+# crashes when two threads run timers at once.
+# The tests of real processes measure time, so nothing else may take the processor from them.
+PLAIN = ./cmd/tidal ./cmd/tidal/internal/dump ./node/api ./node/config ./node/internal/format/... ./node/internal/state/... \
+	./node/internal/placement/place ./node/internal/placement/balance ./node/internal/disk/store ./node/internal/sim
 test:
+	CGO_ENABLED=0 GOGC=400 $(TESTED) -vet=off -timeout 10m $(PLAIN)
+	CGO_ENABLED=0 $(GO) -C cmd/tidal/e2e/compare test ./...
 	@race=; if .ci/has-cc "$$($(GO) env CC)"; then race='-race -cpu 1'; export CGO_ENABLED=1; \
 	else echo 'no C compiler works here: testing without the race detector'; fi; \
-	$(TESTED) $$race -timeout 10m $$($(GO) list -f '{{if not (eq .ImportPath "$(PROCESS)" "$(SIM)")}}{{.ImportPath}}{{end}}' ./...)
-	CGO_ENABLED=0 GOGC=800 $(TESTED) -timeout 10m $(SIM) tidal/node/internal/disk/store
-	CGO_ENABLED=0 $(GO) -C cmd/tidal/e2e/compare test ./...
-	CGO_ENABLED=0 $(TESTED) -timeout 10m -parallel 4 $(PROCESS)
+	$(TESTED) $$race -vet=off -p 3 -timeout 10m $(filter-out $(PROCESS) $(shell $(GO) list $(PLAIN)),$(shell $(GO) list ./...))
+	CGO_ENABLED=0 $(TESTED) -vet=off -timeout 10m -parallel 4 $(PROCESS)
 
 # Without cgo, as in a release: so everything here shares what is compiled.
 check lint: export CGO_ENABLED = 0

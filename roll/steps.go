@@ -479,8 +479,8 @@ func (x *rejoin) check(v *View, is func(v *View, n *Node) (bool, string)) (done 
 	if err != nil {
 		return false, "", err
 	}
-	done, how = is(v, n)
-	if done { // also after a resume
+	done, how = is(v, n) // also after a resume
+	if done {
 		err = x.checkRelease(n)
 	}
 	return done, how, err

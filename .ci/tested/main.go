@@ -1,11 +1,12 @@
 // Command tested runs `go test` with the given arguments, and prints a line for each package and the output of
 // failed tests. Then it lists the tests that were skipped for lack of a program or privilege, so that they do not
-// go unnoticed.
+// go unnoticed, the slowest tests, and the time of the whole run.
 package main
 
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -13,11 +14,13 @@ import (
 	"os/exec"
 	"slices"
 	"strings"
+	"time"
 )
 
 // event is one line of `go test -json`.
 type event struct {
 	Action, Package, Test, Output string
+	Elapsed                       float64 // seconds
 }
 
 // tested is the tally of the packages tested so far.
@@ -27,6 +30,7 @@ type tested struct {
 	over     map[event]bool     // tests of it that passed or were skipped
 	demanded int                // tests that run on demand only
 	wanting  []string           // and those that lacked something
+	passed   []event            // top-level tests
 }
 
 func main() {
@@ -41,6 +45,7 @@ func main() {
 }
 
 func run(program string, args []string) error {
+	begun := time.Now()
 	cmd := exec.Command(program, append([]string{"test", "-json"}, args...)...)
 	cmd.Stderr = os.Stderr
 	lines, err := cmd.StdoutPipe()
@@ -58,6 +63,7 @@ func run(program string, args []string) error {
 		t.take(line)
 	}
 	t.report()
+	t.reportTimes(time.Since(begun))
 	return cmd.Wait()
 }
 
@@ -80,6 +86,8 @@ func (t *tested) take(line []byte) {
 		t.over[event{Package: e.Package, Test: e.Test}] = true
 		if e.Action == "skip" {
 			t.skipped(e)
+		} else if !strings.Contains(e.Test, "/") {
+			t.passed = append(t.passed, e)
 		}
 	}
 }
@@ -123,4 +131,15 @@ func (t *tested) report() {
 	for _, w := range t.wanting {
 		fmt.Fprintln(t.out, "  skipped:", w)
 	}
+}
+
+func (t *tested) reportTimes(took time.Duration) {
+	const shown, slow = 10, 5.0
+	slices.SortFunc(t.passed, func(a, b event) int { return cmp.Compare(b.Elapsed, a.Elapsed) })
+	for _, e := range t.passed[:min(len(t.passed), shown)] {
+		if e.Elapsed >= slow {
+			fmt.Fprintf(t.out, "  slow: %3.0f s %s %s\n", e.Elapsed, e.Package, e.Test)
+		}
+	}
+	fmt.Fprintf(t.out, "this stage took %.0f s\n", took.Seconds())
 }
