@@ -18,11 +18,11 @@ import (
 	"strings"
 	"time"
 
-	"tidal/node/unstable/certrules"
-
 	"github.com/smallstep/certificates/cas/apiv1"
 	"github.com/smallstep/certificates/cas/softcas"
 	"go.step.sm/crypto/keyutil"
+
+	"tidal/node/unstable/certrules"
 )
 
 // Certificate lifetimes and backdating. Backdating lets a machine with a slow clock accept a new certificate. An

@@ -16,10 +16,10 @@ import (
 	"strings"
 	"time"
 
+	"go.step.sm/crypto/pemutil"
+
 	"tidal/node/unstable/certrules"
 	"tidal/node/unstable/files"
-
-	"go.step.sm/crypto/pemutil"
 )
 
 // The layout of a directory, relative to it.

@@ -6,9 +6,9 @@ import (
 	"sync"
 	"time"
 
-	"tidal/node/unstable/sleep"
-
 	"golang.org/x/sync/errgroup"
+
+	"tidal/node/unstable/sleep"
 )
 
 // Limits of a canary.

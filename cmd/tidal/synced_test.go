@@ -32,11 +32,12 @@ func TestFilesAreSyncedBeforeRename(t *testing.T) {
 					continue
 				}
 				at := lastCalls(f)
-				if at["Rename"] == 0 || max(at["Create"], at["CreateTemp"], at["OpenFile"]) == 0 {
+				renamed := max(at["Rename"], at["Finish"]) // the latter of a files.Draft
+				if renamed == 0 || max(at["Create"], at["CreateTemp"], at["OpenFile"], at["NewDraft"]) == 0 {
 					continue
 				}
 				seen++
-				if at["Sync"] == 0 || at["Sync"] > at["Rename"] {
+				if at["Sync"] == 0 || at["Sync"] > renamed {
 					t.Errorf("%s: %s renames what it has not synced", path, f.Name.Name)
 				}
 			}

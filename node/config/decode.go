@@ -8,9 +8,9 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"tidal/node/unstable/clip"
-
 	"github.com/pelletier/go-toml/v2"
+
+	"tidal/node/unstable/clip"
 )
 
 // MaxFile is the size limit of a TOML file, in bytes.

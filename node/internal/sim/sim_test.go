@@ -234,3 +234,11 @@ func firstLine(s string) string {
 	line, _, _ := strings.Cut(s, "\n")
 	return line
 }
+
+// The numbers of seeds that run by default.
+const (
+	shortList      = "60"
+	shortReshaping = "16"
+	shortHistory   = "24"
+	shortElastic   = "6"
+)

@@ -42,7 +42,8 @@ func Replace(path string, content []byte, mode fs.FileMode) error {
 		keepOwner(d.File, folder)
 	}
 	_, err = d.Write(content)
-	if err = d.Finish(path, errors.Join(err, d.Chmod(mode), d.Sync())); err != nil {
+	err = errors.Join(err, d.Chmod(mode), d.Sync())
+	if err = d.Finish(path, err); err != nil {
 		return err
 	}
 	return SyncDir(dir)
@@ -55,10 +56,11 @@ func Resolve(path string) (string, error) {
 	}
 	target := path
 	for range maxLinks {
-		link, err := os.Lstat(target)
-		if err != nil || link.Mode()&fs.ModeSymlink == 0 {
-			return target, nil //nolint:nilerr // the write reports a path that cannot be reached
+		link, _ := os.Lstat(target) // the write reports a path that cannot be reached
+		if link == nil || link.Mode()&fs.ModeSymlink == 0 {
+			return target, nil
 		}
+		var err error
 		if target, err = follow(target, link); err != nil {
 			return "", err
 		}

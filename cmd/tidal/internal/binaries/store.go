@@ -257,11 +257,11 @@ func (b *Store) List(ctx context.Context) (api.Programs, error) {
 	list.Running = api.Program{SHA256: sum, Path: b.path, Release: b.release()}
 	list.Installed = b.describeIfPresent(ctx, b.path)
 	list.Previous = b.describeIfPresent(ctx, b.previous())
-	files, err := b.hiddenFiles("staged-")
+	paths, err := b.hiddenFiles("staged-")
 	if err != nil {
 		return list, err
 	}
-	for _, path := range files {
+	for _, path := range paths {
 		if p := b.describeIfPresent(ctx, path); p != nil {
 			list.Staged = append(list.Staged, *p)
 		}
@@ -361,8 +361,8 @@ func notWritable(path string, err error) error {
 
 // dropStaleUploads removes abandoned partial uploads.
 func (b *Store) dropStaleUploads() error {
-	files, err := b.hiddenFiles("sending-")
-	for _, path := range files {
+	paths, err := b.hiddenFiles("sending-")
+	for _, path := range paths {
 		if info, statErr := os.Stat(path); statErr == nil && time.Since(info.ModTime()) > staleUploadAge {
 			err = errors.Join(err, remove(path))
 		}
@@ -375,8 +375,8 @@ func (b *Store) dropStaleUploads() error {
 
 // dropStaged removes all staged binaries except the one with the given hash.
 func (b *Store) dropStaged(but string) error {
-	files, err := b.hiddenFiles("staged-")
-	for _, path := range files {
+	paths, err := b.hiddenFiles("staged-")
+	for _, path := range paths {
 		if path != b.staged(but) {
 			err = errors.Join(err, remove(path))
 		}

@@ -72,6 +72,7 @@ func copyText(m *api.Transfer) string {
 	return fmt.Sprintf("%.0f %% of %s at %s/s", 100**m.Progress, shell.ByteSize(m.Bytes), shell.ByteSize(m.Rate))
 }
 
+// Leaver says what a node that is being removed has left.
 func Leaver(n *api.NodeLoad) string {
 	switch {
 	case n.Replicas > 0:

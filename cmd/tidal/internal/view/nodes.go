@@ -55,6 +55,7 @@ func (n *Node) Row() []string {
 	}
 }
 
+// MetaRole names a node's role in the metadata.
 func MetaRole(voter bool) string {
 	if voter {
 		return "voter"

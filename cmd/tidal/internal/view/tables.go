@@ -50,8 +50,10 @@ func WriteTables(a shell.App, tables []api.Table) error {
 	return a.WriteTable(headings, rows)
 }
 
+// HasDiskSize reports whether a table's owner has told its size on disk.
 func HasDiskSize(t api.Table) bool { return t.Usage != nil && t.Usage.DiskBytes != nil }
 
+// DiskSize returns a table's size on disk, or a dash.
 func DiskSize(t api.Table) string {
 	if !HasDiskSize(t) {
 		return "-"

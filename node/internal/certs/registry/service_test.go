@@ -2,6 +2,7 @@ package registry_test
 
 import (
 	"context"
+	"crypto/rand"
 	"crypto/x509"
 	"encoding/json"
 	"errors"
@@ -9,6 +10,7 @@ import (
 	"math"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -261,6 +263,45 @@ func TestStartRenewsFirstAndThenFallsBackOnTheConfiguredFiles(t *testing.T) {
 			if err := renew.DeleteIssuerKey(f.setup.Folder.Dir); err != nil {
 				f.t.Fatal(err)
 			}
+		}
+	})
+}
+
+func TestHolderOfARevokedSerialGetsNoFurtherCertificate(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		revoked, other := f.enrol("revoked"), f.enrol("other")
+		leaf := must(x509.ParseCertificate(certrules.DecodePEM([]byte(must(f.certificate(revoked))))[0]))
+		f.propose(wire.MetaCommand{Kind: wire.MetaRevoke, Revocation: wire.Revocation{Serial: pki.Serial(leaf)}})
+		f.pass(3 * time.Second)
+		f.jump(life / 2)
+		_, refusal := f.certificate(revoked)
+		if _, err := f.certificate(other); refusal == nil || err != nil {
+			f.t.Errorf("the revoked holder: %v; another: %v", refusal, err)
+		}
+	})
+}
+
+func TestKeyIsEnrolledOnlyWithProofOfItsPossession(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		token := must(f.CreateToken(f.t.Context(), api.TokenOrder{Identity: "spiffe://prod/role/reader/r"}))
+		secret := must(renew.ParseToken(token.Token)).Secret
+		key := must(renew.KeyOrNew(filepath.Join(f.t.TempDir(), "key")))
+		request := must(x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{}, key))
+		forged := slices.Clone(request)
+		forged[len(forged)-1]++ // in the signature
+		if err := f.Redeem(f.t.Context(), api.Redemption{Secret: secret[:], Request: forged}); api.CodeOf(err) != api.CodeBadRequest {
+			f.t.Errorf("a request with a wrong signature: %v", err)
+		}
+		if err := f.Redeem(f.t.Context(), api.Redemption{Secret: secret[:], Request: request}); err != nil {
+			f.t.Errorf("the signed request: %v", err)
+		}
+	})
+}
+
+func TestTokenNamesNoIdentityOfAnotherCluster(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		if _, err := f.CreateToken(f.t.Context(), api.TokenOrder{Identity: "spiffe://staging/role/reader/r"}); api.CodeOf(err) != api.CodeBadRequest {
+			f.t.Errorf("got %v", err)
 		}
 	})
 }

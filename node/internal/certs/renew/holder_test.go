@@ -320,3 +320,50 @@ func TestEnrolKeepsOtherCredentialsInTheFolder(t *testing.T) {
 		_ = os.Remove(filepath.Join(h.o.Dir, certrules.RenewalFile))
 	}
 }
+
+func TestClientRefusesANodeUnderAnotherName(t *testing.T) {
+	a := newAuthority(t, "prod")
+	config := a.holder(0).TLS()
+	config.ServerName = "other.example.com"
+	c, err := tls.Dial("tcp", strings.TrimPrefix(a.serve(0, http.NotFound), "https://"), config)
+	if err == nil {
+		_ = c.Close()
+	}
+	if _, wrongName := errors.AsType[x509.HostnameError](err); !wrongName {
+		t.Errorf("got %v", err)
+	}
+}
+
+func TestCertificateOfAnotherKeyOrIdentityIsNotInstalled(t *testing.T) {
+	a := newAuthority(t, "prod")
+	h := a.holder(0)
+	h.skew = life * 3 / 4
+	_, otherKey := newKey(t)
+	for _, chain := range [][]*x509.Certificate{
+		a.chain(1, identity, otherKey, h.o.Now()), a.chain(1, "spiffe://prod/role/reader/other", h.PublicKey(), h.o.Now()),
+	} {
+		r := api.Renewal{Chain: string(certrules.EncodePEM(chain...)), Trust: a.record(5, nil)}
+		err := h.renew(a.serve(1, func(w http.ResponseWriter, _ *http.Request) { _ = json.NewEncoder(w).Encode(r) }))
+		if err == nil || !strings.Contains(err.Error(), "another key or identity") {
+			t.Fatalf("got %v", err)
+		}
+		h.want(a.key(0), 5)
+	}
+}
+
+func TestStrangerSuppliesNoEndpointsAndNoRetirements(t *testing.T) {
+	a, stranger := newAuthority(t, "prod"), newAuthority(t, "prod")
+	h := a.holder(0)
+	r := api.Renewal{Trust: a.record(5, nil), Retired: []string{a.key(0)}, Endpoints: []string{"https://127.0.0.1:1"}}
+	err := h.renew(stranger.serve(0, func(w http.ResponseWriter, _ *http.Request) { _ = json.NewEncoder(w).Encode(r) }))
+	if err != nil || len(h.Endpoints()) > 0 {
+		t.Errorf("the holder has the endpoints %v, and the problem %v", h.Endpoints(), err)
+	}
+}
+
+func TestOnlyItsOwnerCanReadAKey(t *testing.T) {
+	path := filepath.Join(newAuthority(t, "prod").holder(0).o.Dir, certrules.KeyFile)
+	if mode := must(os.Stat(path)).Mode(); mode != 0o600 {
+		t.Errorf("the key has the mode %v", mode)
+	}
+}

@@ -9,9 +9,9 @@ import (
 	"slices"
 	"time"
 
-	"tidal/node/unstable/sleep"
-
 	"github.com/cockroachdb/pebble/v2"
+
+	"tidal/node/unstable/sleep"
 )
 
 // Pebble frees obsolete data as a side effect of further writes: it flushes a full memtable, and compacts a full level.

@@ -83,15 +83,20 @@ type watchFixture struct {
 	*fixture
 
 	table    *polledTable
-	reported atomic.Int64 // row requests
+	rows     *kv.Service
+	access   atomic.Pointer[api.Access] // of every client
+	reported atomic.Int64               // row requests
 	open     func(query string, headers ...string) *http.Response
 }
 
 func newWatchFixture(t *testing.T) *watchFixture {
 	t.Helper()
 	g := &watchFixture{fixture: newFixture(t), table: &polledTable{changed: make(chan struct{})}}
-	rows := kv.New(kv.Options{Node: "a", Router: g.table, Level: func() uint64 { return 3 }, Report: func(kv.Outcome) { g.reported.Add(1) }})
-	g.Server = server.New(server.Options{Node: "a", Rows: rows, State: g.backend, Identify: identify, Log: slog.New(slog.DiscardHandler)})
+	g.rows = kv.New(kv.Options{
+		Node: "a", Router: g.table, Level: func() uint64 { return 3 }, Report: func(kv.Outcome) { g.reported.Add(1) },
+		Access: func(string) *api.Access { return g.access.Load() },
+	})
+	g.Server = server.New(server.Options{Node: "a", Rows: g.rows, State: g.backend, Identify: identify, Log: slog.New(slog.DiscardHandler)})
 	dial := g.many(t, &tls.Config{Certificates: []tls.Certificate{shortLivedCert(t, time.Hour)}, ClientAuth: tls.RequireAnyClientCert})
 	g.open = func(query string, headers ...string) *http.Response {
 		t.Helper()
@@ -170,6 +175,11 @@ func TestWatchEndsWithTheCauseOfItsFailure(t *testing.T) {
 	for want, fail := range map[string]func(*watchFixture){
 		"is revoked":  func(g *watchFixture) { g.CloseIf(func(*tls.ConnectionState) error { return errors.New("revoked") }) },
 		"has expired": func(g *watchFixture) { g.Tidy(time.Now().Add(time.Hour)) },
+		"has no grant": func(g *watchFixture) {
+			g.access.Store(&api.Access{})
+			g.rows.RecheckAccess()
+			synctest.Wait()
+		},
 		"table-not-found": func(g *watchFixture) {
 			g.table.change(func() { g.table.err = &api.Error{Code: api.CodeTableNotFound} })
 		},

@@ -89,22 +89,24 @@ func TestDigestsMatchAtSameMarkUnlessReplicaDiffers(t *testing.T) {
 }
 
 func TestCancelledDigestLeavesNoWaiter(t *testing.T) {
-	c := newCluster(t, 0)
-	a := c.open("a")
-	ctx, cancel := context.WithTimeoutCause(t.Context(), time.Millisecond, errors.New("over"))
-	defer cancel()
-	if _, _, err := a.tables.Digest(ctx, table, owner.DigestRate); err == nil || err.Error() != "over" {
-		t.Errorf("no mark came, and the answer is %v", err)
-	}
-	if n := a.tables.MarkWaiters(table); n != 0 {
-		t.Errorf("%d wait still", n)
-	}
-	if _, _, err := a.tables.Digest(t.Context(), 99, owner.DigestRate); !errors.Is(err, rafthost.ErrNoGroup) {
-		t.Errorf("of a table that is not here: %v", err)
-	}
-	if err := c.nodes["b"].tables.Mark(t.Context(), table); !errors.Is(err, rafthost.ErrNotLeader) {
-		t.Errorf("a mark by a node that does not own the table: %v", err)
-	}
+	synctest.Test(t, func(t *testing.T) { // so that the time limit ends the wait, and nothing before it
+		c := newCluster(t, 0)
+		a := c.open("a")
+		ctx, cancel := context.WithTimeoutCause(t.Context(), time.Millisecond, errors.New("over"))
+		defer cancel()
+		if _, _, err := a.tables.Digest(ctx, table, owner.DigestRate); err == nil || err.Error() != "over" {
+			t.Errorf("no mark came, and the answer is %v", err)
+		}
+		if n := a.tables.MarkWaiters(table); n != 0 {
+			t.Errorf("%d wait still", n)
+		}
+		if _, _, err := a.tables.Digest(t.Context(), 99, owner.DigestRate); !errors.Is(err, rafthost.ErrNoGroup) {
+			t.Errorf("of a table that is not here: %v", err)
+		}
+		if err := c.nodes["b"].tables.Mark(t.Context(), table); !errors.Is(err, rafthost.ErrNotLeader) {
+			t.Errorf("a mark by a node that does not own the table: %v", err)
+		}
+	})
 }
 
 // Cancellation also ends a read that is slower than the rate limit.

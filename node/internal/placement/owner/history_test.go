@@ -15,6 +15,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/internal/disk/store"
 	"tidal/node/internal/format/history"
+	"tidal/node/internal/format/raftwire"
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/placement/owner"
 	"tidal/node/internal/state/mvcc"
@@ -353,6 +354,30 @@ func TestIsolatedOwnerAcknowledgesNoRenewal(t *testing.T) {
 		c.isolate("a")
 		_, err := a.call(a.newRequest(api.OpRenew, leaseOf(7, 0)))
 		c.code("renewal", err, api.CodeOutcomeUnknown)
+	})
+}
+
+func TestIsolatedOwnerAnswersNoRead(t *testing.T) {
+	withHistory(t, owner.Options{}, 0, func(c *testCluster, a *node) {
+		a.must(api.OpTxn, txnOf(putOp("k", "old", 0)))
+		c.isolate("a")
+		if got, err := a.call(a.newRequest(api.OpQuery, txnOf(allAt(0)))); err == nil {
+			c.Errorf("it has answered %+v", got.Result)
+		}
+	})
+}
+
+func TestLeaseOutlastsATimeInWhichNoRenewalCouldCommit(t *testing.T) {
+	withHistory(t, owner.Options{}, 0, func(c *testCluster, a *node) {
+		const ttl = mvcc.LeaseTick + 3*time.Second // so that a tick has failed shortly before the deadline
+		a.must(api.OpGrant, leaseOf(7, int64(ttl.Seconds())))
+		c.cut(func(_, _ string, m raftwire.RaftMessage) bool { return len(m.GetEntries()) > 0 })
+		<-time.After(ttl - 400*time.Millisecond)
+		c.cut(func(string, string, raftwire.RaftMessage) bool { return false })
+		<-time.After(time.Second)
+		if renewed := a.must(api.OpRenew, leaseOf(7, 0)); len(renewed.Leases) != 1 {
+			c.Error("the lease has expired")
+		}
 	})
 }
 

@@ -9,6 +9,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/internal/format/history"
 	"tidal/node/internal/format/wire"
+	"tidal/node/internal/rows/watch"
 )
 
 // recorder is a router that keeps its requests, and fails those that are not local with err.
@@ -148,5 +149,13 @@ func TestPollsStayOutOfTheLatency(t *testing.T) {
 	_, renewed := s.RenewLease(t.Context(), writer(), 1)
 	if polled != nil || renewed != nil || observed != 1 {
 		t.Errorf("%v, %v: %d latencies", polled, renewed, observed)
+	}
+}
+
+func TestPollIsPinnedToItsTableAndNotToTheName(t *testing.T) {
+	t.Parallel()
+	s, r := newService(wire.Level3)
+	if _, err := s.poll(t.Context(), watch.Table{Name: "t", ID: 7}, history.Poll{}); err != nil || r.requests[0].Born.Table != 7 {
+		t.Errorf("got %v, with the requests %+v", err, r.requests)
 	}
 }

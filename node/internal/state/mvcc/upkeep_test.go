@@ -95,3 +95,21 @@ func TestShortLeaseExpiresOnTimeBesideALongOne(t *testing.T) {
 		x.expiresOnTime(2 * time.Second)
 	}
 }
+
+func TestExpiryThatAnOwnerProposesEarlyEndsNoLease(t *testing.T) {
+	t.Parallel()
+	x := newOwnedTable(t)
+	x.propose(lease(api.OpGrant, 2, 5))
+	for early := time.Duration(0); early < 10*time.Second; early += mvcc.UpkeepEvery {
+		data, err := x.upkeep.Next(x, mvcc.Ownership{State: x.w.State(), Term: 1, Now: early})
+		x.check(err)
+		if data != nil && entry(data).Op == wire.OpExpire {
+			x.must(entry(data)) // the table's clock has not moved
+			if x.w.State().Leases != 1 {
+				t.Error("the lease has ended")
+			}
+			return
+		}
+	}
+	t.Error("the owner has proposed no expiry")
+}

@@ -140,7 +140,7 @@ func call(web *http.Transport, method, url, body string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	defer res.Body.Close()
+	defer res.Body.Close() //nolint:errcheck // it is only read
 	text, err := io.ReadAll(res.Body)
 	if res.StatusCode/100 != 2 {
 		return "", fmt.Errorf("%s %s: %s %s", method, url, res.Status, text)

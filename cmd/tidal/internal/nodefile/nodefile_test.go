@@ -1,0 +1,26 @@
+package nodefile_test
+
+import (
+	"reflect"
+	"testing"
+
+	"github.com/pelletier/go-toml/v2"
+
+	"tidal/cmd/tidal/internal/nodefile"
+	"tidal/node/config"
+)
+
+func TestWrittenFileReadsBackWithAnyPath(t *testing.T) {
+	founder, joiner := config.Default(), config.Default()
+	founder.Node.Data = "/a \"b\" \\ \a\x7f\n é"
+	founder.Disk.Reserve = "64MiB"
+	founder.Cluster.Members = map[string]string{"a": "https://a:8433", "b": "https://b:8433"}
+	joiner.Cluster.Join = []string{"https://a:8433", "https://b:8433"}
+	joiner.TLS.Dir = "/tls"
+	for _, want := range []config.Config{founder, joiner} {
+		got, text := config.Default(), nodefile.Text(&want)
+		if err := toml.Unmarshal([]byte(text), &got); err != nil || !reflect.DeepEqual(got, want) {
+			t.Errorf("got %+v and %v from\n%s", got, err, text)
+		}
+	}
+}
