@@ -94,7 +94,12 @@ func newWatchFixture(t *testing.T) *watchFixture {
 	g := &watchFixture{fixture: newFixture(t), table: &polledTable{changed: make(chan struct{})}}
 	g.rows = kv.New(kv.Options{
 		Node: "a", Router: g.table, Level: func() uint64 { return 3 }, Report: func(kv.Outcome) { g.reported.Add(1) },
-		Access: func(string) *api.Access { return g.access.Load() },
+		Access: func(name string) *api.Access {
+			if name == "node/a" { // the feed's
+				return nil
+			}
+			return g.access.Load()
+		},
 	})
 	g.Server = server.New(server.Options{Node: "a", Rows: g.rows, State: g.backend, Identify: identify, Log: slog.New(slog.DiscardHandler)})
 	dial := g.many(t, &tls.Config{Certificates: []tls.Certificate{shortLivedCert(t, time.Hour)}, ClientAuth: tls.RequireAnyClientCert})
