@@ -36,9 +36,10 @@ func followConfig(ctx context.Context, c *client.Client, apply func(map[string]s
 			return err
 		}
 		for _, change := range revision.Changes {
-			config[change.Key] = string(change.Value)
 			if change.Deleted {
 				delete(config, change.Key)
+			} else {
+				config[change.Key] = string(change.Value)
 			}
 		}
 		if len(revision.Changes) > 0 {

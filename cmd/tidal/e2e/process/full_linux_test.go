@@ -83,16 +83,17 @@ func TestFullDiskRefusesWritesServesReadsAndRecovers(t *testing.T) {
 				t.Errorf("%s: %s: %d, %d bytes", what, key, a.status, len(a.body))
 			}
 		}
-		if status := put("x"); status != http.StatusInsufficientStorage {
-			t.Errorf("%s: a write: %d", what, status)
-		}
 		eventually(t, 10*time.Second, func() error {
 			if a := c.must(t, 0, http.MethodGet, "/health", "", nil); a.status != http.StatusServiceUnavailable || !strings.Contains(string(a.body), `"disk-full"`) {
 				return fmt.Errorf("%s: /health: %s", what, a)
 			}
 			return nil
 		})
+		if status := put("x"); status != http.StatusInsufficientStorage {
+			t.Errorf("%s: a write: %d", what, status)
+		}
 	}
+	leave(t, filler+"1", 20<<20) // the rows compress well, so a flush would end the full disk
 	check("full of rows")
 	leave(t, filler+"2", 4<<20)
 	eventually(t, 5*time.Second, func() error {
@@ -121,7 +122,7 @@ func TestFullDiskRefusesWritesServesReadsAndRecovers(t *testing.T) {
 	})
 	check("started on a full disk")
 	pid := n.cmd.Process.Pid
-	if err := errors.Join(os.Remove(filler), os.Remove(filler+"2"), os.Remove(filler+"3")); err != nil {
+	if err := errors.Join(os.Remove(filler), os.Remove(filler+"1"), os.Remove(filler+"2"), os.Remove(filler+"3")); err != nil {
 		t.Fatal(err)
 	}
 	c.healthy(t, 10*time.Second)

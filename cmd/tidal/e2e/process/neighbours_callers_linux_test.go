@@ -121,9 +121,11 @@ func (c *noisyCalls) use(ctx context.Context, conn *callerConn, r encodedRequest
 	defer stop()
 	for range c.k.streams {
 		_, err := conn.send(ctx, r)
-		if _, refused := errors.AsType[refusedError](err); err != nil && !refused {
+		_, refused := errors.AsType[refusedError](err)
+		if err != nil && !refused {
 			break // the next request reports it
 		}
+		c.count(err, refused)
 	}
 	if c.k.streams > 0 && c.k.op == api.OpPoll {
 		defer func() { <-ctx.Done() }() // the streams stay open
