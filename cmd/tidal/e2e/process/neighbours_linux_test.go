@@ -89,21 +89,23 @@ func selectCases(t *testing.T, answerBytes int, pattern string) []costlyCase {
 	return cases
 }
 
+// demandNoViolations starts another cluster after a failed case, which may leave work behind. Each cluster has a subtest,
+// because a test has only one directory for its nodes.
 func demandNoViolations(t *testing.T, cases []costlyCase) {
 	t.Helper()
-	h := newNeighbourhood(t, "")
-	for i, k := range cases {
-		passed := t.Run(k.String(), func(t *testing.T) {
-			for _, violation := range h.run(t, k) {
-				t.Error(violation)
+	for started := true; started && len(cases) > 0; {
+		started = false
+		t.Run("cluster", func(t *testing.T) {
+			h := newNeighbourhood(t, "")
+			started = true
+			for passed := true; passed && len(cases) > 0; cases = cases[1:] {
+				passed = t.Run(cases[0].String(), func(t *testing.T) {
+					for _, violation := range h.run(t, cases[0]) {
+						t.Error(violation)
+					}
+				})
 			}
 		})
-		if !passed && i < len(cases)-1 { // what the case has left in the nodes must not fail the next one
-			for _, n := range h.c.nodes {
-				n.kill()
-			}
-			h = newNeighbourhood(t, "")
-		}
 	}
 }
 
