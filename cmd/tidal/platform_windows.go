@@ -3,6 +3,7 @@ package main
 import (
 	"os"
 
+	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
 )
 
