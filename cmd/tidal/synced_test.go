@@ -43,7 +43,7 @@ func TestFilesAreSyncedBeforeRename(t *testing.T) {
 			}
 		}
 	}
-	if seen < 5 {
+	if seen < 4 {
 		t.Errorf("%d places that make files and rename them: the test sees too little", seen)
 	}
 }

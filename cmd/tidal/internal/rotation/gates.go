@@ -15,7 +15,7 @@ import (
 )
 
 // This file holds the gates of a rotation. Each gate queries the members and returns the
-// Obstacles to the next phase.
+// obstacles to the next phase.
 
 // activeClient is the time for which a client under the outgoing root holds up its removal even without a soak.
 const activeClient = time.Minute
