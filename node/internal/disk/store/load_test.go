@@ -104,10 +104,12 @@ func TestLoadRisesBeforePebbleStalls(t *testing.T) {
 	l.watch()
 	for l.db.Load() < store.LoadHeavy {
 		l.write()
+		l.db.AwaitSample() // on a busy machine, the writes would outrun it
 	}
 	heavy := l.n
 	for l.db.Load() < store.LoadFull {
 		l.write()
+		l.db.AwaitSample()
 	}
 	full := l.n
 	t.Logf("heavy after %d KiB, full after %d KiB", heavy*256, full*256)
