@@ -19,6 +19,7 @@ type Batch struct {
 	err  error
 
 	meter         Meter
+	growingFrom   int      // bytes of b while another goroutine enlarges it, otherwise 0
 	files         []string // see Spill
 	changes       []change
 	sideloaded    []*sideFile
@@ -36,7 +37,7 @@ func (b *Batch) Set(key, value []byte) {
 		b.db.bulk.mark(key)
 	}
 	b.noteRow(key, change{sets: 1, bytes: int64(len(value))})
-	if b.spend(len(key) + len(value)) {
+	if b.makeRoom(len(key) + len(value)) {
 		b.err = b.b.Set(key, value, nil)
 	}
 }
@@ -44,7 +45,7 @@ func (b *Batch) Set(key, value []byte) {
 // Delete removes key. It is copied.
 func (b *Batch) Delete(key []byte) {
 	b.noteRow(key, change{deletes: 1})
-	if b.spend(len(key)) {
+	if b.makeRoom(len(key)) {
 		b.err = b.b.Delete(key, nil)
 	}
 }

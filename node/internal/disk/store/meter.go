@@ -1,7 +1,12 @@
 package store
 
-// rowBytes is the amount of data that takes about as long to read or write as one small row.
-const rowBytes = 1 << 10
+const (
+	// rowBytes is the amount of data that takes about as long to read or write as one small row.
+	rowBytes = 1 << 10
+	// skippedRows is the number of deleted keys that a view reports at a time. Fewer are not reported: their number
+	// depends on the compactions, and would make the simulator's runs differ.
+	skippedRows = 1024
+)
 
 // Meter is told of the work of a batch or a view, in rows: one for each key that is read or written, and one more for
 // each KiB. It may block. Its error ends the work: reads and Commit return it.
@@ -29,8 +34,22 @@ func (b *Batch) spend(bytes int) bool {
 	return b.err == nil
 }
 
+// visit counts a key that pebble has reached, which may be a deleted one: a single move can step over millions. It is
+// the view's SkipPoint, whose result must depend only on the key. It skips nothing.
+func (v *View) visit([]byte) (skip bool) {
+	v.unmetered++
+	if v.unmetered > skippedRows && v.meter != nil && v.err == nil {
+		v.err = v.meter(skippedRows)
+		v.unmetered -= skippedRows
+	}
+	return false
+}
+
 // moved reports a move to the view's meter. It returns valid, or false if the meter has failed.
 func (v *View) moved(valid bool) bool {
+	if valid {
+		v.unmetered--
+	}
 	if v.meter == nil {
 		return valid
 	}

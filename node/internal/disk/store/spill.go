@@ -29,8 +29,13 @@ type operation struct {
 	kind       pebble.InternalKeyKind
 }
 
-// Len returns the bytes of the batch's changes in memory.
-func (b *Batch) Len() int { return b.b.Len() }
+// Len returns the bytes of the batch's changes in memory. It may be called while the meter blocks.
+func (b *Batch) Len() int {
+	if b.growingFrom > 0 {
+		return b.growingFrom
+	}
+	return b.b.Len()
+}
 
 // Spilled reports whether Spill has moved the batch's changes into files.
 func (b *Batch) Spilled() bool { return len(b.files) > 0 }

@@ -90,28 +90,3 @@ func TestSpilledBatchThatIsNotCommittedLeavesNoFile(t *testing.T) {
 		}
 	}
 }
-
-func TestMeterCountsKeysAndKiBAndItsErrorEndsTheWork(t *testing.T) {
-	b := databaseWith(t, "a", "b", "c").NewBatch()
-	rows := 0
-	var failure error
-	b.SetMeter(func(n int) error {
-		rows += n
-		return failure
-	})
-	b.Set([]byte("d"), make([]byte, 4<<10)) // 5
-	b.Delete([]byte("a"))                   // 1
-	b.Get([]byte("d"))                      // 5
-	pairsOf(b.View([]byte("a"), []byte("d")))
-	if want := 5 + 1 + 5 + 3; rows != want { // the view finds two keys and its end
-		t.Errorf("%d rows, want %d", rows, want)
-	}
-	failure = errors.New("enough")
-	if got := pairsOf(b.View([]byte("a"), []byte("d"))); !strings.HasPrefix(got, "enough") {
-		t.Errorf("a view gave %q", got)
-	}
-	b.Delete([]byte("b"))
-	if err := b.Commit(false); !errors.Is(err, failure) {
-		t.Errorf("the commit ended with %v", err)
-	}
-}

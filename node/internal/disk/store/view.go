@@ -16,6 +16,8 @@ type View struct {
 	it    *pebble.Iterator
 	meter Meter
 	err   error // of the meter
+	// unmetered counts the deleted keys that the view has stepped over, and has not reported yet.
+	unmetered int
 
 	lo, hi []byte
 	skips  *skipLog
@@ -23,8 +25,7 @@ type View struct {
 
 // View opens a view of the range [lo, hi).
 func (d *DB) View(lo, hi []byte) (*View, error) {
-	it, err := d.db.NewIter(&pebble.IterOptions{LowerBound: lo, UpperBound: hi})
-	return newView(&View{it: it, lo: lo, hi: hi, skips: &d.skips}, err)
+	return openView(&View{skips: &d.skips}, lo, hi, d.db.NewIter)
 }
 
 // View opens a view of the range [lo, hi) with the batch's changes so far. It must be closed before the batch ends.
@@ -32,21 +33,23 @@ func (b *Batch) View(lo, hi []byte) (*View, error) {
 	if err := b.index(); err != nil {
 		return nil, err
 	}
-	it, err := b.b.NewIter(&pebble.IterOptions{LowerBound: lo, UpperBound: hi})
-	return newView(&View{it: it, meter: b.meter, lo: lo, hi: hi, skips: &b.db.skips}, err)
+	return openView(&View{meter: b.meter, skips: &b.db.skips}, lo, hi, b.b.NewIter)
 }
 
 // View opens another view of the same moment. Its range need not lie within that of v.
 func (v *View) View(lo, hi []byte) (*View, error) {
-	it, err := v.it.Clone(pebble.CloneOptions{IterOptions: &pebble.IterOptions{LowerBound: lo, UpperBound: hi}})
-	return newView(&View{it: it, meter: v.meter, lo: lo, hi: hi, skips: v.skips}, err)
+	return openView(&View{meter: v.meter, skips: v.skips}, lo, hi, func(o *pebble.IterOptions) (*pebble.Iterator, error) {
+		return v.it.Clone(pebble.CloneOptions{IterOptions: o})
+	})
 }
 
-func newView(v *View, err error) (*View, error) {
+func openView(v *View, lo, hi []byte, open func(*pebble.IterOptions) (*pebble.Iterator, error)) (*View, error) {
+	it, err := open(&pebble.IterOptions{LowerBound: lo, UpperBound: hi, SkipPoint: v.visit})
 	if err != nil {
 		return nil, fmt.Errorf("view the database: %w", err)
 	}
-	v.lo, v.hi = bytes.Clone(v.lo), bytes.Clone(v.hi) // callers reuse their buffers
+	v.it = it
+	v.lo, v.hi = bytes.Clone(lo), bytes.Clone(hi) // callers reuse their buffers
 	return v, nil
 }
 
