@@ -45,6 +45,26 @@ func AppendClientRequest(dst []byte, q *ClientRequest) []byte {
 // conditions are not validated.
 func DecodeClientRequest(b []byte) (*ClientRequest, error) {
 	r := NewReader(b)
+	q := r.clientRequestHead()
+	limit := api.MaxValue
+	if q.Op == api.OpBatch {
+		limit = api.MaxBatch
+	}
+	q.Value = r.Bytes("value", limit)
+	if err := r.Done(); err != nil {
+		return nil, err
+	}
+	return q, nil
+}
+
+// DecodeClientRequestHead decodes all but the value from the beginning of a request.
+func DecodeClientRequestHead(b []byte) (*ClientRequest, error) {
+	r := NewReader(b)
+	q := r.clientRequestHead()
+	return q, r.Err()
+}
+
+func (r *Reader) clientRequestHead() *ClientRequest {
 	r.format("request format", clientRequestFormat)
 	q := &ClientRequest{}
 	flags := r.requestFlags(&q.Request)
@@ -61,15 +81,7 @@ func DecodeClientRequest(b []byte) (*ClientRequest, error) {
 	if flags&requestIfMatch != 0 {
 		q.IfMatch = r.tags("if-match")
 	}
-	limit := api.MaxValue
-	if q.Op == api.OpBatch {
-		limit = api.MaxBatch
-	}
-	q.Value = r.Bytes("value", limit)
-	if err := r.Done(); err != nil {
-		return nil, err
-	}
-	return q, nil
+	return q
 }
 
 // ClientResponse is the answer to a ClientRequest that was served.

@@ -52,6 +52,11 @@ func FinishFrame(b []byte, kind FrameKind) []byte {
 	return b
 }
 
+// ParseFrameHeader returns the kind of a frame and the size of its payload. header has FrameHeader bytes.
+func ParseFrameHeader(header []byte) (kind FrameKind, size uint32) {
+	return FrameKind(header[FrameHeader-1]), binary.BigEndian.Uint32(header)
+}
+
 // ReadFrame reads a whole frame whose payload has at most limit bytes. The
 // payload is a buffer of its own, never reused. The error is io.EOF only if the
 // stream ends before the frame begins.
@@ -78,7 +83,8 @@ func readHeader(r io.Reader) (n uint32, kind FrameKind, err error) {
 	if !buffered {
 		var head [FrameHeader]byte
 		_, err = io.ReadFull(r, head[:])
-		return binary.BigEndian.Uint32(head[:]), FrameKind(head[FrameHeader-1]), err
+		kind, n = ParseFrameHeader(head[:])
+		return n, kind, err
 	}
 	head, err := br.Peek(FrameHeader)
 	if err != nil {
@@ -87,7 +93,7 @@ func readHeader(r io.Reader) (n uint32, kind FrameKind, err error) {
 		}
 		return 0, 0, err
 	}
-	n, kind = binary.BigEndian.Uint32(head), FrameKind(head[FrameHeader-1])
+	kind, n = ParseFrameHeader(head)
 	_, err = br.Discard(FrameHeader)
 	return n, kind, err
 }

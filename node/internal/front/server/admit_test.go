@@ -3,6 +3,7 @@ package server_test
 import (
 	"fmt"
 	"net/http"
+	"strings"
 	"testing"
 	"testing/synctest"
 
@@ -35,6 +36,29 @@ func TestEarlyRefusalBuffersNoBodyAndKeepsConnection(t *testing.T) {
 		_, _ = fmt.Fprintf(conn, head, "POST /v1/tables/busy/rows", "Expect: 100-continue\r\n")
 		if status, body := readResponse(t, r); status != http.StatusTooManyRequests {
 			t.Errorf("with Expect: %d %s", status, body)
+		}
+	})
+}
+
+func TestStreamSkipsALargeCallWithoutRoomAndServesTheNext(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newFixture(t)
+		conn, br := g.many(t, nil)()
+		s := openStream(t, conn, br)
+		g.BoundBodies(api.MaxValue / 2)
+		for table, words := range map[string]string{"busy": "overloaded", "t": "too many request bodies"} {
+			large := rowReq(api.OpPut)
+			large.Table, large.Value = table, make([]byte, api.MaxValue)
+			if _, e := s.do(large); e == nil || e.Code != api.CodeTooMany || !strings.Contains(e.Message, words) {
+				t.Errorf("table %s: %v, want %q", table, e, words)
+			}
+			if _, e := s.do(rowReq(api.OpPut)); e != nil {
+				t.Errorf("after the call for table %s: %v", table, e)
+			}
+		}
+		synctest.Wait()
+		if e := g.events(); len(e) != 4 || e[0].Code != api.CodeTooMany || e[0].Method != http.MethodPut || g.Bodies() != 0 {
+			t.Errorf("events %+v; %d bytes are held", e, g.Bodies())
 		}
 	})
 }

@@ -16,7 +16,6 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/internal/format/wire"
-	"tidal/node/internal/rows/kv"
 )
 
 const (
@@ -174,90 +173,15 @@ func (st *stream) goAway() {
 	_ = st.push(wire.AppendFrame(nil, wire.FrameRenew, nil), nil) // fails only on a closed stream
 }
 
-// read processes frames until an error, which it returns.
-func (st *stream) read(ctx context.Context) error {
-	for {
-		st.awaitOutput()
-		// streamIdle applies between frames; frameReader sets the deadlines within a frame.
-		if st.br.Buffered() < wire.FrameHeader {
-			if err := st.setReadTimeout(streamIdle); err != nil {
-				return err
-			}
-		}
-		if _, err := st.br.Peek(wire.FrameHeader); err != nil {
-			return err
-		}
-		p := frameReader{st: st}
-		kind, payload, err := wire.ReadFrame(&p, streamFrame)
-		p.held.Release()
-		if err != nil {
-			return err
-		}
-		switch kind {
-		case wire.FrameCall:
-			c, err := wire.DecodeCall(payload)
-			if err != nil {
-				return err
-			}
-			st.dispatch(ctx, c)
-		case wire.FramePing:
-			if err := st.push(wire.AppendFrame(nil, wire.FramePong, nil), nil); err != nil {
-				return err
-			}
-		default:
-			return fmt.Errorf("%w: a frame of kind %d is not allowed on a client's stream", wire.ErrMalformed, kind)
-		}
-	}
-}
-
-// frameReader reads one frame with a deadline for each chunk. It charges a partly received frame
-// to the body budget.
-type frameReader struct {
-	st          *stream
-	mark        int // bytes since the last deadline
-	deadlineSet bool
-	held        kv.Body
-}
-
-// Read implements io.Reader.
-func (p *frameReader) Read(b []byte) (int, error) {
-	if p.st.br.Buffered() == 0 && (!p.deadlineSet || p.mark >= bodyChunk) {
-		if err := p.charge(); err != nil {
-			return 0, err // no reply is possible before the call id is decoded
-		}
-		p.deadlineSet, p.mark = true, 0
-		if err := p.st.setReadTimeout(bodyTimeout); err != nil {
-			return 0, err
-		}
-	}
-	n, err := p.st.br.Read(b)
-	p.mark += n
-	return n, err
-}
-
-// charge reserves the bytes that were read since the last deadline.
-func (p *frameReader) charge() error {
-	if p.mark == 0 {
-		return nil
-	}
-	if p.held.Held() == 0 {
-		p.held = p.st.s.bodies.For("client/" + p.st.principal.Name)
-	}
-	return p.held.Reserve(p.mark)
-}
-
 // dispatch passes a call to an idle worker, or starts a new one.
 func (st *stream) dispatch(ctx context.Context, c wire.Call) {
 	st.touch()
 	if st.inFlight.Add(1) > streamCalls {
-		st.s.begin()
-		defer st.s.end()
-		st.s.observeRow(Event{Route: rowPath, Status: http.StatusTooManyRequests, Code: api.CodeTooMany})
-		_ = st.reply(c.ID, nil, &api.Error{
+		st.refuse(c.ID, Event{Route: rowPath}, &api.Error{
 			Code:       api.CodeTooMany,
 			Message:    fmt.Sprintf("a stream has at most %d requests under way", streamCalls),
 			RetryAfter: time.Second,
-		}, nil)
+		})
 		st.done()
 		return
 	}
@@ -266,6 +190,15 @@ func (st *stream) dispatch(ctx context.Context, c wire.Call) {
 	default:
 		st.wg.Go(func() { st.worker(ctx, c) })
 	}
+}
+
+// refuse answers a call with too-many-requests, without serving it.
+func (st *stream) refuse(id uint64, event Event, refusal *api.Error) {
+	st.s.begin()
+	defer st.s.end()
+	event.Status, event.Code = http.StatusTooManyRequests, api.CodeTooMany
+	st.s.observeRow(event)
+	_ = st.reply(id, nil, refusal, nil) // fails only on a closed stream
 }
 
 func (st *stream) done() {

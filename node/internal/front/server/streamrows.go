@@ -119,25 +119,36 @@ func (a *rowCall) serve(ctx context.Context, c *wire.Call) (payload []byte, err 
 	return wire.AppendClientResponse(nil, &wire.ClientResponse{Response: *resp, Position: committedPosition(req, resp)}), nil
 }
 
-// admit checks what belongs to the stream, and gives the call the route and method of the same request over HTTP, under
-// which the metrics count it.
-func (a *rowCall) admit(q *wire.ClientRequest) error {
-	switch q.Op {
+// callEvent returns the route and method of an operation over HTTP, under which the metrics count its calls. It reports
+// whether a stream has the operation.
+func callEvent(op api.Op) (event Event, offered bool) {
+	event.Route = rowPath
+	switch op {
 	case api.OpGet:
-		a.event.Method = http.MethodGet
+		event.Method = http.MethodGet
 	case api.OpHead:
-		a.event.Method = http.MethodHead
+		event.Method = http.MethodHead
 	case api.OpPut:
-		a.event.Method = http.MethodPut
+		event.Method = http.MethodPut
 	case api.OpDelete:
-		a.event.Method = http.MethodDelete
+		event.Method = http.MethodDelete
 	case api.OpBatch:
-		a.event.Method, a.event.Route = http.MethodPost, rowsPath
-		if q.IfNoneMatch { // that would be an import
-			return apierr.BadRequest("a batch takes no conditions")
-		}
+		event.Method, event.Route = http.MethodPost, rowsPath
 	default:
+		return event, false
+	}
+	return event, true
+}
+
+// admit checks what belongs to the stream.
+func (a *rowCall) admit(q *wire.ClientRequest) error {
+	event, offered := callEvent(q.Op)
+	a.event.Method, a.event.Route = event.Method, event.Route
+	switch {
+	case !offered:
 		return apierr.BadRequest("a stream has no operation %s", q.Op)
+	case q.Op == api.OpBatch && q.IfNoneMatch: // that would be an import
+		return apierr.BadRequest("a batch takes no conditions")
 	}
 	if end := a.st.expires; !end.IsZero() && a.start.After(end) {
 		return errExpired()
