@@ -124,7 +124,7 @@ func watchCases(answerBytes int) []costlyCase {
 			httpRequest(http.MethodGet, d.table, "/changes?previous=true&after="+loadedVersion, nil), etcd)
 	}
 	return slices.Concat(
-		watch("long-past", longPast("past"), 2*pastRevisions*pastRows*pastValue),
+		watch("long-past", longPast("past"), pastRevisions/5*pastRows*pastValue),
 		watch("large-revision", largeRevision(valueBytes), mostRows*valueBytes),
 	)
 }
