@@ -3,16 +3,15 @@ package server
 import (
 	"context"
 	"fmt"
-	"io"
 
 	"tidal/node/api"
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/rows/kv"
 )
 
-// callHead is the beginning of a call's frame that is decoded before the rest has arrived. It holds all of a request but
-// its value.
-const callHead = 4 << 10
+// frameHead is the part of a frame that must arrive before the whole gets its memory, so that a length alone causes no large
+// allocation. It holds all of a call but its value, and fits into the stream's buffer.
+const frameHead = bodyChunk / 2
 
 // read processes frames until an error, which it returns.
 func (st *stream) read(ctx context.Context) error {
@@ -36,29 +35,24 @@ func (st *stream) read(ctx context.Context) error {
 
 // readFrame processes the next frame. It skips a call for which the node has no room, and refuses only that call.
 func (st *stream) readFrame(ctx context.Context, header []byte) error {
-	kind, stated := wire.ParseFrameHeader(header)
-	size := int(min(stated, streamFrame+1))
-	in := frameReader{st: st}
-	var call *arrivingCall
-	if kind == wire.FrameCall && size > callHead && size <= streamFrame && st.br.Buffered() < wire.FrameHeader+size {
-		if err := st.setReadTimeout(bodyTimeout); err != nil {
-			return err
-		}
-		head, err := st.br.Peek(wire.FrameHeader + callHead)
+	var buf []byte
+	var held kv.Body
+	_, stated := wire.ParseFrameHeader(header)
+	if stated > frameHead && stated <= streamFrame { // ReadFrameInto refuses a larger one
+		size := int(stated)
+		call, err := st.peekCall()
 		if err != nil {
 			return err
 		}
-		call = decodeCallHead(head[wire.FrameHeader:])
+		held = st.s.bodies.For("client/" + st.principal.Name)
+		if refusal := st.admitArriving(call, &held, size); refusal != nil {
+			return st.skip(call, size, refusal)
+		}
+		buf = make([]byte, size)
 	}
-	var payload []byte
-	err := call.admit(st, size)
-	if err == nil {
-		kind, payload, err = wire.ReadFrame(&in, streamFrame)
-		in.held.Release()
-	}
+	kind, payload, err := wire.ReadFrameInto(buf, &frameReader{st: st}, streamFrame)
+	held.Release() // a call charges its value to its table
 	switch {
-	case call != nil && api.CodeOf(err) == api.CodeTooMany:
-		return st.skip(call, &in, wire.FrameHeader+size, api.AsError(err))
 	case err != nil:
 		return err
 	case kind == wire.FramePing:
@@ -73,68 +67,66 @@ func (st *stream) readFrame(ctx context.Context, header []byte) error {
 	return err
 }
 
-// arrivingCall is a call for a row whose value has not arrived yet.
+// arrivingCall is a call whose value has not arrived yet. Its request is nil unless the frame is a valid call for a row.
 type arrivingCall struct {
 	id      uint64
 	request *api.Request
 }
 
-// decodeCallHead returns nil for a head that it does not understand. The whole call gets that error.
-func decodeCallHead(head []byte) *arrivingCall {
-	c, err := wire.DecodeCall(head)
-	if err != nil || c.Method != wire.ClientRow {
-		return nil
+// peekCall waits for the head of the next frame. It leaves the error of a malformed one to the whole frame.
+func (st *stream) peekCall() (call arrivingCall, err error) {
+	if err = st.setReadTimeout(bodyTimeout); err != nil {
+		return call, err
 	}
-	q, err := wire.DecodeClientRequestHead(c.Payload)
+	head, err := st.br.Peek(wire.FrameHeader + frameHead)
 	if err != nil {
-		return nil
+		return call, err
 	}
-	return &arrivingCall{c.ID, &q.Request}
+	kind, _ := wire.ParseFrameHeader(head)
+	c, badCall := wire.DecodeCall(head[wire.FrameHeader:])
+	q, badRequest := wire.DecodeClientRequestHead(c.Payload)
+	if kind == wire.FrameCall && badCall == nil && c.Method == wire.ClientRow && badRequest == nil {
+		q.Principal = st.principal
+		call = arrivingCall{c.ID, &q.Request}
+	}
+	return call, nil
 }
 
-// admit returns too-many-requests if the node is too busy for a large call. Other faults are left to the whole call.
-func (c *arrivingCall) admit(st *stream, size int) error {
-	if c == nil || size < kv.LargeBody {
-		return nil
+// admitArriving reserves the memory of a frame, or returns too-many-requests. Other faults are left to the whole call.
+func (st *stream) admitArriving(call arrivingCall, held *kv.Body, size int) error {
+	if call.request != nil && size >= kv.LargeBody {
+		if err := st.s.o.Rows.Admit(call.request, size); api.CodeOf(err) == api.CodeTooMany {
+			return err
+		}
 	}
-	c.request.Principal = st.principal
-	err := st.s.o.Rows.Admit(c.request, size)
-	if api.CodeOf(err) != api.CodeTooMany {
-		return nil
-	}
-	return err
+	return held.Reserve(size)
 }
 
-// skip discards the rest of a call's frame, and refuses the call.
-func (st *stream) skip(call *arrivingCall, in *frameReader, frameBytes int, refusal *api.Error) error {
+// skip discards the next frame, and refuses its call. Without a call to answer, the refusal ends the stream.
+func (st *stream) skip(call arrivingCall, size int, refusal error) error {
+	if call.request == nil {
+		return refusal
+	}
 	st.inFlight.Add(1)
 	defer st.done()
-	in.discards = true
-	if _, err := io.CopyN(io.Discard, in, int64(frameBytes-in.total)); err != nil {
+	if err := st.s.o.Rows.Discard(&frameReader{st: st}, int64(wire.FrameHeader+size)); err != nil {
 		return err
 	}
 	event, _ := callEvent(call.request.Op)
-	st.refuse(call.id, event, refusal)
+	st.refuse(call.id, event, api.AsError(refusal))
 	return nil
 }
 
-// frameReader reads one frame with a deadline for each chunk. It charges a partly received frame
-// to the body budget.
+// frameReader reads one frame with a deadline for each chunk.
 type frameReader struct {
 	st          *stream
-	total       int // bytes so far
 	mark        int // bytes since the last deadline
 	deadlineSet bool
-	discards    bool // the bytes are not kept, and so not charged
-	held        kv.Body
 }
 
 // Read implements io.Reader.
 func (p *frameReader) Read(b []byte) (int, error) {
 	if p.st.br.Buffered() == 0 && (!p.deadlineSet || p.mark >= bodyChunk) {
-		if err := p.charge(); err != nil {
-			return 0, err
-		}
 		p.deadlineSet, p.mark = true, 0
 		if err := p.st.setReadTimeout(bodyTimeout); err != nil {
 			return 0, err
@@ -142,17 +134,5 @@ func (p *frameReader) Read(b []byte) (int, error) {
 	}
 	n, err := p.st.br.Read(b)
 	p.mark += n
-	p.total += n
 	return n, err
-}
-
-// charge reserves the bytes that were read since the last deadline.
-func (p *frameReader) charge() error {
-	if p.mark == 0 || p.discards {
-		return nil
-	}
-	if p.held.Held() == 0 {
-		p.held = p.st.s.bodies.For("client/" + p.st.principal.Name)
-	}
-	return p.held.Reserve(p.mark)
 }

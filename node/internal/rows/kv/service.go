@@ -62,6 +62,8 @@ type Service struct {
 	bodies  *Budget
 	watches *watch.Hub
 	guards  guards
+
+	discarding chan struct{} // full for a moment after a part of a refused body
 }
 
 // New returns a service.
@@ -96,7 +98,7 @@ func New(o Options) *Service {
 	if o.Report == nil {
 		o.Report = func(Outcome) {}
 	}
-	s := &Service{o: o, bodies: NewBudget(maxBodies)}
+	s := &Service{o: o, bodies: NewBudget(maxBodies), discarding: make(chan struct{}, 1)}
 	s.watches = watch.NewHub(s.poll)
 	return s
 }
