@@ -25,7 +25,9 @@ func (x *testTable) costOf(span history.Span, revision int64) (rows int64, visit
 	view, err := x.db.View(store.GroupRange(uint64(tableID)))
 	x.check(err)
 	view.SetMeter(func(n int) error {
-		visited += n
+		if n == 1 { // more at a time are deleted keys, which the store purges
+			visited++
+		}
 		return nil
 	})
 	r := mvcc.NewReader(view, tableID, x.w.State())
