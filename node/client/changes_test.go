@@ -168,8 +168,10 @@ func TestLockIsNotTakenWithoutItsRow(t *testing.T) {
 					fmt.Fprint(w, `{"id":"1","ttl_seconds":30}`)
 				}
 			})
-			l, err := c.Lock(t.Context(), "t", "l", client.LockOptions{})
-			if reads.Load() != 2 || rowKept != (err == nil) || (rowKept && (l.Token() != 5 || l.Unlock(t.Context()) != nil)) {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute) // a Lock that breaks the rule waits for ever
+			defer cancel()
+			l, err := c.Lock(ctx, "t", "l", client.LockOptions{})
+			if ctx.Err() != nil || reads.Load() != 2 || rowKept != (err == nil) || (rowKept && (l.Token() != 5 || l.Unlock(t.Context()) != nil)) {
 				t.Errorf("row kept: %v; %d reads, %v", rowKept, reads.Load(), err)
 			}
 		})

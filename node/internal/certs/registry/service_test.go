@@ -3,6 +3,7 @@ package registry_test
 import (
 	"context"
 	"crypto/rand"
+	"crypto/rsa"
 	"crypto/x509"
 	"encoding/json"
 	"errors"
@@ -29,6 +30,7 @@ import (
 const (
 	day  = 24 * time.Hour
 	life = 30 * day
+	self = "https://localhost:1"
 )
 
 func must[T any](v T, err error) T {
@@ -87,20 +89,13 @@ type fixture struct {
 func withFixture(t *testing.T, test func(*fixture)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		f := &fixture{t: t, dir: t.TempDir(), meta: &metadata{state: must(meta.Load(func(func(_, _ []byte) bool) {}))}}
+		f := &fixture{t: t, dir: t.TempDir()}
 		must(pki.Gen(t.Context(), f.dir, pki.Plan{Cluster: "prod", Nodes: []pki.Node{{ID: "a"}}}, time.Now()))
 		f.root = must(pki.OpenRoot(f.dir, ""))
-		const self = "https://localhost:1"
-		must(f.meta.state.Genesis(wire.Formation{ClusterID: api.ClusterID{1}, Level: wire.Level3, Members: []wire.Founder{{Node: "a", Disk: api.DiskID{1}, Address: self}}}))
-		f.propose(wire.MetaCommand{Kind: wire.MetaGrantLease, Lease: wire.Lease{Disk: api.DiskID{1}, Incarnation: api.Incarnation{Node: "a", Start: 1}, Address: self, Levels: wire.Levels()}})
-		setup := registry.Setup{Node: "a", Cluster: "prod", Files: pki.NodeFiles(f.dir, "a"), Folder: renew.Options{Dir: filepath.Join(f.dir, "tls"), Self: self, Now: f.now}}
-		f.setup = setup
-		keys := must(setup.Load(t.Context()))
-		f.Service = registry.New(registry.Options{
-			Setup: setup, Keys: keys, Metadata: f.meta, Leased: func() bool { return true }, Log: slog.New(slog.DiscardHandler),
-			Reload: func(context.Context) { _, _ = keys.Reload(time.Now()) }, Handshakes: f.handshakes,
-		})
-		go func() { _ = f.Run(t.Context()) }()
+		f.setup = registry.Setup{
+			Node: "a", Cluster: "prod", Files: pki.NodeFiles(f.dir, "a"), Folder: renew.Options{Dir: filepath.Join(f.dir, "tls"), Self: self, Now: f.now},
+		}
+		keys := f.start()
 		if err := f.PublishTrust(t.Context(), f.record(5)); err != nil {
 			t.Fatal(err)
 		}
@@ -110,6 +105,20 @@ func withFixture(t *testing.T, test func(*fixture)) {
 		}
 		test(f)
 	})
+}
+
+// start founds the cluster, and runs the node's service until the test ends.
+func (f *fixture) start() *pki.Keypair {
+	f.meta = &metadata{state: must(meta.Load(func(func(_, _ []byte) bool) {}))}
+	must(f.meta.state.Genesis(wire.Formation{ClusterID: api.ClusterID{1}, Level: wire.Level3, Members: []wire.Founder{{Node: "a", Disk: api.DiskID{1}, Address: self}}}))
+	f.propose(wire.MetaCommand{Kind: wire.MetaGrantLease, Lease: wire.Lease{Disk: api.DiskID{1}, Incarnation: api.Incarnation{Node: "a", Start: 1}, Address: self, Levels: wire.Levels()}})
+	keys := must(f.setup.Load(f.t.Context()))
+	f.Service = registry.New(registry.Options{
+		Setup: f.setup, Keys: keys, Metadata: f.meta, Leased: func() bool { return true }, Log: slog.New(slog.DiscardHandler),
+		Reload: func(context.Context) { _, _ = keys.Reload(time.Now()) }, Handshakes: f.handshakes,
+	})
+	go func() { _ = f.Run(f.t.Context()) }()
+	return keys
 }
 
 func (f *fixture) now() time.Time {
@@ -298,10 +307,57 @@ func TestKeyIsEnrolledOnlyWithProofOfItsPossession(t *testing.T) {
 	})
 }
 
-func TestTokenNamesNoIdentityOfAnotherCluster(t *testing.T) {
+func TestTokenBeyondWhatIssuersMayGiveIsRefused(t *testing.T) {
 	withFixture(t, func(f *fixture) {
-		if _, err := f.CreateToken(f.t.Context(), api.TokenOrder{Identity: "spiffe://staging/role/reader/r"}); api.CodeOf(err) != api.CodeBadRequest {
+		for says, order := range map[string]api.TokenOrder{
+			"not an identity of cluster prod": {Identity: "spiffe://staging/role/reader/r"},
+			"may not sign spiffe://prod/role": {Identity: "spiffe://prod/role/admin/a"},
+			"may not sign spiffe://prod/node": {Identity: "spiffe://prod/node/" + pki.AnyNode, Advertise: "https://localhost:2"},
+			"the limit is 7 days":             {Identity: "spiffe://prod/role/reader/r", TTL: int64(8 * day / time.Second)},
+		} {
+			_, err := f.CreateToken(f.t.Context(), order)
+			if api.CodeOf(err) != api.CodeBadRequest || !strings.Contains(err.Error(), says) {
+				f.t.Errorf("got %v, want %q", err, says)
+			}
+		}
+	})
+}
+
+func TestWeakKeyIsNotEnrolled(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		token := must(f.CreateToken(f.t.Context(), api.TokenOrder{Identity: "spiffe://prod/role/reader/r"}))
+		secret := must(renew.ParseToken(token.Token)).Secret
+		request := must(x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{}, must(rsa.GenerateKey(rand.Reader, 1024))))
+		if err := f.Redeem(f.t.Context(), api.Redemption{Secret: secret[:], Request: request}); api.CodeOf(err) != api.CodeBadRequest {
 			f.t.Errorf("got %v", err)
+		}
+	})
+}
+
+func TestRevokedKeyLeavesTheRegistry(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		revoked, other := f.enrol("revoked"), f.enrol("other")
+		f.propose(wire.MetaCommand{Kind: wire.MetaRevokeKey, Revocation: wire.Revocation{Key: revoked}})
+		f.pass(3 * time.Second)
+		if v := f.meta.View(); v.EnrolledKey(revoked) != nil || v.EnrolledKey(other) == nil {
+			f.t.Errorf("the registry has %+v", v.Enrolled)
+		}
+	})
+}
+
+// The cluster was founded again, and the node has its files from the new authority and its folder from the former one.
+func TestNodeDoesNotPublishTheRecordOfAFormerAuthority(t *testing.T) {
+	withFixture(t, func(former *fixture) {
+		dir := former.t.TempDir()
+		must(pki.Gen(former.t.Context(), dir, pki.Plan{Cluster: "prod", Nodes: []pki.Node{{ID: "a"}}}, time.Now()))
+		f := &fixture{t: former.t, setup: former.setup}
+		f.setup.Files, f.setup.Folder.Dir = pki.NodeFiles(dir, "a"), filepath.Join(dir, "tls")
+		must(0, os.CopyFS(f.setup.Folder.Dir, os.DirFS(former.setup.Folder.Dir)))
+		must(0, errors.Join(os.Remove(filepath.Join(f.setup.Folder.Dir, certrules.CertFile)), renew.DeleteIssuerKey(f.setup.Folder.Dir)))
+		f.start()
+		f.pass(3 * time.Second)
+		if number := f.meta.View().Trust.Number; number != 0 {
+			f.t.Errorf("the metadata has record %d", number)
 		}
 	})
 }

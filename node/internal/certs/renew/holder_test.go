@@ -244,6 +244,9 @@ func TestOnlyANewerRecordFromTheClustersRootIsFollowed(t *testing.T) {
 	byIssuer := a.record(9, nil)
 	sum := sha256.Sum256(byIssuer.Message())
 	byIssuer.Signature = must(a.issuers[0].Key.Sign(nil, sum[:], crypto.SHA256))
+	forged := stranger.succession(stranger)
+	forged.Old = a.root.Certificate().Raw
+	forged.Signature = must(stranger.root.Sign(forged.Message()))
 	h := a.holder(0)
 	_ = h.renew(a.offer(h.Holder, 0, 0, a.record(6, withStaging)))
 	for name, record := range map[string]api.SignedTrust{
@@ -251,6 +254,7 @@ func TestOnlyANewerRecordFromTheClustersRootIsFollowed(t *testing.T) {
 		"signed by an issuer":           byIssuer,
 		"signed by an unknown root":     stranger.record(9, nil),
 		"with a succession of its own":  stranger.record(9, func(t *api.Trust) { t.Successions = []api.Succession{stranger.succession(stranger)} }),
+		"with a forged succession":      stranger.record(9, func(t *api.Trust) { t.Successions = []api.Succession{forged} }),
 		"by another root of the bundle": staging.record(9, withStaging),
 		"of another cluster":            a.record(9, func(t *api.Trust) { t.Cluster = "staging" }),
 	} {
@@ -365,5 +369,27 @@ func TestOnlyItsOwnerCanReadAKey(t *testing.T) {
 	path := filepath.Join(newAuthority(t, "prod").holder(0).o.Dir, certrules.KeyFile)
 	if mode := must(os.Stat(path)).Mode(); mode != 0o600 {
 		t.Errorf("the key has the mode %v", mode)
+	}
+}
+
+func TestClientRefusesAnotherClientAsItsServer(t *testing.T) {
+	a := newAuthority(t, "prod")
+	_, public := newKey(t)
+	verify := a.holder(0).TLS().VerifyConnection
+	for uri, want := range map[string]error{"spiffe://prod/node/x": nil, "spiffe://prod/role/writer/other": renew.ErrUntrusted} {
+		if err := verify(tls.ConnectionState{PeerCertificates: a.chain(0, uri, public, time.Now())}); !errors.Is(err, want) {
+			t.Errorf("%s: got %v, want %v", uri, err, want)
+		}
+	}
+}
+
+// A crash during an enrolment can leave such a folder.
+func TestCertificateInTheFolderIsIgnoredIfItIsForAnotherKey(t *testing.T) {
+	a := newAuthority(t, "prod")
+	h := a.holder(0)
+	_, otherKey := newKey(t)
+	must(0, os.WriteFile(filepath.Join(h.o.Dir, certrules.CertFile), certrules.EncodePEM(a.chain(0, identity, otherKey, time.Now())...), 0o600))
+	if must(renew.Open(h.o)).Valid() {
+		t.Error("the holder takes it for its own")
 	}
 }

@@ -104,6 +104,28 @@ func TestLeaseEndsOnlyWhenItsRowsFitAndDelaysNoOther(t *testing.T) {
 	})
 }
 
+// Renewals may have waited for the same cause as the entry.
+func TestNoLeaseExpiresForAWhileAfterAnEntryOfTheUpkeepHasFailed(t *testing.T) {
+	var headroom atomic.Int64
+	headroom.Store(256 << 10)
+	withHistory(t, tightFollower(&headroom), 0, func(c *testCluster, a *node) {
+		const ttl = 5
+		a.must(api.OpGrant, leaseOf(7, ttl))
+		var puts []history.Op
+		for i := range 100 {
+			puts = append(puts, putOp(fmt.Sprintf("%01000d", i), "", 7))
+		}
+		a.must(api.OpTxn, txnOf(puts...))
+		<-time.After(ttl*time.Second + 2*mvcc.UpkeepEvery) // its expiry has found no room
+		headroom.Store(math.MaxInt64)
+		<-time.After(mvcc.ExpiryPause / 2)
+		if !a.hasLease(7) {
+			c.Error("the lease has expired without a pause")
+		}
+		c.await("the lease expires", func() bool { return !a.hasLease(7) })
+	})
+}
+
 func TestFullDiskNamesTheLargestTablesThatTheClientMaySee(t *testing.T) {
 	var full atomic.Bool
 	o := owner.Options{MayWrite: func(api.TableID) error {

@@ -81,3 +81,10 @@ func TestLongCallsEndWithTheirGrantOrEtcdTable(t *testing.T) {
 		t.Error("a call that was authorized before the revocation goes on")
 	}
 }
+
+func TestGrantsAdmitNoClientWithoutARole(t *testing.T) {
+	access := &api.Access{Client: "app", Grants: []api.TableGrant{{Table: "t", Role: "writer"}}}
+	if err := confinedTo(&access).Authorize(api.Principal{Name: "app"}, "t", api.RoleReader); api.CodeOf(err) != api.CodeForbidden {
+		t.Errorf("got %v", err)
+	}
+}

@@ -159,3 +159,27 @@ func TestPollIsPinnedToItsTableAndNotToTheName(t *testing.T) {
 		t.Errorf("got %v, with the requests %+v", err, r.requests)
 	}
 }
+
+func TestClientsDoNotShareIdempotencyKeys(t *testing.T) {
+	t.Parallel()
+	s, r := newService(wire.Level3)
+	for _, client := range []string{"x", "x", "y"} {
+		req := minimal(api.OpPut, api.RoleWriter)
+		req.Principal.Name = client
+		if _, err := s.Do(t.Context(), req, "key"); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if first, again, other := r.requests[0].ID, r.requests[1].ID, r.requests[2].ID; first != again || first == other {
+		t.Errorf("the ids are %x and %x, and the other client's is %x", first, again, other)
+	}
+}
+
+func TestFencedNodeRoutesNoRequest(t *testing.T) {
+	t.Parallel()
+	s, r := newService(wire.Level3)
+	s.o.Fence = func() error { return &api.Error{Code: api.CodeNotReady} }
+	if _, err := s.Do(t.Context(), minimal(api.OpGet, api.RoleReader), ""); api.CodeOf(err) != api.CodeNotReady || len(r.requests) > 0 {
+		t.Errorf("got %v, and %d requests were routed", err, len(r.requests))
+	}
+}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/internal/format/history"
 	"tidal/node/internal/format/wire"
 )
 
@@ -36,5 +37,19 @@ func TestRepeatedGrantIsTheSameRequest(t *testing.T) {
 	}
 	if a, b := &r.requests[0], &r.requests[1]; a.ID != b.ID || !bytes.Equal(a.Value, b.Value) || ids[0] != ids[1] || ids[0] == ids[2] {
 		t.Errorf("the leases are %v", ids)
+	}
+}
+
+func TestVersionOfAnotherTableMatchesNoRow(t *testing.T) {
+	t.Parallel()
+	s, r := newService(wire.Level3)
+	conditions := []api.Condition{{Key: "k", Version: api.Version{Table: 2, Index: 7}}, {Key: "k", Version: api.Version{Table: 1, Index: 7}}}
+	req := &api.Request{Table: "t", Principal: writer().Principal}
+	if _, _, err := s.Transact(t.Context(), req, api.Txn{If: conditions}, ""); err != nil {
+		t.Fatal(err)
+	}
+	sent, err := history.DecodeTxn(r.requests[0].Value)
+	if err != nil || sent.If[0].Number != 7 || sent.If[1].Number >= 0 {
+		t.Errorf("%+v, %v", sent, err)
 	}
 }

@@ -20,6 +20,7 @@ type fakeOwner struct {
 	id       api.TableID
 	events   []history.Event
 	rows     map[string]history.Row
+	term     uint64
 	revision int64
 	floor    int64
 	trimmed  int64 // the first revision that still has its events
@@ -36,7 +37,7 @@ type fakeOwner struct {
 }
 
 func newOwner() *fakeOwner {
-	return &fakeOwner{id: 7, revision: 1, page: 1000, rows: map[string]history.Row{}, changed: make(chan struct{})}
+	return &fakeOwner{id: 7, term: 1, revision: 1, page: 1000, rows: map[string]history.Row{}, changed: make(chan struct{})}
 }
 
 // change runs f under the lock, and wakes the polls.
@@ -96,7 +97,7 @@ func (o *fakeOwner) poll(ctx context.Context, t Table, p history.Poll) (*history
 		o.mu.Lock()
 		return nil, noOwner()
 	}
-	a := &history.Answer{Header: history.Header{Table: o.id, Term: 1, Revision: o.revision}, Floor: o.floor, Next: p.From}
+	a := &history.Answer{Header: history.Header{Table: o.id, Term: o.term, Revision: o.revision}, Floor: o.floor, Next: p.From}
 	switch {
 	case ctx.Err() != nil:
 		return nil, ctx.Err()

@@ -2,8 +2,10 @@
 package watch
 
 import (
+	"context"
 	"errors"
 	"io"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -218,4 +220,27 @@ func TestEachTableLeavesWatchesForOthers(t *testing.T) {
 	if got := take("c"); got != 168_000 {
 		t.Errorf("after the first table's watches have ended, a third gets %d", got)
 	}
+}
+
+func TestFurtherWatchOfAStreamAsksForItsTableAndNotForTheName(t *testing.T) {
+	var asked []api.TableID
+	current := func(_ context.Context, table Table, _ history.Poll) (*history.Answer, error) {
+		asked = append(asked, table.ID)
+		return &history.Answer{Header: history.Header{Table: 7, Revision: 1}}, nil
+	}
+	watching(t, Options{Current: current}, func(t *testing.T, _ *fakeOwner, _ *Hub, s *Stream) {
+		must(t, s.Add(t.Context(), 2, Watch{Span: history.Key("b")}))
+		if !slices.Equal(asked, []api.TableID{0, 7}) {
+			t.Errorf("the stream has asked for the tables %v", asked)
+		}
+	})
+}
+
+func TestEventsHaveTheTermOfTheLatestOwner(t *testing.T) {
+	watching(t, Options{}, func(t *testing.T, o *fakeOwner, _ *Hub, s *Stream) {
+		o.change(func() { o.term = 5 })
+		if n := expect(t, s, Events, o.write([]byte("v"), "a")); n.Header.Term != 5 {
+			t.Errorf("the term is %d", n.Header.Term)
+		}
+	})
 }
