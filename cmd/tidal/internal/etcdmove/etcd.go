@@ -36,12 +36,18 @@ const (
 // Etcd is a client of an etcd cluster. It is safe for concurrent use.
 type Etcd struct {
 	name           string
-	conn           *grpc.ClientConn
+	conn           connection
 	patience       time.Duration // for a call with its retries
 	user, password string
 
 	token   atomic.Pointer[string] // nil: the next call authenticates
 	cluster atomic.Uint64          // id in the first answer; 0: etcd has not answered yet
+}
+
+// connection is a grpc.ClientConn.
+type connection interface {
+	grpc.ClientConnInterface
+	Close() error
 }
 
 // answer is a response of etcd.

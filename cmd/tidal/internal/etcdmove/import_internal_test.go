@@ -1,0 +1,147 @@
+package etcdmove
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/api"
+	"tidal/node/client"
+	"tidal/node/unstable/sleep"
+)
+
+const (
+	patience = 30 * time.Second
+	keys     = 2*firstPage + 1
+)
+
+// site is an etcd with some keys, an empty table and an operator.
+type site struct {
+	shell.App
+
+	t      *testing.T
+	etcd   *fakeEtcd
+	table  *fakeTable
+	tidal  *client.Client
+	before func() // runs before the writers stop
+}
+
+func withSite(t *testing.T, test func(*site)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		s := &site{t: t, etcd: &fakeEtcd{cluster: 1}, table: &fakeTable{rows: map[string]api.Change{}}, before: func() {}}
+		s.App = shell.App{Stderr: t.Output(), Env: func(string) (string, bool) { return "", false }}
+		s.tidal = s.table.serve(t)
+		for i := range keys {
+			s.etcd.put(fmt.Sprint("k", i), "first")
+		}
+		test(s)
+	})
+}
+
+// AwaitWriters takes a second, so that the import follows what before has done.
+func (s *site) AwaitWriters(ctx context.Context, _ string) error {
+	s.before()
+	sleep.For(ctx, time.Second)
+	return ctx.Err()
+}
+
+func (s *site) run(ctx context.Context) error {
+	_, err := New(s, &Etcd{name: "the fake", conn: s.etcd, patience: patience}, s.tidal, "copy").Import(ctx, "")
+	return err
+}
+
+func (s *site) expectCopy() {
+	s.t.Helper()
+	if err := s.run(s.t.Context()); err != nil {
+		s.t.Fatal(err)
+	}
+	want := map[string]api.Change{}
+	for key, kv := range s.etcd.keysAt(s.etcd.revision()) {
+		want[key] = *rowOf(kv)
+	}
+	if diff := cmp.Diff(want, s.table.rows); diff != "" || s.table.closed || s.table.revision != s.etcd.revision() {
+		s.t.Errorf("closed: %t; at revision %d of %d; -etcd +table:\n%s", s.table.closed, s.table.revision, s.etcd.revision(), diff)
+	}
+}
+
+func (s *site) expectFailure(code shell.ExitCode, says string) {
+	s.t.Helper()
+	err := s.run(s.t.Context())
+	if shell.CodeOf(err) != code || !strings.Contains(err.Error(), says) || !s.table.closed {
+		s.t.Errorf("exit code %d, want %d and %q: %v; closed: %t", shell.CodeOf(err), code, says, err, s.table.closed)
+	}
+}
+
+func TestImportThatIsInterruptedAtAnyCallContinuesWithoutCopyingAgain(t *testing.T) {
+	for call, interrupted := int64(1), true; interrupted && !t.Failed(); call++ {
+		withSite(t, func(s *site) {
+			ctx, cancel := context.WithCancel(s.t.Context())
+			defer cancel()
+			var calls atomic.Int64
+			count := func() {
+				if calls.Add(1) == call {
+					cancel()
+				}
+			}
+			s.etcd.onCall, s.table.onCall = count, count
+			s.before = func() { s.etcd.put("k1", "second") }
+			err := s.run(ctx)
+			interrupted = ctx.Err() != nil
+			if err != nil && !interrupted {
+				s.t.Fatal(err)
+			}
+			synctest.Wait()
+			s.before = func() {}
+			if s.table.closed {
+				s.etcd.put("k2", "")
+			}
+			s.expectCopy()
+			if s.table.loaded > keys+2 {
+				s.t.Errorf("interrupted at call %d, the imports have loaded %d lines", call, s.table.loaded)
+			}
+		})
+	}
+}
+
+func TestImportOutlastsAShortOutageOfEtcd(t *testing.T) {
+	withSite(t, func(s *site) {
+		s.before = func() {
+			s.etcd.put("k1", "second")
+			s.etcd.change(func() { s.etcd.downUntil = time.Now().Add(patience - time.Second) })
+		}
+		s.expectCopy()
+	})
+}
+
+func TestTableStaysClosedIfEtcdFailsDuringTheImport(t *testing.T) {
+	for says, tt := range map[string]struct {
+		fault func(*fakeEtcd)
+		code  shell.ExitCode
+	}{
+		"connection refused":      {func(e *fakeEtcd) { e.downUntil = time.Now().Add(2 * patience) }, shell.ExitUnreachable},
+		"went back from revision": {func(e *fakeEtcd) { e.events = e.events[:5] }, shell.ExitRefused},
+		"answers as two clusters": {func(e *fakeEtcd) { e.cluster++ }, shell.ExitRefused},
+	} {
+		withSite(t, func(s *site) {
+			s.before = func() { s.etcd.change(func() { tt.fault(s.etcd) }) }
+			s.expectFailure(tt.code, says)
+		})
+	}
+}
+
+func TestTableStaysClosedIfAWriterGoesOnWithinTheQuietTime(t *testing.T) {
+	withSite(t, func(s *site) {
+		s.before = func() {
+			time.AfterFunc(time.Second+quietTime-time.Millisecond, func() { s.etcd.put("late", "value") })
+		}
+		s.expectFailure(shell.ExitRefused, `wrote "late" after the switch`)
+	})
+}
