@@ -139,7 +139,7 @@ quick:
 # The race detector needs -cpu 1. Go 1.26 runs all timers of a synctest bubble in one race context, and the detector
 # crashes when two threads run timers at once.
 # The tests of real processes measure time, so nothing else may take the processor from them.
-PLAIN = ./cmd/tidal ./cmd/tidal/internal/dump ./node/api ./node/config ./node/internal/format/... ./node/internal/state/... \
+PLAIN = ./cmd/tidal ./cmd/tidal/e2e/harness ./cmd/tidal/internal/dump ./cmd/tidal/internal/rotation ./node/api ./node/config ./node/internal/format/... ./node/internal/state/... \
 	./node/internal/placement/place ./node/internal/placement/balance ./node/internal/disk/store ./node/internal/sim
 test:
 	CGO_ENABLED=0 GOGC=400 $(TESTED) -vet=off -timeout 10m $(PLAIN)

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"tidal/cmd/tidal/e2e/harness"
 )
 
 // benchmarkRun is a command of etcd's benchmark tool.
@@ -70,8 +72,8 @@ func (b benchmarkRun) measure(ctx context.Context, t *trial) error {
 		return err
 	}
 	f, total, cpu := t.clientFiles(), t.scaled(b.total), t.cpu()
-	out, err := output(ctx, t.program("benchmark"), append([]string{
-		"--endpoints", strings.Join(t.urls(), ","), "--cacert", f.ca, "--cert", f.cert, "--key", f.key,
+	out, err := harness.Output(ctx, t.program("benchmark"), append([]string{
+		"--endpoints", strings.Join(t.urls(), ","), "--cacert", f.CA, "--cert", f.Cert, "--key", f.Key,
 		"--precise", "--conns", "6", "--clients", strconv.Itoa(clients),
 	}, strings.Fields(fmt.Sprintf(b.args, total))...)...)
 	if err != nil {

@@ -13,6 +13,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
+
+	"tidal/cmd/tidal/e2e/harness"
 )
 
 // etcdTable is the table that tidal serves over etcd's API.
@@ -52,7 +54,7 @@ func startHistoryTable(ctx context.Context, t *trial) error {
 }
 
 func startEtcd(_ context.Context, t *trial) error {
-	addrs, err := freePorts(3 * nodes)
+	addrs, err := t.freePorts(3 * nodes)
 	if err != nil {
 		return err
 	}
@@ -62,14 +64,11 @@ func startEtcd(_ context.Context, t *trial) error {
 		members = append(members, name(i)+"=https://"+addrs[nodes+i])
 	}
 	for i := 0; i < nodes && err == nil; i++ {
-		f, client, peer := t.nodeFiles(i), "https://"+addrs[i], "https://"+addrs[nodes+i]
-		err = t.serve(i, t.program("etcd"), "--name", name(i), "--data-dir", t.path(name(i)),
-			"--listen-client-urls", client, "--advertise-client-urls", client,
-			"--listen-client-http-urls", "https://"+addrs[2*nodes+i], // on a shared port, gRPC would go through net/http
-			"--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer, "--initial-cluster", strings.Join(members, ","),
-			"--client-cert-auth", "--trusted-ca-file", f.ca, "--cert-file", f.cert, "--key-file", f.key,
-			"--peer-client-cert-auth", "--peer-trusted-ca-file", f.ca, "--peer-cert-file", f.cert, "--peer-key-file", f.key,
-			"--tls-min-version", "TLS1.3", "--log-level", "warn")
+		member := harness.EtcdMember{
+			Name: name(i), Data: t.path(name(i)), Members: members, TLS: t.nodeFiles(i),
+			ClientURL: "https://" + addrs[i], PeerURL: "https://" + addrs[nodes+i], HTTPURL: "https://" + addrs[2*nodes+i],
+		}
+		err = t.serve(i, t.program("etcd"), append(member.Args(), "--tls-min-version", "TLS1.3", "--log-level", "warn")...)
 	}
 	return err
 }

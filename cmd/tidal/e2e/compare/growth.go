@@ -70,7 +70,7 @@ func measureJoin(ctx context.Context, c *tidalCluster, steady load) error {
 
 // replaceLastNode starts a node, and returns once it votes instead of the last founder in all tables.
 func (c *tidalCluster) replaceLastNode(ctx context.Context) error {
-	addrs, err := freePorts(1)
+	addrs, err := c.freePorts(1)
 	if err != nil {
 		return err
 	}

@@ -6,6 +6,9 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"tidal/cmd/tidal/e2e/harness"
+	"tidal/node/unstable/sleep"
 )
 
 const (
@@ -52,7 +55,7 @@ func measureHistory(ctx context.Context, t *trial) error {
 	t.record("p99 of updates, ms", m.latency(99), goal{})
 	t.record("longest update, ms", m.latency(100), atMost(500))
 	t.record("most disk for each byte of rows and history", float64(disk)/needed, atMost(2))
-	t.record("most memory, MB", t.memory(peakResident), atMost(1400))
+	t.record("most memory, MB", t.memory(harness.PeakResident), atMost(1400))
 	return nil
 }
 
@@ -69,8 +72,8 @@ func keepCompacting(ctx context.Context, client etcdClient, folder string) (disk
 		}
 		earlier = now.GetHeader().GetRevision()
 		for range compactEvery / window {
-			if err = sleep(ctx, window); err != nil {
-				return 0, err
+			if !sleep.For(ctx, window) {
+				return 0, ctx.Err()
 			}
 			disk = max(disk, diskUsage(folder))
 		}

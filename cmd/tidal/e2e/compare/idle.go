@@ -3,6 +3,9 @@ package main
 import (
 	"context"
 	"time"
+
+	"tidal/cmd/tidal/e2e/harness"
+	"tidal/node/unstable/sleep"
 )
 
 // measureIdle measures a cluster with 10,000 tables that nobody uses.
@@ -16,15 +19,15 @@ func measureIdle(ctx context.Context, t *trial) error {
 	if err != nil {
 		return err
 	}
-	if err = sleep(ctx, time.Minute); err != nil {
-		return err
+	if !sleep.For(ctx, time.Minute) {
+		return ctx.Err()
 	}
 	const length = 30 * time.Second
 	before := t.cpu()
-	if err = sleep(ctx, length); err != nil {
-		return err
+	if !sleep.For(ctx, length) {
+		return ctx.Err()
 	}
 	t.record("CPU of the cluster, % of a core", 100*float64(t.cpu()-before)/float64(length), atMost(2))
-	t.record("memory of the cluster, MB", t.memory(resident), atMost(300))
+	t.record("memory of the cluster, MB", t.memory(harness.Resident), atMost(300))
 	return nil
 }

@@ -62,7 +62,7 @@ type apiServer struct {
 }
 
 func startAPIServer(ctx context.Context, t *trial) (*apiServer, error) {
-	addrs, err := freePorts(1)
+	addrs, err := t.freePorts(1)
 	if err != nil {
 		return nil, err
 	}
@@ -74,10 +74,10 @@ func startAPIServer(ctx context.Context, t *trial) (*apiServer, error) {
 	host, port, _ := net.SplitHostPort(addrs[0]) // it is a listener's
 	own, client := t.nodeFiles(nodes), t.clientFiles()
 	_, err = t.spawn("kube-apiserver", t.program("kube-apiserver"),
-		"--etcd-servers="+strings.Join(t.urls(), ","), "--etcd-cafile="+client.ca, "--etcd-certfile="+client.cert, "--etcd-keyfile="+client.key,
+		"--etcd-servers="+strings.Join(t.urls(), ","), "--etcd-cafile="+client.CA, "--etcd-certfile="+client.Cert, "--etcd-keyfile="+client.Key,
 		"--bind-address="+host, "--advertise-address="+host, "--secure-port="+port, "--endpoint-reconciler-type=none",
-		"--tls-cert-file="+own.cert, "--tls-private-key-file="+own.key, "--token-auth-file="+t.path("tokens"), "--authorization-mode=RBAC",
-		"--service-account-issuer=https://localhost", "--service-account-key-file="+own.cert, "--service-account-signing-key-file="+own.key,
+		"--tls-cert-file="+own.Cert, "--tls-private-key-file="+own.Key, "--token-auth-file="+t.path("tokens"), "--authorization-mode=RBAC",
+		"--service-account-issuer=https://localhost", "--service-account-key-file="+own.Cert, "--service-account-signing-key-file="+own.Key,
 		"--service-cluster-ip-range=10.96.0.0/24", "--watch-cache-sizes=configmaps#0")
 	for _, path := range []string{"/readyz", "/api/v1/namespaces/default"} {
 		if err != nil {

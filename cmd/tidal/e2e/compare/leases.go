@@ -5,6 +5,9 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"tidal/cmd/tidal/e2e/harness"
+	"tidal/node/unstable/sleep"
 )
 
 // measureLeases grants 50,000 leases with one row each, and measures the memory once the load is over.
@@ -25,9 +28,9 @@ func measureLeases(ctx context.Context, t *trial) error {
 	if err != nil {
 		return err
 	}
-	if err = sleep(ctx, 45*time.Second); err != nil {
-		return err
+	if !sleep.For(ctx, 45*time.Second) {
+		return ctx.Err()
 	}
-	t.record("memory of the cluster, MB", t.memory(resident), atMost(1).times(etcd))
+	t.record("memory of the cluster, MB", t.memory(harness.Resident), atMost(1).times(etcd))
 	return nil
 }

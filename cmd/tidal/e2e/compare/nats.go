@@ -22,10 +22,10 @@ cluster { name: compare, listen: %q, routes: [%s], tls { %s } }
 
 // startNATS starts a cluster with JetStream and a sync for each write.
 func startNATS(ctx context.Context, t *trial, tables int) (c natsClient, err error) {
-	addrs, err := freePorts(2 * nodes)
+	addrs, err := t.freePorts(2 * nodes)
 	for i := 0; i < nodes && err == nil; i++ {
 		f, path := t.nodeFiles(i), t.path(name(i)+".conf")
-		tls := fmt.Sprintf(`cert_file: %q, key_file: %q, ca_file: %q, verify: true, min_version: "1.3"`, f.cert, f.key, f.ca)
+		tls := fmt.Sprintf(`cert_file: %q, key_file: %q, ca_file: %q, verify: true, min_version: "1.3"`, f.Cert, f.Key, f.CA)
 		routes := "nats://" + strings.Join(addrs[nodes:], ", nats://")
 		if err = os.WriteFile(path, fmt.Appendf(nil, natsConfig, name(i), addrs[i], tls, t.path(name(i)), addrs[nodes+i], routes, tls), 0o600); err == nil {
 			err = t.serve(i, t.program("nats-server"), "-c", path)

@@ -10,8 +10,10 @@ import (
 	"strings"
 	"time"
 
+	"tidal/cmd/tidal/e2e/harness"
 	"tidal/node/api"
 	"tidal/node/client"
+	"tidal/node/unstable/sleep"
 )
 
 // tidalCluster is tidal, or its last release, with default settings.
@@ -31,7 +33,7 @@ func startTidal(ctx context.Context, t *trial, founders int) (c *tidalCluster, e
 	if t.store == release {
 		c.binary = t.program("tidal-" + release)
 	}
-	if t.addrs, err = freePorts(founders); err != nil {
+	if t.addrs, err = t.freePorts(founders); err != nil {
 		return nil, err
 	}
 	c.web = &http.Client{Transport: &http.Transport{TLSClientConfig: t.tls.Clone(), MaxIdleConnsPerHost: 1024}}
@@ -57,11 +59,8 @@ func (c *tidalCluster) close() {
 }
 
 func (c *tidalCluster) startNode(i int, addr string, flags ...string) error {
-	f := c.nodeFiles(i)
-	return c.serve(i, c.binary, append([]string{
-		"serve", "--node-id", name(i), "--node-data", c.path(name(i)), "--node-listen", addr, "--node-advertise", "https://" + addr,
-		"--cluster-name", "compare", "--tls-ca", f.ca, "--tls-cert", f.cert, "--tls-key", f.key,
-	}, flags...)...)
+	node := harness.Node{ID: name(i), Data: c.path(name(i)), Cluster: "compare", URL: "https://" + addr, TLS: c.nodeFiles(i)}
+	return c.serve(i, c.binary, append(node.Args(), flags...)...)
 }
 
 func (c *tidalCluster) awaitReady(ctx context.Context, node int) error {
@@ -70,12 +69,11 @@ func (c *tidalCluster) awaitReady(ctx context.Context, node int) error {
 
 // command runs a command of tidal as the cluster's admin.
 func (c *tidalCluster) command(ctx context.Context, args ...string) error {
-	f := c.clientFiles()
-	args = append(args, "--ca", f.ca, "--cert", f.cert, "--key", f.key)
+	args = append(args, c.clientFiles().Flags()...)
 	for _, url := range c.urls() {
 		args = append(args, "--endpoint", url)
 	}
-	_, err := output(ctx, c.binary, args...)
+	_, err := harness.Output(ctx, c.binary, args...)
 	return err
 }
 
@@ -137,7 +135,7 @@ func (c *tidalCluster) fill(ctx context.Context, tables []string, rows, size int
 		}
 		for {
 			err := c.call(ctx, n%len(c.addrs), http.MethodPost, rowsPath(tables[n%len(tables)]), body)
-			if !errors.Is(err, errOverloaded) || sleep(ctx, 100*time.Millisecond) != nil {
+			if !errors.Is(err, errOverloaded) || !sleep.For(ctx, 100*time.Millisecond) {
 				return err
 			}
 		}

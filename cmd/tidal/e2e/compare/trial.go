@@ -1,19 +1,18 @@
 package main
 
 import (
-	"bytes"
 	"context"
 	"crypto/tls"
-	"crypto/x509"
 	"fmt"
-	"math/rand/v2"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
+
+	"tidal/cmd/tidal/e2e/harness"
 )
 
 const (
@@ -28,11 +27,11 @@ type trial struct {
 	scenario, store string
 	results         *results
 
-	folder    string
-	tls       *tls.Config // of the client admin
-	addrs     []string    // for clients, by node
-	servers   []int       // the pids of the store
-	processes []*exec.Cmd
+	folder   string
+	tls      *tls.Config        // of the client admin
+	addrs    []string           // for clients, by node
+	servers  []*harness.Process // of the store
+	cleanups []func()
 }
 
 // run calls measure, and then ends the processes and removes the folder.
@@ -41,9 +40,8 @@ func (t *trial) run(ctx context.Context, measure func(context.Context, *trial) e
 		return err
 	}
 	defer func() {
-		for _, p := range t.processes {
-			_ = p.Process.Kill() // it may have exited
-			_ = p.Wait()
+		for _, cleanup := range slices.Backward(t.cleanups) {
+			cleanup()
 		}
 		_ = os.RemoveAll(t.folder)
 		syscall.Sync() // the next trial must not wait for this one's deletions
@@ -73,125 +71,64 @@ func (t *trial) urls() (all []string) {
 	return all
 }
 
-// files are the paths of the trust bundle, a certificate and its key.
-type files struct{ ca, cert, key string }
+func (t *trial) onEnd(cleanup func()) { t.cleanups = append(t.cleanups, cleanup) }
 
-func (t *trial) filesOf(kind, name string) files {
-	return files{t.path("certs", "bundle.crt"), t.path("certs", kind, name, "tls.crt"), t.path("certs", kind, name, "tls.key")}
-}
+func (t *trial) freePorts(n int) ([]string, error) { return harness.ReservePorts(n, t.onEnd) }
 
-func (t *trial) nodeFiles(node int) files { return t.filesOf("nodes", name(node)) }
-func (t *trial) clientFiles() files       { return t.filesOf("clients", "admin") }
+func (t *trial) certs() harness.Certs             { return harness.Certs(t.path("certs")) }
+func (t *trial) nodeFiles(node int) harness.Files { return t.certs().Node(name(node)) }
+func (t *trial) clientFiles() harness.Files       { return t.certs().Client("admin") }
 
 // issueCertificates makes the certificates of a client, the nodes, and one more node that may join.
-func (t *trial) issueCertificates(ctx context.Context) error {
-	args := []string{"certs", "gen", "--dir", t.path("certs"), "--cluster", "compare"}
+func (t *trial) issueCertificates(ctx context.Context) (err error) {
+	var hosts []string
 	for i := range nodes + 1 {
-		args = append(args, "--node", name(i)+"=127.0.0.1")
+		hosts = append(hosts, name(i)+"=127.0.0.1")
 	}
-	if _, err := output(ctx, t.tidal, args...); err != nil {
+	if err = t.certs().Generate(ctx, t.tidal, "compare", hosts); err != nil {
 		return err
 	}
-	f := t.clientFiles()
-	bundle, err := os.ReadFile(f.ca)
-	if err != nil {
+	if t.tls, err = t.clientFiles().ClientTLS(); err != nil {
 		return err
 	}
-	pair, err := tls.LoadX509KeyPair(f.cert, f.key)
-	t.tls = &tls.Config{MinVersion: tls.VersionTLS13, RootCAs: x509.NewCertPool(), Certificates: []tls.Certificate{pair}, ServerName: "127.0.0.1"}
-	t.tls.RootCAs.AppendCertsFromPEM(bundle)
-	return err
+	t.tls.ServerName = "127.0.0.1"
+	return nil
 }
 
-// output runs a program, and returns its stdout.
-func output(ctx context.Context, program string, args ...string) (string, error) {
-	var stderr bytes.Buffer
-	cmd := exec.CommandContext(ctx, program, args...)
-	cmd.Stderr = &stderr
-	out, err := cmd.Output()
-	if err != nil {
-		err = fmt.Errorf("%s: %w\n%s", filepath.Base(program), err, lastLines(stderr.Bytes()))
-	}
-	return string(out), err
-}
-
-// spawn starts a process that logs to a file, and returns its pid.
-func (t *trial) spawn(name, program string, args ...string) (int, error) {
-	log, err := os.Create(t.path(name + ".log"))
-	if err != nil {
-		return 0, err
-	}
-	defer func() { _ = log.Close() }() // the child has its own descriptor
-	cmd := exec.Command(program, args...)
-	cmd.Stdout, cmd.Stderr = log, log
-	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	if err := cmd.Start(); err != nil {
-		return 0, err
-	}
-	t.processes = append(t.processes, cmd)
-	return cmd.Process.Pid, nil
+// spawn starts a process that ends with the trial.
+func (t *trial) spawn(name, program string, args ...string) (*harness.Process, error) {
+	p, err := harness.Start(exec.Command(program, args...), t.path(name+".log"))
+	t.onEnd(p.Kill)
+	return p, err
 }
 
 // serve starts a node of the store.
 func (t *trial) serve(node int, program string, args ...string) error {
-	pid, err := t.spawn(name(node), program, args...)
-	t.servers = append(t.servers, pid)
+	p, err := t.spawn(name(node), program, args...)
+	if err == nil {
+		t.servers = append(t.servers, p)
+	}
 	return err
 }
 
 // until repeats try until it succeeds. After patience, the error has the end of each log.
 func (t *trial) until(ctx context.Context, what string, try func(context.Context) error) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
-	defer cancel()
-	for {
-		limited, stop := context.WithTimeout(ctx, timeout)
-		err := try(limited)
-		stop()
-		if err == nil {
-			return nil
-		}
-		if sleep(ctx, 200*time.Millisecond) != nil {
-			return fmt.Errorf("wait for %s: %w\n%s", what, err, t.logs())
-		}
+	err := harness.Poll(ctx, patience, 200*time.Millisecond, func() error {
+		limited, cancel := context.WithTimeout(ctx, timeout)
+		defer cancel()
+		return try(limited)
+	})
+	if err != nil {
+		return fmt.Errorf("wait for %s: %w\n%s", what, err, t.logs())
 	}
-}
-
-func sleep(ctx context.Context, d time.Duration) error {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
-	return ctx.Err()
+	return nil
 }
 
 func (t *trial) logs() string {
 	var out strings.Builder
 	paths, _ := filepath.Glob(t.path("*.log")) // the pattern is valid
 	for _, path := range paths {
-		b, _ := os.ReadFile(path) // an unreadable log shows as empty
-		fmt.Fprintf(&out, "%s:\n%s\n", filepath.Base(path), lastLines(b))
+		fmt.Fprintf(&out, "%s:\n%s\n", filepath.Base(path), harness.Tail(path, 5))
 	}
 	return out.String()
-}
-
-func lastLines(text []byte) []byte {
-	lines := bytes.Split(bytes.TrimSpace(text), []byte("\n"))
-	return bytes.Join(lines[max(0, len(lines)-5):], []byte("\n"))
-}
-
-// freePorts finds n free loopback addresses below the ephemeral port range.
-func freePorts(n int) ([]string, error) {
-	var addrs []string
-	for range 100 * n {
-		ln, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", 20_000+rand.IntN(12_000)))
-		if err != nil {
-			continue
-		}
-		defer func() { _ = ln.Close() }() // held until the end, so that the ports are distinct
-		addrs = append(addrs, ln.Addr().String())
-		if len(addrs) == n {
-			return addrs, nil
-		}
-	}
-	return nil, fmt.Errorf("no %d free ports on 127.0.0.1", n)
 }

@@ -1,8 +1,6 @@
 package main
 
 import (
-	"bytes"
-	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -10,21 +8,24 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"tidal/cmd/tidal/e2e/harness"
 )
 
-// cpu returns the user and system time of the store's processes.
+// cpu returns the user and system time of the store's running processes.
 func (t *trial) cpu() (sum time.Duration) {
-	const tick = 10 * time.Millisecond // USER_HZ is fixed on Linux
-	for _, pid := range t.servers {
-		b, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-		if err != nil {
-			continue
-		}
-		fields := strings.Fields(string(b[bytes.LastIndexByte(b, ')')+1:])) // from the third field of proc(5) on
-		for _, field := range fields[11:13] {
-			ticks, _ := strconv.Atoi(field)
-			sum += time.Duration(ticks) * tick
-		}
+	for _, p := range t.servers {
+		used, _ := harness.ProcessorTime(p.PID()) // 0 after an exit
+		sum += used
+	}
+	return sum
+}
+
+// memory returns the sum of a size over the store's running processes, in MB.
+func (t *trial) memory(field harness.MemoryField) (sum float64) {
+	for _, p := range t.servers {
+		size, _ := harness.Memory(p.PID(), field) // 0 after an exit
+		sum += float64(size) / 1e6
 	}
 	return sum
 }
@@ -50,24 +51,6 @@ func parseTicks(stat string) (t ticks) {
 // stolenSince returns the percentage of steal time since an earlier reading.
 func (t ticks) stolenSince(before ticks) int {
 	return 100 * (t.stolen - before.stolen) / max(t.all-before.all, 1)
-}
-
-// Fields of /proc/PID/status.
-const (
-	resident     = "VmRSS"
-	peakResident = "VmHWM"
-)
-
-// memory returns the sum of a field over the store's processes, in MB.
-func (t *trial) memory(field string) (sum float64) {
-	for _, pid := range t.servers {
-		b, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
-		_, rest, _ := strings.Cut(string(b), "\n"+field+":")
-		var kib float64
-		_, _ = fmt.Sscan(rest, &kib)
-		sum += kib * 1024 / 1e6
-	}
-	return sum
 }
 
 // diskUsage returns the allocated bytes of the files in a folder. Files may vanish meanwhile.

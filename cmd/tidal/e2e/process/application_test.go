@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"tidal/cmd/tidal/e2e/harness"
 	"tidal/node/api"
 	"tidal/node/client"
 )
@@ -31,7 +32,7 @@ type background struct {
 func startBackground(t *testing.T, cmd *exec.Cmd) *background {
 	t.Helper()
 	b := &background{cmd: cmd, ended: make(chan struct{})}
-	cmd.Stdout, cmd.Stderr, cmd.SysProcAttr, cmd.WaitDelay = b, b, dieWithUs(), time.Second
+	cmd.Stdout, cmd.Stderr, cmd.SysProcAttr, cmd.WaitDelay = b, b, harness.DieWithParent(), time.Second
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}

@@ -9,12 +9,12 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strings"
 	"testing"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
+	"tidal/cmd/tidal/e2e/harness"
 	"tidal/node/backup"
 	"tidal/node/client"
 )
@@ -35,16 +35,15 @@ func costOf(t *testing.T, cmd *exec.Cmd, result any) (cost commandCost) {
 	t.Helper()
 	began, wait := time.Now(), startDecoding(t, cmd, result)
 	for {
-		status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", cmd.Process.Pid))
-		_, rest, alive := strings.Cut(string(status), "VmHWM:")
-		if !alive {
+		peak, exited := harness.Memory(cmd.Process.Pid, harness.PeakResident)
+		if exited != nil {
 			break
 		}
-		fmt.Sscan(rest, &cost.peak)
+		cost.peak = peak
 		pause(10 * time.Millisecond)
 	}
 	wait()
-	return commandCost{time.Since(began), cost.peak >> 10}
+	return commandCost{time.Since(began), cost.peak >> 20}
 }
 
 // This test backs a large table up under writers, restores it on empty disks, and
@@ -63,7 +62,7 @@ func TestBackupScaleMeasuresLargeTableUnderWriters(t *testing.T) {
 	}
 	resident := func() (mib []int) {
 		for _, n := range c.nodes {
-			mib = append(mib, residentBytes(t, n.cmd.Process.Pid)>>20)
+			mib = append(mib, residentBytes(t, n.process.PID())>>20)
 		}
 		return mib
 	}
@@ -113,9 +112,8 @@ func TestBackupScaleMeasuresEtcdForComparison(t *testing.T) {
 	dir, ports := t.TempDir(), freePorts(t, 3)
 	clients, peers, file := "http://"+ports[0], "http://"+ports[1], filepath.Join(dir, "snapshot.db")
 	gateway := "http://" + ports[2]
-	launchForeign(t, "etcd", "--data-dir", filepath.Join(dir, "data"), "--max-txn-ops", "1000", "--listen-client-urls", clients,
-		"--listen-client-http-urls", gateway,
-		"--advertise-client-urls", clients, "--listen-peer-urls", peers, "--initial-advertise-peer-urls", peers, "--initial-cluster", "default="+peers)
+	member := harness.EtcdMember{Name: "a", Data: filepath.Join(dir, "data"), ClientURL: clients, HTTPURL: gateway, PeerURL: peers}
+	launchForeign(t, "etcd", append(member.Args(), "--max-txn-ops", "1000")...)
 	eventually(t, time.Minute, func() error { return putSmallRowsInEtcd(gateway, 0, 1) })
 	var loaders errgroup.Group
 	loaders.SetLimit(2)

@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"tidal/cmd/tidal/e2e/harness"
 	"tidal/node/api"
 	"tidal/node/client"
 )
@@ -255,7 +256,7 @@ func (x *coordination) holdByEtcdctl(interop string) error {
 	cmd := exec.Command(filepath.Join(interop, "etcdctl"), "--endpoints", strings.Join(x.c.urls(), ","),
 		"--cacert", filepath.Join(x.c.certs(), "bundle.crt"), "--cert", filepath.Join(admin, "tls.crt"), "--key", filepath.Join(admin, "tls.key"),
 		"lock", "lock", "--", "sh", "-c", x.holdLine("etcdctl 0"))
-	cmd.Env, cmd.SysProcAttr = cleanEnv(), dieWithUs()
+	cmd.Env, cmd.SysProcAttr = harness.Environment(), harness.DieWithParent()
 	out, err := cmd.CombinedOutput()
 	if cmd.ProcessState == nil {
 		return err

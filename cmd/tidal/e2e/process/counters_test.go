@@ -165,7 +165,7 @@ func (k *counters) disturb(ctx context.Context, t *testing.T) {
 		if err := k.nodes[i].signal(syscall.SIGKILL); err != nil {
 			t.Fatal(err)
 		}
-		<-k.nodes[i].gone
+		<-k.nodes[i].process.Exited()
 		k.changes++
 		k.nodes[i].start(t, k.o.faults)
 	}

@@ -25,7 +25,7 @@ func TestCrashOfAllNodesKeepsAcknowledgedWrites(t *testing.T) {
 			}
 		}
 		for i, n := range c.nodes {
-			<-n.gone
+			<-n.process.Exited()
 			eventually(t, 5*time.Second, func() error { return f.outOfRotation(i) })
 		}
 		began := time.Now()

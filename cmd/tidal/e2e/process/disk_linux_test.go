@@ -12,6 +12,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"tidal/cmd/tidal/e2e/harness"
 )
 
 // inject injects faults into a running node's fsyncs with strace, until end is called or the test ends.
@@ -28,8 +30,8 @@ func (n *node) inject(t *testing.T, what string) (end func()) {
 
 // strace is inject without a test. It ends with the node.
 func (n *node) strace(what string) (end func(), err error) {
-	cmd := exec.Command("strace", "-f", "-o", "/dev/null", "-p", strconv.Itoa(n.cmd.Process.Pid), "-e", "trace=fsync,fdatasync", "-e", "inject="+what)
-	cmd.SysProcAttr = dieWithUs()
+	cmd := exec.Command("strace", "-f", "-o", "/dev/null", "-p", strconv.Itoa(n.process.PID()), "-e", "trace=fsync,fdatasync", "-e", "inject="+what)
+	cmd.SysProcAttr = harness.DieWithParent()
 	said, err := cmd.StderrPipe()
 	if err == nil {
 		err = cmd.Start()
@@ -69,12 +71,12 @@ func TestFailedFsyncExitsNodeAndLosesNothing(t *testing.T) {
 	end := n.inject(t, "fsync,fdatasync:error=EIO")
 	go func() { _, _ = c.call(0, http.MethodPut, "/v1/tables/t0/rows/after", "v", nil) }() // the request may fail
 	select {
-	case <-n.gone:
+	case <-n.process.Exited():
 	case <-time.After(20 * time.Second):
 		t.Fatal("the node runs on without its disk")
 	}
 	end()
-	if code := n.cmd.ProcessState.ExitCode(); code != 3 {
+	if code := n.process.State().ExitCode(); code != 3 {
 		t.Errorf("exit status %d, want 3", code)
 	}
 	last := n.tail(10)

@@ -27,8 +27,8 @@ func TestSimultaneousStopsKeepTheQuorum(t *testing.T) {
 	}
 	first := 0
 	select {
-	case <-c.nodes[0].gone:
-	case <-c.nodes[1].gone:
+	case <-c.nodes[0].process.Exited():
+	case <-c.nodes[1].process.Exited():
 		first = 1
 	case <-time.After(30 * time.Second):
 		t.Fatal("neither of the two has stopped in 30 s")
@@ -43,9 +43,9 @@ func TestSimultaneousStopsKeepTheQuorum(t *testing.T) {
 		t.Error("the second did not wait for the first to come back")
 	}
 	c.nodes[first].start(t, "")
-	<-c.nodes[second].gone
+	<-c.nodes[second].process.Exited()
 	two := time.Since(began)
-	if code := c.nodes[second].cmd.ProcessState.ExitCode(); code != 0 {
+	if code := c.nodes[second].process.State().ExitCode(); code != 0 {
 		t.Errorf("%s: exit status %d", c.nodes[second].id, code)
 	}
 	c.nodes[second].start(t, "")

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"tidal/cmd/tidal/e2e/harness"
 	"tidal/node/client"
 )
 
@@ -82,7 +83,7 @@ func (d *drill) snapshots() {
 	for _, n := range d.nodes {
 		d.rows["before"] = n.id
 		d.mustShell(n, "tidal rows put orders before "+n.id+" && tidal tables check orders")
-		d.mustShell(n, fmt.Sprintf("kill -STOP %[1]d; cp -a /var/lib/tidal/data /var/lib/tidal/data.snapshot; kill -CONT %[1]d", n.cmd.Process.Pid))
+		d.mustShell(n, fmt.Sprintf("kill -STOP %[1]d; cp -a /var/lib/tidal/data /var/lib/tidal/data.snapshot; kill -CONT %[1]d", n.process.PID()))
 	}
 	d.destroyDisks(d.t, d.nodes...)
 	for _, n := range d.nodes {
@@ -173,7 +174,7 @@ func (d *drill) shell(on *node, line string) (string, error) {
 // bash runs a line in the cluster's directory, with the command tidal.
 func (d *drill) bash(line string) (string, error) {
 	cmd := exec.Command("bash", "-o", "pipefail", "-ec", `tidal() { "$0" "$@"; }; `+line, binary(d.t))
-	cmd.Dir, cmd.Env = d.dir, append(cleanEnv(), "TIDAL_CONFIG=operator.toml")
+	cmd.Dir, cmd.Env = d.dir, append(harness.Environment(), "TIDAL_CONFIG=operator.toml")
 	out, err := cmd.CombinedOutput()
 	return string(out), err
 }

@@ -121,12 +121,12 @@ func TestFullDiskRefusesWritesServesReadsAndRecovers(t *testing.T) {
 		return nil
 	})
 	check("started on a full disk")
-	pid := n.cmd.Process.Pid
+	pid := n.process.PID()
 	if err := errors.Join(os.Remove(filler), os.Remove(filler+"1"), os.Remove(filler+"2"), os.Remove(filler+"3")); err != nil {
 		t.Fatal(err)
 	}
 	c.healthy(t, 10*time.Second)
-	if status := put("x"); status/100 != 2 || n.cmd.Process.Pid != pid || !n.running() {
+	if status := put("x"); status/100 != 2 || n.process.PID() != pid || !n.running() {
 		t.Errorf("with space back: a write: %d", status)
 	}
 	eventually(t, 5*time.Second, func() error { _, err := os.Stat(ballast); return err })

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"crypto/tls"
-	"crypto/x509"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -20,6 +19,7 @@ import (
 	"testing"
 	"time"
 
+	"tidal/cmd/tidal/e2e/harness"
 	"tidal/node/api"
 	"tidal/pki"
 )
@@ -151,14 +151,12 @@ func newCluster(t *testing.T, o clusterOptions) *cluster {
 // issue makes the certificates with the command that operators use.
 func (c *cluster) issue(t *testing.T) {
 	t.Helper()
-	args := []string{"certs", "gen", "--dir", c.certs(), "--cluster", "test"}
+	var nodes []string
 	for _, n := range c.nodes {
 		host, _, _ := strings.Cut(n.listen, ":")
-		args = append(args, "--node", n.id+"="+host)
+		nodes = append(nodes, n.id+"="+host)
 	}
-	if code, out := c.tidal(t, args...); code != 0 {
-		t.Fatalf("certs gen: exit %d\n%s", code, out)
-	}
+	generateCerts(t, c.certs(), "test", nodes...)
 	if !c.o.liveTLS {
 		c.tls = adminTLS(t, c.certs())
 		return
@@ -173,20 +171,19 @@ func (c *cluster) issue(t *testing.T) {
 // adminTLS returns the admin client's TLS configuration, read once from a directory of certificates.
 func adminTLS(t *testing.T, dir string) *tls.Config {
 	t.Helper()
-	bundle, err := os.ReadFile(filepath.Join(dir, "bundle.crt"))
+	conf, err := harness.Certs(dir).Client("admin").ClientTLS()
 	if err != nil {
 		t.Fatal(err)
 	}
-	leaf := filepath.Join(dir, "clients", "admin", "tls")
-	pair, err := tls.LoadX509KeyPair(leaf+".crt", leaf+".key")
-	if err != nil {
+	return conf
+}
+
+// generateCerts makes a directory of certificates. Each node is ID=HOST.
+func generateCerts(t *testing.T, dir, cluster string, nodes ...string) {
+	t.Helper()
+	if err := harness.Certs(dir).Generate(t.Context(), binary(t), cluster, nodes); err != nil {
 		t.Fatal(err)
 	}
-	roots := x509.NewCertPool()
-	if !roots.AppendCertsFromPEM(bundle) {
-		t.Fatal("bundle.crt holds no certificate")
-	}
-	return &tls.Config{MinVersion: tls.VersionTLS13, RootCAs: roots, Certificates: []tls.Certificate{pair}}
 }
 
 func (c *cluster) toml(n *node) string {
@@ -205,9 +202,8 @@ func (c *cluster) toml(n *node) string {
 		fmt.Fprintf(&b, "join = [%q]\n", c.scheme()+founders[0].reached(founders[0].proxy))
 	}
 	if !c.o.plain {
-		leaf := filepath.Join(c.certs(), "nodes", n.id)
-		fmt.Fprintf(&b, "\n[tls]\nca = %q\ncert = %q\nkey = %q\n", filepath.Join(c.certs(), "bundle.crt"),
-			filepath.Join(leaf, "tls.crt"), filepath.Join(leaf, "tls.key"))
+		files := harness.Certs(c.certs()).Node(n.id)
+		fmt.Fprintf(&b, "\n[tls]\nca = %q\ncert = %q\nkey = %q\n", files.CA, files.Cert, files.Key)
 	}
 	return b.String()
 }
@@ -367,19 +363,7 @@ func (c *cluster) keepLogs() (dir string, err error) {
 
 // poll calls f every 20 ms until it succeeds. After patience it returns the last error.
 func poll(patience time.Duration, f func() error) error {
-	deadline := time.Now().Add(patience)
-	tick := time.NewTicker(20 * time.Millisecond)
-	defer tick.Stop()
-	for {
-		err := f()
-		if err == nil {
-			return nil
-		}
-		if time.Now().After(deadline) {
-			return fmt.Errorf("not within %v: %w", patience, err)
-		}
-		<-tick.C
-	}
+	return harness.Poll(context.Background(), patience, 20*time.Millisecond, f)
 }
 
 // eventually is like poll, but fails the test on a timeout.

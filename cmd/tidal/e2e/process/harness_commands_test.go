@@ -6,14 +6,16 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"tidal/cmd/tidal/e2e/harness"
 )
 
 // command builds a command of the binary under test, isolated from the user's own contexts.
 func (c *cluster) command(t *testing.T, args ...string) *exec.Cmd {
 	t.Helper()
 	cmd := exec.Command(binary(t), args...)
-	cmd.Env = append(cleanEnv(), "TIDAL_CONFIG="+filepath.Join(c.dir, "none.toml"))
-	cmd.SysProcAttr = dieWithUs()
+	cmd.Env = append(harness.Environment(), "TIDAL_CONFIG="+filepath.Join(c.dir, "none.toml"))
+	cmd.SysProcAttr = harness.DieWithParent()
 	return cmd
 }
 
@@ -42,11 +44,5 @@ func (c *cluster) asAdminAt(nodes []*node, args ...string) []string {
 	if c.o.plain {
 		return args
 	}
-	return append(args, asClient(c.certs(), "admin")...)
-}
-
-// asClient returns the flags for the named client certificate in a directory.
-func asClient(certs, name string) []string {
-	leaf := filepath.Join(certs, "clients", name, "tls")
-	return []string{"--ca", filepath.Join(certs, "bundle.crt"), "--cert", leaf + ".crt", "--key", leaf + ".key"}
+	return append(args, harness.Certs(c.certs()).Client("admin").Flags()...)
 }

@@ -1,16 +1,15 @@
 package process_test
 
 import (
-	"bytes"
-	"errors"
 	"fmt"
 	"os"
 	"os/exec"
 	"slices"
-	"strings"
 	"syscall"
 	"testing"
 	"time"
+
+	"tidal/cmd/tidal/e2e/harness"
 )
 
 // node is one `tidal serve` that a test can start and stop repeatedly on one data directory.
@@ -22,12 +21,10 @@ type node struct {
 	logFile string
 	proxy   *proxy   // peers dial it
 	member  *proxy   // the member list names it; the same as proxy but in tests that tell them apart
-	enter   []string // command prefix that enters the node's namespace
+	enter   []string // command prefix, such as one that enters the node's namespace
 
-	cmd    *exec.Cmd
-	gone   chan struct{} // closed when the process has been waited for
-	took   time.Duration // duration of the last stop
-	exited time.Time     // end of the last process; valid once gone is closed
+	process *harness.Process // the last one; nil before the first start
+	took    time.Duration    // duration of the last stop
 }
 
 // reached returns the address that peers dial: its own port if there is no proxy.
@@ -41,49 +38,25 @@ func (n *node) reached(p *proxy) string {
 // start runs the node's process with the fault hooks given.
 func (n *node) start(t *testing.T, faults string) {
 	t.Helper()
-	log, err := os.OpenFile(n.logFile, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
-	if err != nil {
-		t.Fatal(err)
-	}
 	program := n.program
 	if program == "" {
 		program = binary(t)
 	}
 	line := append(slices.Clone(n.enter), program, "serve", "--config", n.config)
 	cmd := exec.Command(line[0], line[1:]...)
-	cmd.Env = append(cleanEnv(), "TIDAL_FAULTS="+faults)
-	cmd.Stdout, cmd.Stderr = log, log
-	cmd.SysProcAttr = dieWithUs()
-	err = cmd.Start()
-	_ = log.Close() // the child has its own descriptor
+	cmd.Env = append(harness.Environment(), "TIDAL_FAULTS="+faults)
+	process, err := harness.Start(cmd, n.logFile)
 	if err != nil {
 		t.Fatalf("%s: start: %v", n.id, err)
 	}
-	gone := make(chan struct{})
-	n.cmd, n.gone = cmd, gone
-	go func() { // owned by end, which waits for it
-		_ = cmd.Wait() // the state is read from cmd.ProcessState
-		n.exited = time.Now()
-		close(gone)
-	}()
+	n.process = process
 }
 
-// running reports whether the process is there.
-func (n *node) running() bool {
-	if n.gone == nil {
-		return false
-	}
-	select {
-	case <-n.gone:
-		return false
-	default:
-		return true
-	}
-}
+func (n *node) running() bool { return n.process.Running() }
 
 // signal sends a signal and waits for nothing.
 func (n *node) signal(sig syscall.Signal) error {
-	if err := n.cmd.Process.Signal(sig); err != nil && !errors.Is(err, os.ErrProcessDone) {
+	if err := n.process.Signal(sig); err != nil {
 		return fmt.Errorf("%s: %v: %w", n.id, sig, err)
 	}
 	return nil
@@ -92,51 +65,48 @@ func (n *node) signal(sig syscall.Signal) error {
 // stop ends the process gracefully; an error unless it exits 0 within patience.
 func (n *node) stop(patience time.Duration) error {
 	began := time.Now()
-	if err := n.signal(syscall.SIGTERM); err != nil {
-		return err
-	}
-	timer := time.NewTimer(patience)
-	defer timer.Stop()
-	select {
-	case <-n.gone:
-	case <-timer.C:
-		n.kill()
-		return fmt.Errorf("%s: still running %v after SIGTERM; killed", n.id, patience)
+	if err := n.process.Stop(syscall.SIGTERM, patience); err != nil {
+		return fmt.Errorf("%s: %w", n.id, err)
 	}
 	n.took = time.Since(began)
-	if code := n.cmd.ProcessState.ExitCode(); code != 0 {
-		return fmt.Errorf("%s: exit status %d after SIGTERM, want 0 (%s)", n.id, code, n.cmd.ProcessState)
+	if state := n.process.State(); !state.Success() {
+		return fmt.Errorf("%s: %s after SIGTERM, want exit status 0", n.id, state)
 	}
 	return nil
 }
 
-// kill ends the process at once and waits until it is gone.
-func (n *node) kill() {
-	if !n.running() {
-		return
-	}
-	_ = n.cmd.Process.Kill()
-	<-n.gone
-}
+func (n *node) kill() { n.process.Kill() }
 
-// tail is the end of the node's log.
-func (n *node) tail(lines int) string {
-	b, err := os.ReadFile(n.logFile)
+func (n *node) tail(lines int) string { return harness.Tail(n.logFile, lines) }
+
+// freePorts reserves n loopback addresses until the test ends.
+func freePorts(t *testing.T, n int) []string {
+	t.Helper()
+	addresses, err := harness.ReservePorts(n, t.Cleanup)
 	if err != nil {
-		return err.Error()
+		t.Fatal(err)
 	}
-	all := strings.Split(string(bytes.TrimSpace(b)), "\n")
-	return strings.Join(all[max(0, len(all)-lines):], "\n")
+	return addresses
 }
 
-// cleanEnv returns the environment without tidal's variables, except for the setting of the load balancer
-// delay, which tests do not need. Older releases ignore that setting.
-func cleanEnv() []string {
-	env := []string{"TIDAL_NODE_DRAIN_DELAY=0s"}
-	for _, kv := range os.Environ() {
-		if !strings.HasPrefix(kv, "TIDAL_") {
-			env = append(env, kv)
-		}
+func processorTimeOf(t *testing.T, pid int) time.Duration {
+	t.Helper()
+	if _, err := os.Stat("/proc/self/schedstat"); err != nil {
+		t.Skipf("needs a kernel that counts what processes take of the processors: %v", err)
 	}
-	return env
+	used, err := harness.ProcessorTime(pid)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return used
+}
+
+// residentBytes is the memory of a process that is not swapped out.
+func residentBytes(t *testing.T, pid int) int {
+	t.Helper()
+	size, err := harness.Memory(pid, harness.Resident)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return size
 }

@@ -3,11 +3,8 @@
 package process_test
 
 import (
-	"syscall"
 	"testing"
 )
-
-func dieWithUs() *syscall.SysProcAttr { return nil }
 
 // network is for Linux: see harness_network_linux_test.go.
 type network struct{ addrs []string }

@@ -103,11 +103,11 @@ func (c *cluster) configureJoin(n *node, via []*node) error {
 func (n *node) exitsCleanly(t *testing.T) {
 	t.Helper()
 	select {
-	case <-n.gone:
+	case <-n.process.Exited():
 	case <-time.After(scalePatience):
 		t.Fatalf("%s still runs after its removal", n.id)
 	}
-	if code := n.cmd.ProcessState.ExitCode(); code != 0 {
+	if code := n.process.State().ExitCode(); code != 0 {
 		t.Fatalf("%s: exit %d after its removal, want 0", n.id, code)
 	}
 }

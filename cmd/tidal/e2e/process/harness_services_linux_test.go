@@ -18,6 +18,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"tidal/cmd/tidal/e2e/harness"
 )
 
 // service is a server of another system, on a loopback address of its own.
@@ -28,59 +30,41 @@ type service struct {
 	log      string
 
 	mu     sync.Mutex
-	cmd    *exec.Cmd
-	exited chan struct{}
+	last   *harness.Process
 	starts int
 }
 
 func (s *service) start() error {
-	log, err := os.OpenFile(s.log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
+	cmd := exec.Command(s.argv[0], s.argv[1:]...)
+	cmd.Dir = filepath.Dir(s.log)
+	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGTERM, Credential: s.user} // Patroni must stop its PostgreSQL
+	process, err := harness.Start(cmd, s.log)
 	if err != nil {
 		return err
 	}
-	defer log.Close()
-	cmd, exited := exec.Command(s.argv[0], s.argv[1:]...), make(chan struct{})
-	cmd.Stdout, cmd.Stderr, cmd.Dir = log, log, filepath.Dir(s.log)
-	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGTERM, Credential: s.user} // Patroni must stop its PostgreSQL
-	if err = cmd.Start(); err != nil {
-		return err
-	}
-	go func() { _ = cmd.Wait(); close(exited) }()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.cmd, s.exited = cmd, exited
+	s.last = process
 	s.starts++
 	return nil
 }
 
-// signal signals the process if it runs, and returns a channel that is closed at its exit.
-func (s *service) signal(sig syscall.Signal) <-chan struct{} {
+func (s *service) process() *harness.Process {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	_ = s.cmd.Process.Signal(sig)
-	return s.exited
+	return s.last
 }
 
 // pid returns the id of the process, or 0 after its exit.
 func (s *service) pid() int {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	select {
-	case <-s.exited:
-		return 0
-	default:
-		return s.cmd.Process.Pid
+	if p := s.process(); p.Running() {
+		return p.PID()
 	}
+	return 0
 }
 
-// stop stops the process as systemd does.
-func (s *service) stop() {
-	select {
-	case <-s.signal(syscall.SIGTERM):
-	case <-time.After(90 * time.Second):
-		<-s.signal(syscall.SIGKILL)
-	}
-}
+// stop stops the process as systemd does, which kills one that is late.
+func (s *service) stop() { _ = s.process().Stop(syscall.SIGTERM, 90*time.Second) }
 
 // services are the servers of a cluster, with certificates from `tidal certs`. A real sshd leads to a
 // stand-in for systemctl, which accepts only the exact commands of the profiles.
@@ -103,17 +87,15 @@ func newServices(t *testing.T, unit string, n int) *services {
 		t.Fatal(err)
 	}
 	c := &services{dir: dir, certs: filepath.Join(dir, "certs"), unit: unit}
-	gen := exec.Command(binary(t), "certs", "gen", "--dir", c.certs, "--cluster", "prod")
-	var hosts []string
+	var hosts, nodes []string
 	for i := range n {
 		s := &service{id: string(rune('a' + i)), host: fmt.Sprintf("127.0.0.%d", 11+i)}
 		s.log = filepath.Join(dir, s.id+".log")
-		c.all, hosts, gen.Args = append(c.all, s), append(hosts, s.host), append(gen.Args, "--node", s.id+"="+s.host)
+		c.all = append(c.all, s)
+		hosts = append(hosts, s.host)
+		nodes = append(nodes, s.id+"="+s.host)
 	}
-	gen.Env = cleanEnv()
-	if out, genErr := gen.CombinedOutput(); genErr != nil {
-		t.Fatalf("%v\n%s", genErr, out)
-	}
+	generateCerts(t, c.certs, "prod", nodes...)
 	c.tls = adminTLS(t, c.certs)
 	control := httptest.NewServer(c)
 	t.Cleanup(control.Close)
@@ -137,7 +119,7 @@ func (c *services) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			http.Error(w, err.Error(), http.StatusInternalServerError)
 		}
 	case "kill --kill-who=main --signal=SIGUSR2":
-		s.signal(syscall.SIGUSR2)
+		_ = s.process().Signal(syscall.SIGUSR2)
 	case "show --property=MainPID --value":
 		fmt.Fprintln(w, s.pid())
 	default:
@@ -154,8 +136,8 @@ func (*services) launch(t *testing.T, s *service, argv ...string) {
 	}
 	t.Cleanup(func() {
 		s.stop()
-		if b, _ := os.ReadFile(s.log); t.Failed() {
-			t.Logf("log of %s:\n%s", s.id, b[max(0, len(b)-1500):])
+		if t.Failed() {
+			t.Logf("log of %s:\n%s", s.id, harness.Tail(s.log, 20))
 		}
 	})
 }
@@ -172,8 +154,8 @@ func (c *services) starts() (all []int) {
 
 // files returns the paths of the trust bundle, and of a node's certificate and key.
 func (c *services) files(s *service) (ca, cert, key string) {
-	leaf := filepath.Join(c.certs, "nodes", s.id, "tls")
-	return filepath.Join(c.certs, "bundle.crt"), leaf + ".crt", leaf + ".key"
+	files := harness.Certs(c.certs).Node(s.id)
+	return files.CA, files.Cert, files.Key
 }
 
 // https sends a request with the client certificate, and fails unless it is answered with 200.

@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"tidal/cmd/tidal/e2e/harness"
 	"tidal/node/api"
 )
 
@@ -160,11 +161,11 @@ func ends(t *testing.T, n *node, code int, says string) {
 	t.Helper()
 	n.start(t, "")
 	select {
-	case <-n.gone:
+	case <-n.process.Exited():
 	case <-time.After(20 * time.Second):
 		t.Fatalf("%s still runs: want %q", n.id, says)
 	}
-	if got := n.cmd.ProcessState.ExitCode(); got != code || !strings.Contains(n.tail(5), says) {
+	if got := n.process.State().ExitCode(); got != code || !strings.Contains(n.tail(5), says) {
 		t.Errorf("exit %d, want %d and %q:\n%s", got, code, says, n.tail(5))
 	}
 }
@@ -207,7 +208,7 @@ func TestWrongDataDirectoriesAreRefusedWithRemedy(t *testing.T) {
 	third := c.nodes[2]
 
 	ends(t, c.beside(t, process{id: "n3", name: "test", data: c.data("n3")}), 9,
-		fmt.Sprintf("in use: %s by process %d", c.data("n3"), third.cmd.Process.Pid))
+		fmt.Sprintf("in use: %s by process %d", c.data("n3"), third.process.PID()))
 
 	if err := third.stop(30 * time.Second); err != nil {
 		t.Fatal(err)
@@ -346,9 +347,7 @@ func TestNodeOfAnotherAuthorityIsRefusedAndReported(t *testing.T) {
 	third := c.nodes[2]
 	third.kill()
 	other := filepath.Join(c.dir, "other")
-	if code, out := c.tidal(t, "certs", "gen", "--dir", other, "--cluster", "test", "--node", "n3=127.0.0.1"); code != 0 {
-		t.Fatalf("certs gen: %d: %s", code, out)
-	}
+	generateCerts(t, other, "test", "n3=127.0.0.1")
 	good, err := os.ReadFile(third.config)
 	if err == nil {
 		err = os.WriteFile(third.config, bytes.ReplaceAll(good, []byte(c.certs()), []byte(other)), 0o600)
@@ -364,7 +363,7 @@ func TestNodeOfAnotherAuthorityIsRefusedAndReported(t *testing.T) {
 	})
 	eventually(t, 60*time.Second, func() error {
 		for n, certs := range map[*node]string{c.nodes[0]: c.certs(), third: other} {
-			args := append([]string{"status", "--endpoint", "https://" + n.listen}, asClient(certs, "admin")...)
+			args := append([]string{"status", "--endpoint", "https://" + n.listen}, harness.Certs(certs).Client("admin").Flags()...)
 			if code, out := c.tidal(t, args...); code != 10 || !strings.Contains(out, reason) || !strings.Contains(out, "tidal certs") {
 				return fmt.Errorf("tidal status of %s ends with %d:\n%s", n.id, code, out)
 			}

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net/http"
 	"os"
-	"path/filepath"
 	"strconv"
 	"strings"
 	"testing"
@@ -119,7 +118,7 @@ func (c *cluster) measure(t *testing.T, d time.Duration) (cpu float64, memory []
 	took := time.Since(begun)
 	after := c.processorTime(t)
 	for i, n := range c.nodes {
-		memory = append(memory, residentBytes(t, n.cmd.Process.Pid))
+		memory = append(memory, residentBytes(t, n.process.PID()))
 		one := (after[i] - before[i]).Seconds() / took.Seconds()
 		cpu += one
 		t.Logf("%s: %.2f %% of a core, %d MB", n.id, 100*one, memory[i]>>20)
@@ -133,46 +132,7 @@ func (c *cluster) processorTime(t *testing.T) []time.Duration {
 	t.Helper()
 	var out []time.Duration
 	for _, n := range c.nodes {
-		out = append(out, processorTimeOf(t, n.cmd.Process.Pid))
+		out = append(out, processorTimeOf(t, n.process.PID()))
 	}
 	return out
-}
-
-func processorTimeOf(t *testing.T, pid int) (sum time.Duration) {
-	t.Helper()
-	if _, err := os.Stat("/proc/self/schedstat"); err != nil {
-		t.Skipf("needs a kernel that counts what processes take of the processors: %v", err)
-	}
-	files, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/schedstat", pid))
-	if err != nil || len(files) == 0 {
-		t.Fatalf("process %d is gone: %v", pid, err)
-	}
-	for _, f := range files {
-		b, err := os.ReadFile(f)
-		if err != nil {
-			continue // a thread that ended
-		}
-		ns, _, _ := strings.Cut(string(b), " ")
-		one, err := strconv.ParseInt(ns, 10, 64)
-		if err != nil {
-			t.Fatalf("%s: %v", f, err)
-		}
-		sum += time.Duration(one)
-	}
-	return sum
-}
-
-// residentBytes is the memory of a process that is not swapped out.
-func residentBytes(t *testing.T, pid int) int {
-	t.Helper()
-	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/statm", pid))
-	if err != nil {
-		t.Fatal(err)
-	}
-	fields := strings.Fields(string(b))
-	pages, err := strconv.Atoi(fields[1])
-	if err != nil {
-		t.Fatal(err)
-	}
-	return pages * os.Getpagesize()
 }

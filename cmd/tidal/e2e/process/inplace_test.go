@@ -44,9 +44,9 @@ func inPlaceRun(t *testing.T) time.Duration {
 		order = append(order, i)
 	}
 	for _, i := range append(order, 0) {
-		pid := c.nodes[i].cmd.Process.Pid
+		pid := c.nodes[i].process.PID()
 		took := c.inPlace(t, i)
-		if !c.nodes[i].running() || c.nodes[i].cmd.Process.Pid != pid {
+		if !c.nodes[i].running() || c.nodes[i].process.PID() != pid {
 			t.Fatalf("%s: the process is another one, or none", c.nodes[i].id)
 		}
 		t.Logf("%s: another incarnation in %v, ready in %v", c.nodes[i].id, took[0].Round(time.Millisecond), took[1].Round(time.Millisecond))
@@ -151,7 +151,7 @@ func TestSlowClientDoesNotBlockRestartInPlace(t *testing.T) {
 	c.startAll(t)
 	c.createTables(t, 1)
 	n := c.nodes[0]
-	pid, was := n.cmd.Process.Pid, c.local(t, 0).Incarnation
+	pid, was := n.process.PID(), c.local(t, 0).Incarnation
 	slow, err := tls.Dial("tcp", n.listen, c.tls)
 	if err != nil {
 		t.Fatal(err)
@@ -183,7 +183,7 @@ func TestSlowClientDoesNotBlockRestartInPlace(t *testing.T) {
 	if held > api.Patience {
 		t.Errorf("want at most %v", api.Patience)
 	}
-	if !n.running() || n.cmd.Process.Pid != pid {
+	if !n.running() || n.process.PID() != pid {
 		t.Error("the process is another one, or none")
 	}
 }

@@ -16,6 +16,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"tidal/cmd/tidal/e2e/harness"
 )
 
 // foreign finds a binary of another project, or skips the test. `make interop`
@@ -40,29 +42,22 @@ func foreign(t *testing.T, name string) string {
 func genCerts(t *testing.T) (dir string, client *tls.Config) {
 	t.Helper()
 	dir = filepath.Join(t.TempDir(), "certs")
-	cmd := exec.Command(binary(t), "certs", "gen", "--dir", dir, "--cluster", "prod", "--node", "a=127.0.0.1", "--node", "b=127.0.0.1", "--node", "c=127.0.0.1")
-	cmd.Env = cleanEnv()
-	if out, err := cmd.CombinedOutput(); err != nil {
-		t.Fatalf("%v\n%s", err, out)
-	}
+	generateCerts(t, dir, "prod", "a=127.0.0.1", "b=127.0.0.1", "c=127.0.0.1")
 	return dir, adminTLS(t, dir)
 }
 
 // launchForeign runs a server until the test ends.
 func launchForeign(t *testing.T, name string, args ...string) {
 	t.Helper()
-	var log bytes.Buffer
-	cmd := exec.Command(name, args...)
-	cmd.Stdout, cmd.Stderr = &log, &log
-	cmd.SysProcAttr = dieWithUs()
-	if err := cmd.Start(); err != nil {
+	log := filepath.Join(t.TempDir(), "log")
+	server, err := harness.Start(exec.Command(name, args...), log)
+	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		_ = cmd.Process.Kill()
-		_ = cmd.Wait()
+		server.Kill()
 		if t.Failed() {
-			t.Logf("%s %s:\n%s", name, strings.Join(args, " "), log.Bytes()[max(0, log.Len()-2000):])
+			t.Logf("%s %s:\n%s", name, strings.Join(args, " "), harness.Tail(log, 20))
 		}
 	})
 }
@@ -93,13 +88,10 @@ func TestEtcdTakesOurCertificates(t *testing.T) {
 		members = append(members, id+"=https://"+ports[3+i])
 	}
 	for i, id := range ids {
-		leaf := filepath.Join(dir, "nodes", id, "tls")
-		launchForeign(t, bin, "--name", id, "--data-dir", filepath.Join(t.TempDir(), id),
-			"--listen-client-urls", "https://"+ports[i], "--advertise-client-urls", "https://"+ports[i],
-			"--listen-peer-urls", "https://"+ports[3+i], "--initial-advertise-peer-urls", "https://"+ports[3+i],
-			"--initial-cluster", strings.Join(members, ","), "--initial-cluster-state", "new",
-			"--trusted-ca-file", filepath.Join(dir, "bundle.crt"), "--client-cert-auth", "--cert-file", leaf+".crt", "--key-file", leaf+".key",
-			"--peer-trusted-ca-file", filepath.Join(dir, "bundle.crt"), "--peer-client-cert-auth", "--peer-cert-file", leaf+".crt", "--peer-key-file", leaf+".key")
+		launchForeign(t, bin, harness.EtcdMember{
+			Name: id, Data: filepath.Join(t.TempDir(), id), ClientURL: "https://" + ports[i], PeerURL: "https://" + ports[3+i],
+			Members: members, TLS: harness.Certs(dir).Node(id),
+		}.Args()...)
 	}
 	post := func(i int, path, body string) ([]byte, error) {
 		tr := transport(client)
@@ -139,8 +131,8 @@ func TestNATSTakesOurCertificates(t *testing.T) {
 		routes = append(routes, fmt.Sprintf("%q", "nats-route://"+ports[3+i]))
 	}
 	for i, id := range []string{"a", "b", "c"} {
-		secure := fmt.Sprintf("tls { cert_file: %q, key_file: %q, ca_file: %q, verify: true }",
-			filepath.Join(dir, "nodes", id, "tls.crt"), filepath.Join(dir, "nodes", id, "tls.key"), filepath.Join(dir, "bundle.crt"))
+		files := harness.Certs(dir).Node(id)
+		secure := fmt.Sprintf("tls { cert_file: %q, key_file: %q, ca_file: %q, verify: true }", files.Cert, files.Key, files.CA)
 		conf := filepath.Join(t.TempDir(), "nats.conf")
 		text := fmt.Sprintf("server_name: %s\nlisten: %q\nhttp: %q\n%s\ncluster { name: prod, listen: %q, routes: [%s], %s }\n",
 			id, ports[i], ports[6+i], secure, ports[3+i], strings.Join(routes, ", "), secure)

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"tidal/cmd/tidal/e2e/harness"
 )
 
 // denoFetch dials nodes as a program with rustls does: a URL with a client's certificate, and
@@ -56,7 +58,7 @@ func TestDenoTakesOurCertificates(t *testing.T) {
 	}
 	run := func(dir, url string, more ...string) string {
 		cmd := exec.CommandContext(t.Context(), deno, append([]string{"run", "--no-remote", "--allow-read", "--allow-net", script, dir, url}, more...)...)
-		cmd.Env = append(cleanEnv(), "DENO_DIR="+t.TempDir(), "DENO_NO_UPDATE_CHECK=1", "NO_COLOR=1")
+		cmd.Env = append(harness.Environment(), "DENO_DIR="+t.TempDir(), "DENO_NO_UPDATE_CHECK=1", "NO_COLOR=1")
 		out, err := cmd.CombinedOutput()
 		if err != nil {
 			t.Errorf("%s: %v\n%s", url, err, out)
@@ -79,16 +81,12 @@ func TestEtcdRefusesOtherClustersAndTakesOurCertificates(t *testing.T) {
 	bin := foreign(t, "etcd")
 	dir, ours := genCerts(t)
 	other := filepath.Join(t.TempDir(), "other")
-	if out, err := exec.CommandContext(t.Context(), binary(t), "certs", "gen", "--dir", other, "--cluster", "staging", "--node", "a=127.0.0.1").CombinedOutput(); err != nil {
-		t.Fatalf("%v\n%s", err, out)
-	}
+	generateCerts(t, other, "staging", "a=127.0.0.1")
 	ports := freePorts(t, 2)
-	leaf := filepath.Join(dir, "nodes", "a", "tls")
-	launchForeign(t, bin, "--name", "a", "--data-dir", filepath.Join(t.TempDir(), "a"),
-		"--listen-client-urls", "https://"+ports[0], "--advertise-client-urls", "https://"+ports[0],
-		"--listen-peer-urls", "https://"+ports[1], "--initial-advertise-peer-urls", "https://"+ports[1], "--initial-cluster", "a=https://"+ports[1],
-		"--trusted-ca-file", filepath.Join(dir, "bundle.crt"), "--client-cert-auth", "--cert-file", leaf+".crt", "--key-file", leaf+".key",
-		"--peer-trusted-ca-file", filepath.Join(dir, "bundle.crt"), "--peer-client-cert-auth", "--peer-cert-file", leaf+".crt", "--peer-key-file", leaf+".key")
+	launchForeign(t, bin, harness.EtcdMember{
+		Name: "a", Data: filepath.Join(t.TempDir(), "a"), ClientURL: "https://" + ports[0], PeerURL: "https://" + ports[1],
+		TLS: harness.Certs(dir).Node("a"),
+	}.Args()...)
 	list := func(conf *tls.Config) error {
 		tr := transport(conf)
 		defer tr.CloseIdleConnections()

@@ -78,7 +78,7 @@ func (c *cluster) killAfterMove(t *testing.T, name string) time.Duration {
 		return err
 	})
 	took := time.Since(killed)
-	<-c.nodes[owner].gone
+	<-c.nodes[owner].process.Exited()
 	c.nodes[owner].start(t, c.o.faults)
 	c.healthy(t, time.Minute)
 	return took

@@ -179,7 +179,7 @@ func (h *neighbourhood) awaitCalm(t *testing.T) {
 	const interval, patience = 200 * time.Millisecond, 3 * time.Second
 	used := func() (sum time.Duration) {
 		for _, n := range h.c.runningNodes() {
-			sum += processorTimeOf(t, n.cmd.Process.Pid)
+			sum += processorTimeOf(t, n.process.PID())
 		}
 		return sum
 	}
@@ -225,7 +225,7 @@ func (h *neighbourhood) changesSince(t *testing.T, before stability) (violations
 	after := h.stability(t)
 	for _, n := range h.c.nodes {
 		if !n.running() {
-			violations = append(violations, fmt.Sprintf("%s has ended: %s", n.id, n.cmd.ProcessState))
+			violations = append(violations, fmt.Sprintf("%s has ended: %s", n.id, n.process.State()))
 		}
 	}
 	if len(violations) > 0 {

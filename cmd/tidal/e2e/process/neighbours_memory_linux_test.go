@@ -9,6 +9,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"tidal/cmd/tidal/e2e/harness"
 )
 
 // fatalMemory is the resident size at which a node is killed, as a container's limit would do.
@@ -55,14 +57,12 @@ func (s *memorySampler) sample() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, n := range s.nodes {
-		status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", n.cmd.Process.Pid))
-		_, field, _ := strings.Cut(string(status), "VmHWM:")
-		var kilobytes int
-		if _, err := fmt.Sscan(field, &kilobytes); err != nil {
-			continue // the node has ended
+		peak, exited := harness.Memory(n.process.PID(), harness.PeakResident)
+		if exited != nil {
+			continue
 		}
-		s.peak = max(s.peak, kilobytes<<10)
-		if kilobytes<<10 > fatalMemory {
+		s.peak = max(s.peak, peak)
+		if peak > fatalMemory {
 			n.kill()
 		}
 	}
@@ -76,7 +76,7 @@ func (s *memorySampler) takePeak(t *testing.T) int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, n := range s.nodes {
-		err := os.WriteFile(fmt.Sprintf("/proc/%d/clear_refs", n.cmd.Process.Pid), []byte(resetPeak), 0)
+		err := os.WriteFile(fmt.Sprintf("/proc/%d/clear_refs", n.process.PID()), []byte(resetPeak), 0)
 		if err != nil && n.running() {
 			t.Fatal(err)
 		}

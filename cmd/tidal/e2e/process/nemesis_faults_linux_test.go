@@ -94,7 +94,7 @@ func (k *nemesis) powerCut(nodes int) fault {
 
 // standsStill returns an error unless every thread of a node is stopped, blocked on a disk, or gone.
 func (n *node) standsStill() error {
-	threads, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/stat", n.cmd.Process.Pid))
+	threads, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/stat", n.process.PID()))
 	for _, name := range threads {
 		stat, gone := os.ReadFile(name)
 		if gone != nil {

@@ -255,14 +255,14 @@ func (k *nemesis) look() {
 		if k.busy[i] || k.absent[i] || n.running() {
 			continue
 		}
-		code := n.cmd.ProcessState.ExitCode()
+		code := n.process.State().ExitCode()
 		if k.leaving[i] && (code == 0 || strings.Contains(n.tail(5), "was removed from cluster")) {
 			k.absent[i] = true
 			continue
 		}
 		slow := strings.Contains(n.tail(5), "closing took too long for a restart in place")
-		if disk := code == 3 && n.exited.Sub(k.excused[i]) < excuseFor; !disk && !slow {
-			k.problem(fmt.Errorf("%s ended by itself: %s\n%s", n.id, n.cmd.ProcessState, n.tail(30)))
+		if disk := code == 3 && n.process.ExitedAt().Sub(k.excused[i]) < excuseFor; !disk && !slow {
+			k.problem(fmt.Errorf("%s ended by itself: %s\n%s", n.id, n.process.State(), n.tail(30)))
 		}
 		n.start(k.t, k.o.faults)
 	}
@@ -371,10 +371,10 @@ func (k *nemesis) aside(method, path, body string) {
 // killed sends SIGKILL to nodes, running or not.
 func (k *nemesis) killed(who []int) {
 	for _, i := range who {
-		_ = k.nodes[i].cmd.Process.Signal(syscall.SIGKILL) // it may be gone
+		_ = k.nodes[i].process.Signal(syscall.SIGKILL) // it may be gone
 	}
 	for _, i := range who {
-		<-k.nodes[i].gone
+		<-k.nodes[i].process.Exited()
 	}
 }
 

@@ -2,13 +2,12 @@ package process_test
 
 import (
 	"bytes"
-	"fmt"
 	"os"
 	"runtime/debug"
-	"strings"
 	"testing"
 	"time"
 
+	"tidal/cmd/tidal/e2e/harness"
 	"tidal/node/api"
 	"tidal/node/client"
 )
@@ -149,14 +148,12 @@ func (c *cluster) leadership(t *testing.T) leadership {
 func (c *cluster) checkPeakMemory(t *testing.T) {
 	t.Helper()
 	for _, n := range c.nodes {
-		status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", n.cmd.Process.Pid))
-		_, peak, _ := strings.Cut(string(status), "VmHWM:")
-		var kilobytes int
-		if _, bad := fmt.Sscan(peak, &kilobytes); bad != nil {
-			t.Fatal(err, bad)
+		peak, err := harness.Memory(n.process.PID(), harness.PeakResident)
+		if err != nil {
+			t.Fatal(err)
 		}
-		t.Logf("%s: peak memory %d MiB", n.id, kilobytes>>10)
-		if kilobytes<<10 > overloadMemory {
+		t.Logf("%s: peak memory %d MiB", n.id, peak>>20)
+		if peak > overloadMemory {
 			t.Errorf("%s took more than %d MiB", n.id, overloadMemory>>20)
 		}
 	}

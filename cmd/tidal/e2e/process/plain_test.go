@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"tidal/cmd/tidal/e2e/harness"
 )
 
 // This test runs a cluster without TLS, which is allowed only on loopback.
@@ -51,7 +53,7 @@ func TestPlaintextIsRefusedBeyondLoopback(t *testing.T) {
 				t.Fatal(err)
 			}
 			cmd := exec.CommandContext(t.Context(), binary(t), "serve", "--config", config)
-			cmd.Env, cmd.SysProcAttr = cleanEnv(), dieWithUs()
+			cmd.Env, cmd.SysProcAttr = harness.Environment(), harness.DieWithParent()
 			var stderr bytes.Buffer
 			cmd.Stderr = &stderr
 			err := cmd.Run()

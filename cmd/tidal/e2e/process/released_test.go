@@ -17,6 +17,7 @@ import (
 	"testing"
 	"time"
 
+	"tidal/cmd/tidal/e2e/harness"
 	"tidal/node/api"
 )
 
@@ -390,7 +391,7 @@ func operatorsFiles(t *testing.T) {
 	}
 	command := func(args ...string) *exec.Cmd {
 		cmd := exec.Command(binary(t), args...)
-		cmd.Dir, cmd.Env = dir, append(cleanEnv(), "TIDAL_CONFIG="+filepath.Join(dir, "config.toml"))
+		cmd.Dir, cmd.Env = dir, append(harness.Environment(), "TIDAL_CONFIG="+filepath.Join(dir, "config.toml"))
 		return cmd
 	}
 	run := func(want int, args ...string) {

@@ -105,7 +105,7 @@ func (c *cluster) restartAfterCancelledFlush(t *testing.T) {
 			continue
 		}
 		if !strings.Contains(n.tail(5), cancelledFlush) {
-			t.Fatalf("%s ended: %s", n.id, n.cmd.ProcessState)
+			t.Fatalf("%s ended: %s", n.id, n.process.State())
 		}
 		t.Logf("%s ended, and starts again:\n%s", n.id, n.tail(2))
 		n.start(t, c.o.faults)

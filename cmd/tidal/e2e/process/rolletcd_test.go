@@ -16,10 +16,10 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"testing"
 	"time"
 
+	"tidal/cmd/tidal/e2e/harness"
 	"tidal/roll"
 )
 
@@ -28,11 +28,11 @@ type etcdCluster struct {
 	dir     string
 	bin     string
 	ports   []string // client ports, then peer ports
-	members string
+	members []string
 	away    time.Duration // restart delay
 
 	mu      sync.Mutex
-	procs   map[string]*exec.Cmd
+	procs   map[string]*harness.Process
 	resting map[string]bool // members that are not restarted
 	ended   chan struct{}
 	over    sync.WaitGroup
@@ -44,13 +44,11 @@ func newEtcds(t *testing.T, away time.Duration) *etcdCluster {
 	t.Helper()
 	e := &etcdCluster{
 		dir: t.TempDir(), bin: foreign(t, "etcd"), ports: freePorts(t, 6), away: away,
-		procs: map[string]*exec.Cmd{}, resting: map[string]bool{}, ended: make(chan struct{}),
+		procs: map[string]*harness.Process{}, resting: map[string]bool{}, ended: make(chan struct{}),
 	}
-	var members []string
 	for i, id := range etcdIDs() {
-		members = append(members, id+"=http://"+e.ports[3+i])
+		e.members = append(e.members, id+"=http://"+e.ports[3+i])
 	}
-	e.members = strings.Join(members, ",")
 	for i, id := range etcdIDs() {
 		e.over.Go(func() { e.supervise(i, id) })
 	}
@@ -58,14 +56,13 @@ func newEtcds(t *testing.T, away time.Duration) *etcdCluster {
 		close(e.ended)
 		e.mu.Lock()
 		for _, p := range e.procs {
-			_ = p.Process.Kill()
+			p.Kill()
 		}
 		e.mu.Unlock()
 		e.over.Wait()
 		if t.Failed() {
 			for _, id := range etcdIDs() {
-				b, _ := os.ReadFile(filepath.Join(e.dir, id+".log"))
-				t.Logf("%s:\n%s", id, b[max(0, len(b)-2000):])
+				t.Logf("%s:\n%s", id, harness.Tail(filepath.Join(e.dir, id+".log"), 20))
 			}
 		}
 	})
@@ -96,25 +93,18 @@ func (e *etcdCluster) supervise(i int, id string) {
 		if rests {
 			continue
 		}
-		log, err := os.OpenFile(filepath.Join(e.dir, id+".log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
+		member := harness.EtcdMember{
+			Name: id, Data: filepath.Join(e.dir, id), ClientURL: "http://" + e.ports[i], PeerURL: "http://" + e.ports[3+i], Members: e.members,
+		}
+		process, err := harness.Start(exec.Command(e.bin, member.Args()...), filepath.Join(e.dir, id+".log"))
 		if err != nil {
 			return
 		}
-		cmd := exec.Command(e.bin, "--name", id, "--data-dir", filepath.Join(e.dir, id),
-			"--listen-client-urls", "http://"+e.ports[i], "--advertise-client-urls", "http://"+e.ports[i],
-			"--listen-peer-urls", "http://"+e.ports[3+i], "--initial-advertise-peer-urls", "http://"+e.ports[3+i],
-			"--initial-cluster", e.members, "--initial-cluster-state", "new")
-		cmd.Stdout, cmd.Stderr, cmd.SysProcAttr = log, log, dieWithUs()
-		if err = cmd.Start(); err != nil {
-			_ = log.Close()
-			return
-		}
-		_ = os.WriteFile(filepath.Join(e.dir, id+".pid"), []byte(strconv.Itoa(cmd.Process.Pid)), 0o600)
+		_ = os.WriteFile(filepath.Join(e.dir, id+".pid"), []byte(strconv.Itoa(process.PID())), 0o600)
 		e.mu.Lock()
-		e.procs[id] = cmd
+		e.procs[id] = process
 		e.mu.Unlock()
-		_ = cmd.Wait()
-		_ = log.Close()
+		<-process.Exited()
 	}
 }
 
@@ -191,8 +181,8 @@ func (e *etcdCluster) watchDown(stop <-chan struct{}) int {
 func (e *etcdCluster) roll(t *testing.T, config string, args ...string) (int, []byte, roll.Report) {
 	t.Helper()
 	cmd := exec.Command(binary(t), append([]string{"roll", "--cluster", "etcd"}, args...)...)
-	cmd.Env = append(cleanEnv(), "TIDAL_CONFIG="+config, "PATH="+e.etcdctl(t)+":"+os.Getenv("PATH"))
-	cmd.SysProcAttr = dieWithUs()
+	cmd.Env = append(harness.Environment(), "TIDAL_CONFIG="+config, "PATH="+e.etcdctl(t)+":"+os.Getenv("PATH"))
+	cmd.SysProcAttr = harness.DieWithParent()
 	var stdout, stderr bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &stdout, &stderr
 	_ = cmd.Run()
@@ -350,10 +340,10 @@ func TestRollOfEtcdStopsOneMemberAtATime(t *testing.T) {
 	}
 	for _, id := range etcdIDs() {
 		e.mu.Lock()
-		alive := e.procs[id].Process.Signal(syscall.Signal(0))
+		alive := e.procs[id].Running()
 		e.mu.Unlock()
-		if alive != nil {
-			t.Errorf("%s does not run: %v", id, alive)
+		if !alive {
+			t.Errorf("%s does not run", id)
 		}
 	}
 }

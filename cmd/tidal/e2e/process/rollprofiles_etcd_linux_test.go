@@ -5,7 +5,6 @@ import (
 	"net"
 	"net/http"
 	"path/filepath"
-	"strings"
 	"testing"
 	"time"
 
@@ -14,6 +13,8 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/resolver"
 	"google.golang.org/grpc/resolver/manual"
+
+	"tidal/cmd/tidal/e2e/harness"
 )
 
 // startEtcd starts three members with mutual TLS.
@@ -26,12 +27,11 @@ func startEtcd(t *testing.T) *foreignSystem {
 		members = append(members, s.id+"=https://"+net.JoinHostPort(s.host, ports[1]))
 	}
 	for _, s := range c.all {
-		ca, cert, key := c.files(s)
-		clients, peers := "https://"+net.JoinHostPort(s.host, ports[0]), "https://"+net.JoinHostPort(s.host, ports[1])
-		c.launch(t, s, bin, "--name", s.id, "--data-dir", filepath.Join(c.dir, s.id), "--initial-cluster", strings.Join(members, ","),
-			"--listen-client-urls", clients, "--advertise-client-urls", clients, "--listen-peer-urls", peers, "--initial-advertise-peer-urls", peers,
-			"--trusted-ca-file", ca, "--client-cert-auth", "--cert-file", cert, "--key-file", key,
-			"--peer-trusted-ca-file", ca, "--peer-client-cert-auth", "--peer-cert-file", cert, "--peer-key-file", key)
+		member := harness.EtcdMember{
+			Name: s.id, Data: filepath.Join(c.dir, s.id), Members: members, TLS: harness.Certs(c.certs).Node(s.id),
+			ClientURL: "https://" + net.JoinHostPort(s.host, ports[0]), PeerURL: "https://" + net.JoinHostPort(s.host, ports[1]),
+		}
+		c.launch(t, s, append([]string{bin}, member.Args()...)...)
 		// Members that start in one tick of the kernel's clock have the same incarnation, and the plan warns of that.
 		eventually(t, time.Minute, func() error {
 			conn, err := net.Dial("tcp", net.JoinHostPort(s.host, ports[1]))

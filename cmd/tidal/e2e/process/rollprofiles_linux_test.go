@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"tidal/cmd/tidal/e2e/harness"
 	"tidal/roll"
 )
 
@@ -82,12 +83,12 @@ func checkProfile(t *testing.T, profile string, c *foreignSystem) {
 func (c *foreignSystem) tidal(t *testing.T, args ...string) (code int, stdout, stderr []byte) {
 	t.Helper()
 	cmd := exec.Command(binary(t), args...)
-	cmd.Env = slices.Concat(cleanEnv(), c.secrets, []string{
+	cmd.Env = slices.Concat(harness.Environment(), c.secrets, []string{
 		"TIDAL_CONFIG=" + filepath.Join(c.dir, "config.toml"),
 		"PATH=" + filepath.Join(c.sshd.dir, "local") + ":" + foreign(t, ".") + ":" + os.Getenv("PATH"),
 	})
 	var out, talk bytes.Buffer
-	cmd.Stdout, cmd.Stderr, cmd.SysProcAttr = &out, &talk, dieWithUs()
+	cmd.Stdout, cmd.Stderr, cmd.SysProcAttr = &out, &talk, harness.DieWithParent()
 	_ = cmd.Run()
 	return cmd.ProcessState.ExitCode(), out.Bytes(), talk.Bytes()
 }

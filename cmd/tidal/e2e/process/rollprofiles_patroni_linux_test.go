@@ -16,6 +16,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"tidal/cmd/tidal/e2e/harness"
 )
 
 const patroniAuth = "operator:password-of-patroni"
@@ -61,8 +63,7 @@ func startPatroni(t *testing.T) *foreignSystem {
 		t.Fatal("PostgreSQL is not here: .ci/patroni installs it")
 	}
 	store := freePorts(t, 2)
-	launchForeign(t, etcd, "--data-dir", t.TempDir(), "--listen-client-urls", "http://"+store[0], "--advertise-client-urls", "http://"+store[0],
-		"--listen-peer-urls", "http://"+store[1])
+	launchForeign(t, etcd, harness.EtcdMember{Name: "a", Data: t.TempDir(), ClientURL: "http://" + store[0], PeerURL: "http://" + store[1]}.Args()...)
 	c, ports := newServices(t, "patroni", 3), portsOf(t, 2)
 	for _, s := range c.all {
 		dir := patroniHome(t, c, s)

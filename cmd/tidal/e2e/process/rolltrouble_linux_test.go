@@ -136,7 +136,7 @@ func rollNeverLevel(t *testing.T, c *rollTrouble) {
 	n := c.nodes[c.first]
 	command := "kill -TERM $(cat " + filepath.Join(c.dir, "{node}", "LOCK.tidal") + ")"
 	cmd := c.begin(t, `"state":"stop"`, c.flags(1, "--driver", "exec", "--command", command)...)
-	<-n.gone
+	<-n.process.Exited()
 	n.start(t, "no-frontier")
 	c.paused(t, cmd, "waited for node "+n.id+" to be level and ready, and nothing moved for 5s", c.first)
 	if a := c.must(t, c.first, http.MethodGet, "/health", "", nil); a.status != http.StatusServiceUnavailable {

@@ -30,7 +30,7 @@ func TestSlowClientsAreClosedAndDelayNobody(t *testing.T) {
 	n := c.nodes[0]
 	c.startAll(t)
 	c.createTables(t, 1)
-	before := residentBytes(t, n.cmd.Process.Pid)
+	before := residentBytes(t, n.process.PID())
 	var open, late atomic.Int64
 	var all, dialed sync.WaitGroup
 	slots := make(chan struct{}, 64) // handshakes at once
@@ -67,7 +67,7 @@ func TestSlowClientsAreClosedAndDelayNobody(t *testing.T) {
 			t.Errorf("a normal client: %s", a)
 		}
 		longest = max(longest, time.Since(asked))
-		most = max(most, residentBytes(t, n.cmd.Process.Pid)-before)
+		most = max(most, residentBytes(t, n.process.PID())-before)
 		pause(100 * time.Millisecond)
 	}
 	all.Wait()

@@ -37,21 +37,9 @@ func TestSocketActivationHoldsClientsUntilNodeStarts(t *testing.T) {
 	need(t, "systemd-socket-activate")
 	c := newCluster(t, clusterOptions{plain: true})
 	n := c.nodes[0]
-	log, err := os.Create(n.logFile)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer log.Close()
-	cmd := exec.Command("systemd-socket-activate", "-l", n.listen, binary(t), "serve", "--config", n.config)
-	cmd.Env, cmd.Stdout, cmd.Stderr, cmd.SysProcAttr = cleanEnv(), log, log, dieWithUs()
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	n.cmd, n.gone = cmd, make(chan struct{})
-	go func() { // it ends with the cluster
-		_ = cmd.Wait() // the state is read from cmd.ProcessState
-		close(n.gone)
-	}()
+	n.enter = []string{"systemd-socket-activate", "-l", n.listen}
+	n.start(t, "")
+	n.enter = nil
 	for _, other := range c.nodes[1:] {
 		other.start(t, "")
 	}

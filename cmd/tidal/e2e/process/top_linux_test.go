@@ -18,6 +18,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"tidal/cmd/tidal/e2e/harness"
 	"tidal/node/api"
 )
 
@@ -83,10 +84,10 @@ func (x *terminal) run(env []string, files []*os.File, args ...string) {
 	x.cmd = exec.Command(args[0], args[1:]...)
 	x.cmd.ExtraFiles = files
 	// With CI set, the terminal would not be detected.
-	noCI := slices.DeleteFunc(cleanEnv(), func(kv string) bool { return strings.HasPrefix(kv, "CI=") })
+	noCI := slices.DeleteFunc(harness.Environment(), func(kv string) bool { return strings.HasPrefix(kv, "CI=") })
 	x.cmd.Env = append(append(noCI, "TERM=xterm-256color", "LANG=C.UTF-8"), env...)
 	x.cmd.Stdin, x.cmd.Stdout, x.cmd.Stderr = x.slave, x.slave, x.slave
-	x.cmd.SysProcAttr = dieWithUs()
+	x.cmd.SysProcAttr = harness.DieWithParent()
 	x.cmd.SysProcAttr.Setsid, x.cmd.SysProcAttr.Setctty = true, true
 	if err := x.cmd.Start(); err != nil {
 		x.t.Fatal(err)

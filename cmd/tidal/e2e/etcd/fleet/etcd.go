@@ -8,6 +8,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"tidal/cmd/tidal/e2e/harness"
 )
 
 // Etcd is a cluster of etcd with its default settings.
@@ -26,7 +28,7 @@ func StartEtcd(t *testing.T, tr Transport, members int) *Etcd {
 	}
 	c.members = slices.Clone(founders[:members])
 	for _, name := range c.members {
-		c.start(name, "new")
+		c.start(name)
 	}
 	for _, name := range c.members {
 		c.awaitRead(name)
@@ -34,21 +36,14 @@ func StartEtcd(t *testing.T, tr Transport, members int) *Etcd {
 	return c
 }
 
-func (c *Etcd) start(name, state string) {
+func (c *Etcd) start(name string) {
 	c.t.Helper()
-	list := mapped(c.members, func(member string) string { return member + "=" + c.peers[member] })
-	// On a port that it shares with HTTP, etcd serves gRPC through net/http.
-	web := strings.Replace(c.url(name), c.addresses[name], Address(c.t), 1)
-	args := []string{
-		Tool(c.t, "etcd"), "--name", name, "--data-dir", filepath.Join(c.Dir, name),
-		"--listen-client-urls", c.url(name), "--advertise-client-urls", c.url(name), "--listen-client-http-urls", web,
-		"--listen-peer-urls", c.peers[name], "--initial-advertise-peer-urls", c.peers[name],
-		"--initial-cluster", strings.Join(list, ","), "--initial-cluster-state", state,
+	member := harness.EtcdMember{
+		Name: name, Data: filepath.Join(c.Dir, name), Joins: slices.Contains(joiners, name), TLS: c.certs().Node(name),
+		ClientURL: c.url(name), HTTPURL: strings.Replace(c.url(name), c.addresses[name], Address(c.t), 1), PeerURL: c.peers[name],
+		Members: mapped(c.members, func(member string) string { return member + "=" + c.peers[member] }),
 	}
-	if f := c.files("nodes", name); c.transport == MutualTLS {
-		args = append(args, "--cert-file", f.Cert, "--key-file", f.Key, "--trusted-ca-file", f.CA, "--client-cert-auth")
-	}
-	c.processes[name] = NewProcess(c.t, c.Dir, name, args...)
+	c.processes[name] = NewProcess(c.t, c.Dir, name, append([]string{Tool(c.t, "etcd")}, member.Args()...)...)
 	c.processes[name].Start()
 }
 
@@ -84,7 +79,7 @@ func (c *Etcd) Scale() {
 			return err
 		})
 		c.members = append(c.members, name)
-		c.start(name, "existing")
+		c.start(name)
 		Await(c.t, "the promotion of "+name, func(ctx context.Context) error {
 			_, err := admin.MemberPromote(ctx, id)
 			return err

@@ -2,15 +2,14 @@ package fleet
 
 import (
 	"context"
-	"fmt"
-	"math/rand/v2"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"syscall"
 	"testing"
 	"time"
+
+	"tidal/cmd/tidal/e2e/harness"
 )
 
 // patience is the time limit for a process to become ready or to exit.
@@ -21,22 +20,6 @@ func Must(t *testing.T, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)
-	}
-}
-
-// Await calls try until it succeeds. Each attempt has 5 s.
-func Await(t *testing.T, what string, try func(context.Context) error) {
-	t.Helper()
-	for deadline := time.Now().Add(patience); ; <-time.After(200 * time.Millisecond) {
-		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
-		err := try(ctx)
-		cancel()
-		if err == nil {
-			return
-		}
-		if time.Now().After(deadline) {
-			t.Fatalf("waiting for %s: %v", what, err)
-		}
 	}
 }
 
@@ -70,95 +53,6 @@ func Folder(t *testing.T) string {
 	return dir
 }
 
-// Address reserves a loopback address until the test ends. Its port lies below those of outgoing connections, so it
-// stays free during a restart. As in tidal's other tests, the reservation is the UDP port of the same number.
-func Address(t *testing.T) string {
-	t.Helper()
-	for range 1000 {
-		address := fmt.Sprint("127.0.0.1:", 15_000+rand.IntN(5_000))
-		reservation, err := net.ListenPacket("udp", address)
-		if err != nil {
-			continue
-		}
-		t.Cleanup(func() { _ = reservation.Close() })
-		if l, err := net.Listen("tcp", address); err == nil && l.Close() == nil {
-			return address
-		}
-	}
-	t.Fatal("no free port on 127.0.0.1")
-	return ""
-}
-
-// Process is a server that can be stopped and started again.
-type Process struct {
-	Log  string              // path of its output
-	Args []string            // the program and its arguments
-	User *syscall.Credential // nil: that of the test
-
-	t      *testing.T
-	cmd    *exec.Cmd
-	exited chan struct{}
-}
-
-// NewProcess returns a process that is not started. It is killed when the test ends.
-func NewProcess(t *testing.T, dir, name string, args ...string) *Process {
-	t.Helper()
-	p := &Process{t: t, Log: filepath.Join(dir, name+".log"), Args: args}
-	t.Cleanup(func() {
-		if p.cmd != nil {
-			p.Stop(syscall.SIGKILL)
-		}
-	})
-	return p
-}
-
-// Start starts the process.
-func (p *Process) Start() {
-	p.t.Helper()
-	log, err := os.OpenFile(p.Log, os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o600)
-	Must(p.t, err)
-	defer log.Close()
-	cmd, exited := exec.Command(p.Args[0], p.Args[1:]...), make(chan struct{})
-	cmd.Dir, cmd.Stdout, cmd.Stderr = filepath.Dir(p.Log), log, log
-	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: p.User}
-	Must(p.t, cmd.Start())
-	p.cmd, p.exited = cmd, exited
-	go func() {
-		defer close(exited)
-		_ = cmd.Wait() // the tests judge by what clients see
-	}()
-}
-
-// Await is the function Await, and fails at once if the process exits.
-func (p *Process) Await(what string, try func(context.Context) error) {
-	p.t.Helper()
-	Await(p.t, what, func(ctx context.Context) error {
-		select {
-		case <-p.exited:
-			p.t.Fatalf("waiting for %s: the process has exited; see %s", what, p.Log)
-		default:
-		}
-		return try(ctx)
-	})
-}
-
-// Stop sends a signal, and waits for the exit.
-func (p *Process) Stop(signal syscall.Signal) {
-	p.t.Helper()
-	_ = p.cmd.Process.Signal(signal) // it may have exited
-	p.AwaitExit()
-}
-
-// AwaitExit waits until the process has exited.
-func (p *Process) AwaitExit() {
-	p.t.Helper()
-	select {
-	case <-p.exited:
-	case <-time.After(patience):
-		p.t.Fatalf("%s does not exit", p.Args[0])
-	}
-}
-
 // Run runs a command to its end and returns its output. It fails the test if the command fails.
 func Run(t *testing.T, args ...string) string {
 	t.Helper()
@@ -167,4 +61,81 @@ func Run(t *testing.T, args ...string) string {
 		t.Fatalf("%q: %v\n%s", args, err, out)
 	}
 	return string(out)
+}
+
+// Await calls try until it succeeds. Each attempt has 5 s.
+func Await(t *testing.T, what string, try func(context.Context) error) {
+	t.Helper()
+	err := harness.Poll(t.Context(), patience, 200*time.Millisecond, func() error {
+		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+		defer cancel()
+		return try(ctx)
+	})
+	if err != nil {
+		t.Fatalf("waiting for %s: %v", what, err)
+	}
+}
+
+// Address reserves a loopback address until the test ends.
+func Address(t *testing.T) string {
+	t.Helper()
+	addresses, err := harness.ReservePorts(1, t.Cleanup)
+	Must(t, err)
+	return addresses[0]
+}
+
+// Process is a server that can be stopped and started again.
+type Process struct {
+	Log  string              // path of its output
+	Args []string            // the program and its arguments
+	User *syscall.Credential // nil: that of the test
+
+	t    *testing.T
+	last *harness.Process
+}
+
+// NewProcess returns a process that is not started. It is killed when the test ends.
+func NewProcess(t *testing.T, dir, name string, args ...string) *Process {
+	t.Helper()
+	p := &Process{t: t, Log: filepath.Join(dir, name+".log"), Args: args}
+	t.Cleanup(func() { p.last.Kill() })
+	return p
+}
+
+// Start starts the process.
+func (p *Process) Start() {
+	p.t.Helper()
+	cmd := exec.Command(p.Args[0], p.Args[1:]...)
+	cmd.Dir, cmd.Env, cmd.SysProcAttr = filepath.Dir(p.Log), harness.Environment(), harness.DieWithParent()
+	cmd.SysProcAttr.Credential = p.User
+	started, err := harness.Start(cmd, p.Log)
+	Must(p.t, err)
+	p.last = started
+}
+
+// Await is the function Await, and fails at once if the process exits.
+func (p *Process) Await(what string, try func(context.Context) error) {
+	p.t.Helper()
+	Await(p.t, what, func(ctx context.Context) error {
+		if !p.last.Running() {
+			p.t.Fatalf("waiting for %s: the process has exited; see %s", what, p.Log)
+		}
+		return try(ctx)
+	})
+}
+
+// Stop sends a signal, and waits for the exit.
+func (p *Process) Stop(signal syscall.Signal) {
+	p.t.Helper()
+	Must(p.t, p.last.Stop(signal, patience))
+}
+
+// AwaitExit waits until the process has exited.
+func (p *Process) AwaitExit() {
+	p.t.Helper()
+	select {
+	case <-p.last.Exited():
+	case <-time.After(patience):
+		p.t.Fatalf("%s does not exit", p.Args[0])
+	}
 }

@@ -6,9 +6,10 @@ import (
 	"path/filepath"
 	"testing"
 
-	"go.etcd.io/etcd/client/pkg/v3/transport"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
+
+	"tidal/cmd/tidal/e2e/harness"
 )
 
 // Transport is the kind of connection between clients and servers.
@@ -28,9 +29,6 @@ var (
 	all      = []string{"a", "b", "c", "d", "e"}
 )
 
-// Files are the paths of a client's or a member's certificates.
-type Files struct{ CA, Cert, Key string }
-
 // Site is the common part of clusters of tidal and of etcd: addresses, certificates and processes.
 type Site struct {
 	Dir string
@@ -45,37 +43,38 @@ type Site struct {
 func newSite(t *testing.T, tr Transport) *Site {
 	t.Helper()
 	s := &Site{Dir: Folder(t), t: t, transport: tr, addresses: map[string]string{}, processes: map[string]*Process{}}
-	gen := []string{variable(t, "TIDAL_BIN"), "certs", "gen", "--dir", s.certs(), "--cluster", "test", "--client", "app=writer"}
 	for _, name := range all {
 		s.addresses[name] = Address(t)
-		gen = append(gen, "--node", name+"=localhost")
 	}
 	if tr == MutualTLS {
-		Run(t, gen...)
+		nodes := mapped(all, func(name string) string { return name + "=localhost" })
+		Must(t, s.certs().Generate(t.Context(), variable(t, "TIDAL_BIN"), "test", nodes, "--client", "app=writer"))
 	}
 	return s
 }
 
-func (s *Site) certs() string { return filepath.Join(s.Dir, "certs") }
+func (s *Site) certs() harness.Certs { return harness.Certs(filepath.Join(s.Dir, "certs")) }
 
-func (s *Site) files(kind, name string) Files {
-	dir := filepath.Join(s.certs(), kind, name)
-	return Files{CA: filepath.Join(s.certs(), "bundle.crt"), Cert: filepath.Join(dir, "tls.crt"), Key: filepath.Join(dir, "tls.key")}
+// ifTLS returns files, or none in plaintext.
+func (s *Site) ifTLS(files harness.Files) harness.Files {
+	if s.transport == Plaintext {
+		return harness.Files{}
+	}
+	return files
 }
 
 // ClientFiles returns the certificates of a client with the role writer.
-func (s *Site) ClientFiles() Files { return s.files("clients", "app") }
+func (s *Site) ClientFiles() harness.Files { return s.certs().Client("app") }
 
 // ServerFiles returns certificates for another server on loopback.
-func (s *Site) ServerFiles() Files { return s.files("nodes", "c") }
+func (s *Site) ServerFiles() harness.Files { return s.certs().Node("c") }
 
 // ClientTLS returns the configuration for ClientFiles, or nil in plaintext.
 func (s *Site) ClientTLS() *tls.Config {
 	if s.transport == Plaintext {
 		return nil
 	}
-	f := s.ClientFiles()
-	conf, err := transport.TLSInfo{TrustedCAFile: f.CA, CertFile: f.Cert, KeyFile: f.Key}.ClientConfig()
+	conf, err := s.ClientFiles().ClientTLS()
 	Must(s.t, err)
 	return conf
 }
@@ -142,5 +141,5 @@ func (s *Site) awaitRead(name string) {
 func (s *Site) renewFiles() {
 	s.t.Helper()
 	names := mapped(s.members, func(name string) string { return "node/" + name })
-	Run(s.t, append([]string{variable(s.t, "TIDAL_BIN"), "certs", "renew", "--dir", s.certs(), "--rekey"}, names...)...)
+	Run(s.t, append([]string{variable(s.t, "TIDAL_BIN"), "certs", "renew", "--dir", string(s.certs()), "--rekey"}, names...)...)
 }

@@ -8,6 +8,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"tidal/cmd/tidal/e2e/harness"
 )
 
 // Soak is the time between a member's return and the next step of a change.
@@ -37,15 +39,9 @@ func (c *Tidal) start(names []string) {
 	c.t.Helper()
 	list := mapped(founders, func(name string) string { return name + "=" + c.url(name) })
 	for _, name := range names {
-		args := []string{
-			variable(c.t, "TIDAL_BIN"), "serve", "--node-id", name, "--node-data", filepath.Join(c.Dir, name),
-			"--node-listen", c.addresses[name], "--node-advertise", c.url(name), "--cluster-name", "test",
-			"--cluster-members", strings.Join(list, ","), "--disk-ballast", "16MiB", "--disk-reserve", "64MiB",
-			"--node-drain-delay", "0s", // there is no load balancer
-		}
-		if f := c.files("nodes", name); c.transport == MutualTLS {
-			args = append(args, "--tls-ca", f.CA, "--tls-cert", f.Cert, "--tls-key", f.Key)
-		}
+		node := harness.Node{ID: name, Data: filepath.Join(c.Dir, name), Cluster: "test", URL: c.url(name), TLS: c.ifTLS(c.certs().Node(name))}
+		args := append([]string{variable(c.t, "TIDAL_BIN")}, node.Args()...)
+		args = append(args, "--cluster-members", strings.Join(list, ","), "--disk-ballast", "16MiB", "--disk-reserve", "64MiB")
 		c.processes[name] = NewProcess(c.t, c.Dir, name, append(args, c.flags...)...)
 		c.processes[name].Start()
 	}
@@ -60,9 +56,7 @@ func (c *Tidal) Run(args ...string) string {
 	for _, url := range c.URLs() {
 		args = append(args, "--endpoint", url)
 	}
-	if f := c.files("clients", "admin"); c.transport == MutualTLS {
-		args = append(args, "--ca", f.CA, "--cert", f.Cert, "--key", f.Key)
-	}
+	args = append(args, c.ifTLS(c.certs().Client("admin")).Flags()...)
 	return Run(c.t, args...)
 }
 
