@@ -15,8 +15,6 @@ const (
 	recordBytes = 32
 	copyBytes   = 1 << 20
 	growthPoll  = time.Millisecond
-	// growthRows is reported for each growthPoll.
-	growthRows = 256
 )
 
 // makeRoom reports a change of a size to the meter, and whether the batch is still usable.
@@ -48,7 +46,7 @@ func (b *Batch) grow(data []byte, size int) {
 	poll := time.NewTicker(growthPoll)
 	defer poll.Stop()
 	for {
-		if b.err = b.meter(growthRows); b.err != nil {
+		if b.err = b.meter(0); b.err != nil {
 			b.err = errors.Join(b.err, <-grown)
 			return
 		}

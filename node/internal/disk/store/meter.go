@@ -9,7 +9,7 @@ const (
 )
 
 // Meter is told of the work of a batch or a view, in rows: one for each key that is read or written, and one more for
-// each KiB. It may block. Its error ends the work: reads and Commit return it.
+// each KiB, or 0 while the batch only waits. It may block. Its error ends the work: reads and Commit return it.
 type Meter func(rows int) error
 
 // Spend reports one key with so many bytes. A nil Meter counts nothing.

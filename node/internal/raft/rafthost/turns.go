@@ -32,14 +32,14 @@ type turn struct {
 	time, took time.Duration
 }
 
-// spend counts work, and reports whether the turn was over before it.
+// spend counts work, or with 0 rows only the time, and reports whether the turn was over before it.
 func (t *turn) spend(rows int) (wasOver bool) {
 	if t.over() {
 		return true
 	}
 	before := t.used
 	t.used += rows
-	if t.used/clockRows != before/clockRows {
+	if rows == 0 || t.used/clockRows != before/clockRows {
 		t.took = t.clock() - t.begun
 	}
 	return false
