@@ -139,15 +139,19 @@ quick:
 # The race detector needs -cpu 1. Go 1.26 runs all timers of a synctest bubble in one race context, and the detector
 # crashes when two threads run timers at once.
 # The tests of real processes measure time, so nothing else may take the processor from them.
-PLAIN = ./cmd/tidal ./cmd/tidal/e2e/harness ./cmd/tidal/internal/dump ./cmd/tidal/internal/rotation ./node/api ./node/config ./node/internal/format/... ./node/internal/state/... \
-	./node/internal/placement/place ./node/internal/placement/balance ./node/internal/disk/store ./node/internal/sim
+PLAIN = ./cmd/tidal ./cmd/tidal/e2e/harness ./node/api ./node/config ./node/limited ./node/unstable/... ./pki/internal/... \
+	$(addprefix ./cmd/tidal/internal/,authority await binaries dump nodefile provision rotation) \
+	$(addprefix ./cmd/tidal/internal/commands/,certs dev etcd roll/profile rows top) \
+	$(addprefix ./node/internal/,format/... state/... disk/... sim certs/certwatch cluster/addressbook cluster/claims \
+		observe/events observe/health ops/compare ops/orders placement/balance placement/directory placement/place placement/ready \
+		raft/raftlog rows/requests sys/process)
 test:
-	CGO_ENABLED=0 GOGC=400 $(TESTED) -vet=off -timeout 10m $(PLAIN)
+	CGO_ENABLED=0 GOGC=400 $(TESTED) -vet=off -p 3 -timeout 10m $(PLAIN)
 	CGO_ENABLED=0 $(GO) -C cmd/tidal/e2e/compare test ./...
 	@race=; if .ci/has-cc "$$($(GO) env CC)"; then race='-race -cpu 1'; export CGO_ENABLED=1; \
 	else echo 'no C compiler works here: testing without the race detector'; fi; \
-	$(TESTED) $$race -vet=off -p 3 -timeout 10m $(filter-out $(PROCESS) $(shell $(GO) list $(PLAIN)),$(shell $(GO) list ./...))
-	CGO_ENABLED=0 $(TESTED) -vet=off -timeout 10m -parallel 4 $(PROCESS)
+	GOGC=400 GORACE=atexit_sleep_ms=0 $(TESTED) $$race -vet=off -p 3 -parallel 4 -timeout 10m $(filter-out $(PROCESS) $(shell $(GO) list $(PLAIN)),$(shell $(GO) list ./...))
+	CGO_ENABLED=0 $(TESTED) -vet=off -timeout 10m -parallel 5 $(PROCESS)
 
 # Without cgo, as in a release: so everything here shares what is compiled.
 check lint: export CGO_ENABLED = 0

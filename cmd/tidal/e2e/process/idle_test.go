@@ -29,6 +29,9 @@ const (
 // groups quiesce.
 func TestIdleTablesQuiesceAndCostLittle(t *testing.T) {
 	whole := os.Getenv("TIDAL_IDLE") != ""
+	if !whole {
+		t.Parallel()
+	}
 	c := newCluster(t, clusterOptions{plain: true})
 	c.startAll(t)
 	if !whole {

@@ -49,6 +49,7 @@ func checkFullDedupCache(t *testing.T, keyed bool) {
 	}
 	_, err = write(!keyed, 6, born)
 	c.check(err)
+	<-time.After(keep - 5*time.Second)
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
 	for {
