@@ -23,7 +23,7 @@ const (
 	shortAnswer = 50 << 20  // in make test
 
 	phaseLength   = 3 * time.Second
-	phasePatience = 3 * time.Minute // for the first success
+	phasePatience = 90 * time.Second // for the first success
 	longestUnread = 15 * time.Second
 )
 
@@ -163,7 +163,7 @@ func (h *neighbourhood) run(t *testing.T, k costlyCase) (violations []string) {
 		for _, violation := range found {
 			violations = append(violations, fmt.Sprintf("%s: %s", phase, violation))
 		}
-		if !h.allRunning() {
+		if len(violations) > 0 { // the cluster may be in no state for another phase
 			break
 		}
 	}
