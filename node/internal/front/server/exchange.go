@@ -158,7 +158,7 @@ func (x *exchange) discardBody() {
 		return
 	}
 	_ = http.NewResponseController(x.w).SetReadDeadline(time.Now().Add(discardFor))
-	_ = x.s.o.Rows.Discard(x.input(), maxDiscard) // after an error, net/http closes the connection
+	_, _ = io.CopyN(io.Discard, x.input(), maxDiscard) // after an error, net/http closes the connection
 }
 
 // json answers with a JSON document.

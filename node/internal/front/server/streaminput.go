@@ -3,6 +3,7 @@ package server
 import (
 	"context"
 	"fmt"
+	"io"
 
 	"tidal/node/api"
 	"tidal/node/internal/format/wire"
@@ -109,7 +110,7 @@ func (st *stream) skip(call arrivingCall, size int, refusal error) error {
 	}
 	st.inFlight.Add(1)
 	defer st.done()
-	if err := st.s.o.Rows.Discard(&frameReader{st: st}, int64(wire.FrameHeader+size)); err != nil {
+	if _, err := io.CopyN(io.Discard, &frameReader{st: st}, int64(wire.FrameHeader+size)); err != nil {
 		return err
 	}
 	event, _ := callEvent(call.request.Op)

@@ -3,7 +3,6 @@ package kv
 import (
 	"context"
 	"io"
-	"time"
 
 	"tidal/node/api"
 )
@@ -13,11 +12,6 @@ const (
 	LargeBody = 64 << 10
 	// pacedBytes is the amount of a client's input that is read between two waits for the processors.
 	pacedBytes = 256 << 10
-
-	// Decrypting refused bodies at full speed would take the processors from all other work. A node discards one part of
-	// pacedBytes in each discardEvery, which is 16 MiB a second. A part waits for at most maxDiscardWait.
-	discardEvery   = 16 * time.Millisecond
-	maxDiscardWait = 500 * time.Millisecond
 )
 
 // pacedReader reads a client's input.
@@ -41,20 +35,6 @@ func (r *pacedReader) Read(p []byte) (int, error) {
 	n, err := r.in.Read(p)
 	r.unpaced += n
 	return n, err
-}
-
-// Discard reads so many bytes of a refused request. Like io.CopyN, it fails if there are fewer.
-func (s *Service) Discard(in io.Reader, bytes int64) error {
-	_, err := io.CopyN(io.Discard, &pacedReader{in: in, pace: s.paceDiscard}, bytes)
-	return err
-}
-
-func (s *Service) paceDiscard() {
-	select {
-	case s.discarding <- struct{}{}:
-		time.AfterFunc(discardEvery, func() { <-s.discarding })
-	case <-time.After(maxDiscardWait):
-	}
 }
 
 // AdmitLarge refuses a large request while its table has too many large writes in progress.

@@ -3,10 +3,8 @@ package kv
 import (
 	"bytes"
 	"io"
-	"sync"
 	"testing"
 	"testing/synctest"
-	"time"
 
 	"tidal/node/api"
 	"tidal/node/internal/sys/answer"
@@ -66,22 +64,5 @@ func TestLargeRequestThatWouldBeRefusedIsNotDecoded(t *testing.T) {
 		if api.CodeOf(err) != want || decoded != (err == nil) {
 			t.Errorf("%d bytes: decoded is %t: %v", size, decoded, err)
 		}
-	}
-}
-
-func TestRefusedBodiesShareARateAndEachKeepsALeastRate(t *testing.T) {
-	const parts = 16
-	for bodies, want := range map[int]time.Duration{1: (parts - 2) * discardEvery, 2: (2*parts - 3) * discardEvery, 100: (parts - 1) * maxDiscardWait} {
-		synctest.Test(t, func(t *testing.T) {
-			s, body, begun := New(Options{}), make([]byte, parts*pacedBytes), time.Now()
-			var discarding sync.WaitGroup
-			for range bodies {
-				discarding.Go(func() { _ = s.Discard(bytes.NewReader(body), int64(len(body))) })
-			}
-			discarding.Wait()
-			if took := time.Since(begun); took != want {
-				t.Errorf("%d bodies took %v, want %v", bodies, took, want)
-			}
-		})
 	}
 }

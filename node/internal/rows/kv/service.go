@@ -62,8 +62,6 @@ type Service struct {
 	bodies  *Budget
 	watches *watch.Hub
 	guards  guards
-
-	discarding chan struct{} // full for a moment after a part of a refused body
 }
 
 // New returns a service.
@@ -98,7 +96,7 @@ func New(o Options) *Service {
 	if o.Report == nil {
 		o.Report = func(Outcome) {}
 	}
-	s := &Service{o: o, bodies: NewBudget(maxBodies), discarding: make(chan struct{}, 1)}
+	s := &Service{o: o, bodies: NewBudget(maxBodies)}
 	s.watches = watch.NewHub(s.poll)
 	return s
 }
