@@ -39,6 +39,7 @@ func (*BusyError) Is(target error) bool { return target == context.DeadlineExcee
 // detect its death at once.
 type File struct {
 	path   string
+	target string   // of path if that is a link; the locks are named after it
 	holder *os.File // open while this process holds a roll
 }
 
@@ -47,7 +48,8 @@ func OpenFile(path string) (*File, error) {
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return nil, fmt.Errorf("make the folder of the journal: %w", err)
 	}
-	return &File{path: path}, nil
+	target, _ := files.Resolve(path) // reading or writing the journal reports the error
+	return &File{path: path, target: cmp.Or(target, path)}, nil
 }
 
 // String names the journal.
@@ -161,7 +163,7 @@ func (f *File) ChangeRoll(ctx context.Context, a api.RollAction, id uint64, c ap
 
 // breakLock unlinks the holder's file, which makes the lock on it meaningless.
 func (f *File) breakLock() error {
-	if err := os.Remove(f.path + ".holder"); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := os.Remove(f.target + ".holder"); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("take the lock: %w", err)
 	}
 	return nil
@@ -169,7 +171,7 @@ func (f *File) breakLock() error {
 
 // lock takes the lock for changing the journal.
 func (f *File) lock(ctx context.Context) (*os.File, error) {
-	mutex, err := os.OpenFile(f.path+".lock", os.O_CREATE|os.O_RDWR, 0o600)
+	mutex, err := os.OpenFile(f.target+".lock", os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
 		return nil, fmt.Errorf("lock the journal: %w", err)
 	}
@@ -193,7 +195,7 @@ func (f *File) Holder() (alive bool, who string) {
 	if f.holder != nil {
 		return false, "this process" // a process may take over its own roll
 	}
-	held, err := os.OpenFile(f.path+".holder", os.O_RDWR, 0)
+	held, err := os.OpenFile(f.target+".holder", os.O_RDWR, 0)
 	if err != nil {
 		return false, "unknown process"
 	}
@@ -215,7 +217,7 @@ func (f *File) hold(ctx context.Context, by string, force bool) error {
 			return err
 		}
 	}
-	h, err := os.OpenFile(f.path+".holder", os.O_CREATE|os.O_RDWR, 0o600)
+	h, err := os.OpenFile(f.target+".holder", os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
 		return fmt.Errorf("take the lock: %w", err)
 	}

@@ -47,6 +47,20 @@ func TestWaitForHeldLockTimesOutAndNamesFile(t *testing.T) {
 	})
 }
 
+func TestRollIsSeenRunningThroughALinkToItsJournal(t *testing.T) {
+	t.Parallel()
+	path, link := filepath.Join(t.TempDir(), "rolls.json"), filepath.Join(t.TempDir(), "link.json")
+	if err := os.Symlink(path, link); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := openJournal(t, link).ChangeRoll(t.Context(), api.RollStart, 0, api.RollChange{By: "ann", Data: []byte(`{}`)}); err != nil {
+		t.Fatal(err)
+	}
+	if alive, who := openJournal(t, path).Holder(); !alive {
+		t.Errorf("the roll's holder is gone: %s", who)
+	}
+}
+
 // An unlock that was killed before it broke the holder's lock does not block
 // the next roll.
 func TestInterruptedUnlockDoesNotBlockNextRoll(t *testing.T) {

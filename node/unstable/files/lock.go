@@ -2,6 +2,7 @@ package files
 
 import (
 	"errors"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"time"
@@ -17,7 +18,14 @@ func OpenLock(path string) (*os.File, error) {
 	if err := makeDir(filepath.Dir(path)); err != nil {
 		return nil, err
 	}
-	return os.OpenFile(path, os.O_CREATE|os.O_RDONLY, Public) // so that its user can lock a file that root has created
+	f, err := os.OpenFile(path, os.O_CREATE|os.O_EXCL|os.O_RDONLY, Public)
+	if errors.Is(err, fs.ErrExist) {
+		return os.Open(path)
+	}
+	if err == nil {
+		_ = f.Chmod(Public) // despite the umask, so that its user can lock a file that root has created; not every system can
+	}
+	return f, err
 }
 
 // TryLock locks an open file exclusively, or returns ErrLocked. The lock lasts until Unlock or the end of the process.

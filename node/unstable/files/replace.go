@@ -46,7 +46,10 @@ func Replace(path string, content []byte, mode fs.FileMode) error {
 	if err = d.Finish(path, err); err != nil {
 		return err
 	}
-	return SyncDir(dir)
+	if err = SyncDir(dir); errors.Is(err, fs.ErrPermission) { // a folder that may only be written cannot be synced
+		return nil
+	}
+	return err
 }
 
 // Resolve returns the regular file that a path leads to, which need not exist.
