@@ -158,14 +158,20 @@ func (c *callerConn) sendFrame(frame []byte) (io.Reader, error) {
 		return nil, err
 	}
 	var head struct {
-		Length           uint32 // of what follows Kind
-		Kind, ID, Failed byte
+		Length uint32 // of what follows Kind; 0 in a pong
+		Kind   byte
 	}
-	if err := endian.Read(c.stream, endian.BigEndian, &head); err != nil {
+	for head.Length == 0 {
+		if err := endian.Read(c.stream, endian.BigEndian, &head); err != nil {
+			return nil, err
+		}
+	}
+	var reply struct{ ID, Failed byte }
+	if err := endian.Read(c.stream, endian.BigEndian, &reply); err != nil {
 		return nil, err
 	}
 	rest := io.LimitReader(c.stream, int64(head.Length)-2)
-	if head.Failed != 0 {
+	if reply.Failed != 0 {
 		return nil, readRefusal(rest)
 	}
 	return rest, nil

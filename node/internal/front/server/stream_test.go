@@ -22,10 +22,11 @@ import (
 
 // streamClient is a client's end of a stream.
 type streamClient struct {
-	t    *testing.T
-	conn net.Conn
-	br   *bufio.Reader
-	last uint64
+	t     *testing.T
+	conn  net.Conn
+	br    *bufio.Reader
+	last  uint64
+	pongs int // that reply has skipped
 }
 
 const upgrade = "GET /v1/stream HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: " + wire.ClientProtocol + "\r\n\r\n"
@@ -53,10 +54,14 @@ func (s *streamClient) send(q wire.ClientRequest, timeout time.Duration) uint64 
 	return s.last
 }
 
-// reply reads the next frame, which must be a reply.
+// reply reads the next frame other than a pong, which must be a reply.
 func (s *streamClient) reply() wire.Reply {
 	s.t.Helper()
 	kind, payload, err := wire.ReadFrame(s.br, wire.MaxFrame)
+	for err == nil && kind == wire.FramePong {
+		s.pongs++
+		kind, payload, err = wire.ReadFrame(s.br, wire.MaxFrame)
+	}
 	if err != nil || kind != wire.FrameReply {
 		s.t.Fatalf("a frame of kind %d, %v", kind, err)
 	}
@@ -341,13 +346,15 @@ func TestIdleStreamAndStalledFrameTimeOut(t *testing.T) {
 		q := rowReq(api.OpPut)
 		q.Value = make([]byte, 300_000)
 		frame := wire.AppendFrame(nil, wire.FrameCall, wire.AppendCall(nil, wire.Call{ID: 1, Method: wire.ClientRow, Payload: wire.AppendClientRequest(nil, &q)}))
-		for part := range 4 {
-			_, _ = conn.Write(frame[part*70_000 : part*70_000+70_000])
-			<-time.After(20 * time.Second)
-		}
-		_, _ = conn.Write(frame[280_000:])
-		if r := s.reply(); r.Err != nil || len(g.req.Value) != 300_000 {
-			t.Errorf("slow: %+v", r)
+		go func() {
+			for part := range 4 {
+				_, _ = conn.Write(frame[part*70_000 : part*70_000+70_000])
+				<-time.After(20 * time.Second)
+			}
+			_, _ = conn.Write(frame[280_000:])
+		}()
+		if r := s.reply(); r.Err != nil || len(g.req.Value) != 300_000 || s.pongs < 3 {
+			t.Errorf("slow: %+v, after %d pongs", r, s.pongs)
 		}
 		start = time.Now()
 		_, _ = conn.Write(frame[:1000])

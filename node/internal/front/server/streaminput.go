@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"time"
 
 	"tidal/node/api"
 	"tidal/node/internal/format/wire"
@@ -13,6 +14,9 @@ import (
 // frameHead is the part of a frame that must arrive before the whole gets its memory, so that a length alone causes no large
 // allocation. It holds all of a call but its value, and fits into the stream's buffer.
 const frameHead = bodyChunk / 2
+
+// pongEvery is well below the 3 s of silence after which the Go client ends a stream.
+const pongEvery = 500 * time.Millisecond
 
 // read processes frames until an error, which it returns.
 func (st *stream) read(ctx context.Context) error {
@@ -57,7 +61,7 @@ func (st *stream) readFrame(ctx context.Context, header []byte) error {
 	case err != nil:
 		return err
 	case kind == wire.FramePing:
-		return st.push(wire.AppendFrame(nil, wire.FramePong, nil), nil)
+		return st.pong()
 	case kind != wire.FrameCall:
 		return fmt.Errorf("%w: a frame of kind %d is not allowed on a client's stream", wire.ErrMalformed, kind)
 	}
@@ -120,16 +124,15 @@ func (st *stream) skip(call arrivingCall, size int, refusal error) error {
 
 // frameReader reads one frame with a deadline for each chunk.
 type frameReader struct {
-	st          *stream
-	mark        int // bytes since the last deadline
-	deadlineSet bool
+	st     *stream
+	mark   int       // bytes since the last deadline
+	pongAt time.Time // zero before the first deadline
 }
 
 // Read implements io.Reader.
 func (p *frameReader) Read(b []byte) (int, error) {
-	if p.st.br.Buffered() == 0 && (!p.deadlineSet || p.mark >= bodyChunk) {
-		p.deadlineSet, p.mark = true, 0
-		if err := p.st.setReadTimeout(bodyTimeout); err != nil {
+	if p.st.br.Buffered() == 0 && (p.pongAt.IsZero() || p.mark >= bodyChunk) {
+		if err := p.beginChunk(); err != nil {
 			return 0, err
 		}
 	}
@@ -137,3 +140,21 @@ func (p *frameReader) Read(b []byte) (int, error) {
 	p.mark += n
 	return n, err
 }
+
+// beginChunk sets the deadline. While a frame takes long it also sends pongs: the client's pings wait behind the frame,
+// and it would take a busy node for a dead one.
+func (p *frameReader) beginChunk() error {
+	p.mark = 0
+	switch now := time.Now(); {
+	case p.pongAt.IsZero():
+		p.pongAt = now.Add(pongEvery)
+	case now.After(p.pongAt):
+		p.pongAt = now.Add(pongEvery)
+		if err := p.st.pong(); err != nil {
+			return err
+		}
+	}
+	return p.st.setReadTimeout(bodyTimeout)
+}
+
+func (st *stream) pong() error { return st.push(wire.AppendFrame(nil, wire.FramePong, nil), nil) }
