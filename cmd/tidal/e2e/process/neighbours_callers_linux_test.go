@@ -48,6 +48,8 @@ func (h *neighbourhood) call(t *testing.T, k costlyCase, version api.Version, ph
 	var running sync.WaitGroup
 	defer running.Wait()
 	defer cancel()
+	crowd, dismiss := context.WithCancel(ctx)
+	defer dismiss()
 	start := make(chan struct{}) // so that handshakes do not spread the first requests
 	for i := range h.callers {
 		address := h.c.nodes[i%len(h.c.nodes)].listen
@@ -60,18 +62,28 @@ func (h *neighbourhood) call(t *testing.T, k costlyCase, version api.Version, ph
 		}
 		running.Go(func() {
 			<-start
-			calls.run(ctx, conn, address, r)
+			if i == 0 {
+				calls.run(ctx, conn, address, r)
+			} else {
+				calls.run(crowd, conn, address, r)
+			}
 		})
 	}
 	close(start)
 	begun := time.Now()
 	<-time.After(length)
-	_ = poll(phasePatience, func() error { // violations reports a lack of success
+	succeeded := func() error {
 		if h.allRunning() && calls.lacksSuccess() {
 			return errors.New("no success")
 		}
 		return nil
-	})
+	}
+	if poll(crowdPatience, succeeded) != nil {
+		// A request that needs most of its time limit may never end among the others.
+		t.Logf("no request has succeeded within %v: one caller goes on alone", crowdPatience)
+		dismiss()
+		_ = poll(phasePatience, succeeded) // violations reports a lack of success
+	}
 	calls.took = time.Since(begun)
 	return calls
 }

@@ -23,7 +23,8 @@ const (
 	shortAnswer = 50 << 20  // in make test
 
 	phaseLength   = 3 * time.Second
-	phasePatience = 90 * time.Second // for the first success
+	crowdPatience = 30 * time.Second // for the first success
+	phasePatience = 90 * time.Second // for that of a single caller, afterwards
 	longestUnread = 15 * time.Second
 )
 

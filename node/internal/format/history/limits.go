@@ -65,7 +65,7 @@ func (t *Txn) Check() error {
 			return err
 		}
 	}
-	if n := t.size(); n > MaxRequest {
+	if n := t.Size(); n > MaxRequest {
 		return refuse(api.CodeTooLarge, ErrRequestSize, fmt.Sprintf(": its keys and values have %d bytes, and the limit is %d", n, MaxRequest))
 	}
 	return nil
@@ -119,7 +119,7 @@ func (p *Put) check() error {
 
 // size returns the bytes of the transaction's keys and values. Each operation counts a few more, which bounds their
 // number in all the nested transactions together.
-func (t *Txn) size() int {
+func (t *Txn) Size() int {
 	const overhead = 4
 	n := 0
 	for i := range t.If {
@@ -135,7 +135,7 @@ func (t *Txn) size() int {
 		case op.Delete != nil:
 			n += op.Delete.Span.size()
 		default:
-			n += (&Txn{If: op.Txn.If}).size()
+			n += (&Txn{If: op.Txn.If}).Size()
 		}
 		return false
 	})

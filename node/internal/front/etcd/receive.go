@@ -52,7 +52,7 @@ func (g *grpcCall) receive(ctx context.Context, m proto.Message, body *kv.Body) 
 		return ctx.Err()
 	}
 	defer func() { <-g.c.arriving }()
-	_, err = patiently(ctx, func() (struct{}, error) { return struct{}{}, body.Reserve(size) })
+	_, err = patiently(ctx, func() (struct{}, error) { return struct{}{}, body.ReserveWhole(size) })
 	if err != nil {
 		return err
 	}

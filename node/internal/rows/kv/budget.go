@@ -16,6 +16,9 @@ const (
 	// SmallBody is the size up to which a body may exceed the share of its table.
 	SmallBody = 4 << 10
 
+	// readAhead is the amount of a table's bodies beyond which a large one waits in its client.
+	readAhead = 12 << 20
+
 	shareSlots = 256 // tables share counters by the hash of their names
 )
 
@@ -62,6 +65,15 @@ func (b *Body) Reserve(n int) error {
 		Message:    fmt.Sprintf("this node has too many request bodies in flight: the limit is %d bytes, and half of it for one table", b.budget.Limit),
 		RetryAfter: time.Second,
 	}
+}
+
+// ReserveWhole is Reserve for a body that can wait in its client. A large one is not read while its table has more than
+// the router would admit.
+func (b *Body) ReserveWhole(n int) error {
+	if n >= LargeBody && b.share.Load()-b.held >= readAhead {
+		return &api.Error{Code: api.CodeTooMany, Message: "this node has too many large requests to the table in progress", RetryAfter: time.Second}
+	}
+	return b.Reserve(n)
 }
 
 // Held returns the bytes that the body holds.

@@ -56,7 +56,14 @@ func (s *Service) transact(ctx context.Context, req *api.Request, t *history.Txn
 	if !t.Writes() {
 		return s.query(ctx, req, t)
 	}
-	req.Op, req.Value = api.OpTxn, history.AppendTxn(nil, t)
+	req.Op = api.OpTxn
+	err := s.Decode(ctx, req.Table, t.Size(), func() error {
+		req.Value = history.AppendTxn(nil, t)
+		return nil
+	})
+	if err != nil {
+		return nil, nil, err
+	}
 	return s.callOnce(ctx, req, idempotencyKey)
 }
 
