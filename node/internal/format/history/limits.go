@@ -117,7 +117,7 @@ func (p *Put) check() error {
 	return nil
 }
 
-// size returns the bytes of the transaction's keys and values. Each operation counts a few more, which bounds their
+// Size returns the bytes of the transaction's keys and values. Each operation counts a few more, which bounds their
 // number in all the nested transactions together.
 func (t *Txn) Size() int {
 	const overhead = 4
