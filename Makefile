@@ -43,6 +43,7 @@ help-long:
 	@echo
 	@echo 'random: generated histories and inputs'
 	@echo '  make sim SEEDS=500      the simulator, from that many seeds'
+	@echo '  make life SEEDS=200     certificates through the procedures and accidents of a cluster, in virtual time, from that many seeds'
 	@echo '  make torn               damage at every byte of a small database: each is noticed'
 	@echo '  make fuzz T=1m          each fuzz target for so long; F=NAME one of them'
 	@echo
@@ -88,7 +89,7 @@ help-long:
 	@echo '  make server             "Install on a server" on three Debian systems, and the upgrade from 0.1.0; needs debootstrap'
 	@echo
 	@echo 'interop: other programs work with tidal'
-	@echo '  make interop            etcd, nats-server and Deno on our certificates, and `make profiles`: etcd, NATS, Valkey and Patroni under tidal roll; installs them; needs micromamba'
+	@echo '  make interop            etcd, nats-server, Deno and BoringSSL on our certificates, and `make profiles`: etcd, NATS, Valkey and Patroni under tidal roll; installs them; needs micromamba'
 	@echo '  make etcd               the etcd API judged by Kubernetes, etcd, etcdctl and Patroni; PARTS names some of its parts; needs micromamba'
 	@echo '  make stepca             a cluster on the certificates of a real step-ca, through four renewals; part of make interop'
 	@echo '  make openapi-client     generate a TypeScript client from docs/openapi.json and run it against a node; needs npm'
@@ -135,11 +136,11 @@ quick:
 
 # Each package is tested once, in one of three stages.
 # PLAIN has the packages that start no goroutines, or hardly any, and so get no race detector. The goroutines of store
-# and of the commands run under it in the tests of whole nodes and of the engines.
+# and of the commands, and the nodes of e2e/life, run under it in the tests of whole nodes and of the engines.
 # The race detector needs -cpu 1. Go 1.26 runs all timers of a synctest bubble in one race context, and the detector
 # crashes when two threads run timers at once.
 # The tests of real processes measure time, so nothing else may take the processor from them.
-PLAIN = ./cmd/tidal ./cmd/tidal/e2e/harness ./node/api ./node/config ./node/limited ./node/unstable/... ./pki/internal/... \
+PLAIN = ./cmd/tidal ./cmd/tidal/e2e/harness ./cmd/tidal/e2e/life ./node/api ./node/config ./node/limited ./node/unstable/... ./pki/internal/... \
 	$(addprefix ./cmd/tidal/internal/,authority await binaries dump nodefile provision rotation) \
 	$(addprefix ./cmd/tidal/internal/commands/,certs dev etcd roll/profile rows top) \
 	$(addprefix ./node/internal/,format/... state/... disk/... sim certs/certwatch cluster/addressbook cluster/claims \
@@ -194,6 +195,11 @@ sim: export GOGC = 800
 sim:
 	TIDAL_SIM_SEEDS=$(SEEDS) $(GO) test -count=1 -timeout 60m -v ./node/internal/sim
 	TIDAL_MEMBER_SEEDS=$(SEEDS) $(GO) test -count=1 -timeout 60m -v -run '^Test(ConcurrentFoundingYieldsOneCluster|AbsentNodeFollowsAgain)$$' ./node/internal/cluster
+
+.PHONY: life
+life: SEEDS = 200
+life:
+	GOGC=400 LIFE_SEEDS=1-$(SEEDS) $(GO) test -count=1 -timeout 240m -v ./cmd/tidal/e2e/life
 
 graceful:
 	GRACEFUL_RUNS=$(N) $(GO) test -count=1 -timeout 60m -v -run '^TestGracefulRestartsRefuseNothing$$' $(PROCESS)
@@ -314,7 +320,7 @@ rotate:
 ETCD ?= v3.7.3
 NATS ?= v2.15.2
 DENO ?= 2.9.6
-interop: .interop/etcd .interop/etcdctl .interop/nats-server .interop/deno
+interop: .interop/etcd .interop/etcdctl .interop/nats-server .interop/deno .interop/bssl
 	.ci/sshd
 	TIDAL_INTEROP=$(CURDIR)/.interop $(GO) test -count=1 -timeout 15m -v -run 'TakesOurCertificates$$|^Test(RollOverSSHRestartsNodesAndQuotesNames|RollOfEtcdStopsOneMemberAtATime|RollOfEtcdDetectsTwoMembersDown)$$' $(PROCESS)
 
@@ -339,6 +345,11 @@ profiles: .interop/etcd .interop/etcdctl .interop/nats-server .interop/nats .int
 	.ci/sshd
 	.ci/patroni
 	TIDAL_INTEROP=$(CURDIR)/.interop $(GO) test -count=1 -timeout 60m -v -run '^TestProfileRolls' $(PROCESS)
+
+# Debian's and conda's builds of gRPC use OpenSSL, unlike that of pip.
+.interop/bssl:
+	command -v bssl-tool || { apt-get update -qq && apt-get install -y -qq --no-install-recommends android-boringssl; }
+	mkdir -p .interop && ln -sf "$$(command -v bssl-tool)" $@
 
 .interop/nats:
 	.ci/foreign github.com/nats-io/natscli/nats $(NATSCLI) . $@

@@ -92,7 +92,8 @@ func (n *node) build() error {
 		Node: c.Node.ID, Name: c.Cluster.Name, Members: c.Cluster.Members, Join: c.JoinURLs(), Advertise: c.Node.Advertise,
 		Zone: c.Node.Zone, Version: n.o.Version, Levels: n.o.Levels, Identity: n.identity, Predecessor: n.o.Predecessor,
 		OnFeatureLevel: n.onFeatureLevel, OnAccess: func() { n.rows.RecheckAccess() },
-		DB: n.db, Host: n.host, Tables: n.tables, Net: n.net, Log: n.log,
+		OnRevoked: func(ctx context.Context) { n.certs.RefuseRevoked(ctx) },
+		DB:        n.db, Host: n.host, Tables: n.tables, Net: n.net, Log: n.log,
 		Receiving: n.receiver.Progress, Events: n.events.Emit,
 		DedupFull: n.tables.DedupFull, Quarantined: n.quarantined, Headroom: n.headroom,
 		SuspectAfter: f.SuspectAfter, StallAfter: f.StallAfter, ReturnAfter: f.ReturnAfter,
@@ -108,7 +109,7 @@ func (n *node) build() error {
 // buildServices creates the parts that administer and observe the cluster.
 func (n *node) buildServices() {
 	c, f := n.o.Config, n.o.Faults
-	n.admin = admin.New(c.Node.ID, n.cluster, n.host)
+	n.admin = admin.New(c.Node.ID, n.cluster, n.host, n.db)
 	n.overview = overview.New(overview.Options{
 		Node: c.Node.ID, Metadata: n.cluster.Metadata, Peers: n.cluster.Peers, Placement: n.cluster.Placement, Directory: n.cluster.Directory(),
 		Opened: n.cluster.Metadata.Opened(), Head: n.cluster.Head, Call: n.net.Call, Positions: n.tables.Positions, Events: n.events.Emit,
@@ -126,7 +127,7 @@ func (n *node) buildServices() {
 	})
 	n.registry = registry.New(registry.Options{
 		Setup: n.certSetup(), Keys: n.keys, Metadata: n.cluster.Metadata, Leased: n.cluster.Lease.Held,
-		Reload: n.certs.Reload, Handshakes: n.certs.Handshakes, Log: n.log,
+		Reload: n.certs.Reload, Handshakes: n.certs.Handshakes, Connections: n.certs.Connections, Spread: n.admin.Spread, Log: n.log,
 	})
 	n.checker = compare.New(compare.Options{
 		Node: c.Node.ID, Metadata: n.cluster.Metadata, Replicas: n.tables, Owner: n.ownerOf, Call: n.net.Call,
@@ -170,11 +171,11 @@ func (n *node) buildFront() {
 		Cluster: n.cluster, Overview: n.overview, Tables: n.tables, Server: n.server, Router: n.router, Host: n.host,
 		Outbox: n.outbox, Receiver: n.receiver, SnapshotPace: n.pace, DB: n.db, Space: n.space, Watchdog: n.watchdog,
 		Reasons: status.Reasons, MaxConnections: n.files.Connections,
-	}, n.certs.Collector())
+	}, n.certs.Collector(), n.registry.Collector())
 	n.server.Configure(server.Options{
 		Node: self.Node, Rows: n.rows, State: status, Nodes: nodes, Certs: n.certs, Watch: watch{n.overview, n.events},
 		Tables: n.admin, Members: n.admin, Rolls: n.admin, Level: n.admin, Scale: n.scale, Access: n.admin,
-		Registry: n.registry, Issuer: n.registry,
+		Registry: n.registry, Restorer: n.registry, Issuer: n.registry,
 		Programs: orders.Programs{Self: self, Binaries: n.o.Program, Plaintext: n.keys == nil, Log: n.log},
 		TableID:  n.cluster.Metadata.TableID, CheckTable: n.checker.CheckTable, Export: n.exportTable,
 		Identify: n.certs.Principal, Observe: n.meters.Answer, Metrics: n.meters.Handler(), Peer: n.net, Log: n.log,

@@ -56,9 +56,10 @@ func TestMetricsAreDocumented(t *testing.T) {
 			t.Errorf("%s is a %s, and docs/metrics.md says %s", name, shown[name], want)
 		}
 	}
+	automatic := []string{"tidal_cert_issuers", "tidal_cert_renewal_failing", "tidal_cert_unsaved"} // e2e/life reads them
 	for name := range documented {
-		if shown[name] == "" {
-			t.Errorf("docs/metrics.md has %s, and the node does not show it", name)
+		if (shown[name] == "") != slices.Contains(automatic, name) {
+			t.Errorf("docs/metrics.md has %s, and a node with files shows it as %q", name, shown[name])
 		}
 	}
 	// Whatever clients ask for, it brings no more series than there are answers.

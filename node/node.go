@@ -319,6 +319,10 @@ func (n *node) lifecycle(ctx, run context.Context, g *errgroup.Group) error {
 // join starts the parts that communicate with peers.
 func (n *node) join(run context.Context, g *errgroup.Group) {
 	n.enter(ready.Start)
+	g.Go(func() error {
+		n.certs.AwaitMissed(run)
+		return nil
+	})
 	g.Go(func() error { return n.net.Run(run) })
 	g.Go(func() error { return n.outbox.Run(run, n.host) })
 	g.Go(func() error { return n.cluster.Run(run) })

@@ -308,6 +308,8 @@ func TestOpenAPIDescribesResponsesOfRealNode(t *testing.T) {
 	ask("POST /v1/node/issuer", "", "", 200)
 	ask("GET /v1/certs/registry", "", "", 200)
 	ask("POST /v1/certs/registry", "", "{}", 400)
+	ask("POST /v1/certs/past", "", `{"issuers":[{}]}`, 400)
+	ask("POST /v1/certs/names", "", `{"add":["lb.example.com"]}`, 409)
 	ask("DELETE /v1/certs/registry/{entry}", "", "", 204)
 	for _, route := range []string{ // these certificates are not automatic
 		"GET /v1/certs/trust", "PUT /v1/certs/trust", "GET /v1/certs/keys/{fingerprint}", "POST /v1/certs/enrol", "POST /v1/certs/tokens",

@@ -11,8 +11,6 @@ import (
 	"errors"
 	"fmt"
 	"math/big"
-	"net"
-	"net/netip"
 	"net/url"
 	"slices"
 	"strings"
@@ -41,6 +39,15 @@ const (
 type authority struct {
 	root, inter       *x509.Certificate
 	rootKey, interKey crypto.Signer
+	shortens          bool // it signs until its own end, however near that is
+}
+
+// expiry is clamp for the root or the intermediate.
+func (a *authority) expiry(issuer *x509.Certificate, now time.Time, life time.Duration) (time.Time, error) {
+	if a.shortens {
+		life = min(life, issuer.NotAfter.Sub(now))
+	}
+	return clamp(issuer, now, life)
 }
 
 func newKey() (crypto.Signer, error) { return keyutil.GenerateSigner("EC", "P-256", 0) }
@@ -112,7 +119,7 @@ func newIntermediate(ctx context.Context, cluster string, key crypto.Signer, a *
 	if err != nil {
 		return nil, err
 	}
-	until, err := clamp(a.root, now, interLife)
+	until, err := a.expiry(a.root, now, interLife)
 	if err != nil {
 		return nil, err
 	}
@@ -151,14 +158,17 @@ func issuerHint(issuer *x509.Certificate) string {
 	if issuer.CheckSignatureFrom(issuer) != nil {
 		return "tidal certs renew ca renews the intermediate under the same root"
 	}
-	return newDirHint
+	return "tidal certs rotate replaces the root of a running cluster; without one, " + newDirHint
 }
 
-const newDirHint = "make a new authority: tidal certs gen with all nodes and another --dir"
+const (
+	newDirHint = "make a new authority: tidal certs gen with all nodes and another --dir"
+	widenHint  = "tidal certs rotate --allow DOMAIN replaces it by one for all addresses and that domain"
+)
 
 // issue signs a leaf certificate and verifies it against the root as a peer would, including name constraints.
 func (a *authority) issue(ctx context.Context, l leaf, pub crypto.PublicKey, now time.Time) (*x509.Certificate, error) {
-	until, err := clamp(a.inter, now, l.life)
+	until, err := a.expiry(a.inter, now, l.life)
 	if err != nil {
 		return nil, err
 	}
@@ -186,7 +196,7 @@ func (a *authority) verifyIssued(c *x509.Certificate, l leaf, now time.Time) err
 		return &Error{
 			Kind: KindRefused, Err: err,
 			Message: fmt.Sprintf("%s: this authority may not sign for it: %s; it may for %s", l, invalid.Detail, permitted(a.root)),
-			Hint:    "an authority's name constraints are fixed when it is created; " + newDirHint,
+			Hint:    "an authority's name constraints are fixed: " + widenHint + "; without a running cluster, " + newDirHint,
 		}
 	}
 	if err != nil {
@@ -197,39 +207,28 @@ func (a *authority) verifyIssued(c *x509.Certificate, l leaf, now time.Time) err
 
 // scope is the set of names that a new root may sign, besides its cluster's identities.
 type scope struct {
-	like    *x509.Certificate // if set, copy this root's constraints and ignore the other fields
-	leaves  []leaf            // permit their names, parent domains and subnets
-	nets    []netip.Prefix    // addresses in these networks
-	anyName bool              // every host name and address
+	like    *x509.Certificate // if set, permit the domains of this root
+	leaves  []leaf            // permit their names and parent domains
+	anyName bool              // every host name
 }
 
-// constrain sets a root's name constraints, which limit the damage of a stolen key. It permits loopback and private
-// networks, the subnets of the given addresses, localhost, and the parent domains of the given names. A bare name
-// (node-a) or a name directly under a top-level domain (a.lan) has no useful parent domain, so it leaves DNS names
-// unconstrained. Excluded names are not used, because verifiers disagree on them. Identities are limited by signerID.
+// constrain sets a root's name constraints, which limit the damage of a stolen key. It permits localhost and the parent
+// domains of the given names. A bare name (node-a) or a name directly under a top-level domain (a.lan) has no useful
+// parent domain, so it leaves DNS names unconstrained. Identities are limited by signerID. Verifiers disagree on excluded
+// names, and BoringSSL refuses every chain with a constraint on addresses, so neither is used.
 func (s scope) constrain(t *x509.Certificate) {
 	t.PermittedDNSDomainsCritical = true
-	if s.like != nil {
-		t.PermittedDNSDomains, t.PermittedIPRanges = s.like.PermittedDNSDomains, s.like.PermittedIPRanges
+	if s.anyName || (s.like != nil && len(s.like.PermittedDNSDomains) == 0) {
 		return
-	}
-	if s.anyName {
-		return
-	}
-	for _, p := range []string{"127.0.0.0/8", "10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "100.64.0.0/10", "::1/128", "fc00::/7"} {
-		permitIP(t, netip.MustParsePrefix(p))
-	}
-	for _, p := range s.nets {
-		permitIP(t, p)
 	}
 	domains, limited := []string{"localhost"}, true
+	if s.like != nil {
+		domains = slices.Clone(s.like.PermittedDNSDomains)
+	}
 	for _, l := range s.leaves {
 		domains = append(domains, l.within...)
 		for _, n := range l.names {
-			switch {
-			case n.DNS == "":
-				permitAddress(t, n.IP)
-			case !slices.ContainsFunc(domains, func(d string) bool { return inside(n.DNS, d) }):
+			if n.DNS != "" && !slices.ContainsFunc(domains, func(d string) bool { return inside(n.DNS, d) }) {
 				_, parent, _ := strings.Cut(n.DNS, ".")
 				limited = limited && strings.Contains(parent, ".")
 				domains = append(domains, parent)
@@ -242,20 +241,6 @@ func (s scope) constrain(t *x509.Certificate) {
 }
 
 func inside(name, domain string) bool { return name == domain || strings.HasSuffix(name, "."+domain) }
-
-func permitAddress(t *x509.Certificate, ip netip.Addr) {
-	bits := 24
-	if ip.Is6() {
-		bits = 64
-	}
-	if !slices.ContainsFunc(t.PermittedIPRanges, func(r *net.IPNet) bool { return r.Contains(ip.AsSlice()) }) {
-		permitIP(t, netip.PrefixFrom(ip, bits).Masked())
-	}
-}
-
-func permitIP(t *x509.Certificate, p netip.Prefix) {
-	t.PermittedIPRanges = append(t.PermittedIPRanges, &net.IPNet{IP: p.Addr().AsSlice(), Mask: net.CIDRMask(p.Bits(), p.Addr().BitLen())})
-}
 
 // permitted formats a root's name constraints for a message.
 func permitted(root *x509.Certificate) string {

@@ -127,7 +127,8 @@ func (d directory) join(name string) string { return filepath.Join(d.path, filep
 // commit writes all files under temporary names and then renames them in order, so a full disk is detected before
 // anything changes. Each file is created with its final mode, so a key is never readable by other users.
 func (d directory) commit(writes []write) (err error) {
-	staged := make([]string, len(writes)) // temporary names; "" once renamed
+	staged := make([]string, len(writes))  // temporary names; "" once renamed
+	targets := make([]string, len(writes)) // after any links
 	defer func() { err = errors.Join(err, removeFiles(staged)) }()
 	for i, w := range writes {
 		if w.appends {
@@ -137,12 +138,18 @@ func (d directory) commit(writes []write) (err error) {
 		if err = makeDir(filepath.Dir(path)); err != nil {
 			return err
 		}
+		if path, err = files.Resolve(path); err != nil {
+			return stagingError(d.join(w.path), err)
+		}
+		targets[i] = path
 		temp := filepath.Join(filepath.Dir(path), fmt.Sprintf(".%s.%d%s", filepath.Base(path), i, tempSuffix))
+		_ = os.Remove(temp) // sweep does not reach the folder behind a link
 		f, openErr := os.OpenFile(temp, os.O_WRONLY|os.O_CREATE|os.O_EXCL, w.mode)
 		if openErr != nil {
 			return stagingError(path, openErr)
 		}
 		staged[i] = temp
+		files.InheritOwner(f, path)
 		_, err = f.Write(w.data)
 		if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
 			return stagingError(path, err)
@@ -152,9 +159,9 @@ func (d directory) commit(writes []write) (err error) {
 		path := d.join(w.path)
 		if w.appends {
 			err = appendFile(path, w.data, w.mode)
-		} else if err = os.Rename(staged[i], path); err == nil {
+		} else if err = os.Rename(staged[i], targets[i]); err == nil {
 			staged[i] = ""
-			err = files.SyncDir(filepath.Dir(path))
+			err = files.SyncDir(filepath.Dir(targets[i]))
 		}
 		if err != nil {
 			return fileError(path, err)

@@ -112,7 +112,7 @@ func (x *Exam) checkServer(certs []*x509.Certificate, roots *x509.CertPool, clus
 	chain := chainOf(leaf, certs)
 	switch x.State {
 	case StateExpired:
-		x.fail("dates", SideServer, "run tidal certs renew on the authority's host and copy the new tls.crt to the node; no restart is needed", "%s", dateProblem(now, chain))
+		x.fail("dates", SideServer, renewalHint(chain[0])+"; no restart is needed", "%s", dateProblem(now, chain))
 	case StateEarly:
 		x.fail("dates", SideClocks, "check the clock of this machine, then the one that signed it", "%s", dateProblem(now, chain))
 	case StateOK, StateDue, StateBroken, StateRevoked:

@@ -10,11 +10,11 @@ import (
 )
 
 // Scope is the set of names that a new authority may sign, besides its cluster's identities,
-// localhost, and loopback and private addresses.
+// localhost and all addresses.
 type Scope struct {
-	Allow   []string // domains, addresses, and networks as 203.0.113.0/24
-	Nodes   []string // names of the first nodes, which permit their parent domains and subnets, as in Gen
-	AnyName bool     // permit every host name and address; Allow must be empty
+	Allow   []string // domains; addresses and networks have no effect
+	Nodes   []string // names of the first nodes, which permit their parent domains, as in Gen
+	AnyName bool     // permit every host name; Allow must be empty
 }
 
 // InitCA creates an authority and its trust bundle, without leaves. It keeps an existing authority of the same cluster.
@@ -43,21 +43,16 @@ func (s Scope) parse() (scope, error) {
 	}
 	var out scope
 	for _, a := range s.Allow {
-		if p, err := netip.ParsePrefix(a); err == nil {
-			out.nets = append(out.nets, p.Masked())
+		if _, err := netip.ParsePrefix(a); err == nil {
 			continue
 		}
 		n, err := ParseName(a)
 		if err != nil {
 			return scope{}, err
 		}
-		l := leaf{}
-		if n.DNS == "" {
-			l.names = []Name{n}
-		} else {
-			l.within = []string{strings.TrimPrefix(n.DNS, "*.")}
+		if n.DNS != "" {
+			out.leaves = append(out.leaves, leaf{within: []string{strings.TrimPrefix(n.DNS, "*.")}})
 		}
-		out.leaves = append(out.leaves, l)
 	}
 	for _, text := range s.Nodes {
 		n, err := ParseName(text)

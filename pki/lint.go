@@ -69,7 +69,7 @@ func Lint(path string, now time.Time) ([]Finding, error) {
 		f, root, lintErr := lintFile(path, now)
 		if root != nil { // the root is not part of the chain file
 			f.where = path
-			f.lintURIs(root, "its root ")
+			f.lintConstraints(root, "its root ")
 		}
 		return f.all, lintErr
 	}
@@ -103,7 +103,7 @@ func lintFile(path string, now time.Time) (f findings, root *x509.Certificate, e
 	for i, c := range certs {
 		f.where = fmt.Sprintf("%s: certificate %d (%s)", path, i+1, clip.Input(c.Subject.CommonName))
 		f.lintCommon(c, now)
-		f.lintURIs(c, "it ")
+		f.lintConstraints(c, "it ")
 		switch {
 		case i == leaf:
 			f.lintLeaf(c)
@@ -128,8 +128,20 @@ func rootBeside(path string, chain []*x509.Certificate) *x509.Certificate {
 	return nil
 }
 
-// lintURIs warns of URI name constraints, which rustls-webpki does not implement and has rejected since 0.103.12.
-func (f *findings) lintURIs(c *x509.Certificate, what string) {
+// LintConstraints returns the name constraints of an authority that some TLS libraries refuse.
+func LintConstraints(authority *x509.Certificate) []Finding {
+	f := findings{where: clip.Input(authority.Subject.CommonName)}
+	f.lintConstraints(authority, "it ")
+	return f.all
+}
+
+// lintConstraints warns of the name constraints that a library does not implement: on addresses for BoringSSL, and on
+// URIs for rustls-webpki since 0.103.12.
+func (f *findings) lintConstraints(c *x509.Certificate, what string) {
+	if len(c.PermittedIPRanges)+len(c.ExcludedIPRanges) > 0 {
+		f.warn("tidal certs rotate puts an authority without one in its place",
+			"%shas a name constraint on IP addresses: programs that use BoringSSL, such as gRPC for Python and Envoy, refuse every node under it", what)
+	}
 	if len(c.PermittedURIDomains)+len(c.ExcludedURIDomains) > 0 {
 		f.warn("tidal certs rotate puts an authority without one in its place",
 			"%shas a name constraint on URIs: programs that use rustls, such as Deno and uv, refuse every certificate of tidal under it", what)
@@ -160,7 +172,7 @@ func (f *findings) lintCommon(c *x509.Certificate, now time.Time) {
 		chain := []*x509.Certificate{c}
 		f.fail(dateHint(now, chain), "%s", dateProblem(now, chain))
 	case StateDue:
-		f.warn("tidal certs renew", "less than a third of its life is left: it ends at %s", stamp(c.NotAfter))
+		f.warn(renewalHint(c), "less than a third of its life is left: it ends at %s", stamp(c.NotAfter))
 	case StateOK, StateBroken, StateRevoked:
 	}
 	if len(c.Subject.CommonName) > 64 {

@@ -78,6 +78,10 @@ func TestLintReportsEachCertificateDefect(t *testing.T) {
 		{"code signing", func(c *x509.Certificate) { c.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageCodeSigning} }, "error: it is made for neither"},
 		{"no signing", func(c *x509.Certificate) { c.KeyUsage = x509.KeyUsageKeyEncipherment }, "error: its key may not sign"},
 		{"no identity", func(c *x509.Certificate) { c.URIs = nil }, "warning: tidal finds no usable identity"},
+		{"constraint on addresses", func(c *x509.Certificate) {
+			c.IsCA, c.BasicConstraintsValid, c.KeyUsage = true, true, x509.KeyUsageCertSign
+			c.PermittedIPRanges = []*net.IPNet{{IP: net.IP{10, 0, 0, 0}, Mask: net.CIDRMask(8, 32)}}
+		}, "warning: it has a name constraint on IP addresses"},
 		{"long life", func(c *x509.Certificate) { c.NotAfter = start().Add(900 * day) }, "warning: it lives for 900 days"},
 		{"due", func(c *x509.Certificate) { c.NotBefore = start().Add(-800 * day) }, "warning: less than a third"},
 		{"expired", func(c *x509.Certificate) { c.NotAfter = start().Add(-time.Minute) }, "error: the certificate expired"},

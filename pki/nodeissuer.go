@@ -75,7 +75,7 @@ func (k *RootKey) CertifyIssuer(ctx context.Context, node string, publicKey []by
 	if err != nil {
 		return nil, fmt.Errorf("the issuer key of node %s: %w", node, err)
 	}
-	if _, err = clamp(root, now, leafLife); err != nil {
+	if _, err = clamp(root, now, minLife); err != nil {
 		return nil, err
 	}
 	name := fmt.Sprintf("tidal %s issuing %.8s", cluster, KeyFingerprint(publicKey))
@@ -91,6 +91,16 @@ func (k *RootKey) CertifyIssuer(ctx context.Context, node string, publicKey []by
 	r.signed = append(r.signed, c)
 	_, err = r.work()
 	return c, err
+}
+
+// CertifySuccessor signs the name and the key of another root until this root's end. A client that trusts only this root
+// then accepts the certificates under the other one, if the server sends the result with them.
+func (k *RootKey) CertifySuccessor(ctx context.Context, next *x509.Certificate) (*x509.Certificate, error) {
+	return sign(ctx, &x509.Certificate{
+		RawSubject: next.RawSubject, PublicKey: next.PublicKey, SubjectKeyId: next.SubjectKeyId, URIs: next.URIs,
+		NotBefore: next.NotBefore, NotAfter: k.ca.root.NotAfter,
+		IsCA: true, BasicConstraintsValid: true, MaxPathLen: 1, KeyUsage: x509.KeyUsageCertSign,
+	}, k.ca.root, k.ca.rootKey)
 }
 
 // NodeIssuer is the issuer key of a node with its certificate.
@@ -129,7 +139,7 @@ func NodeNames(root *x509.Certificate, names []string) ([]string, error) {
 		if !permits(root, n) {
 			return nil, &Error{
 				Kind: KindRefused, Message: fmt.Sprintf("the authority may not sign for %s; it may for %s", n, permitted(root)),
-				Hint: "use one of those names: an authority's name constraints are fixed when it is created",
+				Hint: "use one of those names, or another authority: " + widenHint,
 			}
 		}
 		out = append(out, n.String())
@@ -145,12 +155,14 @@ func permits(root *x509.Certificate, n Name) bool {
 }
 
 // Switch makes later reloads read other files, if those are valid.
+//
+// Deprecated: internal to tidal.
 func (k *Keypair) Switch(f Files, now time.Time) error {
 	k.loads.Lock()
 	defer k.loads.Unlock()
 	if _, err := k.read(f, now); err != nil {
 		return err
 	}
-	k.files = f
+	k.files, k.held = f, nil
 	return nil
 }

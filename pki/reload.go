@@ -46,6 +46,9 @@ func (k *Keypair) Reload(now time.Time) (changed bool, err error) {
 
 func (k *Keypair) reloadLocked(now time.Time) (changed bool, err error) {
 	k.loads.checked = now
+	if k.held != nil {
+		return k.takeHeld(now), nil
+	}
 	if m := k.current.Load(); m != nil && m.sum == k.files.sum() {
 		k.loads.Problem = nil
 		return false, nil

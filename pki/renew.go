@@ -22,6 +22,8 @@ type Renewal struct {
 	All   bool          // all nodes and clients, due or not
 	Rekey bool          // with new private keys
 	Life  time.Duration // of the new certificates; 0: as long as the old ones
+	// Shorten accepts an authority that ends long before the new certificates would.
+	Shorten bool
 }
 
 // renewHint is the remedy for an expired certificate.
@@ -76,6 +78,7 @@ func renew(ctx context.Context, d directory, w Renewal, now time.Time) (Report, 
 		return Report{}, err
 	}
 	r := newRun(ctx, d, Plan{Cluster: cluster}, now)
+	r.ca.shortens = w.Shorten
 	return r.work(r.prepareRoot, func() error { return r.renewIntermediate(w) }, r.prepareBundle, func() error { return r.renewLeaves(w) })
 }
 

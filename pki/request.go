@@ -227,6 +227,9 @@ func (r *run) signRequest(csr *x509.CertificateRequest, csrPath string, l leaf) 
 	if err := r.refuseRevoked(subjectOf(l.id), csr.PublicKey); err != nil {
 		return &Error{Kind: KindRefused, Message: csrPath + ": " + err.Error(), Hint: "make the request with a new key: tidal certs csr with another --dir"}
 	}
+	if err := r.refuseKeyOfOther(csr, csrPath, l); err != nil {
+		return err
+	}
 	path := l.folder() + "/tls.crt"
 	there, err := r.dir.exists(path)
 	if err != nil {
@@ -265,6 +268,24 @@ func (r *run) signRequest(csr *x509.CertificateRequest, csrPath string, l leaf) 
 		return err
 	}
 	r.addSigned(l.kind(), l.name(), path, c, r.ca.inter)
+	return nil
+}
+
+// refuseKeyOfOther refuses a request for the key of another node or client: revoking one of them would revoke both.
+func (r *run) refuseKeyOfOther(csr *x509.CertificateRequest, csrPath string, l leaf) error {
+	all, err := r.dir.leaves()
+	if err != nil {
+		return err
+	}
+	for _, other := range all {
+		certs, _ := readCerts(r.dir.join(other.folder() + "/tls.crt")) // `certs check` reports a damaged one
+		if other != subjectOf(l.id) && len(certs) > 0 && sameKey(certs[0].PublicKey, csr.PublicKey) {
+			return &Error{
+				Kind: KindRefused, Message: fmt.Sprintf("%s: its key is that of %s, as on a cloned machine, and a key belongs to one identity", csrPath, other),
+				Hint: "delete that tls.key on the machine of " + l.String() + ", and make the request again with --overwrite",
+			}
+		}
+	}
 	return nil
 }
 

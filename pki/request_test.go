@@ -146,6 +146,10 @@ func TestForeignRequestGetsOnlyItsNames(t *testing.T) {
 		t.Fatal(err)
 	}
 	e := plan(pki.Node{ID: "e"})
+	wantError(t, sign(request(func(*x509.CertificateRequest) {}), e), pki.KindRefused, "its key is that of node/d")
+	if key, err = ecdsa.GenerateKey(elliptic.P256(), rand.Reader); err != nil {
+		t.Fatal(err)
+	}
 	client := pki.Plan{Clients: []pki.Client{{Name: "eve", Role: "reader"}}}
 	wantError(t, sign(request(func(r *x509.CertificateRequest) { r.URIs = []*url.URL{admin} }), client), pki.KindRefused, "asks to be spiffe://prod/role/admin/eve", "spiffe://prod/role/reader/eve")
 	wantError(t, sign(request(func(*x509.CertificateRequest) {}), client), pki.KindFiles, "client certificates have no host names")

@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"os"
 	"slices"
+	"strings"
 	"time"
 
 	"tidal/node/unstable/files"
@@ -34,13 +35,34 @@ type Rotation struct {
 type rotating struct {
 	*run
 	old, next authority
-	switched  bool // the new authority is in caDir, the old one in oldDir
+	switched  bool     // the new authority is in caDir, the old one in oldDir
+	domains   []string // further ones for a new authority
 }
 
 // StartRotation creates a new authority with the name constraints of the active one, and adds its root to the trust
 // bundle. It is idempotent.
 func StartRotation(ctx context.Context, dir string, now time.Time) (Rotation, error) {
 	return rotate(ctx, directory{path: dir}, now, (*rotating).start)
+}
+
+// StartWiderRotation is StartRotation for a new authority that may also sign for the given domains. It refuses if a new
+// authority without them exists.
+func StartWiderRotation(ctx context.Context, dir string, domains []string, now time.Time) (Rotation, error) {
+	names, err := parseNames(domains)
+	if err != nil {
+		return Rotation{}, err
+	}
+	return rotate(ctx, directory{path: dir}, now, func(r *rotating) error {
+		for _, n := range names {
+			if n.DNS != "" {
+				r.domains = append(r.domains, strings.TrimPrefix(n.DNS, "*."))
+			}
+			if r.next.root != nil && !permits(r.next.root, n) {
+				return &Error{Kind: KindRefused, Message: "the new authority exists, and may not sign for " + n.String(), Hint: "complete this rotation, or roll it back, and rotate again"}
+			}
+		}
+		return r.start()
+	})
 }
 
 func (r *rotating) start() error {
@@ -243,7 +265,7 @@ func (r *rotating) prepareNext() error {
 		if r.next.rootKey, err = r.keyOrNew(nextDir + "/root.key"); err != nil {
 			return err
 		}
-		if r.next.root, err = newRoot(r.ctx, r.plan.Cluster, r.next.rootKey, scope{like: r.old.root}, r.now); err != nil {
+		if r.next.root, err = newRoot(r.ctx, r.plan.Cluster, r.next.rootKey, scope{like: r.old.root, leaves: []leaf{{within: r.domains}}}, r.now); err != nil {
 			return err
 		}
 		r.addSigned("root", "", nextDir+"/root.crt", r.next.root)

@@ -8,6 +8,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -36,6 +37,7 @@ type Keypair struct {
 	node    string // required node id in our certificate; "" for a client
 	current atomic.Pointer[material]
 	loads   loads
+	held    *material // from Hold, in the place of the files; the lock of loads guards it
 	cache   certCache // client certificates, shared between connections
 
 	revoked, revokedKeys atomic.Pointer[map[string]bool] // serial numbers and keys; may be nil
@@ -46,6 +48,7 @@ type material struct {
 	files   Files
 	sum     [sha256.Size]byte // of the files
 	cert    *tls.Certificate  // nil: a client without a certificate
+	bridged *tls.Certificate  // cert with Held.Bridge, or nil
 	chain   []*x509.Certificate
 	roots   *x509.CertPool
 	trusted []*x509.Certificate // the certificates in roots
@@ -191,7 +194,7 @@ func (k *Keypair) serverConfig(m *material) *tls.Config {
 			if m.cert == nil {
 				return nil, errors.New("a client's certificate cannot serve")
 			}
-			return m.cert, nil
+			return cmp.Or(m.bridged, m.cert), nil
 		},
 		VerifyConnection: func(cs tls.ConnectionState) error {
 			if len(cs.PeerCertificates) == 0 {
@@ -277,13 +280,23 @@ func loadPair(f Files, roots *x509.CertPool, now time.Time, uses []x509.ExtKeyUs
 	if err != nil {
 		return nil, nil, err
 	}
+	return makePair(f, key, certs, verifyPair{roots, now, uses})
+}
+
+type verifyPair struct {
+	roots *x509.CertPool
+	now   time.Time
+	uses  []x509.ExtKeyUsage
+}
+
+func makePair(f Files, key crypto.Signer, certs []*x509.Certificate, v verifyPair) (*tls.Certificate, []*x509.Certificate, error) {
 	leaf := leafOf(certs, key)
 	if leaf == nil {
 		return nil, nil, badFile(f.Cert, "take tls.crt and tls.key from the same directory", "no certificate in it fits the private key in %s", f.Key)
 	}
 	chain := chainOf(leaf, certs)
-	for _, use := range uses {
-		if err := verifyLeaf(f, chain, verifyFor{roots, now, use}); err != nil {
+	for _, use := range v.uses {
+		if err := verifyLeaf(f, chain, verifyFor{v.roots, v.now, use}); err != nil {
 			return nil, nil, err
 		}
 	}
@@ -393,6 +406,20 @@ func dateHint(now time.Time, chain []*x509.Certificate) string {
 	}
 	if id, err := identityOf(chain[0]); err == nil && !issuedByTidal(chain[0], id.Cluster) {
 		return fmt.Sprintf("renew it at its authority, %q", clip.Input(chain[0].Issuer.CommonName))
+	}
+	return renewalHint(chain[0])
+}
+
+// renewalHint returns the way to renew a certificate of tidal.
+func renewalHint(c *x509.Certificate) string {
+	id, _ := identityOf(c) // an authority has none
+	switch automatic := slices.Contains(c.Issuer.OrganizationalUnit, nodeIssuerUnit); {
+	case automatic && id.Node != "":
+		return "the node renews it by itself, and its log says why it has not"
+	case automatic:
+		return "it is automatic: tidal certs enrol --dir DIR renews it"
+	case c.IsCA && c.CheckSignatureFrom(c) == nil:
+		return "tidal certs rotate replaces the root"
 	}
 	return renewHint
 }

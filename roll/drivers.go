@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/unstable/sshopts"
 )
 
 // The drivers.
@@ -22,8 +23,8 @@ const (
 // The commands of the presets. presetSSHStop queries systemd's stop timeout. No placeholder
 // reaches the remote shell, and -- keeps ssh from reading a host as an option.
 const (
-	presetSSH     = "ssh -o BatchMode=yes -o ConnectTimeout=10 -- {host} sudo systemctl restart tidal"
-	presetSSHStop = "ssh -o BatchMode=yes -o ConnectTimeout=10 -- {host} systemctl show --property=TimeoutStopUSec --value tidal"
+	presetSSH     = "ssh " + sshopts.Unattended + " -- {host} sudo systemctl restart tidal"
+	presetSSHStop = "ssh " + sshopts.Unattended + " -- {host} systemctl show --property=TimeoutStopUSec --value tidal"
 	// A machine is reached as ID.vm.APP.internal.
 	presetFly = `curl -fsS --max-time 60 -X POST -H "Authorization: Bearer $FLY_API_TOKEN"` +
 		` "${FLY_API_HOSTNAME:-https://api.machines.dev}"/v1/apps/"$FLY_APP_NAME"/machines/{label}/restart`

@@ -156,6 +156,11 @@ func (rd renderer) renewalLines(r *api.RenewalStatus, st style, w int) (out []li
 			out = append(out, fact("", bad, "%s", clean(text)))
 		}
 	}
+	if r.Unsaved != "" {
+		for _, text := range wrap("only in memory: "+r.Unsaved, w-17) {
+			out = append(out, fact("", bad, "%s", clean(text)))
+		}
+	}
 	if r.Issuer {
 		out = append(out, fact("issuer", st, "signs certificates"))
 	}

@@ -94,3 +94,31 @@ tests:
           - {labels: '{alertname="TidalCertificateExpiring",instance="day"}', value: 1}
           - {labels: '{alertname="TidalCertificateAboutToExpire",instance="day"}', value: 1}
           - {labels: '{alertname="TidalClientCertificateExpiring"}', value: 1}
+
+  - name: automatic certificates with too few issuers, failed renewals and an old root, beside sound ones
+    interval: 5m
+    input_series:
+      - {series: 'up{job="tidal"}', values: 1x30}
+      - {series: 'tidal_cert_issuers{job="three",instance="a"}', values: 1x30}
+      - {series: 'tidal_cert_issuers{job="three",instance="b"}', values: 1x30}
+      - {series: 'tidal_cert_issuers{job="alone",instance="a"}', values: 1x30}
+      - {series: 'tidal_cert_issuers{job="none",instance="a"}', values: 0x30}
+      - {series: 'tidal_cert_renewal_failing{instance="failing"}', values: 1x30}
+      - {series: 'tidal_cert_unsaved{instance="failing"}', values: 0x30}
+      - {series: 'tidal_cert_renewal_failing{instance="full"}', values: 0x30}
+      - {series: 'tidal_cert_unsaved{instance="full"}', values: 1x30}
+      - {series: 'tidal_cert_renewal_failing{instance="brief"}', values: 0x22 1x8}
+      - {series: 'tidal_cert_unsaved{instance="brief"}', values: 0x30}
+      - {series: 'tidal_cert_not_after_timestamp_seconds{job="old",kind="root"}', values: 25920000x30}
+      - {series: 'tidal_cert_lifetime_seconds{job="old",kind="root"}', values: 315360000x30}
+      - {series: 'tidal_cert_not_after_timestamp_seconds{job="short",kind="root"}', values: 25920000x30}
+      - {series: 'tidal_cert_lifetime_seconds{job="short",kind="root"}', values: 31536000x30}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 2h
+        exp_samples:
+          - {labels: '{alertname="TidalTooFewIssuers",job="three"}', value: 1}
+          - {labels: '{alertname="TidalTooFewIssuers",job="none"}', value: 1}
+          - {labels: '{alertname="TidalRenewalFailing",instance="failing"}', value: 1}
+          - {labels: '{alertname="TidalRenewalFailing",instance="full"}', value: 1}
+          - {labels: '{alertname="TidalRootExpiring",job="old"}', value: 1}

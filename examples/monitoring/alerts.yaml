@@ -131,7 +131,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The {{ $labels.kind }} certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
-          description: "Run `tidal certs renew`, or `tidal certs rotate` for a root."
+          description: "For files run `tidal certs renew`, and for a root `tidal certs rotate`. `tidal status` says why an automatic certificate is not renewed."
 
       - alert: TidalCertificateAboutToExpire
         expr: |
@@ -150,7 +150,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The certificate of client {{ $labels.identity }} expires in {{ $value | humanizeDuration }}"
-          description: "Renew it, and have the client load it. `tidal certs check --cluster` shows what each client presents."
+          description: "Renew it, an enrolled one with `tidal certs enrol`, and have the client load it. `tidal certs check --cluster` shows what each client presents."
 
       - alert: TidalCertificateFilesUnusable
         expr: tidal_cert_files_good == 0
@@ -159,6 +159,34 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot load its certificate files, and would not start again"
           description: "`tidal certs reload` prints the cause."
+
+      # No certificate outlasts its root. A root of ten years is due long before the margins above.
+      - alert: TidalRootExpiring
+        expr: |
+          min by (job) (
+            tidal_cert_not_after_timestamp_seconds{kind="root"} - time() < 365 * 86400
+            and tidal_cert_lifetime_seconds >= 9 * 365 * 86400)
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "A root of {{ $labels.job }} expires in {{ $value | humanizeDuration }}"
+          description: "`tidal certs rotate` replaces it while the cluster serves."
+
+      - alert: TidalRenewalFailing
+        expr: tidal_cert_renewal_failing + tidal_cert_unsaved > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot renew or store its automatic certificate"
+          description: "`tidal status` prints the cause."
+
+      - alert: TidalTooFewIssuers
+        expr: max by (job) (tidal_cert_issuers) < clamp_max(count by (job) (tidal_cert_issuers), 2)
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} has {{ $value }} issuers of certificates"
+          description: "Without an issuer no certificate is renewed. Run `tidal certs issuer add NODE`."
 
       # These need the node exporter beside tidal-backup.service, or kube-state-metrics beside the CronJob.
       - alert: TidalBackupOverdue

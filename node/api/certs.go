@@ -17,11 +17,16 @@ const (
 	MaxSerial = 40
 )
 
-// MaxRevoked is the maximum number of revoked certificates in a cluster.
+// MaxRevoked is the maximum number of revocations that only a rotation ends. Those of enrolled keys do not count.
 const MaxRevoked = 10_000
 
 // Certificates describes the certificates that a node uses.
 type Certificates struct {
+	// Condemned means that a deferred revocation covers the node's certificate.
+	Condemned bool `json:"condemned,omitempty"`
+	// Names are the host names and addresses in the certificate. They are absent up to release 0.3.0.
+	Names []string `json:"names,omitempty"`
+
 	Serial    string    `json:"serial"`            // in hex
 	Key       string    `json:"key,omitempty"`     // as in Revocation; absent up to release 0.2.0
 	Identity  string    `json:"identity"`          // URI in the certificate
@@ -75,6 +80,13 @@ type Revocation struct {
 	// Key is the SHA-256 of a public key's DER SubjectPublicKeyInfo, in hex. Every certificate of that
 	// key is refused. It needs feature level 3.
 	Key string `json:"key,omitempty"`
+	// Deferred means that the revocation takes effect once no member depends on the certificate. A node with an
+	// automatic certificate replaces such a key by itself. It needs feature level 4.
+	Deferred bool `json:"deferred,omitempty"`
+	// Life is set in the list if the entry ends without a rotation: it is the lifetime of the key's certificates. Until
+	// is that end, from the time when every issuer knows of the entry.
+	Life  int64     `json:"life_seconds,omitempty"`
+	Until time.Time `json:"until,omitzero"`
 }
 
 // RevocationList is the response of GET /v1/certs/revoked.
@@ -100,6 +112,8 @@ func (r *Revocation) Check() error {
 			Code: CodeBadRequest, Message: fmt.Sprintf("serial %q is not %d to %d digits of lower-case hex", clip.Input(r.Serial), MinSerial, MaxSerial),
 			Hint: "tidal certs check shows serials; tidal certs revoke takes the certificate's file",
 		}
+	case r.Life < 0:
+		return &Error{Code: CodeBadRequest, Message: "the lifetime is negative"}
 	case len(r.Reason) > 200 || len(r.By) > 200:
 		return &Error{Code: CodeBadRequest, Message: "the reason and the name have at most 200 bytes"}
 	}

@@ -21,6 +21,9 @@ type Trust struct {
 	Revoked []string `json:"revoked,omitempty"` // fingerprints of stolen node and issuer keys
 	// Successions lead from former roots to the one that signed this record.
 	Successions []Succession `json:"successions,omitempty"`
+	// Bridge is the issuers' root, signed by the root before it. Nodes send it with their certificates, so that a
+	// client with the former bundle still verifies them.
+	Bridge []byte `json:"bridge,omitempty"`
 }
 
 // Lifetime returns the default lifetime of a certificate.
@@ -100,4 +103,6 @@ type RenewalStatus struct {
 	Next     time.Time `json:"next,omitzero"`       // time of the next renewal
 	Issuer   bool      `json:"issuer"`              // the node signs certificates
 	Problem  string    `json:"problem,omitempty"`   // why the last renewal failed
+	Issuers  int       `json:"issuers,omitempty"`   // number of members that may sign
+	Unsaved  string    `json:"unsaved,omitempty"`   // why the certificate in use is only in memory
 }

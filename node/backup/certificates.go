@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"tidal/node/api"
 	"tidal/node/client"
@@ -15,69 +16,166 @@ import (
 // ErrOtherAuthority is returned by Certificates.Restore for a cluster to which the backup's certificates mean nothing.
 var ErrOtherAuthority = errors.New("the cluster trusts none of the backup's roots")
 
-// Certificates is the registry of a cluster with automatic certificates. It has public keys only. Without it, no client
-// of a restored cluster could renew.
+// ErrCutsOff is wrapped by the error of Certificates.Restore for a cluster below feature level 4, if the backup revokes
+// the certificate of a member.
+var ErrCutsOff = errors.New("the backup revokes a certificate that a node uses")
+
+// mergeLevel is the feature level from which a cluster merges a registry without harm to its members.
+const mergeLevel = 4
+
+// Certificates holds the revocations of a cluster, and its registry if its certificates are automatic. It has public keys
+// only. Without it, no client of a restored cluster could renew.
 type Certificates struct {
 	Roots    []string         `json:"roots"` // fingerprints
 	Enrolled []api.Enrolment  `json:"enrolled"`
 	Revoked  []api.Revocation `json:"revoked,omitempty"`
+
+	// Release 0.3.0 wrote none of these fields.
+
+	Issuers     []api.Issuer `json:"issuers,omitempty"`
+	Life        int64        `json:"life_seconds,omitempty"`
+	Time        time.Time    `json:"time,omitzero"`
+	PrunedUntil time.Time    `json:"pruned_until,omitzero"`
 }
 
-// readCertificates returns nil unless the cluster's certificates are automatic.
+// readCertificates returns nil if a cluster has neither automatic certificates nor revocations.
 func readCertificates(ctx context.Context, cl *client.Client) (*Certificates, error) {
+	c := &Certificates{Time: time.Now().UTC().Truncate(time.Second)}
 	r, err := cl.Registry(ctx)
-	if api.CodeOf(err) == api.CodeNotFound || (err == nil && r.Trust == nil) {
+	if api.CodeOf(err) == api.CodeNotFound {
 		return nil, nil
 	}
 	if err != nil {
 		return nil, err
 	}
-	trust, err := r.Trust.Decode()
-	if err != nil {
-		return nil, err
-	}
-	c := &Certificates{}
 	if c.Revoked, err = cl.Revoked(ctx); err != nil {
 		return nil, err
 	}
-	for _, root := range trust.Roots {
-		c.Roots = append(c.Roots, certrules.Fingerprint(root))
-	}
-	for _, i := range r.Issuers {
-		if !i.RevokeAt.IsZero() { // a restored cluster would not know that it is retired
-			c.Revoked = append(c.Revoked, api.Revocation{Key: i.Key, Reason: "retired issuer of node " + i.Node})
+	switch {
+	case r.Trust != nil:
+		trust, decodeErr := r.Trust.Decode()
+		if decodeErr != nil {
+			return nil, decodeErr
+		}
+		for _, root := range trust.Roots {
+			c.Roots = append(c.Roots, certrules.Fingerprint(root))
+		}
+		c.Life = trust.Life
+	case len(c.Revoked) == 0 && len(r.Enrolled) == 0:
+		return nil, nil
+	default:
+		if c.Roots, err = knownRoots(ctx, cl); err != nil {
+			return nil, err
 		}
 	}
+	c.Issuers, c.PrunedUntil = r.Issuers, r.PrunedUntil
 	for _, e := range r.Enrolled {
 		if e.Key != "" {
 			c.Enrolled = append(c.Enrolled, api.Enrolment{Identity: e.Identity, Names: e.Names, PublicKey: e.PublicKey, Life: e.Life})
 		}
 	}
-	// It is part of the first line, where releases that do not know it skip it.
-	if line, err := json.Marshal(c); err != nil || len(line) > api.MaxRowLine*9/10 {
-		return nil, errors.Join(err, fmt.Errorf("it has %d bytes, which is too large", len(line)))
+	return c, c.shorten()
+}
+
+// shorten makes the registry fit into the first line, where releases that do not know it skip it. It gives up the
+// reasons of revocations if necessary.
+func (c *Certificates) shorten() error {
+	const limit = api.MaxRowLine * 9 / 10
+	line, err := json.Marshal(c)
+	if err != nil || len(line) <= limit {
+		return err
 	}
-	return c, nil
+	for i, r := range c.Revoked {
+		c.Revoked[i] = api.Revocation{Serial: r.Serial, Key: r.Key, Deferred: r.Deferred, Life: r.Life}
+	}
+	if line, err = json.Marshal(c); err == nil && len(line) > limit {
+		return fmt.Errorf("it has %d bytes, which is too large", len(line))
+	}
+	return err
 }
 
 // Restore adds the revocations and then the keys to a cluster under the same authority, or under a successor. A key
-// that the cluster has revoked stays out. It is idempotent.
+// that the cluster has revoked stays out, and no member is cut off. It is idempotent.
 func (c *Certificates) Restore(ctx context.Context, cl *client.Client) error {
-	roots, err := knownRoots(ctx, cl)
+	if len(c.Roots) > 0 {
+		roots, err := knownRoots(ctx, cl)
+		if err != nil {
+			return fmt.Errorf("ask for the cluster's roots: %w", err)
+		}
+		if !slices.ContainsFunc(c.Roots, func(root string) bool { return slices.Contains(roots, root) }) {
+			return ErrOtherAuthority
+		}
+	}
+	level, err := cl.Level(ctx)
 	if err != nil {
-		return fmt.Errorf("ask for the cluster's roots: %w", err)
+		return fmt.Errorf("ask for the feature level: %w", err)
 	}
-	if !slices.ContainsFunc(c.Roots, func(root string) bool { return slices.Contains(roots, root) }) {
-		return ErrOtherAuthority
+	if level.Level < mergeLevel {
+		return c.replay(ctx, cl)
 	}
-	for _, r := range c.Revoked {
-		if err = cl.Revoke(ctx, r); err != nil {
+	for _, page := range c.pages() {
+		if err = cl.RestorePast(ctx, page); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// pages divides the registry among requests, the revocations first.
+func (c *Certificates) pages() (pages []api.PastRegistry) {
+	for revoked := range slices.Chunk(c.Revoked, api.MaxPastEntries) {
+		pages = append(pages, api.PastRegistry{Revoked: revoked})
+	}
+	for issuers := range slices.Chunk(c.Issuers, api.MaxPastEntries) {
+		pages = append(pages, api.PastRegistry{Life: c.Life, Issuers: issuers})
+	}
+	for enrolled := range slices.Chunk(c.Enrolled, api.MaxPastEntries) {
+		pages = append(pages, api.PastRegistry{Time: c.Time, Enrolled: enrolled})
+	}
+	return append(pages, api.PastRegistry{PrunedUntil: c.PrunedUntil})
+}
+
+// replay is Restore for a cluster below mergeLevel, which would not know that an issuer is retired.
+func (c *Certificates) replay(ctx context.Context, cl *client.Client) error {
+	revoked := slices.Clone(c.Revoked)
+	for _, i := range c.Issuers {
+		if i.State == api.IssuerRetired {
+			revoked = append(revoked, api.Revocation{Key: i.Key, Reason: "retired issuer of node " + i.Node})
+		}
+	}
+	if err := spareMembers(ctx, cl, revoked); err != nil {
+		return err
+	}
+	for _, r := range revoked {
+		if err := cl.Revoke(ctx, api.Revocation{Serial: r.Serial, Reason: r.Reason, By: r.By, Key: r.Key}); err != nil {
 			return fmt.Errorf("revoke %s%s: %w", r.Serial, r.Key, err)
 		}
 	}
 	for _, e := range c.Enrolled {
-		if err = cl.RestoreKey(ctx, e); err != nil {
+		if err := cl.RestoreKey(ctx, e); err != nil {
 			return fmt.Errorf("enrol the key of %s: %w", e.Identity, err)
+		}
+	}
+	return nil
+}
+
+// spareMembers returns an error if a list covers the certificate of a live member.
+func spareMembers(ctx context.Context, cl *client.Client, revoked []api.Revocation) error {
+	s, err := cl.Status(ctx)
+	if err != nil {
+		return fmt.Errorf("ask for the members: %w", err)
+	}
+	for _, m := range s.Members {
+		if !m.Live || m.Lease == nil {
+			continue
+		}
+		local, err := cl.LocalStatus(ctx, m.Lease.Address)
+		if err != nil {
+			return fmt.Errorf("ask node %s for its certificate: %w", m.Node, err)
+		}
+		own := local.Certificates
+		if own != nil && slices.ContainsFunc(revoked, func(r api.Revocation) bool { return r.Covers(own.Serial, own.Key) }) {
+			return fmt.Errorf("%w: that of node %s", ErrCutsOff, m.Node)
 		}
 	}
 	return nil

@@ -25,7 +25,7 @@ type Header struct {
 	ClusterID api.ClusterID `json:"cluster_id"`
 	Created   time.Time     `json:"created"`
 	Base      string        `json:"base,omitempty"` // checksum of the backup that an incremental one follows
-	// Certificates is nil unless the cluster's certificates are automatic. An incremental backup has all of it.
+	// Certificates is nil without automatic certificates and revocations. An incremental backup has all of it.
 	Certificates *Certificates `json:"certificates,omitempty"`
 }
 

@@ -59,6 +59,19 @@ func Restore(ctx context.Context, cl *client.Client, sources []Source, progress 
 // A history table keeps the revisions of its rows, and opens at a revision that it never had. The grants in access are
 // restored before the rows, for the clients that have none in the target.
 func RestoreWith(ctx context.Context, cl *client.Client, sources []Source, access []api.Access, progress Progress) ([]Restored, RestoredAccess, error) {
+	return RestoreAfter(ctx, cl, Restoration{Sources: sources, Access: access}, progress, func(context.Context) error { return nil })
+}
+
+// Restoration holds the tables and grants that a restore writes.
+type Restoration struct {
+	Sources []Source
+	Access  []api.Access
+}
+
+// RestoreAfter is RestoreWith that calls first between its checks and its first write. That is the time for
+// Certificates.Restore: a revoked key must not read a restored row.
+func RestoreAfter(ctx context.Context, cl *client.Client, c Restoration, progress Progress, first func(context.Context) error) ([]Restored, RestoredAccess, error) {
+	sources, access := c.Sources, c.Access
 	var granted RestoredAccess
 	if len(access) > 0 || slices.ContainsFunc(sources, func(s Source) bool { return s.History != "" }) {
 		if err := checkLevel(ctx, cl); err != nil {
@@ -66,6 +79,9 @@ func RestoreWith(ctx context.Context, cl *client.Client, sources []Source, acces
 		}
 	}
 	loaders, err := checkTables(ctx, cl, sources, progress)
+	if err == nil {
+		err = first(ctx)
+	}
 	if err != nil {
 		return nil, granted, err
 	}

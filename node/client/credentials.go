@@ -1,6 +1,7 @@
 package client
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -9,6 +10,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/internal/certs/renew"
+	"tidal/node/unstable/certrules"
 )
 
 // Credentials describe the automatic certificate in a folder, which has it in tls.crt, tls.key and bundle.crt.
@@ -18,6 +20,26 @@ type Credentials struct {
 	NotAfter  time.Time     `json:"not_after,omitzero"`
 	RenewAt   time.Time     `json:"renew_at,omitzero"`
 	Interval  time.Duration `json:"-"` // between two calls of Renew, to follow a rotation of the authority in time
+	// Replaced is the fingerprint of the key that an enrolment has replaced. The cluster revokes it, except that
+	// Unrevoked is set if a node of release 0.3.0 has redeemed the token.
+	Replaced  string `json:"replaced,omitempty"`
+	Unrevoked bool   `json:"unrevoked,omitempty"`
+}
+
+// Folder is a folder for an automatic certificate, with the way to its cluster.
+type Folder struct {
+	Dir string
+	// Endpoints are further URLs for Renew, for a cluster whose addresses have all changed. The folder learns the new ones.
+	Endpoints []string
+	// Dial connects to a node; nil: by TCP.
+	Dial func(ctx context.Context, network, address string) (net.Conn, error)
+}
+
+func (f Folder) options() renew.Options {
+	if f.Dial == nil {
+		return folderOptions(f.Dir, dialTCP())
+	}
+	return folderOptions(f.Dir, f.Dial)
 }
 
 // ReadToken returns the identity and the addresses in a token. Its errors never quote the token.
@@ -29,26 +51,39 @@ func ReadToken(token string) (api.TokenOrder, error) {
 // Enrol creates a key in a folder, redeems a token for it, and stores its certificate there. The token's secret is sent
 // only to a node under the root that the token pins. Repeating the call with the same token and folder does no harm.
 func Enrol(ctx context.Context, token, dir string) (Credentials, error) {
+	return Folder{Dir: dir}.Enrol(ctx, token)
+}
+
+// Enrol is the function Enrol for this folder.
+func (f Folder) Enrol(ctx context.Context, token string) (Credentials, error) {
 	t, err := renew.ParseToken(token)
 	if err != nil {
 		return Credentials{}, err
 	}
-	h, err := renew.Enrol(ctx, folderOptions(dir, dialTCP()), t)
+	former, _ := renew.Open(f.options()) // nil unless the folder has a key
+	h, err := renew.Enrol(ctx, f.options(), t)
 	if err != nil {
 		return Credentials{}, renewalError(err)
 	}
-	return describe(h), nil
+	c := describe(h)
+	if former != nil && !bytes.Equal(former.PublicKey(), h.PublicKey()) {
+		c.Replaced, c.Unrevoked = certrules.Fingerprint(former.PublicKey()), h.StillEnrolled(ctx, former.PublicKey())
+	}
+	return c, nil
 }
 
 // Renew brings a folder that Enrol has filled up to date: it follows the cluster's trust record, and replaces a
 // certificate that is due or has expired. If the folder can be read, the result is valid also after an error. A Client
 // with Options.Credentials needs no such call.
-func Renew(ctx context.Context, dir string) (Credentials, error) {
-	h, err := renew.Open(folderOptions(dir, dialTCP()))
+func Renew(ctx context.Context, dir string) (Credentials, error) { return Folder{Dir: dir}.Renew(ctx) }
+
+// Renew is the function Renew for this folder.
+func (f Folder) Renew(ctx context.Context) (Credentials, error) {
+	h, err := renew.Open(f.options())
 	if err != nil {
 		return Credentials{}, err
 	}
-	err = h.Renew(ctx, renew.Sources{})
+	err = h.Renew(ctx, renew.Sources{Endpoints: f.Endpoints})
 	return describe(h), renewalError(err)
 }
 

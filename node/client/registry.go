@@ -47,3 +47,15 @@ func (c *Client) ForgetKey(ctx context.Context, id string) error {
 	_, err := c.do(ctx, call{method: http.MethodDelete, path: "/v1/certs/registry/" + url.PathEscape(id), writes: true, idempotent: true})
 	return err
 }
+
+// RestorePast merges entries of an earlier registry. What has happened since takes precedence, and a revocation on which
+// a member depends is deferred. It needs feature level 4, and is idempotent.
+func (c *Client) RestorePast(ctx context.Context, p api.PastRegistry) error {
+	return c.doJSON(ctx, call{method: http.MethodPost, path: "/v1/certs/past", writes: true, idempotent: true}, p, nil)
+}
+
+// ChangeNames changes the names in the nodes' automatic certificates, which the nodes then renew. It needs feature
+// level 4, and is idempotent.
+func (c *Client) ChangeNames(ctx context.Context, change api.NameChange) error {
+	return c.doJSON(ctx, call{method: http.MethodPost, path: "/v1/certs/names", writes: true, idempotent: true}, change, nil)
+}

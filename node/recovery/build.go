@@ -112,16 +112,11 @@ func (p *Plan) config(work string) config.Config {
 }
 
 func (p *Plan) fill(ctx context.Context, cl *client.Client, progress backup.Progress) error {
-	for _, r := range p.view.Revoked {
-		if err := cl.Revoke(ctx, api.Revocation(r)); err != nil {
-			return fmt.Errorf("revoke certificate %s: %w", r.Serial, err)
-		}
+	if err := p.certificates().Restore(ctx, cl); err != nil {
+		return fmt.Errorf("copy the registry of certificates: %w", err)
 	}
-	if err := p.copyRegistry(ctx, cl); err != nil {
-		return err
-	}
-	access := make([]api.Access, len(p.view.Access))
-	for i, a := range p.view.Access {
+	access := make([]api.Access, len(p.rights.Access))
+	for i, a := range p.rights.Access {
 		access[i] = a.Access
 	}
 	_, _, err := backup.RestoreWith(ctx, cl, p.sources, access, progress)

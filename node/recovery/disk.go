@@ -30,6 +30,9 @@ type disk struct {
 	db         *store.DB
 	view       *meta.View // after all entries that are known to be committed
 	metaCommit uint64
+	latest     *meta.View // after all entries
+	metaTerm   uint64     // of the last entry
+	metaLast   uint64
 }
 
 func openDisk(dir string) (*disk, error) {
@@ -63,12 +66,18 @@ func (d *disk) readMetadata() error {
 	if err != nil {
 		return err
 	}
-	d.Node, d.metaCommit = id.Node, committed(log)
-	err = replay(log, d.metaCommit, func(e rafthost.Entry) error {
+	d.Node, d.metaCommit, d.metaLast, d.view = id.Node, committed(log), log.Last(), state.View()
+	if d.metaTerm, err = log.Term(d.metaLast); err != nil {
+		return err
+	}
+	err = replay(log, d.metaLast, func(e rafthost.Entry) error {
 		_, failed := state.Apply(e.Index, e.Data)
+		if e.Index <= d.metaCommit {
+			d.view = state.View()
+		}
 		return failed
 	})
-	d.view = state.View()
+	d.latest = state.View()
 	return err
 }
 

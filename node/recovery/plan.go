@@ -57,7 +57,8 @@ type Plan struct {
 	Tables    []Table       `json:"tables"`     // sorted by name
 
 	disks   []*disk
-	view    *meta.View // the newest metadata
+	view    *meta.View // the newest metadata that is known to be committed
+	rights  *meta.View // the newest of all: a revocation may be confirmed before this disk has heard of its commit
 	sources []backup.Source
 }
 
@@ -131,6 +132,9 @@ func (p *Plan) open(dirs []string, levels api.Levels) error {
 
 func (p *Plan) survey(ctx context.Context) error {
 	p.view = slices.MaxFunc(p.disks, func(a, b *disk) int { return cmp.Compare(a.metaCommit, b.metaCommit) }).view
+	p.rights = slices.MaxFunc(p.disks, func(a, b *disk) int {
+		return cmp.Or(cmp.Compare(a.metaTerm, b.metaTerm), cmp.Compare(a.metaLast, b.metaLast))
+	}).latest
 	p.Cluster, p.ClusterID = p.view.Formation.Cluster, p.view.Formation.ClusterID
 	for _, m := range p.view.Members {
 		if !slices.ContainsFunc(p.Survivors, func(s Survivor) bool { return s.Node == m.Node }) {

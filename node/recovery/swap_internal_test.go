@@ -24,7 +24,7 @@ func must(t *testing.T, errs ...error) {
 func interruptedDir(t *testing.T) (string, Result) {
 	t.Helper()
 	dir := t.TempDir()
-	p := &Plan{Cluster: "prod", Survivors: []Survivor{{Node: "a"}}, view: &meta.View{}}
+	p := &Plan{Cluster: "prod", Survivors: []Survivor{{Node: "a"}}, view: &meta.View{}, rights: &meta.View{}}
 	must(t, p.build(t.Context(), filepath.Join(dir, workFolder), Options{}))
 	result, err := identify(dir)
 	content := filepath.Join(dir, node.DataLayout().Database, "content")
@@ -59,6 +59,6 @@ func TestResumeAfterAnInterruptedResume(t *testing.T) {
 func TestBuildNeedsNoTemporaryDirectory(t *testing.T) {
 	work := t.TempDir()
 	t.Setenv("TMPDIR", filepath.Join(work, "absent"))
-	p := &Plan{Cluster: "prod", Survivors: []Survivor{{Node: "a"}}, view: &meta.View{}}
+	p := &Plan{Cluster: "prod", Survivors: []Survivor{{Node: "a"}}, view: &meta.View{}, rights: &meta.View{}}
 	must(t, p.build(t.Context(), work, Options{}))
 }

@@ -178,7 +178,7 @@ func (n *node) start() {
 		},
 		Log: log, NoAddressProof: n.unproven, PartVoters: n.part, AdmitOlder: n.lenient, Events: r.event,
 	})
-	r.admin = admin.New(n.id, r.cluster, r.host)
+	r.admin = admin.New(n.id, r.cluster, r.host, r.db)
 	r.overview = overview.New(overview.Options{
 		Node: n.id, Metadata: r.cluster.Metadata, Peers: r.cluster.Peers, Placement: r.cluster.Placement, Directory: r.cluster.Directory(),
 		Opened: r.cluster.Metadata.Opened(), Head: r.cluster.Head, Call: network{r}.Call, Positions: r.tables.Positions, Events: r.event,

@@ -10,6 +10,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/raft/rafthost"
+	"tidal/node/internal/state/meta"
 	"tidal/node/internal/sys/notify"
 	"tidal/node/unstable/sleep"
 )
@@ -79,12 +80,17 @@ func (c *Cluster) Open(ctx context.Context) error {
 // maintain keeps replicas, peers and readiness in step with the metadata.
 func (c *Cluster) maintain(ctx context.Context) error {
 	var access []*wire.Access
+	var revoked []wire.Revocation
 	for {
 		change, delay := c.changed.Wait(), notify.UntilTick(time.Second)
 		v := c.View()
 		if !slices.Equal(v.Access, access) { // before reconcile, so that Replicas.AwaitReconciled covers it
 			access = v.Access
 			c.o.OnAccess()
+		}
+		if !meta.SameRevocations(v.Revoked, revoked) {
+			revoked = v.Revoked
+			c.o.OnRevoked(ctx)
 		}
 		if err := c.Replicas.reconcile(ctx, v); err != nil {
 			return err

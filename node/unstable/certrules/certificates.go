@@ -15,6 +15,8 @@ const (
 	KeyFile    = "tls.key"
 	// RenewalFile exists only if the certificate is automatic.
 	RenewalFile = "renewal.json"
+	// AddedFile holds the roots that an operator adds by hand, on a node without tls.ca.
+	AddedFile = "ca.crt"
 )
 
 // Backdate is the time by which the certificate of a node or a client begins before its signing, so that a machine with
@@ -53,4 +55,17 @@ func DecodePEM(text []byte) (der [][]byte) {
 		der = append(der, block.Bytes)
 	}
 	return der
+}
+
+// RootMargin is the time before its end from which a root should be replaced. With half a year left it signs no
+// intermediate any more.
+const RootMargin = 365 * 24 * time.Hour
+
+// NamesOf returns the host names and addresses in a certificate.
+func NamesOf(c *x509.Certificate) []string {
+	names := append([]string(nil), c.DNSNames...)
+	for _, ip := range c.IPAddresses {
+		names = append(names, ip.String())
+	}
+	return names
 }

@@ -46,3 +46,8 @@ func Identities(c *x509.Certificate) (found []string) {
 	}
 	return found
 }
+
+// NamesIssuer reports whether a common name is that of the node's issuer with a key, given as its fingerprint.
+func NamesIssuer(commonName, key string) bool {
+	return strings.HasSuffix(commonName, " issuing "+key[:min(len(key), 8)])
+}

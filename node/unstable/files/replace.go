@@ -37,10 +37,8 @@ func Replace(path string, content []byte, mode fs.FileMode) error {
 	}
 	if old, statErr := os.Stat(path); statErr == nil {
 		mode = old.Mode().Perm()
-		keepOwner(d.File, old)
-	} else if folder, dirErr := os.Stat(dir); dirErr == nil {
-		keepOwner(d.File, folder)
 	}
+	InheritOwner(d.File, path)
 	_, err = d.Write(content)
 	err = errors.Join(err, d.Chmod(mode), d.Sync())
 	if err = d.Finish(path, err); err != nil {
@@ -50,6 +48,16 @@ func Replace(path string, content []byte, mode fs.FileMode) error {
 		return nil
 	}
 	return err
+}
+
+// InheritOwner gives a file that will replace path the owner of the file there, or else of its folder, as far as this
+// process may.
+func InheritOwner(f *os.File, path string) {
+	if old, err := os.Stat(path); err == nil {
+		keepOwner(f, old)
+	} else if folder, err := os.Stat(filepath.Dir(path)); err == nil {
+		keepOwner(f, folder)
+	}
 }
 
 // Resolve returns the regular file that a path leads to, which need not exist.

@@ -31,7 +31,7 @@ func TestAutomaticTokenEnrolsOneKeyAndLeavesNoSecretBehind(t *testing.T) {
 	expired := c.token(t, "certs token client late=reader --ttl 1s")
 	expiredAt := time.Now().Add(2 * time.Second)
 	c.admin(t, 2, "certs token client boss=admin", "may not sign")
-	c.admin(t, 2, "certs token node n4=203.0.113.7", "may not sign for 203.0.113.7")
+	c.admin(t, 2, "certs token node n4=node-d.example.org", "may not sign for node-d.example.org")
 	c.admin(t, 7, "certs token node n1", "is running")
 
 	// The commands renew the admin's certificate, which no node may sign.

@@ -103,3 +103,30 @@ func TestEtcdRefusesOtherClustersAndTakesOurCertificates(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+// TestBoringSSLTakesOurCertificates covers gRPC for Python and Envoy. After the rotation a client with the former
+// bundle verifies the node by the bridge.
+func TestBoringSSLTakesOurCertificates(t *testing.T) {
+	bssl := foreign(t, "bssl")
+	c := newCluster(t, clusterOptions{nodes: 1})
+	c.startAll(t)
+	bundle, former := filepath.Join(c.certs(), "bundle.crt"), filepath.Join(t.TempDir(), "bundle.crt")
+	roots, err := os.ReadFile(bundle)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err = os.WriteFile(former, roots, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for _, step := range [][]string{{"certs", "check"}, {"certs", "auto", "on", "--dir", c.certs()}, {"certs", "rotate", "--dir", c.certs()}} {
+		if code, out := c.tidal(t, c.asAdmin(step...)...); code != 0 {
+			t.Fatalf("%v: exit %d\n%s", step, code, out)
+		}
+		for _, trusted := range []string{bundle, former} {
+			out, _ := exec.CommandContext(t.Context(), bssl, "client", "-connect", c.nodes[0].listen, "-root-certs", trusted).CombinedOutput()
+			if !strings.Contains(string(out), "Connected.") {
+				t.Errorf("after %v, with %s:\n%s", step, trusted, out)
+			}
+		}
+	}
+}

@@ -56,6 +56,9 @@ func MakeAutomatic(ctx context.Context, notes shell.Notes, cl Cluster, dir strin
 	if rotation.Active() {
 		return shell.WithHint(shell.WithCode(shell.ExitRefused, errors.New("a rotation of the authority is under way")), "`tidal certs rotate` completes it")
 	}
+	if err = d.refuseUnrecorded(); err != nil {
+		return err
+	}
 	d.life = cmp.Or(o.Life, d.life)
 	if len(o.Issuers) == 0 && len(d.issuers) == 0 {
 		o.Issuers = defaultIssuers(&s)
@@ -89,7 +92,7 @@ func defaultIssuers(s *api.Status) (nodes []string) {
 
 // Report waits until the live nodes follow a published record, and says what it holds.
 func (d *Draft) Report(ctx context.Context, notes shell.Notes, timeout time.Duration) error {
-	down, err := AwaitNodes(ctx, d.cl, timeout, func(r *api.RenewalStatus) bool { return r.Trust >= d.Current.Number && r.IssuedBy != "" })
+	down, err := AwaitNodes(ctx, d.cl, timeout, func(m *Member) bool { return m.Renewal.Trust >= d.Current.Number && m.Renewal.IssuedBy != "" })
 	if err != nil {
 		return err
 	}
@@ -112,8 +115,8 @@ func lifeText(d time.Duration) string {
 	return d.String()
 }
 
-// AwaitNodes waits until the certificate of each live node meets a condition, and returns the other members.
-func AwaitNodes(ctx context.Context, cl Cluster, timeout time.Duration, met func(*api.RenewalStatus) bool) (down []string, _ error) {
+// AwaitNodes waits until each live node has an automatic certificate and meets a condition, and returns the other members.
+func AwaitNodes(ctx context.Context, cl Cluster, timeout time.Duration, met func(*Member) bool) (down []string, _ error) {
 	for end := time.Now().Add(timeout); ; {
 		nodes, err := AskMembers(ctx, cl)
 		var open []string
@@ -126,7 +129,7 @@ func AwaitNodes(ctx context.Context, cl Cluster, timeout time.Duration, met func
 				open = append(open, n.Silence())
 			case n.Renewal == nil:
 				open = append(open, "node "+n.Node+" has not seen the trust record")
-			case !met(n.Renewal):
+			case !met(n):
 				open = append(open, "node "+n.Node+" has no new certificate: "+cmp.Or(n.Renewal.Problem, "it is renewing"))
 			}
 		}
@@ -140,18 +143,5 @@ func AwaitNodes(ctx context.Context, cl Cluster, timeout time.Duration, met func
 		if !sleep.For(ctx, followInterval) {
 			return nil, ctx.Err()
 		}
-	}
-}
-
-// WarnOfFewIssuers prints a warning if certificates are automatic and one lost node would stop their renewal.
-func WarnOfFewIssuers(ctx context.Context, notes shell.Notes, cl Cluster) {
-	r, err := cl.Registry(ctx)
-	if err != nil || r.Trust == nil {
-		return
-	}
-	signers := slices.DeleteFunc(r.Issuers, func(i api.Issuer) bool { return i.State != api.IssuerActive && i.State != api.IssuerDown })
-	if s, err := cl.Status(ctx); err == nil && len(signers) < min(2, len(s.Members)) {
-		notes.Notef("warning: the cluster has %s of certificates, and should have two or more: run `tidal certs issuer add NODE --dir DIR`",
-			shell.Quantity(len(signers), "issuer"))
 	}
 }

@@ -102,3 +102,20 @@ func LastHandshakes(members []*Member) []Handshake {
 		return again
 	})
 }
+
+// RecentKeys returns the last handshake of each client's key, if it was within a time and its certificate is still
+// valid. Each instance of an enrolled application has a key of its own.
+func RecentKeys(members []*Member, within time.Duration) []Handshake {
+	var all []Handshake
+	for _, m := range members {
+		for _, h := range m.Handshakes {
+			if h.OfClient() && h.Age() < within && time.Now().Before(h.NotAfter) {
+				all = append(all, Handshake{h, m.Node})
+			}
+		}
+	}
+	slices.SortFunc(all, func(a, b Handshake) int {
+		return cmp.Or(cmp.Compare(a.Identity, b.Identity), cmp.Compare(a.Key, b.Key), cmp.Compare(a.Ago, b.Ago))
+	})
+	return slices.CompactFunc(all, func(a, b Handshake) bool { return a.Key == b.Key })
+}

@@ -92,14 +92,6 @@ func DraftTrust(ctx context.Context, cl Cluster, dir string) (*Draft, error) {
 	return d, nil
 }
 
-// signedIn reports whether a root of a directory has signed a record.
-func signedIn(dir string, s *api.SignedTrust) bool {
-	return slices.ContainsFunc([]string{"ca", "ca-old", "ca-next"}, func(folder string) bool {
-		root, err := pki.ReadCert(filepath.Join(dir, folder, "root.crt"))
-		return err == nil && root.CheckSignature(x509.ECDSAWithSHA256, s.Message(), s.Signature) == nil
-	})
-}
-
 // ParseCerts parses certificates that a node has accepted.
 func ParseCerts(der [][]byte) (certs []*x509.Certificate) {
 	for _, b := range der {
@@ -154,6 +146,10 @@ func Signers(r api.Rotation) (record, issuers string) {
 // Publish signs and stores the record, with the roots of the directory's bundle. An unchanged record keeps its number.
 func (d *Draft) Publish(ctx context.Context, rotation api.Rotation) error {
 	recordRoot, issuerRoot := Signers(rotation)
+	lost := rotation.Active() && !HasRoot(d.dir, rotation.Old)
+	if lost {
+		recordRoot = rotation.New
+	}
 	signer, err := pki.OpenRoot(d.dir, recordRoot)
 	if err != nil {
 		return err
@@ -170,7 +166,10 @@ func (d *Draft) Publish(ctx context.Context, rotation api.Rotation) error {
 	if next.Issuers, err = d.certify(ctx, issuerRoot); err != nil {
 		return err
 	}
-	if rotation.Phase == api.RotateDrop {
+	if next.Bridge, err = d.bridge(ctx, &next, rotation); err != nil {
+		return err
+	}
+	if rotation.Phase == api.RotateDrop && !lost {
 		if err = d.succeed(&next, rotation.Old, signer.Certificate()); err != nil {
 			return err
 		}
@@ -221,11 +220,14 @@ func clusterName(ctx context.Context, cl Cluster) (string, error) {
 
 // certify returns the issuers' certificates under a root, in the order of their nodes. It keeps those that exist.
 func (d *Draft) certify(ctx context.Context, fingerprint string) (der [][]byte, _ error) {
+	have := ParseCerts(d.Current.Issuers)
 	root, err := pki.OpenRoot(d.dir, fingerprint)
+	if fingerprint != "" && !HasRoot(d.dir, fingerprint) {
+		return d.keepIssuers(have, err)
+	}
 	if err != nil {
 		return nil, err
 	}
-	have := ParseCerts(d.Current.Issuers)
 	slices.SortFunc(d.issuers, func(a, b api.IssuerKey) int { return strings.Compare(a.Node, b.Node) })
 	for _, key := range d.issuers {
 		i := slices.IndexFunc(have, func(c *x509.Certificate) bool {
@@ -242,6 +244,54 @@ func (d *Draft) certify(ctx context.Context, fingerprint string) (der [][]byte, 
 		der = append(der, c.Raw)
 	}
 	return der, nil
+}
+
+// keepIssuers is certify under a lost root. It returns lost if the draft has a new issuer.
+func (d *Draft) keepIssuers(have []*x509.Certificate, lost error) (der [][]byte, _ error) {
+	for _, key := range d.issuers {
+		i := slices.IndexFunc(have, func(c *x509.Certificate) bool { return slices.Equal(c.RawSubjectPublicKeyInfo, key.PublicKey) })
+		if i < 0 {
+			return nil, shell.WithHint(lost, "`tidal certs rotate` completes the change to the new authority, which can then certify issuers")
+		}
+		der = append(der, have[i].Raw)
+	}
+	return der, nil
+}
+
+// bridge returns the root of a record's issuers as its predecessor has signed it, or nil.
+func (d *Draft) bridge(ctx context.Context, t *api.Trust, rotation api.Rotation) ([]byte, error) {
+	root := IssuersRoot(t)
+	if root == nil {
+		return nil, nil
+	}
+	if have, err := x509.ParseCertificate(t.Bridge); err == nil && slices.Equal(have.RawSubjectPublicKeyInfo, root.RawSubjectPublicKeyInfo) {
+		return t.Bridge, nil
+	}
+	if !rotation.Active() || pki.Fingerprint(root) != rotation.New {
+		return nil, nil
+	}
+	old, err := d.Bridging(ctx, rotation)
+	if old == nil {
+		return nil, err
+	}
+	c, err := old.CertifySuccessor(ctx, root)
+	if err != nil {
+		return nil, err
+	}
+	return c.Raw, nil
+}
+
+// Bridging returns the old root of a rotation if it can sign a bridge that outlasts a certificate, or else nil.
+func (d *Draft) Bridging(ctx context.Context, rotation api.Rotation) (*pki.RootKey, error) {
+	sends, err := HasKeysLevel(ctx, d.cl)
+	if !sends || !HasRoot(d.dir, rotation.Old) {
+		return nil, err
+	}
+	old, err := pki.OpenRoot(d.dir, rotation.Old)
+	if err != nil || time.Until(old.Certificate().NotAfter) < 2*d.life {
+		return nil, err
+	}
+	return old, nil
 }
 
 // succeed adds the old root's statement that the new one replaces it, for holders that have missed the rotation.
@@ -285,11 +335,13 @@ func EditTrust(ctx context.Context, cl Cluster, dir string) (*Draft, api.Rotatio
 		return nil, rotation, errNotAutomatic()
 	}
 	signer, _ := Signers(rotation)
-	root, err := pki.OpenRoot(dir, signer) // before anything changes
-	if err == nil && !slices.ContainsFunc(ParseCerts(d.Current.Roots), root.Certificate().Equal) {
-		err = shell.WithHint(shell.WithCode(shell.ExitRefused, fmt.Errorf("the cluster does not trust the root in %s", dir)), "name the directory of this cluster's authority")
+	if signer != "" && !HasRoot(dir, signer) {
+		signer = rotation.New
 	}
-	return d, rotation, err
+	if _, err = pki.OpenRoot(dir, signer); err != nil { // before anything changes
+		return nil, rotation, err
+	}
+	return d, rotation, d.refuseUnrecorded()
 }
 
 // KeysOf returns the fingerprints of a node's issuer keys and of its own key.

@@ -1,6 +1,7 @@
 package nodefile
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -10,8 +11,16 @@ import (
 	"tidal/node/config"
 )
 
-// Text returns a node's file. It leaves out the keys that are empty, and the disk's if they have their defaults, so that
-// every release reads it.
+// KeepTuning gives a new configuration the keys of a prepared file that concern neither the node's identity nor its cluster.
+func KeepTuning(c, prepared *config.Config) {
+	preset := config.Default()
+	c.Node.DrainDelay = cmp.Or(prepared.Node.DrainDelay, preset.Node.DrainDelay)
+	c.Disk = config.Disk{Ballast: cmp.Or(prepared.Disk.Ballast, preset.Disk.Ballast), Reserve: cmp.Or(prepared.Disk.Reserve, preset.Disk.Reserve), Cache: prepared.Disk.Cache}
+	c.Metrics, c.Etcd = prepared.Metrics, prepared.Etcd
+}
+
+// Text returns a node's file. It leaves out the keys that are empty, and those of KeepTuning if they have their defaults,
+// so that every release reads it.
 func Text(c *config.Config) string {
 	var b strings.Builder
 	key := func(name, value string) {
@@ -25,10 +34,14 @@ func Text(c *config.Config) string {
 	key("listen", c.Node.Listen)
 	key("advertise", c.Node.Advertise)
 	key("zone", c.Node.Zone)
+	if c.Node.DrainDelay != config.Default().Node.DrainDelay {
+		key("drain_delay", c.Node.DrainDelay)
+	}
 	if c.Disk != config.Default().Disk {
 		b.WriteString("\n[disk]\n")
 		key("ballast", c.Disk.Ballast)
 		key("reserve", c.Disk.Reserve)
+		key("cache", c.Disk.Cache)
 	}
 	b.WriteString("\n[cluster]\n")
 	key("name", c.Cluster.Name)
@@ -49,6 +62,14 @@ func Text(c *config.Config) string {
 	key("cert", c.TLS.Cert)
 	key("key", c.TLS.Key)
 	key("dir", c.TLS.Dir)
+	if c.Metrics != (config.Metrics{}) {
+		b.WriteString("\n[metrics]\n")
+		key("listen", c.Metrics.Listen)
+	}
+	if c.Etcd != (config.Etcd{}) {
+		b.WriteString("\n[etcd]\n")
+		key("progress_interval", c.Etcd.ProgressInterval)
+	}
 	return b.String()
 }
 

@@ -13,7 +13,8 @@ import (
 func TestWrittenFileReadsBackWithAnyPath(t *testing.T) {
 	founder, joiner := config.Default(), config.Default()
 	founder.Node.Data = "/a \"b\" \\ \a\x7f\n é"
-	founder.Disk.Reserve = "64MiB"
+	founder.Disk.Reserve, founder.Disk.Cache, founder.Node.DrainDelay = "64MiB", "1GiB", "9s"
+	founder.Metrics.Listen, founder.Etcd.ProgressInterval = "127.0.0.1:9433", "5s"
 	founder.Cluster.Members = map[string]string{"a": "https://a:8433", "b": "https://b:8433"}
 	joiner.Cluster.Join = []string{"https://a:8433", "https://b:8433"}
 	joiner.TLS.Dir = "/tls"

@@ -3,8 +3,11 @@ package provision
 import (
 	"cmp"
 	"context"
+	"crypto/x509"
 	"errors"
 	"fmt"
+	"net/url"
+	"slices"
 	"time"
 
 	"tidal/cmd/tidal/internal/authority"
@@ -24,20 +27,22 @@ type addition struct {
 	cl        Cluster
 	status    api.Status
 	level     uint64
+	registry  api.Registry
 	automatic bool
-	dir       string // of the authority; used only for certificates in files
+	dir       string // of the authority; automatic certificates need it only for further issuers
 }
 
 // Add sets up new nodes of a cluster, and returns when they serve. It can be repeated.
 func Add(ctx context.Context, cl Cluster, t shell.Target, o Options) (Result, error) {
-	ad := &addition{job: job{Notes: o.Notes}, cl: cl, dir: cmp.Or(o.Dir, authority.DirectoryOf(t))}
+	ad := &addition{job: job{Notes: o.Notes, resolve: o.Resolve}, cl: cl, dir: cmp.Or(o.Dir, authority.DirectoryOf(t))}
 	if err := ad.askCluster(ctx, t); err != nil {
 		return Result{}, err
 	}
-	if err := onEach(o.Hosts, func(h *host) error { return ad.admit(ctx, h) }); err != nil {
+	if err := ad.check(ctx, o.Hosts); err != nil {
 		return Result{}, err
 	}
-	for _, h := range o.Hosts { // in turn, which detects two names of one machine
+	ad.topUpIssuers(ctx, o.Hosts) // a token retires its node's issuer
+	for _, h := range o.Hosts {   // in turn, which detects two names of one machine
 		if err := ad.setUp(ctx, h, len(o.Hosts) > 1); err != nil {
 			return Result{}, err
 		}
@@ -45,6 +50,7 @@ func Add(ctx context.Context, cl Cluster, t shell.Target, o Options) (Result, er
 	if err := ad.awaitServing(ctx, cl, o.Hosts, o.Timeout); err != nil {
 		return Result{}, err
 	}
+	ad.topUpIssuers(ctx, nil)
 	ad.Notef("`tidal cluster balance` shows the replicas that move to new nodes")
 	return Result{Cluster: ad.status.Cluster, Automatic: ad.automatic, Nodes: o.Hosts.nodes()}, nil
 }
@@ -62,13 +68,80 @@ func (ad *addition) askCluster(ctx context.Context, t shell.Target) (err error) 
 		return fmt.Errorf("ask for the feature level: %w", err)
 	}
 	ad.level = max(level.Level, filesLevel)
-	if ad.automatic, err = isAutomatic(ctx, ad.cl); err != nil || ad.automatic {
+	if ad.registry, err = authority.ReadRegistry(ctx, ad.cl); err != nil {
 		return err
+	}
+	ad.automatic = ad.registry.Trust != nil
+	if ad.automatic {
+		return nil
 	}
 	if ad.dir == "" {
 		return shell.WithHint(shell.Usagef("node add: the cluster's certificates are files, and --dir is missing"), "name the directory from tidal certs gen, which contains the authority")
 	}
 	return authority.Check(ctx, ad.cl, ad.dir)
+}
+
+// check returns an error unless all hosts can be set up. It changes nothing.
+func (ad *addition) check(ctx context.Context, all Hosts) error {
+	if root := ad.root(); root != nil {
+		if err := all.checkPermitted(root); err != nil {
+			return err
+		}
+	}
+	names := all.dialled()
+	for _, m := range ad.status.Members {
+		if u, err := url.Parse(m.Address); err == nil && m.Live {
+			names = append(names, u.Hostname())
+		}
+	}
+	return onEach(all, func(h *host) error {
+		if err := ad.admit(ctx, h); err != nil {
+			return err
+		}
+		return ad.checkResolves(ctx, h, names)
+	})
+}
+
+// root returns the root under which a new node gets its certificate, or nil if that is not known.
+func (ad *addition) root() *x509.Certificate {
+	if !ad.automatic {
+		root, _ := pki.ReadCert(authority.RootFile(ad.dir)) // askCluster has read it
+		return root
+	}
+	record, err := ad.registry.Trust.Decode()
+	if err != nil {
+		return nil
+	}
+	return authority.IssuersRoot(&record)
+}
+
+// topUpIssuers keeps two issuers besides those of the hosts that will get a token, if this machine has the authority.
+func (ad *addition) topUpIssuers(ctx context.Context, all Hosts) {
+	if !ad.automatic {
+		return
+	}
+	var without []string
+	for _, h := range all {
+		if ad.needsToken(h) {
+			without = append(without, h.id)
+		}
+	}
+	if ad.dir != "" {
+		if err := authority.TopUpIssuers(ctx, ad, ad.cl, ad.dir, without); err != nil {
+			ad.Notef("warning: no issuer of certificates was added: %v", err)
+		}
+	}
+	if all == nil {
+		authority.WarnOfFewIssuers(ctx, ad, ad.cl)
+	}
+}
+
+// needsToken reports whether a host lacks an automatic certificate that the cluster renews. A node that has lost its
+// volume may be running, on its first files.
+func (ad *addition) needsToken(h *host) bool {
+	live := slices.ContainsFunc(ad.status.Members, func(m api.Member) bool { return m.Node == h.id && m.Live })
+	enrolled := slices.ContainsFunc(ad.registry.Enrolled, func(e api.Enrolment) bool { return e.Key != "" && api.NodeOf(e.Identity) == h.id })
+	return ad.automatic && !live && (!h.found.inUse() || !h.found.automatic || !enrolled)
 }
 
 func (ad *addition) config(h *host) *config.Config {
@@ -129,8 +202,13 @@ func (ad *addition) setUp(ctx context.Context, h *host, again bool) error {
 			return err
 		}
 	}
-	if h.found.inUse() {
+	if h.found.inUse() && !ad.needsToken(h) {
 		return ad.start(ctx, h)
+	}
+	if h.found.running {
+		if _, err := h.run(ctx, "stop its service", "systemctl stop tidal.socket tidal.service"); err != nil {
+			return err
+		}
 	}
 	err := ad.configure(ctx, h, ad.config(h))
 	switch {

@@ -32,20 +32,25 @@ type creation struct {
 	job
 
 	name      string
-	hosts     []*host
+	hosts     Hosts
 	dir       string
 	allow     []string
+	anyName   bool
 	automatic bool
 	contexts  string // path of the operator's file
 	context   shell.ClusterContext
 	connect   func(shell.ClusterContext) (Cluster, error)
 }
 
+func newCreation(o *CreateOptions) *creation {
+	return &creation{
+		job: job{Notes: o.Notes, resolve: o.Resolve}, name: o.Name, hosts: o.Hosts, dir: o.Dir, allow: o.Allow, automatic: o.Automatic, contexts: o.Contexts, connect: o.Connect,
+	}
+}
+
 // Create sets up a cluster, and writes its context. After an interruption it continues.
 func Create(ctx context.Context, o CreateOptions) (Result, error) {
-	cr := &creation{
-		job: job{Notes: o.Notes}, name: o.Name, hosts: o.Hosts, dir: o.Dir, allow: o.Allow, automatic: o.Automatic, contexts: o.Contexts, connect: o.Connect,
-	}
+	cr := newCreation(&o)
 	if err := cr.chooseContext(); err != nil {
 		return Result{}, err
 	}
@@ -82,12 +87,16 @@ func (cr *creation) complete(ctx context.Context, timeout time.Duration) (automa
 	if err = cr.awaitServing(ctx, cl, cr.hosts, timeout); err != nil {
 		return false, err
 	}
-	automatic, err = isAutomatic(ctx, cl)
-	if err != nil || automatic || !cr.automatic {
+	registry, err := authority.ReadRegistry(ctx, cl)
+	automatic = registry.Trust != nil
+	if err == nil && !automatic && cr.automatic {
+		cr.Notef("all nodes serve")
+		automatic, err = true, authority.MakeAutomatic(ctx, cr, cl, cr.dir, authority.Conversion{Timeout: authority.FollowTimeout})
+	}
+	if err != nil {
 		return automatic, err
 	}
-	cr.Notef("all nodes serve")
-	return true, authority.MakeAutomatic(ctx, cr, cl, cr.dir, authority.Conversion{Timeout: authority.FollowTimeout})
+	return automatic, cr.addNames(ctx, cl, automatic)
 }
 
 // chooseContext sets the directory and the context. An existing context of that name must be from an earlier run.
@@ -167,8 +176,14 @@ func (cr *creation) setUp(ctx context.Context) error {
 			return err
 		}
 		cr.progress(h, "has release "+h.found.release.Version)
-		return cr.admit(h)
+		if err := cr.admit(h); err != nil {
+			return err
+		}
+		return cr.checkResolves(ctx, h, cr.hosts.dialled())
 	})
+	if root, none := pki.ReadCert(authority.RootFile(cr.dir)); err == nil && none == nil {
+		err = cr.hosts.checkPermitted(root)
+	}
 	if err == nil {
 		err = cr.makeAuthority(ctx)
 	}
@@ -200,7 +215,7 @@ func (cr *creation) admit(h *host) error {
 		return h.refuseOccupied()
 	case f.inUse() && !cr.hasAuthorityOf(h):
 		return shell.WithHint(shell.WithCode(shell.ExitRefused, fmt.Errorf("%s: the node has run, and %s is not the authority of its %s", h, cr.dir, bundleFile)),
-			"name the directory of the earlier run with --dir")
+			"name the directory of the earlier run with --dir; if it is lost, run `tidal cluster reclaim` with these arguments")
 	case !f.inUse() && f.automatic:
 		return h.refuseEarlier("an earlier node has left its certificate in " + tlsFolder)
 	}
@@ -232,6 +247,9 @@ func (cr *creation) makeAuthority(ctx context.Context) error {
 	scope := pki.Scope{Allow: cr.allow}
 	for _, h := range cr.hosts {
 		scope.Nodes = append(scope.Nodes, h.names...)
+	}
+	if cr.anyName {
+		scope = pki.Scope{AnyName: true}
 	}
 	made, err := pki.InitCA(ctx, cr.dir, cr.name, scope, time.Now())
 	if err == nil {

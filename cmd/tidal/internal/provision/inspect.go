@@ -31,12 +31,13 @@ const (
 
 // facts are the state of a host.
 type facts struct {
-	release   api.Release   // of the package
-	config    config.Config // zero if the file is missing or as the package has installed it
-	bundle    string        // PEM
-	hasData   bool          // a node has run on the configured data directory
-	running   bool          // the service is active or starting
-	automatic bool          // the host has an automatic certificate
+	release    api.Release   // of the package
+	config     config.Config // zero if the file is missing or as the package has installed it
+	configured bool          // there is such a file
+	bundle     string        // PEM
+	hasData    bool          // a node has run on the configured data directory
+	running    bool          // the service is active or starting
+	automatic  bool          // the host has an automatic certificate
 }
 
 // inUse reports whether the host has a node, whose files must not be replaced.
@@ -81,8 +82,8 @@ func (h *host) inspect(ctx context.Context) error {
 			return shell.WithCode(shell.ExitConfig, fmt.Errorf("%s: %w", h, err))
 		}
 		configured := h.found.config.Node.Data
-		if configured != "" && !path.IsAbs(configured) {
-			configured = path.Join(configFolder, configured)
+		if configured != "" {
+			configured = absolute(configured)
 		}
 		if configured == "" || configured == data {
 			return nil
@@ -109,6 +110,7 @@ func parseFacts(output string) (f facts, _ error) {
 		return f, shell.WithHint(fmt.Errorf("%s: %w", configFile, err), "correct or delete that file")
 	}
 	f.bundle, f.hasData, f.running, f.automatic = found["bundle"], has("data"), has("running"), has("automatic")
+	f.configured = has("config")
 	return f, nil
 }
 
@@ -136,4 +138,12 @@ func (h *host) refuseRelease(level uint64) error {
 			"install the package of this release there")
 	}
 	return nil
+}
+
+// absolute resolves a path in the package's configuration file.
+func absolute(file string) string {
+	if path.IsAbs(file) {
+		return file
+	}
+	return path.Join(configFolder, file)
 }

@@ -16,13 +16,15 @@ type Options struct {
 	Dir     string        // of the authority
 	Timeout time.Duration // for the nodes to become ready
 	Notes   shell.Notes
+	// Resolve looks a host name up on this machine.
+	Resolve func(ctx context.Context, host string) ([]string, error)
 }
 
 // Cluster is a running cluster. client.Client implements it.
 type Cluster interface {
 	authority.Cluster
 	Overview(ctx context.Context, q api.TableQuery) (*api.Overview, error)
-	Level(ctx context.Context) (api.ClusterLevel, error)
+	ChangeNames(ctx context.Context, change api.NameChange) error
 	CreateToken(ctx context.Context, o api.TokenOrder) (api.Token, error)
 	Close()
 }
@@ -44,6 +46,8 @@ type Node struct {
 // job is the state that a creation and an addition share.
 type job struct {
 	shell.Notes
+
+	resolve func(ctx context.Context, host string) ([]string, error)
 
 	talking sync.Mutex // hosts are set up in parallel
 	signing sync.Mutex // a directory of certificates takes one writer

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"tidal/cmd/tidal/internal/nodefile"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
 	"tidal/node/config"
@@ -70,12 +71,13 @@ func TestFailureOnHostNamesItsCause(t *testing.T) {
 	}{
 		{"echo Host key verification failed. >&2; exit 255", "", "Host key verification failed", shell.ExitUnreachable},
 		{"echo sudo: a password is required >&2; exit 1", "", "a password is required", shell.ExitAuth},
+		{"echo sudo: sorry, you must have a tty to run sudo >&2; exit 1", "", "!requiretty", shell.ExitAuth},
 		{"exit 0", "", "runs no shell", shell.ExitFailed},
 		{"", "ls /no/such/file\necho goes on", "/no/such/file", shell.ExitFailed},
 	} {
 		logsInHere(t, tt.login)
 		_, err := (&host{id: "a", login: "here", ssh: SSH}).run(t.Context(), "try", tt.script)
-		if shell.CodeOf(err) != tt.code || !strings.Contains(err.Error(), "node a (here): try: ") || !strings.Contains(err.Error(), tt.say) {
+		if shell.CodeOf(err) != tt.code || !strings.Contains(err.Error(), "node a (here): try: ") || !strings.Contains(err.Error()+shell.HintOf(err), tt.say) {
 			t.Errorf("exit %d, %v; want %d, %q", shell.CodeOf(err), err, tt.code, tt.say)
 		}
 	}
@@ -86,7 +88,7 @@ func withFacts(t *testing.T, conf *config.Config, more string) *host {
 	t.Helper()
 	output := "\n=== release\n" + `{"version":"v0.3.0","levels":{"min":1,"max":3}}` + more
 	if conf != nil {
-		output += "\n=== config\n" + strings.ReplaceAll(configText(conf), "\n", "\r\n")
+		output += "\n=== config\n" + strings.ReplaceAll(nodefile.Text(conf), "\n", "\r\n")
 	}
 	f, err := parseFacts(output)
 	if err != nil {
@@ -157,21 +159,28 @@ func TestAdditionTakesOnlyFreeHostsAndItsOwn(t *testing.T) {
 	}
 }
 
-func TestWrittenConfigurationLoadsAndKeepsChosenDataDirectory(t *testing.T) {
-	h := withFacts(t, &config.Config{Node: config.Node{ID: "a", Data: "/mnt/tidal", Zone: "rack-1"}}, "")
+func TestWrittenConfigurationLoadsAndKeepsTheOperatorsChoices(t *testing.T) {
+	prepared := &config.Config{
+		Node: config.Node{ID: "a", Data: "/mnt/tidal", Zone: "rack-1", DrainDelay: "1s"}, Disk: config.Disk{Ballast: "1GiB", Reserve: "2GiB", Cache: "1GiB"},
+		Metrics: config.Metrics{Listen: "0.0.0.0:9433"}, Etcd: config.Etcd{ProgressInterval: "1s"},
+	}
+	h := withFacts(t, prepared, "")
 	cr := &creation{name: "prod", hosts: []*host{h}, automatic: true}
 	ad := &addition{status: api.Status{Cluster: "prod", Members: []api.Member{{Node: "b", Address: "https://b:8433"}, {Node: "c", Address: "https://c:8433"}}}}
 	for _, want := range []*config.Config{cr.config(h), ad.config(h)} {
 		path := filepath.Join(t.TempDir(), "tidal.toml")
-		if err := os.WriteFile(path, []byte(configText(want)), 0o600); err != nil {
+		if err := os.WriteFile(path, []byte(nodefile.Text(want)), 0o600); err != nil {
 			t.Fatal(err)
 		}
 		e, err := config.Load(config.Sources{File: path})
 		if err == nil {
 			err = e.Validate()
 		}
-		if got := e.Config; err != nil || configText(&got) != configText(want) || got.Node.Data != "/mnt/tidal" || got.Node.Zone != "rack-1" {
+		if got := e.Config; err != nil || nodefile.Text(&got) != nodefile.Text(want) || got.Node.Data != "/mnt/tidal" || got.Node.Zone != "rack-1" {
 			t.Errorf("%+v, %v", got, err)
+		}
+		if got := e.Config; got.Node.DrainDelay != "1s" || got.Disk != prepared.Disk || got.Metrics != prepared.Metrics || got.Etcd != prepared.Etcd {
+			t.Errorf("the prepared keys are lost: %+v", got)
 		}
 	}
 }

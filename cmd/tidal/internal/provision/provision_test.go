@@ -1,6 +1,7 @@
 package provision_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -20,7 +21,8 @@ const timeout = time.Minute
 
 func (s *site) options(notes io.Writer, nodes ...string) provision.Options {
 	hosts := must(provision.ParseHosts(provision.HostArguments{Nodes: nodes}, s.run))
-	return provision.Options{Hosts: hosts, Timeout: timeout, Notes: &shell.App{Stderr: notes}}
+	resolve := func(context.Context, string) ([]string, error) { return nil, nil }
+	return provision.Options{Hosts: hosts, Timeout: timeout, Notes: &shell.App{Stderr: notes}, Resolve: resolve}
 }
 
 func (s *site) contexts() string { return filepath.Join(s.home, "config.toml") }
@@ -92,8 +94,23 @@ func TestCreationChangesNothingUnlessAllHostsPassTheirChecks(t *testing.T) {
 		if shell.CodeOf(err) != shell.ExitConfig || !strings.Contains(err.Error(), "node c (node-c): the package is not installed") {
 			t.Errorf("got %v", err)
 		}
-		if tasks := slices.Compact(s.tasks); len(tasks) != 1 || len(must(os.ReadDir(s.home))) > 0 {
+		looks := func(task string) bool { return task == "look at the machine" || task == "resolve the nodes' names" }
+		if tasks := slices.DeleteFunc(s.tasks, looks); len(tasks) > 0 || len(must(os.ReadDir(s.home))) > 0 {
 			t.Errorf("the tasks were %q, and the operator has the files %v", tasks, must(os.ReadDir(s.home)))
+		}
+	})
+}
+
+func TestCreationChangesNothingIfAMachineCannotResolveANode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSite(t)
+		s.machines[2].unknown = "node-a"
+		err := s.create(t.Output())
+		if shell.CodeOf(err) != shell.ExitConfig || !strings.Contains(err.Error(), "node c (node-c): its machine cannot resolve node-a") {
+			t.Errorf("got %v", err)
+		}
+		if s.machines[0].read("tidal.toml") != "" || len(must(os.ReadDir(s.home))) > 0 {
+			t.Errorf("the tasks were %q, and the operator has the files %v", s.tasks, must(os.ReadDir(s.home)))
 		}
 	})
 }

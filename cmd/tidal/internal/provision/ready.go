@@ -69,12 +69,3 @@ func notServing(o *api.Overview, all []*host) (late []*host, _ error) {
 	}
 	return late, errors.New(strings.Join(why, "; "))
 }
-
-// isAutomatic reports whether a cluster issues its certificates.
-func isAutomatic(ctx context.Context, cl Cluster) (bool, error) {
-	r, err := cl.Registry(ctx)
-	if err != nil && api.CodeOf(err) != api.CodeNotFound { // release 0.2.0 has no registry
-		return false, fmt.Errorf("ask how the cluster gets its certificates: %w", err)
-	}
-	return r.Trust != nil, nil
-}

@@ -29,19 +29,13 @@ func (h *host) nodeConfig(cluster string, tls config.TLS) config.Config {
 	if old := h.found.config.Node; old.ID == h.id {
 		c.Node.Zone = cmp.Or(h.zone, old.Zone)
 	}
+	nodefile.KeepTuning(&c, &h.found.config)
 	c.Cluster, c.TLS = config.Cluster{Name: cluster}, tls
 	return c
 }
 
 // tlsFiles returns the configuration of a node that has a certificate from the operator's directory.
 func tlsFiles() config.TLS { return config.TLS{CA: bundleFile, Cert: certFile, Key: keyFile} }
-
-// configText returns a node's file, without the keys that are the operator's choice.
-func configText(c *config.Config) string {
-	plain := *c
-	plain.Disk = config.Default().Disk
-	return nodefile.Text(&plain)
-}
 
 // putScript replaces a public file atomically. Another file that was there is kept as FILE.old, and so is an earlier
 // FILE.old, under the number of the script's process.
@@ -60,14 +54,16 @@ mv "$file.new$$" "$file"
 
 // configure writes the node's file. One that agrees with it stays, with the keys that the operator has added.
 func (j *job) configure(ctx context.Context, h *host, c *config.Config) error {
-	if configText(&h.found.config) == configText(c) {
+	found := h.found.config
+	nodefile.KeepTuning(&found, c)
+	if nodefile.Text(&found) == nodefile.Text(c) {
 		j.progress(h, "keeps its "+configFile)
 		return nil
 	}
-	if _, err := h.run(ctx, "write its configuration", "install -d -m 755 "+configFolder+"\n"+putScript(configFile, configText(c))); err != nil {
+	if _, err := h.run(ctx, "write its configuration", "install -d -m 755 "+configFolder+"\n"+putScript(configFile, nodefile.Text(c))); err != nil {
 		return err
 	}
-	if h.found.config.Node.ID != "" {
+	if h.found.configured {
 		j.progress(h, "configured; the former file is "+configFile+".old")
 	} else {
 		j.progress(h, "configured")
@@ -75,15 +71,16 @@ func (j *job) configure(ctx context.Context, h *host, c *config.Config) error {
 	return nil
 }
 
-// requestScript creates the node's key unless it has one, and prints a signing request.
+// requestScript creates the node's key, and prints a signing request. A key that is there may have come with an image of
+// another machine, so it is only put aside.
 func (h *host) requestScript(cluster string) string {
 	return fmt.Sprintf(`work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 leaf=$work/nodes/%[1]s
-[ ! -e %[2]s ] || install -Dm 600 %[2]s "$leaf/tls.key"
 tidal certs csr --dir "$work" --cluster %[3]s --node %[4]s >/dev/null 2>"$work/said" || { cat "$work/said" >&2; exit 1; }
 install -m 640 -g tidal "$leaf/tls.key" %[2]s.new
 sync %[2]s.new
+[ ! -e %[2]s ] || install -m 600 %[2]s %[2]s.old
 mv %[2]s.new %[2]s
 cat "$leaf/tls.csr"`, quote(h.id), keyFile, quote(cluster), quote(h.id+"="+strings.Join(h.names, ",")))
 }

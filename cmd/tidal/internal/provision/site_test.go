@@ -33,7 +33,8 @@ func must[T any](v T, err error) T {
 type machine struct {
 	id, dir   string // dir stands for /etc/tidal
 	noPackage bool
-	broken    bool // its node starts, and never serves
+	unknown   string // a name that it cannot resolve
+	broken    bool   // its node starts, and never serves
 	enrolled  bool
 	checked   bool
 	started   time.Time
@@ -102,6 +103,8 @@ func (s *site) perform(m *machine, task, script string) (string, error) {
 	switch task {
 	case "look at the machine":
 		return m.facts(), nil
+	case "resolve the nodes' names":
+		return m.unknown, nil
 	case "read its log":
 		return "the log of " + m.id, nil
 	case "start its service":
@@ -211,7 +214,16 @@ func (s *site) LocalStatus(context.Context, string) (api.LocalStatus, error) {
 
 func (s *site) Registry(context.Context) (api.Registry, error) {
 	if s.automatic {
-		return api.Registry{Trust: &api.SignedTrust{}}, nil
+		r := api.Registry{Trust: &api.SignedTrust{}}
+		for _, m := range s.machines {
+			if m.id != "d" {
+				r.Issuers = append(r.Issuers, api.Issuer{Node: m.id, State: api.IssuerActive})
+			}
+			if m.enrolled {
+				r.Enrolled = append(r.Enrolled, api.Enrolment{Identity: "spiffe://prod/node/" + m.id, Key: m.id})
+			}
+		}
+		return r, nil
 	}
 	return api.Registry{}, nil
 }

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/unstable/sshopts"
 )
 
 const (
@@ -51,7 +52,7 @@ func SSH(ctx context.Context, s Script) (string, error) {
 	limited, cancel := context.WithTimeout(ctx, scriptTimeout)
 	defer cancel()
 	//nolint:gosec // the operator names the destination, and -- keeps it from being an option
-	cmd := exec.CommandContext(limited, "ssh", "-T", "-o", "BatchMode=yes", "-o", "ConnectTimeout=10", "--", s.Login, "sh")
+	cmd := exec.CommandContext(limited, "ssh", append(strings.Fields(sshopts.Unattended), "-T", "--", s.Login, "sh")...)
 	var stdout, stderr bytes.Buffer
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = strings.NewReader(asRoot(s.Text)), &stdout, &stderr
 	cmd.WaitDelay = time.Second // a ControlMaster keeps the pipes open
@@ -71,6 +72,8 @@ func SSH(ctx context.Context, s Script) (string, error) {
 		return "", shell.WithHint(shell.WithCode(shell.ExitUnreachable, failure), "`ssh "+s.Login+"` must log in without a question: accept its host key, and use a key or an agent")
 	case !began && err == nil:
 		return "", fmt.Errorf("%s: the login runs no shell", s.Task)
+	case !began && strings.Contains(stderr.String(), "must have a tty"):
+		return "", shell.WithHint(shell.WithCode(shell.ExitAuth, failure), "sudo has requiretty there: add `Defaults:USER !requiretty` with visudo, or log in as root")
 	case !began:
 		return "", shell.WithHint(shell.WithCode(shell.ExitAuth, failure), "log in as root, or as a user who may use sudo without a password")
 	}

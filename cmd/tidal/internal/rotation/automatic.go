@@ -3,7 +3,7 @@ package rotation
 import (
 	"cmp"
 	"context"
-	"crypto/x509"
+	"fmt"
 	"slices"
 	"time"
 
@@ -24,6 +24,7 @@ type gate = func(context.Context) ([]string, error)
 
 // autoRotation is the state of a rotation in a cluster with automatic certificates.
 type autoRotation struct {
+	draft    *authority.Draft
 	registry api.Registry
 	record   api.Trust
 	followed time.Time // since when all live nodes have had the phase's record; zero until then
@@ -33,7 +34,7 @@ type autoRotation struct {
 func (r *Rotation) loadAuto(ctx context.Context) error {
 	d, err := authority.DraftTrust(ctx, r.o.Cluster, r.o.Dir)
 	if err == nil && d.Registry.Trust != nil {
-		r.auto = &autoRotation{registry: d.Registry, record: d.Current}
+		r.auto = &autoRotation{draft: d, registry: d.Registry, record: d.Current}
 	}
 	return err
 }
@@ -43,8 +44,14 @@ func (a *autoRotation) enrolled(match func(api.Enrolment) bool) bool {
 	return a != nil && slices.ContainsFunc(a.registry.Enrolled, func(e api.Enrolment) bool { return e.Key != "" && match(e) })
 }
 
-func (a *autoRotation) hasNode(node string) bool {
-	return a.enrolled(func(e api.Enrolment) bool { return api.NodeOf(e.Identity) == node })
+// mayMiss reports whether a member can miss the rotation: it renews itself, or needs a token anyway.
+func (a *autoRotation) mayMiss(node string) bool {
+	return a.enrolled(func(e api.Enrolment) bool { return api.NodeOf(e.Identity) == node }) || (a != nil && slices.Contains(a.registry.CutOff, node))
+}
+
+// cannotReload reports whether a key has the long lifetime of a program that reads its files only when it starts.
+func (a *autoRotation) cannotReload(key string) bool {
+	return a.enrolled(func(e api.Enrolment) bool { return e.Key == key && e.Life > a.record.Life })
 }
 
 func (a *autoRotation) hasKey(key string) bool {
@@ -53,9 +60,8 @@ func (a *autoRotation) hasKey(key string) bool {
 
 // issuedUnder reports whether the record's issuers are those of a root.
 func (a *autoRotation) issuedUnder(root string) bool {
-	roots, issuers := authority.ParseCerts(a.record.Roots), authority.ParseCerts(a.record.Issuers)
-	i := slices.IndexFunc(roots, func(c *x509.Certificate) bool { return pki.Fingerprint(c) == root })
-	return i >= 0 && len(issuers) > 0 && issuers[0].CheckSignatureFrom(roots[i]) == nil
+	above := authority.IssuersRoot(&a.record)
+	return above != nil && pki.Fingerprint(above) == root
 }
 
 // publish publishes the record of the current phase, unless the cluster has it.
@@ -65,7 +71,7 @@ func (r *Rotation) publish(ctx context.Context) error {
 		err = d.Publish(ctx, r.state)
 	}
 	if err == nil {
-		r.auto = &autoRotation{registry: d.Registry, record: d.Current}
+		r.auto = &autoRotation{draft: d, registry: d.Registry, record: d.Current}
 	}
 	return err
 }
@@ -104,13 +110,15 @@ func (r *Rotation) autoObstacles(ctx context.Context) ([]string, error) {
 		return nil, err
 	}
 	if r.state.Phase == api.RotateIssue && !r.auto.issuedUnder(r.state.New) {
-		if r.o.Force {
-			return open, nil
+		clients, err := r.lockedOutByIssuers(ctx, all)
+		return append(open, clients...), err
+	}
+	if r.state.Phase == api.RotateSoak {
+		keys, err := r.keysInUse(ctx)
+		if err != nil {
+			return nil, err
 		}
-		for _, m := range all {
-			m.Handshakes = slices.DeleteFunc(m.Handshakes, func(h api.Handshake) bool { return r.auto.hasKey(h.Key) })
-		}
-		return append(open, r.clientsBehind(all, r.state.Old, max(r.o.Soak, authority.RecentClient))...), nil
+		open = append(open, keys...)
 	}
 	_, root := authority.Signers(r.state)
 	return append(open, obstaclesOf(all, func(m *authority.Member) string {
@@ -122,6 +130,62 @@ func (r *Rotation) autoObstacles(ctx context.Context) ([]string, error) {
 		}
 		return ""
 	})...), nil
+}
+
+// lockedOutByIssuers returns the recent clients that could not verify the nodes under the new root.
+func (r *Rotation) lockedOutByIssuers(ctx context.Context, all []*authority.Member) (open []string, _ error) {
+	if r.o.Force {
+		return nil, nil
+	}
+	bridging, err := r.auto.draft.Bridging(ctx, r.state)
+	if err != nil {
+		return nil, err
+	}
+	if r.auto.registry, err = authority.ReadRegistry(ctx, r.o.Cluster); err != nil { // clients enrol meanwhile
+		return nil, err
+	}
+	within := max(r.o.Soak, authority.RecentClient)
+	switch {
+	case r.lost:
+		open = r.auto.trustOnlyLostRoot()
+	case bridging == nil:
+		open = r.mayLackNewRoot(authority.RecentKeys(all, within))
+	}
+	for _, m := range all {
+		m.Handshakes = slices.DeleteFunc(m.Handshakes, func(h api.Handshake) bool { return r.auto.hasKey(h.Key) })
+	}
+	return append(open, r.clientsBehind(all, r.state.Old, within)...), nil
+}
+
+// trustOnlyLostRoot returns the clients that were enrolled under a lost authority, also the idle ones.
+func (a *autoRotation) trustOnlyLostRoot() (open []string) {
+	for _, e := range a.registry.Enrolled {
+		if e.BeforeRotation && api.NodeOf(e.Identity) == "" {
+			open = append(open, fmt.Sprintf("client %s trusts only the lost root: give it a new token, or run `tidal certs forget %.16s`", e.Identity, e.ID))
+		}
+	}
+	return open
+}
+
+// mayLackNewRoot returns the clients that cannot reload, and may have read their files before the rotation.
+func (r *Rotation) mayLackNewRoot(recent []authority.Handshake) (open []string) {
+	for _, h := range recent {
+		before := r.auto.enrolled(func(e api.Enrolment) bool { return e.Key == h.Key && e.BeforeRotation })
+		if h.Root == r.state.Old && before && r.auto.cannotReload(h.Key) {
+			open = append(open, "client "+h.Identity+" may lack the new root: run `tidal certs enrol` on its folder, restart it, and go on with --force")
+		}
+	}
+	return open
+}
+
+// notRestarted returns the recent clients that cannot reload, and still have a certificate under the old root.
+func (r *Rotation) notRestarted(all []*authority.Member) (open []string) {
+	for _, h := range authority.RecentKeys(all, max(r.o.Soak, authority.RecentClient)) {
+		if h.Root == r.state.Old && r.auto.cannotReload(h.Key) {
+			open = append(open, "client "+h.Identity+" last connected with its old certificate: run `tidal certs enrol` on its folder, and restart it")
+		}
+	}
+	return open
 }
 
 // awaitClients returns an obstacle until every running client has checked for the record, while that has both roots.

@@ -245,3 +245,11 @@ func (c *cluster) Rotation(context.Context) (api.Rotation, error) { return c.rot
 func (c *cluster) Rotate(ctx context.Context, r api.Rotation) error {
 	return c.change(ctx, func() { c.rotation = r })
 }
+
+func (*cluster) Revoke(context.Context, api.Revocation) error {
+	return errors.New("the fake has no revocations")
+}
+
+func (*cluster) Level(context.Context) (api.ClusterLevel, error) {
+	return api.ClusterLevel{Level: authority.KeysLevel}, nil
+}

@@ -29,7 +29,10 @@ func (r *Rotation) members(ctx context.Context) (answered []*authority.Member, o
 			answered = append(answered, m)
 		case m.Address != "":
 			open = append(open, m.Silence())
-		case !r.o.Force && !r.auto.hasNode(m.Node):
+		case r.o.Force:
+		case (r.lost || r.replacesLost()) && !slices.Contains(r.auto.registry.CutOff, m.Node):
+			open = append(open, "node "+m.Node+" is down, and may lack the new root")
+		case !r.auto.mayMiss(m.Node):
 			open = append(open, "node "+m.Node+" is down, and would come back with an untrusted certificate")
 		}
 	}
@@ -145,7 +148,14 @@ func (r *Rotation) oldClient(h *api.Handshake) string {
 	if r.auto.hasKey(h.Key) {
 		return "client " + h.Identity + " last connected with its old certificate: have it load the renewed one"
 	}
-	return "client " + h.Identity + " connects with its old certificate: give it the new tls.crt and bundle.crt from " + r.o.Dir
+	const old = " connects with its old certificate: give it "
+	switch {
+	case r.lost:
+		return "client " + h.Identity + old + "one from `tidal certs issue client --dir " + r.o.Dir + "`, and that bundle.crt"
+	case r.rekeyState() != "":
+		return "client " + h.Identity + old + "the new tls.key, tls.crt and bundle.crt from " + r.o.Dir
+	}
+	return "client " + h.Identity + old + "the new tls.crt and bundle.crt from " + r.o.Dir
 }
 
 // noOldConnection requires that no connection has used a certificate of the old authority, on
@@ -166,6 +176,9 @@ func (r *Rotation) noOldConnection(ctx context.Context) ([]string, error) {
 	}
 	// Short connections are rarely open when a node is asked.
 	short := r.oldHandshakes(all, min(r.o.Soak, time.Since(r.cleanSince)))
+	if len(short) == 0 && !r.o.Force {
+		short = r.notRestarted(all)
+	}
 	if len(short) == 0 && !r.o.Force {
 		short = r.clientsBehind(all, r.state.Old, activeClient)
 	}
@@ -203,6 +216,9 @@ func (r *Rotation) soaked(open []string) []string {
 
 // connections returns an obstacle for each member with an open connection under the outgoing authority.
 func (r *Rotation) connections(all []*authority.Member, undo bool) ([]string, error) {
+	if r.lost { // only the handshakes tell
+		return nil, nil
+	}
 	old, err := r.files.OldSerials(r.o.Dir, undo)
 	if err != nil {
 		return nil, err

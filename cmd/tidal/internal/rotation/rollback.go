@@ -24,6 +24,9 @@ func (r *Rotation) Rollback(ctx context.Context) (Result, error) {
 	if err := r.load(ctx); err != nil {
 		return Result{Abandoned: true}, r.abandon(ctx, err)
 	}
+	if r.lost {
+		return Result{}, shell.WithHint(shell.WithCode(shell.ExitRefused, errors.New("the old authority is lost: there is no way back to it")), "tidal certs rotate completes the rotation")
+	}
 	if err := r.undo(ctx); err != nil {
 		return Result{}, err
 	}

@@ -29,6 +29,9 @@ type Options struct {
 	Timeout time.Duration // for each phase, not counting the soak
 	// Soak is the time for which both roots stay after the last connection under the old one.
 	Soak time.Duration
+	// Rekey replaces the private keys in the directory, and those of the nodes with automatic certificates.
+	Rekey bool
+	Allow []string // further domains for the new authority
 }
 
 // Rotation drives the rotation of an authority, from the state in the cluster and in the directory.
@@ -39,6 +42,7 @@ type Rotation struct {
 	cleanSince time.Time // start of the time without connections under the old authority
 
 	auto     *autoRotation             // nil unless certificates are automatic
+	lost     bool                      // the old authority is lost, and the directory has only the new one
 	delivers bool                      // gates give the nodes the files that they lack
 	failed   map[string]failedDelivery // by node
 }
@@ -49,6 +53,8 @@ type Result struct {
 	Retired string
 	// Abandoned says that the rollback ended a rotation without its directory.
 	Abandoned bool
+	// Rekeyed says that the rotation has replaced the keys, and Lost that it has replaced a lost authority.
+	Rekeyed, Lost bool
 }
 
 // failedDelivery is a node's last refusal of a file.
@@ -73,6 +79,10 @@ func (r *Rotation) State() api.Rotation { return r.state }
 
 // load reads the rotation's files, and refuses those of another rotation.
 func (r *Rotation) load(ctx context.Context) error {
+	if r.auto != nil && !authority.HasRoot(r.o.Dir, r.state.Old) && authority.HasRoot(r.o.Dir, r.state.New) {
+		r.lost = true
+		return nil
+	}
 	var err error
 	r.files, err = pki.RotationIn(ctx, r.o.Dir, time.Now())
 	if err == nil && r.state.Active() && (r.files.Old != r.state.Old || r.files.New != r.state.New) {
@@ -83,7 +93,7 @@ func (r *Rotation) load(ctx context.Context) error {
 
 // Forward runs the remaining phases of a rotation.
 func (r *Rotation) Forward(ctx context.Context) (Result, error) {
-	if r.state.Phase == api.RotateUndo {
+	if r.state.Phase == api.RotateUndo && !r.replacesLost() {
 		return Result{}, shell.WithHint(shell.WithCode(shell.ExitRefused, errors.New("the rotation is being undone")), "tidal certs rotate rollback continues the rollback")
 	}
 	if err := r.begin(ctx); err != nil {
@@ -116,26 +126,50 @@ func (r *Rotation) Forward(ctx context.Context) (Result, error) {
 
 // begin creates the new authority and records the start in the cluster, or loads an active rotation.
 func (r *Rotation) begin(ctx context.Context) error {
-	if r.state.Active() {
-		return r.load(ctx)
+	if r.state.Active() && !r.replacesLost() {
+		return r.resume(ctx)
 	}
 	if open, err := r.ready(ctx); err != nil || len(open) > 0 {
 		return errors.Join(err, refusedBy(open))
+	}
+	if err := r.mayRekey(ctx); err != nil {
+		return err
 	}
 	if r.auto != nil { // the old root signs the trust records
 		if _, err := pki.OpenRoot(r.o.Dir, ""); err != nil {
 			return err
 		}
 	}
-	var err error
-	if r.files, err = pki.StartRotation(ctx, r.o.Dir, time.Now()); err != nil {
+	if r.replacesLost() {
+		return r.beginAfterLoss(ctx)
+	}
+	if err := r.startFiles(ctx); err != nil {
 		return err
 	}
 	if r.state.New == r.files.New && r.state.Phase == api.RotateDone {
 		return nil // the last run was killed before its cleanup
 	}
 	r.state = api.Rotation{Old: r.files.Old, New: r.files.New}
+	if err := r.askRekey(); err != nil {
+		return err
+	}
 	return r.advance(ctx, api.RotateTrust)
+}
+
+// resume loads an active rotation, and refuses options that come too late.
+func (r *Rotation) resume(ctx context.Context) error {
+	if err := r.load(ctx); err != nil {
+		return err
+	}
+	if err := r.mayRekey(ctx); err != nil {
+		return err
+	}
+	if len(r.o.Allow) > 0 {
+		if err := r.startFiles(ctx); err != nil {
+			return err
+		}
+	}
+	return r.askRekey()
 }
 
 func refusedBy(open []string) error {
@@ -181,8 +215,11 @@ func (r *Rotation) awaitGate(ctx context.Context, phase string, open func(contex
 		}
 		// The second limit ends a soak that a client with an old certificate keeps restarting.
 		if time.Since(blocked) > r.o.Timeout || time.Since(begun) > r.o.Timeout+r.o.Soak {
-			return shell.WithHint(shell.WithCode(shell.ExitPaused, fmt.Errorf("paused in phase %s: %s", phase, strings.Join(left, "; "))),
-				"the cluster serves as before; fix the cause and run the command again, or run tidal certs rotate rollback")
+			hint := "the cluster serves as before; fix the cause and run the command again"
+			if !r.lost {
+				hint += ", or run tidal certs rotate rollback"
+			}
+			return shell.WithHint(shell.WithCode(shell.ExitPaused, fmt.Errorf("paused in phase %s: %s", phase, strings.Join(left, "; "))), hint)
 		}
 		sleep.For(ctx, pollInterval)
 	}
@@ -199,13 +236,16 @@ func (r *Rotation) advance(ctx context.Context, phase string) error {
 
 func (r *Rotation) finish() (Result, error) {
 	retired, err := pki.RetireAuthority(r.o.Dir)
-	return Result{Retired: retired}, err
+	result := Result{Retired: retired, Rekeyed: r.rekeyState() == rekeyDone, Lost: r.lost}
+	return result, errors.Join(err, r.forgetRekey())
 }
 
 func (r *Rotation) nothing(context.Context) error { return nil }
 
 func (r *Rotation) startFiles(ctx context.Context) (err error) {
-	r.files, err = pki.StartRotation(ctx, r.o.Dir, time.Now())
+	if !r.lost {
+		r.files, err = pki.StartWiderRotation(ctx, r.o.Dir, r.o.Allow, time.Now())
+	}
 	return err
 }
 
@@ -213,13 +253,20 @@ func (r *Rotation) switchFiles(ctx context.Context) (err error) {
 	if err = authority.LearnRevoked(ctx, r.o.Cluster, r.o.Dir); err != nil {
 		return err
 	}
-	r.files, err = pki.SwitchAuthority(ctx, r.o.Dir, time.Now())
-	return err
+	if !r.lost {
+		if r.files, err = pki.SwitchAuthority(ctx, r.o.Dir, time.Now()); err != nil {
+			return err
+		}
+	}
+	return r.rekey(ctx)
 }
 
 func (r *Rotation) endTrust(ctx context.Context) (err error) {
 	if err = r.NoteUnseen(ctx); err != nil {
 		return err
+	}
+	if r.lost {
+		return r.dropLostRoots(ctx)
 	}
 	r.files, err = pki.EndTrust(ctx, r.o.Dir, time.Now())
 	return err
@@ -227,7 +274,7 @@ func (r *Rotation) endTrust(ctx context.Context) (err error) {
 
 // Obstacles lists the obstacles to the current phase, or to a new rotation.
 func (r *Rotation) Obstacles(ctx context.Context) ([]string, error) {
-	if !r.state.Active() {
+	if !r.state.Active() || r.replacesLost() {
 		return r.ready(ctx)
 	}
 	if err := r.load(ctx); err != nil {

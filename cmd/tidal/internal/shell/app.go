@@ -1,8 +1,10 @@
 package shell
 
 import (
+	"context"
 	"fmt"
 	"io"
+	"net"
 	"os"
 	"os/user"
 
@@ -40,4 +42,8 @@ type App struct {
 	Env     func(string) (string, bool)
 	Version string                     // of this binary
 	Levels  func() (api.Levels, error) // feature levels of this binary
+	Dial    DialFunc                   // connects to a node; nil: by TCP
 }
+
+// DialFunc opens a connection, as net.Dialer.DialContext does.
+type DialFunc = func(ctx context.Context, network, address string) (net.Conn, error)

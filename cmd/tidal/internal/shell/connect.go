@@ -94,7 +94,7 @@ func (t Target) ConnectWith(o client.Options) (*client.Client, error) {
 	if t.Kind == roll.KindGeneric {
 		return nil, WithHint(Usagef("cluster %s is not a tidal cluster: its kind is %s", t.Name, t.Kind), "`tidal roll` can restart its nodes")
 	}
-	o.Endpoints, o.Choose = t.Endpoints, true
+	o.Endpoints, o.Choose, o.Dial = t.Endpoints, true, t.dial
 	if err := t.expectCluster(&o); err != nil {
 		return nil, err
 	}

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"text/tabwriter"
+	"unicode/utf16"
 
 	"github.com/urfave/cli/v2"
 
@@ -45,10 +46,30 @@ func Format(c *cli.Context) string { return c.String("output") }
 
 // WriteJSON writes v to stdout, indented.
 func (a *App) WriteJSON(v any) error {
-	e := json.NewEncoder(a.Stdout)
+	var text strings.Builder
+	e := json.NewEncoder(&text)
 	e.SetIndent("", "  ")
 	e.SetEscapeHTML(false)
-	return e.Encode(v)
+	if err := e.Encode(v); err != nil {
+		return err
+	}
+	_, err := io.WriteString(a.Stdout, escapeForTerminal(text.String()))
+	return err
+}
+
+// escapeForTerminal escapes the characters that JSON allows in a string, and on which a terminal may act.
+func escapeForTerminal(text string) string {
+	var b strings.Builder
+	for _, r := range text {
+		if r <= '~' || tui.Clean(string(r)) == string(r) {
+			b.WriteRune(r)
+			continue
+		}
+		for _, unit := range utf16.AppendRune(nil, r) {
+			fmt.Fprintf(&b, `\u%04x`, unit)
+		}
+	}
+	return b.String()
 }
 
 // WriteTable writes aligned columns to stdout. It escapes control characters, since cells may

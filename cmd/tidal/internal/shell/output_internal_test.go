@@ -2,6 +2,7 @@ package shell
 
 import (
 	"bytes"
+	"encoding/json"
 	"errors"
 	"strings"
 	"testing"
@@ -22,5 +23,17 @@ func TestOutputCannotControlTerminal(t *testing.T) {
 	Report(&stderr, errors.New(title))
 	if strings.ContainsAny(stderr.String(), "\x1b\x07\u009b") || strings.Count(stderr.String(), "\nand more\n") != 2 {
 		t.Errorf("stderr is %q", stderr.String())
+	}
+}
+
+func TestJSONCannotControlTerminal(t *testing.T) {
+	const text = "é\u009b2J\u202e\x7f"
+	var stdout bytes.Buffer
+	var read string
+	if err := errors.Join((&App{Stdout: &stdout}).WriteJSON(text), json.Unmarshal(stdout.Bytes(), &read)); err != nil {
+		t.Fatal(err)
+	}
+	if want := `"é\u009b2J\u202e\u007f"` + "\n"; stdout.String() != want || read != text {
+		t.Errorf("the output is %q, and means %q", stdout.String(), read)
 	}
 }

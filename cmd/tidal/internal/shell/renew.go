@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"tidal/node/unstable/certrules"
+	"tidal/node/unstable/sleep"
 	"tidal/pki"
 )
 
@@ -39,17 +40,30 @@ func (t Target) renewOwn() {
 	if pki.ClientFiles(dir, name).Cert != filepath.Clean(t.Cert) || !exists(dir, TrustFile) {
 		return
 	}
-	if c, err := pki.ReadCert(t.Cert); err != nil || !pki.Due(c, time.Now()) {
-		return // loading it reports an error
-	}
 	what := []string{"client/" + name}
 	if exists(dir, "ca", "root.key") {
 		what = append(what, "ca") // or the intermediate would end first
 	}
 	ctx := context.Background() //nolint:forbidigo // it only writes local files
-	if _, err := pki.Renew(ctx, dir, pki.Renewal{What: what}, time.Now()); err != nil {
-		t.warnRenewal()(err)
+	for end := time.Now().Add(lockPatience); isDue(t.Cert); sleep.For(ctx, lockInterval) {
+		_, err := pki.Renew(ctx, dir, pki.Renewal{What: what, Shorten: true}, time.Now())
+		if CodeOf(err) == ExitLocked && time.Now().Before(end) {
+			continue // another command may be renewing it
+		}
+		if err != nil {
+			t.warnRenewal()(err)
+		}
+		return
 	}
+}
+
+// lockInterval is the pause between two attempts to lock a directory of certificates.
+const lockInterval = 50 * time.Millisecond
+
+// isDue is false for a file that cannot be read: loading it reports the error.
+func isDue(path string) bool {
+	c, err := pki.ReadCert(path)
+	return err == nil && pki.Due(c, time.Now())
 }
 
 // warnRenewal returns a function that prints the first failure of a renewal.

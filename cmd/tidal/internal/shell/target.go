@@ -21,6 +21,7 @@ type Target struct {
 	Name  string                           // of the context; "" with --endpoint
 	hints *contextHints                    // nil without a context
 	notef func(format string, args ...any) // nil without a context
+	dial  DialFunc                         // may be nil
 	ClusterContext
 }
 
@@ -118,7 +119,7 @@ func (a *App) ContextTarget(path string, file Contexts, name string) (Target, er
 		return Target{}, WithHint(Usagef("%s has no cluster %q%s", path, name, origin), knownClusters(name, file))
 	}
 	hints := &contextHints{path: path + hintsSuffix, name: name, endpoints: c.Endpoints}
-	return Target{Name: name, hints: hints, notef: a.Notef, ClusterContext: c}, nil
+	return Target{Name: name, hints: hints, notef: a.Notef, dial: a.Dial, ClusterContext: c}, nil
 }
 
 // directTarget returns the target of --endpoint. Its certificates default to those of the
@@ -126,11 +127,11 @@ func (a *App) ContextTarget(path string, file Contexts, name string) (Target, er
 func (a *App) directTarget(ctx context.Context, direct ClusterContext) (Target, error) {
 	plain := !slices.ContainsFunc(direct.Endpoints, func(e string) bool { return strings.HasPrefix(e, "https:") })
 	if plain || direct.CA != "" || direct.Cert != "" || direct.Key != "" {
-		return Target{ClusterContext: direct}, nil
+		return a.TargetAt(direct), nil
 	}
 	path, err := a.ContextsPath()
 	if err != nil {
-		return Target{ClusterContext: direct}, nil //nolint:nilerr // without a home there are no contexts
+		return a.TargetAt(direct), nil //nolint:nilerr // without a home there are no contexts
 	}
 	file, err := Interruptible(ctx, func() (Contexts, error) { return ReadContexts(path) })
 	if err != nil {
@@ -139,7 +140,7 @@ func (a *App) directTarget(ctx context.Context, direct ClusterContext) (Target, 
 	name, _ := a.Env("TIDAL_CLUSTER")
 	now := file.Clusters[cmp.Or(name, file.Current)]
 	direct.CA, direct.Cert, direct.Key = now.CA, now.Cert, now.Key
-	return Target{ClusterContext: direct}, nil
+	return a.TargetAt(direct), nil
 }
 
 func knownClusters(name string, file Contexts) string {
@@ -165,3 +166,6 @@ func (t Target) ShortName() string {
 	}
 	return strings.TrimPrefix(strings.TrimPrefix(t.Endpoints[0], "https://"), "http://")
 }
+
+// TargetAt returns the target of endpoints and files that belong to no context.
+func (a *App) TargetAt(c ClusterContext) Target { return Target{dial: a.Dial, ClusterContext: c} }

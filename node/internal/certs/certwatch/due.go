@@ -1,6 +1,7 @@
 package certwatch
 
 import (
+	"bytes"
 	"context"
 	"crypto/x509"
 	"maps"
@@ -8,6 +9,7 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/unstable/certrules"
 	"tidal/pki"
 )
 
@@ -36,7 +38,7 @@ func (w *Watcher) announceDue(ctx context.Context, now time.Time) {
 		announce(identityIn(leaf), pki.Serial(leaf), leaf.NotAfter)
 	}
 	for _, issuer := range w.keys.Issuers() {
-		if pki.Due(issuer, now) && issuer.NotAfter.Sub(now) < issuerMargin {
+		if pki.Due(issuer, now) && issuer.NotAfter.Sub(now) < marginOf(issuer) {
 			announce(issuer.Subject.CommonName, pki.Serial(issuer), issuer.NotAfter)
 		}
 	}
@@ -62,4 +64,12 @@ func identityIn(c *x509.Certificate) string {
 		}
 	}
 	return ""
+}
+
+// marginOf returns the time before its end from which an authority is announced.
+func marginOf(authority *x509.Certificate) time.Duration {
+	if bytes.Equal(authority.RawIssuer, authority.RawSubject) {
+		return certrules.RootMargin
+	}
+	return issuerMargin
 }

@@ -14,6 +14,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/internal/certs/certwatch"
+	"tidal/node/internal/format/wire"
 	"tidal/node/internal/front/server"
 	"tidal/node/internal/raft/peer"
 	"tidal/pki"
@@ -63,8 +64,8 @@ func TestLastHandshakeOfEachCertificateSurvivesRestart(t *testing.T) {
 // idle stands for a node's metadata and connections, of which there are none.
 type idle struct{ certwatch.Metadata }
 
-func (idle) Revoked() []api.Revocation { return nil }
-func (idle) Rotation() api.Rotation    { return api.Rotation{} }
+func (idle) Revocations() []wire.Revocation { return nil }
+func (idle) Rotation() api.Rotation         { return api.Rotation{} }
 
 type noClients struct{ certwatch.Clients }
 

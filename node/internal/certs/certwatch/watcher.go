@@ -1,7 +1,6 @@
 package certwatch
 
 import (
-	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -10,13 +9,15 @@ import (
 	"log/slog"
 	"os"
 	"slices"
-	"sync/atomic"
+	"sync"
 	"time"
 
 	"tidal/node/api"
 	"tidal/node/internal/format/apierr"
+	"tidal/node/internal/format/wire"
 	"tidal/node/internal/front/server"
 	"tidal/node/internal/raft/peer"
+	"tidal/node/unstable/certrules"
 	"tidal/pki"
 )
 
@@ -27,7 +28,9 @@ const (
 
 // Metadata is the part of the cluster's metadata that concerns certificates. Its errors are *api.Error.
 type Metadata interface {
-	Revoked() []api.Revocation
+	Revocations() []wire.Revocation
+	// CatchUp returns once the node acts on all committed changes.
+	CatchUp(ctx context.Context) error
 	Revoke(ctx context.Context, r api.Revocation) error
 	Rotation() api.Rotation
 	Rotate(ctx context.Context, r api.Rotation) error
@@ -79,14 +82,17 @@ type Watcher struct {
 	events        func(api.Event)
 	announced     map[string]time.Time // by serial; only Run uses it
 
-	revoked atomic.Uint64 // number of certificates that keys refuses
+	revoking sync.Mutex
+	revoked  []wire.Revocation // the list that keys has; revoking guards it
+	deferred []api.Revocation  // the entries of that list that are not enforced
+	caughtUp chan struct{}     // closed by AwaitMissed
 }
 
 // New returns a Watcher, which does nothing before Run.
 func New(o Options) *Watcher {
 	return &Watcher{
 		Metadata: o.Metadata, node: o.Node, cluster: o.Cluster, keys: o.Keys, server: o.Clients, net: o.Peers, log: o.Log, cutOnChange: o.CutOnChange,
-		seen: o.Handshakes, events: o.Events, announced: map[string]time.Time{},
+		seen: o.Handshakes, events: o.Events, announced: map[string]time.Time{}, caughtUp: make(chan struct{}),
 	}
 }
 
@@ -111,39 +117,6 @@ func (w *Watcher) Run(run context.Context, signals <-chan os.Signal, onSignal fu
 			return nil
 		}
 	}
-}
-
-// RefuseRevoked applies the cluster's revocation list, and closes the connections that use a revoked
-// certificate.
-func (w *Watcher) RefuseRevoked(ctx context.Context) {
-	if w.keys == nil {
-		return
-	}
-	list := w.Revoked()
-	if len(list) == 0 {
-		return
-	}
-	// Check on every call: a handshake may have raced with the last update of the list.
-	defer func() {
-		w.server.CloseIf(w.keys.Revoked)
-		w.net.CloseIf(w.keys.Revoked)
-	}()
-	if uint64(len(list)) == w.revoked.Load() { // the list only grows
-		return
-	}
-	var serials, keys []string
-	for _, r := range list {
-		if r.Serial != "" {
-			serials = append(serials, r.Serial)
-		}
-		if r.Key != "" {
-			keys = append(keys, r.Key)
-		}
-	}
-	w.keys.Revoke(serials)
-	w.keys.RevokeKeys(keys)
-	w.revoked.Store(uint64(len(list)))
-	w.log.InfoContext(ctx, "revoked certificates are refused", "count", len(list))
 }
 
 // renewOutdated renews the connections that use an old certificate of this node, because their handshake
@@ -213,21 +186,6 @@ func (w *Watcher) Reload(ctx context.Context) {
 // rejectAll makes CloseIf close every connection.
 func rejectAll(*tls.ConnectionState) error { return errors.New("a certificate changed") }
 
-// Revoke implements server.Certs. It refuses to revoke an issuer of this node's certificate: the
-// nodes would reject each other, irreversibly.
-func (w *Watcher) Revoke(ctx context.Context, r api.Revocation) error {
-	covered := func(c *x509.Certificate) bool {
-		return r.Covers(pki.Serial(c), pki.KeyFingerprint(c.RawSubjectPublicKeyInfo))
-	}
-	if w.keys != nil && slices.ContainsFunc(w.keys.Issuers(), covered) {
-		return &api.Error{
-			Code: api.CodeConflict, Message: cmp.Or(r.Key, r.Serial) + " is the authority that signed the certificate of node " + w.node + ": the nodes would refuse each other for ever",
-			Hint: "put another authority in its place first: tidal certs rotate",
-		}
-	}
-	return w.Metadata.Revoke(ctx, r)
-}
-
 // OrderReload reloads the certificates on an operator's order.
 func (w *Watcher) OrderReload(ctx context.Context) error {
 	if w.keys == nil {
@@ -250,9 +208,10 @@ func (w *Watcher) Report() *api.Certificates {
 	leaf := chain[0]
 	c := &api.Certificates{
 		Serial: pki.Serial(leaf), NotBefore: leaf.NotBefore.UTC(), NotAfter: pki.ValidUntil(chain).UTC(),
-		Due: pki.Due(leaf, time.Now()), Revoked: w.revoked.Load(), Taken: loads.Taken, Failed: loads.Failed, Since: loads.Since.UTC().Truncate(time.Second),
+		Due: pki.Due(leaf, time.Now()), Revoked: w.revokedCount(), Taken: loads.Taken, Failed: loads.Failed, Since: loads.Since.UTC().Truncate(time.Second),
 	}
 	c.Identity, c.Key = identityIn(leaf), pki.KeyFingerprint(leaf.RawSubjectPublicKeyInfo)
+	c.Condemned, c.Names = w.condemned(c.Serial, c.Key), certrules.NamesOf(leaf)
 	if len(chain) > 1 {
 		c.Issuer = pki.Fingerprint(chain[len(chain)-1])
 	}
@@ -335,10 +294,11 @@ func (w *Watcher) Principal(cs *tls.ConnectionState) (api.Principal, error) {
 	case cs == nil:
 		return api.Principal{Name: "local", Role: api.RoleAdmin}, nil
 	}
-	name, role, err := pki.ClientRole(cs, w.cluster)
-	if err == nil {
-		err = w.keys.Revoked(cs)
+	<-w.caughtUp
+	if err := w.keys.Revoked(cs); err != nil { // the handshake may have preceded the news
+		return api.Principal{}, &api.Error{Code: api.CodeUnauthorized, Message: err.Error()}
 	}
+	name, role, err := pki.ClientRole(cs, w.cluster)
 	if err != nil {
 		return api.Principal{}, err
 	}

@@ -3,6 +3,7 @@ package registry
 import (
 	"bytes"
 	"context"
+	"net/url"
 	"slices"
 	"strings"
 	"time"
@@ -24,7 +25,13 @@ func (s *Service) Registry(ctx context.Context) api.Registry {
 	defer cancel()
 	stale := s.o.Metadata.Fresh(ctx) != nil
 	v, now := s.o.Metadata.View(), unix(s.o.Folder.Now())
-	out := api.Registry{Stale: stale, Issuers: []api.Issuer{}, Enrolled: []api.Enrolment{}}
+	out := api.Registry{Stale: stale, Issuers: []api.Issuer{}, Enrolled: []api.Enrolment{}, PrunedUntil: timeOf(v.KeyHistory.PrunedUntil)}
+	for _, m := range v.Members {
+		if v.CutOff(m.Node) {
+			out.CutOff = append(out.CutOff, m.Node)
+		}
+	}
+	rotation := api.Rotation(v.Rotation)
 	if v.Automatic() {
 		out.Trust = &v.Trust.Signed
 	}
@@ -38,6 +45,7 @@ func (s *Service) Registry(ctx context.Context) api.Registry {
 			out.Enrolled = append(out.Enrolled, api.Enrolment{
 				ID: e.ID, Identity: e.Identity, Names: e.Names, PublicKey: e.PublicKey, Key: e.Key,
 				Life: int64(e.Life), Expires: timeOf(e.Expires), Used: timeOf(e.Used),
+				BeforeRotation: rotation.Active() && e.Key != "" && (e.Epoch == 0 || v.BeforeRotation(e.Epoch)),
 			})
 		}
 	}
@@ -108,31 +116,60 @@ func (s *Service) publish(ctx context.Context, r *renew.Record) error {
 	return s.propose(ctx, wire.RegistryCommand{Action: wire.RegistryPublish, Base: v.Trust.Number, Trust: t})
 }
 
-// RestoreKey enrols a key without a token, unless it is revoked or its node has another.
-func (s *Service) RestoreKey(ctx context.Context, e api.Enrolment) error {
-	if _, err := s.checkHolder(e.Identity, e.Life); err != nil {
-		return err
-	}
-	if err := checkKey(e.PublicKey); err != nil {
-		return apierr.BadRequest("the public key of %s: %v", e.Identity, err)
-	}
-	for _, name := range e.Names {
-		if _, err := pki.ParseName(name); err != nil {
-			return refusal(err)
-		}
-	}
-	key := pki.KeyFingerprint(e.PublicKey)
-	return s.propose(ctx, wire.RegistryCommand{Action: wire.RegistryRestore, Entry: wire.Enrolment{
-		ID: key, Identity: e.Identity, Names: e.Names, PublicKey: e.PublicKey, Key: key, Life: uint64(e.Life), Used: unix(s.o.Folder.Now()),
-	}})
+// RetireIssuer makes a node stop signing. Its issuer key is revoked when its last certificate has expired.
+func (s *Service) RetireIssuer(ctx context.Context, node string) error {
+	return s.propose(ctx, wire.RegistryCommand{Action: wire.RegistryRetire, Node: node})
 }
 
 // ForgetKey withdraws a token, or takes a key out of the registry and revokes it.
 func (s *Service) ForgetKey(ctx context.Context, id string) error {
-	return s.propose(ctx, wire.RegistryCommand{Action: wire.RegistryForget, Entry: wire.Enrolment{ID: id}})
+	if err := s.propose(ctx, wire.RegistryCommand{Action: wire.RegistryForget, Entry: wire.Enrolment{ID: id}}); err != nil {
+		return err
+	}
+	s.o.Spread(ctx)
+	return nil
 }
 
-// RetireIssuer makes a node stop signing. Its issuer key is revoked when its last certificate has expired.
-func (s *Service) RetireIssuer(ctx context.Context, node string) error {
-	return s.propose(ctx, wire.RegistryCommand{Action: wire.RegistryRetire, Node: node})
+// ChangeNames changes the names for which the nodes' certificates are issued.
+func (s *Service) ChangeNames(ctx context.Context, c api.NameChange) error {
+	h, err := s.automatic()
+	if err != nil {
+		return err
+	}
+	cmd := wire.KeysCommand{Action: wire.KeysRename, Node: c.Node}
+	if cmd.Add, err = normalNames(c.Add); err != nil {
+		return err
+	}
+	if cmd.Remove, err = normalNames(c.Remove); err != nil {
+		return err
+	}
+	for _, issuer := range h.Record().Issuers {
+		if _, err = pki.NodeNames(issuer.Root, cmd.Add); err != nil {
+			return refusal(err)
+		}
+	}
+	v := s.o.Metadata.View()
+	next, err := v.Try(&wire.MetaCommand{Kind: wire.MetaKeys, Keys: cmd})
+	if err != nil {
+		return err
+	}
+	for _, m := range v.Members {
+		u, parseErr := url.Parse(m.Address)
+		before, after := v.EnrolledNode(m.Node), next.EnrolledNode(m.Node)
+		if parseErr == nil && before != nil && renew.Covers(before.Names, u.Hostname()) && !renew.Covers(after.Names, u.Hostname()) {
+			return apierr.Conflict("node %s is dialled as %s, and needs that name", m.Node, u.Hostname())
+		}
+	}
+	return s.proposeKeys(ctx, cmd)
+}
+
+func normalNames(names []string) (normal []string, _ error) {
+	for _, text := range names {
+		name, err := pki.ParseName(text)
+		if err != nil {
+			return nil, refusal(err)
+		}
+		normal = append(normal, name.String())
+	}
+	return normal, nil
 }

@@ -10,6 +10,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/internal/certs/renew"
+	"tidal/node/internal/format/apierr"
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/state/meta"
 	"tidal/node/unstable/certrules"
@@ -37,8 +38,8 @@ func (s *Service) Trust() (api.SignedTrust, error) {
 }
 
 // Certificate returns a current certificate for an enrolled key. It reads the local replica, and so needs no quorum.
-// With relay, a node that cannot sign asks the issuers.
-func (s *Service) Certificate(ctx context.Context, key string, relay bool) (api.Renewal, error) {
+// With relay, a node that cannot sign asks the issuers. host is a node's statement of its host, or nil.
+func (s *Service) Certificate(ctx context.Context, key string, relay bool, host []byte) (api.Renewal, error) {
 	h, err := s.automatic()
 	if err != nil {
 		return api.Renewal{}, err
@@ -47,6 +48,12 @@ func (s *Service) Certificate(ctx context.Context, key string, relay bool) (api.
 	e, err := s.renewable(v, key)
 	if err != nil {
 		return api.Renewal{}, err
+	}
+	if host != nil {
+		if e, err = atHost(e, r, host); err != nil {
+			return api.Renewal{}, err
+		}
+		relay = false // the node asks all others itself
 	}
 	withdrawn := retired(v, r)
 	chain, err := s.signed(ctx, v, r, e, withdrawn)
@@ -60,6 +67,25 @@ func (s *Service) Certificate(ctx context.Context, key string, relay bool) (api.
 		Chain: string(certrules.EncodePEM(chain...)), Bundle: string(certrules.EncodePEM(r.Roots...)),
 		Trust: r.Signed, Retired: withdrawn, Endpoints: endpoints(v, ""),
 	}, nil
+}
+
+// atHost returns a node's entry with the host that its key vouches for. A node could store that name in the registry
+// anyway, but only with a quorum.
+func atHost(e *wire.Enrolment, r *renew.Record, statement []byte) (*wire.Enrolment, error) {
+	key, host, err := renew.StatesHost.Read(statement)
+	if err != nil || key != e.Key || api.NodeOf(e.Identity) == "" {
+		return nil, apierr.BadRequest("host is not a statement by this key of a node")
+	}
+	names, err := pki.NodeNames(r.Signer, []string{host})
+	if err != nil {
+		return nil, refusal(err)
+	}
+	if renew.Covers(e.Names, host) {
+		return e, nil
+	}
+	moved := *e
+	moved.ID, moved.Names = e.ID+" "+names[0], append(slices.Clone(e.Names), names[0]) // the id is that of its cached chain
+	return &moved, nil
 }
 
 // renewable returns the entry of a key that may have a certificate.
@@ -91,7 +117,7 @@ func (s *Service) signed(ctx context.Context, v *meta.View, r *renew.Record, e *
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	c := s.chains[e.ID]
-	if i := r.IssuerOf(c.chain); i != nil && c.fresh(s.o.Folder.Now()) && !slices.Contains(withdrawn, i.Key) {
+	if i := r.IssuerOf(c.chain); i != nil && c.fresh(s.o.Folder.Now()) && !slices.Contains(withdrawn, i.Key) && renew.HasNames(c.chain[0], e.Names) {
 		return c.chain, nil
 	}
 	key, own := s.issuer.Load(), s.ownIssuer(v, r)

@@ -3,6 +3,7 @@ package registry
 import (
 	"context"
 	"crypto"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"slices"
@@ -10,6 +11,7 @@ import (
 
 	"tidal/node/internal/certs/renew"
 	"tidal/node/internal/state/meta"
+	"tidal/node/unstable/certrules"
 	"tidal/pki"
 )
 
@@ -23,7 +25,6 @@ type keeper struct {
 	seen    string    // the state of the metadata at the last attempt
 	last    time.Time // of that attempt
 	backoff time.Duration
-	loaded  uint64 // generation of the holder that is in use
 	logged  time.Time
 }
 
@@ -40,13 +41,17 @@ func (k *keeper) step(ctx context.Context) {
 		}
 		k.holder.Store(h)
 	}
-	names, own := namesOf(k.o.Keys.Leaf()), v.EnrolledNode(k.o.Node)
-	if own != nil {
-		names = own.Names
+	names, enrolledKey := certrules.NamesOf(k.o.Keys.Leaf()), ""
+	if own := v.EnrolledNode(k.o.Node); own != nil {
+		names, enrolledKey = own.Names, own.Key
 	}
-	from := k.o.sources(ctx, h, k.issuer.Load(), names)
+	names = k.o.withHost(names)
+	from := k.o.sources(ctx, k.issuer.Load(), names)
 	from.Retired, from.Informed = retired(v, h.Record()), k.o.Leased() && v.Automatic()
-	if !k.due(fmt.Sprint(v.Trust.Number, from.Retired, own != nil), h, from.Informed) {
+	if from.Informed && enrolledKey != "" {
+		from.Names = names
+	}
+	if !k.due(fmt.Sprint(v.Trust.Number, from.Retired, enrolledKey, names, len(from.Added)), h, from.Informed) {
 		return
 	}
 	from.Endpoints = append(addresses(v, v.Signers()), from.Endpoints...)
@@ -56,10 +61,38 @@ func (k *keeper) step(ctx context.Context) {
 	if slices.Contains(from.Retired, from.Issuer) {
 		from.Issuer = ""
 	}
-	err := h.Renew(ctx, from)
-	if ctx.Err() == nil {
-		k.report(ctx, errors.Join(err, k.install(ctx, h)))
+	renewal := h.Renew
+	if enrolledKey != pki.KeyFingerprint(h.PublicKey()) && enrolledKey == nextKeyOf(h) {
+		renewal = h.Rekey
 	}
+	err := renewal(ctx, from)
+	if ctx.Err() == nil {
+		k.report(ctx, errors.Join(k.noteUnsaved(ctx, err), k.install(ctx, h, from.Added)))
+	}
+}
+
+// nextKeyOf returns the fingerprint of a holder's next key, or "none".
+func nextKeyOf(h *renew.Holder) string {
+	if h.HasNextKey() {
+		if public, err := h.NextKey(); err == nil {
+			return pki.KeyFingerprint(public)
+		}
+	}
+	return "none"
+}
+
+// noteUnsaved records whether the certificate is only in memory. It returns any other error of a renewal.
+func (k *keeper) noteUnsaved(ctx context.Context, err error) error {
+	switch {
+	case errors.Is(err, renew.ErrUnsaved):
+		if before := k.unsaved.Swap(new(err.Error())); *before == "" {
+			k.o.Log.WarnContext(ctx, "the certificate is only in memory", "error", err)
+		}
+		return nil
+	case err == nil:
+		k.unsaved.Store(new(""))
+	}
+	return err
 }
 
 // due reports whether it is time for an attempt, and records it.
@@ -100,18 +133,16 @@ func (k *keeper) convert(v *meta.View) (*renew.Holder, error) {
 	return renew.Adopt(k.o.Folder, k.o.identity().String(), key, r)
 }
 
-// install takes the folder's files into use.
-func (k *keeper) install(ctx context.Context, h *renew.Holder) error {
-	files := k.o.folderFiles()
-	if h.Chain() == nil || (k.loaded == h.Generation() && k.o.Keys.InUse() == files) {
+// install takes the holder's certificate and roots into use.
+func (k *keeper) install(ctx context.Context, h *renew.Holder, added []*x509.Certificate) error {
+	if h.Chain() == nil {
 		return nil
 	}
-	if err := k.o.Keys.Switch(files, time.Now()); err != nil {
-		return err
+	changed, err := k.o.Keys.Hold(k.o.held(h, added), time.Now())
+	if changed {
+		k.o.Reload(ctx)
 	}
-	k.loaded = h.Generation()
-	k.o.Reload(ctx)
-	return nil
+	return err
 }
 
 // report records the result of an attempt. It logs a failure from the second attempt on, and then hourly: the first one

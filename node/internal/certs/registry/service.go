@@ -39,7 +39,11 @@ type Options struct {
 	Leased     func() bool           // whether the node has its lease, and so a current view
 	Reload     func(context.Context) // takes changed files into use
 	Handshakes func(time.Time) []api.Handshake
-	Log        *slog.Logger
+	// Connections counts the open connections by their certificates.
+	Connections func() []api.CertConns
+	// Spread returns once the other members act on the committed changes, or have not answered in time.
+	Spread func(context.Context)
+	Log    *slog.Logger
 }
 
 // Service implements server.Registry and server.Issuer. It is safe for concurrent use.
@@ -47,6 +51,7 @@ type Service struct {
 	o       Options
 	holder  atomic.Pointer[renew.Holder] // nil while the node has no automatic certificate
 	problem atomic.Pointer[string]       // of the last renewal
+	unsaved atomic.Pointer[string]       // why the certificate is only in memory
 
 	issuer      atomic.Pointer[issuerKey] // nil unless the node has one
 	issuerFile  chan struct{}             // capacity 1: held while that key is created or deleted
@@ -61,6 +66,7 @@ type Service struct {
 func New(o Options) *Service {
 	s := &Service{o: o, issuerFile: make(chan struct{}, 1), relays: make(chan struct{}, maxRelays), chains: map[string]cachedChain{}}
 	s.problem.Store(new(""))
+	s.unsaved.Store(new(""))
 	if o.Keys == nil {
 		return s
 	}
@@ -109,7 +115,7 @@ func (s *Service) Status() *api.RenewalStatus {
 	if s.o.Keys == nil || (h == nil && !v.Automatic()) {
 		return nil
 	}
-	out := &api.RenewalStatus{Problem: *s.problem.Load()}
+	out := &api.RenewalStatus{Problem: *s.problem.Load(), Unsaved: *s.unsaved.Load(), Issuers: len(v.ReachableSigners())}
 	if h == nil {
 		return out
 	}
@@ -165,6 +171,11 @@ func endpoints(v *meta.View, without string) []string {
 func (s *Service) propose(ctx context.Context, c wire.RegistryCommand) error {
 	c.Now = unix(s.o.Folder.Now())
 	return s.o.Metadata.Propose(ctx, &wire.MetaCommand{Kind: wire.MetaRegistry, Registry: c})
+}
+
+func (s *Service) proposeKeys(ctx context.Context, c wire.KeysCommand) error {
+	c.Now = unix(s.o.Folder.Now())
+	return s.o.Metadata.Propose(ctx, &wire.MetaCommand{Kind: wire.MetaKeys, Keys: c})
 }
 
 func unix(t time.Time) uint64 { return uint64(max(t.Unix(), 0)) }

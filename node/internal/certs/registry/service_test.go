@@ -116,6 +116,7 @@ func (f *fixture) start() *pki.Keypair {
 	f.Service = registry.New(registry.Options{
 		Setup: f.setup, Keys: keys, Metadata: f.meta, Leased: func() bool { return true }, Log: slog.New(slog.DiscardHandler),
 		Reload: func(context.Context) { _, _ = keys.Reload(time.Now()) }, Handshakes: f.handshakes,
+		Connections: func() []api.CertConns { return nil }, Spread: func(context.Context) {},
 	})
 	go func() { _ = f.Run(f.t.Context()) }()
 	return keys
@@ -173,7 +174,7 @@ func (f *fixture) enrol(name string) string {
 }
 
 func (f *fixture) certificate(key string) (string, error) {
-	r, err := f.Certificate(f.t.Context(), key, true)
+	r, err := f.Certificate(f.t.Context(), key, true, nil)
 	if err == nil && r.Bundle != string(must(os.ReadFile(filepath.Join(f.dir, "bundle.crt")))) {
 		f.t.Errorf("the bundle is %q", r.Bundle)
 	}

@@ -1,6 +1,7 @@
 package registry
 
 import (
+	"cmp"
 	"context"
 	"crypto"
 	"crypto/x509"
@@ -8,6 +9,7 @@ import (
 	"fmt"
 	"io/fs"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"tidal/node/internal/certs/renew"
@@ -35,16 +37,22 @@ func (s *Setup) load(f pki.Files) (*pki.Keypair, error) {
 	return pki.LoadServer(f, s.Cluster, s.Node, time.Now())
 }
 
-// Load returns the certificates with which the node starts. It first renews an automatic one that is not valid. If
-// that fails it tries the configured files, which lets an operator repair a cluster that has no issuer left.
+// Load returns the certificates with which the node starts. It first renews an automatic one that is not valid, or not
+// for the node's host. If that fails it tries the configured files, which lets an operator repair a cluster that has no
+// issuer left.
 func (s *Setup) Load(ctx context.Context) (*pki.Keypair, error) {
 	return s.loadAfter(func(h *renew.Holder) error {
 		issuer, err := s.readIssuer()
-		names := []string{s.Folder.Host} // if the former certificate is lost
+		var names []string // nil if the former certificate is lost
 		if chain := h.Chain(); chain != nil {
-			names = namesOf(chain[0])
+			names = certrules.NamesOf(chain[0])
 		}
-		return errors.Join(h.Renew(ctx, s.sources(ctx, h, issuer, names)), err)
+		from := s.sources(ctx, issuer, s.withHost(names))
+		// The node may have stopped after it had enrolled its next key.
+		if h.HasNextKey() && h.Rekey(ctx, renew.Sources{Endpoints: from.Endpoints, Added: from.Added}) == nil {
+			return nil
+		}
+		return errors.Join(h.Renew(ctx, from), err)
 	})
 }
 
@@ -52,8 +60,13 @@ func (s *Setup) Load(ctx context.Context) (*pki.Keypair, error) {
 func (s *Setup) Check() error {
 	renewable := false
 	_, err := s.loadAfter(func(h *renew.Holder) error {
-		renewable = h.Chain() == nil || s.Folder.Host == "" || h.Chain()[0].VerifyHostname(s.Folder.Host) == nil
-		return nil
+		if s.Folder.Host == "" {
+			renewable = true
+			return nil
+		}
+		_, err := pki.NodeNames(h.Record().Signer, []string{s.Folder.Host})
+		renewable = err == nil
+		return err
 	})
 	if renewable {
 		return nil
@@ -69,28 +82,70 @@ func (s *Setup) loadAfter(renewal func(*renew.Holder) error) (*pki.Keypair, erro
 		}
 		return s.load(s.Files)
 	}
-	keys, err := s.load(s.folderFiles())
+	h, renewErr := s.open()
+	keys, err := s.loadFolder(h)
+	if err != nil && h != nil {
+		renewErr = renewal(h)
+		keys, err = s.loadFolder(h)
+	}
 	if err == nil {
 		return keys, nil
 	}
-	h, renewErr := s.open()
-	if renewErr == nil {
-		renewErr = renewal(h)
-	}
-	if keys, err = s.load(s.folderFiles()); err == nil {
-		return keys, nil
-	}
-	if configured, filesErr := s.load(s.Files); filesErr == nil {
+	// The configured files may be from before a rotation, whose old root must stay out.
+	configured, filesErr := s.load(s.Files)
+	if filesErr == nil && (h == nil || !slices.ContainsFunc(configured.Roots(), h.Record().Supersedes)) {
 		return configured, nil
 	}
-	failure := &pki.Error{Kind: pki.KindFiles, Message: err.Error(), Err: err, Hint: "for a new key or other names, " + tokenHint}
+	failure := &pki.Error{Kind: pki.KindFiles, Message: err.Error(), Err: err, Hint: "for a new key, " + tokenHint}
 	if renewErr != nil {
 		failure.Message += "; it cannot be renewed: " + renewErr.Error()
 	}
-	if errors.Is(renewErr, renew.ErrNoAnswer) {
-		failure.Hint = "start a node that is an issuer"
+	if refused, ok := errors.AsType[*pki.Error](renewErr); ok && refused.Kind == pki.KindRefused {
+		failure.Hint = refused.Hint
+	} else if errors.Is(renewErr, renew.ErrNoAnswer) {
+		failure.Hint = "start a node that is an issuer; if the addresses have changed, correct cluster.members or cluster.join"
 	}
 	return nil, failure
+}
+
+// loadFolder returns the automatic certificate. h is nil if the folder's state cannot be read.
+func (s *Setup) loadFolder(h *renew.Holder) (*pki.Keypair, error) {
+	if h == nil || h.Chain() == nil {
+		return s.load(s.folderFiles())
+	}
+	return pki.HoldServer(s.held(h, s.addedRoots()), s.Cluster, s.Node, time.Now())
+}
+
+// held returns what the node presents and trusts.
+func (s *Setup) held(h *renew.Holder, added []*x509.Certificate) pki.Held {
+	r, chain := h.Record(), h.Chain()
+	held := pki.Held{Files: s.folderFiles(), Roots: slices.Concat(r.Roots, r.Newer(added)), Chain: chain}
+	// A connection ends with the first certificate of its chain, so the bridge must outlast the node's own.
+	if r.Bridge != nil && r.Bridge.NotAfter.After(chain[0].NotAfter) && chain[len(chain)-1].CheckSignatureFrom(r.Bridge) == nil {
+		held.Bridge = r.Bridge
+	}
+	return held
+}
+
+// addedRoots returns the roots in the file to which an operator can add one. Only those that are newer than the trust
+// record count.
+func (s *Setup) addedRoots() (roots []*x509.Certificate) {
+	text, _ := pki.PublicPEM(cmp.Or(s.Files.CA, filepath.Join(s.Folder.Dir, certrules.AddedFile))) // most nodes have none
+	for _, der := range certrules.DecodePEM(text) {
+		if root, err := x509.ParseCertificate(der); err == nil {
+			roots = append(roots, root)
+		}
+	}
+	return roots
+}
+
+// withHost returns names that cover the node's host.
+func (s *Setup) withHost(names []string) []string {
+	host, err := pki.ParseName(s.Folder.Host)
+	if err != nil || renew.Covers(names, s.Folder.Host) {
+		return names
+	}
+	return append(slices.Clone(names), host.String())
 }
 
 // open opens the node's folder, and refuses that of another identity.
@@ -130,12 +185,12 @@ func (s *Setup) readIssuer() (*issuerKey, error) {
 }
 
 // sources returns what a renewal can use before the metadata is open. key may be nil; it signs for the names.
-func (s *Setup) sources(ctx context.Context, h *renew.Holder, key *issuerKey, names []string) renew.Sources {
-	from := renew.Sources{Endpoints: s.Seeds}
+func (s *Setup) sources(ctx context.Context, key *issuerKey, names []string) renew.Sources {
+	from := renew.Sources{Endpoints: s.Seeds, Added: s.addedRoots()}
 	if key != nil {
 		from.Issuer = key.fingerprint
-		from.Sign = func(r *renew.Record, own *renew.Issuer) ([]*x509.Certificate, error) {
-			return s.sign(ctx, key, own, order{s.identity(), names, h.PublicKey(), r.Life})
+		from.Sign = func(r *renew.Record, own *renew.Issuer, public []byte) ([]*x509.Certificate, error) {
+			return s.sign(ctx, key, own, order{s.identity(), names, public, r.Life})
 		}
 	}
 	return from
@@ -156,12 +211,4 @@ func (s *Setup) sign(ctx context.Context, key *issuerKey, own *renew.Issuer, o o
 		return nil, err
 	}
 	return []*x509.Certificate{leaf, own.Cert}, nil
-}
-
-func namesOf(c *x509.Certificate) []string {
-	names := append([]string(nil), c.DNSNames...)
-	for _, ip := range c.IPAddresses {
-		names = append(names, ip.String())
-	}
-	return names
 }

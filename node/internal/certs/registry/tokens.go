@@ -9,19 +9,21 @@ import (
 	"crypto/x509"
 	"errors"
 	"net/url"
+	"slices"
 	"time"
 
 	"tidal/node/api"
 	"tidal/node/internal/certs/renew"
 	"tidal/node/internal/format/apierr"
 	"tidal/node/internal/format/wire"
+	"tidal/node/internal/state/meta"
 	"tidal/pki"
 )
 
 // Limits of lifetimes, in seconds.
 const (
 	minLife    = 10
-	maxLife    = 397 * 24 * 3600
+	maxLife    = meta.MaxLife
 	defaultTTL = 3600
 	maxTTL     = 7 * 24 * 3600
 )
@@ -79,10 +81,29 @@ func (s *Service) tokenEntry(o *api.TokenOrder, root *x509.Certificate) (wire.En
 	if err != nil || u.Hostname() == "" || o.Life != 0 {
 		return wire.Enrolment{}, apierr.BadRequest("the token of a node needs its address in advertise, as https://HOST:PORT, and takes no lifetime")
 	}
-	if e.Names, err = pki.NodeNames(root, append([]string{u.Hostname()}, o.Names...)); err != nil {
+	if e.Names, err = pki.NodeNames(root, slices.Concat([]string{u.Hostname()}, o.Names, commonNames(s.o.Metadata.View()))); err != nil {
 		return wire.Enrolment{}, refusal(err)
 	}
 	return e, nil
+}
+
+// commonNames returns the names that all nodes have, such as a load balancer's.
+func commonNames(v *meta.View) (common []string) {
+	nodes := 0
+	for _, e := range v.Enrolled {
+		if e.Key == "" || api.NodeOf(e.Identity) == "" {
+			continue
+		}
+		if nodes == 0 {
+			common = slices.Clone(e.Names)
+		}
+		nodes++
+		common = slices.DeleteFunc(common, func(name string) bool { return !slices.Contains(e.Names, name) })
+	}
+	if nodes < 2 {
+		return nil
+	}
+	return common
 }
 
 // checkHolder returns an identity that the issuers may sign. A lifetime of 0 is the default.
@@ -153,7 +174,34 @@ func (s *Service) Redeem(ctx context.Context, r api.Redemption) error {
 	if api.CodeOf(err) == api.CodeForbidden {
 		return tokenRefused(api.AsError(err).Message)
 	}
+	if err != nil {
+		return err
+	}
+	replaced, err := s.forgetPredecessor(ctx, r.Replaces, token.Identity, key)
+	if replaced || (next != v && api.NodeOf(token.Identity) != "") {
+		s.o.Spread(ctx)
+	}
 	return err
+}
+
+// forgetPredecessor revokes the key that has named a new key of the same identity as its successor. statement may be nil.
+func (s *Service) forgetPredecessor(ctx context.Context, statement []byte, identity, key string) (bool, error) {
+	if statement == nil {
+		return false, nil
+	}
+	former, successor, err := renew.StatesSuccessor.Read(statement)
+	if err != nil || successor != key {
+		return false, apierr.BadRequest("replaces is not a statement about the new key")
+	}
+	e := s.o.Metadata.View().EnrolledKey(former)
+	if e == nil || e.Identity != identity || former == key {
+		return false, nil
+	}
+	if err = s.propose(ctx, wire.RegistryCommand{Action: wire.RegistryForget, Entry: wire.Enrolment{ID: e.ID}}); err != nil {
+		return false, err
+	}
+	s.o.Log.InfoContext(ctx, "replaced key revoked", "identity", identity, "key", former)
+	return true, nil
 }
 
 func tokenRefused(why string) error {

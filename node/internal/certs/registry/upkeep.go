@@ -3,14 +3,17 @@ package registry
 import (
 	"bytes"
 	"context"
+	"crypto/x509"
 	"errors"
 	"maps"
 	"slices"
 	"time"
 
+	"tidal/node/api"
 	"tidal/node/internal/certs/renew"
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/state/meta"
+	"tidal/node/unstable/certrules"
 	"tidal/pki"
 )
 
@@ -28,20 +31,32 @@ const (
 type upkeep struct {
 	*Service
 
-	revoked int       // number of revocations that have been compared with the registry
-	slow    time.Time // last run of the slow chores
-	logged  string
+	revoked   []wire.Revocation // the list that has been compared with the registry
+	described wire.Presented    // the certificate in use
+	rekeyed   time.Time         // since when the node has used a key that it has not recorded
+	slow      time.Time         // last run of the slow chores
+	logged    string
 }
 
 func (u *upkeep) step(ctx context.Context) {
 	h, v := u.holder.Load(), u.o.Metadata.View()
-	if h == nil || !u.o.Leased() || v.Allows(wire.MetaRegistry) != nil {
+	if !u.o.Leased() || v.Allows(wire.MetaRegistry) != nil {
 		return
 	}
 	limited, cancel := context.WithTimeout(ctx, upkeepTimeout)
 	defer cancel()
-	errs := []error{u.republish(limited, v, h.Record()), u.enrolSelf(limited, v, h), u.dropIssuerKey(limited)}
-	if u.o.Metadata.MemberState(u.o.Node).Leads {
+	var errs []error
+	if h != nil {
+		errs = append(errs, u.republish(limited, v, h.Record()), u.enrolSelf(limited, v, h), u.dropIssuerKey(limited))
+	}
+	leads := u.o.Metadata.MemberState(u.o.Node).Leads
+	if v.Allows(wire.MetaKeys) == nil {
+		errs = append(errs, u.present(limited, v), u.enrolHost(limited, v), u.extendIssuers(limited, v))
+		if leads {
+			errs = append(errs, u.prune(limited, v))
+		}
+	}
+	if leads {
 		errs = append(errs, u.sweep(limited, v), u.forgetRevoked(limited, v))
 	}
 	if time.Since(u.slow) >= slowUpkeep {
@@ -62,18 +77,12 @@ func (u *upkeep) republish(ctx context.Context, v *meta.View, r *renew.Record) e
 	if bytes.Equal(r.Signed.Record, v.Trust.Signed.Record) || u.outdated(r, v) || !renew.Among(u.o.Keys.Roots())(r.Signer) {
 		return nil
 	}
-	return u.publish(ctx, r)
-}
-
-// enrolSelf puts the node's key into the registry, unless it is there.
-func (u *upkeep) enrolSelf(ctx context.Context, v *meta.View, h *renew.Holder) error {
-	key := pki.KeyFingerprint(h.PublicKey())
-	if v.EnrolledKey(key) != nil {
+	// After the loss of the authority, the record is signed by a root that this node may not have been given yet.
+	isNew := func(root *x509.Certificate) bool { return pki.Fingerprint(root) == v.Rotation.New }
+	if rotation := api.Rotation(v.Rotation); rotation.Active() && !slices.ContainsFunc(u.o.Keys.Roots(), isNew) {
 		return nil
 	}
-	return u.propose(ctx, wire.RegistryCommand{Action: wire.RegistryAdopt, Entry: wire.Enrolment{
-		ID: key, Identity: h.Identity(), Names: namesOf(u.o.Keys.Leaf()), PublicKey: h.PublicKey(), Key: key,
-	}})
+	return u.publish(ctx, r)
 }
 
 func (u *upkeep) sweep(ctx context.Context, v *meta.View) error {
@@ -83,16 +92,62 @@ func (u *upkeep) sweep(ctx context.Context, v *meta.View) error {
 	return u.propose(ctx, wire.RegistryCommand{Action: wire.RegistrySweep})
 }
 
+// extendIssuers postpones the revocation of a retired issuer while a client that cannot reload uses its certificate.
+func (u *upkeep) extendIssuers(ctx context.Context, v *meta.View) error {
+	now := u.o.Folder.Now()
+	for _, i := range v.Trust.Issuers {
+		if i.RevokeAt == 0 || i.RevokeAt > unix(now)+v.Trust.Life/2 {
+			continue
+		}
+		until := min(u.usedUntil(v, i.Key, now), unix(now)+v.Trust.Life)
+		if until <= i.RevokeAt {
+			continue
+		}
+		if err := u.proposeKeys(ctx, wire.KeysCommand{Action: wire.KeysExtend, Key: i.Key, Until: until}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// usedUntil returns the latest expiry among an issuer's certificates with which enrolled clients have last connected.
+func (u *upkeep) usedUntil(v *meta.View, issuer string, now time.Time) (until uint64) {
+	seen := map[string]bool{} // by key
+	for _, h := range u.o.Handshakes(now) {
+		if !seen[h.Key] && h.OfClient() && certrules.NamesIssuer(h.Issuer, issuer) && v.EnrolledKey(h.Key) != nil {
+			until = max(until, unix(h.NotAfter))
+		}
+		seen[h.Key] = true
+	}
+	return until
+}
+
+func (u *upkeep) prune(ctx context.Context, v *meta.View) error {
+	if len(v.Revoked) == 0 {
+		return nil
+	}
+	// A rotation says nothing about the certificates under any other root that may sign for the cluster.
+	rotated := !slices.ContainsFunc(u.o.Keys.Roots(), func(root *x509.Certificate) bool {
+		return certrules.MaySign(root, u.o.Cluster) && pki.Fingerprint(root) != v.Rotation.New
+	})
+	if !v.NeedsPrune(unix(u.o.Folder.Now()), rotated) {
+		return nil
+	}
+	return u.proposeKeys(ctx, wire.KeysCommand{Action: wire.KeysPrune, Rotated: rotated})
+}
+
 // forgetRevoked takes a key out of the registry once it or one of its certificates is revoked. Otherwise its holder
 // would get another certificate.
 func (u *upkeep) forgetRevoked(ctx context.Context, v *meta.View) error {
-	if len(v.Revoked) == u.revoked { // the list only grows
+	if meta.SameRevocations(v.Revoked, u.revoked) {
 		return nil
 	}
 	const shared = 16 // digits that pki.NodeIssuer copies from a key's fingerprint to the end of a serial number
 	serials := map[string]bool{}
 	for _, r := range v.Revoked {
-		serials[r.Serial[max(len(r.Serial)-shared, 0):]] = true
+		if !r.Deferred {
+			serials[r.Serial[max(len(r.Serial)-shared, 0):]] = true
+		}
 	}
 	for _, e := range v.Enrolled {
 		if e.Key != "" && (v.KeyRevoked(e.Key) || serials[e.Key[:min(len(e.Key), shared)]]) {
@@ -101,7 +156,7 @@ func (u *upkeep) forgetRevoked(ctx context.Context, v *meta.View) error {
 			}
 		}
 	}
-	u.revoked = len(v.Revoked)
+	u.revoked = v.Revoked
 	return nil
 }
 

@@ -28,6 +28,7 @@ type judge struct {
 	identity string
 	public   []byte
 	host     string   // that the certificate must cover, or ""
+	names    []string // that it should have, and no others; nil: any
 	retired  []string // issuer keys
 	own      string   // the holder's issuer key, or ""
 	now      time.Time
@@ -84,7 +85,7 @@ func (j *judge) grade(chain []*x509.Certificate) grade {
 		return unusable
 	case slices.Contains(j.retired, certrules.KeyOf(chain[1])):
 		return withdrawn
-	case !j.now.Before(DueAt(chain[0])):
+	case !j.now.Before(DueAt(chain[0])) || (j.names != nil && !HasNames(chain[0], j.names)):
 		return due
 	case certrules.KeyOf(chain[1]) == j.own:
 		return selfSigned
@@ -146,4 +147,10 @@ func offersOf(answers []answer) (offers [][]*x509.Certificate) {
 		}
 	}
 	return offers
+}
+
+// lacksHost reports whether an offer would do, except that it does not cover the holder's host.
+func (j *judge) lacksHost(offer []*x509.Certificate) bool {
+	_, lacks := errors.AsType[x509.HostnameError](j.check(offer))
+	return lacks
 }

@@ -31,15 +31,16 @@ func occupied(format string, args ...any) error {
 	return &api.Error{Code: api.CodeConflict, Message: fmt.Sprintf(format, args...), Hint: "use another folder, or empty this one; the token is still valid"}
 }
 
-// Enrol redeems a token for a new key, and fills the folder. A key of the same identity in the folder is replaced once
-// the new one has its certificate. Repeating the call with the same token completes or renews the enrolment.
+// Enrol redeems a token for a new key, and fills the folder. A key of the same identity in the folder is revoked, and is
+// replaced once the new one has its certificate. Repeating the call with the same token completes or renews the enrolment.
 func Enrol(ctx context.Context, o Options, t Token) (*Holder, error) {
 	next, id := filepath.Join(o.Dir, nextKeyFile), TokenID(t.Secret[:])
-	switch held, err := load(o.Dir); {
-	case err == nil && held.Identity != t.Identity:
-		return nil, occupied("%s holds %s, and the token is for %s", o.Dir, held.Identity, t.Identity)
-	case err == nil && held.Token == id:
-		h := newHolder(o, held)
+	former, err := load(o.Dir)
+	switch {
+	case err == nil && former.Identity != t.Identity:
+		return nil, occupied("%s holds %s, and the token is for %s", o.Dir, former.Identity, t.Identity)
+	case err == nil && former.Token == id:
+		h := newHolder(o, former)
 		return h, errors.Join(remove(next), h.Renew(ctx, Sources{}))
 	case !Enrolled(o.Dir) && !exists(next) && (exists(filepath.Join(o.Dir, certrules.KeyFile)) || exists(filepath.Join(o.Dir, certrules.BundleFile))):
 		return nil, occupied("%s has a %s or %s that no token has made", o.Dir, certrules.KeyFile, certrules.BundleFile)
@@ -52,7 +53,7 @@ func Enrol(ctx context.Context, o Options, t Token) (*Holder, error) {
 	if err = held.setKey(key); err != nil {
 		return nil, err
 	}
-	if err = patiently(ctx, func() error { return o.redeem(ctx, &t, held) }); api.CodeOf(err) == api.CodeForbidden {
+	if err = patiently(ctx, func() error { return o.redeem(ctx, &t, held, former) }); api.CodeOf(err) == api.CodeForbidden {
 		return nil, errors.Join(err, remove(next))
 	}
 	if err == nil {
@@ -92,19 +93,22 @@ func patiently(ctx context.Context, f func() error) error {
 }
 
 // redeem binds the token to held's key at the first endpoint that decides, and gives held that node's trust record.
-func (o *Options) redeem(ctx context.Context, t *Token, held *holding) error {
+// former may be nil.
+func (o *Options) redeem(ctx context.Context, t *Token, held, former *holding) error {
 	csr, err := x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{}, held.key)
 	if err != nil {
 		return err
 	}
-	body, err := json.Marshal(api.Redemption{Secret: t.Secret[:], Request: csr}) //nolint:gosec // the request that redeems the secret
-	if err != nil {
-		return err
+	r := api.Redemption{Secret: t.Secret[:], Request: csr}
+	if former != nil && t.Advertise == "" { // the cluster knows the former key of a node
+		if r.Replaces, err = StatesSuccessor.sign(former.key, certrules.Fingerprint(held.public)); err != nil {
+			return err
+		}
 	}
 	var errs []error
 	for _, endpoint := range t.Endpoints {
 		if held.record, err = o.pinnedRecord(ctx, endpoint, t); err == nil {
-			if err = o.sendSecret(ctx, endpoint, held.record, body); err == nil || final(err) {
+			if err = o.sendSecret(ctx, endpoint, held.record, r); err == nil || final(err) {
 				return err
 			}
 		}
@@ -133,7 +137,7 @@ func (o *Options) pinnedRecord(ctx context.Context, endpoint string, t *Token) (
 }
 
 // sendSecret redeems the token, once the server has proved to be a node under the record.
-func (o *Options) sendSecret(ctx context.Context, endpoint string, r *Record, body []byte) error {
+func (o *Options) sendSecret(ctx context.Context, endpoint string, r *Record, redemption api.Redemption) error {
 	ctx, cancel := context.WithTimeout(ctx, redeemTimeout)
 	defer cancel()
 	verify := func(server []*x509.Certificate) error {
@@ -142,6 +146,19 @@ func (o *Options) sendSecret(ctx context.Context, endpoint string, r *Record, bo
 		}
 		return nil
 	}
-	_, _, err := o.call(ctx, endpoint, request{method: http.MethodPost, path: "/v1/certs/enrol", body: body, verify: verify})
+	body, err := json.Marshal(redemption) //nolint:gosec // the request that redeems the secret
+	if err != nil {
+		return err
+	}
+	_, _, err = o.call(ctx, endpoint, request{method: http.MethodPost, path: "/v1/certs/enrol", body: body, verify: verify})
+	if api.CodeOf(err) == api.CodeBadRequest && redemption.Replaces != nil { // release 0.3.0 does not know the field
+		redemption.Replaces = nil
+		return o.sendSecret(ctx, endpoint, r, redemption)
+	}
 	return err
+}
+
+// StillEnrolled reports whether a node hands out a certificate for a key, given in DER.
+func (h *Holder) StillEnrolled(ctx context.Context, public []byte) bool {
+	return len(offersOf(h.o.askAll(ctx, h.Endpoints(), keyPath(public), func(*answer) bool { return true }))) > 0
 }

@@ -62,7 +62,7 @@ func Enrolled(dir string) bool {
 // load reads a folder. A missing or damaged certificate is no error, because renewal replaces it.
 func load(dir string) (*holding, error) {
 	h, path := &holding{}, filepath.Join(dir, certrules.RenewalFile)
-	text, err := limited.ReadFile(path, maxFile)
+	text, err := readFile(path)
 	if err != nil {
 		return nil, err
 	}
@@ -82,7 +82,7 @@ func load(dir string) (*holding, error) {
 	if err = h.setKey(key); err != nil {
 		return nil, err
 	}
-	text, _ = limited.ReadFile(filepath.Join(dir, certrules.CertFile), maxFile)
+	text, _ = readFile(filepath.Join(dir, certrules.CertFile))
 	if chain := decodeChain(text); len(chain) > 0 && bytes.Equal(chain[0].RawSubjectPublicKeyInfo, h.public) {
 		h.chain = chain
 	}
@@ -114,9 +114,17 @@ func (h *holding) save(dir string) error {
 	return writeFile(filepath.Join(dir, certrules.RenewalFile), append(text, '\n'), files.Public)
 }
 
+// readFile reads a file of a folder. It refuses a pipe or a device, which could block for ever.
+func readFile(path string) ([]byte, error) {
+	if info, err := os.Stat(path); err == nil && !info.Mode().IsRegular() {
+		return nil, &fs.PathError{Op: "read", Path: path, Err: files.ErrNotRegular}
+	}
+	return limited.ReadFile(path, maxFile)
+}
+
 // writeFile replaces a file, unless it has that content.
 func writeFile(path string, content []byte, mode fs.FileMode) error {
-	if old, err := limited.ReadFile(path, maxFile); err == nil && bytes.Equal(old, content) {
+	if old, err := readFile(path); err == nil && bytes.Equal(old, content) {
 		return nil
 	}
 	return files.Replace(path, content, mode)
@@ -124,7 +132,7 @@ func writeFile(path string, content []byte, mode fs.FileMode) error {
 
 // ReadKey reads a private key that this package has written.
 func ReadKey(path string) (crypto.Signer, error) {
-	text, err := limited.ReadFile(path, maxFile)
+	text, err := readFile(path)
 	if err != nil {
 		return nil, err
 	}

@@ -6,6 +6,8 @@ import (
 	"crypto"
 	"crypto/tls"
 	"crypto/x509"
+	"encoding/base64"
+	"errors"
 	"fmt"
 	"net"
 	"os"
@@ -139,11 +141,14 @@ type Sources struct {
 
 	Trust   *api.SignedTrust // from the metadata; it may be nil
 	Retired []string         // from the metadata
+	Names   []string         // that the certificate should have; nil: any
+	// Added holds the roots that an operator has put on the machine. They may sign a record too.
+	Added []*x509.Certificate
 	// Informed means that the metadata is up to date, so the endpoints are asked only for a new certificate.
 	Informed bool
-	// Issuer is the fingerprint of the node's issuer key, or "". Sign signs the holder's key with it.
+	// Issuer is the fingerprint of the node's issuer key, or "". Sign signs a key of the holder with it.
 	Issuer string
-	Sign   func(*Record, *Issuer) ([]*x509.Certificate, error)
+	Sign   func(r *Record, own *Issuer, public []byte) ([]*x509.Certificate, error)
 }
 
 // Renew takes the newest trust record that it can get, and replaces the certificate if there is a better one. It
@@ -173,26 +178,38 @@ func (h *Holder) update(ctx context.Context, s Sources) error {
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
+	saveErr := h.commit(&next)
+	if renewErr != nil {
+		return renewErr
+	}
+	return saveErr
+}
+
+// ErrUnsaved is wrapped by the error of a renewal that has succeeded only in memory.
+var ErrUnsaved = errors.New("the certificate cannot be stored")
+
+// commit takes a holding into use, also if it cannot be stored.
+func (h *Holder) commit(next *holding) error {
 	saveErr := next.save(h.o.Dir)
 	h.unsaved = saveErr != nil
-	was := h.current.Swap(&next)
+	was := h.current.Swap(next)
 	if !slices.EqualFunc(was.chain, next.chain, (*x509.Certificate).Equal) || !slices.EqualFunc(was.record.Roots, next.record.Roots, (*x509.Certificate).Equal) {
 		h.generation.Add(1)
 	}
 	h.checked.Store(new(h.o.Now()))
 	h.doubted.Store(false)
 	if saveErr != nil {
-		return fmt.Errorf("store the certificate: %w", saveErr)
+		return fmt.Errorf("%w: %w", ErrUnsaved, saveErr)
 	}
-	return renewErr
+	return nil
 }
 
 // renew updates held, which is not shared yet.
 func (o *Options) renew(ctx context.Context, held *holding, s Sources) error {
 	if s.Trust != nil {
-		held.follow(*s.Trust)
+		held.follow(*s.Trust, s.Added)
 	}
-	j := judge{record: held.record, identity: held.Identity, public: held.public, host: o.Host, retired: slices.Clone(s.Retired), own: s.Issuer, now: o.Now()}
+	j := judge{record: held.record, identity: held.Identity, public: held.public, host: o.Host, names: s.Names, retired: slices.Clone(s.Retired), own: s.Issuer, now: o.Now()}
 	fine := j.grade(held.chain) == good
 	if fine && s.Informed {
 		return nil
@@ -202,12 +219,15 @@ func (o *Options) renew(ctx context.Context, held *holding, s Sources) error {
 		return fine && bytes.Equal(a.Trust.Record, held.record.Signed.Record) && !slices.Contains(a.Retired, certrules.KeyOf(held.chain[1]))
 	})
 	j.now = o.Now()
-	j.retired = append(j.retired, held.learn(answers, j.now)...)
+	j.retired = append(j.retired, held.learn(answers, s.Added, j.now)...)
 	j.record = held.record
+	if slices.ContainsFunc(offersOf(answers), j.lacksHost) {
+		answers = append(o.askForHost(ctx, others, held), answers...)
+	}
 	offers := offersOf(answers)
 	held.chain = j.best(held.chain, offers)
 	if own := held.record.Issuer(s.Issuer); own != nil && j.grade(held.chain) < selfSigned && !j.outvoted(offers) {
-		chain, err := s.Sign(held.record, own)
+		chain, err := s.Sign(held.record, own, held.public)
 		if err != nil {
 			return fmt.Errorf("sign with this node's issuer: %w", err)
 		}
@@ -217,6 +237,16 @@ func (o *Options) renew(ctx context.Context, held *holding, s Sources) error {
 		return j.explain(answers)
 	}
 	return refusal(answers)
+}
+
+// askForHost asks for a certificate that also covers the node's host. The node's key vouches for that host, so that a
+// cluster whose addresses have all changed needs no quorum to start.
+func (o *Options) askForHost(ctx context.Context, endpoints []string, held *holding) []answer {
+	statement, err := StatesHost.sign(held.key, o.Host)
+	if err != nil {
+		return []answer{{err: err}}
+	}
+	return o.askAll(ctx, endpoints, keyPath(held.public)+"?host="+base64.RawURLEncoding.EncodeToString(statement), func(*answer) bool { return true })
 }
 
 // refusal returns the error of a key that all answering nodes refuse, although its certificate is not due.
@@ -231,21 +261,21 @@ func refusal(answers []answer) error {
 }
 
 // follow takes a trust record that is newer and that a trusted root has signed. It ignores any other.
-func (h *holding) follow(s api.SignedTrust) {
+func (h *holding) follow(s api.SignedTrust, added []*x509.Certificate) {
 	if bytes.Equal(s.Record, h.record.Signed.Record) {
 		return
 	}
-	if r, err := Verify(s, h.record.Cluster, Among(h.record.Roots)); err == nil && r.Number > h.record.Number {
+	if r, err := Verify(s, h.record.Cluster, Among(slices.Concat(h.record.Roots, h.record.Newer(added)))); err == nil && r.Number > h.record.Number {
 		h.record = r
 	}
 }
 
 // learn takes the newest record from the answers, and returns the issuers that any of them calls retired. What is not
 // signed counts only from a server that is a node under that record.
-func (h *holding) learn(answers []answer, now time.Time) (retired []string) {
+func (h *holding) learn(answers []answer, added []*x509.Certificate, now time.Time) (retired []string) {
 	for _, a := range answers {
 		if a.err == nil {
-			h.follow(a.Trust)
+			h.follow(a.Trust, added)
 		}
 	}
 	var members []string

@@ -201,7 +201,7 @@ func TestWrongClockNeverReplacesAWorkingCertificate(t *testing.T) {
 	h.skew = 3 * life
 	err := h.Renew(t.Context(), renew.Sources{
 		Endpoints: []string{a.offer(h.Holder, 0, 0, a.record(5, nil)), a.offer(h.Holder, 1, 0, a.record(5, nil))}, Issuer: a.key(2),
-		Sign: func(*renew.Record, *renew.Issuer) ([]*x509.Certificate, error) {
+		Sign: func(*renew.Record, *renew.Issuer, []byte) ([]*x509.Certificate, error) {
 			return a.chain(2, identity, h.PublicKey(), h.o.Now()), nil
 		},
 	})
@@ -224,7 +224,7 @@ func TestIssuerSignsForItselfOnlyUntilAnotherAnswers(t *testing.T) {
 	a := newAuthority(t, "prod")
 	h := a.holder(0)
 	h.skew = 2 * time.Hour // for a certificate that is not valid yet
-	own := renew.Sources{Issuer: a.key(2), Retired: []string{a.key(0)}, Sign: func(*renew.Record, *renew.Issuer) ([]*x509.Certificate, error) {
+	own := renew.Sources{Issuer: a.key(2), Retired: []string{a.key(0)}, Sign: func(*renew.Record, *renew.Issuer, []byte) ([]*x509.Certificate, error) {
 		return a.chain(2, identity, h.PublicKey(), h.o.Now()), nil
 	}}
 	if err := h.Renew(t.Context(), own); err != nil {
@@ -289,7 +289,7 @@ func TestRenewalGoesOnInMemoryIfTheFolderCannotBeWritten(t *testing.T) {
 	}
 	h.skew = 2 * life
 	for _, endpoints := range [][]string{{a.offer(h.Holder, 1, h.skew, a.record(5, nil))}, nil} {
-		if err := h.renew(endpoints...); err == nil || !strings.Contains(err.Error(), "store the certificate") || !h.Valid() {
+		if err := h.renew(endpoints...); !errors.Is(err, renew.ErrUnsaved) || !h.Valid() {
 			t.Errorf("valid: %t; %v", h.Valid(), err)
 		}
 	}

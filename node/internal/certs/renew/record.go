@@ -23,6 +23,7 @@ type Record struct {
 	Signer  *x509.Certificate // the root that signed the record
 	Roots   []*x509.Certificate
 	Issuers []Issuer
+	Bridge  *x509.Certificate // may be nil
 
 	revoked []string
 }
@@ -46,6 +47,11 @@ func Verify(s api.SignedTrust, cluster string, trusted func(root *x509.Certifica
 	if t.Cluster != cluster {
 		return nil, fmt.Errorf("%w: the trust record is of cluster %q, not of cluster %s", ErrUntrusted, t.Cluster, cluster)
 	}
+	if len(t.Bridge) > 0 {
+		if r.Bridge, err = x509.ParseCertificate(t.Bridge); err != nil {
+			return nil, fmt.Errorf("the bridge of the trust record is not valid: %w", err)
+		}
+	}
 	successors := successorsOf(trusted, t.Successions, cluster)
 	for _, root := range r.Roots {
 		if (trusted(root) || slices.ContainsFunc(successors, root.Equal)) && signed(root, cluster, s.Message(), s.Signature) {
@@ -61,6 +67,21 @@ func Verify(s api.SignedTrust, cluster string, trusted func(root *x509.Certifica
 // Among returns the argument of Verify that trusts these roots.
 func Among(roots []*x509.Certificate) func(*x509.Certificate) bool {
 	return func(root *x509.Certificate) bool { return slices.ContainsFunc(roots, root.Equal) }
+}
+
+// Supersedes reports whether a root that the record lacks belongs to its cluster, and is not newer than its signer. A
+// rotation has dropped such a root.
+func (r *Record) Supersedes(root *x509.Certificate) bool {
+	return r.lacks(root) && !root.NotBefore.After(r.Signer.NotBefore)
+}
+
+// Newer returns those of the roots that the record lacks, that belong to its cluster, and that are newer than its signer.
+func (r *Record) Newer(roots []*x509.Certificate) []*x509.Certificate {
+	return slices.DeleteFunc(slices.Clone(roots), func(root *x509.Certificate) bool { return !r.lacks(root) || r.Supersedes(root) })
+}
+
+func (r *Record) lacks(root *x509.Certificate) bool {
+	return root.IsCA && certrules.SignsFor(root) == r.Cluster && !slices.ContainsFunc(r.Roots, root.Equal)
 }
 
 // successorsOf follows the successions, which are in the order of the rotations.

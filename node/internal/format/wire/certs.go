@@ -67,63 +67,6 @@ func readSecond(r *Reader, what string) time.Time {
 // clipText truncates s to the length that decoders accept.
 func clipText(s string) string { return s[:min(len(s), maxText)] }
 
-// Revocation is a certificate or a key that the cluster refuses.
-type Revocation struct {
-	Serial string // hex
-	Reason string // free text
-	By     string // operator's name
-	Key    string // SHA-256 in hex; needs Level3, and the forms of a key's revocation
-}
-
-// AppendKeyRevocation appends the stored form of a revocation that has a key.
-func AppendKeyRevocation(dst []byte, v *Revocation) []byte {
-	return appendKeyRevocation(append(dst, recordVersion), v)
-}
-
-func appendKeyRevocation(dst []byte, v *Revocation) []byte {
-	return AppendString(appendRevocation(dst, v), v.Key)
-}
-
-func readKeyRevocation(r *Reader) Revocation {
-	v := readRevocation(r)
-	v.Key = r.String("key", maxText)
-	return v
-}
-
-// DecodeKeyRevocation is the inverse of AppendKeyRevocation.
-func DecodeKeyRevocation(b []byte) (Revocation, error) { return decodeRevocation(b, readKeyRevocation) }
-
-// AppendRevocation appends the stored form of v.
-func AppendRevocation(dst []byte, v *Revocation) []byte {
-	return appendRevocation(append(dst, recordVersion), v)
-}
-
-func appendRevocation(dst []byte, v *Revocation) []byte {
-	for _, s := range []string{v.Serial, v.Reason, v.By} {
-		dst = AppendString(dst, s)
-	}
-	return dst
-}
-
-func readRevocation(r *Reader) Revocation {
-	return Revocation{Serial: r.String("serial", api.MaxSerial), Reason: r.String("reason", maxText), By: r.String("by", maxText)}
-}
-
-// DecodeRevocation is the inverse of AppendRevocation.
-func DecodeRevocation(b []byte) (Revocation, error) { return decodeRevocation(b, readRevocation) }
-
-func decodeRevocation(b []byte, read func(*Reader) Revocation) (Revocation, error) {
-	r := NewReader(b)
-	if err := checkVersion(r); err != nil {
-		return Revocation{}, fmt.Errorf("revocation: %w", err)
-	}
-	v := read(r)
-	if err := r.Done(); err != nil {
-		return Revocation{}, fmt.Errorf("revocation: %w", err)
-	}
-	return v, nil
-}
-
 // Rotation is the progress of replacing one authority with another.
 type Rotation struct {
 	Old   string // fingerprint of the old root

@@ -37,6 +37,8 @@ func metaCodecs() []codec {
 		Number: 7, Life: 60, Signed: api.SignedTrust{Record: []byte("{}"), Signature: []byte{1}},
 		Issuers: []wire.Issuer{{Node: "a", Key: "1f", Retired: true, RevokeAt: 1 << 33}},
 	}
+	presented := wire.Presented{Node: "a", Key: "1a", Serial: "2b", Issuer: "3c", Authorities: []string{"4d", "5e"}}
+	fading := wire.Revocation{Key: "2b", Reason: "lost", RevocationState: wire.RevocationState{Deferred: true, Epoch: 2, Life: 300, Fading: true, Until: 1 << 31}}
 	enrolment := wire.Enrolment{ID: "2e", Identity: "spiffe://prod/node/a", Names: []string{"a", "::1"}, PublicKey: []byte{3}, Key: "4d", Life: 5, Expires: 6, Used: 7}
 	inc := api.Incarnation{Node: "a", Start: 17, Suffix: 0x3f2a9c1b}
 	lease := wire.Lease{Disk: api.DiskID{1}, Incarnation: inc, Address: "https://a:8433", Version: "1.2.3", Zone: "z1", Levels: api.Levels{Min: 3, Max: 4}, Draining: true, Crashed: true}
@@ -87,6 +89,13 @@ func metaCodecs() []codec {
 			wire.MetaCommand{Kind: wire.MetaMoveReplica, Table: 9, From: "a", To: "d"},
 			wire.MetaCommand{Kind: wire.MetaSettleTable, Table: 9, Index: 300, Voters: []uint64{4, 9}, Learners: []uint64{10}},
 			wire.MetaCommand{Kind: wire.MetaRegistry, Registry: wire.RegistryCommand{Action: wire.RegistrySweep, Now: 9, Base: 8, Node: "a", Entry: enrolment, Trust: trust}},
+			wire.MetaCommand{Kind: wire.MetaKeys, Keys: wire.KeysCommand{Action: wire.KeysPresent, Now: 9, Presented: presented}},
+			wire.MetaCommand{Kind: wire.MetaKeys, Keys: wire.KeysCommand{Action: wire.KeysMerge, Past: wire.Past{
+				Time: 7, PrunedUntil: 6, Life: 5, Revoked: []wire.Revocation{fading}, Issuers: trust.Issuers, Enrolled: []wire.Enrolment{enrolment},
+			}}},
+			wire.MetaCommand{Kind: wire.MetaKeys, Keys: wire.KeysCommand{Action: wire.KeysRename, Node: "a", Add: []string{"x"}, Remove: []string{"y", "z"}}},
+			wire.MetaCommand{Kind: wire.MetaKeys, Keys: wire.KeysCommand{Action: wire.KeysExtend, Key: "1a", Until: 300}},
+			wire.MetaCommand{Kind: wire.MetaKeys, Keys: wire.KeysCommand{Action: wire.KeysPrune, Rotated: true}},
 			wire.MetaCommand{Kind: wire.MetaRotate, Rotation: wire.Rotation{Old: "1a", New: "2b", Phase: "soak", By: "ann"}},
 			wire.MetaCommand{Kind: wire.MetaRevoke, Revocation: wire.Revocation{Serial: "12ab", Reason: "lost", By: "ann"}},
 			wire.MetaCommand{Kind: wire.MetaChangeRoll, ID: api.RequestID{4}, Roll: wire.RollCommand{
@@ -101,7 +110,10 @@ func metaCodecs() []codec {
 			Node: "a", State: "drain", Note: "n", Data: []byte("{}"), Steps: []wire.RollStep{{State: "check", At: 1 << 40}, {State: "drain", At: 1 << 41}},
 		}),
 		codecOf("trust record", wire.AppendTrust, wire.DecodeTrust, trust, wire.Trust{}),
-		codecOf("enrolment", wire.AppendEnrolment, wire.DecodeEnrolment, enrolment, wire.Enrolment{}),
+		codecOf("enrolment", wire.AppendEnrolment, wire.DecodeEnrolment, enrolment, wire.Enrolment{}, wire.Enrolment{ID: "1a", Epoch: 2}),
+		codecOf("presented certificate", wire.AppendPresented, wire.DecodePresented, presented, wire.Presented{}),
+		codecOf("history of keys", wire.AppendKeyHistory, wire.DecodeKeyHistory, wire.KeyHistory{Rotations: 1, LongestLife: 300, PrunedUntil: 1 << 31}),
+		codecOf("revocation of a key", wire.AppendKeyRevocation, wire.DecodeKeyRevocation, fading, wire.Revocation{Key: "2b"}),
 		codecOf("rotation", wire.AppendRotation, wire.DecodeRotation, wire.Rotation{Old: "1a", New: "2b", Phase: "soak", By: "ann"}, wire.Rotation{}),
 		codecOf("revocation", wire.AppendRevocation, wire.DecodeRevocation, wire.Revocation{Serial: "12ab", Reason: "lost", By: "ann"}, wire.Revocation{}),
 		codecOf("answer", wire.AppendMetaAnswer, wire.DecodeMetaAnswer,

@@ -41,6 +41,8 @@ const (
 	MetaRevokeKey
 	MetaSetAccess
 	MetaRegistry
+
+	MetaKeys // the first of Level4
 )
 
 // String returns the kind's name, as in logs.
@@ -74,6 +76,7 @@ func (k MetaKind) String() string {
 		MetaRevokeKey:          "revoke-key",
 		MetaSetAccess:          "set-access",
 		MetaRegistry:           "registry",
+		MetaKeys:               "keys",
 	}
 	if k > 0 && int(k) < len(names) {
 		return names[k]
@@ -105,6 +108,7 @@ type MetaCommand struct {
 	Roll       RollCommand     // change-roll
 	Revocation Revocation      // revoke, revoke-key
 	Registry   RegistryCommand // registry
+	Keys       KeysCommand     // keys
 	Rotation   Rotation        // rotate: the new state
 	Seen       Sighting        // note-disk: the disk's progress
 	Level      uint64          // raise-level
@@ -143,6 +147,8 @@ func AppendMetaCommand(dst []byte, c *MetaCommand) []byte {
 		dst = appendAccessChange(dst, &c.Access)
 	case MetaRegistry:
 		dst = appendRegistryCommand(dst, &c.Registry)
+	case MetaKeys:
+		dst = appendKeysCommand(dst, &c.Keys)
 	case MetaRotate:
 		dst = appendRotation(dst, &c.Rotation)
 	case MetaNoteDisk:
@@ -186,6 +192,8 @@ func DecodeMetaCommand(b []byte) (MetaCommand, error) {
 		c.Access = readAccessChange(r)
 	case MetaRegistry:
 		c.Registry = readRegistryCommand(r)
+	case MetaKeys:
+		c.Keys = readKeysCommand(r)
 	case MetaRotate:
 		c.Rotation = readRotation(r)
 	case MetaNoteDisk:

@@ -38,6 +38,7 @@ type Enrolment struct {
 	Life      uint64 // seconds; 0: the default
 	Expires   uint64 // Unix time, of an open token
 	Used      uint64 // Unix time
+	Epoch     uint64 // of the metadata when a token enrolled the key; 0 otherwise, and below Level4. No command carries it
 }
 
 // RegistryAction is the operation of a RegistryCommand.
@@ -88,15 +89,33 @@ func DecodeTrust(b []byte) (Trust, error) { return decodeRegistryRecord(b, "trus
 
 // AppendEnrolment appends the stored form of e.
 func AppendEnrolment(dst []byte, e *Enrolment) []byte {
-	return appendEnrolment(append(dst, recordVersion), e)
+	if e.Epoch == 0 {
+		return appendEnrolment(append(dst, recordVersion), e)
+	}
+	return AppendUvarint(appendEnrolment(append(dst, keysVersion), e), e.Epoch)
 }
 
 // DecodeEnrolment is the inverse of AppendEnrolment.
 func DecodeEnrolment(b []byte) (Enrolment, error) {
-	return decodeRegistryRecord(b, "enrolment", readEnrolment)
+	r := NewReader(b)
+	version, err := readVersionUpTo(r, keysVersion)
+	if err != nil {
+		return Enrolment{}, fmt.Errorf("enrolment: %w", err)
+	}
+	e := readEnrolment(r)
+	if version == keysVersion {
+		e.Epoch = r.Uvarint("epoch")
+		if e.Epoch == 0 {
+			r.Fail("epoch", "zero")
+		}
+	}
+	if err = r.Done(); err != nil {
+		return Enrolment{}, fmt.Errorf("enrolment: %w", err)
+	}
+	return e, nil
 }
 
-func decodeRegistryRecord[T Trust | Enrolment](b []byte, what string, read func(*Reader) T) (none T, _ error) {
+func decodeRegistryRecord[T Trust | Presented | KeyHistory](b []byte, what string, read func(*Reader) T) (none T, _ error) {
 	r := NewReader(b)
 	if err := checkVersion(r); err != nil {
 		return none, fmt.Errorf("%s: %w", what, err)
@@ -111,8 +130,12 @@ func decodeRegistryRecord[T Trust | Enrolment](b []byte, what string, read func(
 func appendTrust(dst []byte, t *Trust) []byte {
 	dst = AppendUvarint(AppendUvarint(dst, t.Number), t.Life)
 	dst = AppendBytes(AppendBytes(dst, t.Signed.Record), t.Signed.Signature)
-	dst = AppendUvarint(dst, uint64(len(t.Issuers)))
-	for _, i := range t.Issuers {
+	return appendIssuers(dst, t.Issuers)
+}
+
+func appendIssuers(dst []byte, all []Issuer) []byte {
+	dst = AppendUvarint(dst, uint64(len(all)))
+	for _, i := range all {
 		dst = AppendUvarint(AppendBool(AppendString(AppendString(dst, i.Node), i.Key), i.Retired), i.RevokeAt)
 	}
 	return dst
@@ -121,28 +144,27 @@ func appendTrust(dst []byte, t *Trust) []byte {
 func readTrust(r *Reader) Trust {
 	t := Trust{Number: r.Uvarint("number"), Life: r.Uvarint("life")}
 	t.Signed = api.SignedTrust{Record: copyBytes(r, "record", api.MaxTrust), Signature: copyBytes(r, "signature", maxText)}
-	for range r.Count("issuers", 4) {
-		t.Issuers = append(t.Issuers, Issuer{
-			Node: r.String("node", api.MaxNode), Key: r.String("key", maxFingerprint), Retired: r.Bool("retired"), RevokeAt: r.Uvarint("revoke at"),
-		})
-	}
+	t.Issuers = readIssuers(r)
 	return t
 }
 
-func appendEnrolment(dst []byte, e *Enrolment) []byte {
-	dst = AppendUvarint(AppendString(AppendString(dst, e.ID), e.Identity), uint64(len(e.Names)))
-	for _, name := range e.Names {
-		dst = AppendString(dst, name)
+func readIssuers(r *Reader) (all []Issuer) {
+	for range r.Count("issuers", 4) {
+		all = append(all, Issuer{
+			Node: r.String("node", api.MaxNode), Key: r.String("key", maxFingerprint), Retired: r.Bool("retired"), RevokeAt: r.Uvarint("revoke at"),
+		})
 	}
+	return all
+}
+
+func appendEnrolment(dst []byte, e *Enrolment) []byte {
+	dst = appendTexts(AppendString(AppendString(dst, e.ID), e.Identity), e.Names)
 	dst = AppendString(AppendBytes(dst, e.PublicKey), e.Key)
 	return AppendUvarint(AppendUvarint(AppendUvarint(dst, e.Life), e.Expires), e.Used)
 }
 
 func readEnrolment(r *Reader) Enrolment {
-	e := Enrolment{ID: r.String("id", maxFingerprint), Identity: r.String("identity", maxText)}
-	for range r.Count("names", 1) {
-		e.Names = append(e.Names, r.String("name", maxText))
-	}
+	e := Enrolment{ID: r.String("id", maxFingerprint), Identity: r.String("identity", maxText), Names: readTexts(r, "names")}
 	e.PublicKey, e.Key = copyBytes(r, "public key", MaxPublicKey), r.String("key", maxFingerprint)
 	e.Life, e.Expires, e.Used = r.Uvarint("life"), r.Uvarint("expires"), r.Uvarint("used")
 	return e
@@ -151,4 +173,19 @@ func readEnrolment(r *Reader) Enrolment {
 // copyBytes is Reader.Bytes for a value that outlives the input.
 func copyBytes(r *Reader, field string, limit int) []byte {
 	return append([]byte(nil), r.Bytes(field, limit)...)
+}
+
+func appendTexts(dst []byte, all []string) []byte {
+	dst = AppendUvarint(dst, uint64(len(all)))
+	for _, text := range all {
+		dst = AppendString(dst, text)
+	}
+	return dst
+}
+
+func readTexts(r *Reader, field string) (all []string) {
+	for range r.Count(field, 1) {
+		all = append(all, r.String(field, maxText))
+	}
+	return all
 }

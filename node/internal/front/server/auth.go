@@ -42,10 +42,14 @@ func (x *exchange) authorize(n need) error {
 		return nil
 	}
 	err := checkCertificate(x.r.TLS, x.expired)
-	if err != nil || n == needCertificate {
+	if err != nil {
 		return err
 	}
-	if x.principal, err = x.s.identify(x.r.TLS); err != nil {
+	x.principal, err = x.s.identify(x.r.TLS)
+	if n == needCertificate && api.CodeOf(err) != api.CodeUnauthorized { // a node has no role
+		return nil
+	}
+	if err != nil {
 		return err
 	}
 	if x.rt.variable == "table" && x.route != tablePath { // its rows; getTable checks the table itself
@@ -94,6 +98,6 @@ func errExpired() error {
 	return &api.Error{
 		Code:    api.CodeUnauthorized,
 		Message: "the client certificate of this connection has expired",
-		Hint:    "tidal certs renew renews it; connect again with the new one",
+		Hint:    "`tidal certs enrol --dir DIR` renews an automatic certificate, and `tidal certs renew` one in files; connect again with the new one",
 	}
 }

@@ -124,7 +124,8 @@ func TestEveryJSONRouteRefusesMalformedBodies(t *testing.T) {
 		}
 		limit := strings.Repeat(" ", 512<<10)
 		holdsRows := op.body == raw("application/octet-stream") || op.body == raw("application/x-ndjson") || op.body == batchBody{}
-		if _, isTxn := op.body.(api.Txn); holdsRows || isTxn {
+		_, isPast := op.body.(api.PastRegistry)
+		if _, isTxn := op.body.(api.Txn); holdsRows || isTxn || isPast {
 			limit = strings.Repeat(" ", api.MaxBatch+1)
 		}
 		refuses(t, api.CodeTooLarge, "limit", method+" "+path, limit)

@@ -10,7 +10,7 @@ import (
 // Certs stores revocations, the state of a CA rotation and this node's delivered files. Its errors are *api.Error.
 type Certs interface {
 	Revoked() []api.Revocation
-	// Revoke returns once the revocation is committed.
+	// Revoke returns once the members enforce the revocation, or have not answered in time.
 	Revoke(ctx context.Context, r api.Revocation) error
 	Rotation() api.Rotation
 	// Rotate returns once the rotation's new phase is committed.

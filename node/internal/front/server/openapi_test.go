@@ -52,6 +52,7 @@ func parameters() map[string]object {
 
 		"fingerprint": {"in": "path", "required": true, "description": "SHA-256 of the public key in DER.", "schema": object{"type": "string", "pattern": "^[0-9a-f]{64}$"}},
 		"entry":       {"in": "path", "required": true, "description": "The id of an entry of the registry.", "schema": object{"type": "string", "pattern": "^[0-9a-f]{64}$"}},
+		"host":        {"in": "query", "description": "A signing request by a node's key, in base64url, whose common name is a further host for the certificate.", "schema": object{"type": "string"}},
 		"relay":       enum("Whether a node that is no issuer may ask the issuers.", "true", "false"),
 
 		"consistency":          enum("Read consistency. local reads this node's replica, which may be stale.", "linearizable", "local"),

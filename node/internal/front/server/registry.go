@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"encoding/base64"
 	"net"
 	"net/http"
 	"strings"
@@ -18,17 +19,23 @@ type Registry interface {
 	Registry(ctx context.Context) api.Registry
 	PublishTrust(ctx context.Context, t api.SignedTrust) error
 	CreateToken(ctx context.Context, o api.TokenOrder) (api.Token, error)
-	RestoreKey(ctx context.Context, e api.Enrolment) error
+	ChangeNames(ctx context.Context, c api.NameChange) error
 	ForgetKey(ctx context.Context, id string) error
 	RetireIssuer(ctx context.Context, node string) error
+}
+
+// RegistryRestorer adds the entries of a backup to the registry. Its errors are *api.Error.
+type RegistryRestorer interface {
+	RestoreKey(ctx context.Context, e api.Enrolment) error
+	RestorePast(ctx context.Context, p api.PastRegistry) error
 }
 
 // Issuer hands out automatic certificates. Its errors are *api.Error.
 type Issuer interface {
 	IssuerKey(ctx context.Context) (api.IssuerKey, error)
 	Trust() (api.SignedTrust, error)
-	// Certificate may ask other nodes only with relay.
-	Certificate(ctx context.Context, key string, relay bool) (api.Renewal, error)
+	// Certificate may ask other nodes only with relay. host is a node's statement of its host, or nil.
+	Certificate(ctx context.Context, key string, relay bool, host []byte) (api.Renewal, error)
 	Redeem(ctx context.Context, r api.Redemption) error
 }
 
@@ -81,7 +88,7 @@ func (x *exchange) getTrust() error {
 
 // getCertificate answers GET /v1/certs/keys/{fingerprint}.
 func (x *exchange) getCertificate() error {
-	q, err := x.query("relay")
+	q, err := x.query("relay", "host")
 	if err != nil {
 		return err
 	}
@@ -91,7 +98,13 @@ func (x *exchange) getCertificate() error {
 	if err = x.checkFingerprint(); err != nil {
 		return err
 	}
-	r, err := x.s.o.Issuer.Certificate(x.r.Context(), x.param, q.Get("relay") != "false")
+	var host []byte
+	if q.Has("host") {
+		if host, err = base64.RawURLEncoding.DecodeString(q.Get("host")); err != nil || len(host) == 0 || len(host) > maxEnrolment {
+			return apierr.BadRequest("host is not a signing request in base64url")
+		}
+	}
+	r, err := x.s.o.Issuer.Certificate(x.r.Context(), x.param, q.Get("relay") != "false", host)
 	if err != nil {
 		return err
 	}
@@ -166,7 +179,28 @@ func (x *exchange) restoreKey() error {
 	if err != nil {
 		return err
 	}
-	return x.changeRegistry(func(ctx context.Context) error { return x.s.o.Registry.RestoreKey(ctx, e) })
+	return x.changeRegistry(func(ctx context.Context) error { return x.s.o.Restorer.RestoreKey(ctx, e) })
+}
+
+// restorePast answers POST /v1/certs/past.
+func (x *exchange) restorePast() error {
+	p, err := readJSON[api.PastRegistry](x, api.MaxPastEntries*maxEnrolment, "the registry")
+	if err != nil {
+		return err
+	}
+	return x.changeRegistry(func(ctx context.Context) error { return x.s.o.Restorer.RestorePast(ctx, p) })
+}
+
+// changeNames answers POST /v1/certs/names.
+func (x *exchange) changeNames() error {
+	c, err := readJSON[api.NameChange](x, maxEnrolment, "the change of names")
+	if err != nil {
+		return err
+	}
+	if c.Node != "" && api.CheckNode(c.Node) != nil {
+		return apierr.BadRequest("%q is not a node id", clip.Input(c.Node))
+	}
+	return x.changeRegistry(func(ctx context.Context) error { return x.s.o.Registry.ChangeNames(ctx, c) })
 }
 
 // forgetKey answers DELETE /v1/certs/registry/{entry}.

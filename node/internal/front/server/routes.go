@@ -131,6 +131,8 @@ func clusterEndpoints() []endpoint {
 		{"POST", "/v1/certs/tokens", needAdmin, (*exchange).createToken},
 		{"GET", "/v1/certs/registry", needReader, (*exchange).getRegistry},
 		{"POST", "/v1/certs/registry", needAdmin, (*exchange).restoreKey},
+		{"POST", "/v1/certs/past", needAdmin, (*exchange).restorePast},
+		{"POST", "/v1/certs/names", needAdmin, (*exchange).changeNames},
 		{"DELETE", "/v1/certs/registry/{entry}", needAdmin, (*exchange).forgetKey},
 		{"DELETE", "/v1/certs/issuers/{node}", needAdmin, (*exchange).retireIssuer},
 		{"POST", "/v1/node/issuer", needAdmin, (*exchange).issuerKey},

@@ -76,6 +76,7 @@ type Options struct {
 	Access  Access
 
 	Registry Registry
+	Restorer RegistryRestorer
 	Issuer   Issuer
 
 	Programs Programs

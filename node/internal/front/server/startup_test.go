@@ -1,6 +1,7 @@
 package server_test
 
 import (
+	"crypto/tls"
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
@@ -8,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"tidal/node/api"
 	"tidal/node/internal/front/server"
 )
 
@@ -25,7 +27,8 @@ func TestRequestsDuringStartupWaitOrAreRefused(t *testing.T) {
 			s := server.NewStarting(server.Startup{Node: "a", Hold: test.hold, Log: log})
 			defer time.AfterFunc(test.opens, func() {
 				teapot := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusTeapot) })
-				s.Configure(server.Options{Node: "a", Rows: (&backend{}).service(), Metrics: teapot, Log: log})
+				anybody := func(*tls.ConnectionState) (api.Principal, error) { return api.Principal{}, nil }
+				s.Configure(server.Options{Node: "a", Identify: anybody, Rows: (&backend{}).service(), Metrics: teapot, Log: log})
 				s.Open()
 			}).Stop()
 			begun, w := time.Now(), httptest.NewRecorder()

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"tidal/node/internal/cluster"
+	"tidal/node/internal/disk/store"
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/raft/rafthost"
 )
@@ -13,11 +14,12 @@ type Admin struct {
 	node    string
 	cluster *cluster.Cluster
 	host    *rafthost.Host
+	db      *store.DB
 }
 
 // New returns the Admin of a node, and registers its peer calls with the cluster.
-func New(node string, c *cluster.Cluster, host *rafthost.Host) *Admin {
-	ad := &Admin{node: node, cluster: c, host: host}
+func New(node string, c *cluster.Cluster, host *rafthost.Host, db *store.DB) *Admin {
+	ad := &Admin{node: node, cluster: c, host: host, db: db}
 	c.Handle(wire.MethodStatus, ad.answerLag)
 	c.Handle(wire.MethodAwait, func(ctx context.Context, payload []byte) ([]byte, error) { return nil, ad.answerAwait(ctx, payload) })
 	c.Handle(wire.MethodFresh, func(ctx context.Context, _ []byte) ([]byte, error) { return nil, ad.answerFresh(ctx) })

@@ -7,28 +7,36 @@ import (
 	"tidal/node/internal/format/wire"
 )
 
-// Revoke commits the revocation of a certificate or a key. Each node enforces it once the change reaches that node.
+// Revoke commits the revocation of a certificate or a key, and waits for the members to enforce it.
 func (ad *Admin) Revoke(ctx context.Context, r api.Revocation) error {
-	kind := wire.MetaRevoke
-	if r.Key != "" {
-		kind = wire.MetaRevokeKey
+	stored := wire.Revocation{Serial: r.Serial, Reason: r.Reason, By: r.By, Key: r.Key}
+	cmd := &wire.MetaCommand{Kind: wire.MetaRevoke, Revocation: stored}
+	switch {
+	case r.Deferred:
+		stored.Deferred = true
+		cmd = &wire.MetaCommand{Kind: wire.MetaKeys, Keys: wire.KeysCommand{Action: wire.KeysMerge, Past: wire.Past{Revoked: []wire.Revocation{stored}}}}
+	case r.Key != "":
+		cmd.Kind = wire.MetaRevokeKey
 	}
-	_, err := ad.cluster.Metadata.Submit(ctx, &wire.MetaCommand{Kind: kind, Revocation: wire.Revocation(r)})
-	return err
+	if err := ad.cluster.Metadata.Propose(ctx, cmd); err != nil {
+		return err
+	}
+	ad.Spread(ctx)
+	return nil
 }
+
+// Spread waits until the members act on the committed changes of the metadata, or have not answered in time.
+func (ad *Admin) Spread(ctx context.Context) {
+	if ad.cluster.View().Level >= wire.Level3 {
+		ad.spread(ctx)
+	}
+}
+
+// Revocations returns the list in the local view, which must not be changed.
+func (ad *Admin) Revocations() []wire.Revocation { return ad.cluster.View().Revoked }
 
 // MayDeliver returns a conflict below feature level 3: an older release would start with the configured files.
 func (ad *Admin) MayDeliver() error { return ad.cluster.View().AllowsLevel(wire.Level3) }
-
-// Revoked lists the revoked certificates in the local view.
-func (ad *Admin) Revoked() []api.Revocation {
-	v := ad.cluster.View()
-	out := make([]api.Revocation, 0, len(v.Revoked))
-	for _, r := range v.Revoked {
-		out = append(out, api.Revocation(r))
-	}
-	return out
-}
 
 // Rotate commits one step of a rotation of the certificate authority.
 func (ad *Admin) Rotate(ctx context.Context, r api.Rotation) error {

@@ -47,8 +47,16 @@ func (ad *Admin) confirms(ctx context.Context, node string) bool {
 	}
 }
 
-// answerFresh returns once this node acts on all changes that were committed before the call.
+// answerFresh is CatchUp whose result outlasts a crash.
 func (ad *Admin) answerFresh(ctx context.Context) error {
+	if err := ad.CatchUp(ctx); err != nil {
+		return err
+	}
+	return ad.db.NewBatch().Commit(true)
+}
+
+// CatchUp returns once this node acts on all changes that were committed before the call.
+func (ad *Admin) CatchUp(ctx context.Context) error {
 	if err := ad.cluster.Metadata.Fresh(ctx); err != nil {
 		return err
 	}

@@ -93,7 +93,7 @@ func certificateRefusal(err error) *api.Error {
 	}
 	// Expired also means not yet valid. Package tls does not export its alerts.
 	if invalid, ok := errors.AsType[x509.CertificateInvalidError](err); (ok && invalid.Reason == x509.Expired) || strings.HasSuffix(e.Message, "tls: expired certificate") {
-		e.Hint = "check the clocks of both nodes; if they are right, renew the certificate: `tidal certs renew`"
+		e.Hint = "check the clocks of both nodes; an automatic certificate renews itself, and `tidal certs renew` renews one in files"
 	}
 	return e
 }

@@ -36,7 +36,7 @@ func (s *State) Apply(index uint64, cmd []byte) (Result, error) {
 		return Result{}, fmt.Errorf("meta entry %d: %w", index, err)
 	}
 	d := &draft{View: *s.v}
-	answer := d.execute(&c)
+	answer := d.executeGuarded(&c)
 	if len(d.changes) > 0 {
 		d.Index = index
 		v := d.View
@@ -53,7 +53,7 @@ func (s *State) Apply(index uint64, cmd []byte) (Result, error) {
 // the command changes nothing.
 func (v *View) Try(c *wire.MetaCommand) (*View, error) {
 	d := &draft{View: *v}
-	answer := d.execute(c)
+	answer := d.executeGuarded(c)
 	if len(d.changes) == 0 {
 		return v, answer.Err()
 	}
@@ -89,7 +89,9 @@ func (d *draft) execute(c *wire.MetaCommand) wire.MetaAnswer {
 	case wire.MetaChangeRoll:
 		return d.changeRoll(c.ID, &c.Roll)
 	case wire.MetaRevoke, wire.MetaRevokeKey:
-		return d.revoke(c.Revocation)
+		return d.revokeOnRequest(c.Revocation)
+	case wire.MetaKeys:
+		return d.changeKeys(&c.Keys)
 	case wire.MetaRegistry:
 		return d.changeRegistry(&c.Registry)
 	case wire.MetaRotate:

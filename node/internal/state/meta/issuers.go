@@ -8,7 +8,7 @@ import (
 )
 
 // An issuer leaves in two steps. Retired: it stops signing, and the holders of its certificates renew elsewhere.
-// Revoked: one lifetime later, when none of its certificates is valid.
+// Revoked: one lifetime later, unless a client still uses a longer certificate of it.
 
 // Withdrawn reports whether the certificates of an issuer are to be replaced.
 func (v *View) Withdrawn(i wire.Issuer) bool {
@@ -42,13 +42,18 @@ func (d *draft) publishTrust(t wire.Trust, base uint64) wire.MetaAnswer {
 	case base != d.Trust.Number:
 		return conflict("another operator has changed the trust record meanwhile")
 	}
+	if longest := max(t.Life, d.Trust.Life); d.tracksKeys() && longest > d.KeyHistory.LongestLife {
+		history := d.KeyHistory
+		history.LongestLife = longest
+		d.putKeyHistory(history)
+	}
 	listed := t.Issuers
 	t.Issuers = slices.Clone(d.Trust.Issuers)
 	for n, old := range t.Issuers {
 		t.Issuers[n].Retired = old.Retired || !hasIssuer(listed, old.Key)
 	}
 	for _, i := range listed {
-		if !hasIssuer(t.Issuers, i.Key) && !d.KeyRevoked(i.Key) {
+		if !hasIssuer(t.Issuers, i.Key) && !d.KeyListed(i.Key) {
 			t.Issuers = append(t.Issuers, wire.Issuer{Node: i.Node, Key: i.Key})
 		}
 	}
@@ -76,16 +81,7 @@ func (d *draft) retireIssuer(node string) wire.MetaAnswer {
 	if !slices.ContainsFunc(d.Trust.Issuers, match) {
 		return conflict("node %s is not an issuer", node)
 	}
-	signers := d.Signers()
 	d.markRetired(match)
-	return d.keepsIssuer(signers)
-}
-
-// keepsIssuer refuses a change that has taken the last of the signers away.
-func (d *draft) keepsIssuer(signers []string) wire.MetaAnswer {
-	if len(signers) > 0 && len(d.Signers()) == 0 {
-		return conflict("no issuer of certificates would remain without %s: run `tidal certs issuer add NODE` first", joinNames(signers))
-	}
 	return wire.MetaAnswer{}
 }
 
@@ -100,8 +96,10 @@ func (d *draft) sweepIssuers(now uint64) wire.MetaAnswer {
 		return wire.MetaAnswer{}
 	}
 	t, longest := d.Trust, d.Trust.Life
-	for _, e := range d.Enrolled {
-		longest = max(longest, e.Life)
+	if !d.tracksKeys() { // no node extends a deadline
+		for _, e := range d.Enrolled {
+			longest = max(longest, e.Life)
+		}
 	}
 	t.Issuers = nil
 	for _, i := range d.Trust.Issuers {
@@ -112,6 +110,7 @@ func (d *draft) sweepIssuers(now uint64) wire.MetaAnswer {
 			if a := d.revoke(wire.Revocation{Key: i.Key, Reason: "retired issuer of node " + i.Node}); a.Code != "" {
 				return a
 			}
+			continue
 		}
 		if !d.KeyRevoked(i.Key) {
 			t.Issuers = append(t.Issuers, i)
@@ -121,8 +120,14 @@ func (d *draft) sweepIssuers(now uint64) wire.MetaAnswer {
 	return wire.MetaAnswer{}
 }
 
-// SerialRevoked reports whether a certificate is revoked by its serial number alone.
-func (v *View) SerialRevoked(serial string) bool {
-	_, found := find(v.Revoked, prefixRevoked+serial, revokedName)
-	return found
+// extendIssuer postpones the revocation of a retired issuer.
+func (d *draft) extendIssuer(key string, until uint64) {
+	n := slices.IndexFunc(d.Trust.Issuers, func(i wire.Issuer) bool { return i.Key == key && i.RevokeAt != 0 && i.RevokeAt < until })
+	if n < 0 {
+		return
+	}
+	t := d.Trust
+	t.Issuers = slices.Clone(t.Issuers)
+	t.Issuers[n].RevokeAt = until
+	d.putTrust(t)
 }

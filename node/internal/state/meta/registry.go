@@ -1,6 +1,8 @@
 package meta
 
 import (
+	"slices"
+
 	"tidal/node/api"
 	"tidal/node/internal/format/wire"
 )
@@ -112,7 +114,10 @@ func (d *draft) offerToken(e wire.Enrolment, now uint64) wire.MetaAnswer {
 	case d.Enrolment(e.ID) != nil:
 		return wire.MetaAnswer{}
 	case d.Live(node):
-		return conflict("node %s is running: a token would replace its key and cut it off", node)
+		return conflict("node %s is running: a token would replace its key and cut it off; `tidal certs names add` gives a running node another name", node)
+	}
+	if why := d.whyNoToken(node); why != "" {
+		return conflict("%s", why)
 	}
 	d.dropEnrolments(func(old *wire.Enrolment) bool {
 		return old.Key == "" && (old.Expires < now || (node != "" && old.Identity == e.Identity))
@@ -130,7 +135,7 @@ func (d *draft) redeemToken(c *wire.Enrolment, now uint64) wire.MetaAnswer {
 	switch {
 	case token == nil:
 		return forbidden("the token is not known: it has expired, or was withdrawn")
-	case d.KeyRevoked(c.Key):
+	case d.KeyListed(c.Key):
 		return forbidden("the key is revoked")
 	case token.Key == c.Key:
 		return wire.MetaAnswer{}
@@ -138,7 +143,7 @@ func (d *draft) redeemToken(c *wire.Enrolment, now uint64) wire.MetaAnswer {
 		return forbidden("the token has been used with another key")
 	case token.Expires < now:
 		return forbidden("the token has expired")
-	case same != nil && same.Identity != token.Identity:
+	case (same != nil && same.Identity != token.Identity) || d.presentedByOther(c.Key, api.NodeOf(token.Identity)):
 		return forbidden("the key is enrolled for another identity")
 	}
 	node := api.NodeOf(token.Identity)
@@ -148,9 +153,13 @@ func (d *draft) redeemToken(c *wire.Enrolment, now uint64) wire.MetaAnswer {
 	d.dropEnrolments(func(e *wire.Enrolment) bool { return e == same })
 	if node != "" {
 		// The node has lost its folder, and with it any issuer key.
+		d.replacePresented(node, c.Key)
 		d.withdrawNode(node, "replaced by a token")
 	}
 	bound := *token
+	if d.tracksKeys() {
+		bound.Epoch = d.epoch()
+	}
 	bound.PublicKey, bound.Key, bound.Expires, bound.Used = c.PublicKey, c.Key, 0, now
 	d.record(d.putEnrolment(&bound))
 	return wire.MetaAnswer{}
@@ -159,30 +168,34 @@ func (d *draft) redeemToken(c *wire.Enrolment, now uint64) wire.MetaAnswer {
 // restoreKey adds a key from a backup. What has happened since takes precedence.
 func (d *draft) restoreKey(e wire.Enrolment) wire.MetaAnswer {
 	node := api.NodeOf(e.Identity)
-	if d.KeyRevoked(e.Key) || d.EnrolledKey(e.Key) != nil || d.Enrolment(e.ID) != nil || (node != "" && d.EnrolledNode(node) != nil) {
+	if d.KeyListed(e.Key) || d.EnrolledKey(e.Key) != nil || d.Enrolment(e.ID) != nil || (node != "" && d.EnrolledNode(node) != nil) {
 		return wire.MetaAnswer{}
 	}
 	return d.addEnrolment(&e)
 }
 
-// adoptKey enrols the key that a member runs with: after the change from files, or on a registry that was lost.
+// adoptKey enrols a member's key: after the change from files, on a registry that was lost, or in the place of a key
+// that the member must give up.
 func (d *draft) adoptKey(e wire.Enrolment) wire.MetaAnswer {
 	node := api.NodeOf(e.Identity)
 	switch same := d.EnrolledKey(e.Key); {
 	case !d.Live(node):
 		return conflict("node %s has no lease", node)
-	case d.KeyRevoked(e.Key):
+	case d.KeyListed(e.Key):
 		return conflict("the key of node %s is revoked", node)
 	case same != nil && same.Identity != e.Identity:
 		return conflict("the key of node %s is enrolled for %s", node, same.Identity)
 	case same != nil:
 		return wire.MetaAnswer{}
 	}
+	if old := d.EnrolledNode(node); old != nil && d.tracksKeys() {
+		d.revokeEnrolled(old, "key of node "+node+": replaced by the node", true)
+	}
 	d.dropEnrolments(func(old *wire.Enrolment) bool { return old.Key != "" && old.Identity == e.Identity })
 	return d.addEnrolment(&e)
 }
 
-// forgetKey deletes an entry, which may be nil, and revokes its key.
+// forgetKey deletes an entry, which may be nil, and revokes its key. A clone that runs with the same key first replaces it.
 func (d *draft) forgetKey(e *wire.Enrolment, reason string) wire.MetaAnswer {
 	if e == nil {
 		return wire.MetaAnswer{}
@@ -191,11 +204,11 @@ func (d *draft) forgetKey(e *wire.Enrolment, reason string) wire.MetaAnswer {
 	if e.Key == "" {
 		return wire.MetaAnswer{}
 	}
-	return d.revoke(wire.Revocation{Key: e.Key, Reason: reason})
+	return d.revokeEnrolled(e, reason, d.presentedByOther(e.Key, api.NodeOf(e.Identity)))
 }
 
-// withdrawNode revokes a node's key and retires its issuer. It cannot fail: with a full list of revocations the key
-// still leaves the registry, and its certificate expires.
+// withdrawNode revokes a node's key and retires its issuer. It cannot fail: if the list of revocations is full, below
+// wire.Level4, the key still leaves the registry, and its certificate expires.
 func (d *draft) withdrawNode(node, why string) {
 	d.forgetKey(d.EnrolledNode(node), "key of node "+node+": "+why)
 	d.markRetired(func(i wire.Issuer) bool { return i.Node == node })
@@ -213,4 +226,34 @@ func (d *draft) recordUse(id string, at uint64) {
 // removed node, so the certificate alone does not decide.
 func (v *View) unenrolled(node string) bool {
 	return v.Automatic() && v.EnrolledNode(node) == nil
+}
+
+// maxNames limits the names in a node's certificate.
+const maxNames = 100
+
+// renameNodes changes the names of one node's key, or of all nodes' keys.
+func (d *draft) renameNodes(node string, add, remove []string) wire.MetaAnswer {
+	if node != "" && d.EnrolledNode(node) == nil {
+		return conflict("node %s has no key in the registry", node)
+	}
+	for _, e := range d.Enrolled {
+		holder := api.NodeOf(e.Identity)
+		if holder == "" || (node != "" && holder != node) {
+			continue
+		}
+		renamed := *e
+		renamed.Names = slices.DeleteFunc(slices.Clone(e.Names), func(name string) bool { return slices.Contains(remove, name) })
+		for _, name := range add {
+			if !slices.Contains(renamed.Names, name) {
+				renamed.Names = append(renamed.Names, name)
+			}
+		}
+		if len(renamed.Names) > max(maxNames, len(e.Names)) {
+			return conflict("node %s would have %d names, and the limit is %d", holder, len(renamed.Names), maxNames)
+		}
+		if !slices.Equal(renamed.Names, e.Names) {
+			d.record(d.putEnrolment(&renamed))
+		}
+	}
+	return wire.MetaAnswer{}
 }

@@ -84,6 +84,9 @@ func (f *registryFixture) apply(c wire.MetaCommand, refusal string) *meta.View {
 	if err != nil || !reflect.DeepEqual(loaded.View().Trust, v.Trust) || !slices.EqualFunc(loaded.View().Enrolled, v.Enrolled, func(a, b *wire.Enrolment) bool { return reflect.DeepEqual(a, b) }) {
 		f.t.Fatalf("the stored records differ from the state: %v", err)
 	}
+	if stored := loaded.View(); !slices.Equal(stored.Revoked, v.Revoked) || stored.KeyHistory != v.KeyHistory || !reflect.DeepEqual(stored.Presented, v.Presented) {
+		f.t.Fatal("the stored revocations or certificates differ from the state")
+	}
 	return v
 }
 

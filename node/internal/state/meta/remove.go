@@ -62,7 +62,6 @@ func (v *View) NoQuorum(t *wire.Table) string {
 }
 
 func (d *draft) removeNodes(c *wire.MetaCommand) wire.MetaAnswer {
-	signers := d.Signers()
 	for _, node := range c.Nodes {
 		m, known := d.Member(node)
 		switch {
@@ -90,7 +89,7 @@ func (d *draft) removeNodes(c *wire.MetaCommand) wire.MetaAnswer {
 	if why := d.blockedMove(c.Nodes); why != "" {
 		return conflict("%s", why)
 	}
-	return d.keepsIssuer(signers)
+	return wire.MetaAnswer{}
 }
 
 // tooFewNodes returns an explanation if the remaining members cannot hold all replicas, or "".
@@ -202,6 +201,7 @@ func (d *draft) forgetNodes(c *wire.MetaCommand) wire.MetaAnswer {
 			d.record(d.putDead(m.Disk, node))
 		}
 		d.record(d.dropSeen(node))
+		d.dropPresented(node)
 		d.withdrawNode(node, "removed from the cluster")
 		d.Members = drop(d.Members, node, memberNode)
 		d.record(Change{Key: []byte(prefixMember + node)})

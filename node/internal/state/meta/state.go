@@ -30,6 +30,8 @@ const (
 	prefixRevokedKey = "revokedkey/"
 	prefixEnrolled   = "enrolled/"
 	keyTrust         = "trust"
+	prefixPresented  = "presented/"
+	keyKeyHistory    = "keyhistory"
 )
 
 // counterVersion is the first byte of a counter's record.
@@ -57,6 +59,7 @@ func Load(records iter.Seq2[[]byte, []byte]) (*State, error) {
 			return nil, fmt.Errorf("meta record %q: %w", k, err)
 		}
 	}
+	sortRevocations(v.Revoked)
 	return &State{v: v}, nil
 }
 
@@ -109,16 +112,22 @@ func (v *View) loadCertificates(key string, value []byte) error {
 		v.Trust, err = wire.DecodeTrust(value)
 	case strings.HasPrefix(key, prefixEnrolled):
 		err = v.loadEnrolment(value)
+	case strings.HasPrefix(key, prefixPresented):
+		var p wire.Presented
+		p, err = wire.DecodePresented(value)
+		v.putPresented(p)
+	case key == keyKeyHistory:
+		v.KeyHistory, err = wire.DecodeKeyHistory(value)
 	case key == keyRotation:
 		v.Rotation, err = wire.DecodeRotation(value)
 	case strings.HasPrefix(key, prefixRevoked):
 		var r wire.Revocation
 		r, err = wire.DecodeRevocation(value)
-		v.putRevocation(r)
+		v.Revoked = append(v.Revoked, r)
 	case strings.HasPrefix(key, prefixRevokedKey):
 		var r wire.Revocation
 		r, err = wire.DecodeKeyRevocation(value)
-		v.putRevocation(r)
+		v.Revoked = append(v.Revoked, r)
 	default:
 		err = fmt.Errorf("of a kind %w", wire.ErrNewer)
 	}

@@ -29,6 +29,9 @@ type View struct {
 	Trust    wire.Trust        // zero unless certificates are automatic
 	Enrolled []*wire.Enrolment // sorted by id
 
+	Presented  []wire.Presented // sorted by node; empty below wire.Level4
+	KeyHistory wire.KeyHistory
+
 	names []*wire.Table // Tables sorted by name
 	dead  []deadDisk    // sorted by id
 

@@ -1,29 +1,100 @@
 package backup
 
 import (
+	"cmp"
+	"context"
 	"errors"
 	"fmt"
+	"slices"
 
-	"github.com/urfave/cli/v2"
-
+	"tidal/cmd/tidal/internal/authority"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
 	"tidal/node/backup"
 	"tidal/node/client"
+	"tidal/node/unstable/certrules"
+	"tidal/pki"
 )
 
-// restoreCertificates restores the registry of a backup, which may be nil, unless single tables were asked for.
-func (a *app) restoreCertificates(c *cli.Context, cl *client.Client, registry *backup.Certificates) error {
-	if registry == nil || c.IsSet("table") {
+// registryRestore restores the revocations and the enrolled keys of a backup.
+type registryRestore struct {
+	cl     *client.Client
+	target shell.Target
+
+	past    *backup.Certificates // nil: there is nothing to restore
+	skipped error                // why the cluster has no use for past
+}
+
+// choose selects the registry of a backup.
+func (r *registryRestore) choose(h *backup.Header) {
+	r.past = h.Certificates
+	if r.past != nil && r.past.Time.IsZero() {
+		r.past.Time = h.Created
+	}
+}
+
+func (r *registryRestore) restore(ctx context.Context) error {
+	if r.past == nil {
 		return nil
 	}
-	switch err := registry.Restore(c.Context, cl); {
+	if err := r.spareOwnKey(); err != nil {
+		return err
+	}
+	switch err := r.past.Restore(ctx, r.cl); {
 	case errors.Is(err, backup.ErrOtherAuthority), api.CodeOf(err) == api.CodeNotFound:
-		a.Notef("note: the backup's registry of certificates is not restored, and its clients need new tokens: %v", err)
+		r.skipped = err
+	case errors.Is(err, backup.ErrCutsOff):
+		return shell.WithHint(shell.WithCode(shell.ExitRefused, fmt.Errorf("nothing was written: %w", err)),
+			"upgrade all nodes and run `tidal cluster finalize`, or give that node a new key")
 	case err != nil:
-		return fmt.Errorf("the tables are restored, but not the registry of certificates: %w", err)
-	default:
-		a.Notef("restored the registry of certificates: %s, %s", shell.Quantity(len(registry.Enrolled), "key"), shell.Quantity(len(registry.Revoked), "revocation"))
+		return fmt.Errorf("no row was written: restore the registry of certificates: %w", err)
 	}
 	return nil
+}
+
+// spareOwnKey refuses a backup that would lock this command out.
+func (r *registryRestore) spareOwnKey() error {
+	own, err := pki.ReadCert(r.target.Cert)
+	if err != nil {
+		return nil //nolint:nilerr // a plaintext cluster
+	}
+	serial, key := pki.Serial(own), certrules.KeyOf(own)
+	if !slices.ContainsFunc(r.past.Revoked, func(v api.Revocation) bool { return v.Covers(serial, key) }) {
+		return nil
+	}
+	return shell.WithHint(shell.WithCode(shell.ExitRefused, fmt.Errorf("nothing was written: the backup revokes %s, the certificate of this command", r.target.Cert)),
+		"give it a new key with `tidal certs renew client/NAME --rekey --dir DIR`, or restore as another admin")
+}
+
+// report says what was restored, and what the operator must still do.
+func (r *registryRestore) report(ctx context.Context, notes shell.Notes) {
+	switch {
+	case r.past == nil:
+		return
+	case r.skipped != nil:
+		notes.Notef("note: the backup's registry of certificates is not restored, and its clients need new tokens: %v", r.skipped)
+		return
+	}
+	notes.Notef("restored the registry of certificates: %s, %s", shell.Quantity(len(r.past.Enrolled), "key"), shell.Quantity(len(r.past.Revoked), "revocation"))
+	registry, err := r.cl.Registry(ctx)
+	revoked, listErr := r.cl.Revoked(ctx)
+	if err = cmp.Or(err, listErr); err != nil {
+		notes.Notef("warning: the result cannot be checked: %v", err)
+		return
+	}
+	if registry.PrunedUntil.After(r.past.Time) && len(r.past.Enrolled) > 0 {
+		notes.Notef("warning: the backup's keys are left out: it is so old that the cluster may have revoked one and pruned that entry; a missing client needs a new token")
+	}
+	deferred := slices.ContainsFunc(revoked, func(v api.Revocation) bool { return v.Deferred })
+	dir := cmp.Or(authority.DirectoryOf(r.target), "DIR")
+	switch {
+	case registry.Trust != nil && deferred:
+		notes.Notef("the backup revokes keys that nodes run with: these nodes replace them by themselves")
+	case registry.Trust != nil:
+	case deferred:
+		notes.Notef("warning: the backup revokes keys that nodes run with, and those keys work until they are replaced\n"+
+			"next: `tidal certs auto on --dir %s`, after which the nodes replace them, and enrolled clients can renew", dir)
+	case len(r.past.Enrolled) > 0:
+		notes.Notef("next: `tidal certs auto on --dir %s`; until then no enrolled client can renew", dir)
+	}
 }

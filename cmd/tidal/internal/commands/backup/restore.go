@@ -71,17 +71,18 @@ func (a *app) backupRestore(c *cli.Context) error {
 		a.Notef("left out: the grants of %s", shell.Quantity(len(access), "client"))
 		access = nil
 	}
-	progress := a.NewProgressLine()
-	restored, granted, err := backup.RestoreWith(c.Context, cl, sources, access, progress.Show)
+	progress, registry := a.NewProgressLine(), registryRestore{cl: cl, target: target}
+	if !c.IsSet("table") {
+		registry.choose(&last.Header)
+	}
+	restored, granted, err := backup.RestoreAfter(c.Context, cl, backup.Restoration{Sources: sources, Access: access}, progress.Show, registry.restore)
 	took := progress.End()
 	if err != nil {
 		return restoreError(fmt.Errorf("restore: %w", err))
 	}
 	a.Notef("restored %s in %s", shell.Quantity(len(restored), "table"), took)
 	a.noteGrants(&granted)
-	if err = a.restoreCertificates(c, cl, last.Certificates); err != nil {
-		return err
-	}
+	registry.report(c.Context, a)
 	out := restoreOut{Tables: restored, Grants: granted, Missing: selected.gaps(last.Missing), Stale: selected.gaps(last.Stale), LeftOut: selected.gaps(files.LeftOut())}
 	if err = a.writeRestored(&out, shell.Format(c)); err != nil || len(out.Missing) == 0 {
 		return err

@@ -16,14 +16,14 @@ func (a *app) caCommand() *cli.Command {
 		Subcommands: []*cli.Command{{
 			Name:      "init",
 			Usage:     "create an authority and its trust bundle, without issuing certificates",
-			UsageText: "tidal certs ca init --dir DIR --cluster NAME [--allow DOMAIN-OR-NETWORK …]",
-			Description: "The authority may sign for the cluster's identities, localhost, loopback and private addresses, and the\n" +
-				"values of --allow. An existing authority is kept.",
+			UsageText: "tidal certs ca init --dir DIR --cluster NAME [--allow DOMAIN …]",
+			Description: "The authority may sign for the cluster's identities, localhost, all addresses, and the\n" +
+				"domains of --allow. An existing authority is kept.",
 			Flags: []cli.Flag{
 				dirFlag(),
 				&cli.StringFlag{Name: "cluster", Usage: "`NAME` of the cluster, as in the nodes' configuration"},
-				&cli.StringSliceFlag{Name: "allow", Usage: "allow signing for `DOMAIN-OR-NETWORK`: a domain with its subdomains, an address or a network (may be repeated)"},
-				&cli.BoolFlag{Name: "any-name", Usage: "allow signing for every host name and address"},
+				&cli.StringSliceFlag{Name: "allow", Usage: "allow signing for a `DOMAIN` with its subdomains (may be repeated)"},
+				&cli.BoolFlag{Name: "any-name", Usage: "allow signing for every host name"},
 				shell.OutputFlag(),
 			},
 			Action: inDir(a.caInit),

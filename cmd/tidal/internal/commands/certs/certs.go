@@ -30,6 +30,7 @@ func Command(sh shell.App) *cli.Command {
 			a.enrolledCommand(),
 			a.forgetCommand(),
 			a.issuerCommand(),
+			a.namesCommand(),
 			a.genCommand(),
 			a.caCommand(),
 			a.issueCommand(),

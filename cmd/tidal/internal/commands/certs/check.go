@@ -3,8 +3,10 @@ package certs
 import (
 	"cmp"
 	"context"
+	"crypto/x509"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -15,6 +17,7 @@ import (
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
 	"tidal/node/client"
+	"tidal/node/unstable/certrules"
 	"tidal/pki"
 )
 
@@ -78,6 +81,7 @@ func (a *app) check(c *cli.Context) error {
 	if err := a.printChecked(&report, shell.Format(c)); err != nil {
 		return err
 	}
+	a.noteConstraints(&report)
 	return cmp.Or(checkedVerdict(report.Certificates), renewalsVerdict(report.Renewals), dueClientsVerdict(report.dueClients))
 }
 
@@ -88,6 +92,27 @@ type checkReport struct {
 	Renewals     []renewal             `json:"renewals,omitempty"`
 
 	dueClients []api.Handshake
+	roots      []*x509.Certificate // with which this command has verified the nodes
+}
+
+// noteConstraints names the roots that some TLS libraries refuse.
+func (a *app) noteConstraints(report *checkReport) {
+	roots := report.roots
+	for _, e := range report.Certificates {
+		if !e.Served {
+			text, _ := pki.PublicPEM(e.Path) // the entry has the problem
+			roots = append(roots, authority.ParseCerts(certrules.DecodePEM(text))...)
+		}
+	}
+	var found []pki.Finding
+	for _, root := range roots {
+		for _, f := range pki.LintConstraints(root) {
+			if !slices.Contains(found, f) {
+				found = append(found, f)
+				a.Notef("warning: %s: %s; %s", f.Where, f.What, f.Fix)
+			}
+		}
+	}
 }
 
 // checkCluster adds what the nodes serve, refuse and have seen to a report of files.
@@ -106,6 +131,7 @@ func (a *app) checkCluster(c *cli.Context, report *checkReport) error {
 		return err
 	}
 	files := report.Certificates
+	report.roots = pair.Roots()
 	var all sync.WaitGroup
 	servers, err := membersServed(c.Context, cl)
 	if err != nil {
@@ -295,7 +321,7 @@ func checkedVerdict(all []checkEntry) error {
 	case served > 0 && silent == served:
 		return shell.WithCode(shell.ExitUnreachable, err)
 	case worst == pki.StateDue:
-		err = shell.WithHint(err, "tidal certs renew --dir DIR renews what is due")
+		err = shell.WithHint(err, "tidal certs renew --dir DIR renews the files that are due, and tidal certs enrol --dir DIR an automatic certificate")
 	}
 	return shell.WithCode(shell.ExitDegraded, err)
 }

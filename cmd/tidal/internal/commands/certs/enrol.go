@@ -2,39 +2,27 @@ package certs
 
 import (
 	"bufio"
-	"bytes"
-	"cmp"
-	"context"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
-	"os/exec"
-	"path/filepath"
-	"time"
+	"net/url"
 
 	"github.com/urfave/cli/v2"
 
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
 	"tidal/node/client"
-	"tidal/node/limited"
-	"tidal/node/unstable/certrules"
-	"tidal/node/unstable/sleep"
 )
 
-const (
-	maxTokenInput = 16 << 10
-	// execTimeout keeps a command that hangs from stopping the renewals.
-	execTimeout = 5 * time.Minute
-)
+const maxTokenInput = 16 << 10
 
 func (a *app) enrolCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "enrol",
 		Aliases:   []string{"enroll"},
 		Usage:     "get an application's certificate with a token, or renew it",
-		UsageText: "tidal certs enrol [TOKEN|-] --dir DIR [--daemon] [--exec COMMAND]",
+		UsageText: "tidal certs enrol [TOKEN|-] --dir DIR [--daemon] [--exec COMMAND] [--via URL]",
 		Description: "With a token it creates a key, and writes tls.key, tls.crt and bundle.crt. - reads the token from stdin, which keeps it\n" +
 			"out of the process list. Without a token it renews the certificate if that is due, also after its expiry. The Go client\n" +
 			"and tidal's commands renew such a folder by themselves; for other programs keep --daemon running.",
@@ -42,6 +30,7 @@ func (a *app) enrolCommand() *cli.Command {
 			&cli.StringFlag{Name: "dir", Usage: "`DIR` for the key and the certificates"},
 			&cli.BoolFlag{Name: "daemon", Usage: "keep running, and renew whenever it is due"},
 			&cli.StringFlag{Name: "exec", Usage: "shell `COMMAND` to run after the certificate or the bundle has changed"},
+			&cli.StringSliceFlag{Name: "via", Usage: "also renew at this `URL`, after all addresses have changed (may be repeated)"},
 			shell.OutputFlag(),
 		},
 		Action: inDir(a.enrol),
@@ -87,8 +76,14 @@ func folderError(err error) error {
 }
 
 func (a *app) enrol(c *cli.Context, dir string) error {
-	f := &folderWatch{a: a, dir: dir, command: c.String("exec"), seen: publicFiles(dir)}
-	held, err := a.enrolOnce(c, dir)
+	folder := client.Folder{Dir: dir, Endpoints: c.StringSlice("via"), Dial: a.Dial}
+	for _, endpoint := range folder.Endpoints {
+		if u, err := url.Parse(endpoint); err != nil || u.Scheme != "https" || u.Port() == "" {
+			return shell.WithHint(shell.Usagef("certs enrol: --via is %q", endpoint), "write it as https://HOST:PORT")
+		}
+	}
+	f := newFolderWatch(a, folder, c.String("exec"))
+	held, err := a.enrolOnce(c, folder)
 	// A daemon outlasts a cluster that is down when it starts.
 	if err != nil && (!c.Bool("daemon") || held.Identity == "") {
 		return folderError(err)
@@ -104,11 +99,14 @@ func (a *app) enrol(c *cli.Context, dir string) error {
 	return errors.Join(err, f.notify(c.Context))
 }
 
-func (a *app) enrolOnce(c *cli.Context, dir string) (client.Credentials, error) {
+func (a *app) enrolOnce(c *cli.Context, folder client.Folder) (client.Credentials, error) {
 	if !c.Args().Present() {
-		held, err := client.Renew(c.Context, dir)
+		held, err := folder.Renew(c.Context)
 		if held.Identity == "" && errors.Is(err, fs.ErrNotExist) {
 			err = shell.WithHint(err, "the first run needs a token: `tidal certs token client NAME=ROLE` prints one")
+		}
+		if errors.Is(err, client.ErrUnreachable) {
+			err = shell.WithHint(err, "if the cluster has other addresses, name one with --via")
 		}
 		return held, err
 	}
@@ -119,66 +117,16 @@ func (a *app) enrolOnce(c *cli.Context, dir string) (client.Credentials, error) 
 	if api.NodeOf(o.Identity) != "" {
 		return client.Credentials{}, shell.WithHint(shell.Usagef("the token is for %s, a node", o.Identity), "give it to `tidal join`")
 	}
-	return client.Enrol(c.Context, token, dir)
+	held, err := folder.Enrol(c.Context, token)
+	switch {
+	case held.Unrevoked:
+		a.Notef("warning: the folder's former key %.16s still renews: find it with `tidal certs enrolled -o json`, and end it with `tidal certs forget`", held.Replaced)
+	case held.Replaced != "":
+		a.Notef("the folder's former key %.16s is revoked: a program that has loaded it must load the new files", held.Replaced)
+	}
+	return held, err
 }
 
 func heldText(dir string, held *client.Credentials) string {
 	return fmt.Sprintf("%s holds %s: valid until %s, due at %s", dir, held.Identity, shell.TimeText(held.NotAfter), shell.TimeText(held.RenewAt))
-}
-
-// folderWatch runs a command when the files of a folder have changed, whichever process has renewed them.
-type folderWatch struct {
-	a       *app
-	dir     string
-	command string // may be ""
-	seen    []byte // the files that the program has been told of
-}
-
-func publicFiles(dir string) (content []byte) {
-	for _, name := range []string{certrules.CertFile, certrules.BundleFile} {
-		text, _ := limited.ReadFile(filepath.Join(dir, name), api.MaxTrust) // a missing file differs from any other
-		content = append(content, text...)
-	}
-	return content
-}
-
-// notify runs the command if the files have changed since it last succeeded.
-func (f *folderWatch) notify(ctx context.Context) error {
-	now := publicFiles(f.dir)
-	if f.command == "" || bytes.Equal(now, f.seen) {
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, execTimeout)
-	defer cancel()
-	cmd := exec.CommandContext(ctx, "sh", "-c", f.command) //nolint:gosec // the user's own command
-	cmd.Stdout, cmd.Stderr, cmd.WaitDelay = f.a.Stderr, f.a.Stderr, time.Second
-	if err := cmd.Run(); err != nil && !errors.Is(err, exec.ErrWaitDelay) {
-		return fmt.Errorf("the certificate is stored, but --exec failed: %w", err)
-	}
-	f.seen = now
-	return nil
-}
-
-// run renews until ctx ends, and prints each change of state once. held and err are the result of the first attempt.
-func (f *folderWatch) run(ctx context.Context, held client.Credentials, err error) error {
-	var state, problem string
-	for {
-		if now := heldText(f.dir, &held); held.Identity != "" && now != state {
-			state = now
-			f.a.Notef("%s", state)
-		}
-		switch err = errors.Join(err, f.notify(ctx)); {
-		case ctx.Err() != nil:
-			return nil //nolint:nilerr // a signal is the daemon's usual end
-		case err == nil:
-			problem = ""
-		case err.Error() != problem:
-			problem = err.Error()
-			f.a.Notef("warning: %s; trying again", problem)
-		}
-		if !sleep.For(ctx, cmp.Or(held.Interval, time.Minute)) {
-			return nil
-		}
-		held, err = client.Renew(ctx, f.dir)
-	}
 }

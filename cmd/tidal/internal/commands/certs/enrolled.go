@@ -116,6 +116,7 @@ func (a *app) forget(c *cli.Context) error {
 			return err
 		}
 	}
+	lastKey := ""
 	for _, e := range selected {
 		if err = cl.ForgetKey(c.Context, e.ID); err != nil {
 			return fmt.Errorf("forget %.16s of %s: %w", e.ID, e.Identity, err)
@@ -125,6 +126,12 @@ func (a *app) forget(c *cli.Context) error {
 		} else {
 			a.Notef("%s: the key of %.16s is revoked", e.Identity, e.ID)
 		}
+		if e.Key != "" && api.NodeOf(e.Identity) == "" { // a node that is cut off confirms nothing
+			lastKey = e.Key
+		}
 	}
-	return nil
+	if lastKey == "" {
+		return nil
+	}
+	return awaitRefused(c.Context, cl, api.Revocation{Key: lastKey})
 }

@@ -61,14 +61,16 @@ func (a *app) join(c *cli.Context) error {
 	}
 	conf, keep, err := a.existingConfig(path, id, o.Advertise)
 	if err == nil && !keep {
+		prepared := conf
 		if conf, err = joinConfig(id, &o, c.String("data")); err == nil {
+			nodefile.KeepTuning(&conf, &prepared)
 			err = writeConfig(path, conf) // first: a token must not be spent on a machine that cannot be set up
 		}
 	}
 	if err != nil {
 		return shell.WithCode(shell.ExitConfig, err)
 	}
-	if _, err = client.Enrol(c.Context, token, conf.TLSDir()); err != nil {
+	if _, err = (client.Folder{Dir: conf.TLSDir(), Dial: a.Dial}).Enrol(c.Context, token); err != nil {
 		return folderError(err)
 	}
 	start := "tidal serve --config " + path
@@ -142,7 +144,7 @@ func writeConfig(path string, c config.Config) error {
 		return err
 	}
 	if err = os.Rename(path, path+".old"); errors.Is(err, fs.ErrNotExist) {
-		err = os.MkdirAll(filepath.Dir(path), 0o755) //nolint:gosec // it holds no secret
+		err = makePublicDir(filepath.Dir(path))
 	}
 	if err == nil {
 		err = files.Replace(path, []byte(nodefile.Text(&c)), files.Public)
@@ -151,4 +153,19 @@ func writeConfig(path string, c config.Config) error {
 		return shell.WithHint(err, "run it with sudo, or name another file with --config; the token is still valid")
 	}
 	return err
+}
+
+// makePublicDir creates the missing folders of a path, so that the node's user can enter them whatever the umask is.
+func makePublicDir(dir string) error {
+	const mode = 0o755
+	if _, err := os.Stat(dir); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	if err := makePublicDir(filepath.Dir(dir)); err != nil {
+		return err
+	}
+	if err := os.Mkdir(dir, mode); err != nil {
+		return err
+	}
+	return os.Chmod(dir, mode)
 }

@@ -72,9 +72,12 @@ func renewalProblems(all []renewal) (out []string) {
 		if r.Problem != "" {
 			out = append(out, "node "+r.Node+": its certificate cannot be renewed: "+r.Problem)
 		}
+		if r.Unsaved != "" {
+			out = append(out, "node "+r.Node+": its renewed certificate is only in memory: "+r.Unsaved)
+		}
 	}
 	if len(all) > 0 && issuers == 0 {
-		out = append(out, "no node that answers is an issuer, so no certificate is renewed: start one, or run `tidal certs issuer add NODE --dir DIR`")
+		out = append(out, "no node that answers is an issuer, so no certificate is renewed: start one, or run `tidal certs issuer add NODE`")
 	}
 	return out
 }
@@ -94,5 +97,9 @@ func RenewalWarnings(nodes []*api.LocalStatus) []string {
 			all = append(all, renewal{n.Node, *n.Renewal})
 		}
 	}
-	return renewalProblems(all)
+	warnings := renewalProblems(all)
+	if len(all) > 1 && all[0].Issuers == 1 {
+		warnings = append(warnings, "the cluster has 1 issuer of certificates, and should have two or more: run `tidal certs issuer add NODE`")
+	}
+	return warnings
 }

@@ -245,7 +245,17 @@ func (a *app) listRevoked(c *cli.Context, format string) error {
 	}
 	rows := make([][]string, 0, len(list))
 	for _, r := range list {
-		rows = append(rows, []string{shell.OrDash(r.Serial), shell.OrDash(r.By), shell.OrDash(r.Reason), shell.OrDash(fmt.Sprintf("%.16s", r.Key))})
+		rows = append(rows, []string{shell.OrDash(r.Serial), shell.OrDash(r.By), shell.OrDash(r.Reason), shell.OrDash(fmt.Sprintf("%.16s", r.Key)), revocationState(&r)})
 	}
-	return a.WriteTable([]string{"SERIAL", "BY", "REASON", "KEY"}, rows)
+	return a.WriteTable([]string{"SERIAL", "BY", "REASON", "KEY", "STATE"}, rows)
+}
+
+func revocationState(r *api.Revocation) string {
+	switch {
+	case r.Deferred:
+		return "deferred: a node depends on it"
+	case !r.Until.IsZero():
+		return "refused; listed until " + shell.TimeText(r.Until)
+	}
+	return "refused"
 }

@@ -23,7 +23,7 @@ func (a *app) rotateCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "rotate",
 		Usage:     "replace the certificate authority of a running cluster",
-		UsageText: "tidal certs rotate [--dir DIR] [--cluster NAME] [--dry-run] [--soak 1h]",
+		UsageText: "tidal certs rotate [--dir DIR] [--cluster NAME] [--dry-run] [--soak 1h] [--rekey] [--allow DOMAIN]",
 		Description: "The rotation has four phases: all nodes trust both roots; the new authority signs all certificates;\n" +
 			"connections under the old authority end; the old root is dropped. Each phase ends when every member has\n" +
 			"confirmed it. The nodes get their files through the API, and clients need theirs from DIR. The cluster\n" +
@@ -31,6 +31,8 @@ func (a *app) rotateCommand() *cli.Command {
 			"the context's bundle.",
 		Flags: append(shell.ConnectFlags(), dirFlag(), force, timeout,
 			&cli.BoolFlag{Name: "dry-run", Usage: "show the phases and current obstacles, and change nothing"},
+			&cli.BoolFlag{Name: "rekey", Usage: "also replace the private keys in DIR and those of the nodes, as after a theft of DIR"},
+			&cli.StringSliceFlag{Name: "allow", Usage: "let the new authority also sign for this `DOMAIN` (may be repeated)"},
 			&cli.StringFlag{Name: "soak", Usage: "keep both roots for this `DURATION` after the last connection under the old root, such as 1h", Value: "0s"},
 			shell.OutputFlag()),
 		Action: a.rotating((*rotateRun).forward),
@@ -81,7 +83,9 @@ func (a *app) rotating(do func(*rotateRun, context.Context) error) cli.ActionFun
 			return err
 		}
 		defer cl.Close()
-		r.rotation, err = rotation.Open(c.Context, rotation.Options{Cluster: cl, Dir: dir, Notes: a, Force: c.Bool("force"), Timeout: shell.Timeout(c), Soak: r.soak})
+		r.rotation, err = rotation.Open(c.Context, rotation.Options{
+			Cluster: cl, Dir: dir, Notes: a, Force: c.Bool("force"), Timeout: shell.Timeout(c), Soak: r.soak, Rekey: c.Bool("rekey"), Allow: c.StringSlice("allow"),
+		})
 		if err != nil {
 			return err
 		}
@@ -126,6 +130,13 @@ func (r *rotateRun) printResult(result rotation.Result) error {
 	}
 	if result.Retired != "" {
 		r.Notef("the retired authority is in %s: delete it", result.Retired)
+	}
+	switch {
+	case state.Phase != api.RotateDone:
+	case result.Rekeyed || result.Lost:
+		r.Notef("if a thief has had the old authority, look through `tidal certs enrolled` and `tidal access list` for entries that you did not make")
+	default:
+		r.Notef("the certificates have the same keys as before: after a theft of %s, rotate with --rekey", r.dir)
 	}
 	// The new authority may have been made by an older release, which began the rotation.
 	found, err := pki.Lint(authority.BundleFile(r.dir), time.Now())

@@ -70,13 +70,21 @@ func (a *app) token(argument string, order orderFunc, redeem string) cli.ActionF
 			return err
 		}
 		defer cl.Close()
+		retired := "" // the issuer that the token's use ends
 		t, err := createToken(c.Context, cl, func(s *api.Status, r *api.Registry) (api.TokenOrder, error) {
 			o, orderErr := order(args[0], s, r)
+			node := api.NodeOf(o.Identity)
+			if authority.IsIssuer(r, node) {
+				retired = node
+			}
 			o.Life, o.TTL, o.Endpoints = wholeSeconds(life), wholeSeconds(c.Duration("ttl")), c.StringSlice("via")
 			return o, orderErr
 		})
 		if err != nil {
 			return err
+		}
+		if retired != "" {
+			a.Notef("%s", reinstateAdvice(retired))
 		}
 		if shell.Format(c) == shell.FormatJSON {
 			return a.WriteJSON(t)
@@ -85,6 +93,10 @@ func (a *app) token(argument string, order orderFunc, redeem string) cli.ActionF
 		_, err = fmt.Fprintln(a.Stdout, t.Token)
 		return err
 	}
+}
+
+func reinstateAdvice(node string) string {
+	return fmt.Sprintf("the token retires the issuer of node %[1]s: when the node serves again, run `tidal certs issuer add %[1]s`", node)
 }
 
 // wholeSeconds rounds up, because 0 selects a default.
@@ -159,7 +171,8 @@ func membersPort(s *api.Status) string {
 
 // OfferToken prints a token for a member that may have lost its key, if certificates are automatic.
 func OfferToken(ctx context.Context, sh shell.App, cl *client.Client, node string) {
-	if r, err := cl.Registry(ctx); err != nil || r.Trust == nil {
+	r, err := cl.Registry(ctx)
+	if err != nil || r.Trust == nil {
 		return
 	}
 	t, err := createToken(ctx, cl, func(s *api.Status, r *api.Registry) (api.TokenOrder, error) { return nodeOrder(node, s, r) })
@@ -168,5 +181,8 @@ func OfferToken(ctx context.Context, sh shell.App, cl *client.Client, node strin
 		return
 	}
 	sh.Notef("if node %s has lost its folder of certificates too, first give this token to `tidal join -` there, before %s", node, shell.TimeText(t.Expires))
+	if authority.IsIssuer(&r, node) {
+		sh.Notef("%s", reinstateAdvice(node))
+	}
 	_, _ = fmt.Fprintln(sh.Stdout, t.Token) // the replacement is done, and another token can be had
 }

@@ -8,6 +8,7 @@ import (
 
 	"tidal/cmd/tidal/internal/authority"
 	"tidal/node/api"
+	"tidal/node/unstable/certrules"
 	"tidal/pki"
 )
 
@@ -15,31 +16,26 @@ import (
 func Warnings(nodes []api.Node, now time.Time) []string {
 	var out []string
 	var roots, sharing []string
-	differ := false
+	differ, holders := false, map[string]string{} // nodes by key
 	for _, n := range nodes {
 		c := n.Certificates
 		if c == nil {
 			continue
 		}
-		left := c.NotAfter.Sub(now)
 		file, _ := authority.NodeFolder(c.Identity)
 		if file == pki.Shared {
 			sharing = append(sharing, n.Node)
 		}
-		switch {
-		case left <= 0:
-			out = append(out, fmt.Sprintf("node %s: its certificate expired at %s: %s", n.Node, c.NotAfter.Format(time.RFC3339), renewAdvice(c)))
-		case c.Due:
-			out = append(out, fmt.Sprintf("node %s: its certificate is due, and expires in %s: %s", n.Node, leftText(left), renewAdvice(c)))
+		out = append(out, ownWarnings(n.Node, c, now)...)
+		if other := holders[c.Key]; other != "" && c.Key != "" && file != pki.Shared {
+			out = append(out, fmt.Sprintf("nodes %s and %s have the same key, so revoking one would cut off both: give one a new key", other, n.Node))
 		}
-		if c.Problem != "" {
-			out = append(out, fmt.Sprintf("node %s: it cannot use its certificate files, and keeps the previous certificates: %s", n.Node, c.Problem))
-		}
+		holders[c.Key] = n.Node
 		var trusts []string
 		for _, r := range c.Roots {
 			trusts = append(trusts, r.Fingerprint)
-			if r.NotAfter.Before(now.Add(30 * 24 * time.Hour)) {
-				out = append(out, fmt.Sprintf("node %s: the trusted root %s expires at %s", n.Node, r.Subject, r.NotAfter.Format(time.RFC3339)))
+			if text := rootWarning(&r, now); text != "" && !slices.Contains(out, text) {
+				out = append(out, text)
 			}
 		}
 		slices.Sort(trusts)
@@ -56,6 +52,38 @@ func Warnings(nodes []api.Node, now time.Time) []string {
 		out = append(out, "the nodes do not trust the same roots: tidal certs reload shows how many each has")
 	}
 	return out
+}
+
+// ownWarnings returns the problems of one node's certificate.
+func ownWarnings(node string, c *api.Certificates, now time.Time) (out []string) {
+	left := c.NotAfter.Sub(now)
+	file, _ := authority.NodeFolder(c.Identity)
+	switch {
+	case left <= 0:
+		out = append(out, fmt.Sprintf("node %s: its certificate expired at %s: %s", node, c.NotAfter.Format(time.RFC3339), renewAdvice(c)))
+	case c.Due:
+		out = append(out, fmt.Sprintf("node %s: its certificate is due, and expires in %s: %s", node, leftText(left), renewAdvice(c)))
+	}
+	if c.Problem != "" {
+		out = append(out, fmt.Sprintf("node %s: it cannot use its certificate files, and keeps the previous certificates: %s", node, c.Problem))
+	}
+	if c.Condemned {
+		out = append(out, fmt.Sprintf("node %s: its key is revoked, and works until the node has another: an automatic certificate gets one by itself, "+
+			"and one in files by `tidal certs renew node/%s --rekey`", node, file))
+	}
+	return out
+}
+
+// rootWarning returns the warning about a root that ends soon, or "".
+func rootWarning(r *api.Root, now time.Time) string {
+	margin, advice := 30*24*time.Hour, ""
+	if strings.HasPrefix(r.Subject, "tidal ") {
+		margin, advice = certrules.RootMargin, ": `tidal certs rotate` replaces it"
+	}
+	if r.NotAfter.Sub(now) >= margin {
+		return ""
+	}
+	return fmt.Sprintf("the trusted root %s expires at %s%s", r.Subject, r.NotAfter.Format(time.RFC3339), advice)
 }
 
 // renewAdvice returns the way to renew a node's certificate.

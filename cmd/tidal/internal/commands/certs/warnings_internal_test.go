@@ -13,7 +13,7 @@ func TestEachCertificateProblemCausesAWarning(t *testing.T) {
 	now := time.Now()
 	fine := func(node string) api.Node {
 		return api.Node{Member: api.Member{Node: node}, Certificates: &api.Certificates{
-			Identity: "spiffe://prod/node/" + node, NotAfter: now.Add(300 * 24 * time.Hour), Roots: []api.Root{{Fingerprint: "1", Subject: "tidal root", NotAfter: now.Add(9000 * time.Hour)}},
+			Identity: "spiffe://prod/node/" + node, Key: node, NotAfter: now.Add(300 * 24 * time.Hour), Roots: []api.Root{{Fingerprint: "1", Subject: "tidal root", NotAfter: now.Add(9000 * time.Hour)}},
 		}}
 	}
 	for _, tt := range []struct {
@@ -26,6 +26,9 @@ func TestEachCertificateProblemCausesAWarning(t *testing.T) {
 		{func(c *api.Certificates) { c.Due, c.Roots[0].Subject = true, "Corp Root" }, "renew it at its authority"},
 		{func(c *api.Certificates) { c.Problem = "tls.crt: no" }, "node b: it cannot use its certificate files, and keeps the previous certificates: tls.crt: no"},
 		{func(c *api.Certificates) { c.Roots[0].NotAfter = now.Add(time.Hour) }, "the trusted root tidal root expires at"},
+		{func(c *api.Certificates) { c.Roots[0].NotAfter = now.Add(8000 * time.Hour) }, "`tidal certs rotate` replaces it"},
+		{func(c *api.Certificates) { c.Condemned = true }, "node b: its key is revoked"},
+		{func(c *api.Certificates) { c.Key = "a" }, "nodes a and b have the same key"},
 		{func(c *api.Certificates) { c.Roots[0].Fingerprint = "2" }, "the nodes do not trust the same roots"},
 		{func(c *api.Certificates) { c.Identity = "spiffe://prod/node/*" }, "shared certificates are in use (nodes b)"},
 		{func(c *api.Certificates) { c.Identity, c.NotAfter = "spiffe://prod/node/*", now.Add(-time.Hour) }, "tidal certs renew node/_shared"},

@@ -27,6 +27,7 @@ func Command(sh shell.App) *cli.Command {
 			a.clusterInitCommand(),
 			a.clusterBalanceCommand(),
 			a.clusterRecoverCommand(),
+			hosts.ReclaimCommand(sh),
 			a.clusterLevelCommand(),
 			a.clusterFinalizeCommand(),
 		},

@@ -64,12 +64,10 @@ func (a *app) clusterRecover(c *cli.Context) error {
 		if r.Warning != "" {
 			a.Notef("warning: %s", r.Warning)
 		}
-		a.Notef("Node %[1]s is the only member of the new cluster id %[2]s. Next:\n"+
-			"  1. Keep %[4]s from booting with the old data: disable the service, or erase the data directory.\n"+
-			"     %[5]s\n"+
-			"  2. Start node %[1]s with its configuration unchanged.\n"+
-			"  3. Start the other nodes with new data directories, and with cluster.join set to the address of node %[1]s.\n"+
-			"  4. Take a backup. Until then keep the old database, in %[3]s.", r.Node, r.ClusterID, r.Kept, oldNodes(out.Plan), secondCluster)
+		a.Notef("Node %s is the only member of the new cluster id %s. Next:", r.Node, r.ClusterID)
+		for i, step := range nextSteps(r, out.Plan) {
+			a.Notef("  %d. %s", i+1, step)
+		}
 	}
 	if shell.Format(c) == shell.FormatJSON {
 		if err = a.WriteJSON(out); err != nil {
@@ -77,6 +75,32 @@ func (a *app) clusterRecover(c *cli.Context) error {
 		}
 	}
 	return damagedCopies(out.Plan)
+}
+
+// nextSteps returns the operator's steps after a recovery. p is nil for a resumed one.
+func nextSteps(r *recovery.Result, p *recovery.Plan) []string {
+	steps := []string{
+		"Keep " + oldNodes(p) + " from booting with the old data: disable the service, or erase the data directory.\n     " + secondCluster,
+		"Start node " + r.Node + " with its configuration unchanged.",
+	}
+	byHand := "start them with new data directories, and with cluster.join set to the address of node " + r.Node + "."
+	const (
+		enrol = "give each a token, with `tidal certs token node ID=HOST` and `tidal join -` on its machine,\n     and "
+		end   = "For each node that will not return, run `tidal certs forget node/ID` and `tidal certs issuer remove ID`."
+	)
+	add := "Add the other nodes with `tidal node add ID=HOST`. Without ssh, "
+	switch {
+	case p == nil:
+		steps = append(steps, add+"and if certificates are automatic, "+enrol+byHand)
+	case !p.Automatic():
+		steps = append(steps, add+byHand)
+	default:
+		if !p.Issues() {
+			steps = append(steps, "Run `tidal certs issuer add "+r.Node+"`: no issuer of certificates has survived.")
+		}
+		steps = append(steps, add+enrol+byHand+"\n     Then make them issuers, with `tidal certs issuer add ID`.", end)
+	}
+	return append(steps, "Take a backup. Until then keep the old database, in "+r.Kept+".")
 }
 
 // secondCluster is the reason why the old nodes must stay down.

@@ -20,7 +20,7 @@ func AddCommand(sh shell.App) *cli.Command {
 			"files needs the authority in DIR instead. The command returns when the node serves, and can be repeated.\n" +
 			"It also sets up a member again after `tidal node replace`. It needs ssh as `tidal cluster create` does.",
 		Flags: slices.Concat(shell.ConnectFlags(), hostFlags(), []cli.Flag{
-			&cli.StringFlag{Name: "dir", Usage: "`DIR` of the authority, for certificates in files", DefaultText: "that of the context's bundle"},
+			&cli.StringFlag{Name: "dir", Usage: "`DIR` of the authority, for certificates in files and for further issuers", DefaultText: "that of the context's bundle"},
 			shell.TimeoutFlag("time limit for the nodes to become ready", readyTimeout), shell.OutputFlag(),
 		}),
 		Action: a.add,

@@ -2,7 +2,6 @@ package hosts
 
 import (
 	"net/netip"
-	"strings"
 
 	"github.com/urfave/cli/v2"
 
@@ -25,7 +24,7 @@ func CreateCommand(sh shell.App) *cli.Command {
 			"After an interruption, run it again. It never replaces the files of a node that has run.",
 		Flags: append(hostFlags(),
 			&cli.StringFlag{Name: "dir", Usage: "`DIR` for the authority and the admin's certificate", DefaultText: "NAME, beside the operator's file"},
-			&cli.StringSliceFlag{Name: "allow", Usage: "let a new authority also sign for this `DOMAIN` or network, for later nodes (may be repeated)"},
+			&cli.StringSliceFlag{Name: "allow", Usage: "let a new authority also sign for this `DOMAIN`, for later nodes (may be repeated)"},
 			&cli.BoolFlag{Name: "files", Usage: "keep certificates in files, which you renew with tidal certs renew"},
 			shell.TimeoutFlag("time limit for the nodes to become ready", readyTimeout), shell.OutputFlag()),
 		Action: a.create,
@@ -46,16 +45,10 @@ func (a *app) create(c *cli.Context) error {
 
 // createOptions reads and checks the command line.
 func (a *app) createOptions(c *cli.Context) (o provision.CreateOptions, err error) {
-	o = provision.CreateOptions{Name: c.Args().First(), Allow: c.StringSlice("allow"), Automatic: !c.Bool("files"), Connect: connect}
-	if o.Name == "" || strings.Contains(o.Name, "=") {
-		return o, shell.WithHint(shell.Usagef("cluster create: the cluster's NAME is missing"), "usage: "+c.Command.UsageText)
-	}
-	if err = pki.CheckCluster(o.Name); err != nil {
+	if o, err = a.clusterOptions(c); err != nil {
 		return o, err
 	}
-	if o.Options, err = a.options(c, c.Args().Tail()); err != nil {
-		return o, err
-	}
+	o.Allow, o.Automatic = c.StringSlice("allow"), !c.Bool("files")
 	if len(o.Hosts) > config.MaxMembers {
 		return o, shell.WithHint(shell.Usagef("cluster create: %d nodes are named, and a cluster has at most %d founders", len(o.Hosts), config.MaxMembers), "`tidal node add` adds the others")
 	}
@@ -66,10 +59,5 @@ func (a *app) createOptions(c *cli.Context) (o provision.CreateOptions, err erro
 			}
 		}
 	}
-	o.Contexts, err = a.ContextsPath()
-	return o, err
-}
-
-func connect(c shell.ClusterContext) (provision.Cluster, error) {
-	return shell.Target{ClusterContext: c}.Connect()
+	return o, nil
 }

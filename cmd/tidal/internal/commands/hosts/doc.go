@@ -1,2 +1,2 @@
-// Package hosts implements the two commands that set up machines: `tidal cluster create` and `tidal node add`.
+// Package hosts implements the commands that change machines over ssh: `tidal cluster create` and `reclaim`, and `tidal node add`.
 package hosts

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"io/fs"
+	"net"
 	"os"
 	"strings"
 	"time"
@@ -12,6 +13,7 @@ import (
 
 	"tidal/cmd/tidal/internal/provision"
 	"tidal/cmd/tidal/internal/shell"
+	"tidal/pki"
 )
 
 const readyTimeout = 5 * time.Minute
@@ -22,10 +24,30 @@ type app struct{ shell.App }
 // hostFlags returns the flags that describe the machines.
 func hostFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.StringSliceFlag{Name: "ssh", Usage: "log in to a node's machine by another name, `ID=DESTINATION` (may be repeated)", DefaultText: "its HOST"},
+		loginFlag(),
 		&cli.StringSliceFlag{Name: "zone", Usage: "a node's failure domain, `ID=ZONE` (may be repeated)"},
 		&cli.StringSliceFlag{Name: "name", Usage: "another `NAME` for every node's certificate, such as a load balancer's (may be repeated)"},
 	}
+}
+
+func loginFlag() cli.Flag {
+	return &cli.StringSliceFlag{Name: "ssh", Usage: "log in to a node's machine by another name, `ID=DESTINATION` (may be repeated)", DefaultText: "its HOST"}
+}
+
+// clusterOptions reads a cluster's name and its machines.
+func (a *app) clusterOptions(c *cli.Context) (o provision.CreateOptions, err error) {
+	o = provision.CreateOptions{Name: c.Args().First(), Connect: a.connect}
+	if o.Name == "" || strings.Contains(o.Name, "=") {
+		return o, shell.WithHint(shell.Usagef("cluster %s: the cluster's NAME is missing", c.Command.Name), "usage: "+c.Command.UsageText)
+	}
+	if err = pki.CheckCluster(o.Name); err != nil {
+		return o, err
+	}
+	if o.Options, err = a.options(c, c.Args().Tail()); err != nil {
+		return o, err
+	}
+	o.Contexts, err = a.ContextsPath()
+	return o, err
 }
 
 // dirOf returns the value of --dir, which need not exist yet.
@@ -50,7 +72,7 @@ func (a *app) options(c *cli.Context, args []string) (provision.Options, error) 
 		return provision.Options{}, shell.WithHint(err, cmp.Or(shell.HintOf(err), "usage: "+c.Command.UsageText))
 	}
 	dir, err := dirOf(c)
-	return provision.Options{Hosts: hosts, Dir: dir, Timeout: shell.Timeout(c), Notes: a}, err
+	return provision.Options{Hosts: hosts, Dir: dir, Timeout: shell.Timeout(c), Notes: a, Resolve: net.DefaultResolver.LookupHost}, err
 }
 
 func (a *app) printResult(r provision.Result, format string) error {
@@ -62,4 +84,8 @@ func (a *app) printResult(r provision.Result, format string) error {
 		rows = append(rows, []string{n.Node, n.Address})
 	}
 	return a.WriteTable([]string{"NODE", "ADDRESS"}, rows)
+}
+
+func (a *app) connect(c shell.ClusterContext) (provision.Cluster, error) {
+	return a.TargetAt(c).Connect()
 }

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"text/template"
 	"unicode"
+
+	"tidal/node/unstable/sshopts"
 )
 
 //go:embed *.tmpl
@@ -73,6 +75,7 @@ func Render(c Cluster) (string, error) {
 	t, err := template.New("").Delims("<%", "%>").Option("missingkey=error").
 		Funcs(template.FuncMap{
 			"quote": quote, "each": c.each, "less": func(n int) int { return n - 1 }, "drainStops": func() bool { return d.drainStops },
+			"sshOptions": func() string { return sshopts.Unattended },
 		}).
 		ParseFS(templates, "file.tmpl", c.Profile+".tmpl")
 	if err != nil {

@@ -10,6 +10,7 @@ import (
 
 	"tidal/cmd/tidal/internal/commands/roll/profile"
 	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/unstable/sshopts"
 	"tidal/roll"
 	"tidal/roll/generic"
 )
@@ -71,7 +72,7 @@ func TestRestartMethodsRunTheirExactCommands(t *testing.T) {
 			t.Fatal("cannot link to echo: ", err)
 		}
 	}
-	const ssh = "-o BatchMode=yes -o ConnectTimeout=10 -- h0 sudo -n systemctl "
+	const ssh = sshopts.Unattended + " -- h0 sudo -n systemctl "
 	for _, tc := range []struct {
 		cluster    profile.Cluster
 		what, want string

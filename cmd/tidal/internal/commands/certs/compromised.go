@@ -1,0 +1,135 @@
+package certs
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"tidal/cmd/tidal/internal/authority"
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/api"
+	"tidal/node/client"
+	"tidal/node/unstable/certrules"
+)
+
+// issuerRevoke revokes the keys on a stolen disk.
+func (a *app) issuerRevoke(c *cli.Context, dir string) error {
+	ctx := c.Context
+	node, cl, err := a.connectForNode(c)
+	if err != nil {
+		return err
+	}
+	defer cl.Close()
+	d, _, err := authority.EditTrust(ctx, cl, dir)
+	if err != nil {
+		return err
+	}
+	issuers, own := d.KeysOf(node)
+	if len(issuers)+len(own) == 0 {
+		return shell.WithHint(shell.WithCode(shell.ExitRefused, fmt.Errorf("node %s has no key that is not revoked", node)), "`tidal certs issuer list` lists the issuers")
+	}
+	if err = refuseLossOfQuorum(ctx, cl, node, d.Registry.CutOff); err != nil {
+		return err
+	}
+	if err = a.Confirm(c, "The keys of node "+node+" are revoked permanently, and the node is cut off.", node); err != nil {
+		return err
+	}
+	if err = a.evacuate(ctx, cl, dir, node, len(issuers) > 0); err != nil {
+		return err
+	}
+	clients := signedBy(ctx, cl, issuers)
+	if err = revokeStolen(ctx, cl, dir, node, slices.Concat(issuers, own)); err != nil {
+		return err
+	}
+	a.Notef("the keys of node %s are revoked", node)
+	if len(clients) > 0 {
+		a.Notef("these clients have connected with a certificate that it signed, and are refused until they renew: %s", strings.Join(clients, ", "))
+	}
+	a.Notef("Next:\n"+
+		"  1. Stop node %[1]s, and erase its data directory and its tls.dir.\n"+
+		"  2. Run `tidal node replace %[1]s`, and `tidal node add %[1]s=HOST`. Without ssh, give the token that the first prints to `tidal join -`.\n"+
+		"     To do without the node instead, run `tidal node remove %[1]s --dead`, which needs as many other nodes as a table has replicas.\n"+
+		"  3. Run `tidal certs rotate --dir %[2]s`, because programs that only read bundle.crt do not see revocations.\n"+
+		"  4. Look through `tidal certs enrolled` for keys that you did not enrol.", node, dir)
+	authority.WarnOfFewIssuers(ctx, a, cl)
+	return nil
+}
+
+// refuseLossOfQuorum returns an error if the metadata needs a node. The cluster would refuse only the last of the steps.
+func refuseLossOfQuorum(ctx context.Context, cl *client.Client, node string, cutOff []string) error {
+	s, err := cl.FreshStatus(ctx)
+	if err != nil {
+		return fmt.Errorf("ask for the members: %w", err)
+	}
+	voters := slices.DeleteFunc(s.Members, func(m api.Member) bool { return !m.Voter })
+	all := len(voters)
+	voters = slices.DeleteFunc(voters, func(m api.Member) bool { return m.Node == node || slices.Contains(cutOff, m.Node) })
+	if len(voters) > all/2 {
+		return nil
+	}
+	return shell.WithHint(shell.WithCode(shell.ExitRefused, fmt.Errorf("the cluster would lose its quorum without node %s", node)),
+		"first bring it to three nodes that serve, with `tidal node add`; nothing was done")
+}
+
+// evacuate makes the other nodes independent of a node's issuer.
+func (a *app) evacuate(ctx context.Context, cl *client.Client, dir, node string, issues bool) error {
+	r, err := authority.AutomaticRegistry(ctx, cl)
+	if err != nil {
+		return err
+	}
+	if authority.IsLastIssuer(&r, node) {
+		if err = authority.TopUpIssuers(ctx, a, cl, dir, []string{node}); err != nil {
+			return err
+		}
+	}
+	if issues {
+		if err = cl.RetireIssuer(ctx, node); err != nil {
+			return fmt.Errorf("retire the issuer of node %s: %w", node, err)
+		}
+	}
+	if _, err = authority.AwaitNodes(ctx, cl, evacuation, func(m *authority.Member) bool { return m.Renewal.IssuedBy != node }); err != nil {
+		a.Notef("warning: going on, although %v", err) // a stolen node need not cooperate
+	}
+	return nil
+}
+
+// revokeStolen lists keys in the trust record, for the clients, and revokes them in the cluster.
+func revokeStolen(ctx context.Context, cl *client.Client, dir, node string, keys []string) error {
+	d, rotation, err := authority.EditTrust(ctx, cl, dir)
+	if err != nil {
+		return err
+	}
+	d.Stolen = keys
+	d.DropIssuer(node)
+	if err = d.Publish(ctx, rotation); err != nil {
+		return err
+	}
+	for _, key := range keys { // the node's own key last: this client may be connected to it
+		if err = cl.Revoke(ctx, api.Revocation{Key: key, Reason: "node " + node + " was compromised"}); err != nil {
+			return fmt.Errorf("revoke key %.16s: %w", key, err)
+		}
+	}
+	return nil
+}
+
+// signedBy returns the clients that the live nodes have seen with a valid certificate from one of the issuer keys.
+func signedBy(ctx context.Context, cl *client.Client, issuers []string) (clients []string) {
+	nodes, _ := authority.AskMembers(ctx, cl) // the list is only advice
+	for _, n := range nodes {
+		for _, h := range n.Handshakes {
+			named := func(key string) bool { return certrules.NamesIssuer(h.Issuer, key) }
+			if h.OfClient() && h.NotAfter.After(time.Now()) && slices.ContainsFunc(issuers, named) {
+				clients = append(clients, h.Identity)
+			}
+		}
+	}
+	slices.Sort(clients)
+	return slices.Compact(clients)
+}
+
+// evacuation is the longest wait for the nodes to leave a stolen issuer before it is revoked.
+const evacuation = 20 * time.Second

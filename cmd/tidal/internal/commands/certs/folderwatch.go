@@ -1,0 +1,112 @@
+package certs
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"tidal/node/api"
+	"tidal/node/client"
+	"tidal/node/limited"
+	"tidal/node/unstable/certrules"
+	"tidal/node/unstable/files"
+	"tidal/node/unstable/sleep"
+)
+
+// execTimeout keeps a command that hangs from stopping the renewals.
+const execTimeout = 5 * time.Minute
+
+// folderWatch runs a command when the files of a folder have changed, whichever process has renewed them. The folder
+// remembers the files for which each command has last succeeded, so that a later run repeats one that has failed.
+type folderWatch struct {
+	a       *app
+	folder  client.Folder
+	command string // may be ""
+	seen    string // hash of the files that the program has been told of
+}
+
+func newFolderWatch(a *app, folder client.Folder, command string) *folderWatch {
+	f := &folderWatch{a: a, folder: folder, command: command}
+	if command == "" {
+		return f
+	}
+	f.seen = string(readRegular(f.memory()))
+	if f.seen == "" {
+		f.remember(f.publicFiles())
+	}
+	return f
+}
+
+// memory returns the path of the file that holds seen.
+func (f *folderWatch) memory() string {
+	return filepath.Join(f.folder.Dir, fmt.Sprintf(".exec-%.8x", sha256.Sum256([]byte(f.command))))
+}
+
+func (f *folderWatch) remember(seen string) {
+	f.seen = seen
+	_ = files.Replace(f.memory(), []byte(seen), files.Public) // the folder may not exist yet; a full one gets no new certificate either
+}
+
+// publicFiles returns the hash of the certificate and the bundle.
+func (f *folderWatch) publicFiles() string {
+	content := slices.Concat(readRegular(filepath.Join(f.folder.Dir, certrules.CertFile)), readRegular(filepath.Join(f.folder.Dir, certrules.BundleFile)))
+	return fmt.Sprintf("%x\n", sha256.Sum256(content))
+}
+
+// readRegular returns the content of a file, and nothing if it is missing or is a pipe, which could block for ever.
+func readRegular(path string) []byte {
+	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() {
+		return nil
+	}
+	text, _ := limited.ReadFile(path, api.MaxTrust) // renewal reports a file that cannot be read
+	return text
+}
+
+// notify runs the command if the files have changed since it last succeeded.
+func (f *folderWatch) notify(ctx context.Context) error {
+	now := f.publicFiles()
+	if f.command == "" || now == f.seen {
+		return nil
+	}
+	f.remember(f.seen) // the folder may be new
+	ctx, cancel := context.WithTimeout(ctx, execTimeout)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, "sh", "-c", f.command) //nolint:gosec // the user's own command
+	cmd.Stdout, cmd.Stderr, cmd.WaitDelay = f.a.Stderr, f.a.Stderr, time.Second
+	if err := cmd.Run(); err != nil && !errors.Is(err, exec.ErrWaitDelay) {
+		return fmt.Errorf("the certificate is stored, but --exec failed, and is repeated by the next run: %w", err)
+	}
+	f.remember(now)
+	return nil
+}
+
+// run renews until ctx ends, and prints each change of state once. held and err are the result of the first attempt.
+func (f *folderWatch) run(ctx context.Context, held client.Credentials, err error) error {
+	var state, problem string
+	for {
+		if now := heldText(f.folder.Dir, &held); held.Identity != "" && now != state {
+			state = now
+			f.a.Notef("%s", state)
+		}
+		switch err = errors.Join(err, f.notify(ctx)); {
+		case ctx.Err() != nil:
+			return nil //nolint:nilerr // a signal is the daemon's usual end
+		case err == nil:
+			problem = ""
+		case err.Error() != problem:
+			problem = err.Error()
+			f.a.Notef("warning: %s; trying again", problem)
+		}
+		if !sleep.For(ctx, cmp.Or(held.Interval, time.Minute)) {
+			return nil
+		}
+		held, err = f.folder.Renew(ctx)
+	}
+}

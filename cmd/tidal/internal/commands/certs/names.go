@@ -1,0 +1,113 @@
+package certs
+
+import (
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"tidal/cmd/tidal/internal/authority"
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/api"
+	"tidal/pki"
+)
+
+func (a *app) namesCommand() *cli.Command {
+	flags := func() []cli.Flag {
+		return append(shell.ConnectFlags(), followTimeoutFlag(), &cli.StringFlag{Name: "node", Usage: "change only the node with this `ID`", DefaultText: "all nodes"})
+	}
+	return &cli.Command{
+		Name:  "names",
+		Usage: "list and change the host names in the nodes' automatic certificates",
+		Subcommands: []*cli.Command{
+			{
+				Name: "list", Usage: "list the names of each node", UsageText: "tidal certs names list [--cluster NAME]",
+				Flags: append(shell.ConnectFlags(), shell.OutputFlag()), Action: a.namesList,
+			},
+			{
+				Name: "add", Usage: "give running nodes another name, such as a load balancer's", UsageText: "tidal certs names add NAME-OR-IP … [--node ID] [--cluster NAME]",
+				Description: "The nodes renew their certificates, and refuse no request. A new node gets the names that all others have.",
+				Flags:       flags(), Action: a.changeNames(func(names []string) api.NameChange { return api.NameChange{Add: names} }),
+			},
+			{
+				Name: "rm", Usage: "take a name out of the nodes' certificates", UsageText: "tidal certs names rm NAME-OR-IP … [--node ID] [--cluster NAME]",
+				Description: "A node keeps the host of its own address.",
+				Flags:       flags(), Action: a.changeNames(func(names []string) api.NameChange { return api.NameChange{Remove: names} }),
+			},
+		},
+	}
+}
+
+// nodeNames is an entry in the JSON output of `certs names list`.
+type nodeNames struct {
+	Node  string   `json:"node"`
+	Names []string `json:"names"`
+}
+
+func (a *app) namesList(c *cli.Context) error {
+	q, err := a.Open(c)
+	if err != nil {
+		return err
+	}
+	defer q.Client.Close()
+	r, err := authority.AutomaticRegistry(c.Context, q.Client)
+	if err != nil {
+		return err
+	}
+	all, rows := []nodeNames{}, [][]string(nil)
+	for _, e := range r.Enrolled {
+		if node := api.NodeOf(e.Identity); node != "" && e.Key != "" {
+			all, rows = append(all, nodeNames{node, e.Names}), append(rows, []string{node, strings.Join(e.Names, ",")})
+		}
+	}
+	if q.Format == shell.FormatJSON {
+		return a.WriteJSON(all)
+	}
+	return a.WriteTable([]string{"NODE", "NAMES"}, rows)
+}
+
+// changeNames returns the action that makes a change of its arguments.
+func (a *app) changeNames(changeOf func(names []string) api.NameChange) cli.ActionFunc {
+	return func(c *cli.Context) error {
+		names, err := nameArguments(c)
+		if err != nil {
+			return err
+		}
+		change := changeOf(names)
+		change.Node = c.String("node")
+		if c.IsSet("node") && api.CheckNode(change.Node) != nil {
+			return shell.Usagef("%s: %q is not a node id", c.Command.HelpName, change.Node)
+		}
+		cl, err := a.ConnectToChange(c)
+		if err != nil {
+			return err
+		}
+		defer cl.Close()
+		if _, err = authority.AutomaticRegistry(c.Context, cl); err != nil {
+			return err
+		}
+		down, err := authority.ChangeNames(c.Context, cl, change, shell.Timeout(c))
+		if err != nil {
+			return err
+		}
+		a.Notef("the nodes serve their new certificates; `tidal certs names list` shows the names")
+		if len(down) > 0 {
+			a.Notef("these nodes are down, and will follow when they return: %s", strings.Join(down, ", "))
+		}
+		return nil
+	}
+}
+
+// nameArguments returns the arguments as certificates spell them.
+func nameArguments(c *cli.Context) (names []string, _ error) {
+	if !c.Args().Present() {
+		return nil, shell.WithHint(shell.Usagef("%s: NAME-OR-IP is missing", c.Command.HelpName), "usage: "+c.Command.UsageText)
+	}
+	for _, text := range c.Args().Slice() {
+		name, err := pki.ParseName(text)
+		if err != nil {
+			return nil, err
+		}
+		names = append(names, name.String())
+	}
+	return names, nil
+}

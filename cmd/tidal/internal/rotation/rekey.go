@@ -1,0 +1,136 @@
+package rotation
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"tidal/cmd/tidal/internal/authority"
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/api"
+	"tidal/node/limited"
+	"tidal/node/unstable/certrules"
+	"tidal/node/unstable/files"
+	"tidal/pki"
+)
+
+// rekeyFile lies in the directory during a rotation that replaces the keys. It holds the new root and a state, so that
+// a repeated command neither omits that step nor replaces keys that the operator has handed out.
+const rekeyFile = "rekey"
+
+const (
+	rekeyAsked = "asked"
+	rekeyDone  = "done"
+)
+
+// rekeyState returns the state of this rotation's replacement of keys, or "".
+func (r *Rotation) rekeyState() string {
+	const longest = 100
+	text, _ := limited.ReadFile(filepath.Join(r.o.Dir, rekeyFile), longest) // most rotations have none
+	state, ours := strings.CutPrefix(strings.TrimSpace(string(text)), r.state.New+" ")
+	if !ours {
+		return ""
+	}
+	return state
+}
+
+func (r *Rotation) setRekeyState(state string) error {
+	return shell.WithCode(shell.ExitConfig, files.Replace(filepath.Join(r.o.Dir, rekeyFile), []byte(r.state.New+" "+state+"\n"), files.Private))
+}
+
+func (r *Rotation) forgetRekey() error {
+	if err := os.Remove(filepath.Join(r.o.Dir, rekeyFile)); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return nil
+}
+
+// mayRekey refuses the option where the nodes could not follow it.
+func (r *Rotation) mayRekey(ctx context.Context) error {
+	if !r.o.Rekey || r.auto == nil {
+		return nil
+	}
+	replaces, err := authority.HasKeysLevel(ctx, r.o.Cluster)
+	if err != nil || replaces {
+		return err
+	}
+	return shell.WithHint(shell.WithCode(shell.ExitRefused, fmt.Errorf("nodes replace their keys only from feature level %d", authority.KeysLevel)),
+		"upgrade all nodes and run `tidal cluster finalize`; or stop one node at a time, and give it a token")
+}
+
+// askRekey records the option.
+func (r *Rotation) askRekey() error {
+	switch {
+	case !r.o.Rekey || r.rekeyState() != "":
+		return nil
+	case r.state.Active() && r.state.Phase != api.RotateTrust:
+		return shell.WithHint(shell.WithCode(shell.ExitRefused, errors.New("this rotation has certified the former keys")), "complete it without --rekey, and rotate again with --rekey")
+	}
+	return r.setRekeyState(rekeyAsked)
+}
+
+// rekey replaces the keys, if that is still to do.
+func (r *Rotation) rekey(ctx context.Context) error {
+	if r.rekeyState() != rekeyAsked {
+		return nil
+	}
+	if err := r.rekeyDirectory(ctx); err != nil {
+		return err
+	}
+	registry, err := authority.ReadRegistry(ctx, r.o.Cluster)
+	if err != nil {
+		return err
+	}
+	for _, e := range registry.Enrolled {
+		node := api.NodeOf(e.Identity)
+		if node == "" || e.Key == "" {
+			continue
+		}
+		if err = r.o.Cluster.Revoke(ctx, api.Revocation{Key: e.Key, Deferred: true, Reason: "key of node " + node + ": replaced in a rotation"}); err != nil {
+			return fmt.Errorf("have node %s replace its key: %w", node, err)
+		}
+	}
+	return r.setRekeyState(rekeyDone)
+}
+
+// rekeyDirectory replaces the private keys that lie in the directory. Their certificates from the new authority have
+// not left it yet.
+func (r *Rotation) rekeyDirectory(ctx context.Context) error {
+	leaves, err := authority.Leaves(r.o.Dir)
+	if err != nil || r.lost {
+		return err
+	}
+	var held []string
+	for _, e := range leaves {
+		if _, err = os.Stat(filepath.Join(filepath.Dir(e.Path), certrules.KeyFile)); err == nil && e.State != pki.StateRevoked {
+			held = append(held, e.Kind+"/"+e.Name)
+		}
+	}
+	if len(held) == 0 {
+		return nil
+	}
+	if _, err = pki.Renew(ctx, r.o.Dir, pki.Renewal{What: held, Rekey: true}, time.Now()); err != nil {
+		return err
+	}
+	r.o.Notes.Notef("these have a new tls.key in %s: %s", r.o.Dir, strings.Join(held, ", "))
+	return nil
+}
+
+// keysInUse returns an obstacle for each revoked key that a node has still to replace.
+func (r *Rotation) keysInUse(ctx context.Context) (open []string, _ error) {
+	if r.o.Force {
+		return nil, nil
+	}
+	list, err := r.o.Cluster.Revoked(ctx)
+	for _, v := range list {
+		if v.Deferred && v.Key != "" {
+			open = append(open, fmt.Sprintf("a node has still to replace the revoked key %.16s (%s)", v.Key, v.Reason))
+		}
+	}
+	return open, err
+}

@@ -1,0 +1,83 @@
+package pki
+
+import (
+	"crypto/sha256"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"slices"
+	"time"
+
+	"tidal/node/unstable/certrules"
+)
+
+// Held is a node's certificate and roots in memory, which a full disk cannot keep from use.
+type Held struct {
+	Files        Files // only the key is read; the other paths are for messages
+	Roots, Chain []*x509.Certificate
+	// Bridge is a further certificate that the node sends as a server, from RootKey.CertifySuccessor. It may be nil.
+	Bridge *x509.Certificate
+}
+
+// HoldServer is LoadServer for certificates in memory.
+func HoldServer(h Held, cluster, node string, now time.Time) (*Keypair, error) {
+	if err := errors.Join(CheckCluster(cluster), checkNode(node)); err != nil {
+		return nil, err
+	}
+	k := &Keypair{cluster: cluster, node: node}
+	if _, err := k.Hold(h, now); err != nil {
+		return nil, err
+	}
+	_, err := k.Reload(now)
+	return k, err
+}
+
+// Hold checks certificates as LoadServer does, and makes the next Reload take them into use. Later reloads read no
+// files. It reports whether the certificates differ from those of the last call.
+func (k *Keypair) Hold(h Held, now time.Time) (changed bool, _ error) {
+	k.loads.Lock()
+	defer k.loads.Unlock()
+	sum := h.sum()
+	if k.held != nil && k.held.sum == sum {
+		return false, nil
+	}
+	key, err := readKey(h.Files.Key)
+	if err != nil {
+		return false, err
+	}
+	m := &material{files: h.Files, sum: sum, trusted: h.Roots, roots: certrules.Pool(h.Roots...)}
+	if m.cert, m.chain, err = makePair(h.Files, key, h.Chain, verifyPair{m.roots, now, Identity{Node: k.node}.keyUsages()}); err != nil {
+		return false, err
+	}
+	if err = k.checkIdentity(h.Files, m.cert.Leaf); err != nil {
+		return false, err
+	}
+	if err = checkDialled(h.Files, m.cert.Leaf); err != nil {
+		return false, err
+	}
+	if h.Bridge != nil {
+		m.bridged = &tls.Certificate{Certificate: append(slices.Clone(m.cert.Certificate), h.Bridge.Raw), PrivateKey: key, Leaf: m.cert.Leaf}
+	}
+	m.server = k.serverConfig(m)
+	k.files, k.held = h.Files, m
+	return true, nil
+}
+
+func (h *Held) sum() [sha256.Size]byte {
+	all := slices.Concat(h.Roots, h.Chain)
+	if h.Bridge != nil {
+		all = append(all, h.Bridge)
+	}
+	return sha256.Sum256(certrules.EncodePEM(all...))
+}
+
+// takeHeld activates the material of Hold, and reports whether it is new. The caller holds the lock of the loads.
+func (k *Keypair) takeHeld(now time.Time) bool {
+	k.loads.Problem = nil
+	if k.current.Swap(k.held) == k.held {
+		return false
+	}
+	k.loads.Taken++
+	k.loads.Since = now
+	return true
+}
