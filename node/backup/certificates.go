@@ -69,12 +69,30 @@ func readCertificates(ctx context.Context, cl *client.Client) (*Certificates, er
 		}
 	}
 	c.Issuers, c.PrunedUntil = r.Issuers, r.PrunedUntil
+	if r.Stale || !hasMergeLevel(ctx, cl) { // the cluster may return to release 0.3.0, which does not read Issuers
+		c.Revoked = append(c.Revoked, retiredKeys(r.Issuers)...)
+	}
 	for _, e := range r.Enrolled {
 		if e.Key != "" {
 			c.Enrolled = append(c.Enrolled, api.Enrolment{Identity: e.Identity, Names: e.Names, PublicKey: e.PublicKey, Life: e.Life})
 		}
 	}
 	return c, c.shorten()
+}
+
+func hasMergeLevel(ctx context.Context, cl *client.Client) bool {
+	level, err := cl.Level(ctx)
+	return err == nil && level.Level >= mergeLevel
+}
+
+// retiredKeys returns the revocations of the retired issuers.
+func retiredKeys(issuers []api.Issuer) (revoked []api.Revocation) {
+	for _, i := range issuers {
+		if i.State == api.IssuerRetired {
+			revoked = append(revoked, api.Revocation{Key: i.Key, Reason: "retired issuer of node " + i.Node})
+		}
+	}
+	return revoked
 }
 
 // shorten makes the registry fit into the first line, where releases that do not know it skip it. It gives up the
@@ -137,12 +155,7 @@ func (c *Certificates) pages() (pages []api.PastRegistry) {
 
 // replay is Restore for a cluster below mergeLevel, which would not know that an issuer is retired.
 func (c *Certificates) replay(ctx context.Context, cl *client.Client) error {
-	revoked := slices.Clone(c.Revoked)
-	for _, i := range c.Issuers {
-		if i.State == api.IssuerRetired {
-			revoked = append(revoked, api.Revocation{Key: i.Key, Reason: "retired issuer of node " + i.Node})
-		}
-	}
+	revoked := slices.Concat(c.Revoked, retiredKeys(c.Issuers))
 	if err := spareMembers(ctx, cl, revoked); err != nil {
 		return err
 	}

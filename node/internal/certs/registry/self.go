@@ -26,8 +26,15 @@ func (u *upkeep) enrolSelf(ctx context.Context, v *meta.View, h *renew.Holder) (
 	key := pki.KeyFingerprint(public)
 	e := v.EnrolledKey(key)
 	if !v.KeyRevoked(key) && (v.KeyListed(key) || (e != nil && e.Identity != h.Identity())) {
+		// The registry forgets the key in use for the next one, and only the record then keeps it from being refused.
+		if recorded, _ := v.PresentedBy(u.o.Node); v.Allows(wire.MetaKeys) == nil && recorded.Key != key {
+			return nil
+		}
 		if public, err = h.NextKey(); err != nil {
 			return err
+		}
+		if pki.KeyFingerprint(h.PublicKey()) != key { // the keeper has just switched
+			return nil
 		}
 		key = pki.KeyFingerprint(public)
 		e = v.EnrolledKey(key)

@@ -112,24 +112,32 @@ func (u *upkeep) extendIssuers(ctx context.Context, v *meta.View) error {
 
 // usedUntil returns the latest expiry among an issuer's certificates with which enrolled clients have last connected.
 func (u *upkeep) usedUntil(v *meta.View, issuer string, now time.Time) (until uint64) {
-	seen := map[string]bool{} // by key
+	seen, recorded := map[string]bool{}, map[string]bool{} // by key, and by serial
 	for _, h := range u.o.Handshakes(now) {
 		if !seen[h.Key] && h.OfClient() && certrules.NamesIssuer(h.Issuer, issuer) && v.EnrolledKey(h.Key) != nil {
 			until = max(until, unix(h.NotAfter))
 		}
-		seen[h.Key] = true
+		seen[h.Key], recorded[h.Serial] = true, true
+	}
+	// A long connection outlasts its entry in a full record, and may then be from any issuer.
+	for _, c := range u.o.Connections() {
+		if c.Peer != "" && !recorded[c.Peer] && api.NodeOf(c.Identity) == "" && hasLongLife(v, c.Identity) {
+			until = max(until, unix(c.NotAfter))
+		}
 	}
 	return until
+}
+
+// hasLongLife reports whether an identity has an enrolled key whose certificates outlast the default.
+func hasLongLife(v *meta.View, identity string) bool {
+	return slices.ContainsFunc(v.Enrolled, func(e *wire.Enrolment) bool { return e.Life > v.Trust.Life && e.Identity == identity })
 }
 
 func (u *upkeep) prune(ctx context.Context, v *meta.View) error {
 	if len(v.Revoked) == 0 {
 		return nil
 	}
-	// A rotation says nothing about the certificates under any other root that may sign for the cluster.
-	rotated := !slices.ContainsFunc(u.o.Keys.Roots(), func(root *x509.Certificate) bool {
-		return certrules.MaySign(root, u.o.Cluster) && pki.Fingerprint(root) != v.Rotation.New
-	})
+	rotated := u.rotationEndsAll(v)
 	if !v.NeedsPrune(unix(u.o.Folder.Now()), rotated) {
 		return nil
 	}
@@ -182,4 +190,20 @@ func (u *upkeep) trimCache() {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	maps.DeleteFunc(u.chains, func(_ string, c cachedChain) bool { return !c.fresh(now) })
+}
+
+// rotationEndsAll reports whether the last rotation ends every certificate from before its start. It says nothing about
+// those under any other root that may sign for the cluster. The root that replaces a lost one may have signed before.
+func (u *upkeep) rotationEndsAll(v *meta.View) bool {
+	isOther := func(root *x509.Certificate) bool {
+		return certrules.MaySign(root, u.o.Cluster) && pki.Fingerprint(root) != v.Rotation.New
+	}
+	if slices.ContainsFunc(u.o.Keys.Roots(), isOther) {
+		return false
+	}
+	if !v.Automatic() {
+		return true
+	}
+	record, err := v.Trust.Signed.Decode()
+	return err == nil && slices.ContainsFunc(record.Successions, func(s api.Succession) bool { return certrules.Fingerprint(s.New) == v.Rotation.New })
 }

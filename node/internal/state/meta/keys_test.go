@@ -106,6 +106,26 @@ func TestRestoredRevocationWaitsUntilItsNodeHasAnotherKey(t *testing.T) {
 	}
 }
 
+func TestKeyThatANodeHasEnrolledAndNotYetRecordedIsInUse(t *testing.T) {
+	f := newKeysFixture(t)
+	f.adopt("b", "4")
+	f.adopt("c", "5")
+	if v := f.merge(wire.Past{Revoked: []wire.Revocation{{Key: keyNamed("4")}, {Key: keyNamed("5")}}}); v.KeyRevoked(keyNamed("4")) {
+		t.Fatalf("the revocation is not deferred: %v", v.Revoked)
+	}
+	f.revoke("5", "")
+	f.revoke("4", "would lose its quorum")
+}
+
+func TestSecondTokenForAKeyDoesNotShortenItsRevocation(t *testing.T) {
+	f := newKeysFixture(t)
+	f.do(wire.RegistryCommand{Action: wire.RegistryOffer, Entry: wire.Enrolment{ID: "long", Identity: "spiffe://p/role/writer/app", Life: 500, Expires: 10}}, "")
+	f.redeem("long", "5", 5, "")
+	if v := f.forgetClient("5"); v.Revoked[0].Life != 500 {
+		t.Errorf("the revocation is %+v", v.Revoked[0])
+	}
+}
+
 func TestRemovalOfACloneCutsNoOtherNodeOff(t *testing.T) {
 	f := newKeysFixture(t)
 	if v := f.present("b", "3"); !v.KeyListed(keyNamed("3")) {

@@ -53,11 +53,19 @@ func (v *View) presentedByOther(key, node string) bool {
 	return slices.ContainsFunc(v.Presented, func(p wire.Presented) bool { return p.Key == key && p.Node != node })
 }
 
+// enrolledKeyOf returns a node's key in the registry, or "". The node may run with it before it has recorded that.
+func (v *View) enrolledKeyOf(node string) string {
+	if e := v.EnrolledNode(node); e != nil {
+		return e.Key
+	}
+	return ""
+}
+
 // CutOff reports whether the peers refuse a member's certificate, and any that it could get for its key.
 func (v *View) CutOff(node string) bool {
 	p, found := v.PresentedBy(node)
 	revoked := func(name string) bool { return v.KeyRevoked(name) || v.SerialRevoked(name) }
-	return found && (v.KeyRevoked(p.Key) || v.SerialRevoked(p.Serial) || slices.ContainsFunc(p.Authorities, revoked))
+	return found && (v.KeyRevoked(p.Key) || v.KeyRevoked(v.enrolledKeyOf(node)) || v.SerialRevoked(p.Serial) || slices.ContainsFunc(p.Authorities, revoked))
 }
 
 // Unpresented returns the members that have run and have not recorded a certificate.
@@ -74,7 +82,7 @@ func (v *View) Unpresented() (nodes []string) {
 func (v *View) Dependents(r *wire.Revocation) (nodes []string) {
 	covers := func(name string) bool { return name != "" && (name == r.Key || name == r.Serial) }
 	for _, p := range v.Presented {
-		if covers(p.Key) || covers(p.Serial) || slices.ContainsFunc(p.Authorities, covers) || (covers(p.Issuer) && v.Live(p.Node)) {
+		if covers(p.Key) || covers(v.enrolledKeyOf(p.Node)) || covers(p.Serial) || slices.ContainsFunc(p.Authorities, covers) || (covers(p.Issuer) && v.Live(p.Node)) {
 			nodes = append(nodes, p.Node)
 		}
 	}

@@ -159,6 +159,10 @@ func (d *draft) redeemToken(c *wire.Enrolment, now uint64) wire.MetaAnswer {
 	bound := *token
 	if d.tracksKeys() {
 		bound.Epoch = d.epoch()
+		// A later revocation must outlast the certificates that the key has.
+		if same != nil && d.longestLife(same) > d.longestLife(&bound) {
+			bound.Life = d.longestLife(same)
+		}
 	}
 	bound.PublicKey, bound.Key, bound.Expires, bound.Used = c.PublicKey, c.Key, 0, now
 	d.record(d.putEnrolment(&bound))
