@@ -97,6 +97,9 @@ func (rd renderer) lockLines(w int) []line {
 		if len(l.Holder.Value) > 0 {
 			holder = excerpt(string(l.Holder.Value), w)
 		}
+		if l.Holder.Key != "" && !l.Holder.Contends(l.Name) {
+			holder = "blocked by " + excerpt(l.Holder.Key, w)
+		}
 		cells := []cell{{excerpt(l.Name, w), strong}, {strconv.Itoa(l.Waiters), plain}, {strconv.FormatUint(l.Holder.Created.Index, 10), plain}, {holder, plain}}
 		out = append(out, rd.th.row(cols, cells, chosen, widths, false))
 	}

@@ -59,8 +59,8 @@ func (a *app) runLine(ctx context.Context, args []string) error {
 	if err != nil {
 		return err
 	}
-	// A node logs these warnings, and the screen of top is a second process.
-	if len(l.path) > 0 && !l.path[0].Hidden && l.path[0].Name != "serve" && !top.IsScreen(a.Env) {
+	// A node logs these warnings, and top and lock have further processes.
+	if len(l.path) > 0 && !l.path[0].Hidden && l.path[0].Name != "serve" && !top.IsScreen(a.Env) && !lock.IsHelper(a.Env) {
 		for _, text := range a.MisspeltVariables() {
 			a.Notef("warning: %s", text)
 		}

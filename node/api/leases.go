@@ -2,6 +2,7 @@ package api
 
 import (
 	"fmt"
+	"strconv"
 	"time"
 
 	"tidal/node/unstable/clip"
@@ -44,7 +45,13 @@ type LeaseList struct {
 	Count  int          `json:"count"`  // of all the table's leases
 }
 
-// Lock is a lock or an election. Each contender has a row NAME/LEASE, and the oldest row holds the lock.
+// Contends reports whether the row is a contender for a lock: its key is the lock's name, a slash and its own lease.
+func (r HistoryRow) Contends(lock string) bool {
+	return r.Lease != 0 && r.Key == lock+"/"+strconv.FormatUint(uint64(r.Lease), 16)
+}
+
+// Lock is a lock or an election. Each contender has a row NAME/LEASE, and the oldest row below NAME/ holds the lock. If
+// that row is no contender, it blocks them all.
 type Lock struct {
 	Name    string     `json:"name"`
 	Holder  HistoryRow `json:"holder"`  // its created revision is the fencing token

@@ -187,6 +187,9 @@ func (q *queue) reload(ctx context.Context) error {
 // describeHolder names the oldest contender, with its value if that can still be read.
 func (q *queue) describeHolder(ctx context.Context) string {
 	holder := q.rows[0]
+	if !holder.Contends(q.name) {
+		return fmt.Sprintf("the row %.200q, which is no contender: a lock owns all keys that begin with its name and a slash", holder.Key)
+	}
 	result, err := q.c.Txn(ctx, q.table, api.Txn{Then: []api.Operation{{Key: holder.Key, Get: true}}}, BatchOptions{})
 	if err == nil && len(result.Results) == 1 && len(result.Results[0].Rows) == 1 {
 		holder = result.Results[0].Rows[0]

@@ -313,6 +313,14 @@ func TestLockCommandStopsItsCommandWhenTheLockIsLost(t *testing.T) {
 	revoked.exits(t, 11)
 	revoked.prints(t, "stops\ntidal: lock l of table app is lost")
 
+	c.admin(t, 0, "rows put app jobs/schedule daily")
+	c.admin(t, 9, "lock app jobs --no-wait true", `held by the row "jobs/schedule"`)
+	blocked := startBackground(t, c.lockCommand(t, "jobs", "true"))
+	blocked.prints(t, "the row jobs/schedule blocks lock jobs")
+	c.admin(t, 0, "leases locks app", "blocked by the row jobs/schedule")
+	c.admin(t, 0, "rows delete app jobs/schedule")
+	blocked.exits(t, 0)
+
 	// The command and its child ignore SIGTERM, and hold a pipe open for as long as they live.
 	r, w, err := os.Pipe()
 	if err != nil {

@@ -4,10 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"maps"
 	"math"
-	"slices"
-	"strings"
 
 	"tidal/node/api"
 	"tidal/node/internal/format/history"
@@ -91,28 +88,4 @@ func (s *Service) WatchStart(ctx context.Context, c Caller, after api.Version) (
 		err = Compacted(now.Table, now.Floor)
 	}
 	return after, err
-}
-
-// Locks lists the locks and elections that follow the convention of etcd's package concurrency.
-func (s *Service) Locks(ctx context.Context, c Caller) (api.LockList, error) {
-	a, err := s.lease(ctx, c, api.OpLeases, history.LeaseRequest{Locks: true})
-	if err != nil {
-		return api.LockList{}, err
-	}
-	locks := map[string]api.Lock{}
-	for i := range a.Result.Rows {
-		row := rowOf(a.Table, &a.Result.Rows[i], true)
-		name := row.Key[:strings.LastIndexByte(row.Key, '/')]
-		l, known := locks[name]
-		if known {
-			l.Waiters++
-		}
-		if !known || row.Created.Index < l.Holder.Created.Index {
-			l.Name, l.Holder = name, row
-		}
-		locks[name] = l
-	}
-	list := api.LockList{Locks: slices.AppendSeq([]api.Lock{}, maps.Values(locks))}
-	slices.SortFunc(list.Locks, func(a, b api.Lock) int { return strings.Compare(a.Name, b.Name) })
-	return list, nil
 }

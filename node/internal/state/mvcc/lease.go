@@ -5,11 +5,13 @@ import (
 	"cmp"
 	"encoding/binary"
 	"fmt"
+	"maps"
 	"math"
 	"strconv"
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/internal/disk/store"
 	"tidal/node/internal/format/history"
 	"tidal/node/internal/format/wire"
 )
@@ -274,20 +276,62 @@ func (r *Reader) Leases(q history.LeaseRequest, elapsed time.Duration) (list []h
 	return list, err
 }
 
-// LockRows returns the rows that are named after their leases, as the contenders of a lock are.
+// LockRows returns the rows that are named after their leases, as the contenders of a lock are. For each lock it adds
+// the oldest row below its name that is not, since that row may block it.
 func (r *Reader) LockRows() (rows []history.Row, err error) {
-	err = scan(r.src, bytes.Clone(r.start(SubAttached)), r.end(SubAttached), func(attached, _ []byte) error {
-		if _, ok := LockName(attached); !ok {
+	names, keys := map[string]bool{}, map[string]bool{}
+	add := func(key string) error {
+		if keys[key] {
 			return nil
 		}
-		key := string(attached[prefixBytes+8:])
+		keys[key] = true
 		return r.each(history.Key(key), latest(), func(_, stored []byte) error {
 			row, failed := r.wholeRow(key, stored)
 			rows = append(rows, row)
 			return failed
 		})
+	}
+	err = scan(r.src, bytes.Clone(r.start(SubAttached)), r.end(SubAttached), func(attached, _ []byte) error {
+		name, ok := LockName(attached)
+		if !ok {
+			return nil
+		}
+		names[string(name)] = true
+		return add(string(attached[prefixBytes+8:]))
 	})
+	contenders := maps.Clone(keys)
+	for name := range names {
+		if err != nil {
+			break
+		}
+		var blocker string
+		if blocker, err = r.oldestBelow(name, contenders); blocker != "" {
+			err = add(blocker)
+		}
+	}
 	return rows, explain(Outcome{}, err)
+}
+
+// oldestBelow returns the key of the oldest row below a lock's name that is not among skipped, or "". A lock with more
+// rows than it reads cannot be taken.
+func (r *Reader) oldestBelow(name string, skipped map[string]bool) (oldest string, err error) {
+	var created int64
+	left := api.MaxRows
+	err = r.each(history.Prefix(name+"/"), latest(), func(key, stored []byte) error {
+		if left == 0 {
+			return store.ErrStop
+		}
+		left--
+		if skipped[string(key)] {
+			return nil
+		}
+		h, failed := DecodeHead(stored)
+		if row := h.row(""); failed == nil && (oldest == "" || row.Created < created) {
+			oldest, created = string(key), row.Created
+		}
+		return failed
+	})
+	return oldest, err
 }
 
 // LockName returns the lock for which the row of a key in SubAttached contends, if the row is named after its lease.

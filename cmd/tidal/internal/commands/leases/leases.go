@@ -202,6 +202,9 @@ func (a *app) leasesLocks(c *cli.Context) error {
 		rows[i] = []string{
 			shell.Printable(l.Name), shell.Number(l.Holder.Created.Index), l.Holder.Lease.String(), strconv.Itoa(l.Waiters), shell.Clipped(shell.Printable(string(l.Holder.Value))),
 		}
+		if !l.Holder.Contends(l.Name) {
+			rows[i] = []string{shell.Printable(l.Name), "-", "-", strconv.Itoa(l.Waiters), "blocked by the row " + shell.Printable(l.Holder.Key)}
+		}
 	}
 	return a.WriteTable([]string{"LOCK", "TOKEN", "LEASE", "WAITERS", "HOLDER"}, rows)
 }

@@ -1,0 +1,175 @@
+package process_test
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+)
+
+// lockShell is an interactive shell in which $L runs a command under a lock, and $TRY fails while that lock is held.
+type lockShell struct {
+	*terminal
+
+	since int // of the last keys
+}
+
+// press types keys, and waits for a text. The shell's echo of a line must not have that text.
+func (s *lockShell) press(keys, want string) {
+	s.t.Helper()
+	s.since = s.written()
+	s.keys(keys)
+	s.sees(s.since, appPatience, want)
+}
+
+func (s *lockShell) isHeld() {
+	s.t.Helper()
+	s.press("$TRY true || echo is-$((1))-held\n", "is-1-held")
+}
+
+func (s *lockShell) isFreed() {
+	s.t.Helper()
+	s.press("$L echo is-$((1))-free\n", "is-1-free")
+}
+
+// lockUses returns ordinary uses of a lock on a terminal.
+func lockUses() map[string]func(*lockShell) {
+	const asks = `sh -c 'echo asks-$((1)); read x; echo got-$x; exit 7'`
+	return map[string]func(*lockShell){
+		"prompt": func(s *lockShell) {
+			s.press("$L "+asks+"; echo code-$?\n", "asks-1")
+			s.press("yes\n", "got-yes\r\ncode-7")
+		},
+		"pager": func(s *lockShell) {
+			s.press(`$L sh -c 'echo 1; cat fifo' | sh -c 'read l; echo page-$l; read k </dev/tty; echo $k >fifo; sed s/^/rest-/'`+"\n", "page-1")
+			s.press("q\n", "rest-q")
+		},
+		"suspended for longer than the lease": func(s *lockShell) {
+			s.press("$L "+asks+"\n", "asks-1")
+			s.press("\x1a", "Stopped")
+			s.isHeld()
+			s.press("fg\nyes\n", "got-yes")
+		},
+		"read in the background": func(s *lockShell) {
+			s.press("set -b; $L "+asks+" &\n", "Stopped")
+			s.press("fg\nyes\n", "got-yes")
+		},
+		"Ctrl-C in a script": func(s *lockShell) {
+			s.press(`bash -c '$L sh -c "echo runs-$((1)); read x"; touch next'`+"\n", "runs-1")
+			s.press("\x03", "^C")
+			s.press("echo code-$?-$(ls)\n", "code-130-fifo\r")
+		},
+		"Ctrl-C arrives once": func(s *lockShell) {
+			s.press(`$L sh -c 'trap "echo >>count" INT; echo runs-$((1)); sleep 60; sleep 0.5 & wait; echo ends-$((1))'`+"\n", "runs-1")
+			s.press("\x03", "ends-1")
+			s.press("echo count-$(wc -l <count)\n", "count-1")
+		},
+		"killed job": func(s *lockShell) {
+			s.press("$L sh -c 'echo runs-$((1)); cat fifo; true' &\n", "runs-1")
+			s.press("kill %1; wait %1; echo code-$?\n", "code-143")
+		},
+		"redirections": func(s *lockShell) {
+			s.press(`echo a | $L sh -c 'cat - "$0" /dev/fd/3; echo d >&4' <(echo b) 3< <(echo c) 4>&1 | tr -d '\n'`+"\n", "abcd")
+		},
+		"process that outlives the command": func(s *lockShell) {
+			s.press(`echo code-$($L sh -c 'setsid cat fifo >/dev/null 2>&1 & exit 3' 2>&1 | cat >/dev/null; echo $PIPESTATUS)`+"\n", "code-3")
+			s.isHeld()
+			s.keys("echo >fifo\n")
+		},
+	}
+}
+
+func TestLockBehavesAsFlockOnATerminal(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, clusterOptions{nodes: 1, direct: true})
+	c.startAll(t)
+	c.appClient(t)
+	n := 0
+	for use, run := range lockUses() {
+		n++
+		file, tidal := filepath.Join(t.TempDir(), "lock"), strings.Join(c.asAdmin(binary(t), "lock", "app", strconv.Itoa(n), "--ttl", "3s"), " ")
+		for program, env := range map[string][]string{
+			"flock": {"L=flock " + file, "TRY=flock -w 0.1 " + file},
+			"tidal": {"L=" + tidal + " --", "TRY=" + tidal + " --max-wait 4s --"},
+		} {
+			t.Run(use+"/"+program, func(t *testing.T) {
+				t.Parallel()
+				for _, needed := range []string{"bash", "flock", "setsid"} {
+					if _, err := exec.LookPath(needed); err != nil {
+						t.Skip(err)
+					}
+				}
+				s := &lockShell{terminal: openTerminal(t, append(env, "HISTFILE=/dev/null"), "env", "--default-signal", "-C", t.TempDir(), "bash", "--norc", "--noediting", "-i")}
+				s.press("mkfifo fifo; echo ready-$((1))\n", "ready-1")
+				run(s)
+				s.isFreed()
+			})
+		}
+	}
+}
+
+// heldLock is `tidal lock` with a shell, whose worker has a session of its own.
+type heldLock struct {
+	*background
+
+	guard, worker int
+}
+
+func (c *cluster) holdLock(t *testing.T, name string) heldLock {
+	t.Helper()
+	const worker = `trap "echo stopping" TERM; trap "echo worker got USR1" USR1; echo $$ holds; while :; do sleep 0.05; done`
+	h := heldLock{background: startBackground(t, c.lockCommand(t, name+" --ttl 3s", `trap "echo shell got USR1" USR1; printf "$PPID "; setsid sh -c '`+worker+`' & while ! wait; do :; done`))}
+	h.prints(t, "holds")
+	if _, err := fmt.Sscan(h.output(), &h.guard, &h.worker); err != nil {
+		t.Fatal(h.output(), err)
+	}
+	t.Cleanup(func() {
+		if t.Failed() {
+			_ = syscall.Kill(h.worker, syscall.SIGKILL)
+		}
+	})
+	return h
+}
+
+func TestNoProcessOfACommandRunsWithoutItsLock(t *testing.T) {
+	t.Parallel()
+	if _, err := exec.LookPath("setsid"); err != nil {
+		t.Skip(err)
+	}
+	c := newCluster(t, clusterOptions{nodes: 1, direct: true})
+	c.startAll(t)
+	c.appClient(t)
+	for name, test := range map[string]struct {
+		toGuard bool
+		signal  syscall.Signal
+		keeps   bool
+	}{
+		"terminated": {false, syscall.SIGTERM, true}, "stopped": {false, syscall.SIGSTOP, true}, "killed": {false, syscall.SIGKILL, false},
+		"guard-stopped": {true, syscall.SIGSTOP, true}, "guard-killed": {true, syscall.SIGKILL, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			h := c.holdLock(t, name)
+			target := h.cmd.Process.Pid
+			_ = syscall.Kill(target, syscall.SIGUSR1)
+			h.prints(t, "shell got USR1")
+			if test.toGuard {
+				target = h.guard
+			}
+			_ = syscall.Kill(target, test.signal)
+			if test.keeps {
+				c.admin(t, 9, "lock app "+name+" --max-wait 4s true")
+				_ = syscall.Kill(h.worker, syscall.SIGKILL)
+			}
+			c.admin(t, 0, "lock app "+name+" true")
+			if _, err := os.Stat(fmt.Sprint("/proc/", h.worker, "/cwd")); !errors.Is(err, os.ErrNotExist) || strings.Contains(h.output(), "worker got") {
+				t.Errorf("the worker outlives the lock, or has got the command's signal: %v\n%s", err, h.output())
+			}
+		})
+	}
+}
