@@ -73,8 +73,24 @@ func (w *world) stealDirectory() {
 	for _, m := range w.machines {
 		keys = append(keys, copyKey("the key of node "+m.id+" before a rotation with --rekey", m.tlsDir()))
 	}
-	w.completeRotation("--rekey")
+	if len(w.machines) < 3 || !w.chance(3) {
+		w.completeRotation("--rekey")
+		w.keepOut(keys...)
+		return
+	}
+	down := pick(w, w.machines)
+	down.stop()
+	w.awaitDown(down)
+	if o := w.tidal("certs", "rotate", "--rekey"); !o.refused() {
+		w.t.Fatalf("a rotation with --rekey begins while node %s is down: %s", down.id, o.said)
+	}
+	w.do("certs", "issuer", "add", w.runningMachine().id)
+	w.do("certs", "rotate", "--rekey", "--force")
 	w.keepOut(keys...)
+	w.add(down)
+	for _, a := range w.apps {
+		a.restart()
+	}
 }
 
 func (w *world) loseLaptop() {

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net"
 	"path/filepath"
-	"slices"
 	"strings"
 
 	"tidal/cmd/tidal/internal/provision"
@@ -59,8 +58,7 @@ func (w *world) completeRotation(flags ...string) {
 
 func (w *world) unblock(a *application, obstacles string) {
 	w.t.Helper()
-	running := w.machines[slices.IndexFunc(w.machines, func(m *machine) bool { return m.powerOff != nil })]
-	if err := a.read(running); err != nil {
+	if err := a.read(w.runningMachine()); err != nil {
 		w.t.Fatalf("the paused rotation has cut off client %s: %v", a.name, err)
 	}
 	switch {

@@ -121,6 +121,10 @@ func (w *world) dropMachine(m *machine) {
 	w.machines = slices.DeleteFunc(w.machines, func(other *machine) bool { return other == m })
 }
 
+func (w *world) runningMachine() *machine {
+	return w.machines[slices.IndexFunc(w.machines, func(m *machine) bool { return m.powerOff != nil })]
+}
+
 func (w *world) endpoints() (urls []string) {
 	for _, m := range w.machines {
 		urls = append(urls, m.url())

@@ -74,10 +74,30 @@ func MakeAutomatic(ctx context.Context, notes shell.Notes, cl Cluster, dir strin
 	if err = d.Report(ctx, notes, o.Timeout); err != nil {
 		return err
 	}
+	if err = awaitEnrolled(ctx, cl, o.Timeout); err != nil {
+		return err
+	}
 	if slices.ContainsFunc(all, func(m *Member) bool { return m.Answered() && m.Folder() == pki.Shared }) {
 		notes.Notef("each node has a key of its own: once all have followed, revoke the shared one, with `tidal certs revoke %s`", pki.NodeFiles(dir, pki.Shared).Cert)
 	}
 	return nil
+}
+
+// awaitEnrolled waits until the registry has the key of each live node, which only then can miss a rotation.
+func awaitEnrolled(ctx context.Context, cl Cluster, timeout time.Duration) error {
+	return shell.WaitFor(ctx, timeout, followInterval, func(ctx context.Context) error {
+		s, err := cl.Status(ctx)
+		if err != nil {
+			return err
+		}
+		r, err := cl.Registry(ctx)
+		for _, m := range s.Members {
+			if err == nil && m.Live && !slices.ContainsFunc(r.Enrolled, func(e api.Enrolment) bool { return e.Key != "" && api.NodeOf(e.Identity) == m.Node }) {
+				err = fmt.Errorf("node %s has not enrolled its key", m.Node)
+			}
+		}
+		return err
+	})
 }
 
 // defaultIssuers returns the live voters of the metadata that stay.

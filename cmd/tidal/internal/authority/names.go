@@ -27,7 +27,14 @@ func ChangeNames(ctx context.Context, cl Renamer, change api.NameChange, timeout
 		return nil, shell.WithHint(shell.WithCode(shell.ExitRefused, fmt.Errorf("a running node gets other names only from feature level %d", KeysLevel)),
 			"upgrade all nodes, and run `tidal cluster finalize`")
 	}
-	if err = cl.ChangeNames(ctx, change); err != nil {
+	if err = awaitEnrolled(ctx, cl, timeout); err != nil {
+		return nil, err
+	}
+	err = cl.ChangeNames(ctx, change)
+	if api.CodeOf(err) == api.CodeBadRequest { // the names are well formed, so the root excludes one
+		err = shell.WithCode(shell.ExitRefused, err)
+	}
+	if err != nil {
 		return nil, fmt.Errorf("change the names: %w", err)
 	}
 	return AwaitNodes(ctx, cl, timeout, func(m *Member) bool {

@@ -141,7 +141,7 @@ func (ad *addition) topUpIssuers(ctx context.Context, all Hosts) {
 func (ad *addition) needsToken(h *host) bool {
 	live := slices.ContainsFunc(ad.status.Members, func(m api.Member) bool { return m.Node == h.id && m.Live })
 	enrolled := slices.ContainsFunc(ad.registry.Enrolled, func(e api.Enrolment) bool { return e.Key != "" && api.NodeOf(e.Identity) == h.id })
-	return ad.automatic && !live && (!h.found.inUse() || !h.found.automatic || !enrolled)
+	return ad.automatic && !live && (!h.found.inUse() || !h.found.automatic || !enrolled || slices.Contains(ad.registry.CutOff, h.id))
 }
 
 func (ad *addition) config(h *host) *config.Config {

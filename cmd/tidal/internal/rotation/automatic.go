@@ -1,7 +1,6 @@
 package rotation
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -113,8 +112,8 @@ func (r *Rotation) autoObstacles(ctx context.Context) ([]string, error) {
 		clients, err := r.lockedOutByIssuers(ctx, all)
 		return append(open, clients...), err
 	}
-	if r.state.Phase == api.RotateSoak {
-		keys, err := r.keysInUse(ctx)
+	if r.state.Phase == api.RotateSoak && len(open) == 0 { // a silent node may have any key
+		keys, err := r.keysInUse(ctx, all)
 		if err != nil {
 			return nil, err
 		}
@@ -126,7 +125,7 @@ func (r *Rotation) autoObstacles(ctx context.Context) ([]string, error) {
 		case m.Renewal == nil:
 			return "has no automatic certificate"
 		case m.Renewal.Trust < r.auto.record.Number || m.Renewal.Root != root:
-			return "has not followed the trust record: " + cmp.Or(m.Renewal.Problem, "it is renewing")
+			return "has not followed the trust record: " + renewalState(m)
 		}
 		return ""
 	})...), nil

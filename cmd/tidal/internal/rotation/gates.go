@@ -32,6 +32,8 @@ func (r *Rotation) members(ctx context.Context) (answered []*authority.Member, o
 		case r.o.Force:
 		case (r.lost || r.replacesLost()) && !slices.Contains(r.auto.registry.CutOff, m.Node):
 			open = append(open, "node "+m.Node+" is down, and may lack the new root")
+		case r.auto != nil && r.rekeys() && !slices.Contains(r.auto.registry.CutOff, m.Node):
+			open = append(open, "node "+m.Node+" is down, and cannot replace its key: start it, or go on with --force, which revokes that key")
 		case !r.auto.mayMiss(m.Node):
 			open = append(open, "node "+m.Node+" is down, and would come back with an untrusted certificate")
 		}
@@ -151,7 +153,7 @@ func (r *Rotation) oldClient(h *api.Handshake) string {
 	const old = " connects with its old certificate: give it "
 	switch {
 	case r.lost:
-		return "client " + h.Identity + old + "one from `tidal certs issue client --dir " + r.o.Dir + "`, and that bundle.crt"
+		return "client " + h.Identity + old + "one from `tidal certs issue client NAME=ROLE --dir " + r.o.Dir + "`, and that bundle.crt, or go on with --force"
 	case r.rekeyState() != "":
 		return "client " + h.Identity + old + "the new tls.key, tls.crt and bundle.crt from " + r.o.Dir
 	}

@@ -1,12 +1,14 @@
 package rotation
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -121,16 +123,39 @@ func (r *Rotation) rekeyDirectory(ctx context.Context) error {
 	return nil
 }
 
-// keysInUse returns an obstacle for each revoked key that a node has still to replace.
-func (r *Rotation) keysInUse(ctx context.Context) (open []string, _ error) {
-	if r.o.Force {
-		return nil, nil
-	}
+// rekeys reports whether this rotation replaces the keys.
+func (r *Rotation) rekeys() bool { return r.o.Rekey || r.rekeyState() != "" }
+
+// keysInUse returns an obstacle for each revoked key that a node has still to replace. With Force it puts the
+// revocation of a key into effect unless a node that runs has it.
+func (r *Rotation) keysInUse(ctx context.Context, running []*authority.Member) (open []string, _ error) {
 	list, err := r.o.Cluster.Revoked(ctx)
+	if err != nil {
+		return nil, err
+	}
 	for _, v := range list {
-		if v.Deferred && v.Key != "" {
-			open = append(open, fmt.Sprintf("a node has still to replace the revoked key %.16s (%s)", v.Key, v.Reason))
+		if !v.Deferred || v.Key == "" {
+			continue
+		}
+		switch i := slices.IndexFunc(running, func(m *authority.Member) bool { return m.Certificates.Key == v.Key }); {
+		case i >= 0:
+			open = append(open, "node "+running[i].Node+" has still to replace its revoked key: "+renewalState(running[i]))
+		case !r.o.Force:
+			open = append(open, fmt.Sprintf("the revoked key %.16s (%s) works until all nodes run with others; --force revokes it at once", v.Key, v.Reason))
+		default:
+			if err = r.o.Cluster.Revoke(ctx, api.Revocation{Key: v.Key, Reason: v.Reason}); err != nil {
+				return nil, fmt.Errorf("revoke key %.16s (%s): %w", v.Key, v.Reason, err)
+			}
+			r.o.Notes.Notef("key %.16s (%s) is revoked: a node that returns with it needs `tidal certs token node ID`", v.Key, v.Reason)
 		}
 	}
-	return open, err
+	return open, nil
+}
+
+// renewalState says why a node has no new certificate yet.
+func renewalState(m *authority.Member) string {
+	if m.Renewal == nil {
+		return "it has no automatic certificate"
+	}
+	return cmp.Or(m.Renewal.Problem, m.Renewal.Unsaved, "it is renewing")
 }

@@ -216,7 +216,7 @@ func (r *Rotation) awaitGate(ctx context.Context, phase string, open func(contex
 		// The second limit ends a soak that a client with an old certificate keeps restarting.
 		if time.Since(blocked) > r.o.Timeout || time.Since(begun) > r.o.Timeout+r.o.Soak {
 			hint := "the cluster serves as before; fix the cause and run the command again"
-			if !r.lost {
+			if !r.lost && !r.rekeys() {
 				hint += ", or run tidal certs rotate rollback"
 			}
 			return shell.WithHint(shell.WithCode(shell.ExitPaused, fmt.Errorf("paused in phase %s: %s", phase, strings.Join(left, "; "))), hint)
@@ -274,6 +274,10 @@ func (r *Rotation) endTrust(ctx context.Context) (err error) {
 
 // Obstacles lists the obstacles to the current phase, or to a new rotation.
 func (r *Rotation) Obstacles(ctx context.Context) ([]string, error) {
+	if err := r.mayRekey(ctx); err != nil {
+		return nil, err
+	}
+	r.o.Force = r.o.Force && r.state.Phase != api.RotateSoak // in that phase it would revoke keys
 	if !r.state.Active() || r.replacesLost() {
 		return r.ready(ctx)
 	}

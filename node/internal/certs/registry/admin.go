@@ -3,6 +3,7 @@ package registry
 import (
 	"bytes"
 	"context"
+	"fmt"
 	"net/url"
 	"slices"
 	"strings"
@@ -107,7 +108,10 @@ func (s *Service) publish(ctx context.Context, r *renew.Record) error {
 	}
 	v := s.o.Metadata.View()
 	if s.outdated(r, v) {
-		return apierr.Conflict("the cluster has a newer trust record than record %d", r.Number)
+		return &api.Error{
+			Code: api.CodeConflict, Message: fmt.Sprintf("the cluster has a newer trust record than record %d", r.Number),
+			Hint: "another command has changed it meanwhile: repeat this one",
+		}
 	}
 	t := wire.Trust{Number: r.Number, Life: uint64(r.Life / time.Second), Signed: r.Signed}
 	for _, i := range r.Issuers {

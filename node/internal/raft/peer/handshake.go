@@ -87,7 +87,7 @@ func certificateRefusal(err error) *api.Error {
 	if !byUs && !errors.Is(err, errCertificate) {
 		return nil
 	}
-	e := &api.Error{Code: api.CodeForbidden, Message: err.Error(), Hint: "the certificates of all nodes must come from one cluster and one authority: `tidal certs`"}
+	e := &api.Error{Code: api.CodeForbidden, Message: err.Error(), Hint: "the certificates of all nodes must come from one cluster and one authority; a node whose automatic one is revoked or of a former root needs `tidal certs token node ID`"}
 	if byUs {
 		e.Code = api.CodeUnauthorized
 	}

@@ -1,6 +1,7 @@
 package certs
 
 import (
+	"slices"
 	"strings"
 
 	"github.com/urfave/cli/v2"
@@ -82,8 +83,14 @@ func (a *app) changeNames(changeOf func(names []string) api.NameChange) cli.Acti
 			return err
 		}
 		defer cl.Close()
-		if _, err = authority.AutomaticRegistry(c.Context, cl); err != nil {
+		r, err := authority.AutomaticRegistry(c.Context, cl)
+		if err != nil {
 			return err
+		}
+		for _, name := range change.Remove {
+			if !slices.ContainsFunc(r.Enrolled, func(e api.Enrolment) bool { return slices.Contains(e.Names, name) }) {
+				a.Notef("warning: no node has the name %s", name)
+			}
 		}
 		down, err := authority.ChangeNames(c.Context, cl, change, shell.Timeout(c))
 		if err != nil {

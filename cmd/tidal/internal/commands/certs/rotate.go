@@ -58,6 +58,7 @@ type rotateRun struct {
 	rotation *rotation.Rotation
 	dir      string
 	dry      bool
+	rekey    bool
 	soak     time.Duration
 	format   string
 }
@@ -68,7 +69,7 @@ func (a *app) rotating(do func(*rotateRun, context.Context) error) cli.ActionFun
 		if _, err := shell.Args(c); err != nil {
 			return err
 		}
-		r := &rotateRun{app: a, dir: dir, dry: c.Bool("dry-run"), format: shell.Format(c)}
+		r := &rotateRun{app: a, dir: dir, dry: c.Bool("dry-run"), rekey: c.Bool("rekey"), format: shell.Format(c)}
 		var err error
 		if text := c.String("soak"); text != "" {
 			if r.soak, err = time.ParseDuration(text); err != nil || r.soak < 0 {
@@ -132,6 +133,8 @@ func (r *rotateRun) printResult(result rotation.Result) error {
 		r.Notef("the retired authority is in %s: delete it", result.Retired)
 	}
 	switch {
+	case state.Phase != api.RotateDone && result.Rekeyed:
+		r.Notef("warning: whoever has a copy of the old authority is an admin until a rotation completes")
 	case state.Phase != api.RotateDone:
 	case result.Rekeyed || result.Lost:
 		r.Notef("if a thief has had the old authority, look through `tidal certs enrolled` and `tidal access list` for entries that you did not make")
@@ -159,9 +162,13 @@ func (r *rotateRun) plan(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	keys := "with its key"
+	if r.rekey {
+		keys = "with a new key"
+	}
 	steps := []rotationStep{
 		{api.RotateTrust, "a new authority beside ca/, its root added to bundle.crt", "every member trusts both roots"},
-		{api.RotateIssue, "the new authority in ca/, every certificate signed anew with its key", "recent clients and then every member use their new ones"},
+		{api.RotateIssue, "the new authority in ca/, every certificate signed anew " + keys, "recent clients and then every member use their new ones"},
 		{api.RotateSoak, "nothing", "no connection is open or made with a certificate of the old authority, for " + r.soak.String()},
 		{api.RotateDrop, "the old root out of bundle.crt", "no member trusts it"},
 	}
