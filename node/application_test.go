@@ -263,7 +263,7 @@ func (a *application) plainTable() {
 	_, _, err := a.PutTable(a.t.Context(), "plain", api.TableSettings{})
 	a.must(err)
 	for line, body := range map[string]string{
-		"GET changes": "", "POST txn": `{"then":[{"key":"a","value":""}]}`, "DELETE rows?prefix=a": "", "GET rows?at=now": "", "GET rows?count=true": "",
+		"GET changes": "", "POST txn": `{"then":[{"key":"a","value":""}]}`, "DELETE rows?prefix=a": "", "GET rows?at=now": "",
 		"PUT rows/k": "", "GET leases": "", "POST leases": `{"ttl":"5s"}`, "GET leases/1": "", "POST leases/1/renew": "", "DELETE leases/1": "", "GET locks": "",
 	} {
 		method, path, _ := strings.Cut(line, " ")
@@ -274,6 +274,12 @@ func (a *application) plainTable() {
 		if status, got, _ := a.c.send(method, "a", "/v1/tables/plain/"+path, body, h); status != http.StatusConflict || !strings.Contains(string(got), "tidal tables history plain 1h") {
 			a.t.Errorf("%s: %d %s", line, status, got)
 		}
+	}
+	for _, key := range []string{"a", "b", "c"} {
+		a.c.send(http.MethodPut, "a", "/v1/tables/plain/rows/"+key, "v", nil)
+	}
+	if _, got, _ := a.c.send(http.MethodGet, "a", "/v1/tables/plain/rows?count=true&after=a", "", nil); !strings.Contains(string(got), `{"rows":[],"count":2}`) {
+		a.t.Errorf("the count is %s", got)
 	}
 }
 

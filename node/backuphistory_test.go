@@ -64,20 +64,23 @@ func TestInterruptedRestoreOfHistoryTableStaysClosedAndContinues(t *testing.T) {
 			t.Errorf("node %s exports the partial table as if it were whole", id)
 		}
 	}
+	d.awaitState("h", api.TableClosed)
 	other := source
 	other.Leases = source.Leases[1:]
 	if _, err := restore(other); !errors.Is(err, backup.ErrOccupied) {
 		t.Errorf("another backup into the partial table: %v", err)
 	}
 	source.Time = time.Now().Add(-25 * time.Minute)
-	if got, err := restore(source); err != nil || got != (backup.Restored{Table: "h", Written: 2, Present: 1, Revision: 3_000_000_070}) {
-		t.Fatalf("got %+v, %v", got, err)
+	const aged, minute = 4_000_000_070, 120_000_000
+	opened, err := restore(source)
+	if err != nil || opened.Written != 2 || opened.Present != 1 || opened.Revision < aged || opened.Revision > aged+minute {
+		t.Fatalf("got %+v, %v", opened, err)
 	}
 
 	for _, id := range []string{"a", "b"} { // one of them relays
-		e, err := d.cl.ExportWith(ctx, d.url(id), "h", client.ExportOptions{Revisions: true, Rate: 1 << 30})
-		d.check(err)
-		if got, want := describeRows(e.Rows), describeRows(source.Rows); !slices.Equal(got, want) || !slices.Equal(e.Terms, source.Leases) || e.Revision != 3_000_000_070 {
+		e, exportErr := d.cl.ExportWith(ctx, d.url(id), "h", client.ExportOptions{Revisions: true, Rate: 1 << 30})
+		d.check(exportErr)
+		if got, want := describeRows(e.Rows), describeRows(source.Rows); !slices.Equal(got, want) || !slices.Equal(e.Terms, source.Leases) || e.Revision != opened.Revision {
 			t.Errorf("node %s exports %q with %d leases at revision %d, want %q", id, got, len(e.Terms), e.Revision, want)
 		}
 		e.Close()

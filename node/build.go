@@ -66,6 +66,7 @@ func (n *node) build() error {
 		IsQuarantined: func(id api.TableID, node string) bool { return n.cluster.Peers.IsQuarantined(id, node) },
 		Backlog:       func(id api.TableID) (bool, bool) { return n.cluster.Peers.Backlog(id) },
 		Space:         n.spaceOptions(),
+		Reserve:       func(ctx context.Context, r api.Reached) error { return n.admin.Reach(ctx, []api.Reached{r}) },
 		OnQuarantine:  n.onQuarantine,
 	})
 	p := peer.Options{
@@ -174,7 +175,7 @@ func (n *node) buildFront() {
 	}, n.certs.Collector(), n.registry.Collector())
 	n.server.Configure(server.Options{
 		Node: self.Node, Rows: n.rows, State: status, Nodes: nodes, Certs: n.certs, Watch: watch{n.overview, n.events},
-		Tables: n.admin, Members: n.admin, Rolls: n.admin, Level: n.admin, Scale: n.scale, Access: n.admin,
+		Tables: n.admin, Revisions: n.admin, Members: n.admin, Rolls: n.admin, Level: n.admin, Scale: n.scale, Access: n.admin,
 		Registry: n.registry, Restorer: n.registry, Issuer: n.registry,
 		Programs: orders.Programs{Self: self, Binaries: n.o.Program, Plaintext: n.keys == nil, Log: n.log},
 		TableID:  n.cluster.Metadata.TableID, CheckTable: n.checker.CheckTable, Export: n.exportTable,

@@ -247,6 +247,9 @@ func (rd renderer) tableLines(t *api.Table, w, h int) []line {
 		fact("size", plain, "%s in %s rows", size, rows),
 		fact("reads/s", plain, "%s", reads),
 	}
+	if t.ReadOnly {
+		out = append(out, fact("writes", draining, "refused: the table is read-only"))
+	}
 	out = slices.Concat(out, activityLines(t), rd.lockLines(w))
 	out = append(out, line{}, rd.replicaHead())
 	for i := range t.Replicas {

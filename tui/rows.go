@@ -235,6 +235,8 @@ func (rd renderer) tableSymbol(s api.TableState) (string, style) {
 		return rd.th.glyph("●", "*"), good
 	case api.TableMoving:
 		return rd.th.glyph("»", ">"), moving
+	case api.TableClosed:
+		return "#", draining
 	case api.TableDegraded:
 		return "-", draining
 	case api.TableUnsure:

@@ -19,7 +19,7 @@ func goodLines() map[string]string {
 		"rows put": "t k v", "rows get": "t k", "rows head": "t k", "rows delete": "t k", "rows list": "t", "rows load": "t rows.ndjson",
 		"rows watch": "t", "rows txn": "t rows.ndjson", "lock": "t l true", "leases grant": "t --ttl=5s", "leases list": "t", "leases locks": "t",
 		"leases describe": "t 1f", "leases renew": "t 1f", "leases revoke": "t 1f",
-		"tables replicas": "t 3", "node remove": "b", "cluster balance": "", "tables history": "t 1h",
+		"tables replicas": "t 3", "node remove": "b", "cluster balance": "", "tables history": "t 1h", "tables read-only": "t on",
 		"access list": "app", "access grant": "app --table=t --role=reader", "access revoke": "app --table=t", "access reset": "app --yes",
 		"etcd import": "--from=https://127.0.0.1:1 --table=t", "etcd export": "--to=https://127.0.0.1:1 --table=t",
 		"status": "", "top": "", "check": "", "bench": "", "wait ready": "", "wait level": "",

@@ -314,6 +314,7 @@ func (s *Status) tableFindings() []Finding {
 		{TableNoOwner, true, "has no owner", "have no owner"},
 		{TableUnsure, true, "has a silent owner", "have silent owners"},
 		{TableDegraded, false, "has a replica that is not live", "have replicas that are not live"},
+		{TableClosed, false, "is closed to clients until its import or restore has finished", "are closed to clients until their import or restore has finished"},
 	} {
 		n := s.Window.States[x.state]
 		if n == 0 {

@@ -15,56 +15,6 @@ const (
 	HeaderIdempotency = "Idempotency-Key"
 )
 
-// TableSettings is the body of PUT /v1/tables/{table}.
-type TableSettings struct {
-	Replicas int `json:"replicas,omitempty"` // 0: DefaultReplicas, or the number of nodes if that is smaller
-	// History makes a history table, and needs feature level 3. Absent: a new table has no history, and an
-	// existing one may have any.
-	History History `json:"history,omitempty"`
-}
-
-// Table is the response of GET /v1/tables/{table}.
-type Table struct {
-	Name     string    `json:"name"`
-	ID       TableID   `json:"id"`
-	Owner    string    `json:"owner"` // "" while the table has no owner
-	Term     uint64    `json:"term"`
-	Place    string    `json:"place"` // preferred owner
-	Replicas []Replica `json:"replicas"`
-	// Moving is the reason why replicas are arriving or leaving; absent while none is.
-	Moving MoveReason `json:"moving,omitempty"`
-	// History is the retention of a history table, or "manual"; absent for other tables.
-	History History `json:"history,omitempty"`
-
-	// The remaining fields are set only in windows of GET /cluster/status.
-
-	State    TableState `json:"state,omitempty"`
-	Frontier *uint64    `json:"frontier,omitempty"`          // highest commit index reported by a replica; absent if unknown
-	Writes   *float64   `json:"writes_per_second,omitempty"` // rate of log entries over the last seconds; absent if unknown
-	// P99 is the 99th percentile of the owner's write latency over the last 5 to 10 seconds, in seconds;
-	// absent if there was none.
-	P99 *float64 `json:"write_p99_seconds,omitempty"`
-	// Usage is absent while the owner has not reported it.
-	Usage *TableUsage `json:"usage,omitempty"`
-	// Activity is absent for a table without history, and while the owner has not reported it.
-	Activity *TableActivity `json:"activity,omitempty"`
-}
-
-// TableList is the response of GET /v1/tables.
-type TableList struct {
-	Tables []Table `json:"tables"`
-}
-
-// Replica is one copy of a table.
-type Replica struct {
-	Node    string `json:"node"`
-	ID      string `json:"id"`                // raft id in hex
-	Voter   bool   `json:"voter"`             // counts for quorums
-	Leaving bool   `json:"leaving,omitempty"` // removed once the table can spare the replica
-	Lag     *int64 `json:"lag,omitempty"`     // entries behind the owner; absent if unknown
-	Live    bool   `json:"live"`              // its node has a lease and, in a window, sends heartbeats
-}
-
 // Lease is the cluster's record of a live incarnation.
 type Lease struct {
 	Node        string      `json:"node"`

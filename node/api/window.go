@@ -19,6 +19,7 @@ type TableState string
 const (
 	TableServing  TableState = "serving"   // owned, at its place, all replicas live
 	TableMoving   TableState = "moving"    // owned, and the ownership or a replica is moving
+	TableClosed   TableState = "closed"    // owned with all replicas live, and closed to clients until an import or a restore has finished
 	TableDegraded TableState = "degraded"  // owned, and a replica is not live
 	TableUnsure   TableState = "unsure"    // the owner has a lease, but the answering node gets no heartbeats from it
 	TableNoOwner  TableState = "no-owner"  // a quorum is live, but there is no owner
@@ -27,7 +28,7 @@ const (
 
 // TableStates returns the states, from the best to the worst.
 func TableStates() []TableState {
-	return []TableState{TableServing, TableMoving, TableDegraded, TableUnsure, TableNoOwner, TableNoQuorum}
+	return []TableState{TableServing, TableMoving, TableClosed, TableDegraded, TableUnsure, TableNoOwner, TableNoQuorum}
 }
 
 // Rank orders states; the worst is the highest.
@@ -41,7 +42,7 @@ func (s TableState) Rank() int {
 }
 
 // Broken reports whether the state is a fault. A moving table is not broken.
-func (s TableState) Broken() bool { return s.Rank() >= TableDegraded.Rank() }
+func (s TableState) Broken() bool { return s.Rank() >= TableClosed.Rank() }
 
 // TableFields returns the fields that a filter of tables can use beside the name.
 func TableFields() []string { return append(TableColumns()[1:], "node") }

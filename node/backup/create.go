@@ -69,6 +69,7 @@ func Create(ctx context.Context, cl *client.Client, out io.Writer, o CreateOptio
 	if h.Certificates, err = readCertificates(ctx, cl); err != nil {
 		o.warn("the backup lacks the registry of automatic certificates, if the cluster has one: %v", err)
 	}
+	h.Marks = c.readMarks(ctx)
 	spool, err := newSpool(o.SpoolDir)
 	if err == nil { // the writer can do without
 		defer func() { _ = spool.Close() }() // its content is not needed

@@ -27,6 +27,8 @@ type Header struct {
 	Base      string        `json:"base,omitempty"` // checksum of the backup that an incremental one follows
 	// Certificates is nil without automatic certificates and revocations. An incremental backup has all of it.
 	Certificates *Certificates `json:"certificates,omitempty"`
+	// Marks is nil unless a table is read-only or has been dropped. An incremental backup has all of it.
+	Marks *Marks `json:"marks,omitempty"`
 }
 
 // firstLine is the header as it is stored.

@@ -28,6 +28,7 @@ type Source struct {
 	Name     string // in the target cluster
 	Replicas int    // 0: the default
 	Rows     Rows   // read up to twice
+	ReadOnly bool   // once it is complete
 
 	// History is the setting of a history table, whose rows have heads. Only such a table has the remaining fields.
 	History  api.History
@@ -66,6 +67,7 @@ func RestoreWith(ctx context.Context, cl *client.Client, sources []Source, acces
 type Restoration struct {
 	Sources []Source
 	Access  []api.Access
+	Reached []api.Reached // of dropped tables
 }
 
 // RestoreAfter is RestoreWith that calls first between its checks and its first write. That is the time for
@@ -78,9 +80,15 @@ func RestoreAfter(ctx context.Context, cl *client.Client, c Restoration, progres
 			return nil, granted, fmt.Errorf("nothing was written: %w", err)
 		}
 	}
+	if err := c.checkMarks(ctx, cl); err != nil {
+		return nil, granted, fmt.Errorf("nothing was written: %w", err)
+	}
 	loaders, err := checkTables(ctx, cl, sources, progress)
 	if err == nil {
 		err = first(ctx)
+	}
+	if err == nil {
+		err = cl.Reach(ctx, c.Reached)
 	}
 	if err != nil {
 		return nil, granted, err
@@ -96,6 +104,9 @@ func RestoreAfter(ctx context.Context, cl *client.Client, c Restoration, progres
 	for i, l := range loaders {
 		err = l.load(ctx)
 		results[i] = l.result()
+		if err == nil && sources[i].ReadOnly && !sources[i].Closed {
+			_, err = cl.SetReadOnly(ctx, sources[i].Name, true)
+		}
 		if err != nil {
 			return nil, granted, fmt.Errorf("table %s is incomplete after %d rows: %w", results[i].Table, results[i].Present+results[i].Written, err)
 		}

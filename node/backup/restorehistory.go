@@ -14,21 +14,20 @@ import (
 	"tidal/node/unstable/sleep"
 )
 
-// A restore raises a table's revision by revisionStep for each ageStep of its source's age that has begun. No table
-// takes that many revisions in that time. So the new ones are above those that were lost with the table, and above
-// those that followed an earlier restore of the same source.
+// A restore raises a table's revision by revisionStep, and by revisionRate for each second of its source's age. No
+// table takes that many revisions in that time. So the new ones are above those that were lost with the table, and
+// above those that followed an earlier restore of the same source, also in another cluster.
 const (
 	revisionStep = 1_000_000_000
-	ageStep      = 10 * time.Minute
+	revisionRate = 2_000_000 // at least that of release 0.3.0, a step in 10 minutes
 )
 
 // raisedRevision returns the revision at which a table opens whose rows are of a revision and a time, which may be zero.
 func raisedRevision(revision int64, of, now time.Time) int64 {
-	steps := int64(1)
-	if !of.IsZero() {
-		steps += int64(max(now.Sub(of), 0) / ageStep)
+	if of.IsZero() {
+		return revision + revisionStep
 	}
-	return revision + steps*revisionStep
+	return revision + revisionStep + int64(max(now.Sub(of), 0)/time.Second)*revisionRate
 }
 
 // historyLoader restores a history table. The table is closed to clients until it has all rows.
@@ -62,7 +61,11 @@ func (l *historyLoader) check(ctx context.Context, nodes int) error {
 			return fmt.Errorf("%w: lease %s is not in the backup", ErrOccupied, term.ID)
 		}
 	}
-	want := newCursor(l.headRows)
+	rows := Rows(l.headRows)
+	if !e.Closed && e.Revision >= l.Revision+revisionStep {
+		rows = l.unexpiredRows(e.Terms) // an earlier run has opened it
+	}
+	want := newCursor(rows)
 	defer want.stop()
 	if err = l.matchPrefix(e.Rows, want); err != nil {
 		return err
@@ -72,6 +75,18 @@ func (l *historyLoader) check(ctx context.Context, nodes int) error {
 		return cmp.Or(want.err, fmt.Errorf("%w: it is open to clients, and lacks row %q", ErrOccupied, want.row.Key))
 	}
 	return nil
+}
+
+// unexpiredRows returns the source's rows without those whose leases are not among terms.
+func (l *historyLoader) unexpiredRows(terms []api.LeaseTerm) Rows {
+	return func(yield func(api.Change, error) bool) {
+		for row, err := range l.headRows {
+			ended := err == nil && row.Head.Lease != 0 && !hasLease(terms, row.Head.Lease)
+			if !ended && !yield(row, err) {
+				return
+			}
+		}
+	}
 }
 
 // exportTarget reads the existing table through the first endpoint that can. Only an export reads a closed table.
@@ -123,8 +138,13 @@ func (l *historyLoader) load(ctx context.Context) error {
 	if err != nil || l.Closed {
 		return err
 	}
-	// The existing table may have had other rows at higher revisions.
-	l.revision = raisedRevision(max(l.Revision, l.target.Revision), l.Time, time.Now())
+	// A node tells the time, as one did for the source. The table, or an earlier one of its name, may have come further.
+	e, err := l.exportTarget(ctx)
+	if err != nil {
+		return err
+	}
+	e.Close()
+	l.revision = max(raisedRevision(l.Revision, l.Time, e.Time), e.Revision+revisionStep)
 	return l.cl.EndLoad(ctx, l.Name, l.revision)
 }
 

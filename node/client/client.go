@@ -65,18 +65,19 @@ type Options struct {
 
 // Client is a client of a cluster. It is safe for concurrent use.
 type Client struct {
-	endpoints []string
-	o         Options
-	pool      atomic.Pointer[pool]
-	preferred atomic.Int64             // index of the endpoint that answered last
-	streams   *streams                 // nil without Options.Streams
-	chosen    atomic.Pointer[[]string] // result of Choose
-	identity  atomic.Pointer[identity] // of the chosen cluster; nil if none is known
-	choosing  chan struct{}            // semaphore held by Choose
-	slow      sync.Once                // notifies Options.Slow
-	owners    ownerCache               // for Options.Direct
-	dial      dialer
-	renewer   *renewer // nil without Options.Credentials
+	endpoints  []string
+	o          Options
+	pool       atomic.Pointer[pool]
+	preferred  atomic.Int64             // index of the endpoint that answered last
+	streams    *streams                 // nil without Options.Streams
+	chosen     atomic.Pointer[[]string] // result of Choose
+	identity   atomic.Pointer[identity] // of the chosen cluster; nil if none is known
+	choosing   chan struct{}            // semaphore held by Choose
+	slow       sync.Once                // notifies Options.Slow
+	owners     ownerCache               // for Options.Direct
+	sawHistory atomic.Bool              // checkExpiry has found a history table
+	dial       dialer
+	renewer    *renewer // nil without Options.Credentials
 }
 
 // dialer connects to an address of a node.

@@ -24,6 +24,8 @@ type Credentials struct {
 	// Unrevoked is set if a node of release 0.3.0 has redeemed the token.
 	Replaced  string `json:"replaced,omitempty"`
 	Unrevoked bool   `json:"unrevoked,omitempty"`
+	// Unanswered means that Renew has reached no node, so the folder may have missed a rotation.
+	Unanswered bool `json:"unanswered,omitempty"`
 }
 
 // Folder is a folder for an automatic certificate, with the way to its cluster.
@@ -84,7 +86,9 @@ func (f Folder) Renew(ctx context.Context) (Credentials, error) {
 		return Credentials{}, err
 	}
 	err = h.Renew(ctx, renew.Sources{Endpoints: f.Endpoints})
-	return describe(h), renewalError(err)
+	c := describe(h)
+	c.Unanswered = h.Unanswered()
+	return c, renewalError(err)
 }
 
 func folderOptions(dir string, dial dialer) renew.Options {

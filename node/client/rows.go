@@ -108,7 +108,32 @@ func (c *Client) write(ctx context.Context, req api.Request, o WriteOptions) (ro
 	if req.Op == api.OpPut {
 		expiry = expiryHeader(&o)
 	}
+	if expiry != nil {
+		if err := c.checkExpiry(ctx, req.Table); err != nil {
+			return rowAnswer{}, err
+		}
+	}
 	return c.row(ctx, &wire.ClientRequest{Request: req, Idem: o.Key}, expiry)
+}
+
+// checkExpiry refuses a put whose row would be permanent: release 0.2.0 ignores the headers of an expiry. A cluster with
+// one history table has no such node, and never will.
+func (c *Client) checkExpiry(ctx context.Context, table string) error {
+	if c.sawHistory.Load() {
+		return nil
+	}
+	t, err := c.Table(ctx, table)
+	if err != nil {
+		return err
+	}
+	if t.History == "" {
+		return &api.Error{
+			Code: api.CodeNoHistory, Message: "table " + table + " has no history, so its rows cannot expire",
+			Hint: "`tidal tables history " + table + " 1h` turns it on, which cannot be undone and needs feature level 3",
+		}
+	}
+	c.sawHistory.Store(true)
+	return nil
 }
 
 // expiryHeader returns the headers of a put whose row expires, or nil.

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"iter"
+	"math"
 	"net/http"
 	"net/url"
 	"strconv"
@@ -58,10 +59,24 @@ func (c *Client) PageAt(ctx context.Context, endpoint, table string, o ScanOptio
 func (c *Client) Count(ctx context.Context, table string, o ScanOptions) (int64, error) {
 	o.Limit = 0
 	p, err := fetch[api.Page](ctx, c, scanCall(table, o, url.Values{"count": {"true"}}))
-	if err != nil || p.Count == nil {
+	switch code := api.CodeOf(err); {
+	case o.At == (api.Version{}) && (code == api.CodeTooLarge || code == api.CodeNoHistory): // a large table, or release 0.3.0
+		return c.countPages(ctx, table, o)
+	case err != nil || p.Count == nil:
 		return 0, cmp.Or(err, errors.New("read the answer: it has no count"))
 	}
 	return *p.Count, nil
+}
+
+func (c *Client) countPages(ctx context.Context, table string, o ScanOptions) (n int64, _ error) {
+	o.KeysOnly, o.Limit = true, math.MaxInt
+	for _, err := range c.Rows(ctx, table, o) {
+		if err != nil {
+			return 0, err
+		}
+		n++
+	}
+	return n, nil
 }
 
 // scanCall adds the options to a query.

@@ -99,6 +99,7 @@ func (c *Client) openBody(ctx context.Context, endpoint, address string, wait ti
 	if err != nil {
 		return nil, fmt.Errorf("make a request for %s: %w", endpoint, err)
 	}
+	req.Header.Set("User-Agent", "tidal") // nodes refuse the backups of release 0.2.0, which has none
 	if wait > 0 {
 		req.Header.Set(api.HeaderTimeout, wait.String())
 	}

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"slices"
 	"time"
 
 	"tidal/node/api"
@@ -32,6 +33,31 @@ func (c *Client) SetHistory(ctx context.Context, name string, h api.History) (ap
 	var table api.Table
 	err := c.doJSON(ctx, call{method: http.MethodPut, path: tablePath(name) + "/history", idempotent: true, writes: true}, api.HistoryChange{History: h}, &table)
 	return table, err
+}
+
+// SetReadOnly makes a table refuse all writes, or take them again. Its leases are neither renewed nor expire meanwhile.
+// It needs feature level 4.
+func (c *Client) SetReadOnly(ctx context.Context, name string, on bool) (api.Table, error) {
+	var table api.Table
+	err := c.doJSON(ctx, call{method: http.MethodPut, path: tablePath(name) + "/read-only", idempotent: true, writes: true}, api.ReadOnlyChange{ReadOnly: &on}, &table)
+	return table, err
+}
+
+// Reached returns the revisions at which new tables begin under the names of dropped ones.
+func (c *Client) Reached(ctx context.Context) ([]api.Reached, error) {
+	var list api.ReachedList
+	err := c.get(ctx, "/v1/cluster/revisions", &list)
+	return list.Reached, err
+}
+
+// Reach makes every later table of some names begin at their revisions, or above. It needs feature level 4.
+func (c *Client) Reach(ctx context.Context, all []api.Reached) error {
+	for part := range slices.Chunk(all, api.MaxReached) {
+		if err := c.doJSON(ctx, call{method: http.MethodPost, path: "/v1/cluster/revisions", idempotent: true, writes: true}, api.ReachedList{Reached: part}, nil); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // Compact discards the past of a history table before a version, such as that of CurrentVersion. It cannot be

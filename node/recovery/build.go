@@ -11,6 +11,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 
 	"golang.org/x/sync/errgroup"
@@ -20,6 +21,7 @@ import (
 	"tidal/node/backup"
 	"tidal/node/client"
 	"tidal/node/config"
+	"tidal/node/internal/format/wire"
 )
 
 // Options describe the release that builds the new cluster.
@@ -119,6 +121,30 @@ func (p *Plan) fill(ctx context.Context, cl *client.Client, progress backup.Prog
 	for i, a := range p.rights.Access {
 		access[i] = a.Access
 	}
-	_, _, err := backup.RestoreWith(ctx, cl, p.sources, access, progress)
+	all := backup.Restoration{Sources: p.sources, Access: access, Reached: p.reached()}
+	_, _, err := backup.RestoreAfter(ctx, cl, all, progress, func(context.Context) error { return nil })
 	return err
+}
+
+// reached returns how far the names have come: those of dropped and lost tables, and those whose copies may be from
+// before a jump of their revision.
+func (p *Plan) reached() []api.Reached {
+	all, copied := slices.Clone(p.rights.Reached), map[string]bool{}
+	for _, s := range p.sources {
+		copied[s.Name] = true
+	}
+	for _, t := range p.rights.Tables {
+		if t.Ceiling() > wire.RevisionStep || (t.Ceiling() > 0 && !copied[t.Name]) {
+			all = append(all, api.Reached{Table: t.Name, Revision: t.Ceiling()})
+		}
+	}
+	return all
+}
+
+// latest returns a table as the newest metadata has it.
+func (p *Plan) latest(t *wire.Table) *wire.Table {
+	if newest, exists := p.rights.Table(t.ID); exists {
+		return newest
+	}
+	return t
 }

@@ -49,6 +49,7 @@ func TestInjectedHistoryDefectsAreDetected(t *testing.T) {
 		{"a renewal is answered before its commit", sim.Options{History: sim.RenewalBeforeCommit}, 2},
 		{"no pause after a takeover or a stall", sim.Options{MVCC: mvcc.NoPause}, 3},
 		{"no clock entry at hand-overs", sim.Options{MVCC: mvcc.NoClockEntries}, 7},
+		{"a short lease waits for a long one", sim.Options{MVCC: mvcc.KeepsFirstDeadline}, 14},
 		{"a restore does not raise the revision", sim.Options{MVCC: mvcc.OpenKeepsRevision}, 4},
 	} {
 		d.broken.HistoryTable = true

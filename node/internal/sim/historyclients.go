@@ -176,7 +176,7 @@ func (x *historyWorkload) runScript(s *sender, commands []wire.Command, early in
 
 func (x *historyWorkload) startClients() {
 	x.hold(&sender{x: x})
-	if x.scenario == idle {
+	if x.scenario == idle || x.scenario == healthy {
 		x.acked += MinAcked // the run is about entries that do not come
 		return
 	}

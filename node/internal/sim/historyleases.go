@@ -14,6 +14,12 @@ import (
 // table's clock for a moment, and is followed by mvcc.ExpiryPause.
 const abandonedSlack = 10 * time.Second
 
+// latestEnd is the time after its TTL within which a healthy owner ends a lease.
+const latestEnd = time.Second
+
+// longTTL is the TTL, in seconds, of the lease that the short ones of the scenario healthy end before.
+const longTTL = 30
+
 // holder is a client that keeps one lease alive for a while, and then abandons it. Its times are on the nodes' clocks.
 type holder struct {
 	id       history.LeaseID
@@ -54,6 +60,11 @@ func (x *historyWorkload) hold(s *sender) {
 		ttl = history.MinTTL + x.w.rng.Int64N(5)
 	case idle:
 		ttl, renewals = 20+x.w.rng.Int64N(10), 0
+	case healthy:
+		ttl, renewals = history.MinTTL+x.w.rng.Int64N(3), x.w.rng.IntN(2)
+		if len(x.log.leases) == 0 {
+			ttl, renewals = longTTL, 0
+		}
 	case planned:
 	}
 	h := &holder{id: history.LeaseID(sharedLeases + 1 + len(x.holders)), ttl: time.Duration(ttl) * time.Second}
@@ -96,15 +107,24 @@ func (x *historyWorkload) keepAlive(s *sender, h *holder, renewals int) {
 
 func (x *historyWorkload) abandon(s *sender, h *holder) {
 	h.renewing = false
-	if x.scenario != idle {
+	switch x.scenario {
+	case unplanned, planned:
 		x.hold(s)
-		return
+	case idle:
+		x.expectEnd(h, abandonedSlack, func() { x.hold(s) })
+	case healthy:
+		x.expectEnd(h, latestEnd, func() {})
+		x.after(0, 12*time.Second, func() { x.hold(s) })
 	}
-	x.after(h.ttl+abandonedSlack, h.ttl+abandonedSlack, func() {
+}
+
+// expectEnd checks that a lease has ended some slack after its TTL from now, and then calls next.
+func (x *historyWorkload) expectEnd(h *holder, slack time.Duration, next func()) {
+	x.after(h.ttl+slack, h.ttl+slack, func() {
 		if h.expired == 0 {
-			x.w.check.violation("lease %d of %s exists %s after it was abandoned", h.id, h.ttl, h.ttl+abandonedSlack)
+			x.w.check.violation("lease %d of %s exists %s after it was abandoned", h.id, h.ttl, h.ttl+slack)
 		}
-		x.hold(s)
+		next()
 	})
 }
 

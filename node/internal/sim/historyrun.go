@@ -43,6 +43,7 @@ const (
 	unplanned scenario = iota // all faults of the simulator
 	planned                   // hand-overs, rolling restarts and freezes of all nodes, which no renewed lease may notice
 	idle                      // hand-overs of a table with only one abandoned lease at a time, which must end in time
+	healthy                   // one owner, with short leases after long ones and after idle times, which must end on time
 )
 
 // historyWorkload drives one history table, and compares it with a model.
@@ -73,6 +74,9 @@ func newHistoryWorkload(w *world) *historyWorkload {
 		w: w, scenario: [...]scenario{unplanned, unplanned, unplanned, planned, unplanned, unplanned, planned, idle}[w.o.Seed%8],
 		owners: map[*node]*ownerState{}, holders: map[history.LeaseID]*holder{},
 	}
+	if w.o.Seed%16 == 14 {
+		x.scenario = healthy
+	}
 	x.log = newModelLog(x.expired)
 	x.draw = generator{w, x.log.model}
 	if x.scenario != unplanned {
@@ -97,16 +101,18 @@ func (x *historyWorkload) after(lo, hi time.Duration, f func()) {
 }
 
 func (x *historyWorkload) start() {
-	configure, _ := wire.DecodeCommand(mvcc.ConfigureEntry(pick(x.w, 0, 10*time.Second, 40*time.Second))) // just encoded
+	configure, _ := wire.DecodeCommand(mvcc.ConfigureEntry(pick(x.w, 0, 10*time.Second, 40*time.Second), 0)) // just encoded
 	commands, early := x.draw.script(configure)
 	x.runScript(&sender{x: x}, commands, early)
 	x.upkeepRound()
 	x.trimAtEnd()
-	if x.scenario == unplanned {
+	switch x.scenario {
+	case unplanned:
 		x.w.startFaults()
 		x.w.every(pick(x.w, 0, 300*time.Millisecond, 600*time.Millisecond), x.jump)
-	} else {
+	case planned, idle:
 		x.planChange()
+	case healthy:
 	}
 }
 

@@ -103,6 +103,13 @@ func (w *world) membersChanged() {
 		switch a.renewal {
 		case atStartOnly: // it keeps what it has loaded
 			a.stop()
+			w.await("renew "+a.name+" at a new address", func() error {
+				o := w.tidal("certs", "enrol", "--dir", a.dir)
+				if strings.Contains(o.said, "--via") {
+					o = w.tidal("certs", "enrol", "--dir", a.dir, "--via", w.runningMachine().url())
+				}
+				return o.err
+			})
 			a.poll(a.loaded, w.endpoints())
 		case byItself:
 			a.restart()

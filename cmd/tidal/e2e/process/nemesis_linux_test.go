@@ -38,14 +38,16 @@ const (
 
 // This test injects concurrent random faults into processes, networks, disks and ownership, while
 // clients read and write shared rows, and an operator adds, removes and replaces nodes and frees full disks.
-// Each row's history must be linearizable. NEMESIS_RUNS sets the
-// number of runs, NEMESIS_FOR their length. Namespace and file system faults need root.
+// Each row's history must be linearizable, and fencing tokens must rise, also through a recovery and restores at the end.
+// NEMESIS_RUNS sets the number of runs, NEMESIS_FOR their length. Namespace and file system faults need root.
 func TestHistoriesStayLinearizableUnderRandomFaults(t *testing.T) {
 	for i := range runs(t, "NEMESIS_RUNS", 0) {
 		t.Run(strconv.Itoa(i+1), func(t *testing.T) {
 			// In every second run, the longer entries are sideloaded.
 			k := newNemesis(t, "settle-after=1s"+[...]string{"", ",sideload-bytes=56"}[i%2])
-			k.run(t, k.kinds(), k.operate, nemesisFor(t))
+			tokens := k.newFence()
+			k.run(t, k.kinds(), tokens.beside(k.operate), nemesisFor(t))
+			tokens.throughDisasters()
 			k.demand(t)
 		})
 	}

@@ -36,38 +36,57 @@ type exporter struct {
 
 // ExportOptions configure Export.
 type ExportOptions struct {
-	Stopped     bool // the table's writers have stopped already
 	AnyRevision bool // etcd's revision may be below the table's
 }
 
 // Export copies the table into etcd once the table's writers have stopped. A repeated export continues the copy.
 func (m *Move) Export(ctx context.Context, o ExportOptions) (Summary, error) {
 	x := &exporter{Move: m, anyRevision: o.AnyRevision}
-	if !o.Stopped { // a refusal must come before the outage
-		if _, _, err := x.prepare(ctx); err != nil {
-			return Summary{}, err
-		}
+	if _, _, err := x.prepare(ctx); err != nil { // a refusal must come before the outage, and before the table is read-only
+		return Summary{}, err
 	}
 	if err := m.AwaitWriters(ctx, "table "+m.table); err != nil {
 		return Summary{}, err
 	}
 	since := time.Now()
+	sealed, err := x.seal(ctx)
+	if err != nil {
+		return Summary{}, err
+	}
+	s, err := x.run(ctx)
+	if sealed {
+		m.Notef("table %[1]s is read-only, so that it takes no write that etcd lacks; `tidal tables read-only %[1]s off` undoes that", m.table)
+	}
+	s.Switch = time.Since(since).Seconds()
+	return s, err
+}
+
+// seal makes the table read-only, or warns that the cluster or the client's role does not allow that.
+func (x *exporter) seal(ctx context.Context) (sealed bool, _ error) {
+	_, err := x.tidal.SetReadOnly(ctx, x.table, true)
+	if code := api.CodeOf(err); code == api.CodeForbidden || code == api.CodeConflict || code == api.CodeNotFound {
+		x.Notef("warning: table %s goes on taking writes, which etcd will never get: it cannot be made read-only: %v", x.table, err)
+		return false, nil
+	}
+	return err == nil, err
+}
+
+// run copies and compares.
+func (x *exporter) run(ctx context.Context) (Summary, error) {
 	state, missing, err := x.prepare(ctx)
 	if err != nil {
 		return Summary{}, err
 	}
-	m.Notef("table %s has %s and %s at revision %d; writing %d", m.table, shell.Quantity(len(state.rows), "row"), shell.Quantity(len(state.leases), "lease"), state.Revision, len(missing))
+	x.Notef("table %s has %s and %s at revision %d; writing %d", x.table, shell.Quantity(len(state.rows), "row"), shell.Quantity(len(state.leases), "lease"), state.Revision, len(missing))
 	if err = x.write(ctx, state.leases, missing); err != nil {
-		m.Notef("the export is unfinished, and the table is unchanged; the same command continues it")
+		x.Notef("the export is unfinished, and the table's rows are unchanged; the same command continues it")
 		return Summary{}, err
 	}
 	s, err := x.compare(ctx, state)
-	if err != nil {
-		return Summary{}, err
+	if err == nil {
+		x.Notef("etcd equals table %s", x.table)
 	}
-	s.Switch = time.Since(since).Seconds()
-	m.Notef("etcd equals table %s", m.table)
-	return s, nil
+	return s, err
 }
 
 // withoutRevisions keeps of each row what an export preserves.
@@ -82,11 +101,7 @@ func withoutRevisions(rows keyspace) keyspace {
 // prepare reads both sides, and refuses an etcd that does not fit. It returns the table, and the rows that etcd lacks in the
 // order of their creation.
 func (x *exporter) prepare(ctx context.Context) (state *tableState, missing []api.Change, _ error) {
-	revision, err := x.etcd.revision(ctx)
-	if err != nil {
-		return nil, nil, err
-	}
-	theirs, err := x.readEtcd(ctx, revision)
+	theirs, revision, err := x.readCurrentEtcd(ctx)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -99,7 +114,7 @@ func (x *exporter) prepare(ctx context.Context) (state *tableState, missing []ap
 	case err != nil:
 		return nil, nil, fmt.Errorf("table %s: %w", x.table, err)
 	case state.Revision == 0:
-		return nil, nil, refusef("`tidal tables history "+x.table+" 1h` turns it on", "table %s has no history", x.table)
+		return nil, nil, refusef("`tidal tables history "+x.table+" 1h` turns it on, which cannot be undone", "table %s has no history", x.table)
 	case state.Closed:
 		return nil, nil, refusef("repeat that command first", "table %s has an unfinished import or restore", x.table)
 	case revision < state.Revision && !x.anyRevision:
@@ -198,11 +213,8 @@ func (x *exporter) create(ctx context.Context, rows []api.Change) error {
 // compare reads both sides again. It disregards the rows of leases that have ended on either side, since their clients
 // have stopped.
 func (x *exporter) compare(ctx context.Context, copied *tableState) (s Summary, err error) {
-	if s.Revision, err = x.etcd.revision(ctx); err != nil {
-		return s, err
-	}
-	theirs, err := x.readEtcd(ctx, s.Revision)
-	if err != nil {
+	var theirs keyspace
+	if theirs, s.Revision, err = x.readCurrentEtcd(ctx); err != nil {
 		return s, err
 	}
 	live, err := x.etcd.leaseIDs(ctx)

@@ -16,6 +16,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -38,6 +39,7 @@ type fakeEtcd struct {
 	mu        sync.Mutex
 	cluster   uint64
 	events    []*mvccpb.Event
+	compacted int64 // the first revision that can be read
 	downUntil time.Time
 	onCall    func() // may be nil
 }
@@ -52,6 +54,10 @@ func (e *fakeEtcd) change(f func()) {
 func (e *fakeEtcd) put(key, value string) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
+	e.putLocked(key, value)
+}
+
+func (e *fakeEtcd) putLocked(key, value string) {
 	revision := e.revision() + 1
 	event := &mvccpb.Event{
 		Kv:     &mvccpb.KeyValue{Key: []byte(key), Value: []byte(value), CreateRevision: revision, ModRevision: revision, Version: 1},
@@ -98,7 +104,11 @@ func (e *fakeEtcd) Invoke(ctx context.Context, _ string, request, reply any, _ .
 		a.Header = header
 	case *pb.RangeResponse:
 		a.Header = header
-		if q := request.(*pb.RangeRequest); !q.GetCountOnly() {
+		q := request.(*pb.RangeRequest)
+		if q.GetRevision() != 0 && q.GetRevision() < e.compacted {
+			return rpctypes.ErrGRPCCompacted
+		}
+		if !q.GetCountOnly() {
 			e.fill(a, q)
 		}
 	}

@@ -48,6 +48,9 @@ func (m *Move) Import(ctx context.Context, history api.History) (Summary, error)
 		return Summary{Table: m.table, Rows: len(state.rows), Leases: len(state.leases), Revision: state.Revision}, nil
 	}
 	im := &importer{Move: m, to: loader{tableState: state, tidal: m.tidal}}
+	if len(state.rows) == 0 && state.Revision > 1 {
+		im.own = state.Revision
+	}
 	if s, err = im.run(ctx); err != nil {
 		m.Notef("the import is unfinished, and etcd is unchanged; the same command continues it")
 		return Summary{}, err
@@ -96,6 +99,7 @@ type importer struct {
 
 	to      loader
 	applied int64 // the table has etcd's keys of this revision; 0: of none yet
+	own     int64 // the highest revision of the table that is not from etcd
 }
 
 func (im *importer) run(ctx context.Context) (Summary, error) {
@@ -118,10 +122,28 @@ func (im *importer) run(ctx context.Context) (Summary, error) {
 	if err := g.Wait(); err != nil {
 		return Summary{}, err
 	}
-	leases, err := im.finish(ctx)
-	return Summary{
-		Table: im.table, Rows: len(im.to.rows), Leases: leases, Revision: max(im.applied, im.to.Revision), Switch: time.Since(since).Seconds(),
-	}, err
+	s := Summary{Table: im.table}
+	err := im.despiteCompactions(func() (failed error) {
+		s.Leases, failed = im.finish(ctx)
+		return failed
+	})
+	if err != nil {
+		return Summary{}, err
+	}
+	s.Rows, s.Revision = len(im.to.rows), im.openingRevision()
+	err = im.tidal.EndLoad(ctx, im.table, s.Revision)
+	s.Switch = time.Since(since).Seconds()
+	return s, err
+}
+
+// openingRevision returns the revision at which the table opens. A watch may start there, and the table has no change
+// of it. So it is one above etcd's last, and above the next revision of each watch from the table's own past.
+func (im *importer) openingRevision() int64 {
+	if im.own < im.applied {
+		return im.applied + 1
+	}
+	im.Notef("table %s, or an earlier one of its name, has reached revision %d: all watches get `compacted`", im.table, im.own)
+	return im.own + 2
 }
 
 // follow applies etcd's changes until stopped is closed.
@@ -231,7 +253,7 @@ func (im *importer) apply(ctx context.Context, events []*mvccpb.Event) (err erro
 	return im.to.flush(ctx)
 }
 
-// finish copies the rest and the leases, compares all rows, and opens the table. It returns the number of leases.
+// finish copies the rest and the leases, and compares all rows. It returns the number of leases.
 func (im *importer) finish(ctx context.Context) (int, error) {
 	if err := im.catchUp(ctx); err != nil {
 		return 0, err
@@ -265,10 +287,7 @@ func (im *importer) finish(ctx context.Context) (int, error) {
 	if err == nil {
 		err = im.applyChanges(ctx, last, func(events []*mvccpb.Event) error { return im.onlyExpiries(ctx, events) })
 	}
-	if err != nil {
-		return 0, err
-	}
-	return len(ttls), im.tidal.EndLoad(ctx, im.table, im.applied)
+	return len(ttls), err
 }
 
 // compare reads both sides again.
@@ -286,6 +305,9 @@ func (im *importer) compare(ctx context.Context) error {
 	})
 	if err := g.Wait(); err != nil {
 		return err
+	}
+	if ours.Revision > im.applied {
+		im.own = ours.Revision
 	}
 	if keys := ours.rows.differences(theirs); len(keys) > 0 {
 		return shell.WithHint(fmt.Errorf("table %s differs from etcd in %s: %s", im.table, shell.Quantity(len(keys), "row"), listKeys(keys)),

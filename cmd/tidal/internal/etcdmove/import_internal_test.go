@@ -67,7 +67,7 @@ func (s *site) expectCopy() {
 	for key, kv := range s.etcd.keysAt(s.etcd.revision()) {
 		want[key] = *rowOf(kv)
 	}
-	if diff := cmp.Diff(want, s.table.rows); diff != "" || s.table.closed || s.table.revision != s.etcd.revision() {
+	if diff := cmp.Diff(want, s.table.rows); diff != "" || s.table.closed || s.table.revision != s.etcd.revision()+1 {
 		s.t.Errorf("closed: %t; at revision %d of %d; -etcd +table:\n%s", s.table.closed, s.table.revision, s.etcd.revision(), diff)
 	}
 }
@@ -106,6 +106,39 @@ func TestImportThatIsInterruptedAtAnyCallContinuesWithoutCopyingAgain(t *testing
 			s.expectCopy()
 			if s.table.loaded > keys+2 {
 				s.t.Errorf("interrupted at call %d, the imports have loaded %d lines", call, s.table.loaded)
+			}
+		})
+	}
+}
+
+func TestImportOutlastsACompactionAtAnyCall(t *testing.T) {
+	for call, reached := 1, true; reached && !t.Failed(); call++ {
+		withSite(t, func(s *site) {
+			calls := 0
+			s.etcd.onCall = func() {
+				calls++
+				if calls == call {
+					s.etcd.putLocked("k1", "second")
+					s.etcd.compacted = s.etcd.revision()
+				}
+			}
+			s.before = func() {}
+			err := s.run(s.t.Context())
+			reached = calls >= call
+			if err != nil && !strings.Contains(err.Error(), "after the switch") {
+				s.t.Errorf("with a compaction at call %d: %v", call, err)
+			}
+		})
+	}
+}
+
+func TestImportOpensATableBeyondTheWatchesOfItsOwnPast(t *testing.T) {
+	for _, ahead := range []int64{0, 50} {
+		withSite(t, func(s *site) {
+			own := s.etcd.revision() + ahead
+			s.table.revision, s.before = own, func() {}
+			if err := s.run(s.t.Context()); err != nil || s.table.revision != own+2 {
+				s.t.Errorf("a table at revision %d opens at %d: %v", own, s.table.revision, err)
 			}
 		})
 	}

@@ -2,7 +2,10 @@ package etcdmove
 
 import (
 	"context"
+	"errors"
 	"fmt"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/client"
@@ -38,6 +41,28 @@ type Summary struct {
 	Revision int64  `json:"revision"` // of the destination
 	// Switch is the time from the stop of the writers until the destination was ready.
 	Switch float64 `json:"switch_seconds"`
+}
+
+// despiteCompactions repeats a step for as long as etcd compacts the revision that it reads.
+func (m *Move) despiteCompactions(step func() error) error {
+	for {
+		if err := step(); !errors.Is(err, rpctypes.ErrCompacted) {
+			return err
+		}
+		m.Notef("etcd has compacted the revision that was being read; reading it again")
+	}
+}
+
+// readCurrentEtcd returns etcd's keys at its current revision, and that revision.
+func (m *Move) readCurrentEtcd(ctx context.Context) (keys keyspace, revision int64, _ error) {
+	err := m.despiteCompactions(func() (failed error) {
+		revision, failed = m.etcd.revision(ctx)
+		if failed == nil {
+			keys, failed = m.readEtcd(ctx, revision)
+		}
+		return failed
+	})
+	return keys, revision, err
 }
 
 // orEnded replaces an error by that of ctx, if ctx has ended.

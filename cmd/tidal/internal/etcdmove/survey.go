@@ -30,7 +30,15 @@ func checkSize(row *api.Change) error {
 }
 
 // survey reads all of etcd, and lists what exceeds the limits of a table. It returns etcd's keys.
-func (m *Move) survey(ctx context.Context) (keyspace, Summary, error) {
+func (m *Move) survey(ctx context.Context) (keys keyspace, s Summary, _ error) {
+	err := m.despiteCompactions(func() (failed error) {
+		keys, s, failed = m.surveyOnce(ctx)
+		return failed
+	})
+	return keys, s, err
+}
+
+func (m *Move) surveyOnce(ctx context.Context) (keyspace, Summary, error) {
 	leases, err := m.etcd.leaseIDs(ctx)
 	if err != nil {
 		return nil, Summary{}, err

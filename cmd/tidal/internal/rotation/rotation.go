@@ -215,14 +215,20 @@ func (r *Rotation) awaitGate(ctx context.Context, phase string, open func(contex
 		}
 		// The second limit ends a soak that a client with an old certificate keeps restarting.
 		if time.Since(blocked) > r.o.Timeout || time.Since(begun) > r.o.Timeout+r.o.Soak {
-			hint := "the cluster serves as before; fix the cause and run the command again"
-			if !r.lost && !r.rekeys() {
-				hint += ", or run tidal certs rotate rollback"
-			}
-			return shell.WithHint(shell.WithCode(shell.ExitPaused, fmt.Errorf("paused in phase %s: %s", phase, strings.Join(left, "; "))), hint)
+			return r.pause(phase, left)
 		}
 		sleep.For(ctx, pollInterval)
 	}
+}
+
+// pause returns the error of a phase whose obstacles stay.
+func (r *Rotation) pause(phase string, obstacles []string) error {
+	hint := "the cluster serves as before; fix the cause and run the command again"
+	if !r.lost && !r.rekeys() {
+		hint += ", or run tidal certs rotate rollback"
+	}
+	err := fmt.Errorf("paused in phase %s: %s", phase, strings.Join(obstacles, "; "))
+	return shell.WithHint(shell.WithCode(shell.ExitPaused, err), hint)
 }
 
 func (r *Rotation) advance(ctx context.Context, phase string) error {

@@ -28,6 +28,10 @@ func WriteTables(a shell.App, tables []api.Table) error {
 	if sizes {
 		headings = append(headings, "SIZE")
 	}
+	readOnly := slices.ContainsFunc(tables, func(t api.Table) bool { return t.ReadOnly })
+	if readOnly {
+		headings = append(headings, "READ-ONLY")
+	}
 	rows := make([][]string, 0, len(tables))
 	for _, t := range tables {
 		nodes := make([]string, 0, len(t.Replicas))
@@ -44,6 +48,9 @@ func WriteTables(a shell.App, tables []api.Table) error {
 		}
 		if sizes {
 			row = append(row, DiskSize(t))
+		}
+		if readOnly {
+			row = append(row, strconv.FormatBool(t.ReadOnly))
 		}
 		rows = append(rows, row)
 	}

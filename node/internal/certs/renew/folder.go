@@ -47,10 +47,11 @@ type state struct {
 type holding struct {
 	state
 
-	record *Record
-	key    crypto.Signer
-	public []byte              // of key, DER
-	chain  []*x509.Certificate // nil if there is no certificate for key
+	record     *Record
+	key        crypto.Signer
+	public     []byte              // of key, DER
+	chain      []*x509.Certificate // nil if there is no certificate for key
+	unanswered bool                // no node has answered the last renewal
 }
 
 // Enrolled reports whether a folder holds an automatic certificate, or the key for one.

@@ -188,6 +188,9 @@ func (h *Holder) update(ctx context.Context, s Sources) error {
 // ErrUnsaved is wrapped by the error of a renewal that has succeeded only in memory.
 var ErrUnsaved = errors.New("the certificate cannot be stored")
 
+// Unanswered reports whether the last renewal has reached no node. That is no error while the certificate is good.
+func (h *Holder) Unanswered() bool { return h.current.Load().unanswered }
+
 // commit takes a holding into use, also if it cannot be stored.
 func (h *Holder) commit(next *holding) error {
 	saveErr := next.save(h.o.Dir)
@@ -218,7 +221,7 @@ func (o *Options) renew(ctx context.Context, held *holding, s Sources) error {
 	answers := o.askAll(ctx, others, keyPath(held.public), func(a *answer) bool {
 		return fine && bytes.Equal(a.Trust.Record, held.record.Signed.Record) && !slices.Contains(a.Retired, certrules.KeyOf(held.chain[1]))
 	})
-	j.now = o.Now()
+	j.now, held.unanswered = o.Now(), len(offersOf(answers)) == 0
 	j.retired = append(j.retired, held.learn(answers, s.Added, j.now)...)
 	j.record = held.record
 	if slices.ContainsFunc(offersOf(answers), j.lacksHost) {

@@ -262,6 +262,8 @@ type Table struct {
 	Replicas []Replica // sorted by id
 	Reason   Reason    // cause of the move in progress; needs LevelScale
 	History  History   // needs Level3
+
+	TableMarks
 }
 
 // Replica is one copy of a table. Its id is never reused.
@@ -330,6 +332,9 @@ func (t *Table) Moves() string {
 
 // AppendTable appends the stored form of t.
 func AppendTable(dst []byte, t *Table) []byte {
+	if t.TableMarks != (TableMarks{}) {
+		return appendMarks(append(appendTable(append(dst, marksVersion), t), byte(t.Reason)), t)
+	}
 	if t.History.On {
 		return appendHistory(append(appendTable(append(dst, historyVersion), t), byte(t.Reason)), t.History)
 	}
@@ -358,7 +363,7 @@ func appendTable(dst []byte, t *Table) []byte {
 // DecodeTable is the inverse of AppendTable.
 func DecodeTable(b []byte) (Table, error) {
 	r := NewReader(b)
-	version, err := readVersionUpTo(r, historyVersion)
+	version, err := readVersionUpTo(r, marksVersion)
 	if err != nil {
 		return Table{}, fmt.Errorf("table: %w", err)
 	}
@@ -377,8 +382,11 @@ func DecodeTable(b []byte) (Table, error) {
 	if version >= scaleVersion {
 		t.Reason = readReason(r)
 	}
-	if version >= historyVersion {
+	switch version {
+	case historyVersion:
 		t.History = readHistory(r)
+	case marksVersion:
+		readMarks(r, &t)
 	}
 	if err := r.Done(); err != nil {
 		return Table{}, fmt.Errorf("table: %w", err)

@@ -43,6 +43,8 @@ const (
 	MetaRegistry
 
 	MetaKeys // the first of Level4
+	MetaReach
+	MetaSetReadOnly
 )
 
 // String returns the kind's name, as in logs.
@@ -77,6 +79,8 @@ func (k MetaKind) String() string {
 		MetaSetAccess:          "set-access",
 		MetaRegistry:           "registry",
 		MetaKeys:               "keys",
+		MetaReach:              "reach",
+		MetaSetReadOnly:        "set-read-only",
 	}
 	if k > 0 && int(k) < len(names) {
 		return names[k]
@@ -120,6 +124,9 @@ type MetaCommand struct {
 
 	History History      // create-history-table, which has the fields of create; set-history, which has those of drop
 	Access  AccessChange // set-access
+
+	Reached  []api.Reached // reach
+	ReadOnly bool          // set-read-only, which has the fields of drop
 }
 
 // AppendMetaCommand appends the stored form of c: the fields of its kind alone.
@@ -133,7 +140,7 @@ func AppendMetaCommand(dst []byte, c *MetaCommand) []byte {
 		dst = AppendBool(AppendIncarnation(dst, c.Incarnation), c.Draining)
 	case MetaExpireLease, MetaWithdrawLease:
 		dst = AppendIncarnation(dst, c.Incarnation)
-	case MetaCreateTable, MetaCreateHistoryTable, MetaDropTable, MetaSetHistory:
+	case MetaCreateTable, MetaCreateHistoryTable, MetaDropTable, MetaSetHistory, MetaSetReadOnly:
 		dst = appendTableCommand(dst, c)
 	case MetaAdmitNode, MetaReplaceDisk, MetaMoveReplica, MetaSettleTable:
 		dst = appendReshape(dst, c)
@@ -149,6 +156,8 @@ func AppendMetaCommand(dst []byte, c *MetaCommand) []byte {
 		dst = appendRegistryCommand(dst, &c.Registry)
 	case MetaKeys:
 		dst = appendKeysCommand(dst, &c.Keys)
+	case MetaReach:
+		dst = appendReached(dst, c.Reached)
 	case MetaRotate:
 		dst = appendRotation(dst, &c.Rotation)
 	case MetaNoteDisk:
@@ -178,7 +187,7 @@ func DecodeMetaCommand(b []byte) (MetaCommand, error) {
 		c.Draining = r.Bool("draining")
 	case MetaExpireLease, MetaWithdrawLease:
 		c.Incarnation = r.Incarnation("incarnation")
-	case MetaCreateTable, MetaCreateHistoryTable, MetaDropTable, MetaSetHistory:
+	case MetaCreateTable, MetaCreateHistoryTable, MetaDropTable, MetaSetHistory, MetaSetReadOnly:
 		readTableCommand(r, &c)
 	case MetaAdmitNode, MetaReplaceDisk, MetaMoveReplica, MetaSettleTable:
 		readReshape(r, &c)
@@ -194,6 +203,8 @@ func DecodeMetaCommand(b []byte) (MetaCommand, error) {
 		c.Registry = readRegistryCommand(r)
 	case MetaKeys:
 		c.Keys = readKeysCommand(r)
+	case MetaReach:
+		c.Reached = readReached(r)
 	case MetaRotate:
 		c.Rotation = readRotation(r)
 	case MetaNoteDisk:
@@ -227,6 +238,9 @@ func appendTableCommand(dst []byte, c *MetaCommand) []byte {
 	if c.Kind.hasHistory() {
 		dst = appendHistory(dst, c.History)
 	}
+	if c.Kind == MetaSetReadOnly {
+		dst = AppendBool(dst, c.ReadOnly)
+	}
 	return dst
 }
 
@@ -239,6 +253,9 @@ func readTableCommand(r *Reader, c *MetaCommand) {
 	}
 	if c.Kind.hasHistory() {
 		c.History = readHistory(r)
+	}
+	if c.Kind == MetaSetReadOnly {
+		c.ReadOnly = r.Bool("read-only")
 	}
 }
 

@@ -118,6 +118,18 @@ func (b *backend) CreateTable(ctx context.Context, name string, settings api.Tab
 	return api.Table{Name: name, ID: 2}, b.created, b.err
 }
 
+func (b *backend) SetReadOnly(ctx context.Context, name string, on bool) (api.Table, error) {
+	b.await(ctx)
+	return api.Table{Name: name, ID: 2, ReadOnly: on, Replicas: []api.Replica{}}, b.err
+}
+
+func (*backend) Reached() []api.Reached { return nil }
+
+func (b *backend) Reach(ctx context.Context, _ []api.Reached) error {
+	b.await(ctx)
+	return b.err
+}
+
 func (b *backend) SetHistory(ctx context.Context, name string, h api.History) (api.Table, error) {
 	b.name = name
 	b.await(ctx)
@@ -309,7 +321,7 @@ func newFixture(t *testing.T) *fixture {
 		health: api.Health{Status: "ok", Node: "a"},
 	}}
 	g.Server = server.New(server.Options{
-		Node: "a", Rows: g.service(), Tables: g.backend, State: g.backend, Nodes: g.backend, Members: g.backend, Certs: g.backend, Watch: g.backend, Rolls: g.backend, Level: g.backend, Scale: g.backend, Access: g.backend, Programs: g.backend, TableID: g.tableID, CheckTable: g.checkTable,
+		Node: "a", Rows: g.service(), Tables: g.backend, Revisions: g.backend, State: g.backend, Nodes: g.backend, Members: g.backend, Certs: g.backend, Watch: g.backend, Rolls: g.backend, Level: g.backend, Scale: g.backend, Access: g.backend, Programs: g.backend, TableID: g.tableID, CheckTable: g.checkTable,
 		Export: exportThree,
 		Identify: func(cs *tls.ConnectionState) (api.Principal, error) {
 			if g.role != api.RoleNone {

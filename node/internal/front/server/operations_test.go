@@ -196,6 +196,10 @@ func tableOperations() map[string]operation {
 			does: "Turns a table's history on irreversibly, or changes its retention.", takes: []string{"table", api.HeaderTimeout}, body: api.HistoryChange{},
 			answers: ok("the table has the setting", api.Table{}), codes: metadata(api.CodeTableNotFound, api.CodeConflict, api.CodeTooLarge),
 		},
+		"PUT " + one + "/read-only": {
+			does: "Makes a table refuse writes, or take them again.", takes: []string{"table", api.HeaderTimeout}, body: api.ReadOnlyChange{},
+			answers: ok("the table has the setting", api.Table{}), codes: metadata(api.CodeTableNotFound, api.CodeConflict, api.CodeTooLarge),
+		},
 		"PUT " + one + "/owner": {
 			does: "Hands the table over to another node.", takes: []string{"table", api.HeaderTimeout}, body: api.HandOver{}, answers: ok("the new node owns the table", api.Table{}),
 			codes: routing(api.CodeNodeNotFound, api.CodeConflict, api.CodePreconditionFailed, api.CodeTooLarge),
@@ -300,6 +304,8 @@ func stateOperations() map[string]operation {
 		"GET /v1/certs/keys/{fingerprint}":  {does: "Returns a current certificate for an enrolled key.", takes: []string{"relay", "host"}, answers: ok("the certificate", api.Renewal{}), codes: []api.Code{api.CodeNotFound, api.CodeForbidden, api.CodeConflict, api.CodeNotReady, api.CodeTooMany}},
 		"POST /v1/certs/enrol":              {does: "Binds a token to a key.", takes: []string{api.HeaderTimeout}, body: api.Redemption{}, answers: done("the key is enrolled"), codes: metadata(api.CodeForbidden, api.CodeConflict, api.CodeTooLarge)},
 		"POST /v1/certs/tokens":             {does: "Creates a token.", takes: []string{api.HeaderTimeout}, body: api.TokenOrder{}, answers: map[int]success{http.StatusCreated: {"the token", api.Token{}, nil}}, codes: metadata(api.CodeConflict, api.CodeTooLarge)},
+		"GET /v1/cluster/revisions":         {does: "Lists the revisions at which new tables begin under the names of dropped ones.", answers: ok("them", api.ReachedList{})},
+		"POST /v1/cluster/revisions":        {does: "Raises the revisions at which new tables begin.", takes: []string{api.HeaderTimeout}, body: api.ReachedList{}, answers: done("they are stored"), codes: metadata(api.CodeConflict, api.CodeTooLarge)},
 		"GET /v1/certs/registry":            {does: "Lists the issuers, the enrolled keys and the open tokens.", answers: ok("them", api.Registry{})},
 		"POST /v1/certs/registry":           {does: "Enrols a key without a token.", takes: []string{api.HeaderTimeout}, body: api.Enrolment{}, answers: done("the key is enrolled, or was skipped"), codes: metadata(api.CodeConflict, api.CodeTooLarge)},
 		"POST /v1/certs/past":               {does: "Merges entries of an earlier registry.", takes: []string{api.HeaderTimeout}, body: api.PastRegistry{}, answers: done("the entries are merged"), codes: metadata(api.CodeConflict, api.CodeTooLarge)},

@@ -34,9 +34,12 @@ func (x *exchange) listRows() error {
 	var resp *api.Response
 	var count int64
 	ctx := x.claiming(x.r.Context(), req.Table)
-	if q.Has("at") || o.Count {
+	switch {
+	case q.Has("at"):
 		resp, count, err = x.s.o.Rows.ScanAt(ctx, req, o)
-	} else {
+	case o.Count:
+		resp, count, err = x.s.o.Rows.Count(ctx, req)
+	default:
 		resp, err = x.s.o.Rows.Do(ctx, req, "")
 	}
 	if err != nil {

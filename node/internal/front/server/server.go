@@ -23,6 +23,8 @@ type Tables interface {
 	CreateTable(ctx context.Context, name string, settings api.TableSettings) (table api.Table, created bool, err error)
 	// SetHistory turns a table's history on, or changes its retention.
 	SetHistory(ctx context.Context, name string, h api.History) (api.Table, error)
+	// SetReadOnly returns once the table's live replicas have the setting.
+	SetReadOnly(ctx context.Context, name string, on bool) (api.Table, error)
 	// DropTable returns once no node routes to the table any more.
 	DropTable(ctx context.Context, name string) error
 	// Table and Tables return the current state.
@@ -75,9 +77,10 @@ type Options struct {
 	Scale   Scale
 	Access  Access
 
-	Registry Registry
-	Restorer RegistryRestorer
-	Issuer   Issuer
+	Revisions Revisions
+	Registry  Registry
+	Restorer  RegistryRestorer
+	Issuer    Issuer
 
 	Programs Programs
 	// TableID resolves a table's name. Its errors are *api.Error.

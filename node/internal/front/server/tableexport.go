@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"net/url"
 	"strconv"
+	"strings"
 	"sync"
 	"time"
 
@@ -72,6 +73,9 @@ func (x *exchange) exportTable() error {
 		return err
 	}
 	defer snapshot.Close(x.r.Context())
+	if err = x.refuseOldBackup(ctx, q, &head); err != nil {
+		return err
+	}
 	x.w.Header().Set("Content-Type", ndjson)
 	x.w.Header().Set("Cache-Control", "no-store")
 	x.writeHeader(http.StatusOK)
@@ -83,6 +87,26 @@ func (x *exchange) exportTable() error {
 		x.status = statusClientLeft // aborts the connection, so that any HTTP client notices
 	}
 	return nil
+}
+
+// refuseOldBackup refuses a backup of release 0.2.0 that would lack history, leases or grants, and would not know it.
+// Only the form of its request shows that release: later ones send one of the options, or a name of their own.
+func (x *exchange) refuseOldBackup(ctx context.Context, q url.Values, head *api.Export) error {
+	if !strings.HasPrefix(x.r.UserAgent(), "Go-http-client/") || x.r.Header.Get("Accept-Encoding") != "" || x.timeout > 0 || q.Has("revisions") || q.Has("consistency") {
+		return nil
+	}
+	lacks := "the revisions and leases of table " + head.Table
+	if head.History == "" {
+		grants, err := x.s.o.Access.AccessList(ctx, true)
+		if err != nil || len(grants) == 0 || !q.Has("rate") { // the command always has a rate
+			return err
+		}
+		lacks = "the grants of clients"
+	}
+	return &api.Error{
+		Code: api.CodeConflict, Message: "a backup by release 0.2.0 would lack " + lacks,
+		Hint: "back up with the cluster's release; a program that wants only the rows adds revisions=false",
+	}
 }
 
 func exportRate(q url.Values) (int64, error) {

@@ -98,6 +98,29 @@ func (x *exchange) setHistory() error {
 	return x.json(http.StatusOK, table)
 }
 
+// setReadOnly answers PUT /v1/tables/{table}/read-only.
+func (x *exchange) setReadOnly() error {
+	name, err := x.tableName()
+	if err != nil {
+		return err
+	}
+	change, err := readJSON[api.ReadOnlyChange](x, maxOrder, "the read-only setting")
+	if err != nil {
+		return err
+	}
+	if change.ReadOnly == nil {
+		return apierr.BadRequest("the read-only setting lacks read_only: want true or false")
+	}
+	ctx, cancel := x.adminContext()
+	defer cancel()
+	table, err := x.s.o.Tables.SetReadOnly(ctx, name, *change.ReadOnly)
+	if err != nil {
+		return x.changeError(ctx, err)
+	}
+	x.s.o.Log.InfoContext(ctx, "table changed", "table", name, "read_only", *change.ReadOnly, "by", x.principal.Name)
+	return x.json(http.StatusOK, table)
+}
+
 // dropTable answers DELETE /v1/tables/{table}.
 func (x *exchange) dropTable() error {
 	name, err := x.tableName()

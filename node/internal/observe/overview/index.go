@@ -211,7 +211,6 @@ func (l *tableScan) owner(x *tableRow, o indexedOwner, all []indexedReplica) {
 	default:
 		x.state = api.TableServing
 	}
-	l.states[x.state.Rank()]++
 }
 
 // lag fills in a table's frontier, lag, write rate and latency. It returns the number of replicas

@@ -148,6 +148,10 @@ func (ov *Overview) takeSnapshot(now time.Time) *snapshot {
 		p.window.Unknown += scan.table(x, i)
 		x.addUsage(positionsOf(newest))
 		x.addActivity(positionsOf(newest))
+		if x.activity != nil && x.activity.Closed && x.state.Rank() < api.TableClosed.Rank() {
+			x.state = api.TableClosed
+		}
+		scan.states[x.state.Rank()]++
 		p.addFaults(x)
 		if !math.IsNaN(x.lag) && !(x.lag <= lag) {
 			lag = x.lag
@@ -363,7 +367,7 @@ func (ov *Overview) describe(x *tableRow, of map[string]nodeReport) api.Table {
 	t := api.Table{
 		Name: x.table.Name, ID: x.table.ID, Owner: x.index.name(x.owner), Term: x.term, Place: x.index.name(x.place), State: x.state,
 		Writes: optionalFloat(x.writes), P99: optionalFloat(x.p99), Replicas: ov.o.Metadata.View().Replicas(x.table), Moving: x.table.MoveReason(), Usage: x.usage(),
-		History: x.table.History.Public(), Activity: x.activity,
+		History: x.table.History.Public(), ReadOnly: x.table.ReadOnly, Activity: x.activity,
 	}
 	if n := optionalInt(x.frontier); n != nil {
 		u := uint64(*n)

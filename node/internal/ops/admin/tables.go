@@ -68,6 +68,36 @@ func (ad *Admin) SetHistory(ctx context.Context, name string, h api.History) (ap
 	return ad.Table(ctx, name)
 }
 
+// SetReadOnly makes a table refuse writes, or take them again. It returns once its live replicas have the setting.
+func (ad *Admin) SetReadOnly(ctx context.Context, name string, on bool) (api.Table, error) {
+	ctx, cancel := context.WithTimeout(ctx, api.Patience)
+	defer cancel()
+	if err := ad.awaitLoop(ctx); err != nil {
+		return api.Table{}, err
+	}
+	t, err := ad.cluster.Metadata.Named(ctx, name)
+	if err != nil {
+		return api.Table{}, err
+	}
+	if err = ad.cluster.Metadata.Propose(ctx, &wire.MetaCommand{Kind: wire.MetaSetReadOnly, Name: name, Table: t.ID, ReadOnly: on}); err != nil {
+		return api.Table{}, err
+	}
+	for _, node := range ad.spread(ctx) {
+		if _, holds := t.Replica(node); node == ad.node || (holds && ad.cluster.View().Live(node)) {
+			return api.Table{}, apierr.NotReady("the change of table %s is made, and node %s has not applied it in time", name, node)
+		}
+	}
+	return ad.Table(ctx, name)
+}
+
+// Reached returns the revisions of the dropped tables in the local view, which must not be changed.
+func (ad *Admin) Reached() []api.Reached { return ad.cluster.View().Reached }
+
+// Reach makes every later table of some names begin at their revisions, or above.
+func (ad *Admin) Reach(ctx context.Context, all []api.Reached) error {
+	return ad.cluster.Metadata.Propose(ctx, &wire.MetaCommand{Kind: wire.MetaReach, Reached: all})
+}
+
 // DropTable removes a table for ever. It returns once no live node routes to it.
 func (ad *Admin) DropTable(ctx context.Context, name string) error {
 	ctx, cancel := context.WithTimeout(ctx, api.Patience)

@@ -36,19 +36,19 @@ func (t *Tables) FollowedRevision(id api.TableID) int64 {
 
 // configureEntry returns the entry that brings the table's log in line with the metadata, or nil.
 func (r *replica) configureEntry() []byte {
-	want := r.placement.Load().source.History
-	if !want.On {
+	want := r.placement.Load().source
+	if !want.History.On {
 		return nil
 	}
-	if s := r.history(); s != nil && s.Retention == want.Retention {
+	if s := r.history(); s != nil && s.Retention == want.History.Retention && s.Revision >= want.Start {
 		return nil
 	}
-	return mvcc.ConfigureEntry(want.Retention)
+	return mvcc.ConfigureEntry(want.History.Retention, want.Start)
 }
 
 // ensureHistory switches a table to history if the metadata says so, before the owner serves a request.
 func (t *Tables) ensureHistory(ctx context.Context, r *replica) error {
-	if r.history() != nil {
+	if s := r.history(); s != nil && s.Revision >= r.placement.Load().source.Start {
 		return nil // the upkeep changes the retention
 	}
 	entry := r.configureEntry()
@@ -75,7 +75,7 @@ func (r *replica) noHistoryError() error {
 	}
 	return &api.Error{
 		Code: api.CodeNoHistory, Message: "table " + r.info.Name + " has no history",
-		Hint: "turn it on with tidal tables history " + r.info.Name + " 1h",
+		Hint: "`tidal tables history " + r.info.Name + " 1h` turns it on, which cannot be undone",
 	}
 }
 
@@ -106,6 +106,8 @@ func (t *Tables) executeCall(ctx context.Context, r *replica, req *api.Request) 
 	switch {
 	case req.Op != api.OpLoad && r.history() == nil:
 		err = r.noHistoryError()
+	case req.Op == api.OpRenew && r.readOnly():
+		err = r.readOnlyError()
 	case req.Op == api.OpRenew:
 		a, err = t.renew(ctx, r, call.Lease.ID)
 	case req.Op.Writes():
@@ -125,6 +127,9 @@ func (t *Tables) executeCall(ctx context.Context, r *replica, req *api.Request) 
 
 // writeCall also returns the index of the entry that applied the write.
 func (t *Tables) writeCall(ctx context.Context, r *replica, req *api.Request, call *table.Call) (*history.Answer, uint64, error) {
+	if err := t.reserve(ctx, r, call.Opens); err != nil {
+		return nil, 0, err
+	}
 	applied, err := t.write(ctx, r, req, call.Frees(), call.Wide())
 	if err != nil {
 		return nil, 0, err

@@ -45,6 +45,8 @@ type Options struct {
 	MayWrite func(api.TableID) error
 	// Space is what an owner needs to protect full disks, and to free them.
 	Space SpaceOptions
+	// Reserve raises the ceiling of a table's revisions in the metadata. It may be nil.
+	Reserve func(context.Context, api.Reached) error
 	// OnQuarantine is called when a local replica is quarantined. It may be nil.
 	OnQuarantine func(table string)
 	// IsQuarantined reports whether a node has declared its replica of a table quarantined. If it is nil,
@@ -449,6 +451,9 @@ func (t *Tables) write(ctx context.Context, r *replica, req *api.Request, frees,
 	begun := time.Now()
 	// A new leader that has not applied its log may still know the table as closed. The machine decides then.
 	if err := r.checkOpen(); err != nil && req.Op != api.OpLoad && r.state.Load().Owns {
+		return nil, err
+	}
+	if err := r.checkWritable(req); err != nil {
 		return nil, err
 	}
 	if t.o.MayWrite != nil && !frees {

@@ -21,10 +21,11 @@ const (
 
 // upkeep is the state of the upkeep of one history table. The goroutine that has set busy owns policy.
 type upkeep struct {
-	listed atomic.Bool // noteHistory has added the replica
-	busy   atomic.Bool
-	failed atomic.Bool  // a proposal has failed since the last round, so renewals may be waiting
-	policy *mvcc.Upkeep // nil until this node first owns the table
+	listed    atomic.Bool // noteHistory has added the replica
+	busy      atomic.Bool
+	reserving atomic.Bool
+	failed    atomic.Bool  // a proposal has failed since the last round, so renewals may be waiting
+	policy    *mvcc.Upkeep // nil until this node first owns the table
 }
 
 // noteHistory includes a replica in the upkeep if its table has history. Either the metadata or the table's log may show
@@ -60,6 +61,7 @@ func (t *Tables) keepHistories(ctx context.Context) {
 				continue
 			}
 			pause, acquired = mvcc.UpkeepEvery, nil
+			t.reserveAhead(ctx, r, &running)
 			if !r.upkeep.busy.CompareAndSwap(false, true) {
 				continue
 			}
@@ -99,7 +101,7 @@ func (t *Tables) nextUpkeep(r *replica) []byte {
 	if u.policy == nil {
 		u.policy = mvcc.NewUpkeep(r.info.ID)
 	}
-	if u.failed.Swap(false) || t.o.Host.Idle() > stalledLoop {
+	if u.failed.Swap(false) || t.o.Host.Idle() > stalledLoop || r.readOnly() {
 		u.policy.Pause(now)
 	}
 	// After an error there is no entry. The store reports its own failures.

@@ -5,9 +5,11 @@ import (
 	"context"
 	"fmt"
 	"math"
+	"time"
 
 	"tidal/node/api"
 	"tidal/node/internal/format/history"
+	"tidal/node/internal/sys/answer"
 )
 
 // Scan holds the options of a history table's scan, besides its range.
@@ -44,6 +46,41 @@ func (s *Service) ScanAt(ctx context.Context, req *api.Request, o Scan) (*api.Re
 		resp.Rows[i] = api.Row{Key: r.Rows[i].Key, Version: Version(table, r.Rows[i].Modified), Value: r.Rows[i].Value}
 	}
 	return resp, r.Count, nil
+}
+
+// countTime is the time after which a count of a table without history gives up.
+const countTime = api.Patience / 2
+
+// Count counts the rows of a scan's range: at one revision in a history table, and otherwise page by page.
+func (s *Service) Count(ctx context.Context, req *api.Request) (*api.Response, int64, error) {
+	page, whole := *req, *req
+	resp, count, err := s.ScanAt(ctx, &whole, Scan{Count: true})
+	if api.CodeOf(err) != api.CodeNoHistory {
+		return resp, count, err
+	}
+	page.Range.Limit = api.MaxRows
+	for end := time.Now().Add(countTime); time.Now().Before(end); {
+		if resp, err = s.readPage(ctx, page); err != nil {
+			return nil, 0, err
+		}
+		count += int64(len(resp.Rows))
+		if !resp.More || len(resp.Rows) == 0 {
+			resp.Version = api.Version{}
+			return resp, count, nil
+		}
+		page.Range.From = resp.Rows[len(resp.Rows)-1].Key + "\x00"
+	}
+	return nil, 0, &api.Error{
+		Code: api.CodeTooLarge, Message: fmt.Sprintf("the range has over %d rows, which take too long to count", count),
+		Hint: "count its pages, as `tidal rows list --count` does",
+	}
+}
+
+// readPage reads a page whose rows are not sent on, so that its memory is free for the next.
+func (s *Service) readPage(ctx context.Context, page api.Request) (*api.Response, error) { //nolint:gocritic // Do changes its request
+	claim := s.Answers().Claim(page.Table)
+	defer claim.Release()
+	return s.Do(answer.With(ctx, claim), &page, "")
 }
 
 // revisionOf returns the revision of a version that a client wants to read or to watch from. The history of another

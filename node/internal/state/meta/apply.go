@@ -74,6 +74,10 @@ func (d *draft) execute(c *wire.MetaCommand) wire.MetaAnswer {
 		return d.createTable(c)
 	case wire.MetaSetHistory:
 		return d.setHistory(c)
+	case wire.MetaSetReadOnly:
+		return d.setReadOnly(c)
+	case wire.MetaReach:
+		return d.reach(c.Reached)
 	case wire.MetaSetAccess:
 		return d.setAccess(c.ID, &c.Access)
 	case wire.MetaDropTable:
@@ -234,6 +238,8 @@ func (d *draft) createTable(c *wire.MetaCommand) wire.MetaAnswer {
 		t.First = append(t.First, id)
 		t.Replicas = append(t.Replicas, wire.Replica{Node: node, ID: id, Voter: true})
 	}
+	t.Start = d.reachedBy(t.Name)
+	d.forgetReached(t.Name)
 	d.NextTable++
 	d.NextReplica += uint64(len(t.Replicas))
 	d.record(d.putTable(t))
@@ -248,5 +254,6 @@ func (d *draft) deleteTable(id api.TableID) wire.MetaAnswer {
 		return wire.MetaAnswer{Table: id}
 	}
 	d.record(d.dropTable(t))
+	d.remember(api.Reached{Table: t.Name, Revision: t.Ceiling()})
 	return wire.MetaAnswer{Changed: true, Table: id}
 }

@@ -87,6 +87,10 @@ func (f *registryFixture) apply(c wire.MetaCommand, refusal string) *meta.View {
 	if stored := loaded.View(); !slices.Equal(stored.Revoked, v.Revoked) || stored.KeyHistory != v.KeyHistory || !reflect.DeepEqual(stored.Presented, v.Presented) {
 		f.t.Fatal("the stored revocations or certificates differ from the state")
 	}
+	sameMarks := func(a, b *wire.Table) bool { return a.TableMarks == b.TableMarks && a.History == b.History }
+	if stored := loaded.View(); !slices.Equal(stored.Reached, v.Reached) || !slices.EqualFunc(stored.Tables, v.Tables, sameMarks) {
+		f.t.Fatal("the stored revisions differ from the state")
+	}
 	return v
 }
 

@@ -32,6 +32,7 @@ const (
 	keyTrust         = "trust"
 	prefixPresented  = "presented/"
 	keyKeyHistory    = "keyhistory"
+	prefixReached    = "reached/"
 )
 
 // counterVersion is the first byte of a counter's record.
@@ -90,6 +91,8 @@ func (v *View) load(key string, value []byte) error {
 		v.putTable(&t)
 	case strings.HasPrefix(key, prefixAccess):
 		err = v.loadAccess(value)
+	case strings.HasPrefix(key, prefixReached):
+		err = v.loadReached(strings.TrimPrefix(key, prefixReached), value)
 	case strings.HasPrefix(key, prefixDead):
 		err = v.loadDead(strings.TrimPrefix(key, prefixDead), value)
 	case strings.HasPrefix(key, prefixRoll):

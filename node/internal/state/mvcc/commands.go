@@ -11,9 +11,14 @@ import (
 // MaxRenewals is the number of leases that one entry may renew.
 const MaxRenewals = 4096
 
-// ConfigureEntry returns the log entry that switches a table to history, or changes its retention. It is idempotent.
-func ConfigureEntry(retention time.Duration) []byte {
-	return wire.AppendCommand(nil, &wire.Command{Op: wire.OpConfigure, Value: wire.AppendUvarint(nil, uint64(retention))})
+// ConfigureEntry returns the log entry that switches a table to history, or changes its retention. It is idempotent. It
+// also raises the revision to start, which needs feature level 4 unless start is 0.
+func ConfigureEntry(retention time.Duration, start int64) []byte {
+	value := wire.AppendUvarint(nil, uint64(retention))
+	if start != 0 {
+		value = wire.AppendUvarint(value, uint64(start))
+	}
+	return wire.AppendCommand(nil, &wire.Command{Op: wire.OpConfigure, Value: value})
 }
 
 // TickEntry returns the log entry that advances a history table's clock, applies its retention, and trims it.

@@ -19,4 +19,5 @@ const (
 	NoPause                     // an owner expires leases at once after a takeover or a stall
 	NoClockEntries              // no entry advances the clock at a change of owner
 	OpenKeepsRevision           // the end of a load does not raise the revision
+	KeepsFirstDeadline          // an owner that knows the first deadline misses an earlier one of a later entry
 )

@@ -48,7 +48,8 @@ func (w *Writer) endLoad(revision int64) error {
 	case w.defect != OpenKeepsRevision:
 		s.Revision = max(s.Revision, revision)
 	}
-	s.Closed, s.Floor, s.kept, s.nextKept, s.trimming = false, s.Revision, s.Revision, 0, true
+	s.Closed = false
+	s.discardPast()
 	return nil
 }
 

@@ -66,6 +66,11 @@ func ReadState(r *wire.Reader) State {
 	return s
 }
 
+// discardPast compacts at the current revision, and trims at once.
+func (s *State) discardPast() {
+	s.Floor, s.kept, s.nextKept, s.trimming = s.Revision, s.Revision, 0, true
+}
+
 // lacksPast reports whether heads that were replaced at a cursor or later may be deleted.
 func (s *State) lacksPast(at history.Cursor) bool { return at.Revision < s.kept || at.Before(s.freed) }
 

@@ -3,6 +3,7 @@ package mvcc
 import (
 	"bytes"
 	"fmt"
+	"math"
 	"time"
 
 	"tidal/node/internal/disk/store"
@@ -22,8 +23,16 @@ const (
 func (w *Writer) configure(request []byte) error {
 	r := wire.NewReader(request)
 	retention := time.Duration(min(r.Uvarint("retention"), uint64(never/2)))
+	var start int64
+	if len(r.Rest()) > 0 {
+		start = int64(min(r.Uvarint("start"), math.MaxInt64/4*3))
+	}
 	if err := r.Done(); err != nil {
 		return err
+	}
+	if start > w.state.Revision {
+		w.state.Revision = start
+		w.state.discardPast()
 	}
 	if s := &w.state; retention != s.Retention {
 		s.Retention, s.retainAt = retention, min(s.retainAt, s.Clock)

@@ -81,7 +81,7 @@ func (u *Upkeep) Next(db Viewer, o Ownership) ([]byte, error) {
 	case o.State.Clock != u.clock:
 		u.clock, u.clockAt = o.State.Clock, min(o.Applied, o.Now)
 	}
-	if o.State != u.looked || o.Applied != u.applied {
+	if (o.State != u.looked || o.Applied != u.applied) && u.defect != KeepsFirstDeadline {
 		u.lookAt = min(u.lookAt, (u.looked.Clock + history.MinTTL*time.Second).Milliseconds())
 	}
 	u.calledAt = o.Now

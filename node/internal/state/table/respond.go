@@ -16,6 +16,7 @@ type Call struct {
 	Txn   *history.Txn         // of api.OpTxn and api.OpQuery
 	Lease history.LeaseRequest // of the operations on leases
 	Poll  history.Poll
+	Opens int64 // the revision at which a load opens its table, or 0
 }
 
 // DecodeCall decodes the Value of a request. A write that passes can be proposed: no replica stops at it.
@@ -32,7 +33,10 @@ func DecodeCall(op api.Op, value []byte) (Call, error) {
 	case api.OpCompact:
 		_, err = history.DecodeCompact(value)
 	case api.OpLoad:
-		_, err = history.DecodeLoad(value)
+		var l *history.Load
+		if l, err = history.DecodeLoad(value); err == nil && l.Step == history.LoadOpen {
+			c.Opens = l.Revision
+		}
 	default:
 		return c, apierr.BadRequest("there is no operation %s", op)
 	}

@@ -72,10 +72,14 @@ func (a *app) backupRestore(c *cli.Context) error {
 		access = nil
 	}
 	progress, registry := a.NewProgressLine(), registryRestore{cl: cl, target: target}
+	all := backup.Restoration{Sources: sources, Access: access}
 	if !c.IsSet("table") {
 		registry.choose(&last.Header)
 	}
-	restored, granted, err := backup.RestoreAfter(c.Context, cl, backup.Restoration{Sources: sources, Access: access}, progress.Show, registry.restore)
+	if !c.IsSet("table") && last.Marks != nil {
+		all.Reached = last.Marks.Reached
+	}
+	restored, granted, err := backup.RestoreAfter(c.Context, cl, all, progress.Show, registry.restore)
 	took := progress.End()
 	if err != nil {
 		return restoreError(fmt.Errorf("restore: %w", err))
@@ -149,6 +153,7 @@ func restoreSources(c *cli.Context, files backup.Chain, selected selection) ([]b
 	}
 	for i, s := range sources {
 		sources[i].Name, sources[i].Replicas = cmp.Or(c.String("as"), s.Name), cmp.Or(c.Int("replicas"), s.Replicas)
+		sources[i].ReadOnly = s.ReadOnly && !c.IsSet("as")
 	}
 	return sources, nil
 }

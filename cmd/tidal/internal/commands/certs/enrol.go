@@ -105,6 +105,9 @@ func (a *app) enrolOnce(c *cli.Context, folder client.Folder) (client.Credential
 		if held.Identity == "" && errors.Is(err, fs.ErrNotExist) {
 			err = shell.WithHint(err, "the first run needs a token: `tidal certs token client NAME=ROLE` prints one")
 		}
+		if err == nil && held.Unanswered {
+			a.Notef("warning: no node has answered, so the folder is as it was; if the cluster has other addresses, name one with --via")
+		}
 		if errors.Is(err, client.ErrUnreachable) {
 			err = shell.WithHint(err, "if the cluster has other addresses, name one with --via")
 		}

@@ -193,7 +193,7 @@ func createEtcdTable(ctx context.Context, cl *client.Client, c shell.ClusterCont
 	case err != nil:
 		return "", err
 	case t.History == "":
-		return fmt.Sprintf("table %s serves etcd's clients after `tidal tables history %[1]s 1h`", etcdTable), nil
+		return fmt.Sprintf("table %s serves etcd's clients after `tidal tables history %[1]s 1h`, which cannot be undone", etcdTable), nil
 	}
 	return fmt.Sprintf("table %s serves etcd's clients:\n  etcdctl --endpoints %s --cacert %s --cert %s --key %s put hello world",
 		etcdTable, strings.Join(c.Endpoints, ","), shellWord(c.CA), shellWord(c.Cert), shellWord(c.Key)), nil

@@ -84,7 +84,7 @@ func (a *app) runImport(c *cli.Context) error {
 
 func (a *app) runExport(c *cli.Context) error {
 	return a.move(c, "to", func(m *etcdmove.Move) (etcdmove.Summary, error) {
-		return m.Export(c.Context, etcdmove.ExportOptions{Stopped: c.Bool("yes"), AnyRevision: c.Bool("allow-lower-revision")})
+		return m.Export(c.Context, etcdmove.ExportOptions{AnyRevision: c.Bool("allow-lower-revision")})
 	})
 }
 

@@ -150,7 +150,9 @@ func (s *site) run(line, stdin string, on cues, code shell.ExitCode, says string
 
 func (s *site) expectCopy() {
 	s.t.Helper()
-	if diff := cmp.Diff(s.read("etcd"), s.read("copy")); diff != "" {
+	want := s.read("etcd")
+	want.Revision++
+	if diff := cmp.Diff(want, s.read("copy")); diff != "" {
 		s.t.Fatalf("-etcd +copy:\n%s", diff)
 	}
 }
@@ -206,6 +208,7 @@ func TestImportTakesTheEndOfALeaseAfterTheSwitch(t *testing.T) {
 		must(s.leases.LeaseRevoke(t.Context(), &etcdserverpb.LeaseRevokeRequest{ID: 2}))
 	}}, shell.ExitOK, "is open to clients")
 	want, got := s.read("etcd"), s.read("copy")
+	want.Revision++
 	got.Leases = slices.DeleteFunc(got.Leases, func(l api.LeaseTerm) bool { return l == api.LeaseTerm{ID: 2, TTL: 2} })
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("-etcd +copy:\n%s", diff)
@@ -222,8 +225,14 @@ func TestExportKeepsValuesLeasesAndTheOrderOfLocks(t *testing.T) {
 	target.put("k0", "theirs", 0)
 	s.run(line, "switch\n", nil, shell.ExitRefused, `another value: "k0"`)
 	target.put("k0", "18", 0) // as an interrupted export leaves it
-	s.run(line, "switch\n", cues{"; writing": func() { s.put("late", "", 0) }}, shell.ExitRefused, `wrote "late" after the switch`)
+	s.run(line, "switch\n", cues{"; writing": func() {
+		must(s.client.SetReadOnly(t.Context(), "etcd", false))
+		s.put("late", "", 0)
+	}}, shell.ExitRefused, `wrote "late" after the switch`)
 	s.run(line+" --yes", "", nil, shell.ExitOK, "writing 1\n")
+	if _, err := s.client.Put(t.Context(), "etcd", "later", nil, client.WriteOptions{}); api.CodeOf(err) != api.CodeConflict {
+		t.Errorf("a write after the export: %v", err)
+	}
 	want, got := s.read("etcd"), target.read("etcd")
 	created := map[string]int64{}
 	for _, row := range got.Rows {

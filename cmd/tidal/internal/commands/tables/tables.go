@@ -53,6 +53,7 @@ func Command(sh shell.App) *cli.Command {
 			a.tablesMoveCommand(),
 			a.tablesReplicasCommand(),
 			a.tablesHistoryCommand(),
+			a.tablesReadOnlyCommand(),
 			a.tablesCompactCommand(),
 			a.tablesHandoverCommand(),
 			a.tablesCheckCommand(),

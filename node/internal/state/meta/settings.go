@@ -22,6 +22,24 @@ func (d *draft) setHistory(c *wire.MetaCommand) wire.MetaAnswer {
 	return wire.MetaAnswer{Changed: true, Table: t.ID}
 }
 
+// setReadOnly makes a table refuse writes, or take them again.
+func (d *draft) setReadOnly(c *wire.MetaCommand) wire.MetaAnswer {
+	if err := d.Allows(wire.MetaSetReadOnly); err != nil {
+		return conflict("%s", api.AsError(err).Message)
+	}
+	t, exists := d.Table(c.Table)
+	if !exists {
+		return wire.MetaAnswer{Code: api.CodeTableNotFound, Message: "table " + c.Name + " has been dropped"}
+	}
+	if t.ReadOnly == c.ReadOnly {
+		return wire.MetaAnswer{Table: t.ID}
+	}
+	next := *t
+	next.ReadOnly = c.ReadOnly
+	d.record(d.putTable(&next))
+	return wire.MetaAnswer{Changed: true, Table: t.ID}
+}
+
 // otherHistory refuses to create a table that exists with another history setting.
 func otherHistory(t *wire.Table, want wire.History) wire.MetaAnswer {
 	have := "without history"
@@ -30,6 +48,6 @@ func otherHistory(t *wire.Table, want wire.History) wire.MetaAnswer {
 	}
 	return wire.MetaAnswer{
 		Code:    api.CodeTableExists,
-		Message: fmt.Sprintf("table %s exists %s: `tidal tables history %s %s` changes that", t.Name, have, t.Name, want.Public()),
+		Message: fmt.Sprintf("table %s exists %s: `tidal tables history %s %s` changes that, and history cannot be turned off", t.Name, have, t.Name, want.Public()),
 	}
 }

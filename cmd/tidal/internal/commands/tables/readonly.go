@@ -1,0 +1,42 @@
+package tables
+
+import (
+	"fmt"
+
+	"github.com/urfave/cli/v2"
+
+	"tidal/cmd/tidal/internal/shell"
+)
+
+func (a *app) tablesReadOnlyCommand() *cli.Command {
+	return &cli.Command{
+		Name:      "read-only",
+		Usage:     "make a table refuse writes, or take them again",
+		UsageText: "tidal tables read-only NAME on|off",
+		Description: "A read-only table serves reads and watches, and its rows do not change. Its leases cannot be renewed, and expire\n" +
+			"only when it takes writes again. It needs feature level 4.",
+		Flags:  append(shell.ConnectFlags(), shell.OutputFlag()),
+		Action: a.tablesReadOnly,
+	}
+}
+
+func (a *app) tablesReadOnly(c *cli.Context) error {
+	args, err := shell.TableArgs(c, "NAME", "on|off")
+	if err != nil {
+		return err
+	}
+	name, setting := args[0], args[1]
+	if setting != "on" && setting != "off" {
+		return shell.Usagef("tables read-only: the setting is %q: want on or off", setting)
+	}
+	cl, err := a.ConnectToChange(c)
+	if err != nil {
+		return err
+	}
+	defer cl.Close()
+	table, err := cl.SetReadOnly(c.Context, name, setting == "on")
+	if err != nil {
+		return fmt.Errorf("change table %s: %w", name, err)
+	}
+	return a.printTable(shell.Format(c), table)
+}

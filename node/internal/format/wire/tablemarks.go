@@ -1,0 +1,61 @@
+package wire
+
+import (
+	"math"
+
+	"tidal/node/api"
+)
+
+// marksVersion is the version of the record of a table with TableMarks.
+const marksVersion = 4
+
+// RevisionStep is the number of revisions that the metadata reserves for a table at a time.
+const RevisionStep = 1_000_000_000
+
+// TableMarks are the fields of a table that need Level4.
+type TableMarks struct {
+	Start    int64 // no revision of an earlier table of its name is above it, and its history begins there
+	Reserved int64 // the last reservation, or 0
+	ReadOnly bool
+}
+
+// Ceiling returns a revision that no table of this name has passed. Its owner reserves more long before it gets there.
+func (t *Table) Ceiling() int64 {
+	if !t.History.On {
+		return max(t.Start, t.Reserved)
+	}
+	return max(t.Start+RevisionStep, t.Reserved)
+}
+
+func appendMarks(dst []byte, t *Table) []byte {
+	dst = AppendBool(dst, t.History.On)
+	if t.History.On {
+		dst = appendHistory(dst, t.History)
+	}
+	return AppendBool(AppendUvarint(AppendUvarint(dst, uint64(t.Start)), uint64(t.Reserved)), t.ReadOnly)
+}
+
+func readMarks(r *Reader, t *Table) {
+	if r.Bool("history") {
+		t.History = readHistory(r)
+	}
+	t.TableMarks = TableMarks{Start: r.revision("start"), Reserved: r.revision("reserved revision"), ReadOnly: r.Bool("read-only")}
+}
+
+// revision reads a revision, low enough to add steps to it.
+func (r *Reader) revision(field string) int64 { return int64(min(r.Uvarint(field), math.MaxInt64/4*3)) }
+
+func appendReached(dst []byte, all []api.Reached) []byte {
+	dst = AppendUvarint(dst, uint64(len(all)))
+	for _, x := range all {
+		dst = AppendUvarint(AppendString(dst, x.Table), uint64(x.Revision))
+	}
+	return dst
+}
+
+func readReached(r *Reader) (all []api.Reached) {
+	for range r.Count("names", 2) {
+		all = append(all, api.Reached{Table: r.String("name", api.MaxTable), Revision: r.revision("revision")})
+	}
+	return all
+}

@@ -1,0 +1,165 @@
+package node_test
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"tidal/node/api"
+	"tidal/node/backup"
+	"tidal/node/client"
+	"tidal/node/recovery"
+)
+
+func (d dataset) createHistory(table string) {
+	d.t.Helper()
+	_, _, err := d.cl.PutTable(d.t.Context(), table, api.TableSettings{History: "1h"})
+	d.check(err)
+}
+
+func (d dataset) awaitState(table string, want api.TableState) {
+	d.t.Helper()
+	d.await("table "+table+" to be "+string(want), func() (bool, string) {
+		status, err := d.cl.Window(d.t.Context(), d.url("a"), api.TableQuery{Limit: 10})
+		found := slices.ContainsFunc(status.Tables, func(t api.Table) bool { return t.Name == table && t.State == want })
+		return found, fmt.Sprint(status.Tables, err)
+	})
+}
+
+// recoverAlone makes a new cluster of the disk of node a, the only one.
+func (d dataset) recoverAlone() {
+	d.t.Helper()
+	d.kill("a")
+	p := d.plan("a")
+	_, err := p.Execute(d.t.Context(), recovery.Options{})
+	p.Close()
+	d.check(err)
+	d.start("a")
+	d.ready("a")
+}
+
+// copyTo restores a backup of the whole cluster into another.
+func (d dataset) copyTo(other dataset) {
+	d.t.Helper()
+	var out bytes.Buffer
+	ctx := d.t.Context()
+	_, err := backup.Create(ctx, d.cl, &out, backup.CreateOptions{})
+	d.check(err)
+	f, err := backup.OpenStream(ctx, "backup", &out)
+	d.check(err)
+	defer f.Close()
+	sources, err := backup.Chain{f}.Sources(nil)
+	d.check(err)
+	all := backup.Restoration{Sources: sources, Reached: f.Marks.Reached}
+	_, _, err = backup.RestoreAfter(ctx, other.cl, all, nil, func(context.Context) error { return nil })
+	d.check(err)
+}
+
+func TestRevisionsOfANameNeverGoBack(t *testing.T) {
+	t.Parallel()
+	d, fresh, ctx := newDataset(t, "a"), newDataset(t, "a"), t.Context()
+	d.createHistory("h")
+	last := d.put("h", "k", "v").Index
+	_, source := d.backUp(backup.CreateOptions{})
+	drop := func() { d.check(d.cl.DropTable(ctx, "h")) }
+	create := func() { d.createHistory("h") }
+	restore := func() {
+		_, err := backup.Restore(ctx, d.cl, []backup.Source{source}, nil)
+		d.check(err)
+	}
+	wrongClock := func() { source.Time = time.Now().Add(time.Hour) }
+	move := func() {
+		d.copyTo(fresh)
+		d = fresh
+	}
+	for _, c := range []struct {
+		name  string
+		steps []func()
+	}{
+		{"a drop", []func(){drop, create}},
+		{"a recovery", []func(){d.recoverAlone}},
+		{"a recovery and a restore", []func(){drop, restore}},
+		{"a second restore", []func(){drop, restore}},
+		{"a restore of a backup from the future", []func(){drop, wrongClock, restore}},
+		{"a recovery while the table was dropped", []func(){drop, d.recoverAlone, create}},
+		{"a new cluster from a backup without the table", []func(){drop, move, create}},
+	} {
+		for _, step := range c.steps {
+			step()
+		}
+		next := d.put("h", "k", "v").Index
+		if next <= last {
+			t.Errorf("after %s, revision %d follows %d", c.name, next, last)
+		}
+		last = max(last, next)
+	}
+}
+
+func TestTableStaysReadOnlyThroughRecoveryAndRestore(t *testing.T) {
+	t.Parallel()
+	d, fresh, ctx := newDataset(t, "a"), newDataset(t, "a"), t.Context()
+	d.create("plain", 1)
+	d.createHistory("h")
+	tables := []string{"h", "plain"}
+	for _, table := range tables {
+		d.put(table, "k", "v")
+		_, err := d.cl.SetReadOnly(ctx, table, true)
+		d.check(err)
+	}
+	d.recoverAlone()
+	d.copyTo(fresh)
+	for name, c := range map[string]dataset{"recovered": d, "restored": fresh} {
+		for _, table := range tables {
+			if _, err := c.cl.Put(ctx, table, "k", nil, client.WriteOptions{}); api.CodeOf(err) != api.CodeConflict {
+				t.Errorf("a put to the %s table %s: %v", name, table, err)
+			}
+			c.expect(table, map[string]string{"k": "v"})
+			_, err := c.cl.SetReadOnly(ctx, table, false)
+			c.check(err)
+			c.put(table, "k", "writable")
+		}
+	}
+}
+
+func TestRestoreContinuesAfterRowsOfACompleteTableHaveExpired(t *testing.T) {
+	t.Parallel()
+	d, ctx := newDataset(t, "a"), t.Context()
+	source := historySource()
+	_, err := backup.Restore(ctx, d.cl, []backup.Source{source}, nil)
+	d.check(err)
+	d.check(d.cl.RevokeLease(ctx, "h", 1<<63))
+	later := backup.Source{Name: "later", Rows: func(yield func(api.Change, error) bool) { yield(api.Change{Key: "k", Value: []byte("v")}, nil) }}
+	_, err = backup.Restore(ctx, d.cl, []backup.Source{source, later}, nil)
+	d.check(err)
+	d.expect("later", map[string]string{"k": "v"})
+	if _, err = d.cl.Get(ctx, "h", "\xfe", client.ReadOptions{}); api.CodeOf(err) != api.CodeRowNotFound {
+		t.Errorf("the expired row: %v", err)
+	}
+}
+
+// Release 0.2.0 asks for a rate, with Go's user agent and without compression.
+func TestBackupOfRelease020IsRefusedIfItWouldLoseAnything(t *testing.T) {
+	t.Parallel()
+	d := newDataset(t, "a")
+	d.web.Transport = &http.Transport{DisableCompression: true, DisableKeepAlives: true}
+	d.create("plain", 1)
+	d.createHistory("h")
+	expect := func(path string, want int, says string) {
+		t.Helper()
+		status, body, _ := d.do(http.MethodGet, "a", "/v1/tables/"+path, nil)
+		if status != want || !strings.Contains(string(body), says) {
+			t.Errorf("%s: %d %.200q", path, status, body)
+		}
+	}
+	expect("plain/export?rate=33554432", http.StatusOK, "")
+	expect("h/export?rate=33554432", http.StatusConflict, "leases of table h")
+	expect("h/export?rate=33554432&revisions=false", http.StatusOK, "")
+	_, err := d.cl.RevokeGrants(t.Context(), "app", api.AccessRevocation{All: true})
+	d.check(err)
+	expect("plain/export?rate=33554432", http.StatusConflict, "grants")
+}
