@@ -65,12 +65,14 @@ type NodeReport struct {
 	P99Before float64             `json:"p99_before_ms"`
 	P99During float64             `json:"p99_during_ms"`
 	Unknown   string              `json:"unknown,omitempty"` // gaps in the figures
+	Warning   string              `json:"warning,omitempty"` // the limits of clients that ShutMS has passed
 }
 
 // counter sums the nodes' request counts during a roll.
 type counter struct {
 	cluster Cluster
 	nodes   []string
+	emit    func(Event)
 
 	mu struct {
 		sync.Mutex
@@ -91,6 +93,7 @@ type readings struct {
 	before  api.RequestCounts
 	during  api.RequestCounts
 	shut    int64
+	backlog backlog
 	unknown string
 }
 
@@ -131,14 +134,9 @@ func (c *counter) sample(ctx context.Context) {
 	var g errgroup.Group
 	for _, id := range c.nodes {
 		g.Go(func() error {
-			asked := time.Now()
-			now, err := c.cluster.Requests(ctx, id)
-			c.mu.Lock()
-			defer c.mu.Unlock()
-			if x := c.mu.by[id]; err == nil {
-				x.read(asked, &now)
-			} else {
-				x.silent = true
+			shut := c.sampleNode(ctx, id)
+			if warning := shutWarning(shut); warning != "" {
+				c.emit(Event{Event: "note", Node: id, Note: "warning: " + warning})
 			}
 			return nil
 		})
@@ -146,21 +144,37 @@ func (c *counter) sample(ctx context.Context) {
 	_ = g.Wait() // the functions return no errors
 }
 
-// read adds a reading that was requested at the given time, and records a gap before it.
-func (x *readings) read(asked time.Time, now *api.RequestReport) {
+// sampleNode reads the counts of a node, and returns the time for which its port was shut since the last reading.
+func (c *counter) sampleNode(ctx context.Context, id string) time.Duration {
+	asked := time.Now()
+	now, err := c.cluster.Requests(ctx, id)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	x := c.mu.by[id]
+	if err != nil {
+		x.silent = true
+		return 0
+	}
+	return x.read(asked, &now)
+}
+
+// read is take for a reading that was requested at the given time. It records a gap before it.
+func (x *readings) read(asked time.Time, now *api.RequestReport) time.Duration {
 	if x.missed && !x.seen {
 		x.unknown = fmt.Sprintf("requests from %s to %s: it did not answer", stamp(x.at), stamp(time.Now()))
 	}
-	x.take(now)
+	shut := x.take(now)
+	x.backlog.read(answeredAt{time.Now(), x.during.Answered}, shut)
 	x.silent, x.at = false, asked
+	return shut
 }
 
 func stamp(t time.Time) string { return t.UTC().Format(time.RFC3339) }
 
-// take adds a reading.
-func (x *readings) take(now *api.RequestReport) {
+// take adds a reading, and returns the time for which the port was shut since the last one.
+func (x *readings) take(now *api.RequestReport) (shut time.Duration) {
 	if now.Incarnation == x.last.Incarnation && now.Total.Answered < x.last.Total.Answered {
-		return // a stale reading
+		return 0 // a stale reading
 	}
 	switch {
 	case !x.seen:
@@ -172,18 +186,20 @@ func (x *readings) take(now *api.RequestReport) {
 		d := now.Total.Since(&x.last.Total)
 		x.during.Add(&d)
 	case now.Incarnation.Compare(x.last.Incarnation) < 0:
-		return
+		return 0
 	default:
 		if b := now.Before; b != nil && b.Incarnation == x.last.Incarnation {
 			d := b.Total.Since(&x.last.Total)
 			x.during.Add(&d)
 			x.shut = max(x.shut, b.ShutMillis)
+			shut = time.Duration(b.ShutMillis) * time.Millisecond
 		} else {
 			x.unknown = joinGaps(x.unknown, fmt.Sprintf("the last requests of %s: it did not stop gracefully", x.last.Incarnation))
 		}
 		x.during.Add(&now.Total)
 	}
 	x.last = *now
+	return shut
 }
 
 // gaps describes the gaps in the counts, or returns "".
@@ -231,15 +247,17 @@ func (c *counter) report(roll uint64, p *Plan) *Report {
 	var before, during api.RequestCounts
 	for _, id := range slices.Sorted(slices.Values(p.Expected())) {
 		x := c.mu.by[id]
+		seen := x.backlog.waits()
+		seen.Add(&x.during)
 		n := NodeReport{
 			Node: id, Requests: x.during.Answered, Refused: x.during.RefusedSum(), ByReason: x.during.Refused,
 			LongestMS: max(millis(x.during.LongestMicros), float64(x.shut)), ShutMS: x.shut, Unknown: x.gaps(),
-			P99Before: millis(x.before.Quantile(.99)), P99During: millis(x.during.Quantile(.99)),
+			P99Before: millis(x.before.Quantile(.99)), P99During: millis(seen.Quantile(.99)),
 		}
 		out.Nodes = append(out.Nodes, n)
 		out.LongestMS = max(out.LongestMS, n.LongestMS)
 		before.Add(&x.before)
-		during.Add(&x.during)
+		during.Add(&seen)
 	}
 	out.Requests, out.Refused, out.ByReason = during.Answered, during.RefusedSum(), during.Refused
 	out.P99Before, out.P99During = millis(before.Quantile(.99)), millis(during.Quantile(.99))

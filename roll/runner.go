@@ -199,7 +199,7 @@ func (r *Runner) Run(ctx context.Context) (*Report, error) {
 		r.mu.entries[n.Node] = e
 	}
 	r.earlier = earlierOf(&r.Roll)
-	r.counter.cluster, r.counter.nodes = r.Cluster, r.Plan.Expected()
+	r.counter.cluster, r.counter.nodes, r.counter.emit = r.Cluster, r.Plan.Expected(), r.emit
 	r.counter.begin(ctx)
 	run, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -226,6 +226,7 @@ func (r *Runner) finish(ctx context.Context, err error) (*Report, error) {
 	r.addCanary(report)
 	r.earlier.addTo(report)
 	report.noteUnmeasured()
+	report.noteLongRestarts()
 	if errors.Is(err, ErrTaken) {
 		report.Status = "taken"
 		return report, err

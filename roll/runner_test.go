@@ -26,6 +26,7 @@ type fakeCluster struct {
 	leads    int      // drains after which a node still leads the metadata
 	touched  []string // nodes that were told to restart
 	most     int      // nodes away at once
+	shut     int64    // milliseconds for which a restart shuts the port
 	counts   map[string]api.RequestCounts
 	recent   map[string]api.RequestCounts // of the last minute
 	left     map[string]api.RequestCounts // of the run before
@@ -41,7 +42,7 @@ func newFakeCluster() *fakeCluster {
 	s := &fakeCluster{
 		view: healthyView(), starts: map[string]int{"a": 1, "b": 1, "c": 1}, away: map[string]time.Time{}, claimed: map[string]bool{},
 		counts: map[string]api.RequestCounts{}, recent: map[string]api.RequestCounts{}, left: map[string]api.RequestCounts{},
-		roll: api.Roll{ID: 1, Epoch: 1, Status: api.RollRunning},
+		roll: api.Roll{ID: 1, Epoch: 1, Status: api.RollRunning}, shut: 70,
 	}
 	return s
 }
@@ -116,7 +117,7 @@ func (s *fakeCluster) Requests(_ context.Context, id string) (api.RequestReport,
 	}
 	r := api.RequestReport{Node: id, Incarnation: api.Incarnation{Node: id, Start: uint64(s.starts[id]), Suffix: 1}, Total: s.counts[id], Recent: s.recent[id]}
 	if s.starts[id] > 1 {
-		r.Before = &api.RequestsBefore{Incarnation: api.Incarnation{Node: id, Start: uint64(s.starts[id] - 1), Suffix: 1}, Total: s.left[id], ShutMillis: 70}
+		r.Before = &api.RequestsBefore{Incarnation: api.Incarnation{Node: id, Start: uint64(s.starts[id] - 1), Suffix: 1}, Total: s.left[id], ShutMillis: s.shut}
 	}
 	return r, nil
 }

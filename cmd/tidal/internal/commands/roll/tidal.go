@@ -154,6 +154,9 @@ func (t tidalCluster) printReport(r *roll.Report) error {
 		if n.Unknown != "" {
 			t.app.Notef("node %s: not counted: %s", n.Node, n.Unknown)
 		}
+		if n.Warning != "" {
+			t.app.Notef("warning: node %s: %s", n.Node, n.Warning)
+		}
 	}
 	t.app.Notef("roll %d is %s: %s", r.Roll, r.Status, reasonsOf(r))
 	return nil
