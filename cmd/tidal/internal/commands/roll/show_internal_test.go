@@ -81,3 +81,11 @@ func TestDriverMessageGetsItsOwnLine(t *testing.T) {
 		t.Errorf("shown is %q", screen.String())
 	}
 }
+
+func TestPlanPrintsIncarnationsWithoutExponents(t *testing.T) {
+	for incarnation, want := range map[string]string{"1.7983737767e+09": "1798373776.7", "0012345678e1": "0012345678e1", "": "-"} {
+		if got := incarnationText(incarnation); got != want {
+			t.Errorf("%q is printed as %q, want %q", incarnation, got, want)
+		}
+	}
+}

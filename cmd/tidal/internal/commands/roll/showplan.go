@@ -62,9 +62,18 @@ func stepRows(p *roll.Plan) (headings []string, rows [][]string) {
 		if p.Kind == roll.KindGeneric {
 			holds = shell.OrDash(n.Group)
 		}
-		rows = append(rows, []string{n.Node, step, ready, shell.OrDash(n.Role), holds, shell.OrDash(n.Zone), shell.OrDash(n.Version), shell.OrDash(n.Incarnation)})
+		rows = append(rows, []string{n.Node, step, ready, shell.OrDash(n.Role), holds, shell.OrDash(n.Zone), shell.OrDash(n.Version), incarnationText(n.Incarnation)})
 	}
 	return headings, rows
+}
+
+// incarnationText writes a number without the exponent that it has in Prometheus's format.
+func incarnationText(incarnation string) string {
+	number, err := strconv.ParseFloat(incarnation, 64)
+	if err != nil || !strings.Contains(incarnation, "e+") {
+		return shell.OrDash(incarnation)
+	}
+	return strconv.FormatFloat(number, 'f', -1, 64)
 }
 
 // commandRows returns a row for each line of the plan's commands.
