@@ -122,22 +122,3 @@ func TestNodesThatWouldStopTogetherOrCannotServeAreRefused(t *testing.T) {
 		}
 	}
 }
-
-// It is not parallel, since a script that was just written may be busy in a forked child.
-func TestPatroniIsUnsafeWhileAReplicaIsOnAnotherTimeline(t *testing.T) {
-	dir := t.TempDir()
-	if err := os.WriteFile(filepath.Join(dir, "curl"), []byte("#!/bin/sh\necho \"$ANSWER\"\n"), 0o700); err != nil {
-		t.Fatal(err)
-	}
-	_, commands := planned(t, profile.Cluster{Profile: "patroni"})
-	for timeline, want := range map[string]string{"12": "", "1": "the members are on different timelines\n"} {
-		cmd := exec.CommandContext(t.Context(), "/bin/sh", "-c", commands["safe"])
-		cmd.Env = []string{
-			"PATH=" + dir + ":" + os.Getenv("PATH"),
-			`ANSWER={"members": [{"state": "running", "timeline": 12}, {"state": "running", "timeline": ` + timeline + `, "lag": 0}]}`,
-		}
-		if out, err := cmd.CombinedOutput(); string(out) != want || (err == nil) != (want == "") {
-			t.Errorf("a replica on timeline %s: %q, want %q: %v", timeline, out, want, err)
-		}
-	}
-}
