@@ -140,7 +140,7 @@ func badValues() map[string][]wrong {
 		"--members": each("--members", "a,a", "A,b", "a,,b", ","),
 
 		// moving in and out
-		"rows load --format": each("unknown --format", "xml", "CSV"), "--separator": each("--separator", ";;", `"`), "--encoding": each("unknown --encoding", "utf-7"),
+		"rows load --format": each("unknown --format", "xml", "CSV"), "--quoting": each("unknown --quoting", "excel"), "--separator": each("--separator", ";;", `"`), "--encoding": each("unknown --encoding", "utf-7"),
 		"--key-column": each("are both", "Value"), "--value-column": each("are both", "key"), "--no-header": text, "--stop-writers": text, "--allow-lower-revision": text,
 		"etcd import --from": each("--from", "etcd", "ftp://a:1", "http://a:1/v3", "http://u:p@a:1", "http://a:1,https://b:1"), "etcd export --to": each("--to", "etcd"),
 		"--etcd-cacert": {{value: "nowhere", says: "nowhere", code: shell.ExitConfig}, {value: "text", says: "no certificate", code: shell.ExitConfig}},

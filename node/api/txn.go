@@ -85,7 +85,11 @@ func (op Operation) MarshalJSON() ([]byte, error) {
 	if op.Value == nil && !op.Get && !op.Delete {
 		op.Value = []byte{}
 	}
-	o.bytes(fieldValue, op.Value)
+	if len(op.Value) > MaxValue { // as text, its escapes could exceed MaxBatch
+		o.text(fieldBase64, base64.StdEncoding.EncodeToString(op.Value))
+	} else {
+		o.bytes(fieldValue, op.Value)
+	}
 	o.lease(op.Lease)
 	if op.TTL != 0 {
 		o.text("ttl", op.TTL.String())

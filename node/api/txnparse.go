@@ -174,8 +174,8 @@ func (p *batchParser) operationField(op *Operation, name string) (err *Error) {
 	case "prefix":
 		op.Prefix, err = p.key(name)
 	case fieldValue, fieldBase64:
-		if op.Value, err = p.bytes(name); len(op.Value) > MaxValue {
-			err = &Error{Code: CodeTooLarge, Message: fmt.Sprintf("the row's value has %d bytes: the limit is %d", len(op.Value), MaxValue)}
+		if op.Value, err = p.bytes(name); len(op.Value) > MaxHistoryValue {
+			err = &Error{Code: CodeTooLarge, Message: fmt.Sprintf("the row's value has %d bytes: the limit is %d", len(op.Value), MaxHistoryValue)}
 		}
 	case "lease":
 		op.Lease, err = parseText(p, name, ParseLeaseID)

@@ -8,7 +8,9 @@ import (
 	"fmt"
 	"io"
 	"regexp"
+	"slices"
 
+	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
 )
 
@@ -23,6 +25,8 @@ type rowArray struct {
 	row    []byte
 	out    bytes.Buffer
 	end    error // returned after the last row
+
+	partial bool // the page has the field "next"
 }
 
 // openArray returns a rowArray if the input begins as one, and otherwise nil.
@@ -85,29 +89,29 @@ func (a *rowArray) next() error {
 
 // convert validates the object that follows, and writes it to out as a line.
 func (a *rowArray) convert() error {
-	cut := a.readObject()
-	if cut != nil && !errors.Is(cut, io.EOF) {
-		return cut
+	if err := a.readObject(); err != nil && !errors.Is(err, io.EOF) {
+		return err
 	}
-	row := a.row[1:]
-	BlankOutput(row)
-	if cut == nil {
-		a.row = append(a.row, ']')
-	}
-	if _, err := api.ParseChangeArray(a.row, a.line); err != nil {
+	row, err := parseRow(a.row, a.line, parseElement)
+	if err != nil {
 		return fmt.Errorf("row %d: %w", a.n, err)
 	}
-	a.line += bytes.Count(row, []byte{'\n'})
-	if err := json.Compact(&a.out, row); err != nil {
+	a.line += bytes.Count(a.row, []byte{'\n'})
+	if err = json.Compact(&a.out, row.Text); err != nil {
 		return fmt.Errorf("row %d: %w", a.n, err)
 	}
 	return a.out.WriteByte('\n')
 }
 
-// readObject sets row to "[" and the object that follows. A row has no nested objects, so it ends at the first brace
+// parseElement parses a change that may have several lines.
+func parseElement(text []byte, first int) ([]api.Change, error) {
+	return api.ParseChangeArray(slices.Concat([]byte("["), text, []byte("]")), first)
+}
+
+// readObject sets row to the object that follows. A row has no nested objects, so it ends at the first brace
 // outside a string; the parser refuses whatever else that may be.
 func (a *rowArray) readObject() error {
-	a.row = append(a.row[:0], '[')
+	a.row = a.row[:0]
 	for quoted, escaped := false, false; len(a.row) <= api.MaxBatch; {
 		ch, err := a.in.ReadByte()
 		if err != nil {
@@ -154,6 +158,10 @@ func (a *rowArray) finish() error {
 	if err != nil {
 		return err
 	}
+	if a.page && a.n == 0 && bytes.Contains(rest, []byte(`"keys":`)) {
+		return shell.WithHint(errors.New("the page has no values, as after keys_only"), listHint)
+	}
+	a.partial = bytes.Contains(rest, []byte(`"next":`))
 	if _, err = a.peek(); err != nil && !errors.Is(err, io.EOF) {
 		return err
 	}

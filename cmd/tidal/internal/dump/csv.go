@@ -25,6 +25,7 @@ const (
 // layout is the way to read a CSV file.
 type layout struct {
 	separator  byte
+	quoting    Quoting
 	trim       bool
 	header     record // zero: there is none
 	above      int    // records above the header
@@ -41,7 +42,7 @@ func convertCSV(out *output, in *bufio.Reader, o Options) error {
 	if err = checkText(head); err != nil {
 		return err
 	}
-	r := &recordReader{in: in}
+	r := &recordReader{in: in, quoting: o.Quoting}
 	if m := regexp.MustCompile(`^"?sep=([^"\r\n])"?(\r\n?|\n)`).FindSubmatch(head); m != nil && len(m[1]) == 1 { // as Excel reads it
 		o.Separator, r.ended = cmp.Or(o.Separator, m[1][0]), 1
 		head = head[len(m[0]):]
@@ -52,20 +53,49 @@ func convertCSV(out *output, in *bufio.Reader, o Options) error {
 		return err
 	}
 	l.describe(out)
-	for r.separator, r.trim = l.separator, l.trim; ; {
+	r.separator, r.trim = l.separator, l.trim
+	end := bytes.IndexAny(head, "\r\n")
+	return convertRecords(out, r, &doubts{layout: l, carriageReturns: end >= 0 && head[end] == '\r'})
+}
+
+// convertRecords converts the records below the header.
+func convertRecords(out *output, r *recordReader, d *doubts) error {
+	for {
 		rec, err := r.next()
-		if errors.Is(err, io.EOF) {
-			return nil
+		switch {
+		case errors.Is(err, io.EOF):
+			return d.settle(out)
+		case err != nil:
+			return err
+		case rec.line <= d.header.line:
+			continue
+		case d.quoting == "":
+			err = d.see(rec)
 		}
-		if err == nil && rec.line > l.header.line {
-			if err = l.check(rec); err == nil {
-				err = out.add(rec.line, rec.cells[l.key].text, rec.cells[l.value].text)
-			}
+		if err == nil {
+			err = d.add(out, rec)
 		}
 		if err != nil {
 			return err
 		}
 	}
+}
+
+// add checks a record, and writes its row.
+func (l layout) add(out *output, rec record) error {
+	if err := l.check(rec); err != nil {
+		return err
+	}
+	key, value := rec.cells[l.key].text, rec.cells[l.value].text
+	if l.quoting != Backslashes {
+		return out.add(rec.line, key, value)
+	}
+	key, badKey := unescape(key)
+	value, badValue := unescape(value)
+	if err := cmp.Or(badKey, badValue); err != nil {
+		return fmt.Errorf("line %d: %w", rec.line, err)
+	}
+	return out.add(rec.line, key, value)
 }
 
 // checkText refuses a file that is not text.
@@ -80,8 +110,8 @@ func checkText(head []byte) error {
 }
 
 // sample returns the first records of head, up to the first error.
-func sample(head []byte, ended int, separator byte, trim bool) (all []record, err error) {
-	r := &recordReader{in: bufio.NewReader(bytes.NewReader(head)), separator: separator, trim: trim, ended: ended}
+func sample(head []byte, ended int, separator byte, quoting Quoting, trim bool) (all []record, err error) {
+	r := &recordReader{in: bufio.NewReader(bytes.NewReader(head)), separator: separator, quoting: quoting, trim: trim, ended: ended}
 	for len(all) < sampleRecords {
 		rec, err := r.next()
 		if err != nil {
@@ -102,7 +132,7 @@ func chooseLayout(head []byte, ended int, o Options) (layout, error) {
 	var widest record
 	var broken error
 	for _, separator := range separators {
-		records, err := sample(head, ended, separator, !o.NoHeader)
+		records, err := sample(head, ended, separator, o.Quoting, !o.NoHeader)
 		if len(records) == 0 {
 			broken = cmp.Or(broken, err)
 			continue
@@ -115,7 +145,7 @@ func chooseLayout(head []byte, ended int, o Options) (layout, error) {
 			find = numberedColumns
 		}
 		if l, found := find(records, o); found {
-			l.separator = separator
+			l.separator, l.quoting = separator, o.Quoting
 			fits = append(fits, l)
 			if !slices.ContainsFunc(records[l.above:], l.lacks) {
 				even = append(even, l)
@@ -125,17 +155,44 @@ func chooseLayout(head []byte, ended int, o Options) (layout, error) {
 	if len(even) > 0 {
 		fits = even
 	}
-	switch {
+	switch other := otherFormat(head); {
 	case len(fits) > 1:
 		return layout{}, shell.WithHint(fmt.Errorf("both %q and %q could separate its columns", fits[0].separator, fits[1].separator), "choose one with --separator")
 	case len(fits) == 1:
 		return fits[0].settle(head, ended, o)
+	case other != nil && !o.NoHeader:
+		return layout{}, other
 	case widest.cells != nil:
 		return layout{}, noColumns(widest, o)
 	case errors.Is(broken, io.EOF):
 		return layout{}, errors.New("it has no rows")
 	}
 	return layout{}, broken
+}
+
+// otherFormat names what a file without the columns seems to be. It returns nil if it knows nothing better than CSV.
+func otherFormat(head []byte) error {
+	for _, f := range []struct{ pattern, cause, hint string }{
+		{`\AKEY( +(ETAG|SIZE|VALUE))*\r?\n`, "it is the table that `tidal rows list` prints for people, which shortens, quotes or omits values", listHint},
+		{
+			`\A(\s*#.*\n)*\s*(export +)?[A-Za-z_][\w.-]* *=`, "it has lines of NAME=VALUE as in a .env file, whose quotes and variables each program reads differently",
+			`write it as {"NAME":"VALUE"}; without quotes, comments and export, it loads with --no-header --separator =`,
+		},
+		{
+			"\\A\\s*(#|//|/\\*|(?s:.*)```)(?s:.*)\\n\\s*[\\[{]\\s*[\"{]", "it has a comment or a Markdown fence before its JSON",
+			"remove the lines that are not JSON",
+		},
+		{
+			`\A(/[^\s,;|]*\r?\n|[^\s,;|]+\r?\n.*\n([^\s,;|]+\r?\n|\z))`,
+			"it has only one column, or is the default output of etcdctl get, which does not show where a value ends",
+			"use etcdctl get -w json; CSV needs a header with the columns key and value",
+		},
+	} {
+		if regexp.MustCompile(f.pattern).Match(head) {
+			return shell.WithHint(errors.New(f.cause), f.hint)
+		}
+	}
+	return nil
 }
 
 // names returns the names of the key's and the value's column.
@@ -220,7 +277,7 @@ func (l layout) settle(head []byte, ended int, o Options) (layout, error) {
 			return l, fmt.Errorf("line %d: two columns are named %q", l.header.line, name)
 		}
 	}
-	exact, _ := sample(head, ended, l.separator, false) // it ends early if a space follows a quote
+	exact, _ := sample(head, ended, l.separator, o.Quoting, false) // it ends early if a space follows a quote
 	l.trim = len(exact) <= l.above || slices.ContainsFunc(exact[l.above].cells, cell.padded)
 	return l, nil
 }
@@ -252,13 +309,15 @@ func (l layout) check(rec record) error {
 	switch {
 	case rec.width() > l.width:
 		return bad(fmt.Sprintf("a cell that holds %q needs quotes", l.separator), "it has %d cells, and the first row has %d", rec.width(), l.width)
+	case l.lacks(rec) && slices.ContainsFunc(rec.cells, cell.isQuoted):
+		return bad(verbatimHint, "without its quotes it has %s, and the first row has %d", shell.Quantity(len(rec.cells), "cell"), l.width)
 	case l.lacks(rec):
 		return bad("remove text that is not a row; an empty value still has its separator", "it has %s, and the first row has %d", shell.Quantity(len(rec.cells), "cell"), l.width)
 	}
 	switch key, value := rec.cells[l.key], rec.cells[l.value]; {
 	case !utf8.Valid(key.text) || !utf8.Valid(value.text):
 		return bad("save it as CSV in UTF-8, or name its encoding, as in --encoding windows-1252", "it is not UTF-8")
-	case key.padded():
+	case key.padded() && !l.quoting.keepsQuotes():
 		return bad("remove the spaces, or keep them by quotes", "spaces surround the key %.100q", key.text)
 	case l.header.cells != nil && named(string(l.header.cells[l.key].text))(key) && named(string(l.header.cells[l.value].text))(value):
 		return bad("load each part by itself", "it repeats the header")

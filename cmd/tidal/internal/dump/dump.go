@@ -23,6 +23,7 @@ const (
 	CSV    Format = "csv"    // with any separator, so also TSV
 	Consul Format = "consul" // of consul kv export
 	Etcd   Format = "etcd"   // of etcdctl get -w json
+	Object Format = "object" // one JSON object, whose fields are the keys
 )
 
 // headBytes is the length of the prefix that decides a file's format. A pipe is not read beyond it before its rows are sent.
@@ -40,6 +41,8 @@ func Detect(in *bufio.Reader) (Format, error) {
 		return CSV, nil
 	}
 	switch names := firstNames(head); {
+	case isFlat(names) && head[0] == '{' && !isEtcdResponse(names):
+		return Object, nil
 	case slices.Contains(names, "flags"):
 		return Consul, nil
 	case isEtcdResponse(names), slices.Contains(names, "create_revision"):
@@ -83,6 +86,7 @@ type Options struct {
 	Separator              byte   // 0: the only one that fits
 	NoHeader               bool
 	Encoding               Encoding
+	Quoting                Quoting
 }
 
 // Result describes a converted file.
@@ -91,7 +95,7 @@ type Result struct {
 	Notes []string // name what the file has and the rows lack
 }
 
-// Convert writes the rows of a file as the lines of a batch. After an error the output is incomplete.
+// Convert writes the rows of a file as lines for ParseRow. After an error the output is incomplete.
 func Convert(w io.Writer, in *bufio.Reader, o Options) (Result, error) {
 	out := &output{w: bufio.NewWriter(w), Result: Result{Unit: "row"}, seen: map[digest]origin{}}
 	var err error
@@ -103,6 +107,8 @@ func Convert(w io.Writer, in *bufio.Reader, o Options) (Result, error) {
 		err = convertConsul(out, in)
 	case Etcd:
 		err = convertEtcd(out, in, o.Stated)
+	case Object:
+		err = convertObject(out, in, o.Stated)
 	default:
 		err = fmt.Errorf("the format %q has no conversion", o.Format)
 	}
@@ -140,11 +146,9 @@ type output struct {
 
 // add writes a row on the line with its number, so that later errors name its place in the file.
 func (o *output) add(number int, key, value []byte) error {
-	if err := api.CheckKeyBytes(string(key)); err != nil {
-		return fmt.Errorf("%s %d: %s", o.Unit, number, api.AsError(err).Message)
-	}
-	if len(value) > api.MaxValue {
-		return fmt.Errorf("%s %d: the row's value has %d bytes: the limit is %d", o.Unit, number, len(value), api.MaxValue)
+	row := Row{Change: api.Change{Key: string(key), Value: value}}
+	if err := row.check(); err != nil {
+		return fmt.Errorf("%s %d: %w", o.Unit, number, err)
 	}
 	k, v := digestOf(key), digestOf(value)
 	if first, known := o.seen[k]; !known {
@@ -155,7 +159,7 @@ func (o *output) add(number int, key, value []byte) error {
 	for o.written++; o.written < number; o.written++ {
 		_ = o.w.WriteByte('\n') // the next write repeats the error
 	}
-	_, err := o.w.Write(api.AppendChange(o.w.AvailableBuffer(), &api.Change{Key: string(key), Value: value}))
+	_, err := o.w.Write(api.AppendChange(o.w.AvailableBuffer(), &row.Change))
 	return err
 }
 

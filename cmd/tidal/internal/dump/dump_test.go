@@ -78,7 +78,8 @@ func TestEveryWayToSaveTheRowsGivesTheSameRows(t *testing.T) {
 		{text: "key;value\na;\xe9, 1\nb;\n", o: dump.Options{Encoding: western}},
 		{text: "Settings, 2026\n\nvalue;key\né, 1;a\n;b\n", note: "header is in line 3"},
 		{text: "id;name;text\n1;a;é, 1\n2;b;\n", o: dump.Options{KeyColumn: "Name", ValueColumn: "text"}, note: `not loaded: "id"`},
-		{text: "a\t\"é, 1\"\nb\t\n", o: dump.Options{NoHeader: true}},
+		{text: "a\t\"é, 1\"\nb\t\n", o: dump.Options{NoHeader: true}, note: "line 1: the quotes around cells are removed"},
+		{text: "{\n \"a\": \"\\u00e9, 1\",\n \"b\": \"\"\n}\n", note: "each field"},
 		{text: "é, 1;x;a\n;y;b\n", o: dump.Options{NoHeader: true, KeyColumn: "3", ValueColumn: "1"}},
 	} {
 		rows, notes, err := convert(strings.NewReader(c.text), c.o)
@@ -92,6 +93,32 @@ func TestCellsKeepTheirBytes(t *testing.T) {
 	rows, _, err := convert(strings.NewReader("key\tvalue\n007\t 1.50 \n\" k\"\t\"a\r\n\"\"b\"\"\"\nj\t{\"a\":1}\n"), dump.Options{})
 	if want := "007= 1.50 | k=a\r\n\"b\"|j={\"a\":1}|"; rows != want || err != nil {
 		t.Errorf("rows %q, %v; want %q", rows, err, want)
+	}
+}
+
+func TestDoubtfulCellsAreReadAsToldOrWithANote(t *testing.T) {
+	const header = "key\tvalue\n"
+	for _, c := range []struct {
+		text, rows, note string
+		quoting          dump.Quoting
+	}{
+		{text: header + "a\t\"B\\n\nb\t3\"\n", quoting: dump.Verbatim, rows: `a="B\n|b=3"|`},
+		{text: header + "a\t\"B\\n\nb\t3\"\n", quoting: dump.Quotes, rows: "a=B\\n\nb\t3|"},
+		{text: header + "a\\t\t\"B\\n\\\\n\n", quoting: dump.Backslashes, rows: "a\t=\"B\n\\n|"},
+		{text: header + "a\t\"1\n2\"\nb\t\"3\"\"\"\n", rows: "a=1\n2|b=3\"|", note: "line 2: the quotes"},
+		{text: "key\tvalue\r\na\t\"all:\n\tcc\"\r\n", rows: "a=all:\n\tcc|", note: "line 2: the quotes"},
+		{text: "\"key\"\t\"value\"\na\t\"Bob\"\n", rows: "a=Bob|"},
+		{text: "key\tvalue\r\na\tC:\\temp\r\n", rows: `a=C:\temp|`, note: "line 2: backslashes are kept"},
+		{text: header + "a\tC:\\temp\nb\tC:\\Users\n", rows: `a=C:\temp|b=C:\Users|`, note: "line 2: backslashes are kept"},
+		{text: "key,value\na,\"Bob\"\nb,\\n\n\"# c\", 1\n", rows: `a=Bob|b=\n|# c= 1|`},
+		{text: "key,value\n#fff,white\n", rows: "#fff=white|", note: "line 2: a line that begins with #"},
+		{text: "key,value\na, \"x\"\n", rows: `a= "x"|`, note: "line 2: quotes after a space"},
+		{text: `{"flags":1.50,"b":true}`, rows: "flags=1.50|b=true|", note: "each field"},
+	} {
+		rows, notes, err := convert(strings.NewReader(c.text), dump.Options{Quoting: c.quoting})
+		if err != nil || rows != c.rows || !strings.Contains(notes, c.note) || (c.note == "" && notes != "") {
+			t.Errorf("%q: rows %q, notes %q, %v", c.text, rows, notes, err)
+		}
 	}
 }
 
@@ -114,6 +141,29 @@ func TestAmbiguousAndBrokenFilesAreRefusedWithTheCause(t *testing.T) {
 		{text: "key,value\na,\"1\"2\n", cause: "text follows the quote"},
 		{text: "key,value\na,\xe9\n", cause: "line 2: it is not UTF-8"},
 		{text: "key,value\n", cause: "no rows"},
+		{text: "key\tvalue\na\t\"Bob\"\n", cause: `line 2: the quotes of "Bob" may be`},
+		{text: "key\tvalue\na\t\"Seize\nb\t1\nc\t3.5\"\n", cause: "line 2: a quote either joins"},
+		{text: "key|value\r\na|\"Seize\r\nc|3.5\"\r\n", cause: "line 2: a quote either joins"},
+		{text: "key\tvalue\n\"a\t1\nb\"\t2\n", cause: "line 2: a quote either joins"},
+		{text: "key\tvalue\n\"a\t1\"\n", cause: "line 2: without its quotes it has 1 cell"},
+		{text: "key\tvalue\na\t1\\n2\n", cause: "line 2: a backslash may begin an escape"},
+		{text: "key\tvalue\na\t\\N\n", cause: "line 2: a backslash may begin an escape"},
+		{text: "key\tvalue\na\t\\N\n", o: dump.Options{Quoting: dump.Backslashes}, cause: "NULL"},
+		{text: "key\tvalue\na\tC:\\Users\n", o: dump.Options{Quoting: dump.Backslashes}, cause: `precedes "U"`},
+		{text: "key,value,note\nb, \"x, y\"\n", cause: "line 2: a space precedes a quote"},
+		{text: "key,value\n# comment, text\n", cause: "line 2 looks like a comment"},
+		{text: "KEY  VALUE\na    1,2\n", cause: "tidal rows list"},
+		{text: "KEY  ETAG  SIZE  VALUE\n", cause: "tidal rows list"},
+		{text: "# db\n\nexport HOST=\"x\"\n", cause: ".env"},
+		{text: "// rows\n{\"key\":\"a\",\"value\":\"1\"}\n", cause: "comment or a Markdown fence"},
+		{text: "Here:\n```json\n[\n {\"key\":\"a\"}]\n```\n", cause: "comment or a Markdown fence"},
+		{text: "db/host\nx, y\ndb/port\n1\n", cause: "etcdctl"},
+		{text: `{"a":{"b":1}}`, cause: `the field "a": value is not a string, but an object`},
+		{text: `{"a":"\ud800"}`, cause: "broken escape"},
+		{text: "{\"\xe9\":1}", cause: "the key is not UTF-8"},
+		{text: `{"a":1,"a":2}`, cause: "another value"},
+		{text: `{"id":"a"}` + "\n" + `{"id":"b"}`, cause: "more text follows"},
+		{text: `{"a":"` + strings.Repeat("x", 5000) + `","key":1}`, cause: "as a row has"},
 		{text: "PK\x03\x04", cause: "workbook"},
 		{text: strings.Replace(consulDump, "w6ksIDE=", "on air", 1), cause: "row 1: the value is not base64"},
 		{text: strings.Replace(consulDump, `"b"`, `"b","namespace":"x"`, 1), cause: "row 2 is of another namespace"},
@@ -135,6 +185,7 @@ func TestAmbiguousAndBrokenFilesAreRefusedWithTheCause(t *testing.T) {
 func TestOwnRowsAreNeverTakenForADump(t *testing.T) {
 	for _, text := range []string{
 		`{"key":"flags","value":"ODA4MA=="}`, ` [{"key":"header","version":"1-2","value":"ODA4MA=="}]`, `{"rows":[{"key":"kvs","value":""}]}`, "\n",
+		`{"name":"a","Value":"1"}`, `{"status":404,"code":"table-not-found","detail":"x"}`, "{}",
 	} {
 		if format, err := dump.Detect(bufio.NewReader(strings.NewReader(text))); format != dump.JSON || err != nil {
 			t.Errorf("%q: %s, %v", text, format, err)
@@ -160,7 +211,7 @@ func TestEndlessRowIsRefusedAtTheLimit(t *testing.T) {
 
 // FuzzConvert: whatever is converted is a valid batch, and a value that encoding/csv writes is read unchanged.
 func FuzzConvert(f *testing.F) {
-	for _, text := range []string{consulDump, etcdDump, "sep=;\nkey;value\r\na;\"\"\"\n\"\r"} {
+	for _, text := range []string{consulDump, etcdDump, `{"a":1}`, "key\tvalue\na\t\\n", "sep=;\nkey;value\r\na;\"\"\"\n\"\r"} {
 		f.Add(text)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
@@ -168,6 +219,10 @@ func FuzzConvert(f *testing.F) {
 			t.Errorf("%q: %v", text, err)
 		}
 		value := strings.ToValidUTF8(strings.ReplaceAll(text, "\x00", ""), "")
+		escaped := strings.NewReplacer(`\`, `\\`, "\t", `\t`, "\n", `\n`, "\r", `\r`).Replace(value)
+		if rows, _, err := convert(strings.NewReader("key\tvalue\nk\t"+escaped), dump.Options{Quoting: dump.Backslashes, Separator: '\t'}); rows != "k="+value+"|" {
+			t.Errorf("%q was read as %q: %v", escaped, rows, err)
+		}
 		var file bytes.Buffer
 		csv.NewWriter(&file).WriteAll([][]string{{"key", "value"}, {"k", value}})
 		if rows, _, err := convert(&file, dump.Options{Separator: ','}); rows != "k="+value+"|" {

@@ -2,14 +2,11 @@ package dump
 
 import (
 	"bufio"
-	"bytes"
 	"compress/gzip"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
-	"slices"
 )
 
 const inputBuffer = 1 << 20
@@ -19,7 +16,12 @@ type Input struct {
 	*bufio.Reader
 
 	Unit string // what the number of such a line is in the user's file: "line" or "row"
+
+	array *rowArray // nil for lines
 }
+
+// Partial reports, after the last row, whether the input is a page of a scan that more rows follow.
+func (in Input) Partial() bool { return in.array != nil && in.array.partial }
 
 // Text returns the input of a load decompressed, and as UTF-8 if it begins with a byte order mark.
 func Text(r io.Reader) (text *bufio.Reader, marked bool, err error) {
@@ -47,9 +49,9 @@ func Lines(r io.Reader) (Input, error) {
 	}
 	rows, err := openArray(in, head)
 	if rows == nil || err != nil {
-		return Input{in, "line"}, err
+		return Input{Reader: in, Unit: "line"}, err
 	}
-	return Input{bufio.NewReaderSize(rows, inputBuffer), "row"}, nil
+	return Input{Reader: bufio.NewReaderSize(rows, inputBuffer), Unit: "row", array: rows}, nil
 }
 
 // gzipReader names gzip in the errors of its reader.
@@ -65,51 +67,4 @@ func gzipError(err error) error {
 		return err
 	}
 	return fmt.Errorf("the gzip data is damaged or cut off: %w", err)
-}
-
-// BlankOutput overwrites with spaces the fields that `rows list` and `rows get` print beside a row's key and value, so
-// that the row is a valid change. It leaves all other objects as they are, and moves no byte to another line.
-func BlankOutput(row []byte) {
-	if !bytes.Contains(row, []byte(`"etag"`)) {
-		return
-	}
-	var names []string
-	var ends []int
-	d := json.NewDecoder(bytes.NewReader(row))
-	if open, err := d.Token(); err != nil || open != json.Delim('{') {
-		return
-	}
-	from := int(d.InputOffset())
-	for d.More() {
-		token, err := d.Token()
-		name, _ := token.(string)
-		if err != nil || d.Decode(new(json.RawMessage)) != nil || len(names) > 16 {
-			return
-		}
-		names, ends = append(names, name), append(ends, int(d.InputOffset()))
-	}
-	// With delete, an etag would be meant as a condition.
-	if !slices.Contains(names, "table") || !slices.Contains(names, "etag") || slices.Contains(names, "delete") {
-		return
-	}
-	kept := false
-	for i, name := range names {
-		field := row[from:ends[i]] // with the comma before it
-		from = ends[i]
-		switch {
-		case slices.Contains([]string{"table", "etag", "size", "node", "owner", "lag"}, name):
-			blank(field)
-		case !kept:
-			blank(field[:bytes.IndexByte(field, '"')])
-			kept = true
-		}
-	}
-}
-
-func blank(text []byte) {
-	for i, ch := range text {
-		if ch != '\n' {
-			text[i] = ' '
-		}
-	}
 }

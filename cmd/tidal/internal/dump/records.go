@@ -18,6 +18,8 @@ const (
 	maxCells  = 1 << 14 // the columns of a sheet in Excel
 )
 
+const verbatimHint = "if quotes are ordinary text in this file, use --quoting none, or --quoting backslash for jq @tsv, mysql -B and COPY"
+
 // cell is a field of a record.
 type cell struct {
 	text   []byte
@@ -25,6 +27,8 @@ type cell struct {
 }
 
 func (c cell) filled() bool { return len(bytes.TrimSpace(c.text)) > 0 }
+
+func (c cell) isQuoted() bool { return c.quoted }
 
 // padded reports whether spaces surround a cell that has no quotes.
 func (c cell) padded() bool { return !c.quoted && len(bytes.Trim(c.text, " ")) != len(c.text) }
@@ -50,6 +54,7 @@ func (r record) width() int {
 type recordReader struct {
 	in        *bufio.Reader
 	separator byte
+	quoting   Quoting
 	trim      bool // spaces around a cell are not part of it
 	ended     int  // lines
 	size      int  // of the current record
@@ -93,8 +98,9 @@ func (r *recordReader) cell() (c cell, end byte, err error) {
 			}
 			return c, ch, nil
 		case c.quoted:
-			return c, 0, shell.WithHint(errors.New("text follows the quote that closes a cell"), `a quote inside quotes is written twice, as in "a ""b"" c"`)
-		case ch == '"' && len(c.text) == 0:
+			return c, 0, shell.WithHint(errors.New("text follows the quote that closes a cell"),
+				`a quote inside quotes is written twice, as in "a ""b"" c"; `+verbatimHint)
+		case ch == '"' && len(c.text) == 0 && !r.quoting.keepsQuotes():
 			if c.text, err = r.quoted(); err != nil {
 				return c, 0, err
 			}
@@ -111,7 +117,7 @@ func (r *recordReader) quoted() (text []byte, err error) {
 		ch, failed := r.read()
 		switch {
 		case errors.Is(failed, io.EOF):
-			return nil, errors.New("a quote is not closed, or the file is cut off")
+			return nil, shell.WithHint(errors.New("a quote is not closed, or the file is cut off"), verbatimHint)
 		case failed != nil:
 			return nil, failed
 		case ch == '"' && !r.follows('"'):

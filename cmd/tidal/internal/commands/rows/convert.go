@@ -23,6 +23,7 @@ func csvFlags() []cli.Flag {
 		&cli.StringFlag{Name: "value-column", Usage: "CSV: the `COLUMN` of the values", DefaultText: "value, or 2 with --no-header"},
 		&cli.BoolFlag{Name: "no-header", Usage: "CSV: the first line is a row, and columns are numbered from 1"},
 		&cli.StringFlag{Name: "separator", Usage: "CSV: the `CHARACTER` between cells, or tab", DefaultText: "the one of , ; | and tab that fits"},
+		&cli.StringFlag{Name: "quoting", Usage: "CSV: the `WAY` in which cells are quoted: csv, backslash or none", DefaultText: "csv, unless TSV is ambiguous"},
 		&cli.StringFlag{Name: "encoding", Usage: "CSV: the `NAME` of its encoding, such as windows-1252", DefaultText: "UTF-8, or UTF-16 with a byte order mark"},
 	}
 }
@@ -32,12 +33,16 @@ func dumpOptions(c *cli.Context) (o dump.Options, err error) {
 	o = dump.Options{
 		Format: dump.Format(c.String("format")), Stated: c.IsSet("format"),
 		KeyColumn: c.String("key-column"), ValueColumn: c.String("value-column"), NoHeader: c.Bool("no-header"),
+		Quoting: dump.Quoting(c.String("quoting")),
 	}
 	if o.Format == "tsv" {
 		o.Format, o.Separator = dump.CSV, '\t'
 	}
-	if o.Stated && !slices.Contains([]dump.Format{dump.JSON, dump.CSV, dump.Consul, dump.Etcd}, o.Format) {
-		return o, shell.WithHint(shell.Usagef("unknown --format %q", o.Format), "use json, csv, tsv, consul or etcd")
+	if o.Stated && !slices.Contains([]dump.Format{dump.JSON, dump.CSV, dump.Consul, dump.Etcd, dump.Object}, o.Format) {
+		return o, shell.WithHint(shell.Usagef("unknown --format %q", o.Format), "use json, object, csv, tsv, consul or etcd")
+	}
+	if !slices.Contains([]dump.Quoting{"", dump.Quotes, dump.Backslashes, dump.Verbatim}, o.Quoting) {
+		return o, shell.WithHint(shell.Usagef("unknown --quoting %q", o.Quoting), "use csv, backslash or none")
 	}
 	for _, name := range shell.FlagNames(csvFlags()) {
 		if !c.IsSet(name) {

@@ -29,21 +29,23 @@ func (a *app) rowsLoadCommand() *cli.Command {
 		Usage:     "write rows from a file of JSON or CSV, or from a dump of Consul or etcd",
 		UsageText: "tidal rows load TABLE FILE|- [--whole]",
 		Description: `A line is {"key":"k","value":"text"}, {"key":"k","value_base64":"…"} or {"key":"k","delete":true}.` +
-			"\nA JSON array of such objects, a page from the HTTP API and the JSON of `tidal rows list` work too, also in\n" +
+			"\nA value may be a number or a boolean, and a row for a history table may have \"ttl\":\"1h\".\n" +
+			"A JSON array of such objects, a page from the HTTP API and the JSON of `tidal rows list` work too, also in\n" +
 			"gzip. A file is validated first; a pipe is validated as it is sent. The rows are sent in order, in atomic\n" +
 			"batches. If a batch fails, the error names the first line that was not applied.\n" +
 			"A batch that is too large for the table's disks is split, except with --whole or --idempotency-key.\n" +
 			"With --whole, all lines form one batch of up to " +
 			strconv.Itoa(api.MaxChanges) + " lines and 8 MiB.\n" +
 			"With --idempotency-key, the same file can be loaded again within 15 minutes; each batch is applied once.\n\n" +
-			"CSV, TSV and the output of `consul kv export` and `etcdctl get -w json` are recognised by their content. They\n" +
-			"are validated first, also from a pipe. CSV needs a header with the columns key and value, or the flags below.",
+			"CSV, TSV, one object such as {\"db/host\":\"x\"}, and the output of `consul kv export` and `etcdctl get -w json`\n" +
+			"are recognised by their content. They are validated first, also from a pipe. CSV needs a header with the\n" +
+			"columns key and value, or the flags below.",
 		Flags: slices.Concat(shell.RowFlags(), []cli.Flag{
 			shell.OutputFlag(),
 			&cli.IntFlag{Name: "batch", Usage: "send `N` lines in each batch, up to " + strconv.Itoa(api.MaxChanges), Value: 1000},
 			&cli.BoolFlag{Name: "whole", Usage: "apply all lines or none"},
 			&cli.StringFlag{Name: "idempotency-key", Usage: "`KEY` that makes this load safe to repeat for 15 minutes"},
-			&cli.StringFlag{Name: "format", Usage: "read the file as `FORMAT`: json, csv, tsv, consul or etcd", DefaultText: "by its content"},
+			&cli.StringFlag{Name: "format", Usage: "read the file as `FORMAT`: json, object, csv, tsv, consul or etcd", DefaultText: "by its content"},
 		}, csvFlags()),
 		Action: a.rowsLoad,
 	}
@@ -86,13 +88,16 @@ func (a *app) rowsLoad(c *cli.Context) error {
 	defer l.client.Close()
 	l.out.Table = l.table
 	progress := a.NewProgressLine()
-	err = l.each(interruptible(c.Context, in), func(body []byte) error {
+	err = l.each(interruptible(c.Context, in), func(rows []dump.Row) error {
 		defer func() { progress.Show(l.table, int64(l.out.Changes)) }()
-		return a.sendInParts(c.Context, &l, body)
+		return a.sendBatch(c.Context, &l, rows)
 	})
 	progress.End()
 	if err != nil {
 		return fmt.Errorf("load %s: %s: %w", l.name, l.reached(err), err)
+	}
+	if l.partial {
+		a.Notef("%s: the page has \"next\", so its table has more rows; `tidal rows list TABLE -o ndjson` prints them all", l.name)
 	}
 	if shell.Format(c) == shell.FormatJSON {
 		return a.WriteJSON(l.out)
@@ -166,16 +171,15 @@ func (l *load) unsent(err error) error {
 func (a *app) validate(ctx context.Context, l *load, f *os.File) error {
 	progress, rows := a.NewProgressLine(), 0
 	defer progress.End()
-	err := l.each(interruptible(ctx, f), func(body []byte) error {
-		changes, bad := api.ParseChanges(body, l.first)
-		rows += len(changes)
+	err := l.each(interruptible(ctx, f), func(batch []dump.Row) error {
+		rows += len(batch)
 		progress.Show(l.table+", checking the file", int64(rows))
-		return bad
+		return l.inspect(batch)
 	})
 	if err != nil {
 		return err
 	}
-	if !l.any {
+	if rows == 0 {
 		return shell.WithHint(errors.New("it has no lines"), `a line is {"key":"k","value":"text"}`)
 	}
 	_, err = f.Seek(0, io.SeekStart)
@@ -192,13 +196,15 @@ type load struct {
 	client      *client.Client
 	parts       splitter
 	out         loadOut
-	any         bool   // the input is not empty
+	partial     bool   // the input is a page that more rows follow
+	historyOnly string // names the first row that only a history table takes
+	hasHistory  bool   // the table is known to be one
 	first       int    // number of the current batch's first line
 	unit        string // of first
 }
 
-// each calls f with each batch.
-func (l *load) each(r io.Reader, f func(body []byte) error) error {
+// each calls f with the rows of each batch.
+func (l *load) each(r io.Reader, f func(rows []dump.Row) error) error {
 	l.first = 1
 	in, err := dump.Lines(r)
 	if err != nil {
@@ -210,22 +216,42 @@ func (l *load) each(r io.Reader, f func(body []byte) error) error {
 		if err != nil && !end {
 			return err
 		}
-		if len(bytes.TrimSpace(body)) > 0 {
-			l.any = true
-			if err = f(body); err != nil {
-				return err
-			}
+		next := l.first + n
+		rows, err := parseRows(body, l.first)
+		if err == nil && len(rows) > 0 {
+			err = f(rows)
 		}
-		if end {
-			return nil
+		if err != nil || end {
+			l.partial = in.Partial()
+			return err
 		}
-		l.first += n
+		l.first = next
 	}
+}
+
+// parseRows parses a batch whose first line has the number first.
+func parseRows(body []byte, first int) ([]dump.Row, error) {
+	lines := bytes.Split(body, []byte("\n"))
+	rows := make([]dump.Row, 0, min(len(lines), api.MaxChanges))
+	for i, line := range lines {
+		if len(bytes.Trim(line, " \t\r")) == 0 {
+			continue
+		}
+		if len(rows) == api.MaxChanges {
+			return nil, fmt.Errorf("a batch has up to %d changes: load it without --whole", api.MaxChanges)
+		}
+		row, err := dump.ParseRow(line, first+i)
+		if err != nil {
+			return nil, err
+		}
+		rows = append(rows, row)
+	}
+	return rows, nil
 }
 
 // batch reads the next batch and counts its lines. It returns io.EOF with the last batch.
 func (l *load) batch(in *bufio.Reader) (body []byte, n int, err error) {
-	for line := 0; ; {
+	for {
 		part, err := in.ReadSlice('\n')
 		body = append(body, part...)
 		if len(body) > api.MaxBatch {
@@ -237,60 +263,14 @@ func (l *load) batch(in *bufio.Reader) (body []byte, n int, err error) {
 		if errors.Is(err, bufio.ErrBufferFull) {
 			continue
 		}
-		dump.BlankOutput(body[line:])
 		if err != nil {
 			return body, n, err
 		}
-		n, line = n+1, len(body)
+		n++
 		if !l.whole && (n == l.lines || len(body) >= loadBytes) {
 			return body, n, nil
 		}
 	}
-}
-
-// sendInParts sends a batch, and splits it if it is too large for the table. A repeat with the same idempotency key might
-// be split differently, so such a batch stays whole.
-func (a *app) sendInParts(ctx context.Context, l *load, body []byte) error {
-	if l.whole || l.key != "" {
-		return l.send(ctx, body)
-	}
-	lines, first := slices.Collect(bytes.Lines(body)), l.first
-	err := l.parts.send(len(lines), func(from, to int) error {
-		l.first = first + from
-		part := bytes.Join(lines[from:to], nil)
-		if len(bytes.TrimSpace(part)) == 0 {
-			return nil
-		}
-		failed := l.send(ctx, part)
-		if api.CodeOf(failed) == api.CodeTooLarge && l.parts.most == 0 && to-from > 1 {
-			a.Notef("a batch is too large for table %s or its disks: sending smaller ones", l.table)
-		}
-		return failed
-	})
-	if err == nil {
-		l.first = first
-	}
-	return err
-}
-
-// send sends a batch.
-func (l *load) send(ctx context.Context, body []byte) error {
-	changes, err := api.ParseChanges(body, l.first)
-	if err != nil {
-		return err
-	}
-	o := client.BatchOptions{}
-	if l.key != "" {
-		o.Key = l.key + "/" + strconv.Itoa(l.first)
-	}
-	v, err := l.client.BatchLines(ctx, l.table, body, o)
-	if err != nil {
-		return err
-	}
-	l.out.Changes += len(changes)
-	l.out.Batches++
-	l.out.Version = v.String()
-	return nil
 }
 
 // reached describes how far the load had come when err ended it.

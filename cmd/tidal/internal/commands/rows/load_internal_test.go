@@ -5,7 +5,9 @@ import (
 	"compress/gzip"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"testing"
 
@@ -38,12 +40,11 @@ func TestRowsAreReadAsLinesFromEveryUsualForm(t *testing.T) {
 func readRows(r io.Reader) (string, error) {
 	var out []byte
 	l := load{lines: 2}
-	err := l.each(r, func(body []byte) error {
-		changes, err := api.ParseChanges(body, l.first)
-		for i := range changes {
-			out = api.AppendChange(out, &changes[i])
+	err := l.each(r, func(rows []dump.Row) error {
+		for i := range rows {
+			out = api.AppendChange(out, &rows[i].Change)
 		}
-		return err
+		return nil
 	})
 	return string(out), err
 }
@@ -76,13 +77,15 @@ func TestLoadTakesTheOutputOfCommandsAndGzip(t *testing.T) {
 func TestErrorsOfAnArrayNameTheLineInTheFile(t *testing.T) {
 	const row = `{"key":"a","value":"1"}`
 	for text, want := range map[string]string{
-		"[\n {\n  \"key\": \"a\",\n  \"flags\": 0\n }\n]":    `row 1: line 4: unknown field "flags"`,
-		"[" + row + ",\n\n{\n\"key\":\"b\"\n}]":              "row 2: line 3: it needs exactly one of",
-		"[" + row + `,{"key`:                                 "row 2: line 1: a field's name does not end",
-		"[" + row:                                            "ends after row 1 without a ]",
-		"[" + row + ",\n]":                                   "line 2: a comma follows the last row",
-		"[" + row + "\n" + row + "]":                         "line 2: a comma or ] is missing",
-		`[{"key":"a","value":{"b":1}}]`:                      "value is not a string, but an object",
+		"[\n {\n  \"key\": \"a\",\n  \"flags\": 0\n }\n]": `row 1: line 4: unknown field "flags"`,
+		"[" + row + ",\n\n{\n\"key\":\"b\"\n}]":           "row 2: line 3: it needs exactly one of",
+		"[" + row + `,{"key`:                              "row 2: line 1: a field's name does not end",
+		"[" + row:                                         "ends after row 1 without a ]",
+		"[" + row + ",\n]":                                "line 2: a comma follows the last row",
+		"[" + row + "\n" + row + "]":                      "line 2: a comma or ] is missing",
+		`[{"key":"a","value":{"b":1}}]`:                   "value is not a string, but an object",
+		`{"rows":[],"keys":[{"key":"a"}]}`:                "keys_only",
+		`{"rows":[{"table":"t","key":"a","etag":"1-2","version":"1-2"}]}`: "--keys-only",
 		`{"rows":[` + row + "]":                              "its end is missing",
 		`{"table":"t","etag":"1-2","key":"a","delete":true}`: `unknown field "table"`,
 	} {
@@ -144,6 +147,45 @@ func TestMalformedSavedRowsAreRefused(t *testing.T) {
 			if (err == nil) != (n == 1) {
 				t.Errorf("%d times %q: %v", n, one, err)
 			}
+		}
+	}
+}
+
+func TestRowsThatNoBatchTakesGoIntoTransactions(t *testing.T) {
+	lines := func(n int, fields string) (text string) {
+		for i := range n {
+			text += fmt.Sprintf(`{"key":"%d/%d",%s}`+"\n", n, i, fields)
+		}
+		return text
+	}
+	const plain, expiring = `"value":""`, `"value":"","ttl":"1h"`
+	large := `"value":"` + strings.Repeat("v", api.MaxValue+1) + `"`
+	for name, c := range map[string]struct {
+		text string
+		want []int
+	}{
+		"plain":      {lines(300, plain), []int{300}},
+		"ttl":        {lines(130, expiring), []int{128, 2}},
+		"mixed":      {lines(2, plain) + lines(1, expiring) + lines(3, plain), []int{6}},
+		"late ttl":   {lines(200, plain) + lines(1, expiring), []int{200, 1}},
+		"same key":   {lines(1, expiring) + lines(1, plain), []int{1, 1}},
+		"if_version": {lines(1, expiring) + lines(2, plain+`,"if_version":"1-2"`), []int{1, 2}},
+		"large":      {lines(2, large), []int{1, 1}},
+	} {
+		rows, err := parseRows([]byte(c.text), 1)
+		if err != nil {
+			t.Fatal(name, err)
+		}
+		if err = (&load{whole: true}).inspect(rows); (err == nil) != (len(c.want) == 1) {
+			t.Errorf("%s with --whole: %v", name, err)
+		}
+		var got []int
+		for len(rows) > 0 {
+			n := firstRequest(rows)
+			got, rows = append(got, n), rows[n:]
+		}
+		if !slices.Equal(got, c.want) {
+			t.Errorf("%s: requests of %v rows, want %v", name, got, c.want)
 		}
 	}
 }
