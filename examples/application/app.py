@@ -15,13 +15,20 @@ import urllib.parse
 from tidal import Refused, Table
 
 
+def text_of(row):
+    """A value that is not UTF-8 comes in base64, as do all those of a scan."""
+    if "value" in row:
+        return row["value"]
+    return base64.b64decode(row["value_base64"]).decode(errors="replace")
+
+
 def watch_config(app, apply):
     while True:
         try:
             config, query = {}, {"prefix": "config/", "at": "now", "after": ""}
             while query["after"] is not None:
                 page = app.call("GET", "rows?" + urllib.parse.urlencode(query))
-                config.update((row["key"], base64.b64decode(row["value_base64"]).decode()) for row in page["rows"])
+                config.update((row["key"], text_of(row)) for row in page["rows"])
                 query.update(at=page["version"], after=page.get("next"))
             apply(config)
             for changes in app.watch("config/", query["at"]):
@@ -29,7 +36,7 @@ def watch_config(app, apply):
                     if change.get("deleted"):
                         del config[change["key"]]
                     else:
-                        config[change["key"]] = change["value"]
+                        config[change["key"]] = text_of(change)
                 apply(config)
         except Refused as error:
             if error.code != "compacted":
@@ -73,7 +80,7 @@ def work(app, do):
                 if claimed["succeeded"]:
                     app.txn([{"key": claim, "version": claimed["version"]}],
                             [{"key": job["key"], "delete": True}, {"key": claim, "delete": True},
-                             {"key": "results/" + name, "value": do(job["value"])}])
+                             {"key": "results/" + name, "value": do(text_of(job))}])
             with contextlib.suppress(Refused):  # the next read reports any error but compacted
                 next(app.watch("queue/", queue["version"]))
 

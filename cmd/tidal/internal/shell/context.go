@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
+	"regexp"
 	"strings"
 
 	"tidal/node/config"
@@ -97,7 +98,8 @@ func IsContexts(path string) bool {
 	for _, e := range expressions(strings.TrimPrefix(string(text), ByteOrderMark)) {
 		top[e.path[0]] = true
 	}
-	return !top["node"] && !top["cluster"] && (top["version"] || top["current"] || top["clusters"])
+	section := regexp.MustCompile(`(?m)^\s*\[clusters\.`).Match(text) // the expressions end at a syntax error
+	return !top["node"] && !top["cluster"] && (top["version"] || top["current"] || top["clusters"] || section)
 }
 
 // ParseContexts decodes the operator's file. Its errors begin with line and

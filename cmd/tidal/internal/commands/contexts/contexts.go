@@ -107,6 +107,9 @@ func (a *app) list(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+	if _, known := f.Clusters[f.selected]; !known && f.selected != "" {
+		a.Notef("context %q is selected, but %s has none of that name; `tidal context use NAME` or TIDAL_CLUSTER selects another", f.selected, f.path)
+	}
 	all, rows := []contextOut{}, [][]string{}
 	for _, name := range slices.Sorted(maps.Keys(f.Clusters)) {
 		out, mark := f.describe(name), ""
