@@ -101,7 +101,7 @@ func badValues() map[string][]wrong {
 		"certs lint --name": text, // which it judges
 		"--name":            each("name", "a b", "-a", "a..b", "10.0.0.1:5000", "https://a"),
 		"--client":          each("client", "app", "app=", "=reader", "a b=reader", "app=admn"),
-		"--life":            durations("life", "0", "0d", "-3d", "1.5d", "213504d", "99999999999999d", "d"),
+		"--life":            durations("life", "0", "0d", "-3d", "213504d", "99999999999999d", "d"),
 		"--allow":           each("name", "a b", "-a", "10.0.0.0/33", "https://a"),
 		"--any-name":        text, "--shared-leaf": text, "--overwrite": text, "--all": text, "--rekey": text, "--list": text, "--force": text, "--dry-run": text,
 		"--statefulset": each("exclude", "s"), "--service": each("no --statefulset", "s"), "--namespace": each("namespace", "N", "a b"),

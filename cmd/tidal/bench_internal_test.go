@@ -199,7 +199,7 @@ func TestBenchRefusesInvalidOptions(t *testing.T) {
 		"--rate 0":                "want requests a second",
 		"--size 2MiB":             "want 0 to 1048576 bytes",
 		"--size many":             "use a size",
-		"--for 0s":                "use a duration above 0",
+		"--for 0s":                "want a duration above 0",
 		"--keys 0":                "want 1 to",
 		"--replicas 8":            "want 0 to 7",
 		"--consistency some":      "use linearizable or local",

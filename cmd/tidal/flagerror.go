@@ -27,8 +27,6 @@ func flagType(flags []cli.Flag, name string) string {
 				continue
 			}
 			switch f.(type) {
-			case *cli.DurationFlag:
-				return "a duration with a unit, such as 30s or 5m"
 			case *cli.IntFlag, *cli.Int64Flag:
 				return "a whole number"
 			case *cli.UintFlag, *cli.Uint64Flag:

@@ -2,11 +2,11 @@ package api
 
 import (
 	"fmt"
-	"strconv"
 	"strings"
 	"time"
 
 	"tidal/node/unstable/clip"
+	"tidal/node/unstable/duration"
 )
 
 // History is a table's history setting: a retention such as "1h", HistoryManual, or "" for a table
@@ -44,12 +44,7 @@ func (h History) Retention() (time.Duration, error) {
 	if h == HistoryManual {
 		return 0, nil
 	}
-	d, err := time.ParseDuration(string(h))
-	if number, ok := strings.CutSuffix(string(h), "d"); ok {
-		var days uint64
-		days, err = strconv.ParseUint(number, 10, 16)
-		d = time.Duration(days) * 24 * time.Hour
-	}
+	d, err := duration.Parse(string(h))
 	d = d.Truncate(time.Second)
 	if err == nil && d > retentionAbove && d <= maxRetention {
 		return d, nil
@@ -58,6 +53,7 @@ func (h History) Retention() (time.Duration, error) {
 		Code: CodeBadRequest,
 		Message: fmt.Sprintf("the history is %q: want a retention above %s and up to %s, as in 1h or 7d, or %s",
 			clip.Input(string(h)), HistoryOf(retentionAbove), HistoryOf(maxRetention), HistoryManual),
+		Hint: duration.Units,
 	}
 	switch string(h) {
 	case "off", "none", "false", "0":

@@ -6,18 +6,19 @@ import (
 	"time"
 
 	"tidal/node/unstable/clip"
+	"tidal/node/unstable/duration"
 )
 
 // maxTTL is the longest time to live, which is etcd's.
 const maxTTL = 9_000_000_000 * time.Second
 
-// ParseTTL reads a time to live such as 30s or 24h, or returns a bad-request error.
+// ParseTTL reads a time to live such as 30s or 7d, or returns a bad-request error.
 func ParseTTL(s string) (time.Duration, error) {
-	d, err := time.ParseDuration(s)
+	d, err := duration.Parse(s)
 	if err != nil || d <= 0 || d > maxTTL {
 		return 0, &Error{
 			Code: CodeBadRequest, Message: fmt.Sprintf("%q is not a positive duration of up to %dh", clip.Input(s), maxTTL/time.Hour),
-			Hint: "write it with the unit s, m or h, as 30s or 24h",
+			Hint: duration.Units,
 		}
 	}
 	return d, nil

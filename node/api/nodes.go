@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"tidal/node/unstable/clip"
+	"tidal/node/unstable/duration"
 )
 
 // Lifetimes of a claim on a node's drain.
@@ -67,11 +68,12 @@ func parseTTL(text string, fallback time.Duration) (time.Duration, error) {
 	if text == "" {
 		return fallback, nil
 	}
-	d, err := time.ParseDuration(text)
+	d, err := duration.Parse(text)
 	if err != nil || d < time.Second || d > MaxClaim {
 		return 0, &Error{
 			Code:    CodeBadRequest,
 			Message: fmt.Sprintf("the ttl is %q: want 1s to %s, as in 30s or 10m", clip.Input(text), MaxClaim),
+			Hint:    duration.Units,
 		}
 	}
 	return d, nil

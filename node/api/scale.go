@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"tidal/node/unstable/clip"
+	"tidal/node/unstable/duration"
 )
 
 // Bounds of the time for which a node may be down before its replicas are rebuilt elsewhere.
@@ -105,11 +106,12 @@ func (s *BalanceSettings) Duration() (time.Duration, error) {
 	if s.RepairAfter == "" {
 		return 0, nil
 	}
-	d, err := time.ParseDuration(s.RepairAfter)
+	d, err := duration.Parse(s.RepairAfter)
 	if err != nil || d < MinRepairAfter || d > MaxRepairAfter {
 		return 0, &Error{
 			Code:    CodeBadRequest,
 			Message: fmt.Sprintf("the repair delay is %q: want %s to %.0fh, as in 10m", clip.Input(s.RepairAfter), MinRepairAfter, MaxRepairAfter.Hours()),
+			Hint:    duration.Units,
 		}
 	}
 	return d, nil

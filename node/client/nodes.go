@@ -8,6 +8,7 @@ import (
 	"net/url"
 
 	"tidal/node/api"
+	"tidal/node/unstable/duration"
 )
 
 // Nodes lists the members, with the local status of those that respond.
@@ -86,6 +87,7 @@ func (c *Client) Revoked(ctx context.Context) ([]api.Revocation, error) {
 }
 
 func (c *Client) orderNode(ctx context.Context, node string, action api.NodeAction, o api.NodeOrder) (api.NodeReport, error) {
+	o.TTL = duration.WithoutDays(o.TTL)
 	var r api.NodeReport
 	return r, c.doJSON(ctx, call{
 		method: http.MethodPost, path: "/v1/nodes/" + url.PathEscape(node) + "/" + action.String(),

@@ -3,6 +3,8 @@ package config
 import (
 	"fmt"
 	"time"
+
+	"tidal/node/unstable/duration"
 )
 
 // MostDrainDelay is the maximum Node.DrainDelay. It leaves enough of the shutdown timeout for the stop request and the
@@ -11,7 +13,7 @@ const MostDrainDelay = 15 * time.Second
 
 // ParseDelay reads a Node.DrainDelay: 0s, 500ms or 5s.
 func ParseDelay(text string) (time.Duration, error) {
-	d, err := time.ParseDuration(text)
+	d, err := duration.Parse(text)
 	switch {
 	case err != nil || d < 0:
 		return 0, fmt.Errorf("%q is not a duration", text)

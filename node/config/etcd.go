@@ -1,6 +1,10 @@
 package config
 
-import "time"
+import (
+	"time"
+
+	"tidal/node/unstable/duration"
+)
 
 // Etcd configures the etcd API.
 type Etcd struct {
@@ -15,16 +19,16 @@ const (
 
 // Progress returns the interval at which an idle watch gets its table's revision, if it asks for that.
 func (e Etcd) Progress() time.Duration {
-	if d, err := time.ParseDuration(e.ProgressInterval); err == nil && d >= leastProgress {
+	if d, err := duration.Parse(e.ProgressInterval); err == nil && d >= leastProgress {
 		return d
 	}
 	return defaultProgress
 }
 
 func (v *validator) etcd() {
-	const key, hint = "etcd.progress_interval", "as 5s or 10m"
+	const key, hint = "etcd.progress_interval", duration.Units
 	text := v.c.Etcd.ProgressInterval
-	switch d, err := time.ParseDuration(text); {
+	switch d, err := duration.Parse(text); {
 	case text == "":
 	case err != nil:
 		v.add(key, hint, "%q is not a duration", text)

@@ -14,6 +14,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/unstable/clip"
+	"tidal/node/unstable/duration"
 )
 
 // KeyError is a problem with one configuration key.
@@ -102,7 +103,7 @@ func (v *validator) node() {
 		v.add("node.listen", fmt.Sprintf("as 0.0.0.0:%d or [::]:%d", DefaultPort, DefaultPort), "%q %v", n.Listen, err)
 	}
 	if _, err := ParseDelay(n.DrainDelay); err != nil && n.DrainDelay != "" {
-		v.add("node.drain_delay", "as 0s or 5s", "%v", err)
+		v.add("node.drain_delay", duration.Units, "%v", err)
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"time"
 
+	"tidal/node/unstable/duration"
 	"tidal/roll"
 )
 
@@ -198,9 +199,9 @@ func (p *problems) duration(key, text string, byDefault time.Duration, to *time.
 	if text == "" {
 		return
 	}
-	d, err := time.ParseDuration(text)
+	d, err := duration.Parse(text)
 	if err != nil || d <= 0 {
-		p.add(key, fmt.Errorf("is %q: want a duration such as 30s", text))
+		p.add(key, fmt.Errorf("is %q: want a duration above 0; %s", text, duration.Units))
 		return
 	}
 	*to = d

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/urfave/cli/v2"
+
+	"tidal/node/unstable/duration"
 )
 
 // AnswerTime is the time within which a healthy node answers.
@@ -17,9 +19,9 @@ const AnswerTime = time.Second
 func TimeoutFlag(usage string, preset time.Duration) cli.Flag {
 	return &cli.StringFlag{
 		Name: "timeout", Usage: usage + ", a `DURATION`", Value: preset.String(),
-		Action: func(c *cli.Context, text string) error {
+		Action: func(c *cli.Context, _ string) error {
 			if Timeout(c) <= 0 {
-				return WithHint(Usagef("%s: --timeout is %q", c.Command.HelpName, text), "use a duration such as 30s or 10m")
+				return BadDuration(c, "timeout", "a duration above 0")
 			}
 			return nil
 		},
@@ -27,7 +29,18 @@ func TimeoutFlag(usage string, preset time.Duration) cli.Flag {
 }
 
 // Timeout returns the value of --timeout, or 0 for a command without that flag.
-func Timeout(c *cli.Context) time.Duration { return c.Duration("timeout") }
+func Timeout(c *cli.Context) time.Duration { return Duration(c, "timeout") }
+
+// Duration returns the value of a flag, or 0 if that is absent or no duration.
+func Duration(c *cli.Context, flag string) time.Duration {
+	d, _ := duration.Parse(c.String(flag))
+	return d
+}
+
+// BadDuration returns the error for a flag whose value is not the duration that want describes.
+func BadDuration(c *cli.Context, flag, want string) error {
+	return WithHint(Usagef("%s: --%s is %q: want %s", c.Command.HelpName, flag, c.String(flag), want), duration.Units)
+}
 
 // FinalError wraps an error that ends WaitFor at once.
 type FinalError struct{ Err error }

@@ -19,6 +19,7 @@ import (
 	"tidal/node/internal/rows/kv"
 	"tidal/node/internal/sys/answer"
 	"tidal/node/unstable/clip"
+	"tidal/node/unstable/duration"
 )
 
 const (
@@ -235,12 +236,12 @@ func (x *exchange) parseTimeout() (time.Duration, error) {
 	case len(given) > 1:
 		return 0, apierr.BadRequest("header %s is given %d times", api.HeaderTimeout, len(given))
 	}
-	d, err := time.ParseDuration(given[0])
+	d, err := duration.Parse(given[0])
 	if err != nil || d <= 0 {
 		return 0, &api.Error{
 			Code:    api.CodeBadRequest,
 			Message: fmt.Sprintf("header %s: %q is not a positive duration", api.HeaderTimeout, clip.Input(given[0])),
-			Hint:    "write it with its unit, as 1.5s or 250ms",
+			Hint:    duration.Units,
 		}
 	}
 	return d, nil

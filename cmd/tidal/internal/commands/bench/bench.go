@@ -14,6 +14,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/client"
 	"tidal/node/config"
+	"tidal/node/unstable/duration"
 )
 
 const (
@@ -134,8 +135,8 @@ func (p *benchPlan) parseTextFlags(c *cli.Context) error {
 	}
 	p.Size = int(size)
 	for flag, to := range map[string]*time.Duration{"for": &p.length, "warmup": &p.warmup} {
-		if *to, err = time.ParseDuration(c.String(flag)); err != nil || *to < 0 || (flag == "for" && *to == 0) {
-			return shell.WithHint(shell.Usagef("bench: --%s is %q", flag, c.String(flag)), "use a duration above 0, such as 30s or 10m; --warmup may be 0s")
+		if *to, err = duration.Parse(c.String(flag)); err != nil || *to < 0 || (flag == "for" && *to == 0) {
+			return shell.BadDuration(c, flag, "a duration above 0; --warmup may be 0s")
 		}
 	}
 	o, err := shell.ReadOptions(c)

@@ -2,8 +2,6 @@ package certs
 
 import (
 	"fmt"
-	"math"
-	"strconv"
 	"strings"
 	"time"
 
@@ -11,6 +9,7 @@ import (
 
 	"tidal/cmd/tidal/internal/authority"
 	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/unstable/duration"
 	"tidal/pki"
 )
 
@@ -85,24 +84,15 @@ func lifeFlag(preset string) cli.Flag {
 	return &cli.StringFlag{Name: "life", Usage: "lifetime of the new certificates, a `DURATION` such as 90d or 12h", DefaultText: preset}
 }
 
-// maxDays is the longest time.Duration in days.
-const maxDays = int(math.MaxInt64 / (24 * time.Hour))
-
 // lifeOf returns the value of --life, or 0 if it is not set.
 func lifeOf(c *cli.Context) (time.Duration, error) {
 	text := c.String("life")
 	if text == "" {
 		return 0, nil
 	}
-	d, err := time.ParseDuration(text)
-	if days, ok := strings.CutSuffix(text, "d"); ok {
-		var n int
-		if n, err = strconv.Atoi(days); err == nil && n <= maxDays { // more would overflow
-			d = time.Duration(n) * 24 * time.Hour
-		}
-	}
+	d, err := duration.Parse(text)
 	if err != nil || d <= 0 {
-		return 0, shell.WithHint(shell.Usagef("%s: --life is %q", c.Command.HelpName, text), "use a duration such as 90d or 12h")
+		return 0, shell.BadDuration(c, "life", "a duration above 0")
 	}
 	return d, nil
 }

@@ -14,6 +14,7 @@ import (
 	"tidal/cmd/tidal/internal/rotation"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
+	"tidal/node/unstable/duration"
 	"tidal/pki"
 )
 
@@ -72,8 +73,8 @@ func (a *app) rotating(do func(*rotateRun, context.Context) error) cli.ActionFun
 		r := &rotateRun{app: a, dir: dir, dry: c.Bool("dry-run"), rekey: c.Bool("rekey"), format: shell.Format(c)}
 		var err error
 		if text := c.String("soak"); text != "" {
-			if r.soak, err = time.ParseDuration(text); err != nil || r.soak < 0 {
-				return shell.WithHint(shell.Usagef("certs rotate: --soak is %q", text), "use a duration such as 30m or 1h")
+			if r.soak, err = duration.Parse(text); err != nil || r.soak < 0 {
+				return shell.BadDuration(c, "soak", "a duration of 0s or more")
 			}
 		}
 		if info, statErr := os.Stat(dir); statErr != nil || !info.IsDir() {

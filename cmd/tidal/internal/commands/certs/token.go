@@ -62,8 +62,8 @@ func (a *app) token(argument string, order orderFunc, redeem string) cli.ActionF
 		if err != nil {
 			return err
 		}
-		if c.Duration("ttl") < time.Second {
-			return shell.WithHint(shell.Usagef("%s: --ttl is %q", c.Command.HelpName, c.String("ttl")), "use a duration such as 10m or 24h")
+		if shell.Duration(c, "ttl") < time.Second {
+			return shell.BadDuration(c, "ttl", "1s or more")
 		}
 		cl, err := a.ConnectToChange(c)
 		if err != nil {
@@ -77,7 +77,7 @@ func (a *app) token(argument string, order orderFunc, redeem string) cli.ActionF
 			if authority.IsIssuer(r, node) {
 				retired = node
 			}
-			o.Life, o.TTL, o.Endpoints = wholeSeconds(life), wholeSeconds(c.Duration("ttl")), c.StringSlice("via")
+			o.Life, o.TTL, o.Endpoints = wholeSeconds(life), wholeSeconds(shell.Duration(c, "ttl")), c.StringSlice("via")
 			return o, orderErr
 		})
 		if err != nil {

@@ -14,6 +14,7 @@ import (
 	"tidal/cmd/tidal/internal/view"
 	"tidal/node/api"
 	"tidal/node/client"
+	"tidal/node/unstable/duration"
 )
 
 func (a *app) clusterBalanceCommand() *cli.Command {
@@ -42,7 +43,7 @@ func balanceSettings(c *cli.Context) (api.BalanceSettings, error) {
 		return s, shell.Usagef("cluster balance: --repair-after is empty: want a duration, as 10m")
 	}
 	if _, err = s.Duration(); err != nil {
-		return s, shell.Usagef("cluster balance: --repair-after: %s", api.AsError(err).Message)
+		return s, shell.WithHint(shell.Usagef("cluster balance: --repair-after: %s", api.AsError(err).Message), duration.Units)
 	}
 	switch {
 	case len(args) == 0:

@@ -37,8 +37,8 @@ func (a *app) contend(c *cli.Context) (*contender, error) {
 	cl, err := a.Connect(c) // without a note: cron mails whatever a job prints
 	args := c.Args().Slice()
 	return &contender{
-		app: a, cl: cl, table: args[0], name: args[1], argv: args[2:], maxWait: c.Duration("max-wait"),
-		options: client.LockOptions{TTL: c.Duration("ttl"), NoWait: c.Bool("no-wait"), Value: []byte(holderOf(c))},
+		app: a, cl: cl, table: args[0], name: args[1], argv: args[2:], maxWait: shell.Duration(c, "max-wait"),
+		options: client.LockOptions{TTL: shell.Duration(c, "ttl"), NoWait: c.Bool("no-wait"), Value: []byte(holderOf(c))},
 	}, err
 }
 

@@ -32,9 +32,9 @@ func Command(sh shell.App) *cli.Command {
 			"get SIGTERM, and SIGKILL before the lock can expire. The exit code is then 11. It is 9 if the wait ended\n" +
 			"without the lock, and otherwise the command's.",
 		Flags: append(shell.ConnectFlags(), shell.RequestTimeoutFlag(),
-			&cli.DurationFlag{Name: "ttl", Usage: "the lock outlives a crashed holder by this `DURATION`", Value: client.DefaultLockTTL},
+			&cli.StringFlag{Name: "ttl", Usage: "the lock outlives a crashed holder by this `DURATION`", Value: client.DefaultLockTTL.String()},
 			&cli.BoolFlag{Name: "no-wait", Usage: "exit with 9 if the lock is held"},
-			&cli.DurationFlag{Name: "max-wait", Usage: "exit with 9 after waiting for this `DURATION`", DefaultText: "no limit"},
+			&cli.StringFlag{Name: "max-wait", Usage: "exit with 9 after waiting for this `DURATION`", DefaultText: "no limit"},
 			&cli.StringFlag{Name: "holder", Usage: "`TEXT` that others see as the holder", DefaultText: "USER@HOST[PID]"},
 		),
 		Action: a.lock,
@@ -50,10 +50,10 @@ func checkArgs(c *cli.Context) error {
 	switch name := args[1]; {
 	case name == "" || len(name) > maxName || !utf8.ValidString(name):
 		return shell.Usagef("a lock's name has 1 to %d bytes of UTF-8", maxName)
-	case c.Duration("ttl") < 2*time.Second:
-		return shell.Usagef("--ttl: %s is less than 2s", c.Duration("ttl"))
-	case c.IsSet("max-wait") && c.Duration("max-wait") <= 0:
-		return shell.Usagef("--max-wait: %s is not positive", c.Duration("max-wait"))
+	case shell.Duration(c, "ttl") < 2*time.Second:
+		return shell.BadDuration(c, "ttl", "2s or more")
+	case c.IsSet("max-wait") && shell.Duration(c, "max-wait") <= 0:
+		return shell.BadDuration(c, "max-wait", "a duration above 0")
 	case c.IsSet("max-wait") && c.Bool("no-wait"):
 		return shell.Usagef("--max-wait and --no-wait exclude each other")
 	}

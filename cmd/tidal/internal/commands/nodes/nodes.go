@@ -124,7 +124,7 @@ func (a *app) nodeDrain(c *cli.Context) error {
 	}
 	ttl, err := o.Duration()
 	if err != nil {
-		return shell.Usagef("node drain: --ttl is %q: want 1s to %s, as in 10m", o.TTL, api.MaxClaim)
+		return shell.BadDuration(c, "ttl", "1s to "+api.MaxClaim.String())
 	}
 	node, cl, err := a.openNode(c)
 	if err != nil {

@@ -6,6 +6,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/unstable/duration"
 	"tidal/roll"
 )
 
@@ -85,9 +86,9 @@ func optionsOf(c *cli.Context, file shell.RollDefaults) (roll.Options, error) {
 	}{{"settle", file.Settle, &o.Settle}, {"stall", file.Stall, &o.Stall}} {
 		text := flagOr(c, d.flag, c.String, d.file)
 		var err error
-		*d.to, err = time.ParseDuration(text)
+		*d.to, err = duration.Parse(text)
 		if err != nil || *d.to < 0 || (d.flag == "stall" && *d.to < time.Second) {
-			return o, shell.WithHint(shell.Usagef("%s: --%s is %q", c.Command.HelpName, d.flag, text), "use a duration such as 30s or 10m; --stall is at least 1s")
+			return o, shell.WithHint(shell.Usagef("%s: --%s is %q", c.Command.HelpName, d.flag, text), duration.Units+"; --stall is at least 1s")
 		}
 	}
 	switch o.Driver {

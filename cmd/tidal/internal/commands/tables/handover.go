@@ -34,7 +34,7 @@ func (a *app) tablesHandover(c *cli.Context) error {
 	}
 	stay, err := o.Duration()
 	if err != nil {
-		return shell.Usagef("tables handover: --for is %q: want 1s to %s, as in 10m", o.TTL, api.MaxClaim)
+		return shell.BadDuration(c, "for", "1s to "+api.MaxClaim.String())
 	}
 	cl, err := a.ConnectToChange(c)
 	if err != nil {

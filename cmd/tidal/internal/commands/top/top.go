@@ -14,6 +14,7 @@ import (
 	"tidal/cmd/tidal/internal/commands/roll"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/client"
+	"tidal/node/unstable/duration"
 	"tidal/tui"
 )
 
@@ -98,9 +99,9 @@ func (a *topApp) top(c *cli.Context) error {
 
 // topOptions reads the flags.
 func (a *app) topOptions(c *cli.Context) (tui.Options, error) {
-	interval, err := time.ParseDuration(c.String("interval"))
+	interval, err := duration.Parse(c.String("interval"))
 	if err != nil || interval < minInterval || interval > maxInterval {
-		return tui.Options{}, shell.Usagef("top: --interval is %q: want %s to %s, as in 500ms", c.String("interval"), minInterval, maxInterval)
+		return tui.Options{}, shell.BadDuration(c, "interval", minInterval.String()+" to "+maxInterval.String())
 	}
 	o := tui.Options{
 		By: shell.Claimant(), Theme: c.String("theme"), ASCII: c.Bool("ascii"), ReadOnly: c.Bool("read-only"),

@@ -1,0 +1,36 @@
+package duration_test
+
+import (
+	"testing"
+	"time"
+
+	"tidal/node/unstable/duration"
+)
+
+func TestParse(t *testing.T) {
+	for text, want := range map[string]time.Duration{
+		"90s": 90 * time.Second, "7d": 168 * time.Hour, "+1d": 24 * time.Hour, "1d12h": 36 * time.Hour, "1.5d": 36 * time.Hour, "-0d1h": -time.Hour,
+	} {
+		if got, err := duration.Parse(text); got != want || err != nil {
+			t.Errorf("%s: %s, %v; want %s", text, got, err, want)
+		}
+	}
+	for _, text := range []string{"", "7", "d", "1d2", "1d1d", "1h1d", "1d-1h", "1 d", "7days", "106752d", "106751d24h", "manual"} {
+		if got, err := duration.Parse(text); err == nil || duration.WithoutDays(text) != text {
+			t.Errorf("%q was read as %s", text, got)
+		}
+	}
+}
+
+// FuzzParse: what earlier releases took keeps its meaning, and they take what is sent to them.
+func FuzzParse(f *testing.F) {
+	f.Add("1d12h")
+	f.Add("1.5h")
+	f.Fuzz(func(t *testing.T, text string) {
+		got, err := duration.Parse(text)
+		want, oldErr := time.ParseDuration(duration.WithoutDays(text))
+		if got != want || (err == nil) != (oldErr == nil) {
+			t.Errorf("%q: %s, %v; without days %s, %v", text, got, err, want, oldErr)
+		}
+	})
+}
