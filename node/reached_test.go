@@ -55,7 +55,10 @@ func (d dataset) copyTo(other dataset) {
 	defer f.Close()
 	sources, err := backup.Chain{f}.Sources(nil)
 	d.check(err)
-	all := backup.Restoration{Sources: sources, Reached: f.Marks.Reached}
+	all := backup.Restoration{Sources: sources}
+	if f.Marks != nil {
+		all.Reached = f.Marks.Reached
+	}
 	_, _, err = backup.RestoreAfter(ctx, other.cl, all, nil, func(context.Context) error { return nil })
 	d.check(err)
 }
