@@ -126,7 +126,7 @@ func TestRestoreConfinesClientsAndUndoesNoRevocation(t *testing.T) {
 	}
 }
 
-func TestBackupHasFormat2OnlyIfItNeedsIt(t *testing.T) {
+func TestBackupHasTheLowestFormatThatHoldsIt(t *testing.T) {
 	t.Parallel()
 	d, ctx := newDataset(t, "a"), t.Context()
 	format := func(want int, exclude ...string) {
@@ -153,4 +153,8 @@ func TestBackupHasFormat2OnlyIfItNeedsIt(t *testing.T) {
 	_, err = d.cl.RevokeGrants(ctx, "app", api.AccessRevocation{All: true})
 	d.check(err)
 	format(2, "t")
+	_, err = d.cl.SetReadOnly(ctx, "u", true)
+	d.check(err)
+	format(3)
+	format(2, "u")
 }

@@ -66,7 +66,7 @@ func (n *node) build() error {
 		IsQuarantined: func(id api.TableID, node string) bool { return n.cluster.Peers.IsQuarantined(id, node) },
 		Backlog:       func(id api.TableID) (bool, bool) { return n.cluster.Peers.Backlog(id) },
 		Space:         n.spaceOptions(),
-		Reserve:       func(ctx context.Context, r api.Reached) error { return n.admin.Reach(ctx, []api.Reached{r}) },
+		Reserve:       func(ctx context.Context, r api.Reached) error { return n.admin.Reserve(ctx, r) },
 		OnQuarantine:  n.onQuarantine,
 	})
 	p := peer.Options{

@@ -65,7 +65,7 @@ func (d dataset) copyTo(other dataset) {
 
 func TestRevisionsOfANameNeverGoBack(t *testing.T) {
 	t.Parallel()
-	d, fresh, ctx := newDataset(t, "a"), newDataset(t, "a"), t.Context()
+	d, ctx := newDataset(t, "a"), t.Context()
 	d.createHistory("h")
 	last := d.put("h", "k", "v").Index
 	_, source := d.backUp(backup.CreateOptions{})
@@ -76,7 +76,17 @@ func TestRevisionsOfANameNeverGoBack(t *testing.T) {
 		d.check(err)
 	}
 	wrongClock := func() { source.Time = time.Now().Add(time.Hour) }
+	plain := func() { d.create("h", 1) }
+	late := func() {
+		_, err := d.cl.SetHistory(ctx, "h", "1h")
+		d.check(err)
+	}
+	tell := func() {
+		last += 50_000_000_000
+		d.check(d.cl.Reach(ctx, []api.Reached{{Table: "h", Revision: int64(last)}}))
+	}
 	move := func() {
+		fresh := newDataset(t, "a")
 		d.copyTo(fresh)
 		d = fresh
 	}
@@ -90,7 +100,9 @@ func TestRevisionsOfANameNeverGoBack(t *testing.T) {
 		{"a second restore", []func(){drop, restore}},
 		{"a restore of a backup from the future", []func(){drop, wrongClock, restore}},
 		{"a recovery while the table was dropped", []func(){drop, d.recoverAlone, create}},
+		{"the operator has told a higher token", []func(){tell}},
 		{"a new cluster from a backup without the table", []func(){drop, move, create}},
+		{"a new cluster from a backup with a plain table", []func(){drop, plain, move, late}},
 	} {
 		for _, step := range c.steps {
 			step()
@@ -100,6 +112,20 @@ func TestRevisionsOfANameNeverGoBack(t *testing.T) {
 			t.Errorf("after %s, revision %d follows %d", c.name, next, last)
 		}
 		last = max(last, next)
+	}
+}
+
+func TestRestoreSparesTheHistoryOfOtherTables(t *testing.T) {
+	t.Parallel()
+	d, other := newDataset(t, "a"), newDataset(t, "a")
+	d.createHistory("h")
+	d.check(d.cl.DropTable(t.Context(), "h"))
+	d.create("restored", 1)
+	other.createHistory("h")
+	before := other.put("h", "k", "v")
+	d.copyTo(other)
+	if after := other.put("h", "k", "v"); after.Index != before.Index+1 {
+		t.Errorf("revision %d follows %d", after.Index, before.Index)
 	}
 }
 
@@ -145,8 +171,8 @@ func TestRestoreContinuesAfterRowsOfACompleteTableHaveExpired(t *testing.T) {
 	}
 }
 
-// Release 0.2.0 asks for a rate, with Go's user agent and without compression.
-func TestBackupOfRelease020IsRefusedIfItWouldLoseAnything(t *testing.T) {
+// Releases 0.2.0 and 0.3.0 ask for a rate, with Go's user agent and without compression.
+func TestBackupOfAnEarlierReleaseIsRefusedIfItWouldLoseAnything(t *testing.T) {
 	t.Parallel()
 	d := newDataset(t, "a")
 	d.web.Transport = &http.Transport{DisableCompression: true, DisableKeepAlives: true}
@@ -162,7 +188,12 @@ func TestBackupOfRelease020IsRefusedIfItWouldLoseAnything(t *testing.T) {
 	expect("plain/export?rate=33554432", http.StatusOK, "")
 	expect("h/export?rate=33554432", http.StatusConflict, "leases of table h")
 	expect("h/export?rate=33554432&revisions=false", http.StatusOK, "")
-	_, err := d.cl.RevokeGrants(t.Context(), "app", api.AccessRevocation{All: true})
+	d.createHistory("sealed")
+	_, err := d.cl.SetReadOnly(t.Context(), "sealed", true)
+	d.check(err)
+	expect("sealed/export?rate=33554432&revisions=true", http.StatusConflict, "read-only")
+	expect("h/export?rate=33554432&revisions=true", http.StatusOK, "")
+	_, err = d.cl.RevokeGrants(t.Context(), "app", api.AccessRevocation{All: true})
 	d.check(err)
 	expect("plain/export?rate=33554432", http.StatusConflict, "grants")
 }

@@ -35,6 +35,7 @@ func acceptedGoBreaks(version string) []string {
 			"tidal/node/backup.Format: value changed",
 			"tidal/node/client.Export: old is comparable, new is not", // 0.3.0 offers its field Terms, a slice
 		},
+		"0.3.0": {"tidal/node/backup.Format: value changed"},
 	}[version]
 }
 

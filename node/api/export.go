@@ -24,6 +24,7 @@ type Export struct {
 	Node      string    `json:"node"`     // node whose replica is exported
 	Time      time.Time `json:"time"`
 	History   History   `json:"history,omitempty"` // the table's setting
+	ReadOnly  bool      `json:"read_only,omitempty"`
 
 	// The remaining fields are set only for a history table, with ?revisions=true. Its rows then have heads.
 

@@ -8,7 +8,7 @@ const MaxReached = 1000
 // maxReachedRevision leaves room for any number of later tables.
 const maxReachedRevision = 1 << 62
 
-// Reached is a revision that no table of a name has passed. A new table of that name begins its history there.
+// Reached is a revision that no earlier table of a name has passed. A table of that name begins its history there.
 type Reached struct {
 	Table    string `json:"table"` // "": every name
 	Revision int64  `json:"revision"`

@@ -107,7 +107,11 @@ type creation struct {
 func (c *creation) format(excluded []string, access []api.Access) int {
 	needed := len(access) > 0 || (len(c.o.Since) > 0 && c.o.Since.last().Format >= historyFormat)
 	for name, t := range c.view.tables {
-		if _, skipped := slices.BinarySearch(excluded, name); t.History != "" && !skipped {
+		switch _, skipped := slices.BinarySearch(excluded, name); {
+		case skipped:
+		case t.ReadOnly:
+			return readOnlyFormat
+		case t.History != "":
 			needed = true
 		}
 	}

@@ -7,12 +7,13 @@ import (
 )
 
 // Format is the newest version of the file format that this release reads and writes.
-const Format = historyFormat
+const Format = readOnlyFormat
 
 // The formats. A backup has the lowest that can hold it, so that earlier releases restore it if they can.
 const (
-	firstFormat   = 1
-	historyFormat = 2 // adds history tables and grants
+	firstFormat    = 1
+	historyFormat  = 2 // adds history tables and grants
+	readOnlyFormat = 3 // adds read-only tables
 )
 
 // magic begins the first line of every version of the format.

@@ -77,7 +77,7 @@ func TestMalformedFilesAreRefusedWithCause(t *testing.T) {
 		"it is empty":                  "",
 		`begins with "\ufeff`:          "\ufeff" + seal(head),
 		"CRLF":                         strings.ReplaceAll(seal(head), "\n", "\r\n"),
-		"it has format 3":              seal(`{"tidal_backup":3,"cluster":[]}` + "\n"),
+		"it has format 4":              seal(`{"tidal_backup":4,"cluster":[]}` + "\n"),
 		"precedes the first table":     seal(head + row),
 		"out of order":                 seal(head + table + row + row),
 		"follows table t":              seal(head + table + table),

@@ -12,7 +12,7 @@ import (
 // marksLevel is the feature level from which a cluster keeps Marks.
 const marksLevel = 4
 
-// Marks are what a cluster knows of its tables besides their contents. Releases that do not know them skip them.
+// Marks are what a cluster knows of its tables besides their contents. Earlier releases skip the revisions.
 type Marks struct {
 	ReadOnly []string      `json:"read_only,omitempty"` // tables, sorted
 	Reached  []api.Reached `json:"reached,omitempty"`   // of the dropped tables
@@ -59,4 +59,23 @@ func (r *Restoration) checkMarks(ctx context.Context, cl *client.Client) error {
 		}
 	}
 	return nil
+}
+
+// reach raises the revisions of the names. It spares existing tables that are not restored, which would lose their past.
+func (r *Restoration) reach(ctx context.Context, cl *client.Client) error {
+	if len(r.Reached) == 0 {
+		return nil
+	}
+	tables, err := cl.Tables(ctx)
+	if err != nil {
+		return fmt.Errorf("list the tables: %w", err)
+	}
+	spared := map[string]bool{}
+	for _, t := range tables {
+		spared[t.Name] = true
+	}
+	for _, s := range r.Sources {
+		delete(spared, s.Name)
+	}
+	return cl.Reach(ctx, slices.DeleteFunc(slices.Clone(r.Reached), func(x api.Reached) bool { return spared[x.Table] }))
 }

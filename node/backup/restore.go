@@ -88,7 +88,7 @@ func RestoreAfter(ctx context.Context, cl *client.Client, c Restoration, progres
 		err = first(ctx)
 	}
 	if err == nil {
-		err = cl.Reach(ctx, c.Reached)
+		err = c.reach(ctx, cl)
 	}
 	if err != nil {
 		return nil, granted, err

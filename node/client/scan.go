@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"net/url"
 	"strconv"
+	"strings"
 
 	"tidal/node/api"
 )
@@ -59,8 +60,10 @@ func (c *Client) PageAt(ctx context.Context, endpoint, table string, o ScanOptio
 func (c *Client) Count(ctx context.Context, table string, o ScanOptions) (int64, error) {
 	o.Limit = 0
 	p, err := fetch[api.Page](ctx, c, scanCall(table, o, url.Values{"count": {"true"}}))
-	switch code := api.CodeOf(err); {
-	case o.At == (api.Version{}) && (code == api.CodeTooLarge || code == api.CodeNoHistory): // a large table, or release 0.3.0
+	code := api.CodeOf(err)
+	older := code == api.CodeNoHistory || (code == api.CodeBadRequest && strings.Contains(err.Error(), `unknown query parameter "count"`))
+	switch {
+	case o.At == (api.Version{}) && (code == api.CodeTooLarge || older): // a large table, or an older release
 		return c.countPages(ctx, table, o)
 	case err != nil || p.Count == nil:
 		return 0, cmp.Or(err, errors.New("read the answer: it has no count"))

@@ -46,14 +46,15 @@ func (c *Client) SetReadOnly(ctx context.Context, name string, on bool) (api.Tab
 	return table, err
 }
 
-// Reached returns the revisions at which new tables begin under the names of dropped ones.
+// Reached returns the revisions at which tables begin under the names of dropped ones.
 func (c *Client) Reached(ctx context.Context) ([]api.Reached, error) {
 	var list api.ReachedList
 	err := c.get(ctx, "/v1/cluster/revisions", &list)
 	return list.Reached, err
 }
 
-// Reach makes every later table of some names begin at their revisions, or above. It needs feature level 4.
+// Reach makes every table of some names continue at their revisions, or above. An existing table that is behind loses its
+// past, as in a compaction. It needs feature level 4.
 func (c *Client) Reach(ctx context.Context, all []api.Reached) error {
 	for part := range slices.Chunk(all, api.MaxReached) {
 		if err := c.doJSON(ctx, call{method: http.MethodPost, path: "/v1/cluster/revisions", idempotent: true, writes: true}, api.ReachedList{Reached: part}, nil); err != nil {

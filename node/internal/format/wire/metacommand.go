@@ -45,6 +45,7 @@ const (
 	MetaKeys // the first of Level4
 	MetaReach
 	MetaSetReadOnly
+	MetaReserve
 )
 
 // String returns the kind's name, as in logs.
@@ -81,6 +82,7 @@ func (k MetaKind) String() string {
 		MetaKeys:               "keys",
 		MetaReach:              "reach",
 		MetaSetReadOnly:        "set-read-only",
+		MetaReserve:            "reserve",
 	}
 	if k > 0 && int(k) < len(names) {
 		return names[k]
@@ -156,7 +158,7 @@ func AppendMetaCommand(dst []byte, c *MetaCommand) []byte {
 		dst = appendRegistryCommand(dst, &c.Registry)
 	case MetaKeys:
 		dst = appendKeysCommand(dst, &c.Keys)
-	case MetaReach:
+	case MetaReach, MetaReserve:
 		dst = appendReached(dst, c.Reached)
 	case MetaRotate:
 		dst = appendRotation(dst, &c.Rotation)
@@ -203,7 +205,7 @@ func DecodeMetaCommand(b []byte) (MetaCommand, error) {
 		c.Registry = readRegistryCommand(r)
 	case MetaKeys:
 		c.Keys = readKeysCommand(r)
-	case MetaReach:
+	case MetaReach, MetaReserve:
 		c.Reached = readReached(r)
 	case MetaRotate:
 		c.Rotation = readRotation(r)

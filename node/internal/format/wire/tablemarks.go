@@ -12,6 +12,10 @@ const marksVersion = 4
 // RevisionStep is the number of revisions that the metadata reserves for a table at a time.
 const RevisionStep = 1_000_000_000
 
+// Unreported is the reservation of a table from before Level4, until its owner makes one. A restore of release 0.3.0
+// gets that far only with data that is 19 years old.
+const Unreported = 1_000_000_000_000_000
+
 // TableMarks are the fields of a table that need Level4.
 type TableMarks struct {
 	Start    int64 // no revision of an earlier table of its name is above it, and its history begins there

@@ -89,24 +89,33 @@ func (x *exchange) exportTable() error {
 	return nil
 }
 
-// refuseOldBackup refuses a backup of release 0.2.0 that would lack history, leases or grants, and would not know it.
-// Only the form of its request shows that release: later ones send one of the options, or a name of their own.
+// refuseOldBackup refuses a backup of an earlier release that would lack something, and would not know it. Only the form
+// of its request shows the release: 0.3.0 sends one of the options, and later ones a name of their own.
 func (x *exchange) refuseOldBackup(ctx context.Context, q url.Values, head *api.Export) error {
-	if !strings.HasPrefix(x.r.UserAgent(), "Go-http-client/") || x.r.Header.Get("Accept-Encoding") != "" || x.timeout > 0 || q.Has("revisions") || q.Has("consistency") {
+	if !strings.HasPrefix(x.r.UserAgent(), "Go-http-client/") || x.r.Header.Get("Accept-Encoding") != "" || q.Get("revisions") == "false" {
 		return nil
 	}
-	lacks := "the revisions and leases of table " + head.Table
-	if head.History == "" {
-		grants, err := x.s.o.Access.AccessList(ctx, true)
-		if err != nil || len(grants) == 0 || !q.Has("rate") { // the command always has a rate
-			return err
+	refuse := func(release, lacks string) error {
+		return &api.Error{
+			Code: api.CodeConflict, Message: "a backup by release " + release + " would lack " + lacks,
+			Hint: "back up with the cluster's release; a program that wants only the rows adds revisions=false",
 		}
-		lacks = "the grants of clients"
 	}
-	return &api.Error{
-		Code: api.CodeConflict, Message: "a backup by release 0.2.0 would lack " + lacks,
-		Hint: "back up with the cluster's release; a program that wants only the rows adds revisions=false",
+	command := q.Has("rate") // the command always has a rate
+	if command && head.ReadOnly {
+		return refuse("0.3.0 or earlier", "the setting that table "+head.Table+" is read-only")
 	}
+	if x.timeout > 0 || q.Has("revisions") || q.Has("consistency") {
+		return nil
+	}
+	if head.History != "" {
+		return refuse("0.2.0", "the revisions and leases of table "+head.Table)
+	}
+	grants, err := x.s.o.Access.AccessList(ctx, true)
+	if err != nil || len(grants) == 0 || !command {
+		return err
+	}
+	return refuse("0.2.0", "the grants of clients")
 }
 
 func exportRate(q url.Values) (int64, error) {

@@ -90,12 +90,22 @@ func (ad *Admin) SetReadOnly(ctx context.Context, name string, on bool) (api.Tab
 	return ad.Table(ctx, name)
 }
 
-// Reached returns the revisions of the dropped tables in the local view, which must not be changed.
-func (ad *Admin) Reached() []api.Reached { return ad.cluster.View().Reached }
+// Reached returns the revisions at which tables of some names begin, in the local view.
+func (ad *Admin) Reached() []api.Reached { return ad.cluster.View().AllReached() }
 
-// Reach makes every later table of some names begin at their revisions, or above.
+// Reach makes the tables of some names, and every later one, continue at their revisions or above. It returns once the
+// nodes that this one reaches know that.
 func (ad *Admin) Reach(ctx context.Context, all []api.Reached) error {
-	return ad.cluster.Metadata.Propose(ctx, &wire.MetaCommand{Kind: wire.MetaReach, Reached: all})
+	if err := ad.cluster.Metadata.Propose(ctx, &wire.MetaCommand{Kind: wire.MetaReach, Reached: all}); err != nil {
+		return err
+	}
+	ad.spread(ctx)
+	return nil
+}
+
+// Reserve raises the ceiling of a table's revisions.
+func (ad *Admin) Reserve(ctx context.Context, r api.Reached) error {
+	return ad.cluster.Metadata.Propose(ctx, &wire.MetaCommand{Kind: wire.MetaReserve, Reached: []api.Reached{r}})
 }
 
 // DropTable removes a table for ever. It returns once no live node routes to it.

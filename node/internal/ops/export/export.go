@@ -75,7 +75,7 @@ func (ex *Exporter) Open(ctx context.Context, read *api.Request, revisions bool)
 		}
 		if err == nil {
 			return api.Export{
-				Table: name, ClusterID: ex.o.Cluster.ID(), Replicas: info.Wanted, Node: node,
+				Table: name, ClusterID: ex.o.Cluster.ID(), Replicas: info.Wanted, Node: node, ReadOnly: info.ReadOnly,
 				Position: api.Position{Table: info.ID, Index: at.index}, Time: time.Now().UTC(),
 				History: info.History.Public(), Revision: at.revision, Closed: at.closed, Leases: len(snapshot.Terms()),
 			}, snapshot, nil

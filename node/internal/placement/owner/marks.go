@@ -25,9 +25,12 @@ func (r *replica) checkWritable(req *api.Request) error {
 	return nil
 }
 
-// nearsCeiling reports whether a revision leaves less than half a step below the table's ceiling in the metadata.
+// nearsCeiling reports whether a revision leaves less than half a step below the table's ceiling in the metadata, or that
+// ceiling is only a guess.
 func (t *Tables) nearsCeiling(r *replica, revision int64) bool {
-	return t.o.Reserve != nil && revision > 0 && revision > r.placement.Load().source.Ceiling()-wire.RevisionStep/2 && t.o.Space.level() >= wire.Level4
+	table := r.placement.Load().source
+	near := revision > table.Ceiling()-wire.RevisionStep/2 || table.Reserved == wire.Unreported
+	return near && revision > 0 && t.o.Reserve != nil && t.o.Space.level() >= wire.Level4
 }
 
 // reserve raises the table's ceiling to a step above a revision, if that revision is near it.

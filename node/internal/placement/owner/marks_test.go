@@ -50,6 +50,9 @@ func TestTableStartsAboveItsNameAndReservesAhead(t *testing.T) {
 		a.must(api.OpLoad, open)
 		reserved.Store(1) // the metadata has not got it
 		c.await("the upkeep reserves", func() bool { return reserved.Load() == start+4*step })
+		reserved.Store(1)
+		c.mark(wire.TableMarks{Reserved: wire.Unreported})
+		c.await("the upkeep replaces a guess", func() bool { return reserved.Load() == start+4*step })
 	})
 }
 

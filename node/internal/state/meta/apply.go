@@ -78,6 +78,8 @@ func (d *draft) execute(c *wire.MetaCommand) wire.MetaAnswer {
 		return d.setReadOnly(c)
 	case wire.MetaReach:
 		return d.reach(c.Reached)
+	case wire.MetaReserve:
+		return d.reserve(c.Reached)
 	case wire.MetaSetAccess:
 		return d.setAccess(c.ID, &c.Access)
 	case wire.MetaDropTable:

@@ -29,6 +29,9 @@ func (d *draft) raiseLevel(level uint64) wire.MetaAnswer {
 	if len(cannot) > 0 {
 		return conflict("not every member speaks level %d: %s", level, strings.Join(cannot, ", "))
 	}
+	if d.Level < wire.Level4 && level >= wire.Level4 {
+		d.markUnreported()
+	}
 	d.Level = level
 	d.record(Change{Key: []byte(keyLevel), Value: appendCounter(level)})
 	return wire.MetaAnswer{Changed: true}

@@ -27,7 +27,19 @@ func (v *View) loadReached(name string, value []byte) error {
 	return err
 }
 
-// reach raises the ceilings of tables, and the revisions of names without one.
+// AllReached returns the revisions at which tables of some names begin, now or later, sorted by name.
+func (v *View) AllReached() []api.Reached {
+	all := slices.Clone(v.Reached)
+	for _, t := range v.Tables {
+		if t.Start > 0 {
+			all = append(all, api.Reached{Table: t.Name, Revision: t.Start})
+		}
+	}
+	slices.SortFunc(all, func(a, b api.Reached) int { return cmp.Compare(a.Table, b.Table) })
+	return all
+}
+
+// reach raises the revisions at which tables begin. The owner of an existing table jumps there, unless it is further.
 func (d *draft) reach(all []api.Reached) wire.MetaAnswer {
 	if err := d.Allows(wire.MetaReach); err != nil {
 		return conflict("%s", api.AsError(err).Message)
@@ -36,13 +48,44 @@ func (d *draft) reach(all []api.Reached) wire.MetaAnswer {
 		switch t, exists := d.TableNamed(r.Table); {
 		case !exists:
 			d.remember(r)
-		case r.Revision > t.Ceiling():
+		case r.Revision > t.Start:
 			next := *t
-			next.Reserved = r.Revision
+			next.Start = r.Revision
 			d.record(d.putTable(&next))
 		}
 	}
 	return wire.MetaAnswer{Changed: len(d.changes) > 0}
+}
+
+// reserve raises the ceilings of tables, or replaces an unreported one.
+func (d *draft) reserve(all []api.Reached) wire.MetaAnswer {
+	if err := d.Allows(wire.MetaReserve); err != nil {
+		return conflict("%s", api.AsError(err).Message)
+	}
+	for _, r := range all {
+		switch t, exists := d.TableNamed(r.Table); {
+		case !exists: // it was dropped meanwhile
+			d.remember(r)
+		case r.Revision > t.Ceiling() || t.Reserved == wire.Unreported:
+			d.setReserved(t, r.Revision)
+		}
+	}
+	return wire.MetaAnswer{Changed: len(d.changes) > 0}
+}
+
+// markUnreported gives the history tables a ceiling at the step to Level4, when their revisions are still unknown.
+func (d *draft) markUnreported() {
+	for _, t := range slices.Clone(d.Tables) {
+		if t.History.On {
+			d.setReserved(t, wire.Unreported)
+		}
+	}
+}
+
+func (d *draft) setReserved(t *wire.Table, revision int64) {
+	next := *t
+	next.Reserved = revision
+	d.record(d.putTable(&next))
 }
 
 // remember raises the revision of a name without a table. In a full list, the lowest name leaves its revision to all.

@@ -29,6 +29,24 @@ func (f *registryFixture) reach(all ...api.Reached) *meta.View {
 	return f.apply(wire.MetaCommand{Kind: wire.MetaReach, Reached: all}, "")
 }
 
+func (f *registryFixture) reserve(table string, revision int64) {
+	f.t.Helper()
+	f.apply(wire.MetaCommand{Kind: wire.MetaReserve, Reached: []api.Reached{{Table: table, Revision: revision}}}, "")
+}
+
+func TestTableFromBeforeLevel4HasAHighCeilingUntilItsOwnerReports(t *testing.T) {
+	f := newRegistryFixture(t, wire.Level3)
+	silent, reported := f.create("silent", true), f.create("reported", true)
+	f.lease("c")
+	f.apply(wire.MetaCommand{Kind: wire.MetaRaiseLevel, Level: wire.Level4}, "")
+	f.reserve("reported", 3*wire.RevisionStep)
+	f.dropTable(silent)
+	f.dropTable(reported)
+	if a, b := f.create("silent", true).Start, f.create("reported", true).Start; a != wire.Unreported || b != 3*wire.RevisionStep {
+		t.Errorf("the tables start at %d and %d", a, b)
+	}
+}
+
 func TestTableStartsWhereTheLastOfItsNameCouldHaveEnded(t *testing.T) {
 	const step = wire.RevisionStep
 	f := newRegistryFixture(t, wire.Level4)
@@ -40,7 +58,7 @@ func TestTableStartsWhereTheLastOfItsNameCouldHaveEnded(t *testing.T) {
 		if table.Start != turn.start {
 			t.Fatalf("table %d starts at %d, want %d", i, table.Start, turn.start)
 		}
-		f.reach(api.Reached{Table: "t", Revision: turn.reserved})
+		f.reserve("t", turn.reserved)
 		f.dropTable(table)
 	}
 	if other := f.create("other", true); other.Start != 0 {

@@ -108,9 +108,9 @@ func createInto(ctx context.Context, cl *client.Client, path string, o backup.Cr
 
 // createError adds the exit code and the hint to the result of a backup.
 func createError(err error, o *backup.CreateOptions) error {
-	hint := "start the nodes that are down; --allow-stale reads a replica without a quorum, and --exclude leaves a table out"
+	hint := "start the nodes that are down, or finish the table's import or restore; --allow-stale reads a replica without a quorum, and --exclude leaves a table out"
 	if o.AllowStale {
-		hint = "start the nodes that are down; --exclude leaves a table out"
+		hint = "start the nodes that are down, or finish the table's import or restore; --exclude leaves a table out"
 	}
 	switch {
 	case err == nil:

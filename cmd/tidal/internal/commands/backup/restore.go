@@ -76,7 +76,7 @@ func (a *app) backupRestore(c *cli.Context) error {
 	if !c.IsSet("table") {
 		registry.choose(&last.Header)
 	}
-	if !c.IsSet("table") && last.Marks != nil {
+	if last.Marks != nil {
 		all.Reached = last.Marks.Reached
 	}
 	restored, granted, err := backup.RestoreAfter(c.Context, cl, all, progress.Show, registry.restore)

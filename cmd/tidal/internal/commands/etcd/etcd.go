@@ -49,8 +49,8 @@ func Command(sh shell.App) *cli.Command {
 			Usage:     "copy a history table into an empty etcd, with its leases",
 			UsageText: "tidal etcd export --table NAME --to URL [--stop-writers COMMAND | --yes]",
 			Description: "Stop the table's writers, and type " + switchWord + ". The command writes the rows in the order of their creation,\n" +
-				"and compares them all. They get new revisions, so etcd's revision must not be below the table's. The table is\n" +
-				"only read. A repeated command continues the copy.",
+				"and compares them all. They get new revisions, so etcd's revision must not be below the table's. The table\n" +
+				"becomes read-only. A repeated command continues the copy.",
 			Flags: moveFlags(
 				&cli.StringFlag{Name: "to", Usage: "`URL` of etcd, or several with commas"},
 				&cli.BoolFlag{Name: "allow-lower-revision", Usage: "accept an etcd below the table's revision; no client may remember one"},
