@@ -82,6 +82,7 @@ const (
 	// after a third of its TTL, and gives it up when a fifth is left.
 	leaseTolerance    = shortestLease - shortestLease/3 - shortestLease/5
 	shortestLease     = 5 * time.Second
+	connectTolerance  = 5 * time.Second
 	ownerTolerance    = 8 * time.Second
 	responseTolerance = 10 * time.Second
 )
@@ -93,6 +94,9 @@ func shutWarning(shut time.Duration) string {
 	}
 	text := fmt.Sprintf("its restart held clients for %.2f s: over %.2f s, they can lose a lease of %.0f s",
 		shut.Seconds(), leaseTolerance.Seconds(), shortestLease.Seconds())
+	if shut > connectTolerance {
+		text += fmt.Sprintf("; over %.0f s, they give up on a new connection", connectTolerance.Seconds())
+	}
 	if shut > ownerTolerance {
 		text += fmt.Sprintf("; over %.0f s, they wait longer than for an owner", ownerTolerance.Seconds())
 	}

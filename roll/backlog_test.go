@@ -11,7 +11,7 @@ import (
 func TestLongRestartsWarnOfEachLimitThatTheyPass(t *testing.T) {
 	const (
 		lease = "over 2.33 s, they can lose a lease of 5 s"
-		owner = lease + "; over 8 s, they wait longer than for an owner"
+		owner = lease + "; over 5 s, they give up on a new connection; over 8 s, they wait longer than for an owner"
 	)
 	for shut, want := range map[int64]string{
 		2300:  "",

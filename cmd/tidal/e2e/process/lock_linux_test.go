@@ -69,6 +69,18 @@ func lockUses() map[string]func(*lockShell) {
 			s.press("\x03", "ends-1")
 			s.press("echo count-$(wc -l <count)\n", "count-1")
 		},
+		"Ctrl-C beside a script's background job": func(s *lockShell) {
+			s.press(`sh -c '$L sh -c "echo runs-$((1)); cat fifo" & wait'`+"\n", "runs-1")
+			s.press("\x03", "^C")
+			s.press("echo lives-$((1)) >fifo\n", "lives-1")
+		},
+		"signal to a waiter": func(s *lockShell) {
+			s.press("$L sh -c 'echo runs-$((1)); cat fifo' &\n", "runs-1")
+			s.press("timeout -k 9 -s ALRM --preserve-status 3 $L true; echo code-$?; echo >fifo\n", "code-142")
+		},
+		"script without an interpreter, in the current directory": func(s *lockShell) {
+			s.press("echo 'echo got-$1' >job; chmod +x job; PATH=.:$PATH $L job it\n", "got-it")
+		},
 		"killed job": func(s *lockShell) {
 			s.press("$L sh -c 'echo runs-$((1)); cat fifo; true' &\n", "runs-1")
 			s.press("kill %1; wait %1; echo code-$?\n", "code-143")

@@ -97,6 +97,9 @@ func (a *rowArray) convert() error {
 		return fmt.Errorf("row %d: %w", a.n, err)
 	}
 	a.line += bytes.Count(a.row, []byte{'\n'})
+	if len(row.Text) >= api.MaxBatch && row.TTL == 0 {
+		row.Text = api.AppendChange(nil, &row.Change) // in base64
+	}
 	if err = json.Compact(&a.out, row.Text); err != nil {
 		return fmt.Errorf("row %d: %w", a.n, err)
 	}
@@ -108,11 +111,14 @@ func parseElement(text []byte, first int) ([]api.Change, error) {
 	return api.ParseChangeArray(slices.Concat([]byte("["), text, []byte("]")), first)
 }
 
+// maxElement is the length of the largest row in JSON, which escapes one byte as up to six.
+const maxElement = 6*(api.MaxKey+api.MaxHistoryValue) + 1024
+
 // readObject sets row to the object that follows. A row has no nested objects, so it ends at the first brace
 // outside a string; the parser refuses whatever else that may be.
 func (a *rowArray) readObject() error {
 	a.row = a.row[:0]
-	for quoted, escaped := false, false; len(a.row) <= api.MaxBatch; {
+	for quoted, escaped := false, false; len(a.row) <= maxElement; {
 		ch, err := a.in.ReadByte()
 		if err != nil {
 			return err
@@ -129,7 +135,7 @@ func (a *rowArray) readObject() error {
 			escaped = quoted && ch == '\\'
 		}
 	}
-	return fmt.Errorf("line %d: row %d exceeds the batch limit of %d bytes", a.line, a.n, api.MaxBatch)
+	return fmt.Errorf("line %d: row %d exceeds the limit of %d bytes", a.line, a.n, maxElement)
 }
 
 // peek skips white space, and returns the next byte without consuming it.

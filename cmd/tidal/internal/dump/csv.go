@@ -55,7 +55,9 @@ func convertCSV(out *output, in *bufio.Reader, o Options) error {
 	l.describe(out)
 	r.separator, r.trim = l.separator, l.trim
 	end := bytes.IndexAny(head, "\r\n")
-	return convertRecords(out, r, &doubts{layout: l, carriageReturns: end >= 0 && head[end] == '\r'})
+	carriageReturns := end >= 0 && head[end] == '\r'
+	r.keepsCR = o.Quoting == Backslashes && !carriageReturns // mysql does not escape it
+	return convertRecords(out, r, &doubts{layout: l, carriageReturns: carriageReturns})
 }
 
 // convertRecords converts the records below the header.

@@ -80,6 +80,7 @@ func TestEveryWayToSaveTheRowsGivesTheSameRows(t *testing.T) {
 		{text: "id;name;text\n1;a;é, 1\n2;b;\n", o: dump.Options{KeyColumn: "Name", ValueColumn: "text"}, note: `not loaded: "id"`},
 		{text: "a\t\"é, 1\"\nb\t\n", o: dump.Options{NoHeader: true}, note: "line 1: the quotes around cells are removed"},
 		{text: "{\n \"a\": \"\\u00e9, 1\",\n \"b\": \"\"\n}\n", note: "each field"},
+		{text: shell.ByteOrderMark + "a;é, 1\n" + shell.ByteOrderMark + "b;\n", o: dump.Options{NoHeader: true, Separator: ';'}},
 		{text: "é, 1;x;a\n;y;b\n", o: dump.Options{NoHeader: true, KeyColumn: "3", ValueColumn: "1"}},
 	} {
 		rows, notes, err := convert(strings.NewReader(c.text), c.o)
@@ -104,6 +105,7 @@ func TestDoubtfulCellsAreReadAsToldOrWithANote(t *testing.T) {
 	}{
 		{text: header + "a\t\"B\\n\nb\t3\"\n", quoting: dump.Verbatim, rows: `a="B\n|b=3"|`},
 		{text: header + "a\t\"B\\n\nb\t3\"\n", quoting: dump.Quotes, rows: "a=B\\n\nb\t3|"},
+		{text: header + "a\tx\r\nb\ty\rz\n", quoting: dump.Backslashes, rows: "a=x\r|b=y\rz|"},
 		{text: header + "a\\t\t\"B\\n\\\\n\n", quoting: dump.Backslashes, rows: "a\t=\"B\n\\n|"},
 		{text: header + "a\t\"1\n2\"\nb\t\"3\"\"\"\n", rows: "a=1\n2|b=3\"|", note: "line 2: the quotes"},
 		{text: "key\tvalue\r\na\t\"all:\n\tcc\"\r\n", rows: "a=all:\n\tcc|", note: "line 2: the quotes"},

@@ -231,7 +231,7 @@ func (d *etcdDump) response() error {
 		case name == "header", name == "count":
 			err = d.broken(d.d.Decode(new(json.RawMessage)))
 		default:
-			err = fmt.Errorf("the output of etcdctl get has no field %.100q", name)
+			err = shell.WithHint(fmt.Errorf("the output of etcdctl get has no field %.100q", name), "if each field is a row, add --format object")
 		}
 	}
 	if err != nil {

@@ -56,6 +56,7 @@ type recordReader struct {
 	separator byte
 	quoting   Quoting
 	trim      bool // spaces around a cell are not part of it
+	keepsCR   bool // only LF ends a line
 	ended     int  // lines
 	size      int  // of the current record
 }
@@ -65,6 +66,9 @@ func (r *recordReader) next() (record, error) {
 	for {
 		if _, err := r.in.Peek(1); err != nil {
 			return record{}, err
+		}
+		if mark, _ := r.in.Peek(len(shell.ByteOrderMark)); string(mark) == shell.ByteOrderMark { // where files were joined
+			_, _ = r.in.Discard(len(mark)) // it was peeked
 		}
 		rec := record{line: r.ended + 1}
 		r.size = 0
@@ -91,6 +95,8 @@ func (r *recordReader) cell() (c cell, end byte, err error) {
 		switch {
 		case failed != nil && !errors.Is(failed, io.EOF):
 			return c, 0, failed
+		case ch == '\r' && r.keepsCR:
+			c.text = append(c.text, ch)
 		case ch == '\r' && r.follows('\n'), ch == ' ' && r.trim && (c.quoted || len(c.text) == 0):
 		case failed != nil, ch == r.separator, ch == '\r', ch == '\n':
 			if r.trim && !c.quoted {
@@ -136,7 +142,7 @@ func (r *recordReader) read() (byte, error) {
 		return 0, fmt.Errorf("it exceeds the limit of %d bytes, or a quote is not closed", maxRecord)
 	}
 	ch, err := r.in.ReadByte()
-	if ch == '\n' || (ch == '\r' && !r.follows('\n')) {
+	if ch == '\n' || (ch == '\r' && !r.keepsCR && !r.follows('\n')) {
 		r.ended++
 	}
 	return ch, err

@@ -2,6 +2,7 @@ package dump_test
 
 import (
 	"fmt"
+	"io"
 	"strings"
 	"testing"
 
@@ -52,4 +53,19 @@ func FuzzParseRow(f *testing.F) {
 			t.Errorf("%q became %q: %v", line, row.Text, err)
 		}
 	})
+}
+
+func TestLargestRowOfAListFitsABatch(t *testing.T) {
+	const size = api.MaxHistoryValue - 100
+	in, err := dump.Lines(strings.NewReader(`{"rows":[{"key":"k","value":"` + strings.Repeat(`\u0000`, size) + `"}]}`))
+	if err != nil {
+		t.Fatal(err)
+	}
+	line, err := io.ReadAll(in.Reader)
+	if err != nil || len(line) > api.MaxBatch {
+		t.Fatalf("%d bytes, %v", len(line), err)
+	}
+	if row, err := dump.ParseRow(line, 1); err != nil || string(row.Value) != strings.Repeat("\x00", size) {
+		t.Errorf("a value of %d bytes, %v", len(row.Value), err)
+	}
 }

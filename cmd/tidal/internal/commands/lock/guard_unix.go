@@ -3,8 +3,10 @@
 package lock
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"os"
 	"os/signal"
@@ -93,7 +95,7 @@ func (g *guard) hold(c *cli.Context, a *app) (err error) {
 	return g.lost("the command was stopped", cause)
 }
 
-// await waits for the lock, until a signal asks the command to end or the front has gone.
+// await waits for the lock, until the front has gone, or a signal arrives that would end flock.
 func (g *guard) await(ctx context.Context) (*client.Lock, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -104,23 +106,30 @@ func (g *guard) await(ctx context.Context) (*client.Lock, error) {
 		l, err = g.acquireAcrossStops(ctx)
 		result <- err
 	}()
+	var ending syscall.Signal
+	receive := func(s syscall.Signal) {
+		if s != syscall.SIGWINCH {
+			ending = cmp.Or(ending, s)
+			cancel()
+		}
+	}
 	for orders := g.orders; ; {
 		select {
 		case s := <-g.signals:
-			if slices.Contains(endingSignals(), numberOf(s)) {
-				cancel()
-			}
+			receive(numberOf(s))
 		case s, open := <-orders:
-			if !open || slices.Contains(endingSignals(), s) {
-				cancel()
-				orders = nil
+			if !open {
+				s, orders = syscall.SIGKILL, nil
 			}
+			receive(s)
 		case err := <-result:
-			if err == nil && ctx.Err() != nil {
-				g.release(ctx, l)
-				return nil, ctx.Err()
+			if ctx.Err() == nil {
+				return l, err
 			}
-			return l, err
+			if err == nil {
+				g.release(ctx, l)
+			}
+			return nil, exitWith(exitCodeOf(cmp.Or(ending, syscall.SIGINT)))
 		}
 	}
 }
@@ -147,7 +156,14 @@ func (g *guard) start(l *client.Lock) (*family, error) {
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGTSTP, syscall.SIGTTIN, syscall.SIGTTOU) // the command may raise one at once
 	cmd := g.command(l)
 	cmd.SysProcAttr = diesWithParent()
-	if err := cmd.Start(); err != nil {
+	err := cmd.Start()
+	if errors.Is(err, syscall.ENOEXEC) { // a script without #!, which execvp gives to the shell
+		g.argv = slices.Concat([]string{"/bin/sh", cmd.Path}, g.argv[1:])
+		cmd = g.command(l)
+		cmd.SysProcAttr = diesWithParent()
+		err = cmd.Start()
+	}
+	if err != nil {
 		return nil, fmt.Errorf("start the command: %w", err)
 	}
 	_, _ = syscall.Setsid() // it fails only for the leader of a job, which is the front

@@ -23,6 +23,10 @@ const (
 // helperVariable has a helper's name and the descriptor of its socket to the front.
 const helperVariable = "TIDAL_LOCK_HELPER"
 
+// ignoredInterrupt is true in the background of a script, where the shell ignores SIGQUIT too. The command must inherit
+// both, and Go tells only of SIGINT.
+var ignoredInterrupt = signal.Ignored(syscall.SIGINT) //nolint:gochecknoglobals // it must be read before main catches the signal
+
 // IsHelper reports whether `tidal lock` has started this process.
 func IsHelper(env func(string) (string, bool)) bool {
 	_, set := env(helperVariable)
@@ -30,6 +34,9 @@ func IsHelper(env func(string) (string, bool)) bool {
 }
 
 func (a *app) lock(c *cli.Context) error {
+	if ignoredInterrupt {
+		signal.Ignore(syscall.SIGINT, syscall.SIGQUIT)
+	}
 	role, set := a.Env(helperVariable)
 	if !set {
 		return a.front(c)
@@ -105,7 +112,10 @@ func endingSignals() []syscall.Signal {
 // catchSignals returns the signals that are meant for the command. Under nohup, SIGHUP stays ignored.
 func catchSignals() chan os.Signal {
 	signals := make(chan os.Signal, signalQueue)
-	others := []syscall.Signal{syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGALRM, syscall.SIGVTALRM, syscall.SIGWINCH, syscall.SIGABRT, syscall.SIGIO}
+	others := []syscall.Signal{
+		syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGALRM, syscall.SIGVTALRM, syscall.SIGWINCH, syscall.SIGABRT, syscall.SIGIO, syscall.SIGXCPU,
+		syscall.SIGSEGV, syscall.SIGBUS, syscall.SIGILL, syscall.SIGFPE, syscall.SIGTRAP, syscall.SIGSYS, // only if a process sends them
+	}
 	for _, s := range slices.Concat(endingSignals(), others, systemSignals()) {
 		if !signal.Ignored(s) {
 			signal.Notify(signals, s)

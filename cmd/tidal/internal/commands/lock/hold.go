@@ -96,6 +96,9 @@ func oldestStranger(name string, rows []api.HistoryRow) (oldest api.HistoryRow, 
 // command returns the user's command for the holder of a lock.
 func (k *contender) command(l *client.Lock) *exec.Cmd {
 	cmd := exec.Command(k.argv[0], k.argv[1:]...) //nolint:gosec,noctx // the user's own command; the caller stops it
+	if errors.Is(cmd.Err, exec.ErrDot) {          // the user's PATH says so
+		cmd.Err = nil
+	}
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = k.Stdin, k.Stdout, k.Stderr
 	cmd.Env = append(os.Environ(), "TIDAL_LOCK_TOKEN="+strconv.FormatUint(l.Token(), 10))
 	return cmd

@@ -2,6 +2,7 @@ package lock
 
 import (
 	"cmp"
+	"errors"
 	"os/exec"
 	"time"
 	"unicode/utf8"
@@ -60,7 +61,7 @@ func checkArgs(c *cli.Context) error {
 	if err := api.CheckTable(args[0]); err != nil {
 		return shell.WithCode(shell.ExitUsage, err)
 	}
-	if _, err := exec.LookPath(args[2]); err != nil {
+	if _, err := exec.LookPath(args[2]); err != nil && !errors.Is(err, exec.ErrDot) {
 		return shell.WithHint(shell.Usagef("the command cannot be run: %v", err), "no shell reads it: for a line of shell, write -- sh -c 'LINE'")
 	}
 	return nil

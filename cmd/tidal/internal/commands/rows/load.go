@@ -179,7 +179,7 @@ func (a *app) validate(ctx context.Context, l *load, f *os.File) error {
 	if err != nil {
 		return err
 	}
-	if rows == 0 {
+	if rows == 0 && l.unit == "line" { // an empty list is complete, and an empty file may be a failed export
 		return shell.WithHint(errors.New("it has no lines"), `a line is {"key":"k","value":"text"}`)
 	}
 	_, err = f.Seek(0, io.SeekStart)
