@@ -34,9 +34,6 @@ func IsHelper(env func(string) (string, bool)) bool {
 }
 
 func (a *app) lock(c *cli.Context) error {
-	if ignoredInterrupt {
-		signal.Ignore(syscall.SIGINT, syscall.SIGQUIT)
-	}
 	role, set := a.Env(helperVariable)
 	if !set {
 		return a.front(c)
@@ -111,6 +108,9 @@ func endingSignals() []syscall.Signal {
 
 // catchSignals returns the signals that are meant for the command. Under nohup, SIGHUP stays ignored.
 func catchSignals() chan os.Signal {
+	if ignoredInterrupt {
+		signal.Ignore(syscall.SIGINT, syscall.SIGQUIT)
+	}
 	signals := make(chan os.Signal, signalQueue)
 	others := []syscall.Signal{
 		syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGALRM, syscall.SIGVTALRM, syscall.SIGWINCH, syscall.SIGABRT, syscall.SIGIO, syscall.SIGXCPU,
