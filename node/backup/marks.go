@@ -55,7 +55,7 @@ func (r *Restoration) checkMarks(ctx context.Context, cl *client.Client) error {
 	if i := slices.IndexFunc(r.Sources, func(s Source) bool { return s.ReadOnly }); i >= 0 {
 		return &api.Error{
 			Code: api.CodeConflict, Message: fmt.Sprintf("table %s is read-only, which needs feature level %d", r.Sources[i].Name, marksLevel),
-			Hint: "upgrade all nodes and run `tidal cluster finalize`, or restore a writable copy with --table and --as",
+			Hint: "upgrade all nodes and run `tidal cluster finalize` (it cannot be undone), or restore a writable copy with --table and --as",
 		}
 	}
 	return nil

@@ -126,7 +126,7 @@ func explainOlderRelease(endpoint string, e *api.Error) {
 		e.Message = peer + " runs an older release, which does not support the request"
 	case e.Code == api.CodeBadRequest && strings.HasSuffix(e.Message, `of the table's settings: unknown field "history"`):
 		e.Message = endpoint + ": this node runs an older release, and history needs feature level 3"
-		e.Hint = "upgrade all nodes with `tidal roll --binary FILE`, then run `tidal cluster finalize`"
+		e.Hint = "upgrade all nodes with `tidal roll --binary FILE`, then run `tidal cluster finalize` (it cannot be undone)"
 		return
 	default:
 		return

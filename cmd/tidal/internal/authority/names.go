@@ -25,7 +25,7 @@ func ChangeNames(ctx context.Context, cl Renamer, change api.NameChange, timeout
 	}
 	if !renames {
 		return nil, shell.WithHint(shell.WithCode(shell.ExitRefused, fmt.Errorf("a running node gets other names only from feature level %d", KeysLevel)),
-			"upgrade all nodes, and run `tidal cluster finalize`")
+			"upgrade all nodes, and run `tidal cluster finalize` (it cannot be undone)")
 	}
 	if err = awaitEnrolled(ctx, cl, timeout); err != nil {
 		return nil, err

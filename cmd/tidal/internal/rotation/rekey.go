@@ -62,7 +62,7 @@ func (r *Rotation) mayRekey(ctx context.Context) error {
 		return err
 	}
 	return shell.WithHint(shell.WithCode(shell.ExitRefused, fmt.Errorf("nodes replace their keys only from feature level %d", authority.KeysLevel)),
-		"upgrade all nodes and run `tidal cluster finalize`; or stop one node at a time, and give it a token")
+		"upgrade all nodes and run `tidal cluster finalize` (it cannot be undone); or stop one node at a time, and give it a token")
 }
 
 // askRekey records the option.

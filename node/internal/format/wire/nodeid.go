@@ -24,7 +24,7 @@ func (c *MetaCommand) CheckNodeIDs(level uint64) error {
 			return &api.Error{
 				Code:    api.CodeConflict,
 				Message: fmt.Sprintf("node id %s has %d characters: more than %d need feature level %d", id, len(id), shortID, longIDLevel),
-				Hint:    "upgrade all nodes and run `tidal cluster finalize`, or use a shorter id",
+				Hint:    "upgrade all nodes and run `tidal cluster finalize` (it cannot be undone), or use a shorter id",
 			}
 		}
 	}

@@ -81,7 +81,7 @@ func (s *Service) check(req *api.Request) (operation, error) {
 
 // checkLevel refuses a request that an older replica could not apply.
 func (s *Service) checkLevel(op operation, req *api.Request) error {
-	const hint = "upgrade every node, then run tidal cluster finalize"
+	const hint = "upgrade every node, then run tidal cluster finalize (it cannot be undone)"
 	switch level := s.o.Level(); {
 	case level == 0: // this node has no metadata yet, which the router waits for; the owner knows its level
 	case level < op.level:

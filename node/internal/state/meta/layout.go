@@ -27,7 +27,7 @@ func (v *View) AllowsLevel(level uint64) error {
 	return &api.Error{
 		Code:    api.CodeConflict,
 		Message: fmt.Sprintf("this needs feature level %d, and the cluster is at level %d", level, v.Level),
-		Hint:    "upgrade all nodes, then run `tidal cluster finalize`",
+		Hint:    "upgrade all nodes, then run `tidal cluster finalize` (it cannot be undone)",
 	}
 }
 

@@ -105,7 +105,7 @@ func (d *draft) revoke(r wire.Revocation) wire.MetaAnswer {
 		return wire.MetaAnswer{Changed: true}
 	}
 	if len(d.Revoked) >= api.MaxRevoked {
-		return conflict("%d certificates are revoked, which is the limit at feature level %d: run `tidal cluster finalize`", len(d.Revoked), d.Level)
+		return conflict("%d certificates are revoked, which is the limit at feature level %d: run `tidal cluster finalize` (it cannot be undone)", len(d.Revoked), d.Level)
 	}
 	d.putRevocation(r)
 	return wire.MetaAnswer{Changed: true}

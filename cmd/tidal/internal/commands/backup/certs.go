@@ -45,7 +45,7 @@ func (r *registryRestore) restore(ctx context.Context) error {
 		r.skipped = err
 	case errors.Is(err, backup.ErrCutsOff):
 		return shell.WithHint(shell.WithCode(shell.ExitRefused, fmt.Errorf("nothing was written: %w", err)),
-			"upgrade all nodes and run `tidal cluster finalize`, or give that node a new key")
+			"upgrade all nodes and run `tidal cluster finalize` (it cannot be undone), or give that node a new key")
 	case err != nil:
 		return fmt.Errorf("no row was written: restore the registry of certificates: %w", err)
 	}

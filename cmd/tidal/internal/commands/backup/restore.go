@@ -163,7 +163,7 @@ func restoreError(err error) error {
 	case errors.Is(err, backup.ErrOccupied):
 		return shell.WithHint(shell.WithCode(shell.ExitRefused, err), "restore it under another name with --table and --as, leave it out with --exclude, or drop it first with `tidal tables drop`")
 	case errors.Is(err, backup.ErrLevel):
-		return shell.WithHint(shell.WithCode(shell.ExitRefused, err), "upgrade all nodes and run `tidal cluster finalize`, or leave them out with --exclude and --no-grants")
+		return shell.WithHint(shell.WithCode(shell.ExitRefused, err), "upgrade all nodes and run `tidal cluster finalize` (it cannot be undone), or leave them out with --exclude and --no-grants")
 	case api.CodeOf(err) == api.CodeNotEnoughNodes:
 		return shell.WithHint(err, "start more nodes, or lower the count with --replicas")
 	case shell.HintOf(err) == "" && shell.CodeOf(err) != shell.ExitAuth:

@@ -73,7 +73,7 @@ func (k *keyRevocation) commit(ctx context.Context, r *api.Revocation, withKey b
 	}
 	if r.Key == "" {
 		k.a.Notef("note: at feature level %d the nodes refuse only this serial, and would accept another certificate of its key; "+
-			"run the command again after `tidal cluster finalize`", level.Level)
+			"run the command again after `tidal cluster finalize` (it cannot be undone)", level.Level)
 	}
 	if k.dir == "" {
 		k.a.Notef("note: no directory of certificates has recorded the key: if you have one, run the command again with --dir")

@@ -59,7 +59,7 @@ func (a *app) tablesCompact(c *cli.Context) error {
 	a.Notef("table %s is compacted to version %s; the space returns within about 2 minutes", name, done.Version)
 	if done.KeepsReplaced {
 		a.Notef("below feature level 4, the rows that this version deleted or replaced keep their space: to free them, " +
-			"run `tidal cluster finalize`, or change or delete one more row and compact again")
+			"run `tidal cluster finalize` (it cannot be undone), or change or delete one more row and compact again")
 	}
 	if shell.Format(c) == shell.FormatJSON {
 		return a.WriteJSON(done)
