@@ -153,7 +153,7 @@ func (n *node) buildFront() {
 		Answers: answer.New(answer.Options{Node: self.Node, Log: n.log, NoRoom: n.o.Faults.NoAnswerBudget, NoTurns: n.o.Faults.NoScanTurns}),
 
 		Node: self.Node, Router: n.router, TableID: n.cluster.Metadata.TableID, NewID: newRequest, Access: n.accessOf, HasHistory: n.hasHistory,
-		Level: n.level, Owned: func(name string) bool { return n.ownerOf(name) != "" }, Followed: n.followed,
+		Level: n.level, Owned: n.hearsOwner, Followed: n.followed,
 		Fence: n.cluster.Gate.Fence, Explain: n.cluster.Peers.Explain, PaceBody: n.router.PaceBody, Latency: n.pace.Observe, Report: n.requests.Count,
 	})
 	if n.o.frontEnd != nil {
@@ -190,6 +190,11 @@ func (n *node) ownerOf(name string) string {
 		return route.Owner
 	}
 	return ""
+}
+
+func (n *node) hearsOwner(name string) bool {
+	id := n.ownerOf(name)
+	return id == n.o.Config.Node.ID || (id != "" && n.cluster.Peers.Heard(id))
 }
 
 // followed implements kv.Options.Followed. A read from a stalled node's disk might hang.

@@ -77,7 +77,7 @@ func (n *node) listen(ctx context.Context) error {
 	n.listener = listener.NewInheritable(bound)
 	var l net.Listener = n.listener
 	if n.keys != nil {
-		l = listener.NewTLS(ctx, l, n.keys.ServerTLS(), n.handshakes, recordingServer{n.server, &n.seen})
+		l = listener.NewTLS(ctx, l, n.keys.ServerTLS(), n.handshakes, recordingServer{n.server, &n.seen}, n.log)
 	}
 	n.port.web, n.port.served = n.server.HTTPServer(), make(chan struct{})
 	n.setBaseContext(ctx, n.port.web)

@@ -260,6 +260,27 @@ func TestIdleConnectionWithPingsStaysOpen(t *testing.T) {
 	})
 }
 
+func TestClientMayPingAtAnyRate(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var raw net.Conn
+		g := newRig(t)
+		conn := g.dial(grpc.WithContextDialer(func(ctx context.Context, _ string) (_ net.Conn, err error) {
+			raw, err = g.port.DialContext(ctx)
+			return raw, err
+		}))
+		must(t, put(t.Context(), conn))
+		for range 10 {
+			<-time.After(time.Second)    // grpc-go's own client pings at most every 10 s
+			ping := [17]byte{2: 8, 3: 6} // a frame of 8 bytes and type 6
+			_, err := raw.Write(ping[:])
+			must(t, err)
+		}
+		synctest.Wait()
+		requireState(t, conn, connectivity.Ready)
+	})
+}
+
 func TestConnectionBudgetDisplacesIdleConnectionsButNoWatch(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

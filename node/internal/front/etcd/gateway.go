@@ -215,7 +215,8 @@ func (x *exchange) writeError(code int, s *status.Status) {
 	message, _ := json.Marshal(s.Message()) //nolint:errchkjson // a string never fails
 	text := fmt.Appendf(nil, `{"error":%s,"code":%d,"message":%[1]s}`, message, s.Code())
 	if x.streams {
-		text = fmt.Appendf(nil, `{"error":{"code":%d,"grpc_code":%[1]d,"http_code":%d,"message":%s}}`+"\n", s.Code(), code, message)
+		text = fmt.Appendf(nil, `{"error":{"code":%d,"grpc_code":%[1]d,"http_code":%d,"http_status":%q,"message":%s}}`+"\n",
+			s.Code(), code, http.StatusText(code), message)
 	}
 	_ = x.write(code, text, true, nil) // the client may have left
 }

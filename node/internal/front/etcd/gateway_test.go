@@ -38,7 +38,7 @@ func TestGatewayAnswersInEtcdsJSON(t *testing.T) {
 		{"POST", "/v3/kv/put", `{"key":"not base64!"}`, 400, `"code":3,.*not a request of this call.*key`},
 		{"POST", "/v3/kv/put", `{"key":"aw=="}{}`, 400, `more after the first value`},
 		{"POST", "/v3/kv/put", strings.Repeat(" ", 3<<20), 400, `etcdserver: request is too large`},
-		{"POST", "/v3/watch", `{`, 400, `^\{"error":\{"code":3,"grpc_code":3,"http_code":400,"message":"tidal: `},
+		{"POST", "/v3/watch", `{`, 400, `^\{"error":\{"code":3,"grpc_code":3,"http_code":400,"http_status":"Bad Request","message":"tidal: `},
 		{"POST", "/v3/auth/authenticate", `{"name":"a"}`, 400, `"code":9,"message":"etcdserver: authentication is not enabled"`},
 		{"POST", "/v3/maintenance/snapshot", `{}`, 501, `tidal backup create`},
 		{"POST", "/v3/nothing", `{}`, 501, `"code":12`},
@@ -76,7 +76,7 @@ func TestGatewayWatchLastsUntilCallersDrain(t *testing.T) {
 		for lines.Scan() {
 			last = lines.Text()
 		}
-		if !strings.HasPrefix(last, `{"error":{"code":14,`) || lines.Err() != nil {
+		if !strings.HasPrefix(last, `{"error":{"code":14,"grpc_code":14,"http_code":503,"http_status":"Service Unavailable",`) || lines.Err() != nil {
 			t.Errorf("the watch ended with %q, %v", last, lines.Err())
 		}
 	})

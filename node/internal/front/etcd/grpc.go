@@ -12,6 +12,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/encoding"
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
@@ -35,8 +36,8 @@ const (
 	callWindow = 64 << 10
 	connWindow = 4 << 20
 
-	// clientPings is the shortest interval that etcd allows. grpc-go's default would disconnect kube-apiserver.
-	clientPings = 5 * time.Second
+	// clientPings lets a client ping at any rate, as etcd with TLS does. 0 would select grpc-go's default of 5 minutes.
+	clientPings = time.Nanosecond
 	// A silent client is pinged after pingAfter, and disconnected after pingTimeout more.
 	pingAfter   = time.Minute
 	pingTimeout = 20 * time.Second
@@ -199,6 +200,11 @@ func (c *connection) handle(_ any, stream grpc.ServerStream) error {
 	in, ok := grpc.ServerTransportStreamFromContext(ctx).(messageReader)
 	if !ok {
 		return status.Error(codes.Internal, "tidal: it was built with an unsuitable release of grpc-go")
+	}
+	if in.RecvCompress() != "" { // a compressed copy would hold no room
+		if err := grpc.SetSendCompressor(ctx, encoding.Identity); err != nil {
+			return readError(err)
+		}
 	}
 	g := &grpcCall{stream: stream, in: in, c: c, streams: m.streams}
 	g.call = call{

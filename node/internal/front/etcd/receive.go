@@ -1,12 +1,15 @@
 package etcd
 
 import (
+	"bytes"
 	"context"
 	"encoding/binary"
 	"errors"
 	"io"
 
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/encoding"
+	"google.golang.org/grpc/encoding/gzip"
 	"google.golang.org/grpc/mem"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
@@ -24,6 +27,8 @@ const (
 // messageReader is the part of grpc-go's stream on which RecvMsg is built. RecvMsg itself lets a client send the whole
 // message at once. The calls of one connection take turns, so 4,096 of them would buffer 8 GiB before the first returns.
 type messageReader interface {
+	// RecvCompress returns the name of the call's compression.
+	RecvCompress() string
 	ReadMessageHeader(header []byte) error
 	// Read widens the call's window to n bytes.
 	Read(n int) (mem.BufferSlice, error)
@@ -39,7 +44,7 @@ func (g *grpcCall) receive(ctx context.Context, m proto.Message, body *kv.Body) 
 		if err = body.Reserve(size); err != nil {
 			return err
 		}
-		return g.read(m, size)
+		return g.read(ctx, m, size, body)
 	}
 	window := g.c.s.calls.For(g.call.Table)
 	if err = window.Reserve(min(size, callWindow)); err != nil {
@@ -56,7 +61,7 @@ func (g *grpcCall) receive(ctx context.Context, m proto.Message, body *kv.Body) 
 	if err != nil {
 		return err
 	}
-	return g.read(m, size)
+	return g.read(ctx, m, size, body)
 }
 
 // nextSize reads the header of the next message. Its errors have the codes and texts of RecvMsg.
@@ -71,13 +76,15 @@ func (g *grpcCall) nextSize() (int, error) {
 	if size > maxMessage {
 		return 0, status.Errorf(codes.ResourceExhausted, "grpc: received message larger than max (%d vs. %d)", size, maxMessage)
 	}
-	if g.header[0] != 0 { // gRPC has refused a call that names a compression
+	if g.compressed() && g.in.RecvCompress() != gzip.Name { // gRPC has refused other compressions
 		return 0, status.Error(codes.Internal, "grpc: compressed flag set with identity or empty encoding")
 	}
 	return int(size), nil
 }
 
-func (g *grpcCall) read(m proto.Message, size int) error {
+func (g *grpcCall) compressed() bool { return g.header[0] != 0 }
+
+func (g *grpcCall) read(ctx context.Context, m proto.Message, size int, body *kv.Body) error {
 	data, err := g.in.Read(size)
 	if errors.Is(err, io.EOF) {
 		return readError(io.ErrUnexpectedEOF)
@@ -85,10 +92,46 @@ func (g *grpcCall) read(m proto.Message, size int) error {
 		return readError(err)
 	}
 	defer data.Free()
-	if err = g.c.codec.Unmarshal(data, m); err != nil {
+	plain := data
+	if g.compressed() {
+		if plain, err = decompress(ctx, data.Materialize(), body); err != nil {
+			return err
+		}
+	}
+	if err = g.c.codec.Unmarshal(plain, m); err != nil {
 		return status.Errorf(codes.Internal, "grpc: failed to unmarshal the received message: %v", err)
 	}
 	return nil
+}
+
+// decompress waits for room for the size that the end of a gzip message states, and takes no other size.
+func decompress(ctx context.Context, message []byte, body *kv.Body) (mem.BufferSlice, error) {
+	const sizeField = 4
+	broken := func(cause error) error {
+		return status.Errorf(codes.Internal, "grpc: failed to decompress the received message: %v", cause)
+	}
+	if len(message) < sizeField {
+		return nil, broken(io.ErrUnexpectedEOF)
+	}
+	size := binary.LittleEndian.Uint32(message[len(message)-sizeField:])
+	if size > maxMessage {
+		return nil, status.Errorf(codes.ResourceExhausted, "grpc: received message after decompression larger than max %d", maxMessage)
+	}
+	if _, err := patiently(ctx, func() (struct{}, error) { return struct{}{}, body.ReserveWhole(int(size)) }); err != nil {
+		return nil, err
+	}
+	r, err := encoding.GetCompressor(gzip.Name).Decompress(bytes.NewReader(message))
+	if err != nil {
+		return nil, broken(err)
+	}
+	plain := bytes.NewBuffer(make([]byte, 0, size+bytes.MinRead))
+	if _, err = plain.ReadFrom(io.LimitReader(r, int64(size)+1)); err != nil {
+		return nil, broken(err)
+	}
+	if plain.Len() != int(size) {
+		return nil, broken(errors.New("it is longer than its end states"))
+	}
+	return mem.BufferSlice{mem.SliceBuffer(plain.Bytes())}, nil
 }
 
 // readError returns an error of the transport as a status.

@@ -89,3 +89,15 @@ func TestMessageBeyondTheLimitGetsTheErrorOfGRPC(t *testing.T) {
 		requireStatus(t, err, status.Error(codes.ResourceExhausted, "grpc: received message larger than max (2097157 vs. 2097152)"))
 	})
 }
+
+func TestCompressedMessagesAreServedUpToTheLimit(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		client := pb.NewKVClient(newRig(t).dial(grpc.WithDefaultCallOptions(grpc.UseCompressor("gzip"))))
+		for size, want := range map[int]codes.Code{0: codes.OK, 1 << 20: codes.OK, 2 << 20: codes.ResourceExhausted} {
+			if _, err := client.Put(t.Context(), &pb.PutRequest{Key: []byte("k"), Value: make([]byte, size)}); status.Code(err) != want {
+				t.Errorf("a value of %d bytes: %v", size, err)
+			}
+		}
+	})
+}

@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
+	"log/slog"
 	"net"
 	"os"
 	"runtime"
@@ -74,11 +75,13 @@ func NewTurnstile(brake func() bool) *pace.Turnstile {
 
 // NewTLS returns a listener whose connections are *tls.Conn. Its handshakes end with ctx. conf must have
 // GetConfigForClient.
-func NewTLS(ctx context.Context, inner net.Listener, conf *tls.Config, clients *pace.Turnstile, s Server) net.Listener {
+func NewTLS(ctx context.Context, inner net.Listener, conf *tls.Config, clients *pace.Turnstile, s Server, log *slog.Logger) net.Listener {
+	refused := &refusals{log: log}
 	conf = pacedTLS(conf, clients, NewTurnstile(nil)) //nolint:contextcheck // each handshake has its own
 	return &tlsListener{Listener: inner, conf: conf, spare: s.Spare, handshake: func(c *tls.Conn) {
-		_ = c.HandshakeContext(ctx) // the server gets the same error, and closes the connection
+		err := c.HandshakeContext(ctx) // the server gets the same error, and closes the connection
 		s.HandshakeDone(c)
+		refused.note(ctx, c.RemoteAddr(), err)
 	}}
 }
 

@@ -220,7 +220,7 @@ func (x *exchange) query(known ...string) (url.Values, error) {
 			return nil, apierr.BadRequest("unknown query parameter %q: this endpoint takes none", clip.Input(name))
 		case !slices.Contains(known, name):
 			return nil, apierr.BadRequest("unknown query parameter %q: this endpoint takes %s", clip.Input(name), strings.Join(known, ", "))
-		case len(values) > 1:
+		case len(values) > 1 && name != "exclude": // etcd's probes repeat it
 			return nil, apierr.BadRequest("query parameter %q is given %d times", name, len(values))
 		}
 	}

@@ -81,6 +81,9 @@ func parameters() map[string]object {
 		"follow (table)":       str("query", "The id of a table: the window moves to have it."),
 		"follow":               enum("Whether to wait for further events.", "true", "false"),
 		"after (event)":        str("query", "Only events after the one with this id."),
+		"serializable":         enum("As in etcd: true asks only whether the node is alive.", "false", "true"),
+		"exclude":              enum("As in etcd: an alarm to ignore. It may be repeated.", "NOSPACE", "CORRUPT"),
+		"verbose":              enum("As in etcd. It changes nothing, since an answer always has its reasons.", "", "true"),
 		"revisions":            enum("Whether a history table comes with its revision, its leases and the heads of its rows.", "false", "true"),
 		"tables":               enum("Whether to list the replicas.", "true", "false"),
 

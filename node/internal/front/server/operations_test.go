@@ -224,7 +224,10 @@ func tableOperations() map[string]operation {
 
 func stateOperations() map[string]operation {
 	health := func(does string) operation {
-		return operation{does: does, answers: map[int]success{200: {"yes", api.Health{}, nil}, 503: {"the probe fails, with reasons", api.Health{}, nil}}}
+		return operation{
+			does: does, takes: []string{"serializable", "exclude", "verbose"},
+			answers: map[int]success{200: {"yes", api.Health{}, nil}, 503: {"the probe fails, with reasons", api.Health{}, nil}},
+		}
 	}
 	return map[string]operation{
 		"GET /health":         health("Reports whether the node is ready for traffic."),

@@ -88,6 +88,7 @@ func TestHealthReportsReadinessByStatus(t *testing.T) {
 	for path, check := range map[string]server.Check{
 		"/health": server.CheckReady, "/readyz": server.CheckReady, "/health/startup": server.CheckStartup,
 		"/health/live": server.CheckLive, "/livez": server.CheckLive,
+		"/readyz?verbose": server.CheckReady, "/health?exclude=NOSPACE&exclude=CORRUPT&serializable=true": server.CheckLive,
 	} {
 		g := newFixture(t)
 		g.check = 99
@@ -99,6 +100,16 @@ func TestHealthReportsReadinessByStatus(t *testing.T) {
 		var h api.Health
 		if err := json.Unmarshal(w.Body.Bytes(), &h); err != nil || w.Code != http.StatusServiceUnavailable || len(h.Reasons) != 1 {
 			t.Errorf("%s: %d %q, %v", path, w.Code, w.Body, err)
+		}
+	}
+}
+
+func TestHealthExcludesAFullDiskOnRequest(t *testing.T) {
+	g := newFixture(t)
+	g.health = api.Health{Status: "unavailable", Reasons: []api.Reason{{Code: "disk-full"}}}
+	for path, want := range map[string]int{"/health": http.StatusServiceUnavailable, "/health?exclude=NOSPACE": http.StatusOK} {
+		if w := g.ask("GET", path, "", as("")); w.Code != want {
+			t.Errorf("%s: %d %q", path, w.Code, w.Body)
 		}
 	}
 }

@@ -2,6 +2,7 @@ package server
 
 import (
 	"net/http"
+	"slices"
 	"strconv"
 
 	"tidal/node/api"
@@ -12,10 +13,18 @@ import (
 // health returns the handler of a health probe.
 func health(probe func(Check) api.Health, check Check) handler {
 	return func(x *exchange) error {
-		if _, err := x.query(); err != nil {
+		q, err := x.query("serializable", "exclude", "verbose") // those of etcd; the answer always has the reasons
+		if err != nil {
 			return err
 		}
-		answer := probe(check)
+		asked := check
+		if q.Get("serializable") == "true" { // it must succeed without a quorum
+			asked = CheckLive
+		}
+		answer := probe(asked)
+		if slices.Contains(q["exclude"], "NOSPACE") && len(answer.Reasons) == 1 && answer.Reasons[0].Code == "disk-full" {
+			answer.Status, answer.Reasons = "ok", nil
+		}
 		status := http.StatusOK
 		answer.Health = strconv.FormatBool(answer.Status == "ok")
 		if answer.Status != "ok" {

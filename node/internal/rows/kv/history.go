@@ -15,6 +15,9 @@ import (
 // ownerlessWait is the wait for an owner of a read that has a fallback. It covers a hand-over.
 const ownerlessWait = 500 * time.Millisecond
 
+// silentOwnerWait is that wait while the owner counts as alive. It may have just frozen, and etcdctl gives up after 5 s.
+const silentOwnerWait = 2 * time.Second
+
 // Caller is a client of one history table. Its requests end at the deadline of their context, or after api.Patience.
 type Caller struct {
 	Principal api.Principal
@@ -69,7 +72,10 @@ func (s *Service) Serializable(ctx context.Context, c Caller, t *history.Txn) (*
 	}
 	req := c.request(ctx, api.OpQuery, history.AppendTxn(nil, t))
 	fallback := *req
-	if !s.o.Owned(c.Table) {
+	owned, patient := s.o.Owned(c.Table), *req
+	if owned {
+		endWithin(req, silentOwnerWait)
+	} else {
 		endWithin(req, ownerlessWait)
 	}
 	a, err := s.call(ctx, req)
@@ -79,6 +85,9 @@ func (s *Service) Serializable(ctx context.Context, c Caller, t *history.Txn) (*
 	fallback.Local = true
 	if a, failed := s.call(ctx, &fallback); !api.KindOf(api.CodeOf(failed)).Route {
 		return a, failed
+	}
+	if owned { // this node has no replica
+		return s.call(ctx, &patient)
 	}
 	return nil, err
 }

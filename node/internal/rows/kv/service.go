@@ -44,7 +44,7 @@ type Options struct {
 	Fence func() error
 	// Explain adds its cause to the error of a request that found no owner.
 	Explain func(table string, err error) error
-	// Owned reports whether this node knows an owner of the table.
+	// Owned reports whether this node knows an owner of the table, and hears it.
 	Owned func(table string) bool
 	// Followed returns the revision of this node's replica of the table, or 0 unless that is a working follower.
 	Followed func(table string) int64
