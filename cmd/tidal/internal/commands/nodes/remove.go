@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -15,6 +16,7 @@ import (
 	"tidal/cmd/tidal/internal/view"
 	"tidal/node/api"
 	"tidal/node/client"
+	"tidal/node/unstable/sleep"
 )
 
 // disableFirst covers the case that no message can reach: the cluster never calls a removed node.
@@ -97,10 +99,32 @@ func (a *app) awaitRemoval(c *cli.Context, members []api.Member, nodes []string,
 	if err = await.Moves(c.Context, a.App, timeout, w.left); err != nil {
 		return err
 	}
+	awaitForgotten(c.Context, cl, members, nodes)
 	a.Notef("removed from the cluster: %s", strings.Join(nodes, ", "))
 	authority.WarnOfFewIssuers(c.Context, a, cl)
 	a.Notef("%s", disableFirst)
 	return nil
+}
+
+// awaitForgotten waits until the remaining members have applied a removal, and so refuse the keys of its nodes. It skips
+// a member that does not answer, which learns of the removal when it returns.
+func awaitForgotten(ctx context.Context, cl *client.Client, members []api.Member, nodes []string) {
+	const patience, interval = 3 * time.Second, 20 * time.Millisecond
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	removed := func(m api.Member) bool { return slices.Contains(nodes, m.Node) }
+	var asking sync.WaitGroup
+	for _, m := range slices.DeleteFunc(slices.Clone(members), removed) {
+		asking.Go(func() {
+			for {
+				s, err := cl.StatusOf(ctx, m.Address)
+				if err != nil || !slices.ContainsFunc(s.Members, removed) || !sleep.For(ctx, interval) {
+					return
+				}
+			}
+		})
+	}
+	asking.Wait()
 }
 
 // removalWatch follows the removal of some nodes.
