@@ -175,7 +175,7 @@ func TestRestoreContinuesAfterRowsOfACompleteTableHaveExpired(t *testing.T) {
 func TestBackupOfAnEarlierReleaseIsRefusedIfItWouldLoseAnything(t *testing.T) {
 	t.Parallel()
 	d := newDataset(t, "a")
-	d.web.Transport = &http.Transport{DisableCompression: true, DisableKeepAlives: true}
+	d.web = &http.Client{Transport: &http.Transport{DisableCompression: true, DisableKeepAlives: true}}
 	d.create("plain", 1)
 	d.createHistory("h")
 	expect := func(path string, want int, says string) {
