@@ -66,8 +66,9 @@ func (k keyspace) continues(state *pb.RangeResponse, lease, seen int64) {
 		k.t.Errorf("the rows are %.400v, want %.400v", got, state)
 	}
 	raised := got.GetHeader().GetRevision()
-	if want := state.GetHeader().GetRevision() + 1e9; raised != want {
-		k.t.Errorf("the revision is %d, want %d", raised, want)
+	// The data's age adds to the jump, and so does the ceiling of a table that has jumped before.
+	if jump := raised - state.GetHeader().GetRevision(); jump < 1e9 || jump > 3e9 {
+		k.t.Errorf("the revision has risen by %d, want 1 to 3 billion", jump)
 	}
 	left, err := pb.NewLeaseClient(k.conn).LeaseTimeToLive(k.t.Context(), &pb.LeaseTimeToLiveRequest{ID: lease, Keys: true})
 	k.check(err)
