@@ -60,7 +60,7 @@ func lockUses() map[string]func(*lockShell) {
 			s.press("fg\nyes\n", "got-yes")
 		},
 		"Ctrl-C in a script": func(s *lockShell) {
-			s.press(`bash -c '$L sh -c "echo runs-$((1)); read x"; touch next'`+"\n", "runs-1")
+			s.press(`bash -c '$L sh -c "echo runs-$((1)); exec sleep 60"; touch next'`+"\n", "runs-1")
 			s.press("\x03", "^C")
 			s.press("echo code-$?-$(ls)\n", "code-130-fifo\r")
 		},
