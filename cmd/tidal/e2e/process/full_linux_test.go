@@ -76,33 +76,39 @@ func TestFullDiskRefusesWritesServesReadsAndRecovers(t *testing.T) {
 	if taken == 0 {
 		t.Error("no row was accepted, although there was space")
 	}
-	check := func(what string) {
+	// A flush or a start frees space at any time, so each attempt fills the disk again.
+	check := func(what string, left int64) {
 		t.Helper()
+		eventually(t, 10*time.Second, func() error {
+			if err := fill(filler, left); err != nil {
+				return err
+			}
+			if a := c.must(t, 0, http.MethodGet, "/health", "", nil); a.status != http.StatusServiceUnavailable || !strings.Contains(string(a.body), `"disk-full"`) {
+				return fmt.Errorf("%s: /health: %s", what, a)
+			}
+			if status := put("x"); status != http.StatusInsufficientStorage {
+				return fmt.Errorf("%s: a write: %d", what, status)
+			}
+			return nil
+		})
 		for _, key := range []string{"k0", fmt.Sprint("k", taken-1)} {
 			if a := c.must(t, 0, http.MethodGet, "/v1/tables/t0/rows/"+key, "", nil); a.status != http.StatusOK || len(a.body) != 1<<20 {
 				t.Errorf("%s: %s: %d, %d bytes", what, key, a.status, len(a.body))
 			}
 		}
-		eventually(t, 10*time.Second, func() error {
-			if a := c.must(t, 0, http.MethodGet, "/health", "", nil); a.status != http.StatusServiceUnavailable || !strings.Contains(string(a.body), `"disk-full"`) {
-				return fmt.Errorf("%s: /health: %s", what, a)
-			}
-			return nil
-		})
-		if status := put("x"); status != http.StatusInsufficientStorage {
-			t.Errorf("%s: a write: %d", what, status)
-		}
 	}
-	leave(t, filler+"1", 20<<20) // the rows compress well, so a flush would end the full disk
-	check("full of rows")
-	leave(t, filler+"2", 4<<20)
-	eventually(t, 5*time.Second, func() error {
-		if _, err := os.Stat(ballast); !errors.Is(err, os.ErrNotExist) {
-			return fmt.Errorf("the ballast is still there: %w", err)
+	check("full of rows", 20<<20)
+	brim := filepath.Join(dir, "brim")
+	eventually(t, 10*time.Second, func() error {
+		if _, err := os.Stat(ballast); errors.Is(err, os.ErrNotExist) {
+			return nil
 		}
-		return nil
+		return errors.Join(errors.New("the ballast is still there"), fill(brim, 4<<20))
 	})
-	check("full to the brim")
+	if err := os.Remove(brim); err != nil {
+		t.Fatal(err)
+	}
+	check("without the ballast", 20<<20)
 	n.kill()
 	c.clients[0].CloseIdleConnections() // the client may not have noticed that they closed
 	n.start(t, "")
@@ -113,16 +119,9 @@ func TestFullDiskRefusesWritesServesReadsAndRecovers(t *testing.T) {
 		}
 		return err
 	})
-	leave(t, filler+"3", 4<<20) // a start frees some space
-	eventually(t, 5*time.Second, func() error {
-		if status := put("x"); status != http.StatusInsufficientStorage {
-			return fmt.Errorf("a write: %d", status)
-		}
-		return nil
-	})
-	check("started on a full disk")
+	check("started on a full disk", 4<<20)
 	pid := n.process.PID()
-	if err := errors.Join(os.Remove(filler), os.Remove(filler+"1"), os.Remove(filler+"2"), os.Remove(filler+"3")); err != nil {
+	if err := os.Remove(filler); err != nil {
 		t.Fatal(err)
 	}
 	c.healthy(t, 10*time.Second)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"math/rand/v2"
 	"net/http"
 	"os"
@@ -166,14 +167,17 @@ func (k *nemesis) fullDisk() fault {
 
 // fill grows a file until only left bytes are free.
 func fill(file string, left int64) error {
-	f, err := os.Create(file)
+	f, err := os.OpenFile(file, os.O_WRONLY|os.O_CREATE, 0o600)
 	if err != nil {
 		return err
 	}
 	var s syscall.Statfs_t
-	if err = syscall.Fstatfs(int(f.Fd()), &s); err == nil {
-		free := int64(s.Bavail) * s.Bsize
-		err = syscall.Fallocate(int(f.Fd()), 0, 0, max(1, free-left))
+	size, err := f.Seek(0, io.SeekEnd)
+	if err == nil {
+		err = syscall.Fstatfs(int(f.Fd()), &s)
+	}
+	if free := int64(s.Bavail) * s.Bsize; free > left {
+		err = syscall.Fallocate(int(f.Fd()), 0, size, free-left)
 	}
 	return errors.Join(err, f.Close())
 }
