@@ -16,6 +16,7 @@ require (
 	github.com/smallstep/certificates v0.30.2
 	github.com/urfave/cli/v2 v2.27.7
 	go.etcd.io/etcd/api/v3 v3.7.2
+	go.etcd.io/etcd/server/v3 v3.7.2
 	go.etcd.io/raft/v3 v3.7.0
 	go.step.sm/crypto v0.77.1
 	golang.org/x/exp v0.0.0-20260820142414-ca536658362e

@@ -180,7 +180,7 @@ func (n *node) buildFront() {
 		Programs: orders.Programs{Self: self, Binaries: n.o.Program, Plaintext: n.keys == nil, Log: n.log},
 		TableID:  n.cluster.Metadata.TableID, CheckTable: n.checker.CheckTable, Export: n.exportTable,
 		Identify: n.certs.Principal, Observe: n.meters.Answer, Metrics: n.meters.Handler(), Peer: n.net, Log: n.log,
-		Etcd: n.newEtcd(n.rows),
+		Etcd: n.newEtcd(n.rows, status),
 	})
 }
 

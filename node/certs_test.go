@@ -60,7 +60,7 @@ func (c *testCluster) serials() map[string]string {
 	return out
 }
 
-// outdated describes a node's open connections that use a replaced node certificate.
+// outdated describes a node's open connections with peers that use a replaced node certificate.
 func (c *testCluster) outdated(id string, now map[string]string) string {
 	s := c.local(id)
 	if s.Certificates == nil || s.Certificates.Serial != now["spiffe://test/node/"+id] {
@@ -71,7 +71,7 @@ func (c *testCluster) outdated(id string, now map[string]string) string {
 	}
 	for _, conn := range s.Connections {
 		want, isNode := now[conn.Identity]
-		if conn.Own != s.Certificates.Serial || (isNode && conn.Peer != want) {
+		if isNode && (conn.Own != s.Certificates.Serial || conn.Peer != want) {
 			return fmt.Sprintf("%d connections with %s show %s and %s", conn.Count, conn.Identity, conn.Own, conn.Peer)
 		}
 	}
@@ -79,7 +79,7 @@ func (c *testCluster) outdated(id string, now map[string]string) string {
 }
 
 // This test replaces key and certificate of every node
-// under requests: all are answered, and after a moment no connection is left
+// under requests: all are answered, and after a moment no connection between nodes is left
 // whose handshake was made with the old ones.
 func TestCertificatesAreReplacedWithoutRestart(t *testing.T) {
 	t.Parallel()

@@ -15,10 +15,11 @@ import (
 // etcdFront implements server.Etcd.
 type etcdFront struct{ service *etcd.Service }
 
-func (n *node) newEtcd(rows *kv.Service) etcdFront {
+func (n *node) newEtcd(rows *kv.Service, state server.State) etcdFront {
 	return etcdFront{etcd.New(etcd.Options{
 		Node: n.o.Config.Node.ID, Rows: rows, Progress: n.o.Config.Etcd.Progress(), Cluster: n.cluster.ID, Table: n.etcdTable, Log: n.log,
 		Members:   func() []api.Member { return n.cluster.Head().Members },
+		Ready:     func() bool { return state.Health(server.CheckReady).Status == "ok" },
 		DiskUsage: func(id api.TableID) (uint64, error) { return n.db.DiskUsage(store.GroupRange(uint64(id))) },
 	})}
 }
@@ -41,6 +42,11 @@ func (n *node) etcdTable(name string) (etcd.Table, bool) {
 // ServeHTTP2 implements server.Etcd.
 func (f etcdFront) ServeHTTP2(ctx context.Context, nc net.Conn, c *server.EtcdClient) {
 	f.service.ServeHTTP2(ctx, nc, c)
+}
+
+// ServeCall implements server.Etcd.
+func (f etcdFront) ServeCall(w http.ResponseWriter, r *http.Request, c *server.EtcdClient) {
+	f.service.ServeCall(w, r, c)
 }
 
 // ServeJSON implements server.Etcd.

@@ -1,10 +1,18 @@
 package node_test
 
 import (
+	"bufio"
 	"bytes"
+	"crypto/tls"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
+	"net/textproto"
+	"slices"
+	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -18,23 +26,31 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"tidal/node"
+	"tidal/node/internal/rows/kv"
 	"tidal/pki"
 )
 
 // etcdNode is a node with TLS and the history table etcd, and the clients writer and reader.
-type etcdNode struct{ *testCluster }
+type etcdNode struct {
+	*testCluster
+
+	rows *atomic.Pointer[kv.Service]
+}
 
 func startEtcdNode(t *testing.T) etcdNode {
 	t.Helper()
 	c := newTestCluster(t, "a")
 	c.runs = &program{}
+	rows := new(atomic.Pointer[kv.Service])
+	c.options = func(o *node.Options) { o.WithFrontEnd(rows.Store) }
 	c.secureBy(pki.Plan{Cluster: "test", Clients: []pki.Client{{Name: "writer", Role: "writer"}, {Name: "reader", Role: "reader"}}})
 	c.start("a")
 	c.ready("a")
 	if code, body, _ := c.do(http.MethodPut, "a", "/v1/tables/etcd", []byte(`{"history":"1h"}`)); code/100 != 2 {
 		t.Fatalf("create the table: %d %s", code, body)
 	}
-	return etcdNode{c}
+	return etcdNode{c, rows}
 }
 
 func (c etcdNode) keys(client string) *pki.Keypair {
@@ -88,15 +104,15 @@ func TestEtcdCallsReachTheirTable(t *testing.T) {
 	t.Parallel()
 	c, ctx := startEtcdNode(t), t.Context()
 	conn, large := c.dial("writer"), bytes.Repeat([]byte("v"), 1<<20)
-	kv, leases := pb.NewKVClient(conn), pb.NewLeaseClient(conn)
+	rows, leases := pb.NewKVClient(conn), pb.NewLeaseClient(conn)
 	lease, err := leases.LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 600})
 	c.must(err)
 	for _, key := range []string{"a", "b"} {
 		absent := &pb.Compare{Key: []byte(key), Target: pb.Compare_CREATE}
-		_, err = kv.Txn(ctx, &pb.TxnRequest{Compare: []*pb.Compare{absent}, Success: []*pb.RequestOp{putOp(key, large, lease.GetID())}})
+		_, err = rows.Txn(ctx, &pb.TxnRequest{Compare: []*pb.Compare{absent}, Success: []*pb.RequestOp{putOp(key, large, lease.GetID())}})
 		c.must(err)
 	}
-	got, err := kv.Range(ctx, &pb.RangeRequest{Key: []byte("a"), RangeEnd: []byte{0}, Limit: 1, SortTarget: pb.RangeRequest_MOD, SortOrder: pb.RangeRequest_DESCEND})
+	got, err := rows.Range(ctx, &pb.RangeRequest{Key: []byte("a"), RangeEnd: []byte{0}, Limit: 1, SortTarget: pb.RangeRequest_MOD, SortOrder: pb.RangeRequest_DESCEND})
 	c.must(err)
 	want := &mvccpb.KeyValue{Key: []byte("b"), Value: large, CreateRevision: 3, ModRevision: 3, Version: 1, Lease: lease.GetID()}
 	if len(got.GetKvs()) != 1 || !proto.Equal(got.GetKvs()[0], want) || got.GetCount() != 2 || !got.GetMore() {
@@ -116,7 +132,7 @@ func TestEtcdCallsReachTheirTable(t *testing.T) {
 		}
 	}
 
-	_, err = kv.Compact(ctx, &pb.CompactionRequest{Revision: 4})
+	_, err = rows.Compact(ctx, &pb.CompactionRequest{Revision: 4})
 	c.must(err)
 	resp, err := c.watch(conn, &pb.WatchCreateRequest{Key: []byte("a"), StartRevision: 4, PrevKv: true}).Recv()
 	if e := resp.GetEvents(); len(e) != 1 || e[0].GetPrevKv() != nil {
@@ -133,17 +149,23 @@ func TestEtcdCallsReachTheirTable(t *testing.T) {
 	})
 }
 
-func TestEtcdConnectionsFollowRenewalRevocationAndRestart(t *testing.T) {
+func TestEtcdWatchOutlastsRenewalAndEndsWithRevocationAndRestart(t *testing.T) {
 	t.Parallel()
 	c := startEtcdNode(t)
 	writer, all := c.dial("writer"), &pb.WatchCreateRequest{RangeEnd: []byte{0}}
 
 	stream := c.watch(writer, all)
+	before := c.local("a").Certificates.Serial
 	_, err := pki.Gen(t.Context(), c.certs, pki.Plan{Cluster: "test", Nodes: []pki.Node{{ID: "a"}}, Overwrite: true}, time.Now())
 	c.must(err)
 	c.reload["a"] <- syscall.SIGHUP
-	if err = endOf(stream); !errors.Is(err, rpctypes.ErrGRPCStopped) {
-		t.Errorf("a renewal ended the watch with %v", err)
+	c.await("the node has its new certificate", func() (bool, string) { return c.local("a").Certificates.Serial != before, before })
+	for until := time.Now().Add(4 * time.Second); time.Now().Before(until); { // clients would have reconnected by then
+		_, err = pb.NewKVClient(writer).Put(t.Context(), &pb.PutRequest{Key: []byte("k")})
+		c.must(err)
+		if resp, failed := stream.Recv(); len(resp.GetEvents()) != 1 {
+			t.Fatalf("after a renewal the watch got %v, %v", resp, failed)
+		}
 	}
 
 	stream = c.watch(c.dial("reader"), all)
@@ -162,4 +184,61 @@ func TestEtcdConnectionsFollowRenewalRevocationAndRestart(t *testing.T) {
 		t.Errorf("a restart ended the watch with %v", err)
 	}
 	c.becomes("a")
+}
+
+func TestClientThatPrefersHTTP2GetsItForRowsAndForGRPC(t *testing.T) {
+	t.Parallel()
+	c := startEtcdNode(t)
+	for want, protocols := range map[int][]string{1: {"http/1.1", "h2"}, 2: {"h2", "http/1.1"}} {
+		conf := c.keys("writer").NodeTLS("")
+		conf.NextProtos = protocols
+		transport := &http.Transport{TLSClientConfig: conf, ForceAttemptHTTP2: true}
+		t.Cleanup(transport.CloseIdleConnections)
+		post := func(path, kind, body string) *http.Response {
+			req, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "https://"+c.ports["a"]+path, strings.NewReader(body))
+			c.must(err)
+			req.Header.Set("Content-Type", kind)
+			resp, err := transport.RoundTrip(req)
+			c.must(err)
+			_, err = io.Copy(io.Discard, resp.Body)
+			c.must(errors.Join(err, resp.Body.Close()))
+			return resp
+		}
+		if resp := post("/v1/tables/etcd/txn", "application/json", "{}"); resp.StatusCode != http.StatusOK || resp.ProtoMajor != want { //nolint:bodyclose // post closes it
+			t.Errorf("%v: %s over %s", protocols, resp.Status, resp.Proto)
+		}
+		resp := post("/etcdserverpb.Maintenance/Status", "application/grpc", "\x00\x00\x00\x00\x00") //nolint:bodyclose // post closes it
+		if want == 2 && resp.Trailer.Get("Grpc-Status") != "0" {
+			t.Errorf("a call: %s, %v, %v", resp.Status, resp.Header, resp.Trailer)
+		}
+	}
+}
+
+func TestGatewaySendsEachMessageOfAWatchAsOneChunk(t *testing.T) {
+	t.Parallel()
+	c := startEtcdNode(t)
+	_, err := pb.NewKVClient(c.dial("writer")).Put(t.Context(), &pb.PutRequest{Key: []byte("k"), Value: make([]byte, 1<<20)})
+	c.must(err)
+	conn, err := (&tls.Dialer{Config: c.keys("reader").NodeTLS("")}).DialContext(t.Context(), "tcp", c.ports["a"])
+	c.must(err)
+	defer conn.Close()
+	const body = `{"create_request":{"key":"aw==","start_revision":1}}`
+	_, err = fmt.Fprintf(conn, "POST /v3/watch HTTP/1.1\r\nHost: a\r\nContent-Length: %d\r\n\r\n%s", len(body), body)
+	c.must(err)
+	in := textproto.NewReader(bufio.NewReader(conn))
+	_, err = in.ReadLine()
+	c.must(err)
+	if header, failed := in.ReadMIMEHeader(); !slices.Equal(header["Transfer-Encoding"], []string{"chunked"}) {
+		t.Fatalf("the header is %v, %v", header, failed)
+	}
+	for _, least := range []int{1, 1 << 20} {
+		var size int
+		_, err = fmt.Fscanf(in.R, "%x\r\n", &size)
+		c.must(err)
+		chunk := make([]byte, size+len("\r\n"))
+		_, err = io.ReadFull(in.R, chunk)
+		if err != nil || size < least || !json.Valid(chunk) || !bytes.HasSuffix(chunk, []byte("\n\r\n")) {
+			t.Fatalf("a chunk of %d bytes is no whole message: %.100q, %v", size, chunk, err)
+		}
+	}
 }

@@ -184,7 +184,7 @@ func (k *Keypair) ServerTLS() *tls.Config {
 func (k *Keypair) serverConfig(m *material) *tls.Config {
 	return &tls.Config{
 		MinVersion: tls.VersionTLS13,
-		// The server's order decides, so only a client that offers nothing else gets HTTP/2, as gRPC clients do.
+		// The server's order decides. A node's listener reverses it for a client that prefers HTTP/2.
 		NextProtos: []string{"http/1.1", "h2"},
 		ClientAuth: tls.VerifyClientCertIfGiven,
 		ClientCAs:  m.roots,

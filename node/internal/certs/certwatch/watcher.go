@@ -119,16 +119,18 @@ func (w *Watcher) Run(run context.Context, signals <-chan os.Signal, onSignal fu
 	}
 }
 
-// renewOutdated renews the connections that use an old certificate of this node, because their handshake
-// raced with a reload. It also makes clients verified by a retiring root reconnect, so that they
-// present their new certificates.
+// renewOutdated renews the peers' connections that use an old certificate of this node, because their handshake
+// raced with a reload. Clients reconnect only for a change of the authority: many libraries never resume a stream.
 func (w *Watcher) renewOutdated() {
 	if w.keys == nil {
 		return
 	}
-	leaf, retiring := w.keys.Leaf(), w.retiringRoot()
+	leaf, roots, retiring := w.keys.Leaf(), w.keys.Roots(), w.retiringRoot()
 	w.server.RecycleIf(func(c server.Conn) bool {
-		return (c.Own != nil && !c.Own.Equal(leaf)) || (retiring != "" && verifiedBy(c.Peer, retiring))
+		if retiring == "" {
+			return lostRoot(c.Peer, roots)
+		}
+		return (c.Own != nil && !c.Own.Equal(leaf)) || verifiedBy(c.Peer, retiring)
 	})
 	w.net.RenewIf(func(c peer.Conn) bool { return c.Own != nil && !c.Own.Equal(leaf) })
 }
@@ -155,12 +157,23 @@ func verifiedBy(cs *tls.ConnectionState, root string) bool {
 	return false
 }
 
-// Reload reads the certificate files, and renews all connections if they have changed.
+// lostRoot reports whether the remote was verified, but by none of the roots.
+func lostRoot(cs *tls.ConnectionState, roots []*x509.Certificate) bool {
+	for _, chain := range cs.VerifiedChains {
+		if slices.ContainsFunc(roots, chain[len(chain)-1].Equal) {
+			return false
+		}
+	}
+	return len(cs.VerifiedChains) > 0
+}
+
+// Reload reads the certificate files. If they have changed, it renews the connections of peers, and after a change of
+// the roots also those of clients.
 func (w *Watcher) Reload(ctx context.Context) {
 	if w.keys == nil {
 		return
 	}
-	before, problem := w.keys.Leaf(), w.keys.Loads().Problem
+	before, roots, problem := w.keys.Leaf(), w.keys.Roots(), w.keys.Loads().Problem
 	changed, err := w.keys.Reload(time.Now())
 	switch {
 	case err != nil:
@@ -176,7 +189,9 @@ func (w *Watcher) Reload(ctx context.Context) {
 			w.server.CloseIf(rejectAll)
 			w.net.CloseIf(rejectAll)
 		}
-		w.server.Recycle()
+		if !slices.EqualFunc(roots, w.keys.Roots(), (*x509.Certificate).Equal) {
+			w.server.Recycle()
+		}
 		w.net.Renew()
 	case problem != nil:
 		w.log.InfoContext(ctx, "the certificate files match the certificates in use again", "serial", pki.Serial(before))

@@ -82,9 +82,6 @@ func TestDrainFinishesCallsAndEndsStreamsWithUnavailable(t *testing.T) {
 		g.DrainEtcdClients()
 		requireState(t, conn, connectivity.Idle)
 
-		if last, failed := watching.Recv(); failed != nil || last.GetHeader().GetRevision() != revision {
-			t.Errorf("the watch's last response is %v, %v; want its progress", last, failed)
-		}
 		_, err = watching.Recv()
 		requireStatus(t, err, rpctypes.ErrGRPCStopped)
 		<-time.After(3 * time.Second)
@@ -181,7 +178,7 @@ func TestSlowClientRepeatsWriteThatMetClosedConnection(t *testing.T) {
 	})
 }
 
-func TestRenewalSpreadsReconnections(t *testing.T) {
+func TestChangeOfRootsSpreadsReconnections(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const clients = 64
@@ -222,10 +219,23 @@ func TestConnectionIsNotReadyUntilNodeServes(t *testing.T) {
 		g.listen(nil)
 		conn := g.dial()
 		putting := startPut(t, conn)
-		<-time.After(5 * time.Second)
+		<-time.After(time.Second)
 		requireState(t, conn, connectivity.Connecting)
 		g.OpenHTTP2()
 		must(t, <-putting)
+	})
+}
+
+func TestSlowStartHoldsNoClientForLong(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		g, begun := newStartingRig(t), time.Now()
+		g.listen(nil)
+		for range 2 {
+			if err := put(t.Context(), g.dial()); status.Code(err) != codes.Unavailable || time.Since(begun) != 2*time.Second {
+				t.Errorf("got %v after %v", err, time.Since(begun))
+			}
+		}
 	})
 }
 

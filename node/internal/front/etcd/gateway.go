@@ -11,9 +11,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
-	"sync/atomic"
-	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/codes"
@@ -28,8 +25,6 @@ import (
 
 const (
 	maxBody = maxMessage * 4 / 3 // keys and values are in base64
-	// A client has writeTimeout to read each chunk of a response.
-	writeTimeout = 30 * time.Second
 
 	statusClientLeft = 499
 )
@@ -38,7 +33,7 @@ const (
 func (s *Service) ServeJSON(w http.ResponseWriter, r *http.Request, client Client, body func(table string, limit int) ([]byte, error)) {
 	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("Cache-Control", "no-store")
-	x := &exchange{w: w, r: r, control: http.NewResponseController(w), body: body, receiver: client.Receiver()}
+	x := &exchange{httpCall: newHTTPCall(w, r, client), body: body}
 	if r.URL.Path == "/version" {
 		if x.allows(http.MethodGet, http.MethodHead) {
 			_ = x.write(http.StatusOK, fmt.Appendf(nil, `{"etcdserver":%[1]q,"etcdcluster":%[1]q,"storage":%[1]q}`, version), true, nil) // the client may have left
@@ -54,40 +49,45 @@ func (s *Service) ServeJSON(w http.ResponseWriter, r *http.Request, client Clien
 		m = unknownMethod("/" + path)
 	}
 	x.streams = m.streams
-	var helpers sync.WaitGroup
-	ctx, cancel := context.WithCancel(r.Context())
-	c := &call{
-		transport: x, s: s, receiver: x.receiver, receivers: &helpers,
-		requireLeader: r.Header.Get("Grpc-Metadata-"+rpctypes.MetadataRequireLeaderKey) == rpctypes.MetadataHasLeader,
+	x.call = &call{transport: x, s: s}
+	if m.waits {
+		x.call.ending = client.Leaving()
 	}
-	x.call = c
-	if m.endless {
-		w.Header().Set("Connection", "close") // it ends only when the client must reconnect, or has left
-		c.ending = client.Leaving()
-		helpers.Go(func() { x.hurry(ctx, c.ending) })
+	if m.streams && m.waits && r.ProtoMajor == 1 && r.ProtoMinor == 1 {
+		x.takeOverChunks()
+		defer x.endChunks()
 	}
-	err := s.serve(ctx, m, c, client)
-	cancel()
-	helpers.Wait()
-	if err != nil {
+	if err := x.serve(r.Context(), m, x.call, client, "Grpc-Metadata-"+rpctypes.MetadataRequireLeaderKey); err != nil {
 		x.fail(status.Convert(err))
 	}
 }
 
 // exchange is a request of the gateway and its response. It implements transport.
 type exchange struct {
-	w        http.ResponseWriter
-	r        *http.Request
-	control  *http.ResponseController
-	body     func(table string, limit int) ([]byte, error)
-	call     *call
-	receiver *answer.Client
-	streams  bool
+	*httpCall
+
+	body    func(table string, limit int) ([]byte, error)
+	call    *call
+	streams bool
+	chunks  bool // the exchange writes the chunks of HTTP/1.1 itself
 
 	requests *json.Decoder // nil until the body is read
 	size     int           // of the body
 	wrote    bool
-	hurried  atomic.Bool
+}
+
+// takeOverChunks lets a message be one chunk, because some clients parse each chunk alone. net/http would need all of it
+// in one write, in which a client that does not read cannot be told from a slow one.
+func (x *exchange) takeOverChunks() {
+	h := x.w.Header()
+	h.Set("Connection", "close")
+	h.Set("Transfer-Encoding", "identity")       // makes net/http send the bytes as they are, and is not sent itself
+	h["transfer-encoding"] = []string{"chunked"} //nolint:staticcheck // net/http passes it on because it is not canonical
+	x.chunks = true
+}
+
+func (x *exchange) endChunks() {
+	_ = x.write(http.StatusOK, []byte("0\r\n\r\n"), true, nil) // the client may have left
 }
 
 // allows reports whether the request has one of the methods, and refuses it otherwise.
@@ -145,7 +145,26 @@ func (x *exchange) decode(m proto.Message) error {
 
 func (x *exchange) send(ctx context.Context, m proto.Message, claim *answer.Claim) error {
 	defer claim.Release()
-	out := claim.NewWriter(ctx, func(part []byte, last bool) error { return x.write(http.StatusOK, part, last, claim) })
+	first := true
+	return x.encode(ctx, m, claim, func(part []byte, last bool) error {
+		if x.chunks && first {
+			size := len(part)
+			if !last {
+				size = x.measure(ctx, m, claim)
+			}
+			part = slices.Concat(fmt.Appendf(nil, "%x\r\n", size), part)
+		}
+		if x.chunks && last {
+			part = append(part, "\r\n"...)
+		}
+		first = false
+		return x.write(http.StatusOK, part, last, claim)
+	})
+}
+
+// encode passes on the text of a response in parts.
+func (x *exchange) encode(ctx context.Context, m proto.Message, claim *answer.Claim, send func(part []byte, last bool) error) error {
+	out := claim.NewWriter(ctx, send)
 	if x.streams {
 		out.Text(`{"result":`)
 	}
@@ -154,6 +173,15 @@ func (x *exchange) send(ctx context.Context, m proto.Message, claim *answer.Clai
 		out.Text("}\n")
 	}
 	return out.Flush()
+}
+
+// measure returns the length of the text of a response.
+func (x *exchange) measure(ctx context.Context, m proto.Message, claim *answer.Claim) (size int) {
+	_ = x.encode(ctx, m, claim, func(part []byte, _ bool) error { // fails only if this function does
+		size += len(part)
+		return nil
+	})
+	return size
 }
 
 // write sends a part of the response, or of one message of a stream. claim may be nil.
@@ -165,47 +193,7 @@ func (x *exchange) write(code int, part []byte, last bool, claim *answer.Claim) 
 		x.wrote = true
 		x.w.WriteHeader(code)
 	}
-	err := claim.Send(x.receiver, x, part)
-	if err == nil && last {
-		err = x.control.Flush()
-	}
-	if err != nil {
-		return fmt.Errorf("%w: %w", context.Canceled, err) // the client has left
-	}
-	return nil
-}
-
-// Write implements io.Writer for one chunk.
-func (x *exchange) Write(chunk []byte) (int, error) {
-	x.expectRead()
-	return x.w.Write(chunk)
-}
-
-// expectRead sets the deadline of the next write.
-func (x *exchange) expectRead() {
-	timeout := writeTimeout
-	if x.hurried.Load() {
-		timeout = closeAfter
-	}
-	_ = x.control.SetWriteDeadline(time.Now().Add(timeout)) // fails only on connections without deadlines
-}
-
-// hurry shortens the deadlines once a stream must end, so that a frozen client does not keep the port shut.
-func (x *exchange) hurry(ctx context.Context, ending <-chan struct{}) {
-	select {
-	case <-ending:
-		x.hurried.Store(true)
-		x.expectRead()
-	case <-ctx.Done():
-	}
-}
-
-// begin has nothing to count: net/http knows that the connection is busy.
-func (*exchange) begin() func() { return func() {} }
-
-func (x *exchange) cut() bool {
-	cause := context.Cause(x.r.Context())
-	return cause != nil && !errors.Is(cause, context.Canceled) // net/http's cause for a disconnect
+	return x.sendPart(part, last, claim)
 }
 
 func (x *exchange) fail(s *status.Status) { x.writeError(httpStatus(s.Code()), s) }
@@ -217,6 +205,9 @@ func (x *exchange) writeError(code int, s *status.Status) {
 	if x.streams {
 		text = fmt.Appendf(nil, `{"error":{"code":%d,"grpc_code":%[1]d,"http_code":%d,"http_status":%q,"message":%s}}`+"\n",
 			s.Code(), code, http.StatusText(code), message)
+	}
+	if x.chunks {
+		text = fmt.Appendf(nil, "%x\r\n%s\r\n", len(text), text)
 	}
 	_ = x.write(code, text, true, nil) // the client may have left
 }

@@ -14,7 +14,7 @@ import (
 
 func (g *rig) request(method, path, body string) *http.Response {
 	g.t.Helper()
-	req, err := http.NewRequestWithContext(g.t.Context(), method, "http://a"+path, strings.NewReader(body))
+	req, err := http.NewRequestWithContext(g.t.Context(), method, g.url+path, strings.NewReader(body))
 	must(g.t, err)
 	resp, err := g.web.Do(req)
 	must(g.t, err)

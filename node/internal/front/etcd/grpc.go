@@ -193,10 +193,7 @@ func (c *connection) Close() error {
 func (c *connection) handle(_ any, stream grpc.ServerStream) error {
 	ctx := stream.Context()
 	name, _ := grpc.Method(ctx)
-	m := c.s.byName[name]
-	if m == nil {
-		m = unknownMethod(name)
-	}
+	m := c.s.method(name)
 	in, ok := grpc.ServerTransportStreamFromContext(ctx).(messageReader)
 	if !ok {
 		return status.Error(codes.Internal, "tidal: it was built with an unsuitable release of grpc-go")
@@ -206,12 +203,13 @@ func (c *connection) handle(_ any, stream grpc.ServerStream) error {
 			return readError(err)
 		}
 	}
-	g := &grpcCall{stream: stream, in: in, c: c, streams: m.streams}
+	g := &grpcCall{stream: stream, c: c, streams: m.streams}
+	g.messages = messages{in: in, call: &g.call, arriving: c.arriving, codec: c.codec}
 	g.call = call{
 		transport: g, s: c.s, receiver: c.client.Receiver(), ending: c.ending, receivers: &c.receivers,
 		requireLeader: slices.Contains(metadata.ValueFromIncomingContext(ctx, rpctypes.MetadataRequireLeaderKey), rpctypes.MetadataHasLeader),
 	}
-	if m.streams {
+	if m.lasts() {
 		g.call.budgeted = c.streams.Add(1) > freeStreams
 		defer c.streams.Add(-1)
 	}
@@ -220,9 +218,9 @@ func (c *connection) handle(_ any, stream grpc.ServerStream) error {
 
 // grpcCall implements transport.
 type grpcCall struct {
+	messages
+
 	stream grpc.ServerStream
-	in     messageReader
-	header [messageHeader]byte
 	c      *connection
 	call   call
 

@@ -16,9 +16,13 @@ type method struct {
 	paths   []string // at the gateway, below /v3
 	rows    bool     // its requests count in the report of a roll
 	streams bool
-	endless bool // its responses go on after the last request
+	waits   bool // it may go on for any time after its last request
+	open    bool // it needs no certificate, and concerns no table
 	serve   handler
 }
+
+// lasts reports whether a call must be told to end, because a drain cannot wait for it.
+func (m *method) lasts() bool { return m.streams || m.waits }
 
 // methods returns etcd's calls, except those that unknownMethod answers.
 func methods() []method {
@@ -36,7 +40,7 @@ func methods() []method {
 		rows("KV/Compact", unary((*call).compact), "/kv/compaction"),
 		other("KV/RangeStream", instead("read in pages with Range")),
 
-		{name: "etcdserverpb.Watch/Watch", paths: []string{"/watch"}, rows: true, streams: true, endless: true, serve: serveWatch},
+		{name: "etcdserverpb.Watch/Watch", paths: []string{"/watch"}, rows: true, streams: true, waits: true, serve: serveWatch},
 
 		rows("Lease/LeaseGrant", unary((*call).grant), "/lease/grant"),
 		rows("Lease/LeaseRevoke", unary((*call).revoke), "/lease/revoke", "/kv/lease/revoke"),
@@ -61,20 +65,34 @@ func methods() []method {
 
 		other("Auth/Authenticate", unary((*call).authenticate), "/auth/authenticate"),
 		other("Auth/AuthStatus", unary((*call).authStatus), "/auth/status"),
+
+		{name: "v3lockpb.Lock/Lock", paths: []string{"/lock/lock"}, rows: true, waits: true, serve: unary((*call).lock)},
+		{name: "v3lockpb.Lock/Unlock", paths: []string{"/lock/unlock"}, rows: true, serve: unary((*call).unlock)},
+
+		{name: "v3electionpb.Election/Campaign", paths: []string{"/election/campaign"}, rows: true, waits: true, serve: unary((*call).campaign)},
+		{name: "v3electionpb.Election/Proclaim", paths: []string{"/election/proclaim"}, rows: true, serve: unary((*call).proclaim)},
+		{name: "v3electionpb.Election/Leader", paths: []string{"/election/leader"}, rows: true, serve: unary((*call).leader)},
+		{name: "v3electionpb.Election/Observe", paths: []string{"/election/observe"}, rows: true, streams: true, waits: true, serve: serveObserve},
+		{name: "v3electionpb.Election/Resign", paths: []string{"/election/resign"}, rows: true, serve: unary((*call).resign)},
+
+		{name: "grpc.health.v1.Health/Check", open: true, serve: unary((*call).checkHealth)},
+		{name: "grpc.health.v1.Health/Watch", open: true, streams: true, waits: true, serve: serveHealth},
 	}
+}
+
+// method returns the method with a gRPC name.
+func (s *Service) method(name string) *method {
+	if m := s.byName[name]; m != nil {
+		return m
+	}
+	return unknownMethod(name)
 }
 
 // unknownMethod returns the answer to a gRPC name or a gateway path that methods does not list.
 func unknownMethod(name string) *method {
-	advice := "tidal has etcd's services KV, Watch and Lease, and its calls MemberList, Status and Alarm"
-	for _, service := range []struct{ name, path, advice string }{
-		{"/etcdserverpb.Auth/", "/auth/", "clients are identified by their certificates; use tidal certs issue and tidal access grant"},
-		{"/v3lockpb.Lock/", "/lock/", "use the client's own locks, such as etcdctl lock"},
-		{"/v3electionpb.Election/", "/election/", "use the client's own elections, such as etcdctl elect"},
-	} {
-		if strings.HasPrefix(name, service.name) || strings.HasPrefix(name, service.path) {
-			advice = service.advice
-		}
+	advice := "tidal has etcd's services KV, Watch, Lease, Lock and Election, and its calls MemberList, Status and Alarm"
+	if strings.HasPrefix(name, "/etcdserverpb.Auth/") || strings.HasPrefix(name, "/auth/") {
+		advice = "clients are identified by their certificates; use tidal certs issue and tidal access grant"
 	}
 	return &method{name: "unknown", serve: instead(advice)}
 }

@@ -34,8 +34,17 @@ type messageReader interface {
 	Read(n int) (mem.BufferSlice, error)
 }
 
+// messages reads the requests of a gRPC call.
+type messages struct {
+	in       messageReader
+	call     *call
+	arriving chan struct{} // a semaphore of maxArriving
+	codec    codec
+	header   [messageHeader]byte
+}
+
 // receive leaves a message in the client, except for one window, until the node has room for it.
-func (g *grpcCall) receive(ctx context.Context, m proto.Message, body *kv.Body) error {
+func (g *messages) receive(ctx context.Context, m proto.Message, body *kv.Body) error {
 	size, err := g.nextSize()
 	if err != nil {
 		return err
@@ -46,17 +55,17 @@ func (g *grpcCall) receive(ctx context.Context, m proto.Message, body *kv.Body) 
 		}
 		return g.read(ctx, m, size, body)
 	}
-	window := g.c.s.calls.For(g.call.Table)
+	window := g.call.s.calls.For(g.call.Table)
 	if err = window.Reserve(min(size, callWindow)); err != nil {
 		return err
 	}
 	defer window.Release()
 	select {
-	case g.c.arriving <- struct{}{}:
+	case g.arriving <- struct{}{}:
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	defer func() { <-g.c.arriving }()
+	defer func() { <-g.arriving }()
 	_, err = patiently(ctx, func() (struct{}, error) { return struct{}{}, body.ReserveWhole(size) })
 	if err != nil {
 		return err
@@ -65,7 +74,7 @@ func (g *grpcCall) receive(ctx context.Context, m proto.Message, body *kv.Body) 
 }
 
 // nextSize reads the header of the next message. Its errors have the codes and texts of RecvMsg.
-func (g *grpcCall) nextSize() (int, error) {
+func (g *messages) nextSize() (int, error) {
 	err := g.in.ReadMessageHeader(g.header[:])
 	if errors.Is(err, io.EOF) {
 		return 0, io.EOF
@@ -82,9 +91,9 @@ func (g *grpcCall) nextSize() (int, error) {
 	return int(size), nil
 }
 
-func (g *grpcCall) compressed() bool { return g.header[0] != 0 }
+func (g *messages) compressed() bool { return g.header[0] != 0 }
 
-func (g *grpcCall) read(ctx context.Context, m proto.Message, size int, body *kv.Body) error {
+func (g *messages) read(ctx context.Context, m proto.Message, size int, body *kv.Body) error {
 	data, err := g.in.Read(size)
 	if errors.Is(err, io.EOF) {
 		return readError(io.ErrUnexpectedEOF)
@@ -98,7 +107,7 @@ func (g *grpcCall) read(ctx context.Context, m proto.Message, size int, body *kv
 			return err
 		}
 	}
-	if err = g.c.codec.Unmarshal(plain, m); err != nil {
+	if err = g.codec.Unmarshal(plain, m); err != nil {
 		return status.Errorf(codes.Internal, "grpc: failed to unmarshal the received message: %v", err)
 	}
 	return nil

@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -83,6 +84,9 @@ type rig struct {
 	full  []string
 	port  *bufconn.Listener
 	web   *http.Client
+	url   string
+
+	unready atomic.Bool
 
 	mu       sync.Mutex
 	outcomes []kv.Outcome
@@ -94,6 +98,10 @@ func (f front) ServeHTTP2(ctx context.Context, nc net.Conn, c *server.EtcdClient
 	f.Service.ServeHTTP2(ctx, nc, c)
 }
 
+func (f front) ServeCall(w http.ResponseWriter, r *http.Request, c *server.EtcdClient) {
+	f.Service.ServeCall(w, r, c)
+}
+
 func (f front) ServeJSON(w http.ResponseWriter, r *http.Request, c *server.EtcdClient, body func(string, int) ([]byte, error)) {
 	f.Service.ServeJSON(w, r, c, body)
 }
@@ -102,7 +110,7 @@ func (f front) ServeJSON(w http.ResponseWriter, r *http.Request, c *server.EtcdC
 func newStartingRig(t *testing.T) *rig {
 	t.Helper()
 	log := slog.New(slog.DiscardHandler)
-	g := &rig{t: t, Server: server.NewStarting(server.Startup{Node: "a", Log: log}), port: bufconn.Listen(1 << 20)}
+	g := &rig{t: t, Server: server.NewStarting(server.Startup{Node: "a", Log: log}), port: bufconn.Listen(1 << 20), url: "http://a"}
 	g.owner.handle = func(context.Context, *api.Request) error { return nil }
 	g.rows = kv.New(kv.Options{
 		Node: "a", Router: &g.owner, Level: func() uint64 { return 3 }, NewID: func() api.RequestID { return api.RequestID{1} },
@@ -115,6 +123,7 @@ func newStartingRig(t *testing.T) *rig {
 	g.etcd = etcd.New(etcd.Options{
 		Node: "a", Rows: g.rows, Progress: 5 * time.Second, Log: log, Cluster: func() api.ClusterID { return api.ClusterID{1} },
 		Table:     func(string) (etcd.Table, bool) { return etcd.Table{ID: 1, Owner: "a", Term: 2, Full: g.full}, true },
+		Ready:     func() bool { return !g.unready.Load() },
 		DiskUsage: func(api.TableID) (uint64, error) { return 0, nil },
 		Members: func() []api.Member {
 			return []api.Member{
@@ -143,12 +152,12 @@ func newRig(t *testing.T) *rig {
 	return g
 }
 
-// listen serves the rig's port, with TLS unless conf is nil.
+// listen serves the rig's port, with TLS unless conf is nil. If that has only HTTP/2, the connections are shared ones.
 func (g *rig) listen(conf *tls.Config) {
 	web, transport := g.HTTPServer(), &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) { return g.port.DialContext(ctx) }}
 	var l net.Listener = g.port
 	if conf != nil {
-		l = tls.NewListener(l, conf)
+		l = tls.NewListener(offering{l, len(conf.NextProtos) == 1}, conf)
 	}
 	go func() { _ = web.Serve(l) }()
 	g.web = &http.Client{Transport: transport}
@@ -157,6 +166,25 @@ func (g *rig) listen(conf *tls.Config) {
 		g.EndStreams(g.t.Context()) // that context has ended
 		_ = web.Close()
 	})
+}
+
+// offering is a listener whose clients may have offered HTTP/1.1 besides HTTP/2.
+type offering struct {
+	net.Listener
+
+	both bool
+}
+
+type offeringBoth struct{ net.Conn }
+
+func (offeringBoth) OffersHTTP1() bool { return true }
+
+func (l offering) Accept() (net.Conn, error) {
+	nc, err := l.Listener.Accept()
+	if l.both {
+		nc = offeringBoth{nc}
+	}
+	return nc, err
 }
 
 // dial returns a client that has not connected yet.

@@ -35,6 +35,8 @@ const (
 	// A stream has several goroutines.
 	streamBytes    = 32 << 10
 	maxStreamBytes = 1 << 30
+	// maxAnonymousBytes lets 4,096 calls of the health service be open.
+	maxAnonymousBytes = 8192 * streamBytes
 	// maxRenewalBytes lets a table have 1,024 renewals in progress. More would not be faster, and their goroutines would
 	// delay the requests of other tables.
 	maxRenewalBytes = 2048 * callBytes
@@ -61,6 +63,7 @@ type Options struct {
 	Progress time.Duration
 	Cluster  func() api.ClusterID
 	Members  func() []api.Member
+	Ready    func() bool // what /readyz reports
 	Table    func(name string) (Table, bool)
 	// DiskUsage returns the bytes of this node's replica of a table.
 	DiskUsage func(api.TableID) (uint64, error)
@@ -88,7 +91,7 @@ type Service struct {
 	byPath map[string]*method
 
 	// The budgets are separate, so that a client that leaks streams or floods them does not keep out the calls of its table.
-	calls, streams, renewals *kv.Budget
+	calls, streams, renewals, anonymous *kv.Budget
 
 	lastCluster atomic.Pointer[tableCluster]
 }
@@ -98,6 +101,7 @@ func New(o Options) *Service {
 	s := &Service{
 		o: o, member: memberID(o.Node), byName: map[string]*method{}, byPath: map[string]*method{},
 		calls: kv.NewBudget(maxCallBytes), streams: kv.NewBudget(maxStreamBytes), renewals: kv.NewBudget(maxRenewalBytes),
+		anonymous: kv.NewBudget(maxAnonymousBytes),
 	}
 	for _, m := range methods() {
 		s.byName["/"+m.name] = &m
@@ -143,6 +147,9 @@ func (s *Service) serve(ctx context.Context, m *method, c *call, client Client) 
 			err = statusOf(api.AsError(errPanic), false)
 		}
 	}()
+	if m.open {
+		return statusOf(c.executeOpen(ctx, m, client), false)
+	}
 	begun := time.Now()
 	principal, err := client.Enter()
 	if err == nil {
@@ -154,7 +161,7 @@ func (s *Service) serve(ctx context.Context, m *method, c *call, client Client) 
 	}
 	// A stream reports its own requests. One that fails is a refusal too.
 	if m.rows && (!m.streams || api.CodeOf(err) != "") {
-		if m.streams {
+		if m.lasts() {
 			begun = time.Now()
 		}
 		c.report(begun, err)
@@ -170,7 +177,7 @@ func (s *Service) serve(ctx context.Context, m *method, c *call, client Client) 
 
 // execute serves an authorized call. A stream ends with the caller's grant.
 func (c *call) execute(ctx context.Context, m *method, client Client) error {
-	if !m.streams {
+	if !m.lasts() {
 		open := c.s.calls.For(c.Table)
 		if err := open.Reserve(callBytes); err != nil {
 			return err
@@ -196,6 +203,19 @@ func (c *call) execute(ctx context.Context, m *method, client Client) error {
 	return err
 }
 
+// executeOpen serves a call that needs no certificate. All such calls share the room of one table.
+func (c *call) executeOpen(ctx context.Context, m *method, client Client) error {
+	if _, err := client.Enter(); err == nil { // or else its connection counts as idle, and may be closed
+		defer client.Exit()
+	}
+	open := c.s.anonymous.For("")
+	if err := open.Reserve(streamBytes); err != nil {
+		return err
+	}
+	defer open.Release()
+	return m.serve(ctx, c)
+}
+
 // report counts a request for the report of a roll.
 func (c *call) report(begun time.Time, err error) {
 	code := api.CodeOf(err)
@@ -217,9 +237,7 @@ func unary[Q any, P message[Q], R proto.Message](f func(*call, context.Context, 
 		req := P(new(Q))
 		body := c.s.o.Rows.Bodies().For(c.Table)
 		defer body.Release()
-		if err := c.receive(ctx, req, &body); errors.Is(err, io.EOF) {
-			return status.Error(codes.InvalidArgument, "tidal: the call has no request")
-		} else if err != nil {
+		if err := c.receiveOne(ctx, req, &body); err != nil {
 			return err
 		}
 		claim := c.s.o.Rows.Answers().Claim(c.Table)
@@ -236,6 +254,15 @@ func unary[Q any, P message[Q], R proto.Message](f func(*call, context.Context, 
 		}
 		return c.send(ctx, resp, claim)
 	}
+}
+
+// receiveOne receives the only request of a call.
+func (c *call) receiveOne(ctx context.Context, req proto.Message, body *kv.Body) error {
+	err := c.receive(ctx, req, body)
+	if errors.Is(err, io.EOF) {
+		return status.Error(codes.InvalidArgument, "tidal: the call has no request")
+	}
+	return err
 }
 
 // receiveAll passes on the requests of a stream until ctx ends. ended then gets the cause, or nil after the last request.

@@ -24,6 +24,7 @@ type servedConn struct {
 	net.Conn
 
 	leaf  atomic.Pointer[x509.Certificate]
+	both  atomic.Bool   // the client has offered HTTP/2, and then HTTP/1.1
 	reads chan struct{} // closed at the first read
 	first sync.Once
 
@@ -46,6 +47,9 @@ func (s *servedConn) Read(p []byte) (int, error) {
 
 // Show implements pki.Shown.
 func (s *servedConn) Show(leaf *x509.Certificate) { s.leaf.Store(leaf) }
+
+// OffersHTTP1 reports whether the client of an HTTP/2 connection has offered HTTP/1.1 too, which gRPC's own clients do not.
+func (s *servedConn) OffersHTTP1() bool { return s.both.Load() }
 
 // Served returns the certificate; nil before the handshake.
 func (s *servedConn) Served() *x509.Certificate { return s.leaf.Load() }
@@ -77,12 +81,30 @@ func NewTurnstile(brake func() bool) *pace.Turnstile {
 // GetConfigForClient.
 func NewTLS(ctx context.Context, inner net.Listener, conf *tls.Config, clients *pace.Turnstile, s Server, log *slog.Logger) net.Listener {
 	refused := &refusals{log: log}
-	conf = pacedTLS(conf, clients, NewTurnstile(nil)) //nolint:contextcheck // each handshake has its own
+	conf = pacedTLS(inClientOrder(conf), clients, NewTurnstile(nil)) //nolint:contextcheck // each handshake has its own
 	return &tlsListener{Listener: inner, conf: conf, spare: s.Spare, handshake: func(c *tls.Conn) {
 		err := c.HandshakeContext(ctx) // the server gets the same error, and closes the connection
 		s.HandshakeDone(c)
 		refused.note(ctx, c.RemoteAddr(), err)
 	}}
+}
+
+// inClientOrder gives HTTP/2 to a client that prefers it to HTTP/1.1: a proxy may have gRPC calls to pass on.
+func inClientOrder(conf *tls.Config) *tls.Config {
+	next := conf.GetConfigForClient
+	conf.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
+		chosen, err := next(hello)
+		served, ours := hello.Conn.(*servedConn)
+		h2 := slices.Index(hello.SupportedProtos, "h2")
+		if err != nil || !ours || h2 < 0 || h2 > slices.Index(hello.SupportedProtos, "http/1.1") {
+			return chosen, err
+		}
+		served.both.Store(true)
+		chosen = chosen.Clone()
+		chosen.NextProtos = []string{"h2"}
+		return chosen, nil
+	}
+	return conf
 }
 
 // pacedTLS makes handshakes take turns. A thousand clients that connect at once need a second of processor time, which

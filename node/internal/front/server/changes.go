@@ -49,7 +49,9 @@ func (x *exchange) watchChanges() error {
 	defer stream.Close()
 	ctx, release := x.s.o.Rows.WhileAllowed(x.r.Context(), c, api.RoleReader)
 	defer release()
-	x.w.Header()["Connection"] = []string{"close"}
+	if x.r.ProtoMajor == 1 {
+		x.w.Header()["Connection"] = []string{"close"}
+	}
 	nc, _ := ctx.Value(connKey{}).(net.Conn)
 	x.s.addWatch(nc, stream)
 	if after, err = x.beginWatch(ctx, stream, c, w, after); err != nil {
@@ -209,7 +211,7 @@ func (w watching) leave(why reason) {
 		return
 	}
 	w.stream.Finish()
-	time.AfterFunc(watchEndTimeout, func() { _ = rawConn(w.nc).Close() }) // it may be closed already
+	time.AfterFunc(watchEndTimeout, func() { abort(w.nc) })
 }
 
 func errUntrusted() error {

@@ -112,7 +112,8 @@ func (s *Server) trackConn(nc net.Conn, state http.ConnState) {
 // admitConn admits the connection of an authorized request, or refuses the request and closes the connection.
 func (x *exchange) admitConn(nc net.Conn) error {
 	s := x.s
-	if s.admit(x.r.Context(), nc) {
+	ctx := x.r.Context()
+	if part, shared := nc.(*sharedRequest); (!shared || s.admit(ctx, part.Conn)) && s.admit(ctx, nc) {
 		return nil
 	}
 	x.w.Header()["Connection"] = []string{"close"}
@@ -170,7 +171,7 @@ func (s *Server) tryAdmit(nc net.Conn) bool {
 
 func (s *Server) closeEvicted(victims []net.Conn) {
 	for _, nc := range victims {
-		_ = rawConn(nc).Close() // it may be closed already
+		abort(nc)
 	}
 	if len(victims) > 0 {
 		s.countShed(len(victims))

@@ -49,7 +49,7 @@ type conn struct {
 	used        bool // at least one request has begun
 	accepted    time.Time
 	handshaking bool                 // the TLS handshake is in progress
-	stale       bool                 // certificates changed after the handshake, or the client's is about to expire
+	stale       bool                 // the authority changed after the handshake, or the client's certificate is about to expire
 	lastActive  time.Time            // last start or end of a request or of the handshake
 	tls         *tls.ConnectionState // nil during the handshake, and in plaintext
 	occupant    occupant
@@ -274,8 +274,8 @@ func (s *Server) EndStreams(ctx context.Context) {
 	s.conns.streams.Wait()
 }
 
-// Recycle marks all connections as stale after a change of this node's certificate or trusted
-// roots. Each closes after its next response, and Tidy closes the idle ones.
+// Recycle marks all connections as stale after a change of the trusted roots.
+// Each closes after its next response, and Tidy closes the idle ones.
 func (s *Server) Recycle() { s.recycleIf(func(net.Conn, *conn) bool { return true }) }
 
 // RecycleIf is Recycle for the matching TLS connections.
@@ -369,7 +369,7 @@ func (s *Server) Conns() []Conn {
 	defer s.conns.mu.Unlock()
 	var out []Conn
 	for nc, entry := range s.conns.open {
-		if entry.tls != nil {
+		if _, part := nc.(*sharedRequest); entry.tls != nil && !part {
 			out = append(out, connOf(nc, entry))
 		}
 	}

@@ -18,9 +18,10 @@ import (
 )
 
 const (
-	// http2Hold is the longest wait of an HTTP/2 connection for OpenHTTP2. gRPC clients give an attempt 20 s.
-	http2Hold = 10 * time.Second
-	// recycleSpread is the time over which etcd clients reconnect after a change of certificates. All nodes may renew
+	// http2Hold is the time from the server's start in which HTTP/2 connections wait for OpenHTTP2. Later ones are closed:
+	// a client that is held cannot renew its lease of 5 s at another node.
+	http2Hold = 2 * time.Second
+	// recycleSpread is the time over which etcd clients reconnect after a change of the authority. It reaches all nodes
 	// together, and kube-apiserver has some 60 connections to each: at once, its calls would wait for all the handshakes.
 	recycleSpread = 3 * time.Second
 	// prefaceStart is the part of the HTTP/2 preface that net/http takes for a request.
@@ -34,6 +35,8 @@ type Etcd interface {
 	// ServeHTTP2 serves a connection from its preface on. It returns when the connection is closed and its calls have
 	// ended. When ctx ends, it cuts them off.
 	ServeHTTP2(ctx context.Context, nc net.Conn, c *EtcdClient)
+	// ServeCall answers a gRPC call on a shared connection.
+	ServeCall(w http.ResponseWriter, r *http.Request, c *EtcdClient)
 	// ServeJSON answers a request of the JSON gateway. body reads the body of the request to a table, up to a limit.
 	ServeJSON(w http.ResponseWriter, r *http.Request, c *EtcdClient, body func(table string, limit int) ([]byte, error))
 }
@@ -194,13 +197,19 @@ func (s *Server) DrainEtcdClients() {
 // serveALPN serves a connection whose TLS handshake chose HTTP/2.
 func (s *Server) serveALPN(_ *http.Server, nc *tls.Conn, h http.Handler) {
 	// net/http passes the connection's context in this way to x/net/http2 as well.
-	if base, ok := h.(interface{ BaseContext() context.Context }); ok {
-		s.serveHTTP2(base.BaseContext(), nc, new(nc.ConnectionState()), func() (net.Conn, error) { return nc, nil })
+	base, ok := h.(interface{ BaseContext() context.Context })
+	if !ok {
+		return
 	}
+	if raw, ok := nc.NetConn().(interface{ OffersHTTP1() bool }); ok && raw.OffersHTTP1() {
+		s.serveShared(base.BaseContext(), nc)
+		return
+	}
+	s.serveHTTP2(base.BaseContext(), nc, new(nc.ConnectionState()), func() (net.Conn, error) { return nc, nil })
 }
 
 // isPreface reports whether net/http has read the start of an HTTP/2 connection. That happens in plaintext, and with
-// a gRPC client whose TLS configuration also offers HTTP/1.1.
+// a gRPC client whose TLS configuration prefers HTTP/1.1.
 func isPreface(r *http.Request) bool {
 	return r.Method == "PRI" && r.ProtoMajor == 2 && r.RequestURI == "*" && len(r.Header) == 0
 }
@@ -265,7 +274,7 @@ func (s *Server) awaitHTTP2(ctx context.Context, c *EtcdClient) bool {
 	select {
 	case <-s.gate.http2:
 		return true
-	case <-time.After(http2Hold):
+	case <-time.After(http2Hold - time.Since(s.started)):
 	case <-c.leaving:
 	case <-ctx.Done():
 	}
@@ -278,10 +287,14 @@ type rawClosingConn struct{ net.Conn }
 // Close implements net.Conn.
 func (c rawClosingConn) Close() error { return rawConn(c.Conn).Close() }
 
-// isGateway reports whether a request is for etcd's JSON gateway.
+// isGateway reports whether a request is for etcd's JSON gateway, or is a gRPC call.
 func (s *Server) isGateway(r *http.Request) bool {
 	path := r.URL.Path
-	return s.o.Etcd != nil && (path == "/version" || strings.HasPrefix(path, "/v3/") || strings.HasPrefix(path, "/v3beta/"))
+	return s.o.Etcd != nil && (path == "/version" || strings.HasPrefix(path, "/v3/") || strings.HasPrefix(path, "/v3beta/") || isGRPC(r))
+}
+
+func isGRPC(r *http.Request) bool {
+	return r.ProtoMajor == 2 && strings.HasPrefix(r.Header.Get("Content-Type"), "application/grpc")
 }
 
 // gateway passes a request to Options.Etcd. nc is its connection.
@@ -294,6 +307,10 @@ func (x *exchange) gateway(nc net.Conn) {
 	x.route = gatewayRoute
 	if x.r.Method == http.MethodPost || x.r.Method == http.MethodGet {
 		x.method = x.r.Method
+	}
+	if isGRPC(x.r) {
+		x.s.o.Etcd.ServeCall(gatewayResponse{x.w, x}, x.r, c)
+		return
 	}
 	if x.r.ContentLength != 0 {
 		x.expectBody()

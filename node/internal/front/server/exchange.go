@@ -25,6 +25,10 @@ import (
 const (
 	// headerTimeout is the time limit for reading a request's header.
 	headerTimeout = 10 * time.Second
+	maxHeader     = 64 << 10 // bytes
+
+	// responseTimeout is the time limit of a response that sets no deadlines of its own.
+	responseTimeout = 5 * time.Minute
 
 	// bodyTimeout is the time limit for each bodyChunk of a body.
 	bodyTimeout = 30 * time.Second

@@ -32,7 +32,7 @@ const (
 	nodeDrains reason = iota // the port is still open
 	portShut
 	nodeStops
-	connStale     // the node's certificate or its roots have changed, or the client's is about to expire
+	connStale     // the authority changes, or the client's certificate is about to expire
 	connOutstays  // see conn.outstays
 	certExpired   // the client's
 	certUntrusted // the client's

@@ -149,15 +149,15 @@ func (s *Server) Configure(o Options) {
 func (s *Server) Handler() http.Handler { return http.HandlerFunc(s.serve) }
 
 // HTTPServer returns an http.Server with the handler and with time and size limits against slow
-// clients. HTTP/2 connections go to Options.Etcd. The caller may set TLSConfig and BaseContext, but not ConnState.
+// clients. HTTP/2 connections go to Options.Etcd, unless their clients also offer HTTP/1.1. The caller may set TLSConfig and BaseContext, but not ConnState.
 // Cancelling BaseContext with a cause marks the open requests as Cut.
 func (s *Server) HTTPServer() *http.Server {
 	s.web = &http.Server{
 		Handler:           s.Handler(),
 		ReadHeaderTimeout: headerTimeout,
-		WriteTimeout:      5 * time.Minute,
+		WriteTimeout:      responseTimeout,
 		IdleTimeout:       IdleTimeout,
-		MaxHeaderBytes:    64 << 10,
+		MaxHeaderBytes:    maxHeader,
 		ConnState:         s.trackConn,
 		ConnContext:       connContext,
 		TLSNextProto:      map[string]func(*http.Server, *tls.Conn, http.Handler){"h2": s.serveALPN},

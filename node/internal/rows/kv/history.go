@@ -15,8 +15,8 @@ import (
 // ownerlessWait is the wait for an owner of a read that has a fallback. It covers a hand-over.
 const ownerlessWait = 500 * time.Millisecond
 
-// silentOwnerWait is that wait while the owner counts as alive. It may have just frozen, and etcdctl gives up after 5 s.
-const silentOwnerWait = 2 * time.Second
+// silentOwnerWait is the wait of a serializable read for an owner that counts as alive, and may have just frozen.
+const silentOwnerWait = 250 * time.Millisecond
 
 // Caller is a client of one history table. Its requests end at the deadline of their context, or after api.Patience.
 type Caller struct {
@@ -71,25 +71,19 @@ func (s *Service) Serializable(ctx context.Context, c Caller, t *history.Txn) (*
 		return nil, err
 	}
 	req := c.request(ctx, api.OpQuery, history.AppendTxn(nil, t))
-	fallback := *req
-	owned, patient := s.o.Owned(c.Table), *req
-	if owned {
-		endWithin(req, silentOwnerWait)
-	} else {
-		endWithin(req, ownerlessWait)
+	first, local := *req, *req
+	local.Local = true
+	if s.o.Owned(c.Table) {
+		endWithin(&first, silentOwnerWait)
+		a, err := s.call(ctx, &first)
+		if code := api.CodeOf(err); !api.KindOf(code).Route && code != api.CodeTooMany { // a large read needs more time
+			return a, err
+		}
 	}
-	a, err := s.call(ctx, req)
-	if !api.KindOf(api.CodeOf(err)).Route {
+	if a, err := s.call(ctx, &local); !api.KindOf(api.CodeOf(err)).Route && api.CodeOf(err) != api.CodeTableNotFound {
 		return a, err
 	}
-	fallback.Local = true
-	if a, failed := s.call(ctx, &fallback); !api.KindOf(api.CodeOf(failed)).Route {
-		return a, failed
-	}
-	if owned { // this node has no replica
-		return s.call(ctx, &patient)
-	}
-	return nil, err
+	return s.call(ctx, req) // this node has no replica
 }
 
 // Compact discards the history before a revision.

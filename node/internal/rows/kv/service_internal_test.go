@@ -136,10 +136,10 @@ func TestSerializableReadIsLocalOnlyWithoutAnOwner(t *testing.T) {
 	if _, err := s.Serializable(t.Context(), writer(), &history.Txn{}); err != nil || r.requests[0].Deadline.IsZero() {
 		t.Errorf("with an owner that has just frozen: %v, %+v", err, r.requests)
 	}
-	r.requests = nil
+	r.requests, r.err = nil, nil
 	s.o.Owned = func(string) bool { return false }
 	_, err := s.Serializable(t.Context(), writer(), &history.Txn{})
-	if err != nil || len(r.requests) != 2 || r.requests[0].Deadline.IsZero() || !r.requests[1].Local {
+	if err != nil || len(r.requests) != 1 || !r.requests[0].Local {
 		t.Errorf("without an owner: %v, %+v", err, r.requests)
 	}
 }

@@ -26,7 +26,10 @@ type watcher struct {
 	id     ID
 	stream *Stream
 	group  *group
-	active bool // it got events since the last periodic progress; only its stream uses this
+
+	// Only its stream uses these.
+	active bool  // it got events since the last periodic progress
+	resume int64 // the revision at which its client would resume, unless it gets progress
 
 	// The feed's lock guards the rest.
 	// Invariant: the watch has been sent all its events before next. Unless it is pending, it has no event from next
@@ -51,6 +54,7 @@ type feed struct {
 	pager   pager // of the revisions after the ring
 	scan    scan
 	term    uint64 // highest term of an answer
+	floor   int64  // highest floor of an answer
 	index   index
 	pending watchers
 	streams map[*Stream]struct{}
@@ -166,7 +170,7 @@ func (f *feed) nextPoll() history.Poll {
 func (f *feed) receive(p history.Poll, a *history.Answer) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.term = max(f.term, a.Term)
+	f.term, f.floor = max(f.term, a.Term), max(f.floor, a.Floor)
 	switch {
 	case a.Lost:
 		f.skipLocked(a.Revision)

@@ -63,6 +63,7 @@ func (s *Stream) serve(ctx context.Context, w *watcher) bool {
 	if len(b.events) > 0 {
 		header := s.round.header
 		header.Revision, w.active = b.through, true
+		w.resume = b.events[len(b.events)-1].Row.Modified + 1
 		s.outbox = append(s.outbox, Notice{Kind: Events, Watch: w.id, Header: header, Events: b.events})
 	}
 	return s.advance(w, &b)
@@ -141,7 +142,11 @@ func (s *Stream) reportWatchesLocked() {
 		if lags {
 			header.Revision = w.next - 1
 		}
-		if (s.round.last || !w.active) && (s.o.Backlog || !lags) && !s.startsLater(w) {
+		due := !w.active
+		if s.round.last { // programs that have not asked for progress may expect an event in each response
+			due = w.Progress || w.resume < s.feed.floor
+		}
+		if due && (s.o.Backlog || !lags) && !s.startsLater(w) {
 			s.outbox = append(s.outbox, Notice{Kind: Progress, Watch: w.id, Header: header})
 		}
 		w.active = false

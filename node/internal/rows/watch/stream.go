@@ -1,6 +1,7 @@
 package watch
 
 import (
+	"cmp"
 	"context"
 	"io"
 	"sync"
@@ -144,8 +145,8 @@ func (s *Stream) End(err error) {
 	})
 }
 
-// Finish makes Next return the events that the node has, then each watch's progress, and then io.EOF. A client that
-// resumes on another node then starts at a recent revision, even if its keys have not changed since a compaction.
+// Finish makes Next return the events that the node has, then progress, and then io.EOF. A watch without Progress gets
+// it only if its keys have not changed since a compaction, because its client could not resume otherwise.
 func (s *Stream) Finish() {
 	s.finishing.Store(true)
 	s.wake()
@@ -220,10 +221,9 @@ func (s *Stream) add(ctx context.Context, id ID, spec Watch, now *history.Answer
 	if s.feed == nil {
 		s.feed = s.hub.join(ctx, s, now.Header)
 	}
-	if spec.Start == 0 {
-		spec.Start = now.Revision + 1
-	}
-	w := &watcher{Watch: spec, id: id, stream: s, next: spec.Start}
+	resume := cmp.Or(spec.Start, now.Revision) // etcd's Go client resumes at the revision of the first notice
+	spec.Start = cmp.Or(spec.Start, now.Revision+1)
+	w := &watcher{Watch: spec, id: id, stream: s, next: spec.Start, resume: resume}
 	s.watchers[id] = w
 	if w.Progress {
 		s.reporting[id] = w

@@ -120,6 +120,27 @@ func TestFinishSendsEventsAndProgressBeforeTheEnd(t *testing.T) {
 	})
 }
 
+func TestFinishSendsUnaskedProgressOnlyToAWatchThatCouldNotResume(t *testing.T) {
+	watching(t, Options{}, func(t *testing.T, o *fakeOwner, h *Hub, _ *Stream) {
+		s := open(t, h, Options{})
+		for id, key := range []string{"idle", "busy"} {
+			must(t, s.Add(t.Context(), ID(id), Watch{Span: history.Key(key)}))
+			expect(t, s, Created, 1)
+		}
+		expect(t, s, Events, o.write([]byte("v"), "busy"))
+		o.change(func() { o.floor = o.revision })
+		o.write([]byte("v"), "other")
+		synctest.Wait()
+		s.Finish()
+		if n := expect(t, s, Progress, 3); n.Watch != 0 {
+			t.Errorf("watch %d got progress", n.Watch)
+		}
+		if n, err := s.Next(t.Context()); !errors.Is(err, io.EOF) {
+			t.Error(n, err)
+		}
+	})
+}
+
 func TestOnlyStreamsThatRequireAnOwnerEndWithoutOne(t *testing.T) {
 	watching(t, Options{RequireOwner: true}, func(t *testing.T, o *fakeOwner, h *Hub, s *Stream) {
 		patient := open(t, h, Options{})
