@@ -152,7 +152,7 @@ func (n *node) buildFront() {
 	n.rows = kv.New(kv.Options{
 		Answers: answer.New(answer.Options{Node: self.Node, Log: n.log, NoRoom: n.o.Faults.NoAnswerBudget, NoTurns: n.o.Faults.NoScanTurns}),
 
-		Node: self.Node, Router: n.router, TableID: n.cluster.Metadata.TableID, NewID: newRequest, Access: n.accessOf, HasHistory: n.hasHistory,
+		Node: self.Node, Router: n.router, Forwarded: n.router, TableID: n.cluster.Metadata.TableID, NewID: newRequest, Access: n.accessOf, HasHistory: n.hasHistory,
 		Level: n.level, Owned: n.hearsOwner, Followed: n.followed,
 		Fence: n.cluster.Gate.Fence, Explain: n.cluster.Peers.Explain, PaceBody: n.router.PaceBody, Latency: n.pace.Observe, Report: n.requests.Count,
 	})

@@ -1,10 +1,6 @@
 package node
 
 import (
-	"context"
-	"net"
-	"net/http"
-
 	"tidal/node/api"
 	"tidal/node/internal/disk/store"
 	"tidal/node/internal/front/etcd"
@@ -12,16 +8,13 @@ import (
 	"tidal/node/internal/rows/kv"
 )
 
-// etcdFront implements server.Etcd.
-type etcdFront struct{ service *etcd.Service }
-
-func (n *node) newEtcd(rows *kv.Service, state server.State) etcdFront {
-	return etcdFront{etcd.New(etcd.Options{
+func (n *node) newEtcd(rows *kv.Service, state server.State) *etcd.Service {
+	return etcd.New(etcd.Options{
 		Node: n.o.Config.Node.ID, Rows: rows, Progress: n.o.Config.Etcd.Progress(), Cluster: n.cluster.ID, Table: n.etcdTable, Log: n.log,
 		Members:   func() []api.Member { return n.cluster.Head().Members },
 		Ready:     func() bool { return state.Health(server.CheckReady).Status == "ok" },
 		DiskUsage: func(id api.TableID) (uint64, error) { return n.db.DiskUsage(store.GroupRange(uint64(id))) },
-	})}
+	})
 }
 
 func (n *node) etcdTable(name string) (etcd.Table, bool) {
@@ -37,19 +30,4 @@ func (n *node) etcdTable(name string) (etcd.Table, bool) {
 		}
 	}
 	return t, true
-}
-
-// ServeHTTP2 implements server.Etcd.
-func (f etcdFront) ServeHTTP2(ctx context.Context, nc net.Conn, c *server.EtcdClient) {
-	f.service.ServeHTTP2(ctx, nc, c)
-}
-
-// ServeCall implements server.Etcd.
-func (f etcdFront) ServeCall(w http.ResponseWriter, r *http.Request, c *server.EtcdClient) {
-	f.service.ServeCall(w, r, c)
-}
-
-// ServeJSON implements server.Etcd.
-func (f etcdFront) ServeJSON(w http.ResponseWriter, r *http.Request, c *server.EtcdClient, body func(table string, limit int) ([]byte, error)) {
-	f.service.ServeJSON(w, r, c, body)
 }

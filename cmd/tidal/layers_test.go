@@ -25,7 +25,7 @@ func layers() []layer {
 		{"engines", []string{"cmd/tidal/internal"}},
 		{"shell", []string{"cmd/tidal/internal/shell", "cmd/tidal/internal/early"}},
 		{"recovery", []string{"node/recovery"}},
-		{"assembly", []string{"node"}},
+		{"assembly", []string{"node", "node/proxy"}},
 		{"tools", []string{"roll", "tui", "node/backup"}},
 		{"client", []string{"node/client"}},
 	}

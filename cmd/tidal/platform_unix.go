@@ -6,6 +6,7 @@ import (
 	"os"
 
 	"tidal/cmd/tidal/internal/commands/dev"
+	"tidal/cmd/tidal/internal/commands/proxy"
 	"tidal/cmd/tidal/internal/commands/roll"
 	"tidal/cmd/tidal/internal/commands/serve"
 )
@@ -13,6 +14,7 @@ import (
 func (a *app) serverCommands() serverCommands {
 	return serverCommands{
 		serve:  serve.Command(a.App, a.faults),
+		proxy:  proxy.Command(a.App),
 		dev:    dev.Command(a.App),
 		config: serve.ConfigCommand(a.App, roll.CheckContext),
 		debug:  serve.DebugCommand(a.App),

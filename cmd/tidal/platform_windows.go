@@ -12,6 +12,7 @@ import (
 func (a *app) serverCommands() serverCommands {
 	return serverCommands{
 		serve:  shell.Unavailable("serve"),
+		proxy:  shell.Unavailable("proxy"),
 		dev:    shell.Unavailable("dev"),
 		config: shell.Unavailable("config"),
 		debug:  shell.Unavailable("debug"),

@@ -100,8 +100,8 @@ func (a *app) root() *cli.App {
 	}
 }
 
-// serverCommands are the commands that run a node or read its files.
-type serverCommands struct{ serve, dev, config, debug *cli.Command }
+// serverCommands are the commands that run a node or a part of one, or read its files.
+type serverCommands struct{ serve, proxy, dev, config, debug *cli.Command }
 
 func (a *app) commands() []*cli.Command {
 	server := a.serverCommands()
@@ -119,6 +119,7 @@ func (a *app) commands() []*cli.Command {
 		cluster.Command(a.App),
 		backup.Command(a.App),
 		etcd.Command(a.App),
+		server.proxy,
 		roll.Command(a.App),
 		top.Command(a.App, a.topFault),
 		check.Command(a.App),

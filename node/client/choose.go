@@ -238,12 +238,12 @@ func (ch *choice) fallbacks() []string {
 	if ch.c.o.Hints == nil {
 		return nil
 	}
-	return ch.usable(ch.hints.Members)
+	return ch.c.usable(ch.hints.Members)
 }
 
 // usable returns the addresses that have the scheme of the endpoints, so that no hint turns TLS off.
-func (ch *choice) usable(addresses []string) []string {
-	scheme, _, _ := strings.Cut(ch.c.endpoints[0], ":")
+func (c *Client) usable(addresses []string) []string {
+	scheme, _, _ := strings.Cut(c.endpoints[0], ":")
 	var out []string
 	for _, m := range addresses {
 		if address, err := checkEndpoint(m); err == nil && strings.HasPrefix(address, scheme+":") {

@@ -49,6 +49,9 @@ type Options struct {
 	Streams bool
 	// Choose probes all endpoints before the first call and prefers a ready node. Otherwise they are tried in order.
 	Choose bool
+	// Follow, for a client that runs for long, keeps probing the nodes in the background. Calls then also use the members
+	// that are not among the endpoints, prefer a ready node, and leave one that has fallen silent. It excludes Choose.
+	Follow bool
 	// Hints, with Choose, keeps the members' addresses and the silent endpoints for the next
 	// client. Members are used when no endpoint is ready. nil: calls use the endpoints only.
 	Hints HintStore
@@ -77,7 +80,8 @@ type Client struct {
 	owners     ownerCache               // for Options.Direct
 	sawHistory atomic.Bool              // checkExpiry has found a history table
 	dial       dialer
-	renewer    *renewer // nil without Options.Credentials
+	renewer    *renewer  // nil without Options.Credentials
+	follower   *follower // nil without Options.Follow
 }
 
 // dialer connects to an address of a node.
@@ -105,6 +109,9 @@ func newClient(o Options, dial dialer) (*Client, error) {
 	if len(o.Endpoints) == 0 {
 		return nil, errors.New("no endpoint is configured")
 	}
+	if o.Follow && o.Choose {
+		return nil, errors.New("the option Follow excludes Choose")
+	}
 	c := &Client{o: o, dial: dial, renewer: own, choosing: make(chan struct{}, 1)}
 	if c.o.Timeout <= 0 {
 		c.o.Timeout = DefaultTimeout
@@ -122,6 +129,10 @@ func newClient(o Options, dial dialer) (*Client, error) {
 	c.pool.Store(c.newPool(0))
 	if own != nil {
 		own.start(c.endpoints)
+	}
+	if o.Follow {
+		c.follower = newFollower(c)
+		c.follower.start()
 	}
 	if o.Streams {
 		c.streams = newStreams(c)
@@ -180,6 +191,9 @@ func (c *Client) Endpoints() []string { return slices.Clone(c.route()) }
 func (c *Client) Close() {
 	if c.streams != nil {
 		c.streams.close()
+	}
+	if c.follower != nil {
+		c.follower.close()
 	}
 	if c.renewer != nil {
 		c.renewer.close()

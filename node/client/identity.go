@@ -65,7 +65,7 @@ func (ch *choice) witnesses() []string {
 		out = slices.Clone(ch.c.endpoints)
 	}
 	for _, f := range ch.hints.Former {
-		out = append(out, ch.usable(f.Members)...)
+		out = append(out, ch.c.usable(f.Members)...)
 	}
 	return out
 }

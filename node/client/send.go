@@ -49,6 +49,7 @@ type call struct {
 	// idempotent marks a call that is safe to repeat, by nature or through its Idempotency-Key.
 	idempotent    bool
 	writes        bool
+	proxied       bool          // of Client.Proxy
 	timeout       time.Duration // replaces the client's timeout if it is longer, except for repeated refusals
 	headerTimeout time.Duration // limit for the response header; 0: the call's timeout
 }
@@ -85,7 +86,7 @@ func (c *Client) doAfter(ctx context.Context, q call, t *attempts) (*answer, err
 		begun := time.Now()
 		a, err := c.sendVerified(ctx, route[i], q)
 		if err == nil {
-			c.preferred.Store(int64(i))
+			c.prefer(route, i)
 			return a, nil
 		}
 		wait, again := t.failed(route[i], q, err)
@@ -101,6 +102,13 @@ func (c *Client) doAfter(ctx context.Context, q call, t *attempts) (*answer, err
 		if !again || time.Since(failingSince) > c.o.Timeout || !sleepInTime(ctx, wait) {
 			return nil, t.final(ctx, err)
 		}
+	}
+}
+
+// prefer makes later calls begin at an endpoint of a route, unless the route has changed.
+func (c *Client) prefer(route []string, i int) {
+	if now := c.route(); i < len(now) && now[i] == route[i] {
+		c.preferred.Store(int64(i))
 	}
 }
 
@@ -190,8 +198,15 @@ func (t *attempts) failed(endpoint string, q call, err error) (time.Duration, bo
 	if !errors.As(err, &e) {
 		return 0, false
 	}
-	wait := max(e.RetryAfter, retryPause)
-	switch kind := api.KindOf(e.Code); {
+	wait, kind := max(e.RetryAfter, retryPause), api.KindOf(e.Code)
+	if q.proxied {
+		wait = retryPause
+	}
+	switch {
+	case q.proxied && e.Code == api.CodeNotFound: // another node may have a later release
+		return wait, true
+	case q.proxied && t.unknown == nil && (e.Code == api.CodeTooMany || e.Code == api.CodeDiskFull):
+		return 0, false
 	case kind.Outcome == api.OutcomeNone:
 		return wait, true
 	case kind.Route && kind.Outcome == api.OutcomeUnknown:
@@ -244,6 +259,11 @@ func (t *attempts) final(ctx context.Context, last error) error {
 // send makes one attempt at one endpoint. It returns a *transportError, an *api.Error, or another error if the response
 // is not from tidal.
 func (c *Client) send(ctx context.Context, endpoint string, q call) (*answer, error) {
+	if c.follower != nil && q.idempotent {
+		var release func()
+		ctx, release = c.follower.whileHeard(ctx, endpoint)
+		defer release()
+	}
 	a, err := c.exchange(ctx, endpoint, q)
 	if c.renewer != nil && errors.Is(err, ErrTLS) {
 		c.renewer.holder.Doubt()
@@ -291,7 +311,11 @@ func (c *Client) exchange(ctx context.Context, endpoint string, q call) (*answer
 		}
 		return nil, (&transportError{err: err, sent: sent}).classify()
 	}
-	body, err := io.ReadAll(io.LimitReader(resp.Body, maxAnswer))
+	limit := int64(maxAnswer)
+	if q.proxied {
+		limit = maxProxiedAnswer
+	}
+	body, err := io.ReadAll(io.LimitReader(resp.Body, limit))
 	if closeErr := resp.Body.Close(); err == nil {
 		err = closeErr
 	}

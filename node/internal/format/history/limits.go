@@ -3,6 +3,7 @@ package history
 import (
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"tidal/node/api"
@@ -50,6 +51,16 @@ func (e refusalError) Unwrap() []error { return []error{e.answer, e.cause} }
 
 func refuse(code api.Code, cause error, detail string) error {
 	return refusalError{&api.Error{Code: code, Message: cause.Error() + detail}, cause}
+}
+
+// WithCause returns a node's refusal with its cause, which does not survive the way to another process.
+func WithCause(e *api.Error) error {
+	for _, cause := range []error{ErrTooManyOps, ErrRequestSize} { // the others do not depend on the table
+		if e.Code == api.CodeTooLarge && strings.HasPrefix(e.Message, cause.Error()) {
+			return refusalError{e, cause}
+		}
+	}
+	return e
 }
 
 // Check returns an error if the transaction is invalid whatever the table holds.
@@ -111,6 +122,8 @@ func (p *Put) check() error {
 		return refuse(api.CodeBadRequest, ErrValueProvided, "")
 	case p.KeepLease && p.Lease != 0:
 		return refuse(api.CodeBadRequest, ErrLeaseProvided, "")
+	case p.TTL > MaxTTL:
+		return (&LeaseRequest{TTL: p.TTL}).Check()
 	case len(p.Key) > api.MaxKey:
 		return apierr.BadRequest("a key has %d bytes: the limit is %d", len(p.Key), api.MaxKey)
 	}

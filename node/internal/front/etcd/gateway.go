@@ -19,6 +19,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"tidal/node/api"
+	"tidal/node/internal/front/server"
 	"tidal/node/internal/rows/kv"
 	"tidal/node/internal/sys/answer"
 )
@@ -30,7 +31,7 @@ const (
 )
 
 // ServeJSON answers /version and the paths of the JSON gateway. body reads the body of the request to a table, up to a limit.
-func (s *Service) ServeJSON(w http.ResponseWriter, r *http.Request, client Client, body func(table string, limit int) ([]byte, error)) {
+func (s *Service) ServeJSON(w http.ResponseWriter, r *http.Request, client *server.EtcdClient, body func(table string, limit int) ([]byte, error)) {
 	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("Cache-Control", "no-store")
 	x := &exchange{httpCall: newHTTPCall(w, r, client), body: body}

@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"tidal/node/internal/front/server"
 	"tidal/node/internal/sys/answer"
 )
 
@@ -56,7 +57,7 @@ type connection struct {
 	net.Conn
 
 	s      *Service
-	client Client
+	client *server.EtcdClient
 	in     io.Reader // reads Conn
 	codec  codec
 	begun  time.Time
@@ -85,12 +86,12 @@ type connection struct {
 
 // ServeHTTP2 serves gRPC on a connection, from its preface on. It returns when the connection is closed and its calls
 // have ended. When ctx ends, it cuts them off.
-func (s *Service) ServeHTTP2(ctx context.Context, nc net.Conn, client Client) {
+func (s *Service) ServeHTTP2(ctx context.Context, nc net.Conn, client *server.EtcdClient) {
 	c := &connection{
 		Conn: nc, s: s, client: client, in: s.o.Rows.Paced(nc), codec: newCodec(), begun: time.Now(), frames: newFrames(),
 		serving: make(chan struct{}), ending: make(chan struct{}), closed: make(chan struct{}), arriving: make(chan struct{}, maxArriving),
 	}
-	server := grpc.NewServer(
+	rpc := grpc.NewServer(
 		grpc.UnknownServiceHandler(c.handle), grpc.NumStreamWorkers(callWorkers), grpc.ForceServerCodecV2(c.codec),
 		grpc.MaxConcurrentStreams(maxCalls), grpc.MaxHeaderListSize(maxHeader),
 		grpc.StaticStreamWindowSize(callWindow), grpc.StaticConnWindowSize(connWindow), grpc.ConnectionTimeout(prefaceTimeout),
@@ -102,7 +103,7 @@ func (s *Service) ServeHTTP2(ctx context.Context, nc net.Conn, client Client) {
 		_ = c.Close() // it may be closed already
 	})()
 	var running sync.WaitGroup
-	running.Go(func() { _ = server.Serve(&listener{c: c, closed: make(chan struct{})}) }) // fails only after a stop
+	running.Go(func() { _ = rpc.Serve(&listener{c: c, closed: make(chan struct{})}) }) // fails only after a stop
 	select {
 	case <-client.Leaving():
 	case <-c.closed:
@@ -112,7 +113,7 @@ func (s *Service) ServeHTTP2(ctx context.Context, nc net.Conn, client Client) {
 	case <-c.closed:
 	}
 	running.Go(c.drain)
-	server.GracefulStop()
+	rpc.GracefulStop()
 	_ = c.Close() // it may be closed already
 	running.Wait()
 	c.unsent.releaseAll()

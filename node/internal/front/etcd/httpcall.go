@@ -11,6 +11,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
+	"tidal/node/internal/front/server"
 	"tidal/node/internal/sys/answer"
 )
 
@@ -26,12 +27,12 @@ type httpCall struct {
 	hurried  atomic.Bool
 }
 
-func newHTTPCall(w http.ResponseWriter, r *http.Request, client Client) *httpCall {
+func newHTTPCall(w http.ResponseWriter, r *http.Request, client *server.EtcdClient) *httpCall {
 	return &httpCall{w: w, r: r, control: http.NewResponseController(w), receiver: client.Receiver()}
 }
 
 // serve runs a call to its end. leaderHeader is the header by which the client may require a leader.
-func (x *httpCall) serve(ctx context.Context, m *method, c *call, client Client, leaderHeader string) error {
+func (x *httpCall) serve(ctx context.Context, m *method, c *call, client *server.EtcdClient, leaderHeader string) error {
 	var helpers sync.WaitGroup
 	defer helpers.Wait()
 	if x.r.ProtoMajor == 2 {

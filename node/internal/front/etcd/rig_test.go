@@ -92,20 +92,6 @@ type rig struct {
 	outcomes []kv.Outcome
 }
 
-type front struct{ *etcd.Service }
-
-func (f front) ServeHTTP2(ctx context.Context, nc net.Conn, c *server.EtcdClient) {
-	f.Service.ServeHTTP2(ctx, nc, c)
-}
-
-func (f front) ServeCall(w http.ResponseWriter, r *http.Request, c *server.EtcdClient) {
-	f.Service.ServeCall(w, r, c)
-}
-
-func (f front) ServeJSON(w http.ResponseWriter, r *http.Request, c *server.EtcdClient, body func(string, int) ([]byte, error)) {
-	f.Service.ServeJSON(w, r, c, body)
-}
-
 // newStartingRig returns a rig whose node has not got its lease yet.
 func newStartingRig(t *testing.T) *rig {
 	t.Helper()
@@ -138,7 +124,7 @@ func newStartingRig(t *testing.T) *rig {
 		Identify: func(*tls.ConnectionState) (api.Principal, error) {
 			return api.Principal{Name: "app", Role: api.RoleWriter}, nil
 		},
-		Etcd: front{g.etcd},
+		Etcd: g.etcd,
 	})
 	g.Open()
 	return g

@@ -18,6 +18,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/internal/format/history"
+	"tidal/node/internal/front/server"
 	"tidal/node/internal/rows/kv"
 	"tidal/node/internal/sys/answer"
 	"tidal/node/unstable/sleep"
@@ -68,19 +69,6 @@ type Options struct {
 	// DiskUsage returns the bytes of this node's replica of a table.
 	DiskUsage func(api.TableID) (uint64, error)
 	Log       *slog.Logger
-}
-
-// Client is the remote end of a connection. server.EtcdClient implements it.
-type Client interface {
-	// Enter authenticates a call. Unless it fails, Exit follows.
-	Enter() (api.Principal, error)
-	Exit()
-	// Request counts a request as in flight until done is called.
-	Request() (done func())
-	// Leaving is closed when the client must reconnect.
-	Leaving() <-chan struct{}
-	// Receiver returns the connection as the budget of answers knows it.
-	Receiver() *answer.Client
 }
 
 // Service serves the API on one node. It is safe for concurrent use.
@@ -140,7 +128,7 @@ type call struct {
 var errPanic = errors.New("a handler panicked")
 
 // serve runs a call to its end. Its error is a gRPC status.
-func (s *Service) serve(ctx context.Context, m *method, c *call, client Client) (err error) {
+func (s *Service) serve(ctx context.Context, m *method, c *call, client *server.EtcdClient) (err error) {
 	defer func() {
 		if failure := recover(); failure != nil {
 			s.o.Log.ErrorContext(ctx, "a handler panicked", "method", m.name, "panic", fmt.Sprint(failure), "stack", string(debug.Stack()))
@@ -176,7 +164,7 @@ func (s *Service) serve(ctx context.Context, m *method, c *call, client Client) 
 }
 
 // execute serves an authorized call. A stream ends with the caller's grant.
-func (c *call) execute(ctx context.Context, m *method, client Client) error {
+func (c *call) execute(ctx context.Context, m *method, client *server.EtcdClient) error {
 	if !m.lasts() {
 		open := c.s.calls.For(c.Table)
 		if err := open.Reserve(callBytes); err != nil {
@@ -204,7 +192,7 @@ func (c *call) execute(ctx context.Context, m *method, client Client) error {
 }
 
 // executeOpen serves a call that needs no certificate. All such calls share the room of one table.
-func (c *call) executeOpen(ctx context.Context, m *method, client Client) error {
+func (c *call) executeOpen(ctx context.Context, m *method, client *server.EtcdClient) error {
 	if _, err := client.Enter(); err == nil { // or else its connection counts as idle, and may be closed
 		defer client.Exit()
 	}

@@ -16,12 +16,13 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"tidal/node/internal/front/server"
 	"tidal/node/internal/sys/answer"
 )
 
 // ServeCall answers a gRPC call on a connection that net/http serves. grpc.Server.ServeHTTP would read every request
 // ahead, whether the node has room for it or not.
-func (s *Service) ServeCall(w http.ResponseWriter, r *http.Request, client Client) {
+func (s *Service) ServeCall(w http.ResponseWriter, r *http.Request, client *server.EtcdClient) {
 	w.Header().Set("Content-Type", "application/grpc")
 	m, ctx := s.method(r.URL.Path), r.Context()
 	if timeout, given := parseTimeout(r.Header.Get("Grpc-Timeout")); given {

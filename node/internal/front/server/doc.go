@@ -10,7 +10,10 @@
 // FuzzLane checks that they behave alike.
 //
 // HTTP/2 connections and the paths of etcd's JSON gateway go to Options.Etcd, as callers. They share the
-// authentication, the budgets and the drain of the other connections.
+// authentication, the budgets and the drain of the other connections. shared.go serves the HTTP/2 clients that may send
+// any request.
+//
+// The same server, with fewer routes, is the front of `tidal proxy`: see proxy.go. proxied.go is the node's end of that.
 //
 // The package stores no data.
 package server

@@ -32,10 +32,12 @@ type endpoint struct {
 }
 
 // apiEndpoints is the route table. It is searched in order, so rows come first.
-func apiEndpoints() []endpoint { return append(tableEndpoints(), clusterEndpoints()...) }
+func apiEndpoints() []endpoint {
+	return slices.Concat(rowEndpoints(), tableEndpoints(), clusterEndpoints())
+}
 
-// tableEndpoints are the routes of rows, tables and access to them.
-func tableEndpoints() []endpoint {
+// rowEndpoints are the routes of applications, which a proxy serves too.
+func rowEndpoints() []endpoint {
 	return []endpoint{
 		{"GET", rowPath, needReader, with((*exchange).readRow, api.OpGet)},
 		{"HEAD", rowPath, needReader, with((*exchange).readRow, api.OpHead)},
@@ -58,6 +60,14 @@ func tableEndpoints() []endpoint {
 
 		{"GET", "/v1/tables", needReader, (*exchange).listTables},
 		{"GET", tablePath, needReader, (*exchange).getTable},
+		{"POST", importPath, needWriter, (*exchange).importRows},
+	}
+}
+
+// tableEndpoints are the other routes of tables, and those of access to them.
+func tableEndpoints() []endpoint {
+	return []endpoint{
+		{"POST", "/v1/proxy/{table}", needReader, (*exchange).proxied}, // a write needs more
 		{"PUT", tablePath, needAdmin, (*exchange).putTable},
 		{"DELETE", tablePath, needAdmin, (*exchange).dropTable},
 		{"POST", "/v1/tables/{table}/replicas", needAdmin, (*exchange).moveReplica},
@@ -66,7 +76,6 @@ func tableEndpoints() []endpoint {
 		{"PUT", "/v1/tables/{table}/read-only", needAdmin, (*exchange).setReadOnly},
 		{"PUT", "/v1/tables/{table}/owner", needAdmin, (*exchange).handTable},
 		{"GET", "/v1/tables/{table}/export", needReader, (*exchange).exportTable},
-		{"POST", importPath, needWriter, (*exchange).importRows},
 		{"POST", "/v1/tables/{table}/load/begin", needAdmin, (*exchange).beginLoad},
 		{"POST", "/v1/tables/{table}/load/rows", needAdmin, (*exchange).loadRows},
 		{"POST", "/v1/tables/{table}/load/end", needAdmin, (*exchange).endLoad},

@@ -27,7 +27,11 @@ type Tables interface {
 	SetReadOnly(ctx context.Context, name string, on bool) (api.Table, error)
 	// DropTable returns once no node routes to the table any more.
 	DropTable(ctx context.Context, name string) error
-	// Table and Tables return the current state.
+	TableReader
+}
+
+// TableReader returns the current state of tables.
+type TableReader interface {
 	Table(ctx context.Context, name string) (api.Table, error)
 	Tables(ctx context.Context) ([]api.Table, error)
 }
@@ -106,6 +110,8 @@ type Server struct {
 	gate         *startupGate // nil: open from the start
 	web          *http.Server // result of HTTPServer
 	routes       routes
+	tables       TableReader
+	proxy        bool // it is of NewProxy
 	conns        conns
 	open         openLimit
 	bodies       *kv.Budget
@@ -141,7 +147,7 @@ func (s *Server) Configure(o Options) {
 	if o.Observe == nil {
 		o.Observe = func(Event) {}
 	}
-	s.o, s.bodies = o, o.Rows.Bodies()
+	s.o, s.bodies, s.tables = o, o.Rows.Bodies(), o.Tables
 	s.routes = newRoutes(allEndpoints(o))
 }
 
@@ -238,6 +244,12 @@ func (s *Server) handle(w http.ResponseWriter, r *http.Request) (x *exchange) {
 	rt, param, key := s.routes.match(r)
 	if link.last || (s.draining.Load() && (!link.exempt || !rt.isRow())) {
 		h["Connection"] = []string{"close"}
+	}
+	if s.proxy {
+		if err := screen(r, rt != nil || s.isGateway(r)); err != nil {
+			x.fail(err)
+			return x
+		}
 	}
 	if rt == nil && s.isGateway(r) {
 		x.gateway(nc) //nolint:contextcheck // it has the context of its request

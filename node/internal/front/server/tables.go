@@ -22,7 +22,7 @@ func (x *exchange) listTables() error {
 	if _, err := x.query(); err != nil {
 		return err
 	}
-	tables, err := x.s.o.Tables.Tables(x.r.Context())
+	tables, err := x.s.tables.Tables(x.r.Context())
 	if err != nil {
 		return err
 	}
@@ -46,7 +46,7 @@ func (x *exchange) getTable() error {
 	}
 	ctx, cancel := x.adminContext()
 	defer cancel()
-	table, err := x.s.o.Tables.Table(ctx, name)
+	table, err := x.s.tables.Table(ctx, name)
 	if err != nil {
 		return err
 	}

@@ -3,6 +3,7 @@ package forward
 import (
 	"context"
 	"errors"
+	"strings"
 	"time"
 
 	"tidal/node/api"
@@ -128,7 +129,7 @@ func (s *Server) Answer(ctx context.Context, m wire.Method, payload []byte) ([]b
 		serve = s.rows.Relay
 	}
 	var claim *answer.Claim
-	if req.Op != api.OpPoll { // a node's watches bound their own polls
+	if req.Op != api.OpPoll || !strings.HasPrefix(req.Principal.Name, "node/") { // a node's watches bound their own polls
 		claim = s.rows.Answers().Claim(req.Table)
 	}
 	defer claim.Release()

@@ -13,9 +13,13 @@ import (
 // Router delivers requests to the owners of their tables. The methods are those of router.Router.
 type Router interface {
 	Do(ctx context.Context, req *api.Request) (*api.Response, error)
+	Admit(op api.Op, table string, bytes int) error
+}
+
+// Forwarded executes the requests of other nodes. The methods are those of router.Router.
+type Forwarded interface {
 	Serve(ctx context.Context, req *api.Request) (*api.Response, error)
 	Relay(ctx context.Context, req *api.Request) (*api.Response, error)
-	Admit(op api.Op, table string, bytes int) error
 }
 
 // Outcome is the result of a row request, as its client saw it.
@@ -29,6 +33,8 @@ type Outcome struct {
 type Options struct {
 	Node   string // own id
 	Router Router
+	// Forwarded is needed only by Serve and Relay.
+	Forwarded Forwarded
 	// Answers is the budget of the answers to all clients, and to the requests that other nodes forward.
 	Answers *answer.Budget
 	// TableID resolves a table's name. Its errors are *api.Error.
@@ -137,7 +143,7 @@ func (s *Service) Serve(ctx context.Context, req *api.Request) (*api.Response, e
 		return nil, err
 	}
 	defer s.observe(req.Op, time.Now())
-	return s.o.Router.Serve(ctx, req)
+	return s.o.Forwarded.Serve(ctx, req)
 }
 
 // Relay passes a request to the owner for a node that cannot reach the owner.
@@ -146,7 +152,7 @@ func (s *Service) Relay(ctx context.Context, req *api.Request) (*api.Response, e
 		return nil, err
 	}
 	defer s.observe(req.Op, time.Now())
-	return s.o.Router.Relay(ctx, req)
+	return s.o.Forwarded.Relay(ctx, req)
 }
 
 // observe reports the latency of a request. That of a poll is a wait for changes, and says nothing about load.

@@ -40,7 +40,7 @@ func (a *app) loadConfig(c *cli.Context) (config.Effective, error) {
 	if c.Bool("check") && e.Validate() == nil { // the caller reports the other errors
 		return e, shell.WithCode(shell.ExitConfig, wrongConfig(e.Check()))
 	}
-	log, err := a.logger(c)
+	log, err := a.Logger(c)
 	if err != nil {
 		return e, err
 	}

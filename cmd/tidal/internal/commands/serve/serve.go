@@ -42,8 +42,8 @@ func Command(sh shell.App, faults func(*node.Options) error) *cli.Command {
 			"format, and opens neither the port nor a database that is in use.",
 		Flags: append(configFlags(),
 			&cli.BoolFlag{Name: "check", Usage: "check the configuration, the certificates and the data's format, and start nothing"},
-			&cli.StringFlag{Name: "log-format", Usage: "`FORMAT` of the log on stderr: text or json", Value: "text"},
-			&cli.StringFlag{Name: "log-level", Usage: "lowest `LEVEL` to log: debug, info, warn or error", Value: "info"},
+			shell.LogFormatFlag(),
+			shell.LogLevelFlag(),
 		),
 		Action: func(c *cli.Context) error { return a.serve(c, faults) },
 	}
@@ -53,7 +53,7 @@ func (a *app) serve(c *cli.Context, faults func(*node.Options) error) error {
 	if _, err := shell.Args(c); err != nil {
 		return err
 	}
-	log, err := a.logger(c)
+	log, err := a.Logger(c)
 	if err != nil {
 		return err
 	}
@@ -169,28 +169,6 @@ func restartInPlace(ctx context.Context, log *slog.Logger, program string, files
 	log.InfoContext(ctx, "restarting in place", "program", program)
 	signal.Ignore(syscall.SIGHUP) // it would kill the next incarnation before that installs its handler
 	return errors.Join(execSelf(program, os.Args, os.Environ(), files), files.Close())
-}
-
-// logger returns the logger for --log-level and --log-format.
-func (a *app) logger(c *cli.Context) (*slog.Logger, error) {
-	var level slog.Level
-	switch text := c.String("log-level"); text {
-	case "debug", "info", "warn", "error":
-		if err := level.UnmarshalText([]byte(text)); err != nil {
-			return nil, err
-		}
-	default:
-		return nil, shell.WithHint(shell.Usagef("unknown --log-level %q", text), "use debug, info, warn or error")
-	}
-	options := &slog.HandlerOptions{Level: level}
-	switch text := c.String("log-format"); text {
-	case "text":
-		return slog.New(slog.NewTextHandler(a.Stderr, options)), nil
-	case "json":
-		return slog.New(slog.NewJSONHandler(a.Stderr, options)), nil
-	default:
-		return nil, shell.WithHint(shell.Usagef("unknown --log-format %q", text), "use text or json")
-	}
 }
 
 // secondSignal returns a channel that is closed when a second signal asks the

@@ -2,10 +2,7 @@ package serve
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"io"
-	"net"
 	"os"
 	"strconv"
 	"strings"
@@ -38,7 +35,7 @@ func (a *app) notifier(ctx context.Context) func(node.Notice) {
 		default:
 			return
 		}
-		a.notify(ctx, path, state)
+		a.NotifySystemd(ctx, state)
 	}
 }
 
@@ -58,7 +55,7 @@ func (a *app) statusNotifier(ctx context.Context) func(text string) {
 	if !ok || path == "" {
 		return nil
 	}
-	return func(text string) { a.notify(ctx, path, "STATUS="+strings.ReplaceAll(text, "\n", "; ")) }
+	return func(text string) { a.NotifySystemd(ctx, "STATUS="+strings.ReplaceAll(text, "\n", "; ")) }
 }
 
 // watchdogNotifier returns a function that pings systemd's watchdog, or nil if that is off;
@@ -75,27 +72,7 @@ func (a *app) watchdogNotifier(ctx context.Context) func() {
 	return func() {
 		now, last := time.Now(), fed.Load()
 		if (last == nil || now.Sub(*last) >= time.Duration(micros)*time.Microsecond/4) && fed.CompareAndSwap(last, &now) {
-			a.notify(ctx, path, "WATCHDOG=1")
+			a.NotifySystemd(ctx, "WATCHDOG=1")
 		}
 	}
-}
-
-func (a *app) notify(ctx context.Context, path, state string) {
-	if err := sendNotice(ctx, path, state); err != nil {
-		a.Notef("tidal: notify systemd: %v", err)
-	}
-}
-
-func sendNotice(ctx context.Context, path, state string) error {
-	if strings.HasPrefix(path, "@") { // an abstract socket
-		path = "\x00" + path[1:]
-	}
-	c, err := (&net.Dialer{Timeout: time.Second}).DialContext(context.WithoutCancel(ctx), "unixgram", path)
-	if err != nil {
-		return err
-	}
-	if err = c.SetWriteDeadline(time.Now().Add(time.Second)); err == nil { // the caller may be the node's watchdog, which must not block
-		_, err = io.WriteString(c, state)
-	}
-	return errors.Join(err, c.Close())
 }

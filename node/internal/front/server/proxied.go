@@ -1,0 +1,80 @@
+package server
+
+import (
+	"context"
+	"net/http"
+	"sync"
+	"time"
+
+	"tidal/node/api"
+	"tidal/node/internal/format/apierr"
+	"tidal/node/internal/format/history"
+	"tidal/node/internal/format/wire"
+	"tidal/node/internal/rows/kv"
+)
+
+// proxied answers POST /v1/proxy/{table}: a row request that `tidal proxy` has encoded.
+func (x *exchange) proxied() error {
+	table, _, err := x.names()
+	if err != nil {
+		return err
+	}
+	q, err := x.query("import")
+	if err != nil {
+		return err
+	}
+	if err = x.s.o.Rows.AdmitLarge(table, int(x.r.ContentLength)); err != nil {
+		return err
+	}
+	body, err := x.body(wire.MaxFrame, "the request")
+	if err != nil {
+		return err
+	}
+	sent, err := wire.DecodeRequest(body, x.start)
+	if err != nil || sent.Table != table {
+		return apierr.BadRequest("the body is not a proxy's request to table %s", table)
+	}
+	req := &api.Request{
+		Op: sent.Op, Table: table, Key: sent.Key, Value: sent.Value, Local: sent.Local, Changes: sent.Changes, Range: sent.Range,
+		IfMatch: sent.IfMatch, IfExists: sent.IfExists, IfNoneMatch: sent.IfNoneMatch || q.Has("import"),
+		Principal: x.principal, Deadline: x.deadline(),
+	}
+	req.Born.Table = sent.Born.Table
+	key, err := x.idempotencyKey(req)
+	if err != nil {
+		return err
+	}
+	resp, err := x.serveProxied(req, key)
+	if err != nil {
+		return err
+	}
+	x.w.Header().Set(api.HeaderPosition, committedPosition(req, resp).String())
+	x.claim.Encode(x.r.Context(), len(resp.Value))
+	x.write(http.StatusOK, "application/octet-stream", wire.AppendResponse(nil, resp))
+	return nil
+}
+
+// serveProxied executes a request. A poll mostly waits for changes, so it is no row request, and a drain ends it.
+func (x *exchange) serveProxied(req *api.Request, idempotencyKey string) (*api.Response, error) {
+	s, ctx := x.s, x.claiming(x.r.Context(), req.Table)
+	if req.Op != api.OpPoll {
+		s.begin()
+		defer s.end()
+		resp, err := s.o.Rows.Proxied(ctx, req, idempotencyKey)
+		s.o.Rows.Report(kv.Outcome{Code: api.CodeOf(err), Took: time.Since(x.start), Cut: err != nil && cancelledByNode(ctx)})
+		return resp, err
+	}
+	if p, err := history.DecodePoll(req.Value); err != nil || !p.Wait {
+		return s.o.Rows.Proxied(ctx, req, idempotencyKey)
+	}
+	var helper sync.WaitGroup
+	defer helper.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	helper.Go(func() { s.onDrain(ctx, cancel) })
+	resp, err := s.o.Rows.Proxied(ctx, req, idempotencyKey)
+	if err != nil && s.draining.Load() {
+		return nil, &api.Error{Code: api.CodeNotReady, Message: "node " + s.o.Node + " is stopping: use another node"}
+	}
+	return resp, err
+}
