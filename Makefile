@@ -90,7 +90,7 @@ help-long:
 	@echo
 	@echo 'interop: other programs work with tidal'
 	@echo '  make interop            etcd, nats-server, Deno and BoringSSL on our certificates, and `make profiles`: etcd, NATS, Valkey and Patroni under tidal roll; installs them; needs micromamba'
-	@echo '  make etcd               the etcd API judged by Kubernetes, etcd, etcdctl and Patroni; PARTS names some of its parts; needs micromamba'
+	@echo '  make etcd               the etcd API judged by Kubernetes, etcd, etcdctl, Patroni and libraries; PARTS names some of its parts; needs micromamba'
 	@echo '  make stepca             a cluster on the certificates of a real step-ca, through four renewals; part of make interop'
 	@echo '  make openapi-client     generate a TypeScript client from docs/openapi.json and run it against a node; needs npm'
 	@echo
@@ -325,11 +325,12 @@ interop: .interop/etcd .interop/etcdctl .interop/nats-server .interop/deno .inte
 	TIDAL_INTEROP=$(CURDIR)/.interop $(GO) test -count=1 -timeout 15m -v -run 'TakesOurCertificates$$|^Test(RollOverSSHRestartsNodesAndQuotesNames|RollOfEtcdStopsOneMemberAtATime|RollOfEtcdDetectsTwoMembersDown)$$' $(PROCESS)
 
 # Its module keeps the dependencies of etcd and Kubernetes out of ours. The parts measure time, so they run one by one.
-PARTS ?= storage differ robust change etcdctl patroni
+PARTS ?= storage differ robust change libraries etcdctl patroni
 KUBERNETES ?= 1.34
 .PHONY: etcd
 etcd: build .interop/etcd .interop/etcdctl $(if $(filter change,$(PARTS)),.interop/kube-apiserver .interop/etcdutl)
 	$(if $(filter patroni,$(PARTS)),.ci/patroni)
+	$(if $(filter libraries,$(PARTS)),.ci/libraries)
 	cd cmd/tidal/e2e/etcd && TIDAL_BIN=$(CURDIR)/bin/tidal TIDAL_INTEROP=$(CURDIR)/.interop CGO_ENABLED=0 \
 		$(GO) test -count=1 -p 1 -timeout 60m -v $(addprefix ./,$(PARTS))
 

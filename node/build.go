@@ -153,7 +153,7 @@ func (n *node) buildFront() {
 		Answers: answer.New(answer.Options{Node: self.Node, Log: n.log, NoRoom: n.o.Faults.NoAnswerBudget, NoTurns: n.o.Faults.NoScanTurns}),
 
 		Node: self.Node, Router: n.router, Forwarded: n.router, TableID: n.cluster.Metadata.TableID, NewID: newRequest, Access: n.accessOf, HasHistory: n.hasHistory,
-		Level: n.level, Owned: n.hearsOwner, Followed: n.followed,
+		Limits: n.limitsOf, Level: n.level, Owned: n.hearsOwner, Followed: n.followed,
 		Fence: n.cluster.Gate.Fence, Explain: n.cluster.Peers.Explain, PaceBody: n.router.PaceBody, Latency: n.pace.Observe, Report: n.requests.Count,
 	})
 	if n.o.frontEnd != nil {
@@ -182,6 +182,14 @@ func (n *node) buildFront() {
 		Identify: n.certs.Principal, Observe: n.meters.Answer, Metrics: n.meters.Handler(), Peer: n.net, Log: n.log,
 		Etcd: n.newEtcd(n.rows, status),
 	})
+}
+
+// limitsOf implements kv.Options.Limits.
+func (n *node) limitsOf(name string) api.TableLimits {
+	if t, exists := n.cluster.View().TableNamed(name); exists {
+		return t.Limits
+	}
+	return api.TableLimits{}
 }
 
 // ownerOf returns the node that owns a table, or "".

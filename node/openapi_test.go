@@ -230,6 +230,8 @@ func TestOpenAPIDescribesResponsesOfRealNode(t *testing.T) {
 	ask("DELETE "+row, "", "", 204)
 	ask("PUT "+one+"/history", "", `{"history":"1h"}`, 200)
 	ask("PUT "+one+"/history", "", `{"history":"off"}`, 400)
+	ask("PUT "+one+"/limits", "", `{"txn_ops":256}`, 200)
+	ask("POST /v1/proxy/{table}", "", "no request", 400)
 	ask("PUT "+one+"/read-only", "", `{"read_only":false}`, 200)
 	ask("POST /v1/cluster/revisions", "", `{"reached":[{"table":"gone","revision":7}]}`, 204)
 	ask("GET /v1/cluster/revisions", "", "", 200)

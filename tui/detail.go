@@ -1,6 +1,7 @@
 package tui
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"slices"
@@ -249,6 +250,10 @@ func (rd renderer) tableLines(t *api.Table, w, h int) []line {
 	}
 	if t.ReadOnly {
 		out = append(out, fact("writes", draining, "refused: the table is read-only"))
+	}
+	if l := t.Limits; l != (api.TableLimits{}) {
+		out = append(out, fact("limits", plain, "%d operations and %.3g MiB in a transaction",
+			cmp.Or(l.TxnOps, api.DefaultTxnOps), float64(cmp.Or(l.RequestBytes, api.DefaultRequestBytes))/(1<<20)))
 	}
 	out = slices.Concat(out, activityLines(t), rd.lockLines(w))
 	out = append(out, line{}, rd.replicaHead())

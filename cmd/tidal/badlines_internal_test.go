@@ -335,7 +335,7 @@ func cmpCode(code shell.ExitCode) shell.ExitCode {
 func TestCommandsRefuseInvalidFlagCombinations(t *testing.T) {
 	g := newBadInputs(t)
 	eachCommand(func(called string, c *cli.Command) {
-		if c.Action == nil || !slices.Contains(shell.FlagNames(c.Flags), "endpoint") || called == "context add" {
+		if c.Action == nil || !slices.Contains(shell.FlagNames(c.Flags), "endpoint") || called == "context add" || called == "proxy" {
 			return
 		}
 		line := strings.Fields(called + " " + goodLines()[called])

@@ -20,6 +20,7 @@ func goodLines() map[string]string {
 		"rows watch": "t", "rows txn": "t rows.ndjson", "lock": "t l true", "leases grant": "t --ttl=5s", "leases list": "t", "leases locks": "t",
 		"leases describe": "t 1f", "leases renew": "t 1f", "leases revoke": "t 1f",
 		"tables replicas": "t 3", "node remove": "b", "cluster balance": "", "tables history": "t 1h", "tables read-only": "t on",
+		"tables limit": "t --txn-ops=256", "proxy": "--dir=new",
 		"access list": "app", "access grant": "app --table=t --role=reader", "access revoke": "app --table=t", "access reset": "app --yes",
 		"etcd import": "--from=https://127.0.0.1:1 --table=t", "etcd export": "--to=https://127.0.0.1:1 --table=t",
 		"status": "", "top": "", "check": "", "bench": "", "wait ready": "", "wait level": "",
@@ -133,7 +134,10 @@ func badValues() map[string][]wrong {
 		"rows put --ttl": durations("ttl", "0s"), "leases grant --ttl": durations("ttl", "0s"), "lock --ttl": durations("ttl", "1s"),
 		"--lease": each("--lease", "0", "x", "-1", strings.Repeat("f", 17)), "--max-wait": durations("max-wait", "0s"), "--holder": text,
 		"--at": each("--at", "7", "0-7", "Now"), "rows watch --after": each("--after", "7", "now"), "--keys-only": text, "--count": text, "--previous": text,
-		"--dead": text, "--cancel": text, "--repair-after": durations("repair-after", "0s", "4s", "721h"),
+		"--txn-ops": each("--txn-ops", "0", "127", "16385", "many"), "--request-size": each("--request-size", "1MiB", "17MiB", "large"),
+		"proxy --listen": each("--listen", "0.0.0.0:2379", ":2379", "127.0.0.1", "example.com:2379", "unix:", "unix:@name"), "proxy --endpoint": text,
+		"proxy --etcd-progress-interval": each("--etcd-progress-interval", "0s", "soon"),
+		"--dead":                         text, "--cancel": text, "--repair-after": durations("repair-after", "0s", "4s", "721h"),
 		"--issuer": text, "--via": text, "--daemon": text, "--exec": text, "--compromised": text, "--serial-only": text, "join --data": text,
 		"--operator": text, "--yes": text, "--wait": text, "--hold": text, "--ttl": durations("ttl", "0s", "999ms", "25h"),
 		"--ssh": each("--ssh", "x", "z=x", "a="), "--zone": each("zone", "x", "z=x", "a=A b"), "--files": text,
@@ -196,7 +200,7 @@ type badLine struct {
 // badArguments returns command lines with invalid arguments. Two single quotes stand for an
 // empty argument.
 func badArguments() []badLine {
-	long := strings.Repeat("k", 1025)
+	long := strings.Repeat("k", 16385)
 	var lines []badLine
 	for _, called := range []string{"tables create", "tables describe", "tables move --from=a --to=b", "tables handover", "tables check", "tables drop --yes", "rows list", "rows load"} {
 		for _, name := range []string{"''", "T", "t.x", "t/x", strings.Repeat("t", 65), "-t", "\xff"} {
@@ -215,7 +219,7 @@ func badArguments() []badLine {
 		lines = append(
 			lines,
 			badLine{line: called + " T k" + more, says: "table name"}, badLine{line: called + " t ''" + more, says: "key is empty"},
-			badLine{line: called + " t " + long + more, says: "1025 bytes"},
+			badLine{line: called + " t " + long + more, says: "16385 bytes"},
 		)
 	}
 	for _, called := range []string{"node drain", "node undrain", "node restart", "node replace --yes", "node remove", "certs reload"} {

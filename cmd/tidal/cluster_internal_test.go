@@ -217,7 +217,7 @@ func TestClusterCommandsSendRequestsAndPrintAnswers(t *testing.T) {
 		{line: "rows get t k -o yaml", code: shell.ExitUsage, stderr: "hint: use table, wide or json"},
 		{line: "rows get t k --consistency=some", code: shell.ExitUsage, stderr: "use linearizable or local"},
 		{line: "rows get t none", asks: "GET /v1/tables/t/rows/none", code: shell.ExitFailed, stderr: "tidal: get t/none: there is no row (row-not-found)\n"},
-		{line: "rows get t " + strings.Repeat("k", 1025), code: shell.ExitUsage, stderr: "1025 bytes"},
+		{line: "rows get t " + strings.Repeat("k", 16385), code: shell.ExitUsage, stderr: "16385 bytes"},
 		{line: "rows head t k", asks: "HEAD /v1/tables/t/rows/k", stdout: "ETAG    SIZE  NODE  OWNER  LAG\n\"2-12\"  77    a     b      -\n"},
 		{line: "rows head t k -o json", asks: "HEAD /v1/tables/t/rows/k", stdout: `"size": 77`},
 		{line: "rows head t none", asks: "HEAD /v1/tables/t/rows/none", code: shell.ExitFailed, stderr: "row-not-found"},

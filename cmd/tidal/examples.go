@@ -43,6 +43,7 @@ func dataExamples() map[string][]string {
 		"tidal tables move":      {"tidal tables move books --from a --to d"},
 		"tidal tables replicas":  {"tidal tables replicas books 5"},
 		"tidal tables read-only": {"tidal tables read-only books on"},
+		"tidal tables limit":     {"tidal tables limit etcd --txn-ops 16384 --request-size 10MiB", "tidal tables limit etcd --txn-ops default"},
 		"tidal tables history":   {"tidal tables history books 1h", "tidal tables history kube manual"},
 		"tidal tables compact":   {"tidal tables compact events", "tidal tables compact events --to 2-1f3 --yes"},
 		"tidal proxy": {

@@ -49,7 +49,7 @@ func TestParseChangesRefusesBadLinesByNumber(t *testing.T) {
 		`{}`:                                   "line 1: it has no key",
 		`{"value":"v"}`:                        "it has no key",
 		`{"key":"","value":"v"}`:               "the row's key is empty",
-		`{"key":"` + strings.Repeat("k", 1025) + `","delete":true}`:             "the row's key has 1025 bytes",
+		`{"key":"` + strings.Repeat("k", 16385) + `","delete":true}`:            "the row's key has 16385 bytes",
 		`{"key":"k","value":"` + strings.Repeat("v", api.MaxValue+1) + `"}`:     "the row's value has 1048577 bytes: the limit is 1048576",
 		`{"key":"k","value":"v","delete":true}`:                                 "it needs exactly one of",
 		`{"key":"k","value":"v","value_base64":"dg=="}`:                         "it needs exactly one of",

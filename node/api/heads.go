@@ -6,6 +6,9 @@ import (
 	"strconv"
 )
 
+// MaxHistoryKey is the size of the longest key in a history table, in bytes. Below feature level 4 it is MaxKey.
+const MaxHistoryKey = 16 << 10
+
 // MaxHistoryValue is the size of the largest value in a history table, in bytes. A put or a batch takes MaxValue.
 const MaxHistoryValue = 3 << 19
 

@@ -58,6 +58,12 @@ func CheckNode(id string) error {
 // CheckKey returns a bad-request error unless key is a row's key: 1 to MaxKey
 // bytes of UTF-8.
 func CheckKey(key string) error {
+	if len(key) > MaxKey {
+		return &Error{
+			Code: CodeBadRequest, Message: fmt.Sprintf("the row's key has %d bytes: the limit is %d", len(key), MaxKey),
+			Hint: fmt.Sprintf("only a history table takes keys of up to %d bytes", MaxHistoryKey),
+		}
+	}
 	if err := CheckKeyBytes(key); err != nil {
 		return err
 	}
@@ -67,13 +73,13 @@ func CheckKey(key string) error {
 	return nil
 }
 
-// CheckKeyBytes is CheckKey for a history table, whose keys are any bytes.
+// CheckKeyBytes is CheckKey for a history table, whose keys are up to MaxHistoryKey bytes of any value.
 func CheckKeyBytes(key string) error {
 	switch {
 	case key == "":
 		return &Error{Code: CodeBadRequest, Message: "the row's key is empty: want 1 to 1024 bytes of UTF-8"}
-	case len(key) > MaxKey:
-		return &Error{Code: CodeBadRequest, Message: fmt.Sprintf("the row's key has %d bytes: the limit is %d", len(key), MaxKey)}
+	case len(key) > MaxHistoryKey:
+		return &Error{Code: CodeBadRequest, Message: fmt.Sprintf("the row's key has %d bytes: the limit is %d, and %d in a history table", len(key), MaxKey, MaxHistoryKey)}
 	}
 	return nil
 }

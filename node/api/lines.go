@@ -463,7 +463,7 @@ func AppendChange(dst []byte, c *Change) []byte {
 	switch {
 	case c.Delete:
 		dst = append(dst, `,"delete":true`...)
-	case len(c.Value) <= MaxValue && utf8.Valid(c.Value): // a larger one could exceed MaxRowLine as text
+	case len(c.Value) <= MaxValue && len(c.Key)+len(c.Value) <= MaxKey+MaxValue && utf8.Valid(c.Value): // a larger one could exceed MaxRowLine as text
 		dst = AppendJSON(append(dst, `,"value":`...), string(c.Value))
 	default:
 		dst = append(dst, `,"value_base64":"`...)

@@ -22,6 +22,8 @@ type Table struct {
 	History History `json:"history,omitempty"`
 	// ReadOnly means that the table refuses writes.
 	ReadOnly bool `json:"read_only,omitempty"`
+	// Limits is absent if all limits have their defaults.
+	Limits TableLimits `json:"limits,omitzero"`
 
 	// The remaining fields are set only in windows of GET /cluster/status.
 

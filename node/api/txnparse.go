@@ -88,8 +88,8 @@ func (p *batchParser) fields(what string, value func(name string) *Error) (seen 
 	return seen, nil
 }
 
-// maxTxnList bounds a list of a transaction while it is parsed. The node has a lower limit, and names it.
-const maxTxnList = 4096
+// maxTxnList bounds a list of a transaction while it is parsed. The table's limit is lower, and its error names it.
+const maxTxnList = 2 * MaxTxnOps
 
 func parseList[T any](p *batchParser, name string, item func() (T, *Error)) (list []T, _ *Error) {
 	if p.null() {
@@ -205,8 +205,8 @@ func (p *batchParser) bytes(name string) ([]byte, *Error) {
 
 func (p *batchParser) key(name string) (string, *Error) {
 	key, err := p.bytes(name)
-	if len(key) > MaxKey {
-		err = badLine("%s has %d bytes: the limit is %d", name, len(key), MaxKey)
+	if len(key) > MaxHistoryKey {
+		err = badLine("%s has %d bytes: the limit is %d", name, len(key), MaxHistoryKey)
 	}
 	return string(key), err
 }

@@ -12,18 +12,23 @@ import (
 // marksLevel is the feature level from which a cluster keeps Marks.
 const marksLevel = 4
 
-// Marks are what a cluster knows of its tables besides their contents. Earlier releases skip the revisions.
+// Marks are what a cluster knows of its tables besides their contents. Earlier releases skip the revisions and the limits.
 type Marks struct {
 	ReadOnly []string      `json:"read_only,omitempty"` // tables, sorted
 	Reached  []api.Reached `json:"reached,omitempty"`   // of the dropped tables
+
+	Limits map[string]api.TableLimits `json:"limits,omitempty"` // of the tables that have any
 }
 
 // readMarks returns nil if the cluster has none.
 func (c *creation) readMarks(ctx context.Context) *Marks {
-	m := &Marks{}
+	m := &Marks{Limits: map[string]api.TableLimits{}}
 	for name, t := range c.view.tables {
 		if t.ReadOnly {
 			m.ReadOnly = append(m.ReadOnly, name)
+		}
+		if t.Limits != (api.TableLimits{}) {
+			m.Limits[name] = t.Limits
 		}
 	}
 	slices.Sort(m.ReadOnly)
@@ -31,7 +36,7 @@ func (c *creation) readMarks(ctx context.Context) *Marks {
 	if m.Reached, err = c.cl.Reached(ctx); err != nil && api.CodeOf(err) != api.CodeNotFound { // an older release has none
 		c.o.warn("the backup lacks the revisions of dropped tables: %v", err)
 	}
-	if len(m.ReadOnly)+len(m.Reached) == 0 {
+	if len(m.ReadOnly)+len(m.Reached)+len(m.Limits) == 0 {
 		return nil
 	}
 	return m
@@ -39,9 +44,28 @@ func (c *creation) readMarks(ctx context.Context) *Marks {
 
 func (m *Marks) readOnly(table string) bool { return m != nil && slices.Contains(m.ReadOnly, table) }
 
+func (m *Marks) limits(table string) api.TableLimits {
+	if m == nil {
+		return api.TableLimits{}
+	}
+	return m.Limits[table]
+}
+
+// restoreMarks gives a table that is loaded its settings.
+func (s *Source) restoreMarks(ctx context.Context, cl *client.Client) (err error) {
+	if s.Limits != (api.TableLimits{}) {
+		_, err = cl.SetLimits(ctx, s.Name, api.LimitsChange{TxnOps: &s.Limits.TxnOps, RequestBytes: &s.Limits.RequestBytes})
+	}
+	if err == nil && s.ReadOnly && !s.Closed {
+		_, err = cl.SetReadOnly(ctx, s.Name, true)
+	}
+	return err
+}
+
 // checkMarks refuses a cluster that would lose the marks of a restoration.
 func (r *Restoration) checkMarks(ctx context.Context, cl *client.Client) error {
-	if !slices.ContainsFunc(r.Sources, func(s Source) bool { return s.ReadOnly }) && len(r.Reached) == 0 {
+	marked := slices.IndexFunc(r.Sources, func(s Source) bool { return s.ReadOnly || s.Limits != api.TableLimits{} })
+	if marked < 0 && len(r.Reached) == 0 {
 		return nil
 	}
 	level, err := cl.Level(ctx)
@@ -52,10 +76,10 @@ func (r *Restoration) checkMarks(ctx context.Context, cl *client.Client) error {
 		return nil
 	}
 	r.Reached = nil // such a cluster promises nothing for a dropped name
-	if i := slices.IndexFunc(r.Sources, func(s Source) bool { return s.ReadOnly }); i >= 0 {
+	if marked >= 0 {
 		return &api.Error{
-			Code: api.CodeConflict, Message: fmt.Sprintf("table %s is read-only, which needs feature level %d", r.Sources[i].Name, marksLevel),
-			Hint: "upgrade all nodes and run `tidal cluster finalize` (it cannot be undone), or restore a writable copy with --table and --as",
+			Code: api.CodeConflict, Message: fmt.Sprintf("table %s is read-only or has limits, which needs feature level %d", r.Sources[marked].Name, marksLevel),
+			Hint: "upgrade all nodes and run `tidal cluster finalize` (it cannot be undone), or restore a copy without those settings with --table and --as",
 		}
 	}
 	return nil

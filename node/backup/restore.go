@@ -29,6 +29,7 @@ type Source struct {
 	Replicas int    // 0: the default
 	Rows     Rows   // read up to twice
 	ReadOnly bool   // once it is complete
+	Limits   api.TableLimits
 
 	// History is the setting of a history table, whose rows have heads. Only such a table has the remaining fields.
 	History  api.History
@@ -104,8 +105,8 @@ func RestoreAfter(ctx context.Context, cl *client.Client, c Restoration, progres
 	for i, l := range loaders {
 		err = l.load(ctx)
 		results[i] = l.result()
-		if err == nil && sources[i].ReadOnly && !sources[i].Closed {
-			_, err = cl.SetReadOnly(ctx, sources[i].Name, true)
+		if err == nil {
+			err = sources[i].restoreMarks(ctx, cl)
 		}
 		if err != nil {
 			return nil, granted, fmt.Errorf("table %s is incomplete after %d rows: %w", results[i].Table, results[i].Present+results[i].Written, err)

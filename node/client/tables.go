@@ -46,6 +46,13 @@ func (c *Client) SetReadOnly(ctx context.Context, name string, on bool) (api.Tab
 	return table, err
 }
 
+// SetLimits changes some limits of a table. It needs feature level 4.
+func (c *Client) SetLimits(ctx context.Context, name string, change api.LimitsChange) (api.Table, error) {
+	var table api.Table
+	err := c.doJSON(ctx, call{method: http.MethodPut, path: tablePath(name) + "/limits", idempotent: true, writes: true}, change, &table)
+	return table, err
+}
+
 // Reached returns the revisions at which tables begin under the names of dropped ones.
 func (c *Client) Reached(ctx context.Context) ([]api.Reached, error) {
 	var list api.ReachedList

@@ -30,7 +30,7 @@ func (c *Client) CurrentVersion(ctx context.Context, table string) (api.Version,
 }
 
 // DeletePrefix atomically deletes the rows of a history table whose keys begin with a prefix, which must not be empty.
-// More than 50,000 rows, or more than a nearly full disk can move into the history, are refused with api.CodeTooLarge.
+// More than 1,000,000 rows (50,000 below feature level 4), or more than a nearly full disk can move into the history, are refused with api.CodeTooLarge.
 func (c *Client) DeletePrefix(ctx context.Context, table, prefix string, o BatchOptions) (d api.Deletion, err error) {
 	a, err := c.do(ctx, c.keyed(call{method: http.MethodDelete, path: rowsPath(table) + "?prefix=" + url.QueryEscape(prefix), table: table}, o))
 	if err == nil {

@@ -13,7 +13,6 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/client"
-	"tidal/node/config"
 	"tidal/node/internal/front/etcd"
 	"tidal/node/internal/front/server"
 	"tidal/node/internal/rows/kv"
@@ -29,6 +28,8 @@ type Options struct {
 	Listener net.Listener
 	// Cluster has the endpoints and the credentials. Run sets the options of retries and connections.
 	Cluster client.Options
+	// Progress is the interval of the progress notifications that an etcd watch may ask for.
+	Progress time.Duration
 	// Ready is called once, when a node has first accepted the client.
 	Ready func()
 	Log   *slog.Logger
@@ -56,10 +57,13 @@ func Run(ctx context.Context, o Options) error {
 	rows := kv.New(kv.Options{
 		Node: name, Router: newRouter(c, cluster), Answers: answer.New(answer.Options{Node: name, Log: o.Log}),
 		TableID: cluster.tableID, Access: cluster.accessOf, NewID: newID,
-		Level: func() uint64 { return 0 }, HasHistory: func(string) bool { return true }, // the node checks both
+		Level: func() uint64 { return 0 }, HasHistory: func(string) bool { return true }, // the node checks these three
+		Limits: func(string) api.TableLimits {
+			return api.TableLimits{TxnOps: api.MaxTxnOps, RequestBytes: api.MaxRequestBytes}
+		},
 	})
 	front := etcd.New(etcd.Options{
-		Node: name, Rows: rows, Progress: config.Default().Etcd.Progress(), Cluster: cluster.id, Log: o.Log,
+		Node: name, Rows: rows, Progress: o.Progress, Cluster: cluster.id, Log: o.Log,
 		Members:   func() []api.Member { return []api.Member{{Node: name, Address: url}} }, // some clients go to the members
 		Ready:     func() bool { return cluster.health(server.CheckReady).Status == "ok" },
 		Table:     func(table string) (etcd.Table, bool) { return cluster.etcdTable(serving, table) },

@@ -176,7 +176,7 @@ func (p *Plan) addTable(ctx context.Context, info *wire.Table) error {
 			Filling:    !r.log.Whole() && !slices.Contains(info.First, r.log.Replica()),
 			CompleteTo: complete, Unconfirmed: r.log.Last() - committed(r.log),
 		}
-		source.Time, source.ReadOnly = r.disk.LastContact, p.latest(info).ReadOnly
+		source.Time, source.ReadOnly, source.Limits = r.disk.LastContact, p.latest(info).ReadOnly, p.latest(info).Limits
 		p.sources = append(p.sources, source)
 		break
 	}

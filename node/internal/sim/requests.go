@@ -116,7 +116,7 @@ func (g generator) txn(depth int, query bool) *history.Txn {
 			t.If = append(t.If, g.compare())
 		}
 		t.Then, t.Else = g.ops(depth, query), g.ops(depth, query)
-		if t.Check() == nil {
+		if t.Check(history.LimitsOf(api.TableLimits{})) == nil {
 			return t
 		}
 	}

@@ -56,7 +56,7 @@ func notOffered() map[protocol][]api.Op {
 func costlyCases(answerBytes int) []costlyCase {
 	return slices.Concat(
 		rowCases(), queryCases(answerBytes), watchCases(answerBytes), txnCases(answerBytes), deleteCases(), leaseCases(), streamCases(),
-		upkeepCases())
+		upkeepCases(), raisedCases())
 }
 
 // streamCases multiply the streams of gRPC, which need no connection each.
@@ -148,6 +148,24 @@ func txnCases(answerBytes int) []costlyCase {
 	)
 }
 
+// raisedCases go to a table with the highest limits.
+func raisedCases() []costlyCase {
+	raised := emptyTable("raised")
+	raised.raised = true
+	puts, ops := make([]*pb.RequestOp, api.MaxTxnOps), make([]api.Operation, api.MaxTxnOps)
+	for i := range puts {
+		ops[i] = api.Operation{Key: fmt.Sprintf("%05d", i), Value: noise(api.MaxRequestBytes/api.MaxTxnOps - 10)}
+		puts[i] = &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte(ops[i].Key), Value: ops[i].Value}}}
+	}
+	const nested = 128
+	inner := &pb.TxnRequest{Success: etcdRanges(&pb.RangeRequest{Key: noise(30)}, 3000)}
+	mostParts := slices.Repeat([]*pb.RequestOp{{Request: &pb.RequestOp_RequestTxn{RequestTxn: inner}}}, nested)
+	return slices.Concat(
+		costlyCase{op: api.OpTxn, name: "raised-largest", data: raised}.by(httpTxn(raised, ops), etcdTxn(nil, puts)),
+		costlyCase{op: api.OpQuery, name: "raised-most-parts", data: raised}.by(etcdTxn(nil, mostParts)[:1]),
+	)
+}
+
 // deleteCases have a few groups of rows. Only the first request for each finds any, so answers have no least size.
 func deleteCases() []costlyCase {
 	const groups = 4
@@ -169,7 +187,8 @@ func deleteCases() []costlyCase {
 	return slices.Concat(
 		costlyCase{op: api.OpTxn, name: "delete", data: tiny}.by(deletes...),
 		costlyCase{op: api.OpTxn, name: "delete-previous", data: doomedRows(1, 0, 1000)}.by(etcdDelete(1, true)),
-		costlyCase{op: api.OpTxn, name: "delete-longest-keys", data: doomedRows(1, api.MaxKey, 1)}.by(httpDelete(1)),
+		costlyCase{op: api.OpTxn, name: "delete-longest-keys", data: longestKeys()}.by(httpDelete(1)),
+		costlyCase{op: api.OpTxn, name: "delete-widest", data: widestRange()}.by(etcdDelete(1, false)[:1]),
 		costlyCase{op: api.OpRevoke, name: "most-rows", data: tiny, repeated: "lease not found"}.by(revokes...),
 	)
 }

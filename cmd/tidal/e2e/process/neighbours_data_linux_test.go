@@ -15,9 +15,10 @@ import (
 
 // The limits of docs/history.md.
 const (
-	mostRows   = 50_000 // that one write changes or compares, and of one lease
-	mostOps    = 128
-	mostLeases = 1_000_000
+	mostRows    = 50_000 // that one write changes or compares, and of one lease
+	mostOps     = 128
+	mostDeleted = 1_000_000
+	mostLeases  = 1_000_000
 )
 
 const (
@@ -34,6 +35,7 @@ type dataset struct {
 	table    string
 	lines    iter.Seq[[]byte]                            // of its load
 	then     func(context.Context, *client.Client) error // writes its history; it may be nil
+	raised   bool                                        // its table has the highest limits
 	closed   bool                                        // the load does not end
 	consumed bool                                        // by its requests, so each phase loads it again
 }
@@ -58,6 +60,11 @@ func (d dataset) load(ctx context.Context, cl *client.Client) error {
 	}
 	if _, _, err = cl.PutTable(ctx, d.table, api.TableSettings{History: "manual"}); err != nil {
 		return err
+	}
+	if d.raised {
+		if _, err = cl.SetLimits(ctx, d.table, api.LimitsChange{TxnOps: new(api.MaxTxnOps), RequestBytes: new(api.MaxRequestBytes)}); err != nil {
+			return err
+		}
 	}
 	if err = cl.BeginLoad(ctx, d.table); err != nil {
 		return err
@@ -148,6 +155,23 @@ func doomedRows(groups, keyBytes, valueBytes int) dataset {
 	d := groupedRows("doomed", groups, keyBytes, valueBytes)
 	d.consumed = true
 	return d
+}
+
+// widestRange has the most rows and bytes that one request can delete.
+func widestRange() dataset {
+	const keyBytes, valueBytes = 80, 190
+	return dataset{table: "doomed", consumed: true, lines: numbered(mostDeleted, func(i int) []byte {
+		return rowLine(fmt.Sprintf("%s%0*d", groupPrefix(1), keyBytes-len(groupPrefix(1)), i), noise(valueBytes), 0)
+	})}
+}
+
+// longestKeys has as many of the longest keys as one request can delete.
+func longestKeys() dataset {
+	const rows = 11_000
+	return dataset{table: "doomed", consumed: true, lines: numbered(rows, func(i int) []byte {
+		key := fmt.Sprintf("%s%06d", groupPrefix(1), i)
+		return rowLine(key+string(noise(api.MaxHistoryKey-len(key))), nil, 0)
+	})}
 }
 
 // largeRows has the largest page, whose second row has the largest value.

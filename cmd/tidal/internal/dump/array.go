@@ -112,7 +112,7 @@ func parseElement(text []byte, first int) ([]api.Change, error) {
 }
 
 // maxElement is the length of the largest row in JSON, which escapes one byte as up to six.
-const maxElement = 6*(api.MaxKey+api.MaxHistoryValue) + 1024
+const maxElement = 6*(api.MaxHistoryKey+api.MaxHistoryValue) + 1024
 
 // readObject sets row to the object that follows. A row has no nested objects, so it ends at the first brace
 // outside a string; the parser refuses whatever else that may be.

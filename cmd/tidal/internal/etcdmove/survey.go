@@ -21,8 +21,8 @@ const limitsHint = "delete or change them in etcd, and run the command again"
 // checkSize returns an error if no table takes the row.
 func checkSize(row *api.Change) error {
 	switch {
-	case len(row.Key) > api.MaxKey:
-		return fmt.Errorf("the key %.100q has %d bytes: the limit is %d", row.Key, len(row.Key), api.MaxKey)
+	case len(row.Key) > api.MaxHistoryKey:
+		return fmt.Errorf("the key %.100q has %d bytes: the limit is %d", row.Key, len(row.Key), api.MaxHistoryKey)
 	case len(row.Value) > api.MaxHistoryValue:
 		return fmt.Errorf("the value of %.100q has %d bytes: the limit is %d", row.Key, len(row.Value), api.MaxHistoryValue)
 	}

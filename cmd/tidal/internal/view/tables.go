@@ -1,6 +1,7 @@
 package view
 
 import (
+	"cmp"
 	"math"
 	"slices"
 	"strconv"
@@ -32,6 +33,10 @@ func WriteTables(a shell.App, tables []api.Table) error {
 	if readOnly {
 		headings = append(headings, "READ-ONLY")
 	}
+	limits := slices.ContainsFunc(tables, func(t api.Table) bool { return t.Limits != api.TableLimits{} })
+	if limits {
+		headings = append(headings, "TXN-OPS", "REQUEST-SIZE")
+	}
 	rows := make([][]string, 0, len(tables))
 	for _, t := range tables {
 		nodes := make([]string, 0, len(t.Replicas))
@@ -51,6 +56,9 @@ func WriteTables(a shell.App, tables []api.Table) error {
 		}
 		if readOnly {
 			row = append(row, strconv.FormatBool(t.ReadOnly))
+		}
+		if limits {
+			row = append(row, strconv.Itoa(cmp.Or(t.Limits.TxnOps, api.DefaultTxnOps)), shell.ByteSize(int64(cmp.Or(t.Limits.RequestBytes, api.DefaultRequestBytes))))
 		}
 		rows = append(rows, row)
 	}

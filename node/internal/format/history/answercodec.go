@@ -112,12 +112,12 @@ func appendRow(dst []byte, row *Row) []byte {
 
 func (r reader) row() Row {
 	return Row{
-		Key: r.key(), Value: r.Bytes("value", MaxRequest),
+		Key: r.key(), Value: r.Bytes("value", api.MaxHistoryValue),
 		Created: r.number("created"), Modified: r.number("modified"), Writes: r.number("writes"), Lease: LeaseID(r.number("lease")),
 	}
 }
 
-func (r reader) key() string { return r.String("key", api.MaxKey) }
+func (r reader) key() string { return r.String("key", api.MaxHistoryKey) }
 
 func (r reader) event() Event {
 	e := Event{Row: r.row()}
@@ -143,7 +143,7 @@ func appendResult(dst []byte, res *Result) []byte {
 }
 
 func (r reader) result(depth int) Result {
-	if depth > MaxOps+1 {
+	if depth > maxNested+1 {
 		r.Fail("result", "nested too deeply")
 	}
 	res := Result{Revision: r.number("revision"), Count: r.number("count")}

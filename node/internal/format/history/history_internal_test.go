@@ -2,6 +2,7 @@ package history
 
 import (
 	"errors"
+	"fmt"
 	"math"
 	"reflect"
 	"slices"
@@ -40,17 +41,17 @@ func TestCheckRefusesInvalidTransactions(t *testing.T) {
 		"an empty operation":                   {branch(Op{}), ErrEmptyKey},
 		"a value that is kept":                 {branch(Op{Put: &Put{Key: "a", Value: []byte("v"), KeepValue: true}}), ErrValueProvided},
 		"a lease that is kept":                 {branch(Op{Put: &Put{Key: "a", Lease: 1, KeepLease: true}}), ErrLeaseProvided},
-		"the most operations":                  {reads(MaxOps), nil},
-		"one operation more":                   {reads(MaxOps + 1), ErrTooManyOps},
+		"the most operations":                  {reads(api.DefaultTxnOps), nil},
+		"one operation more":                   {reads(api.DefaultTxnOps + 1), ErrTooManyOps},
 		"nested operations count too":          {append(reads(64), nest(reads(64), nil)), ErrTooManyOps},
-		"a large nested value":                 {branch(nest(nil, branch(Op{Put: &Put{Key: "a", Value: make([]byte, MaxRequest)}}))), ErrRequestSize},
+		"a large nested value":                 {branch(nest(nil, branch(Op{Put: &Put{Key: "a", Value: make([]byte, api.DefaultRequestBytes)}}))), ErrRequestSize},
 	} {
-		err := (&Txn{Then: c.then}).Check()
+		err := (&Txn{Then: c.then}).Check(LimitsOf(api.TableLimits{}))
 		if !errors.Is(err, c.want) || (err != nil && api.CodeOf(err) == "") {
 			t.Errorf("%s: got %v, want %v as an API error", name, err, c.want)
 		}
 	}
-	if err := (&Txn{Else: branch(put(strings.Repeat("k", api.MaxKey+1)))}).Check(); api.CodeOf(err) != api.CodeBadRequest {
+	if err := (&Txn{Else: branch(put(strings.Repeat("k", api.MaxHistoryKey+1)))}).Check(LimitsOf(api.TableLimits{})); api.CodeOf(err) != api.CodeBadRequest {
 		t.Errorf("a long key: %v", err)
 	}
 }
@@ -99,7 +100,7 @@ func FuzzDecodeRequests(f *testing.F) {
 	f.Add(AppendPoll(nil, Poll{Span: Key("a")}))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if txn, err := DecodeTxn(b); err == nil {
-			_ = txn.Check()
+			_ = txn.Check(LimitsOf(api.TableLimits{}))
 			roundTrip(t, txn, AppendTxn, DecodeTxn)
 		}
 		if p, err := DecodePoll(b); err == nil {
@@ -141,6 +142,36 @@ func TestAnswerWithTheLongestNumbersIsEncodedInOneAllocation(t *testing.T) {
 		a.Header, a.Floor, a.Next = Header{math.MaxUint64, math.MaxUint64, most}, most, Cursor{most, math.MaxUint32}
 		if got := EncodeAnswer(&a); cap(got) != a.maxSize() {
 			t.Errorf("%d bytes have outgrown %d", len(got), a.maxSize())
+		}
+	}
+}
+
+func TestRaisedLimitsStillBoundValuesAndNesting(t *testing.T) {
+	t.Parallel()
+	highest := Limits{Ops: api.MaxTxnOps, Bytes: api.MaxRequestBytes}
+	reads := func(n int) []Op { return slices.Repeat([]Op{{Range: &Range{Span: Key("k")}}}, n) }
+	deep := &Txn{}
+	for range maxNested + 1 {
+		deep = &Txn{Then: []Op{{Txn: deep}}}
+	}
+	for name, c := range map[string]struct {
+		then []Op
+		says string
+	}{
+		"the most operations": {reads(api.MaxTxnOps), "<nil>"},
+		"one more":            {reads(api.MaxTxnOps + 1), "the limit is 16384"},
+		"a large value":       {[]Op{{Put: &Put{Key: "k", Value: make([]byte, api.MaxHistoryValue+1)}}}, "a value has"},
+		"many transactions":   {slices.Repeat([]Op{{Txn: &Txn{}}}, maxNested+1), "nested"},
+		"many in all":         {slices.Repeat([]Op{{Txn: &Txn{Then: reads(4000)}}}, maxNested), "nested"},
+		"too deep":            {deep.Then, "nested"},
+	} {
+		txn := &Txn{Then: c.then}
+		err := txn.Check(highest)
+		if !strings.Contains(fmt.Sprint(err), c.says) {
+			t.Errorf("%s: %v", name, err)
+		}
+		if _, undecoded := DecodeTxn(AppendTxn(nil, txn)); err == nil && undecoded != nil {
+			t.Errorf("%s: %v", name, undecoded)
 		}
 	}
 }

@@ -1,6 +1,7 @@
 package history
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"strings"
@@ -11,13 +12,17 @@ import (
 	"tidal/node/internal/format/wire"
 )
 
-// Limits of history tables. Keys have at most api.MaxKey bytes; the bounds of a span may be longer.
+// Limits of history tables. Keys have at most api.MaxHistoryKey bytes; the bounds of a span may be longer.
 const (
-	MaxRequest = wire.MaxStoredValue // bytes of the keys and values in a transaction
-	MaxAnswer  = 256 << 20           // bytes of an encoded answer
-	MaxOps     = 128                 // compares, or operations of one branch; a nested transaction has what its parent leaves
-	MaxRows    = 50_000              // rows that one request changes or compares, and rows of one lease
-	MaxLeases  = 1_000_000           // in one table
+	MaxAnswer  = 256 << 20 // bytes of an encoded answer
+	MaxRows    = 50_000    // rows that one request changes or compares, and rows of one lease; see Weight
+	MaxDeleted = 1_000_000 // takes the place of MaxRows for the changes of a request that deletes a range, from feature level 4
+	MaxLeases  = 1_000_000 // in one table
+
+	// MaxParts bounds the compares and operations of a transaction at all depths. One within the default limits has fewer.
+	MaxParts = 400_000
+	// maxNested bounds the depth of a transaction, and the transactions in one branch.
+	maxNested = api.DefaultTxnOps
 
 	// MaxAnswerRows bounds the rows of an answer. A tiny row takes ten times its encoding in memory.
 	MaxAnswerRows = 2_000_000
@@ -63,9 +68,35 @@ func WithCause(e *api.Error) error {
 	return e
 }
 
+// CheckKeyLevel refuses a key that a replica could not read at a feature level, unless that level is 0 and so unknown.
+func CheckKeyLevel(key string, level uint64) error {
+	if len(key) <= api.MaxKey || level == 0 || level >= wire.Level4 {
+		return nil
+	}
+	return &api.Error{
+		Code: api.CodeBadRequest, Message: fmt.Sprintf("a key has %d bytes: the limit is %d below feature level %d", len(key), api.MaxKey, wire.Level4),
+		Hint: "upgrade every node, then run tidal cluster finalize (it cannot be undone)",
+	}
+}
+
+// Weight returns the number of rows that a row counts as: one for each KiB of its key.
+func Weight(keyBytes int) int { return max((keyBytes+api.MaxKey-1)/api.MaxKey, 1) }
+
+// Limits bound a transaction.
+type Limits struct {
+	Ops   int // compares, or operations of one branch; a nested transaction has what its parent leaves
+	Bytes int // as Txn.Size counts them
+}
+
+// LimitsOf returns the limits of a table with some settings.
+func LimitsOf(set api.TableLimits) Limits {
+	return Limits{Ops: cmp.Or(set.TxnOps, api.DefaultTxnOps), Bytes: cmp.Or(set.RequestBytes, api.DefaultRequestBytes)}
+}
+
 // Check returns an error if the transaction is invalid whatever the table holds.
-func (t *Txn) Check() error {
-	if err := t.checkOps(MaxOps); err != nil {
+func (t *Txn) Check(l Limits) error {
+	c := checker{limits: l}
+	if err := c.txn(t, l.Ops, 0); err != nil {
 		return err
 	}
 	for _, ops := range [2][]Op{t.Then, t.Else} {
@@ -76,42 +107,68 @@ func (t *Txn) Check() error {
 			return err
 		}
 	}
-	if n := t.Size(); n > MaxRequest {
-		return refuse(api.CodeTooLarge, ErrRequestSize, fmt.Sprintf(": its keys and values have %d bytes, and the limit is %d", n, MaxRequest))
+	if n := t.Size(); n > l.Bytes {
+		return raisable(ErrRequestSize, fmt.Sprintf(": its keys and values have %d bytes, and the limit is %d", n, l.Bytes), "--request-size")
+	}
+	if c.largestValue > api.MaxHistoryValue {
+		return &api.Error{Code: api.CodeTooLarge, Message: fmt.Sprintf("a value has %d bytes: the limit is %d", c.largestValue, api.MaxHistoryValue)}
 	}
 	return nil
 }
 
-func (t *Txn) checkOps(allowed int) error {
+func raisable(cause error, detail, flag string) error {
+	return refusalError{&api.Error{Code: api.CodeTooLarge, Message: cause.Error() + detail, Hint: "`tidal tables limit TABLE " + flag + "` raises it"}, cause}
+}
+
+// checker is the state of Txn.Check.
+type checker struct {
+	limits              Limits
+	parts, largestValue int
+}
+
+func (c *checker) txn(t *Txn, allowed, depth int) error {
 	n := max(len(t.If), len(t.Then), len(t.Else))
 	if n > allowed {
-		return refuse(api.CodeTooLarge, ErrTooManyOps, fmt.Sprintf(" in a transaction: the limit is %d", MaxOps))
+		return raisable(ErrTooManyOps, fmt.Sprintf(" in a transaction: the limit is %d", c.limits.Ops), "--txn-ops")
+	}
+	c.parts += len(t.If) + len(t.Then) + len(t.Else)
+	if c.parts > MaxParts || depth > maxNested {
+		return errNesting()
 	}
 	for i := range t.If {
 		if t.If[i].Span.From == "" {
 			return refuse(api.CodeBadRequest, ErrEmptyKey, "")
 		}
 	}
-	for _, ops := range [2][]Op{t.Then, t.Else} {
-		for _, op := range ops {
-			if err := op.check(allowed - n); err != nil {
-				return err
-			}
-		}
+	if err := c.branch(t.Then, allowed-n, depth); err != nil {
+		return err
 	}
-	return nil
+	return c.branch(t.Else, allowed-n, depth)
 }
 
-func (op Op) check(allowed int) error {
-	switch {
-	case op.Txn != nil:
-		return op.Txn.checkOps(allowed)
-	case op.Put != nil:
-		return op.Put.check()
-	case op.Range != nil && op.Range.Span.From != "", op.Delete != nil && op.Delete.Span.From != "":
-		return nil
+func errNesting() error {
+	return refuse(api.CodeTooLarge, ErrTooManyOps,
+		fmt.Sprintf(" in nested transactions: the limits are %d transactions in a branch, as many levels, and %d operations in all", maxNested, MaxParts))
+}
+
+func (c *checker) branch(ops []Op, allowed, depth int) (err error) {
+	nested := 0
+	for i := 0; i < len(ops) && err == nil; i++ {
+		switch op := ops[i]; {
+		case op.Txn != nil && nested == maxNested:
+			err = errNesting()
+		case op.Txn != nil:
+			nested++
+			err = c.txn(op.Txn, allowed, depth+1)
+		case op.Put != nil:
+			c.largestValue = max(c.largestValue, len(op.Put.Value))
+			err = op.Put.check()
+		case op.Range != nil && op.Range.Span.From != "", op.Delete != nil && op.Delete.Span.From != "":
+		default:
+			err = refuse(api.CodeBadRequest, ErrEmptyKey, "")
+		}
 	}
-	return refuse(api.CodeBadRequest, ErrEmptyKey, "")
+	return err
 }
 
 func (p *Put) check() error {
@@ -124,8 +181,8 @@ func (p *Put) check() error {
 		return refuse(api.CodeBadRequest, ErrLeaseProvided, "")
 	case p.TTL > MaxTTL:
 		return (&LeaseRequest{TTL: p.TTL}).Check()
-	case len(p.Key) > api.MaxKey:
-		return apierr.BadRequest("a key has %d bytes: the limit is %d", len(p.Key), api.MaxKey)
+	case len(p.Key) > api.MaxHistoryKey:
+		return apierr.BadRequest("a key has %d bytes: the limit is %d", len(p.Key), api.MaxHistoryKey)
 	}
 	return nil
 }

@@ -56,10 +56,10 @@ func (l *Load) Check() error {
 	}
 	for i := range l.Rows {
 		switch row := &l.Rows[i]; {
-		case row.Key == "" || len(row.Key) > api.MaxKey:
-			return bad("a key has %d bytes: want 1 to %d", len(row.Key), api.MaxKey)
-		case len(row.Value) > MaxRequest:
-			return bad("the value of row %q has %d bytes: the limit is %d", row.Key, len(row.Value), MaxRequest)
+		case row.Key == "" || len(row.Key) > api.MaxHistoryKey:
+			return bad("a key has %d bytes: want 1 to %d", len(row.Key), api.MaxHistoryKey)
+		case len(row.Value) > api.MaxHistoryValue:
+			return bad("the value of row %q has %d bytes: the limit is %d", row.Key, len(row.Value), api.MaxHistoryValue)
 		case row.Created < 1 || row.Modified < row.Created || row.Modified > MaxRevision || row.Writes < 1:
 			return bad("row %q has impossible revisions: created %d, modified %d, %d writes", row.Key, row.Created, row.Modified, row.Writes)
 		}

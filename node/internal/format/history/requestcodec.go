@@ -74,12 +74,12 @@ func appendSpan(dst []byte, s Span) []byte {
 }
 
 func (r reader) span() Span {
-	from := r.Bytes("span", MaxRequest)
+	from := r.Bytes("span", api.MaxHistoryValue)
 	if r.Bool("span") {
 		to := string(from) + "\x00"
 		return Span{From: to[:len(from)], To: to}
 	}
-	return Span{From: string(from), To: r.String("span", MaxRequest)}
+	return Span{From: string(from), To: r.String("span", api.MaxHistoryValue)}
 }
 
 // AppendTxn appends the request of api.OpTxn and api.OpQuery.
@@ -127,48 +127,57 @@ func appendOp(dst []byte, op Op) []byte {
 // DecodeTxn is the inverse of AppendTxn. Values alias b.
 func DecodeTxn(b []byte) (*Txn, error) {
 	r := newReader(b)
-	t := r.txn(0)
+	left := MaxParts
+	t := r.txn(0, &left)
 	if err := r.Done(); err != nil {
 		return nil, err
 	}
 	return t, nil
 }
 
-func (r reader) txn(depth int) *Txn {
-	if depth > MaxOps {
+// parts reads the number of compares or operations that follow, and takes them from those that are left.
+func (r reader) parts(field string, leastBytes int, left *int) int {
+	n := r.Count(field, leastBytes)
+	*left -= n
+	if n > api.MaxTxnOps || *left < 0 {
+		r.Fail(field, fmt.Sprintf("%d of them are too many", n))
+		return 0
+	}
+	return n
+}
+
+func (r reader) txn(depth int, left *int) *Txn {
+	if depth > maxNested {
 		r.Fail("transaction", "nested too deeply")
 	}
 	t := &Txn{}
-	if n := r.Count("compares", 6); n > 0 {
+	if n := r.parts("compares", 6, left); n > 0 {
 		t.If = make([]Compare, n)
 	}
 	for i := range t.If {
 		t.If[i] = Compare{
 			Span: r.span(), Field: Field(r.enum("field", uint8(FieldLease))), Relation: Relation(r.enum("relation", uint8(NotEqual))),
-			Number: r.number("operand"), Value: r.Bytes("operand", MaxRequest),
+			Number: r.number("operand"), Value: r.Bytes("operand", api.MaxHistoryValue),
 		}
 	}
-	t.Then = r.ops(depth)
-	t.Else = r.ops(depth)
+	t.Then = r.ops(depth, left)
+	t.Else = r.ops(depth, left)
 	return t
 }
 
-func (r reader) ops(depth int) []Op {
-	n := r.Count("operations", 4)
-	if n > MaxOps {
-		r.Fail("operations", fmt.Sprintf("%d of them, the limit is %d", n, MaxOps))
-	}
+func (r reader) ops(depth int, left *int) []Op {
+	n := r.parts("operations", 4, left)
 	if n == 0 || r.Err() != nil {
 		return nil
 	}
 	ops := make([]Op, n)
 	for i := range ops {
-		ops[i] = r.op(depth)
+		ops[i] = r.op(depth, left)
 	}
 	return ops
 }
 
-func (r reader) op(depth int) Op {
+func (r reader) op(depth int, left *int) Op {
 	switch kind := r.Byte("operation"); kind {
 	case kindRange:
 		q := &Range{Span: r.span(), SortBy: Field(r.enum("sort", uint8(FieldValue)))}
@@ -178,7 +187,7 @@ func (r reader) op(depth int) Op {
 		r.flags(&q.Descending, &q.KeysOnly, &q.CountOnly, &q.LimitFirst, &q.Page)
 		return Op{Range: q}
 	case kindPut:
-		p := &Put{Key: r.String("key", api.MaxKey), Value: r.Bytes("value", MaxRequest), Lease: LeaseID(r.number("lease"))}
+		p := &Put{Key: r.String("key", api.MaxHistoryKey), Value: r.Bytes("value", api.MaxHistoryValue), Lease: LeaseID(r.number("lease"))}
 		var expires bool
 		r.flags(&p.KeepValue, &p.KeepLease, &p.Previous, &expires)
 		if expires {
@@ -193,7 +202,7 @@ func (r reader) op(depth int) Op {
 		r.flags(&d.Previous)
 		return Op{Delete: d}
 	case kindTxn:
-		return Op{Txn: r.txn(depth + 1)}
+		return Op{Txn: r.txn(depth+1, left)}
 	default:
 		r.Fail("operation", fmt.Sprintf("kind %d is unknown", kind))
 		return Op{}

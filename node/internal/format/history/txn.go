@@ -147,6 +147,11 @@ func (t *Txn) Writes() bool {
 	return t.Any(func(op Op) bool { return op.Put != nil || op.Delete != nil })
 }
 
+// DeletesRange reports whether any branch has a delete of more than one key.
+func (t *Txn) DeletesRange() bool {
+	return t.Any(func(op Op) bool { return op.Delete != nil && !op.Delete.Span.Single() })
+}
+
 // Result is the result of a transaction, or of one of its operations.
 type Result struct {
 	Revision int64 // of the table after this operation

@@ -95,7 +95,7 @@ func (c *Changes) Next() bool {
 			c.r.Fail("condition", "the version is zero")
 		}
 	}
-	c.Key, c.Value = c.r.Bytes("key", api.MaxKey), nil
+	c.Key, c.Value = c.r.Bytes("key", api.MaxHistoryKey), nil
 	if !c.Delete {
 		c.Value = c.r.Bytes("value", api.MaxValue)
 	}

@@ -22,7 +22,9 @@ const (
 	flagIfExists = 1 << 3
 	flagsKnown   = flagKeyed | flagIfMatch | flagIfAbsent | flagIfExists
 
-	flagNoPuts = 1 << 4 // only of a transaction
+	// Only of a transaction:
+	flagNoPuts     = 1 << 4
+	flagWideDelete = 1 << 5 // needs feature level 4
 )
 
 // Operations in the log of a history table that no client sends. They need feature level 3. Append only.
@@ -43,7 +45,9 @@ type Command struct {
 	IfAbsent bool          // the row must not exist
 	IfExists bool          // the row must exist
 	NoPuts   bool          // the transaction has no put in any branch; it spares AddsNoRows the decoding
-	Key      string        // of a put or a delete
+	// WideDelete lets a transaction that deletes a range change history.MaxDeleted rows.
+	WideDelete bool
+	Key        string // of a put or a delete
 	// Value is a put's value, the output of AppendChanges for a batch, or the arguments of an operation of history tables.
 	Value []byte
 }
@@ -66,7 +70,7 @@ func CommandOf(table api.TableID, q *api.Request) Command {
 func (c *Command) RequestHash(table api.TableID) [16]byte {
 	head := make([]byte, 0, 48+len(c.Key))
 	head = binary.BigEndian.AppendUint64(head, uint64(table))
-	head = append(head, byte(c.Op), c.flags()&^(flagKeyed|flagNoPuts))
+	head = append(head, byte(c.Op), c.flags()&^(flagKeyed|flagNoPuts|flagWideDelete))
 	head = appendTags(head, c.IfMatch)
 	head = AppendString(head, c.Key)
 	h := sha256.New()
@@ -79,7 +83,7 @@ func (c *Command) RequestHash(table api.TableID) [16]byte {
 
 func (c *Command) flags() byte {
 	return byte(bit(c.Keyed, flagKeyed) | bit(len(c.IfMatch) > 0, flagIfMatch) | bit(c.IfAbsent, flagIfAbsent) | bit(c.IfExists, flagIfExists) |
-		bit(c.NoPuts, flagNoPuts))
+		bit(c.NoPuts, flagNoPuts) | bit(c.WideDelete, flagWideDelete))
 }
 
 // AppendCommand appends the stored form of c to dst.
@@ -105,9 +109,9 @@ func DecodeCommand(b []byte) (Command, error) {
 	}
 	c := Command{Op: api.Op(r.Byte("op"))}
 	flags := r.Byte("flags")
-	c.NoPuts = c.Op == api.OpTxn && flags&flagNoPuts != 0
-	if c.NoPuts {
-		flags &^= flagNoPuts
+	if c.Op == api.OpTxn {
+		c.NoPuts, c.WideDelete = flags&flagNoPuts != 0, flags&flagWideDelete != 0
+		flags &^= flagNoPuts | flagWideDelete
 	}
 	ofRow := c.Op == api.OpPut || c.Op == api.OpDelete
 	switch {
@@ -129,16 +133,24 @@ func DecodeCommand(b []byte) (Command, error) {
 	if flags&flagIfMatch != 0 {
 		c.IfMatch = r.tags("if-match")
 	}
-	c.Key = r.String("key", api.MaxKey)
-	limit := api.MaxBatch
-	if ofRow {
-		limit = api.MaxValue
-	}
-	c.Value = r.Bytes("value", limit)
+	c.Key = r.String("key", api.MaxHistoryKey)
+	c.Value = r.Bytes("value", c.MaxValue())
 	if err := r.Done(); err != nil {
 		return Command{}, fmt.Errorf("command: %w", err)
 	}
 	return c, nil
+}
+
+// MaxValue returns the limit of the command's Value, in bytes.
+func (c *Command) MaxValue() int {
+	switch c.Op {
+	case api.OpPut, api.OpDelete:
+		return api.MaxValue
+	case api.OpTxn:
+		return MaxTxn
+	default:
+		return api.MaxBatch
+	}
 }
 
 // AddsNoRows reports whether an encoded command adds no row and no lease, so that a full disk takes it.

@@ -62,7 +62,7 @@ func TestDecodeCommandRefusesMalformedInput(t *testing.T) {
 		{"later flag", change(2, 0x80), wire.ErrNewer, "flags 0x80"},
 		{"cut", good[:20], wire.ErrMalformed, "request hash"},
 		{"more", append(bytes.Clone(good), 0), wire.ErrMalformed, "after the end"},
-		{"long key", wire.AppendCommand(nil, &wire.Command{Op: api.OpPut, Key: strings.Repeat("k", api.MaxKey+1)}), wire.ErrMalformed, "key"},
+		{"long key", wire.AppendCommand(nil, &wire.Command{Op: api.OpPut, Key: strings.Repeat("k", api.MaxHistoryKey+1)}), wire.ErrMalformed, "key"},
 		{"no entity tag", conditional(0, nil), wire.ErrMalformed, "if-match"},
 		{"too many entity tags", conditional(api.MaxTags+1, make([]byte, 2*(api.MaxTags+1))), wire.ErrMalformed, "17 entity tags"},
 		{"batch with a condition", wire.AppendCommand(nil, &wire.Command{Op: api.OpBatch, IfExists: true}), wire.ErrNewer, "a batch with a condition"},

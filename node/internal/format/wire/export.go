@@ -94,7 +94,7 @@ func DecodeExportPart(b []byte) (ExportPart, error) {
 		p.Terms = append(p.Terms, api.LeaseTerm{ID: api.LeaseID(r.Uvarint("lease")), TTL: int64(r.Uvarint("ttl"))})
 	}
 	for range r.changes() {
-		row := api.Change{Key: r.String("key", api.MaxKey), Value: r.Bytes("value", api.MaxHistoryValue)}
+		row := api.Change{Key: r.String("key", api.MaxHistoryKey), Value: r.Bytes("value", api.MaxHistoryValue)}
 		if r.Bool("head") {
 			row.Head = &api.RowHead{
 				Created: int64(r.Uvarint("created")), Modified: int64(r.Uvarint("modified")), Writes: int64(r.Uvarint("writes")), Lease: api.LeaseID(r.Uvarint("lease")),

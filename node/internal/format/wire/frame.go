@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+
+	"tidal/node/api"
 )
 
 // FrameKind is the type of a frame, between nodes or on a client's stream. Numbers are on the
@@ -26,8 +28,12 @@ const (
 	FrameRenew                          // empty: reconnect, because the accepting side has a new certificate or is stopping
 )
 
-// MaxFrame is the maximum size of a frame's payload, in bytes.
-const MaxFrame = 16 << 20
+// MaxFrame is the maximum size of a frame's payload, in bytes. Releases before feature level 4 read 16 MiB, which only a
+// transaction beyond the default limits exceeds.
+const MaxFrame = MaxTxn + 2<<20
+
+// MaxTxn is the maximum size of an encoded transaction, in bytes.
+const MaxTxn = api.MaxRequestBytes + 2<<20
 
 // FrameHeader is the size of a frame's header: its length, 4 bytes big-endian, and its kind.
 const FrameHeader = 5

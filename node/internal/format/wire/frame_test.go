@@ -47,7 +47,7 @@ func TestTruncatedAndOversizedFramesAreRefused(t *testing.T) {
 		t.Errorf("too large: %v", err)
 	}
 	_, _, err = wire.ReadFrame(bytes.NewReader([]byte{0xff, 0xff, 0xff, 0xff, 1}), wire.MaxFrame)
-	if !errors.Is(err, wire.ErrMalformed) || !strings.Contains(err.Error(), "4294967295 bytes, the limit is 16777216") {
+	if !errors.Is(err, wire.ErrMalformed) || !strings.Contains(err.Error(), "4294967295 bytes, the limit is 20971520") {
 		t.Errorf("4 GiB: %v", err)
 	}
 }

@@ -46,6 +46,7 @@ const (
 	MetaReach
 	MetaSetReadOnly
 	MetaReserve
+	MetaSetLimits
 )
 
 // String returns the kind's name, as in logs.
@@ -82,6 +83,7 @@ func (k MetaKind) String() string {
 		MetaKeys:               "keys",
 		MetaReach:              "reach",
 		MetaSetReadOnly:        "set-read-only",
+		MetaSetLimits:          "set-limits",
 		MetaReserve:            "reserve",
 	}
 	if k > 0 && int(k) < len(names) {
@@ -127,8 +129,9 @@ type MetaCommand struct {
 	History History      // create-history-table, which has the fields of create; set-history, which has those of drop
 	Access  AccessChange // set-access
 
-	Reached  []api.Reached // reach
-	ReadOnly bool          // set-read-only, which has the fields of drop
+	Reached  []api.Reached    // reach
+	ReadOnly bool             // set-read-only, which has the fields of drop
+	Limits   api.LimitsChange // set-limits, likewise
 }
 
 // AppendMetaCommand appends the stored form of c: the fields of its kind alone.
@@ -142,7 +145,7 @@ func AppendMetaCommand(dst []byte, c *MetaCommand) []byte {
 		dst = AppendBool(AppendIncarnation(dst, c.Incarnation), c.Draining)
 	case MetaExpireLease, MetaWithdrawLease:
 		dst = AppendIncarnation(dst, c.Incarnation)
-	case MetaCreateTable, MetaCreateHistoryTable, MetaDropTable, MetaSetHistory, MetaSetReadOnly:
+	case MetaCreateTable, MetaCreateHistoryTable, MetaDropTable, MetaSetHistory, MetaSetReadOnly, MetaSetLimits:
 		dst = appendTableCommand(dst, c)
 	case MetaAdmitNode, MetaReplaceDisk, MetaMoveReplica, MetaSettleTable:
 		dst = appendReshape(dst, c)
@@ -189,7 +192,7 @@ func DecodeMetaCommand(b []byte) (MetaCommand, error) {
 		c.Draining = r.Bool("draining")
 	case MetaExpireLease, MetaWithdrawLease:
 		c.Incarnation = r.Incarnation("incarnation")
-	case MetaCreateTable, MetaCreateHistoryTable, MetaDropTable, MetaSetHistory, MetaSetReadOnly:
+	case MetaCreateTable, MetaCreateHistoryTable, MetaDropTable, MetaSetHistory, MetaSetReadOnly, MetaSetLimits:
 		readTableCommand(r, &c)
 	case MetaAdmitNode, MetaReplaceDisk, MetaMoveReplica, MetaSettleTable:
 		readReshape(r, &c)
@@ -243,6 +246,9 @@ func appendTableCommand(dst []byte, c *MetaCommand) []byte {
 	if c.Kind == MetaSetReadOnly {
 		dst = AppendBool(dst, c.ReadOnly)
 	}
+	if c.Kind == MetaSetLimits {
+		dst = appendLimitsChange(dst, c.Limits)
+	}
 	return dst
 }
 
@@ -258,6 +264,9 @@ func readTableCommand(r *Reader, c *MetaCommand) {
 	}
 	if c.Kind == MetaSetReadOnly {
 		c.ReadOnly = r.Bool("read-only")
+	}
+	if c.Kind == MetaSetLimits {
+		c.Limits = readLimitsChange(r)
 	}
 }
 

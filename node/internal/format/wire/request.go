@@ -104,15 +104,15 @@ func DecodeRequest(b []byte, now time.Time) (*api.Request, error) {
 		q.IfMatch = r.tags("if-match")
 	}
 	q.Table = r.String("table", api.MaxTable)
-	q.Key = r.String("key", api.MaxKey)
+	q.Key = r.String("key", api.MaxHistoryKey)
 	limit := api.MaxValue
 	if q.Op > api.OpScan { // the encoded arguments have their own limits
 		limit = MaxFrame
 	}
 	q.Value = r.Bytes("value", limit)
 	q.Changes = r.changeList()
-	q.Range.From = r.String("range from", api.MaxKey+1)
-	q.Range.To = r.String("range to", api.MaxKey+1)
+	q.Range.From = r.String("range from", api.MaxHistoryKey+1)
+	q.Range.To = r.String("range to", api.MaxHistoryKey+1)
 	q.Range.Limit = r.limit("limit")
 	if q.Op == api.OpBatch && flags&(requestIfMatch|requestIfNoneMatch|requestIfExists) != 0 {
 		r.Fail("flags", "a batch with a condition")
@@ -281,7 +281,7 @@ func (r *Reader) rows() []api.Row {
 	}
 	rows := make([]api.Row, n)
 	for i := range rows {
-		rows[i] = api.Row{Version: r.position("version"), Key: r.String("key", api.MaxKey), Value: r.Bytes("value", MaxStoredValue)}
+		rows[i] = api.Row{Version: r.position("version"), Key: r.String("key", api.MaxHistoryKey), Value: r.Bytes("value", MaxStoredValue)}
 	}
 	return rows
 }

@@ -21,6 +21,7 @@ type TableMarks struct {
 	Start    int64 // no revision of an earlier table of its name is above it, and its history begins there
 	Reserved int64 // the last reservation, or 0
 	ReadOnly bool
+	Limits   api.TableLimits
 }
 
 // Ceiling returns a revision that no table of this name has passed. Its owner reserves more long before it gets there.
@@ -36,7 +37,8 @@ func appendMarks(dst []byte, t *Table) []byte {
 	if t.History.On {
 		dst = appendHistory(dst, t.History)
 	}
-	return AppendBool(AppendUvarint(AppendUvarint(dst, uint64(t.Start)), uint64(t.Reserved)), t.ReadOnly)
+	dst = AppendBool(AppendUvarint(AppendUvarint(dst, uint64(t.Start)), uint64(t.Reserved)), t.ReadOnly)
+	return AppendUvarint(AppendUvarint(dst, uint64(t.Limits.TxnOps)), uint64(t.Limits.RequestBytes))
 }
 
 func readMarks(r *Reader, t *Table) {
@@ -44,6 +46,29 @@ func readMarks(r *Reader, t *Table) {
 		t.History = readHistory(r)
 	}
 	t.TableMarks = TableMarks{Start: r.revision("start"), Reserved: r.revision("reserved revision"), ReadOnly: r.Bool("read-only")}
+	t.Limits = api.TableLimits{TxnOps: r.tableLimit(api.MaxTxnOps), RequestBytes: r.tableLimit(api.MaxRequestBytes)}
+}
+
+func (r *Reader) tableLimit(most uint64) int { return int(min(r.Uvarint("limit"), most)) }
+
+func appendLimitsChange(dst []byte, c api.LimitsChange) []byte {
+	for _, limit := range []*int{c.TxnOps, c.RequestBytes} {
+		dst = AppendBool(dst, limit != nil)
+		if limit != nil {
+			dst = AppendUvarint(dst, uint64(*limit))
+		}
+	}
+	return dst
+}
+
+func readLimitsChange(r *Reader) (c api.LimitsChange) {
+	if r.Bool("limit") {
+		c.TxnOps = new(r.tableLimit(api.MaxTxnOps))
+	}
+	if r.Bool("limit") {
+		c.RequestBytes = new(r.tableLimit(api.MaxRequestBytes))
+	}
+	return c
 }
 
 // revision reads a revision, low enough to add steps to it.

@@ -119,7 +119,7 @@ func TestInvalidRequestsAreRefused(t *testing.T) {
 		requireStatus(t, err, rpctypes.ErrGRPCInvalidSortOption)
 		_, err = kv.Range(t.Context(), &pb.RangeRequest{Key: key, SortOrder: -1})
 		requireStatus(t, err, rpctypes.ErrGRPCInvalidSortOption)
-		_, err = kv.Put(t.Context(), &pb.PutRequest{Key: key, Value: make([]byte, history.MaxRequest)})
+		_, err = kv.Put(t.Context(), &pb.PutRequest{Key: key, Value: make([]byte, api.DefaultRequestBytes)})
 		requireStatus(t, err, rpctypes.ErrGRPCRequestTooLarge)
 		_, err = kv.Txn(t.Context(), &pb.TxnRequest{Success: []*pb.RequestOp{{}}})
 		requireStatus(t, err, rpctypes.ErrGRPCKeyNotFound)

@@ -19,14 +19,13 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"tidal/node/api"
+	"tidal/node/internal/format/history"
 	"tidal/node/internal/front/server"
 	"tidal/node/internal/rows/kv"
 	"tidal/node/internal/sys/answer"
 )
 
 const (
-	maxBody = maxMessage * 4 / 3 // keys and values are in base64
-
 	statusClientLeft = 499
 )
 
@@ -104,11 +103,14 @@ func (x *exchange) allows(methods ...string) bool {
 // receive returns the next JSON value of the body. An empty body is one empty request.
 func (x *exchange) receive(ctx context.Context, m proto.Message, decoded *kv.Body) error {
 	if x.requests == nil {
-		body, err := x.body(x.call.Table, maxBody)
+		body, err := x.body(x.call.Table, x.maxBody(m))
 		if api.CodeOf(err) == api.CodeTooLarge {
 			return rpctypes.ErrGRPCRequestTooLarge
 		} else if err != nil {
 			return err
+		}
+		if bytes.Count(body, []byte("{")) > 2*history.MaxParts { // as in takeParts
+			return rpctypes.ErrGRPCTooManyOps
 		}
 		body = bytes.TrimSpace(bytes.TrimPrefix(body, []byte("\ufeff")))
 		x.requests, x.size = json.NewDecoder(bytes.NewReader(body)), len(body)
@@ -124,6 +126,12 @@ func (x *exchange) receive(ctx context.Context, m proto.Message, decoded *kv.Bod
 		return err
 	}
 	return decoded.Reserve(proto.Size(m)) // a request that waited for room here would hold its memory all the same
+}
+
+// maxBody returns the size of the largest body. Keys and values are in base64, and each operation has names.
+func (x *exchange) maxBody(m proto.Message) int {
+	const namesBytes = 64
+	return x.call.maxBytes(m)*4/3 + namesBytes*(x.call.s.o.Rows.Limits(x.call.Table).Ops-api.DefaultTxnOps)
 }
 
 func (x *exchange) decode(m proto.Message) error {

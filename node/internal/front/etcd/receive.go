@@ -6,14 +6,19 @@ import (
 	"encoding/binary"
 	"errors"
 	"io"
+	"iter"
 
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/encoding"
 	"google.golang.org/grpc/encoding/gzip"
 	"google.golang.org/grpc/mem"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
+	"tidal/node/api"
+	"tidal/node/internal/format/history"
 	"tidal/node/internal/rows/kv"
 )
 
@@ -45,7 +50,7 @@ type messages struct {
 
 // receive leaves a message in the client, except for one window, until the node has room for it.
 func (g *messages) receive(ctx context.Context, m proto.Message, body *kv.Body) error {
-	size, err := g.nextSize()
+	size, err := g.nextSize(g.call.maxBytes(m))
 	if err != nil {
 		return err
 	}
@@ -74,7 +79,7 @@ func (g *messages) receive(ctx context.Context, m proto.Message, body *kv.Body) 
 }
 
 // nextSize reads the header of the next message. Its errors have the codes and texts of RecvMsg.
-func (g *messages) nextSize() (int, error) {
+func (g *messages) nextSize(limit int) (int, error) {
 	err := g.in.ReadMessageHeader(g.header[:])
 	if errors.Is(err, io.EOF) {
 		return 0, io.EOF
@@ -82,8 +87,8 @@ func (g *messages) nextSize() (int, error) {
 		return 0, readError(err)
 	}
 	size := binary.BigEndian.Uint32(g.header[1:])
-	if size > maxMessage {
-		return 0, status.Errorf(codes.ResourceExhausted, "grpc: received message larger than max (%d vs. %d)", size, maxMessage)
+	if int64(size) > int64(limit) {
+		return 0, status.Errorf(codes.ResourceExhausted, "grpc: received message larger than max (%d vs. %d)", size, limit)
 	}
 	if g.compressed() && g.in.RecvCompress() != gzip.Name { // gRPC has refused other compressions
 		return 0, status.Error(codes.Internal, "grpc: compressed flag set with identity or empty encoding")
@@ -103,8 +108,14 @@ func (g *messages) read(ctx context.Context, m proto.Message, size int, body *kv
 	defer data.Free()
 	plain := data
 	if g.compressed() {
-		if plain, err = decompress(ctx, data.Materialize(), body); err != nil {
+		if plain, err = decompress(ctx, data.Materialize(), g.call.maxBytes(m), body); err != nil {
 			return err
+		}
+	}
+	if plain.Len() > maxMessage {
+		plain = mem.BufferSlice{mem.SliceBuffer(plain.Materialize())}
+		if left := history.MaxParts; !takeParts(plain[0].ReadOnlyData(), &left, 0) {
+			return rpctypes.ErrGRPCTooManyOps
 		}
 	}
 	if err = g.codec.Unmarshal(plain, m); err != nil {
@@ -113,8 +124,45 @@ func (g *messages) read(ctx context.Context, m proto.Message, size int, body *kv
 	return nil
 }
 
+// takeParts takes the compares and operations of an encoded transaction from those that are left, and reports whether
+// there were enough. A large message of empty ones would take fifty times its size to decode.
+func takeParts(txn []byte, left *int, depth int) bool {
+	const compares, nestedTxn = 1, 4 // the numbers of fields, in a transaction and in an operation
+	for number, part := range fields(txn) {
+		*left--
+		if *left < 0 || depth > api.DefaultTxnOps {
+			return false
+		}
+		for kind, nested := range fields(part) {
+			if number != compares && kind == nestedTxn && !takeParts(nested, left, depth+1) {
+				return false
+			}
+		}
+	}
+	return true
+}
+
+// fields iterates over the fields of a message that have a length, up to the first fault.
+func fields(message []byte) iter.Seq2[protowire.Number, []byte] {
+	return func(yield func(protowire.Number, []byte) bool) {
+		for len(message) > 0 {
+			number, kind, size := protowire.ConsumeField(message)
+			if size < 0 {
+				return
+			}
+			if kind == protowire.BytesType {
+				_, _, tag := protowire.ConsumeTag(message)
+				if value, _ := protowire.ConsumeBytes(message[tag:]); !yield(number, value) {
+					return
+				}
+			}
+			message = message[size:]
+		}
+	}
+}
+
 // decompress waits for room for the size that the end of a gzip message states, and takes no other size.
-func decompress(ctx context.Context, message []byte, body *kv.Body) (mem.BufferSlice, error) {
+func decompress(ctx context.Context, message []byte, limit int, body *kv.Body) (mem.BufferSlice, error) {
 	const sizeField = 4
 	broken := func(cause error) error {
 		return status.Errorf(codes.Internal, "grpc: failed to decompress the received message: %v", cause)
@@ -123,8 +171,8 @@ func decompress(ctx context.Context, message []byte, body *kv.Body) (mem.BufferS
 		return nil, broken(io.ErrUnexpectedEOF)
 	}
 	size := binary.LittleEndian.Uint32(message[len(message)-sizeField:])
-	if size > maxMessage {
-		return nil, status.Errorf(codes.ResourceExhausted, "grpc: received message after decompression larger than max %d", maxMessage)
+	if int64(size) > int64(limit) {
+		return nil, status.Errorf(codes.ResourceExhausted, "grpc: received message after decompression larger than max %d", limit)
 	}
 	if _, err := patiently(ctx, func() (struct{}, error) { return struct{}{}, body.ReserveWhole(int(size)) }); err != nil {
 		return nil, err

@@ -6,6 +6,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"tidal/node/api"
 	"tidal/node/internal/format/history"
 )
 
@@ -75,7 +76,7 @@ func compareOf(c *pb.Compare) (history.Compare, error) {
 
 func txnOf(r *pb.TxnRequest) (*history.Txn, error) {
 	// Refuse this early: a message of empty compares would take a hundred times its size.
-	if max(len(r.GetCompare()), len(r.GetSuccess()), len(r.GetFailure())) > history.MaxOps {
+	if max(len(r.GetCompare()), len(r.GetSuccess()), len(r.GetFailure())) > api.MaxTxnOps {
 		return nil, rpctypes.ErrGRPCTooManyOps
 	}
 	var t history.Txn

@@ -12,12 +12,12 @@ import (
 	"sync/atomic"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
 	"tidal/node/api"
-	"tidal/node/internal/format/history"
 	"tidal/node/internal/front/server"
 	"tidal/node/internal/rows/kv"
 	"tidal/node/internal/sys/answer"
@@ -25,9 +25,11 @@ import (
 )
 
 const (
-	// maxMessage is the size of the largest request. As in etcd, it leaves room for the encoding, so that a request just
-	// over the limit gets the usual error.
-	maxMessage = history.MaxRequest + 512<<10
+	// encodingBytes is the room that a message has beyond the limit of its request, as in etcd. A request just over the
+	// limit thus gets the usual error.
+	encodingBytes = 512 << 10
+	// maxMessage is the size of the largest message, other than a transaction for a table with a higher limit.
+	maxMessage = api.DefaultRequestBytes + encodingBytes
 
 	// A call that is no stream counts as callBytes, for its goroutine and gRPC's state, and a message that waits for room
 	// as its window. maxCallBytes bounds their sum.
@@ -242,6 +244,14 @@ func unary[Q any, P message[Q], R proto.Message](f func(*call, context.Context, 
 		}
 		return c.send(ctx, resp, claim)
 	}
+}
+
+// maxBytes returns the size of the largest message of a kind.
+func (c *call) maxBytes(m proto.Message) int {
+	if _, txn := m.(*pb.TxnRequest); txn {
+		return c.s.o.Rows.Limits(c.Table).Bytes + encodingBytes
+	}
+	return maxMessage
 }
 
 // receiveOne receives the only request of a call.

@@ -20,7 +20,7 @@ const (
 	// noWatch is the id in a refusal, and in progress for all watches of a stream.
 	noWatch = -1
 	// fragmentBytes is the size of events after which a response is split, if its watch allows that.
-	fragmentBytes = history.MaxRequest
+	fragmentBytes = api.DefaultRequestBytes
 
 	// etcd's reasons for refusing a watch.
 	reasonEmptyRange  = "mvcc: watcher range is empty"
@@ -152,7 +152,7 @@ func watchOf(req *pb.WatchCreateRequest) watch.Watch {
 }
 
 // shorten bounds the memory of a watch. No row has a longer key, so the bound selects the same rows.
-func shorten(bound []byte) []byte { return bound[:min(len(bound), api.MaxKey+1)] }
+func shorten(bound []byte) []byte { return bound[:min(len(bound), api.MaxHistoryKey+1)] }
 
 // register gives a watch its ids. It returns false if the one that the client asks for is taken.
 func (w *watchCall) register(req *pb.WatchCreateRequest) (watch.ID, bool) {

@@ -128,6 +128,9 @@ func TestEveryJSONRouteRefusesMalformedBodies(t *testing.T) {
 		if _, isTxn := op.body.(api.Txn); holdsRows || isTxn || isPast {
 			limit = strings.Repeat(" ", api.MaxBatch+1)
 		}
+		if strings.HasPrefix(path, "/v1/proxy/") {
+			limit += strings.Repeat(" ", 2<<20) // for the encoding
+		}
 		refuses(t, api.CodeTooLarge, "limit", method+" "+path, limit)
 		refuses(t, api.CodeTooLarge, "limit", method+" "+path, limit, func(r *http.Request) { r.ContentLength = -1 })
 		if holdsRows {

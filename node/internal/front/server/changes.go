@@ -77,8 +77,8 @@ func (x *exchange) watchRequest() (w watch.Watch, after api.Version, err error) 
 	}
 	prefix, key := q.Get("prefix"), q.Get("key")
 	switch {
-	case len(prefix) > api.MaxKey, len(key) > api.MaxKey, q.Has("key") && key == "":
-		return w, after, apierr.BadRequest("query parameters key and prefix have up to %d bytes, and key at least one", api.MaxKey)
+	case len(prefix) > api.MaxHistoryKey, len(key) > api.MaxHistoryKey, q.Has("key") && key == "":
+		return w, after, apierr.BadRequest("query parameters key and prefix have up to %d bytes, and key at least one", api.MaxHistoryKey)
 	case key != "" && prefix != "":
 		return w, after, apierr.BadRequest("query parameters key and prefix exclude each other")
 	case key != "":

@@ -123,6 +123,11 @@ func (b *backend) SetReadOnly(ctx context.Context, name string, on bool) (api.Ta
 	return api.Table{Name: name, ID: 2, ReadOnly: on, Replicas: []api.Replica{}}, b.err
 }
 
+func (b *backend) SetLimits(ctx context.Context, name string, _ api.LimitsChange) (api.Table, error) {
+	b.await(ctx)
+	return api.Table{Name: name, ID: 2, Replicas: []api.Replica{}}, b.err
+}
+
 func (*backend) Reached() []api.Reached { return nil }
 
 func (b *backend) Reach(ctx context.Context, _ []api.Reached) error {

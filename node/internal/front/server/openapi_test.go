@@ -35,7 +35,7 @@ func parameters() map[string]object {
 	str := func(in, about string) object {
 		return object{"in": in, "description": about, "schema": object{"type": "string"}}
 	}
-	key := object{"type": "string", "maxLength": api.MaxKey}
+	key := object{"type": "string", "maxLength": api.MaxHistoryKey}
 	number := func(about string, from, to, otherwise int) object {
 		return object{"in": "query", "description": about, "schema": object{"type": "integer", "minimum": from, "maximum": to, "default": otherwise}}
 	}
@@ -45,7 +45,7 @@ func parameters() map[string]object {
 	keyed := func(in, about string) object { return object{"in": in, "description": about, "schema": key} }
 	return map[string]object{
 		"table":  {"in": "path", "required": true, "description": "The table's name.", "schema": object{"type": "string", "pattern": "^[a-z0-9][a-z0-9_-]{0,63}$"}},
-		"key":    {"in": "path", "required": true, "description": "The row's key, of 1 to 1024 bytes of UTF-8, in which everything but letters and digits is escaped.", "schema": object{"type": "string", "minLength": 1, "maxLength": api.MaxKey}},
+		"key":    {"in": "path", "required": true, "description": "The row's key, of 1 to 1024 bytes of UTF-8, or in a history table up to 16 KiB of any bytes, in which everything but letters and digits is escaped.", "schema": object{"type": "string", "minLength": 1, "maxLength": api.MaxHistoryKey}},
 		"node":   {"in": "path", "required": true, "description": "The node's id.", "schema": object{"type": "string", "pattern": "^[a-z0-9][a-z0-9-]{0,62}$"}},
 		"client": {"in": "path", "required": true, "description": "The name in the client's certificate.", "schema": object{"type": "string", "pattern": "^[a-z0-9][a-z0-9._-]{0,63}$"}},
 		"roll":   {"in": "path", "required": true, "description": "The roll's number, or last.", "schema": object{"type": "string", "pattern": "^([1-9][0-9]*|last)$"}},
@@ -67,7 +67,7 @@ func parameters() map[string]object {
 		"keys_only":            enum("Whether to return the field keys instead of rows.", "false", "true"),
 		"count":                enum("Whether to count the rows of a history table instead of listing them.", "false", "true"),
 		"at":                   str("query", "Reads a history table as it was at this version, or now."),
-		"prefix (delete)":      {"in": "query", "required": true, "description": "The prefix of the keys.", "schema": object{"type": "string", "minLength": 1, "maxLength": api.MaxKey}},
+		"prefix (delete)":      {"in": "query", "required": true, "description": "The prefix of the keys.", "schema": object{"type": "string", "minLength": 1, "maxLength": api.MaxHistoryKey}},
 		"key (watch)":          keyed("query", "Only this key."),
 		"after (version)":      str("query", "Begins with the changes after this version; by default, now."),
 		"previous":             enum("Whether each change has the row as it was before.", "false", "true"),
@@ -93,6 +93,7 @@ func parameters() map[string]object {
 		api.HeaderTTL:           str("header", "The row of a history table expires after this time, as 30s."),
 		api.HeaderLease:         str("header", "The row of a history table is deleted when the lease with this id ends."),
 		"Last-Event-ID":         str("header", "Replaces after. Clients of server-sent events send it when they reconnect."),
+		"import":                str("query", "The batch is an import."),
 		"Accept (watch)":        str("header", "text/event-stream for server-sent events."),
 		"If-Match":              str("header", "Versions, with or without quotes, one of which the row must have; or * for any."),
 		"If-None-Match":         str("header", "Versions for which the answer is 304."),

@@ -15,7 +15,7 @@ func operationID(line string) string {
 	if name, ok := map[string]string{
 		"GET" + table + "/rows/{key}": "getRow", "HEAD" + table + "/rows/{key}": "headRow", "PUT" + table + "/rows/{key}": "putRow",
 		"DELETE" + table + "/rows/{key}": "deleteRow", "GET" + table + "/rows": "scanRows", "POST" + table + "/rows": "writeBatch",
-		"GET /v1/stream": "openStream",
+		"GET /v1/stream": "openStream", "POST /v1/proxy/{table}": "serveProxy", "PUT" + table + "/limits": "setLimits",
 
 		"POST" + table + "/compact": "compactTable",
 		"DELETE" + table + "/rows":  "deleteRows", "POST" + table + "/txn": "runTransaction", "GET" + table + "/changes": "watchChanges",
@@ -59,7 +59,7 @@ func operationID(line string) string {
 // tagRules are the tags. A route has the first whose pattern matches its path.
 func tagRules() []struct{ name, paths, about string } {
 	return []struct{ name, paths, about string }{
-		{"rows", `/rows|^/v1/stream`, "Read and write rows."},
+		{"rows", `/rows|^/v1/stream|^/v1/proxy`, "Read and write rows."},
 		{"history", `/(txn|changes|leases|locks)`, "Transactions, watches, leases and locks of history tables."},
 		{"tables", `^/v1/tables`, "Create, move and drop tables."},
 		{"access", `^/v1/access`, "Confine clients to single tables."},
@@ -95,7 +95,7 @@ func changeSchema() object {
 		"type": "object", "required": []string{"key"}, "unevaluatedProperties": false,
 		"description": "A put or delete of a batch. It has exactly one of value, value_base64 and delete.",
 		"properties": object{
-			"key":          object{"type": "string", "maxLength": api.MaxKey, "description": "The key, as text. It is empty only beside key_base64."},
+			"key":          object{"type": "string", "maxLength": api.MaxHistoryKey, "description": "The key, as text. It is empty only beside key_base64."},
 			"key_base64":   object{"type": "string", "contentEncoding": "base64", "description": "The key, as any bytes; one that is not UTF-8 needs a history table."},
 			"value":        object{"type": "string", "description": "The value, as text."},
 			"value_base64": object{"type": "string", "contentEncoding": "base64", "description": "The value, as any bytes."},

@@ -200,6 +200,14 @@ func tableOperations() map[string]operation {
 			does: "Makes a table refuse writes, or take them again.", takes: []string{"table", api.HeaderTimeout}, body: api.ReadOnlyChange{},
 			answers: ok("the table has the setting", api.Table{}), codes: metadata(api.CodeTableNotFound, api.CodeConflict, api.CodeTooLarge),
 		},
+		"PUT " + one + "/limits": {
+			does: "Changes the limits of a table's transactions.", takes: []string{"table", api.HeaderTimeout}, body: api.LimitsChange{},
+			answers: ok("the table has the limits", api.Table{}), codes: metadata(api.CodeTableNotFound, api.CodeConflict, api.CodeTooLarge),
+		},
+		"POST /v1/proxy/{table}": {
+			does: "Serves a request that `tidal proxy` has encoded.", takes: []string{"table", "import", api.HeaderTimeout, api.HeaderIdempotency, api.HeaderPosition},
+			body: raw("application/octet-stream"), answers: ok("the encoded answer", raw("application/octet-stream"), api.HeaderPosition), codes: writing(),
+		},
 		"PUT " + one + "/owner": {
 			does: "Hands the table over to another node.", takes: []string{"table", api.HeaderTimeout}, body: api.HandOver{}, answers: ok("the new node owns the table", api.Table{}),
 			codes: routing(api.CodeNodeNotFound, api.CodeConflict, api.CodePreconditionFailed, api.CodeTooLarge),

@@ -13,6 +13,9 @@ import (
 	"tidal/node/internal/rows/kv"
 )
 
+// proxiedOverhead is room for the encoding, so that a request just over its limit gets the usual error.
+const proxiedOverhead = 2 << 20
+
 // proxied answers POST /v1/proxy/{table}: a row request that `tidal proxy` has encoded.
 func (x *exchange) proxied() error {
 	table, _, err := x.names()
@@ -23,11 +26,9 @@ func (x *exchange) proxied() error {
 	if err != nil {
 		return err
 	}
-	if err = x.s.o.Rows.AdmitLarge(table, int(x.r.ContentLength)); err != nil {
-		return err
-	}
-	body, err := x.body(wire.MaxFrame, "the request")
+	body, err := x.proxiedBody(table)
 	if err != nil {
+		x.s.o.Rows.Report(kv.Outcome{Code: api.CodeOf(err), Took: time.Since(x.start)})
 		return err
 	}
 	sent, err := wire.DecodeRequest(body, x.start)
@@ -52,6 +53,18 @@ func (x *exchange) proxied() error {
 	x.claim.Encode(x.r.Context(), len(resp.Value))
 	x.write(http.StatusOK, "application/octet-stream", wire.AppendResponse(nil, resp))
 	return nil
+}
+
+func (x *exchange) proxiedBody(table string) ([]byte, error) {
+	if err := x.s.o.Rows.AdmitLarge(table, int(x.r.ContentLength)); err != nil {
+		return nil, err
+	}
+	limit := x.s.o.Rows.Limits(table).Bytes
+	body, err := x.body(max(api.MaxBatch, limit)+proxiedOverhead, "the request")
+	if api.CodeOf(err) == api.CodeTooLarge {
+		return nil, tooLarge("the request", limit)
+	}
+	return body, err
 }
 
 // serveProxied executes a request. A poll mostly waits for changes, so it is no row request, and a drain ends it.

@@ -74,6 +74,7 @@ func tableEndpoints() []endpoint {
 		{"PUT", "/v1/tables/{table}/replicas", needAdmin, (*exchange).setReplicas},
 		{"PUT", "/v1/tables/{table}/history", needAdmin, (*exchange).setHistory},
 		{"PUT", "/v1/tables/{table}/read-only", needAdmin, (*exchange).setReadOnly},
+		{"PUT", "/v1/tables/{table}/limits", needAdmin, (*exchange).setLimits},
 		{"PUT", "/v1/tables/{table}/owner", needAdmin, (*exchange).handTable},
 		{"GET", "/v1/tables/{table}/export", needReader, (*exchange).exportTable},
 		{"POST", "/v1/tables/{table}/load/begin", needAdmin, (*exchange).beginLoad},

@@ -171,8 +171,8 @@ func (x *exchange) scanRequest() (*api.Request, url.Values, error) {
 // scanRange reads the range that a query names.
 func scanRange(q url.Values) (r api.Range, err error) {
 	for _, name := range []string{"prefix", "from", "to", "after"} {
-		if v := q.Get(name); len(v) > api.MaxKey {
-			return r, apierr.BadRequest("query parameter %s must be at most %d bytes, like a row key", name, api.MaxKey)
+		if v := q.Get(name); len(v) > api.MaxHistoryKey {
+			return r, apierr.BadRequest("query parameter %s must be at most %d bytes, like a row key", name, api.MaxHistoryKey)
 		}
 	}
 	prefix := q.Get("prefix")

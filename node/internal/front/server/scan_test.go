@@ -86,7 +86,7 @@ func TestScanRangeIsParsedAndValidated(t *testing.T) {
 	}
 	for query, want := range map[string]string{
 		"limit=0": "limit", "limit=10001": "10000", "limit=many": `"many"`, "limit=": "limit", "limit=-1": "limit", "limit=1e3": "limit",
-		"prefix=" + strings.Repeat("k", api.MaxKey+1): "prefix", "to=a&to=b": "2 times", "form=a": `"form"`,
+		"prefix=" + strings.Repeat("k", api.MaxHistoryKey+1): "prefix", "to=a&to=b": "2 times", "form=a": `"form"`,
 		"consistency=strong": "strong", "reverse=true": "prefix, from, to, after, limit, consistency", "a=%zz": "not well formed",
 	} {
 		g := newFixture(t)

@@ -25,6 +25,8 @@ type Tables interface {
 	SetHistory(ctx context.Context, name string, h api.History) (api.Table, error)
 	// SetReadOnly returns once the table's live replicas have the setting.
 	SetReadOnly(ctx context.Context, name string, on bool) (api.Table, error)
+	// SetLimits returns once the nodes have the limits.
+	SetLimits(ctx context.Context, name string, change api.LimitsChange) (api.Table, error)
 	// DropTable returns once no node routes to the table any more.
 	DropTable(ctx context.Context, name string) error
 	TableReader

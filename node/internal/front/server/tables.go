@@ -121,6 +121,29 @@ func (x *exchange) setReadOnly() error {
 	return x.json(http.StatusOK, table)
 }
 
+// setLimits answers PUT /v1/tables/{table}/limits.
+func (x *exchange) setLimits() error {
+	name, err := x.tableName()
+	if err != nil {
+		return err
+	}
+	change, err := readJSON[api.LimitsChange](x, maxOrder, "the limits")
+	if err != nil {
+		return err
+	}
+	if err = change.Check(); err != nil {
+		return err
+	}
+	ctx, cancel := x.adminContext()
+	defer cancel()
+	table, err := x.s.o.Tables.SetLimits(ctx, name, change)
+	if err != nil {
+		return x.changeError(ctx, err)
+	}
+	x.s.o.Log.InfoContext(ctx, "table changed", "table", name, "txn_ops", table.Limits.TxnOps, "request_bytes", table.Limits.RequestBytes, "by", x.principal.Name)
+	return x.json(http.StatusOK, table)
+}
+
 // dropTable answers DELETE /v1/tables/{table}.
 func (x *exchange) dropTable() error {
 	name, err := x.tableName()

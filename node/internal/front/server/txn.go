@@ -15,7 +15,7 @@ func (x *exchange) postTxn() error {
 	if err != nil {
 		return err
 	}
-	body, err := x.writeBody(req, api.MaxBatch, "the transaction")
+	body, err := x.writeBody(req, max(api.MaxBatch, 2*x.s.o.Rows.Limits(req.Table).Bytes), "the transaction")
 	if err != nil {
 		return err
 	}
@@ -42,7 +42,7 @@ func (x *exchange) deleteRows() error {
 		return err
 	}
 	prefix := x.r.URL.Query().Get("prefix")
-	if prefix == "" || len(prefix) > api.MaxKey {
+	if prefix == "" || len(prefix) > api.MaxHistoryKey {
 		return &api.Error{
 			Code: api.CodeBadRequest, Message: "query parameter prefix must have 1 to 1024 bytes",
 			Hint: "one row is at /v1/tables/{table}/rows/{key}; to delete all rows, drop the table",

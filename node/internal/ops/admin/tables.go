@@ -70,6 +70,15 @@ func (ad *Admin) SetHistory(ctx context.Context, name string, h api.History) (ap
 
 // SetReadOnly makes a table refuse writes, or take them again. It returns once its live replicas have the setting.
 func (ad *Admin) SetReadOnly(ctx context.Context, name string, on bool) (api.Table, error) {
+	return ad.changeMarks(ctx, name, &wire.MetaCommand{Kind: wire.MetaSetReadOnly, ReadOnly: on})
+}
+
+// SetLimits changes some limits of a table. It returns once the nodes that this one reaches have them.
+func (ad *Admin) SetLimits(ctx context.Context, name string, change api.LimitsChange) (api.Table, error) {
+	return ad.changeMarks(ctx, name, &wire.MetaCommand{Kind: wire.MetaSetLimits, Limits: change})
+}
+
+func (ad *Admin) changeMarks(ctx context.Context, name string, c *wire.MetaCommand) (api.Table, error) {
 	ctx, cancel := context.WithTimeout(ctx, api.Patience)
 	defer cancel()
 	if err := ad.awaitLoop(ctx); err != nil {
@@ -79,7 +88,8 @@ func (ad *Admin) SetReadOnly(ctx context.Context, name string, on bool) (api.Tab
 	if err != nil {
 		return api.Table{}, err
 	}
-	if err = ad.cluster.Metadata.Propose(ctx, &wire.MetaCommand{Kind: wire.MetaSetReadOnly, Name: name, Table: t.ID, ReadOnly: on}); err != nil {
+	c.Name, c.Table = name, t.ID
+	if err = ad.cluster.Metadata.Propose(ctx, c); err != nil {
 		return api.Table{}, err
 	}
 	for _, node := range ad.spread(ctx) {

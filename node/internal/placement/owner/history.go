@@ -101,6 +101,9 @@ func (t *Tables) executeCall(ctx context.Context, r *replica, req *api.Request) 
 	if err != nil {
 		return nil, err
 	}
+	if err = call.CheckLevel(max(t.o.Space.level(), 1)); err != nil {
+		return nil, err
+	}
 	var a *history.Answer
 	index := r.gauge.Applied.Load()
 	switch {
@@ -130,7 +133,7 @@ func (t *Tables) writeCall(ctx context.Context, r *replica, req *api.Request, ca
 	if err := t.reserve(ctx, r, call.Opens); err != nil {
 		return nil, 0, err
 	}
-	applied, err := t.write(ctx, r, req, call.Frees(), call.Wide())
+	applied, err := t.write(ctx, r, req, effect{call.Frees(), call.Wide(), call.Txn != nil && call.Txn.DeletesRange()})
 	if err != nil {
 		return nil, 0, err
 	}

@@ -415,7 +415,7 @@ func (t *Tables) serve(ctx context.Context, r *replica, req *api.Request) (*api.
 	case !isRowOp(req.Op):
 		return t.executeCall(ctx, r, req)
 	case req.Op.Writes():
-		a, err := t.write(ctx, r, req, !addsRows(req), len(req.Changes) > narrowChanges)
+		a, err := t.write(ctx, r, req, effect{frees: !addsRows(req), wide: len(req.Changes) > narrowChanges})
 		if err != nil {
 			return nil, err
 		}
@@ -445,9 +445,15 @@ func (r *replica) staleOwnerError(node string, s *rafthost.State) *api.Error {
 	}
 }
 
-// write replicates a write, and returns the machine's answer if it succeeded. frees tells that a full disk takes it,
-// and wide that it may visit many rows.
-func (t *Tables) write(ctx context.Context, r *replica, req *api.Request, frees, wide bool) (*table.Answer, error) {
+// effect describes a write.
+type effect struct {
+	frees        bool // a full disk takes it
+	wide         bool // it may visit many rows
+	deletesRange bool
+}
+
+// write replicates a write, and returns the machine's answer if it succeeded.
+func (t *Tables) write(ctx context.Context, r *replica, req *api.Request, does effect) (*table.Answer, error) {
 	begun := time.Now()
 	// A new leader that has not applied its log may still know the table as closed. The machine decides then.
 	if err := r.checkOpen(); err != nil && req.Op != api.OpLoad && r.state.Load().Owns {
@@ -456,7 +462,7 @@ func (t *Tables) write(ctx context.Context, r *replica, req *api.Request, frees,
 	if err := r.checkWritable(req); err != nil {
 		return nil, err
 	}
-	if t.o.MayWrite != nil && !frees {
+	if t.o.MayWrite != nil && !does.frees {
 		if err := t.o.MayWrite(r.info.ID); err != nil {
 			return nil, t.explainFull(req.Principal, err)
 		}
@@ -464,11 +470,11 @@ func (t *Tables) write(ctx context.Context, r *replica, req *api.Request, frees,
 	if err := t.checkDedupSpace(ctx, r, req); err != nil {
 		return nil, err
 	}
-	done, err := t.admitWork(ctx, r, wide)
+	done, err := t.admitWork(ctx, r, does.wide)
 	if err != nil {
 		return nil, err
 	}
-	a, err := t.replicate(ctx, r, req, frees)
+	a, err := t.replicate(ctx, r, req, does)
 	done(err)
 	if err == nil {
 		t.recordWrite(r, begun)
@@ -477,17 +483,18 @@ func (t *Tables) write(ctx context.Context, r *replica, req *api.Request, frees,
 }
 
 // replicate is write for a request that its table has room for.
-func (t *Tables) replicate(ctx context.Context, r *replica, req *api.Request, frees bool) (*table.Answer, error) {
+func (t *Tables) replicate(ctx context.Context, r *replica, req *api.Request, does effect) (*table.Answer, error) {
 	done, admitted := t.bulk.admit(ctx, &r.overdue, req.Size(), func() (bool, bool) { return t.backlog(r.info.ID) })
 	if !admitted {
 		return nil, t.notAdmitted(r)
 	}
 	defer done()
 	c := wire.CommandOf(r.info.ID, req)
-	if len(c.Value) > api.MaxBatch {
-		return nil, &api.Error{Code: api.CodeTooLarge, Message: fmt.Sprintf("the batch is too large: the limit is %d bytes", api.MaxBatch)}
+	if len(c.Value) > c.MaxValue() {
+		return nil, &api.Error{Code: api.CodeTooLarge, Message: fmt.Sprintf("the %s is too large: the limit is %d bytes", c.Op, c.MaxValue())}
 	}
-	c.NoPuts = frees && req.Op == api.OpTxn
+	c.NoPuts = does.frees && req.Op == api.OpTxn
+	c.WideDelete = does.deletesRange && t.o.Space.level() >= wire.Level4
 	if t.o.NoIDs {
 		c.ID = api.RequestID{}
 	}

@@ -74,7 +74,7 @@ func (q *queue) pushLocked(it item) (<-chan struct{}, error) {
 	switch {
 	case q.mu.closed:
 		return nil, errClosed
-	case q.mu.size > 0 && q.mu.size+n > limit:
+	case q.mu.size > 0 && q.mu.size+min(n, limit/2) > limit: // the largest frames would otherwise need an empty queue
 		if q.mu.room == nil {
 			q.mu.room = make(chan struct{})
 		}

@@ -79,7 +79,7 @@ func (s *Stepper) admit(g *group, m *pb.Message) int {
 		case !p.diskFull, g.frees(data):
 		case e.GetIndex() <= g.log.Last(): // already stored, or overwrites an entry
 		case needed && s.o.Spare(size):
-		case (older || (needed && e.GetIndex() > m.GetCommit())) && p.backlog+size <= maxBacklog:
+		case (older || (needed && e.GetIndex() > m.GetCommit())) && (p.backlog == 0 || p.backlog+size <= maxBacklog):
 			p.backlog += size
 		default:
 			return i

@@ -58,7 +58,7 @@ type group struct {
 	// A proposal is in queued or in appended, never in both, and its done is called once. A queued one can still
 	// be refused. An appended one ends only with its answer or deposedErr, because another leader may commit it.
 	//
-	// Invariant: queuedBytes is the size of the data in queued, and at most maxQueued.
+	// Invariant: queuedBytes is the size of the data in queued, and at most maxQueued unless it is one proposal.
 	// Invariant: appended is empty unless state.Leads.
 	queued      []proposal // not yet proposed to raft
 	queuedBytes int

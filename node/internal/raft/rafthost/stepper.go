@@ -235,7 +235,7 @@ func (s *Stepper) ProposeIf(group uint64, id [16]byte, data []byte, condition fu
 		done(nil, ErrNoGroup)
 		return
 	}
-	if g.queuedBytes+len(data) > maxQueued || (g.queuedBytes >= maxThrottled && g.throttled()) {
+	if (g.queuedBytes > 0 && g.queuedBytes+len(data) > maxQueued) || (g.queuedBytes >= maxThrottled && g.throttled()) {
 		done(nil, ErrBusy)
 		return
 	}

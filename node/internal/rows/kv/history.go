@@ -67,7 +67,7 @@ func (s *Service) Serializable(ctx context.Context, c Caller, t *history.Txn) (*
 	if t.Writes() {
 		return s.Txn(ctx, c, t)
 	}
-	if err := t.Check(); err != nil {
+	if err := t.Check(s.Limits(c.Table)); err != nil {
 		return nil, err
 	}
 	req := c.request(ctx, api.OpQuery, history.AppendTxn(nil, t))

@@ -1,11 +1,13 @@
 package kv
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
 	"tidal/node/api"
 	"tidal/node/internal/format/apierr"
+	"tidal/node/internal/format/history"
 	"tidal/node/internal/format/wire"
 )
 
@@ -102,10 +104,10 @@ func (s *Service) checkLevel(op operation, req *api.Request) error {
 func (s *Service) checkKeys(op operation, req *api.Request) error {
 	check := func(key string) error {
 		err := api.CheckKey(key)
-		if err != nil && s.o.HasHistory(req.Table) {
-			return api.CheckKeyBytes(key)
+		if err == nil || !s.o.HasHistory(req.Table) {
+			return err
 		}
-		return err
+		return cmp.Or(api.CheckKeyBytes(key), history.CheckKeyLevel(key, s.o.Level()))
 	}
 	if op.takes&key != 0 {
 		return check(req.Key)

@@ -34,7 +34,7 @@ func (s *Service) checkArguments(req *api.Request) error {
 		if err != nil || t.Writes() != req.Op.Writes() {
 			return apierr.BadRequest("the arguments are not those of the operation %s", req.Op)
 		}
-		return t.Check()
+		return t.Check(s.Limits(req.Table))
 	case api.OpGrant:
 		q, err := history.DecodeLeaseRequest(req.Value)
 		if err != nil || q.ID == 0 || q.TTL < history.MinTTL {

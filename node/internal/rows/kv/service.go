@@ -6,6 +6,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/internal/format/apierr"
+	"tidal/node/internal/format/history"
 	"tidal/node/internal/rows/watch"
 	"tidal/node/internal/sys/answer"
 )
@@ -29,7 +30,7 @@ type Outcome struct {
 	Cut  bool // the node ended the request without an answer
 }
 
-// Options configure a Service. Answers, Access, HasHistory, Fence, Explain, Owned, Followed, PaceBody, Latency and Report may be nil.
+// Options configure a Service. Answers, Access, HasHistory, Limits, Fence, Explain, Owned, Followed, PaceBody, Latency and Report may be nil.
 type Options struct {
 	Node   string // own id
 	Router Router
@@ -46,6 +47,8 @@ type Options struct {
 	Access func(client string) *api.Access
 	// HasHistory reports whether this node knows a table as a history table.
 	HasHistory func(table string) bool
+	// Limits returns those of a table in this node's metadata.
+	Limits func(table string) api.TableLimits
 	// Fence returns an error while this node must not serve.
 	Fence func() error
 	// Explain adds its cause to the error of a request that found no owner.
@@ -80,6 +83,9 @@ func New(o Options) *Service {
 	}
 	if o.HasHistory == nil {
 		o.HasHistory = func(string) bool { return false }
+	}
+	if o.Limits == nil {
+		o.Limits = func(string) api.TableLimits { return api.TableLimits{} }
 	}
 	if o.Fence == nil {
 		o.Fence = func() error { return nil }
@@ -181,6 +187,9 @@ func (s *Service) Admit(req *api.Request, bytes int) error {
 // Report counts a row request. A front end calls it once for each, after its reply, also for those that it refused
 // itself: a roll proves by these counts that no request failed.
 func (s *Service) Report(o Outcome) { s.o.Report(o) }
+
+// Limits returns the limits of a table's transactions.
+func (s *Service) Limits(table string) history.Limits { return history.LimitsOf(s.o.Limits(table)) }
 
 // Bodies returns the budget of requests that all front ends share.
 func (s *Service) Bodies() *Budget { return s.bodies }

@@ -39,7 +39,7 @@ func (r *recorder) Relay(ctx context.Context, req *api.Request) (*api.Response, 
 func newService(level uint64) (*Service, *recorder) {
 	r := &recorder{}
 	return New(Options{
-		Router: r, Level: func() uint64 { return level }, NewID: func() api.RequestID { return api.RequestID{0xff, 1} },
+		Router: r, Forwarded: r, Level: func() uint64 { return level }, NewID: func() api.RequestID { return api.RequestID{0xff, 1} },
 		TableID: func(context.Context, string) (api.TableID, error) { return 2, nil },
 	}), r
 }

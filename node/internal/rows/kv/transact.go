@@ -50,7 +50,7 @@ func (s *Service) Transact(ctx context.Context, req *api.Request, t api.Txn, ide
 
 // transact sends a transaction in req. One without writes is safe to repeat, so it ignores the key.
 func (s *Service) transact(ctx context.Context, req *api.Request, t *history.Txn, idempotencyKey string) (*history.Answer, *api.Response, error) {
-	if err := t.Check(); err != nil {
+	if err := t.Check(s.Limits(req.Table)); err != nil {
 		return nil, nil, err
 	}
 	if !t.Writes() {

@@ -74,6 +74,8 @@ func (d *draft) execute(c *wire.MetaCommand) wire.MetaAnswer {
 		return d.createTable(c)
 	case wire.MetaSetHistory:
 		return d.setHistory(c)
+	case wire.MetaSetLimits:
+		return d.setLimits(c)
 	case wire.MetaSetReadOnly:
 		return d.setReadOnly(c)
 	case wire.MetaReach:

@@ -1,6 +1,7 @@
 package meta
 
 import (
+	"cmp"
 	"fmt"
 
 	"tidal/node/api"
@@ -24,18 +25,30 @@ func (d *draft) setHistory(c *wire.MetaCommand) wire.MetaAnswer {
 
 // setReadOnly makes a table refuse writes, or take them again.
 func (d *draft) setReadOnly(c *wire.MetaCommand) wire.MetaAnswer {
-	if err := d.Allows(wire.MetaSetReadOnly); err != nil {
+	return d.changeMarks(c, func(m *wire.TableMarks) { m.ReadOnly = c.ReadOnly })
+}
+
+// setLimits changes some limits of a table.
+func (d *draft) setLimits(c *wire.MetaCommand) wire.MetaAnswer {
+	return d.changeMarks(c, func(m *wire.TableMarks) {
+		m.Limits.TxnOps = *cmp.Or(c.Limits.TxnOps, &m.Limits.TxnOps)
+		m.Limits.RequestBytes = *cmp.Or(c.Limits.RequestBytes, &m.Limits.RequestBytes)
+	})
+}
+
+func (d *draft) changeMarks(c *wire.MetaCommand, change func(*wire.TableMarks)) wire.MetaAnswer {
+	if err := d.Allows(c.Kind); err != nil {
 		return conflict("%s", api.AsError(err).Message)
 	}
 	t, exists := d.Table(c.Table)
 	if !exists {
 		return wire.MetaAnswer{Code: api.CodeTableNotFound, Message: "table " + c.Name + " has been dropped"}
 	}
-	if t.ReadOnly == c.ReadOnly {
+	next := *t
+	change(&next.TableMarks)
+	if next.TableMarks == t.TableMarks {
 		return wire.MetaAnswer{Table: t.ID}
 	}
-	next := *t
-	next.ReadOnly = c.ReadOnly
 	d.record(d.putTable(&next))
 	return wire.MetaAnswer{Changed: true, Table: t.ID}
 }

@@ -35,7 +35,7 @@ func decodeEvent(key, value []byte) (history.Cursor, event, error) {
 	}
 	e := event{
 		clock: time.Duration(r.Uvarint("clock")) * time.Millisecond, replaced: r.Bool("replaced"),
-		frees: r.Uvarint("freed value"), key: r.Bytes("key", api.MaxKey),
+		frees: r.Uvarint("freed value"), key: r.Bytes("key", api.MaxHistoryKey),
 	}
 	if len(key) != prefixBytes+placeBytes {
 		r.Fail("cursor", "its length is wrong")

@@ -20,6 +20,8 @@ const (
 
 	// maxGrowth bounds the growth of any command. Escaping can double one copy of a key.
 	maxGrowth = 2*MaxApplyBytes + (history.MaxRows+expiryRows)*maxRowGrowth
+	// maxWideGrowth is that of a command with WideDelete.
+	maxWideGrowth = 2 * MaxDeletedBytes
 	// maxRowGrowth is that of a row's delete, without a value from before the switch.
 	maxRowGrowth = changeBytes + (keyCopies+1)*api.MaxKey + maxCachedHead
 	// maxKeyGrowth is that of any change of one row. A put that keeps a value from before the switch writes it twice.
@@ -41,6 +43,9 @@ func MaxGrowth(c *wire.Command) int64 {
 		changes := wire.ReadChanges(c.Value)
 		return min(int64(changes.Len())*maxKeyGrowth, maxGrowth)
 	case api.OpTxn:
+		if c.WideDelete {
+			return maxWideGrowth
+		}
 		return maxTxnGrowth(c.Value)
 	case api.OpRevoke, wire.OpExpire, wire.OpTick:
 		return maxGrowth
@@ -75,7 +80,7 @@ func (r *Reader) Growth(c *wire.Command) (Growth, error) {
 		if err != nil {
 			return Growth{}, err
 		}
-		return r.txnGrowth(t)
+		return r.txnGrowth(t, c)
 	case api.OpRevoke:
 		q, err := history.DecodeLeaseRequest(c.Value)
 		if err != nil {
@@ -90,11 +95,12 @@ func (r *Reader) Growth(c *wire.Command) (Growth, error) {
 }
 
 // txnGrowth reads at most what two branches may, and assumes the worst beyond that.
-func (r *Reader) txnGrowth(t *history.Txn) (Growth, error) {
-	left := budget{changed: 2 * history.MaxRows, bytes: 2 * MaxApplyBytes}
+func (r *Reader) txnGrowth(t *history.Txn, c *wire.Command) (Growth, error) {
+	one := applyBudget(c.WideDelete)
+	left := budget{changed: 2 * one.changed, bytes: 2 * one.bytes, wide: one.wide, deleted: -MaxDeletedBytes}
 	g, err := r.branchGrowth(t, &left)
 	if errors.As(err, new(refusalError)) {
-		return Growth{Bytes: maxGrowth, Rows: history.MaxRows}, nil
+		return Growth{Bytes: max(maxGrowth, MaxGrowth(c)), Rows: one.changed}, nil
 	}
 	return g, err
 }
@@ -124,7 +130,7 @@ func (r *Reader) addOp(g *Growth, op history.Op, left *budget) error {
 	case op.Delete != nil:
 		return r.each(op.Delete.Span, latest(), func(key, stored []byte) error {
 			g.addRow(string(key), len(stored))
-			return left.spend(0, 1, len(stored))
+			return left.delete(key, stored)
 		})
 	case op.Put != nil:
 		stored, err := r.current(op.Put.Key)

@@ -50,7 +50,7 @@ func DecodeHead(b []byte) (Head, error) {
 		return Head{}, fmt.Errorf("format %d: %w", format, wire.ErrNewer)
 	}
 	if h.number != 0 {
-		h.Size = int(min(r.Uvarint("size"), history.MaxRequest))
+		h.Size = int(min(r.Uvarint("size"), api.MaxHistoryValue))
 		return h, r.Done()
 	}
 	h.inline = r.Rest()

@@ -26,8 +26,8 @@ const expiryRows = 4096
 type lease struct {
 	ttl      int64 // seconds
 	deadline int64 // on State.Clock; the lease may expire once the clock is beyond it
-	rows     int64
-	own      bool // a put with a TTL made it, and it ends with its last row
+	rows     int64 // by history.Weight
+	own      bool  // a put with a TTL made it, and it ends with its last row
 }
 
 // GrantedTTL returns the TTL, in seconds, of a lease that was requested with a TTL.

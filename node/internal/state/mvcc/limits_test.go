@@ -2,6 +2,7 @@ package mvcc_test
 
 import (
 	"slices"
+	"strings"
 	"testing"
 
 	"tidal/node/api"
@@ -23,6 +24,36 @@ func TestRequestBeyondTheRowLimitWritesNothing(t *testing.T) {
 		t.Errorf("a delete at the limit changed %d rows", o.Changes)
 	}
 	x.must(txn(put("last", 1, 7)))
+}
+
+func TestWideDeleteTakesMoreRowsInOneRevisionAndKeepsTheirPast(t *testing.T) {
+	t.Parallel()
+	x := newTable(t)
+	const rows = history.MaxRows + 10
+	x.fill(rows, 1, 0)
+	before := x.must(txn(put("z", 1, 0))).Revision
+	c := txn(remove(history.Span{From: "k", To: "l"}), put("y", 1, 0))
+	x.refuses(c, mvcc.TooManyRows) // as the releases before level 4 have applied it
+	c.WideDelete = true
+	if o := x.must(c); o.Changes != rows+1 || o.Revision != before+1 {
+		t.Errorf("the delete changed %d rows at revision %d", o.Changes, o.Revision)
+	}
+	for revision, want := range map[int64]int64{before: rows + 1, before + 1: 2} {
+		if r, err := x.query(history.Range{Span: history.Span{From: "a"}, Revision: revision, CountOnly: true}); err != nil || r.Count != want {
+			t.Errorf("revision %d has %d rows, %v", revision, r.Count, err)
+		}
+	}
+}
+
+func TestLongKeyCountsAsOneRowForEachKiB(t *testing.T) {
+	t.Parallel()
+	x := newTable(t)
+	x.fill(history.MaxRows-16, 1, 7)
+	long := strings.Repeat("l", api.MaxHistoryKey)
+	x.must(txn(put(long, 1, 7)))
+	x.refuses(txn(put("short", 1, 7)), mvcc.LeaseFull)
+	x.refuses(txn(put("a", 1, 0), remove(history.Span{From: "k"})), mvcc.TooManyRows)
+	x.must(txn(remove(history.Key(long))), txn(put(long, 1, 7)))
 }
 
 func TestApplyReadsBoundedBytesOfValues(t *testing.T) {

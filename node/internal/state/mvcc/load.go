@@ -54,7 +54,7 @@ func (w *Writer) endLoad(revision int64) error {
 }
 
 func (w *Writer) checkLoad(l *history.Load) error {
-	p := plan{budget: applyBudget()}
+	p := plan{budget: applyBudget(false)}
 	rows, leases := map[history.LeaseID]int64{}, w.state.Leases
 	for _, loaded := range l.Leases {
 		old, found, err := w.findLease(loaded.ID)
@@ -82,7 +82,7 @@ func (w *Writer) checkLoad(l *history.Load) error {
 			rows[id] = old.rows
 		}
 		stored, err := w.current(l.Rows[i].Key)
-		if err = cmp.Or(err, p.join(id, rows[id], stored)); err != nil {
+		if err = cmp.Or(err, p.join(id, rows[id], l.Rows[i].Key, stored)); err != nil {
 			return err
 		}
 	}

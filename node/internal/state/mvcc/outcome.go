@@ -27,7 +27,8 @@ const (
 	LeaseFull
 	TooManyLeases
 	AnswerTooLarge
-	lastRefusal = AnswerTooLarge
+	TooManyDeleted // needs feature level 4
+	lastRefusal    = TooManyDeleted
 )
 
 // refusalError carries a Refusal out of an evaluation. Any other error of a Writer is fatal.
@@ -94,6 +95,9 @@ func (o *Outcome) Err() *api.Error {
 		return refuse(api.CodeLeaseExists, "a lease with this id exists")
 	case TooManyRows:
 		return refuse(api.CodeTooLarge, "the request changes or compares more than %d rows: split it into smaller ranges", history.MaxRows)
+	case TooManyDeleted:
+		return refuse(api.CodeTooLarge, "the request deletes more than %d rows, or would write more than %d MiB into the history: split it into smaller ranges",
+			history.MaxDeleted, MaxDeletedBytes>>20)
 	case TooManyBytes:
 		return refuse(api.CodeTooLarge, "the request must read more than %d MiB of stored values to compare or replace them: split it", MaxApplyBytes>>20)
 	case LeaseFull:

@@ -17,22 +17,60 @@ const MaxApplyBytes = 64 << 20
 // spansPerRow is the number of spans that can be matched against a key in the time that one row takes.
 const spansPerRow = 64
 
+// MaxDeletedBytes limits what a wide delete writes, because every replica holds all of it in memory.
+const MaxDeletedBytes = 384 << 20
+
+const (
+	deleteBytes = 32  // what a wide delete writes for a row, besides its keys and its head
+	leaseBytes  = 160 // and at most for the row's lease
+)
+
 // budget is a command's remaining allowance of rows and bytes. A raft loop that blocks for a second costs the node all its tables.
-type budget struct{ compared, changed, bytes int }
+type budget struct {
+	compared, changed, bytes int
 
-func applyBudget() budget { return budget{history.MaxRows, history.MaxRows, MaxApplyBytes} }
+	wide    bool // see wire.Command.WideDelete
+	deleted int  // bytes that a wide delete has written
+}
 
-func noBudget() budget { return budget{math.MaxInt, math.MaxInt, math.MaxInt} }
+func applyBudget(wideDelete bool) budget {
+	if wideDelete {
+		return budget{compared: history.MaxRows, changed: history.MaxDeleted, bytes: MaxApplyBytes, wide: true}
+	}
+	return budget{compared: history.MaxRows, changed: history.MaxRows, bytes: MaxApplyBytes}
+}
+
+func noBudget() budget {
+	return budget{compared: math.MaxInt, changed: math.MaxInt, bytes: math.MaxInt}
+}
 
 func (b *budget) spend(compared, changed, size int) error {
 	b.compared, b.changed, b.bytes = b.compared-compared, b.changed-changed, b.bytes-size
 	switch {
+	case b.wide && (b.changed < 0 || b.deleted > MaxDeletedBytes):
+		return refusalError(TooManyDeleted)
 	case b.compared < 0 || b.changed < 0:
 		return refusalError(TooManyRows)
 	case b.bytes < 0:
 		return refusalError(TooManyBytes)
 	}
 	return nil
+}
+
+// delete spends what the delete of a row with a stored head takes.
+func (b *budget) delete(key, stored []byte) error {
+	if !b.wide {
+		return b.spend(0, history.Weight(len(key)), len(stored))
+	}
+	h, err := DecodeHead(stored)
+	b.deleted += deleteBytes + 2*len(key) + bytes.Count(key, []byte{0}) + len(stored)
+	if h.lease != 0 {
+		b.deleted += leaseBytes + len(key)
+	}
+	if len(stored) <= maxCachedHead { // only rows from before the switch have whole values
+		stored = nil
+	}
+	return cmp.Or(err, b.spend(0, history.Weight(len(key)), len(stored)))
 }
 
 // plan is a transaction whose branches are chosen and checked, so that its writes cannot fail.
@@ -43,6 +81,7 @@ type plan struct {
 	ops      []history.Op // of the chosen branches, in order, without the transactions
 
 	deletes []history.Span          // of the operations checked so far
+	bulk    []*history.Delete       // those with more than history.MaxRows rows
 	joining map[history.LeaseID]int // rows that they attach to each lease
 	granted int64                   // leases that their TTLs create
 }
@@ -90,10 +129,10 @@ func (p *plan) choose(t *history.Txn) error {
 
 func (p *plan) compare(c *history.Compare) (holds bool, err error) {
 	rows := 0
-	err = p.d.each(c.Span, latest(), func(_, stored []byte) error {
+	err = p.d.each(c.Span, latest(), func(key, stored []byte) error {
 		rows++
 		h, failed := DecodeHead(stored)
-		failed = cmp.Or(failed, p.budget.spend(1, 0, len(h.inline)))
+		failed = cmp.Or(failed, p.budget.spend(history.Weight(len(key)), 0, len(h.inline)))
 		if failed != nil {
 			return failed
 		}
@@ -169,7 +208,7 @@ func (s *State) checkRevision(revision int64) error {
 
 func (p *plan) checkPut(put *history.Put) error {
 	stored, err := p.d.current(put.Key)
-	if err = cmp.Or(err, p.budget.spend(0, 1, len(stored))); err != nil {
+	if err = cmp.Or(err, p.budget.spend(0, history.Weight(len(put.Key)), len(stored))); err != nil {
 		return err
 	}
 	if put.TTL != 0 {
@@ -179,7 +218,7 @@ func (p *plan) checkPut(put *history.Put) error {
 		}
 	}
 	if put.Lease != 0 {
-		if err = p.checkLease(put.Lease, stored); err != nil {
+		if err = p.checkLease(put, stored); err != nil {
 			return err
 		}
 	}
@@ -193,17 +232,17 @@ func (p *plan) checkPut(put *history.Put) error {
 	return p.budget.spend(len(p.deletes)/spansPerRow, 0, 0)
 }
 
-// checkLease checks that a row with a stored head, which may be nil, can be attached to a lease.
-func (p *plan) checkLease(id history.LeaseID, stored []byte) error {
-	l, err := p.d.existingLease(id)
+// checkLease checks that a row with a stored head, which may be nil, can be attached to the lease of its put.
+func (p *plan) checkLease(put *history.Put, stored []byte) error {
+	l, err := p.d.existingLease(put.Lease)
 	if err != nil {
 		return err
 	}
-	return p.join(id, l.rows, stored)
+	return p.join(put.Lease, l.rows, put.Key, stored)
 }
 
 // join counts a row towards the limit of a lease that has some rows.
-func (p *plan) join(id history.LeaseID, rows int64, stored []byte) error {
+func (p *plan) join(id history.LeaseID, rows int64, key string, stored []byte) error {
 	if stored != nil {
 		if h, err := DecodeHead(stored); err != nil || h.lease == id {
 			return err
@@ -212,7 +251,7 @@ func (p *plan) join(id history.LeaseID, rows int64, stored []byte) error {
 	if p.joining == nil {
 		p.joining = map[history.LeaseID]int{}
 	}
-	p.joining[id]++
+	p.joining[id] += history.Weight(len(key))
 	if rows+int64(p.joining[id]) > history.MaxRows {
 		return refusalError(LeaseFull)
 	}
@@ -222,10 +261,13 @@ func (p *plan) join(id history.LeaseID, rows int64, stored []byte) error {
 func (p *plan) checkDelete(del *history.Delete) error {
 	p.deletes = append(p.deletes, del.Span)
 	rows := 0
-	err := p.d.each(del.Span, latest(), func(_, stored []byte) error {
+	err := p.d.each(del.Span, latest(), func(key, stored []byte) error {
 		rows++
-		return p.budget.spend(0, 1, len(stored))
+		return p.budget.delete(key, stored)
 	})
+	if rows > history.MaxRows {
+		p.bulk = append(p.bulk, del)
+	}
 	if err == nil && rows == 0 {
 		return p.budget.spend(1, 0, 0)
 	}

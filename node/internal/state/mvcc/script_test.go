@@ -147,7 +147,7 @@ func (s *script) txn(t *history.Txn) {
 }
 
 func (s *script) run(t *history.Txn) (history.Result, error) {
-	s.check(t.Check())
+	s.check(t.Check(history.LimitsOf(api.TableLimits{})))
 	if !t.Writes() {
 		r := s.reader()
 		defer r.Close()

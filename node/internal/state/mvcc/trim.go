@@ -16,7 +16,7 @@ const (
 	// gets the same response, and a node whose watches are a moment behind gets its events.
 	TrimDelay = time.Minute
 
-	trimEvents     = 2048 // events that one tick trims
+	trimEvents     = 2048 // events that one tick trims, by history.Weight
 	retentionSteps = 60   // compactions in one period of the retention, at most
 )
 
@@ -142,14 +142,14 @@ func (w *Writer) trim() error {
 	w.state.trimming = false
 	err := scan(w.src, bytes.Clone(w.start(SubEvent)), w.event(end), func(key, value []byte) error {
 		at, e, err := decodeEvent(key, value)
-		n++
+		n += history.Weight(len(e.key))
 		switch {
 		case err != nil:
 			return err
 		case n > trimEvents:
 			end, w.state.trimming = at, true
 			return store.ErrStop
-		case n == 1:
+		case first == nil:
 			first = bytes.Clone(key)
 		}
 		if e.replaced && !at.Before(w.state.freed) {
@@ -175,12 +175,14 @@ func (w *Writer) freeReplaced() error {
 		from = s.freed
 	}
 	s.freed = end
+	n := 0
 	return scan(w.src, bytes.Clone(w.event(from)), w.event(end), func(key, value []byte) error {
 		at, e, err := decodeEvent(key, value)
+		n += history.Weight(len(e.key))
 		switch {
 		case err != nil:
 			return err
-		case at.N-from.N == trimEvents:
+		case n > trimEvents:
 			s.freed = at
 			return store.ErrStop
 		case !e.replaced:

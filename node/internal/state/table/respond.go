@@ -1,6 +1,7 @@
 package table
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -17,6 +18,8 @@ type Call struct {
 	Lease history.LeaseRequest // of the operations on leases
 	Poll  history.Poll
 	Opens int64 // the revision at which a load opens its table, or 0
+
+	load *history.Load
 }
 
 // DecodeCall decodes the Value of a request. A write that passes can be proposed: no replica stops at it.
@@ -37,6 +40,7 @@ func DecodeCall(op api.Op, value []byte) (Call, error) {
 		if l, err = history.DecodeLoad(value); err == nil && l.Step == history.LoadOpen {
 			c.Opens = l.Revision
 		}
+		c.load = l
 	default:
 		return c, apierr.BadRequest("there is no operation %s", op)
 	}
@@ -44,6 +48,27 @@ func DecodeCall(op api.Op, value []byte) (Call, error) {
 		err = apierr.BadRequest("the request of the operation %s cannot be read: %v", op, err)
 	}
 	return c, err
+}
+
+// CheckLevel refuses a call that a replica could not apply at a feature level.
+func (c *Call) CheckLevel(level uint64) (err error) {
+	if c.Txn != nil {
+		c.Txn.Any(func(op history.Op) bool {
+			if op.Put != nil {
+				err = history.CheckKeyLevel(op.Put.Key, level)
+			}
+			return err != nil
+		})
+	}
+	if c.load != nil {
+		for i := range c.load.Rows {
+			err = cmp.Or(err, history.CheckKeyLevel(c.load.Rows[i].Key, level))
+		}
+		for _, key := range c.load.Deletes {
+			err = cmp.Or(err, history.CheckKeyLevel(key, level))
+		}
+	}
+	return err
 }
 
 // Frees reports whether the call is a write that adds no row and no lease, so that a full disk takes it.

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/v3election/v3electionpb"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/protobuf/proto"
@@ -23,10 +24,11 @@ import (
 
 const steps = 500 // of a seed
 
-// The seeds take turns among the nodes, so that requests reach the owner directly and forwarded.
+// The seeds take turns among the nodes, so that requests reach the owner directly, forwarded and through a proxy.
 func TestResponsesEqualThoseOfEtcd(t *testing.T) {
-	reference := dial(t, fleet.StartEtcd(t, fleet.Plaintext, 1).Site)[0]
-	nodes := dial(t, fleet.StartTidal(t, fleet.Plaintext).Site)
+	reference := dial(t, fleet.StartEtcd(t, fleet.Plaintext, 1).Addresses())[0]
+	cluster := fleet.StartTidal(t, fleet.Plaintext)
+	nodes := dial(t, append(cluster.Addresses(), cluster.StartFileProxy()))
 	first, seeds := number(t, "FIRST_SEED", "1"), number(t, "SEEDS", "200")
 	tally := map[string]int{}
 	for seed := first; seed < first+seeds; seed++ {
@@ -49,9 +51,9 @@ func number(t *testing.T, variable, fallback string) int {
 	return n
 }
 
-func dial(t *testing.T, site *fleet.Site) (conns []*grpc.ClientConn) {
+func dial(t *testing.T, addresses []string) (conns []*grpc.ClientConn) {
 	t.Helper()
-	for _, address := range site.Addresses() {
+	for _, address := range addresses {
 		conn, err := grpc.NewClient("passthrough:///"+address,
 			grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(1<<30)))
 		fleet.Must(t, err)
@@ -64,11 +66,12 @@ func dial(t *testing.T, site *fleet.Site) (conns []*grpc.ClientConn) {
 // run is one seed.
 type run struct {
 	gen
-	sides  [2]*side
-	open   []int64 // ids of the running watches
-	lastID int64
-	step   int
-	tally  map[string]int
+	sides   [2]*side
+	open    []int64 // ids of the running watches
+	lastID  int64
+	step    int
+	leaders []*v3electionpb.LeaderKey // of the campaigns so far
+	tally   map[string]int
 }
 
 func (r *run) all(ctx context.Context) error {
@@ -93,7 +96,9 @@ func (r *run) all(ctx context.Context) error {
 }
 
 func (r *run) one(ctx context.Context) error {
-	switch n := r.IntN(100); {
+	switch n := r.IntN(110); {
+	case n >= 100:
+		return r.contend(ctx)
 	case n < 22:
 		return r.both(ctx, "KV/Put", r.put(), &pb.PutResponse{})
 	case n < 28:
@@ -134,6 +139,9 @@ func (r *run) both(ctx context.Context, method string, req, empty proto.Message)
 	r.tally[method+" "+outcomeA]++
 	if outcomeA == ok {
 		r.learn(req, a)
+	}
+	if won, is := a.(*v3electionpb.CampaignResponse); is && outcomeA == ok {
+		r.leaders = append(r.leaders, won.GetLeader())
 	}
 	return nil
 }

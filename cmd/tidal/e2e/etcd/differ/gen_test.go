@@ -10,9 +10,9 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// keys are prefixes of each other and not all UTF-8, which exposes a wrong encoding of history. With more than 12,
-// etcd's order of rows that tie in a sort would not be stable.
-var keys = []string{"\x00", "a", "a\x00", "a\x00\x01", "a/", "a/b", "a\xff", "b", "b/1", "b/2", "\xff", "\xff\xff"}
+// keys are prefixes of each other and not all UTF-8, which exposes a wrong encoding of history. With more than 12 rows,
+// that of a lock included, etcd's order of rows that tie in a sort would not be stable.
+var keys = []string{"\x00", "a", "a\x00", "a\x00\x01", "a/", "a/b", "a\xff", "b", "b/1", "\xff", "\xff\xff"}
 
 const (
 	firstLease = 7001

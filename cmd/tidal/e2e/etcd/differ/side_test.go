@@ -100,9 +100,7 @@ func (s *side) cleanUp() {
 	for i := range int64(leases) {
 		_, _ = pb.NewLeaseClient(s.conn).LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: firstLease + i})
 	}
-	for _, k := range keys {
-		_, _ = pb.NewKVClient(s.conn).DeleteRange(ctx, &pb.DeleteRangeRequest{Key: []byte(k)})
-	}
+	_, _ = pb.NewKVClient(s.conn).DeleteRange(ctx, &pb.DeleteRangeRequest{Key: everything, RangeEnd: everything})
 }
 
 // shift adds delta to each revision in m, and clears the fields that identify a server.
@@ -117,7 +115,7 @@ func shift(m protoreflect.Message, delta int64) {
 			shift(v.Message(), delta)
 		case name == "cluster_id" || name == "member_id" || name == "raft_term":
 			m.Clear(f)
-		case strings.HasSuffix(name, "revision") && v.Int() > 0:
+		case (strings.HasSuffix(name, "revision") || name == "rev") && v.Int() > 0:
 			m.Set(f, protoreflect.ValueOfInt64(v.Int()+delta))
 		}
 		return true
@@ -130,7 +128,10 @@ func (s *side) call(ctx context.Context, method string, req, empty proto.Message
 	defer cancel()
 	req, resp := proto.Clone(req), proto.Clone(empty)
 	shift(req.ProtoReflect(), s.offset)
-	if err := s.conn.Invoke(ctx, "/etcdserverpb."+method, req, resp); err != nil {
+	if !strings.Contains(method, ".") {
+		method = "etcdserverpb." + method
+	}
+	if err := s.conn.Invoke(ctx, "/"+method, req, resp); err != nil {
 		return empty, fmt.Sprintf("%s: %s", status.Code(err), status.Convert(err).Message())
 	}
 	shift(resp.ProtoReflect(), -s.offset)

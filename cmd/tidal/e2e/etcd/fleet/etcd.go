@@ -16,15 +16,17 @@ import (
 type Etcd struct {
 	*Site
 
-	peers map[string]string // the members' peer URLs
+	peers    map[string]string // the members' peer URLs
+	gateways map[string]string // and those of their JSON gateways
 }
 
 // StartEtcd starts up to three members.
 func StartEtcd(t *testing.T, tr Transport, members int) *Etcd {
 	t.Helper()
-	c := &Etcd{Site: newSite(t, tr), peers: map[string]string{}}
+	c := &Etcd{Site: newSite(t, tr), peers: map[string]string{}, gateways: map[string]string{}}
 	for _, name := range all {
 		c.peers[name] = "http://" + Address(t)
+		c.gateways[name] = strings.Replace(c.url(name), c.addresses[name], Address(t), 1)
 	}
 	c.members = slices.Clone(founders[:members])
 	for _, name := range c.members {
@@ -40,7 +42,7 @@ func (c *Etcd) start(name string) {
 	c.t.Helper()
 	member := harness.EtcdMember{
 		Name: name, Data: filepath.Join(c.Dir, name), Joins: slices.Contains(joiners, name), TLS: c.certs().Node(name),
-		ClientURL: c.url(name), HTTPURL: strings.Replace(c.url(name), c.addresses[name], Address(c.t), 1), PeerURL: c.peers[name],
+		ClientURL: c.url(name), HTTPURL: c.gateways[name], PeerURL: c.peers[name],
 		Members: mapped(c.members, func(member string) string { return member + "=" + c.peers[member] }),
 	}
 	c.processes[name] = NewProcess(c.t, c.Dir, name, append([]string{Tool(c.t, "etcd")}, member.Args()...)...)
@@ -57,6 +59,15 @@ func (c *Etcd) RollBySIGTERM() {
 		<-time.After(Soak)
 	}
 }
+
+// KillEach kills every member in turn, and starts it again after the others have taken over.
+func (c *Etcd) KillEach() {
+	c.t.Helper()
+	c.killEach(c.awaitRead)
+}
+
+// Gateway returns the URL of a member's JSON gateway.
+func (c *Etcd) Gateway(name string) string { return c.gateways[name] }
 
 // Renew gives every member a new key and certificate. etcd reads them at each handshake, and keeps its connections.
 func (c *Etcd) Renew() {

@@ -4,7 +4,9 @@ import (
 	"context"
 	"crypto/tls"
 	"path/filepath"
+	"syscall"
 	"testing"
+	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
@@ -135,6 +137,17 @@ func (s *Site) awaitRead(name string) {
 		_, err = c.Get(ctx, "health")
 		return err
 	})
+}
+
+func (s *Site) killEach(awaitReady func(name string)) {
+	s.t.Helper()
+	for _, name := range s.members {
+		s.processes[name].Stop(syscall.SIGKILL)
+		<-time.After(Soak)
+		s.processes[name].Start()
+		awaitReady(name)
+		<-time.After(Soak)
+	}
 }
 
 // renewFiles replaces the keys and certificates of all members.

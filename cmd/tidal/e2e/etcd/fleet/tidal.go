@@ -1,13 +1,19 @@
 package fleet
 
 import (
+	"context"
 	"encoding/json"
+	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
 
 	"tidal/cmd/tidal/e2e/harness"
 )
@@ -65,6 +71,62 @@ func (c *Tidal) AwaitReady(names ...string) {
 	c.t.Helper()
 	nodes := mapped(names, func(name string) string { return "--node=" + name })
 	c.Run(append([]string{"wait", "ready", "--timeout", patience.String()}, nodes...)...)
+}
+
+// StartProxy starts a proxy with the certificate in a folder, and returns its address once it is ready.
+func (c *Tidal) StartProxy(dir string, flags ...string) string {
+	c.t.Helper()
+	address := Address(c.t)
+	args := append([]string{variable(c.t, "TIDAL_BIN"), "proxy", "--listen", address}, flags...)
+	if dir != "" {
+		args = append(args, "--dir", dir)
+	}
+	p := NewProcess(c.t, c.Dir, "proxy-"+address, args...)
+	p.Start()
+	p.Await("the proxy", func(ctx context.Context) error {
+		etcd, err := clientv3.New(clientv3.Config{Endpoints: []string{address}, Logger: zap.NewNop()})
+		if err != nil {
+			return err
+		}
+		defer etcd.Close()
+		_, err = etcd.Get(ctx, "health")
+		return err
+	})
+	return address
+}
+
+// StartFileProxy is StartProxy with the files of ClientFiles, and only the first member as its endpoint.
+func (c *Tidal) StartFileProxy(flags ...string) string {
+	c.t.Helper()
+	dir := ""
+	if c.transport == MutualTLS {
+		files := c.ClientFiles()
+		dir = filepath.Dir(files.Cert)
+		Must(c.t, os.Symlink(files.CA, filepath.Join(dir, "ca.crt")))
+	}
+	return c.StartProxy(dir, append(flags, "--endpoint", c.URLs()[0])...)
+}
+
+// Enrol turns automatic certificates with a lifetime on, and returns the folder of a new client.
+func (c *Tidal) Enrol(life time.Duration) string {
+	c.t.Helper()
+	c.Run("certs", "auto", "on", "--life", life.String(), "--dir", string(c.certs()))
+	token := regexp.MustCompile(`\S{100,}`).FindString(c.Run("certs", "token", "client", "enrolled=writer"))
+	dir := filepath.Join(c.Dir, "enrolled")
+	Run(c.t, variable(c.t, "TIDAL_BIN"), "certs", "enrol", token, "--dir", dir)
+	return dir
+}
+
+// Rotate replaces the authority.
+func (c *Tidal) Rotate() {
+	c.t.Helper()
+	c.Run("certs", "rotate", "--dir", string(c.certs()), "--soak", "5s")
+}
+
+// KillEach kills every node in turn, and starts it again after the others have taken over.
+func (c *Tidal) KillEach() {
+	c.t.Helper()
+	c.killEach(func(name string) { c.AwaitReady(name) })
 }
 
 // Owner returns the node that owns the table, or "".

@@ -9,6 +9,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/kubernetes"
+	"go.uber.org/zap"
 	"k8s.io/apimachinery/pkg/api/apitesting"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
@@ -141,7 +142,19 @@ func swapping(f func(ctx, *testing.T, suite.InterfaceWithPrefixTransformer)) tes
 
 func TestKubernetesStorageContractHolds(t *testing.T) {
 	// Some tests wait a few seconds for periodic progress.
-	cluster := fleet.StartTidal(t, fleet.MutualTLS, "--etcd-progress-interval", "1s")
+	const progress = "--etcd-progress-interval=1s"
+	t.Run("nodes", func(t *testing.T) {
+		cluster := fleet.StartTidal(t, fleet.MutualTLS, progress)
+		runContract(t, cluster.Config(cluster.URLs()...))
+	})
+	t.Run("proxy", func(t *testing.T) {
+		address := fleet.StartTidal(t, fleet.MutualTLS).StartFileProxy(progress)
+		runContract(t, clientv3.Config{Endpoints: []string{address}, Logger: zap.NewNop()})
+	})
+}
+
+func runContract(t *testing.T, conf clientv3.Config) {
+	t.Helper()
 	for _, tt := range []struct {
 		name string
 		run  test
@@ -203,7 +216,7 @@ func TestKubernetesStorageContractHolds(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			c, cancel := context.WithTimeout(context.Background(), 3*time.Minute)
 			t.Cleanup(cancel) // not deferred: some tests have parallel subtests
-			tt.run(c, t, newRig(t, cluster.Config(cluster.URLs()...)))
+			tt.run(c, t, newRig(t, conf))
 		})
 	}
 }

@@ -153,7 +153,9 @@ func restoreSources(c *cli.Context, files backup.Chain, selected selection) ([]b
 	}
 	for i, s := range sources {
 		sources[i].Name, sources[i].Replicas = cmp.Or(c.String("as"), s.Name), cmp.Or(c.Int("replicas"), s.Replicas)
-		sources[i].ReadOnly = s.ReadOnly && !c.IsSet("as")
+		if c.IsSet("as") {
+			sources[i].ReadOnly, sources[i].Limits = false, api.TableLimits{}
+		}
 	}
 	return sources, nil
 }

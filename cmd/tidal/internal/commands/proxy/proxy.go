@@ -17,11 +17,15 @@ import (
 	"tidal/node/client"
 	"tidal/node/proxy"
 	"tidal/node/unstable/certrules"
+	"tidal/node/unstable/duration"
 	"tidal/pki"
 )
 
-// filesInterval is the interval at which certificates in files are read again.
-const filesInterval = 2 * time.Second
+const (
+	// filesInterval is the interval at which certificates in files are read again.
+	filesInterval = 2 * time.Second
+	leastProgress = 100 * time.Millisecond
+)
 
 type app struct{ shell.App }
 
@@ -39,6 +43,7 @@ func Command(base shell.App) *cli.Command {
 			&cli.StringFlag{Name: "listen", Usage: "loopback `ADDRESS`, as HOST:PORT, or unix:PATH", Value: "127.0.0.1:2379"},
 			&cli.StringFlag{Name: "dir", Usage: "`DIR` with the client's tls.crt, tls.key, and bundle.crt or ca.crt"},
 			&cli.StringSliceFlag{Name: "endpoint", Usage: "`URL` of a node (may be repeated)", DefaultText: "those that an enrolled DIR knows"},
+			&cli.StringFlag{Name: "etcd-progress-interval", Usage: "`DURATION` between the progress notifications that an etcd watch asks for", Value: "5s"},
 			shell.LogFormatFlag(),
 			shell.LogLevelFlag(),
 		},
@@ -58,6 +63,10 @@ func (a *app) run(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+	progress, err := duration.Parse(c.String("etcd-progress-interval"))
+	if err != nil || progress < leastProgress {
+		return shell.WithHint(shell.Usagef("proxy: --etcd-progress-interval is %q: want at least %v", c.String("etcd-progress-interval"), leastProgress), duration.Units)
+	}
 	cluster, err := shell.Interruptible(c.Context, func() (client.Options, error) { return a.clusterOptions(c, log) })
 	if err != nil {
 		return err
@@ -68,7 +77,7 @@ func (a *app) run(c *cli.Context) error {
 	}
 	a.NotifySystemd(c.Context, "READY=1\nSTATUS=connecting to the cluster") // the boot must not wait for a cluster
 	ready := func() { a.NotifySystemd(c.Context, "STATUS=serving") }
-	return shell.WithCode(shell.ExitConfig, proxy.Run(c.Context, proxy.Options{Listener: l, Cluster: cluster, Ready: ready, Log: log}))
+	return shell.WithCode(shell.ExitConfig, proxy.Run(c.Context, proxy.Options{Listener: l, Cluster: cluster, Progress: progress, Ready: ready, Log: log}))
 }
 
 // clusterOptions returns the way to the cluster. It takes nothing from the operator's contexts, whose certificates are admins.

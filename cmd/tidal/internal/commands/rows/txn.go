@@ -14,6 +14,9 @@ import (
 	"tidal/node/client"
 )
 
+// maxTxnText is the most JSON that a table with the highest limits takes.
+const maxTxnText = 2 * api.MaxRequestBytes
+
 func (a *app) rowsTxnCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "txn",
@@ -68,12 +71,12 @@ func (a *app) readTxn(c *cli.Context, path string) (t api.Txn, err error) {
 		defer func() { _ = f.Close() }() // it was only read
 		in = f
 	}
-	body, err := io.ReadAll(io.LimitReader(interruptible(c.Context, in), api.MaxBatch+1))
+	body, err := io.ReadAll(io.LimitReader(interruptible(c.Context, in), maxTxnText+1))
 	switch {
 	case err != nil:
 		return t, err
-	case len(body) > api.MaxBatch:
-		return t, fmt.Errorf("it is too large: the limit is %d bytes", api.MaxBatch)
+	case len(body) > maxTxnText:
+		return t, fmt.Errorf("it is too large: the limit is %d bytes", maxTxnText)
 	case bytes.HasPrefix(body, []byte("\xff\xfe")), bytes.HasPrefix(body, []byte("\xfe\xff")):
 		return t, shell.WithHint(errors.New("it is UTF-16"), "save the file as UTF-8")
 	}

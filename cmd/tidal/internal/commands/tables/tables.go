@@ -54,6 +54,7 @@ func Command(sh shell.App) *cli.Command {
 			a.tablesReplicasCommand(),
 			a.tablesHistoryCommand(),
 			a.tablesReadOnlyCommand(),
+			a.tablesLimitCommand(),
 			a.tablesCompactCommand(),
 			a.tablesHandoverCommand(),
 			a.tablesCheckCommand(),
