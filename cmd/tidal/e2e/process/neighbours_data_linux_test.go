@@ -159,7 +159,7 @@ func doomedRows(groups, keyBytes, valueBytes int) dataset {
 
 // widestRange has the most rows and bytes that one request can delete.
 func widestRange() dataset {
-	const keyBytes, valueBytes = 80, 190
+	const keyBytes, valueBytes = 128, 256
 	return dataset{table: "doomed", consumed: true, lines: numbered(mostDeleted, func(i int) []byte {
 		return rowLine(fmt.Sprintf("%s%0*d", groupPrefix(1), keyBytes-len(groupPrefix(1)), i), noise(valueBytes), 0)
 	})}
@@ -167,7 +167,7 @@ func widestRange() dataset {
 
 // longestKeys has as many of the longest keys as one request can delete.
 func longestKeys() dataset {
-	const rows = 11_000
+	const rows = 16_000
 	return dataset{table: "doomed", consumed: true, lines: numbered(rows, func(i int) []byte {
 		key := fmt.Sprintf("%s%06d", groupPrefix(1), i)
 		return rowLine(key+string(noise(api.MaxHistoryKey-len(key))), nil, 0)

@@ -21,6 +21,7 @@ type Batch struct {
 	meter         Meter
 	growingFrom   int      // bytes of b while another goroutine enlarges it, otherwise 0
 	files         []string // see Spill
+	runs          []Run
 	changes       []change
 	sideloaded    []*sideFile
 	firstSideload time.Time
@@ -59,13 +60,16 @@ func (b *Batch) DeleteRange(lo, hi []byte) {
 }
 
 // Empty reports whether the batch has no changes.
-func (b *Batch) Empty() bool { return b.b.Empty() && !b.Spilled() }
+func (b *Batch) Empty() bool { return b.b.Empty() && !b.Spilled() && !b.HasRuns() }
 
 // Commit applies and releases the batch. With sync, it returns once this and all earlier batches are durable. Without,
 // a crash may lose this and all later batches. It also returns any deferred error of Set, Delete or DeleteRange.
 func (b *Batch) Commit(sync bool) error {
+	if b.err == nil && b.HasRuns() {
+		b.err = b.writeFiles()
+	}
 	if b.err != nil {
-		return errors.Join(fmt.Errorf("fill a batch: %w", b.err), b.removeFiles(), b.b.Close())
+		return errors.Join(fmt.Errorf("fill a batch: %w", b.err), b.closeRuns(), b.removeFiles(), b.b.Close())
 	}
 	if b.Spilled() {
 		err := b.ingest()
@@ -114,5 +118,6 @@ func (b *Batch) Cut() error {
 func (b *Batch) Close() error {
 	b.db.side.adopt(b.sideloaded)
 	b.sideloaded, b.changes = nil, nil
+	_ = b.closeRuns() // their pairs are dropped, so their errors do not matter
 	return errors.Join(b.removeFiles(), b.b.Close())
 }

@@ -46,7 +46,7 @@ func (b *Batch) Spilled() bool { return len(b.files) > 0 }
 // A spilled batch cannot be read, and takes only keys that sort before or after all of its earlier ones. Its Commit is
 // durable, but does not make earlier batches so.
 func (b *Batch) Spill() error {
-	if b.err == nil && (b.b.Len() >= b.db.spillBytes || b.b.Count() >= spillChanges) {
+	if b.err == nil && (b.b.Len() >= b.db.spillBytes || b.b.Count() >= spillChanges || b.HasRuns()) {
 		b.err = b.writeFiles()
 	}
 	return b.err
@@ -58,10 +58,10 @@ func (b *Batch) writeFiles() error {
 	if err == nil {
 		err = b.db.MakeFolder(b.db.fs.PathJoin(b.db.dir, spillFolder))
 	}
-	for err == nil && len(ops) > 0 {
-		ops, err = b.writeFile(ops)
+	for m := b.newMerger(ops); err == nil && m.peek() != nil; {
+		err = b.writeFile(m)
 	}
-	if err != nil {
+	if err = errors.Join(err, b.closeRuns()); err != nil {
 		return err
 	}
 	written := b.b
@@ -109,17 +109,20 @@ func (o *operation) rank() int64 {
 	return int64(o.order)
 }
 
-// writeFile writes the first of the sorted changes into a new file, and returns the rest.
-func (b *Batch) writeFile(ops []operation) (rest []operation, err error) {
+// writeFile writes the first of the sorted changes into a new file.
+func (b *Batch) writeFile(m *merger) error {
 	name := fmt.Sprintf("%06d.sst", b.db.spilled.Add(1))
 	f, err := b.db.CreateFile(b.db.fs.PathJoin(b.db.dir, spillFolder, name))
 	if err != nil {
-		return nil, err
+		return err
 	}
 	b.files = append(b.files, f.Path())
 	var deletedTo []byte // the end of the range deletions so far; files must not overlap
-	for size := 0; err == nil && len(ops) > 0; ops = ops[1:] {
-		o := &ops[0]
+	for size := 0; err == nil; m.pop() {
+		o := m.peek()
+		if o == nil {
+			break
+		}
 		covered := bytes.Compare(o.key, deletedTo) < 0
 		if size >= spillFileBytes && !covered {
 			break
@@ -139,7 +142,7 @@ func (b *Batch) writeFile(ops []operation) (rest []operation, err error) {
 			err = b.err
 		}
 	}
-	return ops, errors.Join(err, f.Close())
+	return errors.Join(err, f.Close())
 }
 
 // ingest commits a spilled batch.

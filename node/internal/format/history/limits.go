@@ -16,7 +16,7 @@ import (
 const (
 	MaxAnswer  = 256 << 20 // bytes of an encoded answer
 	MaxRows    = 50_000    // rows that one request changes or compares, and rows of one lease; see Weight
-	MaxDeleted = 1_000_000 // takes the place of MaxRows for the changes of a request that deletes a range, from feature level 4
+	MaxDeleted = 1_000_000 // rows of one range delete in a request, besides MaxRows; needs feature level 4
 	MaxLeases  = 1_000_000 // in one table
 
 	// MaxParts bounds the compares and operations of a transaction at all depths. One within the default limits has fewer.

@@ -45,7 +45,7 @@ type Command struct {
 	IfAbsent bool          // the row must not exist
 	IfExists bool          // the row must exist
 	NoPuts   bool          // the transaction has no put in any branch; it spares AddsNoRows the decoding
-	// WideDelete lets a transaction that deletes a range change history.MaxDeleted rows.
+	// WideDelete lets one range delete of the transaction have history.MaxDeleted rows.
 	WideDelete bool
 	Key        string // of a put or a delete
 	// Value is a put's value, the output of AppendChanges for a batch, or the arguments of an operation of history tables.

@@ -90,7 +90,7 @@ func (s *Stepper) keepSpare(c *coroutine) {
 }
 
 // fill is the job of an application. It ends with the first entry that leaves the turn nearly used, or after which
-// others must see the state: a change of the configuration, or the entry of a Cutter.
+// others must see the state: a change of the configuration, the entry of a Cutter, or one whose changes the batch does not show.
 func (s *Stepper) fill(g *group, a *application) error {
 	cutter, cuts := g.machine.(Cutter)
 	turn := s.turn.number
@@ -98,7 +98,7 @@ func (s *Stepper) fill(g *group, a *application) error {
 		if err := g.applyEntry(a, e); err != nil {
 			return fmt.Errorf("apply entry %d: %w", e.GetIndex(), err)
 		}
-		if a.conf != nil || (cuts && cutter.Cut()) || s.turn.number != turn || s.turn.nearlyOver() {
+		if a.conf != nil || a.batch.HasRuns() || (cuts && cutter.Cut()) || s.turn.number != turn || s.turn.nearlyOver() {
 			break
 		}
 	}

@@ -46,6 +46,18 @@ func BenchmarkLargestDelete(b *testing.B) {
 	}
 }
 
+func BenchmarkBulkDelete(b *testing.B) {
+	c := txn(remove(history.Span{From: "k"}))
+	c.WideDelete = true
+	for range b.N {
+		b.StopTimer()
+		x := newTable(b)
+		x.fill(history.MaxDeleted, 100, 0)
+		b.StartTimer()
+		x.must(c)
+	}
+}
+
 // BenchmarkPage reads a page of 500 rows and counts the rest, in a table whose rows were all replaced once.
 func BenchmarkPage(b *testing.B) {
 	x := newTable(b)

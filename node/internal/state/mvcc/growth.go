@@ -21,7 +21,7 @@ const (
 	// maxGrowth bounds the growth of any command. Escaping can double one copy of a key.
 	maxGrowth = 2*MaxApplyBytes + (history.MaxRows+expiryRows)*maxRowGrowth
 	// maxWideGrowth is that of a command with WideDelete.
-	maxWideGrowth = 2 * MaxDeletedBytes
+	maxWideGrowth = maxGrowth + 2*MaxBulkBytes
 	// maxRowGrowth is that of a row's delete, without a value from before the switch.
 	maxRowGrowth = changeBytes + (keyCopies+1)*api.MaxKey + maxCachedHead
 	// maxKeyGrowth is that of any change of one row. A put that keeps a value from before the switch writes it twice.
@@ -96,11 +96,14 @@ func (r *Reader) Growth(c *wire.Command) (Growth, error) {
 
 // txnGrowth reads at most what two branches may, and assumes the worst beyond that.
 func (r *Reader) txnGrowth(t *history.Txn, c *wire.Command) (Growth, error) {
-	one := applyBudget(c.WideDelete)
-	left := budget{changed: 2 * one.changed, bytes: 2 * one.bytes, wide: one.wide, deleted: -MaxDeletedBytes}
+	left := budget{changed: 2 * history.MaxRows, bytes: 2 * MaxApplyBytes}
+	if c.WideDelete {
+		left.changed += history.MaxDeleted
+		left.bytes += MaxBulkBytes
+	}
 	g, err := r.branchGrowth(t, &left)
 	if errors.As(err, new(refusalError)) {
-		return Growth{Bytes: max(maxGrowth, MaxGrowth(c)), Rows: one.changed}, nil
+		return Growth{Bytes: max(maxGrowth, MaxGrowth(c)), Rows: history.MaxRows}, nil
 	}
 	return g, err
 }
@@ -130,7 +133,7 @@ func (r *Reader) addOp(g *Growth, op history.Op, left *budget) error {
 	case op.Delete != nil:
 		return r.each(op.Delete.Span, latest(), func(key, stored []byte) error {
 			g.addRow(string(key), len(stored))
-			return left.delete(key, stored)
+			return left.spend(0, history.Weight(len(key)), len(stored))
 		})
 	case op.Put != nil:
 		stored, err := r.current(op.Put.Key)

@@ -45,6 +45,37 @@ func TestWideDeleteTakesMoreRowsInOneRevisionAndKeepsTheirPast(t *testing.T) {
 	}
 }
 
+func TestBulkDeleteHasEveryEventAndDetachesItsRows(t *testing.T) {
+	t.Parallel()
+	x := newTable(t)
+	long := func(i int) string { return keyOf(i) + strings.Repeat("\x00l", api.MaxHistoryKey/2-10) }
+	const rows = history.MaxRows/16 + 10
+	x.must(lease(api.OpGrant, 7, 10))
+	for i := range rows {
+		x.must(txn(put(long(i), 1+i%2*300, history.LeaseID(i%3/2*7))))
+	}
+	c := txn(put("a", 1, 0), remove(history.Key(long(1))), remove(history.Span{From: "k"}), put("z", 1, 7))
+	c.WideDelete = true
+	o := x.must(c)
+	r, err := x.open()
+	x.check(err)
+	var events []history.Event
+	for from := (history.Cursor{Revision: o.Revision}); from.Revision == o.Revision; {
+		a, failed := r.Poll(history.Poll{From: from, Previous: true}, history.PollBytes)
+		x.check(failed)
+		events, from = append(events, a.Events...), a.Next
+	}
+	x.check(r.Close())
+	if len(events) != rows+2 || int(o.Changes) != len(events) || x.keysIn(mvcc.SubRow) != 2 || x.keysIn(mvcc.SubAttached) != 1 {
+		t.Fatalf("%d events of %d changes, %d rows, %d of the lease", len(events), o.Changes, x.keysIn(mvcc.SubRow), x.keysIn(mvcc.SubAttached))
+	}
+	for i := 2; i < rows; i++ {
+		if e := events[i+1]; !e.Deleted || e.Row.Key != long(i) || len(e.Previous.Value) != 1+i%2*300 {
+			t.Fatalf("event %d is of row %.20q", i+1, e.Row.Key)
+		}
+	}
+}
+
 func TestLongKeyCountsAsOneRowForEachKiB(t *testing.T) {
 	t.Parallel()
 	x := newTable(t)

@@ -96,8 +96,8 @@ func (o *Outcome) Err() *api.Error {
 	case TooManyRows:
 		return refuse(api.CodeTooLarge, "the request changes or compares more than %d rows: split it into smaller ranges", history.MaxRows)
 	case TooManyDeleted:
-		return refuse(api.CodeTooLarge, "the request deletes more than %d rows, or would write more than %d MiB into the history: split it into smaller ranges",
-			history.MaxDeleted, MaxDeletedBytes>>20)
+		return refuse(api.CodeTooLarge, "the range has more than %d rows, %d rows of leases, or %d MiB for the history: split it into smaller ranges",
+			history.MaxDeleted, MaxBulkLeased, MaxBulkBytes>>20)
 	case TooManyBytes:
 		return refuse(api.CodeTooLarge, "the request must read more than %d MiB of stored values to compare or replace them: split it", MaxApplyBytes>>20)
 	case LeaseFull:

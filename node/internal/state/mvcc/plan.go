@@ -3,6 +3,7 @@ package mvcc
 import (
 	"bytes"
 	"cmp"
+	"errors"
 	"math"
 	"slices"
 
@@ -17,27 +18,15 @@ const MaxApplyBytes = 64 << 20
 // spansPerRow is the number of spans that can be matched against a key in the time that one row takes.
 const spansPerRow = 64
 
-// MaxDeletedBytes limits what a wide delete writes, because every replica holds all of it in memory.
-const MaxDeletedBytes = 384 << 20
-
-const (
-	deleteBytes = 32  // what a wide delete writes for a row, besides its keys and its head
-	leaseBytes  = 160 // and at most for the row's lease
-)
-
 // budget is a command's remaining allowance of rows and bytes. A raft loop that blocks for a second costs the node all its tables.
 type budget struct {
 	compared, changed, bytes int
 
-	wide    bool // see wire.Command.WideDelete
-	deleted int  // bytes that a wide delete has written
+	bulk bool // one delete may exceed it, as a bulk delete
 }
 
-func applyBudget(wideDelete bool) budget {
-	if wideDelete {
-		return budget{compared: history.MaxRows, changed: history.MaxDeleted, bytes: MaxApplyBytes, wide: true}
-	}
-	return budget{compared: history.MaxRows, changed: history.MaxRows, bytes: MaxApplyBytes}
+func applyBudget(bulk bool) budget {
+	return budget{history.MaxRows, history.MaxRows, MaxApplyBytes, bulk}
 }
 
 func noBudget() budget {
@@ -47,30 +36,12 @@ func noBudget() budget {
 func (b *budget) spend(compared, changed, size int) error {
 	b.compared, b.changed, b.bytes = b.compared-compared, b.changed-changed, b.bytes-size
 	switch {
-	case b.wide && (b.changed < 0 || b.deleted > MaxDeletedBytes):
-		return refusalError(TooManyDeleted)
 	case b.compared < 0 || b.changed < 0:
 		return refusalError(TooManyRows)
 	case b.bytes < 0:
 		return refusalError(TooManyBytes)
 	}
 	return nil
-}
-
-// delete spends what the delete of a row with a stored head takes.
-func (b *budget) delete(key, stored []byte) error {
-	if !b.wide {
-		return b.spend(0, history.Weight(len(key)), len(stored))
-	}
-	h, err := DecodeHead(stored)
-	b.deleted += deleteBytes + 2*len(key) + bytes.Count(key, []byte{0}) + len(stored)
-	if h.lease != 0 {
-		b.deleted += leaseBytes + len(key)
-	}
-	if len(stored) <= maxCachedHead { // only rows from before the switch have whole values
-		stored = nil
-	}
-	return cmp.Or(err, b.spend(0, history.Weight(len(key)), len(stored)))
 }
 
 // plan is a transaction whose branches are chosen and checked, so that its writes cannot fail.
@@ -81,7 +52,7 @@ type plan struct {
 	ops      []history.Op // of the chosen branches, in order, without the transactions
 
 	deletes []history.Span          // of the operations checked so far
-	bulk    []*history.Delete       // those with more than history.MaxRows rows
+	bulk    *history.Delete         // the one that exceeds the budget, or nil
 	joining map[history.LeaseID]int // rows that they attach to each lease
 	granted int64                   // leases that their TTLs create
 }
@@ -260,13 +231,14 @@ func (p *plan) join(id history.LeaseID, rows int64, key string, stored []byte) e
 
 func (p *plan) checkDelete(del *history.Delete) error {
 	p.deletes = append(p.deletes, del.Span)
-	rows := 0
+	rows, before := 0, p.budget
 	err := p.d.each(del.Span, latest(), func(key, stored []byte) error {
 		rows++
-		return p.budget.delete(key, stored)
+		return p.budget.spend(0, history.Weight(len(key)), len(stored))
 	})
-	if rows > history.MaxRows {
-		p.bulk = append(p.bulk, del)
+	if _, refused := errors.AsType[refusalError](err); refused && before.bulk && p.bulk == nil {
+		p.budget, p.bulk = before, del
+		return p.d.checkBulk(del.Span)
 	}
 	if err == nil && rows == 0 {
 		return p.budget.spend(1, 0, 0)

@@ -3,7 +3,6 @@ package mvcc
 import (
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"tidal/node/api"
@@ -27,11 +26,11 @@ type Change struct {
 type Writer struct {
 	data
 
+	table     api.TableID
 	b         *store.Batch
 	n         uint32                    // changes so far in the next revision
 	joined    map[history.LeaseID]int64 // changes of the leases' row counts that are not stored yet
 	record    []byte                    // buffer for values of the database
-	inBulk    bool                      // deleteBulk is running
 	committed int64                     // revision that the database shows
 	onChange  func(Change)
 }
@@ -47,8 +46,8 @@ func Start(version uint64) State {
 // deletes, except in a load; the value is valid during the call.
 func NewWriter(table api.TableID, s State, onChange func(Change)) *Writer {
 	return &Writer{
-		data:   data{keys: newKeys(table), state: s, heads: map[string][]byte{}},
-		joined: map[history.LeaseID]int64{}, committed: s.Revision, onChange: onChange,
+		data:  data{keys: newKeys(table), state: s, heads: map[string][]byte{}},
+		table: table, joined: map[history.LeaseID]int64{}, committed: s.Revision, onChange: onChange,
 	}
 }
 
@@ -163,7 +162,7 @@ func (w *Writer) txn(t *history.Txn, b budget, o *Outcome) error {
 		switch op := p.ops[i]; {
 		case op.Put != nil:
 			err = w.put(op.Put)
-		case op.Delete != nil && slices.Contains(p.bulk, op.Delete):
+		case op.Delete != nil && op.Delete == p.bulk:
 			err = w.deleteBulk(op.Delete.Span)
 		case op.Delete != nil:
 			err = w.deleteSpan(op.Delete.Span)
@@ -255,15 +254,6 @@ func (w *Writer) deleteSpan(span history.Span) error {
 	})
 }
 
-// deleteBulk is deleteSpan with one tombstone for all rows, which saves a third of the work and of the memory.
-func (w *Writer) deleteBulk(span history.Span) error {
-	w.inBulk = true
-	err := w.deleteSpan(span)
-	w.inBulk = false
-	w.b.DeleteRange(w.rowBounds(span))
-	return err
-}
-
 // write makes a change the next one of the next revision. h is nil for a delete.
 func (w *Writer) write(c api.Change, old *previous, h *Head) {
 	at := history.Cursor{Revision: w.state.Revision + 1, N: w.n}
@@ -288,18 +278,22 @@ func (w *Writer) write(c api.Change, old *previous, h *Head) {
 func (w *Writer) replace(key string, old *previous, h *Head) {
 	delete(w.heads, key)
 	var to history.LeaseID
-	if h != nil {
+	if h == nil {
+		w.b.Delete(w.row(key))
+	} else {
 		w.record, to = appendHead(w.record[:0], h), h.lease
 		w.b.Set(w.row(key), w.record)
-	} else if !w.inBulk {
-		w.b.Delete(w.row(key))
 	}
 	if old.lease != to && old.lease != 0 {
-		w.b.Delete(w.attached(old.lease, key))
-		w.joined[old.lease] -= int64(history.Weight(len(key)))
+		w.detach(old.lease, key)
 	}
 	if old.lease != to && to != 0 {
 		w.b.Set(w.attached(to, key), nil)
 		w.joined[to] += int64(history.Weight(len(key)))
 	}
+}
+
+func (w *Writer) detach(id history.LeaseID, key string) {
+	w.b.Delete(w.attached(id, key))
+	w.joined[id] -= int64(history.Weight(len(key)))
 }
