@@ -22,9 +22,8 @@ const (
 	flagIfExists = 1 << 3
 	flagsKnown   = flagKeyed | flagIfMatch | flagIfAbsent | flagIfExists
 
-	// Only of a transaction:
-	flagNoPuts     = 1 << 4
-	flagWideDelete = 1 << 5 // needs feature level 4
+	flagNoPuts     = 1 << 4 // only of a transaction
+	flagWideDelete = 1 << 5 // likewise; it needs feature level 4
 )
 
 // Operations in the log of a history table that no client sends. They need feature level 3. Append only.

@@ -40,7 +40,7 @@ func (c *call) proclaim(ctx context.Context, req *v3electionpb.ProclaimRequest) 
 	if err == nil && !result.Succeeded {
 		return nil, errNotLeader
 	}
-	return &v3electionpb.ProclaimResponse{Header: h}, err
+	return &v3electionpb.ProclaimResponse{Header: h}, asInRecipes(err)
 }
 
 func (c *call) resign(ctx context.Context, req *v3electionpb.ResignRequest) (*v3electionpb.ResignResponse, error) {

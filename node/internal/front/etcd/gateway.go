@@ -82,7 +82,7 @@ func (x *exchange) takeOverChunks() {
 	h := x.w.Header()
 	h.Set("Connection", "close")
 	h.Set("Transfer-Encoding", "identity")       // makes net/http send the bytes as they are, and is not sent itself
-	h["transfer-encoding"] = []string{"chunked"} //nolint:staticcheck // net/http passes it on because it is not canonical
+	h["transfer-encoding"] = []string{"chunked"} // net/http passes it on because it is not canonical
 	x.chunks = true
 }
 

@@ -1,6 +1,7 @@
 package etcd
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"fmt"
@@ -10,6 +11,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"tidal/node/api"
 	"tidal/node/internal/format/history"
 	"tidal/node/internal/rows/watch"
 	"tidal/node/internal/sys/answer"
@@ -66,13 +68,21 @@ func (c *call) contend(ctx context.Context, k *contender) (history.Header, error
 	}
 	h, first, err := c.enter(steady, k)
 	if err != nil || first {
-		return h, err
+		return h, asInRecipes(err)
 	}
 	h, err = c.awaitTurn(ctx, k)
 	if err != nil && ctx.Err() != nil && !c.cut() && !closed(c.ending) {
 		_, _ = c.step(steady, k.exit(), answer.From(ctx)) // after a failure the row ends with its lease
 	}
 	return h, err
+}
+
+// asInRecipes gives a missing lease the code that it has in etcd's services Lock and Election.
+func asInRecipes(err error) error {
+	if api.CodeOf(err) == api.CodeLeaseNotFound {
+		return status.Error(codes.Unknown, rpctypes.ErrLeaseNotFound.Error())
+	}
+	return err
 }
 
 func closed(c <-chan struct{}) bool {
@@ -88,15 +98,9 @@ func closed(c <-chan struct{}) bool {
 func (c *call) enter(ctx context.Context, k *contender) (_ history.Header, first bool, _ error) {
 	key := fmt.Sprintf("%s/%x", k.name, int64(k.lease))
 	put := history.Op{Put: &history.Put{Key: key, Value: k.value, Lease: k.lease}}
-	own := history.Op{Range: &history.Range{Span: history.Key(key), KeysOnly: true}}
-	holder := history.Op{Range: oldest(k.name)}
+	own, holder := history.Op{Range: &history.Range{Span: history.Key(key)}}, history.Op{Range: oldest(k.name)}
 	holder.Range.KeysOnly = true
-	again := history.Op{Txn: &history.Txn{}}
-	if k.proclaims {
-		again.Txn.If = []history.Compare{{Span: history.Key(key), Field: history.FieldValue, Value: k.value}}
-		again.Txn.Else = []history.Op{put}
-	}
-	t := &history.Txn{If: createdAt(key, 0), Then: []history.Op{put, own, holder}, Else: []history.Op{again, own, holder}}
+	t := &history.Txn{If: createdAt(key, 0), Then: []history.Op{put, own, holder}, Else: []history.Op{own, holder}}
 	for {
 		a, err := c.step(ctx, t, answer.From(ctx))
 		if err != nil {
@@ -105,11 +109,14 @@ func (c *call) enter(ctx context.Context, k *contender) (_ history.Header, first
 		if a.Lost {
 			return a.Header, false, rpctypes.ErrGRPCTimeout
 		}
-		k.row, first = a.Result.Results[1].Rows[0], a.Result.Results[2].Rows[0].Key == key
-		if first || a.Result.Succeeded {
+		reads := a.Result.Results[len(a.Result.Results)-2:]
+		k.row, first = reads[0].Rows[0], reads[1].Rows[0].Key == key
+		outdated := k.proclaims && !bytes.Equal(k.row.Value, k.value)
+		k.row.Value = nil
+		if a.Result.Succeeded || (first && !outdated) {
 			return a.Header, first, nil
 		}
-		t = &history.Txn{Then: t.Then} // a new version keeps the row from the exit of an earlier call
+		t = &history.Txn{Then: t.Then} // a new version also keeps a waiter's row from the exit of an earlier call
 	}
 }
 

@@ -49,20 +49,19 @@ func (r *run) enter(ctx context.Context, lease int64, method string, req, empty 
 	if err != nil {
 		return err
 	}
-	if len(held.GetKvs()) == 0 || held.GetKvs()[0].GetLease() == lease {
-		return r.both(ctx, method, req, empty)
-	}
 	ctx, cancel := context.WithCancel(ctx)
 	var unlocking sync.WaitGroup
 	defer unlocking.Wait()
 	defer cancel()
-	for _, s := range r.sides {
-		unlocking.Go(func() { s.unlockBefore(ctx, rows, held.GetKvs()[0].GetKey()) })
+	if len(held.GetKvs()) > 0 && held.GetKvs()[0].GetLease() != lease {
+		r.tally["Lock or Campaign behind a holder"]++
+		for _, s := range r.sides {
+			unlocking.Go(func() { s.unlockBefore(ctx, rows, held.GetKvs()[0].GetKey()) })
+		}
 	}
 	if err = r.both(ctx, method, req, empty); err != nil {
 		return err
 	}
-	r.tally["Lock or Campaign behind a holder"]++
 	return r.both(ctx, "KV/Range", rows, &pb.RangeResponse{})
 }
 

@@ -12,6 +12,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/v3election/v3electionpb"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
@@ -145,6 +146,8 @@ func (s *side) call(ctx context.Context, method string, req, empty proto.Message
 		if r.TTL > 0 && r.TTL <= r.GrantedTTL {
 			r.TTL = r.GrantedTTL
 		}
+	case *v3electionpb.CampaignResponse: // etcd has the revision of the campaign's start, and tidal that of its end
+		r.Header = nil
 	case *pb.LeaseLeasesResponse:
 		slices.SortFunc(r.Leases, func(a, b *pb.LeaseStatus) int { return cmp.Compare(a.ID, b.ID) })
 	}
