@@ -2,6 +2,7 @@ package node_test
 
 import (
 	"fmt"
+	"net/http"
 	"strings"
 	"testing"
 
@@ -93,4 +94,25 @@ func TestLongKeysAndLimitsNeedFeatureLevel4(t *testing.T) {
 			t.Errorf("%s: %v", name, refusal)
 		}
 	}
+}
+
+func TestSnapshotCarriesThePastOfTheLongestKey(t *testing.T) {
+	t.Parallel()
+	c := newTestCluster(t, "a", "b", "c")
+	c.limits = node.Limits{LogBytes: 1}
+	c.up()
+	c.do(http.MethodPut, "a", "/v1/tables/h", []byte(`{"history":"1h"}`))
+	c.leave("c")
+	row := "/v1/tables/h/rows/" + strings.Repeat("%00", api.MaxHistoryKey) // the longest on disk
+	for range 40 {
+		if code, body, _ := c.do(http.MethodPut, "a", row, make([]byte, 256<<10)); code/100 != 2 {
+			t.Fatalf("put: %d %.200s", code, body)
+		}
+	}
+	c.await("the log is truncated", func() (bool, string) {
+		size := max(c.metric("a", "tidal_raft_log_bytes"), c.metric("b", "tidal_raft_log_bytes"))
+		return size > 0 && size < 8<<20, fmt.Sprint(size)
+	})
+	c.start("c")
+	c.ready("c")
 }

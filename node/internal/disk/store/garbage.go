@@ -7,12 +7,13 @@ import (
 	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
+
+	"tidal/node/internal/format/wire"
 )
 
 const (
-	maxCuts        = 256      // bounds the files into which cutFiles splits a flush
-	maxPiece       = 32 << 20 // bytes between two cuts, as far as maxCuts allows
-	beyondKeyBytes = 4 << 10  // longer than any key
+	maxCuts  = 256      // bounds the files into which cutFiles splits a flush
+	maxPiece = 32 << 20 // bytes between two cuts, as far as maxCuts allows
 )
 
 // levels lists the sstables of each level. Below level 0 they are in key order and do not overlap.
@@ -140,7 +141,8 @@ func (d *DB) excisedGarbage(l levels) []garbage {
 			continue // a compaction has replaced it meanwhile
 		}
 		for _, f := range files {
-			if key := slices.Concat(f.Smallest.UserKey, make([]byte, beyondKeyBytes)); bytes.Compare(key, f.Largest.UserKey) < 0 {
+			key := slices.Concat(f.Smallest.UserKey, make([]byte, wire.MaxStoredKey)) // too long for a row, so it may be deleted
+			if bytes.Compare(key, f.Largest.UserKey) < 0 {
 				all = append(all, garbage{key: key, gain: info.Size() - sizeOf(files), cost: sizeOf(files)})
 			}
 		}

@@ -34,10 +34,7 @@ const ResumableLevel = 2
 // make a larger one. Parts are small because requests wait while one is processed.
 const SnapshotPart = 56 << 10
 
-const (
-	maxConf        = 64 << 10
-	maxSnapshotKey = 4 << 10
-)
+const maxConf = 64 << 10
 
 // Snapshot is the head of a snapshot: the fields of its raft message, and its size.
 type Snapshot struct {
@@ -156,7 +153,7 @@ func DecodePart(b []byte, pair func(key, value []byte) error) (last bool, sum Sn
 		return false, 0, fmt.Errorf("%w: a part of kind %d and %d bytes is not allowed in a snapshot", wire.ErrMalformed, kind, len(b))
 	}
 	for len(r.Rest()) > 0 {
-		key := r.Bytes("key in a snapshot", maxSnapshotKey)
+		key := r.Bytes("key in a snapshot", wire.MaxStoredKey)
 		value := r.Bytes("value in a snapshot", wire.MaxFrame)
 		if err := r.Err(); err != nil {
 			return false, 0, err

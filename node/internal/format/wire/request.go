@@ -26,6 +26,10 @@ const (
 // MaxStoredValue is the size of the largest value that a read can return. Transactions write larger ones than puts.
 const MaxStoredValue = api.MaxHistoryValue
 
+// MaxStoredKey bounds the size of a key in the database. The past of a row is stored under its escaped key, which can
+// have twice the size.
+const MaxStoredKey = 2*api.MaxHistoryKey + 64
+
 // Bits of a request's flags. An unknown one is refused: a condition that is not
 // understood must not be skipped.
 const (
