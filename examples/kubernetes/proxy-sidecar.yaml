@@ -14,8 +14,8 @@ spec:
       image: registry.example.com/tidal:VERSION
       restartPolicy: Always # a sidecar: it starts before the application, and stops after it
       args: [proxy, --dir, /tls, --endpoint, "https://tidal.tidal.svc:8433"]
-      startupProbe: # the kubelet cannot reach a loopback port itself
-        exec: {command: [tidal, tables, list, --endpoint, "http://127.0.0.1:2379"]}
+      startupProbe: # reads a table of the application: the kubelet cannot reach a loopback port itself
+        exec: {command: [tidal, rows, list, invoices, --limit, "1", --endpoint, "http://127.0.0.1:2379"]}
         periodSeconds: 2
         timeoutSeconds: 5
         failureThreshold: 150
