@@ -234,3 +234,44 @@ func TestNodeChecksWhatAProxySends(t *testing.T) {
 		}
 	}
 }
+
+func TestNodeEndsTheWaitingPollOfAProxyThatLosesItsGrant(t *testing.T) {
+	t.Parallel()
+	c, ctx := startEtcdNode(t), t.Context()
+	reader, err := client.New(client.Options{Endpoints: []string{c.url("a")}, TLS: c.keys("reader").NodeTLS("")})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer reader.Close()
+	poll := func(p history.Poll) error {
+		_, failed := reader.Proxy(ctx, &api.Request{Op: api.OpPoll, Table: api.DefaultEtcdTable, Value: history.AppendPoll(nil, p)})
+		return failed
+	}
+	if err = poll(history.Poll{}); err != nil {
+		t.Fatal(err)
+	}
+	ended := make(chan error)
+	go func() { ended <- poll(history.Poll{From: history.Cursor{Revision: 2}, Wait: true}) }()
+	c.do(http.MethodPut, "a", "/v1/tables/own", nil)
+	c.posts("a", "/v1/access/reader/grant", `{"tables":["own"],"role":"reader"}`)
+	if err = <-ended; api.CodeOf(err) != api.CodeForbidden {
+		t.Errorf("the poll ended with %v", err)
+	}
+}
+
+func TestProxyIsNotReadyWhileNoNodeIs(t *testing.T) {
+	t.Parallel()
+	d := newDataset(t, "a", "b", "c")
+	p := d.startProxy(client.Options{Endpoints: []string{d.url("a")}})
+	readiness := func(want string) func() (bool, string) {
+		return func() (bool, string) {
+			h, err := p.rows.Health(t.Context(), p.url)
+			got := fmt.Sprint(h.Status, h.Reasons, err)
+			return strings.Contains(got, want), got
+		}
+	}
+	d.await("the proxy is ready", readiness("ok"))
+	d.kill("b")
+	d.kill("c")
+	d.await("the proxy names the node", readiness("node a is not ready"))
+}

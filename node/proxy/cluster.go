@@ -4,8 +4,10 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
+	"fmt"
 	"log/slog"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -21,7 +23,7 @@ const (
 	refreshEvery = 2 * time.Second
 	// lookupLimit is the wait for such facts. After it the proxy goes on with those that it has.
 	lookupLimit = time.Second
-	// lostAfter is the time without an answer after which the proxy is not ready.
+	// lostAfter is the time without an answer from a ready node after which the proxy is not ready.
 	lostAfter = 5 * time.Second
 )
 
@@ -36,8 +38,9 @@ type cluster struct {
 	clusterID api.ClusterID
 	caller    string
 	access    *api.Access // nil if the client is not confined
-	heard     time.Time
-	failure   error // of the last refresh
+	heard     time.Time   // last answer of a node
+	served    time.Time   // last answer of a ready node
+	failure   error       // of the last refresh
 	tables    map[string]knownTable
 }
 
@@ -59,7 +62,7 @@ func (k *cluster) follow(ctx context.Context, ready, changed func()) {
 	})
 	for told := "start"; ctx.Err() == nil; sleep.For(ctx, refreshEvery) {
 		err := k.refresh(ctx)
-		if err == nil {
+		if k.hasHeard() {
 			first()
 			changed()
 		}
@@ -74,7 +77,7 @@ func (k *cluster) follow(ctx context.Context, ready, changed func()) {
 	}
 }
 
-// refresh asks one node after another for the client's grants, which needs no quorum.
+// refresh asks one node after another for the client's grants, which needs no quorum, until a ready node has answered.
 func (k *cluster) refresh(ctx context.Context) (err error) {
 	for _, endpoint := range k.c.Endpoints() {
 		failed := k.refreshFrom(ctx, endpoint)
@@ -109,7 +112,26 @@ func (k *cluster) refreshFrom(ctx context.Context, endpoint string) error {
 	if own := slices.IndexFunc(list.Clients, func(a api.Access) bool { return a.Client == list.Caller }); own >= 0 {
 		k.access = &list.Clients[own]
 	}
+	if !status.Ready {
+		return notReady(&status)
+	}
+	k.served = k.heard
 	return nil
+}
+
+// notReady names only the codes of the reasons: their details change, and each new error is logged.
+func notReady(status *api.LocalStatus) error {
+	codes := make([]string, len(status.Reasons))
+	for i, reason := range status.Reasons {
+		codes[i] = reason.Code
+	}
+	return fmt.Errorf("node %s is not ready: %s", status.Node, strings.Join(slices.Compact(codes), ", "))
+}
+
+func (k *cluster) hasHeard() bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return !k.heard.IsZero()
 }
 
 // principal returns the client of every connection. The node knows its true role.
@@ -143,8 +165,8 @@ func (k *cluster) health(check server.Check) api.Health {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	h := api.Health{Status: "ok", Node: name, Phase: "serving"}
-	if check != server.CheckLive && time.Since(k.heard) > lostAfter {
-		h.Status, h.Reasons = "unavailable", []api.Reason{{Code: "isolated", Detail: unreachable(k.failure).Error()}}
+	if check != server.CheckLive && time.Since(k.served) > lostAfter {
+		h.Status, h.Reasons = "unavailable", []api.Reason{{Code: "isolated", Detail: "no node serves the proxy: " + k.failure.Error()}}
 	}
 	return h
 }

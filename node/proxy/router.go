@@ -53,6 +53,12 @@ func (r *router) Do(ctx context.Context, req *api.Request) (*api.Response, error
 	if api.CodeOf(err) == api.CodeTableNotFound {
 		r.cluster.forget(req.Table)
 	}
+	if api.CodeOf(err) == api.CodeNotFound { // an application would take a 404 for a missing row
+		return nil, &api.Error{
+			Code: api.CodeNotReady, Message: "the nodes run a release that serves no proxy",
+			Hint: "upgrade the cluster, or connect to a node itself", RetryAfter: time.Second,
+		}
+	}
 	if err != nil {
 		return nil, ended(ctx, err)
 	}

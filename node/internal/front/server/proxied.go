@@ -80,12 +80,17 @@ func (x *exchange) serveProxied(req *api.Request, idempotencyKey string) (*api.R
 	if p, err := history.DecodePoll(req.Value); err != nil || !p.Wait {
 		return s.o.Rows.Proxied(ctx, req, idempotencyKey)
 	}
+	allowed, release := s.o.Rows.WhileAllowed(ctx, kv.Caller{Principal: x.principal, Table: req.Table}, api.RoleReader)
+	defer release()
 	var helper sync.WaitGroup
 	defer helper.Wait()
-	ctx, cancel := context.WithCancel(ctx)
+	ctx, cancel := context.WithCancel(allowed)
 	defer cancel()
 	helper.Go(func() { s.onDrain(ctx, cancel) })
 	resp, err := s.o.Rows.Proxied(ctx, req, idempotencyKey)
+	if allowed.Err() != nil {
+		return nil, context.Cause(allowed)
+	}
 	if err != nil && s.draining.Load() {
 		return nil, &api.Error{Code: api.CodeNotReady, Message: "node " + s.o.Node + " is stopping: use another node"}
 	}
