@@ -148,6 +148,7 @@ PLAIN = ./cmd/tidal ./cmd/tidal/e2e/harness ./cmd/tidal/e2e/life ./node/api ./no
 		raft/raftlog rows/requests sys/process)
 test:
 	CGO_ENABLED=0 GOGC=400 $(TESTED) -vet=off -p 3 -timeout 10m $(PLAIN)
+	CGO_ENABLED=0 GOGC=400 $(TESTED) -vet=off -timeout 10m -run '^TestAtLimits' ./node
 	CGO_ENABLED=0 $(GO) -C cmd/tidal/e2e/compare test ./...
 	@race=; if .ci/has-cc "$$($(GO) env CC)"; then race='-race -cpu 1'; export CGO_ENABLED=1; \
 	else echo 'no C compiler works here: testing without the race detector'; fi; \

@@ -1,3 +1,7 @@
+//go:build !race
+
+// The race detector makes input of this size outlast the time limits of requests. `make test` runs these tests without it.
+
 package node_test
 
 import (
@@ -11,15 +15,7 @@ import (
 	"tidal/node/client"
 )
 
-func manyPuts(n, size int) api.Txn {
-	var t api.Txn
-	for i := range n {
-		t.Then = append(t.Then, api.Operation{Key: fmt.Sprint("k", i), Value: []byte(strings.Repeat("v", size))})
-	}
-	return t
-}
-
-func TestLargestTransactionPassesAnyNodeOfATableWithRaisedLimits(t *testing.T) {
+func TestAtLimitsTheLargestTransactionPassesAnyNode(t *testing.T) {
 	t.Parallel()
 	d, ctx := newDataset(t, "a", "b", "c"), t.Context()
 	d.createHistory("h")
@@ -45,7 +41,7 @@ func TestLargestTransactionPassesAnyNodeOfATableWithRaisedLimits(t *testing.T) {
 	})
 }
 
-func TestLongKeysAndLimitsSurviveRecoveryAndRestore(t *testing.T) {
+func TestAtLimitsLongKeysAndSettingsSurviveRecoveryAndRestore(t *testing.T) {
 	t.Parallel()
 	d, fresh, ctx := newDataset(t, "a"), newDataset(t, "a"), t.Context()
 	d.create("plain", 1)
@@ -70,7 +66,7 @@ func TestLongKeysAndLimitsSurviveRecoveryAndRestore(t *testing.T) {
 	}
 }
 
-func TestLongKeysAndLimitsNeedFeatureLevel4(t *testing.T) {
+func TestAtLimitsLongKeysAndSettingsNeedFeatureLevel4(t *testing.T) {
 	t.Parallel()
 	d, ctx := dataset{testCluster: newTestCluster(t, "a")}, t.Context()
 	d.options = func(o *node.Options) { o.Levels = api.Levels{Min: 1, Max: 3} }
@@ -96,7 +92,7 @@ func TestLongKeysAndLimitsNeedFeatureLevel4(t *testing.T) {
 	}
 }
 
-func TestSnapshotCarriesThePastOfTheLongestKey(t *testing.T) {
+func TestAtLimitsASnapshotCarriesThePastOfTheLongestKey(t *testing.T) {
 	t.Parallel()
 	c := newTestCluster(t, "a", "b", "c")
 	c.limits = node.Limits{LogBytes: 1}

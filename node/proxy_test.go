@@ -116,6 +116,14 @@ func TestProxyKeepsAWatchAndAppliesEachWriteOnceWhateverHappensToNodes(t *testin
 	}
 }
 
+func manyPuts(n, size int) api.Txn {
+	var t api.Txn
+	for i := range n {
+		t.Then = append(t.Then, api.Operation{Key: fmt.Sprint("k", i), Value: []byte(strings.Repeat("v", size))})
+	}
+	return t
+}
+
 func TestProxyServesRowsOverHTTPAsANodeDoes(t *testing.T) {
 	t.Parallel()
 	d, ctx := newDataset(t, "a"), t.Context()

@@ -103,7 +103,8 @@ func walk(t *testing.T, steps []walkStep) {
 	t.Helper()
 	db := memoryDB(t)
 	level := func() uint64 { return wire.Levels().Max }
-	rows := forward.NewServer(kv.New(kv.Options{Router: startOwner(t, db), Level: level}), level)
+	owner := startOwner(t, db)
+	rows := forward.NewServer(kv.New(kv.Options{Forwarded: owner, Level: level}), level)
 	entry := forward.Client{Ask: func(ctx context.Context, _ string, m wire.Method, b []byte) ([]byte, error) {
 		return rows.Answer(ctx, m, b)
 	}}
@@ -129,7 +130,7 @@ func walk(t *testing.T, steps []walkStep) {
 
 // soleOwner is the router of a node that owns the table.
 type soleOwner struct {
-	kv.Router
+	kv.Forwarded
 
 	tables *owner.Tables
 }

@@ -140,7 +140,7 @@ func TestHostileFramesCloseConnectionAndAreLogged(t *testing.T) {
 		said []byte
 		want string
 	}{
-		{"length", wire.ConnRaft, []byte{0xff, 0xff, 0xff, 0xff, 5}, "a frame of 4294967295 bytes, the limit is 16777216"},
+		{"length", wire.ConnRaft, []byte{0xff, 0xff, 0xff, 0xff, 5}, fmt.Sprint("a frame of 4294967295 bytes, the limit is ", wire.MaxFrame)},
 		{"unknown kind", wire.ConnRaft, wire.AppendFrame(nil, 99, nil), "a frame of kind 99 is not allowed"},
 		{"call among raft", wire.ConnRaft, wire.AppendFrame(nil, wire.FrameCall, nil), "a frame of kind 7 is not allowed"},
 		{"raft among calls", wire.ConnCall, wire.AppendFrame(nil, wire.FrameRaft, nil), "a frame of kind 5 is not allowed"},
