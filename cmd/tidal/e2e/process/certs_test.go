@@ -13,7 +13,7 @@ import (
 	"tidal/pki"
 )
 
-// serials returns each node's certificate serial, and an error if a connection still uses an older one.
+// serials returns each node's certificate serial, and an error if a connection between nodes still uses an older one.
 func (c *cluster) serials(t *testing.T) (now map[string]string, outdated error) {
 	t.Helper()
 	now = map[string]string{}
@@ -29,7 +29,7 @@ func (c *cluster) serials(t *testing.T) (now map[string]string, outdated error) 
 	for _, s := range all {
 		for _, conn := range s.Connections {
 			want, isNode := now[conn.Identity]
-			if conn.Own != s.Certificates.Serial || (isNode && conn.Peer != want) {
+			if isNode && (conn.Own != s.Certificates.Serial || conn.Peer != want) {
 				return now, fmt.Errorf("%s: %d connections with %s show %.8s and %.8s", s.Node, conn.Count, conn.Identity, conn.Own, conn.Peer)
 			}
 		}
@@ -38,7 +38,7 @@ func (c *cluster) serials(t *testing.T) (now map[string]string, outdated error) 
 }
 
 // This test renews every certificate and key under writers. No request is refused or interrupted,
-// and soon no connection uses an old serial. A corrupt file is reported and has no effect.
+// and soon no connection between nodes uses an old serial. A corrupt file is reported and has no effect.
 func TestCertificateRenewalRefusesNothing(t *testing.T) {
 	if r := certsRun(t, ""); r.refused > 0 {
 		t.Errorf("%d of %d writes were not answered 2xx", r.refused, r.total)

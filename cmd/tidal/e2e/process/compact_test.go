@@ -59,6 +59,8 @@ func TestDeleteByPrefixSaysWhenItNeedsSeveralRequests(t *testing.T) {
 	c.admin(t, 0, "tables create app --history 1h")
 	load("app", "a/\xff", 50_001)
 	load("app", "b/", 1)
-	c.admin(t, 0, "rows delete app --prefix a/", "not atomic", "deleted 50001 rows")
+	if out := c.admin(t, 0, "rows delete app --prefix a/", "deleted 50001 rows"); strings.Contains(out, "atomic") {
+		t.Errorf("one range delete suffices, and the command says %q", out)
+	}
 	c.admin(t, 0, "rows list app --keys-only", "KEY\nb/0\n")
 }
