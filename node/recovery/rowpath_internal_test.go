@@ -103,8 +103,8 @@ func walk(t *testing.T, steps []walkStep) {
 	t.Helper()
 	db := memoryDB(t)
 	level := func() uint64 { return wire.Levels().Max }
-	owner := startOwner(t, db)
-	rows := forward.NewServer(kv.New(kv.Options{Forwarded: owner, Level: level}), level)
+	sole := startOwner(t, db)
+	rows := forward.NewServer(kv.New(kv.Options{Forwarded: sole, Level: level}), level)
 	entry := forward.Client{Ask: func(ctx context.Context, _ string, m wire.Method, b []byte) ([]byte, error) {
 		return rows.Answer(ctx, m, b)
 	}}
