@@ -121,7 +121,7 @@ manifests:
 	cmd/tidal/packaging/manifests >examples/kubernetes/tidal.yaml
 
 monitoring:
-	TIDAL_MONITORING=1 $(GO) test -count=1 -timeout 15m -v -run '^TestEachAlertFiresOnItsFault$$' $(PROCESS)
+	TIDAL_MONITORING=1 TIDAL_PPROF=1 $(GO) test -count=1 -timeout 15m -v -run '^(TestEachAlertFiresOnItsFault|TestBundleOutlasts.*)$$' $(PROCESS)
 
 demo: build
 	@.ci/demo bin/tidal .demo
@@ -144,7 +144,7 @@ PLAIN = ./cmd/tidal ./cmd/tidal/e2e/harness ./cmd/tidal/e2e/life ./node/api ./no
 	$(addprefix ./cmd/tidal/internal/,authority await binaries dump nodefile provision rotation) \
 	$(addprefix ./cmd/tidal/internal/commands/,certs dev etcd roll/profile rows top) \
 	$(addprefix ./node/internal/,format/... state/... disk/... sim certs/certwatch cluster/addressbook cluster/claims \
-		observe/events observe/health ops/compare ops/orders placement/balance placement/directory placement/place placement/ready \
+		observe/events observe/health observe/logtail ops/compare ops/keyusage ops/orders placement/balance placement/directory placement/place placement/ready \
 		raft/raftlog rows/requests sys/process)
 test:
 	CGO_ENABLED=0 GOGC=400 $(TESTED) -vet=off -p 3 -timeout 10m $(PLAIN)

@@ -19,6 +19,7 @@ import (
 	"tidal/node/internal/ops/admin"
 	"tidal/node/internal/ops/compare"
 	"tidal/node/internal/ops/export"
+	"tidal/node/internal/ops/keyusage"
 	"tidal/node/internal/ops/orders"
 	"tidal/node/internal/ops/scale"
 	"tidal/node/internal/placement/owner"
@@ -29,6 +30,7 @@ import (
 	"tidal/node/internal/rows/kv"
 	"tidal/node/internal/rows/requests"
 	"tidal/node/internal/rows/router"
+	"tidal/node/internal/rows/traffic"
 	"tidal/node/internal/state/table"
 	"tidal/node/internal/sys/answer"
 )
@@ -67,7 +69,8 @@ func (n *node) build() error {
 		Backlog:       func(id api.TableID) (bool, bool) { return n.cluster.Peers.Backlog(id) },
 		Space:         n.spaceOptions(),
 		Reserve:       func(ctx context.Context, r api.Reached) error { return n.admin.Reserve(ctx, r) },
-		OnQuarantine:  n.onQuarantine,
+		OnQuarantine:  n.onQuarantine, OnFull: n.onFull,
+		DefaultLimits: func() api.TableLimits { return n.cluster.View().Defaults.Limits },
 	})
 	p := peer.Options{
 		Node:    c.Node.ID,
@@ -80,8 +83,8 @@ func (n *node) build() error {
 		Handler: &n.handler, // filled in by buildFront
 		Log:     n.log,
 
-		Snapshot: n.receiveSnapshot,
-		Known:    func(peer string) []string { return n.cluster.Roster.Addresses(peer) },
+		Snapshot: n.receiveSnapshot, RoundTrip: n.latencies.RoundTrip,
+		Known: func(peer string) []string { return n.cluster.Roster.Addresses(peer) },
 	}
 	if n.keys != nil {
 		p.TLS, p.Names = n.keys.NodeTLS, n.keys.Names
@@ -140,6 +143,7 @@ func (n *node) buildServices() {
 	})
 	n.cluster.Handle(wire.MethodExport, n.exporter.Answer)
 	n.requests = requests.New(n.identity.Incarnation, c.Node.Data, n.log)
+	n.traffic = traffic.New(traffic.Options{Node: c.Node.ID, Slow: c.Log.Slow(), Log: n.log})
 }
 
 // buildFront creates the parts that answer clients, operators and peers.
@@ -153,7 +157,7 @@ func (n *node) buildFront() {
 		Answers: answer.New(answer.Options{Node: self.Node, Log: n.log, NoRoom: n.o.Faults.NoAnswerBudget, NoTurns: n.o.Faults.NoScanTurns}),
 
 		Node: self.Node, Router: n.router, Forwarded: n.router, TableID: n.cluster.Metadata.TableID, NewID: newRequest, Access: n.accessOf, HasHistory: n.hasHistory,
-		Limits: n.limitsOf, Level: n.level, Owned: n.hearsOwner, Followed: n.followed,
+		Limits: n.limitsOf, Level: n.level, Owned: n.hearsOwner, Followed: n.followed, Traffic: n.traffic,
 		Fence: n.cluster.Gate.Fence, Explain: n.cluster.Peers.Explain, PaceBody: n.router.PaceBody, Latency: n.pace.Observe, Report: n.requests.Count,
 	})
 	if n.o.frontEnd != nil {
@@ -165,18 +169,20 @@ func (n *node) buildFront() {
 	status := health.New(health.Options{
 		Identity: n.identity, Version: n.o.Version, Started: n.started, Phase: n.currentPhase, Cluster: n.cluster, Tables: n.tables,
 		Space: n.space, Certs: n.certs, Stall: n.watchdog.Stall, StallCause: n.stallCause,
-		Connections: n.server.Connections, Requests: n.requests.Report, Renewal: n.registry.Status,
+		Connections: n.server.Connections, Requests: n.requests.Report, Renewal: n.registry.Status, Latencies: n.latencies,
 	})
+	usage := keyusage.New(keyusage.Options{Node: self.Node, Tables: n.tables, Named: n.cluster.Metadata.Named, Ask: n.cluster.Peers.Ask})
+	n.cluster.Handle(wire.MethodKeyUsage, usage.Answer)
 	n.handler = peerHandler{cluster: n.cluster, host: n.host, scale: n.scale, nodes: nodes, checker: n.checker, rows: forward.NewServer(n.rows, n.level)}
 	n.meters.Register(metrics.Sources{
-		Cluster: n.cluster, Overview: n.overview, Tables: n.tables, Server: n.server, Router: n.router, Host: n.host,
+		Cluster: n.cluster, Overview: n.overview, Tables: n.tables, Server: n.server, Router: n.router, Traffic: n.traffic, Host: n.host,
 		Outbox: n.outbox, Receiver: n.receiver, SnapshotPace: n.pace, DB: n.db, Space: n.space, Watchdog: n.watchdog,
 		Reasons: status.Reasons, MaxConnections: n.files.Connections,
-	}, n.certs.Collector(), n.registry.Collector())
+	}, n.certs.Collector(), n.registry.Collector(), n.latencies)
 	n.server.Configure(server.Options{
 		Node: self.Node, Rows: n.rows, State: status, Nodes: nodes, Certs: n.certs, Watch: watch{n.overview, n.events},
 		Tables: n.admin, Revisions: n.admin, Members: n.admin, Rolls: n.admin, Level: n.admin, Scale: n.scale, Access: n.admin,
-		Registry: n.registry, Restorer: n.registry, Issuer: n.registry,
+		Registry: n.registry, Restorer: n.registry, Issuer: n.registry, Diagnosis: diagnosis{usage, n}, Audit: n.events.Audit,
 		Programs: orders.Programs{Self: self, Binaries: n.o.Program, Plaintext: n.keys == nil, Log: n.log},
 		TableID:  n.cluster.Metadata.TableID, CheckTable: n.checker.CheckTable, Export: n.exportTable,
 		Identify: n.certs.Principal, Observe: n.meters.Answer, Metrics: n.meters.Handler(), Peer: n.net, Log: n.log,
@@ -187,7 +193,7 @@ func (n *node) buildFront() {
 // limitsOf implements kv.Options.Limits.
 func (n *node) limitsOf(name string) api.TableLimits {
 	if t, exists := n.cluster.View().TableNamed(name); exists {
-		return t.Limits
+		return n.cluster.View().LimitsOf(t)
 	}
 	return api.TableLimits{}
 }
@@ -215,11 +221,11 @@ func (n *node) followed(name string) int64 {
 }
 
 // accessOf implements kv.Options.Access.
-func (n *node) accessOf(client string) *api.Access {
-	if a := n.cluster.View().AccessOf(client); a != nil {
-		return &a.Access
+func (n *node) accessOf(p api.Principal) *api.Access {
+	if kv.IsNode(p) {
+		return nil
 	}
-	return nil
+	return n.cluster.View().AccessFor(p)
 }
 
 // hasHistory implements kv.Options.HasHistory.
@@ -252,7 +258,7 @@ func newRequest() (id api.RequestID) {
 // observeRow counts a row request that a client sent to this node.
 func (n *node) observeRow(e router.Event) {
 	n.meters.Request(e)
-	n.events.Request(e.Table, e.Code)
+	n.events.Request(e)
 }
 
 // observeGroup distributes a group's change of state. The host's loop calls it.
@@ -279,6 +285,11 @@ func (n *node) onFeatureLevel(level uint64) error {
 // onQuarantine emits the event for a quarantined local replica.
 func (n *node) onQuarantine(name string) {
 	n.events.Emit(api.Event{Kind: api.EventFenced, Member: n.o.Config.Node.ID, Tables: []string{name}, Count: 1})
+}
+
+// onFull emits the event for a table that has reached its size limit.
+func (n *node) onFull(name string) {
+	n.events.Emit(api.Event{Kind: api.EventTableFull, Member: n.o.Config.Node.ID, Tables: []string{name}, Count: 1})
 }
 
 // quarantined returns the tables whose local replicas are quarantined.

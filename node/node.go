@@ -24,6 +24,8 @@ import (
 	"tidal/node/internal/front/listener"
 	"tidal/node/internal/front/server"
 	"tidal/node/internal/observe/events"
+	"tidal/node/internal/observe/latency"
+	"tidal/node/internal/observe/logtail"
 	"tidal/node/internal/observe/metrics"
 	"tidal/node/internal/observe/overview"
 	"tidal/node/internal/ops/admin"
@@ -37,6 +39,7 @@ import (
 	"tidal/node/internal/rows/kv"
 	"tidal/node/internal/rows/requests"
 	"tidal/node/internal/rows/router"
+	"tidal/node/internal/rows/traffic"
 	"tidal/node/internal/sys/pace"
 	"tidal/node/internal/sys/process"
 	"tidal/node/internal/sys/watchdog"
@@ -90,14 +93,17 @@ type node struct {
 	started        time.Time
 	identity       identity.Identity
 
-	requests *requests.Counter
-	certs    *certwatch.Watcher
-	registry *registry.Service
-	seen     certwatch.Handshakes // the port accepts connections before certs exists
-	checker  *compare.Checker
-	rows     *kv.Service
-	exporter *export.Exporter
-	handler  peerHandler
+	requests  *requests.Counter
+	traffic   *traffic.Table
+	latencies *latency.Meters
+	logTail   *logtail.Tail
+	certs     *certwatch.Watcher
+	registry  *registry.Service
+	seen      certwatch.Handshakes // the port accepts connections before certs exists
+	checker   *compare.Checker
+	rows      *kv.Service
+	exporter  *export.Exporter
+	handler   peerHandler
 
 	receiver *rafthost.Receiver
 	pace     *pace.Limiter // of snapshots, in both directions
@@ -176,7 +182,8 @@ func newNode(o *Options) *node {
 	if o.Disk == nil {
 		o.Disk = vfs.Default
 	}
-	n := &node{o: *o, log: o.Log.With("node", o.Config.Node.ID), fatal: make(chan error, 1), started: time.Now()}
+	n := &node{o: *o, fatal: make(chan error, 1), started: time.Now(), latencies: latency.New(), logTail: logtail.New()}
+	n.log = slog.New(slog.NewMultiHandler(o.Log.Handler(), n.logTail.Handler())).With("node", o.Config.Node.ID)
 	n.watchdog = watchdog.New(o.Limits.StallAfter, o.Limits.StallEnd)
 	n.restart = restart{wanted: make(chan restartTarget, 1), timedOut: make(chan struct{})}
 	n.files = process.DivideDescriptors()
@@ -251,7 +258,7 @@ func (n *node) prepare(ctx context.Context) error {
 	}
 	n.db, err = store.Open(filepath.Join(c.Node.Data, databaseFolder), store.Options{
 		FS: n.o.Disk, Log: n.log, Fatal: n.reportFatal, NoSpace: n.space.OnNoSpace, Paced: true, SideloadBytes: n.o.Limits.SideloadBytes,
-		Full: n.space.Full, OpenFiles: n.files.Database, CacheBytes: c.Disk.CacheBytes(),
+		Full: n.space.Full, OpenFiles: n.files.Database, CacheBytes: c.Disk.CacheBytes(), Synced: n.latencies.Synced,
 		Yield: n.handshakes.Crowded, // until they are connected, clients open ever more connections
 		Opening: func(file string, offset int64) {
 			n.port.report(fmt.Sprintf("opening its database, at byte %d of %s", offset, file))

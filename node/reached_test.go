@@ -57,7 +57,7 @@ func (d dataset) copyTo(other dataset) {
 	d.check(err)
 	all := backup.Restoration{Sources: sources}
 	if f.Marks != nil {
-		all.Reached = f.Marks.Reached
+		all.Reached, all.Defaults = f.Marks.Reached, f.Marks.Defaults
 	}
 	_, _, err = backup.RestoreAfter(ctx, other.cl, all, nil, func(context.Context) error { return nil })
 	d.check(err)

@@ -69,6 +69,7 @@ func helpLines() []string {
 	return []string{
 		"1 2 3 4, tab     nodes, tables, events, rolls",
 		"5, !             only the problems; enter goes to the one under the cursor",
+		"6                clients, the busiest first, and the latest slow requests",
 		"j k, arrows      move;  g G first and last;  ctrl-d ctrl-u half a page",
 		"enter            open: a node, its tables, a table;  esc goes back",
 		"/                filter: web  /^w/  owner=a  node=b  state!=serving",
@@ -93,6 +94,8 @@ func helpLines() []string {
 		"        ? unsure: its owner is silent   ✗ no owner   ! no quorum",
 		"        replicas: a✗ not live, a+ comes, a- goes",
 		"lag     entries that a replica lacks; - is not known",
+		"sync    p99 of the disk's syncs;  rtt: of round trips to the slowest peer",
+		"load    requests in progress, plus watches that are behind",
 		"lease   counts down, and is renewed each second",
 	}
 }

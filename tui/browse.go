@@ -28,6 +28,8 @@ func (vs *viewState) focus() focus {
 		return focus{view: v, table: b.table, prefix: b.filter}
 	case v == viewTable && t != nil && t.Activity != nil && t.Activity.Locks > 0:
 		return focus{view: v, table: t.Name}
+	case v == viewClients:
+		return focus{view: v}
 	}
 	return focus{}
 }

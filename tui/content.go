@@ -28,7 +28,7 @@ type rowSource interface {
 
 // focus is the content that the screen shows. The zero value is none, and nothing is read.
 type focus struct {
-	view   view // viewTable for the locks, viewRows or viewChanges
+	view   view // viewTable for the locks, viewRows, viewChanges or viewClients
 	table  string
 	prefix string
 	after  string // the key before the page
@@ -42,6 +42,7 @@ type content struct {
 	entries []entry // a page by its keys, or changes with the oldest first
 	next    string  // the key before the next page; "": there is none
 	locks   []api.Lock
+	traffic traffic
 }
 
 // entry is a row, or a change of one.
@@ -73,11 +74,15 @@ func (f *feed) setFocus(to focus) {
 
 // followFocus reads the content of each focus in turn, until ctx ends.
 func (f *feed) followFocus(ctx context.Context) {
-	src, ok := f.src.(rowSource)
-	for ok && ctx.Err() == nil {
+	rows, hasRows := f.src.(rowSource)
+	clients, hasClients := f.src.(trafficSource)
+	for ctx.Err() == nil {
 		reading, stop := context.WithCancel(ctx)
-		if of := f.snapshot(time.Now()).content.focus; of.table != "" {
-			f.tasks.Go(func() { f.pollContent(reading, src, of) })
+		switch of := f.snapshot(time.Now()).content.focus; {
+		case of.view == viewClients && hasClients:
+			f.tasks.Go(func() { f.pollTraffic(reading, clients) })
+		case of.table != "" && hasRows:
+			f.tasks.Go(func() { f.pollContent(reading, rows, of) })
 		}
 		select {
 		case <-f.refocus:

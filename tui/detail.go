@@ -1,7 +1,6 @@
 package tui
 
 import (
-	"cmp"
 	"fmt"
 	"math"
 	"slices"
@@ -23,7 +22,7 @@ func (rd renderer) pane() []line {
 		if t := rd.selectedTable(); t != nil {
 			return rd.tableLines(t, detailWidth, 12)
 		}
-	case viewEvents, viewRolls, viewProblems, viewNode, viewTable, viewRows, viewChanges, viewRow:
+	case viewEvents, viewRolls, viewProblems, viewClients, viewNode, viewTable, viewRows, viewChanges, viewRow:
 	}
 	return []line{}
 }
@@ -141,7 +140,7 @@ func (rd renderer) localLines(r *nodeRow, w int) []line {
 	out = append(out,
 		fact("requests", st, "%s/s, p99 %s", amount(r.local.Rate), secondsText(r.local.P99)),
 		fact("since start", st, "%s answered, %s refused, max %s", amount(float64(q.Answered)), amount(float64(q.RefusedSum())), secondsText(float64(q.LongestMicros)/1e6)))
-	return append(out, rd.handshakeLines(r, st)...)
+	return slices.Concat(out, rd.latencyLines(s, st), rd.handshakeLines(r, st))
 }
 
 // renewalLines renders the state of an automatic certificate. r may be nil.
@@ -251,11 +250,7 @@ func (rd renderer) tableLines(t *api.Table, w, h int) []line {
 	if t.ReadOnly {
 		out = append(out, fact("writes", draining, "refused: the table is read-only"))
 	}
-	if l := t.Limits; l != (api.TableLimits{}) {
-		out = append(out, fact("limits", plain, "%d operations and %.3g MiB in a transaction",
-			cmp.Or(l.TxnOps, api.DefaultTxnOps), float64(cmp.Or(l.RequestBytes, api.DefaultRequestBytes))/(1<<20)))
-	}
-	out = slices.Concat(out, activityLines(t), rd.lockLines(w))
+	out = slices.Concat(out, limitLines(t), activityLines(t), rd.lockLines(w))
 	out = append(out, line{}, rd.replicaHead())
 	for i := range t.Replicas {
 		out = append(out, rd.replicaLine(t, &t.Replicas[i]))

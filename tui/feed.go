@@ -475,10 +475,11 @@ func (f *feed) event(node string, e api.Event) {
 	}
 }
 
-// addEvents stores events in time order.
+// addEvents stores events in time order, and folds repeated ones.
 func (f *feed) addEvents(list ...api.Event) {
 	all := slices.Concat(f.mu.picture.Events, list)
 	slices.SortStableFunc(all, func(a, b api.Event) int { return a.Time.Compare(b.Time) })
+	all = api.FoldEvents(all)
 	f.mu.picture.Events = all[max(0, len(all)-eventsHeld):]
 }
 

@@ -103,6 +103,9 @@ func sampleTables(n int) []api.Table {
 		if i == 0 {
 			t.History, t.Activity = "1h", &api.TableActivity{Revision: 1e9 + 42, Compacted: 1e9, Watches: 12, WatchLag: 2500, Leases: 31, Locks: 2, Waiters: 4}
 		}
+		if i == 0 || i == 3 {
+			t.InForce.Size, t.Usage.Used, t.Usage.Full = 10e6, new(t.Usage.Bytes), i == 3
+		}
 		if i == 3 {
 			t.Replicas[0].Lag = new(int64(120400))
 		}
@@ -147,6 +150,11 @@ func troubledCluster(tables int) *fixed {
 			Space: &api.Space{Available: 42e9, Total: 100e9}, Certificate: new(at.Add(90 * 24 * time.Hour)),
 			Requests: api.RequestCounts{Answered: 123456, LongestMicros: 210_000, Refused: map[api.Code]uint64{api.CodeNoOwner: 12}},
 			Process:  &api.ProcessUsage{MemoryBytes: 312e6, Connections: 58},
+			Syncs:    &api.Latency{P50Micros: 900, P99Micros: 3100, LongestMicros: 8000, Doublings: []uint64{0, 0, 40, 900, 200, 9, 1}},
+			RoundTrips: map[string]api.Latency{
+				"a": {P50Micros: 200, P99Micros: 700, LongestMicros: 900, Doublings: []uint64{20, 300, 40, 4}},
+				"d": {P50Micros: 80_000, P99Micros: 140_000, LongestMicros: 1_900_000, Doublings: []uint64{10: 300, 11: 20, 14: 1}},
+			},
 		}
 		switch node {
 		case "b":
@@ -181,6 +189,7 @@ func troubledCluster(tables int) *fixed {
 		}
 		f.p.Events = append(f.p.Events, e)
 	}
+	f.p.content = content{focus: focus{view: viewClients}, read: true, traffic: sampleTraffic()}
 	f.p.RollsAt = at
 	f.p.Rolls = []api.Roll{
 		{ID: 7, Epoch: 12, Status: api.RollPaused, By: "ann@laptop[99]", Why: "node c does not come back", Began: at.Add(-5 * time.Minute), Changed: at.Add(-time.Minute)},
@@ -194,6 +203,27 @@ func troubledCluster(tables int) *fixed {
 	}
 	f.p.Roll = &newest
 	return f
+}
+
+// sampleTraffic has a flood, a watch that is behind, and quiet clients.
+func sampleTraffic() (t traffic) {
+	recent := api.RequestCounts{Answered: 9, LongestMicros: 120_000, Buckets: []api.RequestBucket{{Bucket: api.BucketOf(120_000), Count: 9}}}
+	for i, table := range names() {
+		t.Clients = append(t.Clients, api.ClientTraffic{
+			Client: fmt.Sprint("app-", i), Table: table, Address: "10.0.3.7:51712", Load: 0.01 * float64(i), Requests: float64(i), Sent: 900 * float64(i), Recent: recent,
+		})
+	}
+	flood, late := &t.Clients[1], &t.Clients[2]
+	flood.Client, flood.Load, flood.Requests, flood.Writes, flood.Received = "crawler", 31.6, 912, 900, 3.5e6
+	flood.Refused, flood.Recent.Refused = map[api.Code]uint64{"table-limit": 4210}, map[api.Code]uint64{"table-limit": 80}
+	late.Load, late.Watches, late.WatchesBehind, late.WatchLag = 2, 3, 2, 2500
+	for i, key := range []string{"2026/114", "evil\x1b[2J"} {
+		t.Slow = append(t.Slow, api.SlowRequest{
+			Time: at.Add(-time.Duration(i) * time.Minute), Node: "a", Client: "crawler", Table: "sessions", Op: "put", Key: key, Micros: 1_900_000,
+			Stages: []api.Stage{{Name: "commit", Micros: 1_800_000}, {Name: "queue", Micros: 60_000}},
+		})
+	}
+	return t
 }
 
 // healthyCluster is a cluster of three in which all is well.

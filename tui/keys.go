@@ -93,6 +93,8 @@ func (m *model) viewKey(name string) tea.Cmd {
 		m.show(viewRolls)
 	case "5", "!":
 		m.show(viewProblems)
+	case "6":
+		m.show(viewClients)
 	case "tab":
 		m.show((m.top() + 1) % lists)
 	case "shift+tab":
@@ -205,8 +207,7 @@ func (m *model) open() {
 			m.enter(viewNode)
 		}
 	case viewNode:
-		m.tables.filter, m.tables.key, m.tables.index = "node="+m.node, "", 0
-		m.enter(viewTables)
+		m.openTables("node=" + m.node)
 	case viewTables:
 		if t := m.selectedTable(); t != nil {
 			m.table, m.scales = t.ID, [2]float64{}
@@ -216,6 +217,10 @@ func (m *model) open() {
 		m.openEvent()
 	case viewProblems:
 		m.openProblem()
+	case viewClients:
+		if c := m.selectedClient(); c != nil && c.Table != "" {
+			m.openTables("name=" + c.Table)
+		}
 	case viewTable:
 		m.browse(viewRows)
 	case viewRows, viewChanges:
@@ -227,6 +232,12 @@ func (m *model) open() {
 	}
 }
 
+// openTables goes to the tables that match a filter.
+func (m *model) openTables(filter string) {
+	m.tables.filter, m.tables.key, m.tables.index = filter, "", 0
+	m.enter(viewTables)
+}
+
 // openEvent goes to the node that an event is about.
 func (m *model) openEvent() {
 	rows := m.eventRows()
@@ -236,8 +247,7 @@ func (m *model) openEvent() {
 	e := rows[m.events.index]
 	if e.Member == "" {
 		if len(e.Tables) > 0 {
-			m.tables.filter, m.tables.key, m.tables.index = "name="+e.Tables[0], "", 0
-			m.enter(viewTables)
+			m.openTables("name=" + e.Tables[0])
 		}
 		return
 	}
@@ -265,6 +275,10 @@ func (m *model) copySelected() {
 		}
 	case viewRolls:
 		m.yank("roll", m.rollKey(m.rolls.index))
+	case viewClients:
+		if c := m.selectedClient(); c != nil {
+			m.yank("client", clean(c.Client))
+		}
 	case viewProblems:
 		if r := m.selectedProblem(); r != nil {
 			m.yank("problem", r.subject+": "+r.Text)
@@ -312,6 +326,8 @@ func (m *model) typeFilter(text string) {
 		_, err = api.ParseFilter(text, api.TableFields())
 	case viewEvents:
 		_, err = api.ParseFilter(text, eventFields())
+	case viewClients:
+		_, err = api.ParseFilter(text, api.TrafficColumns())
 	case viewRows, viewChanges: // any text is a prefix
 		m.browser.starts, l.key, l.index = nil, "", 0
 	case viewRolls, viewProblems, viewNode, viewTable, viewRow:

@@ -64,6 +64,8 @@ type cell struct {
 const (
 	gutter = 2 // cells before the first column, for the cursor
 	gap    = 2 // cells between columns
+
+	neverShown = 10 // as the rank of a column
 )
 
 // choose returns the columns that fit into w cells, and their widths. The first column gets the remaining space,
@@ -72,7 +74,7 @@ func choose(cols []column, w, narrowest int) (chosen, widths []int) {
 	used := gutter + narrowest
 	take := make([]bool, len(cols))
 	take[0] = true
-	for rank := range 10 {
+	for rank := range neverShown {
 		for i, c := range cols {
 			if i > 0 && c.rank == rank && used+gap+c.width <= w {
 				take[i] = true

@@ -49,6 +49,7 @@ type (
 func newModel(o Options, th theme, w pictureSource) *model {
 	m := &model{viewState: viewState{o: o, th: th, now: time.Now}, pictures: w, copy: func(string) error { return nil }}
 	m.nodes.sort, m.tables.sort, m.tables.filter = worstFirst, worstFirst, o.Filter
+	m.clients.sort = busiestFirst
 	if o.Sort != "" {
 		m.tables.sort = o.Sort
 	}
@@ -140,6 +141,9 @@ func (m *model) syncCursors() {
 	}, m.rollKey)
 	if m.view == viewProblems {
 		m.syncProblems(body - 1)
+	}
+	if m.view == viewClients {
+		m.syncClients(body)
 	}
 	m.syncTables(body - 1)
 	if m.view == viewRows || m.view == viewChanges {

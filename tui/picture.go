@@ -69,31 +69,32 @@ func (p *Picture) stale() bool { return p.Status == nil || p.age() > staleAfter+
 
 // nodeRow is a row of the node list. Unknown numbers are NaN.
 type nodeRow struct {
-	id            string
-	state         api.MemberState
-	style         style
-	symbol        string
-	why           string
-	lease         float64 // seconds until it ends
-	owned, held   float64
-	meta          string
-	rate, p99     float64
-	refused       float64 // requests since the node started
-	cpu           float64 // percent of one core
-	memory, conns float64
-	down          time.Time // last heartbeat of a node that is down; zero: not known
-	downFor       time.Duration
-	space         float64 // free fraction of the disk
-	low           bool    // the disk is nearly full
-	cert          float64 // seconds until it expires
-	up            float64 // seconds
-	zone          string
-	version       string
-	incarnation   string
-	address       string
-	member        api.Member
-	local         Local
-	answered      bool // local is fresh and from the incarnation that holds the lease
+	id              string
+	state           api.MemberState
+	style           style
+	symbol          string
+	why             string
+	lease           float64 // seconds until it ends
+	owned, held     float64
+	meta            string
+	rate, p99       float64
+	refused         float64 // requests since the node started
+	cpu             float64 // percent of one core
+	memory, conns   float64
+	sync, roundTrip float64   // p99, in seconds
+	down            time.Time // last heartbeat of a node that is down; zero: not known
+	downFor         time.Duration
+	space           float64 // free fraction of the disk
+	low             bool    // the disk is nearly full
+	cert            float64 // seconds until it expires
+	up              float64 // seconds
+	zone            string
+	version         string
+	incarnation     string
+	address         string
+	member          api.Member
+	local           Local
+	answered        bool // local is fresh and from the incarnation that holds the lease
 }
 
 // nodes returns a row for each member, including unreachable ones.
@@ -128,7 +129,7 @@ func (p *Picture) node(th *theme, v *api.MemberView) nodeRow {
 	m, nan := &v.Member, math.NaN()
 	r := nodeRow{
 		id: clean(m.Node), lease: nan, owned: nan, held: nan, rate: nan, p99: nan, refused: nan, space: nan, cert: nan, up: nan,
-		cpu: nan, memory: nan, conns: nan,
+		cpu: nan, memory: nan, conns: nan, sync: nan, roundTrip: nan,
 		meta: "learner", address: clean(m.Address), member: *m, local: p.Locals[m.Node],
 	}
 	if m.Voter {
@@ -166,6 +167,7 @@ func (p *Picture) node(th *theme, v *api.MemberView) nodeRow {
 func (r *nodeRow) fromLocal(now time.Time) {
 	s := &r.local.Status
 	r.rate, r.p99, r.refused = r.local.Rate, r.local.P99, float64(s.Requests.RefusedSum())
+	r.sync, r.roundTrip = syncP99(s), roundTripP99(s)
 	if u := s.Process; u != nil {
 		r.cpu, r.memory, r.conns = 100*r.local.CPU, float64(u.MemoryBytes), float64(u.Connections)
 	}
@@ -288,6 +290,10 @@ func (r *nodeRow) number(name string) float64 {
 		return r.cpu
 	case "memory":
 		return r.memory
+	case "sync":
+		return r.sync
+	case "rtt":
+		return r.roundTrip
 	case "connections":
 		return r.conns
 	case "disk":
@@ -302,7 +308,7 @@ func (r *nodeRow) number(name string) float64 {
 
 func nodeColumnsSorted() []string {
 	return []string{
-		"name", "state", "lease", "owned", "held", "meta", "requests", "p99", "refused", "cpu", "memory", "connections",
+		"name", "state", "lease", "owned", "held", "meta", "requests", "p99", "refused", "cpu", "memory", "sync", "rtt", "connections",
 		"disk", "cert", "up", "zone", "version", "incarnation", "address",
 	}
 }

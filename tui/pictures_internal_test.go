@@ -147,6 +147,8 @@ func TestPicturesAreDrawnFromRealCluster(t *testing.T) {
 	watch(6*time.Second, "F")
 	shoot("top-changes")
 	m.press("2", "esc")
+	watch(2*time.Second, "6")
+	shoot("top-clients")
 	watch(time.Second, "1", "d")
 	shoot("top-drain")
 	m.press("esc")

@@ -55,7 +55,7 @@ func TestEnterOpensAProblem(t *testing.T) {
 
 func TestUsageColumnsShowNodeAndTableFigures(t *testing.T) {
 	m := screenOf(t, troubledCluster(6), "none", true, 140, 40)
-	m.matches(t, `REFUSED +CPU +MEM +CONNS`, `serving .* 12 +37% +312MB +58 `)
+	m.matches(t, `REFUSED +CPU +MEM +SYNC +RTT +CONNS`, `serving .* 12 +37% +312MB +3\.1ms +140ms +58 `)
 	m.press("2")
 	m.matches(t, `READS +ROWS +SIZE`, `orders .* 81 +4\.1k +2\.3MB`, `sessions .* >8\.2k +>4\.6MB`)
 }

@@ -22,6 +22,8 @@ func nodeColumns() []column {
 		{id: "refused", title: "REFUSED", width: 7, right: true, rank: 2},
 		{id: "cpu", title: "CPU", width: 5, right: true, rank: 2},
 		{id: "memory", title: "MEM", width: 6, right: true, rank: 2},
+		{id: "sync", title: "SYNC", width: 5, right: true, rank: 2},
+		{id: "rtt", title: "RTT", width: 5, right: true, rank: 2},
 		{id: "connections", title: "CONNS", width: 5, right: true, rank: 3},
 		{id: "disk", title: "FREE", width: 5, right: true, rank: 5},
 		{id: "cert", title: "CERT", width: 5, right: true, rank: 5},
@@ -135,6 +137,8 @@ func nodeCells(r *nodeRow) []cell {
 		refused,
 		{percentText(r.cpu), rest},
 		{bytesText(r.memory), rest},
+		latencyCell(r.sync, slowSync, rest),
+		latencyCell(r.roundTrip, slowRoundTrip, rest),
 		{amount(r.conns), rest},
 		free, cert,
 		{secondsText(r.up), rest},
@@ -187,6 +191,7 @@ func tableColumns() []column {
 		{id: "reads", title: "READS", width: 6, right: true, rank: 2},
 		{id: "rows", title: "ROWS", width: 6, right: true, rank: 3},
 		{id: "size", title: "SIZE", width: 7, right: true, rank: 2},
+		{title: "LIMIT", width: 5, right: true},
 		{title: "LAST MINUTE", width: 12, rank: 4},
 		{id: "replicas", title: "REPLICAS", width: 14, rank: 3},
 		{id: "place", title: "PLACE", width: 8, rank: 5},
@@ -199,8 +204,13 @@ func tableColumns() []column {
 // tableList renders the loaded window of the table list.
 func (rd renderer) tableList(w, h int, fill bool) []string {
 	cols := rd.shownTableColumns()
+	limit := &cols[slices.IndexFunc(cols, func(c column) bool { return c.title == "LIMIT" })]
+	limit.rank = neverShown
 	name := 8
 	for i := range rd.p.Status.Tables {
+		if rd.p.Status.Tables[i].InForce.Size > 0 {
+			limit.rank = 2
+		}
 		name = max(name, width(clean(rd.p.Status.Tables[i].Name)))
 	}
 	chosen, widths := choose(cols, w, min(name, max(10, w/4)))
@@ -278,6 +288,7 @@ func (rd renderer) tableCells(t *api.Table) []cell {
 		{reads, rest},
 		{rows, rest},
 		{size, rest},
+		limitCell(t, rest),
 		{bars(minute(rd.p.Tables[t.ID].Writes, rd.o.Interval, 12), 12, rd.th.bars()), good},
 		{rd.holders(t), rest},
 		{orNone(clean(t.Place)), rest},
@@ -384,9 +395,9 @@ func eventStyle(e *api.Event) style {
 			return bad
 		}
 		return draining
-	case api.EventRefused, api.EventNodeRefused, api.EventFenced:
+	case api.EventRefused, api.EventNodeRefused, api.EventFenced, api.EventForbidden:
 		return bad
-	case api.EventCertificateDue:
+	case api.EventCertificateDue, api.EventTableFull:
 		return draining
 	case api.EventMetaLeader:
 		if e.To == "" {
@@ -406,7 +417,7 @@ func eventStyle(e *api.Event) style {
 		return draining
 	case api.EventSnapshot, api.EventReplicas:
 		return joining
-	case api.EventGap, api.EventHeartbeat, api.EventPhase, api.EventTableCreated, api.EventTableDropped:
+	case api.EventGap, api.EventHeartbeat, api.EventPhase, api.EventTableCreated, api.EventTableDropped, api.EventAdmin:
 	}
 	return plain
 }

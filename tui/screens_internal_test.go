@@ -29,7 +29,7 @@ func goldenLooks() map[string]goldenLook {
 func goldenViews() map[string][]string {
 	return map[string][]string{
 		"nodes": nil, "tables": {"2", "j"}, "events": {"3"}, "rolls": {"4", "j"}, "node": {"j", "j", "enter"}, "table": {"2", "enter"},
-		"help": {"?"}, "problems": {"!", "j"}, "drain": {"G", "d"}, "handover": {"2", "j", "o", "tab"}, "resume": {"4", "R"},
+		"help": {"?"}, "problems": {"!", "j"}, "drain": {"G", "d"}, "handover": {"2", "j", "o", "tab"}, "resume": {"4", "R"}, "clients": {"6", "j"},
 	}
 }
 
@@ -89,7 +89,7 @@ func TestScreenFitsAnyTerminalSize(t *testing.T) {
 		"silent":  func() pictureSource { return &fixed{} },
 	}
 	for name, of := range sources {
-		for _, keys := range [][]string{nil, {"2"}, {"3"}, {"4"}, {"!"}, {"enter"}, {"2", "enter"}, {"enter", "enter"}, {"2", "f", "enter"}, {"2", "/", "owner=a"}} {
+		for _, keys := range [][]string{nil, {"2"}, {"3"}, {"4"}, {"!"}, {"6"}, {"enter"}, {"2", "enter"}, {"enter", "enter"}, {"2", "f", "enter"}, {"2", "/", "owner=a"}} {
 			for _, on := range []string{"", "?", "d", "o", "R"} {
 				m := screenOf(t, of(), "dark", false, 80, 24)
 				m.o.Roller = &roller{}

@@ -16,6 +16,7 @@ const (
 	viewEvents
 	viewRolls
 	viewProblems
+	viewClients
 	viewNode    // one node
 	viewTable   // one table
 	viewRows    // of a table
@@ -24,7 +25,7 @@ const (
 )
 
 // lists is the number of list views.
-const lists = 5
+const lists = 6
 
 // viewState holds everything that determines the screen's content, and derives the rows and the selection from it.
 type viewState struct {
@@ -42,6 +43,7 @@ type viewState struct {
 	events   list
 	rolls    list
 	problems list
+	clients  list
 	node     string      // of viewNode
 	table    api.TableID // of viewTable
 	browser  browser
@@ -169,6 +171,8 @@ func (vs *viewState) list() *list {
 		return &vs.rolls
 	case viewProblems:
 		return &vs.problems
+	case viewClients:
+		return &vs.clients
 	case viewRows, viewChanges:
 		return &vs.browser.list
 	case viewNode, viewTable, viewRow:
@@ -192,6 +196,9 @@ func (vs *viewState) rows() (int, func(int) string) {
 	case viewProblems:
 		rows := vs.problemRows()
 		return len(rows), func(i int) string { return rows[i].key }
+	case viewClients:
+		rows := vs.clientRows()
+		return len(rows), func(i int) string { return clientKey(&rows[i]) }
 	case viewRows, viewChanges:
 		all := vs.entries()
 		return len(all), func(i int) string { return all[i].id() }
@@ -228,7 +235,7 @@ func (vs *viewState) selectedTable() *api.Table {
 		return vs.tableAt(vs.tableIndex(vs.table.String()))
 	case viewTables:
 		return vs.tableAt(vs.tables.index)
-	case viewNodes, viewEvents, viewRolls, viewProblems, viewNode, viewRows, viewChanges, viewRow:
+	case viewNodes, viewEvents, viewRolls, viewProblems, viewClients, viewNode, viewRows, viewChanges, viewRow:
 	}
 	return nil
 }
@@ -247,6 +254,8 @@ func (vs *viewState) sortable() []string {
 		return nodeColumnsSorted()
 	case viewTables:
 		return api.TableColumns()
+	case viewClients:
+		return api.TrafficColumns()
 	case viewEvents, viewRolls, viewProblems, viewNode, viewTable, viewRows, viewChanges, viewRow:
 	}
 	return nil
@@ -259,12 +268,12 @@ func (vs *viewState) top() view {
 		return viewNodes
 	case viewTable, viewRows, viewChanges, viewRow:
 		return viewTables
-	case viewNodes, viewTables, viewEvents, viewRolls, viewProblems:
+	case viewNodes, viewTables, viewEvents, viewRolls, viewProblems, viewClients:
 	}
 	return vs.view
 }
 
-func eventFields() []string { return []string{"kind", "node", "member", "table", "why"} }
+func eventFields() []string { return []string{"kind", "node", "member", "table", "why", "client"} }
 
 func eventField(e *api.Event) func(string) api.Field {
 	return func(name string) api.Field {
@@ -275,6 +284,8 @@ func eventField(e *api.Event) func(string) api.Field {
 			return api.NoNumber(e.Node)
 		case "member":
 			return api.NoNumber(e.Member)
+		case "client":
+			return api.NoNumber(e.Client)
 		case "table":
 			f := api.NoNumber("")
 			f.Any = append([]string{}, e.Tables...)

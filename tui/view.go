@@ -125,6 +125,8 @@ func (rd renderer) verdict(problems []api.Finding) (style, string) {
 		return moving, "degraded"
 	case rd.p.scaling():
 		return draining, "scaling"
+	case len(problems) == 1 && rd.p.Status.Window != nil && rd.p.Status.Window.Full > 0:
+		return draining, "at a limit"
 	case len(problems) > 0:
 		return draining, "draining"
 	}
@@ -248,17 +250,33 @@ func (rd renderer) problem(list []api.Finding, i, shown int) line {
 	return l
 }
 
-// tabs renders the tab bar with the breadcrumb and the filter.
+// tabs renders the tab bar with the breadcrumb and the filter. If these need the room, the other tabs lose their names.
 func (rd renderer) tabs() line {
+	place := rd.place()
+	bar := rd.tabBar(true)
+	if bar.width()+place.width() > rd.w {
+		bar = rd.tabBar(false)
+	}
+	bar.parts = append(bar.parts, place.parts...)
+	return bar
+}
+
+func (rd renderer) tabBar(named bool) line {
 	var l line
-	for i, name := range []string{"nodes", "tables", "events", "rolls", "problems"} {
+	for i, name := range []string{"nodes", "tables", "events", "rolls", "problems", "clients"} {
 		l.add(faint, " %d", i+1)
 		if rd.top() == view(i) {
 			l.add(title, " %s ", name)
-		} else {
+		} else if named {
 			l.add(plain, " %s ", name)
 		}
 	}
+	return l
+}
+
+// place renders the breadcrumb and the filter.
+func (rd renderer) place() line {
+	var l line
 	switch rd.view {
 	case viewNode:
 		l.add(faint, "  nodes %s ", rd.th.glyph("›", ">"))
@@ -273,7 +291,7 @@ func (rd renderer) tabs() line {
 	case viewRows, viewChanges, viewRow:
 		l.add(faint, "  %s ", rd.th.glyph("›", ">"))
 		l.add(strong, "%s", clean(rd.browser.table))
-	case viewNodes, viewTables, viewEvents, viewRolls, viewProblems:
+	case viewNodes, viewTables, viewEvents, viewRolls, viewProblems, viewClients:
 	}
 	if x := rd.list(); x != nil && x.filter != "" {
 		l.add(faint, "  filter ")
@@ -342,6 +360,8 @@ func (rd renderer) footerKeys() []string {
 		keys = []string{rd.rollKeyText()}
 	case viewProblems:
 		keys = []string{"enter go there"}
+	case viewClients:
+		keys = []string{"enter its table", "/ filter", "s sort", "r reverse"}
 	case viewNode:
 		keys = []string{"enter its tables", "d drain", "u undrain", "esc back"}
 	case viewTable:
@@ -398,6 +418,8 @@ func (rd renderer) body(h int) []string {
 		out = rd.rollList(w, h)
 	case viewProblems:
 		out = rd.problemList(w, h)
+	case viewClients:
+		out = rd.clientList(w, h)
 	case viewRows, viewChanges:
 		out = rd.entryList(w, h)
 	case viewNode, viewTable, viewRow:

@@ -8,6 +8,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -298,7 +299,8 @@ func TestCommandsRefuseTooFewAndTooManyArguments(t *testing.T) {
 		}
 		line := func(args ...string) []string { return slices.Concat(strings.Fields(called), flags, args) }
 		says, variadic := takesMany()[called]
-		if len(args) > 0 && !strings.HasSuffix(c.UsageText, "[CONTEXT]") && !strings.HasSuffix(c.UsageText, "[CLIENT]") {
+		optional := regexp.MustCompile(`\[(CONTEXT|CLIENT)\]$|\[none\|all\]`).MatchString(c.UsageText)
+		if len(args) > 0 && !optional {
 			if !variadic {
 				says = called + ": argument "
 			}

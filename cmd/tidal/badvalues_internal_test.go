@@ -21,6 +21,7 @@ func goodLines() map[string]string {
 		"leases describe": "t 1f", "leases renew": "t 1f", "leases revoke": "t 1f",
 		"tables replicas": "t 3", "node remove": "b", "cluster balance": "", "tables history": "t 1h", "tables read-only": "t on",
 		"tables limit": "t --txn-ops=256", "proxy": "--dir=new",
+		"tables usage": "t", "clients": "", "events": "", "access default": "all", "debug bundle": "new.tar.gz",
 		"access list": "app", "access grant": "app --table=t --role=reader", "access revoke": "app --table=t", "access reset": "app --yes",
 		"etcd import": "--from=https://127.0.0.1:1 --table=t", "etcd export": "--to=https://127.0.0.1:1 --table=t",
 		"status": "", "top": "", "check": "", "bench": "", "wait ready": "", "wait level": "",
@@ -183,6 +184,13 @@ func badValues() map[string][]wrong {
 		"--reads": each("--reads", "-1", "101", "NaN", "Inf"), "--tables": each("--tables", "0", "10001"), "--keys": each("--keys", "0", "1000000001"),
 		"--size": each("--size", "-1", "1.5", "2MiB", "1KBit", "x"), "--rate": each("--rate", "0", "-1", "NaN", "Inf", "1e300"), "--warmup": durations("warmup"), "--native": text, "--direct": text,
 		"--describe": text,
+
+		// a shared cluster
+		"tables limit --size": each("--size", "0", "-1", "63KiB", "large", "2000TiB"), "--default": text,
+		"tables limit --writes": each("--writes", "0", "-1", "1.5", "many"), "tables limit --reads": each("--reads", "0", "-1", "1000000001"),
+		"--depth": each("--depth", "-1", "17"), "tables usage --separator": each("--separator", "123456789"), "--slow": text, "--follow": text,
+		"--kind": each("--kind", "Admin", "audit"), "events --client": each("client", "a b", "App"), "events --table": each("table name", "T"),
+		"certs token client --table": each("table name", "T", "a b"),
 	}
 	for key := range badKeys() {
 		rows["--"+strings.NewReplacer(".", "-", "_", "-").Replace(key)] = text
@@ -331,7 +339,7 @@ func badKeys() map[string]map[string]string {
 	return map[string]map[string]string{
 		"node.id": {"B": "node.id"}, "node.data": {"text": "text"}, "node.listen": {"x": "node.listen"}, "node.advertise": {"x": "node.advertise"},
 		"node.zone": {"z/1": "node.zone"}, "metrics.listen": {"x": "metrics.listen"}, "node.drain_delay": {"16s": "node.drain_delay"}, "disk.ballast": {"x": "disk.ballast"}, "disk.reserve": {"x": "disk.reserve"}, "cluster.name": {"P": "cluster.name"},
-		"etcd.progress_interval": {"0s": "etcd.progress_interval"}, "disk.cache": {"x": "disk.cache"},
+		"etcd.progress_interval": {"0s": "etcd.progress_interval"}, "log.slow_request": {"0s": "log.slow_request"}, "disk.cache": {"x": "disk.cache"},
 		"cluster.join": {"x": "cluster.join"}, "cluster.members": {"x": "cluster.members"}, "tls.ca": {"x": "tls"}, "tls.cert": {"x": "tls"}, "tls.key": {"x": "tls"},
 		"tls.dir": {"~/tls": "which only a shell replaces"},
 	}

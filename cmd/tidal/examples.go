@@ -43,9 +43,14 @@ func dataExamples() map[string][]string {
 		"tidal tables move":      {"tidal tables move books --from a --to d"},
 		"tidal tables replicas":  {"tidal tables replicas books 5"},
 		"tidal tables read-only": {"tidal tables read-only books on"},
-		"tidal tables limit":     {"tidal tables limit etcd --txn-ops 16384 --request-size 10MiB", "tidal tables limit etcd --txn-ops default"},
-		"tidal tables history":   {"tidal tables history books 1h", "tidal tables history kube manual"},
-		"tidal tables compact":   {"tidal tables compact events", "tidal tables compact events --to 2-1f3 --yes"},
+		"tidal tables limit": {
+			"tidal tables limit orders --size 8GiB --writes 500 --reads 2000",
+			"tidal tables limit --default --size 2GiB",
+			"tidal tables limit etcd --size none --txn-ops 16384 --request-size 10MiB",
+		},
+		"tidal tables usage":   {"tidal tables usage kube --depth 2", "tidal tables usage sessions --separator :"},
+		"tidal tables history": {"tidal tables history books 1h", "tidal tables history kube manual"},
+		"tidal tables compact": {"tidal tables compact events", "tidal tables compact events --to 2-1f3 --yes"},
 		"tidal proxy": {
 			"tidal proxy --listen 127.0.0.1:2379 --dir /etc/billing/tidal",
 			"tidal proxy --listen unix:/run/billing/tidal.sock --dir /tls --endpoint https://node-a.example.com:8433",
@@ -53,6 +58,7 @@ func dataExamples() map[string][]string {
 		"tidal access list":     {"tidal access list", "tidal access list billing"},
 		"tidal access grant":    {"tidal access grant billing --table invoices --role writer", "tidal access grant kube-apiserver --table kube --role writer --etcd"},
 		"tidal access revoke":   {"tidal access revoke billing --table invoices", "tidal access revoke billing --all"},
+		"tidal access default":  {"tidal access default none"},
 		"tidal access reset":    {"tidal access reset billing"},
 		"tidal tables handover": {"tidal tables handover books --to b"},
 		"tidal tables check":    {"tidal tables check books"},
@@ -104,6 +110,8 @@ func dataExamples() map[string][]string {
 func clusterExamples() map[string][]string {
 	return map[string][]string{
 		"tidal status":           {"tidal status", "tidal status --cluster prod -o json"},
+		"tidal clients":          {"tidal clients", "tidal clients --sort=-bytes --filter table=orders", "tidal clients --slow"},
+		"tidal events":           {"tidal events", "tidal events --kind admin --table orders", "tidal events --follow"},
 		"tidal top":              {"tidal top", "tidal top --once --sort=-lag --filter state!=serving"},
 		"tidal check":            {"tidal check", "tidal check --max-lag 1000 --min-ready 3 --cert-days 14"},
 		"tidal wait ready":       {"tidal wait ready --node c --timeout 5m"},
@@ -172,6 +180,7 @@ func setupExamples() map[string][]string {
 		"tidal certs check":    {"tidal certs check --dir certs", "tidal certs check --cluster prod"},
 		"tidal certs reload":   {"tidal certs reload"},
 		"tidal certs rotate":   {"tidal certs rotate --dir certs --dry-run"},
+		"tidal debug bundle":   {"tidal debug bundle report.tar.gz"},
 		"tidal debug state":    {"tidal debug state --data /var/lib/tidal/data"},
 		"tidal completion":     {"tidal completion bash >~/.local/share/bash-completion/completions/tidal", "tidal completion fish | source"},
 		"tidal version":        {"tidal version"},
@@ -183,7 +192,7 @@ func autoCertsExamples() map[string][]string {
 		"tidal join":               {"tidal join -", "tidal join - --config d.toml --data d"},
 		"tidal certs auto on":      {"tidal certs auto on --dir certs", "tidal certs auto on --dir certs --life 7d"},
 		"tidal certs token node":   {"tidal certs token node d=node-d.example.com"},
-		"tidal certs token client": {"tidal certs token client billing=writer", "tidal certs token client report=reader --life 365d --ttl 24h"},
+		"tidal certs token client": {"tidal certs token client billing=writer --table invoices", "tidal certs token client report=reader --life 365d --ttl 24h"},
 		"tidal certs enrol": {
 			"tidal certs enrol - --dir billing",
 			"tidal certs enrol --dir billing --daemon --exec 'systemctl reload billing'",

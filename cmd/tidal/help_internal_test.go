@@ -52,7 +52,7 @@ func TestCommonGuessesLeadToTheCommand(t *testing.T) {
 		"get k": "rows get", "put k v": "rows put", "ls": "tables list", "rm k": "rows delete", "del k": "rows delete",
 		"tables delete t": "tables drop", "tables ls": "tables list", "rows rm t k": "rows delete", "member list": "node list",
 		"member add d": "tidal node add", "cluster status": "`tidal status`", "health": "tidal check",
-		"upgrade": "roll --binary", "events": "tidal top", "roll --dry-run": "roll plan", "certs list": "certs check",
+		"upgrade": "roll --binary", "audit": "tidal events", "roll --dry-run": "roll plan", "certs list": "certs check",
 		"drain c": "node drain", "restore f": "backup restore", "contexts": "tidal context", "context rm x": "context delete",
 		"status --context x": "--cluster?", "rows put t n -5": "-- -5",
 	} {

@@ -17,7 +17,7 @@ func (a *app) serverCommands() serverCommands {
 		proxy:  proxy.Command(a.App),
 		dev:    dev.Command(a.App),
 		config: serve.ConfigCommand(a.App, roll.CheckContext),
-		debug:  serve.DebugCommand(a.App),
+		debug:  serve.DebugCommands(a.App),
 	}
 }
 

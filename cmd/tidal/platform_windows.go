@@ -3,6 +3,8 @@ package main
 import (
 	"os"
 
+	"github.com/urfave/cli/v2"
+
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
 )
@@ -15,7 +17,7 @@ func (a *app) serverCommands() serverCommands {
 		proxy:  shell.Unavailable("proxy"),
 		dev:    shell.Unavailable("dev"),
 		config: shell.Unavailable("config"),
-		debug:  shell.Unavailable("debug"),
+		debug:  []*cli.Command{shell.Unavailable("identity"), shell.Unavailable("state"), shell.Unavailable("log")},
 	}
 }
 

@@ -13,11 +13,14 @@ import (
 	"tidal/cmd/tidal/internal/commands/access"
 	"tidal/cmd/tidal/internal/commands/backup"
 	"tidal/cmd/tidal/internal/commands/bench"
+	"tidal/cmd/tidal/internal/commands/bundle"
 	"tidal/cmd/tidal/internal/commands/certs"
 	"tidal/cmd/tidal/internal/commands/check"
+	"tidal/cmd/tidal/internal/commands/clients"
 	"tidal/cmd/tidal/internal/commands/cluster"
 	"tidal/cmd/tidal/internal/commands/contexts"
 	"tidal/cmd/tidal/internal/commands/etcd"
+	"tidal/cmd/tidal/internal/commands/events"
 	"tidal/cmd/tidal/internal/commands/leases"
 	"tidal/cmd/tidal/internal/commands/lock"
 	"tidal/cmd/tidal/internal/commands/nodes"
@@ -101,7 +104,20 @@ func (a *app) root() *cli.App {
 }
 
 // serverCommands are the commands that run a node or a part of one, or read its files.
-type serverCommands struct{ serve, proxy, dev, config, debug *cli.Command }
+type serverCommands struct {
+	serve, proxy, dev, config *cli.Command
+	debug                     []*cli.Command // below `tidal debug`
+}
+
+func (a *app) debugCommand(ofStoppedNode []*cli.Command) *cli.Command {
+	return &cli.Command{
+		Name:  "debug",
+		Usage: "collect a bundle for a bug report, or inspect the data directory of a stopped node",
+		Description: "A data directory is only read, and may be on a read-only mount.\n" +
+			"The exit code is 9 if a node is using it, and 3 if its data is unreadable.",
+		Subcommands: append([]*cli.Command{bundle.Command(a.App)}, ofStoppedNode...),
+	}
+}
 
 func (a *app) commands() []*cli.Command {
 	server := a.serverCommands()
@@ -115,6 +131,8 @@ func (a *app) commands() []*cli.Command {
 		lock.Command(a.App),
 		access.Command(a.App),
 		status.Command(a.App),
+		clients.Command(a.App),
+		events.Command(a.App),
 		nodes.Command(a.App),
 		cluster.Command(a.App),
 		backup.Command(a.App),
@@ -128,7 +146,7 @@ func (a *app) commands() []*cli.Command {
 		certs.Command(a.App),
 		contexts.Command(a.App),
 		server.config,
-		server.debug,
+		a.debugCommand(server.debug),
 		a.completionCommand(),
 		a.completeCommand(),
 		a.manualCommand(),

@@ -49,6 +49,14 @@ groups:
           summary: "A table of {{ $labels.job }} has {{ $value }} of at most 1,000,000 leases"
           description: "`tidal top --sort=-leases` names the table. Shorten the TTLs, or let rows share a lease."
 
+      - alert: TidalTableNearLimit
+        expr: max by (job) (tidal_table_size_limit_ratio) > 0.9
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A table of {{ $labels.job }} uses {{ $value | humanizePercentage }} of its size limit"
+          description: "`tidal tables list` names the table, and `tidal tables usage` shows what fills it. At its limit it refuses puts."
+
       - alert: TidalLockWaiters
         expr: sum by (job) (tidal_lock_waiters) > 1000
         for: 30m

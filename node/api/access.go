@@ -18,8 +18,11 @@ const (
 // DefaultEtcdTable is the table of the etcd calls of a client without an Access.
 const DefaultEtcdTable = "etcd"
 
+// AllTables stands for every table in a grant, which is then the client's only one. It needs feature level 4.
+const AllTables = "*"
+
 // Access confines a client to the tables of its grants, also if there is none. A client without an Access has its
-// certificate's role on every table.
+// certificate's role on every table, unless Defaults.NoAccess is set.
 type Access struct {
 	Client string       `json:"client"`               // the name in its certificate
 	Grants []TableGrant `json:"grants"`               // sorted by table
@@ -34,6 +37,9 @@ type TableGrant struct {
 
 // RoleOn returns the granted role on a table, or RoleNone.
 func (a *Access) RoleOn(table string) Role {
+	if a.HasAllTables() {
+		table = AllTables
+	}
 	i, found := slices.BinarySearchFunc(a.Grants, table, func(g TableGrant, name string) int { return strings.Compare(g.Table, name) })
 	if !found {
 		return RoleNone
@@ -41,6 +47,9 @@ func (a *Access) RoleOn(table string) Role {
 	role, _ := ParseRole(a.Grants[i].Role)
 	return role
 }
+
+// HasAllTables reports whether the client's grant is for AllTables.
+func (a *Access) HasAllTables() bool { return len(a.Grants) == 1 && a.Grants[0].Table == AllTables }
 
 // Equal reports whether a and b, which may be nil, give the same client the same rights.
 func (a *Access) Equal(b *Access) bool {
@@ -59,7 +68,7 @@ func (a *Access) Check() error {
 		return badAccess("client %s would have %d grants: the limit is %d", a.Client, len(a.Grants), MaxGrants)
 	}
 	for i, g := range a.Grants {
-		if err := CheckTable(g.Table); err != nil {
+		if err := CheckTable(g.Table); err != nil && !a.HasAllTables() {
 			return err
 		}
 		if err := checkGrantRole(g.Role); err != nil {
@@ -69,7 +78,7 @@ func (a *Access) Check() error {
 			return badAccess("the grant on table %s follows that on table %s: want each table once, sorted", g.Table, a.Grants[i-1].Table)
 		}
 	}
-	if a.Etcd != "" && a.RoleOn(a.Etcd) == RoleNone {
+	if a.Etcd != "" && (a.RoleOn(a.Etcd) == RoleNone || CheckTable(a.Etcd) != nil) {
 		return badAccess("client %s has no grant on its etcd table %q", a.Client, clip.Input(a.Etcd))
 	}
 	return nil
@@ -79,6 +88,8 @@ func (a *Access) Check() error {
 type AccessList struct {
 	Caller  string   `json:"caller"`  // the name of the client that asked
 	Clients []Access `json:"clients"` // sorted by name; a confined caller that is no admin sees only itself
+	// NoAccess is as in Defaults.
+	NoAccess bool `json:"no_access,omitempty"`
 }
 
 // AccessGrant is the body of POST /v1/access/{client}/grant.
@@ -92,6 +103,9 @@ type AccessGrant struct {
 func (g *AccessGrant) Check() error {
 	if g.Etcd && len(g.Tables) > 1 {
 		return badAccess("a client has one etcd table, and %d are named", len(g.Tables))
+	}
+	if g.Etcd && slices.Contains(g.Tables, AllTables) {
+		return badAccess("a client has one etcd table, and %q names all", AllTables)
 	}
 	if err := checkGrantTables(g.Tables); err != nil {
 		return err
@@ -140,6 +154,12 @@ func CheckClient(name string) error {
 func checkGrantTables(tables []string) error {
 	if len(tables) == 0 || len(tables) > MaxGrants {
 		return badAccess("%d tables are named: want 1 to %d", len(tables), MaxGrants)
+	}
+	if slices.Contains(tables, AllTables) {
+		if len(tables) > 1 {
+			return badAccess("%q stands for all tables, and excludes other names", AllTables)
+		}
+		return nil
 	}
 	for _, name := range tables {
 		if err := CheckTable(name); err != nil {

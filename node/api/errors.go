@@ -34,7 +34,8 @@ const (
 
 	CodePreconditionFailed Code = "precondition-failed"
 
-	CodeDiskFull Code = "disk-full"
+	CodeDiskFull  Code = "disk-full"
+	CodeTableFull Code = "table-full"
 
 	CodeNodeNotFound Code = "node-not-found"
 	CodeClaimed      Code = "claimed"
@@ -95,6 +96,7 @@ func Kinds() []Kind {
 		{CodeInternal, http.StatusInternalServerError, OutcomeUnknown, false},
 		{CodePreconditionFailed, http.StatusPreconditionFailed, OutcomeDone, false},
 		{CodeDiskFull, http.StatusInsufficientStorage, OutcomeNone, false},
+		{CodeTableFull, http.StatusInsufficientStorage, OutcomeNone, false},
 		{CodeNodeNotFound, http.StatusNotFound, OutcomeDone, false},
 		{CodeClaimed, http.StatusConflict, OutcomeDone, false},
 		{CodeCheckFailed, http.StatusConflict, OutcomeDone, false},
@@ -131,6 +133,8 @@ type Error struct {
 	// At is the row's current version for precondition-failed (zero if there is no row), and a
 	// sufficiently recent position of the table for behind.
 	At Position
+	// Limited means that a limit of the table has refused the request, so the cluster is not at fault. Only nodes learn it.
+	Limited bool
 }
 
 // NodesHint is the hint of CodeNodeNotFound, for callers of the HTTP API.

@@ -1,7 +1,9 @@
 package api
 
 import (
+	"cmp"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -35,11 +37,15 @@ const (
 	EventPhase        EventKind = "phase"          // node: the phase changed from From to To
 	EventClaim        EventKind = "claim"          // node: To claimed the node's drain
 	EventSnapshot     EventKind = "snapshot"       // node: Count snapshots were sent, taken or failed; Why has the result
-	EventRefused      EventKind = "refused"        // node: Count requests were refused with the code Why
+	EventRefused      EventKind = "refused"        // node: Count requests of Client were refused with the code Why
 	EventFenced       EventKind = "replica-fenced" // node: its replicas of Tables differ from the majority and are quarantined
 	EventNodeRefused  EventKind = "node-refused"   // node: From refuses connections with Member, which runs as Incarnation
 
 	EventCertificateDue EventKind = "certificate-due" // node: the certificate From, which Member uses or accepts, expires at To
+
+	EventAdmin     EventKind = "admin"      // node: Client sent the administrative Request, Count times; Why is the code of a failure
+	EventForbidden EventKind = "forbidden"  // node: Client lacked the rights for Request, Count times
+	EventTableFull EventKind = "table-full" // node: Tables, which it owns, have reached their size limits
 )
 
 // EventKinds returns all kinds, in the order of docs/events.md.
@@ -49,13 +55,14 @@ func EventKinds() []EventKind {
 		EventTableCreated, EventTableDropped, EventReplicas,
 		EventMove, EventNodeJoined, EventNodeLeaving, EventNodeStaying, EventNodeRemoved, EventMetaVoters,
 		EventPhase, EventClaim, EventSnapshot, EventRefused, EventFenced, EventNodeRefused, EventCertificateDue,
+		EventAdmin, EventForbidden, EventTableFull,
 	}
 }
 
 // OfNode reports whether the kind is reported only by the affected node.
 func (k EventKind) OfNode() bool {
 	switch k {
-	case EventPhase, EventClaim, EventSnapshot, EventRefused, EventFenced, EventNodeRefused, EventCertificateDue:
+	case EventPhase, EventClaim, EventSnapshot, EventRefused, EventFenced, EventNodeRefused, EventCertificateDue, EventAdmin, EventForbidden, EventTableFull:
 		return true
 	default:
 		return false
@@ -79,6 +86,36 @@ type Event struct {
 	To          string       `json:"to,omitempty"`
 	Term        uint64       `json:"term,omitempty"`
 	Why         string       `json:"why,omitempty"`
+	Client      string       `json:"client,omitempty"`  // the name in its certificate
+	Request     string       `json:"request,omitempty"` // as its method, path and body
+}
+
+// FoldEvents returns a list, the oldest first, in which the events about equal requests are one, with the sum of their
+// counts and the last one's time. Only refusals may stand between them.
+func FoldEvents(list []Event) (folded []Event) {
+	const lookBack = 100 // keeps the work linear
+	for _, e := range list {
+		for i := len(folded) - 1; i >= max(len(folded)-lookBack, 0); i-- {
+			earlier := &folded[i]
+			if e.repeats(earlier) {
+				e.ID, e.Count = earlier.ID, e.Count+earlier.Count
+				folded = slices.Delete(folded, i, i+1)
+				break
+			}
+			if earlier.Kind != EventRefused && earlier.Kind != EventForbidden {
+				break
+			}
+		}
+		folded = append(folded, e)
+	}
+	return folded
+}
+
+func (e Event) repeats(earlier *Event) bool {
+	counted := e.Kind == EventRefused || e.Kind == EventForbidden || e.Kind == EventAdmin
+	sameNode := e.Kind != EventRefused || e.Member == earlier.Member
+	return counted && sameNode && e.Kind == earlier.Kind && e.Client == earlier.Client && e.Request == earlier.Request &&
+		e.Why == earlier.Why && slices.Equal(e.Tables, earlier.Tables)
 }
 
 // EventID returns the id of an incarnation's nth event.
@@ -134,7 +171,11 @@ func (e Event) String() string {
 	case EventSnapshot:
 		return fmt.Sprintf("node %s: %s %s", e.Member, e.counted("snapshot"), e.Why)
 	case EventRefused:
-		return fmt.Sprintf("node %s refused %s: %s%s", e.Member, e.counted("request"), e.Why, e.ofTables())
+		return fmt.Sprintf("node %s refused %s%s: %s%s", e.Member, e.counted("request"), e.ofClient(), e.Why, e.ofTables())
+	case EventAdmin, EventForbidden:
+		return e.audited()
+	case EventTableFull:
+		return e.tables() + " is at its size limit, and refuses puts"
 	case EventFenced:
 		return "node " + e.Member + ": " + e.tables() + ": the replica differs from most others, and serves nothing"
 	case EventNodeRefused:
@@ -168,6 +209,31 @@ func (e Event) layoutChange() string {
 	default:
 		return string(e.Kind)
 	}
+}
+
+// audited is String for an administrative request and for a refusal of rights.
+func (e Event) audited() string {
+	who, what, times := "client "+e.Client, cmp.Or(e.Request, "other requests"), ""
+	if e.Client == "" {
+		who = "an unnamed client"
+	}
+	if e.Count > 1 {
+		times = fmt.Sprintf(" (%d times)", e.Count)
+	}
+	switch {
+	case e.Kind == EventForbidden:
+		return who + " was denied " + what + e.ofTables() + times
+	case e.Why != "":
+		return who + " failed with " + e.Why + times + ": " + what
+	}
+	return who + times + ": " + what
+}
+
+func (e Event) ofClient() string {
+	if e.Client == "" {
+		return ""
+	}
+	return " of " + e.Client
 }
 
 func (e Event) incarnation() string {

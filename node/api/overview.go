@@ -202,7 +202,7 @@ func (o *Overview) Findings() []Finding {
 	for _, r := range s.Refusals {
 		out = append(out, Finding{Node: r.Node, Text: fmt.Sprintf("node %s is refused by %s: %s", r.Node, r.By, r.Reason)})
 	}
-	out = slices.Concat(out, s.toleranceFindings(), s.tableFindings())
+	out = slices.Concat(out, s.toleranceFindings(), s.tableFindings(), s.limitFindings())
 	slices.SortStableFunc(out, func(a, b Finding) int {
 		switch {
 		case a.Severe == b.Severe:
@@ -282,6 +282,14 @@ func (s *Status) toleranceFindings() []Finding {
 		out = append(out, Finding{Text: "one more node failure stops writes to " + nameTables(n, nil)})
 	}
 	return out
+}
+
+// limitFindings reports the tables at their size limits. An operator has set those limits, so the cluster is not degraded.
+func (s *Status) limitFindings() []Finding {
+	if s.Window == nil || s.Window.Full == 0 {
+		return nil
+	}
+	return []Finding{{Planned: true, Text: "the size limit has stopped puts to " + nameTables(s.Window.Full, s.Window.FullTables)}}
 }
 
 // brokenNames returns the names of some tables in a state.

@@ -96,6 +96,10 @@ type LocalStatus struct {
 	// CertificateLifetime is that of the node's own certificate, from its signing, in seconds.
 	CertificateLifetime int64 `json:"certificate_lifetime_seconds,omitempty"`
 
+	// Syncs are those of the write-ahead log; absent without a recent one. RoundTrips are by peer.
+	Syncs      *Latency           `json:"syncs,omitempty"`
+	RoundTrips map[string]Latency `json:"round_trips,omitempty"`
+
 	Process *ProcessUsage `json:"process,omitempty"`
 	Members []string      `json:"member_addresses,omitempty"` // advertised addresses, including this node's
 }

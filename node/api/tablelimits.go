@@ -1,6 +1,9 @@
 package api
 
-import "fmt"
+import (
+	"cmp"
+	"fmt"
+)
 
 // The limits of a transaction, unless its table has higher ones, and the highest that a table can have.
 const (
@@ -10,25 +13,67 @@ const (
 	MaxRequestBytes     = 16 << 20
 )
 
+// The range of the limits of a table's size and rates.
+const (
+	NoLimit      = -1 // also if the cluster has a default
+	MinSizeLimit = 64 << 10
+	MaxSizeLimit = 1 << 50
+	MaxRateLimit = 1_000_000_000
+)
+
 // TableLimits are the limits that an operator has set for a table. 0 stands for the default.
 type TableLimits struct {
 	TxnOps       int `json:"txn_ops,omitempty"`       // compares of a transaction, or operations of one branch
 	RequestBytes int `json:"request_bytes,omitempty"` // keys and values of a transaction
+	// Size bounds TableUsage.Used.
+	Size int `json:"size_bytes,omitempty"`
+	// Writes and Reads are units a second. A request counts one, and one more for each 4 KiB and each 100 rows visited.
+	Writes int `json:"writes_per_second,omitempty"`
+	Reads  int `json:"reads_per_second,omitempty"`
+}
+
+// Under returns the limits that hold in a cluster with the given defaults. A size or a rate of 0 is then unlimited.
+func (l TableLimits) Under(defaults TableLimits) TableLimits {
+	return TableLimits{
+		TxnOps: cmp.Or(l.TxnOps, defaults.TxnOps), RequestBytes: cmp.Or(l.RequestBytes, defaults.RequestBytes),
+		Size: max(cmp.Or(l.Size, defaults.Size), 0), Writes: max(cmp.Or(l.Writes, defaults.Writes), 0), Reads: max(cmp.Or(l.Reads, defaults.Reads), 0),
+	}
+}
+
+// Change returns the change that gives a table exactly these limits.
+func (l TableLimits) Change() LimitsChange {
+	return LimitsChange{TxnOps: &l.TxnOps, RequestBytes: &l.RequestBytes, Size: &l.Size, Writes: &l.Writes, Reads: &l.Reads}
 }
 
 // LimitsChange is the body of PUT /v1/tables/{table}/limits. An absent limit stays, and 0 restores the default.
 type LimitsChange struct {
 	TxnOps       *int `json:"txn_ops,omitempty"`
 	RequestBytes *int `json:"request_bytes,omitempty"`
+	Size         *int `json:"size_bytes,omitempty"`
+	Writes       *int `json:"writes_per_second,omitempty"`
+	Reads        *int `json:"reads_per_second,omitempty"`
 }
 
-// Check returns a bad-request error unless each limit is 0, or between its default and its maximum.
+// Check returns a bad-request error unless each limit is 0 or within its range.
 func (c LimitsChange) Check() error {
+	outside := func(limit *int, least, most int) bool {
+		return limit != nil && *limit != 0 && (*limit < least || *limit > most)
+	}
 	switch {
-	case c.TxnOps != nil && *c.TxnOps != 0 && (*c.TxnOps < DefaultTxnOps || *c.TxnOps > MaxTxnOps):
-		return &Error{Code: CodeBadRequest, Message: fmt.Sprintf("the limit of operations is %d: want %d to %d", *c.TxnOps, DefaultTxnOps, MaxTxnOps)}
-	case c.RequestBytes != nil && *c.RequestBytes != 0 && (*c.RequestBytes < DefaultRequestBytes || *c.RequestBytes > MaxRequestBytes):
-		return &Error{Code: CodeBadRequest, Message: fmt.Sprintf("the limit of a request's size is %d bytes: want 1.5 to 16 MiB", *c.RequestBytes)}
+	case outside(c.TxnOps, DefaultTxnOps, MaxTxnOps):
+		return badLimit("the limit of operations is %d: want %d to %d", *c.TxnOps, DefaultTxnOps, MaxTxnOps)
+	case outside(c.RequestBytes, DefaultRequestBytes, MaxRequestBytes):
+		return badLimit("the limit of a request's size is %d bytes: want 1.5 to 16 MiB", *c.RequestBytes)
+	case outside(c.Size, MinSizeLimit, MaxSizeLimit) && *c.Size != NoLimit:
+		return badLimit("the limit of the table's size is %d bytes: want 64 KiB to 1,024 TiB, or -1 for none", *c.Size)
+	case outside(c.Writes, NoLimit, MaxRateLimit):
+		return badLimit("the limit of writes is %d: want 1 to %d, or -1 for none", *c.Writes, MaxRateLimit)
+	case outside(c.Reads, NoLimit, MaxRateLimit):
+		return badLimit("the limit of reads is %d: want 1 to %d, or -1 for none", *c.Reads, MaxRateLimit)
 	}
 	return nil
+}
+
+func badLimit(format string, args ...any) error {
+	return &Error{Code: CodeBadRequest, Message: fmt.Sprintf(format, args...)}
 }

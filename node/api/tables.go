@@ -24,6 +24,8 @@ type Table struct {
 	ReadOnly bool `json:"read_only,omitempty"`
 	// Limits is absent if all limits have their defaults.
 	Limits TableLimits `json:"limits,omitzero"`
+	// InForce is Limits under the cluster's defaults.
+	InForce TableLimits `json:"limits_in_force,omitzero"`
 
 	// The remaining fields are set only in windows of GET /cluster/status.
 

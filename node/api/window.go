@@ -79,6 +79,9 @@ type Window struct {
 	Writes  *float64 `json:"writes_per_second,omitempty"`
 	// Broken names up to NamedTables tables of each broken state, whatever the query selects.
 	Broken map[TableState][]string `json:"broken,omitempty"`
+	// Full counts the tables that are at their size limits, and FullTables names up to NamedTables of them.
+	Full       int      `json:"full,omitempty"`
+	FullTables []string `json:"full_tables,omitempty"`
 	// Tolerance is absent without tables, and from nodes of release 0.1.0.
 	Tolerance *Tolerance `json:"tolerance,omitempty"`
 }

@@ -62,14 +62,18 @@ func Create(ctx context.Context, cl *client.Client, out io.Writer, o CreateOptio
 	if err != nil {
 		return Contents{}, fmt.Errorf("read the grants: %w", err)
 	}
-	h := Header{Format: c.format(excluded, access), Cluster: c.view.status.Cluster, ClusterID: c.view.status.ClusterID, Created: time.Now().UTC()}
+	defaults, err := c.readDefaults(ctx)
+	if err != nil {
+		return Contents{}, fmt.Errorf("read the defaults: %w", err)
+	}
+	h := Header{Format: c.format(excluded, access, defaults), Cluster: c.view.status.Cluster, ClusterID: c.view.status.ClusterID, Created: time.Now().UTC()}
 	if len(o.Since) > 0 {
 		h.Base = o.Since.last().SHA256
 	}
 	if h.Certificates, err = readCertificates(ctx, cl); err != nil {
 		o.warn("the backup lacks the registry of automatic certificates, if the cluster has one: %v", err)
 	}
-	h.Marks = c.readMarks(ctx)
+	h.Marks = c.readMarks(ctx, defaults)
 	spool, err := newSpool(o.SpoolDir)
 	if err == nil { // the writer can do without
 		defer func() { _ = spool.Close() }() // its content is not needed
@@ -104,7 +108,10 @@ type creation struct {
 }
 
 // format returns the lowest format that can hold the backup.
-func (c *creation) format(excluded []string, access []api.Access) int {
+func (c *creation) format(excluded []string, access []api.Access, defaults api.Defaults) int {
+	if defaults.NoAccess || slices.ContainsFunc(access, func(a api.Access) bool { return a.HasAllTables() }) {
+		return readOnlyFormat
+	}
 	needed := len(access) > 0 || (len(c.o.Since) > 0 && c.o.Since.last().Format >= historyFormat)
 	for name, t := range c.view.tables {
 		switch _, skipped := slices.BinarySearch(excluded, name); {

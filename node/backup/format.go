@@ -13,7 +13,7 @@ const Format = readOnlyFormat
 const (
 	firstFormat    = 1
 	historyFormat  = 2 // adds history tables and grants
-	readOnlyFormat = 3 // adds read-only tables
+	readOnlyFormat = 3 // adds read-only tables, grants on all tables, and the default of no access
 )
 
 // magic begins the first line of every version of the format.
@@ -28,7 +28,7 @@ type Header struct {
 	Base      string        `json:"base,omitempty"` // checksum of the backup that an incremental one follows
 	// Certificates is nil without automatic certificates and revocations. An incremental backup has all of it.
 	Certificates *Certificates `json:"certificates,omitempty"`
-	// Marks is nil unless a table is read-only or has been dropped. An incremental backup has all of it.
+	// Marks is nil without read-only or dropped tables, limits and defaults. An incremental backup has all of it.
 	Marks *Marks `json:"marks,omitempty"`
 }
 

@@ -17,12 +17,13 @@ type Marks struct {
 	ReadOnly []string      `json:"read_only,omitempty"` // tables, sorted
 	Reached  []api.Reached `json:"reached,omitempty"`   // of the dropped tables
 
-	Limits map[string]api.TableLimits `json:"limits,omitempty"` // of the tables that have any
+	Limits   map[string]api.TableLimits `json:"limits,omitempty"` // of the tables that have any
+	Defaults api.Defaults               `json:"defaults,omitzero"`
 }
 
 // readMarks returns nil if the cluster has none.
-func (c *creation) readMarks(ctx context.Context) *Marks {
-	m := &Marks{Limits: map[string]api.TableLimits{}}
+func (c *creation) readMarks(ctx context.Context, defaults api.Defaults) *Marks {
+	m := &Marks{Limits: map[string]api.TableLimits{}, Defaults: defaults}
 	for name, t := range c.view.tables {
 		if t.ReadOnly {
 			m.ReadOnly = append(m.ReadOnly, name)
@@ -36,10 +37,22 @@ func (c *creation) readMarks(ctx context.Context) *Marks {
 	if m.Reached, err = c.cl.Reached(ctx); err != nil && api.CodeOf(err) != api.CodeNotFound { // an older release has none
 		c.o.warn("the backup lacks the revisions of dropped tables: %v", err)
 	}
-	if len(m.ReadOnly)+len(m.Reached)+len(m.Limits) == 0 {
+	if len(m.ReadOnly)+len(m.Reached)+len(m.Limits) == 0 && defaults == (api.Defaults{}) {
 		return nil
 	}
 	return m
+}
+
+// readDefaults returns none for a cluster of an older release, and if no node answers. No table is read then either.
+func (c *creation) readDefaults(ctx context.Context) (api.Defaults, error) {
+	if len(c.view.answering()) == 0 {
+		return api.Defaults{}, nil
+	}
+	defaults, err := c.cl.Defaults(ctx)
+	if api.CodeOf(err) == api.CodeNotFound {
+		return api.Defaults{}, nil
+	}
+	return defaults, err
 }
 
 func (m *Marks) readOnly(table string) bool { return m != nil && slices.Contains(m.ReadOnly, table) }
@@ -51,10 +64,25 @@ func (m *Marks) limits(table string) api.TableLimits {
 	return m.Limits[table]
 }
 
-// restoreMarks gives a table that is loaded its settings.
-func (s *Source) restoreMarks(ctx context.Context, cl *client.Client) (err error) {
-	if s.Limits != (api.TableLimits{}) {
-		_, err = cl.SetLimits(ctx, s.Name, api.LimitsChange{TxnOps: &s.Limits.TxnOps, RequestBytes: &s.Limits.RequestBytes})
+// liftLimits keeps the limits of the target from refusing the rows of a table. It returns the table's own limits, or nil
+// if it has changed nothing.
+func liftLimits(ctx context.Context, cl *client.Client, table string) (own *api.TableLimits, _ error) {
+	t, err := cl.Table(ctx, table)
+	if err != nil || t.InForce.Size+t.InForce.Writes+t.InForce.Reads == 0 {
+		return own, err
+	}
+	none := new(api.NoLimit)
+	_, err = cl.SetLimits(ctx, table, api.LimitsChange{Size: none, Writes: none, Reads: none})
+	return &t.Limits, err
+}
+
+// restoreMarks gives a table that is loaded its settings. lifted is the result of liftLimits.
+func (s *Source) restoreMarks(ctx context.Context, cl *client.Client, lifted *api.TableLimits) (err error) {
+	switch {
+	case s.Limits != api.TableLimits{}:
+		_, err = cl.SetLimits(ctx, s.Name, s.Limits.Change())
+	case lifted != nil:
+		_, err = cl.SetLimits(ctx, s.Name, lifted.Change())
 	}
 	if err == nil && s.ReadOnly && !s.Closed {
 		_, err = cl.SetReadOnly(ctx, s.Name, true)
@@ -65,7 +93,8 @@ func (s *Source) restoreMarks(ctx context.Context, cl *client.Client) (err error
 // checkMarks refuses a cluster that would lose the marks of a restoration.
 func (r *Restoration) checkMarks(ctx context.Context, cl *client.Client) error {
 	marked := slices.IndexFunc(r.Sources, func(s Source) bool { return s.ReadOnly || s.Limits != api.TableLimits{} })
-	if marked < 0 && len(r.Reached) == 0 {
+	shared := r.Defaults != api.Defaults{} || slices.ContainsFunc(r.Access, func(a api.Access) bool { return a.HasAllTables() })
+	if marked < 0 && len(r.Reached) == 0 && !shared {
 		return nil
 	}
 	level, err := cl.Level(ctx)
@@ -81,6 +110,38 @@ func (r *Restoration) checkMarks(ctx context.Context, cl *client.Client) error {
 			Code: api.CodeConflict, Message: fmt.Sprintf("table %s is read-only or has limits, which needs feature level %d", r.Sources[marked].Name, marksLevel),
 			Hint: "upgrade all nodes and run `tidal cluster finalize` (it cannot be undone), or restore a copy without those settings with --table and --as",
 		}
+	}
+	if shared {
+		return &api.Error{
+			Code: api.CodeConflict, Message: fmt.Sprintf("the backup has defaults or a grant on all tables, which needs feature level %d", marksLevel),
+			Hint: "upgrade all nodes and run `tidal cluster finalize` (it cannot be undone), or restore single tables with --table",
+		}
+	}
+	return nil
+}
+
+// closeAccess restores the default that closes clients without grants out. A restore never opens a cluster that is closed.
+func (r *Restoration) closeAccess(ctx context.Context, cl *client.Client) error {
+	if !r.Defaults.NoAccess {
+		return nil
+	}
+	if _, err := cl.SetDefaults(ctx, api.DefaultsChange{NoAccess: new(true)}); err != nil {
+		return fmt.Errorf("close clients without grants out: %w", err)
+	}
+	return nil
+}
+
+// restoreDefaultLimits sets the default limits, unless the target has its own. Like its grants, those are newer.
+func (r *Restoration) restoreDefaultLimits(ctx context.Context, cl *client.Client) error {
+	if r.Defaults.Limits == (api.TableLimits{}) {
+		return nil
+	}
+	have, err := cl.Defaults(ctx)
+	if err == nil && have.Limits == (api.TableLimits{}) {
+		_, err = cl.SetDefaults(ctx, api.DefaultsChange{Limits: r.Defaults.Limits.Change()})
+	}
+	if err != nil {
+		return fmt.Errorf("the default limits: %w", err)
 	}
 	return nil
 }

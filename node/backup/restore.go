@@ -66,9 +66,10 @@ func RestoreWith(ctx context.Context, cl *client.Client, sources []Source, acces
 
 // Restoration holds the tables and grants that a restore writes.
 type Restoration struct {
-	Sources []Source
-	Access  []api.Access
-	Reached []api.Reached // of dropped tables
+	Sources  []Source
+	Access   []api.Access
+	Reached  []api.Reached // of dropped tables
+	Defaults api.Defaults
 }
 
 // RestoreAfter is RestoreWith that calls first between its checks and its first write. That is the time for
@@ -98,6 +99,9 @@ func RestoreAfter(ctx context.Context, cl *client.Client, c Restoration, progres
 	if err == nil {
 		err = granted.restore(ctx, cl, others)
 	}
+	if err == nil {
+		err = c.closeAccess(ctx, cl)
+	}
 	if err != nil {
 		return nil, granted, err
 	}
@@ -106,13 +110,15 @@ func RestoreAfter(ctx context.Context, cl *client.Client, c Restoration, progres
 		err = l.load(ctx)
 		results[i] = l.result()
 		if err == nil {
-			err = sources[i].restoreMarks(ctx, cl)
+			err = l.finish(ctx)
 		}
 		if err != nil {
 			return nil, granted, fmt.Errorf("table %s is incomplete after %d rows: %w", results[i].Table, results[i].Present+results[i].Written, err)
 		}
 	}
-	err = granted.restore(ctx, cl, own)
+	if err = c.restoreDefaultLimits(ctx, cl); err == nil {
+		err = granted.restore(ctx, cl, own)
+	}
 	return results, granted, err
 }
 
@@ -120,6 +126,7 @@ func RestoreAfter(ctx context.Context, cl *client.Client, c Restoration, progres
 type tableLoader interface {
 	check(ctx context.Context, nodes int) error
 	load(ctx context.Context) error
+	finish(ctx context.Context) error
 	result() Restored
 }
 
@@ -157,7 +164,10 @@ type loader struct {
 	rowByRow         bool   // a node of an older release has refused an import
 	last             string // highest key in the table
 	present, written int64
+	lifted           *api.TableLimits // see liftLimits
 }
+
+func (l *loader) finish(ctx context.Context) error { return l.restoreMarks(ctx, l.cl, l.lifted) }
 
 func (l *loader) result() Restored {
 	return Restored{Table: l.Name, Written: l.written, Present: l.present}
@@ -207,10 +217,17 @@ func (l *loader) matchPrefix(have Rows, want *cursor) error {
 
 // load writes the rows that the table lacks.
 func (l *loader) load(ctx context.Context) error {
-	if err := l.create(ctx); err != nil {
-		return err
+	err := l.create(ctx)
+	if err == nil {
+		l.lifted, err = liftLimits(ctx, l.cl, l.Name)
 	}
-	return l.inBatches(l.Rows, func(b batch) error { return l.write(ctx, b) })
+	if err == nil {
+		err = l.inBatches(l.Rows, func(b batch) error { return l.write(ctx, b) })
+	}
+	if err != nil && l.lifted != nil { // the next run would take the lifted limits for the table's own
+		_, _ = l.cl.SetLimits(context.WithoutCancel(ctx), l.Name, l.lifted.Change()) // the first error says more
+	}
+	return err
 }
 
 // create creates the table unless it exists.

@@ -39,12 +39,24 @@ func (c *Client) PutAccess(ctx context.Context, a api.Access) (result api.Access
 	return result, err
 }
 
-// ResetAccess forgets a client's grants, which gives it its certificate's role on every table.
+// ResetAccess forgets a client's grants, which gives it its certificate's role on every table unless Defaults.NoAccess is set.
 func (c *Client) ResetAccess(ctx context.Context, client string) (result api.AccessResult, err error) {
 	a, err := c.do(ctx, accessCall(http.MethodDelete, client, ""))
 	if err == nil {
 		err = decode(a.body, &result)
 	}
+	return result, err
+}
+
+// Defaults returns the cluster's settings for the tables and clients that have none of their own.
+func (c *Client) Defaults(ctx context.Context) (d api.Defaults, err error) {
+	err = c.get(ctx, "/v1/cluster/defaults", &d)
+	return d, err
+}
+
+// SetDefaults changes some of the cluster's defaults. It needs feature level 4.
+func (c *Client) SetDefaults(ctx context.Context, change api.DefaultsChange) (result api.DefaultsResult, err error) {
+	err = c.doJSON(ctx, call{method: http.MethodPut, path: "/v1/cluster/defaults", idempotent: true, writes: true}, change, &result)
 	return result, err
 }
 

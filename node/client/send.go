@@ -207,6 +207,8 @@ func (t *attempts) failed(endpoint string, q call, err error) (time.Duration, bo
 		return wait, true
 	case q.proxied && t.unknown == nil && (e.Code == api.CodeTooMany || e.Code == api.CodeDiskFull):
 		return 0, false
+	case e.Code == api.CodeTableFull && t.unknown == nil: // it lasts until somebody acts
+		return 0, false
 	case kind.Outcome == api.OutcomeNone:
 		return wait, true
 	case kind.Route && kind.Outcome == api.OutcomeUnknown:

@@ -19,6 +19,7 @@ type Config struct {
 	TLS     TLS     `toml:"tls"`
 	Metrics Metrics `toml:"metrics,omitempty"`
 	Etcd    Etcd    `toml:"etcd,omitempty"`
+	Log     Log     `toml:"log,omitempty"`
 }
 
 // Node holds a node's identity, data directory and addresses.

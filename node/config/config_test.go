@@ -45,6 +45,9 @@ dir  = "/var/lib/tidal/tls"
 [etcd]
 progress_interval = "1m"
 
+[log]
+slow_request = "2s"
+
 [metrics]
 listen = ":9433"
 `
@@ -88,6 +91,7 @@ func TestLoadFileRecordsSourceOfEachKey(t *testing.T) {
 				TLS:     config.TLS{CA: filepath.Join(dir, "certs/bundle.crt"), Cert: "/etc/tidal/tls.crt", Key: filepath.Join(dir, "tls.key"), Dir: "/var/lib/tidal/tls"},
 				Metrics: config.Metrics{Listen: ":9433"},
 				Etcd:    config.Etcd{ProgressInterval: "1m"},
+				Log:     config.Log{SlowRequest: "2s"},
 			}
 			if diff := cmp.Diff(want, got.Config); diff != "" {
 				t.Error(diff)

@@ -24,15 +24,3 @@ func (e Etcd) Progress() time.Duration {
 	}
 	return defaultProgress
 }
-
-func (v *validator) etcd() {
-	const key, hint = "etcd.progress_interval", duration.Units
-	text := v.c.Etcd.ProgressInterval
-	switch d, err := duration.Parse(text); {
-	case text == "":
-	case err != nil:
-		v.add(key, hint, "%q is not a duration", text)
-	case d < leastProgress:
-		v.add(key, hint, "%q is less than %s", text, leastProgress)
-	}
-}

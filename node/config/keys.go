@@ -111,6 +111,10 @@ func networkKeys() []Key {
 			Name: "etcd.progress_interval", Form: "DURATION", Doc: "interval of the progress notifications of an idle etcd watch; 5s by default",
 			text: func(c *Config) *string { return &c.Etcd.ProgressInterval },
 		},
+		{
+			Name: "log.slow_request", Form: "DURATION", Doc: "duration from which a row request is logged, with where it waited; 500ms by default",
+			text: func(c *Config) *string { return &c.Log.SlowRequest },
+		},
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"tidal/node/api"
 	"tidal/node/unstable/clip"
@@ -47,7 +48,8 @@ func (e *Effective) Validate() error {
 	v.addresses()
 	v.tls()
 	v.metrics()
-	v.etcd()
+	v.optionalDuration("etcd.progress_interval", v.c.Etcd.ProgressInterval, leastProgress)
+	v.optionalDuration("log.slow_request", v.c.Log.SlowRequest, leastSlow)
 	if more := len(v.problems) - maxProblems; more > 0 {
 		v.problems = append(v.problems[:maxProblems], fmt.Errorf("and %d more", more))
 	}
@@ -312,3 +314,13 @@ func checkHost(host string) error {
 }
 
 const hostBytes = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_"
+
+func (v *validator) optionalDuration(key, text string, least time.Duration) {
+	switch d, err := duration.Parse(text); {
+	case text == "":
+	case err != nil:
+		v.add(key, duration.Units, "%q is not a duration", text)
+	case d < least:
+		v.add(key, duration.Units, "%q is less than %s", text, least)
+	}
+}

@@ -60,6 +60,7 @@ func TestValidateNamesEachProblemWithHint(t *testing.T) {
 		{"cache without a unit", valid, func(c *config.Config) { c.Disk.Cache = "512" }, `disk.cache: "512" is less than 32MiB`},
 		{"progress without a unit", valid, func(c *config.Config) { c.Etcd.ProgressInterval = "5" }, `etcd.progress_interval: "5" is not a duration`},
 		{"progress too often", valid, func(c *config.Config) { c.Etcd.ProgressInterval = "0s" }, `etcd.progress_interval: "0s" is less than 100ms`},
+		{"every request is slow", valid, func(c *config.Config) { c.Log.SlowRequest = "0s" }, `log.slow_request: "0s" is less than 1ms`},
 		{"delay without a unit", valid, func(c *config.Config) { c.Node.DrainDelay = "5" }, `node.drain_delay: "5" is not a duration (the units are ms, s, m, h and d, as in 90s or 1d12h)`},
 		{"delay below zero", valid, func(c *config.Config) { c.Node.DrainDelay = "-1s" }, `node.drain_delay: "-1s" is not a duration`},
 		{"delay longer than a stop", valid, func(c *config.Config) { c.Node.DrainDelay = "1m" }, `node.drain_delay: "1m" is more than 15s`},

@@ -149,7 +149,7 @@ func (k *cluster) principal(*tls.ConnectionState) (api.Principal, error) {
 }
 
 // accessOf implements kv.Options.Access, also for the polls that the proxy makes in its own name.
-func (k *cluster) accessOf(string) *api.Access {
+func (k *cluster) accessOf(api.Principal) *api.Access {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.access

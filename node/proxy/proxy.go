@@ -67,6 +67,7 @@ func Run(ctx context.Context, o Options) error {
 		Members:   func() []api.Member { return []api.Member{{Node: name, Address: url}} }, // some clients go to the members
 		Ready:     func() bool { return cluster.health(server.CheckReady).Status == "ok" },
 		Table:     func(table string) (etcd.Table, bool) { return cluster.etcdTable(serving, table) },
+		AtLimit:   func(context.Context, api.TableID) bool { return false },
 		DiskUsage: func(api.TableID) (uint64, error) { return 0, nil },
 	})
 	s := server.NewProxy(server.ProxyOptions{

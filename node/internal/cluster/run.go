@@ -80,12 +80,13 @@ func (c *Cluster) Open(ctx context.Context) error {
 // maintain keeps replicas, peers and readiness in step with the metadata.
 func (c *Cluster) maintain(ctx context.Context) error {
 	var access []*wire.Access
+	var noAccess bool
 	var revoked []wire.Revocation
 	for {
 		change, delay := c.changed.Wait(), notify.UntilTick(time.Second)
 		v := c.View()
-		if !slices.Equal(v.Access, access) { // before reconcile, so that Replicas.AwaitReconciled covers it
-			access = v.Access
+		if !slices.Equal(v.Access, access) || v.Defaults.NoAccess != noAccess { // before reconcile, so that Replicas.AwaitReconciled covers it
+			access, noAccess = v.Access, v.Defaults.NoAccess
 			c.o.OnAccess()
 		}
 		if !meta.SameRevocations(v.Revoked, revoked) {

@@ -86,7 +86,7 @@ func (c *Cluster) describe(info *wire.Table, places map[api.TableID]string) api.
 	route, _ := c.Peers.Find(info.Name)
 	return api.Table{
 		Name: info.Name, ID: info.ID, Owner: route.Owner, Term: route.Term, Place: places[info.ID], Replicas: c.View().Replicas(info),
-		Moving: info.MoveReason(), History: info.History.Public(), ReadOnly: info.ReadOnly, Limits: info.Limits,
+		Moving: info.MoveReason(), History: info.History.Public(), ReadOnly: info.ReadOnly, Limits: info.Limits, InForce: c.View().LimitsOf(info),
 	}
 }
 

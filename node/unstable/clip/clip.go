@@ -1,6 +1,9 @@
 package clip
 
-import "strings"
+import (
+	"strconv"
+	"strings"
+)
 
 const inputBytes = 100
 
@@ -22,3 +25,14 @@ func Marked(s string, limit int) string {
 
 // Input shortens a user's input for an error message.
 func Input(s string) string { return Marked(s, inputBytes) }
+
+// Key returns a row's key for a report: up to limit of its bytes, with the escapes of a Go string. The result does not
+// refer to the key's memory.
+func Key(key string, limit int) string {
+	quoted := strconv.Quote(key[:min(len(key), limit)])
+	shown := strings.ReplaceAll(quoted[1:len(quoted)-1], `\"`, `"`)
+	if len(key) > limit {
+		return shown + "…"
+	}
+	return shown
+}

@@ -49,6 +49,12 @@ func TestEachAlertFiresOnItsFault(t *testing.T) {
 	m.run("fsfreeze", "--unfreeze", disk)
 	m.quiet()
 
+	c.admin(t, 0, "tables limit t1 --size 64KiB")
+	c.must(t, 0, http.MethodPut, "/v1/tables/t1/rows/k", strings.Repeat("v", 60<<10), nil)
+	m.fires("TidalTableNearLimit")
+	c.admin(t, 0, "tables limit t1 --size none")
+	m.quiet()
+
 	m.run("fallocate", "--length", "50M", disk+"/filler")
 	m.fires("TidalDiskLow")
 	m.run("fallocate", "--length", "110M", disk+"/filler")

@@ -34,6 +34,7 @@ type noisyCalls struct {
 	phase     callerPhase
 	transport *http.Transport
 	took      time.Duration
+	unnamed   error // why `tidal clients` has not named the noisy client
 
 	mu                        sync.Mutex
 	succeeded, refused, broke int
@@ -71,7 +72,11 @@ func (h *neighbourhood) call(t *testing.T, k costlyCase, version api.Version, ph
 	}
 	close(start)
 	begun := time.Now()
-	<-time.After(length)
+	over := time.After(length)
+	if phase == readingPhase {
+		calls.unnamed = h.awaitCulprit(t, begun)
+	}
+	<-over
 	succeeded := func() error {
 		if h.allRunning() && calls.lacksSuccess() {
 			return errors.New("no success")
@@ -207,6 +212,8 @@ func (c *noisyCalls) violations() []string {
 		return []string{fmt.Sprintf("the request is refused: %q", c.illegal)}
 	case c.lacksSuccess():
 		return []string{"no request succeeded"}
+	case c.unnamed != nil:
+		return []string{c.unnamed.Error()}
 	}
 	return nil
 }

@@ -49,7 +49,7 @@ func (h *neighbourhood) prepare(t *testing.T, d dataset) api.Version {
 		}
 		h.loaded[d.table] = !d.consumed
 	}
-	h.c.admin(t, 0, "access grant noisy --role writer --etcd --table "+d.table)
+	h.c.admin(t, 0, "access grant "+h.noisyName()+" --role writer --etcd --table "+d.table)
 	return api.Version{Table: h.c.table(t, 0, d.table).ID, Index: loadedRevision}
 }
 

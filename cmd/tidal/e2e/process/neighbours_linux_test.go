@@ -15,7 +15,6 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/client"
-	"tidal/pki"
 )
 
 const (
@@ -30,11 +29,11 @@ const (
 
 func TestCostliestRequestsSpareNeighbours(t *testing.T) {
 	onDemand(t, "TIDAL_NEIGHBOURS", "neighbours")
-	demandNoViolations(t, selectCases(t, fullAnswer, os.Getenv("NEIGHBOURS_CASES")))
+	demandNoViolations(t, allTenants, selectCases(t, fullAnswer, os.Getenv("NEIGHBOURS_CASES")))
 }
 
 func TestSomeCostlyRequestsSpareNeighbours(t *testing.T) {
-	demandNoViolations(t, selectCases(t, shortAnswer, "(txn-compare|query-largest-answer|poll-large-revision)-grpc"))
+	demandNoViolations(t, fewTenants, selectCases(t, shortAnswer, "(txn-compare|query-largest-answer|poll-large-revision)-grpc"))
 }
 
 func TestEveryOperationHasCostliestRequestOnEachProtocol(t *testing.T) {
@@ -67,7 +66,7 @@ func controlNeighbours(t *testing.T, faults, name, words string) {
 	t.Helper()
 	for i := range runs(t, "TIDAL_CONTROLS", 0) {
 		t.Run(strconv.Itoa(i+1), func(t *testing.T) {
-			violations := newNeighbourhood(t, faults).run(t, selectCases(t, fullAnswer, name)[0])
+			violations := newNeighbourhood(t, faults, 0).run(t, selectCases(t, fullAnswer, name)[0])
 			text := strings.Join(violations, "\n")
 			t.Log(text)
 			if !strings.Contains(text, words) {
@@ -92,12 +91,12 @@ func selectCases(t *testing.T, answerBytes int, pattern string) []costlyCase {
 
 // demandNoViolations starts another cluster after a failed case, which may leave work behind. Each cluster has a subtest,
 // because a test has only one directory for its nodes.
-func demandNoViolations(t *testing.T, cases []costlyCase) {
+func demandNoViolations(t *testing.T, tenants int, cases []costlyCase) {
 	t.Helper()
 	for started := true; started && len(cases) > 0; {
 		started = false
 		t.Run("cluster", func(t *testing.T) {
-			h := newNeighbourhood(t, "")
+			h := newNeighbourhood(t, "", tenants)
 			started = true
 			for passed := true; passed && len(cases) > 0; cases = cases[1:] {
 				passed = t.Run(cases[0].String(), func(t *testing.T) {
@@ -106,34 +105,32 @@ func demandNoViolations(t *testing.T, cases []costlyCase) {
 					}
 				})
 			}
+			if len(cases) == 0 {
+				t.Run("overwrites-until-full", h.overwriteUntilFull)
+			}
 		})
 	}
 }
 
-// neighbourhood is a cluster that a noisy client shares with a quiet one.
+// neighbourhood is a cluster that a noisy client shares with quiet ones.
 type neighbourhood struct {
 	c       *cluster
 	admin   *client.Client
-	noisy   *tls.Config
+	tenants *tenants
+	cases   int         // that have begun
+	noisy   *tls.Config // of the current case
 	callers int
 	bound   int             // of a node's resident bytes
 	loaded  map[string]bool // the tables whose data is ready
 }
 
-func newNeighbourhood(t *testing.T, faults string) *neighbourhood {
+func newNeighbourhood(t *testing.T, faults string, tenants int) *neighbourhood {
 	t.Helper()
 	c := newCluster(t, clusterOptions{direct: true, faults: faults})
 	c.startAll(t)
-	code, out := c.tidal(t, "certs", "issue", "client", "noisy=admin", "--dir", c.certs()) // a load needs that role
-	if code != 0 {
-		t.Fatalf("certs issue: exit %d\n%s", code, out)
-	}
-	pair, err := pki.LoadClient(pki.ClientFiles(c.certs(), "noisy"), time.Now())
-	if err != nil {
-		t.Fatal(err)
-	}
+	admin := c.appClient(t)
 	return &neighbourhood{
-		c: c, admin: c.appClient(t), noisy: pair.NodeTLS(""),
+		c: c, admin: admin, tenants: startTenants(t, c, admin, tenants),
 		callers: runs(t, "NEIGHBOURS_CALLERS", 256), bound: manualMemoryBound(t), loaded: map[string]bool{},
 	}
 }
@@ -141,6 +138,7 @@ func newNeighbourhood(t *testing.T, faults string) *neighbourhood {
 // run sends a case's requests, first reading the answers and then not, and returns the violations.
 func (h *neighbourhood) run(t *testing.T, k costlyCase) (violations []string) {
 	t.Helper()
+	h.nextNoisy(t)
 	memory := sampleMemory(t, h.c.nodes)
 	quiet := startNeighbour(t, h.c, h.admin)
 	length := phaseLength
@@ -157,7 +155,7 @@ func (h *neighbourhood) run(t *testing.T, k costlyCase) (violations []string) {
 		peak := memory.takePeak(t)
 		t.Logf("%-7s %s; the neighbour's slowest write %v; peak memory %d MiB", phase, calls, slowest.Round(time.Millisecond), peak>>20)
 
-		found := slices.Concat(calls.violations(), harm, changes)
+		found := slices.Concat(calls.violations(), harm, h.tenants.report(), changes)
 		if peak > h.bound {
 			found = append(found, fmt.Sprintf("a node took %d MiB of memory, and the manual's bound is %d MiB", peak>>20, h.bound>>20))
 		}

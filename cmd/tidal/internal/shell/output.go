@@ -53,12 +53,12 @@ func (a *App) WriteJSON(v any) error {
 	if err := e.Encode(v); err != nil {
 		return err
 	}
-	_, err := io.WriteString(a.Stdout, escapeForTerminal(text.String()))
+	_, err := io.WriteString(a.Stdout, EscapeJSON(text.String()))
 	return err
 }
 
-// escapeForTerminal escapes the characters that JSON allows in a string, and on which a terminal may act.
-func escapeForTerminal(text string) string {
+// EscapeJSON escapes the characters that JSON allows in a string, and on which a terminal may act.
+func EscapeJSON(text string) string {
 	var b strings.Builder
 	for _, r := range text {
 		if r <= '~' || tui.Clean(string(r)) == string(r) {

@@ -1,7 +1,6 @@
 package view
 
 import (
-	"cmp"
 	"math"
 	"slices"
 	"strconv"
@@ -33,9 +32,9 @@ func WriteTables(a shell.App, tables []api.Table) error {
 	if readOnly {
 		headings = append(headings, "READ-ONLY")
 	}
-	limits := slices.ContainsFunc(tables, func(t api.Table) bool { return t.Limits != api.TableLimits{} })
+	limits := slices.ContainsFunc(tables, func(t api.Table) bool { return t.InForce.Size > 0 })
 	if limits {
-		headings = append(headings, "TXN-OPS", "REQUEST-SIZE")
+		headings = append(headings, "SIZE-LIMIT")
 	}
 	rows := make([][]string, 0, len(tables))
 	for _, t := range tables {
@@ -58,7 +57,7 @@ func WriteTables(a shell.App, tables []api.Table) error {
 			row = append(row, strconv.FormatBool(t.ReadOnly))
 		}
 		if limits {
-			row = append(row, strconv.Itoa(cmp.Or(t.Limits.TxnOps, api.DefaultTxnOps)), shell.ByteSize(int64(cmp.Or(t.Limits.RequestBytes, api.DefaultRequestBytes))))
+			row = append(row, SizeLimit(t))
 		}
 		rows = append(rows, row)
 	}

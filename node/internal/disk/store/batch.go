@@ -19,6 +19,7 @@ type Batch struct {
 	err  error
 
 	meter         Meter
+	metered       int      // rows
 	growingFrom   int      // bytes of b while another goroutine enlarges it, otherwise 0
 	files         []string // see Spill
 	runs          []Run

@@ -21,7 +21,18 @@ func (m Meter) Spend(bytes int) error {
 }
 
 // SetMeter reports the batch's further reads and writes to m, and those of the views that it opens from here on.
-func (b *Batch) SetMeter(m Meter) { b.meter = m }
+func (b *Batch) SetMeter(m Meter) {
+	b.meter = nil
+	if m != nil {
+		b.meter = func(rows int) error {
+			b.metered += rows
+			return m(rows)
+		}
+	}
+}
+
+// Metered returns the rows that the batch and its views have reported to a meter.
+func (b *Batch) Metered() int { return b.metered }
 
 // SetMeter reports the view's further reads to m, and those of the views that it opens from here on.
 func (v *View) SetMeter(m Meter) { v.meter = m }

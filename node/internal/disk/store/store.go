@@ -45,6 +45,8 @@ type Options struct {
 	NoSpace func()
 	// Opening receives the progress of Open through the manifest and the logs; it may be nil.
 	Opening func(file string, offset int64)
+	// Synced is told the time of each sync of the WAL. It may be nil.
+	Synced func(time.Duration)
 	// Paced spreads flushes, compactions and deletions over time while few writes arrive, and keeps the
 	// latter two from delaying a restart. It also bounds the time of sideloading. It needs WatchLoad.
 	Paced bool
@@ -109,7 +111,7 @@ func Open(dir string, o Options) (*DB, error) {
 	if ev.log == nil {
 		ev.log = slog.New(slog.DiscardHandler)
 	}
-	ev.disk = &watchedFS{FS: disk, log: ev.log, report: func(e *DiskError) { ev.reportFatal(e) }, hasFatal: o.Fatal != nil, opening: o.Opening}
+	ev.disk = &watchedFS{FS: disk, log: ev.log, report: func(e *DiskError) { ev.reportFatal(e) }, hasFatal: o.Fatal != nil, opening: o.Opening, synced: o.Synced}
 	size := o.CacheBytes
 	if size == 0 {
 		size = 64 << 20

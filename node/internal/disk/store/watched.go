@@ -59,6 +59,7 @@ type watchedFS struct {
 	log      *slog.Logger
 	report   func(*DiskError)
 	opening  func(string, int64)       // Options.Opening
+	synced   func(time.Duration)       // Options.Synced
 	hasFatal bool                      // Options.Fatal is set and ends the process
 	opened   atomic.Bool               // Open has finished, so failures to create a WAL must be retried
 	manifest atomic.Pointer[extent]    // synced length of the manifest
@@ -277,7 +278,11 @@ func (f *watchedFile) SyncTo(length int64) (whole bool, err error) {
 }
 
 func (f *watchedFile) afterSync(begun time.Time, err error) error {
-	if took := time.Since(begun); took >= slowSync && !within(f.fs.warned.Load(), warnInterval) {
+	took := time.Since(begun)
+	if f.fs.synced != nil && isLog(f.name) {
+		f.fs.synced(took)
+	}
+	if took >= slowSync && !within(f.fs.warned.Load(), warnInterval) {
 		f.fs.warned.Store(new(time.Now()))
 		f.fs.log.Warn("slow disk", "operation", "sync", "file", f.name, "duration", took)
 	}

@@ -142,6 +142,25 @@ func (t *Txn) Any(f func(Op) bool) bool {
 	return false
 }
 
+// FirstKey returns the first key that the transaction names, or "".
+func (t *Txn) FirstKey() (key string) {
+	if len(t.If) > 0 {
+		return t.If[0].Span.From
+	}
+	t.Any(func(op Op) bool {
+		switch {
+		case op.Range != nil:
+			key = op.Range.Span.From
+		case op.Put != nil:
+			key = op.Put.Key
+		case op.Delete != nil:
+			key = op.Delete.Span.From
+		}
+		return key != ""
+	})
+	return key
+}
+
 // Writes reports whether any branch has a put or a delete.
 func (t *Txn) Writes() bool {
 	return t.Any(func(op Op) bool { return op.Put != nil || op.Delete != nil })

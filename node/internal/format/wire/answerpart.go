@@ -1,6 +1,9 @@
 package wire
 
-import "math"
+import (
+	"math"
+	"time"
+)
 
 // answerPartFormat is not a format of responses, so that a reply shows which of the two it is.
 const answerPartFormat = 0x80
@@ -44,4 +47,36 @@ func CutAnswerRoom(reply []byte) (bytes int, rest []byte, err error) {
 	r := NewReader(reply[1:])
 	bytes = int(min(r.Uvarint("room"), math.MaxInt32))
 	return bytes, r.Rest(), r.Err()
+}
+
+// answerCostsFormat begins a reply that tells what its request has cost the owner. It needs Level4.
+const answerCostsFormat = 0x82
+
+// AnswerCosts is what a forwarded request has cost the owner.
+type AnswerCosts struct {
+	Rows  int
+	Times []time.Duration // by trace.Stage
+}
+
+// AppendAnswerCosts appends what precedes the rest of such a reply, which may begin with the answer's room.
+func AppendAnswerCosts(dst []byte, c AnswerCosts) []byte {
+	dst = AppendUvarint(append(dst, answerCostsFormat), uint64(c.Rows))
+	dst = AppendUvarint(dst, uint64(len(c.Times)))
+	for _, d := range c.Times {
+		dst = AppendUvarint(dst, uint64(d.Milliseconds()))
+	}
+	return dst
+}
+
+// CutAnswerCosts is the inverse of AppendAnswerCosts. The costs are zero if the reply does not tell.
+func CutAnswerCosts(reply []byte) (c AnswerCosts, rest []byte, err error) {
+	if len(reply) == 0 || reply[0] != answerCostsFormat {
+		return c, reply, nil
+	}
+	r := NewReader(reply[1:])
+	c.Rows = int(min(r.Uvarint("rows"), math.MaxInt32))
+	for range r.Count("stages", 1) {
+		c.Times = append(c.Times, r.millis("time of a stage"))
+	}
+	return c, r.Rest(), r.Err()
 }

@@ -82,7 +82,8 @@ func someError() *api.Error {
 // This test fails when a field of a format is added and its codec
 // forgets it: every field of the samples is set, and must come back.
 func TestAllFieldsSurviveRoundTrip(t *testing.T) {
-	hello := someHello()
+	hello, limited := someHello(), *someError()
+	limited.Limited = true
 	samples := map[string]struct {
 		value  any
 		encode func() []byte
@@ -109,8 +110,8 @@ func TestAllFieldsSurviveRoundTrip(t *testing.T) {
 			func(b []byte) (any, error) { p, err := wire.DecodeResponse(b); return value(p), err },
 		},
 		"error": {
-			*someError(),
-			func() []byte { return wire.AppendError(nil, someError()) },
+			limited,
+			func() []byte { return wire.AppendError(nil, &limited) },
 			func(b []byte) (any, error) { e, err := wire.DecodeError(b); return value(e), err },
 		},
 		"digest call": {

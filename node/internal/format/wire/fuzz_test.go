@@ -55,6 +55,10 @@ func forms() []form {
 	order := wire.Order{Action: api.NodeDrain, Order: api.NodeOrder{TTL: "30s", Epoch: 7, By: "ann"}, Principal: api.Principal{Name: "ann", Role: api.RoleAdmin}}
 	report := api.NodeReport{Node: "a", Phase: "serving", Claim: &api.Claim{By: "ann", Epoch: 9, EndsIn: "29s"}, Certificates: &api.Certificates{Serial: "12ab", Roots: []api.Root{{Subject: "root"}}}}
 	request := func(b []byte) (*api.Request, error) { return wire.DecodeRequest(b, now()) }
+	costs := func(b []byte) (wire.AnswerCosts, error) {
+		c, _, err := wire.CutAnswerCosts(b)
+		return c, err
+	}
 	return []form{
 		formOf("hello", wire.AppendHello(nil, &hello), byPointer(wire.AppendHello), wire.DecodeHello),
 		formOf("heartbeat", wire.AppendHeartbeat(nil, someHeartbeat()), byValue(wire.AppendHeartbeat), wire.DecodeHeartbeat),
@@ -64,6 +68,9 @@ func forms() []form {
 		formOf("request", wire.AppendRequest(nil, someRequest(), now()), func(q *api.Request) []byte { return wire.AppendRequest(nil, q, now()) }, request),
 		formOf("response", wire.AppendResponse(nil, someResponse()), byValue(wire.AppendResponse), wire.DecodeResponse),
 		formOf("error", wire.AppendError(nil, someError()), byValue(wire.AppendError), wire.DecodeError),
+		formOf("error of a limit", wire.AppendError(nil, &api.Error{Code: api.CodeTableFull, Limited: true}), byValue(wire.AppendError), wire.DecodeError),
+		formOf("defaults", wire.AppendDefaults(nil, &api.Defaults{Limits: api.TableLimits{Size: api.MaxSizeLimit, Reads: api.NoLimit}, NoAccess: true}), byPointer(wire.AppendDefaults), wire.DecodeDefaults),
+		formOf("costs of an answer", wire.AppendAnswerCosts(nil, wire.AnswerCosts{Rows: 9, Times: []time.Duration{0, time.Second}}), byValue(wire.AppendAnswerCosts), costs),
 		formOf("renewal", wire.AppendRenewal(nil, wire.Renewal{Term: 3, Index: 70_000}), byValue(wire.AppendRenewal), wire.DecodeRenewal),
 		formOf("client's request", wire.AppendClientRequest(nil, someClientRequest()), byValue(wire.AppendClientRequest), wire.DecodeClientRequest),
 		formOf("client's response", wire.AppendClientResponse(nil, &wire.ClientResponse{Response: *someResponse()}), byValue(wire.AppendClientResponse), wire.DecodeClientResponse),

@@ -47,6 +47,7 @@ const (
 	MetaSetReadOnly
 	MetaReserve
 	MetaSetLimits
+	MetaSetDefaults
 )
 
 // String returns the kind's name, as in logs.
@@ -85,6 +86,7 @@ func (k MetaKind) String() string {
 		MetaSetReadOnly:        "set-read-only",
 		MetaSetLimits:          "set-limits",
 		MetaReserve:            "reserve",
+		MetaSetDefaults:        "set-defaults",
 	}
 	if k > 0 && int(k) < len(names) {
 		return names[k]
@@ -132,6 +134,8 @@ type MetaCommand struct {
 	Reached  []api.Reached    // reach
 	ReadOnly bool             // set-read-only, which has the fields of drop
 	Limits   api.LimitsChange // set-limits, likewise
+
+	Defaults api.DefaultsChange // set-defaults
 }
 
 // AppendMetaCommand appends the stored form of c: the fields of its kind alone.
@@ -163,6 +167,8 @@ func AppendMetaCommand(dst []byte, c *MetaCommand) []byte {
 		dst = appendKeysCommand(dst, &c.Keys)
 	case MetaReach, MetaReserve:
 		dst = appendReached(dst, c.Reached)
+	case MetaSetDefaults:
+		dst = appendDefaultsChange(dst, &c.Defaults)
 	case MetaRotate:
 		dst = appendRotation(dst, &c.Rotation)
 	case MetaNoteDisk:
@@ -210,6 +216,8 @@ func DecodeMetaCommand(b []byte) (MetaCommand, error) {
 		c.Keys = readKeysCommand(r)
 	case MetaReach, MetaReserve:
 		c.Reached = readReached(r)
+	case MetaSetDefaults:
+		c.Defaults = readDefaultsChange(r)
 	case MetaRotate:
 		c.Rotation = readRotation(r)
 	case MetaNoteDisk:

@@ -14,6 +14,9 @@ const (
 	responseFormat = 1
 	errorFormat    = 1
 
+	// errorLimited is the format of an error with Limited, which needs feature level 4. It has the fields of errorFormat.
+	errorLimited = 2
+
 	// responseApplied is the format of a response from a table with history, which needs feature level 3: the applied
 	// position, and then a response of responseFormat.
 	responseApplied = 2
@@ -207,7 +210,11 @@ func DecodeResponse(b []byte) (*api.Response, error) {
 
 // AppendError appends e. Message and hint are truncated to 4 KiB each.
 func AppendError(dst []byte, e *api.Error) []byte {
-	dst = append(dst, errorFormat)
+	format := byte(errorFormat)
+	if e.Limited {
+		format = errorLimited
+	}
+	dst = append(dst, format)
 	dst = AppendString(dst, clip.To(string(e.Code), maxCode))
 	dst = AppendString(dst, clip.To(e.Message, maxErrorText))
 	dst = AppendString(dst, clip.To(e.Hint, maxErrorText))
@@ -219,8 +226,14 @@ func AppendError(dst []byte, e *api.Error) []byte {
 // DecodeError is the inverse of AppendError.
 func DecodeError(b []byte) (*api.Error, error) {
 	r := NewReader(b)
-	r.format("error format", errorFormat)
+	limited := len(b) > 0 && b[0] == errorLimited
+	if limited {
+		r.Byte("error format")
+	} else {
+		r.format("error format", errorFormat)
+	}
 	e := &api.Error{
+		Limited:    limited,
 		Code:       api.Code(r.String("code", maxCode)),
 		Message:    r.String("message", maxErrorText),
 		Hint:       r.String("hint", maxErrorText),

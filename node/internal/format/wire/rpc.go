@@ -38,12 +38,13 @@ const (
 	MethodExport                       // a part of an export, for a node that relays it
 	MethodFresh                        // wait until the callee acts on all committed changes of the metadata
 	MethodAnswerPart                   // the next part of a response that is too large for one reply
+	MethodKeyUsage                     // what fills a table, from the callee's replica
 )
 
 // ForClient reports whether a method carries a client's rows. The others keep the cluster running, and take
 // precedence under overload.
 func (m Method) ForClient() bool {
-	return m == MethodForward || m == MethodRelay || m == MethodImport || m == MethodExport || m == MethodAnswerPart
+	return m == MethodForward || m == MethodRelay || m == MethodImport || m == MethodExport || m == MethodAnswerPart || m == MethodKeyUsage
 }
 
 // Call is one call's frame.

@@ -38,7 +38,7 @@ func appendMarks(dst []byte, t *Table) []byte {
 		dst = appendHistory(dst, t.History)
 	}
 	dst = AppendBool(AppendUvarint(AppendUvarint(dst, uint64(t.Start)), uint64(t.Reserved)), t.ReadOnly)
-	return AppendUvarint(AppendUvarint(dst, uint64(t.Limits.TxnOps)), uint64(t.Limits.RequestBytes))
+	return appendLimits(dst, t.Limits)
 }
 
 func readMarks(r *Reader, t *Table) {
@@ -46,29 +46,7 @@ func readMarks(r *Reader, t *Table) {
 		t.History = readHistory(r)
 	}
 	t.TableMarks = TableMarks{Start: r.revision("start"), Reserved: r.revision("reserved revision"), ReadOnly: r.Bool("read-only")}
-	t.Limits = api.TableLimits{TxnOps: r.tableLimit(api.MaxTxnOps), RequestBytes: r.tableLimit(api.MaxRequestBytes)}
-}
-
-func (r *Reader) tableLimit(most uint64) int { return int(min(r.Uvarint("limit"), most)) }
-
-func appendLimitsChange(dst []byte, c api.LimitsChange) []byte {
-	for _, limit := range []*int{c.TxnOps, c.RequestBytes} {
-		dst = AppendBool(dst, limit != nil)
-		if limit != nil {
-			dst = AppendUvarint(dst, uint64(*limit))
-		}
-	}
-	return dst
-}
-
-func readLimitsChange(r *Reader) (c api.LimitsChange) {
-	if r.Bool("limit") {
-		c.TxnOps = new(r.tableLimit(api.MaxTxnOps))
-	}
-	if r.Bool("limit") {
-		c.RequestBytes = new(r.tableLimit(api.MaxRequestBytes))
-	}
-	return c
+	t.Limits = readLimits(r)
 }
 
 // revision reads a revision, low enough to add steps to it.

@@ -3,6 +3,7 @@ package etcd
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -82,15 +83,25 @@ func (c *call) status(ctx context.Context, _ *pb.StatusRequest) (*pb.StatusRespo
 	} else {
 		out.Errors = append(out.Errors, rpctypes.ErrNoLeader.Error())
 	}
-	for _, node := range t.Full {
+	out.DbSizeQuota = t.SizeLimit
+	for _, node := range c.withoutSpace(ctx, &t) {
 		out.Errors = append(out.Errors, fmt.Sprintf("memberID:%d alarm:NOSPACE", memberID(node)))
 	}
 	return out, nil
 }
 
-// alarm lists the full disks among the table's replicas. Such an alarm ends when there is space again, so disarming
+// withoutSpace returns the nodes that have the alarm NOSPACE: those with a replica on a full disk, and the owner of a
+// table at its size limit.
+func (c *call) withoutSpace(ctx context.Context, t *Table) []string {
+	if t.SizeLimit > 0 && t.Owner != "" && !slices.Contains(t.Full, t.Owner) && c.s.o.AtLimit(ctx, t.ID) {
+		return append(t.Full, t.Owner)
+	}
+	return t.Full
+}
+
+// alarm lists the nodes on which the table has no space. Such an alarm ends when there is space again, so disarming
 // it succeeds and changes nothing.
-func (c *call) alarm(_ context.Context, req *pb.AlarmRequest) (*pb.AlarmResponse, error) {
+func (c *call) alarm(ctx context.Context, req *pb.AlarmRequest) (*pb.AlarmResponse, error) {
 	t, h, err := c.table()
 	if err != nil {
 		return nil, err
@@ -101,7 +112,7 @@ func (c *call) alarm(_ context.Context, req *pb.AlarmRequest) (*pb.AlarmResponse
 		if req.GetAlarm() != pb.AlarmType_NONE && req.GetAlarm() != pb.AlarmType_NOSPACE {
 			break
 		}
-		for _, node := range t.Full {
+		for _, node := range c.withoutSpace(ctx, &t) {
 			out.Alarms = append(out.Alarms, &pb.AlarmMember{MemberID: memberID(node), Alarm: pb.AlarmType_NOSPACE})
 		}
 	case pb.AlarmRequest_DEACTIVATE:

@@ -87,7 +87,7 @@ func (c *call) observeLeader(ctx context.Context, name []byte, room *answer.Clai
 	}
 	send := func(h history.Header, row *history.Row) error {
 		room.SendTo(c.receiver) // it stays, for the later events of a notice
-		return c.send(ctx, &v3electionpb.LeaderResponse{Header: c.s.header(h), Kv: keyValue(row)}, nil)
+		return c.reply(ctx, &v3electionpb.LeaderResponse{Header: c.s.header(h), Kv: keyValue(row)}, nil)
 	}
 	w, leader := watch.Watch{Span: queueOf(name), Start: a.Revision + 1}, ""
 	if rows := a.Result.Results[0].Rows; len(rows) > 0 {

@@ -77,7 +77,7 @@ func etcdError(err error, code api.Code) error {
 		return rpctypes.ErrGRPCLeaseNotFound
 	case api.CodeLeaseExists:
 		return rpctypes.ErrGRPCLeaseExist
-	case api.CodeDiskFull:
+	case api.CodeDiskFull, api.CodeTableFull:
 		return rpctypes.ErrGRPCNoSpace
 	case api.CodeTooMany:
 		return rpctypes.ErrGRPCRequestTooManyRequests

@@ -129,14 +129,17 @@ func (c *call) renew(ctx context.Context, r *renewal) {
 	defer c.begin()()
 	defer close(r.done)
 	defer r.room.Release()
-	r.answer, r.err = patiently(ctx, func() (*history.Answer, error) { return c.s.o.Rows.RenewLease(ctx, c.Caller, history.LeaseID(r.id)) })
+	r.err = c.tracked(ctx, func(ctx context.Context) (err error) {
+		r.answer, err = patiently(ctx, func() (*history.Answer, error) { return c.s.o.Rows.RenewLease(ctx, c.Caller, history.LeaseID(r.id)) })
+		return err
+	})
 }
 
 func (c *call) answerRenewal(ctx context.Context, r *renewal) error {
 	if r.err != nil {
 		return r.err
 	}
-	err := c.send(ctx, &pb.LeaseKeepAliveResponse{Header: c.s.header(r.answer.Header), ID: r.id, TTL: leaseIn(r.answer).TTL}, nil)
+	err := c.reply(ctx, &pb.LeaseKeepAliveResponse{Header: c.s.header(r.answer.Header), ID: r.id, TTL: leaseIn(r.answer).TTL}, nil)
 	c.report(r.begun, err)
 	return err
 }

@@ -48,10 +48,14 @@ func createdAt(key string, revision int64) []history.Compare {
 }
 
 // step runs one transaction of a call that lasts. A drain waits for it. room gets the claim of its answer.
-func (c *call) step(ctx context.Context, t *history.Txn, room *answer.Claim) (*history.Answer, error) {
+func (c *call) step(ctx context.Context, t *history.Txn, room *answer.Claim) (a *history.Answer, err error) {
 	defer c.begin()()
 	defer room.Rest()
-	return patiently(ctx, func() (*history.Answer, error) { return c.s.o.Rows.Txn(answer.With(ctx, room), c.Caller, t) })
+	err = c.tracked(ctx, func(ctx context.Context) (failed error) {
+		a, failed = patiently(ctx, func() (*history.Answer, error) { return c.s.o.Rows.Txn(answer.With(ctx, room), c.Caller, t) })
+		return failed
+	})
+	return a, err
 }
 
 // contend returns once the contender is the first of its queue. One that gives up leaves the queue. One whose node stops

@@ -110,6 +110,7 @@ func newStartingRig(t *testing.T) *rig {
 		Node: "a", Rows: g.rows, Progress: 5 * time.Second, Log: log, Cluster: func() api.ClusterID { return api.ClusterID{1} },
 		Table:     func(string) (etcd.Table, bool) { return etcd.Table{ID: 1, Owner: "a", Term: 2, Full: g.full}, true },
 		Ready:     func() bool { return !g.unready.Load() },
+		AtLimit:   func(context.Context, api.TableID) bool { return false },
 		DiskUsage: func(api.TableID) (uint64, error) { return 0, nil },
 		Members: func() []api.Member {
 			return []api.Member{

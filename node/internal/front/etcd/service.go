@@ -20,7 +20,9 @@ import (
 	"tidal/node/api"
 	"tidal/node/internal/front/server"
 	"tidal/node/internal/rows/kv"
+	"tidal/node/internal/rows/traffic"
 	"tidal/node/internal/sys/answer"
+	"tidal/node/internal/sys/trace"
 	"tidal/node/unstable/sleep"
 )
 
@@ -51,11 +53,12 @@ const (
 
 // Table is a table as this node knows it, without asking another.
 type Table struct {
-	ID    api.TableID
-	Owner string // "" while there is none
-	Term  uint64
-	Index uint64   // of the last log entry that is known to be committed
-	Full  []string // nodes with a replica whose disks are full
+	ID        api.TableID
+	Owner     string // "" while there is none
+	Term      uint64
+	Index     uint64   // of the last log entry that is known to be committed
+	Full      []string // nodes with a replica whose disks are full
+	SizeLimit int64    // 0: none
 }
 
 // Options configure a Service. All are required.
@@ -68,6 +71,8 @@ type Options struct {
 	Members  func() []api.Member
 	Ready    func() bool // what /readyz reports
 	Table    func(name string) (Table, bool)
+	// AtLimit reports whether a table with a size limit has reached it.
+	AtLimit func(context.Context, api.TableID) bool
 	// DiskUsage returns the bytes of this node's replica of a table.
 	DiskUsage func(api.TableID) (uint64, error)
 	Log       *slog.Logger
@@ -120,6 +125,8 @@ type call struct {
 	kv.Caller
 
 	s             *Service
+	address       string
+	record        *traffic.Request // nil unless the call counts as traffic
 	receiver      *answer.Client
 	requireLeader bool            // the client wants to learn that the table has no owner
 	budgeted      bool            // a stream beyond its connection's freeStreams
@@ -145,10 +152,14 @@ func (s *Service) serve(ctx context.Context, m *method, c *call, client *server.
 	if err == nil {
 		defer client.Exit()
 		c.Caller, err = s.o.Rows.EtcdCaller(principal)
+		c.address = client.Address()
+		ctx, c.record = c.track(ctx, begun)
 	}
 	if err == nil {
 		err = c.execute(ctx, m, client)
 	}
+	c.record.End(refusalIn(err))
+	client.AuditRefusal(principal, m.name, c.Table, err)
 	// A stream reports its own requests. One that fails is a refusal too.
 	if m.rows && (!m.streams || api.CodeOf(err) != "") {
 		if m.lasts() {
@@ -177,6 +188,7 @@ func (c *call) execute(ctx context.Context, m *method, client *server.EtcdClient
 		defer c.begin()()
 		return m.serve(ctx, c)
 	}
+	c.record.Detach()
 	if c.budgeted {
 		open := c.s.streams.For(c.Table)
 		if open.Reserve(streamBytes) != nil {
@@ -212,7 +224,37 @@ func (c *call) report(begun time.Time, err error) {
 	if _, known := status.FromError(err); !known && !errors.Is(err, context.Canceled) && !errors.Is(err, context.DeadlineExceeded) {
 		code = api.AsError(err).Code
 	}
-	c.s.o.Rows.Report(kv.Outcome{Code: code, Took: time.Since(begun), Cut: err != nil && c.cut()})
+	c.s.o.Rows.Report(kv.Outcome{Code: code, Took: time.Since(begun), Cut: err != nil && c.cut(), Limited: kv.IsLimited(err)})
+}
+
+// track begins the record of a request in the node's traffic. A call that lasts has one for each of its requests.
+func (c *call) track(ctx context.Context, begun time.Time) (context.Context, *traffic.Request) {
+	return c.s.o.Rows.Track(ctx, traffic.Origin{Client: c.Principal.Name, Address: c.address, Table: c.Table}, begun)
+}
+
+// tracked runs one request of a call that lasts. If the request fails, so does the call, which counts that refusal.
+func (c *call) tracked(ctx context.Context, run func(context.Context) error) error {
+	ctx, record := c.track(ctx, time.Now())
+	defer record.End(nil)
+	return run(ctx)
+}
+
+func refusalIn(err error) *api.Error {
+	refusal, _ := errors.AsType[*api.Error](err)
+	return refusal
+}
+
+// take receives a request, and counts its bytes.
+func (c *call) take(ctx context.Context, m proto.Message, body *kv.Body) error {
+	err := c.receive(ctx, m, body)
+	c.record.Received(int(body.Held()))
+	return err
+}
+
+// reply sends a response as transport.send does, and counts its bytes.
+func (c *call) reply(ctx context.Context, m proto.Message, claim *answer.Claim) error {
+	c.record.Sent(proto.Size(m))
+	return c.send(ctx, m, claim)
 }
 
 // message is the pointer type of a protobuf message.
@@ -242,7 +284,7 @@ func unary[Q any, P message[Q], R proto.Message](f func(*call, context.Context, 
 		if err != nil {
 			return err
 		}
-		return c.send(ctx, resp, claim)
+		return c.reply(ctx, resp, claim)
 	}
 }
 
@@ -256,7 +298,7 @@ func (c *call) maxBytes(m proto.Message) int {
 
 // receiveOne receives the only request of a call.
 func (c *call) receiveOne(ctx context.Context, req proto.Message, body *kv.Body) error {
-	err := c.receive(ctx, req, body)
+	err := c.take(ctx, req, body)
 	if errors.Is(err, io.EOF) {
 		return status.Error(codes.InvalidArgument, "tidal: the call has no request")
 	}
@@ -271,7 +313,7 @@ func receiveAll[Q any, P message[Q]](ctx context.Context, c *call) (requests <-c
 		defer body.Release()
 		for {
 			req := P(new(Q))
-			if err := c.receive(ctx, req, &body); errors.Is(err, io.EOF) {
+			if err := c.take(ctx, req, &body); errors.Is(err, io.EOF) {
 				end <- nil
 				return
 			} else if err != nil {
@@ -303,7 +345,12 @@ func patiently[R any](ctx context.Context, try func() (R, error)) (R, error) {
 		if !refused || e.Code != api.CodeTooMany || e.RetryAfter == 0 || time.Until(deadline) < 2*pause {
 			return resp, err
 		}
-		if !sleep.For(ctx, pause/2+rand.N(pause/2)) { //nolint:gosec // spreads the attempts, not for security
+		wait, stage := pause/2+rand.N(pause/2), trace.Queue //nolint:gosec // spreads the attempts, not for security
+		if e.Limited {                                      // an earlier attempt would only be forwarded in vain
+			wait, stage = wait+e.RetryAfter, trace.Limit
+		}
+		trace.From(ctx).Enter(stage)
+		if time.Until(deadline) < wait+pause || !sleep.For(ctx, wait) {
 			return resp, err
 		}
 	}

@@ -102,7 +102,7 @@ func (w *watchCall) obey(ctx context.Context) (err error) {
 			case *pb.WatchRequest_CancelRequest:
 				err = w.cancel(ctx, r.CancelRequest.GetWatchId())
 			case *pb.WatchRequest_ProgressRequest:
-				err = w.stream.RequestProgress(ctx)
+				err = w.tracked(ctx, w.stream.RequestProgress)
 			}
 		case err = <-ended:
 			return err
@@ -126,7 +126,7 @@ func (w *watchCall) create(ctx context.Context, req *pb.WatchCreateRequest) erro
 	if !ok {
 		return w.refuse(ctx, reasonDuplicateID)
 	}
-	if err := w.stream.Add(ctx, id, spec); err != nil {
+	if err := w.tracked(ctx, func(ctx context.Context) error { return w.stream.Add(ctx, id, spec) }); err != nil {
 		return err
 	}
 	select {
@@ -252,7 +252,7 @@ func (w *watchCall) sendEvents(ctx context.Context, h *pb.ResponseHeader, state 
 		if state.fragment && size > fragmentBytes && len(resp.GetEvents()) > 0 {
 			resp.Fragment = true
 			w.room.SendTo(w.receiver) // it stays, for the events of the later fragments
-			if err := w.send(ctx, resp, nil); err != nil {
+			if err := w.reply(ctx, resp, nil); err != nil {
 				return err
 			}
 			w.room.Encode(ctx, fragmentBytes)
@@ -260,11 +260,11 @@ func (w *watchCall) sendEvents(ctx context.Context, h *pb.ResponseHeader, state 
 		}
 		resp.Events = append(resp.Events, event(&e))
 	}
-	return w.send(ctx, resp, w.room)
+	return w.reply(ctx, resp, w.room)
 }
 
 func (w *watchCall) respond(ctx context.Context, resp *pb.WatchResponse) error {
 	w.sending.Lock()
 	defer w.sending.Unlock()
-	return w.send(ctx, resp, nil)
+	return w.reply(ctx, resp, nil)
 }

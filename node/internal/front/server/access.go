@@ -3,20 +3,21 @@ package server
 import (
 	"context"
 	"net/http"
-	"slices"
 
 	"tidal/node/api"
 	"tidal/node/internal/format/apierr"
 	"tidal/node/unstable/clip"
 )
 
-// Access stores the grants of clients. Its errors are *api.Error.
+// Access stores the grants of clients, and the cluster's defaults. Its errors are *api.Error.
 type Access interface {
 	AccessList(ctx context.Context, local bool) ([]api.Access, error)
 	Grant(ctx context.Context, client string, g api.AccessGrant) (api.AccessResult, error)
 	RevokeGrants(ctx context.Context, client string, r api.AccessRevocation) (api.AccessResult, error)
 	ResetAccess(ctx context.Context, client string) (api.AccessResult, error)
 	CreateAccess(ctx context.Context, a api.Access) (api.AccessResult, error)
+	Defaults() api.Defaults
+	SetDefaults(ctx context.Context, change api.DefaultsChange) (api.DefaultsResult, error)
 }
 
 // maxAccess is the limit of a body with a client's grants.
@@ -38,11 +39,10 @@ func (x *exchange) listAccess() error {
 	if err != nil {
 		return err
 	}
-	own := slices.IndexFunc(list, func(a api.Access) bool { return a.Client == x.principal.Name })
-	if own >= 0 && x.principal.Role < api.RoleAdmin {
-		list = list[own : own+1]
+	if own := x.s.o.Rows.Confinement(x.principal); own != nil {
+		list = []api.Access{*own}
 	}
-	return x.json(http.StatusOK, api.AccessList{Caller: x.principal.Name, Clients: list})
+	return x.json(http.StatusOK, api.AccessList{Caller: x.principal.Name, Clients: list, NoAccess: x.s.o.Access.Defaults().NoAccess})
 }
 
 // grant answers POST /v1/access/{client}/grant.
@@ -80,16 +80,13 @@ func changeAccessBy[T any](x *exchange, what string, change func(context.Context
 	return x.changeAccess(func(ctx context.Context, client string) (api.AccessResult, error) { return change(ctx, client, body) })
 }
 
-// changeAccess changes the access of the client in the path, and logs who did.
+// changeAccess changes the access of the client in the path.
 func (x *exchange) changeAccess(change func(ctx context.Context, client string) (api.AccessResult, error)) error {
 	ctx, cancel := x.adminContext()
 	defer cancel()
 	result, err := change(ctx, x.param)
 	if err != nil {
 		return x.changeError(ctx, err)
-	}
-	if result.Changed {
-		x.s.o.Log.InfoContext(ctx, "access changed", "client", x.param, "by", x.principal.Name, "method", x.method, "route", x.route)
 	}
 	return x.json(http.StatusOK, result)
 }

@@ -36,6 +36,7 @@ func (x *exchange) send(part []byte) error {
 		nc, _ := x.r.Context().Value(connKey{}).(net.Conn)
 		x.client = clientOf(nc)
 	}
+	x.record.Sent(len(part))
 	return x.claim.Send(x.client, timedWriter{x.w}, part)
 }
 

@@ -3,8 +3,6 @@ package server
 import (
 	"crypto/tls"
 	"errors"
-	"net/url"
-	"slices"
 
 	"tidal/node/api"
 	"tidal/node/internal/format/apierr"
@@ -53,8 +51,7 @@ func (x *exchange) authorize(n need) error {
 		return err
 	}
 	if x.rt.variable == "table" && x.route != tablePath { // its rows; getTable checks the table itself
-		table, _ := url.PathUnescape(x.param) // the handler refuses a broken name
-		return x.s.o.Rows.Authorize(x.principal, table, n.role())
+		return x.s.o.Rows.Authorize(x.principal, x.tableParam(), n.role()) // the handler refuses a broken name
 	}
 	return kv.RequireRole(x.principal, n.role())
 }
@@ -82,17 +79,6 @@ func (s *Server) identify(cs *tls.ConnectionState) (api.Principal, error) {
 	}
 	return principal, err
 }
-
-// visible returns the entries of a list that belong to tables that the client may see.
-func visible[T any](x *exchange, list []T, table func(*T) string) []T {
-	shown := x.s.o.Rows.Visible(x.principal)
-	if shown == nil {
-		return list
-	}
-	return slices.DeleteFunc(list, func(entry T) bool { return !shown(table(&entry)) })
-}
-
-func nameOfTable(t *api.Table) string { return t.Name }
 
 func errExpired() error {
 	return &api.Error{

@@ -57,6 +57,7 @@ func (x *exchange) watchChanges() error {
 	if after, err = x.beginWatch(ctx, stream, c, w, after); err != nil {
 		return err
 	}
+	x.record.Detach()
 	out := x.newChangeWriter(ctx)
 	x.writeHeader(http.StatusOK)
 	if x.r.Method == http.MethodHead {

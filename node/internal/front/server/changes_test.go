@@ -94,8 +94,8 @@ func newWatchFixture(t *testing.T) *watchFixture {
 	g := &watchFixture{fixture: newFixture(t), table: &polledTable{changed: make(chan struct{})}}
 	g.rows = kv.New(kv.Options{
 		Node: "a", Router: g.table, Level: func() uint64 { return 3 }, Report: func(kv.Outcome) { g.reported.Add(1) },
-		Access: func(name string) *api.Access {
-			if name == "node/a" { // the feed's
+		Access: func(p api.Principal) *api.Access {
+			if kv.IsNode(p) { // the feed's
 				return nil
 			}
 			return g.access.Load()

@@ -43,10 +43,11 @@ type Etcd interface {
 
 // EtcdClient is the client of an HTTP/2 connection, or of one request to the JSON gateway.
 type EtcdClient struct {
-	s      *Server
-	client *answer.Client
-	tls    *tls.ConnectionState
-	admit  func() error // takes a place in the budget of connections
+	s       *Server
+	client  *answer.Client
+	tls     *tls.ConnectionState
+	address string
+	admit   func() error // takes a place in the budget of connections
 
 	calls      atomic.Int64 // open, including streams
 	lastActive atomic.Int64 // last end of a call, in nanoseconds after Server.started
@@ -56,9 +57,15 @@ type EtcdClient struct {
 
 func (s *Server) newEtcdClient(nc net.Conn, cs *tls.ConnectionState) *EtcdClient {
 	c := &EtcdClient{s: s, client: clientOf(nc), tls: cs, leaving: make(chan struct{}), admit: func() error { return nil }}
+	if nc != nil {
+		c.address = nc.RemoteAddr().String()
+	}
 	c.touch()
 	return c
 }
+
+// Address returns that of the client.
+func (c *EtcdClient) Address() string { return c.address }
 
 // Enter authenticates a call. Unless it returns an error, which is an *api.Error, Exit must follow.
 func (c *EtcdClient) Enter() (api.Principal, error) {

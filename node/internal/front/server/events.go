@@ -137,6 +137,7 @@ type eventWriter struct {
 
 // write sends the events and reports success.
 func (o *eventWriter) write(list []api.Event) bool {
+	list = o.x.visibleEvents(list)
 	for i := range list {
 		// The call fails only on connections without deadlines.
 		_ = o.control.SetWriteDeadline(time.Now().Add(eventTimeout))

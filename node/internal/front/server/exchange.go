@@ -17,6 +17,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/internal/format/apierr"
 	"tidal/node/internal/rows/kv"
+	"tidal/node/internal/rows/traffic"
 	"tidal/node/internal/sys/answer"
 	"tidal/node/unstable/clip"
 	"tidal/node/unstable/duration"
@@ -54,14 +55,18 @@ type exchange struct {
 
 	rt            *route // nil for an unknown path
 	route, method string // for the event
+	needs         need
 	status        int
 	code          api.Code
-	bodyRead      bool // the request's body was read to its end
-	wrote         bool // the response has begun
+	refusal       *api.Error // nil unless the answer is an error
+	object        []byte     // the body, if readJSON has read it
+	bodyRead      bool       // the request's body was read to its end
+	wrote         bool       // the response has begun
 
-	held   kv.Body        // of the request
-	claim  *answer.Claim  // of the response; nil unless that may be large
-	client *answer.Client // nil until a claim needs it
+	record *traffic.Request // nil unless the request counts as traffic
+	held   kv.Body          // of the request
+	claim  *answer.Claim    // of the response; nil unless that may be large
+	client *answer.Client   // nil until a claim needs it
 }
 
 // finish turns a panic into an error response, and reports the request to Options.Observe.
@@ -82,6 +87,9 @@ func (x *exchange) finish() {
 		x.fail(api.AsError(errPanic))
 	}
 	e := Event{Route: x.route, Method: x.method, Status: x.status, Code: x.code, Took: time.Since(x.start), Cut: half || x.aborted()}
+	e.Limited = x.refusal != nil && x.refusal.Limited
+	x.record.End(x.refusal)
+	x.audit()
 	if x.rt != nil && x.rt.counted {
 		x.s.observeRow(e)
 	} else {
@@ -105,7 +113,7 @@ func (x *exchange) fail(err error) {
 	if kind.Code == api.CodeInternal && !errors.Is(err, e) {
 		x.s.o.Log.Error("a request failed", "route", x.route, "method", x.method, "error", err)
 	}
-	x.code = e.Code
+	x.code, x.refusal = e.Code, e
 	h := x.w.Header()
 	h["Cache-Control"] = []string{"no-store"}
 	if e.Code == api.CodeUnauthorized {
@@ -272,6 +280,7 @@ func (x *exchange) body(limit int, what string) ([]byte, error) {
 		}
 		m, err := in.Read(buf[len(buf):cap(buf)])
 		buf = buf[:len(buf)+m]
+		x.record.Received(m)
 		if errors.Is(err, io.EOF) {
 			break
 		}

@@ -314,6 +314,7 @@ type fixture struct {
 	mu   struct {
 		sync.Mutex
 		events []server.Event
+		audits []server.Audit
 	}
 	role    api.Role // of a client without TLS, if it is not admin
 	noLanes bool     // net/http serves every request
@@ -327,7 +328,12 @@ func newFixture(t *testing.T) *fixture {
 	}}
 	g.Server = server.New(server.Options{
 		Node: "a", Rows: g.service(), Tables: g.backend, Revisions: g.backend, State: g.backend, Nodes: g.backend, Members: g.backend, Certs: g.backend, Watch: g.backend, Rolls: g.backend, Level: g.backend, Scale: g.backend, Access: g.backend, Programs: g.backend, TableID: g.tableID, CheckTable: g.checkTable,
-		Export: exportThree,
+		Export: exportThree, Diagnosis: g.backend,
+		Audit: func(a *server.Audit) {
+			g.mu.Lock()
+			defer g.mu.Unlock()
+			g.mu.audits = append(g.mu.audits, *a)
+		},
 		Identify: func(cs *tls.ConnectionState) (api.Principal, error) {
 			if g.role != api.RoleNone {
 				return api.Principal{Name: "local", Role: g.role}, nil
@@ -465,4 +471,20 @@ func (b *backend) ResetAccess(ctx context.Context, client string) (api.AccessRes
 	b.name = client
 	b.await(ctx)
 	return api.AccessResult{}, b.err
+}
+
+func (*backend) Defaults() api.Defaults { return api.Defaults{} }
+
+func (b *backend) SetDefaults(ctx context.Context, _ api.DefaultsChange) (api.DefaultsResult, error) {
+	b.await(ctx)
+	return api.DefaultsResult{}, b.err
+}
+
+func (*backend) Traffic(string) api.Traffic { return api.Traffic{} }
+func (*backend) RecentLog() string          { return "" }
+func (*backend) Configuration() string      { return "" }
+
+func (b *backend) KeyUsage(ctx context.Context, table string, _ api.KeyUsageQuery) (api.KeyUsage, error) {
+	b.await(ctx)
+	return api.KeyUsage{Table: table}, b.err
 }

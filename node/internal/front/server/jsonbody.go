@@ -24,6 +24,9 @@ func readJSON[T any](x *exchange, limit int, what string) (T, error) {
 	if err == nil {
 		err = parseObject(body, &object, what)
 	}
+	if err == nil {
+		x.object = body
+	}
 	return object, err
 }
 

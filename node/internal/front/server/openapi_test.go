@@ -85,6 +85,10 @@ func parameters() map[string]object {
 		"exclude":              enum("As in etcd: an alarm to ignore. It may be repeated.", "NOSPACE", "CORRUPT"),
 		"verbose":              enum("As in etcd. It changes nothing, since an answer always has its reasons.", "", "true"),
 		"revisions":            enum("Whether a history table comes with its revision, its leases and the heads of its rows.", "false", "true"),
+		"depth":                number("Separators in a prefix, without one at the start of a key.", 0, api.MaxUsageDepth, 1),
+		"separator":            {"in": "query", "description": "The text that ends a part of a key.", "schema": object{"type": "string", "maxLength": api.MaxUsageSeparator, "default": "/"}},
+		"kind":                 {"in": "query", "required": true, "description": "What is profiled.", "schema": object{"type": "string", "enum": []string{"cpu", "heap", "goroutine"}}},
+		"seconds":              number("The length of a profile of the CPU.", 0, 60, 10),
 		"tables":               enum("Whether to list the replicas.", "true", "false"),
 
 		api.HeaderTimeout:       str("header", "The client's timeout, with its unit, as 1.5s."),

@@ -17,8 +17,8 @@ func operationID(line string) string {
 		"DELETE" + table + "/rows/{key}": "deleteRow", "GET" + table + "/rows": "scanRows", "POST" + table + "/rows": "writeBatch",
 		"GET /v1/stream": "openStream", "POST /v1/proxy/{table}": "serveProxy", "PUT" + table + "/limits": "setLimits",
 
-		"POST" + table + "/compact": "compactTable",
-		"DELETE" + table + "/rows":  "deleteRows", "POST" + table + "/txn": "runTransaction", "GET" + table + "/changes": "watchChanges",
+		"POST" + table + "/compact": "compactTable", "GET" + table + "/usage": "getTableUsage", "PUT /v1/cluster/defaults": "setClusterDefaults",
+		"DELETE" + table + "/rows": "deleteRows", "POST" + table + "/txn": "runTransaction", "GET" + table + "/changes": "watchChanges",
 		"GET" + table + "/leases": "listLeases", "POST" + table + "/leases": "grantLease", "GET" + table + "/leases/{lease}": "getLease",
 		"POST" + table + "/leases/{lease}/renew": "renewLease", "DELETE" + table + "/leases/{lease}": "revokeLease", "GET" + table + "/locks": "listLocks",
 

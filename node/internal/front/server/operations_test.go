@@ -52,7 +52,7 @@ func routing(more ...api.Code) []api.Code {
 
 // writing returns the error codes of writes.
 func writing(more ...api.Code) []api.Code {
-	return routing(append(more, api.CodeBehind, api.CodeIDReused, api.CodeDiskFull, api.CodeTooLarge)...)
+	return routing(append(more, api.CodeBehind, api.CodeIDReused, api.CodeDiskFull, api.CodeTableFull, api.CodeTooLarge)...)
 }
 
 // metadata returns the error codes of requests that need the metadata leader.
@@ -69,6 +69,7 @@ func operations() map[string]operation {
 	maps.Copy(ops, stateOperations())
 	maps.Copy(ops, nodeOperations())
 	maps.Copy(ops, rollOperations())
+	maps.Copy(ops, sharingOperations())
 	return ops
 }
 
@@ -277,7 +278,7 @@ func stateOperations() map[string]operation {
 			answers: ok("the client has these grants", api.AccessResult{}), codes: metadata(api.CodeConflict, api.CodePreconditionFailed, api.CodeTooLarge),
 		},
 		"DELETE /v1/access/{client}": {
-			does: "Forgets a client's grants, which opens every table to it.", takes: []string{"client", api.HeaderTimeout},
+			does: "Forgets a client's grants, so that the default holds for it.", takes: []string{"client", api.HeaderTimeout},
 			answers: ok("the client is not confined", api.AccessResult{}), codes: metadata(api.CodeConflict),
 		},
 		"POST /v1/access/{client}/grant": {
@@ -390,6 +391,27 @@ func rollOperations() map[string]operation {
 		}
 	}
 	return ops
+}
+
+func sharingOperations() map[string]operation {
+	return map[string]operation{
+		"GET /v1/cluster/defaults": {does: "Shows the settings for tables and clients that have none of their own.", answers: ok("the defaults", api.Defaults{})},
+		"PUT /v1/cluster/defaults": {
+			does: "Changes some of the defaults.", takes: []string{api.HeaderTimeout}, body: api.DefaultsChange{},
+			answers: ok("the defaults are stored", api.DefaultsResult{}), codes: metadata(api.CodeConflict, api.CodeTooLarge),
+		},
+		"GET /v1/tables/{table}/usage": {
+			does: "Reads one replica, and reports what fills the table and which keys are hot.", takes: []string{"table", "depth", "separator", api.HeaderTimeout},
+			answers: ok("the usage", api.KeyUsage{}), codes: metadata(api.CodeTableNotFound),
+		},
+		"GET /v1/node/traffic": {does: "Shows this node's requests by client and table, and its latest slow requests.", answers: ok("the traffic", api.Traffic{})},
+		"GET /v1/node/log":     {does: "Returns the end of this node's log, without the keys of rows.", answers: ok("the lines", raw("text/plain"))},
+		"GET /v1/node/config":  {does: "Returns this node's configuration.", answers: ok("each key with its value", raw("text/plain"))},
+		"GET /v1/node/profile": {
+			does: "Profiles this node.", takes: []string{"kind", "seconds", api.HeaderTimeout},
+			answers: ok("the profile, for go tool pprof", raw("application/octet-stream")), codes: []api.Code{api.CodeConflict, api.CodeNotReady},
+		},
+	}
 }
 
 // loading returns the codes of a step of a load.

@@ -74,12 +74,13 @@ func (x *exchange) serveProxied(req *api.Request, idempotencyKey string) (*api.R
 		s.begin()
 		defer s.end()
 		resp, err := s.o.Rows.Proxied(ctx, req, idempotencyKey)
-		s.o.Rows.Report(kv.Outcome{Code: api.CodeOf(err), Took: time.Since(x.start), Cut: err != nil && cancelledByNode(ctx)})
+		s.o.Rows.Report(kv.Outcome{Code: api.CodeOf(err), Took: time.Since(x.start), Cut: err != nil && cancelledByNode(ctx), Limited: kv.IsLimited(err)})
 		return resp, err
 	}
 	if p, err := history.DecodePoll(req.Value); err != nil || !p.Wait {
 		return s.o.Rows.Proxied(ctx, req, idempotencyKey)
 	}
+	x.record.Detach()
 	allowed, release := s.o.Rows.WhileAllowed(ctx, kv.Caller{Principal: x.principal, Table: req.Table}, api.RoleReader)
 	defer release()
 	var helper sync.WaitGroup

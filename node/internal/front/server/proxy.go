@@ -28,7 +28,7 @@ type ProxyOptions struct {
 // NewProxy returns an open server of rows and of etcd's API, which refuses what a web page could send.
 func NewProxy(o ProxyOptions) *Server {
 	s := newServer(o.Name, o.Log)
-	s.o = Options{Node: o.Name, Rows: o.Rows, Etcd: o.Etcd, Identify: o.Identify, Observe: func(Event) {}, Log: o.Log}
+	s.o = Options{Node: o.Name, Rows: o.Rows, Etcd: o.Etcd, Identify: o.Identify, Observe: func(Event) {}, Audit: func(*Audit) {}, Log: o.Log}
 	s.bodies, s.tables, s.proxy = o.Rows.Bodies(), o.Tables, true
 	s.routes = newRoutes(append(rowEndpoints(), healthEndpoints(o.Health)...))
 	return s

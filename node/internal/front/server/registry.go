@@ -170,7 +170,9 @@ func (x *exchange) getRegistry() error {
 	if _, err := x.query(); err != nil {
 		return err
 	}
-	return x.json(http.StatusOK, x.s.o.Registry.Registry(x.r.Context()))
+	registry := x.s.o.Registry.Registry(x.r.Context())
+	registry.Enrolled = ownEntries(x, registry.Enrolled, func(e *api.Enrolment) string { return e.Identity })
+	return x.json(http.StatusOK, registry)
 }
 
 // restoreKey answers POST /v1/certs/registry.

@@ -18,6 +18,8 @@ const (
 	changesPath = "/v1/tables/{table}/changes"
 	txnPath     = "/v1/tables/{table}/txn"
 	leasesPath  = "/v1/tables/{table}/leases"
+	compactPath = "/v1/tables/{table}/compact"
+	loadPath    = "/v1/tables/{table}/load"
 )
 
 // handler writes the response to a request, or returns the error to respond with.
@@ -49,7 +51,7 @@ func rowEndpoints() []endpoint {
 		{"GET", "/v1/stream", needReader, (*exchange).stream},
 
 		{"POST", txnPath, needReader, (*exchange).postTxn}, // one that writes needs more
-		{"POST", "/v1/tables/{table}/compact", needWriter, (*exchange).compact},
+		{"POST", compactPath, needWriter, (*exchange).compact},
 		{"GET", changesPath, needReader, (*exchange).watchChanges},
 		{"GET", leasesPath, needReader, (*exchange).listLeases},
 		{"POST", leasesPath, needWriter, (*exchange).grantLease},
@@ -77,10 +79,11 @@ func tableEndpoints() []endpoint {
 		{"PUT", "/v1/tables/{table}/limits", needAdmin, (*exchange).setLimits},
 		{"PUT", "/v1/tables/{table}/owner", needAdmin, (*exchange).handTable},
 		{"GET", "/v1/tables/{table}/export", needReader, (*exchange).exportTable},
-		{"POST", "/v1/tables/{table}/load/begin", needAdmin, (*exchange).beginLoad},
-		{"POST", "/v1/tables/{table}/load/rows", needAdmin, (*exchange).loadRows},
-		{"POST", "/v1/tables/{table}/load/end", needAdmin, (*exchange).endLoad},
+		{"POST", loadPath + "/begin", needAdmin, (*exchange).beginLoad},
+		{"POST", loadPath + "/rows", needAdmin, (*exchange).loadRows},
+		{"POST", loadPath + "/end", needAdmin, (*exchange).endLoad},
 		{"POST", checkPath, needAdmin, (*exchange).checkTable},
+		{"GET", "/v1/tables/{table}/usage", needReader, (*exchange).keyUsage},
 
 		{"GET", "/v1/access", needReader, (*exchange).listAccess},
 		{"PUT", "/v1/access/{client}", needAdmin, (*exchange).putAccess},
@@ -101,11 +104,17 @@ func clusterEndpoints() []endpoint {
 		{"PUT", "/v1/cluster/level", needAdmin, (*exchange).raiseLevel},
 		{"GET", "/v1/cluster/revisions", needReader, (*exchange).listReached},
 		{"POST", "/v1/cluster/revisions", needAdmin, (*exchange).reach},
+		{"GET", "/v1/cluster/defaults", needReader, (*exchange).getDefaults},
+		{"PUT", "/v1/cluster/defaults", needAdmin, (*exchange).setDefaults},
 		{"GET", "/v1/cluster/balance", needReader, (*exchange).getBalance},
 		{"PUT", "/v1/cluster/balance", needAdmin, (*exchange).setBalance},
 		{"POST", "/v1/cluster/removals", needAdmin, (*exchange).removeNodes},
 
 		{"GET", "/v1/node/requests", needReader, (*exchange).requests},
+		{"GET", "/v1/node/traffic", needReader, (*exchange).traffic},
+		{"GET", "/v1/node/log", needAdmin, text(Diagnosis.RecentLog)},
+		{"GET", "/v1/node/config", needAdmin, text(Diagnosis.Configuration)},
+		{"GET", "/v1/node/profile", needAdmin, (*exchange).profile},
 		{"GET", "/v1/node/binary", needAdmin, (*exchange).listPrograms},
 		{"POST", "/v1/node/binary", needAdmin, (*exchange).checkProgram},
 		{"PUT", "/v1/node/binary", needAdmin, (*exchange).putProgram},
@@ -252,6 +261,11 @@ func (rt *route) match(path string) (param, key string, ok bool) {
 		return param, key, ok && key != "" && !strings.Contains(key, "/")
 	}
 	return param, key, ok && (rt.hasKey || key == "")
+}
+
+// tracks reports whether the requests of an endpoint count as a client's traffic to a table.
+func (rt *route) tracks(e *endpoint) bool {
+	return rt.variable == "table" && rt.path != tablePath && (e.needs != needAdmin || strings.HasPrefix(rt.path, loadPath))
 }
 
 // isRow reports whether rt, which may be nil, is the route of a single row.

@@ -217,7 +217,7 @@ func (x *exchange) idempotencyKey(req *api.Request) (string, error) {
 // observeRow reports a row request that was answered.
 func (s *Server) observeRow(e Event) {
 	s.o.Observe(e)
-	s.o.Rows.Report(kv.Outcome{Code: e.Code, Took: e.Took, Cut: e.Cut})
+	s.o.Rows.Report(kv.Outcome{Code: e.Code, Took: e.Took, Cut: e.Cut, Limited: e.Limited})
 }
 
 // anyTag reports whether an If-None-Match header is "*" or lists the tag, by weak comparison.

@@ -13,6 +13,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/internal/rows/kv"
+	"tidal/node/internal/rows/traffic"
 	"tidal/node/unstable/clip"
 )
 
@@ -66,9 +67,11 @@ type Event struct {
 	Code   api.Code // "" unless the answer is an error
 	Took   time.Duration
 	Cut    bool // the node aborted the response
+	// Limited means that a limit of the table has refused the request.
+	Limited bool
 }
 
-// Options configure a Server. All are required except Observe, Metrics, Peer and Etcd.
+// Options configure a Server. All are required except Observe, Audit, Metrics, Peer and Etcd.
 type Options struct {
 	Node    string // own id
 	Rows    *kv.Service
@@ -87,6 +90,7 @@ type Options struct {
 	Registry  Registry
 	Restorer  RegistryRestorer
 	Issuer    Issuer
+	Diagnosis Diagnosis
 
 	Programs Programs
 	// TableID resolves a table's name. Its errors are *api.Error.
@@ -99,6 +103,7 @@ type Options struct {
 	// plaintext cluster. The error is shown to the client.
 	Identify func(*tls.ConnectionState) (api.Principal, error)
 	Observe  func(Event)
+	Audit    func(*Audit)
 	Metrics  http.Handler // GET /metrics
 	Peer     http.Handler // GET /internal/peer; admits peers by its own rules
 	Etcd     Etcd
@@ -148,6 +153,9 @@ func newServer(node string, log *slog.Logger) *Server {
 func (s *Server) Configure(o Options) {
 	if o.Observe == nil {
 		o.Observe = func(Event) {}
+	}
+	if o.Audit == nil {
+		o.Audit = func(*Audit) {}
 	}
 	s.o, s.bodies, s.tables = o, o.Rows.Bodies(), o.Tables
 	s.routes = newRoutes(allEndpoints(o))
@@ -281,20 +289,33 @@ func (s *Server) handle(w http.ResponseWriter, r *http.Request) (x *exchange) {
 		})
 		return x
 	}
-	x.method = r.Method
-	err := x.authorize(e.needs)
-	if err == nil && link.waiting && e.needs != needNothing {
-		err = x.admitConn(nc) //nolint:contextcheck // it has the context of its request
-	}
-	if err != nil {
-		x.fail(err)
-		return x
-	}
-	if x.timeout, err = x.parseTimeout(); err == nil { // on every route, so that a bad header is never ignored
-		err = e.handle(x)
-	}
-	if err != nil {
+	x.method, x.needs = r.Method, e.needs
+	if err := x.execute(e, nc, link.waiting); err != nil { //nolint:contextcheck // it has the context of its request
 		x.fail(err)
 	}
 	return x
+}
+
+// execute authorizes a request and runs its handler. unadmitted means that its connection nc has no place yet.
+func (x *exchange) execute(e *endpoint, nc net.Conn, unadmitted bool) error {
+	err := x.authorize(e.needs)
+	if x.principal.Name != "" && x.rt.tracks(e) {
+		x.track()
+	}
+	if err == nil && unadmitted && e.needs != needNothing {
+		err = x.admitConn(nc)
+	}
+	if err != nil {
+		return err
+	}
+	if x.timeout, err = x.parseTimeout(); err != nil { // on every route, so that a bad header is never ignored
+		return err
+	}
+	return e.handle(x)
+}
+
+// track begins the record of the request in the node's traffic.
+func (x *exchange) track() {
+	ctx, record := x.s.o.Rows.Track(x.r.Context(), traffic.Origin{Client: x.principal.Name, Address: x.r.RemoteAddr, Table: x.tableParam()}, x.start)
+	x.r, x.record = x.r.WithContext(ctx), record
 }

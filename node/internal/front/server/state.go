@@ -63,6 +63,8 @@ func (x *exchange) localStatus() error {
 	}
 	status := x.s.o.State.Local(tables != "false")
 	status.Tables = visible(x, status.Tables, func(t *api.LocalTable) string { return t.Name })
+	status.Handshakes = ownEntries(x, status.Handshakes, func(h *api.Handshake) string { return h.Identity })
+	status.Connections = ownEntries(x, status.Connections, func(c *api.CertConns) string { return c.Identity })
 	return x.json(http.StatusOK, status)
 }
 

@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"bytes"
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
@@ -32,6 +33,8 @@ type stream struct {
 	conn      net.Conn
 	br        *bufio.Reader
 	principal api.Principal
+	address   string
+	tls       *tls.ConnectionState    // nil in plaintext
 	expires   time.Time               // of the client's certificate; zero: never
 	cancel    context.CancelCauseFunc // cancels the calls in progress
 
@@ -72,7 +75,7 @@ func (x *exchange) stream() error {
 		return errors.Join(err, conn.Close())
 	}
 	in := x.s.o.Rows.Paced(io.MultiReader(bytes.NewReader(bytes.Clone(ahead)), conn))
-	st := &stream{s: x.s, conn: conn, principal: x.principal, work: make(chan wire.Call), br: bufio.NewReaderSize(in, bodyChunk)}
+	st := &stream{s: x.s, conn: conn, principal: x.principal, address: x.r.RemoteAddr, tls: x.r.TLS, work: make(chan wire.Call), br: bufio.NewReaderSize(in, bodyChunk)}
 	st.out.changed.L = &st.out.Mutex
 	st.out.client = clientOf(conn)
 	st.queueLocked(upgradeResponse(x.s.o.Node), nil) // must precede all frames; no other goroutine knows the stream

@@ -12,6 +12,7 @@ import (
 	"tidal/node/internal/format/apierr"
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/rows/kv"
+	"tidal/node/internal/rows/traffic"
 	"tidal/node/internal/sys/answer"
 )
 
@@ -22,6 +23,9 @@ type rowCall struct {
 	event Event
 	held  kv.Body       // of the request
 	claim *answer.Claim // of the reply; nil unless that may be large
+
+	table  string
+	record *traffic.Request // nil until the call is decoded
 }
 
 // answer serves a call and replies to it. A call that is malformed ends the stream.
@@ -34,6 +38,7 @@ func (st *stream) answer(ctx context.Context, c *wire.Call) {
 	}()
 	payload, err := a.serve(ctx, c)
 	a.event.Took = time.Since(a.start) // before reply, which may also write other calls' replies
+	var refusal *api.Error
 	switch {
 	case errors.Is(err, wire.ErrMalformed):
 		st.s.o.Log.DebugContext(ctx, "a client's call is malformed", "client", st.principal.Name, "error", err.Error())
@@ -44,7 +49,16 @@ func (st *stream) answer(ctx context.Context, c *wire.Call) {
 		a.event.Status, a.event.Cut = statusClientLeft, cancelledByNode(ctx)
 		st.close()
 	default:
-		a.event.Cut = st.reply(c.ID, payload, a.refusal(ctx, err), a.claim) != nil && cancelledByNode(ctx)
+		refusal = a.refusal(ctx, err)
+		a.record.Sent(len(payload))
+		a.event.Cut = st.reply(c.ID, payload, refusal, a.claim) != nil && cancelledByNode(ctx)
+	}
+	a.record.End(refusal)
+	if lacksRights(a.event.Code) {
+		st.s.o.Audit(&Audit{
+			Client: st.principal.Name, Role: st.principal.Role, Address: st.address, Request: a.event.Method + " " + a.event.Route,
+			Table: validTable(a.table), Code: a.event.Code, tls: st.tls,
+		})
 	}
 	a.held.Release()
 	a.claim.Release()
@@ -53,6 +67,11 @@ func (st *stream) answer(ctx context.Context, c *wire.Call) {
 
 // reply queues the reply to a call, and takes over the room of its claim. It fails only on a closed stream.
 func (st *stream) reply(id uint64, payload []byte, e *api.Error, claim *answer.Claim) error {
+	if e != nil && e.Limited { // released clients cannot decode that field
+		plain := *e
+		plain.Limited = false
+		e = &plain
+	}
 	b := make([]byte, wire.FrameHeader, wire.FrameHeader+16+len(payload))
 	b = wire.AppendReply(b, wire.Reply{ID: id, Payload: payload, Err: e})
 	claim.Rest()
@@ -69,7 +88,7 @@ func (a *rowCall) refusal(ctx context.Context, err error) *api.Error {
 	if kind.Code == api.CodeInternal && !errors.Is(err, e) {
 		a.st.s.o.Log.ErrorContext(ctx, "a request failed", "route", rowPath, "method", a.event.Method, "error", err)
 	}
-	a.event.Status, a.event.Code = kind.Status, e.Code
+	a.event.Status, a.event.Code, a.event.Limited = kind.Status, e.Code, e.Limited
 	return e
 }
 
@@ -89,6 +108,9 @@ func (a *rowCall) serve(ctx context.Context, c *wire.Call) (payload []byte, err 
 	if err != nil {
 		return nil, err
 	}
+	a.table = q.Table
+	ctx, a.record = a.st.s.o.Rows.Track(ctx, traffic.Origin{Client: a.st.principal.Name, Address: a.st.address, Table: q.Table}, a.start)
+	a.record.Received(len(c.Payload))
 	if err = a.admit(q); err != nil {
 		return nil, err
 	}

@@ -76,6 +76,7 @@ func (x *exchange) exportTable() error {
 	if err = x.refuseOldBackup(ctx, q, &head); err != nil {
 		return err
 	}
+	x.record.Detach()
 	x.w.Header().Set("Content-Type", ndjson)
 	x.w.Header().Set("Cache-Control", "no-store")
 	x.writeHeader(http.StatusOK)
@@ -104,6 +105,9 @@ func (x *exchange) refuseOldBackup(ctx context.Context, q url.Values, head *api.
 	command := q.Has("rate") // the command always has a rate
 	if command && head.ReadOnly {
 		return refuse("0.3.0 or earlier", "the setting that table "+head.Table+" is read-only")
+	}
+	if command && x.s.o.Access.Defaults().NoAccess {
+		return refuse("0.3.0 or earlier", "the setting that clients without grants reach no table")
 	}
 	if x.timeout > 0 || q.Has("revisions") || q.Has("consistency") {
 		return nil
@@ -198,6 +202,7 @@ func (w *pacedWriter) Write(p []byte) (written int, err error) {
 		var n int
 		n, err = w.x.w.Write(p[written:min(len(p), written+exportChunk)])
 		written += n
+		w.x.record.Sent(n)
 		w.due = w.due.Add(time.Duration(int64(n) * int64(time.Second) / w.rate))
 	}
 	return written, err

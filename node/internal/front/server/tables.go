@@ -117,7 +117,6 @@ func (x *exchange) setReadOnly() error {
 	if err != nil {
 		return x.changeError(ctx, err)
 	}
-	x.s.o.Log.InfoContext(ctx, "table changed", "table", name, "read_only", *change.ReadOnly, "by", x.principal.Name)
 	return x.json(http.StatusOK, table)
 }
 
@@ -140,7 +139,6 @@ func (x *exchange) setLimits() error {
 	if err != nil {
 		return x.changeError(ctx, err)
 	}
-	x.s.o.Log.InfoContext(ctx, "table changed", "table", name, "txn_ops", table.Limits.TxnOps, "request_bytes", table.Limits.RequestBytes, "by", x.principal.Name)
 	return x.json(http.StatusOK, table)
 }
 
@@ -195,23 +193,20 @@ func (x *exchange) changeError(ctx context.Context, err error) error {
 	}
 }
 
-// checkTimeout is the time limit of a table check, unless the client sets a shorter one.
+// checkTimeout is the time limit of reading a whole table, unless the client sets a shorter one.
 const checkTimeout = 15 * time.Minute
 
-// checkTable answers POST /v1/tables/{table}/check. A check can take minutes, so a stopping node
-// cancels it.
+// checkTable answers POST /v1/tables/{table}/check.
 func (x *exchange) checkTable() error {
 	name, err := x.tableName()
 	if err != nil {
 		return err
 	}
-	ctx, cancel := x.contextWithin(checkTimeout)
-	defer cancel()
-	go x.s.onDrain(ctx, cancel) // ends with ctx
-	check, err := x.s.o.CheckTable(ctx, name)
-	if errors.Is(ctx.Err(), context.Canceled) && x.r.Context().Err() == nil {
-		return &api.Error{Code: api.CodeNotReady, Message: "the check was cancelled because the node is stopping or restarting", Hint: "run the check again", RetryAfter: time.Second}
-	}
+	var check api.TableCheck
+	err = x.untilDrain(checkTimeout, func(ctx context.Context) (failed error) {
+		check, failed = x.s.o.CheckTable(ctx, name)
+		return failed
+	})
 	if err != nil {
 		return err
 	}

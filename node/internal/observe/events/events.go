@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/internal/rows/router"
 	"tidal/node/internal/sys/notify"
 )
 
@@ -27,22 +26,28 @@ type Feed struct {
 
 	mu struct {
 		sync.Mutex
-		kept    []api.Event // the oldest first
-		next    uint64      // number of the next event; the first is 1
-		more    chan struct{}
-		refused map[api.Code]*api.Event // since the last poll
+		kept  []api.Event // the oldest first
+		next  uint64      // number of the next event; the first is 1
+		more  chan struct{}
+		folds map[foldKey]*fold
 	}
 }
 
 // New returns a Feed that calls count for each event.
 func New(self api.Incarnation, log *slog.Logger, count func(api.EventKind)) *Feed {
 	e := &Feed{self: self, log: log, count: count}
-	e.mu.next, e.mu.more, e.mu.refused = 1, make(chan struct{}), map[api.Code]*api.Event{}
+	e.mu.next, e.mu.more, e.mu.folds = 1, make(chan struct{}), map[foldKey]*fold{}
 	return e
 }
 
-// Emit publishes an event, after setting its node, time and id.
+// Emit publishes and logs an event.
 func (e *Feed) Emit(x api.Event) {
+	id := e.publish(x)
+	e.log.Info("event", "event_id", id, "kind", string(x.Kind), "text", x.String())
+}
+
+// publish sets an event's node, time and id, and adds it to the feed.
+func (e *Feed) publish(x api.Event) (id string) {
 	x.Node, x.Time = e.self.Node, time.Now().UTC()
 	e.mu.Lock()
 	x.ID = api.EventID(e.self, e.mu.next)
@@ -55,7 +60,7 @@ func (e *Feed) Emit(x api.Event) {
 	e.mu.more = make(chan struct{})
 	e.mu.Unlock()
 	e.count(x.Kind)
-	e.log.Info("event", "event_id", x.ID, "kind", string(x.Kind), "text", x.String())
+	return x.ID
 }
 
 // After implements server.Watch.
@@ -86,40 +91,6 @@ func (e *Feed) After(id string) (list []api.Event, last string, more <-chan stru
 	return list, api.EventID(inc, e.mu.next-1), e.mu.more, nil
 }
 
-// Request counts a row request for the next event, if its code is a refusal.
-func (e *Feed) Request(table string, code api.Code) {
-	if !slices.Contains(router.RefusalCodes(), code) {
-		return
-	}
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	x := e.mu.refused[code]
-	if x == nil {
-		x = &api.Event{Kind: api.EventRefused, Member: e.self.Node, Why: string(code)}
-		e.mu.refused[code] = x
-	}
-	x.Count++
-	if len(x.Tables) < api.MaxEventTables && !slices.Contains(x.Tables, table) {
-		x.Tables = append(x.Tables, table)
-	}
-}
-
-func (e *Feed) takeRefused() []*api.Event {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	if len(e.mu.refused) == 0 {
-		return nil
-	}
-	var out []*api.Event
-	for _, code := range router.RefusalCodes() {
-		if x := e.mu.refused[code]; x != nil {
-			out = append(out, x)
-		}
-	}
-	e.mu.refused = map[api.Code]*api.Event{}
-	return out
-}
-
 // Polled is the state whose changes have no notification.
 type Polled struct {
 	Claim func() *api.Claim // the drain claim, or nil
@@ -128,7 +99,7 @@ type Polled struct {
 	Taken func() uint64
 }
 
-// Run polls refusals, the drain claim and snapshots, and emits their events until ctx ends.
+// Run polls repeated events, the drain claim and snapshots, and emits their events until ctx ends.
 func (e *Feed) Run(ctx context.Context, p Polled) error {
 	var sent, failed, taken uint64
 	claimed := ""
@@ -136,11 +107,10 @@ func (e *Feed) Run(ctx context.Context, p Polled) error {
 		select {
 		case <-notify.Tick(eventsPoll):
 		case <-ctx.Done():
+			e.emitRepeats(time.Now().Add(foldPeriod))
 			return nil
 		}
-		for _, x := range e.takeRefused() {
-			e.Emit(*x)
-		}
+		e.emitRepeats(time.Now())
 		by := ""
 		if claim := p.Claim(); claim != nil {
 			by = claim.By

@@ -40,19 +40,3 @@ func TestLaggingSubscriberGetsGapEvent(t *testing.T) {
 		t.Errorf("after one that is yet to come: %d, %v", len(far), err)
 	}
 }
-
-func TestManyRefusalsAreOneEvent(t *testing.T) {
-	e := New(api.Incarnation{Node: "a", Start: 3, Suffix: 9}, slog.New(slog.DiscardHandler), func(api.EventKind) {})
-	for range 1000 {
-		e.Request("t", api.CodeNoOwner)
-		e.Request("u", api.CodeRowNotFound)
-	}
-	e.Request("u", api.CodeNoOwner)
-	got := e.takeRefused()
-	if len(got) != 1 || got[0].Count != 1001 || got[0].Why != "no-owner" || len(got[0].Tables) != 2 {
-		t.Errorf("%+v", got)
-	}
-	if again := e.takeRefused(); again != nil {
-		t.Errorf("reported again: %+v", again)
-	}
-}

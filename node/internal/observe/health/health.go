@@ -11,6 +11,7 @@ import (
 	"tidal/node/internal/disk/identity"
 	"tidal/node/internal/disk/space"
 	"tidal/node/internal/front/server"
+	"tidal/node/internal/observe/latency"
 	"tidal/node/internal/placement/owner"
 	"tidal/node/internal/placement/ready"
 	"tidal/node/internal/sys/process"
@@ -36,6 +37,7 @@ type Options struct {
 	StallCause  func() string
 	Connections func() int // of clients
 	Requests    func() api.RequestReport
+	Latencies   *latency.Meters
 }
 
 // State reports the node's status and health. It is safe for concurrent use.
@@ -63,6 +65,7 @@ func (s *State) Local(tables bool) api.LocalStatus {
 		Handshakes: s.o.Certs.Handshakes(time.Now()), CertificateLifetime: int64(s.o.Certs.Lifetime() / time.Second), Renewal: s.o.Renewal(),
 		Process: process.Usage(s.o.Connections()), Members: s.o.Cluster.Roster.MemberAddresses(), WaitingSnapshots: s.o.Space.Waiting(),
 	}
+	out.Syncs, out.RoundTrips = s.o.Latencies.Recent()
 	if !tables {
 		return out
 	}

@@ -15,16 +15,17 @@ type clusterMeters struct {
 	view     func() *meta.View
 	overview *overview.Overview
 
-	tables, lag, atRisk *prometheus.Desc
-	history             []historyMeter
+	tables, lag, atRisk, fullest *prometheus.Desc
+	history                      []historyMeter
 }
 
 func newClusterMeters(view func() *meta.View, ov *overview.Overview) *clusterMeters {
 	return &clusterMeters{
 		view: view, overview: ov, history: historyMeters(),
-		tables: prometheus.NewDesc("tidal_cluster_tables", "Tables of the cluster by state, as this node sees them.", []string{"state"}, nil),
-		lag:    prometheus.NewDesc("tidal_cluster_lag_entries", "Log entries that the slowest live replica is behind its owner.", nil, nil),
-		atRisk: prometheus.NewDesc("tidal_cluster_tables_at_risk", "Tables that have lost a voter and cannot lose another.", nil, nil),
+		tables:  prometheus.NewDesc("tidal_cluster_tables", "Tables of the cluster by state, as this node sees them.", []string{"state"}, nil),
+		lag:     prometheus.NewDesc("tidal_cluster_lag_entries", "Log entries that the slowest live replica is behind its owner.", nil, nil),
+		atRisk:  prometheus.NewDesc("tidal_cluster_tables_at_risk", "Tables that have lost a voter and cannot lose another.", nil, nil),
+		fullest: prometheus.NewDesc("tidal_table_size_limit_ratio", "Highest share of its size limit that a table owned here uses; 1 or more if one refuses puts.", nil, nil),
 	}
 }
 
@@ -33,6 +34,7 @@ func (m *clusterMeters) Describe(out chan<- *prometheus.Desc) {
 	out <- m.tables
 	out <- m.lag
 	out <- m.atRisk
+	out <- m.fullest
 	for _, h := range m.history {
 		out <- h.desc
 	}
@@ -61,4 +63,5 @@ func (m *clusterMeters) Collect(out chan<- prometheus.Metric) {
 	}
 	out <- prometheus.MustNewConstMetric(m.lag, prometheus.GaugeValue, lag)
 	out <- prometheus.MustNewConstMetric(m.atRisk, prometheus.GaugeValue, atRisk)
+	out <- prometheus.MustNewConstMetric(m.fullest, prometheus.GaugeValue, m.overview.FullestTable(ctx))
 }

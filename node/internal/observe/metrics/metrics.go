@@ -20,6 +20,7 @@ import (
 	"tidal/node/internal/placement/owner"
 	"tidal/node/internal/raft/rafthost"
 	"tidal/node/internal/rows/router"
+	"tidal/node/internal/rows/traffic"
 	"tidal/node/internal/sys/pace"
 	"tidal/node/internal/sys/watchdog"
 )
@@ -30,6 +31,7 @@ type Meters struct {
 	answers   *prometheus.CounterVec
 	requests  *prometheus.HistogramVec
 	refused   *prometheus.CounterVec
+	limited   *prometheus.CounterVec
 	leaders   prometheus.Counter
 	events    *prometheus.CounterVec
 	differ    prometheus.Counter
@@ -51,6 +53,9 @@ func New(version string) *Meters {
 		refused: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "tidal_requests_refused_total", Help: "Row requests that entered here and were refused, by code: those that planned change must never cause.",
 		}, []string{"code"}),
+		limited: prometheus.NewCounterVec(prometheus.CounterOpts{
+			Name: "tidal_requests_limited_total", Help: "Attempts of row requests that entered here and that a limit of their table refused, by code.",
+		}, []string{"code"}),
 		leaders: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "tidal_raft_leader_changes_total", Help: "Leader changes seen by the raft groups on this node.",
 		}),
@@ -68,8 +73,10 @@ func New(version string) *Meters {
 	for _, code := range router.RefusalCodes() {
 		m.refused.WithLabelValues(string(code))
 	}
+	m.limited.WithLabelValues(string(api.CodeTooMany))
+	m.limited.WithLabelValues(string(api.CodeTableFull))
 	m.registry.MustRegister(
-		m.answers, m.requests, m.refused, m.leaders, m.events, m.differ,
+		m.answers, m.requests, m.refused, m.limited, m.leaders, m.events, m.differ,
 		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}),
 		gaugeFunc("tidal_request_longest_seconds", "Longest time of a row request that entered here since the node started.",
 			func() float64 { return time.Duration(m.longest.Load()).Seconds() }),
@@ -104,7 +111,9 @@ func (m *Meters) Request(e router.Event) {
 	for old := m.longest.Load(); int64(e.Took) > old && !m.longest.CompareAndSwap(old, int64(e.Took)); {
 		old = m.longest.Load()
 	}
-	if slices.Contains(router.RefusalCodes(), e.Code) {
+	if e.Limited {
+		m.limited.WithLabelValues(string(e.Code)).Inc()
+	} else if slices.Contains(router.RefusalCodes(), e.Code) {
 		m.refused.WithLabelValues(string(e.Code)).Inc()
 	}
 }
@@ -134,6 +143,7 @@ type Sources struct {
 	Tables         *owner.Tables
 	Server         *server.Server
 	Router         *router.Router
+	Traffic        *traffic.Table
 	Host           *rafthost.Host
 	Outbox         *rafthost.Outbox
 	Receiver       *rafthost.Receiver
@@ -149,7 +159,7 @@ type Sources struct {
 func (m *Meters) Register(s Sources, own ...prometheus.Collector) {
 	m.registry.MustRegister(newClusterMeters(s.Cluster.View, s.Overview))
 	m.registry.MustRegister(slices.Concat(
-		own, memberMeters(s.Cluster, s.Reasons), frontMeters(s.Server, s.Router, s.MaxConnections), raftMeters(s.Host, s.DB, s.Watchdog),
+		own, memberMeters(s.Cluster, s.Reasons), frontMeters(s.Server, s.Router, s.Traffic, s.MaxConnections), raftMeters(s.Host, s.DB, s.Watchdog),
 		snapshotMeters(s.Outbox, s.Receiver, s.SnapshotPace), tableMeters(s.Tables), spaceMeters(s.Space), scaleMeters(s.Cluster.View),
 	)...)
 }
@@ -166,7 +176,7 @@ func memberMeters(c *cluster.Cluster, reasons func() []api.Reason) []prometheus.
 }
 
 // frontMeters returns the metrics of connections and of requests in flight.
-func frontMeters(s *server.Server, r *router.Router, maxConnections int) []prometheus.Collector {
+func frontMeters(s *server.Server, r *router.Router, t *traffic.Table, maxConnections int) []prometheus.Collector {
 	return []prometheus.Collector{
 		gaugeFunc("tidal_connections", "Open connections of clients and operators.", func() float64 { return float64(s.Connections()) }),
 		gaugeFunc("tidal_connections_limit", "Client connections that the limit of open files allows.", func() float64 { return float64(maxConnections) }),
@@ -178,6 +188,8 @@ func frontMeters(s *server.Server, r *router.Router, maxConnections int) []prome
 		prometheus.NewCounterFunc(prometheus.CounterOpts{Name: "tidal_slow_clients_disconnected_total", Help: "Connections closed because they held memory that other answers waited for."},
 			func() float64 { return float64(s.Answers().Disconnected) }),
 		gaugeFunc("tidal_waiting_bytes", "Bytes of the requests that wait here for an owner.", func() float64 { return float64(r.Waiting()) }),
+		prometheus.NewCounterFunc(prometheus.CounterOpts{Name: "tidal_slow_requests_total", Help: "Row requests that entered here and took longer than log.slow_request."},
+			func() float64 { return float64(t.SlowRequests()) }),
 	}
 }
 

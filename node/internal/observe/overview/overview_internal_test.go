@@ -134,8 +134,19 @@ func FuzzDiskSizes(f *testing.F) {
 	f.Add(appendDiskSizes(nil, usages{2: {DiskBytes: new(uint64(7))}, 9: {DiskBytes: new(uint64(0))}}))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		all := usages{2: {}}
-		if err := readDiskSizes(b, all); len(all) != 1 {
+		if _, err := readDiskSizes(b, all); len(all) != 1 {
 			t.Errorf("the sizes add a table: %v, %v", all, err)
+		}
+	})
+}
+
+func FuzzUsedSizes(f *testing.F) {
+	f.Add(appendUsedSizes(nil, usages{2: {Used: new(uint64(7)), Full: true}, 9: {Used: new(uint64(0))}}))
+	f.Fuzz(func(t *testing.T, b []byte) {
+		all, again := usages{2: {}}, usages{2: {}}
+		err := readUsedSizes(b, all)
+		if failed := readUsedSizes(appendUsedSizes(nil, all), again); failed != nil || !reflect.DeepEqual(again, all) {
+			t.Errorf("%v (%v) is read back as %v: %v", all, err, again, failed)
 		}
 	})
 }
@@ -275,7 +286,7 @@ func TestReportSurvivesRoundTrip(t *testing.T) {
 	s := nodeReport{
 		all:      []position{{table: 2, commit: 7, applied: 5}, {table: 1 << 60, commit: 1 << 50, applied: 1}},
 		p99:      map[api.TableID]time.Duration{2: 1500 * time.Microsecond, 1 << 60: time.Hour},
-		usage:    usages{2: {Rows: 7, Bytes: 1 << 40, DiskBytes: new(uint64(1 << 41)), Reads: new(2.5)}, 1 << 60: {Partial: true}},
+		usage:    usages{2: {Rows: 7, Bytes: 1 << 40, DiskBytes: new(uint64(1 << 41)), Reads: new(2.5), Used: new(uint64(9)), Full: true}, 1 << 60: {Partial: true}},
 		activity: activities{2: {Revision: 1 << 40, Compacted: 2, Watches: 3, WatchLag: 4, Leases: 5, Locks: 6, Waiters: 7}, 9: {Closed: true}},
 	}
 	b := appendReport(nil, s)
@@ -283,11 +294,12 @@ func TestReportSurvivesRoundTrip(t *testing.T) {
 	if err != nil || !reflect.DeepEqual(got, s) {
 		t.Errorf("%v: %+v", err, got)
 	}
-	third := len(b) - len(appendDiskSizes(nil, s.usage))     // release 0.3.0 ends here
+	last := len(b) - len(appendUsedSizes(nil, s.usage))
+	third := last - len(appendDiskSizes(nil, s.usage))       // release 0.3.0 ends here
 	second := third - len(appendActivities(nil, s.activity)) // 0.2.0 here
 	first := second - len(appendUsages(nil, s.usage))        // and 0.1.0 here
 	for n := range b {
-		if _, err := readReport(b[:n]); (err == nil) != (n == first || n == second || n == third) {
+		if _, err := readReport(b[:n]); (err == nil) != (n == first || n == second || n == third || n == last) {
 			t.Errorf("cut at %d of %d bytes: %v", n, len(b), err)
 		}
 	}

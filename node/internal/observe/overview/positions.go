@@ -238,7 +238,8 @@ func appendReport(b []byte, s nodeReport) []byte {
 		b = wire.AppendUvarint(b, uint64(s.p99[id].Microseconds()))
 		last = id
 	}
-	return appendDiskSizes(appendActivities(appendUsages(b, s.usage), s.activity), s.usage)
+	b = appendActivities(appendUsages(b, s.usage), s.activity)
+	return appendUsedSizes(appendDiskSizes(b, s.usage), s.usage)
 }
 
 // readReport decodes the output of appendReport. It ignores trailing data from later releases.
@@ -264,7 +265,10 @@ func readReport(b []byte) (nodeReport, error) {
 		s.activity, b, err = readActivities(b)
 	}
 	if err == nil {
-		err = readDiskSizes(b, s.usage)
+		b, err = readDiskSizes(b, s.usage)
+	}
+	if err == nil {
+		err = readUsedSizes(b, s.usage)
 	}
 	return s, err
 }

@@ -1,6 +1,7 @@
 package overview
 
 import (
+	"context"
 	"maps"
 	"math"
 	"slices"
@@ -61,7 +62,7 @@ func readUsages(b []byte) (all usages, rest []byte, _ error) {
 	return all, r.Rest(), nil
 }
 
-// appendDiskSizes appends the last section of a node's positions. Releases up to 0.3.0 skip it.
+// appendDiskSizes appends a section of a node's positions. Releases up to 0.3.0 skip it.
 func appendDiskSizes(b []byte, all usages) []byte {
 	ids := slices.DeleteFunc(slices.Sorted(maps.Keys(all)), func(id api.TableID) bool { return all[id].DiskBytes == nil })
 	b = wire.AppendUvarint(b, uint64(len(ids)))
@@ -72,9 +73,9 @@ func appendDiskSizes(b []byte, all usages) []byte {
 }
 
 // readDiskSizes adds the section that appendDiskSizes wrote to the usages. Releases up to 0.3.0 send none.
-func readDiskSizes(b []byte, all usages) error {
+func readDiskSizes(b []byte, all usages) (rest []byte, _ error) {
 	if len(b) == 0 {
-		return nil
+		return nil, nil
 	}
 	r := wire.NewReader(b)
 	for range r.Count("sizes on disk", 2) {
@@ -83,7 +84,70 @@ func readDiskSizes(b []byte, all usages) error {
 			u.DiskBytes = &bytes
 		}
 	}
+	return r.Rest(), r.Err()
+}
+
+// appendUsedSizes appends the last section of a node's positions, about its tables with a size limit.
+func appendUsedSizes(b []byte, all usages) []byte {
+	ids := slices.DeleteFunc(slices.Sorted(maps.Keys(all)), func(id api.TableID) bool { return all[id].Used == nil })
+	b = wire.AppendUvarint(b, uint64(len(ids)))
+	for _, id := range ids {
+		b = wire.AppendUvarint(wire.AppendUvarint(b, uint64(id)), *all[id].Used)
+		b = wire.AppendBool(b, all[id].Full)
+	}
+	return b
+}
+
+// readUsedSizes adds the section that appendUsedSizes wrote to the usages. Releases up to 0.3.0 send none.
+func readUsedSizes(b []byte, all usages) error {
+	if len(b) == 0 {
+		return nil
+	}
+	r := wire.NewReader(b)
+	for range r.Count("limited tables", 3) {
+		u, bytes, full := all[api.TableID(r.Uvarint("table id"))], r.Uvarint("used bytes"), r.Bool("full")
+		if u != nil {
+			u.Used, u.Full = &bytes, full
+		}
+	}
 	return r.Err()
+}
+
+// addFull adds a table to the window's full ones, if it is at its size limit.
+func addFull(w *api.Window, x *tableRow) {
+	if x.counted == nil || !x.counted.Full {
+		return
+	}
+	w.Full++
+	if len(w.FullTables) < api.NamedTables {
+		w.FullTables = append(w.FullTables, x.table.Name)
+	}
+}
+
+// IsFull reports whether a table's owner has found it at its size limit.
+func (ov *Overview) IsFull(ctx context.Context, id api.TableID) bool {
+	for _, report := range ov.recentSample(ctx).nodes {
+		if u := report.usage[id]; u != nil && u.Full {
+			return true
+		}
+	}
+	return false
+}
+
+// FullestTable returns the highest share of its size limit that a table owned here uses. It is 1 or more if one is full.
+func (ov *Overview) FullestTable(ctx context.Context) (share float64) {
+	v := ov.o.Metadata.View()
+	for id, u := range ov.recentSample(ctx).nodes[ov.o.Node].usage {
+		t, exists := v.Table(id)
+		if !exists || u.Used == nil || v.LimitsOf(t).Size == 0 {
+			continue
+		}
+		share = max(share, float64(*u.Used)/float64(v.LimitsOf(t).Size))
+		if u.Full {
+			share = max(share, 1)
+		}
+	}
+	return share
 }
 
 // addUsage fills in the size of the table as its owner counted it, and the reads of all replicas.

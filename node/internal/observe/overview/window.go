@@ -83,6 +83,10 @@ func (ov *Overview) Window(ctx context.Context, q api.TableQuery, visible func(t
 	if visible != nil {
 		names = slices.DeleteFunc(slices.Clone(names), func(i int32) bool { return !visible(p.tables[i].table.Name) })
 		w.States, w.Broken = p.statesOf(names)
+		w.Full, w.FullTables = 0, nil
+		for _, i := range names {
+			addFull(&w, &p.tables[i])
+		}
 	}
 	w.Total = len(names)
 	order := p.rowOrder(names, f, column, down)
@@ -153,6 +157,7 @@ func (ov *Overview) takeSnapshot(now time.Time) *snapshot {
 		}
 		scan.states[x.state.Rank()]++
 		p.addFaults(x)
+		addFull(&p.window, x)
 		if !math.IsNaN(x.lag) && !(x.lag <= lag) {
 			lag = x.lag
 		}
@@ -368,6 +373,7 @@ func (ov *Overview) describe(x *tableRow, of map[string]nodeReport) api.Table {
 		Name: x.table.Name, ID: x.table.ID, Owner: x.index.name(x.owner), Term: x.term, Place: x.index.name(x.place), State: x.state,
 		Writes: optionalFloat(x.writes), P99: optionalFloat(x.p99), Replicas: ov.o.Metadata.View().Replicas(x.table), Moving: x.table.MoveReason(), Usage: x.usage(),
 		History: x.table.History.Public(), ReadOnly: x.table.ReadOnly, Limits: x.table.Limits, Activity: x.activity,
+		InForce: ov.o.Metadata.View().LimitsOf(x.table),
 	}
 	if n := optionalInt(x.frontier); n != nil {
 		u := uint64(*n)

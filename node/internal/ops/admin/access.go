@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"tidal/node/api"
+	"tidal/node/internal/format/apierr"
 	"tidal/node/internal/format/wire"
 )
 
@@ -31,6 +32,12 @@ func (ad *Admin) Grant(ctx context.Context, client string, g api.AccessGrant) (a
 		return api.AccessResult{}, err
 	}
 	return ad.changeAccess(ctx, client, func(old *api.Access) (*api.Access, error) {
+		if g.Tables[0] == api.AllTables {
+			return withAllTables(client, old, g.Role), nil
+		}
+		if old != nil && old.HasAllTables() { // as for a client without grants, this one takes all other tables
+			old = nil
+		}
 		next := withoutTables(client, old, g.Tables)
 		for _, table := range g.Tables {
 			next.Grants = append(next.Grants, api.TableGrant{Table: table, Role: g.Role})
@@ -54,8 +61,15 @@ func (ad *Admin) RevokeGrants(ctx context.Context, client string, r api.AccessRe
 	}
 	return ad.changeAccess(ctx, client, func(old *api.Access) (*api.Access, error) {
 		switch {
-		case r.All:
+		case r.All, old != nil && old.HasAllTables() && r.Tables[0] == api.AllTables:
 			return withoutTables(client, nil, nil), nil
+		case old != nil && old.HasAllTables():
+			return nil, &api.Error{
+				Code: api.CodeConflict, Message: fmt.Sprintf("client %s has one grant for all tables", client),
+				Hint: "grant it the tables that it may use, or take all tables from it with `tidal access revoke " + client + " --all`",
+			}
+		case old == nil && ad.cluster.View().Defaults.NoAccess:
+			return nil, apierr.Conflict("client %s has no grants", client)
 		case old == nil:
 			return nil, &api.Error{
 				Code: api.CodeConflict, Message: fmt.Sprintf("client %s has no grants, so it has its certificate's role on every table", client),
@@ -70,7 +84,7 @@ func (ad *Admin) RevokeGrants(ctx context.Context, client string, r api.AccessRe
 	})
 }
 
-// ResetAccess forgets a client's grants, which gives it its certificate's role on every table.
+// ResetAccess forgets a client's grants, so that the cluster's default holds for it.
 func (ad *Admin) ResetAccess(ctx context.Context, client string) (api.AccessResult, error) {
 	return ad.changeAccess(ctx, client, func(*api.Access) (*api.Access, error) { return nil, nil })
 }
@@ -84,6 +98,15 @@ func (ad *Admin) CreateAccess(ctx context.Context, a api.Access) (api.AccessResu
 		a.Grants = append([]api.TableGrant{}, a.Grants...) // [] and not null in the answer
 		return &a, nil
 	})
+}
+
+// withAllTables returns the access of a client that has a role on every table. It keeps its etcd table.
+func withAllTables(client string, old *api.Access, role string) *api.Access {
+	next := &api.Access{Client: client, Grants: []api.TableGrant{{Table: api.AllTables, Role: role}}, Etcd: api.DefaultEtcdTable}
+	if old != nil && old.Etcd != "" {
+		next.Etcd = old.Etcd
+	}
+	return next
 }
 
 // withoutTables returns a copy of a client's access, which may be nil, without the grants on some tables.
@@ -138,7 +161,11 @@ func (ad *Admin) commitAccess(ctx context.Context, client string, plan accessPla
 		if next != nil {
 			change.Access, change.Delete = *next, false
 		}
-		if err = change.Check(); err == nil {
+		err = change.Check()
+		if err == nil && change.HasAllTables() {
+			err = v.AllowsLevel(wire.Level4)
+		}
+		if err == nil {
 			err = ad.cluster.Metadata.Propose(ctx, &wire.MetaCommand{Kind: wire.MetaSetAccess, Access: change})
 		}
 		if api.CodeOf(err) != api.CodePreconditionFailed {

@@ -12,6 +12,7 @@ import (
 	"tidal/node/internal/state/table"
 	"tidal/node/internal/sys/answer"
 	"tidal/node/internal/sys/notify"
+	"tidal/node/internal/sys/trace"
 	"tidal/node/unstable/sleep"
 )
 
@@ -112,6 +113,7 @@ func (t *Tables) executeCall(ctx context.Context, r *replica, req *api.Request) 
 	case req.Op == api.OpRenew && r.readOnly():
 		err = r.readOnlyError()
 	case req.Op == api.OpRenew:
+		trace.From(ctx).Enter(trace.Commit)
 		a, err = t.renew(ctx, r, call.Lease.ID)
 	case req.Op.Writes():
 		a, index, err = t.writeCall(ctx, r, req, &call)
@@ -133,7 +135,11 @@ func (t *Tables) writeCall(ctx context.Context, r *replica, req *api.Request, ca
 	if err := t.reserve(ctx, r, call.Opens); err != nil {
 		return nil, 0, err
 	}
-	applied, err := t.write(ctx, r, req, effect{call.Frees(), call.Wide(), call.Txn != nil && call.Txn.DeletesRange()})
+	does := effect{frees: call.Frees(), wide: call.Wide(), adds: call.Adds()}
+	if call.Txn != nil {
+		does.deletesRange, does.marksCompaction = call.Txn.DeletesRange(), marksCompaction(call.Txn)
+	}
+	applied, err := t.write(ctx, r, req, does)
 	if err != nil {
 		return nil, 0, err
 	}

@@ -8,6 +8,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/state/table"
+	"tidal/node/internal/sys/trace"
 )
 
 // propose replicates the command of a write, and returns the machine's answer or an *api.Error. An import is an
@@ -22,6 +23,7 @@ func (t *Tables) propose(ctx context.Context, r *replica, c *wire.Command, chang
 	if c.Op == api.OpBatch && c.IfAbsent {
 		c.IfAbsent, condition = false, t.rangeIsEmpty(r, changes)
 	}
+	trace.From(ctx).Enter(trace.Commit)
 	answer, err := t.o.Host.ProposeIf(ctx, uint64(r.info.ID), c.ID, wire.AppendCommand(nil, c), condition)
 	if err == nil {
 		return answer, nil

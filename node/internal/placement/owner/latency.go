@@ -152,7 +152,7 @@ func (t *Tables) Positions(f func(Position)) {
 	for _, r := range t.ordered() {
 		f(Position{
 			Table: r.info.ID, Commit: r.gauge.Commit.Load(), Applied: r.gauge.Applied.Load(), WriteP99: t.writeP99(r, span),
-			Usage: r.usage.published.Load(), Activity: r.activity(),
+			Usage: t.usageOf(r), Activity: r.activity(),
 		})
 	}
 }

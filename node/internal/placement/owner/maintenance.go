@@ -18,15 +18,16 @@ const (
 )
 
 // Maintain runs maintenance until ctx ends. It hands over the tables that quarantined replicas lead,
-// expires the dedup caches of idle tables owned here, and does the upkeep of history tables.
+// expires the dedup caches of idle tables owned here, does the upkeep of history tables, and counts the tables with a size limit.
 //
 // An idle table's clock stands still. Once all its answers are due, one empty entry advances the clock and
 // drops them together. A table whose write rate has fallen gets empty entries until its backlog of expired
 // answers is gone. A table with an empty cache gets none.
 func (t *Tables) Maintain(ctx context.Context) error {
-	var histories sync.WaitGroup
-	defer histories.Wait()
-	histories.Go(func() { t.keepHistories(ctx) })
+	var loops sync.WaitGroup
+	defer loops.Wait()
+	loops.Go(func() { t.keepHistories(ctx) })
+	loops.Go(func() { t.countSizes(ctx) })
 	for round := 1; ; round++ {
 		select {
 		case <-notify.Tick(maintainEvery):

@@ -16,6 +16,7 @@ import (
 	"tidal/node/internal/raft/rafthost"
 	"tidal/node/internal/state/table"
 	"tidal/node/internal/sys/notify"
+	"tidal/node/internal/sys/trace"
 )
 
 // Reach is the maximum lag, in entries, of the target of a hand-over: the rest is sent while the
@@ -43,6 +44,10 @@ type Options struct {
 	Backlog func(api.TableID) (some, quorum bool)
 	// MayWrite returns an error if full disks prevent writes to a table. Deletes do not ask. It may be nil.
 	MayWrite func(api.TableID) error
+	// DefaultLimits returns the cluster's default for the limits of tables. It may be nil.
+	DefaultLimits func() api.TableLimits
+	// OnFull is called when a table that is owned here has reached its size limit. It may be nil.
+	OnFull func(table string)
 	// Space is what an owner needs to protect full disks, and to free them.
 	Space SpaceOptions
 	// Reserve raises the ceiling of a table's revisions in the metadata. It may be nil.
@@ -79,7 +84,14 @@ type Tables struct {
 	claims      claims
 	acquired    notify.Signal // fires when this node becomes the owner of a history table
 	quarantined atomic.Int64  // number of quarantined replicas
-	mu          struct {
+	walking     chan struct{} // see walkPace
+	// uncounted holds the replicas whose sizes are to be counted.
+	uncounted struct {
+		mu       sync.Mutex
+		replicas []*replica
+		added    notify.Signal
+	}
+	mu struct {
 		sync.RWMutex
 		open map[api.TableID]*replica
 		// order caches the values of open, sorted by table id; nil after a change.
@@ -109,6 +121,10 @@ type replica struct {
 	// quarantined is set while the replica differs from the majority: see Quarantine.
 	quarantined atomic.Bool
 
+	reads, writes bucket
+	size          sizeGauge
+	sample        atomic.Pointer[changeSample] // nil unless SampleChanges runs
+
 	opened        time.Duration // time of Open, on the host's clock
 	clockAdvanced atomic.Int64  // Unix nanoseconds of the last entry from advanceClock
 	overdue       atomic.Int32  // large writes that take too long: see bulkWindow
@@ -133,7 +149,7 @@ func (r *replica) node(id uint64) string { return r.placement.Load().nodes[id] }
 
 // New returns Tables without open replicas.
 func New(o Options) *Tables {
-	t := &Tables{bulk: newBulkWindow(), o: o, created: time.Now()}
+	t := &Tables{bulk: newBulkWindow(), o: o, created: time.Now(), walking: make(chan struct{}, 1)}
 	t.swept.Store(-1)
 	t.budget = table.NewBudget(cmp.Or(o.NodeGeneratedBytes, table.NodeGeneratedBytes), cmp.Or(o.NodeKeyedBytes, table.NodeKeyedBytes))
 	t.mu.open, t.mu.histories = map[api.TableID]*replica{}, map[api.TableID]*replica{}
@@ -153,7 +169,12 @@ func (m machine) Apply(b *store.Batch, e rafthost.Entry) ([16]byte, any, error) 
 	if len(e.Data) == 0 {
 		m.r.marks.applied(e.Index)
 	}
-	return m.Machine.Apply(b, e.Index, e.Term, e.Elapsed, e.Data)
+	before := b.Metered()
+	id, answer, err := m.Machine.Apply(b, e.Index, e.Term, e.Elapsed, e.Data)
+	if a, ok := answer.(*table.Answer); ok {
+		a.Visited = b.Metered() - before
+	}
+	return id, answer, err
 }
 
 // Open opens this node's replica of a table, and creates it if necessary.
@@ -191,7 +212,12 @@ func (t *Tables) Open(ctx context.Context, info *wire.Table) error {
 }
 
 func (t *Tables) configure(r *replica, m *table.Machine) {
-	m.OnChange(func(table.Change) { r.unfired = true })
+	m.OnChange(func(c table.Change) {
+		r.unfired = true
+		if s := r.sample.Load(); s != nil {
+			s.add(c.Key)
+		}
+	})
 	m.Bound(t.o.GeneratedBytes, t.o.KeyedBytes)
 	m.InjectDefect(t.o.Defect)
 }
@@ -385,9 +411,9 @@ func (t *Tables) Execute(ctx context.Context, id api.TableID, req *api.Request) 
 			Hint: "read without consistency=local, or from another node",
 		}
 	case req.Local && !isRowOp(req.Op):
-		return t.executeCall(ctx, r, req)
+		return t.atRate(ctx, r, req, t.executeCall)
 	case req.Local:
-		return t.read(ctx, r, req)
+		return t.atRate(ctx, r, req, t.read)
 	case r.held.Load():
 		return nil, &api.Error{Code: api.CodeNoOwner, Message: "the table is being handed over"}
 	case r.quarantined.Load() && r.state.Load().Leads:
@@ -398,7 +424,7 @@ func (t *Tables) Execute(ctx context.Context, id api.TableID, req *api.Request) 
 	if s := r.state.Load(); !s.Leads {
 		return nil, r.staleOwnerError(t.o.Node, s)
 	}
-	return t.serve(ctx, r, req)
+	return t.atRate(ctx, r, req, t.serve)
 }
 
 // isRowOp reports whether an operation is one that every table has.
@@ -415,7 +441,7 @@ func (t *Tables) serve(ctx context.Context, r *replica, req *api.Request) (*api.
 	case !isRowOp(req.Op):
 		return t.executeCall(ctx, r, req)
 	case req.Op.Writes():
-		a, err := t.write(ctx, r, req, effect{frees: !addsRows(req), wide: len(req.Changes) > narrowChanges})
+		a, err := t.write(ctx, r, req, effect{frees: !addsRows(req), wide: len(req.Changes) > narrowChanges, adds: max(len(req.Changes), 1)})
 		if err != nil {
 			return nil, err
 		}
@@ -432,6 +458,7 @@ func (t *Tables) confirm(ctx context.Context, r *replica) error {
 	if t.o.StaleReads {
 		return nil
 	}
+	trace.From(ctx).Enter(trace.Quorum)
 	if err := t.o.Host.ReadIndex(ctx, uint64(r.info.ID)); err != nil {
 		return t.refusal(r, err)
 	}
@@ -450,6 +477,9 @@ type effect struct {
 	frees        bool // a full disk takes it
 	wide         bool // it may visit many rows
 	deletesRange bool
+	adds         int // the most rows and leases that it adds
+	// marksCompaction means that it puts only the compactionMarker.
+	marksCompaction bool
 }
 
 // write replicates a write, and returns the machine's answer if it succeeded.
@@ -470,6 +500,12 @@ func (t *Tables) write(ctx context.Context, r *replica, req *api.Request, does e
 	if err := t.checkDedupSpace(ctx, r, req); err != nil {
 		return nil, err
 	}
+	ended, err := t.admitSize(ctx, r, req, does)
+	if err != nil {
+		return nil, err
+	}
+	defer ended()
+	trace.From(ctx).Enter(trace.Backlog)
 	done, err := t.admitWork(ctx, r, does.wide)
 	if err != nil {
 		return nil, err
@@ -503,6 +539,9 @@ func (t *Tables) replicate(ctx context.Context, r *replica, req *api.Request, do
 		return nil, err
 	}
 	a, err := r.answerOf(answer)
+	if a != nil {
+		trace.From(ctx).AddRows(a.Visited)
+	}
 	if err != nil && a != nil && a.FailedChange > 0 && a.FailedChange <= len(req.Changes) {
 		failed := &req.Changes[a.FailedChange-1]
 		err = &api.Error{

@@ -81,7 +81,7 @@ func (t *Tables) Largest(visible func(table string) bool) (tables, remedy string
 	}
 	names := make([]string, len(largest))
 	for i, x := range largest {
-		names[i] = fmt.Sprintf("%s (%.1f MiB)", x.name, float64(x.bytes)/(1<<20))
+		names[i] = x.name + " (" + sizeText(x.bytes) + ")"
 	}
 	remedy = "delete rows"
 	i := slices.IndexFunc(largest, func(x tableSize) bool { return x.history })
@@ -89,6 +89,13 @@ func (t *Tables) Largest(visible func(table string) bool) (tables, remedy string
 		remedy = "delete rows and free the history with `tidal tables compact " + largest[i].name + "`"
 	}
 	return strings.Join(names, ", "), remedy + ", drop a table, enlarge the disks or add nodes"
+}
+
+func sizeText(bytes int64) string {
+	if bytes < 1<<20 {
+		return fmt.Sprintf("%.1f KiB", float64(bytes)/(1<<10))
+	}
+	return fmt.Sprintf("%.1f MiB", float64(bytes)/(1<<20))
 }
 
 // explainFull adds the largest tables that a client may know of to the refusal of a full disk.

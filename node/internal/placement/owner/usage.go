@@ -142,3 +142,14 @@ func (u *usage) publish(elapsed time.Duration, owns bool) {
 	}
 	u.published.Store(out)
 }
+
+// usageOf returns the published figures of a replica, or nil. Those of an owner include its size limit's.
+func (t *Tables) usageOf(r *replica) *api.TableUsage {
+	published := r.usage.published.Load()
+	if published == nil || !r.state.Load().Owns || t.limitsOf(r).Size == 0 {
+		return published
+	}
+	out := *published
+	t.reportSize(r, &out)
+	return &out
+}

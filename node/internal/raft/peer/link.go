@@ -316,6 +316,9 @@ func (l *link) serve(ctx context.Context, c *caller) error {
 	read := c.receive
 	if l.kind == wire.ConnRaft {
 		l.t.o.Handler.Up(c.remote)
+		if report := l.t.o.RoundTrip; report != nil {
+			c.trips.report = func(took time.Duration) { report(l.node, took) }
+		}
 		p.beat, p.interval, p.nudge, p.alignBeat, p.alignOthers = l.beat(), l.t.o.Interval, l.nudge, l.alignBeat, l.t.alignBeats
 		read = func(kind wire.FrameKind, _ []byte) error { return unexpected(kind) }
 	}

@@ -49,6 +49,7 @@ type session struct {
 	// calls, but is not treated as the member with its id, which may still be running.
 	nonMember bool
 
+	trips    roundTrips
 	queue    queue
 	wbuf     []byte        // owned by the holder of the writer role, like the next two fields
 	sent     int           // bytes written since data last arrived
@@ -160,6 +161,7 @@ func (s *session) read(each func(wire.FrameKind, []byte) error) error {
 			// If the queue is full, its frames prove liveness as well as a pong.
 			_ = s.queue.push(item{kind: wire.FramePong})
 		case wire.FramePong:
+			s.trips.pong()
 		case wire.FrameRenew:
 			if s.renew == nil {
 				return unexpected(kind)
@@ -278,6 +280,7 @@ func (s *session) ping(p timing, buf []byte) []byte {
 	switch {
 	case !p.pings:
 	case p.beat != nil:
+		s.trips.ping()
 		return wire.AppendFrame(buf, wire.FramePing, nil)
 	default:
 		_ = s.queue.push(item{kind: wire.FramePing}) // a full queue makes the ping unnecessary

@@ -102,6 +102,9 @@ type Options struct {
 	Snapshot        func(ctx context.Context, from wire.Hello, in *Inbound) error
 	SnapshotSilence time.Duration // timeout of a snapshot without progress; 0: 60 s
 
+	// RoundTrip is told the time from each ping on a raft connection to its pong. It may be nil.
+	RoundTrip func(peer string, took time.Duration)
+
 	Interval time.Duration // of heartbeats; 0: 100 ms
 	Log      *slog.Logger
 }

@@ -3,13 +3,14 @@ package forward
 import (
 	"context"
 	"errors"
-	"strings"
 	"time"
 
 	"tidal/node/api"
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/raft/peer"
+	"tidal/node/internal/rows/kv"
 	"tidal/node/internal/sys/answer"
+	"tidal/node/internal/sys/trace"
 )
 
 // Client forwards row requests to the Server of other nodes. It implements router.Remote.
@@ -62,6 +63,11 @@ func (c Client) attempt(ctx context.Context, node string, m wire.Method, request
 	if err != nil {
 		return nil, 0, callError(err)
 	}
+	costs, reply, err := wire.CutAnswerCosts(reply)
+	if err != nil {
+		return nil, 0, err
+	}
+	trace.From(ctx).AddRemote(costs.Rows, costs.Times)
 	room, reply, err = wire.CutAnswerRoom(reply)
 	if err != nil {
 		return nil, 0, err
@@ -129,22 +135,31 @@ func (s *Server) Answer(ctx context.Context, m wire.Method, payload []byte) ([]b
 		serve = s.rows.Relay
 	}
 	var claim *answer.Claim
-	if req.Op != api.OpPoll || !strings.HasPrefix(req.Principal.Name, "node/") { // a node's watches bound their own polls
+	if req.Op != api.OpPoll || !kv.IsNode(req.Principal) { // a node's watches bound their own polls
 		claim = s.rows.Answers().Claim(req.Table)
 	}
 	defer claim.Release()
-	resp, err := serve(answer.With(ctx, claim), req)
+	begun := time.Now()
+	tr := trace.New(begun)
+	resp, err := serve(trace.With(answer.With(ctx, claim), tr), req)
 	if err != nil {
 		return nil, err
 	}
-	return s.reply(ctx, resp, claim.Detach()), nil
+	var prefix []byte
+	if time.Since(begun) >= toldFrom && req.Op != api.OpPoll && s.level() >= wire.Level4 {
+		facts := tr.Facts()
+		prefix = wire.AppendAnswerCosts(nil, wire.AnswerCosts{Rows: facts.Rows, Times: facts.Times[:]})
+	}
+	return s.reply(ctx, prefix, resp, claim.Detach()), nil
 }
 
-// reply encodes a response, and releases its room when the reply has left.
-func (s *Server) reply(ctx context.Context, resp *api.Response, room *answer.Claim) []byte {
-	var prefix []byte
+// toldFrom is the duration of a request from which the owner tells the entry node what it has cost.
+const toldFrom = 5 * time.Millisecond
+
+// reply appends a response to prefix, and releases its room when the reply has left.
+func (s *Server) reply(ctx context.Context, prefix []byte, resp *api.Response, room *answer.Claim) []byte {
 	if room != nil && s.level() >= wire.Level4 {
-		prefix = wire.AppendAnswerRoom(nil, room.Bytes())
+		prefix = wire.AppendAnswerRoom(prefix, room.Bytes())
 	}
 	if len(resp.Value) > partBytes {
 		return wire.AppendAnswerPart(prefix, s.large.keep(wire.SplitResponse(resp), room))

@@ -3,6 +3,7 @@ package kv
 import (
 	"context"
 	"fmt"
+	"strings"
 	"sync"
 
 	"tidal/node/api"
@@ -20,10 +21,16 @@ func RequireRole(p api.Principal, need api.Role) error {
 	}
 }
 
+// nodePrefix begins the name under which a node polls for its watches. No client's name has a slash.
+const nodePrefix = "node/"
+
+// IsNode reports whether a request is a node's own.
+func IsNode(p api.Principal) bool { return strings.HasPrefix(p.Name, nodePrefix) }
+
 // Authorize returns a forbidden error unless the principal has a role on the table. The grants of a confined client
 // take the place of its certificate's role, except that only a certificate makes an admin.
 func (s *Service) Authorize(p api.Principal, table string, need api.Role) error {
-	a := s.o.Access(p.Name)
+	a := s.o.Access(p)
 	if a == nil || need == api.RoleAdmin || p.Role == api.RoleNone {
 		return RequireRole(p, need)
 	}
@@ -45,11 +52,20 @@ func (s *Service) Authorize(p api.Principal, table string, need api.Role) error 
 	return e
 }
 
-// Visible returns the test of whether lists show a table to the principal, or nil if they show all. An admin sees
+// Confinement returns the grants that limit what lists show to the principal, or nil if they show all. An admin sees
 // all, since it moves and drops tables whatever its grants.
+func (s *Service) Confinement(p api.Principal) *api.Access {
+	a := s.o.Access(p)
+	if a == nil || p.Role == api.RoleAdmin || a.HasAllTables() {
+		return nil
+	}
+	return a
+}
+
+// Visible returns the test of whether lists show a table to the principal, or nil if they show all.
 func (s *Service) Visible(p api.Principal) func(table string) bool {
-	a := s.o.Access(p.Name)
-	if a == nil || p.Role == api.RoleAdmin {
+	a := s.Confinement(p)
+	if a == nil {
 		return nil
 	}
 	return func(table string) bool { return a.RoleOn(table) != api.RoleNone }
@@ -58,7 +74,7 @@ func (s *Service) Visible(p api.Principal) func(table string) bool {
 // EtcdCaller returns the caller of a client's etcd calls, which name no table.
 func (s *Service) EtcdCaller(p api.Principal) (Caller, error) {
 	c := Caller{Principal: p, Table: api.DefaultEtcdTable, etcd: true}
-	if a := s.o.Access(p.Name); a != nil {
+	if a := s.o.Access(p); a != nil {
 		c.Table = a.Etcd
 	}
 	if c.Table == "" {

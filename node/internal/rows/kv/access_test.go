@@ -10,8 +10,8 @@ import (
 
 // confinedTo returns a service without a router, in which the client app has the access that a points to.
 func confinedTo(a **api.Access) *kv.Service {
-	return kv.New(kv.Options{Level: func() uint64 { return 3 }, Access: func(client string) *api.Access {
-		if client != "app" {
+	return kv.New(kv.Options{Level: func() uint64 { return 3 }, Access: func(p api.Principal) *api.Access {
+		if p.Name != "app" {
 			return nil
 		}
 		return *a

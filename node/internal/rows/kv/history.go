@@ -10,6 +10,7 @@ import (
 	"tidal/node/internal/format/history"
 	"tidal/node/internal/rows/watch"
 	"tidal/node/internal/sys/answer"
+	"tidal/node/internal/sys/trace"
 )
 
 // ownerlessWait is the wait for an owner of a read that has a fallback. It covers a hand-over.
@@ -70,13 +71,15 @@ func (s *Service) Serializable(ctx context.Context, c Caller, t *history.Txn) (*
 	if err := t.Check(s.Limits(c.Table)); err != nil {
 		return nil, err
 	}
+	trace.From(ctx).Describe(api.OpQuery, t.FirstKey())
 	req := c.request(ctx, api.OpQuery, history.AppendTxn(nil, t))
 	first, local := *req, *req
 	local.Local = true
 	if s.o.Owned(c.Table) {
 		endWithin(&first, silentOwnerWait)
 		a, err := s.call(ctx, &first)
-		if code := api.CodeOf(err); !api.KindOf(code).Route && code != api.CodeTooMany { // a large read needs more time
+		overloaded := api.CodeOf(err) == api.CodeTooMany && !IsLimited(err) // a large read needs more time
+		if !api.KindOf(api.CodeOf(err)).Route && !overloaded {
 			return a, err
 		}
 	}
@@ -142,7 +145,7 @@ func (s *Service) Watch(c Caller, o watch.Options) (*watch.Stream, error) {
 	if err := s.Check(&api.Request{Op: api.OpPoll, Table: c.Table, Principal: c.Principal}); err != nil {
 		return nil, err
 	}
-	o.Table = c.Table
+	o.Table, o.Client = c.Table, c.Principal.Name
 	o.Current = func(ctx context.Context, t watch.Table, p history.Poll) (*history.Answer, error) {
 		return s.pollAs(ctx, c.Principal, t, p) // so that the owner checks the client too
 	}
@@ -157,9 +160,12 @@ func (s *Service) WatchLoads(report func(table api.TableID, watches, lag int64))
 	s.watches.Loads(report)
 }
 
+// ClientWatches returns the watches that this node serves, by client and table.
+func (s *Service) ClientWatches() []watch.ClientLoad { return s.watches.ClientLoads() }
+
 // poll implements watch.Source. A feed serves all of a table's watchers, so the node polls in its own name.
 func (s *Service) poll(ctx context.Context, t watch.Table, p history.Poll) (*history.Answer, error) {
-	return s.pollAs(ctx, api.Principal{Name: "node/" + s.o.Node, Role: api.RoleReader}, t, p)
+	return s.pollAs(ctx, api.Principal{Name: nodePrefix + s.o.Node, Role: api.RoleReader}, t, p)
 }
 
 func (s *Service) pollAs(ctx context.Context, who api.Principal, t watch.Table, p history.Poll) (*history.Answer, error) {

@@ -6,6 +6,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/internal/format/apierr"
 	"tidal/node/internal/format/history"
+	"tidal/node/internal/sys/trace"
 )
 
 // Proxied serves a request that a client's proxy has encoded. The proxy is as untrusted as the client, so its arguments
@@ -14,14 +15,14 @@ func (s *Service) Proxied(ctx context.Context, req *api.Request, idempotencyKey 
 	if err := s.Check(req); err != nil {
 		return nil, err
 	}
-	if err := s.Decode(ctx, req.Table, len(req.Value), func() error { return s.checkArguments(req) }); err != nil {
+	if err := s.Decode(ctx, req.Table, len(req.Value), func() error { return s.checkArguments(ctx, req) }); err != nil {
 		return nil, err
 	}
 	return s.route(ctx, req, idempotencyKey)
 }
 
 // checkArguments refuses what no front end would send. The owner refuses other arguments that it cannot read.
-func (s *Service) checkArguments(req *api.Request) error {
+func (s *Service) checkArguments(ctx context.Context, req *api.Request) error {
 	switch req.Op {
 	case api.OpBatch:
 		return checkBatch(req.Changes)
@@ -34,6 +35,7 @@ func (s *Service) checkArguments(req *api.Request) error {
 		if err != nil || t.Writes() != req.Op.Writes() {
 			return apierr.BadRequest("the arguments are not those of the operation %s", req.Op)
 		}
+		trace.From(ctx).Describe(req.Op, t.FirstKey())
 		return t.Check(s.Limits(req.Table))
 	case api.OpGrant:
 		q, err := history.DecodeLeaseRequest(req.Value)

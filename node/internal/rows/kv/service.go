@@ -1,14 +1,18 @@
 package kv
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"time"
 
 	"tidal/node/api"
 	"tidal/node/internal/format/apierr"
 	"tidal/node/internal/format/history"
+	"tidal/node/internal/rows/traffic"
 	"tidal/node/internal/rows/watch"
 	"tidal/node/internal/sys/answer"
+	"tidal/node/internal/sys/trace"
 )
 
 // Router delivers requests to the owners of their tables. The methods are those of router.Router.
@@ -28,9 +32,18 @@ type Outcome struct {
 	Code api.Code // "" on success, or if the client left
 	Took time.Duration
 	Cut  bool // the node ended the request without an answer
+	// Limited means that a limit of the table has refused the request.
+	Limited bool
 }
 
-// Options configure a Service. Answers, Access, HasHistory, Limits, Fence, Explain, Owned, Followed, PaceBody, Latency and Report may be nil.
+// IsLimited reports whether an error is the refusal by a limit of a table.
+func IsLimited(err error) bool {
+	e, ok := errors.AsType[*api.Error](err)
+	return ok && e.Limited
+}
+
+// Options configure a Service. Answers, Access, HasHistory, Limits, Fence, Explain, Owned, Followed, PaceBody, Latency, Report and
+// Traffic may be nil.
 type Options struct {
 	Node   string // own id
 	Router Router
@@ -44,7 +57,7 @@ type Options struct {
 	Level func() uint64
 	NewID func() api.RequestID
 	// Access returns the grants of a client in this node's metadata, or nil if the client is not confined.
-	Access func(client string) *api.Access
+	Access func(api.Principal) *api.Access
 	// HasHistory reports whether this node knows a table as a history table.
 	HasHistory func(table string) bool
 	// Limits returns those of a table in this node's metadata.
@@ -63,6 +76,8 @@ type Options struct {
 	Latency func(now time.Time, took time.Duration)
 	// Report counts an outcome for the report of a roll.
 	Report func(Outcome)
+	// Traffic counts requests by client and table.
+	Traffic *traffic.Table
 }
 
 // Service serves the row requests of one node. It is safe for concurrent use.
@@ -79,7 +94,7 @@ func New(o Options) *Service {
 		o.Answers = answer.New(answer.Options{Node: o.Node})
 	}
 	if o.Access == nil {
-		o.Access = func(string) *api.Access { return nil }
+		o.Access = func(api.Principal) *api.Access { return nil }
 	}
 	if o.HasHistory == nil {
 		o.HasHistory = func(string) bool { return false }
@@ -136,11 +151,22 @@ func (s *Service) route(ctx context.Context, req *api.Request, idempotencyKey st
 		return nil, err
 	}
 	defer s.observe(req.Op, time.Now())
+	tr := trace.From(ctx)
+	tr.Describe(req.Op, firstKey(req))
+	tr.Enter(trace.Queue)
+	defer tr.Enter(trace.Send)
 	resp, err := s.o.Router.Do(ctx, req)
 	if err != nil {
 		return nil, s.o.Explain(req.Table, err)
 	}
 	return resp, nil
+}
+
+func firstKey(req *api.Request) string {
+	if len(req.Changes) > 0 {
+		return req.Changes[0].Key
+	}
+	return cmp.Or(req.Key, req.Range.From)
 }
 
 // Serve executes a request that another node has forwarded. The owner does not rely on that node's checks.
@@ -187,6 +213,15 @@ func (s *Service) Admit(req *api.Request, bytes int) error {
 // Report counts a row request. A front end calls it once for each, after its reply, also for those that it refused
 // itself: a roll proves by these counts that no request failed.
 func (s *Service) Report(o Outcome) { s.o.Report(o) }
+
+// Track begins the record of a client's request, and returns the context that carries its trace. The caller must end it.
+func (s *Service) Track(ctx context.Context, from traffic.Origin, begun time.Time) (context.Context, *traffic.Request) {
+	r := s.o.Traffic.Begin(from, begun)
+	if r == nil {
+		return ctx, nil
+	}
+	return trace.With(ctx, r.Trace()), r
+}
 
 // Limits returns the limits of a table's transactions.
 func (s *Service) Limits(table string) history.Limits { return history.LimitsOf(s.o.Limits(table)) }

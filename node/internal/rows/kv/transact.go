@@ -9,6 +9,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/internal/format/history"
+	"tidal/node/internal/sys/trace"
 )
 
 // The methods of this file and of scan.go translate tidal's own requests into transactions. Like Do, they take a
@@ -54,8 +55,10 @@ func (s *Service) transact(ctx context.Context, req *api.Request, t *history.Txn
 		return nil, nil, err
 	}
 	if !t.Writes() {
+		trace.From(ctx).Describe(api.OpQuery, t.FirstKey())
 		return s.query(ctx, req, t)
 	}
+	trace.From(ctx).Describe(api.OpTxn, t.FirstKey())
 	req.Op = api.OpTxn
 	err := s.Decode(ctx, req.Table, t.Size(), func() error {
 		req.Value = history.AppendTxn(nil, t)

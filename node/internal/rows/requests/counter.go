@@ -83,7 +83,7 @@ func refusalCode(o kv.Outcome) api.Code {
 	switch {
 	case o.Cut:
 		return codeCut
-	case o.Code == "":
+	case o.Code == "", o.Limited: // a tenant at its limit must not pause a roll
 		return ""
 	}
 	if kind := api.KindOf(o.Code); kind.Outcome == api.OutcomeDone {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/internal/sys/trace"
 )
 
 // overhead is the memory of a waiting request besides its key and value.
@@ -88,6 +89,7 @@ func (d *delivery) missing(ctx context.Context, changed <-chan struct{}) (*api.R
 		return d.relayUnpinned(ctx, via, changed)
 	}
 	d.refreshed = true
+	trace.From(ctx).Enter(trace.NoOwner)
 	return nil, d.r.o.Directory.Fresh(ctx)
 }
 
@@ -152,6 +154,7 @@ func (d *delivery) next(route Route) (target, bool) {
 // send makes one attempt.
 func (d *delivery) send(ctx context.Context, route Route, to target) (*api.Response, error) {
 	d.attempts++
+	trace.From(ctx).SetOwner(to.node)
 	if to.node == d.r.o.Node {
 		return d.r.executeLocal(ctx, route, d.req)
 	}
@@ -160,6 +163,7 @@ func (d *delivery) send(ctx context.Context, route Route, to target) (*api.Respo
 	if to.via != "" {
 		relayed := *d.req
 		relayed.Hops++
+		trace.From(ctx).Enter(trace.Peer)
 		resp, err = d.r.o.Remote.Relay(ctx, to.via, &relayed)
 	} else {
 		resp, err = d.r.forward(ctx, to.node, d.req)
@@ -234,6 +238,7 @@ func (d *delivery) wait(ctx context.Context, changed <-chan struct{}) error {
 		}
 		d.roundTimer = time.NewTimer(d.r.o.Look)
 	}
+	trace.From(ctx).Enter(trace.NoOwner)
 	start := time.Now()
 	select {
 	case <-ctx.Done():

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/internal/sys/trace"
 )
 
 // Route is this node's view of a table's owner.
@@ -56,7 +57,9 @@ type Remote interface {
 type Event struct {
 	Op       api.Op
 	Table    string
+	Client   string        // "" if the request was refused before it was read
 	Code     api.Code      // "" on success, or if the client disconnected
+	Limited  bool          // a limit of the table has refused it
 	Took     time.Duration // total latency
 	Waited   time.Duration // part of Took spent waiting for an owner
 	Attempts int           // number of executions and forwards
@@ -133,7 +136,7 @@ func (r *Router) Do(ctx context.Context, req *api.Request) (*api.Response, error
 		d.ticket.budget.observe(took - d.waited)
 	}
 	r.o.Observe(Event{
-		Op: req.Op, Table: req.Table, Code: api.CodeOf(err),
+		Op: req.Op, Table: req.Table, Client: req.Principal.Name, Code: api.CodeOf(err), Limited: err != nil && api.AsError(err).Limited,
 		Took: took, Waited: d.waited, Attempts: d.attempts,
 	})
 	return resp, err
@@ -149,6 +152,7 @@ func (r *Router) Serve(ctx context.Context, req *api.Request) (*api.Response, er
 	if req.Op == api.OpPoll {
 		return r.executeLocal(ctx, route, req)
 	}
+	trace.From(ctx).Enter(trace.Queue)
 	start, t := time.Now(), r.forwarded.ticket(req.Op, req.Table, req.Size())
 	if err = t.hold(ctx, r.o.Node); err != nil {
 		return nil, err
@@ -178,6 +182,7 @@ func (r *Router) Relay(ctx context.Context, req *api.Request) (*api.Response, er
 func (r *Router) forward(ctx context.Context, owner string, req *api.Request) (*api.Response, error) {
 	forwarded := *req
 	forwarded.Hops++
+	trace.From(ctx).Enter(trace.Peer)
 	resp, err := r.o.Remote.Forward(ctx, owner, &forwarded)
 	if err != nil {
 		return nil, err

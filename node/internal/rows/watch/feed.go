@@ -38,6 +38,8 @@ type watcher struct {
 	next   int64
 	latest int64 // the watch has no event after this revision, up to the ring's newest revision
 	err    error // why the scan cannot read next
+
+	pendingAt time.Time // when it last became pending
 }
 
 // feed follows one table.
@@ -104,6 +106,7 @@ func (f *feed) add(w *watcher) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.index.add(w)
+	w.stream.open++
 	f.markLocked(w, w.next, f.ring.newest)
 }
 
@@ -112,6 +115,7 @@ func (f *feed) remove(w *watcher) {
 	defer f.mu.Unlock()
 	f.scan.remove(w)
 	f.index.remove(w)
+	w.stream.open--
 	delete(f.pending, w)
 }
 
@@ -262,6 +266,7 @@ func (f *feed) markLocked(w *watcher, first, last int64) {
 	}
 	w.next = max(w.next, first)
 	f.pending[w] = struct{}{}
+	w.pendingAt = time.Now()
 	w.stream.readyLocked(w)
 }
 

@@ -3,6 +3,7 @@ package watch
 import (
 	"maps"
 	"slices"
+	"time"
 
 	"tidal/node/api"
 )
@@ -10,10 +11,7 @@ import (
 // Loads calls report for each watched table, with its number of watches and the revisions that the slowest one is behind
 // the feed. Nothing is counted between two calls.
 func (h *Hub) Loads(report func(table api.TableID, watches, lag int64)) {
-	h.mu.Lock()
-	feeds := slices.Collect(maps.Values(h.feeds))
-	h.mu.Unlock()
-	for _, f := range feeds {
+	for _, f := range h.allFeeds() {
 		if watches, lag := f.load(); watches > 0 {
 			report(f.table.ID, watches, lag)
 		}
@@ -27,4 +25,48 @@ func (f *feed) load() (watches, lag int64) {
 		lag = max(lag, f.ring.newest+1-w.next)
 	}
 	return f.index.watches, lag
+}
+
+func (h *Hub) allFeeds() []*feed {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return slices.Collect(maps.Values(h.feeds))
+}
+
+// behindAfter is the time with unsent events from which a watch counts as behind.
+const behindAfter = time.Second
+
+// ClientLoad describes the watches of one client on one table.
+type ClientLoad struct {
+	Client, Table   string
+	Watches, Behind int64
+	Lag             int64 // revisions of the slowest watch
+}
+
+// ClientLoads is Loads for each client.
+func (h *Hub) ClientLoads() (all []ClientLoad) {
+	for _, f := range h.allFeeds() {
+		all = slices.AppendSeq(all, maps.Values(f.clientLoads()))
+	}
+	return all
+}
+
+func (f *feed) clientLoads() map[string]ClientLoad {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	loads, now := map[string]ClientLoad{}, time.Now()
+	for s := range f.streams {
+		if s.open > 0 {
+			loads[s.o.Client] = ClientLoad{Client: s.o.Client, Table: f.table.Name, Watches: loads[s.o.Client].Watches + s.open}
+		}
+	}
+	for w := range f.pending {
+		load := loads[w.stream.o.Client]
+		load.Lag = max(load.Lag, f.ring.newest+1-w.next)
+		if now.Sub(w.pendingAt) >= behindAfter {
+			load.Behind++
+		}
+		loads[w.stream.o.Client] = load
+	}
+	return loads
 }

@@ -52,6 +52,7 @@ type Notice struct {
 // Options configure a Stream.
 type Options struct {
 	Table    string
+	Client   string        // the name in its certificate
 	Interval time.Duration // of periodic progress; 0: none
 	// Backlog gives progress also to a watch that is catching up, with the revision that it has got to. A client that
 	// takes silence for a lost node would otherwise start the same backlog again and again.
@@ -81,6 +82,7 @@ type Stream struct {
 	// The feed's lock guards these.
 	ready  []*watcher // pending watchers for the next round
 	behind int        // watchers that wait for the scan
+	open   int64      // watchers in the feed
 
 	// Only Next uses the rest.
 	feed      *feed // nil before the first watch

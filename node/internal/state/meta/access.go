@@ -13,6 +13,17 @@ func (v *View) AccessOf(client string) *wire.Access {
 	return a
 }
 
+// AccessFor returns the grants that hold for a client, or nil if it has its certificate's role on every table.
+func (v *View) AccessFor(p api.Principal) *api.Access {
+	if a := v.AccessOf(p.Name); a != nil {
+		return &a.Access
+	}
+	if v.Defaults.NoAccess && p.Role < api.RoleAdmin {
+		return &api.Access{Client: p.Name, Grants: []api.TableGrant{}}
+	}
+	return nil
+}
+
 func (v *View) putAccess(a *wire.Access) Change {
 	v.Access = put(v.Access, a, accessClient)
 	return Change{Key: []byte(prefixAccess + a.Client), Value: wire.AppendAccess(nil, a)}

@@ -30,11 +30,33 @@ func (d *draft) setReadOnly(c *wire.MetaCommand) wire.MetaAnswer {
 
 // setLimits changes some limits of a table.
 func (d *draft) setLimits(c *wire.MetaCommand) wire.MetaAnswer {
-	return d.changeMarks(c, func(m *wire.TableMarks) {
-		m.Limits.TxnOps = *cmp.Or(c.Limits.TxnOps, &m.Limits.TxnOps)
-		m.Limits.RequestBytes = *cmp.Or(c.Limits.RequestBytes, &m.Limits.RequestBytes)
-	})
+	return d.changeMarks(c, func(m *wire.TableMarks) { m.Limits = changeLimits(m.Limits, c.Limits) })
 }
+
+func changeLimits(old api.TableLimits, c api.LimitsChange) api.TableLimits {
+	return api.TableLimits{
+		TxnOps: *cmp.Or(c.TxnOps, &old.TxnOps), RequestBytes: *cmp.Or(c.RequestBytes, &old.RequestBytes),
+		Size: *cmp.Or(c.Size, &old.Size), Writes: *cmp.Or(c.Writes, &old.Writes), Reads: *cmp.Or(c.Reads, &old.Reads),
+	}
+}
+
+// setDefaults changes some defaults of the cluster.
+func (d *draft) setDefaults(c *api.DefaultsChange) wire.MetaAnswer {
+	if err := d.Allows(wire.MetaSetDefaults); err != nil {
+		return conflict("%s", api.AsError(err).Message)
+	}
+	next := api.Defaults{Limits: changeLimits(d.Defaults.Limits, c.Limits), NoAccess: *cmp.Or(c.NoAccess, &d.Defaults.NoAccess)}
+	next.Limits = next.Limits.Under(api.TableLimits{}) // a default of none is no default
+	if next == d.Defaults {
+		return wire.MetaAnswer{}
+	}
+	d.Defaults = next
+	d.record(Change{Key: []byte(keyDefaults), Value: wire.AppendDefaults(nil, &next)})
+	return wire.MetaAnswer{Changed: true}
+}
+
+// LimitsOf returns the limits that hold for a table.
+func (v *View) LimitsOf(t *wire.Table) api.TableLimits { return t.Limits.Under(v.Defaults.Limits) }
 
 func (d *draft) changeMarks(c *wire.MetaCommand, change func(*wire.TableMarks)) wire.MetaAnswer {
 	if err := d.Allows(c.Kind); err != nil {

@@ -33,6 +33,7 @@ const (
 	prefixPresented  = "presented/"
 	keyKeyHistory    = "keyhistory"
 	prefixReached    = "reached/"
+	keyDefaults      = "defaults"
 )
 
 // counterVersion is the first byte of a counter's record.
@@ -75,6 +76,8 @@ func (v *View) load(key string, value []byte) error {
 		v.NextReplica, err = decodeCounter(value)
 	case key == keyBalancing:
 		v.Balancing, err = wire.DecodeBalancing(value)
+	case key == keyDefaults:
+		v.Defaults, err = wire.DecodeDefaults(value)
 	case key == keyLevel:
 		v.Level, err = decodeCounter(value)
 	case strings.HasPrefix(key, prefixMember):

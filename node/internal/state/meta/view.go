@@ -22,6 +22,7 @@ type View struct {
 	Rolls       []*wire.Roll   // the latest keepRolls, sorted by id
 	Level       uint64         // the cluster's feature level; 0 before it forms
 	Balancing   wire.Balancing
+	Defaults    api.Defaults
 	Reached     []api.Reached  // of the dropped tables, sorted by name
 	Access      []*wire.Access // of the confined clients, sorted by client
 

@@ -118,9 +118,9 @@ func (w *Writer) applyRetention() error {
 	return nil
 }
 
-func (w *Writer) timeOf(revision int64) (time.Duration, error) {
-	key := w.event(history.Cursor{Revision: revision})
-	value, found, err := w.src.Get(key)
+func (d *data) timeOf(revision int64) (time.Duration, error) {
+	key := d.event(history.Cursor{Revision: revision})
+	value, found, err := d.src.Get(key)
 	if err != nil {
 		return 0, err
 	}

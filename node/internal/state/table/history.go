@@ -77,6 +77,12 @@ func OpenHistory(db mvcc.Viewer, id api.TableID) (*mvcc.Reader, error) {
 	return mvcc.NewReader(view, id, *record.history), nil
 }
 
+// HistoryIn returns the state of a history table in the result of View, or nil for another table.
+func HistoryIn(view *store.View, id api.TableID) (*mvcc.State, error) {
+	record, err := readClock(view, id)
+	return record.history, err
+}
+
 // stateRange returns the bounds of all keyspaces of a table's state machine.
 func stateRange(id api.TableID) (lo, hi []byte) {
 	return store.GroupKey(uint64(id), store.SubState), store.GroupKey(uint64(id), store.SubBeyond)

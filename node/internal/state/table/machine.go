@@ -50,6 +50,8 @@ type Answer struct {
 	FailedChange int
 	// History is the outcome of an operation that only history tables have. It must not be modified.
 	History *mvcc.Outcome
+	// Visited is the work of this replica for the entry, in the rows of a store.Meter. Package owner sets it.
+	Visited int
 }
 
 // Err returns a refusal of a table as an *api.Error, or nil.

@@ -79,6 +79,23 @@ func (c *Call) Frees() bool {
 	return c.Op == api.OpCompact || c.Op == api.OpRevoke || c.Op == api.OpRenew
 }
 
+// Adds returns the most rows and leases that the call can add.
+func (c *Call) Adds() (items int) {
+	if c.Op != api.OpTxn {
+		return 1
+	}
+	c.Txn.Any(func(op history.Op) bool {
+		if op.Put != nil {
+			items++
+		}
+		if op.Put != nil && op.Put.TTL != 0 {
+			items++
+		}
+		return false
+	})
+	return items
+}
+
 // narrowParts is the number of compares and operations up to which a transaction on single keys is cheap.
 const narrowParts = 16
 

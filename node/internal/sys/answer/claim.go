@@ -4,6 +4,8 @@ import (
 	"context"
 	"slices"
 	"time"
+
+	"tidal/node/internal/sys/trace"
 )
 
 // Claim is one answer's share of a Budget. It has one user at a time, and may be used again after Release. The methods of
@@ -85,6 +87,8 @@ func (c *Claim) Wait(ctx context.Context, bytes int) error {
 		c.Try(bytes)
 		return nil
 	}
+	tr := trace.From(ctx)
+	defer tr.Enter(tr.Enter(trace.Memory))
 	c.Rest()
 	b := c.budget
 	b.mu.Lock()

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/internal/sys/trace"
 )
 
 // The errors with which Costs end an attempt that must wait first.
@@ -28,20 +29,29 @@ type Costs struct {
 //
 // If a wait is too long, the error is too-many-requests. After any error the claim is empty.
 func Read[A any](ctx context.Context, read func(Costs) (*A, error)) (*A, error) {
-	c := From(ctx)
+	c, tr := From(ctx), trace.From(ctx)
+	tr.Enter(trace.Read)
+	size, visited := 0, 0
+	defer func() { tr.AddRows(visited) }()
 	if c == nil {
-		return read(Costs{Work: func(int) error { return nil }, Hold: func(int, int) error { return nil }})
+		count := func(rows int) error {
+			visited += rows
+			return nil
+		}
+		return read(Costs{Work: count, Hold: func(int, int) error { return nil }})
 	}
-	size := 0
 	costs := Costs{
-		Work: func(rows int) error { return c.work(ctx, rows) },
+		Work: func(rows int) error {
+			visited += rows
+			return c.work(ctx, rows)
+		},
 		Hold: func(bytes, rows int) error {
 			size = bytes + rows*rowBytes
 			return c.grow(size)
 		},
 	}
 	for {
-		size = 0
+		size, visited = 0, 0
 		whole, err := read(costs)
 		switch {
 		case err == nil:

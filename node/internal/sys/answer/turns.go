@@ -4,6 +4,8 @@ import (
 	"context"
 	"slices"
 	"time"
+
+	"tidal/node/internal/sys/trace"
 )
 
 const (
@@ -121,6 +123,8 @@ func (c *Claim) takeTurn(ctx context.Context, wait bool) bool {
 	b.mu.Unlock()
 	c.Rest()
 	if wait {
+		tr := trace.From(ctx)
+		defer tr.Enter(tr.Enter(trace.Processor))
 		select {
 		case <-w.granted:
 		case <-ctx.Done():

@@ -24,7 +24,7 @@ type apiServer struct {
 	web        *http.Client
 }
 
-func startAPIServer(t *testing.T, site *fleet.Site) apiServer {
+func startAPIServer(t *testing.T, site *fleet.Site, flags ...string) apiServer {
 	t.Helper()
 	address, own, etcd := fleet.Address(t), site.ServerFiles(), site.ClientFiles()
 	s := apiServer{url: "https://" + address, token: rand.Text()}
@@ -33,13 +33,15 @@ func startAPIServer(t *testing.T, site *fleet.Site) apiServer {
 	fleet.Must(t, os.WriteFile(tokens, []byte(s.token+",admin,1,system:masters\n"), 0o600))
 	host, port, err := net.SplitHostPort(address)
 	fleet.Must(t, err)
-	p := fleet.NewProcess(t, site.Dir, "kube-apiserver", fleet.Tool(t, "kube-apiserver"),
-		"--etcd-servers="+strings.Join(site.AllURLs(), ","), "--etcd-cafile="+etcd.CA, "--etcd-certfile="+etcd.Cert, "--etcd-keyfile="+etcd.Key,
-		"--bind-address="+host, "--advertise-address="+host, "--secure-port="+port, "--endpoint-reconciler-type=none",
-		"--tls-cert-file="+own.Cert, "--tls-private-key-file="+own.Key, "--token-auth-file="+tokens, "--authorization-mode=RBAC",
-		"--service-account-issuer=https://localhost", "--service-account-key-file="+own.Cert, "--service-account-signing-key-file="+own.Key,
+	args := []string{
+		fleet.Tool(t, "kube-apiserver"),
+		"--etcd-servers=" + strings.Join(site.AllURLs(), ","), "--etcd-cafile=" + etcd.CA, "--etcd-certfile=" + etcd.Cert, "--etcd-keyfile=" + etcd.Key,
+		"--bind-address=" + host, "--advertise-address=" + host, "--secure-port=" + port, "--endpoint-reconciler-type=none",
+		"--tls-cert-file=" + own.Cert, "--tls-private-key-file=" + own.Key, "--token-auth-file=" + tokens, "--authorization-mode=RBAC",
+		"--service-account-issuer=https://localhost", "--service-account-key-file=" + own.Cert, "--service-account-signing-key-file=" + own.Key,
 		"--service-cluster-ip-range=10.96.0.0/24",
-	)
+	}
+	p := fleet.NewProcess(t, site.Dir, "kube-apiserver", append(args, flags...)...)
 	p.Start()
 	for _, path := range []string{"/readyz", "/api/v1/namespaces/default"} {
 		p.Await(path+" of kube-apiserver", func(ctx context.Context) error { return s.call(ctx, http.MethodGet, path, "", nil) })

@@ -1,13 +1,14 @@
 package access
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/urfave/cli/v2"
 
 	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/view"
 	"tidal/node/api"
 	"tidal/node/client"
 )
@@ -27,11 +28,12 @@ func Command(sh shell.App) *cli.Command {
 	return &cli.Command{
 		Name:  "access",
 		Usage: "confine clients to single tables",
-		Description: "A client without grants has its certificate's role on every table. From its first grant on, it has only the\n" +
-			"granted roles, on every protocol. CLIENT is the name in its certificate. Grants need feature level 3.",
+		Description: "A client without grants has its certificate's role on every table, until `tidal access default none`. From its first\n" +
+			"grant on, it has only the granted roles, on every protocol. CLIENT is the name in its certificate. Grants need\n" +
+			"feature level 3.",
 		Subcommands: []*cli.Command{
 			{
-				Name: "list", Usage: "list the grants", UsageText: "tidal access list [CLIENT]",
+				Name: "list", Usage: "list the grants, and the known clients that have none", UsageText: "tidal access list [CLIENT]",
 				Flags: flags(), Action: a.accessList,
 			},
 			{
@@ -40,7 +42,7 @@ func Command(sh shell.App) *cli.Command {
 				Description: "The first grant takes all other tables from the client. A grant belongs to the table's name: it may precede\n" +
 					"the table, and outlives it.\n\n" + unconfirmedHelp,
 				Flags: flags(
-					&cli.StringSliceFlag{Name: "table", Usage: "grant the table `NAME` (may be repeated)"},
+					&cli.StringSliceFlag{Name: "table", Usage: "grant the table `NAME` (may be repeated), or '*' for all tables"},
 					&cli.StringFlag{Name: "role", Usage: "give the `ROLE` reader or writer, in place of an earlier one"},
 					&cli.BoolFlag{Name: "etcd", Usage: "send the client's etcd calls to this table"}),
 				Action: a.accessGrant,
@@ -55,10 +57,18 @@ func Command(sh shell.App) *cli.Command {
 				Action: a.accessRevoke,
 			},
 			{
-				Name: "reset", Usage: "forget a client's grants, which opens every table to it",
+				Name: "reset", Usage: "forget a client's grants, so that the default holds for it",
 				UsageText: "tidal access reset CLIENT [--yes]",
 				Flags:     flags(&cli.BoolFlag{Name: "yes", Usage: "skip the confirmation"}),
 				Action:    a.accessReset,
+			},
+			{
+				Name: "default", Usage: "show or set what a client without grants reaches",
+				UsageText: "tidal access default [none|all] [--yes]",
+				Description: "With none, a new client reaches no table until its first grant. Admins are exempt. The clients that the cluster\n" +
+					"knows of keep every table, by a grant on '*'. It needs feature level 4.\n\n" + unconfirmedHelp,
+				Flags:  flags(&cli.BoolFlag{Name: "yes", Usage: "skip the confirmation of all"}),
+				Action: a.accessDefault,
 			},
 		},
 	}
@@ -71,41 +81,6 @@ func clientArg(c *cli.Context) (string, error) {
 		return "", err
 	}
 	return args[0], shell.WithCode(shell.ExitUsage, api.CheckClient(args[0]))
-}
-
-func (a *app) accessList(c *cli.Context) error {
-	o, err := a.Open(c, "[CLIENT]")
-	if err != nil {
-		return err
-	}
-	defer o.Client.Close()
-	if err = api.CheckClient(c.Args().First()); err != nil && len(o.Args) > 0 {
-		return shell.WithCode(shell.ExitUsage, err)
-	}
-	list, err := o.Client.Access(c.Context)
-	if err != nil {
-		return fmt.Errorf("list the grants: %w", err)
-	}
-	subject := "no client has grants: each has"
-	if len(o.Args) > 0 {
-		subject = "client " + o.Args[0] + " has no grants, or they are hidden from client " + list.Caller + "; without grants it has"
-		if !confined(list.Clients, list.Caller) {
-			subject = "client " + o.Args[0] + " has no grants: it has"
-		}
-		list.Clients = slices.DeleteFunc(list.Clients, func(x api.Access) bool { return x.Client != o.Args[0] })
-	}
-	switch {
-	case o.Format == shell.FormatJSON:
-		return a.WriteJSON(list)
-	case len(list.Clients) == 0:
-		a.Notef("%s its certificate's role on every table", subject)
-		return nil
-	}
-	return a.writeAccess(c, o.Client, list.Clients...)
-}
-
-func confined(list []api.Access, name string) bool {
-	return slices.ContainsFunc(list, func(x api.Access) bool { return x.Client == name })
 }
 
 func (a *app) accessGrant(c *cli.Context) error {
@@ -144,7 +119,11 @@ func (a *app) accessReset(c *cli.Context) error {
 		return err
 	}
 	return a.changeAccess(c, name, func(cl *client.Client) (api.AccessResult, error) {
-		if failed := a.Confirm(c, "This gives client "+name+" its certificate's role on every table.", name); failed != nil {
+		list, failed := cl.Access(c.Context)
+		if failed == nil {
+			failed = a.Confirm(c, "Without grants, client "+name+" "+defaultRights(list.NoAccess)+".", name)
+		}
+		if failed != nil {
 			return api.AccessResult{}, failed
 		}
 		return cl.ResetAccess(c.Context, name)
@@ -165,51 +144,38 @@ func (a *app) changeAccess(c *cli.Context, name string, change func(*client.Clie
 	if !result.Changed {
 		a.Notef("nothing had to be changed")
 	}
-	switch {
-	case shell.Format(c) == shell.FormatJSON:
-		err = a.WriteJSON(result)
-	case result.Access == nil:
-		a.Notef("client %s has its certificate's role on every table", name)
-	case len(result.Access.Grants) == 0:
-		a.Notef("client %s reaches no table", name)
-	default:
-		a.Notef("client %s reaches only these tables", name)
-		err = a.writeAccess(c, cl, *result.Access)
-	}
-	if err != nil || len(result.Unconfirmed) == 0 {
-		return err
-	}
-	err = fmt.Errorf("the change is stored, and %s did not confirm it: %s", shell.Quantity(len(result.Unconfirmed), "node"), strings.Join(result.Unconfirmed, ", "))
-	return shell.WithHint(shell.WithCode(shell.ExitNotReady, err), "a node enforces it once it has caught up with the metadata; repeat the command to ask again")
+	return cmp.Or(a.printResult(c, cl, name, &result), view.Unconfirmed(result.Unconfirmed))
 }
 
-// writeAccess prints grants, and marks those that cannot be used as they are meant.
-func (a *app) writeAccess(c *cli.Context, cl *client.Client, list ...api.Access) error {
-	tables, err := cl.Tables(c.Context)
-	if err != nil {
-		return fmt.Errorf("list the tables: %w", err)
+func (a *app) printResult(c *cli.Context, cl *client.Client, name string, result *api.AccessResult) error {
+	// These two only add to the notes, and the change is made.
+	list, _ := cl.Access(c.Context)
+	known, _ := knownClients(c.Context, cl)
+	if result.Access != nil && len(known) > 0 && !isKnown(known, name) {
+		defer a.noteUnknown(name, known, &list)
 	}
-	history := map[string]api.History{}
-	for _, t := range tables {
-		history[t.Name] = t.History
+	switch {
+	case shell.Format(c) == shell.FormatJSON:
+		return a.WriteJSON(result)
+	case result.Access == nil:
+		a.Notef("client %s %s", name, defaultRights(list.NoAccess))
+		return nil
+	case len(result.Access.Grants) == 0:
+		a.Notef("client %s reaches no table", name)
+		return nil
+	case result.Access.HasAllTables():
+		a.Notef("client %s reaches every table", name)
+	default:
+		a.Notef("client %s reaches only these tables", name)
 	}
-	var rows [][]string
-	for _, x := range list {
-		if len(x.Grants) == 0 {
-			rows = append(rows, []string{x.Client, "-", "-", "-", "reaches no table"})
-		}
-		for _, g := range x.Grants {
-			etcd, note := "-", "-"
-			if g.Table == x.Etcd {
-				etcd = "yes"
-			}
-			if h, exists := history[g.Table]; !exists {
-				note = "the table does not exist"
-			} else if h == "" && g.Table == x.Etcd {
-				note = "etcd calls need a history table"
-			}
-			rows = append(rows, []string{x.Client, g.Table, g.Role, etcd, note})
-		}
+	return a.writeListing(c, cl, &listing{AccessList: api.AccessList{Clients: []api.Access{*result.Access}}}, known)
+}
+
+// noteUnknown warns of a name that may be a typing error, which leaves the client that was meant as it is.
+func (a *app) noteUnknown(name string, known []knownClient, list *api.AccessList) {
+	a.Notef("warning: client %s is unknown: it has neither enrolled nor connected. If the name is wrong, `tidal access reset %[1]s` forgets it", name)
+	open := slices.DeleteFunc(withoutGrants(known, list.Clients), isAdmin)
+	if len(open) > 0 && !list.NoAccess {
+		a.Notef("these clients have no grants, and reach every table: %s", shell.FirstFew(namesOf(open)))
 	}
-	return a.WriteTable([]string{"CLIENT", "TABLE", "ROLE", "ETCD", "NOTE"}, rows)
 }

@@ -79,6 +79,13 @@ func (a *app) backupRestore(c *cli.Context) error {
 	if last.Marks != nil {
 		all.Reached = last.Marks.Reached
 	}
+	if last.Marks != nil && !c.IsSet("table") && !c.IsSet("as") {
+		all.Defaults = last.Marks.Defaults
+		all.Defaults.NoAccess = all.Defaults.NoAccess && !c.Bool("no-grants")
+	}
+	if all.Defaults.NoAccess {
+		a.Notef("as in the backup, a client without grants will reach no table")
+	}
 	restored, granted, err := backup.RestoreAfter(c.Context, cl, all, progress.Show, registry.restore)
 	took := progress.End()
 	if err != nil {

@@ -40,10 +40,14 @@ func (a *app) tokenCommand() *cli.Command {
 				Flags: flags(), Action: a.token("ID=HOST", nodeOrder, "tidal join -"),
 			},
 			{
-				Name: "client", Usage: "print a token for `tidal certs enrol`", UsageText: "tidal certs token client NAME=ROLE [--cluster NAME] [--life 30d]",
+				Name: "client", Usage: "print a token for `tidal certs enrol`", UsageText: "tidal certs token client NAME=ROLE [--table NAME] [--etcd] [--cluster NAME] [--life 30d]",
 				Description: "The role is reader or writer: only the operator's authority signs admins. Each instance of an application takes a\n" +
-					"token of its own. Give a long --life to a program that reads its certificate only when it starts.",
-				Flags: flags(lifeFlag("the cluster's")), Action: a.token("NAME=ROLE", clientOrder, "tidal certs enrol - --dir DIR"),
+					"token of its own. Give a long --life to a program that reads its certificate only when it starts. --table grants\n" +
+					"the role on a table, as `tidal access grant` does, so the client never reaches another.",
+				Flags: flags(lifeFlag("the cluster's"),
+					&cli.StringSliceFlag{Name: "table", Usage: "confine the client to the table `NAME` (may be repeated)"},
+					&cli.BoolFlag{Name: "etcd", Usage: "send the client's etcd calls to that table"}),
+				Action: a.token("NAME=ROLE", clientOrder, "tidal certs enrol - --dir DIR"),
 			},
 		},
 	}
@@ -65,6 +69,10 @@ func (a *app) token(argument string, order orderFunc, redeem string) cli.ActionF
 		if shell.Duration(c, "ttl") < time.Second {
 			return shell.BadDuration(c, "ttl", "1s or more")
 		}
+		grant, err := grantOf(c)
+		if err != nil {
+			return err
+		}
 		cl, err := a.ConnectToChange(c)
 		if err != nil {
 			return err
@@ -83,6 +91,9 @@ func (a *app) token(argument string, order orderFunc, redeem string) cli.ActionF
 		if err != nil {
 			return err
 		}
+		if err = a.confine(c.Context, cl, t.Identity, grant); err != nil { // before anybody knows the token
+			return err
+		}
 		if retired != "" {
 			a.Notef("%s", reinstateAdvice(retired))
 		}
@@ -93,6 +104,47 @@ func (a *app) token(argument string, order orderFunc, redeem string) cli.ActionF
 		_, err = fmt.Fprintln(a.Stdout, t.Token)
 		return err
 	}
+}
+
+// grantOf returns the grant of --table, without its role. It has no tables if the flag is missing.
+func grantOf(c *cli.Context) (api.AccessGrant, error) {
+	g := api.AccessGrant{Tables: c.StringSlice("table"), Role: api.RoleReader.String(), Etcd: c.Bool("etcd")}
+	switch {
+	case len(g.Tables) > 0:
+		return g, shell.WithCode(shell.ExitUsage, g.Check())
+	case g.Etcd:
+		return g, shell.Usagef("certs token client: --etcd needs --table")
+	}
+	return g, nil
+}
+
+// confine gives the client of a token its grant. Without one, it warns if the client would reach no table.
+func (a *app) confine(ctx context.Context, cl *client.Client, identity string, g api.AccessGrant) error {
+	id, err := pki.ParseIdentity(identity)
+	if err != nil || id.Node != "" {
+		return err
+	}
+	if len(g.Tables) == 0 {
+		list, _ := cl.Access(ctx) // only for the warning
+		if list.NoAccess && !slices.ContainsFunc(list.Clients, func(x api.Access) bool { return x.Client == id.Name }) {
+			a.Notef("warning: client %s reaches no table until `tidal access grant %[1]s --table NAME --role %s`", id.Name, id.Role)
+		}
+		return nil
+	}
+	g.Role = id.Role
+	result, err := cl.Grant(ctx, id.Name, g)
+	if err != nil {
+		return fmt.Errorf("no token is given out: confine client %s: %w", id.Name, err)
+	}
+	var tables []string
+	for _, granted := range result.Access.Grants {
+		tables = append(tables, granted.Table)
+	}
+	a.Notef("client %s reaches only these tables, with all of its certificates: %s", id.Name, shell.FirstFew(tables))
+	if len(result.Unconfirmed) > 0 {
+		a.Notef("warning: these nodes enforce that once they have caught up: %s", shell.FirstFew(result.Unconfirmed))
+	}
+	return nil
 }
 
 func reinstateAdvice(node string) string {

@@ -45,6 +45,9 @@ key  = "tls.key"
 
 # [etcd]
 # progress_interval = "5s"                    # of an idle watch that asks for progress
+
+# [log]
+# slow_request = "500ms"                      # a longer row request is logged, with where it waited
 `
 
 // operatorExample is an operator's file.

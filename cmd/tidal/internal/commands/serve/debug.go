@@ -14,37 +14,31 @@ import (
 	"tidal/node/api"
 )
 
-// DebugCommand returns `tidal debug`.
-func DebugCommand(sh shell.App) *cli.Command {
+// DebugCommands returns the commands of `tidal debug` that inspect a stopped node.
+func DebugCommands(sh shell.App) []*cli.Command {
 	a := &app{sh}
 	flags := func(more ...cli.Flag) []cli.Flag {
 		return append([]cli.Flag{&cli.StringFlag{Name: "data", Usage: "data `DIRECTORY` of a stopped node"}, shell.OutputFlag()}, more...)
 	}
-	return &cli.Command{
-		Name:  "debug",
-		Usage: "inspect the data directory of a stopped node",
-		Description: "The directory is only read, and may be on a read-only mount.\n" +
-			"The exit code is 9 if a node is using it, and 3 if its data is unreadable.",
-		Subcommands: []*cli.Command{
-			{
-				Name: "identity", Usage: "show the ids of node, disk and cluster, the number of starts, and the last synced pass",
-				UsageText: "tidal debug identity --data DIRECTORY",
-				Flags:     flags(), Action: a.debugIdentity,
-			},
-			{
-				Name: "state", Usage: "list the replicas: applied position, terms, logs, rows, configuration",
-				UsageText: "tidal debug state --data DIRECTORY",
-				Flags:     flags(), Action: a.debugState,
-			},
-			{
-				Name: "log", Usage: "list the entries of a group's log", UsageText: "tidal debug log --data DIRECTORY [--group TABLE] [--from INDEX] [--limit N]",
-				Flags: flags(
-					&cli.StringFlag{Name: "group", Usage: "`TABLE`, its id, or meta", Value: "meta"},
-					&cli.Uint64Flag{Name: "from", Usage: "`INDEX` of the first entry"},
-					&cli.IntFlag{Name: "limit", Usage: "list at most `N` entries", Value: 100},
-				),
-				Action: a.debugLog,
-			},
+	return []*cli.Command{
+		{
+			Name: "identity", Usage: "show the ids of node, disk and cluster, the number of starts, and the last synced pass",
+			UsageText: "tidal debug identity --data DIRECTORY",
+			Flags:     flags(), Action: a.debugIdentity,
+		},
+		{
+			Name: "state", Usage: "list the replicas: applied position, terms, logs, rows, configuration",
+			UsageText: "tidal debug state --data DIRECTORY",
+			Flags:     flags(), Action: a.debugState,
+		},
+		{
+			Name: "log", Usage: "list the entries of a group's log", UsageText: "tidal debug log --data DIRECTORY [--group TABLE] [--from INDEX] [--limit N]",
+			Flags: flags(
+				&cli.StringFlag{Name: "group", Usage: "`TABLE`, its id, or meta", Value: "meta"},
+				&cli.Uint64Flag{Name: "from", Usage: "`INDEX` of the first entry"},
+				&cli.IntFlag{Name: "limit", Usage: "list at most `N` entries", Value: 100},
+			),
+			Action: a.debugLog,
 		},
 	}
 }

@@ -86,7 +86,22 @@ func (a *app) status(c *cli.Context) error {
 		a.Notef("warning: the loss of one disk loses the tables that have one replica: %s", shell.FirstFew(names))
 	}
 	a.noteFullDisks(&r.Status)
+	a.noteFullTables(r.Tables)
 	return shell.WithCode(shell.ExitDegraded, degraded(found))
+}
+
+// noteFullTables warns of the tables that are at their size limits.
+func (a *app) noteFullTables(tables []api.Table) {
+	var names []string
+	for _, t := range tables {
+		if t.Usage != nil && t.Usage.Full {
+			names = append(names, t.Name)
+		}
+	}
+	if len(names) > 0 {
+		a.Notef("warning: these tables are at their size limits, and refuse puts: %s", shell.FirstFew(names))
+		a.Notef("hint: `tidal tables usage %s` shows what fills the table", names[0])
+	}
 }
 
 // withOneReplica returns the names of the tables that have one complete copy, as all have after a recovery.

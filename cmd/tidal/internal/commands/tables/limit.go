@@ -3,22 +3,31 @@ package tables
 import (
 	"fmt"
 	"strconv"
+	"strings"
 
 	"github.com/urfave/cli/v2"
 
 	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/view"
 	"tidal/node/api"
+	"tidal/node/client"
 	"tidal/node/config"
 )
 
 func (a *app) tablesLimitCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "limit",
-		Usage:     "raise the limits of a table's transactions, or restore them",
-		UsageText: "tidal tables limit NAME [--txn-ops N] [--request-size SIZE]",
-		Description: "The flags stand for etcd's --max-txn-ops and --max-request-bytes. A limit that is not named stays as it is. One value\n" +
-			"has at most 1.5 MiB whatever the size of its request. It needs feature level 4; `tidal tables describe` shows the limits.",
+		Usage:     "set the limits of a table's size, rates and transactions, or the cluster's default for them",
+		UsageText: "tidal tables limit NAME|--default [--size SIZE] [--writes N] [--reads N] [--txn-ops N] [--request-size SIZE]",
+		Description: "A limit that is not named stays as it is, and without any the command shows the limits. The value `default` returns to\n" +
+			"the cluster's default. The size counts keys, values and history; a table at that limit still takes deletes, compactions\n" +
+			"and renewals. In the rates, a request counts once, and once more for each 4 KiB and each 100 rows that it visits.\n" +
+			"--txn-ops and --request-size stand for etcd's --max-txn-ops and --max-request-bytes. Limits need feature level 4.",
 		Flags: append(shell.ConnectFlags(),
+			&cli.BoolFlag{Name: "default", Usage: "set the default of all tables, also of the existing ones"},
+			&cli.StringFlag{Name: "size", Usage: "`SIZE` of the table: 64KiB or more, none, or default"},
+			&cli.StringFlag{Name: "writes", Usage: "`N` writes a second, none, or default"},
+			&cli.StringFlag{Name: "reads", Usage: "`N` reads a second, none, or default"},
 			&cli.StringFlag{Name: "txn-ops", Usage: "`N` compares, and operations in a branch: 128 to 16384, or default"},
 			&cli.StringFlag{Name: "request-size", Usage: "`SIZE` of the keys and values in a transaction: 1.5MiB to 16MiB, or default"},
 			shell.OutputFlag()),
@@ -27,45 +36,119 @@ func (a *app) tablesLimitCommand() *cli.Command {
 }
 
 func (a *app) tablesLimit(c *cli.Context) error {
-	args, err := shell.TableArgs(c, "NAME")
+	var args []string
+	var err error
+	if c.Bool("default") {
+		_, err = shell.Args(c)
+	} else {
+		args, err = shell.TableArgs(c, "NAME")
+	}
 	if err != nil {
 		return err
 	}
-	var change api.LimitsChange
-	number := func(text string) (int64, error) { return strconv.ParseInt(text, 10, 64) }
-	if change.TxnOps, err = limitFlag(c, "txn-ops", number, api.DefaultTxnOps, api.MaxTxnOps); err != nil {
-		return shell.WithHint(err, "give a number from 128 to 16384, or default")
+	change, err := limitsChange(c)
+	if err != nil {
+		return err
 	}
-	if change.RequestBytes, err = limitFlag(c, "request-size", config.ParseSize, api.DefaultRequestBytes, api.MaxRequestBytes); err != nil {
-		return shell.WithHint(err, "give a size from 1.5MiB to 16MiB, or default")
-	}
+	connect := a.ConnectToChange
 	if change == (api.LimitsChange{}) {
-		return shell.WithHint(shell.Usagef("tables limit: --txn-ops or --request-size is missing"), "`tidal tables describe "+args[0]+"` shows the limits")
+		connect = a.Connect
 	}
-	cl, err := a.ConnectToChange(c)
+	cl, err := connect(c)
 	if err != nil {
 		return err
 	}
 	defer cl.Close()
-	table, err := cl.SetLimits(c.Context, args[0], change)
-	if err != nil {
-		return fmt.Errorf("change table %s: %w", args[0], err)
+	if c.Bool("default") {
+		return a.limitAll(c, cl, change)
 	}
-	return a.printTable(shell.Format(c), table)
+	return a.limitOne(c, cl, args[0], change)
 }
 
-// limitFlag returns nil for a flag that is not given, and 0 for the default, which is also the least value.
-func limitFlag(c *cli.Context, name string, parse func(string) (int64, error), least, most int64) (limit *int, _ error) {
-	if !c.IsSet(name) {
-		return limit, nil
+func (a *app) limitOne(c *cli.Context, cl *client.Client, name string, change api.LimitsChange) error {
+	if change == (api.LimitsChange{}) {
+		table, err := tableWithState(c.Context, cl, name)
+		if err != nil {
+			return fmt.Errorf("describe table %s: %w", name, err)
+		}
+		return a.printLimits(c, &table)
 	}
-	text := c.String(name)
-	n, err := parse(text)
-	if text == "default" || (err == nil && n == least) {
-		return new(0), nil
+	table, err := cl.SetLimits(c.Context, name, change)
+	if err != nil {
+		return fmt.Errorf("change table %s: %w", name, err)
 	}
-	if err != nil || n < least || n > most {
-		return nil, shell.Usagef("tables limit: --%s is %q", name, text)
+	return a.printLimits(c, &table)
+}
+
+func (a *app) printLimits(c *cli.Context, t *api.Table) error {
+	if shell.Format(c) == shell.FormatJSON {
+		return a.WriteJSON(t)
 	}
-	return new(int(n)), nil
+	return view.WriteLimits(a.App, t)
+}
+
+func (a *app) limitAll(c *cli.Context, cl *client.Client, change api.LimitsChange) (err error) {
+	var result api.DefaultsResult
+	if change == (api.LimitsChange{}) {
+		result.Defaults, err = cl.Defaults(c.Context)
+	} else {
+		result, err = cl.SetDefaults(c.Context, api.DefaultsChange{Limits: change})
+	}
+	if err != nil {
+		return fmt.Errorf("the default limits: %w", err)
+	}
+	if shell.Format(c) == shell.FormatJSON {
+		err = a.WriteJSON(result)
+	} else {
+		err = view.WriteLimits(a.App, &api.Table{InForce: result.Defaults.Limits})
+	}
+	if err != nil {
+		return err
+	}
+	return view.Unconfirmed(result.Unconfirmed)
+}
+
+// limitFlag describes the flag of one limit.
+type limitFlag struct {
+	name        string
+	parse       func(string) (int64, error)
+	least, most int64
+	removable   bool // it takes none
+	hint        string
+	into        **int
+}
+
+func limitsChange(c *cli.Context) (change api.LimitsChange, _ error) {
+	number := func(text string) (int64, error) { return strconv.ParseInt(text, 10, 64) }
+	const rate = "give a number from 1 to 1000000000, none, or default"
+	for _, f := range []limitFlag{
+		{"size", config.ParseSize, api.MinSizeLimit, api.MaxSizeLimit, true, "give a size from 64KiB to 1024TiB, none, or default", &change.Size},
+		{"writes", number, 1, api.MaxRateLimit, true, rate, &change.Writes},
+		{"reads", number, 1, api.MaxRateLimit, true, rate, &change.Reads},
+		{"txn-ops", number, api.DefaultTxnOps, api.MaxTxnOps, false, "give a number from 128 to 16384, or default", &change.TxnOps},
+		{"request-size", config.ParseSize, api.DefaultRequestBytes, api.MaxRequestBytes, false, "give a size from 1.5MiB to 16MiB, or default", &change.RequestBytes},
+	} {
+		if !c.IsSet(f.name) {
+			continue
+		}
+		limit, err := f.read(c.String(f.name))
+		if err != nil {
+			return change, err
+		}
+		*f.into = &limit
+	}
+	return change, nil
+}
+
+func (f *limitFlag) read(text string) (int, error) {
+	n, err := f.parse(text)
+	switch {
+	case strings.EqualFold(text, "default"):
+		return 0, nil
+	case strings.EqualFold(text, "none") && f.removable:
+		return api.NoLimit, nil
+	case err != nil || n < f.least || n > f.most:
+		return 0, shell.WithHint(shell.Usagef("tables limit: --%s is %q", f.name, text), f.hint)
+	}
+	return int(n), nil
 }

@@ -24,7 +24,7 @@ func Command(sh shell.App) *cli.Command {
 	a := &app{sh}
 	return &cli.Command{
 		Name:  "tables",
-		Usage: "list, create, describe, move, replicate, hand over, compact, check and drop tables",
+		Usage: "list, create, describe, measure, limit, move, replicate, hand over, compact, check and drop tables",
 		Subcommands: []*cli.Command{
 			{
 				Name:   "list",
@@ -50,6 +50,7 @@ func Command(sh shell.App) *cli.Command {
 				Flags:     append(shell.ConnectFlags(), shell.OutputFlag()),
 				Action:    a.tablesDescribe,
 			},
+			a.tablesUsageCommand(),
 			a.tablesMoveCommand(),
 			a.tablesReplicasCommand(),
 			a.tablesHistoryCommand(),
@@ -145,7 +146,14 @@ func (a *app) tablesDescribe(c *cli.Context) error {
 		}
 		rows = append(rows, []string{r.ID, r.Node, strconv.FormatBool(r.Voter), strconv.FormatBool(r.Live), lag})
 	}
-	return a.WriteTable([]string{"REPLICA", "NODE", "VOTER", "LIVE", "LAG"}, rows)
+	err = a.WriteTable([]string{"REPLICA", "NODE", "VOTER", "LIVE", "LAG"}, rows)
+	if err != nil || table.InForce == (api.TableLimits{}) {
+		return err
+	}
+	if _, err := io.WriteString(a.Stdout, "\n"); err != nil {
+		return err
+	}
+	return view.WriteLimits(a.App, &table)
 }
 
 // tableWithState returns a table with its state. A table that is too new for the status is
@@ -196,7 +204,7 @@ func (a *app) noteGrants(c *cli.Context, cl *client.Client, table string) {
 	list, _ := cl.Access(c.Context) // an older release has no grants
 	var names []string
 	for i := range list.Clients {
-		if list.Clients[i].RoleOn(table) != api.RoleNone {
+		if !list.Clients[i].HasAllTables() && list.Clients[i].RoleOn(table) != api.RoleNone {
 			names = append(names, list.Clients[i].Client)
 		}
 	}

@@ -1,0 +1,92 @@
+package access
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/urfave/cli/v2"
+
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/view"
+	"tidal/node/api"
+	"tidal/node/client"
+)
+
+func (a *app) accessDefault(c *cli.Context) error {
+	args, err := shell.Args(c, "[none|all]")
+	if err != nil {
+		return err
+	}
+	if len(args) > 0 && args[0] != "none" && args[0] != "all" {
+		return shell.Usagef("access default: %q is neither none nor all", args[0])
+	}
+	connect := a.ConnectToChange
+	if len(args) == 0 {
+		connect = a.Connect
+	}
+	cl, err := connect(c)
+	if err != nil {
+		return err
+	}
+	defer cl.Close()
+	var result api.DefaultsResult
+	if result.Defaults, err = cl.Defaults(c.Context); err != nil {
+		return fmt.Errorf("ask for the default: %w", err)
+	}
+	if len(args) > 0 {
+		if result, err = a.setDefault(c, cl, result.Defaults.NoAccess, args[0] == "none"); err != nil {
+			return err
+		}
+	}
+	a.Notef("a client without grants %s", defaultRights(result.Defaults.NoAccess))
+	switch {
+	case shell.Format(c) == shell.FormatJSON:
+		err = a.WriteJSON(result)
+	case result.Defaults.NoAccess:
+		_, err = fmt.Fprintln(a.Stdout, "none")
+	default:
+		_, err = fmt.Fprintln(a.Stdout, "all")
+	}
+	return cmp.Or(err, view.Unconfirmed(result.Unconfirmed))
+}
+
+func (a *app) setDefault(c *cli.Context, cl *client.Client, was, noAccess bool) (result api.DefaultsResult, err error) {
+	switch {
+	case was && !noAccess:
+		err = a.Confirm(c, "This gives every client without grants its certificate's role on every table.", "all")
+	case !was && noAccess:
+		err = a.keepKnownClients(c, cl)
+	}
+	if err != nil {
+		return result, err
+	}
+	if result, err = cl.SetDefaults(c.Context, api.DefaultsChange{NoAccess: &noAccess}); err != nil {
+		return result, fmt.Errorf("change the default: %w", err)
+	}
+	return result, nil
+}
+
+// keepKnownClients grants all tables to the clients that rely on the default, so that closing it stops no application.
+func (a *app) keepKnownClients(c *cli.Context, cl *client.Client) error {
+	list, err := cl.Access(c.Context)
+	if err != nil {
+		return fmt.Errorf("list the grants: %w", err)
+	}
+	known, err := knownClients(c.Context, cl)
+	if err != nil {
+		return err
+	}
+	kept := slices.DeleteFunc(withoutGrants(known, list.Clients), isAdmin)
+	for _, k := range kept {
+		all := api.Access{Client: k.Client, Grants: []api.TableGrant{{Table: api.AllTables, Role: k.Role}}, Etcd: api.DefaultEtcdTable}
+		if _, err = cl.PutAccess(c.Context, all); err != nil && api.CodeOf(err) != api.CodePreconditionFailed { // it has just got grants
+			return fmt.Errorf("the default is unchanged: keep the access of client %s: %w", k.Client, err)
+		}
+	}
+	if len(kept) > 0 {
+		a.Notef("these clients keep every table, by a grant on %q: %s", api.AllTables, shell.FirstFew(namesOf(kept)))
+		a.Notef("`tidal access grant` confines each of them, and `tidal access revoke CLIENT --all` closes one out")
+	}
+	return nil
+}

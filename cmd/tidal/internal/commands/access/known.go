@@ -1,0 +1,76 @@
+package access
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+
+	"tidal/node/api"
+	"tidal/node/client"
+	"tidal/pki"
+)
+
+// knownClient is a client that has enrolled, has an open token, or has connected to a node.
+type knownClient struct {
+	Client string `json:"client"`
+	Role   string `json:"role"` // the highest of its certificates
+}
+
+// knownClients returns the clients that the cluster knows of, sorted by name. A cluster cannot know of a certificate
+// in files until its first use.
+func knownClients(ctx context.Context, cl *client.Client) ([]knownClient, error) {
+	overview, err := cl.Overview(ctx, api.TableQuery{})
+	if err != nil {
+		return nil, fmt.Errorf("ask the nodes for their clients: %w", err)
+	}
+	registry, err := cl.Registry(ctx)
+	if err != nil && api.CodeOf(err) != api.CodeNotFound { // an older release has none
+		return nil, fmt.Errorf("ask for the enrolled clients: %w", err)
+	}
+	roles := map[string]api.Role{}
+	note := func(identity string) {
+		if id, err := pki.ParseIdentity(identity); err == nil && id.Node == "" {
+			role, _ := api.ParseRole(id.Role)
+			roles[id.Name] = max(roles[id.Name], role)
+		}
+	}
+	for _, e := range registry.Enrolled {
+		note(e.Identity)
+	}
+	for _, m := range overview.Members {
+		if m.Local == nil {
+			continue
+		}
+		for _, h := range m.Local.Handshakes {
+			note(h.Identity)
+		}
+	}
+	var known []knownClient
+	for _, name := range slices.Sorted(maps.Keys(roles)) {
+		known = append(known, knownClient{name, roles[name].String()})
+	}
+	return known, nil
+}
+
+// withoutGrants returns the known clients that are not in a list.
+func withoutGrants(known []knownClient, list []api.Access) []knownClient {
+	granted := map[string]bool{}
+	for i := range list {
+		granted[list[i].Client] = true
+	}
+	return slices.DeleteFunc(append([]knownClient{}, known...), func(k knownClient) bool { return granted[k.Client] })
+}
+
+func isAdmin(k knownClient) bool { return k.Role == api.RoleAdmin.String() }
+
+func isKnown(known []knownClient, name string) bool {
+	return slices.ContainsFunc(known, func(k knownClient) bool { return k.Client == name })
+}
+
+func namesOf(known []knownClient) (names []string) {
+	for _, k := range known {
+		names = append(names, k.Client)
+	}
+	return names
+}

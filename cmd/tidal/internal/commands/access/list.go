@@ -1,0 +1,111 @@
+package access
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/urfave/cli/v2"
+
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/api"
+	"tidal/node/client"
+)
+
+// listing is the output of `tidal access list -o json`.
+type listing struct {
+	api.AccessList
+
+	// WithoutGrants are the other clients that the cluster knows of.
+	WithoutGrants []knownClient `json:"without_grants"`
+}
+
+func (a *app) accessList(c *cli.Context) error {
+	o, err := a.Open(c, "[CLIENT]")
+	if err != nil {
+		return err
+	}
+	defer o.Client.Close()
+	name := c.Args().First()
+	if err = api.CheckClient(name); err != nil && len(o.Args) > 0 {
+		return shell.WithCode(shell.ExitUsage, err)
+	}
+	list, err := o.Client.Access(c.Context)
+	if err != nil {
+		return fmt.Errorf("list the grants: %w", err)
+	}
+	known, err := knownClients(c.Context, o.Client)
+	if err != nil {
+		return err
+	}
+	all := listing{list, withoutGrants(known, list.Clients)}
+	confined := slices.ContainsFunc(list.Clients, func(x api.Access) bool { return x.Client == list.Caller })
+	if name != "" {
+		all.Clients = slices.DeleteFunc(all.Clients, func(x api.Access) bool { return x.Client != name })
+		all.WithoutGrants = slices.DeleteFunc(all.WithoutGrants, func(k knownClient) bool { return k.Client != name })
+	}
+	if o.Format == shell.FormatJSON {
+		return a.WriteJSON(all)
+	}
+	if len(all.Clients)+len(all.WithoutGrants) > 0 {
+		err = a.writeListing(c, o.Client, &all, known)
+	}
+	switch {
+	case name == "":
+		a.Notef("a client without grants %s", defaultRights(list.NoAccess))
+	case len(all.Clients) > 0:
+	case confined:
+		a.Notef("client %s has no grants, or they are hidden from client %s; without grants it %s", name, list.Caller, defaultRights(list.NoAccess))
+	default:
+		a.Notef("client %s has no grants: it %s", name, defaultRights(list.NoAccess))
+	}
+	return err
+}
+
+// defaultRights completes a sentence about a client without grants.
+func defaultRights(noAccess bool) string {
+	if noAccess {
+		return "reaches no table, unless it is an admin"
+	}
+	return "has its certificate's role on every table"
+}
+
+// writeListing prints clients, and marks the grants that cannot be used as they are meant.
+func (a *app) writeListing(c *cli.Context, cl *client.Client, all *listing, known []knownClient) error {
+	tables, err := cl.Tables(c.Context)
+	if err != nil {
+		return fmt.Errorf("list the tables: %w", err)
+	}
+	history := map[string]api.History{}
+	for _, t := range tables {
+		history[t.Name] = t.History
+	}
+	var rows [][]string
+	for _, x := range all.Clients {
+		if len(x.Grants) == 0 {
+			rows = append(rows, []string{x.Client, "-", "-", "-", "reaches no table"})
+		}
+		for _, g := range x.Grants {
+			etcd, note := "-", "-"
+			if g.Table == x.Etcd {
+				etcd = "yes"
+			}
+			switch h, exists := history[g.Table]; {
+			case !exists && g.Table != api.AllTables:
+				note = "the table does not exist"
+			case h == "" && g.Table == x.Etcd:
+				note = "etcd calls need a history table"
+			case len(known) > 0 && !isKnown(known, x.Client):
+				note = "no client of this name is known"
+			}
+			rows = append(rows, []string{x.Client, g.Table, g.Role, etcd, note})
+		}
+	}
+	for _, k := range all.WithoutGrants {
+		if all.NoAccess && !isAdmin(k) {
+			rows = append(rows, []string{k.Client, "-", "-", "-", "no grants: reaches no table"})
+		} else {
+			rows = append(rows, []string{k.Client, api.AllTables, k.Role, "-", "no grants: reaches every table"})
+		}
+	}
+	return a.WriteTable([]string{"CLIENT", "TABLE", "ROLE", "ETCD", "NOTE"}, rows)
+}

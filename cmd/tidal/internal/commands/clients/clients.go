@@ -1,0 +1,157 @@
+package clients
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/view"
+	"tidal/node/api"
+)
+
+const answerTime = 3 * time.Second
+
+// app is the receiver of the commands in this package.
+type app struct{ shell.App }
+
+// Command returns `tidal clients`.
+func Command(sh shell.App) *cli.Command {
+	a := &app{sh}
+	return &cli.Command{
+		Name:      "clients",
+		Usage:     "show the load, refusals and watches of each client on each table",
+		UsageText: "tidal clients [--sort COLUMN] [--filter TEXT] [--limit N] [--slow]",
+		Description: "LOAD is the mean number of requests in progress, plus the watches that are behind. Rates and P99 cover the last\n" +
+			"5 to 10 seconds, and REFUSED the time since each node's start. BEHIND is the lag of the slowest watch, in revisions.\n" +
+			"If a node does not answer, its clients are missing, and the exit code is 10.",
+		Flags: append(shell.ConnectFlags(), shell.OutputFlag(),
+			&cli.StringFlag{Name: "sort", Usage: "sort by `COLUMN`, or by -COLUMN in reverse: " + strings.Join(api.TrafficColumns(), ", "), Value: "-load"},
+			&cli.StringFlag{Name: "filter", Usage: "show the clients that match `TEXT`: a part of the name, or a condition such as table=orders or refused>0"},
+			&cli.IntFlag{Name: "limit", Usage: "show at most `N` rows; 0 shows all", Value: 30},
+			&cli.BoolFlag{Name: "slow", Usage: "show the latest slow requests instead, with where they waited"}),
+		Action: a.clients,
+	}
+}
+
+func (a *app) clients(c *cli.Context) error {
+	filter, err := api.ParseFilter(c.String("filter"), api.TrafficColumns())
+	if err == nil {
+		_, _, err = api.ParseSort(c.String("sort"), api.TrafficColumns())
+	}
+	if err != nil {
+		return shell.WithCode(shell.ExitUsage, err)
+	}
+	limit := c.Int("limit")
+	if limit < 0 {
+		return shell.Usagef("clients: --limit is %d: want 0 or more", limit)
+	}
+	q, err := a.Open(c)
+	if err != nil {
+		return err
+	}
+	defer q.Client.Close()
+	overview, err := q.Client.Overview(c.Context, api.TableQuery{})
+	if err != nil {
+		return fmt.Errorf("ask for the members: %w", err)
+	}
+	answers := view.AskEach(c.Context, overview.Status.Members, answerTime, func(ctx context.Context, _, address string) (api.Traffic, error) {
+		return q.Client.Traffic(ctx, address)
+	})
+	incomplete := view.Incomplete(answers)
+	if incomplete != nil && shell.CodeOf(incomplete) != shell.ExitDegraded {
+		return incomplete
+	}
+	all := api.Traffic{Clients: []api.ClientTraffic{}, Slow: []api.SlowRequest{}}
+	for i := range answers {
+		all.Add(&answers[i].Value)
+	}
+	_ = all.Sort(c.String("sort")) // checked above
+	keepMatching(&all, filter)
+	return cmp.Or(a.print(c, &all, cmp.Or(limit, math.MaxInt)), incomplete)
+}
+
+// keepMatching keeps the clients that match a filter, and their slow requests.
+func keepMatching(t *api.Traffic, f api.Filter) {
+	if f.Empty() {
+		return
+	}
+	t.Clients = slices.DeleteFunc(t.Clients, func(c api.ClientTraffic) bool { return !f.Match(c.Client, c.Field) })
+	t.Slow = slices.DeleteFunc(t.Slow, func(r api.SlowRequest) bool {
+		return !slices.ContainsFunc(t.Clients, func(c api.ClientTraffic) bool { return c.Client == r.Client && c.Table == r.Table })
+	})
+}
+
+func (a *app) print(c *cli.Context, t *api.Traffic, limit int) error {
+	hidden := len(t.Clients) - limit
+	if c.Bool("slow") {
+		hidden = len(t.Slow) - limit
+	}
+	json := shell.Format(c) == shell.FormatJSON
+	if !json || c.IsSet("limit") {
+		t.Clients, t.Slow = t.Clients[:min(len(t.Clients), limit)], t.Slow[:min(len(t.Slow), limit)]
+	}
+	if json {
+		return a.WriteJSON(t)
+	}
+	write := a.writeClients
+	if c.Bool("slow") {
+		write = a.writeSlow
+	}
+	err := write(t)
+	if hidden > 0 {
+		a.Notef("%s not shown: --limit 0 shows all", shell.Quantity(hidden, "more row"))
+	}
+	return err
+}
+
+func (a *app) writeClients(t *api.Traffic) error {
+	var rows [][]string
+	for i := range t.Clients {
+		c := &t.Clients[i]
+		p99, refused := "-", "0"
+		if len(c.Recent.Buckets) > 0 {
+			p99 = durationText(c.Recent.Quantile(0.99))
+		}
+		if code := c.MainRefusal(); code != "" {
+			refused = fmt.Sprintf("%s (%s)", c.Field("refused").Text, code)
+		}
+		rows = append(rows, []string{
+			cmp.Or(c.Client, "(others)"), shell.OrDash(c.Table), fmt.Sprintf("%.2f", c.Load), fmt.Sprintf("%.1f", c.Requests), fmt.Sprintf("%.1f", c.Writes),
+			shell.ByteSize(int64(c.Received)), shell.ByteSize(int64(c.Sent)), p99, refused,
+			strconv.FormatInt(c.Watches, 10), strconv.FormatInt(c.WatchLag, 10), shell.OrDash(c.Address),
+		})
+	}
+	err := a.WriteTable([]string{"CLIENT", "TABLE", "LOAD", "REQ/S", "WRITES/S", "IN/S", "OUT/S", "P99", "REFUSED", "WATCHES", "BEHIND", "ADDRESS"}, rows)
+	if len(t.Slow) > 0 {
+		a.Notef("the last slow request was at %s: --slow shows where it waited", shell.TimeText(t.Slow[0].Time))
+	}
+	return err
+}
+
+func (a *app) writeSlow(t *api.Traffic) error {
+	var rows [][]string
+	for i := range t.Slow {
+		r := &t.Slow[i]
+		rows = append(rows, []string{
+			shell.TimeText(r.Time), r.Client, shell.OrDash(r.Table), shell.OrDash(r.Op), durationText(r.Micros), r.Waits(),
+			strconv.Itoa(r.Rows), shell.ByteSize(r.Received + r.Sent), r.Node, shell.OrDash(r.Owner), cmp.Or(string(r.Code), "ok"), shell.OrDash(r.Key),
+		})
+	}
+	return a.WriteTable([]string{"TIME", "CLIENT", "TABLE", "OP", "TOOK", "STAGES", "ROWS", "BYTES", "NODE", "OWNER", "RESULT", "KEY"}, rows)
+}
+
+func durationText(micros int64) string {
+	d := time.Duration(micros) * time.Microsecond
+	if d < 10*time.Millisecond {
+		return d.Round(100 * time.Microsecond).String()
+	}
+	return d.Round(time.Millisecond).String()
+}

@@ -1,0 +1,2 @@
+// Package clients implements `tidal clients`, which shows who uses a cluster, and which requests were slow.
+package clients

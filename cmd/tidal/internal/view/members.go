@@ -1,0 +1,58 @@
+package view
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"sync"
+	"time"
+
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/api"
+)
+
+// Answer is what one member has answered.
+type Answer[T any] struct {
+	Node  string
+	Value T
+	Err   error
+}
+
+// AskEach asks all members at the same time, and gives each so long to answer. The answers are in the order of the members.
+func AskEach[T any](ctx context.Context, members []api.Member, limit time.Duration, ask func(ctx context.Context, node, address string) (T, error)) []Answer[T] {
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	answers := make([]Answer[T], len(members))
+	var asking sync.WaitGroup
+	for i, m := range members {
+		address := m.Address
+		if m.Lease != nil {
+			address = m.Lease.Address
+		}
+		asking.Go(func() {
+			value, err := ask(ctx, m.Node, address)
+			answers[i] = Answer[T]{m.Node, value, err}
+		})
+	}
+	asking.Wait()
+	return answers
+}
+
+// Incomplete returns the error of a command that has printed what some of the members have answered, or nil if all did.
+func Incomplete[T any](answers []Answer[T]) error {
+	var causes []string
+	var first error
+	for _, a := range answers {
+		if a.Err != nil {
+			causes = append(causes, fmt.Sprintf("node %s: %v", a.Node, a.Err))
+			first = cmp.Or(first, a.Err)
+		}
+	}
+	switch len(causes) {
+	case 0:
+		return nil
+	case len(answers):
+		return fmt.Errorf("no node has answered: %w", first)
+	}
+	return shell.WithCode(shell.ExitDegraded, fmt.Errorf("incomplete: %s", shell.FirstFew(causes)))
+}

@@ -1,0 +1,85 @@
+package wire
+
+import (
+	"fmt"
+
+	"tidal/node/api"
+)
+
+// appendLimit appends a limit, which may be api.NoLimit.
+func appendLimit(dst []byte, limit int) []byte { return AppendUvarint(dst, uint64(limit-api.NoLimit)) }
+
+func (r *Reader) tableLimit(most uint64) int {
+	return int(min(r.Uvarint("limit"), most+1)) + api.NoLimit
+}
+
+func appendLimits(dst []byte, l api.TableLimits) []byte {
+	for _, limit := range []int{l.TxnOps, l.RequestBytes, l.Size, l.Writes, l.Reads} {
+		dst = appendLimit(dst, limit)
+	}
+	return dst
+}
+
+func readLimits(r *Reader) api.TableLimits {
+	return api.TableLimits{
+		TxnOps: r.tableLimit(api.MaxTxnOps), RequestBytes: r.tableLimit(api.MaxRequestBytes),
+		Size: r.tableLimit(api.MaxSizeLimit), Writes: r.tableLimit(api.MaxRateLimit), Reads: r.tableLimit(api.MaxRateLimit),
+	}
+}
+
+func appendLimitsChange(dst []byte, c api.LimitsChange) []byte {
+	for _, limit := range []*int{c.TxnOps, c.RequestBytes, c.Size, c.Writes, c.Reads} {
+		dst = AppendBool(dst, limit != nil)
+		if limit != nil {
+			dst = appendLimit(dst, *limit)
+		}
+	}
+	return dst
+}
+
+func readLimitsChange(r *Reader) api.LimitsChange {
+	limit := func(most uint64) *int {
+		if !r.Bool("limit") {
+			return nil
+		}
+		return new(r.tableLimit(most))
+	}
+	return api.LimitsChange{
+		TxnOps: limit(api.MaxTxnOps), RequestBytes: limit(api.MaxRequestBytes),
+		Size: limit(api.MaxSizeLimit), Writes: limit(api.MaxRateLimit), Reads: limit(api.MaxRateLimit),
+	}
+}
+
+// AppendDefaults appends the stored form of a cluster's defaults. It needs Level4.
+func AppendDefaults(dst []byte, d *api.Defaults) []byte {
+	return AppendBool(appendLimits(append(dst, recordVersion), d.Limits), d.NoAccess)
+}
+
+// DecodeDefaults is the inverse of AppendDefaults.
+func DecodeDefaults(b []byte) (api.Defaults, error) {
+	r := NewReader(b)
+	if err := checkVersion(r); err != nil {
+		return api.Defaults{}, fmt.Errorf("defaults: %w", err)
+	}
+	d := api.Defaults{Limits: readLimits(r), NoAccess: r.Bool("no access")}
+	if err := r.Done(); err != nil {
+		return api.Defaults{}, fmt.Errorf("defaults: %w", err)
+	}
+	return d, nil
+}
+
+func appendDefaultsChange(dst []byte, c *api.DefaultsChange) []byte {
+	dst = AppendBool(appendLimitsChange(dst, c.Limits), c.NoAccess != nil)
+	if c.NoAccess != nil {
+		dst = AppendBool(dst, *c.NoAccess)
+	}
+	return dst
+}
+
+func readDefaultsChange(r *Reader) api.DefaultsChange {
+	c := api.DefaultsChange{Limits: readLimitsChange(r)}
+	if r.Bool("access") {
+		c.NoAccess = new(r.Bool("no access"))
+	}
+	return c
+}

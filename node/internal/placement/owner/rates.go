@@ -1,0 +1,104 @@
+package owner
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"time"
+
+	"tidal/node/api"
+	"tidal/node/internal/sys/trace"
+)
+
+// A request costs one unit of its table's rate, and one more for so many bytes and visited rows.
+const (
+	unitBytes = 4 << 10
+	unitRows  = 100
+)
+
+// longestDebt bounds the time for which one huge request can shut its table's other requests out.
+const longestDebt = 30 * time.Second
+
+// bucket holds the units that a table may spend, up to those of one second. A request's cost is known only after it has
+// run, so the bucket can go into debt.
+type bucket struct {
+	mu    sync.Mutex
+	units float64
+	at    time.Time
+}
+
+// take spends units unless the bucket is empty. In that case it returns the time until it is not.
+func (b *bucket) take(rate, units int) (wait time.Duration) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.refillLocked(rate)
+	if b.units < 1 {
+		return max(time.Duration((1-b.units)/float64(rate)*float64(time.Second)), time.Millisecond)
+	}
+	b.units -= float64(units)
+	return 0
+}
+
+// charge spends units in any case.
+func (b *bucket) charge(units int) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.units -= float64(units)
+}
+
+func (b *bucket) refillLocked(rate int) {
+	now, perSecond := time.Now(), float64(rate)
+	b.units = max(b.units, -perSecond*longestDebt.Seconds())
+	b.units = min(b.units+perSecond*now.Sub(b.at).Seconds(), perSecond)
+	b.at = now
+}
+
+// limitsOf returns the limits that hold for a replica's table.
+func (t *Tables) limitsOf(r *replica) api.TableLimits {
+	own := r.placement.Load().source.Limits
+	if t.o.DefaultLimits == nil {
+		return own.Under(api.TableLimits{})
+	}
+	return own.Under(t.o.DefaultLimits())
+}
+
+// atRate serves a request unless its table has used up its rate. A throttled renewal would lose a lock, polls serve the
+// watches of all clients, and a load is an operator's restore: these are never limited.
+func (t *Tables) atRate(ctx context.Context, r *replica, req *api.Request, serve serveFunc) (*api.Response, error) {
+	limits := t.limitsOf(r)
+	b, rate, kind := &r.reads, limits.Reads, "reads"
+	if req.Op.Writes() {
+		b, rate, kind = &r.writes, limits.Writes, "writes"
+	}
+	if rate == 0 || req.Op == api.OpRenew || req.Op == api.OpPoll || req.Op == api.OpLoad {
+		return serve(ctx, r, req)
+	}
+	wait := b.take(rate, 1+req.Size()/unitBytes)
+	if repeated := req.Op.Writes() && r.table.Load().Knows(req.ID); wait > 0 && !repeated {
+		return nil, &api.Error{
+			Code: api.CodeTooMany, Limited: true, RetryAfter: wait,
+			Message: fmt.Sprintf("table %s is at its limit of %d %s a second", r.info.Name, rate, kind),
+			Hint:    fmt.Sprintf("the request had no effect: retry it later; `tidal tables limit %s --%s N` changes the limit", r.info.Name, kind),
+		}
+	}
+	tr := trace.From(ctx)
+	before := tr.Facts().Rows
+	resp, err := serve(ctx, r, req)
+	units := (tr.Facts().Rows - before) / unitRows
+	if err == nil {
+		units += answerBytes(resp) / unitBytes
+	}
+	b.charge(units)
+	return resp, err
+}
+
+// serveFunc executes a request on a replica.
+type serveFunc func(context.Context, *replica, *api.Request) (*api.Response, error)
+
+func answerBytes(resp *api.Response) int {
+	bytes := len(resp.Value)
+	for i := range resp.Rows {
+		bytes += len(resp.Rows[i].Key) + len(resp.Rows[i].Value)
+	}
+	return bytes
+}

@@ -1,0 +1,184 @@
+package tui
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"time"
+
+	"tidal/node/api"
+)
+
+// busiestFirst is the default order of clients.
+const busiestFirst = "-load"
+
+func clientColumns() []column {
+	return []column{
+		{id: "client", title: "CLIENT", width: 32},
+		{id: "table", title: "TABLE", width: 12, rank: 0},
+		{id: "load", title: "LOAD", width: 5, right: true, rank: 0},
+		{id: "requests", title: "REQ/S", width: 6, right: true, rank: 1},
+		{id: "writes", title: "WRITES", width: 7, right: true, rank: 4},
+		{id: "bytes", title: "BYTES/S", width: 7, right: true, rank: 2},
+		{id: "p99", title: "P99", width: 5, right: true, rank: 2},
+		{id: "refused", title: "REFUSED", width: 7, right: true, rank: 1},
+		{title: "MOSTLY WITH", width: 17, rank: 5},
+		{id: "watches", title: "WATCHES", width: 7, right: true, rank: 4},
+		{id: "behind", title: "BEHIND", width: 6, right: true, rank: 3},
+		{id: "address", title: "ADDRESS", width: 21, rank: 6},
+	}
+}
+
+// clientRows returns the clients, filtered and sorted.
+func (vs *viewState) clientRows() []api.ClientTraffic {
+	f, _ := api.ParseFilter(vs.clients.filter, api.TrafficColumns()) // typeFilter has validated it
+	t := api.Traffic{Clients: slices.Clone(vs.p.content.traffic.Clients)}
+	if !f.Empty() {
+		t.Clients = slices.DeleteFunc(t.Clients, func(c api.ClientTraffic) bool { return !f.Match(c.Client, c.Field) })
+	}
+	_ = t.Sort(vs.clients.sort) // only its own columns are offered
+	return t.Clients
+}
+
+func clientKey(c *api.ClientTraffic) string { return c.Client + "/" + c.Table }
+
+// clientsHeight returns the lines of a body that the clients get. The slow requests get up to a third.
+func (vs *viewState) clientsHeight(body int) int {
+	const headLines, leastBody = 2, 9
+	slow := len(vs.p.content.traffic.Slow)
+	if slow == 0 || body < leastBody {
+		return body
+	}
+	return body - min(slow+headLines, body/3)
+}
+
+// syncClients keeps the cursor on its client.
+func (m *model) syncClients(body int) {
+	rows := m.clientRows()
+	m.clients.sync(len(rows), m.clientsHeight(body)-1-len(m.trafficNotes()), func(key string) (int, bool) {
+		i := slices.IndexFunc(rows, func(c api.ClientTraffic) bool { return clientKey(&c) == key })
+		return i, i >= 0
+	}, func(i int) string { return clientKey(&rows[i]) })
+}
+
+// trafficNotes returns the line about the nodes whose clients are missing, if there are any.
+func (vs *viewState) trafficNotes() []string {
+	c := &vs.p.content
+	if c.err == nil {
+		return nil
+	}
+	return []string{clean("without the clients of " + strings.Join(c.traffic.missing, ", ") + ": " + c.err.Error())}
+}
+
+// selectedClient returns the client under the cursor, or nil.
+func (vs *viewState) selectedClient() *api.ClientTraffic {
+	if rows := vs.clientRows(); vs.clients.index < len(rows) {
+		return &rows[vs.clients.index]
+	}
+	return nil
+}
+
+// clientList renders the list of clients, and below it the latest slow requests.
+func (rd renderer) clientList(w, h int) []string {
+	rows, cols := rd.clientRows(), clientColumns()
+	name, table := len("CLIENT")+1, len("TABLE")+1
+	for i := range rows {
+		name, table = max(name, width(clean(rows[i].Client))), max(table, width(clean(rows[i].Table)))
+	}
+	cols[0].width, cols[1].width = min(name+1, cols[0].width), min(table, max(cols[1].width, w/6))
+	chosen, widths := choose(cols, w, min(name, max(12, w/6)))
+	out := []string{rd.th.draw(rd.th.heading(cols, chosen, widths, rd.clients.sort), w, false)}
+	for _, note := range rd.trafficNotes() {
+		out = append(out, rd.empty(w, note))
+	}
+	switch {
+	case len(rows) > 0:
+	case !rd.p.content.read:
+		out = append(out, rd.empty(w, "asking the nodes"))
+	case rd.clients.filter != "":
+		out = append(out, rd.empty(w, "no client matches the filter; esc clears it"))
+	default:
+		out = append(out, rd.empty(w, "no client has sent a request for rows since the nodes started"))
+	}
+	for i := rd.clients.top; i < min(len(rows), rd.clients.top+rd.clients.height); i++ {
+		out = append(out, rd.th.draw(rd.th.row(cols, clientCells(&rows[i]), chosen, widths, i == rd.clients.index), w, false))
+	}
+	return append(out, rd.slowList(w, h-len(out))...)
+}
+
+func clientCells(c *api.ClientTraffic) []cell {
+	rest := plain
+	if c.Requests == 0 && c.Watches == 0 && c.Load == 0 {
+		rest = faint
+	}
+	refused, behind := rest, rest
+	if c.Recent.RefusedSum() > 0 {
+		refused = bad
+	}
+	if c.WatchesBehind > 0 {
+		behind = moving
+	}
+	number := func(column string) float64 { return c.Field(column).Number }
+	return []cell{
+		{cmp.Or(clean(c.Client), "(others)"), strong},
+		{orNone(clean(c.Table)), rest},
+		{amount(c.Load), rest},
+		{amount(c.Requests), rest},
+		{amount(c.Writes), rest},
+		{bytesText(number("bytes")), rest},
+		{secondsText(number("p99")), rest},
+		{amount(number("refused")), refused},
+		{orNone(clean(string(c.MainRefusal()))), refused},
+		{amount(number("watches")), rest},
+		{amount(number("behind")), behind},
+		{orNone(clean(c.Address)), faint},
+	}
+}
+
+// slowList renders the latest slow requests in up to h lines.
+func (rd renderer) slowList(w, h int) []string {
+	slow := rd.p.content.traffic.Slow
+	if h < 3 || len(slow) == 0 {
+		return nil
+	}
+	slow = slow[:min(len(slow), h-2)]
+	cols := []column{
+		{title: "SLOW AT", width: 8},
+		{title: "CLIENT", width: 6, rank: 0},
+		{title: "TABLE", width: 5, rank: 2},
+		{title: "OP", width: 7, rank: 3},
+		{title: "TOOK", width: 5, right: true, rank: 0},
+		{title: "WHERE IT WAITED", width: max(20, w/4), rank: 1},
+		{title: "VIA", width: 6, rank: 5},
+		{title: "KEY", width: max(10, w/5), rank: 4},
+	}
+	for i := range slow {
+		cols[1].width = min(max(cols[1].width, width(clean(slow[i].Client))), max(12, w/8))
+		cols[2].width = min(max(cols[2].width, width(clean(slow[i].Table))), max(12, w/8))
+	}
+	chosen, widths := choose(cols, w, cols[0].width)
+	out := []string{"", rd.th.draw(rd.th.heading(cols, chosen, widths, ""), w, false)}
+	for i := range slow {
+		r := &slow[i]
+		cells := []cell{
+			{rd.p.clock(r.Time, time.TimeOnly), faint},
+			{clean(r.Client), strong},
+			{orNone(clean(r.Table)), plain},
+			{orNone(clean(r.Op)), plain},
+			{span(time.Duration(r.Micros) * time.Microsecond), moving},
+			{stagesText(r.Stages), plain},
+			{clean(r.Node), faint},
+			{orNone(clean(r.Key)), faint},
+		}
+		out = append(out, rd.th.draw(rd.th.row(cols, cells, chosen, widths, false), w, false))
+	}
+	return out
+}
+
+func stagesText(stages []api.Stage) string {
+	parts := make([]string, len(stages))
+	for i, s := range stages {
+		parts[i] = clean(s.Name) + " " + span(time.Duration(s.Micros)*time.Microsecond)
+	}
+	return strings.Join(parts, ", ")
+}

@@ -1,0 +1,73 @@
+package tui
+
+import (
+	"maps"
+	"math"
+	"slices"
+
+	"tidal/node/api"
+)
+
+// Times from which a disk and a network count as slow, in seconds.
+const (
+	slowSync      = 0.1
+	slowRoundTrip = 0.1
+)
+
+// doublingsShown covers the durations from below 128 µs to over 2 s.
+const doublingsShown = 16
+
+// syncP99 returns a node's p99 of its syncs in seconds, or NaN.
+func syncP99(s *api.LocalStatus) float64 {
+	if s.Syncs == nil {
+		return math.NaN()
+	}
+	return float64(s.Syncs.P99Micros) / 1e6
+}
+
+// roundTripP99 returns the p99 of a node's round trips to its slowest peer in seconds, or NaN.
+func roundTripP99(s *api.LocalStatus) float64 {
+	if len(s.RoundTrips) == 0 {
+		return math.NaN()
+	}
+	var slowest int64
+	for _, l := range s.RoundTrips {
+		slowest = max(slowest, l.P99Micros)
+	}
+	return float64(slowest) / 1e6
+}
+
+// latencyCell renders a time, and marks one from a limit on.
+func latencyCell(seconds, slow float64, st style) cell {
+	if seconds >= slow {
+		st = moving
+	}
+	return cell{secondsText(seconds), st}
+}
+
+// latencyLines renders the histograms of a node's syncs and round trips.
+func (rd renderer) latencyLines(s *api.LocalStatus, st style) []line {
+	if s.Syncs == nil && len(s.RoundTrips) == 0 {
+		return nil
+	}
+	out := []line{{}, heading("disk and network, in the last minute"), fact("", faint, "  P50    P99    MAX  0.1ms to 2s")}
+	add := func(name string, l *api.Latency) {
+		counts := slices.Repeat([]float64{math.NaN()}, doublingsShown)
+		for i, count := range l.Doublings {
+			if at := &counts[min(i, doublingsShown-1)]; count > 0 {
+				*at = math.Log1p(float64(count)) // the few slow ones matter most
+			}
+		}
+		text := func(micros int64) string { return fit(secondsText(float64(micros)/1e6), 5, true, "") }
+		row := fact(name, st, "%s  %s  %s  ", text(l.P50Micros), text(l.P99Micros), text(l.LongestMicros))
+		row.add(good, "%s", bars(counts, doublingsShown, rd.th.bars()))
+		out = append(out, row)
+	}
+	if s.Syncs != nil {
+		add("disk sync", s.Syncs)
+	}
+	for _, peer := range slices.Sorted(maps.Keys(s.RoundTrips)) {
+		add("to "+clean(peer), new(s.RoundTrips[peer]))
+	}
+	return out
+}

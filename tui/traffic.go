@@ -1,0 +1,64 @@
+package tui
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"tidal/node/api"
+	"tidal/node/unstable/sleep"
+)
+
+// trafficEvery is the polling interval for the traffic of clients, while the screen shows it.
+const trafficEvery = time.Second
+
+// trafficSource is a Source that also reports the traffic of clients. *client.Client is one.
+type trafficSource interface {
+	Traffic(ctx context.Context, endpoint string) (api.Traffic, error)
+}
+
+// traffic is the sum of the nodes' traffic.
+type traffic struct {
+	api.Traffic
+
+	missing []string // nodes that have not answered
+}
+
+// pollTraffic keeps the traffic in the picture's content current until ctx ends.
+func (f *feed) pollTraffic(ctx context.Context, src trafficSource) {
+	for ; ctx.Err() == nil; sleep.For(ctx, max(trafficEvery, f.interval)) {
+		sum, err := f.fetchTraffic(ctx, src)
+		f.mu.Lock()
+		if c := &f.mu.picture.content; c.focus.view == viewClients && ctx.Err() == nil {
+			c.traffic, c.err, c.read = sum, err, true
+		}
+		f.mu.Unlock()
+	}
+}
+
+// fetchTraffic asks all nodes. The error is that of one node that has not answered.
+func (f *feed) fetchTraffic(ctx context.Context, src trafficSource) (sum traffic, failure error) {
+	ctx, cancel := context.WithTimeout(ctx, 2*requestTimeout)
+	defer cancel()
+	f.mu.Lock()
+	nodes := maps.Clone(f.mu.nodes)
+	f.mu.Unlock()
+	var asking sync.WaitGroup
+	var mu sync.Mutex
+	for id, node := range nodes {
+		asking.Go(func() {
+			t, err := src.Traffic(ctx, node.address)
+			mu.Lock()
+			defer mu.Unlock()
+			sum.Add(&t)
+			if err != nil {
+				sum.missing, failure = append(sum.missing, id), err
+			}
+		})
+	}
+	asking.Wait()
+	slices.Sort(sum.missing)
+	return sum, failure
+}
