@@ -181,7 +181,7 @@ func (n *node) buildFront() {
 	}, n.certs.Collector(), n.registry.Collector(), n.latencies)
 	n.server.Configure(server.Options{
 		Node: self.Node, Rows: n.rows, State: status, Nodes: nodes, Certs: n.certs, Watch: watch{n.overview, n.events},
-		Tables: n.admin, Revisions: n.admin, Members: n.admin, Rolls: n.admin, Level: n.admin, Scale: n.scale, Access: n.admin,
+		Tables: n.admin, Revisions: n.admin, Members: n.admin, Rolls: n.admin, Level: n.admin, Scale: n.scale, Access: n.admin, Defaults: n.admin,
 		Registry: n.registry, Restorer: n.registry, Issuer: n.registry, Diagnosis: diagnosis{usage, n}, Audit: n.events.Audit,
 		Programs: orders.Programs{Self: self, Binaries: n.o.Program, Plaintext: n.keys == nil, Log: n.log},
 		TableID:  n.cluster.Metadata.TableID, CheckTable: n.checker.CheckTable, Export: n.exportTable,

@@ -1,7 +1,6 @@
 package node_test
 
 import (
-	"encoding/json"
 	"fmt"
 	"net/http"
 	"slices"
@@ -215,7 +214,7 @@ func TestSlowDiskShowsInTheStagesOfAForwardedWriteAndInTheSyncs(t *testing.T) {
 		t.Errorf("%+v", slow)
 	}
 	status := d.local(entry)
-	if text, _ := json.Marshal(status); status.Syncs == nil || len(status.RoundTrips[owner].Doublings) == 0 {
-		t.Errorf("the status lacks the syncs or the round trips: %s", text)
+	if status.Syncs == nil || len(status.RoundTrips[owner].Doublings) == 0 {
+		t.Errorf("the syncs are %v, and the round trips %v", status.Syncs, status.RoundTrips)
 	}
 }

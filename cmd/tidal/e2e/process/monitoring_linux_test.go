@@ -55,9 +55,14 @@ func TestEachAlertFiresOnItsFault(t *testing.T) {
 	c.admin(t, 0, "tables limit t1 --size none")
 	m.quiet()
 
-	m.run("fallocate", "--length", "50M", disk+"/filler")
+	free, err := c.metric(2, "tidal_disk_free_bytes")
+	if err != nil {
+		t.Fatal(err)
+	}
+	leaveFree := func(bytes int) { m.run("fallocate", "--length", strconv.Itoa(int(free)-bytes), disk+"/filler") }
+	leaveFree(100 << 20) // the reserve is 64 MiB
 	m.fires("TidalDiskLow")
-	m.run("fallocate", "--length", "110M", disk+"/filler")
+	leaveFree(40 << 20)
 	m.fires("TidalDiskFull")
 	m.run("rm", disk+"/filler")
 	m.quiet()

@@ -9,15 +9,13 @@ import (
 	"tidal/node/unstable/clip"
 )
 
-// Access stores the grants of clients, and the cluster's defaults. Its errors are *api.Error.
+// Access stores the grants of clients. Its errors are *api.Error.
 type Access interface {
 	AccessList(ctx context.Context, local bool) ([]api.Access, error)
 	Grant(ctx context.Context, client string, g api.AccessGrant) (api.AccessResult, error)
 	RevokeGrants(ctx context.Context, client string, r api.AccessRevocation) (api.AccessResult, error)
 	ResetAccess(ctx context.Context, client string) (api.AccessResult, error)
 	CreateAccess(ctx context.Context, a api.Access) (api.AccessResult, error)
-	Defaults() api.Defaults
-	SetDefaults(ctx context.Context, change api.DefaultsChange) (api.DefaultsResult, error)
 }
 
 // maxAccess is the limit of a body with a client's grants.
@@ -42,7 +40,7 @@ func (x *exchange) listAccess() error {
 	if own := x.s.o.Rows.Confinement(x.principal); own != nil {
 		list = []api.Access{*own}
 	}
-	return x.json(http.StatusOK, api.AccessList{Caller: x.principal.Name, Clients: list, NoAccess: x.s.o.Access.Defaults().NoAccess})
+	return x.json(http.StatusOK, api.AccessList{Caller: x.principal.Name, Clients: list, NoAccess: x.s.o.Defaults.Defaults().NoAccess})
 }
 
 // grant answers POST /v1/access/{client}/grant.

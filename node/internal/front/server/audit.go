@@ -24,6 +24,7 @@ type Audit struct {
 	Request string   // what was asked for, without the keys and values of rows and without secrets
 	Table   string   // "" unless the request concerns one
 	Code    api.Code // "" on success
+	Routine bool     // a roll sends it every few seconds, and it changes only the roll's record
 
 	tls *tls.ConnectionState
 }
@@ -59,6 +60,7 @@ func (x *exchange) audit() {
 	if x.rt.variable == "table" {
 		a.Table = validTable(x.tableParam())
 	}
+	a.Routine = x.code == "" && (x.route == "/v1/rolls/{roll}/renew" || x.route == "/v1/rolls/{roll}/note")
 	if x.status == statusClientLeft {
 		a.Code = api.CodeOutcomeUnknown
 	}

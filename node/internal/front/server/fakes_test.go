@@ -328,7 +328,7 @@ func newFixture(t *testing.T) *fixture {
 	}}
 	g.Server = server.New(server.Options{
 		Node: "a", Rows: g.service(), Tables: g.backend, Revisions: g.backend, State: g.backend, Nodes: g.backend, Members: g.backend, Certs: g.backend, Watch: g.backend, Rolls: g.backend, Level: g.backend, Scale: g.backend, Access: g.backend, Programs: g.backend, TableID: g.tableID, CheckTable: g.checkTable,
-		Export: exportThree, Diagnosis: g.backend,
+		Export: exportThree, Diagnosis: g.backend, Defaults: g.backend,
 		Audit: func(a *server.Audit) {
 			g.mu.Lock()
 			defer g.mu.Unlock()

@@ -91,6 +91,7 @@ type Options struct {
 	Restorer  RegistryRestorer
 	Issuer    Issuer
 	Diagnosis Diagnosis
+	Defaults  Defaults
 
 	Programs Programs
 	// TableID resolves a table's name. Its errors are *api.Error.

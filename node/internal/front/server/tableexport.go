@@ -106,7 +106,7 @@ func (x *exchange) refuseOldBackup(ctx context.Context, q url.Values, head *api.
 	if command && head.ReadOnly {
 		return refuse("0.3.0 or earlier", "the setting that table "+head.Table+" is read-only")
 	}
-	if command && x.s.o.Access.Defaults().NoAccess {
+	if command && x.s.o.Defaults.Defaults().NoAccess {
 		return refuse("0.3.0 or earlier", "the setting that clients without grants reach no table")
 	}
 	if x.timeout > 0 || q.Has("revisions") || q.Has("consistency") {

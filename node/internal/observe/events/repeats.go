@@ -53,7 +53,9 @@ func (e *Feed) Audit(a *server.Audit) {
 	if hasOwnLine(x.Kind, a) {
 		e.logAudit(a, 1)
 	}
-	e.emitFolded(x, a)
+	if !a.Routine {
+		e.emitFolded(x, a)
+	}
 }
 
 func hasOwnLine(kind api.EventKind, a *server.Audit) bool {

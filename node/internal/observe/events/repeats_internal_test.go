@@ -49,8 +49,9 @@ func TestEachRequestOfAnAdminHasALine(t *testing.T) {
 	for range 3 {
 		e.Audit(&server.Audit{Client: "ann", Role: api.RoleAdmin, Request: "DELETE /v1/tables/t", Table: "t"})
 	}
+	e.Audit(&server.Audit{Client: "ann", Role: api.RoleAdmin, Request: "POST /v1/rolls/1/renew", Routine: true})
 	got := afterFolding(e)
-	if lines := strings.Count(log.String(), `msg=audit client=ann role=admin`); lines != 3 || len(got) != 2 || got[1].Count != 2 {
+	if lines := strings.Count(log.String(), `msg=audit client=ann role=admin`); lines != 4 || len(got) != 2 || got[1].Count != 2 {
 		t.Errorf("%d lines, and the events %+v", lines, got)
 	}
 }

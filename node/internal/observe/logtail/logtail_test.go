@@ -25,7 +25,7 @@ func TestTailKeepsOnlyTheEnd(t *testing.T) {
 		tail, lines := logtail.New(), min(5000, 10<<20/lineBytes)
 		log := slog.New(tail.Handler())
 		for i := range lines {
-			log.Info(strings.Repeat("x", lineBytes), "line", i+1)
+			log.Info("long", "text", strings.Repeat("x", lineBytes), "line", i+1)
 		}
 		text := tail.Text()
 		if len(text) > 2<<20 || strings.Count(text, "\n") > 2000 || !strings.HasSuffix(text, fmt.Sprintf("line=%d\n", lines)) {

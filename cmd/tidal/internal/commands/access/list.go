@@ -85,19 +85,11 @@ func (a *app) writeListing(c *cli.Context, cl *client.Client, all *listing, know
 			rows = append(rows, []string{x.Client, "-", "-", "-", "reaches no table"})
 		}
 		for _, g := range x.Grants {
-			etcd, note := "-", "-"
+			etcd := "-"
 			if g.Table == x.Etcd {
 				etcd = "yes"
 			}
-			switch h, exists := history[g.Table]; {
-			case !exists && g.Table != api.AllTables:
-				note = "the table does not exist"
-			case h == "" && g.Table == x.Etcd:
-				note = "etcd calls need a history table"
-			case len(known) > 0 && !isKnown(known, x.Client):
-				note = "no client of this name is known"
-			}
-			rows = append(rows, []string{x.Client, g.Table, g.Role, etcd, note})
+			rows = append(rows, []string{x.Client, g.Table, g.Role, etcd, grantNote(&x, g.Table, history, known)})
 		}
 	}
 	for _, k := range all.WithoutGrants {
@@ -108,4 +100,17 @@ func (a *app) writeListing(c *cli.Context, cl *client.Client, all *listing, know
 		}
 	}
 	return a.WriteTable([]string{"CLIENT", "TABLE", "ROLE", "ETCD", "NOTE"}, rows)
+}
+
+// grantNote says why a client's grant on a table cannot be used as it is meant. history has each existing table.
+func grantNote(x *api.Access, table string, history map[string]api.History, known []knownClient) string {
+	switch h, exists := history[table]; {
+	case !exists && table != api.AllTables:
+		return "the table does not exist"
+	case h == "" && table == x.Etcd:
+		return "etcd calls need a history table"
+	case len(known) > 0 && !isKnown(known, x.Client):
+		return "no client of this name is known"
+	}
+	return "-"
 }

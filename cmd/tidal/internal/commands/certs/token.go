@@ -97,13 +97,17 @@ func (a *app) token(argument string, order orderFunc, redeem string) cli.ActionF
 		if retired != "" {
 			a.Notef("%s", reinstateAdvice(retired))
 		}
-		if shell.Format(c) == shell.FormatJSON {
-			return a.WriteJSON(t)
-		}
-		a.Notef("this token enrols one key as %s, until %s; give it to `%s` on that machine", t.Identity, shell.TimeText(t.Expires), redeem)
-		_, err = fmt.Fprintln(a.Stdout, t.Token)
-		return err
+		return a.printToken(c, &t, redeem)
 	}
+}
+
+func (a *app) printToken(c *cli.Context, t *api.Token, redeem string) error {
+	if shell.Format(c) == shell.FormatJSON {
+		return a.WriteJSON(t)
+	}
+	a.Notef("this token enrols one key as %s, until %s; give it to `%s` on that machine", t.Identity, shell.TimeText(t.Expires), redeem)
+	_, err := fmt.Fprintln(a.Stdout, t.Token)
+	return err
 }
 
 // grantOf returns the grant of --table, without its role. It has no tables if the flag is missing.

@@ -104,7 +104,7 @@ func (a *app) follow(c *cli.Context, k *collector, selected *selection) error {
 			return err
 		}
 		if !sleep.For(c.Context, pollEvery) {
-			return c.Context.Err()
+			return c.Err()
 		}
 		if incomplete != nil && complete {
 			a.Notef("warning: %v", incomplete)

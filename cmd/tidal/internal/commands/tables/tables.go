@@ -132,10 +132,10 @@ func (a *app) tablesDescribe(c *cli.Context) error {
 	if o.Format == shell.FormatJSON {
 		return a.WriteJSON(table)
 	}
-	if err := view.WriteTables(a.App, []api.Table{table}); err != nil {
+	if err = view.WriteTables(a.App, []api.Table{table}); err != nil {
 		return err
 	}
-	if _, err := io.WriteString(a.Stdout, "\n"); err != nil {
+	if _, err = io.WriteString(a.Stdout, "\n"); err != nil {
 		return err
 	}
 	var rows [][]string
