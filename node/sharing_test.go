@@ -1,6 +1,7 @@
 package node_test
 
 import (
+	"context"
 	"fmt"
 	"net/http"
 	"slices"
@@ -216,5 +217,62 @@ func TestSlowDiskShowsInTheStagesOfAForwardedWriteAndInTheSyncs(t *testing.T) {
 	status := d.local(entry)
 	if status.Syncs == nil || len(status.RoundTrips[owner].Doublings) == 0 {
 		t.Errorf("the syncs are %v, and the round trips %v", status.Syncs, status.RoundTrips)
+	}
+}
+
+func TestStoppingNodeAnswersTheEtcdCallsThatWaitAtALimit(t *testing.T) {
+	t.Parallel()
+	c := startEtcdNode(t)
+	admin, rows := c.streaming("admin", "a"), pb.NewKVClient(c.dial("writer"))
+	_, err := admin.SetLimits(t.Context(), "etcd", api.LimitsChange{Writes: new(1)})
+	c.must(err)
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	defer cancel()
+	_, err = rows.Put(ctx, &pb.PutRequest{Key: []byte("k"), Value: make([]byte, 1<<20)}) // the table pays for 30 s
+	c.must(err)
+	ended := make(chan error, 1)
+	go func() {
+		_, failed := rows.Put(ctx, &pb.PutRequest{Key: []byte("k")})
+		ended <- failed
+	}()
+	c.await("the put waits", func() (bool, string) {
+		_, body, _ := c.do(http.MethodGet, "a", "/metrics", nil)
+		return strings.Contains(string(body), `tidal_requests_limited_total{code="too-many-requests"} 1`), ""
+	})
+	c.leave("a")
+	if err = <-ended; fmt.Sprint(err) != rpctypes.ErrGRPCRequestTooManyRequests.Error() {
+		t.Errorf("the put: %v", err)
+	}
+}
+
+func TestBackupAndRepeatedRestorePassALimitOfReadsAndKeepTheTargetsLimits(t *testing.T) {
+	t.Parallel()
+	d, ctx := newDataset(t, "a"), t.Context()
+	d.create("plain", 1)
+	d.createHistory("h")
+	for _, table := range []string{"plain", "h"} {
+		d.put(table, "k", strings.Repeat("v", 1<<20))
+		_, err := d.cl.SetLimits(ctx, table, api.LimitsChange{Reads: new(1), Size: new(2 << 20)})
+		d.check(err)
+		_, err = d.cl.Get(ctx, table, "k", client.ReadOptions{}) // the table pays for 30 s
+		d.check(err)
+	}
+	target := newDataset(t, "a")
+	target.create("plain", 1)
+	_, err := target.cl.SetLimits(ctx, "plain", api.LimitsChange{Size: new(9 << 20)})
+	d.check(err)
+	d.copyTo(target)
+	for _, table := range []string{"plain", "h"} {
+		_, err = target.cl.Get(ctx, table, "k", client.ReadOptions{})
+		d.check(err)
+	}
+	d.copyTo(target)
+	if info, failed := target.cl.Table(ctx, "plain"); info.Limits != (api.TableLimits{Size: 9 << 20, Reads: 1}) {
+		t.Errorf("the limits are %+v, %v", info.Limits, failed)
+	}
+	for _, c := range []dataset{d, target} {
+		if refused := c.metric("a", `tidal_requests_limited_total{code="too-many-requests"}`); refused > 0 {
+			t.Errorf("the limits have refused %v requests", refused)
+		}
 	}
 }

@@ -21,6 +21,8 @@ type KeyUsage struct {
 	// Total has no name. Used is as in TableUsage, also without a limit.
 	Total KeyFigures `json:"total"`
 	Used  int64      `json:"used_bytes"`
+	// Compacted holds the bytes of the history that is compacted, and not freed yet.
+	Compacted int64 `json:"compacted_bytes"`
 	// Prefixes has the MaxUsagePrefixes largest ones, the largest first. A key counts for its longest prefix alone.
 	Prefixes []KeyFigures `json:"prefixes"`
 	// Rest is the sum of the OtherPrefixes.

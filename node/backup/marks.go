@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -64,28 +65,37 @@ func (m *Marks) limits(table string) api.TableLimits {
 	return m.Limits[table]
 }
 
-// liftLimits keeps the limits of the target from refusing the rows of a table. It returns the table's own limits, or nil
-// if it has changed nothing.
-func liftLimits(ctx context.Context, cl *client.Client, table string) (own *api.TableLimits, _ error) {
-	t, err := cl.Table(ctx, table)
+// liftLimits keeps the limits of the target from refusing the rows of the table.
+func (l *loader) liftLimits(ctx context.Context) error {
+	t, err := l.cl.Table(ctx, l.Name)
 	if err != nil || t.InForce.Size+t.InForce.Writes+t.InForce.Reads == 0 {
-		return own, err
+		return err
 	}
+	l.lifted = true
 	none := new(api.NoLimit)
-	_, err = cl.SetLimits(ctx, table, api.LimitsChange{Size: none, Writes: none, Reads: none})
-	return &t.Limits, err
+	_, err = l.cl.SetLimits(ctx, l.Name, api.LimitsChange{Size: none, Writes: none, Reads: none})
+	return err
 }
 
-// restoreMarks gives a table that is loaded its settings. lifted is the result of liftLimits.
-func (s *Source) restoreMarks(ctx context.Context, cl *client.Client, lifted *api.TableLimits) (err error) {
-	switch {
-	case s.Limits != api.TableLimits{}:
-		_, err = cl.SetLimits(ctx, s.Name, s.Limits.Change())
-	case lifted != nil:
-		_, err = cl.SetLimits(ctx, s.Name, lifted.Change())
+// finalLimits returns the limits of the restored table. Those that the target has are newer than those of the backup.
+func (l *loader) finalLimits() api.TableLimits {
+	own, saved := l.own, l.Limits
+	if own.Size == api.NoLimit && own.Writes == api.NoLimit && own.Reads == api.NoLimit && saved != (api.TableLimits{}) {
+		own.Size, own.Writes, own.Reads = 0, 0, 0 // a run that was killed has left them lifted
 	}
-	if err == nil && s.ReadOnly && !s.Closed {
-		_, err = cl.SetReadOnly(ctx, s.Name, true)
+	return api.TableLimits{
+		TxnOps: cmp.Or(own.TxnOps, saved.TxnOps), RequestBytes: cmp.Or(own.RequestBytes, saved.RequestBytes),
+		Size: cmp.Or(own.Size, saved.Size), Writes: cmp.Or(own.Writes, saved.Writes), Reads: cmp.Or(own.Reads, saved.Reads),
+	}
+}
+
+// finish gives a table that is loaded its settings.
+func (l *loader) finish(ctx context.Context) (err error) {
+	if limits := l.finalLimits(); l.lifted || limits != l.own {
+		_, err = l.cl.SetLimits(ctx, l.Name, limits.Change())
+	}
+	if err == nil && l.ReadOnly && !l.Closed {
+		_, err = l.cl.SetReadOnly(ctx, l.Name, true)
 	}
 	return err
 }

@@ -136,13 +136,14 @@ func checkTables(ctx context.Context, cl *client.Client, sources []Source, progr
 	if err != nil {
 		return nil, fmt.Errorf("list the tables: %w", err)
 	}
-	exists := map[string]bool{}
+	existing := map[string]api.Table{}
 	for _, t := range status.Tables {
-		exists[t.Name] = true
+		existing[t.Name] = t
 	}
 	loaders := make([]tableLoader, len(sources))
 	for i, s := range sources {
-		l := &loader{Source: s, cl: cl, progress: progress, exists: exists[s.Name]}
+		target, exists := existing[s.Name]
+		l := &loader{Source: s, cl: cl, progress: progress, exists: exists, own: target.Limits, throttled: target.InForce.Reads > 0}
 		loaders[i] = l
 		if s.History != "" {
 			loaders[i] = &historyLoader{loader: l}
@@ -164,10 +165,11 @@ type loader struct {
 	rowByRow         bool   // a node of an older release has refused an import
 	last             string // highest key in the table
 	present, written int64
-	lifted           *api.TableLimits // see liftLimits
-}
 
-func (l *loader) finish(ctx context.Context) error { return l.restoreMarks(ctx, l.cl, l.lifted) }
+	own       api.TableLimits // of the existing table
+	throttled bool            // it has a limit of reads
+	lifted    bool            // see liftLimits
+}
 
 func (l *loader) result() Restored {
 	return Restored{Table: l.Name, Written: l.written, Present: l.present}
@@ -183,6 +185,14 @@ func (l *loader) check(ctx context.Context, nodes int) error {
 	}
 	want := newCursor(l.Rows)
 	defer want.stop()
+	if l.throttled { // no limit holds for an export, which the oldest nodes lack
+		e, err := l.exportTarget(ctx)
+		if err != nil {
+			return err
+		}
+		defer e.Close()
+		return l.matchPrefix(e.Rows, want)
+	}
 	return l.matchPrefix(func(yield func(api.Change, error) bool) {
 		for row, err := range l.cl.Rows(ctx, l.Name, client.ScanOptions{}) {
 			if !yield(api.Change{Key: row.Key, Value: row.Value}, err) {
@@ -219,13 +229,13 @@ func (l *loader) matchPrefix(have Rows, want *cursor) error {
 func (l *loader) load(ctx context.Context) error {
 	err := l.create(ctx)
 	if err == nil {
-		l.lifted, err = liftLimits(ctx, l.cl, l.Name)
+		err = l.liftLimits(ctx)
 	}
 	if err == nil {
 		err = l.inBatches(l.Rows, func(b batch) error { return l.write(ctx, b) })
 	}
-	if err != nil && l.lifted != nil { // the next run would take the lifted limits for the table's own
-		_, _ = l.cl.SetLimits(context.WithoutCancel(ctx), l.Name, l.lifted.Change()) // the first error says more
+	if err != nil && l.lifted { // the next run would take the lifted limits for the table's own
+		_, _ = l.cl.SetLimits(context.WithoutCancel(ctx), l.Name, l.own.Change()) // the first error says more
 	}
 	return err
 }

@@ -90,11 +90,11 @@ func (l *historyLoader) unexpiredRows(terms []api.LeaseTerm) Rows {
 }
 
 // exportTarget reads the existing table through the first endpoint that can. Only an export reads a closed table.
-func (l *historyLoader) exportTarget(ctx context.Context) (*client.Export, error) {
+func (l *loader) exportTarget(ctx context.Context) (*client.Export, error) {
 	for end := time.Now().Add(patience); ; {
 		var failed error
 		for _, endpoint := range l.cl.Endpoints() {
-			e, err := l.cl.ExportWith(ctx, endpoint, l.Name, client.ExportOptions{Revisions: true, Rate: math.MaxInt32})
+			e, err := l.cl.ExportWith(ctx, endpoint, l.Name, client.ExportOptions{Revisions: l.History != "", Rate: math.MaxInt32})
 			if refusal, ok := errors.AsType[*api.Error](err); err == nil || (ok && refusal.Outcome() == api.OutcomeDone) {
 				return e, err
 			}

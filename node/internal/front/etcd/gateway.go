@@ -119,7 +119,7 @@ func (x *exchange) receive(ctx context.Context, m proto.Message, decoded *kv.Bod
 		}
 	}
 	left := x.size - int(x.requests.InputOffset())
-	_, err := patiently(ctx, func() (proto.Message, error) {
+	_, err := patiently(ctx, nil, func() (proto.Message, error) {
 		return m, x.call.s.o.Rows.Decode(ctx, x.call.Table, left, func() error { return x.decode(m) })
 	})
 	if err != nil {

@@ -130,7 +130,7 @@ func (c *call) renew(ctx context.Context, r *renewal) {
 	defer close(r.done)
 	defer r.room.Release()
 	r.err = c.tracked(ctx, func(ctx context.Context) (err error) {
-		r.answer, err = patiently(ctx, func() (*history.Answer, error) { return c.s.o.Rows.RenewLease(ctx, c.Caller, history.LeaseID(r.id)) })
+		r.answer, err = patiently(ctx, nil, func() (*history.Answer, error) { return c.s.o.Rows.RenewLease(ctx, c.Caller, history.LeaseID(r.id)) })
 		return err
 	})
 }

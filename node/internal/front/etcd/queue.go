@@ -52,7 +52,7 @@ func (c *call) step(ctx context.Context, t *history.Txn, room *answer.Claim) (a 
 	defer c.begin()()
 	defer room.Rest()
 	err = c.tracked(ctx, func(ctx context.Context) (failed error) {
-		a, failed = patiently(ctx, func() (*history.Answer, error) { return c.s.o.Rows.Txn(answer.With(ctx, room), c.Caller, t) })
+		a, failed = patiently(ctx, c.leaving, func() (*history.Answer, error) { return c.s.o.Rows.Txn(answer.With(ctx, room), c.Caller, t) })
 		return failed
 	})
 	return a, err

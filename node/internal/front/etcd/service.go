@@ -131,6 +131,7 @@ type call struct {
 	requireLeader bool            // the client wants to learn that the table has no owner
 	budgeted      bool            // a stream beyond its connection's freeStreams
 	ending        <-chan struct{} // closed when a stream must end
+	leaving       <-chan struct{} // see server.EtcdClient.Leaving
 	receivers     *sync.WaitGroup // for goroutines that receive: they return only after the call has ended
 }
 
@@ -152,7 +153,7 @@ func (s *Service) serve(ctx context.Context, m *method, c *call, client *server.
 	if err == nil {
 		defer client.Exit()
 		c.Caller, err = s.o.Rows.EtcdCaller(principal)
-		c.address = client.Address()
+		c.address, c.leaving = client.Address(), client.Leaving()
 		ctx, c.record = c.track(ctx, begun)
 	}
 	if err == nil {
@@ -275,7 +276,7 @@ func unary[Q any, P message[Q], R proto.Message](f func(*call, context.Context, 
 		claim := c.s.o.Rows.Answers().Claim(c.Table)
 		defer claim.Release()
 		claiming := answer.With(ctx, claim)
-		resp, err := patiently(ctx, func() (none R, _ error) {
+		resp, err := patiently(ctx, c.leaving, func() (none R, _ error) {
 			if err := c.s.o.Rows.AdmitLarge(c.Table, int(body.Held())); err != nil { // before f copies the request
 				return none, err
 			}
@@ -334,7 +335,10 @@ func receiveAll[Q any, P message[Q]](ctx context.Context, c *call) (requests <-c
 
 // patiently repeats a request that meets overload, until shortly before its deadline. Such a request had no effect,
 // and etcd's clients do not repeat writes themselves.
-func patiently[R any](ctx context.Context, try func() (R, error)) (R, error) {
+//
+// A table's limit can hold a request for as long as its client likes. That wait ends once leaving is closed, or else it
+// would keep a stopping node's port shut for all clients. leaving is nil if no limit applies.
+func patiently[R any](ctx context.Context, leaving <-chan struct{}, try func() (R, error)) (R, error) {
 	deadline, ok := ctx.Deadline()
 	if !ok {
 		deadline = time.Now().Add(api.Patience)
@@ -342,15 +346,16 @@ func patiently[R any](ctx context.Context, try func() (R, error)) (R, error) {
 	for pause := firstPause; ; pause = min(2*pause, lastPause) {
 		resp, err := try()
 		e, refused := errors.AsType[*api.Error](err)
-		if !refused || e.Code != api.CodeTooMany || e.RetryAfter == 0 || time.Until(deadline) < 2*pause {
+		if !refused || e.Code != api.CodeTooMany || e.RetryAfter == 0 || time.Until(deadline) < 2*pause || (e.Limited && closed(leaving)) {
 			return resp, err
 		}
 		wait, stage := pause/2+rand.N(pause/2), trace.Queue //nolint:gosec // spreads the attempts, not for security
-		if e.Limited {                                      // an earlier attempt would only be forwarded in vain
-			wait, stage = wait+e.RetryAfter, trace.Limit
+		var wake <-chan struct{}
+		if e.Limited { // an earlier attempt would only be forwarded in vain
+			wait, stage, wake = wait+e.RetryAfter, trace.Limit, leaving
 		}
 		trace.From(ctx).Enter(stage)
-		if time.Until(deadline) < wait+pause || !sleep.For(ctx, wait) {
+		if time.Until(deadline) < wait+pause || !sleep.OrWake(ctx, wait, wake) {
 			return resp, err
 		}
 	}

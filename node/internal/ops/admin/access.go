@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -33,7 +34,7 @@ func (ad *Admin) Grant(ctx context.Context, client string, g api.AccessGrant) (a
 	}
 	return ad.changeAccess(ctx, client, func(old *api.Access) (*api.Access, error) {
 		if g.Tables[0] == api.AllTables {
-			return withAllTables(client, old, g.Role), nil
+			return withAllTables(client, old, g.Role)
 		}
 		if old != nil && old.HasAllTables() { // as for a client without grants, this one takes all other tables
 			old = nil
@@ -101,12 +102,21 @@ func (ad *Admin) CreateAccess(ctx context.Context, a api.Access) (api.AccessResu
 }
 
 // withAllTables returns the access of a client that has a role on every table. It keeps its etcd table.
-func withAllTables(client string, old *api.Access, role string) *api.Access {
+func withAllTables(client string, old *api.Access, role string) (*api.Access, error) {
 	next := &api.Access{Client: client, Grants: []api.TableGrant{{Table: api.AllTables, Role: role}}, Etcd: api.DefaultEtcdTable}
-	if old != nil && old.Etcd != "" {
-		next.Etcd = old.Etcd
+	if old == nil {
+		return next, nil
 	}
-	return next
+	next.Etcd = cmp.Or(old.Etcd, next.Etcd)
+	for _, g := range old.Grants {
+		if !old.HasAllTables() && old.RoleOn(g.Table) > next.RoleOn(g.Table) {
+			return nil, &api.Error{
+				Code: api.CodeConflict, Message: fmt.Sprintf("a grant on all tables replaces the others, so client %s would lose the role %s on table %s", client, g.Role, g.Table),
+				Hint: "grant it single tables, or first run `tidal access revoke " + client + " --all`",
+			}
+		}
+	}
+	return next, nil
 }
 
 // withoutTables returns a copy of a client's access, which may be nil, without the grants on some tables.

@@ -43,7 +43,7 @@ func (s stored) Close(context.Context) { _ = s.snapshot.Close() } // Rows has re
 func (ex *Exporter) openLocal(ctx context.Context, call wire.ExportCall) (Snapshot, moment, error) {
 	// A local read is refused if the replica is missing, quarantined, being filled or closed. A restore that
 	// continues must see what the closed table has.
-	_, refused := ex.o.Tables.Execute(ctx, call.Table, &api.Request{Op: api.OpHead, Local: true})
+	refused := ex.o.Tables.CheckReadable(ctx, call.Table)
 	if refused != nil && (!call.Revisions || call.Local || api.CodeOf(refused) != api.CodeNotReady) {
 		return nil, moment{}, ex.unreadable(refused)
 	}

@@ -21,8 +21,9 @@ type summary struct {
 	depth     int
 	separator []byte
 
-	total api.KeyFigures
-	items int64 // rows and earlier rows
+	total     api.KeyFigures
+	items     int64 // rows and earlier rows
+	compacted int64
 	// open holds the prefixes that later keys may still belong to. Each begins with the one before it.
 	open                       []openPrefix
 	prefixes, largest, hottest ranking
@@ -48,6 +49,7 @@ func (s *summary) add(use *mvcc.KeyUse) {
 	if use.Current {
 		f.Rows = 1
 	}
+	s.compacted += use.Compacted
 	if f == (api.KeyFigures{}) { // it only waits to be trimmed
 		return
 	}
@@ -94,7 +96,7 @@ func (s *summary) result(leases int64) api.KeyUsage {
 		s.closeLast()
 	}
 	out := api.KeyUsage{
-		Total: s.total, Used: s.total.Bytes + s.total.History + (s.items+leases)*owner.ItemBytes,
+		Total: s.total, Used: s.total.Bytes + s.total.History + (s.items+leases)*owner.ItemBytes, Compacted: s.compacted,
 		Prefixes: s.prefixes.result(), Largest: s.largest.result(), Hottest: s.hottest.result(),
 	}
 	out.Rest, out.OtherPrefixes = s.prefixes.rest, s.prefixes.others

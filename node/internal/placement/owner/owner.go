@@ -396,6 +396,16 @@ func (t *Tables) ordered() []*replica {
 // table, no-owner if it could not confirm its leadership in time (nothing was done in either case), and
 // outcome-unknown if a write may have been applied.
 func (t *Tables) Execute(ctx context.Context, id api.TableID, req *api.Request) (*api.Response, error) {
+	return t.execute(ctx, id, req, t.atRate)
+}
+
+// CheckReadable returns the refusal that a local read of a table would get, whatever the table's limits.
+func (t *Tables) CheckReadable(ctx context.Context, id api.TableID) error {
+	_, err := t.execute(ctx, id, &api.Request{Op: api.OpHead, Local: true}, atOnce)
+	return err
+}
+
+func (t *Tables) execute(ctx context.Context, id api.TableID, req *api.Request, run runFunc) (*api.Response, error) {
 	r := t.find(id)
 	switch {
 	case r == nil:
@@ -411,9 +421,9 @@ func (t *Tables) Execute(ctx context.Context, id api.TableID, req *api.Request) 
 			Hint: "read without consistency=local, or from another node",
 		}
 	case req.Local && !isRowOp(req.Op):
-		return t.atRate(ctx, r, req, t.executeCall)
+		return run(ctx, r, req, t.executeCall)
 	case req.Local:
-		return t.atRate(ctx, r, req, t.read)
+		return run(ctx, r, req, t.read)
 	case r.held.Load():
 		return nil, &api.Error{Code: api.CodeNoOwner, Message: "the table is being handed over"}
 	case r.quarantined.Load() && r.state.Load().Leads:
@@ -424,7 +434,7 @@ func (t *Tables) Execute(ctx context.Context, id api.TableID, req *api.Request) 
 	if s := r.state.Load(); !s.Leads {
 		return nil, r.staleOwnerError(t.o.Node, s)
 	}
-	return t.atRate(ctx, r, req, t.serve)
+	return run(ctx, r, req, t.serve)
 }
 
 // isRowOp reports whether an operation is one that every table has.

@@ -95,6 +95,13 @@ func (t *Tables) atRate(ctx context.Context, r *replica, req *api.Request, serve
 // serveFunc executes a request on a replica.
 type serveFunc func(context.Context, *replica, *api.Request) (*api.Response, error)
 
+// runFunc decides whether a request is served: Tables.atRate, or atOnce.
+type runFunc func(context.Context, *replica, *api.Request, serveFunc) (*api.Response, error)
+
+func atOnce(ctx context.Context, r *replica, req *api.Request, serve serveFunc) (*api.Response, error) {
+	return serve(ctx, r, req)
+}
+
 func answerBytes(resp *api.Response) int {
 	bytes := len(resp.Value)
 	for i := range resp.Rows {

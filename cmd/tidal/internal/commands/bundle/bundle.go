@@ -68,7 +68,7 @@ func (a *app) bundle(c *cli.Context) error {
 	}
 	a.Notef("the bundle has %s; read its README.txt before you send it", shell.Quantity(len(contents), "file"))
 	if len(missing) > 0 {
-		return shell.WithCode(shell.ExitDegraded, errors.New("the bundle is incomplete: "+shell.FirstFew(missing)))
+		return shell.WithCode(shell.ExitDegraded, fmt.Errorf("the bundle lacks %s, which README.txt lists; the first is of %s", shell.Quantity(len(missing), "part"), missing[0]))
 	}
 	return nil
 }

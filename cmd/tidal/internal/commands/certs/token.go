@@ -128,14 +128,20 @@ func (a *app) confine(ctx context.Context, cl *client.Client, identity string, g
 	if err != nil || id.Node != "" {
 		return err
 	}
+	list, _ := cl.Access(ctx) // an older release has none, and refuses the grant below
+	existing := slices.IndexFunc(list.Clients, func(x api.Access) bool { return x.Client == id.Name })
 	if len(g.Tables) == 0 {
-		list, _ := cl.Access(ctx) // only for the warning
-		if list.NoAccess && !slices.ContainsFunc(list.Clients, func(x api.Access) bool { return x.Client == id.Name }) {
+		if list.NoAccess && existing < 0 {
 			a.Notef("warning: client %s reaches no table until `tidal access grant %[1]s --table NAME --role %s`", id.Name, id.Role)
 		}
 		return nil
 	}
 	g.Role = id.Role
+	if existing >= 0 {
+		if err = keepsRights(&list.Clients[existing], g); err != nil {
+			return err
+		}
+	}
 	result, err := cl.Grant(ctx, id.Name, g)
 	if err != nil {
 		return fmt.Errorf("no token is given out: confine client %s: %w", id.Name, err)
@@ -149,6 +155,16 @@ func (a *app) confine(ctx context.Context, cl *client.Client, identity string, g
 		a.Notef("warning: these nodes enforce that once they have caught up: %s", shell.FirstFew(result.Unconfirmed))
 	}
 	return nil
+}
+
+// keepsRights refuses the grant of a token if it would take rights from the client's other certificates.
+func keepsRights(has *api.Access, g api.AccessGrant) error {
+	role, _ := api.ParseRole(g.Role)
+	if !has.HasAllTables() && !slices.ContainsFunc(g.Tables, func(table string) bool { return has.RoleOn(table) > role }) {
+		return nil
+	}
+	err := fmt.Errorf("no token is given out: --table would take rights from client %s, for all of its certificates", has.Client)
+	return shell.WithHint(shell.WithCode(shell.ExitRefused, err), "choose another name, or leave out --table; `tidal access grant` changes the rights of an existing client")
 }
 
 func reinstateAdvice(node string) string {
