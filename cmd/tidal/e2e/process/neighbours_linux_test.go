@@ -144,7 +144,7 @@ func (h *neighbourhood) run(t *testing.T, k costlyCase) (violations []string) {
 	length := phaseLength
 	for _, phase := range []callerPhase{readingPhase, unreadPhase} {
 		version := h.prepare(t, k.data)
-		before := h.stability(t)
+		before := h.stability(t, true)
 		calls := h.call(t, k, version, phase, length)
 		if calls.succeeded > 0 {
 			length = min(calls.took, longestUnread) // the unread answers take as long to make
@@ -197,7 +197,8 @@ type stability struct {
 	stalls float64
 }
 
-func (h *neighbourhood) stability(t *testing.T) stability {
+// stability reads the state. With settled it first waits for the hand-overs that new tables cause.
+func (h *neighbourhood) stability(t *testing.T, settled bool) stability {
 	t.Helper()
 	s := stability{terms: map[string]uint64{}}
 	eventually(t, time.Minute, func() error {
@@ -207,6 +208,9 @@ func (h *neighbourhood) stability(t *testing.T) stability {
 		tables, err := h.admin.Tables(t.Context())
 		for _, table := range tables {
 			s.terms[table.Name] = table.Term
+			if settled && table.Owner != table.Place {
+				return fmt.Errorf("table %s is not at its place", table.Name)
+			}
 		}
 		s.stalls = 0
 		for i := range h.c.nodes {
@@ -221,7 +225,7 @@ func (h *neighbourhood) stability(t *testing.T) stability {
 
 func (h *neighbourhood) changesSince(t *testing.T, before stability) (violations []string) {
 	t.Helper()
-	after := h.stability(t)
+	after := h.stability(t, false)
 	for _, n := range h.c.nodes {
 		if !n.running() {
 			violations = append(violations, fmt.Sprintf("%s has ended: %s", n.id, n.process.State()))

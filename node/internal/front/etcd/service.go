@@ -230,7 +230,8 @@ func (c *call) report(begun time.Time, err error) {
 
 // track begins the record of a request in the node's traffic. A call that lasts has one for each of its requests.
 func (c *call) track(ctx context.Context, begun time.Time) (context.Context, *traffic.Request) {
-	return c.s.o.Rows.Track(ctx, traffic.Origin{Client: c.Principal.Name, Address: c.address, Table: c.Table}, begun)
+	record := c.s.o.Rows.Track(traffic.Origin{Client: c.Principal.Name, Address: c.address, Table: c.Table}, begun)
+	return record.Into(ctx), record
 }
 
 // tracked runs one request of a call that lasts. If the request fails, so does the call, which counts that refusal.

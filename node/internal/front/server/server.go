@@ -317,6 +317,6 @@ func (x *exchange) execute(e *endpoint, nc net.Conn, unadmitted bool) error {
 
 // track begins the record of the request in the node's traffic.
 func (x *exchange) track() {
-	ctx, record := x.s.o.Rows.Track(x.r.Context(), traffic.Origin{Client: x.principal.Name, Address: x.r.RemoteAddr, Table: x.tableParam()}, x.start)
-	x.r, x.record = x.r.WithContext(ctx), record
+	x.record = x.s.o.Rows.Track(traffic.Origin{Client: x.principal.Name, Address: x.r.RemoteAddr, Table: x.tableParam()}, x.start)
+	x.r = x.r.WithContext(x.record.Into(x.r.Context()))
 }

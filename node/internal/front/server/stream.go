@@ -17,6 +17,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/internal/format/wire"
+	"tidal/node/internal/rows/traffic"
 )
 
 const (
@@ -38,8 +39,8 @@ type stream struct {
 	expires   time.Time               // of the client's certificate; zero: never
 	cancel    context.CancelCauseFunc // cancels the calls in progress
 
-	work        chan wire.Call // passes a call to an idle worker
-	idleWorkers atomic.Int64   // number of idle workers
+	work        chan streamCall // passes a call to an idle worker
+	idleWorkers atomic.Int64    // number of idle workers
 	wg          sync.WaitGroup
 
 	inFlight   atomic.Int64
@@ -75,7 +76,7 @@ func (x *exchange) stream() error {
 		return errors.Join(err, conn.Close())
 	}
 	in := x.s.o.Rows.Paced(io.MultiReader(bytes.NewReader(bytes.Clone(ahead)), conn))
-	st := &stream{s: x.s, conn: conn, principal: x.principal, address: x.r.RemoteAddr, tls: x.r.TLS, work: make(chan wire.Call), br: bufio.NewReaderSize(in, bodyChunk)}
+	st := &stream{s: x.s, conn: conn, principal: x.principal, address: x.r.RemoteAddr, tls: x.r.TLS, work: make(chan streamCall), br: bufio.NewReaderSize(in, bodyChunk)}
 	st.out.changed.L = &st.out.Mutex
 	st.out.client = clientOf(conn)
 	st.queueLocked(upgradeResponse(x.s.o.Node), nil) // must precede all frames; no other goroutine knows the stream
@@ -176,15 +177,27 @@ func (st *stream) goAway() {
 	_ = st.push(wire.AppendFrame(nil, wire.FrameRenew, nil), nil) // fails only on a closed stream
 }
 
+// streamCall is a call that has arrived.
+type streamCall struct {
+	wire.Call
+
+	record *traffic.Request // nil unless it was large
+}
+
 // dispatch passes a call to an idle worker, or starts a new one.
-func (st *stream) dispatch(ctx context.Context, c wire.Call) {
+func (st *stream) dispatch(ctx context.Context, c streamCall) {
 	st.touch()
 	if st.inFlight.Add(1) > streamCalls {
-		st.refuse(c.ID, Event{Route: rowPath}, &api.Error{
+		refusal := &api.Error{
 			Code:       api.CodeTooMany,
 			Message:    fmt.Sprintf("a stream has at most %d requests under way", streamCalls),
 			RetryAfter: time.Second,
-		})
+		}
+		if q, err := wire.DecodeClientRequestHead(c.Payload); err == nil && c.record == nil {
+			c.record = st.track(q.Table, len(c.Payload))
+		}
+		c.record.End(refusal)
+		st.refuse(c.ID, Event{Route: rowPath}, refusal)
 		st.done()
 		return
 	}
@@ -211,7 +224,7 @@ func (st *stream) done() {
 
 // worker answers one call, and then further calls until enough other workers are idle. Reusing a
 // goroutine saves growing a new stack.
-func (st *stream) worker(ctx context.Context, c wire.Call) {
+func (st *stream) worker(ctx context.Context, c streamCall) {
 	for ok := true; ok; {
 		st.answer(ctx, &c)
 		if st.idleWorkers.Add(1) > maxIdleWorkers {

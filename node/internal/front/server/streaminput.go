@@ -9,6 +9,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/rows/kv"
+	"tidal/node/internal/rows/traffic"
 )
 
 // frameHead is the part of a frame that must arrive before the whole gets its memory, so that a length alone causes no large
@@ -42,6 +43,7 @@ func (st *stream) read(ctx context.Context) error {
 func (st *stream) readFrame(ctx context.Context, header []byte) error {
 	var buf []byte
 	var held kv.Body
+	var record *traffic.Request // of a large call, whose arrival is a part of its load
 	_, stated := wire.ParseFrameHeader(header)
 	if stated > frameHead && stated <= streamFrame { // ReadFrameInto refuses a larger one
 		size := int(stated)
@@ -49,8 +51,12 @@ func (st *stream) readFrame(ctx context.Context, header []byte) error {
 		if err != nil {
 			return err
 		}
+		if call.request != nil {
+			record = st.track(call.request.Table, size)
+		}
 		held = st.s.bodies.For("client/" + st.principal.Name)
 		if refusal := st.admitArriving(call, &held, size); refusal != nil {
+			defer record.End(api.AsError(refusal))
 			return st.skip(call, size, refusal)
 		}
 		buf = make([]byte, size)
@@ -59,6 +65,7 @@ func (st *stream) readFrame(ctx context.Context, header []byte) error {
 	held.Release() // a call charges its value to its table
 	switch {
 	case err != nil:
+		record.End(nil)
 		return err
 	case kind == wire.FramePing:
 		return st.pong()
@@ -67,9 +74,16 @@ func (st *stream) readFrame(ctx context.Context, header []byte) error {
 	}
 	c, err := wire.DecodeCall(payload)
 	if err == nil {
-		st.dispatch(ctx, c)
+		st.dispatch(ctx, streamCall{c, record})
 	}
 	return err
+}
+
+// track begins the record of a call with so many bytes.
+func (st *stream) track(table string, bytes int) *traffic.Request {
+	record := st.s.o.Rows.Track(traffic.Origin{Client: st.principal.Name, Address: st.address, Table: table}, time.Now())
+	record.Received(bytes)
+	return record
 }
 
 // arrivingCall is a call whose value has not arrived yet. Its request is nil unless the frame is a valid call for a row.

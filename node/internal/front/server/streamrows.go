@@ -25,18 +25,18 @@ type rowCall struct {
 	claim *answer.Claim // of the reply; nil unless that may be large
 
 	table  string
-	record *traffic.Request // nil until the call is decoded
+	record *traffic.Request // nil until its table is known
 }
 
 // answer serves a call and replies to it. A call that is malformed ends the stream.
-func (st *stream) answer(ctx context.Context, c *wire.Call) {
-	a := rowCall{st: st, start: time.Now(), event: Event{Route: rowPath, Status: http.StatusOK}}
+func (st *stream) answer(ctx context.Context, c *streamCall) {
+	a := rowCall{st: st, start: time.Now(), event: Event{Route: rowPath, Status: http.StatusOK}, record: c.record}
 	st.s.begin()
 	defer func() {
 		st.s.end()
 		st.done()
 	}()
-	payload, err := a.serve(ctx, c)
+	payload, err := a.serve(ctx, &c.Call)
 	a.event.Took = time.Since(a.start) // before reply, which may also write other calls' replies
 	var refusal *api.Error
 	switch {
@@ -109,8 +109,10 @@ func (a *rowCall) serve(ctx context.Context, c *wire.Call) (payload []byte, err 
 		return nil, err
 	}
 	a.table = q.Table
-	ctx, a.record = a.st.s.o.Rows.Track(ctx, traffic.Origin{Client: a.st.principal.Name, Address: a.st.address, Table: q.Table}, a.start)
-	a.record.Received(len(c.Payload))
+	if a.record == nil {
+		a.record = a.st.track(q.Table, len(c.Payload))
+	}
+	ctx = a.record.Into(ctx)
 	if err = a.admit(q); err != nil {
 		return nil, err
 	}

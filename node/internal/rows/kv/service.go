@@ -214,13 +214,9 @@ func (s *Service) Admit(req *api.Request, bytes int) error {
 // itself: a roll proves by these counts that no request failed.
 func (s *Service) Report(o Outcome) { s.o.Report(o) }
 
-// Track begins the record of a client's request, and returns the context that carries its trace. The caller must end it.
-func (s *Service) Track(ctx context.Context, from traffic.Origin, begun time.Time) (context.Context, *traffic.Request) {
-	r := s.o.Traffic.Begin(from, begun)
-	if r == nil {
-		return ctx, nil
-	}
-	return trace.With(ctx, r.Trace()), r
+// Track begins the record of a client's request. The caller must end it.
+func (s *Service) Track(from traffic.Origin, begun time.Time) *traffic.Request {
+	return s.o.Traffic.Begin(from, begun)
 }
 
 // Limits returns the limits of a table's transactions.

@@ -1,6 +1,7 @@
 package traffic
 
 import (
+	"context"
 	"strings"
 	"time"
 
@@ -53,8 +54,13 @@ func (t *Table) Begin(from Origin, begun time.Time) *Request {
 	return r
 }
 
-// Trace returns the record of the request's stages.
-func (r *Request) Trace() *trace.Trace { return r.trace }
+// Into returns a context that carries the trace of the request's stages.
+func (r *Request) Into(ctx context.Context) context.Context {
+	if r == nil {
+		return ctx
+	}
+	return trace.With(ctx, r.trace)
+}
 
 func (r *Request) figuresLocked(now time.Time) *figures {
 	if r.figures.merged {

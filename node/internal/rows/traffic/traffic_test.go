@@ -35,7 +35,7 @@ func TestRatesCoverTheLastSecondsAndRefusalsStay(t *testing.T) {
 		refusals := []*api.Error{nil, {Code: api.CodeRowNotFound}, {Code: api.CodeTooMany, Limited: true}, {Code: api.CodeForbidden}}
 		for i := range 1200 { // 100 a second, each for a fifth of its time
 			r := begin(table, "app")
-			r.Trace().Describe([]api.Op{api.OpPut, api.OpGet}[i%2], "k")
+			trace.From(r.Into(t.Context())).Describe([]api.Op{api.OpPut, api.OpGet}[i%2], "k")
 			r.Received(10)
 			r.Sent(30)
 			<-time.After(2 * time.Millisecond)
@@ -95,13 +95,13 @@ func TestSlowRequestHasOneLineWithItsStages(t *testing.T) {
 	withTable(t, func(table *traffic.Table, log *strings.Builder) {
 		begin(table, "quick").End(nil)
 		r := begin(table, "app")
-		r.Trace().Describe(api.OpPut, "k\n\x1b[2J"+strings.Repeat("x", 1000))
-		r.Trace().Enter(trace.NoOwner)
+		trace.From(r.Into(t.Context())).Describe(api.OpPut, "k\n\x1b[2J"+strings.Repeat("x", 1000))
+		trace.From(r.Into(t.Context())).Enter(trace.NoOwner)
 		<-time.After(time.Second)
-		r.Trace().Enter(trace.Peer)
+		trace.From(r.Into(t.Context())).Enter(trace.Peer)
 		<-time.After(3 * time.Second)
 		owners := trace.Times{trace.Commit: 2500 * time.Millisecond}
-		r.Trace().AddRemote(7, owners[:])
+		trace.From(r.Into(t.Context())).AddRemote(7, owners[:])
 		r.End(nil)
 		for _, want := range []string{"client=app", "table=t", "duration=4s", `stages="commit 2.5s, no-owner 1s, peer 500ms"`, "rows_visited=7"} {
 			if !strings.Contains(log.String(), want) || strings.Count(log.String(), "\n") != 1 {
