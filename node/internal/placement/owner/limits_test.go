@@ -140,7 +140,7 @@ func TestTablesOwnLimitReplacesTheDefault(t *testing.T) {
 // served repeats a request for ten seconds, and returns how often it was served.
 func (n *node) served(op api.Op, value []byte) (count int) {
 	for end := time.Now().Add(10 * time.Second); time.Now().Before(end); <-time.After(5 * time.Millisecond) {
-		_, err := n.tables.Execute(trace.With(n.cluster.Context(), trace.New(time.Now())), table, n.newRequest(op, value))
+		_, err := n.tables.Execute(trace.With(n.cluster.Context(), new(trace.Trace)), table, n.newRequest(op, value))
 		if err == nil {
 			count++
 		} else if e := n.cluster.code("a request", err, api.CodeTooMany); !e.Limited || e.RetryAfter <= 0 {

@@ -140,7 +140,8 @@ func (s *Server) Answer(ctx context.Context, m wire.Method, payload []byte) ([]b
 	}
 	defer claim.Release()
 	begun := time.Now()
-	tr := trace.New(begun)
+	tr := new(trace.Trace)
+	tr.Begin(begun)
 	resp, err := serve(trace.With(answer.With(ctx, claim), tr), req)
 	if err != nil {
 		return nil, err
@@ -154,7 +155,7 @@ func (s *Server) Answer(ctx context.Context, m wire.Method, payload []byte) ([]b
 }
 
 // toldFrom is the duration of a request from which the owner tells the entry node what it has cost.
-const toldFrom = 5 * time.Millisecond
+const toldFrom = 100 * time.Millisecond
 
 // reply appends a response to prefix, and releases its room when the reply has left.
 func (s *Server) reply(ctx context.Context, prefix []byte, resp *api.Response, room *answer.Claim) []byte {

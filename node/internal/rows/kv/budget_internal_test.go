@@ -1,6 +1,7 @@
 package kv
 
 import (
+	"fmt"
 	"testing"
 
 	"tidal/node/api"
@@ -18,9 +19,6 @@ func TestBodiesOfOneTableLeaveRoomForOthersAndForSmallOnes(t *testing.T) {
 		t.Errorf("one table holds %d bytes: %v", b.Held(), err)
 	}
 	small, other := b.For("busy"), b.For("other")
-	for name := "other"; other.share == small.share; other = b.For(name) { // the hashes may collide
-		name += "+"
-	}
 	if small.Reserve(SmallBody) != nil || other.Reserve(api.MaxBatch) != nil {
 		t.Error("the flood excludes a small body, or another table")
 	}
@@ -29,5 +27,20 @@ func TestBodiesOfOneTableLeaveRoomForOthersAndForSmallOnes(t *testing.T) {
 	}
 	if b.Held() != 0 {
 		t.Errorf("%d bytes are left", b.Held())
+	}
+}
+
+func TestFloodOfOneTableRefusesNoBodyOfThousandsOfOthers(t *testing.T) {
+	b := NewBudget(100 << 20)
+	flood := b.For("busy")
+	if err := flood.Reserve(60 << 20); err != nil {
+		t.Fatal(err)
+	}
+	for i := range 2000 {
+		other := b.For(fmt.Sprint("t", i))
+		if err := other.ReserveWhole(1 << 20); err != nil {
+			t.Fatalf("table %d: %v", i, err)
+		}
+		other.Release()
 	}
 }

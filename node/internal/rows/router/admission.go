@@ -3,9 +3,9 @@ package router
 import (
 	"context"
 	"fmt"
-	"hash/maphash"
 	"runtime"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -23,7 +23,7 @@ const (
 	bulkBytes   = 32 << 10 // size from which a write is a large one
 	requestCost = 4 << 10  // a request costs about as much processor time as this many bytes
 	tableShare  = 3        // a table may use this multiple of the budget that is still free
-	tableSlots  = 256      // tables share counters by the hash of their names
+	largestRead = 2 << 20  // that a budget counts, so that a table with raised limits cannot take all of it
 
 	pacedFrom      = 64 * requestCost // use of a budget from which small requests pass the turnstile
 	perRound       = 8                // requests that it admits, for each processor
@@ -39,7 +39,6 @@ const (
 // admission refuses the requests that a node could not finish in time. Reads, small writes and large writes have
 // separate budgets, so that a flood of one kind does not exclude the others.
 type admission struct {
-	seed                maphash.Seed
 	reads, writes, bulk budget
 	bodies              *pace.Turnstile // for reading a part of a large body
 }
@@ -49,18 +48,22 @@ type budget struct {
 	kind      string
 	turnstile *pace.Turnstile // nil for large writes, which take their turns in Admit
 	limit     int64
+	queued    int       // size of each share.queue
 	yieldsTo  []*budget // budgets whose congestion lowers the limit
 	closed    atomic.Bool
 	used      atomic.Int64
-	tables    [tableSlots]share
 	latency   atomic.Int64 // moving average in nanoseconds
 
 	congestedAt atomic.Pointer[time.Time] // last answer during a congestion
+
+	mu     sync.Mutex
+	tables map[string]*share // of the tables with requests in progress
 }
 
-// share is the part of a budget that some tables use.
+// share is the part of a budget that one table uses.
 type share struct {
-	used atomic.Int64
+	users int // tickets that hold it or wait; the budget's lock guards it
+	used  atomic.Int64
 	// queue is a semaphore of the requests that may wait at the turnstile. The others wait here, so that a flood does
 	// not stand before the requests of other tables.
 	queue chan struct{}
@@ -69,25 +72,20 @@ type share struct {
 // ticket is one request's share of a budget.
 type ticket struct {
 	budget *budget
-	table  *share
+	name   string // of the table
+	table  *share // nil unless the ticket is held, or waits
 	cost   int64
-	held   bool
 }
 
 func newAdmission(brake func() bool) *admission {
+	queued := queuedRounds * perRound * runtime.GOMAXPROCS(0)
 	a := &admission{
 		bodies: pace.NewTurnstile(bodiesPerRound, brake),
-		seed:   maphash.MakeSeed(),
-		reads:  budget{kind: "reads", limit: readBudget, turnstile: pace.NewTurnstile(perRound, brake)},
-		writes: budget{kind: "writes", limit: writeBudget, turnstile: pace.NewTurnstile(perRound, brake)},
+		reads:  budget{kind: "reads", limit: readBudget, queued: queued, turnstile: pace.NewTurnstile(perRound, brake)},
+		writes: budget{kind: "writes", limit: writeBudget, queued: queued, turnstile: pace.NewTurnstile(perRound, brake)},
 		bulk:   budget{kind: "large writes", limit: bulkBudget},
 	}
 	a.bulk.yieldsTo = []*budget{&a.reads, &a.writes}
-	for _, b := range a.bulk.yieldsTo {
-		for i := range b.tables {
-			b.tables[i].queue = make(chan struct{}, queuedRounds*perRound*runtime.GOMAXPROCS(0))
-		}
-	}
 	return a
 }
 
@@ -99,8 +97,37 @@ func (a *admission) ticket(op api.Op, table string, bytes int) ticket {
 		b = &a.bulk
 	case op.Writes():
 		b = &a.writes
+	default:
+		bytes = min(bytes, largestRead)
 	}
-	return ticket{budget: b, table: &b.tables[maphash.String(a.seed, table)%tableSlots], cost: int64(bytes) + requestCost}
+	return ticket{budget: b, name: table, cost: int64(bytes) + requestCost}
+}
+
+// join gives the ticket its table's share, until leave.
+func (t *ticket) join() {
+	b := t.budget
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.tables == nil {
+		b.tables = map[string]*share{}
+	}
+	t.table = b.tables[t.name]
+	if t.table == nil {
+		t.table = &share{queue: make(chan struct{}, b.queued)}
+		b.tables[t.name] = t.table
+	}
+	t.table.users++
+}
+
+func (t *ticket) leave() {
+	b := t.budget
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	t.table.users--
+	if t.table.users == 0 {
+		delete(b.tables, t.name)
+	}
+	t.table = nil
 }
 
 // check returns too-many-requests if the budget has no room for the ticket's table. A busy or stuck table leaves room
@@ -143,14 +170,16 @@ func (b *budget) refusal(node string) error {
 // hold waits for processor time and takes the share, or returns too-many-requests.
 func (t *ticket) hold(ctx context.Context, node string) error {
 	b := t.budget
+	t.join()
 	crowded := b.turnstile != nil && (b.used.Load() >= pacedFrom || b.turnstile.InUse())
 	if crowded && !t.pass(ctx) {
+		t.leave()
 		return b.refusal(node)
 	}
 	if err := t.check(node); err != nil {
+		t.leave()
 		return err
 	}
-	t.held = true
 	t.budget.used.Add(t.cost)
 	t.table.used.Add(t.cost)
 	return nil
@@ -176,10 +205,10 @@ func (t *ticket) pass(ctx context.Context) bool {
 
 // release returns the share, if it is held.
 func (t *ticket) release() {
-	if t.held {
-		t.held = false
+	if t.table != nil {
 		t.budget.used.Add(-t.cost)
 		t.table.used.Add(-t.cost)
+		t.leave()
 	}
 }
 
@@ -206,6 +235,8 @@ func (r *Router) RefuseLargeWrites() { r.entering.bulk.closed.Store(true) }
 // write before its body is read.
 func (r *Router) Admit(op api.Op, table string, bytes int) error {
 	t := r.entering.ticket(op, table, bytes)
+	t.join()
+	defer t.leave()
 	err := t.check(r.o.Node)
 	if err != nil {
 		r.o.Observe(Event{Op: op, Table: table, Code: api.CodeOf(err)})

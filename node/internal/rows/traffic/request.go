@@ -23,7 +23,7 @@ type Request struct {
 	t     *Table
 	from  Origin
 	begun time.Time
-	trace *trace.Trace
+	trace trace.Trace
 
 	// The lock of the Table guards these.
 	figures        *figures
@@ -31,12 +31,13 @@ type Request struct {
 	ended          bool
 }
 
-// Begin counts a request that has been in progress since a time.
+// Begin counts a request that has just begun.
 func (t *Table) Begin(from Origin, begun time.Time) *Request {
 	if t == nil {
 		return nil
 	}
-	r, now := &Request{t: t, from: from, begun: begun, trace: trace.New(begun)}, time.Now()
+	r := &Request{t: t, from: from, begun: begun}
+	r.trace.Begin(begun)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	f := t.pairs[pair{from.Client, from.Table}]
@@ -44,12 +45,12 @@ func (t *Table) Begin(from Origin, begun time.Time) *Request {
 		if api.CheckTable(from.Table) != nil {
 			r.from.Table = ""
 		}
-		f = t.figuresLocked(pair{from.Client, strings.Clone(r.from.Table)}, now)
+		f = t.figuresLocked(pair{from.Client, strings.Clone(r.from.Table)}, begun)
 	}
-	f.settle(now)
+	f.settle(begun)
 	f.active++
 	f.window.Current.requests++
-	f.address, f.last = from.Address, now
+	f.address, f.last = from.Address, begun
 	r.figures = f
 	return r
 }
@@ -59,7 +60,7 @@ func (r *Request) Into(ctx context.Context) context.Context {
 	if r == nil {
 		return ctx
 	}
-	return trace.With(ctx, r.trace)
+	return trace.With(ctx, &r.trace)
 }
 
 func (r *Request) figuresLocked(now time.Time) *figures {

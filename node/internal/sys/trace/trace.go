@@ -58,8 +58,8 @@ type Trace struct {
 	since time.Time
 }
 
-// New returns the trace of a request that has been in the stage Receive since a time.
-func New(begun time.Time) *Trace { return &Trace{since: begun} }
+// Begin starts a new trace, whose request has been in the stage Receive since a time.
+func (t *Trace) Begin(since time.Time) { t.since = since }
 
 type traceKey struct{}
 
