@@ -112,7 +112,8 @@ func (t *Tables) tryAdmit(r *replica, bytes, limit int64, arrived time.Time) (co
 	case limit == math.MaxInt64:
 	case c == nil: // a change of the owner must refuse nothing, however long the count takes
 		t.wantCountLocked(r)
-		if wait = min(firstCountWait-time.Since(g.wantedAt), left); wait > 0 {
+		wait = min(firstCountWait-time.Since(g.wantedAt), left)
+		if wait > 0 {
 			return g.counted, wait, nil
 		}
 	case c.full(limit):
