@@ -39,7 +39,9 @@ func newCluster(t *testing.T, holders map[string]string) *cluster {
 	mux.HandleFunc("/cluster/status/local", func(w http.ResponseWriter, r *http.Request) {
 		writeJSON(w, api.LocalStatus{Node: r.Host, ClusterID: api.ClusterID{1}, Ready: true})
 	})
-	mux.HandleFunc("/v1/access", func(w http.ResponseWriter, _ *http.Request) { refuse(w, api.CodeNotFound) })
+	for _, later := range []string{"/v1/access", "/v1/cluster/defaults"} {
+		mux.HandleFunc(later, func(w http.ResponseWriter, _ *http.Request) { refuse(w, api.CodeNotFound) })
+	}
 	mux.HandleFunc("/v1/tables/{table}/export", c.export)
 	mux.HandleFunc("/v1/tables/{table}/rows", c.scan)
 	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -3,6 +3,7 @@ package backup
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"fmt"
 	"slices"
 
@@ -46,14 +47,22 @@ func (c *creation) readMarks(ctx context.Context, defaults api.Defaults) *Marks 
 
 // readDefaults returns none for a cluster of an older release, and if no node answers. No table is read then either.
 func (c *creation) readDefaults(ctx context.Context) (api.Defaults, error) {
-	if len(c.view.answering()) == 0 {
-		return api.Defaults{}, nil
+	var failed error
+	for _, s := range c.view.answering() {
+		limited, cancel := context.WithTimeout(ctx, api.Patience)
+		body, err := c.cl.Fetch(limited, s.address, "/v1/cluster/defaults")
+		cancel()
+		switch {
+		case api.CodeOf(err) == api.CodeNotFound:
+			return api.Defaults{}, nil
+		case err == nil:
+			var defaults api.Defaults
+			err = json.Unmarshal(body, &defaults)
+			return defaults, err
+		}
+		failed = err
 	}
-	defaults, err := c.cl.Defaults(ctx)
-	if api.CodeOf(err) == api.CodeNotFound {
-		return api.Defaults{}, nil
-	}
-	return defaults, err
+	return api.Defaults{}, failed
 }
 
 func (m *Marks) readOnly(table string) bool { return m != nil && slices.Contains(m.ReadOnly, table) }
