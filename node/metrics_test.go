@@ -56,9 +56,12 @@ func TestMetricsAreDocumented(t *testing.T) {
 			t.Errorf("%s is a %s, and docs/metrics.md says %s", name, shown[name], want)
 		}
 	}
-	automatic := []string{"tidal_cert_issuers", "tidal_cert_renewal_failing", "tidal_cert_unsaved"} // e2e/life reads them
+	absent := []string{
+		"tidal_cert_issuers", "tidal_cert_renewal_failing", "tidal_cert_unsaved", // e2e/life reads them
+		"tidal_peer_round_trip_seconds", // it needs a peer, and `make monitoring` reads it
+	}
 	for name := range documented {
-		if (shown[name] == "") != slices.Contains(automatic, name) {
+		if (shown[name] == "") != slices.Contains(absent, name) {
 			t.Errorf("docs/metrics.md has %s, and a node with files shows it as %q", name, shown[name])
 		}
 	}
