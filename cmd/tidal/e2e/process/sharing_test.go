@@ -37,7 +37,7 @@ func TestOperatorConfinesLimitsAndAuditsTenants(t *testing.T) {
 	c.mustRedeem(t, c.token(t, "certs token client tenant=writer --table own"), 0, "role/writer/tenant", "certs", "enrol", "-", "--dir", tenant)
 	as(tenant, 5, "rows get t0 k", "forbidden")
 	c.admin(t, 7, "certs token client tenant=reader --table own", "would take rights")
-	c.admin(t, 1, "access grant tenant --table * --role reader", "would lose the role writer on table own")
+	c.admin(t, 7, "access grant tenant --table * --role reader", "would lose the role writer on table own")
 	c.admin(t, 0, "tables limit --default --size 64KiB")
 	as(tenant, 0, "rows put own jobs/\x1b[2J/1 "+strings.Repeat("v", 70<<10), "")
 	as(tenant, 1, "rows put own k v", "table own is at its size limit of 64.0 KiB")
