@@ -11,7 +11,7 @@ import (
 	"tidal/node/api"
 )
 
-// Answer is what one member has answered.
+// Answer is the reply of one member.
 type Answer[T any] struct {
 	Node  string
 	Value T

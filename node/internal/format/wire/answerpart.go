@@ -52,7 +52,7 @@ func CutAnswerRoom(reply []byte) (bytes int, rest []byte, err error) {
 // answerCostsFormat begins a reply that tells what its request has cost the owner. It needs Level4.
 const answerCostsFormat = 0x82
 
-// AnswerCosts is what a forwarded request has cost the owner.
+// AnswerCosts holds the owner's work for a forwarded request.
 type AnswerCosts struct {
 	Rows  int
 	Times []time.Duration // by trace.Stage

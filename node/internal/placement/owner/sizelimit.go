@@ -19,7 +19,7 @@ import (
 // high, so walks are frequent only near the limit.
 
 const (
-	// ItemBytes is what each row, earlier row and lease counts besides its key and value.
+	// ItemBytes is the overhead of each row, earlier row and lease, besides its key and value.
 	ItemBytes = 64
 
 	marginShare    = 20                     // writes go on during a count, up to this part of the limit beyond it

@@ -10,7 +10,7 @@ import (
 	"tidal/node/internal/disk/store"
 )
 
-// KeyUse is what one key takes in a table. Bytes are those of keys and values.
+// KeyUse is the space of one key in a table. Bytes are those of keys and values.
 type KeyUse struct {
 	Key     []byte
 	Current bool  // the row exists

@@ -8,7 +8,7 @@ import (
 	"tidal/node/api"
 )
 
-// Stage is what a request does or waits for. The numbers are on the wire: append only.
+// Stage is a step or a wait of a request. The numbers are on the wire: append only.
 type Stage uint8
 
 // The stages. docs/slow.md explains them to operators.
@@ -40,7 +40,7 @@ func (s Stage) String() string {
 // Times holds the time of each Stage.
 type Times [stages]time.Duration
 
-// Facts is what a Trace has recorded.
+// Facts is the content of a Trace.
 type Facts struct {
 	Op    api.Op // 0 until the request is decoded
 	Key   string // the first that the request names
