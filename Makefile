@@ -70,6 +70,7 @@ help-long:
 	@echo '  make controls N=5       tests with a defect switched on, N times: each must notice it'
 	@echo '  make nemesis N=10       break processes, networks and disks at random while members change, and check the histories'
 	@echo '  make recover N=12       destroy two of three disks under load, N times: recover, and check the report'
+	@echo '  make archive            an archive in SeaweedFS through a roll, a kill, an outage and the loss of all disks; its memory and cost; needs micromamba'
 	@echo '  make truth              kill, freeze, fill, expel and cut off nodes: every command must report the facts'
 	@echo
 	@echo 'load: many clients, tables and rows'
@@ -114,6 +115,7 @@ package:
 	sed "s/goos: \[.*/goos: [linux]/; s/goarch: .*/goarch: [$$($(GO) env GOARCH)]/" goreleaser.yaml >bin/goreleaser.yaml
 	$(GORELEASER) release --snapshot --clean --config bin/goreleaser.yaml
 
+kubernetes: .interop/weed
 installed server kubernetes: package
 	cmd/tidal/e2e/install/$@
 
@@ -141,18 +143,28 @@ quick:
 # crashes when two threads run timers at once.
 # The tests of real processes measure time, so nothing else may take the processor from them.
 PLAIN = ./cmd/tidal ./cmd/tidal/e2e/harness ./cmd/tidal/e2e/life ./node/api ./node/config ./node/limited ./node/unstable/... ./pki/internal/... \
-	$(addprefix ./cmd/tidal/internal/,authority await binaries dump nodefile provision rotation) \
+	$(addprefix ./cmd/tidal/internal/,authority await binaries bucket dump moment nodefile provision rotation) \
 	$(addprefix ./cmd/tidal/internal/commands/,certs dev etcd roll/profile rows top) \
 	$(addprefix ./node/internal/,format/... state/... disk/... sim certs/certwatch cluster/addressbook cluster/claims \
 		observe/events observe/health observe/logtail ops/compare ops/keyusage ops/orders placement/balance placement/directory placement/place placement/ready \
 		raft/raftlog rows/requests sys/process)
+# BULKY has tests of the other packages that run without the race detector too. It makes so much input outlast the time
+# limits of requests, also those of the tests beside them.
+BULKY = TestAtLimits.* TestEveryRouteRefusesExactlyTheUnauthorized TestFullDisksRefusePutsOnlyWithoutAQuorumWithSpace \
+	TestLimitsAndDefaultsSurviveRecoveryAndRestoreOfFullTables TestBackupAndRepeatedRestorePassALimitOfReadsAndKeepTheTargetsLimits \
+	TestRestoreContinuesAfterRowsOfACompleteTableHaveExpired TestInterruptedRestoreOfHistoryTableStaysClosedAndContinues \
+	TestFullDedupCacheRefusesOnlyNewWritesOfItsKind TestRatesCountRequestsBytesAndVisitedRows TestClientThatCompactsCannotFillTheDisk \
+	TestFullFollowerAcceptsEntriesOfOlderTerms TestCrashOrRemovalWithinAnEntryLeavesNothingOfIt \
+	TestScreenFitsAnyTerminalSize TestTheCursorFollowsItsRow TestScreensMatchGoldenFiles
+BULKY_IN = ./node ./node/internal/placement/owner ./node/internal/raft/rafthost ./tui
+BULKY_PATTERN = '^($(subst $() ,|,$(BULKY)))$$'
 test:
 	CGO_ENABLED=0 GOGC=400 $(TESTED) -vet=off -p 3 -timeout 10m $(PLAIN)
-	CGO_ENABLED=0 GOGC=400 $(TESTED) -vet=off -timeout 10m -run '^TestAtLimits' ./node
+	CGO_ENABLED=0 GOGC=400 $(TESTED) -vet=off -p 3 -timeout 10m -run $(BULKY_PATTERN) $(BULKY_IN)
 	CGO_ENABLED=0 $(GO) -C cmd/tidal/e2e/compare test ./...
 	@race=; if .ci/has-cc "$$($(GO) env CC)"; then race='-race -cpu 1'; export CGO_ENABLED=1; \
 	else echo 'no C compiler works here: testing without the race detector'; fi; \
-	GOGC=400 GORACE=atexit_sleep_ms=0 $(TESTED) $$race -vet=off -p 3 -parallel 4 -timeout 10m $(filter-out $(PROCESS) $(shell $(GO) list $(PLAIN)),$(shell $(GO) list ./...))
+	GOGC=400 GORACE=atexit_sleep_ms=0 $(TESTED) $$race -vet=off -p 3 -parallel 4 -timeout 10m -skip $(BULKY_PATTERN) $(filter-out $(PROCESS) $(shell $(GO) list $(PLAIN)),$(shell $(GO) list ./...))
 	CGO_ENABLED=0 $(TESTED) -vet=off -timeout 10m -parallel 5 $(PROCESS)
 
 # Without cgo, as in a release: so everything here shares what is compiled.
@@ -226,6 +238,18 @@ backup:
 
 recover:
 	RECOVER_RUNS=$(N) $(GO) test -count=1 -timeout 60m -v -run '^TestRecoveryReportsExactlyWhatWasLost$$' $(PROCESS)
+
+.PHONY: archive
+archive: .interop/weed .interop/age
+	TIDAL_ARCHIVE=1 TIDAL_INTEROP=$(CURDIR)/.interop $(GO) test -count=1 -timeout 60m -parallel 1 -v -run '^TestArchive' $(PROCESS)
+
+.interop/weed:
+	micromamba create -yq -p $(CURDIR)/.interop/seaweedfs -c conda-forge seaweedfs
+	ln -sf seaweedfs/bin/weed $@
+
+.interop/age:
+	command -v age || { apt-get update -qq && apt-get install -y -qq --no-install-recommends age; }
+	mkdir -p .interop && ln -sf "$$(command -v age)" $@
 
 drills:
 	TIDAL_DRILLS=1 $(GO) test -count=1 -timeout 20m -v -run '^TestDrills' $(PROCESS)
@@ -329,7 +353,7 @@ interop: .interop/etcd .interop/etcdctl .interop/nats-server .interop/deno .inte
 PARTS ?= storage differ robust change libraries etcdctl patroni
 KUBERNETES ?= 1.34
 .PHONY: etcd
-etcd: build .interop/etcd .interop/etcdctl $(if $(filter change,$(PARTS)),.interop/kube-apiserver .interop/etcdutl)
+etcd: build .interop/etcd .interop/etcdctl $(if $(filter change,$(PARTS)),.interop/kube-apiserver .interop/kubectl .interop/etcdutl)
 	$(if $(filter patroni,$(PARTS)),.ci/patroni)
 	$(if $(filter libraries,$(PARTS)),.ci/libraries)
 	cd cmd/tidal/e2e/etcd && TIDAL_BIN=$(CURDIR)/bin/tidal TIDAL_INTEROP=$(CURDIR)/.interop CGO_ENABLED=0 \
@@ -338,6 +362,10 @@ etcd: build .interop/etcd .interop/etcdctl $(if $(filter change,$(PARTS)),.inter
 .interop/kube-apiserver:
 	micromamba create -yq -p $(CURDIR)/$@.env -c conda-forge kubernetes-server=$(KUBERNETES)
 	ln -s kube-apiserver.env/bin/kube-apiserver $@
+
+.interop/kubectl:
+	micromamba create -yq -p $(CURDIR)/$@.env -c conda-forge kubernetes-client=$(KUBERNETES)
+	ln -s kubectl.env/bin/kubectl $@
 
 NATSCLI ?= v0.5.1
 VALKEY  ?= 9.1

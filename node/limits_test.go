@@ -1,7 +1,3 @@
-//go:build !race
-
-// The race detector makes input of this size outlast the time limits of requests. `make test` runs these tests without it.
-
 package node_test
 
 import (
@@ -85,7 +81,9 @@ func TestAtLimitsLongKeysAndSettingsNeedFeatureLevel4(t *testing.T) {
 	_, batch := d.cl.BatchLines(ctx, "h", api.AppendChange(nil, &api.Change{Key: key, Delete: true}), client.BatchOptions{})
 	load := d.cl.Load(ctx, "closed", api.AppendChange(nil, &api.Change{Key: key, Head: &api.RowHead{Created: 2, Modified: 2, Writes: 1}}))
 	_, limits := d.cl.SetLimits(ctx, "h", api.LimitsChange{TxnOps: new(1000)})
-	for name, refusal := range map[string]error{"put": put, "txn": txn, "batch": batch, "load": load, "limits": limits} {
+	_, log := d.cl.Log(ctx, "h", client.LogOptions{})
+	_, moment := d.cl.MomentAgo(ctx, "h", 0)
+	for name, refusal := range map[string]error{"log": log, "moment": moment, "put": put, "txn": txn, "batch": batch, "load": load, "limits": limits} {
 		if !strings.Contains(fmt.Sprint(refusal), "level 4") {
 			t.Errorf("%s: %v", name, refusal)
 		}

@@ -270,6 +270,8 @@ func TestOpenAPIDescribesResponsesOfRealNode(t *testing.T) {
 	fill = strings.NewReplacer("{table}", "t", "{key}", "k", "{node}", "a", "{roll}", "last", "{lease}", id.String())
 	ask("POST "+one+"/txn", "", fmt.Sprintf(`{"then":[{"key":"l/%x","value":"","lease":"%s"},{"key":"b","get":true},{"key":"a","delete":true}]}`, uint64(id), id), 200)
 	ask("POST "+one+"/compact", "", `{"version":"2-1"}`, 200)
+	ask("GET "+one+"/log", "", "", 200)
+	ask("GET "+one+"/moment", "?age=0s", "", 200)
 	ask("GET "+one+"/leases", "", "", 200)
 	ask("GET "+one+"/locks", "", "", 200)
 	ask("GET "+lease, "", "", 200)

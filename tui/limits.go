@@ -2,6 +2,7 @@ package tui
 
 import (
 	"cmp"
+	"time"
 
 	"tidal/node/api"
 )
@@ -36,6 +37,9 @@ func limitLines(t *api.Table) (out []line) {
 	}
 	if l.Reads > 0 {
 		out = append(out, fact("read limit", plain, "%s/s", amount(float64(l.Reads))))
+	}
+	if l.Keep > 0 && t.History != "" {
+		out = append(out, fact("keep", plain, "compacted revisions for %s", api.HistoryOf(time.Duration(l.Keep)*time.Second)))
 	}
 	if l.TxnOps > 0 || l.RequestBytes > 0 {
 		out = append(out, fact("limits", plain, "%d operations and %.3g MiB in a transaction",

@@ -17,7 +17,7 @@ func goodLines() map[string]string {
 		"tables list": "", "tables create": "t", "tables describe": "t", "tables move": "t --from=a --to=b", "tables handover": "t",
 		"tables check": "t", "tables drop": "t --yes", "tables compact": "t --yes",
 		"rows put": "t k v", "rows get": "t k", "rows head": "t k", "rows delete": "t k", "rows list": "t", "rows load": "t rows.ndjson",
-		"rows watch": "t", "rows txn": "t rows.ndjson", "lock": "t l true", "leases grant": "t --ttl=5s", "leases list": "t", "leases locks": "t",
+		"rows watch": "t", "rows log": "t", "rows revert": "t --to=1h --yes", "rows txn": "t rows.ndjson", "lock": "t l true", "leases grant": "t --ttl=5s", "leases list": "t", "leases locks": "t",
 		"leases describe": "t 1f", "leases renew": "t 1f", "leases revoke": "t 1f",
 		"tables replicas": "t 3", "node remove": "b", "cluster balance": "", "tables history": "t 1h", "tables read-only": "t on",
 		"tables limit": "t --txn-ops=256", "proxy": "--dir=new",
@@ -42,6 +42,7 @@ func goodLines() map[string]string {
 		"certs names list": "", "certs names add": "lb.example.com", "certs names rm": "lb.example.com",
 		"join":         "- --config=joined.toml --data=joined",
 		"certs rotate": "--dir=certs", "certs rotate status": "--dir=certs", "certs rotate rollback": "--dir=certs",
+		"backup keygen": "new.key", "backup run": "archive --no-encryption", "backup status": "archive",
 		"backup create": "new.gz", "backup list": "text", "backup verify": "text", "backup restore": "text", "cluster recover": "--data=data --yes",
 		"debug identity": "--data=data", "debug state": "--data=data", "debug log": "--data=data",
 		"completion bash": "", "completion zsh": "", "completion fish": "", "__complete": "", "version": "",
@@ -56,6 +57,7 @@ func takesMany() map[string]string {
 		"certs lint": "no file, directory or", "certs renew": "", "certs reload": "", "roll show": "",
 		"certs enrol": "",
 		"lock":        "argument COMMAND is missing", "rows watch": "argument TABLE is missing",
+		"rows log": "argument TABLE is missing", "rows revert": "argument TABLE is missing",
 		"certs names add": "NAME-OR-IP is missing", "certs names rm": "NAME-OR-IP is missing",
 		"cluster create": "no node is named", "cluster reclaim": "no node is named", "node add": "no node is named",
 		"node remove":   "argument NODE... is missing",
@@ -78,6 +80,7 @@ func badValues() map[string][]wrong {
 		}
 		return all
 	}
+	moments := func(flag string) []wrong { return each("--"+flag, "0", "0-7", "25:00", "2027-13-01", "yesterday") }
 	var text []wrong
 	dir := []wrong{{value: "text", says: "text", code: shell.ExitConfig}, {value: "text/x", says: "text", code: shell.ExitConfig}}
 	nodes := each("node", "B", "b_", "-b", "b c", strings.Repeat("b", 64))
@@ -134,7 +137,14 @@ func badValues() map[string][]wrong {
 		"--batch":           each("--batch", "0", "-1", "10001"), "--whole": text,
 		"rows put --ttl": durations("ttl", "0s"), "leases grant --ttl": durations("ttl", "0s"), "lock --ttl": durations("ttl", "1s"),
 		"--lease": each("--lease", "0", "x", "-1", strings.Repeat("f", 17)), "--max-wait": durations("max-wait", "0s"), "--holder": text,
-		"--at": each("--at", "7", "0-7", "Now"), "rows watch --after": each("--after", "7", "now"), "--keys-only": text, "--count": text, "--previous": text,
+		"--at": moments("at"), "rows watch --after": moments("after"), "rows log --since": moments("since"), "--until": moments("until"), "rows log --client": text,
+		"rows revert --to": moments("to"), "tables compact --to": moments("to"), "backup restore --to": moments("to"), "--expiry": text,
+		"tables history --keep": durations("keep", "366d", "1ms"), "backup run --keep": durations("keep", "59m"), "backup run --every": durations("every", "1ms", "2h"),
+		"--base-every": durations("base-every", "1s"), "--max-age": durations("max-age", "0s"), "backup run --rate": each("--rate", "0", "fast"),
+		"backup create --recipient": each("--recipient", "age1", "AGE-SECRET-KEY-1X"), "backup run --recipient": each("exclude each other", "age1"), "--no-encryption": text,
+		"--identity":                  {{value: "nowhere", says: "nowhere", code: shell.ExitConfig}, {value: "text", says: "no private key", code: shell.ExitConfig}},
+		"backup run --metrics-listen": {{value: "x", says: "--metrics-listen", code: shell.ExitConfig}}, "--s3-endpoint": text, "--instance-credentials": text,
+		"--keys-only": text, "--count": text, "--previous": text,
 		"--txn-ops": each("--txn-ops", "0", "127", "16385", "many"), "--request-size": each("--request-size", "1MiB", "17MiB", "large"),
 		"proxy --listen": each("--listen", "0.0.0.0:2379", ":2379", "127.0.0.1", "example.com:2379", "unix:", "unix:@name"), "proxy --endpoint": text,
 		"proxy --etcd-progress-interval": each("--etcd-progress-interval", "0s", "soon"),
@@ -270,6 +280,14 @@ func badTogether() []badLine {
 		{line: "rows delete t k --prefix=p", says: "--prefix excludes KEY"},
 		{line: "rows list t --count --limit=1", says: "--count excludes"},
 		{line: "rows watch t k --prefix=p", says: "exclude each other"},
+		{line: "rows revert t", says: "--to is missing"},
+		{line: "tables history --default", says: "needs --keep"},
+		{line: "backup run archive", says: "--recipient is missing"},
+		{line: "backup restore archive --to=2-1f3", says: "a moment of one table"},
+		{line: "backup run archive --no-encryption --dir=certs --cluster=dev", says: "--dir excludes"},
+		{line: "rows revert t --to=1h -o json", says: "needs --yes or --dry-run"},
+		{line: "backup status gs://bucket/prod", says: "s3://BUCKET/PREFIX"},
+		{line: "backup status s3://bucket/prod --s3-endpoint=127.0.0.1:1", says: "not a URL"},
 		{line: "leases grant t", says: "needs --ttl"},
 		{line: "lock t l true --no-wait --max-wait=1s", says: "exclude each other"},
 		{line: "lock t l ./nowhere", says: "the command cannot be run"},

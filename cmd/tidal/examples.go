@@ -49,7 +49,7 @@ func dataExamples() map[string][]string {
 			"tidal tables limit etcd --size none --txn-ops 16384 --request-size 10MiB",
 		},
 		"tidal tables usage":   {"tidal tables usage kube --depth 2", "tidal tables usage sessions --separator :"},
-		"tidal tables history": {"tidal tables history books 1h", "tidal tables history kube manual"},
+		"tidal tables history": {"tidal tables history books 1h", "tidal tables history kube manual --keep 24h", "tidal tables history --default --keep 24h"},
 		"tidal tables compact": {"tidal tables compact events", "tidal tables compact events --to 2-1f3 --yes"},
 		"tidal proxy": {
 			"tidal proxy --listen 127.0.0.1:2379 --dir /etc/billing/tidal",
@@ -70,7 +70,9 @@ func dataExamples() map[string][]string {
 			"tidal rows put app sessions/ada web-1 --ttl 30s",
 			"tidal rows put counters offset -- -5",
 		},
-		"tidal rows get":        {"tidal rows get books moby-dick", "tidal rows get books moby-dick -o json --timeout 2s"},
+		"tidal rows get":        {"tidal rows get books moby-dick", "tidal rows get books moby-dick -o json --timeout 2s", "tidal rows get config app/db --at 14:05"},
+		"tidal rows log":        {"tidal rows log config --prefix app/ --since 1h", "tidal rows log config app/db"},
+		"tidal rows revert":     {"tidal rows revert config --prefix app/ --to 10m", "tidal rows revert config app/db --to 2-1f3 --dry-run"},
 		"tidal rows head":       {"tidal rows head books moby-dick"},
 		"tidal rows delete":     {"tidal rows delete books moby-dick", "tidal rows delete locks leader --if-match 2-1f3", "tidal rows delete app --prefix sessions/"},
 		"tidal rows list":       {"tidal rows list books --prefix moby --limit 10", "tidal rows list books -o ndjson | gzip >books.ndjson.gz", "tidal rows list app --prefix jobs/ --count"},
@@ -97,13 +99,20 @@ func dataExamples() map[string][]string {
 		"tidal backup create": {
 			"tidal backup create full.gz",
 			"tidal backup create hourly.gz --since full.gz --exclude cache",
-			"tidal backup create - | aws s3 cp - s3://backups/full.gz",
+			"tidal backup create s3://backups/full.gz.age --recipient $RECIPIENT",
 			"tidal backup create rescue.gz --allow-stale",
 		},
-		"tidal backup list":    {"tidal backup list full.gz"},
-		"tidal backup verify":  {"tidal backup verify full.gz", "tidal backup verify full.gz hourly.gz"},
-		"tidal backup restore": {"tidal backup restore full.gz hourly.gz", "tidal backup restore full.gz --table books --as books-restored"},
-		"tidal bench":          {"tidal bench --for 30s", "tidal bench --rate 200 --reads 90 --size 4KiB"},
+		"tidal backup keygen": {"tidal backup keygen backup.key"},
+		"tidal backup run":    {"tidal backup run s3://backups/prod --recipient $RECIPIENT --keep 14d", "tidal backup run /mnt/backups/prod --no-encryption"},
+		"tidal backup status": {"tidal backup status s3://backups/prod --max-age 5m"},
+		"tidal backup list":   {"tidal backup list full.gz"},
+		"tidal backup verify": {"tidal backup verify full.gz", "tidal backup verify full.gz hourly.gz", "tidal backup verify s3://backups/prod --identity backup.key"},
+		"tidal backup restore": {
+			"tidal backup restore s3://backups/prod --identity backup.key --to 2027-01-12T14:05:00Z",
+			"tidal backup restore full.gz hourly.gz",
+			"tidal backup restore full.gz --table books --as books-restored",
+		},
+		"tidal bench": {"tidal bench --for 30s", "tidal bench --rate 200 --reads 90 --size 4KiB"},
 	}
 }
 

@@ -23,7 +23,7 @@ func layers() []layer {
 		{"programs", []string{"cmd/tidal", "examples"}},
 		{"commands", []string{"cmd/tidal/internal/commands"}},
 		{"engines", []string{"cmd/tidal/internal"}},
-		{"shell", []string{"cmd/tidal/internal/shell", "cmd/tidal/internal/early"}},
+		{"shell", []string{"cmd/tidal/internal/shell", "cmd/tidal/internal/early", "cmd/tidal/internal/moment"}},
 		{"recovery", []string{"node/recovery"}},
 		{"assembly", []string{"node", "node/proxy"}},
 		{"tools", []string{"roll", "tui", "node/backup"}},

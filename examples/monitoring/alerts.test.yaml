@@ -60,6 +60,26 @@ tests:
           - {labels: '{alertname="TidalBackupOverdue",instance="stopped"}', value: 1}
           - {labels: '{alertname="TidalBackupOverdue",cronjob="tidal-backup"}', value: 2}
 
+  - name: archivers work, stall, never store, die beside another or alone, and miss changes
+    interval: 1m
+    input_series:
+      - {series: 'up{job="tidal"}', values: 1x60}
+      - {series: 'tidal_archive_stored_timestamp_seconds{job="working",instance="a"}', values: 0+60x60}
+      - {series: 'tidal_archive_stored_timestamp_seconds{job="working",instance="b"}', values: 0+60x5 stale}
+      - {series: 'tidal_archive_stored_timestamp_seconds{job="stalled"}', values: 0+60x5 300x55}
+      - {series: 'tidal_archive_stored_timestamp_seconds{job="never"}', values: 0x60}
+      - {series: 'tidal_archive_stored_timestamp_seconds{job="dead"}', values: 0+60x5 stale}
+      - {series: 'tidal_archive_gaps_total{job="working"}', values: 0x20 1x40}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 15m, exp_samples: []}
+      - expr: *firing
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="TidalArchiveBehind",job="stalled"}', value: 1}
+          - {labels: '{alertname="TidalArchiveBehind",job="never"}', value: 1}
+          - {labels: '{alertname="TidalArchiveBehind",job="dead"}', value: 1}
+          - {labels: '{alertname="TidalArchiveGap",job="working"}', value: 1}
+
   - name: nothing reports a backup
     interval: 5m
     input_series:

@@ -196,6 +196,22 @@ groups:
           summary: "{{ $labels.job }} has {{ $value }} issuers of certificates"
           description: "Without an issuer no certificate is renewed. Run `tidal certs issuer add NODE`."
 
+      # These need the metrics of `tidal backup run`. The first also fires for a day after its process has gone.
+      - alert: TidalArchiveBehind
+        expr: time() - max by (job) (max_over_time(tidal_archive_stored_timestamp_seconds[1d])) > 300
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }} has not stored the writes of all tables for over 15 minutes"
+          description: "Read the log of `tidal backup run`. `tidal backup status` shows how far the archive reaches."
+
+      - alert: TidalArchiveGap
+        expr: sum by (job) (increase(tidal_archive_gaps_total[1h])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} has missed changes that a table has compacted"
+          description: "The archiver's log names the table. Run `tidal tables history TABLE --keep 24h`."
+
       # These need the node exporter beside tidal-backup.service, or kube-state-metrics beside the CronJob.
       - alert: TidalBackupOverdue
         expr: >-
@@ -211,9 +227,9 @@ groups:
           description: "Read `journalctl -u tidal-backup`, or the events and logs of the CronJob's last Job."
 
       - alert: TidalBackupNotReported
-        expr: absent(tidal_backup_success_timestamp_seconds or kube_cronjob_created{cronjob=~"tidal.*backup"})
+        expr: absent(tidal_archive_stored_timestamp_seconds or tidal_backup_success_timestamp_seconds or kube_cronjob_created{cronjob=~"tidal.*backup"})
         for: 26h
         labels: {severity: warning}
         annotations:
-          summary: "Prometheus sees no scheduled backup of tidal"
-          description: "Schedule backups as in docs/backup.md, and scrape their exporter as in docs/monitoring.md."
+          summary: "Prometheus sees no archive and no scheduled backup of tidal"
+          description: "Start an archive as in docs/backup.md, and scrape it as in docs/monitoring.md."

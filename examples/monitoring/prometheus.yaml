@@ -10,7 +10,12 @@ scrape_configs:
     static_configs:
       - targets: [node-a.example.com:9433, node-b.example.com:9433, node-c.example.com:9433]
 
-  # Or their own port, after `tidal certs issue client prometheus=reader --dir certs`.
+  # `tidal backup run --metrics-listen`. Its job must not begin with tidal, or it would count as a cluster.
+  - job_name: archive-prod
+    static_configs:
+      - targets: [backup.example.com:9434]
+
+  # Or the nodes' own port, after `tidal certs issue client prometheus=reader --dir certs`.
   # - job_name: tidal-prod
   #   scheme: https
   #   tls_config:

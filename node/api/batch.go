@@ -42,6 +42,8 @@ type Row struct {
 	// KeyBase64 is the key if that is not UTF-8, as only a history table allows. In JSON, Key is empty then. The Go client
 	// fills it in.
 	KeyBase64 []byte `json:"key_base64,omitempty"`
+	// Lease is the lease whose end deletes the row. Only a scan with at tells it.
+	Lease LeaseID `json:"lease,omitzero"`
 }
 
 // Page is a part of a scan.

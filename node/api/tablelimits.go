@@ -13,12 +13,13 @@ const (
 	MaxRequestBytes     = 16 << 20
 )
 
-// The range of the limits of a table's size and rates.
+// The range of the limits of a table's size, rates and kept history.
 const (
 	NoLimit      = -1 // also if the cluster has a default
 	MinSizeLimit = 64 << 10
 	MaxSizeLimit = 1 << 50
 	MaxRateLimit = 1_000_000_000
+	MaxKeep      = 365 * 24 * 60 * 60 // seconds
 )
 
 // TableLimits are the limits that an operator has set for a table. 0 stands for the default.
@@ -30,6 +31,8 @@ type TableLimits struct {
 	// Writes and Reads are units a second. A request counts one, and one more for each 4 KiB and each 100 rows visited.
 	Writes int `json:"writes_per_second,omitempty"`
 	Reads  int `json:"reads_per_second,omitempty"`
+	// Keep is the age in seconds up to which a history table keeps compacted revisions, for its log and for reads of the past.
+	Keep int `json:"keep_seconds,omitempty"`
 }
 
 // Under returns the limits that hold in a cluster with the given defaults. A size or a rate of 0 is then unlimited.
@@ -37,12 +40,13 @@ func (l TableLimits) Under(defaults TableLimits) TableLimits {
 	return TableLimits{
 		TxnOps: cmp.Or(l.TxnOps, defaults.TxnOps), RequestBytes: cmp.Or(l.RequestBytes, defaults.RequestBytes),
 		Size: max(cmp.Or(l.Size, defaults.Size), 0), Writes: max(cmp.Or(l.Writes, defaults.Writes), 0), Reads: max(cmp.Or(l.Reads, defaults.Reads), 0),
+		Keep: max(cmp.Or(l.Keep, defaults.Keep), 0),
 	}
 }
 
 // Change returns the change that gives a table exactly these limits.
 func (l TableLimits) Change() LimitsChange {
-	return LimitsChange{TxnOps: &l.TxnOps, RequestBytes: &l.RequestBytes, Size: &l.Size, Writes: &l.Writes, Reads: &l.Reads}
+	return LimitsChange{TxnOps: &l.TxnOps, RequestBytes: &l.RequestBytes, Size: &l.Size, Writes: &l.Writes, Reads: &l.Reads, Keep: &l.Keep}
 }
 
 // LimitsChange is the body of PUT /v1/tables/{table}/limits. An absent limit stays, and 0 restores the default.
@@ -52,6 +56,7 @@ type LimitsChange struct {
 	Size         *int `json:"size_bytes,omitempty"`
 	Writes       *int `json:"writes_per_second,omitempty"`
 	Reads        *int `json:"reads_per_second,omitempty"`
+	Keep         *int `json:"keep_seconds,omitempty"`
 }
 
 // Check returns a bad-request error unless each limit is 0 or within its range.
@@ -70,6 +75,8 @@ func (c LimitsChange) Check() error {
 		return badLimit("the limit of writes is %d: want 1 to %d, or -1 for none", *c.Writes, MaxRateLimit)
 	case outside(c.Reads, NoLimit, MaxRateLimit):
 		return badLimit("the limit of reads is %d: want 1 to %d, or -1 for none", *c.Reads, MaxRateLimit)
+	case outside(c.Keep, NoLimit, MaxKeep):
+		return badLimit("the time to keep history is %d seconds: want up to 365 days, or -1 for none", *c.Keep)
 	}
 	return nil
 }

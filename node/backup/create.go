@@ -11,6 +11,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/client"
+	"tidal/node/unstable/files"
 )
 
 // Errors of a backup that lacks tables. They are wrapped by a *GapError.
@@ -73,8 +74,10 @@ func Create(ctx context.Context, cl *client.Client, out io.Writer, o CreateOptio
 	if h.Certificates, err = readCertificates(ctx, cl); err != nil {
 		o.warn("the backup lacks the registry of automatic certificates, if the cluster has one: %v", err)
 	}
-	h.Marks = c.readMarks(ctx, defaults)
-	spool, err := newSpool(o.SpoolDir)
+	if h.Marks, err = c.readMarks(ctx, defaults); err != nil {
+		o.warn("the backup lacks the revisions of dropped tables: %v", err)
+	}
+	spool, err := files.Unnamed(o.SpoolDir)
 	if err == nil { // the writer can do without
 		defer func() { _ = spool.Close() }() // its content is not needed
 	}
@@ -95,6 +98,36 @@ func Create(ctx context.Context, cl *client.Client, out io.Writer, o CreateOptio
 		}
 	}
 	return c.finish()
+}
+
+// ReadSettings returns the parts of a backup that are not tables: the header and the grants. Unlike Create, it fails if it
+// cannot read one of them.
+func ReadSettings(ctx context.Context, cl *client.Client) (contents Contents, err error) {
+	ctx, cancel := context.WithCancel(ctx)
+	c := &creation{cl: cl, view: newView(cl)}
+	defer c.view.probes.Wait()
+	defer cancel()
+	if err = c.view.load(ctx); err != nil {
+		return contents, fmt.Errorf("list the tables: %w", err)
+	}
+	if len(c.view.answering()) == 0 {
+		return contents, errors.New(c.view.silence())
+	}
+	contents.Header = Header{Cluster: c.view.status.Cluster, ClusterID: c.view.status.ClusterID, Created: time.Now().UTC()}
+	if contents.Access, err = c.readAccess(ctx); err != nil {
+		return contents, fmt.Errorf("read the grants: %w", err)
+	}
+	defaults, err := c.readDefaults(ctx)
+	if err != nil {
+		return contents, fmt.Errorf("read the defaults: %w", err)
+	}
+	if contents.Certificates, err = readCertificates(ctx, cl); err != nil {
+		return contents, fmt.Errorf("read the registry of certificates: %w", err)
+	}
+	if contents.Marks, err = c.readMarks(ctx, defaults); err != nil {
+		return contents, fmt.Errorf("read the revisions of dropped tables: %w", err)
+	}
+	return contents, nil
 }
 
 // creation is a backup in progress.

@@ -56,6 +56,8 @@ type TableHeader struct {
 	History  api.History `json:"history,omitempty"`
 	Revision int64       `json:"revision,omitempty"` // of a history table
 	Leases   int         `json:"leases,omitempty"`   // lines between this one and the rows: all leases, also of an incremental table
+	// Unswitched marks a replica that had not switched to history yet, so that Revision is only an upper bound. Only Create tells it.
+	Unswitched bool `json:"-"`
 }
 
 // remark is a line that release 0.2.0 refuses, and so cannot take the backup for a complete one. It has one name.

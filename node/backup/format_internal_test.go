@@ -15,6 +15,7 @@ import (
 	"testing"
 
 	"tidal/node/api"
+	"tidal/node/unstable/files"
 )
 
 func must[T any](v T, err error) T {
@@ -112,7 +113,7 @@ func TestBytesAfterTheEndAreIgnored(t *testing.T) {
 }
 
 func TestFullSpoolIsGivenUp(t *testing.T) {
-	spool := must(newSpool(t.TempDir()))
+	spool := must(files.Unnamed(t.TempDir()))
 	spool.Close() // every write fails
 	var file bytes.Buffer
 	w, rows := must(newWriter(&file, spool, Header{})), sorted(map[string]string{"k": "v"})
@@ -146,7 +147,7 @@ func TestLongestRowFits(t *testing.T) {
 
 func TestRandomChainsYieldLastStateAndStoreOnlyChanges(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
-	spool := must(newSpool(t.TempDir()))
+	spool := must(files.Unnamed(t.TempDir()))
 	defer spool.Close()
 	var chain Chain
 	defer func() { chain.Close() }()

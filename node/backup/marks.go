@@ -23,8 +23,8 @@ type Marks struct {
 	Defaults api.Defaults               `json:"defaults,omitzero"`
 }
 
-// readMarks returns nil if the cluster has none.
-func (c *creation) readMarks(ctx context.Context, defaults api.Defaults) *Marks {
+// readMarks returns nil if the cluster has none. After an error they lack Reached.
+func (c *creation) readMarks(ctx context.Context, defaults api.Defaults) (*Marks, error) {
 	m := &Marks{Limits: map[string]api.TableLimits{}, Defaults: defaults}
 	for name, t := range c.view.tables {
 		if t.ReadOnly {
@@ -36,13 +36,13 @@ func (c *creation) readMarks(ctx context.Context, defaults api.Defaults) *Marks 
 	}
 	slices.Sort(m.ReadOnly)
 	var err error
-	if m.Reached, err = c.cl.Reached(ctx); err != nil && api.CodeOf(err) != api.CodeNotFound { // an older release has none
-		c.o.warn("the backup lacks the revisions of dropped tables: %v", err)
+	if m.Reached, err = c.cl.Reached(ctx); api.CodeOf(err) == api.CodeNotFound { // an older release has none
+		err = nil
 	}
 	if len(m.ReadOnly)+len(m.Reached)+len(m.Limits) == 0 && defaults == (api.Defaults{}) {
-		return nil
+		return nil, err
 	}
-	return m
+	return m, err
 }
 
 // readDefaults returns none for a cluster of an older release, and if no node answers. No table is read then either.
@@ -95,6 +95,7 @@ func (l *loader) finalLimits() api.TableLimits {
 	return api.TableLimits{
 		TxnOps: cmp.Or(own.TxnOps, saved.TxnOps), RequestBytes: cmp.Or(own.RequestBytes, saved.RequestBytes),
 		Size: cmp.Or(own.Size, saved.Size), Writes: cmp.Or(own.Writes, saved.Writes), Reads: cmp.Or(own.Reads, saved.Reads),
+		Keep: cmp.Or(own.Keep, saved.Keep),
 	}
 }
 

@@ -36,7 +36,7 @@ func (c *creation) export(ctx context.Context, address string, a attempt) (readi
 	case e.Revision != 0:
 		h.History, h.Revision = cmp.Or(e.History, c.view.tables[a.table].History), e.Revision
 	case e.History != "" && revisions: // the replica has not switched yet, so its versions are log indexes
-		h.History, h.Revision = e.History, max(int64(e.Position.Index), 1)
+		h.History, h.Revision, h.Unswitched = e.History, max(int64(e.Position.Index), 1), true
 	case e.History != "": // it was turned on after the tables were listed, and the rows may not fit the format
 		err = &api.Error{Code: api.CodeConflict, Message: "it became a history table during the backup"}
 	}

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"io"
 	"os"
+
+	"tidal/node/unstable/files"
 )
 
 const (
@@ -16,18 +18,6 @@ const (
 // ErrNoRoom is wrapped by errors about the copy of a piped backup.
 var ErrNoRoom = errors.New("there is no room for a copy of the piped backup")
 
-// newSpool returns a temporary file without a name, which disappears with the process.
-func newSpool(dir string) (*os.File, error) {
-	f, err := os.CreateTemp(dir, ".tidal-spool-*")
-	if err != nil {
-		return nil, err
-	}
-	if err := os.Remove(f.Name()); err != nil { // some systems keep the name of an open file
-		return nil, errors.Join(err, f.Close(), os.Remove(f.Name()))
-	}
-	return f, nil
-}
-
 // pipeCopy keeps the bytes of a pipe, in a temporary file or else in memory.
 type pipeCopy struct {
 	file   *os.File
@@ -37,7 +27,7 @@ type pipeCopy struct {
 
 func newCopy() *pipeCopy {
 	c := &pipeCopy{}
-	c.file, c.noFile = newSpool("")
+	c.file, c.noFile = files.Unnamed("")
 	return c
 }
 

@@ -124,7 +124,7 @@ func pageOf(a *answer, o ScanOptions) (p Page, err error) {
 		p.Next = string(p.NextBase64)
 	}
 	for _, k := range p.Keys {
-		p.Rows = append(p.Rows, api.Row{Key: k.Key, Version: k.Version})
+		p.Rows = append(p.Rows, api.Row{Key: k.Key, Version: k.Version, Lease: k.Lease})
 	}
 	p.Keys = nil
 	return p, err

@@ -50,6 +50,20 @@ metrics:
   podMonitor: false # for the Prometheus operator
   podMonitorLabels: {} # kube-prometheus-stack selects {release: ITS-RELEASE}
 
+# A Deployment that runs `tidal backup run`; see docs/archive.md.
+archive:
+  location: "" # s3://BUCKET/PREFIX, or with claimName a folder below /archive; empty: there is no archive
+  recipient: "" # from `tidal backup keygen`
+  keep: 14d
+  tlsSecretName: "" # a reader's certificate; RELEASE-archive by default
+  bucketSecretName: "" # its keys become variables: AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION, AWS_ENDPOINT_URL
+  serviceAccountName: "" # for a web identity token
+  claimName: "" # of a volume that is mounted at /archive
+  args: [] # further flags, as in [--base-every=6h]
+  resources:
+    requests: {cpu: 50m, memory: 256Mi}
+    limits: {memory: 1Gi}
+
 # The service account RELEASE-operator, for a pod that runs `tidal roll --driver kubernetes`.
 # It may get and delete all pods of the namespace.
 operatorAccount: false

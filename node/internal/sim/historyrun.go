@@ -101,7 +101,7 @@ func (x *historyWorkload) after(lo, hi time.Duration, f func()) {
 }
 
 func (x *historyWorkload) start() {
-	configure, _ := wire.DecodeCommand(mvcc.ConfigureEntry(pick(x.w, 0, 10*time.Second, 40*time.Second), 0)) // just encoded
+	configure, _ := wire.DecodeCommand(mvcc.ConfigureEntry(mvcc.Settings{Retention: pick(x.w, 0, 10*time.Second, 40*time.Second)})) // just encoded
 	commands, early := x.draw.script(configure)
 	x.runScript(&sender{x: x}, commands, early)
 	x.upkeepRound()

@@ -28,3 +28,15 @@ func (d Draft) Finish(path string, failure error) error {
 	}
 	return nil
 }
+
+// Unnamed returns a temporary file without a name, which disappears with the process. dir is that of os.CreateTemp.
+func Unnamed(dir string) (*os.File, error) {
+	f, err := os.CreateTemp(dir, ".tidal-spool-*")
+	if err != nil {
+		return nil, err
+	}
+	if err := os.Remove(f.Name()); err != nil { // some systems keep the name of an open file
+		return nil, errors.Join(err, f.Close(), os.Remove(f.Name()))
+	}
+	return f, nil
+}

@@ -8,10 +8,10 @@ import (
 	"testing"
 )
 
-// TestStartIsCheap limits the work of package initializers, such as those of the certificate library,
+// TestStartIsCheap limits the work of package initializers, such as those of the libraries for certificates and S3,
 // since scripts call the command in loops. It counts allocations, which do not depend on the machine.
 func TestStartIsCheap(t *testing.T) {
-	const most = 10_000
+	const most = 12_500
 	cmd := exec.CommandContext(t.Context(), binary(t), "certs", "--help")
 	cmd.Env = append(os.Environ(), "GODEBUG=inittrace=1")
 	out, err := cmd.CombinedOutput()

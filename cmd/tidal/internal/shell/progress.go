@@ -11,36 +11,59 @@ import (
 
 const (
 	progressEvery = 100 * time.Millisecond
-	eraseLine     = "\r\x1b[K"
+	// noteEvery is the interval of progress where stderr is no terminal, as in the log of a job.
+	noteEvery = 30 * time.Second
+	eraseLine = "\r\x1b[K"
 )
 
-// ProgressLine shows the progress through tables on one line of a terminal.
+// ProgressLine shows the progress of a long step on one line of a terminal, and elsewhere in a note now and then.
 type ProgressLine struct {
-	terminal     io.Writer // nil: nothing is shown
+	stderr       io.Writer
+	terminal     bool
+	totals       map[string]int64
 	began, shown time.Time
 }
 
-// NewProgressLine returns a progress line on stderr, which prints only on a terminal.
+// NewProgressLine returns a progress line on stderr.
 func (a *App) NewProgressLine() *ProgressLine {
-	p := &ProgressLine{began: time.Now()}
-	if kind, _ := a.Env("TERM"); kind != "dumb" && IsTerminal(a.Stderr) {
-		p.terminal = a.Stderr
-	}
-	return p
+	kind, _ := a.Env("TERM")
+	return &ProgressLine{stderr: a.Stderr, terminal: kind != "dumb" && IsTerminal(a.Stderr), totals: map[string]int64{}, began: time.Now()}
 }
 
-// Show updates the line, at most ten times a second.
+// SetTotal tells the number of rows at which a table is done.
+func (p *ProgressLine) SetTotal(table string, rows int64) { p.totals[table] = rows }
+
+// Show reports the rows of a table that are done.
 func (p *ProgressLine) Show(table string, rows int64) {
-	if p.terminal != nil && time.Since(p.shown) >= progressEvery {
-		p.shown = time.Now()
-		_, _ = fmt.Fprintf(p.terminal, "%stable %.40s: %s, %s", eraseLine, table, Quantity(rows, "row"), time.Since(p.began).Round(time.Second))
+	if total := p.totals[table]; total > 0 && rows <= total {
+		p.show(fmt.Sprintf("table %.40s: %d of %s (%d %%)", table, rows, Quantity(total, "row"), rows*100/total))
+	} else {
+		p.show(fmt.Sprintf("table %.40s: %s", table, Quantity(rows, "row")))
 	}
+}
+
+// ShowBytes reports the bytes of a step that are done.
+func (p *ProgressLine) ShowBytes(step string, done, total int64) {
+	p.show(fmt.Sprintf("%s: %s of %s (%d %%)", step, ByteSize(done), ByteSize(total), done*100/max(total, 1)))
+}
+
+func (p *ProgressLine) show(text string) {
+	took := time.Since(p.began)
+	switch {
+	case p.terminal && time.Since(p.shown) >= progressEvery:
+		_, _ = fmt.Fprintf(p.stderr, "%s%s, %s", eraseLine, text, took.Round(time.Second))
+	case !p.terminal && min(took, time.Since(p.shown)) >= noteEvery:
+		_, _ = fmt.Fprintf(p.stderr, "%s, %s\n", text, took.Round(time.Second))
+	default:
+		return
+	}
+	p.shown = time.Now()
 }
 
 // End erases the line and returns the elapsed time.
 func (p *ProgressLine) End() time.Duration {
-	if !p.shown.IsZero() {
-		_, _ = io.WriteString(p.terminal, eraseLine)
+	if p.terminal && !p.shown.IsZero() {
+		_, _ = io.WriteString(p.stderr, eraseLine)
 	}
 	return time.Since(p.began).Round(time.Millisecond)
 }

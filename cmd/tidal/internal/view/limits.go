@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
+	"time"
 
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
@@ -25,6 +26,7 @@ func WriteLimits(a shell.App, t *api.Table) error {
 		{"reads", t.Limits.Reads, t.InForce.Reads, perSecond},
 		{"txn-ops", t.Limits.TxnOps, cmp.Or(t.InForce.TxnOps, api.DefaultTxnOps), strconv.Itoa},
 		{"request-size", t.Limits.RequestBytes, cmp.Or(t.InForce.RequestBytes, api.DefaultRequestBytes), size},
+		{"keep", t.Limits.Keep, t.InForce.Keep, Keep},
 	} {
 		row := []string{limit.name, "none", "default"}
 		if limit.holds > 0 {
@@ -63,4 +65,12 @@ func Unconfirmed(nodes []string) error {
 	}
 	err := fmt.Errorf("the change is stored, and %s did not confirm it: %s", shell.Quantity(len(nodes), "node"), strings.Join(nodes, ", "))
 	return shell.WithHint(shell.WithCode(shell.ExitNotReady, err), "a node enforces it once it has caught up with the metadata; repeat the command to ask again")
+}
+
+// Keep returns the time for which a table keeps compacted revisions, or a dash.
+func Keep(seconds int) string {
+	if seconds == 0 {
+		return "-"
+	}
+	return string(api.HistoryOf(time.Duration(seconds) * time.Second))
 }

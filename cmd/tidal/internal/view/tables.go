@@ -36,6 +36,10 @@ func WriteTables(a shell.App, tables []api.Table) error {
 	if limits {
 		headings = append(headings, "SIZE-LIMIT")
 	}
+	keeps := slices.ContainsFunc(tables, func(t api.Table) bool { return keepOf(t) > 0 })
+	if keeps {
+		headings = append(headings, "KEEP")
+	}
 	rows := make([][]string, 0, len(tables))
 	for _, t := range tables {
 		nodes := make([]string, 0, len(t.Replicas))
@@ -59,9 +63,20 @@ func WriteTables(a shell.App, tables []api.Table) error {
 		if limits {
 			row = append(row, SizeLimit(t))
 		}
+		if keeps {
+			row = append(row, Keep(keepOf(t)))
+		}
 		rows = append(rows, row)
 	}
 	return a.WriteTable(headings, rows)
+}
+
+// keepOf is 0 for a table without history, whatever the cluster's default.
+func keepOf(t api.Table) int {
+	if t.History == "" {
+		return 0
+	}
+	return t.InForce.Keep
 }
 
 // HasDiskSize reports whether a table's owner has told its size on disk.

@@ -50,4 +50,16 @@ spec:
   privateKey: {algorithm: ECDSA, rotationPolicy: Always}
   usages: [digital signature, client auth]
   uris: ["spiffe://{{ .Release.Name }}/role/admin/admin"]
+{{- if and (.Values.archive).location (not .Values.archive.tlsSecretName) }}
+---
+apiVersion: cert-manager.io/v1
+kind: Certificate
+{{ include "tidal.metadata" (list . "-archive") }}
+spec:
+  secretName: {{ .Release.Name }}-archive
+  issuerRef: {{ toJson $issuer }}
+  privateKey: {algorithm: ECDSA, rotationPolicy: Always}
+  usages: [digital signature, client auth]
+  uris: ["spiffe://{{ .Release.Name }}/role/reader/archive"]
+{{- end }}
 {{- end }}

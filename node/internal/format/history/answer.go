@@ -1,6 +1,9 @@
 package history
 
-import "tidal/node/api"
+import (
+	"tidal/node/api"
+	"tidal/node/internal/format/wire"
+)
 
 // Header is the state of a table at the time of an answer.
 type Header struct {
@@ -24,6 +27,27 @@ type Answer struct {
 	// Of a poll:
 	Events []Event
 	Next   Cursor // where the next poll begins: every wanted event before it has been returned
+	Log    *Log   // nil unless the poll asked for it
+}
+
+// Log labels the events of an answer.
+type Log struct {
+	Oldest int64   // the oldest revision that a Range with Kept can read
+	Labels []Label // one for each event
+	// Moment answers a poll for a time. If the answer is Lost, it is the earliest one that the table knows instead.
+	Moment Moment
+}
+
+// Label holds the fields of an event that only the log shows. They are zero for an event from before feature level 4.
+type Label struct {
+	Stamp wire.Stamp // only of a revision's first event in the answer
+	TTL   int64      // seconds, of the lease of a put
+}
+
+// Moment is a revision, and a time from which the table has had it.
+type Moment struct {
+	Revision int64
+	Time     int64 // Unix milliseconds; 0: unknown
 }
 
 // LeaseID identifies a lease in its table. 0 is no lease.
@@ -76,4 +100,14 @@ type Poll struct {
 	Previous bool // events have their previous rows
 	Confirm  bool // the owner first confirms its leadership, so that the header is current
 	Wait     bool // if nothing has happened from From on, the owner waits until it does, for at most PollWait
+
+	// The remaining fields need feature level 4.
+
+	Log      bool // the answer has a Log
+	KeysOnly bool // the rows of its events have no values
+	// Time, in Unix milliseconds, asks for the Log's moment instead of events.
+	Time int64
 }
+
+// NeedsLevel4 reports whether an owner of an earlier release could not read the poll.
+func (p Poll) NeedsLevel4() bool { return p.Log || p.KeysOnly || p.Time != 0 }

@@ -44,6 +44,12 @@ func (a *Answer) maxSize() int {
 	for i := range a.Events {
 		n += 2*(maxOverhead-rowOverhead) + a.Events[i].Size()
 	}
+	if a.Log != nil {
+		n += maxOverhead
+		for i := range a.Log.Labels {
+			n += rowOverhead + len(a.Log.Labels[i].Stamp.Client)
+		}
+	}
 	for i := range a.Leases {
 		n += maxOverhead
 		for _, key := range a.Leases[i].Keys {
@@ -72,7 +78,29 @@ func EncodeAnswer(a *Answer) []byte {
 			dst = appendRow(dst, e.Previous)
 		}
 	}
+	if a.Log != nil {
+		dst = appendLog(dst, a.Log)
+	}
 	return dst
+}
+
+// appendLog appends the last part of an answer, which earlier releases never ask for. The events tell the number of labels.
+func appendLog(dst []byte, l *Log) []byte {
+	for _, n := range [...]int64{l.Oldest, l.Moment.Revision, l.Moment.Time} {
+		dst = binary.AppendVarint(dst, n)
+	}
+	for _, label := range l.Labels {
+		dst = binary.AppendVarint(wire.AppendStamp(dst, label.Stamp), label.TTL)
+	}
+	return dst
+}
+
+func (r reader) log(events int) *Log {
+	l := &Log{Oldest: r.number("oldest"), Moment: Moment{Revision: r.number("moment"), Time: r.number("time")}}
+	for range events {
+		l.Labels = append(l.Labels, Label{Stamp: r.Stamp(), TTL: r.number("ttl")})
+	}
+	return l
 }
 
 // DecodeAnswer is the inverse of EncodeAnswer. Values alias b.
@@ -83,6 +111,9 @@ func DecodeAnswer(b []byte) (*Answer, error) {
 	a.Leases = list(r, "leases", 4, r.lease)
 	a.Floor, a.Lost, a.Next = r.number("floor"), r.Bool("lost"), r.cursor()
 	a.Events = list(r, "events", minRow, r.event)
+	if len(r.Rest()) > 0 {
+		a.Log = r.log(len(a.Events))
+	}
 	if err := r.Done(); err != nil {
 		return nil, err
 	}

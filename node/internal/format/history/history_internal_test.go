@@ -60,7 +60,7 @@ func sampleTxn() *Txn {
 	return &Txn{
 		If: []Compare{{Span: Key("a\x00"), Field: FieldValue, Relation: NotEqual, Number: -3, Value: []byte("v")}},
 		Then: branch(
-			Op{Range: &Range{Span{"a", ""}, 7, 8, FieldCreated, true, false, true, true, true, Bounds{1, 2}, Bounds{3, 4}}},
+			Op{Range: &Range{Span{"a", ""}, 7, 8, FieldCreated, true, false, true, true, true, true, Bounds{1, 2}, Bounds{3, 4}}},
 			Op{Put: &Put{Key: "\xff", Value: []byte("v"), Lease: -9, KeepLease: true}},
 			Op{Put: &Put{Key: "t", Value: []byte("v"), TTL: 30}},
 		),

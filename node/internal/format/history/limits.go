@@ -79,6 +79,18 @@ func CheckKeyLevel(key string, level uint64) error {
 	}
 }
 
+// CheckLogLevel refuses a request for a table's log, its times or its kept history, unless the feature level has those or
+// is 0 and so unknown.
+func CheckLogLevel(level uint64) error {
+	if level == 0 || level >= wire.Level4 {
+		return nil
+	}
+	return &api.Error{
+		Code: api.CodeConflict, Message: fmt.Sprintf("the log and the times of revisions need feature level %d, and the cluster has level %d", wire.Level4, level),
+		Hint: "upgrade every node, then run tidal cluster finalize (it cannot be undone)",
+	}
+}
+
 // Weight returns the number of rows that a row counts as: one for each KiB of its key.
 func Weight(keyBytes int) int { return max((keyBytes+api.MaxKey-1)/api.MaxKey, 1) }
 

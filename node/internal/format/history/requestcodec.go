@@ -109,7 +109,7 @@ func appendOp(dst []byte, op Op) []byte {
 		for _, n := range [...]int64{q.Revision, q.Limit, q.Created.Min, q.Created.Max, q.Modified.Min, q.Modified.Max} {
 			dst = binary.AppendVarint(dst, n)
 		}
-		return appendFlags(dst, q.Descending, q.KeysOnly, q.CountOnly, q.LimitFirst, q.Page)
+		return appendFlags(dst, q.Descending, q.KeysOnly, q.CountOnly, q.LimitFirst, q.Page, q.Kept)
 	case op.Put != nil:
 		p := op.Put
 		dst = wire.AppendBytes(wire.AppendString(append(dst, kindPut), p.Key), p.Value)
@@ -184,7 +184,7 @@ func (r reader) op(depth int, left *int) Op {
 		for _, n := range [...]*int64{&q.Revision, &q.Limit, &q.Created.Min, &q.Created.Max, &q.Modified.Min, &q.Modified.Max} {
 			*n = r.number("range")
 		}
-		r.flags(&q.Descending, &q.KeysOnly, &q.CountOnly, &q.LimitFirst, &q.Page)
+		r.flags(&q.Descending, &q.KeysOnly, &q.CountOnly, &q.LimitFirst, &q.Page, &q.Kept)
 		return Op{Range: q}
 	case kindPut:
 		p := &Put{Key: r.String("key", api.MaxHistoryKey), Value: r.Bytes("value", api.MaxHistoryValue), Lease: LeaseID(r.number("lease"))}
@@ -237,14 +237,26 @@ func DecodeLeaseRequest(b []byte) (LeaseRequest, error) {
 
 // AppendPoll appends the request of api.OpPoll.
 func AppendPoll(dst []byte, p Poll) []byte {
-	return appendFlags(appendSpan(appendCursor(append(dst, format), p.From), p.Span), p.Previous, p.Confirm, p.Wait)
+	dst = appendSpan(appendCursor(append(dst, format), p.From), p.Span)
+	dst = appendFlags(dst, p.Previous, p.Confirm, p.Wait, p.Log, p.KeysOnly, p.Time != 0)
+	if p.Time != 0 {
+		dst = binary.AppendVarint(dst, p.Time)
+	}
+	return dst
 }
 
 // DecodePoll is the inverse of AppendPoll.
 func DecodePoll(b []byte) (Poll, error) {
 	r := newReader(b)
 	p := Poll{From: r.cursor(), Span: r.span()}
-	r.flags(&p.Previous, &p.Confirm, &p.Wait)
+	var timed bool
+	r.flags(&p.Previous, &p.Confirm, &p.Wait, &p.Log, &p.KeysOnly, &timed)
+	if timed {
+		p.Time = r.number("time")
+	}
+	if timed && p.Time == 0 {
+		r.Fail("time", "it is 0")
+	}
 	return p, r.Done()
 }
 

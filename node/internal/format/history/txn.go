@@ -87,7 +87,9 @@ type Range struct {
 	// without a sort order.
 	LimitFirst bool
 	// Page makes a range in key order end at its limit or at api.PageBytes, without counting the rest of the span.
-	Page      bool
+	Page bool
+	// Kept lets the revision be a compacted one that the table keeps. It needs feature level 4.
+	Kept      bool
 	KeysOnly  bool // the rows have no values
 	CountOnly bool // the result has no rows
 	Created   Bounds

@@ -24,6 +24,7 @@ const (
 
 	flagNoPuts     = 1 << 4 // only of a transaction
 	flagWideDelete = 1 << 5 // likewise; it needs feature level 4
+	flagStamped    = 1 << 6 // of any command; it needs feature level 4
 )
 
 // Operations in the log of a history table that no client sends. They need feature level 3. Append only.
@@ -46,6 +47,7 @@ type Command struct {
 	NoPuts   bool          // the transaction has no put in any branch; it spares AddsNoRows the decoding
 	// WideDelete lets one range delete of the transaction have history.MaxDeleted rows.
 	WideDelete bool
+	Stamp      Stamp  // zero below feature level 4, and in a table without history
 	Key        string // of a put or a delete
 	// Value is a put's value, the output of AppendChanges for a batch, or the arguments of an operation of history tables.
 	Value []byte
@@ -69,7 +71,7 @@ func CommandOf(table api.TableID, q *api.Request) Command {
 func (c *Command) RequestHash(table api.TableID) [16]byte {
 	head := make([]byte, 0, 48+len(c.Key))
 	head = binary.BigEndian.AppendUint64(head, uint64(table))
-	head = append(head, byte(c.Op), c.flags()&^(flagKeyed|flagNoPuts|flagWideDelete))
+	head = append(head, byte(c.Op), c.flags()&^(flagKeyed|flagNoPuts|flagWideDelete|flagStamped))
 	head = appendTags(head, c.IfMatch)
 	head = AppendString(head, c.Key)
 	h := sha256.New()
@@ -82,18 +84,21 @@ func (c *Command) RequestHash(table api.TableID) [16]byte {
 
 func (c *Command) flags() byte {
 	return byte(bit(c.Keyed, flagKeyed) | bit(len(c.IfMatch) > 0, flagIfMatch) | bit(c.IfAbsent, flagIfAbsent) | bit(c.IfExists, flagIfExists) |
-		bit(c.NoPuts, flagNoPuts) | bit(c.WideDelete, flagWideDelete))
+		bit(c.NoPuts, flagNoPuts) | bit(c.WideDelete, flagWideDelete) | bit(c.Stamp.Time != 0, flagStamped))
 }
 
 // AppendCommand appends the stored form of c to dst.
 func AppendCommand(dst []byte, c *Command) []byte {
-	dst = slices.Grow(dst, 64+len(c.Key)+len(c.Value))
+	dst = slices.Grow(dst, 80+len(c.Stamp.Client)+len(c.Key)+len(c.Value))
 	dst = append(dst, recordVersion, byte(c.Op), c.flags())
 	dst = append(dst, c.ID[:]...)
 	dst = append(dst, c.Hash[:]...)
 	dst = AppendUvarint(dst, c.Born)
 	if len(c.IfMatch) > 0 {
 		dst = appendTags(dst, c.IfMatch)
+	}
+	if c.Stamp.Time != 0 {
+		dst = AppendStamp(dst, c.Stamp)
 	}
 	dst = AppendString(dst, c.Key)
 	return AppendBytes(dst, c.Value)
@@ -108,6 +113,8 @@ func DecodeCommand(b []byte) (Command, error) {
 	}
 	c := Command{Op: api.Op(r.Byte("op"))}
 	flags := r.Byte("flags")
+	stamped := flags&flagStamped != 0
+	flags &^= flagStamped
 	if c.Op == api.OpTxn {
 		c.NoPuts, c.WideDelete = flags&flagNoPuts != 0, flags&flagWideDelete != 0
 		flags &^= flagNoPuts | flagWideDelete
@@ -131,6 +138,12 @@ func DecodeCommand(b []byte) (Command, error) {
 	c.Born = r.Uvarint("born")
 	if flags&flagIfMatch != 0 {
 		c.IfMatch = r.tags("if-match")
+	}
+	if stamped {
+		c.Stamp = r.Stamp()
+	}
+	if stamped && c.Stamp.Time == 0 {
+		r.Fail("stamp", "it has no time")
 	}
 	c.Key = r.String("key", api.MaxHistoryKey)
 	c.Value = r.Bytes("value", c.MaxValue())

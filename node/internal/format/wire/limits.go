@@ -14,7 +14,7 @@ func (r *Reader) tableLimit(most uint64) int {
 }
 
 func appendLimits(dst []byte, l api.TableLimits) []byte {
-	for _, limit := range []int{l.TxnOps, l.RequestBytes, l.Size, l.Writes, l.Reads} {
+	for _, limit := range []int{l.TxnOps, l.RequestBytes, l.Size, l.Writes, l.Reads, l.Keep} {
 		dst = appendLimit(dst, limit)
 	}
 	return dst
@@ -24,11 +24,12 @@ func readLimits(r *Reader) api.TableLimits {
 	return api.TableLimits{
 		TxnOps: r.tableLimit(api.MaxTxnOps), RequestBytes: r.tableLimit(api.MaxRequestBytes),
 		Size: r.tableLimit(api.MaxSizeLimit), Writes: r.tableLimit(api.MaxRateLimit), Reads: r.tableLimit(api.MaxRateLimit),
+		Keep: r.tableLimit(api.MaxKeep),
 	}
 }
 
 func appendLimitsChange(dst []byte, c api.LimitsChange) []byte {
-	for _, limit := range []*int{c.TxnOps, c.RequestBytes, c.Size, c.Writes, c.Reads} {
+	for _, limit := range []*int{c.TxnOps, c.RequestBytes, c.Size, c.Writes, c.Reads, c.Keep} {
 		dst = AppendBool(dst, limit != nil)
 		if limit != nil {
 			dst = appendLimit(dst, *limit)
@@ -47,6 +48,7 @@ func readLimitsChange(r *Reader) api.LimitsChange {
 	return api.LimitsChange{
 		TxnOps: limit(api.MaxTxnOps), RequestBytes: limit(api.MaxRequestBytes),
 		Size: limit(api.MaxSizeLimit), Writes: limit(api.MaxRateLimit), Reads: limit(api.MaxRateLimit),
+		Keep: limit(api.MaxKeep),
 	}
 }
 

@@ -76,16 +76,8 @@ func (x *exchange) watchRequest() (w watch.Watch, after api.Version, err error) 
 	if err != nil {
 		return w, after, err
 	}
-	prefix, key := q.Get("prefix"), q.Get("key")
-	switch {
-	case len(prefix) > api.MaxHistoryKey, len(key) > api.MaxHistoryKey, q.Has("key") && key == "":
-		return w, after, apierr.BadRequest("query parameters key and prefix have up to %d bytes, and key at least one", api.MaxHistoryKey)
-	case key != "" && prefix != "":
-		return w, after, apierr.BadRequest("query parameters key and prefix exclude each other")
-	case key != "":
-		w.Span = history.Key(key)
-	default:
-		w.Span = history.Prefix(prefix)
+	if w.Span, err = spanOf(q); err != nil {
+		return w, after, err
 	}
 	w.Progress = true
 	if w.Previous, err = boolean(q, "previous"); err != nil {
@@ -98,6 +90,20 @@ func (x *exchange) watchRequest() (w watch.Watch, after api.Version, err error) 
 		after, err = parseVersion("query parameter after", q.Get("after"))
 	}
 	return w, after, err
+}
+
+// spanOf returns the span of a query's key or prefix.
+func spanOf(q url.Values) (history.Span, error) {
+	prefix, key := q.Get("prefix"), q.Get("key")
+	switch {
+	case len(prefix) > api.MaxHistoryKey, len(key) > api.MaxHistoryKey, q.Has("key") && key == "":
+		return history.Span{}, apierr.BadRequest("query parameters key and prefix have up to %d bytes, and key at least one", api.MaxHistoryKey)
+	case key != "" && prefix != "":
+		return history.Span{}, apierr.BadRequest("query parameters key and prefix exclude each other")
+	case key != "":
+		return history.Key(key), nil
+	}
+	return history.Prefix(prefix), nil
 }
 
 func parseVersion(part, text string) (api.Version, error) {

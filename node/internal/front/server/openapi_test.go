@@ -70,6 +70,10 @@ func parameters() map[string]object {
 		"prefix (delete)":      {"in": "query", "required": true, "description": "The prefix of the keys.", "schema": object{"type": "string", "minLength": 1, "maxLength": api.MaxHistoryKey}},
 		"key (watch)":          keyed("query", "Only this key."),
 		"after (version)":      str("query", "Begins with the changes after this version; by default, now."),
+		"after (log)":          str("query", "A version, or the field next of the page before; by default, the oldest version."),
+		"keys_only (log)":      enum("Whether to leave the values out.", "false", "true"),
+		"time":                 str("query", "A time in RFC 3339, as 2027-01-12T14:05:00Z."),
+		"age":                  str("query", "Instead of time: a duration before the node's present, as 10m."),
 		"previous":             enum("Whether each change has the row as it was before.", "false", "true"),
 		"lease":                {"in": "path", "required": true, "description": "The lease's id.", "schema": object{"type": "string", "pattern": "^[0-9a-f]{1,16}$"}},
 		"limit (tables)":       number("Maximum number of tables.", 0, api.MaxWindow, api.MaxWindow),
@@ -233,7 +237,7 @@ func (b *schemaBuilder) schema(t reflect.Type) object {
 			s["description"] = about
 		}
 		b.fields(t, s)
-		if slices.Contains([]string{"Condition", "Operation", "HistoryRow", "RowChange"}, t.Name()) {
+		if slices.Contains([]string{"Condition", "Operation", "HistoryRow", "RowChange", "LogChange"}, t.Name()) {
 			textOrBase64(s)
 		}
 		return s

@@ -133,6 +133,16 @@ func historyOperations() map[string]operation {
 			answers: ok("a Revision on each line or in each event; after a failure, a last one with a Problem in the field error", watchBody{}),
 			codes:   routing(api.CodeNoHistory, api.CodeCompacted, api.CodeFutureRevision),
 		},
+		"GET " + table + "/log": {
+			does:    "Lists the past changes of a history table, with their times and clients.",
+			takes:   []string{"table", "prefix", "key (watch)", "after (log)", "keys_only (log)", api.HeaderTimeout},
+			answers: ok("a page, and where the next one begins", api.LogPage{}),
+			codes:   routing(api.CodeNoHistory, api.CodeCompacted, api.CodeFutureRevision, api.CodeConflict),
+		},
+		"GET " + table + "/moment": {
+			does: "Finds the version that a history table had at a time.", takes: []string{"table", "time", "age", api.HeaderTimeout},
+			answers: ok("the version", api.Moment{}), codes: routing(api.CodeNoHistory, api.CodeCompacted, api.CodeFutureRevision, api.CodeConflict),
+		},
 		"GET " + table + "/leases": {
 			does: "Lists the leases of a history table.", takes: []string{"table", "limit (leases)", api.HeaderTimeout},
 			answers: ok("the leases", api.LeaseList{}), codes: routing(api.CodeNoHistory),

@@ -53,6 +53,8 @@ func rowEndpoints() []endpoint {
 		{"POST", txnPath, needReader, (*exchange).postTxn}, // one that writes needs more
 		{"POST", compactPath, needWriter, (*exchange).compact},
 		{"GET", changesPath, needReader, (*exchange).watchChanges},
+		{"GET", "/v1/tables/{table}/log", needReader, (*exchange).readLog},
+		{"GET", "/v1/tables/{table}/moment", needReader, (*exchange).readMoment},
 		{"GET", leasesPath, needReader, (*exchange).listLeases},
 		{"POST", leasesPath, needWriter, (*exchange).grantLease},
 		{"GET", leasesPath + "/{lease}", needReader, with((*exchange).leaseRequest, api.OpLeases)},

@@ -66,7 +66,7 @@ func (x *exchange) listRows() error {
 	if o.KeysOnly { // in a field of their own, so that nobody takes them for rows with empty values
 		page.Rows, page.Keys = []api.Row{}, make([]api.HistoryRow, len(resp.Rows))
 		for i, row := range resp.Rows {
-			page.Keys[i] = api.HistoryRow{Key: row.Key, Version: row.Version}
+			page.Keys[i] = api.HistoryRow{Key: row.Key, Version: row.Version, Lease: row.Lease}
 		}
 	}
 	return x.page(&page)

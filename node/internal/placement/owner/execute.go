@@ -164,6 +164,9 @@ func (t *Tables) replicate(ctx context.Context, r *replica, req *api.Request, do
 	}
 	c.NoPuts = does.frees && req.Op == api.OpTxn
 	c.WideDelete = does.deletesRange && t.o.Space.level() >= wire.Level4
+	if r.history() != nil {
+		c.Stamp = t.stamp(req.Principal.Name)
+	}
 	if t.o.NoIDs {
 		c.ID = api.RequestID{}
 	}

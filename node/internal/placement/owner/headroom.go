@@ -192,7 +192,7 @@ func (r *replica) noRoomError(op api.Op, g mvcc.Growth, d disk) error {
 		e.Code, e.Hint = api.CodeTooLarge, "change fewer rows in one request, as `tidal rows delete --prefix` and `tidal rows load` do"
 	case g.Bytes > d.headroom:
 		e.Code, e.RetryAfter = api.CodeDiskFull, 5*time.Second
-		e.Hint = "free the rows that are deleted so far with `tidal tables compact " + r.info.Name + "`, drop a table or enlarge the disk; then repeat the request"
+		e.Hint = "free the rows that are deleted so far with " + r.compactHint() + ", drop a table or enlarge the disk; then repeat the request"
 	default:
 		e.Code, e.RetryAfter = api.CodeTooMany, time.Second
 		e.Message = "too many deletes wait for space on the disks of table " + r.info.Name
@@ -218,8 +218,7 @@ func (t *Tables) proposeUpkeep(ctx context.Context, r *replica, entry []byte) er
 		return err
 	}
 	defer done()
-	_, err = t.o.Host.Propose(ctx, uint64(r.info.ID), [16]byte{}, entry)
-	return err
+	return t.proposeOwn(ctx, r, entry)
 }
 
 // claimTick only delays a tick: trimming is what makes room.

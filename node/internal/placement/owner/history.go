@@ -8,6 +8,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/internal/format/history"
+	"tidal/node/internal/format/wire"
 	"tidal/node/internal/state/mvcc"
 	"tidal/node/internal/state/table"
 	"tidal/node/internal/sys/answer"
@@ -36,27 +37,44 @@ func (t *Tables) FollowedRevision(id api.TableID) int64 {
 }
 
 // configureEntry returns the entry that brings the table's log in line with the metadata, or nil.
-func (r *replica) configureEntry() []byte {
-	want := r.placement.Load().source
-	if !want.History.On {
+func (t *Tables) configureEntry(r *replica) []byte {
+	source := r.placement.Load().source
+	if !source.History.On {
 		return nil
 	}
-	if s := r.history(); s != nil && s.Retention == want.History.Retention && s.Revision >= want.Start {
+	want := mvcc.Settings{Retention: source.History.Retention, Start: source.Start, Keep: time.Duration(t.limitsOf(r).Keep) * time.Second}
+	if s := r.history(); s != nil && s.Retention == want.Retention && s.Revision >= want.Start && s.Keep == want.Keep {
 		return nil
 	}
-	return mvcc.ConfigureEntry(want.History.Retention, want.Start)
+	return mvcc.ConfigureEntry(want)
 }
 
-// ensureHistory switches a table to history if the metadata says so, before the owner serves a request.
-func (t *Tables) ensureHistory(ctx context.Context, r *replica) error {
-	if s := r.history(); s != nil && s.Revision >= r.placement.Load().source.Start {
-		return nil // the upkeep changes the retention
+// stamp returns the stamp of a write to a history table, which is zero below feature level 4.
+func (t *Tables) stamp(client string) wire.Stamp {
+	if t.o.Space.level() < wire.Level4 {
+		return wire.Stamp{}
 	}
-	entry := r.configureEntry()
+	return wire.NewStamp(time.Now(), client)
+}
+
+// proposeOwn stamps and proposes an entry that no client has sent.
+func (t *Tables) proposeOwn(ctx context.Context, r *replica, entry []byte) error {
+	c, err := wire.DecodeCommand(entry)
+	if err != nil {
+		return err
+	}
+	c.Stamp = t.stamp("")
+	_, err = t.o.Host.Propose(ctx, uint64(r.info.ID), [16]byte{}, wire.AppendCommand(nil, &c))
+	return err
+}
+
+// ensureHistory gives a table the history settings of the metadata, before the owner serves a request.
+func (t *Tables) ensureHistory(ctx context.Context, r *replica) error {
+	entry := t.configureEntry(r)
 	if entry == nil {
 		return nil
 	}
-	if _, err := t.o.Host.Propose(ctx, uint64(r.info.ID), [16]byte{}, entry); err != nil {
+	if err := t.proposeOwn(ctx, r, entry); err != nil {
 		return t.notDone(r, err)
 	}
 	return nil

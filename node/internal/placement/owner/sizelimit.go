@@ -153,20 +153,29 @@ func (t *Tables) fullError(r *replica, c *sizeCount) error {
 		Code: api.CodeTableFull, Limited: true, RetryAfter: 5 * time.Second,
 		Message: fmt.Sprintf("table %s is at its size limit of %s: its rows take %s", name, sizeText(limit), sizeText(c.rows)),
 	}
-	remedy := "delete rows"
+	remedy, compact := "delete rows", r.compactHint()
 	switch {
 	case c.used() < limit:
 		e.Message += fmt.Sprintf(", and %s of compacted history are not freed yet", sizeText(c.compacted))
 		remedy = "wait for up to 2 minutes"
 	case r.history() != nil && c.rows < c.history:
 		e.Message += ", and their history " + sizeText(c.history)
-		remedy = "discard the history with `tidal tables compact " + name + "`"
+		remedy = "discard the history with " + compact
 	case r.history() != nil:
 		e.Message += ", and their history " + sizeText(c.history)
-		remedy = "delete rows and then discard the history with `tidal tables compact " + name + "`"
+		remedy = "delete rows and then discard the history with " + compact
 	}
 	e.Hint = fmt.Sprintf("%s, or raise the limit with `tidal tables limit %[2]s --size SIZE`; `tidal tables usage %[2]s` shows what fills it", remedy, name)
 	return e
+}
+
+// compactHint returns the commands that free a table's history.
+func (r *replica) compactHint() string {
+	compact := "`tidal tables compact " + r.info.Name + "`"
+	if s := r.history(); s != nil && s.Keep > 0 {
+		return "`tidal tables history " + r.info.Name + " --keep 0` and " + compact
+	}
+	return compact
 }
 
 // marksCompaction reports whether all that a transaction puts is the compactionMarker.

@@ -58,7 +58,7 @@ func (t *Tables) estimateSizes(now time.Time) {
 type tableSize struct {
 	name    string
 	bytes   int64
-	history bool
+	replica *replica
 }
 
 // Largest names the largest tables with a replica here, and the way to free their space. It leaves out those that fail
@@ -72,7 +72,7 @@ func (t *Tables) Largest(visible func(table string) bool) (tables, remedy string
 		if small || (visible != nil && !visible(r.info.Name)) {
 			continue
 		}
-		largest = append(largest, tableSize{r.info.Name, size.bytes, r.history() != nil})
+		largest = append(largest, tableSize{r.info.Name, size.bytes, r})
 		slices.SortStableFunc(largest, func(a, b tableSize) int { return cmp.Compare(b.bytes, a.bytes) })
 		largest = largest[:min(len(largest), namedTables)]
 	}
@@ -84,9 +84,9 @@ func (t *Tables) Largest(visible func(table string) bool) (tables, remedy string
 		names[i] = x.name + " (" + sizeText(x.bytes) + ")"
 	}
 	remedy = "delete rows"
-	i := slices.IndexFunc(largest, func(x tableSize) bool { return x.history })
+	i := slices.IndexFunc(largest, func(x tableSize) bool { return x.replica.history() != nil })
 	if i >= 0 {
-		remedy = "delete rows and free the history with `tidal tables compact " + largest[i].name + "`"
+		remedy = "delete rows and free the history with " + largest[i].replica.compactHint()
 	}
 	return strings.Join(names, ", "), remedy + ", drop a table, enlarge the disks or add nodes"
 }

@@ -94,7 +94,7 @@ func (t *Tables) nextUpkeep(r *replica) []byte {
 	if !raft.Owns || r.quarantined.Load() {
 		return nil
 	}
-	if entry := r.configureEntry(); entry != nil || state == nil {
+	if entry := t.configureEntry(r); entry != nil || state == nil {
 		return entry
 	}
 	u, now := &r.upkeep, t.o.Host.Clock()

@@ -36,16 +36,32 @@ func (s *Service) ScanAt(ctx context.Context, req *api.Request, o Scan) (*api.Re
 		q.Revision = max(q.Revision, 1) // the empty table; 0 would be the current state
 	}
 	req.Range = api.Range{}
-	a, resp, err := s.transact(ctx, req, &history.Txn{Then: []history.Op{{Range: q}}}, "")
+	a, resp, err := s.readKept(ctx, req, q)
 	if err != nil {
 		return nil, 0, err
 	}
 	r := &a.Result.Results[0]
 	resp.Version, resp.More, resp.Rows = Version(table, cmp.Or(q.Revision, a.Result.Revision)), r.More, make([]api.Row, len(r.Rows))
 	for i := range r.Rows {
-		resp.Rows[i] = api.Row{Key: r.Rows[i].Key, Version: Version(table, r.Rows[i].Modified), Value: r.Rows[i].Value}
+		resp.Rows[i] = api.Row{Key: r.Rows[i].Key, Version: Version(table, r.Rows[i].Modified), Value: r.Rows[i].Value, Lease: api.LeaseID(r.Rows[i].Lease)}
 	}
 	return resp, r.Count, nil
+}
+
+// readKept reads a range, also of a compacted revision that the table keeps. It asks for that only after a refusal, since
+// an owner below feature level 4 cannot read the question.
+func (s *Service) readKept(ctx context.Context, req *api.Request, q *history.Range) (*history.Answer, *api.Response, error) {
+	again, t := *req, &history.Txn{Then: []history.Op{{Range: q}}}
+	a, resp, refusal := s.transact(ctx, req, t, "")
+	if api.CodeOf(refusal) != api.CodeCompacted {
+		return a, resp, refusal
+	}
+	q.Kept = true
+	a, resp, err := s.transact(ctx, &again, t, "")
+	if code := api.CodeOf(err); code == api.CodeConflict || code == api.CodeBadRequest {
+		return nil, nil, refusal
+	}
+	return a, resp, err
 }
 
 // countTime is the time after which a count of a table without history gives up.

@@ -9,6 +9,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/internal/format/history"
+	"tidal/node/internal/format/wire"
 	"tidal/node/internal/sys/trace"
 )
 
@@ -25,7 +26,11 @@ func (s *Service) Transact(ctx context.Context, req *api.Request, t api.Txn, ide
 	for i := range t.If {
 		txn.If = append(txn.If, compare(table, &t.If[i]))
 	}
-	a, resp, err := s.transact(ctx, req, txn, idempotencyKey)
+	limits := s.Limits(req.Table)
+	if isBatch(&t) && s.o.Level() >= wire.Level4 {
+		limits = history.Limits{Ops: max(limits.Ops, api.MaxChanges), Bytes: max(limits.Bytes, api.MaxBatch)}
+	}
+	a, resp, err := s.transactWithin(ctx, req, txn, limits, idempotencyKey)
 	if err != nil {
 		return api.TxnResult{}, nil, err
 	}
@@ -49,9 +54,22 @@ func (s *Service) Transact(ctx context.Context, req *api.Request, t api.Txn, ide
 	return result, resp, nil
 }
 
+// isBatch reports whether a transaction costs no more than a batch with conditions: it only writes single rows, compares
+// no value, and has one branch.
+func isBatch(t *api.Txn) bool {
+	return len(t.Then) > 0 && len(t.Else) == 0 &&
+		!slices.ContainsFunc(t.If, func(c api.Condition) bool { return c.Value != nil }) &&
+		!slices.ContainsFunc(t.Then, func(op api.Operation) bool { return op.Get || op.Key == "" })
+}
+
 // transact sends a transaction in req. One without writes is safe to repeat, so it ignores the key.
 func (s *Service) transact(ctx context.Context, req *api.Request, t *history.Txn, idempotencyKey string) (*history.Answer, *api.Response, error) {
-	if err := t.Check(s.Limits(req.Table)); err != nil {
+	return s.transactWithin(ctx, req, t, s.Limits(req.Table), idempotencyKey)
+}
+
+// transactWithin is transact with other limits than the table's.
+func (s *Service) transactWithin(ctx context.Context, req *api.Request, t *history.Txn, l history.Limits, idempotencyKey string) (*history.Answer, *api.Response, error) {
+	if err := t.Check(l); err != nil {
 		return nil, nil, err
 	}
 	if !t.Writes() {

@@ -37,6 +37,7 @@ func changeLimits(old api.TableLimits, c api.LimitsChange) api.TableLimits {
 	return api.TableLimits{
 		TxnOps: *cmp.Or(c.TxnOps, &old.TxnOps), RequestBytes: *cmp.Or(c.RequestBytes, &old.RequestBytes),
 		Size: *cmp.Or(c.Size, &old.Size), Writes: *cmp.Or(c.Writes, &old.Writes), Reads: *cmp.Or(c.Reads, &old.Reads),
+		Keep: *cmp.Or(c.Keep, &old.Keep),
 	}
 }
 

@@ -43,7 +43,7 @@ func (w *Writer) deleteBulk(span history.Span) error {
 		h, err := DecodeHead(stored)
 		c := api.Change{Key: string(key), Delete: true}
 		if err == nil && w.n == first.N { // a later tick in the same batch may read the first event of the revision
-			w.write(c, &previous{h, stored}, nil)
+			w.write(c, &previous{h, stored}, nil, 0)
 			return nil
 		}
 		if h.lease != 0 {

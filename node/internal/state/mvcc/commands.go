@@ -11,12 +11,19 @@ import (
 // MaxRenewals is the number of leases that one entry may renew.
 const MaxRenewals = 4096
 
-// ConfigureEntry returns the log entry that switches a table to history, or changes its retention. It is idempotent. It
-// also raises the revision to start, which needs feature level 4 unless start is 0.
-func ConfigureEntry(retention time.Duration, start int64) []byte {
-	value := wire.AppendUvarint(nil, uint64(retention))
-	if start != 0 {
-		value = wire.AppendUvarint(value, uint64(start))
+// Settings are the part of the metadata that a history table has in its log.
+type Settings struct {
+	Retention time.Duration
+	// The remaining fields need feature level 4, unless they are 0.
+	Start int64 // the revision is raised to it
+	Keep  time.Duration
+}
+
+// ConfigureEntry returns the log entry that switches a table to history, or changes its settings. It is idempotent.
+func ConfigureEntry(s Settings) []byte {
+	value := wire.AppendUvarint(nil, uint64(s.Retention))
+	if s.Start != 0 || s.Keep != 0 {
+		value = wire.AppendUvarint(wire.AppendUvarint(value, uint64(s.Start)), uint64(s.Keep))
 	}
 	return wire.AppendCommand(nil, &wire.Command{Op: wire.OpConfigure, Value: value})
 }

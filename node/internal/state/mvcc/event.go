@@ -9,33 +9,46 @@ import (
 	"tidal/node/internal/format/wire"
 )
 
-// eventFormat is the first byte of a stored event.
-const eventFormat = 1
+// The first byte of a stored event.
+const (
+	eventFormat   = 1
+	labeledFormat = 2 // a label follows; needs feature level 4
+)
 
 // event is the record of one change. It names all that the change made obsolete, so trimming reads nothing else.
 type event struct {
 	clock    time.Duration // in whole milliseconds
 	replaced bool          // SubPast has a head at the event's cursor
 	frees    uint64        // the value that only the replaced head uses; 0: none
+	label    history.Label // only the first event of a revision has the stamp
 	key      []byte
 	head     []byte // the stored new head; empty for a delete
 }
 
 // appendEvent appends an event of a key. The fields key and head of e are not used: the caller appends the head.
 func appendEvent(dst []byte, e *event, key string) []byte {
-	dst = wire.AppendUvarint(append(dst, eventFormat), uint64(e.clock.Milliseconds()))
+	if e.label == (history.Label{}) {
+		dst = append(dst, eventFormat)
+	} else {
+		dst = wire.AppendUvarint(wire.AppendStamp(append(dst, labeledFormat), e.label.Stamp), uint64(e.label.TTL))
+	}
+	dst = wire.AppendUvarint(dst, uint64(e.clock.Milliseconds()))
 	return wire.AppendString(wire.AppendUvarint(wire.AppendBool(dst, e.replaced), e.frees), key)
 }
 
 // decodeEvent reads a pair of SubEvent. The event aliases value.
 func decodeEvent(key, value []byte) (history.Cursor, event, error) {
 	r := wire.NewReader(value)
-	if f := r.Byte("format"); r.Err() == nil && f != eventFormat {
+	var label history.Label
+	switch f := r.Byte("format"); {
+	case f == labeledFormat:
+		label = history.Label{Stamp: r.Stamp(), TTL: int64(r.Uvarint("ttl"))}
+	case r.Err() == nil && f != eventFormat:
 		return history.Cursor{}, event{}, fmt.Errorf("event of format %d: %w", f, wire.ErrNewer)
 	}
 	e := event{
 		clock: time.Duration(r.Uvarint("clock")) * time.Millisecond, replaced: r.Bool("replaced"),
-		frees: r.Uvarint("freed value"), key: r.Bytes("key", api.MaxHistoryKey),
+		frees: r.Uvarint("freed value"), key: r.Bytes("key", api.MaxHistoryKey), label: label,
 	}
 	if len(key) != prefixBytes+placeBytes {
 		r.Fail("cursor", "its length is wrong")
@@ -45,4 +58,35 @@ func decodeEvent(key, value []byte) (history.Cursor, event, error) {
 		return history.Cursor{}, event{}, fmt.Errorf("event: %w", r.Err())
 	}
 	return placeOf(key[prefixBytes:]), e, nil
+}
+
+// firstEvent returns the first event of a revision, if that is stored.
+func (d *data) firstEvent(revision int64) (_ event, found bool, _ error) {
+	key := d.event(history.Cursor{Revision: revision})
+	value, found, err := d.src.Get(key)
+	if err != nil || !found {
+		return event{}, false, err
+	}
+	_, e, err := decodeEvent(key, value)
+	return e, true, err
+}
+
+// lastRevision returns the last revision in (old, newest] whose first event passes a test, or else old. It also returns
+// the first event of the next revision, unless that is beyond newest. Revisions are dense and their times ascend, so it bisects.
+func (d *data) lastRevision(old, newest int64, passes func(*event) bool) (_ int64, next *event, _ error) {
+	for young := newest + 1; young-old > 1; {
+		middle := old + (young-old)/2
+		e, found, err := d.firstEvent(middle)
+		switch {
+		case err != nil:
+			return 0, nil, err
+		case !found:
+			return 0, nil, fmt.Errorf("the event of revision %d is missing", middle)
+		case passes(&e):
+			old = middle
+		default:
+			young, next = middle, &e
+		}
+	}
+	return old, next, nil
 }

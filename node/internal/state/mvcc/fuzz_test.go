@@ -39,7 +39,7 @@ func FuzzApplyCommand(f *testing.F) {
 	previous := history.Op{Delete: &history.Delete{Span: history.Span{From: "a"}, Previous: true}}
 	for _, c := range []wire.Command{
 		txn(put("a", 1, 0), put("a", 300, 7), previous, history.Op{Range: &history.Range{Revision: 2}}), compact(3), lease(api.OpRevoke, 7, 0),
-		entry(mvcc.RenewalEntry(api.RequestID{}, []history.LeaseID{7, 8})), entry(mvcc.ConfigureEntry(1, 0)), load(history.Load{}),
+		entry(mvcc.RenewalEntry(api.RequestID{}, []history.LeaseID{7, 8})), entry(mvcc.ConfigureEntry(mvcc.Settings{Retention: 1, Keep: 1})), load(history.Load{}),
 		{Op: wire.OpExpire, Value: []byte{1, 1, 7, 0x88, 0x27}},
 	} {
 		f.Add(byte(c.Op), c.Value)

@@ -49,7 +49,7 @@ func (w *Writer) endLoad(revision int64) error {
 		s.Revision = max(s.Revision, revision)
 	}
 	s.Closed = false
-	s.discardPast()
+	w.discardPast()
 	return nil
 }
 

@@ -64,7 +64,7 @@ func (d *data) prepare(t *history.Txn, b budget) (plan, error) {
 	for i := 0; err == nil && i < len(p.ops); i++ {
 		switch op := p.ops[i]; {
 		case op.Range != nil:
-			err = d.state.checkRevision(op.Range.Revision)
+			err = d.state.checkRevision(op.Range)
 		case op.Put != nil:
 			err = p.checkPut(op.Put)
 		default:
@@ -167,11 +167,15 @@ func satisfies(r history.Relation, order int) bool {
 }
 
 // checkRevision refuses a revision that cannot be read.
-func (s *State) checkRevision(revision int64) error {
+func (s *State) checkRevision(q *history.Range) error {
+	oldest := s.Floor
+	if q.Kept {
+		oldest = s.Oldest()
+	}
 	switch {
-	case revision > s.Revision:
+	case q.Revision > s.Revision:
 		return refusalError(FutureRevision)
-	case revision > 0 && revision < s.Floor:
+	case q.Revision > 0 && q.Revision < oldest:
 		return refusalError(Compacted)
 	}
 	return nil

@@ -47,6 +47,9 @@ func (r *Reader) Query(t *history.Txn) (history.Result, error) {
 		return history.Result{}, apierr.BadRequest("a query cannot put or delete")
 	}
 	o := Outcome{Revision: r.state.Revision, Floor: r.state.Floor}
+	if t.Any(func(op history.Op) bool { return op.Range != nil && op.Range.Kept }) {
+		o.Floor = r.state.Oldest() // for the text of a refusal
+	}
 	p, err := r.prepare(t, noBudget())
 	if err != nil {
 		return history.Result{}, explain(o, err)

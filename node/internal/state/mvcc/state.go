@@ -18,6 +18,7 @@ type State struct {
 	Revision  int64
 	Floor     int64         // the last compaction; earlier revisions cannot be read
 	Retention time.Duration // 0: only clients compact
+	Keep      time.Duration // compacted revisions stay until they are that old; needs feature level 4
 	Closed    bool          // a load is in progress, and clients are refused
 	// Clock is the table's clock since the switch to history, without the time for which the table was closed.
 	Clock  time.Duration
@@ -33,6 +34,8 @@ type State struct {
 	// freed is the cursor before which replaced heads are deleted, although the events of kept stay. It is zero until
 	// feature level 4.
 	freed history.Cursor
+	// The times of the first stamp since the past was discarded, and of the last stamp. Both are 0 until feature level 4.
+	firstTime, lastTime int64
 }
 
 // AppendState appends s.
@@ -44,8 +47,10 @@ func AppendState(dst []byte, s *State) []byte {
 	} {
 		dst = wire.AppendUvarint(dst, uint64(v))
 	}
-	if s.freed.Revision != 0 {
-		dst = wire.AppendUvarint(wire.AppendUvarint(dst, uint64(s.freed.Revision)), uint64(s.freed.N))
+	if level4 := [...]int64{s.freed.Revision, int64(s.freed.N), int64(s.Keep), s.firstTime, s.lastTime}; level4 != [len(level4)]int64{} {
+		for _, v := range level4 {
+			dst = wire.AppendUvarint(dst, uint64(v))
+		}
 	}
 	return dst
 }
@@ -62,13 +67,17 @@ func ReadState(r *wire.Reader) State {
 	}
 	if len(r.Rest()) > 0 {
 		s.freed = history.Cursor{Revision: number("freed revision"), N: uint32(number("freed change"))}
+		s.Keep, s.firstTime, s.lastTime = time.Duration(number("keep")), number("first time"), number("last time")
 	}
 	return s
 }
 
-// discardPast compacts at the current revision, and trims at once.
-func (s *State) discardPast() {
-	s.Floor, s.kept, s.nextKept, s.trimming = s.Revision, s.Revision, 0, true
+// Oldest returns the oldest revision that a history.Range with Kept can read.
+func (s *State) Oldest() int64 {
+	if s.Keep > 0 {
+		return s.kept
+	}
+	return s.Floor
 }
 
 // lacksPast reports whether heads that were replaced at a cursor or later may be deleted.

@@ -24,15 +24,20 @@ func (w *Writer) configure(request []byte) error {
 	r := wire.NewReader(request)
 	retention := time.Duration(min(r.Uvarint("retention"), uint64(never/2)))
 	var start int64
+	var keep time.Duration
 	if len(r.Rest()) > 0 {
 		start = int64(min(r.Uvarint("start"), math.MaxInt64/4*3))
+		keep = time.Duration(min(r.Uvarint("keep"), uint64(never/2)))
 	}
 	if err := r.Done(); err != nil {
 		return err
 	}
 	if start > w.state.Revision {
 		w.state.Revision = start
-		w.state.discardPast()
+		w.discardPast()
+	}
+	if s := &w.state; keep != s.Keep {
+		s.Keep, s.keptAt = keep, min(s.keptAt, s.Clock+TrimDelay)
 	}
 	if s := &w.state; retention != s.Retention {
 		s.Retention, s.retainAt = retention, min(s.retainAt, s.Clock)
@@ -41,6 +46,13 @@ func (w *Writer) configure(request []byte) error {
 		}
 	}
 	return nil
+}
+
+// discardPast compacts at the current revision, and trims at once.
+func (w *Writer) discardPast() {
+	s := &w.state
+	s.Floor, s.kept, s.nextKept, s.trimming = s.Revision, s.Revision, 0, true
+	s.firstTime = w.stamp.Time
 }
 
 func (w *Writer) compact(request []byte) error {
@@ -83,8 +95,9 @@ func (w *Writer) tick(request []byte) error {
 		}
 	}
 	if s.nextKept != 0 && s.Clock >= s.keptAt {
-		s.kept, s.nextKept, s.trimming = s.nextKept, 0, true
-		w.scheduleTrim()
+		if err := w.advanceKept(); err != nil {
+			return err
+		}
 	}
 	switch {
 	case s.trimming:
@@ -95,40 +108,45 @@ func (w *Writer) tick(request []byte) error {
 	return nil
 }
 
-// applyRetention raises the floor to the newest revision that is as old as the retention. Revisions are dense and
-// their times ascend, so it bisects.
+// applyRetention raises the floor to the newest revision that is as old as the retention.
 func (w *Writer) applyRetention() error {
 	s := &w.state
-	old, young := max(s.Floor, 1), s.Revision+1 // neither has an event to look at
+	from := max(s.Floor, 1) // it may have no event
+	old, next, err := w.lastRevision(from, s.Revision, func(e *event) bool { return s.Clock-e.clock >= s.Retention })
+	if err != nil {
+		return err
+	}
+	if old > from {
+		s.Floor = old
+	}
 	youngAt := s.Clock
-	for young-old > 1 {
-		middle := old + (young-old)/2
-		at, err := w.timeOf(middle)
-		if err != nil {
-			return err
-		}
-		if s.Clock-at >= s.Retention {
-			old, s.Floor = middle, middle
-		} else {
-			young, youngAt = middle, at
-		}
+	if next != nil {
+		youngAt = next.clock
 	}
 	s.retainAt = max(youngAt+s.Retention, s.Clock+max(s.Retention/retentionSteps, time.Second))
 	w.scheduleTrim()
 	return nil
 }
 
-func (d *data) timeOf(revision int64) (time.Duration, error) {
-	key := d.event(history.Cursor{Revision: revision})
-	value, found, err := d.src.Get(key)
-	if err != nil {
-		return 0, err
+// advanceKept starts to trim below the floor that has waited. It spares the revisions that are younger than State.Keep,
+// and the one before them.
+func (w *Writer) advanceKept() error {
+	s := &w.state
+	old := s.nextKept
+	var next *event
+	if s.Keep > 0 {
+		var err error
+		old, next, err = w.lastRevision(max(s.kept, 1), s.nextKept, func(e *event) bool { return s.Clock-e.clock >= s.Keep })
+		if err != nil {
+			return err
+		}
 	}
-	if !found {
-		return 0, fmt.Errorf("the event of revision %d is missing", revision)
+	s.kept, s.nextKept, s.trimming = old, 0, true
+	w.scheduleTrim()
+	if next != nil {
+		s.keptAt = max(s.keptAt, next.clock+s.Keep, s.Clock+s.Keep/retentionSteps)
 	}
-	_, e, err := decodeEvent(key, value)
-	return e.clock, err
+	return nil
 }
 
 // trim deletes the oldest events before State.kept, with the heads that they replaced and those heads' values.

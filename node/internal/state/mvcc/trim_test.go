@@ -52,7 +52,7 @@ func TestFrequentCompactionsDoNotPutTrimmingOff(t *testing.T) {
 func TestRetentionCompactsToTheNewestRevisionOfItsAge(t *testing.T) {
 	t.Parallel()
 	x := newTable(t)
-	x.must(entry(mvcc.ConfigureEntry(time.Hour, 0)))
+	x.must(entry(mvcc.ConfigureEntry(mvcc.Settings{Retention: time.Hour})))
 	for range 100 { // revision r is written at minute r-2
 		x.must(txn(put("k", 1, 0)))
 		x.w.Advance(time.Minute)

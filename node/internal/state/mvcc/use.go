@@ -37,7 +37,7 @@ type useWalk struct {
 func WalkUse(view *store.View, table api.TableID, s *State, since time.Duration, f func(*KeyUse) error) (err error) {
 	d, w := data{keys: newKeys(table), src: view}, useWalk{recentFrom: math.MaxInt64}
 	if s != nil {
-		d.state, w.floor = *s, s.Floor
+		d.state, w.floor = *s, s.Oldest()
 		if w.recentFrom, err = d.firstSince(since); err != nil {
 			return err
 		}
@@ -54,20 +54,11 @@ func WalkUse(view *store.View, table api.TableID, s *State, since time.Duration,
 
 // firstSince returns the first revision that is not trimmed, and not older than a time on the table's clock.
 func (d *data) firstSince(since time.Duration) (int64, error) {
-	old, young := max(d.state.kept, 1), d.state.Revision+1 // neither has an event to look at
-	for young-old > 1 && !d.state.Closed {
-		middle := old + (young-old)/2
-		at, err := d.timeOf(middle)
-		if err != nil {
-			return 0, err
-		}
-		if at < since {
-			old = middle
-		} else {
-			young = middle
-		}
+	if d.state.Closed {
+		return d.state.Revision + 1, nil
 	}
-	return young, nil
+	old, _, err := d.lastRevision(max(d.state.kept, 1), d.state.Revision, func(e *event) bool { return e.clock < since })
+	return old + 1, err
 }
 
 func (w *useWalk) run(f func(*KeyUse) error) error {

@@ -32,6 +32,7 @@ type Writer struct {
 	joined    map[history.LeaseID]int64 // changes of the leases' row counts that are not stored yet
 	record    []byte                    // buffer for values of the database
 	committed int64                     // revision that the database shows
+	stamp     wire.Stamp                // of the current command
 	onChange  func(Change)
 }
 
@@ -90,6 +91,7 @@ func (w *Writer) Version(b *store.Batch, key string) (uint64, error) {
 // Apply writes the effect of a command into b. The caller evaluates the conditions of a put or a delete.
 func (w *Writer) Apply(b *store.Batch, c *wire.Command) (*Outcome, error) {
 	w.b, w.src = b, b
+	w.takeStamp(c.Stamp)
 	o := &Outcome{}
 	err := w.execute(c, o)
 	if refusal, refused := errors.AsType[refusalError](err); refused {
@@ -227,7 +229,11 @@ func (w *Writer) put(p *history.Put) error {
 	if !h.Apart() {
 		w.storeValue(&h, value)
 	}
-	w.write(api.Change{Key: p.Key, Value: value}, &old, &h)
+	ttl, err := w.labelTTL(h.lease)
+	if err != nil {
+		return err
+	}
+	w.write(api.Change{Key: p.Key, Value: value}, &old, &h, ttl)
 	return nil
 }
 
@@ -249,16 +255,19 @@ func (w *Writer) deleteSpan(span history.Span) error {
 		if err != nil || (w.defect == DeleteMissesBatch && !span.Single() && h.Modified > w.committed) {
 			return err
 		}
-		w.write(api.Change{Key: string(key), Delete: true}, &previous{h, stored}, nil)
+		w.write(api.Change{Key: string(key), Delete: true}, &previous{h, stored}, nil, 0)
 		return nil
 	})
 }
 
-// write makes a change the next one of the next revision. h is nil for a delete.
-func (w *Writer) write(c api.Change, old *previous, h *Head) {
+// write makes a change the next one of the next revision. h is nil for a delete, and ttl is that of its label.
+func (w *Writer) write(c api.Change, old *previous, h *Head, ttl int64) {
 	at := history.Cursor{Revision: w.state.Revision + 1, N: w.n}
 	w.n++
-	e := event{clock: w.state.Clock, replaced: old.stored != nil}
+	e := event{clock: w.state.Clock, replaced: old.stored != nil, label: history.Label{TTL: ttl}}
+	if at.N == 0 {
+		e.label.Stamp = w.stamp
+	}
 	if h == nil || h.number != old.number || w.defect == TrimFreesKeptValue {
 		e.frees = old.number
 	}

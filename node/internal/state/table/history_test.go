@@ -14,7 +14,7 @@ import (
 	"tidal/node/internal/state/table"
 )
 
-func configure() entry { return entry{data: mvcc.ConfigureEntry(0, 0)} }
+func configure() entry { return entry{data: mvcc.ConfigureEntry(mvcc.Settings{})} }
 
 func historyEntry(op api.Op, value []byte) entry {
 	return entry{data: encode(wire.Command{Op: op, Value: value})}

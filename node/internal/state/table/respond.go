@@ -52,8 +52,14 @@ func DecodeCall(op api.Op, value []byte) (Call, error) {
 
 // CheckLevel refuses a call that a replica could not apply at a feature level.
 func (c *Call) CheckLevel(level uint64) (err error) {
+	if c.Poll.NeedsLevel4() {
+		return history.CheckLogLevel(level)
+	}
 	if c.Txn != nil {
 		c.Txn.Any(func(op history.Op) bool {
+			if op.Range != nil && op.Range.Kept {
+				err = history.CheckLogLevel(level)
+			}
 			if op.Put != nil {
 				err = history.CheckKeyLevel(op.Put.Key, level)
 			}
@@ -137,6 +143,9 @@ func (c *Call) Read(r *mvcc.Reader, elapsed time.Duration) (*history.Answer, err
 	var err error
 	switch c.Op {
 	case api.OpPoll:
+		if c.Poll.Time != 0 {
+			return r.Moment(c.Poll.Time)
+		}
 		return r.Poll(c.Poll, history.PollBytes)
 	case api.OpLeases:
 		if c.Lease.Locks {

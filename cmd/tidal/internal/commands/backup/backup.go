@@ -21,20 +21,24 @@ func Command(sh shell.App) *cli.Command {
 	a := &app{sh}
 	return &cli.Command{
 		Name:  "backup",
-		Usage: "create, check and restore backups",
+		Usage: "archive a cluster continuously, and create, check and restore backups",
 		Subcommands: []*cli.Command{
+			a.backupKeygenCommand(),
+			a.backupRunCommand(),
+			a.backupStatusCommand(),
 			a.backupCreateCommand(),
 			{
 				Name: "list", Usage: "list the tables in a backup", UsageText: "tidal backup list FILE|-",
 				Description: "Shows the rows, position and time of each table, and names the tables that are missing. No cluster is needed.",
-				Flags:       []cli.Flag{shell.OutputFlag()}, Action: a.backupList,
+				Flags:       append(readFlags(), shell.OutputFlag()), Action: a.backupList,
 			},
 			{
-				Name: "verify", Usage: "check that a backup is complete and undamaged", UsageText: "tidal backup verify FILE|- [INCREMENTAL…]",
+				Name: "verify", Usage: "check that a backup or an archive is complete and undamaged",
+				UsageText: "tidal backup verify FILE|- [INCREMENTAL…] [--identity FILE]\ntidal backup verify ARCHIVE --identity FILE",
 				Description: "Reads every row and compares the checksum. Several files must form a chain: a full backup, then its\n" +
 					"incremental backups, oldest first. No cluster is needed. A bad file ends with exit code 3, and a backup that\n" +
-					"lacks a table with 10.",
-				Flags: []cli.Flag{shell.OutputFlag()}, Action: a.backupVerify,
+					"lacks a table with 10. Of an archive it reads every object, and prints the periods that can be restored.",
+				Flags: append(readFlags(), shell.OutputFlag()), Action: a.backupVerify,
 			},
 			a.backupRestoreCommand(),
 		},
@@ -46,7 +50,14 @@ func (a *app) backupList(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	files, err := a.openBackups(c.Context, paths, verifyBackup)
+	from, found, err := a.findArchive(c, paths)
+	if err != nil {
+		return err
+	}
+	if found != nil {
+		return shell.WithHint(shell.Usagef("backup list: %s is an archive", paths[0]), "`tidal backup status "+paths[0]+"` lists its runs")
+	}
+	files, err := a.openBackups(c.Context, from, paths, false)
 	if err != nil {
 		return err
 	}
@@ -89,7 +100,14 @@ func (a *app) backupVerify(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	files, err := a.openBackups(c.Context, paths, verifyBackup)
+	from, found, err := a.findArchive(c, paths)
+	if err != nil {
+		return err
+	}
+	if found != nil {
+		return a.verifyArchive(c, from, found)
+	}
+	files, err := a.openBackups(c.Context, from, paths, false)
 	if err != nil {
 		return err
 	}

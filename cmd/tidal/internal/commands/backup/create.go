@@ -1,18 +1,18 @@
 package backup
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
-	"os"
-	"strings"
+	"slices"
+	"time"
 
 	"github.com/urfave/cli/v2"
 
 	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/view"
 	"tidal/node/api"
 	"tidal/node/backup"
 	"tidal/node/client"
@@ -23,19 +23,32 @@ func (a *app) backupCreateCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "create",
 		Usage:     "write a backup of a running cluster",
-		UsageText: "tidal backup create FILE|- [--table NAME] [--exclude NAME] [--since FILE] [--allow-stale] [--rate SIZE]",
+		UsageText: "tidal backup create FILE|- [--recipient KEY] [--table NAME] [--exclude NAME] [--since FILE] [--allow-stale] [--rate SIZE]",
 		Description: "Each table is read at one moment, from a replica other than its owner if one answers. The backup contains\n" +
 			"every write that was acknowledged before the command started. FILE must not exist, and appears once it is\n" +
 			"complete; it may be a pipe, and - is stdout. One reachable node and the role reader are enough. If a table\n" +
-			"cannot be read, the backup has the others, records what is missing, and the exit code is 10.",
-		Flags: append(shell.ConnectFlags(), shell.OutputFlag(),
+			"cannot be read, the backup has the others, records what is missing, and the exit code is 10.\n\n" +
+			"FILE may be s3://BUCKET/NAME. With --recipient the backup is encrypted, as the program age does it.",
+		Flags: append(slices.Concat(shell.ConnectFlags(), readFlags()), shell.OutputFlag(), recipientFlag(),
 			&cli.StringSliceFlag{Name: "table", Usage: "back up only the table `NAME` (may be repeated)"},
 			&cli.StringSliceFlag{Name: "exclude", Usage: "leave the table `NAME` out (may be repeated)"},
 			&cli.BoolFlag{Name: "allow-stale", Usage: "read a table without a quorum from its newest reachable replica, and mark it as possibly stale"},
 			&cli.StringSliceFlag{Name: "since", Usage: "store only the changes since the backup in `FILE` (repeat it for a chain, oldest first)"},
-			&cli.StringFlag{Name: "rate", Usage: "read at most `SIZE` a second, before compression", Value: fmt.Sprintf("%dMiB", api.DefaultExportRate>>20)}),
+			rateFlag()),
 		Action: a.backupCreate,
 	}
+}
+
+func rateFlag() cli.Flag {
+	return &cli.StringFlag{Name: "rate", Usage: "read tables at most at `SIZE` a second, before compression", Value: fmt.Sprintf("%dMiB", api.DefaultExportRate>>20)}
+}
+
+func readRate(c *cli.Context) (int64, error) {
+	rate, err := config.ParseSize(c.String("rate"))
+	if err != nil || rate < api.MinExportRate {
+		return 0, shell.Usagef("backup %s: --rate is %q: want a size such as 32MiB, at least %dKiB", c.Command.Name, c.String("rate"), api.MinExportRate>>10)
+	}
+	return rate, nil
 }
 
 func (a *app) backupCreate(c *cli.Context) error {
@@ -59,25 +72,22 @@ func (a *app) createBackup(c *cli.Context) error {
 		return shell.Usagef("backup create: the backup and --output json cannot share stdout")
 	case toStdout && shell.IsTerminal(a.Stdout):
 		return shell.Usagef("backup create: stdout is a terminal: redirect it, or name a file")
-	case strings.Contains(path, "://"):
-		return shell.WithHint(shell.Usagef("backup create: %s is a URL, not a file", path), "write to stdout with -, and pipe that into the program that uploads it")
 	}
-	o, err := a.createOptions(c)
+	to := destination{location: path, client: cmd.Client, stdout: a.Stdout}
+	if to.recipients, err = recipients(c); err != nil {
+		return err
+	}
+	if to.storage, err = a.storage(c); err != nil {
+		return err
+	}
+	o, err := a.createOptions(c, to.storage)
 	if err != nil {
 		return err
 	}
 	defer o.Since.Close()
 	progress := a.NewProgressLine()
-	o.Progress, o.Warn = progress.Show, func(message string) { a.Notef("warning: %s", message) }
-	var contents backup.Contents
-	switch {
-	case toStdout:
-		contents, err = untilInterrupted(c.Context, func() (backup.Contents, error) { return backup.Create(c.Context, cmd.Client, a.Stdout, o) })
-	case isStream(path):
-		contents, err = untilInterrupted(c.Context, func() (backup.Contents, error) { return createInto(c.Context, cmd.Client, path, o) })
-	default:
-		contents, err = backup.CreateFile(c.Context, cmd.Client, path, o)
-	}
+	o.Progress, o.Warn = withTotals(c.Context, cmd.Client, progress), func(message string) { a.Notef("warning: %s", message) }
+	contents, err := to.create(c.Context, o)
 	took := progress.End()
 	if err != nil && !errors.Is(err, backup.ErrPartial) {
 		return createError(err, &o)
@@ -93,17 +103,25 @@ func (a *app) createBackup(c *cli.Context) error {
 	return createError(err, &o)
 }
 
-// createInto writes a backup into a pipe or a device.
-func createInto(ctx context.Context, cl *client.Client, path string, o backup.CreateOptions) (backup.Contents, error) {
-	out, err := os.OpenFile(path, os.O_WRONLY|os.O_APPEND, 0)
-	if err != nil {
-		return backup.Contents{}, err
+// withTotals shows the progress of a backup. Once that takes a while, it asks for the owners' counts of rows.
+func withTotals(ctx context.Context, cl *client.Client, progress *shell.ProgressLine) backup.Progress {
+	const askEvery, patience = 2 * time.Second, 500 * time.Millisecond
+	asked, counted := time.Now(), map[string]bool{}
+	return func(table string, rows int64) {
+		if !counted[table] && time.Since(asked) >= askEvery {
+			limited, cancel := context.WithTimeout(ctx, patience)
+			defer cancel()
+			status, _ := cl.BestStatus(limited, view.AllTables()) // without an answer there is no total
+			for _, t := range status.Tables {
+				if t.Usage != nil && !t.Usage.Partial {
+					counted[t.Name] = true
+					progress.SetTotal(t.Name, int64(t.Usage.Rows))
+				}
+			}
+			asked = time.Now()
+		}
+		progress.Show(table, rows)
 	}
-	if shell.IsTerminal(out) {
-		return backup.Contents{}, errors.Join(shell.Usagef("%s is a terminal", path), out.Close())
-	}
-	contents, err := backup.Create(ctx, cl, out, o)
-	return contents, cmp.Or(out.Close(), err)
 }
 
 // createError adds the exit code and the hint to the result of a backup.
@@ -125,16 +143,16 @@ func createError(err error, o *backup.CreateOptions) error {
 	return backupError(fmt.Errorf("create the backup: %w", err))
 }
 
-func (a *app) createOptions(c *cli.Context) (o backup.CreateOptions, err error) {
+func (a *app) createOptions(c *cli.Context, from *storage) (o backup.CreateOptions, err error) {
 	selected, err := readSelection(c)
 	if err != nil {
 		return o, err
 	}
 	o.Tables, o.Exclude, o.AllowStale = selected.only, selected.except, c.Bool("allow-stale")
-	if o.Rate, err = config.ParseSize(c.String("rate")); err != nil || o.Rate < api.MinExportRate {
-		return o, shell.Usagef("backup create: --rate is %q: want a size such as 32MiB, at least %dKiB", c.String("rate"), api.MinExportRate>>10)
+	if o.Rate, err = readRate(c); err != nil {
+		return o, err
 	}
-	if o.Since, err = a.openBackups(c.Context, c.StringSlice("since"), openBackup); len(o.Since) > 0 {
+	if o.Since, err = a.openBackups(c.Context, from, c.StringSlice("since"), true); len(o.Since) > 0 {
 		base := o.Since[len(o.Since)-1]
 		a.noteGaps("missing in the base, "+base.Name, base.Missing)
 	}

@@ -11,6 +11,8 @@ import (
 	"slices"
 	"time"
 
+	"tidal/cmd/tidal/internal/archive"
+	"tidal/cmd/tidal/internal/bucket"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/backup"
 )
@@ -18,32 +20,68 @@ import (
 // interruptGrace is the time in which work that does not wait for a pipe notices an interrupt.
 const interruptGrace = 200 * time.Millisecond
 
-// backupReader reads the backup in stdin if that is not nil, and otherwise the one at path.
-type backupReader func(ctx context.Context, path string, stdin io.Reader) (*backup.File, error)
+// backupReader is backup.OpenStream for a command that needs the rows, and backup.Verify for another.
+type backupReader func(ctx context.Context, name string, r io.Reader) (*backup.File, error)
 
-// openBackup is the backupReader for a command that needs the rows.
-func openBackup(ctx context.Context, path string, stdin io.Reader) (*backup.File, error) {
-	if stdin != nil {
-		return backup.OpenStream(ctx, "stdin", stdin)
+// openBackup reads the backup in stdin if that is not nil, and otherwise the one at a path or a URL.
+func (s *storage) openBackup(ctx context.Context, location string, stdin io.Reader, needsRows bool) (*backup.File, error) {
+	read := backupReader(backup.Verify)
+	if needsRows {
+		read = backup.OpenStream
 	}
-	return backup.Open(ctx, path)
-}
-
-// verifyBackup is the backupReader that keeps no copy of a pipe.
-func verifyBackup(ctx context.Context, path string, stdin io.Reader) (*backup.File, error) {
 	if stdin != nil {
-		return backup.Verify(ctx, "stdin", stdin)
+		return s.decrypting(ctx, "stdin", stdin, read)
 	}
-	f, err := os.Open(path)
+	in, err := s.openInput(ctx, location)
 	if err != nil {
 		return nil, err
 	}
-	defer func() { _ = f.Close() }() // it was only read
-	return backup.Verify(ctx, path, f)
+	defer func() { _ = in.Close() }() // it was only read
+	if needsRows && isPlainFile(in) {
+		return backup.Open(ctx, location)
+	}
+	return s.decrypting(ctx, location, in, read)
+}
+
+func (s *storage) openInput(ctx context.Context, location string) (io.ReadCloser, error) {
+	if !bucket.IsURL(location) {
+		return os.Open(location)
+	}
+	store, name, err := s.openObject(location)
+	if err != nil {
+		return nil, err
+	}
+	return store.Get(ctx, name)
+}
+
+func (s *storage) decrypting(ctx context.Context, name string, in io.Reader, read backupReader) (*backup.File, error) {
+	if isPlainFile(in) {
+		return read(ctx, name, in)
+	}
+	plain, err := s.identities.Decrypt(in)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", name, err)
+	}
+	return read(ctx, name, plain)
+}
+
+// isPlainFile reports whether the rest of an input is a regular file that is not encrypted, and so needs no copy.
+func isPlainFile(in io.Reader) bool {
+	f, ok := in.(*os.File)
+	if !ok {
+		return false
+	}
+	if info, err := f.Stat(); err != nil || !info.Mode().IsRegular() {
+		return false
+	}
+	at, err := f.Seek(0, io.SeekCurrent)
+	start := make([]byte, len(archive.AgeMagic))
+	_, _ = f.ReadAt(start, at) // a short file is not encrypted
+	return err == nil && string(start) != archive.AgeMagic
 }
 
 // openBackups reads and verifies backups.
-func (a *app) openBackups(ctx context.Context, paths []string, read backupReader) (backup.Chain, error) {
+func (a *app) openBackups(ctx context.Context, from *storage, paths []string, needsRows bool) (backup.Chain, error) {
 	isStdin := func(path string) bool { return namesStream(path, 0) }
 	switch i := slices.IndexFunc(paths, isStdin); {
 	case i < 0:
@@ -58,7 +96,7 @@ func (a *app) openBackups(ctx context.Context, paths []string, read backupReader
 		if isStdin(path) {
 			stdin = a.Stdin
 		}
-		f, err := untilInterrupted(ctx, func() (*backup.File, error) { return read(ctx, path, stdin) })
+		f, err := untilInterrupted(ctx, func() (*backup.File, error) { return from.openBackup(ctx, path, stdin, needsRows) })
 		if err != nil {
 			files.Close()
 			if ctx.Err() != nil || errors.Is(err, backup.ErrNoRoom) {
@@ -74,13 +112,16 @@ func (a *app) openBackups(ctx context.Context, paths []string, read backupReader
 	return files, nil
 }
 
-// backupError adds the hint to an error about backup files.
+// backupError adds the hint to an error about backup files or their storage.
 func backupError(err error) error {
+	if explained := storageError(err); explained != nil {
+		return explained
+	}
 	switch {
 	case errors.Is(err, backup.ErrChain):
 		return shell.WithHint(shell.WithCode(shell.ExitConfig, err), "name the full backup first, then its incremental backups, oldest first; `tidal backup list` shows checksums")
 	case errors.Is(err, backup.ErrNotBackup):
-		return shell.WithHint(err, "`tidal backup create` writes backups; decrypt or unpack the file first if it was stored that way")
+		return shell.WithHint(err, "`tidal backup create` writes backups; decrypt or unpack the file first if another program has stored it")
 	case errors.Is(err, backup.ErrTruncated), errors.Is(err, backup.ErrDamaged):
 		return shell.WithHint(err, "fetch the file again, or use another backup")
 	case errors.Is(err, backup.ErrSeveral):

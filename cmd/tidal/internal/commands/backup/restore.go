@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/urfave/cli/v2"
 
@@ -17,16 +18,20 @@ import (
 
 func (a *app) backupRestoreCommand() *cli.Command {
 	return &cli.Command{
-		Name:      "restore",
-		Usage:     "restore tables from a backup into a running cluster",
-		UsageText: "tidal backup restore FILE|- [INCREMENTAL…] [--table NAME] [--exclude NAME] [--as NAME] [--replicas N] [--no-grants]",
+		Name:  "restore",
+		Usage: "restore tables from a backup or an archive into a running cluster",
+		UsageText: "tidal backup restore FILE|- [INCREMENTAL…] [--table NAME] [--exclude NAME] [--as NAME] [--replicas N] [--no-grants]\n" +
+			"tidal backup restore ARCHIVE --identity FILE [--to MOMENT] [--table NAME] [--as NAME]",
 		Description: "All files and all target tables are checked before the first write. A table that holds other data is refused\n" +
 			"with exit code 7. After an interruption, the same command continues. Keep clients away from a table until it\n" +
 			"is restored: their rows are never overwritten, and may stop the restore. Rows get new versions. If the backup\n" +
 			"lacks a table, the others are restored and the exit code is 10.\n\n" +
 			"A history table is closed to clients until it is complete. Its rows keep their revisions, and it opens at one that\n" +
-			"it never had. Unless --table or --as is given, clients without grants get those of the backup.",
-		Flags: append(shell.ConnectFlags(), shell.OutputFlag(),
+			"it never had. Unless --table or --as is given, clients without grants get those of the backup.\n\n" +
+			"An archive is s3://BUCKET/PREFIX or a directory. It is restored up to its end, or up to --to. A version or a revision\n" +
+			"needs --table.\n\n" + shell.MomentsText,
+		Flags: append(slices.Concat(shell.ConnectFlags(), readFlags()), shell.OutputFlag(),
+			&cli.StringFlag{Name: "to", Usage: "restore an archive as the cluster was at this `MOMENT`", DefaultText: "the archive's end"},
 			&cli.StringSliceFlag{Name: "table", Usage: "restore only the table `NAME` (may be repeated)"},
 			&cli.StringSliceFlag{Name: "exclude", Usage: "leave the table `NAME` out (may be repeated)"},
 			&cli.StringFlag{Name: "as", Usage: "restore a single table under another `NAME`"},
@@ -45,6 +50,10 @@ func (a *app) backupRestore(c *cli.Context) error {
 	if err = cmp.Or(err, checkRestoreFlags(c)); err != nil {
 		return err
 	}
+	moment, err := readTarget(c, selected)
+	if err != nil {
+		return err
+	}
 	target, err := a.Target(c)
 	if err != nil {
 		return err
@@ -55,50 +64,101 @@ func (a *app) backupRestore(c *cli.Context) error {
 	}
 	defer cl.Close()
 	a.Notef("cluster %s", target)
-	files, err := a.openBackups(c.Context, paths, openBackup)
+	from, found, err := a.findArchive(c, paths)
+	var saved *savedCluster
+	switch {
+	case err != nil:
+	case found != nil:
+		saved, err = a.readArchive(c, from, found, moment)
+	case c.IsSet("to"):
+		err = shell.Usagef("backup restore: --to needs an archive, and %s is none", paths[0])
+	default:
+		saved, err = a.readFiles(c, from, paths, selected)
+	}
 	if err != nil {
 		return err
 	}
-	defer files.Close()
-	sources, err := restoreSources(c, files, selected)
+	defer saved.close()
+	return a.restore(c, saved, registryRestore{cl: cl, target: target})
+}
+
+// savedCluster is the content of a chain of backups, or of an archive at a moment.
+type savedCluster struct {
+	backup.Header // only its certificates and marks
+
+	sources []backup.Source
+	rows    map[string]int64 // of the sources for which that is known
+	access  []api.Access
+	out     restoreOut // the gaps
+	again   string     // words for the hint about continuing, or ""
+	result  error      // of a restore that has succeeded
+	close   func()
+}
+
+func (a *app) readFiles(c *cli.Context, from *storage, paths []string, selected selection) (*savedCluster, error) {
+	files, err := a.openBackups(c.Context, from, paths, true)
 	if err != nil {
-		return err
+		return nil, err
+	}
+	sources, err := files.Sources(selected.only)
+	if err != nil {
+		files.Close()
+		return nil, backupError(shell.WithHint(err, "`tidal backup list` lists its tables"))
 	}
 	a.noteLimits(files, selected)
 	last := files[len(files)-1]
-	access := last.Access
-	if len(access) > 0 && (c.Bool("no-grants") || c.IsSet("table") || c.IsSet("as")) {
-		a.Notef("left out: the grants of %s", shell.Quantity(len(access), "client"))
-		access = nil
+	saved := &savedCluster{
+		Header: last.Header, access: last.Access, rows: map[string]int64{}, close: files.Close,
+		sources: slices.DeleteFunc(sources, func(s backup.Source) bool { return !selected.has(s.Name) }),
+		out:     restoreOut{Missing: selected.gaps(last.Missing), Stale: selected.gaps(last.Stale), LeftOut: selected.gaps(files.LeftOut())},
 	}
-	progress, registry := a.NewProgressLine(), registryRestore{cl: cl, target: target}
-	all := backup.Restoration{Sources: sources, Access: access}
+	for _, t := range last.Tables {
+		if !t.Incremental {
+			saved.rows[t.Name] = t.Rows
+		}
+	}
+	if len(saved.out.Missing) > 0 {
+		saved.result = partialError(last.Name, saved.out.Missing)
+	}
+	return saved, nil
+}
+
+func (a *app) restore(c *cli.Context, saved *savedCluster, registry registryRestore) error {
+	progress := a.NewProgressLine()
+	for _, s := range saved.sources {
+		progress.SetTotal(cmp.Or(c.String("as"), s.Name), saved.rows[s.Name])
+	}
+	if err := renameSources(c, saved.sources); err != nil {
+		return err
+	}
+	all := backup.Restoration{Sources: saved.sources, Access: saved.access}
+	if len(all.Access) > 0 && (c.Bool("no-grants") || c.IsSet("table") || c.IsSet("as")) {
+		a.Notef("left out: the grants of %s", shell.Quantity(len(all.Access), "client"))
+		all.Access = nil
+	}
 	if !c.IsSet("table") {
-		registry.choose(&last.Header)
+		registry.choose(&saved.Header)
 	}
-	if last.Marks != nil {
-		all.Reached = last.Marks.Reached
+	if saved.Marks != nil {
+		all.Reached = saved.Marks.Reached
 	}
-	if last.Marks != nil && !c.IsSet("table") && !c.IsSet("as") {
-		all.Defaults = last.Marks.Defaults
+	if saved.Marks != nil && !c.IsSet("table") && !c.IsSet("as") {
+		all.Defaults = saved.Marks.Defaults
 		all.Defaults.NoAccess = all.Defaults.NoAccess && !c.Bool("no-grants")
 	}
 	if all.Defaults.NoAccess {
 		a.Notef("as in the backup, a client without grants will reach no table")
 	}
-	restored, granted, err := backup.RestoreAfter(c.Context, cl, all, progress.Show, registry.restore)
+	restored, granted, err := backup.RestoreAfter(c.Context, registry.cl, all, progress.Show, registry.restore)
 	took := progress.End()
 	if err != nil {
-		return restoreError(fmt.Errorf("restore: %w", err))
+		return restoreError(fmt.Errorf("restore: %w", err), saved.again)
 	}
 	a.Notef("restored %s in %s", shell.Quantity(len(restored), "table"), took)
 	a.noteGrants(&granted)
 	registry.report(c.Context, a)
-	out := restoreOut{Tables: restored, Grants: granted, Missing: selected.gaps(last.Missing), Stale: selected.gaps(last.Stale), LeftOut: selected.gaps(files.LeftOut())}
-	if err = a.writeRestored(&out, shell.Format(c)); err != nil || len(out.Missing) == 0 {
-		return err
-	}
-	return partialError(last.Name, out.Missing)
+	saved.out.Tables, saved.out.Grants = restored, granted
+	return cmp.Or(a.writeRestored(&saved.out, shell.Format(c)), saved.result)
 }
 
 // restoreOut is the JSON output of restore.
@@ -108,6 +168,7 @@ type restoreOut struct {
 	Stale   []backup.Gap          `json:"stale,omitempty"`
 	LeftOut []backup.Gap          `json:"left_out,omitempty"`
 	Grants  backup.RestoredAccess `json:"grants,omitzero"`
+	Time    time.Time             `json:"time,omitzero"` // to which an archive was restored
 }
 
 func (a *app) noteGrants(g *backup.RestoredAccess) {
@@ -148,15 +209,10 @@ func checkRestoreFlags(c *cli.Context) error {
 	return nil
 }
 
-// restoreSources applies the selection, --as and --replicas.
-func restoreSources(c *cli.Context, files backup.Chain, selected selection) ([]backup.Source, error) {
-	sources, err := files.Sources(selected.only)
-	if err != nil {
-		return nil, backupError(shell.WithHint(err, "`tidal backup list` lists its tables"))
-	}
-	sources = slices.DeleteFunc(sources, func(s backup.Source) bool { return !selected.has(s.Name) })
+// renameSources applies --as and --replicas.
+func renameSources(c *cli.Context, sources []backup.Source) error {
 	if c.IsSet("as") && len(sources) != 1 {
-		return nil, shell.WithHint(shell.Usagef("backup restore: --as renames one table, and %d are selected", len(sources)), "select one with --table")
+		return shell.WithHint(shell.Usagef("backup restore: --as renames one table, and %d are selected", len(sources)), "select one with --table")
 	}
 	for i, s := range sources {
 		sources[i].Name, sources[i].Replicas = cmp.Or(c.String("as"), s.Name), cmp.Or(c.Int("replicas"), s.Replicas)
@@ -164,10 +220,10 @@ func restoreSources(c *cli.Context, files backup.Chain, selected selection) ([]b
 			sources[i].ReadOnly, sources[i].Limits = false, api.TableLimits{}
 		}
 	}
-	return sources, nil
+	return nil
 }
 
-func restoreError(err error) error {
+func restoreError(err error, again string) error {
 	switch {
 	case errors.Is(err, backup.ErrOccupied):
 		return shell.WithHint(shell.WithCode(shell.ExitRefused, err), "restore it under another name with --table and --as, leave it out with --exclude, or drop it first with `tidal tables drop`")
@@ -176,7 +232,7 @@ func restoreError(err error) error {
 	case api.CodeOf(err) == api.CodeNotEnoughNodes:
 		return shell.WithHint(err, "start more nodes, or lower the count with --replicas")
 	case shell.HintOf(err) == "" && shell.CodeOf(err) != shell.ExitAuth:
-		return shell.WithHint(err, "run the same command again to continue")
+		return shell.WithHint(err, "run the same command again"+again+" to continue")
 	}
 	return err
 }

@@ -15,11 +15,11 @@ func (a *app) rowsListCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "list",
 		Usage:     "print rows in the order of their keys",
-		UsageText: "tidal rows list TABLE [--prefix P] [--limit N] [--keys-only] [--count] [-o wide|json|ndjson]",
+		UsageText: "tidal rows list TABLE [--prefix P] [--limit N] [--keys-only] [--count] [--at MOMENT] [-o wide|json|ndjson]",
 		Description: "Rows are read in pages; each page is a consistent snapshot. -o ndjson prints the input format of `tidal\n" +
 			"rows load`. The table format shortens long values, and -o wide does not. Binary keys and values are\n" +
 			"quoted; in JSON, binary values are base64.\n\n" +
-			"In a history table, --at shows all rows at one moment, and --count prints only their number.",
+			"In a history table, --at shows all rows at one moment, and --count prints only their number.\n\n" + shell.MomentsText,
 		Flags: append(shell.RowFlags(), shell.ConsistencyFlag(), shell.FormatFlag(shell.FormatTable, shell.FormatWide, shell.FormatJSON, shell.FormatLines),
 			&cli.StringFlag{Name: "prefix", Usage: "only keys that begin with `P`"},
 			&cli.StringFlag{Name: "from", Usage: "only keys from `KEY` on"},
@@ -28,7 +28,7 @@ func (a *app) rowsListCommand() *cli.Command {
 			&cli.IntFlag{Name: "limit", Usage: "at most `N` rows; 0 for all"},
 			&cli.BoolFlag{Name: "keys-only", Usage: "leave the values out"},
 			&cli.BoolFlag{Name: "count", Usage: "print the number of rows instead"},
-			&cli.StringFlag{Name: "at", Usage: "read the table as it was at this `VERSION`, or now"},
+			atFlag(),
 		),
 		Action: a.rowsList,
 	}
@@ -54,27 +54,24 @@ func (a *app) rowsList(c *cli.Context) error {
 	if c.Bool("count") && (o.Limit > 0 || o.KeysOnly) {
 		return shell.Usagef("--count excludes --limit and --keys-only")
 	}
-	now := c.String("at") == "now"
-	if !now {
-		if o.At, err = versionFlag(c, "at"); err != nil {
-			return err
-		}
+	at, err := shell.Moment(c, "at")
+	if err != nil {
+		return err
 	}
 	cl, err := a.Connect(c)
 	if err != nil {
 		return err
 	}
 	defer cl.Close()
-	if now {
-		if o.At, err = cl.CurrentVersion(c.Context, args[0]); err != nil {
+	if c.IsSet("at") {
+		if o.At, err = a.resolve(c.Context, cl, args[0], at); err != nil {
 			return fmt.Errorf("list the rows of table %s: %w", args[0], err)
 		}
-		a.Notef("table %s at version %s", args[0], o.At)
 	}
 	if c.Bool("count") {
 		return a.rowsCount(c, cl, args[0], o)
 	}
-	l := rowLister{a: a, table: args[0], format: format, keysOnly: o.KeysOnly}
+	l := a.newRowLister(args[0], format, o.KeysOnly)
 	for row, err := range cl.Rows(c.Context, args[0], o) {
 		if err == nil {
 			err = l.add(&row)
@@ -83,7 +80,7 @@ func (a *app) rowsList(c *cli.Context) error {
 			return fmt.Errorf("list the rows of table %s: %w", args[0], err)
 		}
 	}
-	return l.flush(true)
+	return l.finish()
 }
 
 // rowsCount prints a number, which is also JSON.
@@ -96,19 +93,26 @@ func (a *app) rowsCount(c *cli.Context, cl *client.Client, table string, o clien
 	return err
 }
 
-// rowLister prints rows as they arrive. It aligns them in blocks, to bound its memory.
+// rowLister prints rows as they arrive.
 type rowLister struct {
 	a        *app
 	table    string
 	format   string
-	rows     []rowOut
-	cells    [][]string
-	began    bool
 	keysOnly bool
+	rows     []rowOut
+	lines    blockTable
 }
 
-// alignedRows is the number of rows that are aligned together.
-const alignedRows = 1000
+func (a *app) newRowLister(table, format string, keysOnly bool) *rowLister {
+	headings := []string{"KEY", "VALUE"}
+	if format == shell.FormatWide {
+		headings = []string{"KEY", "ETAG", "SIZE", "VALUE"}
+	}
+	if keysOnly {
+		headings = headings[:len(headings)/2]
+	}
+	return &rowLister{a: a, table: table, format: format, keysOnly: keysOnly, lines: blockTable{a: a, headings: headings}}
+}
 
 func (l *rowLister) add(row *api.Row) error {
 	if l.keysOnly {
@@ -124,13 +128,18 @@ func (l *rowLister) add(row *api.Row) error {
 		out.setValue(row.Value)
 		l.rows = append(l.rows, out)
 		return nil
+	case shell.FormatWide:
+		return l.lines.add(shell.Printable(row.Key), api.ETag(row.Version), strconv.Itoa(len(row.Value)), shownValue(row.Value, l.format))
 	}
-	cells := []string{shell.Printable(row.Key), shell.Clipped(shell.Printable(string(row.Value)))}
-	if l.format == shell.FormatWide {
-		cells = []string{shell.Printable(row.Key), api.ETag(row.Version), strconv.Itoa(len(row.Value)), shell.Printable(string(row.Value))}
+	return l.lines.add(shell.Printable(row.Key), shownValue(row.Value, l.format))
+}
+
+// shownValue returns a value for a table's cell. Only the wide format has all of a long one.
+func shownValue(value []byte, format string) string {
+	if format == shell.FormatWide {
+		return shell.Printable(string(value))
 	}
-	l.cells = append(l.cells, cells)
-	return l.flush(false)
+	return shell.Clipped(shell.Printable(string(value)))
 }
 
 // addKey is add for a row without its value. No format can be loaded as a row with an empty value.
@@ -144,34 +153,18 @@ func (l *rowLister) addKey(row *api.Row) error {
 		l.rows = append(l.rows, namedRow(l.table, row.Key, row.Version))
 		return nil
 	case shell.FormatWide:
-		l.cells = append(l.cells, []string{shell.Printable(row.Key), api.ETag(row.Version)})
-	default:
-		l.cells = append(l.cells, []string{shell.Printable(row.Key)})
+		return l.lines.add(shell.Printable(row.Key), api.ETag(row.Version))
 	}
-	return l.flush(false)
+	return l.lines.add(shell.Printable(row.Key))
 }
 
-// flush prints the buffered rows if the block is full or all is set.
-func (l *rowLister) flush(all bool) error {
-	switch {
-	case l.format == shell.FormatLines:
+// finish prints the rows that are still buffered.
+func (l *rowLister) finish() error {
+	switch l.format {
+	case shell.FormatLines:
 		return nil
-	case l.format == shell.FormatJSON:
-		return l.a.WriteJSON(map[string]any{"rows": append([]rowOut{}, l.rows...)})
-	case !all && len(l.cells) < alignedRows, l.began && len(l.cells) == 0:
-		return nil
+	case shell.FormatJSON:
+		return l.a.WriteJSON(map[string][]rowOut{"rows": append([]rowOut{}, l.rows...)})
 	}
-	headings := []string{"KEY", "VALUE"}
-	if l.format == shell.FormatWide {
-		headings = []string{"KEY", "ETAG", "SIZE", "VALUE"}
-	}
-	if l.keysOnly {
-		headings = headings[:len(headings)/2]
-	}
-	if l.began {
-		headings, l.cells = l.cells[0], l.cells[1:]
-	}
-	err := l.a.WriteTable(headings, l.cells)
-	l.cells, l.began = nil, true
-	return err
+	return l.lines.flush()
 }

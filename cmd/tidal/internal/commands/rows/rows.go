@@ -42,18 +42,19 @@ func Command(sh shell.App) *cli.Command {
 			{
 				Name:      "get",
 				Usage:     "print a row's value, byte for byte",
-				UsageText: "tidal rows get TABLE KEY [-o wide|json] [--consistency local]",
+				UsageText: "tidal rows get TABLE KEY [--at MOMENT] [--expiry] [-o wide|json] [--consistency local]",
 				Description: "-o wide and -o json add the row's version, for --if-match. A binary value is then quoted, or base64 in\n" +
-					"JSON.",
-				Flags:  append(shell.RowFlags(), shell.ConsistencyFlag(), shell.FormatFlag(shell.FormatTable, shell.FormatWide, shell.FormatJSON)),
+					"JSON. --expiry implies -o wide.\n\n" + shell.MomentsText,
+				Flags:  append(shell.RowFlags(), atFlag(), expiryFlag(), shell.ConsistencyFlag(), shell.FormatFlag(shell.FormatTable, shell.FormatWide, shell.FormatJSON)),
 				Action: a.rowsGet,
 			},
 			{
-				Name:      "head",
-				Usage:     "print a row's version and size",
-				UsageText: "tidal rows head TABLE KEY [--consistency local]",
-				Flags:     append(shell.RowFlags(), shell.ConsistencyFlag(), shell.OutputFlag()),
-				Action:    a.rowsHead,
+				Name:        "head",
+				Usage:       "print a row's version and size",
+				UsageText:   "tidal rows head TABLE KEY [--at MOMENT] [--expiry] [--consistency local]",
+				Description: shell.MomentsText,
+				Flags:       append(shell.RowFlags(), atFlag(), expiryFlag(), shell.ConsistencyFlag(), shell.OutputFlag()),
+				Action:      a.rowsHead,
 			},
 			{
 				Name:      "delete",
@@ -69,6 +70,8 @@ func Command(sh shell.App) *cli.Command {
 			},
 			a.rowsListCommand(),
 			a.rowsWatchCommand(),
+			a.rowsLogCommand(),
+			a.rowsRevertCommand(),
 			a.rowsTxnCommand(),
 			a.rowsLoadCommand(),
 		},
@@ -142,6 +145,8 @@ type rowOut struct {
 	Owner     string  `json:"owner,omitempty"`
 	Lag       *uint64 `json:"lag,omitempty"`
 
+	*expiryOut // nil unless it is wanted
+
 	Value  *string `json:"value,omitempty"`        // for valid UTF-8
 	Base64 []byte  `json:"value_base64,omitempty"` // for other values
 }
@@ -188,6 +193,9 @@ func (a *app) rowTable(out *rowOut, more ...string) error {
 	}
 	headings := []string{"ETAG", "SIZE", "NODE", "OWNER", "LAG"}
 	cells := []string{out.ETag, size, shell.OrDash(out.Node), shell.OrDash(out.Owner), lag}
+	if out.expiryOut != nil {
+		headings, cells = append(headings, "LEASE", "TTL", "LEFT"), append(cells, out.cells()...)
+	}
 	if len(more) > 0 {
 		headings = append(headings, "VALUE")
 	}
@@ -230,17 +238,19 @@ func (a *app) rowsPut(c *cli.Context) error {
 
 func (a *app) rowsGet(c *cli.Context) error {
 	format := shell.Format(c)
-	args, row, err := a.readRow(c, (*client.Client).Get)
+	if format == shell.FormatTable && c.Bool("expiry") {
+		format = shell.FormatWide
+	}
+	out, row, err := a.readRow(c, (*client.Client).Get)
 	if err != nil {
 		return err
 	}
 	switch {
 	case row.Lag == api.UnknownLag:
-		a.Notef("node %s follows no owner of table %s, so its lag is unknown", row.Node, args[0])
+		a.Notef("node %s follows no owner of table %s, so its lag is unknown", row.Node, out.Table)
 	case row.Lag > 0:
-		a.Notef("node %s lacks %s of table %s", row.Node, shell.Quantity(row.Lag, "entry"), args[0])
+		a.Notef("node %s lacks %s of table %s", row.Node, shell.Quantity(row.Lag, "entry"), out.Table)
 	}
-	out := newRowOut(args[0], args[1], &row)
 	switch format {
 	case shell.FormatTable:
 		_, err = a.Stdout.Write(row.Value)
@@ -253,11 +263,10 @@ func (a *app) rowsGet(c *cli.Context) error {
 }
 
 func (a *app) rowsHead(c *cli.Context) error {
-	args, row, err := a.readRow(c, (*client.Client).Head)
+	out, _, err := a.readRow(c, (*client.Client).Head)
 	if err != nil {
 		return err
 	}
-	out := newRowOut(args[0], args[1], &row)
 	if shell.Format(c) == shell.FormatJSON {
 		return a.WriteJSON(out)
 	}
@@ -291,25 +300,39 @@ func (a *app) rowsDelete(c *cli.Context) error {
 func (a *app) readRow(
 	c *cli.Context,
 	read func(cl *client.Client, ctx context.Context, table, key string, o client.ReadOptions) (client.Row, error),
-) ([]string, client.Row, error) {
+) (out rowOut, row client.Row, _ error) {
 	args, err := rowArgs(c)
 	if err != nil {
-		return nil, client.Row{}, err
+		return out, row, err
 	}
 	o, err := shell.ReadOptions(c)
 	if err != nil {
-		return nil, client.Row{}, err
+		return out, row, err
+	}
+	at, err := shell.Moment(c, "at")
+	if err != nil {
+		return out, row, err
 	}
 	cl, err := a.Connect(c)
 	if err != nil {
-		return nil, client.Row{}, err
+		return out, row, err
 	}
 	defer cl.Close()
-	row, err := read(cl, c.Context, args[0], args[1], o)
-	if err != nil {
-		err = fmt.Errorf("%s %s/%s: %w", c.Command.Name, args[0], args[1], err)
+	var expiry *expiryOut
+	if c.IsSet("at") || c.Bool("expiry") {
+		row, expiry, err = a.readAt(c, cl, args[0], args[1], at)
+	} else {
+		row, err = read(cl, c.Context, args[0], args[1], o)
 	}
-	return args, row, err
+	if err != nil {
+		return out, row, fmt.Errorf("%s %s/%s: %w", c.Command.Name, args[0], args[1], err)
+	}
+	out = newRowOut(args[0], args[1], &row)
+	out.expiryOut = expiry
+	if c.IsSet("at") || c.Bool("expiry") {
+		out.Lag = nil // a fixed version has none
+	}
+	return out, row, nil
 }
 
 // rowArgs returns the arguments TABLE KEY and more, after checking the first two.

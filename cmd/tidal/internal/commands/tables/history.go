@@ -1,44 +1,116 @@
 package tables
 
 import (
+	"context"
 	"fmt"
+	"strings"
+	"time"
 
 	"github.com/urfave/cli/v2"
 
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
+	"tidal/node/client"
+	"tidal/node/unstable/duration"
 )
 
 func (a *app) tablesHistoryCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "history",
-		Usage:     "turn a table's history on, or change its retention",
-		UsageText: "tidal tables history NAME RETENTION",
+		Usage:     "turn a table's history on, or change how long it is kept",
+		UsageText: "tidal tables history NAME [RETENTION] [--keep DURATION]\ntidal tables history --default --keep DURATION",
 		Description: "A history table counts revisions, and has watches, transactions, leases and the etcd API. RETENTION is the time\n" +
 			"for which past revisions are kept, above 10m, or \"manual\" if only clients compact. The table keeps its rows and is\n" +
-			"served throughout. History cannot be turned off again, and needs feature level 3.",
-		Flags:  append(shell.ConnectFlags(), shell.OutputFlag()),
+			"served throughout. History cannot be turned off again, and needs feature level 3.\n\n" +
+			"--keep keeps revisions for `rows log`, `rows revert`, --at and the archive, even after a compaction. Watches and etcd's\n" +
+			"clients see the compaction as usual. It needs feature level 4.",
+		Flags: append(shell.ConnectFlags(), shell.OutputFlag(),
+			&cli.StringFlag{Name: "keep", Usage: "keep compacted revisions until they have this `DURATION` as their age: up to 365d, 0, or default"},
+			&cli.BoolFlag{Name: "default", Usage: "set the default of --keep for all history tables, also for the existing ones"}),
 		Action: a.tablesHistory,
 	}
 }
 
 func (a *app) tablesHistory(c *cli.Context) error {
-	args, err := shell.TableArgs(c, "NAME", "RETENTION")
+	change, err := keepChange(c)
 	if err != nil {
 		return err
 	}
-	name, history := args[0], api.History(args[1])
-	if _, err = history.Retention(); err != nil {
-		return shell.WithCode(shell.ExitUsage, err)
+	if c.Bool("default") {
+		return a.keepAll(c, change)
+	}
+	retention := "RETENTION"
+	if change.Keep != nil {
+		retention = "[RETENTION]"
+	}
+	args, err := shell.TableArgs(c, "NAME", retention)
+	if err != nil {
+		return err
+	}
+	var history api.History
+	if len(args) > 1 {
+		history = api.History(args[1])
+		if _, err = history.Retention(); err != nil {
+			return shell.WithCode(shell.ExitUsage, err)
+		}
 	}
 	cl, err := a.ConnectToChange(c)
 	if err != nil {
 		return err
 	}
 	defer cl.Close()
-	table, err := cl.SetHistory(c.Context, name, history)
+	table, err := setHistory(c.Context, cl, args[0], history, change)
 	if err != nil {
-		return fmt.Errorf("set the history of table %s: %w", name, err)
+		return fmt.Errorf("set the history of table %s: %w", args[0], err)
 	}
 	return a.printTable(shell.Format(c), table)
+}
+
+// setHistory applies the settings that are not zero. The one that can be undone comes first.
+func setHistory(ctx context.Context, cl *client.Client, name string, history api.History, change api.LimitsChange) (table api.Table, err error) {
+	if history == "" {
+		_, err = cl.CurrentVersion(ctx, name)
+	}
+	if api.CodeOf(err) == api.CodeNoHistory {
+		return table, err
+	}
+	if change.Keep != nil {
+		table, err = cl.SetLimits(ctx, name, change)
+	}
+	if err != nil || history == "" {
+		return table, err
+	}
+	return cl.SetHistory(ctx, name, history)
+}
+
+func (a *app) keepAll(c *cli.Context, change api.LimitsChange) error {
+	if _, err := shell.Args(c); err != nil {
+		return err
+	}
+	if change.Keep == nil {
+		return shell.Usagef("tables history: --default needs --keep")
+	}
+	cl, err := a.ConnectToChange(c)
+	if err != nil {
+		return err
+	}
+	defer cl.Close()
+	return a.limitAll(c, cl, change)
+}
+
+// keepChange reads --keep.
+func keepChange(c *cli.Context) (api.LimitsChange, error) {
+	text := c.String("keep")
+	keep, err := duration.Parse(text)
+	switch {
+	case !c.IsSet("keep"):
+		return api.LimitsChange{}, nil
+	case strings.EqualFold(text, "default"):
+		return api.LimitsChange{Keep: new(0)}, nil
+	case strings.EqualFold(text, "none"), err == nil && keep == 0:
+		return api.LimitsChange{Keep: new(api.NoLimit)}, nil
+	case err != nil || keep < time.Second || keep > api.MaxKeep*time.Second:
+		return api.LimitsChange{}, shell.BadDuration(c, "keep", "a duration from 1s to 365d, 0, or default")
+	}
+	return api.LimitsChange{Keep: new(int(keep / time.Second))}, nil
 }

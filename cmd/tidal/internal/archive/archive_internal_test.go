@@ -1,0 +1,264 @@
+//go:build unix
+
+package archive
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"tidal/cmd/tidal/internal/bucket"
+	"tidal/node/api"
+	"tidal/node/client"
+)
+
+func only(table string) func(string) bool { return func(name string) bool { return name == table } }
+
+func TestMomentsFollowTablesThatAreCreatedSwitchedDroppedAndCreatedAgain(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	s.create("h", "1h")
+	s.create("plain", "")
+	s.put("plain", "k", "base")
+	early := s.now()
+	r := s.begin()
+	first := s.put("h", "k", "1")
+	s.put("plain", "k", "later")
+	moments := map[time.Time]string{s.now(): "h: k=1 plain: k=base"}
+	s.put("h", "k", "2")
+	s.create("new", "1h")
+	s.step(r)
+	s.put("new", "k", "n")
+	moments[s.now()] = "h: k=2 new: k=n plain: k=base"
+	s.step(r)
+	_, err := s.cl.SetHistory(t.Context(), "plain", "1h")
+	s.check(errors.Join(err, s.cl.DropTable(t.Context(), "h")))
+	s.step(r)
+	moments[s.now()] = "new: k=n plain: k=later"
+	s.create("h", "2h")
+	last := s.put("h", "again", "3")
+	s.step(r)
+	r.close(t.Context())
+	for at, want := range moments {
+		for _, source := range s.expect(Target{Time: at}, want).Sources {
+			if source.History != "" && source.Revision < int64(last.Index) {
+				t.Errorf("table %s would open above revision %d, and the archive has seen %d", source.Name, source.Revision, last.Index)
+			}
+		}
+	}
+	s.expect(Target{}, "h: again=3 new: k=n plain: k=later")
+	s.expect(Target{Version: first, Has: only("h")}, "h: k=1")
+	s.expect(Target{Version: api.Version{Index: last.Index}, Has: only("h")}, "h: again=3")
+	for _, target := range []Target{{Time: early}, {Time: s.now()}, {Version: api.Version{Table: first.Table, Index: 99}, Has: only("h")}} {
+		if _, err = s.prepare(target); !errors.Is(err, ErrNoMoment) {
+			t.Errorf("%+v: %v", target, err)
+		}
+	}
+}
+
+func TestMomentInAGapOfOneTableIsReportedAndSparesTheOthers(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	s.create("a", "1h")
+	s.create("b", "1h")
+	r := s.begin()
+	s.put("a", "k", "1")
+	before := s.now()
+	s.step(r)
+	s.put("a", "k", "2")
+	s.put("b", "k", "2")
+	within := s.now()
+	s.check(s.cl.Reach(t.Context(), []api.Reached{{Table: "a", Revision: 1000}})) // it discards the past at once
+	s.put("a", "k", "3")
+	s.step(r)
+	s.expect(Target{Time: before}, "a: k=1 b:")
+	s.expect(Target{Time: within}, "a: k=1 b: k=2 !a")
+	s.expect(Target{}, "a: k=3 b: k=2")
+	if gaps := s.archiver.Health().Gaps; gaps != 1 {
+		t.Errorf("%d gaps are counted", gaps)
+	}
+}
+
+func TestEarlierMomentHasItsGrantsAndLeasesAndTheNewestRevocations(t *testing.T) {
+	t.Parallel()
+	s, ctx := newSite(t), t.Context()
+	s.create("h", "1h")
+	r := s.begin()
+	lease, err := s.cl.GrantLease(ctx, "h", 77*time.Second)
+	s.check(err)
+	_, err = s.cl.Put(ctx, "h", "k", []byte("v"), client.WriteOptions{Lease: lease.ID})
+	s.check(err)
+	at := s.now()
+	_, err = s.cl.RevokeGrants(ctx, "app", api.AccessRevocation{All: true})
+	s.check(errors.Join(err, s.cl.RevokeLease(ctx, "h", lease.ID), s.cl.Revoke(ctx, api.Revocation{Serial: strings.Repeat("1f", 16)})))
+	s.create("later", "1h")
+	s.step(r)
+	r.close(ctx)
+	then, now := s.expect(Target{Time: at}, "h: k=v"), s.expect(Target{}, "h: later:")
+	if !slices.Equal(then.Sources[0].Leases, []api.LeaseTerm{{ID: lease.ID, TTL: 77}}) || len(now.Sources[0].Leases) > 0 {
+		t.Errorf("the leases are %v, and then %v", then.Sources[0].Leases, now.Sources[0].Leases)
+	}
+	if len(then.Access) != 0 || len(now.Access) != 1 || then.Certificates == nil || len(then.Certificates.Revoked) != 1 {
+		t.Errorf("the settings are %+v, and then %+v", then.Settings, now.Settings)
+	}
+	if len(then.Marks.Reached) != 1 || then.Marks.Reached[0].Table != "later" {
+		t.Errorf("the names that keep their revisions: %v", then.Marks.Reached)
+	}
+}
+
+func TestEachObjectThatIsDeletedTruncatedOrSwappedIsDetected(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	s.create("h", "1h")
+	r := s.begin()
+	for i := range 3 {
+		s.now()
+		s.put("h", "planted-key", fmt.Sprint("planted-value-", i))
+		s.create(fmt.Sprint("t", min(i, 1)), "1h")
+		s.step(r)
+	}
+	r.close(t.Context())
+	files, err := filepath.Glob(filepath.Join(s.dir, "*", "*", "*"))
+	s.check(err)
+	content := map[string][]byte{}
+	for _, file := range files {
+		content[file], err = os.ReadFile(file)
+		s.check(err)
+		if strings.Contains(string(content[file]), "planted") || (!strings.HasPrefix(string(content[file]), AgeMagic) && filepath.Base(file) != manifestName) {
+			t.Errorf("%s is not encrypted", file)
+		}
+	}
+	for i, file := range files {
+		damages := map[string][]byte{"deleted": nil, "emptied": {}, "truncated": content[file][:len(content[file])-1], "swapped": content[files[(i+1)%len(files)]]}
+		for how, damaged := range damages {
+			s.check(os.Remove(file))
+			if damaged != nil {
+				s.check(os.WriteFile(file, damaged, 0o600))
+			}
+			s.expectDetected(how+" "+filepath.Base(file), how == "deleted" && strings.Contains(file, "-last"))
+			s.check(os.WriteFile(file, content[file], 0o600))
+		}
+	}
+	if whole := s.expect(Target{}, "h: planted-key=planted-value-2 t0: t1:"); !whole.Closed || len(files) < 10 {
+		t.Errorf("the run has %d objects, and is closed: %t", len(files), whole.Closed)
+	}
+}
+
+// expectDetected checks a damaged archive. Without its empty last segment, a run only looks like that of a killed process.
+func (s *site) expectDetected(what string, onlyOpen bool) {
+	s.Helper()
+	snapshot, err := s.prepare(Target{})
+	unreachable, detected := errors.AsType[*UnreachableError](err)
+	if onlyOpen && err == nil && !snapshot.Closed {
+		return
+	}
+	if !detected {
+		s.Errorf("%s: %v", what, err)
+		return
+	}
+	a, err := Open(s.Context(), s.archiver.o.Store)
+	s.check(err)
+	if status, failed := a.Verify(s.Context(), s.readOptions()); failed != nil || status.Runs[0].Damage == "" {
+		s.Errorf("%s: verify reports %+v and %v", what, status, failed)
+	}
+	if unreachable.Last.IsZero() {
+		return
+	}
+	if _, err = s.prepare(Target{Time: unreachable.Last}); err != nil {
+		s.Errorf("%s: the moment that the error names: %v", what, err)
+	}
+}
+
+func TestAnotherRunMakesUpForADamagedOne(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	s.create("h", "1h")
+	runs := []*run{s.begin(), s.begin()}
+	s.put("h", "k", "v")
+	at := s.now()
+	for _, r := range runs {
+		s.step(r)
+	}
+	used := s.expect(Target{Time: at}, "h: k=v").Run
+	s.check(os.Remove(filepath.Join(s.dir, s.archiver.cluster.String(), used, "base-000001.age")))
+	if other := s.expect(Target{Time: at}, "h: k=v").Run; other == used || len(s.warnings) != 1 {
+		t.Errorf("run %s, with the warnings %q", other, s.warnings)
+	}
+}
+
+// flakyStore loses the answers to its puts, or the puts themselves.
+type flakyStore struct {
+	bucket.Store
+
+	stores, answers bool
+}
+
+func (f *flakyStore) Put(ctx context.Context, name string, content io.Reader, size int64) (err error) {
+	if f.stores {
+		err = f.Store.Put(ctx, name, content, size)
+	}
+	if !f.answers {
+		return errors.New("the bucket is down")
+	}
+	return err
+}
+
+func TestOutageOfTheBucketLosesNothingAndShowsInTheHealth(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	s.create("h", "1h")
+	store := &flakyStore{Store: s.archiver.o.Store, stores: true, answers: true}
+	s.archiver.o.Store = store
+	r := s.begin()
+	healthy := s.archiver.Health().Stored
+	for i, stores := range []bool{false, true, false} {
+		store.stores, store.answers = stores, false
+		s.put("h", fmt.Sprint("k", i), "v")
+		if err := r.round(t.Context(), true); err == nil || !s.archiver.Health().Stored.Equal(healthy) {
+			t.Errorf("during the outage: %v, %+v", err, s.archiver.Health())
+		}
+	}
+	store.stores, store.answers = true, true
+	s.step(r)
+	s.expect(Target{}, "h: k0=v k1=v k2=v")
+	if !s.archiver.Health().Stored.After(healthy) {
+		t.Error("the health has not recovered")
+	}
+}
+
+func TestRunsOverlapAndEndAtAnotherCluster(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	s.create("h", "1h")
+	s.archiver.o.Every, s.archiver.o.BaseEvery = 20*time.Millisecond, 300*time.Millisecond
+	ctx, stop := context.WithCancel(t.Context())
+	ended := make(chan error, 1)
+	go func() { ended <- s.archiver.Run(ctx) }()
+	var last string
+	s.await("three runs", func() bool {
+		last = time.Now().String()
+		s.put("h", "k", last)
+		bases, _ := filepath.Glob(filepath.Join(s.dir, "*", "*", "000000002-*"))
+		return len(bases) >= 3
+	})
+	stop()
+	s.check(<-ended)
+	s.expect(Target{}, "h: k="+last)
+	a, err := Open(t.Context(), s.archiver.o.Store)
+	s.check(err)
+	if status, failed := a.Status(t.Context()); failed != nil || len(status.Periods) != 1 {
+		t.Errorf("%+v, %v", status, failed)
+	}
+	other := newSite(t).archiver.o
+	other.Store = s.archiver.o.Store
+	if err = New(other).Run(t.Context()); !errors.Is(err, ErrOtherCluster) {
+		t.Errorf("the archiver of another cluster: %v", err)
+	}
+}

@@ -1,0 +1,211 @@
+package archive
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"tidal/cmd/tidal/internal/bucket"
+	"tidal/node/api"
+	"tidal/node/client"
+	"tidal/node/unstable/sleep"
+)
+
+const (
+	neededLevel = 4
+	// closeTimeout is the time for the last segment of a process that is told to stop.
+	closeTimeout = 15 * time.Second
+	// firstBaseRetry is the pause after a failed base. It doubles, because each attempt may leave parts behind.
+	firstBaseRetry = time.Minute
+	pruneEvery     = time.Hour
+)
+
+// Errors that end an archiver.
+var (
+	ErrOtherCluster = errors.New("the archive belongs to another cluster")
+	ErrLevel        = errors.New("an archive needs feature level 4")
+)
+
+// Options configure an Archiver.
+type Options struct {
+	Client     *client.Client
+	Store      bucket.Store
+	Recipients Recipients
+	Every      time.Duration // between two segments
+	BaseEvery  time.Duration
+	Keep       time.Duration // 0: no run is deleted
+	Rate       int64         // of bases and copies, as in backup.CreateOptions
+	Log        *slog.Logger
+}
+
+// Health is the progress of an Archiver. A time is zero until that step has first succeeded.
+type Health struct {
+	Stored       time.Time // up to which the bucket has the writes of all tables
+	Base         time.Time // at which the last base began
+	TablesBehind int
+	Gaps         int64 // times at which a table's changes were compacted before they were stored
+	Failures     int64
+}
+
+// Archiver keeps the archive of one cluster.
+type Archiver struct {
+	o       Options
+	cluster api.ClusterID
+
+	mu     sync.Mutex
+	health Health
+}
+
+// New returns an Archiver that does nothing until Run.
+func New(o Options) *Archiver { return &Archiver{o: o} }
+
+// Health may be called from any goroutine.
+func (a *Archiver) Health() Health {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.health
+}
+
+func (a *Archiver) report(change func(*Health)) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	change(&a.health)
+}
+
+// Run archives until ctx ends, and then stores a last segment. Once it has stored a base, it outlasts any outage of the
+// bucket or the cluster, and fails only if another cluster takes that one's place.
+func (a *Archiver) Run(ctx context.Context) error {
+	err := a.prepare(ctx)
+	var r *run
+	if err == nil {
+		r, err = a.beginRun(ctx)
+	}
+	switch {
+	case err != nil && ctx.Err() != nil:
+		return nil
+	case err != nil:
+		return err
+	}
+	var tasks sync.WaitGroup
+	defer tasks.Wait()
+	ctx, stop := context.WithCancelCause(ctx)
+	defer stop(nil)
+	if a.o.Keep > 0 {
+		tasks.Go(func() { a.keepPruning(ctx) })
+	}
+	for r != nil {
+		r = a.followUntilReplaced(ctx, r, &tasks, stop)
+	}
+	if cause := context.Cause(ctx); errors.Is(cause, ErrOtherCluster) {
+		return cause
+	}
+	return nil
+}
+
+// followUntilReplaced starts the segments of a run, and returns the next run once that has a segment. The two overlap, so
+// that no moment lies between them. It returns nil when ctx ends.
+func (a *Archiver) followUntilReplaced(ctx context.Context, r *run, tasks *sync.WaitGroup, stop context.CancelCauseFunc) *run {
+	following, replace := context.WithCancel(ctx)
+	defer replace()
+	tasks.Go(func() {
+		if err := r.follow(following); err != nil {
+			stop(err)
+		}
+	})
+	pause, retry := time.Until(r.began.Add(a.o.BaseEvery)), firstBaseRetry
+	for sleep.For(ctx, max(pause, a.o.Every)) {
+		next, err := a.beginRun(ctx)
+		if err == nil || ctx.Err() != nil {
+			return next
+		}
+		a.report(func(h *Health) { h.Failures++ })
+		a.o.Log.WarnContext(ctx, "the base has failed, and the last run goes on", "error", err, "retry_in", retry)
+		pause, retry = retry, min(2*retry, longestPause)
+	}
+	return nil
+}
+
+// prepare checks that the cluster and the store belong together.
+func (a *Archiver) prepare(ctx context.Context) error {
+	level, err := a.o.Client.Level(ctx)
+	if err != nil && api.CodeOf(err) != api.CodeNotFound {
+		return fmt.Errorf("ask for the feature level: %w", err)
+	}
+	if level.Level < neededLevel {
+		return fmt.Errorf("%w, and the cluster has level %d", ErrLevel, max(level.Level, 1))
+	}
+	status, err := a.o.Client.FreshStatus(ctx)
+	if err != nil {
+		return fmt.Errorf("list the tables: %w", err)
+	}
+	a.cluster = status.ClusterID
+	clusters, err := listClusters(ctx, a.o.Store)
+	if err != nil {
+		return err
+	}
+	if len(clusters) > 0 && !slices.Contains(clusters, a.cluster.String()) {
+		return fmt.Errorf("%w: it has the id %s, and cluster %s has %s", ErrOtherCluster, strings.Join(clusters, ", "), status.Cluster, a.cluster)
+	}
+	runs, err := listRuns(ctx, a.o.Store, a.cluster.String())
+	if err != nil {
+		return err
+	}
+	earliest, err := nextBase(ctx, runs, status.Time)
+	if pause := earliest.Sub(status.Time); err == nil && pause > 0 {
+		a.o.Log.WarnContext(ctx, "many archivers have crashed, so the next base waits", "pause", pause.Round(time.Second))
+		sleep.For(ctx, pause)
+	}
+	return errors.Join(err, ctx.Err())
+}
+
+// status returns the cluster's tables and time, as a quorum confirms them.
+func (a *Archiver) status(ctx context.Context) (api.Status, error) {
+	s, err := a.o.Client.FreshStatus(ctx)
+	if changed, ok := errors.AsType[*client.ChangedClusterError](err); ok {
+		s.ClusterID, err = changed.Got, nil
+	}
+	if err != nil {
+		return s, fmt.Errorf("list the tables: %w", err)
+	}
+	return s, a.checkCluster(s.ClusterID)
+}
+
+func (a *Archiver) checkCluster(id api.ClusterID) error {
+	if id != a.cluster {
+		return fmt.Errorf("%w: the id at the endpoints has changed from %s to %s", ErrOtherCluster, a.cluster, id)
+	}
+	return nil
+}
+
+func (a *Archiver) keepPruning(ctx context.Context) {
+	for again := true; again; again = sleep.For(ctx, min(pruneEvery, a.o.BaseEvery)) {
+		if err := a.prune(ctx); err != nil && ctx.Err() == nil {
+			a.o.Log.WarnContext(ctx, "old runs were not deleted", "error", err)
+		}
+	}
+}
+
+func (a *Archiver) prune(ctx context.Context) error {
+	status, err := a.status(ctx)
+	if err != nil {
+		return err
+	}
+	now := time.Now()
+	if status.Time.Before(now) { // one wrong clock must not delete the archive
+		now = status.Time
+	}
+	runs, err := listRuns(ctx, a.o.Store, a.cluster.String())
+	if err != nil {
+		return err
+	}
+	deleted, err := prune(ctx, runs, now.Add(-a.o.Keep), now)
+	for _, name := range deleted {
+		a.o.Log.InfoContext(ctx, "run deleted", "run", name)
+	}
+	return err
+}

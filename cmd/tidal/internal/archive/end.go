@@ -1,0 +1,96 @@
+package archive
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"time"
+
+	"tidal/node/api"
+	"tidal/node/backup"
+)
+
+// archiveEnd is the newest state that an archive knows.
+type archiveEnd struct {
+	Settings
+
+	time    time.Time
+	highest int64
+}
+
+// addEnd gives a snapshot the certificates and the revisions of the archive's end. All restores from an archive then count
+// from one revision and one time, so a later one opens its tables higher, whichever moment it goes back to.
+func (a *Archive) addEnd(ctx context.Context, s *Snapshot, o ReadOptions) error {
+	end, err := a.end(ctx, o)
+	if err != nil {
+		return err
+	}
+	s.Certificates = end.Certificates
+	if s.Certificates != nil {
+		s.Certificates.Time = end.time.Truncate(time.Second)
+	}
+	if s.Marks == nil {
+		s.Marks = &backup.Marks{}
+	}
+	if end.Marks != nil {
+		s.Marks.Reached = end.Marks.Reached
+	}
+	for i := range s.Sources {
+		source := &s.Sources[i]
+		if source.History != "" {
+			source.Revision, source.Time = max(source.Revision, end.highest), end.time
+			delete(end.History, source.Name)
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(end.History)) {
+		s.Marks.Reached = append(s.Marks.Reached, api.Reached{Table: name, Revision: end.highest + lostRevisions})
+	}
+	return nil
+}
+
+// end reads the newest segment that is undamaged and readable with the identities, and the last settings before it.
+func (a *Archive) end(ctx context.Context, o ReadOptions) (end archiveEnd, err error) {
+	for _, run := range a.usable() {
+		r := &runReader{storedRun: run, o: o}
+		for i := len(r.segments) - 1; i >= 0; i-- {
+			var next int
+			next, err = r.readEnd(ctx, i, &end)
+			_, damaged := errors.AsType[*DamageError](err)
+			switch {
+			case errors.Is(err, ErrWrongIdentity), errors.Is(err, ErrEncrypted):
+				o.Warn("the later run " + r.name + " has another key, so its revocations and revisions are not taken into account")
+				i = 0
+			case damaged:
+				o.Warn(err.Error() + "; this is after the restored moment")
+			case err != nil, next == i:
+				return end, err
+			case next >= 0 && next < i:
+				i = next + 1
+			}
+		}
+	}
+	return end, err
+}
+
+// readEnd adds the segment at an index to end. It returns the index of the segment with its settings, or -1.
+func (r *runReader) readEnd(ctx context.Context, i int, end *archiveEnd) (settingsAt int, _ error) {
+	var settings *Settings
+	_, last, err := r.readSegment(ctx, i, func(*header) error { return nil }, func(l *line) error {
+		if l.Settings != nil {
+			settings = l.Settings
+		}
+		return nil
+	})
+	if err != nil {
+		return -1, err
+	}
+	if end.time.IsZero() {
+		end.time, end.highest = r.segments[i].time, last.Highest
+	}
+	if settings != nil {
+		end.Settings = *settings
+		return i, nil
+	}
+	return slices.IndexFunc(r.segments[:i], func(n segmentName) bool { return n.number == last.Settings }), nil
+}

@@ -1,0 +1,149 @@
+package archive
+
+import (
+	"bufio"
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"filippo.io/age"
+
+	"tidal/node/unstable/files"
+)
+
+// AgeMagic begins every file that age has encrypted.
+const AgeMagic = "age-encryption.org/"
+
+const maxKeyFile = 1 << 20
+
+// Errors of encrypted data.
+var (
+	ErrEncrypted     = errors.New("it is encrypted")
+	ErrWrongIdentity = errors.New("it is encrypted for another key")
+)
+
+// Recipients are the public keys for which data is encrypted. Without any, it is not encrypted.
+type Recipients []age.Recipient
+
+// Identities are the private keys that decrypt.
+type Identities []age.Identity
+
+// ParseRecipients reads public keys. An error does not repeat its text, which may be a private key.
+func ParseRecipients(texts []string) (all Recipients, _ error) {
+	for _, text := range texts {
+		if strings.Contains(strings.ToUpper(text), "AGE-SECRET-KEY") {
+			return nil, errors.New("it is a private key, which belongs on no server")
+		}
+		parsed, err := age.ParseRecipients(strings.NewReader(strings.TrimSpace(text)))
+		if err != nil {
+			return nil, errors.New("it is not a public key such as age1ql3z…")
+		}
+		all = append(all, parsed...)
+	}
+	_, err := all.Encrypt(io.Discard) // age refuses some mixtures of kinds
+	return all, err
+}
+
+// ReadIdentities reads files of private keys, which may be pipes.
+func ReadIdentities(paths []string) (all Identities, _ error) {
+	for _, path := range paths {
+		if strings.Contains(strings.ToUpper(path), "AGE-SECRET-KEY") {
+			return nil, errors.New("it takes the name of a file, not the key")
+		}
+		f, err := os.Open(path)
+		if err != nil {
+			return nil, err
+		}
+		text, err := io.ReadAll(io.LimitReader(f, maxKeyFile))
+		if err = errors.Join(err, f.Close()); err != nil {
+			return nil, err
+		}
+		parsed, err := parseIdentities(text)
+		if err != nil {
+			return nil, fmt.Errorf("%s: %w", path, err)
+		}
+		all = append(all, parsed...)
+	}
+	return all, nil
+}
+
+// parseIdentities forgives what editors and password managers do to a text.
+func parseIdentities(text []byte) (Identities, error) {
+	if bytes.IndexByte(text, 0) >= 0 {
+		return nil, errors.New("it is binary or UTF-16: save the key as UTF-8")
+	}
+	var keys []string
+	for word := range strings.FieldsSeq(strings.ToUpper(strings.TrimPrefix(string(text), "\ufeff"))) {
+		if strings.HasPrefix(word, "AGE-SECRET-KEY-") {
+			keys = append(keys, word)
+		}
+	}
+	if len(keys) == 0 {
+		return nil, errors.New("it has no private key, which is a line that begins with AGE-SECRET-KEY-")
+	}
+	parsed, err := age.ParseIdentities(strings.NewReader(strings.Join(keys, "\n")))
+	if err != nil {
+		return nil, errors.New("its private key is incomplete or has a typing error")
+	}
+	return parsed, nil
+}
+
+// GenerateKey writes a new private key into a new file, as age-keygen does, and returns the public key.
+func GenerateKey(path string, now time.Time) (public string, _ error) {
+	key, err := age.GenerateX25519Identity()
+	if err != nil {
+		return "", err
+	}
+	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, files.Private)
+	if err != nil {
+		return "", err
+	}
+	_, err = fmt.Fprintf(f, "# created: %s\n# public key: %s\n%s\n", now.UTC().Format(time.RFC3339), key.Recipient(), key)
+	if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
+		return "", errors.Join(err, os.Remove(path))
+	}
+	return key.Recipient().String(), files.SyncDir(filepath.Dir(path))
+}
+
+// Encrypt returns a writer that encrypts into w. Its Close completes the data, and leaves w open.
+func (r Recipients) Encrypt(w io.Writer) (io.WriteCloser, error) {
+	if len(r) == 0 {
+		return unencrypted{w}, nil
+	}
+	return age.Encrypt(w, r...)
+}
+
+type unencrypted struct{ io.Writer }
+
+func (unencrypted) Close() error { return nil }
+
+// extension ends the name of an object for these recipients.
+func (r Recipients) extension() string {
+	if len(r) == 0 {
+		return ".gz"
+	}
+	return ".age"
+}
+
+// Decrypt returns the plain content of r, which need not be encrypted.
+func (ids Identities) Decrypt(r io.Reader) (io.Reader, error) {
+	in := bufio.NewReader(r)
+	switch start, err := in.Peek(len(AgeMagic)); {
+	case err != nil && !errors.Is(err, io.EOF):
+		return nil, err
+	case string(start) != AgeMagic:
+		return in, nil
+	case len(ids) == 0:
+		return nil, ErrEncrypted
+	}
+	plain, err := age.Decrypt(in, ids...)
+	if _, other := errors.AsType[*age.NoIdentityMatchError](err); other {
+		return nil, ErrWrongIdentity
+	}
+	return plain, err
+}

@@ -1,0 +1,81 @@
+package archive
+
+import (
+	"crypto/rand"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// The names of objects are CLUSTER-ID/RUN/NAME. They tell the times and the health of an archive without its key.
+const (
+	runTime      = "20060102T150405Z"
+	segmentTime  = "20060102T150405.000Z"
+	runSuffix    = 8 // random characters
+	manifestName = "base.json"
+	baseStem     = "base"
+	copyStem     = "copy"
+)
+
+func newRunName(now time.Time) string {
+	return now.UTC().Format(runTime) + "-" + strings.ToLower(rand.Text()[:runSuffix])
+}
+
+// parseRunName returns the time at which a run began.
+func parseRunName(name string) (time.Time, bool) {
+	text, suffix, _ := strings.Cut(name, "-")
+	began, err := time.Parse(runTime, text)
+	return began, err == nil && len(suffix) == runSuffix
+}
+
+// segmentName holds the parts of a segment's name.
+type segmentName struct {
+	number    int       // from 1
+	time      time.Time // up to which it has the writes
+	partial   bool      // some table has not got that far
+	last      bool      // its process has closed the run
+	extension string
+}
+
+func (n segmentName) String() string {
+	name := fmt.Sprintf("%09d-%s", n.number, n.time.UTC().Format(segmentTime))
+	if n.partial {
+		name += "-partial"
+	}
+	if n.last {
+		name += "-last"
+	}
+	return name + n.extension
+}
+
+func parseSegmentName(name string) (segmentName, bool) {
+	stem, extension := cutExtension(name)
+	n := segmentName{extension: extension}
+	stem, n.last = strings.CutSuffix(stem, "-last")
+	stem, n.partial = strings.CutSuffix(stem, "-partial")
+	number, text, _ := strings.Cut(stem, "-")
+	n.number, _ = strconv.Atoi(number)
+	n.time, _ = time.Parse(segmentTime, text)
+	return n, extension != "" && n.number > 0 && n.String() == name
+}
+
+// cutExtension returns an empty extension for a name that no archiver has made.
+func cutExtension(name string) (stem, extension string) {
+	for _, extension = range []string{".age", ".gz"} {
+		if stem, found := strings.CutSuffix(name, extension); found {
+			return stem, extension
+		}
+	}
+	return name, ""
+}
+
+func partName(stem string, number int, extension string) string {
+	return fmt.Sprintf("%s-%06d%s", stem, number, extension)
+}
+
+func isPartName(name string) bool {
+	stem, extension := cutExtension(name)
+	kind, numbers, _ := strings.Cut(stem, "-")
+	return extension != "" && (kind == baseStem || kind == copyStem) && numbers != "" && strings.Trim(numbers, "0123456789-") == ""
+}

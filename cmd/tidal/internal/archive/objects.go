@@ -1,0 +1,178 @@
+package archive
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"path"
+	"time"
+
+	"tidal/cmd/tidal/internal/bucket"
+	"tidal/node/unstable/sleep"
+)
+
+const (
+	// partBytes is the size of a backup's parts, and about that of the largest segment.
+	partBytes = 16 << 20
+	// maxObject bounds what a reader holds. A segment exceeds partBytes by the pages in flight and by its settings.
+	maxObject = 256 << 20
+
+	objectTimeout = 5 * time.Minute // for one transfer
+	retryPause    = time.Second
+	readAttempts  = 4
+)
+
+// DamageError reports an object that is missing, or is not the one that was written.
+type DamageError struct {
+	Object string
+	Err    error
+}
+
+func (e *DamageError) Error() string { return e.Object + ": " + e.Err.Error() }
+func (e *DamageError) Unwrap() error { return e.Err }
+
+var errMissing = errors.New("the object is missing")
+
+// folder is the place of one run.
+type folder struct {
+	store bucket.Store
+	path  string
+}
+
+func (f folder) nameOf(object string) string { return path.Join(f.path, object) }
+
+func (f folder) damaged(object string, err error) error {
+	return &DamageError{Object: f.nameOf(object), Err: err}
+}
+
+// put stores an object. No other process uses its name, so an existing one is that of an attempt whose answer was lost.
+func (f folder) put(ctx context.Context, object string, content []byte) error {
+	ctx, cancel := context.WithTimeout(ctx, objectTimeout)
+	defer cancel()
+	err := f.store.Put(ctx, f.nameOf(object), bytes.NewReader(content), int64(len(content)))
+	if errors.Is(err, fs.ErrExist) {
+		return nil
+	}
+	return err
+}
+
+// putPatiently is put that outlasts an outage of the bucket.
+func (f folder) putPatiently(ctx context.Context, object string, content []byte) error {
+	for end := time.Now().Add(objectTimeout); ; {
+		err := f.put(ctx, object, content)
+		if err == nil || errors.Is(err, bucket.ErrRefused) || time.Now().After(end) || !sleep.For(ctx, retryPause) {
+			return err
+		}
+	}
+}
+
+// get reads an object into a buffer.
+func (f folder) get(ctx context.Context, object string, into *bytes.Buffer) error {
+	for attempt := 1; ; attempt++ {
+		err := f.getOnce(ctx, object, into)
+		switch {
+		case errors.Is(err, fs.ErrNotExist):
+			return f.damaged(object, errMissing)
+		case into.Len() > maxObject:
+			return f.damaged(object, fmt.Errorf("it has more than %d MiB", maxObject>>20))
+		case err == nil, errors.Is(err, bucket.ErrRefused), errors.Is(err, fs.ErrPermission), attempt == readAttempts, !sleep.For(ctx, retryPause):
+			return err
+		}
+	}
+}
+
+func (f folder) getOnce(ctx context.Context, object string, into *bytes.Buffer) error {
+	into.Reset()
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+	ctx, cancel := context.WithTimeout(ctx, objectTimeout)
+	defer cancel()
+	body, err := f.store.Get(ctx, f.nameOf(object))
+	if err != nil {
+		return err
+	}
+	_, err = into.ReadFrom(io.LimitReader(body, maxObject+1))
+	return errors.Join(err, body.Close())
+}
+
+func checksum(content []byte) string {
+	sum := sha256.Sum256(content)
+	return hex.EncodeToString(sum[:])
+}
+
+// part is a piece of a backup file.
+type part struct {
+	Name   string `json:"name"`
+	Size   int64  `json:"size"`
+	SHA256 string `json:"sha256"` // of the object as it is stored
+}
+
+// partWriter cuts a stream into parts.
+type partWriter struct {
+	buffer []byte
+	parts  []part
+	store  func(number int, content []byte) (name string, _ error)
+}
+
+func (w *partWriter) Write(p []byte) (n int, _ error) {
+	for n < len(p) {
+		piece := p[n:min(len(p), n+partBytes-len(w.buffer))]
+		w.buffer, n = append(w.buffer, piece...), n+len(piece)
+		if len(w.buffer) < partBytes {
+			break
+		}
+		if err := w.flush(); err != nil {
+			return n, err
+		}
+	}
+	return n, nil
+}
+
+func (w *partWriter) flush() error {
+	if len(w.buffer) == 0 {
+		return nil
+	}
+	name, err := w.store(len(w.parts)+1, w.buffer)
+	if err == nil {
+		w.parts, w.buffer = append(w.parts, part{Name: name, Size: int64(len(w.buffer)), SHA256: checksum(w.buffer)}), w.buffer[:0]
+	}
+	return err
+}
+
+// partReader joins parts. It hands out no byte of a part before it has checked all of it.
+type partReader struct {
+	parts  []part
+	buffer *bytes.Buffer
+	load   func(p part, into *bytes.Buffer) error
+	err    error
+}
+
+func (r *partReader) Read(p []byte) (int, error) {
+	for r.err == nil && r.buffer.Len() == 0 && len(r.parts) > 0 {
+		r.err, r.parts = r.load(r.parts[0], r.buffer), r.parts[1:]
+	}
+	if r.err != nil {
+		return 0, r.err
+	}
+	return r.buffer.Read(p)
+}
+
+// getPart reads a part, and checks it.
+func (f folder) getPart(ctx context.Context, p part, into *bytes.Buffer) error {
+	err := f.get(ctx, p.Name, into)
+	switch {
+	case err != nil:
+		return err
+	case int64(into.Len()) != p.Size:
+		return f.damaged(p.Name, fmt.Errorf("it has %d bytes instead of %d", into.Len(), p.Size))
+	case checksum(into.Bytes()) != p.SHA256:
+		return f.damaged(p.Name, errors.New("its checksum is wrong"))
+	}
+	return nil
+}

@@ -1,0 +1,220 @@
+package archive
+
+import (
+	"bufio"
+	"bytes"
+	"cmp"
+	"container/heap"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+
+	"tidal/node/api"
+	"tidal/node/unstable/files"
+)
+
+const (
+	// sortBytes is the memory for changes that are not on the disk yet.
+	sortBytes      = 16 << 20
+	recordOverhead = 128
+	readBuffer     = 16 << 10
+)
+
+// record is a change on its way from the order of revisions into that of keys.
+type record struct {
+	table api.TableID
+	key   string
+	recordHead
+	line []byte // as api.AppendChange writes it
+}
+
+// recordHead precedes the key and the line in the file.
+type recordHead struct {
+	Revision, TTL       int64
+	Order               uint64 // among all records: a transaction may change a row twice
+	KeyBytes, LineBytes uint32
+}
+
+// sorter finds the last change of each row, in bounded memory. It sorts chunks, and merges them as they are read.
+type sorter struct {
+	limit int
+	// settled returns a revision of a table up to which a later change makes an earlier one of its row unnecessary.
+	settled func(api.TableID) int64
+
+	records []record
+	bytes   int
+	count   uint64
+
+	file   *os.File // nil until the first chunk is full
+	size   int64
+	chunks map[api.TableID][]*io.SectionReader
+}
+
+func (s *sorter) add(table api.TableID, revision, ttl int64, c *api.Change) error {
+	s.count++
+	r := record{table: table, key: c.Key, recordHead: recordHead{Revision: revision, TTL: ttl, Order: s.count}, line: api.AppendChange(nil, c)}
+	s.records = append(s.records, r)
+	s.bytes += recordOverhead + len(r.key) + cap(r.line)
+	if s.bytes < s.limit {
+		return nil
+	}
+	return s.spill()
+}
+
+// spill writes the records in memory as a chunk for each of their tables.
+func (s *sorter) spill() (err error) {
+	if s.file == nil && len(s.records) > 0 {
+		s.chunks = map[api.TableID][]*io.SectionReader{}
+		if s.file, err = files.Unnamed(""); err != nil {
+			return noRoom(err)
+		}
+	}
+	slices.SortFunc(s.records, func(a, b record) int {
+		return cmp.Or(cmp.Compare(a.table, b.table), cmp.Compare(a.key, b.key), cmp.Compare(a.Order, b.Order))
+	})
+	for rest := s.records; len(rest) > 0 && err == nil; {
+		n := 1
+		for n < len(rest) && rest[n].table == rest[0].table {
+			n++
+		}
+		err, rest = s.writeChunk(rest[:n]), rest[n:]
+	}
+	s.records, s.bytes = nil, 0
+	return noRoom(err)
+}
+
+func (s *sorter) writeChunk(records []record) error {
+	table, start := records[0].table, s.size
+	out, settled := bufio.NewWriter(io.NewOffsetWriter(s.file, start)), s.settled(table)
+	var head []byte
+	for i := range records {
+		r := &records[i]
+		if i+1 < len(records) && records[i+1].key == r.key && records[i+1].Revision <= settled {
+			continue
+		}
+		r.KeyBytes, r.LineBytes = uint32(len(r.key)), uint32(len(r.line))
+		head, _ = binary.Append(head[:0], binary.LittleEndian, &r.recordHead) // its size is fixed
+		head = append(head, r.key...)
+		_, _ = out.Write(head) // Flush repeats an error
+		_, _ = out.Write(r.line)
+		s.size += int64(len(head) + len(r.line))
+	}
+	s.chunks[table] = append(s.chunks[table], io.NewSectionReader(s.file, start, s.size-start))
+	return out.Flush()
+}
+
+// ErrNoRoom is wrapped by errors about the temporary file of a restore.
+var ErrNoRoom = errors.New("there is no room for the archive's changes")
+
+func noRoom(err error) error {
+	if err == nil {
+		return nil
+	}
+	return fmt.Errorf("%w: %w", ErrNoRoom, err)
+}
+
+func (s *sorter) close() {
+	if s.file != nil {
+		_ = s.file.Close() // its content is not needed
+	}
+}
+
+// each calls f with the last change of each row among the revisions in (after, through], in key order, until f returns
+// false. It needs a spill after the last add. The change is valid during the call.
+func (s *sorter) each(table api.TableID, after, through int64, f func(c api.Change, ttl int64) bool) error {
+	var readers chunkHeap
+	for _, chunk := range s.chunks[table] {
+		r := &chunkReader{in: bufio.NewReaderSize(io.NewSectionReader(chunk, 0, chunk.Size()), readBuffer)}
+		if err := r.advance(); err != nil {
+			return err
+		}
+		heap.Push(&readers, r)
+	}
+	var key, line []byte
+	for len(readers) > 0 {
+		key, line = append(key[:0], readers[0].key...), line[:0]
+		var ttl int64
+		for len(readers) > 0 && bytes.Equal(readers[0].key, key) {
+			var err error
+			if r := readers[0]; r.Revision > after && r.Revision <= through {
+				line, err = r.readLine(line)
+				ttl = r.TTL
+			}
+			if err = cmp.Or(err, readers.advance()); err != nil {
+				return err
+			}
+		}
+		if len(line) == 0 {
+			continue
+		}
+		c, err := api.ParseRowLine(line, 1)
+		if err != nil || !f(c, ttl) {
+			return err
+		}
+	}
+	return nil
+}
+
+// chunkReader stands at a record, of which it has read the key.
+type chunkReader struct {
+	recordHead
+
+	in  *bufio.Reader
+	key []byte
+}
+
+// advance returns io.EOF after the last record.
+func (r *chunkReader) advance() error {
+	if _, err := r.in.Discard(int(r.LineBytes)); err != nil {
+		return err
+	}
+	if err := binary.Read(r.in, binary.LittleEndian, &r.recordHead); err != nil {
+		return err
+	}
+	r.key = slices.Grow(r.key[:0], int(r.KeyBytes))[:r.KeyBytes]
+	_, err := io.ReadFull(r.in, r.key)
+	return err
+}
+
+func (r *chunkReader) readLine(buffer []byte) ([]byte, error) {
+	buffer = slices.Grow(buffer[:0], int(r.LineBytes))[:r.LineBytes]
+	r.LineBytes = 0
+	_, err := io.ReadFull(r.in, buffer)
+	return buffer, err
+}
+
+// chunkHeap has the reader with the first record on top.
+type chunkHeap []*chunkReader
+
+func (h *chunkHeap) advance() error {
+	err := (*h)[0].advance()
+	if errors.Is(err, io.EOF) {
+		heap.Pop(h)
+		return nil
+	}
+	heap.Fix(h, 0)
+	return err
+}
+
+func (h *chunkHeap) Len() int      { return len(*h) }
+func (h *chunkHeap) Swap(i, j int) { (*h)[i], (*h)[j] = (*h)[j], (*h)[i] }
+
+func (h *chunkHeap) Less(i, j int) bool {
+	a, b := (*h)[i], (*h)[j]
+	return cmp.Or(bytes.Compare(a.key, b.key), cmp.Compare(a.Order, b.Order)) < 0
+}
+
+func (h *chunkHeap) Push(x any) {
+	if r, ok := x.(*chunkReader); ok {
+		*h = append(*h, r)
+	}
+}
+
+func (h *chunkHeap) Pop() any {
+	last := (*h)[len(*h)-1]
+	*h = (*h)[:len(*h)-1]
+	return last
+}

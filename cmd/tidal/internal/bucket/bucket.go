@@ -1,0 +1,60 @@
+package bucket
+
+import (
+	"context"
+	"errors"
+	"io"
+	"strings"
+)
+
+// Errors of a Store. It also wraps fs.ErrExist and fs.ErrNotExist.
+var (
+	// ErrRefused marks an answer that another attempt would get too, such as one about permissions.
+	ErrRefused = errors.New("refused")
+	// ErrURL marks a location or an endpoint that is malformed.
+	ErrURL = errors.New("wrong URL")
+	// ErrSettings marks credentials or roots that cannot be used.
+	ErrSettings = errors.New("wrong settings")
+)
+
+// Store holds objects. Their names have slashes between folders, which exist only while they have objects.
+type Store interface {
+	// Put creates an object, which appears once it is complete and durable. size is -1 if it is unknown.
+	Put(ctx context.Context, name string, content io.Reader, size int64) error
+	Get(ctx context.Context, name string) (io.ReadCloser, error)
+	// List returns the objects and folders directly in a folder, or at the top for "". A missing folder is empty.
+	List(ctx context.Context, folder string) ([]Entry, error)
+	// Delete takes a missing object for a deleted one.
+	Delete(ctx context.Context, name string) error
+}
+
+// Entry is an object or a folder.
+type Entry struct {
+	Name   string // without its folder
+	Size   int64
+	Folder bool
+}
+
+// Options hold the settings for buckets.
+type Options struct {
+	Env      func(string) (string, bool)
+	Endpoint string // URL of the server; "": that of the environment, or else Amazon's
+	Instance bool   // the credentials come from the metadata service of the machine or the container
+}
+
+// IsURL reports whether a location is no path.
+func IsURL(location string) bool { return strings.Contains(location, "://") }
+
+// Open returns the store at s3://BUCKET/PREFIX, or in a directory. It sends no request.
+func Open(location string, o Options) (Store, error) {
+	if IsURL(location) {
+		return openS3(location, o)
+	}
+	return directory(location), nil
+}
+
+// markedError is an error that wraps one of this package's marks, without its text.
+type markedError struct{ err, mark error }
+
+func (e markedError) Error() string   { return e.err.Error() }
+func (e markedError) Unwrap() []error { return []error{e.err, e.mark} }

@@ -1,0 +1,96 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io"
+	"os"
+	"path/filepath"
+
+	"tidal/cmd/tidal/internal/archive"
+	"tidal/cmd/tidal/internal/bucket"
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/backup"
+	"tidal/node/client"
+)
+
+// errAbandoned ends the upload of a backup that has failed.
+var errAbandoned = errors.New("the backup has failed")
+
+// destination is the place to which `backup create` writes.
+type destination struct {
+	location   string
+	client     *client.Client
+	stdout     io.Writer
+	storage    *storage
+	recipients archive.Recipients
+}
+
+func (d *destination) create(ctx context.Context, o backup.CreateOptions) (backup.Contents, error) {
+	switch {
+	case namesStream(d.location, 1):
+		return untilInterrupted(ctx, func() (backup.Contents, error) { return d.write(ctx, d.stdout, o) })
+	case isStream(d.location):
+		return untilInterrupted(ctx, func() (backup.Contents, error) { return d.createInto(ctx, o) })
+	case bucket.IsURL(d.location):
+		return d.createObject(ctx, o)
+	case len(d.recipients) == 0:
+		return backup.CreateFile(ctx, d.client, d.location, o)
+	}
+	if _, err := os.Stat(filepath.Dir(d.location)); err != nil { // a store would create it, also on a disk that is not mounted
+		return backup.Contents{}, err
+	}
+	return d.createObject(ctx, o)
+}
+
+// write leaves the encryption of a failed backup incomplete.
+func (d *destination) write(ctx context.Context, out io.Writer, o backup.CreateOptions) (backup.Contents, error) {
+	encrypted, err := d.recipients.Encrypt(out)
+	if err != nil {
+		return backup.Contents{}, err
+	}
+	contents, err := backup.Create(ctx, d.client, encrypted, o)
+	if !isKept(err) {
+		return contents, err
+	}
+	return contents, cmp.Or(encrypted.Close(), err)
+}
+
+// isKept reports whether a backup with this result is valid.
+func isKept(err error) bool { return err == nil || errors.Is(err, backup.ErrPartial) }
+
+// createInto writes a backup into a pipe or a device.
+func (d *destination) createInto(ctx context.Context, o backup.CreateOptions) (backup.Contents, error) {
+	out, err := os.OpenFile(d.location, os.O_WRONLY|os.O_APPEND, 0)
+	if err != nil {
+		return backup.Contents{}, err
+	}
+	if shell.IsTerminal(out) {
+		return backup.Contents{}, errors.Join(shell.Usagef("%s is a terminal", d.location), out.Close())
+	}
+	contents, err := d.write(ctx, out, o)
+	return contents, cmp.Or(out.Close(), err)
+}
+
+// createObject writes a backup into a store.
+func (d *destination) createObject(ctx context.Context, o backup.CreateOptions) (backup.Contents, error) {
+	store, name, err := d.storage.openObject(d.location)
+	if err != nil {
+		return backup.Contents{}, err
+	}
+	in, out := io.Pipe()
+	stored := make(chan error, 1)
+	go func() {
+		failed := store.Put(ctx, name, in, -1)
+		in.CloseWithError(failed)
+		stored <- failed
+	}()
+	contents, err := d.write(ctx, out, o)
+	if !isKept(err) {
+		out.CloseWithError(errAbandoned) // not err: an upload takes io.ErrUnexpectedEOF for its end
+		<-stored
+		return contents, err
+	}
+	return contents, cmp.Or(out.Close(), <-stored, err)
+}

@@ -1,0 +1,64 @@
+package backup
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"net/http"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promhttp"
+
+	"tidal/cmd/tidal/internal/archive"
+	"tidal/cmd/tidal/internal/shell"
+)
+
+const metricsTimeout = 10 * time.Second
+
+// serveMetrics serves an archiver's health until stop is called.
+func serveMetrics(ctx context.Context, address string, health func() archive.Health) (stop func(), _ error) {
+	l, err := new(net.ListenConfig).Listen(ctx, "tcp", address)
+	if err != nil {
+		return nil, shell.WithHint(shell.WithCode(shell.ExitConfig, fmt.Errorf("--metrics-listen: %w", err)), "give a free HOST:PORT, as 127.0.0.1:9434")
+	}
+	routes := http.NewServeMux()
+	routes.Handle("GET /metrics", promhttp.HandlerFor(archiveMetrics(health), promhttp.HandlerOpts{}))
+	routes.HandleFunc("GET /health", func(w http.ResponseWriter, _ *http.Request) {
+		if health().Base.IsZero() {
+			http.Error(w, "the first base is not stored yet", http.StatusServiceUnavailable)
+		}
+	})
+	server := &http.Server{Handler: routes, ReadTimeout: metricsTimeout, ReadHeaderTimeout: metricsTimeout, WriteTimeout: metricsTimeout}
+	ended := make(chan error, 1)
+	go func() { ended <- server.Serve(l) }()
+	return func() {
+		_ = server.Close() // the process ends
+		<-ended
+	}, nil
+}
+
+func archiveMetrics(health func() archive.Health) *prometheus.Registry {
+	r := prometheus.NewRegistry()
+	gauge := func(name, help string, value func() float64) {
+		r.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, value))
+	}
+	counter := func(name, help string, value func() float64) {
+		r.MustRegister(prometheus.NewCounterFunc(prometheus.CounterOpts{Name: name, Help: help}, value))
+	}
+	gauge("tidal_archive_stored_timestamp_seconds", "Time up to which the archive has the writes of all tables; 0 before the first segment.",
+		func() float64 { return unixSeconds(health().Stored) })
+	gauge("tidal_archive_base_timestamp_seconds", "Time at which the last stored base began; 0 before the first.",
+		func() float64 { return unixSeconds(health().Base) })
+	gauge("tidal_archive_tables_behind", "Tables that are behind in the last stored segment.", func() float64 { return float64(health().TablesBehind) })
+	counter("tidal_archive_gaps_total", "Times at which a table's changes were compacted before they were stored.", func() float64 { return float64(health().Gaps) })
+	counter("tidal_archive_failures_total", "Failed attempts at a segment, a copy or a base.", func() float64 { return float64(health().Failures) })
+	return r
+}
+
+func unixSeconds(t time.Time) float64 {
+	if t.IsZero() {
+		return 0
+	}
+	return float64(t.UnixMilli()) / 1000
+}

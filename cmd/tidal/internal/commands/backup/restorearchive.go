@@ -1,0 +1,88 @@
+package backup
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"tidal/cmd/tidal/internal/archive"
+	"tidal/cmd/tidal/internal/moment"
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/backup"
+)
+
+// readTarget reads --to.
+func readTarget(c *cli.Context, selected selection) (archive.Target, error) {
+	m, err := shell.Moment(c, "to")
+	target := archive.Target{Time: m.Time, Version: m.Version, Has: selected.has}
+	if m.Age != 0 {
+		target.Time = time.Now().Add(-m.Age).Truncate(time.Millisecond)
+	}
+	if m.Revision != 0 {
+		target.Version.Index = uint64(m.Revision)
+	}
+	if err == nil && target.Version.Index != 0 && len(selected.only) != 1 {
+		err = shell.WithHint(shell.Usagef("backup restore: --to %s is a moment of one table", c.String("to")), "name that table with --table, or give a time")
+	}
+	if err == nil && m.Version.Table != 0 && m.Version.Index == 0 {
+		err = shell.Usagef("backup restore: no table has had version %s", m.Version)
+	}
+	return target, err
+}
+
+func (a *app) readOptions(from *storage, progress *shell.ProgressLine) archive.ReadOptions {
+	return archive.ReadOptions{Identities: from.identities, Progress: progress.ShowBytes, Warn: func(message string) { a.Notef("warning: %s", message) }}
+}
+
+func (a *app) readArchive(c *cli.Context, from *storage, found *archive.Archive, target archive.Target) (*savedCluster, error) {
+	progress := a.NewProgressLine()
+	s, err := found.Prepare(c.Context, target, a.readOptions(from, progress))
+	progress.End()
+	if err != nil {
+		return nil, prepareError(c, found, fmt.Errorf("nothing was written: %w", err))
+	}
+	for _, name := range c.StringSlice("table") {
+		if !slices.ContainsFunc(s.Sources, func(source backup.Source) bool { return source.Name == name }) {
+			s.Close()
+			return nil, shell.WithHint(fmt.Errorf("the archive has no table %s at %s", name, moment.Text(s.Time)), "if it was dropped, name an earlier moment with --to")
+		}
+	}
+	saved := &savedCluster{
+		Header: backup.Header{Certificates: s.Certificates, Marks: s.Marks}, sources: s.Sources, rows: s.Rows, access: s.Access, close: s.Close,
+		out: restoreOut{Time: s.Time, Missing: s.Missing, Stale: s.Stale},
+	}
+	if !s.Time.IsZero() {
+		a.Notef("the cluster at %s, from run %s", moment.Text(s.Time), s.Run)
+		saved.again = ", with --to " + moment.Text(s.Time) + ","
+	}
+	if target.Time.IsZero() && target.Version.Index == 0 && !s.Closed {
+		a.Notef("warning: that run is not closed: its archiver still runs, was killed, or its last segments are missing")
+	}
+	a.noteGaps("without history", s.Plain)
+	if gaps := backup.DescribeGaps(slices.Concat(s.Missing, s.Stale)); len(gaps) > 0 {
+		saved.result = shell.WithHint(shell.WithCode(shell.ExitDegraded, errors.New("the archive does not have every table at that moment\n"+strings.Join(gaps, "\n"))),
+			"the other tables are restored; a later --to may have these")
+	}
+	return saved, nil
+}
+
+func prepareError(c *cli.Context, found *archive.Archive, err error) error {
+	unreachable, damaged := errors.AsType[*archive.UnreachableError](err)
+	switch {
+	case damaged && unreachable.Last.IsZero():
+		return shell.WithHint(shell.WithCode(shell.ExitConfig, err), "no earlier moment can be restored; put the object back, if the bucket keeps versions")
+	case damaged:
+		return shell.WithHint(shell.WithCode(shell.ExitConfig, err), "the last moment that can be restored is --to "+moment.Text(unreachable.Last))
+	case !errors.Is(err, archive.ErrNoMoment):
+		return backupError(err)
+	}
+	status, failed := found.Status(c.Context)
+	if failed != nil || len(status.Periods) == 0 {
+		return shell.WithHint(shell.WithCode(shell.ExitConfig, err), "it has no complete run: `tidal backup status` shows more")
+	}
+	return shell.WithHint(shell.WithCode(shell.ExitConfig, err), "it has the moments "+shell.FirstFew(describePeriods(status.Periods))+"; without --to, it is restored up to its end")
+}

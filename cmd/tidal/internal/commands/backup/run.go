@@ -1,0 +1,127 @@
+package backup
+
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"tidal/cmd/tidal/internal/archive"
+	"tidal/cmd/tidal/internal/bucket"
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/client"
+)
+
+func (a *app) backupRunCommand() *cli.Command {
+	return &cli.Command{
+		Name:      "run",
+		Usage:     "copy a cluster into an archive, continuously",
+		UsageText: "tidal backup run ARCHIVE --recipient KEY [--keep DURATION] [--dir DIR]",
+		Description: "ARCHIVE is s3://BUCKET/PREFIX or a directory. The command stores a full backup each day, and the changes of the history\n" +
+			"tables every 10 s, so that `tidal backup restore --to` can go back to any moment. It needs the role reader and feature\n" +
+			"level 4. It runs until it is stopped, or until another cluster answers at the endpoints: then the exit code is 7.\n\n" +
+			"With --dir it uses the certificate in DIR instead of a context, and renews one that `tidal certs enrol` has put there.",
+		Flags: append(slices.Concat(shell.ConnectFlags(), bucketFlags()), recipientFlag(), shell.FolderFlag(),
+			&cli.BoolFlag{Name: "no-encryption", Usage: "store the archive unencrypted"},
+			&cli.StringFlag{Name: "keep", Usage: "delete the runs that ended more than `DURATION` ago, as 14d", DefaultText: "delete none"},
+			&cli.StringFlag{Name: "every", Usage: "`DURATION` between two segments of changes", Value: "10s"},
+			&cli.StringFlag{Name: "base-every", Usage: "`DURATION` between two full backups", Value: "24h"},
+			&cli.StringFlag{Name: "metrics-listen", Usage: "serve /metrics and /health at `ADDRESS`, without TLS"},
+			rateFlag(), shell.LogFormatFlag(), shell.LogLevelFlag()),
+		Action: a.backupRun,
+	}
+}
+
+func (a *app) backupRun(c *cli.Context) error {
+	args, err := shell.Args(c, "ARCHIVE")
+	if err != nil {
+		return err
+	}
+	if err = shell.RefuseEmptyArgs(c, "ARCHIVE"); err != nil {
+		return err
+	}
+	o, err := a.runOptions(c)
+	if err != nil {
+		return err
+	}
+	to, err := a.storage(c)
+	if err != nil {
+		return err
+	}
+	if o.Store, err = bucket.Open(args[0], to.buckets); err != nil {
+		return backupError(err)
+	}
+	if o.Client, err = a.connectArchiver(c, o.Log); err != nil {
+		return err
+	}
+	defer o.Client.Close()
+	archiver := archive.New(o)
+	if c.IsSet("metrics-listen") {
+		stop, failed := serveMetrics(c.Context, c.String("metrics-listen"), archiver.Health)
+		if failed != nil {
+			return failed
+		}
+		defer stop()
+	}
+	return runError(args[0], archiver.Run(c.Context))
+}
+
+func (a *app) connectArchiver(c *cli.Context, log *slog.Logger) (*client.Client, error) {
+	if !c.IsSet("dir") {
+		return a.Connect(c)
+	}
+	if slices.ContainsFunc([]string{"cluster", "ca", "cert", "key"}, c.IsSet) {
+		return nil, shell.Usagef("backup run: --dir excludes --cluster, --ca, --cert and --key")
+	}
+	o, err := a.FolderOptions(c, log)
+	if err != nil {
+		return nil, err
+	}
+	o.Choose = true // so that it follows the members
+	cl, err := client.New(o)
+	return cl, shell.WithCode(shell.ExitConfig, err)
+}
+
+func (a *app) runOptions(c *cli.Context) (o archive.Options, err error) {
+	switch encrypts := c.IsSet("recipient"); {
+	case encrypts && c.Bool("no-encryption"):
+		return o, shell.Usagef("--recipient and --no-encryption exclude each other")
+	case !encrypts && !c.Bool("no-encryption"):
+		return o, shell.WithHint(shell.Usagef("backup run: --recipient is missing"), "`tidal backup keygen FILE` prints one; --no-encryption stores the rows as they are")
+	}
+	o.Every, o.BaseEvery, o.Keep = shell.Duration(c, "every"), shell.Duration(c, "base-every"), shell.Duration(c, "keep")
+	switch {
+	case o.Every < 100*time.Millisecond || o.Every > time.Hour:
+		return o, shell.BadDuration(c, "every", "a duration from 100ms to 1h")
+	case o.BaseEvery < 10*time.Second:
+		return o, shell.BadDuration(c, "base-every", "a duration of at least 10s")
+	case c.IsSet("keep") && o.Keep < time.Hour:
+		return o, shell.BadDuration(c, "keep", "a duration of at least 1h, such as 14d")
+	}
+	if o.Recipients, err = recipients(c); err != nil {
+		return o, err
+	}
+	if o.Rate, err = readRate(c); err != nil {
+		return o, err
+	}
+	o.Log, err = a.Logger(c)
+	return o, err
+}
+
+func runError(location string, err error) error {
+	if err == nil {
+		return nil
+	}
+	err = fmt.Errorf("archive to %s: %w", location, err)
+	switch {
+	case errors.Is(err, archive.ErrOtherCluster):
+		return shell.WithHint(shell.WithCode(shell.ExitRefused, err),
+			"the archive is untouched; if the cluster was wiped, restore it from there; a restored or recovered cluster needs a prefix or a directory of its own")
+	case errors.Is(err, archive.ErrLevel):
+		return shell.WithHint(shell.WithCode(shell.ExitRefused, err), "upgrade all nodes and run `tidal cluster finalize` (it cannot be undone); `tidal backup create` works at any level")
+	}
+	return backupError(err)
+}

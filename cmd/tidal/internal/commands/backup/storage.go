@@ -1,0 +1,146 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path"
+	"path/filepath"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"tidal/cmd/tidal/internal/archive"
+	"tidal/cmd/tidal/internal/bucket"
+	"tidal/cmd/tidal/internal/shell"
+)
+
+const credentialsHint = "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, AWS_SHARED_CREDENTIALS_FILE or AWS_WEB_IDENTITY_TOKEN_FILE; " +
+	"--s3-endpoint names a server other than Amazon's, and --instance-credentials asks the machine's metadata service"
+
+func bucketFlags() []cli.Flag {
+	return []cli.Flag{
+		&cli.StringFlag{Name: "s3-endpoint", Usage: "`URL` of the server of an s3:// location", DefaultText: "$AWS_ENDPOINT_URL, or Amazon's"},
+		&cli.BoolFlag{Name: "instance-credentials", Usage: "ask the metadata service of this machine or container for the bucket's credentials"},
+	}
+}
+
+// readFlags returns the flags of a command that reads backups.
+func readFlags() []cli.Flag {
+	return append(bucketFlags(), &cli.StringSliceFlag{Name: "identity", Usage: "decrypt with the private key in `FILE` (may be repeated)"})
+}
+
+func recipientFlag() cli.Flag {
+	return &cli.StringSliceFlag{Name: "recipient", Usage: "encrypt for this public `KEY`, as `tidal backup keygen` prints it (may be repeated)"}
+}
+
+func recipients(c *cli.Context) (archive.Recipients, error) {
+	all, err := archive.ParseRecipients(c.StringSlice("recipient"))
+	if err != nil {
+		return nil, shell.WithHint(shell.Usagef("--recipient: %w", err), "`tidal backup keygen FILE` prints the public key, and FILE has it in a comment")
+	}
+	return all, nil
+}
+
+// storage is the access of a command to its backups.
+type storage struct {
+	buckets    bucket.Options
+	identities archive.Identities
+}
+
+func (a *app) storage(c *cli.Context) (*storage, error) {
+	identities, err := shell.Interruptible(c.Context, func() (archive.Identities, error) { return archive.ReadIdentities(c.StringSlice("identity")) })
+	if err != nil && c.Context.Err() == nil {
+		err = shell.WithHint(shell.WithCode(shell.ExitConfig, fmt.Errorf("--identity: %w", err)), "name the file that `tidal backup keygen` has written")
+	}
+	return &storage{bucket.Options{Env: a.Env, Endpoint: c.String("s3-endpoint"), Instance: c.Bool("instance-credentials")}, identities}, err
+}
+
+// openObject returns the store of the folder that has a file or an object, and its name there.
+func (s *storage) openObject(location string) (bucket.Store, string, error) {
+	if !bucket.IsURL(location) {
+		store, err := bucket.Open(filepath.Dir(location), s.buckets)
+		return store, filepath.Base(location), err
+	}
+	scheme, rest, _ := strings.Cut(location, "://")
+	folder, name := path.Split(rest)
+	store, err := bucket.Open(scheme+"://"+cmp.Or(folder, name), s.buckets)
+	if err == nil && (folder == "" || name == "") {
+		err = shell.Usagef("%s names no object, as s3://BUCKET/full.gz does", location)
+	}
+	return store, name, err
+}
+
+// openArchive returns the archive that the arguments name, or nil if they name files.
+func (s *storage) openArchive(ctx context.Context, locations []string) (*archive.Archive, error) {
+	location := locations[0]
+	if info, err := os.Stat(location); len(locations) > 1 || (!bucket.IsURL(location) && (err != nil || !info.IsDir())) {
+		return nil, nil //nolint:nilerr // opening the file says what is wrong
+	}
+	found, err := s.listArchive(ctx, location)
+	if errors.Is(err, archive.ErrNoArchive) && bucket.IsURL(location) && s.hasObject(ctx, location) {
+		return nil, nil
+	}
+	return found, err
+}
+
+func (s *storage) listArchive(ctx context.Context, location string) (*archive.Archive, error) {
+	store, err := bucket.Open(location, s.buckets)
+	if err != nil {
+		return nil, backupError(err)
+	}
+	found, err := archive.Open(ctx, store)
+	switch {
+	case errors.Is(err, archive.ErrNoArchive):
+		return nil, shell.WithHint(shell.WithCode(shell.ExitConfig, fmt.Errorf("%s: %w", location, err)), "`tidal backup run` writes one; name the same bucket and prefix, or the same directory")
+	case errors.Is(err, archive.ErrSeveralClusters):
+		return nil, shell.WithHint(shell.WithCode(shell.ExitConfig, fmt.Errorf("%s: %w", location, err)), "name one of them, as "+strings.TrimSuffix(location, "/")+"/ID")
+	}
+	return found, backupError(err)
+}
+
+func (s *storage) hasObject(ctx context.Context, location string) bool {
+	store, name, err := s.openObject(location)
+	if err != nil {
+		return false
+	}
+	body, err := store.Get(ctx, name)
+	if err == nil {
+		_ = body.Close() // it was not read
+	}
+	return !errors.Is(err, fs.ErrNotExist)
+}
+
+// storageError adds the exit code and the hint to an error of a bucket or a key. It returns nil for another error.
+func storageError(err error) error {
+	switch {
+	case errors.Is(err, bucket.ErrURL):
+		return shell.WithCode(shell.ExitUsage, err)
+	case errors.Is(err, bucket.ErrSettings):
+		return shell.WithHint(shell.WithCode(shell.ExitConfig, err), credentialsHint)
+	case errors.Is(err, bucket.ErrRefused):
+		return shell.WithHint(shell.WithCode(shell.ExitConfig, err), "check the location, the credentials and their permissions, and for a bucket AWS_REGION")
+	case errors.Is(err, archive.ErrEncrypted):
+		return shell.WithHint(shell.WithCode(shell.ExitConfig, err), "name the file of its private key with --identity")
+	case errors.Is(err, archive.ErrWrongIdentity):
+		return shell.WithHint(shell.WithCode(shell.ExitConfig, err), "--identity needs the file whose public key was the --recipient; it may be repeated")
+	case errors.Is(err, archive.ErrNoRoom):
+		return shell.WithHint(err, "set TMPDIR to a directory with room for the archive's base and a day's changes")
+	case errors.Is(err, archive.ErrNewer):
+		return shell.WithCode(shell.ExitConfig, err)
+	}
+	return nil
+}
+
+// findArchive reads the flags of readFlags, and opens the archive if the arguments name one.
+func (a *app) findArchive(c *cli.Context, locations []string) (*storage, *archive.Archive, error) {
+	from, err := a.storage(c)
+	if err != nil {
+		return nil, nil, err
+	}
+	found, err := from.openArchive(c.Context, locations)
+	return from, found, err
+}

@@ -1,0 +1,214 @@
+package rows
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"iter"
+	"strconv"
+
+	"github.com/urfave/cli/v2"
+
+	"tidal/cmd/tidal/internal/moment"
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/api"
+	"tidal/node/client"
+)
+
+func (a *app) rowsLogCommand() *cli.Command {
+	return &cli.Command{
+		Name:      "log",
+		Usage:     "print when the rows of a history table were changed, and by whom",
+		UsageText: "tidal rows log TABLE [KEY] [--prefix P] [--since MOMENT] [--until MOMENT] [--client NAME] [-o wide|ndjson]",
+		Description: "Prints a line for each revision, oldest first. With KEY, -o wide or -o ndjson it prints a line for each changed row,\n" +
+			"with its value. The log goes back to the last compaction, or as far as `tidal tables history --keep` says. It needs\n" +
+			"feature level 4.\n\n" + shell.MomentsText,
+		Flags: append(shell.RowFlags(), shell.FormatFlag(shell.FormatTable, shell.FormatWide, shell.FormatLines),
+			&cli.StringFlag{Name: "prefix", Usage: "only keys that begin with `P`"},
+			&cli.StringFlag{Name: "since", Usage: "only the changes after this `MOMENT`", DefaultText: "all that the table has"},
+			&cli.StringFlag{Name: "until", Usage: "only the changes up to this `MOMENT`", DefaultText: "now"},
+			&cli.StringFlag{Name: "client", Usage: "only the changes by the client with this `NAME`"},
+		),
+		Action: a.rowsLog,
+	}
+}
+
+func (a *app) rowsLog(c *cli.Context) error {
+	table, key, err := keyOrPrefix(c)
+	if err != nil {
+		return err
+	}
+	since, err := shell.Moment(c, "since")
+	if err != nil {
+		return err
+	}
+	until, err := shell.Moment(c, "until")
+	if err != nil {
+		return err
+	}
+	cl, err := a.Connect(c)
+	if err != nil {
+		return err
+	}
+	defer cl.Close()
+	p := a.newLogPrinter(shell.Format(c), key != "")
+	r := logReader{client: cl, table: table, o: client.LogOptions{Key: key, Prefix: c.String("prefix"), KeysOnly: p.summarizes}}
+	if c.IsSet("since") {
+		err = r.beginAfter(c.Context, since, a)
+	}
+	if err == nil {
+		r.until, err = until.Resolve(c.Context, cl, table)
+	}
+	if err == nil {
+		err = p.print(r.revisions(c.Context), c.String("client"))
+	}
+	if err != nil {
+		return fmt.Errorf("read the log of table %s: %w", table, err)
+	}
+	return nil
+}
+
+// logReader reads a table's log up to a version.
+type logReader struct {
+	client *client.Client
+	table  string
+	o      client.LogOptions
+	until  api.Moment
+}
+
+// beginAfter skips the changes up to a moment. A time before the table's history skips none.
+func (r *logReader) beginAfter(ctx context.Context, since moment.Moment, notes shell.Notes) error {
+	begin, err := since.Resolve(ctx, r.client, r.table)
+	if api.CodeOf(err) == api.CodeCompacted {
+		notes.Notef("the log is shown from its beginning: %s", api.AsError(err).Message)
+		return nil
+	}
+	r.o.After = begin.Version.String()
+	return err
+}
+
+// revisions yields the revisions in order. A large one comes in several parts.
+func (r *logReader) revisions(ctx context.Context) iter.Seq2[*api.LogRevision, error] {
+	return func(yield func(*api.LogRevision, error) bool) {
+		for o, last := r.o, r.until.Version; ; {
+			page, err := r.client.Log(ctx, r.table, o)
+			if err == nil && page.Version.Table != last.Table {
+				err = fmt.Errorf("version %s is not of this table, which is at %s", last, page.Version)
+			}
+			if err != nil {
+				yield(nil, err)
+				return
+			}
+			for i := range page.Revisions {
+				if page.Revisions[i].Version.Index > last.Index || !yield(&page.Revisions[i], nil) {
+					return
+				}
+			}
+			if next, whole := api.ParsePosition(page.Next); page.Next == "" || (whole && next.Index >= last.Index) {
+				return
+			}
+			o.After = page.Next
+		}
+	}
+}
+
+// logPrinter prints a line for each revision, or for each change.
+type logPrinter struct {
+	a          *app
+	format     string
+	summarizes bool
+	lines      blockTable
+
+	// The revision that is being counted:
+	first         *api.LogRevision
+	puts, deletes int
+}
+
+func (a *app) newLogPrinter(format string, oneKey bool) *logPrinter {
+	p := &logPrinter{a: a, format: format, summarizes: format == shell.FormatTable && !oneKey}
+	p.lines = blockTable{a: a, headings: []string{"VERSION", "TIME", "CLIENT", "CHANGE", "KEY", "VALUE"}}
+	if p.summarizes {
+		p.lines.headings = []string{"VERSION", "TIME", "CLIENT", "PUTS", "DELETES", "FIRST KEY"}
+	}
+	return p
+}
+
+// print prints the revisions of a client, or of all if that is "".
+func (p *logPrinter) print(revisions iter.Seq2[*api.LogRevision, error], client string) error {
+	for r, err := range revisions {
+		if err == nil && (client == "" || r.Client == client) {
+			err = p.add(r)
+		}
+		if err != nil {
+			return cmp.Or(p.finish(), err)
+		}
+	}
+	return p.finish()
+}
+
+func (p *logPrinter) add(r *api.LogRevision) error {
+	if p.summarizes {
+		return p.count(r)
+	}
+	for i := range r.Changes {
+		if err := p.addChange(r, &r.Changes[i]); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (p *logPrinter) addChange(r *api.LogRevision, c *api.LogChange) error {
+	switch {
+	case p.format == shell.FormatLines:
+		line, err := json.Marshal(api.LogRevision{Version: r.Version, Time: r.Time, Client: r.Client, Changes: []api.LogChange{*c}})
+		if err == nil {
+			_, err = fmt.Fprintln(p.a.Stdout, shell.EscapeJSON(string(line)))
+		}
+		return err
+	case c.Deleted:
+		return p.addLine(r, "delete", shell.Printable(c.Key), "-")
+	}
+	return p.addLine(r, "put", shell.Printable(c.Key), shownValue(c.Value, p.format))
+}
+
+func (p *logPrinter) addLine(r *api.LogRevision, cells ...string) error {
+	who := r.Client
+	if who == "" && !r.Time.IsZero() {
+		who = "(expiry)"
+	}
+	return p.lines.add(append([]string{r.Version.String(), moment.Text(r.Time), shell.OrDash(who)}, cells...)...)
+}
+
+// count adds a part of a revision to its line.
+func (p *logPrinter) count(r *api.LogRevision) error {
+	if p.first == nil || p.first.Version != r.Version {
+		if err := p.endCount(); err != nil {
+			return err
+		}
+		p.first, p.puts, p.deletes = r, 0, 0
+	}
+	for i := range r.Changes {
+		if r.Changes[i].Deleted {
+			p.deletes++
+		} else {
+			p.puts++
+		}
+	}
+	return nil
+}
+
+func (p *logPrinter) endCount() error {
+	if p.first == nil {
+		return nil
+	}
+	return p.addLine(p.first, strconv.Itoa(p.puts), strconv.Itoa(p.deletes), shell.Printable(p.first.Changes[0].Key))
+}
+
+func (p *logPrinter) finish() error {
+	if err := p.endCount(); err != nil || p.format == shell.FormatLines {
+		return err
+	}
+	return p.lines.flush()
+}

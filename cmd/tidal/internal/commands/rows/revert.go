@@ -1,0 +1,205 @@
+package rows
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/urfave/cli/v2"
+
+	"tidal/cmd/tidal/internal/revert"
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/api"
+	"tidal/node/client"
+)
+
+// revertLevel is the feature level from which a transaction may be as large as a batch.
+const revertLevel = 4
+
+func (a *app) rowsRevertCommand() *cli.Command {
+	return &cli.Command{
+		Name:      "revert",
+		Usage:     "put rows of a history table back as they were",
+		UsageText: "tidal rows revert TABLE [KEY] [--prefix P] --to MOMENT [--dry-run] [--yes]",
+		Description: "Shows the difference, asks, and writes it as a new revision, which watches see and which can be reverted in turn.\n" +
+			"If a row changes meanwhile, it is not overwritten and the exit code is 7. Rows of locks, and rows whose leases have\n" +
+			"ended, are listed and skipped. Up to 10,000 rows and 8 MiB are atomic. It needs feature level 4.\n\n" + shell.MomentsText,
+		Flags: append(shell.RowFlags(), shell.FormatFlag(shell.FormatTable, shell.FormatWide, shell.FormatJSON),
+			&cli.StringFlag{Name: "prefix", Usage: "only keys that begin with `P`"},
+			&cli.StringFlag{Name: "to", Usage: "the `MOMENT` to go back to"},
+			&cli.BoolFlag{Name: "dry-run", Usage: "only show the difference"},
+			&cli.BoolFlag{Name: "yes", Usage: "skip the confirmation"},
+		),
+		Action: a.rowsRevert,
+	}
+}
+
+func (a *app) rowsRevert(c *cli.Context) error {
+	table, key, err := keyOrPrefix(c)
+	switch {
+	case err != nil:
+		return err
+	case !c.IsSet("to"):
+		return shell.WithHint(shell.Usagef("rows revert: --to is missing"), "`tidal rows log "+table+"` shows the versions and their times")
+	case shell.Format(c) == shell.FormatJSON && !c.Bool("yes") && !c.Bool("dry-run"):
+		return shell.Usagef("rows revert: --output json needs --yes or --dry-run, because it prints the difference last")
+	case c.IsSet("prefix") && c.String("prefix") == "":
+		return shell.WithHint(shell.Usagef("--prefix is empty, which would revert every row"), "leave --prefix out to revert the whole table")
+	}
+	to, err := shell.Moment(c, "to")
+	if err != nil {
+		return err
+	}
+	cl, err := a.ConnectToChange(c)
+	if err != nil {
+		return err
+	}
+	defer cl.Close()
+	r := &revert.Revert{Client: cl, Table: table, Key: key, Prefix: c.String("prefix")}
+	out := revertOut{Table: table, Differences: []differenceOut{}}
+	err = checkRevertLevel(c.Context, cl)
+	if err == nil {
+		r.To, err = a.resolve(c.Context, cl, table, to)
+	}
+	if err == nil {
+		r.From, err = cl.CurrentVersion(c.Context, table)
+	}
+	if err == nil {
+		err = a.revert(c, r, &out)
+	}
+	if api.CodeOf(err) == api.CodeCompacted {
+		err = shell.WithHint(err, "`tidal backup restore --table "+table+" --as NAME` brings back older rows; `tidal tables history "+table+" --keep 24h` keeps more history")
+	}
+	if err != nil {
+		return fmt.Errorf("revert table %s: %w", table, err)
+	}
+	if shell.Format(c) != shell.FormatJSON {
+		return nil
+	}
+	out.To, out.From = r.To, r.From
+	return a.WriteJSON(out)
+}
+
+func checkRevertLevel(ctx context.Context, cl *client.Client) error {
+	level, err := cl.Level(ctx)
+	if err != nil || level.Level >= revertLevel {
+		return err
+	}
+	return shell.WithHint(shell.WithCode(shell.ExitRefused, fmt.Errorf("it needs feature level %d, and the cluster has level %d", revertLevel, level.Level)),
+		"upgrade all nodes and run `tidal cluster finalize` (it cannot be undone), or pipe `tidal rows list --at VERSION -o ndjson` into `tidal rows load`")
+}
+
+// revert shows the difference, asks, and writes it.
+func (a *app) revert(c *cli.Context, r *revert.Revert, out *revertOut) error {
+	err := a.showDifferences(c, r, out)
+	if err != nil {
+		return err
+	}
+	rows := out.Puts + out.Deletes
+	if out.Skipped > 0 {
+		a.Notef("skipped: %s", shell.Quantity(out.Skipped, "row"))
+	}
+	if rows == 0 {
+		a.Notef("there is nothing to revert")
+		return nil
+	}
+	what := fmt.Sprintf("This puts %s back and deletes %s, as table %s was at version %s.", shell.Quantity(out.Puts, "row"), shell.Quantity(out.Deletes, "row"), r.Table, r.To)
+	if out.parts.Count > 1 {
+		what += fmt.Sprintf(" It takes %d revisions, so it is not atomic.", out.parts.Count)
+	}
+	if c.Bool("dry-run") || c.Bool("yes") {
+		a.Notef("%s", what)
+	}
+	if c.Bool("dry-run") {
+		a.Notef("nothing was written")
+		return nil
+	}
+	if err = a.Confirm(c, what, r.Table); err != nil {
+		return err
+	}
+	progress := a.NewProgressLine()
+	progress.SetTotal(r.Table, rows)
+	done, err := r.Write(c.Context, func(written int64) { progress.Show(r.Table, written) })
+	progress.End()
+	if err != nil {
+		return revertError(err, done, r.To)
+	}
+	out.Version = done.Version
+	a.Notef("reverted %s at version %s; `--to %s` undoes this", shell.Quantity(done.Rows, "row"), done.Version, r.From)
+	return nil
+}
+
+func revertError(err error, done revert.Result, to api.Version) error {
+	if errors.Is(err, revert.ErrChanged) {
+		err = shell.WithCode(shell.ExitRefused, err)
+	}
+	if shell.HintOf(err) == "" || api.CodeOf(err) == api.CodeOutcomeUnknown {
+		err = shell.WithHint(err, fmt.Sprintf("run the command again with `--to %s`: it shows the difference that is left", to))
+	}
+	if done.Rows == 0 && api.CodeOf(err) != api.CodeOutcomeUnknown {
+		return fmt.Errorf("nothing was written: %w", err)
+	}
+	return fmt.Errorf("after %s: %w", shell.Quantity(done.Rows, "row"), err)
+}
+
+// revertOut counts the differences, and is the JSON output.
+type revertOut struct {
+	Table       string          `json:"table"`
+	To          api.Version     `json:"to"`
+	From        api.Version     `json:"from"`
+	Version     api.Version     `json:"version,omitzero"` // absent if nothing was written
+	Puts        int64           `json:"puts"`
+	Deletes     int64           `json:"deletes"`
+	Skipped     int64           `json:"skipped"`
+	Differences []differenceOut `json:"differences"`
+
+	parts revert.Parts
+}
+
+type differenceOut struct {
+	Key       string `json:"key"`
+	KeyBase64 []byte `json:"key_base64,omitempty"` // beside an empty Key, if the key is not UTF-8
+	Action    string `json:"action"`
+}
+
+func (a *app) showDifferences(c *cli.Context, r *revert.Revert, out *revertOut) error {
+	format, lines := shell.Format(c), blockTable{a: a, headings: []string{"ACTION", "KEY", "NOW", "THEN"}}
+	value := func(row *api.Row) string {
+		if row == nil {
+			return "(no row)"
+		}
+		return shownValue(row.Value, format)
+	}
+	for d, err := range r.Differences(c.Context) {
+		switch {
+		case err != nil:
+		case format == shell.FormatJSON:
+			row := namedRow(r.Table, d.Key, api.Version{})
+			out.Differences = append(out.Differences, differenceOut{row.Key, row.KeyBase64, out.count(&d)})
+		default:
+			err = lines.add(out.count(&d), shell.Printable(d.Key), value(d.New), value(d.Old))
+		}
+		if err != nil {
+			return err
+		}
+	}
+	if format == shell.FormatJSON || out.Puts+out.Deletes+out.Skipped == 0 {
+		return nil
+	}
+	return lines.flush()
+}
+
+// count counts a difference, and returns the action for it.
+func (o *revertOut) count(d *revert.Difference) string {
+	if d.Skipped != "" {
+		o.Skipped++
+		return "skip: " + d.Skipped
+	}
+	o.parts.Add(d)
+	if d.Old == nil {
+		o.Deletes++
+		return "delete"
+	}
+	o.Puts++
+	return "put"
+}

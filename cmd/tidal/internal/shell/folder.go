@@ -1,0 +1,64 @@
+package shell
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"tidal/node/client"
+	"tidal/node/unstable/certrules"
+	"tidal/pki"
+)
+
+// folderInterval is the interval at which a service reads its certificate's files again.
+const folderInterval = 2 * time.Second
+
+// FolderFlag returns the --dir of a command that runs as a service.
+func FolderFlag() cli.Flag {
+	return &cli.StringFlag{Name: "dir", Usage: "`DIR` with the client's tls.crt, tls.key, and bundle.crt or ca.crt"}
+}
+
+// FolderOptions returns the way to the cluster that --dir and --endpoint name. It takes nothing from the operator's
+// contexts, whose certificates are admins.
+func (a *App) FolderOptions(c *cli.Context, log *slog.Logger) (client.Options, error) {
+	return Interruptible(c.Context, func() (client.Options, error) { return a.folderOptions(c, log) })
+}
+
+func (a *App) folderOptions(c *cli.Context, log *slog.Logger) (client.Options, error) {
+	dir, o := c.String("dir"), client.Options{Endpoints: c.StringSlice("endpoint"), Dial: a.Dial}
+	secure := func(endpoint string) bool { return !strings.HasPrefix(endpoint, "http:") }
+	switch {
+	case dir == "" && (len(o.Endpoints) == 0 || slices.ContainsFunc(o.Endpoints, secure)):
+		return o, WithHint(Usagef("%s: --dir is missing", c.Command.Name),
+			"fill one with `tidal certs enrol TOKEN --dir DIR`; a plaintext cluster needs only --endpoint http://HOST:PORT")
+	case dir == "":
+		return o, nil
+	case exists(dir, certrules.RenewalFile):
+		o.Credentials = dir
+		o.RenewalFailed = func(err error) { log.WarnContext(c.Context, "the certificate was not renewed", "error", err) }
+		return o, nil
+	}
+	files := pki.Files{CA: filepath.Join(dir, certrules.BundleFile), Cert: filepath.Join(dir, certrules.CertFile), Key: filepath.Join(dir, certrules.KeyFile)}
+	if !exists(dir, certrules.BundleFile) && exists(dir, "ca.crt") { // as in a Secret of Kubernetes
+		files.CA = filepath.Join(dir, "ca.crt")
+	}
+	pair, err := pki.LoadClient(files, time.Now())
+	if errors.Is(err, fs.ErrNotExist) {
+		err = WithHint(err, "`tidal certs enrol TOKEN --dir "+dir+"` fills the folder; or copy a client's tls.crt and tls.key there, with bundle.crt")
+	}
+	if err != nil {
+		return o, WithCode(ExitConfig, fmt.Errorf("the certificate: %w", err))
+	}
+	if len(o.Endpoints) == 0 {
+		return o, WithHint(Usagef("%s: --endpoint is missing, and %s is not an enrolled folder", c.Command.Name, dir), "name a node with --endpoint https://HOST:8433")
+	}
+	o.TLS, o.Renewed = pair.ClientTLS(folderInterval), func() uint64 { return pair.Renewed(folderInterval) }
+	return o, nil
+}
