@@ -20,8 +20,8 @@ func TestAtLimitsTheLogPagesThroughALargeRevisionOnAnyNode(t *testing.T) {
 	_, err = d.cl.Txn(ctx, "h", api.Txn{Then: []api.Operation{{Key: "\xff", Value: []byte{0xfe}, TTL: time.Hour}}}, client.BatchOptions{})
 	d.check(err)
 	for _, id := range []string{"a", "b"} {
-		cl, err := client.New(client.Options{Endpoints: []string{d.url(id)}})
-		d.check(err)
+		cl, failed := client.New(client.Options{Endpoints: []string{d.url(id)}})
+		d.check(failed)
 		defer cl.Close()
 		keys, pages := map[string]bool{}, 0
 		var last api.LogChange

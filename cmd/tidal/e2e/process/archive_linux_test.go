@@ -144,7 +144,7 @@ func (s *archiveSite) inspect(t *testing.T, cl *client.Client) {
 	readObjects(t, s.store(t), "", objects)
 	names := slices.Sorted(maps.Keys(objects))
 	for name, content := range objects {
-		if bytes.Contains(content, []byte("planted")) || !(bytes.HasPrefix(content, []byte("age-")) || path.Base(name) == "base.json") {
+		if bytes.Contains(content, []byte("planted")) || (!bytes.HasPrefix(content, []byte("age-")) && path.Base(name) != "base.json") {
 			t.Errorf("%s is not encrypted", name)
 		}
 	}

@@ -25,7 +25,7 @@ func TestSorterFindsTheLastChangeOfEachRowInAnyNumberOfChunks(t *testing.T) {
 					c.Value = fmt.Append(nil, random.Int())
 				}
 				if table == 2 && revision > after && revision <= through {
-					want[c.Key] = fmt.Sprint(c.Value, c.Delete, revision)
+					want[c.Key] = fmt.Sprint(string(c.Value), c.Delete, revision)
 				}
 				if err := s.add(table, revision, revision, &c); err != nil {
 					t.Fatal(err)
@@ -36,7 +36,7 @@ func TestSorterFindsTheLastChangeOfEachRowInAnyNumberOfChunks(t *testing.T) {
 		if err == nil {
 			err = s.each(2, after, through, func(c api.Change, ttl int64) bool {
 				ascends := c.Key > last
-				got[c.Key], last = fmt.Sprint(c.Value, c.Delete, ttl), c.Key
+				got[c.Key], last = fmt.Sprint(string(c.Value), c.Delete, ttl), c.Key
 				return ascends
 			})
 		}

@@ -26,13 +26,16 @@ func storeRuns(t *testing.T, runs ...fakeRun) []*storedRun {
 	store, _ := bucket.Open(t.TempDir(), bucket.Options{})
 	for _, r := range runs {
 		r.manifest.Format, r.manifest.Run = format, newRunName(hoursAgo(r.began))
-		content, _ := json.Marshal(r.manifest)
+		content, err := json.Marshal(r.manifest)
+		if err != nil {
+			t.Fatal(err)
+		}
 		names := []string{manifestName, "base-000001.gz", "notes.txt"}
 		if r.ended >= 0 {
 			names = append(names, segmentName{number: 1, time: hoursAgo(r.ended), last: r.closed, extension: ".gz"}.String())
 		}
 		for _, name := range names {
-			if err := (folder{store, r.manifest.Run}).put(t.Context(), name, content); err != nil {
+			if err = (folder{store, r.manifest.Run}).put(t.Context(), name, content); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -127,7 +127,7 @@ func (r *run) close(ctx context.Context) {
 		r.a.o.Log.WarnContext(ctx, "the run was not closed", "run", r.name, "error", err)
 		return
 	}
-	r.a.o.Log.InfoContext(ctx, "run closed", "run", r.name, "segments", r.last.number, "time", r.last.time)
+	r.a.o.Log.InfoContext(ctx, "run closed", "run", r.name, "segments", r.last.number, "stored_up_to", r.last.time)
 }
 
 // round stores a segment, unless nothing has happened and the last one is recent. A thorough round trusts no hint that a

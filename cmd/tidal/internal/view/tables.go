@@ -13,62 +13,52 @@ import (
 // AllTables is the query for every table.
 func AllTables() api.TableQuery { return api.TableQuery{Limit: math.MaxInt} }
 
-// WriteTables prints tables, with their states and sizes on disk if these are known, and their history if any has one.
+// tableColumn is a column of the list of tables.
+type tableColumn struct {
+	heading string
+	cell    func(api.Table) string
+	needed  func(api.Table) bool // the column is shown if any table needs it; nil: always
+}
+
+func tableColumns() []tableColumn {
+	return []tableColumn{
+		{"TABLE", func(t api.Table) string { return t.Name }, nil},
+		{"STATE", func(t api.Table) string { return shell.OrDash(string(t.State)) }, func(t api.Table) bool { return t.State != "" }},
+		{"OWNER", func(t api.Table) string { return shell.OrDash(t.Owner) }, nil},
+		{"PLACE", func(t api.Table) string { return shell.OrDash(t.Place) }, nil},
+		{"TERM", func(t api.Table) string { return strconv.FormatUint(t.Term, 10) }, nil},
+		{"REPLICAS", replicaNodes, nil},
+		{"HISTORY", func(t api.Table) string { return shell.OrDash(string(t.History)) }, func(t api.Table) bool { return t.History != "" }},
+		{"SIZE", DiskSize, HasDiskSize},
+		{"READ-ONLY", func(t api.Table) string { return strconv.FormatBool(t.ReadOnly) }, func(t api.Table) bool { return t.ReadOnly }},
+		{"SIZE-LIMIT", SizeLimit, func(t api.Table) bool { return t.InForce.Size > 0 }},
+		{"KEEP", func(t api.Table) string { return Keep(keepOf(t)) }, func(t api.Table) bool { return keepOf(t) > 0 }},
+	}
+}
+
+// WriteTables prints tables, with their states and sizes on disk if these are known, and their settings if any has one.
 func WriteTables(a shell.App, tables []api.Table) error {
-	headings := []string{"TABLE", "OWNER", "PLACE", "TERM", "REPLICAS"}
-	states := slices.ContainsFunc(tables, func(t api.Table) bool { return t.State != "" })
-	if states {
-		headings = slices.Insert(headings, 1, "STATE")
-	}
-	histories := slices.ContainsFunc(tables, func(t api.Table) bool { return t.History != "" })
-	if histories {
-		headings = append(headings, "HISTORY")
-	}
-	sizes := slices.ContainsFunc(tables, HasDiskSize)
-	if sizes {
-		headings = append(headings, "SIZE")
-	}
-	readOnly := slices.ContainsFunc(tables, func(t api.Table) bool { return t.ReadOnly })
-	if readOnly {
-		headings = append(headings, "READ-ONLY")
-	}
-	limits := slices.ContainsFunc(tables, func(t api.Table) bool { return t.InForce.Size > 0 })
-	if limits {
-		headings = append(headings, "SIZE-LIMIT")
-	}
-	keeps := slices.ContainsFunc(tables, func(t api.Table) bool { return keepOf(t) > 0 })
-	if keeps {
-		headings = append(headings, "KEEP")
-	}
-	rows := make([][]string, 0, len(tables))
-	for _, t := range tables {
-		nodes := make([]string, 0, len(t.Replicas))
-		for _, r := range t.Replicas {
-			nodes = append(nodes, r.Node)
+	var headings []string
+	rows := make([][]string, len(tables))
+	for _, column := range tableColumns() {
+		if column.needed != nil && !slices.ContainsFunc(tables, column.needed) {
+			continue
 		}
-		slices.Sort(nodes)
-		row := []string{t.Name, shell.OrDash(t.Owner), shell.OrDash(t.Place), strconv.FormatUint(t.Term, 10), shell.OrDash(strings.Join(nodes, ","))}
-		if states {
-			row = slices.Insert(row, 1, shell.OrDash(string(t.State)))
+		headings = append(headings, column.heading)
+		for i, t := range tables {
+			rows[i] = append(rows[i], column.cell(t))
 		}
-		if histories {
-			row = append(row, shell.OrDash(string(t.History)))
-		}
-		if sizes {
-			row = append(row, DiskSize(t))
-		}
-		if readOnly {
-			row = append(row, strconv.FormatBool(t.ReadOnly))
-		}
-		if limits {
-			row = append(row, SizeLimit(t))
-		}
-		if keeps {
-			row = append(row, Keep(keepOf(t)))
-		}
-		rows = append(rows, row)
 	}
 	return a.WriteTable(headings, rows)
+}
+
+func replicaNodes(t api.Table) string {
+	nodes := make([]string, 0, len(t.Replicas))
+	for _, r := range t.Replicas {
+		nodes = append(nodes, r.Node)
+	}
+	slices.Sort(nodes)
+	return shell.OrDash(strings.Join(nodes, ","))
 }
 
 // keepOf is 0 for a table without history, whatever the cluster's default.

@@ -83,12 +83,12 @@ func (d *destination) createObject(ctx context.Context, o backup.CreateOptions) 
 	stored := make(chan error, 1)
 	go func() {
 		failed := store.Put(ctx, name, in, -1)
-		in.CloseWithError(failed)
+		_ = in.CloseWithError(failed) // it never fails
 		stored <- failed
 	}()
 	contents, err := d.write(ctx, out, o)
 	if !isKept(err) {
-		out.CloseWithError(errAbandoned) // not err: an upload takes io.ErrUnexpectedEOF for its end
+		_ = out.CloseWithError(errAbandoned) // not err: an upload takes io.ErrUnexpectedEOF for its end
 		<-stored
 		return contents, err
 	}

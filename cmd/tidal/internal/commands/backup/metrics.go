@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"sync"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -30,11 +31,11 @@ func serveMetrics(ctx context.Context, address string, health func() archive.Hea
 		}
 	})
 	server := &http.Server{Handler: routes, ReadTimeout: metricsTimeout, ReadHeaderTimeout: metricsTimeout, WriteTimeout: metricsTimeout}
-	ended := make(chan error, 1)
-	go func() { ended <- server.Serve(l) }()
+	var serving sync.WaitGroup
+	serving.Go(func() { _ = server.Serve(l) }) // if it ends early, the alert about the missing metric fires
 	return func() {
 		_ = server.Close() // the process ends
-		<-ended
+		serving.Wait()
 	}, nil
 }
 

@@ -53,7 +53,7 @@ type storage struct {
 
 func (a *app) storage(c *cli.Context) (*storage, error) {
 	identities, err := shell.Interruptible(c.Context, func() (archive.Identities, error) { return archive.ReadIdentities(c.StringSlice("identity")) })
-	if err != nil && c.Context.Err() == nil {
+	if err != nil && !errors.Is(err, context.Canceled) {
 		err = shell.WithHint(shell.WithCode(shell.ExitConfig, fmt.Errorf("--identity: %w", err)), "name the file that `tidal backup keygen` has written")
 	}
 	return &storage{bucket.Options{Env: a.Env, Endpoint: c.String("s3-endpoint"), Instance: c.Bool("instance-credentials")}, identities}, err

@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"iter"
 	"strconv"
 
 	"github.com/urfave/cli/v2"
@@ -53,6 +52,7 @@ func (a *app) rowsLog(c *cli.Context) error {
 	}
 	defer cl.Close()
 	p := a.newLogPrinter(shell.Format(c), key != "")
+	p.client = c.String("client")
 	r := logReader{client: cl, table: table, o: client.LogOptions{Key: key, Prefix: c.String("prefix"), KeysOnly: p.summarizes}}
 	if c.IsSet("since") {
 		err = r.beginAfter(c.Context, since, a)
@@ -61,7 +61,10 @@ func (a *app) rowsLog(c *cli.Context) error {
 		r.until, err = until.Resolve(c.Context, cl, table)
 	}
 	if err == nil {
-		err = p.print(r.revisions(c.Context), c.String("client"))
+		err = r.each(c.Context, p.add)
+	}
+	if err == nil || p.lines.began || len(p.lines.cells) > 0 { // the lines before an error are right
+		err = cmp.Or(err, p.finish())
 	}
 	if err != nil {
 		return fmt.Errorf("read the log of table %s: %w", table, err)
@@ -88,28 +91,28 @@ func (r *logReader) beginAfter(ctx context.Context, since moment.Moment, notes s
 	return err
 }
 
-// revisions yields the revisions in order. A large one comes in several parts.
-func (r *logReader) revisions(ctx context.Context) iter.Seq2[*api.LogRevision, error] {
-	return func(yield func(*api.LogRevision, error) bool) {
-		for o, last := r.o, r.until.Version; ; {
-			page, err := r.client.Log(ctx, r.table, o)
-			if err == nil && page.Version.Table != last.Table {
-				err = fmt.Errorf("version %s is not of this table, which is at %s", last, page.Version)
-			}
-			if err != nil {
-				yield(nil, err)
-				return
-			}
-			for i := range page.Revisions {
-				if page.Revisions[i].Version.Index > last.Index || !yield(&page.Revisions[i], nil) {
-					return
-				}
-			}
-			if next, whole := api.ParsePosition(page.Next); page.Next == "" || (whole && next.Index >= last.Index) {
-				return
-			}
-			o.After = page.Next
+// each calls f for the revisions in order. A large one comes in several parts.
+func (r *logReader) each(ctx context.Context, f func(*api.LogRevision) error) error {
+	for o, last := r.o, r.until.Version; ; {
+		page, err := r.client.Log(ctx, r.table, o)
+		if err != nil {
+			return err
 		}
+		if page.Version.Table != last.Table {
+			return fmt.Errorf("version %s is not of this table, which is at %s", last, page.Version)
+		}
+		for i := range page.Revisions {
+			if page.Revisions[i].Version.Index > last.Index {
+				return nil
+			}
+			if err = f(&page.Revisions[i]); err != nil {
+				return err
+			}
+		}
+		if next, whole := api.ParsePosition(page.Next); page.Next == "" || (whole && next.Index >= last.Index) {
+			return nil
+		}
+		o.After = page.Next
 	}
 }
 
@@ -117,6 +120,7 @@ func (r *logReader) revisions(ctx context.Context) iter.Seq2[*api.LogRevision, e
 type logPrinter struct {
 	a          *app
 	format     string
+	client     string // "": all
 	summarizes bool
 	lines      blockTable
 
@@ -134,20 +138,10 @@ func (a *app) newLogPrinter(format string, oneKey bool) *logPrinter {
 	return p
 }
 
-// print prints the revisions of a client, or of all if that is "".
-func (p *logPrinter) print(revisions iter.Seq2[*api.LogRevision, error], client string) error {
-	for r, err := range revisions {
-		if err == nil && (client == "" || r.Client == client) {
-			err = p.add(r)
-		}
-		if err != nil {
-			return cmp.Or(p.finish(), err)
-		}
-	}
-	return p.finish()
-}
-
 func (p *logPrinter) add(r *api.LogRevision) error {
+	if p.client != "" && r.Client != p.client {
+		return nil
+	}
 	if p.summarizes {
 		return p.count(r)
 	}
