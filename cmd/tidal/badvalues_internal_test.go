@@ -286,6 +286,7 @@ func badTogether() []badLine {
 		{line: "backup restore archive --to=2-1f3", says: "a moment of one table"},
 		{line: "backup run archive --no-encryption --dir=certs --cluster=dev", says: "--dir excludes"},
 		{line: "rows revert t --to=1h -o json", says: "needs --yes or --dry-run"},
+		{line: "backup run s3:/bucket/prod --no-encryption", says: "s3://BUCKET/PREFIX"},
 		{line: "backup status gs://bucket/prod", says: "s3://BUCKET/PREFIX"},
 		{line: "backup status s3://bucket/prod --s3-endpoint=127.0.0.1:1", says: "not a URL"},
 		{line: "leases grant t", says: "needs --ttl"},

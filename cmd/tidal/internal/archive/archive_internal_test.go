@@ -33,6 +33,7 @@ func TestMomentsFollowTablesThatAreCreatedSwitchedDroppedAndCreatedAgain(t *test
 	s.put("plain", "k", "later")
 	moments := map[time.Time]string{s.now(): "h: k=1 plain: k=base"}
 	s.put("h", "k", "2")
+	s.step(r)
 	s.create("new", "1h")
 	s.step(r)
 	s.put("new", "k", "n")
@@ -42,6 +43,7 @@ func TestMomentsFollowTablesThatAreCreatedSwitchedDroppedAndCreatedAgain(t *test
 	s.check(errors.Join(err, s.cl.DropTable(t.Context(), "h")))
 	s.step(r)
 	moments[s.now()] = "new: k=n plain: k=later"
+	s.step(r)
 	s.create("h", "2h")
 	last := s.put("h", "again", "3")
 	s.step(r)
@@ -81,8 +83,44 @@ func TestMomentInAGapOfOneTableIsReportedAndSparesTheOthers(t *testing.T) {
 	s.expect(Target{Time: before}, "a: k=1 b:")
 	s.expect(Target{Time: within}, "a: k=1 b: k=2 !a")
 	s.expect(Target{}, "a: k=3 b: k=2")
-	if gaps := s.archiver.Health().Gaps; gaps != 1 {
-		t.Errorf("%d gaps are counted", gaps)
+	a, err := Open(t.Context(), s.archiver.o.Store)
+	s.check(err)
+	status, err := a.Verify(t.Context(), s.readOptions())
+	s.check(err)
+	if losses := status.Runs[0].Losses; s.archiver.Health().Gaps != 1 || len(losses) != 1 || !losses[0].From.Before(within) || !losses[0].To.After(within) {
+		t.Errorf("%+v, %+v", s.archiver.Health(), losses)
+	}
+}
+
+func TestMomentAtWhichATableMayHaveBeenDroppedOrCreatedIsReported(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	s.create("again", "1h")
+	s.put("again", "k", "old")
+	r := s.begin()
+	s.check(r.round(t.Context(), false))
+	idle := s.now()
+	s.check(r.round(t.Context(), false)) // it stores no segment
+	s.check(s.cl.DropTable(t.Context(), "again"))
+	s.create("again", "1h")
+	s.create("fresh", "1h")
+	s.put("again", "k", "new")
+	unseen := s.now()
+	s.step(r)
+	s.expect(Target{Time: idle}, "again: k=old")
+	s.expect(Target{Time: unseen}, "again: k=old !fresh !again")
+}
+
+func TestConfinedArchiverStoresNothing(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	s.create("h", "1h")
+	r := s.begin()
+	_, err := s.cl.Grant(t.Context(), "local", api.AccessGrant{Tables: []string{"h"}, Role: "reader"})
+	s.check(err)
+	before := s.archiver.Health().Stored
+	if err = r.round(t.Context(), true); !errors.Is(err, ErrConfined) || !s.archiver.Health().Stored.Equal(before) {
+		t.Errorf("%v, %+v", err, s.archiver.Health())
 	}
 }
 
@@ -98,6 +136,7 @@ func TestEarlierMomentHasItsGrantsAndLeasesAndTheNewestRevocations(t *testing.T)
 	at := s.now()
 	_, err = s.cl.RevokeGrants(ctx, "app", api.AccessRevocation{All: true})
 	s.check(errors.Join(err, s.cl.RevokeLease(ctx, "h", lease.ID), s.cl.Revoke(ctx, api.Revocation{Serial: strings.Repeat("1f", 16)})))
+	s.step(r)
 	s.create("later", "1h")
 	s.step(r)
 	r.close(ctx)
@@ -261,4 +300,22 @@ func TestRunsOverlapAndEndAtAnotherCluster(t *testing.T) {
 	if err = New(other).Run(t.Context()); !errors.Is(err, ErrOtherCluster) {
 		t.Errorf("the archiver of another cluster: %v", err)
 	}
+}
+
+func TestRunWhoseFilesHaveGoneIsReplaced(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	s.create("h", "1h")
+	s.archiver.o.Every = 20 * time.Millisecond
+	ctx, stop := context.WithCancel(t.Context())
+	ended := make(chan error, 1)
+	go func() { ended <- s.archiver.Run(ctx) }()
+	s.await("a base", func() bool { return !s.archiver.Health().Base.IsZero() })
+	first := s.archiver.Health().Base
+	s.check(os.Rename(filepath.Join(s.dir, s.archiver.cluster.String()), filepath.Join(s.dir, "away")))
+	s.put("h", "k", "v")
+	s.await("another base", func() bool { return s.archiver.Health().Base.After(first) })
+	stop()
+	s.check(<-ended)
+	s.expect(Target{}, "h: k=v")
 }

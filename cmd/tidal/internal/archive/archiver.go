@@ -28,6 +28,7 @@ const (
 // Errors that end an archiver.
 var (
 	ErrOtherCluster = errors.New("the archive belongs to another cluster")
+	ErrConfined     = errors.New("the archiver may not read all tables")
 	ErrLevel        = errors.New("an archive needs feature level 4")
 )
 
@@ -112,19 +113,23 @@ func (a *Archiver) Run(ctx context.Context) error {
 func (a *Archiver) followUntilReplaced(ctx context.Context, r *run, tasks *sync.WaitGroup, stop context.CancelCauseFunc) *run {
 	following, replace := context.WithCancel(ctx)
 	defer replace()
+	gone := make(chan struct{}, 1)
 	tasks.Go(func() {
-		if err := r.follow(following); err != nil {
+		switch err := r.follow(following); {
+		case errors.Is(err, errRunGone):
+			gone <- struct{}{}
+		case err != nil:
 			stop(err)
 		}
 	})
 	pause, retry := time.Until(r.began.Add(a.o.BaseEvery)), firstBaseRetry
-	for sleep.For(ctx, max(pause, a.o.Every)) {
+	for sleep.OrWake(ctx, max(pause, a.o.Every), gone) {
 		next, err := a.beginRun(ctx)
 		if err == nil || ctx.Err() != nil {
 			return next
 		}
 		a.report(func(h *Health) { h.Failures++ })
-		a.o.Log.WarnContext(ctx, "the base has failed, and the last run goes on", "error", err, "retry_in", retry)
+		a.o.Log.WarnContext(ctx, "the base has failed", "error", err, "retry_in", retry)
 		pause, retry = retry, min(2*retry, longestPause)
 	}
 	return nil
@@ -133,11 +138,11 @@ func (a *Archiver) followUntilReplaced(ctx context.Context, r *run, tasks *sync.
 // prepare checks that the cluster and the store belong together.
 func (a *Archiver) prepare(ctx context.Context) error {
 	level, err := a.o.Client.Level(ctx)
-	if err != nil && api.CodeOf(err) != api.CodeNotFound {
+	if err != nil {
 		return fmt.Errorf("ask for the feature level: %w", err)
 	}
 	if level.Level < neededLevel {
-		return fmt.Errorf("%w, and the cluster has level %d", ErrLevel, max(level.Level, 1))
+		return fmt.Errorf("%w, and the cluster has level %d", ErrLevel, level.Level)
 	}
 	status, err := a.o.Client.FreshStatus(ctx)
 	if err != nil {
@@ -172,7 +177,22 @@ func (a *Archiver) status(ctx context.Context) (api.Status, error) {
 	if err != nil {
 		return s, fmt.Errorf("list the tables: %w", err)
 	}
-	return s, a.checkCluster(s.ClusterID)
+	if err = a.checkCluster(s.ClusterID); err != nil {
+		return s, err
+	}
+	return s, a.checkGrants(ctx)
+}
+
+// checkGrants refuses a confined client. The tables that it cannot see would count as dropped.
+func (a *Archiver) checkGrants(ctx context.Context) error {
+	list, err := a.o.Client.Access(ctx)
+	if err != nil {
+		return fmt.Errorf("read the grants: %w", err)
+	}
+	if slices.ContainsFunc(list.Clients, func(c api.Access) bool { return c.Client == list.Caller && !c.HasAllTables() }) {
+		return fmt.Errorf("%w: it needs `tidal access grant %s --table '*' --role reader`", ErrConfined, list.Caller)
+	}
+	return nil
 }
 
 func (a *Archiver) checkCluster(id api.ClusterID) error {

@@ -26,11 +26,7 @@ func (a *Archiver) beginRun(ctx context.Context) (*run, error) {
 		return nil, fmt.Errorf("store a base: %w", err)
 	}
 	m := manifest{Format: format, Cluster: contents.Cluster, ClusterID: a.cluster, Run: name, Parts: copied.Parts, Tables: len(contents.Tables)}
-	for _, t := range contents.Tables {
-		if t.History == "" {
-			m.Plain = append(m.Plain, t.Name)
-		}
-	}
+	m.Plain = plainTables(&contents)
 	for _, gap := range contents.Missing {
 		m.Missing = append(m.Missing, gap.Table)
 	}
@@ -42,12 +38,6 @@ func (a *Archiver) beginRun(ctx context.Context) (*run, error) {
 		return nil, fmt.Errorf("store a base: %w", err)
 	}
 	a.o.Log.InfoContext(ctx, "base stored", "run", name, "tables", m.Tables, "bytes", contents.Size, "took", time.Since(r.began).Round(time.Millisecond))
-	if m.Tables == 0 {
-		a.o.Log.WarnContext(ctx, "the base has no table", "hint", "if the cluster has some, this client needs `tidal access grant NAME --table '*' --role reader`")
-	}
-	if len(m.Plain) > 0 {
-		a.o.Log.WarnContext(ctx, "tables without history are only in the bases", "tables", strings.Join(m.Plain, ","))
-	}
 	r.previous, r.copied = checksum(content), copied
 	if err = r.firstRound(ctx); err != nil {
 		return nil, err
@@ -80,6 +70,9 @@ func (r *run) storeBackup(ctx context.Context, stem string, tables []string) (ba
 	if err == nil {
 		err = out.flush()
 	}
+	if plain := plainTables(&contents); err == nil && len(plain) > 0 {
+		o.Log.WarnContext(ctx, "the changes of tables without history are only in the bases", "tables", strings.Join(plain, ","))
+	}
 	copied := &tableCopy{Parts: out.parts}
 	for _, t := range contents.Tables {
 		if t.Unswitched { // its log cannot be followed from there, so it is copied again
@@ -88,6 +81,15 @@ func (r *run) storeBackup(ctx context.Context, stem string, tables []string) (ba
 		copied.Tables = append(copied.Tables, copiedTable{Name: t.Name, ID: t.Position.Table, Revision: t.Revision, Time: t.Time})
 	}
 	return contents, copied, err
+}
+
+func plainTables(c *backup.Contents) (names []string) {
+	for _, t := range c.Tables {
+		if t.History == "" {
+			names = append(names, t.Name)
+		}
+	}
+	return names
 }
 
 // copyResult is the end of a copy in the background.

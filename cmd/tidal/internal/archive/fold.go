@@ -1,6 +1,7 @@
 package archive
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"time"
@@ -58,14 +59,16 @@ type fold struct {
 	settings Settings
 	time     time.Time         // of the current segment
 	behind   map[string]string // reasons, in the current segment
-	uncopied map[string]string // tables that existed at the target without a copy
+	listed   time.Time         // of the last list of tables before the current segment
+	uncopied map[string]string // tables that may have existed at the target without a copy
+	losses   []Loss
 
 	current *foldedTable
 	ttl     api.LeaseTerm
 }
 
 func newFold(target Target) *fold {
-	return &fold{target: target, tables: map[api.TableID]*foldedTable{}}
+	return &fold{target: target, tables: map[api.TableID]*foldedTable{}, uncopied: map[string]string{}}
 }
 
 // settled implements sorter.settled.
@@ -77,6 +80,15 @@ func (f *fold) settled(id api.TableID) int64 {
 }
 
 func (f *fold) beginSegment(h *header) {
+	f.listed = f.time
+	if h.Idle.After(f.listed) {
+		f.listed = h.Idle
+		for _, t := range f.tables {
+			if !t.ended && t.problem == "" {
+				t.asOf = h.Idle
+			}
+		}
+	}
 	f.time, f.behind, f.current = h.Time, map[string]string{}, nil
 }
 
@@ -116,6 +128,9 @@ func (f *fold) addCopy(c *tableCopy) error {
 			t = &foldedTable{start: start, ended: true}
 			f.tables[start.ID] = t
 		}
+		if t.last != 0 {
+			f.losses = append(f.losses, Loss{Table: start.Name, Period: Period{From: t.asOf, To: start.Time}})
+		}
 		t.last, t.complete = start.Revision, true
 		wanted := f.target.has(start.Name) && (f.target.Version.Table == 0 || f.target.Version.Table == start.ID)
 		// A base is older than the run's first moment, unless the nodes' clocks differ.
@@ -148,7 +163,7 @@ func (f *fold) drop(id api.TableID) {
 	switch {
 	case t == nil || t.reached:
 	case f.segmentIsAfter():
-		t.ended, t.reached = true, true // its last seconds are in no segment
+		t.ended, t.problem = true, cmp.Or(t.problem, "it was dropped before "+timeText(f.time)+", and its last changes may be missing")
 	default:
 		delete(f.tables, id)
 	}
@@ -228,9 +243,7 @@ func (f *fold) endSegment() (done bool) {
 			done = false
 		}
 	}
-	if !f.segmentIsAfter() {
-		f.uncopied = f.behind
-	}
+	f.noteUncopied()
 	if f.target.Version.Index != 0 {
 		return reached
 	}
@@ -239,6 +252,20 @@ func (f *fold) endSegment() (done bool) {
 	}
 	return done
 }
+
+// noteUncopied records the tables that are behind at the target. One that is first listed just after it may be older.
+func (f *fold) noteUncopied() {
+	switch {
+	case !f.segmentIsAfter():
+		f.uncopied = f.behind
+	case f.listed.Before(f.target.Time):
+		for name := range f.behind {
+			f.uncopied[name] = cmp.Or(f.uncopied[name], "it may have existed: it was created between "+timeText(f.listed)+" and "+timeText(f.time))
+		}
+	}
+}
+
+func timeText(t time.Time) string { return t.UTC().Format("2006-01-02T15:04:05.000Z") }
 
 // gaps returns the selected tables that the result lacks, and those that it has only in an earlier state.
 func (f *fold) gaps() (missing, stale []backup.Gap) {
@@ -249,7 +276,7 @@ func (f *fold) gaps() (missing, stale []backup.Gap) {
 		}
 		known[t.start.Name] = true
 		if !t.reached && t.problem != "" && (f.target.Time.IsZero() || t.asOf.Before(f.target.Time)) {
-			stale = append(stale, backup.Gap{Table: t.start.Name, Reason: "as of " + t.asOf.UTC().Format(time.RFC3339) + ": " + t.problem})
+			stale = append(stale, backup.Gap{Table: t.start.Name, Reason: "as of " + timeText(t.asOf) + ": " + t.problem})
 		}
 	}
 	for name, reason := range f.uncopied {

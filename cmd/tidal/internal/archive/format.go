@@ -32,6 +32,8 @@ type header struct {
 	Number   int       `json:"number"`
 	Time     time.Time `json:"time"`
 	Previous string    `json:"previous"` // checksum of the segment before, or of the manifest
+	// Idle is the last time before this segment at which nothing had changed since the segment before.
+	Idle time.Time `json:"idle_until,omitzero"`
 	// Seal marks a segment that says nothing about the cluster. It proves that the segment before it exists.
 	Seal bool `json:"seal,omitempty"`
 }

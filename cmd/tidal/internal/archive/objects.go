@@ -86,6 +86,11 @@ func (f folder) get(ctx context.Context, object string, into *bytes.Buffer) erro
 	}
 }
 
+// isGone reports whether the store says that an object does not exist.
+func (f folder) isGone(ctx context.Context, object string) bool {
+	return errors.Is(f.getOnce(ctx, object, new(bytes.Buffer)), fs.ErrNotExist)
+}
+
 func (f folder) getOnce(ctx context.Context, object string, into *bytes.Buffer) error {
 	into.Reset()
 	if ctx.Err() != nil {

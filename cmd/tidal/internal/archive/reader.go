@@ -149,7 +149,9 @@ func (a *Archive) Verify(ctx context.Context, o ReadOptions) (Status, error) {
 	return a.describe(ctx, func(r *storedRun, s *RunStatus) error {
 		reader := &runReader{storedRun: r, o: o}
 		reader.o.Progress = func(step string, done, total int64) { o.Progress("run "+r.name+": "+step, done, total) }
-		err := reader.verify(ctx)
+		f := newFold(Target{})
+		err := reader.verify(ctx, f)
+		s.Losses = f.losses
 		damage, damaged := errors.AsType[*DamageError](err)
 		if !damaged {
 			return err
@@ -162,8 +164,7 @@ func (a *Archive) Verify(ctx context.Context, o ReadOptions) (Status, error) {
 	})
 }
 
-func (r *runReader) verify(ctx context.Context) error {
-	f := newFold(Target{})
+func (r *runReader) verify(ctx context.Context, f *fold) error {
 	damage := r.foldSegments(ctx, f)
 	for i, c := range f.copies {
 		if _, err := r.readCopy(ctx, c, backup.Verify); err != nil {

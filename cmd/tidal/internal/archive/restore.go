@@ -199,7 +199,7 @@ func (s *Snapshot) addSource(ctx context.Context, source backup.Source, t *folde
 		ttls[term.ID] = term.TTL
 	}
 	if t.start.Revision == 0 {
-		s.Plain = append(s.Plain, backup.Gap{Table: source.Name, Reason: "as of " + t.start.Time.UTC().Format(time.RFC3339)})
+		s.Plain = append(s.Plain, backup.Gap{Table: source.Name, Reason: "as of " + timeText(t.start.Time)})
 	} else {
 		source.History = cmp.Or(s.History[source.Name], source.History)
 		source.Rows, source.Revision = backup.Apply(source.Rows, s.changes(t, ttls)), t.through

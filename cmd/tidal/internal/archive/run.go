@@ -19,6 +19,8 @@ const (
 	longestCopyPause = 5 * time.Minute
 )
 
+var errRunGone = errors.New("the run's base has gone from the archive, so another run begins")
+
 // run is a run that is being written. One goroutine at a time uses it.
 type run struct {
 	folder
@@ -33,6 +35,7 @@ type run struct {
 	eventful bool        // it has more than its time, so that another segment must prove that it exists
 	backlog  bool        // it was full
 	behind   int         // its tables that are behind
+	idle     time.Time   // of the last round after it, which has found nothing to store
 	failing  bool
 	end      trailer
 
@@ -57,7 +60,7 @@ func newRun(a *Archiver, f folder, name string) *run {
 func (r *run) firstRound(ctx context.Context) error {
 	for {
 		err := r.round(ctx, false)
-		if err == nil || errors.Is(err, ErrOtherCluster) || errors.Is(err, bucket.ErrRefused) {
+		if err == nil || errors.Is(err, ErrOtherCluster) || errors.Is(err, errRunGone) || errors.Is(err, bucket.ErrRefused) {
 			return err
 		}
 		r.note(ctx, err)
@@ -67,13 +70,13 @@ func (r *run) firstRound(ctx context.Context) error {
 	}
 }
 
-// follow stores segments until ctx ends or the cluster is replaced, and then closes the run.
+// follow stores segments until ctx ends or the cluster is replaced, and then closes the run. It also ends if the run has gone.
 func (r *run) follow(ctx context.Context) (err error) {
 	copying, stopCopy := context.WithCancel(ctx)
 	defer stopCopy()
 	tick := time.NewTicker(r.a.o.Every)
 	defer tick.Stop()
-	for !errors.Is(err, ErrOtherCluster) {
+	for !errors.Is(err, ErrOtherCluster) && !errors.Is(err, errRunGone) {
 		if len(r.wanted) > 0 && r.copying == nil && r.copied == nil && r.pending == nil && !time.Now().Before(r.copyAt) {
 			r.startCopy(copying, r.wanted)
 		}
@@ -96,7 +99,9 @@ func (r *run) follow(ctx context.Context) (err error) {
 	if r.copying != nil {
 		r.endCopy(copying, <-r.copying)
 	}
-	r.close(ctx)
+	if !errors.Is(err, errRunGone) {
+		r.close(ctx)
+	}
 	return err
 }
 
@@ -151,7 +156,7 @@ func (r *run) round(ctx context.Context, thorough bool) error {
 	if name.time.Before(r.last.time) {
 		name.time = r.last.time
 	}
-	w, err := newSegmentWriter(header{Run: r.name, Number: name.number, Time: name.time, Previous: r.previous}, r.a.o.Recipients)
+	w, err := newSegmentWriter(header{Run: r.name, Number: name.number, Time: name.time, Previous: r.previous, Idle: r.idle}, r.a.o.Recipients)
 	if err != nil {
 		return err
 	}
@@ -165,9 +170,10 @@ func (r *run) round(ctx context.Context, thorough bool) error {
 		w.add(line{Behind: &behind[i]})
 	}
 	if !eventful && !r.eventful && !thorough && len(behind) == r.behind && name.time.Sub(r.last.time) < heartbeat {
+		r.idle = name.time
 		return nil
 	}
-	name.partial = len(behind) > 0
+	r.idle, name.partial = time.Time{}, len(behind) > 0
 	r.eventful, r.backlog, r.behind = eventful, w.full(), len(behind)
 	return r.finishSegment(ctx, name, w)
 }
@@ -200,6 +206,9 @@ func (r *run) finishSegment(ctx context.Context, name segmentName, w *segmentWri
 func (r *run) flush(ctx context.Context) error {
 	if r.pending == nil {
 		return nil
+	}
+	if r.isGone(ctx, manifestName) { // as when a volume is not mounted any more
+		return errRunGone
 	}
 	if err := r.put(ctx, r.last.String(), r.pending); err != nil {
 		return fmt.Errorf("store a segment: %w", err)

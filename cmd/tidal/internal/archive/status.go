@@ -25,6 +25,13 @@ type Period struct {
 	To   time.Time `json:"to"`
 }
 
+// Loss is a period whose changes a table has compacted before they were stored.
+type Loss struct {
+	Period
+
+	Table string `json:"table"`
+}
+
 // RunStatus describes one run.
 type RunStatus struct {
 	Name     string    `json:"name"`
@@ -35,6 +42,7 @@ type RunStatus struct {
 	Closed   bool      `json:"closed"`            // no segment is missing at its end
 	Partial  bool      `json:"partial,omitempty"` // some table is behind in its last segment
 	Damage   string    `json:"damage,omitempty"`
+	Losses   []Loss    `json:"gaps,omitempty"` // only Verify finds them
 
 	stored time.Time
 }

@@ -43,7 +43,9 @@ type Options struct {
 }
 
 // IsURL reports whether a location is no path.
-func IsURL(location string) bool { return strings.Contains(location, "://") }
+func IsURL(location string) bool {
+	return strings.Contains(location, "://") || strings.HasPrefix(strings.ToLower(location), "s3:") // a mistyped one must not become a directory
+}
 
 // Open returns the store at s3://BUCKET/PREFIX, or in a directory. It sends no request.
 func Open(location string, o Options) (Store, error) {

@@ -37,7 +37,7 @@ func openS3(location string, o Options) (*s3, error) {
 	scheme, rest, _ := strings.Cut(location, "://")
 	name, prefix, _ := strings.Cut(rest, "/")
 	if !strings.EqualFold(scheme, "s3") {
-		return nil, urlError("a URL has the form s3://BUCKET/PREFIX, and this one begins with %s://", scheme)
+		return nil, urlError("a URL has the form s3://BUCKET/PREFIX, and this one begins with %.12q", location)
 	}
 	if err := s3utils.CheckValidBucketName(name); err != nil {
 		return nil, urlError("the URL does not name a bucket: %s", strings.ToLower(err.Error()))

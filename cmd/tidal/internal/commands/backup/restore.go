@@ -231,7 +231,7 @@ func restoreError(err error, again string) error {
 		return shell.WithHint(shell.WithCode(shell.ExitRefused, err), "upgrade all nodes and run `tidal cluster finalize` (it cannot be undone), or leave them out with --exclude and --no-grants")
 	case api.CodeOf(err) == api.CodeNotEnoughNodes:
 		return shell.WithHint(err, "start more nodes, or lower the count with --replicas")
-	case shell.HintOf(err) == "" && shell.CodeOf(err) != shell.ExitAuth:
+	case api.CodeOf(err) == api.CodeOutcomeUnknown, shell.HintOf(err) == "" && shell.CodeOf(err) != shell.ExitAuth:
 		return shell.WithHint(err, "run the same command again"+again+" to continue")
 	}
 	return err

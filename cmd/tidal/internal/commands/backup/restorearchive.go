@@ -43,13 +43,11 @@ func (a *app) readArchive(c *cli.Context, from *storage, found *archive.Archive,
 	s, err := found.Prepare(c.Context, target, a.readOptions(from, progress))
 	progress.End()
 	if err != nil {
-		return nil, prepareError(c, found, fmt.Errorf("nothing was written: %w", err))
+		return nil, prepareError(c, found, &target, fmt.Errorf("nothing was written: %w", err))
 	}
-	for _, name := range c.StringSlice("table") {
-		if !slices.ContainsFunc(s.Sources, func(source backup.Source) bool { return source.Name == name }) {
-			s.Close()
-			return nil, shell.WithHint(fmt.Errorf("the archive has no table %s at %s", name, moment.Text(s.Time)), "if it was dropped, name an earlier moment with --to")
-		}
+	if err = checkTables(s, c.StringSlice("table")); err != nil {
+		s.Close()
+		return nil, err
 	}
 	saved := &savedCluster{
 		Header: backup.Header{Certificates: s.Certificates, Marks: s.Marks}, sources: s.Sources, rows: s.Rows, access: s.Access, close: s.Close,
@@ -65,12 +63,31 @@ func (a *app) readArchive(c *cli.Context, from *storage, found *archive.Archive,
 	a.noteGaps("without history", s.Plain)
 	if gaps := backup.DescribeGaps(slices.Concat(s.Missing, s.Stale)); len(gaps) > 0 {
 		saved.result = shell.WithHint(shell.WithCode(shell.ExitDegraded, errors.New("the archive does not have every table at that moment\n"+strings.Join(gaps, "\n"))),
-			"the other tables are restored; a later --to may have these")
+			"all that it has is restored; --to with one of those times gives an exact state")
 	}
 	return saved, nil
 }
 
-func prepareError(c *cli.Context, found *archive.Archive, err error) error {
+// checkTables refuses a snapshot that lacks one of some tables, or has none at all.
+func checkTables(s *archive.Snapshot, names []string) error {
+	const hint = "if a table was dropped, name an earlier moment with --to; if it was just created, a later one"
+	for _, name := range names {
+		if slices.ContainsFunc(s.Sources, func(source backup.Source) bool { return source.Name == name }) {
+			continue
+		}
+		text := fmt.Sprintf("the archive has no table %s at %s", name, moment.Text(s.Time))
+		if i := slices.IndexFunc(s.Missing, func(g backup.Gap) bool { return g.Table == name }); i >= 0 {
+			text += ": " + s.Missing[i].Reason
+		}
+		return shell.WithHint(errors.New(text), hint)
+	}
+	if len(s.Sources) == 0 {
+		return shell.WithHint(errors.New("the archive has no table to restore at "+moment.Text(s.Time)), hint)
+	}
+	return nil
+}
+
+func prepareError(c *cli.Context, found *archive.Archive, target *archive.Target, err error) error {
 	unreachable, damaged := errors.AsType[*archive.UnreachableError](err)
 	switch {
 	case damaged && unreachable.Last.IsZero():
@@ -79,6 +96,9 @@ func prepareError(c *cli.Context, found *archive.Archive, err error) error {
 		return shell.WithHint(shell.WithCode(shell.ExitConfig, err), "the last moment that can be restored is --to "+moment.Text(unreachable.Last))
 	case !errors.Is(err, archive.ErrNoMoment):
 		return backupError(err)
+	case target.Version.Index != 0:
+		return shell.WithHint(shell.WithCode(shell.ExitConfig, err),
+			"no history table "+c.StringSlice("table")[0]+" in it has had that version; check the name and the version with `tidal rows log`, or give a time")
 	}
 	status, failed := found.Status(c.Context)
 	if failed != nil || len(status.Periods) == 0 {

@@ -58,6 +58,7 @@ func (a *app) backupRun(c *cli.Context) error {
 		return err
 	}
 	defer o.Client.Close()
+	o.Log = o.Log.With("archive", args[0])
 	archiver := archive.New(o)
 	if c.IsSet("metrics-listen") {
 		stop, failed := serveMetrics(c.Context, c.String("metrics-listen"), archiver.Health)
@@ -71,7 +72,11 @@ func (a *app) backupRun(c *cli.Context) error {
 
 func (a *app) connectArchiver(c *cli.Context, log *slog.Logger) (*client.Client, error) {
 	if !c.IsSet("dir") {
-		return a.Connect(c)
+		target, err := a.Target(c)
+		if err != nil {
+			return nil, err
+		}
+		return target.Connect()
 	}
 	if slices.ContainsFunc([]string{"cluster", "ca", "cert", "key"}, c.IsSet) {
 		return nil, shell.Usagef("backup run: --dir excludes --cluster, --ca, --cert and --key")
@@ -120,6 +125,8 @@ func runError(location string, err error) error {
 	case errors.Is(err, archive.ErrOtherCluster):
 		return shell.WithHint(shell.WithCode(shell.ExitRefused, err),
 			"the archive is untouched; if the cluster was wiped, restore it from there; a restored or recovered cluster needs a prefix or a directory of its own")
+	case errors.Is(err, archive.ErrConfined):
+		return shell.WithCode(shell.ExitAuth, err)
 	case errors.Is(err, archive.ErrLevel):
 		return shell.WithHint(shell.WithCode(shell.ExitRefused, err), "upgrade all nodes and run `tidal cluster finalize` (it cannot be undone); `tidal backup create` works at any level")
 	}

@@ -108,10 +108,13 @@ func (a *app) writeStatus(s *archive.Status, format string) error {
 		a.Notef("can be restored: %s", period)
 	}
 	if len(s.Plain) > 0 {
-		a.Notef("without history, and so only in the bases: %s", shell.FirstFew(s.Plain))
+		a.Notef("without history at the last base, and so only in the bases: %s", shell.FirstFew(s.Plain))
 	}
 	var rows [][]string
 	for _, r := range s.Runs {
+		for _, loss := range r.Losses {
+			a.Notef("run %s has a gap in table %s from %s to %s", r.Name, loss.Table, moment.Text(loss.From), moment.Text(loss.To))
+		}
 		rows = append(rows, []string{r.Name, runState(&r), moment.Text(r.From), moment.Text(r.To), strconv.Itoa(r.Segments), shell.ByteSize(r.Size)})
 	}
 	return a.WriteTable([]string{"RUN", "STATE", "FROM", "TO", "SEGMENTS", "SIZE"}, rows)

@@ -1,7 +1,6 @@
 package backup
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -67,10 +66,10 @@ func (s *storage) openObject(location string) (bucket.Store, string, error) {
 	}
 	scheme, rest, _ := strings.Cut(location, "://")
 	folder, name := path.Split(rest)
-	store, err := bucket.Open(scheme+"://"+cmp.Or(folder, name), s.buckets)
-	if err == nil && (folder == "" || name == "") {
-		err = shell.Usagef("%s names no object, as s3://BUCKET/full.gz does", location)
+	if folder == "" || name == "" {
+		return nil, "", shell.Usagef("%s names no object, as s3://BUCKET/full.gz does", location)
 	}
+	store, err := bucket.Open(scheme+"://"+folder, s.buckets)
 	return store, name, err
 }
 

@@ -9,6 +9,7 @@ import (
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
 	"tidal/node/client"
+	"tidal/node/unstable/clip"
 )
 
 func (a *app) rowsListCommand() *cli.Command {
@@ -140,6 +141,15 @@ func shownValue(value []byte, format string) string {
 		return shell.Printable(string(value))
 	}
 	return shell.Clipped(shell.Printable(string(value)))
+}
+
+// shownKey is shownValue for a key of the log or of a difference. Ordinary keys are never shortened.
+func shownKey(key, format string) string {
+	const longest = 256
+	if format == shell.FormatWide {
+		return shell.Printable(key)
+	}
+	return clip.Marked(shell.Printable(key), longest)
 }
 
 // addKey is add for a row without its value. No format can be loaded as a row with an empty value.

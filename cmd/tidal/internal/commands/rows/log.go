@@ -53,9 +53,9 @@ func (a *app) rowsLog(c *cli.Context) error {
 	defer cl.Close()
 	p := a.newLogPrinter(shell.Format(c), key != "")
 	p.client = c.String("client")
-	r := logReader{client: cl, table: table, o: client.LogOptions{Key: key, Prefix: c.String("prefix"), KeysOnly: p.summarizes}}
+	r := logReader{client: cl, notes: a, table: table, o: client.LogOptions{Key: key, Prefix: c.String("prefix"), KeysOnly: p.summarizes}}
 	if c.IsSet("since") {
-		err = r.beginAfter(c.Context, since, a)
+		err = r.beginAfter(c.Context, since)
 	}
 	if err == nil {
 		r.until, err = until.Resolve(c.Context, cl, table)
@@ -78,13 +78,14 @@ type logReader struct {
 	table  string
 	o      client.LogOptions
 	until  api.Moment
+	notes  shell.Notes
 }
 
 // beginAfter skips the changes up to a moment. A time before the table's history skips none.
-func (r *logReader) beginAfter(ctx context.Context, since moment.Moment, notes shell.Notes) error {
+func (r *logReader) beginAfter(ctx context.Context, since moment.Moment) error {
 	begin, err := since.Resolve(ctx, r.client, r.table)
 	if api.CodeOf(err) == api.CodeCompacted {
-		notes.Notef("the log is shown from its beginning: %s", api.AsError(err).Message)
+		r.notes.Notef("the log is shown from its beginning: %s", api.AsError(err).Message)
 		return nil
 	}
 	r.o.After = begin.Version.String()
@@ -100,6 +101,9 @@ func (r *logReader) each(ctx context.Context, f func(*api.LogRevision) error) er
 		}
 		if page.Version.Table != last.Table {
 			return fmt.Errorf("version %s is not of this table, which is at %s", last, page.Version)
+		}
+		if o.After == "" && page.Oldest.Index > 1 {
+			r.notes.Notef("the table's history begins after version %s", page.Oldest)
 		}
 		for i := range page.Revisions {
 			if page.Revisions[i].Version.Index > last.Index {
@@ -162,9 +166,9 @@ func (p *logPrinter) addChange(r *api.LogRevision, c *api.LogChange) error {
 		}
 		return err
 	case c.Deleted:
-		return p.addLine(r, "delete", shell.Printable(c.Key), "-")
+		return p.addLine(r, "delete", shownKey(c.Key, p.format), "-")
 	}
-	return p.addLine(r, "put", shell.Printable(c.Key), shownValue(c.Value, p.format))
+	return p.addLine(r, "put", shownKey(c.Key, p.format), shownValue(c.Value, p.format))
 }
 
 func (p *logPrinter) addLine(r *api.LogRevision, cells ...string) error {
@@ -197,7 +201,7 @@ func (p *logPrinter) endCount() error {
 	if p.first == nil {
 		return nil
 	}
-	return p.addLine(p.first, strconv.Itoa(p.puts), strconv.Itoa(p.deletes), shell.Printable(p.first.Changes[0].Key))
+	return p.addLine(p.first, strconv.Itoa(p.puts), strconv.Itoa(p.deletes), shownKey(p.first.Changes[0].Key, p.format))
 }
 
 func (p *logPrinter) finish() error {

@@ -23,7 +23,7 @@ func (a *app) rowsRevertCommand() *cli.Command {
 		UsageText: "tidal rows revert TABLE [KEY] [--prefix P] --to MOMENT [--dry-run] [--yes]",
 		Description: "Shows the difference, asks, and writes it as a new revision, which watches see and which can be reverted in turn.\n" +
 			"If a row changes meanwhile, it is not overwritten and the exit code is 7. Rows of locks, and rows whose leases have\n" +
-			"ended, are listed and skipped. Up to 10,000 rows and 8 MiB are atomic. It needs feature level 4.\n\n" + shell.MomentsText,
+			"ended, are listed and skipped. Up to 10,000 rows and 8 MiB of JSON are atomic. It needs feature level 4.\n\n" + shell.MomentsText,
 		Flags: append(shell.RowFlags(), shell.FormatFlag(shell.FormatTable, shell.FormatWide, shell.FormatJSON),
 			&cli.StringFlag{Name: "prefix", Usage: "only keys that begin with `P`"},
 			&cli.StringFlag{Name: "to", Usage: "the `MOMENT` to go back to"},
@@ -99,6 +99,10 @@ func (a *app) revert(c *cli.Context, r *revert.Revert, out *revertOut) error {
 	if out.Skipped > 0 {
 		a.Notef("skipped: %s", shell.Quantity(out.Skipped, "row"))
 	}
+	if rows+out.Skipped == 0 && r.Key != "" {
+		a.Notef("there is nothing to revert in the one row %s; --prefix names several", shownKey(r.Key, shell.Format(c)))
+		return nil
+	}
 	if rows == 0 {
 		a.Notef("there is nothing to revert")
 		return nil
@@ -130,11 +134,16 @@ func (a *app) revert(c *cli.Context, r *revert.Revert, out *revertOut) error {
 }
 
 func revertError(err error, done revert.Result, to api.Version) error {
-	if errors.Is(err, revert.ErrChanged) {
-		err = shell.WithCode(shell.ExitRefused, err)
-	}
-	if shell.HintOf(err) == "" || api.CodeOf(err) == api.CodeOutcomeUnknown {
-		err = shell.WithHint(err, fmt.Sprintf("run the command again with `--to %s`: it shows the difference that is left", to))
+	again := fmt.Sprintf("run the command again with `--to %s`: it shows the difference that is left", to)
+	switch code := api.CodeOf(err); {
+	case errors.Is(err, revert.ErrChanged):
+		err = shell.WithHint(shell.WithCode(shell.ExitRefused, err), again)
+	case code == api.CodeTableFull:
+		err = shell.WithHint(err, "raise the limit with `tidal tables limit TABLE --size SIZE`; a compaction would discard the rows that you want back")
+	case code == api.CodeDiskFull:
+		err = shell.WithHint(err, "make room in another table or on the disks; a compaction of this table would discard the rows that you want back")
+	case code == api.CodeOutcomeUnknown, code != api.CodeForbidden && shell.HintOf(err) == "":
+		err = shell.WithHint(err, again)
 	}
 	if done.Rows == 0 && api.CodeOf(err) != api.CodeOutcomeUnknown {
 		return fmt.Errorf("nothing was written: %w", err)
@@ -177,7 +186,7 @@ func (a *app) showDifferences(c *cli.Context, r *revert.Revert, out *revertOut) 
 			row := namedRow(r.Table, d.Key, api.Version{})
 			out.Differences = append(out.Differences, differenceOut{row.Key, row.KeyBase64, out.count(&d)})
 		default:
-			err = lines.add(out.count(&d), shell.Printable(d.Key), value(d.New), value(d.Old))
+			err = lines.add(out.count(&d), shownKey(d.Key, format), value(d.New), value(d.Old))
 		}
 		if err != nil {
 			return err
