@@ -260,8 +260,11 @@ func TestOutageOfTheBucketLosesNothingAndShowsInTheHealth(t *testing.T) {
 	for i, stores := range []bool{false, true, false} {
 		store.stores, store.answers = stores, false
 		s.put("h", fmt.Sprint("k", i), "v")
-		if err := r.round(t.Context(), true); err == nil || !s.archiver.Health().Stored.Equal(healthy) {
-			t.Errorf("during the outage: %v, %+v", err, s.archiver.Health())
+		err := r.round(t.Context(), true)
+		r.note(t.Context(), err)
+		health := s.archiver.Health()
+		if err == nil || !health.Stored.Equal(healthy) || health.Failures != int64(i+1) {
+			t.Errorf("during the outage: %v, %+v", err, health)
 		}
 	}
 	store.stores, store.answers = true, true
