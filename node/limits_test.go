@@ -16,8 +16,10 @@ func TestAtLimitsTheLargestTransactionPassesAnyNode(t *testing.T) {
 	d, ctx := newDataset(t, "a", "b", "c"), t.Context()
 	d.createHistory("h")
 	largest := manyPuts(api.MaxTxnOps, 1010)
+	large := manyPuts(2000, 1000)
+	large.Else = large.Then[:1] // so that it does not count as a batch
 	for _, change := range []api.LimitsChange{{TxnOps: new(api.MaxTxnOps)}, {RequestBytes: new(api.MaxRequestBytes)}} {
-		if _, err := d.cl.Txn(ctx, "h", manyPuts(2000, 1000), client.BatchOptions{}); api.CodeOf(err) != api.CodeTooLarge || !strings.Contains(api.AsError(err).Hint, "tables limit") {
+		if _, err := d.cl.Txn(ctx, "h", large, client.BatchOptions{}); api.CodeOf(err) != api.CodeTooLarge || !strings.Contains(api.AsError(err).Hint, "tables limit") {
 			t.Errorf("before the limits are raised: %v", err)
 		}
 		_, err := d.cl.SetLimits(ctx, "h", change)
