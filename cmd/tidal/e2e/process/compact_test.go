@@ -23,7 +23,7 @@ func TestCompactAsksFirstAndCanBeRepeated(t *testing.T) {
 	c.admin(t, 7, "tables compact app", "before version 2-4", "nothing was done")
 	c.admin(t, 1, "tables compact app --to 2-9 --yes", "in the future")
 	c.admin(t, 1, "tables compact app --to 3-2 --yes", "is not of table app")
-	c.admin(t, 1, "tables compact app --to 0-0 --yes", "is not of table app")
+	c.admin(t, 2, "tables compact app --to 0-0 --yes", "is not a moment")
 	c.admin(t, 0, "tables compact app --to 2-4 --to 2-3 --yes", "compacted to version 2-3", "--to is given more than once")
 	c.admin(t, 0, "rows list app --at 2-3")
 	c.admin(t, 0, "tables compact app --yes", "compacted to version 2-4")

@@ -22,7 +22,7 @@ func TestBackupCommandsWorkThroughPipes(t *testing.T) {
 		{"(cat full.gz; echo done) | tidal backup verify -", "after its end are ignored"},
 		{"cat full.gz third.gz | tidal backup restore - || echo exit $?", "a second backup"},
 		{"tidal backup verify - - <full.gz || echo exit $?", "exit 2"},
-		{"tidal backup create s3://bucket/full.gz || echo exit $?", "is a URL"},
+		{"tidal backup create gs://bucket/full.gz || echo exit $?", "s3://BUCKET/PREFIX"},
 	} {
 		d.expectText(d.script("export TMPDIR=absent; "+step.line), step.want)
 	}
