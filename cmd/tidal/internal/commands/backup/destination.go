@@ -89,7 +89,7 @@ func (d *destination) createObject(ctx context.Context, o backup.CreateOptions) 
 	contents, err := d.write(ctx, out, o)
 	if !isKept(err) {
 		_ = out.CloseWithError(errAbandoned) // not err: an upload takes io.ErrUnexpectedEOF for its end
-		<-stored //nolint:errcheck // it only repeats errAbandoned
+		<-stored                             //nolint:errcheck // it only repeats errAbandoned
 		return contents, err
 	}
 	return contents, cmp.Or(out.Close(), <-stored, err)

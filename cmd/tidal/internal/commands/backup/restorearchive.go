@@ -104,5 +104,9 @@ func prepareError(c *cli.Context, found *archive.Archive, target *archive.Target
 	if failed != nil || len(status.Periods) == 0 {
 		return shell.WithHint(shell.WithCode(shell.ExitConfig, err), "it has no complete run: `tidal backup status` shows more")
 	}
-	return shell.WithHint(shell.WithCode(shell.ExitConfig, err), "it has the moments "+shell.FirstFew(describePeriods(status.Periods))+"; without --to, it is restored up to its end")
+	hint := "it has the moments " + shell.FirstFew(describePeriods(status.Periods)) + "; without --to, it is restored up to its end"
+	if last := status.Runs[len(status.Runs)-1]; !last.Closed && target.Time.After(last.To) {
+		hint += "; a running archiver stores that moment within a minute"
+	}
+	return shell.WithHint(shell.WithCode(shell.ExitConfig, err), hint)
 }

@@ -68,7 +68,8 @@ func (a *app) rowsRevert(c *cli.Context) error {
 		err = a.revert(c, r, &out)
 	}
 	if api.CodeOf(err) == api.CodeCompacted {
-		err = shell.WithHint(err, "`tidal backup restore --table "+table+" --as NAME` brings back older rows; `tidal tables history "+table+" --keep 24h` keeps more history")
+		err = shell.WithHint(err, "`tidal backup restore ARCHIVE --to MOMENT --table "+table+" --as NAME` brings back older rows; "+
+			"`tidal tables history "+table+" --keep 24h` keeps more history")
 	}
 	if err != nil {
 		return fmt.Errorf("revert table %s: %w", table, err)
