@@ -23,7 +23,6 @@ import (
 	"tidal/node/internal/ops/orders"
 	"tidal/node/internal/ops/scale"
 	"tidal/node/internal/placement/owner"
-	"tidal/node/internal/placement/place"
 	"tidal/node/internal/raft/peer"
 	"tidal/node/internal/raft/rafthost"
 	"tidal/node/internal/rows/forward"
@@ -53,7 +52,7 @@ func (n *node) build() error {
 		Sender:   sender(func(to string, batch []byte) { n.net.SendRaft(to, batch) }),
 		Memo:     func(b *store.Batch) { n.cluster.Roster.WriteProgress(b) },
 		Clock:    func() time.Duration { return n.host.Clock() },
-		Prefer:   func(group uint64, node string) uint64 { return place.Preference(api.TableID(group), node) },
+		Prefer:   func(group uint64, node string) uint64 { return n.cluster.Preference(group, node) },
 		LogBytes: limits.LogBytes, NodeLogBytes: limits.NodeLogBytes, NeverQuiesce: f.NeverQuiet, Defect: defect,
 	})
 	if err != nil {

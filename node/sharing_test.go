@@ -106,8 +106,10 @@ func TestLimitsAndDefaultsSurviveRecoveryAndRestoreOfFullTables(t *testing.T) {
 		d.put("plain", fmt.Sprint(i), strings.Repeat("v", 200<<10))
 		d.put("h", fmt.Sprint(i), strings.Repeat("v", 200<<10))
 	}
-	want := api.Defaults{Limits: api.TableLimits{Size: api.MinSizeLimit}, NoAccess: true}
-	_, err := d.cl.SetDefaults(ctx, api.DefaultsChange{Limits: want.Limits.Change(), NoAccess: new(true)})
+	want := api.Defaults{Limits: api.TableLimits{Size: api.MinSizeLimit}, NoAccess: true, PreferredZones: "east,west"}
+	_, err := d.cl.SetDefaults(ctx, api.DefaultsChange{Limits: want.Limits.Change(), NoAccess: new(true), PreferredZones: &want.PreferredZones})
+	d.check(err)
+	_, err = d.cl.SetPreferredZones(ctx, "h", "west")
 	d.check(err)
 	_, err = d.cl.SetLimits(ctx, "h", api.LimitsChange{Reads: new(500)})
 	d.check(err)
@@ -122,6 +124,9 @@ func TestLimitsAndDefaultsSurviveRecoveryAndRestoreOfFullTables(t *testing.T) {
 		for table, own := range map[string]api.TableLimits{"plain": {}, "h": {Reads: 500}} {
 			info, failed := c.cl.Table(ctx, table)
 			c.check(failed)
+			if zones := map[string]api.Zones{"h": "west"}[table]; info.PreferredZones != zones {
+				t.Errorf("the %s table %s prefers the zones %q, want %q", name, table, info.PreferredZones, zones)
+			}
 			usage, failed := c.cl.KeyUsage(ctx, table, api.KeyUsageQuery{})
 			if info.Limits != own || usage.Total.Rows != 40 {
 				t.Errorf("the %s table %s has the limits %+v and %d rows, %v", name, table, info.Limits, usage.Total.Rows, failed)

@@ -247,6 +247,9 @@ func (rd renderer) tableLines(t *api.Table, w, h int) []line {
 		fact("size", plain, "%s in %s rows", size, rows),
 		fact("reads/s", plain, "%s", reads),
 	}
+	if t.ZonesInForce != "" {
+		out = append(out, fact("prefers", plain, "%s", clean(string(t.ZonesInForce))))
+	}
 	if t.ReadOnly {
 		out = append(out, fact("writes", draining, "refused: the table is read-only"))
 	}

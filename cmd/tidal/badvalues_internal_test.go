@@ -20,7 +20,7 @@ func goodLines() map[string]string {
 		"rows watch": "t", "rows log": "t", "rows revert": "t --to=1h --yes", "rows txn": "t rows.ndjson", "lock": "t l true", "leases grant": "t --ttl=5s", "leases list": "t", "leases locks": "t",
 		"leases describe": "t 1f", "leases renew": "t 1f", "leases revoke": "t 1f",
 		"tables replicas": "t 3", "node remove": "b", "cluster balance": "", "tables history": "t 1h", "tables read-only": "t on",
-		"tables limit": "t --txn-ops=256", "proxy": "--dir=new",
+		"tables limit": "t --txn-ops=256", "proxy": "--dir=new", "cluster prefer": "--zone=west", "tables prefer": "t --zone=west",
 		"tables usage": "t", "clients": "", "events": "", "access default": "all", "debug bundle": "new.tar.gz",
 		"access list": "app", "access grant": "app --table=t --role=reader", "access revoke": "app --table=t", "access reset": "app --yes",
 		"etcd import": "--from=https://127.0.0.1:1 --table=t", "etcd export": "--to=https://127.0.0.1:1 --table=t",
@@ -152,6 +152,7 @@ func badValues() map[string][]wrong {
 		"--issuer": text, "--via": text, "--daemon": text, "--exec": text, "--compromised": text, "--serial-only": text, "join --data": text,
 		"--operator": text, "--yes": text, "--wait": text, "--hold": text, "--ttl": durations("ttl", "0s", "999ms", "25h"),
 		"--ssh": each("--ssh", "x", "z=x", "a="), "--zone": each("zone", "x", "z=x", "a=A b"), "--files": text,
+		"cluster prefer --zone": each("--zone", "a b", "east,", "east,east", "a,b,c,d,e,f,g,h,i"), "tables prefer --zone": each("--zone", "a=b"), "--none": text,
 		"--members": each("--members", "a,a", "A,b", "a,,b", ","),
 
 		// moving in and out
@@ -339,6 +340,7 @@ func badTogether() []badLine {
 		{line: "tables replicas t three", says: `N is "three"`},
 		{line: "node remove b b", says: "named twice"},
 		{line: "node remove b --dead --cancel", says: "exclude each other"},
+		{line: "cluster prefer --none --zone=east", says: "exclude each other"},
 		{line: "cluster balance of", says: "want on, off or plan"},
 		{line: "cluster balance plan --repair-after=1h", says: "plan changes nothing"},
 		{line: "tables move t --from=a", says: `--to is ""`},

@@ -42,6 +42,7 @@ func dataExamples() map[string][]string {
 		"tidal tables describe":  {"tidal tables describe books"},
 		"tidal tables move":      {"tidal tables move books --from a --to d"},
 		"tidal tables replicas":  {"tidal tables replicas books 5"},
+		"tidal tables prefer":    {"tidal tables prefer orders --zone west --zone east", "tidal tables prefer orders --none"},
 		"tidal tables read-only": {"tidal tables read-only books on"},
 		"tidal tables limit": {
 			"tidal tables limit orders --size 8GiB --writes 500 --reads 2000",
@@ -135,6 +136,7 @@ func clusterExamples() map[string][]string {
 		"tidal node replace":     {"tidal node replace c"},
 		"tidal node remove":      {"tidal node remove d e", "tidal node remove d --dead", "tidal node remove d --cancel"},
 		"tidal cluster init":     {"tidal cluster init --members a,b"},
+		"tidal cluster prefer":   {"tidal cluster prefer --zone east --zone west", "tidal cluster prefer --none"},
 		"tidal cluster balance":  {"tidal cluster balance", "tidal cluster balance plan", "tidal cluster balance on --repair-after 30m"},
 		"tidal cluster recover":  {"tidal cluster recover --data /var/lib/tidal/data --dry-run", "tidal cluster recover --data /var/lib/tidal/data --data /mnt/snapshot"},
 		"tidal cluster level":    {"tidal cluster level"},

@@ -37,6 +37,8 @@ type Member struct {
 	Live    bool   `json:"live"`
 	Leaving bool   `json:"leaving,omitempty"` // the node is being removed from the cluster
 	Retired bool   `json:"retired,omitempty"` // the node is leaving, holds no replicas, and is shutting down
+	// Zone is that of the node's last start.
+	Zone string `json:"zone,omitempty"`
 	// DiskFull means that the node's disk is nearly full, so the node refuses row writes.
 	DiskFull bool   `json:"disk_full,omitempty"`
 	Lease    *Lease `json:"lease,omitempty"`

@@ -26,6 +26,10 @@ type Table struct {
 	Limits TableLimits `json:"limits,omitzero"`
 	// InForce is Limits under the cluster's defaults.
 	InForce TableLimits `json:"limits_in_force,omitzero"`
+	// PreferredZones is the table's own list.
+	PreferredZones Zones `json:"preferred_zones,omitempty"`
+	// ZonesInForce is PreferredZones, or else the cluster's list.
+	ZonesInForce Zones `json:"zones_in_force,omitempty"`
 
 	// The remaining fields are set only in windows of GET /cluster/status.
 

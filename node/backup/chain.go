@@ -49,10 +49,12 @@ func (c Chain) Sources(names []string) ([]Source, error) {
 	var sources []Source
 	for _, t := range c.last().Tables {
 		if len(names) == 0 || slices.Contains(names, t.Name) {
-			sources = append(sources, Source{
-				Name: t.Name, Replicas: t.Replicas, Rows: c.rows(t.Name), ReadOnly: c.last().Marks.readOnly(t.Name), Limits: c.last().Marks.limits(t.Name),
+			source := Source{
+				Name: t.Name, Replicas: t.Replicas, Rows: c.rows(t.Name),
 				History: t.History, Revision: t.Revision, Time: t.Time, Leases: c.last().terms[t.Name],
-			})
+			}
+			c.last().Marks.ApplyTo(&source)
+			sources = append(sources, source)
 		}
 	}
 	return sources, nil

@@ -14,18 +14,19 @@ import (
 // marksLevel is the feature level from which a cluster keeps Marks.
 const marksLevel = 4
 
-// Marks are what a cluster knows of its tables besides their contents. Earlier releases skip the revisions and the limits.
+// Marks are what a cluster knows of its tables besides their contents. Earlier releases skip the revisions, the limits and the zones.
 type Marks struct {
 	ReadOnly []string      `json:"read_only,omitempty"` // tables, sorted
 	Reached  []api.Reached `json:"reached,omitempty"`   // of the dropped tables
 
 	Limits   map[string]api.TableLimits `json:"limits,omitempty"` // of the tables that have any
+	Zones    map[string]api.Zones       `json:"zones,omitempty"`  // likewise
 	Defaults api.Defaults               `json:"defaults,omitzero"`
 }
 
 // readMarks returns nil if the cluster has none. After an error they lack Reached.
 func (c *creation) readMarks(ctx context.Context, defaults api.Defaults) (*Marks, error) {
-	m := &Marks{Limits: map[string]api.TableLimits{}, Defaults: defaults}
+	m := &Marks{Limits: map[string]api.TableLimits{}, Zones: map[string]api.Zones{}, Defaults: defaults}
 	for name, t := range c.view.tables {
 		if t.ReadOnly {
 			m.ReadOnly = append(m.ReadOnly, name)
@@ -33,13 +34,16 @@ func (c *creation) readMarks(ctx context.Context, defaults api.Defaults) (*Marks
 		if t.Limits != (api.TableLimits{}) {
 			m.Limits[name] = t.Limits
 		}
+		if t.PreferredZones != "" {
+			m.Zones[name] = t.PreferredZones
+		}
 	}
 	slices.Sort(m.ReadOnly)
 	var err error
 	if m.Reached, err = c.cl.Reached(ctx); api.CodeOf(err) == api.CodeNotFound { // an older release has none
 		err = nil
 	}
-	if len(m.ReadOnly)+len(m.Reached)+len(m.Limits) == 0 && defaults == (api.Defaults{}) {
+	if len(m.ReadOnly)+len(m.Reached)+len(m.Limits)+len(m.Zones) == 0 && defaults == (api.Defaults{}) {
 		return nil, err
 	}
 	return m, err
@@ -65,13 +69,14 @@ func (c *creation) readDefaults(ctx context.Context) (api.Defaults, error) {
 	return api.Defaults{}, failed
 }
 
-func (m *Marks) readOnly(table string) bool { return m != nil && slices.Contains(m.ReadOnly, table) }
-
-func (m *Marks) limits(table string) api.TableLimits {
+// ApplyTo replaces the settings of a source with those that the marks have for its name. Nil marks have none.
+func (m *Marks) ApplyTo(s *Source) {
 	if m == nil {
-		return api.TableLimits{}
+		m = &Marks{}
 	}
-	return m.Limits[table]
+	s.ReadOnly = slices.Contains(m.ReadOnly, s.Name)
+	s.Limits = m.Limits[s.Name]
+	s.PreferredZones = m.Zones[s.Name]
 }
 
 // liftLimits keeps the limits of the target from refusing the rows of the table.
@@ -104,6 +109,9 @@ func (l *loader) finish(ctx context.Context) (err error) {
 	if limits := l.finalLimits(); l.lifted || limits != l.own {
 		_, err = l.cl.SetLimits(ctx, l.Name, limits.Change())
 	}
+	if err == nil && l.PreferredZones != "" && l.ownZones == "" {
+		_, err = l.cl.SetPreferredZones(ctx, l.Name, l.PreferredZones)
+	}
 	if err == nil && l.ReadOnly && !l.Closed {
 		_, err = l.cl.SetReadOnly(ctx, l.Name, true)
 	}
@@ -112,7 +120,7 @@ func (l *loader) finish(ctx context.Context) (err error) {
 
 // checkMarks refuses a cluster that would lose the marks of a restoration.
 func (r *Restoration) checkMarks(ctx context.Context, cl *client.Client) error {
-	marked := slices.IndexFunc(r.Sources, func(s Source) bool { return s.ReadOnly || s.Limits != api.TableLimits{} })
+	marked := slices.IndexFunc(r.Sources, func(s Source) bool { return s.ReadOnly || s.PreferredZones != "" || s.Limits != api.TableLimits{} })
 	shared := r.Defaults != api.Defaults{} || slices.ContainsFunc(r.Access, func(a api.Access) bool { return a.HasAllTables() })
 	if marked < 0 && len(r.Reached) == 0 && !shared {
 		return nil
@@ -127,7 +135,7 @@ func (r *Restoration) checkMarks(ctx context.Context, cl *client.Client) error {
 	r.Reached = nil // such a cluster promises nothing for a dropped name
 	if marked >= 0 {
 		return &api.Error{
-			Code: api.CodeConflict, Message: fmt.Sprintf("table %s is read-only or has limits, which needs feature level %d", r.Sources[marked].Name, marksLevel),
+			Code: api.CodeConflict, Message: fmt.Sprintf("table %s is read-only or has limits or preferred zones, which needs feature level %d", r.Sources[marked].Name, marksLevel),
 			Hint: "upgrade all nodes and run `tidal cluster finalize` (it cannot be undone), or restore a copy without those settings with --table and --as",
 		}
 	}
@@ -151,17 +159,22 @@ func (r *Restoration) closeAccess(ctx context.Context, cl *client.Client) error 
 	return nil
 }
 
-// restoreDefaultLimits sets the default limits, unless the target has its own. Like its grants, those are newer.
-func (r *Restoration) restoreDefaultLimits(ctx context.Context, cl *client.Client) error {
-	if r.Defaults.Limits == (api.TableLimits{}) {
+// restoreDefaults sets the default limits and zones, unless the target has its own. Like its grants, those are newer.
+func (r *Restoration) restoreDefaults(ctx context.Context, cl *client.Client) error {
+	if r.Defaults.Limits == (api.TableLimits{}) && r.Defaults.PreferredZones == "" {
 		return nil
 	}
 	have, err := cl.Defaults(ctx)
-	if err == nil && have.Limits == (api.TableLimits{}) {
-		_, err = cl.SetDefaults(ctx, api.DefaultsChange{Limits: r.Defaults.Limits.Change()})
-	}
 	if err != nil {
-		return fmt.Errorf("the default limits: %w", err)
+		return fmt.Errorf("ask for the defaults: %w", err)
+	}
+	limits := cmp.Or(have.Limits, r.Defaults.Limits)
+	zones := cmp.Or(have.PreferredZones, r.Defaults.PreferredZones)
+	if limits == have.Limits && zones == have.PreferredZones {
+		return nil
+	}
+	if _, err = cl.SetDefaults(ctx, api.DefaultsChange{Limits: limits.Change(), PreferredZones: &zones}); err != nil {
+		return fmt.Errorf("set the default limits and zones: %w", err)
 	}
 	return nil
 }

@@ -31,6 +31,8 @@ type Source struct {
 	ReadOnly bool   // once it is complete
 	Limits   api.TableLimits
 
+	PreferredZones api.Zones
+
 	// History is the setting of a history table, whose rows have heads. Only such a table has the remaining fields.
 	History  api.History
 	Revision int64
@@ -116,7 +118,7 @@ func RestoreAfter(ctx context.Context, cl *client.Client, c Restoration, progres
 			return nil, granted, fmt.Errorf("table %s is incomplete after %d rows: %w", results[i].Table, results[i].Present+results[i].Written, err)
 		}
 	}
-	if err = c.restoreDefaultLimits(ctx, cl); err == nil {
+	if err = c.restoreDefaults(ctx, cl); err == nil {
 		err = granted.restore(ctx, cl, own)
 	}
 	return results, granted, err
@@ -143,7 +145,7 @@ func checkTables(ctx context.Context, cl *client.Client, sources []Source, progr
 	loaders := make([]tableLoader, len(sources))
 	for i, s := range sources {
 		target, exists := existing[s.Name]
-		l := &loader{Source: s, cl: cl, progress: progress, exists: exists, own: target.Limits, throttled: target.InForce.Reads > 0}
+		l := &loader{Source: s, cl: cl, progress: progress, exists: exists, own: target.Limits, ownZones: target.PreferredZones, throttled: target.InForce.Reads > 0}
 		loaders[i] = l
 		if s.History != "" {
 			loaders[i] = &historyLoader{loader: l}
@@ -167,6 +169,7 @@ type loader struct {
 	present, written int64
 
 	own       api.TableLimits // of the existing table
+	ownZones  api.Zones       // likewise
 	throttled bool            // it has a limit of reads
 	lifted    bool            // see liftLimits
 }

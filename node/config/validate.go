@@ -7,7 +7,6 @@ import (
 	"net"
 	"net/netip"
 	"net/url"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -76,9 +75,6 @@ func (v *validator) add(key, hint, format string, args ...any) {
 // maxClusterName is the maximum length of a cluster name in certificates.
 const maxClusterName = 32
 
-// zoneForm accepts every non-empty Kubernetes label value.
-const zoneForm = `[A-Za-z0-9][A-Za-z0-9._-]{0,62}`
-
 // word checks a value that has the form of a node id and up to limit bytes.
 func (v *validator) word(key, value string, limit int, hint string) {
 	if value == "" {
@@ -98,8 +94,8 @@ func (v *validator) node() {
 	if n.Data == "" {
 		v.add("node.data", "a directory of its own, as /var/lib/tidal", "it is missing")
 	}
-	if n.Zone != "" && !regexp.MustCompile("^"+zoneForm+"$").MatchString(n.Zone) {
-		v.add("node.zone", "as z1", "%q is not of the form %s", n.Zone, zoneForm)
+	if err := api.CheckZone(n.Zone); err != nil && n.Zone != "" {
+		v.add("node.zone", "as z1", "%s", api.AsError(err).Message)
 	}
 	if err := checkListen(n.Listen); err != nil {
 		v.add("node.listen", fmt.Sprintf("as 0.0.0.0:%d or [::]:%d", DefaultPort, DefaultPort), "%q %v", n.Listen, err)

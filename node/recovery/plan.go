@@ -176,7 +176,9 @@ func (p *Plan) addTable(ctx context.Context, info *wire.Table) error {
 			Filling:    !r.log.Whole() && !slices.Contains(info.First, r.log.Replica()),
 			CompleteTo: complete, Unconfirmed: r.log.Last() - committed(r.log),
 		}
-		source.Time, source.ReadOnly, source.Limits = r.disk.LastContact, p.latest(info).ReadOnly, p.latest(info).Limits
+		latest := p.latest(info)
+		source.Time = r.disk.LastContact
+		source.ReadOnly, source.Limits, source.PreferredZones = latest.ReadOnly, latest.Limits, latest.Zones
 		p.sources = append(p.sources, source)
 		break
 	}

@@ -253,7 +253,7 @@ func (pl *Placement) transfer(ctx context.Context, w *wire.HandOver) (to string,
 	return "", err
 }
 
-// targets returns the other nodes that could own a table: its place first, then by fewest owned tables.
+// targets returns the other nodes that could own a table: by zone, its place first, then by fewest owned tables.
 func (pl *Placement) targets(t *wire.Table) []string {
 	place, owned := pl.places()[t.ID], map[string]int{}
 	for _, o := range pl.directory.Owners(pl.o.Node) {
@@ -271,6 +271,8 @@ func (pl *Placement) targets(t *wire.Table) []string {
 		}
 		return strings.Compare(a, b)
 	})
+	v := pl.View()
+	sortByZone(v, v.ZonesOf(t), list)
 	return list
 }
 

@@ -54,6 +54,7 @@ type node struct {
 	id           string
 	members      map[string]string
 	advertise    string
+	zone         string
 	join         []string
 	wiped        byte        // number of lost disks
 	unproven     bool        // the proof of the address is switched off
@@ -155,7 +156,8 @@ func (n *node) start() {
 	outbox := rafthost.NewOutbox(rafthost.OutboxOptions{
 		DB: r.db, Carrier: sender{r}.carry, Pace: pace.New(0).Wait, Resumable: func() bool { return false }, Log: log,
 	})
-	s, err := rafthost.NewStepper(rafthost.Options{DB: r.db, Sender: sender{r}, Shipper: outbox, Memo: func(b *store.Batch) { r.cluster.Roster.WriteProgress(b) }, Events: func(e rafthost.Event) {
+	prefer := func(group uint64, node string) uint64 { return r.cluster.Preference(group, node) }
+	s, err := rafthost.NewStepper(rafthost.Options{DB: r.db, Sender: sender{r}, Shipper: outbox, Prefer: prefer, Memo: func(b *store.Batch) { r.cluster.Roster.WriteProgress(b) }, Events: func(e rafthost.Event) {
 		r.tables.Observe(e)
 		r.cluster.Observe(e)
 	}})
@@ -168,7 +170,7 @@ func (n *node) start() {
 	}
 	r.cluster = cluster.New(cluster.Options{
 		Levels: levels,
-		Node:   n.id, Name: "prod", Members: n.members, Join: n.join, Advertise: n.advertise, Version: "test", Identity: r.who, Predecessor: n.predecessor,
+		Node:   n.id, Name: "prod", Members: n.members, Join: n.join, Advertise: n.advertise, Zone: n.zone, Version: "test", Identity: r.who, Predecessor: n.predecessor,
 		DB: r.db, Host: r.host, Tables: r.tables, Net: network{r},
 		Quarantined: func() (fenced []api.TableID) {
 			for _, l := range r.tables.Quarantined() {

@@ -16,7 +16,7 @@ const (
 	linkBrokenAfter = 1500 * time.Millisecond
 )
 
-// successors returns the other voters that may lead the metadata.
+// successors returns the other voters that may lead the metadata, those of the better zones first.
 func (md *Metadata) successors() []string {
 	v := md.View()
 	var out []string
@@ -25,6 +25,7 @@ func (md *Metadata) successors() []string {
 			out = append(out, m.Node)
 		}
 	}
+	sortByZone(v, v.Defaults.PreferredZones, out)
 	return out
 }
 
@@ -50,25 +51,43 @@ func (md *Metadata) transferToAny(ctx context.Context, nodes []string) bool {
 	return false
 }
 
-// avoidBrokenLinks passes the leadership to a voter that hears more members than this node. Leases and
-// metadata travel only on a member's link to the leader, so one broken link would cut it off from both.
-func (md *Metadata) avoidBrokenLinks(ctx context.Context) error {
-	var since time.Time // zero while no voter is better connected
+// steerLeadership passes the leadership to a voter that hears more members than this node, or that is in a better zone.
+// Leases and metadata travel only on a member's link to the leader, so one broken link would cut it off from both.
+func (md *Metadata) steerLeadership(ctx context.Context) error {
+	var brokenLink, worseZone lasting
 	for sleep.For(ctx, notify.UntilTick(linkCheck)) {
-		switch better := md.betterConnected(); {
-		case len(better) == 0:
-			since = time.Time{}
-		case since.IsZero():
-			since = time.Now()
-		case time.Since(since) >= linkBrokenAfter:
+		if better := md.betterConnected(); brokenLink.reaches(len(better) > 0, linkBrokenAfter) {
 			md.o.Log.WarnContext(ctx, "other metadata voters hear more members than this leader", "voters", better)
-			limited, cancel := context.WithTimeout(ctx, reconfigureTimeout)
-			md.transferToAny(limited, better)
-			cancel()
-			since = time.Time{}
+			md.tryTransfer(ctx, better)
+		}
+		if better := md.inBetterZones(); worseZone.reaches(len(better) > 0, md.o.ReturnAfter) {
+			md.tryTransfer(ctx, better)
 		}
 	}
 	return nil
+}
+
+func (md *Metadata) tryTransfer(ctx context.Context, nodes []string) {
+	ctx, cancel := context.WithTimeout(ctx, reconfigureTimeout)
+	defer cancel()
+	md.transferToAny(ctx, nodes)
+}
+
+// lasting measures for how long a condition has held.
+type lasting struct{ since time.Time }
+
+// reaches reports whether the condition has held for a time, and then measures anew.
+func (l *lasting) reaches(holds bool, wanted time.Duration) bool {
+	switch {
+	case !holds:
+		l.since = time.Time{}
+	case l.since.IsZero():
+		l.since = time.Now()
+	case time.Since(l.since) >= wanted:
+		l.since = time.Time{}
+		return true
+	}
+	return false
 }
 
 // betterConnected returns the successors that hear every member that this leader hears, and another.
@@ -78,14 +97,31 @@ func (md *Metadata) betterConnected() []string {
 		return nil
 	}
 	return slices.DeleteFunc(md.successors(), func(voter string) bool {
-		there, more := append(md.peers.detector.HeardBy(voter), voter), false
-		for _, m := range md.View().Members {
-			here := m.Node == md.o.Node || md.peers.up(m.Node)
-			if here && !slices.Contains(there, m.Node) {
-				return true
-			}
-			more = more || (!here && slices.Contains(there, m.Node))
-		}
-		return !more
+		fewer, more := md.compareLinks(voter)
+		return fewer || !more
 	})
+}
+
+// inBetterZones returns the successors that are in a better zone than this leader, and hear every member that it hears.
+func (md *Metadata) inBetterZones() []string {
+	v := md.View()
+	zones := v.Defaults.PreferredZones
+	if zones == "" || !md.leads() {
+		return nil
+	}
+	return slices.DeleteFunc(md.successors(), func(voter string) bool {
+		fewer, _ := md.compareLinks(voter)
+		return fewer || zoneRank(v, zones, voter) >= zoneRank(v, zones, md.o.Node)
+	})
+}
+
+// compareLinks reports whether only this node hears some member, and whether only the voter hears some member.
+func (md *Metadata) compareLinks(voter string) (fewer, more bool) {
+	heard := append(md.peers.detector.HeardBy(voter), voter)
+	for _, m := range md.View().Members {
+		here, there := m.Node == md.o.Node || md.peers.up(m.Node), slices.Contains(heard, m.Node)
+		fewer = fewer || (here && !there)
+		more = more || (there && !here)
+	}
+	return fewer, more
 }

@@ -73,9 +73,12 @@ func (pl *Placement) moveOnce(ctx context.Context) bool {
 		if to == "" || to == pl.o.Node {
 			continue
 		}
-		slow := pl.peers.backlogs.of(to) || pl.peers.detector.Sluggish(to, time.Now()) > 0
-		stays := pl.lostByOutage(id, to, time.Now()) || crashed[to] || slow || pinned[id] || pl.copying(id)
-		if !pl.mayMove(id) || (stays && !pl.draining.Load()) {
+		unfit := pl.lostByOutage(id, to, time.Now()) || crashed[to] || pl.isSlow(to)
+		if unfit && !pl.draining.Load() {
+			to = pl.standIn(id, to, crashed)
+		}
+		stays := pinned[id] || pl.copying(id)
+		if to == "" || !pl.mayMove(id) || (stays && !pl.draining.Load()) {
 			continue
 		}
 		tried = true
@@ -86,6 +89,27 @@ func (pl *Placement) moveOnce(ctx context.Context) bool {
 	}
 	_ = g.Wait() // the functions return no errors
 	return tried
+}
+
+func (pl *Placement) isSlow(node string) bool {
+	return pl.peers.backlogs.of(node) || pl.peers.detector.Sluggish(node, time.Now()) > 0
+}
+
+// standIn returns a fit holder in a better zone than this node's, for a table that cannot go to its place yet, or "".
+func (pl *Placement) standIn(id api.TableID, place string, crashed map[string]bool) string {
+	v := pl.View()
+	zones := zonesOf(v, id)
+	if zones == "" {
+		return ""
+	}
+	own, since := zoneRank(v, zones, pl.o.Node), time.Now().Add(-pl.o.ReturnAfter)
+	for _, node := range pl.holders(id) {
+		unfit := node == place || crashed[node] || pl.isSlow(node) || pl.peers.detector.RecoveredSince(node, since)
+		if !unfit && zoneRank(v, zones, node) < own {
+			return node
+		}
+	}
+	return ""
 }
 
 // quickest returns a table's place, unless another holder is less sluggish. A sluggish target may campaign after the
@@ -175,7 +199,7 @@ func (pl *Placement) noteMoved(id api.TableID) {
 	pl.mu.moved[id] = time.Now()
 }
 
-// holders returns the other nodes with a live lease that hold a voter of a table.
+// holders returns the other nodes with a live lease that hold a voter of a table, those of the better zones first.
 func (pl *Placement) holders(id api.TableID) []string {
 	v := pl.View()
 	t, ok := v.Table(id)
@@ -188,6 +212,7 @@ func (pl *Placement) holders(id api.TableID) []string {
 			out = append(out, r.Node)
 		}
 	}
+	sortByZone(v, v.ZonesOf(t), out)
 	return out
 }
 

@@ -79,7 +79,11 @@ func (pl *Placement) candidates(v *meta.View, draining bool) place.Input {
 				all = append(all, r.Node)
 			}
 		}
-		in.Tables[i] = place.Table{ID: t.ID, Holders: all[from:len(all):len(all)]}
+		holders := all[from:len(all):len(all)]
+		if zones := v.ZonesOf(t); zones != "" {
+			holders = inBestZone(v, zones, holders, in.Nodes)
+		}
+		in.Tables[i] = place.Table{ID: t.ID, Holders: holders}
 	}
 	return in
 }

@@ -33,7 +33,7 @@ func (c *Cluster) Run(ctx context.Context) error {
 	g.Go(func() error { return c.Placement.move(ctx) })
 	g.Go(func() error { return c.Drain.watchClaim(ctx) })
 	g.Go(func() error { return c.Metadata.catchUp(ctx) })
-	g.Go(func() error { return c.Metadata.avoidBrokenLinks(ctx) })
+	g.Go(func() error { return c.Metadata.steerLeadership(ctx) })
 	g.Go(func() error { return c.Placement.reconfigure(ctx) })
 	g.Go(func() error { return c.Drain.followRemoval(ctx) })
 	g.Go(func() error { return c.Gate.yieldToRival(ctx) })

@@ -32,7 +32,7 @@ func (c *Cluster) statusHead() api.Status {
 		Members: []api.Member{}, Tables: []api.Table{}, Time: time.Now().UTC(), ClusterID: c.ID(),
 	}
 	for _, m := range v.Members {
-		out := api.Member{Node: m.Node, Disk: m.Disk, Address: m.Address, Voter: m.Voter, Leaving: m.Leaving, Retired: m.Retired}
+		out := api.Member{Node: m.Node, Disk: m.Disk, Address: m.Address, Zone: m.Zone, Voter: m.Voter, Leaving: m.Leaving, Retired: m.Retired}
 		out.DiskFull = c.Peers.DiskFull(m.Node)
 		if l, live := v.Lease(m.Node); live {
 			out.Live = true
@@ -87,6 +87,7 @@ func (c *Cluster) describe(info *wire.Table, places map[api.TableID]string) api.
 	return api.Table{
 		Name: info.Name, ID: info.ID, Owner: route.Owner, Term: route.Term, Place: places[info.ID], Replicas: c.View().Replicas(info),
 		Moving: info.MoveReason(), History: info.History.Public(), ReadOnly: info.ReadOnly, Limits: info.Limits, InForce: c.View().LimitsOf(info),
+		PreferredZones: info.Zones, ZonesInForce: c.View().ZonesOf(info),
 	}
 }
 

@@ -78,6 +78,19 @@ type clusterOptions struct {
 	visitor      bool          // with apart: one more namespace, for an operator or client
 	liveTLS      bool          // clients take new certificates as their files change
 	hosts        bool          // with direct: each node has a loopback address of its own
+	zones        []string      // of the nodes; connections to a node in farZone have farDelay
+}
+
+const (
+	farZone  = "far"
+	farDelay = 80 * time.Millisecond
+)
+
+func (o *clusterOptions) delayTo(zone string) time.Duration {
+	if zone == farZone {
+		return farDelay
+	}
+	return o.delay
 }
 
 // cluster is a set of nodes on loopback that end with the test.
@@ -120,13 +133,16 @@ func newCluster(t *testing.T, o clusterOptions) *cluster {
 			id: id, listen: ports[i],
 			config: filepath.Join(c.dir, id+".toml"), logFile: filepath.Join(c.dir, id+".log"),
 		}
+		if o.zones != nil {
+			n.zone = o.zones[i]
+		}
 		if o.hosts {
 			n.listen = strings.Replace(n.listen, "127.0.0.1", fmt.Sprintf("127.0.0.%d", i+1), 1)
 		}
 		if o.apart {
 			n.listen, n.enter = net.JoinHostPort(c.net.addrs[i], nodePort), c.net.enter(i)
 		} else if !o.direct {
-			n.proxy = newProxy(t, ports[o.nodes+i], n.listen, o.delay)
+			n.proxy = newProxy(t, ports[o.nodes+i], n.listen, o.delayTo(n.zone))
 		}
 		n.member = n.proxy
 		if o.splitMembers {
@@ -190,6 +206,9 @@ func (c *cluster) toml(n *node) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "[node]\nid = %q\ndata = %q\nlisten = %q\nadvertise = %q\n", n.id,
 		filepath.Join(c.dir, n.id), n.listen, c.scheme()+n.reached(n.proxy))
+	if n.zone != "" {
+		fmt.Fprintf(&b, "zone = %q\n", n.zone)
+	}
 	b.WriteString("\n[disk]\nballast = \"16MiB\"\nreserve = \"64MiB\"\n")
 	b.WriteString("\n[cluster]\nname = \"test\"\n")
 	founders := c.founders()

@@ -15,6 +15,7 @@ import (
 // node is one `tidal serve` that a test can start and stop repeatedly on one data directory.
 type node struct {
 	id      string
+	zone    string
 	listen  string // where clients dial; the proxy dials it too
 	config  string // file
 	program string // file; "": the binary under test

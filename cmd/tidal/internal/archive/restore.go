@@ -190,10 +190,7 @@ func (r *runReader) openCopy(ctx context.Context, s *Snapshot, c *tableCopy, isB
 
 // addSource adds a table, whose copy is source. It reads the rows once, to count them and to find their leases.
 func (s *Snapshot) addSource(ctx context.Context, source backup.Source, t *foldedTable) error {
-	source.ReadOnly, source.Limits = false, api.TableLimits{}
-	if s.Marks != nil {
-		source.ReadOnly, source.Limits = slices.Contains(s.Marks.ReadOnly, source.Name), s.Marks.Limits[source.Name]
-	}
+	s.Marks.ApplyTo(&source)
 	ttls := map[api.LeaseID]int64{}
 	for _, term := range source.Leases {
 		ttls[term.ID] = term.TTL

@@ -1,6 +1,7 @@
 package view
 
 import (
+	"cmp"
 	"strconv"
 
 	"tidal/cmd/tidal/internal/shell"
@@ -51,7 +52,7 @@ func (n *Node) Row() []string {
 		address = n.Address
 	}
 	return []string{
-		n.Member.Node, string(n.State), strconv.Itoa(n.Owned), meta, shell.OrDash(address), shell.OrDash(l.Zone), shell.OrDash(l.Version), shell.OrDash(incarnation),
+		n.Member.Node, string(n.State), strconv.Itoa(n.Owned), meta, shell.OrDash(address), shell.OrDash(cmp.Or(l.Zone, n.Zone)), shell.OrDash(l.Version), shell.OrDash(incarnation),
 	}
 }
 

@@ -26,6 +26,7 @@ func tableColumns() []tableColumn {
 		{"STATE", func(t api.Table) string { return shell.OrDash(string(t.State)) }, func(t api.Table) bool { return t.State != "" }},
 		{"OWNER", func(t api.Table) string { return shell.OrDash(t.Owner) }, nil},
 		{"PLACE", func(t api.Table) string { return shell.OrDash(t.Place) }, nil},
+		{"ZONES", func(t api.Table) string { return shell.OrDash(string(t.ZonesInForce)) }, func(t api.Table) bool { return t.ZonesInForce != "" }},
 		{"TERM", func(t api.Table) string { return strconv.FormatUint(t.Term, 10) }, nil},
 		{"REPLICAS", replicaNodes, nil},
 		{"HISTORY", func(t api.Table) string { return shell.OrDash(string(t.History)) }, func(t api.Table) bool { return t.History != "" }},

@@ -54,7 +54,8 @@ func readLimitsChange(r *Reader) api.LimitsChange {
 
 // AppendDefaults appends the stored form of a cluster's defaults. It needs Level4.
 func AppendDefaults(dst []byte, d *api.Defaults) []byte {
-	return AppendBool(appendLimits(append(dst, recordVersion), d.Limits), d.NoAccess)
+	dst = appendLimits(append(dst, recordVersion), d.Limits)
+	return appendZones(AppendBool(dst, d.NoAccess), d.PreferredZones)
 }
 
 // DecodeDefaults is the inverse of AppendDefaults.
@@ -63,7 +64,7 @@ func DecodeDefaults(b []byte) (api.Defaults, error) {
 	if err := checkVersion(r); err != nil {
 		return api.Defaults{}, fmt.Errorf("defaults: %w", err)
 	}
-	d := api.Defaults{Limits: readLimits(r), NoAccess: r.Bool("no access")}
+	d := api.Defaults{Limits: readLimits(r), NoAccess: r.Bool("no access"), PreferredZones: readZones(r)}
 	if err := r.Done(); err != nil {
 		return api.Defaults{}, fmt.Errorf("defaults: %w", err)
 	}
@@ -75,6 +76,10 @@ func appendDefaultsChange(dst []byte, c *api.DefaultsChange) []byte {
 	if c.NoAccess != nil {
 		dst = AppendBool(dst, *c.NoAccess)
 	}
+	dst = AppendBool(dst, c.PreferredZones != nil)
+	if c.PreferredZones != nil {
+		dst = appendZones(dst, *c.PreferredZones)
+	}
 	return dst
 }
 
@@ -82,6 +87,9 @@ func readDefaultsChange(r *Reader) api.DefaultsChange {
 	c := api.DefaultsChange{Limits: readLimitsChange(r)}
 	if r.Bool("access") {
 		c.NoAccess = new(r.Bool("no access"))
+	}
+	if r.Bool("zones") {
+		c.PreferredZones = new(readZones(r))
 	}
 	return c
 }

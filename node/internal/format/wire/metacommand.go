@@ -48,6 +48,7 @@ const (
 	MetaReserve
 	MetaSetLimits
 	MetaSetDefaults
+	MetaSetZones
 )
 
 // String returns the kind's name, as in logs.
@@ -87,6 +88,7 @@ func (k MetaKind) String() string {
 		MetaSetLimits:          "set-limits",
 		MetaReserve:            "reserve",
 		MetaSetDefaults:        "set-defaults",
+		MetaSetZones:           "set-zones",
 	}
 	if k > 0 && int(k) < len(names) {
 		return names[k]
@@ -134,6 +136,7 @@ type MetaCommand struct {
 	Reached  []api.Reached    // reach
 	ReadOnly bool             // set-read-only, which has the fields of drop
 	Limits   api.LimitsChange // set-limits, likewise
+	Zones    api.Zones        // set-zones, likewise
 
 	Defaults api.DefaultsChange // set-defaults
 }
@@ -149,7 +152,7 @@ func AppendMetaCommand(dst []byte, c *MetaCommand) []byte {
 		dst = AppendBool(AppendIncarnation(dst, c.Incarnation), c.Draining)
 	case MetaExpireLease, MetaWithdrawLease:
 		dst = AppendIncarnation(dst, c.Incarnation)
-	case MetaCreateTable, MetaCreateHistoryTable, MetaDropTable, MetaSetHistory, MetaSetReadOnly, MetaSetLimits:
+	case MetaCreateTable, MetaCreateHistoryTable, MetaDropTable, MetaSetHistory, MetaSetReadOnly, MetaSetLimits, MetaSetZones:
 		dst = appendTableCommand(dst, c)
 	case MetaAdmitNode, MetaReplaceDisk, MetaMoveReplica, MetaSettleTable:
 		dst = appendReshape(dst, c)
@@ -198,7 +201,7 @@ func DecodeMetaCommand(b []byte) (MetaCommand, error) {
 		c.Draining = r.Bool("draining")
 	case MetaExpireLease, MetaWithdrawLease:
 		c.Incarnation = r.Incarnation("incarnation")
-	case MetaCreateTable, MetaCreateHistoryTable, MetaDropTable, MetaSetHistory, MetaSetReadOnly, MetaSetLimits:
+	case MetaCreateTable, MetaCreateHistoryTable, MetaDropTable, MetaSetHistory, MetaSetReadOnly, MetaSetLimits, MetaSetZones:
 		readTableCommand(r, &c)
 	case MetaAdmitNode, MetaReplaceDisk, MetaMoveReplica, MetaSettleTable:
 		readReshape(r, &c)
@@ -257,6 +260,9 @@ func appendTableCommand(dst []byte, c *MetaCommand) []byte {
 	if c.Kind == MetaSetLimits {
 		dst = appendLimitsChange(dst, c.Limits)
 	}
+	if c.Kind == MetaSetZones {
+		dst = appendZones(dst, c.Zones)
+	}
 	return dst
 }
 
@@ -275,6 +281,9 @@ func readTableCommand(r *Reader, c *MetaCommand) {
 	}
 	if c.Kind == MetaSetLimits {
 		c.Limits = readLimitsChange(r)
+	}
+	if c.Kind == MetaSetZones {
+		c.Zones = readZones(r)
 	}
 }
 

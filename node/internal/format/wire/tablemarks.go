@@ -9,6 +9,9 @@ import (
 // marksVersion is the version of the record of a table with TableMarks.
 const marksVersion = 4
 
+// maxZonesBytes allows for names of 63 bytes, and their commas.
+const maxZonesBytes = api.MaxZones * 64
+
 // RevisionStep is the number of revisions that the metadata reserves for a table at a time.
 const RevisionStep = 1_000_000_000
 
@@ -22,6 +25,7 @@ type TableMarks struct {
 	Reserved int64 // the last reservation, or 0
 	ReadOnly bool
 	Limits   api.TableLimits
+	Zones    api.Zones
 }
 
 // Ceiling returns a revision that no table of this name has passed. Its owner reserves more long before it gets there.
@@ -38,7 +42,7 @@ func appendMarks(dst []byte, t *Table) []byte {
 		dst = appendHistory(dst, t.History)
 	}
 	dst = AppendBool(AppendUvarint(AppendUvarint(dst, uint64(t.Start)), uint64(t.Reserved)), t.ReadOnly)
-	return appendLimits(dst, t.Limits)
+	return appendZones(appendLimits(dst, t.Limits), t.Zones)
 }
 
 func readMarks(r *Reader, t *Table) {
@@ -47,7 +51,12 @@ func readMarks(r *Reader, t *Table) {
 	}
 	t.TableMarks = TableMarks{Start: r.revision("start"), Reserved: r.revision("reserved revision"), ReadOnly: r.Bool("read-only")}
 	t.Limits = readLimits(r)
+	t.Zones = readZones(r)
 }
+
+func appendZones(dst []byte, zones api.Zones) []byte { return AppendString(dst, string(zones)) }
+
+func readZones(r *Reader) api.Zones { return api.Zones(r.String("zones", maxZonesBytes)) }
 
 // revision reads a revision, low enough to add steps to it.
 func (r *Reader) revision(field string) int64 { return int64(min(r.Uvarint(field), math.MaxInt64/4*3)) }

@@ -27,7 +27,11 @@ func (x *exchange) setDefaults() error {
 	if err != nil {
 		return err
 	}
-	if err = change.Limits.Check(); err != nil {
+	err = change.Limits.Check()
+	if err == nil && change.PreferredZones != nil {
+		err = change.PreferredZones.Check()
+	}
+	if err != nil {
 		return err
 	}
 	ctx, cancel := x.adminContext()

@@ -128,6 +128,11 @@ func (b *backend) SetLimits(ctx context.Context, name string, _ api.LimitsChange
 	return api.Table{Name: name, ID: 2, Replicas: []api.Replica{}}, b.err
 }
 
+func (b *backend) SetZones(ctx context.Context, name string, _ api.Zones) (api.Table, error) {
+	b.await(ctx)
+	return api.Table{Name: name, ID: 2, Replicas: []api.Replica{}}, b.err
+}
+
 func (*backend) Reached() []api.Reached { return nil }
 
 func (b *backend) Reach(ctx context.Context, _ []api.Reached) error {

@@ -24,7 +24,7 @@ func operationID(line string) string {
 
 		"GET /v1/tables": "listTables", "GET" + table: "getTable", "PUT" + table: "createTable", "DELETE" + table: "dropTable",
 		"POST" + table + "/replicas": "moveReplica", "PUT" + table + "/replicas": "setReplicaCount", "PUT" + table + "/owner": "handOverTable",
-		"PUT" + table + "/history":     "setHistory",
+		"PUT" + table + "/history": "setHistory", "PUT" + table + "/zones": "setPreferredZones",
 		"POST" + table + "/load/begin": "beginLoad", "POST" + table + "/load/rows": "loadRows", "POST" + table + "/load/end": "endLoad",
 		"GET" + table + "/export": "exportTable", "POST" + table + "/import": "importRows", "POST" + table + "/check": "checkTable",
 

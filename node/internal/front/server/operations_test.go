@@ -410,6 +410,10 @@ func sharingOperations() map[string]operation {
 			does: "Changes some of the defaults.", takes: []string{api.HeaderTimeout}, body: api.DefaultsChange{},
 			answers: ok("the defaults are stored", api.DefaultsResult{}), codes: metadata(api.CodeConflict, api.CodeTooLarge),
 		},
+		"PUT /v1/tables/{table}/zones": {
+			does: "Chooses the zones whose nodes should own a table.", takes: []string{"table", api.HeaderTimeout}, body: api.ZonesChange{},
+			answers: ok("the table has the list", api.Table{}), codes: metadata(api.CodeTableNotFound, api.CodeConflict, api.CodeTooLarge),
+		},
 		"GET /v1/tables/{table}/usage": {
 			does: "Reads one replica, and reports what fills the table and which keys are hot.", takes: []string{"table", "depth", "separator", api.HeaderTimeout},
 			answers: ok("the usage", api.KeyUsage{}), codes: metadata(api.CodeTableNotFound),

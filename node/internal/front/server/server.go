@@ -28,6 +28,8 @@ type Tables interface {
 	SetReadOnly(ctx context.Context, name string, on bool) (api.Table, error)
 	// SetLimits returns once the nodes have the limits.
 	SetLimits(ctx context.Context, name string, change api.LimitsChange) (api.Table, error)
+	// SetZones returns once the table's live replicas have the list.
+	SetZones(ctx context.Context, name string, zones api.Zones) (api.Table, error)
 	// DropTable returns once no node routes to the table any more.
 	DropTable(ctx context.Context, name string) error
 	TableReader

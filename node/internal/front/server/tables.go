@@ -142,6 +142,31 @@ func (x *exchange) setLimits() error {
 	return x.json(http.StatusOK, table)
 }
 
+// setZones answers PUT /v1/tables/{table}/zones.
+func (x *exchange) setZones() error {
+	name, err := x.tableName()
+	if err != nil {
+		return err
+	}
+	change, err := readJSON[api.ZonesChange](x, maxOrder, "the zones")
+	if err != nil {
+		return err
+	}
+	if change.PreferredZones == nil {
+		return apierr.BadRequest(`the zones lack preferred_zones: want a list such as "east,west", or ""`)
+	}
+	if err = change.PreferredZones.Check(); err != nil {
+		return err
+	}
+	ctx, cancel := x.adminContext()
+	defer cancel()
+	table, err := x.s.o.Tables.SetZones(ctx, name, *change.PreferredZones)
+	if err != nil {
+		return x.changeError(ctx, err)
+	}
+	return x.json(http.StatusOK, table)
+}
+
 // dropTable answers DELETE /v1/tables/{table}.
 func (x *exchange) dropTable() error {
 	name, err := x.tableName()

@@ -373,7 +373,7 @@ func (ov *Overview) describe(x *tableRow, of map[string]nodeReport) api.Table {
 		Name: x.table.Name, ID: x.table.ID, Owner: x.index.name(x.owner), Term: x.term, Place: x.index.name(x.place), State: x.state,
 		Writes: optionalFloat(x.writes), P99: optionalFloat(x.p99), Replicas: ov.o.Metadata.View().Replicas(x.table), Moving: x.table.MoveReason(), Usage: x.usage(),
 		History: x.table.History.Public(), ReadOnly: x.table.ReadOnly, Limits: x.table.Limits, Activity: x.activity,
-		InForce: ov.o.Metadata.View().LimitsOf(x.table),
+		InForce: ov.o.Metadata.View().LimitsOf(x.table), PreferredZones: x.table.Zones, ZonesInForce: ov.o.Metadata.View().ZonesOf(x.table),
 	}
 	if n := optionalInt(x.frontier); n != nil {
 		u := uint64(*n)

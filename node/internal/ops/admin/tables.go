@@ -78,6 +78,11 @@ func (ad *Admin) SetLimits(ctx context.Context, name string, change api.LimitsCh
 	return ad.changeMarks(ctx, name, &wire.MetaCommand{Kind: wire.MetaSetLimits, Limits: change})
 }
 
+// SetZones replaces the preferred zones of a table. It returns once its live replicas have them, and before its owner changes.
+func (ad *Admin) SetZones(ctx context.Context, name string, zones api.Zones) (api.Table, error) {
+	return ad.changeMarks(ctx, name, &wire.MetaCommand{Kind: wire.MetaSetZones, Zones: zones})
+}
+
 func (ad *Admin) changeMarks(ctx context.Context, name string, c *wire.MetaCommand) (api.Table, error) {
 	ctx, cancel := context.WithTimeout(ctx, api.Patience)
 	defer cancel()

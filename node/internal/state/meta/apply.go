@@ -76,6 +76,8 @@ func (d *draft) execute(c *wire.MetaCommand) wire.MetaAnswer {
 		return d.setHistory(c)
 	case wire.MetaSetLimits:
 		return d.setLimits(c)
+	case wire.MetaSetZones:
+		return d.setZones(c)
 	case wire.MetaSetDefaults:
 		return d.setDefaults(&c.Defaults)
 	case wire.MetaSetReadOnly:

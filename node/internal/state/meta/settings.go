@@ -33,6 +33,11 @@ func (d *draft) setLimits(c *wire.MetaCommand) wire.MetaAnswer {
 	return d.changeMarks(c, func(m *wire.TableMarks) { m.Limits = changeLimits(m.Limits, c.Limits) })
 }
 
+// setZones replaces the preferred zones of a table.
+func (d *draft) setZones(c *wire.MetaCommand) wire.MetaAnswer {
+	return d.changeMarks(c, func(m *wire.TableMarks) { m.Zones = c.Zones })
+}
+
 func changeLimits(old api.TableLimits, c api.LimitsChange) api.TableLimits {
 	return api.TableLimits{
 		TxnOps: *cmp.Or(c.TxnOps, &old.TxnOps), RequestBytes: *cmp.Or(c.RequestBytes, &old.RequestBytes),
@@ -46,7 +51,11 @@ func (d *draft) setDefaults(c *api.DefaultsChange) wire.MetaAnswer {
 	if err := d.Allows(wire.MetaSetDefaults); err != nil {
 		return conflict("%s", api.AsError(err).Message)
 	}
-	next := api.Defaults{Limits: changeLimits(d.Defaults.Limits, c.Limits), NoAccess: *cmp.Or(c.NoAccess, &d.Defaults.NoAccess)}
+	next := api.Defaults{
+		Limits:         changeLimits(d.Defaults.Limits, c.Limits),
+		NoAccess:       *cmp.Or(c.NoAccess, &d.Defaults.NoAccess),
+		PreferredZones: *cmp.Or(c.PreferredZones, &d.Defaults.PreferredZones),
+	}
 	next.Limits = next.Limits.Under(api.TableLimits{}) // a default of none is no default
 	if next == d.Defaults {
 		return wire.MetaAnswer{}
@@ -58,6 +67,9 @@ func (d *draft) setDefaults(c *api.DefaultsChange) wire.MetaAnswer {
 
 // LimitsOf returns the limits that hold for a table.
 func (v *View) LimitsOf(t *wire.Table) api.TableLimits { return t.Limits.Under(v.Defaults.Limits) }
+
+// ZonesOf returns the preferred zones that hold for a table.
+func (v *View) ZonesOf(t *wire.Table) api.Zones { return cmp.Or(t.Zones, v.Defaults.PreferredZones) }
 
 func (d *draft) changeMarks(c *wire.MetaCommand, change func(*wire.TableMarks)) wire.MetaAnswer {
 	if err := d.Allows(c.Kind); err != nil {

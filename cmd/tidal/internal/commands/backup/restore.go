@@ -217,7 +217,7 @@ func renameSources(c *cli.Context, sources []backup.Source) error {
 	for i, s := range sources {
 		sources[i].Name, sources[i].Replicas = cmp.Or(c.String("as"), s.Name), cmp.Or(c.Int("replicas"), s.Replicas)
 		if c.IsSet("as") {
-			sources[i].ReadOnly, sources[i].Limits = false, api.TableLimits{}
+			sources[i].ReadOnly, sources[i].Limits, sources[i].PreferredZones = false, api.TableLimits{}, ""
 		}
 	}
 	return nil

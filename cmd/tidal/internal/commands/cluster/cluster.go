@@ -9,6 +9,7 @@ import (
 
 	"tidal/cmd/tidal/internal/await"
 	"tidal/cmd/tidal/internal/commands/hosts"
+	"tidal/cmd/tidal/internal/commands/prefer"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
 )
@@ -26,6 +27,7 @@ func Command(sh shell.App) *cli.Command {
 			hosts.CreateCommand(sh),
 			a.clusterInitCommand(),
 			a.clusterBalanceCommand(),
+			prefer.ClusterCommand(sh),
 			a.clusterRecoverCommand(),
 			hosts.ReclaimCommand(sh),
 			a.clusterLevelCommand(),

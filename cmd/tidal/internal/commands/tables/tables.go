@@ -10,6 +10,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"tidal/cmd/tidal/internal/commands/prefer"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/cmd/tidal/internal/view"
 	"tidal/node/api"
@@ -58,6 +59,7 @@ func Command(sh shell.App) *cli.Command {
 			a.tablesLimitCommand(),
 			a.tablesCompactCommand(),
 			a.tablesHandoverCommand(),
+			prefer.TablesCommand(a.App),
 			a.tablesCheckCommand(),
 			{
 				Name:      "drop",

@@ -1,0 +1,141 @@
+package prefer
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/view"
+	"tidal/node/api"
+	"tidal/node/client"
+)
+
+// app is the receiver of the commands in this package.
+type app struct{ shell.App }
+
+// ClusterCommand returns `tidal cluster prefer`.
+func ClusterCommand(sh shell.App) *cli.Command {
+	a := &app{sh}
+	return &cli.Command{
+		Name:      "prefer",
+		Usage:     "keep the owners of the tables in the zones near their clients",
+		UsageText: "tidal cluster prefer [--zone ZONE]... [--none]",
+		Description: "A table is owned in the first listed zone that has a serving replica, and otherwise by any node. No data moves.\n" +
+			"Without a flag the command prints the list. It needs feature level 4.",
+		Flags:  flags("prefer no zone"),
+		Action: a.preferForCluster,
+	}
+}
+
+// TablesCommand returns `tidal tables prefer`.
+func TablesCommand(sh shell.App) *cli.Command {
+	a := &app{sh}
+	return &cli.Command{
+		Name:        "prefer",
+		Usage:       "keep the owner of one table in the zones near its clients",
+		UsageText:   "tidal tables prefer NAME [--zone ZONE]... [--none]",
+		Description: "The table's list replaces the list of `tidal cluster prefer`. Without a flag the command shows the table.",
+		Flags:       flags("return to the cluster's list"),
+		Action:      a.preferForTable,
+	}
+}
+
+func flags(noneUsage string) []cli.Flag {
+	return append(shell.ConnectFlags(), shell.OutputFlag(),
+		&cli.StringSliceFlag{Name: "zone", Usage: "a `ZONE` for the owners, the best first (may be repeated)"},
+		&cli.BoolFlag{Name: "none", Usage: noneUsage})
+}
+
+// wantedZones returns the list of the flags, or nil if the command only shows the list.
+func wantedZones(c *cli.Context) (*api.Zones, error) {
+	zones := api.Zones(strings.Join(c.StringSlice("zone"), ","))
+	switch {
+	case c.Bool("none") && c.IsSet("zone"):
+		return nil, shell.Usagef("prefer: --zone and --none exclude each other")
+	case c.Bool("none"):
+		return &zones, nil
+	case !c.IsSet("zone"):
+		return nil, nil
+	case zones == "":
+		return nil, shell.Usagef("prefer: --zone is empty: --none removes the list")
+	}
+	if err := zones.Check(); err != nil {
+		return nil, shell.Usagef("prefer: --zone: %s", api.AsError(err).Message)
+	}
+	return &zones, nil
+}
+
+func (a *app) connect(c *cli.Context, wanted *api.Zones) (*client.Client, error) {
+	if wanted == nil {
+		return a.Connect(c)
+	}
+	return a.ConnectToChange(c)
+}
+
+func (a *app) preferForCluster(c *cli.Context) error {
+	if _, err := shell.Args(c); err != nil {
+		return err
+	}
+	wanted, err := wantedZones(c)
+	if err != nil {
+		return err
+	}
+	cl, err := a.connect(c, wanted)
+	if err != nil {
+		return err
+	}
+	defer cl.Close()
+	if err = a.checkZones(c.Context, cl, wanted); err != nil {
+		return err
+	}
+	var result api.DefaultsResult
+	if wanted == nil {
+		result.Defaults, err = cl.Defaults(c.Context)
+	} else {
+		result, err = cl.SetDefaults(c.Context, api.DefaultsChange{PreferredZones: wanted})
+	}
+	if err != nil {
+		return fmt.Errorf("the preferred zones: %w", err)
+	}
+	if shell.Format(c) == shell.FormatJSON {
+		err = a.WriteJSON(result)
+	} else {
+		_, err = fmt.Fprintln(a.Stdout, shell.CleanLines(shell.OrDash(string(result.Defaults.PreferredZones))))
+	}
+	return cmp.Or(err, view.Unconfirmed(result.Unconfirmed))
+}
+
+func (a *app) preferForTable(c *cli.Context) error {
+	args, err := shell.TableArgs(c, "NAME")
+	if err != nil {
+		return err
+	}
+	wanted, err := wantedZones(c)
+	if err != nil {
+		return err
+	}
+	cl, err := a.connect(c, wanted)
+	if err != nil {
+		return err
+	}
+	defer cl.Close()
+	if err = a.checkZones(c.Context, cl, wanted); err != nil {
+		return err
+	}
+	var table api.Table
+	if wanted == nil {
+		table, err = cl.Table(c.Context, args[0])
+	} else {
+		table, err = cl.SetPreferredZones(c.Context, args[0], *wanted)
+	}
+	if err != nil {
+		return fmt.Errorf("the preferred zones of table %s: %w", args[0], err)
+	}
+	if shell.Format(c) == shell.FormatJSON {
+		return a.WriteJSON(table)
+	}
+	return view.WriteTables(a.App, []api.Table{table})
+}
