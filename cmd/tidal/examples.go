@@ -42,7 +42,7 @@ func dataExamples() map[string][]string {
 		"tidal tables describe":  {"tidal tables describe books"},
 		"tidal tables move":      {"tidal tables move books --from a --to d"},
 		"tidal tables replicas":  {"tidal tables replicas books 5"},
-		"tidal tables prefer":    {"tidal tables prefer orders --zone west --zone east", "tidal tables prefer orders --none"},
+		"tidal tables prefer":    {"tidal tables prefer orders --zone west", "tidal tables prefer orders --none"},
 		"tidal tables read-only": {"tidal tables read-only books on"},
 		"tidal tables limit": {
 			"tidal tables limit orders --size 8GiB --writes 500 --reads 2000",

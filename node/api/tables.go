@@ -28,7 +28,7 @@ type Table struct {
 	InForce TableLimits `json:"limits_in_force,omitzero"`
 	// PreferredZones is the table's own list.
 	PreferredZones Zones `json:"preferred_zones,omitempty"`
-	// ZonesInForce is PreferredZones, or else the cluster's list.
+	// ZonesInForce is PreferredZones under the cluster's list.
 	ZonesInForce Zones `json:"zones_in_force,omitempty"`
 
 	// The remaining fields are set only in windows of GET /cluster/status.

@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// MaxZones is the length of the longest list of Zones.
+// MaxZones is the length of the longest list of a table, or of the cluster.
 const MaxZones = 8
 
 // zoneForm accepts every non-empty Kubernetes label value.
@@ -32,19 +32,18 @@ func (z Zones) List() []string {
 	return strings.Split(string(z), ",")
 }
 
-// Rank returns the position of a zone in the list, or MaxZones for an unlisted zone.
-func (z Zones) Rank(zone string) int {
-	if z == "" {
-		return MaxZones
+// Under returns a table's list in a cluster with the given list: the table's zones, and then the cluster's other zones.
+func (z Zones) Under(cluster Zones) Zones {
+	if z == "" || cluster == "" {
+		return z + cluster
 	}
-	rank := 0
-	for listed := range strings.SplitSeq(string(z), ",") {
-		if listed == zone {
-			return rank
+	names := z.List()
+	for _, name := range cluster.List() {
+		if !slices.Contains(names, name) {
+			names = append(names, name)
 		}
-		rank++
 	}
-	return MaxZones
+	return Zones(strings.Join(names, ","))
 }
 
 // Check returns an error with the code bad-request if the list is too long, or has an invalid or a repeated name.
@@ -66,5 +65,5 @@ func (z Zones) Check() error {
 
 // ZonesChange is the body of PUT /v1/tables/{table}/zones.
 type ZonesChange struct {
-	PreferredZones *Zones `json:"preferred_zones"` // required; "" returns to the cluster's list
+	PreferredZones *Zones `json:"preferred_zones"` // required; "" removes the list
 }

@@ -53,7 +53,7 @@ func (c *Client) SetLimits(ctx context.Context, name string, change api.LimitsCh
 	return table, err
 }
 
-// SetPreferredZones chooses the zones whose nodes should own a table. "" returns to the cluster's list. It needs feature level 4.
+// SetPreferredZones chooses the zones whose nodes should own a table. "" removes its list. It needs feature level 4.
 func (c *Client) SetPreferredZones(ctx context.Context, name string, zones api.Zones) (api.Table, error) {
 	var table api.Table
 	err := c.doJSON(ctx, call{method: http.MethodPut, path: tablePath(name) + "/zones", idempotent: true, writes: true}, api.ZonesChange{PreferredZones: &zones}, &table)

@@ -3,19 +3,30 @@ package cluster
 import (
 	"cmp"
 	"slices"
+	"strings"
 
 	"tidal/node/api"
 	"tidal/node/internal/placement/place"
 	"tidal/node/internal/state/meta"
 )
 
-// zoneRank returns the position of a node's zone in a list, or api.MaxZones.
+// unlisted ranks below the zones of a table and those of the cluster.
+const unlisted = 2 * api.MaxZones
+
+// zoneRank returns the position of a node's zone in a list, or unlisted.
 func zoneRank(v *meta.View, zones api.Zones, node string) int {
 	if zones == "" {
-		return api.MaxZones
+		return unlisted
 	}
 	m, _ := v.Member(node)
-	return zones.Rank(m.Zone)
+	rank := 0
+	for zone := range strings.SplitSeq(string(zones), ",") {
+		if zone == m.Zone {
+			return rank
+		}
+		rank++
+	}
+	return unlisted
 }
 
 // sortByZone moves the nodes of the better zones to the front.
@@ -27,7 +38,7 @@ func sortByZone(v *meta.View, zones api.Zones, nodes []string) {
 // slice of the holders.
 func inBestZone(v *meta.View, zones api.Zones, holders, serving []string) []string {
 	holders = slices.DeleteFunc(holders, func(node string) bool { return !slices.Contains(serving, node) })
-	best := api.MaxZones
+	best := unlisted
 	for _, node := range holders {
 		best = min(best, zoneRank(v, zones, node))
 	}
@@ -49,6 +60,6 @@ func (sh *shared) Preference(group uint64, node string) uint64 {
 	if zones == "" { // as in the releases without zones
 		return score
 	}
-	zoneScore := uint64(api.MaxZones - zoneRank(v, zones, node))
+	zoneScore := uint64(unlisted - zoneRank(v, zones, node))
 	return zoneScore<<56 | score>>8
 }

@@ -40,7 +40,7 @@ func TestTablesSpreadOverTheFirstZoneUnlessTheyHaveTheirOwnList(t *testing.T) {
 	inZones(t, [3]string{"east", "east", "west"}, "nowhere,east,west", func(b *harness) {
 		b.awaitOwners(15*time.Second, map[string]int{"a": 3, "b": 3})
 		table, err := b.at("b").admin.SetZones(b.Context(), "t0", "west")
-		if err != nil || table.Place != "c" || table.ZonesInForce != "west" {
+		if err != nil || table.Place != "c" || table.ZonesInForce != "west,nowhere,east" {
 			t.Fatalf("got %+v, %v", table, err)
 		}
 		b.within(15*time.Second, "t0 goes west", func() bool { return b.ownerOf("t0") == "c" })

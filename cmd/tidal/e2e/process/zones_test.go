@@ -48,6 +48,7 @@ func TestFarNodesOwnTablesOnlyWhenTheyMust(t *testing.T) {
 	if _, out := c.tidal(t, c.asAdminAt(c.runningNodes(), "status")...); !strings.Contains(out, "owned outside their preferred zones") {
 		t.Errorf("the status has no warning:\n%s", out)
 	}
+	c.admin(t, 0, "tables prefer t1", "owned outside their preferred zones", "its replica in zone west serves")
 	c.admin(t, 0, "node undrain n2")
 	c.admin(t, 0, "cluster prefer --zone east,west")
 	c.awaitOwnersAmong(t, "n1")

@@ -22,6 +22,14 @@ type Tables interface {
 	// CreateTable returns once the table has an owner and every live node can route to it. If the
 	// table exists with the same settings, created is false.
 	CreateTable(ctx context.Context, name string, settings api.TableSettings) (table api.Table, created bool, err error)
+	// DropTable returns once no node routes to the table any more.
+	DropTable(ctx context.Context, name string) error
+	TableReader
+	TableSettings
+}
+
+// TableSettings changes the settings of tables.
+type TableSettings interface {
 	// SetHistory turns a table's history on, or changes its retention.
 	SetHistory(ctx context.Context, name string, h api.History) (api.Table, error)
 	// SetReadOnly returns once the table's live replicas have the setting.
@@ -30,9 +38,6 @@ type Tables interface {
 	SetLimits(ctx context.Context, name string, change api.LimitsChange) (api.Table, error)
 	// SetZones returns once the table's live replicas have the list.
 	SetZones(ctx context.Context, name string, zones api.Zones) (api.Table, error)
-	// DropTable returns once no node routes to the table any more.
-	DropTable(ctx context.Context, name string) error
-	TableReader
 }
 
 // TableReader returns the current state of tables.

@@ -69,7 +69,7 @@ func (d *draft) setDefaults(c *api.DefaultsChange) wire.MetaAnswer {
 func (v *View) LimitsOf(t *wire.Table) api.TableLimits { return t.Limits.Under(v.Defaults.Limits) }
 
 // ZonesOf returns the preferred zones that hold for a table.
-func (v *View) ZonesOf(t *wire.Table) api.Zones { return cmp.Or(t.Zones, v.Defaults.PreferredZones) }
+func (v *View) ZonesOf(t *wire.Table) api.Zones { return t.Zones.Under(v.Defaults.PreferredZones) }
 
 func (d *draft) changeMarks(c *wire.MetaCommand, change func(*wire.TableMarks)) wire.MetaAnswer {
 	if err := d.Allows(c.Kind); err != nil {

@@ -37,8 +37,8 @@ func TablesCommand(sh shell.App) *cli.Command {
 		Name:        "prefer",
 		Usage:       "keep the owner of one table in the zones near its clients",
 		UsageText:   "tidal tables prefer NAME [--zone ZONE]... [--none]",
-		Description: "The table's list replaces the list of `tidal cluster prefer`. Without a flag the command shows the table.",
-		Flags:       flags("return to the cluster's list"),
+		Description: "The table's zones come before the zones of `tidal cluster prefer`. Without a flag the command shows the table.",
+		Flags:       flags("remove the table's list"),
 		Action:      a.preferForTable,
 	}
 }
@@ -77,7 +77,7 @@ func (a *app) connect(c *cli.Context, wanted *api.Zones) (*client.Client, error)
 
 func (a *app) preferForCluster(c *cli.Context) error {
 	if _, err := shell.Args(c); err != nil {
-		return err
+		return shell.WithHint(err, "tidal cluster prefer --zone ZONE")
 	}
 	wanted, err := wantedZones(c)
 	if err != nil {
@@ -111,7 +111,7 @@ func (a *app) preferForCluster(c *cli.Context) error {
 func (a *app) preferForTable(c *cli.Context) error {
 	args, err := shell.TableArgs(c, "NAME")
 	if err != nil {
-		return err
+		return shell.WithHint(err, "tidal tables prefer NAME --zone ZONE")
 	}
 	wanted, err := wantedZones(c)
 	if err != nil {
@@ -133,6 +133,9 @@ func (a *app) preferForTable(c *cli.Context) error {
 	}
 	if err != nil {
 		return fmt.Errorf("the preferred zones of table %s: %w", args[0], err)
+	}
+	if status, failed := cl.Status(c.Context); failed == nil { // the change is made, so a failure only costs the warning
+		view.NoteFarTables(a.App, status.Members, []api.Table{table}, func(t api.Table) string { return t.Place })
 	}
 	if shell.Format(c) == shell.FormatJSON {
 		return a.WriteJSON(table)

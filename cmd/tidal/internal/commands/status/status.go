@@ -87,7 +87,7 @@ func (a *app) status(c *cli.Context) error {
 	}
 	a.noteFullDisks(&r.Status)
 	a.noteFullTables(r.Tables)
-	a.noteFarOwners(&r.Status)
+	view.NoteFarTables(a.App, r.Members, r.Tables, func(t api.Table) string { return t.Owner })
 	return shell.WithCode(shell.ExitDegraded, degraded(found))
 }
 
@@ -102,24 +102,6 @@ func (a *app) noteFullTables(tables []api.Table) {
 	if len(names) > 0 {
 		a.Notef("warning: these tables are at their size limits, and refuse puts: %s", shell.FirstFew(names))
 		a.Notef("hint: `tidal tables usage %s` shows what fills the table", names[0])
-	}
-}
-
-// noteFarOwners warns of the tables whose owners are in none of their preferred zones.
-func (a *app) noteFarOwners(s *api.Status) {
-	zones := map[string]string{}
-	for _, m := range s.Members {
-		zones[m.Node] = m.Zone
-	}
-	var names []string
-	for _, t := range s.Tables {
-		if t.ZonesInForce != "" && t.Owner != "" && t.ZonesInForce.Rank(zones[t.Owner]) == api.MaxZones {
-			names = append(names, t.Name)
-		}
-	}
-	if len(names) > 0 {
-		a.Notef("warning: these tables are owned outside their preferred zones: %s", shell.FirstFew(names))
-		a.Notef("hint: a table returns once a node of such a zone has a replica and has served for a minute; `tidal tables describe %s` lists the replicas", names[0])
 	}
 }
 
