@@ -65,7 +65,7 @@ func lockUses() map[string]func(*lockShell) {
 			s.press("echo code-$?-$(ls)\n", "code-130-fifo\r")
 		},
 		"Ctrl-C arrives once": func(s *lockShell) {
-			s.press(`$L sh -c 'trap "echo >>count" INT; echo runs-$((1)); sleep 60; sleep 0.5 & wait; echo ends-$((1))'`+"\n", "runs-1")
+			s.press(`$L sh -c 'trap "echo >>count" INT; (echo runs-$((1)); exec sleep 60); sleep 0.5 & wait; echo ends-$((1))'`+"\n", "runs-1")
 			s.press("\x03", "ends-1")
 			s.press("echo count-$(wc -l <count)\n", "count-1")
 		},
