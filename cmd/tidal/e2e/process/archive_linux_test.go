@@ -2,6 +2,7 @@ package process_test
 
 import (
 	"bytes"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -48,9 +49,9 @@ func TestArchiveRestoresRandomMomentsAndOutlivesAllDisks(t *testing.T) {
 	last.awaitStored(t, ended)
 	pause(plan.every * 9 / 10) // the worst time for a loss is just before a segment
 
+	stopWriters()
 	lost := time.Now()
 	c.destroyDisks(t, c.nodes...)
-	stopWriters()
 	c.startAll(t)
 	eventually(t, time.Minute, func() error {
 		if last.Running() {
@@ -68,8 +69,7 @@ func TestArchiveRestoresRandomMomentsAndOutlivesAllDisks(t *testing.T) {
 
 	highest := int64(model.watched().Index)
 	restore := func(name string, flags ...string) map[string]string {
-		var report restoreReport
-		startDecoding(t, site.restore(t, flags...), &report)()
+		report := site.restoreReport(t, flags...)
 		if opened := report.Tables[0].Revision; opened <= highest {
 			t.Errorf("table %s opens at revision %d, and the lost one has had %d", name, opened, highest)
 		}
@@ -90,6 +90,22 @@ func TestArchiveRestoresRandomMomentsAndOutlivesAllDisks(t *testing.T) {
 		}
 	}
 	site.inspect(t, cl)
+}
+
+// restoreReport restores the archive. If the cluster was lost during a round, the last segment says that it lacks the
+// table's changes, and a restore of the end repeats that with exit code 10.
+func (s *archiveSite) restoreReport(t *testing.T, flags ...string) (report restoreReport) {
+	t.Helper()
+	var stderr strings.Builder
+	cmd := s.restore(t, flags...)
+	cmd.Stderr = &stderr
+	out, err := cmd.Output()
+	lostInRound := len(flags) == 0 && cmd.ProcessState.ExitCode() == 10 && strings.Contains(stderr.String(), "table app: as of ")
+	if err != nil && !lostInRound {
+		t.Fatalf("%s: %v\n%s", cmd, err, &stderr)
+	}
+	succeed(t, json.Unmarshal(out, &report))
+	return report
 }
 
 // archiveThroughTrouble runs two archivers through a roll, a kill and an outage. It returns the time from which they

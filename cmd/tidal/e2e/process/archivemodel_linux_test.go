@@ -31,17 +31,21 @@ type timedWrite struct {
 	version      api.Version
 }
 
-// startModel runs random writers, leases and compactions on a new table, until stop is called.
+// startModel runs random writers, leases and compactions on a new table, until stop is called. stop waits until the model
+// has every revision.
 func startModel(t *testing.T, cl *client.Client, table string) (m *tableModel, stop func()) {
 	t.Helper()
 	m = &tableModel{cl: cl, table: table}
 	start, err := cl.CurrentVersion(t.Context(), table)
 	succeed(t, err)
-	ctx, cancel := context.WithCancel(t.Context())
-	var running sync.WaitGroup
-	running.Go(func() {
-		for r, err := range cl.Watch(ctx, table, client.WatchOptions{After: start}) {
-			if err != nil && ctx.Err() == nil {
+	watching, stopWatch := context.WithCancel(t.Context())
+	writing, stopWriters := context.WithCancel(t.Context())
+	var watcher, writers sync.WaitGroup
+	t.Cleanup(watcher.Wait)
+	t.Cleanup(writers.Wait)
+	watcher.Go(func() {
+		for r, err := range cl.Watch(watching, table, client.WatchOptions{After: start}) {
+			if err != nil && watching.Err() == nil {
 				t.Errorf("the model's watch: %v", err)
 			}
 			m.mu.Lock()
@@ -52,18 +56,25 @@ func startModel(t *testing.T, cl *client.Client, table string) (m *tableModel, s
 		}
 	})
 	for seed := range uint64(3) {
-		running.Go(func() {
-			for random := rand.New(rand.NewPCG(seed, 0)); ctx.Err() == nil; pause(10 * time.Millisecond) {
-				m.writeOnce(ctx, random)
+		writers.Go(func() {
+			for random := rand.New(rand.NewPCG(seed, 0)); writing.Err() == nil; pause(10 * time.Millisecond) {
+				m.writeOnce(watching, random)
 			}
 		})
 	}
-	stop = func() {
-		cancel()
-		running.Wait()
+	return m, func() {
+		stopWriters()
+		writers.Wait()
+		eventually(t, time.Minute, func() error {
+			current, err := cl.CurrentVersion(watching, table)
+			if err == nil && m.watched() != current {
+				err = fmt.Errorf("the model's watch is at %s, and the table at %s", m.watched(), current)
+			}
+			return err
+		})
+		stopWatch()
+		watcher.Wait()
 	}
-	t.Cleanup(stop)
-	return m, stop
 }
 
 // writeOnce ignores errors: the watch shows what was applied.

@@ -149,6 +149,9 @@ func (r *run) readLog(ctx context.Context, out *changeWriter, id api.TableID, p 
 // explain returns the reason why a table's log cannot be read.
 func (r *run) explain(ctx context.Context, p *position, err error) string {
 	p.busy = true
+	if api.CodeOf(err) == "" {
+		return "its changes could not be read: no node answered"
+	}
 	if api.CodeOf(err) != api.CodeCompacted {
 		return "its changes could not be read: " + api.AsError(err).Message
 	}
