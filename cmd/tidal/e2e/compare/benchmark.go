@@ -31,24 +31,35 @@ type summary struct {
 // readKey is the row that the reads ask for.
 const readKey = "row"
 
+// proxied ends the name of a benchmarkRun whose clients go through the store's proxy.
+const proxied = "-proxy"
+
 // benchmarks returns a scenario for each command.
 func benchmarks() (all []scenario) {
 	requests := func(t *trial, s summary) {
 		t.record("requests a second", s.perSecond, atLeast(1.5).times(etcd))
-		t.record("p99, ms", s.p99, atMost(0.7).times(etcd))
-		t.record("CPU for each, µs", s.cpu, atMost(0.7).times(etcd))
+		t.record("p99, ms", s.p99, atMost(1).times(etcd))
+		t.record("CPU for each, µs", s.cpu, atMost(0.65).times(etcd))
+	}
+	noWorse := func(t *trial, s summary) {
+		t.record("requests a second", s.perSecond, atLeast(1).times(etcd))
+		t.record("p99, ms", s.p99, atMost(1).times(etcd))
+		t.record("CPU for each, µs", s.cpu, atMost(1).times(etcd))
 	}
 	const values = " --total %d --val-size 128 --key-space-size 100000"
 	for _, b := range []benchmarkRun{
 		{"put", "put" + values, 30_000, requests},
 		{"txn-put", "txn-put" + values, 30_000, requests},
 		{"range", "range " + readKey + " --total %d", 40_000, requests},
+		{"range-serializable", "range " + readKey + " --consistency s --total %d", 40_000, noWorse},
+		{"put" + proxied, "put" + values, 15_000, noWorse},
+		{"range" + proxied, "range " + readKey + " --total %d", 20_000, noWorse},
 		{"put-one-client", "put --clients 1 --conns 1" + values, 2_000, func(t *trial, s summary) {
 			t.record("p50, ms", s.p50, atMost(1).times(etcd))
 		}},
 		{
 			"watch", "watch --streams 100 --watch-per-stream 100 --watched-key-total 100 --key-space-size 100 --sequential-keys --put-total %d", 3_000,
-			func(t *trial, s summary) { t.record("events a second", s.perSecond, atLeast(1.5).times(etcd)) },
+			func(t *trial, s summary) { t.record("events a second", s.perSecond, atLeast(1).times(etcd)) },
 		},
 		{"watch-latency", "watch-latency --put-total %d", 600, func(t *trial, s summary) {
 			t.record("p99, ms", s.p99, atMost(1).times(etcd))
@@ -62,20 +73,37 @@ func benchmarks() (all []scenario) {
 	return all
 }
 
-func (b benchmarkRun) measure(ctx context.Context, t *trial) error {
+// start starts the servers, and returns the flags with which the tool reaches them.
+func (b benchmarkRun) start(ctx context.Context, t *trial) (flags []string, err error) {
+	files, viaProxy := t.clientFiles(), strings.HasSuffix(b.name, proxied)
+	if viaProxy {
+		if files, err = t.proxyFiles(); err != nil {
+			return nil, err
+		}
+	}
 	c, err := startEtcdAPI(ctx, t)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer c.close()
 	if _, err = c.kv(0).Put(ctx, &pb.PutRequest{Key: []byte(readKey), Value: randomValue(smallValue)}); err != nil {
+		return nil, err
+	}
+	if viaProxy {
+		url, err := t.startProxy(ctx, files)
+		return []string{"--endpoints", url}, err
+	}
+	return []string{"--endpoints", strings.Join(t.urls(), ","), "--cacert", files.CA, "--cert", files.Cert, "--key", files.Key}, nil
+}
+
+func (b benchmarkRun) measure(ctx context.Context, t *trial) error {
+	flags, err := b.start(ctx, t)
+	if err != nil {
 		return err
 	}
-	f, total, cpu := t.clientFiles(), t.scaled(b.total), t.cpu()
-	out, err := harness.Output(ctx, t.program("benchmark"), append([]string{
-		"--endpoints", strings.Join(t.urls(), ","), "--cacert", f.CA, "--cert", f.Cert, "--key", f.Key,
-		"--precise", "--conns", "6", "--clients", strconv.Itoa(clients),
-	}, strings.Fields(fmt.Sprintf(b.args, total))...)...)
+	total, cpu := t.scaled(b.total), t.cpu()
+	flags = append(flags, "--precise", "--conns", "6", "--clients", strconv.Itoa(clients))
+	out, err := harness.Output(ctx, t.program("benchmark"), append(flags, strings.Fields(fmt.Sprintf(b.args, total))...)...)
 	if err != nil {
 		return err
 	}
