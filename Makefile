@@ -61,7 +61,7 @@ help-long:
 	@echo '  make scale N=10         3 to 5 to 3 nodes under writers, N times; MB=20 of rows in TABLES=10; KILLS=1 kills nodes meanwhile'
 	@echo '  make certcases          automatic certificates with lifetimes of seconds: load, rotations, wrong clocks, theft, restores'
 	@echo '  make scalecases         dead nodes, a cancelled removal, the upgrade from release 0.1.0 and back; builds that from git'
-	@echo '  make zones              nodes 80 ms away own nothing after a start, a roll, a crash and a scale-out, and take over when they must'
+	@echo '  make zones              nodes 80 ms away own nothing after a start, a roll, a crash and a scale-out, take over when they must, and read with few round trips'
 	@echo '  make moved N=100        kill the owner of a table at the moment at which a replica has left it, N times'
 	@echo '  make badlink            a follower gets a table of 500 MB over a link that resets every 8 s'
 	@echo
@@ -289,7 +289,7 @@ badlink:
 
 .PHONY: zones
 zones:
-	TIDAL_ZONES=1 $(GO) test -count=1 -timeout 20m -v -run '^TestFarNodesOwnTablesOnlyWhenTheyMust$$' $(PROCESS)
+	TIDAL_ZONES=1 $(GO) test -count=1 -timeout 20m -v -run '^TestFarNodes' $(PROCESS)
 
 .PHONY: certcases
 certcases:

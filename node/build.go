@@ -48,7 +48,7 @@ func (n *node) build() error {
 		defect = rafthost.NoTurns
 	}
 	n.stepper, err = rafthost.NewStepper(rafthost.Options{
-		DB: n.db, Events: n.observeGroup, Shipper: n.outbox, Spare: n.space.Spare,
+		DB: n.db, Start: n.identity.Incarnation.Start, Events: n.observeGroup, Shipper: n.outbox, Spare: n.space.Spare,
 		Sender:   sender(func(to string, batch []byte) { n.net.SendRaft(to, batch) }),
 		Memo:     func(b *store.Batch) { n.cluster.Roster.WriteProgress(b) },
 		Clock:    func() time.Duration { return n.host.Clock() },
@@ -69,7 +69,8 @@ func (n *node) build() error {
 		Space:         n.spaceOptions(),
 		Reserve:       func(ctx context.Context, r api.Reached) error { return n.admin.Reserve(ctx, r) },
 		OnQuarantine:  n.onQuarantine, OnFull: n.onFull,
-		DefaultLimits: func() api.TableLimits { return n.cluster.View().Defaults.Limits },
+		FollowsMetadata: func() bool { return n.cluster.Metadata.Follows() },
+		DefaultLimits:   func() api.TableLimits { return n.cluster.View().Defaults.Limits },
 	})
 	p := peer.Options{
 		Node:    c.Node.ID,
@@ -149,14 +150,14 @@ func (n *node) buildServices() {
 func (n *node) buildFront() {
 	self := n.identity.Incarnation
 	n.router = router.New(router.Options{
-		Node: self.Node, Directory: routes{n.cluster.Metadata, n.cluster.Peers}, Local: n.tables, Remote: forward.Client{Ask: n.cluster.Peers.Ask},
-		NoPatience: n.o.Faults.NoPatience, Observe: n.observeRow, Brake: n.cluster.Peers.LoopStarves,
+		Node: self.Node, Directory: routes{n.cluster.Metadata, n.cluster.Peers}, Local: n.tables, Replicas: n.tables,
+		Remote: forward.Client{Ask: n.cluster.Peers.Ask}, NoPatience: n.o.Faults.NoPatience, Observe: n.observeRow, Brake: n.cluster.Peers.LoopStarves,
 	})
 	n.rows = kv.New(kv.Options{
 		Answers: answer.New(answer.Options{Node: self.Node, Log: n.log, NoRoom: n.o.Faults.NoAnswerBudget, NoTurns: n.o.Faults.NoScanTurns}),
 
 		Node: self.Node, Router: n.router, Forwarded: n.router, TableID: n.cluster.Metadata.TableID, NewID: newRequest, Access: n.accessOf, HasHistory: n.hasHistory,
-		Limits: n.limitsOf, Level: n.level, Owned: n.hearsOwner, Followed: n.followed, Traffic: n.traffic,
+		Limits: n.limitsOf, Level: n.level, Owned: n.hearsOwner, Serializable: n.router.DoSerializable, Traffic: n.traffic,
 		Fence: n.cluster.Gate.Fence, Explain: n.cluster.Peers.Explain, PaceBody: n.router.PaceBody, Latency: n.pace.Observe, Report: n.requests.Count,
 	})
 	if n.o.frontEnd != nil {
@@ -208,15 +209,6 @@ func (n *node) ownerOf(name string) string {
 func (n *node) hearsOwner(name string) bool {
 	id := n.ownerOf(name)
 	return id == n.o.Config.Node.ID || (id != "" && n.cluster.Peers.Heard(id))
-}
-
-// followed implements kv.Options.Followed. A read from a stalled node's disk might hang.
-func (n *node) followed(name string) int64 {
-	route, exists := n.cluster.Peers.Find(name)
-	if _, stalled := n.watchdog.Stall(); stalled || !exists {
-		return 0
-	}
-	return n.tables.FollowedRevision(route.Table)
 }
 
 // accessOf implements kv.Options.Access.

@@ -229,7 +229,7 @@ type Response struct {
 	Rows    []Row   // of a scan
 	More    bool    // of a scan: more rows follow in the range
 
-	// Applied is a position of the table's log that was applied before the response. It is zero for a table without
+	// Applied is a position of the table's log that was committed before the response. It is zero for a table without
 	// history, whose versions are positions. Read it with Committed.
 	Applied Position
 }

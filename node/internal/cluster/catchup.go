@@ -58,9 +58,9 @@ func (md *Metadata) metaCaughtUp() bool {
 	return md.mu.meta.CaughtUp()
 }
 
-// follows reports whether changes of the metadata reach this node: its replica has caught up in this run,
+// Follows reports whether changes of the metadata reach this node: its replica has caught up in this run,
 // it hears the leader, and the leader renews its lease.
-func (md *Metadata) follows() bool {
+func (md *Metadata) Follows() bool {
 	md.mu.Lock()
 	caughtUp, renewed := md.mu.meta.CaughtUp(), md.mu.renewed
 	md.mu.Unlock()
@@ -96,7 +96,7 @@ func (md *Metadata) catchUp(ctx context.Context) error {
 	ask, delay := md.boot.Admitted(), rosterRetry
 	for ctx.Err() == nil {
 		change := md.changed.Wait()
-		if md.follows() {
+		if md.Follows() {
 			ask, delay = false, rosterRetry
 			md.setLeaderless(false)
 			sleep.OrWake(ctx, notify.UntilTick(followCheck), change)
@@ -164,7 +164,7 @@ func (md *Metadata) answerRoster() []byte {
 	for i := range r.Members {
 		r.Members[i].Address = md.roster.addressOf(&r.Members[i])
 	}
-	if s := md.state.Load(); md.leads() || md.follows() {
+	if s := md.state.Load(); md.leads() || md.Follows() {
 		r.Term = s.Term
 		if s.Owns {
 			r.Index = md.gauge.Commit.Load()

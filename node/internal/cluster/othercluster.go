@@ -30,7 +30,7 @@ func (gt *Gate) refuseOtherCluster(remote *wire.Hello, own *wire.Formation) *api
 	// A cluster that has admitted nodes was not founded by accident.
 	grown := slices.ContainsFunc(gt.roster.members(), func(m wire.Member) bool { return m.Replica != own.Replica(m.Node) })
 	switch {
-	case member && gt.metadata.follows():
+	case member && gt.metadata.Follows():
 		why.Code = api.CodeConflict
 	case !member && !grown:
 		gt.boot.SuspectRival(remote)

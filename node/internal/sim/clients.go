@@ -85,6 +85,9 @@ func (o *op) try() {
 	}
 	try := o.tries
 	n := w.target(o.group)
+	if o.data == nil && w.o.FollowerReads && w.chance(0.5) {
+		n = pick(w, w.nodes...)
+	}
 	w.after(w.between(50*time.Microsecond, time.Millisecond), func() { o.arrive(n) })
 	w.after(100*time.Millisecond, func() { o.timeout(try) })
 }
@@ -130,7 +133,7 @@ func (o *op) arrive(n *node) {
 	}
 	incarnation := n.incarnation
 	if o.data == nil {
-		n.stepper.Read(o.group, func(err error) {
+		n.read(o.group, func(err error) {
 			if n.alive(incarnation) {
 				o.answerRead(n, err)
 			}
@@ -203,7 +206,7 @@ func (o *op) answerRead(n *node, err error) {
 // refused sends the request again soon, to another node.
 func (o *op) refused(n *node, err error) {
 	switch {
-	case errors.Is(err, rafthost.ErrNotLeader), errors.Is(err, rafthost.ErrUnknown):
+	case errors.Is(err, rafthost.ErrNotLeader), errors.Is(err, rafthost.ErrUnknown), errors.Is(err, rafthost.ErrNotFollowing):
 	case errors.Is(err, rafthost.ErrNoGroup) && o.c.w.o.Reshape:
 	default:
 		o.c.w.check.violation("node %s refuses a request: %v", n.name, err)

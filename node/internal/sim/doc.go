@@ -28,6 +28,8 @@
 // the real mvcc.Upkeep. Three in eight runs have only planned changes: no renewed lease may expire in them, and an
 // abandoned one must expire in time.
 //
+// With Options.FollowerReads a follower answers reads too, after it has asked its leader for a read index.
+//
 // With Options.Costly a pass may apply only a few rows, so that most entries take several passes. Crashes, snapshots,
 // elections and removals then meet entries that are half applied.
 //
@@ -45,5 +47,6 @@
 //	TIDAL_SIM_HISTORY  sets Options.HistoryTable for that replay
 //	TIDAL_SIM_SIDELOAD sets Options.Sideload for that replay
 //	TIDAL_SIM_COSTLY   sets Options.Costly for that replay
+//	TIDAL_SIM_FOLLOWER sets Options.FollowerReads for that replay
 //	TIDAL_SIM_SEARCH   the seeds that the defect tests search for ones that detect each defect
 package sim

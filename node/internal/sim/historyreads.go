@@ -19,7 +19,7 @@ func (x *historyWorkload) query(call *table.Call, done func()) {
 	newest := x.newest
 	x.retry(func(n *node, answered func() bool, failed func()) {
 		incarnation := n.incarnation
-		n.stepper.Read(uint64(historyTable), func(err error) {
+		n.read(uint64(historyTable), func(err error) {
 			if !n.alive(incarnation) || err != nil {
 				failed()
 				return

@@ -129,8 +129,8 @@ func (n *node) open() (err error) {
 		return err
 	}
 	s, err := rafthost.NewStepper(rafthost.Options{
-		DB: n.db, Sender: n, Events: n.event, ElectionTicks: electionTicks, LogCache: n.w.logCache, Defect: n.w.o.Defect,
-		Shipper: n, LogBytes: n.w.logBytes, Stagger: n.w.onClock(tick / 2), PassRows: n.w.passRows,
+		DB: n.db, Start: uint64(n.incarnation), Sender: n, Events: n.event, ElectionTicks: electionTicks, LogCache: n.w.logCache, Defect: n.w.o.Defect,
+		Shipper: n, LogBytes: n.w.logBytes, Stagger: n.w.onClock(tick / 2), PassRows: n.w.passRows, Defers: n.w.o.FollowerReads,
 		Memo: func(*store.Batch) { n.lastBatch = n.stepper.Synced() },
 	})
 	if err != nil {
@@ -246,12 +246,29 @@ func (n *node) alive(incarnation int) bool {
 	return n.stepper != nil && n.incarnation == incarnation && n.disk.image() == nil
 }
 
+// read calls done once the node may answer a linearizable read.
+func (n *node) read(group uint64, done func(error)) {
+	if !n.w.o.FollowerReads || n.leads(group) {
+		n.stepper.Read(group, done)
+		return
+	}
+	n.stepper.ReadAsFollower(group, func(err error) {
+		if err == nil {
+			n.w.report.FollowerReads++
+		}
+		done(err)
+	})
+}
+
 // wake schedules a pass if there is work, sometimes with a long delay.
 func (n *node) wake() {
 	if n.due {
 		return
 	}
 	n.stepper.RunCampaigns(n.w.clock() - n.started)
+	if n.stepper.HasDeferred() && n.w.chance(0.3) {
+		n.stepper.RunDeferred()
+	}
 	if !n.stepper.Dirty() {
 		n.setAlarm()
 		return

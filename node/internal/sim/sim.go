@@ -45,6 +45,8 @@ type Options struct {
 	Store    store.Defect
 	// Costly makes the entries cost more than a pass's budget, and the batches of some large enough to be spilled.
 	Costly bool
+	// FollowerReads sends half of the reads to any replica, and sets rafthost.Options.Defers.
+	FollowerReads bool
 	// EarlyConditions is a defect: conditions are evaluated when a request arrives, not when it is applied.
 	EarlyConditions bool
 	// Reshape adds nodes, tables of one to five replicas, replica moves and the permanent loss of a node.
@@ -67,18 +69,19 @@ type Options struct {
 
 // Report is the result of a run.
 type Report struct {
-	Findings     []string // violated guarantees, in order of discovery
-	Acked        int      // acknowledged writes
-	Batches      int      // acknowledged batches
-	Reads        int      // linearizable reads that were answered
-	Scans        int      // reads of all rows
-	Resent       int      // requests that were sent again
-	Leaders      int      // elections won
-	Crashes      int      // nodes that crashed
-	Torn         int      // crashes during a write
-	StartCrashes int      // crashes during a start
-	Failed       int      // failed conditions reported to clients
-	Late         int      // retries that arrived after their cached answer had expired
+	Findings      []string // violated guarantees, in order of discovery
+	Acked         int      // acknowledged writes
+	Batches       int      // acknowledged batches
+	Reads         int      // linearizable reads that were answered
+	FollowerReads int      // those of them that a follower confirmed
+	Scans         int      // reads of all rows
+	Resent        int      // requests that were sent again
+	Leaders       int      // elections won
+	Crashes       int      // nodes that crashed
+	Torn          int      // crashes during a write
+	StartCrashes  int      // crashes during a start
+	Failed        int      // failed conditions reported to clients
+	Late          int      // retries that arrived after their cached answer had expired
 
 	Responses int // to the writes of a history table, compared with the model
 	Events    int // that polls returned
@@ -157,6 +160,9 @@ func Run(o Options) Report {
 	w.workload.start()
 	if o.Reshape {
 		w.startReshaping()
+	}
+	if o.FollowerReads {
+		w.probeFollowers()
 	}
 	w.loop()
 	w.report.Acked = w.workload.acknowledged()

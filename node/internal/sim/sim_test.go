@@ -51,6 +51,9 @@ func replay(o sim.Options) string {
 	if o.Costly {
 		how += " TIDAL_SIM_COSTLY=1"
 	}
+	if o.FollowerReads {
+		how += " TIDAL_SIM_FOLLOWER=1"
+	}
 	if o.Elastic {
 		how += " TIDAL_SIM_ELASTIC=1"
 	}
@@ -63,7 +66,7 @@ func replay(o sim.Options) string {
 // This test runs the short list, or the seeds that TIDAL_SIM_SEEDS gives.
 func TestGuaranteesHoldUnderRandomFaults(t *testing.T) {
 	sum := runSeeds(t, shortList, sim.Options{})
-	if sum.Reads == 0 || sum.Batches == 0 || sum.Scans == 0 || sum.Resent == 0 || sum.Torn == 0 || sum.StartCrashes == 0 || sum.Failed == 0 || sum.Late == 0 || sum.Snapshots == 0 || sum.Quiescences == 0 || sum.Overruns == 0 {
+	if sum.FollowerReads == 0 || sum.Reads == 0 || sum.Batches == 0 || sum.Scans == 0 || sum.Resent == 0 || sum.Torn == 0 || sum.StartCrashes == 0 || sum.Failed == 0 || sum.Late == 0 || sum.Snapshots == 0 || sum.Quiescences == 0 || sum.Overruns == 0 {
 		t.Error("some kind of event occurred in no run")
 	}
 }
@@ -76,7 +79,7 @@ func runSeeds(t *testing.T, short string, o sim.Options) (sum sim.Report) {
 	}
 	from, to := seeds(t, text)
 	for seed := from; seed <= to; seed++ {
-		o.Seed, o.Sideload, o.Costly = seed, seed%3 != 0, seed%5 < 2
+		o.Seed, o.Sideload, o.Costly, o.FollowerReads = seed, seed%3 != 0, seed%5 < 2, seed%7 < 4
 		r := run(t, o)
 		if len(r.Findings) > 0 {
 			t.Errorf("seed %d: %s\n%s", seed, strings.Join(r.Findings, "\n"), replay(o))
@@ -87,6 +90,7 @@ func runSeeds(t *testing.T, short string, o sim.Options) (sum sim.Report) {
 		sum.Batches += r.Batches
 		sum.Scans += r.Scans
 		sum.Reads += r.Reads
+		sum.FollowerReads += r.FollowerReads
 		sum.Resent += r.Resent
 		sum.Leaders += r.Leaders
 		sum.Crashes += r.Crashes
@@ -129,6 +133,7 @@ func TestGuaranteesHoldForChosenSeed(t *testing.T) {
 		Seed: seed, Defect: rafthost.Defect(defect), Trace: t.Output(), Sideload: os.Getenv("TIDAL_SIM_SIDELOAD") != "",
 		Reshape: os.Getenv("TIDAL_SIM_RESHAPE") != "", Elastic: os.Getenv("TIDAL_SIM_ELASTIC") != "",
 		HistoryTable: os.Getenv("TIDAL_SIM_HISTORY") != "", Costly: os.Getenv("TIDAL_SIM_COSTLY") != "",
+		FollowerReads: os.Getenv("TIDAL_SIM_FOLLOWER") != "",
 	})
 	if len(r.Findings) > 0 {
 		t.Fatal(strings.Join(r.Findings, "\n"))
@@ -171,6 +176,7 @@ func TestInjectedDefectsAreDetected(t *testing.T) {
 		{"sideloaded file not linked", sim.Options{Sideload: true, Store: store.SideloadNotLinked}, []uint64{1, 2, 3}},
 		{"sideloaded file freed early", sim.Options{Sideload: true, Store: store.SideloadFreedEarly}, []uint64{5}},
 		{"commit not capped", sim.Options{Defect: rafthost.CommitNotCapped}, []uint64{8, 1, 2, 3}},
+		{"a follower reads before it has applied", sim.Options{FollowerReads: true, Defect: rafthost.FollowerReadsUnapplied}, []uint64{1, 2, 6, 7, 8}},
 		{"quiet without leader", sim.Options{Defect: rafthost.QuietWithoutLeader}, []uint64{80}},
 		{"an appended write is called undone", sim.Options{Defect: rafthost.StaleAppended}, []uint64{5, 13}},
 		{"a late write done again", sim.Options{Table: table.BornNotCompared}, []uint64{8, 2, 4, 6, 10}},
@@ -204,7 +210,7 @@ func requireDetected(t *testing.T, o sim.Options, recorded []uint64, passed map[
 		if passed[seed] {
 			return
 		}
-		if r := run(t, sim.Options{Seed: seed, Reshape: o.Reshape, Elastic: o.Elastic, Sideload: o.Sideload, HistoryTable: o.HistoryTable}); len(r.Findings) > 0 {
+		if r := run(t, sim.Options{Seed: seed, Reshape: o.Reshape, Elastic: o.Elastic, Sideload: o.Sideload, HistoryTable: o.HistoryTable, FollowerReads: o.FollowerReads}); len(r.Findings) > 0 {
 			t.Errorf("seed %d fails without the defect too: %s", seed, r.Findings[0])
 		}
 		passed[seed] = true

@@ -20,6 +20,17 @@ const MaxRaftBatch = 256 << 10
 // Index. Releases that do not know the type drop the message.
 const MsgTruncate pb.MessageType = 0x80
 
+// The types of tidal's own messages for reads at followers. Releases that do not know them drop them too.
+const (
+	// MsgReadQuestion asks the leader for a read index. Index numbers the question, and LogTerm is the start counter of the
+	// sender's node.
+	MsgReadQuestion pb.MessageType = 0x81
+	// MsgReadAnswer repeats Index and LogTerm of a question. Commit is the read index, or 0 for a refusal.
+	MsgReadAnswer pb.MessageType = 0x82
+	// MsgCommit tells a follower the leader's Commit, and gets no response.
+	MsgCommit pb.MessageType = 0x83
+)
+
 // RaftMessage is a raft message with its group. From and To are replica ids, which are never reused.
 type RaftMessage struct {
 	Group uint64

@@ -86,6 +86,7 @@ func serveKeepAlive(ctx context.Context, c *call) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	requests, ended := receiveAll[pb.LeaseKeepAliveRequest](ctx, c)
+	start := c.renewalStarter(ctx, &renewing)
 	var queue []*renewal
 	var last error // the result of the call once the queue is empty
 	waits := false // the last of the queue has not started
@@ -94,7 +95,7 @@ func serveKeepAlive(ctx context.Context, c *call) error {
 			r := queue[len(queue)-1]
 			waits = len(queue) > 1 && r.room.Reserve(callBytes) != nil
 			if !waits {
-				renewing.Go(func() { c.renew(ctx, r) })
+				start(r)
 			}
 		}
 		var first <-chan struct{}
@@ -123,6 +124,20 @@ func serveKeepAlive(ctx context.Context, c *call) error {
 		}
 	}
 	return last
+}
+
+// renewalStarter returns the function that starts a stream's renewals. It runs the first one itself, because many
+// clients open a stream for each renewal, and a new goroutine must grow its stack.
+func (c *call) renewalStarter(ctx context.Context, renewing *sync.WaitGroup) func(*renewal) {
+	started := false
+	return func(r *renewal) {
+		if started {
+			renewing.Go(func() { c.renew(ctx, r) })
+			return
+		}
+		started = true
+		c.renew(ctx, r)
+	}
 }
 
 func (c *call) renew(ctx context.Context, r *renewal) {

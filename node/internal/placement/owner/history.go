@@ -23,19 +23,6 @@ const pollMargin = 500 * time.Millisecond
 // history returns the state of a history table, or nil for another table.
 func (r *replica) history() *mvcc.State { return r.table.Load().History() }
 
-// FollowedRevision returns the revision of this node's replica of a history table, or 0 unless the replica is a follower
-// that serves local reads.
-func (t *Tables) FollowedRevision(id api.TableID) int64 {
-	r := t.find(id)
-	if r == nil || r.state.Load().Leads || r.quarantined.Load() || !r.gauge.Whole.Load() {
-		return 0
-	}
-	if s := r.history(); s != nil {
-		return s.Revision
-	}
-	return 0
-}
-
 // configureEntry returns the entry that brings the table's log in line with the metadata, or nil.
 func (t *Tables) configureEntry(r *replica) []byte {
 	source := r.placement.Load().source
@@ -124,7 +111,7 @@ func (t *Tables) executeCall(ctx context.Context, r *replica, req *api.Request) 
 		return nil, err
 	}
 	var a *history.Answer
-	index := r.gauge.Applied.Load()
+	var index uint64
 	switch {
 	case req.Op != api.OpLoad && r.history() == nil:
 		err = r.noHistoryError()
@@ -140,6 +127,9 @@ func (t *Tables) executeCall(ctx context.Context, r *replica, req *api.Request) 
 	}
 	if err != nil {
 		return nil, err
+	}
+	if index == 0 { // the answer may show entries that Applied does not count yet
+		index = max(r.gauge.Commit.Load(), r.gauge.Applied.Load())
 	}
 	a.Table, a.Term = r.info.ID, r.state.Load().Term
 	return &api.Response{

@@ -45,6 +45,8 @@ type Options struct {
 	MayWrite func(api.TableID) error
 	// DefaultLimits returns the cluster's default for the limits of tables. It may be nil.
 	DefaultLimits func() api.TableLimits
+	// FollowsMetadata reports whether changes of the metadata reach this node. It may be nil.
+	FollowsMetadata func() bool
 	// OnFull is called when a table that is owned here has reached its size limit. It may be nil.
 	OnFull func(table string)
 	// Space is what an owner needs to protect full disks, and to free them.

@@ -17,7 +17,10 @@ import (
 // renewalTimeout limits one entry of renewals. The entry serves many requests, so it has the deadline of none of them.
 const renewalTimeout = 3 * time.Second
 
-// renewals batches the renewals of a table's leases, with one entry in flight. A renewal never joins an entry that has
+// renewalGap is the longest wait of an entry for the one before it. Over a slow link, several are in flight.
+const renewalGap = 10 * time.Millisecond
+
+// renewals batches the renewals of a table's leases. A renewal never joins an entry that has
 // been proposed: its lease would be counted from before the client sent it.
 type renewals struct {
 	mu sync.Mutex
@@ -25,7 +28,7 @@ type renewals struct {
 	last *renewalBatch
 }
 
-// renewalBatch is one entry. The request that created it proposes it, once the batch before it has ended.
+// renewalBatch is one entry. The request that created it proposes it, once the batch before it has ended or after renewalGap.
 type renewalBatch struct {
 	leases []history.LeaseID // guarded by renewals.mu until sealed is set
 	sealed bool
@@ -49,7 +52,10 @@ func (q *renewals) join(id history.LeaseID) (b *renewalBatch, place int, earlier
 // run proposes a batch and wakes its requests.
 func (q *renewals) run(b, earlier *renewalBatch, propose func([]history.LeaseID) (*table.Answer, error)) {
 	if earlier != nil {
-		<-earlier.done
+		select {
+		case <-earlier.done:
+		case <-time.After(renewalGap):
+		}
 	}
 	q.mu.Lock()
 	b.sealed = true

@@ -6,7 +6,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/raft/v3/raftpb"
@@ -51,7 +50,7 @@ func (c *testCluster) burst(a *node, txn []byte) (appended uint64, succeeded int
 			}
 		})
 	}
-	synctest.Wait()
+	<-time.After(10 * time.Millisecond) // proposals wait a little for the entries before them
 	after, err := a.host.Progress(c.Context(), uint64(table))
 	c.check(err)
 	c.cut(nil)

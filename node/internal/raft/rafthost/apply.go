@@ -157,6 +157,7 @@ func (s *Stepper) finish(g *group, a *application) error {
 	}
 	g.machine.Committed()
 	g.gauge.Applied.Store(applied.Index)
+	g.gauge.Advanced.Fire()
 	g.gauge.Moved.Store(int64(s.o.Clock()))
 	g.acknowledge(entries)
 	s.markActive(g)

@@ -108,6 +108,9 @@ type group struct {
 	neverQuiesce bool // GroupOptions.NeverQuiesce
 	quiesceState
 	heartbeatState
+	announceState
+	deferredState
+	followerReads
 	campaign campaignState
 	dirty    bool // see Stepper.dirty
 	defect   Defect
@@ -327,6 +330,7 @@ func (g *group) failPending(appendedErr error) {
 func (g *group) stop() {
 	g.dropUnapplied()
 	g.failPending(ErrUnknown)
+	g.failFollowerReads()
 	if g.install != nil {
 		g.install.done(ErrNoGroup)
 		g.install = nil

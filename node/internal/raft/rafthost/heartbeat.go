@@ -143,10 +143,11 @@ func (s *Stepper) coalesce(g *group, m *pb.Message) bool {
 	case pb.MsgHeartbeatResp:
 		return len(m.GetContext()) == 0 && g.dropResponse
 	case pb.MsgApp:
+		to := m.GetTo()
+		g.noteAppend(to)
 		if len(m.GetEntries()) > 0 || g.neverQuiesce {
 			return false
 		}
-		to := m.GetTo()
 		pr := g.progressOf(to)
 		if pr.State != tracker.StateReplicate {
 			return false
@@ -156,6 +157,8 @@ func (s *Stepper) coalesce(g *group, m *pb.Message) bool {
 		probe := m.GetIndex() > pr.Match && g.mayProbe[to]
 		if probe {
 			delete(g.mayProbe, to)
+		} else {
+			s.withholdCommit(g, to)
 		}
 		return !probe
 	}

@@ -20,6 +20,9 @@ const (
 	gatherItems   = 64       // enough for a pass
 )
 
+// followerWait is the time after which a follower's read is better sent to the leader.
+const followerWait = time.Second
+
 // Host runs a Stepper in one loop, fed by an inbox and a ticker. Ticks that a busy loop missed count as
 // one, so that a delay causes no election. Its methods are safe for concurrent use.
 type Host struct {
@@ -44,6 +47,9 @@ type Host struct {
 		ended      bool
 		// abandon has a channel for each group that was read or proposed to. AbandonWaiters closes it.
 		abandon map[uint64]chan struct{}
+		// expiry ends the reads of followers that began before expiryUntil: see followerExpiry.
+		expiry      chan struct{}
+		expiryUntil time.Duration
 	}
 }
 
@@ -62,6 +68,7 @@ func NewHost(s *Stepper, tick time.Duration) *Host {
 		tick = 100 * time.Millisecond
 	}
 	h := &Host{stepper: s, tick: tick, start: time.Now(), wake: make(chan struct{}, 1), ended: make(chan struct{})}
+	s.o.Defers = true
 	h.synced.Store(s.Synced())
 	h.mu.abandon = map[uint64]chan struct{}{}
 	return h
@@ -80,6 +87,7 @@ func (h *Host) Run(ctx context.Context) (err error) {
 	defer t.Stop()
 	due := time.NewTimer(h.tick)
 	defer due.Stop()
+	var deferred <-chan time.Time // nil unless work is deferred
 	for {
 		ticked := false
 		select {
@@ -88,6 +96,9 @@ func (h *Host) Run(ctx context.Context) (err error) {
 		case at := <-t.C:
 			ticked = h.rate.due(time.Since(at), h.tick)
 		case <-due.C:
+		case <-deferred:
+			deferred = nil
+			h.stepper.RunDeferred()
 		case <-h.wake:
 			h.gather()
 		}
@@ -111,6 +122,9 @@ func (h *Host) Run(ctx context.Context) (err error) {
 		h.turned.Store(int64(h.Clock()))
 		if at, waits := h.stepper.NextCampaign(); waits {
 			due.Reset(at - h.Clock())
+		}
+		if deferred == nil && h.stepper.HasDeferred() {
+			deferred = time.After(deferral)
 		}
 	}
 }
@@ -277,7 +291,7 @@ func (h *Host) waitSized(ctx context.Context, size int, abandoned <-chan struct{
 
 var (
 	errLoopEnded = errors.New("the raft loop ended")
-	errAbandoned = errors.New("the raft loop is stalled, and another node leads the group")
+	errAbandoned = errors.New("the raft loop is late, and another node leads the group")
 )
 
 // abandoned returns a channel that the next AbandonWaiters of the group closes.
@@ -331,6 +345,29 @@ func (h *Host) ReadIndex(ctx context.Context, group uint64) error {
 		s.Read(group, func(err error) { done(nil, err) })
 	})
 	return err
+}
+
+// ReadAsFollower is ReadIndex for a replica that does not lead. Errors: ErrNoGroup, ErrNotFollowing, ErrBusy, ErrStopped,
+// or the end of ctx.
+func (h *Host) ReadAsFollower(ctx context.Context, group uint64) error {
+	_, err := h.waitSized(ctx, 0, h.followerExpiry(), ErrNotFollowing, func(s *Stepper, done func(any, error)) {
+		s.ReadAsFollower(group, func(err error) { done(nil, err) })
+	})
+	return err
+}
+
+// followerExpiry returns a channel that is closed in about followerWait, also if the loop stalls. Reads share it, because
+// a timer for each would cost 2 % of a read.
+func (h *Host) followerExpiry() <-chan struct{} {
+	now := h.Clock()
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if now >= h.mu.expiryUntil {
+		expiry := make(chan struct{})
+		time.AfterFunc(followerWait, func() { close(expiry) })
+		h.mu.expiry, h.mu.expiryUntil = expiry, now+followerWait/10
+	}
+	return h.mu.expiry
 }
 
 // Transfer hands a group to another replica and returns once this one does not

@@ -93,6 +93,7 @@ func (s *Stepper) ingest(g *group, m *pb.Message) error {
 	g.replicatedIndex = 0
 	g.gauge.Commit.Store(h.Commit)
 	g.gauge.Applied.Store(a.Index)
+	g.gauge.Advanced.Fire()
 	g.gauge.Whole.Store(true)
 	g.gauge.Moved.Store(int64(s.o.Clock())) // not the start of the pass: an ingest is slow
 	g.install.done(nil)

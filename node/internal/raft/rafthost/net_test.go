@@ -27,6 +27,7 @@ type testCluster struct {
 	// restless disables quiescing.
 	restless bool
 	vital    bool
+	defers   bool // rafthost.Options.Defers
 	// drop decides about each message; nil: all arrive.
 	drop func(from, to string, m raftwire.RaftMessage) bool
 	// sent sees each batch when it leaves.
@@ -41,6 +42,7 @@ type node struct {
 	f        *testCluster
 	id       string
 	at       int // 1 to 3
+	starts   uint64
 	fs       *vfs.MemFS
 	db       *store.DB
 	stepper  *rafthost.Stepper
@@ -199,8 +201,9 @@ func (n *node) open() {
 	var err error
 	n.db, err = store.Open("db", store.Options{FS: n.fs})
 	n.f.check(err)
+	n.starts++
 	n.stepper, err = rafthost.NewStepper(rafthost.Options{
-		DB: n.db, Sender: n, Defect: n.f.defect, Shipper: n, LogBytes: n.f.logBytes, Prefer: n.f.prefer,
+		DB: n.db, Start: n.starts, Defers: n.f.defers, Sender: n, Defect: n.f.defect, Shipper: n, LogBytes: n.f.logBytes, Prefer: n.f.prefer,
 		Spare: func(int) bool { return n.spare }, Clock: func() time.Duration { return n.f.now },
 		Events: func(e rafthost.Event) {
 			n.events = append(n.events, e)

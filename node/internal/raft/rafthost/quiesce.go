@@ -145,7 +145,7 @@ func (s *Stepper) isIdle(g *group, rd *raft.Ready) bool {
 		return false
 	case len(rd.Entries)+len(rd.CommittedEntries) > 0:
 		return false
-	case len(g.queued)+len(g.newReads)+len(g.reads)+len(g.appended) > 0:
+	case len(g.queued)+len(g.newReads)+len(g.reads)+len(g.appended)+len(g.unasked)+len(g.questions) > 0:
 		return false
 	}
 	a := g.log.Applied()

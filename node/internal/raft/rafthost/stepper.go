@@ -34,7 +34,12 @@ type Stepper struct {
 	// logs holds the groups that truncateLogs scans, so that idle groups cost it nothing.
 	//
 	// Invariant: a group is in it, once, exactly if its field logListed is set. It is set if needsLogScan holds.
-	logs     []*group
+	logs []*group
+	// deferred holds the groups with work for RunDeferred, and removed ones until then.
+	//
+	// Invariant: an open group is in it, once, exactly if its field deferred is set.
+	deferred []*group
+
 	ticking  tickList
 	peers    peerLiveness
 	pressure backpressure
@@ -199,6 +204,15 @@ func (s *Stepper) Receive(from string, m raftwire.RaftMessage) {
 	case raftwire.MsgTruncate:
 		g.handleTruncation(m.Message)
 		return
+	case raftwire.MsgReadQuestion:
+		s.handleQuestion(g, m.Message)
+		return
+	case raftwire.MsgReadAnswer:
+		s.handleAnswer(g, m.Message)
+		return
+	case raftwire.MsgCommit:
+		s.handleCommit(g, m.Message)
+		return
 	default:
 		return // nothing else travels between nodes
 	}
@@ -337,11 +351,13 @@ func (s *Stepper) Pass(now time.Duration) error {
 		}
 		g.dirty = false
 		s.updateCatchUps(g)
-		if !s.parksProposals(g) {
+		if !s.parksProposals(g) && !s.defersProposals(g) {
 			g.propose(now)
 		}
 		g.proposeConf()
+		s.askLeader(g)
 		g.read()
+		g.takeAnnounced()
 		w := s.ready(g)
 		size += w.bytes()
 		works = append(works, w)

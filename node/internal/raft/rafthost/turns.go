@@ -72,6 +72,7 @@ func (s *Stepper) apply(works []work) error {
 	}
 	for _, w := range works {
 		w.g.releaseReads()
+		w.g.releaseFollowerReads()
 		s.noteWaiting(w.g)
 	}
 	return nil

@@ -6,12 +6,15 @@ import (
 	"time"
 
 	"tidal/node/internal/disk/store"
+	"tidal/node/internal/sys/notify"
 )
 
 // Errors of proposals, reads and hand-overs.
 var (
 	// ErrNotLeader: this replica does not lead its group; nothing was done.
 	ErrNotLeader = errors.New("this replica does not lead its group")
+	// ErrNotFollowing: this replica leads, gets no read index from a leader, or lacks the entries up to it.
+	ErrNotFollowing = errors.New("this replica does not follow its leader closely")
 	// ErrUnknown: raft accepted the proposal, and the leadership ended before its outcome was known.
 	ErrUnknown = errors.New("the leadership was lost while the proposal was pending")
 	// ErrBusy: a queue of the host is full; nothing was done.
@@ -96,6 +99,7 @@ type GroupOptions struct {
 // that it describes.
 type Gauge struct {
 	Commit, Applied atomic.Uint64 // raft indexes
+	Advanced        notify.Signal // fires after Applied has changed
 	// Frontier is the highest commit index that a leader has announced to this follower. It exceeds Commit
 	// while the follower lacks entries, or the leader has not confirmed its match.
 	Frontier atomic.Uint64
@@ -159,28 +163,32 @@ type Defect uint8
 
 // The defects.
 const (
-	NoDefect             Defect = iota
-	AckBeforeSync               // responses are sent without a sync
-	VoteNotPersisted            // a vote is not written
-	CommitNotWithRows           // the stored commit does not move with the applied rows
-	AckBeforeIngest             // a snapshot is acknowledged before it is ingested
-	VoteNotInIngest             // an ingest overwrites the vote
-	CutAboveApplied             // a log is truncated above the applied index
-	LossySnapshot               // a snapshot lacks the keyspace of the request ids
-	CommitNotCapped             // a heartbeat's commit index is not capped at the follower's match
-	QuietWithoutLeader          // a leaderless replica quiesces
-	IncarnationNoDeath          // a peer's restart does not count as a failure
-	NoWordToReturning           // followers are not probed on a new connection
-	CampaignOnly                // a replica campaigns without forgetting the suspected leader
-	TimeoutNowFromAnyone        // any replica can force an election without a pre-vote
-	StaleAppended               // a deposed leader reports appended proposals as not done
-	DeadFrames                  // messages from a node that is considered down are accepted
-	ConfNotWithRows             // the configuration is stored one apply batch late
-	VotersAtOnce                // several voters change at once, and not through a joint configuration
-	LeadersWord                 // a configuration is called settled as soon as its leader has applied it
-	JointLeftByRaft             // only raft proposes the exit from a joint configuration
-	CutBehindSnapshot           // entries that follow a snapshot in transit are truncated
-	NoTurns                     // a pass applies all committed entries, whatever they cost
+	NoDefect               Defect = iota
+	AckBeforeSync                 // responses are sent without a sync
+	VoteNotPersisted              // a vote is not written
+	CommitNotWithRows             // the stored commit does not move with the applied rows
+	AckBeforeIngest               // a snapshot is acknowledged before it is ingested
+	VoteNotInIngest               // an ingest overwrites the vote
+	CutAboveApplied               // a log is truncated above the applied index
+	LossySnapshot                 // a snapshot lacks the keyspace of the request ids
+	CommitNotCapped               // a heartbeat's commit index is not capped at the follower's match
+	QuietWithoutLeader            // a leaderless replica quiesces
+	IncarnationNoDeath            // a peer's restart does not count as a failure
+	NoWordToReturning             // followers are not probed on a new connection
+	CampaignOnly                  // a replica campaigns without forgetting the suspected leader
+	TimeoutNowFromAnyone          // any replica can force an election without a pre-vote
+	StaleAppended                 // a deposed leader reports appended proposals as not done
+	DeadFrames                    // messages from a node that is considered down are accepted
+	ConfNotWithRows               // the configuration is stored one apply batch late
+	VotersAtOnce                  // several voters change at once, and not through a joint configuration
+	LeadersWord                   // a configuration is called settled as soon as its leader has applied it
+	JointLeftByRaft               // only raft proposes the exit from a joint configuration
+	CutBehindSnapshot             // entries that follow a snapshot in transit are truncated
+	NoTurns                       // a pass applies all committed entries, whatever they cost
+	FollowerReadsUnapplied        // a follower reads before it has applied the read index
+	AnyReplicaAnswers             // a replica gives a read index without leading
+	TwoAreAlwaysAQuorum           // a leader takes any follower's question for the confirmation of a quorum
+	AnnouncedAnyTerm              // a follower commits an announced index, although its entry there is of an earlier term
 )
 
 // Options of a Stepper.
@@ -188,6 +196,8 @@ type Options struct {
 	DB     *store.DB
 	Sender Sender
 	Events func(Event) // called from Pass
+	// Start is the node's start counter. It keeps a delayed read index of an earlier run from answering a read.
+	Start uint64
 	// Clock is the time source of the gauges and of a pass's budget; nil: when the pass began.
 	Clock func() time.Duration
 
@@ -214,6 +224,9 @@ type Options struct {
 	Prefer  func(group uint64, node string) uint64
 	// PassRows is a pass's budget for applying entries, in the rows of store.Meter; 0: 16,384.
 	PassRows int
+	// Defers promises a call of RunDeferred soon after HasDeferred. NewHost sets it. Without it, no proposal waits for
+	// earlier entries, and commit indexes travel with the heartbeats.
+	Defers bool
 	// LogCache bounds the log tails in memory, in bytes; 0: 64 MiB.
 	LogCache     int
 	NeverQuiesce bool // disables quiescing for all groups, to measure its benefit

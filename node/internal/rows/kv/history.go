@@ -4,20 +4,12 @@ import (
 	"context"
 	"encoding/binary"
 	"fmt"
-	"time"
 
 	"tidal/node/api"
 	"tidal/node/internal/format/history"
 	"tidal/node/internal/rows/watch"
 	"tidal/node/internal/sys/answer"
-	"tidal/node/internal/sys/trace"
 )
-
-// ownerlessWait is the wait for an owner of a read that has a fallback. It covers a hand-over.
-const ownerlessWait = 500 * time.Millisecond
-
-// silentOwnerWait is the wait of a serializable read for an owner that counts as alive, and may have just frozen.
-const silentOwnerWait = 250 * time.Millisecond
 
 // Caller is a client of one history table. Its requests end at the deadline of their context, or after api.Patience.
 type Caller struct {
@@ -47,46 +39,23 @@ func (s *Service) callOnce(ctx context.Context, req *api.Request, idempotencyKey
 	if err != nil {
 		return nil, nil, err
 	}
+	a, err := decodeAnswer(ctx, resp)
+	return a, resp, err
+}
+
+func decodeAnswer(ctx context.Context, resp *api.Response) (*history.Answer, error) {
 	answer.From(ctx).Encode(ctx, len(resp.Value))
 	a, err := history.DecodeAnswer(resp.Value)
 	if err != nil {
-		return nil, nil, fmt.Errorf("the answer of node %s: %w", resp.Owner, err)
+		return nil, fmt.Errorf("the answer of node %s: %w", resp.Owner, err)
 	}
-	return a, resp, nil
+	return a, nil
 }
 
 // Txn runs a transaction exactly once. One without writes needs only the role reader, and no log entry.
 func (s *Service) Txn(ctx context.Context, c Caller, t *history.Txn) (*history.Answer, error) {
 	a, _, err := s.transact(ctx, c.request(ctx, api.OpTxn, nil), t, "")
 	return a, err
-}
-
-// Serializable runs a transaction without writes whose client accepts an old state. The owner serves it all the same,
-// since followers learn of commits late and a client would miss its own writes. This node's replica answers only
-// while no owner does.
-func (s *Service) Serializable(ctx context.Context, c Caller, t *history.Txn) (*history.Answer, error) {
-	if t.Writes() {
-		return s.Txn(ctx, c, t)
-	}
-	if err := t.Check(s.Limits(c.Table)); err != nil {
-		return nil, err
-	}
-	trace.From(ctx).Describe(api.OpQuery, t.FirstKey())
-	req := c.request(ctx, api.OpQuery, history.AppendTxn(nil, t))
-	first, local := *req, *req
-	local.Local = true
-	if s.o.Owned(c.Table) {
-		endWithin(&first, silentOwnerWait)
-		a, err := s.call(ctx, &first)
-		overloaded := api.CodeOf(err) == api.CodeTooMany && !IsLimited(err) // a large read needs more time
-		if !api.KindOf(api.CodeOf(err)).Route && !overloaded {
-			return a, err
-		}
-	}
-	if a, err := s.call(ctx, &local); !api.KindOf(api.CodeOf(err)).Route && api.CodeOf(err) != api.CodeTableNotFound {
-		return a, err
-	}
-	return s.call(ctx, req) // this node has no replica
 }
 
 // Compact discards the history before a revision.

@@ -21,6 +21,9 @@ type Router interface {
 	Admit(op api.Op, table string, bytes int) error
 }
 
+// Deliver takes a request to a node that answers it.
+type Deliver func(ctx context.Context, req *api.Request) (*api.Response, error)
+
 // Forwarded executes the requests of other nodes. The methods are those of router.Router.
 type Forwarded interface {
 	Serve(ctx context.Context, req *api.Request) (*api.Response, error)
@@ -42,11 +45,13 @@ func IsLimited(err error) bool {
 	return ok && e.Limited
 }
 
-// Options configure a Service. Answers, Access, HasHistory, Limits, Fence, Explain, Owned, Followed, PaceBody, Latency, Report and
+// Options configure a Service. Answers, Access, HasHistory, Limits, Fence, Explain, Owned, Serializable, PaceBody, Latency, Report and
 // Traffic may be nil.
 type Options struct {
 	Node   string // own id
 	Router Router
+	// Serializable takes the place of Router.Do for a query that accepts an old state.
+	Serializable Deliver
 	// Forwarded is needed only by Serve and Relay.
 	Forwarded Forwarded
 	// Answers is the budget of the answers to all clients, and to the requests that other nodes forward.
@@ -68,8 +73,6 @@ type Options struct {
 	Explain func(table string, err error) error
 	// Owned reports whether this node knows an owner of the table, and hears it.
 	Owned func(table string) bool
-	// Followed returns the revision of this node's replica of the table, or 0 unless that is a working follower.
-	Followed func(table string) int64
 	// PaceBody waits before a further part of a large request is read.
 	PaceBody func()
 	// Latency is told how long each routed request took.
@@ -111,8 +114,8 @@ func New(o Options) *Service {
 	if o.Owned == nil {
 		o.Owned = func(string) bool { return true }
 	}
-	if o.Followed == nil {
-		o.Followed = func(string) int64 { return 0 }
+	if o.Serializable == nil && o.Router != nil {
+		o.Serializable = o.Router.Do
 	}
 	if o.PaceBody == nil {
 		o.PaceBody = func() {}
@@ -147,6 +150,11 @@ func (s *Service) route(ctx context.Context, req *api.Request, idempotencyKey st
 	if err := s.assignID(ctx, req, idempotencyKey); err != nil {
 		return nil, err
 	}
+	return s.deliver(ctx, req, s.o.Router.Do)
+}
+
+// deliver sends a checked request that has its id.
+func (s *Service) deliver(ctx context.Context, req *api.Request, do Deliver) (*api.Response, error) {
 	if err := s.o.Fence(); err != nil {
 		return nil, err
 	}
@@ -155,7 +163,7 @@ func (s *Service) route(ctx context.Context, req *api.Request, idempotencyKey st
 	tr.Describe(req.Op, firstKey(req))
 	tr.Enter(trace.Queue)
 	defer tr.Enter(trace.Send)
-	resp, err := s.o.Router.Do(ctx, req)
+	resp, err := do(ctx, req)
 	if err != nil {
 		return nil, s.o.Explain(req.Table, err)
 	}

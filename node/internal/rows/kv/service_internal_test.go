@@ -126,7 +126,7 @@ func TestGrantGetsItsLeaseIDAndLeastTTLAtTheEntry(t *testing.T) {
 	}
 }
 
-func TestSerializableReadIsLocalOnlyWithoutAnOwner(t *testing.T) {
+func TestSerializableReadTakesAnyStateOnlyWithoutAnOwner(t *testing.T) {
 	t.Parallel()
 	s, r := newService(wire.Level3)
 	if _, err := s.Serializable(t.Context(), writer(), &history.Txn{}); err != nil || len(r.requests) != 1 || r.requests[0].Local {

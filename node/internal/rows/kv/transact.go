@@ -74,7 +74,8 @@ func (s *Service) transactWithin(ctx context.Context, req *api.Request, t *histo
 	}
 	if !t.Writes() {
 		trace.From(ctx).Describe(api.OpQuery, t.FirstKey())
-		return s.query(ctx, req, t)
+		req.Op, req.Value = api.OpQuery, history.AppendTxn(nil, t)
+		return s.callOnce(ctx, req, "")
 	}
 	trace.From(ctx).Describe(api.OpTxn, t.FirstKey())
 	req.Op = api.OpTxn

@@ -26,10 +26,12 @@ type target struct {
 
 // delivery is the retry state of one request. A round lasts Options.Look.
 type delivery struct {
-	r          *Router
-	req        *api.Request
-	clientBorn bool // Born comes from the client, so an earlier attempt may have been applied
+	r            *Router
+	req          *api.Request
+	clientBorn   bool // Born comes from the client, so an earlier attempt may have been applied
+	serializable bool
 
+	triedNearby   bool
 	refreshed     bool // Directory.Fresh was called, so an unknown table does not exist
 	retriedBehind bool // this round has used its immediate retry with a newer Born
 
@@ -64,6 +66,9 @@ func (d *delivery) run(ctx context.Context) (*api.Response, error) {
 		if d.req.Local {
 			d.attempts++
 			return d.r.executeLocal(ctx, route, d.req)
+		}
+		if resp, err := d.readNearby(ctx, route); resp != nil || err != nil {
+			return resp, d.final(err)
 		}
 		if ctx.Err() != nil {
 			return nil, d.expired(ctx)

@@ -65,12 +65,13 @@ type Event struct {
 	Attempts int           // number of executions and forwards
 }
 
-// Options configure a Router. Zero values of Patience, Look and MaxWaiting mean the defaults; Brake and Observe
-// may be nil.
+// Options configure a Router. Zero values of Patience, Look and MaxWaiting mean the defaults; Replicas, Brake and
+// Observe may be nil.
 type Options struct {
 	Node       string // own id
 	Directory  Directory
 	Local      Local
+	Replicas   Replicas
 	Remote     Remote
 	Patience   time.Duration // longest wait for an owner; default api.Patience
 	Look       time.Duration // retry interval; default 250 ms
@@ -115,13 +116,22 @@ func (r *Router) Waiting() int64 { return r.waiting.Load() }
 // A preset Born.Table pins the request to that table id, and a Born.Index from the client is kept.
 // The error is an *api.Error, or ctx's cause if the client disconnected.
 func (r *Router) Do(ctx context.Context, req *api.Request) (*api.Response, error) {
+	return r.do(ctx, req, false)
+}
+
+// DoSerializable is Do for a query that accepts an old state. It needs no quorum while the table has an owner.
+func (r *Router) DoSerializable(ctx context.Context, req *api.Request) (*api.Response, error) {
+	return r.do(ctx, req, true)
+}
+
+func (r *Router) do(ctx context.Context, req *api.Request, serializable bool) (*api.Response, error) {
 	start := time.Now()
 	if limit := start.Add(r.o.Patience); req.Deadline.IsZero() || req.Deadline.After(limit) {
 		req.Deadline = limit
 	}
 	ctx, cancel := context.WithDeadline(ctx, req.Deadline)
 	defer cancel()
-	d := delivery{r: r, req: req, clientBorn: req.Born.Index != 0, ticket: r.entering.ticket(req.Op, req.Table, req.Size())}
+	d := delivery{r: r, req: req, serializable: serializable, clientBorn: req.Born.Index != 0, ticket: r.entering.ticket(req.Op, req.Table, req.Size())}
 	defer d.release()
 	if req.Op == api.OpPoll { // it mostly waits for changes, so it is neither load nor a client's request
 		return d.run(ctx)

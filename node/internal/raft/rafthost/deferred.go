@@ -1,0 +1,56 @@
+package rafthost
+
+import "time"
+
+// deferral is the longest time for which work waits to share a message with other work.
+const deferral = 5 * time.Millisecond
+
+// deferredState is a leader's work that waits for a deferral: an announcement of the commit index, and proposals that
+// have arrived while earlier entries are not committed. Over a fast link the commit comes first, and the proposals share
+// one append and one sync on each replica. Over a slow link the deferral ends first, so none waits for two round trips.
+type deferredState struct {
+	deferred bool // see Stepper.deferred
+	overdue  bool // the next pass must not defer the proposals again
+}
+
+// deferWork lists a group for RunDeferred.
+func (s *Stepper) deferWork(g *group) {
+	if !g.deferred {
+		g.deferred = true
+		s.deferred = append(s.deferred, g)
+	}
+}
+
+// defersProposals reports whether the queued proposals of a group wait for the commit of the entries before them.
+func (s *Stepper) defersProposals(g *group) bool {
+	overdue := g.overdue
+	g.overdue = false
+	if !s.o.Defers || overdue || len(g.queued) == 0 || g.queuedBytes >= maxMessage || !g.state.Owns {
+		return false
+	}
+	if g.rn.BasicStatus().GetCommit() >= g.lastAppended {
+		return false
+	}
+	s.deferWork(g)
+	return true
+}
+
+// HasDeferred reports whether RunDeferred may have work.
+func (s *Stepper) HasDeferred() bool { return len(s.deferred) > 0 }
+
+// RunDeferred announces the commit indexes that no append has carried, and schedules the deferred proposals.
+func (s *Stepper) RunDeferred() {
+	for _, g := range s.deferred {
+		g.deferred = false
+		if s.groups[g.id] != g {
+			continue
+		}
+		s.announceCommit(g)
+		if len(g.queued) > 0 {
+			g.overdue = true
+			s.markDirty(g)
+		}
+	}
+	s.deferred = nil
+	s.out.flush()
+}

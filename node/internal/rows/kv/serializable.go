@@ -1,0 +1,53 @@
+package kv
+
+import (
+	"context"
+	"time"
+
+	"tidal/node/api"
+	"tidal/node/internal/format/history"
+	"tidal/node/internal/sys/trace"
+)
+
+// silentOwnerWait is the wait of a serializable read for an owner that counts as alive, and may have just frozen.
+const silentOwnerWait = 250 * time.Millisecond
+
+// Serializable runs a transaction without writes whose client accepts an old state. While the table has an owner, the
+// answer has all that this node has acknowledged. Otherwise it comes from this node's replica, however old that is.
+func (s *Service) Serializable(ctx context.Context, c Caller, t *history.Txn) (*history.Answer, error) {
+	if t.Writes() {
+		return s.Txn(ctx, c, t)
+	}
+	if err := t.Check(s.Limits(c.Table)); err != nil {
+		return nil, err
+	}
+	trace.From(ctx).Describe(api.OpQuery, t.FirstKey())
+	req := c.request(ctx, api.OpQuery, history.AppendTxn(nil, t))
+	if s.o.Owned(c.Table) {
+		a, err := s.readRecent(ctx, *req)
+		overloaded := api.CodeOf(err) == api.CodeTooMany && !IsLimited(err) // a large read needs more time
+		if !api.KindOf(api.CodeOf(err)).Route && !overloaded {
+			return a, err
+		}
+	}
+	local := *req
+	local.Local = true
+	if a, err := s.call(ctx, &local); !api.KindOf(api.CodeOf(err)).Route && api.CodeOf(err) != api.CodeTableNotFound {
+		return a, err
+	}
+	return s.call(ctx, req) // this node has no replica
+}
+
+func (s *Service) readRecent(ctx context.Context, req api.Request) (*history.Answer, error) {
+	if err := s.Check(&req); err != nil {
+		return nil, err
+	}
+	if end := time.Now().Add(silentOwnerWait); req.Deadline.IsZero() || end.Before(req.Deadline) {
+		req.Deadline = end
+	}
+	resp, err := s.deliver(ctx, &req, s.o.Serializable)
+	if err != nil {
+		return nil, err
+	}
+	return decodeAnswer(ctx, resp)
+}

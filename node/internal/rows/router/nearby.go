@@ -1,0 +1,65 @@
+package router
+
+import (
+	"context"
+
+	"tidal/node/api"
+)
+
+// Replicas serves queries from this node's replica, wherever the owner is. stale-owner means that the replica cannot
+// answer. Other errors are final.
+type Replicas interface {
+	// ReadAsFollower is linearizable.
+	ReadAsFollower(ctx context.Context, table api.TableID, req *api.Request) (*api.Response, error)
+	// ReadRecent asks no other node, and sees the log up to an index.
+	ReadRecent(ctx context.Context, table api.TableID, req *api.Request, index uint64) (*api.Response, error)
+}
+
+// readNearby tries the cheaper ways to answer a query, once. It returns nil, nil if the owner must serve the request as
+// usual.
+func (d *delivery) readNearby(ctx context.Context, route Route) (*api.Response, error) {
+	r := d.r
+	if d.req.Op != api.OpQuery || d.triedNearby || r.o.Replicas == nil || route.Owner == "" {
+		return nil, nil
+	}
+	d.triedNearby = true
+	var resp *api.Response
+	var err error
+	switch {
+	case d.serializable:
+		resp, err = d.readSerializable(ctx, route)
+	case route.Owner != r.o.Node:
+		resp, err = r.o.Replicas.ReadAsFollower(ctx, route.Table, d.req)
+	}
+	if api.KindOf(api.CodeOf(err)).Route {
+		return nil, nil
+	}
+	if resp != nil {
+		d.attempts++
+		resp.Owner = route.Owner
+	}
+	return resp, err
+}
+
+// readSerializable reads this node's replica, or else the owner's, without a quorum. The answer has all that this node
+// has shown to any client.
+func (d *delivery) readSerializable(ctx context.Context, route Route) (*api.Response, error) {
+	r := d.r
+	seen := r.positions.newest(route.Table)
+	resp, err := r.o.Replicas.ReadRecent(ctx, route.Table, d.req, seen)
+	if api.CodeOf(err) == api.CodeStaleOwner && route.Owner != r.o.Node {
+		unconfirmed := *d.req
+		unconfirmed.Local = true
+		resp, err = r.forward(ctx, route.Owner, &unconfirmed)
+		if code := api.CodeOf(err); code == api.CodeNotReady || (err == nil && resp.Committed().Index < seen) {
+			return nil, nil // that node has lost the table
+		}
+		if err == nil {
+			r.positions.observe(resp.Committed())
+		}
+	}
+	if api.CodeOf(err) == api.CodeFutureRevision { // the client may have the revision from another node
+		return nil, nil
+	}
+	return resp, err
+}
