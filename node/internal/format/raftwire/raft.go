@@ -3,6 +3,7 @@ package raftwire
 import (
 	"encoding/binary"
 	"fmt"
+	"slices"
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
@@ -50,6 +51,9 @@ const (
 // NewRaftBatch returns the start of a batch; AppendRaft adds messages to it.
 func NewRaftBatch() []byte { return append(make([]byte, 0, 512), raftVersion) }
 
+// usualEntryHeader is room for the type, term, index and length of an entry.
+const usualEntryHeader = 12
+
 // AppendRaft appends a message to a batch. Snapshots do not travel this way.
 func AppendRaft(b []byte, group uint64, m *pb.Message) []byte {
 	flags := byte(0)
@@ -86,7 +90,11 @@ func AppendRaft(b []byte, group uint64, m *pb.Message) []byte {
 		b = wire.AppendBytes(b, m.GetContext())
 	}
 	if flags&raftEntries != 0 {
-		b = binary.AppendUvarint(b, uint64(len(m.GetEntries())))
+		size := 0
+		for _, e := range m.GetEntries() {
+			size += len(e.GetData()) + usualEntryHeader
+		}
+		b = binary.AppendUvarint(slices.Grow(b, size), uint64(len(m.GetEntries())))
 		for _, e := range m.GetEntries() {
 			b = append(b, byte(e.GetType()))
 			b = binary.AppendUvarint(b, e.GetTerm())

@@ -26,7 +26,7 @@ func (s *Service) Serializable(ctx context.Context, c Caller, t *history.Txn) (*
 	if s.o.Owned(c.Table) {
 		a, err := s.readRecent(ctx, *req)
 		overloaded := api.CodeOf(err) == api.CodeTooMany && !IsLimited(err) // a large read needs more time
-		if !api.KindOf(api.CodeOf(err)).Route && !overloaded {
+		if err == nil || (!api.KindOf(api.CodeOf(err)).Route && !overloaded) {
 			return a, err
 		}
 	}

@@ -31,7 +31,7 @@ func (d *delivery) readNearby(ctx context.Context, route Route) (*api.Response, 
 	case route.Owner != r.o.Node:
 		resp, err = r.o.Replicas.ReadAsFollower(ctx, route.Table, d.req)
 	}
-	if api.KindOf(api.CodeOf(err)).Route {
+	if err != nil && api.KindOf(api.CodeOf(err)).Route {
 		return nil, nil
 	}
 	if resp != nil {
