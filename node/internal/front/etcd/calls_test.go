@@ -155,8 +155,7 @@ func TestRenewalsRunConcurrentlyAndAreAnsweredInOrder(t *testing.T) {
 			<-time.After(time.Second - time.Duration(q.ID)*time.Millisecond)
 			return err
 		}
-		stream, err := pb.NewLeaseClient(g.dial()).LeaseKeepAlive(t.Context())
-		must(t, err)
+		stream := g.renewingStream(t)
 		begun := time.Now()
 		for id := range int64(leases) {
 			must(t, stream.Send(&pb.LeaseKeepAliveRequest{ID: id}))
@@ -167,7 +166,7 @@ func TestRenewalsRunConcurrentlyAndAreAnsweredInOrder(t *testing.T) {
 				t.Fatalf("response %d: %v, %v", id, resp, err)
 			}
 		}
-		if took := time.Since(begun); took > time.Second || len(g.reported()) != leases {
+		if took := time.Since(begun); took > time.Second || len(g.reported()) != 1+leases {
 			t.Errorf("the renewals took %v, and %d are reported", took, len(g.reported()))
 		}
 	})

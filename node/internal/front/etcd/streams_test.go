@@ -58,12 +58,27 @@ func TestClientThatLeaksStreamsIsRefusedAndKeepsOutNoOther(t *testing.T) {
 	})
 }
 
+// renewingStream returns a keep-alive stream that has had its first renewal, which runs alone.
+func (g *rig) renewingStream(t *testing.T) pb.Lease_LeaseKeepAliveClient {
+	t.Helper()
+	stream, err := pb.NewLeaseClient(g.dial()).LeaseKeepAlive(t.Context())
+	must(t, err)
+	must(t, stream.Send(&pb.LeaseKeepAliveRequest{ID: 1}))
+	_, err = stream.Recv()
+	must(t, err)
+	return stream
+}
+
 func TestRenewalsBeyondTheirBudgetWaitAndAreAllAnswered(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const streams, leases, share = 3, 20, 5
 		g := newRig(t)
 		g.etcd.LimitRenewals(2 * share)
+		var all []pb.Lease_LeaseKeepAliveClient
+		for range streams {
+			all = append(all, g.renewingStream(t))
+		}
 		var started atomic.Int64
 		release := g.block()
 		blocked := g.owner.handle
@@ -71,15 +86,11 @@ func TestRenewalsBeyondTheirBudgetWaitAndAreAllAnswered(t *testing.T) {
 			started.Add(1)
 			return blocked(ctx, req)
 		}
-		var all []pb.Lease_LeaseKeepAliveClient
-		for range streams {
-			stream, err := pb.NewLeaseClient(g.dial()).LeaseKeepAlive(t.Context())
-			must(t, err)
+		for _, stream := range all {
 			for id := range int64(leases) {
 				must(t, stream.Send(&pb.LeaseKeepAliveRequest{ID: id}))
 			}
 			synctest.Wait()
-			all = append(all, stream)
 		}
 		if got := started.Load(); got != streams+share {
 			t.Errorf("%d renewals are in progress, want one of each stream and %d more", got, share)
