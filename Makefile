@@ -23,7 +23,7 @@ help:
 	@echo 'make install     bin/tidal into ~/.local/bin; PREFIX=/usr/local for all users'
 	@echo 'make demo        three nodes on this machine: write, read, stop, clean up'
 	@echo 'make quick       all tests but those of real processes, without the race detector'
-	@echo 'make test        all tests; with the race detector if there is a C compiler'
+	@echo 'make test        all but the long tests; some with the race detector if there is a C compiler'
 	@echo 'make check       what CI checks besides the tests: lint, vet, modules, builds, release file'
 	@echo 'make clean       remove what the targets made'
 	@echo 'make help-long   packaging, measurements and the long tests'
@@ -44,6 +44,7 @@ help-long:
 	@echo 'random: generated histories and inputs'
 	@echo '  make sim SEEDS=500      the simulator, from that many seeds'
 	@echo '  make life SEEDS=200     certificates through the procedures and accidents of a cluster, in virtual time, from that many seeds'
+	@echo '  make race               every package with goroutines under the race detector; needs a C compiler'
 	@echo '  make torn               damage at every byte of a small database: each is noticed'
 	@echo '  make fuzz T=1m          each fuzz target for so long; F=NAME one of them'
 	@echo
@@ -75,6 +76,7 @@ help-long:
 	@echo '  make truth              kill, freeze, fill, expel and cut off nodes: every command must report the facts'
 	@echo
 	@echo 'load: many clients, tables and rows'
+	@echo '  make slow               the short forms of neighbours, coordination and truth'
 	@echo '  make overload           five times the load that the cluster can take, for MINUTES=30, with a roll in the middle'
 	@echo '  make neighbours         256 callers send the costliest requests, and another table must not notice; CASES=regexp selects some'
 	@echo '  make slowclients        5,000 connections that send a byte a second: closed, cheap, and other clients are unaffected'
@@ -137,19 +139,35 @@ quick: export GOGC = 400
 quick:
 	$(TESTED) -short -vet=off -p 4 -parallel 8 -timeout 10m $$($(GO) list -f '{{if ne .ImportPath "$(PROCESS)"}}{{.ImportPath}}{{end}}' ./...)
 
-# Each package is tested once, in one of three stages.
-# PLAIN has the packages that start no goroutines, or hardly any, and so get no race detector. The goroutines of store
-# and of the commands, and the nodes of e2e/life, run under it in the tests of whole nodes and of the engines.
+# `make test` runs each test once, in one of three stages. RACED has the packages whose tests the race detector hardly
+# slows down. The tests of real processes measure time, so nothing else may take the processor from them. SLOW has those
+# that `make slow` runs instead.
 # The race detector needs -cpu 1. Go 1.26 runs all timers of a synctest bubble in one race context, and the detector
 # crashes when two threads run timers at once.
-# The tests of real processes measure time, so nothing else may take the processor from them.
+RACED = $(addprefix ./node/internal/,sys/... raft/liveness raft/peer rows/forward rows/kv rows/router rows/traffic)
+RACE = GOGC=400 GORACE=atexit_sleep_ms=0 $(TESTED) $$race -vet=off -p 3 -parallel 4 -timeout 10m
+FIND_RACE = race=; if .ci/has-cc "$$($(GO) env CC)"; then race='-race -cpu 1'; export CGO_ENABLED=1; \
+	else echo 'no C compiler works here: testing without the race detector'; fi
+SLOW = '^Test(SomeCostlyRequestsSpareNeighbours|WatchesLocksAndTTLsHoldThroughRollRemovalAndKill|CommandsSoonReportFactsAfterFault)$$'
+test:
+	CGO_ENABLED=0 GOGC=400 $(TESTED) -vet=off -p 3 -parallel 4 -timeout 10m $(filter-out $(PROCESS) $(shell $(GO) list $(RACED)),$(shell $(GO) list ./...))
+	CGO_ENABLED=0 $(GO) -C cmd/tidal/e2e/compare test ./...
+	@$(FIND_RACE); $(RACE) $(RACED)
+	CGO_ENABLED=0 $(TESTED) -vet=off -timeout 10m -parallel 5 -skip $(SLOW) $(PROCESS)
+
+.PHONY: slow race
+slow:
+	CGO_ENABLED=0 $(TESTED) -count=1 -vet=off -timeout 10m -run $(SLOW) $(PROCESS)
+
+# PLAIN has the packages that start no goroutines, or hardly any, and so are left out of `make race`. The goroutines of store
+# and of the commands, and the nodes of e2e/life, meet the detector in the tests of whole nodes and of the engines.
 PLAIN = ./cmd/tidal ./cmd/tidal/e2e/harness ./cmd/tidal/e2e/life ./node/api ./node/config ./node/limited ./node/unstable/... ./pki/internal/... \
 	$(addprefix ./cmd/tidal/internal/,authority await binaries bucket dump moment nodefile provision rotation) \
 	$(addprefix ./cmd/tidal/internal/commands/,certs dev etcd roll/profile rows top) \
 	$(addprefix ./node/internal/,format/... state/... disk/... sim certs/certwatch cluster/addressbook cluster/claims \
 		observe/events observe/health observe/logtail ops/compare ops/keyusage ops/orders placement/balance placement/directory placement/place placement/ready \
 		raft/raftlog rows/requests sys/process)
-# BULKY has tests of the other packages that run without the race detector too. It makes so much input outlast the time
+# BULKY has tests of the other packages that are left out too. The detector makes so much input outlast the time
 # limits of requests, also those of the tests beside them.
 BULKY = TestAtLimits.* TestEveryRouteRefusesExactlyTheUnauthorized TestFullDisksRefusePutsOnlyWithoutAQuorumWithSpace \
 	TestLimitsAndDefaultsSurviveRecoveryAndRestoreOfFullTables TestBackupAndRepeatedRestorePassALimitOfReadsAndKeepTheTargetsLimits \
@@ -157,16 +175,9 @@ BULKY = TestAtLimits.* TestEveryRouteRefusesExactlyTheUnauthorized TestFullDisks
 	TestFullDedupCacheRefusesOnlyNewWritesOfItsKind TestRatesCountRequestsBytesAndVisitedRows TestClientThatCompactsCannotFillTheDisk \
 	TestFullFollowerAcceptsEntriesOfOlderTerms TestCrashOrRemovalWithinAnEntryLeavesNothingOfIt \
 	TestScreenFitsAnyTerminalSize TestTheCursorFollowsItsRow TestScreensMatchGoldenFiles
-BULKY_IN = ./node ./node/internal/placement/owner ./node/internal/raft/rafthost ./tui
 BULKY_PATTERN = '^($(subst $() ,|,$(BULKY)))$$'
-test:
-	CGO_ENABLED=0 GOGC=400 $(TESTED) -vet=off -p 3 -timeout 10m $(PLAIN)
-	CGO_ENABLED=0 GOGC=400 $(TESTED) -vet=off -p 3 -timeout 10m -run $(BULKY_PATTERN) $(BULKY_IN)
-	CGO_ENABLED=0 $(GO) -C cmd/tidal/e2e/compare test ./...
-	@race=; if .ci/has-cc "$$($(GO) env CC)"; then race='-race -cpu 1'; export CGO_ENABLED=1; \
-	else echo 'no C compiler works here: testing without the race detector'; fi; \
-	GOGC=400 GORACE=atexit_sleep_ms=0 $(TESTED) $$race -vet=off -p 3 -parallel 4 -timeout 10m -skip $(BULKY_PATTERN) $(filter-out $(PROCESS) $(shell $(GO) list $(PLAIN)),$(shell $(GO) list ./...))
-	CGO_ENABLED=0 $(TESTED) -vet=off -timeout 10m -parallel 5 $(PROCESS)
+race:
+	@$(FIND_RACE); $(RACE) -skip $(BULKY_PATTERN) $(filter-out $(PROCESS) $(shell $(GO) list $(PLAIN)),$(shell $(GO) list ./...))
 
 # Without cgo, as in a release: so everything here shares what is compiled.
 check lint: export CGO_ENABLED = 0

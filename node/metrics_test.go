@@ -17,7 +17,7 @@ import (
 	"tidal/pki"
 )
 
-// TestMetricsAreDocumented compares what a node shows with docs/metrics.md: names,
+// TestMetricsAreDocumented compares what a node shows with docs/reference/monitoring.md: names,
 // types and labels.
 func TestMetricsAreDocumented(t *testing.T) {
 	c := newTestCluster(t, "a")
@@ -51,9 +51,9 @@ func TestMetricsAreDocumented(t *testing.T) {
 	for _, name := range slices.Sorted(maps.Keys(shown)) {
 		switch want, ok := documented[name]; {
 		case !ok:
-			t.Errorf("docs/metrics.md lacks %s, a %s", name, shown[name])
+			t.Errorf("docs/reference/monitoring.md lacks %s, a %s", name, shown[name])
 		case want != shown[name]:
-			t.Errorf("%s is a %s, and docs/metrics.md says %s", name, shown[name], want)
+			t.Errorf("%s is a %s, and docs/reference/monitoring.md says %s", name, shown[name], want)
 		}
 	}
 	absent := []string{
@@ -62,7 +62,7 @@ func TestMetricsAreDocumented(t *testing.T) {
 	}
 	for name := range documented {
 		if (shown[name] == "") != slices.Contains(absent, name) {
-			t.Errorf("docs/metrics.md has %s, and a node with files shows it as %q", name, shown[name])
+			t.Errorf("docs/reference/monitoring.md has %s, and a node with files shows it as %q", name, shown[name])
 		}
 	}
 	// Whatever clients ask for, it brings no more series than there are answers.
@@ -107,7 +107,7 @@ func shownMetrics(body string) map[string]string {
 
 func documentedMetrics(t *testing.T) map[string]string {
 	t.Helper()
-	b, err := os.ReadFile("../docs/metrics.md")
+	b, err := os.ReadFile("../docs/reference/monitoring.md")
 	if err != nil {
 		t.Fatal(err)
 	}

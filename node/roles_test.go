@@ -21,13 +21,9 @@ import (
 // documentedRoutes returns what the manual says that each route needs.
 func documentedRoutes(t *testing.T) map[string]string {
 	t.Helper()
-	var b []byte
-	for _, page := range []string{"http-api.md", "http-admin.md"} {
-		text, err := os.ReadFile("../docs/" + page)
-		if err != nil {
-			t.Fatal(err)
-		}
-		b = append(b, text...)
+	b, err := os.ReadFile("../docs/reference/http-api.md")
+	if err != nil {
+		t.Fatal(err)
 	}
 	out := map[string]string{}
 	for _, m := range regexp.MustCompile("(?m)^\\| `([A-Z]+ /[^`]*)` \\| ([^|]*) \\|").FindAllStringSubmatch(string(b), -1) {

@@ -111,6 +111,6 @@ func clusterOf(dir, asked string) (string, error) {
 }
 
 func foreignRoot(path string) error {
-	return badFile(path, "have that authority sign the requests from tidal certs csr: see docs/own-authority.md",
+	return badFile(path, "have that authority sign the requests from tidal certs csr: see docs/reference/certificates.md",
 		"is a root that tidal did not create, and tidal certs signs only under its own")
 }

@@ -204,7 +204,7 @@ func checkTables(v *View, q Question) Check {
 	}
 	if len(lost) > 0 {
 		c.Level, c.Detail = Block, listed("table ", lost, "; ")
-		c.Hint = "bring the replicas back, or wait until they are level: tidal wait level; tidal tables describe NAME shows the lags"
+		c.Hint = "bring the replicas back, or wait until they are level: tidal wait caught-up; tidal tables show NAME shows the lags"
 	}
 	return c
 }
@@ -241,7 +241,7 @@ func checkOwners(v *View, q Question) Check {
 	}
 	switch {
 	case len(here) > 0:
-		c.Level, c.Detail, c.Hint = Block, "tables without an owner have replicas here: "+names(here), "see what they wait for: tidal tables describe NAME"
+		c.Level, c.Detail, c.Hint = Block, "tables without an owner have replicas here: "+names(here), "see what they wait for: tidal tables show NAME"
 	case len(elsewhere) > 0:
 		c.Level, c.Detail = Warn, "tables without an owner: "+names(elsewhere)
 	}

@@ -424,7 +424,7 @@ func (r *Runner) awaitRecovery(ctx context.Context, id string, d nodeData) error
 		hint  string
 	}{
 		{StateJoined, "to have its lease and answer", runs.joined, "the node's log shows the cause; when it answers: `tidal roll resume`"},
-		{StateLevel, "to be level and ready", caughtUpAndReady, "the node's /health shows the cause, and `tidal wait level` waits until it has caught up; then `tidal roll resume`"},
+		{StateLevel, "to be level and ready", caughtUpAndReady, "the node's /health shows the cause, and `tidal wait caught-up` waits until it has caught up; then `tidal roll resume`"},
 	} {
 		err := r.await(ctx, wait{what: fmt.Sprintf("node %s %s", id, s.what), node: id}, func(v *View) (bool, string, error) {
 			return runs.check(v, s.is)

@@ -58,7 +58,7 @@ func coordinate(ctx context.Context, src *client.Client, all *sync.WaitGroup) {
 	}
 }
 
-// This test draws the pictures of docs/top.md from a real cluster, as
+// This test draws the pictures of docs/operate/monitor.md from a real cluster, as
 // `make pictures` starts it: TIDAL_PICTURES names its directory.
 func TestPicturesAreDrawnFromRealCluster(t *testing.T) {
 	dir := os.Getenv("TIDAL_PICTURES")

@@ -10,21 +10,21 @@ import (
 func goodLines() map[string]string {
 	const self = "certs/nodes/a/tls.crt"
 	return map[string]string{
-		"context list": "", "context show": "dev", "context use": "dev", "context delete": "dev", "context forget": "dev",
+		"context list": "", "context show": "dev", "context use": "dev", "context remove": "dev", "context reset": "dev",
 		"context add": "new --endpoint=https://127.0.0.1:1",
 
 		"serve": "--check --config=node.toml", "dev": "--dir=dev", "dev stop": "--dir=dev", "dev status": "--dir=dev", "config example": "", "config check": "node.toml", "__manual": ".", "config explain": "--config=node.toml",
-		"tables list": "", "tables create": "t", "tables describe": "t", "tables move": "t --from=a --to=b", "tables handover": "t",
-		"tables check": "t", "tables drop": "t --yes", "tables compact": "t --yes",
-		"rows put": "t k v", "rows get": "t k", "rows head": "t k", "rows delete": "t k", "rows list": "t", "rows load": "t rows.ndjson",
+		"tables list": "", "tables create": "t", "tables show": "t", "tables move": "t --from=a --to=b", "tables handover": "t",
+		"tables check": "t", "tables remove": "t --yes", "tables compact": "t --yes",
+		"rows put": "t k v", "rows get": "t k", "rows show": "t k", "rows remove": "t k", "rows list": "t", "rows load": "t rows.ndjson",
 		"rows watch": "t", "rows log": "t", "rows revert": "t --to=1h --yes", "rows txn": "t rows.ndjson", "lock": "t l true", "leases grant": "t --ttl=5s", "leases list": "t", "leases locks": "t",
-		"leases describe": "t 1f", "leases renew": "t 1f", "leases revoke": "t 1f",
+		"leases show": "t 1f", "leases renew": "t 1f", "leases remove": "t 1f",
 		"tables replicas": "t 3", "node remove": "b", "cluster balance": "", "tables history": "t 1h", "tables read-only": "t on",
 		"tables limit": "t --txn-ops=256", "proxy": "--dir=new", "cluster prefer": "--zone=west", "tables prefer": "t --zone=west",
 		"tables usage": "t", "clients": "", "events": "", "access default": "all", "debug bundle": "new.tar.gz",
 		"access list": "app", "access grant": "app --table=t --role=reader", "access revoke": "app --table=t", "access reset": "app --yes",
 		"etcd import": "--from=https://127.0.0.1:1 --table=t", "etcd export": "--to=https://127.0.0.1:1 --table=t",
-		"status": "", "top": "", "check": "", "bench": "", "wait ready": "", "wait level": "",
+		"status": "", "top": "", "check": "", "bench": "", "wait ready": "", "wait caught-up": "",
 		"node list": "", "node drain": "b", "node undrain": "b", "node restart": "b", "node replace": "b --yes",
 		"cluster create": "new a=127.0.0.1", "cluster reclaim": "new a=127.0.0.1", "node add": "d=127.0.0.1",
 		"cluster init": "--members=a,b --yes", "cluster level": "", "cluster finalize": "--yes",
@@ -35,11 +35,11 @@ func goodLines() map[string]string {
 		"certs issue node": "b --dir=certs", "certs issue client": "app=reader --dir=certs",
 		"certs csr": "--dir=new --cluster=prod --node=b", "certs sign": "text --dir=certs --node=b", "certs renew": "--dir=certs",
 		"certs check": "certs", "certs lint": self, "certs covers": self + " localhost", "certs verify": "127.0.0.1:1",
-		"certs bundle show": "--dir=certs", "certs bundle add": "certs/bundle.crt --dir=certs", "certs bundle rm": strings.Repeat("a", 64) + " --dir=certs",
+		"certs bundle show": "--dir=certs", "certs bundle add": "certs/bundle.crt --dir=certs", "certs bundle remove": strings.Repeat("a", 64) + " --dir=certs",
 		"certs export k8s": "secret --dir=certs", "certs reload": "", "certs revoke": self,
 		"certs auto on": "--dir=certs", "certs token node": "d=localhost", "certs token client": "app=reader", "certs enrol": "--dir=new",
-		"certs enrolled": "", "certs forget": "client/app", "certs issuer list": "", "certs issuer add": "a --dir=certs", "certs issuer remove": "a",
-		"certs names list": "", "certs names add": "lb.example.com", "certs names rm": "lb.example.com",
+		"certs enrolled": "", "certs remove": "client/app", "certs issuer list": "", "certs issuer add": "a --dir=certs", "certs issuer remove": "a",
+		"certs names list": "", "certs names add": "lb.example.com", "certs names remove": "lb.example.com",
 		"join":         "- --config=joined.toml --data=joined",
 		"certs rotate": "--dir=certs", "certs rotate status": "--dir=certs", "certs rotate rollback": "--dir=certs",
 		"backup keygen": "new.key", "backup run": "archive --no-encryption", "backup status": "archive",
@@ -58,7 +58,7 @@ func takesMany() map[string]string {
 		"certs enrol": "",
 		"lock":        "argument COMMAND is missing", "rows watch": "argument TABLE is missing",
 		"rows log": "argument TABLE is missing", "rows revert": "argument TABLE is missing",
-		"certs names add": "NAME-OR-IP is missing", "certs names rm": "NAME-OR-IP is missing",
+		"certs names add": "NAME-OR-IP is missing", "certs names remove": "NAME-OR-IP is missing",
 		"cluster create": "no node is named", "cluster reclaim": "no node is named", "node add": "no node is named",
 		"node remove":   "argument NODE... is missing",
 		"backup verify": "argument FILE|- is missing", "backup restore": "argument FILE|- is missing",
@@ -106,7 +106,7 @@ func badValues() map[string][]wrong {
 		"certs lint --name": text, // which it judges
 		"--name":            each("name", "a b", "-a", "a..b", "10.0.0.1:5000", "https://a"),
 		"--client":          each("client", "app", "app=", "=reader", "a b=reader", "app=admn"),
-		"--life":            durations("life", "0", "0d", "-3d", "213504d", "99999999999999d", "d"),
+		"--cert-ttl":        durations("cert-ttl", "0", "0d", "-3d", "213504d", "99999999999999d", "d"),
 		"--allow":           each("name", "a b", "-a", "10.0.0.0/33", "https://a"),
 		"--any-name":        text, "--shared-leaf": text, "--overwrite": text, "--all": text, "--rekey": text, "--list": text, "--force": text, "--dry-run": text,
 		"--statefulset": each("exclude", "s"), "--service": each("no --statefulset", "s"), "--namespace": each("namespace", "N", "a b"),
@@ -128,7 +128,7 @@ func badValues() map[string][]wrong {
 		"bench --replicas": each("--replicas", "-1", "8"),
 		"--from":           each("--from", "B", "a b"), "--to": each("--to", "B", "a b"), "--no-wait": text,
 		"rows list --from": text, "rows list --to": text, "--after": text, "--prefix": text, "--limit": each("--limit", "-1"),
-		"--for": durations("for", "0s"), "tables handover --for": durations("for", "0s", "25h"),
+		"--duration": durations("duration", "0s"), "tables handover --ttl": durations("ttl", "0s", "25h"),
 		"--timeout":         durations("timeout", "0s"),
 		"--consistency":     each("--consistency", "strong", "Local"),
 		"--if-match":        each("--if-match", "2", "2.1", "x-y", "2-", "2-12,2-13", `W/"2-12"`),
@@ -221,7 +221,7 @@ type badLine struct {
 func badArguments() []badLine {
 	long := strings.Repeat("k", 16385)
 	var lines []badLine
-	for _, called := range []string{"tables create", "tables describe", "tables move --from=a --to=b", "tables handover", "tables check", "tables drop --yes", "rows list", "rows load"} {
+	for _, called := range []string{"tables create", "tables show", "tables move --from=a --to=b", "tables handover", "tables check", "tables remove --yes", "rows list", "rows load"} {
 		for _, name := range []string{"''", "T", "t.x", "t/x", strings.Repeat("t", 65), "-t", "\xff"} {
 			more := ""
 			if called == "rows load" {
@@ -230,7 +230,7 @@ func badArguments() []badLine {
 			lines = append(lines, badLine{line: called + " -- " + name + more, says: "table name"})
 		}
 	}
-	for _, called := range []string{"rows get", "rows head", "rows delete", "rows put"} {
+	for _, called := range []string{"rows get", "rows show", "rows remove", "rows put"} {
 		more := ""
 		if called == "rows put" {
 			more = " v"
@@ -260,8 +260,8 @@ func badArguments() []badLine {
 		badLine{line: "certs covers certs/nodes/a/tls.crt ''", says: "name"}, badLine{line: "certs covers certs/nodes/a/tls.crt a:1", says: "port"},
 		badLine{line: "certs verify ''", says: "not a server address"}, badLine{line: "certs verify :8433", says: "not a server address"},
 		badLine{line: "certs verify a:b:c", says: "not a server address"}, badLine{line: "certs verify a:99999", says: "not a server address"}, badLine{line: "certs verify https://", says: "not a server address"},
-		badLine{line: "certs bundle rm zz --dir=certs", says: "zz"}, badLine{line: "certs bundle rm '' --dir=certs", says: "fingerprint"},
-		badLine{line: "certs bundle rm " + strings.Repeat("a", 64) + " --dir=certs", says: "aaaa"},
+		badLine{line: "certs bundle remove zz --dir=certs", says: "zz"}, badLine{line: "certs bundle remove '' --dir=certs", says: "fingerprint"},
+		badLine{line: "certs bundle remove " + strings.Repeat("a", 64) + " --dir=certs", says: "aaaa"},
 		badLine{line: "certs export k8s S_ --dir=certs", says: "S_"}, badLine{line: "certs export k8s '' --dir=certs", says: `""`},
 		badLine{line: "certs revoke 12ab", says: "not a complete serial number"}, badLine{line: "certs revoke ''", says: "argument FILE-OR-SERIAL is empty"},
 		badLine{line: "certs lint ''", says: "argument DIR-OR-FILE is empty"}, badLine{line: "certs check ''", says: "argument DIR-OR-FILE is empty"}, badLine{line: "rows load t ''", says: "argument FILE|- is empty"},
@@ -276,9 +276,9 @@ func badTogether() []badLine {
 	const gen = "certs gen --dir=new --cluster=prod "
 	return []badLine{
 		{line: "rows put t k v --if-match=2-12 --if-none-match=*", says: "exclude each other"},
-		{line: "rows delete t k --if-match=* --if-none-match=*", says: "exclude each other"},
+		{line: "rows remove t k --if-match=* --if-none-match=*", says: "exclude each other"},
 		{line: "rows put t k v --ttl=5s --lease=1f", says: "exclude each other"},
-		{line: "rows delete t k --prefix=p", says: "--prefix excludes KEY"},
+		{line: "rows remove t k --prefix=p", says: "--prefix excludes KEY"},
 		{line: "rows list t --count --limit=1", says: "--count excludes"},
 		{line: "rows watch t k --prefix=p", says: "exclude each other"},
 		{line: "rows revert t", says: "--to is missing"},
@@ -341,8 +341,11 @@ func badTogether() []badLine {
 		{line: "node remove b b", says: "named twice"},
 		{line: "node remove b --dead --cancel", says: "exclude each other"},
 		{line: "cluster prefer --none --zone=east", says: "exclude each other"},
-		{line: "cluster balance of", says: "want on, off or plan"},
-		{line: "cluster balance plan --repair-after=1h", says: "plan changes nothing"},
+		{line: "cluster balance of", says: "want on or off"},
+		{line: "cluster balance plan --repair-after=1h", says: "--dry-run changes nothing"},
+		{line: "cluster balance off --dry-run", says: "--dry-run changes nothing"},
+		{line: "node drain a --wait --no-wait", says: "exclude each other"},
+		{line: "roll --out=plan.json", says: "--out needs --dry-run"},
 		{line: "tables move t --from=a", says: `--to is ""`},
 		{line: "tables move t --to=a", says: `--from is ""`},
 		{line: "tables move t --from=a --to=a", says: "the same node"},

@@ -94,7 +94,7 @@ func (n *benchNode) bench(ctx context.Context, t *testing.T, line string) (code 
 
 func TestBenchCountsItsReadsAndWrites(t *testing.T) {
 	n := newBenchNode(t)
-	code, out, _, stderr := n.bench(t.Context(), t, "--clients 4 --reads 50 --tables 2 --keys 20 --size 1KiB --for 100ms --warmup 0s -o json")
+	code, out, _, stderr := n.bench(t.Context(), t, "--clients 4 --reads 50 --tables 2 --keys 20 --size 1KiB --duration 100ms --warmup 0s -o json")
 	if code != shell.ExitOK || out.Write == nil || out.Read == nil {
 		t.Fatalf("exit code %d, %+v, stderr %s", code, out, stderr)
 	}
@@ -127,7 +127,7 @@ func TestBenchCountsRefusals(t *testing.T) {
 			w.WriteHeader(http.StatusNoContent)
 		}
 	}
-	code, out, _, stderr := n.bench(t.Context(), t, "--writers 3 --tables 1 --for 100ms --warmup 0s -o json")
+	code, out, _, stderr := n.bench(t.Context(), t, "--writers 3 --tables 1 --duration 100ms --warmup 0s -o json")
 	if code != shell.ExitOK || out.Write == nil {
 		t.Fatalf("exit code %d, stderr %s", code, stderr)
 	}
@@ -138,7 +138,7 @@ func TestBenchCountsRefusals(t *testing.T) {
 	if got := out.Write.Requests + many.Count + lost.Count; got != uint64(n.puts) || out.Write.NotDone != many.Count+lost.Count {
 		t.Errorf("%d of %d requests are reported", got, n.puts)
 	}
-	_, _, stdout, _ := n.bench(t.Context(), t, "--writers 3 --tables 1 --for 20ms --warmup 0s")
+	_, _, stdout, _ := n.bench(t.Context(), t, "--writers 3 --tables 1 --duration 20ms --warmup 0s")
 	if !strings.Contains(stdout, "KIND   DONE") || !strings.Contains(stdout, "write  too-many-requests") {
 		t.Errorf("stdout %s", stdout)
 	}
@@ -147,7 +147,7 @@ func TestBenchCountsRefusals(t *testing.T) {
 // With --rate, the wait for a free client counts as latency.
 func TestBenchWithRateCountsQueueingAsLatency(t *testing.T) {
 	n := newBenchNode(t)
-	_, out, _, _ := n.bench(t.Context(), t, "--writers 4 --rate 200 --tables 1 --for 250ms --warmup 0s -o json")
+	_, out, _, _ := n.bench(t.Context(), t, "--writers 4 --rate 200 --tables 1 --duration 250ms --warmup 0s -o json")
 	if out.Write == nil || out.Write.Requests < 30 || out.Write.Requests > 50 {
 		t.Errorf("%+v: want about 50", out.Write)
 	}
@@ -155,7 +155,7 @@ func TestBenchWithRateCountsQueueingAsLatency(t *testing.T) {
 		<-time.After(50 * time.Millisecond)
 		w.WriteHeader(http.StatusNoContent)
 	}
-	_, out, _, stderr := n.bench(t.Context(), t, "--writers 1 --rate 200 --tables 1 --for 250ms --warmup 0s -o json")
+	_, out, _, stderr := n.bench(t.Context(), t, "--writers 1 --rate 200 --tables 1 --duration 250ms --warmup 0s -o json")
 	if out.Write.Requests > 7 || out.Unsent < 30 || !strings.Contains(stderr, "were due and not sent") {
 		t.Errorf("%+v, %d unsent, stderr %s", out.Write, out.Unsent, stderr)
 	}
@@ -169,7 +169,7 @@ func TestBenchWithRateCountsQueueingAsLatency(t *testing.T) {
 func TestBenchMeasuresLowRateOverWholeRun(t *testing.T) {
 	for rate, want := range map[string]int{"10": 3, "1e-300": 1} {
 		n := newBenchNode(t)
-		_, out, _, _ := n.bench(t.Context(), t, "--writers 4 --tables 1 --for 250ms --warmup 0s -o json --rate "+rate)
+		_, out, _, _ := n.bench(t.Context(), t, "--writers 4 --tables 1 --duration 250ms --warmup 0s -o json --rate "+rate)
 		if w := out.Write; w == nil || int(w.Requests) != want || out.Seconds < 0.25 || w.PerSecond > float64(want)*4 {
 			t.Errorf("--rate %s: %+v in %v s", rate, w, out.Seconds)
 		}
@@ -185,7 +185,7 @@ func TestInterruptedBenchPrintsResultsAndDropsTables(t *testing.T) {
 		<-time.After(50 * time.Millisecond)
 		cancel()
 	}()
-	code, out, _, stderr := n.bench(ctx, t, "--writers 2 --tables 1 --for 1h --warmup 0s -o json")
+	code, out, _, stderr := n.bench(ctx, t, "--writers 2 --tables 1 --duration 1h --warmup 0s -o json")
 	if code != shell.ExitInterrupted || out.Write == nil || out.Write.Requests == 0 || out.Seconds > 60 {
 		t.Errorf("exit code %d, %+v, stderr %s", code, out, stderr)
 	}
@@ -199,7 +199,7 @@ func TestBenchRefusesInvalidOptions(t *testing.T) {
 		"--rate 0":                "want requests a second",
 		"--size 2MiB":             "want 0 to 1048576 bytes",
 		"--size many":             "use a size",
-		"--for 0s":                "want a duration above 0",
+		"--duration 0s":           "want a duration above 0",
 		"--keys 0":                "want 1 to",
 		"--replicas 8":            "want 0 to 7",
 		"--consistency some":      "use linearizable or local",

@@ -161,8 +161,8 @@ func TestClusterCommandsSendRequestsAndPrintAnswers(t *testing.T) {
 		{line: "tables create T", code: shell.ExitUsage, stderr: `table name "T"`},
 		{line: "tables create t --replicas 8", code: shell.ExitUsage, stderr: "want 1 to 7"},
 		{line: "tables create", code: shell.ExitUsage, stderr: "argument NAME is missing"},
-		{line: "tables describe t", asks: "GET /cluster/status?filter=name%3Dt&limit=1&offset=0", stdout: "\n12       b     false  true  3"},
-		{line: "tables describe t -o json", asks: "GET /cluster/status?filter=name%3Dt&limit=1&offset=0", stdout: `"term": 4`},
+		{line: "tables show t", asks: "GET /cluster/status?filter=name%3Dt&limit=1&offset=0", stdout: "\n12       b     false  true  3"},
+		{line: "tables show t -o json", asks: "GET /cluster/status?filter=name%3Dt&limit=1&offset=0", stdout: `"term": 4`},
 		{
 			line: "tables move t --from a --to b --no-wait", asks: `POST /v1/tables/t/replicas {"from":"a","to":"b"}`,
 			stdout: listed, stderr: says,
@@ -173,7 +173,7 @@ func TestClusterCommandsSendRequestsAndPrintAnswers(t *testing.T) {
 		},
 		{
 			line: "tables move t --from a --to b --timeout 1ms", asks: `POST /v1/tables/t/replicas {"from":"a","to":"b"}`,
-			code: shell.ExitNotReady, stderr: "is not on b within 1ms: the replica on b lacks 3 entries\nhint: the move continues: tidal tables describe t",
+			code: shell.ExitNotReady, stderr: "is not on b within 1ms: the replica on b lacks 3 entries\nhint: the move continues: tidal tables show t",
 		},
 		{line: "tables move t --from a", code: shell.ExitUsage, stderr: `--to is "": want a node id`},
 
@@ -198,10 +198,10 @@ func TestClusterCommandsSendRequestsAndPrintAnswers(t *testing.T) {
 		},
 		{line: "tables check T", code: shell.ExitUsage, stderr: `table name "T"`},
 
-		{line: "tables drop t", stdin: "t\n", asks: "DELETE /v1/tables/t\nGET /v1/access", stderr: "table t is dropped"},
-		{line: "tables drop t", stdin: "yes\n", code: shell.ExitRefused, stderr: "not confirmed"},
-		{line: "tables drop t", code: shell.ExitRefused, stderr: "hint: --yes"},
-		{line: "tables drop t --yes", asks: "DELETE /v1/tables/t\nGET /v1/access", stderr: says},
+		{line: "tables remove t", stdin: "t\n", asks: "DELETE /v1/tables/t\nGET /v1/access", stderr: "table t is dropped"},
+		{line: "tables remove t", stdin: "yes\n", code: shell.ExitRefused, stderr: "not confirmed"},
+		{line: "tables remove t", code: shell.ExitRefused, stderr: "hint: --yes"},
+		{line: "tables remove t --yes", asks: "DELETE /v1/tables/t\nGET /v1/access", stderr: says},
 
 		{line: "rows put t k v", asks: "PUT /v1/tables/t/rows/k v", stdout: "\"2-12\"\n", stderr: says},
 		{line: "rows put t a/b -", stdin: "\x00 v", asks: "PUT /v1/tables/t/rows/a%2Fb \x00 v", stdout: "\"2-12\"\n"},
@@ -218,14 +218,14 @@ func TestClusterCommandsSendRequestsAndPrintAnswers(t *testing.T) {
 		{line: "rows get t k --consistency=some", code: shell.ExitUsage, stderr: "use linearizable or local"},
 		{line: "rows get t none", asks: "GET /v1/tables/t/rows/none", code: shell.ExitFailed, stderr: "tidal: get t/none: there is no row (row-not-found)\n"},
 		{line: "rows get t " + strings.Repeat("k", 16385), code: shell.ExitUsage, stderr: "16385 bytes"},
-		{line: "rows head t k", asks: "HEAD /v1/tables/t/rows/k", stdout: "ETAG    SIZE  NODE  OWNER  LAG\n\"2-12\"  77    a     b      -\n"},
-		{line: "rows head t k -o json", asks: "HEAD /v1/tables/t/rows/k", stdout: `"size": 77`},
-		{line: "rows head t none", asks: "HEAD /v1/tables/t/rows/none", code: shell.ExitFailed, stderr: "row-not-found"},
-		{line: "rows delete t k", asks: "DELETE /v1/tables/t/rows/k", stderr: says},
+		{line: "rows show t k", asks: "HEAD /v1/tables/t/rows/k", stdout: "ETAG    SIZE  NODE  OWNER  LAG\n\"2-12\"  77    a     b      -\n"},
+		{line: "rows show t k -o json", asks: "HEAD /v1/tables/t/rows/k", stdout: `"size": 77`},
+		{line: "rows show t none", asks: "HEAD /v1/tables/t/rows/none", code: shell.ExitFailed, stderr: "row-not-found"},
+		{line: "rows remove t k", asks: "DELETE /v1/tables/t/rows/k", stderr: says},
 		{line: `rows put t k v --if-match "2-12" --if-match 2-13`, asks: `PUT /v1/tables/t/rows/k v if-match "2-12","2-13"`, stdout: "\"2-12\"\n"},
 		{line: "rows put t k v --if-match *", asks: "PUT /v1/tables/t/rows/k v if-match *", stdout: "\"2-12\"\n"},
 		{line: "rows put t k v --if-none-match * --idempotency-key one", asks: "PUT /v1/tables/t/rows/k v if-none-match * key one", stdout: "\"2-12\"\n"},
-		{line: "rows delete t k --if-match 2-12", asks: `DELETE /v1/tables/t/rows/k if-match "2-12"`},
+		{line: "rows remove t k --if-match 2-12", asks: `DELETE /v1/tables/t/rows/k if-match "2-12"`},
 		{
 			line: "rows put t other v --if-match 2-11", asks: `PUT /v1/tables/t/rows/other v if-match "2-11"`,
 			code: shell.ExitRefused, stderr: `tidal: put t/other: the row's version is "2-12" (precondition-failed)`,
@@ -233,7 +233,7 @@ func TestClusterCommandsSendRequestsAndPrintAnswers(t *testing.T) {
 		{line: "rows put t k v --if-match 2.12", code: shell.ExitUsage, stderr: "hint: tidal rows get TABLE KEY -o wide shows it"},
 		{line: "rows put t k v --if-none-match 2-12", code: shell.ExitUsage, stderr: `--if-none-match: "2-12" is not *`},
 		{line: "rows put t k v --if-none-match * --if-match 2-12", code: shell.ExitUsage, stderr: "exclude each other"},
-		{line: "rows delete t k --idempotency-key " + strings.Repeat("k", 257), code: shell.ExitUsage, stderr: "1 to 256 bytes"},
+		{line: "rows remove t k --idempotency-key " + strings.Repeat("k", 257), code: shell.ExitUsage, stderr: "1 to 256 bytes"},
 
 		{line: "node list", asks: members + "\n" + local, stdout: "a     serving   serving  1       leader   -      http://127.0.0.1:"},
 		{line: "node list", asks: members + "\n" + local, stdout: "b     draining  -        0       learner  -      -"},
@@ -253,7 +253,7 @@ func TestClusterCommandsSendRequestsAndPrintAnswers(t *testing.T) {
 		{line: "node restart", code: shell.ExitUsage, stderr: "argument NODE is missing"},
 		{line: "wait ready --timeout 1ns", code: shell.ExitNotReady, stderr: "not within 1ns"},
 		{line: "wait ready --timeout 0s", code: shell.ExitUsage, stderr: "--timeout"},
-		{line: "wait level --node A", code: shell.ExitUsage, stderr: `node id "A"`},
+		{line: "wait caught-up --node A", code: shell.ExitUsage, stderr: `node id "A"`},
 
 		{line: "status", asks: every + "\n" + local, stdout: "a     serving   1       leader   http://127.0.0.1:"},
 		{line: "status", asks: every + "\n" + local, stdout: "b     draining  0       learner"},

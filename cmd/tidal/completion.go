@@ -232,7 +232,7 @@ func (u *partialLine) flagNames() []candidate {
 		if d, ok := f.(cli.DocGenerationFlag); ok {
 			about = strings.ReplaceAll(d.GetUsage(), "`", "")
 		}
-		for _, n := range f.Names() {
+		for _, n := range shownNames(f) {
 			all = append(all, candidate{dashed(n), about})
 		}
 	}

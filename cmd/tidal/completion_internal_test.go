@@ -9,7 +9,7 @@ import (
 // Names of tables and nodes come from the selected cluster.
 func TestCompletionAsksSelectedClusterForNames(t *testing.T) {
 	for line, tt := range map[string]struct{ want, asks string }{
-		"tables describe ":            {"t", "GET /cluster/status?limit=200&offset=0"},
+		"tables show ":                {"t", "GET /cluster/status?limit=200&offset=0"},
 		"rows get ":                   {"t", "GET /cluster/status?limit=200&offset=0"},
 		"rows get t":                  {"t", "GET /cluster/status?filter=%2F%5Et%2F&limit=200&offset=0"},
 		"rows get t ":                 {"", ""},

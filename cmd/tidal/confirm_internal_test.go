@@ -35,8 +35,8 @@ func TestSignalAtPromptChangesNothing(t *testing.T) {
 		line  string
 		stdin io.Reader
 	}{
-		"nobody answers":       {"tables drop t", silent},
-		"it is answered too":   {"tables drop t", strings.NewReader("t\n")},
+		"nobody answers":       {"tables remove t", silent},
+		"it is answered too":   {"tables remove t", strings.NewReader("t\n")},
 		"a disk is given up":   {"node replace b", silent},
 		"with the right word":  {"node replace b", strings.NewReader("b\n")},
 		"the input ends there": {"node replace b", strings.NewReader("")},

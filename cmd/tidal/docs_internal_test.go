@@ -47,7 +47,7 @@ func TestExitCodesAreDocumented(t *testing.T) {
 	for _, m := range shell.ExitMeanings() {
 		want = append(want, []string{strconv.Itoa(int(m.Code)), m.Meaning})
 	}
-	if diff := cmp.Diff(want, cells(readDoc(t, "docs/exit-codes.md"), `\d+`)); diff != "" {
+	if diff := cmp.Diff(want, cells(readDoc(t, "docs/reference/commands.md"), `\d+`)); diff != "" {
 		t.Error(diff)
 	}
 }
@@ -65,7 +65,7 @@ func TestKeysAreDocumented(t *testing.T) {
 		want = append(want, []string{"`" + k.Name + "`", "`" + k.Env() + "`", "`--" + k.Flag() + "`", byDefault})
 	}
 	var got [][]string
-	for _, row := range cells(readDoc(t, "docs/configuration.md"), "`[a-z]+\\.[a-z_]+`") {
+	for _, row := range cells(readDoc(t, "docs/reference/configuration.md"), "`[a-z]+\\.[a-z_]+`") {
 		got = append(got, row[:4])
 	}
 	if diff := cmp.Diff(want, got); diff != "" {
@@ -85,14 +85,14 @@ func TestEveryConfigurationKeyIsAFlag(t *testing.T) {
 }
 
 func TestErrorCodesAreDocumented(t *testing.T) {
-	page := readDoc(t, "docs/http-api.md")
+	page := readDoc(t, "docs/reference/http-api.md")
 	for _, k := range api.Kinds() {
 		found := false
 		for line := range strings.Lines(page) {
 			found = found || (strings.Contains(line, "`"+string(k.Code)+"`") && strings.Contains(line, strconv.Itoa(k.Status)))
 		}
 		if !found {
-			t.Errorf("docs/http-api.md has no line with `%s` and %d", k.Code, k.Status)
+			t.Errorf("docs/reference/http-api.md has no line with `%s` and %d", k.Code, k.Status)
 		}
 	}
 }
@@ -102,7 +102,7 @@ func TestErrorCodesAreDocumented(t *testing.T) {
 func TestDocsShowRealCommands(t *testing.T) {
 	root := (&app{}).root()
 	shown := regexp.MustCompile(`(?m)^(?:bin/)?tidal ([^\n#|]*)`)
-	pages, err := filepath.Glob("../../docs/*.md")
+	pages, err := filepath.Glob("../../docs/*/*.md")
 	if err != nil {
 		t.Fatal(err)
 	}

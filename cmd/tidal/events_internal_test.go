@@ -20,7 +20,7 @@ func TestEventsAreDocumented(t *testing.T) {
 		}
 		want = append(want, []string{"`" + string(k) + "`", whose})
 	}
-	for _, row := range cells(readDoc(t, "docs/events.md"), "`[a-z-]+`") {
+	for _, row := range cells(readDoc(t, "docs/reference/monitoring.md"), "`[a-z-]+`") {
 		if len(row) == 3 {
 			got = append(got, row[:2])
 		}

@@ -15,7 +15,7 @@ func guessed(line string) string {
 	for _, g := range []struct{ lines, hint string }{
 		{"get|read|kv get", "`tidal rows get TABLE KEY` reads a row"},
 		{"put|set|write|kv put", "`tidal rows put TABLE KEY VALUE` writes a row"},
-		{"rm|del|delete|kv del|kv delete", "`tidal rows delete TABLE KEY` deletes a row, and `tidal tables drop TABLE` a table"},
+		{"rm|del|delete|kv del|kv delete", "`tidal rows remove TABLE KEY` deletes a row, and `tidal tables remove TABLE` a table"},
 		{"ls|list|scan|keys|kv", "`tidal tables list` lists the tables, and `tidal rows list TABLE` the rows of one"},
 		{"import|rows import", "`tidal rows load TABLE FILE` writes rows from a file, and `tidal etcd import` copies a running etcd"},
 		{"export|dump|rows export|rows dump", "`tidal rows list TABLE -o ndjson` prints all rows, and `tidal backup create FILE` saves all tables"},
@@ -23,7 +23,7 @@ func guessed(line string) string {
 		{"txn|transaction", "`tidal rows txn TABLE FILE` runs a transaction"},
 		{"count|rows count", "`tidal rows list TABLE --count` counts rows"},
 		{"elect|election", "`tidal lock TABLE NAME -- COMMAND` runs a command while it is the leader"},
-		{"locks|unlock", "`tidal leases locks TABLE` lists the locks, and `tidal leases revoke` takes one away"},
+		{"locks|unlock", "`tidal leases locks TABLE` lists the locks, and `tidal leases remove` takes one away"},
 		{"snapshot", "`tidal backup create FILE` saves all tables, and `tidal backup restore FILE` restores them"},
 		{"member|members|cluster members|cluster nodes|node status", "`tidal node list` lists the members"},
 		{"member remove", "`tidal node remove NODE` removes a member"},
@@ -41,8 +41,7 @@ func guessed(line string) string {
 		{"ctx|login|config use-context|config get-contexts|config current-context|config set-context", "`tidal context` lists, adds and selects clusters"},
 		{"certs list|certs ls|certs show|certs status", "`tidal certs check DIR` lists the certificates with their expiry"},
 		{"roll list|roll ls", "`tidal roll history` lists the rolls"},
-		{"roll --dry-run|roll --check", "`tidal roll plan` shows the steps and checks, and changes nothing"},
-		{"cluster balance --dry-run", "`tidal cluster balance plan` shows the moves, and changes nothing"},
+		{"roll --check", "`tidal roll --dry-run` shows the steps and checks, and changes nothing"},
 	} {
 		if slices.Contains(strings.Split(g.lines, "|"), strings.TrimPrefix(line, "tidal ")) {
 			return g.hint
@@ -69,7 +68,7 @@ func commandHint(called string, words []string, commands []*cli.Command) string 
 func meantCommands(word string, commands []*cli.Command) (meant []string) {
 	names := commandNames(commands)
 	for _, same := range []string{
-		"list ls scan", "delete drop remove rm del", "get describe show info inspect", "create add new make", "put set write",
+		"list ls scan", "remove delete drop rm del", "show get describe info inspect", "create add new make", "put set write",
 		"use select switch", "check verify validate", "stop down", "create save", "abort cancel",
 	} {
 		words := strings.Fields(same)

@@ -49,11 +49,11 @@ func TestConnectionFlagsComeLast(t *testing.T) {
 
 func TestCommonGuessesLeadToTheCommand(t *testing.T) {
 	for line, want := range map[string]string{
-		"get k": "rows get", "put k v": "rows put", "ls": "tables list", "rm k": "rows delete", "del k": "rows delete",
-		"tables delete t": "tables drop", "tables ls": "tables list", "rows rm t k": "rows delete", "member list": "node list",
+		"get k": "rows get", "put k v": "rows put", "ls": "tables list", "rm k": "rows remove", "del k": "rows remove",
+		"tables delete t": "tables remove", "tables ls": "tables list", "rows rm t k": "rows remove", "member list": "node list",
 		"member add d": "tidal node add", "cluster status": "`tidal status`", "health": "tidal check",
-		"upgrade": "roll --binary", "audit": "tidal events", "roll --dry-run": "roll plan", "certs list": "certs check",
-		"drain c": "node drain", "restore f": "backup restore", "contexts": "tidal context", "context rm x": "context delete",
+		"upgrade": "roll --binary", "audit": "tidal events", "roll --check": "roll --dry-run", "certs list": "certs check",
+		"drain c": "node drain", "restore f": "backup restore", "contexts": "tidal context", "context rm x": "context remove",
 		"status --context x": "--cluster?", "rows put t n -5": "-- -5",
 	} {
 		if _, hint, _ := strings.Cut(said(t, "tidal "+line, nil), "\nhint: "); !strings.Contains(hint, want) {

@@ -120,7 +120,7 @@ func manDescription(c *cli.Command) string {
 func manOptions(c *cli.Command) string {
 	var b strings.Builder
 	for _, f := range c.VisibleFlags() {
-		names, usage, _ := strings.Cut(f.String(), "\t")
+		names, usage, _ := strings.Cut(flagHelp(f), "\t")
 		fmt.Fprintf(&b, ".TP\n\\fB%s\\fR\n%s\n", roff(names), roff(usage))
 	}
 	return b.String()

@@ -18,6 +18,7 @@ import (
 // page is a page of the docs whose commands run in order in one shell.
 type page struct {
 	name          string
+	sections      []string // headings whose commands run, in this order; none: the whole page
 	before, after string   // commands that make what the page takes for given, and that clean up
 	skip          []string // lines that have one of these; they want a terminal, a host name, hours or what the test itself is
 	instead       []string // old and new, in pairs: what is another's on the page
@@ -27,12 +28,14 @@ type page struct {
 
 func pages() []page {
 	const cluster = "tidal dev --dir ./dev --detach\ntidal tables create orders\n"
+	const stop = "tidal dev stop --dir ./dev\n"
 	return []page{
-		{name: "README.md", skip: []string{"make "}, after: "tidal dev stop --dir ./dev\n", pasted: true, prints: `roll 1 is done: 0 of \d{3,} requests were refused`},
-		{name: "docs/first-five-minutes.md", pasted: true},
+		{name: "README.md", skip: []string{"make "}, pasted: true, prints: `roll 1 is done: 0 of \d{3,} requests were refused`},
+		{name: "docs/start/tutorial.md", pasted: true, prints: `(?s)delete +loans/emma.*my turn.*roll 1 is done: 0 of .*1815`},
 		{
-			name: "docs/certificates.md", before: "tidal certs gen --dir other --cluster other --node x\n",
-			skip: []string{"certs reload", "certs revoke", "certs rotate", "certs verify", "check certs --cluster", "renew --dir certs --cluster"},
+			sections: []string{"Create certificates", "In separate steps", "Expiry", "Renew", "Edit the trust bundle", "Diagnose", "One certificate for each pod"},
+			name:     "docs/reference/certificates.md", before: "tidal certs gen --dir other --cluster other --node x\n",
+			skip: []string{"certs verify", "check certs --cluster", "renew --dir certs --cluster"},
 			instead: []string{
 				"tls.csr --dir", "host/nodes/d/tls.csr --dir",
 				"d797bae9eb5a", `"$(tidal certs bundle show --dir other | awk 'NR == 2 {print $(NF-1)}')"`,
@@ -40,11 +43,16 @@ func pages() []page {
 			},
 		},
 		{
-			name: "docs/operations.md", before: cluster, after: "tidal dev stop --dir ./dev\n",
-			skip: []string{"tidal serve", "tidal debug", "--ttl", "--hold"}, // the last two are other ways of the line before
+			name: "docs/operate/restart.md", sections: []string{"Drain", "Restart one node", "Hand a table over"}, before: cluster, after: stop,
+			skip: []string{"--ttl", "--hold"}, // other ways of the line before
+		},
+		{name: "docs/reference/behaviour.md", sections: []string{"Start"}, before: cluster, after: stop, skip: []string{"tidal serve"}},
+		{
+			name: "docs/reference/data.md", sections: []string{"History tables", "Make a table read-only", "Check that replicas agree"},
+			before: cluster + "tidal tables create books\n", after: stop,
 		},
 		{
-			name: "docs/top.md", before: cluster, after: "tidal dev stop --dir ./dev\n",
+			name: "docs/operate/monitor.md", sections: []string{"Look at a cluster", "In scripts"}, before: cluster, after: stop,
 			instead: []string{"tidal top\n", "tidal top --once\n"},
 		},
 	}
@@ -69,7 +77,7 @@ func TestIntroductoryPagesRunAsPrinted(t *testing.T) {
 			if err := os.Symlink(program, filepath.Join(bin, "tidal")); err != nil {
 				t.Fatal(err)
 			}
-			script := "set -eu\nmake() { test \"$1\" = build; }\n" + p.before + p.runShell(t, readDoc(t, p.name)) + p.after
+			script := "set -eu\nmake() { test \"$1\" = build; }\n" + p.before + p.runShell(t, p.text(t)) + p.after
 			cmd := exec.CommandContext(t.Context(), "bash", "-xc", script)
 			cmd.Dir = dir
 			cmd.Env = append(os.Environ(), "HOME="+dir, "TIDAL_CONFIG=", "TIDAL_CLUSTER=", "KUBECONFIG=")
@@ -108,6 +116,25 @@ func guardOtherClusters(t *testing.T, home string) {
 			t.Errorf("the user's contexts became %q: %v", now, err)
 		}
 	})
+}
+
+// text returns the page, or its sections without their subsections.
+func (p *page) text(t *testing.T) string {
+	t.Helper()
+	whole := readDoc(t, p.name)
+	if p.sections == nil {
+		return whole
+	}
+	var b strings.Builder
+	for _, heading := range p.sections {
+		_, section, found := strings.Cut(whole, "# "+heading+"\n")
+		if !found {
+			t.Fatalf("%s has no heading %q", p.name, heading)
+		}
+		section, _, _ = strings.Cut(section, "\n##")
+		b.WriteString(section + "\n")
+	}
+	return b.String()
 }
 
 // runShell returns the commands of a page: lines that begin with $ on pages with output, or

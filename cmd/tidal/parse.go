@@ -161,9 +161,6 @@ func (l *commandLine) words(app *cli.App) []string {
 	for _, c := range l.path {
 		out = append(out, c.Name)
 	}
-	if l.help {
-		return append(out, "--help")
-	}
 	out = append(out, l.flags...)
 	if len(l.args) > 0 {
 		out = append(append(out, "--"), l.args...)

@@ -166,3 +166,28 @@ func submatches(pattern, text string) []string {
 	}
 	return all
 }
+
+// Hints, comments and the files that tidal ships name pages by their paths.
+func TestPagesThatOtherFilesNameExist(t *testing.T) {
+	named := regexp.MustCompile(`\bdocs/[a-z0-9/-]+\.md`)
+	for path, text := range projectFiles(t, "") {
+		for _, page := range named.FindAllString(text, -1) {
+			if _, err := os.Stat(filepath.Join(root, page)); err != nil {
+				t.Errorf("%s names %s, which does not exist", path, page)
+			}
+		}
+	}
+}
+
+func TestPagesOutsideTheReferenceStayShort(t *testing.T) {
+	const most = 25_000
+	words := 0
+	for path, text := range projectFiles(t, ".md") {
+		if strings.HasPrefix(path, "docs/") && !strings.HasPrefix(path, "docs/reference/") && !strings.HasPrefix(path, "docs/adr/") {
+			words += len(strings.Fields(text))
+		}
+	}
+	if words > most {
+		t.Errorf("the pages outside the reference have %d words, and the limit is %d: move details to the reference", words, most)
+	}
+}

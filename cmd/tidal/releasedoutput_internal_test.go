@@ -93,7 +93,7 @@ func outputToday(t *testing.T) releasedFacts {
 	t.Helper()
 	p, o := readProgram(t), releasedFacts{}
 	actions := p.actions()
-	eachCommand(func(called string, c *cli.Command) {
+	eachCommandName(func(called string, c *cli.Command) {
 		if c.Action == nil || !slices.Contains(shell.FlagNames(c.Flags), "output") {
 			return
 		}

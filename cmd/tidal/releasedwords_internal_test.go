@@ -18,9 +18,18 @@ import (
 
 // commandsToday has every command and flag with its other names, the hidden ones too:
 // installed scripts for completion call them.
+// eachCommandName is eachCommand, also under the superseded names.
+func eachCommandName(f func(called string, c *cli.Command)) {
+	eachCommand(func(called string, c *cli.Command) {
+		for _, name := range c.Names() {
+			f(strings.TrimSuffix(called, c.Name)+name, c)
+		}
+	})
+}
+
 func commandsToday(*testing.T) releasedFacts {
 	o := releasedFacts{}
-	eachCommand(func(called string, c *cli.Command) {
+	eachCommandName(func(called string, c *cli.Command) {
 		path := "tidal " + called
 		o[path] = []string{"command"}
 		for _, alias := range c.Aliases {
@@ -125,11 +134,11 @@ func errorCodesToday(*testing.T) releasedFacts {
 	return o
 }
 
-// metricsToday reads docs/metrics.md, which a test of the node compares with the real metrics.
+// metricsToday reads docs/reference/monitoring.md, which a test of the node compares with the real metrics.
 func metricsToday(t *testing.T) releasedFacts {
 	t.Helper()
 	o := releasedFacts{}
-	for _, row := range cells(readDoc(t, "docs/metrics.md"), "`tidal_\\w+`") {
+	for _, row := range cells(readDoc(t, "docs/reference/monitoring.md"), "`tidal_\\w+`") {
 		facts := []string{row[1]}
 		for label := range strings.SplitSeq(strings.ReplaceAll(row[2], "`", ""), ", ") {
 			if label != "" {

@@ -71,14 +71,25 @@ func (a *app) runLine(ctx context.Context, args []string) error {
 	for _, flag := range l.repeatedFlags() {
 		a.Notef("warning: %s is given more than once, and only its last value counts", flag)
 	}
-	err = root.RunContext(ctx, l.words(root))
-	if err == nil && (l.help || len(l.path) == 0) {
-		return writeExamples(a.Stdout, l.called(root.Name))
+	if l.help || len(l.path) == 0 {
+		return a.writeHelp(root, &l)
 	}
+	err = root.RunContext(ctx, l.words(root))
 	if _, file := errors.AsType[*fs.PathError](err); !file && shell.CodeOf(err) == shell.ExitUsage && shell.HintOf(err) == "" {
 		err = shell.WithHint(err, "`"+l.called(root.Name)+" --help` shows the usage")
 	}
 	return err
+}
+
+func (a *app) writeHelp(root *cli.App, l *commandLine) error {
+	c, called := rootCommand(root), l.called(root.Name)
+	if len(l.path) > 0 {
+		c = l.path[len(l.path)-1]
+	}
+	if _, err := io.WriteString(a.Stdout, helpOf(called, c)); err != nil {
+		return err
+	}
+	return writeExamples(a.Stdout, called)
 }
 
 // root returns the tree of commands.
@@ -86,7 +97,7 @@ func (a *app) root() *cli.App {
 	return &cli.App{
 		Name:                      "tidal",
 		HelpName:                  "tidal",
-		Usage:                     "a replicated table store that refuses nothing while it is restarted, rolled, scaled or re-certified",
+		Usage:                     "a replicated key-value store that refuses nothing while it is restarted, rolled, scaled or re-certified",
 		UsageText:                 "tidal COMMAND [flags] [arguments]",
 		HideVersion:               true,
 		HideHelpCommand:           true,

@@ -76,7 +76,11 @@ func TestParseFindsCommandOrExplainsError(t *testing.T) {
 				}
 				return
 			}
-			if got := strings.Join(l.words(root), " "); got != tt.want {
+			got := strings.Join(l.words(root), " ")
+			if l.help {
+				got = l.called(root.Name) + " --help"
+			}
+			if got != tt.want {
 				t.Errorf("got  %s\nwant %s", got, tt.want)
 			}
 		})

@@ -1,4 +1,4 @@
-"""Runs the recipes of docs/application.md, which need the history table app.
+"""Runs the recipes of docs/develop/application.md, which need the history table app.
 
     python3 app.py -certs dev/certs -endpoints https://127.0.0.1:8433 config|leader|session|worker NAME
 """

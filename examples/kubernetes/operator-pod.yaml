@@ -1,5 +1,5 @@
 # Runs one command inside the cluster. It needs the chart's operatorAccount and the Secret tidal-admin:
-# see docs/kubernetes.md. Set the image, and the command in args.
+# see docs/deploy/kubernetes.md. Set the image, and the command in args.
 apiVersion: v1
 kind: ConfigMap
 metadata: {name: tidal-operator, namespace: tidal}

@@ -1,4 +1,4 @@
-# An application with tidal proxy beside it, at 127.0.0.1:2379. It needs the Secret billing-tidal: see docs/proxy.md.
+# An application with tidal proxy beside it, at 127.0.0.1:2379. It needs the Secret billing-tidal: see docs/develop/connect.md.
 # Set the image, and replace the container app with your own.
 apiVersion: v1
 kind: Pod

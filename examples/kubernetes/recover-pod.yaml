@@ -1,4 +1,4 @@
-# Runs `tidal cluster recover` on the volume of a surviving pod: see docs/kubernetes.md. Set the image and the claim.
+# Runs `tidal cluster recover` on the volume of a surviving pod: see docs/deploy/kubernetes.md. Set the image and the claim.
 # With --dry-run it prints the report; with --yes in its place it recovers.
 apiVersion: v1
 kind: Pod

@@ -1,4 +1,4 @@
-# Rendered from the chart by `make manifests`. Set the image, and see docs/kubernetes.md for the certificates.
+# Rendered from the chart by `make manifests`. Set the image, and see docs/deploy/kubernetes.md for the certificates.
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -205,13 +205,13 @@ spec:
     - expression: variables.checked || object.spec.replicas >= oldObject.spec.replicas
       message: >-
         fewer replicas would stop members of the cluster, and tables could lose their quorum: keep the number,
-        or run `tidal node remove` and follow "Scale down" in docs/kubernetes.md
+        or run `tidal node remove` and follow "Scale down" in docs/deploy/kubernetes.md
     - expression: >-
         variables.checked || !variables.replacesPods ||
         variables.ready == 0 || variables.ready >= oldObject.spec.replicas || variables.stuckAtFirst
       message: >-
         this change would stop a ready pod while another is not ready, and tables could lose their quorum:
-        wait for `tidal wait ready`, or see "A pod is down" in docs/kubernetes.md
+        wait for `tidal wait ready`, or see "A pod is down" in docs/deploy/kubernetes.md
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding

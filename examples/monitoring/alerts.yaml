@@ -1,4 +1,4 @@
-# Each cluster is one job whose name begins with "tidal": see docs/monitoring.md.
+# Each cluster is one job whose name begins with "tidal": see docs/operate/monitor.md.
 groups:
   - name: tidal
     rules:
@@ -23,7 +23,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }} refused requests with {{ $labels.code }}"
-          description: "docs/http-api.md explains the code; `tidal top` shows the recent events."
+          description: "docs/reference/http-api.md explains the code; `tidal top` shows the recent events."
 
       - alert: TidalReplicaLag
         expr: max by (job) (tidal_cluster_lag_entries) > 1000
@@ -232,4 +232,4 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Prometheus sees no archive and no scheduled backup of tidal"
-          description: "Start an archive as in docs/backup.md, and scrape it as in docs/monitoring.md."
+          description: "Start an archive as in docs/operate/backup.md, and scrape it as in docs/operate/monitor.md."

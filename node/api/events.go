@@ -48,7 +48,7 @@ const (
 	EventTableFull EventKind = "table-full" // node: Tables, which it owns, have reached their size limits
 )
 
-// EventKinds returns all kinds, in the order of docs/events.md.
+// EventKinds returns all kinds, in the order of docs/reference/monitoring.md.
 func EventKinds() []EventKind {
 	return []EventKind{
 		EventHeartbeat, EventGap, EventLease, EventLeaseEnded, EventDraining, EventUndrained, EventMetaLeader, EventOwner,

@@ -35,7 +35,7 @@ func (c *Cluster) CheckSafe(ctx context.Context, nodes []roll.Node) roll.Check {
 		if err != nil {
 			return roll.Check{
 				Name: "safe", Level: roll.Block, Detail: fmt.Sprintf("node %s may not stop now: %v", nodes[i].ID, err),
-				Hint: "wait until the system has recovered, or repair it; `tidal roll plan` prints the probe",
+				Hint: "wait until the system has recovered, or repair it; `tidal roll --dry-run` prints the probe",
 			}
 		}
 	}

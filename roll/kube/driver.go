@@ -64,7 +64,7 @@ func (d *Driver) CheckPods(ctx context.Context, nodes []roll.Node) roll.Check {
 		if err != nil {
 			return roll.Check{
 				Name: "pods", Level: roll.Block, Detail: fmt.Sprintf("node %s: %v", n.ID, err),
-				Hint: "the driver needs pods of a StatefulSet, and permission to get and delete them: docs/kubernetes.md",
+				Hint: "the driver needs pods of a StatefulSet, and permission to get and delete them: docs/deploy/kubernetes.md",
 			}
 		}
 	}

@@ -26,7 +26,7 @@ tls:
     issuerRef: {} # an issuer that fills in ca.crt; empty: the chart creates a private authority
 
 storage:
-  size: 10Gi # to change it, see "Grow the volumes" in docs/kubernetes.md
+  size: 10Gi # to change it, see "Grow the volumes" in docs/deploy/kubernetes.md
   className: "" # the default class
 
 resources:
@@ -50,7 +50,7 @@ metrics:
   podMonitor: false # for the Prometheus operator
   podMonitorLabels: {} # kube-prometheus-stack selects {release: ITS-RELEASE}
 
-# A Deployment that runs `tidal backup run`; see docs/archive.md.
+# A Deployment that runs `tidal backup run`; see docs/deploy/kubernetes.md.
 archive:
   location: "" # s3://BUCKET/PREFIX, or with claimName a folder below /archive; empty: there is no archive
   recipient: "" # from `tidal backup keygen`

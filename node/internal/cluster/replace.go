@@ -104,8 +104,8 @@ func (md *Metadata) mayReplace(ctx context.Context, node string) error {
 				Code: api.CodeConflict,
 				Message: fmt.Sprintf("the disk of node %s is not to be replaced now: replicas of table %s are moving (%s), "+
 					"and no owner of the table reports its voters%s", node, t.Name, t.Moves(), silent.of(t)),
-				Hint: "start the nodes that hold its replicas, wait until `tidal tables describe " + t.Name + "` shows an owner, and try again; " +
-					"if they are gone for good too, the table is lost: `tidal tables drop " + t.Name + "`",
+				Hint: "start the nodes that hold its replicas, wait until `tidal tables show " + t.Name + "` shows an owner, and try again; " +
+					"if they are gone for good too, the table is lost: `tidal tables remove " + t.Name + "`",
 			}
 		}
 	}

@@ -36,15 +36,16 @@ refuses() {
 	! out=$("${@:2}" 2>&1) && grep -qE -- "$1" <<<"$out" || fail "want a failure with /$1/ from ${*:2}: $out"
 }
 
-# commands PAGE HEADING...: prints the sh blocks under these headings of a page in docs.
+# commands PAGES HEADING...: prints the sh blocks under these headings. PAGES are paths in docs, separated by spaces.
 commands() {
-	local heading
+	local heading pages
+	read -ra pages <<<"$1"
 	for heading in "${@:2}"; do
 		awk -v heading="$heading" '
 			/^```/ { code = ($0 == "```sh"); next }
 			!code && sub(/^#+ /, "") { wanted = ($0 == heading) }
 			code && wanted { print; found = 1 }
-			END { if (!found) print "echo no commands under: " heading "; exit 1" }' "$top/docs/$1"
+			END { if (!found) print "echo no commands under: " heading "; exit 1" }' "${pages[@]/#/$top/docs/}"
 	done
 }
 

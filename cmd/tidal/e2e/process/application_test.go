@@ -128,7 +128,7 @@ func TestApplicationPageShowsTheCodeOfTheExamples(t *testing.T) {
 		return string(text)
 	}
 	sources := map[string]string{"go": read("examples/application/recipes.go"), "python": read("examples/application/app.py")}
-	blocks := regexp.MustCompile("(?s)```(go|python)\n(.*?)```").FindAllStringSubmatch(read("docs/application.md"), -1)
+	blocks := regexp.MustCompile("(?s)```(go|python)\n(.*?)```").FindAllStringSubmatch(read("docs/develop/application.md"), -1)
 	for _, block := range blocks {
 		if !strings.Contains(sources[block[1]], block[2]) {
 			t.Errorf("the example differs from the page's\n%s", block[2])
@@ -264,7 +264,7 @@ func TestCommandsWatchAndChangeAHistoryTable(t *testing.T) {
 	watch.prints(t, "watching table app at version 2-1\n")
 	lease := regexp.MustCompile(`[0-9a-f]{16}`).FindString(c.admin(t, 0, "leases grant app --ttl 1h"))
 	c.admin(t, 0, "rows put app p/a \x1b[2J --lease "+lease)
-	c.admin(t, 0, "leases describe app "+lease, "1h0m0s", "p/a")
+	c.admin(t, 0, "leases show app "+lease, "1h0m0s", "p/a")
 	c.admin(t, 0, "leases renew app "+lease, lease)
 	file := filepath.Join(c.dir, "txn.json")
 	const txn = "\ufeff" + `{"if":[{"key":"p/b","exists":false}],` + "\r\n" + `"then":[{"key":"p/b","value":"1"},{"key":"p/c","value":"2"}]}`
@@ -273,9 +273,9 @@ func TestCommandsWatchAndChangeAHistoryTable(t *testing.T) {
 	}
 	c.admin(t, 0, "rows txn app "+file, `"succeeded": true`)
 	c.admin(t, 7, "rows txn app "+file, `"succeeded": false`)
-	c.admin(t, 0, "leases revoke app "+lease)
-	c.admin(t, 2, "rows delete app --prefix=", "every row")
-	c.admin(t, 0, "rows delete app --prefix p/", "deleted 2 rows")
+	c.admin(t, 0, "leases remove app "+lease)
+	c.admin(t, 2, "rows remove app --prefix=", "every row")
+	c.admin(t, 0, "rows remove app --prefix p/", "deleted 2 rows")
 	c.admin(t, 0, "rows list app --at 2-3 --keys-only", "KEY\np/a\np/b\np/c\n")
 	c.admin(t, 0, "rows list app --at 2-4 --count", "2\n")
 	c.admin(t, 0, "rows put app \xff v -o json", `"key_base64": "/w=="`)
@@ -309,7 +309,7 @@ func TestLockCommandStopsItsCommandWhenTheLockIsLost(t *testing.T) {
 	_ = signalled.cmd.Process.Signal(syscall.SIGTERM)
 	signalled.exits(t, 3)
 	revoked.prints(t, "holds")
-	c.admin(t, 0, "leases revoke app "+strings.Fields(c.admin(t, 0, "leases locks app", "second"))[7])
+	c.admin(t, 0, "leases remove app "+strings.Fields(c.admin(t, 0, "leases locks app", "second"))[7])
 	revoked.exits(t, 11)
 	revoked.prints(t, "stops\ntidal: lock l of table app is lost")
 
@@ -318,7 +318,7 @@ func TestLockCommandStopsItsCommandWhenTheLockIsLost(t *testing.T) {
 	blocked := startBackground(t, c.lockCommand(t, "jobs", "true"))
 	blocked.prints(t, "the row jobs/schedule blocks lock jobs")
 	c.admin(t, 0, "leases locks app", "blocked by the row jobs/schedule")
-	c.admin(t, 0, "rows delete app jobs/schedule")
+	c.admin(t, 0, "rows remove app jobs/schedule")
 	blocked.exits(t, 0)
 
 	// The command and its child ignore SIGTERM, and hold a pipe open for as long as they live.

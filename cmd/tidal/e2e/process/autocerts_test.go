@@ -79,7 +79,7 @@ func TestAutomaticTokenEnrolsOneKeyAndLeavesNoSecretBehind(t *testing.T) {
 	c.admin(t, 7, "certs revoke "+strings.Repeat("1", 16)+sibling[16:], "revoking one revokes its key")
 	second := c.enrol(t, "second")
 	c.admin(t, 0, "certs revoke "+pki.Serial(leafIn(t, second)))
-	c.admin(t, 0, "certs forget client/app", "is revoked")
+	c.admin(t, 0, "certs remove client/app", "is revoked")
 	for _, dir := range []string{app, second} {
 		eventually(t, autoPatience, func() error {
 			_, out := c.tidal(t, "certs", "enrol", "--dir", dir)
@@ -301,7 +301,7 @@ func TestAutomaticRegistryOutlastsReplacementRecoveryAndRestore(t *testing.T) {
 	c := newAutomatic(t, "15s")
 	founders, lost := c.founders(), c.nodes[2]
 	app, gone := c.enrol(t, "app"), c.enrol(t, "gone")
-	c.admin(t, 0, "certs forget client/gone")
+	c.admin(t, 0, "certs remove client/gone")
 	c.dropFiles(t)
 	remove := func(paths ...string) {
 		for _, path := range paths {

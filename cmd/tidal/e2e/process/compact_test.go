@@ -29,7 +29,7 @@ func TestCompactAsksFirstAndCanBeRepeated(t *testing.T) {
 	c.admin(t, 0, "tables compact app --yes", "compacted to version 2-4")
 	c.admin(t, 0, "tables compact app --to 2-3 --yes -o json", `"version": "2-4"`)
 	c.admin(t, 1, "rows list app --at 2-3", "compacted")
-	c.admin(t, 0, "tables describe app", "SIZE")
+	c.admin(t, 0, "tables show app", "SIZE")
 }
 
 func TestDeleteByPrefixSaysWhenItNeedsSeveralRequests(t *testing.T) {
@@ -50,16 +50,16 @@ func TestDeleteByPrefixSaysWhenItNeedsSeveralRequests(t *testing.T) {
 	c.admin(t, 0, "tables create plain")
 	load("plain", "a/", 2)
 	load("plain", "b/", api.MaxChanges+1)
-	if out := c.admin(t, 0, "rows delete plain --prefix a/", "deleted 2 rows"); strings.Contains(out, "atomic") {
+	if out := c.admin(t, 0, "rows remove plain --prefix a/", "deleted 2 rows"); strings.Contains(out, "atomic") {
 		t.Errorf("one request suffices, and the command says %q", out)
 	}
-	c.admin(t, 1, "rows delete plain --prefix b/ --idempotency-key once", "without --idempotency-key")
-	c.admin(t, 0, "rows delete plain --prefix b/", "not atomic", "10000 rows deleted so far", "deleted 10001 rows")
+	c.admin(t, 1, "rows remove plain --prefix b/ --idempotency-key once", "without --idempotency-key")
+	c.admin(t, 0, "rows remove plain --prefix b/", "not atomic", "10000 rows deleted so far", "deleted 10001 rows")
 
 	c.admin(t, 0, "tables create app --history 1h")
 	load("app", "a/\xff", 50_001)
 	load("app", "b/", 1)
-	if out := c.admin(t, 0, "rows delete app --prefix a/", "deleted 50001 rows"); strings.Contains(out, "atomic") {
+	if out := c.admin(t, 0, "rows remove app --prefix a/", "deleted 50001 rows"); strings.Contains(out, "atomic") {
 		t.Errorf("one range delete suffices, and the command says %q", out)
 	}
 	c.admin(t, 0, "rows list app --keys-only", "KEY\nb/0\n")

@@ -50,7 +50,7 @@ func TestFarNodesReadAndRenewWithFewRoundTrips(t *testing.T) {
 	c := newCluster(t, clusterOptions{zones: []string{farZone, farZone, farZone}})
 	c.startAll(t)
 	c.expectOutput(t, 0, "", "tables", "create", "etcd", "--history", "1h")
-	c.admin(t, 0, "tables handover etcd --to n1 --for 10m")
+	c.admin(t, 0, "tables handover etcd --to n1 --ttl 10m")
 	c.gateway(t, 0, "/lease/grant", `{"ID":7,"TTL":600}`)
 	c.putAndRead(t, 0, 0, false)
 	const samples, roundTrip = 11, 2 * farDelay

@@ -15,7 +15,7 @@ import (
 	"tidal/node/client"
 )
 
-// drill runs the commands of docs/backup.md on a cluster. The harness stands in for systemd,
+// drill runs the commands of docs/reference/data.md on a cluster. The harness stands in for systemd,
 // and the page's nodes, paths and addresses are replaced by the test's.
 type drill struct {
 	*cluster
@@ -29,7 +29,7 @@ func TestDrillsRunAsPrinted(t *testing.T) {
 	for name, run := range map[string]func(d *drill){
 		"one disk": func(d *drill) {
 			d.destroyDisks(d.t, d.nodes[2])
-			d.expectText(d.followPage("members.md", "Replace a disk", 0, 1), "its old data directory can be emptied")
+			d.expectText(d.followPage("operate/scale.md", "Replace a disk", 0, 1), "its old data directory can be emptied")
 		},
 		"two disks": func(d *drill) {
 			d.destroyDisks(d.t, d.nodes[1:]...)
@@ -39,11 +39,11 @@ func TestDrillsRunAsPrinted(t *testing.T) {
 		},
 		"snapshots": (*drill).snapshots,
 		"everything": func(d *drill) {
-			d.follow("Create a backup", 0)
+			d.followPage("operate/backup.md", "Create a backup", 0)
 			d.follow("Incremental backups", 0)
 			d.destroyDisks(d.t, d.nodes...)
 			d.follow("Everything is lost", 0)
-			d.follow("Restore", 0)
+			d.followPage("operate/backup.md", "Restore", 0)
 			d.follow("Schedule", 0)
 			out := d.follow("File format", 1)
 			d.expectText(out, `{"key":"row/00000002"`)
@@ -105,7 +105,7 @@ func (d *drill) snapshots() {
 }
 
 func (d *drill) follow(heading string, blocks ...int) string {
-	return d.followPage("backup.md", heading, blocks...)
+	return d.followPage("reference/data.md", heading, blocks...)
 }
 
 // followPage runs code blocks under a heading, by their numbers, and returns their output.

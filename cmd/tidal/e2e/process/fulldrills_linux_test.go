@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// This test runs the commands of docs/troubleshooting.md on file systems that rows have filled.
+// This test runs the commands of docs/repair/troubleshooting.md on file systems that rows have filled.
 func TestDrillsFreeFullDisks(t *testing.T) {
 	onDemand(t, "TIDAL_DRILLS", "drills")
 	t.Run("delete", func(t *testing.T) {
@@ -117,7 +117,7 @@ func (d *drill) expectWritable(node int) {
 
 // troubleshoot runs a code block under a heading, by its number, and returns the output.
 func (d *drill) troubleshoot(heading string, block int) string {
-	page, err := os.ReadFile("../../../../docs/troubleshooting.md")
+	page, err := os.ReadFile("../../../../docs/repair/troubleshooting.md")
 	_, section, found := strings.Cut(string(page), "# "+heading+"\n")
 	if !found {
 		d.t.Fatalf("the page has no heading %q: %v", heading, err)

@@ -77,7 +77,7 @@ func postEtcd(tr *http.Transport, url, body string) ([]byte, error) {
 }
 
 // TestEtcdTakesOurCertificates runs three etcd members on certificates of `certs
-// gen`, with mutual TLS between them and for clients, as docs/certificates.md shows.
+// gen`, with mutual TLS between them and for clients, as docs/reference/certificates.md shows.
 func TestEtcdTakesOurCertificates(t *testing.T) {
 	bin := foreign(t, "etcd")
 	dir, client := genCerts(t)

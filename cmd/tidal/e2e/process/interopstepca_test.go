@@ -84,7 +84,7 @@ func (s *stepCA) enrol(t *testing.T, f pki.Files, name string, sans ...string) {
 	launchForeign(t, line[0], line[1:]...)
 }
 
-// TestClusterRunsOnStepCACertificatesThroughRenewals follows docs/own-authority.md.
+// TestClusterRunsOnStepCACertificatesThroughRenewals follows docs/reference/certificates.md.
 func TestClusterRunsOnStepCACertificatesThroughRenewals(t *testing.T) {
 	const renewals = 4
 	ca := startStepCA(t)

@@ -13,7 +13,7 @@ import (
 	"tidal/node/client"
 )
 
-// The limits of docs/history.md.
+// The limits of docs/reference/limits.md.
 const (
 	mostRows    = 50_000 // that one write changes or compares, and of one lease
 	mostOps     = 128

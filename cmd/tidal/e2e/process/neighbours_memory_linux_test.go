@@ -19,7 +19,7 @@ const fatalMemory = 2 << 30
 // manualMemoryBound returns the resident bytes that the manual allows a node.
 func manualMemoryBound(t *testing.T) int {
 	t.Helper()
-	page, err := os.ReadFile("../../../../docs/sizing.md")
+	page, err := os.ReadFile("../../../../docs/deploy/plan.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -27,7 +27,7 @@ func manualMemoryBound(t *testing.T) int {
 	section, _, _ = strings.Cut(section, "\n## ")
 	match := regexp.MustCompile(`(?:about|below) ([0-9.]+) GiB`).FindStringSubmatch(section)
 	if match == nil {
-		t.Fatal(`docs/sizing.md states no bound under "Memory and CPU"`)
+		t.Fatal(`docs/deploy/plan.md states no bound under "Memory and CPU"`)
 	}
 	gibibytes, err := strconv.ParseFloat(match[1], 64)
 	if err != nil {

@@ -14,7 +14,7 @@ import (
 
 const (
 	overloadFactor = 5
-	overloadMemory = 1229 << 20 // peak resident bytes of a node: see docs/sizing.md
+	overloadMemory = 1229 << 20 // peak resident bytes of a node: see docs/deploy/plan.md
 	recoveryTime   = 10 * time.Second
 )
 

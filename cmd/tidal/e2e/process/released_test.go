@@ -194,7 +194,7 @@ func (c *cluster) useHistory(t *testing.T) {
 	c.callGateway(t, "kv/compaction", fmt.Sprintf(`{"revision":%d}`, c.etcdRevision(t)-1))
 	c.callGateway(t, "lease/grant", fmt.Sprintf(`{"ID":%d,"TTL":86400}`, releasedLease))
 	for _, line := range []string{
-		"rows put etcd replaced after", "rows delete etcd deleted", "rows put etcd large " + strings.Repeat("apart", 100),
+		"rows put etcd replaced after", "rows remove etcd deleted", "rows put etcd large " + strings.Repeat("apart", 100),
 		"rows put etcd expiring value --ttl 48h", "rows put etcd leased value --lease " + releasedLease.String(),
 		"access grant billing --table etcd --role writer --etcd", "access grant billing --table rows --role reader",
 		"access revoke shut-out --all",

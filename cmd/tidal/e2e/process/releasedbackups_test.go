@@ -113,7 +113,7 @@ func (c *cluster) recordBackups(t *testing.T) {
 	}
 	for _, line := range []string{
 		"tables create renewed", "rows put renewed new value", "tables create later", "rows put later key value",
-		"rows put rows k04 changed", "rows put rows added value", "rows put etcd counted 4", "rows delete etcd large",
+		"rows put rows k04 changed", "rows put rows added value", "rows put etcd counted 4", "rows remove etcd large",
 		"access grant reports --table later --role reader", "backup create " + incremental + " --since " + full,
 	} {
 		c.admin(t, 0, line)

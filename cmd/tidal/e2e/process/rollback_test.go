@@ -15,7 +15,7 @@ import (
 	"tidal/node/api"
 )
 
-// cancelledFlush ends release 0.1.0 if a snapshot arrives during a flush. docs/upgrade.md tells operators to start it again.
+// cancelledFlush ends release 0.1.0 if a snapshot arrives during a flush. docs/operate/upgrade.md tells operators to start it again.
 const cancelledFlush = "compaction cancelled by a concurrent operation"
 
 // This test upgrades a cluster of each release whose binary UPGRADE_FROM lists, and rolls it back. A node

@@ -52,7 +52,7 @@ func TestOperatorConfinesLimitsAndAuditsTenants(t *testing.T) {
 		}
 		return nil
 	})
-	c.admin(t, 0, "tables drop own --yes")
+	c.admin(t, 0, "tables remove own --yes")
 	c.admin(t, 0, "events --table own", "client admin: DELETE /v1/tables/own", "table own dropped", "is at its size limit")
 	c.admin(t, 0, "events --kind forbidden --client late", "client late was denied GET")
 }

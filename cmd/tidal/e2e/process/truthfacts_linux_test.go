@@ -96,7 +96,7 @@ func (f *facts) compare(t *testing.T) error {
 	t.Helper()
 	checks := map[string]func(printed) error{
 		"status -o json": f.status, "top -o json": f.top, "node list -o json": f.nodeList,
-		"tables list -o json": f.tableList, "tables describe t0 -o json": f.describe,
+		"tables list -o json": f.tableList, "tables show t0 -o json": f.describe,
 		"roll plan":               f.plan,
 		"check":                   func(p printed) error { return f.blames(p, 10) },
 		"check --min-ready 3":     func(p printed) error { return f.blames(p, 10) },

@@ -1,5 +1,5 @@
 // Package archive copies a cluster into a bucket continuously, and reads the cluster of any moment back from there.
-// docs/archive.md specifies the format, and DESIGN.md has the reasons.
+// docs/operate/backup.md specifies the format, and DESIGN.md has the reasons.
 //
 // An archive consists of runs. A run has a base, which is an ordinary backup, and then segments with the changes of the
 // history tables. One process writes a run, and no object is ever replaced.

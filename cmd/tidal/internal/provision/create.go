@@ -125,7 +125,7 @@ func (cr *creation) chooseContext() error {
 	}
 	if old.CA != admin.CA || !slices.ContainsFunc(old.Endpoints, func(e string) bool { return slices.Contains(cr.context.Endpoints, e) }) {
 		return shell.WithHint(shell.WithCode(shell.ExitRefused, fmt.Errorf("context %s exists in %s, for other machines or another authority", cr.name, cr.contexts)),
-			"choose another name, or run `tidal context delete "+cr.name+"`")
+			"choose another name, or run `tidal context remove "+cr.name+"`")
 	}
 	cr.context.ClusterID, cr.context.KubeContext = old.ClusterID, old.KubeContext
 	return nil

@@ -125,7 +125,7 @@ func parseHost(id string, names []string) (*host, error) {
 		case i == 0 && strings.HasPrefix(name.DNS, "*"):
 			return nil, shell.Usagef("%q is a wildcard, which nobody can dial", text)
 		case i == 0 && name.IP.Is6():
-			return nil, shell.WithHint(shell.Usagef("%s is an IPv6 address, and the package's tidal.socket listens on IPv4", text), "set the node up by hand: see docs/install-server.md")
+			return nil, shell.WithHint(shell.Usagef("%s is an IPv6 address, and the package's tidal.socket listens on IPv4", text), "set the node up by hand: see docs/reference/configuration.md")
 		case !slices.Contains(h.names, name.String()):
 			h.names = append(h.names, name.String())
 		}

@@ -101,7 +101,7 @@ func parseFacts(output string) (f facts, _ error) {
 	has := func(name string) bool { _, ok := found[name]; return ok }
 	if !has("release") {
 		return f, shell.WithHint(errors.New("the package is not installed: the command tidal, its user or its systemd unit is missing"),
-			"install the package on every machine first: see docs/install-server.md")
+			"install the package on every machine first: see docs/deploy/servers.md")
 	}
 	if err := json.Unmarshal([]byte(found["release"]), &f.release); err != nil {
 		return f, fmt.Errorf("read the output of tidal version: %w", err)

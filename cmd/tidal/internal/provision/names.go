@@ -102,7 +102,7 @@ func (cr *creation) refuseMissingNames(h *host) error {
 	for _, name := range h.names {
 		if c.VerifyHostname(name) != nil && !slices.Contains(c.DNSNames, name) {
 			return shell.WithHint(shell.WithCode(shell.ExitRefused, fmt.Errorf("%s: the node has run, and its certificate lacks the name %s", h, name)),
-				"docs/load-balancer.md adds a name to certificates in files")
+				"docs/deploy/servers.md adds a name to certificates in files")
 		}
 	}
 	return nil

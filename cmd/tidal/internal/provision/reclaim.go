@@ -68,7 +68,7 @@ func (cr *creation) readRoots(ctx context.Context) (roots []*x509.Certificate, _
 		}
 		found := authority.ParseCerts(certrules.DecodePEM([]byte(text)))
 		if len(found) == 0 {
-			return shell.WithHint(shell.WithCode(shell.ExitRefused, fmt.Errorf("%s: the node has no automatic certificate", h)), "docs/certificates.md replaces a lost authority of certificates in files")
+			return shell.WithHint(shell.WithCode(shell.ExitRefused, fmt.Errorf("%s: the node has no automatic certificate", h)), "docs/reference/certificates.md replaces a lost authority of certificates in files")
 		}
 		reading.Lock()
 		defer reading.Unlock()

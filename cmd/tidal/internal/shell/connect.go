@@ -106,7 +106,7 @@ func (t Target) ConnectWith(o client.Options) (*client.Client, error) {
 		pair, err := pki.LoadClient(t.Files(), time.Now())
 		if t.Name != "" && errors.Is(err, fs.ErrNotExist) {
 			return nil, WithHint(fmt.Errorf("context %s: %w", t.Name, err),
-				"if that cluster is gone, `tidal context delete "+t.Name+"`; `tidal context list` shows the others")
+				"if that cluster is gone, `tidal context remove "+t.Name+"`; `tidal context list` shows the others")
 		}
 		if err != nil {
 			return nil, err

@@ -16,7 +16,7 @@ import (
 )
 
 // ExitCode is the exit status of the process. The numbers are part of the command line's contract;
-// docs/exit-codes.md lists them and a test compares the two.
+// docs/reference/commands.md lists them and a test compares the two.
 type ExitCode int
 
 // The exit codes.
@@ -37,7 +37,7 @@ const (
 	ExitInterrupted ExitCode = 130 // stopped by a signal
 )
 
-// ExitMeaning pairs a code with the words that docs/exit-codes.md uses for it.
+// ExitMeaning pairs a code with the words that docs/reference/commands.md uses for it.
 type ExitMeaning struct {
 	Code    ExitCode
 	Meaning string

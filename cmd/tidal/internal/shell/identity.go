@@ -37,7 +37,7 @@ func changedHint(e *client.ChangedClusterError) string {
 		return "`tidal context show` prints the expected id; stop the nodes that founded another cluster, or correct the context"
 	}
 	return "stop the nodes of the wrong cluster. To use the former one, make " + e.Member +
-		" an endpoint of the context in their place; to use the new one, run `tidal context forget`"
+		" an endpoint of the context in their place; to use the new one, run `tidal context reset`"
 }
 
 // RefuseEmptyStranger makes a backup fail if its context leads to a cluster without tables that may have taken the
@@ -79,5 +79,5 @@ func (t Target) checkNotEmpty(ctx context.Context) error {
 			fmt.Sprintf("if it is, add cluster_id = %q to the context", s.ClusterID))
 	}
 	return WithHint(WithCode(ExitRefused, fmt.Errorf("the backup is empty, and the cluster id has changed from %s to %s", known.Former[len(known.Former)-1].Cluster, s.ClusterID)),
-		"if this is the right cluster, run `tidal context forget "+t.Name+"`")
+		"if this is the right cluster, run `tidal context reset "+t.Name+"`")
 }

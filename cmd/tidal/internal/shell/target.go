@@ -25,16 +25,15 @@ type Target struct {
 	ClusterContext
 }
 
-// String returns the name and the endpoints or nodes of the target.
+// String returns the name of the target, or else its first endpoint. Another system's cluster also has its nodes.
 func (t Target) String() string {
-	at := strings.Join(t.Endpoints, ", ")
 	if t.Kind == roll.KindGeneric {
 		return fmt.Sprintf("%s (%s: %s)", t.Name, t.Kind, strings.Join(slices.Sorted(maps.Keys(t.Nodes)), ", "))
 	}
-	if t.Name == "" {
-		return at
+	if t.Name == "" && len(t.Endpoints) > 0 {
+		return t.Endpoints[0]
 	}
-	return fmt.Sprintf("%s (%s)", t.Name, at)
+	return t.Name
 }
 
 // ConnectFlags returns the flags that select a cluster.

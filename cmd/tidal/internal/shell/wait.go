@@ -84,3 +84,23 @@ func WaitFor(ctx context.Context, timeout, every time.Duration, f func(context.C
 func CopyTimeoutFlag() cli.Flag {
 	return TimeoutFlag("time limit for the moves", time.Hour)
 }
+
+// WaitFlag returns --wait, for a command whose work goes on in the cluster. until completes "return when". Released
+// commands differ in their defaults, so each also takes NoWaitFlag.
+func WaitFlag(byDefault bool, until string) cli.Flag {
+	return &cli.BoolFlag{Name: "wait", Usage: "return when " + until, Value: byDefault}
+}
+
+// NoWaitFlag returns --no-wait.
+func NoWaitFlag() cli.Flag {
+	excludesWait := func(c *cli.Context, noWait bool) error {
+		if noWait && c.IsSet("wait") && c.Bool("wait") {
+			return Usagef("--wait and --no-wait exclude each other")
+		}
+		return nil
+	}
+	return &cli.BoolFlag{Name: "no-wait", Usage: "return once the work has started", DisableDefaultText: true, Action: excludesWait}
+}
+
+// Waits reports whether a command with WaitFlag waits.
+func Waits(c *cli.Context) bool { return c.Bool("wait") && !c.Bool("no-wait") }

@@ -46,10 +46,10 @@ pod template. Without a connection to the cluster, as in `helm template`, it fin
 {{- end }}
 
 {{- if $members }}
-  {{- fail (printf "replicas=%d would stop members of the cluster, and tables could lose their quorum: run `tidal node remove %s` first and let those pods exit, or set replicas=%d. See \"Scale down\" in docs/kubernetes.md" $replicas (join " " $members) $count) }}
+  {{- fail (printf "replicas=%d would stop members of the cluster, and tables could lose their quorum: run `tidal node remove %s` first and let those pods exit, or set replicas=%d. See \"Scale down\" in docs/deploy/kubernetes.md" $replicas (join " " $members) $count) }}
 {{- end }}
 {{- $unchanged := and (eq (dig "metadata" "annotations" "checksum/pod" "" .live) .checksum) (eq (dig "spec" "updateStrategy" "type" "" .live) "RollingUpdate") }}
 {{- if and $exposed (eq $root.Values.updateStrategy "RollingUpdate") (not $unchanged) }}
-  {{- fail (printf "this upgrade would stop a ready pod while %s is not ready, and tables could lose their quorum: wait for `tidal wait ready`. If the upgrade is the repair, see \"A pod is down\" in docs/kubernetes.md" $exposed) }}
+  {{- fail (printf "this upgrade would stop a ready pod while %s is not ready, and tables could lose their quorum: wait for `tidal wait ready`. If the upgrade is the repair, see \"A pod is down\" in docs/deploy/kubernetes.md" $exposed) }}
 {{- end }}
 {{- end }}

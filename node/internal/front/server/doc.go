@@ -1,4 +1,4 @@
-// Package server implements the HTTP API of docs/http-api.md and http-admin.md. It parses requests into the types of
+// Package server implements the HTTP API of docs/reference/http-api.md. It parses requests into the types of
 // node/api, calls the backends in Options, and writes the responses. routes.go lists all
 // endpoints.
 //

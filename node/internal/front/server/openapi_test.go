@@ -325,7 +325,7 @@ func document(t *testing.T) []byte {
 		"openapi": "3.1.0",
 		"info": object{
 			"title": "tidal", "version": "v1",
-			"description": "The HTTP API of a node; http-api.md is the manual. Any node takes any request. Answers may get more fields, and codes are only ever added.",
+			"description": "The HTTP API of a node; reference/http-api.md is the manual. Any node takes any request. Answers may get more fields, and codes are only ever added.",
 		},
 		"servers":    []object{{"url": "https://localhost:8433"}},
 		"security":   []object{{"certificate": []string{}}},

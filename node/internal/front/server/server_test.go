@@ -273,13 +273,9 @@ func TestActivityCountsRequestsButNotPolls(t *testing.T) {
 
 // This test compares the two pages of the HTTP API with the routes, the codes and the headers.
 func TestDocsMatchRoutesCodesAndHeaders(t *testing.T) {
-	var raw []byte
-	for _, page := range []string{"http-api.md", "http-admin.md"} {
-		text, err := os.ReadFile("../../../../docs/" + page)
-		if err != nil {
-			t.Fatal(err)
-		}
-		raw = append(raw, text...)
+	raw, err := os.ReadFile("../../../../docs/reference/http-api.md")
+	if err != nil {
+		t.Fatal(err)
 	}
 	var routes, codes []string
 	for line := range strings.Lines(string(raw)) {

@@ -189,7 +189,7 @@ func (r *replica) noRoomError(op api.Op, g mvcc.Growth, d disk) error {
 	case isTooLarge(g, d) && op == api.OpRevoke:
 		e.Code, e.Hint = api.CodeTooLarge, "delete the lease's rows first, in several requests"
 	case isTooLarge(g, d):
-		e.Code, e.Hint = api.CodeTooLarge, "change fewer rows in one request, as `tidal rows delete --prefix` and `tidal rows load` do"
+		e.Code, e.Hint = api.CodeTooLarge, "change fewer rows in one request, as `tidal rows remove --prefix` and `tidal rows load` do"
 	case g.Bytes > d.headroom:
 		e.Code, e.RetryAfter = api.CodeDiskFull, 5*time.Second
 		e.Hint = "free the rows that are deleted so far with " + r.compactHint() + ", drop a table or enlarge the disk; then repeat the request"

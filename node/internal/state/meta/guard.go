@@ -100,7 +100,7 @@ func (v *View) whyNoToken(node string) string {
 	case len(signers) == 1 && signers[0] == node:
 		return noIssuerWithout(signers)
 	case node == "" && v.countRevoked(true) >= maxFading:
-		return fmt.Sprintf("%d keys of clients were revoked within their lifetime, which is the limit: wait until they end, and give short-lived clients a shorter --life", maxFading)
+		return fmt.Sprintf("%d keys of clients were revoked within their lifetime, which is the limit: wait until they end, and give short-lived clients a shorter --cert-ttl", maxFading)
 	}
 	return ""
 }

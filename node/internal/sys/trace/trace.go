@@ -11,7 +11,7 @@ import (
 // Stage is a step or a wait of a request. The numbers are on the wire: append only.
 type Stage uint8
 
-// The stages. docs/slow.md explains them to operators.
+// The stages. docs/operate/monitor.md explains them to operators.
 const (
 	Receive   Stage = iota // the request arrives and is decoded
 	Queue                  // the node is overloaded

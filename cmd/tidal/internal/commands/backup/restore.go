@@ -226,7 +226,7 @@ func renameSources(c *cli.Context, sources []backup.Source) error {
 func restoreError(err error, again string) error {
 	switch {
 	case errors.Is(err, backup.ErrOccupied):
-		return shell.WithHint(shell.WithCode(shell.ExitRefused, err), "restore it under another name with --table and --as, leave it out with --exclude, or drop it first with `tidal tables drop`")
+		return shell.WithHint(shell.WithCode(shell.ExitRefused, err), "restore it under another name with --table and --as, leave it out with --exclude, or drop it first with `tidal tables remove`")
 	case errors.Is(err, backup.ErrLevel):
 		return shell.WithHint(shell.WithCode(shell.ExitRefused, err), "upgrade all nodes and run `tidal cluster finalize` (it cannot be undone), or leave them out with --exclude and --no-grants")
 	case api.CodeOf(err) == api.CodeNotEnoughNodes:

@@ -32,7 +32,7 @@ func Command(sh shell.App) *cli.Command {
 	return &cli.Command{
 		Name:      "bench",
 		Usage:     "measure a cluster's throughput, latency and failures under load",
-		UsageText: "tidal bench [--clients N] [--reads PERCENT] [--rate N] [--for DURATION]",
+		UsageText: "tidal bench [--clients N] [--reads PERCENT] [--rate N] [--duration DURATION]",
 		Description: "Creates its own tables and drops them at the end. Each client sends one request at a time, to the\n" +
 			"context's nodes in turn. Failed requests are counted by reason, and never retried.\n" +
 			"Without --rate, a client sends its next request as soon as it has an answer. With --rate, requests are\n" +
@@ -48,7 +48,7 @@ func Command(sh shell.App) *cli.Command {
 			&cli.IntFlag{Name: "keys", Usage: "use `N` rows in total; each request picks one at random", Value: 10_000},
 			&cli.StringFlag{Name: "size", Usage: "`SIZE` of a value, such as 128 or 4KiB", Value: "128"},
 			&cli.Float64Flag{Name: "rate", Usage: "send `N` requests a second in total", DefaultText: "unlimited"},
-			&cli.StringFlag{Name: "for", Usage: "`DURATION` of the measurement", Value: "10s"},
+			&cli.StringFlag{Name: "duration", Aliases: []string{"for"}, Usage: "`DURATION` of the measurement", Value: "10s"},
 			&cli.StringFlag{Name: "warmup", Usage: "`DURATION` of the load before the measurement", Value: "2s"},
 			&cli.BoolFlag{Name: "direct", Usage: "send each HTTP request to its table's owner, instead of to the nodes in turn"},
 			&cli.BoolFlag{Name: "native", Usage: "use one stream per node, routed to the owners, instead of one HTTP connection per client and node"},
@@ -127,15 +127,15 @@ func benchPlanOf(c *cli.Context) (benchPlan, error) {
 // within reports whether least <= x <= most. It is false for NaN.
 func within(x, least, most float64) bool { return x >= least && x <= most }
 
-// parseTextFlags reads --size, --for, --warmup and --consistency.
+// parseTextFlags reads --size, --duration, --warmup and --consistency.
 func (p *benchPlan) parseTextFlags(c *cli.Context) error {
 	size, err := config.ParseSize(c.String("size"))
 	if err != nil || size > api.MaxValue {
 		return shell.WithHint(shell.Usagef("bench: --size is %q: want 0 to %d bytes", c.String("size"), api.MaxValue), "use a size such as 128 or 4KiB")
 	}
 	p.Size = int(size)
-	for flag, to := range map[string]*time.Duration{"for": &p.length, "warmup": &p.warmup} {
-		if *to, err = duration.Parse(c.String(flag)); err != nil || *to < 0 || (flag == "for" && *to == 0) {
+	for flag, to := range map[string]*time.Duration{"duration": &p.length, "warmup": &p.warmup} {
+		if *to, err = duration.Parse(c.String(flag)); err != nil || *to < 0 || (flag == "duration" && *to == 0) {
 			return shell.BadDuration(c, flag, "a duration above 0; --warmup may be 0s")
 		}
 	}
@@ -215,7 +215,7 @@ func (a *app) benchClean(ctx context.Context, cl *client.Client, b *bench) error
 	for _, name := range b.tables {
 		err := cl.DropTable(ctx, name)
 		if err != nil && api.CodeOf(err) != api.CodeTableNotFound {
-			all = errors.Join(all, shell.WithHint(fmt.Errorf("drop table %s: %w", name, err), "tidal tables drop "+name+" --yes"))
+			all = errors.Join(all, shell.WithHint(fmt.Errorf("drop table %s: %w", name, err), "tidal tables remove "+name+" --yes"))
 		}
 	}
 	return all

@@ -18,11 +18,11 @@ func (a *app) autoCommand() *cli.Command {
 		Subcommands: []*cli.Command{{
 			Name:      "on",
 			Usage:     "change a running cluster from files to automatic certificates",
-			UsageText: "tidal certs auto on [--dir DIR] [--cluster NAME] [--life 30d] [--issuer NODE]",
+			UsageText: "tidal certs auto on [--dir DIR] [--cluster NAME] [--cert-ttl 30d] [--issuer NODE]",
 			Description: "Some nodes create issuer keys, which the root in DIR certifies. Each node keeps its key and its names, and renews its\n" +
 				"certificate by itself from then on. No request is refused, and clients with files keep working. Run it again to change\n" +
 				"the lifetime, or to publish a changed bundle.crt.",
-			Flags: append(shell.ConnectFlags(), dirFlag(), lifeFlag("30d, or as before"), followTimeoutFlag(),
+			Flags: append(shell.ConnectFlags(), authorityFlag(), lifeFlag("30d, or as before"), followTimeoutFlag(),
 				&cli.StringSliceFlag{Name: "issuer", Usage: "make `NODE` an issuer (may be repeated)", DefaultText: "the voters of the metadata"}),
 			Action: a.inClusterDir(a.autoOn),
 		}},

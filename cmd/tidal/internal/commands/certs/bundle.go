@@ -11,22 +11,22 @@ import (
 )
 
 func (a *app) bundleCommand() *cli.Command {
-	flags := []cli.Flag{dirFlag(), shell.OutputFlag()}
+	flags := []cli.Flag{authorityFlag(), shell.OutputFlag()}
 	return &cli.Command{
 		Name:  "bundle",
 		Usage: "manage the authorities that nodes and clients trust",
 		Subcommands: []*cli.Command{
 			{
 				Name: "show", Usage: "list the authorities in the trust bundle, and the certificates that need them",
-				UsageText: "tidal certs bundle show --dir DIR", Flags: flags, Action: inDir(a.bundleShow),
+				UsageText: "tidal certs bundle show [--dir DIR]", Flags: flags, Action: a.inAuthority(a.bundleShow),
 			},
 			{
 				Name: "add", Usage: "add the authorities in a file to the trust bundle",
-				UsageText: "tidal certs bundle add FILE --dir DIR", Flags: flags, Action: inDir(a.bundleAdd),
+				UsageText: "tidal certs bundle add FILE [--dir DIR]", Flags: flags, Action: a.inAuthority(a.bundleAdd),
 			},
 			{
-				Name: "rm", Usage: "remove an authority from the trust bundle, unless certificates in DIR need it",
-				UsageText: "tidal certs bundle rm FINGERPRINT --dir DIR", Flags: flags, Action: inDir(a.bundleRemove),
+				Name: "remove", Aliases: []string{"rm"}, Usage: "remove an authority from the trust bundle, unless certificates in DIR need it",
+				UsageText: "tidal certs bundle remove FINGERPRINT [--dir DIR]", Flags: flags, Action: a.inAuthority(a.bundleRemove),
 			},
 		},
 	}

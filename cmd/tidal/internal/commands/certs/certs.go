@@ -54,6 +54,11 @@ func dirFlag() cli.Flag {
 	return &cli.StringFlag{Name: "dir", Usage: "`DIR` of the certificates, as created by tidal certs gen"}
 }
 
+// authorityFlag returns --dir for a command that finds the authority through the context.
+func authorityFlag() cli.Flag {
+	return &cli.StringFlag{Name: "dir", Usage: "`DIR` of the authority and the certificates", DefaultText: "that of the context's bundle"}
+}
+
 // inDir returns the action of a command that needs --dir.
 func inDir(action func(c *cli.Context, dir string) error) cli.ActionFunc {
 	return func(c *cli.Context) error {
@@ -79,20 +84,33 @@ func (a *app) inClusterDir(action func(c *cli.Context, dir string) error) cli.Ac
 	}
 }
 
-// lifeFlag returns --life, for the commands that sign.
-func lifeFlag(preset string) cli.Flag {
-	return &cli.StringFlag{Name: "life", Usage: "lifetime of the new certificates, a `DURATION` such as 90d or 12h", DefaultText: preset}
+// inAuthority is inDir for a command that works on an authority's files. --dir defaults to the directory of the selected
+// context, whose cluster is then named.
+func (a *app) inAuthority(action func(c *cli.Context, dir string) error) cli.ActionFunc {
+	return func(c *cli.Context) error {
+		t, err := a.Target(c)
+		if c.IsSet("dir") || err != nil || authority.DirectoryOf(t) == "" {
+			return inDir(action)(c)
+		}
+		a.Notef("cluster %s, with the authority in %s", t, authority.DirectoryOf(t))
+		return action(c, authority.DirectoryOf(t))
+	}
 }
 
-// lifeOf returns the value of --life, or 0 if it is not set.
+// lifeFlag returns --cert-ttl, for the commands that sign.
+func lifeFlag(preset string) cli.Flag {
+	return &cli.StringFlag{Name: "cert-ttl", Aliases: []string{"life"}, Usage: "lifetime of the new certificates, a `DURATION` such as 90d or 12h", DefaultText: preset}
+}
+
+// lifeOf returns the value of --cert-ttl, or 0 if it is not set.
 func lifeOf(c *cli.Context) (time.Duration, error) {
-	text := c.String("life")
+	text := c.String("cert-ttl")
 	if text == "" {
 		return 0, nil
 	}
 	d, err := duration.Parse(text)
 	if err != nil || d <= 0 {
-		return 0, shell.BadDuration(c, "life", "a duration above 0")
+		return 0, shell.BadDuration(c, "cert-ttl", "a duration above 0")
 	}
 	return d, nil
 }

@@ -80,8 +80,8 @@ func holderName(id pki.Identity) string {
 
 func (a *app) forgetCommand() *cli.Command {
 	return &cli.Command{
-		Name: "forget", Usage: "revoke enrolled keys and withdraw tokens",
-		UsageText: "tidal certs forget client/NAME|node/ID|ID [--cluster NAME] [--yes]",
+		Name: "remove", Aliases: []string{"forget"}, Usage: "revoke enrolled keys and withdraw tokens",
+		UsageText: "tidal certs remove client/NAME|node/ID|ID [--cluster NAME] [--yes]",
 		Description: "client/NAME selects all keys and tokens of that client; an ID from `tidal certs enrolled` selects one.\n" +
 			"The holder is refused at once, and needs a new token. A node is cut off, and stays a member.",
 		Flags:  append(shell.ConnectFlags(), &cli.BoolFlag{Name: "yes", Usage: "skip the confirmation, which is asked for a node"}),

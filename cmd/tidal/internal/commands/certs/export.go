@@ -14,18 +14,18 @@ func (a *app) exportCommand() *cli.Command {
 		Subcommands: []*cli.Command{{
 			Name:      "k8s",
 			Usage:     "print a Kubernetes secret for all nodes, one node or one client",
-			UsageText: "tidal certs export k8s SECRET --dir DIR [--namespace NS] [--node ID | --client NAME] | kubectl apply -f -",
+			UsageText: "tidal certs export k8s SECRET [--dir DIR] [--namespace NS] [--node ID | --client NAME] | kubectl apply -f -",
 			Description: "With --node or --client, the secret has the type kubernetes.io/tls, with tls.crt, tls.key and ca.crt.\n" +
 				"Otherwise it has bundle.crt, and ID.crt and ID.key for each node, or tls.crt and tls.key for a shared\n" +
 				"certificate.\n" +
 				"The output contains private keys.",
 			Flags: []cli.Flag{
-				dirFlag(),
+				authorityFlag(),
 				&cli.StringFlag{Name: "namespace", Usage: "the secret's namespace `NS`"},
 				&cli.StringFlag{Name: "node", Usage: "export only the node with this `ID`"},
 				&cli.StringFlag{Name: "client", Usage: "export only the client with this `NAME`"},
 			},
-			Action: inDir(a.exportK8s),
+			Action: a.inAuthority(a.exportK8s),
 		}},
 	}
 }

@@ -12,7 +12,7 @@ import (
 func (a *app) issueCommand() *cli.Command {
 	flags := func() []cli.Flag {
 		return []cli.Flag{
-			dirFlag(),
+			authorityFlag(),
 			&cli.BoolFlag{Name: "overwrite", Usage: "replace existing keys and certificates"},
 			lifeFlag("397d"), shell.OutputFlag(),
 		}
@@ -25,16 +25,16 @@ func (a *app) issueCommand() *cli.Command {
 			{
 				Name:      "node",
 				Usage:     "issue node certificates, each for an id with its host names and addresses",
-				UsageText: "tidal certs issue node ID[=NAME-OR-IP,…] … --dir DIR",
+				UsageText: "tidal certs issue node ID[=NAME-OR-IP,…] … [--dir DIR]",
 				Flags:     append(flags(), name),
-				Action:    inDir(a.issueNode),
+				Action:    a.inAuthority(a.issueNode),
 			},
 			{
 				Name:      "client",
 				Usage:     "issue client certificates, each for a name with the role reader, writer or admin",
-				UsageText: "tidal certs issue client NAME=ROLE … --dir DIR",
+				UsageText: "tidal certs issue client NAME=ROLE … [--dir DIR]",
 				Flags:     flags(),
-				Action:    inDir(a.issueClient),
+				Action:    a.inAuthority(a.issueClient),
 			},
 		},
 	}

@@ -24,14 +24,14 @@ func (a *app) issuerCommand() *cli.Command {
 				Name: "add", Usage: "let a node sign certificates", UsageText: "tidal certs issuer add NODE [--dir DIR] [--cluster NAME]",
 				Description: "The node creates an issuer key, and the root in DIR certifies it. The key never leaves the node.\n" +
 					"DIR defaults to the directory of the context's bundle.",
-				Flags: append(shell.ConnectFlags(), dirFlag(), followTimeoutFlag()), Action: a.inClusterDir(a.issuerAdd),
+				Flags: append(shell.ConnectFlags(), authorityFlag(), followTimeoutFlag()), Action: a.inClusterDir(a.issuerAdd),
 			},
 			{
 				Name: "remove", Usage: "stop a node from signing certificates",
 				UsageText: "tidal certs issuer remove NODE [--cluster NAME] [--compromised [--dir DIR] [--yes]]",
 				Description: "The node deletes its issuer key, and all nodes and clients renew elsewhere. The key is revoked when its last\n" +
 					"certificate has expired. --compromised revokes it at once, together with the node's own key, which cuts the node off.",
-				Flags: append(shell.ConnectFlags(), dirFlag(),
+				Flags: append(shell.ConnectFlags(), authorityFlag(),
 					&cli.BoolFlag{Name: "compromised", Usage: "the node's disk was stolen or read"},
 					&cli.BoolFlag{Name: "yes", Usage: "skip the confirmation of --compromised"}),
 				Action: a.issuerRemove,

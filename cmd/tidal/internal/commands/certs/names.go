@@ -30,7 +30,7 @@ func (a *app) namesCommand() *cli.Command {
 				Flags:       flags(), Action: a.changeNames(func(names []string) api.NameChange { return api.NameChange{Add: names} }),
 			},
 			{
-				Name: "rm", Usage: "take a name out of the nodes' certificates", UsageText: "tidal certs names rm NAME-OR-IP … [--node ID] [--cluster NAME]",
+				Name: "remove", Aliases: []string{"rm"}, Usage: "take a name out of the nodes' certificates", UsageText: "tidal certs names remove NAME-OR-IP … [--node ID] [--cluster NAME]",
 				Description: "A node keeps the host of its own address.",
 				Flags:       flags(), Action: a.changeNames(func(names []string) api.NameChange { return api.NameChange{Remove: names} }),
 			},

@@ -21,7 +21,7 @@ func (a *app) renewCommand() *cli.Command {
 			"With --cluster or --endpoint, the nodes get their certificates and the bundle through the API. Otherwise,\n" +
 			"copy the files. Nodes load them without a restart.",
 		Flags: append(shell.ConnectFlags(),
-			dirFlag(),
+			authorityFlag(),
 			&cli.BoolFlag{Name: "all", Usage: "renew the certificates of all nodes and clients, due or not"},
 			&cli.BoolFlag{Name: "rekey", Usage: "also create new private keys"},
 			&cli.BoolFlag{Name: "force", Usage: "deliver the bundle even if it lacks a root that a node trusts"},
@@ -30,7 +30,7 @@ func (a *app) renewCommand() *cli.Command {
 			if namesCluster(c) {
 				return a.inClusterDir(a.renew)(c)
 			}
-			return inDir(a.renew)(c)
+			return a.inAuthority(a.renew)(c)
 		},
 	}
 }

@@ -30,7 +30,7 @@ func (a *app) rotateCommand() *cli.Command {
 			"confirmed it. The nodes get their files through the API, and clients need theirs from DIR. The cluster\n" +
 			"stores the progress: after an interruption, run the command again. DIR defaults to the directory with\n" +
 			"the context's bundle.",
-		Flags: append(shell.ConnectFlags(), dirFlag(), force, timeout,
+		Flags: append(shell.ConnectFlags(), authorityFlag(), force, timeout,
 			&cli.BoolFlag{Name: "dry-run", Usage: "show the phases and current obstacles, and change nothing"},
 			&cli.BoolFlag{Name: "rekey", Usage: "also replace the private keys in DIR and those of the nodes, as after a theft of DIR"},
 			&cli.StringSliceFlag{Name: "allow", Usage: "let the new authority also sign for this `DOMAIN` (may be repeated)"},
@@ -41,12 +41,12 @@ func (a *app) rotateCommand() *cli.Command {
 			{
 				Name: "status", Usage: "show the phase of a rotation and its obstacles",
 				UsageText: "tidal certs rotate status [--dir DIR] [--cluster NAME]",
-				Flags:     append(shell.ConnectFlags(), dirFlag(), shell.OutputFlag()), Action: a.rotating((*rotateRun).status),
+				Flags:     append(shell.ConnectFlags(), authorityFlag(), shell.OutputFlag()), Action: a.rotating((*rotateRun).status),
 			},
 			{
 				Name: "rollback", Usage: "return to the old authority; possible until its root is dropped",
 				UsageText: "tidal certs rotate rollback [--dir DIR] [--cluster NAME]",
-				Flags:     append(shell.ConnectFlags(), dirFlag(), force, timeout, shell.OutputFlag()), Action: a.rotating((*rotateRun).rollback),
+				Flags:     append(shell.ConnectFlags(), authorityFlag(), force, timeout, shell.OutputFlag()), Action: a.rotating((*rotateRun).rollback),
 			},
 		},
 	}

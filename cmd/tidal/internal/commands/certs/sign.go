@@ -13,14 +13,14 @@ func (a *app) signCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "sign",
 		Usage:     "sign a request from tidal certs csr",
-		UsageText: "tidal certs sign FILE.csr --dir DIR (--node ID[=NAME-OR-IP,…] | --client NAME=ROLE)",
+		UsageText: "tidal certs sign FILE.csr [--dir DIR] (--node ID[=NAME-OR-IP,…] | --client NAME=ROLE)",
 		Description: "The identity comes from --node or --client, not from the request. The requested names are checked, and\n" +
 			"limited to those of --node if it lists any. All other contents of the request are ignored.",
 		Flags: append(requestFlags(),
 			&cli.BoolFlag{Name: "overwrite", Usage: "replace an existing certificate"},
 			lifeFlag("397d"), shell.OutputFlag(),
 		),
-		Action: inDir(a.sign),
+		Action: a.inAuthority(a.sign),
 	}
 }
 

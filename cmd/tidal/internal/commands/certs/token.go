@@ -40,9 +40,9 @@ func (a *app) tokenCommand() *cli.Command {
 				Flags: flags(), Action: a.token("ID=HOST", nodeOrder, "tidal join -"),
 			},
 			{
-				Name: "client", Usage: "print a token for `tidal certs enrol`", UsageText: "tidal certs token client NAME=ROLE [--table NAME] [--etcd] [--cluster NAME] [--life 30d]",
+				Name: "client", Usage: "print a token for `tidal certs enrol`", UsageText: "tidal certs token client NAME=ROLE [--table NAME] [--etcd] [--cluster NAME] [--cert-ttl 30d]",
 				Description: "The role is reader or writer: only the operator's authority signs admins. Each instance of an application takes a\n" +
-					"token of its own. Give a long --life to a program that reads its certificate only when it starts. --table grants\n" +
+					"token of its own. Give a long --cert-ttl to a program that reads its certificate only when it starts. --table grants\n" +
 					"the role on a table, as `tidal access grant` does, so the client never reaches another.",
 				Flags: flags(lifeFlag("the cluster's"),
 					&cli.StringSliceFlag{Name: "table", Usage: "confine the client to the table `NAME` (may be repeated)"},

@@ -21,13 +21,14 @@ func (a *app) clusterBalanceCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "balance",
 		Usage:     "show how replicas are spread and which ones move; switch the balancer on or off",
-		UsageText: "tidal cluster balance [on|off|plan] [--repair-after 10m] [--wait] [--timeout 1h]",
-		Description: "The balancer fills new nodes, spreads replicas over nodes and zones, and rebuilds those of dead nodes. `plan` also\n" +
+		UsageText: "tidal cluster balance [on|off] [--dry-run] [--repair-after 10m] [--wait] [--timeout 1h]",
+		Description: "The balancer fills new nodes, spreads replicas over nodes and zones, and rebuilds those of dead nodes. --dry-run also\n" +
 			"lists the moves that it would make, with their reasons, and changes nothing. `off` stops new moves, repairs included;\n" +
 			"removals of nodes and exchanges of metadata voters continue.",
 		Flags: append(shell.ConnectFlags(), shell.OutputFlag(), shell.CopyTimeoutFlag(),
+			&cli.BoolFlag{Name: "dry-run", Usage: "list the moves that the balancer would make, and change nothing"},
 			&cli.StringFlag{Name: "repair-after", Usage: "set the `DURATION` for which a node may be down before its replicas are rebuilt"},
-			&cli.BoolFlag{Name: "wait", Usage: "return when the balancer is not paused and has nothing left to move"}),
+			shell.WaitFlag(false, "the balancer is not paused and has nothing left to move"), shell.NoWaitFlag()),
 		Action: a.clusterBalance,
 	}
 }
@@ -35,7 +36,7 @@ func (a *app) clusterBalanceCommand() *cli.Command {
 // balanceSettings returns the settings that the command line changes.
 func balanceSettings(c *cli.Context) (api.BalanceSettings, error) {
 	s := api.BalanceSettings{RepairAfter: c.String("repair-after")}
-	args, err := shell.Args(c, "[on|off|plan]")
+	args, err := shell.Args(c, "[on|off]")
 	if err != nil {
 		return s, err
 	}
@@ -50,12 +51,16 @@ func balanceSettings(c *cli.Context) (api.BalanceSettings, error) {
 	case args[0] == "on" || args[0] == "off":
 		s.Enabled = new(args[0] == "on")
 	case args[0] != "plan":
-		return s, shell.Usagef("cluster balance: unexpected argument %q: want on, off or plan", args[0])
-	case s.RepairAfter != "":
-		return s, shell.Usagef("cluster balance: plan changes nothing, and takes no --repair-after")
+		return s, shell.Usagef("cluster balance: unexpected argument %q: want on or off", args[0])
+	}
+	if previews(c) && s != (api.BalanceSettings{}) {
+		return s, shell.Usagef("cluster balance: --dry-run changes nothing, and takes no --repair-after, on or off")
 	}
 	return s, nil
 }
+
+// previews reports whether the command lists the planned moves. The argument plan is the released form of --dry-run.
+func previews(c *cli.Context) bool { return c.Bool("dry-run") || c.Args().First() == "plan" }
 
 func (a *app) clusterBalance(c *cli.Context) error {
 	settings, err := balanceSettings(c)
@@ -80,7 +85,7 @@ func (a *app) clusterBalance(c *cli.Context) error {
 	if err != nil {
 		return fmt.Errorf("ask for the balance: %w", err)
 	}
-	if c.Bool("wait") {
+	if shell.Waits(c) {
 		err = await.Moves(c.Context, a.App, shell.Timeout(c), func(ctx context.Context) (string, error) { return balanceLeft(ctx, cl, &b) })
 	}
 	switch {
@@ -88,7 +93,7 @@ func (a *app) clusterBalance(c *cli.Context) error {
 		return err
 	case shell.Format(c) == shell.FormatJSON:
 		return a.WriteJSON(b)
-	case c.Args().First() != "plan":
+	case !previews(c):
 		b.Plan = nil
 	}
 	return a.printBalance(&b)

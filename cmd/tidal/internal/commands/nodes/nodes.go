@@ -24,7 +24,6 @@ type app struct{ shell.App }
 // Command returns `tidal node`.
 func Command(sh shell.App) *cli.Command {
 	a := &app{sh}
-	wait := &cli.BoolFlag{Name: "wait", Usage: "wait for the operation to finish"}
 	timeout := shell.TimeoutFlag("time limit for --wait", time.Minute)
 	return &cli.Command{
 		Name:  "node",
@@ -43,7 +42,7 @@ func Command(sh shell.App) *cli.Command {
 				Description: "A drain is a claim that expires after --ttl; the node then takes tables again. With --hold, the command\n" +
 					"renews the claim until it is interrupted, and then releases it. If the command dies, the claim expires\n" +
 					"after --ttl.",
-				Flags: append(shell.ConnectFlags(), shell.OutputFlag(), wait, timeout,
+				Flags: append(shell.ConnectFlags(), shell.OutputFlag(), shell.WaitFlag(false, "the node owns no table"), shell.NoWaitFlag(), timeout,
 					&cli.StringFlag{Name: "ttl", Usage: "`DURATION` of the claim", DefaultText: "10m, or 30s with --hold"},
 					&cli.BoolFlag{Name: "hold", Usage: "keep the claim until interrupted"}),
 				Action: a.nodeDrain,
@@ -61,7 +60,7 @@ func Command(sh shell.App) *cli.Command {
 				UsageText: "tidal node restart NODE [--wait]",
 				Description: "The restart is refused if the new binary fails `tidal serve --check`. The node's port stays open, so no\n" +
 					"client is refused. With --wait, the command returns when the node is ready again.",
-				Flags:  append(shell.ConnectFlags(), shell.OutputFlag(), wait, timeout),
+				Flags:  append(shell.ConnectFlags(), shell.OutputFlag(), shell.WaitFlag(false, "the node is ready again"), shell.NoWaitFlag(), timeout),
 				Action: a.nodeRestart,
 			},
 			hosts.AddCommand(sh),
@@ -136,7 +135,7 @@ func (a *app) nodeDrain(c *cli.Context) error {
 		return fmt.Errorf("drain node %s: %w", node, claimError(err))
 	}
 	a.Notef("node %s hands over its %s; %s", node, shell.Quantity(d.report.Owned, "table"), claimText(d.report.Claim))
-	if c.Bool("wait") || c.Bool("hold") {
+	if shell.Waits(c) || c.Bool("hold") {
 		if err = d.awaitEmpty(c.Context, shell.Timeout(c), ttl); err != nil {
 			return err
 		}
@@ -250,7 +249,7 @@ func (a *app) nodeRestart(c *cli.Context) error {
 		return fmt.Errorf("restart node %s: %w", node, claimError(err))
 	}
 	a.Notef("node %s restarts in place; it is %s", node, r.Incarnation)
-	if !c.Bool("wait") {
+	if !shell.Waits(c) {
 		return a.printReport(shell.Format(c), r)
 	}
 	if err = awaitNext(c.Context, cl, r, shell.Timeout(c)); err != nil {

@@ -34,7 +34,7 @@ func (a *app) nodeRemoveCommand() *cli.Command {
 			&cli.BoolFlag{Name: "dead", Usage: "the nodes are down and will not return"},
 			&cli.BoolFlag{Name: "cancel", Usage: "keep nodes whose removal has not finished"},
 			&cli.BoolFlag{Name: "yes", Usage: "skip the confirmation, which is asked for only on a terminal"},
-			&cli.BoolFlag{Name: "no-wait", Usage: "return once the removal has started"}),
+			shell.WaitFlag(true, "the nodes have left"), shell.NoWaitFlag()),
 		Action: a.nodeRemove,
 	}
 }
@@ -72,7 +72,7 @@ func (a *app) nodeRemove(c *cli.Context) error {
 	case r.Cancel:
 		a.Notef("staying in the cluster: %s", nodes)
 		return nil
-	case c.Bool("no-wait"):
+	case !shell.Waits(c):
 		a.Notef("removing %s: `tidal cluster balance` shows the progress", nodes)
 		a.Notef("%s", disableFirst)
 		return nil

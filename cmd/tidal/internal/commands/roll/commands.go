@@ -21,16 +21,19 @@ func Command(sh shell.App) *cli.Command {
 	return &cli.Command{
 		Name:      "roll",
 		Usage:     "restart or upgrade the nodes one by one, and report the effect on clients",
-		UsageText: "tidal roll [--yes] [--only NODE] [--settle 10s] [-o json]\ntidal roll plan [--out FILE]\ntidal roll --plan FILE",
+		UsageText: "tidal roll [--yes] [--only NODE] [--settle 10s] [-o json]\ntidal roll --dry-run [--out FILE]\ntidal roll --plan FILE",
 		Description: "Before each node, the roll checks that every table keeps its quorum. Afterwards it waits until the node\n" +
 			"has caught up and has its tables back. On a problem it pauses with exit code 8, and touches no further\n" +
 			"node. The final report shows refused requests and latencies.\n" +
 			"Ctrl-C pauses at the next safe point; a second Ctrl-C exits at once.",
-		Flags:  append(rollFlags(), &cli.BoolFlag{Name: "yes", Usage: "skip the confirmation"}, &cli.StringFlag{Name: "plan", Usage: "run the plan in `FILE` with its saved flags; refused if the cluster has changed"}),
+		Flags: append(rollFlags(), &cli.BoolFlag{Name: "yes", Usage: "skip the confirmation"},
+			&cli.BoolFlag{Name: "dry-run", Usage: "show the steps and checks, and change nothing"},
+			&cli.StringFlag{Name: "out", Usage: "with --dry-run, write the plan to `FILE` too"},
+			&cli.StringFlag{Name: "plan", Usage: "run the plan in `FILE` with its saved flags; refused if the cluster has changed"}),
 		Action: a.start,
 		Subcommands: []*cli.Command{
 			{
-				Name: "plan", Usage: "show the steps and checks of a roll, and change nothing",
+				Name: "plan", Hidden: true, Usage: "the same as tidal roll --dry-run",
 				Flags:  append(rollFlags(), &cli.StringFlag{Name: "out", Usage: "write the plan to `FILE` too"}),
 				Action: a.plan,
 			},

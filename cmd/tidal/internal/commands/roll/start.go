@@ -84,6 +84,14 @@ func blocked(p *roll.Plan) error {
 }
 
 func (a *app) start(c *cli.Context) error {
+	switch {
+	case c.Bool("dry-run") && c.IsSet("plan"):
+		return shell.Usagef("roll: --dry-run and --plan exclude each other")
+	case c.Bool("dry-run"):
+		return a.plan(c)
+	case c.IsSet("out"):
+		return shell.Usagef("roll: --out needs --dry-run")
+	}
 	if err := refusePlanFlags(c); err != nil {
 		return err
 	}

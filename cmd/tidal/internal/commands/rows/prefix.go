@@ -15,7 +15,7 @@ import (
 // noteEvery is the least time between two notes of progress, where stderr is no terminal.
 const noteEvery = 5 * time.Second
 
-// rowsDeletePrefix is rows delete with --prefix.
+// rowsDeletePrefix is rows remove with --prefix.
 func (a *app) rowsDeletePrefix(c *cli.Context) error {
 	if c.NArg() > 1 || c.IsSet("if-match") || c.IsSet("if-none-match") {
 		return shell.Usagef("--prefix excludes KEY, --if-match and --if-none-match")
@@ -26,7 +26,7 @@ func (a *app) rowsDeletePrefix(c *cli.Context) error {
 	}
 	prefix := c.String("prefix")
 	if prefix == "" {
-		return shell.WithHint(shell.Usagef("--prefix is empty, which would delete every row"), "`tidal tables drop TABLE` deletes a whole table")
+		return shell.WithHint(shell.Usagef("--prefix is empty, which would delete every row"), "`tidal tables remove TABLE` deletes a whole table")
 	}
 	o, err := writeOptions(c)
 	if err != nil {

@@ -49,17 +49,19 @@ func Command(sh shell.App) *cli.Command {
 				Action: a.rowsGet,
 			},
 			{
-				Name:        "head",
+				Name:        "show",
+				Aliases:     []string{"head"},
 				Usage:       "print a row's version and size",
-				UsageText:   "tidal rows head TABLE KEY [--at MOMENT] [--expiry] [--consistency local]",
+				UsageText:   "tidal rows show TABLE KEY [--at MOMENT] [--expiry] [--consistency local]",
 				Description: shell.MomentsText,
 				Flags:       append(shell.RowFlags(), atFlag(), expiryFlag(), shell.ConsistencyFlag(), shell.OutputFlag()),
 				Action:      a.rowsHead,
 			},
 			{
-				Name:      "delete",
+				Name:      "remove",
+				Aliases:   []string{"delete"},
 				Usage:     "delete a row; a missing row is no error",
-				UsageText: "tidal rows delete TABLE KEY\ntidal rows delete TABLE --prefix P",
+				UsageText: "tidal rows remove TABLE KEY\ntidal rows remove TABLE --prefix P",
 				Description: "--prefix deletes any number of rows. In a history table that is atomic if one request takes them: up to 50,000\n" +
 					"rows. Otherwise it lists the keys and deletes them in batches, and says so first if it needs several. After an\n" +
 					"interruption, repeat it.\n\n" + conditionsText,

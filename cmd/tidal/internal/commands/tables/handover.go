@@ -13,12 +13,12 @@ func (a *app) tablesHandoverCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "handover",
 		Usage:     "make another node the owner of a table",
-		UsageText: "tidal tables handover NAME [--to NODE] [--for 10m]",
+		UsageText: "tidal tables handover NAME [--to NODE] [--ttl 10m]",
 		Description: "Requests wait for milliseconds during the hand-over. The table does not return to its preferred node\n" +
-			"until --for has passed, or the new owner drains or stops.",
+			"until --ttl has passed, or the new owner drains or stops.",
 		Flags: append(shell.ConnectFlags(), shell.OutputFlag(),
 			&cli.StringFlag{Name: "to", Usage: "the new owner, a `NODE`", DefaultText: "any other eligible node"},
-			&cli.StringFlag{Name: "for", Usage: "`DURATION` for which the table stays on the new owner", Value: api.DefaultStay.String()}),
+			&cli.StringFlag{Name: "ttl", Aliases: []string{"for"}, Usage: "`DURATION` for which the table stays on the new owner", Value: api.DefaultStay.String()}),
 		Action: a.tablesHandover,
 	}
 }
@@ -28,13 +28,13 @@ func (a *app) tablesHandover(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	name, o := args[0], api.HandOver{To: c.String("to"), TTL: c.String("for"), By: shell.Claimant()}
+	name, o := args[0], api.HandOver{To: c.String("to"), TTL: c.String("ttl"), By: shell.Claimant()}
 	if o.To != "" && api.CheckNode(o.To) != nil {
 		return shell.Usagef("tables handover: --to is %q: want a node id", o.To)
 	}
 	stay, err := o.Duration()
 	if err != nil {
-		return shell.BadDuration(c, "for", "1s to "+api.MaxClaim.String())
+		return shell.BadDuration(c, "ttl", "1s to "+api.MaxClaim.String())
 	}
 	cl, err := a.ConnectToChange(c)
 	if err != nil {

@@ -31,7 +31,7 @@ func (a *app) tablesMoveCommand() *cli.Command {
 		Flags: append(shell.ConnectFlags(), shell.OutputFlag(),
 			&cli.StringFlag{Name: "from", Usage: "`NODE` that holds the replica"},
 			&cli.StringFlag{Name: "to", Usage: "`NODE` that receives the replica"},
-			&cli.BoolFlag{Name: "no-wait", Usage: "return once the move has started"},
+			shell.WaitFlag(true, "the replica has moved"), shell.NoWaitFlag(),
 			shell.TimeoutFlag("time limit for the move", moveTimeout)),
 		Action: a.tablesMove,
 	}
@@ -60,7 +60,7 @@ func (a *app) tablesMove(c *cli.Context) error {
 	if err != nil {
 		return fmt.Errorf("move a replica of table %s: %w", name, err)
 	}
-	if !c.Bool("no-wait") {
+	if shell.Waits(c) {
 		if table, err = a.awaitMove(c.Context, cl, table, replicaMove{from, to, shell.Timeout(c)}); err != nil {
 			return err
 		}
@@ -97,7 +97,7 @@ func (a *app) awaitMove(ctx context.Context, cl *client.Client, table api.Table,
 				return table, ctx.Err()
 			}
 			return table, shell.WithHint(shell.WithCode(shell.ExitNotReady, fmt.Errorf("the replica of table %s is not on %s within %s: %s", name, m.to, m.wait, printed)),
-				"the move continues: tidal tables describe "+name)
+				"the move continues: tidal tables show "+name)
 		}
 		now, err := cl.Table(ctx, name)
 		if err != nil && ctx.Err() == nil {

@@ -24,7 +24,7 @@ func (a *app) tablesReplicasCommand() *cli.Command {
 		Description: "New replicas catch up first, then all voters change in one step; the table is served throughout. A table of 3\n" +
 			"replicas survives the loss of one node, a table of 5 that of two. An even count survives no more than the odd one below it.",
 		Flags: append(shell.ConnectFlags(), shell.OutputFlag(), shell.CopyTimeoutFlag(),
-			&cli.BoolFlag{Name: "no-wait", Usage: "return once the change has started"}),
+			shell.WaitFlag(true, "the table has its replicas"), shell.NoWaitFlag()),
 		Action: a.tablesReplicas,
 	}
 }
@@ -47,7 +47,7 @@ func (a *app) tablesReplicas(c *cli.Context) error {
 	if err = cl.SetReplicas(c.Context, name, n); err != nil {
 		return fmt.Errorf("set the replica count of table %s to %d: %w", name, n, err)
 	}
-	if !c.Bool("no-wait") {
+	if shell.Waits(c) {
 		if err = await.Moves(c.Context, a.App, shell.Timeout(c), func(ctx context.Context) (string, error) { return resizeLeft(ctx, cl, name, n) }); err != nil {
 			return err
 		}

@@ -25,7 +25,7 @@ func Command(sh shell.App) *cli.Command {
 	a := &app{sh}
 	return &cli.Command{
 		Name:  "tables",
-		Usage: "list, create, describe, measure, limit, move, replicate, hand over, compact, check and drop tables",
+		Usage: "create, list, limit, move and remove tables",
 		Subcommands: []*cli.Command{
 			{
 				Name:   "list",
@@ -45,9 +45,10 @@ func Command(sh shell.App) *cli.Command {
 				Action: a.tablesCreate,
 			},
 			{
-				Name:      "describe",
+				Name:      "show",
+				Aliases:   []string{"describe"},
 				Usage:     "show a table's owner, size and replicas",
-				UsageText: "tidal tables describe NAME",
+				UsageText: "tidal tables show NAME",
 				Flags:     append(shell.ConnectFlags(), shell.OutputFlag()),
 				Action:    a.tablesDescribe,
 			},
@@ -62,9 +63,10 @@ func Command(sh shell.App) *cli.Command {
 			prefer.TablesCommand(a.App),
 			a.tablesCheckCommand(),
 			{
-				Name:      "drop",
-				Usage:     "drop a table with all of its rows",
-				UsageText: "tidal tables drop NAME [--yes]",
+				Name:      "remove",
+				Aliases:   []string{"drop"},
+				Usage:     "remove a table with all of its rows",
+				UsageText: "tidal tables remove NAME [--yes]",
 				Flags:     append(shell.ConnectFlags(), &cli.BoolFlag{Name: "yes", Usage: "skip the confirmation"}),
 				Action:    a.tablesDrop,
 			},

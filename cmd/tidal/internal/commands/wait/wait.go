@@ -34,10 +34,11 @@ func Command(sh shell.App) *cli.Command {
 				Action: func(c *cli.Context) error { return a.wait(c, "ready", await.LacksReady) },
 			},
 			{
-				Name:   "level",
-				Usage:  "wait until all replicas on the nodes have caught up, even on draining nodes",
-				Flags:  flags(),
-				Action: func(c *cli.Context) error { return a.wait(c, "level", await.NotCaughtUp) },
+				Name:    "caught-up",
+				Aliases: []string{"level"},
+				Usage:   "wait until all replicas on the nodes have caught up, even on draining nodes",
+				Flags:   flags(),
+				Action:  func(c *cli.Context) error { return a.wait(c, "level", await.NotCaughtUp) },
 			},
 		},
 	}

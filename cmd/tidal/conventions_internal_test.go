@@ -1,0 +1,101 @@
+package main
+
+import (
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/urfave/cli/v2"
+)
+
+// CONTRIBUTING.md states these verbs.
+func TestCommandsUseOneVerbForEachAction(t *testing.T) {
+	synonyms := map[string]string{
+		"remove":    "delete del drop rm forget destroy erase purge",
+		"show":      "describe head info inspect view print",
+		"list":      "ls scan",
+		"--dry-run": "plan preview",
+	}
+	eachCommand(func(called string, c *cli.Command) {
+		for verb, others := range synonyms {
+			if !c.Hidden && slices.Contains(strings.Fields(others), c.Name) {
+				t.Errorf("tidal %s: name it %s", called, verb)
+			}
+		}
+	})
+}
+
+// CONTRIBUTING.md states these flags.
+func TestFlagsHaveOneNameForEachMeaning(t *testing.T) {
+	synonyms := map[string]string{
+		"ttl": "for life lifetime expires", "timeout": "deadline time-limit", "dry-run": "preview simulate no-act",
+		"no-wait": "async background", "yes": "confirm no-confirm", "output": "json",
+	}
+	eachCommand(func(called string, c *cli.Command) {
+		var names []string
+		for _, f := range c.VisibleFlags() {
+			names = append(names, shownNames(f)...)
+			if name := f.Names()[0]; regexp.MustCompile(`(ttl|timeout|duration|every)$`).MatchString(name) && !strings.Contains(flagHelp(f), name+" DURATION\t") {
+				t.Errorf("tidal %s: --%s takes no DURATION", called, name)
+			}
+		}
+		for flag, others := range synonyms {
+			if i := slices.IndexFunc(names, func(name string) bool { return slices.Contains(strings.Fields(others), name) }); i >= 0 {
+				t.Errorf("tidal %s: name --%s --%s", called, names[i], flag)
+			}
+		}
+		// The --no-wait of a lock is that of flock: it gives up.
+		if slices.Contains(names, "wait") != slices.Contains(names, "no-wait") && called != "lock" {
+			t.Errorf("tidal %s needs both --wait and --no-wait", called)
+		}
+	})
+}
+
+func TestSupersededNamesWorkAndStayOutOfHelpAndCompletion(t *testing.T) {
+	eachCommand(func(called string, c *cli.Command) {
+		for _, f := range c.Flags {
+			for _, old := range f.Names()[1:] {
+				shown := said(t, "tidal "+called+" --help", nil) + said(t, "tidal __complete -- "+called+" --", nil)
+				if len(old) > 1 && slices.Contains(strings.Fields(shown), "--"+old) {
+					t.Errorf("tidal %s shows --%s", called, old)
+				}
+			}
+		}
+		parent := strings.TrimSuffix(called, c.Name)
+		for _, alias := range c.Aliases {
+			if got, want := said(t, "tidal "+parent+alias+" --help", nil), said(t, "tidal "+called+" --help", nil); got != want {
+				t.Errorf("%s%s is not %s:\n%s", parent, alias, called, got)
+			}
+			help := said(t, "tidal "+parent+"--help", nil)
+			if strings.Contains(help, "\n   "+alias+" ") || strings.Contains(help, c.Name+", "+alias+"  ") || strings.Contains(help, parent+alias+" ") {
+				t.Errorf("the help of %s shows %s", parent, alias)
+			}
+			if got := said(t, "tidal __complete -- "+parent+alias, nil); slices.Contains(strings.Fields(got), alias) {
+				t.Errorf("%s%s is completed", parent, alias)
+			}
+		}
+	})
+}
+
+func TestHelpGroupsNameExistingCommandsAndBeginWithTheDailyOnes(t *testing.T) {
+	root := rootCommand((&app{}).root())
+	for called, c := range map[string]*cli.Command{"tidal": root, "tidal certs": find(root.Subcommands, "certs")} {
+		help := said(t, called+" --help", nil)
+		for _, g := range groupsOf(called) {
+			for name := range strings.FieldsSeq(g.names) {
+				if sub := find(c.Subcommands, name); sub == nil || sub.Name != name {
+					t.Errorf("%s has no command %s", called, name)
+				}
+			}
+		}
+		for _, sub := range c.VisibleCommands() {
+			if n := strings.Count(help, "\n   "+sub.Name+" "); n != 1 {
+				t.Errorf("the help of %s lists %s %d times", called, sub.Name, n)
+			}
+		}
+	}
+	if help := said(t, "tidal --help", nil); strings.Index(help, "\n   rows ") > strings.Index(help, "\n   serve ") {
+		t.Errorf("serve comes before rows:\n%s", help)
+	}
+}
