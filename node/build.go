@@ -157,7 +157,8 @@ func (n *node) buildFront() {
 		Answers: answer.New(answer.Options{Node: self.Node, Log: n.log, NoRoom: n.o.Faults.NoAnswerBudget, NoTurns: n.o.Faults.NoScanTurns}),
 
 		Node: self.Node, Router: n.router, Forwarded: n.router, TableID: n.cluster.Metadata.TableID, NewID: newRequest, Access: n.accessOf, HasHistory: n.hasHistory,
-		Limits: n.limitsOf, Level: n.level, Owned: n.hearsOwner, Serializable: n.router.DoSerializable, Traffic: n.traffic,
+		Limits: n.limitsOf, Level: n.level, Owned: n.hearsOwner, Traffic: n.traffic,
+		Serializable: n.router.DoSerializable, ReplicaIsBehind: n.router.ReplicaIsBehind,
 		Fence: n.cluster.Gate.Fence, Explain: n.cluster.Peers.Explain, PaceBody: n.router.PaceBody, Latency: n.pace.Observe, Report: n.requests.Count,
 	})
 	if n.o.frontEnd != nil {

@@ -1,6 +1,7 @@
 package process_test
 
 import (
+	"context"
 	"encoding/base64"
 	"fmt"
 	"net/http"
@@ -26,8 +27,9 @@ func (c *cluster) gateway(t *testing.T, node int, path, body string) (string, ti
 func (c *cluster) putAndRead(t *testing.T, writer, reader int, serializable bool) time.Duration {
 	t.Helper()
 	value := base64.StdEncoding.EncodeToString(fmt.Append(nil, time.Now().UnixNano()))
-	c.gateway(t, writer, "/kv/put", `{"key":"aw==","value":"`+value+`"}`)
-	answer, took := c.gateway(t, reader, "/kv/range", fmt.Sprintf(`{"key":"aw==","serializable":%t}`, serializable))
+	key := base64.StdEncoding.EncodeToString([]byte(c.nodes[writer].id))
+	c.gateway(t, writer, "/kv/put", fmt.Sprintf(`{"key":%q,"value":%q}`, key, value))
+	answer, took := c.gateway(t, reader, "/kv/range", fmt.Sprintf(`{"key":%q,"serializable":%t}`, key, serializable))
 	if !strings.Contains(answer, value) {
 		t.Errorf("%s misses a write through %s (serializable: %t): %s", c.nodes[reader].id, c.nodes[writer].id, serializable, answer)
 	}
@@ -79,5 +81,30 @@ func TestFarNodesReadAndRenewWithFewRoundTrips(t *testing.T) {
 			_, took := c.gateway(t, node, "/lease/keepalive", `{"ID":7}`)
 			return took
 		})
+	}
+}
+
+func TestSerializableReadsSeeTheirNodesWritesThroughHandOvers(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, clusterOptions{direct: true})
+	c.startAll(t)
+	c.expectOutput(t, 0, "", "tables", "create", "etcd", "--history", "1h")
+	ctx, stop := context.WithCancel(t.Context())
+	var clients sync.WaitGroup
+	defer clients.Wait()
+	defer stop()
+	for node := range c.nodes {
+		clients.Go(func() {
+			for ctx.Err() == nil && !t.Failed() {
+				c.putAndRead(t, node, node, true)
+			}
+		})
+	}
+	for i := range 40 {
+		_, _ = c.call(0, http.MethodPut, "/v1/tables/etcd/owner", fmt.Sprintf(`{"to":%q}`, c.nodes[i%3].id), nil) // a refusal changes nothing
+		pause(20 * time.Millisecond)
+	}
+	if term := c.table(t, 0, "etcd").Term; term < 10 {
+		t.Errorf("the table is in term %d: it was hardly handed over", term)
 	}
 }

@@ -79,3 +79,12 @@ func (r *replica) awaitApplied(ctx context.Context, index uint64) bool {
 		}
 	}
 }
+
+// Applied returns the applied index of this node's replica of a table, or false if there is none.
+func (t *Tables) Applied(id api.TableID) (uint64, bool) {
+	r := t.find(id)
+	if r == nil {
+		return 0, false
+	}
+	return r.gauge.Applied.Load(), true
+}

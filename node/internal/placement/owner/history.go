@@ -112,6 +112,9 @@ func (t *Tables) executeCall(ctx context.Context, r *replica, req *api.Request) 
 	}
 	var a *history.Answer
 	var index uint64
+	if req.Local { // the answer has at least these entries
+		index = r.gauge.Applied.Load()
+	}
 	switch {
 	case req.Op != api.OpLoad && r.history() == nil:
 		err = r.noHistoryError()

@@ -9,11 +9,14 @@ import (
 	"tidal/node/internal/sys/trace"
 )
 
-// silentOwnerWait is the wait of a serializable read for an owner that counts as alive, and may have just frozen.
-const silentOwnerWait = 250 * time.Millisecond
+// The waits of a serializable read for an owner, before it takes this node's replica as it is.
+const (
+	silentOwnerWait = 250 * time.Millisecond // the owner counts as alive, and may have just frozen
+	nextOwnerWait   = 3 * time.Second        // the replica lacks an acknowledged write; this covers a failover
+)
 
-// Serializable runs a transaction without writes whose client accepts an old state. While the table has an owner, the
-// answer has all that this node has acknowledged. Otherwise it comes from this node's replica, however old that is.
+// Serializable runs a transaction without writes whose client accepts an old state. The answer has all that this node
+// has acknowledged, unless the table stays without an owner. Then it comes from this node's replica, however old that is.
 func (s *Service) Serializable(ctx context.Context, c Caller, t *history.Txn) (*history.Answer, error) {
 	if t.Writes() {
 		return s.Txn(ctx, c, t)
@@ -23,8 +26,8 @@ func (s *Service) Serializable(ctx context.Context, c Caller, t *history.Txn) (*
 	}
 	trace.From(ctx).Describe(api.OpQuery, t.FirstKey())
 	req := c.request(ctx, api.OpQuery, history.AppendTxn(nil, t))
-	if s.o.Owned(c.Table) {
-		a, err := s.readRecent(ctx, *req)
+	if wait := s.ownerWait(c.Table); wait > 0 {
+		a, err := s.readRecent(ctx, *req, wait)
 		overloaded := api.CodeOf(err) == api.CodeTooMany && !IsLimited(err) // a large read needs more time
 		if err == nil || (!api.KindOf(api.CodeOf(err)).Route && !overloaded) {
 			return a, err
@@ -38,11 +41,22 @@ func (s *Service) Serializable(ctx context.Context, c Caller, t *history.Txn) (*
 	return s.call(ctx, req) // this node has no replica
 }
 
-func (s *Service) readRecent(ctx context.Context, req api.Request) (*history.Answer, error) {
+// ownerWait returns the time for which a serializable read waits for an owner.
+func (s *Service) ownerWait(table string) time.Duration {
+	switch {
+	case s.o.ReplicaIsBehind(table):
+		return nextOwnerWait
+	case s.o.Owned(table):
+		return silentOwnerWait
+	}
+	return 0
+}
+
+func (s *Service) readRecent(ctx context.Context, req api.Request, wait time.Duration) (*history.Answer, error) {
 	if err := s.Check(&req); err != nil {
 		return nil, err
 	}
-	if end := time.Now().Add(silentOwnerWait); req.Deadline.IsZero() || end.Before(req.Deadline) {
+	if end := time.Now().Add(wait); req.Deadline.IsZero() || end.Before(req.Deadline) {
 		req.Deadline = end
 	}
 	resp, err := s.deliver(ctx, &req, s.o.Serializable)

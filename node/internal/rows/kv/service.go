@@ -45,8 +45,8 @@ func IsLimited(err error) bool {
 	return ok && e.Limited
 }
 
-// Options configure a Service. Answers, Access, HasHistory, Limits, Fence, Explain, Owned, Serializable, PaceBody, Latency, Report and
-// Traffic may be nil.
+// Options configure a Service. Answers, Access, HasHistory, Limits, Fence, Explain, Owned, Serializable, ReplicaIsBehind, PaceBody,
+// Latency, Report and Traffic may be nil.
 type Options struct {
 	Node   string // own id
 	Router Router
@@ -73,6 +73,8 @@ type Options struct {
 	Explain func(table string, err error) error
 	// Owned reports whether this node knows an owner of the table, and hears it.
 	Owned func(table string) bool
+	// ReplicaIsBehind reports whether this node's replica of the table lacks a write that the node has acknowledged.
+	ReplicaIsBehind func(table string) bool
 	// PaceBody waits before a further part of a large request is read.
 	PaceBody func()
 	// Latency is told how long each routed request took.
@@ -116,6 +118,9 @@ func New(o Options) *Service {
 	}
 	if o.Serializable == nil && o.Router != nil {
 		o.Serializable = o.Router.Do
+	}
+	if o.ReplicaIsBehind == nil {
+		o.ReplicaIsBehind = func(string) bool { return false }
 	}
 	if o.PaceBody == nil {
 		o.PaceBody = func() {}

@@ -48,8 +48,23 @@ type delivery struct {
 	waited     time.Duration
 }
 
-// run retries until there is a result or ctx ends.
+// run retries until there is a result or ctx ends. If this node has bound a read to a table that was dropped, its
+// metadata may be behind, and the read goes to the table that has the name by now.
 func (d *delivery) run(ctx context.Context) (*api.Response, error) {
+	mayRebind := d.req.Born.Table == 0 && !d.req.Op.Writes() && !d.req.Local
+	resp, err := d.runBound(ctx)
+	if !mayRebind || d.req.Born.Table == 0 || api.CodeOf(err) != api.CodeTableNotFound {
+		return resp, err
+	}
+	if err = d.r.o.Directory.Fresh(ctx); err != nil {
+		return nil, d.final(err)
+	}
+	d.req.Born, d.tried, d.refreshed = api.Position{}, nil, true
+	return d.runBound(ctx)
+}
+
+// runBound is run for one table id.
+func (d *delivery) runBound(ctx context.Context) (*api.Response, error) {
 	for {
 		// Subscribe before reading the directory, so that no change is missed.
 		changed := d.r.o.Directory.Changed()
@@ -160,17 +175,17 @@ func (d *delivery) next(route Route) (target, bool) {
 func (d *delivery) send(ctx context.Context, route Route, to target) (*api.Response, error) {
 	d.attempts++
 	trace.From(ctx).SetOwner(to.node)
-	if to.node == d.r.o.Node {
-		return d.r.executeLocal(ctx, route, d.req)
-	}
 	var resp *api.Response
 	var err error
-	if to.via != "" {
+	switch {
+	case to.node == d.r.o.Node:
+		resp, err = d.r.executeLocal(ctx, route, d.req)
+	case to.via != "":
 		relayed := *d.req
 		relayed.Hops++
 		trace.From(ctx).Enter(trace.Peer)
 		resp, err = d.r.o.Remote.Relay(ctx, to.via, &relayed)
-	} else {
+	default:
 		resp, err = d.r.forward(ctx, to.node, d.req)
 	}
 	if err != nil {

@@ -13,6 +13,18 @@ type Replicas interface {
 	ReadAsFollower(ctx context.Context, table api.TableID, req *api.Request) (*api.Response, error)
 	// ReadRecent asks no other node, and sees the log up to an index.
 	ReadRecent(ctx context.Context, table api.TableID, req *api.Request, index uint64) (*api.Response, error)
+	// Applied returns the replica's applied index, or false without a replica.
+	Applied(table api.TableID) (uint64, bool)
+}
+
+// ReplicaIsBehind reports whether this node's replica of a table lacks an entry that the node has shown to a client.
+func (r *Router) ReplicaIsBehind(table string) bool {
+	route, known := r.o.Directory.Find(table)
+	if !known || r.o.Replicas == nil {
+		return false
+	}
+	applied, held := r.o.Replicas.Applied(route.Table)
+	return held && applied < r.positions.newest(route.Table)
 }
 
 // readNearby tries the cheaper ways to answer a query, once. It returns nil, nil if the owner must serve the request as
@@ -37,6 +49,7 @@ func (d *delivery) readNearby(ctx context.Context, route Route) (*api.Response, 
 	if resp != nil {
 		d.attempts++
 		resp.Owner = route.Owner
+		r.positions.observe(resp.Committed())
 	}
 	return resp, err
 }
@@ -53,9 +66,6 @@ func (d *delivery) readSerializable(ctx context.Context, route Route) (*api.Resp
 		resp, err = r.forward(ctx, route.Owner, &unconfirmed)
 		if code := api.CodeOf(err); code == api.CodeNotReady || (err == nil && resp.Committed().Index < seen) {
 			return nil, nil // that node has lost the table
-		}
-		if err == nil {
-			r.positions.observe(resp.Committed())
 		}
 	}
 	if api.CodeOf(err) == api.CodeFutureRevision { // the client may have the revision from another node

@@ -32,6 +32,27 @@ func (r replica) ReadRecent(_ context.Context, _ api.TableID, _ *api.Request, in
 	return &api.Response{Value: []byte("recent")}, nil
 }
 
+func (r replica) Applied(api.TableID) (uint64, bool) { return r.applied, true }
+
+func TestReadThatMeetsADroppedTableGoesToItsSuccessor(t *testing.T) {
+	t.Parallel()
+	g := newFixture(t, nil)
+	old, next := routeTo("b", 1), routeTo("c", 1)
+	next.Table++
+	next.Born.Table++
+	g.dir.put(old)
+	g.cluster.answer = func(_ context.Context, c call) error {
+		if c.req.Born.Table == next.Table {
+			return nil
+		}
+		g.dir.put(next)
+		return &api.Error{Code: api.CodeTableNotFound}
+	}
+	if _, err := g.Do(t.Context(), read()); err != nil || g.cluster.nodes() != "bc" {
+		t.Errorf("the read has reached %q: %v", g.cluster.nodes(), err)
+	}
+}
+
 func TestQueryTakesTheCheapestWayThatIsCorrect(t *testing.T) {
 	t.Parallel()
 	const written = 9

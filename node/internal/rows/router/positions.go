@@ -9,7 +9,7 @@ import (
 // maxPositions bounds the position cache, above the table limit of a cluster. A full cache is cleared.
 const maxPositions = 20_000
 
-// positions caches the newest position of each table, taken from responses of other nodes. For a
+// positions caches the newest position of each table, taken from responses. For a
 // table without a local replica, the directory only has the position at which the owner took over.
 type positions struct {
 	mu struct {
