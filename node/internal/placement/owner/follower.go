@@ -47,6 +47,9 @@ func (t *Tables) answersQueries(r *replica) bool {
 	if r.quarantined.Load() || !r.gauge.Whole.Load() || !r.gauge.Current.Load() || t.o.Host.Idle() >= slowLoop {
 		return false
 	}
+	if r.node(r.id) == "" || r.node(r.state.Load().Lead) == "" { // this replica or its leader is leaving
+		return false
+	}
 	if r.history() == nil || t.configureEntry(r) != nil {
 		return false
 	}

@@ -20,8 +20,9 @@ const (
 	gatherItems   = 64       // enough for a pass
 )
 
-// followerWait is the time after which a follower's read is better sent to the leader.
-const followerWait = time.Second
+// followerWait is the time after which a follower's read is better sent to the leader. A replica that has left its
+// group may get no answer, and a planned change must not hold its node's reads up for long.
+const followerWait = 400 * time.Millisecond
 
 // Host runs a Stepper in one loop, fed by an inbox and a ticker. Ticks that a busy loop missed count as
 // one, so that a delay causes no election. Its methods are safe for concurrent use.
