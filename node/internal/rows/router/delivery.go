@@ -78,12 +78,8 @@ func (d *delivery) runBound(ctx context.Context) (*api.Response, error) {
 		if !d.pin(route) {
 			return nil, d.final(dropped(d.req.Table))
 		}
-		if d.req.Local {
-			d.attempts++
-			return d.r.executeLocal(ctx, route, d.req)
-		}
-		if resp, err := d.readNearby(ctx, route); resp != nil || err != nil {
-			return resp, d.final(err)
+		if resp, served, err := d.serveWithoutOwner(ctx, route); served {
+			return resp, err
 		}
 		if ctx.Err() != nil {
 			return nil, d.expired(ctx)
@@ -97,6 +93,17 @@ func (d *delivery) runBound(ctx context.Context) (*api.Response, error) {
 			return nil, d.final(err)
 		}
 	}
+}
+
+// serveWithoutOwner serves a local read, and a query that need not take the usual way to the owner.
+func (d *delivery) serveWithoutOwner(ctx context.Context, route Route) (resp *api.Response, served bool, err error) {
+	if d.req.Local {
+		d.attempts++
+		resp, err = d.r.executeLocal(ctx, route, d.req)
+		return resp, true, err
+	}
+	resp, err = d.readNearby(ctx, route)
+	return resp, resp != nil || err != nil, d.final(err)
 }
 
 // missing handles a table that this node does not know. It refreshes the directory before it
