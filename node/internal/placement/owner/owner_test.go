@@ -102,7 +102,11 @@ func (n *node) Send(to string, batch []byte) {
 	if drop != nil {
 		out = raftwire.NewRaftBatch()
 		if err := raftwire.DecodeRaft(batch, func(m raftwire.RaftMessage) {
-			if !drop(n.id, to, m) {
+			switch {
+			case drop(n.id, to, m):
+			case m.GroupHeartbeat != nil: // without its response, the leader would never repeat a dropped append
+				out = raftwire.AppendGroupHeartbeat(out, m.Group, m.Message, *m.GroupHeartbeat)
+			default:
 				out = raftwire.AppendRaft(out, m.Group, m.Message)
 			}
 		}); err != nil {
