@@ -199,6 +199,7 @@ func TestLeaseOfDeadNodeExpires(t *testing.T) {
 		b.never(20*time.Second, "a living node's lease ended", func() bool { return !b.at(other).holds("a") || !b.at(other).holds(other) })
 		b.start(dead)
 		b.leased(dead)
+		b.within(time.Second, "a knows the new lease", func() bool { return b.at("a").holds(dead) })
 		if l, _ := b.at("a").cluster.View().Lease(dead); l.Incarnation.Start != 2 {
 			t.Errorf("the new lease is of %s", l.Incarnation)
 		}
