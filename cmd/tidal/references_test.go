@@ -21,7 +21,7 @@ func projectFiles(t *testing.T, suffix string) map[string]string {
 			return err
 		case e.IsDir() && path != "." && (e.Name()[0] == '.' || slices.Contains([]string{"testdata", "bin", "dist"}, e.Name())):
 			return fs.SkipDir
-		case !e.IsDir() && strings.HasSuffix(path, suffix):
+		case e.Type().IsRegular() && strings.HasSuffix(path, suffix):
 			text, err := os.ReadFile(filepath.Join(root, path))
 			files[path] = string(text)
 			return err

@@ -1,6 +1,7 @@
 package shell
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -125,16 +126,16 @@ func TestTargetCombinesFlagsEnvironmentAndContext(t *testing.T) {
 		t.Fatal(err)
 	}
 	tests := []struct{ name, line, cluster, want string }{
-		{"direct, as in the context", "--endpoint https://x:1", "", "https://x:1 ca " + filepath.Join(filepath.Dir(path), "ca.crt")},
-		{"direct, in plaintext", "--endpoint http://127.0.0.1:1", "", "http://127.0.0.1:1 ca "},
+		{"direct, as in the context", "--endpoint https://x:1", "", "(https://x:1) ca " + filepath.Join(filepath.Dir(path), "ca.crt")},
+		{"direct, in plaintext", "--endpoint http://127.0.0.1:1", "", "(http://127.0.0.1:1) ca "},
 		{"current", "", "", "prod (https://p:1) ca " + filepath.Join(filepath.Dir(path), "ca.crt")},
 		{"environment", "", "dev", "dev (http://127.0.0.1:1) ca "},
 		{"flag", "--cluster prod", "dev", "prod (https://p:1) ca " + filepath.Join(filepath.Dir(path), "ca.crt")},
-		{"direct", "--endpoint https://x:1 --endpoint https://y:1 --ca c", "", "https://x:1, https://y:1 ca c"},
+		{"direct", "--endpoint https://x:1 --endpoint https://y:1 --ca c", "", "(https://x:1, https://y:1) ca c"},
 		{"both", "--endpoint https://x:1 --cluster prod", "", "exclude each other"},
 		{"half", "--ca c", "", "go with --endpoint"},
 		{"unknown", "--cluster prd", "", `has no cluster "prd"`},
-		{"without a file", "", "", "http://127.0.0.1:8433 ca "},
+		{"without a file", "", "", "(http://127.0.0.1:8433) ca "},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -149,7 +150,7 @@ func TestTargetCombinesFlagsEnvironmentAndContext(t *testing.T) {
 			var got string
 			root := &cli.App{Flags: ConnectFlags(), Action: func(c *cli.Context) error {
 				to, err := a.Target(c)
-				got = to.String() + " ca " + to.CA
+				got = fmt.Sprintf("%s (%s) ca %s", to.Name, strings.Join(to.Endpoints, ", "), to.CA)
 				return err
 			}}
 			if err := root.Run(append([]string{"tidal"}, strings.Fields(tt.line)...)); err != nil {
