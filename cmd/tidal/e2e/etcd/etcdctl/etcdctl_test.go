@@ -181,6 +181,15 @@ func unimplemented(s shell) {
 	}
 }
 
+// The check opens 50 connections to each endpoint, and its first requests wait for the handshakes. With three endpoints
+// on a machine of two cores that alone exceeds the limit for the slowest request, also against etcd.
 func perf(s shell) {
-	s.Log(s.prints("check perf", "", `(?s)PASS: Throughput.*\nPASS\n`)[0])
+	cmd := s.command("check perf")
+	cmd.Env = append(cmd.Env, "ETCDCTL_ENDPOINTS="+s.cluster.URLs()[0])
+	out, err := cmd.CombinedOutput()
+	verdict := regexp.MustCompile(`(?s)(PASS|FAIL): .*`).Find(out)
+	if err != nil || !strings.HasSuffix(string(verdict), "\nPASS\n") {
+		s.Fatalf("etcdctl check perf: %v\n%s", err, verdict)
+	}
+	s.Logf("%s", verdict)
 }
