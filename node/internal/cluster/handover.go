@@ -26,6 +26,8 @@ const (
 type pins struct {
 	mu sync.Mutex
 	of map[pinKey]*pin
+	// leaving has the tables that this node is handing to their places. A pin would come too late for them.
+	leaving map[api.TableID]bool
 }
 
 // pinKey identifies a pin. During a hand-over, a table may have pins for its owner and for the target.
@@ -45,6 +47,35 @@ func (s *pins) note(key pinKey, x *pin) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.of[key] = x
+}
+
+// keep pins a table to its owner, and reports false if the table is leaving already.
+func (s *pins) keep(key pinKey, x *pin) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.leaving[key.table] {
+		return false
+	}
+	s.of[key] = x
+	return true
+}
+
+// leave marks a table as leaving its owner, and reports false if it was pinned there after the move was chosen.
+func (s *pins) leave(key pinKey, chosen time.Time) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if x := s.of[key]; x != nil && x.since.After(chosen) {
+		return false
+	}
+	s.leaving[key.table] = true
+	return true
+}
+
+// left ends the mark of leave, whether the table has moved or not.
+func (s *pins) left(id api.TableID) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.leaving, id)
 }
 
 // find returns a pin, or nil.
@@ -219,8 +250,12 @@ func (pl *Placement) answerHandOver(ctx context.Context, payload []byte) ([]byte
 
 // pinTable pins a table to the target of a hand-over.
 func (pl *Placement) pinTable(w *wire.HandOver) {
+	pl.pins.note(pinKey{w.Table, w.To}, pinOf(w))
+}
+
+func pinOf(w *wire.HandOver) *pin {
 	now := time.Now()
-	pl.pins.note(pinKey{w.Table, w.To}, &pin{by: w.By, since: now, until: now.Add(w.TTL)})
+	return &pin{by: w.By, since: now, until: now.Add(w.TTL)}
 }
 
 // transfer hands an owned table to the node named in the order, or else to the first node that accepts
@@ -237,7 +272,9 @@ func (pl *Placement) transfer(ctx context.Context, w *wire.HandOver) (to string,
 			Message: fmt.Sprintf("table %s is owned by %s now, and not by %s", t.Name, pl.o.Identity.Incarnation, *w.Owner),
 		}
 	case w.To == pl.o.Node:
-		pl.pinTable(w)
+		if !pl.pins.keep(pinKey{w.Table, w.To}, pinOf(w)) {
+			return "", &api.Error{Code: api.CodeStaleOwner, Message: "node " + pl.o.Node + " is handing the table to its place"}
+		}
 		return w.To, nil
 	}
 	targets := []string{w.To}

@@ -60,7 +60,8 @@ func (pl *Placement) move(ctx context.Context) error {
 // moveOnce hands over the owned tables whose place is elsewhere, and reports whether it tried any.
 func (pl *Placement) moveOnce(ctx context.Context) bool {
 	owned := pl.directory.Owned()
-	pinned := pl.pinned(owned, time.Now())
+	chosen := time.Now()
+	pinned := pl.pinned(owned, chosen)
 	if len(owned) == 0 {
 		return false
 	}
@@ -83,12 +84,21 @@ func (pl *Placement) moveOnce(ctx context.Context) bool {
 		}
 		tried = true
 		g.Go(func() error {
-			pl.handOver(ctx, id, pl.quickest(id, to))
+			pl.moveToPlace(ctx, id, to, chosen)
 			return nil
 		})
 	}
 	_ = g.Wait() // the functions return no errors
 	return tried
+}
+
+// moveToPlace hands a table over, unless an operator has pinned it here since the move was chosen.
+func (pl *Placement) moveToPlace(ctx context.Context, id api.TableID, place string, chosen time.Time) {
+	if !pl.pins.leave(pinKey{id, pl.o.Node}, chosen) {
+		return
+	}
+	defer pl.pins.left(id)
+	pl.handOver(ctx, id, pl.quickest(id, place))
 }
 
 func (pl *Placement) isSlow(node string) bool {
