@@ -37,6 +37,7 @@ help-long:
 	@echo '  make release-check      have goreleaser check its file'
 	@echo '  make manifests          render examples/kubernetes/tidal.yaml from the chart; needs helm'
 	@echo '  make pictures           draw the pictures in docs/img anew, from a cluster on this machine'
+	@echo '  make pages              every block of the tutorial, the deployment pages and the drills: tutorial, drills, server and kubernetes'
 	@echo '  make bench              the benchmarks of the packages'
 	@echo '  make profiles           the part of interop that rolls etcd, NATS, Valkey and Patroni beside a plain loop'
 	@echo '  make figures N=3        tidal beside etcd, NATS and its last release, N rounds; installs them; needs micromamba; ARGS go to cmd/tidal/e2e/compare'
@@ -85,12 +86,12 @@ help-long:
 	@echo '  make backup             back 1,000,000 rows up under writers and restore them; beside etcd if it is in PATH'
 	@echo
 	@echo 'manual: its commands work as printed; as root'
-	@echo '  make pages              the commands of README.md and of pages in docs'
+	@echo '  make tutorial           the commands of README.md, the tutorial and some task pages; all links'
 	@echo '  make drills             the drills for lost and full disks; needs jq'
 	@echo '  make top                tidal top on real terminals, over a real cluster with its nodes away for a minute; needs tmux'
 	@echo '  make monitoring         the alert rules and the dashboard against metrics of real faults; needs promtool'
 	@echo '  make installed          install from git and from the archive, and build a program that imports the client'
-	@echo '  make server             "Install on a server" on three Debian systems, and the upgrade from 0.1.0; needs debootstrap'
+	@echo '  make server             the deployment pages and the disasters on three Debian systems, and the upgrade from 0.1.0; needs debootstrap'
 	@echo
 	@echo 'interop: other programs work with tidal'
 	@echo '  make interop            etcd, nats-server, Deno and BoringSSL on our certificates, and `make profiles`: etcd, NATS, Valkey and Patroni under tidal roll; installs them; needs micromamba'
@@ -205,9 +206,11 @@ lint:
 bench:
 	$(GO) test -run '^$$' -bench . -benchmem ./...
 
-.PHONY: pages fuzz
-pages:
-	TIDAL_PAGES=1 $(GO) test -count 1 -timeout 5m -run '^TestIntroductoryPagesRunAsPrinted$$' -v ./cmd/tidal
+.PHONY: pages tutorial fuzz
+pages: tutorial drills server kubernetes
+
+tutorial:
+	TIDAL_PAGES=1 $(GO) test -count 1 -timeout 10m -run '^Test(IntroductoryPagesRunAsPrinted|ScriptsFollowEveryBlock.*|RelativeLinksInDocsResolve)$$' -v ./cmd/tidal
 
 .PHONY: openapi-client
 openapi-client: build

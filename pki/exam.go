@@ -247,7 +247,7 @@ func (x *Exam) explainRefusal(err error, own *tls.Certificate, now time.Time) {
 		x.fail("accepted", SideServer, "the server's trust bundle needs our root, or our certificate must come from its authority; is our intermediate in our file?",
 			"no root in its trust bundle signed our certificate, issued by %q", clip.Input(own.Leaf.Issuer.CommonName))
 	case has("bad certificate"), has("unsupported certificate"), has("certificate unknown"), has("revoked certificate"):
-		x.fail("accepted", SideThis, "check the server's log for the reason, and the certificate with tidal certs lint",
+		x.fail("accepted", SideThis, "check the server's log for the reason, and the certificate with tidal certs check",
 			"it refuses our certificate %s (serial %s): another cluster's, revoked, without an identity, or not made for dialling", uriOf(own.Leaf), Serial(own.Leaf))
 	default:
 		x.fail("accepted", SideServer, "check the server's log", "the connection failed after the handshake: %s", alert)

@@ -122,7 +122,7 @@ func (r *run) renewLeaves(w Renewal) error {
 	}
 	for _, what := range w.What {
 		if what != "ca" && !slices.ContainsFunc(all, func(o subject) bool { return o.String() == what }) {
-			return usage("tidal certs check lists the certificates", "there is no certificate of %q in %s: name node/ID, client/NAME or ca", clip.Input(what), r.dir.path)
+			return usage("tidal certs check lists the certificates", "there is no certificate of %q in %s: name a client, node/ID or ca", clip.Input(strings.TrimPrefix(what, "client/")), r.dir.path)
 		}
 	}
 	for _, o := range all {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/unstable/certrules"
 )
 
 // pane renders the selected item beside the list.
@@ -182,9 +183,8 @@ func (rd renderer) handshakeLines(r *nodeRow, st style) []line {
 		case rd.p.Now.After(h.DueAt):
 			own, end = moving, "due, "+end
 		}
-		_, who, _ := strings.Cut(strings.TrimPrefix(h.Identity, "spiffe://"), "/")
 		age := span(h.Age() + rd.p.Now.Sub(r.local.At))
-		out = append(out, fact(age+" ago", own, "%s, %s, from %s", clean(strings.TrimPrefix(who, "role/")), end, clean(h.Issuer)))
+		out = append(out, fact(age+" ago", own, "%s, %s, from %s", clean(certrules.Holder(h.Identity)), end, clean(h.Issuer)))
 	}
 	return out
 }

@@ -124,12 +124,21 @@ func amount(n float64) string {
 	return strconv.FormatFloat(n, 'f', 1, 64) + units[i]
 }
 
-// bytesText formats a size in bytes.
+// bytesText formats a size in a binary unit, in at most six cells: 999B, 1.2KiB, 45MiB.
 func bytesText(n float64) string {
-	if math.IsNaN(n) {
+	if math.IsNaN(n) || math.IsInf(n, 0) {
 		return none
 	}
-	return amount(n) + "B"
+	units := []string{"B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"}
+	i := 0
+	for math.Abs(n) >= 999.5 && i < len(units)-1 {
+		n /= 1024
+		i++
+	}
+	if i == 0 || math.Abs(n) >= 9.95 {
+		return strconv.FormatFloat(n, 'f', 0, 64) + units[i]
+	}
+	return strconv.FormatFloat(n, 'f', 1, 64) + units[i]
 }
 
 // percentText formats a percentage.

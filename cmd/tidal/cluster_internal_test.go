@@ -185,7 +185,7 @@ func TestClusterCommandsSendRequestsAndPrintAnswers(t *testing.T) {
 
 		{
 			line: "tables check same", asks: "POST /v1/tables/same/check",
-			stdout: "NODE  REPLICA  STATE  HASH              WHY\na     1        same   0123456789abcdef  -\nb     2        same   0123456789abcdef  -\n",
+			stdout: "NODE  RAFT ID  STATE  HASH              WHY\na     1        same   0123456789abcdef  -\nb     2        same   0123456789abcdef  -\n",
 		},
 		{line: "tables check same -o json", asks: "POST /v1/tables/same/check", stdout: `"position": "2-12"`},
 		{
@@ -210,7 +210,7 @@ func TestClusterCommandsSendRequestsAndPrintAnswers(t *testing.T) {
 		{line: "rows put t k", code: shell.ExitUsage, stderr: "argument VALUE|- is missing"},
 		{line: "rows get t k", asks: "GET /v1/tables/t/rows/k", stdout: "\x00\xff\n"},
 		{line: "rows get t k --consistency local", asks: "GET /v1/tables/t/rows/k?consistency=local", stdout: "\x00\xff\n", stderr: "node a lacks 5 entries"},
-		{line: "rows get t k -o wide", asks: "GET /v1/tables/t/rows/k", stdout: "ETAG    SIZE  NODE  OWNER  LAG  VALUE\n\"2-12\"  3     a     -      5    \"\\x00\\xff\\n\"\n"},
+		{line: "rows get t k -o wide", asks: "GET /v1/tables/t/rows/k", stdout: "VERSION  SIZE  NODE  OWNER  LAG  VALUE\n2-12     3     a     -      5    \"\\x00\\xff\\n\"\n"},
 		{line: "rows get t text -o wide", asks: "GET /v1/tables/t/rows/text", stdout: "5    hé llo"},
 		{line: "rows get t k -o json", asks: "GET /v1/tables/t/rows/k", stdout: `"value_base64": "AP8K"`},
 		{line: "rows get t text -o json", asks: "GET /v1/tables/t/rows/text", stdout: `"value": "hé llo"`},
@@ -218,7 +218,7 @@ func TestClusterCommandsSendRequestsAndPrintAnswers(t *testing.T) {
 		{line: "rows get t k --consistency=some", code: shell.ExitUsage, stderr: "use linearizable or local"},
 		{line: "rows get t none", asks: "GET /v1/tables/t/rows/none", code: shell.ExitFailed, stderr: "tidal: get t/none: there is no row (row-not-found)\n"},
 		{line: "rows get t " + strings.Repeat("k", 16385), code: shell.ExitUsage, stderr: "16385 bytes"},
-		{line: "rows show t k", asks: "HEAD /v1/tables/t/rows/k", stdout: "ETAG    SIZE  NODE  OWNER  LAG\n\"2-12\"  77    a     b      -\n"},
+		{line: "rows show t k", asks: "HEAD /v1/tables/t/rows/k", stdout: "VERSION  SIZE  NODE  OWNER  LAG\n2-12     77    a     b      -\n"},
 		{line: "rows show t k -o json", asks: "HEAD /v1/tables/t/rows/k", stdout: `"size": 77`},
 		{line: "rows show t none", asks: "HEAD /v1/tables/t/rows/none", code: shell.ExitFailed, stderr: "row-not-found"},
 		{line: "rows remove t k", asks: "DELETE /v1/tables/t/rows/k", stderr: says},
@@ -230,7 +230,7 @@ func TestClusterCommandsSendRequestsAndPrintAnswers(t *testing.T) {
 			line: "rows put t other v --if-match 2-11", asks: `PUT /v1/tables/t/rows/other v if-match "2-11"`,
 			code: shell.ExitRefused, stderr: `tidal: put t/other: the row's version is "2-12" (precondition-failed)`,
 		},
-		{line: "rows put t k v --if-match 2.12", code: shell.ExitUsage, stderr: "hint: tidal rows get TABLE KEY -o wide shows it"},
+		{line: "rows put t k v --if-match 2.12", code: shell.ExitUsage, stderr: "hint: `tidal rows show TABLE KEY` prints the version"},
 		{line: "rows put t k v --if-none-match 2-12", code: shell.ExitUsage, stderr: `--if-none-match: "2-12" is not *`},
 		{line: "rows put t k v --if-none-match * --if-match 2-12", code: shell.ExitUsage, stderr: "exclude each other"},
 		{line: "rows remove t k --idempotency-key " + strings.Repeat("k", 257), code: shell.ExitUsage, stderr: "1 to 256 bytes"},

@@ -99,3 +99,35 @@ func TestHelpGroupsNameExistingCommandsAndBeginWithTheDailyOnes(t *testing.T) {
 		t.Errorf("serve comes before rows:\n%s", help)
 	}
 }
+
+// CONTRIBUTING.md states these units and names.
+func TestHelpUsesOneFormForEachKindOfValue(t *testing.T) {
+	refused := map[string]string{
+		`\b(SECONDS|MINUTES|HOURS|DAYS|MILLISECONDS)\b`: "take a DURATION",
+		`\b(BYTES|[KMG]I?B)\b[\] ]|\d ?[kKMGT]B\b`:      "take a SIZE, and write it in KiB, MiB or GiB",
+		`\bDIRECTORY\b|\bFOLDER\b`:                      "write DIR",
+		`\bETAG\b|"\d+-[0-9a-f]+"(\s|$)`:                "write a VERSION without quotes",
+		`feature\s+level\s+\d`:                          "leave feature levels to the page on upgrades, and to the refusal",
+		`client/\w|--role\b`:                            "name a client as CLIENT, or with its role as CLIENT=ROLE",
+	}
+	eachCommand(func(called string, c *cli.Command) {
+		if c.Hidden {
+			return
+		}
+		help := said(t, "tidal "+called+" --help", nil)
+		for pattern, rule := range refused {
+			if found := regexp.MustCompile(pattern).FindString(help); found != "" {
+				t.Errorf("the help of tidal %s has %q: %s", called, found, rule)
+			}
+		}
+	})
+}
+
+func TestCertsCheckIsTheOnlyVisibleDiagnosis(t *testing.T) {
+	help := said(t, "tidal certs --help", nil)
+	for _, name := range []string{"lint", "covers", "verify"} {
+		if strings.Contains(help, "\n   "+name+" ") || !strings.Contains(said(t, "tidal certs "+name+" --help", nil), "USAGE") {
+			t.Errorf("tidal certs %s must work, and stay out of the help", name)
+		}
+	}
+}

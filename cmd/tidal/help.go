@@ -27,7 +27,7 @@ func groupsOf(called string) []commandGroup {
 		}
 	case "tidal certs":
 		return []commandGroup{
-			{"ANY CLUSTER", "check rotate revoke"},
+			{"ANY CLUSTER", "check rotate revoke revoked"},
 			{"AUTOMATIC CERTIFICATES", "token enrol enrolled remove names issuer auto"},
 			{"CERTIFICATES IN FILES", "gen issue renew reload export ca csr sign bundle"},
 		}

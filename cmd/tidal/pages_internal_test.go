@@ -35,11 +35,11 @@ func pages() []page {
 		{
 			sections: []string{"Create certificates", "In separate steps", "Expiry", "Renew", "Edit the trust bundle", "Diagnose", "One certificate for each pod"},
 			name:     "docs/reference/certificates.md", before: "tidal certs gen --dir other --cluster other --node x\n",
-			skip: []string{"certs verify", "check certs --cluster", "renew --dir certs --cluster"},
+			skip: []string{"check --server", "check --cluster", "check certs --cluster", "renew --dir certs --cluster"},
 			instead: []string{
 				"tls.csr --dir", "host/nodes/d/tls.csr --dir",
 				"d797bae9eb5a", `"$(tidal certs bundle show --dir other | awk 'NR == 2 {print $(NF-1)}')"`,
-				"tidal-7.tidal-peers", "tidal-7.tidal-peers || test $? = 1", "10.0.0.1:8433", "10.0.0.1:8433 || test $? = 1",
+				"certs --name node-a.example.com", "certs --name node-a.example.com || test $? = 1",
 			},
 		},
 		{
@@ -61,7 +61,7 @@ func pages() []page {
 // This test runs the commands of the introductory pages.
 func TestIntroductoryPagesRunAsPrinted(t *testing.T) {
 	if testing.Short() || os.Getenv("TIDAL_PAGES") == "" {
-		t.Skip("on demand: make pages")
+		t.Skip("on demand: make tutorial")
 	}
 	program, err := exec.LookPath("tidal")
 	if err != nil {
@@ -94,6 +94,33 @@ func TestIntroductoryPagesRunAsPrinted(t *testing.T) {
 				t.Errorf("a cluster was left: %s, %v", out, err)
 			}
 		})
+	}
+}
+
+// The scripts of `make server` and `make kubernetes` run the blocks of sh under the headings that they name.
+func TestScriptsFollowEveryBlockOfTheDeploymentPagesAndDrills(t *testing.T) {
+	for name, script := range map[string]string{
+		"deploy/plan.md": "server", "deploy/servers.md": "server", "deploy/security.md": "server", "repair/disasters.md": "server",
+		"deploy/kubernetes.md": "kubernetes",
+	} {
+		calls := readDoc(t, "cmd/tidal/e2e/install/"+script)
+		heading, inBlock := "", false
+		for line := range strings.Lines(readDoc(t, "docs/"+name)) {
+			line = strings.TrimSpace(line)
+			language, isFence := strings.CutPrefix(line, "```")
+			if isFence {
+				inBlock = !inBlock
+			}
+			switch {
+			case !inBlock && strings.HasPrefix(line, "#"):
+				heading = strings.TrimLeft(line, "# ")
+			case !inBlock || !isFence || language == "text":
+			case language != "sh":
+				t.Errorf("%s, %s: mark the block as sh, or as text if it is output", name, heading)
+			case !strings.Contains(calls, "'"+heading+"'"):
+				t.Errorf("%s: make %s does not follow %q", name, script, heading)
+			}
+		}
 	}
 }
 

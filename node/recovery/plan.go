@@ -120,7 +120,7 @@ func (p *Plan) open(dirs []string, levels api.Levels) error {
 		if first, id := p.disks[0].view.Formation.ClusterID, d.view.Formation.ClusterID; id != first {
 			return &Error{
 				Err:  fmt.Errorf("%s belongs to cluster id %s, and %s to %s", dirs[0], first, dir, id),
-				Hint: "name the directories of one cluster; `tidal debug identity --data DIRECTORY` shows a directory's cluster",
+				Hint: "name the directories of one cluster; `tidal debug identity --data DIR` shows a directory's cluster",
 			}
 		}
 		if !levels.Speaks(d.view.Level) {

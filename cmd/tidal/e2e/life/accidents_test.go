@@ -60,7 +60,7 @@ func (w *world) stealDisk() {
 	w.replace(m)
 	w.wait(api.RenewalInterval(life))
 	for _, a := range w.apps {
-		if strings.Contains(o.said, a.identity()) {
+		if strings.Contains(o.said, a.name) {
 			a.restart()
 		}
 	}

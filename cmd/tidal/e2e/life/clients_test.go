@@ -48,8 +48,6 @@ type application struct {
 	halt   func()         // ends the requests of atStartOnly
 }
 
-func (a *application) identity() string { return "spiffe://" + clusterName + "/role/writer/" + a.name }
-
 // enrol gives the application a new key, and starts it.
 func (a *application) enrol() {
 	a.w.t.Helper()

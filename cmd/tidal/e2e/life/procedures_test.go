@@ -62,9 +62,9 @@ func (w *world) unblock(a *application, obstacles string) {
 		w.t.Fatalf("the paused rotation has cut off client %s: %v", a.name, err)
 	}
 	switch {
-	case strings.Contains(obstacles, a.identity()+" trusts only the lost root"):
+	case strings.Contains(obstacles, "client "+a.name+" trusts only the lost root"):
 		w.replaceKey(a)
-	case strings.Contains(obstacles, a.identity()+" "):
+	case strings.Contains(obstacles, "client "+a.name+" "):
 		a.restart()
 	}
 }

@@ -79,7 +79,7 @@ func TestAutomaticTokenEnrolsOneKeyAndLeavesNoSecretBehind(t *testing.T) {
 	c.admin(t, 7, "certs revoke "+strings.Repeat("1", 16)+sibling[16:], "revoking one revokes its key")
 	second := c.enrol(t, "second")
 	c.admin(t, 0, "certs revoke "+pki.Serial(leafIn(t, second)))
-	c.admin(t, 0, "certs remove client/app", "is revoked")
+	c.admin(t, 0, "certs remove app", "is revoked")
 	for _, dir := range []string{app, second} {
 		eventually(t, autoPatience, func() error {
 			_, out := c.tidal(t, "certs", "enrol", "--dir", dir)

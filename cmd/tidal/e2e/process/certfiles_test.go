@@ -96,7 +96,7 @@ func TestRevokedKeyStaysOutAndRetiredSerialLeavesItsKey(t *testing.T) {
 	if out, err := exec.Command("cp", "-a", c.certs(), elsewhere).CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
-	c.exits(t, 0, []string{"certs", "renew", "client/twice", "--life", "400d", "--dir", elsewhere})
+	c.exits(t, 0, []string{"certs", "renew", "twice", "--life", "400d", "--dir", elsewhere})
 	if err := c.askOnce(pki.ClientFiles(elsewhere, "twice")); err != nil {
 		t.Fatal(err)
 	}
@@ -105,7 +105,7 @@ func TestRevokedKeyStaysOutAndRetiredSerialLeavesItsKey(t *testing.T) {
 	c.exits(t, 0, c.asAdmin("certs", "revoke", lost.Cert), "every other certificate of its key", "never signs it again")
 	c.exits(t, 1, []string{"certs", "check", c.certs()}, "1 revoked")
 	c.exits(t, 1, c.asAdmin("certs", "check", elsewhere), "1 revoked")
-	c.exits(t, 0, []string{"certs", "renew", "--all", "--dir", c.certs()}, "client/lost is revoked")
+	c.exits(t, 0, []string{"certs", "renew", "--all", "--dir", c.certs()}, "client lost is revoked")
 	c.exits(t, 0, []string{"certs", "renew", "client/lost", "--dir", elsewhere})
 	lost.Cert = pki.ClientFiles(elsewhere, "lost").Cert
 	if c.askOnce(lost) == nil {
@@ -162,7 +162,7 @@ func TestRenewalAndRotationCopyNoFileToNodesAndLockOutNoClient(t *testing.T) {
 	if err := c.askOnce(cron); err != nil {
 		t.Fatal(err)
 	}
-	c.exits(t, 0, c.asAdmin("certs", "check", c.certs()), "LAST HANDSHAKE", "spiffe://test/role/reader/cron")
+	c.exits(t, 0, c.asAdmin("certs", "check", c.certs()), "LAST HANDSHAKE", "\ncron ")
 
 	rotate := c.asAdmin("certs", "rotate") // in the directory of its bundle
 	c.exits(t, 8, append(rotate, "--timeout", "2s"), "paused in phase issue", "reader/cron connects with its old certificate")
@@ -172,7 +172,7 @@ func TestRenewalAndRotationCopyNoFileToNodesAndLockOutNoClient(t *testing.T) {
 	if err := c.askOnce(c.copyLeaf(t, "clients/cron", filepath.Dir(cron.CA))); err != nil {
 		t.Fatal(err)
 	}
-	c.exits(t, 0, rotate, "done: ", "were not seen with a new certificate, and need their tls.crt and bundle.crt from "+c.certs()+": spiffe://test/role/reader/unused\n")
+	c.exits(t, 0, rotate, "done: ", "were not seen with a new certificate, and need their tls.crt and bundle.crt from "+c.certs()+": unused\n")
 	c.nodes[0].kill()
 	c.nodes[0].start(t, "") // its configured files are still those of the old authority
 	eventually(t, 30*time.Second, func() error { return c.askOnce(cron) })
@@ -208,7 +208,7 @@ func TestSoakSeesClientWithShortConnections(t *testing.T) {
 	}
 	for lines := bufio.NewScanner(talk); lines.Scan(); {
 		t.Log(lines.Text())
-		if strings.HasPrefix(lines.Text(), "soak: waiting: client spiffe://test/role/reader/cron connects with its old certificate") {
+		if strings.HasPrefix(lines.Text(), "soak: waiting: client cron connects with its old certificate") {
 			c.copyLeaf(t, "clients/cron", filepath.Dir(cron.Cert))
 		}
 	}
@@ -229,7 +229,7 @@ func TestShortLifetimeIsHealthyAndDueClientIsAWarning(t *testing.T) {
 	if err := c.askOnce(pki.ClientFiles(c.certs(), "app")); err != nil {
 		t.Fatal(err)
 	}
-	const warning = "client spiffe://test/role/reader/app: its certificate is due, and expires in 2h"
+	const warning = "client app: its certificate is due, and expires in 2h"
 	c.exits(t, 0, c.asAdmin("status"), warning)
 	c.exits(t, 10, c.asAdmin("certs", "check"), warning)
 	metric := `tidal_cert_due_client_not_after_timestamp_seconds{identity="spiffe://test/role/reader/app"}`

@@ -28,7 +28,7 @@ func TestWatchesLocksAndTTLsHoldThroughRollRemovalAndKill(t *testing.T) {
 	c := newCluster(t, clusterOptions{nodes: 4, joiners: 1, direct: true, faults: quickBalancer})
 	c.startAll(t)
 	x := &coordination{t: t, c: c, cl: c.appClient(t), acked: map[uint64]string{}, watched: map[uint64]string{}, deadlines: map[string]time.Time{}}
-	c.admin(t, 0, "access grant admin --table app --role writer --etcd")
+	c.admin(t, 0, "access grant admin=writer --table app --etcd")
 	c.joinEmpty(t, c.nodes[3])
 	stop, command := x.start()
 	defer stop()

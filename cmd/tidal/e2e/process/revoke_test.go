@@ -59,7 +59,7 @@ func (c *cluster) revokes(t *testing.T) {
 			t.Errorf("%s: exit %d\n%s", file, code, out)
 		}
 	}
-	if code, out := c.tidal(t, c.asAdmin("certs", "revoke", "--list")...); code != 0 || !strings.Contains(out, "lost") || strings.Count(out, "\n") != 2 {
+	if code, out := c.tidal(t, c.asAdmin("certs", "revoked")...); code != 0 || !strings.Contains(out, "lost") || strings.Count(out, "\n") != 2 {
 		t.Errorf("exit %d\n%s", code, out)
 	}
 }

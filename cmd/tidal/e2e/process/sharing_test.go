@@ -26,7 +26,7 @@ func TestOperatorConfinesLimitsAndAuditsTenants(t *testing.T) {
 		}
 	}
 	old := c.enrol(t, "old")
-	c.admin(t, 0, "access grant olld --table t0 --role reader", "client olld is unknown", "reach every table: old")
+	c.admin(t, 0, "access grant olld=reader --table t0", "client olld is unknown", "reach every table: old")
 	c.admin(t, 0, "access list", "no client of this name is known", "no grants: reaches every table")
 	c.admin(t, 0, "access default none", `by a grant on "*": old`)
 	as(old, 0, "rows put t0 k v", "")

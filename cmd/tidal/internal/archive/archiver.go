@@ -190,7 +190,7 @@ func (a *Archiver) checkGrants(ctx context.Context) error {
 		return fmt.Errorf("read the grants: %w", err)
 	}
 	if slices.ContainsFunc(list.Clients, func(c api.Access) bool { return c.Client == list.Caller && !c.HasAllTables() }) {
-		return fmt.Errorf("%w: it needs `tidal access grant %s --table '*' --role reader`", ErrConfined, list.Caller)
+		return fmt.Errorf("%w: it needs `tidal access grant %s=reader --table '*'`", ErrConfined, list.Caller)
 	}
 	return nil
 }

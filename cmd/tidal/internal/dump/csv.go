@@ -175,7 +175,7 @@ func chooseLayout(head []byte, ended int, o Options) (layout, error) {
 // otherFormat names what a file without the columns seems to be. It returns nil if it knows nothing better than CSV.
 func otherFormat(head []byte) error {
 	for _, f := range []struct{ pattern, cause, hint string }{
-		{`\AKEY( +(ETAG|SIZE|VALUE))*\r?\n`, "it is the table that `tidal rows list` prints for people, which shortens, quotes or omits values", listHint},
+		{`\AKEY( +(ETAG|VERSION|SIZE|VALUE))*\r?\n`, "it is the table that `tidal rows list` prints for people, which shortens, quotes or omits values", listHint},
 		{
 			`\A(\s*#.*\n)*\s*(export +)?[A-Za-z_][\w.-]* *=`, "it has lines of NAME=VALUE as in a .env file, whose quotes and variables each program reads differently",
 			`write it as {"NAME":"VALUE"}; without quotes, comments and export, it loads with --no-header --separator =`,

@@ -9,6 +9,7 @@ import (
 	"tidal/cmd/tidal/internal/authority"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
+	"tidal/node/unstable/certrules"
 	"tidal/pki"
 )
 
@@ -160,7 +161,7 @@ func (r *Rotation) lockedOutByIssuers(ctx context.Context, all []*authority.Memb
 func (a *autoRotation) trustOnlyLostRoot() (open []string) {
 	for _, e := range a.registry.Enrolled {
 		if e.BeforeRotation && api.NodeOf(e.Identity) == "" {
-			open = append(open, fmt.Sprintf("client %s trusts only the lost root: give it a new token, or run `tidal certs remove %.16s`", e.Identity, e.ID))
+			open = append(open, fmt.Sprintf("client %s trusts only the lost root: give it a new token, or run `tidal certs remove %.16s`", certrules.Holder(e.Identity), e.ID))
 		}
 	}
 	return open
@@ -171,7 +172,7 @@ func (r *Rotation) mayLackNewRoot(recent []authority.Handshake) (open []string) 
 	for _, h := range recent {
 		before := r.auto.enrolled(func(e api.Enrolment) bool { return e.Key == h.Key && e.BeforeRotation })
 		if h.Root == r.state.Old && before && r.auto.cannotReload(h.Key) {
-			open = append(open, "client "+h.Identity+" may lack the new root: run `tidal certs enrol` on its folder, restart it, and go on with --force")
+			open = append(open, "client "+certrules.Holder(h.Identity)+" may lack the new root: run `tidal certs enrol` on its folder, restart it, and go on with --force")
 		}
 	}
 	return open
@@ -181,7 +182,7 @@ func (r *Rotation) mayLackNewRoot(recent []authority.Handshake) (open []string) 
 func (r *Rotation) notRestarted(all []*authority.Member) (open []string) {
 	for _, h := range authority.RecentKeys(all, max(r.o.Soak, authority.RecentClient)) {
 		if h.Root == r.state.Old && r.auto.cannotReload(h.Key) {
-			open = append(open, "client "+h.Identity+" last connected with its old certificate: run `tidal certs enrol` on its folder, and restart it")
+			open = append(open, "client "+certrules.Holder(h.Identity)+" last connected with its old certificate: run `tidal certs enrol` on its folder, and restart it")
 		}
 	}
 	return open

@@ -11,6 +11,7 @@ import (
 	"tidal/cmd/tidal/internal/authority"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
+	"tidal/node/unstable/certrules"
 	"tidal/pki"
 )
 
@@ -148,16 +149,16 @@ func (r *Rotation) clientsBehind(all []*authority.Member, root string, within ti
 
 func (r *Rotation) oldClient(h *api.Handshake) string {
 	if r.auto.hasKey(h.Key) {
-		return "client " + h.Identity + " last connected with its old certificate: have it load the renewed one"
+		return "client " + certrules.Holder(h.Identity) + " last connected with its old certificate: have it load the renewed one"
 	}
 	const old = " connects with its old certificate: give it "
 	switch {
 	case r.lost:
-		return "client " + h.Identity + old + "one from `tidal certs issue client NAME=ROLE --dir " + r.o.Dir + "`, and that bundle.crt, or go on with --force"
+		return "client " + certrules.Holder(h.Identity) + old + "one from `tidal certs issue client NAME=ROLE --dir " + r.o.Dir + "`, and that bundle.crt, or go on with --force"
 	case r.rekeyState() != "":
-		return "client " + h.Identity + old + "the new tls.key, tls.crt and bundle.crt from " + r.o.Dir
+		return "client " + certrules.Holder(h.Identity) + old + "the new tls.key, tls.crt and bundle.crt from " + r.o.Dir
 	}
-	return "client " + h.Identity + old + "the new tls.crt and bundle.crt from " + r.o.Dir
+	return "client " + certrules.Holder(h.Identity) + old + "the new tls.crt and bundle.crt from " + r.o.Dir
 }
 
 // noOldConnection requires that no connection has used a certificate of the old authority, on
@@ -229,9 +230,9 @@ func (r *Rotation) connections(all []*authority.Member, undo bool) ([]string, er
 		for _, conn := range m.Connections {
 			switch {
 			case old[conn.Own]:
-				return fmt.Sprintf("has %s with %s, made with its old certificate", shell.Quantity(conn.Count, "connection"), shell.OrDash(conn.Identity))
+				return fmt.Sprintf("has %s with %s, made with its old certificate", shell.Quantity(conn.Count, "connection"), shell.OrDash(certrules.Holder(conn.Identity)))
 			case old[conn.Peer]:
-				return fmt.Sprintf("has %s with %s, which shows its old certificate: it needs its new one", shell.Quantity(conn.Count, "connection"), conn.Identity)
+				return fmt.Sprintf("has %s with %s, which shows its old certificate: it needs its new one", shell.Quantity(conn.Count, "connection"), certrules.Holder(conn.Identity))
 			}
 		}
 		return ""
@@ -288,10 +289,10 @@ func (r *Rotation) NoteUnseen(ctx context.Context) error {
 	}
 	unseen := map[string]bool{}
 	for _, e := range leaves {
-		unseen[e.Identity] = e.Kind == "client" && e.State != pki.StateRevoked
+		unseen[certrules.Holder(e.Identity)] = e.Kind == "client" && e.State != pki.StateRevoked
 	}
 	for _, h := range api.LastHandshakes(authority.Statuses(all)...) {
-		unseen[h.Identity] = h.OfClient() && !r.auto.hasKey(h.Key) && h.Root == r.state.Old && time.Now().Before(h.NotAfter)
+		unseen[certrules.Holder(h.Identity)] = h.OfClient() && !r.auto.hasKey(h.Key) && h.Root == r.state.Old && time.Now().Before(h.NotAfter)
 	}
 	for _, m := range all {
 		if len(m.Handshakes) == 0 { // it would list this command's

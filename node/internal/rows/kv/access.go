@@ -44,7 +44,7 @@ func (s *Service) Authorize(p api.Principal, table string, need api.Role) error 
 	e := &api.Error{
 		Code:    api.CodeForbidden,
 		Message: fmt.Sprintf("%s has no grant on table %s", p.Name, table),
-		Hint:    fmt.Sprintf("an admin gives it with `tidal access grant %s --table %s --role %s`", p.Name, table, need),
+		Hint:    fmt.Sprintf("an admin gives it with `tidal access grant %s=%s --table %s`", p.Name, need, table),
 	}
 	if have != api.RoleNone {
 		e.Message = fmt.Sprintf("%s has the role %s on table %s: this request needs the role %s", p.Name, have, table, need)
@@ -80,7 +80,7 @@ func (s *Service) EtcdCaller(p api.Principal) (Caller, error) {
 	if c.Table == "" {
 		return c, &api.Error{
 			Code: api.CodeForbidden, Message: p.Name + " has no grant on a table for its etcd calls",
-			Hint: "an admin gives it with `tidal access grant " + p.Name + " --table NAME --role writer --etcd`",
+			Hint: "an admin gives it with `tidal access grant " + p.Name + "=writer --table NAME --etcd`",
 		}
 	}
 	return c, s.Authorize(p, c.Table, api.RoleReader)

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/urfave/cli/v2"
 
@@ -29,8 +30,7 @@ func Command(sh shell.App) *cli.Command {
 		Name:  "access",
 		Usage: "confine clients to single tables",
 		Description: "A client without grants has its certificate's role on every table, until `tidal access default none`. From its first\n" +
-			"grant on, it has only the granted roles, on every protocol. CLIENT is the name in its certificate. Grants need\n" +
-			"feature level 3.",
+			"grant on, it has only the granted roles, on every protocol. CLIENT is the name in its certificate.",
 		Subcommands: []*cli.Command{
 			{
 				Name: "list", Usage: "list the grants, and the known clients that have none", UsageText: "tidal access list [CLIENT]",
@@ -38,12 +38,12 @@ func Command(sh shell.App) *cli.Command {
 			},
 			{
 				Name: "grant", Usage: "give a client a role on a table",
-				UsageText: "tidal access grant CLIENT --table NAME --role ROLE [--etcd]",
-				Description: "The first grant takes all other tables from the client. A grant belongs to the table's name: it may precede\n" +
-					"the table, and outlives it.\n\n" + unconfirmedHelp,
+				UsageText: "tidal access grant CLIENT=ROLE --table NAME [--etcd]",
+				Description: "The role is reader or writer, and replaces an earlier role on the table. The first grant takes all other tables\n" +
+					"from the client. A grant belongs to the table's name: it may precede the table, and outlives it.\n\n" + unconfirmedHelp,
 				Flags: flags(
 					&cli.StringSliceFlag{Name: "table", Usage: "grant the table `NAME` (may be repeated), or '*' for all tables"},
-					&cli.StringFlag{Name: "role", Usage: "give the `ROLE` reader or writer, in place of an earlier one"},
+					&cli.StringFlag{Name: "role", Hidden: true, Usage: "the `ROLE`, in place of CLIENT=ROLE"},
 					&cli.BoolFlag{Name: "etcd", Usage: "send the client's etcd calls to this table"}),
 				Action: a.accessGrant,
 			},
@@ -66,7 +66,7 @@ func Command(sh shell.App) *cli.Command {
 				Name: "default", Usage: "show or set what a client without grants reaches",
 				UsageText: "tidal access default [none|all] [--yes]",
 				Description: "With none, a new client reaches no table until its first grant. Admins are exempt. The clients that the cluster\n" +
-					"knows of keep every table, by a grant on '*'. It needs feature level 4.\n\n" + unconfirmedHelp,
+					"knows of keep every table, by a grant on '*'.\n\n" + unconfirmedHelp,
 				Flags:  flags(&cli.BoolFlag{Name: "yes", Usage: "skip the confirmation of all"}),
 				Action: a.accessDefault,
 			},
@@ -84,14 +84,21 @@ func clientArg(c *cli.Context) (string, error) {
 }
 
 func (a *app) accessGrant(c *cli.Context) error {
-	name, err := clientArg(c)
+	args, err := shell.Args(c, "CLIENT=ROLE")
 	if err != nil {
 		return err
 	}
-	if !c.IsSet("table") || !c.IsSet("role") {
-		return shell.Usagef("access grant: --table and --role are required")
+	name, role := args[0], c.String("role")
+	if !c.IsSet("role") {
+		name, role, _ = strings.Cut(name, "=")
 	}
-	g := api.AccessGrant{Tables: c.StringSlice("table"), Role: c.String("role"), Etcd: c.Bool("etcd")}
+	if err = api.CheckClient(name); err != nil {
+		return shell.WithCode(shell.ExitUsage, err)
+	}
+	if !c.IsSet("table") || (role == "" && !c.IsSet("role")) {
+		return shell.WithHint(shell.Usagef("access grant: a role and --table are required"), "as in `tidal access grant "+name+"=writer --table invoices`")
+	}
+	g := api.AccessGrant{Tables: c.StringSlice("table"), Role: role, Etcd: c.Bool("etcd")}
 	if err = g.Check(); err != nil {
 		return shell.WithCode(shell.ExitUsage, err)
 	}

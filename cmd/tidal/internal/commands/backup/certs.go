@@ -63,7 +63,7 @@ func (r *registryRestore) spareOwnKey() error {
 		return nil
 	}
 	return shell.WithHint(shell.WithCode(shell.ExitRefused, fmt.Errorf("nothing was written: the backup revokes %s, the certificate of this command", r.target.Cert)),
-		"give it a new key with `tidal certs renew client/NAME --rekey --dir DIR`, or restore as another admin")
+		"give it a new key with `tidal certs renew CLIENT --rekey --dir DIR`, or restore as another admin")
 }
 
 // report says what was restored, and what the operator must still do.

@@ -44,6 +44,7 @@ func Command(sh shell.App) *cli.Command {
 			a.exportCommand(),
 			a.reloadCommand(),
 			a.revokeCommand(),
+			a.revokedCommand(),
 			a.rotateCommand(),
 		},
 	}
@@ -145,7 +146,8 @@ func (a *app) printCerts(r pki.Report, format string) error {
 	}
 	for _, f := range r.Files {
 		if f.State == string(pki.StateRevoked) {
-			a.Notef("note: %[1]s/%[2]s is revoked, and was not renewed: `tidal certs renew %[1]s/%[2]s --rekey` gives it a new key", f.Kind, f.Name)
+			holder := strings.TrimPrefix(f.Kind+"/"+f.Name, "client/")
+			a.Notef("note: %s %s is revoked, and was not renewed: `tidal certs renew %s --rekey` gives it a new key", f.Kind, f.Name, holder)
 		}
 	}
 	return nil

@@ -3,10 +3,9 @@ package certs
 import (
 	"cmp"
 	"context"
-	"crypto/x509"
 	"errors"
 	"fmt"
-	"slices"
+	"net"
 	"strings"
 	"sync"
 	"time"
@@ -17,7 +16,6 @@ import (
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
 	"tidal/node/client"
-	"tidal/node/unstable/certrules"
 	"tidal/pki"
 )
 
@@ -27,14 +25,21 @@ const shownSerial = 8
 func (a *app) checkCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "check",
-		Usage:     "show when certificates expire, in files and on running nodes",
-		UsageText: "tidal certs check [DIR-OR-FILE …] [--dir DIR] [--cluster NAME | --endpoint URL …]",
-		Description: "With --cluster or --endpoint, also fetches the certificate of every node and compares it with the files,\n" +
-			"and lists the last handshake of each client and node.\n" +
+		Usage:     "find out what is wrong with certificates, and when they expire",
+		UsageText: "tidal certs check [DIR-OR-FILE …] [--cluster NAME] [--name NAME-OR-IP …]\ntidal certs check --server HOST[:PORT] [--node ID] [--cluster NAME | --ca FILE --cert FILE --key FILE]",
+		Description: "Without an argument, it checks the certificate of every node of the current cluster, and lists the last handshake\n" +
+			"of each client and node. With files, it checks their dates, chains, names, key usages and keys. With files and\n" +
+			"--cluster, it also compares the two.\n\n" +
 			"The exit code is 10 if a certificate is due (less than a third of its lifetime is left), or if a node\n" +
 			"serves an older file or does not answer. It is 4 if no node answers, and 1 if a certificate is expired,\n" +
-			"revoked or unusable.",
-		Flags:  append(shell.ConnectFlags(), shell.OutputFlag(), &cli.StringFlag{Name: "dir", Usage: "`DIR` of certificates, the same as an argument"}),
+			"revoked or unusable, or lacks a --name.\n\n" +
+			"--server examines one connection step by step, and names the side at fault and the fix. The exit code is 5 if\n" +
+			"a step fails. To examine a connection between nodes, pass a node's certificate.",
+		Flags: append(shell.ConnectFlags(), shell.OutputFlag(),
+			&cli.StringSliceFlag{Name: "name", Usage: "the certificate of each node must be valid for this `NAME-OR-IP` (may be repeated)"},
+			&cli.StringFlag{Name: "server", Usage: "examine the connection to `HOST[:PORT]`"},
+			&cli.StringFlag{Name: "node", Usage: "`ID` of the node that should answer at --server"},
+			&cli.StringFlag{Name: "dir", Usage: "`DIR` of certificates, the same as an argument"}),
 		Action: a.check,
 	}
 }
@@ -49,15 +54,18 @@ type checkEntry struct {
 }
 
 func (a *app) check(c *cli.Context) error {
-	live := namesCluster(c)
+	if c.IsSet("server") || c.IsSet("node") {
+		return a.checkServer(c)
+	}
 	paths := c.Args().Slice()
 	if c.IsSet("dir") {
 		paths = append(paths, c.String("dir"))
 	}
-	if len(paths) == 0 && !live {
-		return shell.WithHint(shell.Usagef("certs check: no file, directory or cluster is given"), "usage: "+c.Command.UsageText)
-	}
 	if err := shell.RefuseEmptyArgs(c, "DIR-OR-FILE"); err != nil {
+		return err
+	}
+	names, err := wantedNames(c)
+	if err != nil {
 		return err
 	}
 	var all []checkEntry
@@ -73,16 +81,21 @@ func (a *app) check(c *cli.Context) error {
 		}
 	}
 	report := checkReport{Certificates: all}
-	if live {
+	if len(paths) == 0 || namesCluster(c) {
 		if err := a.checkCluster(c, &report); err != nil {
 			return err
 		}
 	}
+	report.Findings = findMistakes(paths, &report)
+	if report.Names, err = checkNames(c.Context, &report, names); err != nil {
+		return err
+	}
 	if err := a.printChecked(&report, shell.Format(c)); err != nil {
 		return err
 	}
-	a.noteConstraints(&report)
-	return cmp.Or(checkedVerdict(report.Certificates), renewalsVerdict(report.Renewals), dueClientsVerdict(report.dueClients))
+	a.noteFindings(report.Findings)
+	a.noteNames(report.Names)
+	return cmp.Or(namesVerdict(report.Names), checkedVerdict(report.Certificates), renewalsVerdict(report.Renewals), dueClientsVerdict(report.dueClients))
 }
 
 // checkReport is the output of the command.
@@ -90,29 +103,11 @@ type checkReport struct {
 	Certificates []checkEntry          `json:"certificates"`
 	Handshakes   []authority.Handshake `json:"handshakes,omitempty"`
 	Renewals     []renewal             `json:"renewals,omitempty"`
+	Findings     []pki.Finding         `json:"findings,omitempty"`
+	Names        []checkedName         `json:"names,omitempty"`
 
 	dueClients []api.Handshake
-	roots      []*x509.Certificate // with which this command has verified the nodes
-}
-
-// noteConstraints names the roots that some TLS libraries refuse.
-func (a *app) noteConstraints(report *checkReport) {
-	roots := report.roots
-	for _, e := range report.Certificates {
-		if !e.Served {
-			text, _ := pki.PublicPEM(e.Path) // the entry has the problem
-			roots = append(roots, authority.ParseCerts(certrules.DecodePEM(text))...)
-		}
-	}
-	var found []pki.Finding
-	for _, root := range roots {
-		for _, f := range pki.LintConstraints(root) {
-			if !slices.Contains(found, f) {
-				found = append(found, f)
-				a.Notef("warning: %s: %s; %s", f.Where, f.What, f.Fix)
-			}
-		}
-	}
+	own        *pki.Keypair // with which this command has connected to the nodes; nil without a cluster
 }
 
 // checkCluster adds what the nodes serve, refuse and have seen to a report of files.
@@ -126,12 +121,16 @@ func (a *app) checkCluster(c *cli.Context, report *checkReport) error {
 		return err
 	}
 	defer cl.Close()
+	if t.CA == "" {
+		return shell.WithHint(shell.WithCode(shell.ExitConfig, fmt.Errorf("cluster %s has no trust bundle, so there is no certificate to check", t)),
+			"name a context with --cluster, or files as in `tidal certs check DIR`")
+	}
 	pair, err := pki.LoadClient(t.Files(), time.Now())
 	if err != nil {
 		return err
 	}
 	files := report.Certificates
-	report.roots = pair.Roots()
+	report.own = pair
 	var all sync.WaitGroup
 	servers, err := membersServed(c.Context, cl)
 	if err != nil {
@@ -198,7 +197,7 @@ func (e *checkEntry) probe(ctx context.Context, pair *pki.Keypair, files []check
 		fail(err.Error(), "")
 		return
 	}
-	exam, err := examine(ctx, host, port, "", pair)
+	exam, err := examine(ctx, net.JoinHostPort(host, port), host, "", pair)
 	if err != nil {
 		e.Silent, e.Problem, e.Hint = true, err.Error(), shell.HintOf(err)
 		return

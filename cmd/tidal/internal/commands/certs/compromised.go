@@ -123,7 +123,7 @@ func signedBy(ctx context.Context, cl *client.Client, issuers []string) (clients
 		for _, h := range n.Handshakes {
 			named := func(key string) bool { return certrules.NamesIssuer(h.Issuer, key) }
 			if h.OfClient() && h.NotAfter.After(time.Now()) && slices.ContainsFunc(issuers, named) {
-				clients = append(clients, h.Identity)
+				clients = append(clients, certrules.Holder(h.Identity))
 			}
 		}
 	}

@@ -13,6 +13,7 @@ import (
 func (a *app) coversCommand() *cli.Command {
 	return &cli.Command{
 		Name:        "covers",
+		Hidden:      true, // tidal certs check supersedes it
 		Usage:       "check that a certificate is valid for a host name or address",
 		UsageText:   "tidal certs covers CERT NAME-OR-IP",
 		Description: "If the certificate does not cover the name, the exit code is 1 and the reason is printed.",

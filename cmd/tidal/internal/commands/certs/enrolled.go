@@ -11,6 +11,7 @@ import (
 	"tidal/cmd/tidal/internal/authority"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
+	"tidal/node/unstable/certrules"
 	"tidal/pki"
 )
 
@@ -62,7 +63,7 @@ func (a *app) enrolled(c *cli.Context) error {
 		}
 		id, _ := pki.ParseIdentity(e.Identity)
 		keys = append(keys, enrolledKey{e, last[e.Key]})
-		rows = append(rows, []string{holderName(id), shell.OrDash(id.Role), fmt.Sprintf("%.16s", e.ID), state, shell.TimeText(last[e.Key])})
+		rows = append(rows, []string{certrules.Holder(e.Identity), shell.OrDash(id.Role), fmt.Sprintf("%.16s", e.ID), state, shell.TimeText(last[e.Key])})
 	}
 	if q.Format == shell.FormatJSON {
 		return a.WriteJSON(keys)
@@ -70,19 +71,11 @@ func (a *app) enrolled(c *cli.Context) error {
 	return a.WriteTable([]string{"HOLDER", "ROLE", "ID", "STATE", "LAST HANDSHAKE"}, rows)
 }
 
-// holderName returns node/ID or client/NAME.
-func holderName(id pki.Identity) string {
-	if id.Node != "" {
-		return "node/" + id.Node
-	}
-	return "client/" + id.Name
-}
-
 func (a *app) forgetCommand() *cli.Command {
 	return &cli.Command{
 		Name: "remove", Aliases: []string{"forget"}, Usage: "revoke enrolled keys and withdraw tokens",
-		UsageText: "tidal certs remove client/NAME|node/ID|ID [--cluster NAME] [--yes]",
-		Description: "client/NAME selects all keys and tokens of that client; an ID from `tidal certs enrolled` selects one.\n" +
+		UsageText: "tidal certs remove CLIENT|node/ID|ID [--cluster NAME] [--yes]",
+		Description: "A client's name selects all its keys and tokens. An ID from `tidal certs enrolled` selects one key or token.\n" +
 			"The holder is refused at once, and needs a new token. A node is cut off, and stays a member.",
 		Flags:  append(shell.ConnectFlags(), &cli.BoolFlag{Name: "yes", Usage: "skip the confirmation, which is asked for a node"}),
 		Action: a.forget,
@@ -103,12 +96,9 @@ func (a *app) forget(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	selected := slices.DeleteFunc(r.Enrolled, func(e api.Enrolment) bool {
-		id, _ := pki.ParseIdentity(e.Identity)
-		return holderName(id) != args[0] && (len(args[0]) < minIDPrefix || !strings.HasPrefix(e.ID, args[0]))
-	})
+	selected := selectEnrolled(r.Enrolled, args[0])
 	if len(selected) == 0 {
-		return shell.WithHint(fmt.Errorf("%q is not in the registry", args[0]), "`tidal certs enrolled` lists it")
+		return shell.WithHint(fmt.Errorf("%q is not in the registry", args[0]), "`tidal certs enrolled` lists the clients and nodes")
 	}
 	if i := slices.IndexFunc(selected, func(e api.Enrolment) bool { return e.Key != "" && api.NodeOf(e.Identity) != "" }); i >= 0 {
 		node := api.NodeOf(selected[i].Identity)
@@ -119,12 +109,12 @@ func (a *app) forget(c *cli.Context) error {
 	lastKey := ""
 	for _, e := range selected {
 		if err = cl.ForgetKey(c.Context, e.ID); err != nil {
-			return fmt.Errorf("forget %.16s of %s: %w", e.ID, e.Identity, err)
+			return fmt.Errorf("remove %.16s of %s: %w", e.ID, certrules.Holder(e.Identity), err)
 		}
 		if e.Key == "" {
-			a.Notef("%s: the token %.16s is withdrawn", e.Identity, e.ID)
+			a.Notef("%s: the token %.16s is withdrawn", certrules.Holder(e.Identity), e.ID)
 		} else {
-			a.Notef("%s: the key of %.16s is revoked", e.Identity, e.ID)
+			a.Notef("%s: the key of %.16s is revoked", certrules.Holder(e.Identity), e.ID)
 		}
 		if e.Key != "" && api.NodeOf(e.Identity) == "" { // a node that is cut off confirms nothing
 			lastKey = e.Key
@@ -134,4 +124,22 @@ func (a *app) forget(c *cli.Context) error {
 		return nil
 	}
 	return awaitRefused(c.Context, cl, api.Revocation{Key: lastKey})
+}
+
+// selectEnrolled returns the entries whose id begins with the argument, or else those of the holder that it names.
+func selectEnrolled(all []api.Enrolment, arg string) []api.Enrolment {
+	var byID, byHolder []api.Enrolment
+	for _, e := range all {
+		if len(arg) >= minIDPrefix && strings.HasPrefix(e.ID, arg) {
+			byID = append(byID, e)
+		}
+		holder := certrules.Holder(e.Identity)
+		if arg == holder || (api.NodeOf(e.Identity) == "" && arg == "client/"+holder) {
+			byHolder = append(byHolder, e)
+		}
+	}
+	if len(byID) > 0 {
+		return byID
+	}
+	return byHolder
 }

@@ -11,6 +11,7 @@ import (
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
 	"tidal/node/client"
+	"tidal/node/unstable/certrules"
 	"tidal/pki"
 )
 
@@ -37,13 +38,13 @@ func (a *app) printHandshakes(all []authority.Handshake) error {
 			state = pki.StateDue
 		}
 		rows = append(rows, []string{
-			h.Identity, leftText(max(h.Age(), time.Second)) + " ago", h.Node, string(state), leftText(time.Until(h.NotAfter)), shortSerial(h.Serial), h.Issuer,
+			certrules.Holder(h.Identity), leftText(max(h.Age(), time.Second)) + " ago", h.Node, string(state), leftText(time.Until(h.NotAfter)), shortSerial(h.Serial), h.Issuer,
 		})
 	}
 	if _, err := fmt.Fprintln(a.Stdout); err != nil {
 		return err
 	}
-	return a.WriteTable([]string{"IDENTITY", "LAST HANDSHAKE", "NODE", "STATE", "LEFT", "SERIAL", "ISSUER"}, rows)
+	return a.WriteTable([]string{"HOLDER", "LAST HANDSHAKE", "NODE", "STATE", "LEFT", "SERIAL", "ISSUER"}, rows)
 }
 
 // dueClientsVerdict returns an error with an exit code if there are due clients.
@@ -67,7 +68,7 @@ func dueClientTexts(due []api.Handshake, now time.Time) []string {
 		if now.After(h.NotAfter) {
 			what = "expired at " + h.NotAfter.Format(time.RFC3339)
 		}
-		out = append(out, "client "+h.Identity+": its certificate "+what)
+		out = append(out, "client "+certrules.Holder(h.Identity)+": its certificate "+what)
 	}
 	return out
 }

@@ -13,6 +13,7 @@ import (
 func (a *app) lintCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "lint",
+		Hidden:    true, // tidal certs check supersedes it
 		Usage:     "find mistakes in certificates, or in names meant for them",
 		UsageText: "tidal certs lint DIR-OR-FILE … [--name NAME-OR-IP …]",
 		Description: "Checks certificates from any source for names that no client matches, missing key usages, chains in the\n" +
@@ -47,11 +48,7 @@ func (a *app) lint(c *cli.Context) error {
 		if f.Severity == "error" {
 			wrong++
 		}
-		text := f.What
-		if f.Fix != "" {
-			text += "; " + f.Fix
-		}
-		rows = append(rows, []string{f.Severity, f.Where, text})
+		rows = append(rows, []string{f.Severity, f.Where, findingText(f)})
 	}
 	var err error
 	if shell.Format(c) == shell.FormatJSON {

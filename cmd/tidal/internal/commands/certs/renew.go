@@ -1,6 +1,7 @@
 package certs
 
 import (
+	"strings"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -14,7 +15,7 @@ func (a *app) renewCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "renew",
 		Usage:     "renew certificates that are due or named, and deliver them to the nodes",
-		UsageText: "tidal certs renew [node/ID | client/NAME | ca …] --dir DIR [--all] [--rekey] [--cluster NAME]",
+		UsageText: "tidal certs renew [CLIENT | node/ID | ca …] [--dir DIR] [--all] [--rekey] [--cluster NAME]",
 		Description: "A certificate is due if less than a third of its lifetime is left, or if it has expired. Names and\n" +
 			"lifetimes stay. Without --rekey the private key stays too, and need not be in DIR. A revoked key gets no\n" +
 			"certificate. The argument ca renews the intermediate authority.\n" +
@@ -46,7 +47,7 @@ func (a *app) renew(c *cli.Context, dir string) error {
 		return err
 	}
 	renewFiles := func() error {
-		r, renewErr := pki.Renew(c.Context, dir, pki.Renewal{What: c.Args().Slice(), All: c.Bool("all"), Rekey: c.Bool("rekey"), Life: life}, time.Now())
+		r, renewErr := pki.Renew(c.Context, dir, pki.Renewal{What: renewedNames(c.Args().Slice()), All: c.Bool("all"), Rekey: c.Bool("rekey"), Life: life}, time.Now())
 		if renewErr != nil {
 			return renewErr
 		}
@@ -81,4 +82,16 @@ func offlineHint(err error) error {
 		return shell.WithHint(err, "renew without --cluster, and copy the files to the nodes whose certificates have expired")
 	}
 	return err
+}
+
+// renewedNames returns the arguments as package pki names certificates.
+func renewedNames(args []string) []string {
+	var names []string
+	for _, name := range args {
+		if name != "ca" && !strings.Contains(name, "/") {
+			name = "client/" + name
+		}
+		names = append(names, name)
+	}
+	return names
 }

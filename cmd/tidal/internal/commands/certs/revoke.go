@@ -27,7 +27,7 @@ func (a *app) revokeCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "revoke",
 		Usage:     "revoke a certificate and its key, for new and open connections",
-		UsageText: "tidal certs revoke FILE-OR-SERIAL [--reason TEXT] [--serial-only] [--dir DIR] [--cluster NAME]\ntidal certs revoke --list [--cluster NAME]",
+		UsageText: "tidal certs revoke FILE-OR-SERIAL [--reason TEXT] [--serial-only] [--dir DIR] [--cluster NAME]",
 		Description: "A revocation is permanent. The command waits until every live node refuses the certificate.\n" +
 			"The key is revoked too, and the directory of certificates never signs it again. Only the serial number is\n" +
 			"revoked if a renewed certificate uses the same key, or if a SERIAL is not that of a file in the directory.\n" +
@@ -38,7 +38,7 @@ func (a *app) revokeCommand() *cli.Command {
 			&cli.StringFlag{Name: "reason", Usage: "`TEXT` to store with the revocation"},
 			&cli.BoolFlag{Name: "serial-only", Usage: "leave other certificates of the same key valid"},
 			&cli.StringFlag{Name: "dir", Usage: "`DIR` of the certificates, which records the key", DefaultText: "that of FILE, or of the context's bundle"},
-			&cli.BoolFlag{Name: "list", Usage: "list the revoked certificates"},
+			&cli.BoolFlag{Name: "list", Hidden: true, Usage: "the same as tidal certs revoked"},
 			&cli.BoolFlag{Name: "force", Usage: "revoke even a certificate of a live node, of this client or of another cluster"},
 			shell.OutputFlag()),
 		Action: a.revoke,
@@ -47,13 +47,10 @@ func (a *app) revokeCommand() *cli.Command {
 
 func (a *app) revoke(c *cli.Context) error {
 	if c.Bool("list") {
-		if _, err := shell.Args(c); err != nil {
-			return err
-		}
 		if c.IsSet("reason") || c.IsSet("force") || c.IsSet("serial-only") || c.IsSet("dir") {
 			return shell.Usagef("certs revoke: --list takes neither --reason nor --force, --serial-only or --dir")
 		}
-		return a.listRevoked(c, shell.Format(c))
+		return a.listRevoked(c)
 	}
 	args, err := shell.Args(c, "FILE-OR-SERIAL")
 	if err != nil {
@@ -228,34 +225,4 @@ func nodesBehind(ctx context.Context, cl *client.Client, than int) ([]string, er
 		}
 	}
 	return behind, nil
-}
-
-func (a *app) listRevoked(c *cli.Context, format string) error {
-	cl, err := a.Connect(c)
-	if err != nil {
-		return err
-	}
-	defer cl.Close()
-	list, err := cl.Revoked(c.Context)
-	if err != nil {
-		return fmt.Errorf("list the revoked certificates: %w", err)
-	}
-	if format == shell.FormatJSON {
-		return a.WriteJSON(api.RevocationList{Revoked: append([]api.Revocation{}, list...)})
-	}
-	rows := make([][]string, 0, len(list))
-	for _, r := range list {
-		rows = append(rows, []string{shell.OrDash(r.Serial), shell.OrDash(r.By), shell.OrDash(r.Reason), shell.OrDash(fmt.Sprintf("%.16s", r.Key)), revocationState(&r)})
-	}
-	return a.WriteTable([]string{"SERIAL", "BY", "REASON", "KEY", "STATE"}, rows)
-}
-
-func revocationState(r *api.Revocation) string {
-	switch {
-	case r.Deferred:
-		return "deferred: a node depends on it"
-	case !r.Until.IsZero():
-		return "refused; listed until " + shell.TimeText(r.Until)
-	}
-	return "refused"
 }

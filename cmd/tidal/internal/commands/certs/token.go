@@ -132,7 +132,7 @@ func (a *app) confine(ctx context.Context, cl *client.Client, identity string, g
 	existing := slices.IndexFunc(list.Clients, func(x api.Access) bool { return x.Client == id.Name })
 	if len(g.Tables) == 0 {
 		if list.NoAccess && existing < 0 {
-			a.Notef("warning: client %s reaches no table until `tidal access grant %[1]s --table NAME --role %s`", id.Name, id.Role)
+			a.Notef("warning: client %s reaches no table until `tidal access grant %[1]s=%s --table NAME`", id.Name, id.Role)
 		}
 		return nil
 	}

@@ -27,6 +27,7 @@ const (
 func (a *app) verifyCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "verify",
+		Hidden:    true, // tidal certs check supersedes it
 		Usage:     "connect to a server and check the certificates of both sides",
 		UsageText: "tidal certs verify HOST[:PORT] [--ca FILE --cert FILE --key FILE | --cluster NAME] [--node ID]",
 		Description: "Names the side that is at fault, and the fix. The exit code is 4 if the server does not answer, and 5 if\n" +
@@ -48,7 +49,23 @@ func (a *app) verify(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	host, port, err := hostPort(args[0])
+	return a.examineServer(c, args[0])
+}
+
+// checkServer is certs check with --server.
+func (a *app) checkServer(c *cli.Context) error {
+	if !c.IsSet("server") {
+		return shell.Usagef("certs check: --node goes with --server")
+	}
+	if c.NArg() > 0 || c.IsSet("dir") || c.IsSet("name") || c.IsSet("endpoint") {
+		return shell.Usagef("certs check: --server takes neither files nor --name or --endpoint")
+	}
+	return a.examineServer(c, c.String("server"))
+}
+
+// examineServer prints each step of a connection to a server.
+func (a *app) examineServer(c *cli.Context, server string) error {
+	host, port, err := hostPort(server)
 	if err != nil {
 		return err
 	}
@@ -67,7 +84,7 @@ func (a *app) verify(c *cli.Context) error {
 	if err != nil {
 		return shell.WithCode(shell.ExitAuth, fmt.Errorf("this side: %w", err))
 	}
-	exam, err := examine(c.Context, host, port, c.String("node"), pair)
+	exam, err := examine(c.Context, net.JoinHostPort(host, port), host, c.String("node"), pair)
 	if err != nil {
 		return err
 	}
@@ -90,9 +107,9 @@ func checkVerify(c *cli.Context) error {
 	own := c.IsSet("cert") || c.IsSet("key")
 	switch {
 	case c.IsSet("cluster") && (own || c.IsSet("ca")):
-		return shell.Usagef("certs verify: --cluster cannot be combined with --ca, --cert or --key")
+		return shell.Usagef("certs %s: --cluster cannot be combined with --ca, --cert or --key", c.Command.Name)
 	case own && !c.IsSet("ca"):
-		return shell.Usagef("certs verify: --cert and --key go with --ca")
+		return shell.Usagef("certs %s: --cert and --key go with --ca", c.Command.Name)
 	}
 	if node := c.String("node"); node != "" {
 		return shell.WithCode(shell.ExitUsage, api.CheckNode(node))
@@ -100,11 +117,10 @@ func checkVerify(c *cli.Context) error {
 	return nil
 }
 
-// examine dials a server and checks the certificates of both sides.
-func examine(ctx context.Context, host, port, node string, pair *pki.Keypair) (pki.Exam, error) {
+// examine dials a server and checks the certificates of both sides. host is the name that the server must have.
+func examine(ctx context.Context, address, host, node string, pair *pki.Keypair) (pki.Exam, error) {
 	ctx, cancel := context.WithTimeout(ctx, verifyTimeout)
 	defer cancel()
-	address := net.JoinHostPort(host, port)
 	conn, err := (&net.Dialer{}).DialContext(ctx, "tcp", address)
 	if err != nil {
 		if op, ok := errors.AsType[*net.OpError](err); ok {

@@ -11,6 +11,7 @@ import (
 
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
+	"tidal/node/unstable/duration"
 	"tidal/tui"
 )
 
@@ -25,11 +26,12 @@ func Command(sh shell.App) *cli.Command {
 		Usage: "check a cluster against conditions, for scripts and monitoring",
 		Description: "Prints the result of each condition. The exit code is 10 if a condition fails or cannot be evaluated.\n" +
 			"Without flags, the condition is that nothing is degraded.",
-		UsageText: "tidal check [--max-lag N] [--min-ready N] [--cert-days N]",
+		UsageText: "tidal check [--max-lag N] [--min-ready N] [--min-cert-ttl DURATION]",
 		Flags: append(shell.ConnectFlags(), shell.OutputFlag(),
-			&cli.Int64Flag{Name: "max-lag", Usage: "maximum lag of any replica, in `ENTRIES`", Value: -1, DefaultText: "not checked"},
-			&cli.IntFlag{Name: "min-ready", Usage: "minimum number of ready `NODES`", Value: -1, DefaultText: "not checked"},
-			&cli.IntFlag{Name: "cert-days", Usage: "minimum validity left on every node's certificate, in `DAYS`", Value: -1, DefaultText: "not checked"},
+			&cli.Int64Flag{Name: "max-lag", Usage: "no replica may lack more than `N` entries", Value: -1, DefaultText: "not checked"},
+			&cli.IntFlag{Name: "min-ready", Usage: "at least `N` nodes must be ready", Value: -1, DefaultText: "not checked"},
+			&cli.StringFlag{Name: "min-cert-ttl", Usage: "every node's certificate must stay valid for this `DURATION`", DefaultText: "not checked"},
+			&cli.IntFlag{Name: "cert-days", Hidden: true, Usage: "the same as --min-cert-ttl, in days", Value: -1},
 		),
 		Action: a.check,
 	}
@@ -50,6 +52,9 @@ func (a *app) check(c *cli.Context) error {
 		if c.IsSet(name) && n < 0 { // a negative value would switch the check off
 			return shell.Usagef("check: --%s is %d: want 0 or more", name, n)
 		}
+	}
+	if d, err := duration.Parse(c.String("min-cert-ttl")); c.IsSet("min-cert-ttl") && (err != nil || d < 0) {
+		return shell.BadDuration(c, "min-cert-ttl", "a duration of 0 or more")
 	}
 	t, err := a.Target(c)
 	if err != nil {
@@ -99,7 +104,10 @@ func conditions(c *cli.Context, r *tui.Report) []condition {
 		out = append(out, minReady(r, n))
 	}
 	if n := c.Int("cert-days"); n >= 0 {
-		out = append(out, certDays(r, n))
+		out = append(out, certsLast(r, fmt.Sprintf("cert-days %d", n), float64(n)))
+	}
+	if c.IsSet("min-cert-ttl") {
+		out = append(out, certsLast(r, "min-cert-ttl "+c.String("min-cert-ttl"), shell.Duration(c, "min-cert-ttl").Hours()/24))
 	}
 	if len(out) > 0 {
 		return out
@@ -147,8 +155,9 @@ func minReady(r *tui.Report, least int) condition {
 	return x
 }
 
-func certDays(r *tui.Report, days int) condition {
-	x := condition{Name: fmt.Sprintf("cert-days %d", days), Holds: true}
+// certsLast is the condition that every node's certificate stays valid for so many days.
+func certsLast(r *tui.Report, name string, days float64) condition {
+	x := condition{Name: name, Holds: true}
 	left, who := math.Inf(1), ""
 	var silent []string
 	for _, n := range r.Nodes {
@@ -164,7 +173,7 @@ func certDays(r *tui.Report, days int) condition {
 	x.Found = "no node has a certificate"
 	if who != "" {
 		x.Found = fmt.Sprintf("the first to expire is node %s's, in %.1f days", who, left)
-		x.Holds = left > float64(days)
+		x.Holds = left > days
 	}
 	if len(silent) > 0 {
 		x.Holds = false

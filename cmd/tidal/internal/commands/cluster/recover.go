@@ -23,14 +23,14 @@ func (a *app) clusterRecoverCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "recover",
 		Usage:     "build a new cluster from the disks that survived the loss of a majority",
-		UsageText: "tidal cluster recover --data DIRECTORY [--data DIRECTORY…] [--dry-run] [--yes]",
+		UsageText: "tidal cluster recover --data DIR [--data DIR…] [--dry-run] [--yes]",
 		Description: "Stop all nodes first. The command shows what the disks hold and what may be missing, and asks. The first\n" +
 			"directory then becomes the only node of a cluster with the same name and a new id, with the newest copy of each\n" +
 			"table. Its old database is kept beside the new one; the other directories are only read, and may be read-only.\n" +
 			"The other old nodes must never boot with their old data: together they would serve as a second cluster.\n" +
 			"If a majority of the nodes still works, use `tidal node replace` instead: it loses nothing.",
 		Flags: []cli.Flag{
-			&cli.StringSliceFlag{Name: "data", Usage: "data `DIRECTORY` of a stopped node (may be repeated)"},
+			&cli.StringSliceFlag{Name: "data", Usage: "data `DIR` of a stopped node (may be repeated)"},
 			&cli.BoolFlag{Name: "dry-run", Usage: "show the report and change nothing"},
 			&cli.BoolFlag{Name: "yes", Usage: "skip the confirmation"},
 			shell.OutputFlag(),

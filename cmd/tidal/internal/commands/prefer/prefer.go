@@ -24,7 +24,7 @@ func ClusterCommand(sh shell.App) *cli.Command {
 		Usage:     "keep the owners of the tables in the zones near their clients",
 		UsageText: "tidal cluster prefer [--zone ZONE]... [--none]",
 		Description: "A table is owned in the first listed zone that has a serving replica, and otherwise by any node. No data moves.\n" +
-			"Without a flag the command prints the list. It needs feature level 4.",
+			"Without a flag the command prints the list.",
 		Flags:  flags("prefer no zone"),
 		Action: a.preferForCluster,
 	}

@@ -31,7 +31,7 @@ func (a *app) initCommand() *cli.Command {
 			&cli.StringFlag{Name: "unit", Usage: "restart this systemd `UNIT` over ssh; it may have {node}", DefaultText: "as in Debian"},
 			&cli.StringFlag{Name: "statefulset", Usage: "restart by deleting the pods of StatefulSet `S`; the nodes' ids are the pods' names"},
 			&cli.StringFlag{Name: "namespace", Usage: "the StatefulSet's namespace `NS`", Value: "default"},
-			&cli.StringFlag{Name: "kube-context", Usage: "the StatefulSet's kubectl `CONTEXT`", DefaultText: "the current one"},
+			&cli.StringFlag{Name: "kube-context", Usage: "`NAME` of the StatefulSet's kubectl context", DefaultText: "the current one"},
 			&cli.StringFlag{Name: "command", Usage: "restart with this shell `COMMAND`, with {node}, {host} and {port}"},
 			&cli.StringFlag{Name: "ca", Usage: "connect with TLS, and trust the authorities in `FILE`"},
 			&cli.StringFlag{Name: "cert", Usage: "`FILE` of the client certificate"},

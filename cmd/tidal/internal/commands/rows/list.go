@@ -107,7 +107,7 @@ type rowLister struct {
 func (a *app) newRowLister(table, format string, keysOnly bool) *rowLister {
 	headings := []string{"KEY", "VALUE"}
 	if format == shell.FormatWide {
-		headings = []string{"KEY", "ETAG", "SIZE", "VALUE"}
+		headings = []string{"KEY", "VERSION", "SIZE", "VALUE"}
 	}
 	if keysOnly {
 		headings = headings[:len(headings)/2]
@@ -130,7 +130,7 @@ func (l *rowLister) add(row *api.Row) error {
 		l.rows = append(l.rows, out)
 		return nil
 	case shell.FormatWide:
-		return l.lines.add(shell.Printable(row.Key), api.ETag(row.Version), strconv.Itoa(len(row.Value)), shownValue(row.Value, l.format))
+		return l.lines.add(shell.Printable(row.Key), row.Version.String(), strconv.Itoa(len(row.Value)), shownValue(row.Value, l.format))
 	}
 	return l.lines.add(shell.Printable(row.Key), shownValue(row.Value, l.format))
 }
@@ -163,7 +163,7 @@ func (l *rowLister) addKey(row *api.Row) error {
 		l.rows = append(l.rows, namedRow(l.table, row.Key, row.Version))
 		return nil
 	case shell.FormatWide:
-		return l.lines.add(shell.Printable(row.Key), api.ETag(row.Version))
+		return l.lines.add(shell.Printable(row.Key), row.Version.String())
 	}
 	return l.lines.add(shell.Printable(row.Key))
 }

@@ -21,8 +21,7 @@ func (a *app) rowsLogCommand() *cli.Command {
 		Usage:     "print when the rows of a history table were changed, and by whom",
 		UsageText: "tidal rows log TABLE [KEY] [--prefix P] [--since MOMENT] [--until MOMENT] [--client NAME] [-o wide|ndjson]",
 		Description: "Prints a line for each revision, oldest first. With KEY, -o wide or -o ndjson it prints a line for each changed row,\n" +
-			"with its value. The log goes back to the last compaction, or as far as `tidal tables history --keep` says. It needs\n" +
-			"feature level 4.\n\n" + shell.MomentsText,
+			"with its value. The log goes back to the last compaction, or as far as `tidal tables history --keep` says.\n\n" + shell.MomentsText,
 		Flags: append(shell.RowFlags(), shell.FormatFlag(shell.FormatTable, shell.FormatWide, shell.FormatLines),
 			&cli.StringFlag{Name: "prefix", Usage: "only keys that begin with `P`"},
 			&cli.StringFlag{Name: "since", Usage: "only the changes after this `MOMENT`", DefaultText: "all that the table has"},

@@ -23,7 +23,7 @@ func (a *app) rowsRevertCommand() *cli.Command {
 		UsageText: "tidal rows revert TABLE [KEY] [--prefix P] --to MOMENT [--dry-run] [--yes]",
 		Description: "Shows the difference, asks, and writes it as a new revision, which watches see and which can be reverted in turn.\n" +
 			"If a row changes meanwhile, it is not overwritten and the exit code is 7. Rows of locks, and rows whose leases have\n" +
-			"ended, are listed and skipped. Up to 10,000 rows and 8 MiB of JSON are atomic. It needs feature level 4.\n\n" + shell.MomentsText,
+			"ended, are listed and skipped. Up to 10,000 rows and 8 MiB of JSON are atomic.\n\n" + shell.MomentsText,
 		Flags: append(shell.RowFlags(), shell.FormatFlag(shell.FormatTable, shell.FormatWide, shell.FormatJSON),
 			&cli.StringFlag{Name: "prefix", Usage: "only keys that begin with `P`"},
 			&cli.StringFlag{Name: "to", Usage: "the `MOMENT` to go back to"},

@@ -7,7 +7,6 @@ import (
 	"io"
 	"slices"
 	"strconv"
-	"strings"
 	"unicode/utf8"
 
 	"github.com/urfave/cli/v2"
@@ -87,7 +86,7 @@ const conditionsText = "--if-match requires one of the given versions, or with *
 // conditionFlags returns the flags for conditional and idempotent writes.
 func conditionFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.StringSliceFlag{Name: "if-match", Usage: "require this `VERSION`, as printed by put, head and get -o wide, or * for any (may be repeated)"},
+		&cli.StringSliceFlag{Name: "if-match", Usage: "require this `VERSION` or revision, as put, show and get -o wide print it, or * for any (may be repeated)"},
 		&cli.StringFlag{Name: "if-none-match", Usage: "with `*`, require that the row does not exist"},
 		idempotencyFlag(),
 	}
@@ -104,9 +103,9 @@ func writeOptions(c *cli.Context) (o client.WriteOptions, err error) {
 			o.IfExists = true
 			continue
 		}
-		v, ok := api.ParsePosition(strings.Trim(tag, `"`))
+		v, ok := parseVersion(tag)
 		if !ok {
-			return o, shell.WithHint(shell.Usagef("--if-match: %q is not a row version", tag), "tidal rows get TABLE KEY -o wide shows it, as 2-12")
+			return o, shell.WithHint(shell.Usagef("--if-match: %q is not a row version or a revision", tag), "`tidal rows show TABLE KEY` prints the version, as in 2-1f3")
 		}
 		o.IfMatch = append(o.IfMatch, v)
 	}
@@ -193,8 +192,8 @@ func (a *app) rowTable(out *rowOut, more ...string) error {
 	if out.Lag != nil {
 		lag = strconv.FormatUint(*out.Lag, 10)
 	}
-	headings := []string{"ETAG", "SIZE", "NODE", "OWNER", "LAG"}
-	cells := []string{out.ETag, size, shell.OrDash(out.Node), shell.OrDash(out.Owner), lag}
+	headings := []string{"VERSION", "SIZE", "NODE", "OWNER", "LAG"}
+	cells := []string{out.Version, size, shell.OrDash(out.Node), shell.OrDash(out.Owner), lag}
 	if out.expiryOut != nil {
 		headings, cells = append(headings, "LEASE", "TTL", "LEFT"), append(cells, out.cells()...)
 	}
@@ -227,6 +226,9 @@ func (a *app) rowsPut(c *cli.Context) error {
 		return err
 	}
 	defer cl.Close()
+	if err = completeVersions(c.Context, cl, args[0], o.IfMatch); err != nil {
+		return err
+	}
 	v, err := cl.Put(c.Context, args[0], args[1], value, o)
 	if err != nil {
 		return fmt.Errorf("put %s/%s: %w", args[0], args[1], err)
@@ -234,7 +236,11 @@ func (a *app) rowsPut(c *cli.Context) error {
 	if shell.Format(c) == shell.FormatJSON {
 		return a.WriteJSON(namedRow(args[0], args[1], v))
 	}
-	_, err = io.WriteString(a.Stdout, api.ETag(v)+"\n")
+	text := v.String()
+	if !shell.IsTerminal(a.Stdout) {
+		text = api.ETag(v) // scripts compare it with the header ETag
+	}
+	_, err = io.WriteString(a.Stdout, text+"\n")
 	return err
 }
 
@@ -292,6 +298,9 @@ func (a *app) rowsDelete(c *cli.Context) error {
 		return err
 	}
 	defer cl.Close()
+	if err := completeVersions(c.Context, cl, args[0], o.IfMatch); err != nil {
+		return err
+	}
 	if err := cl.Delete(c.Context, args[0], args[1], o); err != nil {
 		return fmt.Errorf("delete %s/%s: %w", args[0], args[1], err)
 	}

@@ -26,7 +26,8 @@ func (a *app) rowsTxnCommand() *cli.Command {
 			`  {"if":   [{"key":"jobs/7","version":"2-1f3"}, {"key":"results/7","exists":false}],` + "\n" +
 			`   "then": [{"key":"jobs/7","delete":true}, {"key":"results/7","value":"done","ttl":"1h"}],` + "\n" +
 			`   "else": [{"key":"jobs/7","get":true}]}` + "\n\n" +
-			"A condition has exists, version, created or value. A get or a delete may have a prefix instead of a key.\n" +
+			"A condition has exists, version, created or value. A version may be written as a revision, such as 499.\n" +
+			"A get or a delete may have a prefix instead of a key.\n" +
 			"The result is printed as JSON. If a condition fails, else runs and the exit code is 7.",
 		Flags:  append(shell.RowFlags(), idempotencyFlag()),
 		Action: a.rowsTxn,
@@ -47,8 +48,15 @@ func (a *app) rowsTxn(c *cli.Context) error {
 		return err
 	}
 	defer cl.Close()
-	t, err := a.readTxn(c, args[1])
+	text, err := a.readTxn(c, args[1])
 	if err != nil {
+		return fmt.Errorf("read the transaction: %w", err)
+	}
+	if text, err = revisionsToVersions(c.Context, cl, args[0], text); err != nil {
+		return err
+	}
+	var t api.Txn
+	if err = t.UnmarshalJSON(text); err != nil {
 		return fmt.Errorf("read the transaction: %w", err)
 	}
 	result, err := cl.Txn(c.Context, args[0], t, client.BatchOptions{Key: o.Key})
@@ -61,12 +69,12 @@ func (a *app) rowsTxn(c *cli.Context) error {
 	return shell.WithCode(shell.ExitRefused, errors.New("a condition of the transaction does not hold"))
 }
 
-func (a *app) readTxn(c *cli.Context, path string) (t api.Txn, err error) {
+func (a *app) readTxn(c *cli.Context, path string) ([]byte, error) {
 	in := a.Stdin
 	if path != "-" {
 		f, failed := os.Open(path)
 		if failed != nil {
-			return t, failed
+			return nil, failed
 		}
 		defer func() { _ = f.Close() }() // it was only read
 		in = f
@@ -74,12 +82,11 @@ func (a *app) readTxn(c *cli.Context, path string) (t api.Txn, err error) {
 	body, err := io.ReadAll(io.LimitReader(interruptible(c.Context, in), maxTxnText+1))
 	switch {
 	case err != nil:
-		return t, err
+		return nil, err
 	case len(body) > maxTxnText:
-		return t, fmt.Errorf("it is too large: the limit is %d bytes", maxTxnText)
+		return nil, fmt.Errorf("it is too large: the limit is %d bytes", maxTxnText)
 	case bytes.HasPrefix(body, []byte("\xff\xfe")), bytes.HasPrefix(body, []byte("\xfe\xff")):
-		return t, shell.WithHint(errors.New("it is UTF-16"), "save the file as UTF-8")
+		return nil, shell.WithHint(errors.New("it is UTF-16"), "save the file as UTF-8")
 	}
-	err = t.UnmarshalJSON(bytes.TrimPrefix(body, []byte(shell.ByteOrderMark)))
-	return t, err
+	return bytes.TrimPrefix(body, []byte(shell.ByteOrderMark)), nil
 }

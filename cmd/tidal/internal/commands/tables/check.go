@@ -38,7 +38,7 @@ func (a *app) tablesCheck(c *cli.Context) error {
 	if o.Format == shell.FormatJSON {
 		err = a.WriteJSON(check)
 	} else {
-		err = a.WriteTable([]string{"NODE", "REPLICA", "STATE", "HASH", "WHY"}, checkRows(check.Replicas))
+		err = a.WriteTable([]string{"NODE", "RAFT ID", "STATE", "HASH", "WHY"}, checkRows(check.Replicas))
 	}
 	if err != nil {
 		return err

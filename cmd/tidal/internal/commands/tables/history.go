@@ -21,9 +21,9 @@ func (a *app) tablesHistoryCommand() *cli.Command {
 		UsageText: "tidal tables history NAME [RETENTION] [--keep DURATION]\ntidal tables history --default --keep DURATION",
 		Description: "A history table counts revisions, and has watches, transactions, leases and the etcd API. RETENTION is the time\n" +
 			"for which past revisions are kept, above 10m, or \"manual\" if only clients compact. The table keeps its rows and is\n" +
-			"served throughout. History cannot be turned off again, and needs feature level 3.\n\n" +
+			"served throughout. History cannot be turned off again.\n\n" +
 			"--keep keeps revisions for `rows log`, `rows revert`, --at and the archive, even after a compaction. Watches and etcd's\n" +
-			"clients see the compaction as usual. It needs feature level 4.",
+			"clients see the compaction as usual.",
 		Flags: append(shell.ConnectFlags(), shell.OutputFlag(),
 			&cli.StringFlag{Name: "keep", Usage: "keep compacted revisions until they have this `DURATION` as their age: up to 365d, 0, or default"},
 			&cli.BoolFlag{Name: "default", Usage: "set the default of --keep for all history tables, also for the existing ones"}),

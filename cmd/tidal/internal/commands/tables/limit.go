@@ -22,7 +22,7 @@ func (a *app) tablesLimitCommand() *cli.Command {
 		Description: "A limit that is not named stays as it is, and without any the command shows the limits. The value `default` returns to\n" +
 			"the cluster's default. The size counts keys, values and history; a table at that limit still takes deletes, compactions\n" +
 			"and renewals. In the rates, a request counts once, and once more for each 4 KiB and each 100 rows that it visits.\n" +
-			"--txn-ops and --request-size stand for etcd's --max-txn-ops and --max-request-bytes. Limits need feature level 4.",
+			"--txn-ops and --request-size stand for etcd's --max-txn-ops and --max-request-bytes.",
 		Flags: append(shell.ConnectFlags(),
 			&cli.BoolFlag{Name: "default", Usage: "set the default of all tables, also of the existing ones"},
 			&cli.StringFlag{Name: "size", Usage: "`SIZE` of the table: 64KiB or more, none, or default"},

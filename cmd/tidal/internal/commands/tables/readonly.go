@@ -14,7 +14,7 @@ func (a *app) tablesReadOnlyCommand() *cli.Command {
 		Usage:     "make a table refuse writes, or take them again",
 		UsageText: "tidal tables read-only NAME on|off",
 		Description: "A read-only table serves reads and watches, and its rows do not change. Its leases cannot be renewed, and expire\n" +
-			"only when it takes writes again. It needs feature level 4.",
+			"only when it takes writes again.",
 		Flags:  append(shell.ConnectFlags(), shell.OutputFlag()),
 		Action: a.tablesReadOnly,
 	}

@@ -150,7 +150,7 @@ func (a *app) tablesDescribe(c *cli.Context) error {
 		}
 		rows = append(rows, []string{r.ID, r.Node, strconv.FormatBool(r.Voter), strconv.FormatBool(r.Live), lag})
 	}
-	err = a.WriteTable([]string{"REPLICA", "NODE", "VOTER", "LIVE", "LAG"}, rows)
+	err = a.WriteTable([]string{"RAFT ID", "NODE", "VOTER", "LIVE", "LAG"}, rows)
 	if err != nil || table.InForce == (api.TableLimits{}) {
 		return err
 	}

@@ -41,7 +41,7 @@ func Command(sh shell.App, fault func() string) *cli.Command {
 		Flags: append(shell.ConnectFlags(), shell.OutputFlag(),
 			&cli.BoolFlag{Name: "once", Usage: "print one snapshot and exit"},
 			&cli.StringFlag{Name: "sort", Usage: "sort the tables by `COLUMN`; a minus reverses the order, as in --sort=-lag", DefaultText: "-state on the screen, else name"},
-			&cli.StringFlag{Name: "filter", Usage: "show only the tables that match `FILTER`, such as 'owner=a lag>100'"},
+			&cli.StringFlag{Name: "filter", Usage: "show only the tables that match `TEXT`, such as 'owner=a lag>100'"},
 			&cli.StringFlag{Name: "interval", Usage: "`DURATION` between two refreshes", Value: tui.DefaultInterval.String()},
 			&cli.BoolFlag{Name: "read-only", Usage: "disable the actions that change the cluster"},
 			&cli.StringFlag{Name: "theme", Usage: "colour `THEME`: " + strings.Join(tui.Themes(), ", "), Value: "auto"},

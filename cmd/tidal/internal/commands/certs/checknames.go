@@ -1,0 +1,117 @@
+package certs
+
+import (
+	"context"
+	"crypto/x509"
+	"fmt"
+	"net"
+	"slices"
+
+	"github.com/urfave/cli/v2"
+
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/pki"
+)
+
+// checkedName says whether one certificate is valid for one --name.
+type checkedName struct {
+	Name   string `json:"name"`
+	Where  string `json:"where"` // a file, or the address of a node
+	Covers bool   `json:"covers"`
+	Detail string `json:"detail"`
+}
+
+// wantedNames returns the values of --name, and refuses a name that no client can dial.
+func wantedNames(c *cli.Context) ([]string, error) {
+	names := c.StringSlice("name")
+	for _, name := range names {
+		if _, err := pki.Covers(&x509.Certificate{}, name); err != nil {
+			return nil, err
+		}
+	}
+	return names, nil
+}
+
+// checkNames checks each name against each certificate of a report that a server could present.
+func checkNames(ctx context.Context, report *checkReport, names []string) ([]checkedName, error) {
+	var all []checkedName
+	servers := 0
+	for _, e := range report.Certificates {
+		if !mayServe(&e) {
+			continue
+		}
+		servers++
+		if e.Serial == "" {
+			continue // the entry says why its certificate is unknown
+		}
+		for _, name := range names {
+			if e.Served {
+				all = append(all, servedName(ctx, e.Path, name, report.own))
+			} else {
+				all = append(all, fileName(e.Path, name))
+			}
+		}
+	}
+	if len(names) > 0 && servers == 0 {
+		return nil, shell.Usagef("certs check: --name needs the certificate of a node, and the files have none")
+	}
+	return all, nil
+}
+
+// mayServe reports whether an entry is neither an authority nor a client.
+func mayServe(e *checkEntry) bool {
+	if e.Kind != "file" {
+		return e.Served || e.Kind == "node"
+	}
+	cert, err := pki.ReadCert(e.Path)
+	return err != nil || (!cert.IsCA && pki.Serial(cert) == e.Serial)
+}
+
+func fileName(path, name string) checkedName {
+	checked := checkedName{Name: name, Where: path}
+	cert, err := pki.ReadCert(path)
+	if err != nil {
+		checked.Detail = err.Error()
+		return checked
+	}
+	cover, _ := pki.Covers(cert, name) // wantedNames has checked the name
+	checked.Covers = cover.Covers
+	if cover.Covers {
+		checked.Detail = fmt.Sprintf("%s is covered by %s", cover.Name, cover.By)
+	} else {
+		checked.Detail = fmt.Sprintf("it is not valid for %s: %s", cover.Name, cover.Why)
+	}
+	return checked
+}
+
+// servedName connects to a node as a client that has dialled the name, for example through a load balancer.
+func servedName(ctx context.Context, url, name string, own *pki.Keypair) checkedName {
+	checked := checkedName{Name: name, Where: url, Detail: "the handshake has failed"}
+	host, port, _ := hostPort(url) // it has answered before
+	exam, err := examine(ctx, net.JoinHostPort(host, port), name, "", own)
+	if err != nil {
+		checked.Detail = err.Error()
+	}
+	for _, check := range exam.Checks {
+		if check.Name == "name" {
+			checked.Covers, checked.Detail = check.OK, check.Detail
+		}
+	}
+	return checked
+}
+
+func (a *app) noteNames(all []checkedName) {
+	for _, n := range all {
+		a.Notef("%s: %s", n.Where, n.Detail)
+	}
+}
+
+// namesVerdict returns an error with an exit code if a certificate lacks a name.
+func namesVerdict(all []checkedName) error {
+	i := slices.IndexFunc(all, func(n checkedName) bool { return !n.Covers })
+	if i < 0 {
+		return nil
+	}
+	err := shell.WithCode(shell.ExitFailed, fmt.Errorf("not every certificate is valid for %s", all[i].Name))
+	return shell.WithHint(err, "`tidal certs names add` gives automatic certificates a name; for files, run `tidal certs issue node` with --name and --overwrite")
+}
