@@ -88,7 +88,7 @@ func uncovered(c *x509.Certificate, n Name, names []string) string {
 	case len(names) == 0:
 		return "it names no host at all: it is not for serving"
 	case n.DNS == "":
-		return "the address is not among its addresses: " + strings.Join(names, ", ")
+		return "the address is not among its names: " + strings.Join(names, ", ")
 	}
 	return "none of its names matches: " + strings.Join(names, ", ")
 }

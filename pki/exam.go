@@ -10,6 +10,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 
@@ -122,7 +123,7 @@ func (x *Exam) checkServer(certs []*x509.Certificate, roots *x509.CertPool, clus
 	if cover, err := Covers(leaf, x.Host); err != nil {
 		x.fail("name", SideThis, "dial a name that a certificate can have", "%s", err)
 	} else if !cover.Covers {
-		x.fail("name", SideServer, "dial it by one of its names, or make it a certificate with this one: tidal certs gen --overwrite", "its certificate is not valid for %s: %s", cover.Name, cover.Why)
+		x.fail("name", SideServer, nameHint(leaf), "its certificate is not valid for %s: %s", cover.Name, cover.Why)
 	} else {
 		x.pass("name", "%s is covered by %s", cover.Name, cover.By)
 	}
@@ -267,4 +268,12 @@ func (x *Exam) checkClock(date string, now time.Time) {
 	default:
 		x.pass("clock", "less than %s apart", ClockSkew)
 	}
+}
+
+// nameHint says how a node's certificate gets another name.
+func nameHint(leaf *x509.Certificate) string {
+	if slices.Contains(leaf.Issuer.OrganizationalUnit, nodeIssuerUnit) {
+		return "dial it by one of its names, or add this name: tidal certs names add"
+	}
+	return "dial it by one of its names, or make it a certificate with this one: tidal certs gen --overwrite"
 }

@@ -226,7 +226,7 @@ func TestCoversAgreesWithGo(t *testing.T) {
 		{pod, "::ffff:127.0.0.1", ""},
 		{pod, "a.b" + domain, "covers one label before"},
 		{pod, "tidal-0.other.ns.svc", "none of its names"},
-		{pod, "127.0.0.2", "not among its addresses"},
+		{pod, "127.0.0.2", "not among its names"},
 		{node, "node-a.example.com", ""},
 		{node, "node-a", "the short form node-a is another name"},
 		{node, "10.0.0.1", ""},

@@ -184,7 +184,7 @@ func TestMisspeltCommandsAndFlagsAreExplained(t *testing.T) {
 		if len(words) == 1 || (find(root.Commands, words[0]).Action == nil && len(words) == 2) {
 			refuses("no command `tidal "+strings.Join(typo, " ")+"`", "did you mean `"+parent+" "+c.Name+"`?", typo...)
 		}
-		for _, f := range c.Flags {
+		for _, f := range c.VisibleFlags() {
 			name := shell.NamesOf(f)[0]
 			if !slices.Contains(shell.FlagNames(c.Flags), name+"z") {
 				refuses("unknown flag --"+name+"z of `tidal "+called+"`", "did you mean --"+name+"?", append(words, "--"+name+"z=1")...)

@@ -101,6 +101,15 @@ func shownNames(f cli.Flag) []string {
 	return slices.DeleteFunc(slices.Clone(names), func(name string) bool { return name != names[0] && len(name) > 1 })
 }
 
+// shownFlagNames returns the names that the help shows for some flags.
+func shownFlagNames(flags []cli.Flag) []string {
+	var names []string
+	for _, f := range (&cli.Command{Flags: flags}).VisibleFlags() {
+		names = append(names, shownNames(f)...)
+	}
+	return names
+}
+
 // flagHelp returns the shown names of a flag with their values, a tab, and its description.
 func flagHelp(f cli.Flag) string {
 	names, usage, _ := strings.Cut(f.String(), "\t")

@@ -123,7 +123,7 @@ func (l *commandLine) check(app *cli.App) error {
 	known := shell.FlagNames(flags)
 	for _, n := range l.names {
 		if !slices.Contains(known, n) {
-			return shell.WithHint(shell.Usagef("unknown flag %s of `%s`", dashed(n), called), flagHint(called, n, known))
+			return shell.WithHint(shell.Usagef("unknown flag %s of `%s`", dashed(n), called), flagHint(called, n, shownFlagNames(flags)))
 		}
 	}
 	for _, n := range l.empty {

@@ -20,21 +20,35 @@ class Refused(Exception):
         self.code = problem["code"]
 
 
+def row_path(key):
+    return "rows/" + urllib.parse.quote(key, safe="")
+
+
 class Table:
     def __init__(self, endpoints, certs, name, client="admin"):
+        """certs is a folder with tls.crt, tls.key and bundle.crt, or an authority's folder that has the client."""
         self.nodes = [urllib.parse.urlsplit(url).netloc for url in endpoints]
         self.path = f"/v1/tables/{name}/"
-        self.tls = ssl.create_default_context(cafile=f"{certs}/bundle.crt")
-        self.tls.load_cert_chain(f"{certs}/clients/{client}/tls.crt", f"{certs}/clients/{client}/tls.key")
+        self.bundle = f"{certs}/bundle.crt"
+        self.own = f"{certs}/clients/{client}" if os.path.isdir(f"{certs}/clients") else certs
+        self.tls()  # fails at once if a file is missing
+
+    def tls(self):
+        """Reads the files for each connection, because they are renewed while the program runs."""
+        context = ssl.create_default_context(cafile=self.bundle)
+        context.load_cert_chain(f"{self.own}/tls.crt", f"{self.own}/tls.key")
+        return context
 
     def open(self, method, path, body=None, timeout=15):
         """Tries the nodes in turn for 30 s. The key makes a repeated write take effect once."""
         headers = {"Idempotency-Key": str(uuid.uuid4()), "Connection": "close"}
+        if isinstance(body, dict):
+            body = json.dumps(body)
         deadline = time.monotonic() + 30
         while True:
             try:
-                connection = http.client.HTTPSConnection(self.nodes[0], context=self.tls, timeout=timeout)
-                connection.request(method, self.path + path, body and json.dumps(body), headers)
+                connection = http.client.HTTPSConnection(self.nodes[0], context=self.tls(), timeout=timeout)
+                connection.request(method, self.path + path, body, headers)
                 response = connection.getresponse()
                 if response.status < 300:
                     return response
@@ -54,6 +68,23 @@ class Table:
     def call(self, method, path, body=None, timeout=15):
         with self.open(method, path, body, timeout) as response:
             return json.loads(response.read() or "null")
+
+    def get(self, key):
+        """Returns a row's value as bytes, or None if there is no such row."""
+        try:
+            with self.open("GET", row_path(key)) as response:
+                return response.read()
+        except Refused as error:
+            if error.code != "row-not-found":
+                raise
+            return None
+
+    def put(self, key, value):
+        """Stores bytes under a key."""
+        self.open("PUT", row_path(key), value).close()
+
+    def delete(self, key):
+        self.open("DELETE", row_path(key)).close()
 
     def txn(self, conditions, operations):
         return self.call("POST", "txn", {"if": conditions, "then": operations})

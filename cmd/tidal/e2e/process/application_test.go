@@ -341,3 +341,34 @@ func TestLockCommandStopsItsCommandWhenTheLockIsLost(t *testing.T) {
 	cutOff.exits(t, 11)
 	cutOff.prints(t, "not renewed in time")
 }
+
+func TestPythonOfThePageOnConnectingRunsAsPrinted(t *testing.T) {
+	t.Parallel()
+	need(t, "python3")
+	page, err := os.ReadFile("../../../../docs/develop/connect.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	library, err := filepath.Abs("../../../../examples/application")
+	if err != nil {
+		t.Fatal(err)
+	}
+	c := newCluster(t, clusterOptions{direct: true})
+	c.startAll(t)
+	c.admin(t, 0, "tables create invoices")
+	c.exits(t, 0, []string{"certs", "issue", "client", "billing=writer", "--dir", c.certs()})
+	clients := filepath.Join(c.certs(), "clients")
+	if err = os.Link(filepath.Join(c.certs(), "bundle.crt"), filepath.Join(clients, "billing", "bundle.crt")); err != nil {
+		t.Fatal(err)
+	}
+	var program strings.Builder
+	for _, block := range regexp.MustCompile("(?s)```python\n(.*?)```").FindAllSubmatch(page, -1) {
+		program.Write(block[1])
+	}
+	atNode := regexp.MustCompile(`https://node-.\.example\.com:8433`).ReplaceAllString(program.String(), c.urls()[0])
+	python := exec.CommandContext(t.Context(), "python3", "-B", "-c", atNode)
+	python.Dir, python.Env = clients, append(harness.Environment(), "PYTHONPATH="+library)
+	if out, err := python.CombinedOutput(); err != nil || string(out) != "b'paid'\nb'open'\nNone\n" {
+		t.Errorf("the program printed %q: %v", out, err)
+	}
+}

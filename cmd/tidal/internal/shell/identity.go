@@ -26,7 +26,7 @@ func (t Target) expectCluster(o *client.Options) error {
 	o.Hints = t.hints
 	o.Changed = func(from, to api.ClusterID) {
 		t.notef("warning: the cluster id of context %s has changed from %s to %s, and no known member answers with the former id.\n"+
-			"That is expected after `tidal cluster recover`. Otherwise these nodes have founded a new cluster, without the former one's tables.",
+			"That is expected after `tidal cluster recover`, and after you have created the cluster again for a restore. Otherwise these nodes have founded a new cluster, without the former one's tables.",
 			t.Name, from, to)
 	}
 	return nil

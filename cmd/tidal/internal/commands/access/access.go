@@ -80,7 +80,15 @@ func clientArg(c *cli.Context) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	return args[0], shell.WithCode(shell.ExitUsage, api.CheckClient(args[0]))
+	return args[0], checkClient(args[0])
+}
+
+func checkClient(name string) error {
+	err := shell.WithCode(shell.ExitUsage, api.CheckClient(name))
+	if strings.ContainsAny(name, "/=") {
+		return shell.WithHint(err, "write the client's name alone, as `tidal access list` shows it")
+	}
+	return err
 }
 
 func (a *app) accessGrant(c *cli.Context) error {
@@ -92,11 +100,11 @@ func (a *app) accessGrant(c *cli.Context) error {
 	if !c.IsSet("role") {
 		name, role, _ = strings.Cut(name, "=")
 	}
-	if err = api.CheckClient(name); err != nil {
-		return shell.WithCode(shell.ExitUsage, err)
+	if err = checkClient(name); err != nil {
+		return err
 	}
 	if !c.IsSet("table") || (role == "" && !c.IsSet("role")) {
-		return shell.WithHint(shell.Usagef("access grant: a role and --table are required"), "as in `tidal access grant "+name+"=writer --table invoices`")
+		return shell.WithHint(shell.Usagef("access grant: a role and --table are required"), "as in `tidal access grant "+name+"="+cmp.Or(role, "writer")+" --table invoices`")
 	}
 	g := api.AccessGrant{Tables: c.StringSlice("table"), Role: role, Etcd: c.Bool("etcd")}
 	if err = g.Check(); err != nil {
@@ -180,7 +188,7 @@ func (a *app) printResult(c *cli.Context, cl *client.Client, name string, result
 
 // noteUnknown warns of a name that may be a typing error, which leaves the client that was meant as it is.
 func (a *app) noteUnknown(name string, known []knownClient, list *api.AccessList) {
-	a.Notef("warning: client %s is unknown: it has neither enrolled nor connected. If the name is wrong, `tidal access reset %[1]s` forgets it", name)
+	a.Notef("warning: client %s is unknown: it is not enrolled, and has not connected. If the name is wrong, `tidal access reset %[1]s` forgets it", name)
 	open := slices.DeleteFunc(withoutGrants(known, list.Clients), isAdmin)
 	if len(open) > 0 && !list.NoAccess {
 		a.Notef("these clients have no grants, and reach every table: %s", shell.FirstFew(namesOf(open)))

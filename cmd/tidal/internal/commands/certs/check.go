@@ -26,7 +26,7 @@ func (a *app) checkCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "check",
 		Usage:     "find out what is wrong with certificates, and when they expire",
-		UsageText: "tidal certs check [DIR-OR-FILE …] [--cluster NAME] [--name NAME-OR-IP …]\ntidal certs check --server HOST[:PORT] [--node ID] [--cluster NAME | --ca FILE --cert FILE --key FILE]",
+		UsageText: "tidal certs check [DIR-OR-FILE …] [--cluster NAME] [--name NAME-OR-IP …]\ntidal certs check --server HOST[:PORT] [--node ID] [--cluster NAME | --dir DIR | --ca FILE --cert FILE --key FILE]",
 		Description: "Without an argument, it checks the certificate of every node of the current cluster, and lists the last handshake\n" +
 			"of each client and node. With files, it checks their dates, chains, names, key usages and keys. With files and\n" +
 			"--cluster, it also compares the two.\n\n" +
@@ -39,7 +39,7 @@ func (a *app) checkCommand() *cli.Command {
 			&cli.StringSliceFlag{Name: "name", Usage: "the certificate of each node must be valid for this `NAME-OR-IP` (may be repeated)"},
 			&cli.StringFlag{Name: "server", Usage: "examine the connection to `HOST[:PORT]`"},
 			&cli.StringFlag{Name: "node", Usage: "`ID` of the node that should answer at --server"},
-			&cli.StringFlag{Name: "dir", Usage: "`DIR` of certificates, the same as an argument"}),
+			&cli.StringFlag{Name: "dir", Usage: "`DIR` of certificates, the same as an argument; with --server, an application's folder to connect with"}),
 		Action: a.check,
 	}
 }
@@ -122,7 +122,7 @@ func (a *app) checkCluster(c *cli.Context, report *checkReport) error {
 	}
 	defer cl.Close()
 	if t.CA == "" {
-		return shell.WithHint(shell.WithCode(shell.ExitConfig, fmt.Errorf("cluster %s has no trust bundle, so there is no certificate to check", t)),
+		return shell.WithHint(shell.WithCode(shell.ExitConfig, errors.New("no cluster with TLS is selected, so there is no certificate to check")),
 			"name a context with --cluster, or files as in `tidal certs check DIR`")
 	}
 	pair, err := pki.LoadClient(t.Files(), time.Now())

@@ -131,5 +131,5 @@ func (a *app) enrolOnce(c *cli.Context, folder client.Folder) (client.Credential
 }
 
 func heldText(dir string, held *client.Credentials) string {
-	return fmt.Sprintf("%s holds %s: valid until %s, due at %s", dir, held.Identity, shell.TimeText(held.NotAfter), shell.TimeText(held.RenewAt))
+	return fmt.Sprintf("%s holds %s: valid until %s, next renewal at %s", dir, held.Identity, shell.TimeText(held.NotAfter), shell.TimeText(held.RenewAt))
 }

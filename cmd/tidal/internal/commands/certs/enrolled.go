@@ -98,7 +98,7 @@ func (a *app) forget(c *cli.Context) error {
 	}
 	selected := selectEnrolled(r.Enrolled, args[0])
 	if len(selected) == 0 {
-		return shell.WithHint(fmt.Errorf("%q is not in the registry", args[0]), "`tidal certs enrolled` lists the clients and nodes")
+		return shell.WithHint(fmt.Errorf("%q is not in the registry", args[0]), "`tidal certs enrolled` lists the clients, and the nodes as node/ID")
 	}
 	if i := slices.IndexFunc(selected, func(e api.Enrolment) bool { return e.Key != "" && api.NodeOf(e.Identity) != "" }); i >= 0 {
 		node := api.NodeOf(selected[i].Identity)
@@ -114,7 +114,7 @@ func (a *app) forget(c *cli.Context) error {
 		if e.Key == "" {
 			a.Notef("%s: the token %.16s is withdrawn", certrules.Holder(e.Identity), e.ID)
 		} else {
-			a.Notef("%s: the key of %.16s is revoked", certrules.Holder(e.Identity), e.ID)
+			a.Notef("%s: the key with the id %.16s is revoked", certrules.Holder(e.Identity), e.ID)
 		}
 		if e.Key != "" && api.NodeOf(e.Identity) == "" { // a node that is cut off confirms nothing
 			lastKey = e.Key

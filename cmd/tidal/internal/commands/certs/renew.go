@@ -1,6 +1,9 @@
 package certs
 
 import (
+	"os"
+	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -49,7 +52,10 @@ func (a *app) renew(c *cli.Context, dir string) error {
 	renewFiles := func() error {
 		r, renewErr := pki.Renew(c.Context, dir, pki.Renewal{What: renewedNames(c.Args().Slice()), All: c.Bool("all"), Rekey: c.Bool("rekey"), Life: life}, time.Now())
 		if renewErr != nil {
-			return renewErr
+			return enrolledHint(renewErr, dir)
+		}
+		if isAutomatic(dir) && slices.ContainsFunc(c.Args().Slice(), func(name string) bool { return strings.HasPrefix(name, "node/") }) {
+			a.Notef("note: the nodes renew their certificates by themselves, and do not use the files in %s", dir)
 		}
 		return a.printCerts(r, shell.Format(c))
 	}
@@ -74,6 +80,15 @@ func (a *app) renew(c *cli.Context, dir string) error {
 		return readErr // the nodes renew by themselves
 	}
 	return authority.Courier{Cluster: cl, Dir: dir}.DeliverAll(c.Context, a, func(string) bool { return c.Bool("force") })
+}
+
+// enrolledHint points to `certs enrol`, if the certificate that was not found may be an enrolled one.
+func enrolledHint(err error, dir string) error {
+	_, ownErr := os.Stat(filepath.Join(dir, "tls.crt"))
+	if ownErr == nil || (isAutomatic(dir) && shell.CodeOf(err) == shell.ExitUsage) {
+		return shell.WithHint(err, "an enrolled application renews its certificate on its own machine: `tidal certs enrol --dir DIR`")
+	}
+	return err
 }
 
 // offlineHint points to the repair by hand, if an error may come from an expired certificate.

@@ -117,6 +117,9 @@ func serialOf(arg string) (serial string, cert *x509.Certificate, _ error) {
 		return r.Serial, nil, nil
 	}
 	cert, err := pki.ReadCert(arg)
+	if _, statErr := os.Stat(arg); errors.Is(statErr, fs.ErrNotExist) && api.CheckClient(arg) == nil && !strings.Contains(arg, ".") {
+		return "", nil, shell.WithHint(err, "name a certificate's file or serial number; `tidal certs remove "+arg+"` revokes an enrolled client by its name")
+	}
 	if err != nil {
 		return "", nil, err
 	}

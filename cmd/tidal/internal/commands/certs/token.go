@@ -252,7 +252,8 @@ func OfferToken(ctx context.Context, sh shell.App, cl *client.Client, node strin
 		sh.Notef("if node %s has lost its folder of certificates too, it needs `tidal certs token node %s`, which has failed: %v", node, node, err)
 		return
 	}
-	sh.Notef("if node %s has lost its folder of certificates too, first give this token to `tidal join -` there, before %s", node, shell.TimeText(t.Expires))
+	sh.Notef("if node %[1]s has lost its folder of certificates too, `tidal node add %[1]s=HOST` sets it up again over ssh", node)
+	sh.Notef("without ssh, first give this token to `tidal join -` there, before %s", shell.TimeText(t.Expires))
 	if authority.IsIssuer(&r, node) {
 		sh.Notef("%s", reinstateAdvice(node))
 	}

@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/netip"
 	"net/url"
+	"path/filepath"
 	"strconv"
 	"strings"
 	"time"
@@ -57,7 +58,7 @@ func (a *app) checkServer(c *cli.Context) error {
 	if !c.IsSet("server") {
 		return shell.Usagef("certs check: --node goes with --server")
 	}
-	if c.NArg() > 0 || c.IsSet("dir") || c.IsSet("name") || c.IsSet("endpoint") {
+	if c.NArg() > 0 || c.IsSet("name") || c.IsSet("endpoint") {
 		return shell.Usagef("certs check: --server takes neither files nor --name or --endpoint")
 	}
 	return a.examineServer(c, c.String("server"))
@@ -73,6 +74,9 @@ func (a *app) examineServer(c *cli.Context, server string) error {
 		return err
 	}
 	files := pki.Files{CA: c.String("ca"), Cert: c.String("cert"), Key: c.String("key")}
+	if dir := c.String("dir"); dir != "" {
+		files = pki.Files{CA: filepath.Join(dir, "bundle.crt"), Cert: filepath.Join(dir, "tls.crt"), Key: filepath.Join(dir, "tls.key")}
+	}
 	if files == (pki.Files{}) {
 		t, targetErr := a.Target(c)
 		if targetErr != nil {
@@ -108,6 +112,8 @@ func checkVerify(c *cli.Context) error {
 	switch {
 	case c.IsSet("cluster") && (own || c.IsSet("ca")):
 		return shell.Usagef("certs %s: --cluster cannot be combined with --ca, --cert or --key", c.Command.Name)
+	case c.IsSet("dir") && (own || c.IsSet("ca") || c.IsSet("cluster")):
+		return shell.Usagef("certs %s: --dir cannot be combined with --cluster, --ca, --cert or --key", c.Command.Name)
 	case own && !c.IsSet("ca"):
 		return shell.Usagef("certs %s: --cert and --key go with --ca", c.Command.Name)
 	}

@@ -93,15 +93,16 @@ func (a *app) move(c *cli.Context, urlFlag string, run func(*etcdmove.Move) (etc
 	if _, err := shell.Args(c); err != nil {
 		return err
 	}
-	for _, name := range []string{urlFlag, "table"} {
-		if !c.IsSet(name) {
-			return shell.Usagef("etcd %s: --%s is missing", c.Command.Name, name)
-		}
+	if !c.IsSet(urlFlag) {
+		return shell.Usagef("etcd %s: --%s is missing", c.Command.Name, urlFlag)
+	}
+	if !c.IsSet("table") && !c.Bool("dry-run") {
+		return shell.Usagef("etcd %s: --table is missing", c.Command.Name)
 	}
 	if c.Bool("yes") && c.IsSet("stop-writers") {
 		return shell.Usagef("etcd %s: --yes and --stop-writers exclude each other", c.Command.Name)
 	}
-	if err := api.CheckTable(c.String("table")); err != nil {
+	if err := api.CheckTable(c.String("table")); err != nil && c.IsSet("table") {
 		return shell.WithCode(shell.ExitUsage, fmt.Errorf("--table: %w", err))
 	}
 	etcd, err := a.connectEtcd(c, urlFlag)
@@ -119,6 +120,9 @@ func (a *app) move(c *cli.Context, urlFlag string, run func(*etcdmove.Move) (etc
 	summary, err := run(etcdmove.New(operator{a, c}, etcd, tidal, c.String("table")))
 	if err != nil {
 		return err
+	}
+	if c.Bool("dry-run") {
+		a.Notef("all keys and leases fit; nothing was written")
 	}
 	return a.writeSummary(c, summary)
 }

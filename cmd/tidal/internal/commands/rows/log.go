@@ -84,7 +84,7 @@ type logReader struct {
 func (r *logReader) beginAfter(ctx context.Context, since moment.Moment) error {
 	begin, err := since.Resolve(ctx, r.client, r.table)
 	if api.CodeOf(err) == api.CodeCompacted {
-		r.notes.Notef("the log is shown from its beginning: %s", api.AsError(err).Message)
+		r.notes.Notef("the log is shown from its beginning, which is later than --since")
 		return nil
 	}
 	r.o.After = begin.Version.String()
