@@ -11,6 +11,7 @@ import (
 	"fmt"
 	"io/fs"
 	"slices"
+	"strings"
 	"time"
 
 	"tidal/node/unstable/certrules"
@@ -152,5 +153,5 @@ func (r *run) skipRevoked(o subject, c *x509.Certificate) bool {
 }
 
 func rekeyHint(o subject) string {
-	return "tidal certs renew " + o.String() + " --rekey gives it a new key; if it is gone for good, delete its folder"
+	return "tidal certs renew " + strings.TrimPrefix(o.String(), "client/") + " --rekey gives it a new key; if it is gone for good, delete its folder"
 }

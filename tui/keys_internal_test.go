@@ -328,7 +328,7 @@ func TestNodeDetailShowsLastHandshakeOfEachIdentity(t *testing.T) {
 	f.p.Locals["a"] = a
 	m := screenOf(t, f, "none", true, 100, 50).byName()
 	m.press("enter")
-	m.shows(t, "writer/app, due, expires in")
+	m.shows(t, " app, due, expires in")
 	if view := m.View(); !strings.Contains(view, "from new") || strings.Contains(view, "from old") {
 		t.Errorf("not the last handshake alone:\n%s", view)
 	}

@@ -23,7 +23,7 @@ func TestMovesAreShown(t *testing.T) {
 	}
 	m := screenOf(t, f, "none", true, 140, 60)
 	m.press("!")
-	m.matches(t, "node a drains: it is leaving the cluster", "node c drains: it is removed", "node a has 12 replicas left, 3.1GB",
-		"table orders moves from a to d, 37% of 6.1GB at 41.0MB/s: a node is leaving", "node d fills: 2 of 6 replicas, 1.0GB of 3.0GB",
+	m.matches(t, "node a drains: it is leaving the cluster", "node c drains: it is removed", "node a has 12 replicas left, 2.9GiB",
+		"table orders moves from a to d, 37% of 5.7GiB at 39MiB/s: a node is leaving", "node d fills: 2 of 6 replicas, 954MiB of 2.8GiB",
 		"blocked: table carts waits[^\x1b]", "table jobs waits for its turn")
 }

@@ -55,9 +55,9 @@ func TestEnterOpensAProblem(t *testing.T) {
 
 func TestUsageColumnsShowNodeAndTableFigures(t *testing.T) {
 	m := screenOf(t, troubledCluster(6), "none", true, 140, 40)
-	m.matches(t, `REFUSED +CPU +MEM +SYNC +RTT +CONNS`, `serving .* 12 +37% +312MB +3\.1ms +140ms +58 `)
+	m.matches(t, `REFUSED +CPU +MEM +SYNC +RTT +CONNS`, `serving .* 12 +37% +298MiB +3\.1ms +140ms +58 `)
 	m.press("2")
-	m.matches(t, `READS +ROWS +SIZE`, `orders .* 81 +4\.1k +2\.3MB`, `sessions .* >8\.2k +>4\.6MB`)
+	m.matches(t, `READS +ROWS +SIZE`, `orders .* 81 +4\.1k +2\.2MiB`, `sessions .* >8\.2k +>4\.4MiB`)
 }
 
 func TestTimesAreLocal(t *testing.T) {

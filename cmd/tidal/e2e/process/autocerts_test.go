@@ -266,7 +266,7 @@ func TestAutomaticCompromisedIssuerTakesNobodyDown(t *testing.T) {
 	if err := os.CopyFS(copied, os.DirFS(app)); err != nil {
 		t.Fatal(err)
 	}
-	c.admin(t, 0, "certs issuer remove n1 --compromised --yes --dir "+c.certs(), "role/writer/app", "tidal certs rotate")
+	c.admin(t, 0, "certs issuer remove n1 --compromised --yes --dir "+c.certs(), ": app", "tidal certs rotate")
 	c.awaitCutOff(t, stolen)
 
 	// The stolen node runs on, and is the first that everybody asks.

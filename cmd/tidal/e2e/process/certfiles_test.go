@@ -165,7 +165,7 @@ func TestRenewalAndRotationCopyNoFileToNodesAndLockOutNoClient(t *testing.T) {
 	c.exits(t, 0, c.asAdmin("certs", "check", c.certs()), "LAST HANDSHAKE", "\ncron ")
 
 	rotate := c.asAdmin("certs", "rotate") // in the directory of its bundle
-	c.exits(t, 8, append(rotate, "--timeout", "2s"), "paused in phase issue", "reader/cron connects with its old certificate")
+	c.exits(t, 8, append(rotate, "--timeout", "2s"), "paused in phase issue", "client cron connects with its old certificate")
 	if err := c.askOnce(cron); err != nil {
 		t.Fatalf("with its old bundle: %v", err)
 	}
