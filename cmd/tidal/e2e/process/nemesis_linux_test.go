@@ -182,7 +182,13 @@ func (k *nemesis) run(t *testing.T, kinds [][]fault, operate func(until time.Tim
 		operate(until)
 	})
 	active := func(l *lane) bool { return l.end != nil }
-	faulty := func() bool { return time.Now().Before(until) || (!operated.Load() && time.Since(until) < long) }
+	faulty := func() bool {
+		overtime := time.Since(until)
+		if overtime < 0 || (!operated.Load() && overtime < long) {
+			return true
+		}
+		return overtime < 3*long && !k.hasEnoughAnswers() // a slow machine takes longer
+	}
 	for ; faulty() || !operated.Load() || slices.ContainsFunc(lanes, active); pause(20 * time.Millisecond) {
 		k.locked(func() {
 			for _, l := range lanes {
@@ -321,13 +327,21 @@ func (k *nemesis) demand(t *testing.T) {
 	for _, n := range k.count {
 		faults += n
 	}
-	if answered, _ := k.answered(); time.Duration(answered)*nemesisFull < nemesisActs*k.long || faults < nemesisFaults {
-		t.Errorf("%d requests answered in %v, and %d faults: too little to prove anything", answered, k.long, faults)
+	if answered, _ := k.answered(); !k.hasEnoughAnswers() || faults < nemesisFaults {
+		t.Errorf("%d requests answered in %v, and %d faults: too little to prove anything", answered, k.lasted, faults)
 	}
+}
+
+// hasEnoughAnswers reports whether the history has the minimum of answered requests for a run of this length.
+func (k *nemesis) hasEnoughAnswers() bool {
+	answered, _ := k.answered()
+	return time.Duration(answered)*nemesisFull >= nemesisActs*k.long
 }
 
 // answered counts the requests in the history that were answered, and the others.
 func (k *nemesis) answered() (known, open int) {
+	k.rowClients.mu.Lock()
+	defer k.rowClients.mu.Unlock()
 	for _, a := range k.rowClients.mu.acts {
 		if a.told.known {
 			known++
