@@ -68,21 +68,13 @@ func (a *app) check(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	var all []checkEntry
-	for _, path := range paths {
-		entries, err := pki.Survey(path, time.Now())
-		if err != nil {
-			return err
-		}
-		for _, e := range entries {
-			if !superseded(path, &e) {
-				all = append(all, checkEntry{Entry: e})
-			}
-		}
+	all, err := surveyFiles(paths)
+	if err != nil {
+		return err
 	}
 	report := checkReport{Certificates: all}
 	if len(paths) == 0 || namesCluster(c) {
-		if err := a.checkCluster(c, &report); err != nil {
+		if err = a.checkCluster(c, &report); err != nil {
 			return err
 		}
 	}
@@ -90,12 +82,29 @@ func (a *app) check(c *cli.Context) error {
 	if report.Names, err = checkNames(c.Context, &report, names); err != nil {
 		return err
 	}
-	if err := a.printChecked(&report, shell.Format(c)); err != nil {
+	if err = a.printChecked(&report, shell.Format(c)); err != nil {
 		return err
 	}
 	a.noteFindings(report.Findings)
 	a.noteNames(report.Names)
 	return cmp.Or(namesVerdict(report.Names), checkedVerdict(report.Certificates), renewalsVerdict(report.Renewals), dueClientsVerdict(report.dueClients))
+}
+
+// surveyFiles returns the certificates in some files and directories.
+func surveyFiles(paths []string) ([]checkEntry, error) {
+	var all []checkEntry
+	for _, path := range paths {
+		entries, err := pki.Survey(path, time.Now())
+		if err != nil {
+			return nil, err
+		}
+		for _, e := range entries {
+			if !superseded(path, &e) {
+				all = append(all, checkEntry{Entry: e})
+			}
+		}
+	}
+	return all, nil
 }
 
 // checkReport is the output of the command.
