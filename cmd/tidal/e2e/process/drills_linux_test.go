@@ -45,7 +45,7 @@ func TestDrillsRunAsPrinted(t *testing.T) {
 			d.follow("Everything is lost", 0)
 			d.followPage("operate/backup.md", "Restore", 0)
 			d.follow("Schedule", 0)
-			out := d.follow("File format", 1)
+			out := d.follow("File format", 2)
 			d.expectText(out, `{"key":"row/00000002"`)
 			d.expectText(d.mustShell(d.nodes[0], "tidal backup list full.gz -o json"), out[:64])
 		},

@@ -18,19 +18,26 @@ func TestDrillsFreeFullDisks(t *testing.T) {
 	t.Run("delete", func(t *testing.T) {
 		d := newFullDrill(t, 3, 192, 192, 192)
 		d.load("scratch", 4)
-		d.fillDisks()
+		d.fillDisks("events", "2025-")
 		d.expectText(d.troubleshoot("Disks are full", 0), "the node takes only deletes until it has 80 MiB")
 		d.troubleshoot("Disks are full", 1)
 		d.expectWritable(0)
 	})
+	t.Run("history", func(t *testing.T) {
+		d := newFullDrill(t, 3, 192, 192, 192)
+		d.mustShell(d.nodes[0], "tidal tables create jobs --history 24h")
+		d.fillDisks("jobs", "done/")
+		d.troubleshoot("Disks are full", 2)
+		d.expectWritable(0)
+	})
 	t.Run("new nodes", func(t *testing.T) {
 		d := newFullDrill(t, 6, 192, 192, 192)
-		d.fillDisks()
+		d.fillDisks("events", "2025-")
 		for _, n := range d.nodes[3:] {
 			n.start(t, "")
 		}
 		d.mustShell(d.nodes[0], "tidal wait ready --node n4 --node n5 --node n6")
-		d.troubleshoot("Disks are full", 2)
+		d.troubleshoot("Disks are full", 3)
 		d.expectWritable(3)
 	})
 	t.Run("snapshot", func(t *testing.T) {
@@ -73,11 +80,11 @@ func newFullDrill(t *testing.T, nodes int, disks ...int) *drill {
 }
 
 // putRandom writes a row of 1 MiB, and returns the status of the first answer other than 429.
-func (d *drill) putRandom(table string, row int) (status int) {
+func (d *drill) putRandom(table, prefix string, row int) (status int) {
 	value := make([]byte, 1<<20)
 	_, _ = rand.Read(value)
 	eventually(d.t, time.Minute, func() error {
-		a := d.must(d.t, 0, http.MethodPut, fmt.Sprintf("/v1/tables/%s/rows/2025-%03d", table, row), string(value), nil)
+		a := d.must(d.t, 0, http.MethodPut, fmt.Sprintf("/v1/tables/%s/rows/%s%03d", table, prefix, row), string(value), nil)
 		status = a.status
 		if status != http.StatusNoContent && status != http.StatusInsufficientStorage {
 			return errors.New(a.String())
@@ -89,17 +96,17 @@ func (d *drill) putRandom(table string, row int) (status int) {
 
 func (d *drill) load(table string, mib int) {
 	for row := range mib {
-		if status := d.putRandom(table, row); status != http.StatusNoContent {
+		if status := d.putRandom(table, "2025-", row); status != http.StatusNoContent {
 			d.t.Fatalf("row %d of %s: %d", row, table, status)
 		}
 	}
 }
 
-// fillDisks writes events until puts have been refused for longer than logs and compactions take to give space back.
-func (d *drill) fillDisks() {
+// fillDisks writes rows until puts have been refused for longer than logs and compactions take to give space back.
+func (d *drill) fillDisks(table, prefix string) {
 	row, taken := 0, time.Now()
 	eventually(d.t, 3*time.Minute, func() error {
-		for d.putRandom("events", row) == http.StatusNoContent {
+		for d.putRandom(table, prefix, row) == http.StatusNoContent {
 			row, taken = row+1, time.Now()
 		}
 		if time.Since(taken) < 8*time.Second {
