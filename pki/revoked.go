@@ -11,7 +11,6 @@ import (
 	"fmt"
 	"io/fs"
 	"slices"
-	"strings"
 	"time"
 
 	"tidal/node/unstable/certrules"
@@ -153,5 +152,5 @@ func (r *run) skipRevoked(o subject, c *x509.Certificate) bool {
 }
 
 func rekeyHint(o subject) string {
-	return "tidal certs renew " + strings.TrimPrefix(o.String(), "client/") + " --rekey gives it a new key; if it is gone for good, delete its folder"
+	return "tidal certs renew " + certrules.RenewalName(o.kind, o.name) + " --rekey gives it a new key; if it is gone for good, delete its folder"
 }

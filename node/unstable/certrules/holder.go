@@ -15,3 +15,12 @@ func Holder(identity string) string {
 	}
 	return identity
 }
+
+// RenewalName returns the argument of `tidal certs renew` for a node or a client. A client that is called ca keeps its
+// kind, because ca alone means the intermediate authority.
+func RenewalName(kind, name string) string {
+	if kind == "client" && name != "ca" {
+		return name
+	}
+	return kind + "/" + name
+}

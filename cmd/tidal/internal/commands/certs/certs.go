@@ -9,6 +9,7 @@ import (
 
 	"tidal/cmd/tidal/internal/authority"
 	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/unstable/certrules"
 	"tidal/node/unstable/duration"
 	"tidal/pki"
 )
@@ -146,7 +147,7 @@ func (a *app) printCerts(r pki.Report, format string) error {
 	}
 	for _, f := range r.Files {
 		if f.State == string(pki.StateRevoked) {
-			holder := strings.TrimPrefix(f.Kind+"/"+f.Name, "client/")
+			holder := certrules.RenewalName(f.Kind, f.Name)
 			a.Notef("note: %s %s is revoked, and was not renewed: `tidal certs renew %s --rekey` gives it a new key", f.Kind, f.Name, holder)
 		}
 	}
