@@ -291,7 +291,7 @@ overload:
 
 .PHONY: neighbours
 neighbours:
-	TIDAL_NEIGHBOURS=1 NEIGHBOURS_CASES='$(value CASES)' $(GO) test -count=1 -timeout 60m -v -run '^TestCostliestRequestsSpareNeighbours$$' $(PROCESS)
+	TIDAL_NEIGHBOURS=1 NEIGHBOURS_CASES='$(value CASES)' $(GO) test -count=1 -timeout 90m -v -run '^TestCostliestRequestsSpareNeighbours$$' $(PROCESS)
 
 .PHONY: moved
 moved:

@@ -325,15 +325,14 @@ func (x *exchange) gateway(nc net.Conn) {
 	x.s.o.Etcd.ServeJSON(gatewayResponse{x.w, x}, x.r, c, func(table string, limit int) ([]byte, error) {
 		x.param = table
 		body, err := x.body(limit, "the request")
-		switch api.CodeOf(err) {
-		case "": // net/http notices a disconnect only after the end of the body
-			_, _ = io.Copy(io.Discard, x.r.Body)
-		case api.CodeTooLarge, api.CodeTooMany:
-			x.discardBody()
-		default:
+		if err != nil {
+			x.refuseBody(api.CodeOf(err))
+			return nil, err
 		}
-		return body, err
+		_, _ = io.Copy(io.Discard, x.r.Body) // net/http notices a disconnect only after the end of the body
+		return body, nil
 	})
+	x.discardAfterAnswer()
 }
 
 // gatewayResponse records the status of a response for the request's event.

@@ -62,9 +62,11 @@ type exchange struct {
 	object        []byte     // the body, if readJSON has read it
 	bodyRead      bool       // the request's body was read to its end
 	wrote         bool       // the response has begun
+	answersFirst  bool       // the body of a refused request is drained after the response
 
 	record *traffic.Request // nil unless the request counts as traffic
 	held   kv.Body          // of the request
+	slot   *kv.Slot         // nil unless the request is large
 	claim  *answer.Claim    // of the response; nil unless that may be large
 	client *answer.Client   // nil until a claim needs it
 }
@@ -133,19 +135,9 @@ func (x *exchange) fail(err error) {
 	if err != nil {
 		x.s.o.Log.Error("cannot encode an error response", "error", err)
 	}
-	if kind.Code == api.CodeTooMany {
-		x.discardBody() // keeps the connection: a new one would cost the overloaded node a handshake
-	}
-	if kind.Code != api.CodeTooLarge {
-		x.write(kind.Status, "application/problem+json", body)
-		return
-	}
-	// Closing the connection while the client is still sending would discard the response.
-	control := http.NewResponseController(x.w)
-	_ = control.EnableFullDuplex() // a lane has read the whole body
+	x.refuseBody(kind.Code)
 	x.write(kind.Status, "application/problem+json", body)
-	_ = control.Flush() // the client may have left
-	x.discardBody()
+	x.discardAfterAnswer()
 }
 
 func problemOf(e *api.Error) api.Problem {
@@ -154,24 +146,6 @@ func problemOf(e *api.Error) api.Problem {
 		Type: "about:blank", Title: http.StatusText(status), Status: status,
 		Detail: e.Message, Code: e.Code, Hint: e.Hint, Owner: e.Owner,
 	}
-}
-
-// Limits for draining a refused body, which lets the client read the response.
-const (
-	maxDiscard = 64 << 20
-	discardFor = 10 * time.Second
-)
-
-// discardBody drains the body of a refused request.
-func (x *exchange) discardBody() {
-	if x.r.Body == nil || x.r.ContentLength == 0 || x.bodyRead {
-		return
-	}
-	if len(x.r.Header["Expect"]) > 0 && x.held.Held() == 0 { // the client waits for 100 Continue
-		return
-	}
-	_ = http.NewResponseController(x.w).SetReadDeadline(time.Now().Add(discardFor))
-	_, _ = io.CopyN(io.Discard, x.input(), maxDiscard) // after an error, net/http closes the connection
 }
 
 // json answers with a JSON document.
@@ -296,6 +270,7 @@ func (x *exchange) body(limit int, what string) ([]byte, error) {
 		return nil, tooLarge(what, limit)
 	}
 	x.bodyRead = true
+	x.slot.Arrived()
 	return buf, nil
 }
 

@@ -130,7 +130,8 @@ type Server struct {
 	conns        conns
 	open         openLimit
 	bodies       *kv.Budget
-	unsent       atomic.Int64 // bytes of the small replies that streams have queued
+	discards     chan struct{} // a semaphore of one, which keeps streams to discardRate
+	unsent       atomic.Int64  // bytes of the small replies that streams have queued
 	maxUnsent    int64
 	nodeHeader   []string
 	draining     atomic.Bool
@@ -153,6 +154,7 @@ func New(o Options) *Server {
 func newServer(node string, log *slog.Logger) *Server {
 	s := &Server{log: log, nodeHeader: []string{node}, started: time.Now(), drainStarted: make(chan struct{})}
 	s.maxUnsent = maxUnsent
+	s.discards = make(chan struct{}, 1)
 	s.conns.open = map[net.Conn]*conn{}
 	return s
 }

@@ -17,6 +17,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/internal/format/wire"
+	"tidal/node/internal/rows/kv"
 	"tidal/node/internal/rows/traffic"
 )
 
@@ -182,6 +183,7 @@ type streamCall struct {
 	wire.Call
 
 	record *traffic.Request // nil unless it was large
+	slot   *kv.Slot         // likewise
 }
 
 // dispatch passes a call to an idle worker, or starts a new one.
@@ -196,6 +198,7 @@ func (st *stream) dispatch(ctx context.Context, c streamCall) {
 		if q, err := wire.DecodeClientRequestHead(c.Payload); err == nil && c.record == nil {
 			c.record = st.track(q.Table, len(c.Payload))
 		}
+		c.slot.Release()
 		c.record.End(refusal)
 		st.refuse(c.ID, Event{Route: rowPath}, refusal)
 		st.done()

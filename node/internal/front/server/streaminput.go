@@ -3,7 +3,6 @@ package server
 import (
 	"context"
 	"fmt"
-	"io"
 	"time"
 
 	"tidal/node/api"
@@ -18,6 +17,9 @@ const frameHead = bodyChunk / 2
 
 // pongEvery is well below the 3 s of silence after which the Go client ends a stream.
 const pongEvery = 500 * time.Millisecond
+
+// streamSlotWait is how long a large call may wait for its slot. The stream's later calls and pings wait as long.
+const streamSlotWait = 2 * time.Second
 
 // read processes frames until an error, which it returns.
 func (st *stream) read(ctx context.Context) error {
@@ -43,6 +45,7 @@ func (st *stream) read(ctx context.Context) error {
 func (st *stream) readFrame(ctx context.Context, header []byte) error {
 	var buf []byte
 	var held kv.Body
+	var slot *kv.Slot
 	var record *traffic.Request // of a large call, whose arrival is a part of its load
 	_, stated := wire.ParseFrameHeader(header)
 	if stated > frameHead && stated <= streamFrame { // ReadFrameInto refuses a larger one
@@ -55,16 +58,18 @@ func (st *stream) readFrame(ctx context.Context, header []byte) error {
 			record = st.track(call.request.Table, size)
 		}
 		held = st.s.bodies.For("client/" + st.principal.Name)
-		if refusal := st.admitArriving(call, &held, size); refusal != nil {
-			defer record.End(api.AsError(refusal))
-			return st.skip(call, size, refusal)
+		var refusal error
+		if slot, refusal = st.admitArriving(record.Into(ctx), call, &held, size); refusal != nil {
+			return st.skip(ctx, call, record, size, refusal)
 		}
 		buf = make([]byte, size)
 	}
 	kind, payload, err := wire.ReadFrameInto(buf, &frameReader{st: st}, streamFrame)
 	held.Release() // a call charges its value to its table
+	slot.Arrived()
 	switch {
 	case err != nil:
+		slot.Release()
 		record.End(nil)
 		return err
 	case kind == wire.FramePing:
@@ -74,7 +79,7 @@ func (st *stream) readFrame(ctx context.Context, header []byte) error {
 	}
 	c, err := wire.DecodeCall(payload)
 	if err == nil {
-		st.dispatch(ctx, streamCall{c, record})
+		st.dispatch(ctx, streamCall{c, record, slot})
 	}
 	return err
 }
@@ -89,6 +94,7 @@ func (st *stream) track(table string, bytes int) *traffic.Request {
 // arrivingCall is a call whose value has not arrived yet. Its request is nil unless the frame is a valid call for a row.
 type arrivingCall struct {
 	id      uint64
+	timeout time.Duration // 0: none
 	request *api.Request
 }
 
@@ -106,34 +112,41 @@ func (st *stream) peekCall() (call arrivingCall, err error) {
 	q, badRequest := wire.DecodeClientRequestHead(c.Payload)
 	if kind == wire.FrameCall && badCall == nil && c.Method == wire.ClientRow && badRequest == nil {
 		q.Principal = st.principal
-		call = arrivingCall{c.ID, &q.Request}
+		call = arrivingCall{c.ID, c.Timeout, &q.Request}
 	}
 	return call, nil
 }
 
 // admitArriving reserves the memory of a frame, or returns too-many-requests. Other faults are left to the whole call.
-func (st *stream) admitArriving(call arrivingCall, held *kv.Body, size int) error {
+//
+// A large call waits for a slot only if the stream is otherwise idle. A busy stream reads one body at a time anyway, and a
+// wait would delay its other callers.
+func (st *stream) admitArriving(ctx context.Context, call arrivingCall, held *kv.Body, size int) (slot *kv.Slot, err error) {
 	if call.request != nil && size >= kv.LargeBody {
-		if err := st.s.o.Rows.Admit(call.request, size); api.CodeOf(err) == api.CodeTooMany {
-			return err
+		err = st.s.o.Rows.Admit(call.request, size)
+		if err == nil && st.inFlight.Load() == 0 {
+			slot, err = st.awaitSlot(ctx, call, size)
+		}
+		if api.CodeOf(err) == api.CodeTooMany {
+			return nil, err
 		}
 	}
-	return held.Reserve(size)
+	if err = held.Reserve(size); err != nil {
+		slot.Release()
+		return nil, err
+	}
+	return slot, nil
 }
 
-// skip discards the next frame, and refuses its call. Without a call to answer, the refusal ends the stream.
-func (st *stream) skip(call arrivingCall, size int, refusal error) error {
-	if call.request == nil {
-		return refusal
-	}
+// awaitSlot leaves a frame in its client until it is its turn. The call counts as in progress, so that a drain waits for it.
+func (st *stream) awaitSlot(ctx context.Context, call arrivingCall, size int) (*kv.Slot, error) {
 	st.inFlight.Add(1)
 	defer st.done()
-	if _, err := io.CopyN(io.Discard, &frameReader{st: st}, int64(wire.FrameHeader+size)); err != nil {
-		return err
-	}
-	event, _ := callEvent(call.request.Op)
-	st.refuse(call.id, event, api.AsError(refusal))
-	return nil
+	st.s.begin()
+	defer st.s.end()
+	pong := time.AfterFunc(streamSlotWait/2, func() { _ = st.pong() }) // fails only on a closed stream
+	defer pong.Stop()
+	return st.s.o.Rows.AwaitSlot(ctx, call.request.Table, size, min(slotWait(call.timeout), streamSlotWait))
 }
 
 // frameReader reads one frame with a deadline for each chunk.

@@ -61,6 +61,7 @@ func (st *stream) answer(ctx context.Context, c *streamCall) {
 		})
 	}
 	a.held.Release()
+	c.slot.Release()
 	a.claim.Release()
 	st.s.observeRow(a.event)
 }

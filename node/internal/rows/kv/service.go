@@ -89,6 +89,7 @@ type Options struct {
 type Service struct {
 	o       Options
 	bodies  *Budget
+	slots   slots
 	watches *watch.Hub
 	guards  guards
 }

@@ -1,0 +1,181 @@
+package server_test
+
+import (
+	"bufio"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"tidal/node/api"
+	"tidal/node/internal/format/wire"
+)
+
+const slotsOfLargestValue = 6
+
+// stuckTable is a server whose large writes do not end.
+type stuckTable struct {
+	*fixture
+
+	dial func() (net.Conn, *bufio.Reader)
+}
+
+// newStuckTable has a number of the largest puts in progress or waiting.
+func newStuckTable(t *testing.T, puts int) stuckTable {
+	t.Helper()
+	g := newFixture(t)
+	g.block, g.entered = make(chan struct{}), make(chan struct{}, 100)
+	s := stuckTable{g, g.many(t, nil)}
+	for range puts {
+		s.put(fmt.Sprintf("Content-Length: %d\r\n\r\n%s", api.MaxValue, make([]byte, api.MaxValue)))
+	}
+	return s
+}
+
+// put sends the rest of a request in the background, and returns once the server reads no more.
+func (s stuckTable) put(rest string) *bufio.Reader {
+	conn, r := s.dial()
+	go func() { _, _ = io.WriteString(conn, "PUT "+rowK+" HTTP/1.1\r\nHost: a\r\n"+rest) }()
+	synctest.Wait()
+	return r
+}
+
+func TestLargeBodiesStayInTheirClientsUntilEarlierOnesEnd(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newStuckTable(t, 20)
+		if held := s.Bodies(); len(s.entered) != slotsOfLargestValue || held > (slotsOfLargestValue+1)*api.MaxValue {
+			t.Errorf("%d requests are in progress, and %d bytes are read", len(s.entered), held)
+		}
+		s.put(fmt.Sprintf("Transfer-Encoding: chunked\r\n\r\n%x\r\n%s\r\n0\r\n\r\n", api.MaxValue, make([]byte, api.MaxValue)))
+		s.put("Content-Length: 1\r\n\r\nv")
+		if len(s.entered) != slotsOfLargestValue+1 {
+			t.Errorf("%d requests are in progress, want only the small one more", len(s.entered))
+		}
+		close(s.block)
+		synctest.Wait()
+		if len(s.entered) != 22 {
+			t.Errorf("%d of 22 requests are served", len(s.entered))
+		}
+	})
+}
+
+func TestLargeBodyIsRefusedAfterHalfOfItsTime(t *testing.T) {
+	for header, want := range map[string]time.Duration{"": 4 * time.Second, "Tidal-Timeout: 1s\r\n": time.Second / 2} {
+		synctest.Test(t, func(t *testing.T) {
+			s := newStuckTable(t, 30)
+			defer close(s.block)
+			begun := time.Now()
+			r := s.put(header + "Content-Length: 100000\r\n\r\n" + strings.Repeat("v", 100000))
+			status, body := readResponse(t, r)
+			if took := time.Since(begun); status != http.StatusTooManyRequests || took != want {
+				t.Errorf("%q: %d %s after %v", header, status, body, took)
+			}
+		})
+	}
+}
+
+func TestVeryLargeBodyIsRefusedBeforeItIsSentAndMayStillBeSent(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		conn, r := newFixture(t).serve(t)
+		begun := time.Now()
+		_, _ = fmt.Fprintf(conn, "POST /v1/tables/busy/rows HTTP/1.1\r\nHost: a\r\nContent-Length: %d\r\n\r\n", api.MaxBatch)
+		if status, body := readResponse(t, r); status != http.StatusTooManyRequests || time.Since(begun) > 0 {
+			t.Errorf("%d %s after %v", status, body, time.Since(begun))
+		}
+		_, _ = conn.Write(make([]byte, api.MaxBatch))
+		_, _ = io.WriteString(conn, getRow)
+		if status, body := readResponse(t, r); status != http.StatusOK {
+			t.Errorf("the next request: %d %s", status, body)
+		}
+	})
+}
+
+// sendInBackground opens a stream, and sends calls without waiting for the server to read them.
+func sendInBackground(t *testing.T, dial func() (net.Conn, *bufio.Reader), calls ...wire.ClientRequest) *streamClient {
+	t.Helper()
+	conn, br := dial()
+	s := openStream(t, conn, br)
+	go func() {
+		for _, q := range calls {
+			s.send(q, 0)
+		}
+	}()
+	synctest.Wait()
+	return s
+}
+
+func TestLargeCallWaitsForASlotOnlyOnAnIdleStream(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newStuckTable(t, slotsOfLargestValue)
+		defer close(s.block)
+		large := rowReq(api.OpPut)
+		large.Value = make([]byte, api.MaxValue)
+		sendInBackground(t, s.dial, rowReq(api.OpGet), large)
+		if len(s.entered) != slotsOfLargestValue+2 {
+			t.Errorf("%d requests are in progress, want both calls of a busy stream among them", len(s.entered))
+		}
+		begun := time.Now()
+		idle := sendInBackground(t, s.dial, large)
+		if inFlight, _ := s.Activity(); inFlight != slotsOfLargestValue+3 {
+			t.Errorf("a drain would wait for %d requests, want the waiting call among them", inFlight)
+		}
+		if kind, _, err := wire.ReadFrame(idle.br, wire.MaxFrame); err != nil || kind != wire.FramePong {
+			t.Errorf("while the call waits: a frame of kind %d, %v", kind, err)
+		}
+		if e := idle.reply().Err; e == nil || !strings.Contains(e.Message, "its turn") || time.Since(begun) != 2*time.Second {
+			t.Errorf("after %v: %v", time.Since(begun), e)
+		}
+	})
+}
+
+func TestSlotsOfEndedCallsPassOnAtOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newFixture(t)
+		conn, br := g.many(t, nil)()
+		s, begun := openStream(t, conn, br), time.Now()
+		large := rowReq(api.OpPut)
+		large.Value = make([]byte, api.MaxValue)
+		for range 2 * slotsOfLargestValue {
+			if _, e := s.do(large); e != nil || time.Since(begun) > 0 {
+				t.Fatalf("after %v: %v", time.Since(begun), e)
+			}
+			synctest.Wait()
+		}
+	})
+}
+
+func TestStreamsDiscardVeryLargeFramesInTurnAfterTheirRefusals(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dial := newFixture(t).many(t, nil)
+		large := wire.ClientRequest{Request: api.Request{Op: api.OpBatch, Table: "busy", Value: make([]byte, api.MaxBatch)}}
+		begun := time.Now()
+		var streams []*streamClient
+		for range 4 {
+			s := sendInBackground(t, dial, large, rowReq(api.OpGet))
+			if e := s.reply().Err; e == nil || e.Code != api.CodeTooMany || time.Since(begun) > 0 {
+				t.Fatalf("after %v: %v", time.Since(begun), e)
+			}
+			streams = append(streams, s)
+		}
+		var reading sync.WaitGroup
+		for _, s := range streams[1:] {
+			reading.Go(func() {
+				if kind, _, err := wire.ReadFrame(s.br, wire.MaxFrame); err != nil || kind != wire.FrameRenew {
+					t.Errorf("a stream that waits has a frame of kind %d, %v", kind, err)
+				}
+				if e := s.reply().Err; e != nil {
+					t.Errorf("the call behind the frame: %v", e)
+				}
+			})
+		}
+		reading.Wait()
+		if took := time.Since(begun).Round(100 * time.Millisecond); took != 1500*time.Millisecond {
+			t.Errorf("the last frame is discarded after %v", took)
+		}
+	})
+}
