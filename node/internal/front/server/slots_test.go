@@ -64,6 +64,26 @@ func TestLargeBodiesStayInTheirClientsUntilEarlierOnesEnd(t *testing.T) {
 	})
 }
 
+func TestBodyKeepsItsSlotOnlyWhileItArrivesQuickly(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newStuckTable(t, 0)
+		defer close(s.block)
+		conn, _ := s.dial()
+		_, _ = fmt.Fprintf(conn, "POST /v1/tables/t/rows HTTP/1.1\r\nHost: a\r\nContent-Length: %d\r\n\r\n", api.MaxBatch)
+		_, _ = conn.Write(make([]byte, 1<<20))
+		s.put("Content-Length: 100000\r\n\r\n" + strings.Repeat("v", 100000))
+		for range 5 {
+			<-time.After(100 * time.Millisecond)
+			_, _ = conn.Write(make([]byte, 1<<20))
+		}
+		stopped := time.Now()
+		<-s.entered
+		if waited := time.Since(stopped); waited != 250*time.Millisecond {
+			t.Errorf("the next request begins %v after the body has stopped", waited)
+		}
+	})
+}
+
 func TestLargeBodyIsRefusedAfterHalfOfItsTime(t *testing.T) {
 	for header, want := range map[string]time.Duration{"": 4 * time.Second, "Tidal-Timeout: 1s\r\n": time.Second / 2} {
 		synctest.Test(t, func(t *testing.T) {
@@ -111,7 +131,7 @@ func sendInBackground(t *testing.T, dial func() (net.Conn, *bufio.Reader), calls
 
 func TestLargeCallWaitsForASlotOnlyOnAnIdleStream(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newStuckTable(t, slotsOfLargestValue)
+		s := newStuckTable(t, 2*slotsOfLargestValue)
 		defer close(s.block)
 		large := rowReq(api.OpPut)
 		large.Value = make([]byte, api.MaxValue)
@@ -121,7 +141,7 @@ func TestLargeCallWaitsForASlotOnlyOnAnIdleStream(t *testing.T) {
 		}
 		begun := time.Now()
 		idle := sendInBackground(t, s.dial, large)
-		if inFlight, _ := s.Activity(); inFlight != slotsOfLargestValue+3 {
+		if inFlight, _ := s.Activity(); inFlight != 2*slotsOfLargestValue+3 {
 			t.Errorf("a drain would wait for %d requests, want the waiting call among them", inFlight)
 		}
 		if kind, _, err := wire.ReadFrame(idle.br, wire.MaxFrame); err != nil || kind != wire.FramePong {
