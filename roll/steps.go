@@ -534,7 +534,7 @@ func (r *Runner) awaitOwners(ctx context.Context, id string, d nodeData) error {
 	}
 	text := r.Plan.traits().ownersBackNote
 	if away > 0 {
-		text = "it goes on without " + quantity(away, "table") + " for now"
+		text = "the roll goes on, and waits no longer for " + quantity(away, "table") + " to return"
 	}
 	return r.record(ctx, id, StateOwnersBack, d, text)
 }

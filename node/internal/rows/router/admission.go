@@ -158,6 +158,14 @@ func (b *budget) congested() bool {
 
 // refusal asks the client to wait for the average latency, after which the requests in progress are done.
 func (b *budget) refusal(node string) error {
+	if b.closed.Load() {
+		return &api.Error{
+			Code:       api.CodeTooMany,
+			Message:    fmt.Sprintf("node %s restarts while it is overloaded, and takes no %s meanwhile", node, b.kind),
+			Hint:       "the request had no effect: retry it at another node, or later",
+			RetryAfter: retryAfter,
+		}
+	}
 	took := time.Duration(b.latency.Load())
 	return &api.Error{
 		Code:       api.CodeTooMany,

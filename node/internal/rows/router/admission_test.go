@@ -3,6 +3,7 @@ package router_test
 import (
 	"context"
 	"fmt"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -107,7 +108,7 @@ func TestRefuseLargeWritesLetsSmallOnesPass(t *testing.T) {
 		g.dir.own("a", 1)
 		g.cluster.answer = func(context.Context, call) error { return nil }
 		g.RefuseLargeWrites()
-		if _, err := g.Do(t.Context(), largePut()); api.CodeOf(err) != api.CodeTooMany {
+		if _, err := g.Do(t.Context(), largePut()); api.CodeOf(err) != api.CodeTooMany || !strings.Contains(err.Error(), "restarts") {
 			t.Errorf("a large write: %v", err)
 		}
 		if _, err := g.Do(t.Context(), put()); err != nil {
