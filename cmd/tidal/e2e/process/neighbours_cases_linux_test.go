@@ -216,8 +216,8 @@ func leaseCases() []costlyCase {
 }
 
 func upkeepCases() []costlyCase {
-	past, closed := longPast("doomed"), emptyTable("closed")
-	past.consumed, closed.closed = true, true
+	past, closed := longPast("compacted"), emptyTable("closed")
+	past.renamed, closed.closed = true, true
 	compaction := &pb.CompactionRequest{Revision: loadedRevision + pastRevisions, Physical: true}
 	var rows []byte
 	for i := range api.MaxChanges {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"iter"
 	"math/rand/v2"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -33,16 +34,23 @@ const (
 // dataset is the content of a noisy table.
 type dataset struct {
 	table    string
-	lines    iter.Seq[[]byte]                            // of its load
-	then     func(context.Context, *client.Client) error // writes its history; it may be nil
-	raised   bool                                        // its table has the highest limits
-	closed   bool                                        // the load does not end
-	consumed bool                                        // by its requests, so each phase loads it again
+	lines    iter.Seq[[]byte] // of its load
+	raised   bool             // its table has the highest limits
+	closed   bool             // the load does not end
+	consumed bool             // by its requests, so each phase loads it again
+	// renamed gives each phase a new table, because the revisions of a name go on after a drop. Only etcd's requests,
+	// which name no table, can use that.
+	renamed bool
+	// then writes its history. It may be nil.
+	then func(ctx context.Context, cl *client.Client, table string) error
 }
 
 // prepare loads a dataset unless it is there, makes it the noisy client's etcd table, and returns its loaded version.
 func (h *neighbourhood) prepare(t *testing.T, d dataset) api.Version {
 	t.Helper()
+	if d.renamed {
+		d.table += strconv.Itoa(len(h.loaded))
+	}
 	if !h.loaded[d.table] {
 		if err := d.load(t.Context(), h.admin); err != nil {
 			t.Fatalf("load %s: %v", d.table, err)
@@ -81,7 +89,7 @@ func (d dataset) load(ctx context.Context, cl *client.Client) error {
 	if err != nil || d.then == nil {
 		return err
 	}
-	return d.then(ctx, cl)
+	return d.then(ctx, cl, d.table)
 }
 
 // loadBodies joins lines to requests of a moderate size.
@@ -198,8 +206,8 @@ func manyLeases(locks int) dataset {
 // largeRevision has one revision after its load, which deletes mostRows rows.
 func largeRevision(valueBytes int) dataset {
 	d := groupedRows("revision", 1, 0, valueBytes)
-	d.then = func(ctx context.Context, cl *client.Client) error {
-		_, err := cl.DeletePrefix(ctx, d.table, groupPrefix(1), client.BatchOptions{})
+	d.then = func(ctx context.Context, cl *client.Client, table string) error {
+		_, err := cl.DeletePrefix(ctx, table, groupPrefix(1), client.BatchOptions{})
 		return err
 	}
 	return d
@@ -208,7 +216,7 @@ func largeRevision(valueBytes int) dataset {
 // longPast has pastRevisions revisions after its load, which all put the same rows.
 func longPast(table string) dataset {
 	d := emptyTable(table)
-	d.then = func(ctx context.Context, cl *client.Client) error {
+	d.then = func(ctx context.Context, cl *client.Client, table string) error {
 		for range pastRevisions {
 			if _, err := cl.BatchLines(ctx, table, batchLines(pastRows, pastValue), client.BatchOptions{}); err != nil {
 				return err
