@@ -255,7 +255,6 @@ func (x *exchange) body(limit int, what string) ([]byte, error) {
 		m, err := in.Read(buf[len(buf):cap(buf)])
 		buf = buf[:len(buf)+m]
 		x.record.Received(m)
-		x.slot.Received(m)
 		if errors.Is(err, io.EOF) {
 			break
 		}

@@ -64,22 +64,18 @@ func TestLargeBodiesStayInTheirClientsUntilEarlierOnesEnd(t *testing.T) {
 	})
 }
 
-func TestBodyKeepsItsSlotOnlyWhileItArrivesQuickly(t *testing.T) {
+func TestBodyThatStopsHoldsUpTheNextOneOnlyBriefly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newStuckTable(t, 0)
 		defer close(s.block)
+		begun := time.Now()
 		conn, _ := s.dial()
 		_, _ = fmt.Fprintf(conn, "POST /v1/tables/t/rows HTTP/1.1\r\nHost: a\r\nContent-Length: %d\r\n\r\n", api.MaxBatch)
 		_, _ = conn.Write(make([]byte, 1<<20))
 		s.put("Content-Length: 100000\r\n\r\n" + strings.Repeat("v", 100000))
-		for range 5 {
-			<-time.After(100 * time.Millisecond)
-			_, _ = conn.Write(make([]byte, 1<<20))
-		}
-		stopped := time.Now()
 		<-s.entered
-		if waited := time.Since(stopped); waited != 250*time.Millisecond {
-			t.Errorf("the next request begins %v after the body has stopped", waited)
+		if waited := time.Since(begun); waited != 1250*time.Millisecond {
+			t.Errorf("the next request begins after %v", waited)
 		}
 	})
 }

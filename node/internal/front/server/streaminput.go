@@ -64,7 +64,7 @@ func (st *stream) readFrame(ctx context.Context, header []byte) error {
 		}
 		buf = make([]byte, size)
 	}
-	kind, payload, err := wire.ReadFrameInto(buf, &frameReader{st: st, slot: slot}, streamFrame)
+	kind, payload, err := wire.ReadFrameInto(buf, &frameReader{st: st}, streamFrame)
 	held.Release() // a call charges its value to its table
 	slot.Arrived()
 	switch {
@@ -152,7 +152,6 @@ func (st *stream) awaitSlot(ctx context.Context, call arrivingCall, size int) (*
 // frameReader reads one frame with a deadline for each chunk.
 type frameReader struct {
 	st     *stream
-	slot   *kv.Slot  // may be nil
 	mark   int       // bytes since the last deadline
 	pongAt time.Time // zero before the first deadline
 }
@@ -166,7 +165,6 @@ func (p *frameReader) Read(b []byte) (int, error) {
 	}
 	n, err := p.st.br.Read(b)
 	p.mark += n
-	p.slot.Received(n)
 	return n, err
 }
 

@@ -18,9 +18,12 @@ const (
 	slotBytes = 6 << 20
 
 	// A slot lapses, so that slow clients and requests that wait for something else do not exclude the others.
-	slotArrival    = 250 * time.Millisecond // for each MiB of the body
-	slotWork       = 2 * time.Second        // after its end
-	slotWorkPerMiB = 125 * time.Millisecond // in addition
+	// The times are generous for large bodies: one that lapses only because the node is busy admits more work, which makes
+	// the next one lapse.
+	slotArrival       = 250 * time.Millisecond // until the body has arrived
+	slotArrivalPerMiB = 125 * time.Millisecond
+	slotWork          = 2 * time.Second // afterwards
+	slotWorkPerMiB    = 500 * time.Millisecond
 )
 
 // slots queues the large requests of each table before their bodies are read.
@@ -36,9 +39,9 @@ type tableSlots struct {
 
 // Slot is the permission to read a large body. The methods of a nil Slot do nothing.
 type Slot struct {
-	lapse    *time.Timer
-	received int // bytes
-	free     func()
+	lapse *time.Timer
+	work  time.Duration // from the body's arrival to the lapse
+	free  func()
 }
 
 // AwaitSlot waits, in order of arrival, until the node may read a large body for a table. The body stays in its client
@@ -61,7 +64,9 @@ func (s *Service) AwaitSlot(ctx context.Context, table string, bytes int, wait t
 		queue.free.Release(weight)
 		s.slots.leave(table)
 	})
-	return &Slot{lapse: time.AfterFunc(slotArrival, free), free: free}, nil
+	mebibytes := time.Duration(bytes >> 20)
+	lapse := time.AfterFunc(slotArrival+mebibytes*slotArrivalPerMiB, free)
+	return &Slot{lapse: lapse, work: slotWork + mebibytes*slotWorkPerMiB, free: free}, nil
 }
 
 func (s *slots) join(table string) *tableSlots {
@@ -101,28 +106,10 @@ func (t *tableSlots) acquire(ctx context.Context, weight int64, wait time.Durati
 	return t.free.Acquire(ctx, weight) == nil
 }
 
-// Received reports further bytes of the body.
-func (s *Slot) Received(bytes int) {
-	if s == nil {
-		return
-	}
-	before := s.received >> 20
-	s.received += bytes
-	if s.received>>20 > before {
-		s.prolong(slotArrival)
-	}
-}
-
 // Arrived reports that the body is read.
 func (s *Slot) Arrived() {
-	if s != nil {
-		s.prolong(slotWork + time.Duration(s.received>>20)*slotWorkPerMiB)
-	}
-}
-
-func (s *Slot) prolong(d time.Duration) {
-	if s.lapse.Stop() {
-		s.lapse.Reset(d)
+	if s != nil && s.lapse.Stop() {
+		s.lapse.Reset(s.work)
 	}
 }
 

@@ -55,20 +55,15 @@ func TestSlotLapsesSoonerForASlowClientThanForSlowWork(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := New(Options{})
 		slow, _ := takeSlot(t, s, "t", slotBytes)
-		for _, bytes := range []int{1 << 20, 1 << 10} {
-			<-time.After(100 * time.Millisecond)
-			slow.Received(bytes)
-		}
 		working, waited := takeSlot(t, s, "t", slotBytes)
-		if waited != 150*time.Millisecond {
-			t.Errorf("the wait behind a body that stops after its first MiB is %v", waited)
+		if waited != time.Second {
+			t.Errorf("the wait behind a body that does not arrive is %v", waited)
 		}
 		slow.Arrived()
 		slow.Release()
-		working.Received(slotBytes)
 		working.Arrived()
 		last, waited := takeSlot(t, s, "t", LargeBody)
-		if waited != 2750*time.Millisecond {
+		if waited != 5*time.Second {
 			t.Errorf("the wait behind a request that does not end is %v", waited)
 		}
 		last.Release()
