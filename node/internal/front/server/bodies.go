@@ -55,6 +55,9 @@ func (x *exchange) awaitSlot() (err error) {
 		wait = api.Patience
 	}
 	x.slot, err = x.s.o.Rows.AwaitSlot(x.r.Context(), x.param, bytes, wait)
+	if err != nil && bytes <= cheapDiscard { // the refusal must come in time, so the body is drained also without a turn
+		x.s.awaitDiscardTurn(x.r.Context(), bytes, slotWait(x.timeout)*3/4)
+	}
 	x.expectBody()
 	return err
 }

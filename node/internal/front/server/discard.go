@@ -17,7 +17,7 @@ const (
 	discardFor = 10 * time.Second
 	// cheapDiscard is the size up to which draining a body costs less than the handshake of a new connection.
 	cheapDiscard = 2 << 20
-	// discardRate is the bytes a second of larger frames that a node drains on streams that are otherwise idle.
+	// discardRate is the bytes a second that a node drains of the bodies of a flood.
 	discardRate = 16 << 20
 )
 
@@ -55,7 +55,21 @@ func (x *exchange) discardBody() {
 	_, _ = io.CopyN(io.Discard, x.input(), maxDiscard) // after an error, net/http closes the connection
 }
 
+// awaitDiscardTurn reports whether a body's turn to be drained has come within a time. The waits of a flood end together, and
+// its bodies would take all processors. A turn ends by the clock, so that a slow client cannot prolong it.
+func (s *Server) awaitDiscardTurn(ctx context.Context, bytes int, wait time.Duration) bool {
+	select {
+	case s.discards <- struct{}{}:
+		time.AfterFunc(time.Duration(bytes)*time.Second/discardRate, func() { <-s.discards })
+		return true
+	case <-time.After(wait):
+	case <-ctx.Done():
+	}
+	return false
+}
+
 // skip refuses the call in the next frame, and discards the frame. Without a call to answer, the refusal ends the stream.
+// A stream with other calls in progress does not wait for its turn.
 func (st *stream) skip(ctx context.Context, call arrivingCall, record *traffic.Request, size int, refusal error) error {
 	if call.request == nil {
 		return refusal
@@ -63,22 +77,16 @@ func (st *stream) skip(ctx context.Context, call arrivingCall, record *traffic.R
 	alone := st.inFlight.Add(1) == 1
 	defer st.done()
 	defer record.End(api.AsError(refusal))
-	refuse := func() {
-		event, _ := callEvent(call.request.Op)
-		st.refuse(call.id, event, api.AsError(refusal))
-	}
-	if !alone || size <= cheapDiscard {
+	event, _ := callEvent(call.request.Op)
+	if !alone || st.s.awaitDiscardTurn(ctx, size, pongEvery) {
 		err := st.discardFrame(size)
 		if err == nil {
-			refuse()
+			st.refuse(call.id, event, api.AsError(refusal))
 		}
 		return err
 	}
-	refuse()
-	if err := st.awaitDiscard(ctx, size); err != nil {
-		return err
-	}
-	return st.discardFrame(size)
+	st.refuse(call.id, event, api.AsError(refusal))
+	return st.discardLater(ctx, size)
 }
 
 func (st *stream) discardFrame(size int) error {
@@ -86,26 +94,19 @@ func (st *stream) discardFrame(size int) error {
 	return err
 }
 
-// awaitDiscard waits for the stream's turn to discard a frame. A client that must wait is asked to reconnect, so that it
-// sends no further calls behind the frame, and need not send the rest of it.
-func (st *stream) awaitDiscard(ctx context.Context, size int) error {
-	pongs := time.NewTicker(pongEvery)
-	defer pongs.Stop()
-	giveUp := time.After(discardFor)
-	for !st.ending.Load() {
-		select {
-		case st.s.discards <- struct{}{}:
-			time.AfterFunc(time.Duration(size)*time.Second/discardRate, func() { <-st.s.discards })
-			return nil
-		case <-pongs.C:
-			st.goAway()
-			if err := st.pong(); err != nil {
-				return err
-			}
-		case <-giveUp:
-			return errStreamEnded
-		case <-ctx.Done():
-			return ctx.Err()
+// discardLater discards a frame in its turn, or ends the stream after discardFor. It asks the client to reconnect, so that
+// the client sends no further calls behind the frame, and need not send the rest of it.
+func (st *stream) discardLater(ctx context.Context, size int) error {
+	st.goAway()
+	for range discardFor / pongEvery {
+		if st.s.awaitDiscardTurn(ctx, size, pongEvery) {
+			return st.discardFrame(size)
+		}
+		if st.ending.Load() || ctx.Err() != nil {
+			break
+		}
+		if err := st.pong(); err != nil {
+			return err
 		}
 	}
 	return errStreamEnded

@@ -130,7 +130,7 @@ type Server struct {
 	conns        conns
 	open         openLimit
 	bodies       *kv.Budget
-	discards     chan struct{} // a semaphore of one, which keeps streams to discardRate
+	discards     chan struct{} // a semaphore of one, for the turns at discardRate
 	unsent       atomic.Int64  // bytes of the small replies that streams have queued
 	maxUnsent    int64
 	nodeHeader   []string

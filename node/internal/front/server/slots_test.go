@@ -83,7 +83,7 @@ func TestBodyThatStopsHoldsUpTheNextOneOnlyBriefly(t *testing.T) {
 func TestLargeBodyIsRefusedAfterHalfOfItsTime(t *testing.T) {
 	for header, want := range map[string]time.Duration{"": 4 * time.Second, "Tidal-Timeout: 1s\r\n": time.Second / 2} {
 		synctest.Test(t, func(t *testing.T) {
-			s := newStuckTable(t, 30)
+			s := newStuckTable(t, 2*slotsOfLargestValue)
 			defer close(s.block)
 			begun := time.Now()
 			r := s.put(header + "Content-Length: 100000\r\n\r\n" + strings.Repeat("v", 100000))
@@ -93,6 +93,26 @@ func TestLargeBodyIsRefusedAfterHalfOfItsTime(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestBodiesThatFoundNoSlotAreDrainedInTurn(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newStuckTable(t, slotsOfLargestValue)
+		defer close(s.block)
+		begun := time.Now()
+		var readers []*bufio.Reader
+		for range 5 {
+			readers = append(readers, s.put(fmt.Sprintf("Tidal-Timeout: 2s\r\nContent-Length: %d\r\n\r\n%s", api.MaxValue, make([]byte, api.MaxValue))))
+		}
+		for _, r := range readers {
+			if status, body := readResponse(t, r); status != http.StatusTooManyRequests {
+				t.Errorf("%d %s", status, body)
+			}
+		}
+		if took := time.Since(begun); took != 1250*time.Millisecond {
+			t.Errorf("the last refusal has come after %v", took)
+		}
+	})
 }
 
 func TestVeryLargeBodyIsRefusedBeforeItIsSentAndMayStillBeSent(t *testing.T) {
@@ -165,24 +185,22 @@ func TestSlotsOfEndedCallsPassOnAtOnce(t *testing.T) {
 	})
 }
 
-func TestStreamsDiscardVeryLargeFramesInTurnAfterTheirRefusals(t *testing.T) {
+func TestStreamsDiscardLargeFramesInTurnAfterTheirRefusals(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dial := newFixture(t).many(t, nil)
 		large := wire.ClientRequest{Request: api.Request{Op: api.OpBatch, Table: "busy", Value: make([]byte, api.MaxBatch)}}
 		begun := time.Now()
-		var streams []*streamClient
-		for range 4 {
-			s := sendInBackground(t, dial, large, rowReq(api.OpGet))
-			if e := s.reply().Err; e == nil || e.Code != api.CodeTooMany || time.Since(begun) > 0 {
-				t.Fatalf("after %v: %v", time.Since(begun), e)
-			}
-			streams = append(streams, s)
-		}
 		var reading sync.WaitGroup
-		for _, s := range streams[1:] {
+		for i := range 4 {
+			s := sendInBackground(t, dial, large, rowReq(api.OpGet))
 			reading.Go(func() {
-				if kind, _, err := wire.ReadFrame(s.br, wire.MaxFrame); err != nil || kind != wire.FrameRenew {
-					t.Errorf("a stream that waits has a frame of kind %d, %v", kind, err)
+				if e := s.reply().Err; e == nil || e.Code != api.CodeTooMany || time.Since(begun) > time.Second/2 {
+					t.Errorf("after %v: %v", time.Since(begun), e)
+				}
+				if i > 0 {
+					if kind, _, err := wire.ReadFrame(s.br, wire.MaxFrame); err != nil || kind != wire.FrameRenew {
+						t.Errorf("a stream that waits has a frame of kind %d, %v", kind, err)
+					}
 				}
 				if e := s.reply().Err; e != nil {
 					t.Errorf("the call behind the frame: %v", e)

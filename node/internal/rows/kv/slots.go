@@ -64,9 +64,9 @@ func (s *Service) AwaitSlot(ctx context.Context, table string, bytes int, wait t
 		queue.free.Release(weight)
 		s.slots.leave(table)
 	})
-	mebibytes := time.Duration(bytes >> 20)
-	lapse := time.AfterFunc(slotArrival+mebibytes*slotArrivalPerMiB, free)
-	return &Slot{lapse: lapse, work: slotWork + mebibytes*slotWorkPerMiB, free: free}, nil
+	mebibytes := bytes >> 20
+	lapse := time.AfterFunc(slotArrival+time.Duration(mebibytes)*slotArrivalPerMiB, free)
+	return &Slot{lapse: lapse, work: slotWork + time.Duration(mebibytes)*slotWorkPerMiB, free: free}, nil
 }
 
 func (s *slots) join(table string) *tableSlots {
