@@ -59,7 +59,8 @@ func (st *stream) readFrame(ctx context.Context, header []byte) error {
 		}
 		held = st.s.bodies.For("client/" + st.principal.Name)
 		var refusal error
-		if slot, refusal = st.admitArriving(record.Into(ctx), call, &held, size); refusal != nil {
+		slot, refusal = st.admitArriving(record.Into(ctx), call, &held, size)
+		if refusal != nil {
 			return st.skip(ctx, call, record, size, refusal)
 		}
 		buf = make([]byte, size)
