@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"fmt"
 	"io"
+	"log/slog"
 	"net"
 	"net/http"
 	"strings"
@@ -14,6 +15,8 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/internal/format/wire"
+	"tidal/node/internal/front/server"
+	"tidal/node/internal/rows/kv"
 )
 
 const slotsOfLargestValue = 6
@@ -210,6 +213,42 @@ func TestStreamsDiscardLargeFramesInTurnAfterTheirRefusals(t *testing.T) {
 		reading.Wait()
 		if took := time.Since(begun).Round(100 * time.Millisecond); took != 1500*time.Millisecond {
 			t.Errorf("the last frame is discarded after %v", took)
+		}
+	})
+}
+
+// bodyGateway reads the body of a request to table t, and answers 429 if that fails.
+type bodyGateway struct{ server.Etcd }
+
+func (bodyGateway) ServeJSON(w http.ResponseWriter, _ *http.Request, _ *server.EtcdClient, body func(string, int) ([]byte, error)) {
+	w.Header().Set("Content-Length", "0")
+	if _, err := body("t", api.MaxBatch); err != nil {
+		w.WriteHeader(http.StatusTooManyRequests)
+	}
+}
+
+func TestGatewayWaitsLongForASlotAndDrainsItsRefusedBody(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newFixture(t)
+		rows := kv.New(kv.Options{})
+		g.Server = server.New(server.Options{Node: "a", Rows: rows, Etcd: bodyGateway{}, Log: slog.New(slog.DiscardHandler)})
+		slot, err := rows.AwaitSlot(t.Context(), "t", api.MaxRequestBytes, 0)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer slot.Release()
+		slot.Arrived()
+		conn, r := g.serve(t)
+		begun, sent := time.Now(), make(chan error, 1)
+		go func() {
+			_, failed := fmt.Fprintf(conn, "POST /v3/kv/put HTTP/1.1\r\nHost: a\r\nContent-Length: %d\r\n\r\n%s", api.MaxBatch, make([]byte, api.MaxBatch))
+			sent <- failed
+		}()
+		if status, _ := readResponse(t, r); status != http.StatusTooManyRequests || time.Since(begun) != api.Patience {
+			t.Errorf("%d after %v", status, time.Since(begun))
+		}
+		if err = <-sent; err != nil {
+			t.Errorf("the rest of the body: %v", err)
 		}
 	})
 }
