@@ -6,12 +6,14 @@ import (
 	"strings"
 	"testing"
 
+	"tidal/cmd/tidal/e2e/tier"
 	"tidal/node"
 	"tidal/node/api"
 	"tidal/node/client"
 )
 
 func TestAtLimitsTheLargestTransactionPassesAnyNode(t *testing.T) {
+	tier.Bulky(t)
 	t.Parallel()
 	d, ctx := newDataset(t, "a", "b", "c"), t.Context()
 	d.createHistory("h")
@@ -40,6 +42,7 @@ func TestAtLimitsTheLargestTransactionPassesAnyNode(t *testing.T) {
 }
 
 func TestAtLimitsLongKeysAndSettingsSurviveRecoveryAndRestore(t *testing.T) {
+	tier.Bulky(t)
 	t.Parallel()
 	d, fresh, ctx := newDataset(t, "a"), newDataset(t, "a"), t.Context()
 	d.create("plain", 1)
@@ -65,6 +68,7 @@ func TestAtLimitsLongKeysAndSettingsSurviveRecoveryAndRestore(t *testing.T) {
 }
 
 func TestAtLimitsLongKeysAndSettingsNeedFeatureLevel4(t *testing.T) {
+	tier.Bulky(t)
 	t.Parallel()
 	d, ctx := dataset{testCluster: newTestCluster(t, "a")}, t.Context()
 	d.options = func(o *node.Options) { o.Levels = api.Levels{Min: 1, Max: 3} }
@@ -93,6 +97,7 @@ func TestAtLimitsLongKeysAndSettingsNeedFeatureLevel4(t *testing.T) {
 }
 
 func TestAtLimitsASnapshotCarriesThePastOfTheLongestKey(t *testing.T) {
+	tier.Bulky(t)
 	t.Parallel()
 	c := newTestCluster(t, "a", "b", "c")
 	c.limits = node.Limits{LogBytes: 1}

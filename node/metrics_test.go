@@ -58,7 +58,7 @@ func TestMetricsAreDocumented(t *testing.T) {
 	}
 	absent := []string{
 		"tidal_cert_issuers", "tidal_cert_renewal_failing", "tidal_cert_unsaved", // e2e/life reads them
-		"tidal_peer_round_trip_seconds", // it needs a peer, and `make monitoring` reads it
+		"tidal_peer_round_trip_seconds", // it needs a peer, and `make verify PART=faults` reads it
 	}
 	for name := range documented {
 		if (shown[name] == "") != slices.Contains(absent, name) {

@@ -112,7 +112,7 @@ func (c *testCluster) clear() {
 	}
 }
 
-// port reserves a port for a node until the test ends. It lies below the ranges of e2e/process, tidal dev and outgoing
+// port reserves a port for a node until the test ends. It lies below the ranges of e2e/harness, tidal dev and outgoing
 // connections. The reservation is the UDP port of the same number: without it, another test could take the port of a
 // stopped node, and answer this test's clients.
 func (c *testCluster) port(id string) {

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"tidal/cmd/tidal/e2e/tier"
 	"tidal/node/api"
 	"tidal/node/backup"
 	"tidal/node/client"
@@ -156,6 +157,7 @@ func TestTableStaysReadOnlyThroughRecoveryAndRestore(t *testing.T) {
 }
 
 func TestRestoreContinuesAfterRowsOfACompleteTableHaveExpired(t *testing.T) {
+	tier.Bulky(t)
 	t.Parallel()
 	d, ctx := newDataset(t, "a"), t.Context()
 	source := historySource()

@@ -12,6 +12,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
+	"tidal/cmd/tidal/e2e/tier"
 	"tidal/node"
 	"tidal/node/api"
 	"tidal/node/client"
@@ -98,6 +99,7 @@ func TestFullTableIsNoSpaceForEtcdUntilACompaction(t *testing.T) {
 }
 
 func TestLimitsAndDefaultsSurviveRecoveryAndRestoreOfFullTables(t *testing.T) {
+	tier.Bulky(t)
 	t.Parallel()
 	d, fresh, ctx := newDataset(t, "a"), newDataset(t, "a"), t.Context()
 	d.create("plain", 1)
@@ -251,6 +253,7 @@ func TestStoppingNodeAnswersTheEtcdCallsThatWaitAtALimit(t *testing.T) {
 }
 
 func TestBackupAndRepeatedRestorePassALimitOfReadsAndKeepTheTargetsLimits(t *testing.T) {
+	tier.Bulky(t)
 	t.Parallel()
 	d, ctx := newDataset(t, "a"), t.Context()
 	d.create("plain", 1)

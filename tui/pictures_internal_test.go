@@ -1,3 +1,5 @@
+//go:build pictures
+
 package tui
 
 import (
@@ -59,11 +61,11 @@ func coordinate(ctx context.Context, src *client.Client, all *sync.WaitGroup) {
 }
 
 // This test draws the pictures of docs/operate/monitor.md from a real cluster, as
-// `make pictures` starts it: TIDAL_PICTURES names its directory.
+// `make generate` starts it: TIDAL_PICTURES names its directory.
 func TestPicturesAreDrawnFromRealCluster(t *testing.T) {
 	dir := os.Getenv("TIDAL_PICTURES")
 	if dir == "" {
-		t.Skip("on demand: make pictures")
+		t.Fatal("run make generate")
 	}
 	var dev struct {
 		Nodes []struct {

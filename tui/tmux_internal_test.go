@@ -13,6 +13,8 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"tidal/cmd/tidal/e2e/tier"
+
 	tea "github.com/charmbracelet/bubbletea"
 )
 
@@ -20,16 +22,14 @@ import (
 const inTmux = "TIDAL_TUI_IN_TMUX"
 
 // This test compares the golden screens, cell by cell, with their rendering by bubbletea in tmux. It tests a
-// subset unless TIDAL_TMUX=1.
+// subset in the smoke tier.
 func TestTmuxRendersGoldenScreens(t *testing.T) {
 	t.Parallel()
 	if os.Getenv(inTmux) != "" {
 		showInTmux(t)
 		return
 	}
-	if testing.Short() {
-		t.Skip("starts processes: not with -short")
-	}
+	tier.Bulky(t)
 	if _, err := exec.LookPath("tmux"); err != nil {
 		t.Skip("needs tmux, which is not installed")
 	}
@@ -52,7 +52,7 @@ func TestTmuxRendersGoldenScreens(t *testing.T) {
 				p.size(size[0], size[1])
 				p.shows(fmt.Sprintf("resized to %dx%d", size[0], size[1]), expect(nil))
 				for k, view := range slices.Sorted(maps.Keys(goldenViews())) {
-					if os.Getenv("TIDAL_TMUX") == "" && (k+2*n)%len(goldenViews()) > 1 {
+					if tier.Is(t, tier.Smoke) && (k+2*n)%len(goldenViews()) > 1 {
 						continue
 					}
 					keys := goldenViews()[view]

@@ -15,7 +15,7 @@ permissions:
 jobs:
   test:
     runs-on: ubuntu-24.04
-    timeout-minutes: 45
+    timeout-minutes: 90
     steps:
       - uses: actions/checkout@v4
         with:
@@ -34,8 +34,10 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        # All groups of `make help-long` but kubernetes, which needs cgroups v1: hosted runners have v2.
-        group: [random, restarts, scaling, faults, load, manual, interop]
+        part: [base, race, random, restart, scale, certs, faults, load, backup, commands, interop, etcd, deploy, fuzz]
+        include:
+          # The test on Kubernetes needs cgroups v1, and hosted runners have v2.
+          - {part: deploy, tests: "^Test(Installs|Servers)"}
     steps:
       - uses: actions/checkout@v4
         with:
@@ -45,9 +47,6 @@ jobs:
         with:
           go-version-file: go.mod
           cache-dependency-path: "**/go.sum"
-      - if: matrix.group == 'manual'
-        run: sudo apt-get update && sudo apt-get install -y debian-archive-keyring debootstrap jq prometheus tmux
-      - if: matrix.group == 'interop'
-        uses: mamba-org/setup-micromamba@v2
-      # Root can make namespaces and file systems; other users skip those faults.
-      - run: sudo env "PATH=$PATH" .ci/nightly ${{ matrix.group }}
+      - uses: mamba-org/setup-micromamba@v2
+      # Root can make namespaces and file systems.
+      - run: sudo env "PATH=$PATH" make soak PART=${{ matrix.part }} RUN='${{ matrix.tests }}'

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"testing"
 
+	"tidal/cmd/tidal/e2e/tier"
 	"tidal/node/unstable/files"
 )
 
@@ -60,9 +61,7 @@ func pages() []page {
 
 // This test runs the commands of the introductory pages.
 func TestIntroductoryPagesRunAsPrinted(t *testing.T) {
-	if testing.Short() || os.Getenv("TIDAL_PAGES") == "" {
-		t.Skip("on demand: make tutorial")
-	}
+	tier.Long(t)
 	program, err := exec.LookPath("tidal")
 	if err != nil {
 		t.Fatal(err)
@@ -97,13 +96,13 @@ func TestIntroductoryPagesRunAsPrinted(t *testing.T) {
 	}
 }
 
-// The scripts of `make server` and `make kubernetes` run the blocks of sh under the headings that they name.
+// The scripts in e2e/deploy run the blocks of sh under the headings that they name.
 func TestScriptsFollowEveryBlockOfTheDeploymentPagesAndDrills(t *testing.T) {
 	for name, script := range map[string]string{
 		"deploy/plan.md": "server", "deploy/servers.md": "server", "deploy/security.md": "server", "repair/disasters.md": "server",
 		"deploy/kubernetes.md": "kubernetes",
 	} {
-		calls := readDoc(t, "cmd/tidal/e2e/install/"+script)
+		calls := readDoc(t, "cmd/tidal/e2e/deploy/"+script)
 		heading, inBlock := "", false
 		for line := range strings.Lines(readDoc(t, "docs/"+name)) {
 			line = strings.TrimSpace(line)
@@ -118,7 +117,7 @@ func TestScriptsFollowEveryBlockOfTheDeploymentPagesAndDrills(t *testing.T) {
 			case language != "sh":
 				t.Errorf("%s, %s: mark the block as sh, or as text if it is output", name, heading)
 			case !strings.Contains(calls, "'"+heading+"'"):
-				t.Errorf("%s: make %s does not follow %q", name, script, heading)
+				t.Errorf("%s: the script %s does not follow %q", name, script, heading)
 			}
 		}
 	}

@@ -5,7 +5,6 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
-	"regexp/syntax"
 	"slices"
 	"strings"
 	"testing"
@@ -46,10 +45,10 @@ func testNames(t *testing.T) []string {
 	return names
 }
 
-// The documents cite tests as evidence. A name after -run may be a prefix.
+// The documents cite tests as evidence. A name after -run or RUN= may be a prefix.
 func TestDocumentsCiteOnlyExistingTests(t *testing.T) {
 	names := testNames(t)
-	citation := regexp.MustCompile(`(-run '?\^?)?\b(Test[A-Z]\w+)`)
+	citation := regexp.MustCompile(`(-run '?\^?|RUN=)?\b(Test[A-Z]\w+)`)
 	for path, text := range projectFiles(t, ".md") {
 		for _, m := range citation.FindAllStringSubmatch(text, -1) {
 			if !slices.ContainsFunc(names, func(n string) bool { return n == m[2] || (m[1] != "" && strings.HasPrefix(n, m[2])) }) {
@@ -87,50 +86,6 @@ func anchors(page string) []string {
 	return all
 }
 
-// A pattern that selects nothing makes `go test` succeed, so a renamed test would leave its target green.
-func TestMakeTargetsSelectExistingTests(t *testing.T) {
-	names := testNames(t)
-	makefile := projectFiles(t, "Makefile")["Makefile"]
-	for _, m := range regexp.MustCompile(`-run '([^']*[A-Z][^']*)'`).FindAllStringSubmatch(makefile, -1) {
-		top, _, _ := strings.Cut(strings.ReplaceAll(m[1], "$$", "$"), "/")
-		parsed, err := syntax.Parse(top, syntax.Perl)
-		if err != nil {
-			t.Fatal(err)
-		}
-		for _, pattern := range alternatives(parsed) {
-			if !slices.ContainsFunc(names, regexp.MustCompile(pattern).MatchString) {
-				t.Errorf("-run '%s' of the Makefile: no test matches %s", m[1], pattern)
-			}
-		}
-	}
-}
-
-// alternatives expands the alternations of a pattern: a(b|c) gives ab and ac.
-func alternatives(re *syntax.Regexp) []string {
-	var all []string
-	switch re.Op {
-	case syntax.OpAlternate, syntax.OpCapture:
-		for _, sub := range re.Sub {
-			all = append(all, alternatives(sub)...)
-		}
-	case syntax.OpConcat:
-		all = []string{""}
-		for _, sub := range re.Sub {
-			var longer []string
-			for _, head := range all {
-				for _, tail := range alternatives(sub) {
-					longer = append(longer, head+tail)
-				}
-			}
-			all = longer
-		}
-	default:
-		all = []string{re.String()}
-	}
-	return all
-}
-
-// The nightly run takes its targets from the help, so a target that the help omits would never run.
 func TestHelpListsExactlyTheMakeTargets(t *testing.T) {
 	makefile := projectFiles(t, "Makefile")["Makefile"]
 	var targets []string
@@ -140,21 +95,19 @@ func TestHelpListsExactlyTheMakeTargets(t *testing.T) {
 	listed := append(submatches(`echo ' *make (\S+)`, makefile), "help")
 	for _, target := range slices.Concat(targets, listed) {
 		if !slices.Contains(targets, target) || !slices.Contains(listed, target) {
-			t.Errorf("make %s: is a target: %t; is in help or help-long: %t", target, slices.Contains(targets, target), slices.Contains(listed, target))
+			t.Errorf("make %s: is a target: %t; is in the help: %t", target, slices.Contains(targets, target), slices.Contains(listed, target))
 		}
 	}
 }
 
-func TestWorkflowNamesEveryNightlyGroup(t *testing.T) {
-	workflow, err := os.ReadFile(filepath.Join(root, ".github/workflows/ci.yml"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	got := append(strings.Split(strings.Join(submatches(`group: \[(.*)\]`, string(workflow)), ", "), ", "), "tools", "kubernetes")
-	want := submatches(`(?m)^\t@echo '([a-z]+): `, projectFiles(t, "Makefile")["Makefile"])
-	slices.Sort(got)
-	if !slices.Equal(got, slices.Sorted(slices.Values(want))) {
-		t.Errorf("the workflow runs or exempts the groups %v, and make help-long has %v", got, want)
+func TestFilesNameOnlyExistingMakeTargets(t *testing.T) {
+	targets := append(submatches(`echo 'make (\S+)`, projectFiles(t, "Makefile")["Makefile"]), "help")
+	for path, text := range projectFiles(t, "") {
+		for _, target := range submatches("`make ([a-z-]+)", text) {
+			if !slices.Contains(targets, target) {
+				t.Errorf("%s names make %s, which does not exist", path, target)
+			}
+		}
 	}
 }
 

@@ -1,4 +1,4 @@
-# Rendered from the chart by `make manifests`. Set the image, and see docs/deploy/kubernetes.md for the certificates.
+# Rendered from the chart by `make generate`. Set the image, and see docs/deploy/kubernetes.md for the certificates.
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget

@@ -137,7 +137,7 @@ func TestNodeThatOnlyOthersHearCountsAsRunning(t *testing.T) {
 }
 
 // TestAbsentNodeFollowsAgain simulates a node that is frozen, cut off or stopped while members join,
-// disks are replaced, and the votes and the leadership move. TIDAL_MEMBER_SEEDS sets the number of runs.
+// disks are replaced, and the votes and the leadership move.
 func TestAbsentNodeFollowsAgain(t *testing.T) {
 	for seed := range memberSeeds(t) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {

@@ -1,16 +1,14 @@
 package cluster_test
 
 import (
-	"cmp"
 	"math/rand/v2"
-	"os"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 
+	"tidal/cmd/tidal/e2e/tier"
 	"tidal/node/api"
 	"tidal/node/internal/format/wire"
 )
@@ -184,15 +182,10 @@ func (b *harness) led() int {
 // memberSeeds returns the number of runs of a simulation of the membership.
 func memberSeeds(t *testing.T) uint64 {
 	t.Helper()
-	seeds, err := strconv.ParseUint(cmp.Or(os.Getenv("TIDAL_MEMBER_SEEDS"), "3"), 10, 64)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return seeds
+	return tier.Pick[uint64](t, 3, 100, 500)
 }
 
 // Concurrent founding requests yield exactly one cluster with a leader.
-// TIDAL_MEMBER_SEEDS sets the number of runs.
 func TestConcurrentFoundingYieldsOneCluster(t *testing.T) {
 	for seed := range memberSeeds(t) {
 		if led := foundings(t, seed); led != 1 {

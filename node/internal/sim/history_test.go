@@ -8,7 +8,7 @@ import (
 	"tidal/node/internal/state/table"
 )
 
-// This test runs the short list, or the seeds that TIDAL_SIM_SEEDS gives.
+// This test runs the seeds of the tier, or the seeds that TIDAL_SIM_SEEDS gives.
 func TestHistoryTableEqualsModelUnderRandomFaults(t *testing.T) {
 	sum := runSeeds(t, shortHistory, sim.Options{HistoryTable: true})
 	if sum.Responses == 0 || sum.FollowerReads == 0 || sum.Events == 0 || sum.Trimmed == 0 || sum.Expiries == 0 || sum.Snapshots == 0 || sum.Crashes == 0 || sum.Overruns == 0 {

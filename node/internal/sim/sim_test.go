@@ -2,6 +2,7 @@ package sim_test
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"os"
 	"strconv"
@@ -10,6 +11,7 @@ import (
 	"testing/cryptotest"
 	"testing/synctest"
 
+	"tidal/cmd/tidal/e2e/tier"
 	"tidal/node/internal/disk/store"
 	"tidal/node/internal/raft/rafthost"
 	"tidal/node/internal/sim"
@@ -63,7 +65,7 @@ func replay(o sim.Options) string {
 	return "to replay it with a trace: " + how + " go test ./node/internal/sim -run 'TestGuaranteesHoldForChosenSeed$' -v"
 }
 
-// This test runs the short list, or the seeds that TIDAL_SIM_SEEDS gives.
+// This test runs the seeds of the tier, or the seeds that TIDAL_SIM_SEEDS gives.
 func TestGuaranteesHoldUnderRandomFaults(t *testing.T) {
 	sum := runSeeds(t, shortList, sim.Options{})
 	if sum.FollowerReads == 0 || sum.Reads == 0 || sum.Batches == 0 || sum.Scans == 0 || sum.Resent == 0 || sum.Torn == 0 || sum.StartCrashes == 0 || sum.Failed == 0 || sum.Late == 0 || sum.Snapshots == 0 || sum.Quiescences == 0 || sum.Overruns == 0 {
@@ -75,7 +77,7 @@ func runSeeds(t *testing.T, short string, o sim.Options) (sum sim.Report) {
 	t.Helper()
 	text := os.Getenv("TIDAL_SIM_SEEDS")
 	if text == "" {
-		text = short
+		text = tier.Pick(t, short, "100", "500")
 	}
 	from, to := seeds(t, text)
 	for seed := from; seed <= to; seed++ {
@@ -113,13 +115,10 @@ func runSeeds(t *testing.T, short string, o sim.Options) (sum sim.Report) {
 	return sum
 }
 
-// This test replays the seed in TIDAL_SIM_SEED and prints its trace. The package comment lists its other variables.
+// This test replays the seed in TIDAL_SIM_SEED, or else seed 1, and prints its trace. The package comment lists its other variables.
 func TestGuaranteesHoldForChosenSeed(t *testing.T) {
-	text := os.Getenv("TIDAL_SIM_SEED")
-	if text == "" {
-		t.Skip("on demand: TIDAL_SIM_SEED=N replays it")
-	}
-	seed, err := strconv.ParseUint(text, 10, 64)
+	tier.Bulky(t)
+	seed, err := strconv.ParseUint(cmp.Or(os.Getenv("TIDAL_SIM_SEED"), "1"), 10, 64)
 	if err != nil {
 		t.Fatalf("TIDAL_SIM_SEED: %v", err)
 	}

@@ -112,17 +112,17 @@ func Output(ctx context.Context, program string, args ...string) (string, error)
 	cmd.Env, cmd.Stderr, cmd.SysProcAttr = Environment(), &stderr, DieWithParent()
 	out, err := cmd.Output()
 	if err != nil {
-		err = fmt.Errorf("%q: %w\n%s", cmd.Args, err, lastLines(stderr.String(), errorLines))
+		err = fmt.Errorf("%q: %w\n%s", cmd.Args, err, LastLines(stderr.String(), errorLines))
 	}
 	return string(out), err
 }
 
-// Environment returns this process's environment without tidal's variables. It turns off the delay for a load balancer,
-// because there is none. Older releases ignore that setting.
+// Environment returns this process's environment without tidal's variables and GOGC. It turns off the delay for a load
+// balancer, because there is none. Older releases ignore that setting.
 func Environment() []string {
 	env := []string{"TIDAL_NODE_DRAIN_DELAY=0s"}
 	for _, variable := range os.Environ() {
-		if !strings.HasPrefix(variable, "TIDAL_") {
+		if !strings.HasPrefix(variable, "TIDAL_") && !strings.HasPrefix(variable, "GOGC=") {
 			env = append(env, variable)
 		}
 	}
@@ -135,10 +135,11 @@ func Tail(logFile string, lines int) string {
 	if err != nil {
 		return err.Error()
 	}
-	return lastLines(string(text), lines)
+	return LastLines(string(text), lines)
 }
 
-func lastLines(text string, count int) string {
+// LastLines returns the end of a text, without its last line break.
+func LastLines(text string, count int) string {
 	lines := strings.Split(strings.TrimSpace(text), "\n")
 	return strings.Join(lines[max(0, len(lines)-count):], "\n")
 }

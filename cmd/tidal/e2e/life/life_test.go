@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"tidal/cmd/tidal/e2e/tier"
 	"tidal/node/api"
 	"tidal/pki"
 )
@@ -79,7 +80,7 @@ func (w *world) take(s step) {
 }
 
 // live founds a cluster in virtual time, and calls f. After a failure it logs the end of the transcript, and writes all of
-// it into the folder LIFE_LOGS, if that is set.
+// it into the folder TIDAL_LIFE_LOGS, if that is set.
 func live(t *testing.T, seed uint64, f func(*world)) {
 	t.Helper()
 	log := &transcript{}
@@ -87,7 +88,7 @@ func live(t *testing.T, seed uint64, f func(*world)) {
 		const shown = 8 << 10
 		if text := log.String(); t.Failed() {
 			t.Log(text[max(0, len(text)-shown):])
-			if dir := os.Getenv("LIFE_LOGS"); dir != "" {
+			if dir := os.Getenv("TIDAL_LIFE_LOGS"); dir != "" {
 				check(os.WriteFile(dir+"/"+strings.ReplaceAll(t.Name(), "/", "-")+".log", []byte(text), 0o600))
 			}
 		}
@@ -99,12 +100,12 @@ func live(t *testing.T, seed uint64, f func(*world)) {
 	})
 }
 
-// seeds returns the range in LIFE_SEEDS, as FIRST-LAST.
+// seeds returns the range in TIDAL_LIFE_SEEDS, as FIRST-LAST, or else that of the tier.
 func seeds(t *testing.T) (first, last uint64) {
 	t.Helper()
-	text := os.Getenv("LIFE_SEEDS")
+	text := os.Getenv("TIDAL_LIFE_SEEDS")
 	if text == "" {
-		return 1, 2
+		return 1, tier.Pick[uint64](t, 2, 10, 200)
 	}
 	from, to, _ := strings.Cut(text, "-")
 	return must(strconv.ParseUint(from, 10, 64)), must(strconv.ParseUint(to, 10, 64))
@@ -131,9 +132,7 @@ func TestCertificatesHoldThroughALife(t *testing.T) {
 
 func TestEachStepLeavesTheClusterWhole(t *testing.T) {
 	t.Parallel()
-	if os.Getenv("LIFE_SEEDS") == "" {
-		t.Skip("on demand: make life")
-	}
+	tier.Long(t)
 	for _, s := range steps() {
 		t.Run(s.name, func(t *testing.T) {
 			t.Parallel()

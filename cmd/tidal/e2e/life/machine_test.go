@@ -117,7 +117,7 @@ var (
 	firstWord  = regexp.MustCompile(`'([^']+)'`)
 )
 
-// perform does what a script of the installer does. It knows scripts by their tasks; `make server` runs them.
+// perform does what a script of the installer does. It knows scripts by their tasks; `make verify PART=deploy` runs them.
 func (m *machine) perform(task, script string) (string, error) {
 	script = m.local(script)
 	switch task {

@@ -53,7 +53,7 @@ func (m *machine) serves() bool {
 	return !m.started.IsZero() && !m.broken && time.Since(m.started) >= startTime
 }
 
-// site is some machines, and the cluster of their nodes. It knows scripts by their tasks; `make server` runs them.
+// site is some machines, and the cluster of their nodes. It knows scripts by their tasks; `make verify PART=deploy` runs them.
 type site struct {
 	provision.Cluster // the other methods are not called
 

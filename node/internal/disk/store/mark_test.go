@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -14,6 +13,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"tidal/cmd/tidal/e2e/tier"
 	"tidal/node/internal/disk/store"
 )
 
@@ -32,7 +32,7 @@ func pass(t *testing.T, db *store.DB, size int) uint64 {
 }
 
 // This test truncates the WAL within and after its last three synced batches. The database must open
-// exactly if all three are intact. TIDAL_TORN tests every offset.
+// exactly if all three are intact. The long tiers test every offset.
 func TestLossOfSyncedWALIsRefused(t *testing.T) {
 	for _, size := range []int{10, 400} {
 		t.Run(fmt.Sprintf("rows of %d bytes", size), func(t *testing.T) {
@@ -52,7 +52,7 @@ func TestLossOfSyncedWALIsRefused(t *testing.T) {
 			first, whole := ends[len(ends)-4], ends[len(ends)-1]
 			for cut := first; cut <= len(log); cut++ {
 				near := slices.ContainsFunc(ends, func(end int) bool { return end-1 <= cut && cut <= end+1 })
-				if !near && cut%97 != 0 && os.Getenv("TIDAL_TORN") == "" {
+				if !near && cut%97 != 0 && tier.Is(t, tier.Smoke) {
 					continue
 				}
 				opens(t, d.with(t, name, log[:cut]), fmt.Sprintf("cut at %d, the synced batches end at %d", cut, whole), cut >= whole)
@@ -85,10 +85,7 @@ func opens(t *testing.T, fs vfs.FS, what string, want bool) {
 // This test crashes a database repeatedly, losing random unsynced data. It must always open with all synced
 // data.
 func TestLossOfUnsyncedDataIsNeverRefused(t *testing.T) {
-	seeds := uint64(3)
-	if os.Getenv("TIDAL_TORN") != "" {
-		seeds = 500
-	}
+	seeds := tier.Pick[uint64](t, 3, 100, 500)
 	for seed := range seeds {
 		rnd := rand.New(rand.NewPCG(seed, 7))
 		fs, last := vfs.NewCrashableMem(), uint64(0)

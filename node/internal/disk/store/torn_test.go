@@ -7,13 +7,13 @@ import (
 	"fmt"
 	"io"
 	"maps"
-	"os"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"tidal/cmd/tidal/e2e/tier"
 	"tidal/node/internal/disk/store"
 )
 
@@ -164,7 +164,7 @@ func (d *crashImage) read(t *testing.T, what string, fs *vfs.MemFS) outcome {
 	return outcome{-1, nil}
 }
 
-// This test truncates the WAL in its last three batches. Exactly the complete batches must remain. TIDAL_TORN tests
+// This test truncates the WAL in its last three batches. Exactly the complete batches must remain. The long tiers test
 // every offset.
 func TestTornWALKeepsCompleteBatches(t *testing.T) {
 	d := makeCrashImage(t, shortRow)
@@ -173,7 +173,7 @@ func TestTornWALKeepsCompleteBatches(t *testing.T) {
 	last := len(d.states) - 1
 	was := last - 3
 	step := 1
-	if os.Getenv("TIDAL_TORN") == "" {
+	if tier.Is(t, tier.Smoke) {
 		step = 5
 	}
 	for cut := int(d.synced); cut <= end; cut = min(cut+step, max(end, cut+1)) {
@@ -192,14 +192,14 @@ func TestTornWALKeepsCompleteBatches(t *testing.T) {
 }
 
 // This test flips a bit in every region of every file. The state must be exact, or refused with the file's name,
-// or rolled back with a lower pass number, which peers detect. TIDAL_TORN tests every byte.
+// or rolled back with a lower pass number, which peers detect. The long tiers test every byte.
 func TestFlippedBitsAreHarmlessOrDetected(t *testing.T) {
 	d := makeCrashImage(t, longRow)
 	last := len(d.states) - 1
 	for _, name := range slices.Sorted(maps.Keys(d.files)) {
 		whole := bytes.TrimRight(d.files[name], "\x00")
 		step := 1
-		if os.Getenv("TIDAL_TORN") == "" {
+		if tier.Is(t, tier.Smoke) {
 			step = max(1, len(whole)/20)
 		}
 		count := map[string]int{}

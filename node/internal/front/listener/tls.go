@@ -128,7 +128,7 @@ func pacedTLS(conf *tls.Config, clients, peers *pace.Turnstile) *tls.Config {
 
 // tlsListener runs each TLS handshake on a short-lived goroutine. A handshake needs a deep stack, which
 // would otherwise cost the serving goroutine 16 KB for the life of the connection: 80 MB of the 200
-// MB that `make slowclients` allows for 5,000 connections.
+// MB that `make verify PART=load` allows for 5,000 connections.
 type tlsListener struct {
 	net.Listener
 

@@ -9,6 +9,7 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"tidal/cmd/tidal/e2e/tier"
 	"tidal/node/internal/format/raftwire"
 	"tidal/node/internal/raft/rafthost"
 )
@@ -210,6 +211,7 @@ func TestFullReplicaCampaignsIfNoOtherCanWin(t *testing.T) {
 // A full follower accepts entries of older terms, up to a limit, because
 // the new leader cannot own the group without them.
 func TestFullFollowerAcceptsEntriesOfOlderTerms(t *testing.T) {
+	tier.Bulky(t)
 	for name, c := range map[string]struct {
 		text string
 		n    int

@@ -86,7 +86,7 @@ type mover struct {
 func startMover(t *testing.T, tidal *fleet.Tidal, etcd *fleet.Etcd, direction, urlFlag string) *mover {
 	t.Helper()
 	admin, files := filepath.Join(tidal.Dir, "certs", "clients", "admin"), etcd.ClientFiles()
-	m := &mover{cmd: exec.CommandContext(t.Context(), os.Getenv("TIDAL_BIN"), "etcd", direction, "--table", "etcd",
+	m := &mover{cmd: exec.CommandContext(t.Context(), fleet.Binary(t), "etcd", direction, "--table", "etcd",
 		urlFlag, strings.Join(etcd.URLs(), ","), "--etcd-cacert", files.CA, "--etcd-cert", files.Cert, "--etcd-key", files.Key,
 		"--endpoint", tidal.URLs()[0], "--ca", tidal.ClientFiles().CA, "--cert", filepath.Join(admin, "tls.crt"), "--key", filepath.Join(admin, "tls.key"),
 	)}

@@ -20,6 +20,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"tidal/cmd/tidal/e2e/etcd/fleet"
+	"tidal/cmd/tidal/e2e/tier"
 )
 
 const steps = 500 // of a seed
@@ -29,7 +30,9 @@ func TestResponsesEqualThoseOfEtcd(t *testing.T) {
 	reference := dial(t, fleet.StartEtcd(t, fleet.Plaintext, 1).Addresses())[0]
 	cluster := fleet.StartTidal(t, fleet.Plaintext)
 	nodes := dial(t, append(cluster.Addresses(), cluster.StartFileProxy()))
-	first, seeds := number(t, "FIRST_SEED", "1"), number(t, "SEEDS", "200")
+	first, err := strconv.Atoi(cmp.Or(os.Getenv("TIDAL_FIRST_SEED"), "1"))
+	fleet.Must(t, err)
+	seeds := tier.Pick(t, 4, 40, 200)
 	tally := map[string]int{}
 	for seed := first; seed < first+seeds; seed++ {
 		r := &run{sides: [2]*side{{name: "etcd", conn: reference}, {name: "tidal", conn: nodes[seed%len(nodes)]}}, tally: tally}
@@ -42,13 +45,6 @@ func TestResponsesEqualThoseOfEtcd(t *testing.T) {
 		t.Logf("%8d  %s", tally[outcome], outcome)
 	}
 	t.Logf("%d seeds of %d steps agree", seeds, steps)
-}
-
-func number(t *testing.T, variable, fallback string) int {
-	t.Helper()
-	n, err := strconv.Atoi(cmp.Or(os.Getenv(variable), fallback))
-	fleet.Must(t, err)
-	return n
 }
 
 func dial(t *testing.T, addresses []string) (conns []*grpc.ClientConn) {

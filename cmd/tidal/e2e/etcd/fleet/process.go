@@ -5,6 +5,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -23,19 +24,24 @@ func Must(t *testing.T, err error) {
 	}
 }
 
-func variable(t *testing.T, name string) string {
+// Binary returns the path of the tidal under test, which has no fault hooks.
+func Binary(t *testing.T) string {
 	t.Helper()
-	value := os.Getenv(name)
-	if value == "" {
-		t.Fatalf("%s is not set: run make etcd", name)
-	}
-	return value
+	path, err := build()
+	Must(t, err)
+	return path
 }
 
-// Tool returns the path of a program of another project.
+var build = sync.OnceValues(func() (string, error) { return harness.Build("plain") })
+
+// Tool returns the path of a program of another project, and installs it if it is missing.
 func Tool(t *testing.T, name string) string {
 	t.Helper()
-	return filepath.Join(variable(t, "TIDAL_INTEROP"), name)
+	path, err := harness.Install(t.Context(), name)
+	if err != nil {
+		t.Skipf("needs %s: %v", name, err)
+	}
+	return path
 }
 
 // Folder returns a new folder, which is removed unless the test fails.

@@ -50,7 +50,7 @@ func newSite(t *testing.T, tr Transport) *Site {
 	}
 	if tr == MutualTLS {
 		nodes := mapped(all, func(name string) string { return name + "=localhost" })
-		Must(t, s.certs().Generate(t.Context(), variable(t, "TIDAL_BIN"), "test", nodes, "--client", "app=writer"))
+		Must(t, s.certs().Generate(t.Context(), Binary(t), "test", nodes, "--client", "app=writer"))
 	}
 	return s
 }
@@ -154,5 +154,5 @@ func (s *Site) killEach(awaitReady func(name string)) {
 func (s *Site) renewFiles() {
 	s.t.Helper()
 	names := mapped(s.members, func(name string) string { return "node/" + name })
-	Run(s.t, append([]string{variable(s.t, "TIDAL_BIN"), "certs", "renew", "--dir", string(s.certs()), "--rekey"}, names...)...)
+	Run(s.t, append([]string{Binary(s.t), "certs", "renew", "--dir", string(s.certs()), "--rekey"}, names...)...)
 }

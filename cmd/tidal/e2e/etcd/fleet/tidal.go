@@ -46,7 +46,7 @@ func (c *Tidal) start(names []string) {
 	list := mapped(founders, func(name string) string { return name + "=" + c.url(name) })
 	for _, name := range names {
 		node := harness.Node{ID: name, Data: filepath.Join(c.Dir, name), Cluster: "test", URL: c.url(name), TLS: c.ifTLS(c.certs().Node(name))}
-		args := append([]string{variable(c.t, "TIDAL_BIN")}, node.Args()...)
+		args := append([]string{Binary(c.t)}, node.Args()...)
 		args = append(args, "--cluster-members", strings.Join(list, ","), "--disk-ballast", "16MiB", "--disk-reserve", "64MiB")
 		c.processes[name] = NewProcess(c.t, c.Dir, name, append(args, c.flags...)...)
 		c.processes[name].Start()
@@ -58,7 +58,7 @@ func (c *Tidal) start(names []string) {
 // Run runs a command of tidal against the cluster, and returns its output.
 func (c *Tidal) Run(args ...string) string {
 	c.t.Helper()
-	args = append([]string{variable(c.t, "TIDAL_BIN")}, args...)
+	args = append([]string{Binary(c.t)}, args...)
 	for _, url := range c.URLs() {
 		args = append(args, "--endpoint", url)
 	}
@@ -77,7 +77,7 @@ func (c *Tidal) AwaitReady(names ...string) {
 func (c *Tidal) StartProxy(dir string, flags ...string) string {
 	c.t.Helper()
 	address := Address(c.t)
-	args := append([]string{variable(c.t, "TIDAL_BIN"), "proxy", "--listen", address}, flags...)
+	args := append([]string{Binary(c.t), "proxy", "--listen", address}, flags...)
 	if dir != "" {
 		args = append(args, "--dir", dir)
 	}
@@ -113,7 +113,7 @@ func (c *Tidal) Enrol(life time.Duration) string {
 	c.Run("certs", "auto", "on", "--life", life.String(), "--dir", string(c.certs()))
 	token := regexp.MustCompile(`\S{100,}`).FindString(c.Run("certs", "token", "client", "enrolled=writer"))
 	dir := filepath.Join(c.Dir, "enrolled")
-	Run(c.t, variable(c.t, "TIDAL_BIN"), "certs", "enrol", token, "--dir", dir)
+	Run(c.t, Binary(c.t), "certs", "enrol", token, "--dir", dir)
 	return dir
 }
 

@@ -31,7 +31,7 @@ func startProbe(t *testing.T, library, url, key string, files harness.Files) *pr
 	if library == "npm-etcd3" {
 		cmd = exec.CommandContext(t.Context(), "node", "--no-deprecation", "testdata/probe.js", library, url, key)
 	}
-	cmd.Env = []string{"PATH=" + os.Getenv("PATH"), "NODE_PATH=" + fleet.Tool(t, "npm/node_modules"), "CA=" + files.CA, "CERT=" + files.Cert, "KEY=" + files.Key}
+	cmd.Env = []string{"PATH=" + os.Getenv("PATH"), "NODE_PATH=" + fleet.Tool(t, "node_modules"), "CA=" + files.CA, "CERT=" + files.Cert, "KEY=" + files.Key}
 	cmd.Stderr, cmd.SysProcAttr = t.Output(), harness.DieWithParent()
 	in, err := cmd.StdinPipe()
 	fleet.Must(t, err)

@@ -92,7 +92,7 @@ func start(t *testing.T, cluster *fleet.Tidal, name string) member {
 	t.Helper()
 	programs, err := filepath.Glob("/usr/lib/postgresql/*/bin")
 	if err != nil || len(programs) == 0 {
-		t.Fatal("PostgreSQL is not installed: run make etcd")
+		t.Skip("needs PostgreSQL, which is not installed")
 	}
 	dir, api, files := fleet.Folder(t), fleet.Address(t), cluster.ClientFiles()
 	own := func(path string) string {

@@ -26,7 +26,7 @@ import (
 	"tidal/node/config"
 )
 
-// site is a node. Its table etcd, behind its etcd API, plays etcd; `make etcd` runs the real one.
+// site is a node. Its table etcd, behind its etcd API, plays etcd; `make verify PART=etcd` runs the real one.
 type site struct {
 	t      *testing.T
 	url    string

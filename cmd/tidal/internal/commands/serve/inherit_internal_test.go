@@ -29,7 +29,7 @@ func environment(entries ...string) func(string) (string, bool) {
 }
 
 // Descriptors for another process are ignored, and invalid ones are errors.
-// e2e/process covers the exec itself.
+// e2e/restart covers the exec itself.
 func TestInheritedDescriptorsAreValidated(t *testing.T) {
 	pid := strconv.Itoa(os.Getpid())
 	for _, tc := range []struct {

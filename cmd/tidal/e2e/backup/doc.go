@@ -1,0 +1,2 @@
+// Package backup tests backups, the archive, undo, recovery and the drills of the manual with real processes.
+package backup

@@ -1,0 +1,188 @@
+package backup_test
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"tidal/cmd/tidal/e2e/harness"
+	"tidal/cmd/tidal/e2e/harness/rig"
+	"tidal/cmd/tidal/e2e/tier"
+	"tidal/node/client"
+)
+
+// drill runs the commands of docs/reference/data.md on a cluster. The harness stands in for systemd,
+// and the page's nodes, paths and addresses are replaced by the test's.
+type drill struct {
+	*rig.Cluster
+
+	t    *testing.T
+	rows map[string]string // of the table orders
+}
+
+func TestDrillsRunAsPrinted(t *testing.T) {
+	tier.Long(t)
+	for name, run := range map[string]func(d *drill){
+		"one disk": func(d *drill) {
+			d.DestroyDisks(d.t, d.Nodes[2])
+			d.expectText(d.followPage("operate/scale.md", "Replace a disk", 0, 1), "its old data directory can be emptied")
+		},
+		"two disks": func(d *drill) {
+			d.DestroyDisks(d.t, d.Nodes[1:]...)
+			out, _ := d.shell(d.Nodes[0], "tidal node replace c")
+			d.expectText(out, "keep all data directories")
+			d.follow("Two disks are lost", 0, 2)
+		},
+		"snapshots": (*drill).snapshots,
+		"everything": func(d *drill) {
+			d.followPage("operate/backup.md", "Create a backup", 0)
+			d.follow("Incremental backups", 0)
+			d.DestroyDisks(d.t, d.Nodes...)
+			d.follow("Everything is lost", 0)
+			d.followPage("operate/backup.md", "Restore", 0)
+			d.follow("Schedule", 0)
+			out := d.follow("File format", 2)
+			d.expectText(out, `{"key":"row/00000002"`)
+			d.expectText(d.mustShell(d.Nodes[0], "tidal backup list full.gz -o json"), out[:64])
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			d := newDrill(t)
+			run(d)
+			for _, n := range d.Nodes {
+				if got := rig.ScanTable(t, d.ClientOf(t, n), "orders", client.ScanOptions{}); !maps.Equal(got, d.rows) {
+					t.Errorf("node %s answers %v, want %v", n.ID, got, d.rows)
+				}
+			}
+		})
+	}
+}
+
+func newDrill(t *testing.T) *drill {
+	t.Helper()
+	d := &drill{Cluster: rig.NewCluster(t, rig.Options{Direct: true}), t: t}
+	d.StartAll(t)
+	cl := d.ClientOf(t, d.Nodes...)
+	operator := fmt.Sprintf("version = 1\ncurrent = 'test'\n[clusters.test]\nendpoints = ['%s']\n", strings.Join(cl.Endpoints(), "', '")) +
+		"ca = 'certs/bundle.crt'\ncert = 'certs/clients/admin/tls.crt'\nkey = 'certs/clients/admin/tls.key'\n"
+	if err := os.WriteFile(filepath.Join(d.Dir, "operator.toml"), []byte(operator), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	d.mustShell(d.Nodes[0], "tidal tables create orders")
+	d.rows = loadSmallRows(t, cl, "orders", 3)
+	d.mustShell(d.Nodes[0], "tidal tables check orders") // every disk has the rows
+	return d
+}
+
+// snapshots puts back copies of the disks from three moments.
+func (d *drill) snapshots() {
+	for _, n := range d.Nodes {
+		d.rows["before"] = n.ID
+		d.mustShell(n, "tidal rows put orders before "+n.ID+" && tidal tables check orders")
+		d.mustShell(n, fmt.Sprintf("kill -STOP %[1]d; cp -a /var/lib/tidal/data /var/lib/tidal/data.snapshot; kill -CONT %[1]d", n.Process.PID()))
+	}
+	d.DestroyDisks(d.t, d.Nodes...)
+	for _, n := range d.Nodes {
+		d.mustShell(n, "mv -T /var/lib/tidal/data.snapshot /var/lib/tidal/data")
+		n.Start(d.t, "")
+	}
+	rig.Eventually(d.t, time.Minute, func() error {
+		if !strings.Contains(d.Nodes[0].Tail(100), "keep its data directory") {
+			return errors.New("the oldest disk is not refused with the advice to keep it")
+		}
+		return nil
+	})
+	for _, n := range d.Nodes {
+		n.Kill()
+	}
+	d.follow("Several survivors", 0)
+	d.DestroyDisks(d.t, d.Nodes[1:]...)
+	d.follow("Two disks are lost", 2)
+}
+
+func (d *drill) follow(heading string, blocks ...int) string {
+	return d.followPage("reference/data.md", heading, blocks...)
+}
+
+// followPage runs code blocks under a heading, by their numbers, and returns their output.
+func (d *drill) followPage(name, heading string, blocks ...int) string {
+	page, err := os.ReadFile("../../../../docs/" + name)
+	_, section, found := strings.Cut(string(page), "# "+heading+"\n")
+	if !found {
+		d.t.Fatalf("the page has no heading %q: %v", heading, err)
+	}
+	machines := map[string][]*rig.Node{"your machine": d.Nodes[:1], "a": d.Nodes[:1], "c": d.Nodes[2:], "b, c": d.Nodes[1:], "a, b, c": d.Nodes}
+	var out strings.Builder
+	for _, block := range blocks {
+		on := machines["your machine"]
+		for line := range strings.SplitSeq(strings.TrimSpace(strings.Split(section, "```")[2*block+1]), "\n") {
+			if where, ok := strings.CutPrefix(line, "# on "); ok {
+				on = machines[where]
+				if on == nil {
+					d.t.Fatalf("unknown machines %q", where)
+				}
+				continue
+			}
+			for _, n := range on {
+				out.WriteString(d.mustShell(n, line))
+			}
+		}
+	}
+	return out.String()
+}
+
+func (d *drill) mustShell(on *rig.Node, line string) string {
+	var out string
+	var err error
+	rig.Eventually(d.t, time.Minute, func() error {
+		if out, err = d.shell(on, line); strings.Contains(out, "is alive as") { // the page says to repeat the command
+			return err
+		}
+		return nil
+	})
+	d.t.Logf("%s$ %s\n%s", on.ID, line, out)
+	if err != nil {
+		d.t.Fatal(err)
+	}
+	return out
+}
+
+func (d *drill) shell(on *rig.Node, line string) (string, error) {
+	switch {
+	case strings.HasPrefix(line, "systemctl start"), strings.HasPrefix(line, "systemctl enable --now"):
+		on.Start(d.t, "")
+		return "", nil
+	case strings.HasPrefix(line, "systemctl stop") && on.Running():
+		return "", on.Stop(time.Minute)
+	case strings.HasPrefix(line, "systemctl stop"), strings.HasPrefix(line, "systemctl disable"):
+		return "", nil
+	}
+	line = strings.NewReplacer(
+		"/var/lib/tidal/data", on.ID, "/etc/tidal/tidal.toml", on.ID+".toml", "/mnt/b", "n2", "/mnt/c", "n3", "node-a.example.com:8433", d.Nodes[0].Listen,
+		"--node a --node b --node c", "--node n1 --node n2 --node n3", "replace c", "replace n3 <<<n3", "cluster recover", "cluster recover <<<test",
+	).Replace(line)
+	if strings.Contains(line, " /") || strings.Contains(line, "systemctl") {
+		return "", fmt.Errorf("%q would reach outside the test's directory", line)
+	}
+	return d.bash(line)
+}
+
+// bash runs a line in the cluster's directory, with the command tidal.
+func (d *drill) bash(line string) (string, error) {
+	cmd := exec.Command("bash", "-o", "pipefail", "-ec", `tidal() { "$0" "$@"; }; `+line, rig.Binary(d.t))
+	cmd.Dir, cmd.Env = d.Dir, append(harness.Environment(), "TIDAL_CONFIG=operator.toml")
+	out, err := cmd.CombinedOutput()
+	return string(out), err
+}
+
+func (d *drill) expectText(out, want string) {
+	if !strings.Contains(out, want) {
+		d.t.Errorf("the output lacks %q:\n%s", want, out)
+	}
+}

@@ -1,0 +1,151 @@
+package backup_test
+
+import (
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"tidal/cmd/tidal/e2e/harness/rig"
+	"tidal/cmd/tidal/e2e/tier"
+)
+
+// This test runs the commands of docs/repair/troubleshooting.md on file systems that rows have filled.
+func TestDrillsFreeFullDisks(t *testing.T) {
+	tier.Long(t)
+	t.Run("delete", func(t *testing.T) {
+		d := newFullDrill(t, 3, 192, 192, 192)
+		d.load("scratch", 4)
+		d.fillDisks("events", "2025-")
+		d.expectText(d.troubleshoot("Disks are full", 0), "the node takes only deletes until it has 80 MiB")
+		d.troubleshoot("Disks are full", 1)
+		d.expectWritable(0)
+	})
+	t.Run("history", func(t *testing.T) {
+		d := newFullDrill(t, 3, 192, 192, 192)
+		d.mustShell(d.Nodes[0], "tidal tables create jobs --history 24h")
+		d.fillDisks("jobs", "done/")
+		d.troubleshoot("Disks are full", 2)
+		d.expectWritable(0)
+	})
+	t.Run("new nodes", func(t *testing.T) {
+		d := newFullDrill(t, 6, 192, 192, 192)
+		d.fillDisks("events", "2025-")
+		for _, n := range d.Nodes[3:] {
+			n.Start(t, "")
+		}
+		d.mustShell(d.Nodes[0], "tidal wait ready --node n4 --node n5 --node n6")
+		d.troubleshoot("Disks are full", 3)
+		d.expectWritable(3)
+	})
+	t.Run("snapshot", func(t *testing.T) {
+		d := newFullDrill(t, 3, 0, 0, 320)
+		d.load("orders", 120)
+		d.mustShell(d.Nodes[2], "systemctl stop tidal")
+		d.load("orders", 80) // more than the log keeps
+		d.mustShell(d.Nodes[2], "systemctl start tidal")
+		rig.Eventually(t, time.Minute, func() error {
+			if out, _ := d.shell(d.Nodes[0], "tidal status"); !strings.Contains(out, "node n3 has no disk space to copy table orders") {
+				return errors.New(out)
+			}
+			return nil
+		})
+		d.troubleshoot("A snapshot does not fit", 0)
+		if out := d.mustShell(d.Nodes[0], "tidal tables check orders"); strings.Count(out, " same ") != 3 {
+			t.Errorf("want three equal replicas:\n%s", out)
+		}
+	})
+}
+
+// newFullDrill starts three founders on disks of so many MiB, or without a limit for 0. Further nodes can join.
+func newFullDrill(t *testing.T, nodes int, disks ...int) *drill {
+	t.Helper()
+	d := &drill{Cluster: rig.NewCluster(t, rig.Options{Nodes: nodes, Joiners: nodes - 3, Direct: true, Plain: true}), t: t}
+	var endpoints []string
+	for i, n := range d.Nodes {
+		if i < len(disks) && disks[i] > 0 {
+			d.OnTmpfs(t, n, disks[i]<<20)
+		}
+		endpoints = append(endpoints, "'http://"+n.Listen+"'")
+	}
+	d.StartAll(t)
+	operator := "version = 1\ncurrent = 'test'\n[clusters.test]\nendpoints = [" + strings.Join(endpoints, ", ") + "]\n"
+	if err := os.WriteFile(filepath.Join(d.Dir, "operator.toml"), []byte(operator), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	d.mustShell(d.Nodes[0], "tidal tables create orders && tidal tables create events && tidal tables create scratch")
+	return d
+}
+
+// putRandom writes a row of 1 MiB, and returns the status of the first answer other than 429.
+func (d *drill) putRandom(table, prefix string, row int) (status int) {
+	value := make([]byte, 1<<20)
+	_, _ = rand.Read(value)
+	rig.Eventually(d.t, time.Minute, func() error {
+		a := d.Must(d.t, 0, http.MethodPut, fmt.Sprintf("/v1/tables/%s/rows/%s%03d", table, prefix, row), string(value), nil)
+		status = a.Status
+		if status != http.StatusNoContent && status != http.StatusInsufficientStorage {
+			return errors.New(a.String())
+		}
+		return nil
+	})
+	return status
+}
+
+func (d *drill) load(table string, mib int) {
+	for row := range mib {
+		if status := d.putRandom(table, "2025-", row); status != http.StatusNoContent {
+			d.t.Fatalf("row %d of %s: %d", row, table, status)
+		}
+	}
+}
+
+// fillDisks writes rows until puts have been refused for longer than logs and compactions take to give space back.
+func (d *drill) fillDisks(table, prefix string) {
+	row, taken := 0, time.Now()
+	rig.Eventually(d.t, 3*time.Minute, func() error {
+		for d.putRandom(table, prefix, row) == http.StatusNoContent {
+			row, taken = row+1, time.Now()
+		}
+		if time.Since(taken) < 8*time.Second {
+			return fmt.Errorf("%d rows were accepted", row)
+		}
+		return nil
+	})
+}
+
+func (d *drill) expectWritable(node int) {
+	if a := d.Must(d.t, node, http.MethodPut, "/v1/tables/events/rows/k", "v", nil); a.Status != http.StatusNoContent {
+		d.t.Errorf("a put afterwards: %s", a)
+	}
+}
+
+// troubleshoot runs a code block under a heading, by its number, and returns the output.
+func (d *drill) troubleshoot(heading string, block int) string {
+	page, err := os.ReadFile("../../../../docs/repair/troubleshooting.md")
+	_, section, found := strings.Cut(string(page), "# "+heading+"\n")
+	if !found {
+		d.t.Fatalf("the page has no heading %q: %v", heading, err)
+	}
+	var all strings.Builder
+	for line := range strings.SplitSeq(strings.TrimSpace(strings.Split(section, "```")[2*block+1]), "\n") {
+		rig.Eventually(d.t, time.Minute, func() error {
+			out, err := d.shell(d.Nodes[0], strings.Replace(line, "remove a b c", "remove n1 n2 n3", 1))
+			if strings.Contains(out, "too little disk space") && err != nil { // the page says so
+				return err
+			}
+			d.t.Logf("$ %s\n%s", line, out)
+			if err != nil && !strings.Contains(out, "tidal: degraded") {
+				d.t.Fatal(err)
+			}
+			all.WriteString(out)
+			return nil
+		})
+	}
+	return all.String()
+}

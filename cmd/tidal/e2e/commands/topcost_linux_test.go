@@ -1,0 +1,69 @@
+package commands_test
+
+import (
+	"testing"
+	"time"
+
+	"tidal/cmd/tidal/e2e/harness/rig"
+	"tidal/cmd/tidal/e2e/tier"
+)
+
+// Limits for tidal top on a cluster of 10,000 tables, at two refreshes a second.
+const (
+	topCPU     = 0.02     // of one core, tidal top
+	topNodeCPU = 0.02     // of one core: the extra load on the queried node
+	topMemory  = 40 << 20 // bytes
+	topMeasure = 20 * time.Second
+)
+
+// This test measures the cost of watching 10,000 tables, sorted by a changing column.
+func TestWatchingManyTablesCostsLittle(t *testing.T) {
+	tier.Long(t)
+	c := rig.NewCluster(t, rig.Options{Plain: true})
+	c.StartAll(t)
+	c.CreateMany(t, rig.IdleTables)
+	c.AwaitAwake(t, rig.IdlePatience, 1)
+	alone := nodesFor(t, c, topMeasure)
+	x := openTerminal(t, nil, topArgs(t, c, "--sort=-lag")...)
+	x.sees(0, "10.0k")
+	x.keys("2")
+	x.sees(0, "REPLICAS")
+	screen := x.screen().Pid // who waits for it takes nothing
+	least, nodes := 1.0, []float64{1, 1, 1}
+	for range tier.PickLong(t, 2, 3) { // the lowest counts, since the machine is shared
+		before, begun := rig.ProcessorTimeOf(t, screen), time.Now()
+		watched := nodesFor(t, c, topMeasure)
+		one := (rig.ProcessorTimeOf(t, screen) - before).Seconds() / time.Since(begun).Seconds()
+		t.Logf("tidal top: %.2f %% of a core, %d MB", 100*one, rig.ResidentBytes(t, screen)>>20)
+		least = min(least, one)
+		for i := range nodes {
+			nodes[i] = min(nodes[i], watched[i]-alone[i])
+		}
+	}
+	memory := rig.ResidentBytes(t, screen)
+	t.Logf("tidal top: %.2f %% of a core, %d MB; the nodes %.2f, %.2f and %.2f %% more than without it",
+		100*least, memory>>20, 100*nodes[0], 100*nodes[1], 100*nodes[2])
+	if least > topCPU || memory > topMemory {
+		t.Errorf("want at most %.0f %% and %d MB", 100*topCPU, topMemory>>20)
+	}
+	for i, n := range nodes {
+		if n > topNodeCPU {
+			t.Errorf("%s: want at most %.0f %% more", c.Nodes[i].ID, 100*topNodeCPU)
+		}
+	}
+	x.keys("q")
+	x.ends(0)
+}
+
+// nodesFor returns each node's CPU use over d, in cores.
+func nodesFor(t *testing.T, c *rig.Cluster, d time.Duration) []float64 {
+	t.Helper()
+	before, begun := c.ProcessorTime(t), time.Now()
+	rig.Pause(d)
+	took := time.Since(begun).Seconds()
+	var out []float64
+	for i, after := range c.ProcessorTime(t) {
+		out = append(out, (after-before[i]).Seconds()/took)
+	}
+	return out
+}

@@ -1,0 +1,68 @@
+# Debian systems with systemd and sshd, each in its own namespaces on a copy of one clean root.
+# Kernel settings are read-only in them, and their network is a bridge without an uplink.
+
+declare -A booted # machine to the process of unshare
+declare -A addresses=([node-a]=10.0.0.1 [node-b]=10.0.0.2 [node-c]=10.0.0.3 [operator]=10.0.0.9)
+
+create_machines() {
+	local name root other
+	mount -t tmpfs tmpfs /run
+	ip link add lan up type bridge
+	machines=$(mktemp -dp "$work")
+	for name in "${!addresses[@]}"; do
+		root=$machines/$name
+		mkdir "$root"{,.upper,.work}
+		mount -t overlay overlay -o "lowerdir=$cache/debian,upperdir=$root.upper,workdir=$root.work" "$root"
+		echo "$name" >"$root/etc/hostname"
+		for other in "${!addresses[@]}"; do echo "${addresses[$other]} $other.example.com $other"; done >"$root/etc/hosts"
+		: >"$root/etc/resolv.conf"
+		ln -s /dev/null "$root/etc/systemd/system/timers.target"
+		rm "$root/etc/systemd/system/multi-user.target.wants/haproxy.service"
+		# The host key that debootstrap made serves as the operator's key too.
+		install -Dm 600 "$root/etc/ssh/ssh_host_ed25519_key" "$root/root/.ssh/id_ed25519"
+		cp "$root/etc/ssh/ssh_host_ed25519_key.pub" "$root/root/.ssh/authorized_keys"
+		sed 's/^/*.example.com /' "$root/root/.ssh/authorized_keys" >"$root/root/.ssh/known_hosts"
+		ip netns add "$name"
+		ip link add "$name" up master lan type veth peer name eth0 netns "$name"
+		ip -n "$name" address add "${addresses[$name]}/24" dev eth0
+		ip -n "$name" link set eth0 up
+		boot "$name"
+	done
+}
+
+boot() {
+	local group
+	group=$(mktemp -dp "$cgroup")
+	(
+		echo "$BASHPID" >"$group/cgroup.procs"
+		exec nsenter --net="/run/netns/$1" unshare --mount --pid --ipc --uts --cgroup --fork "$0" run_systemd "$machines/$1"
+	) &
+	booted[$1]=$!
+	await 120 prints '^systemd$' ps -o comm= --ppid $!
+	await 120 on "$1" systemctl is-active ssh
+}
+
+run_systemd() {
+	local device
+	cd "$1"
+	mount -t proc proc proc
+	mount --bind -o ro proc/sys proc/sys
+	mount -t sysfs -o ro sysfs sys
+	mount -t cgroup2 cgroup2 sys/fs/cgroup
+	mount -t tmpfs -o mode=755 tmpfs dev
+	for device in null zero full random urandom tty; do cp -a /dev/$device dev; done
+	pivot_root . mnt
+	hash -r
+	umount --lazy /mnt
+	exec env -i container=tidal-test setpriv --bounding-set=-sys_module,-sys_time,-sys_boot,-sys_rawio,-syslog,-audit_control,-audit_read /sbin/init
+}
+
+power_off() {
+	kill -s RTMIN+4 "$(pgrep -P "${booted[$1]}")"
+	wait "${booted[$1]}" || true
+}
+
+# on MACHINE COMMAND...: runs a command as root, in /root.
+on() {
+	nsenter --all --target "$(pgrep -P "${booted[$1]}")" env -iC /root HOME=/root LANG=C.UTF-8 PATH=/usr/sbin:/usr/bin "${@:2}"
+}

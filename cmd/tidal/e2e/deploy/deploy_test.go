@@ -1,0 +1,66 @@
+package deploy_test
+
+import (
+	"os"
+	"os/exec"
+	"sync"
+	"testing"
+
+	"tidal/cmd/tidal/e2e/harness/rig"
+	"tidal/cmd/tidal/e2e/tier"
+)
+
+const root = "../../../.."
+
+var buildPackages = sync.OnceValue(func() error { return rig.Run("make", "-C", root, "package") })
+
+// runScript runs a script of this folder at the top of the checkout, with fresh packages in dist.
+func runScript(t *testing.T, name string, args ...string) {
+	t.Helper()
+	if err := buildPackages(); err != nil {
+		t.Fatal(err)
+	}
+	cmd := exec.Command("cmd/tidal/e2e/deploy/"+name, args...)
+	cmd.Dir = root
+	cmd.Env = append(os.Environ(), "GOGC=")
+	cmd.Stdout = t.Output()
+	cmd.Stderr = cmd.Stdout
+	if err := cmd.Run(); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// runScene runs a function of the script server on fresh Debian systems.
+func runScene(t *testing.T, scene string) {
+	t.Helper()
+	tier.Long(t)
+	rig.NeedRoot(t)
+	rig.Foreign(t, "debian")
+	t.Parallel()
+	runScript(t, "server", "main", scene)
+}
+
+func TestInstallsFromSourceAndArchiveWork(t *testing.T) {
+	tier.Long(t)
+	t.Parallel()
+	runScript(t, "installed")
+}
+
+func TestServersAreInstalledAsPrinted(t *testing.T)     { runScene(t, "first_install") }
+func TestServersRunOnCertificatesInFiles(t *testing.T)  { runScene(t, "with_files") }
+func TestServersInZonesConfineTenants(t *testing.T)     { runScene(t, "shared_in_zones") }
+func TestServersAnswerThroughTheProxyUnit(t *testing.T) { runScene(t, "with_proxy") }
+func TestServersReturnFromTheirArchive(t *testing.T)    { runScene(t, "with_archive") }
+func TestServersSurviveTheDisasterDrills(t *testing.T)  { runScene(t, "disasters") }
+func TestServersUpgradeByPackageUnderLoad(t *testing.T) { runScene(t, "upgrade") }
+
+func TestKubernetesInstallsScalesUpgradesAndRecovers(t *testing.T) {
+	tier.Long(t)
+	rig.NeedRoot(t)
+	if _, err := os.Stat("/sys/fs/cgroup/cpuset"); err != nil {
+		t.Skip("needs cgroups v1")
+	}
+	rig.Foreign(t, "kubernetes")
+	rig.Foreign(t, "weed")
+	runScript(t, "kubernetes")
+}

@@ -1,0 +1,98 @@
+package rig
+
+import (
+	"crypto/tls"
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"tidal/cmd/tidal/e2e/harness"
+	"tidal/pki"
+)
+
+// issue makes the certificates with the command that operators use.
+func (c *Cluster) issue(t *testing.T) {
+	t.Helper()
+	var nodes []string
+	for _, n := range c.Nodes {
+		host, _, _ := strings.Cut(n.Listen, ":")
+		nodes = append(nodes, n.ID+"="+host)
+	}
+	GenerateCerts(t, c.Certs(), "test", nodes...)
+	if !c.Options.LiveTLS {
+		c.TLS = AdminTLS(t, c.Certs())
+		return
+	}
+	pair, err := pki.LoadClient(pki.ClientFiles(c.Certs(), "admin"), time.Now())
+	if err != nil {
+		t.Fatal(err)
+	}
+	c.TLS = pair.ClientTLS(300 * time.Millisecond)
+}
+
+// AdminTLS returns the admin client's TLS configuration, read once from a directory of certificates.
+func AdminTLS(t *testing.T, dir string) *tls.Config {
+	t.Helper()
+	conf, err := harness.Certs(dir).Client("admin").ClientTLS()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return conf
+}
+
+// GenerateCerts makes a directory of certificates. Each node is ID=HOST.
+func GenerateCerts(t *testing.T, dir, cluster string, nodes ...string) {
+	t.Helper()
+	if err := harness.Certs(dir).Generate(t.Context(), Binary(t), cluster, nodes); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// CopyLeaf copies the bundle and the files in a folder of the cluster's directory to another machine.
+func (c *Cluster) CopyLeaf(t *testing.T, folder, machine string) pki.Files {
+	t.Helper()
+	to := pki.Files{CA: machine + "/bundle.crt", Cert: machine + "/tls.crt", Key: machine + "/tls.key"}
+	for path, from := range map[string]string{to.CA: "bundle.crt", to.Cert: folder + "/tls.crt", to.Key: folder + "/tls.key"} {
+		text, err := os.ReadFile(filepath.Join(c.Certs(), from))
+		if err == nil {
+			err = os.WriteFile(path+".new", text, 0o600)
+		}
+		if err == nil {
+			err = os.Rename(path+".new", path)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	return to
+}
+
+// NewClient issues a client, and returns its files on another machine.
+func (c *Cluster) NewClient(t *testing.T, name string) pki.Files {
+	t.Helper()
+	c.Exits(t, 0, []string{"certs", "issue", "client", name + "=reader", "--dir", c.Certs()})
+	return c.CopyLeaf(t, "clients/"+name, t.TempDir())
+}
+
+// AskOnce makes a request on a connection of its own, as curl does.
+func (c *Cluster) AskOnce(f pki.Files) error {
+	pair, err := pki.LoadClient(f, time.Now())
+	if err != nil {
+		return err
+	}
+	tr := Transport(pair.NodeTLS(""))
+	defer tr.CloseIdleConnections()
+	res, err := (&http.Client{Transport: tr, Timeout: 10 * time.Second}).Get("https://" + c.Nodes[0].Listen + "/v1/tables")
+	if err != nil {
+		return err
+	}
+	defer res.Body.Close()
+	if res.StatusCode != http.StatusOK {
+		return fmt.Errorf("status %d", res.StatusCode)
+	}
+	return nil
+}

@@ -1,0 +1,58 @@
+package rig
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"tidal/cmd/tidal/e2e/harness"
+	"tidal/cmd/tidal/e2e/tier"
+)
+
+// Need skips the test where a program is not installed.
+func Need(t *testing.T, programs ...string) {
+	t.Helper()
+	for _, name := range programs {
+		if _, err := exec.LookPath(name); err != nil {
+			t.Skipf("needs %s, which is not installed", name)
+		}
+	}
+}
+
+// NeedRoot skips the test where it may not make namespaces and file systems.
+func NeedRoot(t *testing.T) {
+	t.Helper()
+	if os.Geteuid() != 0 {
+		t.Skip("needs root, to make namespaces and file systems")
+	}
+}
+
+// Foreign returns the path of another project's program or of a release, and installs it if it is missing. It skips
+// the test in the smoke tier, which installs nothing.
+func Foreign(t *testing.T, name string) string {
+	t.Helper()
+	tier.Long(t)
+	path, err := harness.Install(t.Context(), name)
+	if err != nil {
+		t.Skipf("needs %s: %v", name, err)
+	}
+	return path
+}
+
+// LaunchForeign runs a server until the test ends.
+func LaunchForeign(t *testing.T, name string, args ...string) {
+	t.Helper()
+	log := filepath.Join(t.TempDir(), "log")
+	server, err := harness.Start(exec.Command(name, args...), log)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		server.Kill()
+		if t.Failed() {
+			t.Logf("%s %s:\n%s", name, strings.Join(args, " "), harness.Tail(log, 20))
+		}
+	})
+}

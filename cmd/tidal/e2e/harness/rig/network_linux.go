@@ -1,0 +1,92 @@
+package rig
+
+import (
+	"fmt"
+	"os/exec"
+	"strings"
+	"testing"
+)
+
+// Network is a switch with a network namespace for each node. A partition silently drops packets at the receiver.
+type Network struct {
+	bridge string
+	spaces []string // names of the namespaces
+	addrs  []string // of the nodes
+}
+
+// nodePort is every node's port where each has an address of its own.
+const nodePort = "8433"
+
+// newNetwork makes a network of its own until the test ends. It needs root.
+func newNetwork(t *testing.T, nodes int) *Network {
+	t.Helper()
+	NeedRoot(t)
+	Need(t, "ip", "nsenter", "sh")
+	bridge, subnet := reserveBridge(t)
+	w := &Network{bridge: bridge}
+	t.Cleanup(w.remove)
+	w.ip(t, "", "addr add %[2]s.254/24 dev %[1]s\nlink set %[1]s up", w.bridge, subnet)
+	for i := range nodes {
+		space := fmt.Sprintf("%s-%d", w.bridge, i+1)
+		addr := fmt.Sprintf("%s.%d", subnet, i+1)
+		w.ip(t, "", "netns add %[1]s\nlink add %[1]s type veth peer name eth0 netns %[1]s\nlink set %[1]s master %[2]s up", space, w.bridge)
+		w.spaces, w.addrs = append(w.spaces, space), append(w.addrs, addr)
+		// Partition rules must precede the rule for local addresses, and open connections must not bypass them.
+		w.ip(t, space, "addr add %s/24 dev eth0\nlink set lo up\nlink set eth0 up\nrule add pref 10 lookup local\nrule del pref 0", addr)
+		if out, err := exec.Command("nsenter", "--net="+w.path(i), "sh", "-c", "echo 0 >/proc/sys/net/ipv4/ip_early_demux").CombinedOutput(); err != nil {
+			t.Fatalf("ip_early_demux: %v: %s", err, out)
+		}
+	}
+	return w
+}
+
+// reserveBridge creates a bridge, whose name reserves a subnet against the tests of all processes.
+func reserveBridge(t *testing.T) (bridge, subnet string) {
+	t.Helper()
+	var err error
+	for number := range 256 {
+		bridge = fmt.Sprint("tidal", number)
+		if err = Run("ip", "link", "add", bridge, "type", "bridge"); err == nil {
+			return bridge, fmt.Sprint("10.213.", number)
+		}
+	}
+	t.Skipf("needs a network bridge: %v", err)
+	return "", ""
+}
+
+func (w *Network) remove() {
+	for _, space := range w.spaces {
+		_ = exec.Command("ip", "link", "del", space).Run()
+		_ = exec.Command("ip", "netns", "del", space).Run()
+	}
+	_ = exec.Command("ip", "link", "del", w.bridge).Run()
+}
+
+func (w *Network) path(node int) string { return "/run/netns/" + w.spaces[node] }
+
+// Enter returns the command prefix that enters a node's namespace.
+func (w *Network) Enter(node int) []string { return []string{"nsenter", "--net=" + w.path(node)} }
+
+// ip runs lines of the program ip in a namespace; "": in ours.
+func (w *Network) ip(t *testing.T, space, format string, args ...any) {
+	t.Helper()
+	run := []string{"-batch", "-"}
+	if space != "" {
+		run = append([]string{"-n", space}, run...)
+	}
+	cmd := exec.Command("ip", run...)
+	cmd.Stdin = strings.NewReader(fmt.Sprintf(format, args...))
+	if out, err := cmd.CombinedOutput(); err != nil {
+		t.Fatalf("ip %v: %v: %s\n%s", run, err, out, fmt.Sprintf(format, args...))
+	}
+}
+
+// Cut drops the packets from one node to another, until Heal.
+func (w *Network) Cut(from, to int) error { return w.rule("add", from, to) }
+
+// Heal undoes Cut.
+func (w *Network) Heal(from, to int) error { return w.rule("del", from, to) }
+
+func (w *Network) rule(verb string, from, to int) error {
+	return Run("ip", "-n", w.spaces[to], "rule", verb, "pref", "5", "from", w.addrs[from], "blackhole")
+}

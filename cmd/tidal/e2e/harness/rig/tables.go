@@ -1,0 +1,131 @@
+package rig
+
+import (
+	"crypto/rand"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"tidal/node/api"
+)
+
+// CreateTables makes n tables named t0, t1, …, with a replica on every founder.
+func (c *Cluster) CreateTables(t *testing.T, n int) []string {
+	t.Helper()
+	return c.CreateTablesOf(t, n, len(c.Founders()))
+}
+
+// CreateTablesOf makes n tables named t0, t1, …, with so many replicas.
+func (c *Cluster) CreateTablesOf(t *testing.T, n, replicas int) []string {
+	t.Helper()
+	var names, owners []string
+	for k := range n {
+		name := fmt.Sprintf("t%d", k)
+		i := k % len(c.Founders())
+		a := c.Must(t, i, http.MethodPut, "/v1/tables/"+name, fmt.Sprintf(`{"replicas":%d}`, replicas), nil)
+		if a.Status/100 != 2 {
+			t.Fatalf("create %s: %s", name, a)
+		}
+		table := c.Table(t, i, name)
+		if table.Owner == "" {
+			t.Fatalf("create %s: returned before it has an owner: %+v", name, table)
+		}
+		names, owners = append(names, name), append(owners, name+"="+table.Owner)
+	}
+	t.Logf("owners: %s", strings.Join(owners, " "))
+	return names
+}
+
+// Table describes a table as a node sees it.
+func (c *Cluster) Table(t *testing.T, i int, name string) (table api.Table) {
+	t.Helper()
+	a := c.Must(t, i, http.MethodGet, "/v1/tables/"+name, "", nil)
+	if err := json.Unmarshal(a.Body, &table); err != nil || a.Status != http.StatusOK {
+		t.Fatalf("describe %s: %v: %s", name, err, a)
+	}
+	return table
+}
+
+// The size of a large idle cluster, and the time limit for all its groups to quiesce.
+const (
+	IdleTables   = 10_000
+	IdlePatience = 5 * time.Minute
+)
+
+// CreateMany makes n tables from many clients at once.
+func (c *Cluster) CreateMany(t *testing.T, n int) {
+	t.Helper()
+	begun := time.Now()
+	var g errgroup.Group
+	g.SetLimit(96)
+	for k := range n {
+		g.Go(func() error {
+			a, err := c.Call(k%len(c.Nodes), http.MethodPut, fmt.Sprintf("/v1/tables/t%d", k), `{"replicas":3}`, nil)
+			if err != nil || a.Status/100 != 2 {
+				return fmt.Errorf("create t%d: %s, %w", k, a, err)
+			}
+			return nil
+		})
+	}
+	if err := g.Wait(); err != nil {
+		t.Fatal(err)
+	}
+	t.Logf("%d tables made in %v", n, time.Since(begun).Round(time.Millisecond))
+}
+
+// AwaitAwake waits until so many groups are awake on each node.
+func (c *Cluster) AwaitAwake(t *testing.T, patience time.Duration, want int) {
+	t.Helper()
+	begun := time.Now()
+	for i, n := range c.Nodes {
+		Eventually(t, patience, func() error {
+			awake, err := c.Metric(i, "tidal_raft_groups_awake")
+			if err == nil && int(awake) != want {
+				err = fmt.Errorf("%s: %v groups are awake, want %d", n.ID, awake, want)
+			}
+			return err
+		})
+	}
+	t.Logf("all quiet after %v", time.Since(begun).Round(time.Millisecond))
+}
+
+// DefaultTables creates n tables with the default replica count.
+func (c *Cluster) DefaultTables(t *testing.T, n int) (names []string) {
+	t.Helper()
+	for i := range n {
+		names = append(names, fmt.Sprintf("t%d", i))
+		if a := c.Must(t, 0, http.MethodPut, "/v1/tables/"+names[i], "", nil); a.Status/100 != 2 {
+			t.Fatalf("create %s: %s", names[i], a)
+		}
+	}
+	return names
+}
+
+// Preload spreads incompressible rows of 1,536 floats over the tables.
+func (c *Cluster) Preload(t *testing.T, tables []string, megabytes int) {
+	t.Helper()
+	const rowBytes = 6144
+	var g errgroup.Group
+	g.SetLimit(64)
+	for i := range megabytes * 1e6 / rowBytes {
+		g.Go(func() error {
+			value := make([]byte, rowBytes)
+			rand.Read(value)
+			return Poll(ScalePatience, func() error { // a full write buffer answers 429
+				a, err := c.Call(i%len(c.Founders()), http.MethodPut, fmt.Sprintf("/v1/tables/%s/rows/p%09d", tables[i%len(tables)], i), string(value), nil)
+				if err == nil && a.Status/100 != 2 {
+					err = fmt.Errorf("preload: %s", a)
+				}
+				return err
+			})
+		})
+	}
+	if err := g.Wait(); err != nil {
+		t.Fatal(err)
+	}
+}

@@ -1,0 +1,78 @@
+package interop_test
+
+import (
+	"context"
+	"net"
+	"net/http"
+	"path/filepath"
+	"testing"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/resolver"
+	"google.golang.org/grpc/resolver/manual"
+
+	"tidal/cmd/tidal/e2e/harness"
+	"tidal/cmd/tidal/e2e/harness/rig"
+)
+
+// startEtcd starts three members with mutual TLS.
+func startEtcd(t *testing.T) *foreignSystem {
+	t.Helper()
+	bin := rig.Foreign(t, "etcd")
+	c, ports := newServices(t, "etcd", 3), portsOf(t, 2)
+	var members []string
+	for _, s := range c.all {
+		members = append(members, s.id+"=https://"+net.JoinHostPort(s.host, ports[1]))
+	}
+	for _, s := range c.all {
+		member := harness.EtcdMember{
+			Name: s.id, Data: filepath.Join(c.dir, s.id), Members: members, TLS: harness.Certs(c.certs).Node(s.id),
+			ClientURL: "https://" + net.JoinHostPort(s.host, ports[0]), PeerURL: "https://" + net.JoinHostPort(s.host, ports[1]),
+		}
+		c.launch(t, s, append([]string{bin}, member.Args()...)...)
+		// Members that start in one tick of the kernel's clock have the same incarnation, and the plan warns of that.
+		rig.Eventually(t, time.Minute, func() error {
+			conn, err := net.Dial("tcp", net.JoinHostPort(s.host, ports[1]))
+			if err == nil {
+				err = conn.Close()
+			}
+			return err
+		})
+	}
+	return &foreignSystem{
+		services: c, clients: 15, flags: []string{"--set", "port=" + ports[0]},
+		ready:  func(s *service) error { return c.https(http.MethodGet, s.host+":"+ports[0]+"/health", "") },
+		client: func(int) foreignClient { return dialEtcd(t, c, ports[0]) },
+	}
+}
+
+// etcdWriter puts a key over gRPC. Like etcd's own client, it takes its connected members in turn.
+type etcdWriter struct{ conn *grpc.ClientConn }
+
+func dialEtcd(t *testing.T, c *services, port string) etcdWriter {
+	t.Helper()
+	var members resolver.State
+	for _, s := range c.all {
+		members.Addresses = append(members.Addresses, resolver.Address{Addr: net.JoinHostPort(s.host, port), ServerName: s.host})
+	}
+	names := manual.NewBuilderWithScheme("members")
+	names.InitialState(members)
+	conn, err := grpc.NewClient("members:///", grpc.WithResolvers(names), grpc.WithDisableRetry(),
+		grpc.WithTransportCredentials(credentials.NewTLS(c.tls)), grpc.WithDefaultServiceConfig(`{"loadBalancingPolicy":"round_robin"}`))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return etcdWriter{conn}
+}
+
+func (w etcdWriter) write() error {
+	ctx, cancel := context.WithTimeout(context.Background(), requestLimit)
+	defer cancel()
+	_, err := pb.NewKVClient(w.conn).Put(ctx, &pb.PutRequest{Key: []byte("a"), Value: []byte("a")}, grpc.WaitForReady(true))
+	return err
+}
+
+func (w etcdWriter) close() { _ = w.conn.Close() }

@@ -1,0 +1,219 @@
+package interop_test
+
+import (
+	"bytes"
+	"cmp"
+	encoding "encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"os/user"
+	"path/filepath"
+	"strconv"
+	"syscall"
+	"testing"
+	"time"
+
+	"tidal/cmd/tidal/e2e/harness"
+	"tidal/cmd/tidal/e2e/harness/rig"
+)
+
+const patroniAuth = "operator:password-of-patroni"
+
+// patroniConfig has the node's id, host, folder, the ports of the API and of PostgreSQL, etcd's address
+// and the folder of PostgreSQL's programs. The plain loop can make a replica diverge. It is then cloned again, because
+// pg_rewind can leave it unable to start.
+const patroniConfig = `scope: prod
+name: member-%[1]s
+etcd3: {host: "%[6]s"}
+restapi:
+  listen: %[2]s:%[4]s
+  connect_address: %[2]s:%[4]s
+  cafile: %[3]s/bundle.crt
+  certfile: %[3]s/tls.crt
+  keyfile: %[3]s/tls.key
+  verify_client: required
+  authentication: {username: operator, password: password-of-patroni}
+bootstrap:
+  dcs: {loop_wait: 2, postgresql: {remove_data_directory_on_diverged_timelines: true}}
+  initdb: [no-sync]
+postgresql:
+  listen: %[2]s:%[5]s
+  connect_address: %[2]s:%[5]s
+  data_dir: %[3]s/data
+  bin_dir: %[7]s
+  pgpass: %[3]s/pgpass
+  use_unix_socket: true
+  use_unix_socket_repl: true
+  pg_hba: ["local all all trust", "local replication all trust", "hostssl all all 127.0.0.0/8 trust clientcert=verify-ca", "hostssl replication all 127.0.0.0/8 trust clientcert=verify-ca"]
+  authentication:
+    superuser: {username: postgres, sslmode: verify-full, sslrootcert: %[3]s/bundle.crt, sslcert: %[3]s/tls.crt, sslkey: %[3]s/tls.key}
+    replication: {username: postgres, sslmode: verify-full, sslrootcert: %[3]s/bundle.crt, sslcert: %[3]s/tls.crt, sslkey: %[3]s/tls.key}
+  parameters: {unix_socket_directories: %[3]s, ssl: "on", ssl_ca_file: %[3]s/bundle.crt, ssl_cert_file: %[3]s/tls.crt, ssl_key_file: %[3]s/tls.key}
+`
+
+// startPatroni starts three nodes with mutual TLS for the API and for PostgreSQL.
+func startPatroni(t *testing.T) *foreignSystem {
+	t.Helper()
+	etcd := rig.Foreign(t, "etcd")
+	programs, _ := filepath.Glob("/usr/lib/postgresql/*/bin")
+	if len(programs) == 0 {
+		t.Fatal("PostgreSQL is not here: .ci/patroni installs it")
+	}
+	store := rig.FreePorts(t, 2)
+	rig.LaunchForeign(t, etcd, harness.EtcdMember{Name: "a", Data: t.TempDir(), ClientURL: "http://" + store[0], PeerURL: "http://" + store[1]}.Args()...)
+	c, ports := newServices(t, "patroni", 3), portsOf(t, 2)
+	for _, s := range c.all {
+		dir := patroniHome(t, c, s)
+		conf := filepath.Join(dir, "patroni.yml")
+		file(t, conf, fmt.Sprintf(patroniConfig, s.id, s.host, dir, ports[0], ports[1], store[0], programs[len(programs)-1]), 0o644)
+		c.launch(t, s, tool(t, "env"), "HOME="+dir, tool(t, "patroni"), conf)
+	}
+	system := &foreignSystem{
+		services: c, flags: []string{"--set", "port=" + ports[0], "--set", "pg_port=" + ports[1]}, secrets: []string{"PATRONI_AUTH=" + patroniAuth},
+		ready:  func(s *service) error { return c.https(http.MethodGet, s.host+":"+ports[0]+"/readiness", "") },
+		client: func(n int) foreignClient { return &postgresWriter{services: c, port: ports[1], at: n} },
+		endanger: func() error {
+			pause := func(s *service) error {
+				return c.https(http.MethodPatch, patroniAuth+"@"+s.host+":"+ports[0]+"/config", `{"pause": true}`)
+			}
+			if pause(c.all[0]) == nil {
+				return nil
+			}
+			return pause(c.all[1])
+		},
+	}
+	t.Cleanup(func() { // a paused Patroni leaves its PostgreSQL running
+		for _, s := range c.all {
+			s.stop()
+			text, _ := os.ReadFile(filepath.Join(c.dir, s.id, "data", "postmaster.pid"))
+			first, _, _ := bytes.Cut(text, []byte("\n"))
+			if pid, err := strconv.Atoi(string(first)); err == nil && pid > 1 {
+				_ = syscall.Kill(pid, syscall.SIGQUIT)
+			}
+		}
+	})
+	system.awaitReady(t, c.all...)
+	return system
+}
+
+// patroniHome makes a node's folder with its certificates. PostgreSQL refuses to run as root.
+func patroniHome(t *testing.T, c *services, s *service) string {
+	t.Helper()
+	uid, gid := os.Getuid(), os.Getgid()
+	if uid == 0 {
+		postgres, err := user.Lookup("postgres")
+		if err != nil {
+			t.Fatal(err)
+		}
+		uid, _ = strconv.Atoi(postgres.Uid)
+		gid, _ = strconv.Atoi(postgres.Gid)
+		s.user = &syscall.Credential{Uid: uint32(uid), Gid: uint32(gid)}
+	}
+	dir := filepath.Join(c.dir, s.id)
+	err := cmp.Or(os.Mkdir(dir, 0o700), os.Chown(dir, uid, gid))
+	ca, cert, key := c.files(s)
+	for _, from := range []string{ca, cert, key} {
+		text, readErr := os.ReadFile(from)
+		to := filepath.Join(dir, filepath.Base(from))
+		err = cmp.Or(err, readErr, os.WriteFile(to, text, 0o600), os.Chown(to, uid, gid))
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return dir
+}
+
+// postgresWriter commits transactions on the primary, which it finds as libpq does for
+// target_session_attrs=read-write.
+type postgresWriter struct {
+	*services
+
+	port string
+	at   int
+	conn net.Conn
+}
+
+func (w *postgresWriter) write() error {
+	for try := 0; w.conn == nil && try < len(w.all); try++ {
+		w.at = (w.at + 1) % len(w.all)
+		if w.connect(w.all[w.at].host) != nil {
+			w.close()
+		}
+	}
+	if w.conn == nil {
+		return errors.New("no node accepts writes")
+	}
+	err := w.query("select txid_current()")
+	if err != nil {
+		w.close()
+	}
+	return err
+}
+
+func (w *postgresWriter) connect(host string) error {
+	raw, err := net.DialTimeout("tcp", net.JoinHostPort(host, w.port), requestLimit)
+	if err != nil {
+		return err
+	}
+	_ = raw.SetDeadline(time.Now().Add(requestLimit))
+	_, _ = raw.Write(postgresMessage("", "\x04\xd2\x16\x2f")) // SSLRequest; the handshake fails too if this does
+	_, _ = raw.Read(make([]byte, 1))
+	if w.conn, err = w.secure(raw, host); err != nil {
+		return err
+	}
+	if _, err = w.exchange(postgresMessage("", "\x00\x03\x00\x00user\x00postgres\x00\x00")); err != nil {
+		return err
+	}
+	row, err := w.exchange(postgresMessage("Q", "select pg_is_in_recovery()\x00"))
+	if err == nil && !bytes.HasSuffix(row, []byte("f")) {
+		err = errors.New("it is a replica")
+	}
+	return err
+}
+
+func (w *postgresWriter) query(text string) error {
+	_, err := w.exchange(postgresMessage("Q", text+"\x00"))
+	return err
+}
+
+func postgresMessage(kind, body string) []byte {
+	return append(encoding.BigEndian.AppendUint32([]byte(kind), uint32(4+len(body))), body...)
+}
+
+// exchange sends a message, and returns the last row before ReadyForQuery.
+func (w *postgresWriter) exchange(message []byte) (row []byte, err error) {
+	_ = w.conn.SetDeadline(time.Now().Add(requestLimit))
+	if _, err = w.conn.Write(message); err != nil {
+		return nil, err
+	}
+	for head := make([]byte, 5); ; {
+		if _, err = io.ReadFull(w.conn, head); err != nil {
+			return nil, err
+		}
+		body := make([]byte, encoding.BigEndian.Uint32(head[1:])-4)
+		if _, err = io.ReadFull(w.conn, body); err != nil {
+			return nil, err
+		}
+		switch head[0] {
+		case 'D':
+			row = body
+		case 'E':
+			_, text, _ := bytes.Cut(body, []byte("\x00M"))
+			text, _, _ = bytes.Cut(text, []byte{0})
+			return nil, errors.New(string(text))
+		case 'Z':
+			return row, nil
+		}
+	}
+}
+
+func (w *postgresWriter) close() {
+	if w.conn != nil {
+		_ = w.conn.Close()
+	}
+	w.conn = nil
+}

@@ -1,0 +1,101 @@
+package restart_test
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"tidal/cmd/tidal/e2e/harness/rig"
+	"tidal/node/client"
+	"tidal/pki"
+)
+
+// recordAutomatic records a cluster with automatic certificates: the operator's directory, the nodes' data and
+// certificates, and the folder of an enrolled client. The certificates are short-lived, so every later run finds
+// them expired.
+func recordAutomatic(t *testing.T) {
+	t.Helper()
+	t.Run("automatic", func(t *testing.T) { // for a directory of its own
+		c := rig.NewCluster(t, rig.Options{Direct: true})
+		c.StartAll(t)
+		c.CreateTables(t, 1)
+		c.Admin(t, 0, "certs auto on --life 20s --dir "+c.Certs(), "signed by n1, n2, n3")
+		c.MustWriteAs(t, c.Enrol(t, "app"), c.Nodes...)
+		stopAll(t, c)
+		c.DropFiles(t)
+		for _, n := range c.Nodes {
+			for _, path := range []string{n.Config, n.LogFile, filepath.Join(c.Data(n.ID), "BALLAST")} {
+				if err := os.Remove(path); err != nil {
+					t.Fatal(err)
+				}
+			}
+		}
+		writeArchive(t, filepath.Join("..", "..", "testdata", "released", *record, "automatic.zip"), c.Dir)
+	})
+}
+
+// This test starts the nodes of each release's record at other addresses. They and the enrolled client renew their
+// expired certificates, and the operator's directory still enrols clients.
+func TestReleasedAutomaticCertificatesRenew(t *testing.T) {
+	t.Parallel()
+	archives, err := filepath.Glob("../../testdata/released/*/automatic.zip")
+	if err != nil || len(archives) == 0 {
+		t.Fatalf("%d archives: %v", len(archives), err)
+	}
+	for _, path := range archives {
+		t.Run(filepath.Base(filepath.Dir(path)), func(t *testing.T) {
+			t.Parallel()
+			c := openAutomatic(t, path)
+			rig.AwaitExpiry(t, filepath.Join(c.Dir, "app")) // waits only just after the recording
+			c.StartAll(t)
+			c.MustWriteAs(t, c.Enrol(t, "newcomer"), c.Nodes...)
+			readAsRecordedClient(t, c)
+		})
+	}
+}
+
+// openAutomatic returns a cluster with the directories of a record, and starts nothing.
+func openAutomatic(t *testing.T, archive string) *rig.Cluster {
+	t.Helper()
+	c := rig.NewCluster(t, rig.Options{Direct: true})
+	if err := os.RemoveAll(c.Certs()); err != nil {
+		t.Fatal(err)
+	}
+	readArchive(t, archive, c.Dir)
+	for _, name := range []string{"ca", "client/admin"} { // files, which expire within years
+		code, out := c.Tidal(t, "certs", "renew", name, "--dir", c.Certs())
+		if code != 0 {
+			t.Fatalf("certs renew %s: exit %d\n%s", name, code, out)
+		}
+	}
+	c.TLS = rig.AdminTLS(t, c.Certs())
+	for _, web := range c.Clients {
+		web.Transport = rig.Transport(c.TLS)
+		t.Cleanup(web.CloseIdleConnections)
+	}
+	return c
+}
+
+func readAsRecordedClient(t *testing.T, c *rig.Cluster) {
+	t.Helper()
+	dir := filepath.Join(c.Dir, "app")
+	recorded := pki.Serial(rig.LeafIn(t, dir))
+	cl, err := client.New(client.Options{Credentials: dir, Endpoints: c.URLs()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer cl.Close()
+	_, err = cl.Get(t.Context(), "t0", "k", client.ReadOptions{})
+	// Only a key that the cluster knows gets this refusal.
+	if err != nil && strings.Contains(err.Error(), "has not been used for over a year") {
+		t.Skipf("the record is too old for its client to be renewed: %v", err)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	current := pki.Serial(rig.LeafIn(t, dir))
+	if current == recorded {
+		t.Error("the client's folder has its recorded certificate")
+	}
+}

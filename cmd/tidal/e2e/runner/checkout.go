@@ -1,0 +1,167 @@
+package main
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"go/build"
+	"io/fs"
+	"maps"
+	"os"
+	"path"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"strings"
+
+	"tidal/cmd/tidal/e2e/harness"
+)
+
+const (
+	module    = "tidal/"
+	e2eFolder = "cmd/tidal/e2e"
+)
+
+// checkout is the state of the files that git does not ignore, whether they are committed or not.
+type checkout struct {
+	paths    []string // sorted, and relative to the top
+	contents map[string][]byte
+	packages map[string]*goPackage // by folder
+
+	// The digests of groups of files.
+	everything, product, manual, testdata string
+}
+
+func readCheckout(ctx context.Context, root string) (*checkout, error) {
+	listed, err := harness.Output(ctx, "git", "-C", root, "ls-files", "-z", "--cached", "--others", "--exclude-standard")
+	if err != nil {
+		return nil, err
+	}
+	c := &checkout{contents: map[string][]byte{}, packages: map[string]*goPackage{}}
+	for name := range strings.SplitSeq(strings.TrimSuffix(listed, "\x00"), "\x00") {
+		info, statErr := os.Stat(filepath.Join(root, name))
+		if errors.Is(statErr, fs.ErrNotExist) || (statErr == nil && info.IsDir()) {
+			continue
+		}
+		if c.contents[name], err = os.ReadFile(filepath.Join(root, name)); err != nil {
+			return nil, err
+		}
+	}
+	c.paths = slices.Sorted(maps.Keys(c.contents))
+	for _, name := range c.paths {
+		if err = c.parse(root, name); err != nil {
+			return nil, err
+		}
+	}
+	c.everything = c.digestOf(func(string) bool { return true })
+	c.product = c.digestOf(isProduct)
+	c.manual = c.digestOf(isManual)
+	c.testdata = c.digestOf(isTestdata)
+	return c, nil
+}
+
+// parse adds a file to its package, if it is Go code that this system builds.
+func (c *checkout) parse(root, name string) error {
+	if path.Ext(name) != ".go" || isTestdata(name) || isHidden(name) {
+		return nil
+	}
+	dir := path.Dir(name)
+	built, err := build.Default.MatchFile(filepath.Join(root, dir), path.Base(name))
+	if err != nil || !built {
+		return err
+	}
+	if c.packages[dir] == nil {
+		c.packages[dir] = &goPackage{declarations: map[string][]*declaration{}}
+	}
+	return c.packages[dir].add(name, c.contents[name])
+}
+
+func isBelow(name, folder string) bool { return strings.HasPrefix(name+"/", folder+"/") }
+
+func isHidden(name string) bool { return strings.HasPrefix(name, ".") }
+
+func isManual(name string) bool { return name == "README.md" || isBelow(name, "docs") }
+
+func isTestdata(name string) bool { return strings.Contains("/"+name, "/testdata/") }
+
+func isTestCode(name string) bool {
+	return strings.HasSuffix(name, "_test.go") || isBelow(name, e2eFolder)
+}
+
+// isProduct is true for a file of an unknown kind, so that a doubt repeats the tests.
+func isProduct(name string) bool {
+	return !isTestCode(name) && !isTestdata(name) && !isManual(name) && !isHidden(name) && path.Ext(name) != ".md"
+}
+
+func (c *checkout) digestOf(selected func(name string) bool) string {
+	var texts []string
+	for _, name := range c.paths {
+		if selected(name) {
+			texts = append(texts, name, string(c.contents[name]))
+		}
+	}
+	return digest(texts...)
+}
+
+func digest(texts ...string) string {
+	sum := sha256.New()
+	for _, text := range texts {
+		fmt.Fprintf(sum, "%d %s", len(text), text)
+	}
+	return hex.EncodeToString(sum.Sum(nil)[:12])
+}
+
+// testedFolders returns the folders that have tests.
+func (c *checkout) testedFolders() []string {
+	all := slices.Sorted(maps.Keys(c.packages))
+	return slices.DeleteFunc(all, func(dir string) bool { return len(c.packages[dir].tests) == 0 })
+}
+
+// moduleOf returns the folder of the go.mod that a folder belongs to.
+func (c *checkout) moduleOf(dir string) string {
+	for dir != "." && c.contents[dir+"/go.mod"] == nil {
+		dir = path.Dir(dir)
+	}
+	return dir
+}
+
+// needsRaceDetector reports whether a package of the product, or one of its tests, starts goroutines.
+func (c *checkout) needsRaceDetector(dir string) bool {
+	return c.packages[dir].startsGoroutines && !isBelow(dir, e2eFolder)
+}
+
+// inputsOf returns a digest of all that a test's result depends on: the product, the test code that the test reaches, and
+// the scripts beside it. The manual and the test data count if that code names them.
+func (c *checkout) inputsOf(dir, test string) string {
+	texts := []string{c.filesBeside(dir)}
+	for _, d := range c.reachedBy(dir, test) {
+		texts = append(texts, d.code)
+	}
+	code := strings.Join(texts, "\n")
+	inputs := []string{runtime.Version(), c.product, string(c.contents[path.Join(c.moduleOf(dir), "go.mod")]), code}
+	if strings.Contains(code, "docs") || strings.Contains(code, ".md") {
+		inputs = append(inputs, c.manual)
+	}
+	if strings.Contains(code, "testdata") || strings.HasPrefix(test, "Fuzz") {
+		inputs = append(inputs, c.testdata)
+	}
+	return digest(inputs...)
+}
+
+// filesBeside returns the text of the scripts in a folder of process tests, and of the programs below it.
+func (c *checkout) filesBeside(dir string) string {
+	if !isBelow(dir, e2eFolder) {
+		return ""
+	}
+	var text strings.Builder
+	for _, name := range c.paths {
+		isOwnCode := path.Dir(name) == dir && path.Ext(name) == ".go"
+		if !isOwnCode && isBelow(name, dir) {
+			text.WriteString(name)
+			text.Write(c.contents[name])
+		}
+	}
+	return text.String()
+}

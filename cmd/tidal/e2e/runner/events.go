@@ -1,0 +1,108 @@
+package main
+
+import (
+	"cmp"
+	"encoding/json"
+	"maps"
+	"slices"
+	"strings"
+
+	"tidal/cmd/tidal/e2e/tier"
+)
+
+// event is one line of `go test -json`.
+type event struct {
+	Action, Package, Test, Output string
+	Elapsed                       float64 // seconds
+}
+
+type testID struct{ pkg, test string }
+
+// openTest is a top-level test or a package that has not ended.
+type openTest struct {
+	output strings.Builder
+	logged map[string]string // the first line of the last message, by subtest
+	paused bool              // it waits for its turn among the parallel tests
+	skip   outcome           // "" if nothing was skipped
+	reason string
+}
+
+// eventReader turns events into results.
+type eventReader struct {
+	report func(result)
+	open   map[testID]*openTest
+	other  strings.Builder // the compiler's messages, and lines that are no events
+}
+
+func (r *eventReader) read(line []byte) {
+	var e event
+	if json.Unmarshal(line, &e) != nil {
+		r.other.Write(line)
+		return
+	}
+	if e.Package == "" {
+		r.other.WriteString(e.Output)
+		return
+	}
+	top, _, isSubtest := strings.Cut(e.Test, "/")
+	id := testID{e.Package, top}
+	if e.Action == "start" || (e.Action == "run" && !isSubtest) {
+		r.open[id] = &openTest{logged: map[string]string{}}
+	}
+	t := r.open[id]
+	if t == nil { // output after a test's end, such as a panic, belongs to the package
+		t = r.open[testID{pkg: e.Package}]
+	}
+	if t == nil {
+		return
+	}
+	t.note(e, isSubtest)
+	if isSubtest || r.open[id] == nil {
+		return
+	}
+	switch e.Action {
+	case "pass", "skip":
+		r.end(id, cmp.Or(t.skip, passed), e.Elapsed)
+	case "fail":
+		if e.Test == "" {
+			r.failRunningTests(e.Package)
+		}
+		r.end(id, failed, e.Elapsed)
+	}
+}
+
+func (t *openTest) note(e event, isSubtest bool) {
+	switch e.Action {
+	case "output":
+		t.output.WriteString(e.Output)
+		if strings.HasPrefix(e.Output, "    ") && !strings.HasPrefix(e.Output, "     ") && strings.Contains(e.Output, ".go:") {
+			t.logged[e.Test] = strings.TrimSpace(e.Output)
+		}
+	case "pause", "cont":
+		t.paused = e.Action == "pause" && !isSubtest
+	case "skip":
+		if t.skip == skipped {
+			return
+		}
+		t.reason = t.logged[e.Test]
+		t.skip = skipped
+		if strings.Contains(t.reason, tier.TooLong) {
+			t.skip = tooLong
+		}
+	}
+}
+
+// failRunningTests blames a timeout or a crash on the tests that were running.
+func (r *eventReader) failRunningTests(pkg string) {
+	for _, id := range slices.Collect(maps.Keys(r.open)) {
+		if id.pkg == pkg && id.test != "" && !r.open[id].paused {
+			r.end(id, failed, 0)
+		}
+	}
+}
+
+func (r *eventReader) end(id testID, o outcome, seconds float64) {
+	t := r.open[id]
+	delete(r.open, id)
+	r.report(result{pkg: id.pkg, test: id.test, outcome: o, seconds: seconds, reason: t.reason, output: t.output.String()})
+}

@@ -1,0 +1,103 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"tidal/cmd/tidal/e2e/harness"
+	"tidal/cmd/tidal/e2e/tier"
+	"tidal/node/unstable/files"
+)
+
+const sampleTests = e2eFolder + "/load/load_test.go"
+
+// project is a small checkout with the subject load, which the real go command tests.
+type project struct {
+	t    *testing.T
+	root string
+}
+
+// newProject takes the source of the tests. They may call ran, which notes their run, and marked, which reads a switch.
+func newProject(t *testing.T, tests string) *project {
+	t.Helper()
+	tier.Bulky(t)
+	needGit(t)
+	p := &project{t: t, root: t.TempDir()}
+	if _, err := harness.Output(t.Context(), "git", "init", p.root); err != nil {
+		t.Fatal(err)
+	}
+	p.write("go.mod", "module tidal\ngo 1.26\n")
+	p.write(".gitignore", "/.verify\n*.mark\n")
+	p.write("node/node.go", "package node\n")
+	p.write(sampleTests, `package load
+		import ("os"; "testing")
+		func ran(t *testing.T) { os.WriteFile(t.Name()+".mark", nil, 0o600) }
+		func marked(name string) bool { _, err := os.Stat(name+".mark"); return err == nil }
+	`+tests)
+	return p
+}
+
+func needGit(t *testing.T) {
+	t.Helper()
+	if _, err := exec.LookPath("git"); err != nil {
+		t.Skip("needs git, which is not installed")
+	}
+}
+
+func (p *project) write(name, text string) {
+	p.t.Helper()
+	if err := files.Replace(filepath.Join(p.root, name), []byte(text), files.Private); err != nil {
+		p.t.Fatal(err)
+	}
+}
+
+func (p *project) mark(name string) { p.write(e2eFolder+"/load/"+name+".mark", "") }
+
+// hasRun reports whether a test has called ran since the last question.
+func (p *project) hasRun(test string) bool {
+	return os.Remove(filepath.Join(p.root, e2eFolder, "load", test+".mark")) == nil
+}
+
+func (p *project) checkout() *checkout {
+	p.t.Helper()
+	tree, err := readCheckout(p.t.Context(), p.root)
+	if err != nil {
+		p.t.Fatal(err)
+	}
+	return tree
+}
+
+// verification returns a release check that has only some parts.
+func (p *project) verification(names ...string) *verification {
+	return &verification{
+		root: p.root, tier: tier.Release, names: regexp.MustCompile(""), out: io.Discard,
+		parts:   slices.DeleteFunc(parts(tier.Release), func(x part) bool { return !slices.Contains(names, x.name) }),
+		prepare: func(context.Context, io.Writer) error { return nil },
+	}
+}
+
+// expect runs a check, and looks for phrases in its output and its error, with single spaces between the words.
+func (p *project) expect(v *verification, succeeds bool, phrases ...string) {
+	p.t.Helper()
+	var out strings.Builder
+	v.out = &out
+	err := v.run(p.t.Context())
+	expectOutput(p.t, out.String(), err, succeeds, phrases...)
+}
+
+func expectOutput(t *testing.T, output string, err error, succeeds bool, phrases ...string) {
+	t.Helper()
+	words := strings.Join(strings.Fields(fmt.Sprintln(output, err)), " ")
+	missing := slices.DeleteFunc(phrases, func(phrase string) bool { return strings.Contains(words, phrase) })
+	if (err == nil) != succeeds || len(missing) > 0 {
+		t.Fatalf("want success: %t; the output lacks %q:\n%s%v", succeeds, missing, output, err)
+	}
+}

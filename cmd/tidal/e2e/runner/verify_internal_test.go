@@ -1,0 +1,154 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"io"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+)
+
+func TestPassCountsUntilTheProductChanges(t *testing.T) {
+	p := newProject(t, `func TestA(t *testing.T) { ran(t); t.Log("figure: tier", os.Getenv("TIDAL_TEST")+os.Getenv("TIDAL_BIN"), "end") }`)
+	t.Setenv("TIDAL_BIN", "another")
+	v := p.verification("load")
+	p.expect(v, true, "load 1 0 0", "tier release end", "every check has passed")
+	p.hasRun("TestA")
+	p.expect(v, true, "load 1 0 0")
+	if p.hasRun("TestA") {
+		t.Error("the test ran again on the same code")
+	}
+	p.write("node/node.go", "package node\nconst x = 1\n")
+	p.expect(v, true, "load 1 0 0")
+	if !p.hasRun("TestA") {
+		t.Error("the test did not run on the new code")
+	}
+}
+
+func TestSkipIsNotRunUntilTheTestPasses(t *testing.T) {
+	p := newProject(t, `
+		func TestWhole(t *testing.T) { if !marked("root") { t.Skip("needs root") } }
+		func TestPart(t *testing.T) { t.Run("sub", TestWhole); t.Run("other", func(*testing.T) {}) }
+		func TestLong(t *testing.T) { if !marked("root") { t.Skip("too long for this run") } }`)
+	v := p.verification("load")
+	p.expect(v, false, "load 0 0 3", "needs root")
+	p.mark("root")
+	p.expect(v, true, "load 3 0 0")
+}
+
+func TestFailureOutlastsARepeatThatPasses(t *testing.T) {
+	p := newProject(t, `
+		func TestFlaky(t *testing.T) { if !marked("luck") { t.Error("no luck") } }
+		func TestGood(t *testing.T) {}`)
+	v := p.verification("load")
+	p.expect(v, false, "load 1 1 0", "no luck")
+	p.mark("luck")
+	p.expect(v, false, "load 1 1 0", "it is flaky")
+	p.write("node/fix.go", "package node\n")
+	p.expect(v, true, "load 2 0 0")
+}
+
+func TestBrokenPackageNeverPasses(t *testing.T) {
+	for name, tc := range map[string]struct{ tests, row, cause string }{
+		"crash": {`
+			func TestGood(t *testing.T) {}
+			func TestWaiting(t *testing.T) { t.Parallel() }
+			func TestCrash(t *testing.T) { go panic("boom"); select {} }
+			func TestLater(t *testing.T) {}`, "load 1 1 2", "boom"},
+		"failure after the tests": {`
+			func TestMain(m *testing.M) { m.Run(); println("a leak"); os.Exit(1) }
+			func TestA(t *testing.T) {}`, "load 0 1 0", "a leak"},
+		"exit before the tests": {`
+			func TestMain(m *testing.M) {}
+			func TestA(t *testing.T) {}`, "load 0 0 1", "1 did not run"},
+		"compiler error": {`func TestA(t *testing.T) { absent() }`, "load 0 0 1", "undefined: absent"},
+		"no tests":       {"", "", "the part load has no tests"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			p := newProject(t, tc.tests)
+			p.expect(p.verification("load"), false, tc.row, tc.cause)
+		})
+	}
+}
+
+// interrupter cancels a run when a test has passed.
+type interrupter context.CancelFunc
+
+func (cancel interrupter) Write(line []byte) (int, error) {
+	if bytes.HasPrefix(line, []byte(passed)) {
+		cancel()
+	}
+	return len(line), nil
+}
+
+func TestInterruptionLosesOnlyTheRunningTest(t *testing.T) {
+	p := newProject(t, `
+		func TestFirst(t *testing.T) { ran(t) }
+		func TestSecond(t *testing.T) { if !marked("again") { t.Fail() } }
+		func TestThird(t *testing.T) { if !marked("again") { select {} } }`)
+	v := p.verification("load")
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	v.out = interrupter(cancel)
+	if err := v.run(ctx); err == nil || !p.hasRun("TestFirst") {
+		t.Fatalf("the interrupted run: %v", err)
+	}
+	const recordFile = ".verify/release/load.jsonl"
+	text, err := os.ReadFile(filepath.Join(p.root, recordFile))
+	if err != nil {
+		t.Fatal(err)
+	}
+	p.write(recordFile, string(text)+"\n{\"torn")
+	p.mark("again")
+	p.expect(v, true, "2 of 3 checks to run", "load 3 0 0")
+	if p.hasRun("TestFirst") {
+		t.Error("the test that had passed ran again")
+	}
+}
+
+func TestPassDuringAChangeCountsForNeitherCode(t *testing.T) {
+	p := newProject(t, `func TestA(t *testing.T) { if !marked("calm") { os.WriteFile("../../../../node/node.go", []byte("package other"), 0o600) } }`)
+	v := p.verification("load")
+	p.expect(v, false, "load 0 0 1")
+	p.write("node/node.go", "package node\n")
+	p.mark("calm")
+	p.expect(v, true, "1 of 1 checks to run")
+}
+
+func TestSelectionIsJudgedAloneAndMustNotBeEmpty(t *testing.T) {
+	p := newProject(t, "func TestA(t *testing.T) {}\nfunc TestB(t *testing.T) { t.Fail() }")
+	v := p.verification("base", "load")
+	v.only = "load"
+	v.names = regexp.MustCompile("TestA")
+	p.expect(v, true, "base 0 0 4", "load 1 0 1", "a release needs all")
+	v.names = regexp.MustCompile("TestAbsent")
+	p.expect(v, false, "no check matches")
+	v.only = "loads"
+	p.expect(v, false, "the parts are base, load")
+}
+
+const testsOfEachOutcome = `
+	func TestGood(t *testing.T) {}
+	func TestBad(t *testing.T) { t.Error("wrong value") }
+	func TestLong(t *testing.T) { t.Skip("too long for this run") }
+	func TestLacking(t *testing.T) { t.Run("a", func(t *testing.T) { t.Skip("needs tmux") }); t.Run("b", TestLong) }`
+
+func TestBaseRunsTargetsAndLeavesLongTestsToTheirParts(t *testing.T) {
+	p := newProject(t, testsOfEachOutcome)
+	p.write("Makefile", "check:\n\tfalse\ndemo:\n\ttrue\n")
+	t.Setenv("MAKEFLAGS", "i")
+	p.expect(p.verification("base"), false, "base 2 2 1", "failed in base: make check")
+}
+
+func TestSummaryNamesFailuresAndSkips(t *testing.T) {
+	p := newProject(t, testsOfEachOutcome)
+	t.Setenv("GOFLAGS", "-skip=TestBad")
+	var out strings.Builder
+	err := summarize(t.Context(), &out, goTest{dir: p.root, args: []string{"./..."}})
+	expectOutput(t, out.String(), err, false, "wrong value", "needs tmux", "left 1 longer", "1 passed, 1 failed, 1 skipped")
+	err = summarize(t.Context(), io.Discard, goTest{dir: p.root, args: []string{"./node"}})
+	expectOutput(t, "", err, false, "no test has run")
+}
