@@ -116,15 +116,33 @@ func TestClientThatCompactsCannotFillTheDisk(t *testing.T) {
 	})
 }
 
+func (n *node) handOverTo(next *node) {
+	c := n.cluster
+	c.Helper()
+	c.await("the hand-over", func() bool { return n.tables.HandOver(c.Context(), table, next.id) == nil })
+	c.await(next.id+" owns the table", next.owns)
+}
+
 func TestNewOwnerKeepsTheSizeLimit(t *testing.T) {
 	withLimits(t, owner.Options{}, api.TableLimits{Size: sizeLimit}, func(c *testCluster, a *node) {
 		b := c.nodes["b"]
 		a.fillUp(1, newKey)
-		c.await("the hand-over", func() bool { return a.tables.HandOver(c.Context(), table, "b") == nil })
-		c.await("b owns the table", b.owns)
+		a.handOverTo(b)
 		if taken := b.fillUp(1, oneKey); taken != 0 {
 			t.Errorf("the new owner has taken %d bytes", taken)
 		}
+	})
+}
+
+func TestReturningOwnerCountsTheSizeAgain(t *testing.T) {
+	withLimits(t, owner.Options{}, api.TableLimits{Size: sizeLimit}, func(c *testCluster, a *node) {
+		b := c.nodes["b"]
+		put := txnOf(putOp("k", "v", 0))
+		a.must(api.OpTxn, put) // the first write has the empty table counted
+		a.handOverTo(b)
+		b.fillUp(1, newKey)
+		b.handOverTo(a)
+		c.code("a put at the first owner", a.try(api.OpTxn, put), api.CodeTableFull)
 	})
 }
 
@@ -179,6 +197,22 @@ func TestRatesCountRequestsBytesAndVisitedRows(t *testing.T) {
 			if got := a.served(tt.op, tt.value); got < tt.least || got > tt.most {
 				t.Errorf("%s: %d in 10 s, want %d to %d", tt.name, got, tt.least, tt.most)
 			}
+		}
+	})
+}
+
+// A refusal says that the request had no effect, so the client would make the write a second time.
+func TestRepeatOfAnAppliedWritePassesAnEmptyBucket(t *testing.T) {
+	withLimits(t, owner.Options{}, api.TableLimits{Writes: 1}, func(c *testCluster, a *node) {
+		put := txnOf(putOp("k", "v", 0))
+		write := a.newRequest(api.OpTxn, put)
+		first, err := a.call(write)
+		c.check(err)
+		c.code("a new write", a.try(api.OpTxn, put), api.CodeTooMany)
+		repeat, err := a.call(write)
+		c.check(err)
+		if repeat.Revision != first.Revision {
+			c.Errorf("the repeat has revision %d, want %d", repeat.Revision, first.Revision)
 		}
 	})
 }
