@@ -200,6 +200,25 @@ func TestQuestionOfALearnerConfirmsNoLeader(t *testing.T) {
 	})
 }
 
+// The leader and one new voter are a majority of the new voters, but not of the outgoing ones.
+func TestQuestionInAJointConfigurationConfirmsNoLeader(t *testing.T) {
+	f := newTestCluster(t, 1)
+	lead := f.elect(1)
+	f.enterJoint(lead)
+	outgoing := map[string]bool{"n2": true, "n3": true}
+	f.drop = func(from, to string, _ raftwire.RaftMessage) bool { return outgoing[from] != outgoing[to] }
+	f.settle()
+
+	newVoter := f.nodes[3]
+	r := newVoter.readAsFollower()
+	f.settle()
+	f.open("the read without the outgoing voters", r)
+
+	f.drop = nil
+	f.tick()
+	f.checkRead(r)
+}
+
 func TestAnnouncementCommitsNoEntryOfAnEarlierLeader(t *testing.T) {
 	requireSafeUnless(t, rafthost.AnnouncedAnyTerm, func(f *testCluster, old *node) bool {
 		f.isolate(old.id)

@@ -202,11 +202,10 @@ func TestJointConfigurationIsLeftWithoutWrites(t *testing.T) {
 	}
 }
 
-// This test kills the outgoing voters of a joint configuration. A majority of only the new voters
-// is no quorum, so the leader parks proposals.
-func TestJointConfigurationNeedsBothMajorities(t *testing.T) {
-	f := newTestCluster(t, 1)
-	lead := f.elect(1)
+// enterJoint begins to replace the voters on n2 and n3 by two on new nodes. It returns as soon as the leader has applied
+// the joint configuration.
+func (f *testCluster) enterJoint(lead *node) {
+	f.Helper()
 	nodes := lead.options(1).Nodes
 	for _, id := range []uint64{98, 99} {
 		nodes[id] = f.join(id).id
@@ -226,6 +225,14 @@ func TestJointConfigurationNeedsBothMajorities(t *testing.T) {
 		return p.Conf.Joint
 	}
 	f.until("the configuration is joint", joint)
+}
+
+// This test kills the outgoing voters of a joint configuration. A majority of only the new voters
+// is no quorum, so the leader parks proposals.
+func TestJointConfigurationNeedsBothMajorities(t *testing.T) {
+	f := newTestCluster(t, 1)
+	lead := f.elect(1)
+	f.enterJoint(lead)
 	f.isolate(lead.id) // the exit entry is not replicated
 	for _, id := range []string{"n2", "n3"} {
 		lead.stepper.Dead(id)
