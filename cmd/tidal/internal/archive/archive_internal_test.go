@@ -232,6 +232,73 @@ func TestAnotherRunMakesUpForADamagedOne(t *testing.T) {
 	}
 }
 
+func TestDamagedEndDoesNotGiveWayToAnEarlierEnd(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	s.create("h", "1h")
+	s.put("h", "k", "old")
+	earlier := s.begin()
+	s.now() // the runs must not end in the same millisecond
+	s.put("h", "k", "new")
+	later := s.begin()
+	s.expect(Target{}, "h: k=new")
+
+	s.check(os.Remove(filepath.Join(s.dir, later.path, "base-000001.age")))
+	snapshot, err := s.prepare(Target{})
+	if err == nil {
+		t.Fatalf("the archive's end is restored as %q", s.describe(snapshot))
+	}
+	unreachable, damaged := errors.AsType[*UnreachableError](err)
+	if !damaged || !unreachable.Last.Equal(earlier.last.time) {
+		t.Fatalf("got %#v, want damage that names the moment %s", err, earlier.last.time)
+	}
+	s.expect(Target{Time: unreachable.Last}, "h: k=old")
+}
+
+func TestRevisionThatSpansPagesIsRestoredWhole(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	s.create("h", "1h")
+	r := s.begin()
+	fillsAPage := []byte(strings.Repeat("v", api.MaxValue))
+	_, err := s.cl.Batch(t.Context(), "h", []api.Change{{Key: "a", Value: fillsAPage}, {Key: "b"}}, client.BatchOptions{})
+	s.check(err)
+	page, err := s.cl.Log(t.Context(), "h", client.LogOptions{})
+	s.check(err)
+	if len(page.Revisions) != 1 || len(page.Revisions[0].Changes) != 1 {
+		t.Fatal("the first page does not end within the revision")
+	}
+
+	s.step(r)
+	snapshot, err := s.prepare(Target{})
+	s.check(err)
+	if snapshot.Rows["h"] != 2 || len(snapshot.Stale) > 0 {
+		t.Errorf("%d of 2 rows are restored, and the stale tables are %v", snapshot.Rows["h"], snapshot.Stale)
+	}
+}
+
+// storeIdleSegment stores the segment of a round whose hints say that no table has moved.
+func (s *site) storeIdleSegment(r *run, at time.Time) {
+	s.Helper()
+	name := segmentName{number: r.last.number + 1, time: at.UTC(), extension: r.last.extension}
+	w, err := newSegmentWriter(header{Run: r.name, Number: name.number, Time: name.time, Previous: r.previous}, s.archiver.o.Recipients)
+	s.check(err)
+	s.check(r.finishSegment(s.Context(), name, w))
+}
+
+func TestWriteThatAStaleHintDelayedIsRestored(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	s.create("h", "1h")
+	r := s.begin()
+	s.put("h", "k", "before")
+	moment := s.now()
+	s.put("h", "k", "after")
+	s.storeIdleSegment(r, moment.Add(hintAge))
+	s.step(r)
+	s.expect(Target{Time: moment}, "h: k=before")
+}
+
 // flakyStore loses the answers to its puts, or the puts themselves.
 type flakyStore struct {
 	bucket.Store
