@@ -11,9 +11,16 @@ import (
 	"tidal/node/client"
 )
 
+// Client is the part of *client.Client that a revert uses.
+type Client interface {
+	Rows(ctx context.Context, table string, o client.ScanOptions) iter.Seq2[api.Row, error]
+	Lease(ctx context.Context, table string, id api.LeaseID) (api.TableLease, error)
+	Txn(ctx context.Context, table string, t api.Txn, o client.BatchOptions) (api.TxnResult, error)
+}
+
 // Revert describes the rows that go back to an earlier version.
 type Revert struct {
-	Client      *client.Client
+	Client      Client
 	Table       string
 	Key, Prefix string      // at most one is set
 	To, From    api.Version // the earlier version, and the one that the user sees

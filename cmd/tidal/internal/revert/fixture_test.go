@@ -1,0 +1,154 @@
+//go:build unix
+
+package revert_test
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"net"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"tidal/cmd/tidal/internal/revert"
+	"tidal/node"
+	"tidal/node/api"
+	"tidal/node/client"
+	"tidal/node/config"
+)
+
+const table = "h"
+
+// fixture is a real node with one history table. Its disk and its network are in memory.
+type fixture struct {
+	*testing.T
+
+	cl *client.Client
+}
+
+// withTable runs a test in virtual time.
+func withTable(t *testing.T, test func(f *fixture)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		f := &fixture{T: t}
+		f.startNode()
+		_, _, err := f.cl.PutTable(t.Context(), table, api.TableSettings{History: "1h"})
+		f.check(err)
+		test(f)
+	})
+}
+
+func (f *fixture) startNode() {
+	p := newPort("127.0.0.1", 1)
+	url := p.url()
+	c := config.Default()
+	c.Node.ID = "a"
+	c.Node.Data = f.TempDir()
+	c.Node.Listen = p.address.String()
+	c.Node.Advertise = url
+	c.Node.DrainDelay = "0s"
+	c.Disk = config.Disk{Ballast: "1MiB", Reserve: "16MiB", Cache: "8MiB"}
+	c.Cluster.Name = "test"
+	c.Cluster.Members = map[string]string{"a": url}
+	o := node.Options{
+		Config: c, Version: "test", Log: slog.New(slog.DiscardHandler), Disk: vfs.NewMem(),
+		Listen: func(context.Context, string, string) (net.Listener, error) { return p, nil },
+		Dial:   p.dial,
+	}
+	var running sync.WaitGroup
+	running.Go(func() {
+		if err := node.Run(context.WithoutCancel(f.Context()), f.Context().Done(), o); err != nil {
+			f.Errorf("the node: %v", err)
+		}
+	})
+	f.Cleanup(running.Wait)
+
+	var err error
+	f.cl, err = client.New(client.Options{Endpoints: []string{url}, Dial: o.Dial})
+	f.check(err)
+	f.Cleanup(f.cl.Close)
+}
+
+func (f *fixture) check(err error) {
+	f.Helper()
+	if err != nil {
+		f.Fatal(err)
+	}
+}
+
+func (f *fixture) put(key, value string, lease api.LeaseID) {
+	f.Helper()
+	_, err := f.cl.Put(f.Context(), table, key, []byte(value), client.WriteOptions{Lease: lease})
+	f.check(err)
+}
+
+func (f *fixture) remove(key string) {
+	f.Helper()
+	f.check(f.cl.Delete(f.Context(), table, key, client.WriteOptions{}))
+}
+
+func (f *fixture) newLease() api.LeaseID {
+	f.Helper()
+	lease, err := f.cl.GrantLease(f.Context(), table, time.Hour)
+	f.check(err)
+	return lease.ID
+}
+
+func (f *fixture) revoke(lease api.LeaseID) {
+	f.Helper()
+	f.check(f.cl.RevokeLease(f.Context(), table, lease))
+}
+
+func (f *fixture) version() api.Version {
+	f.Helper()
+	v, err := f.cl.CurrentVersion(f.Context(), table)
+	f.check(err)
+	return v
+}
+
+// revertTo returns a revert of the whole table from its present version.
+func (f *fixture) revertTo(earlier api.Version) *revert.Revert {
+	f.Helper()
+	return &revert.Revert{Client: f.cl, Table: table, To: earlier, From: f.version()}
+}
+
+func ignoreProgress(int64) {}
+
+func (f *fixture) write(r *revert.Revert) revert.Result {
+	f.Helper()
+	done, err := r.Write(f.Context(), ignoreProgress)
+	f.check(err)
+	return done
+}
+
+// expectRows checks all rows of the table, each as KEY=VALUE.
+func (f *fixture) expectRows(want ...string) {
+	f.Helper()
+	var got []string
+	for row, err := range f.cl.Rows(f.Context(), table, client.ScanOptions{}) {
+		f.check(err)
+		got = append(got, fmt.Sprintf("%s=%s", row.Key, row.Value))
+	}
+	if !slices.Equal(got, want) {
+		f.Errorf("the rows are %q, want %q", got, want)
+	}
+}
+
+// expectDifferences checks the differences, each as KEY or, if it is skipped, as KEY: REASON.
+func (f *fixture) expectDifferences(r *revert.Revert, want ...string) {
+	f.Helper()
+	var got []string
+	for d, err := range r.Differences(f.Context()) {
+		f.check(err)
+		got = append(got, strings.TrimSuffix(d.Key+": "+d.Skipped, ": "))
+	}
+	if !slices.Equal(got, want) {
+		f.Errorf("the differences are %q, want %q", got, want)
+	}
+}
