@@ -1,0 +1,197 @@
+//go:build unix
+
+package proxy_test
+
+import (
+	"bytes"
+	"context"
+	"io"
+	"log/slog"
+	"net"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+
+	"tidal/node"
+	"tidal/node/api"
+	"tidal/node/client"
+	"tidal/node/config"
+	"tidal/node/proxy"
+)
+
+const (
+	table = api.DefaultEtcdTable
+	// slowKey marks the requests that the network holds up between the proxy and the node.
+	slowKey = "slow-key"
+)
+
+// fixture is a proxy in front of a real node with one history table.
+type fixture struct {
+	*testing.T
+
+	nodePort, proxyPort *port
+	direct              *client.Client   // of the node
+	rows                *client.Client   // of the proxy; it never retries
+	etcd                *grpc.ClientConn // to the proxy
+	stopProxy           func()
+	readyCalls          atomic.Int64
+
+	// Faults between the proxy and the node:
+	down          atomic.Bool   // nothing reaches the node
+	answersToLose atomic.Int64  // of the next writes
+	held          atomic.Int64  // requests for slowKey that the proxy has sent
+	release       chan struct{} // closed to let them reach the node
+}
+
+// withProxy runs a test in virtual time.
+func withProxy(t *testing.T, test func(f *fixture)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		f := &fixture{T: t, nodePort: newPort("127.0.0.1", 1), proxyPort: newPort("127.0.0.1", 2), release: make(chan struct{})}
+		f.startNode()
+		f.create(table)
+		f.startProxy()
+		test(f)
+	})
+}
+
+func (f *fixture) startNode() {
+	c := config.Default()
+	c.Node.ID = "a"
+	c.Node.Data = f.TempDir()
+	c.Node.Listen = f.nodePort.address.String()
+	c.Node.Advertise = f.nodePort.url()
+	c.Node.DrainDelay = "0s"
+	c.Disk = config.Disk{Ballast: "1MiB", Reserve: "16MiB", Cache: "8MiB"}
+	c.Cluster.Name = "test"
+	c.Cluster.Members = map[string]string{"a": f.nodePort.url()}
+	o := node.Options{
+		Config: c, Version: "test", Log: slog.New(slog.DiscardHandler), Disk: vfs.NewMem(), Dial: f.nodePort.dial,
+		Listen: func(context.Context, string, string) (net.Listener, error) { return f.nodePort, nil },
+	}
+	f.start(func(ctx context.Context) error { return node.Run(context.WithoutCancel(ctx), ctx.Done(), o) })
+	f.direct = f.newClient(client.Options{Endpoints: []string{f.nodePort.url()}, Dial: f.nodePort.dial})
+}
+
+func (f *fixture) proxyOptions(l net.Listener) proxy.Options {
+	return proxy.Options{
+		Listener: l, Cluster: client.Options{Endpoints: []string{f.nodePort.url()}, Dial: f.dialWithFaults},
+		Progress: time.Second, Ready: func() { f.readyCalls.Add(1) }, Log: slog.New(slog.DiscardHandler),
+	}
+}
+
+func (f *fixture) startProxy() {
+	f.stopProxy = f.start(func(ctx context.Context) error { return proxy.Run(ctx, f.proxyOptions(f.proxyPort)) })
+	f.rows = f.newClient(client.Options{Endpoints: []string{f.proxyPort.url()}, Dial: f.proxyPort.dial, Once: true})
+	var err error
+	f.etcd, err = grpc.NewClient("passthrough:///"+f.proxyPort.address.String(),
+		grpc.WithTransportCredentials(insecure.NewCredentials()),
+		grpc.WithContextDialer(func(ctx context.Context, address string) (net.Conn, error) {
+			return f.proxyPort.dial(ctx, "tcp", address)
+		}))
+	f.check(err)
+	f.Cleanup(func() { f.etcd.Close() })
+	f.awaitHealth("ok")
+}
+
+// start runs a server until stop is called or the test ends. Servers stop in the reverse order of their starts.
+func (f *fixture) start(run func(context.Context) error) (stop func()) {
+	ctx, cancel := context.WithCancel(context.WithoutCancel(f.Context()))
+	var running sync.WaitGroup
+	running.Go(func() {
+		if err := run(ctx); err != nil {
+			f.Error(err)
+		}
+	})
+	f.Cleanup(running.Wait)
+	f.Cleanup(cancel)
+	return cancel
+}
+
+func (f *fixture) newClient(o client.Options) *client.Client {
+	c, err := client.New(o)
+	f.check(err)
+	f.Cleanup(c.Close)
+	return c
+}
+
+func (f *fixture) check(err error) {
+	f.Helper()
+	if err != nil {
+		f.Fatal(err)
+	}
+}
+
+func (f *fixture) create(name string) {
+	f.Helper()
+	_, _, err := f.direct.PutTable(f.Context(), name, api.TableSettings{History: "1h"})
+	f.check(err)
+}
+
+// awaitHealth waits until the proxy reports a status.
+func (f *fixture) awaitHealth(want string) {
+	f.Helper()
+	deadline := time.Now().Add(30 * time.Second)
+	for {
+		health, err := f.rows.Health(f.Context(), f.proxyPort.url())
+		if health.Status == want {
+			return
+		}
+		if time.Now().After(deadline) {
+			f.Fatalf("the proxy's health is %+v, %v; want %s", health, err, want)
+		}
+		<-time.After(100 * time.Millisecond)
+	}
+}
+
+func (f *fixture) dialWithFaults(ctx context.Context, network, address string) (net.Conn, error) {
+	if f.down.Load() {
+		return nil, &net.OpError{Op: "dial", Net: network, Err: syscall.ECONNREFUSED}
+	}
+	c, err := f.nodePort.dial(ctx, network, address)
+	if err != nil {
+		return nil, err
+	}
+	return &faultyConn{Conn: c, f: f}, nil
+}
+
+// faultyConn is a connection from the proxy to the node, with the faults of its fixture.
+type faultyConn struct {
+	net.Conn
+
+	f           *fixture
+	losesAnswer atomic.Bool
+}
+
+func (c *faultyConn) Write(b []byte) (int, error) {
+	if c.f.down.Load() {
+		return 0, io.ErrClosedPipe
+	}
+	if bytes.Contains(b, []byte(api.HeaderIdempotency)) && c.f.answersToLose.Load() > 0 {
+		c.f.answersToLose.Add(-1)
+		c.losesAnswer.Store(true)
+	}
+	if bytes.Contains(b, []byte(slowKey)) {
+		c.f.held.Add(1)
+		select {
+		case <-c.f.release:
+		case <-c.f.Context().Done():
+		}
+	}
+	return c.Conn.Write(b)
+}
+
+func (c *faultyConn) Read(b []byte) (int, error) {
+	n, err := c.Conn.Read(b)
+	if c.losesAnswer.Load() {
+		return 0, io.ErrUnexpectedEOF
+	}
+	return n, err
+}
