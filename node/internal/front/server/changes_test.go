@@ -78,6 +78,9 @@ func (p *polledTable) Do(ctx context.Context, req *api.Request) (*api.Response, 
 	return nil, err
 }
 
+// watchDeadline is the virtual time after which a test stops reading a watch.
+const watchDeadline = 5 * time.Minute
+
 // watchFixture is a server over TLS whose table t is a polledTable.
 type watchFixture struct {
 	*fixture
@@ -106,6 +109,8 @@ func newWatchFixture(t *testing.T) *watchFixture {
 	g.open = func(query string, headers ...string) *http.Response {
 		t.Helper()
 		raw, _ := dial()
+		// A watch that fails to end sends progress for ever, so synctest would find no deadlock.
+		raw.SetReadDeadline(time.Now().Add(watchDeadline))
 		c := tls.Client(raw, &tls.Config{InsecureSkipVerify: true, Certificates: []tls.Certificate{shortLivedCert(t, time.Minute)}})
 		fmt.Fprintf(c, "GET /v1/tables/t/changes?%s HTTP/1.1\r\nHost: a\r\n%s\r\n", query, strings.Join(append(headers, ""), "\r\n"))
 		resp, err := http.ReadResponse(bufio.NewReader(c), nil)
