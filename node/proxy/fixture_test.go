@@ -15,14 +15,12 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2/vfs"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
-	"tidal/node"
+	"tidal/cmd/tidal/e2e/inmemory"
 	"tidal/node/api"
 	"tidal/node/client"
-	"tidal/node/config"
 	"tidal/node/proxy"
 )
 
@@ -36,7 +34,7 @@ const (
 type fixture struct {
 	*testing.T
 
-	nodePort, proxyPort *port
+	nodePort, proxyPort *inmemory.Port
 	direct              *client.Client   // of the node
 	rows                *client.Client   // of the proxy; it never retries
 	etcd                *grpc.ClientConn // to the proxy
@@ -54,7 +52,7 @@ type fixture struct {
 func withProxy(t *testing.T, test func(f *fixture)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		f := &fixture{T: t, nodePort: newPort("127.0.0.1", 1), proxyPort: newPort("127.0.0.1", 2), release: make(chan struct{})}
+		f := &fixture{T: t, proxyPort: inmemory.NewPort("127.0.0.1", 2), release: make(chan struct{})}
 		f.startNode()
 		f.create(table)
 		f.startProxy()
@@ -63,38 +61,25 @@ func withProxy(t *testing.T, test func(f *fixture)) {
 }
 
 func (f *fixture) startNode() {
-	c := config.Default()
-	c.Node.ID = "a"
-	c.Node.Data = f.TempDir()
-	c.Node.Listen = f.nodePort.address.String()
-	c.Node.Advertise = f.nodePort.url()
-	c.Node.DrainDelay = "0s"
-	c.Disk = config.Disk{Ballast: "1MiB", Reserve: "16MiB", Cache: "8MiB"}
-	c.Cluster.Name = "test"
-	c.Cluster.Members = map[string]string{"a": f.nodePort.url()}
-	o := node.Options{
-		Config: c, Version: "test", Log: slog.New(slog.DiscardHandler), Disk: vfs.NewMem(), Dial: f.nodePort.dial,
-		Listen: func(context.Context, string, string) (net.Listener, error) { return f.nodePort, nil },
-	}
-	f.start(func(ctx context.Context) error { return node.Run(context.WithoutCancel(ctx), ctx.Done(), o) })
-	f.direct = f.newClient(client.Options{Endpoints: []string{f.nodePort.url()}, Dial: f.nodePort.dial})
+	f.nodePort = inmemory.StartNode(f.T)
+	f.direct = f.newClient(client.Options{Endpoints: []string{f.nodePort.URL()}, Dial: f.nodePort.Dial})
 }
 
 func (f *fixture) proxyOptions(l net.Listener) proxy.Options {
 	return proxy.Options{
-		Listener: l, Cluster: client.Options{Endpoints: []string{f.nodePort.url()}, Dial: f.dialWithFaults},
+		Listener: l, Cluster: client.Options{Endpoints: []string{f.nodePort.URL()}, Dial: f.dialWithFaults},
 		Progress: time.Second, Ready: func() { f.readyCalls.Add(1) }, Log: slog.New(slog.DiscardHandler),
 	}
 }
 
 func (f *fixture) startProxy() {
 	f.stopProxy = f.start(func(ctx context.Context) error { return proxy.Run(ctx, f.proxyOptions(f.proxyPort)) })
-	f.rows = f.newClient(client.Options{Endpoints: []string{f.proxyPort.url()}, Dial: f.proxyPort.dial, Once: true})
+	f.rows = f.newClient(client.Options{Endpoints: []string{f.proxyPort.URL()}, Dial: f.proxyPort.Dial, Once: true})
 	var err error
-	f.etcd, err = grpc.NewClient("passthrough:///"+f.proxyPort.address.String(),
+	f.etcd, err = grpc.NewClient("passthrough:///"+f.proxyPort.Addr().String(),
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithContextDialer(func(ctx context.Context, address string) (net.Conn, error) {
-			return f.proxyPort.dial(ctx, "tcp", address)
+			return f.proxyPort.Dial(ctx, "tcp", address)
 		}))
 	f.check(err)
 	f.Cleanup(func() { f.etcd.Close() })
@@ -140,7 +125,7 @@ func (f *fixture) awaitHealth(want string) {
 	f.Helper()
 	deadline := time.Now().Add(30 * time.Second)
 	for {
-		health, err := f.rows.Health(f.Context(), f.proxyPort.url())
+		health, err := f.rows.Health(f.Context(), f.proxyPort.URL())
 		if health.Status == want {
 			return
 		}
@@ -155,7 +140,7 @@ func (f *fixture) dialWithFaults(ctx context.Context, network, address string) (
 	if f.down.Load() {
 		return nil, &net.OpError{Op: "dial", Net: network, Err: syscall.ECONNREFUSED}
 	}
-	c, err := f.nodePort.dial(ctx, network, address)
+	c, err := f.nodePort.Dial(ctx, network, address)
 	if err != nil {
 		return nil, err
 	}

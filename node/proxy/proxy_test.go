@@ -14,6 +14,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"golang.org/x/sync/errgroup"
 
+	"tidal/cmd/tidal/e2e/inmemory"
 	"tidal/node/api"
 	"tidal/node/client"
 	"tidal/node/proxy"
@@ -194,7 +195,7 @@ func TestListenerThatOtherMachinesCouldReachIsRefused(t *testing.T) {
 		ctx, cancel := context.WithTimeout(f.Context(), time.Second)
 		defer cancel()
 		for _, ip := range []string{"0.0.0.0", "::", "192.0.2.1"} {
-			err := proxy.Run(ctx, f.proxyOptions(newPort(ip, 3)))
+			err := proxy.Run(ctx, f.proxyOptions(inmemory.NewPort(ip, 3)))
 			if err == nil || !strings.Contains(err.Error(), "neither a loopback address") {
 				f.Errorf("a proxy on %s: %v", ip, err)
 			}

@@ -3,24 +3,17 @@
 package revert_test
 
 import (
-	"context"
 	"fmt"
-	"log/slog"
-	"net"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2/vfs"
-
+	"tidal/cmd/tidal/e2e/inmemory"
 	"tidal/cmd/tidal/internal/revert"
-	"tidal/node"
 	"tidal/node/api"
 	"tidal/node/client"
-	"tidal/node/config"
 )
 
 const table = "h"
@@ -45,32 +38,9 @@ func withTable(t *testing.T, test func(f *fixture)) {
 }
 
 func (f *fixture) startNode() {
-	p := newPort("127.0.0.1", 1)
-	url := p.url()
-	c := config.Default()
-	c.Node.ID = "a"
-	c.Node.Data = f.TempDir()
-	c.Node.Listen = p.address.String()
-	c.Node.Advertise = url
-	c.Node.DrainDelay = "0s"
-	c.Disk = config.Disk{Ballast: "1MiB", Reserve: "16MiB", Cache: "8MiB"}
-	c.Cluster.Name = "test"
-	c.Cluster.Members = map[string]string{"a": url}
-	o := node.Options{
-		Config: c, Version: "test", Log: slog.New(slog.DiscardHandler), Disk: vfs.NewMem(),
-		Listen: func(context.Context, string, string) (net.Listener, error) { return p, nil },
-		Dial:   p.dial,
-	}
-	var running sync.WaitGroup
-	running.Go(func() {
-		if err := node.Run(context.WithoutCancel(f.Context()), f.Context().Done(), o); err != nil {
-			f.Errorf("the node: %v", err)
-		}
-	})
-	f.Cleanup(running.Wait)
-
+	port := inmemory.StartNode(f.T)
 	var err error
-	f.cl, err = client.New(client.Options{Endpoints: []string{url}, Dial: o.Dial})
+	f.cl, err = client.New(client.Options{Endpoints: []string{port.URL()}, Dial: port.Dial})
 	f.check(err)
 	f.Cleanup(f.cl.Close)
 }
