@@ -202,7 +202,7 @@ groups:
         for: 10m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.job }} has not stored the writes of all tables for over 15 minutes"
+          summary: "{{ $labels.job }} has not stored the writes of all history tables for over 15 minutes"
           description: "Read the log of `tidal backup run`. `tidal backup status` shows how far the archive reaches."
 
       - alert: TidalArchiveGap

@@ -46,7 +46,7 @@ type Options struct {
 
 // Health is the progress of an Archiver. A time is zero until that step has first succeeded.
 type Health struct {
-	Stored       time.Time // up to which the bucket has the writes of all tables
+	Stored       time.Time // up to which the bucket has the writes of all history tables
 	Base         time.Time // at which the last base began
 	TablesBehind int
 	Gaps         int64 // times at which a table's changes were compacted before they were stored

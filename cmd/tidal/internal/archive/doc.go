@@ -1,4 +1,4 @@
-// Package archive copies a cluster into a bucket continuously, and reads the cluster of any moment back from there.
+// Package archive copies a cluster into a bucket continuously, and reads its history tables of any moment back from there.
 // docs/operate/backup.md specifies the format, and DESIGN.md has the reasons.
 //
 // An archive consists of runs. A run has a base, which is an ordinary backup, and then segments with the changes of the

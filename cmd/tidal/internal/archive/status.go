@@ -11,7 +11,7 @@ import (
 // Status describes an archive as far as that is possible without its key.
 type Status struct {
 	Cluster string `json:"cluster,omitempty"`
-	// Stored is the time up to which the archive has the writes of all tables. It is absent before the first such segment.
+	// Stored is the time up to which the archive has the writes of all history tables. It is absent before the first such segment.
 	Stored  time.Time   `json:"stored,omitzero"`
 	Periods []Period    `json:"periods"` // that can be restored, oldest first
 	Runs    []RunStatus `json:"runs"`

@@ -29,9 +29,9 @@ func (a *app) backupRestoreCommand() *cli.Command {
 			"A history table is closed to clients until it is complete. Its rows keep their revisions, and it opens at one that\n" +
 			"it never had. Unless --table or --as is given, clients without grants get those of the backup.\n\n" +
 			"An archive is s3://BUCKET/PREFIX or a directory. It is restored up to its end, or up to --to. A version or a revision\n" +
-			"needs --table.\n\n" + shell.MomentsText,
+			"needs --table. A table without history, the default kind, comes back as of the last full backup before that moment.\n\n" + shell.MomentsText,
 		Flags: append(slices.Concat(shell.ConnectFlags(), readFlags()), shell.OutputFlag(),
-			&cli.StringFlag{Name: "to", Usage: "restore an archive as the cluster was at this `MOMENT`", DefaultText: "the archive's end"},
+			&cli.StringFlag{Name: "to", Usage: "restore an archive's history tables as they were at this `MOMENT`", DefaultText: "the archive's end"},
 			&cli.StringSliceFlag{Name: "table", Usage: "restore only the table `NAME` (may be repeated)"},
 			&cli.StringSliceFlag{Name: "exclude", Usage: "leave the table `NAME` out (may be repeated)"},
 			&cli.StringFlag{Name: "as", Usage: "restore a single table under another `NAME`"},

@@ -21,7 +21,8 @@ func (a *app) backupRunCommand() *cli.Command {
 		Usage:     "copy a cluster into an archive, continuously",
 		UsageText: "tidal backup run ARCHIVE --recipient KEY [--keep DURATION] [--dir DIR]",
 		Description: "ARCHIVE is s3://BUCKET/PREFIX or a directory. The command stores a full backup each day, and the changes of the history\n" +
-			"tables every 10 s, so that `tidal backup restore --to` can go back to any moment. It needs the role reader.\n" +
+			"tables every 10 s, so that `tidal backup restore --to` can take those back to any moment. A table without history,\n" +
+			"the default kind, comes back as of the last full backup. The command needs the role reader.\n" +
 			"It runs until it is stopped, or until another cluster answers at the endpoints: then the exit code is 7.\n\n" +
 			"With --dir it uses the certificate in DIR instead of a context, and renews one that `tidal certs enrol` has put there.",
 		Flags: append(slices.Concat(shell.ConnectFlags(), bucketFlags()), recipientFlag(), shell.FolderFlag(),

@@ -24,7 +24,7 @@ func (a *app) backupStatusCommand() *cli.Command {
 		Description: "Lists the runs of an archive and the periods that can be restored. It needs neither the cluster nor the private key.\n" +
 			"The exit code is 10 if an object is missing, or if the last stored segment is older than --max-age.",
 		Flags: append(bucketFlags(), shell.OutputFlag(),
-			&cli.StringFlag{Name: "max-age", Usage: "fail if the archive lacks writes that are older than `DURATION`, as 5m"}),
+			&cli.StringFlag{Name: "max-age", Usage: "fail if the archive lacks writes of history tables that are older than `DURATION`, as 5m"}),
 		Action: a.backupStatus,
 	}
 }
