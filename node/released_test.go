@@ -12,20 +12,24 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"tidal/node/config"
 )
 
-// releasedStatus is the last status of a released cluster: TestReleasedDataIsRecorded of cmd/tidal/e2e/process writes
+// releasedStatus is the last status of a released cluster: TestReleasedDataIsRecorded of cmd/tidal/e2e/restart writes
 // it.
 type releasedStatus struct {
 	Answers map[string]any    // by path
 	Ranges  map[string]any    // answers of etcd's gateway, by request
 	Again   map[string]string // ETags of writes by path, with the path as Idempotency-Key and value
 	Removed []string          // former members, whose directories are in the archive too
+	Zones   map[string]string // of the members
 }
 
 // This test starts nodes on data that each release has left, of nodes that were
 // stopped and of some that were killed, which all had other addresses. They have every row, past revision, lease,
-// grant, table, roll and revoked certificate, know which writes were done, and take others. Removed nodes stay out.
+// time stamp, limit, preferred zone, default, grant, table, roll and revoked certificate, know which writes were done, and take others.
+// Removed nodes stay out.
 func TestReleasedDataStillOpens(t *testing.T) {
 	t.Parallel()
 	archives, err := filepath.Glob("../cmd/tidal/testdata/released/*/cluster-*.zip")
@@ -50,7 +54,7 @@ func TestReleasedDataStillOpens(t *testing.T) {
 			}
 			c.secure()
 			for _, id := range members {
-				c.start(id)
+				c.startWith(id, func(cfg *config.Config) { cfg.Node.Zone = left.Zones[id] })
 			}
 			for _, id := range members {
 				c.ready(id)

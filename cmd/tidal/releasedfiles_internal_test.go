@@ -17,12 +17,12 @@ import (
 
 // This test works with the files that commands of each release have left with an
 // operator: contexts, a saved plan, journals of rolls, and certificates whose authority is
-// being rotated. TestReleasedDataIsRecorded of e2e/process writes them.
+// being rotated. TestReleasedDataIsRecorded of e2e/restart writes them.
 func TestReleasedOperatorFilesStillWork(t *testing.T) {
-	if *record != "" {
-		t.Skip("on demand: without -record, since e2e/process may be writing them")
-	}
 	for _, version := range releases(t) {
+		if version == *record { // e2e/restart may be writing it
+			continue
+		}
 		t.Run(version, func(t *testing.T) {
 			z, err := zip.OpenReader(filepath.Join(releasedDir, version, "operator.zip"))
 			if err != nil {

@@ -19,6 +19,7 @@ import (
 
 	"tidal/cmd/tidal/e2e/harness"
 	"tidal/cmd/tidal/e2e/harness/rig"
+	"tidal/cmd/tidal/e2e/tier"
 	"tidal/node/api"
 )
 
@@ -33,33 +34,50 @@ type releasedStatus struct {
 	Ranges  map[string]json.RawMessage `json:"ranges"`  // answers of etcd's gateway without their headers, by request
 	Again   map[string]string          `json:"again"`   // ETags of writes by path, with the path as Idempotency-Key and value
 	Removed []string                   `json:"removed"` // former members, whose directories are in the archive too
+	Zones   map[string]string          `json:"zones"`   // of the members
 }
 
-// This test records a release's data: the directories of three members and two removed nodes after a
-// graceful stop, and again after a kill. It runs with `-record VERSION`. TIDAL_BIN selects the binary of another release.
+// This test records a release's data with `-record VERSION`. TIDAL_BIN selects the binary of that release. Without the
+// flag it records into a temporary directory, which proves that the recorder works.
 func TestReleasedDataIsRecorded(t *testing.T) {
+	into := filepath.Join("..", "..", "testdata", "released", *record)
 	if *record == "" {
-		t.Skip("on demand: -record VERSION, at a release")
+		tier.Long(t)
+		into = t.TempDir()
 	}
-	c := rig.NewCluster(t, rig.Options{Nodes: 5, Direct: true})
+	t.Run("cluster", func(t *testing.T) { recordCluster(t, into) })
+	t.Run("operator", func(t *testing.T) { operatorsFiles(t, into) })
+	t.Run("automatic", func(t *testing.T) { recordAutomatic(t, into) })
+	t.Run("archive", func(t *testing.T) {
+		recordArchive(t, into)
+		checkArchive(t, filepath.Join(into, "archive.zip"))
+	})
+}
+
+// recordCluster records backups, and the directories of three members and two removed nodes after a graceful stop, and
+// again after a kill.
+func recordCluster(t *testing.T, into string) {
+	t.Helper()
+	zones := []string{"east", "west", "north", "east", "west"}
+	c := rig.NewCluster(t, rig.Options{Nodes: 5, Direct: true, Zones: zones})
 	c.StartAll(t)
-	left := &releasedStatus{Again: map[string]string{}}
+	left := &releasedStatus{Again: map[string]string{}, Zones: map[string]string{"n1": zones[0], "n2": zones[1], "n3": zones[2]}}
 	removeTwo(t, c, left)
 	useAll(t, c, left)
 	useHistory(t, c)
-	recordBackups(t, c)
+	useSettings(t, c)
+	recordBackups(t, c, into)
 	left.ask(t, c)
 	stopAll(t, c)
-	pack(t, c, "cluster-stopped", left)
+	pack(t, c, filepath.Join(into, "cluster-stopped.zip"), left)
 
 	c.StartAll(t)
 	writeKeyed(t, c, left, "/v1/tables/rows/rows/after", "/v1/tables/moved/rows/after")
+	administer(t, c, "rows put kept key after", "tables limit kept --writes 7000")
 	left.ask(t, c)
 	killWithSideloaded(t, c, left)
-	pack(t, c, "cluster-killed", left)
+	pack(t, c, filepath.Join(into, "cluster-killed.zip"), left)
 	needsSideloaded(t, c, c.Nodes[:2])
-	operatorsFiles(t)
-	recordAutomatic(t)
 }
 
 // removeTwo removes n4 while it runs, so that its disk records the removal, and n5 while it is dead, so that only
@@ -204,6 +222,52 @@ func useHistory(t *testing.T, c *rig.Cluster) {
 	}
 }
 
+// useSettings stores limits, preferred zones, their defaults and that of access, a read-only table, the revision of a
+// dropped one, and history that is kept beyond a compaction. That ages by the table's clock, which stands in a record.
+func useSettings(t *testing.T, c *rig.Cluster) {
+	t.Helper()
+	administer(t, c,
+		"tables history etcd --keep 0", "tables history --default --keep 7d",
+		"tables limit --default --size 2GiB --writes 8000 --reads 9000", "cluster prefer --zone east --zone west", "access default none --yes",
+		"access grant archive=reader --table *",
+		"tables create kept --history manual", "tables history kept --keep 30d", "tables prefer kept --zone west --zone north",
+		"tables limit kept --size 1GiB --writes 5000 --reads 6000 --txn-ops 256 --request-size 2MiB",
+		"rows put kept key first", "rows put kept deleted value", "rows put kept key second", "rows remove kept deleted", "tables compact kept --yes",
+		"tables create frozen", "rows put frozen key value", "tables read-only frozen on",
+		"tables create former --history manual", "rows put former key value", "tables remove former --yes",
+	)
+}
+
+// administer runs commands that must succeed.
+func administer(t *testing.T, c *rig.Cluster, lines ...string) {
+	t.Helper()
+	for _, line := range lines {
+		c.Admin(t, 0, line)
+	}
+}
+
+func writeJSON(t *testing.T, path string, value any) {
+	t.Helper()
+	text, err := json.MarshalIndent(value, "", " ")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err = os.WriteFile(path, text, 0o600); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func readJSON(t *testing.T, path string, value any) {
+	t.Helper()
+	text, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err = json.Unmarshal(text, value); err != nil {
+		t.Fatal(err)
+	}
+}
+
 func callGateway(t *testing.T, c *rig.Cluster, path, body string) {
 	t.Helper()
 	a := c.Must(t, 0, http.MethodPost, "/v3/"+path, body, nil)
@@ -267,11 +331,17 @@ func (l *releasedStatus) ask(t *testing.T, c *rig.Cluster) {
 		"/v1/tables", "/v1/tables/rows/rows", "/v1/tables/moved/rows", "/v1/tables/again/rows", "/v1/tables/large/rows",
 		"/v1/rolls", "/v1/rolls/1", "/v1/certs/revoked", "/v1/certs/rotation", "/v1/cluster/level",
 		"/v1/tables/etcd/rows", "/v1/tables/etcd/leases", "/v1/tables/etcd/leases/" + releasedLease.String(), "/v1/access",
+		"/v1/cluster/defaults", "/v1/cluster/revisions", "/v1/tables/frozen/rows", "/v1/tables/kept/log",
 	} {
 		l.answer(t, c, path)
 	}
+	for _, revision := range logOf(t, c, "kept") {
+		l.answer(t, c, "/v1/tables/kept/moment?time="+revision.Time.UTC().Format(time.RFC3339Nano))
+		l.answer(t, c, "/v1/tables/kept/rows?at="+revision.Version.String())
+	}
 	l.askRevisions(t, c)
-	l.Answers["/v1/cluster/balance"] = json.RawMessage(`{"enabled":false,"repair_after":"1h0m0s","nodes":[{"node":"n1"},{"node":"n2"},{"node":"n3"}]}`)
+	l.Answers["/v1/cluster/balance"] = json.RawMessage(`{"enabled":false,"repair_after":"1h0m0s",` +
+		`"nodes":[{"node":"n1","zone":"east"},{"node":"n2","zone":"west"},{"node":"n3","zone":"north"}]}`)
 }
 
 func (l *releasedStatus) answer(t *testing.T, c *rig.Cluster, path string) {
@@ -285,29 +355,23 @@ func (l *releasedStatus) answer(t *testing.T, c *rig.Cluster, path string) {
 
 // pack writes the nodes' directories into an archive of the release's record, without the
 // files that hold nothing.
-func pack(t *testing.T, c *rig.Cluster, name string, left *releasedStatus) {
+func pack(t *testing.T, c *rig.Cluster, path string, left *releasedStatus) {
 	t.Helper()
 	dir := t.TempDir()
-	text, err := json.MarshalIndent(left, "", " ")
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err = os.WriteFile(filepath.Join(dir, "left.json"), text, 0o600); err != nil {
-		t.Fatal(err)
-	}
+	writeJSON(t, filepath.Join(dir, "left.json"), left)
 	ids := slices.Clone(left.Removed)
 	for _, n := range c.Nodes {
 		ids = append(ids, n.ID)
 	}
 	for _, id := range ids {
-		if err = os.CopyFS(filepath.Join(dir, id), os.DirFS(c.Data(id))); err != nil {
+		if err := os.CopyFS(filepath.Join(dir, id), os.DirFS(c.Data(id))); err != nil {
 			t.Fatal(err)
 		}
-		if err = os.RemoveAll(filepath.Join(dir, id, "BALLAST")); err != nil {
+		if err := os.RemoveAll(filepath.Join(dir, id, "BALLAST")); err != nil {
 			t.Fatal(err)
 		}
 	}
-	writeArchive(t, filepath.Join("..", "..", "testdata", "released", *record, name+".zip"), dir)
+	writeArchive(t, path, dir)
 }
 
 // writeArchive packs a directory into a file that is not there yet.
@@ -380,7 +444,7 @@ nodes = { a = { dir = "planned-a" }, b = { dir = "planned-b" } }
 // operatorsFiles writes the record of the files that commands leave with an operator:
 // contexts, a saved plan, journals of rolls, and certificates whose authority is being
 // rotated.
-func operatorsFiles(t *testing.T) {
+func operatorsFiles(t *testing.T, into string) {
 	t.Helper()
 	dir := t.TempDir()
 	write := func(name, text string) {
@@ -425,7 +489,7 @@ func operatorsFiles(t *testing.T) {
 		t.Fatal(err)
 	}
 	write("config.toml", strings.ReplaceAll(string(contexts), dir+"/", "")) // keep the paths valid after unpacking
-	writeArchive(t, filepath.Join("..", "..", "testdata", "released", *record, "operator.zip"), dir)
+	writeArchive(t, filepath.Join(into, "operator.zip"), dir)
 }
 
 // endsAt runs a command, and interrupts it once it prints a text.

@@ -5,6 +5,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"tidal/cmd/tidal/e2e/harness/rig"
 	"tidal/node/client"
@@ -14,25 +15,23 @@ import (
 // recordAutomatic records a cluster with automatic certificates: the operator's directory, the nodes' data and
 // certificates, and the folder of an enrolled client. The certificates are short-lived, so every later run finds
 // them expired.
-func recordAutomatic(t *testing.T) {
+func recordAutomatic(t *testing.T, into string) {
 	t.Helper()
-	t.Run("automatic", func(t *testing.T) { // for a directory of its own
-		c := rig.NewCluster(t, rig.Options{Direct: true})
-		c.StartAll(t)
-		c.CreateTables(t, 1)
-		c.Admin(t, 0, "certs auto on --life 20s --dir "+c.Certs(), "signed by n1, n2, n3")
-		c.MustWriteAs(t, c.Enrol(t, "app"), c.Nodes...)
-		stopAll(t, c)
-		c.DropFiles(t)
-		for _, n := range c.Nodes {
-			for _, path := range []string{n.Config, n.LogFile, filepath.Join(c.Data(n.ID), "BALLAST")} {
-				if err := os.Remove(path); err != nil {
-					t.Fatal(err)
-				}
+	c := rig.NewCluster(t, rig.Options{Direct: true})
+	c.StartAll(t)
+	c.CreateTables(t, 1)
+	c.Admin(t, 0, "certs auto on --life 20s --dir "+c.Certs(), "signed by n1, n2, n3")
+	c.MustWriteAs(t, c.Enrol(t, "app"), c.Nodes...)
+	stopAll(t, c)
+	c.DropFiles(t)
+	for _, n := range c.Nodes {
+		for _, path := range []string{n.Config, n.LogFile, filepath.Join(c.Data(n.ID), "BALLAST")} {
+			if err := os.Remove(path); err != nil {
+				t.Fatal(err)
 			}
 		}
-		writeArchive(t, filepath.Join("..", "..", "testdata", "released", *record, "automatic.zip"), c.Dir)
-	})
+	}
+	writeArchive(t, filepath.Join(into, "automatic.zip"), c.Dir)
 }
 
 // This test starts the nodes of each release's record at other addresses. They and the enrolled client renew their
@@ -77,19 +76,21 @@ func openAutomatic(t *testing.T, archive string) *rig.Cluster {
 	return c
 }
 
+// readAsRecordedClient expects a renewal. A cluster refuses that to a key that was idle for over a year, so an older
+// record may get this refusal instead. It too proves that the folder is read, and that the cluster knows the key.
 func readAsRecordedClient(t *testing.T, c *rig.Cluster) {
 	t.Helper()
 	dir := filepath.Join(c.Dir, "app")
 	recorded := pki.Serial(rig.LeafIn(t, dir))
+	isOld := time.Since(rig.LeafIn(t, dir).NotAfter) > 365*24*time.Hour
 	cl, err := client.New(client.Options{Credentials: dir, Endpoints: c.URLs()})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer cl.Close()
 	_, err = cl.Get(t.Context(), "t0", "k", client.ReadOptions{})
-	// Only a key that the cluster knows gets this refusal.
-	if err != nil && strings.Contains(err.Error(), "has not been used for over a year") {
-		t.Skipf("the record is too old for its client to be renewed: %v", err)
+	if isOld && err != nil && strings.Contains(err.Error(), "has not been used for over a year") {
+		return
 	}
 	if err != nil {
 		t.Fatal(err)

@@ -1,9 +1,7 @@
 package restart_test
 
 import (
-	"encoding/json"
 	"net/http"
-	"os"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -19,15 +17,19 @@ import (
 
 // backedUp is a chain of backups, and the cluster's content when its last file was made.
 type backedUp struct {
-	Files  []string                 `json:"files"`
-	Tables map[string]backedUpTable `json:"tables"`
-	Access []api.Access             `json:"access"`
+	Files    []string                 `json:"files"`
+	Tables   map[string]backedUpTable `json:"tables"`
+	Access   []api.Access             `json:"access"`
+	Defaults api.Defaults             `json:"defaults,omitzero"`
 }
 
 type backedUpTable struct {
 	Replicas int               `json:"replicas"`
 	Rows     map[string][]byte `json:"rows"`
 	History  *backedUpHistory  `json:"history,omitempty"`
+	ReadOnly bool              `json:"read_only,omitempty"`
+	Limits   api.TableLimits   `json:"limits,omitzero"`
+	Zones    api.Zones         `json:"preferred_zones,omitempty"`
 }
 
 // backedUpHistory is what a history table has beside its rows.
@@ -52,7 +54,21 @@ func chainOf(t *testing.T, c *rig.Cluster, files ...string) backedUp {
 	if err := c.GetAny("/v1/access", &access); err != nil {
 		t.Fatal(err)
 	}
-	return backedUp{Files: files, Tables: content(t, c), Access: access.Clients}
+	var defaults api.Defaults
+	if err := c.GetAny("/v1/cluster/defaults", &defaults); err != nil {
+		t.Fatal(err)
+	}
+	return backedUp{Files: files, Tables: content(t, c), Access: access.Clients, Defaults: defaults}
+}
+
+// checkRestored compares the cluster's content with a recorded one.
+func checkRestored(t *testing.T, c *rig.Cluster, want *backedUp) {
+	t.Helper()
+	got := chainOf(t, c, want.Files...)
+	diff := cmp.Diff(*want, got, cmpopts.EquateEmpty())
+	if diff != "" {
+		t.Errorf("the restored cluster differs (-recorded +restored):\n%s", diff)
+	}
 }
 
 // historyOf returns nil for a table without history.
@@ -89,14 +105,17 @@ func content(t *testing.T, c *rig.Cluster) map[string]backedUpTable {
 		for key, value := range rig.ScanTable(t, cl, table.Name, client.ScanOptions{}) {
 			rows[key] = []byte(value)
 		}
-		all[table.Name] = backedUpTable{Replicas: len(table.Replicas), Rows: rows, History: historyOf(t, cl, &table)}
+		all[table.Name] = backedUpTable{
+			Replicas: len(table.Replicas), Rows: rows, History: historyOf(t, cl, &table),
+			ReadOnly: table.ReadOnly, Limits: table.Limits, Zones: table.PreferredZones,
+		}
 	}
 	return all
 }
 
 // recordBackups records a full backup and an incremental one. In between, rows are added, changed and deleted, and
 // tables are created, dropped and created again.
-func recordBackups(t *testing.T, c *rig.Cluster) {
+func recordBackups(t *testing.T, c *rig.Cluster, into string) {
 	t.Helper()
 	dir := t.TempDir()
 	full, incremental := filepath.Join(dir, "full.gz"), filepath.Join(dir, "incremental.gz")
@@ -115,21 +134,17 @@ func recordBackups(t *testing.T, c *rig.Cluster) {
 	for _, line := range []string{
 		"tables create renewed", "rows put renewed new value", "tables create later", "rows put later key value",
 		"rows put rows k04 changed", "rows put rows added value", "rows put etcd counted 4", "rows remove etcd large",
+		"tables limit kept --reads 6500", "tables limit --default --reads 9500", "tables prefer later --zone north",
 		"access grant reports --table later --role reader", "backup create " + incremental + " --since " + full,
 	} {
 		c.Admin(t, 0, line)
 	}
-	text, err := json.Marshal(append(chains, chainOf(t, c, "full.gz", "incremental.gz")))
-	if err == nil {
-		err = os.WriteFile(filepath.Join(dir, "chains.json"), text, 0o600)
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
-	writeArchive(t, filepath.Join("..", "..", "testdata", "released", *record, "backups.zip"), dir)
+	chains = append(chains, chainOf(t, c, "full.gz", "incremental.gz"))
+	writeJSON(t, filepath.Join(dir, "chains.json"), chains)
+	writeArchive(t, filepath.Join(into, "backups.zip"), dir)
 }
 
-// TestBackupsOfReleasesRestore verifies and restores each release's backups, and compares all tables and grants.
+// TestBackupsOfReleasesRestore verifies and restores each release's backups, and compares all tables, grants and settings.
 func TestBackupsOfReleasesRestore(t *testing.T) {
 	t.Parallel()
 	archives, err := filepath.Glob("../../testdata/released/*/backups.zip")
@@ -151,11 +166,7 @@ func TestBackupsOfReleasesRestore(t *testing.T) {
 				}
 				c.StartAll(t)
 				c.Admin(t, 0, "backup restore "+strings.Join(files, " "))
-				got := chainOf(t, c, chain.Files...)
-				diff := cmp.Diff(chain, got, cmpopts.EquateEmpty())
-				if diff != "" {
-					t.Errorf("the restored cluster differs (-recorded +restored):\n%s", diff)
-				}
+				checkRestored(t, c, &chain)
 			})
 		}
 	}
@@ -165,12 +176,9 @@ func unpackBackups(t *testing.T, archive string) (dir string, chains []backedUp)
 	t.Helper()
 	dir = t.TempDir()
 	readArchive(t, archive, dir)
-	text, err := os.ReadFile(filepath.Join(dir, "chains.json"))
-	if err == nil {
-		err = json.Unmarshal(text, &chains)
-	}
-	if err != nil || len(chains) == 0 {
-		t.Fatalf("%s has %d chains: %v", archive, len(chains), err)
+	readJSON(t, filepath.Join(dir, "chains.json"), &chains)
+	if len(chains) == 0 {
+		t.Fatalf("%s has no chains", archive)
 	}
 	return dir, chains
 }
