@@ -174,17 +174,19 @@ func (a *application) expiry() {
 	ctx := a.t.Context()
 	next := pull(a, a.Watch(ctx, a.table, client.WatchOptions{Previous: true}))
 	next()
-	s, err := a.NewSession(ctx, a.table, 2*time.Second)
+	s, err := a.NewSession(ctx, a.table, 20*time.Second)
 	a.must(err)
+	granted := s.Expires()
 	a.put("session", "", client.WriteOptions{Lease: s.Lease()})
-	a.put("kept", "", client.WriteOptions{TTL: time.Second})
+	a.put("kept", "", client.WriteOptions{TTL: time.Hour})
 	a.put("kept", "", client.WriteOptions{})
 	a.put("short", "1", client.WriteOptions{TTL: time.Hour})
-	sent := time.Now()
-	a.put("short", "2", client.WriteOptions{TTL: 2100 * time.Millisecond})
+	a.put("short", "1", client.WriteOptions{TTL: 2 * time.Hour})
 	if list, _ := a.Leases(ctx, a.table, 1); list.Count != 2 || len(list.Leases) != 1 {
 		a.t.Errorf("want the leases of two rows: %+v", list)
 	}
+	sent := time.Now()
+	a.put("short", "2", client.WriteOptions{TTL: 2100 * time.Millisecond})
 	deleted := func() api.RowChange {
 		for {
 			if r := next(); len(r.Changes) > 0 && r.Changes[0].Deleted {
@@ -195,6 +197,7 @@ func (a *application) expiry() {
 	if c := deleted(); c.Key != "short" || string(c.Previous.Value) != "2" || time.Since(sent) < 3*time.Second {
 		a.t.Errorf("after %v: %+v", time.Since(sent), c)
 	}
+	a.c.await("the session renews its lease", func() (bool, string) { return s.Expires().After(granted), "it has not" })
 	if l, failed := a.Lease(ctx, a.table, s.Lease()); failed != nil || !cmp.Equal(l.Keys, []string{"session"}) {
 		a.t.Errorf("%+v, %v", l, failed)
 	}

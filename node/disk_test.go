@@ -152,11 +152,17 @@ func TestBallastIsDroppedWhenWriteFindsDiskFull(t *testing.T) {
 // This test blocks an fsync. The node reports the stall and recovers afterwards, or exits if the
 // stall lasts too long.
 func TestStalledDiskIsReportedAndEventuallyFatal(t *testing.T) {
-	var gate atomic.Pointer[chan struct{}]
+	t.Run("a stall is reported and counted once", stallDiskTwice)
+	t.Run("an endless stall ends the node", stallDiskForEver)
+}
+
+func stallDiskTwice(t *testing.T) {
+	var gate, blocked atomic.Pointer[chan struct{}]
 	c := newTestCluster(t, "a")
-	c.limits.StallAfter, c.limits.StallEnd = 300*time.Millisecond, 3*time.Second
+	c.limits.StallAfter, c.limits.StallEnd = 300*time.Millisecond, time.Hour
 	c.disk = onSync(func() error {
 		if g := gate.Load(); g != nil {
+			blocked.Store(g)
 			<-*g
 		}
 		return nil
@@ -164,17 +170,25 @@ func TestStalledDiskIsReportedAndEventuallyFatal(t *testing.T) {
 	c.start("a")
 	c.ready("a")
 	c.tableOfOne("a")
+	counted := 0.0
 	for range 2 {
 		shut := make(chan struct{})
 		gate.Store(&shut)
 		begun := time.Now()
 		c.put("a", "during")
+		c.await("an fsync is blocked", func() (bool, string) { return blocked.Load() == &shut, "none is" })
 		c.await("node a says that it is stalled", func() (bool, string) {
 			code, body, _ := c.do(http.MethodGet, "a", "/health", nil)
 			return code == http.StatusServiceUnavailable && strings.Contains(string(body), `"stalled"`) && strings.Contains(string(body), "waiting for the disk"), string(body)
 		})
 		if took := time.Since(begun); took < 300*time.Millisecond {
 			t.Errorf("the node was stalled after %v", took)
+		}
+		// A busy machine may add stalls between those of the test, but not during one.
+		before := counted
+		counted = c.stallsLater("a")
+		if later := c.stallsLater("a"); counted <= before || later != counted {
+			t.Errorf("the count of stalls was %v before a stall, and %v and %v during it", before, counted, later)
 		}
 		gate.Store(nil)
 		close(shut)
@@ -184,12 +198,33 @@ func TestStalledDiskIsReportedAndEventuallyFatal(t *testing.T) {
 			return code == http.StatusOK, string(body)
 		})
 	}
-	if _, body, _ := c.do(http.MethodGet, "a", "/metrics", nil); !strings.Contains(string(body), "\ntidal_raft_stalls_total 2\n") {
-		t.Error("two stalls are not counted as two")
-	}
+}
+
+// stallsLater returns a node's count of stalls, once its current stall has lasted a little longer.
+func (c *testCluster) stallsLater(id string) float64 {
+	c.t.Helper()
+	const lasted = "tidal_raft_stalled_seconds"
+	want := c.metric(id, lasted) + 0.3
+	c.await("the stall goes on", func() (bool, string) { return c.metric(id, lasted) >= want, "it is shorter" })
+	return c.metric(id, "tidal_raft_stalls_total")
+}
+
+func stallDiskForEver(t *testing.T) {
+	var stalled atomic.Bool
 	endless := make(chan struct{})
+	c := newTestCluster(t, "a")
+	c.limits.StallAfter, c.limits.StallEnd = 300*time.Millisecond, 3*time.Second
+	c.disk = onSync(func() error {
+		if stalled.Load() {
+			<-endless
+		}
+		return nil
+	})
+	c.start("a")
 	t.Cleanup(func() { close(endless) })
-	gate.Store(&endless)
+	c.ready("a")
+	c.tableOfOne("a")
+	stalled.Store(true)
 	c.put("a", "never")
 	if err := c.ends("a"); !errors.Is(err, node.ErrStalled) {
 		t.Errorf("the node ended with %v", err)

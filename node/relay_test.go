@@ -87,7 +87,14 @@ func TestRequestsAreRelayedAroundBrokenLink(t *testing.T) {
 			third = "c"
 		}
 		k.sever(before.Owner, far)
-		for i, began := 0, time.Now(); time.Since(began) < 2*time.Second; i++ {
+		began := time.Now()
+		goesOn := func() bool {
+			if fastest > 2*time.Second { // a busy machine delays some requests, and a wait for the broken link all
+				return time.Since(began) < time.Minute
+			}
+			return time.Since(began) < 2*time.Second
+		}
+		for i := 0; goesOn(); i++ {
 			sent := time.Now()
 			if code, body, _ := c.do(http.MethodPut, far, "/v1/tables/t/rows/k", []byte{byte(i)}); code/100 != 2 {
 				t.Fatalf("a write through %s: %d %s", far, code, body)

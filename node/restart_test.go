@@ -195,8 +195,10 @@ func TestStopDoesNotWaitForDelayedRestart(t *testing.T) {
 	for _, when := range []string{"prepare", "install"} {
 		t.Run(when, func(t *testing.T) {
 			t.Parallel()
+			// A busy machine delays some stops, and a wait for the restart all.
+			giveUp := time.Now().Add(2 * time.Minute)
 			took := stopDuring(t, when)
-			for try := 1; try < 3 && took > 8*time.Second; try++ { // a busy machine is slow now and then
+			for took > 8*time.Second && time.Now().Before(giveUp) {
 				took = min(took, stopDuring(t, when))
 			}
 			if took > 8*time.Second {

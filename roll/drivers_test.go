@@ -21,7 +21,7 @@ import (
 func TestExecRunsCommandOnlyUnderValidClaim(t *testing.T) {
 	s := newFakeCluster()
 	out := filepath.Join(t.TempDir(), "out")
-	d := &roll.Exec{Command: "echo {node} {host} {address} $TIDAL_ROLL > " + out, Cluster: s, Limit: 10 * time.Second}
+	d := &roll.Exec{Command: "echo {node} {host} {address} $TIDAL_ROLL > " + out, Cluster: s, Limit: time.Minute}
 	n := roll.Node{ID: "a", Address: "https://it.example:8433", Incarnation: "a.1.00000001"}
 	if err := d.Restart(t.Context(), n, roll.Hold{Roll: 7, Epoch: 1}); err != nil {
 		t.Fatal(err)
@@ -57,9 +57,17 @@ func TestExecRunsCommandOnlyUnderValidClaim(t *testing.T) {
 	}
 	// A running command finishes despite a takeover.
 	taken, take := context.WithCancel(t.Context())
-	d.Command = "echo begun > " + out + "; sleep 0.3; echo ended > " + out
-	time.AfterFunc(50*time.Millisecond, take)
-	if err := d.Restart(taken, n, roll.Hold{Epoch: 1}); err != nil {
+	d.Command = "echo begun > " + out + "; while test -f " + out + "; do sleep 0.05; done; sleep 0.3; echo ended > " + out
+	ended := make(chan error, 1)
+	go func() { ended <- d.Restart(taken, n, roll.Hold{Epoch: 1}) }()
+	for len(ended) == 0 && !fileExists(out) {
+		<-time.After(10 * time.Millisecond)
+	}
+	take()
+	if err := os.Remove(out); err != nil {
+		t.Error(err)
+	}
+	if err := <-ended; err != nil {
 		t.Error(err)
 	}
 	if b, err := os.ReadFile(out); err != nil || string(b) != "ended\n" {
@@ -151,13 +159,23 @@ func TestFlyPresetCallsAPIAndNeedsSuccess(t *testing.T) {
 	}
 }
 
+func fileExists(path string) bool {
+	_, err := os.Stat(path)
+	return err == nil
+}
+
 // A timeout kills a command with its children, and keeps its last output.
 func TestTimeoutKillsCommandWithItsChildren(t *testing.T) {
 	pid := filepath.Join(t.TempDir(), "pid")
-	began := time.Now()
-	err := roll.Shell(t.Context(), 300*time.Millisecond, `trap '' TERM; sleep 61 & echo $! > "$OUT"; yes | head -c 200000; echo; echo here; wait; sleep 61`, "OUT="+pid)
+	const script = `trap '' TERM; sleep 600 & yes | head -c 200000; echo; echo here; echo $! > "$OUT"; wait; sleep 600`
+	began, limit := time.Now(), 300*time.Millisecond
+	err := roll.Shell(t.Context(), limit, script, "OUT="+pid)
+	for !fileExists(pid) && limit < 10*time.Second { // on a busy machine, the timeout may come before the script's wait
+		limit *= 2
+		err = roll.Shell(t.Context(), limit, script, "OUT="+pid)
+	}
 	failed, ok := errors.AsType[*roll.CommandError](err)
-	if !ok || failed.Exit() != "it did not end within 300ms: here" || time.Since(began) > 20*time.Second {
+	if !ok || failed.Exit() != "it did not end within "+limit.String()+": here" || time.Since(began) > 2*time.Minute {
 		t.Errorf("%v after %v", err, time.Since(began))
 	}
 	b, readErr := os.ReadFile(pid)

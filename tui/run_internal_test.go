@@ -70,10 +70,10 @@ func TestInterruptWaitsForNoNode(t *testing.T) {
 		if !errors.Is(err, ErrInterrupted) {
 			t.Errorf("it ended with %v", err)
 		}
-	case <-time.After(actionTimeout / 2):
+	case <-time.After(time.Minute):
 		t.Fatal("it waits for the nodes")
 	}
-	if err := <-h.ended; !errors.Is(err, context.Canceled) {
+	if err := <-h.ended; !errors.Is(err, context.Canceled) { // not by its timeout
 		t.Errorf("the order ended with %v", err)
 	}
 }

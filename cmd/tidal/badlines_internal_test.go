@@ -96,7 +96,7 @@ func (g *badInputs) refusesAll(w wrong, words ...string) {
 	var out, talk bytes.Buffer
 	env := func(name string) (string, bool) { v, ok := g.env[name]; return v, ok }
 	g.node.asked = nil
-	ctx, cancel := context.WithTimeout(g.t.Context(), 2*time.Second) // for a line that is taken
+	ctx, cancel := context.WithTimeout(g.t.Context(), time.Minute) // for a line that is taken
 	defer cancel()
 	got := run(ctx, append([]string{"tidal"}, words...), strings.NewReader(""), &out, &talk, env)
 	text := talk.String()

@@ -7,11 +7,11 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"net/http/httptest"
 	"slices"
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"tidal/cmd/tidal/internal/commands/bench"
@@ -21,7 +21,9 @@ import (
 
 // benchNode is a fake node that counts the requests of a bench.
 type benchNode struct {
-	*httptest.Server
+	port  *pipeListener
+	delay time.Duration // of each answer; virtual time passes only in it
+
 	mu       sync.Mutex
 	tables   []string // as they are now
 	made     []string
@@ -34,14 +36,14 @@ type benchNode struct {
 
 func newBenchNode(t *testing.T) *benchNode {
 	t.Helper()
-	n := &benchNode{measured: make(chan struct{})}
-	n.Server = httptest.NewServer(http.HandlerFunc(n.serve))
-	t.Cleanup(n.Close)
+	n := &benchNode{delay: time.Millisecond, measured: make(chan struct{})}
+	n.port = serveOverPipes(t, http.HandlerFunc(n.serve))
 	return n
 }
 
 func (n *benchNode) serve(w http.ResponseWriter, r *http.Request) {
 	_, _ = io.Copy(io.Discard, r.Body)
+	<-time.After(n.delay)
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	name, key, isRow := strings.Cut(strings.TrimPrefix(r.URL.Path, "/v1/tables/"), "/rows/")
@@ -79,8 +81,13 @@ func (n *benchNode) serve(w http.ResponseWriter, r *http.Request) {
 func (n *benchNode) bench(ctx context.Context, t *testing.T, line string) (code shell.ExitCode, out bench.Result, stdout, stderr string) { //nolint:revive // all belong together
 	t.Helper()
 	var printed, talk bytes.Buffer
-	args := append([]string{"tidal", "bench", "--endpoint", n.URL}, strings.Fields(line)...)
-	code = shell.ExitCode(run(ctx, args, strings.NewReader(""), &printed, &talk, func(string) (string, bool) { return "", false }))
+	args := append([]string{"tidal", "bench", "--endpoint", "http://127.0.0.1:1"}, strings.Fields(line)...)
+	noEnv := func(string) (string, bool) { return "", false }
+	a := &app{shell.App{Stdin: strings.NewReader(""), Stdout: &printed, Stderr: &talk, Env: noEnv, Dial: n.port.dial}}
+	if err := a.runLine(ctx, args); err != nil {
+		shell.Report(&talk, err)
+		code = shell.CodeOf(err)
+	}
 	if strings.Contains(line, "json") && printed.Len() > 0 {
 		if err := json.Unmarshal(printed.Bytes(), &out); err != nil {
 			t.Fatalf("%v in %s", err, printed.String())
@@ -93,102 +100,110 @@ func (n *benchNode) bench(ctx context.Context, t *testing.T, line string) (code 
 }
 
 func TestBenchCountsItsReadsAndWrites(t *testing.T) {
-	n := newBenchNode(t)
-	code, out, _, stderr := n.bench(t.Context(), t, "--clients 4 --reads 50 --tables 2 --keys 20 --size 1KiB --duration 100ms --warmup 0s -o json")
-	if code != shell.ExitOK || out.Write == nil || out.Read == nil {
-		t.Fatalf("exit code %d, %+v, stderr %s", code, out, stderr)
-	}
-	if len(n.made) != 2 || n.keyed > 0 {
-		t.Errorf("tables %v were made, and %d writes had a key", n.made, n.keyed)
-	}
-	// The rows to read were written before, and are not counted.
-	if want := uint64(n.puts) - 20; out.Write.Requests != want || out.Read.Requests != uint64(n.gets) || n.gets == 0 || want == 0 {
-		t.Errorf("counted %d writes and %d reads of %d and %d", out.Write.Requests, out.Read.Requests, want, n.gets)
-	}
-	if w := out.Write; w.P50 <= 0 || w.P50 > w.P99 || w.P99 > w.P999 || w.P999 > w.Max || w.NotDone > 0 {
-		t.Errorf("%+v", w)
-	}
-	if !strings.Contains(stderr, "they are dropped at the end") {
-		t.Errorf("stderr %s", stderr)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		n := newBenchNode(t)
+		code, out, _, stderr := n.bench(t.Context(), t, "--clients 4 --reads 50 --tables 2 --keys 20 --size 1KiB --duration 100ms --warmup 0s -o json")
+		if code != shell.ExitOK || out.Write == nil || out.Read == nil {
+			t.Fatalf("exit code %d, %+v, stderr %s", code, out, stderr)
+		}
+		if len(n.made) != 2 || n.keyed > 0 {
+			t.Errorf("tables %v were made, and %d writes had a key", n.made, n.keyed)
+		}
+		// The rows to read were written before, and are not counted.
+		if want := uint64(n.puts) - 20; out.Write.Requests != want || out.Read.Requests != uint64(n.gets) || n.gets == 0 || want == 0 {
+			t.Errorf("counted %d writes and %d reads of %d and %d", out.Write.Requests, out.Read.Requests, want, n.gets)
+		}
+		if w := out.Write; w.P50 <= 0 || w.P50 > w.P99 || w.P99 > w.P999 || w.P999 > w.Max || w.NotDone > 0 {
+			t.Errorf("%+v", w)
+		}
+		if !strings.Contains(stderr, "they are dropped at the end") {
+			t.Errorf("stderr %s", stderr)
+		}
+	})
 }
 
 // TestBenchCountsRefusals: failed requests are counted by reason, and not retried.
 func TestBenchCountsRefusals(t *testing.T) {
-	n := newBenchNode(t)
-	n.row = func(w http.ResponseWriter, _ *http.Request) {
-		switch n.puts % 3 {
-		case 0:
-			w.WriteHeader(http.StatusTooManyRequests)
-			_, _ = fmt.Fprintf(w, `{"code":%q,"detail":"no room"}`, api.CodeTooMany)
-		case 1:
-			panic(http.ErrAbortHandler)
-		default:
-			w.WriteHeader(http.StatusNoContent)
+	synctest.Test(t, func(t *testing.T) {
+		n := newBenchNode(t)
+		n.row = func(w http.ResponseWriter, _ *http.Request) {
+			switch n.puts % 3 {
+			case 0:
+				w.WriteHeader(http.StatusTooManyRequests)
+				_, _ = fmt.Fprintf(w, `{"code":%q,"detail":"no room"}`, api.CodeTooMany)
+			case 1:
+				panic(http.ErrAbortHandler)
+			default:
+				w.WriteHeader(http.StatusNoContent)
+			}
 		}
-	}
-	code, out, _, stderr := n.bench(t.Context(), t, "--writers 3 --tables 1 --duration 100ms --warmup 0s -o json")
-	if code != shell.ExitOK || out.Write == nil {
-		t.Fatalf("exit code %d, stderr %s", code, stderr)
-	}
-	many, lost := out.Write.Reasons["too-many-requests"], out.Write.Reasons["outcome-unknown"]
-	if many == nil || lost == nil || many.First != "no room (too-many-requests)" {
-		t.Fatalf("reasons %v", out.Write.Reasons)
-	}
-	if got := out.Write.Requests + many.Count + lost.Count; got != uint64(n.puts) || out.Write.NotDone != many.Count+lost.Count {
-		t.Errorf("%d of %d requests are reported", got, n.puts)
-	}
-	_, _, stdout, _ := n.bench(t.Context(), t, "--writers 3 --tables 1 --duration 20ms --warmup 0s")
-	if !strings.Contains(stdout, "KIND   DONE") || !strings.Contains(stdout, "write  too-many-requests") {
-		t.Errorf("stdout %s", stdout)
-	}
+		code, out, _, stderr := n.bench(t.Context(), t, "--writers 3 --tables 1 --duration 100ms --warmup 0s -o json")
+		if code != shell.ExitOK || out.Write == nil {
+			t.Fatalf("exit code %d, stderr %s", code, stderr)
+		}
+		many, lost := out.Write.Reasons["too-many-requests"], out.Write.Reasons["outcome-unknown"]
+		if many == nil || lost == nil || many.First != "no room (too-many-requests)" {
+			t.Fatalf("reasons %v", out.Write.Reasons)
+		}
+		if got := out.Write.Requests + many.Count + lost.Count; got != uint64(n.puts) || out.Write.NotDone != many.Count+lost.Count {
+			t.Errorf("%d of %d requests are reported", got, n.puts)
+		}
+		_, _, stdout, _ := n.bench(t.Context(), t, "--writers 3 --tables 1 --duration 20ms --warmup 0s")
+		if !strings.Contains(stdout, "KIND   DONE") || !strings.Contains(stdout, "write  too-many-requests") {
+			t.Errorf("stdout %s", stdout)
+		}
+	})
 }
 
 // With --rate, the wait for a free client counts as latency.
 func TestBenchWithRateCountsQueueingAsLatency(t *testing.T) {
-	n := newBenchNode(t)
-	_, out, _, _ := n.bench(t.Context(), t, "--writers 4 --rate 200 --tables 1 --duration 250ms --warmup 0s -o json")
-	if out.Write == nil || out.Write.Requests < 30 || out.Write.Requests > 50 {
-		t.Errorf("%+v: want about 50", out.Write)
-	}
-	n.row = func(w http.ResponseWriter, _ *http.Request) {
-		<-time.After(50 * time.Millisecond)
-		w.WriteHeader(http.StatusNoContent)
-	}
-	_, out, _, stderr := n.bench(t.Context(), t, "--writers 1 --rate 200 --tables 1 --duration 250ms --warmup 0s -o json")
-	if out.Write.Requests > 7 || out.Unsent < 30 || !strings.Contains(stderr, "were due and not sent") {
-		t.Errorf("%+v, %d unsent, stderr %s", out.Write, out.Unsent, stderr)
-	}
-	if out.Write.Max < 150 { // the last was due long before it was sent
-		t.Errorf("the longest took %.1f ms: its wait does not count", out.Write.Max)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		n := newBenchNode(t)
+		_, out, _, _ := n.bench(t.Context(), t, "--writers 4 --rate 200 --tables 1 --duration 250ms --warmup 0s -o json")
+		if out.Write == nil || out.Write.Requests != 50 {
+			t.Errorf("%+v: want 50", out.Write)
+		}
+		n = newBenchNode(t)
+		n.delay = 50 * time.Millisecond
+		_, out, _, stderr := n.bench(t.Context(), t, "--writers 1 --rate 200 --tables 1 --duration 250ms --warmup 0s -o json")
+		if out.Write.Requests > 7 || out.Unsent < 30 || !strings.Contains(stderr, "were due and not sent") {
+			t.Errorf("%+v, %d unsent, stderr %s", out.Write, out.Unsent, stderr)
+		}
+		if out.Write.Max < 150 { // the last was due long before it was sent
+			t.Errorf("the longest took %.1f ms: its wait does not count", out.Write.Max)
+		}
+	})
 }
 
 // A low rate is measured over the whole run, and a request due far in the
 // future is not sent.
 func TestBenchMeasuresLowRateOverWholeRun(t *testing.T) {
-	for rate, want := range map[string]int{"10": 3, "1e-300": 1} {
-		n := newBenchNode(t)
-		_, out, _, _ := n.bench(t.Context(), t, "--writers 4 --tables 1 --duration 250ms --warmup 0s -o json --rate "+rate)
-		if w := out.Write; w == nil || int(w.Requests) != want || out.Seconds < 0.25 || w.PerSecond > float64(want)*4 {
-			t.Errorf("--rate %s: %+v in %v s", rate, w, out.Seconds)
+	synctest.Test(t, func(t *testing.T) {
+		for rate, want := range map[string]int{"10": 3, "1e-300": 1} {
+			n := newBenchNode(t)
+			_, out, _, _ := n.bench(t.Context(), t, "--writers 4 --tables 1 --duration 250ms --warmup 0s -o json --rate "+rate)
+			if w := out.Write; w == nil || int(w.Requests) != want || out.Seconds < 0.25 || w.PerSecond > float64(want)*4 {
+				t.Errorf("--rate %s: %+v in %v s", rate, w, out.Seconds)
+			}
 		}
-	}
+	})
 }
 
 // Ctrl-C prints the results so far and drops the tables.
 func TestInterruptedBenchPrintsResultsAndDropsTables(t *testing.T) {
-	n := newBenchNode(t)
-	ctx, cancel := context.WithCancel(t.Context())
-	go func() {
-		<-n.measured
-		<-time.After(50 * time.Millisecond)
-		cancel()
-	}()
-	code, out, _, stderr := n.bench(ctx, t, "--writers 2 --tables 1 --duration 1h --warmup 0s -o json")
-	if code != shell.ExitInterrupted || out.Write == nil || out.Write.Requests == 0 || out.Seconds > 60 {
-		t.Errorf("exit code %d, %+v, stderr %s", code, out, stderr)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		n := newBenchNode(t)
+		ctx, cancel := context.WithCancel(t.Context())
+		go func() {
+			<-n.measured
+			<-time.After(50 * time.Millisecond)
+			cancel()
+		}()
+		code, out, _, stderr := n.bench(ctx, t, "--writers 2 --tables 1 --duration 1h --warmup 0s -o json")
+		if code != shell.ExitInterrupted || out.Write == nil || out.Write.Requests == 0 || out.Seconds > 60 {
+			t.Errorf("exit code %d, %+v, stderr %s", code, out, stderr)
+		}
+	})
 }
 
 func TestBenchRefusesInvalidOptions(t *testing.T) {

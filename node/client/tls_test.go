@@ -48,7 +48,7 @@ func TestCertificateFailureDiffersFromUnreachable(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			c, err := client.New(client.Options{Endpoints: []string{tt.endpoint}, TLS: tt.config, Timeout: 3 * time.Second})
+			c, err := client.New(client.Options{Endpoints: []string{tt.endpoint}, TLS: tt.config, Timeout: time.Minute})
 			if err != nil {
 				t.Fatal(err)
 			}

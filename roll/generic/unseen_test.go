@@ -15,6 +15,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/roll"
+	"tidal/roll/generic"
 )
 
 // A node that misses one probe is still drained before its restart. A
@@ -156,14 +157,19 @@ func TestSilentLeaderStillCountsAsLeader(t *testing.T) {
 	p, s := newFakeCluster(t)
 	hung := filepath.Join(p.dir, "hung")
 	// The probe times out three times, while n3 claims to lead.
-	s.ProbeLimit = "1s"
 	s.Leader = `case {node} in n3) exit 0;; n2) exit 1;; esac
 if ! grep -q 'drain n1' {log}; then exit 0; fi
 echo once >> ` + hung + `; if [ $(wc -l < ` + hung + `) -le 3 ]; then exec sleep 60; fi
 echo says no >> {log}; exit 1`
 	o := newOperator(t, s)
 	o.begin(t, roll.Options{Only: []string{"n1"}})
-	if _, err := o.runner.Run(t.Context()); err != nil {
+	s.ProbeLimit = "1s" // not for the plan, which repeats no probe
+	impatient, err := generic.Read("db", s)
+	if err != nil {
+		t.Fatal(err)
+	}
+	o.cluster.Config = impatient
+	if _, err = o.runner.Run(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	if got, want := p.log(), []string{"drain n1", "says no", "restart n1 1"}; len(got) < 3 || !slices.Equal(slices.Compact(got)[:3], want) {
@@ -190,7 +196,8 @@ func TestProbeFollowsNoRedirect(t *testing.T) {
 func TestTakeoverLetsRunningCommandFinish(t *testing.T) {
 	t.Parallel()
 	p, s := newFakeCluster(t)
-	s.Restart = "echo down {node} >> {log}; sleep 4; echo restart {node} >> {log}"
+	taken := filepath.Join(p.dir, "taken")
+	s.Restart = "echo down {node} >> {log}; until test -f " + taken + "; do sleep 0.05; done; sleep 4; echo restart {node} >> {log}"
 	first, second := newOperator(t, s), newOperator(t, s)
 	first.begin(t, roll.Options{})
 	ended := make(chan error, 1)
@@ -202,6 +209,9 @@ func TestTakeoverLetsRunningCommandFinish(t *testing.T) {
 		<-time.After(10 * time.Millisecond)
 	}
 	if _, err := second.journal.ChangeRoll(t.Context(), api.RollTake, 0, api.RollChange{Epoch: 1, By: "bob", Force: true}); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.WriteFile(taken, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
 	if err := <-ended; !errors.Is(err, roll.ErrTaken) {

@@ -22,35 +22,37 @@ func (h heardAt) Heard(node string) (api.Incarnation, time.Time) { return inc(no
 // A peer's full dedup cache blocks only writes of that kind to its own tables, and
 // only while the peer is heard.
 func TestFullDedupCacheOfPeerBlocksOnlyItsTables(t *testing.T) {
-	w := newMetaFixture(t)
-	w.do(wire.MetaCommand{Kind: wire.MetaCreateTable, Name: "t", Nodes: []string{"a", "b"}})
-	w.do(wire.MetaCommand{Kind: wire.MetaCreateTable, Name: "u", Nodes: []string{"a", "c"}})
-	t1, t2 := w.state.View().Tables[0].ID, w.state.View().Tables[1].ID
-	c := idleCluster(w.state.View())
-	net := heardAt{nodes: map[string]time.Time{"b": time.Now(), "c": time.Now()}}
-	c.o.Net = net
-	expect := func(what string, made, keyed, other string) {
-		t.Helper()
-		if m, k, o := c.Peers.DedupFull(t1, false), c.Peers.DedupFull(t1, true), c.Peers.DedupFull(t2, false); m != made || k != keyed || o != other {
-			t.Errorf("%s: %q, %q and %q hold writes up", what, m, k, o)
+	synctest.Test(t, func(t *testing.T) {
+		w := newMetaFixture(t)
+		w.do(wire.MetaCommand{Kind: wire.MetaCreateTable, Name: "t", Nodes: []string{"a", "b"}})
+		w.do(wire.MetaCommand{Kind: wire.MetaCreateTable, Name: "u", Nodes: []string{"a", "c"}})
+		t1, t2 := w.state.View().Tables[0].ID, w.state.View().Tables[1].ID
+		c := idleCluster(w.state.View())
+		net := heardAt{nodes: map[string]time.Time{"b": time.Now(), "c": time.Now()}}
+		c.o.Net = net
+		expect := func(what string, made, keyed, other string) {
+			t.Helper()
+			if m, k, o := c.Peers.DedupFull(t1, false), c.Peers.DedupFull(t1, true), c.Peers.DedupFull(t2, false); m != made || k != keyed || o != other {
+				t.Errorf("%s: %q, %q and %q hold writes up", what, m, k, o)
+			}
 		}
-	}
-	expect("nobody says anything", "", "", "")
-	c.Peers.dedup.set("b", dedupState{made: true}, false)
-	expect("b", "b", "", "")
-	c.Peers.dedup.set("b", dedupState{keyed: true}, false)
-	expect("b of keys", "", "b", "")
-	c.Peers.dedup.set("c", dedupState{made: true}, false)
-	expect("c too", "", "b", "c")
-	net.nodes["b"] = time.Now().Add(-time.Second)
-	expect("b is away", "", "", "c")
-	net.nodes["b"] = time.Now()
-	c.Peers.dedup.set("b", dedupState{}, true)
-	expect("b has room", "", "", "c")
-	c.Peers.dedup.set("c", dedupState{}, true)
-	if c.Peers.dedup.any.Load() {
-		t.Error("a node counts as full although all have space")
-	}
+		expect("nobody says anything", "", "", "")
+		c.Peers.dedup.set("b", dedupState{made: true}, false)
+		expect("b", "b", "", "")
+		c.Peers.dedup.set("b", dedupState{keyed: true}, false)
+		expect("b of keys", "", "b", "")
+		c.Peers.dedup.set("c", dedupState{made: true}, false)
+		expect("c too", "", "b", "c")
+		net.nodes["b"] = time.Now().Add(-time.Second)
+		expect("b is away", "", "", "c")
+		net.nodes["b"] = time.Now()
+		c.Peers.dedup.set("b", dedupState{}, true)
+		expect("b has room", "", "", "c")
+		c.Peers.dedup.set("c", dedupState{}, true)
+		if c.Peers.dedup.any.Load() {
+			t.Error("a node counts as full although all have space")
+		}
+	})
 }
 
 func TestBacklogOfPeersIsReportedForAnyReplicaAndForQuorum(t *testing.T) {

@@ -5,6 +5,7 @@ import (
 	"reflect"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"tidal/node/api"
@@ -13,26 +14,28 @@ import (
 const rowsT = "/v1/tables/t/rows"
 
 func TestBatchReachesBackendWithItsDeadline(t *testing.T) {
-	for _, chunked := range []bool{false, true} {
-		g := newFixture(t)
-		body := `{"key":"a","value":"1"}` + "\n" + `{"key":"b","value_base64":"AP8="}` + "\n\n" + `{"key":"c","delete":true}` + "\n"
-		w := g.ask("POST", rowsT, body, as("writer"), header("Tidal-Timeout: 2s"), func(r *http.Request) {
-			if chunked {
-				r.ContentLength = -1
+	synctest.Test(t, func(t *testing.T) {
+		for _, chunked := range []bool{false, true} {
+			g := newFixture(t)
+			body := `{"key":"a","value":"1"}` + "\n" + `{"key":"b","value_base64":"AP8="}` + "\n\n" + `{"key":"c","delete":true}` + "\n"
+			w := g.ask("POST", rowsT, body, as("writer"), header("Tidal-Timeout: 2s"), func(r *http.Request) {
+				if chunked {
+					r.ContentLength = -1
+				}
+			})
+			if w.Code != http.StatusOK || w.Body.String() != `{"changes":3,"version":"2-12"}`+"\n" || w.Header().Get(api.HeaderOwner) != "b" {
+				t.Fatalf("%d %v %q", w.Code, w.Header(), w.Body)
 			}
-		})
-		if w.Code != http.StatusOK || w.Body.String() != `{"changes":3,"version":"2-12"}`+"\n" || w.Header().Get(api.HeaderOwner) != "b" {
-			t.Fatalf("%d %v %q", w.Code, w.Header(), w.Body)
+			q := g.req
+			want := []api.Change{{Key: "a", Value: []byte("1")}, {Key: "b", Value: []byte{0, 0xff}}, {Key: "c", Delete: true}}
+			if q.Op != api.OpBatch || q.Table != "t" || q.Key != "" || !reflect.DeepEqual(q.Changes, want) || q.Keyed || q.ID != (api.RequestID{0xee}) {
+				t.Errorf("request %+v", q)
+			}
+			if left := time.Until(q.Deadline); left != 2*time.Second {
+				t.Errorf("deadline in %v, want 2 s", left)
+			}
 		}
-		q := g.req
-		want := []api.Change{{Key: "a", Value: []byte("1")}, {Key: "b", Value: []byte{0, 0xff}}, {Key: "c", Delete: true}}
-		if q.Op != api.OpBatch || q.Table != "t" || q.Key != "" || !reflect.DeepEqual(q.Changes, want) || q.Keyed || q.ID != (api.RequestID{0xee}) {
-			t.Errorf("request %+v", q)
-		}
-		if left := time.Until(q.Deadline); left > 2*time.Second || left < time.Second {
-			t.Errorf("deadline in %v, want 2 s", left)
-		}
-	}
+	})
 }
 
 func TestBatchMayBeAJSONArray(t *testing.T) {

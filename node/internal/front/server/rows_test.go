@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"tidal/node/api"
@@ -16,30 +17,32 @@ import (
 const rowK = "/v1/tables/t/rows/k"
 
 func TestGetRowReturnsValueAndHeaders(t *testing.T) {
-	g := newFixture(t)
-	g.resp.Value = []byte{0, 1, 2, 0xff}
-	w := g.ask("GET", rowK, "", as("reader"), header("Tidal-Timeout: 1.5s"))
-	if w.Code != http.StatusOK || w.Body.String() != "\x00\x01\x02\xff" {
-		t.Fatalf("%d %q", w.Code, w.Body)
-	}
-	for name, want := range map[string]string{
-		"Content-Type": "application/octet-stream", "Content-Length": "4", "ETag": `"2-12"`,
-		api.HeaderNode: "a", api.HeaderOwner: "b", api.HeaderLag: "",
-	} {
-		if got := w.Header().Get(name); got != want {
-			t.Errorf("header %s is %q, want %q", name, got, want)
+	synctest.Test(t, func(t *testing.T) {
+		g := newFixture(t)
+		g.resp.Value = []byte{0, 1, 2, 0xff}
+		w := g.ask("GET", rowK, "", as("reader"), header("Tidal-Timeout: 1.5s"))
+		if w.Code != http.StatusOK || w.Body.String() != "\x00\x01\x02\xff" {
+			t.Fatalf("%d %q", w.Code, w.Body)
 		}
-	}
-	q := g.req
-	if q.Op != api.OpGet || q.Table != "t" || q.Key != "k" || q.Local || q.Principal != (api.Principal{Name: "the-reader", Role: api.RoleReader}) {
-		t.Errorf("request %+v", q)
-	}
-	if left := time.Until(q.Deadline); left > 1500*time.Millisecond || left < time.Second {
-		t.Errorf("deadline in %v, want 1.5 s", left)
-	}
-	if !q.ID.IsZero() {
-		t.Error("a read has a request id")
-	}
+		for name, want := range map[string]string{
+			"Content-Type": "application/octet-stream", "Content-Length": "4", "ETag": `"2-12"`,
+			api.HeaderNode: "a", api.HeaderOwner: "b", api.HeaderLag: "",
+		} {
+			if got := w.Header().Get(name); got != want {
+				t.Errorf("header %s is %q, want %q", name, got, want)
+			}
+		}
+		q := g.req
+		if q.Op != api.OpGet || q.Table != "t" || q.Key != "k" || q.Local || q.Principal != (api.Principal{Name: "the-reader", Role: api.RoleReader}) {
+			t.Errorf("request %+v", q)
+		}
+		if left := time.Until(q.Deadline); left != 1500*time.Millisecond {
+			t.Errorf("deadline in %v, want 1.5 s", left)
+		}
+		if !q.ID.IsZero() {
+			t.Error("a read has a request id")
+		}
+	})
 }
 
 func TestOnlyLocalReadIsServedLocally(t *testing.T) {

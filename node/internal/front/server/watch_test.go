@@ -4,9 +4,10 @@ import (
 	"bufio"
 	"bytes"
 	"encoding/json"
+	"io"
 	"net/http"
-	"net/http/httptest"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"tidal/node/api"
@@ -66,41 +67,43 @@ func readEvents(t *testing.T, lines []byte) []api.Event {
 // The stream sends past events, new events and heartbeats, and ends when the
 // node drains.
 func TestFollowedEventsStreamUntilDrain(t *testing.T) {
-	g := newFixture(t)
-	g.more = make(chan struct{})
-	web := httptest.NewServer(g.Handler())
-	defer web.Close()
-	resp, err := web.Client().Get(web.URL + "/cluster/events")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer resp.Body.Close()
-	lines := bufio.NewScanner(resp.Body)
-	next := func() (e api.Event) {
-		t.Helper()
-		if !lines.Scan() {
-			t.Fatal("the stream ended")
-		}
-		if err := json.Unmarshal(lines.Bytes(), &e); err != nil {
+	synctest.Test(t, func(t *testing.T) {
+		g := newFixture(t)
+		g.more = make(chan struct{})
+		conn, r := g.serve(t)
+		_, _ = io.WriteString(conn, "GET /cluster/events HTTP/1.1\r\nHost: a\r\n\r\n")
+		resp, err := http.ReadResponse(r, nil)
+		if err != nil {
 			t.Fatal(err)
 		}
-		return e
-	}
-	if e := next(); e.Kind != api.EventLease {
-		t.Errorf("first came %+v", e)
-	}
-	begun := time.Now()
-	if e := next(); e.Kind != api.EventHeartbeat || e.ID != "a.1.00000000/1" || time.Since(begun) > 3*time.Second {
-		t.Errorf("then %+v after %v", e, time.Since(begun))
-	}
-	close(g.more)
-	if e := next(); e.Kind != api.EventOwner || g.after != "a.1.00000000/1" {
-		t.Errorf("then %+v, asked for what comes after %q", e, g.after)
-	}
-	g.Draining()
-	for lines.Scan() { // heartbeats that were under way
-	}
-	if lines.Err() != nil {
-		t.Error(lines.Err())
-	}
+		defer resp.Body.Close()
+		lines := bufio.NewScanner(resp.Body)
+		next := func() (e api.Event) {
+			t.Helper()
+			if !lines.Scan() {
+				t.Fatal("the stream ended")
+			}
+			if err := json.Unmarshal(lines.Bytes(), &e); err != nil {
+				t.Fatal(err)
+			}
+			return e
+		}
+		if e := next(); e.Kind != api.EventLease {
+			t.Errorf("first came %+v", e)
+		}
+		begun := time.Now()
+		if e := next(); e.Kind != api.EventHeartbeat || e.ID != "a.1.00000000/1" || time.Since(begun) > 3*time.Second {
+			t.Errorf("then %+v after %v", e, time.Since(begun))
+		}
+		close(g.more)
+		if e := next(); e.Kind != api.EventOwner || g.after != "a.1.00000000/1" {
+			t.Errorf("then %+v, asked for what comes after %q", e, g.after)
+		}
+		g.Draining()
+		for lines.Scan() { // heartbeats that were under way
+		}
+		if lines.Err() != nil {
+			t.Error(lines.Err())
+		}
+	})
 }

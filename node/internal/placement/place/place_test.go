@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"tidal/cmd/tidal/e2e/tier"
 	"tidal/node/api"
 	"tidal/node/internal/placement/place"
 )
@@ -283,10 +284,7 @@ func TestOwnersAreFast(t *testing.T) {
 		place.Owners(in)
 		best = min(best, time.Since(start))
 	}
-	t.Logf("10,000 tables on 50 nodes: %s", best)
-	if limit := 50 * time.Millisecond; best > limit {
-		t.Errorf("10,000 tables took %s, the limit is %s", best, limit)
-	}
+	tier.Goal(t, "10,000 tables on 50 nodes", best, 50*time.Millisecond)
 }
 
 func BenchmarkOwners(b *testing.B) {

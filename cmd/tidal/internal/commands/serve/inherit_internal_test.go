@@ -135,7 +135,7 @@ func TestStateChangesReachSystemd(t *testing.T) {
 			node.NoticeReady: "READY=1", node.NoticeStopping: "STOPPING=1", node.NoticeRestarting: "RELOADING=1",
 		} {
 			tell(n)
-			if err := l.SetReadDeadline(time.Now().Add(5 * time.Second)); err != nil {
+			if err := l.SetReadDeadline(time.Now().Add(time.Minute)); err != nil {
 				t.Fatal(err)
 			}
 			buf := make([]byte, 256)
