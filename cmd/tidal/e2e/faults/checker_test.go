@@ -25,11 +25,16 @@ type asked struct {
 	value  string
 	match  uint64 // If-Match: the version that must be there; 0: none
 	absent bool   // If-None-Match: *
+
+	revisions bool // the row is in a history table, whose versions are revisions
+	query     bool // the get is sent as a transaction, which a follower may answer
 }
 
 func (a asked) String() string {
 	name := [...]string{"get", "put " + a.value, "delete"}[a.kind]
 	switch {
+	case a.query:
+		return "query"
 	case a.absent:
 		return name + " if absent"
 	case a.match != 0:
@@ -104,11 +109,23 @@ func (r register) step(a asked, t told) (bool, register) {
 		return ok, r
 	case !t.known && !r.holds(a):
 		return true, r // the condition fails unobserved
+	case a.kind == actDelete && a.revisions && !r.here:
+		return r.deleteNothing(a, t)
 	case !t.known:
 		return true, register{here: a.kind == actPut, value: a.value, at: max(r.at, a.match)}
 	}
 	// Versions only grow.
 	return r.holds(a) && t.at > r.at, register{here: a.kind == actPut, value: a.value, at: t.at, sure: true}
+}
+
+// deleteNothing is the step of a delete of an absent row in a history table. It makes no revision, and answers with
+// the table's current one: that of the row's last write, or a later one of another row.
+func (r register) deleteNothing(a asked, t told) (bool, register) {
+	if !t.known {
+		return true, r
+	}
+	current := r.is(t.at) || t.at > r.at
+	return r.holds(a) && current, register{at: t.at, sure: true}
 }
 
 // rowModel returns register as a porcupine model.

@@ -24,8 +24,9 @@ const (
 	crowdClients = 8 // per row
 	// crowdLife is the time for which one row is used. Writes of unknown outcome stay open to the end of a
 	// history, and too many make the check intractable.
-	crowdLife  = 12 * time.Second
-	crowdThink = 20 * time.Millisecond // at most, between an answer and the next request
+	crowdLife    = 12 * time.Second
+	crowdThink   = 20 * time.Millisecond // at most, between an answer and the next request
+	crowdQueries = 90                    // percent of the reads of a history table
 )
 
 // sharedRowClients is a set of clients that read and write a few shared rows through random nodes, without retries.
@@ -39,8 +40,9 @@ type sharedRowClients struct {
 	wg      sync.WaitGroup
 	mu      struct {
 		sync.Mutex
-		acts    []act
-		refused map[string]int
+		acts                 []act
+		refused              map[string]int
+		sampled, byFollowers int // answered queries that nodes have reported as slow
 	}
 }
 
@@ -57,6 +59,7 @@ func gather(t *testing.T, targets []rig.Target, tables []api.Table) *sharedRowCl
 	for i := range crowdKeys * crowdClients {
 		c.wg.Go(func() { c.run(i) })
 	}
+	c.startSampling()
 	t.Cleanup(c.stop)
 	return c
 }
@@ -72,16 +75,21 @@ func (c *sharedRowClients) stop() {
 	c.wg.Wait()
 }
 
+// table returns the table of a client's rows.
+func (c *sharedRowClients) table(client int) *api.Table {
+	return &c.tables[client%crowdKeys%len(c.tables)]
+}
+
 // key returns a client's current row.
 func (c *sharedRowClients) key(client int) string {
 	row := client % crowdKeys
 	since := time.Since(c.began) + crowdLife*time.Duration(row)/crowdKeys // not all change at once
-	return fmt.Sprintf("%s/rows/r%d-%d", c.tables[row%len(c.tables)].Name, row, since/crowdLife)
+	return fmt.Sprintf("%s/rows/r%d-%d", c.table(client).Name, row, since/crowdLife)
 }
 
 // tag is the entity tag of a version of a client's row.
 func (c *sharedRowClients) tag(client int, version uint64) string {
-	return api.ETag(api.Version{Table: c.tables[client%crowdKeys%len(c.tables)].ID, Index: version})
+	return api.ETag(api.Version{Table: c.table(client).ID, Index: version})
 }
 
 // run is one client.
@@ -100,6 +108,8 @@ func (c *sharedRowClients) run(client int) {
 			last = act{key: key}
 		}
 		a := act{client: client, key: key, asked: choose(last.told, fmt.Sprintf("%d.%d", client, n))}
+		a.asked.revisions = c.table(client).History != ""
+		a.asked.query = a.asked.revisions && a.asked.kind == actGet && rand.IntN(100) < crowdQueries
 		c.ask(rand.IntN(len(c.targets)), &a)
 		if a.told.known {
 			last = a
@@ -138,27 +148,45 @@ func (c *sharedRowClients) patience() time.Duration {
 	return time.Second + rand.N(2*time.Second)
 }
 
-// ask sends a request to a node and records the outcome.
-func (c *sharedRowClients) ask(node int, a *act) {
-	ctx, cancel := context.WithTimeout(context.Background(), c.patience())
-	defer cancel()
+// request returns the HTTP request of an operation.
+func (c *sharedRowClients) request(ctx context.Context, node int, a *act) (*http.Request, error) {
 	method := [...]string{http.MethodGet, http.MethodPut, http.MethodDelete}[a.asked.kind]
+	path, text := a.key, a.asked.value
+	if a.asked.query {
+		table, row, _ := strings.Cut(a.key, "/rows/")
+		method, path = http.MethodPost, table+"/txn"
+		text = fmt.Sprintf(`{"then":[{"key":%q,"get":true}]}`, row)
+	}
 	body := io.Reader(http.NoBody)
-	if a.asked.kind == actPut {
-		body = rig.OneShot{Reader: strings.NewReader(a.asked.value)} // prevents retries by net/http
+	if text != "" {
+		body = rig.OneShot{Reader: strings.NewReader(text)} // prevents retries by net/http
 	}
-	req, err := http.NewRequestWithContext(ctx, method, c.targets[node].Base+"/v1/tables/"+a.key, body)
+	if a.client >= firstLateClient {
+		body = io.MultiReader(lateStart{}, body)
+	}
+	req, err := http.NewRequestWithContext(ctx, method, c.targets[node].Base+"/v1/tables/"+path, body)
 	if err != nil {
-		a.why = err.Error()
-		c.note(*a, rig.Refused)
-		return
+		return nil, err
 	}
-	req.ContentLength = int64(len(a.asked.value))
+	req.ContentLength = int64(len(text))
 	if a.asked.match != 0 {
 		req.Header.Set("If-Match", c.tag(a.client, a.asked.match))
 	}
 	if a.asked.absent {
 		req.Header.Set("If-None-Match", "*")
+	}
+	return req, nil
+}
+
+// ask sends a request to a node and records the outcome.
+func (c *sharedRowClients) ask(node int, a *act) {
+	ctx, cancel := context.WithTimeout(context.Background(), c.patience())
+	defer cancel()
+	req, err := c.request(ctx, node, a)
+	if err != nil {
+		a.why = err.Error()
+		c.note(*a, rig.Refused)
+		return
 	}
 	a.began = time.Since(c.began)
 	res, err := c.clients[node].Do(req)
@@ -184,6 +212,8 @@ func (c *sharedRowClients) read(a *act, res *http.Response, body []byte) rig.Out
 	}
 	at, _ := api.ParseETag(res.Header.Get("ETag"))
 	switch {
+	case res.StatusCode == http.StatusOK && a.asked.query:
+		a.told = queried(body)
 	case res.StatusCode == http.StatusOK && a.asked.kind == actGet && at.Index != 0:
 		a.told = told{known: true, at: at.Index, value: string(body)}
 	case res.StatusCode == http.StatusNoContent && a.asked.kind != actGet && at.Index != 0:
@@ -197,6 +227,20 @@ func (c *sharedRowClients) read(a *act, res *http.Response, body []byte) rig.Out
 		return rig.StatusOutcome(res.StatusCode)
 	}
 	return rig.Acked
+}
+
+// queried parses the result of a query for one row. A malformed one counts as a value that nobody wrote.
+func queried(body []byte) told {
+	var result api.TxnResult
+	err := json.Unmarshal(body, &result)
+	if err != nil || len(result.Results) != 1 || len(result.Results[0].Rows) > 1 {
+		return told{known: true, at: 1, value: "malformed: " + string(body)}
+	}
+	rows := result.Results[0].Rows
+	if len(rows) == 0 {
+		return told{known: true}
+	}
+	return told{known: true, at: rows[0].Version.Index, value: string(rows[0].Value)}
 }
 
 // note adds an operation to the history, unless it was refused or is an unanswered read.

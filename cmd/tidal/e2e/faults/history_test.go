@@ -89,6 +89,36 @@ func TestCheckerAcceptsOnlyLegalHistories(t *testing.T) {
 	}
 }
 
+func TestCheckerLetsOnlyDeleteOfAbsentRowRepeatRevision(t *testing.T) {
+	t.Parallel()
+	const ok, illegal = porcupine.Ok, porcupine.Illegal
+	for _, test := range []struct {
+		name, text       string
+		plain, revisions porcupine.CheckResult
+	}{
+		{"never written", "ab delete done1\ncd delete done1\nef x done2", illegal, ok},
+		{"deleted twice", "ab x done1\ncd delete done2\nef delete done2", illegal, ok},
+		{"another row was written", "ab x done1\ncd delete done2\nef delete done4", ok, ok},
+		{"the revision goes back", "ab delete done3\ncd delete done2", illegal, illegal},
+		{"a row is deleted without a revision", "ab x done1\ncd delete done1", illegal, illegal},
+		{"a put repeats the revision", "ab delete done2\ncd x done2", illegal, illegal},
+		{"a condition holds without a row", "ab x done1\ncd delete done2\nef delete-if-1 done2", illegal, illegal},
+		{"after an unknown delete", "ab x done1\ncd delete -\nef get none\ngh delete done2\nij delete done2", illegal, ok},
+		{"an unknown delete of a row makes no revision", "ab x done1\ncd delete -\nef delete done1", illegal, illegal},
+		{"stale after a delete", "ab x done1\ncd delete done2\nef delete done2\ngh get x1", illegal, illegal},
+	} {
+		for revisions, want := range map[bool]porcupine.CheckResult{false: test.plain, true: test.revisions} {
+			acts := history(t, test.text)
+			for i := range acts {
+				acts[i].asked.revisions = revisions
+			}
+			if got := judgeRow(acts, time.Minute); got != want {
+				t.Errorf("%s, with revisions %t: %v, want %v", test.name, revisions, got, want)
+			}
+		}
+	}
+}
+
 // One of many unknown writes causes a failed condition. The checker must not
 // try all their orders.
 func TestCheckerIsFastWithManyUnknownWrites(t *testing.T) {

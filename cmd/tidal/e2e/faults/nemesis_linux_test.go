@@ -27,11 +27,12 @@ import (
 
 // Parameters and limits of a nemesis run.
 const (
-	nemesisNodes  = 6 // five founders and a spare
-	nemesisTables = 4
+	nemesisNodes  = 6                      // five founders and a spare
+	nemesisTables = 4                      // half of them with history
 	nemesisFaults = 10                     // minimum number of faults in a run
 	nemesisFull   = time.Minute            // length of a full run
 	nemesisActs   = 20_000                 // minimum number of answered requests in a full run
+	nemesisSample = 20                     // minimum number of sampled queries that followers answer in a full run
 	judgeFor      = 30 * time.Second       // time limit for checking one row's history
 	excuseFor     = 2 * time.Second        // a node may still exit for this long after a disk fault
 	lullMin       = 200 * time.Millisecond // between two faults of one kind
@@ -40,6 +41,7 @@ const (
 
 // This test injects concurrent random faults into processes, networks, disks and ownership, while
 // clients read and write shared rows, and an operator adds, removes and replaces nodes and frees full disks.
+// About half of the reads are queries of history tables, which followers answer too.
 // Each row's history must be linearizable, and fencing tokens must rise, also through a recovery and restores at the end.
 // Namespace and file system faults need root.
 func TestHistoriesStayLinearizableUnderRandomFaults(t *testing.T) {
@@ -139,7 +141,15 @@ func newNemesis(t *testing.T, faults string) *nemesis {
 		t.Fatal(err)
 	}
 	k.clusterID = s.ClusterID
-	for _, name := range k.CreateTablesOf(t, nemesisTables, 3) {
+	for _, name := range k.CreateTablesOf(t, nemesisTables/2, 3) {
+		k.tables = append(k.tables, k.Table(t, 0, name))
+	}
+	for i := range nemesisTables / 2 {
+		name := fmt.Sprintf("h%d", i)
+		a := k.Must(t, 0, http.MethodPut, "/v1/tables/"+name, `{"replicas":3,"history":"1h"}`, nil)
+		if a.Status/100 != 2 {
+			t.Fatalf("create %s: %s", name, a)
+		}
 		k.tables = append(k.tables, k.Table(t, 0, name))
 	}
 	return k
@@ -176,7 +186,8 @@ func (k *nemesis) run(t *testing.T, kinds [][]fault, operate func(until time.Tim
 		if overtime < 0 || (!operated.Load() && overtime < long) {
 			return true
 		}
-		return overtime < 3*long && !k.hasEnoughAnswers() // a slow machine takes longer
+		enough := k.hasEnoughAnswers() && k.hasEnoughFollowerAnswers()
+		return overtime < 3*long && !enough // a slow machine takes longer
 	}
 	for ; faulty() || !operated.Load() || slices.ContainsFunc(lanes, active); rig.Pause(20 * time.Millisecond) {
 		k.locked(func() {
@@ -319,6 +330,16 @@ func (k *nemesis) demand(t *testing.T) {
 	if answered, _ := k.answered(); !k.hasEnoughAnswers() || faults < nemesisFaults {
 		t.Errorf("%d requests answered in %v, and %d faults: too little to prove anything", answered, k.lasted, faults)
 	}
+	if !k.hasEnoughFollowerAnswers() {
+		byFollowers, sampled := k.rowClients.sampledQueries()
+		t.Errorf("followers answered %d of %d sampled queries: too little to prove anything", byFollowers, sampled)
+	}
+}
+
+// hasEnoughFollowerAnswers reports whether followers have answered the minimum of queries for a run of this length.
+func (k *nemesis) hasEnoughFollowerAnswers() bool {
+	byFollowers, _ := k.rowClients.sampledQueries()
+	return time.Duration(byFollowers)*nemesisFull >= nemesisSample*k.long
 }
 
 // hasEnoughAnswers reports whether the history has the minimum of answered requests for a run of this length.
@@ -346,11 +367,18 @@ func (k *nemesis) report() string {
 	var b strings.Builder
 	known, open := k.answered()
 	failed, took := 0, []time.Duration{0}
+	reads, queries := 0, 0
 	for _, a := range k.rowClients.mu.acts {
+		if a.asked.kind == actGet {
+			reads++
+		}
+		if a.asked.query {
+			queries++
+		}
 		if a.told.failed {
 			failed++
 		}
-		if a.told.known {
+		if a.told.known && a.client < firstLateClient {
 			took = append(took, a.ended-a.began)
 		}
 	}
@@ -358,6 +386,8 @@ func (k *nemesis) report() string {
 	fmt.Fprintf(&b, "%d requests on %d rows answered in %v, of which %d conditions did not hold; %d writes of unknown outcome; p50 %v, p99 %v, longest %v\n",
 		known, len(k.rowClients.rows()), k.lasted.Round(time.Second), failed, open, took[len(took)/2].Round(10*time.Microsecond),
 		took[len(took)*99/100].Round(time.Millisecond), took[len(took)-1].Round(time.Millisecond))
+	byFollowers, sampled := k.rowClients.sampledQueries()
+	fmt.Fprintf(&b, "  %d of %d reads were queries; followers answered %d of a sample of %d\n", queries, reads, byFollowers, sampled)
 	for _, name := range slices.Sorted(maps.Keys(k.count)) {
 		fmt.Fprintf(&b, "  %3d × %s\n", k.count[name], name)
 	}
