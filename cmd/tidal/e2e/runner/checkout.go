@@ -92,7 +92,7 @@ func isTestCode(name string) bool {
 
 // isProduct is true for a file of an unknown kind, so that a doubt repeats the tests.
 func isProduct(name string) bool {
-	return !isTestCode(name) && !isTestdata(name) && !isManual(name) && !isHidden(name) && path.Ext(name) != ".md"
+	return !isTestCode(name) && !isTestdata(name) && !isManual(name) && !isHidden(name) && path.Ext(name) != ".md" && name != "Makefile"
 }
 
 func (c *checkout) digestOf(selected func(name string) bool) string {
@@ -133,7 +133,7 @@ func (c *checkout) needsRaceDetector(dir string) bool {
 }
 
 // inputsOf returns a digest of all that a test's result depends on: the product, the test code that the test reaches, and
-// the scripts beside it. The manual and the test data count if that code names them.
+// the scripts beside it. The manual, the test data and the Makefile count if that code names them.
 func (c *checkout) inputsOf(dir, test string) string {
 	texts := []string{c.filesBeside(dir)}
 	for _, d := range c.reachedBy(dir, test) {
@@ -146,6 +146,9 @@ func (c *checkout) inputsOf(dir, test string) string {
 	}
 	if strings.Contains(code, "testdata") || strings.HasPrefix(test, "Fuzz") {
 		inputs = append(inputs, c.testdata)
+	}
+	if strings.Contains(code, `"make"`) {
+		inputs = append(inputs, string(c.contents["Makefile"]))
 	}
 	return digest(inputs...)
 }

@@ -22,7 +22,7 @@ func TestChangeRepeatsExactlyTheTestsThatDependOnIt(t *testing.T) {
 			import "tidal/cmd/tidal/e2e/rig"
 			const rounds = 3
 			func TestPlain(t *testing.T) { /* why */ _ = rounds }
-			func TestHarness(t *testing.T) { rig.New() }
+			func TestHarness(t *testing.T) { rig.New("make") }
 			func TestPage(t *testing.T) { read("docs/page.txt") }
 			func TestData(t *testing.T) { read("testdata/rows") }`,
 		rigFile: `package rig
@@ -40,6 +40,7 @@ func TestChangeRepeatsExactlyTheTestsThatDependOnIt(t *testing.T) {
 		{"docs/page.txt", "", "text", "TestPage"},
 		{"README.md", "", "text", "TestPage"},
 		{"cmd/tidal/testdata/rows", "", "text", "TestData"},
+		{"Makefile", "", "text", "TestHarness"},
 		{more, "= 3", "= 4", "TestPlain"},
 		{rigFile, "method", "changed", "TestHarness"},
 		{rigFile, "unused", "changed", ""},
