@@ -14,6 +14,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"tidal/cmd/tidal/e2e/inmemory"
 	"tidal/cmd/tidal/internal/commands/bench"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
@@ -21,7 +22,7 @@ import (
 
 // benchNode is a fake node that counts the requests of a bench.
 type benchNode struct {
-	port  *pipeListener
+	port  *inmemory.Port
 	delay time.Duration // of each answer; virtual time passes only in it
 
 	mu       sync.Mutex
@@ -37,7 +38,7 @@ type benchNode struct {
 func newBenchNode(t *testing.T) *benchNode {
 	t.Helper()
 	n := &benchNode{delay: time.Millisecond, measured: make(chan struct{})}
-	n.port = serveOverPipes(t, http.HandlerFunc(n.serve))
+	n.port = inmemory.Serve(t, http.HandlerFunc(n.serve))
 	return n
 }
 
@@ -81,9 +82,9 @@ func (n *benchNode) serve(w http.ResponseWriter, r *http.Request) {
 func (n *benchNode) bench(ctx context.Context, t *testing.T, line string) (code shell.ExitCode, out bench.Result, stdout, stderr string) { //nolint:revive // all belong together
 	t.Helper()
 	var printed, talk bytes.Buffer
-	args := append([]string{"tidal", "bench", "--endpoint", "http://127.0.0.1:1"}, strings.Fields(line)...)
+	args := append([]string{"tidal", "bench", "--endpoint", n.port.URL()}, strings.Fields(line)...)
 	noEnv := func(string) (string, bool) { return "", false }
-	a := &app{shell.App{Stdin: strings.NewReader(""), Stdout: &printed, Stderr: &talk, Env: noEnv, Dial: n.port.dial}}
+	a := &app{shell.App{Stdin: strings.NewReader(""), Stdout: &printed, Stderr: &talk, Env: noEnv, Dial: n.port.Dial}}
 	if err := a.runLine(ctx, args); err != nil {
 		shell.Report(&talk, err)
 		code = shell.CodeOf(err)

@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"tidal/cmd/tidal/e2e/inmemory"
 	"tidal/node/api"
 	"tidal/node/client"
 )
@@ -75,9 +76,9 @@ func TestRowJournalUsesCompareAndSwap(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := &rows{}
-		port := serveOverPipes(t, s)
+		port := inmemory.Serve(t, s)
 		open := func() *Row {
-			cl, err := client.New(client.Options{Endpoints: []string{"http://127.0.0.1:1"}, Dial: port.dial})
+			cl, err := client.New(client.Options{Endpoints: []string{port.URL()}, Dial: port.Dial})
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -1,2 +1,2 @@
-// Package inmemory gives a test a real node whose disk and port are in memory, so that it runs in virtual time.
+// Package inmemory gives a test a real node or an HTTP server in memory, so that it runs in virtual time.
 package inmemory

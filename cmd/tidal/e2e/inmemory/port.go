@@ -3,7 +3,10 @@ package inmemory
 import (
 	"context"
 	"net"
+	"net/http"
 	"sync"
+	"testing"
+	"time"
 )
 
 // Port is a listener in memory. Its address is only a name: no socket is opened. gRPC's bufconn does not suit net/http,
@@ -54,3 +57,17 @@ func (p *Port) Close() error {
 
 // Addr returns the name of the port.
 func (p *Port) Addr() net.Addr { return p.address }
+
+// Serve serves HTTP on a new port until the test ends.
+func Serve(t *testing.T, handler http.Handler) *Port {
+	t.Helper()
+	port := NewPort("127.0.0.1", 1)
+	server := &http.Server{Handler: handler, ReadHeaderTimeout: time.Minute}
+	var serving sync.WaitGroup
+	serving.Go(func() { _ = server.Serve(port) })
+	t.Cleanup(func() {
+		_ = server.Close()
+		serving.Wait()
+	})
+	return port
+}
