@@ -1,7 +1,9 @@
 package restart_test
 
 import (
+	"bytes"
 	"fmt"
+	"os"
 	"strconv"
 	"strings"
 	"testing"
@@ -58,9 +60,8 @@ func TestControlBaselinePassesWithDeadMemberAddresses(t *testing.T) {
 	}
 }
 
-// This test makes a starting node request its lease before it listens. The node never
-// rejoins, because it learns the metadata leader and receives raft messages through that port. It gets no
-// requests either, so the run must detect its absence.
+// This test makes a starting node request its lease before it listens. Clients do not notice, because
+// tables wait until the node has caught up. So the run must find the order in the node's log.
 func TestControlDetectsLeaseBeforeListen(t *testing.T) {
 	control(t, gracefulOptions{faults: "lease-before-listen,no-address-proof"})
 }
@@ -77,7 +78,7 @@ func TestControlDetectsDeadAddressInLease(t *testing.T) {
 	control(t, gracefulOptions{faults: "advertise-member,no-address-proof", deadMembers: true})
 }
 
-// control injects a fault that every graceful run must detect, through refusals or a node that does not return.
+// control injects a fault that every graceful run must detect, through refusals or a faulty restart.
 func control(t *testing.T, o gracefulOptions) {
 	t.Helper()
 	for i := range tier.PickLong(t, 1, 5) {
@@ -188,5 +189,17 @@ func restart(t *testing.T, c *rig.Cluster, f *rig.Fleet, i int) error {
 		return fmt.Errorf("after its restart: %w", err)
 	}
 	t.Logf("%s: exit 0 in %v, back in rotation in %v", n.ID, n.Took.Round(time.Millisecond), time.Since(began).Round(time.Millisecond))
+	return listenedBeforeLease(n)
+}
+
+// listenedBeforeLease returns an error if a ready node got its lease while its port was closed.
+func listenedBeforeLease(n *rig.Node) error {
+	log, err := os.ReadFile(n.LogFile)
+	if err != nil {
+		return err
+	}
+	if bytes.LastIndex(log, []byte(`msg="lease granted"`)) < bytes.LastIndex(log, []byte("msg=listening")) {
+		return fmt.Errorf("%s has got its lease before it listened", n.ID)
+	}
 	return nil
 }

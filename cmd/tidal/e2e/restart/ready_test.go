@@ -127,11 +127,11 @@ func readyReshaped(t *testing.T, n int) {
 // readyJoiner has a fourth node join, and come back to a replica that it was given
 // while it was away.
 func readyJoiner(t *testing.T) {
-	c := rig.NewCluster(t, rig.Options{Nodes: 4, Joiners: 1, Faults: shortLogs})
+	c := rig.NewCluster(t, rig.Options{Nodes: 4, Joiners: 1, Faults: noLogs})
 	c.StartAll(t)
 	tables := c.CreateTables(t, readyTables)
 	fill(t, c, 0, tables[:readyTables-1], 0)
-	before := idle(t, c, 3, readyTables, 4096, 0)
+	before := idle(t, c, 3, readyTables, 1, 0)
 	b := comeBack(t, c, 3)
 	b.demand(t, before, 1)
 	if len(b.local.Tables) > 0 {
@@ -141,7 +141,7 @@ func readyJoiner(t *testing.T) {
 	from := c.Nodes[0].ID
 	move(t, c, 1, tables[0], from, c.Nodes[3].ID)
 	rows := fill(t, c, 1, tables[:1], 1)
-	before = idle(t, c, 3, readyTables, 4096, 1)
+	before = idle(t, c, 3, readyTables, 1, 1)
 	b = comeBack(t, c, 3)
 	if len(b.local.Tables) != 1 || len(before) != 1 {
 		t.Errorf("the joiner holds %+v, not the one table that it was given", b.local.Tables)
