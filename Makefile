@@ -27,7 +27,7 @@ help:
 	@echo 'make package    archive, deb, rpm and container image for this machine, in dist'
 	@echo 'make quick      the short tests that a change reaches, without real processes'
 	@echo 'make test       all but the long tests'
-	@echo 'make race       every package with goroutines under the race detector; needs git and a C compiler'
+	@echo 'make race       the product's concurrent packages under the race detector; needs git and a C compiler'
 	@echo 'make check      lint, vet, modules and builds'
 	@echo 'make verify     the release check, as root on Debian; PART=NAME runs one part, and RUN=REGEXP some tests'
 	@echo 'make soak       the same at full size'

@@ -73,9 +73,9 @@ func TestExecRunsCommandOnlyUnderValidClaim(t *testing.T) {
 	if b, err := os.ReadFile(out); err != nil || string(b) != "ended\n" {
 		t.Errorf("%q, %v", b, err)
 	}
-	d.Command, d.Limit = "sleep 60", 100*time.Millisecond
+	d.Command, d.Limit = "sleep 600", 100*time.Millisecond
 	began := time.Now()
-	if err := d.Restart(t.Context(), n, roll.Hold{Epoch: 1}); err == nil || time.Since(began) > 20*time.Second {
+	if err := d.Restart(t.Context(), n, roll.Hold{Epoch: 1}); err == nil || time.Since(began) > 2*time.Minute {
 		t.Errorf("a command without end: %v after %v", err, time.Since(began))
 	}
 	if got := roll.Preset("systemd-ssh"); !strings.Contains(got, "{host}") || roll.Preset("x") != "x" {

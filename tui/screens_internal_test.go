@@ -8,9 +8,9 @@ import (
 	"strings"
 	"testing"
 
-	"tidal/cmd/tidal/e2e/tier"
-
 	"github.com/charmbracelet/lipgloss"
+
+	"tidal/cmd/tidal/e2e/tier"
 )
 
 var rewrite = flag.Bool("rewrite", false, "write the golden screens anew")

@@ -13,9 +13,9 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"tidal/cmd/tidal/e2e/tier"
-
 	tea "github.com/charmbracelet/bubbletea"
+
+	"tidal/cmd/tidal/e2e/tier"
 )
 
 // inTmux is the environment variable that configures the child process of TestTmuxRendersGoldenScreens.

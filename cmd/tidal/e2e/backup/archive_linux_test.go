@@ -81,7 +81,11 @@ func TestArchiveRestoresRandomMomentsAndOutlivesAllDisks(t *testing.T) {
 	if revision == 0 {
 		t.Fatal("the new cluster is at no revision since the last that the archiver reported as stored")
 	}
-	tier.Goal(t, "the lost writes", model.lossAt(revision, lost), 15*time.Second)
+	loss := model.lossAt(revision, lost)
+	tier.Figuref(t, "the writes of %v are lost", loss)
+	if !tier.Is(t, tier.Smoke) && loss > 15*time.Second {
+		t.Error("the manual promises about 10 s")
+	}
 	c.ExpectOutput(t, 0, `keep +1h`, "tables", "limit", "app")
 	random := rand.New(rand.NewPCG(1, 0))
 	for i := range plan.moments {

@@ -64,6 +64,11 @@ isolated() {
 	unshare --mount --net --pid --ipc --uts --fork --kill-child --mount-proc --propagation private "$0" "$1"
 }
 
+# end_namespaces CGROUP...: ends what isolated has started, which ignores the signal that interrupts the script.
+end_namespaces() {
+	if pkill -KILL -P $$ -x unshare; then await 30 prints '^0$' awk 'END { print NR }' $(find "$@" -name cgroup.procs) /dev/null; fi
+}
+
 # under_load COMMAND...: runs a command while the client in the array `load` writes.
 under_load() {
 	local input client

@@ -48,6 +48,7 @@ func mountDisk(t *testing.T, c *rig.Cluster, n *rig.Node) {
 			t.Skipf("no file system of its own: %v: %v: %s", args, err, out)
 		}
 	}
+	rig.IfKilled(t, `mountpoint -q "$1" && fsfreeze --unfreeze "$1"; umount --lazy "$1"`, dir)
 	t.Cleanup(func() {
 		_ = exec.Command("fsfreeze", "--unfreeze", dir).Run() // it fails if it is not frozen
 		n.Kill()

@@ -45,6 +45,8 @@ const (
 // Each row's history must be linearizable, and fencing tokens must rise, also through a recovery and restores at the end.
 // Namespace and file system faults need root.
 func TestHistoriesStayLinearizableUnderRandomFaults(t *testing.T) {
+	tier.Long(t)
+	t.Run("has all faults", rig.NeedRoot)
 	for i := range tier.PickLong(t, 2, 10) {
 		t.Run(strconv.Itoa(i+1), func(t *testing.T) {
 			// In every second run, the longer entries are sideloaded.

@@ -85,17 +85,12 @@ func lockFolder(dir string) (*os.File, error) {
 	return folder, nil
 }
 
-// Install returns the path of another project's program, or of a release such as tidal-0.1.0. It runs .ci/install if the
-// program is missing.
+// Install returns the path of another project's program, or of a release such as tidal-0.1.0. .ci/install puts it there.
 func Install(ctx context.Context, name string) (string, error) {
 	root, err := Root()
 	if err != nil {
 		return "", err
 	}
-	path := filepath.Join(root, ".interop", name)
-	if _, err = os.Stat(path); err == nil {
-		return path, nil
-	}
 	_, err = Output(ctx, filepath.Join(root, ".ci", "install"), name)
-	return path, err
+	return filepath.Join(root, ".interop", name), err
 }

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"go/build"
-	"io/fs"
 	"maps"
 	"os"
 	"path"
@@ -15,8 +14,6 @@ import (
 	"runtime"
 	"slices"
 	"strings"
-
-	"tidal/cmd/tidal/e2e/harness"
 )
 
 const (
@@ -26,6 +23,7 @@ const (
 
 // checkout is the state of the files that git does not ignore, whether they are committed or not.
 type checkout struct {
+	stamps   stamps
 	paths    []string // sorted, and relative to the top
 	contents map[string][]byte
 	packages map[string]*goPackage // by folder
@@ -35,22 +33,15 @@ type checkout struct {
 }
 
 func readCheckout(ctx context.Context, root string) (*checkout, error) {
-	listed, err := harness.Output(ctx, "git", "-C", root, "ls-files", "-z", "--cached", "--others", "--exclude-standard")
+	listed, err := readStamps(ctx, root)
 	if err != nil {
 		return nil, err
 	}
-	c := &checkout{contents: map[string][]byte{}, packages: map[string]*goPackage{}}
-	for name := range strings.SplitSeq(strings.TrimSuffix(listed, "\x00"), "\x00") {
-		info, statErr := os.Stat(filepath.Join(root, name))
-		if errors.Is(statErr, fs.ErrNotExist) || (statErr == nil && info.IsDir()) {
-			continue
-		}
+	c := &checkout{stamps: listed, paths: slices.Sorted(maps.Keys(listed)), contents: map[string][]byte{}, packages: map[string]*goPackage{}}
+	for _, name := range c.paths {
 		if c.contents[name], err = os.ReadFile(filepath.Join(root, name)); err != nil {
 			return nil, err
 		}
-	}
-	c.paths = slices.Sorted(maps.Keys(c.contents))
-	for _, name := range c.paths {
 		if err = c.parse(root, name); err != nil {
 			return nil, err
 		}
@@ -68,14 +59,19 @@ func (c *checkout) parse(root, name string) error {
 		return nil
 	}
 	dir := path.Dir(name)
-	built, err := build.Default.MatchFile(filepath.Join(root, dir), path.Base(name))
-	if err != nil || !built {
-		return err
+	var in builds
+	var plainErr, raceErr error
+	system := build.Default
+	in.plain, plainErr = system.MatchFile(filepath.Join(root, dir), path.Base(name))
+	system.BuildTags = []string{"race"}
+	in.race, raceErr = system.MatchFile(filepath.Join(root, dir), path.Base(name))
+	if in == (builds{}) {
+		return errors.Join(plainErr, raceErr)
 	}
 	if c.packages[dir] == nil {
 		c.packages[dir] = &goPackage{declarations: map[string][]*declaration{}}
 	}
-	return c.packages[dir].add(name, c.contents[name])
+	return c.packages[dir].add(name, c.contents[name], in)
 }
 
 func isBelow(name, folder string) bool { return strings.HasPrefix(name+"/", folder+"/") }
@@ -116,7 +112,7 @@ func digest(texts ...string) string {
 // testedFolders returns the folders that have tests.
 func (c *checkout) testedFolders() []string {
 	all := slices.Sorted(maps.Keys(c.packages))
-	return slices.DeleteFunc(all, func(dir string) bool { return len(c.packages[dir].tests) == 0 })
+	return slices.DeleteFunc(all, func(dir string) bool { return len(c.packages[dir].tests)+len(c.packages[dir].raceTests) == 0 })
 }
 
 // moduleOf returns the folder of the go.mod that a folder belongs to.
@@ -127,13 +123,13 @@ func (c *checkout) moduleOf(dir string) string {
 	return dir
 }
 
-// needsRaceDetector reports whether a package of the product, or one of its tests, starts goroutines.
+// needsRaceDetector reports whether a package of the product, or one of its tests, starts goroutines or has locks.
 func (c *checkout) needsRaceDetector(dir string) bool {
-	return c.packages[dir].startsGoroutines && !isBelow(dir, e2eFolder)
+	return c.packages[dir].isConcurrent && !isBelow(dir, e2eFolder)
 }
 
 // inputsOf returns a digest of all that a test's result depends on: the product, the test code that the test reaches, and
-// the scripts beside it. The manual, the test data and the Makefile count if that code names them.
+// the scripts beside it. The manual, the test data, the Makefile and the installer count if that code names them.
 func (c *checkout) inputsOf(dir, test string) string {
 	texts := []string{c.filesBeside(dir)}
 	for _, d := range c.reachedBy(dir, test) {
@@ -149,6 +145,9 @@ func (c *checkout) inputsOf(dir, test string) string {
 	}
 	if strings.Contains(code, `"make"`) {
 		inputs = append(inputs, string(c.contents["Makefile"]))
+	}
+	if strings.Contains(code, ".ci") {
+		inputs = append(inputs, string(c.contents[".ci/install"]))
 	}
 	return digest(inputs...)
 }

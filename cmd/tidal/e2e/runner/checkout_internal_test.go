@@ -22,7 +22,7 @@ func TestChangeRepeatsExactlyTheTestsThatDependOnIt(t *testing.T) {
 			import "tidal/cmd/tidal/e2e/rig"
 			const rounds = 3
 			func TestPlain(t *testing.T) { /* why */ _ = rounds }
-			func TestHarness(t *testing.T) { rig.New("make") }
+			func TestHarness(t *testing.T) { rig.New("make", ".ci") }
 			func TestPage(t *testing.T) { read("docs/page.txt") }
 			func TestData(t *testing.T) { read("testdata/rows") }`,
 		rigFile: `package rig
@@ -41,6 +41,7 @@ func TestChangeRepeatsExactlyTheTestsThatDependOnIt(t *testing.T) {
 		{"README.md", "", "text", "TestPage"},
 		{"cmd/tidal/testdata/rows", "", "text", "TestData"},
 		{"Makefile", "", "text", "TestHarness"},
+		{".ci/install", "", "text", "TestHarness"},
 		{more, "= 3", "= 4", "TestPlain"},
 		{rigFile, "method", "changed", "TestHarness"},
 		{rigFile, "unused", "changed", ""},
@@ -88,6 +89,7 @@ func TestEachTestBelongsToItsParts(t *testing.T) {
 	p.write("node/node.go", "package node\nfunc start() { go start() }")
 	p.write("node/node_test.go", "package node\nfunc FuzzStatement(f *testing.F) {}")
 	p.write("node/node_plan9_test.go", "package node\nfunc TestOtherSystem(t *testing.T) {}")
+	p.write("node/plain_test.go", "//go:build !race\n\npackage node\nfunc TestNoRace(t *testing.T) {}")
 	p.write("roll/roll_test.go", "package roll\nfunc TestGroup(t *testing.T) { group.Go(nil) }")
 	p.write("pki/pki_test.go", "package pki\nfunc Example() {\n// Output: x\n}\nfunc Testimony() {}")
 	got := map[string]string{}
@@ -99,7 +101,7 @@ func TestEachTestBelongsToItsParts(t *testing.T) {
 	}
 	const base = "base:smoke "
 	want := map[string]string{
-		"check": base, "demo": base, "Example": base, "TestBulky": base, "fuzz": "fuzz:soak ", "TestOwnModule": "etcd:soak ",
+		"check": base, "demo": base, "Example": base, "TestBulky": base, "TestNoRace": base, "fuzz": "fuzz:soak ", "TestOwnModule": "etcd:soak ",
 		"TestProcess": base + "load:soak ", "TestLong": base + "random:soak ", "FuzzStatement": base + "race:smoke ", "TestGroup": base + "race:smoke ",
 	}
 	if !maps.Equal(got, want) {

@@ -87,7 +87,7 @@ func command(ctx context.Context, dir, name string, args ...string) *exec.Cmd {
 	// The tests allocate much, and collecting less often saves time. The harness keeps this from real nodes.
 	cmd.Env = append(cmd.Env, "GOGC=400")
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
+	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGTERM) }
 	cmd.WaitDelay = time.Minute
 	return cmd
 }

@@ -9,14 +9,18 @@ import (
 	"os/signal"
 	"regexp"
 	"syscall"
+	"time"
 
 	"tidal/cmd/tidal/e2e/tier"
 )
 
 const usage = "usage: runner test ARGS… | race | verify [-part NAME] [-run REGEXP] | soak [-part NAME] [-run REGEXP]"
 
+// soakLasts is the time for which a pass of the soak tier counts.
+const soakLasts = 12 * time.Hour
+
 func main() {
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGPIPE)
 	err := run(ctx, os.Args[1:])
 	stop()
 	if err != nil {
@@ -68,5 +72,8 @@ func verify(ctx context.Context, size tier.Tier, args []string) error {
 		return err
 	}
 	v := &verification{root: ".", out: os.Stdout, tier: size, parts: parts(size), only: *only, names: names, prepare: prepareMachine}
+	if size == tier.Soak { // each night draws other faults and inputs
+		v.since = time.Now().Add(-soakLasts)
+	}
 	return v.run(ctx)
 }

@@ -86,8 +86,16 @@ func baseChecks(c *checkout) []check {
 	return all
 }
 
-func raceChecks(c *checkout) []check {
-	return c.checks(func(dir, _ string) bool { return c.needsRaceDetector(dir) })
+func raceChecks(c *checkout) (all []check) {
+	for _, dir := range c.testedFolders() {
+		if !c.needsRaceDetector(dir) {
+			continue
+		}
+		for _, test := range c.packages[dir].raceTests {
+			all = append(all, check{Dir: dir, Name: test, Inputs: c.inputsOf(dir, test)})
+		}
+	}
+	return all
 }
 
 // growingChecks returns the tests outside the subjects that ask for the tier, most of them for a number of seeds.

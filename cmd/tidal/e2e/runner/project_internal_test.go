@@ -31,18 +31,26 @@ func newProject(t *testing.T, tests string) *project {
 	tier.Bulky(t)
 	needGit(t)
 	p := &project{t: t, root: t.TempDir()}
-	if _, err := harness.Output(t.Context(), "git", "init", p.root); err != nil {
-		t.Fatal(err)
-	}
+	p.git("init")
+	p.write("Makefile", "")
+	p.write("README.md", "")
+	p.git("add", ".")
 	p.write("go.mod", "module tidal\ngo 1.26\n")
 	p.write(".gitignore", "/.verify\n*.mark\n")
 	p.write("node/node.go", "package node\n")
 	p.write(sampleTests, `package load
-		import ("os"; "testing")
-		func ran(t *testing.T) { os.WriteFile(t.Name()+".mark", nil, 0o600) }
+		import ("os"; "os/exec"; "testing")
+		func ran(t *testing.T) { exec.Command("touch", t.Name()+".mark").Run() } // unseen by Go's cache
 		func marked(name string) bool { _, err := os.Stat(name+".mark"); return err == nil }
 	`+tests)
 	return p
+}
+
+func (p *project) git(args ...string) {
+	p.t.Helper()
+	if _, err := harness.Output(p.t.Context(), "git", append([]string{"-C", p.root}, args...)...); err != nil {
+		p.t.Fatal(err)
+	}
 }
 
 func needGit(t *testing.T) {
@@ -80,7 +88,7 @@ func (p *project) verification(names ...string) *verification {
 	return &verification{
 		root: p.root, tier: tier.Release, names: regexp.MustCompile(""), out: io.Discard,
 		parts:   slices.DeleteFunc(parts(tier.Release), func(x part) bool { return !slices.Contains(names, x.name) }),
-		prepare: func(context.Context, io.Writer) error { return nil },
+		prepare: func(context.Context, io.Writer) {},
 	}
 }
 

@@ -11,9 +11,6 @@ import (
 	"time"
 )
 
-// withdrawn is the outcome of a check whose code changed while it ran. It takes a pass back.
-const withdrawn outcome = "withdrawn"
-
 // entry is a line of a record.
 type entry struct {
 	check

@@ -16,8 +16,9 @@ import (
 
 // goPackage is the Go code of a folder.
 type goPackage struct {
-	tests            []string // also fuzz targets, and examples with output
-	startsGoroutines bool
+	tests        []string // also fuzz targets, and examples with output
+	raceTests    []string // likewise, in a build for the race detector
+	isConcurrent bool
 	// declarations has the test code by name. A method is filed under its type, because an interface may call it.
 	declarations map[string][]*declaration
 }
@@ -31,14 +32,20 @@ type declaration struct {
 // symbol is a name that may be declared at the top of a folder's package.
 type symbol struct{ dir, name string }
 
-func (p *goPackage) add(name string, content []byte) error {
+// builds says which builds have a file.
+type builds struct{ plain, race bool }
+
+func (p *goPackage) add(name string, content []byte, in builds) error {
 	file, err := parser.ParseFile(token.NewFileSet(), name, content, parser.ParseComments|parser.SkipObjectResolution)
 	if err != nil {
 		return err
 	}
-	p.startsGoroutines = p.startsGoroutines || startsGoroutines(file)
-	if strings.HasSuffix(name, "_test.go") {
+	p.isConcurrent = p.isConcurrent || isConcurrent(file)
+	if strings.HasSuffix(name, "_test.go") && in.plain {
 		p.tests = append(p.tests, testsIn(file)...)
+	}
+	if strings.HasSuffix(name, "_test.go") && in.race {
+		p.raceTests = append(p.raceTests, testsIn(file)...)
 	}
 	if !isTestCode(name) {
 		return nil
@@ -54,13 +61,13 @@ func (p *goPackage) add(name string, content []byte) error {
 	return nil
 }
 
-func startsGoroutines(file *ast.File) bool {
+func isConcurrent(file *ast.File) bool {
 	for node := range ast.Preorder(file) {
 		switch node := node.(type) {
 		case *ast.GoStmt:
 			return true
 		case *ast.SelectorExpr:
-			if slices.Contains([]string{"Go", "TryGo", "AfterFunc"}, node.Sel.Name) {
+			if slices.Contains([]string{"Go", "TryGo", "AfterFunc", "Mutex", "RWMutex"}, node.Sel.Name) {
 				return true
 			}
 		}

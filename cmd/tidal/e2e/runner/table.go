@@ -52,14 +52,29 @@ func (v *verification) report(ctx context.Context) error {
 			if v.isSelected(p, e.check) {
 				selected.add(e)
 			}
-			if e.Outcome == failed || e.Outcome == skipped {
-				v.print(fmt.Sprintf("%s in %s: %s  %s  %s", e.Outcome, p.name, e.check, e.Reason, e.Log))
-			}
 		}
+		v.printProblems(p, entries)
 		rows = append(rows, own.row(p.name))
 	}
-	fmt.Fprintf(v.out, "\n%s\n%s\n", strings.Join(rows, "\n"), all.row("all"))
+	fmt.Fprintf(v.out, "\nthe tests' output is in .verify/%s\n%s\n%s\n", v.tier, strings.Join(rows, "\n"), all.row("all"))
 	return v.judge(all, selected)
+}
+
+// printProblems names the checks of a part that failed or skipped, and those without a result if they are few.
+func (v *verification) printProblems(p part, entries []entry) {
+	const few = 10
+	var missing []string
+	for _, e := range entries {
+		switch {
+		case e.Outcome == "" && v.isSelected(p, e.check):
+			missing = append(missing, fmt.Sprintf("no result in %s: %s", p.name, e.check))
+		case e.Outcome != "" && e.Outcome != passed:
+			v.print(fmt.Sprintf("%s in %s: %s  %s  %s", e.Outcome, p.name, e.check, e.Reason, e.Log))
+		}
+	}
+	if len(missing) > 0 && len(missing) <= few {
+		v.print(strings.Join(missing, "\n"))
+	}
 }
 
 func (v *verification) isSelected(p part, k check) bool {

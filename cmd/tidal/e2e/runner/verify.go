@@ -13,8 +13,6 @@ import (
 	"sync"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
 	"tidal/cmd/tidal/e2e/harness"
 	"tidal/cmd/tidal/e2e/tier"
 )
@@ -26,7 +24,13 @@ type verification struct {
 	parts   []part
 	only    string         // the part to run; "": all
 	names   *regexp.Regexp // of the checks to run
-	prepare func(context.Context, io.Writer) error
+	prepare func(context.Context, io.Writer)
+
+	// since is the time before which a pass does not count.
+	since time.Time
+
+	tree *checkout // as it was when the run began
+	stop context.CancelCauseFunc
 
 	printing sync.Mutex
 	out      io.Writer
@@ -38,15 +42,23 @@ func (v *verification) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err = v.prepare(ctx, v.out); err != nil {
+	if v.tree, err = readCheckout(ctx, v.root); err != nil {
 		return err
 	}
+	lock, err := lockCheckout(v.root)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = lock.Close() }()
+	v.prepare(ctx, v.out)
+	ctx, v.stop = context.WithCancelCause(ctx)
+	defer v.stop(nil)
 	for _, p := range selected {
 		if ctx.Err() == nil {
-			err = errors.Join(err, v.runPart(ctx, p))
+			v.runPart(ctx, p)
 		}
 	}
-	return errors.Join(err, v.report(context.WithoutCancel(ctx)))
+	return errors.Join(v.report(context.WithoutCancel(ctx)), context.Cause(ctx))
 }
 
 func (v *verification) selectedParts() ([]part, error) {
@@ -67,14 +79,11 @@ func (v *verification) recordOf(p part) record {
 	return record{filepath.Join(v.root, ".verify", string(v.tier), p.name)}
 }
 
-func (v *verification) runPart(ctx context.Context, p part) error {
-	tree, err := readCheckout(ctx, v.root)
+func (v *verification) runPart(ctx context.Context, p part) {
+	entries, err := v.entriesOf(p, v.tree)
 	if err != nil {
-		return err
-	}
-	entries, err := v.entriesOf(p, tree)
-	if err != nil {
-		return err
+		v.stop(err)
+		return
 	}
 	var due []check
 	for _, e := range entries {
@@ -83,13 +92,12 @@ func (v *verification) runPart(ctx context.Context, p part) error {
 		}
 	}
 	if len(due) == 0 {
-		return nil
+		return
 	}
 	begun := time.Now()
 	fmt.Fprintf(v.out, "== %s: %d of %d checks to run\n", p.name, len(due), len(entries))
-	err = v.runChecks(ctx, p, due)
+	v.runChecks(ctx, p, due)
 	fmt.Fprintf(v.out, "== %s took %v\n", p.name, time.Since(begun).Round(time.Second))
-	return errors.Join(err, v.withdrawChanged(context.WithoutCancel(ctx), p, due))
 }
 
 // entriesOf returns an entry for each check of a part. A check without a result on this code has no outcome. A part of
@@ -102,6 +110,9 @@ func (v *verification) entriesOf(p part, tree *checkout) ([]entry, error) {
 	var entries []entry
 	for _, k := range p.checks(tree) {
 		e := recorded[k]
+		if e.Outcome == passed && e.Ended.Before(v.since) {
+			e = entry{}
+		}
 		e.check = k
 		if e.Outcome != tooLong || p.tier != tier.Smoke {
 			entries = append(entries, e)
@@ -110,24 +121,32 @@ func (v *verification) entriesOf(p part, tree *checkout) ([]entry, error) {
 	return entries, nil
 }
 
-func (v *verification) runChecks(ctx context.Context, p part, due []check) error {
+func (v *verification) runChecks(ctx context.Context, p part, due []check) {
 	byFolder := map[string][]check{}
 	for _, k := range due {
 		if k.Dir != "" {
 			byFolder[k.Dir] = append(byFolder[k.Dir], k)
-		} else if err := v.runTarget(ctx, p, k); err != nil {
-			return err
+		} else {
+			v.runTarget(ctx, p, k)
 		}
 	}
-	var running errgroup.Group
-	running.SetLimit(p.packages)
+	folders := make(chan string, len(byFolder))
 	for _, dir := range slices.Sorted(maps.Keys(byFolder)) {
-		running.Go(func() error { return v.runPackage(ctx, p, byFolder[dir]) })
+		folders <- dir
 	}
-	return running.Wait()
+	close(folders)
+	var workers sync.WaitGroup
+	for range p.packages {
+		workers.Go(func() {
+			for dir := range folders {
+				v.runPackage(ctx, p, byFolder[dir])
+			}
+		})
+	}
+	workers.Wait()
 }
 
-func (v *verification) runTarget(ctx context.Context, p part, k check) error {
+func (v *verification) runTarget(ctx context.Context, p part, k check) {
 	begun := time.Now()
 	output, err := command(ctx, v.root, "make", k.Name).CombinedOutput()
 	r := result{outcome: passed, output: string(output), seconds: time.Since(begun).Seconds()}
@@ -135,11 +154,11 @@ func (v *verification) runTarget(ctx context.Context, p part, k check) error {
 		r.outcome = failed
 		r.output += err.Error()
 	}
-	return v.note(ctx, p, k, r)
+	v.note(ctx, p, k, r)
 }
 
-// runPackage runs tests of one package. It fails only if it cannot record their results.
-func (v *verification) runPackage(ctx context.Context, p part, tests []check) (err error) {
+// runPackage runs tests of one package.
+func (v *verification) runPackage(ctx context.Context, p part, tests []check) {
 	byName := map[string]check{}
 	for _, k := range tests {
 		byName[k.Name] = k
@@ -158,33 +177,46 @@ func (v *verification) runPackage(ctx context.Context, p part, tests []check) (e
 			return
 		}
 		ended[r.outcome] = append(ended[r.outcome], byName[r.test])
-		err = errors.Join(err, v.note(ctx, p, byName[r.test], r))
+		v.note(ctx, p, byName[r.test], r)
 	})
 	if failure == nil || ctx.Err() != nil {
-		return err
+		return
 	}
 	v.print(packageOutput + failure.Error())
 	if len(ended[failed]) > 0 {
-		return err
+		return
 	}
 	// The package failed outside its tests, as by a leak or a late race. Any test that passed may be the cause.
 	for _, k := range ended[passed] {
-		err = errors.Join(err, v.note(ctx, p, k, result{outcome: failed, reason: "its package failed afterwards", output: packageOutput}))
+		v.note(ctx, p, k, result{outcome: failed, reason: "its package failed afterwards", output: packageOutput})
 	}
-	return err
 }
 
-// note records and prints a result, unless the run was interrupted, which fails tests.
-func (v *verification) note(ctx context.Context, p part, k check, r result) error {
-	const failureLines = 40
+// note records and prints a result, unless the run was interrupted, which fails tests. It stops the run if the checkout has
+// changed, because nobody can tell which code the test has seen.
+func (v *verification) note(ctx context.Context, p part, k check, r result) {
 	if ctx.Err() != nil {
-		return nil //nolint:nilerr // the table shows the check as not run
+		return
 	}
-	e := entry{check: k, Outcome: r.outcome, Reason: r.reason, Ended: time.Now(), Seconds: r.seconds}
-	isOneOfThousands := p.tier == tier.Smoke && k.Dir != ""
-	if isOneOfThousands && r.outcome != failed {
-		return v.recordOf(p).add(e, "")
+	isOneOfThousands := p.tier == tier.Smoke && k.Dir != "" && r.outcome != failed
+	if isOneOfThousands {
+		r.output = ""
 	}
+	err := v.tree.stamps.confirm(ctx, v.root)
+	if err == nil {
+		err = v.recordOf(p).add(entry{check: k, Outcome: r.outcome, Reason: r.reason, Ended: time.Now(), Seconds: r.seconds}, r.output)
+	}
+	if err != nil {
+		v.stop(err)
+	}
+	if !isOneOfThousands {
+		v.print(describe(k, r))
+	}
+}
+
+// describe returns a line for a result, its figures, and the end of a failure's output.
+func describe(k check, r result) string {
+	const failureLines = 40
 	lines := []string{fmt.Sprintf("%-7s %4.0f s  %s  %s", r.outcome, r.seconds, k, r.reason)}
 	for line := range strings.SplitSeq(r.output, "\n") {
 		if _, figure, found := strings.Cut(line, " "+tier.FigureMark); found {
@@ -194,30 +226,11 @@ func (v *verification) note(ctx context.Context, p part, k check, r result) erro
 	if r.outcome == failed {
 		lines = append(lines, harness.LastLines(r.output, failureLines))
 	}
-	err := v.recordOf(p).add(e, r.output)
-	v.print(strings.Join(lines, "\n"))
-	return err
+	return strings.Join(lines, "\n")
 }
 
 func (v *verification) print(text string) {
 	v.printing.Lock()
 	defer v.printing.Unlock()
 	fmt.Fprintln(v.out, strings.TrimSpace(text))
-}
-
-// withdrawChanged takes back the passes of checks whose code has changed since their part began. They may have tested
-// the new code, and would count again for the old code once the change is undone.
-func (v *verification) withdrawChanged(ctx context.Context, p part, ran []check) error {
-	var unchanged []check
-	tree, err := readCheckout(ctx, v.root)
-	if err == nil {
-		unchanged = p.checks(tree)
-	}
-	for _, k := range ran {
-		if !slices.Contains(unchanged, k) {
-			e := entry{check: k, Outcome: withdrawn, Reason: "its code changed while it ran", Ended: time.Now()}
-			err = errors.Join(err, v.recordOf(p).add(e, ""))
-		}
-	}
-	return err
 }

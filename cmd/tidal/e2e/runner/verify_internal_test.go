@@ -9,6 +9,7 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 )
 
 func TestPassCountsUntilTheProductChanges(t *testing.T) {
@@ -109,13 +110,43 @@ func TestInterruptionLosesOnlyTheRunningTest(t *testing.T) {
 	}
 }
 
-func TestPassDuringAChangeCountsForNeitherCode(t *testing.T) {
-	p := newProject(t, `func TestA(t *testing.T) { if !marked("calm") { os.WriteFile("../../../../node/node.go", []byte("package other"), 0o600) } }`)
+func TestResultDuringAChangeIsNotRecorded(t *testing.T) {
+	for name, change := range map[string]string{
+		"pass, change undone": `os.WriteFile(product+"node.go", []byte("package node\n"), 0o600)`,
+		"failure, new file":   `os.WriteFile(product+"new", nil, 0o600); t.Fail()`,
+	} {
+		t.Run(name, func(t *testing.T) {
+			p := newProject(t, `const product = "../../../../node/"; func TestA(t *testing.T) { if !marked("calm") { `+change+` } }`)
+			v := p.verification("load")
+			p.expect(v, false, "load 0 0 1", "has changed during the run", "no result in load")
+			os.Remove(filepath.Join(p.root, "node/new"))
+			p.mark("calm")
+			p.expect(v, true, "1 of 1 checks to run")
+		})
+	}
+}
+
+func TestLogAtTheTopIsNoChange(t *testing.T) {
+	p := newProject(t, `func TestA(t *testing.T) { os.WriteFile("../../../../verify.txt", nil, 0o600) }`)
+	p.expect(p.verification("load"), true)
+}
+
+func TestPassThatIsTooOldIsRepeated(t *testing.T) {
+	p := newProject(t, `func TestA(t *testing.T) {}`)
 	v := p.verification("load")
-	p.expect(v, false, "load 0 0 1")
-	p.write("node/node.go", "package node\n")
-	p.mark("calm")
+	p.expect(v, true)
+	v.since = time.Now()
 	p.expect(v, true, "1 of 1 checks to run")
+}
+
+func TestSecondRunInACheckoutIsRefused(t *testing.T) {
+	p := newProject(t, `func TestA(t *testing.T) {}`)
+	lock, err := lockCheckout(p.root)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer lock.Close()
+	p.expect(p.verification("load"), false, "another make verify")
 }
 
 func TestSelectionIsJudgedAloneAndMustNotBeEmpty(t *testing.T) {

@@ -61,3 +61,11 @@ func TestHigherTiersHoldATimeCloserToItsGoal(t *testing.T) {
 		}
 	}
 }
+
+func TestBulkyTestIsSkippedOnlyUnderShort(t *testing.T) {
+	v := &verdict{TB: t}
+	tier.Bulky(v)
+	if v.skipped != testing.Short() {
+		t.Errorf("skipped: %t; -short: %t", v.skipped, testing.Short())
+	}
+}

@@ -22,6 +22,7 @@ func (c *Cluster) OnTmpfs(t *testing.T, n *Node, bytes int) string {
 		}
 		t.Skip("needs root, to give a node a file system of its own")
 	}
+	IfKilled(t, `umount --lazy "$1"`, dir)
 	t.Cleanup(func() {
 		n.Kill()
 		if err := syscall.Unmount(dir, syscall.MNT_DETACH); err != nil {

@@ -122,7 +122,7 @@ func TestWritersAvoidUnhealthyNode(t *testing.T) {
 	fl.Stop()
 	after := 0
 	for _, w := range fl.Writes() {
-		if w.At < left+10*time.Millisecond {
+		if w.At < left {
 			continue
 		}
 		after++

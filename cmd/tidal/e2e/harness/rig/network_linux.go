@@ -24,7 +24,8 @@ func newNetwork(t *testing.T, nodes int) *Network {
 	Need(t, "ip", "nsenter", "sh")
 	bridge, subnet := reserveBridge(t)
 	w := &Network{bridge: bridge}
-	t.Cleanup(w.remove)
+	IfKilled(t, removeNetwork, bridge)
+	t.Cleanup(func() { _ = Run("sh", "-c", removeNetwork, "sh", bridge) })
 	w.ip(t, "", "addr add %[2]s.254/24 dev %[1]s\nlink set %[1]s up", w.bridge, subnet)
 	for i := range nodes {
 		space := fmt.Sprintf("%s-%d", w.bridge, i+1)
@@ -54,13 +55,8 @@ func reserveBridge(t *testing.T) (bridge, subnet string) {
 	return "", ""
 }
 
-func (w *Network) remove() {
-	for _, space := range w.spaces {
-		_ = exec.Command("ip", "link", "del", space).Run()
-		_ = exec.Command("ip", "netns", "del", space).Run()
-	}
-	_ = exec.Command("ip", "link", "del", w.bridge).Run()
-}
+// removeNetwork is a line of shell that takes the name of a bridge. Links and namespaces are named after their bridge.
+const removeNetwork = `cd /run/netns && for space in "$1"-*; do ip link del "$space"; ip netns del "$space"; done; ip link del "$1"`
 
 func (w *Network) path(node int) string { return "/run/netns/" + w.spaces[node] }
 

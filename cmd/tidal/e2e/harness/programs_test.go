@@ -1,0 +1,47 @@
+package harness_test
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"tidal/cmd/tidal/e2e/harness"
+	"tidal/cmd/tidal/e2e/tier"
+	"tidal/node/unstable/files"
+)
+
+// This test runs the go command in a small checkout, whose only test builds the product with this package.
+func TestChangedProductFailsATestThatGoHasCached(t *testing.T) {
+	tier.Bulky(t)
+	root := t.TempDir()
+	for from, to := range map[string]string{".": "harness", "../../../../node/unstable/sleep": "node/unstable/sleep"} {
+		if err := os.CopyFS(filepath.Join(root, to), os.DirFS(from)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	write := func(name, text string) {
+		if err := files.Replace(filepath.Join(root, name), []byte(text), files.Private); err != nil {
+			t.Fatal(err)
+		}
+	}
+	write("go.mod", "module tidal\ngo 1.26\n")
+	write("cmd/tidal/main.go", "package main\nimport \"tidal/node\"\nfunc main() { node.Run() }\n")
+	write("node/node.go", "package node\nfunc Run() {}\n")
+	write("e2e/e2e_test.go", `package e2e
+		import ("os/exec"; "testing"; "tidal/harness")
+		func TestProduct(t *testing.T) {
+			binary, err := harness.Build("plain")
+			if err != nil || exec.Command(binary).Run() != nil { t.Fatal("the product is broken", err) }
+		}`)
+	test := func() (string, error) {
+		return harness.Output(t.Context(), "go", "-C", root, "test", "-vet=off", "./e2e")
+	}
+	if out, err := test(); err != nil {
+		t.Fatal(out, err)
+	}
+	write("node/node.go", "package node\nfunc Run() { panic(1) }\n")
+	if out, _ := test(); !strings.Contains(out, "the product is broken") {
+		t.Errorf("after a change to the product: %s", out)
+	}
+}

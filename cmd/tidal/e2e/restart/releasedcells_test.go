@@ -1,0 +1,63 @@
+package restart_test
+
+import (
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"tidal/cmd/tidal/e2e/harness/rig"
+)
+
+// The record of a release has the headings of its tables. This test checks their meaning: release 0.4.0 and this build
+// describe one cluster, and each line must begin with the same cells. A command is repeated, because a time may pass a second
+// between the two calls.
+func TestPrintedCellsEqualThoseOfTheRelease(t *testing.T) {
+	released := rig.Foreign(t, "tidal-0.4.0")
+	t.Parallel()
+	c := rig.NewCluster(t, rig.Options{Direct: true, Zones: []string{"east", "west", "north"}})
+	c.StartAll(t)
+	administer(t, c,
+		"tables create app --history 1h", "rows put app a/first 1", "rows put app a/second 22 --ttl 1h", "rows put app a/first 333",
+		"tables limit app --size 1GiB", "access grant billing --table app --role writer", "roll --only n1 --yes --settle 0s",
+	)
+	for _, line := range []string{
+		"status", "node list", "cluster level", "cluster balance", "access list", "certs status", "roll plan", "roll show", "roll list",
+		"tables list", "tables show app", "tables limit app", "tables check app", "leases list app",
+		"rows list app", "rows show app a/first", "rows log app",
+	} {
+		cellsOf := func(program string) [][]string {
+			cmd := c.Command(t, c.AsAdminAt(c.Nodes[:1], strings.Fields(line)...)...)
+			cmd.Path = program
+			out, err := cmd.Output()
+			if err != nil {
+				t.Fatalf("%s %s: %v\n%s", program, line, err, out)
+			}
+			return splitCells(string(out))
+		}
+		rig.Eventually(t, rig.Patience, func() error {
+			before := cellsOf(released)
+			today := cellsOf(rig.Binary(t))
+			if len(before) == 0 || !slices.EqualFunc(today, before, beginsWith) {
+				return fmt.Errorf("tidal %s prints\n%q\nand the release\n%q", line, today, before)
+			}
+			return nil
+		})
+	}
+}
+
+// splitCells returns the lines that have several cells.
+func splitCells(output string) (rows [][]string) {
+	gap := regexp.MustCompile(`  +|\t`)
+	for line := range strings.Lines(output) {
+		if cells := gap.Split(strings.TrimSpace(line), -1); len(cells) > 1 {
+			rows = append(rows, cells)
+		}
+	}
+	return rows
+}
+
+func beginsWith(cells, first []string) bool {
+	return len(cells) >= len(first) && slices.Equal(cells[:len(first)], first)
+}

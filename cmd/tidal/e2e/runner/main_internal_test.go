@@ -1,0 +1,52 @@
+package main
+
+import (
+	"os"
+	"os/exec"
+	"strings"
+	"testing"
+
+	"tidal/cmd/tidal/e2e/tier"
+)
+
+const asRunner = "RUN_AS_RUNNER"
+
+func TestMain(m *testing.M) {
+	if os.Getenv(asRunner) != "" {
+		main()
+		return
+	}
+	m.Run()
+}
+
+// expectCommand is like expect, for the whole program.
+func (p *project) expectCommand(line string, succeeds bool, phrases ...string) {
+	p.t.Helper()
+	program, err := os.Executable()
+	if err != nil {
+		p.t.Fatal(err)
+	}
+	cmd := exec.Command(program, strings.Fields(line)...)
+	cmd.Dir = p.root
+	cmd.Env = append(os.Environ(), asRunner+"=1")
+	out, err := cmd.CombinedOutput()
+	expectOutput(p.t, string(out), err, succeeds, phrases...)
+}
+
+func TestEachCommandRunsItsTierAndExitsWithTheVerdict(t *testing.T) {
+	p := newProject(t, `func TestA(t *testing.T) { t.Error("tier", os.Getenv("TIDAL_TEST"), "short", testing.Short()) }`)
+	t.Setenv(tier.Variable, "soak")
+	p.expectCommand("test ./...", false, "tier smoke short false")
+	p.expectCommand("verify -part load", false, "tier release short false", "a Debian package")
+	p.expectCommand("soak -part load", false, "tier soak short false")
+}
+
+func TestRaceDetectorFindsARace(t *testing.T) {
+	tier.Long(t) // it compiles the standard library with a C compiler
+	p := newProject(t, "")
+	p.write("node/node_test.go", `package node
+		import ("sync"; "testing")
+		func TestRace(t *testing.T) { var g sync.WaitGroup; n := 0; g.Go(func() { n++ }); n++; g.Wait() }`)
+	p.expectCommand("race", false, "DATA RACE")
+	p.expect(p.verification("race"), false, "race 0 1 0")
+}
