@@ -1,6 +1,7 @@
 package scale_test
 
 import (
+	"fmt"
 	"net/http"
 	"slices"
 	"strings"
@@ -86,23 +87,29 @@ func TestScaleRepairsAndRemovesDeadNodes(t *testing.T) {
 	c.VerifyReplicas(t, f, tables)
 }
 
-// This test cancels a removal that is blocked because the only other free node drains.
+// This test cancels a removal that is blocked because the only other free node drains. Such a removal cannot begin, so
+// the drain comes while the first of two large tables moves.
 func TestScaleCancelsBlockedRemoval(t *testing.T) {
 	tier.Long(t)
 	t.Parallel()
-	c := rig.NewCluster(t, rig.Options{Nodes: 4, Joiners: 1, Direct: true})
+	c := rig.NewCluster(t, rig.Options{Nodes: 4, Joiners: 1, Direct: true, Faults: fmt.Sprint("snapshot-rate=", 2<<20)})
 	c.StartAll(t)
+	c.Admin(t, 0, "cluster balance off")
 	tables := c.DefaultTables(t, 2)
+	c.Preload(t, tables, 60)
+	c.AwaitBalance(t, "the tables' sizes", func(b *api.Balance) bool { return b.Nodes[0].Bytes > 40<<20 })
 	f := rig.Launch(t, c.Targets(), rig.FleetOptions{Tables: tables, PerTable: 1, Rate: 10, Absent: 1})
 	c.JoinEmpty(t, c.Nodes[3])
-	c.Admin(t, 0, "node drain n4 --wait")
-	c.AwaitBalance(t, "n4 draining", func(b *api.Balance) bool { return strings.Contains(b.Paused, "n4 is draining") })
 	c.Admin(t, 0, "node remove n1 --no-wait")
-	c.Admin(t, 0, "cluster balance", "live, leaving", "table t0 needs 3 nodes, and 2 can hold it; n1 is leaving; n4 is draining")
+	c.AwaitBalance(t, "the first move", func(b *api.Balance) bool { return b.Moving > 0 })
+	c.Admin(t, 0, "node drain n4 --wait")
+	c.AwaitBalance(t, "a blocked move", func(b *api.Balance) bool { return b.Moving == 0 && len(b.Blocked) > 0 })
+	c.Admin(t, 0, "cluster balance", "live, leaving", "needs 3 nodes, and 2 can hold it; n1 is leaving; n4 is draining")
 	rig.Eventually(t, rig.ScalePatience, func() error { return f.OutOfRotation(0) })
-	c.Admin(t, 0, "status", "blocked: table t0")
-	c.Admin(t, 0, "top --once", "it is leaving the cluster", "node n1 has 2 replicas left")
+	c.Admin(t, 0, "status", "blocked: table t")
+	c.Admin(t, 0, "top --once", "it is leaving the cluster", "node n1 has 1 replica left")
 	c.Admin(t, 0, "node remove n1 --cancel")
+	c.Admin(t, 7, "node remove n1 --no-wait", "n4 is draining")
 	rig.Eventually(t, rig.ScalePatience, func() error { return f.InRotation(0) })
 	c.VerifyReplicas(t, f, tables).RefusedNothing(t)
 }
