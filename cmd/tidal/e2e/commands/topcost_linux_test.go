@@ -19,7 +19,7 @@ const (
 // This test measures the cost of watching 10,000 tables, sorted by a changing column.
 func TestWatchingManyTablesCostsLittle(t *testing.T) {
 	tier.Long(t)
-	c := rig.NewCluster(t, rig.Options{Plain: true})
+	c := rig.NewCluster(t, rig.Options{Plain: true, Faults: rig.NoComparisons})
 	c.StartAll(t)
 	c.CreateMany(t, rig.IdleTables)
 	c.AwaitAwake(t, rig.IdlePatience, 1)
@@ -30,18 +30,18 @@ func TestWatchingManyTablesCostsLittle(t *testing.T) {
 	x.sees(0, "REPLICAS")
 	screen := x.screen().Pid // who waits for it takes nothing
 	least, nodes := 1.0, []float64{1, 1, 1}
-	for range tier.PickLong(t, 2, 3) { // the lowest counts, since the machine is shared
+	for range 3 { // the lowest counts, since the machine is shared
 		before, begun := rig.ProcessorTimeOf(t, screen), time.Now()
 		watched := nodesFor(t, c, topMeasure)
 		one := (rig.ProcessorTimeOf(t, screen) - before).Seconds() / time.Since(begun).Seconds()
-		t.Logf("tidal top: %.2f %% of a core, %d MB", 100*one, rig.ResidentBytes(t, screen)>>20)
+		t.Logf("tidal top: %.2f %% of a core, %d MB; the nodes use %.4f cores, and used %.4f without it", 100*one, rig.ResidentBytes(t, screen)>>20, watched, alone)
 		least = min(least, one)
 		for i := range nodes {
 			nodes[i] = min(nodes[i], watched[i]-alone[i])
 		}
 	}
 	memory := rig.ResidentBytes(t, screen)
-	t.Logf("tidal top: %.2f %% of a core, %d MB; the nodes %.2f, %.2f and %.2f %% more than without it",
+	tier.Figuref(t, "tidal top: %.2f %% of a core, %d MB; the nodes %.2f, %.2f and %.2f %% more than without it",
 		100*least, memory>>20, 100*nodes[0], 100*nodes[1], 100*nodes[2])
 	if least > topCPU || memory > topMemory {
 		t.Errorf("want at most %.0f %% and %d MB", 100*topCPU, topMemory>>20)

@@ -23,7 +23,7 @@ func TestIdleTablesQuiesceAndCostLittle(t *testing.T) {
 	if !whole {
 		t.Parallel()
 	}
-	c := rig.NewCluster(t, rig.Options{Plain: true})
+	c := rig.NewCluster(t, rig.Options{Plain: true, Faults: rig.NoComparisons})
 	c.StartAll(t)
 	if !whole {
 		c.CreateMany(t, 200)
@@ -63,7 +63,7 @@ func measure(t *testing.T, c *rig.Cluster, d time.Duration) (cpu float64, memory
 		memory = append(memory, rig.ResidentBytes(t, n.Process.PID()))
 		one := (after[i] - before[i]).Seconds() / took.Seconds()
 		cpu += one
-		t.Logf("%s: %.2f %% of a core, %d MB", n.ID, 100*one, memory[i]>>20)
+		tier.Figuref(t, "%s: %.2f %% of a core, %d MB", n.ID, 100*one, memory[i]>>20)
 	}
 	t.Logf("together %.2f %% of a core", 100*cpu)
 	return cpu, memory

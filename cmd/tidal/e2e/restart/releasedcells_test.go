@@ -23,7 +23,7 @@ func TestPrintedCellsEqualThoseOfTheRelease(t *testing.T) {
 		"tables limit app --size 1GiB", "access grant billing --table app --role writer", "roll --only n1 --yes --settle 0s",
 	)
 	for _, line := range []string{
-		"status", "node list", "cluster level", "cluster balance", "access list", "roll plan", "roll show", "roll list",
+		"status", "node list", "cluster level", "cluster balance", "access list", "roll plan", "roll show", "roll history",
 		"tables list", "tables show app", "tables limit app", "tables check app", "leases list app",
 		"rows list app", "rows show app a/first", "rows log app",
 	} {

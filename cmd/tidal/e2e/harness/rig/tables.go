@@ -57,6 +57,9 @@ const (
 	IdlePatience = 5 * time.Minute
 )
 
+// NoComparisons keeps the first comparison of each table's replicas out of a measurement of an idle cluster.
+const NoComparisons = "compare-every=8760h"
+
 // CreateMany makes n tables from many clients at once.
 func (c *Cluster) CreateMany(t *testing.T, n int) {
 	t.Helper()
