@@ -41,15 +41,12 @@ func TestWatchingManyTablesCostsLittle(t *testing.T) {
 		}
 	}
 	memory := rig.ResidentBytes(t, screen)
-	tier.Figuref(t, "tidal top: %.2f %% of a core, %d MB; the nodes %.2f, %.2f and %.2f %% more than without it",
-		100*least, memory>>20, 100*nodes[0], 100*nodes[1], 100*nodes[2])
-	if least > topCPU || memory > topMemory {
-		t.Errorf("want at most %.0f %% and %d MB", 100*topCPU, topMemory>>20)
+	if memory > topMemory {
+		t.Errorf("tidal top takes %d MB, want at most %d MB", memory>>20, topMemory>>20)
 	}
-	for i, n := range nodes {
-		if n > topNodeCPU {
-			t.Errorf("%s: want at most %.0f %% more", c.Nodes[i].ID, 100*topNodeCPU)
-		}
+	rig.CPUGoal(t, "tidal top", least, topCPU)
+	for i, extra := range nodes {
+		rig.CPUGoal(t, "its extra load on "+c.Nodes[i].ID, extra, topNodeCPU)
 	}
 	x.keys("q")
 	x.ends(0)

@@ -33,9 +33,7 @@ func TestIdleTablesQuiesceAndCostLittle(t *testing.T) {
 	c.CreateMany(t, rig.IdleTables)
 	c.AwaitAwake(t, rig.IdlePatience, 1)
 	cpu, memory := measure(t, c, idleMeasure)
-	if cpu > idleCPU {
-		t.Errorf("%.1f %% of a core: want at most %.1f %%", 100*cpu, 100*idleCPU)
-	}
+	rig.CPUGoal(t, "the idle cluster", cpu, idleCPU)
 	for i, n := range c.Nodes {
 		if memory[i] > idleMemory {
 			t.Errorf("%s uses %d MB: want at most %d MB", n.ID, memory[i]>>20, idleMemory>>20)

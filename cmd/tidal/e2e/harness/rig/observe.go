@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"tidal/cmd/tidal/e2e/tier"
 	"tidal/node/api"
 )
 
@@ -48,4 +49,11 @@ func (c *Cluster) Local(t *testing.T, i int) api.LocalStatus {
 		t.Fatalf("%s: %v: %s", c.Nodes[i].ID, err, a)
 	}
 	return s
+}
+
+// CPUGoal holds the use of processors, in cores, to a goal. Like any time it depends on the machine.
+func CPUGoal(t *testing.T, what string, cores, goal float64) {
+	t.Helper()
+	const second = float64(time.Second)
+	tier.Goal(t, what+", CPU time in each second", time.Duration(cores*second), time.Duration(goal*second))
 }
