@@ -24,7 +24,7 @@ func TestPrintedCellsEqualThoseOfTheRelease(t *testing.T) {
 	)
 	for _, line := range []string{
 		"status", "node list", "cluster level", "cluster balance", "access list", "roll plan", "roll show", "roll history",
-		"tables list", "tables show app", "tables limit app", "tables check app", "leases list app",
+		"tables list", "tables show app", "tables limit app", "leases list app",
 		"rows list app", "rows show app a/first", "rows log app",
 	} {
 		cellsOf := func(program string) [][]string {

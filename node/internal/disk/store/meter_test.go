@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"tidal/cmd/tidal/e2e/tier"
 )
 
 func TestMeterCountsKeysAndKiBAndItsErrorEndsTheWork(t *testing.T) {
@@ -63,6 +65,7 @@ func TestMeterCountsTheDeletedKeysThatAViewStepsOver(t *testing.T) {
 }
 
 func TestLargeBatchReportsItsGrowthAndKeepsItsChanges(t *testing.T) {
+	tier.Bulky(t)
 	const values, valueBytes = 300, 100 << 10
 	db := databaseWith(t, "a")
 	b := db.NewBatch()

@@ -14,6 +14,7 @@ import (
 	"go.etcd.io/etcd/client/v3/concurrency"
 
 	"tidal/cmd/tidal/e2e/etcd/fleet"
+	"tidal/cmd/tidal/e2e/tier"
 )
 
 const (
@@ -94,9 +95,10 @@ func measure(t *testing.T, site *fleet.Site, steps map[string]func()) outcome {
 func (o outcome) judge(t *testing.T) {
 	t.Helper()
 	for r, calls := range o.calls {
-		if calls.total == 0 || calls.failed() > 0 || calls.longest > longestCall {
-			t.Errorf("%s, %s: %d of %d calls failed, and the longest took %v", r.change, r.client, calls.failed(), calls.total, calls.longest)
+		if calls.total == 0 || calls.failed() > 0 {
+			t.Errorf("%s, %s: %d of %d calls failed", r.change, r.client, calls.failed(), calls.total)
 		}
+		tier.Goal(t, r.change+", the longest call of "+r.client, calls.longest, longestCall)
 	}
 	for client, err := range o.watches {
 		if err != nil {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"tidal/cmd/tidal/e2e/etcd/fleet"
+	"tidal/cmd/tidal/e2e/tier"
 )
 
 type shell struct {
@@ -183,13 +184,16 @@ func unimplemented(s shell) {
 
 // The check opens 50 connections to each endpoint, and its first requests wait for the handshakes. With three endpoints
 // on a machine of two cores that alone exceeds the limit for the slowest request, also against etcd.
+// Its verdicts on speed depend on the machine, so only the soak tier demands them.
 func perf(s shell) {
 	cmd := s.command("check perf")
 	cmd.Env = append(cmd.Env, "ETCDCTL_ENDPOINTS="+s.cluster.URLs()[0])
 	out, err := cmd.CombinedOutput()
 	verdict := regexp.MustCompile(`(?s)(PASS|FAIL): .*`).Find(out)
-	if err != nil || !strings.HasSuffix(string(verdict), "\nPASS\n") {
+	passed := err == nil && strings.HasSuffix(string(verdict), "\nPASS\n")
+	onlySlow := strings.Contains(string(verdict), "Throughput") && !strings.Contains(string(verdict), "ERROR(")
+	if !passed && (!onlySlow || tier.Is(s.T, tier.Soak)) {
 		s.Fatalf("etcdctl check perf: %v\n%s", err, verdict)
 	}
-	s.Logf("%s", verdict)
+	tier.Figuref(s.T, "etcdctl check perf: %q", verdict)
 }
