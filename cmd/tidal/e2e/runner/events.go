@@ -25,6 +25,8 @@ type openTest struct {
 	paused bool              // it waits for its turn among the parallel tests
 	skip   outcome           // "" if nothing was skipped
 	reason string
+	// subtestSeconds is the time of the direct subtests. The time that Go reports for a test lacks its parallel subtests.
+	subtestSeconds float64
 }
 
 // eventReader turns events into results.
@@ -72,6 +74,9 @@ func (r *eventReader) read(line []byte) {
 }
 
 func (t *openTest) note(e event, isSubtest bool) {
+	if strings.Count(e.Test, "/") == 1 {
+		t.subtestSeconds += e.Elapsed
+	}
 	switch e.Action {
 	case "output":
 		t.output.WriteString(e.Output)
@@ -104,5 +109,5 @@ func (r *eventReader) failRunningTests(pkg string) {
 func (r *eventReader) end(id testID, o outcome, seconds float64) {
 	t := r.open[id]
 	delete(r.open, id)
-	r.report(result{pkg: id.pkg, test: id.test, outcome: o, seconds: seconds, reason: t.reason, output: t.output.String()})
+	r.report(result{pkg: id.pkg, test: id.test, outcome: o, seconds: max(seconds, t.subtestSeconds), reason: t.reason, output: t.output.String()})
 }
