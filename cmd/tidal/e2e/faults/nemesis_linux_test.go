@@ -46,7 +46,7 @@ const (
 // Namespace and file system faults need root.
 func TestHistoriesStayLinearizableUnderRandomFaults(t *testing.T) {
 	tier.Long(t)
-	t.Run("has all faults", rig.NeedRoot)
+	t.Run("has all faults", func(t *testing.T) { rig.NeedRoot(t) })
 	for i := range tier.PickLong(t, 2, 10) {
 		t.Run(strconv.Itoa(i+1), func(t *testing.T) {
 			// In every second run, the longer entries are sideloaded.
