@@ -21,6 +21,7 @@ import (
 // run runs one seed in a bubble of its own.
 func run(t *testing.T, o sim.Options) sim.Report {
 	t.Helper()
+	tier.Bulky(t) // one event loop gives the race detector nothing to find
 	cryptotest.SetGlobalRandom(t, o.Seed)
 	var r sim.Report
 	synctest.Test(t, func(*testing.T) { r = sim.Run(o) })
@@ -117,7 +118,6 @@ func runSeeds(t *testing.T, short string, o sim.Options) (sum sim.Report) {
 
 // This test replays the seed in TIDAL_SIM_SEED, or else seed 1, and prints its trace. The package comment lists its other variables.
 func TestGuaranteesHoldForChosenSeed(t *testing.T) {
-	tier.Bulky(t)
 	seed, err := strconv.ParseUint(cmp.Or(os.Getenv("TIDAL_SIM_SEED"), "1"), 10, 64)
 	if err != nil {
 		t.Fatalf("TIDAL_SIM_SEED: %v", err)

@@ -62,7 +62,7 @@ func newRig(t *testing.T, conf clientv3.Config) *rig {
 		ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 		defer cancel()
 		// Each test expects an empty keyspace.
-		_, err := c.KV.Delete(ctx, "", clientv3.WithPrefix())
+		_, err = c.Delete(ctx, "", clientv3.WithPrefix())
 		fleet.Must(t, err)
 	})
 	scheme := runtime.NewScheme()
@@ -100,7 +100,7 @@ func (r *rig) stored(ctx context.Context, t *testing.T, key string) {
 }
 
 func (r *rig) bump(ctx context.Context, t *testing.T) int64 {
-	put, err := r.client.KV.Put(ctx, "bump", "")
+	put, err := r.client.Put(ctx, "bump", "")
 	if err != nil {
 		t.Fatal(err)
 	}
