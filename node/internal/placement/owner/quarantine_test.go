@@ -57,8 +57,10 @@ func TestQuarantinedReplicaServesNothing(t *testing.T) {
 	local.Local = true
 	_, err = a.tables.Execute(t.Context(), table, local)
 	c.code("a local read", err, api.CodeNotReady)
-	_, err = c.nodes["b"].tables.Execute(t.Context(), table, local)
-	c.check(err)
+	c.await("b serves the local read", func() bool { // a and c can commit without it
+		_, err = c.nodes["b"].tables.Execute(t.Context(), table, local)
+		return err == nil
+	})
 	if err = owns().tables.HandOver(t.Context(), table, "a"); !errors.Is(err, owner.ErrBehind) {
 		t.Errorf("a hand-over: %v", err)
 	}
