@@ -41,7 +41,7 @@ func (w bulkWindow) admit(ctx context.Context, overdue *atomic.Int32, bytes int,
 	if bytes < bulkBytes {
 		return func() {}, true
 	}
-	ctx, cancel := context.WithTimeout(ctx, bulkWait)
+	ctx, cancel := limitWait(ctx, bulkWait)
 	defer cancel()
 	n := int64(min(bytes, windowBytes))
 	if w.free.Acquire(ctx, n) != nil {

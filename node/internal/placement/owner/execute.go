@@ -151,6 +151,15 @@ func (t *Tables) write(ctx context.Context, r *replica, req *api.Request, does e
 	return a, err
 }
 
+// limitWait bounds a write's wait for admission, also by half of the time that the request has left. A refusal must arrive
+// in time, or the outcome is unknown to the client.
+func limitWait(ctx context.Context, longest time.Duration) (context.Context, context.CancelFunc) {
+	if deadline, limited := ctx.Deadline(); limited {
+		longest = min(longest, time.Until(deadline)/2)
+	}
+	return context.WithTimeout(ctx, longest)
+}
+
 // replicate is write for a request that its table has room for.
 func (t *Tables) replicate(ctx context.Context, r *replica, req *api.Request, does effect) (*table.Answer, error) {
 	done, admitted := t.bulk.admit(ctx, &r.overdue, req.Size(), func() (bool, bool) { return t.backlog(r.info.ID) })

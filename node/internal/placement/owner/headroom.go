@@ -120,11 +120,7 @@ func (t *Tables) awaitRoom(ctx context.Context, r *replica, growth int64, wait t
 	if growth <= freeBytes {
 		return func() {}, true
 	}
-	deadline, limited := ctx.Deadline()
-	if limited { // a refusal must arrive in time, or its outcome is unknown to the client
-		wait = min(wait, time.Until(deadline)/2)
-	}
-	ctx, cancel := context.WithTimeout(ctx, wait)
+	ctx, cancel := limitWait(ctx, wait)
 	defer cancel()
 	for {
 		release, taken := t.claims.take(t.disksOf(r), growth, 0)

@@ -30,9 +30,10 @@ const (
 type workWindow struct {
 	head    chan struct{} // capacity 1: the first of the waiting writes
 	slots   *semaphore.Weighted
-	weight  atomic.Int64 // slots that the next wide write takes
-	overran atomic.Bool  // the last wide write needed several passes
-	endedAt atomic.Int64 // of that write, on the host's clock
+	weight  atomic.Int64  // slots that the next wide write takes
+	overran atomic.Bool   // the last wide write needed several passes
+	endedAt atomic.Int64  // of that write, on the host's clock
+	decided atomic.Uint64 // wide writes that have ended with a known outcome
 }
 
 func newWorkWindow() *workWindow {
@@ -52,34 +53,35 @@ func (t *Tables) admitWork(ctx context.Context, r *replica, wide bool) (done fun
 	if t.o.NoTurns || (!wide && !t.late(r)) {
 		return func(error) {}, nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, workWait)
+	decided := r.work.decided.Load()
+	ctx, cancel := limitWait(ctx, workWait)
 	defer cancel()
 	select {
 	case r.work.head <- struct{}{}:
 		defer func() { <-r.work.head }()
 	case <-ctx.Done():
-		return nil, t.heldBack(r)
+		return nil, t.heldBack(r, decided)
 	}
 	for t.late(r) {
 		if !sleep.For(ctx, busyPoll) {
-			return nil, t.heldBack(r)
+			return nil, t.heldBack(r, decided)
 		}
 	}
 	if !wide {
 		return func(error) {}, nil
 	}
-	return t.takeSlots(ctx, r)
+	return t.takeSlots(ctx, r, decided)
 }
 
 // takeSlots admits the wide write at the head of the queue.
-func (t *Tables) takeSlots(ctx context.Context, r *replica) (done func(error), err error) {
+func (t *Tables) takeSlots(ctx context.Context, r *replica, decided uint64) (done func(error), err error) {
 	w := r.work
 	if t.o.Host.Clock()-time.Duration(w.endedAt.Load()) > weightKept {
 		w.weight.Store(costlyWeight)
 	}
 	weight := w.weight.Load()
 	if w.slots.Acquire(ctx, weight) != nil {
-		return nil, t.heldBack(r)
+		return nil, t.heldBack(r, decided)
 	}
 	// A short entry can write megabytes, so costly writes give way as large ones do.
 	if w.overran.Load() && !awaitDisks(ctx, func() (bool, bool) { return t.backlog(r.info.ID) }) {
@@ -99,21 +101,24 @@ func (t *Tables) takeSlots(ctx context.Context, r *replica) (done func(error), e
 		if api.CodeOf(err) == api.CodeOutcomeUnknown { // its entry may still be in the log
 			time.AfterFunc(abandonedKept, func() { w.slots.Release(weight) })
 		} else {
+			w.decided.Add(1)
 			w.slots.Release(weight)
 		}
 	}, nil
 }
 
 // heldBack returns the refusal of a write that has waited in vain. If the table has moved meanwhile, the router tries
-// the next owner.
-func (t *Tables) heldBack(r *replica) error {
+// the next owner. decided is the window's count at the start of the wait.
+func (t *Tables) heldBack(r *replica, decided uint64) error {
 	switch s := r.state.Load(); {
 	case !s.Leads:
 		return r.staleOwnerError(t.o.Node, s)
-	case r.gauge.Waiting.Load() == 0 && !r.work.overran.Load(): // the writes before it are not committed
-		return t.refusal(r, context.DeadlineExceeded)
+	case r.gauge.Waiting.Load() != 0, r.work.overran.Load():
+		return r.busyError()
+	case r.work.decided.Load() != decided: // the queue moves, but too slowly
+		return t.notAdmitted(r)
 	}
-	return r.busyError()
+	return t.refusal(r, context.DeadlineExceeded) // the writes before it are not committed
 }
 
 func (r *replica) busyError() error {

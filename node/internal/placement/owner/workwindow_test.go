@@ -112,3 +112,44 @@ func TestTableWhoseEntriesWaitLongRefusesWrites(t *testing.T) {
 		}
 	})
 }
+
+// The router repeats a write that is told no-owner, and at its deadline reports an unknown outcome.
+func TestWideWritesBehindABacklogAreRefusedAsTooManyInTime(t *testing.T) {
+	behind := owner.Options{Backlog: func(api.TableID) (some, needed bool) { return true, true }}
+	for _, limit := range []time.Duration{api.Patience, 2 * time.Second} {
+		withHistory(t, behind, 0, func(c *testCluster, a *node) {
+			var callers sync.WaitGroup
+			for range 20 {
+				req := a.newRequest(api.OpBatch, nil)
+				for i := range 200 {
+					req.Changes = append(req.Changes, api.Change{Key: fmt.Sprint(i), Value: make([]byte, 1000)})
+				}
+				callers.Go(func() {
+					ctx, cancel := context.WithTimeout(c.Context(), limit)
+					defer cancel()
+					begun := time.Now()
+					_, err := a.tables.Execute(ctx, table, req)
+					if took := time.Since(begun); api.CodeOf(err) != api.CodeTooMany || took > limit*3/4 {
+						c.Errorf("after %v of %v: %v", took, limit, err)
+					}
+				})
+				<-time.After(time.Millisecond)
+			}
+			callers.Wait()
+		})
+	}
+}
+
+func TestWideWriteBehindUncommittedWritesIsToldThatTheQuorumIsMissing(t *testing.T) {
+	withHistory(t, owner.Options{}, 0, func(c *testCluster, a *node) {
+		a.must(api.OpTxn, compareAll("k"))
+		c.cut(func(_, _ string, m raftwire.RaftMessage) bool { return m.GetType() == pb.MsgApp })
+		var callers sync.WaitGroup
+		defer callers.Wait()
+		for range 2 { // they fill the window
+			callers.Go(func() { _ = a.try(api.OpTxn, compareAll("k")) })
+			<-time.After(time.Millisecond)
+		}
+		c.code("a write behind them", a.try(api.OpTxn, compareAll("k")), api.CodeNoOwner)
+	})
+}
