@@ -56,9 +56,9 @@ type flood struct {
 	client *http.Client
 	next   atomic.Int64
 
-	mu      sync.Mutex
-	results []floodResult
-	example string // the first answer that is neither a success nor 429
+	mu       sync.Mutex
+	results  []floodResult
+	examples map[string]string // by kind of request and status, the first answer that is neither a success nor 429
 }
 
 type floodResult struct {
@@ -70,7 +70,7 @@ type floodResult struct {
 func newFlood(c *rig.Cluster, tables []string) *flood {
 	random := make([]byte, 1<<20)
 	_, _ = rand.NewChaCha8([32]byte{}).Read(random)
-	f := &flood{c: c, tables: tables, noise: base64.StdEncoding.AppendEncode(nil, random)}
+	f := &flood{examples: map[string]string{}, c: c, tables: tables, noise: base64.StdEncoding.AppendEncode(nil, random)}
 	f.client = &http.Client{Timeout: 30 * time.Second, Transport: &http.Transport{
 		TLSClientConfig: c.TLS, MaxIdleConnsPerHost: floodConns, MaxConnsPerHost: floodConns,
 		IdleConnTimeout: time.Minute, WriteBufferSize: 16 << 10,
@@ -128,8 +128,8 @@ func (f *flood) send(n int) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.results = append(f.results, r)
-	if f.example == "" && r.failed() {
-		f.example = fmt.Sprintf("%s, %s after %v: %d %s", begun.Format(time.TimeOnly), k.name, r.took, status, text)
+	if key := fmt.Sprint(k.name, status); r.failed() && f.examples[key] == "" {
+		f.examples[key] = fmt.Sprintf("%s, %s after %v: %d %s", begun.Format(time.TimeOnly), k.name, r.took, status, text)
 	}
 }
 

@@ -96,8 +96,8 @@ func (f *flood) checkAnswers(t *testing.T, results []floodResult, capacity float
 	if factor < overloadFactor {
 		t.Error("the clients did not reach their rate")
 	}
-	if f.example != "" {
-		t.Errorf("requests failed; the first: %s", f.example)
+	for _, example := range f.examples {
+		t.Errorf("requests failed; the first of its kind: %s", example)
 	}
 }
 

@@ -224,7 +224,8 @@ func describe(k check, r result) string {
 		}
 	}
 	if r.outcome == failed {
-		lines = append(lines, harness.LastLines(r.output, failureLines))
+		nodeLogs := regexp.MustCompile(`(?m)^ +time=.*\n`) // they would push the cause out
+		lines = append(lines, harness.LastLines(nodeLogs.ReplaceAllString(r.output, ""), failureLines))
 	}
 	return strings.Join(lines, "\n")
 }
