@@ -5,12 +5,15 @@ import (
 	"errors"
 	"io"
 	"strings"
+	"time"
 )
 
 // Errors of a Store. It also wraps fs.ErrExist and fs.ErrNotExist.
 var (
 	// ErrRefused marks an answer that another attempt would get too, such as one about permissions.
 	ErrRefused = errors.New("refused")
+	// ErrCold marks an object in cold storage, which must be thawed before it is read. Such an error is also ErrRefused.
+	ErrCold = errors.New("the object is in cold storage")
 	// ErrURL marks a location or an endpoint that is malformed.
 	ErrURL = errors.New("wrong URL")
 	// ErrSettings marks credentials or roots that cannot be used.
@@ -33,6 +36,8 @@ type Entry struct {
 	Name   string // without its folder
 	Size   int64
 	Folder bool
+	Cold   bool      // its storage class needs a thaw before a read; a thawed object keeps that class
+	Stored time.Time // of an object, by the store's clock; zero if the server gives none
 }
 
 // Options hold the settings for buckets.

@@ -37,7 +37,7 @@ func TestDirectoryReplacesNothingAndShowsOnlyCompleteObjects(t *testing.T) {
 	}
 	check(t, os.WriteFile(filepath.Join(dir, "a", ".partial-1"), nil, 0o600))
 	entries, err := store.List(ctx, "a")
-	if err != nil || fmt.Sprint(entries) != "[{b 5 false}]" {
+	if err != nil || len(entries) != 1 || entries[0].Name != "b" {
 		t.Errorf("%v, %v", entries, err)
 	}
 	check(t, errors.Join(store.Delete(ctx, "a/b"), store.Delete(ctx, "a/b")))

@@ -99,7 +99,7 @@ func (d directory) List(_ context.Context, folder string) (all []Entry, _ error)
 		case err != nil:
 			return nil, err
 		default:
-			all = append(all, Entry{Name: e.Name(), Size: info.Size(), Folder: info.IsDir()})
+			all = append(all, Entry{Name: e.Name(), Size: info.Size(), Folder: info.IsDir(), Stored: info.ModTime()})
 		}
 	}
 	return all, nil

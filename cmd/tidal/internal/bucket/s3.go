@@ -75,6 +75,8 @@ func (s *s3) describe(name string, err error) error {
 	switch status := answer.StatusCode; {
 	case answer.Code == minio.NoSuchKey:
 		return markedError{err, fs.ErrNotExist}
+	case answer.Code == "InvalidObjectState":
+		return markedError{fmt.Errorf("%w: %w", ErrCold, err), ErrRefused}
 	case status == http.StatusRequestTimeout, status == http.StatusTooManyRequests, answer.Code == "RequestTimeout":
 	case status >= http.StatusMultipleChoices && status < http.StatusInternalServerError:
 		return markedError{err, ErrRefused}
@@ -111,7 +113,8 @@ func (s *s3) List(ctx context.Context, folder string) (all []Entry, _ error) {
 		}
 		name, isFolder := strings.CutSuffix(strings.TrimPrefix(object.Key, prefix), "/")
 		if name != "" {
-			all = append(all, Entry{Name: name, Size: object.Size, Folder: isFolder})
+			cold := object.StorageClass == "GLACIER" || object.StorageClass == "DEEP_ARCHIVE"
+			all = append(all, Entry{Name: name, Size: object.Size, Folder: isFolder, Cold: cold, Stored: object.LastModified})
 		}
 	}
 	return all, ctx.Err() // the list ends in silence with its context

@@ -120,6 +120,8 @@ func storageError(err error) error {
 		return shell.WithCode(shell.ExitUsage, err)
 	case errors.Is(err, bucket.ErrSettings):
 		return shell.WithHint(shell.WithCode(shell.ExitConfig, err), credentialsHint)
+	case errors.Is(err, bucket.ErrCold):
+		return shell.WithHint(shell.WithCode(shell.ExitConfig, err), "thaw it with `aws s3api restore-object`, in an archive with the rest of its run, and try again; see docs/reference/buckets.md")
 	case errors.Is(err, bucket.ErrRefused):
 		return shell.WithHint(shell.WithCode(shell.ExitConfig, err), "check the location, the credentials and their permissions, and for a bucket AWS_REGION")
 	case errors.Is(err, archive.ErrEncrypted):
