@@ -43,9 +43,15 @@ func create(file string, content io.Reader) error {
 		return err
 	}
 	if _, err = io.Copy(draft, content); err == nil {
-		err = errors.Join(draft.Sync(), checkUnused(file))
+		err = draft.Sync()
 	}
-	if err = draft.Finish(file, err); err != nil {
+	if err = errors.Join(err, draft.Close()); err != nil {
+		return draft.Finish(file, err)
+	}
+	// A link cannot replace a file. A rename can, and serves file systems without links.
+	if err = os.Link(draft.Name(), file); err == nil {
+		_ = os.Remove(draft.Name()) // one that stays is not listed, and goes with its folder
+	} else if err = draft.Finish(file, checkUnused(file)); err != nil {
 		return err
 	}
 	return syncFolder(filepath.Dir(file))
