@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"net"
 	"strings"
 	"time"
 )
@@ -14,6 +15,8 @@ var (
 	ErrRefused = errors.New("refused")
 	// ErrCold marks an object in cold storage, which must be thawed before it is read. Such an error is also ErrRefused.
 	ErrCold = errors.New("the object is in cold storage")
+	// ErrTooLarge marks an upload above the limit of a server or a gateway. Such an error is also ErrRefused.
+	ErrTooLarge = errors.New("the request is too large")
 	// ErrURL marks a location or an endpoint that is malformed.
 	ErrURL = errors.New("wrong URL")
 	// ErrSettings marks credentials or roots that cannot be used.
@@ -23,6 +26,7 @@ var (
 // Store holds objects. Their names have slashes between folders, which exist only while they have objects.
 type Store interface {
 	// Put creates an object, which appears once it is complete and durable. size is -1 if it is unknown.
+	// It fails with fs.ErrExist if the name is taken.
 	Put(ctx context.Context, name string, content io.Reader, size int64) error
 	Get(ctx context.Context, name string) (io.ReadCloser, error)
 	// List returns the objects and folders directly in a folder, or at the top for "". A missing folder is empty.
@@ -45,6 +49,9 @@ type Options struct {
 	Env      func(string) (string, bool)
 	Endpoint string // URL of the server; "": that of the environment, or else Amazon's
 	Instance bool   // the credentials come from the metadata service of the machine or the container
+
+	Dial func(ctx context.Context, network, address string) (net.Conn, error) // nil: the machine's network
+	Warn func(message string)                                                 // hears of a Put that could not look for an earlier object; may be nil
 }
 
 // IsURL reports whether a location is no path.
@@ -52,10 +59,13 @@ func IsURL(location string) bool {
 	return strings.Contains(location, "://") || strings.HasPrefix(strings.ToLower(location), "s3:") // a mistyped one must not become a directory
 }
 
-// Open returns the store at s3://BUCKET/PREFIX, or in a directory. It sends no request.
+// Open returns the store at s3://BUCKET/PREFIX, or in a directory that passes CheckLocal. It sends no request.
 func Open(location string, o Options) (Store, error) {
 	if IsURL(location) {
 		return openS3(location, o)
+	}
+	if err := CheckLocal(location); err != nil {
+		return nil, err
 	}
 	return directory(location), nil
 }

@@ -10,23 +10,27 @@ import (
 	"net/http"
 	"net/url"
 	"path"
+	"slices"
 	"strings"
+	"sync/atomic"
 
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/s3utils"
 )
 
 const (
-	// uploadPart is the buffer for an object of unknown size. S3 takes 10,000 parts.
-	uploadPart = 32 << 20
 	// attempts is the number of tries for one request. Callers that can wait try again themselves.
 	attempts = 3
+	// markerSearch is the number of versions among which IsDeleted looks: one page of a list.
+	markerSearch = 1000
 )
 
 // s3 is a Store under a prefix of a bucket.
 type s3 struct {
-	client         *minio.Client
+	client         *minio.Core
 	bucket, prefix string
+	warn           func(message string)
+	unconditional  atomic.Bool // the server takes no If-None-Match on a write
 }
 
 func urlError(format string, args ...any) error {
@@ -54,53 +58,66 @@ func openS3(location string, o Options) (*s3, error) {
 	if err != nil {
 		return nil, err
 	}
-	client, err := minio.New(endpoint.Host, &minio.Options{
-		Creds: secrets, Secure: endpoint.Scheme == "https", Region: o.region(), Transport: transport, MaxRetries: attempts,
+	client, err := minio.NewCore(endpoint.Host, &minio.Options{
+		Creds: secrets, Secure: endpoint.Scheme == "https", Region: o.region(), Transport: newS3Transport(transport, o), MaxRetries: attempts,
 	})
 	if err != nil {
 		return nil, urlError("the S3 endpoint: %w", err)
 	}
-	return &s3{client: client, bucket: name, prefix: strings.TrimPrefix(path.Clean("/"+prefix), "/")}, nil
+	s := &s3{client: client, bucket: name, prefix: strings.TrimPrefix(path.Clean("/"+prefix), "/"), warn: o.Warn}
+	s.unconditional.Store(s3utils.IsGoogleEndpoint(*endpoint)) // Google has conditions of its own
+	return s, nil
 }
 
 func (s *s3) key(name string) string { return path.Join(s.prefix, name) }
 
+func (s *s3) url(name string) string { return "s3://" + path.Join(s.bucket, s.key(name)) }
+
 // describe names the object of an error, which may be nil, and marks its kind.
 func (s *s3) describe(name string, err error) error {
-	if err == nil {
+	switch answer := minio.ToErrorResponse(err); {
+	case err == nil:
 		return nil
+	case answer.StatusCode != 0:
+		err = answerError(answer)
+	case errors.Is(err, errNotS3):
+		err = fmt.Errorf("200 OK, but %w", errNotS3)
+	case errors.Is(err, fs.ErrNotExist): // a file of the credentials is missing, and not the object
+		err = settingsError("the credentials of the bucket: %s", err.Error())
 	}
-	answer := minio.ToErrorResponse(err)
-	err = fmt.Errorf("s3://%s: %w", path.Join(s.bucket, s.key(name)), err)
-	switch status := answer.StatusCode; {
+	return fmt.Errorf("%s: %w", s.url(name), err)
+}
+
+// answerError names the cause of a server's answer, and marks its kind.
+func answerError(answer minio.ErrorResponse) error {
+	status := answer.StatusCode
+	err := fmt.Errorf("%s: %w", answer.Code, answer)
+	fromS3 := answer.XMLName.Local != ""
+	if !fromS3 { // minio-go has made up the code
+		err = fmt.Errorf("%d %s", status, http.StatusText(status))
+	}
+	switch {
+	case !fromS3 && (status == http.StatusNotFound || status == http.StatusOK):
+		return fmt.Errorf("%w, but %w", err, errNotS3)
 	case answer.Code == minio.NoSuchKey:
 		return markedError{err, fs.ErrNotExist}
 	case answer.Code == "InvalidObjectState":
 		return markedError{fmt.Errorf("%w: %w", ErrCold, err), ErrRefused}
-	case status == http.StatusRequestTimeout, status == http.StatusTooManyRequests, answer.Code == "RequestTimeout":
+	case answer.Code == "ExpiredToken":
+		return fmt.Errorf("the credentials have expired: %w", err)
+	case answer.Code == "RequestTimeTooSkewed":
+		return fmt.Errorf("the clocks of this machine and of the bucket differ: %w", err)
+	case status == http.StatusRequestTimeout, status == http.StatusTooManyRequests:
+	case slices.Contains([]string{"RequestTimeout", "SlowDown", "OperationAborted", "ConditionalRequestConflict"}, answer.Code):
 	case status >= http.StatusMultipleChoices && status < http.StatusInternalServerError:
 		return markedError{err, ErrRefused}
 	}
 	return err
 }
 
-// Put implements Store. It looks before it writes, because many servers have no conditional write.
-func (s *s3) Put(ctx context.Context, name string, content io.Reader, size int64) error {
-	_, err := s.client.StatObject(ctx, s.bucket, s.key(name), minio.StatObjectOptions{})
-	switch err = s.describe(name, err); {
-	case err == nil:
-		return s.describe(name, fs.ErrExist)
-	case !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, ErrRefused): // credentials may be allowed to write and not to read
-		return err
-	}
-	// Every server checks Content-MD5, and a bucket with object lock demands it.
-	_, err = s.client.PutObject(ctx, s.bucket, s.key(name), content, size, minio.PutObjectOptions{SendContentMd5: true, PartSize: uploadPart})
-	return s.describe(name, err)
-}
-
 // Get implements Store.
 func (s *s3) Get(ctx context.Context, name string) (io.ReadCloser, error) {
-	body, _, _, err := minio.Core{Client: s.client}.GetObject(ctx, s.bucket, s.key(name), minio.GetObjectOptions{})
+	body, _, _, err := s.client.GetObject(ctx, s.bucket, s.key(name), minio.GetObjectOptions{})
 	return body, s.describe(name, err)
 }
 
@@ -122,5 +139,38 @@ func (s *s3) List(ctx context.Context, folder string) (all []Entry, _ error) {
 
 // Delete implements Store.
 func (s *s3) Delete(ctx context.Context, name string) error {
-	return s.describe(name, s.client.RemoveObject(ctx, s.bucket, s.key(name), minio.RemoveObjectOptions{}))
+	err := s.describe(name, s.client.RemoveObject(ctx, s.bucket, s.key(name), minio.RemoveObjectOptions{}))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	return err
+}
+
+// IsDeleted reports whether delete markers hide objects in a store, or the object that its location names. It is false
+// if the versions cannot be listed.
+func IsDeleted(ctx context.Context, store Store) bool {
+	s, ok := store.(*s3)
+	if !ok {
+		return false
+	}
+	folder := strings.TrimPrefix(s.prefix+"/", "/")
+	if s.firstDeleted(ctx, folder) != "" {
+		return true
+	}
+	return s.prefix != "" && s.firstDeleted(ctx, s.prefix) == s.prefix
+}
+
+// firstDeleted returns the first key with a prefix whose latest version is a delete marker, or "".
+func (s *s3) firstDeleted(ctx context.Context, prefix string) string {
+	seen := 0
+	for version := range s.client.ListObjectsIter(ctx, s.bucket, minio.ListObjectsOptions{Prefix: prefix, Recursive: true, WithVersions: true}) {
+		if version.IsDeleteMarker && version.IsLatest {
+			return version.Key
+		}
+		seen++
+		if seen == markerSearch {
+			break
+		}
+	}
+	return ""
 }

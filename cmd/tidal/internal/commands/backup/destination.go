@@ -35,7 +35,11 @@ func (d *destination) create(ctx context.Context, o backup.CreateOptions) (backu
 		return untilInterrupted(ctx, func() (backup.Contents, error) { return d.createInto(ctx, o) })
 	case bucket.IsURL(d.location):
 		return d.createObject(ctx, o)
-	case len(d.recipients) == 0:
+	}
+	if err := bucket.CheckLocal(d.location); err != nil {
+		return backup.Contents{}, err
+	}
+	if len(d.recipients) == 0 {
 		return backup.CreateFile(ctx, d.client, d.location, o)
 	}
 	if _, err := os.Stat(filepath.Dir(d.location)); err != nil { // a store would create it, also on a disk that is not mounted
@@ -75,6 +79,7 @@ func (d *destination) createInto(ctx context.Context, o backup.CreateOptions) (b
 
 // createObject writes a backup into a store.
 func (d *destination) createObject(ctx context.Context, o backup.CreateOptions) (backup.Contents, error) {
+	d.storage.buckets.Warn = o.Warn
 	store, name, err := d.storage.openObject(d.location)
 	if err != nil {
 		return backup.Contents{}, err
@@ -88,7 +93,7 @@ func (d *destination) createObject(ctx context.Context, o backup.CreateOptions) 
 	}()
 	contents, err := d.write(ctx, out, o)
 	if !isKept(err) {
-		_ = out.CloseWithError(errAbandoned) // not err: an upload takes io.ErrUnexpectedEOF for its end
+		_ = out.CloseWithError(errAbandoned) // not err, which may be io.EOF
 		<-stored                             //nolint:errcheck // it only repeats errAbandoned
 		return contents, err
 	}

@@ -45,6 +45,9 @@ func (s *storage) openBackup(ctx context.Context, location string, stdin io.Read
 
 func (s *storage) openInput(ctx context.Context, location string) (io.ReadCloser, error) {
 	if !bucket.IsURL(location) {
+		if err := bucket.CheckLocal(pathToRead(location)); err != nil {
+			return nil, err
+		}
 		return os.Open(location)
 	}
 	store, name, err := s.openObject(location)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path"
@@ -19,6 +20,8 @@ import (
 
 const credentialsHint = "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, AWS_SHARED_CREDENTIALS_FILE or AWS_WEB_IDENTITY_TOKEN_FILE; " +
 	"--s3-endpoint names a server other than Amazon's, and --instance-credentials asks the machine's metadata service"
+
+var errDeleted = errors.New("it was deleted: the bucket has versioning, and delete markers hide the objects")
 
 func bucketFlags() []cli.Flag {
 	return []cli.Flag{
@@ -61,8 +64,9 @@ func (a *app) storage(c *cli.Context) (*storage, error) {
 // openObject returns the store of the folder that has a file or an object, and its name there.
 func (s *storage) openObject(location string) (bucket.Store, string, error) {
 	if !bucket.IsURL(location) {
-		store, err := bucket.Open(filepath.Dir(location), s.buckets)
-		return store, filepath.Base(location), err
+		folder, name := filepath.Split(location) // it keeps a leading ./
+		store, err := bucket.Open(folder, s.buckets)
+		return store, name, err
 	}
 	scheme, rest, _ := strings.Cut(location, "://")
 	folder, name := path.Split(rest)
@@ -80,19 +84,21 @@ func (s *storage) openArchive(ctx context.Context, locations []string) (*archive
 		return nil, nil //nolint:nilerr // opening the file says what is wrong
 	}
 	found, err := s.listArchive(ctx, location)
-	if errors.Is(err, archive.ErrNoArchive) && bucket.IsURL(location) && s.hasObject(ctx, location) {
+	if bucket.IsURL(location) && s.namesObject(ctx, location, err) {
 		return nil, nil
 	}
 	return found, err
 }
 
 func (s *storage) listArchive(ctx context.Context, location string) (*archive.Archive, error) {
-	store, err := bucket.Open(location, s.buckets)
+	store, err := bucket.Open(pathToRead(location), s.buckets)
 	if err != nil {
 		return nil, backupError(err)
 	}
 	found, err := archive.Open(ctx, store)
 	switch {
+	case errors.Is(err, archive.ErrNoArchive) && bucket.IsDeleted(ctx, store):
+		return nil, shell.WithHint(shell.WithCode(shell.ExitConfig, fmt.Errorf("%s: %w", location, errDeleted)), "remove the markers before the old versions expire; docs/reference/buckets.md has the commands")
 	case errors.Is(err, archive.ErrNoArchive):
 		return nil, shell.WithHint(shell.WithCode(shell.ExitConfig, fmt.Errorf("%s: %w", location, err)), "`tidal backup run` writes one; name the same bucket and prefix, or the same directory")
 	case errors.Is(err, archive.ErrSeveralClusters):
@@ -101,16 +107,34 @@ func (s *storage) listArchive(ctx context.Context, location string) (*archive.Ar
 	return found, backupError(err)
 }
 
-func (s *storage) hasObject(ctx context.Context, location string) bool {
+// pathToRead lets a path that exists pass bucket.CheckLocal, so that a backup under a misleading name can be read.
+func pathToRead(location string) string {
+	if _, err := os.Stat(location); err == nil && !bucket.IsURL(location) && bucket.CheckLocal(location) != nil {
+		return "./" + location
+	}
+	return location
+}
+
+// namesObject reports whether a URL is to be read as one backup. listed is the result of listing it as an archive, which
+// credentials that may only read cannot do.
+func (s *storage) namesObject(ctx context.Context, location string, listed error) bool {
+	empty := errors.Is(listed, archive.ErrNoArchive)
+	if !empty && !errors.Is(listed, errDeleted) && !errors.Is(listed, bucket.ErrRefused) {
+		return false
+	}
 	store, name, err := s.openObject(location)
 	if err != nil {
 		return false
 	}
 	body, err := store.Get(ctx, name)
 	if err == nil {
-		_ = body.Close() // it was not read
+		_, err = io.CopyN(io.Discard, body, 1) // SeaweedFS serves a folder as an empty object
+		_ = body.Close()                       // it was only read
 	}
-	return !errors.Is(err, fs.ErrNotExist)
+	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, io.EOF) {
+		return false
+	}
+	return empty || err == nil || errors.Is(err, bucket.ErrCold)
 }
 
 // storageError adds the exit code and the hint to an error of a bucket or a key. It returns nil for another error.
@@ -122,6 +146,8 @@ func storageError(err error) error {
 		return shell.WithHint(shell.WithCode(shell.ExitConfig, err), credentialsHint)
 	case errors.Is(err, bucket.ErrCold):
 		return shell.WithHint(shell.WithCode(shell.ExitConfig, err), "thaw it with `aws s3api restore-object`, in an archive with the rest of its run, and try again; see docs/reference/buckets.md")
+	case errors.Is(err, bucket.ErrTooLarge):
+		return shell.WithHint(shell.WithCode(shell.ExitConfig, err), "in nginx that limit is client_max_body_size")
 	case errors.Is(err, bucket.ErrRefused):
 		return shell.WithHint(shell.WithCode(shell.ExitConfig, err), "check the location, the credentials and their permissions, and for a bucket AWS_REGION")
 	case errors.Is(err, archive.ErrEncrypted):
