@@ -189,6 +189,7 @@ func TestBackupOfAnEarlierReleaseIsRefusedIfItWouldLoseAnything(t *testing.T) {
 	}
 	expect("plain/export?rate=33554432", http.StatusOK, "")
 	expect("h/export?rate=33554432", http.StatusConflict, "leases of table h")
+	expect("h/export", http.StatusOK, "") // Client.Export of those releases
 	expect("h/export?rate=33554432&revisions=false", http.StatusOK, "")
 	d.createHistory("sealed")
 	_, err := d.cl.SetReadOnly(t.Context(), "sealed", true)

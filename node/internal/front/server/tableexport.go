@@ -96,17 +96,19 @@ func (x *exchange) refuseOldBackup(ctx context.Context, q url.Values, head *api.
 	if !strings.HasPrefix(x.r.UserAgent(), "Go-http-client/") || x.r.Header.Get("Accept-Encoding") != "" || q.Get("revisions") == "false" {
 		return nil
 	}
+	if !q.Has("rate") { // the command always has a rate
+		return nil
+	}
 	refuse := func(release, lacks string) error {
 		return &api.Error{
 			Code: api.CodeConflict, Message: "a backup by release " + release + " would lack " + lacks,
-			Hint: "back up with the cluster's release; a program that wants only the rows adds revisions=false",
+			Hint: "back up with the cluster's release; a program that wants only the rows passes no rate, or adds revisions=false",
 		}
 	}
-	command := q.Has("rate") // the command always has a rate
-	if command && head.ReadOnly {
+	if head.ReadOnly {
 		return refuse("0.3.0 or earlier", "the setting that table "+head.Table+" is read-only")
 	}
-	if command && x.s.o.Defaults.Defaults().NoAccess {
+	if x.s.o.Defaults.Defaults().NoAccess {
 		return refuse("0.3.0 or earlier", "the setting that clients without grants reach no table")
 	}
 	if x.timeout > 0 || q.Has("revisions") || q.Has("consistency") {
@@ -116,7 +118,7 @@ func (x *exchange) refuseOldBackup(ctx context.Context, q url.Values, head *api.
 		return refuse("0.2.0", "the revisions and leases of table "+head.Table)
 	}
 	grants, err := x.s.o.Access.AccessList(ctx, true)
-	if err != nil || len(grants) == 0 || !command {
+	if err != nil || len(grants) == 0 {
 		return err
 	}
 	return refuse("0.2.0", "the grants of clients")
