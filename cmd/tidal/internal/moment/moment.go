@@ -3,6 +3,8 @@ package moment
 import (
 	"context"
 	"fmt"
+	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -25,6 +27,7 @@ type Moment struct {
 }
 
 // Parse reads a moment. A time without a zone is in that of now, and a time without a date is its last occurrence.
+// A time that the zone repeats or skips is an error.
 func Parse(text string, now time.Time) (Moment, error) {
 	word := strings.ToLower(strings.Trim(text, "\" \t\r\n"))
 	if word == "now" {
@@ -39,31 +42,74 @@ func Parse(text string, now time.Time) (Moment, error) {
 	if age, err := duration.Parse(strings.TrimSuffix(strings.TrimPrefix(word, "-"), " ago")); err == nil && age > 0 {
 		return Moment{Age: age}, nil
 	}
-	if at, ok := parseTime(strings.ToUpper(word), now); ok {
-		return Moment{Time: at}, nil
+	times := parseTime(strings.ToUpper(word), now)
+	switch {
+	case len(times) == 0 || times[0].IsZero():
+		return Moment{}, fmt.Errorf("%q is not a moment", clip.Input(text))
+	case len(times) > 1:
+		return Moment{}, fmt.Errorf("%q is ambiguous, because the clocks of your time zone change then: write %s or %s",
+			clip.Input(text), times[0].Format(time.RFC3339Nano), times[1].Format(time.RFC3339Nano))
 	}
-	return Moment{}, fmt.Errorf("%q is not a moment", clip.Input(text))
+	return Moment{Time: times[0]}, nil
 }
 
-func parseTime(text string, now time.Time) (time.Time, bool) {
+// parseTime returns the times that a text may mean, in order.
+func parseTime(text string, now time.Time) []time.Time {
+	// After the offset, Go prints the zone's name and its monotonic clock.
+	text = regexp.MustCompile(`( [+-]\d{4}) ([A-Z]{3,5}|[+-]\d+)( M=\S+)?$`).ReplaceAllString(text, "$1")
 	text = strings.Replace(text, " UTC", "Z", 1)
-	if date, err := time.ParseInLocation(time.DateOnly, text, now.Location()); err == nil {
-		return date, !date.IsZero()
+	if date, err := time.Parse(time.DateOnly, text); err == nil {
+		return inZone(date, now.Location())
 	}
-	for _, clock := range []string{"15:04:05", "15:04"} {
-		for _, zone := range []string{"", "Z07:00", "Z0700", " Z07:00", " Z0700"} {
-			for _, date := range []string{"2006-01-02T", "2006-01-02 "} {
-				if at, err := time.ParseInLocation(date+clock+zone, text, now.Location()); err == nil {
-					return at, !at.IsZero()
-				}
+	today := now.Format("2006-01-02T")
+	for _, layout := range []string{"2006-01-02T15:04:05", "2006-01-02T15:04", time.DateTime, "2006-01-02 15:04", "20060102T150405"} {
+		if clock, err := time.Parse(layout, text); err == nil {
+			return inZone(clock, now.Location())
+		}
+		if clock, err := time.Parse(layout, today+text); err == nil {
+			return lastInZone(clock, now)
+		}
+		for _, zone := range []string{"Z07:00", "Z0700", "Z07", " Z07:00", " Z0700", " Z07"} {
+			if at, err := time.Parse(layout+zone, text); err == nil {
+				return []time.Time{at}
 			}
-			// Today's date has today's offset from UTC.
-			if at, err := time.ParseInLocation("2006-01-02T"+clock+zone, now.Format("2006-01-02T")+text, now.Location()); err == nil {
-				return lastOccurrence(at, now), true
+			if at, err := time.Parse(layout+zone, today+text); err == nil {
+				return []time.Time{lastOccurrence(at.UTC(), now)}
 			}
 		}
 	}
-	return time.Time{}, false
+	return nil
+}
+
+// inZone returns the times at which a zone's clocks show what clock shows in UTC, in order. If they skip that reading, it
+// returns the times by the offsets before and after the change.
+func inZone(clock time.Time, zone *time.Location) []time.Time {
+	var all, shown []time.Time
+	for _, days := range []int{-1, 1} {
+		_, offset := clock.AddDate(0, 0, days).In(zone).Zone()
+		at := clock.Add(-time.Duration(offset) * time.Second).In(zone)
+		all = append(all, at)
+		if _, actual := at.Zone(); actual == offset {
+			shown = append(shown, at)
+		}
+	}
+	if len(shown) == 0 {
+		shown = all
+	}
+	slices.SortFunc(shown, time.Time.Compare)
+	return slices.CompactFunc(shown, time.Time.Equal)
+}
+
+// lastInZone is inZone for a reading of today, or of yesterday if that is still to come.
+func lastInZone(clock, now time.Time) []time.Time {
+	times := inZone(clock, now.Location())
+	switch first := times[0]; {
+	case first.After(now):
+		return inZone(clock.AddDate(0, 0, -1), now.Location())
+	case first.Format(time.TimeOnly) != clock.Format(time.TimeOnly): // the clocks skip it
+		return times
+	}
+	return slices.DeleteFunc(times, now.Before)
 }
 
 // lastOccurrence moves a time by whole days into the 24 hours up to now.
