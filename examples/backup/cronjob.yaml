@@ -36,6 +36,7 @@ spec:
                 - backup
                 - create
                 - /backup/$(POD).gz
+                - --table=* # fails if the client may not read all tables, or if the cluster has none
                 - --endpoint=https://tidal.tidal.svc:8433
                 - --ca=/tls/ca.crt
                 - --cert=/tls/tls.crt

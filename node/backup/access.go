@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 
 	"tidal/node/api"
 	"tidal/node/client"
@@ -15,29 +14,64 @@ type accessLine struct {
 	Access *api.Access `json:"access,omitempty"`
 }
 
-// readAccess returns the grants. It first asks the node that listed the tables, whose metadata is as new as that list.
-func (c *creation) readAccess(ctx context.Context) ([]api.Access, error) {
-	sources := c.view.answering()
-	if i := slices.IndexFunc(sources, func(s source) bool { return s.node == c.view.status.Node }); i > 0 {
-		sources[0], sources[i] = sources[i], sources[0]
-	}
+// readAccess returns the grants.
+func (c *creation) readAccess(ctx context.Context) (api.AccessList, error) {
 	var failed error // stays nil if no node answers, and then no table is read either
-	for _, s := range sources {
+	for _, s := range c.view.listerFirst() {
 		limited, cancel := context.WithTimeout(ctx, api.Patience)
 		list, err := c.cl.AccessAt(limited, s.address)
 		cancel()
 		if api.CodeOf(err) == api.CodeNotFound { // a cluster with a node of an older release has no grants
-			return nil, nil
+			return api.AccessList{}, nil
 		}
 		if err == nil {
-			if slices.ContainsFunc(list.Clients, func(a api.Access) bool { return a.Client == list.Caller }) {
-				c.o.warn("client %s has grants: it reads only their tables", list.Caller)
-			}
-			return list.Clients, nil
+			return list, nil
 		}
-		failed = err
+		failed = fmt.Errorf("read the grants: %w", err)
 	}
-	return nil, failed
+	return api.AccessList{}, failed
+}
+
+// confinement returns the caller's grants, or nil if it may read all tables.
+func confinement(list *api.AccessList) *api.Access {
+	for _, a := range list.Clients {
+		if a.Client == list.Caller && !a.HasAllTables() {
+			return &a
+		}
+	}
+	return nil
+}
+
+// checkConfinement refuses a client whose grants do not allow the backup. Nodes do not list the tables that it lacks.
+func (c *creation) checkConfinement(own *api.Access) error {
+	if own == nil {
+		return nil
+	}
+	hint := "`tidal access grant " + own.Client + "=reader --table '*'` lets it read all tables"
+	switch {
+	case len(own.Grants) == 0, len(c.view.tables) == 0:
+		return &api.Error{Code: api.CodeForbidden, Message: "client " + own.Client + " has no grant on any existing table", Hint: hint}
+	case c.demandsAll:
+		return &api.Error{Code: api.CodeForbidden, Message: "client " + own.Client + " may not read all tables", Hint: hint}
+	}
+	c.o.warn("client %s is confined by its grants: the backup has only its tables, and is no backup of the whole cluster", own.Client)
+	base, err := c.o.Since.Sources(nil)
+	for _, s := range base {
+		if _, listed := c.view.tables[s.Name]; !listed && own.RoleOn(s.Name) == api.RoleNone { // it must not count as dropped
+			c.view.tables[s.Name] = api.Table{Name: s.Name, ReadOnly: s.ReadOnly, Limits: s.Limits, PreferredZones: s.PreferredZones}
+		}
+	}
+	return err
+}
+
+// checkNotConfinedSince fails if the client was confined after it read the grants. The registry and the revisions that it
+// has read since then may have only its own entries.
+func (c *creation) checkNotConfinedSince(ctx context.Context, before *api.AccessList) error {
+	after, err := c.readAccess(ctx)
+	if confinement(before) == nil && confinement(&after) != nil {
+		return &api.Error{Code: api.CodeForbidden, Message: "client " + after.Caller + " was confined during the backup", Hint: "`tidal access list` shows its grants"}
+	}
+	return err
 }
 
 // access writes the grants. They precede the tables.

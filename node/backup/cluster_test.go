@@ -27,6 +27,7 @@ type cluster struct {
 	frozen  string            // nodes that accept connections, and never answer
 	// breaks is called in the middle of each export, and returns whether that breaks off.
 	breaks func(node string) bool
+	routes map[string]http.HandlerFunc // replace the answers for some paths
 
 	mu sync.Mutex // guards frozen
 }
@@ -39,13 +40,17 @@ func newCluster(t *testing.T, holders map[string]string) *cluster {
 	mux.HandleFunc("/cluster/status/local", func(w http.ResponseWriter, r *http.Request) {
 		writeJSON(w, api.LocalStatus{Node: r.Host, ClusterID: api.ClusterID{1}, Ready: true})
 	})
-	for _, later := range []string{"/v1/access", "/v1/cluster/defaults"} {
+	for _, later := range []string{"/v1/access", "/v1/cluster/defaults", "/v1/certs/registry", "/v1/cluster/revisions"} {
 		mux.HandleFunc(later, func(w http.ResponseWriter, _ *http.Request) { refuse(w, api.CodeNotFound) })
 	}
 	mux.HandleFunc("/v1/tables/{table}/export", c.export)
 	mux.HandleFunc("/v1/tables/{table}/rows", c.scan)
 	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		c.hangIfFrozen(r.Host)
+		if replaced := c.routes[r.URL.Path]; replaced != nil {
+			replaced(w, r)
+			return
+		}
 		mux.ServeHTTP(w, r)
 	})}
 	go server.Serve(c)

@@ -22,7 +22,9 @@ var (
 
 // CreateOptions select the content of a backup. The zero value is a full backup of all tables.
 type CreateOptions struct {
-	Tables  []string // none: all
+	// Tables are the tables to read; none: all that the client sees. With api.AllTables, the backup fails if grants confine
+	// the client, or if it would have no table.
+	Tables  []string
 	Exclude []string // tables to leave out
 	// Since is the base of an incremental backup. Its tables that are not selected, or cannot be read, are carried over.
 	Since      Chain
@@ -42,8 +44,9 @@ func (o *CreateOptions) warn(format string, args ...any) {
 // Create writes a backup to out. Each table is read at one moment, from a follower if one answers, and contains every
 // write that was acknowledged before the call; Contents records the exceptions.
 //
-// If some tables cannot be read, out has a valid backup of the others, and the error wraps ErrPartial. After any other
-// error out has a truncated backup.
+// If some tables cannot be read, out has a valid backup of the others, and the error wraps ErrPartial. The same holds
+// if a backup of all tables lacks a part of its Header. After any other error out has a truncated backup. A client whose
+// grants give it no table gets api.CodeForbidden.
 func Create(ctx context.Context, cl *client.Client, out io.Writer, o CreateOptions) (Contents, error) {
 	if err := o.Since.Check(); err != nil {
 		return Contents{}, err
@@ -52,37 +55,41 @@ func Create(ctx context.Context, cl *client.Client, out io.Writer, o CreateOptio
 	c := &creation{cl: cl, o: o, view: newView(cl), givenUp: map[string]bool{}}
 	defer c.view.probes.Wait()
 	defer cancel()
-	if err := c.view.load(ctx); err != nil {
-		return Contents{}, fmt.Errorf("list the tables: %w", err)
+	if slices.Contains(o.Tables, api.AllTables) {
+		c.demandsAll = true
+		c.o.Tables = nil
+	}
+	access, err := c.listTables(ctx)
+	if err != nil {
+		return Contents{}, err
 	}
 	excluded, err := c.excluded()
 	if err != nil {
 		return Contents{}, err
 	}
-	access, err := c.readAccess(ctx)
-	if err != nil {
-		return Contents{}, fmt.Errorf("read the grants: %w", err)
-	}
 	defaults, err := c.readDefaults(ctx)
 	if err != nil {
 		return Contents{}, fmt.Errorf("read the defaults: %w", err)
 	}
-	h := Header{Format: c.format(excluded, access, defaults), Cluster: c.view.status.Cluster, ClusterID: c.view.status.ClusterID, Created: time.Now().UTC()}
+	h := Header{Format: c.format(excluded, access.Clients, defaults), Cluster: c.view.status.Cluster, ClusterID: c.view.status.ClusterID, Created: time.Now().UTC()}
 	if len(o.Since) > 0 {
 		h.Base = o.Since.last().SHA256
 	}
 	if h.Certificates, err = readCertificates(ctx, cl); err != nil {
-		o.warn("the backup lacks the registry of automatic certificates, if the cluster has one: %v", err)
+		c.lack("the revocations and enrolled keys", err)
 	}
 	if h.Marks, err = c.readMarks(ctx, defaults); err != nil {
-		o.warn("the backup lacks the revisions of dropped tables: %v", err)
+		c.lack("the revisions of dropped tables", err)
+	}
+	if err = c.checkNotConfinedSince(ctx, &access); err != nil {
+		return Contents{}, err
 	}
 	spool, err := files.Unnamed(o.SpoolDir)
 	if err == nil { // the writer can do without
 		defer func() { _ = spool.Close() }() // its content is not needed
 	}
 	if c.w, err = newWriter(out, spool, h, excluded...); err == nil {
-		err = c.w.access(access)
+		err = c.w.access(access.Clients)
 	}
 	if err != nil {
 		return Contents{}, err
@@ -114,9 +121,11 @@ func ReadSettings(ctx context.Context, cl *client.Client) (contents Contents, er
 		return contents, errors.New(c.view.silence())
 	}
 	contents.Header = Header{Cluster: c.view.status.Cluster, ClusterID: c.view.status.ClusterID, Created: time.Now().UTC()}
-	if contents.Access, err = c.readAccess(ctx); err != nil {
-		return contents, fmt.Errorf("read the grants: %w", err)
+	access, err := c.readAccess(ctx)
+	if err != nil {
+		return contents, err
 	}
+	contents.Access = access.Clients
 	defaults, err := c.readDefaults(ctx)
 	if err != nil {
 		return contents, fmt.Errorf("read the defaults: %w", err)
@@ -127,7 +136,7 @@ func ReadSettings(ctx context.Context, cl *client.Client) (contents Contents, er
 	if contents.Marks, err = c.readMarks(ctx, defaults); err != nil {
 		return contents, fmt.Errorf("read the revisions of dropped tables: %w", err)
 	}
-	return contents, nil
+	return contents, c.checkNotConfinedSince(ctx, &access)
 }
 
 // creation is a backup in progress.
@@ -137,7 +146,32 @@ type creation struct {
 	w    *writer
 	view *view
 	// givenUp has the view.dependency of each table that could not be read, so that the same wait is not repeated.
-	givenUp map[string]bool
+	givenUp    map[string]bool
+	demandsAll bool     // the options named api.AllTables
+	lacking    []string // reasons of the gaps that belong to no single table
+}
+
+// listTables loads the view, and returns the grants under which it has all tables.
+func (c *creation) listTables(ctx context.Context) (access api.AccessList, err error) {
+	if err = c.view.load(ctx); err != nil {
+		return access, fmt.Errorf("list the tables: %w", err)
+	}
+	if access, err = c.readAccess(ctx); err != nil {
+		return access, err
+	}
+	if err = c.view.listAgain(ctx); err != nil {
+		return access, fmt.Errorf("list the tables: %w", err)
+	}
+	return access, c.checkConfinement(confinement(&access))
+}
+
+// lack records a part of the header that cannot be read. A backup of single tables does not need it.
+func (c *creation) lack(part string, err error) {
+	if len(c.o.Tables) > 0 {
+		c.o.warn("the backup lacks %s: %v", part, err)
+		return
+	}
+	c.lacking = append(c.lacking, settingsGap+part+" cannot be read: "+reasonOf(err))
 }
 
 // format returns the lowest format that can hold the backup.
@@ -233,7 +267,10 @@ func (c *creation) carry(name string) error {
 // finish completes the backup, unless it would consist of gaps.
 func (c *creation) finish() (Contents, error) {
 	if c.view.unconfirmed != "" && len(c.o.Tables) == 0 {
-		r := remark{Missing: TableList, Reason: c.view.unconfirmed}
+		c.lacking = append(c.lacking, c.view.unconfirmed)
+	}
+	for _, reason := range c.lacking {
+		r := remark{Missing: TableList, Reason: reason}
 		if c.o.AllowStale {
 			r.Missing, r.Stale = "", TableList
 		}
@@ -242,8 +279,15 @@ func (c *creation) finish() (Contents, error) {
 		}
 	}
 	missing := c.w.contents.Missing
-	if len(missing) > 0 && !slices.ContainsFunc(c.w.contents.Tables, func(t Table) bool { return !t.Carried }) {
+	empty := !slices.ContainsFunc(c.w.contents.Tables, func(t Table) bool { return !t.Carried })
+	if empty && len(missing) > 0 {
 		return Contents{}, &GapError{Err: ErrNothingRead, Missing: missing}
+	}
+	if empty && c.demandsAll {
+		return Contents{}, &api.Error{
+			Code: api.CodeConflict, Message: "cluster " + c.view.status.Cluster + " has no table to back up",
+			Hint: "if it has lost its tables, `tidal backup restore` brings them back from an earlier backup",
+		}
 	}
 	contents, err := c.w.finish()
 	if err == nil && len(missing) > 0 {

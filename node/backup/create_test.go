@@ -4,7 +4,9 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"io"
 	"maps"
+	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
@@ -14,6 +16,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"tidal/node/api"
 	"tidal/node/backup"
 )
 
@@ -137,4 +140,46 @@ func TestMissingDirectoryIsNamed(t *testing.T) {
 	if err == nil || !strings.Contains(err.Error(), "directory "+dir+":") || strings.Contains(err.Error(), "partial") {
 		t.Error(err)
 	}
+}
+
+func TestBackupWithoutItsSettingsIsPartial(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, map[string]string{"t": "abc"})
+		fail := func(w http.ResponseWriter, _ *http.Request) { refuse(w, api.CodeInternal) }
+		c.routes = map[string]http.HandlerFunc{"/v1/certs/registry": fail, "/v1/cluster/revisions": fail}
+		f := c.backUp(backup.CreateOptions{}, time.Hour, backup.ErrPartial)
+		c.expect(backup.Chain{f}, map[string]string{"t": "123"})
+		if gaps := backup.DescribeGaps(f.Missing); len(gaps) != 2 || !strings.HasPrefix(gaps[0], "settings of the cluster: the revocations") {
+			t.Errorf("the gaps are %q", gaps)
+		}
+		c.backUp(backup.CreateOptions{Tables: []string{"t"}}, time.Hour, nil)
+	})
+}
+
+func TestBackupHasTheTablesThatAGrantRevealsAfterTheyWereListed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, map[string]string{"t": "abc"})
+		c.routes = map[string]http.HandlerFunc{"/v1/access": func(w http.ResponseWriter, _ *http.Request) {
+			c.holders["hidden"] = "abc"
+			writeJSON(w, api.AccessList{Caller: "job"})
+		}}
+		c.expect(backup.Chain{c.backUp(backup.CreateOptions{}, time.Second, nil)}, map[string]string{"t": "123", "hidden": "123"})
+	})
+}
+
+func TestBackupFailsIfItsClientIsConfinedWhileItReadsTheSettings(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, map[string]string{"t": "abc"})
+		var asked atomic.Bool
+		c.routes = map[string]http.HandlerFunc{"/v1/access": func(w http.ResponseWriter, _ *http.Request) {
+			list := api.AccessList{Caller: "job"}
+			if again := asked.Swap(true); again {
+				list.Clients = []api.Access{{Client: "job", Grants: []api.TableGrant{{Table: "t", Role: "reader"}}}}
+			}
+			writeJSON(w, list)
+		}}
+		if _, err := backup.Create(t.Context(), c.client(), io.Discard, backup.CreateOptions{}); api.CodeOf(err) != api.CodeForbidden {
+			t.Errorf("got %v, want a refusal", err)
+		}
+	})
 }

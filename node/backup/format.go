@@ -69,6 +69,7 @@ type remark struct {
 }
 
 // TableList stands for the list of tables in a Gap: no quorum confirmed it, so it may lack the newest tables.
+// It also stands for a part of the Header that could not be read.
 const TableList = "*"
 
 // Gap names a table that a backup lacks, or has only in an older state.

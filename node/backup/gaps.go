@@ -2,6 +2,9 @@ package backup
 
 import "strings"
 
+// settingsGap begins the reason of a Gap in the header. Such a gap has the name TableList, which earlier releases can read.
+const settingsGap = "settings of the cluster: "
+
 // GapError names the tables that a backup lacks.
 type GapError struct {
 	Err     error // ErrPartial or ErrNothingRead
@@ -21,6 +24,10 @@ func DescribeGaps(gaps []Gap) []string {
 	var lines, reasons []string
 	tables := map[string][]string{}
 	for _, g := range gaps {
+		if strings.HasPrefix(g.Reason, settingsGap) {
+			lines = append(lines, g.Reason)
+			continue
+		}
 		if g.Table == TableList {
 			lines = append(lines, "the newest tables, if there are any: "+g.Reason)
 			continue

@@ -68,6 +68,35 @@ func (v *view) load(ctx context.Context) (err error) {
 	return ctx.Err()
 }
 
+// listerFirst returns the sources that answer. The first is the node that listed the tables, whose metadata is as new as that list.
+func (v *view) listerFirst() []source {
+	all := v.answering()
+	if i := slices.IndexFunc(all, func(s source) bool { return s.node == v.status.Node }); i > 0 {
+		all[0], all[i] = all[i], all[0]
+	}
+	return all
+}
+
+// listAgain adds the tables that have become visible since load, as they do with a new grant.
+func (v *view) listAgain(ctx context.Context) (failed error) {
+	for _, s := range v.listerFirst() {
+		limited, cancel := context.WithTimeout(ctx, api.Patience)
+		status, err := v.cl.StatusOf(limited, s.address)
+		cancel()
+		if err != nil {
+			failed = err
+			continue
+		}
+		for _, t := range status.Tables {
+			if _, known := v.tables[t.Name]; !known {
+				v.tables[t.Name] = t
+			}
+		}
+		return nil
+	}
+	return failed
+}
+
 // refresh updates the members and the placement from the first node that answers.
 func (v *view) refresh(ctx context.Context) {
 	v.probe(ctx, &v.status)

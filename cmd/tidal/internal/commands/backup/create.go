@@ -7,6 +7,7 @@ import (
 	"io"
 	"io/fs"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -28,9 +29,11 @@ func (a *app) backupCreateCommand() *cli.Command {
 			"every write that was acknowledged before the command started. FILE must not exist, and appears once it is\n" +
 			"complete; it may be a pipe, and - is stdout. One reachable node and the role reader are enough. If a table\n" +
 			"cannot be read, the backup has the others, records what is missing, and the exit code is 10.\n\n" +
+			"A client that grants confine backs up only its own tables, and exits with 5 if it has none. Give a schedule\n" +
+			"--table '*': it exits with 5 for every confined client, and with 7 for a cluster without tables, and writes no file.\n\n" +
 			"FILE may be s3://BUCKET/NAME. With --recipient the backup is encrypted, as the program age does it.",
 		Flags: append(slices.Concat(shell.ConnectFlags(), readFlags()), shell.OutputFlag(), recipientFlag(),
-			&cli.StringSliceFlag{Name: "table", Usage: "back up only the table `NAME` (may be repeated)"},
+			&cli.StringSliceFlag{Name: "table", Usage: "back up only the table `NAME` (may be repeated), or demand all tables with '*'"},
 			&cli.StringSliceFlag{Name: "exclude", Usage: "leave the table `NAME` out (may be repeated)"},
 			&cli.BoolFlag{Name: "allow-stale", Usage: "read a table without a quorum from its newest reachable replica, and mark it as possibly stale"},
 			&cli.StringSliceFlag{Name: "since", Usage: "store only the changes since the backup in `FILE` (repeat it for a chain, oldest first)"},
@@ -130,6 +133,9 @@ func createError(err error, o *backup.CreateOptions) error {
 	if o.AllowStale {
 		hint = "start the nodes that are down, or finish the table's import or restore; --exclude leaves a table out"
 	}
+	if gaps, ok := errors.AsType[*backup.GapError](err); ok && strings.Contains(gaps.Error(), "has no grant") {
+		hint = "`tidal access grant` gives the client a table, and --exclude leaves one out"
+	}
 	switch {
 	case err == nil:
 		return nil
@@ -144,7 +150,7 @@ func createError(err error, o *backup.CreateOptions) error {
 }
 
 func (a *app) createOptions(c *cli.Context, from *storage) (o backup.CreateOptions, err error) {
-	selected, err := readSelection(c)
+	selected, err := selectionToCreate(c)
 	if err != nil {
 		return o, err
 	}
@@ -157,4 +163,21 @@ func (a *app) createOptions(c *cli.Context, from *storage) (o backup.CreateOptio
 		a.noteGaps("missing in the base, "+base.Name, base.Missing)
 	}
 	return o, err
+}
+
+// selectionToCreate is readSelection, but also takes --table '*'.
+func selectionToCreate(c *cli.Context) (selection, error) {
+	s := selection{only: c.StringSlice("table"), except: c.StringSlice("exclude")}
+	if !slices.Contains(s.only, api.AllTables) {
+		return readSelection(c)
+	}
+	if len(s.only) > 1 {
+		return s, shell.Usagef("--table: %q stands for all tables, and excludes other names", api.AllTables)
+	}
+	for _, name := range s.except {
+		if err := api.CheckTable(name); err != nil {
+			return s, shell.Usagef("--exclude: %w", err)
+		}
+	}
+	return s, nil
 }

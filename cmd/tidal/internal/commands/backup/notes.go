@@ -31,6 +31,17 @@ func describeBackup(c *backup.Contents) string {
 		kind, c.Cluster, c.Created.Format(time.RFC3339), shell.Quantity(len(c.Tables), "table"), shell.Quantity(rows, unit), grants, shell.ByteSize(c.Size), c.SHA256, base)
 }
 
+// verdictOn returns what `backup verify` calls a backup whose checksum is right.
+func verdictOn(c *backup.Contents) string {
+	switch {
+	case len(c.Tables) == 0:
+		return "undamaged, but without any table"
+	case len(c.Missing) > 0:
+		return "undamaged"
+	}
+	return "ok"
+}
+
 // noteLimits names the selected tables that a chain does not have at one moment of its last backup, except for the
 // missing ones.
 func (a *app) noteLimits(files backup.Chain, selected selection) {
