@@ -1,2 +1,2 @@
-// Package view describes tables, nodes and moves for the commands that print them.
+// Package view describes tables, nodes, moves and the effects of settings on backups, for the commands that print them.
 package view

@@ -110,7 +110,10 @@ func (a *app) accessGrant(c *cli.Context) error {
 	if err = g.Check(); err != nil {
 		return shell.WithCode(shell.ExitUsage, err)
 	}
-	return a.changeAccess(c, name, func(cl *client.Client) (api.AccessResult, error) { return cl.Grant(c.Context, name, g) })
+	return a.changeAccess(c, name, func(cl *client.Client) (api.AccessResult, error) {
+		view.NoteGrant(c.Context, a.App, cl, name, g)
+		return cl.Grant(c.Context, name, g)
+	})
 }
 
 func (a *app) accessRevoke(c *cli.Context) error {
@@ -125,7 +128,12 @@ func (a *app) accessRevoke(c *cli.Context) error {
 	if err = r.Check(); err != nil {
 		return shell.WithCode(shell.ExitUsage, err)
 	}
-	return a.changeAccess(c, name, func(cl *client.Client) (api.AccessResult, error) { return cl.RevokeGrants(c.Context, name, r) })
+	return a.changeAccess(c, name, func(cl *client.Client) (api.AccessResult, error) {
+		if r.All || slices.Contains(r.Tables, api.AllTables) {
+			view.NoteConfinement(c.Context, a.App, cl, name)
+		}
+		return cl.RevokeGrants(c.Context, name, r)
+	})
 }
 
 func (a *app) accessReset(c *cli.Context) error {
@@ -135,6 +143,9 @@ func (a *app) accessReset(c *cli.Context) error {
 	}
 	return a.changeAccess(c, name, func(cl *client.Client) (api.AccessResult, error) {
 		list, failed := cl.Access(c.Context)
+		if list.NoAccess {
+			view.NoteConfinement(c.Context, a.App, cl, name)
+		}
 		if failed == nil {
 			failed = a.Confirm(c, "Without grants, client "+name+" "+defaultRights(list.NoAccess)+".", name)
 		}

@@ -15,6 +15,7 @@ import (
 
 	"tidal/cmd/tidal/internal/authority"
 	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/view"
 	"tidal/node/api"
 	"tidal/node/client"
 	"tidal/node/config"
@@ -142,6 +143,7 @@ func (a *app) confine(ctx context.Context, cl *client.Client, identity string, g
 			return err
 		}
 	}
+	view.NoteGrant(ctx, a.App, cl, id.Name, g)
 	result, err := cl.Grant(ctx, id.Name, g)
 	if err != nil {
 		return fmt.Errorf("no token is given out: confine client %s: %w", id.Name, err)

@@ -64,6 +64,7 @@ func (a *app) clusterFinalize(c *cli.Context) error {
 	if l.Possible <= l.Level {
 		return a.nothingToRaise(shell.Format(c), l)
 	}
+	a.Notef("note: upgrade your backup jobs first, which a roll does not do: those of an earlier release fail with the settings of the new level, or leave them out")
 	what := fmt.Sprintf("Cluster %s goes from feature level %d to %d, and its nodes cannot go back to an earlier release.", s.Cluster, l.Level, l.Possible)
 	if err = a.Confirm(c, what, s.Cluster); err != nil {
 		return err

@@ -100,8 +100,14 @@ func nextSteps(r *recovery.Result, p *recovery.Plan) []string {
 		}
 		steps = append(steps, add+enrol+byHand+"\n     Then make them issuers, with `tidal certs issuer add ID`.", end)
 	}
-	return append(steps, "Take a backup. Until then keep the old database, in "+r.Kept+".")
+	return append(steps, archiverStops+"\n     "+pinnedJobsStop, "Take a backup. Until then keep the old database, in "+r.Kept+".")
 }
+
+// The effects of the new cluster id on backups.
+const (
+	archiverStops  = "An archiver stops at the new cluster id: start it again with a new prefix. Nothing prunes the former prefix, so delete it once you do not need it."
+	pinnedJobsStop = "A scheduled backup or an archiver whose context has a cluster_id fails until you set the new id there."
+)
 
 // secondCluster is the reason why the old nodes must stay down.
 const secondCluster = "Old nodes that reach the recovered cluster stop. Those that cannot, or that run release 0.2.0 or older, " +
@@ -173,6 +179,7 @@ func sameDirectory(a, b string) bool {
 
 func (a *app) resumeRecovery(c *cli.Context, dir string) (recoverOut, error) {
 	a.Notef("An interrupted recovery of %s has built the new database, which only remains to be moved into place.", dir)
+	a.Notef("%s\n%s", archiverStops, pinnedJobsStop)
 	if c.Bool("dry-run") {
 		return recoverOut{}, nil
 	}
@@ -237,6 +244,7 @@ func (a *app) showRecoveryPlan(p *recovery.Plan) error {
 	a.Notef("%s", strings.Join(append(notes,
 		"Unconfirmed log entries are kept, though their clients may have received an error.",
 		"Tables that are not listed are not recovered.",
+		archiverStops, pinnedJobsStop,
 		"Keep "+oldNodes(p)+" from booting: disable the service, or erase the data directory.", secondCluster), "\n"))
 	return err
 }

@@ -12,6 +12,7 @@ import (
 
 	"tidal/cmd/tidal/internal/etcdmove"
 	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/view"
 	"tidal/node/api"
 	"tidal/node/client"
 	"tidal/roll"
@@ -84,6 +85,7 @@ func (a *app) runImport(c *cli.Context) error {
 
 func (a *app) runExport(c *cli.Context) error {
 	return a.move(c, "to", func(m *etcdmove.Move) (etcdmove.Summary, error) {
+		view.NoteOldBackups(a.App, "0.3.0", "the read-only table that an export leaves")
 		return m.Export(c.Context, etcdmove.ExportOptions{AnyRevision: c.Bool("allow-lower-revision")})
 	})
 }
@@ -116,6 +118,7 @@ func (a *app) move(c *cli.Context, urlFlag string, run func(*etcdmove.Move) (etc
 			return err
 		}
 		defer tidal.Close()
+		view.NoteFirstHistory(c.Context, a.App, tidal)
 	}
 	summary, err := run(etcdmove.New(operator{a, c}, etcd, tidal, c.String("table")))
 	if err != nil {

@@ -9,6 +9,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/view"
 	"tidal/node/api"
 	"tidal/node/client"
 	"tidal/node/unstable/duration"
@@ -59,6 +60,9 @@ func (a *app) tablesHistory(c *cli.Context) error {
 		return err
 	}
 	defer cl.Close()
+	if history != "" {
+		view.NoteFirstHistory(c.Context, a.App, cl)
+	}
 	table, err := setHistory(c.Context, cl, args[0], history, change)
 	if err != nil {
 		return fmt.Errorf("set the history of table %s: %w", args[0], err)

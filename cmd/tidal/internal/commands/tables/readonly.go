@@ -6,6 +6,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/view"
 )
 
 func (a *app) tablesReadOnlyCommand() *cli.Command {
@@ -34,6 +35,9 @@ func (a *app) tablesReadOnly(c *cli.Context) error {
 		return err
 	}
 	defer cl.Close()
+	if setting == "on" {
+		view.NoteOldBackups(a.App, "0.3.0", "read-only tables")
+	}
 	table, err := cl.SetReadOnly(c.Context, name, setting == "on")
 	if err != nil {
 		return fmt.Errorf("change table %s: %w", name, err)

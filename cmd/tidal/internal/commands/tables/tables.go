@@ -108,6 +108,9 @@ func (a *app) tablesCreate(c *cli.Context) error {
 		return err
 	}
 	defer cl.Close()
+	if history != "" {
+		view.NoteFirstHistory(c.Context, a.App, cl)
+	}
 	table, created, err := cl.PutTable(c.Context, args[0], api.TableSettings{Replicas: replicas, History: history})
 	if err != nil {
 		return fmt.Errorf("create table %s: %w", args[0], err)

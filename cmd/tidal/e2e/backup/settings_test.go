@@ -1,0 +1,38 @@
+package backup_test
+
+import (
+	"strings"
+	"testing"
+
+	"tidal/cmd/tidal/e2e/harness/rig"
+)
+
+func TestCommandsSayWhichBackupsTheyStop(t *testing.T) {
+	t.Parallel()
+	c := rig.NewCluster(t, rig.Options{Nodes: 1, Direct: true})
+	c.StartAll(t)
+	silent := func(line string) {
+		t.Helper()
+		if out := c.Admin(t, 0, line); strings.Contains(out, "note:") {
+			t.Errorf("tidal %s stops no backup, and says:\n%s", line, out)
+		}
+	}
+	const confined = "if client job runs the archiver"
+	silent("tables create t")
+	c.Admin(t, 0, "tables history t 1h", "backup jobs of release 0.2.0")
+	silent("tables create u --history 1h")
+	c.Admin(t, 0, "tables read-only t on", "backup jobs of release 0.3.0")
+	silent("tables read-only t off")
+	c.Admin(t, 0, "access grant job=reader --table t", confined, "backup jobs of release 0.2.0")
+	silent("access grant job=reader --table u")
+	c.Admin(t, 0, "access default none", "backup jobs of release 0.3.0", "an archiver")
+	for _, line := range []string{"access revoke job --all", "access reset job --yes"} {
+		c.Admin(t, 0, "access grant job=reader --table *", "backup jobs of release 0.3.0")
+		c.Admin(t, 0, line, confined)
+	}
+
+	c.Nodes[0].Kill()
+	recovery := []string{"cluster", "recover", "--data", c.Data(c.Nodes[0].ID)}
+	c.Exits(t, 0, append(recovery, "--dry-run"), "new prefix", "Nothing prunes", "cluster_id")
+	c.Exits(t, 0, append(recovery, "--yes"), "4. An archiver stops")
+}
