@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -24,20 +25,22 @@ func succeed(t *testing.T, err error) {
 }
 
 // revertWhileAsked runs a revert, and calls meanwhile before it answers the question.
-func revertWhileAsked(t *testing.T, c *rig.Cluster, meanwhile func(), args ...string) (code int) {
+func revertWhileAsked(t *testing.T, c *rig.Cluster, meanwhile func(), args ...string) (code int, messages string) {
 	t.Helper()
 	cmd := c.Command(t, c.AsAdmin(append([]string{"rows", "revert", "app"}, args...)...)...)
 	answer, err1 := cmd.StdinPipe()
 	said, err2 := cmd.StderrPipe()
 	succeed(t, errors.Join(err1, err2, cmd.Start()))
+	var all []string
 	for lines := bufio.NewScanner(said); lines.Scan(); {
+		all = append(all, lines.Text())
 		if strings.Contains(lines.Text(), "Type app to go on") {
 			meanwhile()
 			_, _ = io.WriteString(answer, "app\n")
 		}
 	}
 	_ = cmd.Wait()
-	return cmd.ProcessState.ExitCode()
+	return cmd.ProcessState.ExitCode(), strings.Join(all, "\n")
 }
 
 func TestRevertUndoesAMistakeAndSparesLocksAndUnseenChanges(t *testing.T) {
@@ -82,12 +85,12 @@ func TestRevertUndoesAMistakeAndSparesLocksAndUnseenChanges(t *testing.T) {
 	c.ExpectOutput(t, 0, `(?s)put +"a/deleted\\x1b" +\(no row\) +old.*skipped: 5 rows.*3 rows back and deletes 1 row`, "rows", "revert", "app", "--prefix", "a/", "--to", good, "--dry-run")
 	for _, key := range []string{"a/changed", "a/session"} {
 		wrong[key] = "unseen"
-		code := revertWhileAsked(t, c, func() { write(put(key, "unseen", 0)) }, "--prefix", "a/", "--to", good)
+		code, _ := revertWhileAsked(t, c, func() { write(put(key, "unseen", 0)) }, "--prefix", "a/", "--to", good)
 		if got := rig.ScanTable(t, cl, "app", client.ScanOptions{}); code != 7 || !maps.Equal(got, wrong) {
 			t.Fatalf("after a change of %s the exit code is %d, and the rows are %q", key, code, got)
 		}
 	}
-	if code := revertWhileAsked(t, c, func() { write(put("a/elsewhere", "unseen", 0)) }, "--prefix", "a/", "--to", good); code != 0 {
+	if code, _ := revertWhileAsked(t, c, func() { write(put("a/elsewhere", "unseen", 0)) }, "--prefix", "a/", "--to", good); code != 0 {
 		t.Fatalf("exit code %d", code)
 	}
 	want := map[string]string{
@@ -115,4 +118,45 @@ func TestLargeRevertSaysThatItIsNotAtomic(t *testing.T) {
 	if !maps.Equal(rig.ScanTable(t, cl, "app", client.ScanOptions{}), loaded) {
 		t.Error("the second revert has not undone the first")
 	}
+}
+
+func TestRevertNamesAChangedRowAndCanLeaveItOut(t *testing.T) {
+	t.Parallel()
+	c := rig.NewCluster(t, rig.Options{Nodes: 1, Direct: true})
+	c.StartAll(t)
+	cl := c.ClientOf(t, c.Nodes...)
+	c.Admin(t, 0, "tables create app --history 1h")
+	c.Admin(t, 0, "rows put app quiet v")
+	write := func() {
+		_, err := cl.Txn(t.Context(), "app", api.Txn{Then: []api.Operation{{Key: "busy\xff"}}}, client.BatchOptions{})
+		succeed(t, err)
+	}
+	write()
+	for want, flag := range map[int]string{7: "--skip-changed=false", 0: "--skip-changed"} {
+		code, said := revertWhileAsked(t, c, write, "--to", "1", flag)
+		if code != want || !strings.Contains(said, `not reverted: "busy\xff"`) {
+			t.Errorf("%s: exit code %d, want %d:\n%s", flag, code, want, said)
+		}
+	}
+	if got := rig.ScanTable(t, cl, "app", client.ScanOptions{}); !maps.Equal(got, map[string]string{"busy\xff": ""}) {
+		t.Errorf("the rows are %q", got)
+	}
+}
+
+func TestRevertToATimeBeforeTheUpgradePointsToVersions(t *testing.T) {
+	t.Parallel()
+	c := rig.NewCluster(t, rig.Options{Nodes: 1, Direct: true})
+	n := c.Nodes[0]
+	n.Program = filepath.Join(t.TempDir(), "tidal")
+	rig.MarkedBinary(t, n.Program, rig.MarkedVersion, "1-3")
+	c.StartAll(t)
+	c.Admin(t, 0, "tables create app --history 1h")
+	c.Admin(t, 0, "rows put app k good")
+	n.Kill()
+	n.Program = rig.Binary(t)
+	c.StartAll(t)
+	c.Admin(t, 0, "cluster finalize --yes", "upgrade your backup jobs first")
+	c.Admin(t, 0, "rows put app k wrong")
+	c.Admin(t, 1, "rows revert app --to 1h --yes", "hint: name a version instead of a time")
+	c.Admin(t, 0, "rows revert app --to 2 --yes", "reverted 1 row")
 }

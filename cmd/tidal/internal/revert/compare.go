@@ -15,6 +15,7 @@ import (
 type Client interface {
 	Rows(ctx context.Context, table string, o client.ScanOptions) iter.Seq2[api.Row, error]
 	Lease(ctx context.Context, table string, id api.LeaseID) (api.TableLease, error)
+	Log(ctx context.Context, table string, o client.LogOptions) (api.LogPage, error)
 	Txn(ctx context.Context, table string, t api.Txn, o client.BatchOptions) (api.TxnResult, error)
 }
 
@@ -24,6 +25,7 @@ type Revert struct {
 	Table       string
 	Key, Prefix string      // at most one is set
 	To, From    api.Version // the earlier version, and the one that the user sees
+	SkipChanged bool        // leave out the rows that change after From, instead of stopping
 
 	alive map[api.LeaseID]bool // as first seen, so that all passes agree
 }

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"reflect"
 	"strings"
 	"testing"
 
@@ -30,8 +31,8 @@ func TestRevertWritesTheFormerValues(t *testing.T) {
 		f.expectDifferences(r, "added", "changed", "deleted")
 		done := f.write(r)
 		f.expectRows("changed=old", "deleted=old", "rewritten=old", "untouched=old")
-		want := revert.Result{Rows: 3, Version: f.version()}
-		if done != want {
+		want := revert.Result{Rows: 3, Revisions: 1, Version: f.version()}
+		if !reflect.DeepEqual(done, want) {
 			f.Errorf("the result is %+v, want %+v", done, want)
 		}
 	})
@@ -160,28 +161,6 @@ func TestLeaseThatEndsAfterTheComparisonStopsTheRevert(t *testing.T) {
 			f.Errorf("got %v, want ErrChanged", err)
 		}
 		f.expectRows("k=new")
-	})
-}
-
-func TestLargeRevertReportsTheTransactionsBeforeAConflict(t *testing.T) {
-	withTable(t, func(f *fixture) {
-		earlier := f.version()
-		changes := make([]api.Change, api.MaxChanges)
-		for i := range changes {
-			changes[i].Key = fmt.Sprint("k", i)
-		}
-		_, err := f.cl.Batch(f.Context(), table, changes, client.BatchOptions{})
-		f.check(err)
-		f.put("last", "new", 0)
-		r := f.revertTo(earlier)
-
-		f.put("last", "theirs", 0)
-		var reported int64
-		done, err := r.Write(f.Context(), func(rows int64) { reported = rows })
-		if !errors.Is(err, revert.ErrChanged) || done.Rows != api.MaxChanges || reported != done.Rows {
-			f.Fatalf("%d rows are written and %d reported, with the error %v", done.Rows, reported, err)
-		}
-		f.expectRows("last=theirs")
 	})
 }
 

@@ -1,8 +1,10 @@
 package revert
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"slices"
 
 	"tidal/node/api"
 	"tidal/node/client"
@@ -10,6 +12,9 @@ import (
 
 // partBytes is the most JSON of one transaction's conditions and operations.
 const partBytes = api.MaxBatch - 1<<10
+
+// maxConflicts is the number of conflicts in a row after which a transaction is halved. A smaller one meets fewer writers.
+const maxConflicts = 3
 
 // ErrChanged reports that another client has changed a row since the comparison.
 var ErrChanged = errors.New("a row has changed since the difference was shown")
@@ -52,42 +57,106 @@ func (d *Difference) operation() api.Operation {
 
 // Result describes the writes of a revert.
 type Result struct {
-	Rows    int64
-	Version api.Version // of the last write
+	Rows      int64
+	Revisions int
+	Version   api.Version // of the last write
+	Changed   []string    // sorted keys of the rows that were not written, because they changed or their former leases ended
+}
+
+// writer is a revert in progress.
+type writer struct {
+	*Revert
+
+	progress func(rows int64)
+	done     Result
+	lastKey  string          // that was written
+	logged   api.Version     // up to which the log was read
+	changed  map[string]bool // keys that must not be written
 }
 
 // Write writes the earlier rows back, and calls progress after each transaction. After an error the result describes the
 // transactions before it.
-func (r *Revert) Write(ctx context.Context, progress func(rows int64)) (done Result, _ error) {
+func (r *Revert) Write(ctx context.Context, progress func(rows int64)) (Result, error) {
+	w := &writer{Revert: r, progress: progress, logged: r.From, changed: map[string]bool{}}
+	err := w.writeAll(ctx)
+	slices.Sort(w.done.Changed)
+	return w.done, err
+}
+
+func (w *writer) writeAll(ctx context.Context) error {
 	var parts Parts
-	var t api.Txn
-	send := func() error {
-		if len(t.Then) == 0 {
-			return nil
-		}
-		result, err := r.Client.Txn(ctx, r.Table, t, client.BatchOptions{})
-		switch {
-		case api.CodeOf(err) == api.CodeLeaseNotFound, err == nil && !result.Succeeded:
-			return ErrChanged
-		case err != nil:
+	var part []Difference
+	for d, err := range w.Differences(ctx) {
+		if err != nil {
 			return err
 		}
-		done, t = Result{Rows: done.Rows + int64(len(t.Then)), Version: result.Version}, api.Txn{}
-		progress(done.Rows)
-		return nil
-	}
-	for d, err := range r.Differences(ctx) {
-		if err == nil && d.Skipped != "" {
+		if d.Skipped != "" {
 			continue
 		}
-		if err == nil && parts.Add(&d) {
-			err = send()
+		if begins := parts.Add(&d); begins && len(part) > 0 {
+			if w.done.Rows == 0 && !w.SkipChanged { // a later transaction would stop the revert halfway
+				err = w.checkUnchanged(ctx)
+			}
+			if err == nil {
+				err = w.writePart(ctx, part)
+			}
+			if err != nil {
+				return err
+			}
+			part = nil
 		}
-		if err != nil {
-			return done, err
-		}
-		t.If, t.Then = append(t.If, d.condition()), append(t.Then, d.operation())
+		part = append(part, d)
 	}
-	err := send()
-	return done, err
+	return w.writePart(ctx, part)
+}
+
+// writePart writes differences that fit into one transaction. It ends, because each conflict takes at least one out.
+func (w *writer) writePart(ctx context.Context, part []Difference) error {
+	size, conflicts := len(part), 0
+	for len(part) > 0 {
+		size = min(size, len(part))
+		err := w.send(ctx, part[:size])
+		switch {
+		case err == nil:
+			part = part[size:]
+			conflicts = 0
+			continue
+		case !errors.Is(err, ErrChanged):
+			return err
+		case !w.SkipChanged:
+			return cmp.Or(w.checkUnchanged(ctx), err)
+		}
+		if part, err = w.withoutChanged(ctx, part); err != nil {
+			return err
+		}
+		conflicts++
+		if conflicts >= maxConflicts {
+			size = max(size/2, 1)
+		}
+	}
+	return nil
+}
+
+// send writes one transaction.
+func (w *writer) send(ctx context.Context, part []Difference) error {
+	var t api.Txn
+	for _, d := range part {
+		t.If = append(t.If, d.condition())
+		t.Then = append(t.Then, d.operation())
+	}
+	result, err := w.Client.Txn(ctx, w.Table, t, client.BatchOptions{})
+	switch {
+	case api.CodeOf(err) == api.CodeLeaseNotFound:
+		return cmp.Or(w.findEndedLeases(ctx, part), ErrChanged)
+	case err != nil:
+		return err
+	case !result.Succeeded:
+		return ErrChanged
+	}
+	w.lastKey = part[len(part)-1].Key
+	w.done.Rows += int64(len(part))
+	w.done.Revisions++
+	w.done.Version = result.Version
+	w.progress(w.done.Rows)
+	return nil
 }

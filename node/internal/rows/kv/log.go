@@ -12,7 +12,7 @@ import (
 // futureSlack is the time by which a client's clock may be ahead when it asks for the present.
 const futureSlack = time.Minute
 
-const keepHint = "`tidal backup restore --table --as` brings back older rows; `tidal tables history TABLE --keep 24h` keeps history beyond compactions"
+const keepHint = "`tidal backup restore ARCHIVE --to MOMENT --table TABLE --as NAME` brings back older rows; `tidal tables history TABLE --keep 24h` keeps history beyond compactions"
 
 // LogQuery selects a page of a table's log.
 type LogQuery struct {
@@ -116,6 +116,11 @@ func (s *Service) Moment(ctx context.Context, c Caller, at time.Time) (api.Momen
 		return api.Moment{}, err
 	}
 	m, asked := api.Moment{Version: Version(a.Table, a.Log.Moment.Revision), Time: timeOf(a.Log.Moment.Time)}, at.UTC().Format(time.RFC3339)
+	hint := keepHint
+	if oldest := max(a.Log.Oldest, 1); oldest < a.Log.Moment.Revision {
+		hint = fmt.Sprintf("name a version instead of a time: the table has them from %s on, and `tidal rows log %s` lists them; older rows need a backup",
+			Version(a.Table, oldest), c.Table)
+	}
 	switch {
 	case time.Until(at) > futureSlack:
 		err = &api.Error{Code: api.CodeFutureRevision, Message: fmt.Sprintf("%s is in the future: the node's time is %s", asked, time.Now().UTC().Format(time.RFC3339))}
@@ -123,7 +128,7 @@ func (s *Service) Moment(ctx context.Context, c Caller, at time.Time) (api.Momen
 		err = &api.Error{Code: api.CodeCompacted, Message: "no revision of the table has a time: all are from before feature level 4", Hint: "name a version"}
 	case a.Lost:
 		err = &api.Error{
-			Code: api.CodeCompacted, Hint: keepHint,
+			Code: api.CodeCompacted, Hint: hint,
 			Message: fmt.Sprintf("%s is too early: the table's history has times from %s on, at version %s", asked, m.Time.Format(time.RFC3339Nano), m.Version),
 		}
 	}

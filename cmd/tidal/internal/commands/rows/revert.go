@@ -1,9 +1,11 @@
 package rows
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/urfave/cli/v2"
 
@@ -20,13 +22,15 @@ func (a *app) rowsRevertCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "revert",
 		Usage:     "put rows of a history table back as they were",
-		UsageText: "tidal rows revert TABLE [KEY] [--prefix P] --to MOMENT [--dry-run] [--yes]",
+		UsageText: "tidal rows revert TABLE [KEY] [--prefix P] --to MOMENT [--skip-changed] [--dry-run] [--yes]",
 		Description: "Shows the difference, asks, and writes it as a new revision, which watches see and which can be reverted in turn.\n" +
-			"If a row changes meanwhile, it is not overwritten and the exit code is 7. Rows of locks, and rows whose leases have\n" +
-			"ended, are listed and skipped. Up to 10,000 rows and 8 MiB of JSON are atomic.\n\n" + shell.MomentsText,
+			"If a row changes meanwhile, it is named and not overwritten, and the exit code is 7; --skip-changed reverts the\n" +
+			"others. Rows of locks, and rows whose leases have ended, are listed and skipped. Up to 10,000 rows and 8 MiB of JSON\n" +
+			"are atomic, unless --skip-changed keeps meeting further changes.\n\n" + shell.MomentsText,
 		Flags: append(shell.RowFlags(), shell.FormatFlag(shell.FormatTable, shell.FormatWide, shell.FormatJSON),
 			&cli.StringFlag{Name: "prefix", Usage: "only keys that begin with `P`"},
 			&cli.StringFlag{Name: "to", Usage: "the `MOMENT` to go back to"},
+			&cli.BoolFlag{Name: "skip-changed", Usage: "leave out the rows that change meanwhile, and name them"},
 			&cli.BoolFlag{Name: "dry-run", Usage: "only show the difference"},
 			&cli.BoolFlag{Name: "yes", Usage: "skip the confirmation"},
 		),
@@ -55,7 +59,7 @@ func (a *app) rowsRevert(c *cli.Context) error {
 		return err
 	}
 	defer cl.Close()
-	r := &revert.Revert{Client: cl, Table: table, Key: key, Prefix: c.String("prefix")}
+	r := &revert.Revert{Client: cl, Table: table, Key: key, Prefix: c.String("prefix"), SkipChanged: c.Bool("skip-changed")}
 	out := revertOut{Table: table, Differences: []differenceOut{}}
 	err = checkRevertLevel(c.Context, cl)
 	if err == nil {
@@ -67,7 +71,7 @@ func (a *app) rowsRevert(c *cli.Context) error {
 	if err == nil {
 		err = a.revert(c, r, &out)
 	}
-	if api.CodeOf(err) == api.CodeCompacted {
+	if api.CodeOf(err) == api.CodeCompacted && r.To != (api.Version{}) { // for a time, the node knows whether a version would work
 		err = shell.WithHint(err, "`tidal backup restore ARCHIVE --to MOMENT --table "+table+" --as NAME` brings back older rows; "+
 			"`tidal tables history "+table+" --keep 24h` keeps more history")
 	}
@@ -112,6 +116,9 @@ func (a *app) revert(c *cli.Context, r *revert.Revert, out *revertOut) error {
 	if out.parts.Count > 1 {
 		what += fmt.Sprintf(" It takes %d revisions, so it is not atomic.", out.parts.Count)
 	}
+	if r.SkipChanged {
+		what += " Rows that change meanwhile are left out, which may take further revisions."
+	}
 	if c.Bool("dry-run") || c.Bool("yes") {
 		a.Notef("%s", what)
 	}
@@ -126,10 +133,20 @@ func (a *app) revert(c *cli.Context, r *revert.Revert, out *revertOut) error {
 	progress.SetTotal(r.Table, rows)
 	done, err := r.Write(c.Context, func(written int64) { progress.Show(r.Table, written) })
 	progress.End()
+	for _, key := range done.Changed {
+		a.Notef("changed meanwhile, and not reverted: %s", shownKey(key, shell.Format(c)))
+	}
 	if err != nil {
 		return revertError(err, done, r.To)
 	}
-	out.Version = done.Version
+	out.record(&done)
+	if done.Rows == 0 {
+		a.Notef("nothing was written: every row has changed meanwhile")
+		return nil
+	}
+	if len(done.Changed) > 0 {
+		a.Notef("left out %s; the others took %s", shell.Quantity(len(done.Changed), "row"), shell.Quantity(done.Revisions, "revision"))
+	}
 	a.Notef("reverted %s at version %s; `--to %s` undoes this", shell.Quantity(done.Rows, "row"), done.Version, r.From)
 	return nil
 }
@@ -138,7 +155,7 @@ func revertError(err error, done revert.Result, to api.Version) error {
 	again := fmt.Sprintf("run the command again with `--to %s`: it shows the difference that is left", to)
 	switch code := api.CodeOf(err); {
 	case errors.Is(err, revert.ErrChanged):
-		err = shell.WithHint(shell.WithCode(shell.ExitRefused, err), again)
+		err = shell.WithHint(shell.WithCode(shell.ExitRefused, err), again+"; --skip-changed leaves out the rows that keep changing")
 	case code == api.CodeTableFull:
 		err = shell.WithHint(err, "raise the limit with `tidal tables limit TABLE --size SIZE`; a compaction would discard the rows that you want back")
 	case code == api.CodeDiskFull:
@@ -162,6 +179,7 @@ type revertOut struct {
 	Deletes     int64           `json:"deletes"`
 	Skipped     int64           `json:"skipped"`
 	Differences []differenceOut `json:"differences"`
+	Changed     []differenceOut `json:"changed,omitempty"` // left out by --skip-changed, each with the action that it would have had
 
 	parts revert.Parts
 }
@@ -212,4 +230,22 @@ func (o *revertOut) count(d *revert.Difference) string {
 	}
 	o.Puts++
 	return "put"
+}
+
+// record adds the result of the writes, and counts the rows that were left out as skipped.
+func (o *revertOut) record(done *revert.Result) {
+	o.Version = done.Version
+	for i, d := range o.Differences {
+		if _, changed := slices.BinarySearch(done.Changed, cmp.Or(d.Key, string(d.KeyBase64))); !changed {
+			continue
+		}
+		if d.Action == "put" {
+			o.Puts--
+		} else {
+			o.Deletes--
+		}
+		o.Skipped++
+		o.Changed = append(o.Changed, d)
+		o.Differences[i].Action = "skip: it has changed meanwhile"
+	}
 }
