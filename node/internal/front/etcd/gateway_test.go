@@ -51,6 +51,7 @@ func TestGatewayAnswersInEtcdsJSON(t *testing.T) {
 			if err != nil || resp.StatusCode != c.status || !regexp.MustCompile(c.want).Match(body) {
 				t.Errorf("%s %.40q: %d %s, %v; want %d %s", c.path, c.body, resp.StatusCode, body, err, c.status, c.want)
 			}
+			<-time.After(time.Second) // net/http lingers on a connection whose request it has not read to the end
 		})
 	}
 }

@@ -68,11 +68,17 @@ func (c *Cluster) CreateMany(t *testing.T, n int) {
 	g.SetLimit(96)
 	for k := range n {
 		g.Go(func() error {
-			a, err := c.Call(k%len(c.Nodes), http.MethodPut, fmt.Sprintf("/v1/tables/t%d", k), `{"replicas":3}`, nil)
-			if err != nil || a.Status/100 != 2 {
-				return fmt.Errorf("create t%d: %s, %w", k, a, err)
+			for end := time.Now().Add(Patience); ; {
+				a, err := c.Call(k%len(c.Nodes), http.MethodPut, fmt.Sprintf("/v1/tables/t%d", k), `{"replicas":3}`, nil)
+				switch {
+				case err != nil:
+					return fmt.Errorf("create t%d: %w", k, err)
+				case a.Status/100 == 2:
+					return nil
+				case a.Status != http.StatusServiceUnavailable || time.Now().After(end): // on a busy machine an election can outlast the request
+					return fmt.Errorf("create t%d: %s", k, a)
+				}
 			}
-			return nil
 		})
 	}
 	if err := g.Wait(); err != nil {
