@@ -61,7 +61,7 @@ func (a *application) enrol() {
 
 // renew runs `tidal certs enrol`, which knows the cluster's present addresses only from its own folder.
 func (a *application) renew() error {
-	_, err := client.Folder{Dir: a.dir, Dial: a.w.net.dialFrom(appHost)}.Renew(a.w.t.Context())
+	_, err := client.Folder{Dir: a.dir, Dial: a.w.net.DialFrom(appHost)}.Renew(a.w.t.Context())
 	return err
 }
 
@@ -70,7 +70,7 @@ func (a *application) restart() {
 	a.stop()
 	switch a.renewal {
 	case byItself:
-		a.own = must(client.New(client.Options{Credentials: a.dir, Endpoints: a.w.endpoints(), Dial: a.w.net.dialFrom(appHost), Timeout: requestTime}))
+		a.own = must(client.New(client.Options{Credentials: a.dir, Endpoints: a.w.endpoints(), Dial: a.w.net.DialFrom(appHost), Timeout: requestTime}))
 	case atStartOnly:
 		a.w.await("renew "+a.name+" before its start", a.renew)
 		a.loaded = loadTLS(a.dir)
@@ -133,7 +133,7 @@ func loadTLS(dir string) *tls.Config {
 
 // get returns the body of a successful request on a new connection.
 func (w *world) get(ctx context.Context, from string, c *tls.Config, url string) ([]byte, error) {
-	web := http.Client{Timeout: requestTime, Transport: &http.Transport{TLSClientConfig: c, DialContext: w.net.dialFrom(from), DisableKeepAlives: true}}
+	web := http.Client{Timeout: requestTime, Transport: &http.Transport{TLSClientConfig: c, DialContext: w.net.DialFrom(from), DisableKeepAlives: true}}
 	response, err := web.Do(must(http.NewRequestWithContext(ctx, http.MethodGet, url, nil)))
 	if err != nil {
 		return nil, err

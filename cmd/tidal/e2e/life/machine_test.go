@@ -82,10 +82,10 @@ func (m *machine) run(ctx context.Context, host string) error {
 	c := loaded.Config
 	c.Disk, c.Node.DrainDelay = config.Disk{Ballast: "1MiB", Reserve: "16MiB", Cache: "8MiB"}, "0s"
 	return node.Run(context.WithoutCancel(ctx), ctx.Done(), node.Options{
-		Config: c, Version: "test", Levels: m.w.levels, Dial: m.w.net.dialFrom(host),
+		Config: c, Version: "test", Levels: m.w.levels, Dial: m.w.net.DialFrom(host),
 		Log: slog.New(slog.NewTextHandler(m.w.log, nil)).With("at", m.id),
 		Listen: func(context.Context, string, string) (net.Listener, error) {
-			return m.w.net.listen(net.JoinHostPort(host, provision.Port)), nil
+			return m.w.net.Listen(net.JoinHostPort(host, provision.Port)), nil
 		},
 	})
 }

@@ -17,6 +17,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"tidal/cmd/tidal/e2e/inmemory"
 	"tidal/cmd/tidal/internal/commands/backup"
 	"tidal/cmd/tidal/internal/commands/certs"
 	"tidal/cmd/tidal/internal/commands/cluster"
@@ -73,7 +74,7 @@ type world struct {
 	t      *testing.T
 	random *rand.Rand
 	log    *transcript
-	net    *network
+	net    *inmemory.Network
 	levels api.Levels
 
 	home     string     // of the operator
@@ -86,7 +87,7 @@ type world struct {
 
 func newWorld(t *testing.T, seed uint64, log *transcript) *world {
 	t.Helper()
-	w := &world{t: t, random: rand.New(rand.NewPCG(seed, 0)), log: log, net: &network{listeners: map[string]*listener{}}, levels: node.Levels(), home: t.TempDir()}
+	w := &world{t: t, random: rand.New(rand.NewPCG(seed, 0)), log: log, net: inmemory.NewNetwork(), levels: node.Levels(), home: t.TempDir()}
 	t.Cleanup(w.switchOff)
 	return w
 }
@@ -159,7 +160,7 @@ func (o outcome) refused() bool {
 
 func (w *world) app(stdout, stderr io.Writer) shell.App {
 	return shell.App{
-		Stdin: strings.NewReader(""), Stdout: stdout, Stderr: stderr, Version: "test", Dial: w.net.dialFrom(operatorHost),
+		Stdin: strings.NewReader(""), Stdout: stdout, Stderr: stderr, Version: "test", Dial: w.net.DialFrom(operatorHost),
 		Levels: func() (api.Levels, error) { return w.levels, nil },
 		Env: func(name string) (string, bool) {
 			if name != "TIDAL_CONFIG" {

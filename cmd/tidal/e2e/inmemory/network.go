@@ -1,6 +1,4 @@
-//go:build unix
-
-package life_test
+package inmemory
 
 import (
 	"bytes"
@@ -15,31 +13,34 @@ import (
 	"time"
 )
 
-// network connects dialers and listeners in memory: a goroutine that waits for a socket would stop virtual time.
-type network struct {
+// Network connects dialers and listeners in memory: a goroutine that waits for a socket would stop virtual time.
+type Network struct {
 	mu        sync.Mutex
 	listeners map[string]*listener // by address
 	ports     uint16               // of the dialers
 }
 
 type listener struct {
-	net     *network
 	address string
 	conns   chan net.Conn
 	closed  chan struct{}
 	once    sync.Once
 }
 
-func (n *network) listen(address string) *listener {
+// NewNetwork returns a network without listeners.
+func NewNetwork() *Network { return &Network{listeners: map[string]*listener{}} }
+
+// Listen takes an address over.
+func (n *Network) Listen(address string) net.Listener {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	l := &listener{net: n, address: address, conns: make(chan net.Conn), closed: make(chan struct{})}
+	l := &listener{address: address, conns: make(chan net.Conn), closed: make(chan struct{})}
 	n.listeners[address] = l
 	return l
 }
 
-// dialFrom returns the dialer of the machine with an IP address.
-func (n *network) dialFrom(host string) func(context.Context, string, string) (net.Conn, error) {
+// DialFrom returns the dialer of the machine with an IP address.
+func (n *Network) DialFrom(host string) func(context.Context, string, string) (net.Conn, error) {
 	return func(ctx context.Context, _, address string) (net.Conn, error) {
 		n.mu.Lock()
 		l := n.listeners[address]
