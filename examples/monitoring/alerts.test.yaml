@@ -80,6 +80,24 @@ tests:
           - {labels: '{alertname="TidalArchiveBehind",job="dead"}', value: 1}
           - {labels: '{alertname="TidalArchiveGap",job="working"}', value: 1}
 
+  - name: archives have faults, and clocks are or were ahead
+    interval: 1m
+    input_series:
+      - {series: 'up{job="tidal"}', values: 1x60}
+      - {series: 'tidal_archive_healthy{job="faulty"}', values: 1x9 0x50}
+      - {series: 'tidal_archive_healthy{job="pair",instance="a"}', values: 0x60}
+      - {series: 'tidal_archive_healthy{job="pair",instance="b"}', values: 1x60}
+      - {series: 'tidal_archive_stored_timestamp_seconds{job="ahead"}', values: 0+60x9 9000000x50}
+      - {series: 'tidal_archive_stored_timestamp_seconds{job="was-ahead"}', values: 0 9000000 120 180 240 300x55}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 15m, exp_samples: []}
+      - expr: *firing
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="TidalArchiveFault",job="faulty"}', value: 1}
+          - {labels: '{alertname="TidalArchiveFault",job="ahead"}', value: 1}
+          - {labels: '{alertname="TidalArchiveBehind",job="was-ahead"}', value: 1}
+
   - name: nothing reports a backup
     interval: 5m
     input_series:

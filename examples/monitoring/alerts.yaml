@@ -198,12 +198,22 @@ groups:
 
       # These need the metrics of `tidal backup run`. The first also fires for a day after its process has gone.
       - alert: TidalArchiveBehind
-        expr: time() - max by (job) (max_over_time(tidal_archive_stored_timestamp_seconds[1d])) > 300
+        expr: time() - max by (job) (last_over_time(tidal_archive_stored_timestamp_seconds[1d]) < time() + 120) > 300
         for: 10m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.job }} has not stored the writes of all history tables for over 15 minutes"
-          description: "Read the log of `tidal backup run`. `tidal backup status` shows how far the archive reaches."
+          summary: "{{ $labels.job }} has not stored the writes of all tables for over 15 minutes"
+          description: "`tidal backup status` and the metric tidal_archive_problem_info name the table and the cause."
+
+      - alert: TidalArchiveFault
+        expr: >-
+          max by (job) (tidal_archive_healthy) == 0
+          or min by (job) (last_over_time(tidal_archive_stored_timestamp_seconds[1d])) >= time() + 120
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }} has an archive that cannot be relied on"
+          description: "`tidal backup status` names the fault: a missing object, a refused write, or a wrong clock."
 
       - alert: TidalArchiveGap
         expr: sum by (job) (increase(tidal_archive_gaps_total[1h])) > 0

@@ -222,6 +222,9 @@ func (c *creation) copyFrom(ctx context.Context, s source, a attempt) error {
 		c.view.demote(s.address) // it relays because its own replica is behind
 	}
 	rows := c.counting(a.table, r.rows, &count, failed)
+	if c.o.Filter != nil {
+		rows = c.o.Filter(r.header, rows)
+	}
 	r.header.Incremental = c.o.Since.has(a.table)
 	if r.header.Incremental {
 		rows = diff(c.o.Since.rows(a.table), rows)

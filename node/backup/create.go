@@ -33,6 +33,8 @@ type CreateOptions struct {
 	SpoolDir   string // holds one compressed table at a time, if it can; "": the directory for temporary files
 	Progress   Progress
 	Warn       func(message string) // receives problems that do not fail the backup; it may be nil
+	// Filter returns the rows that the backup stores of a table. It is called for each attempt at a table, and may be nil.
+	Filter func(TableHeader, Rows) Rows
 }
 
 func (o *CreateOptions) warn(format string, args ...any) {

@@ -32,9 +32,9 @@ func CreateFile(ctx context.Context, cl *client.Client, path string, o CreateOpt
 	contents, result := Create(ctx, cl, hidden.File, o)
 	err = result
 	if result == nil || errors.Is(result, ErrPartial) {
-		err = errors.Join(o.unlessUnsupported(hidden.Sync()), checkUnused(path))
+		err = o.unlessUnsupported(hidden.Sync())
 	}
-	if err = hidden.Finish(path, err); err != nil {
+	if err = hidden.FinishNew(path, err); err != nil {
 		return Contents{}, err
 	}
 	if err = files.SyncDir(dir); err != nil {

@@ -2,6 +2,8 @@ package files
 
 import (
 	"errors"
+	"fmt"
+	"io/fs"
 	"os"
 )
 
@@ -27,6 +29,23 @@ func (d Draft) Finish(path string, failure error) error {
 		return errors.Join(failure, os.Remove(d.Name()))
 	}
 	return nil
+}
+
+// FinishNew is Finish for a path that must not exist. If it does, the error wraps fs.ErrExist.
+func (d Draft) FinishNew(path string, failure error) error {
+	failure = errors.Join(failure, d.Close())
+	if failure != nil {
+		return d.Finish(path, failure)
+	}
+	// A link cannot replace a file. A rename can, and serves file systems without links.
+	if os.Link(d.Name(), path) == nil {
+		_ = os.Remove(d.Name()) // the file is in place, whether or not its second name stays
+		return nil
+	}
+	if _, err := os.Lstat(path); err == nil {
+		failure = fmt.Errorf("%s: %w", path, fs.ErrExist)
+	}
+	return d.Finish(path, failure)
 }
 
 // Unnamed returns a temporary file without a name, which disappears with the process. dir is that of os.CreateTemp.

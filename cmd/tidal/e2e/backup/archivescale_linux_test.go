@@ -33,12 +33,13 @@ func loadRandomRows(t *testing.T, cl *client.Client, prefix string, megabytes in
 }
 
 // archiveMemory returns the peaks in MiB for a table of which half is in the base, and half in the segments.
-func archiveMemory(t *testing.T, megabytes int) (archiving, restoring int) {
+func archiveMemory(t *testing.T, megabytes int, history api.History) (archiving, restoring int) {
 	t.Helper()
 	c := rig.NewCluster(t, rig.Options{Nodes: 1, Direct: true})
 	c.StartAll(t)
 	site, cl := newArchiveSite(t, c), c.ClientOf(t, c.Nodes...)
-	c.ExpectOutput(t, 0, "", "tables", "create", "large", "--history", "manual")
+	_, _, err := cl.PutTable(t.Context(), "large", api.TableSettings{History: history})
+	succeed(t, err)
 	loadRandomRows(t, cl, "a", megabytes/2)
 	a := site.startArchiver(t, "--rate=1TiB")
 	loadRandomRows(t, cl, "b", megabytes/2)
@@ -53,18 +54,20 @@ func archiveMemory(t *testing.T, megabytes int) (archiving, restoring int) {
 	if report.Tables[0].Written != int64(megabytes)*250 {
 		t.Errorf("%+v", report)
 	}
-	t.Logf("%d MB: the archiver has %d MiB resident; the restore takes %s", megabytes, peak>>20, restore)
+	tier.Figuref(t, "%d MB, history %q: the archiver has %d MiB resident; the restore takes %s", megabytes, history, peak>>20, restore)
 	return peak >> 20, restore.peak
 }
 
 func TestArchiveMemoryStaysFlatAtTenTimesTheData(t *testing.T) {
 	tier.Long(t)
-	var archiving, restoring [2]int
-	for i, megabytes := range []int{200, 2000} {
-		t.Run(fmt.Sprint(megabytes), func(t *testing.T) { archiving[i], restoring[i] = archiveMemory(t, megabytes) })
-	}
-	if 2*archiving[1] > 3*archiving[0] || 2*restoring[1] > 3*restoring[0] {
-		t.Error("ten times the data take more than 1.5 times the memory")
+	for _, history := range []api.History{"manual", ""} {
+		var archiving, restoring [2]int
+		for i, megabytes := range []int{200, 2000} {
+			t.Run(fmt.Sprint(megabytes, history), func(t *testing.T) { archiving[i], restoring[i] = archiveMemory(t, megabytes, history) })
+		}
+		if 2*archiving[1] > 3*archiving[0] || 2*restoring[1] > 3*restoring[0] {
+			t.Error("ten times the data take more than 1.5 times the memory")
+		}
 	}
 }
 

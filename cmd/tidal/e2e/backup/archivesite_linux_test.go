@@ -2,6 +2,7 @@ package backup_test
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -27,6 +28,7 @@ import (
 
 // archiveSite is the storage of an archive, with its key.
 type archiveSite struct {
+	program        string // of its commands; "": that of the cluster
 	c              *rig.Cluster
 	location       string
 	env            map[string]string
@@ -91,6 +93,7 @@ func (s *archiveSite) store(t *testing.T) bucket.Store {
 func (s *archiveSite) command(t *testing.T, args ...string) *exec.Cmd {
 	t.Helper()
 	cmd := s.c.Command(t, append([]string{"backup"}, args...)...)
+	cmd.Path = cmp.Or(s.program, cmd.Path)
 	for name, value := range s.env {
 		cmd.Env = append(cmd.Env, name+"="+value)
 	}

@@ -58,9 +58,9 @@ func TestBucketsWorkOrCommandsNameTheCause(t *testing.T) {
 	site.expectAnswer(t, 3, "client_max_body_size", c.AsAdmin("run", archive, "--no-encryption")...)
 
 	m.setFault(answering(404, "no route"))
-	site.expectAnswer(t, 1, "gateway", c.AsAdmin("create", file+"2")...)
-	site.expectAnswer(t, 1, "gateway", c.AsAdmin("run", archive, "--no-encryption")...)
-	site.expectAnswer(t, 1, "gateway", "status", archive)
+	site.expectAnswer(t, 3, "gateway", c.AsAdmin("create", file+"2")...)
+	site.expectAnswer(t, 3, "gateway", c.AsAdmin("run", archive, "--no-encryption")...)
+	site.expectAnswer(t, 3, "gateway", "status", archive)
 
 	m.setFault(func(w http.ResponseWriter, r *http.Request) bool {
 		if !r.URL.Query().Has("versions") {

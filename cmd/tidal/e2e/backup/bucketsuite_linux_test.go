@@ -81,7 +81,7 @@ func checkStore(t *testing.T, store bucket.Store) {
 		t.Errorf("the folder: %v, %v", entries, err)
 	}
 	for _, e := range entries {
-		if e.Size != int64(len(objects[e.Name])) || e.Stored.IsZero() || e.Cold || e.Folder {
+		if e.Size != int64(len(objects[e.Name])) || e.Cold || e.Folder {
 			t.Errorf("listed: %+v", e)
 		}
 		succeed(t, store.Delete(t.Context(), "run/"+e.Name))

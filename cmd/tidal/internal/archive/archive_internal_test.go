@@ -37,7 +37,7 @@ func TestMomentsFollowTablesThatAreCreatedSwitchedDroppedAndCreatedAgain(t *test
 	s.create("new", "1h")
 	s.step(r)
 	s.put("new", "k", "n")
-	moments[s.now()] = "h: k=2 new: k=n plain: k=base"
+	moments[s.now()] = "h: k=2 new: k=n plain: k=later"
 	s.step(r)
 	_, err := s.cl.SetHistory(t.Context(), "plain", "1h")
 	s.check(errors.Join(err, s.cl.DropTable(t.Context(), "h")))
@@ -49,7 +49,7 @@ func TestMomentsFollowTablesThatAreCreatedSwitchedDroppedAndCreatedAgain(t *test
 	s.step(r)
 	r.close(t.Context())
 	for at, want := range moments {
-		for _, source := range s.expect(Target{Time: at}, want).Sources {
+		for _, source := range s.expect(Target{Time: at}, want).Tables {
 			if source.History != "" && source.Revision < int64(last.Index) {
 				t.Errorf("table %s would open above revision %d, and the archive has seen %d", source.Name, source.Revision, last.Index)
 			}
@@ -83,7 +83,7 @@ func TestMomentInAGapOfOneTableIsReportedAndSparesTheOthers(t *testing.T) {
 	s.expect(Target{Time: before}, "a: k=1 b:")
 	s.expect(Target{Time: within}, "a: k=1 b: k=2 !a")
 	s.expect(Target{}, "a: k=3 b: k=2")
-	a, err := Open(t.Context(), s.archiver.o.Store)
+	a, err := Open(t.Context(), s.archiver.o.Store, OpenOptions{Now: time.Now()})
 	s.check(err)
 	status, err := a.Verify(t.Context(), s.readOptions())
 	s.check(err)
@@ -141,8 +141,8 @@ func TestEarlierMomentHasItsGrantsAndLeasesAndTheNewestRevocations(t *testing.T)
 	s.step(r)
 	r.close(ctx)
 	then, now := s.expect(Target{Time: at}, "h: k=v"), s.expect(Target{}, "h: later:")
-	if !slices.Equal(then.Sources[0].Leases, []api.LeaseTerm{{ID: lease.ID, TTL: 77}}) || len(now.Sources[0].Leases) > 0 {
-		t.Errorf("the leases are %v, and then %v", then.Sources[0].Leases, now.Sources[0].Leases)
+	if !slices.Equal(then.Tables[0].Leases, []api.LeaseTerm{{ID: lease.ID, TTL: 77}}) || len(now.Tables[0].Leases) > 0 {
+		t.Errorf("the leases are %v, and then %v", then.Tables[0].Leases, now.Tables[0].Leases)
 	}
 	if len(then.Access) != 0 || len(now.Access) != 1 || then.Certificates == nil || len(then.Certificates.Revoked) != 1 {
 		t.Errorf("the settings are %+v, and then %+v", then.Settings, now.Settings)
@@ -166,6 +166,7 @@ func TestEachObjectThatIsDeletedTruncatedOrSwappedIsDetected(t *testing.T) {
 	r.close(t.Context())
 	files, err := filepath.Glob(filepath.Join(s.dir, "*", "*", "*"))
 	s.check(err)
+	files = slices.DeleteFunc(files, func(file string) bool { return isNoteName(filepath.Base(file)) }) // no restore needs one
 	content := map[string][]byte{}
 	for _, file := range files {
 		content[file], err = os.ReadFile(file)
@@ -202,7 +203,7 @@ func (s *site) expectDetected(what string, onlyOpen bool) {
 		s.Errorf("%s: %v", what, err)
 		return
 	}
-	a, err := Open(s.Context(), s.archiver.o.Store)
+	a, err := Open(s.Context(), s.archiver.o.Store, OpenOptions{Now: time.Now()})
 	s.check(err)
 	if status, failed := a.Verify(s.Context(), s.readOptions()); failed != nil || status.Runs[0].Damage == "" {
 		s.Errorf("%s: verify reports %+v and %v", what, status, failed)
@@ -272,8 +273,8 @@ func TestRevisionThatSpansPagesIsRestoredWhole(t *testing.T) {
 	s.step(r)
 	snapshot, err := s.prepare(Target{})
 	s.check(err)
-	if snapshot.Rows["h"] != 2 || len(snapshot.Stale) > 0 {
-		t.Errorf("%d of 2 rows are restored, and the stale tables are %v", snapshot.Rows["h"], snapshot.Stale)
+	if snapshot.Tables[0].Count != 2 || len(snapshot.Stale()) > 0 {
+		t.Errorf("%d of 2 rows are restored, and the stale tables are %v", snapshot.Tables[0].Count, snapshot.Stale())
 	}
 }
 
@@ -328,7 +329,7 @@ func TestOutageOfTheBucketLosesNothingAndShowsInTheHealth(t *testing.T) {
 		store.stores, store.answers = stores, false
 		s.put("h", fmt.Sprint("k", i), "v")
 		err := r.round(t.Context(), true)
-		r.note(t.Context(), err)
+		r.report(t.Context(), err)
 		health := s.archiver.Health()
 		if err == nil || !health.Stored.Equal(healthy) || health.Failures != int64(i+1) {
 			t.Errorf("during the outage: %v, %+v", err, health)
@@ -360,9 +361,9 @@ func TestRunsOverlapAndEndAtAnotherCluster(t *testing.T) {
 	stop()
 	s.check(<-ended)
 	s.expect(Target{}, "h: k="+last)
-	a, err := Open(t.Context(), s.archiver.o.Store)
+	a, err := Open(t.Context(), s.archiver.o.Store, OpenOptions{Now: time.Now()})
 	s.check(err)
-	if status, failed := a.Status(t.Context()); failed != nil || len(status.Periods) != 1 {
+	if status, failed := a.Status(); failed != nil || len(status.Periods) != 1 {
 		t.Errorf("%+v, %v", status, failed)
 	}
 	other := newSite(t).archiver.o

@@ -20,6 +20,8 @@ const (
 	neededLevel = 4
 	// closeTimeout is the time for the last segment of a process that is told to stop.
 	closeTimeout = 15 * time.Second
+	// closePause is the time between its rounds while it waits for a scan.
+	closePause = 500 * time.Millisecond
 	// firstBaseRetry is the pause after a failed base. It doubles, because each attempt may leave parts behind.
 	firstBaseRetry = time.Minute
 	pruneEvery     = time.Hour
@@ -32,6 +34,8 @@ var (
 	ErrLevel        = errors.New("an archive needs feature level 4")
 )
 
+var errBase = errors.New("store a base")
+
 // Options configure an Archiver.
 type Options struct {
 	Client     *client.Client
@@ -40,13 +44,15 @@ type Options struct {
 	Every      time.Duration // between two segments
 	BaseEvery  time.Duration
 	Keep       time.Duration // 0: no run is deleted
-	Rate       int64         // of bases and copies, as in backup.CreateOptions
+	Rate       int64         // of bases, copies and scans, as in backup.CreateOptions
 	Log        *slog.Logger
+	Now        func() time.Time // the wall clock of this machine
 }
 
 // Health is the progress of an Archiver. A time is zero until that step has first succeeded.
 type Health struct {
-	Stored       time.Time // up to which the bucket has the writes of all history tables
+	Verdict
+
 	Base         time.Time // at which the last base began
 	TablesBehind int
 	Gaps         int64 // times at which a table's changes were compacted before they were stored
@@ -58,12 +64,16 @@ type Archiver struct {
 	o       Options
 	cluster api.ClusterID
 
-	mu     sync.Mutex
-	health Health
+	unplanned []time.Time // at which runs have asked for successors
+
+	mu      sync.Mutex
+	health  Health
+	current *run  // whose reports count
+	baseErr error // of the last attempt at a base
 }
 
 // New returns an Archiver that does nothing until Run.
-func New(o Options) *Archiver { return &Archiver{o: o} }
+func New(o Options) *Archiver { return &Archiver{o: o, health: Health{Verdict: assess(nil)}} }
 
 // Health may be called from any goroutine.
 func (a *Archiver) Health() Health {
@@ -78,13 +88,45 @@ func (a *Archiver) report(change func(*Health)) {
 	change(&a.health)
 }
 
+func (a *Archiver) makeCurrent(r *run) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.current = r
+	a.baseErr = nil
+}
+
+func (a *Archiver) publish(r *run, v Verdict) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if r == a.current {
+		a.health.Verdict = v
+		a.health.TablesBehind = len(r.behind)
+	}
+}
+
+func (a *Archiver) failBase(err error) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.baseErr = err
+	a.health.Failures++
+}
+
+func (a *Archiver) baseFault() string {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.baseErr == nil {
+		return ""
+	}
+	return "the next run is overdue: " + a.baseErr.Error()
+}
+
 // Run archives until ctx ends, and then stores a last segment. Once it has stored a base, it outlasts any outage of the
 // bucket or the cluster, and fails only if another cluster takes that one's place.
 func (a *Archiver) Run(ctx context.Context) error {
 	err := a.prepare(ctx)
 	var r *run
 	if err == nil {
-		r, err = a.beginRun(ctx)
+		r, err = a.beginRun(ctx, "")
 	}
 	switch {
 	case err != nil && ctx.Err() != nil:
@@ -113,24 +155,35 @@ func (a *Archiver) Run(ctx context.Context) error {
 func (a *Archiver) followUntilReplaced(ctx context.Context, r *run, tasks *sync.WaitGroup, stop context.CancelCauseFunc) *run {
 	following, replace := context.WithCancel(ctx)
 	defer replace()
-	gone := make(chan struct{}, 1)
 	tasks.Go(func() {
-		switch err := r.follow(following); {
-		case errors.Is(err, errRunGone):
-			gone <- struct{}{}
-		case err != nil:
+		if err := r.follow(following); errors.Is(err, ErrOtherCluster) {
 			stop(err)
 		}
 	})
-	pause, retry := time.Until(r.began.Add(a.o.BaseEvery)), firstBaseRetry
-	for sleep.OrWake(ctx, max(pause, a.o.Every), gone) {
-		next, err := a.beginRun(ctx)
+	select {
+	case <-time.After(max(time.Until(r.began.Add(a.o.BaseEvery)), a.o.Every)):
+	case <-r.successor:
+		a.unplanned = slices.DeleteFunc(append(a.unplanned, time.Now()), func(t time.Time) bool { return time.Since(t) > crashMemory })
+		sleep.For(ctx, time.Until(r.began.Add(pauseAfter(len(a.unplanned)))))
+	case <-ctx.Done():
+	}
+	for retry := firstBaseRetry; ctx.Err() == nil; {
+		next, err := a.beginRun(ctx, r.name)
 		if err == nil || ctx.Err() != nil {
 			return next
 		}
-		a.report(func(h *Health) { h.Failures++ })
-		a.o.Log.WarnContext(ctx, "the base has failed", "error", err, "retry_in", retry)
-		pause, retry = retry, min(2*retry, longestPause)
+		if errors.Is(err, ErrOtherCluster) {
+			stop(err)
+			break
+		}
+		pause := max(a.o.Every, retryPause)
+		if errors.Is(err, errBase) {
+			pause = retry
+			retry = min(2*retry, longestPause)
+		}
+		a.failBase(err)
+		a.o.Log.WarnContext(ctx, "the base has failed", "error", err, "retry_in", pause)
+		sleep.OrWake(ctx, pause, r.successor)
 	}
 	return nil
 }
@@ -156,20 +209,19 @@ func (a *Archiver) prepare(ctx context.Context) error {
 	if len(clusters) > 0 && !slices.Contains(clusters, a.cluster.String()) {
 		return fmt.Errorf("%w: it has the id %s, and cluster %s has %s", ErrOtherCluster, strings.Join(clusters, ", "), status.Cluster, a.cluster)
 	}
-	runs, err := listRuns(ctx, a.o.Store, a.cluster.String())
+	stored, err := openCluster(ctx, a.o.Store, a.cluster.String(), OpenOptions{Now: status.Time, Newest: true})
 	if err != nil {
 		return err
 	}
-	earliest, err := nextBase(ctx, runs, status.Time)
-	if pause := earliest.Sub(status.Time); err == nil && pause > 0 {
+	if pause := stored.nextBase().Sub(status.Time); pause > 0 {
 		a.o.Log.WarnContext(ctx, "many archivers have crashed, so the next base waits", "pause", pause.Round(time.Second))
 		sleep.For(ctx, pause)
 	}
-	return errors.Join(err, ctx.Err())
+	return ctx.Err()
 }
 
-// status returns the cluster's tables and time, as a quorum confirms them.
-func (a *Archiver) status(ctx context.Context) (api.Status, error) {
+// listTables returns the cluster's tables and time, as a quorum confirms them.
+func (a *Archiver) listTables(ctx context.Context) (api.Status, error) {
 	s, err := a.o.Client.FreshStatus(ctx)
 	if changed, ok := errors.AsType[*client.ChangedClusterError](err); ok {
 		s.ClusterID, err = changed.Got, nil
@@ -177,10 +229,7 @@ func (a *Archiver) status(ctx context.Context) (api.Status, error) {
 	if err != nil {
 		return s, fmt.Errorf("list the tables: %w", err)
 	}
-	if err = a.checkCluster(s.ClusterID); err != nil {
-		return s, err
-	}
-	return s, a.checkGrants(ctx)
+	return s, a.checkCluster(s.ClusterID)
 }
 
 // checkGrants refuses a confined client. The tables that it cannot see would count as dropped.
@@ -211,19 +260,18 @@ func (a *Archiver) keepPruning(ctx context.Context) {
 }
 
 func (a *Archiver) prune(ctx context.Context) error {
-	status, err := a.status(ctx)
+	status, err := a.listTables(ctx)
 	if err != nil {
 		return err
 	}
-	now := time.Now()
-	if status.Time.Before(now) { // one wrong clock must not delete the archive
-		now = status.Time
+	if skew := describeSkew(status.Node, status.Time, a.o.Now()); skew != "" {
+		return errors.New(skew)
 	}
-	runs, err := listRuns(ctx, a.o.Store, a.cluster.String())
+	stored, err := openCluster(ctx, a.o.Store, a.cluster.String(), OpenOptions{Now: status.Time})
 	if err != nil {
 		return err
 	}
-	deleted, err := prune(ctx, runs, now.Add(-a.o.Keep), now)
+	deleted, err := stored.prune(ctx, a.o.Keep)
 	for _, name := range deleted {
 		a.o.Log.InfoContext(ctx, "run deleted", "run", name)
 	}

@@ -1,16 +1,16 @@
 package archive
 
 import (
-	"bytes"
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"path"
 	"slices"
 	"strings"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"tidal/cmd/tidal/internal/bucket"
 	"tidal/node/api"
@@ -21,48 +21,6 @@ var (
 	ErrNoArchive       = errors.New("there is no archive")
 	ErrSeveralClusters = errors.New("it holds the archives of several clusters")
 )
-
-// storedRun is a run as the names of its objects show it.
-type storedRun struct {
-	folder
-
-	name     string
-	began    time.Time
-	segments []segmentName    // by number
-	sizes    map[string]int64 // of the objects that an archiver has made
-}
-
-// from and to bound the moments of a run that has segments.
-func (r *storedRun) from() time.Time { return r.segments[0].time }
-func (r *storedRun) to() time.Time   { return r.segments[len(r.segments)-1].time }
-
-func (r *storedRun) closed() bool { return len(r.segments) > 0 && r.segments[len(r.segments)-1].last }
-
-// checkNumber returns an error unless the segment at an index follows the one before it.
-func (r *storedRun) checkNumber(i int) error {
-	switch n := r.segments[i]; {
-	case n.number > i+1:
-		return r.damaged(fmt.Sprintf("%09d-*", i+1), errMissing)
-	case n.number < i+1:
-		return r.damaged(n.String(), errors.New("another segment has its number"))
-	}
-	return nil
-}
-
-// readManifest also returns the checksum of the object.
-func (r *storedRun) readManifest(ctx context.Context) (m manifest, sum string, _ error) {
-	var content bytes.Buffer
-	if err := r.get(ctx, manifestName, &content); err != nil {
-		return m, "", err
-	}
-	switch err := json.Unmarshal(content.Bytes(), &m); {
-	case m.Format > format:
-		return m, "", fmt.Errorf("%w: %s has format %d, and this release reads up to format %d", ErrNewer, r.nameOf(manifestName), m.Format, format)
-	case err != nil || m.Format < 1 || m.Run != r.name:
-		return m, "", r.damaged(manifestName, errors.New("it is not the manifest of this run"))
-	}
-	return m, checksum(content.Bytes()), nil
-}
 
 // listClusters returns the folders at the top of a store that are named like a cluster's id.
 func listClusters(ctx context.Context, store bucket.Store) (ids []string, _ error) {
@@ -76,7 +34,7 @@ func listClusters(ctx context.Context, store bucket.Store) (ids []string, _ erro
 	return ids, err
 }
 
-// listRuns returns the runs in a cluster's folder, oldest first, without their objects.
+// listRuns returns the runs in a cluster's folder, by name, without their objects.
 func listRuns(ctx context.Context, store bucket.Store, cluster string) (runs []*storedRun, _ error) {
 	entries, err := store.List(ctx, cluster)
 	for _, e := range entries {
@@ -88,31 +46,22 @@ func listRuns(ctx context.Context, store bucket.Store, cluster string) (runs []*
 	return runs, err
 }
 
-// listObjects fills in the run's objects.
-func (r *storedRun) listObjects(ctx context.Context) error {
-	entries, err := r.store.List(ctx, r.path)
-	r.segments, r.sizes = nil, map[string]int64{}
-	for _, e := range entries {
-		name, isSegment := parseSegmentName(e.Name)
-		if e.Folder || (!isSegment && !isPartName(e.Name) && e.Name != manifestName) {
-			continue
-		}
-		r.sizes[e.Name] = e.Size
-		if isSegment {
-			r.segments = append(r.segments, name)
-		}
-	}
-	slices.SortFunc(r.segments, func(a, b segmentName) int { return cmp.Compare(a.number, b.number) })
-	return err
-}
-
 // Archive is the list of a store's runs. It is used by one goroutine.
 type Archive struct {
-	runs []*storedRun // oldest first; each has objects
+	runs  []*storedRun // by name; each has objects
+	order []*storedRun // those that have segments, the newest first
+	now   time.Time
+}
+
+// OpenOptions are the options of Open.
+type OpenOptions struct {
+	Now time.Time
+	// Newest leaves out the runs that have ended and been replaced, unless the archive's end needs them.
+	Newest bool
 }
 
 // Open lists the archive in a store. The store may also be the folder of one cluster.
-func Open(ctx context.Context, store bucket.Store) (*Archive, error) {
+func Open(ctx context.Context, store bucket.Store, o OpenOptions) (*Archive, error) {
 	clusters, err := listClusters(ctx, store)
 	if err != nil {
 		return nil, err
@@ -120,21 +69,119 @@ func Open(ctx context.Context, store bucket.Store) (*Archive, error) {
 	if len(clusters) > 1 {
 		return nil, fmt.Errorf("%w: %s", ErrSeveralClusters, strings.Join(clusters, ", "))
 	}
-	runs, err := listRuns(ctx, store, strings.Join(clusters, ""))
-	for i := 0; i < len(runs) && err == nil; i++ {
-		err = runs[i].listObjects(ctx)
+	a, err := openCluster(ctx, store, strings.Join(clusters, ""), o)
+	if err != nil {
+		return nil, err
 	}
-	runs = slices.DeleteFunc(runs, func(r *storedRun) bool { return len(r.sizes) == 0 })
-	if err == nil && len(runs) == 0 {
-		err = ErrNoArchive
+	if len(a.runs) == 0 {
+		return nil, ErrNoArchive
 	}
-	return &Archive{runs: runs}, err
+	if o.Newest && a.endsInOneRun() {
+		a.order = slices.DeleteFunc(a.order, func(r *storedRun) bool { return r.superseded })
+		a.runs = slices.DeleteFunc(a.runs, func(r *storedRun) bool { return r.superseded })
+	}
+	return a, nil
 }
 
-// usable returns the runs that have segments, the one that reaches furthest first.
-func (a *Archive) usable() []*storedRun {
-	runs := slices.DeleteFunc(slices.Clone(a.runs), func(r *storedRun) bool { return len(r.segments) == 0 })
-	slices.Reverse(runs)
-	slices.SortStableFunc(runs, func(x, y *storedRun) int { return y.to().Compare(x.to()) })
-	return runs
+func openCluster(ctx context.Context, store bucket.Store, cluster string, o OpenOptions) (*Archive, error) {
+	c := clockAt(o.Now)
+	runs, err := listRuns(ctx, store, cluster)
+	if err != nil {
+		return nil, err
+	}
+	var readers errgroup.Group
+	readers.SetLimit(fetchers)
+	for _, r := range runs {
+		readers.Go(func() error {
+			r.readManifest(ctx)
+			return ctx.Err()
+		})
+	}
+	if err = readers.Wait(); err != nil {
+		return nil, err
+	}
+	a := &Archive{}
+	if o.Newest {
+		if err = a.setRuns(ctx, withoutReplaced(runs), c); err != nil {
+			return nil, err
+		}
+		// A run that has a manifest and no segment has replaced nothing yet.
+		unfinished := slices.ContainsFunc(a.runs, func(r *storedRun) bool { return r.problem == nil && len(r.segments) == 0 })
+		if a.endsInOneRun() && !unfinished {
+			return a, nil
+		}
+	}
+	return a, a.setRuns(ctx, runs, c)
+}
+
+func withoutReplaced(runs []*storedRun) []*storedRun {
+	replaced := map[string]bool{}
+	for _, r := range runs {
+		for name, seen := range r.manifest.Follows {
+			replaced[name] = replaced[name] || seen == wholeRun
+		}
+	}
+	return slices.DeleteFunc(slices.Clone(runs), func(r *storedRun) bool { return replaced[r.name] })
+}
+
+// setRuns makes some runs those of the archive, and lists the objects of each unless that is done.
+func (a *Archive) setRuns(ctx context.Context, runs []*storedRun, c clock) error {
+	var listers errgroup.Group
+	listers.SetLimit(fetchers)
+	for _, r := range runs {
+		if r.sizes == nil {
+			listers.Go(func() error { return r.listObjects(ctx) })
+		}
+	}
+	err := listers.Wait()
+	a.now = c.now() // a slow list has segments from after its start
+	a.runs = slices.DeleteFunc(slices.Clone(runs), func(r *storedRun) bool { return len(r.sizes) == 0 })
+	a.order = newestFirst(a.runs, a.now)
+	return err
+}
+
+// endsInOneRun reports whether the newest run has every table.
+func (a *Archive) endsInOneRun() bool {
+	return len(a.order) > 0 && !a.order[0].status(a.now).stored.IsZero()
+}
+
+// newestFirst orders the runs that have segments. Their times decide only where their manifests do not.
+func newestFirst(all []*storedRun, now time.Time) (order []*storedRun) {
+	rest := slices.DeleteFunc(slices.Clone(all), func(r *storedRun) bool { return len(r.segments) == 0 })
+	slices.SortFunc(rest, func(x, y *storedRun) int {
+		return cmp.Or(y.credibleEnd(now).Compare(x.credibleEnd(now)), y.to().Compare(x.to()), strings.Compare(y.name, x.name))
+	})
+	newer := map[*storedRun]int{} // the runs in rest that supersede each
+	for _, r := range rest {
+		for _, other := range rest {
+			if r.supersedes(other) {
+				other.superseded = true
+				newer[other]++
+			}
+		}
+	}
+	for len(rest) > 0 {
+		i := max(slices.IndexFunc(rest, func(r *storedRun) bool { return newer[r] == 0 }), 0) // only forged manifests form a circle
+		r := rest[i]
+		order = append(order, r)
+		rest = slices.Delete(rest, i, i+1)
+		for _, other := range rest {
+			if r.supersedes(other) {
+				newer[other]--
+			}
+		}
+	}
+	return order
+}
+
+// lengths returns manifest.Follows for a run that begins.
+func (a *Archive) lengths() map[string]int {
+	lengths := map[string]int{}
+	for _, r := range a.order {
+		lengths[r.name] = r.segments[len(r.segments)-1].number
+		if r.closed() {
+			lengths[r.name] = wholeRun
+		}
+	}
+	return lengths
 }

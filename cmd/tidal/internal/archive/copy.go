@@ -5,60 +5,140 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"path"
+	"slices"
 	"strings"
 	"time"
 
+	"tidal/node/api"
 	"tidal/node/backup"
 )
 
-// beginRun stores a base and the first segment after it.
-func (a *Archiver) beginRun(ctx context.Context) (*run, error) {
-	status, err := a.status(ctx)
+// beginRun stores a base and the first segment after it. replaces names the run of this process that it ends, or is "".
+func (a *Archiver) beginRun(ctx context.Context, replaces string) (*run, error) {
+	earlier, err := openCluster(ctx, a.o.Store, a.cluster.String(), OpenOptions{Now: a.o.Now(), Newest: true})
 	if err != nil {
 		return nil, err
 	}
-	name := newRunName(status.Time)
-	r := newRun(a, folder{a.o.Store, path.Join(a.cluster.String(), name)}, name)
-	a.o.Log.InfoContext(ctx, "base begun", "run", name, "tables", len(status.Tables))
-	contents, copied, err := r.storeBackup(ctx, baseStem, nil)
+	if err = a.checkGrants(ctx); err != nil {
+		return nil, err
+	}
+	status, err := a.listTables(ctx)
 	if err != nil {
-		return nil, fmt.Errorf("store a base: %w", err)
+		return nil, err
 	}
-	m := manifest{Format: format, Cluster: contents.Cluster, ClusterID: a.cluster, Run: name, Parts: copied.Parts, Tables: len(contents.Tables)}
-	m.Plain = plainTables(&contents)
-	for _, gap := range contents.Missing {
-		m.Missing = append(m.Missing, gap.Table)
+	r := newRun(a, &status, earlier)
+	a.o.Log.InfoContext(ctx, "base begun", "run", r.name, "tables", len(status.Tables))
+	follows := earlier.lengths()
+	if replaces != "" {
+		follows[replaces] = wholeRun
 	}
-	content, err := json.Marshal(m)
+	err = r.storeBase(ctx, follows)
 	if err == nil {
-		err = r.putPatiently(ctx, manifestName, content)
+		err = r.firstRound(ctx)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("store a base: %w", err)
-	}
-	a.o.Log.InfoContext(ctx, "base stored", "run", name, "tables", m.Tables, "bytes", contents.Size, "took", time.Since(r.began).Round(time.Millisecond))
-	r.previous, r.copied = checksum(content), copied
-	if err = r.firstRound(ctx); err != nil {
-		return nil, err
+		r.release()
+		return nil, fmt.Errorf("%w: %w", errBase, err)
 	}
 	a.report(func(h *Health) { h.Base = status.Time })
 	return r, nil
 }
 
-// storeBackup stores a backup of some tables, or of all, in parts. It logs the tables that cannot be read.
-func (r *run) storeBackup(ctx context.Context, stem string, tables []string) (backup.Contents, *tableCopy, error) {
+func (r *run) storeBase(ctx context.Context, follows map[string]int) error {
+	base := r.newCopy(baseStem, nil)
+	r.copied = base
+	if err := r.storeBackup(ctx, base); err != nil {
+		return err
+	}
+	m := manifest{
+		Format: firstFormat, Cluster: base.contents.Cluster, ClusterID: r.a.cluster, Run: r.name, Parts: base.Parts, Tables: len(base.Tables),
+		Plain: plainTables(&base.contents), Scans: true, Follows: follows, Keys: r.a.o.Recipients.names(),
+	}
+	for _, gap := range base.contents.Missing {
+		m.Missing = append(m.Missing, gap.Table)
+	}
+	content, err := json.Marshal(m)
+	if err != nil {
+		return err
+	}
+	if err = r.putPatiently(ctx, manifestName, content, objectTimeout); err != nil {
+		return err
+	}
+	r.a.o.Log.InfoContext(ctx, "base stored", "run", r.name, "tables", m.Tables, "bytes", base.contents.Size, "took", time.Since(r.began).Round(time.Millisecond))
+	r.previous = checksum(content)
+	r.written.manifest = m
+	r.written.manifestSum = r.previous
+	r.written.sizes[manifestName] = int64(len(content))
+	return nil
+}
+
+// copyJob is a base or a copy that is being made.
+type copyJob struct {
+	tableCopy
+
+	stem  string
+	names []string             // of the tables; none: all
+	marks map[api.TableID]mark // before the copy
+	clock clock
+
+	contents  backup.Contents
+	positions map[string]*position // at which the run takes the tables up
+	err       error
+}
+
+func (r *run) newCopy(stem string, tables []string) *copyJob {
+	return &copyJob{stem: stem, names: tables, marks: r.marks, clock: r.clock, positions: map[string]*position{}}
+}
+
+// release closes the files of the tables that no run has taken up. It accepts nil.
+func (c *copyJob) release() {
+	if c == nil {
+		return
+	}
+	for _, p := range c.positions {
+		p.release()
+	}
+}
+
+// observe records what the run needs in order to follow a table from its copy on.
+func (r *run) observe(ctx context.Context, c *copyJob, h *backup.TableHeader, rows backup.Rows) backup.Rows {
+	id := h.Position.Table
+	p := &position{id: id, name: h.Name, asOf: c.clock.now(), mark: mark{owner: c.marks[id].owner, frontier: h.Position.Index}}
+	c.positions[h.Name].release() // of an attempt that broke off
+	c.positions[h.Name] = p
+	switch {
+	case h.Unswitched: // its log cannot be followed from there
+		p.lost = true
+	case h.History != "":
+		version := api.Version{Table: id, Index: uint64(h.Revision)}
+		p.history = true
+		p.busy = true
+		p.after = version.String()
+		p.anchor, _ = r.a.readAnchor(ctx, h.Name, anchor{version: version}) // checkAnchor asks again
+	default:
+		p.digest = &digest{index: h.Position.Index}
+		return p.digest.recording(rows)
+	}
+	return rows
+}
+
+// storeBackup stores a backup in parts. It logs the tables that cannot be read.
+func (r *run) storeBackup(ctx context.Context, c *copyJob) error {
 	o := &r.a.o
 	out := &partWriter{store: func(number int, content []byte) (string, error) {
-		name := partName(stem, number, o.Recipients.extension())
-		return name, r.putPatiently(ctx, name, content)
+		name := partName(c.stem, number, o.Recipients.extension())
+		if number == 1 {
+			return name, r.putPatiently(ctx, name, content, firstPatience)
+		}
+		return name, r.putPatiently(ctx, name, content, objectTimeout)
 	}}
 	encrypted, err := o.Recipients.Encrypt(out)
 	if err != nil {
-		return backup.Contents{}, nil, err
+		return err
 	}
 	contents, err := backup.Create(ctx, o.Client, encrypted, backup.CreateOptions{
-		Tables: tables, Rate: o.Rate, Warn: func(message string) { o.Log.WarnContext(ctx, "the backup has a problem", "problem", message) },
+		Filter: func(h backup.TableHeader, rows backup.Rows) backup.Rows { return r.observe(ctx, c, &h, rows) },
+		Tables: c.names, Rate: o.Rate, Warn: func(message string) { o.Log.WarnContext(ctx, "the backup has a problem", "problem", message) },
 	})
 	if errors.Is(err, backup.ErrPartial) {
 		o.Log.WarnContext(ctx, "some tables cannot be read", "missing", strings.Join(backup.DescribeGaps(contents.Missing), "; "))
@@ -70,17 +150,15 @@ func (r *run) storeBackup(ctx context.Context, stem string, tables []string) (ba
 	if err == nil {
 		err = out.flush()
 	}
-	if plain := plainTables(&contents); err == nil && len(plain) > 0 {
-		o.Log.WarnContext(ctx, "the changes of tables without history are only in the bases", "tables", strings.Join(plain, ","))
-	}
-	copied := &tableCopy{Parts: out.parts}
+	c.contents = contents
+	c.Parts = out.parts
 	for _, t := range contents.Tables {
-		if t.Unswitched { // its log cannot be followed from there, so it is copied again
-			t.Revision = 0
-		}
-		copied.Tables = append(copied.Tables, copiedTable{Name: t.Name, ID: t.Position.Table, Revision: t.Revision, Time: t.Time})
+		p := c.positions[t.Name]
+		p.parts = c.Parts
+		p.large = t.Bytes > smallBytes
+		c.Tables = append(c.Tables, copiedTable{Name: t.Name, ID: p.id, Revision: int64(p.anchor.version.Index), Time: p.asOf})
 	}
-	return contents, copied, err
+	return err
 }
 
 func plainTables(c *backup.Contents) (names []string) {
@@ -92,34 +170,66 @@ func plainTables(c *backup.Contents) (names []string) {
 	return names
 }
 
-// copyResult is the end of a copy in the background.
-type copyResult struct {
-	copied *tableCopy
-	err    error
-}
-
-// startCopy copies tables in the background, so that a large one delays no other table's changes.
-func (r *run) startCopy(ctx context.Context, tables []string) {
+// startCopy copies the tables that need it in the background, so that a large one delays no other table's changes.
+func (r *run) startCopy(ctx context.Context) {
+	if len(r.wanted) == 0 || r.copying != nil || r.copied != nil || r.pending != nil {
+		return
+	}
 	r.copies++
-	done, stem := make(chan copyResult, 1), fmt.Sprintf("%s-%06d", copyStem, r.copies)
+	c := r.newCopy(fmt.Sprintf("%s-%06d", copyStem, r.copies), r.wanted)
+	done := make(chan *copyJob, 1)
 	r.copying = done
-	go func() { // follow waits for the result
-		_, copied, err := r.storeBackup(ctx, stem, tables)
-		done <- copyResult{copied, err}
-	}()
+	r.jobs.start(ctx, func(ctx context.Context) {
+		c.err = r.storeBackup(ctx, c)
+		done <- c
+	})
 }
 
 // endCopy takes the result of a copy, which the next segment announces.
-func (r *run) endCopy(ctx context.Context, result copyResult) {
+func (r *run) endCopy(ctx context.Context, c *copyJob) {
 	r.copying = nil
-	if result.err == nil {
-		r.copied, r.copyPause, r.copyAt = result.copied, 0, time.Now().Add(r.a.o.Every)
+	if c.err == nil {
+		r.copied = c
+		r.copyPause = 0
+		r.copyAt = time.Now().Add(r.a.o.Every)
 		return
+	}
+	c.release()
+	if api.CodeOf(c.err) == api.CodeTableNotFound { // the next round knows that one of them was dropped
+		r.wanted = nil
+		return
+	}
+	for _, p := range r.tables {
+		if p.lost {
+			p.problem = "its rows could not be copied: " + c.err.Error()
+		}
 	}
 	r.copyPause = min(max(2*r.copyPause, r.a.o.Every), longestCopyPause)
 	r.copyAt = time.Now().Add(r.copyPause)
-	if ctx.Err() == nil {
-		r.a.report(func(h *Health) { h.Failures++ })
-		r.a.o.Log.WarnContext(ctx, "tables were not copied", "error", result.err, "retry_in", r.copyPause)
+	r.a.report(func(h *Health) { h.Failures++ })
+	r.a.o.Log.WarnContext(ctx, "tables were not copied", "error", c.err, "retry_in", r.copyPause)
+}
+
+// takeUpCopy follows the tables of a finished copy from there on. It returns the line for the segment, or nil.
+func (r *run) takeUpCopy() (*tableCopy, error) {
+	c := r.copied
+	if c == nil {
+		return nil, nil
 	}
+	c.Tables = slices.DeleteFunc(c.Tables, func(t copiedTable) bool { return r.dropped[t.ID] })
+	for _, t := range c.Tables {
+		if err := r.checkIdentity(t.ID, t.Name, t.Revision != 0); err != nil {
+			return nil, err
+		}
+		r.tables[t.ID].release()
+		r.tables[t.ID] = c.positions[t.Name]
+		delete(c.positions, t.Name)
+		r.end.Highest = max(r.end.Highest, t.Revision)
+	}
+	for _, p := range c.Parts {
+		r.written.sizes[p.Name] = p.Size
+	}
+	c.release()
+	r.copied = nil
+	return &c.tableCopy, nil
 }

@@ -1,6 +1,7 @@
 package archive
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"maps"
@@ -36,8 +37,8 @@ func (a *Archive) addEnd(ctx context.Context, s *Snapshot, o ReadOptions) error 
 	if end.Marks != nil {
 		s.Marks.Reached = end.Marks.Reached
 	}
-	for i := range s.Sources {
-		source := &s.Sources[i]
+	for i := range s.Tables {
+		source := &s.Tables[i].Source
 		if source.History != "" {
 			source.Revision, source.Time = max(source.Revision, end.highest), end.time
 			delete(end.History, source.Name)
@@ -51,17 +52,16 @@ func (a *Archive) addEnd(ctx context.Context, s *Snapshot, o ReadOptions) error 
 
 // end reads the newest segment that is undamaged and readable with the identities, and the last settings before it.
 func (a *Archive) end(ctx context.Context, o ReadOptions) (end archiveEnd, err error) {
-	for _, run := range a.usable() {
+	for _, run := range a.order {
 		r := &runReader{storedRun: run, o: o}
 		for i := len(r.segments) - 1; i >= 0; i-- {
 			var next int
 			next, err = r.readEnd(ctx, i, &end)
-			_, damaged := errors.AsType[*DamageError](err)
 			switch {
 			case errors.Is(err, ErrWrongIdentity), errors.Is(err, ErrEncrypted):
 				o.Warn("the later run " + r.name + " has another key, so its revocations and revisions are not taken into account")
 				i = 0
-			case damaged:
+			case isDamage(err):
 				o.Warn(err.Error() + "; this is after the restored moment")
 			case err != nil, next == i:
 				return end, err
@@ -76,7 +76,11 @@ func (a *Archive) end(ctx context.Context, o ReadOptions) (end archiveEnd, err e
 // readEnd adds the segment at an index to end. It returns the index of the segment with its settings, or -1.
 func (r *runReader) readEnd(ctx context.Context, i int, end *archiveEnd) (settingsAt int, _ error) {
 	var settings *Settings
-	_, last, err := r.readSegment(ctx, i, func(*header) error { return nil }, func(l *line) error {
+	var content bytes.Buffer
+	if err := r.get(ctx, r.segments[i].String(), &content); err != nil {
+		return -1, err
+	}
+	last, err := r.readSegment(r.segments[i], content.Bytes(), func(*header) error { return nil }, func(l *line) error {
 		if l.Settings != nil {
 			settings = l.Settings
 		}

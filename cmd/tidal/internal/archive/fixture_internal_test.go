@@ -43,7 +43,7 @@ func newSite(t *testing.T) *site {
 	s.check(err)
 	s.identities, err = ReadIdentities([]string{keyFile})
 	s.check(err)
-	o := Options{Client: s.cl, Every: time.Millisecond, BaseEvery: time.Hour, Rate: 1 << 40, Log: slog.New(slog.NewTextHandler(t.Output(), nil))}
+	o := Options{Client: s.cl, Every: time.Millisecond, BaseEvery: time.Hour, Rate: 1 << 40, Now: time.Now, Log: slog.New(slog.NewTextHandler(t.Output(), nil))}
 	o.Recipients, err = ParseRecipients([]string{public})
 	s.check(err)
 	o.Store, err = bucket.Open(s.dir, bucket.Options{})
@@ -121,20 +121,27 @@ func (s *site) put(table, key, value string) api.Version {
 
 func (s *site) begin() *run {
 	s.Helper()
-	r, err := s.archiver.beginRun(s.Context())
+	r, err := s.archiver.beginRun(s.Context(), "")
 	s.check(err)
+	s.Cleanup(r.release)
 	return r
 }
 
-// step stores a segment. If that finds tables to copy, it copies them and stores another.
+// step stores a segment. If that finds tables to copy, or does not see a scan end, it stores another.
 func (s *site) step(r *run) {
 	s.Helper()
 	s.check(r.round(s.Context(), true))
-	for len(r.wanted) > 0 {
-		r.startCopy(s.Context(), r.wanted)
-		r.endCopy(s.Context(), <-r.copying)
+	for len(r.wanted) > 0 || r.small.done != nil {
+		r.startCopy(s.Context())
+		if r.copying != nil {
+			r.endCopy(s.Context(), <-r.copying)
+		}
+		if r.small.done != nil {
+			<-r.small.done
+		}
 		s.check(r.round(s.Context(), true))
 	}
+	r.report(s.Context(), nil)
 }
 
 func (s *site) readOptions() ReadOptions {
@@ -143,7 +150,7 @@ func (s *site) readOptions() ReadOptions {
 }
 
 func (s *site) prepare(target Target) (*Snapshot, error) {
-	a, err := Open(s.Context(), s.archiver.o.Store)
+	a, err := Open(s.Context(), s.archiver.o.Store, OpenOptions{Now: time.Now()})
 	if err != nil {
 		return nil, err
 	}
@@ -158,14 +165,14 @@ func (s *site) prepare(target Target) (*Snapshot, error) {
 func (s *site) describe(snapshot *Snapshot) string {
 	s.Helper()
 	var words []string
-	for _, source := range snapshot.Sources {
+	for _, source := range snapshot.Tables {
 		words = append(words, source.Name+":")
 		for row, err := range source.Rows {
 			s.check(err)
 			words = append(words, fmt.Sprintf("%s=%s", row.Key, row.Value))
 		}
 	}
-	for _, gap := range slices.Concat(snapshot.Missing, snapshot.Stale) {
+	for _, gap := range slices.Concat(snapshot.Missing, snapshot.Stale()) {
 		words = append(words, "!"+gap.Table)
 	}
 	return strings.Join(words, " ")

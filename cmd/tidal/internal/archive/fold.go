@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/backup"
 )
 
 // hintAge bounds the age of the hint that a table is idle. A segment may lack the writes of so long before its time.
@@ -26,6 +25,8 @@ type Target struct {
 
 func (t *Target) has(table string) bool { return t.Has == nil || t.Has(table) }
 
+func (t *Target) isEnd() bool { return t.Time.IsZero() && t.Version.Index == 0 }
+
 // isAfter reports whether a time, or a table's revision of that time, is later than the target.
 func (t *Target) isAfter(at time.Time, revision int64) bool {
 	if t.Version.Index != 0 {
@@ -39,9 +40,12 @@ type foldedTable struct {
 	start  copiedTable
 	copied *tableCopy // that has the table at start; nil: the table is not part of the result
 
-	last     int64 // revision that the segments have begun
-	complete bool  // they have all of it
+	last     int64     // revision that the segments have begun
+	complete bool      // they have all of it
+	history  bool      // in its last copy; the revisions of another table are scans
+	readAt   time.Time // of that revision, if it is a scan
 
+	skipped uint64    // the records that the sorter had before the copy
 	through int64     // the last revision of the result
 	asOf    time.Time // up to which the result has the table's writes
 	ended   bool      // no later change belongs to the result
@@ -49,9 +53,16 @@ type foldedTable struct {
 	problem string    // why it may not
 }
 
+// tableKey tells a table from a later one of its name.
+type tableKey struct {
+	id   api.TableID
+	name string
+}
+
 // fold applies the lines of a run's segments, and finds the tables at a target.
 type fold struct {
 	target Target
+	scans  bool    // as in the manifest
 	rows   *sorter // nil: the changes are only checked
 
 	tables   map[api.TableID]*foldedTable
@@ -62,13 +73,15 @@ type fold struct {
 	listed   time.Time         // of the last list of tables before the current segment
 	uncopied map[string]string // tables that may have existed at the target without a copy
 	losses   []Loss
+	dropped  map[tableKey]time.Time // the last moments of the tables that were dropped before the target
+	newest   time.Time              // of the changes in the result
 
 	current *foldedTable
 	ttl     api.LeaseTerm
 }
 
-func newFold(target Target) *fold {
-	return &fold{target: target, tables: map[api.TableID]*foldedTable{}, uncopied: map[string]string{}}
+func newFold(target Target, scans bool) *fold {
+	return &fold{target: target, scans: scans, dropped: map[tableKey]time.Time{}, tables: map[api.TableID]*foldedTable{}, uncopied: map[string]string{}}
 }
 
 // settled implements sorter.settled.
@@ -85,7 +98,7 @@ func (f *fold) beginSegment(h *header) {
 		f.listed = h.Idle
 		for _, t := range f.tables {
 			if !t.ended && t.problem == "" {
-				t.asOf = h.Idle
+				t.asOf = later(t.asOf, h.Idle)
 			}
 		}
 	}
@@ -108,8 +121,8 @@ func (f *fold) apply(l *line) error {
 		f.drop(l.Dropped)
 	case l.Table != 0:
 		f.current = f.tables[l.Table]
-		if f.current == nil || f.current.last == 0 {
-			return fmt.Errorf("it changes table %s, of which the run has no copy with history", l.Table)
+		if f.current == nil {
+			return fmt.Errorf("it changes table %s, of which the run has no copy", l.Table)
 		}
 	case f.current == nil:
 		return errors.New("a change precedes its table")
@@ -128,10 +141,12 @@ func (f *fold) addCopy(c *tableCopy) error {
 			t = &foldedTable{start: start, ended: true}
 			f.tables[start.ID] = t
 		}
-		if t.last != 0 {
+		if t.history && t.last != start.Revision {
 			f.losses = append(f.losses, Loss{Table: start.Name, Period: Period{From: t.asOf, To: start.Time}})
 		}
-		t.last, t.complete = start.Revision, true
+		t.last = start.Revision
+		t.complete = true
+		t.history = start.Revision != 0
 		wanted := f.target.has(start.Name) && (f.target.Version.Table == 0 || f.target.Version.Table == start.ID)
 		// A base is older than the run's first moment, unless the nodes' clocks differ.
 		after := f.target.isAfter(start.Time, start.Revision) && (!isBase || f.target.Version.Index != 0)
@@ -144,11 +159,20 @@ func (f *fold) addCopy(c *tableCopy) error {
 		case after && !t.ended:
 			t.ended, t.problem = true, "its later changes were compacted before they were stored"
 		case !after && !t.reached:
-			*t = foldedTable{start: start, copied: c, last: start.Revision, complete: true, through: start.Revision, asOf: start.Time}
-			t.checkVersion(&f.target)
+			f.startAt(t, c, start)
 		}
 	}
 	return nil
+}
+
+// startAt makes a copy the beginning of a table's result.
+func (f *fold) startAt(t *foldedTable, c *tableCopy, start copiedTable) {
+	*t = foldedTable{start: start, copied: c, last: start.Revision, complete: true, history: t.history, through: start.Revision, asOf: start.Time}
+	if f.rows != nil {
+		t.skipped = f.rows.count
+	}
+	t.ended = !t.history && (!f.scans || f.target.Version.Index != 0)
+	t.checkVersion(&f.target)
 }
 
 // checkVersion ends a table that has got to the target's version.
@@ -162,9 +186,13 @@ func (f *fold) drop(id api.TableID) {
 	t := f.tables[id]
 	switch {
 	case t == nil || t.reached:
+	case f.segmentIsAfter() && t.ended && f.scans:
 	case f.segmentIsAfter():
 		t.ended, t.problem = true, cmp.Or(t.problem, "it was dropped before "+timeText(f.time)+", and its last changes may be missing")
 	default:
+		if t.copied != nil {
+			f.dropped[tableKey{id, t.start.Name}] = t.asOf
+		}
 		delete(f.tables, id)
 	}
 }
@@ -194,13 +222,25 @@ func (f *fold) beginRevision(t *foldedTable, r *revision) error {
 		return fmt.Errorf("revision %d of table %s follows revision %d", r.Number, t.start.Name, t.last)
 	}
 	f.endRevision(t)
-	t.last, t.complete = r.Number, false
-	switch {
+	t.last = r.Number
+	t.complete = false
+	switch after := f.target.isAfter(r.Time, r.Number); {
 	case t.ended:
-	case f.target.isAfter(r.Time, r.Number):
-		t.ended, t.reached = true, true
-	case r.Time.After(t.asOf):
-		t.asOf = r.Time
+	case after && !t.history:
+		t.ended = true
+	case after && r.Inexact && f.target.Version.Index == 0:
+		t.ended = true
+		t.problem = "a wrong clock has dated its next change"
+	case after:
+		t.ended = true
+		t.reached = true
+	case !t.history:
+		t.readAt = r.Time
+	case !r.Inexact:
+		t.asOf = later(t.asOf, r.Time)
+	}
+	if !t.ended {
+		f.newest = later(f.newest, r.Time)
 	}
 	return nil
 }
@@ -209,12 +249,15 @@ func (f *fold) endRevision(t *foldedTable) {
 	t.complete = true
 	if !t.ended {
 		t.through = t.last
+		t.asOf = later(t.asOf, t.readAt)
 		t.checkVersion(&f.target)
 	}
 }
 
 func (f *fold) addRow(t *foldedTable, row *api.Change) error {
 	switch {
+	case !row.Delete && t.history != (row.Head != nil):
+		return fmt.Errorf("a row of table %s is of the other kind of table", t.start.Name)
 	case t.complete, row.Head != nil && row.Head.Modified != t.last:
 		return fmt.Errorf("a row of table %s is outside its revision", t.start.Name)
 	case row.Head != nil && row.Head.Lease != 0 && row.Head.Lease != f.ttl.ID:
@@ -232,13 +275,13 @@ func (f *fold) endSegment() (done bool) {
 	for _, t := range f.tables {
 		known[t.start.Name] = known[t.start.Name] || t.copied != nil
 		reached = reached || t.reached
-		if t.ended || t.last == 0 {
+		if t.ended {
 			continue
 		}
 		t.problem = f.behind[t.start.Name]
 		switch {
 		case t.problem == "":
-			t.asOf = f.time
+			t.asOf = later(t.asOf, f.time)
 		case t.asOf.Before(f.target.Time):
 			done = false
 		}
@@ -265,24 +308,29 @@ func (f *fold) noteUncopied() {
 	}
 }
 
-func timeText(t time.Time) string { return t.UTC().Format("2006-01-02T15:04:05.000Z") }
+// existing returns the tables of the result, with the times up to which it has their writes.
+func (f *fold) existing() map[tableKey]time.Time {
+	all := map[tableKey]time.Time{}
+	for id, t := range f.tables {
+		all[tableKey{id, t.start.Name}] = t.asOf
+	}
+	return all
+}
 
-// gaps returns the selected tables that the result lacks, and those that it has only in an earlier state.
-func (f *fold) gaps() (missing, stale []backup.Gap) {
-	known := map[string]bool{}
-	for _, t := range f.tables {
-		if t.copied == nil {
-			continue
-		}
-		known[t.start.Name] = true
-		if !t.reached && t.problem != "" && (f.target.Time.IsZero() || t.asOf.Before(f.target.Time)) {
-			stale = append(stale, backup.Gap{Table: t.start.Name, Reason: "as of " + timeText(t.asOf) + ": " + t.problem})
-		}
+// age returns the time up to which the result has a table's writes, and the cause if that is less than the manual promises
+// for a moment. The moment is zero for a version.
+func (f *fold) age(t *foldedTable, moment time.Time) (asOf time.Time, cause string) {
+	switch {
+	case moment.IsZero():
+		return t.asOf, ""
+	case t.reached, !t.asOf.Before(moment):
+		return moment, ""
+	case t.start.Revision != 0, t.problem != "" && t.problem != causeSmallScan:
+		return t.asOf, cmp.Or(t.problem, "no run has its later changes")
+	case moment.Sub(t.asOf) <= smallLag:
+		return t.asOf, ""
+	case !f.scans:
+		return t.asOf, causeOnlyBases
 	}
-	for name, reason := range f.uncopied {
-		if !known[name] && f.target.has(name) {
-			missing = append(missing, backup.Gap{Table: name, Reason: reason})
-		}
-	}
-	return sortGaps(missing), sortGaps(stale)
+	return t.asOf, causeSmallScan
 }

@@ -14,7 +14,7 @@ func TestSorterFindsTheLastChangeOfEachRowInAnyNumberOfChunks(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(20) {
 		random := rand.New(rand.NewPCG(seed, 0))
-		after, through := random.Int64N(100), 100+random.Int64N(200)
+		skipped, through := random.Uint64N(100), 100+random.Int64N(200)
 		var revision int64
 		s := &sorter{limit: 1 << random.IntN(18), settled: func(api.TableID) int64 { return min(revision-1, through) }}
 		want := map[string]string{}
@@ -24,7 +24,7 @@ func TestSorterFindsTheLastChangeOfEachRowInAnyNumberOfChunks(t *testing.T) {
 				if !c.Delete {
 					c.Value = fmt.Append(nil, random.Int())
 				}
-				if table == 2 && revision > after && revision <= through {
+				if table == 2 && s.count >= skipped && revision <= through {
 					want[c.Key] = fmt.Sprint(string(c.Value), c.Delete, revision)
 				}
 				if err := s.add(table, revision, revision, &c); err != nil {
@@ -34,7 +34,7 @@ func TestSorterFindsTheLastChangeOfEachRowInAnyNumberOfChunks(t *testing.T) {
 		}
 		got, last, err := map[string]string{}, "", s.spill()
 		if err == nil {
-			err = s.each(2, after, through, func(c api.Change, ttl int64) bool {
+			err = s.each(2, skipped, through, func(c api.Change, ttl int64) bool {
 				ascends := c.Key > last
 				got[c.Key], last = fmt.Sprint(string(c.Value), c.Delete, ttl), c.Key
 				return ascends
@@ -63,7 +63,7 @@ const sampleSegment = `{"tidal_archive":1,"run":"r","number":1,"time":"2027-01-1
 `
 
 func foldText(text string) (*fold, error) {
-	f := newFold(Target{})
+	f := newFold(Target{}, true)
 	p, err := newSegmentParser(strings.NewReader(text))
 	if err != nil {
 		return f, err
@@ -77,7 +77,7 @@ func foldText(text string) (*fold, error) {
 func TestRevisionThatASegmentOnlyBeginsIsNotRestored(t *testing.T) {
 	t.Parallel()
 	f, err := foldText(sampleSegment)
-	if _, stale := f.gaps(); err != nil || f.tables[2].through != 6 || len(stale) != 1 {
+	if _, stale := f.age(f.tables[2], f.time); err != nil || f.tables[2].through != 6 || stale == "" {
 		t.Errorf("%+v, %v, %v", f.tables[2], stale, err)
 	}
 }
@@ -85,10 +85,11 @@ func TestRevisionThatASegmentOnlyBeginsIsNotRestored(t *testing.T) {
 func TestSegmentThatContradictsItselfIsRefused(t *testing.T) {
 	t.Parallel()
 	for want, change := range map[string][2]string{
-		"newer release":            {`archive":1`, `archive":2`},
+		"newer release":            {`archive":1`, `archive":3`},
 		"follows revision 6":       {`"number":7`, `"number":8`},
 		"outside its revision":     {`"modified":6`, `"modified":7`},
 		"lacks its lease":          {`1f","ttl"`, `2f","ttl"`},
+		"other kind of table":      {`{"key":"a","delete":true}`, `{"key":"a","value":"v"}`},
 		"no copy":                  {`{"table":"0000000000000002"}`, `{"table":"0000000000000004"}`},
 		"said to be at revision 9": {`"through":6`, `"through":9`},
 		"wrong name":               {`base-000001.age`, `../../key`},

@@ -1,14 +1,22 @@
 package archive
 
 import (
+	"slices"
 	"time"
 
 	"tidal/node/api"
 	"tidal/node/backup"
 )
 
-// format is the version of manifests and segments.
-const format = 1
+// The formats. An object has the lowest that can hold it, so that earlier releases read it if they can.
+const (
+	firstFormat = 1
+	scanFormat  = 2 // of a segment with changes of tables without history
+	format      = scanFormat
+)
+
+// wholeRun stands for any number of segments in manifest.Follows.
+const wholeRun = -1
 
 // manifest is the content of base.json. It is not encrypted.
 type manifest struct {
@@ -20,10 +28,43 @@ type manifest struct {
 	Tables    int           `json:"tables"`
 	Plain     []string      `json:"without_history,omitempty"`
 	Missing   []string      `json:"missing,omitempty"`
+
+	// Release 0.4.0 wrote none of these fields.
+
+	Scans bool `json:"scans,omitempty"` // the segments follow the tables without history too
+	// Follows has the number of the last segment of other runs at the start of this one. It orders runs without a clock.
+	Follows map[string]int `json:"follows,omitempty"`
+	Keys    []string       `json:"keys,omitempty"` // the first characters of the recipients
+}
+
+// note is what an archiver tells a reader who has no key. Only the last note of a run counts, and no restore needs it.
+type note struct {
+	Format  int              `json:"tidal_archive_note"`
+	Segment int              `json:"segment,omitempty"` // from which Oldest holds
+	Oldest  lag              `json:"oldest,omitzero"`   // the table that is furthest behind in a partial segment
+	Copies  map[string]int64 `json:"copies,omitempty"`  // the sizes of the parts that a restore needs besides the base
+	Stalled string           `json:"stalled,omitempty"` // why no segment is stored
+	Fault   string           `json:"fault,omitempty"`   // as in Verdict
+}
+
+func (n *note) isEmpty() bool {
+	return n.Segment == 0 && len(n.Copies) == 0 && n.Stalled == "" && n.Fault == ""
+}
+
+// lag describes a table that is behind.
+type lag struct {
+	Table string    `json:"table"`
+	Cause string    `json:"cause"`
+	Since time.Time `json:"since,omitzero"` // the run has its writes up to then; zero: none of them
 }
 
 // isWhole reports whether the base can take the place of earlier ones.
 func (m *manifest) isWhole() bool { return m.Tables > 0 && len(m.Missing) == 0 }
+
+// mayLack reports whether a table that is not in the base may have existed before it.
+func (m *manifest) mayLack(table string) bool {
+	return slices.Contains(m.Missing, table) || slices.Contains(m.Missing, backup.TableList)
+}
 
 // header is the first line of a segment.
 type header struct {
@@ -77,6 +118,8 @@ type revision struct {
 	Number int64     `json:"number"`
 	Time   time.Time `json:"time,omitzero"`
 	Client string    `json:"client,omitempty"`
+	// Inexact means that Time is when the archiver read the changes, which were made at some time before.
+	Inexact bool `json:"inexact,omitempty"`
 }
 
 // trailer is the last line of a segment. A restore of any moment reads that of the newest one.

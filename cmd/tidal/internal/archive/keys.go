@@ -122,6 +122,16 @@ type unencrypted struct{ io.Writer }
 
 func (unencrypted) Close() error { return nil }
 
+// names returns enough of each public key to recognise it.
+func (r Recipients) names() (names []string) {
+	for _, recipient := range r {
+		if key, ok := recipient.(fmt.Stringer); ok {
+			names = append(names, fmt.Sprintf("%.16s", key))
+		}
+	}
+	return names
+}
+
 // extension ends the name of an object for these recipients.
 func (r Recipients) extension() string {
 	if len(r) == 0 {

@@ -79,3 +79,10 @@ func isPartName(name string) bool {
 	kind, numbers, _ := strings.Cut(stem, "-")
 	return extension != "" && (kind == baseStem || kind == copyStem) && numbers != "" && strings.Trim(numbers, "0123456789-") == ""
 }
+
+func noteName(number int) string { return fmt.Sprintf("note-%09d.json", number) }
+
+func isNoteName(name string) bool {
+	number, err := strconv.Atoi(strings.TrimSuffix(strings.TrimPrefix(name, "note-"), ".json"))
+	return err == nil && name == noteName(number)
+}

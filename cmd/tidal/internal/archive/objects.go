@@ -25,6 +25,8 @@ const (
 	objectTimeout = 5 * time.Minute // for one transfer
 	retryPause    = time.Second
 	readAttempts  = 4
+	// firstPatience is the wait for the bucket while a backup has no part there, and so nothing to lose.
+	firstPatience = 5 * time.Second
 )
 
 // DamageError reports an object that is missing, or is not the one that was written.
@@ -35,6 +37,11 @@ type DamageError struct {
 
 func (e *DamageError) Error() string { return e.Object + ": " + e.Err.Error() }
 func (e *DamageError) Unwrap() error { return e.Err }
+
+func isDamage(err error) bool {
+	_, damage := errors.AsType[*DamageError](err)
+	return damage
+}
 
 var errMissing = errors.New("the object is missing")
 
@@ -62,8 +69,8 @@ func (f folder) put(ctx context.Context, object string, content []byte) error {
 }
 
 // putPatiently is put that outlasts an outage of the bucket.
-func (f folder) putPatiently(ctx context.Context, object string, content []byte) error {
-	for end := time.Now().Add(objectTimeout); ; {
+func (f folder) putPatiently(ctx context.Context, object string, content []byte, patience time.Duration) error {
+	for end := time.Now().Add(patience); ; {
 		err := f.put(ctx, object, content)
 		if err == nil || errors.Is(err, bucket.ErrRefused) || time.Now().After(end) || !sleep.For(ctx, retryPause) {
 			return err
@@ -84,6 +91,12 @@ func (f folder) get(ctx context.Context, object string, into *bytes.Buffer) erro
 			return err
 		}
 	}
+}
+
+func (f folder) list(ctx context.Context) ([]bucket.Entry, error) {
+	ctx, cancel := context.WithTimeout(ctx, objectTimeout)
+	defer cancel()
+	return f.store.List(ctx, f.path)
 }
 
 // isGone reports whether the store says that an object does not exist.
@@ -153,14 +166,17 @@ func (w *partWriter) flush() error {
 // partReader joins parts. It hands out no byte of a part before it has checked all of it.
 type partReader struct {
 	parts  []part
-	buffer *bytes.Buffer
-	load   func(p part, into *bytes.Buffer) error
+	buffer bytes.Reader
+	load   func(p part) ([]byte, error)
 	err    error
 }
 
 func (r *partReader) Read(p []byte) (int, error) {
 	for r.err == nil && r.buffer.Len() == 0 && len(r.parts) > 0 {
-		r.err, r.parts = r.load(r.parts[0], r.buffer), r.parts[1:]
+		var content []byte
+		content, r.err = r.load(r.parts[0])
+		r.buffer.Reset(content)
+		r.parts = r.parts[1:]
 	}
 	if r.err != nil {
 		return 0, r.err
@@ -168,15 +184,11 @@ func (r *partReader) Read(p []byte) (int, error) {
 	return r.buffer.Read(p)
 }
 
-// getPart reads a part, and checks it.
-func (f folder) getPart(ctx context.Context, p part, into *bytes.Buffer) error {
-	err := f.get(ctx, p.Name, into)
+func (f folder) checkPart(p part, content []byte) error {
 	switch {
-	case err != nil:
-		return err
-	case int64(into.Len()) != p.Size:
-		return f.damaged(p.Name, fmt.Errorf("it has %d bytes instead of %d", into.Len(), p.Size))
-	case checksum(into.Bytes()) != p.SHA256:
+	case int64(len(content)) != p.Size:
+		return f.damaged(p.Name, fmt.Errorf("it has %d bytes instead of %d", len(content), p.Size))
+	case checksum(content) != p.SHA256:
 		return f.damaged(p.Name, errors.New("its checksum is wrong"))
 	}
 	return nil

@@ -1,8 +1,8 @@
 package archive
 
 import (
+	"cmp"
 	"context"
-	"errors"
 	"maps"
 	"slices"
 	"time"
@@ -13,53 +13,72 @@ const (
 	longestBase = 24 * time.Hour
 
 	// Each start writes a base. After freeCrashes in a day, the pause between two bases doubles up to longestPause.
+	crashMemory  = 24 * time.Hour
 	freeCrashes  = 5
 	firstPause   = 10 * time.Second
 	longestPause = time.Hour
 )
 
-// prune deletes the runs that ended before a time, except for the newest one with a whole base. It returns their names.
-func prune(ctx context.Context, runs []*storedRun, before, now time.Time) (deleted []string, _ error) {
-	spared := false
-	for _, r := range slices.Backward(runs) {
-		if spared && r.began.After(before) {
-			continue
-		}
-		if err := r.listObjects(ctx); err != nil {
-			return deleted, err
-		}
-		if !spared {
-			whole, err := r.isWhole(ctx)
-			if err != nil {
-				return deleted, err
-			}
-			spared = whole
-			continue
-		}
-		if !r.endedBefore(before, now) {
-			continue
-		}
+// prune deletes the runs that have expired, and returns their names. A run that cannot be deleted does not spare the others.
+func (a *Archive) prune(ctx context.Context, keep time.Duration) (deleted []string, firstErr error) {
+	for _, r := range a.expired(keep) {
 		if err := r.delete(ctx); err != nil {
-			return deleted, err
+			firstErr = cmp.Or(firstErr, err)
+			continue
 		}
 		deleted = append(deleted, r.name)
 	}
-	return deleted, nil
+	return deleted, firstErr
 }
 
-func (r *storedRun) isWhole(ctx context.Context) (bool, error) {
-	s, m, err := r.status(ctx)
-	if errors.Is(err, ErrNewer) {
-		return false, nil
+// expired returns the runs that ended more than keep ago and are older than the newest whole run, the oldest first.
+func (a *Archive) expired(keep time.Duration) (expired []*storedRun) {
+	spared := slices.IndexFunc(a.order, func(r *storedRun) bool {
+		s := r.status(a.now)
+		return s.Damage == "" && s.Unreadable == "" && !s.Future && s.fault == "" && r.manifest.isWhole()
+	})
+	if spared < 0 {
+		return nil
 	}
-	return s.Damage == "" && !s.To.IsZero() && m.isWhole(), err
+	before := a.now.Add(-keep).Add(-a.pausesSince(a.now.Add(-keep)))
+	// Runs go in their order. So a run that is dated too early stays as long as the one before it, and a run that is dated in
+	// the future goes with the one after it.
+	var passed []*storedRun
+	for _, r := range slices.Backward(a.order[spared+1:]) {
+		passed = append(passed, r)
+		if isFuture(r.to(), a.now) && r.superseded {
+			continue
+		}
+		if !r.to().Before(before) {
+			break
+		}
+		expired = append(expired, passed...)
+		passed = nil
+	}
+	for _, r := range a.runs {
+		if len(r.segments) == 0 && a.order[spared].began.Sub(r.began) > longestBase {
+			expired = append(expired, r)
+		}
+	}
+	return expired
 }
 
-func (r *storedRun) endedBefore(before, now time.Time) bool {
-	if len(r.segments) == 0 {
-		return len(r.sizes) > 0 && now.Sub(r.began) > longestBase
+// pausesSince adds up the periods without a run that end after a time. They do not count towards a run's age: after a long
+// pause, or with clocks that have all jumped ahead, the whole archive would expire at once.
+func (a *Archive) pausesSince(start time.Time) (sum time.Duration) {
+	periods := []Period{{a.now, a.now}}
+	for _, r := range a.order {
+		if end := r.credibleEnd(a.now); !end.IsZero() {
+			periods = append(periods, Period{r.from(), end})
+		}
 	}
-	return r.to().Before(before)
+	periods = merged(periods)
+	for i := 1; i < len(periods); i++ {
+		if periods[i].From.After(start) {
+			sum += periods[i].From.Sub(periods[i-1].To)
+		}
+	}
+	return sum
 }
 
 // delete removes the last segment first, so that an interruption leaves a shorter run and no damaged one.
@@ -79,23 +98,22 @@ func (r *storedRun) delete(ctx context.Context) error {
 }
 
 // nextBase returns the earliest time for the first base of a process, so that a crash loop cannot fill the bucket.
-func nextBase(ctx context.Context, runs []*storedRun, now time.Time) (time.Time, error) {
+func (a *Archive) nextBase() time.Time {
 	var last time.Time
 	crashes := 0
-	for _, r := range runs {
-		if now.Sub(r.began) > 24*time.Hour || r.began.After(now) {
-			continue
-		}
-		if err := r.listObjects(ctx); err != nil {
-			return now, err
-		}
-		if !r.closed() {
+	for _, r := range a.runs {
+		if a.now.Sub(r.began) <= crashMemory && !r.began.After(a.now) && !r.closed() {
 			last = r.began
 			crashes++
 		}
 	}
+	return last.Add(pauseAfter(crashes))
+}
+
+// pauseAfter returns the least time between two bases after a number of runs that have ended early.
+func pauseAfter(crashes int) time.Duration {
 	if crashes <= freeCrashes {
-		return now, nil
+		return 0
 	}
-	return last.Add(min(firstPause<<min(crashes-freeCrashes-1, 16), longestPause)), nil
+	return min(firstPause<<min(crashes-freeCrashes-1, 16), longestPause)
 }

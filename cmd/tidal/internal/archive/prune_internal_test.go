@@ -15,24 +15,31 @@ type fakeRun struct {
 	began, ended int // ended is -1 for a run without segments
 	manifest     manifest
 	closed       bool
+	unordered    bool // its manifest does not name the run before it
 }
 
 func present() time.Time { return time.Date(2027, 1, 12, 0, 0, 0, 0, time.UTC) }
 
 func hoursAgo(n int) time.Time { return present().Add(-time.Duration(n) * time.Hour) }
 
-func storeRuns(t *testing.T, runs ...fakeRun) []*storedRun {
+func storeRuns(t *testing.T, runs ...fakeRun) (*Archive, []folder) {
 	t.Helper()
 	store, _ := bucket.Open(t.TempDir(), bucket.Options{})
+	var folders []folder
 	for _, r := range runs {
+		if len(folders) > 0 && !r.unordered {
+			r.manifest.Follows = map[string]int{folders[len(folders)-1].path: 2}
+		}
 		r.manifest.Format, r.manifest.Run = format, newRunName(hoursAgo(r.began))
+		folders = append(folders, folder{store, r.manifest.Run})
 		content, err := json.Marshal(r.manifest)
 		if err != nil {
 			t.Fatal(err)
 		}
 		names := []string{manifestName, "base-000001.gz", "notes.txt"}
-		if r.ended >= 0 {
-			names = append(names, segmentName{number: 1, time: hoursAgo(r.ended), last: r.closed, extension: ".gz"}.String())
+		if r.ended != -1 {
+			names = append(names, segmentName{number: 1, time: hoursAgo(r.began), extension: ".gz"}.String())
+			names = append(names, segmentName{number: 2, time: hoursAgo(r.ended), last: r.closed, extension: ".gz"}.String())
 		}
 		for _, name := range names {
 			if err = (folder{store, r.manifest.Run}).put(t.Context(), name, content); err != nil {
@@ -40,11 +47,11 @@ func storeRuns(t *testing.T, runs ...fakeRun) []*storedRun {
 			}
 		}
 	}
-	listed, err := listRuns(t.Context(), store, "")
+	listed, err := Open(t.Context(), store, OpenOptions{Now: present()})
 	if err != nil {
 		t.Fatal(err)
 	}
-	return listed
+	return listed, folders
 }
 
 func TestPruningDeletesWholeOldRunsAndNeverTheLastGoodOne(t *testing.T) {
@@ -55,15 +62,20 @@ func TestPruningDeletesWholeOldRunsAndNeverTheLastGoodOne(t *testing.T) {
 		left string // for each run, whether it is left
 	}{
 		"the run that covers the start stays": {[]fakeRun{{began: 90, ended: 60, manifest: good}, {began: 60, ended: 40, manifest: good}, {began: 40, manifest: good}}, "-++"},
-		"the last run stays at any age":       {[]fakeRun{{began: 90, ended: 80, manifest: good}, {began: 80, ended: 70, manifest: good}}, "-+"},
-		"an empty base displaces nothing":     {[]fakeRun{{began: 90, ended: 80, manifest: good}, {began: 5, manifest: empty}}, "++"},
-		"nor does a partial one":              {[]fakeRun{{began: 90, ended: 80, manifest: good}, {began: 5, manifest: partial}}, "++"},
-		"nor one that lacks a part":           {[]fakeRun{{began: 90, ended: 80, manifest: good}, {began: 5, manifest: manifest{Tables: 1, Parts: []part{{Name: "x"}}}}}, "++"},
+		"the last run stays at any age":       {[]fakeRun{{began: 900, ended: 800, manifest: good}, {began: 800, ended: 700, manifest: good}}, "-+"},
+		"a pause does not count":              {[]fakeRun{{began: 900, ended: 800, manifest: good}, {began: 800, ended: 710, manifest: good}, {began: 710, ended: 700, manifest: good}, {began: 1, manifest: good}}, "-+++"},
+		"a run dated too early stays":         {[]fakeRun{{began: 90, ended: 20, manifest: good}, {began: 900, ended: 899, manifest: good}, {began: 20, manifest: good}}, "+++"},
+		"a future run goes with the next":     {[]fakeRun{{began: -90, ended: -91, manifest: good}, {began: 90, ended: 80, manifest: good}, {began: 80, manifest: good}}, "--+"},
+		"and not before it":                   {[]fakeRun{{began: -90, ended: -91, manifest: good}, {began: 90, ended: 20, manifest: good}, {began: 20, manifest: good}}, "+++"},
+		"a future run displaces nothing":      {[]fakeRun{{began: 90, ended: 80, manifest: good}, {began: 80, ended: 1, manifest: empty}, {began: -90, ended: -91, manifest: good}}, "+++"},
+		"an empty base displaces nothing":     {[]fakeRun{{began: 90, ended: 80, manifest: good}, {began: 80, manifest: empty}}, "++"},
+		"nor does a partial one":              {[]fakeRun{{began: 90, ended: 80, manifest: good}, {began: 80, manifest: partial}}, "++"},
+		"nor one that lacks a part":           {[]fakeRun{{began: 90, ended: 80, manifest: good}, {began: 80, manifest: manifest{Tables: 1, Parts: []part{{Name: "x"}}}}}, "++"},
 		"nor one without a segment":           {[]fakeRun{{began: 90, ended: 80, manifest: good}, {began: 5, ended: -1, manifest: good}}, "++"},
 		"an abandoned base goes":              {[]fakeRun{{began: 90, ended: -1, manifest: good}, {began: 5, manifest: good}}, "-+"},
 	} {
-		runs := storeRuns(t, c.runs...)
-		if _, err := prune(t.Context(), runs, hoursAgo(48), present()); err != nil {
+		a, runs := storeRuns(t, c.runs...)
+		if _, err := a.prune(t.Context(), 48*time.Hour); err != nil {
 			t.Fatal(err)
 		}
 		var left strings.Builder
@@ -88,9 +100,34 @@ func TestOnlyManyCrashesDelayABase(t *testing.T) {
 		count int
 		want  time.Duration
 	}{{fakeRun{}, 5, 0}, {fakeRun{}, 7, 20 * time.Second}, {fakeRun{ended: -1}, 30, time.Hour}, {fakeRun{closed: true}, 30, 0}, {fakeRun{began: 25}, 30, 0}} {
-		at, err := nextBase(t.Context(), storeRuns(t, slices.Repeat([]fakeRun{c.run}, c.count)...), present())
-		if err != nil || at.Sub(present()) != c.want {
-			t.Errorf("%d runs like %+v: a pause of %s, %v", c.count, c.run, at.Sub(present()), err)
+		a, _ := storeRuns(t, slices.Repeat([]fakeRun{c.run}, c.count)...)
+		if pause := max(a.nextBase().Sub(present()), 0); pause != c.want {
+			t.Errorf("%d runs like %+v: a pause of %s", c.count, c.run, pause)
 		}
+	}
+}
+
+// The manifests of release 0.4.0 do not order its runs.
+func TestRunOfAnEarlierReleaseThatEndsInTheFutureIsAnAlarmAndNotTheNewest(t *testing.T) {
+	t.Parallel()
+	a, runs := storeRuns(t, fakeRun{began: 9, ended: -700}, fakeRun{began: 5, unordered: true})
+	status, err := a.Status()
+	if err != nil || !strings.Contains(status.Fault, runs[0].path+" is dated in the future") || !status.Stored.Equal(present()) {
+		t.Errorf("%+v, %v", status.Verdict, err)
+	}
+	best := a.runsFor(&Target{})
+	if best[0].name != runs[1].path || !strings.Contains(a.doubt(best, &Target{}), runs[0].path) {
+		t.Errorf("a restore takes run %s, with the doubt %q", best[0].name, a.doubt(best, &Target{}))
+	}
+	if between := a.runsFor(&Target{Time: hoursAgo(7)}); len(between) > 0 {
+		t.Errorf("run %s claims a moment between the runs", between[0].name)
+	}
+}
+
+func TestTableWithoutHistoryInARunOfAnEarlierReleaseIsAsOldAsTheBase(t *testing.T) {
+	t.Parallel()
+	a, _ := storeRuns(t, fakeRun{began: 9, manifest: manifest{Plain: []string{"orders"}}})
+	if status, err := a.Status(); err != nil || !status.Stored.Equal(hoursAgo(9)) || status.Table != "orders" {
+		t.Errorf("%+v, %v", status.Verdict, err)
 	}
 }

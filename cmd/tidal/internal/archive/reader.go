@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"strings"
 	"time"
 
 	"tidal/node/backup"
@@ -25,32 +26,26 @@ type ReadOptions struct {
 type runReader struct {
 	*storedRun
 
-	o      ReadOptions
-	buffer bytes.Buffer
+	o ReadOptions
 	// The segments from the first on that are undamaged, and the time of the last of them:
 	undamaged int
 	good      time.Time
 }
 
-// readSegment calls begin with the header of the segment at an index, and then apply for each line. It returns the
-// checksum of the object.
-func (r *runReader) readSegment(ctx context.Context, i int, begin func(*header) error, apply func(*line) error) (sum string, end trailer, err error) {
-	name := r.segments[i]
-	if err = r.get(ctx, name.String(), &r.buffer); err != nil {
-		return "", end, err
-	}
-	p, err := r.openSegment(name)
+// readSegment calls begin with the header of a segment, and then apply for each line.
+func (r *runReader) readSegment(name segmentName, content []byte, begin func(*header) error, apply func(*line) error) (end trailer, _ error) {
+	p, err := r.openSegment(name, content)
 	if err == nil {
 		err = begin(&p.header)
 	}
 	if err == nil {
 		end, err = p.each(apply)
 	}
-	return checksum(r.buffer.Bytes()), end, r.blame(name.String(), err)
+	return end, r.blame(name.String(), err)
 }
 
-func (r *runReader) openSegment(name segmentName) (*segmentParser, error) {
-	plain, err := r.o.Identities.Decrypt(bytes.NewReader(r.buffer.Bytes()))
+func (r *runReader) openSegment(name segmentName, content []byte) (*segmentParser, error) {
+	plain, err := r.o.Identities.Decrypt(bytes.NewReader(content))
 	if err != nil {
 		return nil, err
 	}
@@ -67,10 +62,11 @@ func (r *runReader) openSegment(name segmentName) (*segmentParser, error) {
 
 // blame turns an error about the content of an object into a *DamageError.
 func (r *runReader) blame(object string, err error) error {
-	_, damage := errors.AsType[*DamageError](err)
 	switch {
-	case err == nil, damage, errors.Is(err, errTooEarly), errors.Is(err, ErrNoRoom), errors.Is(err, backup.ErrNoRoom), errors.Is(err, context.Canceled):
+	case err == nil, isDamage(err), errors.Is(err, errTooEarly), errors.Is(err, ErrNoRoom), errors.Is(err, backup.ErrNoRoom), errors.Is(err, context.Canceled):
 		return err
+	case errors.Is(err, ErrWrongIdentity) && r.good.IsZero() && len(r.manifest.Keys) > 0:
+		return fmt.Errorf("%s: %w, which begins with %s", r.nameOf(object), err, strings.Join(r.manifest.Keys, " or "))
 	case errors.Is(err, ErrEncrypted), errors.Is(err, ErrNewer), errors.Is(err, backup.ErrNewer), errors.Is(err, ErrWrongIdentity) && r.good.IsZero():
 		return fmt.Errorf("%s: %w", r.nameOf(object), err)
 	}
@@ -79,22 +75,29 @@ func (r *runReader) blame(object string, err error) error {
 
 // foldSegments applies the segments up to the fold's target.
 func (r *runReader) foldSegments(ctx context.Context, f *fold) error {
-	_, previous, err := r.readManifest(ctx)
-	if err != nil {
-		return err
+	if r.problem != nil {
+		return r.problem
 	}
+	previous := r.manifestSum
+	objects := &fetcher{run: r.storedRun}
+	defer objects.stop()
 	var read, total int64
 	for _, name := range r.segments {
+		objects.waiting = append(objects.waiting, name.String())
 		if !f.target.isAfter(name.time.Add(-hintAge), 0) {
 			total += r.sizes[name.String()]
 		}
 	}
 	for i, name := range r.segments {
-		if err = r.checkNumber(i); err != nil {
+		if err := r.checkSegment(i); err != nil {
+			return err
+		}
+		content, err := objects.next(ctx)
+		if err != nil {
 			return err
 		}
 		seal := false
-		previous, _, err = r.readSegment(ctx, i, func(h *header) error {
+		_, err = r.readSegment(name, content, func(h *header) error {
 			seal = h.Seal
 			f.beginSegment(h)
 			return r.checkPrevious(i, h.Previous == previous)
@@ -102,7 +105,10 @@ func (r *runReader) foldSegments(ctx context.Context, f *fold) error {
 		if err != nil {
 			return err
 		}
-		r.undamaged, r.good, read = i+1, name.time, read+r.sizes[name.String()]
+		previous = checksum(content)
+		r.undamaged = i + 1
+		r.good = name.time
+		read += r.sizes[name.String()]
 		r.o.Progress("segments", read, max(read, total))
 		if !seal && f.endSegment() {
 			break
@@ -121,18 +127,41 @@ func (r *runReader) checkPrevious(i int, matches bool) error {
 	return errors.New("it does not follow the segment before it")
 }
 
-// readCopy passes the plain content of a copy to open, which must read all of it.
-func (r *runReader) readCopy(ctx context.Context, c *tableCopy, open func(context.Context, string, io.Reader) (*backup.File, error)) (*backup.File, error) {
+// opener reads all of a backup.
+type opener func(context.Context, string, io.Reader) (*backup.File, error)
+
+// readCopies passes the plain content of each copy to open, and the result to use.
+func (r *runReader) readCopies(ctx context.Context, copies []*tableCopy, open opener, use func(*tableCopy, *backup.File)) error {
+	objects := &fetcher{run: r.storedRun}
+	defer objects.stop()
 	var read, total int64
-	for _, p := range c.Parts {
-		total += p.Size
+	for _, c := range copies {
+		for _, p := range c.Parts {
+			objects.waiting = append(objects.waiting, p.Name)
+			total += p.Size
+		}
 	}
-	r.buffer.Reset()
-	parts := &partReader{parts: c.Parts, buffer: &r.buffer, load: func(p part, into *bytes.Buffer) error {
+	load := func(p part) ([]byte, error) {
 		r.o.Progress("rows", read, total)
 		read += p.Size
-		return r.getPart(ctx, p, into)
-	}}
+		content, err := objects.next(ctx)
+		if err != nil {
+			return nil, err
+		}
+		return content, r.checkPart(p, content)
+	}
+	for _, c := range copies {
+		file, err := r.readCopy(ctx, c, &partReader{parts: c.Parts, load: load}, open)
+		if err != nil {
+			r.loseCopy(c)
+			return err
+		}
+		use(c, file)
+	}
+	return nil
+}
+
+func (r *runReader) readCopy(ctx context.Context, c *tableCopy, parts *partReader, open opener) (*backup.File, error) {
 	var file *backup.File
 	plain, err := r.o.Identities.Decrypt(parts)
 	if err == nil {
@@ -144,45 +173,14 @@ func (r *runReader) readCopy(ctx context.Context, c *tableCopy, open func(contex
 	return file, r.blame(c.Parts[0].Name, err)
 }
 
-// Verify reads every object. The status has any damage, and the periods that can be restored in spite of it.
-func (a *Archive) Verify(ctx context.Context, o ReadOptions) (Status, error) {
-	return a.describe(ctx, func(r *storedRun, s *RunStatus) error {
-		reader := &runReader{storedRun: r, o: o}
-		reader.o.Progress = func(step string, done, total int64) { o.Progress("run "+r.name+": "+step, done, total) }
-		f := newFold(Target{})
-		err := reader.verify(ctx, f)
-		s.Losses = f.losses
-		damage, damaged := errors.AsType[*DamageError](err)
-		if !damaged {
-			return err
-		}
-		s.Damage, s.To = damage.Error(), reader.good
-		if s.stored.After(reader.good) {
-			s.stored = reader.good
-		}
-		return nil
-	})
-}
-
-func (r *runReader) verify(ctx context.Context, f *fold) error {
-	damage := r.foldSegments(ctx, f)
-	for i, c := range f.copies {
-		if _, err := r.readCopy(ctx, c, backup.Verify); err != nil {
-			r.loseCopy(c, i == 0)
-			return err
-		}
-	}
-	return damage
-}
-
 // loseCopy moves the last good time before a copy that is damaged.
-func (r *runReader) loseCopy(c *tableCopy, isBase bool) {
+func (r *runReader) loseCopy(c *tableCopy) {
 	for _, t := range c.Tables {
 		if before := t.Time.Truncate(time.Millisecond).Add(-time.Millisecond); before.Before(r.good) {
 			r.good = before
 		}
 	}
-	if isBase || r.good.Before(r.from()) {
+	if strings.HasPrefix(c.Parts[0].Name, baseStem) || r.good.Before(r.from()) {
 		r.good = time.Time{}
 	}
 }

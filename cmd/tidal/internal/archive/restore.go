@@ -1,16 +1,13 @@
 package archive
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
-	"strings"
 	"time"
 
-	"tidal/node/api"
+	"tidal/cmd/tidal/internal/bucket"
 	"tidal/node/backup"
 )
 
@@ -29,32 +26,8 @@ type UnreachableError struct {
 func (e *UnreachableError) Error() string { return "the archive is damaged: " + e.Damage.Error() }
 func (e *UnreachableError) Unwrap() error { return e.Damage }
 
-// Snapshot is the cluster at a moment, ready for a restore. All of it is verified and on this machine. It must be closed.
-type Snapshot struct {
-	// Settings has the grants and marks of the moment. Its certificates and revisions are the newest: going back in time must
-	// not bring back a revoked key, or a fencing token.
-	Settings
-
-	Run     string
-	Time    time.Time // zero for a version
-	Closed  bool      // the archiver has ended the run, so no segment is missing at its end
-	Sources []backup.Source
-	Rows    map[string]int64 // of each source
-	Missing []backup.Gap
-	Stale   []backup.Gap // tables whose changes end before the moment
-	Plain   []backup.Gap // tables without history, which are as old as their copies
-
-	files []*backup.File
-	rows  *sorter
-}
-
-// Close releases the temporary files.
-func (s *Snapshot) Close() {
-	backup.Chain(s.files).Close()
-	s.rows.close()
-}
-
 // Prepare reads the cluster at a target. It takes the newest run that has the target, or another one if that is damaged.
+// A table that this run lacks, or has only in an earlier state, comes from the run that has most of it.
 func (a *Archive) Prepare(ctx context.Context, target Target, o ReadOptions) (*Snapshot, error) {
 	var failure *UnreachableError
 	runs := a.runsFor(&target)
@@ -64,13 +37,17 @@ func (a *Archive) Prepare(ctx context.Context, target Target, o ReadOptions) (*S
 		damage, damaged := errors.AsType[*DamageError](err)
 		switch {
 		case err == nil:
-			if err = a.addEnd(ctx, s, o); err != nil {
+			s.Doubt = a.doubt(runs[i:], &target)
+			if err = a.fillGaps(ctx, s, r, target, o); err == nil {
+				err = a.addEnd(ctx, s, o)
+			}
+			if err != nil {
 				s.Close()
 				return nil, err
 			}
 			return s, nil
-		case damaged && i+1 < len(runs):
-			o.Warn(fmt.Sprintf("%v; trying run %s", damage, runs[i+1].name))
+		case concernsOneRun(err) && i+1 < len(runs):
+			o.Warn(fmt.Sprintf("%v; trying run %s", err, runs[i+1].name))
 		case !damaged && !errors.Is(err, errTooEarly):
 			return nil, err
 		}
@@ -81,160 +58,121 @@ func (a *Archive) Prepare(ctx context.Context, target Target, o ReadOptions) (*S
 	if failure == nil {
 		return nil, ErrNoMoment
 	}
-	for _, r := range a.usable() {
-		if !slices.Contains(runs, r) && r.to().After(failure.Last) && !target.isAfter(r.to(), 0) {
-			failure.Last = r.to()
+	for _, r := range a.order {
+		end := r.status(a.now).To
+		if !slices.Contains(runs, r) && !isFuture(end, a.now) && !target.isAfter(end, 0) {
+			failure.Last = later(failure.Last, end)
 		}
 	}
 	return nil, failure
 }
 
+// concernsOneRun reports whether another run may be readable in spite of an error.
+func concernsOneRun(err error) bool {
+	return isDamage(err) || errors.Is(err, ErrWrongIdentity) || errors.Is(err, ErrEncrypted) || errors.Is(err, bucket.ErrRefused)
+}
+
 // runsFor returns the runs that may have a target, best first.
 func (a *Archive) runsFor(target *Target) []*storedRun {
-	runs := a.usable()
-	switch {
-	case target.Version.Index != 0 || len(runs) == 0:
-		return runs
-	case target.Time.IsZero():
-		// A run that ends earlier would lose writes without a word.
-		end := runs[0].to()
-		return slices.DeleteFunc(runs, func(r *storedRun) bool { return r.to().Before(end) })
-	}
-	// A run whose first segments are missing may have had the target.
-	runs = slices.DeleteFunc(runs, func(r *storedRun) bool {
+	return slices.DeleteFunc(slices.Clone(a.order), func(r *storedRun) bool {
+		switch {
+		case target.Version.Index != 0:
+			return false
+		case target.isEnd(): // a run that ends earlier would lose writes without a word
+			return !r.to().Equal(a.order[0].to())
+		case !isFuture(target.Time, a.now) && r.credibleEnd(a.now).Before(target.Time):
+			return true
+		}
+		// A run whose first segments are missing may have had the target.
 		return r.to().Before(target.Time) || r.began.After(target.Time) || (r.segments[0].number == 1 && r.from().After(target.Time))
 	})
-	slices.SortStableFunc(runs, func(x, y *storedRun) int { return y.began.Compare(x.began) })
-	return runs
 }
 
-func (r *runReader) snapshot(ctx context.Context, target Target) (*Snapshot, error) {
-	f := newFold(target)
-	f.rows = &sorter{limit: sortBytes, settled: f.settled}
-	s := &Snapshot{Run: r.name, Closed: r.closed(), Rows: map[string]int64{}, rows: f.rows}
-	err := r.foldSegments(ctx, f)
-	if _, damaged := errors.AsType[*DamageError](err); damaged && !target.Time.IsZero() && !r.good.Before(target.Time) {
-		// The damage is after the target. Some lines of that segment may be in the fold.
-		s.Close()
-		shorter := *r.storedRun
-		shorter.segments = shorter.segments[:r.undamaged]
-		return (&runReader{storedRun: &shorter, o: r.o}).snapshot(ctx, target)
+// doubt says why a wrong clock may have made the first of some runs the best one for a target, or returns "".
+func (a *Archive) doubt(runs []*storedRun, target *Target) string {
+	chosen := runs[0]
+	for _, other := range a.order {
+		switch {
+		case other == chosen:
+		case target.isEnd() && !other.superseded && isFuture(other.to(), a.now):
+			return fmt.Sprintf("run %s is dated in the future, and may be newer than run %s; its last moment is %s", other.name, chosen.name, timeText(other.to()))
+		case !target.Time.IsZero() && len(runs) > 1 && chosen.supersedes(other) && isFuture(other.credibleEnd(a.now), chosen.from()):
+			return fmt.Sprintf("a clock was set back, so the earlier run %s has that moment too", runs[1].name)
+		}
 	}
-	if err == nil {
-		err = f.rows.spill()
-	}
-	if err == nil {
-		err = r.addSources(ctx, s, f)
-	}
-	if err != nil {
-		s.Close()
-		return nil, err
-	}
-	s.Missing, s.Stale = f.gaps()
-	if target.Version.Index == 0 {
-		s.Time = target.Time
-	}
-	if target.Version.Index == 0 && target.Time.IsZero() {
-		s.Time = r.good
-	}
-	return s, nil
+	return ""
 }
 
-func (r *runReader) addSources(ctx context.Context, s *Snapshot, f *fold) error {
-	tables := slices.DeleteFunc(slices.Collect(maps.Values(f.tables)), func(t *foldedTable) bool {
-		return t.copied == nil || (f.target.Version.Index != 0 && !t.reached)
-	})
-	if len(tables) == 0 && f.target.Version.Index != 0 {
-		return errTooEarly
+// fillGaps looks in the other runs for the tables that a snapshot from one run lacks, or has only in an earlier state.
+func (a *Archive) fillGaps(ctx context.Context, s *Snapshot, used *storedRun, target Target, o ReadOptions) error {
+	if target.Version.Index != 0 {
+		return nil
 	}
-	// Of two tables with one name, the later one has replaced the other.
-	slices.SortFunc(tables, func(a, b *foldedTable) int {
-		return cmp.Or(strings.Compare(a.start.Name, b.start.Name), cmp.Compare(b.start.ID, a.start.ID))
-	})
-	tables = slices.CompactFunc(tables, func(a, b *foldedTable) bool { return a.start.Name == b.start.Name })
-	s.Settings = f.settings
-	opened := map[*tableCopy]map[string]backup.Source{}
-	for _, t := range tables {
-		if opened[t.copied] == nil {
-			sources, err := r.openCopy(ctx, s, t.copied, t.copied == f.copies[0])
-			if err != nil {
-				return err
-			}
-			opened[t.copied] = sources
+	for _, r := range a.order {
+		wanted := s.wantedFrom(r, used, &target)
+		if len(wanted) == 0 {
+			continue
 		}
-		source, found := opened[t.copied][t.start.Name]
-		if !found || (t.start.Revision != 0 && source.Revision != t.start.Revision) {
-			return r.damaged(t.copied.Parts[0].Name, errors.New("it lacks table "+t.start.Name))
+		other, err := (&runReader{storedRun: r, o: o}).snapshot(ctx, Target{Time: target.Time, Has: func(name string) bool { return wanted[name] }})
+		if concernsOneRun(err) {
+			o.Warn(fmt.Sprintf("run %s may have more of the tables that are behind: %v", r.name, err))
+			continue
 		}
-		if err := s.addSource(ctx, source, t); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-func (r *runReader) openCopy(ctx context.Context, s *Snapshot, c *tableCopy, isBase bool) (map[string]backup.Source, error) {
-	file, err := r.readCopy(ctx, c, backup.OpenStream)
-	if err != nil {
-		r.loseCopy(c, isBase)
-		return nil, err
-	}
-	s.files = append(s.files, file)
-	sources, err := backup.Chain{file}.Sources(nil)
-	byName := map[string]backup.Source{}
-	for _, source := range sources {
-		byName[source.Name] = source
-	}
-	return byName, err
-}
-
-// addSource adds a table, whose copy is source. It reads the rows once, to count them and to find their leases.
-func (s *Snapshot) addSource(ctx context.Context, source backup.Source, t *foldedTable) error {
-	s.Marks.ApplyTo(&source)
-	ttls := map[api.LeaseID]int64{}
-	for _, term := range source.Leases {
-		ttls[term.ID] = term.TTL
-	}
-	if t.start.Revision == 0 {
-		s.Plain = append(s.Plain, backup.Gap{Table: source.Name, Reason: "as of " + timeText(t.start.Time)})
-	} else {
-		source.History = cmp.Or(s.History[source.Name], source.History)
-		source.Rows, source.Revision = backup.Apply(source.Rows, s.changes(t, ttls)), t.through
-	}
-	used := map[api.LeaseID]bool{}
-	for row, err := range source.Rows {
-		if err = cmp.Or(err, ctx.Err()); err != nil {
-			return err
-		}
-		s.Rows[source.Name]++
-		if row.Head != nil && row.Head.Lease != 0 {
-			used[row.Head.Lease] = true
-		}
-	}
-	source.Leases = nil
-	for _, id := range slices.Sorted(maps.Keys(used)) {
-		source.Leases = append(source.Leases, api.LeaseTerm{ID: id, TTL: ttls[id]})
-	}
-	s.Sources = append(s.Sources, source)
-	return nil
-}
-
-// changes returns the changes of a table since its copy, and records the TTLs of their leases.
-func (s *Snapshot) changes(t *foldedTable, ttls map[api.LeaseID]int64) backup.Rows {
-	return func(yield func(api.Change, error) bool) {
-		err := s.rows.each(t.start.ID, t.start.Revision, t.through, func(c api.Change, ttl int64) bool {
-			if c.Head != nil && c.Head.Lease != 0 {
-				ttls[c.Head.Lease] = ttl
-			}
-			return yield(c, nil)
-		})
 		if err != nil {
-			yield(api.Change{}, err)
+			return err
+		}
+		s.files = append(s.files, other.files...)
+		s.sorters = append(s.sorters, other.sorters...)
+		for _, t := range other.Tables {
+			s.improve(t, r.name)
 		}
 	}
+	return nil
 }
 
-func sortGaps(gaps []backup.Gap) []backup.Gap {
-	slices.SortFunc(gaps, func(a, b backup.Gap) int { return strings.Compare(a.Table, b.Table) })
-	return gaps
+// wantedFrom returns the tables of which a run may have more than the run that a snapshot has used.
+func (s *Snapshot) wantedFrom(r, used *storedRun, target *Target) map[string]bool {
+	if r == used || target.isAfter(r.from(), 0) {
+		return nil
+	}
+	wanted := map[string]bool{}
+	for _, gap := range s.Missing {
+		// A table that was created after the base is in no run that had ended by then.
+		if used.manifest.mayLack(gap.Table) || isFuture(r.to(), used.from()) || agree(r.to(), s.Time) {
+			wanted[gap.Table] = true
+		}
+	}
+	if r.superseded && isFuture(r.to(), used.to()) { // one of the two has wrong times
+		return wanted
+	}
+	for _, t := range s.Tables {
+		if t.AsOf.Before(s.Time) && t.AsOf.Before(r.to()) && (t.Stale != "" || target.isEnd()) {
+			wanted[t.Name] = true
+		}
+	}
+	return wanted
+}
+
+// improve takes a table from another run, unless the snapshot has a later state of it.
+func (s *Snapshot) improve(t Table, run string) {
+	i, found := s.Find(t.Name)
+	var cause string
+	switch {
+	case !found:
+		missing := slices.IndexFunc(s.Missing, func(g backup.Gap) bool { return g.Table == t.Name })
+		cause = s.Missing[missing].Reason + ", so it comes from run " + run
+		s.Missing = slices.Delete(s.Missing, missing, missing+1)
+		s.Tables = slices.Insert(s.Tables, i, t)
+	case t.id == s.Tables[i].id && t.AsOf.After(s.Tables[i].AsOf):
+		cause = s.Tables[i].Stale
+	default:
+		return
+	}
+	t.Stale = cause
+	if !t.AsOf.Before(s.Time) && agree(t.AsOf, s.Time) {
+		t.AsOf = s.Time
+		t.Stale = ""
+	}
+	s.Marks.ApplyTo(&t.Source)
+	s.Tables[i] = t
 }

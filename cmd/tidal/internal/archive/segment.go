@@ -44,7 +44,7 @@ func newSegmentWriter(h header, to Recipients) (*segmentWriter, error) {
 		return nil, err
 	}
 	w.text = bufio.NewWriter(w.zip)
-	h.Format = format
+	h.Format = max(h.Format, firstFormat)
 	return w, json.NewEncoder(w.text).Encode(h)
 }
 
@@ -145,9 +145,6 @@ func (p *segmentParser) parse(text []byte) (l line, _ error) {
 		row, err := api.ParseRowLine(text, p.number)
 		if err != nil {
 			return l, errors.New(api.AsError(err).Message)
-		}
-		if !row.Delete && row.Head == nil {
-			return l, fmt.Errorf("line %d: the row has no revisions", p.number)
 		}
 		return line{Row: &row}, nil
 	case bytes.HasPrefix(text, []byte(api.LeaseLinePrefix)):

@@ -122,9 +122,9 @@ func (s *sorter) close() {
 	}
 }
 
-// each calls f with the last change of each row among the revisions in (after, through], in key order, until f returns
-// false. It needs a spill after the last add. The change is valid during the call.
-func (s *sorter) each(table api.TableID, after, through int64, f func(c api.Change, ttl int64) bool) error {
+// each calls f with the last change of each row up to the revision through, in key order, until f returns false. It
+// ignores the first skipped records that were added. It needs a spill after the last add. The change is valid during the call.
+func (s *sorter) each(table api.TableID, skipped uint64, through int64, f func(c api.Change, ttl int64) bool) error {
 	var readers chunkHeap
 	for _, chunk := range s.chunks[table] {
 		r := &chunkReader{in: bufio.NewReaderSize(io.NewSectionReader(chunk, 0, chunk.Size()), readBuffer)}
@@ -139,7 +139,7 @@ func (s *sorter) each(table api.TableID, after, through int64, f func(c api.Chan
 		var ttl int64
 		for len(readers) > 0 && bytes.Equal(readers[0].key, key) {
 			var err error
-			if r := readers[0]; r.Revision > after && r.Revision <= through {
+			if r := readers[0]; r.Order > skipped && r.Revision <= through {
 				line, err = r.readLine(line)
 				ttl = r.TTL
 			}

@@ -1,22 +1,32 @@
 package archive
 
 import (
-	"context"
+	"cmp"
 	"errors"
-	"fmt"
+	"maps"
 	"slices"
+	"strings"
 	"time"
+
+	"tidal/cmd/tidal/internal/bucket"
 )
 
 // Status describes an archive as far as that is possible without its key.
 type Status struct {
-	Cluster string `json:"cluster,omitempty"`
-	// Stored is the time up to which the archive has the writes of all history tables. It is absent before the first such segment.
-	Stored  time.Time   `json:"stored,omitzero"`
+	Verdict
+
+	Cluster string      `json:"cluster,omitempty"`
 	Periods []Period    `json:"periods"` // that can be restored, oldest first
 	Runs    []RunStatus `json:"runs"`
-	// Plain names the tables of the last base whose changes no segment has.
-	Plain []string `json:"without_history,omitempty"`
+	// Plain names the tables of the last base that have no history.
+	Plain   []string  `json:"without_history,omitempty"`
+	Dropped []Dropped `json:"dropped,omitempty"` // only Verify finds them
+}
+
+// Dropped names a table that was dropped, and the last moment at which the archive has it.
+type Dropped struct {
+	Table string    `json:"table"`
+	Last  time.Time `json:"last"`
 }
 
 // Period is a time without a gap.
@@ -43,79 +53,121 @@ type RunStatus struct {
 	Partial  bool      `json:"partial,omitempty"` // some table is behind in its last segment
 	Damage   string    `json:"damage,omitempty"`
 	Losses   []Loss    `json:"gaps,omitempty"` // only Verify finds them
+	// Unreadable says why a run that may be whole was not checked, as when it is in cold storage.
+	Unreadable string   `json:"unreadable,omitempty"`
+	Future     bool     `json:"future,omitempty"` // it is dated in the future
+	Keys       []string `json:"keys,omitempty"`   // the first characters of its public keys
 
-	stored time.Time
+	stored         time.Time
+	oldest         lag
+	stalled, fault string
+	superseded     bool
 }
 
-// Status reads the manifests, and compares them with the names and sizes of the objects.
-func (a *Archive) Status(ctx context.Context) (Status, error) {
-	return a.describe(ctx, func(*storedRun, *RunStatus) error { return nil })
+// Status compares the manifests and the notes with the names and sizes of the objects.
+func (a *Archive) Status() (Status, error) {
+	return a.describe(func(*storedRun, *RunStatus) error { return nil })
 }
 
-// describe is Status with a further check of each run that has segments.
-func (a *Archive) describe(ctx context.Context, check func(*storedRun, *RunStatus) error) (Status, error) {
+// describe is Status with a further check of each run that has segments, the oldest first.
+func (a *Archive) describe(check func(*storedRun, *RunStatus) error) (Status, error) {
 	s := Status{Periods: []Period{}}
-	for _, r := range a.runs {
-		run, m, err := r.status(ctx)
-		if err == nil && len(r.segments) > 0 {
-			err = check(r, &run)
+	if len(a.order) > 0 {
+		if err := a.order[0].problem; err != nil && !isDamage(err) && !errors.Is(err, bucket.ErrCold) {
+			return s, err
 		}
-		if err != nil {
+	}
+	for _, r := range slices.Backward(a.order) {
+		run := r.status(a.now)
+		if err := check(r, &run); err != nil {
 			return s, err
 		}
 		s.Runs = append(s.Runs, run)
-		if run.To.IsZero() {
+		if run.To.IsZero() || run.Unreadable != "" {
 			continue
 		}
-		s.Cluster, s.Plain, s.Periods = m.Cluster, m.Plain, append(s.Periods, Period{run.From, run.To})
-		if run.stored.After(s.Stored) {
-			s.Stored = run.stored
+		s.Cluster = r.manifest.Cluster
+		s.Plain = r.manifest.Plain
+		end := run.To
+		if isFuture(end, a.now) {
+			end = r.credibleEnd(a.now)
+		}
+		if !end.IsZero() {
+			s.Periods = append(s.Periods, Period{run.From, end})
 		}
 	}
+	slices.Reverse(s.Runs)
+	s.Verdict = assess(s.Runs)
+	for _, r := range a.runs {
+		if len(r.segments) == 0 {
+			s.Runs = append(s.Runs, r.status(a.now))
+		}
+	}
+	slices.SortFunc(s.Runs, func(x, y RunStatus) int { return strings.Compare(x.Name, y.Name) })
 	s.Periods = merged(s.Periods)
 	return s, nil
 }
 
-func (r *storedRun) status(ctx context.Context) (RunStatus, manifest, error) {
-	s := RunStatus{Name: r.name, Segments: len(r.segments), Closed: r.closed()}
+func (r *storedRun) status(now time.Time) RunStatus {
+	s := RunStatus{
+		Name: r.name, Segments: len(r.segments), Closed: r.closed(), Keys: r.manifest.Keys,
+		stalled: r.note.Stalled, fault: r.note.Fault, superseded: r.superseded,
+	}
 	for _, size := range r.sizes {
 		s.Size += size
 	}
 	if len(r.segments) == 0 {
-		return s, manifest{}, nil
+		return s
 	}
-	m, _, err := r.readManifest(ctx)
-	if err == nil {
-		err = r.checkParts(m.Parts)
-	}
+	s.Future = isFuture(r.to(), now)
+	err := cmp.Or(r.problem, r.cold, r.checkParts())
 	for i := 0; i < len(r.segments) && err == nil; i++ {
-		if err = r.checkNumber(i); err == nil {
-			s.add(r.segments[i])
+		if err = r.checkSegment(i); err == nil {
+			s.add(r.segments[i], &r.note, now)
 		}
 	}
-	if damage, ok := errors.AsType[*DamageError](err); ok {
-		s.Damage, err = damage.Error(), nil
+	switch {
+	case isDamage(err):
+		s.Damage = err.Error()
+	case err != nil:
+		s.Unreadable = err.Error()
 	}
-	return s, m, err
+	if !r.manifest.Scans && len(r.manifest.Plain) > 0 && s.stored.After(r.began) {
+		s.stored = r.began
+		s.oldest = lag{Table: r.manifest.Plain[0], Cause: causeOnlyBases}
+	}
+	return s
 }
 
-func (s *RunStatus) add(n segmentName) {
+func (s *RunStatus) add(n segmentName, last *note, now time.Time) {
 	if n.number == 1 {
 		s.From = n.time
 	}
-	s.To, s.Partial = n.time, n.partial
-	if !n.partial {
+	s.To = n.time
+	s.Partial = n.partial
+	switch {
+	case isFuture(n.time, now):
+	case !n.partial:
 		s.stored = n.time
+		s.oldest = lag{}
+	case n.number == last.Segment:
+		s.stored = later(s.stored, last.Oldest.Since)
+		s.oldest = last.Oldest
+	case s.oldest.Cause == "":
+		s.oldest.Cause = "a table is behind"
 	}
 }
 
-func (r *storedRun) checkParts(parts []part) error {
-	for _, p := range parts {
-		switch size, found := r.sizes[p.Name]; {
-		case !found:
-			return r.damaged(p.Name, errMissing)
-		case size != p.Size:
-			return r.damaged(p.Name, fmt.Errorf("it has %d bytes instead of %d", size, p.Size))
+// checkParts looks for the parts of the base, and of the copies that the run's end needs.
+func (r *storedRun) checkParts() error {
+	for _, p := range r.manifest.Parts {
+		if err := r.checkSize(p.Name, p.Size); err != nil {
+			return err
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(r.note.Copies)) {
+		if err := r.checkSize(name, r.note.Copies[name]); err != nil {
+			return err
 		}
 	}
 	return nil

@@ -1,81 +1,195 @@
 package archive
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"math"
 	"slices"
 	"strings"
-	"sync"
 	"time"
-
-	"golang.org/x/sync/errgroup"
 
 	"tidal/node/api"
 	"tidal/node/backup"
-	"tidal/node/client"
 )
 
+const hintsTimeout = 2 * time.Second
+
+// Reasons why a table is behind. Segments store them, and a restore recognises causeSmallScan.
 const (
-	// pageReaders is the number of tables that are read at a time.
-	pageReaders = 8
-	// pageTimeout bounds the time for which one table holds up a segment.
-	pageTimeout  = 3 * time.Second
-	hintsTimeout = 2 * time.Second
+	causeNotCopied = "its rows were not copied yet"
+	causeNoQuorum  = "it had no quorum"
+	causeBacklog   = "the archiver had a backlog"
+	causeUnread    = "its changes could not be read: "
+	causeSmallScan = "it has no history, and was between two scans"
+	causeLargeScan = "it has no history and is large, so its scans are paced"
+	causeOnlyBases = "it has no history, and an archiver of release 0.4.0 stores such a table only in the bases"
 )
 
 // position is the progress of a run in one table.
 type position struct {
+	id      api.TableID
 	name    string
-	history bool   // false: only its copy is in the run
+	parts   []part    // of its last copy
+	lost    bool      // it needs a copy
+	asOf    time.Time // up to which the segments have its writes; zero: the base lacks the table
+	asked   time.Time // of the last round that has read it to its end
+	mark    mark      // in that round
+	busy    bool      // it had changes in that round
+	problem string    // why the last attempt to read it has failed
+	logged  string    // the cause for which the log says that it is behind
+
+	// Of a history table:
+	history bool
 	after   string // the place in its log up to which the run has the changes
-	lost    bool   // the log does not go back to that place, so the table needs another copy
-	busy    bool   // it had changes in the last round
+	anchor  anchor
+
+	// Of another table:
+	digest  *digest
+	large   bool
+	scans   int64     // that have found changes since its copy
+	scanned time.Time // the start of the last scan, on the monotonic clock
+	pending *scan     // that the segments do not have completely
 }
 
-// addTables writes the new copy, the dropped tables and the changes into a segment. It returns the tables that have not
-// reached the segment's time, and records those that need a copy.
-func (r *run) addTables(ctx context.Context, w *segmentWriter, status *api.Status, thorough bool) (behind []backup.Gap) {
-	r.announceCopy(w)
-	listed, hints := map[api.TableID]bool{}, r.hints(ctx)
-	moved := map[api.TableID]*position{}
-	r.wanted = nil
+// release closes the temporary files. It accepts nil.
+func (p *position) release() {
+	if p != nil {
+		p.digest.close()
+		p.pending.discard()
+	}
+}
+
+// mark changes whenever a table may have changed. A node whose disk was put back has another incarnation.
+type mark struct {
+	owner    api.Incarnation // zero: unknown
+	frontier uint64          // 0: unknown
+}
+
+func (m mark) hasOwnerOf(other mark) bool { return !m.owner.IsZero() && m.owner == other.owner }
+
+// ownersOf returns marks without frontiers.
+func ownersOf(status *api.Status) map[api.TableID]mark {
+	incarnations := map[string]api.Incarnation{}
+	for _, m := range status.Members {
+		if m.Lease != nil {
+			incarnations[m.Node] = m.Lease.Incarnation
+		}
+	}
+	marks := map[api.TableID]mark{}
 	for _, t := range status.Tables {
-		listed[t.ID] = true
-		p, hint := r.tables[t.ID], hints[t.ID]
+		marks[t.ID] = mark{owner: incarnations[t.Owner]}
+	}
+	return marks
+}
+
+// survey is what a round knows of the tables before it reads any.
+type survey struct {
+	time     time.Time
+	thorough bool      // the round trusts no hint that a table is idle
+	enough   time.Time // a table that was read since then is not read again; zero: no such time
+
+	marks    map[api.TableID]mark
+	readable map[api.TableID]*position
+	blocked  map[api.TableID]string // the causes of the tables that are behind and cannot be read
+	dropped  []api.TableID
+}
+
+func (v *survey) hasMoved(p *position) bool {
+	m := v.marks[p.id]
+	return m.frontier == 0 || m.frontier != p.mark.frontier || !m.hasOwnerOf(p.mark)
+}
+
+func (v *survey) mustAsk(p *position) bool {
+	if !p.history && !v.enough.IsZero() && !p.asked.Before(v.enough) {
+		return false
+	}
+	return v.thorough || p.busy || p.problem != "" || v.hasMoved(p)
+}
+
+// causeOf returns why a table has not reached the round's time, or "".
+func (v *survey) causeOf(p *position) string {
+	switch {
+	case v.readable[p.id] == nil:
+		return v.blocked[p.id]
+	case p.problem != "":
+		return p.problem
+	case p.pending != nil:
+		return causeBacklog
+	case p.asked.Equal(v.time), !v.hasMoved(p):
+		return ""
+	case p.large:
+		return causeLargeScan
+	}
+	return causeSmallScan
+}
+
+func wentBack(table string) error {
+	return &uselessError{"table " + table + " has gone back to an earlier state, as it does when snapshots of disks are put back"}
+}
+
+// checkIdentity returns an error if a table's id contradicts what the run has seen. One history uses no id twice.
+func (r *run) checkIdentity(id api.TableID, name string, history bool) error {
+	p := r.tables[id]
+	switch {
+	case r.dropped[id], p != nil && p.name != name, p != nil && p.history && !history:
+		return wentBack(name)
+	}
+	return nil
+}
+
+// surveyTables compares the cluster's tables with those of the run.
+func (r *run) surveyTables(ctx context.Context, status *api.Status, v *survey) error {
+	hints := r.hints(ctx)
+	v.marks = ownersOf(status)
+	v.readable = map[api.TableID]*position{}
+	v.blocked = map[api.TableID]string{}
+	for _, t := range status.Tables {
+		if err := r.checkIdentity(t.ID, t.Name, t.History != ""); err != nil {
+			return err
+		}
+		if r.tables[t.ID] == nil {
+			r.tables[t.ID] = &position{id: t.ID, name: t.Name, lost: true, asOf: r.absentAt(t.Name)}
+		}
+		p := r.tables[t.ID]
+		p.lost = p.lost || (!p.history && t.History != "")
+		hint := hints[t.ID]
+		v.marks[t.ID] = mark{owner: v.marks[t.ID].owner, frontier: frontierOf(&hint)}
 		switch {
 		case hint.State == api.TableClosed, hint.Activity != nil && hint.Activity.Closed: // it has no rows for clients yet
-		case p == nil, p.lost, !p.history && t.History != "":
-			r.wanted = append(r.wanted, t.Name)
-			behind = append(behind, backup.Gap{Table: t.Name, Reason: "its rows were not copied yet"})
-		case !p.history:
 		case hint.State == api.TableNoQuorum:
-			behind = append(behind, backup.Gap{Table: t.Name, Reason: "it had no quorum"})
-		case thorough, p.busy, hint.Activity == nil, p.after != (api.Version{Table: t.ID, Index: uint64(hint.Activity.Revision)}).String():
-			moved[t.ID] = p
+			v.blocked[t.ID] = causeNoQuorum
+		case p.lost:
+			v.blocked[t.ID] = cmp.Or(p.problem, causeNotCopied)
+		default:
+			v.readable[t.ID] = p
 		}
 	}
 	for _, id := range slices.Sorted(maps.Keys(r.tables)) {
-		if !listed[id] {
-			w.add(line{Dropped: id})
+		if _, listed := v.marks[id]; !listed {
+			v.dropped = append(v.dropped, id)
+			r.tables[id].release()
 			delete(r.tables, id)
+			r.dropped[id] = true
 		}
 	}
-	behind = append(behind, r.addChanges(ctx, w, moved)...)
-	slices.SortFunc(behind, func(a, b backup.Gap) int { return strings.Compare(a.Table, b.Table) })
-	return behind
+	return nil
 }
 
-func (r *run) announceCopy(w *segmentWriter) {
-	if r.copied == nil {
-		return
+// absentAt returns the last time at which a table that is new to the run did not exist, or zero if the run knows none.
+func (r *run) absentAt(table string) time.Time {
+	if len(r.written.segments) == 0 && r.written.manifest.mayLack(table) {
+		return time.Time{}
 	}
-	w.add(line{Copy: r.copied})
-	for _, t := range r.copied.Tables {
-		r.tables[t.ID] = &position{name: t.Name, history: t.Revision != 0, after: api.Version{Table: t.ID, Index: uint64(t.Revision)}.String(), busy: true}
-		r.end.Highest = max(r.end.Highest, t.Revision)
+	return r.listed
+}
+
+// frontierOf returns 0 unless the owner has reported the frontier. Only then do the replicas have a lag.
+func frontierOf(hint *api.Table) uint64 {
+	if hint.Frontier == nil || !slices.ContainsFunc(hint.Replicas, func(r api.Replica) bool { return r.Lag != nil }) {
+		return 0
 	}
-	r.copied = nil
+	return *hint.Frontier
 }
 
 // hints returns the tables as their owners last reported them, up to hintAge ago. A request for each idle table would
@@ -94,106 +208,74 @@ func (r *run) hints(ctx context.Context) map[api.TableID]api.Table {
 	return hints
 }
 
-// addChanges reads the logs of tables, and returns those that it has not read to their ends.
-func (r *run) addChanges(ctx context.Context, w *segmentWriter, tables map[api.TableID]*position) (behind []backup.Gap) {
-	var readers errgroup.Group
-	readers.SetLimit(pageReaders)
-	out := &changeWriter{w: w, end: &r.end}
-	for id, p := range tables { // in a random order, so that a full segment starves no table
-		readers.Go(func() error {
-			if reason := r.readLog(ctx, out, id, p); reason != "" {
-				out.mu.Lock()
-				defer out.mu.Unlock()
-				behind = append(behind, backup.Gap{Table: p.name, Reason: reason})
-				if p.lost {
-					r.wanted = append(r.wanted, p.name)
-				}
-			}
-			return nil
-		})
+// addTables writes the dropped tables and the changes into a segment.
+func (r *run) addTables(ctx context.Context, w *segmentWriter, v *survey) error {
+	for _, id := range v.dropped {
+		w.add(line{Dropped: id})
 	}
-	_ = readers.Wait() // the functions return no errors
+	if err := r.addScans(w, false); err != nil {
+		return err
+	}
+	if err := r.addChanges(ctx, w, v); err != nil {
+		return err
+	}
+	return r.addScans(w, true)
+}
+
+func (r *run) addScans(w *segmentWriter, large bool) error {
+	for _, p := range r.tables {
+		if p.pending == nil || p.large != large || w.full() {
+			continue
+		}
+		if err := addScan(w, p); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// neededFormat returns the lowest format that can hold the next segment.
+func (r *run) neededFormat() int {
+	for _, p := range r.tables {
+		if p.pending != nil {
+			return scanFormat
+		}
+	}
+	return firstFormat
+}
+
+// settleTables records how far a round has brought the tables, and which need a copy. It returns those that are behind, the
+// oldest first.
+func (r *run) settleTables(ctx context.Context, v *survey) (behind []lag) {
+	r.wanted = nil
+	var caughtUp []string
+	var troubled []backup.Gap
+	for _, p := range r.tables {
+		cause := v.causeOf(p)
+		if cause == "" {
+			if p.logged != "" {
+				caughtUp = append(caughtUp, p.name)
+			}
+			p.logged = ""
+			p.asOf = later(p.asOf, v.time)
+			continue
+		}
+		behind = append(behind, lag{Table: p.name, Cause: cause, Since: p.asOf})
+		if p.lost && cause != causeNoQuorum {
+			r.wanted = append(r.wanted, p.name)
+		}
+		routine := slices.Contains([]string{causeNotCopied, causeBacklog, causeSmallScan, causeLargeScan}, cause)
+		if ctx.Err() == nil && cause != p.logged && (!routine || v.time.Sub(p.asOf) > smallLag) {
+			p.logged = cause
+			troubled = append(troubled, backup.Gap{Table: p.name, Reason: cause})
+		}
+	}
+	for _, text := range backup.DescribeGaps(sortGaps(troubled)) {
+		r.a.o.Log.WarnContext(ctx, "tables are behind", "run", r.name, "cause", text)
+	}
+	if len(caughtUp) > 0 {
+		r.a.o.Log.InfoContext(ctx, "tables have caught up", "run", r.name, "tables", len(caughtUp), "first", slices.Min(caughtUp))
+	}
+	slices.SortFunc(behind, func(a, b lag) int { return cmp.Or(a.Since.Compare(b.Since), strings.Compare(a.Table, b.Table)) })
 	return behind
-}
-
-// readLog copies a table's changes up to its present version. It returns the reason if it stops earlier.
-func (r *run) readLog(ctx context.Context, out *changeWriter, id api.TableID, p *position) (reason string) {
-	p.busy = false
-	for goal := uint64(math.MaxUint64); !out.full(); {
-		limited, cancel := context.WithTimeout(ctx, pageTimeout)
-		page, err := r.a.o.Client.Log(limited, p.name, client.LogOptions{After: p.after})
-		cancel()
-		if err != nil {
-			return r.explain(ctx, p, err)
-		}
-		goal = min(goal, page.Version.Index)
-		p.after = page.Next
-		if page.Next == "" {
-			p.after = page.Version.String()
-		}
-		through, whole := api.ParsePosition(p.after)
-		if !whole { // the page ends within its last revision
-			through.Index = page.Revisions[len(page.Revisions)-1].Version.Index - 1
-		}
-		if len(page.Revisions) > 0 {
-			out.add(id, page.Revisions, int64(through.Index))
-			p.busy = true
-		}
-		if through.Index >= goal {
-			return ""
-		}
-	}
-	return "the archiver had a backlog"
-}
-
-// explain returns the reason why a table's log cannot be read.
-func (r *run) explain(ctx context.Context, p *position, err error) string {
-	p.busy = true
-	if api.CodeOf(err) == "" {
-		return "its changes could not be read: no node answered"
-	}
-	if api.CodeOf(err) != api.CodeCompacted {
-		return "its changes could not be read: " + api.AsError(err).Message
-	}
-	p.lost = true
-	r.a.report(func(h *Health) { h.Gaps++ })
-	r.a.o.Log.WarnContext(ctx, "changes were compacted before they were stored, so the table is copied again", "table", p.name, "after", p.after,
-		"hint", "`tidal tables history "+p.name+" --keep 24h` keeps them for the archive")
-	return "its changes were compacted before they were stored"
-}
-
-// changeWriter lets several goroutines write pages of changes into a segment.
-type changeWriter struct {
-	mu  sync.Mutex
-	w   *segmentWriter
-	end *trailer
-}
-
-func (c *changeWriter) full() bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.w.full()
-}
-
-// add writes a page, after which the table's revisions are complete through one.
-func (c *changeWriter) add(table api.TableID, revisions []api.LogRevision, through int64) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.w.add(line{Table: table})
-	for _, r := range revisions {
-		number := int64(r.Version.Index)
-		c.w.add(line{Revision: &revision{Number: number, Time: r.Time, Client: r.Client}})
-		for _, change := range r.Changes {
-			row := api.Change{Key: change.Key, Value: change.Value, Delete: change.Deleted}
-			if !change.Deleted {
-				row.Head = &api.RowHead{Created: int64(change.Created.Index), Modified: number, Writes: change.Writes, Lease: change.Lease}
-			}
-			if change.Lease != 0 {
-				c.w.add(line{Lease: &api.LeaseTerm{ID: change.Lease, TTL: max(change.TTL, 1)}})
-			}
-			c.w.add(line{Row: &row})
-		}
-		c.end.Highest = max(c.end.Highest, number)
-	}
-	c.w.add(line{Through: through})
 }

@@ -6,7 +6,6 @@ import (
 	"io"
 	"net"
 	"strings"
-	"time"
 )
 
 // Errors of a Store. It also wraps fs.ErrExist and fs.ErrNotExist.
@@ -19,7 +18,7 @@ var (
 	ErrTooLarge = errors.New("the request is too large")
 	// ErrURL marks a location or an endpoint that is malformed.
 	ErrURL = errors.New("wrong URL")
-	// ErrSettings marks credentials or roots that cannot be used.
+	// ErrSettings marks credentials, roots or an endpoint that cannot be used, which may pass.
 	ErrSettings = errors.New("wrong settings")
 )
 
@@ -40,8 +39,7 @@ type Entry struct {
 	Name   string // without its folder
 	Size   int64
 	Folder bool
-	Cold   bool      // its storage class needs a thaw before a read; a thawed object keeps that class
-	Stored time.Time // of an object, by the store's clock; zero if the server gives none
+	Cold   bool // its storage class needs a thaw before a read; a thawed object keeps that class
 }
 
 // Options hold the settings for buckets.

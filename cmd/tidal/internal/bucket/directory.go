@@ -45,13 +45,7 @@ func create(file string, content io.Reader) error {
 	if _, err = io.Copy(draft, content); err == nil {
 		err = draft.Sync()
 	}
-	if err = errors.Join(err, draft.Close()); err != nil {
-		return draft.Finish(file, err)
-	}
-	// A link cannot replace a file. A rename can, and serves file systems without links.
-	if err = os.Link(draft.Name(), file); err == nil {
-		_ = os.Remove(draft.Name()) // one that stays is not listed, and goes with its folder
-	} else if err = draft.Finish(file, checkUnused(file)); err != nil {
+	if err = draft.FinishNew(file, err); err != nil {
 		return err
 	}
 	return syncFolder(filepath.Dir(file))
@@ -105,7 +99,7 @@ func (d directory) List(_ context.Context, folder string) (all []Entry, _ error)
 		case err != nil:
 			return nil, err
 		default:
-			all = append(all, Entry{Name: e.Name(), Size: info.Size(), Folder: info.IsDir(), Stored: info.ModTime()})
+			all = append(all, Entry{Name: e.Name(), Size: info.Size(), Folder: info.IsDir()})
 		}
 	}
 	return all, nil

@@ -81,7 +81,7 @@ func (s *s3) describe(name string, err error) error {
 	case answer.StatusCode != 0:
 		err = answerError(answer)
 	case errors.Is(err, errNotS3):
-		err = fmt.Errorf("200 OK, but %w", errNotS3)
+		err = settingsError("200 OK, but %w", errNotS3)
 	case errors.Is(err, fs.ErrNotExist): // a file of the credentials is missing, and not the object
 		err = settingsError("the credentials of the bucket: %s", err.Error())
 	}
@@ -98,15 +98,15 @@ func answerError(answer minio.ErrorResponse) error {
 	}
 	switch {
 	case !fromS3 && (status == http.StatusNotFound || status == http.StatusOK):
-		return fmt.Errorf("%w, but %w", err, errNotS3)
+		return settingsError("%w, but %w", err, errNotS3)
 	case answer.Code == minio.NoSuchKey:
 		return markedError{err, fs.ErrNotExist}
 	case answer.Code == "InvalidObjectState":
 		return markedError{fmt.Errorf("%w: %w", ErrCold, err), ErrRefused}
 	case answer.Code == "ExpiredToken":
-		return fmt.Errorf("the credentials have expired: %w", err)
+		return settingsError("the credentials have expired: %w", err)
 	case answer.Code == "RequestTimeTooSkewed":
-		return fmt.Errorf("the clocks of this machine and of the bucket differ: %w", err)
+		return settingsError("the clocks of this machine and of the bucket differ: %w", err)
 	case status == http.StatusRequestTimeout, status == http.StatusTooManyRequests:
 	case slices.Contains([]string{"RequestTimeout", "SlowDown", "OperationAborted", "ConditionalRequestConflict"}, answer.Code):
 	case status >= http.StatusMultipleChoices && status < http.StatusInternalServerError:
@@ -131,7 +131,7 @@ func (s *s3) List(ctx context.Context, folder string) (all []Entry, _ error) {
 		name, isFolder := strings.CutSuffix(strings.TrimPrefix(object.Key, prefix), "/")
 		if name != "" {
 			cold := object.StorageClass == "GLACIER" || object.StorageClass == "DEEP_ARCHIVE"
-			all = append(all, Entry{Name: name, Size: object.Size, Folder: isFolder, Cold: cold, Stored: object.LastModified})
+			all = append(all, Entry{Name: name, Size: object.Size, Folder: isFolder, Cold: cold})
 		}
 	}
 	return all, ctx.Err() // the list ends in silence with its context

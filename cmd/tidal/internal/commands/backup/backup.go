@@ -34,11 +34,12 @@ func Command(sh shell.App) *cli.Command {
 			},
 			{
 				Name: "verify", Usage: "check that a backup or an archive is complete and undamaged",
-				UsageText: "tidal backup verify FILE|- [INCREMENTAL…] [--identity FILE]\ntidal backup verify ARCHIVE --identity FILE",
+				UsageText: "tidal backup verify FILE|- [INCREMENTAL…] [--identity FILE]\ntidal backup verify ARCHIVE --identity FILE [--newest]",
 				Description: "Reads every row and compares the checksum. Several files must form a chain: a full backup, then its\n" +
 					"incremental backups, oldest first. No cluster is needed. A bad file ends with exit code 3, and a backup that\n" +
-					"lacks a table with 10. Of an archive it reads every object, and prints the periods that can be restored.",
-				Flags: append(readFlags(), shell.OutputFlag()), Action: a.backupVerify,
+					"lacks a table with 10. Of an archive it reads every object, and prints the periods that can be restored\n" +
+					"and the tables that were dropped.",
+				Flags: append(readFlags(), shell.OutputFlag(), newestFlag()), Action: a.backupVerify,
 			},
 			a.backupRestoreCommand(),
 		},
@@ -55,7 +56,7 @@ func (a *app) backupList(c *cli.Context) error {
 		return err
 	}
 	if found != nil {
-		return shell.WithHint(shell.Usagef("backup list: %s is an archive", paths[0]), "`tidal backup status "+paths[0]+"` lists its runs")
+		return shell.WithHint(shell.Usagef("backup list: %s is an archive", paths[0]), "`tidal backup status "+paths[0]+"` lists its runs, and `tidal backup restore --dry-run` its tables")
 	}
 	files, err := a.openBackups(c.Context, from, paths, false)
 	if err != nil {
@@ -107,6 +108,9 @@ func (a *app) backupVerify(c *cli.Context) error {
 	if found != nil {
 		return a.verifyArchive(c, from, found)
 	}
+	if c.Bool("newest") {
+		return shell.Usagef("backup verify: --newest needs an archive, and %s is none", paths[0])
+	}
 	files, err := a.openBackups(c.Context, from, paths, false)
 	if err != nil {
 		return err
@@ -130,10 +134,7 @@ func (a *app) writeVerified(files backup.Chain, format string) error {
 		return a.WriteJSON(map[string]backup.Chain{"backups": files})
 	}
 	for _, f := range files {
-		verdict := ": ok: "
-		if len(f.Missing) > 0 {
-			verdict = ": undamaged: "
-		}
+		verdict := ": " + verdictOn(&f.Contents) + ": "
 		if _, err := fmt.Fprintln(a.Stdout, shell.CleanLines(f.Name+verdict+describeBackup(&f.Contents))); err != nil {
 			return err
 		}

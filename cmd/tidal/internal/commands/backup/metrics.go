@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"strings"
 	"sync"
 	"time"
 
@@ -47,8 +48,20 @@ func archiveMetrics(health func() archive.Health) *prometheus.Registry {
 	counter := func(name, help string, value func() float64) {
 		r.MustRegister(prometheus.NewCounterFunc(prometheus.CounterOpts{Name: name, Help: help}, value))
 	}
-	gauge("tidal_archive_stored_timestamp_seconds", "Time up to which the archive has the writes of all history tables; 0 before the first segment.",
+	gauge("tidal_archive_stored_timestamp_seconds", "Time up to which the archive has the writes of all tables; 0 before the first segment.",
 		func() float64 { return unixSeconds(health().Stored) })
+	gauge("tidal_archive_healthy", "0 if a restore would fail or the archiver needs help, whatever the archive's age, and otherwise 1.", func() float64 {
+		if health().Fault != "" {
+			return 0
+		}
+		return 1
+	})
+	problem := prometheus.NewDesc("tidal_archive_problem_info", "The table that is furthest behind, the cause, and the archive's fault; each may be empty.",
+		[]string{"table", "cause", "fault"}, nil)
+	r.MustRegister(prometheus.CollectorFunc(func(out chan<- prometheus.Metric) {
+		h := health()
+		out <- prometheus.MustNewConstMetric(problem, prometheus.GaugeValue, 1, h.Table, strings.ToValidUTF8(h.Cause, "?"), strings.ToValidUTF8(h.Fault, "?"))
+	}))
 	gauge("tidal_archive_base_timestamp_seconds", "Time at which the last stored base began; 0 before the first.",
 		func() float64 { return unixSeconds(health().Base) })
 	gauge("tidal_archive_tables_behind", "Tables that are behind in the last stored segment.", func() float64 { return float64(health().TablesBehind) })

@@ -10,6 +10,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"tidal/cmd/tidal/internal/moment"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
 	"tidal/node/backup"
@@ -20,8 +21,8 @@ func (a *app) backupRestoreCommand() *cli.Command {
 	return &cli.Command{
 		Name:  "restore",
 		Usage: "restore tables from a backup or an archive into a running cluster",
-		UsageText: "tidal backup restore FILE|- [INCREMENTAL…] [--table NAME] [--exclude NAME] [--as NAME] [--replicas N] [--no-grants]\n" +
-			"tidal backup restore ARCHIVE --identity FILE [--to MOMENT] [--table NAME] [--as NAME]",
+		UsageText: "tidal backup restore FILE|- [INCREMENTAL…] [--table NAME] [--exclude NAME] [--as NAME] [--replicas N] [--no-grants] [--dry-run]\n" +
+			"tidal backup restore ARCHIVE --identity FILE [--to MOMENT] [--table NAME] [--as NAME] [--dry-run]",
 		Description: "All files and all target tables are checked before the first write. A table that holds other data is refused\n" +
 			"with exit code 7. After an interruption, the same command continues. Keep clients away from a table until it\n" +
 			"is restored: their rows are never overwritten, and may stop the restore. Rows get new versions. If the backup\n" +
@@ -29,13 +30,14 @@ func (a *app) backupRestoreCommand() *cli.Command {
 			"A history table is closed to clients until it is complete. Its rows keep their revisions, and it opens at one that\n" +
 			"it never had. Unless --table or --as is given, clients without grants get those of the backup.\n\n" +
 			"An archive is s3://BUCKET/PREFIX or a directory. It is restored up to its end, or up to --to. A version or a revision\n" +
-			"needs --table. A table without history, the default kind, comes back as of the last full backup before that moment.\n\n" + shell.MomentsText,
+			"needs --table. A table without history comes back as of its last scan before that moment: see the column AS OF.\n\n" + shell.MomentsText,
 		Flags: append(slices.Concat(shell.ConnectFlags(), readFlags()), shell.OutputFlag(),
-			&cli.StringFlag{Name: "to", Usage: "restore an archive's history tables as they were at this `MOMENT`", DefaultText: "the archive's end"},
+			&cli.StringFlag{Name: "to", Usage: "restore an archive's tables as they were at this `MOMENT`", DefaultText: "the archive's end"},
 			&cli.StringSliceFlag{Name: "table", Usage: "restore only the table `NAME` (may be repeated)"},
 			&cli.StringSliceFlag{Name: "exclude", Usage: "leave the table `NAME` out (may be repeated)"},
 			&cli.StringFlag{Name: "as", Usage: "restore a single table under another `NAME`"},
 			&cli.IntFlag{Name: "replicas", Usage: "create the tables with `N` replicas", DefaultText: "as in the backup"},
+			&cli.BoolFlag{Name: "dry-run", Usage: "read and check everything, list the tables, and write nothing"},
 			&cli.BoolFlag{Name: "no-grants", Usage: "leave the grants of the backup out"}),
 		Action: a.backupRestore,
 	}
@@ -50,7 +52,7 @@ func (a *app) backupRestore(c *cli.Context) error {
 	if err = cmp.Or(err, checkRestoreFlags(c)); err != nil {
 		return err
 	}
-	moment, err := readTarget(c, selected)
+	wanted, err := readTarget(c, selected)
 	if err != nil {
 		return err
 	}
@@ -69,7 +71,7 @@ func (a *app) backupRestore(c *cli.Context) error {
 	switch {
 	case err != nil:
 	case found != nil:
-		saved, err = a.readArchive(c, from, found, moment)
+		saved, err = a.readArchive(c, from, found, wanted)
 	case c.IsSet("to"):
 		err = shell.Usagef("backup restore: --to needs an archive, and %s is none", paths[0])
 	default:
@@ -87,6 +89,7 @@ type savedCluster struct {
 	backup.Header // only its certificates and marks
 
 	sources []backup.Source
+	asOf    []time.Time      // up to which each source has the writes
 	rows    map[string]int64 // of the sources for which that is known
 	access  []api.Access
 	out     restoreOut // the gaps
@@ -111,6 +114,9 @@ func (a *app) readFiles(c *cli.Context, from *storage, paths []string, selected 
 		Header: last.Header, access: last.Access, rows: map[string]int64{}, close: files.Close,
 		sources: slices.DeleteFunc(sources, func(s backup.Source) bool { return !selected.has(s.Name) }),
 		out:     restoreOut{Missing: selected.gaps(last.Missing), Stale: selected.gaps(last.Stale), LeftOut: selected.gaps(files.LeftOut())},
+	}
+	for _, s := range saved.sources {
+		saved.asOf = append(saved.asOf, s.Time)
 	}
 	for _, t := range last.Tables {
 		if !t.Incremental {
@@ -149,6 +155,9 @@ func (a *app) restore(c *cli.Context, saved *savedCluster, registry registryRest
 	if all.Defaults.NoAccess {
 		a.Notef("as in the backup, a client without grants will reach no table")
 	}
+	if c.Bool("dry-run") {
+		return a.rehearse(c, saved, all, registry)
+	}
 	restored, granted, err := backup.RestoreAfter(c.Context, registry.cl, all, progress.Show, registry.restore)
 	took := progress.End()
 	if err != nil {
@@ -157,19 +166,40 @@ func (a *app) restore(c *cli.Context, saved *savedCluster, registry registryRest
 	a.Notef("restored %s in %s", shell.Quantity(len(restored), "table"), took)
 	a.noteGrants(&granted)
 	registry.report(c.Context, a)
-	saved.out.Tables, saved.out.Grants = restored, granted
+	saved.setTables(restored)
+	saved.out.Grants = granted
 	return cmp.Or(a.writeRestored(&saved.out, shell.Format(c)), saved.result)
 }
 
 // restoreOut is the JSON output of restore.
 type restoreOut struct {
-	Tables  []backup.Restored     `json:"tables"`
+	Tables  []restoredTable       `json:"tables"`
 	Missing []backup.Gap          `json:"missing,omitempty"`
 	Stale   []backup.Gap          `json:"stale,omitempty"`
 	LeftOut []backup.Gap          `json:"left_out,omitempty"`
 	Grants  backup.RestoredAccess `json:"grants,omitzero"`
 	Time    time.Time             `json:"time,omitzero"` // to which an archive was restored
+	DryRun  bool                  `json:"dry_run,omitempty"`
 }
+
+type restoredTable struct {
+	backup.Restored
+
+	Rows int64     `json:"rows"`
+	AsOf time.Time `json:"as_of"`       // up to which it has the writes
+	Age  int64     `json:"age_seconds"` // from then to the present
+}
+
+// setTables records a result for each source.
+func (s *savedCluster) setTables(results []backup.Restored) {
+	s.out.Tables = []restoredTable{}
+	for i, r := range results {
+		age := time.Since(s.asOf[i]) / time.Second
+		s.out.Tables = append(s.out.Tables, restoredTable{Restored: r, Rows: r.Written + r.Present, AsOf: s.asOf[i], Age: int64(age)})
+	}
+}
+
+func (t *restoredTable) ageText() string { return (time.Duration(t.Age) * time.Second).String() }
 
 func (a *app) noteGrants(g *backup.RestoredAccess) {
 	if len(g.Restored) > 0 {
@@ -187,14 +217,12 @@ func (a *app) writeRestored(out *restoreOut, format string) error {
 	if format == shell.FormatJSON {
 		return a.WriteJSON(out)
 	}
-	headings := []string{"TABLE", "ROWS WRITTEN", "ALREADY PRESENT"}
-	if slices.ContainsFunc(out.Tables, func(r backup.Restored) bool { return r.Revision != 0 }) {
-		headings = append(headings, "REVISION")
-	}
+	headings := []string{"TABLE", "ROWS WRITTEN", "ALREADY PRESENT", "REVISION", "AS OF", "AGE"}
 	var rows [][]string
 	for _, r := range out.Tables {
-		row := []string{r.Table, shell.Number(uint64(r.Written)), shell.Number(uint64(r.Present)), revisionText(r.Revision)}
-		rows = append(rows, row[:len(headings)])
+		rows = append(rows, []string{
+			r.Table, shell.Number(uint64(r.Written)), shell.Number(uint64(r.Present)), revisionText(r.Revision), moment.Text(r.AsOf), r.ageText(),
+		})
 	}
 	return a.WriteTable(headings, rows)
 }

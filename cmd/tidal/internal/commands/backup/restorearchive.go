@@ -41,7 +41,7 @@ func (a *app) readOptions(from *storage, progress *shell.ProgressLine) archive.R
 func (a *app) readArchive(c *cli.Context, from *storage, found *archive.Archive, target archive.Target) (*savedCluster, error) {
 	progress := a.NewProgressLine()
 	s, err := found.Prepare(c.Context, target, a.readOptions(from, progress))
-	progress.End()
+	took := progress.End()
 	if err != nil {
 		return nil, prepareError(c, found, &target, fmt.Errorf("nothing was written: %w", err))
 	}
@@ -50,29 +50,44 @@ func (a *app) readArchive(c *cli.Context, from *storage, found *archive.Archive,
 		return nil, err
 	}
 	saved := &savedCluster{
-		Header: backup.Header{Certificates: s.Certificates, Marks: s.Marks}, sources: s.Sources, rows: s.Rows, access: s.Access, close: s.Close,
-		out: restoreOut{Time: s.Time, Missing: s.Missing, Stale: s.Stale},
+		Header: backup.Header{Certificates: s.Certificates, Marks: s.Marks}, access: s.Access, close: s.Close,
+		rows: map[string]int64{}, out: restoreOut{Time: s.Time, Missing: s.Missing, Stale: s.Stale()},
+	}
+	for _, t := range s.Tables {
+		saved.sources = append(saved.sources, t.Source)
+		saved.asOf = append(saved.asOf, t.AsOf)
+		saved.rows[t.Name] = t.Count
 	}
 	if !s.Time.IsZero() {
-		a.Notef("the cluster at %s, from run %s", moment.Text(s.Time), s.Run)
+		a.Notef("the cluster at %s, from run %s; read and checked in %s", moment.Text(s.Time), s.Run, took)
+	}
+	if !s.Time.IsZero() && !s.Beyond {
 		saved.again = ", with --to " + moment.Text(s.Time) + ","
 	}
 	if target.Time.IsZero() && target.Version.Index == 0 && !s.Closed {
 		a.Notef("warning: that run is not closed: its archiver still runs, was killed, or its last segments are missing")
 	}
-	a.noteGaps("without history", s.Plain)
-	if gaps := backup.DescribeGaps(slices.Concat(s.Missing, s.Stale)); len(gaps) > 0 {
+	a.noteDropped(s.Dropped)
+	if s.Doubt != "" {
+		a.Notef("warning: %s", s.Doubt)
+		saved.result = shell.WithHint(shell.WithCode(shell.ExitDegraded, errors.New("a wrong clock may have chosen the run: "+s.Doubt)),
+			"check this machine's clock, and the restored rows; `tidal backup status` lists the runs")
+	}
+	if gaps := backup.DescribeGaps(slices.Concat(s.Missing, saved.out.Stale)); len(gaps) > 0 {
 		saved.result = shell.WithHint(shell.WithCode(shell.ExitDegraded, errors.New("the archive does not have every table at that moment\n"+strings.Join(gaps, "\n"))),
-			"all that it has is restored; --to with one of those times gives an exact state")
+			"a restore gives all that it has; --to with one of those times gives an exact state")
 	}
 	return saved, nil
 }
 
 // checkTables refuses a snapshot that lacks one of some tables, or has none at all.
 func checkTables(s *archive.Snapshot, names []string) error {
-	const hint = "if a table was dropped, name an earlier moment with --to; if it was just created, a later one"
+	hint := "if a table was dropped, `tidal backup verify` shows its last moment for --to; if it was just created, name a later moment"
+	if len(s.Dropped) > 0 {
+		hint = "table " + s.Dropped[0].Table + " was dropped: restore it with --to " + moment.Text(s.Dropped[0].Last)
+	}
 	for _, name := range names {
-		if slices.ContainsFunc(s.Sources, func(source backup.Source) bool { return source.Name == name }) {
+		if _, found := s.Find(name); found {
 			continue
 		}
 		text := fmt.Sprintf("the archive has no table %s at %s", name, moment.Text(s.Time))
@@ -81,7 +96,7 @@ func checkTables(s *archive.Snapshot, names []string) error {
 		}
 		return shell.WithHint(errors.New(text), hint)
 	}
-	if len(s.Sources) == 0 {
+	if len(s.Tables) == 0 {
 		return shell.WithHint(errors.New("the archive has no table to restore at "+moment.Text(s.Time)), hint)
 	}
 	return nil
@@ -100,7 +115,7 @@ func prepareError(c *cli.Context, found *archive.Archive, target *archive.Target
 		return shell.WithHint(shell.WithCode(shell.ExitConfig, err),
 			"no history table "+c.StringSlice("table")[0]+" in it has had that version; check the name and the version with `tidal rows log`, or give a time")
 	}
-	status, failed := found.Status(c.Context)
+	status, failed := found.Status()
 	if failed != nil || len(status.Periods) == 0 {
 		return shell.WithHint(shell.WithCode(shell.ExitConfig, err), "it has no complete run: `tidal backup status` shows more")
 	}

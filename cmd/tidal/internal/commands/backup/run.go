@@ -20,9 +20,9 @@ func (a *app) backupRunCommand() *cli.Command {
 		Name:      "run",
 		Usage:     "copy a cluster into an archive, continuously",
 		UsageText: "tidal backup run ARCHIVE --recipient KEY [--keep DURATION] [--dir DIR]",
-		Description: "ARCHIVE is s3://BUCKET/PREFIX or a directory. The command stores a full backup each day, and the changes of the history\n" +
-			"tables every 10 s, so that `tidal backup restore --to` can take those back to any moment. A table without history,\n" +
-			"the default kind, comes back as of the last full backup. The command needs the role reader.\n" +
+		Description: "ARCHIVE is s3://BUCKET/PREFIX or a directory. The command stores a full backup each day, and the changes every 10 s.\n" +
+			"`tidal backup restore --to` takes a history table back to any moment. A table without history is scanned for its\n" +
+			"changes: up to 10 MiB it is at most a minute behind, and a larger one is paced by --rate. The command needs the role reader.\n" +
 			"It runs until it is stopped, or until another cluster answers at the endpoints: then the exit code is 7.\n\n" +
 			"With --dir it uses the certificate in DIR instead of a context, and renews one that `tidal certs enrol` has put there.",
 		Flags: append(slices.Concat(shell.ConnectFlags(), bucketFlags()), recipientFlag(), shell.FolderFlag(),
@@ -59,6 +59,7 @@ func (a *app) backupRun(c *cli.Context) error {
 		return err
 	}
 	defer o.Client.Close()
+	o.Now = time.Now
 	o.Log = o.Log.With("archive", args[0])
 	archiver := archive.New(o)
 	if c.IsSet("metrics-listen") {

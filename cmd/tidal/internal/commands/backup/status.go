@@ -20,13 +20,18 @@ func (a *app) backupStatusCommand() *cli.Command {
 	return &cli.Command{
 		Name:      "status",
 		Usage:     "show how far an archive reaches",
-		UsageText: "tidal backup status ARCHIVE [--max-age DURATION]",
+		UsageText: "tidal backup status ARCHIVE [--max-age DURATION] [--newest]",
 		Description: "Lists the runs of an archive and the periods that can be restored. It needs neither the cluster nor the private key.\n" +
-			"The exit code is 10 if an object is missing, or if the last stored segment is older than --max-age.",
-		Flags: append(bucketFlags(), shell.OutputFlag(),
-			&cli.StringFlag{Name: "max-age", Usage: "fail if the archive lacks writes of history tables that are older than `DURATION`, as 5m"}),
+			"The exit code is 10 if a restore of the archive's end would miss an object or a table, if the archiver has reported\n" +
+			"a fault, or if the restore would lack writes that are older than --max-age. Damage to an earlier run is a warning.",
+		Flags: append(bucketFlags(), shell.OutputFlag(), newestFlag(),
+			&cli.StringFlag{Name: "max-age", Usage: "fail if the archive lacks writes that are older than `DURATION`, as 5m"}),
 		Action: a.backupStatus,
 	}
+}
+
+func newestFlag() cli.Flag {
+	return &cli.BoolFlag{Name: "newest", Usage: "leave out the runs of an archive that a later run has replaced"}
 }
 
 func (a *app) backupStatus(c *cli.Context) error {
@@ -46,39 +51,63 @@ func (a *app) backupStatus(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	status, err := found.Status(c.Context)
+	status, err := found.Status()
 	if err != nil {
 		return backupError(err)
 	}
 	if err = a.writeStatus(&status, shell.Format(c)); err != nil {
 		return err
 	}
-	return shell.WithCode(shell.ExitDegraded, cmp.Or(ageError(&status, maxAge), damageError(&status)))
-}
-
-// ageError checks the archive's health. maxAge may be 0.
-func ageError(s *archive.Status, maxAge time.Duration) error {
-	const hint = "the log of `tidal backup run` has the cause, if that runs"
-	switch age := time.Since(s.Stored); {
-	case s.Stored.IsZero():
-		return shell.WithHint(errors.New("the archive has no segment with all tables"), hint)
-	case maxAge > 0 && age > maxAge:
-		return shell.WithHint(fmt.Errorf("the archive lacks the writes of the last %s, which is more than %s", age.Round(time.Second), maxAge), hint)
-	}
-	return nil
-}
-
-func damageError(s *archive.Status) error {
-	var all []string
-	for _, r := range s.Runs {
-		if r.Damage != "" {
-			all = append(all, r.Damage)
+	for _, r := range status.Runs {
+		if problem := cmp.Or(r.Damage, r.Unreadable); problem != "" && !strings.Contains(status.Fault, problem) {
+			a.Notef("warning: moments of an earlier run cannot be restored: %s", problem)
 		}
 	}
+	return healthError(&status.Verdict, maxAge)
+}
+
+// healthError returns nil for a healthy archive. maxAge may be 0.
+func healthError(v *archive.Verdict, maxAge time.Duration) error {
+	var err error
+	hint := "see docs/reference/data.md#health; an archiver that runs recovers by itself once the cause has ended"
+	switch age := time.Since(v.Stored); {
+	case v.Fault != "":
+		err = errors.New("the archive is not healthy: " + v.Fault)
+	case maxAge > 0 && age > maxAge:
+		cause := cmp.Or(v.Explanation(), "no later segment has arrived")
+		err = fmt.Errorf("the archive lacks the writes of the last %s, which is more than %s: %s", age.Round(time.Second), maxAge, cause)
+		if v.Cause == "" {
+			hint = "check that `tidal backup run` runs, and read its log; while nothing is written, it stores one segment a minute"
+		}
+	default:
+		return nil
+	}
+	return shell.WithHint(shell.WithCode(shell.ExitDegraded, err), hint)
+}
+
+// runsError names the runs that verify has not found whole.
+func runsError(s *archive.Status) error {
+	var all []string
+	title := "the archive cannot be read completely"
+	hint := "--identity may be repeated for the keys of earlier runs, and --newest leaves those runs out"
+	for _, r := range s.Runs {
+		if r.Damage != "" {
+			title = "the archive is damaged"
+			hint = "restart `tidal backup run` if that is the newest run: it begins another; --newest leaves earlier runs out"
+		}
+		all = append(all, r.Damage, r.Unreadable)
+	}
+	all = slices.DeleteFunc(all, func(problem string) bool { return problem == "" })
 	if len(all) == 0 {
 		return nil
 	}
-	return shell.WithHint(errors.New("the archive is damaged\n"+strings.Join(all, "\n")), "restart `tidal backup run` if that is the newest run: it begins another")
+	return shell.WithHint(shell.WithCode(shell.ExitConfig, errors.New(title+"\n"+strings.Join(all, "\n"))), hint)
+}
+
+func (a *app) noteDropped(tables []archive.Dropped) {
+	for _, t := range tables {
+		a.Notef("table %s was dropped; its last moment is %s", t.Table, moment.Text(t.Last))
+	}
 }
 
 func (a *app) verifyArchive(c *cli.Context, from *storage, found *archive.Archive) error {
@@ -91,10 +120,7 @@ func (a *app) verifyArchive(c *cli.Context, from *storage, found *archive.Archiv
 	if err = a.writeStatus(&status, shell.Format(c)); err != nil {
 		return err
 	}
-	if err = damageError(&status); err != nil {
-		return shell.WithCode(shell.ExitConfig, err)
-	}
-	return shell.WithCode(shell.ExitDegraded, ageError(&status, 0))
+	return cmp.Or(runsError(&status), healthError(&status.Verdict, 0))
 }
 
 func (a *app) writeStatus(s *archive.Status, format string) error {
@@ -102,14 +128,15 @@ func (a *app) writeStatus(s *archive.Status, format string) error {
 		return a.WriteJSON(s)
 	}
 	if !s.Stored.IsZero() {
-		a.Notef("cluster %s is stored up to %s, %s ago", s.Cluster, moment.Text(s.Stored), time.Since(s.Stored).Round(time.Second))
+		a.Notef("cluster %s is stored up to %s, %s ago", s.Cluster, moment.Text(s.Stored), max(time.Since(s.Stored), 0).Round(time.Second))
+	}
+	if s.Cause != "" {
+		a.Notef("%s", s.Explanation())
 	}
 	for _, period := range describePeriods(s.Periods) {
 		a.Notef("can be restored: %s", period)
 	}
-	if len(s.Plain) > 0 {
-		a.Notef("without history at the last base, and so only in the bases: %s", shell.FirstFew(s.Plain))
-	}
+	a.noteDropped(s.Dropped)
 	var rows [][]string
 	for _, r := range s.Runs {
 		for _, loss := range r.Losses {
@@ -124,6 +151,10 @@ func runState(r *archive.RunStatus) string {
 	switch {
 	case r.Damage != "":
 		return "damaged"
+	case r.Unreadable != "":
+		return "unreadable"
+	case r.Future:
+		return "future"
 	case r.Segments == 0:
 		return "no-base-yet"
 	case r.Partial:

@@ -10,6 +10,7 @@ import (
 	"path"
 	"path/filepath"
 	"strings"
+	"time"
 
 	"github.com/urfave/cli/v2"
 
@@ -51,6 +52,7 @@ func recipients(c *cli.Context) (archive.Recipients, error) {
 type storage struct {
 	buckets    bucket.Options
 	identities archive.Identities
+	newest     bool // see archive.OpenOptions
 }
 
 func (a *app) storage(c *cli.Context) (*storage, error) {
@@ -58,7 +60,7 @@ func (a *app) storage(c *cli.Context) (*storage, error) {
 	if err != nil && !errors.Is(err, context.Canceled) {
 		err = shell.WithHint(shell.WithCode(shell.ExitConfig, fmt.Errorf("--identity: %w", err)), "name the file that `tidal backup keygen` has written")
 	}
-	return &storage{bucket.Options{Env: a.Env, Endpoint: c.String("s3-endpoint"), Instance: c.Bool("instance-credentials")}, identities}, err
+	return &storage{bucket.Options{Env: a.Env, Endpoint: c.String("s3-endpoint"), Instance: c.Bool("instance-credentials")}, identities, c.Bool("newest")}, err
 }
 
 // openObject returns the store of the folder that has a file or an object, and its name there.
@@ -95,7 +97,7 @@ func (s *storage) listArchive(ctx context.Context, location string) (*archive.Ar
 	if err != nil {
 		return nil, backupError(err)
 	}
-	found, err := archive.Open(ctx, store)
+	found, err := archive.Open(ctx, store, archive.OpenOptions{Now: time.Now(), Newest: s.newest})
 	switch {
 	case errors.Is(err, archive.ErrNoArchive) && bucket.IsDeleted(ctx, store):
 		return nil, shell.WithHint(shell.WithCode(shell.ExitConfig, fmt.Errorf("%s: %w", location, errDeleted)), "remove the markers before the old versions expire; docs/reference/buckets.md has the commands")

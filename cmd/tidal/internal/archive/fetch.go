@@ -1,0 +1,68 @@
+package archive
+
+import (
+	"bytes"
+	"context"
+	"slices"
+)
+
+const (
+	// A reader has at most fetchers requests under way, for at most aheadBytes or one larger object.
+	fetchers   = 32
+	aheadBytes = 2 * partBytes
+)
+
+// fetcher reads objects of a run in a given order, ahead of their use. It is used by one goroutine, and must be stopped.
+type fetcher struct {
+	run     *storedRun
+	waiting []string
+	ahead   []*fetch
+	bytes   int64 // of the objects ahead
+}
+
+type fetch struct {
+	size    int64
+	cancel  context.CancelFunc
+	done    chan struct{}
+	content bytes.Buffer
+	err     error
+}
+
+// next returns the content of the next object.
+func (f *fetcher) next(ctx context.Context) ([]byte, error) {
+	for len(f.waiting) > 0 && len(f.ahead) < fetchers {
+		name := f.waiting[0]
+		if len(f.ahead) > 0 && f.bytes+f.run.sizes[name] > aheadBytes {
+			break
+		}
+		f.start(ctx, name)
+		f.waiting = f.waiting[1:]
+	}
+	first := f.ahead[0]
+	f.ahead = slices.Delete(f.ahead, 0, 1)
+	<-first.done
+	f.bytes -= first.size
+	return first.content.Bytes(), first.err
+}
+
+func (f *fetcher) start(ctx context.Context, name string) {
+	ctx, cancel := context.WithCancel(ctx)
+	object := &fetch{size: f.run.sizes[name], cancel: cancel, done: make(chan struct{})}
+	f.ahead = append(f.ahead, object)
+	f.bytes += object.size
+	go func() { // next or stop waits for it
+		defer close(object.done)
+		defer cancel()
+		object.content.Grow(int(min(max(object.size, 0), maxObject)) + bytes.MinRead)
+		object.err = f.run.get(ctx, name, &object.content)
+	}()
+}
+
+func (f *fetcher) stop() {
+	for _, object := range f.ahead {
+		object.cancel()
+	}
+	for _, object := range f.ahead {
+		<-object.done
+	}
+}

@@ -1,0 +1,205 @@
+package archive
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"math"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"tidal/node/api"
+	"tidal/node/client"
+)
+
+const (
+	// pageReaders is the number of tables that are read at a time.
+	pageReaders = 8
+	// pageTimeout bounds the time for which one request holds up a segment.
+	pageTimeout = 3 * time.Second
+)
+
+var errUnproven = errors.New("its owner changed and its history was compacted, so it is copied again")
+
+// anchor identifies the last revision that a run has of a history table. If the table went back and was written again, the
+// revision of that number is another one.
+type anchor struct {
+	version   api.Version
+	known     bool // the log was asked for it
+	compacted bool
+	stamp     int64
+	firstKey  string
+}
+
+func anchorOf(r *api.LogRevision) anchor {
+	return anchor{version: r.Version, known: true, stamp: r.Time.UnixMilli(), firstKey: r.Changes[0].Key}
+}
+
+func (a *Archiver) readPage(ctx context.Context, table string, o client.LogOptions) (api.LogPage, error) {
+	ctx, cancel := context.WithTimeout(ctx, pageTimeout)
+	defer cancel()
+	return a.o.Client.Log(ctx, table, o)
+}
+
+// readAnchor returns the revision that a table has under the number of an anchor. After an error it returns that anchor.
+func (a *Archiver) readAnchor(ctx context.Context, table string, old anchor) (anchor, error) {
+	found := anchor{version: old.version, known: true}
+	if old.version.Index <= 1 { // no write has made that revision
+		return found, nil
+	}
+	before := api.Version{Table: old.version.Table, Index: old.version.Index - 1}
+	page, err := a.readPage(ctx, table, client.LogOptions{After: before.String(), Key: old.firstKey, KeysOnly: true})
+	switch {
+	case api.CodeOf(err) == api.CodeCompacted:
+		found.compacted = true
+	case err != nil:
+		return old, err
+	case len(page.Revisions) > 0 && page.Revisions[0].Version == old.version:
+		found = anchorOf(&page.Revisions[0])
+	}
+	return found, nil
+}
+
+// checkAnchor returns an error unless a table still has the history that the run has stored.
+func (r *run) checkAnchor(ctx context.Context, p *position, m mark) error {
+	found, err := r.a.readAnchor(ctx, p.name, p.anchor)
+	switch {
+	case err != nil, found == p.anchor:
+		return err
+	case p.anchor.known && !found.compacted:
+		return wentBack(p.name)
+	case !m.hasOwnerOf(p.mark):
+		return errUnproven
+	}
+	p.anchor = found
+	return nil
+}
+
+// addChanges reads the logs of the history tables that may have moved. Each gets a problem unless it is read to its end.
+func (r *run) addChanges(ctx context.Context, w *segmentWriter, v *survey) error {
+	var readers errgroup.Group
+	readers.SetLimit(pageReaders)
+	out := &changeWriter{w: w, end: &r.end, clock: r.clock}
+	for _, p := range v.readable { // in a random order, so that a full segment starves no table
+		if p.history && v.mustAsk(p) {
+			readers.Go(func() error { return r.explain(ctx, p, r.readLog(ctx, out, p, v)) })
+		}
+	}
+	err := readers.Wait()
+	r.clockFault = cmp.Or(r.clockFault, out.clockFault)
+	return err
+}
+
+// readLog copies a table's changes up to its present version, or until the segment is full.
+func (r *run) readLog(ctx context.Context, out *changeWriter, p *position, v *survey) error {
+	p.busy = false
+	p.problem = ""
+	for goal := uint64(math.MaxUint64); !out.full(); {
+		page, err := r.a.readPage(ctx, p.name, client.LogOptions{After: p.after})
+		if err != nil {
+			return err
+		}
+		// The check follows the read, because the table could go back between the two.
+		if err = r.checkAnchor(ctx, p, v.marks[p.id]); err != nil {
+			return err
+		}
+		goal = min(goal, page.Version.Index)
+		p.after = cmp.Or(page.Next, page.Version.String())
+		through, whole := api.ParsePosition(p.after)
+		if len(page.Revisions) > 0 {
+			last := &page.Revisions[len(page.Revisions)-1]
+			if !whole { // the page ends within its last revision
+				through.Index = last.Version.Index - 1
+			}
+			if last.Version != p.anchor.version {
+				p.anchor = anchorOf(last)
+			}
+			out.add(p, page.Revisions, int64(through.Index))
+			p.busy = true
+		}
+		if through.Index >= goal {
+			p.mark = v.marks[p.id]
+			p.asked = v.time
+			return nil
+		}
+	}
+	p.problem = causeBacklog
+	return nil
+}
+
+// explain records why a table's log cannot be read. It returns the error only if the run cannot go on.
+func (r *run) explain(ctx context.Context, p *position, err error) error {
+	switch code := api.CodeOf(err); {
+	case err == nil, isUseless(err):
+		return err
+	case code == api.CodeFutureRevision:
+		return wentBack(p.name)
+	case errors.Is(err, errUnproven):
+		p.lost = true
+		p.problem = err.Error()
+	case code == api.CodeCompacted:
+		p.lost = true
+		p.problem = "its changes were compacted before they were stored"
+		r.a.report(func(h *Health) { h.Gaps++ })
+		r.a.o.Log.WarnContext(ctx, "changes were compacted before they were stored, so the table is copied again", "table", p.name, "after", p.after,
+			"hint", "`tidal tables history "+p.name+" --keep 24h` keeps them for the archive")
+	case code == "":
+		p.problem = causeUnread + "no node answered"
+	default:
+		p.problem = causeUnread + api.AsError(err).Message
+	}
+	return nil
+}
+
+// changeWriter lets several goroutines write pages of changes into a segment.
+type changeWriter struct {
+	mu  sync.Mutex
+	w   *segmentWriter
+	end *trailer
+
+	clock      clock
+	clockFault string
+}
+
+func (c *changeWriter) full() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.w.full()
+}
+
+// add writes a page, after which the table's revisions are complete through one.
+func (c *changeWriter) add(p *position, revisions []api.LogRevision, through int64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.w.add(line{Table: p.id})
+	for _, r := range revisions {
+		number := int64(r.Version.Index)
+		c.w.add(line{Revision: c.date(p, &r)})
+		for _, change := range r.Changes {
+			row := api.Change{Key: change.Key, Value: change.Value, Delete: change.Deleted}
+			if !change.Deleted {
+				row.Head = &api.RowHead{Created: int64(change.Created.Index), Modified: number, Writes: change.Writes, Lease: change.Lease}
+			}
+			if change.Lease != 0 {
+				c.w.add(line{Lease: &api.LeaseTerm{ID: change.Lease, TTL: max(change.TTL, 1)}})
+			}
+			c.w.add(line{Row: &row})
+		}
+		c.end.Highest = max(c.end.Highest, number)
+	}
+	c.w.add(line{Through: through})
+}
+
+// date returns the line of a revision. A stamp that cannot be true gives way to the time at which the revision was read.
+func (c *changeWriter) date(p *position, r *api.LogRevision) *revision {
+	dated := &revision{Number: int64(r.Version.Index), Time: r.Time, Client: r.Client}
+	now := c.clock.now()
+	if isFuture(r.Time, now) || isFuture(p.asOf, r.Time) {
+		dated.Time = now
+		dated.Inexact = true
+		c.clockFault = "the node that owns table " + p.name + " has dated a write by a wrong clock"
+	}
+	return dated
+}

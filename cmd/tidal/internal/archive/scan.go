@@ -1,0 +1,237 @@
+package archive
+
+import (
+	"context"
+	"errors"
+	"io"
+	"math"
+	"slices"
+	"time"
+
+	"tidal/node/api"
+	"tidal/node/backup"
+)
+
+// The budget for scans, which find the changes of tables without history.
+const (
+	// smallBytes is the size up to which a table is small. It has a margin above the 10 MiB of the manual.
+	smallBytes = 12 << 20
+	// smallPause is the time between two scans of a small table, for each MiB.
+	smallPause = 2 * time.Second
+	// smallLag is the promised bound on the age of a small table.
+	smallLag = time.Minute
+	// largeRest is the pause after the scan of a large table, as a multiple of the time that the scan took.
+	largeRest = 3
+	// scanWait is the time for which a segment waits for the small tables.
+	scanWait = 2 * time.Second
+)
+
+// scan is one comparison of a table with its digest.
+type scan struct {
+	table   *position // only the run's goroutine uses it
+	name    string
+	id      api.TableID
+	earlier *digest
+	mark    mark      // before the scan
+	ordered time.Time // the time of the round that began it
+	// sameOwner means that an equal position proves equal rows. A disk that was put back can reach a position again.
+	sameOwner bool
+
+	problem  string // why it has no result
+	tooLarge bool
+	time     time.Time
+	digest   *digest // nil: the table has not moved
+	changes  *rowList
+	unstored *rowCursor // the first change that no segment has
+}
+
+// discard releases the result. It accepts nil.
+func (s *scan) discard() {
+	if s == nil {
+		return
+	}
+	s.digest.close()
+	s.changes.close()
+	s.digest = nil
+	s.changes = nil
+}
+
+// read is one attempt at a scan.
+func (s *scan) read(h *backup.TableHeader, rows backup.Rows, maxBytes int64) error {
+	s.discard()
+	if h.Position.Table != s.id || h.History != "" { // the next list of tables shows what has become of it
+		s.problem = causeNotCopied
+		return nil
+	}
+	if s.sameOwner && h.Position.Index == s.earlier.index {
+		return nil
+	}
+	s.digest = &digest{index: h.Position.Index}
+	s.changes = &rowList{}
+	err := s.digest.compare(s.earlier, rows, s.changes, maxBytes)
+	s.tooLarge = errors.Is(err, errTooLarge)
+	if s.tooLarge {
+		s.problem = causeLargeScan
+		return nil
+	}
+	return err
+}
+
+// scanTables reads tables as a backup does, with its choice of replicas, and keeps only their changes.
+func (a *Archiver) scanTables(ctx context.Context, scans []*scan, c clock, maxBytes int64) {
+	byName := map[string]*scan{}
+	o := backup.CreateOptions{Rate: a.o.Rate}
+	for _, s := range scans {
+		byName[s.name] = s
+		o.Tables = append(o.Tables, s.name)
+	}
+	o.Filter = func(h backup.TableHeader, rows backup.Rows) backup.Rows {
+		return func(yield func(api.Change, error) bool) {
+			s := byName[h.Name]
+			s.time = c.now()
+			if err := s.read(&h, rows, maxBytes); err != nil {
+				yield(api.Change{}, err)
+			}
+		}
+	}
+	contents, err := backup.Create(ctx, a.o.Client, io.Discard, o)
+	if err == nil || errors.Is(err, backup.ErrPartial) {
+		err = a.checkCluster(contents.ClusterID)
+	}
+	for _, gap := range contents.Missing {
+		if s := byName[gap.Table]; s != nil {
+			s.problem = causeUnread + gap.Reason
+		}
+	}
+	if err != nil {
+		for _, s := range scans {
+			s.problem = causeUnread + err.Error()
+		}
+	}
+}
+
+// lane runs one series of scans at a time. Small tables have a lane of their own, so that no large table delays them.
+type lane struct {
+	scans []*scan
+	done  chan struct{} // nil while it is idle
+	rest  time.Time     // the end of the pause that its last series has earned; valid once that series is done
+}
+
+func (l *lane) isDone() bool {
+	select {
+	case <-l.done:
+		return true
+	default:
+		return false
+	}
+}
+
+func (r *run) startLane(ctx context.Context, l *lane, tables []*position, v *survey, maxBytes int64) {
+	for _, p := range tables {
+		p.scanned = time.Now()
+		m := v.marks[p.id]
+		l.scans = append(l.scans, &scan{table: p, name: p.name, id: p.id, earlier: p.digest, mark: m, ordered: v.time, sameOwner: m.hasOwnerOf(p.mark)})
+	}
+	l.done = make(chan struct{})
+	c := r.clock
+	r.jobs.start(ctx, func(ctx context.Context) {
+		defer close(l.done)
+		began := time.Now()
+		r.a.scanTables(ctx, l.scans, c, maxBytes)
+		l.rest = time.Now().Add(largeRest * time.Since(began))
+	})
+}
+
+// scanMoved starts the scans that are due, and gives the tables the results that are ready.
+func (r *run) scanMoved(ctx context.Context, v *survey) error {
+	if err := r.collectScans(); err != nil {
+		return err
+	}
+	var small, large []*position
+	for _, p := range v.readable {
+		switch {
+		case p.digest == nil, p.pending != nil, !v.mustAsk(p):
+		case p.large:
+			large = append(large, p)
+		case v.thorough || time.Since(p.scanned) >= smallPause*time.Duration(p.digest.bytes>>20):
+			small = append(small, p)
+		}
+	}
+	if len(large) > 0 && r.large.done == nil && (v.thorough || !time.Now().Before(r.large.rest)) {
+		next := slices.MinFunc(large, func(a, b *position) int { return a.scanned.Compare(b.scanned) })
+		r.startLane(ctx, &r.large, []*position{next}, v, math.MaxInt64)
+	}
+	if len(small) > 0 && r.small.done == nil {
+		r.startLane(ctx, &r.small, small, v, smallBytes)
+		select {
+		case <-r.small.done:
+		case <-time.After(scanWait):
+		case <-ctx.Done():
+		}
+	}
+	return r.collectScans()
+}
+
+func (r *run) collectScans() (err error) {
+	for _, l := range []*lane{&r.small, &r.large} {
+		if !l.isDone() {
+			continue
+		}
+		for _, s := range l.scans {
+			if failed := r.takeScan(s); failed != nil {
+				err = failed
+			}
+		}
+		l.scans = nil
+		l.done = nil
+	}
+	return err
+}
+
+func (r *run) takeScan(s *scan) error {
+	p := s.table
+	p.problem = s.problem
+	p.large = p.large || s.tooLarge
+	if s.problem != "" || r.tables[s.id] != p {
+		s.discard()
+		return nil
+	}
+	p.mark = s.mark
+	p.asked = s.ordered
+	p.busy = s.digest != nil
+	if s.digest == nil {
+		return nil
+	}
+	if s.digest.index < p.digest.index {
+		s.discard()
+		return wentBack(p.name)
+	}
+	p.digest.close()
+	p.digest = s.digest
+	p.large = p.digest.bytes > smallBytes
+	p.scans++
+	p.pending = s
+	s.unstored = s.changes.first()
+	return nil
+}
+
+// addScan writes as much of a table's pending scan as the segment takes. A scan counts as a revision of its table.
+func addScan(w *segmentWriter, p *position) error {
+	s := p.pending
+	w.add(line{Table: p.id})
+	w.add(line{Revision: &revision{Number: p.scans, Time: s.time, Inexact: true}})
+	for ; s.unstored.valid && !w.full(); s.unstored.advance() {
+		w.add(line{Row: &s.unstored.row})
+	}
+	if s.unstored.err != nil {
+		return &uselessError{"the changes of table " + p.name + " were lost in a temporary file: " + s.unstored.err.Error()}
+	}
+	if s.unstored.valid {
+		return nil
+	}
+	w.add(line{Through: p.scans})
+	p.asOf = later(p.asOf, s.time)
+	p.pending = nil
+	s.changes.close()
+	return nil
+}

@@ -1,0 +1,204 @@
+package archive
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"tidal/node/api"
+	"tidal/node/backup"
+)
+
+// Snapshot is the cluster at a moment, ready for a restore. All of it is verified and on this machine. It must be closed.
+type Snapshot struct {
+	// Settings has the grants and marks of the moment. Its certificates and revisions are the newest: going back in time must
+	// not bring back a revoked key, or a fencing token.
+	Settings
+
+	Run    string
+	Time   time.Time // zero for a version
+	Beyond bool      // it has changes from just after Time, which the last segment has caught
+	Closed bool      // the archiver has ended the run, so no segment is missing at its end
+	Doubt  string    // why another run may be the right one
+
+	Tables  []Table // by name
+	Missing []backup.Gap
+	Dropped []Dropped // within the run, before the moment
+
+	files   []*backup.File
+	sorters []*sorter
+}
+
+// Table is a table of a snapshot.
+type Table struct {
+	backup.Source
+
+	Count int64     // of its rows
+	AsOf  time.Time // up to which it has the writes
+	Stale string    // why that is earlier than the manual promises, or ""
+
+	id api.TableID
+}
+
+// Close releases the temporary files.
+func (s *Snapshot) Close() {
+	backup.Chain(s.files).Close()
+	for _, rows := range s.sorters {
+		rows.close()
+	}
+}
+
+// Stale returns the tables that are too old for the moment.
+func (s *Snapshot) Stale() (gaps []backup.Gap) {
+	for _, t := range s.Tables {
+		if t.Stale != "" {
+			gaps = append(gaps, backup.Gap{Table: t.Name, Reason: "as of " + timeText(t.AsOf) + ": " + t.Stale})
+		}
+	}
+	return gaps
+}
+
+// Find returns the index of a table in Tables, or the index at which it would be.
+func (s *Snapshot) Find(name string) (int, bool) {
+	return slices.BinarySearchFunc(s.Tables, name, func(t Table, name string) int { return strings.Compare(t.Name, name) })
+}
+
+// snapshot reads the cluster at a target from one run.
+func (r *runReader) snapshot(ctx context.Context, target Target) (*Snapshot, error) {
+	f := newFold(target, r.manifest.Scans)
+	f.rows = &sorter{limit: sortBytes, settled: f.settled}
+	s := &Snapshot{Run: r.name, Closed: r.closed(), Time: target.Time, sorters: []*sorter{f.rows}}
+	if target.isEnd() {
+		s.Time = r.to()
+	}
+	err := r.foldSegments(ctx, f)
+	if isDamage(err) && !target.Time.IsZero() && !r.good.Before(target.Time) {
+		// The damage is after the target. Some lines of that segment may be in the fold.
+		s.Close()
+		shorter := *r.storedRun
+		shorter.segments = shorter.segments[:r.undamaged]
+		return (&runReader{storedRun: &shorter, o: r.o}).snapshot(ctx, target)
+	}
+	if err == nil {
+		err = f.rows.spill()
+	}
+	if err == nil {
+		err = r.addSources(ctx, s, f)
+	}
+	if err != nil {
+		s.Close()
+		return nil, err
+	}
+	for name, reason := range f.uncopied {
+		if _, found := s.Find(name); !found && target.has(name) {
+			s.Missing = append(s.Missing, backup.Gap{Table: name, Reason: reason})
+		}
+	}
+	sortGaps(s.Missing)
+	s.Dropped = listDropped(f.dropped)
+	s.Beyond = f.newest.After(s.Time)
+	return s, nil
+}
+
+func (r *runReader) addSources(ctx context.Context, s *Snapshot, f *fold) error {
+	tables := slices.DeleteFunc(slices.Collect(maps.Values(f.tables)), func(t *foldedTable) bool {
+		return t.copied == nil || (f.target.Version.Index != 0 && !t.reached)
+	})
+	if len(tables) == 0 && f.target.Version.Index != 0 {
+		return errTooEarly
+	}
+	// Of two tables with one name, the later one has replaced the other.
+	slices.SortFunc(tables, func(a, b *foldedTable) int {
+		return cmp.Or(strings.Compare(a.start.Name, b.start.Name), cmp.Compare(b.start.ID, a.start.ID))
+	})
+	tables = slices.CompactFunc(tables, func(a, b *foldedTable) bool { return a.start.Name == b.start.Name })
+	s.Settings = f.settings
+	opened, err := r.openCopies(ctx, s, f, tables)
+	if err != nil {
+		return err
+	}
+	for _, t := range tables {
+		source, found := opened[t.copied][t.start.Name]
+		if !found || (t.start.Revision != 0 && source.Revision != t.start.Revision) {
+			return r.damaged(t.copied.Parts[0].Name, errors.New("it lacks table "+t.start.Name))
+		}
+		if err = s.addSource(ctx, source, f, t); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// openCopies returns the sources in the copies at which some tables begin, by name.
+func (r *runReader) openCopies(ctx context.Context, s *Snapshot, f *fold, tables []*foldedTable) (map[*tableCopy]map[string]backup.Source, error) {
+	opened := map[*tableCopy]map[string]backup.Source{}
+	for _, t := range tables {
+		opened[t.copied] = map[string]backup.Source{}
+	}
+	needed := slices.DeleteFunc(slices.Clone(f.copies), func(c *tableCopy) bool { return opened[c] == nil })
+	err := r.readCopies(ctx, needed, backup.OpenStream, func(c *tableCopy, file *backup.File) {
+		s.files = append(s.files, file)
+		sources, _ := backup.Chain{file}.Sources(nil) // the caller reports the tables that it lacks
+		for _, source := range sources {
+			opened[c][source.Name] = source
+		}
+	})
+	return opened, err
+}
+
+// addSource adds a table, whose copy is source. It reads the rows once, to count them and to find their leases.
+func (s *Snapshot) addSource(ctx context.Context, source backup.Source, f *fold, t *foldedTable) error {
+	s.Marks.ApplyTo(&source)
+	ttls := map[api.LeaseID]int64{}
+	for _, term := range source.Leases {
+		ttls[term.ID] = term.TTL
+	}
+	source.Rows = backup.Apply(source.Rows, changesOf(f.rows, t, ttls))
+	if t.start.Revision != 0 {
+		source.History = cmp.Or(s.History[source.Name], source.History)
+		source.Revision = t.through
+	}
+	table := Table{id: t.start.ID}
+	table.AsOf, table.Stale = f.age(t, s.Time)
+	used := map[api.LeaseID]bool{}
+	for row, err := range source.Rows {
+		if err = cmp.Or(err, ctx.Err()); err != nil {
+			return err
+		}
+		table.Count++
+		if row.Head != nil && row.Head.Lease != 0 {
+			used[row.Head.Lease] = true
+		}
+	}
+	source.Leases = nil
+	for _, id := range slices.Sorted(maps.Keys(used)) {
+		source.Leases = append(source.Leases, api.LeaseTerm{ID: id, TTL: ttls[id]})
+	}
+	table.Source = source
+	s.Tables = append(s.Tables, table)
+	return nil
+}
+
+// changesOf returns the changes of a table since its copy, and records the TTLs of their leases.
+func changesOf(rows *sorter, t *foldedTable, ttls map[api.LeaseID]int64) backup.Rows {
+	return func(yield func(api.Change, error) bool) {
+		err := rows.each(t.start.ID, t.skipped, t.through, func(c api.Change, ttl int64) bool {
+			if c.Head != nil && c.Head.Lease != 0 {
+				ttls[c.Head.Lease] = ttl
+			}
+			return yield(c, nil)
+		})
+		if err != nil {
+			yield(api.Change{}, err)
+		}
+	}
+}
+
+func sortGaps(gaps []backup.Gap) []backup.Gap {
+	slices.SortFunc(gaps, func(a, b backup.Gap) int { return strings.Compare(a.Table, b.Table) })
+	return gaps
+}

@@ -1,0 +1,156 @@
+package archive
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"tidal/cmd/tidal/internal/bucket"
+)
+
+// storedRun is a run as a reader without its key sees it.
+type storedRun struct {
+	folder
+
+	name     string
+	began    time.Time
+	segments []segmentName    // by number
+	sizes    map[string]int64 // of the objects that an archiver has made
+
+	manifest    manifest
+	manifestSum string
+	problem     error // why the run cannot be read at all
+	cold        error // about one of its objects that is in cold storage
+	note        note
+	superseded  bool // another run is known to be newer
+}
+
+// from and to bound the moments of a run that has segments.
+func (r *storedRun) from() time.Time { return r.segments[0].time }
+func (r *storedRun) to() time.Time   { return r.segments[len(r.segments)-1].time }
+
+func (r *storedRun) closed() bool { return len(r.segments) > 0 && r.segments[len(r.segments)-1].last }
+
+// checkSegment returns an error unless the segment at an index follows the one before it, and has content.
+func (r *storedRun) checkSegment(i int) error {
+	switch n := r.segments[i]; {
+	case n.number > i+1:
+		return r.damaged(fmt.Sprintf("%09d-*", i+1), errMissing)
+	case n.number < i+1:
+		return r.damaged(n.String(), errors.New("another segment has its number"))
+	case r.sizes[n.String()] == 0:
+		return r.damaged(n.String(), errors.New("it is empty"))
+	}
+	return nil
+}
+
+func (r *storedRun) checkSize(name string, want int64) error {
+	switch size, found := r.sizes[name]; {
+	case !found:
+		return r.damaged(name, errMissing)
+	case size != want:
+		return r.damaged(name, fmt.Errorf("it has %d bytes instead of %d", size, want))
+	}
+	return nil
+}
+
+// credibleEnd returns the time of the last segment that is not dated in the future, or zero.
+func (r *storedRun) credibleEnd(now time.Time) time.Time {
+	for _, n := range slices.Backward(r.segments) {
+		if !isFuture(n.time, now) {
+			return n.time
+		}
+	}
+	return time.Time{}
+}
+
+// supersedes reports whether the run is known to be newer than all of another run. Both have segments.
+func (r *storedRun) supersedes(other *storedRun) bool {
+	seen := r.manifest.Follows[other.name]
+	return seen == wholeRun || seen >= other.segments[len(other.segments)-1].number
+}
+
+// readManifest fills in the manifest, or the problem.
+func (r *storedRun) readManifest(ctx context.Context) {
+	var content bytes.Buffer
+	r.problem = r.get(ctx, manifestName, &content)
+	if r.problem != nil {
+		return
+	}
+	var m manifest
+	switch err := json.Unmarshal(content.Bytes(), &m); {
+	case m.Format > format:
+		r.problem = fmt.Errorf("%w: %s has format %d, and this release reads up to format %d", ErrNewer, r.nameOf(manifestName), m.Format, format)
+	case err != nil || m.Format < 1 || m.Run != r.name:
+		r.problem = r.damaged(manifestName, errors.New("it is not the manifest of this run"))
+	default:
+		r.manifest = m
+		r.manifestSum = checksum(content.Bytes())
+	}
+}
+
+// listObjects fills in the run's objects and its note. It follows readManifest.
+func (r *storedRun) listObjects(ctx context.Context) error {
+	entries, err := r.list(ctx)
+	if err != nil {
+		return err
+	}
+	r.sizes = map[string]int64{}
+	var lastNote, cold string
+	for _, e := range entries {
+		name, isSegment := parseSegmentName(e.Name)
+		switch {
+		case e.Folder:
+			continue
+		case isSegment:
+			r.segments = append(r.segments, name)
+		case isNoteName(e.Name):
+			lastNote = max(lastNote, e.Name)
+			e.Cold = false // no restore reads it
+		case !isPartName(e.Name) && e.Name != manifestName:
+			continue
+		}
+		r.sizes[e.Name] = e.Size
+		if e.Cold {
+			cold = e.Name
+		}
+	}
+	slices.SortFunc(r.segments, func(a, b segmentName) int { return cmp.Compare(a.number, b.number) })
+	if _, listed := r.sizes[manifestName]; listed && errors.Is(r.problem, errMissing) { // the base has ended meanwhile
+		r.readManifest(ctx)
+	}
+	if cold != "" { // a thawed object is listed as cold too
+		r.cold = r.checkThawed(ctx, cold)
+	}
+	if lastNote != "" && r.problem == nil {
+		r.readNote(ctx, lastNote)
+	}
+	return ctx.Err()
+}
+
+func (r *storedRun) checkThawed(ctx context.Context, object string) error {
+	body, err := r.store.Get(ctx, r.nameOf(object))
+	if err == nil {
+		_ = body.Close() // it was not read
+	}
+	if errors.Is(err, bucket.ErrCold) {
+		return err
+	}
+	return nil
+}
+
+func (r *storedRun) readNote(ctx context.Context, name string) {
+	var content bytes.Buffer
+	err := r.get(ctx, name, &content)
+	if err == nil {
+		err = json.Unmarshal(content.Bytes(), &r.note)
+	}
+	if err != nil {
+		r.note = note{Fault: fmt.Sprintf("the archiver's note %s cannot be read: %v", r.nameOf(name), err)}
+	}
+}

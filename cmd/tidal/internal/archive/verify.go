@@ -1,0 +1,61 @@
+package archive
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"tidal/cmd/tidal/internal/bucket"
+	"tidal/node/backup"
+)
+
+// Verify reads every object. The status has any damage, and the periods that can be restored in spite of it.
+func (a *Archive) Verify(ctx context.Context, o ReadOptions) (Status, error) {
+	lastSeen := map[tableKey]time.Time{}
+	var existing map[tableKey]time.Time
+	status, err := a.describe(func(r *storedRun, s *RunStatus) error {
+		reader := &runReader{storedRun: r, o: o}
+		reader.o.Progress = func(step string, done, total int64) { o.Progress("run "+r.name+": "+step, done, total) }
+		f := newFold(Target{}, r.manifest.Scans)
+		err := reader.foldSegments(ctx, f)
+		err = cmp.Or(reader.readCopies(ctx, f.copies, backup.Verify, func(*tableCopy, *backup.File) {}), err)
+		s.Losses = f.losses
+		switch {
+		case err == nil:
+			existing = f.existing()
+			maps.Copy(lastSeen, existing)
+			maps.Copy(lastSeen, f.dropped)
+			maps.DeleteFunc(lastSeen, func(t tableKey, _ time.Time) bool { return f.uncopied[t.name] != "" })
+		case isDamage(err):
+			s.Damage = err.Error()
+			s.To = reader.good
+			if s.stored.After(reader.good) {
+				s.stored = reader.good
+			}
+		case errors.Is(err, ErrWrongIdentity), errors.Is(err, bucket.ErrRefused), errors.Is(err, ErrNewer):
+			s.Unreadable = err.Error()
+			s.stored = time.Time{}
+		default:
+			return err
+		}
+		return nil
+	})
+	for t := range existing {
+		delete(lastSeen, t)
+	}
+	status.Dropped = listDropped(lastSeen)
+	return status, err
+}
+
+// listDropped returns the tables, the last one that was dropped first.
+func listDropped(lastSeen map[tableKey]time.Time) (all []Dropped) {
+	for t, last := range lastSeen {
+		all = append(all, Dropped{Table: t.name, Last: last})
+	}
+	slices.SortFunc(all, func(a, b Dropped) int { return cmp.Or(b.Last.Compare(a.Last), strings.Compare(a.Table, b.Table)) })
+	return all
+}

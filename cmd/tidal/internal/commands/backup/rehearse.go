@@ -1,0 +1,58 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/urfave/cli/v2"
+
+	"tidal/cmd/tidal/internal/moment"
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/backup"
+)
+
+// errRehearsed stops a restore between its checks and its first write.
+var errRehearsed = errors.New("the checks have passed")
+
+// rehearse is restore --dry-run. It lists the tables even if the cluster would refuse them, and ends as the restore would.
+func (a *app) rehearse(c *cli.Context, saved *savedCluster, all backup.Restoration, registry registryRestore) error {
+	saved.out.DryRun = true
+	saved.setTables(make([]backup.Restored, len(saved.sources)))
+	for i, source := range saved.sources {
+		t := &saved.out.Tables[i]
+		t.Table = source.Name
+		for _, err := range source.Rows {
+			if err = cmp.Or(err, c.Err()); err != nil {
+				return err
+			}
+			t.Rows++
+		}
+	}
+	if err := a.writeRehearsal(saved, shell.Format(c)); err != nil {
+		return err
+	}
+	_, _, err := backup.RestoreAfter(c.Context, registry.cl, all, nil, func(context.Context) error {
+		if registry.past == nil {
+			return errRehearsed
+		}
+		return cmp.Or(registry.spareOwnKey(), errRehearsed)
+	})
+	if !errors.Is(err, errRehearsed) {
+		return restoreError(fmt.Errorf("the backup can be read, but its restore into this cluster would fail: %w", err), "")
+	}
+	a.Notef("%s can be restored; nothing was written", shell.Quantity(len(saved.sources), "table"))
+	return saved.result
+}
+
+func (a *app) writeRehearsal(saved *savedCluster, format string) error {
+	if format == shell.FormatJSON {
+		return a.WriteJSON(&saved.out)
+	}
+	var rows [][]string
+	for i, t := range saved.out.Tables {
+		rows = append(rows, []string{t.Table, shell.Number(uint64(t.Rows)), shell.OrDash(string(saved.sources[i].History)), moment.Text(t.AsOf), t.ageText()})
+	}
+	return a.WriteTable([]string{"TABLE", "ROWS", "HISTORY", "AS OF", "AGE"}, rows)
+}
