@@ -169,7 +169,7 @@ func (n *node) buildFront() {
 	})
 	status := health.New(health.Options{
 		Identity: n.identity, Version: n.o.Version, Started: n.started, Phase: n.currentPhase, Cluster: n.cluster, Tables: n.tables,
-		Space: n.space, Certs: n.certs, Stall: n.watchdog.Stall, StallCause: n.stallCause,
+		Name: n.o.Config.Cluster.Name, Space: n.space, Certs: n.certs, Stall: n.watchdog.Stall, StallCause: n.stallCause,
 		Connections: n.server.Connections, Requests: n.requests.Report, Renewal: n.registry.Status, Latencies: n.latencies,
 	})
 	usage := keyusage.New(keyusage.Options{Node: self.Node, Tables: n.tables, Named: n.cluster.Metadata.Named, Ask: n.cluster.Peers.Ask})
@@ -187,7 +187,7 @@ func (n *node) buildFront() {
 		Programs: orders.Programs{Self: self, Binaries: n.o.Program, Plaintext: n.keys == nil, Log: n.log},
 		TableID:  n.cluster.Metadata.TableID, CheckTable: n.checker.CheckTable, Export: n.exportTable,
 		Identify: n.certs.Principal, Observe: n.meters.Answer, Metrics: n.meters.Handler(), Peer: n.net, Log: n.log,
-		Etcd: n.newEtcd(n.rows, status),
+		Etcd: n.newEtcd(n.rows, status), ClusterID: n.cluster.ID, Minimal: status.Minimal,
 	})
 }
 

@@ -13,8 +13,8 @@ import (
 
 	"tidal/node"
 	"tidal/node/api"
-	"tidal/node/internal/disk/identity"
 	"tidal/node/internal/disk/store"
+	"tidal/node/internal/format/wire"
 	"tidal/node/internal/state/table"
 	"tidal/node/recovery"
 )
@@ -66,7 +66,7 @@ func TestRecoverTakesNewestCopies(t *testing.T) {
 	result, err := p.Execute(t.Context(), recovery.Options{})
 	p.Close()
 	d.check(err)
-	if !identity.RecoveredFrom(result.ClusterID, p.ClusterID) {
+	if !wire.RecoveredFrom(result.ClusterID, p.ClusterID) {
 		t.Errorf("id %s does not show its predecessor %s", result.ClusterID, p.ClusterID)
 	}
 	d.start(stale)

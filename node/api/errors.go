@@ -30,6 +30,7 @@ const (
 	CodeOutcomeUnknown   Code = "outcome-unknown"
 	CodeBehind           Code = "behind"
 	CodeNotReady         Code = "not-ready"
+	CodeOtherCluster     Code = "other-cluster"
 	CodeInternal         Code = "internal"
 
 	CodePreconditionFailed Code = "precondition-failed"
@@ -93,6 +94,7 @@ func Kinds() []Kind {
 		{CodeOutcomeUnknown, http.StatusBadGateway, OutcomeUnknown, true},
 		{CodeBehind, http.StatusServiceUnavailable, OutcomeNone, true},
 		{CodeNotReady, http.StatusServiceUnavailable, OutcomeNone, false},
+		{CodeOtherCluster, http.StatusMisdirectedRequest, OutcomeNone, false},
 		{CodeInternal, http.StatusInternalServerError, OutcomeUnknown, false},
 		{CodePreconditionFailed, http.StatusPreconditionFailed, OutcomeDone, false},
 		{CodeDiskFull, http.StatusInsufficientStorage, OutcomeNone, false},

@@ -8,6 +8,7 @@ const (
 	HeaderTimeout     = "Tidal-Timeout"     // the client's timeout, as 1.5s or 250ms
 	HeaderLag         = "Tidal-Lag"         // entries that a local read's replica lacks
 	HeaderNode        = "Tidal-Node"        // node that answered
+	HeaderCluster     = "Tidal-Cluster"     // id of the cluster that answered, or that a request is for
 	HeaderOwner       = "Tidal-Owner"       // node that served the request as owner
 	HeaderPosition    = "Tidal-Position"    // a position of the table that the sender knows to be committed
 	HeaderTTL         = "Tidal-TTL"         // the put's row expires after this time, as 30s
@@ -104,6 +105,7 @@ type LocalStatus struct {
 
 	Process *ProcessUsage `json:"process,omitempty"`
 	Members []string      `json:"member_addresses,omitempty"` // advertised addresses, including this node's
+	Cluster string        `json:"cluster,omitempty"`          // its name; absent up to release 0.4.0
 }
 
 // LocalTable is a replica that this node holds.

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -14,7 +15,7 @@ import (
 )
 
 const (
-	// watchSilence is the time without a byte after which a watch leaves its node, which sends a line every 10 s.
+	// watchSilence is the time without a byte after which a watch leaves its node, even if no other is ready.
 	watchSilence = 15 * time.Second
 	// maxResumePause bounds the wait between two attempts to resume a watch.
 	maxResumePause = time.Second
@@ -41,6 +42,7 @@ func (c *Client) Watch(ctx context.Context, table string, o WatchOptions) iter.S
 		w := watch{c: c, table: table, o: o}
 		// This call finds a node, or fails like any other.
 		now, err := c.CurrentVersion(ctx, table)
+		w.cluster = c.nodes.cluster.Load()
 		if err == nil {
 			if o.After == (api.Version{}) {
 				w.o.After = now
@@ -55,25 +57,28 @@ func (c *Client) Watch(ctx context.Context, table string, o WatchOptions) iter.S
 
 // watch is a running watch. o.After is the last version that it has delivered.
 type watch struct {
-	c     *Client
-	table string
-	o     WatchOptions
-	begun bool // the first revision is delivered
+	c       *Client
+	table   string
+	o       WatchOptions
+	cluster *identity // whose versions it has
+	begun   bool      // the first revision is delivered
 }
 
 // run delivers revisions until f returns false, which gives nil, or the watch fails.
 func (w *watch) run(ctx context.Context, f func(api.Revision) bool) error {
 	for pause := retryPause; ; pause = min(2*pause, maxResumePause) {
-		route, preferred, opened := w.c.route(), w.c.preferred.Load(), time.Now()
-		err := w.read(ctx, route[preferred%int64(len(route))], f)
-		if err == nil || isFinal(err) {
+		address, opened := w.c.nodes.route()[0], time.Now()
+		err := w.read(ctx, address, f)
+		if err == nil || isDecided(err) {
 			return err
 		}
 		if time.Since(opened) > maxResumePause {
 			pause = retryPause
 		}
 		// The node may be stopping, and still answer other calls.
-		w.c.preferred.CompareAndSwap(preferred, (preferred+1)%int64(len(route)))
+		if ctx.Err() == nil {
+			w.c.nodes.avoid(address)
+		}
 		if err = w.awaitNode(ctx, pause); err != nil {
 			return err
 		}
@@ -89,8 +94,16 @@ func (w *watch) awaitNode(ctx context.Context, pause time.Duration) error {
 			return ctx.Err()
 		}
 		_, err := w.c.CurrentVersion(ctx, w.table)
-		switch {
-		case err == nil, isFinal(err), api.CodeOf(err) == api.CodeUnauthorized, allRefuseTLS(err):
+		w.cluster = cmp.Or(w.cluster, w.c.nodes.cluster.Load())
+		switch _, refusal := w.c.nodes.outlook(); {
+		case w.cluster != w.c.nodes.cluster.Load():
+			return &api.Error{
+				Code: api.CodeCompacted, Message: "the cluster was recovered or restored, and does not have the changes after " + w.o.After.String(),
+				Hint: "read the rows again, and watch after their version",
+			}
+		case refusal != nil:
+			return refusal
+		case err == nil, isDecided(err), api.CodeOf(err) == api.CodeUnauthorized, allRefuseTLS(err):
 			return err
 		case ctx.Err() == nil && w.o.Interrupted != nil:
 			w.o.Interrupted(err)
@@ -98,11 +111,8 @@ func (w *watch) awaitNode(ctx context.Context, pause time.Duration) error {
 	}
 }
 
-// isFinal reports whether every node would give an error again. A new connection may have a renewed certificate.
-func isFinal(err error) bool {
-	if _, changed := errors.AsType[*ChangedClusterError](err); changed {
-		return true
-	}
+// isDecided reports whether every node would give an error again. A new connection may have a renewed certificate.
+func isDecided(err error) bool {
 	e, ok := errors.AsType[*api.Error](err)
 	return ok && e.Outcome() == api.OutcomeDone && e.Code != api.CodeUnauthorized
 }
@@ -114,16 +124,15 @@ func allRefuseTLS(err error) bool {
 
 // read delivers the revisions of one response. It returns nil only if f has returned false.
 func (w *watch) read(ctx context.Context, endpoint string, f func(api.Revision) bool) error {
-	if known := w.c.identity.Load(); known != nil {
-		if err := w.c.verify(ctx, known, endpoint, maxSilence); err != nil {
-			return err
-		}
+	q := call{path: w.path(), cluster: w.cluster, idempotent: true, headerTimeout: watchSilence}
+	if err := w.c.verify(ctx, endpoint, &q); err != nil {
+		return err
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	timer := time.AfterFunc(watchSilence, func() { cancel(&timeoutError{watchSilence}) })
 	defer timer.Stop()
-	body, err := w.c.openBody(ctx, endpoint, endpoint+w.path(), 0)
+	body, err := w.c.openBody(ctx, endpoint, q)
 	if err != nil {
 		return err
 	}

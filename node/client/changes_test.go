@@ -21,7 +21,7 @@ func historyNodes(t *testing.T, w *network, handle func(node int, path string, w
 	t.Helper()
 	var o client.Options
 	for node := range 2 {
-		s := w.server(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		s := w.server(scripted(func(w http.ResponseWriter, r *http.Request) {
 			_, _ = io.Copy(io.Discard, r.Body) // or the server would not notice a disconnect
 			handle(node, strings.TrimPrefix(r.URL.Path, "/v1/tables/t/"), w, r)
 		}))

@@ -47,19 +47,23 @@ type HintStore interface {
 }
 
 // Choose probes the endpoints and orders them, ready nodes first. Calls run it automatically. It does nothing without
-// Options.Choose, or after a run in which a node responded. It returns a *MixedClustersError, a *ChangedClusterError or
+// Options.Choose, Options.Follow or the endpoints of Options.Credentials, or after a run in which a node responded. It returns a *MixedClustersError, a *ChangedClusterError or
 // the error of ctx.
 func (c *Client) Choose(ctx context.Context) error {
-	if !c.o.Choose || (len(c.endpoints) == 1 && c.o.Hints == nil && c.o.Cluster.IsZero()) || c.chosen.Load() != nil {
+	if !c.nodes.ranked || c.nodes.chosen.Load() {
 		return nil
 	}
 	select {
-	case c.choosing <- struct{}{}:
-		defer func() { <-c.choosing }()
+	case c.nodes.choosing <- struct{}{}:
+		defer func() { <-c.nodes.choosing }()
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	if c.chosen.Load() != nil {
+	if c.nodes.chosen.Load() {
+		return nil
+	}
+	if len(c.endpoints) == 1 && c.o.Hints == nil && c.o.Cluster.IsZero() { // there is nothing to compare
+		c.nodes.chosen.Store(true)
 		return nil
 	}
 	ch := &choice{c: c, ranks: map[string]int{}, answers: make(chan probe)}
@@ -73,10 +77,11 @@ func (c *Client) Choose(ctx context.Context) error {
 	if ch.changed && ctx.Err() != nil {
 		return ctx.Err() // the former members had too little time to answer
 	}
-	ch.keepIdentity()
+	if own := c.nodes.cluster.Load(); !ch.hints.Cluster.IsZero() && (own == nil || own.id != ch.hints.Cluster) {
+		c.nodes.cluster.Store(newIdentity(ch.hints.Cluster))
+	}
 	if order := ch.order(); ch.ranks[order[0]] > rankFailed {
-		c.chosen.Store(&order)
-		c.preferred.Store(0)
+		c.nodes.begin(order, ch)
 		ch.save()
 	}
 	if ch.changed && c.o.Changed != nil {
@@ -104,12 +109,19 @@ func currentHints(old Hints, expected api.ClusterID) Hints {
 	return h
 }
 
-// route returns the addresses that calls try, in order. The caller must not change them.
-func (c *Client) route() []string {
-	if order := c.chosen.Load(); order != nil {
-		return *order
+// begin takes the result of Choose.
+func (ch *chooser) begin(order []string, first *choice) {
+	ch.mu.Lock()
+	defer ch.mu.Unlock()
+	ch.members = ch.c.usable(first.hints.Members)
+	for i := range first.identified {
+		ch.recordLocked(&first.identified[i])
 	}
-	return c.endpoints
+	ch.order = order
+	ch.chosen.Store(true)
+	if !ch.c.o.Once {
+		ch.scheduleLocked(followEvery)
+	}
 }
 
 // Ranks of an address by its answer.
@@ -125,6 +137,8 @@ const (
 // probe is the answer from one address.
 type probe struct {
 	address string
+	began   time.Time
+	took    time.Duration
 	status  api.LocalStatus
 	err     error
 }
@@ -213,12 +227,12 @@ func (ch *choice) ask(ctx context.Context, addresses []string) {
 		}
 		ch.ranks[address] = rankSilent
 		ch.probes.Go(func() {
-			s, err := ch.c.Brief(ctx, address)
+			p := ch.c.probe(ctx, address, probeCall())
 			if ctx.Err() != nil {
 				return
 			}
 			select {
-			case ch.answers <- probe{address, s, err}:
+			case ch.answers <- *p:
 			case <-ctx.Done():
 			}
 		})
@@ -282,9 +296,9 @@ func (ch *choice) record(p *probe) error {
 
 // order returns the endpoints, and the members that answered for the same cluster, the best first.
 func (ch *choice) order() []string {
-	out := slices.Clone(ch.c.endpoints)
+	out := slices.Clone(ch.c.nodes.route())
 	for i := range ch.members {
-		if p := &ch.members[i]; p.status.ClusterID == ch.hints.Cluster {
+		if p := &ch.members[i]; p.status.ClusterID == ch.hints.Cluster && !slices.Contains(out, p.address) {
 			out = append(out, p.address)
 		}
 	}

@@ -49,16 +49,17 @@ type Options struct {
 	Streams bool
 	// Choose probes all endpoints before the first call and prefers a ready node. Otherwise they are tried in order.
 	Choose bool
-	// Follow, for a client that runs for long, keeps probing the nodes in the background. Calls then also use the members
-	// that are not among the endpoints, prefer a ready node, and leave one that has fallen silent. It excludes Choose.
+	// Follow, for a client that runs for long, prefers a ready node, probes it every second, and uses the members that are not
+	// among the endpoints whenever it needs one. Other clients use those only once an endpoint has left the cluster.
 	Follow bool
 	// Hints, with Choose, keeps the members' addresses and the silent endpoints for the next
-	// client. Members are used when no endpoint is ready. nil: calls use the endpoints only.
+	// client. Members are used when no endpoint is ready. It may be nil.
 	Hints HintStore
-	// Cluster, with Choose, is the id that the endpoints must answer with. Zero: the id in Hints, which may change.
+	// Cluster is the id that the nodes must answer with. Zero: the id in Hints, or else that of the first answer; the client
+	// then follows a recovery or a restore.
 	Cluster api.ClusterID
-	// Changed is notified when the endpoints answer with another cluster id than Hints has, and no member answers with
-	// the former one. It may be nil.
+	// Changed is notified, possibly from another goroutine, before the client follows its cluster to another id. It must not
+	// wait for calls, and may be nil.
 	Changed func(from, to api.ClusterID)
 	// Slow is notified, once and from another goroutine, when a call has taken 3 s. It may be nil.
 	Slow func(reason string)
@@ -71,17 +72,16 @@ type Client struct {
 	endpoints  []string
 	o          Options
 	pool       atomic.Pointer[pool]
-	preferred  atomic.Int64             // index of the endpoint that answered last
-	streams    *streams                 // nil without Options.Streams
-	chosen     atomic.Pointer[[]string] // result of Choose
-	identity   atomic.Pointer[identity] // of the chosen cluster; nil if none is known
-	choosing   chan struct{}            // semaphore held by Choose
-	slow       sync.Once                // notifies Options.Slow
-	owners     ownerCache               // for Options.Direct
-	sawHistory atomic.Bool              // checkExpiry has found a history table
+	nodes      *chooser
+	turns      atomic.Int64 // calls so far, with Options.Once
+	streams    *streams     // nil without Options.Streams
+	positions  positions
+	retries    retryBudget
+	slow       sync.Once   // notifies Options.Slow
+	owners     ownerCache  // for Options.Direct
+	sawHistory atomic.Bool // checkExpiry has found a history table
 	dial       dialer
-	renewer    *renewer  // nil without Options.Credentials
-	follower   *follower // nil without Options.Follow
+	renewer    *renewer // nil without Options.Credentials
 }
 
 // dialer connects to an address of a node.
@@ -98,6 +98,7 @@ func New(o Options) (*Client, error) {
 func dialTCP() dialer { return (&net.Dialer{Timeout: 3 * time.Second}).DialContext }
 
 func newClient(o Options, dial dialer) (*Client, error) {
+	fromFolder := len(o.Endpoints) == 0
 	var own *renewer
 	if o.Credentials != "" {
 		var err error
@@ -109,10 +110,7 @@ func newClient(o Options, dial dialer) (*Client, error) {
 	if len(o.Endpoints) == 0 {
 		return nil, errors.New("no endpoint is configured")
 	}
-	if o.Follow && o.Choose {
-		return nil, errors.New("the option Follow excludes Choose")
-	}
-	c := &Client{o: o, dial: dial, renewer: own, choosing: make(chan struct{}, 1)}
+	c := &Client{o: o, dial: dial, renewer: own, positions: positions{tables: map[string]knownPosition{}}}
 	if c.o.Timeout <= 0 {
 		c.o.Timeout = DefaultTimeout
 	}
@@ -127,12 +125,9 @@ func newClient(o Options, dial dialer) (*Client, error) {
 		c.endpoints = append(c.endpoints, checked)
 	}
 	c.pool.Store(c.newPool(0))
+	c.nodes = newChooser(c, fromFolder)
 	if own != nil {
-		own.start(c.endpoints)
-	}
-	if o.Follow {
-		c.follower = newFollower(c)
-		c.follower.start()
+		own.start(c.nodes.candidates)
 	}
 	if o.Streams {
 		c.streams = newStreams(c)
@@ -142,22 +137,28 @@ func newClient(o Options, dial dialer) (*Client, error) {
 
 // pool holds the connections made with one generation of certificates.
 type pool struct {
-	http   *http.Client
-	serial uint64 // value of Options.Renewed
+	http     *http.Client
+	unpooled *http.Client // it makes a connection for each request
+	serial   uint64       // value of Options.Renewed
 }
 
 func (c *Client) newPool(serial uint64) *pool {
-	return &pool{serial: serial, http: &http.Client{
+	return &pool{serial: serial, http: c.newHTTPClient(true), unpooled: c.newHTTPClient(false)}
+}
+
+func (c *Client) newHTTPClient(pooled bool) *http.Client {
+	return &http.Client{
 		Transport: &http.Transport{
 			DialContext:         c.dial,
 			TLSClientConfig:     c.o.TLS,
 			TLSHandshakeTimeout: 5 * time.Second,
 			MaxIdleConnsPerHost: c.o.Conns,
 			IdleConnTimeout:     90 * time.Second, // below the server's, so that its close never races with a request
-			DisableCompression:  true,             // values are opaque bytes
+			DisableKeepAlives:   !pooled,
+			DisableCompression:  true, // values are opaque bytes
 		},
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
-	}}
+	}
 }
 
 // currentPool returns the pool for the next request, and replaces it if the certificates changed. Requests in flight
@@ -185,16 +186,14 @@ func (c *Client) releasePool(p *pool) {
 }
 
 // Endpoints returns the URLs that the client tries.
-func (c *Client) Endpoints() []string { return slices.Clone(c.route()) }
+func (c *Client) Endpoints() []string { return slices.Clone(c.nodes.route()) }
 
 // Close closes idle connections, streams and the tunnel. Calls in flight on a stream are interrupted.
 func (c *Client) Close() {
 	if c.streams != nil {
 		c.streams.close()
 	}
-	if c.follower != nil {
-		c.follower.close()
-	}
+	c.nodes.close()
 	if c.renewer != nil {
 		c.renewer.close()
 	}

@@ -43,7 +43,7 @@ func newNode(t *testing.T, answer func(n int, w http.ResponseWriter, r *http.Req
 func (w *network) node(t *testing.T, answer func(n int, w http.ResponseWriter, r *http.Request)) *node {
 	t.Helper()
 	s := &node{}
-	s.Server = w.server(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	s.Server = w.server(scripted(func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)
 		s.mu.Lock()
 		n := len(s.mu.asked)

@@ -5,12 +5,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"net"
+	"path/filepath"
 	"time"
 
 	"tidal/node/api"
 	"tidal/node/internal/certs/renew"
 	"tidal/node/unstable/certrules"
+	"tidal/node/unstable/sleep"
 )
 
 // Credentials describe the automatic certificate in a folder, which has it in tls.crt, tls.key and bundle.crt.
@@ -116,10 +119,11 @@ func renewalError(err error) error {
 
 // renewer keeps the certificate of Options.Credentials valid.
 type renewer struct {
-	holder  *renew.Holder
-	sources renew.Sources
-	failed  func(error) // may be nil
-	dial    dialer
+	holder *renew.Holder
+	nodes  func() []string // the addresses that the client knows
+	woken  chan struct{}   // capacity 1
+	failed func(error)     // may be nil
+	dial   dialer
 
 	stop context.CancelFunc
 	done chan struct{}
@@ -131,6 +135,9 @@ func newRenewer(o *Options, dial dialer) (*renewer, error) {
 		return nil, errors.New("the option Credentials excludes TLS and Renewed")
 	}
 	h, err := renew.Open(folderOptions(o.Credentials, dial))
+	if missing, ok := errors.AsType[*fs.PathError](err); ok && errors.Is(err, fs.ErrNotExist) && filepath.Base(missing.Path) == certrules.RenewalFile {
+		return nil, fmt.Errorf("the credentials: `tidal certs enrol` has not filled %s; for a certificate in files, set Endpoints and TLS instead: %w", o.Credentials, err)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("the credentials: %w", err)
 	}
@@ -138,24 +145,32 @@ func newRenewer(o *Options, dial dialer) (*renewer, error) {
 	if len(o.Endpoints) == 0 {
 		o.Endpoints = h.Endpoints()
 	}
-	return &renewer{holder: h, failed: o.RenewalFailed, dial: dial, done: make(chan struct{})}, nil
+	return &renewer{holder: h, failed: o.RenewalFailed, dial: dial, woken: make(chan struct{}, 1), done: make(chan struct{})}, nil
 }
 
 // start checks for a new certificate at intervals, until close.
 //
 //nolint:contextcheck,nolintlint // New takes no context
-func (r *renewer) start(endpoints []string) {
+func (r *renewer) start(nodes func() []string) {
 	var ctx context.Context
 	ctx, r.stop = context.WithCancel(context.Background()) //nolint:forbidigo // it lives as long as the client
-	r.sources.Endpoints = endpoints
+	r.nodes = nodes
 	go func() {
 		defer close(r.done)
-		for sleepInTime(ctx, r.holder.Interval()) {
-			if err := r.holder.Renew(ctx, r.sources); ctx.Err() == nil {
+		for sleep.OrWake(ctx, r.holder.Interval(), r.woken) {
+			if err := r.holder.Renew(ctx, renew.Sources{Endpoints: r.nodes()}); ctx.Err() == nil {
 				r.report(err)
 			}
 		}
 	}()
+}
+
+// wake asks for a check at once.
+func (r *renewer) wake() {
+	select {
+	case r.woken <- struct{}{}:
+	default:
+	}
 }
 
 func (r *renewer) close() {
@@ -172,7 +187,7 @@ func (r *renewer) report(err error) {
 // connect is the client's dialer. The first connection, and the first after a pause or a failed handshake, waits for
 // a check.
 func (r *renewer) connect(ctx context.Context, network, address string) (net.Conn, error) {
-	if err := r.holder.Refresh(ctx, r.sources); err != nil && ctx.Err() == nil {
+	if err := r.holder.Refresh(ctx, renew.Sources{Endpoints: r.nodes()}); err != nil && ctx.Err() == nil {
 		if !r.holder.Valid() {
 			return nil, fmt.Errorf("the certificate has expired, and cannot be renewed: %w", err)
 		}

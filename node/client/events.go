@@ -39,7 +39,7 @@ func (c *Client) Window(ctx context.Context, endpoint string, q api.TableQuery) 
 // Brief is LocalStatus without the list of tables.
 func (c *Client) Brief(ctx context.Context, endpoint string) (api.LocalStatus, error) {
 	var s api.LocalStatus
-	return s, c.callEndpoint(ctx, endpoint, call{method: http.MethodGet, path: briefPath}, &s)
+	return s, c.callEndpoint(ctx, endpoint, call{method: http.MethodGet, path: briefPath, anyCluster: true}, &s)
 }
 
 // Events streams a node's events, including heartbeats, to f. It starts after the given event id, or at the oldest
@@ -54,7 +54,7 @@ func (c *Client) Events(ctx context.Context, endpoint, after string, f func(api.
 	if after != "" {
 		path += "?after=" + url.QueryEscape(after)
 	}
-	body, err := c.openBody(ctx, endpoint, endpoint+path, 0)
+	body, err := c.openBody(ctx, endpoint, call{path: path})
 	if err != nil {
 		return err
 	}

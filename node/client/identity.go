@@ -1,12 +1,8 @@
 package client
 
 import (
-	"context"
-	"errors"
 	"fmt"
-	"net/http"
 	"slices"
-	"sync"
 	"time"
 
 	"tidal/node/api"
@@ -92,56 +88,3 @@ func (ch *choice) checkFormer() error {
 	}
 	return nil
 }
-
-// identity is the cluster that a client talks to.
-type identity struct {
-	cluster  api.ClusterID
-	verified sync.Map // addresses that need no further check
-}
-
-// keepIdentity gives the client the result of the run, for sendVerified.
-func (ch *choice) keepIdentity() {
-	if ch.hints.Cluster.IsZero() || (ch.c.o.Hints == nil && ch.c.o.Cluster.IsZero()) {
-		return
-	}
-	known := &identity{cluster: ch.hints.Cluster}
-	for i := range ch.identified {
-		if p := &ch.identified[i]; p.status.ClusterID == known.cluster {
-			known.verified.Store(p.address, true)
-		}
-	}
-	ch.c.identity.Store(known)
-}
-
-// sendVerified is send, after a check of the cluster id of an endpoint that did not tell Choose its own.
-func (c *Client) sendVerified(ctx context.Context, endpoint string, q call) (*answer, error) {
-	if known := c.identity.Load(); known != nil {
-		if err := c.verify(ctx, known, endpoint, q.headerTimeout); err != nil {
-			return nil, err
-		}
-	}
-	return c.send(ctx, endpoint, q)
-}
-
-func (c *Client) verify(ctx context.Context, known *identity, endpoint string, limit time.Duration) error {
-	if _, done := known.verified.Load(endpoint); done {
-		return nil
-	}
-	a, err := c.send(ctx, endpoint, call{method: http.MethodGet, path: briefPath, headerTimeout: limit})
-	if silent, ok := errors.AsType[*transportError](err); ok {
-		silent.sent = false // the call itself was not
-		return err
-	}
-	var s api.LocalStatus
-	if err != nil || decode(a.body, &s) != nil || s.ClusterID.IsZero() {
-		return nil //nolint:nilerr // the endpoint names no cluster, and its answer to the call says why
-	}
-	if s.ClusterID != known.cluster {
-		return &ChangedClusterError{Endpoint: endpoint, Got: s.ClusterID, Want: known.cluster}
-	}
-	known.verified.Store(endpoint, true)
-	return nil
-}
-
-// briefPath is the status of a node without its tables.
-const briefPath = "/cluster/status/local?tables=false"

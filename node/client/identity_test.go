@@ -56,7 +56,7 @@ func TestChangedClusterIsReportedOnceAndRefusedWhenTheFormerReturns(t *testing.T
 		x.fault.Delete("c")
 		<-time.After(time.Minute)
 		x.refuses(t, client.Options{Hints: x}, x.urls[2])
-		<-time.After(30 * 24 * time.Hour)
+		x.hints.Former[0].Left = x.hints.Former[0].Left.Add(-30 * 24 * time.Hour)
 		x.answers(t, 1, "a", 0)
 	})
 }

@@ -178,7 +178,7 @@ func (q *queue) load(ctx context.Context, writes ...api.Operation) error {
 func (q *queue) reload(ctx context.Context) error {
 	for {
 		err := q.load(ctx)
-		if err == nil || isFinal(err) || !sleepInTime(ctx, maxResumePause) {
+		if err == nil || isDecided(err) || !sleepInTime(ctx, maxResumePause) {
 			return err
 		}
 	}

@@ -6,11 +6,13 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"strings"
 	"sync"
 	"syscall"
 	"testing"
 	"testing/synctest"
 
+	"tidal/node/api"
 	"tidal/node/client"
 )
 
@@ -110,4 +112,15 @@ func (w *network) client(t *testing.T, o client.Options) *client.Client {
 	}
 	t.Cleanup(c.Close)
 	return c
+}
+
+// scripted keeps the client's probes and its reads of positions from a script, which is about the calls themselves.
+func scripted(script http.HandlerFunc) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		if r.Header.Get("Prefer") != "" || strings.HasSuffix(r.URL.Path, "/tidal-position") {
+			problem(w, api.CodeForbidden)
+			return
+		}
+		script(w, r)
+	}
 }

@@ -14,6 +14,9 @@ import (
 // maxProxiedAnswer has room for the largest answer of a history table.
 const maxProxiedAnswer = 257 << 20
 
+// renewalHedge is the wait for one node to renew a lease. The proxy does not know the TTL, which may be a few seconds.
+const renewalHedge = 500 * time.Millisecond
+
 // Proxy sends a request that the front ends of `tidal proxy` have made, and leaves its position in req.Born. A write is
 // applied once for its id. Refusals for overload or a full disk are returned at once.
 //
@@ -21,7 +24,7 @@ const maxProxiedAnswer = 257 << 20
 func (c *Client) Proxy(ctx context.Context, req *api.Request) (*api.Response, error) {
 	q := call{
 		method: http.MethodPost, path: "/v1/proxy/" + req.Table, table: req.Table,
-		idempotent: true, writes: req.Op.Writes(), proxied: true, timeout: c.o.Timeout, // Options.Follow ends the attempt at a silent node
+		idempotent: true, writes: req.Op.Writes(), proxied: true, timeout: c.o.Timeout, // only silence ends an attempt
 	}
 	sent := *req
 	if req.Op == api.OpBatch && req.IfNoneMatch { // a batch travels without conditions
@@ -29,10 +32,7 @@ func (c *Client) Proxy(ctx context.Context, req *api.Request) (*api.Response, er
 		q.path += "?import=true"
 	}
 	q.body = wire.AppendRequest(nil, &sent, time.Now())
-	if q.writes && req.Op != api.OpRenew { // which does no harm if it is repeated
-		q.header = rowHeader(&wire.ClientRequest{Request: api.Request{Born: req.Born}, Idem: hex.EncodeToString(req.ID[:])})
-	}
-	a, err := c.do(ctx, q)
+	a, err := c.sendProxied(ctx, q, req)
 	if err != nil {
 		return nil, err
 	}
@@ -40,6 +40,19 @@ func (c *Client) Proxy(ctx context.Context, req *api.Request) (*api.Response, er
 	if err != nil {
 		return nil, fmt.Errorf("read the answer: %w", err)
 	}
-	req.Born, _ = api.ParsePosition(a.header.Get(api.HeaderPosition)) // zero without the header
+	req.Born = a.position()
 	return resp, nil
+}
+
+func (c *Client) sendProxied(ctx context.Context, q call, req *api.Request) (*answer, error) {
+	switch {
+	case req.Op == api.OpRenew: // which does no harm if it is repeated
+		ctx, cancel := context.WithTimeout(ctx, c.o.Timeout)
+		defer cancel()
+		a, _, err := c.hedge(ctx, q, renewalHedge)
+		return a, err
+	case q.writes:
+		q = c.keyed(q, BatchOptions{Key: hex.EncodeToString(req.ID[:]), Position: req.Born})
+	}
+	return c.do(ctx, q)
 }

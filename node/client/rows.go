@@ -41,9 +41,9 @@ type WriteOptions struct {
 	// Key is the Idempotency-Key; by default a random one. Writes with the same key are applied once, even across
 	// calls.
 	Key string
-	// Position makes retries with a Key safe after any delay. Take it from a response received before the write's first
-	// attempt. A retry that is too late to deduplicate then fails with api.CodeOutcomeUnknown. Without Position, a
-	// retry after more than 15 minutes may be applied again.
+	// Position makes retries with a Key safe after any delay, also across calls. Take it from a response received before the
+	// first call. A retry that is too late to deduplicate then fails with api.CodeOutcomeUnknown. Without Position each call
+	// takes a recent one, so a second call after more than 15 minutes may be applied again.
 	Position api.Position
 
 	// TTL or Lease makes the row of a put expire, in a history table. A put with neither makes the row permanent.
@@ -151,11 +151,23 @@ func expiryHeader(o *WriteOptions) http.Header {
 	return h
 }
 
-// row sends a row request over a stream if possible, and otherwise over HTTP. Streams do not carry an expiry.
-func (c *Client) row(ctx context.Context, q *wire.ClientRequest, expiry http.Header) (rowAnswer, error) {
+// row sends a row request.
+func (c *Client) row(ctx context.Context, q *wire.ClientRequest, expiry http.Header) (r rowAnswer, err error) {
 	ctx, cancel := context.WithTimeout(ctx, c.o.Timeout)
 	defer cancel()
-	t := &attempts{writes: q.Op.Writes()}
+	if !q.Op.Writes() {
+		return c.sendRow(ctx, q, expiry, &attempts{})
+	}
+	err = c.positioned(ctx, q.Table, q.Born, func(at api.Position, t *attempts) (_ api.Position, failed error) {
+		q.Born = at
+		r, failed = c.sendRow(ctx, q, expiry, t)
+		return r.position, failed
+	})
+	return r, err
+}
+
+// sendRow uses a stream if possible, and otherwise HTTP. Streams do not carry an expiry.
+func (c *Client) sendRow(ctx context.Context, q *wire.ClientRequest, expiry http.Header, t *attempts) (rowAnswer, error) {
 	if c.streams != nil && expiry == nil && fitsStream(q) {
 		if r, done, err := c.streams.row(ctx, q, t); done {
 			return r, err
@@ -200,7 +212,7 @@ func (c *Client) rowByHTTP(ctx context.Context, q *wire.ClientRequest, expiry ht
 	if r.Lag, err = lagOf(a.header, q.Local); err != nil {
 		return r, err
 	}
-	r.position, _ = api.ParsePosition(a.header.Get(api.HeaderPosition)) // zero without the header
+	r.position = a.position()
 	switch q.Op {
 	case api.OpDelete:
 		return r, nil

@@ -82,52 +82,18 @@ func (s *Session) renew(ctx context.Context) error {
 	}
 }
 
-// renewal is the result of one attempt to renew a lease.
-type renewal struct {
-	sent     time.Time
-	endpoint int
-	err      error
-}
-
-// renewOnce tries until a renewal is acknowledged, or only the margin is left. A slow node may be a frozen one, or may
-// wait for an owner like all others. So the next node is asked too, and the first answer counts.
+// renewOnce tries until a renewal is acknowledged, or only the margin is left.
 func (s *Session) renewOnce(ctx context.Context) error {
-	var attempts sync.WaitGroup
-	defer attempts.Wait()
 	ctx, cancel := context.WithDeadline(ctx, s.giveUp())
 	defer cancel()
-	q := renewCall(s.table, s.lease)
-	q.headerTimeout = maxSilence
-	route, results, next := s.c.route(), make(chan renewal), time.NewTimer(0)
-	defer next.Stop()
-	failure := errors.New("no node has answered")
-	for n := int(s.c.preferred.Load()); ; {
-		select {
-		case <-next.C:
-			r := renewal{sent: time.Now(), endpoint: n % len(route)}
-			attempts.Go(func() {
-				_, r.err = s.c.sendVerified(ctx, route[r.endpoint], q)
-				select {
-				case results <- r:
-				case <-ctx.Done():
-				}
-			})
-			n++
-			next.Reset(min(s.ttl/attemptsPerTTL, minSilence))
-		case r := <-results:
-			if r.err == nil {
-				s.expires.Store(new(r.sent.Add(s.ttl)))
-				s.c.preferred.Store(int64(r.endpoint))
-			}
-			if r.err == nil || isFinal(r.err) {
-				return r.err
-			}
-			failure = asUnreachable(route[r.endpoint], r.err)
-			next.Reset(retryPause)
-		case <-ctx.Done():
-			return fmt.Errorf("lease %s was not renewed in time: %w", s.lease, failure)
-		}
+	_, sent, err := s.c.hedge(ctx, renewCall(s.table, s.lease), min(s.ttl/attemptsPerTTL, minSilence))
+	switch {
+	case err == nil:
+		s.expires.Store(new(sent.Add(s.ttl)))
+	case !isDecided(err):
+		return fmt.Errorf("lease %s was not renewed in time: %w", s.lease, err)
 	}
+	return err
 }
 
 func (s *Session) giveUp() time.Time { return s.Expires().Add(-s.ttl / marginsPerTTL) }

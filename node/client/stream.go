@@ -2,6 +2,7 @@ package client
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -24,11 +25,11 @@ const (
 	streamPath  = "/v1/stream"
 	streamDial  = 5 * time.Second // timeout for dialling and upgrading
 	streamWrite = 10 * time.Second
-	streamCheck = time.Second // interval of liveness checks
+	streamCheck = 250 * time.Millisecond // interval of liveness checks
 	// streamDead is the number of unanswered liveness checks in a row after which a stream with open calls
-	// counts as dead.
-	streamDead = 3
-	streamIdle = 90 // idle checks before a stream is closed; below the node's idle timeout
+	// counts as dead, even if no other node is ready.
+	streamDead = 12
+	streamIdle = 360 // idle checks before a stream is closed; below the node's idle timeout
 	maxReply   = api.MaxValue + 16<<10
 )
 
@@ -42,6 +43,8 @@ var (
 // stream is a framed connection to a node that multiplexes calls.
 type stream struct {
 	node, endpoint string
+	cluster        *identity // nil: unknown
+	nodes          *chooser  // nil with Options.Once
 	conn           net.Conn
 	br             *bufio.Reader
 	received       atomic.Uint64 // number of frames received
@@ -75,6 +78,10 @@ func (c *Client) dialStream(ctx context.Context, endpoint string) (*stream, erro
 	if err != nil {
 		return nil, err
 	}
+	q := call{cluster: c.nodes.cluster.Load()}
+	if err = c.verify(ctx, endpoint, &q); err != nil {
+		return nil, err
+	}
 	conn, err := c.dial(ctx, "tcp", hostPort(u))
 	if err != nil {
 		return nil, err
@@ -82,7 +89,7 @@ func (c *Client) dialStream(ctx context.Context, endpoint string) (*stream, erro
 	raw := conn
 	stop := context.AfterFunc(ctx, func() { _ = raw.Close() })
 	defer stop()
-	s, err := upgrade(ctx, conn, u, c.o.TLS)
+	s, err := c.upgrade(ctx, conn, u, q.cluster)
 	if err != nil {
 		return nil, errors.Join(err, raw.Close())
 	}
@@ -90,6 +97,10 @@ func (c *Client) dialStream(ctx context.Context, endpoint string) (*stream, erro
 		return nil, ctx.Err()
 	}
 	s.endpoint = endpoint
+	s.cluster = cmp.Or(q.cluster, c.nodes.cluster.Load())
+	if !c.o.Once {
+		s.nodes = c.nodes
+	}
 	return s, nil
 }
 
@@ -104,11 +115,11 @@ func hostPort(u *url.URL) string {
 }
 
 // upgrade performs the TLS handshake and the HTTP upgrade to the stream protocol.
-func upgrade(ctx context.Context, conn net.Conn, u *url.URL, secure *tls.Config) (*stream, error) {
+func (c *Client) upgrade(ctx context.Context, conn net.Conn, u *url.URL, cluster *identity) (*stream, error) {
 	if u.Scheme == "https" {
 		conf := &tls.Config{MinVersion: tls.VersionTLS13}
-		if secure != nil {
-			conf = secure.Clone()
+		if c.o.TLS != nil {
+			conf = c.o.TLS.Clone()
 		}
 		if conf.ServerName == "" {
 			conf.ServerName = u.Hostname()
@@ -121,8 +132,11 @@ func upgrade(ctx context.Context, conn net.Conn, u *url.URL, secure *tls.Config)
 		}
 		conn = t
 	}
-	const form = "GET " + streamPath + " HTTP/1.1\r\nHost: %s\r\nConnection: Upgrade\r\nUpgrade: " + wire.ClientProtocol + "\r\n\r\n"
-	if _, err := fmt.Fprintf(conn, form, u.Host); err != nil {
+	request := "GET " + streamPath + " HTTP/1.1\r\nHost: " + u.Host + "\r\nConnection: Upgrade\r\nUpgrade: " + wire.ClientProtocol + "\r\n"
+	if cluster != nil {
+		request += api.HeaderCluster + ": " + cluster.header[0] + "\r\n"
+	}
+	if _, err := io.WriteString(conn, request+"\r\n"); err != nil {
 		return nil, err
 	}
 	br := bufio.NewReaderSize(conn, 64<<10)
@@ -139,6 +153,7 @@ func upgrade(ctx context.Context, conn net.Conn, u *url.URL, secure *tls.Config)
 		a := &answer{status: resp.StatusCode, header: resp.Header, body: body}
 		return nil, fmt.Errorf("no stream: %w", refusal(u.Scheme+"://"+u.Host, http.MethodGet, a))
 	}
+	c.nodes.observe(u.Scheme+"://"+u.Host, resp)
 	s := &stream{node: resp.Header.Get(api.HeaderNode), conn: conn, br: br, done: make(chan struct{}), wake: make(chan struct{}, 1)}
 	s.mu.pending = map[uint64]chan<- streamReply{}
 	return s, nil
@@ -217,6 +232,7 @@ func (s *stream) watch() {
 	tick := time.NewTicker(streamCheck)
 	defer tick.Stop()
 	var heard, calls uint64
+	prompt := time.Now() // the last check that found no call from before the check before it
 	silent, idle, last := 0, 0, time.Now()
 	for {
 		select {
@@ -224,11 +240,15 @@ func (s *stream) watch() {
 			return
 		case <-tick.C:
 		}
-		late := time.Since(last) > streamCheck+streamCheck/2 // this process was paused
+		late := time.Since(last) > streamCheck+probeGap // this process was paused
 		last = time.Now()
 		s.mu.Lock()
 		owed, made := len(s.mu.pending), s.mu.last
+		waits := s.hasCallUpToLocked(calls)
 		s.mu.Unlock()
+		if !waits {
+			prompt = last
+		}
 		idle++
 		if made != calls || owed > 0 {
 			calls, idle = made, 0
@@ -241,12 +261,30 @@ func (s *stream) watch() {
 		switch {
 		case idle >= streamIdle:
 			s.end(errIdle)
-		case silent >= streamDead:
+		case silent >= streamDead, s.mustLeave(prompt, time.Duration(silent)*streamCheck):
 			s.end(errSilent)
 		case silent > 0:
 			s.push(wire.AppendFrame(nil, wire.FramePing, nil))
 		}
 	}
+}
+
+func (s *stream) hasCallUpToLocked(last uint64) bool {
+	for id := range s.mu.pending {
+		if id <= last {
+			return true
+		}
+	}
+	return false
+}
+
+// mustLeave is guard.mustLeave for a stream whose calls have waited since a time. Its pongs are its heartbeats.
+func (s *stream) mustLeave(since time.Time, quiet time.Duration) bool {
+	if s.nodes == nil || time.Since(since) < probeGap {
+		return false
+	}
+	e := s.nodes.inquire(s.endpoint, since, quiet >= missedAfter)
+	return e.alternative && (e.failed || quiet >= wire.HeartbeatEvery+missedAfter+e.slack)
 }
 
 // end closes the stream and fails the pending calls. Only the first cause is recorded.

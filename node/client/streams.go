@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"sync"
 	"time"
 
@@ -12,10 +11,8 @@ import (
 	"tidal/node/internal/format/wire"
 )
 
-const (
-	streamPause  = time.Second     // backoff after a failed dial or a broken stream
-	membersPause = 5 * time.Second // minimum interval between refreshes of the member list
-)
+// streamPause is the backoff after a failed dial or a broken stream.
+const streamPause = time.Second
 
 // streams is a client's pool of streams, at most one usable per endpoint, with a cache of table owners.
 type streams struct {
@@ -26,12 +23,11 @@ type streams struct {
 
 	mu struct {
 		sync.Mutex
-		slots  []*streamSlot
-		all    map[*stream]bool  // open streams, including draining ones
-		owners map[string]string // last known owner by table
+		slots  map[string]*streamSlot // by address
+		all    map[*stream]bool       // open streams, including draining ones
+		owners map[string]string      // last known owner by table
 		turn   int
-		serial uint64    // value of Options.Renewed
-		listed time.Time // time of the last refresh of the member list
+		serial uint64 // value of Options.Renewed
 		closed bool
 	}
 }
@@ -39,7 +35,6 @@ type streams struct {
 // streamSlot is the stream state of one endpoint.
 type streamSlot struct {
 	endpoint string
-	node     string        // node id, if known
 	stream   *stream       // the last one; it may have ended
 	dialling chan struct{} // closed when the current dial ends; nil without one
 	failed   time.Time     // time of the last dial, if it failed
@@ -61,10 +56,7 @@ func newStreams(c *Client) *streams {
 	ss := &streams{c: c}
 	ss.ctx, ss.cancel = context.WithCancelCause(context.Background()) //nolint:forbidigo // streams outlive single calls
 	ss.mu.all, ss.mu.owners = map[*stream]bool{}, map[string]string{}
-	ss.mu.turn = rand.IntN(len(c.endpoints)) //nolint:gosec // many clients begin at different nodes
-	for _, e := range c.endpoints {
-		ss.mu.slots = append(ss.mu.slots, &streamSlot{endpoint: e})
-	}
+	ss.mu.slots = map[string]*streamSlot{}
 	return ss
 }
 
@@ -83,7 +75,7 @@ func (ss *streams) close() {
 }
 
 // pick returns the stream to a table's owner if there is one, and otherwise the next in round-robin order. If no stream
-// is open, it waits for a dial. It returns nil if no stream is available.
+// is open, it waits a moment for a dial. It returns nil if no stream is available.
 func (ss *streams) pick(ctx context.Context, table string) *stream {
 	ss.renew()
 	for {
@@ -93,6 +85,8 @@ func (ss *streams) pick(ctx context.Context, table string) *stream {
 		}
 		select {
 		case <-dialled:
+		case <-ss.dialOverdue():
+			return nil
 		case <-ctx.Done():
 			return nil
 		}
@@ -107,21 +101,19 @@ func (ss *streams) choose(table string) (*stream, <-chan struct{}) {
 	owner := ss.mu.owners[table]
 	now := time.Now()
 	var usable []*stream
-	known := owner == ""
 	for _, p := range ss.mu.slots {
-		known = known || p.node == owner
 		switch {
-		case p.usable() && p.stream.node == owner:
+		case !p.usable():
+		case p.stream.node == owner:
 			return p.stream, nil
-		case p.usable():
+		default:
 			usable = append(usable, p.stream)
-		case owner != "" && (p.node == owner || p.node == "") && p.shouldDial(now):
-			ss.dialLocked(p)
 		}
 	}
-	if !known && now.Sub(ss.mu.listed) >= membersPause {
-		ss.mu.listed = now
-		ss.goLocked(ss.refreshMembers)
+	if owner != "" {
+		if address := ss.c.nodes.addressOf(owner); address != "" && ss.slotLocked(address).shouldDial(now) {
+			ss.dialLocked(ss.slotLocked(address))
+		}
 	}
 	ss.mu.turn++
 	if len(usable) > 0 {
@@ -130,16 +122,29 @@ func (ss *streams) choose(table string) (*stream, <-chan struct{}) {
 	return nil, ss.anyDialLocked(now)
 }
 
+func (ss *streams) slotLocked(address string) *streamSlot {
+	if ss.mu.slots[address] == nil {
+		ss.mu.slots[address] = &streamSlot{endpoint: address}
+	}
+	return ss.mu.slots[address]
+}
+
+// dialOverdue ends the wait for a dial. A client without retries measures streams, and so does not fall back.
+func (ss *streams) dialOverdue() <-chan time.Time {
+	if ss.c.o.Once {
+		return nil
+	}
+	return time.After(probeGap)
+}
+
 // anyDialLocked returns the completion channel of a dial, and starts one if necessary. It returns nil if all endpoints
 // are in backoff.
 func (ss *streams) anyDialLocked(now time.Time) <-chan struct{} {
-	for _, p := range ss.mu.slots {
-		if p.dialling != nil {
+	for _, address := range ss.c.nodes.route() {
+		switch p := ss.slotLocked(address); {
+		case p.dialling != nil:
 			return p.dialling
-		}
-	}
-	for i := range ss.mu.slots {
-		if p := ss.mu.slots[(ss.mu.turn+i)%len(ss.mu.slots)]; p.shouldDial(now) {
+		case p.shouldDial(now):
 			return ss.dialLocked(p)
 		}
 	}
@@ -176,7 +181,8 @@ func (ss *streams) dial(p *streamSlot, serial uint64) {
 		p.failed = time.Now()
 		return
 	}
-	p.node, p.stream, p.failed = s.node, s, time.Time{}
+	p.stream = s
+	p.failed = time.Time{}
 	if serial != ss.mu.serial {
 		s.drain() // the certificates changed during the dial
 	}
@@ -192,25 +198,6 @@ func (ss *streams) run(s *stream) {
 	ss.mu.Lock()
 	defer ss.mu.Unlock()
 	delete(ss.mu.all, s)
-}
-
-// refreshMembers adds the members' addresses, to reach owners that are not among the endpoints.
-func (ss *streams) refreshMembers() {
-	var status api.Status
-	if err := ss.c.get(ss.ctx, "/cluster/status?limit=0", &status); err != nil {
-		return // a later call retries
-	}
-	ss.mu.Lock()
-	defer ss.mu.Unlock()
-	for _, m := range status.Members {
-		known := m.Lease == nil
-		for _, p := range ss.mu.slots {
-			known = known || p.node == m.Node || p.endpoint == m.Lease.Address
-		}
-		if !known {
-			ss.mu.slots = append(ss.mu.slots, &streamSlot{endpoint: m.Lease.Address, node: m.Node})
-		}
-	}
 }
 
 // renew drains all streams if the certificates have changed.
@@ -244,6 +231,9 @@ func (ss *streams) setOwner(table, owner string) {
 // row sends a row request over streams, with retries. If no stream is available, done is false and the caller falls
 // back to HTTP with the attempts recorded in t.
 func (ss *streams) row(ctx context.Context, q *wire.ClientRequest, t *attempts) (r rowAnswer, done bool, err error) {
+	if err = ss.c.Choose(ctx); err != nil {
+		return r, true, err
+	}
 	for {
 		table := q.Table
 		if q.Local {
@@ -253,8 +243,17 @@ func (ss *streams) row(ctx context.Context, q *wire.ClientRequest, t *attempts) 
 		if s == nil {
 			return r, false, nil
 		}
+		cluster, err := t.bind(ss.c.nodes.cluster.Load())
+		if err != nil {
+			return r, true, t.final(ctx, err)
+		}
+		if s.cluster != nil && s.cluster != cluster {
+			s.drain()
+			continue
+		}
 		r, err := s.row(ctx, q)
 		if err == nil {
+			ss.c.retries.noteSuccess()
 			if !q.Local {
 				ss.setOwner(q.Table, r.Owner)
 			}
@@ -266,9 +265,12 @@ func (ss *streams) row(ctx context.Context, q *wire.ClientRequest, t *attempts) 
 			ss.setOwner(q.Table, e.Owner)
 		case !answered:
 			ss.setOwner(q.Table, "")
+			if ctx.Err() == nil {
+				ss.c.nodes.avoid(s.endpoint)
+			}
 		}
 		wait, again := t.failed(s.endpoint, call{writes: q.Op.Writes(), idempotent: q.Idem != "" || !q.Op.Writes()}, err)
-		if ss.c.o.Once || !again || !sleepInTime(ctx, wait) {
+		if ss.c.o.Once || !again || !sleepInTime(ctx, ss.c.retries.pause(wait)) {
 			return r, true, t.final(ctx, err)
 		}
 	}

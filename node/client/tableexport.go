@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/internal/format/wire"
 )
 
 // Export is a table's rows at one moment, as a node streams them. It must be closed.
@@ -55,11 +56,15 @@ func (c *Client) ExportWith(ctx context.Context, endpoint, table string, o Expor
 	if o.Revisions {
 		q.Set("revisions", "true")
 	}
-	address := strings.TrimSuffix(endpoint+tablePath(table)+"/export?"+q.Encode(), "?")
+	ask := call{path: strings.TrimSuffix(tablePath(table)+"/export?"+q.Encode(), "?")}
+	ask.header = http.Header{"User-Agent": {"tidal"}} // nodes refuse the backups of release 0.2.0, which has none
+	if o.Wait > 0 {
+		ask.header.Set(api.HeaderTimeout, o.Wait.String())
+	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	timer := time.AfterFunc(c.o.Timeout, func() { cancel(&timeoutError{c.o.Timeout}) })
 	defer timer.Stop()
-	body, err := c.openBody(ctx, endpoint, address, o.Wait)
+	body, err := c.openBody(ctx, endpoint, ask)
 	if err != nil {
 		cancel(nil)
 		return nil, err
@@ -94,21 +99,12 @@ func (e *Export) readStart() error {
 }
 
 // openBody returns the body of a successful GET.
-func (c *Client) openBody(ctx context.Context, endpoint, address string, wait time.Duration) (io.ReadCloser, error) {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, address, http.NoBody)
+func (c *Client) openBody(ctx context.Context, endpoint string, q call) (io.ReadCloser, error) {
+	q.method = http.MethodGet
+	q.bodyGap = wire.WatchHeartbeatEvery
+	resp, err := c.open(ctx, c.currentPool(), endpoint, &q)
 	if err != nil {
-		return nil, fmt.Errorf("make a request for %s: %w", endpoint, err)
-	}
-	req.Header.Set("User-Agent", "tidal") // nodes refuse the backups of release 0.2.0, which has none
-	if wait > 0 {
-		req.Header.Set(api.HeaderTimeout, wait.String())
-	}
-	resp, err := c.currentPool().http.Do(req)
-	if err != nil {
-		if inner, ok := errors.AsType[*url.Error](err); ok {
-			err = inner.Err
-		}
-		return nil, asUnreachable(endpoint, (&transportError{err: err}).classify())
+		return nil, asUnreachable(endpoint, err)
 	}
 	if resp.StatusCode == http.StatusOK {
 		return resp.Body, nil

@@ -141,7 +141,7 @@ func (c *Client) StatusOf(ctx context.Context, endpoint string) (api.Status, err
 // LocalStatus returns the local status of the node at an endpoint.
 func (c *Client) LocalStatus(ctx context.Context, endpoint string) (api.LocalStatus, error) {
 	var s api.LocalStatus
-	return s, c.callEndpoint(ctx, endpoint, call{method: http.MethodGet, path: "/cluster/status/local"}, &s)
+	return s, c.callEndpoint(ctx, endpoint, call{method: http.MethodGet, path: "/cluster/status/local", anyCluster: true}, &s)
 }
 
 // Health returns the readiness of the node at an endpoint. An unready node is not an error; the result has the reasons.
@@ -149,7 +149,7 @@ func (c *Client) Health(ctx context.Context, endpoint string) (api.Health, error
 	var h api.Health
 	ctx, cancel := context.WithTimeout(ctx, c.o.Timeout)
 	defer cancel()
-	a, err := c.exchange(ctx, endpoint, call{method: http.MethodGet, path: "/health"})
+	a, err := c.exchange(ctx, endpoint, call{method: http.MethodGet, path: "/health", anyCluster: true})
 	if err != nil {
 		return h, asUnreachable(endpoint, err)
 	}

@@ -45,6 +45,7 @@ func (c *Client) keyed(q call, o BatchOptions) call {
 		o.Key = rand.Text()
 	}
 	q.header = rowHeader(&wire.ClientRequest{Request: api.Request{Born: o.Position}, Idem: o.Key})
+	q.position = o.Position
 	q.idempotent, q.writes = true, true
 	return q
 }

@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"tidal/node/api"
-	"tidal/node/internal/disk/identity"
 	"tidal/node/internal/format/apierr"
 	"tidal/node/internal/format/wire"
 )
@@ -16,7 +15,7 @@ import (
 // counts it as a member.
 func (gt *Gate) refuseOtherCluster(remote *wire.Hello, own *wire.Formation) *api.Error {
 	node := remote.Incarnation.Node
-	if identity.RecoveredFrom(own.ClusterID, remote.ClusterID) {
+	if wire.RecoveredFrom(own.ClusterID, remote.ClusterID) {
 		return &api.Error{
 			Code:    api.CodeWrongDisk,
 			Message: fmt.Sprintf("node %s belongs to cluster id %s, which `tidal cluster recover` has replaced by %s", node, remote.ClusterID, own.ClusterID),

@@ -288,6 +288,8 @@ func (h *holding) learn(answers []answer, added []*x509.Certificate, now time.Ti
 		}
 	}
 	if len(members) > 0 {
+		// A token's address that was never a member's is that of a load balancer.
+		h.Endpoints = slices.DeleteFunc(slices.Clone(h.Endpoints), func(e string) bool { return slices.Contains(h.Members, e) && !slices.Contains(members, e) })
 		h.Members = distinct(MaxEndpoints, members)
 	}
 	return retired

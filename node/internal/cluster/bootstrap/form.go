@@ -8,7 +8,6 @@ import (
 	"strings"
 	"time"
 
-	"tidal/node/internal/disk/identity"
 	"tidal/node/internal/format/apierr"
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/state/meta"
@@ -26,7 +25,7 @@ const listening = "the founders agree, and listen for calls from an existing clu
 func (bs *Bootstrap) tryForm(ctx context.Context) (string, error) {
 	ids := slices.Sorted(maps.Keys(bs.o.Members))
 	found := bs.probeAll(ctx)
-	f := &wire.Formation{Cluster: bs.o.Name, ClusterID: identity.NewClusterID(bs.o.Predecessor), Level: bs.commonLevel(found)}
+	f := &wire.Formation{Cluster: bs.o.Name, ClusterID: wire.NewClusterID(bs.o.Predecessor), Level: bs.commonLevel(found)}
 	var missing []string
 	for _, id := range ids {
 		m, p := wire.Founder{Node: id, Address: bs.o.Members[id], Disk: found[id].hello.Disk}, found[id]

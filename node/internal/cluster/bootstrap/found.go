@@ -8,7 +8,6 @@ import (
 	"sync"
 
 	"tidal/node/api"
-	"tidal/node/internal/disk/identity"
 	"tidal/node/internal/format/apierr"
 	"tidal/node/internal/format/wire"
 )
@@ -112,7 +111,7 @@ func (bs *Bootstrap) mayFound(named []string) error {
 // others are absent.
 func (bs *Bootstrap) proposeCluster(ctx context.Context, named []string) (*wire.Formation, error) {
 	found := bs.probeAll(ctx)
-	f := &wire.Formation{Cluster: bs.o.Name, ClusterID: identity.NewClusterID(bs.o.Predecessor), Level: bs.commonLevel(found)}
+	f := &wire.Formation{Cluster: bs.o.Name, ClusterID: wire.NewClusterID(bs.o.Predecessor), Level: bs.commonLevel(found)}
 	var missing []string
 	for _, id := range slices.Sorted(maps.Keys(bs.o.Members)) {
 		m, p := wire.Founder{Node: id, Address: bs.o.Members[id]}, found[id]

@@ -14,6 +14,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/internal/format/apierr"
 	"tidal/node/internal/format/history"
+	"tidal/node/internal/format/wire"
 	"tidal/node/internal/rows/kv"
 	"tidal/node/internal/rows/watch"
 	"tidal/node/unstable/clip"
@@ -155,7 +156,7 @@ func (x *exchange) beginWatch(ctx context.Context, stream *watch.Stream, c kv.Ca
 // of the end.
 func (o *changeWriter) follow(ctx context.Context, stream *watch.Stream) error {
 	for o.flush() {
-		n, err := stream.Next(ctx)
+		n, err := o.await(ctx, stream)
 		switch {
 		case errors.Is(err, io.EOF):
 			return nil
@@ -175,6 +176,21 @@ func (o *changeWriter) follow(ctx context.Context, stream *watch.Stream) error {
 		}
 	}
 	return nil
+}
+
+// await returns the next notice. Until then, a client that has asked for heartbeats gets empty lines, unless the node is cut off.
+func (o *changeWriter) await(ctx context.Context, stream *watch.Stream) (watch.Notice, error) {
+	if x := o.x; x.heartbeat != nil {
+		beats := startHeartbeat(wire.WatchHeartbeatEvery, func() {
+			if !x.s.isApart() {
+				expectRead(x.w)
+				_, _ = io.WriteString(x.w, "\n") // the next line meets any failure too
+				_ = http.NewResponseController(x.w).Flush()
+			}
+		})
+		defer beats.stop()
+	}
+	return stream.Next(ctx)
 }
 
 // accepts reports whether the Accept header names a media type.

@@ -64,6 +64,8 @@ type exchange struct {
 	wrote         bool       // the response has begun
 	answersFirst  bool       // the body of a refused request is drained after the response
 
+	heartbeat *heartbeat // nil unless the client has asked for one
+
 	record *traffic.Request // nil unless the request counts as traffic
 	held   kv.Body          // of the request
 	slot   *kv.Slot         // nil unless the request is large
@@ -77,6 +79,7 @@ func (x *exchange) finish() {
 		defer x.s.end() // after Observe, so that a stopping node has counted the request
 	}
 	defer x.release()
+	x.heartbeat.stop()
 	failure := recover()
 	if failure != nil {
 		x.s.o.Log.Error("a handler panicked", "route", x.route, "method", x.method,
@@ -173,6 +176,7 @@ func (x *exchange) write(status int, contentType string, body []byte) {
 
 // writeHeader sends the status line and the headers.
 func (x *exchange) writeHeader(status int) {
+	x.heartbeat.stop()
 	x.status, x.wrote = status, true
 	x.w.WriteHeader(status)
 }

@@ -78,7 +78,7 @@ type Event struct {
 	Limited bool
 }
 
-// Options configure a Server. All are required except Observe, Audit, Metrics, Peer and Etcd.
+// Options configure a Server. All are required except Observe, Audit, Metrics, Peer, Etcd, ClusterID and Minimal.
 type Options struct {
 	Node    string // own id
 	Rows    *kv.Service
@@ -99,6 +99,10 @@ type Options struct {
 	Issuer    Issuer
 	Diagnosis Diagnosis
 	Defaults  Defaults
+
+	ClusterID func() api.ClusterID
+	// Minimal returns the part of State.Local that a client needs to choose a node.
+	Minimal func() api.LocalStatus
 
 	Programs Programs
 	// TableID resolves a table's name. Its errors are *api.Error.
@@ -134,6 +138,9 @@ type Server struct {
 	unsent       atomic.Int64  // bytes of the small replies that streams have queued
 	maxUnsent    int64
 	nodeHeader   []string
+	cluster      atomic.Pointer[[]string] // see clusterHeader
+	apart        atomic.Bool              // see isApart
+	apartDue     atomic.Int64             // of the next look, in nanoseconds after started
 	draining     atomic.Bool
 	drainStarted chan struct{} // closed by Draining
 	drainOnce    sync.Once
@@ -308,6 +315,10 @@ func (s *Server) handle(w http.ResponseWriter, r *http.Request) (x *exchange) {
 
 // execute authorizes a request and runs its handler. unadmitted means that its connection nc has no place yet.
 func (x *exchange) execute(e *endpoint, nc net.Conn, unadmitted bool) error {
+	x.sendHeartbeats(nc)
+	if err := x.checkCluster(); err != nil { // first, because another cluster's refusal of a right would count as final
+		return err
+	}
 	err := x.authorize(e.needs)
 	if x.principal.Name != "" && x.rt.tracks(e) {
 		x.track()

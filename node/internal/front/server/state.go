@@ -7,6 +7,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/internal/format/apierr"
+	"tidal/node/internal/format/wire"
 	"tidal/node/unstable/clip"
 )
 
@@ -61,6 +62,9 @@ func (x *exchange) localStatus() error {
 	if tables != "" && tables != "true" && tables != "false" {
 		return apierr.BadRequest("query parameter tables is %q: want true or false", clip.Input(tables))
 	}
+	if x.r.Header.Get("Prefer") == wire.PreferMinimal && x.s.o.Minimal != nil {
+		return x.json(http.StatusOK, x.s.o.Minimal())
+	}
 	status := x.s.o.State.Local(tables != "false")
 	status.Tables = visible(x, status.Tables, func(t *api.LocalTable) string { return t.Name })
 	status.Handshakes = ownEntries(x, status.Handshakes, func(h *api.Handshake) string { return h.Identity })
@@ -80,6 +84,7 @@ func (x *exchange) requests() error {
 func delegate(h http.Handler) handler {
 	return func(x *exchange) error {
 		x.wrote = true
+		x.heartbeat.stop()
 		h.ServeHTTP(x.w, x.r)
 		return nil
 	}

@@ -67,6 +67,7 @@ func (x *exchange) stream() error {
 	if x.s.draining.Load() {
 		return &api.Error{Code: api.CodeNotReady, Message: "node " + x.s.o.Node + " is stopping: use another node", RetryAfter: time.Second}
 	}
+	x.heartbeat.stop()
 	conn, rw, err := http.NewResponseController(x.w).Hijack()
 	if err != nil {
 		return fmt.Errorf("take the connection over: %w", err)
@@ -80,7 +81,7 @@ func (x *exchange) stream() error {
 	st := &stream{s: x.s, conn: conn, principal: x.principal, address: x.r.RemoteAddr, tls: x.r.TLS, work: make(chan streamCall), br: bufio.NewReaderSize(in, bodyChunk)}
 	st.out.changed.L = &st.out.Mutex
 	st.out.client = clientOf(conn)
-	st.queueLocked(upgradeResponse(x.s.o.Node), nil) // must precede all frames; no other goroutine knows the stream
+	st.queueLocked(x.s.upgradeResponse(), nil) // must precede all frames; no other goroutine knows the stream
 	st.expires = expiry(x.r.TLS)
 	ctx, cancel := context.WithCancelCause(x.r.Context())
 	st.cancel = cancel
@@ -117,9 +118,12 @@ func (st *stream) run(ctx context.Context) {
 }
 
 // upgradeResponse returns the HTTP 101 response.
-func upgradeResponse(node string) []byte {
-	return fmt.Appendf(nil, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: %s\r\n%s: %s\r\n\r\n",
-		wire.ClientProtocol, api.HeaderNode, node)
+func (s *Server) upgradeResponse() []byte {
+	b := fmt.Appendf(nil, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: %s\r\n%s: %s\r\n", wire.ClientProtocol, api.HeaderNode, s.o.Node)
+	for _, id := range s.clusterHeader() {
+		b = fmt.Appendf(b, "%s: %s\r\n", api.HeaderCluster, id)
+	}
+	return append(b, "\r\n"...)
 }
 
 // end closes the stream after the replies to its pending calls.

@@ -24,6 +24,7 @@ const liveAfter = 10 * time.Second
 // Options name the parts that a State reports on.
 type Options struct {
 	Identity identity.Identity
+	Name     string // of the cluster
 	Version  string
 	Started  time.Time
 	Phase    func() ready.Phase
@@ -52,19 +53,33 @@ func (s *State) Status() api.Status { return s.o.Cluster.Status() }
 // Fresh implements server.State.
 func (s *State) Fresh(ctx context.Context) error { return s.o.Cluster.Metadata.Fresh(ctx) }
 
-// Local implements server.State.
-func (s *State) Local(tables bool) api.LocalStatus {
+// Minimal returns the part of Local that a client needs to choose a node.
+func (s *State) Minimal() api.LocalStatus {
 	reasons := s.Reasons()
-	out := api.LocalStatus{
-		Ready: len(reasons) == 0, Reasons: reasons, Started: s.o.Started.UTC(), Claim: s.o.Cluster.Drain.Claim(),
-		Owned: s.o.Cluster.Placement.Owned(), Held: s.o.Tables.Len(), Space: s.o.Space.Report(), Requests: s.Requests().Total,
+	return api.LocalStatus{
+		Ready: len(reasons) == 0, Reasons: reasons, Started: s.o.Started.UTC(),
 		Node: s.o.Identity.Incarnation.Node, Incarnation: s.o.Identity.Incarnation, Disk: s.o.Identity.Disk,
 		Version: s.o.Version, Draining: s.o.Cluster.Draining(), Phase: string(s.o.Phase()),
-		ClusterID: s.o.Cluster.ID(), Tables: []api.LocalTable{},
-		Certificate: s.o.Certs.Expiry(), Certificates: s.o.Certs.Report(), Connections: s.o.Certs.Connections(),
-		Handshakes: s.o.Certs.Handshakes(time.Now()), CertificateLifetime: int64(s.o.Certs.Lifetime() / time.Second), Renewal: s.o.Renewal(),
-		Process: process.Usage(s.o.Connections()), Members: s.o.Cluster.Roster.MemberAddresses(), WaitingSnapshots: s.o.Space.Waiting(),
+		Cluster: s.o.Name, ClusterID: s.o.Cluster.ID(), Tables: []api.LocalTable{}, Members: s.o.Cluster.Roster.MemberAddresses(),
 	}
+}
+
+// Local implements server.State.
+func (s *State) Local(tables bool) api.LocalStatus {
+	out := s.Minimal()
+	out.Claim = s.o.Cluster.Drain.Claim()
+	out.Owned = s.o.Cluster.Placement.Owned()
+	out.Held = s.o.Tables.Len()
+	out.Space = s.o.Space.Report()
+	out.WaitingSnapshots = s.o.Space.Waiting()
+	out.Requests = s.Requests().Total
+	out.Certificate = s.o.Certs.Expiry()
+	out.Certificates = s.o.Certs.Report()
+	out.Connections = s.o.Certs.Connections()
+	out.Handshakes = s.o.Certs.Handshakes(time.Now())
+	out.CertificateLifetime = int64(s.o.Certs.Lifetime() / time.Second)
+	out.Renewal = s.o.Renewal()
+	out.Process = process.Usage(s.o.Connections())
 	out.Syncs, out.RoundTrips = s.o.Latencies.Recent()
 	if !tables {
 		return out

@@ -1,4 +1,4 @@
-package identity
+package wire
 
 import (
 	"crypto/rand"

@@ -1,17 +1,17 @@
-package identity_test
+package wire_test
 
 import (
 	"testing"
 
 	"tidal/node/api"
-	"tidal/node/internal/disk/identity"
+	"tidal/node/internal/format/wire"
 )
 
 func TestClusterIDShowsItsPredecessors(t *testing.T) {
 	wrapping := api.ClusterID{8: 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff}
-	for _, first := range []api.ClusterID{identity.NewClusterID(api.ClusterID{}), wrapping} {
-		second := identity.NewClusterID(first)
-		third, sibling, unrelated := identity.NewClusterID(second), identity.NewClusterID(first), identity.NewClusterID(api.ClusterID{})
+	for _, first := range []api.ClusterID{wire.NewClusterID(api.ClusterID{}), wrapping} {
+		second := wire.NewClusterID(first)
+		third, sibling, unrelated := wire.NewClusterID(second), wire.NewClusterID(first), wire.NewClusterID(api.ClusterID{})
 		for _, c := range []struct {
 			name    string
 			id, old api.ClusterID
@@ -24,7 +24,7 @@ func TestClusterIDShowsItsPredecessors(t *testing.T) {
 			{"two recoveries of one cluster", sibling, second, false},
 			{"an unrelated cluster", unrelated, first, false},
 		} {
-			if got := identity.RecoveredFrom(c.id, c.old); got != c.want {
+			if got := wire.RecoveredFrom(c.id, c.old); got != c.want {
 				t.Errorf("%s: RecoveredFrom(%s, %s) = %t", c.name, c.id, c.old, got)
 			}
 		}

@@ -1,0 +1,265 @@
+package client
+
+import (
+	"context"
+	"math/rand/v2"
+	"net/http"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"tidal/node/api"
+	"tidal/node/internal/format/wire"
+)
+
+// chooser decides which node a request goes to, for every kind of call. DESIGN.md has its rules.
+type chooser struct {
+	c *Client
+	// ranked means that the endpoints are probed before the first call, and that a ready node is preferred.
+	ranked   bool
+	choosing chan struct{} // semaphore held by Choose
+	chosen   atomic.Bool   // Choose has had an answer
+	cluster  atomic.Pointer[identity]
+
+	probing context.Context //nolint:containedctx // bounds the probes, which outlive calls
+	stop    context.CancelFunc
+	probes  sync.WaitGroup
+
+	mu         sync.Mutex
+	order      []string // the addresses that calls use, the best first; never empty, and replaced instead of changed
+	nodes      map[string]*nodeState
+	members    []string
+	useMembers bool
+	name       string // of the cluster; "" if its nodes do not tell it
+	changing   bool   // Options.Changed is being told
+	// successor is the cluster that has taken the place of the client's, if the client must not follow.
+	successor *ChangedClusterError
+
+	timer     *time.Timer // of the next routine probe; nil before the first answer of a node
+	heardAt   time.Time   // of the last probe that the cluster has answered
+	readyAt   time.Time   // start of the last probe that has found a ready node among those in order
+	roundTrip time.Duration
+}
+
+// nodeState is what the client knows of one address.
+type nodeState struct {
+	rank     int
+	node     string
+	verified bool // it has answered for the cluster since it last failed or closed a connection
+	served   bool // it has done so at any time
+	former   bool // it was a member's address
+	beats    bool // its last answer promised heartbeats
+
+	probes   []time.Time // starts of those under way
+	probedAt time.Time
+	failedAt time.Time // start of the last probe that met silence, or a node that is cut off
+
+	stranger api.ClusterID // for which it has answered in place of the client's cluster
+	strange  int           // probes in a row with that answer, and with none from the client's cluster anywhere
+}
+
+func newChooser(c *Client, fromFolder bool) *chooser {
+	ch := &chooser{
+		c: c, ranked: c.o.Choose || c.o.Follow || fromFolder, useMembers: c.o.Follow || fromFolder || (c.o.Choose && c.o.Hints != nil),
+		choosing: make(chan struct{}, 1), order: slices.Clone(c.endpoints), nodes: map[string]*nodeState{},
+	}
+	if c.o.Follow && !c.o.Choose { // many clients begin at different nodes
+		first := rand.IntN(len(ch.order)) //nolint:gosec // no secret
+		ch.order = slices.Concat(ch.order[first:], ch.order[:first])
+	}
+	if !c.o.Cluster.IsZero() {
+		ch.cluster.Store(newIdentity(c.o.Cluster))
+	}
+	ch.probing, ch.stop = context.WithCancel(context.Background()) //nolint:forbidigo // it lives as long as the client
+	return ch
+}
+
+func (ch *chooser) close() {
+	ch.mu.Lock()
+	ch.stop()
+	if ch.timer != nil {
+		ch.timer.Stop()
+	}
+	ch.mu.Unlock()
+	ch.probes.Wait()
+}
+
+func (ch *chooser) stateLocked(address string) *nodeState {
+	if ch.nodes[address] == nil {
+		ch.nodes[address] = &nodeState{}
+	}
+	return ch.nodes[address]
+}
+
+// state returns a copy of an address's state.
+func (ch *chooser) state(address string) nodeState {
+	ch.mu.Lock()
+	defer ch.mu.Unlock()
+	return *ch.stateLocked(address)
+}
+
+// route returns the addresses that calls try, in order. The caller must not change them.
+func (ch *chooser) route() []string {
+	ch.mu.Lock()
+	defer ch.mu.Unlock()
+	return ch.order
+}
+
+// turn hands out the addresses for the attempts of one call, in rounds.
+type turn struct {
+	ch    *chooser
+	tried []string // in this round
+}
+
+// untried returns the rest of the round.
+func (t *turn) untried() []string {
+	if len(t.tried) == 0 {
+		return t.ch.route()
+	}
+	return without(t.ch.route(), t.tried...)
+}
+
+// next returns the best address that the round has not tried, and the number of such addresses.
+func (t *turn) next() (address string, left int) {
+	rest := t.untried()
+	if len(rest) == 0 {
+		t.tried = nil
+		rest = t.untried()
+	}
+	t.tried = append(t.tried, rest[0])
+	return rest[0], len(rest)
+}
+
+func without(addresses []string, some ...string) []string {
+	return slices.DeleteFunc(slices.Clone(addresses), func(address string) bool { return slices.Contains(some, address) })
+}
+
+// prefer makes later calls begin at an address that has answered where another has not.
+func (ch *chooser) prefer(address string) {
+	ch.mu.Lock()
+	defer ch.mu.Unlock()
+	ch.preferLocked(address)
+}
+
+func (ch *chooser) preferLocked(address string) {
+	if slices.Index(ch.order, address) > 0 {
+		ch.order = slices.Insert(without(ch.order, address), 0, address)
+	}
+}
+
+// avoid makes an address that has failed the last one, and looks for better ones.
+func (ch *chooser) avoid(address string) {
+	ch.mu.Lock()
+	defer ch.mu.Unlock()
+	ch.stateLocked(address).verified = false
+	if slices.Contains(ch.order, address) {
+		ch.order = append(without(ch.order, address), address)
+		ch.probeAllLocked()
+	}
+}
+
+// observe learns from the header of a response. The first endpoint that names a cluster decides which is the client's.
+func (ch *chooser) observe(address string, resp *http.Response) {
+	if ch.c.o.Once || len(resp.Header[api.HeaderNode]) == 0 {
+		return
+	}
+	ch.mu.Lock()
+	defer ch.mu.Unlock()
+	n, named := ch.stateLocked(address), resp.Header.Get(api.HeaderCluster)
+	if resp.StatusCode != http.StatusSwitchingProtocols {
+		n.beats = resp.Header.Get(wire.HeaderKeepAlive) == wire.KeepAliveWanted
+	}
+	if ch.ranked && !ch.chosen.Load() {
+		return
+	}
+	var id api.ClusterID
+	if ch.cluster.Load() == nil && slices.Contains(ch.c.endpoints, address) && id.UnmarshalText([]byte(named)) == nil && !id.IsZero() {
+		ch.cluster.Store(newIdentity(id))
+	}
+	if own := ch.cluster.Load(); own != nil && named == own.header[0] {
+		n.verified = true
+		n.served = true
+	} else if resp.Close { // a node of an older release does not check the cluster, and another process may answer next
+		n.verified = false
+	}
+	if ch.timer == nil {
+		ch.scheduleLocked(probeGap)
+	}
+}
+
+// candidatesLocked returns every address at which the cluster may answer.
+func (ch *chooser) candidatesLocked() []string {
+	all := slices.Concat(ch.c.endpoints, ch.members)
+	if ch.c.renewer != nil { // a renewal may have learnt of members
+		all = append(all, ch.c.usable(ch.c.renewer.holder.Endpoints())...)
+	}
+	slices.Sort(all)
+	return slices.DeleteFunc(slices.Compact(all), func(address string) bool { return ch.stateLocked(address).former })
+}
+
+func (ch *chooser) candidates() []string {
+	ch.mu.Lock()
+	defer ch.mu.Unlock()
+	return ch.candidatesLocked()
+}
+
+// learnMembersLocked takes a node's list of members. Only a ready node can tell that a member has left.
+func (ch *chooser) learnMembersLocked(status *api.LocalStatus) {
+	listed := ch.c.usable(status.Members)
+	if !status.Ready {
+		listed = slices.DeleteFunc(listed, func(address string) bool { return ch.stateLocked(address).former })
+		listed = append(listed, without(ch.members, listed...)...)
+	}
+	gone := without(ch.members, listed...)
+	if len(listed) == 0 || (len(gone) == 0 && len(listed) == len(ch.members)) {
+		return
+	}
+	if ch.c.renewer != nil && ch.members != nil {
+		ch.c.renewer.wake() // so that the next process finds the members in the folder
+	}
+	ch.members = listed
+	for _, address := range listed {
+		ch.stateLocked(address).former = false
+	}
+	for _, address := range gone {
+		ch.stateLocked(address).former = true
+		ch.useMembers = ch.useMembers || slices.Contains(ch.c.endpoints, address)
+	}
+	if len(gone) > 0 {
+		ch.probeAllLocked()
+	}
+}
+
+// reorderLocked brings the order up to date after an address has answered for the cluster.
+func (ch *chooser) reorderLocked(address string) {
+	order := slices.Clone(ch.order)
+	if (ch.useMembers || slices.Contains(ch.c.endpoints, address)) && !slices.Contains(order, address) {
+		order = append(order, address)
+	}
+	order = slices.DeleteFunc(order, func(a string) bool { return ch.stateLocked(a).former })
+	if len(order) > 0 {
+		ch.order = order
+	}
+	first := ch.stateLocked(ch.order[0])
+	if ch.stateLocked(address).rank > first.rank && (ch.ranked || first.rank == rankApart) {
+		ch.preferLocked(address)
+	}
+}
+
+// addressOf returns the address at which a node answers. If that is unknown, it returns "" and looks for it.
+func (ch *chooser) addressOf(node string) string {
+	ch.mu.Lock()
+	defer ch.mu.Unlock()
+	for address, n := range ch.nodes {
+		if n.node == node && !n.former && n.rank > rankApart {
+			return address
+		}
+	}
+	for _, address := range ch.candidatesLocked() {
+		if time.Since(ch.stateLocked(address).probedAt) > searchEvery {
+			ch.probeLocked(address, false)
+		}
+	}
+	return ""
+}

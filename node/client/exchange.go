@@ -1,0 +1,202 @@
+package client
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net"
+	"net/http"
+	"net/http/httptrace"
+	"net/url"
+	"strconv"
+	"time"
+
+	"tidal/node/api"
+	"tidal/node/internal/format/wire"
+)
+
+// sendVerified is send for a call that may go to any node.
+func (c *Client) sendVerified(ctx context.Context, endpoint string, q call) (a *answer, err error) {
+	q.cluster = cmp.Or(q.cluster, c.nodes.cluster.Load())
+	if err = c.verify(ctx, endpoint, &q); err == nil {
+		a, err = c.send(ctx, endpoint, q)
+	}
+	if err != nil && api.CodeOf(err) == "" && ctx.Err() == nil {
+		c.nodes.avoid(endpoint)
+	}
+	return a, err
+}
+
+// send makes one attempt at one endpoint. It returns a *transportError, a *ChangedClusterError, an *api.Error, or another
+// error if the response is not from tidal.
+func (c *Client) send(ctx context.Context, endpoint string, q call) (*answer, error) {
+	a, err := c.exchange(ctx, endpoint, q)
+	if err != nil || a.status < http.StatusBadRequest || (q.forPosition && a.position().Index != 0) {
+		return a, err
+	}
+	return nil, refusal(endpoint, q.method, a)
+}
+
+// exchange makes one HTTP round trip and returns the response, whatever its status. Errors are those of open.
+func (c *Client) exchange(ctx context.Context, endpoint string, q call) (*answer, error) {
+	web := c.currentPool()
+	defer c.releasePool(web)
+	resp, err := c.open(ctx, web, endpoint, &q)
+	if err != nil {
+		return nil, err
+	}
+	limit := int64(maxAnswer)
+	if q.proxied {
+		limit = maxProxiedAnswer
+	}
+	body, err := io.ReadAll(io.LimitReader(resp.Body, limit))
+	if closeErr := resp.Body.Close(); err == nil {
+		err = closeErr
+	}
+	if err != nil {
+		return nil, &transportError{err: fmt.Errorf("the answer broke off: %w", err), sent: true}
+	}
+	return &answer{status: resp.StatusCode, header: resp.Header, body: body}, nil
+}
+
+// open sends a request, and returns its response with the body unread. It returns a *transportError or a *ChangedClusterError,
+// unless the request is invalid.
+func (c *Client) open(ctx context.Context, web *pool, endpoint string, q *call) (*http.Response, error) {
+	beats, sent := c.nodes.state(endpoint).beats, false
+	ctx, g := c.guard(ctx, endpoint, q, beats)
+	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
+		GotConn:        func(httptrace.GotConnInfo) { sent = true },
+		Got1xxResponse: g.heartbeat,
+	})
+	req, err := c.newRequest(ctx, endpoint, q, beats)
+	if err != nil {
+		g.end()
+		return nil, err
+	}
+	through := web.http
+	if q.newConnection {
+		through = web.unpooled
+	}
+	resp, err := through.Do(req)
+	if err != nil {
+		defer g.end()
+		return nil, c.explainFailure(ctx, through, err, sent)
+	}
+	resp.Body = g.body(resp, cmp.Or(q.bodyGap, answerGap))
+	c.nodes.observe(endpoint, resp)
+	if resp.StatusCode == http.StatusMisdirectedRequest && q.cluster != nil {
+		_ = resp.Body.Close()           // the header says all
+		web.http.CloseIdleConnections() // a load balancer may have other nodes
+		c.nodes.avoid(endpoint)
+		return nil, strangerError(endpoint, q.cluster, resp.Header)
+	}
+	return resp, nil
+}
+
+// newRequest also fills in the cluster of the call.
+func (c *Client) newRequest(ctx context.Context, endpoint string, q *call, beats bool) (*http.Request, error) {
+	req, err := http.NewRequestWithContext(ctx, q.method, endpoint+q.path, bytes.NewReader(q.body))
+	if err != nil {
+		return nil, fmt.Errorf("make a request for %s: %w", endpoint, err)
+	}
+	if deadline, ok := ctx.Deadline(); ok && q.bodyGap == 0 {
+		left := time.Until(deadline)
+		if q.headerTimeout > 0 && !beats {
+			left = min(left, q.headerTimeout)
+		}
+		req.Header.Set(api.HeaderTimeout, timeoutHeader(left))
+	}
+	maps.Copy(req.Header, q.header)
+	if !c.o.Once {
+		req.Header[wire.HeaderKeepAlive] = []string{wire.KeepAliveWanted}
+	}
+	q.cluster = cmp.Or(q.cluster, c.nodes.cluster.Load())
+	if q.cluster != nil && !q.anyCluster {
+		req.Header[api.HeaderCluster] = q.cluster.header
+	}
+	return req, nil
+}
+
+// explainFailure returns the *transportError of a request that has got no response.
+func (c *Client) explainFailure(ctx context.Context, through *http.Client, err error, sent bool) error {
+	if inner, ok := errors.AsType[*url.Error](err); ok {
+		err = inner.Err // the caller adds the endpoint
+	}
+	if late, ok := errors.AsType[*timeoutError](context.Cause(ctx)); ok {
+		err = late
+	}
+	if late, ok := errors.AsType[net.Error](err); ok && late.Timeout() && sent {
+		through.CloseIdleConnections() // a lost machine leaves all its connections silent
+	}
+	failure := (&transportError{err: err, sent: sent}).classify()
+	if c.renewer != nil && errors.Is(failure, ErrTLS) {
+		c.renewer.holder.Doubt()
+	}
+	return failure
+}
+
+// timeoutHeader returns the timeout for the server. It is slightly below the client's, so that the server's error
+// arrives in time.
+func timeoutHeader(left time.Duration) string {
+	return serverTimeout(left).Round(time.Millisecond).String()
+}
+
+func serverTimeout(left time.Duration) time.Duration {
+	left -= min(left/10, 250*time.Millisecond)
+	return max(left, time.Millisecond)
+}
+
+// refusal decodes an error response.
+func refusal(endpoint, method string, a *answer) error {
+	e := &api.Error{Code: headCode(a)}
+	status := fmt.Sprintf("%d %s", a.status, http.StatusText(a.status))
+	if seconds, err := strconv.Atoi(a.header.Get("Retry-After")); err == nil && seconds > 0 {
+		e.RetryAfter = time.Duration(seconds) * time.Second
+	}
+	if v, err := api.ParseETag(a.header.Get("ETag")); err == nil {
+		e.At = v
+	}
+	// A proxy that reports a failure of the node may have passed the request on.
+	proxy := a.status >= http.StatusBadGateway && a.status <= http.StatusGatewayTimeout &&
+		a.header.Get("Content-Type") != "application/problem+json" && a.header.Get(api.HeaderRouteError) == ""
+	if method == http.MethodHead && !proxy {
+		e.Message = endpoint + " answered " + status
+		return e
+	}
+	var p api.Problem
+	if err := json.Unmarshal(a.body, &p); err != nil || p.Code == "" {
+		foreign := fmt.Errorf("%s answered %s, which is not a tidal response: %.200q", endpoint, status, a.body)
+		if proxy {
+			return &transportError{err: foreign, sent: true}
+		}
+		return foreign
+	}
+	e.Code, e.Message, e.Hint, e.Owner = p.Code, p.Detail, p.Hint, p.Owner
+	explainOlderRelease(endpoint, e)
+	return e
+}
+
+// headCode guesses the code of an answer to HEAD, which has no body.
+func headCode(a *answer) api.Code {
+	if code := a.header.Get(api.HeaderRouteError); code != "" {
+		return api.Code(code)
+	}
+	switch a.status {
+	case http.StatusNotFound:
+		return api.CodeRowNotFound
+	case http.StatusBadRequest:
+		return api.CodeBadRequest
+	case http.StatusUnauthorized:
+		return api.CodeUnauthorized
+	case http.StatusForbidden:
+		return api.CodeForbidden
+	case http.StatusTooManyRequests:
+		return api.CodeTooMany
+	}
+	return api.CodeInternal
+}

@@ -1,0 +1,61 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+)
+
+// hedge sends a request that may be applied any number of times, until it is answered or ctx ends. A slow node may be a frozen
+// one, or may wait for an owner like all others. So after each interval the next node is asked too, and the first answer
+// counts. hedge also returns when that answer's request was sent.
+func (c *Client) hedge(ctx context.Context, q call, interval time.Duration) (*answer, time.Time, error) {
+	type result struct {
+		sent    time.Time
+		address string
+		answer  *answer
+		err     error
+	}
+	var running sync.WaitGroup
+	defer running.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	q.headerTimeout = maxSilence
+	q.idempotent = true
+	addresses, results, next := turn{ch: c.nodes}, make(chan result), time.NewTimer(0)
+	defer next.Stop()
+	failure := errors.New("no node has answered")
+	for n, waiting := 0, 0; ; {
+		select {
+		case <-next.C:
+			next.Reset(interval)
+			if waiting > 0 && !c.retries.take() {
+				continue
+			}
+			r := result{sent: time.Now()}
+			r.address, _ = addresses.next()
+			running.Go(func() {
+				r.answer, r.err = c.sendVerified(ctx, r.address, q)
+				select {
+				case results <- r:
+				case <-ctx.Done():
+				}
+			})
+			n++
+			waiting++
+		case r := <-results:
+			waiting--
+			if r.err == nil && n > 1 {
+				c.nodes.prefer(r.address)
+			}
+			if r.err == nil || isDecided(r.err) {
+				return r.answer, r.sent, r.err
+			}
+			failure = asUnreachable(r.address, r.err)
+			next.Reset(min(c.retries.pause(retryPause), interval))
+		case <-ctx.Done():
+			return nil, time.Time{}, failure
+		}
+	}
+}

@@ -1,0 +1,118 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"net/http"
+	"sync"
+	"time"
+
+	"tidal/node/api"
+)
+
+const (
+	// positionLife is well below the 15 minutes after which a table may refuse a position.
+	positionLife = 5 * time.Minute
+	// positionKey names the row whose read fetches a position. It need not exist.
+	positionKey = "tidal-position"
+)
+
+// positions has a recent position of each table that the client writes to. A write that carries one is applied once, however
+// late a copy of it arrives.
+type positions struct {
+	mu     sync.Mutex
+	tables map[string]knownPosition
+	swept  time.Time
+}
+
+type knownPosition struct {
+	api.Position
+
+	cluster *identity
+	asked   time.Time
+}
+
+// isRecent asks the wall clock too, because the monotonic one stands still while a machine sleeps.
+func (k knownPosition) isRecent() bool {
+	return time.Since(k.asked) < positionLife && time.Since(k.asked.Round(0)) < positionLife
+}
+
+func (ps *positions) get(table string) knownPosition {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	return ps.tables[table]
+}
+
+func (ps *positions) set(table string, k knownPosition) {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	if time.Since(ps.swept) > positionLife {
+		ps.swept = time.Now()
+		maps.DeleteFunc(ps.tables, func(_ string, old knownPosition) bool { return !old.isRecent() })
+	}
+	ps.tables[table] = k
+}
+
+// fetchPosition returns the zero position if the node has none to give, and the write is to tell why.
+func (c *Client) fetchPosition(ctx context.Context, table string) (knownPosition, error) {
+	k, t := knownPosition{asked: time.Now()}, &attempts{}
+	a, err := c.doAfter(ctx, call{method: http.MethodGet, path: rowPath(table, positionKey), table: table, idempotent: true, forPosition: true}, t)
+	k.cluster = c.nodes.cluster.Load()
+	if err == nil {
+		k.Position = a.position()
+		c.positions.set(table, k)
+	}
+	if code := api.CodeOf(err); code == api.CodeForbidden || code == api.CodeRowNotFound || code == api.CodeBadRequest {
+		return k, nil
+	}
+	return k, err
+}
+
+// positioned runs a write with a position, unless its caller has given one. given may name only the table's id. write returns
+// the position of its answer.
+func (c *Client) positioned(ctx context.Context, table string, given api.Position, write func(api.Position, *attempts) (api.Position, error)) error {
+	if given.Index != 0 || c.o.Once {
+		_, err := write(given, &attempts{writes: true})
+		return err
+	}
+	for k := c.positions.get(table); ; k = (knownPosition{}) {
+		fetched := !k.isRecent() || k.cluster != c.nodes.cluster.Load() || (given.Table != 0 && given.Table != k.Table)
+		if fetched {
+			var err error
+			if k, err = c.fetchPosition(ctx, table); err != nil {
+				return err
+			}
+		}
+		if given.Table != 0 && given.Table != k.Table {
+			k.Position = given // the node refuses it
+		}
+		t, asked := &attempts{writes: true, cluster: k.cluster}, time.Now()
+		reached, err := write(k.Position, t)
+		if err == nil && reached.Table == k.Table && reached.Index > k.Index {
+			c.positions.set(table, knownPosition{reached, k.cluster, asked})
+		}
+		outdated := errors.Is(err, errFollowed) || (api.CodeOf(err) == api.CodeTableNotFound && !fetched)
+		if err != nil && (outdated || t.unknown != nil) {
+			c.positions.set(table, knownPosition{})
+		}
+		if !outdated || t.unknown != nil {
+			return err
+		}
+	}
+}
+
+// doKeyed sends a write that has an Idempotency-Key.
+func (c *Client) doKeyed(ctx context.Context, q call) (a *answer, _ error) {
+	err := c.positioned(ctx, q.table, q.position, func(at api.Position, t *attempts) (_ api.Position, err error) {
+		q.header.Del(api.HeaderPosition)
+		if at.Index != 0 {
+			q.header.Set(api.HeaderPosition, at.String())
+		}
+		if a, err = c.doAfter(ctx, q, t); err != nil {
+			return at, err
+		}
+		return a.position(), nil
+	})
+	return a, err
+}
