@@ -19,7 +19,7 @@ type attempts struct {
 	cluster     *identity            // to which a write is bound; nil: none yet
 	stranger    *ChangedClusterError // the last answer of another cluster
 	unsupported int                  // answers of a release that serves no proxy
-	strangers   int                  // such answers among silent
+	strangers   []string             // the addresses of such answers
 	unknown     error                // of an attempt whose outcome is unknown
 	refusal     error                // the last error response
 	silent      []*EndpointError     // transport failures since the last response
@@ -38,7 +38,7 @@ func (t *attempts) bind(current *identity) (*identity, error) {
 func (t *attempts) failed(endpoint string, q call, err error) (time.Duration, bool) {
 	if other, ok := errors.AsType[*ChangedClusterError](err); ok {
 		t.stranger = other
-		t.strangers++
+		t.strangers = append(t.strangers, endpoint)
 		t.silent = append(t.silent, &EndpointError{Endpoint: endpoint, Err: errors.New("it belongs to another cluster, with id " + other.Got.String())})
 		return 0, true
 	}
@@ -50,7 +50,7 @@ func (t *attempts) failed(endpoint string, q call, err error) (time.Duration, bo
 		return 0, !silent.sent || q.idempotent
 	}
 	t.silent = nil
-	t.strangers = 0
+	t.strangers = nil
 	t.refusal = err
 	var e *api.Error
 	if !errors.As(err, &e) {
@@ -98,6 +98,10 @@ func (t *attempts) causes() (first []*EndpointError) {
 	return first
 }
 
+func (t *attempts) metOnlyStrangers() bool {
+	return len(t.strangers) > 0 && !slices.ContainsFunc(t.silent, func(e *EndpointError) bool { return !slices.Contains(t.strangers, e.Endpoint) })
+}
+
 // final is the call's error after the last attempt.
 func (t *attempts) final(ctx context.Context, last error) error {
 	var e *api.Error
@@ -111,7 +115,7 @@ func (t *attempts) final(ctx context.Context, last error) error {
 		return ctx.Err()
 	case errors.Is(last, errFollowed):
 		return last
-	case t.strangers > 0 && t.strangers == len(t.silent):
+	case t.metOnlyStrangers():
 		return t.stranger
 	case len(t.silent) > 0 && t.refusal == nil:
 		return &UnreachableError{Causes: t.causes()}

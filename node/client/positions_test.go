@@ -19,7 +19,10 @@ import (
 func keyedWrites(ctx context.Context, c *client.Client, word string) []func() error {
 	change := api.Change{Key: word}
 	return []func() error{
-		func() error { _, err := c.Import(ctx, "t", api.AppendChange(nil, &change)); return err },
+		func() error {
+			_, err := c.Import(ctx, "t", api.AppendChange(nil, &api.Change{Key: word + "/imported"}))
+			return err
+		},
 		func() error { _, err := c.Put(ctx, "t", word, nil, client.WriteOptions{}); return err },
 		func() error { _, err := c.Batch(ctx, "t", []api.Change{change}, client.BatchOptions{}); return err },
 		func() error {

@@ -135,7 +135,7 @@ func (c *Client) deservesAnotherRound(ctx context.Context, addresses *turn, t *a
 		return false
 	}
 	// A write whose outcome is unknown is retried until the timeout.
-	return (undecided && t.strangers > 0) || t.unknown != nil || t.mayReachAnotherNode(len(addresses.tried))
+	return (undecided && len(t.strangers) > 0) || t.unknown != nil || t.mayReachAnotherNode(len(addresses.tried))
 }
 
 // attemptTimeout limits attempt n of a call, from 0, so that one hung node or lost connection cannot use all of its

@@ -86,7 +86,7 @@ func TestSlowRequestAndIdleWatchAtAHealthyNodeAreNotRepeated(t *testing.T) {
 		s.check(err)
 		defer c.Close()
 		s.watch(c)
-		_, err = c.Put(s.Context(), "t", "slow", []byte("slow value"), client.WriteOptions{})
+		_, err = c.Put(s.Context(), "t", "slow", append([]byte("slow value"), make([]byte, 100<<10)...), client.WriteOptions{})
 		if puts, watches := s.sentByClients("rows/slow"), s.sentByClients("/changes"); err != nil || puts != 1 || watches != 1 {
 			s.Errorf("%d puts and %d watches: %v", puts, watches, err)
 		}

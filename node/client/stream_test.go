@@ -3,6 +3,7 @@ package client_test
 import (
 	"bufio"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net"
@@ -239,14 +240,16 @@ func TestStreamCarriesConcurrentRequests(t *testing.T) {
 // Requests go to the known owner, even if it is not among the endpoints.
 func TestStreamGoesToOwnerOutsideEndpoints(t *testing.T) {
 	a, b, c := newStreamNode(t, "a", "c"), newStreamNode(t, "b", "c"), newStreamNode(t, "c", "c")
-	answer := a.Config.Handler
-	a.Config.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path == "/cluster/status" {
-			_, _ = fmt.Fprintf(w, `{"members":[{"node":"a","lease":{"node":"a","address":%q}},{"node":"c","lease":{"node":"c","address":%q}},{"node":"d"}]}`, a.URL, c.URL)
-			return
-		}
-		answer.ServeHTTP(w, r)
-	})
+	for _, n := range []*streamNode{a, c} {
+		answer := n.Config.Handler
+		n.Config.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if r.URL.Path != "/cluster/status/local" {
+				answer.ServeHTTP(w, r)
+				return
+			}
+			_ = json.NewEncoder(w).Encode(api.LocalStatus{Node: n.name, Incarnation: incarnation(n.name), ClusterID: api.ClusterID{1}, Ready: true, Members: []string{a.URL, c.URL}})
+		})
+	}
 	b.none.Store(true)
 	cl := streamClient(t, client.Options{}, a, b)
 	eventually(t, "requests do not reach the owner", func() bool {
@@ -371,7 +374,7 @@ func TestBrokenStreamKeepsOutcomeUnknown(t *testing.T) {
 		}
 		doubt.Config.Handler = func(inner http.Handler) http.Handler {
 			return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-				if r.URL.Path != "/v1/stream" {
+				if r.Method == http.MethodPut {
 					problem(w, api.CodeTooMany)
 					return
 				}
