@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net"
 	"slices"
 	"time"
@@ -107,6 +108,8 @@ func (t *attempts) final(ctx context.Context, last error) error {
 	var e *api.Error
 	decided := errors.As(last, &e) && e.Outcome() == api.OutcomeDone
 	switch {
+	case decided && t.unknown != nil && (e.Code == api.CodeForbidden || e.Code == api.CodeUnauthorized):
+		return fmt.Errorf("%w; its repeat was refused: %s", t.unknown, e.Message) // before the table was asked
 	case decided:
 		return last
 	case t.unknown != nil:

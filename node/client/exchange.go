@@ -70,7 +70,10 @@ func (c *Client) open(ctx context.Context, web *pool, endpoint string, q *call) 
 	beats, sent := c.nodes.state(endpoint).beats, false
 	ctx, g := c.guard(ctx, endpoint, q, beats)
 	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
-		GotConn:        func(httptrace.GotConnInfo) { sent = true },
+		GotConn: func(httptrace.GotConnInfo) {
+			sent = true
+			g.connected(q.anyCluster)
+		},
 		Got1xxResponse: g.heartbeat,
 	})
 	req, err := c.newRequest(ctx, endpoint, q, beats)

@@ -150,6 +150,7 @@ func (c *Client) Leaders(ctx context.Context, table, name string) iter.Seq2[api.
 
 // queue is the contenders of a lock at one version. A transaction cannot select rows by their age, so it has them all.
 type queue struct {
+	cluster     *identity // whose version it has
 	c           *Client
 	table, name string
 	keysOnly    bool
@@ -169,6 +170,7 @@ func (q *queue) load(ctx context.Context, writes ...api.Operation) error {
 	case result.Results[len(writes)].More:
 		return &api.Error{Code: api.CodeTooLarge, Message: fmt.Sprintf("lock %s has more than %d contenders, or their rows exceed 1 MiB", q.name, api.MaxRows)}
 	}
+	q.cluster = q.c.nodes.cluster.Load()
 	q.version, q.rows = result.Version, result.Results[len(writes)].Rows
 	slices.SortStableFunc(q.rows, func(a, b api.HistoryRow) int { return cmp.Compare(a.Created.Index, b.Created.Index) })
 	return nil
@@ -178,7 +180,7 @@ func (q *queue) load(ctx context.Context, writes ...api.Operation) error {
 func (q *queue) reload(ctx context.Context) error {
 	for {
 		err := q.load(ctx)
-		if err == nil || isDecided(err) || !sleepInTime(ctx, maxResumePause) {
+		if _, refusal := q.c.nodes.outlook(); err == nil || refusal != nil || isDecided(err) || !sleepInTime(ctx, maxResumePause) {
 			return err
 		}
 	}
@@ -202,7 +204,7 @@ func (q *queue) describeHolder(ctx context.Context) string {
 
 // awaitDelete waits until a row of the queue is deleted.
 func (q *queue) awaitDelete(ctx context.Context, key string) error {
-	w := watch{c: q.c, table: q.table, o: WatchOptions{Key: key, After: q.version}}
+	w := watch{c: q.c, table: q.table, cluster: q.cluster, o: WatchOptions{Key: key, After: q.version}}
 	return w.run(ctx, func(r api.Revision) bool {
 		return !slices.ContainsFunc(r.Changes, func(c api.RowChange) bool { return c.Deleted })
 	})
@@ -211,7 +213,7 @@ func (q *queue) awaitDelete(ctx context.Context, key string) error {
 // follow calls f now and after each change of a loaded queue, until f returns false, which gives nil.
 func (q *queue) follow(ctx context.Context, f func() bool) error {
 	for f() {
-		w := watch{c: q.c, table: q.table, o: WatchOptions{Prefix: q.name + "/", After: q.version}}
+		w := watch{c: q.c, table: q.table, cluster: q.cluster, o: WatchOptions{Prefix: q.name + "/", After: q.version}}
 		err := w.run(ctx, func(r api.Revision) bool {
 			q.apply(r)
 			return f()

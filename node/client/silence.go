@@ -32,6 +32,7 @@ type guard struct {
 	mu       sync.Mutex
 	timer    *time.Timer
 	ended    bool
+	harmless bool          // the request is a probe, or has no connection yet, so a repeat costs nothing
 	paused   bool          // the caller is not reading
 	sign     time.Time     // of the last sign of life, or the start
 	interval time.Duration // of the promised heartbeats; 0: none
@@ -42,6 +43,7 @@ type guard struct {
 // guard returns the context of an attempt. The guard must be ended.
 func (c *Client) guard(ctx context.Context, address string, q *call, beats bool) (context.Context, *guard) {
 	g := &guard{c: c, address: address, movable: q.idempotent && !c.o.Once, grace: missedAfter << min(q.silences/2, 3), sign: time.Now(), limit: q.headerTimeout}
+	g.harmless = true
 	if beats {
 		g.interval = wire.HeartbeatEvery
 	}
@@ -58,6 +60,12 @@ func (g *guard) end() {
 	g.ended = true
 	g.timer.Stop()
 	g.cancel(nil)
+}
+
+func (g *guard) connected(isProbe bool) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.harmless = isProbe
 }
 
 func (g *guard) heartbeat(_ int, h textproto.MIMEHeader) error {
@@ -118,7 +126,7 @@ func (g *guard) check() {
 	defer g.mu.Unlock()
 	quiet := time.Since(g.sign)
 	next := max(g.interval+probeGap-quiet, silencePoll)
-	if !g.apart.IsZero() {
+	if !g.apart.IsZero() || g.harmless {
 		next = silencePoll
 	}
 	if g.limit > 0 {
@@ -142,6 +150,10 @@ func (g *guard) check() {
 func (g *guard) mustLeave(quiet time.Duration) bool {
 	if !g.apart.IsZero() {
 		return g.c.nodes.inquire(g.address, g.apart.Add(-probeGap), true).alternative
+	}
+	if g.harmless && quiet >= probeGap {
+		e := g.c.nodes.inquire(g.address, g.sign, true)
+		return e.alternative && quiet >= g.grace/2+e.slack
 	}
 	if quiet < g.interval+probeGap {
 		return false

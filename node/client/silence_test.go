@@ -49,7 +49,7 @@ func TestCallsAndWatchesLeaveASilentOrCutOffNodeOnEveryPath(t *testing.T) {
 						s.silence(func(l *link) bool { return fault.hits(l, port, slices.Contains(old, l)) })
 						began, limit := time.Now(), fault.limit
 						if strings.Contains(path, "balance") { // the next connection may lead to the same node
-							limit *= 2
+							limit = api.Patience
 						}
 						put(s.T, c, "t")
 						if took := time.Since(began); took > limit {

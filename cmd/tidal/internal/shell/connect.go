@@ -48,6 +48,17 @@ func (a *App) Connect(c *cli.Context) (*client.Client, error) {
 	return t.ConnectWith(a.requestOptions(c))
 }
 
+// ConnectForLong is Connect for a command that may outlast its endpoints.
+func (a *App) ConnectForLong(c *cli.Context) (*client.Client, error) {
+	t, err := a.Target(c)
+	if err != nil {
+		return nil, err
+	}
+	o := a.requestOptions(c)
+	o.Follow = true
+	return t.ConnectWith(o)
+}
+
 // NoteSlow prints the reason for a slow request.
 func (a *App) NoteSlow(reason string) { a.noteSlow(client.DefaultTimeout, reason) }
 

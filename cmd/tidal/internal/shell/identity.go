@@ -21,6 +21,9 @@ func (t Target) expectCluster(o *client.Options) error {
 		}
 	}
 	if t.hints == nil {
+		o.Changed = func(from, to api.ClusterID) {
+			t.notef("warning: the cluster id has changed from %s to %s, as it does in a recovery or a restore", from, to)
+		}
 		return nil
 	}
 	o.Hints = t.hints

@@ -78,7 +78,7 @@ func (a *app) connectArchiver(c *cli.Context, log *slog.Logger) (*client.Client,
 		if err != nil {
 			return nil, err
 		}
-		return target.Connect()
+		return target.ConnectWith(client.Options{Follow: true})
 	}
 	if slices.ContainsFunc([]string{"cluster", "ca", "cert", "key"}, c.IsSet) {
 		return nil, shell.Usagef("backup run: --dir excludes --cluster, --ca, --cert and --key")
@@ -87,7 +87,7 @@ func (a *app) connectArchiver(c *cli.Context, log *slog.Logger) (*client.Client,
 	if err != nil {
 		return nil, err
 	}
-	o.Choose = true // so that it follows the members
+	o.Follow = true
 	cl, err := client.New(o)
 	return cl, shell.WithCode(shell.ExitConfig, err)
 }

@@ -34,7 +34,7 @@ type contender struct {
 
 // contend connects to the cluster. The caller closes the client.
 func (a *app) contend(c *cli.Context) (*contender, error) {
-	cl, err := a.Connect(c) // without a note: cron mails whatever a job prints
+	cl, err := a.ConnectForLong(c) // without a note: cron mails whatever a job prints
 	args := c.Args().Slice()
 	return &contender{
 		app: a, cl: cl, table: args[0], name: args[1], argv: args[2:], maxWait: shell.Duration(c, "max-wait"),

@@ -57,7 +57,7 @@ func (a *app) rowsWatch(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	cl, err := a.Connect(c)
+	cl, err := a.ConnectForLong(c)
 	if err != nil {
 		return err
 	}

@@ -74,7 +74,7 @@ func (a *topApp) top(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	cl, err := t.Connect()
+	cl, err := t.ConnectWith(client.Options{Follow: true})
 	if err != nil {
 		return err
 	}
