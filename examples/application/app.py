@@ -4,22 +4,12 @@
 """
 
 import argparse
-import base64
-import contextlib
 import json
 import signal
 import sys
 import threading
-import urllib.parse
 
-from tidal import Refused, Table
-
-
-def text_of(row):
-    """A value that is not UTF-8 comes in base64, as do all those of a scan."""
-    if "value" in row:
-        return row["value"]
-    return base64.b64decode(row["value_base64"]).decode(errors="replace")
+from tidal import Refused, Table, query_path, text_of
 
 
 def watch_config(app, apply):
@@ -27,16 +17,16 @@ def watch_config(app, apply):
         try:
             config, query = {}, {"prefix": "config/", "at": "now", "after": ""}
             while query["after"] is not None:
-                page = app.call("GET", "rows?" + urllib.parse.urlencode(query))
-                config.update((row["key"], text_of(row)) for row in page["rows"])
-                query.update(at=page["version"], after=page.get("next"))
+                page = app.call("GET", query_path("rows", query))
+                config.update((text_of(row, "key"), text_of(row)) for row in page["rows"])
+                query.update(at=page["version"], after=text_of(page, "next") or None)
             apply(config)
             for changes in app.watch("config/", query["at"]):
                 for change in changes:
                     if change.get("deleted"):
-                        del config[change["key"]]
+                        config.pop(text_of(change, "key"), None)
                     else:
-                        config[change["key"]] = text_of(change)
+                        config[text_of(change, "key")] = text_of(change)
                 apply(config)
         except Refused as error:
             if error.code != "compacted":
@@ -44,20 +34,11 @@ def watch_config(app, apply):
 
 
 def lead(app, name):
-    def revision(version):
-        return int(version.split("-")[1], 16)
-
-    with app.session(15) as lease:
-        key = "leader/" + lease.lstrip("0")
-        contenders = {"prefix": "leader/", "get": True, "keys_only": True}
-        queue = joined = app.txn([], [{"key": key, "value": name, "lease": lease}, contenders])
-        while ahead := [row for row in queue["results"][-1]["rows"] if revision(row["created"]) < revision(joined["version"])]:
-            predecessor = max(ahead, key=lambda row: revision(row["created"]))
-            with contextlib.suppress(Refused):  # the next read reports any error but compacted
-                next(app.watch(predecessor["key"], queue["version"]))
-            queue = app.txn([], [contenders])
+    with app.lock("leader", name) as lock:
         # Only the current leader can make this write.
-        app.txn([{"key": key, "created": joined["version"]}], [{"key": "schedule", "value": "planned by " + name}])
+        planned = app.txn([lock.held], [{"key": "schedule", "value": "planned by " + name}])
+        if not planned["succeeded"]:
+            raise RuntimeError("the leadership is lost")
         threading.Event().wait()
 
 
@@ -73,22 +54,22 @@ def work(app, do):
         while True:
             queue = app.txn([], [{"prefix": "queue/jobs/", "get": True}])
             for job in queue["results"][0]["rows"]:
-                name = job["key"].removeprefix("queue/jobs/")
+                key = text_of(job, "key")
+                name = key.removeprefix("queue/jobs/")
                 claim = "queue/claims/" + name
-                claimed = app.txn([{"key": job["key"], "version": job["version"]}, {"key": claim, "exists": False}],
+                claimed = app.txn([{"key": key, "version": job["version"]}, {"key": claim, "exists": False}],
                                   [{"key": claim, "value": "", "lease": lease}])
                 if claimed["succeeded"]:
                     app.txn([{"key": claim, "version": claimed["version"]}],
-                            [{"key": job["key"], "delete": True}, {"key": claim, "delete": True},
+                            [{"key": key, "delete": True}, {"key": claim, "delete": True},
                              {"key": "results/" + name, "value": do(text_of(job))}])
-            with contextlib.suppress(Refused):  # the next read reports any error but compacted
-                next(app.watch("queue/", queue["version"]))
+            app.await_change("queue/", queue["version"])
 
 
 def main():
     parser = argparse.ArgumentParser()
     parser.add_argument("-endpoints", required=True, help="URLs of nodes, with commas")
-    parser.add_argument("-certs", required=True, help="folder that `tidal certs gen` or `tidal dev` made")
+    parser.add_argument("-certs", help="an enrolled folder, or one that `tidal certs gen` or `tidal dev` made; none for plaintext")
     parser.add_argument("recipe", choices=["config", "leader", "session", "worker"])
     parser.add_argument("name", nargs="?", default="")
     args = parser.parse_args()

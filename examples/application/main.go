@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"os"
 	"os/signal"
+	"path/filepath"
 	"strings"
 	"syscall"
 	"time"
@@ -19,7 +20,7 @@ import (
 
 func main() {
 	endpoints := flag.String("endpoints", "", "URLs of nodes, with commas")
-	certs := flag.String("certs", "", "folder that `tidal certs gen` or `tidal dev` made")
+	certs := flag.String("certs", "", "an enrolled folder, or one that `tidal certs gen` or `tidal dev` made; none for plaintext")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	err := run(ctx, strings.Split(*endpoints, ","), *certs, flag.Arg(0), flag.Arg(1))
@@ -33,11 +34,7 @@ func main() {
 
 // run runs a recipe until it fails or ctx ends.
 func run(ctx context.Context, endpoints []string, certs, recipe, name string) error {
-	keys, err := pki.LoadClient(pki.ClientFiles(certs, "admin"), time.Now())
-	if err != nil {
-		return err
-	}
-	c, err := client.New(client.Options{Endpoints: endpoints, TLS: keys.ClientTLS(time.Minute)})
+	c, err := connect(endpoints, certs)
 	if err != nil {
 		return err
 	}
@@ -53,4 +50,15 @@ func run(ctx context.Context, endpoints []string, certs, recipe, name string) er
 		return work(ctx, c, bytes.ToUpper)
 	}
 	return errors.New("the recipes are config, leader, session and worker")
+}
+
+func connect(endpoints []string, certs string) (*client.Client, error) {
+	if _, err := os.Stat(filepath.Join(certs, "clients")); err != nil || certs == "" {
+		return client.New(client.Options{Endpoints: endpoints, Credentials: certs})
+	}
+	keys, err := pki.LoadClient(pki.ClientFiles(certs, "admin"), time.Now())
+	if err != nil {
+		return nil, err
+	}
+	return client.New(client.Options{Endpoints: endpoints, TLS: keys.ClientTLS(time.Minute)})
 }

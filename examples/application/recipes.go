@@ -1,7 +1,9 @@
 package main
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"strings"
 	"time"
 
@@ -59,12 +61,15 @@ func lead(ctx context.Context, c *client.Client, name string) error {
 	leading, cancel := lock.Context(ctx)
 	defer cancel()
 	// Only the current leader can make this write.
-	_, err = c.Txn(leading, "app", api.Txn{
+	planned, err := c.Txn(leading, "app", api.Txn{
 		If:   []api.Condition{lock.Held()},
 		Then: []api.Operation{{Key: "schedule", Value: []byte("planned by " + name)}},
 	}, client.BatchOptions{})
 	if err != nil {
 		return err
+	}
+	if !planned.Succeeded {
+		return errors.New("the leadership is lost")
 	}
 	<-leading.Done()
 	return context.Cause(leading)
@@ -96,17 +101,19 @@ func work(ctx context.Context, c *client.Client, do func(job []byte) []byte) err
 		return err
 	}
 	defer func() { _ = session.Close(ctx) }() // if that fails, the lease expires
+	alive, cancel := session.Context(ctx)
+	defer cancel()
 	for err == nil {
 		var queue api.TxnResult
-		queue, err = c.Txn(ctx, "app", api.Txn{Then: []api.Operation{{Prefix: "queue/jobs/", Get: true}}}, client.BatchOptions{})
+		queue, err = c.Txn(alive, "app", api.Txn{Then: []api.Operation{{Prefix: "queue/jobs/", Get: true}}}, client.BatchOptions{})
 		for i := 0; err == nil && i < len(queue.Results[0].Rows); i++ {
-			err = tryJob(ctx, c, session.Lease(), queue.Results[0].Rows[i], do)
+			err = tryJob(alive, c, session.Lease(), queue.Results[0].Rows[i], do)
 		}
 		if err == nil {
-			err = awaitChange(ctx, c, queue.Version)
+			err = awaitChange(alive, c, queue.Version)
 		}
 	}
-	return err
+	return cmp.Or(context.Cause(alive), err)
 }
 
 func tryJob(ctx context.Context, c *client.Client, lease api.LeaseID, job api.HistoryRow, do func([]byte) []byte) error {

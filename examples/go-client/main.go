@@ -18,11 +18,17 @@ import (
 )
 
 func main() {
-	endpoints := flag.String("endpoints", "", "URLs of nodes, with commas: https://127.0.0.1:8433,…")
-	certs := flag.String("certs", "", "folder that `tidal certs gen` or `tidal dev` made")
+	credentials := flag.String("credentials", "", "folder that `tidal certs enrol` has filled")
+	certs := flag.String("certs", "", "instead, a folder with copies of tls.crt, tls.key and bundle.crt")
+	endpoints := flag.String("endpoints", "", "URLs of nodes, with commas; an enrolled folder has them")
 	flag.Parse()
+	// With Streams, rows use one connection per node and go directly to their table's owner.
+	o := client.Options{Credentials: *credentials, Streams: true}
+	if *endpoints != "" {
+		o.Endpoints = strings.Split(*endpoints, ",")
+	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
-	err := run(ctx, strings.Split(*endpoints, ","), *certs)
+	err := run(ctx, o, *certs)
 	stop()
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "go-client:", err)
@@ -30,22 +36,16 @@ func main() {
 	}
 }
 
-func run(ctx context.Context, endpoints []string, certs string) error {
-	secure, err := loadTLS(certs)
-	if err != nil {
+func run(ctx context.Context, o client.Options, certs string) (err error) {
+	if o.TLS, err = loadTLS(certs); err != nil {
 		return err
 	}
-	// With Streams, rows use one connection per node and go directly to their table's owner. A Client is safe for
-	// concurrent use: create one and reuse it.
-	c, err := client.New(client.Options{Endpoints: endpoints, TLS: secure, Streams: true})
+	// A Client is safe for concurrent use: create one and reuse it.
+	c, err := client.New(o)
 	if err != nil {
 		return err
 	}
 	defer c.Close()
-	// PutTable also succeeds if the table exists.
-	if _, _, err = c.PutTable(ctx, "example", api.TableSettings{}); err != nil {
-		return fmt.Errorf("make the table: %w", err)
-	}
 	if err = writeMany(ctx, c); err != nil {
 		return err
 	}
@@ -57,16 +57,16 @@ func run(ctx context.Context, endpoints []string, certs string) error {
 	return nil
 }
 
-// loadTLS returns a TLS configuration with the admin's client certificate.
+// loadTLS reads a client's files once, so the program must restart when they are replaced.
 func loadTLS(dir string) (*tls.Config, error) {
 	if dir == "" {
-		return nil, nil // a plaintext cluster on this machine
+		return nil, nil // an enrolled folder, or a plaintext cluster
 	}
 	pem, err := os.ReadFile(dir + "/bundle.crt")
 	if err != nil {
 		return nil, err
 	}
-	pair, err := tls.LoadX509KeyPair(dir+"/clients/admin/tls.crt", dir+"/clients/admin/tls.key")
+	pair, err := tls.LoadX509KeyPair(dir+"/tls.crt", dir+"/tls.key")
 	if err != nil {
 		return nil, err
 	}
@@ -81,7 +81,7 @@ func writeMany(ctx context.Context, c *client.Client) error {
 	errs := make(chan error, 1000)
 	for i := range 1000 {
 		wg.Go(func() {
-			_, err := c.Put(ctx, "example", "row-"+strconv.Itoa(i), []byte("some value"), client.WriteOptions{})
+			_, err := c.Put(ctx, "invoices", "row-"+strconv.Itoa(i), []byte("some value"), client.WriteOptions{})
 			errs <- err
 		})
 	}
@@ -98,7 +98,7 @@ func writeMany(ctx context.Context, c *client.Client) error {
 // increment adds one to a counter with a compare-and-swap loop.
 func increment(ctx context.Context, c *client.Client) (n int, err error) {
 	for {
-		row, err := c.Get(ctx, "example", "counter", client.ReadOptions{})
+		row, err := c.Get(ctx, "invoices", "counter", client.ReadOptions{})
 		o := client.WriteOptions{IfMatch: []api.Version{row.Version}}
 		switch {
 		case api.CodeOf(err) == api.CodeRowNotFound:
@@ -110,7 +110,7 @@ func increment(ctx context.Context, c *client.Client) (n int, err error) {
 				return 0, fmt.Errorf("the counter: %w", err)
 			}
 		}
-		_, err = c.Put(ctx, "example", "counter", []byte(strconv.Itoa(n+1)), o)
+		_, err = c.Put(ctx, "invoices", "counter", []byte(strconv.Itoa(n+1)), o)
 		if api.CodeOf(err) != api.CodePreconditionFailed { // otherwise another client won the race: retry
 			return n + 1, explain(err)
 		}

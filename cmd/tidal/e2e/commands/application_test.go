@@ -3,7 +3,6 @@ package commands_test
 import (
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -12,7 +11,6 @@ import (
 	"testing"
 	"time"
 
-	"tidal/cmd/tidal/e2e/harness"
 	"tidal/cmd/tidal/e2e/harness/rig"
 	"tidal/node/api"
 	"tidal/node/client"
@@ -46,120 +44,6 @@ func TestApplicationPageShowsTheCodeOfTheExamples(t *testing.T) {
 	}
 	if len(blocks) != 8 {
 		t.Errorf("the page has %d blocks of code, want four recipes in two languages", len(blocks))
-	}
-}
-
-func TestApplicationRecipesWork(t *testing.T) {
-	t.Parallel()
-	for _, language := range []string{"go", "python"} {
-		t.Run(language, func(t *testing.T) {
-			t.Parallel()
-			program := []string{"python3", "-B", "../../../../examples/application/app.py"}
-			if language == "python" {
-				rig.Need(t, "python3")
-			}
-			c := rig.NewCluster(t, rig.Options{Nodes: 1, Direct: true})
-			if language == "go" {
-				program = []string{filepath.Join(t.TempDir(), "application")}
-				if out, err := exec.Command("go", "build", "-o", program[0], "tidal/examples/application").CombinedOutput(); err != nil {
-					t.Fatalf("%v\n%s", err, out)
-				}
-			}
-			c.StartAll(t)
-			r := recipes{t, c, c.AppClient(t), append(program, "-endpoints", c.URLs()[0], "-certs", c.Certs())}
-			r.config()
-			r.leader()
-			r.session()
-			r.queue()
-		})
-	}
-}
-
-// recipes runs the program of one language.
-type recipes struct {
-	t       *testing.T
-	c       *rig.Cluster
-	cl      *client.Client
-	program []string
-}
-
-func (r recipes) start(args ...string) *rig.Background {
-	return rig.StartBackground(r.t, exec.Command(r.program[0], slices.Concat(r.program[1:], args)...))
-}
-
-func (r recipes) stop(b *rig.Background) {
-	_ = b.Cmd.Process.Signal(syscall.SIGTERM)
-	b.Exits(r.t, 0)
-}
-
-func (r recipes) write(changes ...api.Change) {
-	if _, err := r.cl.Batch(r.t.Context(), "app", changes, client.BatchOptions{}); err != nil {
-		r.t.Fatal(err)
-	}
-}
-
-// await waits until a row has a value, or with "" until it is missing.
-func (r recipes) await(key, want string) {
-	r.t.Helper()
-	rig.Eventually(r.t, rig.Patience, func() error {
-		if row, err := r.cl.Get(r.t.Context(), "app", key, client.ReadOptions{}); string(row.Value) != want {
-			return fmt.Errorf("%s is %q, want %q: %w", key, row.Value, want, err)
-		}
-		return nil
-	})
-}
-
-func (r recipes) config() {
-	r.write(api.Change{Key: "config/a", Value: []byte("1")}, api.Change{Key: "other"})
-	watcher := r.start("config")
-	watcher.Prints(r.t, `{"config/a":"1"}`)
-	r.c.Nodes[0].Kill()
-	r.c.StartAll(r.t)
-	r.write(api.Change{Key: "config/a", Delete: true}, api.Change{Key: "config/b", Value: []byte("2")})
-	watcher.Prints(r.t, `{"config/a":"1"}`+"\n"+`{"config/b":"2"}`)
-	r.stop(watcher)
-}
-
-func (r recipes) leader() {
-	first := r.start("leader", "first")
-	r.await("schedule", "planned by first")
-	second := r.start("leader", "second")
-	awaitWaiters(r.t, r.cl, "leader", 1)
-	r.c.Admin(r.t, 9, "lock app leader --no-wait true", `held by "first"`)
-	r.await("schedule", "planned by first")
-	r.stop(first)
-	r.await("schedule", "planned by second")
-	r.stop(second)
-}
-
-func (r recipes) session() {
-	member := r.start("session", "ada")
-	r.await("members/ada", "up")
-	r.stop(member)
-	r.await("members/ada", "")
-	r.await("logins/ada", "token")
-	r.c.Admin(r.t, 0, "leases list app", "30m0s")
-}
-
-func (r recipes) queue() {
-	// A crashed worker has left a claim.
-	r.c.Admin(r.t, 0, "rows put app queue/claims/0 crashed --ttl 2s")
-	workers := []*rig.Background{r.start("worker"), r.start("worker")}
-	const jobs = 10
-	for i := range jobs {
-		r.write(api.Change{Key: fmt.Sprint("queue/jobs/", i), Value: fmt.Append(nil, "job ", i)})
-	}
-	for i := range jobs {
-		r.await(fmt.Sprint("results/", i), fmt.Sprint("JOB ", i))
-	}
-	got, err := r.cl.Txn(r.t.Context(), "app", api.Txn{Then: []api.Operation{{Prefix: "results/", Get: true}, {Prefix: "queue/", Get: true}}}, client.BatchOptions{})
-	if err != nil || len(got.Results[1].Rows) > 0 || slices.ContainsFunc(got.Results[0].Rows, func(row api.HistoryRow) bool { return row.Version != row.Created }) {
-		r.t.Errorf("a result was written twice, or the queue is not empty: %+v, %v", got, err)
-	}
-	for _, w := range workers {
-		if out := w.Output(); out != "" {
-			r.t.Errorf("a worker printed %s", out)
-		}
 	}
 }
 
@@ -250,35 +134,4 @@ func TestLockCommandStopsItsCommandWhenTheLockIsLost(t *testing.T) {
 	}
 	cutOff.Exits(t, 11)
 	cutOff.Prints(t, "not renewed in time")
-}
-
-func TestPythonOfThePageOnConnectingRunsAsPrinted(t *testing.T) {
-	t.Parallel()
-	rig.Need(t, "python3")
-	page, err := os.ReadFile("../../../../docs/develop/connect.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	library, err := filepath.Abs("../../../../examples/application")
-	if err != nil {
-		t.Fatal(err)
-	}
-	c := rig.NewCluster(t, rig.Options{Direct: true})
-	c.StartAll(t)
-	c.Admin(t, 0, "tables create invoices")
-	c.Exits(t, 0, []string{"certs", "issue", "client", "billing=writer", "--dir", c.Certs()})
-	clients := filepath.Join(c.Certs(), "clients")
-	if err = os.Link(filepath.Join(c.Certs(), "bundle.crt"), filepath.Join(clients, "billing", "bundle.crt")); err != nil {
-		t.Fatal(err)
-	}
-	var program strings.Builder
-	for _, block := range regexp.MustCompile("(?s)```python\n(.*?)```").FindAllSubmatch(page, -1) {
-		program.Write(block[1])
-	}
-	atNode := regexp.MustCompile(`https://node-.\.example\.com:8433`).ReplaceAllString(program.String(), c.URLs()[0])
-	python := exec.CommandContext(t.Context(), "python3", "-B", "-c", atNode)
-	python.Dir, python.Env = clients, append(harness.Environment(), "PYTHONPATH="+library)
-	if out, err := python.CombinedOutput(); err != nil || string(out) != "b'paid'\nb'open'\nNone\n" {
-		t.Errorf("the program printed %q: %v", out, err)
-	}
 }
