@@ -152,7 +152,7 @@ func TestRenewalsRunConcurrentlyAndAreAnsweredInOrder(t *testing.T) {
 		g := newRig(t)
 		g.owner.handle = func(_ context.Context, req *api.Request) error {
 			q, err := history.DecodeLeaseRequest(req.Value)
-			<-time.After(time.Second - time.Duration(q.ID)*time.Millisecond)
+			<-time.After(200*time.Millisecond - time.Duration(q.ID)*time.Millisecond)
 			return err
 		}
 		stream := g.renewingStream(t)

@@ -2,6 +2,7 @@ package etcd
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"time"
 
@@ -78,15 +79,15 @@ type renewal struct {
 	err    error
 }
 
-// serveKeepAlive renews leases concurrently, and answers in the order of the requests. A renewal that finds no room
-// waits for those before it, and then needs none.
+// serveKeepAlive renews leases concurrently. A renewal that finds no room waits for those before it, and then needs none.
+// One that fails is repeated only while more may follow: a client that has sent its last one waits for the call's result.
 func serveKeepAlive(ctx context.Context, c *call) error {
 	var renewing sync.WaitGroup
 	defer renewing.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	requests, ended := receiveAll[pb.LeaseKeepAliveRequest](ctx, c)
-	start := c.renewalStarter(ctx, &renewing)
+	finished, closing := make(chan struct{}, 1), make(chan struct{})
 	var queue []*renewal
 	var last error // the result of the call once the queue is empty
 	waits := false // the last of the queue has not started
@@ -95,14 +96,15 @@ func serveKeepAlive(ctx context.Context, c *call) error {
 			r := queue[len(queue)-1]
 			waits = len(queue) > 1 && r.room.Reserve(callBytes) != nil
 			if !waits {
-				start(r)
+				renewing.Go(func() { c.renew(ctx, r, closing, finished) })
 			}
 		}
-		var first <-chan struct{}
-		more := requests
-		if len(queue) > 0 {
-			first = queue[0].done
+		r, overdue := nextToAnswer(queue)
+		var done <-chan struct{}
+		if r != nil {
+			done = r.done
 		}
+		more := requests
 		if waits || len(queue) == renewalsInFlight {
 			more = nil
 		}
@@ -112,42 +114,53 @@ func serveKeepAlive(ctx context.Context, c *call) error {
 			waits = true
 		case last = <-ended:
 			requests, ending = nil, nil
+			close(closing)
 		case <-ending:
 			requests, ending, ended, last = nil, nil, nil, errStopping
+			close(closing)
 		case <-ctx.Done():
 			return context.Cause(ctx)
-		case <-first:
-			if err := c.answerRenewal(ctx, queue[0]); err != nil {
+		case <-finished:
+		case <-overdue:
+		case <-done:
+			queue = slices.DeleteFunc(queue, func(other *renewal) bool { return other == r })
+			if c.outlasts(r.err) {
+				last = r.err
+			} else if err := c.answerRenewal(ctx, r); err != nil {
 				return err
 			}
-			queue = queue[1:]
 		}
 	}
 	return last
 }
 
-// renewalStarter returns the function that starts a stream's renewals. It runs the first one itself, because many
-// clients open a stream for each renewal, and a new goroutine must grow its stack.
-func (c *call) renewalStarter(ctx context.Context, renewing *sync.WaitGroup) func(*renewal) {
-	started := false
-	return func(r *renewal) {
-		if started {
-			renewing.Go(func() { c.renew(ctx, r) })
-			return
+// nextToAnswer returns the first renewal that is done or younger than orderWait, or nil. overdue fires when later ones
+// may pass it.
+func nextToAnswer(queue []*renewal) (_ *renewal, overdue <-chan time.Time) {
+	for _, r := range queue {
+		if closed(r.done) {
+			return r, nil
 		}
-		started = true
-		c.renew(ctx, r)
+		if left := orderWait - time.Since(r.begun); left > 0 {
+			return r, time.After(left)
+		}
 	}
+	return nil, nil
 }
 
-func (c *call) renew(ctx context.Context, r *renewal) {
+// renew repeats a renewal until closing is closed, and signals its end on finished.
+func (c *call) renew(ctx context.Context, r *renewal, closing <-chan struct{}, finished chan<- struct{}) {
 	defer c.begin()()
-	defer close(r.done)
-	defer r.room.Release()
-	r.err = c.tracked(ctx, func(ctx context.Context) (err error) {
+	r.err = c.persist(ctx, closing, func(ctx context.Context) (err error) {
 		r.answer, err = patiently(ctx, nil, func() (*history.Answer, error) { return c.s.o.Rows.RenewLease(ctx, c.Caller, history.LeaseID(r.id)) })
 		return err
 	})
+	r.room.Release()
+	close(r.done)
+	select {
+	case finished <- struct{}{}:
+	default:
+	}
 }
 
 func (c *call) answerRenewal(ctx context.Context, r *renewal) error {

@@ -24,6 +24,7 @@ import (
 	"tidal/node/internal/front/server"
 	"tidal/node/internal/rows/kv"
 	"tidal/node/internal/sys/answer"
+	"tidal/node/unstable/sleep"
 )
 
 const revision = 7 // of the rig's table
@@ -34,9 +35,14 @@ type owner struct {
 
 	handle func(ctx context.Context, req *api.Request) error
 	rows   []history.Row // of the first result of each query
+	away   atomic.Bool   // requests wait for an owner in vain
 }
 
 func (o *owner) Do(ctx context.Context, req *api.Request) (*api.Response, error) {
+	if o.away.Load() {
+		sleep.For(ctx, api.Patience)
+		return nil, &api.Error{Code: api.CodeNoOwner}
+	}
 	a := &history.Answer{Header: history.Header{Table: 1, Term: 2, Revision: revision}}
 	if req.Op == api.OpPoll {
 		if p, _ := history.DecodePoll(req.Value); p.Wait {

@@ -49,6 +49,9 @@ const (
 	// Pauses between the attempts of a request that meets overload.
 	firstPause = 10 * time.Millisecond
 	lastPause  = 500 * time.Millisecond
+
+	// orderWait is the time for which a request of a stream holds up later ones, so that they are answered in order as by etcd.
+	orderWait = 250 * time.Millisecond
 )
 
 // Table is a table as this node knows it, without asking another.
@@ -239,6 +242,26 @@ func (c *call) tracked(ctx context.Context, run func(context.Context) error) err
 	ctx, record := c.track(ctx, time.Now())
 	defer record.End(nil)
 	return run(ctx)
+}
+
+// persist runs one request of a stream, and repeats it through an outage or overload until stop is closed. The protocol
+// could report its failure only by ending the stream, with all its watches or leases.
+func (c *call) persist(ctx context.Context, stop <-chan struct{}, run func(context.Context) error) error {
+	for pause := firstPause; ; pause = min(2*pause, lastPause) {
+		err := c.tracked(ctx, run)
+		if !c.outlasts(err) || !sleep.OrWake(ctx, pause, stop) || closed(stop) {
+			return err
+		}
+	}
+}
+
+// outlasts reports whether a stream waits for the end of a failure.
+func (c *call) outlasts(err error) bool {
+	code := api.CodeOf(err)
+	if api.KindOf(code).Route || code == api.CodeNotReady {
+		return !c.requireLeader
+	}
+	return code == api.CodeTooMany
 }
 
 func refusalIn(err error) *api.Error {

@@ -58,7 +58,7 @@ func TestClientThatLeaksStreamsIsRefusedAndKeepsOutNoOther(t *testing.T) {
 	})
 }
 
-// renewingStream returns a keep-alive stream that has had its first renewal, which runs alone.
+// renewingStream returns a keep-alive stream that has had its first renewal.
 func (g *rig) renewingStream(t *testing.T) pb.Lease_LeaseKeepAliveClient {
 	t.Helper()
 	stream, err := pb.NewLeaseClient(g.dial()).LeaseKeepAlive(t.Context())

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"sync"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -14,6 +15,7 @@ import (
 	"tidal/node/internal/format/history"
 	"tidal/node/internal/rows/watch"
 	"tidal/node/internal/sys/answer"
+	"tidal/node/unstable/sleep"
 )
 
 const (
@@ -21,6 +23,8 @@ const (
 	noWatch = -1
 	// fragmentBytes is the size of events after which a response is split, if its watch allows that.
 	fragmentBytes = api.DefaultRequestBytes
+	// queuedRequests is the number of requests that may wait for an earlier one, before no more are read.
+	queuedRequests = 64
 
 	// etcd's reasons for refusing a watch.
 	reasonEmptyRange  = "mvcc: watcher range is empty"
@@ -31,6 +35,7 @@ const (
 type watchState struct {
 	id       int64 // as the client knows it
 	fragment bool
+	created  bool
 	floor    int64 // the compacted revision at its start
 }
 
@@ -43,6 +48,13 @@ type watchCall struct {
 	room     *answer.Claim // of the events that the stream has returned
 	answered chan struct{} // capacity 1: the response to a create request was sent
 	sending  sync.Mutex    // a refusal comes from the goroutine of the requests
+
+	queue chan func(context.Context) error // requests that are executed in order
+
+	// These describe the last request that was queued. Only obey uses them.
+	queuedAt   time.Time
+	executed   chan struct{}
+	isProgress bool
 
 	mu       sync.Mutex
 	states   map[watch.ID]watchState
@@ -60,6 +72,7 @@ func serveWatch(ctx context.Context, c *call) error {
 	}
 	defer stream.Close()
 	w := &watchCall{call: c, stream: stream, room: room, answered: make(chan struct{}, 1), states: map[watch.ID]watchState{}, ids: map[int64]watch.ID{}}
+	w.queue = make(chan func(context.Context) error, queuedRequests)
 	var helpers sync.WaitGroup
 	defer helpers.Wait()
 	ctx, cancel := context.WithCancel(ctx)
@@ -69,6 +82,7 @@ func serveWatch(ctx context.Context, c *call) error {
 			stream.End(failed)
 		}
 	})
+	helpers.Go(func() { w.work(ctx) })
 	helpers.Go(func() {
 		select {
 		case <-c.ending:
@@ -90,19 +104,20 @@ func serveWatch(ctx context.Context, c *call) error {
 	}
 }
 
-// obey executes the client's requests in order. The watches go on after the last one.
+// obey reads the client's requests. The watches go on after the last one.
 func (w *watchCall) obey(ctx context.Context) (err error) {
+	defer close(w.queue)
 	requests, ended := receiveAll[pb.WatchRequest](ctx, w.call)
 	for err == nil {
 		select {
 		case req := <-requests:
 			switch r := req.GetRequestUnion().(type) {
 			case *pb.WatchRequest_CreateRequest:
-				err = w.create(ctx, r.CreateRequest)
+				w.enqueue(ctx, w.creation(r.CreateRequest))
 			case *pb.WatchRequest_CancelRequest:
 				err = w.cancel(ctx, r.CancelRequest.GetWatchId())
 			case *pb.WatchRequest_ProgressRequest:
-				err = w.tracked(ctx, w.stream.RequestProgress)
+				w.requestProgress(ctx)
 			}
 		case err = <-ended:
 			return err
@@ -113,20 +128,59 @@ func (w *watchCall) obey(ctx context.Context) (err error) {
 	return err
 }
 
-// create returns once the request is answered: clients match the answers to their requests by order.
-func (w *watchCall) create(ctx context.Context, req *pb.WatchCreateRequest) error {
+// work executes the queued requests. They need the table's revision, so they wait while it has no owner.
+func (w *watchCall) work(ctx context.Context) {
+	for request := range w.queue {
+		if err := request(ctx); err != nil {
+			w.stream.End(err)
+			return
+		}
+	}
+}
+
+func (w *watchCall) enqueue(ctx context.Context, run func(context.Context) error) {
+	executed := make(chan struct{})
+	w.queuedAt, w.executed, w.isProgress = time.Now(), executed, false
+	request := func(ctx context.Context) error {
+		defer close(executed)
+		return w.persist(ctx, nil, run)
+	}
+	select {
+	case w.queue <- request:
+	case <-ctx.Done():
+	}
+}
+
+func (w *watchCall) requestProgress(ctx context.Context) {
+	if w.isProgress && len(w.queue) > 0 { // that request has not begun, so its answer covers this one
+		return
+	}
+	w.enqueue(ctx, w.stream.RequestProgress)
+	w.isProgress = true
+}
+
+// creation checks a create request, and returns the function that answers it.
+func (w *watchCall) creation(req *pb.WatchCreateRequest) func(context.Context) error {
+	refusal := func(reason string) func(context.Context) error {
+		return func(ctx context.Context) error { return w.refuse(ctx, reason) }
+	}
 	spec := watchOf(req)
 	switch {
 	case spec.Start < 0:
-		return w.refuse(ctx, rpctypes.ErrCompacted.Error())
+		return refusal(rpctypes.ErrCompacted.Error())
 	case spec.Span.To != "" && len(req.GetRangeEnd()) > 0 && bytes.Compare(req.GetRangeEnd(), req.GetKey()) <= 0:
-		return w.refuse(ctx, reasonEmptyRange)
+		return refusal(reasonEmptyRange)
 	}
 	id, ok := w.register(req)
 	if !ok {
-		return w.refuse(ctx, reasonDuplicateID)
+		return refusal(reasonDuplicateID)
 	}
-	if err := w.tracked(ctx, func(ctx context.Context) error { return w.stream.Add(ctx, id, spec) }); err != nil {
+	return func(ctx context.Context) error { return w.create(ctx, id, spec) }
+}
+
+// create returns once the request is answered: clients match the answers to their requests by order.
+func (w *watchCall) create(ctx context.Context, id watch.ID, spec watch.Watch) error {
+	if err := w.stream.Add(ctx, id, spec); err != nil {
 		return err
 	}
 	select {
@@ -182,11 +236,18 @@ func (w *watchCall) refuse(ctx context.Context, reason string) error {
 	return w.respond(ctx, &pb.WatchResponse{Header: w.s.header(a.Header), WatchId: noWatch, Created: true, Canceled: true, CancelReason: reason})
 }
 
+// cancel needs no owner, so it passes the requests that wait for one, except the creation of its own watch.
 func (w *watchCall) cancel(ctx context.Context, id int64) error {
 	w.mu.Lock()
 	own := w.ids[id]
+	created := w.states[own].created
 	delete(w.ids, id)
 	w.mu.Unlock()
+	if own != 0 && !created {
+		w.enqueue(ctx, func(ctx context.Context) error { return w.stream.Cancel(ctx, own) })
+		return nil
+	}
+	sleep.OrWake(ctx, time.Until(w.queuedAt.Add(orderWait)), w.executed)
 	return w.stream.Cancel(ctx, own)
 }
 
@@ -196,6 +257,7 @@ func (w *watchCall) stateOf(n *watch.Notice) watchState {
 	defer w.mu.Unlock()
 	state := w.states[n.Watch]
 	if n.Kind == watch.Created {
+		state.created = true
 		state.floor = n.Floor
 		w.states[n.Watch] = state
 	}
