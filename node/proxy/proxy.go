@@ -56,7 +56,7 @@ func Run(ctx context.Context, o Options) error {
 	cluster := newCluster(c, o.Log)
 	rows := kv.New(kv.Options{
 		Node: name, Router: newRouter(c, cluster), Answers: answer.New(answer.Options{Node: name, Log: o.Log}),
-		TableID: cluster.tableID, Access: cluster.accessOf, NewID: newID,
+		TableID: cluster.tableID, ForgetTable: cluster.forget, Access: cluster.accessOf, NewID: newID,
 		Level: func() uint64 { return 0 }, HasHistory: func(string) bool { return true }, // the node checks these three
 		Limits: func(string) api.TableLimits {
 			return api.TableLimits{TxnOps: api.MaxTxnOps, RequestBytes: api.MaxRequestBytes}

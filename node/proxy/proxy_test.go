@@ -202,3 +202,51 @@ func TestListenerThatOtherMachinesCouldReachIsRefused(t *testing.T) {
 		}
 	})
 }
+
+func (f *fixture) etcdPut() error {
+	_, err := pb.NewKVClient(f.etcd).Put(f.Context(), &pb.PutRequest{Key: []byte("k")})
+	return err
+}
+
+func (f *fixture) grant(name string, etcd bool) {
+	f.Helper()
+	_, err := f.direct.Grant(f.Context(), "local", api.AccessGrant{Tables: []string{name}, Role: "writer", Etcd: etcd})
+	f.check(err)
+}
+
+func TestNoEtcdCallReachesTheFormerEtcdTable(t *testing.T) {
+	withProxy(t, func(f *fixture) {
+		f.create("next")
+		f.grant(table, true)
+		f.grant("next", true)
+		failed := f.etcdPut()
+		if _, err := f.direct.Get(f.Context(), table, "k", client.ReadOptions{}); api.CodeOf(err) != api.CodeRowNotFound {
+			f.Errorf("the put got %v, and a read of the former table %v", failed, err)
+		}
+	})
+}
+
+func TestFirstRequestToARecreatedTableSucceeds(t *testing.T) {
+	withProxy(t, func(f *fixture) {
+		recreate := func() api.Version {
+			_, err := f.rows.Table(f.Context(), table)
+			f.check(err)
+			f.check(f.direct.DropTable(f.Context(), table))
+			f.create(table)
+			version, err := f.direct.CurrentVersion(f.Context(), table)
+			f.check(err)
+			return version
+		}
+		for _, o := range []client.WriteOptions{{Key: "once"}, {TTL: time.Minute}} {
+			recreate()
+			_, err := f.rows.Put(f.Context(), table, "k", nil, o)
+			f.check(err)
+		}
+		recreate()
+		_, err := f.rows.CurrentVersion(f.Context(), table)
+		f.check(err)
+		version := recreate()
+		_, err = f.rows.Page(f.Context(), table, client.ScanOptions{At: version})
+		f.check(err)
+	})
+}

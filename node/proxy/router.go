@@ -8,6 +8,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/client"
 	"tidal/node/internal/format/history"
+	"tidal/node/internal/rows/kv"
 	"tidal/node/internal/sys/answer"
 	"tidal/node/unstable/sleep"
 )
@@ -45,6 +46,11 @@ func (r *router) Do(ctx context.Context, req *api.Request) (*api.Response, error
 		case <-ctx.Done():
 			return nil, ended(ctx, errors.New("earlier requests are still waiting for one"))
 		}
+	}
+	if kv.IsForEtcd(ctx) && !kv.IsNode(req.Principal) { // a feed serves the watches of both APIs
+		caller := req.Principal.Name
+		defer func() { req.Principal.Name = caller }()
+		req.Principal.Name = kv.EtcdMark
 	}
 	resp, err := r.c.Proxy(ctx, req)
 	for errors.Is(err, client.ErrUnreachable) && sleep.For(ctx, retryPause) { // no node has got the request

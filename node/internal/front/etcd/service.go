@@ -13,6 +13,7 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
@@ -160,7 +161,7 @@ func (s *Service) serve(ctx context.Context, m *method, c *call, client *server.
 		ctx, c.record = c.track(ctx, begun)
 	}
 	if err == nil {
-		err = c.execute(ctx, m, client)
+		err = c.execute(kv.ForEtcd(ctx), m, client)
 	}
 	c.record.End(refusalIn(err))
 	client.AuditRefusal(principal, m.name, c.Table, err)
@@ -177,7 +178,15 @@ func (s *Service) serve(ctx context.Context, m *method, c *call, client *server.
 	if err != nil && c.cut() {
 		return errStopping
 	}
+	if c.Table == "" && api.CodeOf(err) == api.CodeForbidden && s.hasGrants(principal) { // etcd's text would not lead to --etcd
+		return status.Error(codes.PermissionDenied, rpctypes.ErrPermissionDenied.Error()+": "+describe(api.AsError(err)))
+	}
 	return statusOf(explainTable(err, c.Table), c.requireLeader)
+}
+
+func (s *Service) hasGrants(p api.Principal) bool {
+	a := s.o.Rows.Confinement(p)
+	return a != nil && len(a.Grants) > 0
 }
 
 // execute serves an authorized call. A stream ends with the caller's grant.

@@ -35,6 +35,11 @@ func (x *exchange) proxied() error {
 	if err != nil || sent.Table != table {
 		return apierr.BadRequest("the body is not a proxy's request to table %s", table)
 	}
+	if sent.Principal.Name == kv.EtcdMark { // the proxy has chosen the table by grants that may be old
+		if err = x.s.o.Rows.CheckEtcdTable(x.principal, table); err != nil {
+			return err
+		}
+	}
 	req := &api.Request{
 		Op: sent.Op, Table: table, Key: sent.Key, Value: sent.Value, Local: sent.Local, Changes: sent.Changes, Range: sent.Range,
 		IfMatch: sent.IfMatch, IfExists: sent.IfExists, IfNoneMatch: sent.IfNoneMatch || q.Has("import"),

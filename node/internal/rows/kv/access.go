@@ -86,6 +86,14 @@ func (s *Service) EtcdCaller(p api.Principal) (Caller, error) {
 	return c, s.Authorize(p, c.Table, api.RoleReader)
 }
 
+// CheckEtcdTable returns a forbidden error unless the principal's etcd calls go to the table.
+func (s *Service) CheckEtcdTable(p api.Principal, table string) error {
+	if now, _ := s.EtcdCaller(p); now.Table != table {
+		return apierr.Forbidden("table %s has ceased to be the etcd table of %s", table, p.Name)
+	}
+	return nil
+}
+
 // guard is a long call that needs a role on a table.
 type guard struct {
 	caller Caller
@@ -134,9 +142,7 @@ func (s *Service) recheck(g *guard) {
 	c := g.caller
 	err := s.Authorize(c.Principal, c.Table, g.need)
 	if err == nil && c.etcd {
-		if now, _ := s.EtcdCaller(c.Principal); now.Table != c.Table {
-			err = apierr.Forbidden("table %s has ceased to be the etcd table of %s", c.Table, c.Principal.Name)
-		}
+		err = s.CheckEtcdTable(c.Principal, c.Table)
 	}
 	if err != nil {
 		g.end(err)

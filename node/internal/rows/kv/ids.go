@@ -51,6 +51,21 @@ func (s *Service) pin(ctx context.Context, req *api.Request) (api.TableID, error
 	return table, err
 }
 
+// atCurrentTable runs a request that calls pin, and once more if a cached id may have been that of a dropped table.
+func (s *Service) atCurrentTable(req *api.Request, run func() error) error {
+	if s.o.ForgetTable == nil {
+		return run()
+	}
+	original := *req
+	err := run()
+	if code := api.CodeOf(err); code != api.CodeTableNotFound && code != api.CodeCompacted {
+		return err
+	}
+	s.o.ForgetTable(req.Table)
+	*req = original
+	return run()
+}
+
 // keyedID is the request id of an idempotency key.
 func keyedID(table api.TableID, name, key string) api.RequestID {
 	b := make([]byte, 0, 16+len(name)+len(key))

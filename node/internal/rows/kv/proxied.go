@@ -60,3 +60,15 @@ func checkBatch(changes []api.Change) error {
 	}
 	return nil
 }
+
+// EtcdMark takes the place of the client's name in a request that a proxy sends for an etcd call. A node knows the
+// client by its certificate, so one that does not know the mark ignores it.
+const EtcdMark = "etcd/"
+
+type etcdKey struct{}
+
+// ForEtcd returns the context of an etcd call.
+func ForEtcd(ctx context.Context) context.Context { return context.WithValue(ctx, etcdKey{}, true) }
+
+// IsForEtcd reports whether a context derives from ForEtcd.
+func IsForEtcd(ctx context.Context) bool { return ctx.Value(etcdKey{}) != nil }

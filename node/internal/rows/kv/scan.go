@@ -20,7 +20,15 @@ type Scan struct {
 }
 
 // ScanAt is Do for a scan of one revision, which is the version of the response. It also returns the count.
-func (s *Service) ScanAt(ctx context.Context, req *api.Request, o Scan) (*api.Response, int64, error) {
+func (s *Service) ScanAt(ctx context.Context, req *api.Request, o Scan) (resp *api.Response, count int64, err error) {
+	err = s.atCurrentTable(req, func() error {
+		resp, count, err = s.tryScanAt(ctx, req, o)
+		return err
+	})
+	return resp, count, err
+}
+
+func (s *Service) tryScanAt(ctx context.Context, req *api.Request, o Scan) (*api.Response, int64, error) {
 	table, err := s.pin(ctx, req)
 	if err != nil {
 		return nil, 0, err

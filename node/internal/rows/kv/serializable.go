@@ -18,7 +18,7 @@ const (
 // Serializable runs a transaction without writes whose client accepts an old state. The answer has all that this node
 // has acknowledged, unless the table stays without an owner. Then it comes from this node's replica, however old that is.
 func (s *Service) Serializable(ctx context.Context, c Caller, t *history.Txn) (*history.Answer, error) {
-	if t.Writes() {
+	if t.Writes() || s.o.Serializable == nil {
 		return s.Txn(ctx, c, t)
 	}
 	if err := t.Check(s.Limits(c.Table)); err != nil {

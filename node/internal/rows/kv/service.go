@@ -46,11 +46,11 @@ func IsLimited(err error) bool {
 }
 
 // Options configure a Service. Answers, Access, HasHistory, Limits, Fence, Explain, Owned, Serializable, ReplicaIsBehind, PaceBody,
-// Latency, Report and Traffic may be nil.
+// ForgetTable, Latency, Report and Traffic may be nil.
 type Options struct {
 	Node   string // own id
 	Router Router
-	// Serializable takes the place of Router.Do for a query that accepts an old state.
+	// Serializable takes the place of Router.Do for a query that accepts an old state. Without it such a query is linearizable.
 	Serializable Deliver
 	// Forwarded is needed only by Serve and Relay.
 	Forwarded Forwarded
@@ -58,6 +58,8 @@ type Options struct {
 	Answers *answer.Budget
 	// TableID resolves a table's name. Its errors are *api.Error.
 	TableID func(ctx context.Context, name string) (api.TableID, error)
+	// ForgetTable is needed if TableID has a cache, from which it removes a table.
+	ForgetTable func(name string)
 	// Level returns the cluster's feature level, or 0 while this node has no metadata.
 	Level func() uint64
 	NewID func() api.RequestID
@@ -117,9 +119,6 @@ func New(o Options) *Service {
 	if o.Owned == nil {
 		o.Owned = func(string) bool { return true }
 	}
-	if o.Serializable == nil && o.Router != nil {
-		o.Serializable = o.Router.Do
-	}
 	if o.ReplicaIsBehind == nil {
 		o.ReplicaIsBehind = func(string) bool { return false }
 	}
@@ -152,11 +151,19 @@ func (s *Service) Do(ctx context.Context, req *api.Request, idempotencyKey strin
 }
 
 // route sends a checked request to its table's owner.
-func (s *Service) route(ctx context.Context, req *api.Request, idempotencyKey string) (*api.Response, error) {
-	if err := s.assignID(ctx, req, idempotencyKey); err != nil {
-		return nil, err
+func (s *Service) route(ctx context.Context, req *api.Request, idempotencyKey string) (resp *api.Response, err error) {
+	send := func() error {
+		if err = s.assignID(ctx, req, idempotencyKey); err == nil {
+			resp, err = s.deliver(ctx, req, s.o.Router.Do)
+		}
+		return err
 	}
-	return s.deliver(ctx, req, s.o.Router.Do)
+	if idempotencyKey == "" {
+		err = send()
+	} else {
+		err = s.atCurrentTable(req, send)
+	}
+	return resp, err
 }
 
 // deliver sends a checked request that has its id.

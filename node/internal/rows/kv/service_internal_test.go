@@ -129,6 +129,7 @@ func TestGrantGetsItsLeaseIDAndLeastTTLAtTheEntry(t *testing.T) {
 func TestSerializableReadTakesAnyStateOnlyWithoutAnOwner(t *testing.T) {
 	t.Parallel()
 	s, r := newService(wire.Level3)
+	s.o.Serializable = r.Do
 	if _, err := s.Serializable(t.Context(), writer(), &history.Txn{}); err != nil || len(r.requests) != 1 || r.requests[0].Local {
 		t.Errorf("with an owner: %v, %+v", err, r.requests)
 	}

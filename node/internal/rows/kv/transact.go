@@ -17,7 +17,15 @@ import (
 // request with a table, a principal and perhaps a deadline and a position, and leave its position in req.Born.
 
 // Transact runs a transaction exactly once.
-func (s *Service) Transact(ctx context.Context, req *api.Request, t api.Txn, idempotencyKey string) (api.TxnResult, *api.Response, error) {
+func (s *Service) Transact(ctx context.Context, req *api.Request, t api.Txn, idempotencyKey string) (result api.TxnResult, resp *api.Response, err error) {
+	err = s.atCurrentTable(req, func() error {
+		result, resp, err = s.tryTransact(ctx, req, t, idempotencyKey)
+		return err
+	})
+	return result, resp, err
+}
+
+func (s *Service) tryTransact(ctx context.Context, req *api.Request, t api.Txn, idempotencyKey string) (api.TxnResult, *api.Response, error) {
 	txn := &history.Txn{Then: operations(t.Then), Else: operations(t.Else)}
 	table, err := s.pin(ctx, req)
 	if err != nil {
@@ -90,7 +98,15 @@ func (s *Service) transactWithin(ctx context.Context, req *api.Request, t *histo
 }
 
 // PutExpiring is Do for a put whose row belongs to a lease, or has a TTL.
-func (s *Service) PutExpiring(ctx context.Context, req *api.Request, lease api.LeaseID, ttl time.Duration, idempotencyKey string) (*api.Response, error) {
+func (s *Service) PutExpiring(ctx context.Context, req *api.Request, lease api.LeaseID, ttl time.Duration, idempotencyKey string) (resp *api.Response, err error) {
+	err = s.atCurrentTable(req, func() error {
+		resp, err = s.tryPutExpiring(ctx, req, lease, ttl, idempotencyKey)
+		return err
+	})
+	return resp, err
+}
+
+func (s *Service) tryPutExpiring(ctx context.Context, req *api.Request, lease api.LeaseID, ttl time.Duration, idempotencyKey string) (*api.Response, error) {
 	if err := s.Check(req); err != nil {
 		return nil, err
 	}
