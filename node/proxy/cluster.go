@@ -1,6 +1,7 @@
 package proxy
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -25,12 +26,14 @@ const (
 	lookupLimit = time.Second
 	// lostAfter is the time without an answer from a ready node after which the proxy is not ready.
 	lostAfter = 5 * time.Second
+
+	unserved = "no node serves the proxy: "
 )
 
 // cluster holds what the front ends must know of the cluster. The node checks each request again, so old facts give the
 // client no right.
 type cluster struct {
-	c       *client.Client
+	c       *client.Client // set before the first request
 	log     *slog.Logger
 	reached chan struct{} // closed at the first answer
 
@@ -41,6 +44,7 @@ type cluster struct {
 	heard     time.Time   // last answer of a node
 	served    time.Time   // last answer of a ready node
 	failure   error       // of the last refresh
+	refusal   *api.Error  // nil unless every node has refused the last refresh
 	tables    map[string]knownTable
 }
 
@@ -50,8 +54,8 @@ type knownTable struct {
 	asked time.Time
 }
 
-func newCluster(c *client.Client, log *slog.Logger) *cluster {
-	return &cluster{c: c, log: log, reached: make(chan struct{}), tables: map[string]knownTable{}, failure: errors.New("none has answered yet")}
+func newCluster(log *slog.Logger) *cluster {
+	return &cluster{log: log, reached: make(chan struct{}), tables: map[string]knownTable{}, failure: errors.New("none has answered yet")}
 }
 
 // follow reads the client's grants until ctx ends. It calls ready after the first answer, and changed after each.
@@ -61,35 +65,64 @@ func (k *cluster) follow(ctx context.Context, ready, changed func()) {
 		ready()
 	})
 	for told := "start"; ctx.Err() == nil; sleep.For(ctx, refreshEvery) {
-		err := k.refresh(ctx)
+		k.noteFailure(k.refresh(ctx))
 		if k.hasHeard() {
 			first()
 			changed()
 		}
-		switch lost := k.health(server.CheckReady).Status != "ok"; {
-		case err == nil && told != "":
-			told = ""
-			k.log.InfoContext(ctx, "connected to the cluster", "client", k.caller, "nodes", k.c.Endpoints())
-		case err != nil && lost && told != err.Error() && ctx.Err() == nil:
-			told = err.Error()
-			k.log.WarnContext(ctx, "no node serves the proxy; retrying", "error", err)
+		h := k.health(server.CheckReady)
+		if state := fmt.Sprint(h.Reasons); state != told && ctx.Err() == nil {
+			told = state
+			k.logHealth(ctx, &h)
 		}
 	}
 }
 
-// refresh asks one node after another for the client's grants, which needs no quorum, until a ready node has answered.
-func (k *cluster) refresh(ctx context.Context) (err error) {
-	for _, endpoint := range k.c.Endpoints() {
-		failed := k.refreshFrom(ctx, endpoint)
-		if failed == nil {
-			return nil
-		}
-		err = errors.Join(err, failed)
+func (k *cluster) logHealth(ctx context.Context, h *api.Health) {
+	if h.Status != "ok" {
+		k.log.WarnContext(ctx, "no node serves the proxy; retrying", "error", strings.TrimPrefix(h.Reasons[0].Detail, unserved))
+		return
 	}
+	k.log.InfoContext(ctx, "connected to the cluster", "client", k.caller, "nodes", k.c.Endpoints())
+	if len(h.Reasons) > 0 {
+		k.log.InfoContext(ctx, "the proxy serves only the HTTP API", "reason", h.Reasons[0].Detail)
+	}
+}
+
+// refresh asks one node after another for the client's grants, which needs no quorum, until a ready node has answered.
+// It returns a refusal if every node has refused the proxy.
+func (k *cluster) refresh(ctx context.Context) (refusal *api.Error, _ error) {
+	if err := k.c.Choose(ctx); err != nil {
+		return refusalOf(err), err
+	}
+	var failures []error
+	for _, endpoint := range k.c.Endpoints() {
+		err := k.refreshFrom(ctx, endpoint)
+		if err == nil {
+			return nil, nil
+		}
+		failures = append(failures, err)
+	}
+	slices.SortFunc(failures, func(a, b error) int { return strings.Compare(a.Error(), b.Error()) }) // each new text is logged
+	if len(failures) > 0 && !slices.ContainsFunc(failures, func(err error) bool { return refusalOf(err) == nil }) {
+		return refusalOf(failures[0]), failures[0]
+	}
+	return nil, errors.Join(failures...)
+}
+
+func (k *cluster) noteFailure(refusal *api.Error, err error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.failure = err
-	return err
+	k.refusal = refusal
+	k.failure = cmp.Or(err, k.failure)
+}
+
+// moveTo forgets the facts of the former cluster. Its grants serve until the next refresh.
+func (k *cluster) moveTo(id api.ClusterID) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.clusterID = id
+	clear(k.tables)
 }
 
 func (k *cluster) refreshFrom(ctx context.Context, endpoint string) error {
@@ -102,12 +135,18 @@ func (k *cluster) refreshFrom(ctx context.Context, endpoint string) error {
 	if status.ClusterID.IsZero() {
 		return errors.New(endpoint + " has not joined a cluster")
 	}
-	list, err := k.c.AccessAt(ctx, endpoint)
+	if !servesProxy(status.Version) {
+		return errOldRelease
+	}
+	list, err := k.c.AccessAt(ctx, endpoint) // a node of another cluster refuses it
 	if err != nil {
 		return err
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
+	if !k.clusterID.IsZero() && k.clusterID != status.ClusterID {
+		return &client.ChangedClusterError{Endpoint: endpoint, Got: status.ClusterID, Want: k.clusterID}
+	}
 	k.clusterID, k.caller, k.access, k.heard = status.ClusterID, list.Caller, nil, time.Now()
 	if own := slices.IndexFunc(list.Clients, func(a api.Access) bool { return a.Client == list.Caller }); own >= 0 {
 		k.access = &list.Clients[own]
@@ -136,6 +175,9 @@ func (k *cluster) hasHeard() bool {
 
 // principal returns the client of every connection. The node knows its true role.
 func (k *cluster) principal(*tls.ConnectionState) (api.Principal, error) {
+	if err := k.refusedFromStart(); err != nil {
+		return api.Principal{}, err
+	}
 	select {
 	case <-k.reached:
 	case <-time.After(2 * lookupLimit):
@@ -146,6 +188,16 @@ func (k *cluster) principal(*tls.ConnectionState) (api.Principal, error) {
 		return api.Principal{}, &api.Error{Code: api.CodeNotReady, Message: unreachable(k.failure).Error(), RetryAfter: time.Second}
 	}
 	return api.Principal{Name: k.caller, Role: api.RoleWriter}, nil
+}
+
+// refusedFromStart returns the lasting refusal of a proxy that no node has ever accepted, or nil.
+func (k *cluster) refusedFromStart() error {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.refusal == nil || !k.heard.IsZero() {
+		return nil
+	}
+	return k.refusal
 }
 
 // accessOf implements kv.Options.Access, also for the polls that the proxy makes in its own name.
@@ -165,14 +217,24 @@ func (k *cluster) health(check server.Check) api.Health {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	h := api.Health{Status: "ok", Node: name, Phase: "serving"}
-	if check != server.CheckLive && time.Since(k.served) > lostAfter {
-		h.Status, h.Reasons = "unavailable", []api.Reason{{Code: "isolated", Detail: "no node serves the proxy: " + k.failure.Error()}}
+	grant := ": an admin gives it with `tidal access grant " + k.caller + "=writer --table NAME"
+	switch {
+	case check == server.CheckLive:
+	case k.refusal != nil:
+		h.Status, h.Reasons = "unavailable", []api.Reason{{Code: "refused", Detail: unserved + k.refusal.Error()}}
+	case time.Since(k.served) > lostAfter:
+		h.Status, h.Reasons = "unavailable", []api.Reason{{Code: "isolated", Detail: unserved + k.failure.Error()}}
+	case k.access != nil && len(k.access.Grants) == 0:
+		h.Status, h.Reasons = "unavailable", []api.Reason{{Code: "refused", Detail: k.caller + " has no grant" + grant + "`"}}
+	case k.access != nil && k.access.Etcd == "": // an application of the HTTP API needs none
+		h.Reasons = []api.Reason{{Code: "no-etcd-table", Detail: k.caller + " has no table for etcd calls" + grant + " --etcd`"}}
 	}
 	return h
 }
 
 // Table implements server.TableReader.
 func (k *cluster) Table(ctx context.Context, table string) (api.Table, error) {
+	asked := k.id()
 	t, err := k.c.Table(ctx, table)
 	if api.CodeOf(err) == api.CodeTableNotFound {
 		k.forget(table)
@@ -182,7 +244,9 @@ func (k *cluster) Table(ctx context.Context, table string) (api.Table, error) {
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.tables[table] = knownTable{t, time.Now()}
+	if k.clusterID == asked {
+		k.tables[table] = knownTable{t, time.Now()}
+	}
 	return t, nil
 }
 

@@ -4,7 +4,9 @@ package proxy_test
 
 import (
 	"bytes"
+	"cmp"
 	"context"
+	"errors"
 	"io"
 	"log/slog"
 	"net"
@@ -42,10 +44,12 @@ type fixture struct {
 	readyCalls          atomic.Int64
 
 	// Faults between the proxy and the node:
-	down          atomic.Bool   // nothing reaches the node
-	answersToLose atomic.Int64  // of the next writes
-	held          atomic.Int64  // requests for slowKey that the proxy has sent
-	release       chan struct{} // closed to let them reach the node
+	down          atomic.Bool                   // nothing reaches the node
+	revoked       atomic.Bool                   // the node refuses the proxy's certificate
+	successor     atomic.Pointer[inmemory.Port] // has taken the node's address
+	answersToLose atomic.Int64                  // of the next writes
+	held          atomic.Int64                  // requests for slowKey that the proxy has sent
+	release       chan struct{}                 // closed to let them reach the node
 }
 
 // withProxy runs a test in virtual time.
@@ -136,15 +140,21 @@ func (f *fixture) awaitHealth(want string) {
 	}
 }
 
+func (f *fixture) portInUse() *inmemory.Port { return cmp.Or(f.successor.Load(), f.nodePort) }
+
 func (f *fixture) dialWithFaults(ctx context.Context, network, address string) (net.Conn, error) {
 	if f.down.Load() {
 		return nil, &net.OpError{Op: "dial", Net: network, Err: syscall.ECONNREFUSED}
 	}
-	c, err := f.nodePort.Dial(ctx, network, address)
+	if f.revoked.Load() {
+		return nil, &net.OpError{Op: "remote error", Err: errors.New("tls: bad certificate")}
+	}
+	port := f.portInUse()
+	c, err := port.Dial(ctx, network, address)
 	if err != nil {
 		return nil, err
 	}
-	return &faultyConn{Conn: c, f: f}, nil
+	return &faultyConn{Conn: c, f: f, port: port}, nil
 }
 
 // faultyConn is a connection from the proxy to the node, with the faults of its fixture.
@@ -152,11 +162,12 @@ type faultyConn struct {
 	net.Conn
 
 	f           *fixture
+	port        *inmemory.Port
 	losesAnswer atomic.Bool
 }
 
 func (c *faultyConn) Write(b []byte) (int, error) {
-	if c.f.down.Load() {
+	if c.f.down.Load() || c.f.revoked.Load() || c.port != c.f.portInUse() {
 		return 0, io.ErrClosedPipe
 	}
 	if bytes.Contains(b, []byte(api.HeaderIdempotency)) && c.f.answersToLose.Load() > 0 {

@@ -26,7 +26,7 @@ const name = "proxy"
 type Options struct {
 	// Listener is on a loopback address or a Unix socket: whoever connects has the client's rights. Run closes it.
 	Listener net.Listener
-	// Cluster has the endpoints and the credentials. Run sets the options of retries and connections.
+	// Cluster has the endpoints and the credentials. Run sets the options of retries and connections, and Changed.
 	Cluster client.Options
 	// Progress is the interval of the progress notifications that an etcd watch may ask for.
 	Progress time.Duration
@@ -43,25 +43,27 @@ func Run(ctx context.Context, o Options) error {
 		return err
 	}
 	o.Cluster.Follow, o.Cluster.Conns, o.Cluster.Timeout = true, maxRequests+maxRenewals, api.Patience
+	cluster := newCluster(o.Log)
+	rows := newRows(cluster, o.Log)
+	o.Cluster.Changed = func(from, to api.ClusterID) {
+		o.Log.WarnContext(ctx, "following a recovered or restored cluster; all watches end as compacted", "from", from, "to", to)
+		cluster.moveTo(to)
+		rows.ResetWatches()
+	}
+	if o.Cluster.RenewalFailed != nil {
+		o.Cluster.RenewalFailed = withoutRepeats(o.Cluster.RenewalFailed)
+	}
 	c, err := client.New(o.Cluster)
 	if err != nil {
 		return err
 	}
+	cluster.c = c
 	defer c.Close()
 	var running sync.WaitGroup
 	defer running.Wait()
 	serving, stop := context.WithCancelCause(context.WithoutCancel(ctx))
 	defer stop(errStopped)
 
-	cluster := newCluster(c, o.Log)
-	rows := kv.New(kv.Options{
-		Node: name, Router: newRouter(c, cluster), Answers: answer.New(answer.Options{Node: name, Log: o.Log}),
-		TableID: cluster.tableID, ForgetTable: cluster.forget, Access: cluster.accessOf, NewID: newID,
-		Level: func() uint64 { return 0 }, HasHistory: func(string) bool { return true }, // the node checks these three
-		Limits: func(string) api.TableLimits {
-			return api.TableLimits{TxnOps: api.MaxTxnOps, RequestBytes: api.MaxRequestBytes}
-		},
-	})
 	front := etcd.New(etcd.Options{
 		Node: name, Rows: rows, Progress: o.Progress, Cluster: cluster.id, Log: o.Log,
 		Members:   func() []api.Member { return []api.Member{{Node: name, Address: url}} }, // some clients go to the members
@@ -86,6 +88,17 @@ func Run(ctx context.Context, o Options) error {
 	}
 	drain(serving, s, web)
 	return err
+}
+
+func newRows(cluster *cluster, log *slog.Logger) *kv.Service {
+	return kv.New(kv.Options{
+		Node: name, Router: newRouter(cluster), Answers: answer.New(answer.Options{Node: name, Log: log}),
+		TableID: cluster.tableID, ForgetTable: cluster.forget, Access: cluster.accessOf, NewID: newID,
+		Level: func() uint64 { return 0 }, HasHistory: func(string) bool { return true }, // the node checks these three
+		Limits: func(string) api.TableLimits {
+			return api.TableLimits{TxnOps: api.MaxTxnOps, RequestBytes: api.MaxRequestBytes}
+		},
+	})
 }
 
 var errStopped = errors.New("the proxy has stopped")

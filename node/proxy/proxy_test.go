@@ -250,3 +250,33 @@ func TestFirstRequestToARecreatedTableSucceeds(t *testing.T) {
 		f.check(err)
 	})
 }
+
+func TestSuccessorOfTheClusterEndsWatchesAsCompactedAndGivesItsID(t *testing.T) {
+	for _, hasTable := range []bool{true, false} {
+		withProxy(t, func(f *fixture) {
+			clusterID := func() uint64 {
+				resp, err := pb.NewKVClient(f.etcd).Range(f.Context(), &pb.RangeRequest{Key: []byte("k")})
+				f.check(err)
+				return resp.GetHeader().GetClusterId()
+			}
+			former, stream := clusterID(), f.watch("k")
+			port := inmemory.StartNode(f.T)
+			f.direct = f.newClient(client.Options{Endpoints: []string{port.URL()}, Dial: port.Dial})
+			if hasTable {
+				f.create(table)
+				f.check(f.put(f.direct, "k", "of the successor"))
+			}
+			f.successor.Store(port)
+			if resp, err := stream.Recv(); !resp.GetCanceled() || resp.GetCompactRevision() == 0 {
+				f.Fatalf("the watch got %v, %v", resp, err)
+			}
+			f.create(table)
+			if clusterID() == former {
+				f.Error("the header has the former cluster's id")
+			}
+			stream = f.watch("k")
+			f.check(f.etcdPut())
+			f.expectEvent(stream, "")
+		})
+	}
+}

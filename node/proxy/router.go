@@ -19,17 +19,18 @@ const (
 	maxRenewals = 64
 
 	retryPause = 100 * time.Millisecond
+	// lastingRefusals leaves an expired certificate the time to be renewed.
+	lastingRefusals = 5
 )
 
 // router implements kv.Router with the Go client.
 type router struct {
-	c                  *client.Client
 	cluster            *cluster
 	requests, renewals chan struct{} // semaphores
 }
 
-func newRouter(c *client.Client, cluster *cluster) *router {
-	return &router{c: c, cluster: cluster, requests: make(chan struct{}, maxRequests), renewals: make(chan struct{}, maxRenewals)}
+func newRouter(cluster *cluster) *router {
+	return &router{cluster: cluster, requests: make(chan struct{}, maxRequests), renewals: make(chan struct{}, maxRenewals)}
 }
 
 // Do tries the nodes until one answers or the request's time is over.
@@ -47,23 +48,12 @@ func (r *router) Do(ctx context.Context, req *api.Request) (*api.Response, error
 			return nil, ended(ctx, errors.New("earlier requests are still waiting for one"))
 		}
 	}
-	if kv.IsForEtcd(ctx) && !kv.IsNode(req.Principal) { // a feed serves the watches of both APIs
-		caller := req.Principal.Name
-		defer func() { req.Principal.Name = caller }()
-		req.Principal.Name = kv.EtcdMark
-	}
-	resp, err := r.c.Proxy(ctx, req)
-	for errors.Is(err, client.ErrUnreachable) && sleep.For(ctx, retryPause) { // no node has got the request
-		resp, err = r.c.Proxy(ctx, req)
-	}
+	resp, err := r.send(ctx, req)
 	if api.CodeOf(err) == api.CodeTableNotFound {
 		r.cluster.forget(req.Table)
 	}
-	if api.CodeOf(err) == api.CodeNotFound { // an application would take a 404 for a missing row
-		return nil, &api.Error{
-			Code: api.CodeNotReady, Message: "the nodes run a release that serves no proxy",
-			Hint: "upgrade the cluster, or connect to a node itself", RetryAfter: time.Second,
-		}
+	if refusalOf(err) != nil && kv.IsNode(req.Principal) { // open watches go on once the cause is removed
+		return nil, unreachable(err)
 	}
 	if err != nil {
 		return nil, ended(ctx, err)
@@ -72,6 +62,24 @@ func (r *router) Do(ctx context.Context, req *api.Request) (*api.Response, error
 		_ = room.Await(ctx, len(resp.Value)) // the answer is here, so a refusal would save nothing
 	}
 	return resp, nil
+}
+
+// send repeats a request that no node has got, unless the nodes keep refusing the proxy.
+func (r *router) send(ctx context.Context, req *api.Request) (*api.Response, error) {
+	sent := *req
+	if kv.IsForEtcd(ctx) && !kv.IsNode(req.Principal) { // a feed serves the watches of both APIs
+		sent.Principal.Name = kv.EtcdMark
+	}
+	for refusals := 0; ; {
+		resp, err := r.cluster.c.Proxy(ctx, &sent)
+		if refusalOf(err) != nil {
+			refusals++
+		}
+		if !errors.Is(err, client.ErrUnreachable) || refusals == lastingRefusals || !sleep.For(ctx, retryPause) {
+			req.Born = sent.Born
+			return resp, err
+		}
+	}
 }
 
 // placesFor returns the semaphore of a request, or nil for the one poll by which a table's watches wait.
@@ -91,6 +99,9 @@ func (r *router) placesFor(req *api.Request) chan struct{} {
 func ended(ctx context.Context, err error) error {
 	if errors.Is(ctx.Err(), context.Canceled) {
 		return context.Cause(ctx)
+	}
+	if refusal := refusalOf(err); refusal != nil {
+		return refusal
 	}
 	if e, answered := errors.AsType[*api.Error](err); answered {
 		return history.WithCause(e)

@@ -26,17 +26,17 @@ func (s *Service) header(h history.Header) *pb.ResponseHeader {
 
 // tableCluster is a table's id as an etcd cluster.
 type tableCluster struct {
-	table api.TableID
-	id    uint64
+	cluster api.ClusterID
+	table   api.TableID
+	id      uint64
 }
 
-// clusterID remembers the last table's id, because its hash would cost 4 % of a watch's response. A node that serves a
-// table has joined its cluster for good.
+// clusterID remembers the last table's id, because its hash would cost 4 % of a watch's response.
 func (s *Service) clusterID(table api.TableID) uint64 {
 	last := s.lastCluster.Load()
-	if last == nil || last.table != table || table == 0 {
-		cluster := s.o.Cluster()
-		last = &tableCluster{table, number(binary.BigEndian.AppendUint64(cluster[:], uint64(table)))}
+	cluster := s.o.Cluster()
+	if last == nil || last.table != table || last.cluster != cluster {
+		last = &tableCluster{cluster, table, number(binary.BigEndian.AppendUint64(cluster[:], uint64(table)))}
 		s.lastCluster.Store(last)
 	}
 	return last.id

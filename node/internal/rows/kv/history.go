@@ -121,6 +121,9 @@ func (s *Service) Watch(c Caller, o watch.Options) (*watch.Stream, error) {
 	return s.watches.Open(o), nil
 }
 
+// ResetWatches ends every watch as compacted, as watch.Hub.Reset does.
+func (s *Service) ResetWatches() { s.watches.Reset() }
+
 // Watches returns the number of open watches.
 func (s *Service) Watches() int64 { return s.watches.Watches() }
 

@@ -145,6 +145,15 @@ func TestSerializableReadTakesAnyStateOnlyWithoutAnOwner(t *testing.T) {
 	}
 }
 
+func TestSerializableReadAtAProxyNeverTakesAnOldState(t *testing.T) {
+	t.Parallel()
+	s, r := newService(wire.Level3)
+	r.err = &api.Error{Code: api.CodeNoOwner}
+	if _, err := s.Serializable(t.Context(), writer(), &history.Txn{}); api.CodeOf(err) != api.CodeNoOwner {
+		t.Errorf("without an owner: %v, %+v", err, r.requests)
+	}
+}
+
 func TestPollsStayOutOfTheLatency(t *testing.T) {
 	t.Parallel()
 	s, _ := newService(wire.Level3)

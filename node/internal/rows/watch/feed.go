@@ -46,6 +46,7 @@ type watcher struct {
 type feed struct {
 	hub     *Hub
 	table   Table
+	era     uint64 // of the hub, when the feed began
 	cancel  context.CancelFunc
 	wg      sync.WaitGroup
 	failing atomic.Bool   // the last poll has failed, so the table probably has no owner
@@ -65,7 +66,7 @@ type feed struct {
 
 func newFeed(h *Hub, t Table, at history.Header) *feed {
 	f := &feed{
-		hub: h, table: t, turn: make(chan struct{}, 1), term: at.Term, index: newIndex(), pending: watchers{},
+		hub: h, table: t, cancel: func() {}, turn: make(chan struct{}, 1), term: at.Term, index: newIndex(), pending: watchers{},
 		scan:    scan{behind: map[*watcher]int{}, woken: make(chan struct{}, 1)},
 		streams: map[*Stream]struct{}{}, waiting: map[*Stream]struct{}{},
 	}
@@ -84,6 +85,18 @@ func (f *feed) stop() {
 	f.cancel()
 	f.wg.Wait()
 	f.hub.cache.drop(f)
+}
+
+func (f *feed) outdated() bool { return f.era != f.hub.era.Load() }
+
+// abandon ends the polls of an outdated feed, and wakes its streams so that they leave it.
+func (f *feed) abandon() {
+	f.cancel()
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for s := range f.streams {
+		s.wake()
+	}
 }
 
 func (f *feed) join(s *Stream) {
@@ -136,6 +149,8 @@ func (f *feed) follow(ctx context.Context) {
 		a, err := f.pollWithin(ctx, p, pollTimeout)
 		f.failing.Store(err != nil)
 		switch {
+		case f.outdated():
+			return
 		case err == nil && (a.Lost || !a.Next.Before(p.From)):
 			f.receive(p, a)
 		case err != nil && permanent(err):
@@ -299,7 +314,7 @@ func (f *feed) confirm(ctx context.Context, failure error) {
 		return
 	}
 	_, err := f.pollWithin(ctx, history.Poll{Confirm: true}, confirmTimeout)
-	if api.KindOf(api.CodeOf(err)).Route {
+	if api.KindOf(api.CodeOf(err)).Route && !f.outdated() {
 		f.end(err, requires)
 	}
 }

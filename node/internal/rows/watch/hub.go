@@ -45,6 +45,7 @@ type Hub struct {
 	cache      cache
 	shares     atomic.Int64 // the number of feeds, rounded up to a power of two
 	watches    atomic.Int64
+	era        atomic.Uint64 // the number of resets; it changes under mu
 
 	mu      sync.Mutex
 	feeds   map[api.TableID]*feed
@@ -61,6 +62,18 @@ func NewHub(source Source) *Hub {
 
 // Watches returns the number of open watches.
 func (h *Hub) Watches() int64 { return h.watches.Load() }
+
+// Reset ends every watch with Compacted. It must be called before the source answers from another cluster, whose
+// tables may have the same ids. It waits for no poll.
+func (h *Hub) Reset() {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.era.Add(1)
+	for _, f := range h.feeds {
+		f.abandon()
+	}
+	clear(h.feeds)
+}
 
 // admit counts a new watch of a table, or refuses it. Each table leaves room for the others.
 func (h *Hub) admit(table string) error {
@@ -89,16 +102,20 @@ func (h *Hub) dismiss(table string, watches int) {
 	}
 }
 
-// join adds a stream to the feed of a table. A new feed begins after the header's revision.
-func (h *Hub) join(ctx context.Context, s *Stream, at history.Header) *feed {
+// join adds a stream to the feed of a table. A new feed begins after the header's revision. A header from
+// before a reset gets a feed that is outdated from the start.
+func (h *Hub) join(ctx context.Context, s *Stream, at history.Header, era uint64) *feed {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	f := h.feeds[at.Table]
-	if f == nil {
+	if f == nil || f.era != era {
 		f = newFeed(h, Table{Name: s.o.Table, ID: at.Table}, at)
-		h.feeds[at.Table] = f
-		h.divideLocked()
-		f.start(context.WithoutCancel(ctx))
+		f.era = era
+		if !f.outdated() {
+			h.feeds[at.Table] = f
+			h.divideLocked()
+			f.start(context.WithoutCancel(ctx))
+		}
 	}
 	f.join(s)
 	return f

@@ -37,7 +37,7 @@ func (f *feed) read(ctx context.Context, p history.Poll) (*history.Answer, error
 	}
 	a, err := f.hub.source(ctx, f.table, p)
 	switch {
-	case ctx.Err() != nil:
+	case ctx.Err() != nil, f.outdated():
 		return nil, errRetry
 	case err != nil && permanent(err):
 		return nil, err

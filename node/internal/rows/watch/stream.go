@@ -8,7 +8,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"tidal/node/api"
 	"tidal/node/internal/format/history"
 )
 
@@ -70,7 +69,7 @@ const queuedOrders = 64
 type Stream struct {
 	hub    *Hub
 	o      Options
-	id     atomic.Uint64 // of the table, from the first answer on
+	last   atomic.Pointer[reading] // pins the table, from the first answer on
 	orders chan func(context.Context)
 	woken  chan struct{}
 
@@ -194,13 +193,29 @@ func (s *Stream) RequestProgress(ctx context.Context) error {
 	})
 }
 
+// reading is an answer with the era of the hub in which it was given.
+type reading struct {
+	*history.Answer
+
+	era uint64
+}
+
 // current returns the table's current revision and floor.
-func (s *Stream) current(ctx context.Context) (*history.Answer, error) {
-	a, err := s.o.Current(ctx, Table{Name: s.o.Table, ID: api.TableID(s.id.Load())}, history.Poll{Confirm: true})
-	if err == nil {
-		s.id.Store(uint64(a.Table))
+func (s *Stream) current(ctx context.Context) (*reading, error) {
+	table, era := Table{Name: s.o.Table}, s.hub.era.Load()
+	if last := s.last.Load(); last != nil && last.era == era {
+		table.ID = last.Table
 	}
-	return a, err
+	a, err := s.o.Current(ctx, table, history.Poll{Confirm: true})
+	if era != s.hub.era.Load() { // either cluster may have answered
+		return s.current(ctx)
+	}
+	if err != nil {
+		return nil, err
+	}
+	now := &reading{a, era}
+	s.last.Store(now)
+	return now, nil
 }
 
 // order has Next run f. Orders and their notices thus keep their sequence, and only Next touches the watches.
@@ -215,13 +230,14 @@ func (s *Stream) order(ctx context.Context, f func(context.Context)) error {
 	}
 }
 
-func (s *Stream) add(ctx context.Context, id ID, spec Watch, now *history.Answer) {
+func (s *Stream) add(ctx context.Context, id ID, spec Watch, now *reading) {
+	s.leaveOutdatedFeed()
 	if err := s.hub.admit(s.o.Table); err != nil {
 		s.outbox = append(s.outbox, Notice{Kind: Refused, Watch: id, Header: now.Header, Err: err})
 		return
 	}
 	if s.feed == nil {
-		s.feed = s.hub.join(ctx, s, now.Header)
+		s.feed = s.hub.join(ctx, s, now.Header, now.era)
 	}
 	resume := cmp.Or(spec.Start, now.Revision) // etcd's Go client resumes at the revision of the first notice
 	spec.Start = cmp.Or(spec.Start, now.Revision+1)
@@ -251,10 +267,24 @@ func (s *Stream) remove(w *watcher, last Notice) {
 	s.outbox = append(s.outbox, last)
 }
 
+// leaveOutdatedFeed ends the watches from before a reset of the hub. The stream stays open for new ones.
+func (s *Stream) leaveOutdatedFeed() {
+	if s.feed == nil || !s.feed.outdated() {
+		return
+	}
+	floor := s.feed.header().Revision + 1 // the true one is unknown, and 0 would not mean compacted
+	for _, w := range s.watchers {
+		s.remove(w, Notice{Kind: Compacted, Floor: floor})
+	}
+	s.hub.leave(s, s.feed)
+	s.feed, s.ready, s.round, s.wanted = nil, nil, round{}, 0
+}
+
 // Next waits for the next notice. After an error the stream has ended: with io.EOF after Finish, with an *api.Error
 // if its table is gone or has no owner, or with the cause of ctx.
 func (s *Stream) Next(ctx context.Context) (Notice, error) {
 	for {
+		s.leaveOutdatedFeed()
 		if len(s.outbox) > 0 {
 			n := s.outbox[0]
 			s.outbox[0], s.outbox = Notice{}, s.outbox[1:]

@@ -265,3 +265,25 @@ func TestEventsHaveTheTermOfTheLatestOwner(t *testing.T) {
 		}
 	})
 }
+
+func TestResetEndsWatchesAsCompactedAndKeepsTheStream(t *testing.T) {
+	t.Parallel()
+	for _, id := range []api.TableID{7, 8} { // the same table id, and another
+		synctest.Test(t, func(t *testing.T) {
+			o := newOwner()
+			h := NewHub(o.poll)
+			s, late := openWith(t, h, Options{RequireOwner: true}, Watch{}), open(t, h, Options{})
+			must(t, late.Add(t.Context(), 1, Watch{}))
+			synctest.Wait()
+			h.Reset()
+			o.change(func() { o.id = id })
+			o.write([]byte("v"), "k")
+			expect(t, s, Compacted, 1)
+			must(t, s.Add(t.Context(), 1, Watch{}))
+			expect(t, s, Created, 2)
+			expect(t, late, Created, 1)
+			expect(t, late, Compacted, 1)
+			expect(t, s, Events, o.write([]byte("v"), "k"))
+		})
+	}
+}

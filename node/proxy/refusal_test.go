@@ -1,0 +1,75 @@
+//go:build unix
+
+package proxy_test
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"tidal/cmd/tidal/e2e/inmemory"
+	"tidal/node/api"
+)
+
+// expectRefusal waits until /readyz names a cause, and checks that a call gets it without a long wait.
+func (f *fixture) expectRefusal(status, cause string) {
+	f.Helper()
+	for deadline := time.Now().Add(4 * time.Second); ; <-time.After(100 * time.Millisecond) {
+		health, err := f.rows.Health(f.Context(), f.proxyPort.URL())
+		if health.Status == status && strings.Contains(fmt.Sprint(health.Reasons), cause) {
+			break
+		}
+		if time.Now().After(deadline) {
+			f.Fatalf("the proxy's health is %+v, %v", health, err)
+		}
+	}
+	begun := time.Now()
+	_, err := pb.NewKVClient(f.etcd).Range(f.Context(), &pb.RangeRequest{Key: []byte("k")})
+	if took := time.Since(begun); took > time.Second || !strings.Contains(fmt.Sprint(err), cause) {
+		f.Errorf("after %v a call got %v", took, err)
+	}
+}
+
+func TestRefusedCertificateIsNamedAndWatchesOutlastIt(t *testing.T) {
+	withProxy(t, func(f *fixture) {
+		stream := f.watch("k")
+		f.revoked.Store(true)
+		f.check(f.put(f.direct, "other", "ends the poll"))
+		f.expectRefusal("unavailable", "refused this client's certificate")
+		f.revoked.Store(false)
+		f.check(f.put(f.rows, "k", "v"))
+		f.expectEvent(stream, "v")
+	})
+}
+
+func TestMissingEtcdTableIsNamedAndOnlyNoGrantMakesTheProxyUnready(t *testing.T) {
+	withProxy(t, func(f *fixture) {
+		f.grant("plain", false)
+		f.expectRefusal("ok", "--etcd")
+		_, err := f.direct.RevokeGrants(f.Context(), "local", api.AccessRevocation{Tables: []string{"plain"}})
+		f.check(err)
+		f.awaitHealth("unavailable")
+	})
+}
+
+func TestReleaseThatServesNoProxyIsNamed(t *testing.T) {
+	withProxy(t, func(f *fixture) {
+		status, err := f.direct.Brief(f.Context(), f.nodePort.URL())
+		f.check(err)
+		status.Version = "0.3.0"
+		f.successor.Store(inmemory.Serve(f.T, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			var answer any = status
+			if r.Method == http.MethodPost {
+				w.WriteHeader(http.StatusNotFound)
+				answer = api.Problem{Code: api.CodeNotFound}
+			}
+			_ = json.NewEncoder(w).Encode(answer)
+		})))
+		f.expectRefusal("unavailable", "serves no proxy")
+	})
+}
