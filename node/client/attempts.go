@@ -108,7 +108,7 @@ func (t *attempts) final(ctx context.Context, last error) error {
 	var e *api.Error
 	decided := errors.As(last, &e) && e.Outcome() == api.OutcomeDone
 	switch {
-	case decided && t.unknown != nil && (e.Code == api.CodeForbidden || e.Code == api.CodeUnauthorized):
+	case decided && t.unknown != nil && slices.Contains([]api.Code{api.CodeForbidden, api.CodeUnauthorized, api.CodeTableNotFound}, e.Code):
 		return fmt.Errorf("%w; its repeat was refused: %s", t.unknown, e.Message) // before the table was asked
 	case decided:
 		return last

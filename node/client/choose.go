@@ -62,7 +62,7 @@ func (c *Client) Choose(ctx context.Context) error {
 	if c.nodes.chosen.Load() {
 		return nil
 	}
-	if len(c.endpoints) == 1 && c.o.Hints == nil && c.o.Cluster.IsZero() { // there is nothing to compare
+	if len(c.endpoints) == 1 && c.o.Hints == nil && c.o.Cluster.IsZero() && !c.o.Follow && c.renewer == nil { // there is nothing to choose from
 		c.nodes.chosen.Store(true)
 		return nil
 	}

@@ -20,10 +20,12 @@ func (t Target) expectCluster(o *client.Options) error {
 				"`tidal status -o json` prints it as cluster_id")
 		}
 	}
-	if t.hints == nil {
+	if t.notef != nil {
 		o.Changed = func(from, to api.ClusterID) {
 			t.notef("warning: the cluster id has changed from %s to %s, as it does in a recovery or a restore", from, to)
 		}
+	}
+	if t.hints == nil {
 		return nil
 	}
 	o.Hints = t.hints

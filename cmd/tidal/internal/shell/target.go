@@ -20,7 +20,7 @@ import (
 type Target struct {
 	Name  string                           // of the context; "" with --endpoint
 	hints *contextHints                    // nil without a context
-	notef func(format string, args ...any) // nil without a context
+	notef func(format string, args ...any) // may be nil
 	dial  DialFunc                         // may be nil
 	ClusterContext
 }
@@ -94,7 +94,7 @@ func (a *App) Target(c *cli.Context) (Target, error) {
 	fromEnv, _ := a.Env("TIDAL_CLUSTER")
 	name := cmp.Or(c.String("cluster"), fromEnv, file.Current)
 	if name == "" && !file.exists {
-		return Target{ClusterContext: ClusterContext{Endpoints: []string{"http://" + config.Default().Node.Listen}}}, nil // of `tidal serve --single`
+		return a.TargetAt(ClusterContext{Endpoints: []string{"http://" + config.Default().Node.Listen}}), nil // of `tidal serve --single`
 	}
 	if name == "" {
 		return Target{}, WithHint(Usagef("no cluster to talk to"),
@@ -167,4 +167,6 @@ func (t Target) ShortName() string {
 }
 
 // TargetAt returns the target of endpoints and files that belong to no context.
-func (a *App) TargetAt(c ClusterContext) Target { return Target{dial: a.Dial, ClusterContext: c} }
+func (a *App) TargetAt(c ClusterContext) Target {
+	return Target{notef: a.Notef, dial: a.Dial, ClusterContext: c}
+}
