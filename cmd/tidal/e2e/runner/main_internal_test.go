@@ -41,6 +41,16 @@ func TestEachCommandRunsItsTierAndExitsWithTheVerdict(t *testing.T) {
 	p.expectCommand("soak -part load", false, "tier soak short false")
 }
 
+func TestSecondMakeTestTakesNothingFromTheCache(t *testing.T) {
+	p := newProject(t, `func TestA(t *testing.T) { ran(t) }`)
+	for call := range 2 {
+		p.expectCommand("test ./...", true)
+		if !p.hasRun("TestA") {
+			t.Errorf("call %d has not run the test", call+1)
+		}
+	}
+}
+
 func TestRaceDetectorFindsARace(t *testing.T) {
 	tier.Long(t) // it compiles the standard library with a C compiler
 	p := newProject(t, "")
