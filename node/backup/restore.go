@@ -145,7 +145,7 @@ func checkTables(ctx context.Context, cl *client.Client, sources []Source, progr
 	loaders := make([]tableLoader, len(sources))
 	for i, s := range sources {
 		target, exists := existing[s.Name]
-		l := &loader{Source: s, cl: cl, progress: progress, exists: exists, own: target.Limits, ownZones: target.PreferredZones, throttled: target.InForce.Reads > 0}
+		l := &loader{Source: s, cl: cl, progress: progress, exists: exists, own: target.Limits, ownZones: target.PreferredZones, throttled: target.InForce.Reads > 0, frozen: target.ReadOnly}
 		loaders[i] = l
 		if s.History != "" {
 			loaders[i] = &historyLoader{loader: l}
@@ -171,6 +171,7 @@ type loader struct {
 	own       api.TableLimits // of the existing table
 	ownZones  api.Zones       // likewise
 	throttled bool            // it has a limit of reads
+	frozen    bool            // it is read-only
 	lifted    bool            // see liftLimits
 }
 
@@ -224,6 +225,9 @@ func (l *loader) matchPrefix(have Rows, want *cursor) error {
 			l.progress.report(l.Name, l.present)
 		}
 		want.advance()
+	}
+	if l.frozen && want.valid {
+		return &api.Error{Code: api.CodeConflict, Message: "it is read-only", Hint: "`tidal tables read-only " + l.Name + " off` lets it take rows"}
 	}
 	return nil
 }

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"tidal/cmd/tidal/e2e/harness"
 	"tidal/cmd/tidal/e2e/harness/rig"
 	"tidal/cmd/tidal/e2e/tier"
 	"tidal/node/client"
@@ -124,4 +125,23 @@ func TestArchiveOfTheLastReleaseIsContinued(t *testing.T) {
 	site.program = rig.Foreign(t, "tidal-0.4.0")
 	expectCode(t, 0, site.command(t, "status", site.location, "--max-age", "1h"))
 	expectText(t, 3, "needs a newer release", site.restore(t, "--table", "plain", "--as", "refused"))
+}
+
+func TestRehearsalForeseesAMissingRoleAReadOnlyTableAndAPartialBackup(t *testing.T) {
+	t.Parallel()
+	c := rig.NewCluster(t, rig.Options{Nodes: 1, Direct: true})
+	c.StartAll(t)
+	for _, table := range []string{"orders", "frozen", "closed"} {
+		c.ExpectOutput(t, 0, "", "tables", "create", table)
+	}
+	c.ExpectOutput(t, 0, "", "rows", "put", "orders", "k", "v")
+	c.ExpectOutput(t, 0, "", "tables", "read-only", "frozen", "on")
+	succeed(t, c.ClientOf(t, c.Nodes...).BeginLoad(t.Context(), "closed"))
+	file := filepath.Join(t.TempDir(), "partial.gz")
+	c.ExpectOutput(t, 10, "", "backup", "create", file)
+	c.ExpectOutput(t, 10, "orders", "backup", "restore", file, "--dry-run")
+	c.ExpectOutput(t, 7, "", "backup", "restore", file, "--dry-run", "--table", "orders", "--as", "frozen")
+	c.NewClient(t, "job")
+	asJob := append(harness.Certs(c.Certs()).Client("job").Flags(), "--endpoint", c.Scheme()+c.Nodes[0].Listen)
+	c.Exits(t, 5, append([]string{"backup", "restore", file, "--dry-run"}, asJob...), "role admin")
 }

@@ -111,6 +111,9 @@ func TestWrongClockIsAFaultAndNeverHidesOrDeletesARun(t *testing.T) {
 			if s := w.status(); !strings.Contains(s.Fault, "clock") && time.Since(s.Stored) < day {
 				w.Errorf("%+v", s.Verdict)
 			}
+			if c.nodes != c.archiver && !strings.Contains(w.logged(), "old runs were not deleted") {
+				w.Error("the archiver prunes by a clock that it doubts")
+			}
 			w.setClocks(0, 0)
 			w.put("h", "k", "after")
 			w.pass(20 * time.Second)
@@ -125,7 +128,7 @@ func TestWrongClockIsAFaultAndNeverHidesOrDeletesARun(t *testing.T) {
 
 func TestWriteWithAWrongStampIsInTheMomentsAfterItAndInNoEarlierOne(t *testing.T) {
 	t.Parallel()
-	for _, off := range []time.Duration{day, -day} {
+	for _, off := range []time.Duration{day, -day, 50 * time.Second, -50 * time.Second} {
 		inWorld(t, 1, func(w *world) {
 			w.create("h", api.TableSettings{History: "manual"})
 			w.archive()
@@ -163,7 +166,7 @@ func TestLostObjectFailsTheStatusUntilAnotherRunHasBegun(t *testing.T) {
 				}
 				allowBases := w.store.fail(request{"put", "base-"}, bucket.ErrRefused)
 				w.pass(time.Minute)
-				w.expectFault(kind)
+				w.expectFault(path.Dir(name))
 				allowBases()
 				w.pass(time.Minute)
 				w.expectFault("")
@@ -250,6 +253,8 @@ func TestRunThatCannotBeDeletedSparesNoOtherAndNewestListsOneRun(t *testing.T) {
 		w.options.BaseEvery = time.Minute
 		w.options.Keep = time.Minute
 		w.create("t", api.TableSettings{})
+		w.create("abandoned", api.TableSettings{})
+		w.check(w.cl.BeginLoad(w.Context(), "abandoned"))
 		w.archive()
 		w.store.fail(request{"delete", path.Base(w.store.names("0")[0])}, bucket.ErrRefused)
 		w.pass(390 * time.Second)
@@ -259,6 +264,52 @@ func TestRunThatCannotBeDeletedSparesNoOtherAndNewestListsOneRun(t *testing.T) {
 		store := w.store.frozen()
 		if s := w.statusOf(store, true); len(s.Runs) != 1 || store.requests["list"] > 4 {
 			w.Errorf("%d runs took the requests %v", len(s.Runs), store.requests)
+		}
+	})
+}
+
+func TestClockThatWasSlightlyAheadCostsNoLaterMoment(t *testing.T) {
+	t.Parallel()
+	for _, archiver := range []time.Duration{0, 55 * time.Second} {
+		inWorld(t, 1, func(w *world) {
+			w.create("h", api.TableSettings{History: "manual"})
+			w.archive()
+			w.setClocks(55*time.Second, archiver)
+			w.put("h", "k", "1")
+			w.pass(12 * time.Second)
+			w.setClocks(0, 0)
+			w.pass(12 * time.Second)
+			w.put("h", "k", "2")
+			w.pass(15 * time.Second)
+			moment := time.Now()
+			w.pass(70 * time.Second)
+			if got, err := w.restore(w.store, moment); err != nil || got.items["h"] != "map[k:2]" {
+				w.Errorf("%v, %v", got.items, err)
+			}
+		})
+	}
+}
+
+func TestHistoryTableCatchesUpOverASlowLink(t *testing.T) {
+	t.Parallel()
+	inWorld(t, 1, func(w *world) {
+		w.create("h", api.TableSettings{History: "manual"})
+		w.archive()
+		w.locked(func() { w.pageTime = 7 * time.Second })
+		w.put("h", "k", "v")
+		w.pass(2 * time.Minute)
+		w.expectCurrent()
+	})
+}
+
+func TestSegmentThatIsCutShortAfterTheArchiverHasStoppedFailsTheStatus(t *testing.T) {
+	t.Parallel()
+	inWorld(t, 1, func(w *world) {
+		w.archive()
+		w.stopArchiver(false)
+		w.store.damage(w.store.names("0")[1], "truncated")
+		if s := w.status(); !strings.Contains(s.Fault, "bytes instead of") || len(s.Periods) > 0 {
+			w.Errorf("%+v", s)
 		}
 	})
 }

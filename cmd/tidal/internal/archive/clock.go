@@ -20,6 +20,16 @@ func (c clock) now() time.Time {
 	return c.reading.Add(time.Since(c.taken)).UTC().Truncate(time.Millisecond)
 }
 
+// toward returns the clock after a step toward a node's reading. The step makes up for drift, and for no jump.
+func (c clock) toward(reading time.Time) clock {
+	passed := time.Since(c.taken)
+	own, limit := c.reading.Add(passed), passed/100
+	if reading.Sub(own).Abs() <= time.Second { // the delay of an answer explains that much
+		return clockAt(reading)
+	}
+	return clockAt(own.Add(min(max(reading.Sub(own), -limit), limit)))
+}
+
 func agree(a, b time.Time) bool { return a.Sub(b).Abs() <= clockSlack }
 
 func isFuture(t, now time.Time) bool { return t.Sub(now) > clockSlack }

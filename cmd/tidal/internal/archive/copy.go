@@ -46,7 +46,12 @@ func (a *Archiver) beginRun(ctx context.Context, replaces string) (*run, error) 
 
 func (r *run) storeBase(ctx context.Context, follows map[string]int) error {
 	base := r.newCopy(baseStem, nil)
-	r.copied = base
+	for _, hint := range r.hints(ctx) {
+		if isClosed(&hint) { // or an abandoned restore would make every base partial, and so stop the pruning
+			base.excluded = append(base.excluded, hint.Name)
+		}
+	}
+	r.copied = []*copyJob{base}
 	if err := r.storeBackup(ctx, base); err != nil {
 		return err
 	}
@@ -76,25 +81,23 @@ func (r *run) storeBase(ctx context.Context, follows map[string]int) error {
 type copyJob struct {
 	tableCopy
 
-	stem  string
-	names []string             // of the tables; none: all
-	marks map[api.TableID]mark // before the copy
-	clock clock
+	stem     string
+	tables   []*position // nil: all; its job reads only their names
+	excluded []string
+	marks    map[api.TableID]mark // before the copy
+	clock    clock
 
 	contents  backup.Contents
 	positions map[string]*position // at which the run takes the tables up
 	err       error
 }
 
-func (r *run) newCopy(stem string, tables []string) *copyJob {
-	return &copyJob{stem: stem, names: tables, marks: r.marks, clock: r.clock, positions: map[string]*position{}}
+func (r *run) newCopy(stem string, tables []*position) *copyJob {
+	return &copyJob{stem: stem, tables: tables, marks: r.marks, clock: r.clock, positions: map[string]*position{}}
 }
 
-// release closes the files of the tables that no run has taken up. It accepts nil.
+// release closes the files of the tables that no run has taken up.
 func (c *copyJob) release() {
-	if c == nil {
-		return
-	}
 	for _, p := range c.positions {
 		p.release()
 	}
@@ -136,9 +139,13 @@ func (r *run) storeBackup(ctx context.Context, c *copyJob) error {
 	if err != nil {
 		return err
 	}
+	var names []string
+	for _, p := range c.tables {
+		names = append(names, p.name)
+	}
 	contents, err := backup.Create(ctx, o.Client, encrypted, backup.CreateOptions{
 		Filter: func(h backup.TableHeader, rows backup.Rows) backup.Rows { return r.observe(ctx, c, &h, rows) },
-		Tables: c.names, Rate: o.Rate, Warn: func(message string) { o.Log.WarnContext(ctx, "the backup has a problem", "problem", message) },
+		Tables: names, Exclude: c.excluded, Rate: o.Rate, Warn: func(message string) { o.Log.WarnContext(ctx, "the backup has a problem", "problem", message) },
 	})
 	if errors.Is(err, backup.ErrPartial) {
 		o.Log.WarnContext(ctx, "some tables cannot be read", "missing", strings.Join(backup.DescribeGaps(contents.Missing), "; "))
@@ -172,37 +179,44 @@ func plainTables(c *backup.Contents) (names []string) {
 
 // startCopy copies the tables that need it in the background, so that a large one delays no other table's changes.
 func (r *run) startCopy(ctx context.Context) {
-	if len(r.wanted) == 0 || r.copying != nil || r.copied != nil || r.pending != nil {
+	if len(r.wanted) == 0 || r.copying == maxCopies || len(r.copied) > 0 || r.pending != nil {
 		return
 	}
+	tables := slices.DeleteFunc(slices.Clone(r.wanted), func(p *position) bool { return p.large })
+	if len(tables) == 0 {
+		tables = r.wanted
+	}
+	for _, p := range tables {
+		p.copying = true
+	}
+	r.wanted = nil
 	r.copies++
-	c := r.newCopy(fmt.Sprintf("%s-%06d", copyStem, r.copies), r.wanted)
-	done := make(chan *copyJob, 1)
-	r.copying = done
+	r.copying++
+	c := r.newCopy(fmt.Sprintf("%s-%06d", copyStem, r.copies), tables)
 	r.jobs.start(ctx, func(ctx context.Context) {
 		c.err = r.storeBackup(ctx, c)
-		done <- c
+		r.copyEnded <- c
 	})
 }
 
 // endCopy takes the result of a copy, which the next segment announces.
 func (r *run) endCopy(ctx context.Context, c *copyJob) {
-	r.copying = nil
+	r.copying--
+	for _, p := range c.tables {
+		p.copying = false
+	}
 	if c.err == nil {
-		r.copied = c
+		r.copied = append(r.copied, c)
 		r.copyPause = 0
 		r.copyAt = time.Now().Add(r.a.o.Every)
 		return
 	}
 	c.release()
 	if api.CodeOf(c.err) == api.CodeTableNotFound { // the next round knows that one of them was dropped
-		r.wanted = nil
 		return
 	}
-	for _, p := range r.tables {
-		if p.lost {
-			p.problem = "its rows could not be copied: " + c.err.Error()
-		}
+	for _, p := range c.tables {
+		p.problem = "its rows could not be copied: " + c.err.Error()
 	}
 	r.copyPause = min(max(2*r.copyPause, r.a.o.Every), longestCopyPause)
 	r.copyAt = time.Now().Add(r.copyPause)
@@ -210,16 +224,15 @@ func (r *run) endCopy(ctx context.Context, c *copyJob) {
 	r.a.o.Log.WarnContext(ctx, "tables were not copied", "error", c.err, "retry_in", r.copyPause)
 }
 
-// takeUpCopy follows the tables of a finished copy from there on. It returns the line for the segment, or nil.
-func (r *run) takeUpCopy() (*tableCopy, error) {
-	c := r.copied
-	if c == nil {
-		return nil, nil
-	}
-	c.Tables = slices.DeleteFunc(c.Tables, func(t copiedTable) bool { return r.dropped[t.ID] })
+// takeUpCopy follows the tables of a finished copy from there on.
+func (r *run) takeUpCopy(c *copyJob) error {
+	c.Tables = slices.DeleteFunc(c.Tables, func(t copiedTable) bool {
+		p := r.tables[t.ID]
+		return r.dropped[t.ID] || (p != nil && !p.lost) // a table that was created again may be in two copies
+	})
 	for _, t := range c.Tables {
 		if err := r.checkIdentity(t.ID, t.Name, t.Revision != 0); err != nil {
-			return nil, err
+			return err
 		}
 		r.tables[t.ID].release()
 		r.tables[t.ID] = c.positions[t.Name]
@@ -230,6 +243,5 @@ func (r *run) takeUpCopy() (*tableCopy, error) {
 		r.written.sizes[p.Name] = p.Size
 	}
 	c.release()
-	r.copied = nil
-	return &c.tableCopy, nil
+	return nil
 }

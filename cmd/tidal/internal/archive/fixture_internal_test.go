@@ -133,8 +133,8 @@ func (s *site) step(r *run) {
 	s.check(r.round(s.Context(), true))
 	for len(r.wanted) > 0 || r.small.done != nil {
 		r.startCopy(s.Context())
-		if r.copying != nil {
-			r.endCopy(s.Context(), <-r.copying)
+		if r.copying > 0 {
+			r.endCopy(s.Context(), <-r.copyEnded)
 		}
 		if r.small.done != nil {
 			<-r.small.done

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"tidal/node/api"
@@ -325,12 +326,12 @@ func (f *fold) age(t *foldedTable, moment time.Time) (asOf time.Time, cause stri
 		return t.asOf, ""
 	case t.reached, !t.asOf.Before(moment):
 		return moment, ""
-	case t.start.Revision != 0, t.problem != "" && t.problem != causeSmallScan:
+	case t.start.Revision != 0, !slices.Contains([]string{"", causeSmallScan, causeLargeScan}, t.problem):
 		return t.asOf, cmp.Or(t.problem, "no run has its later changes")
 	case moment.Sub(t.asOf) <= smallLag:
 		return t.asOf, ""
 	case !f.scans:
 		return t.asOf, causeOnlyBases
 	}
-	return t.asOf, causeSmallScan
+	return t.asOf, cmp.Or(t.problem, causeSmallScan)
 }

@@ -43,12 +43,15 @@ type note struct {
 	Segment int              `json:"segment,omitempty"` // from which Oldest holds
 	Oldest  lag              `json:"oldest,omitzero"`   // the table that is furthest behind in a partial segment
 	Copies  map[string]int64 `json:"copies,omitempty"`  // the sizes of the parts that a restore needs besides the base
-	Stalled string           `json:"stalled,omitempty"` // why no segment is stored
-	Fault   string           `json:"fault,omitempty"`   // as in Verdict
+	// Bytes is the size of the first Counted segments together.
+	Counted int    `json:"counted,omitempty"`
+	Bytes   int64  `json:"bytes,omitempty"`
+	Stalled string `json:"stalled,omitempty"` // why no segment is stored
+	Fault   string `json:"fault,omitempty"`   // as in Verdict
 }
 
 func (n *note) isEmpty() bool {
-	return n.Segment == 0 && len(n.Copies) == 0 && n.Stalled == "" && n.Fault == ""
+	return n.Segment == 0 && n.Counted == 0 && len(n.Copies) == 0 && n.Stalled == "" && n.Fault == ""
 }
 
 // lag describes a table that is behind.

@@ -17,7 +17,7 @@ import (
 const (
 	// pageReaders is the number of tables that are read at a time.
 	pageReaders = 8
-	// pageTimeout bounds the time for which one request holds up a segment.
+	// pageTimeout bounds the time for which one request holds up a segment. It doubles for a table whose pages need longer.
 	pageTimeout = 3 * time.Second
 )
 
@@ -37,8 +37,8 @@ func anchorOf(r *api.LogRevision) anchor {
 	return anchor{version: r.Version, known: true, stamp: r.Time.UnixMilli(), firstKey: r.Changes[0].Key}
 }
 
-func (a *Archiver) readPage(ctx context.Context, table string, o client.LogOptions) (api.LogPage, error) {
-	ctx, cancel := context.WithTimeout(ctx, pageTimeout)
+func (a *Archiver) readPage(ctx context.Context, table string, o client.LogOptions, limit time.Duration) (api.LogPage, error) {
+	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	return a.o.Client.Log(ctx, table, o)
 }
@@ -50,7 +50,7 @@ func (a *Archiver) readAnchor(ctx context.Context, table string, old anchor) (an
 		return found, nil
 	}
 	before := api.Version{Table: old.version.Table, Index: old.version.Index - 1}
-	page, err := a.readPage(ctx, table, client.LogOptions{After: before.String(), Key: old.firstKey, KeysOnly: true})
+	page, err := a.readPage(ctx, table, client.LogOptions{After: before.String(), Key: old.firstKey, KeysOnly: true}, pageTimeout)
 	switch {
 	case api.CodeOf(err) == api.CodeCompacted:
 		found.compacted = true
@@ -94,10 +94,13 @@ func (r *run) addChanges(ctx context.Context, w *segmentWriter, v *survey) error
 
 // readLog copies a table's changes up to its present version, or until the segment is full.
 func (r *run) readLog(ctx context.Context, out *changeWriter, p *position, v *survey) error {
+	if !p.busy && p.problem == "" {
+		p.timeouts = 0
+	}
 	p.busy = false
 	p.problem = ""
 	for goal := uint64(math.MaxUint64); !out.full(); {
-		page, err := r.a.readPage(ctx, p.name, client.LogOptions{After: p.after})
+		page, err := r.a.readPage(ctx, p.name, client.LogOptions{After: p.after}, pageTimeout<<min(p.timeouts, 4))
 		if err != nil {
 			return err
 		}
@@ -146,7 +149,8 @@ func (r *run) explain(ctx context.Context, p *position, err error) error {
 		r.a.o.Log.WarnContext(ctx, "changes were compacted before they were stored, so the table is copied again", "table", p.name, "after", p.after,
 			"hint", "`tidal tables history "+p.name+" --keep 24h` keeps them for the archive")
 	case code == "":
-		p.problem = causeUnread + "no node answered"
+		p.problem = causeUnread + "no node delivered them in time"
+		p.timeouts++
 	default:
 		p.problem = causeUnread + api.AsError(err).Message
 	}
@@ -196,9 +200,11 @@ func (c *changeWriter) add(p *position, revisions []api.LogRevision, through int
 func (c *changeWriter) date(p *position, r *api.LogRevision) *revision {
 	dated := &revision{Number: int64(r.Version.Index), Time: r.Time, Client: r.Client}
 	now := c.clock.now()
-	if isFuture(r.Time, now) || isFuture(p.asOf, r.Time) {
+	if r.Time.Sub(now) > hintAge || p.asOf.Sub(r.Time) > hintAge+api.Patience { // a write has its stamp before it is committed
 		dated.Time = now
 		dated.Inexact = true
+	}
+	if isFuture(r.Time, now) || isFuture(p.asOf, r.Time) {
 		c.clockFault = "the node that owns table " + p.name + " has dated a write by a wrong clock"
 	}
 	return dated

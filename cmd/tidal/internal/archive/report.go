@@ -27,6 +27,9 @@ func (r *run) recordSegment() {
 		w.note.Oldest = r.behind[0]
 		w.note.Segment = r.last.number
 	}
+	if r.last.last {
+		r.noteSegmentBytes()
+	}
 	if !r.eventful {
 		return
 	}
@@ -39,6 +42,12 @@ func (r *run) recordSegment() {
 			w.note.Copies[piece.Name] = piece.Size
 		}
 	}
+}
+
+func (r *run) noteSegmentBytes() {
+	w := &r.written
+	w.note.Counted = len(w.segments)
+	w.note.Bytes = w.segmentBytes(w.note.Counted)
 }
 
 // logFailure logs the first failure of a series, a failure that no further attempt mends, and the end of the series.
@@ -121,6 +130,7 @@ func (r *run) audit(ctx context.Context) error {
 		return nil
 	}
 	r.auditFault = ""
+	r.noteSegmentBytes()
 	if content, err := json.Marshal(found.note); err == nil && found.problem == nil && !bytes.Equal(content, r.noted) {
 		r.noted = nil
 	}

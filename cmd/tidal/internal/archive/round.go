@@ -34,9 +34,10 @@ func (r *run) round(ctx context.Context, thorough bool) error {
 	if err != nil {
 		return err
 	}
-	copied, err := r.takeUpCopy()
-	if err != nil {
-		return err
+	for _, c := range r.copied {
+		if err = r.takeUpCopy(c); err != nil {
+			return err
+		}
 	}
 	if err = r.surveyTables(ctx, &status, v); err != nil {
 		return err
@@ -46,16 +47,15 @@ func (r *run) round(ctx context.Context, thorough bool) error {
 	if err = r.scanMoved(ctx, v); err != nil {
 		return err
 	}
-	return r.writeSegment(ctx, v, settings, copied)
+	return r.writeSegment(ctx, v, settings)
 }
 
 // readClocks returns the time of a round. Of the node's clock, the archiver's and the run's, two outvote the third.
 func (r *run) readClocks(ctx context.Context, status *api.Status) time.Time {
-	r.clockFault = describeSkew(status.Node, status.Time, r.a.o.Now())
-	switch {
-	case agree(status.Time, r.clock.now()):
-		r.clock = clockAt(status.Time)
-	case r.clockFault == "":
+	own := r.a.o.Now()
+	r.clock = r.clock.toward(status.Time)
+	r.clockFault = describeSkew(status.Node, status.Time, own)
+	if off := status.Time.Sub(r.clock.now()).Abs(); r.clockFault == "" && off > hintAge+2*status.Time.Sub(own).Abs() {
 		r.clockFault = "the clock has jumped since the run began"
 		r.askForSuccessor(ctx, r.clockFault)
 	}
@@ -63,8 +63,8 @@ func (r *run) readClocks(ctx context.Context, status *api.Status) time.Time {
 	return later(r.clock.now(), r.listed.Add(time.Millisecond))
 }
 
-// writeSegment is the second half of a round. settings and copied may be nil.
-func (r *run) writeSegment(ctx context.Context, v *survey, settings *Settings, copied *tableCopy) error {
+// writeSegment is the second half of a round. settings may be nil.
+func (r *run) writeSegment(ctx context.Context, v *survey, settings *Settings) error {
 	name := segmentName{number: r.last.number + 1, time: v.time, extension: r.a.o.Recipients.extension()}
 	h := header{Format: r.neededFormat(), Run: r.name, Number: name.number, Time: name.time, Previous: r.previous, Idle: r.idle}
 	w, err := newSegmentWriter(h, r.a.o.Recipients)
@@ -74,9 +74,10 @@ func (r *run) writeSegment(ctx context.Context, v *survey, settings *Settings, c
 	if settings != nil {
 		w.add(line{Settings: settings})
 	}
-	if copied != nil {
-		w.add(line{Copy: copied})
+	for _, c := range r.copied {
+		w.add(line{Copy: &c.tableCopy})
 	}
+	r.copied = nil
 	if err = r.addTables(ctx, w, v); err != nil {
 		return err
 	}

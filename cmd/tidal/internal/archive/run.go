@@ -16,7 +16,9 @@ import (
 
 const (
 	// heartbeat is the interval of the segments of an idle cluster.
-	heartbeat        = time.Minute
+	heartbeat = time.Minute
+	// maxCopies lets a small table be copied beside a large one.
+	maxCopies        = 2
 	longestCopyPause = 5 * time.Minute
 )
 
@@ -61,11 +63,13 @@ type run struct {
 	closing time.Time            // of the first round of its end
 
 	small, large lane
+	unscanned    bool // a table that can be read has not been since the run began to close
 
 	copies    int
-	copying   chan *copyJob // nil while no copy runs
-	copied    *copyJob      // that no segment has announced yet
-	wanted    []string      // tables that need a copy
+	copying   int           // copies that are under way
+	copyEnded chan *copyJob // capacity maxCopies
+	copied    []*copyJob    // that no segment has announced yet
+	wanted    []*position   // tables that need a copy
 	copyPause time.Duration
 	copyAt    time.Time // earliest start of the next one
 
@@ -84,7 +88,7 @@ func newRun(a *Archiver, status *api.Status, earlier *Archive) *run {
 	f := folder{a.o.Store, path.Join(a.cluster.String(), name)}
 	r := &run{
 		folder: f, a: a, name: name, began: time.Now(), clock: clockAt(status.Time), successor: make(chan struct{}, 1),
-		jobs: jobs{stopped: make(chan struct{})}, audited: time.Now(),
+		jobs: jobs{stopped: make(chan struct{})}, audited: time.Now(), copyEnded: make(chan *copyJob, maxCopies),
 		tables: map[api.TableID]*position{}, dropped: map[api.TableID]bool{}, marks: ownersOf(status),
 		written: storedRun{folder: f, name: name, sizes: map[string]int64{}, note: note{Format: firstFormat}},
 	}
@@ -121,10 +125,12 @@ func (j *jobs) start(ctx context.Context, job func(context.Context)) {
 func (r *run) release() {
 	close(r.jobs.stopped)
 	r.jobs.running.Wait()
-	if r.copying != nil {
-		r.copied = <-r.copying
+	for range r.copying {
+		r.copied = append(r.copied, <-r.copyEnded)
 	}
-	r.copied.release()
+	for _, c := range r.copied {
+		c.release()
+	}
 	for _, s := range slices.Concat(r.small.scans, r.large.scans) {
 		s.discard()
 	}
@@ -164,12 +170,12 @@ func (r *run) follow(ctx context.Context) (err error) {
 		if !r.backlog || err != nil {
 			select {
 			case <-tick.C:
-			case c := <-r.copying:
+			case c := <-r.copyEnded:
 				r.endCopy(ctx, c)
 			case <-ctx.Done():
 			}
-		} else if len(r.copying) > 0 {
-			r.endCopy(ctx, <-r.copying)
+		} else if len(r.copyEnded) > 0 {
+			r.endCopy(ctx, <-r.copyEnded)
 		}
 		if ctx.Err() != nil {
 			break
@@ -235,20 +241,16 @@ func (r *run) catchUp(ctx context.Context) error {
 		if r.copyPause == 0 {
 			r.startCopy(ctx)
 		}
-		working := r.copying != nil || r.small.done != nil || r.large.done != nil
-		if !working && !r.backlog && !r.hasLargeScanToDo() {
+		working := r.copying > 0 || r.small.done != nil || r.large.done != nil
+		if !working && !r.backlog && !r.unscanned {
 			return nil
 		}
 		if !r.backlog {
 			sleep.For(ctx, closePause)
 		}
-		if len(r.copying) > 0 {
-			r.endCopy(ctx, <-r.copying)
+		if len(r.copyEnded) > 0 {
+			r.endCopy(ctx, <-r.copyEnded)
 		}
 	}
 	return nil
-}
-
-func (r *run) hasLargeScanToDo() bool {
-	return slices.ContainsFunc(r.behind, func(l lag) bool { return l.Cause == causeLargeScan && l.Since.Before(r.closing) })
 }

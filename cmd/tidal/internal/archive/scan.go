@@ -71,7 +71,6 @@ func (s *scan) read(h *backup.TableHeader, rows backup.Rows, maxBytes int64) err
 	err := s.digest.compare(s.earlier, rows, s.changes, maxBytes)
 	s.tooLarge = errors.Is(err, errTooLarge)
 	if s.tooLarge {
-		s.problem = causeLargeScan
 		return nil
 	}
 	return err
@@ -192,7 +191,7 @@ func (r *run) takeScan(s *scan) error {
 	p := s.table
 	p.problem = s.problem
 	p.large = p.large || s.tooLarge
-	if s.problem != "" || r.tables[s.id] != p {
+	if s.problem != "" || s.tooLarge || r.tables[s.id] != p {
 		s.discard()
 		return nil
 	}

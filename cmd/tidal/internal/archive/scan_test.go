@@ -96,7 +96,7 @@ func TestLargeTableIsPacedIsNamedAndDelaysNoSmallOne(t *testing.T) {
 		w.pass(15 * time.Second)
 		got, err := w.restore(w.store, time.Time{})
 		w.check(err)
-		if got.items["small"] != "map[k:v]" || len(got.Stale()) != 1 {
+		if got.items["small"] != "map[k:v]" || len(got.Stale()) > 0 {
 			w.Errorf("during the scan: %v, %v", got.items["small"], got.Stale())
 		}
 
@@ -104,7 +104,7 @@ func TestLargeTableIsPacedIsNamedAndDelaysNoSmallOne(t *testing.T) {
 		got, err = w.restore(w.store, time.Time{})
 		w.check(err)
 		s := w.status()
-		if got.items["large"] != first || s.Table != "large" || !strings.Contains(s.Cause, "paced") || !s.Stored.Equal(got.Tables[0].AsOf) || s.Verdict != w.archiver.Health().Verdict {
+		if got.items["large"] != first || len(got.Stale()) != 1 || s.Table != "large" || !strings.Contains(s.Cause, "paced") || !s.Stored.Equal(got.Tables[0].AsOf) || s.Verdict != w.archiver.Health().Verdict {
 			w.Errorf("during the pause: %v, %+v, %+v", got.Stale(), s.Verdict, w.archiver.Health())
 		}
 		w.pass(2 * time.Minute)
@@ -145,5 +145,48 @@ func TestChangesAmongManyRowsAreFound(t *testing.T) {
 		w.put("plain", key(60), "new")
 		w.pass(20 * time.Second)
 		w.expectCurrent()
+		for k := range w.model.tables["plain"] {
+			w.remove("plain", k)
+		}
+		w.pass(20 * time.Second)
+		w.expectCurrent()
+	})
+}
+
+func TestStopDuringAScanStoresTheLastWritesOrSaysThatItHasNot(t *testing.T) {
+	t.Parallel()
+	for rate, stale := range map[int64]int{400 << 10: 0, 100 << 10: 1} { // a scan takes 3.5 s or 14 s
+		inWorld(t, 1, func(w *world) {
+			w.options.Rate = rate
+			w.create("plain", api.TableSettings{})
+			w.fill("plain", 1)
+			w.archive()
+			w.put("plain", "k", "before")
+			w.pass(12 * time.Second)
+			w.put("plain", "k", "last")
+			w.stopArchiver(false)
+			got, err := w.restore(w.store, time.Time{})
+			w.check(err)
+			if len(got.Stale()) != stale || strings.Contains(got.items["plain"], "last") != (stale == 0) {
+				w.Errorf("%v, %v", got.items, got.Stale())
+			}
+		})
+	}
+}
+
+func TestNewTableIsCopiedWhileAnotherCopyTakesLong(t *testing.T) {
+	t.Parallel()
+	inWorld(t, 1, func(w *world) {
+		w.options.Rate = api.MinExportRate
+		w.archive()
+		w.create("slow", api.TableSettings{})
+		w.fill("slow", 3)
+		w.pass(15 * time.Second)
+		w.create("new", api.TableSettings{})
+		w.pass(15 * time.Second)
+		got, err := w.restore(w.store, time.Time{})
+		if err != nil || got.items["new"] == "" || len(got.Missing) != 1 {
+			w.Errorf("%v, %v", got.items, err)
+		}
 	})
 }

@@ -126,6 +126,11 @@ func (r *storedRun) status(now time.Time) RunStatus {
 			s.add(r.segments[i], &r.note, now)
 		}
 	}
+	if short := r.checkSegmentBytes(); err == nil && short != nil { // only Verify can tell up to where the run is whole
+		err = short
+		s.To = time.Time{}
+		s.stored = time.Time{}
+	}
 	switch {
 	case isDamage(err):
 		s.Damage = err.Error()

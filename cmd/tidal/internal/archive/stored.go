@@ -10,6 +10,8 @@ import (
 	"slices"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"tidal/cmd/tidal/internal/bucket"
 )
 
@@ -59,6 +61,23 @@ func (r *storedRun) checkSize(name string, want int64) error {
 	return nil
 }
 
+// segmentBytes returns the size of the first segments.
+func (r *storedRun) segmentBytes(count int) (sum int64) {
+	for _, n := range r.segments[:count] {
+		sum += r.sizes[n.String()]
+	}
+	return sum
+}
+
+// checkSegmentBytes compares the segments with the note. A list may have a note that is newer than its last segment.
+func (r *storedRun) checkSegmentBytes() error {
+	count := r.note.Counted
+	if count <= 0 || count > len(r.segments) || r.segmentBytes(count) == r.note.Bytes {
+		return nil
+	}
+	return &DamageError{Object: r.path, Err: fmt.Errorf("its first %d segments have %d bytes instead of %d", count, r.segmentBytes(count), r.note.Bytes)}
+}
+
 // credibleEnd returns the time of the last segment that is not dated in the future, or zero.
 func (r *storedRun) credibleEnd(now time.Time) time.Time {
 	for _, n := range slices.Backward(r.segments) {
@@ -101,7 +120,8 @@ func (r *storedRun) listObjects(ctx context.Context) error {
 		return err
 	}
 	r.sizes = map[string]int64{}
-	var lastNote, cold string
+	var lastNote string
+	var cold []string
 	for _, e := range entries {
 		name, isSegment := parseSegmentName(e.Name)
 		switch {
@@ -117,14 +137,14 @@ func (r *storedRun) listObjects(ctx context.Context) error {
 		}
 		r.sizes[e.Name] = e.Size
 		if e.Cold {
-			cold = e.Name
+			cold = append(cold, e.Name)
 		}
 	}
 	slices.SortFunc(r.segments, func(a, b segmentName) int { return cmp.Compare(a.number, b.number) })
 	if _, listed := r.sizes[manifestName]; listed && errors.Is(r.problem, errMissing) { // the base has ended meanwhile
 		r.readManifest(ctx)
 	}
-	if cold != "" { // a thawed object is listed as cold too
+	if r.problem == nil {
 		r.cold = r.checkThawed(ctx, cold)
 	}
 	if lastNote != "" && r.problem == nil {
@@ -133,15 +153,26 @@ func (r *storedRun) listObjects(ctx context.Context) error {
 	return ctx.Err()
 }
 
-func (r *storedRun) checkThawed(ctx context.Context, object string) error {
-	body, err := r.store.Get(ctx, r.nameOf(object))
-	if err == nil {
-		_ = body.Close() // it was not read
+// checkThawed tries each of the objects that are listed as cold, because a thawed one is listed so too.
+func (r *storedRun) checkThawed(ctx context.Context, objects []string) error {
+	readers, ctx := errgroup.WithContext(ctx)
+	readers.SetLimit(fetchers)
+	for _, object := range objects {
+		if ctx.Err() != nil {
+			break
+		}
+		readers.Go(func() error {
+			body, err := r.store.Get(ctx, r.nameOf(object))
+			if err == nil {
+				_ = body.Close() // it was not read
+			}
+			if errors.Is(err, bucket.ErrCold) {
+				return err
+			}
+			return nil
+		})
 	}
-	if errors.Is(err, bucket.ErrCold) {
-		return err
-	}
-	return nil
+	return readers.Wait()
 }
 
 func (r *storedRun) readNote(ctx context.Context, name string) {

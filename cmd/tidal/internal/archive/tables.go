@@ -15,7 +15,7 @@ import (
 
 const hintsTimeout = 2 * time.Second
 
-// Reasons why a table is behind. Segments store them, and a restore recognises causeSmallScan.
+// Reasons why a table is behind. Segments store them, and a restore recognises those of scans.
 const (
 	causeNotCopied = "its rows were not copied yet"
 	causeNoQuorum  = "it had no quorum"
@@ -23,6 +23,7 @@ const (
 	causeUnread    = "its changes could not be read: "
 	causeSmallScan = "it has no history, and was between two scans"
 	causeLargeScan = "it has no history and is large, so its scans are paced"
+	causeStopped   = "the archiver was stopped before it had scanned the table"
 	causeOnlyBases = "it has no history, and an archiver of release 0.4.0 stores such a table only in the bases"
 )
 
@@ -30,8 +31,10 @@ const (
 type position struct {
 	id      api.TableID
 	name    string
-	parts   []part    // of its last copy
-	lost    bool      // it needs a copy
+	parts   []part // of its last copy
+	lost    bool   // it needs a copy
+	copying bool   // that copy is under way
+	large   bool
 	asOf    time.Time // up to which the segments have its writes; zero: the base lacks the table
 	asked   time.Time // of the last round that has read it to its end
 	mark    mark      // in that round
@@ -40,13 +43,13 @@ type position struct {
 	logged  string    // the cause for which the log says that it is behind
 
 	// Of a history table:
-	history bool
-	after   string // the place in its log up to which the run has the changes
-	anchor  anchor
+	history  bool
+	after    string // the place in its log up to which the run has the changes
+	anchor   anchor
+	timeouts int // of its pages since it was last idle
 
 	// Of another table:
 	digest  *digest
-	large   bool
 	scans   int64     // that have found changes since its copy
 	scanned time.Time // the start of the last scan, on the monotonic clock
 	pending *scan     // that the segments do not have completely
@@ -118,6 +121,8 @@ func (v *survey) causeOf(p *position) string {
 		return causeBacklog
 	case p.asked.Equal(v.time), !v.hasMoved(p):
 		return ""
+	case p.asked.Before(v.enough):
+		return causeStopped
 	case p.large:
 		return causeLargeScan
 	}
@@ -156,10 +161,11 @@ func (r *run) surveyTables(ctx context.Context, status *api.Status, v *survey) e
 		hint := hints[t.ID]
 		v.marks[t.ID] = mark{owner: v.marks[t.ID].owner, frontier: frontierOf(&hint)}
 		switch {
-		case hint.State == api.TableClosed, hint.Activity != nil && hint.Activity.Closed: // it has no rows for clients yet
+		case isClosed(&hint):
 		case hint.State == api.TableNoQuorum:
 			v.blocked[t.ID] = causeNoQuorum
 		case p.lost:
+			p.large = hint.Usage != nil && hint.Usage.Bytes > smallBytes
 			v.blocked[t.ID] = cmp.Or(p.problem, causeNotCopied)
 		default:
 			v.readable[t.ID] = p
@@ -182,6 +188,11 @@ func (r *run) absentAt(table string) time.Time {
 		return time.Time{}
 	}
 	return r.listed
+}
+
+// isClosed reports whether a restore or an import has not finished, so that the table has no rows for clients yet.
+func isClosed(hint *api.Table) bool {
+	return hint.State == api.TableClosed || (hint.Activity != nil && hint.Activity.Closed)
 }
 
 // frontierOf returns 0 unless the owner has reported the frontier. Only then do the replicas have a lag.
@@ -248,9 +259,13 @@ func (r *run) neededFormat() int {
 // oldest first.
 func (r *run) settleTables(ctx context.Context, v *survey) (behind []lag) {
 	r.wanted = nil
+	r.unscanned = false
 	var caughtUp []string
 	var troubled []backup.Gap
 	for _, p := range r.tables {
+		if v.readable[p.id] != nil && p.problem == "" && p.asked.Before(v.enough) {
+			r.unscanned = true
+		}
 		cause := v.causeOf(p)
 		if cause == "" {
 			if p.logged != "" {
@@ -261,10 +276,10 @@ func (r *run) settleTables(ctx context.Context, v *survey) (behind []lag) {
 			continue
 		}
 		behind = append(behind, lag{Table: p.name, Cause: cause, Since: p.asOf})
-		if p.lost && cause != causeNoQuorum {
-			r.wanted = append(r.wanted, p.name)
+		if p.lost && !p.copying && cause != causeNoQuorum {
+			r.wanted = append(r.wanted, p)
 		}
-		routine := slices.Contains([]string{causeNotCopied, causeBacklog, causeSmallScan, causeLargeScan}, cause)
+		routine := slices.Contains([]string{causeNotCopied, causeBacklog, causeSmallScan, causeLargeScan, causeStopped}, cause)
 		if ctx.Err() == nil && cause != p.logged && (!routine || v.time.Sub(p.asOf) > smallLag) {
 			p.logged = cause
 			troubled = append(troubled, backup.Gap{Table: p.name, Reason: cause})

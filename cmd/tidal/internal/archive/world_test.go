@@ -55,11 +55,12 @@ type world struct {
 	options  archive.Options
 	archiver *process // nil while none runs
 
-	mu     sync.Mutex
-	skews  []skew // the last one holds
-	cutOff bool   // the archiver reaches no node
-	reads  int    // exports and pages of logs
-	log    strings.Builder
+	mu       sync.Mutex
+	skews    []skew        // the last one holds
+	cutOff   bool          // the archiver reaches no node
+	pageTime time.Duration // that the link needs for a page of changes
+	reads    int           // exports and pages of logs
+	log      strings.Builder
 }
 
 // skew is the error of the clocks from a time on.
@@ -288,7 +289,11 @@ func (w *world) serveRelay() {
 		ErrorHandler: func(http.ResponseWriter, *http.Request, error) { panic(http.ErrAbortHandler) },
 		ModifyResponse: func(r *http.Response) (err error) {
 			route := path.Base(r.Request.URL.Path)
+			var delay time.Duration
 			w.locked(func() {
+				if route == "log" && !strings.Contains(r.Request.URL.RawQuery, "key") {
+					delay = w.pageTime
+				}
 				if w.cutOff {
 					err = net.ErrClosed
 				}
@@ -296,6 +301,7 @@ func (w *world) serveRelay() {
 					w.reads++
 				}
 			})
+			sleep.For(r.Request.Context(), delay)
 			if err != nil || (route != "status" && route != "log") {
 				return err
 			}

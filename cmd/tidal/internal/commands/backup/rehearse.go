@@ -10,7 +10,9 @@ import (
 
 	"tidal/cmd/tidal/internal/moment"
 	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/api"
 	"tidal/node/backup"
+	"tidal/node/client"
 )
 
 // errRehearsed stops a restore between its checks and its first write.
@@ -33,7 +35,10 @@ func (a *app) rehearse(c *cli.Context, saved *savedCluster, all backup.Restorati
 	if err := a.writeRehearsal(saved, shell.Format(c)); err != nil {
 		return err
 	}
-	_, _, err := backup.RestoreAfter(c.Context, registry.cl, all, nil, func(context.Context) error {
+	_, _, err := backup.RestoreAfter(c.Context, registry.cl, all, nil, func(ctx context.Context) error {
+		if err := checkAdmin(ctx, registry.cl); err != nil {
+			return err
+		}
 		if registry.past == nil {
 			return errRehearsed
 		}
@@ -44,6 +49,16 @@ func (a *app) rehearse(c *cli.Context, saved *savedCluster, all backup.Restorati
 	}
 	a.Notef("%s can be restored; nothing was written", shell.Quantity(len(saved.sources), "table"))
 	return saved.result
+}
+
+// checkAdmin tries a read that only an admin may make.
+func checkAdmin(ctx context.Context, cl *client.Client) error {
+	ctx, cancel := context.WithTimeout(ctx, api.Patience)
+	defer cancel()
+	if _, err := cl.Fetch(ctx, cl.Endpoints()[0], "/v1/node/config"); api.CodeOf(err) == api.CodeForbidden {
+		return &api.Error{Code: api.CodeForbidden, Message: "a restore needs the role admin"}
+	}
+	return nil
 }
 
 func (a *app) writeRehearsal(saved *savedCluster, format string) error {

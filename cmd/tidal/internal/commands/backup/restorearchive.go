@@ -50,7 +50,7 @@ func (a *app) readArchive(c *cli.Context, from *storage, found *archive.Archive,
 		return nil, err
 	}
 	saved := &savedCluster{
-		Header: backup.Header{Certificates: s.Certificates, Marks: s.Marks}, access: s.Access, close: s.Close,
+		Header: backup.Header{Certificates: s.Certificates, Marks: s.Marks}, access: s.Access, close: s.Close, result: resultOf(s),
 		rows: map[string]int64{}, out: restoreOut{Time: s.Time, Missing: s.Missing, Stale: s.Stale()},
 	}
 	for _, t := range s.Tables {
@@ -70,14 +70,21 @@ func (a *app) readArchive(c *cli.Context, from *storage, found *archive.Archive,
 	a.noteDropped(s.Dropped)
 	if s.Doubt != "" {
 		a.Notef("warning: %s", s.Doubt)
-		saved.result = shell.WithHint(shell.WithCode(shell.ExitDegraded, errors.New("a wrong clock may have chosen the run: "+s.Doubt)),
-			"check this machine's clock, and the restored rows; `tidal backup status` lists the runs")
-	}
-	if gaps := backup.DescribeGaps(slices.Concat(s.Missing, saved.out.Stale)); len(gaps) > 0 {
-		saved.result = shell.WithHint(shell.WithCode(shell.ExitDegraded, errors.New("the archive does not have every table at that moment\n"+strings.Join(gaps, "\n"))),
-			"a restore gives all that it has; --to with one of those times gives an exact state")
 	}
 	return saved, nil
+}
+
+// resultOf returns the result of a restore that has written all of a snapshot.
+func resultOf(s *archive.Snapshot) error {
+	if gaps := backup.DescribeGaps(slices.Concat(s.Missing, s.Stale())); len(gaps) > 0 {
+		return shell.WithHint(shell.WithCode(shell.ExitDegraded, errors.New("the archive does not have every table at that moment\n"+strings.Join(gaps, "\n"))),
+			"a restore gives all that it has; --to with one of those times gives an exact state")
+	}
+	if s.Doubt != "" {
+		return shell.WithHint(shell.WithCode(shell.ExitDegraded, errors.New("a wrong clock may have chosen the run: "+s.Doubt)),
+			"check this machine's clock, and the restored rows; `tidal backup status` lists the runs")
+	}
+	return nil
 }
 
 // checkTables refuses a snapshot that lacks one of some tables, or has none at all.

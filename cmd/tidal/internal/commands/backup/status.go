@@ -22,7 +22,7 @@ func (a *app) backupStatusCommand() *cli.Command {
 		Usage:     "show how far an archive reaches",
 		UsageText: "tidal backup status ARCHIVE [--max-age DURATION] [--newest]",
 		Description: "Lists the runs of an archive and the periods that can be restored. It needs neither the cluster nor the private key.\n" +
-			"The exit code is 10 if a restore of the archive's end would miss an object or a table, if the archiver has reported\n" +
+			"The exit code is 10 if a restore of the archive's end would miss an object, if the archiver has reported\n" +
 			"a fault, or if the restore would lack writes that are older than --max-age. Damage to an earlier run is a warning.",
 		Flags: append(bucketFlags(), shell.OutputFlag(), newestFlag(),
 			&cli.StringFlag{Name: "max-age", Usage: "fail if the archive lacks writes that are older than `DURATION`, as 5m"}),
