@@ -16,6 +16,7 @@ var errFollowed = errors.New("another cluster has taken the place of the client'
 
 // attempts records the failed attempts of a call.
 type attempts struct {
+	positioned  bool // the write has a position
 	writes      bool
 	cluster     *identity            // to which a write is bound; nil: none yet
 	stranger    *ChangedClusterError // the last answer of another cluster
@@ -26,9 +27,9 @@ type attempts struct {
 	silent      []*EndpointError     // transport failures since the last response
 }
 
-// bind returns the cluster of the next attempt. A write stays with one cluster, because no other knows its key.
+// bind returns the cluster of the next attempt. No other cluster knows the position of a write, or whether it was applied.
 func (t *attempts) bind(current *identity) (*identity, error) {
-	if t.writes && t.cluster != nil && t.cluster != current {
+	if (t.positioned || t.unknown != nil) && t.cluster != nil && t.cluster != current {
 		return nil, errFollowed
 	}
 	t.cluster = current

@@ -73,7 +73,7 @@ func (c *Client) fetchPosition(ctx context.Context, table string) (knownPosition
 // the position of its answer.
 func (c *Client) positioned(ctx context.Context, table string, given api.Position, write func(api.Position, *attempts) (api.Position, error)) error {
 	if given.Index != 0 || c.o.Once {
-		_, err := write(given, &attempts{writes: true})
+		_, err := write(given, &attempts{writes: true, positioned: true})
 		return err
 	}
 	for k := c.positions.get(table); ; k = (knownPosition{}) {
@@ -87,7 +87,7 @@ func (c *Client) positioned(ctx context.Context, table string, given api.Positio
 		if given.Table != 0 && given.Table != k.Table {
 			k.Position = given // the node refuses it
 		}
-		t, asked := &attempts{writes: true, cluster: k.cluster}, time.Now()
+		t, asked := &attempts{writes: true, positioned: true, cluster: k.cluster}, time.Now()
 		reached, err := write(k.Position, t)
 		if err == nil && reached.Table == k.Table && reached.Index > k.Index {
 			c.positions.set(table, knownPosition{reached, k.cluster, asked})

@@ -120,6 +120,7 @@ func headerTexts() map[string]string {
 		"Location":         "The path of the new table or lease.",
 		"Retry-After":      "Seconds after which to try again.",
 		api.HeaderNode:     "The node that answered.",
+		api.HeaderCluster:  "The id of that node's cluster. A request may name it, and is then refused by any other cluster.",
 		api.HeaderOwner:    "The node that served the request as the table's owner.",
 		api.HeaderLag:      "Of a local read: entries that the replica is known to lack.",
 		api.HeaderPosition: "A committed position of the table.",
@@ -345,7 +346,7 @@ func document(t *testing.T) []byte {
 
 // refused returns the codes that a route may answer with: its own, and those of all.
 func refused(op *operation, need string) []api.Code {
-	all := append(slices.Clone(op.codes), api.CodeBadRequest, api.CodeInternal)
+	all := append(slices.Clone(op.codes), api.CodeBadRequest, api.CodeOtherCluster, api.CodeInternal)
 	switch need {
 	case "nothing":
 	case "a certificate":
@@ -385,10 +386,10 @@ func (b *schemaBuilder) operation(t *testing.T, line string, op operation, need 
 		out["requestBody"] = object{"required": !op.empty, "content": b.strict(op.body)}
 	}
 	responses := object{}
-	extra := []string{api.HeaderNode, "Retry-After", api.HeaderRouteError}
+	extra := []string{api.HeaderNode, api.HeaderCluster, "Retry-After", api.HeaderRouteError}
 	for status, a := range op.answers {
 		extra = append(extra, a.has...)
-		r := object{"description": a.does, "headers": answerHeaders(append([]string{api.HeaderNode}, a.has...))}
+		r := object{"description": a.does, "headers": answerHeaders(append([]string{api.HeaderNode, api.HeaderCluster}, a.has...))}
 		if a.body != nil {
 			r["content"] = b.content(a.body)
 		}
