@@ -65,7 +65,9 @@ func newFakeNode(t *testing.T) *fakeNode {
 	}}
 	n.Server = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)
-		n.asked = append(n.asked, strings.TrimSpace(r.Method+" "+r.URL.RequestURI()+" "+string(body))+conditionsOf(r))
+		if r.Header.Get("Prefer") == "" && !strings.HasSuffix(r.URL.Path, "/tidal-position") { // those are the client's own requests
+			n.asked = append(n.asked, strings.TrimSpace(r.Method+" "+r.URL.RequestURI()+" "+string(body))+conditionsOf(r))
+		}
 		w.Header().Set(api.HeaderNode, "a")
 		w.Header().Set("ETag", `"2-12"`)
 		switch {

@@ -69,6 +69,19 @@ func (c *Client) fetchPosition(ctx context.Context, table string) (knownPosition
 	return k, err
 }
 
+// positionFor returns the position for a write to a table, whose id may be 0 for any.
+func (c *Client) positionFor(ctx context.Context, table string, id api.TableID) (k knownPosition, fetched bool, err error) {
+	k = c.positions.get(table)
+	fetched = !k.isRecent() || k.cluster != c.nodes.cluster.Load() || (id != 0 && id != k.Table)
+	if fetched {
+		k, err = c.fetchPosition(ctx, table)
+	}
+	if id != 0 && id != k.Table {
+		k.Position = api.Position{Table: id} // the node refuses it
+	}
+	return k, fetched, err
+}
+
 // positioned runs a write with a position, unless its caller has given one. given may name only the table's id. write returns
 // the position of its answer.
 func (c *Client) positioned(ctx context.Context, table string, given api.Position, write func(api.Position, *attempts) (api.Position, error)) error {
@@ -76,16 +89,10 @@ func (c *Client) positioned(ctx context.Context, table string, given api.Positio
 		_, err := write(given, &attempts{writes: true, positioned: true})
 		return err
 	}
-	for k := c.positions.get(table); ; k = (knownPosition{}) {
-		fetched := !k.isRecent() || k.cluster != c.nodes.cluster.Load() || (given.Table != 0 && given.Table != k.Table)
-		if fetched {
-			var err error
-			if k, err = c.fetchPosition(ctx, table); err != nil {
-				return err
-			}
-		}
-		if given.Table != 0 && given.Table != k.Table {
-			k.Position = given // the node refuses it
+	for {
+		k, fetched, err := c.positionFor(ctx, table, given.Table)
+		if err != nil {
+			return err
 		}
 		t, asked := &attempts{writes: true, positioned: true, cluster: k.cluster}, time.Now()
 		reached, err := write(k.Position, t)

@@ -88,6 +88,8 @@ func (ch *chooser) probeAllLocked() {
 }
 
 // probeLocked starts a probe, unless the last one is recent. After a routine probe that finds no ready node, all are probed.
+//
+//nolint:contextcheck,nolintlint // a probe serves all calls, and outlives the one that starts it
 func (ch *chooser) probeLocked(address string, routine bool) {
 	n, began := ch.stateLocked(address), time.Now()
 	if ch.probing.Err() != nil || began.Sub(n.probedAt) < probeGap {

@@ -47,9 +47,9 @@ func (c *Client) Proxy(ctx context.Context, req *api.Request) (*api.Response, er
 func (c *Client) sendProxied(ctx context.Context, q call, req *api.Request) (*answer, error) {
 	switch {
 	case req.Op == api.OpRenew: // which does no harm if it is repeated
-		ctx, cancel := context.WithTimeout(ctx, c.o.Timeout)
+		limited, cancel := context.WithTimeout(ctx, c.o.Timeout)
 		defer cancel()
-		a, _, err := c.hedge(ctx, q, renewalHedge)
+		a, _, err := c.hedge(limited, q, renewalHedge)
 		return a, err
 	case q.writes:
 		q = c.keyed(q, BatchOptions{Key: hex.EncodeToString(req.ID[:]), Position: req.Born})

@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"tidal/cmd/tidal/e2e/tier"
 	"tidal/node/api"
 	"tidal/node/client"
 )
@@ -38,8 +39,9 @@ func TestCallsAndWatchesLeaveASilentOrCutOffNodeOnEveryPath(t *testing.T) {
 	}
 	for path, connect := range paths {
 		for name, fault := range faults {
-			for port := 1; port <= 3; port++ {
+			for port := 1; port <= tier.Pick(t, 1, 3, 3); port++ {
 				t.Run(fmt.Sprint(path, "/", name, "/", port), func(t *testing.T) {
+					t.Parallel()
 					inSite(t, []int{1, 2, 3}, func(s *site) {
 						c := connect(s)
 						put(s.T, c, "t")
@@ -104,7 +106,9 @@ func TestWithoutHeartbeatsProbesTellAFrozenNodeFromSlowWork(t *testing.T) {
 					if id == "a" && (frozen || r.URL.Path == "/cluster/status") {
 						<-time.After(7 * time.Second)
 					}
-					_ = json.NewEncoder(out).Encode(api.LocalStatus{Node: id, Incarnation: incarnation(id), ClusterID: api.ClusterID{1}, Ready: true})
+					if err := json.NewEncoder(out).Encode(api.LocalStatus{Node: id, Incarnation: incarnation(id), ClusterID: api.ClusterID{1}, Ready: true}); err != nil {
+						t.Log(err)
+					}
 				}))
 				t.Cleanup(srv.Close)
 				urls = append(urls, srv.URL)

@@ -247,7 +247,9 @@ func TestStreamGoesToOwnerOutsideEndpoints(t *testing.T) {
 				answer.ServeHTTP(w, r)
 				return
 			}
-			_ = json.NewEncoder(w).Encode(api.LocalStatus{Node: n.name, Incarnation: incarnation(n.name), ClusterID: api.ClusterID{1}, Ready: true, Members: []string{a.URL, c.URL}})
+			if err := json.NewEncoder(w).Encode(api.LocalStatus{Node: n.name, Incarnation: incarnation(n.name), ClusterID: api.ClusterID{1}, Ready: true, Members: []string{a.URL, c.URL}}); err != nil {
+				t.Log(err)
+			}
 		})
 	}
 	b.none.Store(true)

@@ -234,11 +234,11 @@ func (ss *streams) row(ctx context.Context, q *wire.ClientRequest, t *attempts) 
 	if err = ss.c.Choose(ctx); err != nil {
 		return r, true, err
 	}
+	table := q.Table
+	if q.Local {
+		table = "" // any node will do
+	}
 	for {
-		table := q.Table
-		if q.Local {
-			table = "" // any node will do
-		}
 		s := ss.pick(ctx, table)
 		if s == nil {
 			return r, false, nil
@@ -259,19 +259,23 @@ func (ss *streams) row(ctx context.Context, q *wire.ClientRequest, t *attempts) 
 			}
 			return r, true, nil
 		}
-		e, answered := errors.AsType[*api.Error](err)
-		switch {
-		case answered && e.Owner != "":
-			ss.setOwner(q.Table, e.Owner)
-		case !answered:
-			ss.setOwner(q.Table, "")
-			if ctx.Err() == nil {
-				ss.c.nodes.avoid(s.endpoint)
-			}
-		}
+		ss.noteFailure(ctx, s, q.Table, err)
 		wait, again := t.failed(s.endpoint, call{writes: q.Op.Writes(), idempotent: q.Idem != "" || !q.Op.Writes()}, err)
 		if ss.c.o.Once || !again || !sleepInTime(ctx, ss.c.retries.pause(wait)) {
 			return r, true, t.final(ctx, err)
+		}
+	}
+}
+
+func (ss *streams) noteFailure(ctx context.Context, s *stream, table string, err error) {
+	e, answered := errors.AsType[*api.Error](err)
+	switch {
+	case answered && e.Owner != "":
+		ss.setOwner(table, e.Owner)
+	case !answered:
+		ss.setOwner(table, "")
+		if ctx.Err() == nil {
+			ss.c.nodes.avoid(s.endpoint)
 		}
 	}
 }

@@ -61,6 +61,7 @@ func TestClientFollowsOnlyASuccessorAndEndsItsWatches(t *testing.T) {
 		"an expected id":              {endpoints: []int{1, 2, 3}, next: []int{2}, name: "prod", recovered: true, pinned: true},
 	} {
 		t.Run(name, func(t *testing.T) {
+			t.Parallel()
 			inSite(t, []int{1, 2, 3}, func(s *site) {
 				status, err := s.client(client.Options{Once: true}, 1).Status(s.Context())
 				s.check(err)

@@ -15,5 +15,5 @@ const (
 	WatchHeartbeatEvery = time.Second            // between the lines of a watch
 )
 
-// PreferMinimal, as the header Prefer, reduces a node's local status to what a client needs to choose a node.
+// PreferMinimal is a value of the header Prefer. It reduces a node's local status to what a client needs to choose a node.
 const PreferMinimal = "return=minimal"
