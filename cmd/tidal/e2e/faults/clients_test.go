@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -35,6 +36,7 @@ type sharedRowClients struct {
 	targets []rig.Target
 	clients []*http.Client
 	tables  []api.Table
+	retired atomic.Int64 // so many of the first targets get no requests, since these clients would trust any cluster there
 	began   time.Time
 	stopped chan struct{}
 	wg      sync.WaitGroup
@@ -75,6 +77,12 @@ func (c *sharedRowClients) stop() {
 	c.wg.Wait()
 }
 
+// pick draws a target.
+func (c *sharedRowClients) pick() int {
+	first := int(c.retired.Load())
+	return first + rand.IntN(len(c.targets)-first)
+}
+
 // table returns the table of a client's rows.
 func (c *sharedRowClients) table(client int) *api.Table {
 	return &c.tables[client%crowdKeys%len(c.tables)]
@@ -110,7 +118,7 @@ func (c *sharedRowClients) run(client int) {
 		a := act{client: client, key: key, asked: choose(last.told, fmt.Sprintf("%d.%d", client, n))}
 		a.asked.revisions = c.table(client).History != ""
 		a.asked.query = a.asked.revisions && a.asked.kind == actGet && rand.IntN(100) < crowdQueries
-		c.ask(rand.IntN(len(c.targets)), &a)
+		c.ask(c.pick(), &a)
 		if a.told.known {
 			last = a
 			if a.asked.kind == actDelete && !a.told.failed {

@@ -273,13 +273,18 @@ func (k *nemesis) proxied() []fault {
 	return []fault{mode("connections swallowed", rig.ProxyBlack), mode("connections reset", rig.ProxyCut), mode("answers lost", rig.ProxyDeaf)}
 }
 
+// terminate stops a node gracefully, and starts it again.
+func (k *nemesis) terminate() fault {
+	return fault{"SIGTERM and a start", 1, 4 * time.Second, func(who []int) func() {
+		k.problem(k.Nodes[who[0]].Signal(syscall.SIGTERM))
+		return func() { k.again(who) }
+	}}
+}
+
 // planned returns the planned changes that operators make.
 func (k *nemesis) planned() []fault {
 	return []fault{
-		{"SIGTERM and a start", 1, 4 * time.Second, func(who []int) func() {
-			k.problem(k.Nodes[who[0]].Signal(syscall.SIGTERM))
-			return func() { k.again(who) }
-		}},
+		k.terminate(),
 		{"restart in place", 1, 2 * time.Second, func(who []int) func() {
 			k.aside(http.MethodPost, "/v1/nodes/"+k.Nodes[who[0]].ID+"/restart", "")
 			return func() {}

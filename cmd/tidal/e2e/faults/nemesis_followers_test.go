@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"io"
-	"math/rand/v2"
 	"net/http"
 	"slices"
 	"time"
@@ -57,7 +56,7 @@ func (c *sharedRowClients) rest(d time.Duration) bool {
 func (c *sharedRowClients) queryLate(client int) {
 	for c.rest(crowdThink) {
 		a := act{client: client, key: c.key(client), asked: asked{revisions: true, query: true}}
-		c.ask(rand.IntN(len(c.targets)), &a)
+		c.ask(c.pick(), &a)
 	}
 }
 

@@ -27,8 +27,7 @@ import (
 
 // Parameters and limits of a nemesis run.
 const (
-	nemesisNodes  = 6                      // five founders and a spare
-	nemesisTables = 4                      // half of them with history
+	nemesisNodes  = 6                      // founders and spares
 	nemesisFaults = 10                     // minimum number of faults in a run
 	nemesisFull   = time.Minute            // length of a full run
 	nemesisActs   = 20_000                 // minimum number of answered requests in a full run
@@ -43,6 +42,7 @@ const (
 // clients read and write shared rows, and an operator adds, removes and replaces nodes and frees full disks.
 // About half of the reads are queries of history tables, which followers answer too.
 // Each row's history must be linearizable, and fencing tokens must rise, also through a recovery and restores at the end.
+// Applications use the proxy and the Go client meanwhile.
 // Namespace and file system faults need root.
 func TestHistoriesStayLinearizableUnderRandomFaults(t *testing.T) {
 	tier.Long(t)
@@ -52,7 +52,9 @@ func TestHistoriesStayLinearizableUnderRandomFaults(t *testing.T) {
 			// In every second run, the longer entries are sideloaded.
 			k := newNemesis(t, "settle-after=1s"+[...]string{"", ",sideload-bytes=56"}[i%2])
 			tokens := k.newFence()
+			apps := k.startApplications(t, k.newEntrances(t), 0)
 			k.run(t, k.kinds(), tokens.beside(k.operate), nemesisFull)
+			apps.finish(t)
 			tokens.throughDisasters()
 			k.demand(t)
 		})
@@ -81,7 +83,7 @@ func controlNemesis(t *testing.T, faults string, kinds func(*nemesis) [][]fault)
 		t.Run(strconv.Itoa(i+1), func(t *testing.T) {
 			k := newNemesis(t, faults)
 			k.run(t, kinds(k), func(time.Time) {}, nemesisFull/2)
-			wrong := k.judge(t)
+			wrong := k.judge(t, k.rowClients.rows())
 			t.Logf("%s%s", k.report(), strings.Join(wrong, "\n"))
 			if len(wrong) == 0 {
 				t.Errorf("with %s nothing was noticed: the nemesis cannot find it", faults)
@@ -99,6 +101,7 @@ type nemesis struct {
 	long       time.Duration // minimum duration of the faults
 	lasted     time.Duration // duration of the clients' requests
 
+	foreign   []*rig.Cluster // one for the address of each founder, or none
 	clusterID api.ClusterID
 	joined    [nemesisNodes]bool // nodes whose configuration has cluster.join; only procedures use it
 	fills     int                // times that all disks were filled; likewise
@@ -126,35 +129,60 @@ func (k *nemesis) problem(err error) {
 	}
 }
 
+// newNemesis starts five founders, and leaves one node spare.
 func newNemesis(t *testing.T, faults string) *nemesis {
 	t.Helper()
+	k := prepareNemesis(t, faults, 1)
+	k.found(t)
+	return k
+}
+
+// prepareNemesis makes the network, the disks and the certificates, and starts nothing.
+func prepareNemesis(t *testing.T, faults string, spares int) *nemesis {
+	t.Helper()
 	apart := os.Geteuid() == 0
-	k := &nemesis{t: t, Cluster: rig.NewCluster(t, rig.Options{Nodes: nemesisNodes, Joiners: 1, Apart: apart, Faults: faults})}
+	o := rig.Options{Nodes: nemesisNodes, Joiners: spares, Apart: apart, Balanced: true, Faults: faults}
+	k := &nemesis{t: t, Cluster: rig.NewCluster(t, o), count: map[string]int{}}
 	if apart {
 		rig.Need(t, "mkfs.ext4", "fsfreeze", "mount", "umount", "strace")
 		for _, n := range k.Nodes {
 			mountDisk(t, k.Cluster, n)
 		}
 	}
-	k.count, k.absent[nemesisNodes-1] = map[string]int{}, true
+	for i := range k.Nodes {
+		k.absent[i] = i >= len(k.Founders())
+	}
+	k.Exits(t, 0, []string{"certs", "issue", "client", appClient + "=writer", "--dir", k.Certs()})
+	return k
+}
+
+// found starts the founders, and creates the tables.
+func (k *nemesis) found(t *testing.T) {
+	t.Helper()
 	k.StartAll(t)
 	s, err := k.status(0)
 	if err != nil {
 		t.Fatal(err)
 	}
 	k.clusterID = s.ClusterID
-	for _, name := range k.CreateTablesOf(t, nemesisTables/2, 3) {
-		k.tables = append(k.tables, k.Table(t, 0, name))
+	k.tables = createNemesisTables(t, k.Cluster, 3)
+}
+
+// createNemesisTables creates two plain tables, and two with history.
+func createNemesisTables(t *testing.T, c *rig.Cluster, replicas int) (tables []api.Table) {
+	t.Helper()
+	for _, name := range c.CreateTablesOf(t, 2, replicas) {
+		tables = append(tables, c.Table(t, 0, name))
 	}
-	for i := range nemesisTables / 2 {
-		name := fmt.Sprintf("h%d", i)
-		a := k.Must(t, 0, http.MethodPut, "/v1/tables/"+name, `{"replicas":3,"history":"1h"}`, nil)
+	settings := fmt.Sprintf(`{"replicas":%d,"history":"1h"}`, replicas)
+	for _, name := range []string{"h0", appTable} {
+		a := c.Must(t, 0, http.MethodPut, "/v1/tables/"+name, settings, nil)
 		if a.Status/100 != 2 {
 			t.Fatalf("create %s: %s", name, a)
 		}
-		k.tables = append(k.tables, k.Table(t, 0, name))
+		tables = append(tables, c.Table(t, 0, name))
 	}
-	return k
+	return tables
 }
 
 // lane is a sequence of faults of one kind, which run one at a time.
@@ -295,9 +323,8 @@ func (k *nemesis) compare() {
 }
 
 // judge checks the histories, and saves the illegal ones as files.
-func (k *nemesis) judge(t *testing.T) (wrong []string) {
+func (k *nemesis) judge(t *testing.T, rows map[string][]act) (wrong []string) {
 	t.Helper()
-	rows := k.rowClients.rows()
 	for _, key := range slices.Sorted(maps.Keys(rows)) {
 		verdict := judgeRow(rows[key], judgeFor)
 		if verdict == porcupine.Ok {
@@ -321,10 +348,10 @@ func (k *nemesis) judge(t *testing.T) (wrong []string) {
 func (k *nemesis) demand(t *testing.T) {
 	t.Helper()
 	began := time.Now()
-	wrong := k.judge(t)
+	wrong := k.judge(t, k.rowClients.rows())
 	t.Logf("%s  judged in %v", k.report(), time.Since(began).Round(time.Millisecond))
 	rig.ShowList(t, "not as of a single copy", wrong)
-	rig.ShowList(t, "problems", k.mu.problems)
+	k.showProblems(t)
 	faults := 0
 	for _, n := range k.count {
 		faults += n

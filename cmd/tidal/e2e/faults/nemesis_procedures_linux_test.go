@@ -171,30 +171,38 @@ func (k *nemesis) wipe(i int) error {
 
 // addNode joins the spare node, or one that was removed.
 func (k *nemesis) addNode() (string, error) {
-	const name = "a node joins"
 	who := k.members()
 	others := slices.DeleteFunc(mrand.Perm(len(k.Nodes)), func(i int) bool { return slices.Contains(who, i) })
+	return "a node joins", k.join(others[0])
+}
+
+// join makes an absent node a member, with an empty disk.
+func (k *nemesis) join(i int) error {
 	var via []*rig.Node
-	for _, i := range who {
-		via = append(via, k.Nodes[i])
+	for _, member := range k.members() {
+		via = append(via, k.Nodes[member])
 	}
-	i := others[0]
 	k.joined[i] = true
 	if err := errors.Join(k.wipe(i), k.ConfigureJoin(k.Nodes[i], via)); err != nil {
-		return name, err
+		return err
 	}
-	return name, k.putIn(i)
+	return k.putIn(i)
 }
 
 // removeNode removes a member while it runs, or after its death.
 func (k *nemesis) removeNode() (string, error) {
 	i := k.pickMember()
-	line := "node remove " + k.Nodes[i].ID + " --timeout 20s"
 	if mrand.IntN(3) == 0 {
-		return "a dead node is removed", errors.Join(k.takeOut(i), k.order(line+" --dead"))
+		return "a dead node is removed", errors.Join(k.takeOut(i), k.order(k.removal(i)+" --dead"))
 	}
+	return "a node is removed", k.removeRunning(i)
+}
+
+func (k *nemesis) removal(i int) string { return "node remove " + k.Nodes[i].ID + " --timeout 20s" }
+
+func (k *nemesis) removeRunning(i int) error {
 	k.locked(func() { k.leaving[i] = true })
-	return "a node is removed", errors.Join(k.order(line), k.takeOut(i))
+	return errors.Join(k.order(k.removal(i)), k.takeOut(i))
 }
 
 // replaceDisk gives a member an empty disk, and leaves its configuration unchanged.

@@ -22,7 +22,13 @@ func (c *Cluster) issue(t *testing.T) {
 		host, _, _ := strings.Cut(n.Listen, ":")
 		nodes = append(nodes, n.ID+"="+host)
 	}
-	GenerateCerts(t, c.Certs(), "test", nodes...)
+	var flags []string
+	if c.Options.Balanced {
+		flags = []string{"--name", balancerName}
+	}
+	if err := harness.Certs(c.Certs()).Generate(t.Context(), Binary(t), "test", nodes, flags...); err != nil {
+		t.Fatal(err)
+	}
 	if !c.Options.LiveTLS {
 		c.TLS = AdminTLS(t, c.Certs())
 		return

@@ -36,6 +36,7 @@ type Options struct {
 	Visitor      bool          // with Apart: one more namespace, for an operator or client
 	LiveTLS      bool          // clients take new certificates as their files change
 	Hosts        bool          // with Direct: each node has a loopback address of its own
+	Balanced     bool          // the nodes' certificates are valid for a LoadBalancer
 	Zones        []string      // of the nodes; connections to a node in FarZone have FarDelay
 }
 
@@ -291,3 +292,24 @@ func (c *Cluster) AppClient(t *testing.T) *client.Client {
 
 // Data returns a node's data directory.
 func (c *Cluster) Data(id string) string { return filepath.Join(c.Dir, id) }
+
+// OtherAt configures another cluster of one node, with the name, the address and the certificate of node i.
+// It starts nothing.
+func (c *Cluster) OtherAt(t *testing.T, i int) *Cluster {
+	t.Helper()
+	dir := t.TempDir()
+	like := c.Nodes[i]
+	n := &Node{
+		ID: like.ID, Listen: like.Listen, Enter: like.Enter,
+		Config: filepath.Join(dir, "other.toml"), LogFile: filepath.Join(dir, "other.log"),
+	}
+	t.Cleanup(n.Kill)
+	other := &Cluster{Options: Options{Nodes: 1, Plain: c.Options.Plain}, Dir: dir, Nodes: []*Node{n}, TLS: c.TLS, Clients: c.Clients[i : i+1]}
+	if err := os.Symlink(c.Certs(), other.Certs()); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.WriteFile(n.Config, []byte(other.TOML(n)), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return other
+}

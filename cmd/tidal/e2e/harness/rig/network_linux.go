@@ -9,9 +9,10 @@ import (
 
 // Network is a switch with a network namespace for each node. A partition silently drops packets at the receiver.
 type Network struct {
-	bridge string
-	spaces []string // names of the namespaces
-	addrs  []string // of the nodes
+	bridge  string
+	outside string   // address of the test and its clients
+	spaces  []string // names of the namespaces
+	addrs   []string // of the nodes
 }
 
 // nodePort is every node's port where each has an address of its own.
@@ -23,10 +24,10 @@ func newNetwork(t *testing.T, nodes int) *Network {
 	NeedRoot(t)
 	Need(t, "ip", "nsenter", "sh")
 	bridge, subnet := reserveBridge(t)
-	w := &Network{bridge: bridge}
+	w := &Network{bridge: bridge, outside: subnet + ".254"}
 	IfKilled(t, removeNetwork, bridge)
 	t.Cleanup(func() { _ = Run("sh", "-c", removeNetwork, "sh", bridge) })
-	w.ip(t, "", "addr add %[2]s.254/24 dev %[1]s\nlink set %[1]s up", w.bridge, subnet)
+	w.ip(t, "", "addr add %[2]s/24 dev %[1]s\nlink set %[1]s up", w.bridge, w.outside)
 	for i := range nodes {
 		space := fmt.Sprintf("%s-%d", w.bridge, i+1)
 		addr := fmt.Sprintf("%s.%d", subnet, i+1)
@@ -77,12 +78,36 @@ func (w *Network) ip(t *testing.T, space, format string, args ...any) {
 	}
 }
 
+// Outside stands in Cut and Heal for the test's own namespace, where the clients run.
+const Outside = -1
+
 // Cut drops the packets from one node to another, until Heal.
 func (w *Network) Cut(from, to int) error { return w.rule("add", from, to) }
 
 // Heal undoes Cut.
 func (w *Network) Heal(from, to int) error { return w.rule("del", from, to) }
 
+// Hide drops the packets from all other nodes to one, until Reveal. It is independent of Cut and Heal.
+func (w *Network) Hide(node int) error { return w.hidingRule("add", node) }
+
+// Reveal undoes Hide.
+func (w *Network) Reveal(node int) error { return w.hidingRule("del", node) }
+
+func (w *Network) hidingRule(verb string, node int) error {
+	nodes := w.addrs[0] + "/25" // the test's own address is in the other half of the subnet
+	return Run("ip", "-n", w.spaces[node], "rule", verb, "pref", "4", "iif", "eth0", "from", nodes, "blackhole")
+}
+
 func (w *Network) rule(verb string, from, to int) error {
-	return Run("ip", "-n", w.spaces[to], "rule", verb, "pref", "5", "from", w.addrs[from], "blackhole")
+	switch {
+	case to == Outside: // at the sender, so that the machine's own rules stay untouched
+		return w.blackhole(verb, from, "to", w.outside)
+	case from == Outside:
+		return w.blackhole(verb, to, "from", w.outside)
+	}
+	return w.blackhole(verb, to, "from", w.addrs[from])
+}
+
+func (w *Network) blackhole(verb string, node int, direction, address string) error {
+	return Run("ip", "-n", w.spaces[node], "rule", verb, "pref", "5", direction, address, "blackhole")
 }

@@ -23,12 +23,12 @@ const (
 
 // Proxy forwards TCP to one node, with a delay in each direction. It keeps its address across the node's restarts.
 type Proxy struct {
-	ln     net.Listener
-	target string
-	delay  time.Duration
-	Lost   atomic.Int64 // answers that ProxyDeaf cut off
-	wg     sync.WaitGroup
-	mu     struct {
+	ln    net.Listener
+	dial  func() (net.Conn, error)
+	delay time.Duration
+	Lost  atomic.Int64 // answers that ProxyDeaf cut off
+	wg    sync.WaitGroup
+	mu    struct {
 		sync.Mutex
 		mode  ProxyMode
 		conns map[*net.TCPConn]struct{}
@@ -38,11 +38,17 @@ type Proxy struct {
 // NewProxy listens on addr and forwards to target until the test ends.
 func NewProxy(t *testing.T, addr, target string, delay time.Duration) *Proxy {
 	t.Helper()
+	dial := func() (net.Conn, error) { return net.DialTimeout("tcp", target, 5*time.Second) }
+	return newProxy(t, addr, dial, delay)
+}
+
+func newProxy(t *testing.T, addr string, dial func() (net.Conn, error), delay time.Duration) *Proxy {
+	t.Helper()
 	ln, err := net.Listen("tcp", addr)
 	if err != nil {
 		t.Fatalf("proxy: %v", err)
 	}
-	p := &Proxy{ln: ln, target: target, delay: delay}
+	p := &Proxy{ln: ln, dial: dial, delay: delay}
 	p.mu.conns = map[*net.TCPConn]struct{}{}
 	p.wg.Go(p.accept)
 	t.Cleanup(func() {
@@ -128,7 +134,7 @@ func (p *Proxy) serve(client *net.TCPConn) {
 		_, _ = io.Copy(io.Discard, client) // until set resets it
 		return
 	}
-	c, err := net.DialTimeout("tcp", p.target, 5*time.Second)
+	c, err := p.dial()
 	if err != nil {
 		reset(client) // the nearest a proxy has to a refused connection
 		return
