@@ -47,7 +47,6 @@ type nodeState struct {
 	rank     int
 	node     string
 	verified bool // it has answered for the cluster since it last failed or closed a connection
-	served   bool // it has done so at any time
 	former   bool // it was a member's address
 	beats    bool // its last answer promised heartbeats
 
@@ -55,8 +54,9 @@ type nodeState struct {
 	probedAt time.Time
 	failedAt time.Time // start of the last probe that met silence, or a node that is cut off
 
-	stranger api.ClusterID // for which it has answered in place of the client's cluster
-	strange  int           // probes in a row with that answer, and with none from the client's cluster anywhere
+	stranger  api.ClusterID // for which it has answered in place of the client's cluster
+	strange   int           // probes in a row with that answer, and with none from the client's cluster anywhere
+	strangeAt time.Time     // of the last of those
 }
 
 func newChooser(c *Client, fromFolder bool) *chooser {
@@ -179,7 +179,6 @@ func (ch *chooser) observe(address string, resp *http.Response) {
 	}
 	if own := ch.cluster.Load(); own != nil && named == own.header[0] {
 		n.verified = true
-		n.served = true
 	} else if resp.Close { // a node of an older release does not check the cluster, and another process may answer next
 		n.verified = false
 	}

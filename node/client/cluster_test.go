@@ -40,6 +40,7 @@ type site struct {
 	mu       sync.Mutex
 	links    []*link
 	silent   func(*link) bool // selects the links that deliver nothing; may be nil
+	down     []string         // the balancer skips these addresses
 	balanced int              // connections through the balancer
 }
 
@@ -130,8 +131,13 @@ func (s *site) dialer(from int) func(context.Context, string, string) (net.Conn,
 	return func(ctx context.Context, network, address string) (net.Conn, error) {
 		if address == balancer {
 			s.locked(func() {
-				address = addressOf(1 + s.balanced%3)
-				s.balanced++
+				for range 3 {
+					address = addressOf(1 + s.balanced%3)
+					s.balanced++
+					if !slices.Contains(s.down, address) {
+						break
+					}
+				}
 			})
 		}
 		conn, err := s.net.DialFrom("127.0.0.1")(ctx, network, address)

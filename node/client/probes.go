@@ -148,7 +148,6 @@ func (ch *chooser) recordLocked(p *probe) {
 	ch.name = cmp.Or(p.status.Cluster, ch.name)
 	n.node = p.status.Node
 	n.verified = true
-	n.served = true
 	ch.learnMembersLocked(&p.status)
 	ch.reorderLocked(p.address)
 	if n.rank >= rankUnready && slices.Contains(ch.order, p.address) {
@@ -224,6 +223,7 @@ func (c *Client) verify(ctx context.Context, address string, q *call) error {
 	}
 	c.nodes.record(p)
 	if id := p.status.ClusterID; !id.IsZero() && id != q.cluster.id {
+		c.currentPool().http.CloseIdleConnections() // a load balancer may have other nodes
 		return &ChangedClusterError{Endpoint: address, Got: id, Want: q.cluster.id}
 	}
 	return nil // if the node names no cluster, its answer to the request says why

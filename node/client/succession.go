@@ -1,7 +1,7 @@
 package client
 
 import (
-	"slices"
+	"time"
 
 	"tidal/node/api"
 	"tidal/node/internal/format/wire"
@@ -23,7 +23,10 @@ func (n *nodeState) noteStranger(id api.ClusterID) {
 		n.strange = 0
 	}
 	n.stranger = id
-	n.strange++
+	if n.strange == 0 || time.Since(n.strangeAt) >= probeGap*9/10 { // calls probe too, and far more often
+		n.strange++
+		n.strangeAt = time.Now()
+	}
 	n.rank = rankFailed
 	n.verified = false
 }
@@ -35,7 +38,7 @@ func (ch *chooser) mayFollowLocked(p *probe) bool {
 	if n.strange == 0 || own == nil || ch.changing {
 		return false
 	}
-	if !wire.RecoveredFrom(id, own.id) && !ch.hasTakenAddressesLocked(id) {
+	if !wire.RecoveredFrom(id, own.id) && (n.strange < settledAfter || !ch.hasTakenAddressesLocked(&p.status)) {
 		if n.strange < settledAfter {
 			ch.scheduleLocked(probeGap)
 		}
@@ -50,18 +53,14 @@ func (ch *chooser) mayFollowLocked(p *probe) bool {
 	return true
 }
 
-// hasTakenAddressesLocked reports whether a cluster answers where the client's cluster was, as it does after a restore.
-func (ch *chooser) hasTakenAddressesLocked(id api.ClusterID) bool {
-	taken := func(addresses []string) (count int) {
-		for _, address := range addresses {
-			if n := ch.stateLocked(address); n.stranger == id && n.strange >= settledAfter {
-				count++
-			}
-		}
-		return count
+// hasTakenAddressesLocked reports whether a cluster's members are where those of the client's cluster were, as they are after
+// a restore. The address of a load balancer proves nothing: in an outage, a stranger behind it is all that answers.
+func (ch *chooser) hasTakenAddressesLocked(other *api.LocalStatus) bool {
+	own := ch.members
+	if len(own) == 0 {
+		own = ch.c.endpoints
 	}
-	balancers := slices.DeleteFunc(without(ch.candidatesLocked(), ch.members...), func(address string) bool { return !ch.stateLocked(address).served })
-	return 2*taken(ch.members) > len(ch.members) || 2*taken(balancers) > len(balancers)
+	return 2*len(without(own, ch.c.usable(other.Members)...)) < len(own)
 }
 
 // follow makes the cluster of a probe the client's. Options.Changed learns that before any request goes there.

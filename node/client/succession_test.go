@@ -5,6 +5,7 @@ package client_test
 import (
 	"errors"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -37,6 +38,7 @@ func TestAnotherClusterAtOneAddressServesNoRequest(t *testing.T) {
 					<-time.After(time.Second)
 				}
 				s.stop(2, 3)
+				s.locked(func() { s.down = []string{addressOf(2), addressOf(3)} })
 				if _, err := c.Put(s.Context(), "t", "k", nil, client.WriteOptions{}); err == nil {
 					s.Errorf("%+v: a write has succeeded without its cluster", o)
 				}
@@ -138,5 +140,25 @@ func TestIdleClientOutlivesItsEndpointsAndForgetsThem(t *testing.T) {
 			s.Errorf("the client uses %v: %v", c.Endpoints(), err)
 		}
 		s.expectRows(stranger, 0)
+	})
+}
+
+func TestManyCallsDoNotShortenTheWaitForARestoredCluster(t *testing.T) {
+	t.Parallel()
+	inSite(t, []int{1}, func(s *site) {
+		c := s.client(client.Options{}, 1)
+		put(s.T, c, "t")
+		s.stop(1)
+		began := time.Now()
+		s.found("prod", api.ClusterID{}, 1)
+		var calls sync.WaitGroup
+		for range 20 {
+			calls.Go(func() {
+				if err := rowCalls()["put"](s.Context(), c); err != nil || time.Since(began) < 4*time.Second {
+					s.Errorf("after %s: %v", time.Since(began), err)
+				}
+			})
+		}
+		calls.Wait()
 	})
 }

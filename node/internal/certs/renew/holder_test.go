@@ -7,12 +7,14 @@ import (
 	"crypto/x509"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"log/slog"
 	"net"
 	"net/http"
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -391,5 +393,22 @@ func TestCertificateInTheFolderIsIgnoredIfItIsForAnotherKey(t *testing.T) {
 	must(0, os.WriteFile(filepath.Join(h.o.Dir, certrules.CertFile), certrules.EncodePEM(a.chain(0, identity, otherKey, time.Now())...), 0o600))
 	if must(renew.Open(h.o)).Valid() {
 		t.Error("the holder takes it for its own")
+	}
+}
+
+func TestFolderForgetsAFormerMemberAndKeepsALoadBalancer(t *testing.T) {
+	const former, balancer, successor = "https://127.0.0.1:1", "https://127.0.0.1:2", "https://127.0.0.1:3"
+	a := newAuthority(t, "prod")
+	h := a.holder(0)
+	path := filepath.Join(h.o.Dir, certrules.RenewalFile)
+	known := fmt.Sprintf(`{"endpoints":[%q,%q],"members":[%[1]q],`, former, balancer)
+	if err := os.WriteFile(path, []byte(strings.Replace(string(must(os.ReadFile(path))), "{", known, 1)), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	r := api.Renewal{Trust: a.record(5, nil), Endpoints: []string{successor}}
+	node := a.serve(0, func(w http.ResponseWriter, _ *http.Request) { _ = json.NewEncoder(w).Encode(r) })
+	err := must(renew.Open(h.o)).Renew(t.Context(), renew.Sources{Endpoints: []string{node}})
+	if got := must(renew.Open(h.o)).Endpoints(); err != nil || !slices.Equal(got, []string{balancer, successor}) {
+		t.Errorf("the folder has %v: %v", got, err)
 	}
 }
