@@ -157,6 +157,8 @@ class Table:
             with self._retry(request, patience) as response, contextlib.suppress(OSError, http.client.HTTPException):
                 for line in response:
                     revision = json.loads(line) if line.endswith(b"\n") else {}
+                    if revision.get("error", {}).get("code") == "compacted":
+                        raise Refused(revision["error"])  # a proxy that has followed another cluster says so only here
                     if "version" not in revision:
                         break  # if the error is final, the next request gets it as its status
                     if _revision(revision["version"]) > delivered:

@@ -26,6 +26,7 @@ func (c *Client) hedge(ctx context.Context, q call, interval time.Duration) (*an
 	addresses, results, next := turn{ch: c.nodes}, make(chan result), time.NewTimer(0)
 	defer next.Stop()
 	failure := errors.New("no node has answered")
+	var refusing []string
 	for n, waiting := 0, 0; ; {
 		select {
 		case <-next.C:
@@ -53,6 +54,13 @@ func (c *Client) hedge(ctx context.Context, q call, interval time.Duration) (*an
 				return r.answer, r.sent, r.err
 			}
 			failure = asUnreachable(r.address, r.err)
+			// A session goes on, as its certificate may be renewed within the TTL. The caller of a proxy decides that itself.
+			if q.proxied && errors.Is(failure, errCertificateRefused) {
+				refusing = append(refusing, r.address)
+				if len(without(c.nodes.route(), refusing...)) == 0 {
+					return nil, time.Time{}, failure
+				}
+			}
 			next.Reset(min(c.retries.pause(retryPause), interval))
 		case <-ctx.Done():
 			return nil, time.Time{}, failure

@@ -126,10 +126,10 @@ func (c *Client) deservesAnotherRound(ctx context.Context, addresses *turn, t *a
 		return t.unknown != nil || t.unsupported < len(addresses.tried)
 	}
 	addresses.awaitOthers(ctx)
+	undecided, refusal := c.nodes.outlook() // first, or a change of the cluster could fall between the two looks
 	if len(addresses.untried()) > 0 || t.cluster != c.nodes.cluster.Load() {
 		return true
 	}
-	undecided, refusal := c.nodes.outlook()
 	if refusal != nil {
 		t.refusal = refusal
 		return false

@@ -162,3 +162,24 @@ func TestManyCallsDoNotShortenTheWaitForARestoredCluster(t *testing.T) {
 		calls.Wait()
 	})
 }
+
+func TestCallsGoOnWhileTheOnlyEndpointIsRemoved(t *testing.T) {
+	t.Parallel()
+	inSite(t, []int{1}, func(s *site) {
+		c := s.client(client.Options{}, 1)
+		put(s.T, c, "t")
+		joiner := config.Default()
+		joiner.Cluster.Name = "prod"
+		joiner.Cluster.Join = urlsOf(1)
+		s.start(&joiner, api.ClusterID{}, 2)
+		<-time.After(20 * time.Second)
+		s.check(s.client(client.Options{}, 2).RemoveNodes(s.Context(), api.Removal{Nodes: []string{"n1"}}))
+		for range 300 {
+			put(s.T, c, "t")
+			<-time.After(100 * time.Millisecond)
+		}
+		if got := c.Endpoints(); !slices.Equal(got, urlsOf(2)) {
+			s.Errorf("the client uses %v", got)
+		}
+	})
+}

@@ -41,6 +41,14 @@ func TestRefusedCertificateIsNamedAndWatchesOutlastIt(t *testing.T) {
 		f.revoked.Store(true)
 		f.check(f.put(f.direct, "other", "ends the poll"))
 		f.expectRefusal("unavailable", "refused this client's certificate")
+		begun := time.Now()
+		renewals, err := pb.NewLeaseClient(f.etcd).LeaseKeepAlive(f.Context())
+		f.check(err)
+		f.check(renewals.Send(&pb.LeaseKeepAliveRequest{ID: 1}))
+		_, err = renewals.Recv()
+		if took := time.Since(begun); took > time.Second || !strings.Contains(fmt.Sprint(err), "refused this client's certificate") {
+			f.Errorf("after %v a renewal got %v", took, err)
+		}
 		f.revoked.Store(false)
 		f.check(f.put(f.rows, "k", "v"))
 		f.expectEvent(stream, "v")

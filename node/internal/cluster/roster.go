@@ -84,6 +84,17 @@ func (ro *Roster) MemberAddresses() []string {
 	return out
 }
 
+// ServingAddresses omits the retired members, which close their ports before their removal is complete.
+func (ro *Roster) ServingAddresses() []string {
+	var out []string
+	for _, m := range ro.View().Members {
+		if !m.Retired {
+			out = append(out, m.Address)
+		}
+	}
+	return out
+}
+
 // WriteProgress adds the recorded progress of other nodes' disks to a batch.
 func (ro *Roster) WriteProgress(b *store.Batch) { ro.progress.Write(b) }
 

@@ -68,6 +68,7 @@ func TestArchiveRestoresRandomMomentsAndOutlivesAllDisks(t *testing.T) {
 	expectCode(t, 0, site.command(t, "status", site.location, "--max-age", "5m"))
 	expectCode(t, 10, site.command(t, "status", site.location, "--max-age", "1ms"))
 
+	cl = c.ClientOf(t, c.Nodes...) // of the new cluster
 	highest := int64(model.watched().Index)
 	restore := func(name string, flags ...string) map[string]string {
 		report := site.restoreReport(t, flags...)

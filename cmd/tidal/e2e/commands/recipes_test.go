@@ -32,6 +32,7 @@ func scenarios() []scenario {
 		{promise: "a watch outlasts a long outage", run: (*recipes).longOutage, long: true},
 		{promise: "no change falls between the read and the watch", run: (*recipes).changeBeforeWatch},
 		{promise: "a compacted watch starts again", run: (*recipes).compactedWatch},
+		{promise: "a watch that ends as compacted is not resumed", run: (*recipes).compactedLine},
 		{promise: "keys that are not text stay apart", run: (*recipes).binaryKeys},
 
 		{promise: "contenders exclude each other and tidal lock", run: (*recipes).leader, secure: 1},

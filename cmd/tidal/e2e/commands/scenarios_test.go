@@ -99,6 +99,14 @@ func (r *recipes) compactedWatch() {
 	watcher.Prints(r.t, `{"config/a":"1"}`+"\n"+`{"config/b":"2"}`)
 }
 
+// compactedLine ends watches as a proxy does that has followed another cluster.
+func (r *recipes) compactedLine() {
+	r.gate.on("/changes", func(w http.ResponseWriter, _ *http.Request) {
+		_, _ = fmt.Fprintln(w, `{"error":{"code":"compacted","detail":"the cluster was restored"}}`)
+	})
+	r.start("config").Prints(r.t, "{}\n{}")
+}
+
 // putMany writes rows that fill more than a page.
 func (r *recipes) putMany(prefix string) {
 	var changes []api.Change

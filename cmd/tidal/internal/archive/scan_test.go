@@ -42,7 +42,8 @@ func TestUnchangedTablesAreNotRead(t *testing.T) {
 		w.put("plain", "k", "v")
 		w.put("history", "k", "v")
 		w.pass(3 * time.Minute) // the replicas of a new table are compared through its log
-		if reads, _ := w.cost(func() { w.pass(3 * time.Minute) }); reads > 0 {
+		// The cluster's own entries move a log at times that it draws. A read of each table in each round would make 36.
+		if reads, _ := w.cost(func() { w.pass(3 * time.Minute) }); reads > 4 {
 			w.Errorf("%d reads", reads)
 		}
 		if age := time.Since(w.status().Stored); age > 70*time.Second {

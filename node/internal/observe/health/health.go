@@ -60,13 +60,14 @@ func (s *State) Minimal() api.LocalStatus {
 		Ready: len(reasons) == 0, Reasons: reasons, Started: s.o.Started.UTC(),
 		Node: s.o.Identity.Incarnation.Node, Incarnation: s.o.Identity.Incarnation, Disk: s.o.Identity.Disk,
 		Version: s.o.Version, Draining: s.o.Cluster.Draining(), Phase: string(s.o.Phase()),
-		Cluster: s.o.Name, ClusterID: s.o.Cluster.ID(), Tables: []api.LocalTable{}, Members: s.o.Cluster.Roster.MemberAddresses(),
+		Cluster: s.o.Name, ClusterID: s.o.Cluster.ID(), Tables: []api.LocalTable{}, Members: s.o.Cluster.Roster.ServingAddresses(),
 	}
 }
 
 // Local implements server.State.
 func (s *State) Local(tables bool) api.LocalStatus {
 	out := s.Minimal()
+	out.Members = s.o.Cluster.Roster.MemberAddresses()
 	out.Claim = s.o.Cluster.Drain.Claim()
 	out.Owned = s.o.Cluster.Placement.Owned()
 	out.Held = s.o.Tables.Len()
