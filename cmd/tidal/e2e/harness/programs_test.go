@@ -26,8 +26,8 @@ func TestChangedProductFailsATestThatGoHasCached(t *testing.T) {
 		}
 	}
 	write("go.mod", "module tidal\ngo 1.26\n")
-	write("cmd/tidal/main.go", "package main\nimport \"tidal/node/internal/node\"\nfunc main() { node.Run() }\n")
-	write("node/internal/node/node.go", "package node\nfunc Run() {}\n")
+	write("cmd/tidal/main.go", "package main\nimport \"tidal/node/deep/node\"\nfunc main() { node.Run() }\n")
+	write("node/deep/node/node.go", "package node\nfunc Run() {}\n")
 	write("e2e/e2e_test.go", `package e2e
 		import ("os/exec"; "testing"; "tidal/harness")
 		func TestProduct(t *testing.T) {
@@ -40,7 +40,7 @@ func TestChangedProductFailsATestThatGoHasCached(t *testing.T) {
 	if out, err := test(); err != nil {
 		t.Fatal(out, err)
 	}
-	write("node/internal/node/node.go", "package node\nfunc Run() { panic(1) }\n")
+	write("node/deep/node/node.go", "package node\nfunc Run() { panic(1) }\n")
 	if out, _ := test(); !strings.Contains(out, "the product is broken") {
 		t.Errorf("after a change to the product: %s", out)
 	}

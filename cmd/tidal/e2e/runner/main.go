@@ -35,7 +35,7 @@ func run(ctx context.Context, args []string) error {
 	}
 	switch args[0] {
 	case "test":
-		return summarize(ctx, os.Stdout, goTest{tier: tier.Smoke, args: args[1:]})
+		return summarize(ctx, os.Stdout, goTest{tier: tier.Smoke, args: append([]string{"-count=1"}, args[1:]...)})
 	case "race":
 		return race(ctx)
 	case "verify":
