@@ -7,26 +7,35 @@ import (
 	"time"
 )
 
+// hedgeResult is the end of one attempt of hedge.
+type hedgeResult struct {
+	sent    time.Time
+	address string
+	answer  *answer
+	err     error
+}
+
+func (r hedgeResult) deliver(ctx context.Context, results chan<- hedgeResult) {
+	select {
+	case results <- r:
+	case <-ctx.Done():
+	}
+}
+
 // hedge sends a request that may be applied any number of times, until it is answered or ctx ends. A slow node may be a frozen
 // one, or may wait for an owner like all others. So after each interval the next node is asked too, and the first answer
 // counts. hedge also returns when that answer's request was sent.
 func (c *Client) hedge(ctx context.Context, q call, interval time.Duration) (*answer, time.Time, error) {
-	type result struct {
-		sent    time.Time
-		address string
-		answer  *answer
-		err     error
-	}
 	var running sync.WaitGroup
 	defer running.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	q.headerTimeout = maxSilence
 	q.idempotent = true
-	addresses, results, next := turn{ch: c.nodes}, make(chan result), time.NewTimer(0)
+	addresses, results, next := turn{ch: c.nodes}, make(chan hedgeResult), time.NewTimer(0)
 	defer next.Stop()
 	failure := errors.New("no node has answered")
-	var refusing []string
+	failures := map[string]error{} // the last one of each address
 	for n, waiting := 0, 0; ; {
 		select {
 		case <-next.C:
@@ -34,14 +43,11 @@ func (c *Client) hedge(ctx context.Context, q call, interval time.Duration) (*an
 			if waiting > 0 && !c.retries.take() {
 				continue
 			}
-			r := result{sent: time.Now()}
+			r := hedgeResult{sent: time.Now()}
 			r.address, _ = addresses.next()
 			running.Go(func() {
 				r.answer, r.err = c.sendVerified(ctx, r.address, q)
-				select {
-				case results <- r:
-				case <-ctx.Done():
-				}
+				r.deliver(ctx, results)
 			})
 			n++
 			waiting++
@@ -54,16 +60,23 @@ func (c *Client) hedge(ctx context.Context, q call, interval time.Duration) (*an
 				return r.answer, r.sent, r.err
 			}
 			failure = asUnreachable(r.address, r.err)
+			failures[r.address] = failure
 			// A session goes on, as its certificate may be renewed within the TTL. The caller of a proxy decides that itself.
-			if q.proxied && errors.Is(failure, errCertificateRefused) {
-				refusing = append(refusing, r.address)
-				if len(without(c.nodes.route(), refusing...)) == 0 {
-					return nil, time.Time{}, failure
-				}
+			if q.proxied && c.allRefuseCertificate(failures) {
+				return nil, time.Time{}, failure
 			}
 			next.Reset(min(c.retries.pause(retryPause), interval))
 		case <-ctx.Done():
 			return nil, time.Time{}, failure
 		}
 	}
+}
+
+func (c *Client) allRefuseCertificate(failures map[string]error) bool {
+	for _, address := range c.nodes.route() {
+		if !errors.Is(failures[address], errCertificateRefused) {
+			return false
+		}
+	}
+	return true
 }
