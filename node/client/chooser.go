@@ -42,7 +42,7 @@ type chooser struct {
 	roundTrip time.Duration
 }
 
-// nodeState is what the client knows of one address.
+// nodeState is the client's record of one address.
 type nodeState struct {
 	rank     int
 	node     string

@@ -177,7 +177,7 @@ func (ch *chooser) isSearching() bool {
 	return false
 }
 
-// evidence is what the probes say about an address at which a request waits.
+// evidence sums up the probes of an address at which a request waits.
 type evidence struct {
 	failed      bool          // it has left a probe unanswered, or is cut off
 	alternative bool          // some address, perhaps that one, has just answered for a node that can serve

@@ -122,11 +122,7 @@ func TestIdleClientOutlivesItsEndpointsAndForgetsThem(t *testing.T) {
 	inSite(t, []int{1}, func(s *site) {
 		c := s.client(client.Options{}, 1)
 		put(s.T, c, "t")
-		joiner := config.Default()
-		joiner.Cluster.Name = "prod"
-		joiner.Cluster.Join = urlsOf(1)
-		s.start(&joiner, api.ClusterID{}, 2)
-		<-time.After(20 * time.Second)
+		s.joinSecondNode()
 		if got := c.Endpoints(); !slices.Equal(got, urlsOf(1)) {
 			s.Errorf("beside a new member, the client uses %v", got)
 		}
@@ -168,11 +164,7 @@ func TestCallsGoOnWhileTheOnlyEndpointIsRemoved(t *testing.T) {
 	inSite(t, []int{1}, func(s *site) {
 		c := s.client(client.Options{}, 1)
 		put(s.T, c, "t")
-		joiner := config.Default()
-		joiner.Cluster.Name = "prod"
-		joiner.Cluster.Join = urlsOf(1)
-		s.start(&joiner, api.ClusterID{}, 2)
-		<-time.After(20 * time.Second)
+		s.joinSecondNode()
 		s.check(s.client(client.Options{}, 2).RemoveNodes(s.Context(), api.Removal{Nodes: []string{"n1"}}))
 		for range 300 {
 			put(s.T, c, "t")
@@ -182,4 +174,13 @@ func TestCallsGoOnWhileTheOnlyEndpointIsRemoved(t *testing.T) {
 			s.Errorf("the client uses %v", got)
 		}
 	})
+}
+
+// joinSecondNode lets node 2 join node 1, and gives the clients time to learn of the new member.
+func (s *site) joinSecondNode() {
+	joiner := config.Default()
+	joiner.Cluster.Name = "prod"
+	joiner.Cluster.Join = urlsOf(1)
+	s.start(&joiner, api.ClusterID{}, 2)
+	<-time.After(20 * time.Second)
 }

@@ -14,7 +14,7 @@ import (
 	"tidal/node/unstable/sleep"
 )
 
-// library is what an application calls. It works on appTable.
+// library is the client library of an application. It works on appTable.
 type library interface {
 	// call makes one get or put. A missing row and a condition that fails are no errors.
 	call(ctx context.Context, key string, a asked) (told, error)

@@ -37,7 +37,7 @@ type manifest struct {
 	Keys    []string       `json:"keys,omitempty"` // the first characters of the recipients
 }
 
-// note is what an archiver tells a reader who has no key. Only the last note of a run counts, and no restore needs it.
+// note is an archiver's report to a reader who has no key. Only the last note of a run counts, and no restore needs it.
 type note struct {
 	Format  int              `json:"tidal_archive_note"`
 	Segment int              `json:"segment,omitempty"` // from which Oldest holds

@@ -171,7 +171,7 @@ func (w *world) statusOf(store bucket.Store, deep bool) (status archive.Status) 
 
 func (w *world) status() archive.Status { return w.statusOf(w.store.frozen(), false) }
 
-// restored is what a restore would write.
+// restored is the content that a restore would write.
 type restored struct {
 	*archive.Snapshot // closed
 

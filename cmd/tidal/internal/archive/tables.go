@@ -86,7 +86,7 @@ func ownersOf(status *api.Status) map[api.TableID]mark {
 	return marks
 }
 
-// survey is what a round knows of the tables before it reads any.
+// survey describes the tables before a round reads any.
 type survey struct {
 	time     time.Time
 	thorough bool      // the round trusts no hint that a table is idle
