@@ -87,14 +87,20 @@ func (ch *chooser) probeAllLocked() {
 	}
 }
 
-// probeLocked starts a probe, unless the last one is recent. After a routine probe that finds no ready node, all are probed.
+// probeLocked starts a probe, unless the last one is recent, and reports whether it did.
+func (ch *chooser) probeLocked(address string, routine bool) bool {
+	if ch.probing.Err() != nil || time.Since(ch.stateLocked(address).probedAt) < probeGap {
+		return false
+	}
+	ch.startProbeLocked(address, routine)
+	return true
+}
+
+// startProbeLocked starts a probe. After a routine probe that finds no ready node, all addresses are probed.
 //
 //nolint:contextcheck,nolintlint // a probe serves all calls, and outlives the one that starts it
-func (ch *chooser) probeLocked(address string, routine bool) {
+func (ch *chooser) startProbeLocked(address string, routine bool) {
 	n, began := ch.stateLocked(address), time.Now()
-	if ch.probing.Err() != nil || began.Sub(n.probedAt) < probeGap {
-		return
-	}
 	n.probedAt = began
 	n.probes = append(n.probes, began)
 	q := probeCall()
@@ -105,7 +111,8 @@ func (ch *chooser) probeLocked(address string, routine bool) {
 		ch.record(ch.c.probe(ctx, address, q))
 		ch.mu.Lock()
 		defer ch.mu.Unlock()
-		n.probes = slices.DeleteFunc(n.probes, began.Equal)
+		i := slices.IndexFunc(n.probes, began.Equal) // other probes may have begun at the same time
+		n.probes = slices.Delete(n.probes, i, i+1)
 		if routine && n.rank != rankReady {
 			ch.probeAllLocked()
 		}
@@ -198,13 +205,25 @@ func (ch *chooser) inquire(address string, since time.Time, urgent bool) evidenc
 	}
 	e.failed = n.failedAt.After(since) || waited >= probeOverdue+e.slack
 	if !urgent && !e.failed && waited < probeGap {
-		ch.probeLocked(address, slices.Contains(ch.members, address))
+		ch.probeSilentLocked(address, time.Since(since))
 		return e
 	}
 	for _, candidate := range ch.candidatesLocked() {
 		ch.probeLocked(candidate, false)
 	}
 	return e
+}
+
+// probeSilentLocked probes the address of a silent request. A reverse proxy may give each request to the next node, so in
+// the first seconds of the silence it gets a probe for each member.
+func (ch *chooser) probeSilentLocked(address string, silence time.Duration) {
+	isMember := slices.Contains(ch.members, address)
+	if !ch.probeLocked(address, isMember) || isMember || silence > 2*probeOverdue {
+		return
+	}
+	for range len(ch.members) - 1 {
+		ch.startProbeLocked(address, false)
+	}
 }
 
 // verify probes an address before a request, unless it is known to answer for the cluster. Nodes up to release 0.4.0 do

@@ -150,3 +150,54 @@ func TestRetriesOfManyRefusedCallsSlowDown(t *testing.T) {
 		}
 	})
 }
+
+// Other clients share the reverse proxy's rotation, so requests at fixed intervals may never reach the frozen node.
+func TestCallLeavesAFrozenNodeBehindAReverseProxyThatRotatesRequests(t *testing.T) {
+	inBubble(t, func(t *testing.T, w *network) {
+		t.Helper()
+		const frozen = 2
+		var mu sync.Mutex
+		var last time.Time
+		var turn, calls int
+		pick := func(r *http.Request) int {
+			mu.Lock()
+			defer mu.Unlock()
+			turn++
+			if time.Since(last) > 0 { // the other clients have completed the round
+				turn = 0
+			}
+			last = time.Now()
+			if r.URL.Path != "/cluster/status" {
+				return turn % 3
+			}
+			calls++
+			if calls == 2 {
+				return frozen
+			}
+			return 0
+		}
+		srv := w.server(http.HandlerFunc(func(out http.ResponseWriter, r *http.Request) {
+			if pick(r) == frozen {
+				<-r.Context().Done()
+				return
+			}
+			status := api.LocalStatus{Node: "a", Incarnation: incarnation("a"), ClusterID: api.ClusterID{1}, Ready: true}
+			for _, id := range []string{"a", "b", "c"} {
+				status.Members = append(status.Members, "http://"+id+".invalid:1")
+			}
+			if err := json.NewEncoder(out).Encode(status); err != nil {
+				t.Log(err)
+			}
+		}))
+		t.Cleanup(srv.Close)
+		c := w.client(t, client.Options{Endpoints: []string{srv.URL}})
+		for range 2 {
+			began := time.Now()
+			_, err := c.Status(t.Context())
+			if took := time.Since(began); err != nil || took > 2500*time.Millisecond {
+				t.Errorf("the call took %s: %v", took, err)
+			}
+			<-time.After(12 * time.Second)
+		}
+	})
+}
