@@ -32,6 +32,7 @@ import (
 	"tidal/node/internal/rows/traffic"
 	"tidal/node/internal/state/table"
 	"tidal/node/internal/sys/answer"
+	"tidal/node/internal/sys/quota"
 )
 
 // build creates and connects the node's parts without starting them.
@@ -60,7 +61,7 @@ func (n *node) build() error {
 	}
 	n.host = rafthost.NewHost(n.stepper, 0)
 	n.tables = owner.New(owner.Options{
-		Node: c.Node.ID, DB: n.db, Host: n.host, Hold: f.HandOverHold, NoIDs: f.NoRequestIDs, StaleReads: f.StaleReads,
+		Node: c.Node.ID, DB: n.db, Host: n.host, Meter: &n.budgets, Hold: f.HandOverHold, NoIDs: f.NoRequestIDs, StaleReads: f.StaleReads,
 		AnyTarget: f.AnyTarget, NoTurns: f.NoApplyTurns, Defect: tableDefect(f),
 		MayWrite:      func(id api.TableID) error { return n.cluster.Peers.MayWrite(id) },
 		DedupFull:     func(id api.TableID, keyed bool) string { return n.cluster.Peers.DedupFull(id, keyed) },
@@ -150,12 +151,15 @@ func (n *node) buildServices() {
 func (n *node) buildFront() {
 	self := n.identity.Incarnation
 	n.router = router.New(router.Options{
-		Node: self.Node, Directory: routes{n.cluster.Metadata, n.cluster.Peers}, Local: n.tables, Replicas: n.tables,
+		Node: self.Node, Directory: routes{n.cluster.Metadata, n.cluster.Peers}, Local: n.tables, Replicas: n.tables, Meter: &n.budgets,
 		Remote: forward.Client{Ask: n.cluster.Peers.Ask}, NoPatience: n.o.Faults.NoPatience, Observe: n.observeRow, Brake: n.cluster.Peers.LoopStarves,
 	})
+	memory := quota.ProcessMemory()
+	answers := answer.New(answer.Options{
+		Node: self.Node, Memory: memory, Meter: &n.budgets, Log: n.log, NoRoom: n.o.Faults.NoAnswerBudget, NoTurns: n.o.Faults.NoScanTurns,
+	})
 	n.rows = kv.New(kv.Options{
-		Answers: answer.New(answer.Options{Node: self.Node, Log: n.log, NoRoom: n.o.Faults.NoAnswerBudget, NoTurns: n.o.Faults.NoScanTurns}),
-
+		Answers: answers, Memory: memory, Meter: &n.budgets,
 		Node: self.Node, Router: n.router, Forwarded: n.router, TableID: n.cluster.Metadata.TableID, NewID: newRequest, Access: n.accessOf, HasHistory: n.hasHistory,
 		Limits: n.limitsOf, Level: n.level, Owned: n.hearsOwner, Traffic: n.traffic,
 		Serializable: n.router.DoSerializable, ReplicaIsBehind: n.router.ReplicaIsBehind,
@@ -178,7 +182,7 @@ func (n *node) buildFront() {
 	n.meters.Register(metrics.Sources{
 		Cluster: n.cluster, Overview: n.overview, Tables: n.tables, Server: n.server, Router: n.router, Traffic: n.traffic, Host: n.host,
 		Outbox: n.outbox, Receiver: n.receiver, SnapshotPace: n.pace, DB: n.db, Space: n.space, Watchdog: n.watchdog,
-		Reasons: status.Reasons, MaxConnections: n.files.Connections,
+		Reasons: status.Reasons, MaxConnections: n.files.Connections, Budgets: &n.budgets,
 	}, n.certs.Collector(), n.registry.Collector(), n.latencies)
 	n.server.Configure(server.Options{
 		Node: self.Node, Rows: n.rows, State: status, Nodes: nodes, Certs: n.certs, Watch: watch{n.overview, n.events},

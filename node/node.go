@@ -42,6 +42,7 @@ import (
 	"tidal/node/internal/rows/traffic"
 	"tidal/node/internal/sys/pace"
 	"tidal/node/internal/sys/process"
+	"tidal/node/internal/sys/quota"
 	"tidal/node/internal/sys/watchdog"
 	"tidal/node/unstable/sleep"
 	"tidal/pki"
@@ -95,6 +96,7 @@ type node struct {
 
 	requests  *requests.Counter
 	traffic   *traffic.Table
+	budgets   quota.Meter
 	latencies *latency.Meters
 	logTail   *logtail.Tail
 	certs     *certwatch.Watcher

@@ -71,7 +71,7 @@ func serveObserve(ctx context.Context, c *call) error {
 	body := c.s.o.Rows.Bodies().For(c.Table)
 	defer body.Release()
 	err := c.receiveOne(ctx, &req, &body)
-	room := c.s.o.Rows.Answers().Claim(c.Table)
+	room := c.s.o.Rows.Answers().Reserve(c.Holder())
 	defer room.Release()
 	for err == nil {
 		err = c.observeLeader(ctx, req.GetName(), room)
@@ -80,7 +80,7 @@ func serveObserve(ctx context.Context, c *call) error {
 }
 
 // observeLeader waits for a leader if there is none, and returns nil once its term has ended.
-func (c *call) observeLeader(ctx context.Context, name []byte, room *answer.Claim) error {
+func (c *call) observeLeader(ctx context.Context, name []byte, room *answer.Reservation) error {
 	a, err := c.step(ctx, only(history.Op{Range: oldest(name)}), room)
 	if err != nil {
 		return err

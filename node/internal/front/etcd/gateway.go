@@ -119,7 +119,7 @@ func (x *exchange) receive(ctx context.Context, m proto.Message, decoded *kv.Bod
 		}
 	}
 	left := x.size - int(x.requests.InputOffset())
-	_, err := patiently(ctx, nil, func() (proto.Message, error) {
+	_, err := retryOnOverload(ctx, nil, func() (proto.Message, error) {
 		return m, x.call.s.o.Rows.Decode(ctx, x.call.Table, left, func() error { return x.decode(m) })
 	})
 	if err != nil {
@@ -152,14 +152,14 @@ func (x *exchange) decode(m proto.Message) error {
 	return nil
 }
 
-func (x *exchange) send(ctx context.Context, m proto.Message, claim *answer.Claim) error {
-	defer claim.Release()
+func (x *exchange) send(ctx context.Context, m proto.Message, reservation *answer.Reservation) error {
+	defer reservation.Release()
 	first := true
-	return x.encode(ctx, m, claim, func(part []byte, last bool) error {
+	return x.encode(ctx, m, reservation, func(part []byte, last bool) error {
 		if x.chunks && first {
 			size := len(part)
 			if !last {
-				size = x.measure(ctx, m, claim)
+				size = x.measure(ctx, m, reservation)
 			}
 			part = slices.Concat(fmt.Appendf(nil, "%x\r\n", size), part)
 		}
@@ -167,13 +167,13 @@ func (x *exchange) send(ctx context.Context, m proto.Message, claim *answer.Clai
 			part = append(part, "\r\n"...)
 		}
 		first = false
-		return x.write(http.StatusOK, part, last, claim)
+		return x.write(http.StatusOK, part, last, reservation)
 	})
 }
 
 // encode passes on the text of a response in parts.
-func (x *exchange) encode(ctx context.Context, m proto.Message, claim *answer.Claim, send func(part []byte, last bool) error) error {
-	out := claim.NewWriter(ctx, send)
+func (x *exchange) encode(ctx context.Context, m proto.Message, reservation *answer.Reservation, send func(part []byte, last bool) error) error {
+	out := reservation.NewWriter(ctx, send)
 	if x.streams {
 		out.Text(`{"result":`)
 	}
@@ -185,16 +185,16 @@ func (x *exchange) encode(ctx context.Context, m proto.Message, claim *answer.Cl
 }
 
 // measure returns the length of the text of a response.
-func (x *exchange) measure(ctx context.Context, m proto.Message, claim *answer.Claim) (size int) {
-	_ = x.encode(ctx, m, claim, func(part []byte, _ bool) error { // fails only if this function does
+func (x *exchange) measure(ctx context.Context, m proto.Message, reservation *answer.Reservation) (size int) {
+	_ = x.encode(ctx, m, reservation, func(part []byte, _ bool) error { // fails only if this function does
 		size += len(part)
 		return nil
 	})
 	return size
 }
 
-// write sends a part of the response, or of one message of a stream. claim may be nil.
-func (x *exchange) write(code int, part []byte, last bool, claim *answer.Claim) error {
+// write sends a part of the response, or of one message of a stream. reservation may be nil.
+func (x *exchange) write(code int, part []byte, last bool, reservation *answer.Reservation) error {
 	if !x.wrote {
 		if last && !x.streams {
 			x.w.Header().Set("Content-Length", strconv.Itoa(len(part)))
@@ -202,7 +202,7 @@ func (x *exchange) write(code int, part []byte, last bool, claim *answer.Claim) 
 		x.wrote = true
 		x.w.WriteHeader(code)
 	}
-	return x.sendPart(part, last, claim)
+	return x.sendPart(part, last, reservation)
 }
 
 func (x *exchange) fail(s *status.Status) { x.writeError(httpStatus(s.Code()), s) }

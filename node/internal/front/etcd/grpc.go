@@ -233,12 +233,12 @@ type grpcCall struct {
 func (g *grpcCall) cut() bool { return g.c.stopped.Load() }
 
 // send returns once gRPC has queued the message, so the room passes to the message's buffer.
-func (g *grpcCall) send(ctx context.Context, m proto.Message, claim *answer.Claim) error {
-	if claim.Bytes() > 0 {
-		_, err := g.sendWatched(m, claim)
+func (g *grpcCall) send(ctx context.Context, m proto.Message, reservation *answer.Reservation) error {
+	if reservation.Bytes() > 0 {
+		_, err := g.sendWatched(m, reservation)
 		return err
 	}
-	claim.Release()
+	reservation.Release()
 	if !g.streams {
 		return g.stream.SendMsg(m)
 	}
@@ -265,8 +265,8 @@ func (g *grpcCall) sendSmall(ctx context.Context, m proto.Message) (err error) {
 }
 
 // sendWatched returns a channel that is closed when the response has left.
-func (g *grpcCall) sendWatched(m proto.Message, claim *answer.Claim) (left <-chan struct{}, _ error) {
-	out, err := g.c.unsent.encode(m, claim, g.c.client.Receiver())
+func (g *grpcCall) sendWatched(m proto.Message, reservation *answer.Reservation) (left <-chan struct{}, _ error) {
+	out, err := g.c.unsent.encode(m, reservation, g.c.client.Receiver())
 	if err != nil {
 		return nil, err
 	}

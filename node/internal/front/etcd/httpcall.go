@@ -48,9 +48,9 @@ func (x *httpCall) serve(ctx context.Context, m *method, c *call, client *server
 	return c.s.serve(ctx, m, c, client)
 }
 
-// sendPart sends a part of a message. claim may be nil.
-func (x *httpCall) sendPart(part []byte, last bool, claim *answer.Claim) error {
-	err := claim.Send(x.receiver, x, part)
+// sendPart sends a part of a message. reservation may be nil.
+func (x *httpCall) sendPart(part []byte, last bool, reservation *answer.Reservation) error {
+	err := reservation.Send(x.receiver, x, part)
 	if err == nil && last {
 		err = x.control.Flush()
 	}

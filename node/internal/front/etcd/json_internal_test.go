@@ -71,7 +71,7 @@ func TestEveryResponseIsWrittenAsProtojsonWould(t *testing.T) {
 		m := kind.New()
 		populate(r, m, 6)
 		var got, want bytes.Buffer
-		out := (*answer.Claim)(nil).NewWriter(t.Context(), func(part []byte, _ bool) error {
+		out := (*answer.Reservation)(nil).NewWriter(t.Context(), func(part []byte, _ bool) error {
 			got.Write(part)
 			return nil
 		})

@@ -152,7 +152,7 @@ func nextToAnswer(queue []*renewal) (_ *renewal, overdue <-chan time.Time) {
 func (c *call) renew(ctx context.Context, r *renewal, closing <-chan struct{}, finished chan<- struct{}) {
 	defer c.begin()()
 	r.err = c.persist(ctx, closing, func(ctx context.Context) (err error) {
-		r.answer, err = patiently(ctx, nil, func() (*history.Answer, error) { return c.s.o.Rows.RenewLease(ctx, c.Caller, history.LeaseID(r.id)) })
+		r.answer, err = retryOnOverload(ctx, nil, func() (*history.Answer, error) { return c.s.o.Rows.RenewLease(ctx, c.Caller, history.LeaseID(r.id)) })
 		return err
 	})
 	r.room.Release()

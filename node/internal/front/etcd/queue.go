@@ -47,12 +47,12 @@ func createdAt(key string, revision int64) []history.Compare {
 	return []history.Compare{{Span: history.Key(key), Field: history.FieldCreated, Number: revision}}
 }
 
-// step runs one transaction of a call that lasts. A drain waits for it. room gets the claim of its answer.
-func (c *call) step(ctx context.Context, t *history.Txn, room *answer.Claim) (a *history.Answer, err error) {
+// step runs one transaction of a call that lasts. A drain waits for it. room gets the reservation of its answer.
+func (c *call) step(ctx context.Context, t *history.Txn, room *answer.Reservation) (a *history.Answer, err error) {
 	defer c.begin()()
 	defer room.Rest()
 	err = c.tracked(ctx, func(ctx context.Context) (failed error) {
-		a, failed = patiently(ctx, c.leaving, func() (*history.Answer, error) { return c.s.o.Rows.Txn(answer.With(ctx, room), c.Caller, t) })
+		a, failed = retryOnOverload(ctx, c.leaving, func() (*history.Answer, error) { return c.s.o.Rows.Txn(answer.With(ctx, room), c.Caller, t) })
 		return failed
 	})
 	return a, err
@@ -167,7 +167,7 @@ func (k *contender) exit() *history.Txn {
 
 // follow passes on the events of some watches while more is true. It returns nil also if events are compacted, so the
 // caller must read the rows again.
-func (c *call) follow(ctx context.Context, room *answer.Claim, take func(*watch.Notice) (more bool, _ error), watches ...watch.Watch) error {
+func (c *call) follow(ctx context.Context, room *answer.Reservation, take func(*watch.Notice) (more bool, _ error), watches ...watch.Watch) error {
 	room.Release()
 	defer room.Release()
 	stream, err := c.s.o.Rows.Watch(c.Caller, watch.Options{RequireOwner: c.requireLeader, Room: room})

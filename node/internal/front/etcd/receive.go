@@ -71,7 +71,7 @@ func (g *messages) receive(ctx context.Context, m proto.Message, body *kv.Body) 
 		return ctx.Err()
 	}
 	defer func() { <-g.arriving }()
-	_, err = patiently(ctx, nil, func() (struct{}, error) { return struct{}{}, body.ReserveWhole(size) })
+	_, err = retryOnOverload(ctx, nil, func() (struct{}, error) { return struct{}{}, body.ReserveWhole(size) })
 	if err != nil {
 		return err
 	}
@@ -174,7 +174,7 @@ func decompress(ctx context.Context, message []byte, limit int, body *kv.Body) (
 	if int64(size) > int64(limit) {
 		return nil, status.Errorf(codes.ResourceExhausted, "grpc: received message after decompression larger than max %d", limit)
 	}
-	if _, err := patiently(ctx, nil, func() (struct{}, error) { return struct{}{}, body.ReserveWhole(int(size)) }); err != nil {
+	if _, err := retryOnOverload(ctx, nil, func() (struct{}, error) { return struct{}{}, body.ReserveWhole(int(size)) }); err != nil {
 		return nil, err
 	}
 	r, err := encoding.GetCompressor(gzip.Name).Decompress(bytes.NewReader(message))

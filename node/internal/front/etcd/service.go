@@ -115,8 +115,8 @@ func New(o Options) *Service {
 type transport interface {
 	// receive charges the next request to body. It returns io.EOF after the last one.
 	receive(ctx context.Context, m proto.Message, body *kv.Body) error
-	// send empties the claim of m, which may be nil, once the bytes have left.
-	send(ctx context.Context, m proto.Message, claim *answer.Claim) error
+	// send empties the reservation of m, which may be nil, once the bytes have left.
+	send(ctx context.Context, m proto.Message, reservation *answer.Reservation) error
 	// begin counts a request that a drain must wait for, until end is called.
 	begin() (end func())
 	// cut reports whether the node has cut the call off.
@@ -286,9 +286,9 @@ func (c *call) take(ctx context.Context, m proto.Message, body *kv.Body) error {
 }
 
 // reply sends a response as transport.send does, and counts its bytes.
-func (c *call) reply(ctx context.Context, m proto.Message, claim *answer.Claim) error {
+func (c *call) reply(ctx context.Context, m proto.Message, reservation *answer.Reservation) error {
 	c.record.Sent(proto.Size(m))
-	return c.send(ctx, m, claim)
+	return c.send(ctx, m, reservation)
 }
 
 // message is the pointer type of a protobuf message.
@@ -306,19 +306,19 @@ func unary[Q any, P message[Q], R proto.Message](f func(*call, context.Context, 
 		if err := c.receiveOne(ctx, req, &body); err != nil {
 			return err
 		}
-		claim := c.s.o.Rows.Answers().Claim(c.Table)
-		defer claim.Release()
-		claiming := answer.With(ctx, claim)
-		resp, err := patiently(ctx, c.leaving, func() (none R, _ error) {
+		reservation := c.s.o.Rows.Answers().Reserve(c.Holder())
+		defer reservation.Release()
+		reserving := answer.With(ctx, reservation)
+		resp, err := retryOnOverload(ctx, c.leaving, func() (none R, _ error) {
 			if err := c.s.o.Rows.AdmitLarge(c.Table, int(body.Held())); err != nil { // before f copies the request
 				return none, err
 			}
-			return f(c, claiming, req)
+			return f(c, reserving, req)
 		})
 		if err != nil {
 			return err
 		}
-		return c.reply(ctx, resp, claim)
+		return c.reply(ctx, resp, reservation)
 	}
 }
 
@@ -366,12 +366,12 @@ func receiveAll[Q any, P message[Q]](ctx context.Context, c *call) (requests <-c
 	return out, end
 }
 
-// patiently repeats a request that meets overload, until shortly before its deadline. Such a request had no effect,
+// retryOnOverload repeats a request that meets overload, until shortly before its deadline. Such a request had no effect,
 // and etcd's clients do not repeat writes themselves.
 //
 // A table's limit can hold a request for as long as its client likes. That wait ends once leaving is closed, or else it
 // would keep a stopping node's port shut for all clients. leaving is nil if no limit applies.
-func patiently[R any](ctx context.Context, leaving <-chan struct{}, try func() (R, error)) (R, error) {
+func retryOnOverload[R any](ctx context.Context, leaving <-chan struct{}, try func() (R, error)) (R, error) {
 	deadline, ok := ctx.Deadline()
 	if !ok {
 		deadline = time.Now().Add(api.Patience)

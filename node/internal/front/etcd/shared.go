@@ -64,15 +64,15 @@ type sharedCall struct {
 	responded bool
 }
 
-func (x *sharedCall) send(_ context.Context, m proto.Message, claim *answer.Claim) error {
-	defer claim.Release()
+func (x *sharedCall) send(_ context.Context, m proto.Message, reservation *answer.Reservation) error {
+	defer reservation.Release()
 	frame, err := proto.MarshalOptions{}.MarshalAppend(make([]byte, messageHeader), m)
 	if err != nil {
 		return fmt.Errorf("encode the response: %w", err)
 	}
 	binary.BigEndian.PutUint32(frame[1:], uint32(len(frame)-messageHeader))
 	x.responded = true
-	return x.sendPart(frame, true, claim)
+	return x.sendPart(frame, true, reservation)
 }
 
 // requestBody implements messageReader.

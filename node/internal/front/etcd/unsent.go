@@ -16,7 +16,7 @@ import (
 // by returning its buffer to a pool.
 type unsent struct {
 	mu    sync.Mutex
-	rooms map[*encoded]*answer.Claim
+	rooms map[*encoded]*answer.Reservation
 }
 
 // encoded is a response whose departure is watched, and the mem.BufferPool of its bytes.
@@ -28,20 +28,20 @@ type encoded struct {
 	left   chan struct{} // closed when gRPC has written or dropped the bytes
 }
 
-// encode encodes a response to a client, and takes over the room of its claim, which may be nil.
-func (u *unsent) encode(m proto.Message, claim *answer.Claim, client *answer.Client) (*encoded, error) {
-	defer claim.Release()
+// encode encodes a response to a client, and takes over the room of its reservation, which may be nil.
+func (u *unsent) encode(m proto.Message, reservation *answer.Reservation, client *answer.Client) (*encoded, error) {
+	defer reservation.Release()
 	// gRPC returns no buffer of up to 1 KiB to its pool.
 	bytes, err := proto.MarshalOptions{}.MarshalAppend(make([]byte, 0, max(proto.Size(m), 1<<10+1)), m)
 	if err != nil {
 		return nil, fmt.Errorf("encode the response: %w", err)
 	}
-	e, room := &encoded{unsent: u, bytes: bytes, left: make(chan struct{})}, claim.Detach()
+	e, room := &encoded{unsent: u, bytes: bytes, left: make(chan struct{})}, reservation.Detach()
 	room.SendTo(client)
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if u.rooms == nil {
-		u.rooms = map[*encoded]*answer.Claim{}
+		u.rooms = map[*encoded]*answer.Reservation{}
 	}
 	u.rooms[e] = room
 	return e, nil

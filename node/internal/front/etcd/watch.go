@@ -45,9 +45,9 @@ type watchCall struct {
 	*call
 
 	stream   *watch.Stream
-	room     *answer.Claim // of the events that the stream has returned
-	answered chan struct{} // capacity 1: the response to a create request was sent
-	sending  sync.Mutex    // a refusal comes from the goroutine of the requests
+	room     *answer.Reservation // of the events that the stream has returned
+	answered chan struct{}       // capacity 1: the response to a create request was sent
+	sending  sync.Mutex          // a refusal comes from the goroutine of the requests
 
 	queue chan func(context.Context) error // requests that are executed in order
 
@@ -64,7 +64,7 @@ type watchCall struct {
 }
 
 func serveWatch(ctx context.Context, c *call) error {
-	room := c.s.o.Rows.Answers().Claim(c.Table)
+	room := c.s.o.Rows.Answers().Reserve(c.Holder())
 	defer room.Release()
 	stream, err := c.s.o.Rows.Watch(c.Caller, watch.Options{Interval: c.s.o.Progress, RequireOwner: c.requireLeader, Room: room})
 	if err != nil {

@@ -11,15 +11,16 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/internal/sys/answer"
+	"tidal/node/internal/sys/quota"
 )
 
 // Answers returns the state of the budget of answers.
 func (s *Server) Answers() answer.Usage { return s.o.Rows.Answers().Usage() }
 
-// claiming gives the exchange a claim for an answer from a table, and returns the context that carries it.
-func (x *exchange) claiming(ctx context.Context, table string) context.Context {
-	x.claim = x.s.o.Rows.Answers().Claim(table)
-	return answer.With(ctx, x.claim)
+// reserving gives the exchange a reservation for an answer from a table, and returns the context that carries it.
+func (x *exchange) reserving(ctx context.Context, table string) context.Context {
+	x.reservation = x.s.o.Rows.Answers().Reserve(quota.Holder{Client: x.principal, Table: table})
+	return answer.With(ctx, x.reservation)
 }
 
 // clientOf returns the receiver of the answers on a connection, or nil if that is unknown.
@@ -32,12 +33,12 @@ func clientOf(nc net.Conn) *answer.Client {
 
 // send writes a part of the response's body.
 func (x *exchange) send(part []byte) error {
-	if x.client == nil && x.claim.Bytes() > 0 {
+	if x.client == nil && x.reservation.Bytes() > 0 {
 		nc, _ := x.r.Context().Value(connKey{}).(net.Conn)
 		x.client = clientOf(nc)
 	}
 	x.record.Sent(len(part))
-	return x.claim.Send(x.client, timedWriter{x.w}, part)
+	return x.reservation.Send(x.client, timedWriter{x.w}, part)
 }
 
 // timedWriter gives a client a deadline for each whole chunk.
@@ -62,7 +63,7 @@ func (x *exchange) largeJSON(encode func(*answer.Writer)) {
 	h := x.w.Header()
 	h.Set("Cache-Control", "no-store")
 	h.Set("Content-Type", "application/json")
-	out := x.claim.NewWriter(x.r.Context(), func(part []byte, last bool) error {
+	out := x.reservation.NewWriter(x.r.Context(), func(part []byte, last bool) error {
 		if !x.wrote && last {
 			h.Set("Content-Length", strconv.Itoa(len(part)))
 		}

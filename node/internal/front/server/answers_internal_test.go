@@ -18,7 +18,7 @@ func checkText[T any](t *testing.T, write func(*answer.Writer, *T), fields int, 
 	}
 	for _, v := range values {
 		var got []byte
-		out := (*answer.Claim)(nil).NewWriter(t.Context(), func(part []byte, _ bool) error {
+		out := (*answer.Reservation)(nil).NewWriter(t.Context(), func(part []byte, _ bool) error {
 			if len(part) > 1<<20 {
 				t.Errorf("a part of %T has %d bytes", v, len(part))
 			}

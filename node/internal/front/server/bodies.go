@@ -23,7 +23,7 @@ func (x *exchange) reserve(n int) error {
 func (x *exchange) release() {
 	x.held.Release()
 	x.slot.Release()
-	x.claim.Release()
+	x.reservation.Release()
 }
 
 // grow enlarges a full buffer, up to maximum bytes.

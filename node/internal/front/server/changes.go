@@ -41,9 +41,9 @@ func (x *exchange) watchChanges() error {
 	if err != nil {
 		return err
 	}
-	x.claim = x.s.o.Rows.Answers().Claim(c.Table)
+	x.reservation = x.s.o.Rows.Answers().Reserve(c.Holder())
 	// A node that is cut off from the owner must not keep its clients from the changes that others can see.
-	stream, err := x.s.o.Rows.Watch(c, watch.Options{Interval: progressInterval, Backlog: true, RequireOwner: true, Room: x.claim})
+	stream, err := x.s.o.Rows.Watch(c, watch.Options{Interval: progressInterval, Backlog: true, RequireOwner: true, Room: x.reservation})
 	if err != nil {
 		return err
 	}
@@ -165,7 +165,7 @@ func (o *changeWriter) follow(ctx context.Context, stream *watch.Stream) error {
 		}
 		switch n.Kind {
 		case watch.Events:
-			o.x.claim.Encode(ctx, o.x.claim.Bytes())
+			o.x.reservation.Encode(ctx, o.x.reservation.Bytes())
 			o.events(&n)
 		case watch.Progress:
 			o.progress(kv.Version(n.Header.Table, n.Header.Revision))

@@ -20,7 +20,7 @@ type changeWriter struct {
 
 func (x *exchange) newChangeWriter(ctx context.Context) *changeWriter {
 	o := &changeWriter{x: x, sse: x.accepts(eventStream)}
-	o.out = x.claim.NewWriter(ctx, o.send)
+	o.out = x.reservation.NewWriter(ctx, o.send)
 	h := x.w.Header()
 	h.Set("Content-Type", ndjson)
 	if o.sse {
@@ -41,7 +41,7 @@ func (o *changeWriter) send(part []byte, last bool) error {
 
 // flush sends what was written and gives back its room. It reports whether all writes have succeeded.
 func (o *changeWriter) flush() bool {
-	defer o.x.claim.Release()
+	defer o.x.reservation.Release()
 	return o.out.Flush() == nil
 }
 

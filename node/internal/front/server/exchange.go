@@ -66,11 +66,11 @@ type exchange struct {
 
 	heartbeat *heartbeat // nil unless the client has asked for one
 
-	record *traffic.Request // nil unless the request counts as traffic
-	held   kv.Body          // of the request
-	slot   *kv.Slot         // nil unless the request is large
-	claim  *answer.Claim    // of the response; nil unless that may be large
-	client *answer.Client   // nil until a claim needs it
+	record      *traffic.Request    // nil unless the request counts as traffic
+	held        kv.Body             // of the request
+	slot        *kv.Slot            // nil unless the request is large
+	reservation *answer.Reservation // of the response; nil unless that may be large
+	client      *answer.Client      // nil until a reservation needs it
 }
 
 // finish turns a panic into an error response, and reports the request to Options.Observe.

@@ -97,7 +97,7 @@ func (x *exchange) listLeases() error {
 	}
 	ctx, cancel := x.rowContext()
 	defer cancel()
-	a, err := x.s.o.Rows.Leases(x.claiming(ctx, c.Table), c)
+	a, err := x.s.o.Rows.Leases(x.reserving(ctx, c.Table), c)
 	if err != nil {
 		return err
 	}
@@ -128,7 +128,7 @@ func (x *exchange) leaseRequest(op api.Op) error {
 	case api.OpRenew:
 		a, err = x.s.o.Rows.RenewLease(ctx, c, id)
 	default:
-		a, err = x.s.o.Rows.Lease(x.claiming(ctx, c.Table), c, id, true)
+		a, err = x.s.o.Rows.Lease(x.reserving(ctx, c.Table), c, id, true)
 	}
 	if err != nil {
 		return err
@@ -179,7 +179,7 @@ func (x *exchange) listLocks() error {
 	}
 	ctx, cancel := x.rowContext()
 	defer cancel()
-	list, err := x.s.o.Rows.Locks(x.claiming(ctx, c.Table), c)
+	list, err := x.s.o.Rows.Locks(x.reserving(ctx, c.Table), c)
 	if err != nil {
 		return err
 	}

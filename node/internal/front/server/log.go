@@ -26,11 +26,11 @@ func (x *exchange) readLog() error {
 	}
 	ctx, cancel := x.rowContext()
 	defer cancel()
-	page, err := x.s.o.Rows.Log(x.claiming(ctx, c.Table), c, query)
+	page, err := x.s.o.Rows.Log(x.reserving(ctx, c.Table), c, query)
 	if err != nil {
 		return err
 	}
-	x.claim.Encode(ctx, x.claim.Bytes())
+	x.reservation.Encode(ctx, x.reservation.Bytes())
 	return x.json(http.StatusOK, page)
 }
 

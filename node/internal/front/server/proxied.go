@@ -55,7 +55,7 @@ func (x *exchange) proxied() error {
 		return err
 	}
 	x.w.Header().Set(api.HeaderPosition, committedPosition(req, resp).String())
-	x.claim.Encode(x.r.Context(), len(resp.Value))
+	x.reservation.Encode(x.r.Context(), len(resp.Value))
 	x.write(http.StatusOK, "application/octet-stream", wire.AppendResponse(nil, resp))
 	return nil
 }
@@ -74,7 +74,7 @@ func (x *exchange) proxiedBody(table string) ([]byte, error) {
 
 // serveProxied executes a request. A poll mostly waits for changes, so it is no row request, and a drain ends it.
 func (x *exchange) serveProxied(req *api.Request, idempotencyKey string) (*api.Response, error) {
-	s, ctx := x.s, x.claiming(x.r.Context(), req.Table)
+	s, ctx := x.s, x.reserving(x.r.Context(), req.Table)
 	if req.Op != api.OpPoll {
 		s.begin()
 		defer s.end()

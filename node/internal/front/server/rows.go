@@ -19,7 +19,7 @@ func (x *exchange) readRow(op api.Op) error {
 	if err != nil {
 		return err
 	}
-	resp, err := x.s.o.Rows.Do(x.claiming(x.r.Context(), req.Table), req, "")
+	resp, err := x.s.o.Rows.Do(x.reserving(x.r.Context(), req.Table), req, "")
 	if api.CodeOf(err) == api.CodeTooMany { // a limit of reads must not keep a writer from its position
 		x.setPosition(req, &api.Response{})
 	}

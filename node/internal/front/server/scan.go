@@ -33,7 +33,7 @@ func (x *exchange) listRows() error {
 	var page api.Page
 	var resp *api.Response
 	var count int64
-	ctx := x.claiming(x.r.Context(), req.Table)
+	ctx := x.reserving(x.r.Context(), req.Table)
 	switch {
 	case q.Has("at"):
 		resp, count, err = x.s.o.Rows.ScanAt(ctx, req, o)
@@ -114,7 +114,7 @@ func (x *exchange) page(p *api.Page) error {
 	if !utf8.ValidString(p.Next) {
 		p.NextBase64 = []byte(p.Next)
 	}
-	x.claim.Encode(x.r.Context(), size)
+	x.reservation.Encode(x.r.Context(), size)
 	var body bytes.Buffer
 	body.Grow(size)
 	e := json.NewEncoder(&body)

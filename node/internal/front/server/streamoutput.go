@@ -34,13 +34,13 @@ type output struct {
 // frames is the output of one write.
 type frames struct {
 	bytes []byte
-	rooms []*answer.Claim // of the large replies
-	small int64           // bytes of the others
+	rooms []*answer.Reservation // of the large replies
+	small int64                 // bytes of the others
 }
 
 // push queues a frame with its room, which may be nil. If no other goroutine is writing, it writes until the queue is
 // empty. Its callers serve only this client, so a dedicated writer would just add a context switch.
-func (st *stream) push(frame []byte, room *answer.Claim) error {
+func (st *stream) push(frame []byte, room *answer.Reservation) error {
 	o := &st.out
 	o.Lock()
 	defer o.Unlock()
@@ -79,7 +79,7 @@ func (st *stream) push(frame []byte, room *answer.Claim) error {
 	return nil
 }
 
-func (st *stream) queueLocked(frame []byte, room *answer.Claim) {
+func (st *stream) queueLocked(frame []byte, room *answer.Reservation) {
 	q := &st.out.queued
 	q.bytes = append(q.bytes, frame...)
 	if room != nil {

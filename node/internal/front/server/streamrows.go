@@ -14,15 +14,16 @@ import (
 	"tidal/node/internal/rows/kv"
 	"tidal/node/internal/rows/traffic"
 	"tidal/node/internal/sys/answer"
+	"tidal/node/internal/sys/quota"
 )
 
 // rowCall is one request for a row on a stream, and its answer.
 type rowCall struct {
-	st    *stream
-	start time.Time
-	event Event
-	held  kv.Body       // of the request
-	claim *answer.Claim // of the reply; nil unless that may be large
+	st          *stream
+	start       time.Time
+	event       Event
+	held        kv.Body             // of the request
+	reservation *answer.Reservation // of the reply; nil unless that may be large
 
 	table  string
 	record *traffic.Request // nil until its table is known
@@ -51,7 +52,7 @@ func (st *stream) answer(ctx context.Context, c *streamCall) {
 	default:
 		refusal = a.refusal(ctx, err)
 		a.record.Sent(len(payload))
-		a.event.Cut = st.reply(c.ID, payload, refusal, a.claim) != nil && cancelledByNode(ctx)
+		a.event.Cut = st.reply(c.ID, payload, refusal, a.reservation) != nil && cancelledByNode(ctx)
 	}
 	a.record.End(refusal)
 	if lacksRights(a.event.Code) {
@@ -62,12 +63,12 @@ func (st *stream) answer(ctx context.Context, c *streamCall) {
 	}
 	a.held.Release()
 	c.slot.Release()
-	a.claim.Release()
+	a.reservation.Release()
 	st.s.observeRow(a.event)
 }
 
-// reply queues the reply to a call, and takes over the room of its claim. It fails only on a closed stream.
-func (st *stream) reply(id uint64, payload []byte, e *api.Error, claim *answer.Claim) error {
+// reply queues the reply to a call, and takes over the room of its reservation. It fails only on a closed stream.
+func (st *stream) reply(id uint64, payload []byte, e *api.Error, reservation *answer.Reservation) error {
 	if e != nil && e.Limited { // released clients cannot decode that field
 		plain := *e
 		plain.Limited = false
@@ -75,8 +76,8 @@ func (st *stream) reply(id uint64, payload []byte, e *api.Error, claim *answer.C
 	}
 	b := make([]byte, wire.FrameHeader, wire.FrameHeader+16+len(payload))
 	b = wire.AppendReply(b, wire.Reply{ID: id, Payload: payload, Err: e})
-	claim.Rest()
-	return st.push(wire.FinishFrame(b, wire.FrameReply), claim.Detach())
+	reservation.Rest()
+	return st.push(wire.FinishFrame(b, wire.FrameReply), reservation.Detach())
 }
 
 // refusal converts err for the client and records it in the event. It returns nil for nil.
@@ -127,8 +128,8 @@ func (a *rowCall) serve(ctx context.Context, c *wire.Call) (payload []byte, err 
 		req.Deadline = a.start.Add(c.Timeout)
 	}
 	if !req.Op.Writes() {
-		a.claim = a.st.s.o.Rows.Answers().Claim(req.Table)
-		ctx = answer.With(ctx, a.claim)
+		a.reservation = a.st.s.o.Rows.Answers().Reserve(quota.Holder{Client: req.Principal, Table: req.Table})
+		ctx = answer.With(ctx, a.reservation)
 	}
 	resp, err := a.st.s.o.Rows.Do(ctx, req, q.Idem)
 	if err != nil {

@@ -61,7 +61,7 @@ func (x *exchange) transact(req *api.Request, t api.Txn) (api.TxnResult, error) 
 	if err != nil {
 		return api.TxnResult{}, err
 	}
-	result, resp, err := x.s.o.Rows.Transact(x.claiming(x.r.Context(), req.Table), req, t, key)
+	result, resp, err := x.s.o.Rows.Transact(x.reserving(x.r.Context(), req.Table), req, t, key)
 	if err == nil {
 		x.setWriteSource(req, resp)
 	}

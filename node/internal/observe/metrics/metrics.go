@@ -22,6 +22,7 @@ import (
 	"tidal/node/internal/rows/router"
 	"tidal/node/internal/rows/traffic"
 	"tidal/node/internal/sys/pace"
+	"tidal/node/internal/sys/quota"
 	"tidal/node/internal/sys/watchdog"
 )
 
@@ -153,6 +154,7 @@ type Sources struct {
 	Watchdog       *watchdog.Watchdog
 	Reasons        func() []api.Reason // that the node is not ready
 	MaxConnections int
+	Budgets        *quota.Meter
 }
 
 // Register adds the metrics of the sources, and those of parts that define their own. It is called once.
@@ -161,6 +163,7 @@ func (m *Meters) Register(s Sources, own ...prometheus.Collector) {
 	m.registry.MustRegister(slices.Concat(
 		own, memberMeters(s.Cluster, s.Reasons), frontMeters(s.Server, s.Router, s.Traffic, s.MaxConnections), raftMeters(s.Host, s.DB, s.Watchdog),
 		snapshotMeters(s.Outbox, s.Receiver, s.SnapshotPace), tableMeters(s.Tables), spaceMeters(s.Space), scaleMeters(s.Cluster.View),
+		budgetMeters(s.Budgets),
 	)...)
 }
 
@@ -191,6 +194,29 @@ func frontMeters(s *server.Server, r *router.Router, t *traffic.Table, maxConnec
 		prometheus.NewCounterFunc(prometheus.CounterOpts{Name: "tidal_slow_requests_total", Help: "Row requests that entered here and took longer than log.slow_request."},
 			func() float64 { return float64(t.SlowRequests()) }),
 	}
+}
+
+// budgetMeters returns the counts of each budget.
+func budgetMeters(m *quota.Meter) []prometheus.Collector {
+	var meters []prometheus.Collector
+	for budget := range quota.Budgets {
+		options := func(outcome string) prometheus.CounterOpts {
+			return prometheus.CounterOpts{
+				Name: "tidal_budget_requests_total", Help: "Attempts of requests that a budget of this node has delayed or refused.",
+				ConstLabels: prometheus.Labels{"budget": budget.String(), "outcome": outcome},
+			}
+		}
+		delayed := prometheus.NewCounterFunc(options("delayed"), func() float64 {
+			count, _ := m.Counts(budget)
+			return float64(count)
+		})
+		refused := prometheus.NewCounterFunc(options("refused"), func() float64 {
+			_, count := m.Counts(budget)
+			return float64(count)
+		})
+		meters = append(meters, delayed, refused)
+	}
+	return meters
 }
 
 // raftMeters returns the metrics of the raft loop and its storage.

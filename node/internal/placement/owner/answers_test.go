@@ -10,20 +10,21 @@ import (
 	"tidal/node/internal/format/history"
 	"tidal/node/internal/placement/owner"
 	"tidal/node/internal/sys/answer"
+	"tidal/node/internal/sys/quota"
 )
 
 func TestWriteWhoseAnswerFindsNoRoomIsNotRefusedAndCanBeRepeated(t *testing.T) {
 	withHistory(t, owner.Options{}, time.Hour, func(c *testCluster, a *node) {
 		a.must(api.OpTxn, txnOf(putOp("large", strings.Repeat("v", 100<<10), 0)))
 		budget := answer.New(answer.Options{})
-		var hogs []*answer.Claim
-		for hog := budget.Claim("t"); hog.Try(64 << 10); hog = budget.Claim("t") {
+		var hogs []*answer.Reservation
+		for hog := budget.Reserve(quota.Holder{Table: "t"}); hog.Try(64 << 10); hog = budget.Reserve(quota.Holder{Table: "t"}) {
 			hogs = append(hogs, hog)
 		}
 		execute := func(req *api.Request) (*api.Response, error) {
-			claim := budget.Claim("t")
-			defer claim.Release()
-			ctx, cancel := context.WithTimeout(answer.With(c.Context(), claim), api.Patience)
+			reservation := budget.Reserve(quota.Holder{Table: "t"})
+			defer reservation.Release()
+			ctx, cancel := context.WithTimeout(answer.With(c.Context(), reservation), api.Patience)
 			defer cancel()
 			return a.tables.Execute(ctx, table, req)
 		}

@@ -16,6 +16,7 @@ import (
 	"tidal/node/internal/raft/rafthost"
 	"tidal/node/internal/state/table"
 	"tidal/node/internal/sys/notify"
+	"tidal/node/internal/sys/quota"
 )
 
 // Reach is the maximum lag, in entries, of the target of a hand-over: the rest is sent while the
@@ -27,9 +28,10 @@ var ErrBehind = errors.New("the replica has not caught up")
 
 // Options configure Tables.
 type Options struct {
-	Node string // this node's id
-	DB   *store.DB
-	Host *rafthost.Host
+	Node  string // this node's id
+	DB    *store.DB
+	Host  *rafthost.Host
+	Meter *quota.Meter // may be nil
 	// GeneratedBytes and KeyedBytes limit a table's two dedup caches, for generated request ids and for
 	// idempotency keys. NodeGeneratedBytes and NodeKeyedBytes limit the caches of all tables together. 0
 	// selects the default of package table.

@@ -10,6 +10,7 @@ import (
 	"tidal/node/internal/raft/peer"
 	"tidal/node/internal/rows/kv"
 	"tidal/node/internal/sys/answer"
+	"tidal/node/internal/sys/quota"
 	"tidal/node/internal/sys/trace"
 )
 
@@ -56,7 +57,7 @@ func (c Client) send(ctx context.Context, node string, m wire.Method, req *api.R
 	}
 }
 
-// attempt sends a request once. room is the memory of the owner's answer, or 0 without one. If the request's claim
+// attempt sends a request once. room is the memory of the owner's answer, or 0 without one. If the request's reservation
 // lacks that room, the answer is dropped, and both other results are nil.
 func (c Client) attempt(ctx context.Context, node string, m wire.Method, request []byte) (_ *api.Response, room int, err error) {
 	reply, err := c.Ask(ctx, node, m, request)
@@ -134,15 +135,15 @@ func (s *Server) Answer(ctx context.Context, m wire.Method, payload []byte) ([]b
 	if m == wire.MethodRelay {
 		serve = s.rows.Relay
 	}
-	var claim *answer.Claim
+	var reservation *answer.Reservation
 	if req.Op != api.OpPoll || !kv.IsNode(req.Principal) { // a node's watches bound their own polls
-		claim = s.rows.Answers().Claim(req.Table)
+		reservation = s.rows.Answers().Reserve(quota.Holder{Client: req.Principal, Table: req.Table})
 	}
-	defer claim.Release()
+	defer reservation.Release()
 	begun := time.Now()
 	tr := new(trace.Trace)
 	tr.Begin(begun)
-	resp, err := serve(trace.With(answer.With(ctx, claim), tr), req)
+	resp, err := serve(trace.With(answer.With(ctx, reservation), tr), req)
 	if err != nil {
 		return nil, err
 	}
@@ -151,14 +152,14 @@ func (s *Server) Answer(ctx context.Context, m wire.Method, payload []byte) ([]b
 		facts := tr.Facts()
 		prefix = wire.AppendAnswerCosts(nil, wire.AnswerCosts{Rows: facts.Rows, Times: facts.Times[:]})
 	}
-	return s.reply(ctx, prefix, resp, claim.Detach()), nil
+	return s.reply(ctx, prefix, resp, reservation.Detach()), nil
 }
 
 // toldFrom is the duration of a request from which the owner tells the entry node what it has cost.
 const toldFrom = 100 * time.Millisecond
 
 // reply appends a response to prefix, and releases its room when the reply has left.
-func (s *Server) reply(ctx context.Context, prefix []byte, resp *api.Response, room *answer.Claim) []byte {
+func (s *Server) reply(ctx context.Context, prefix []byte, resp *api.Response, room *answer.Reservation) []byte {
 	if room != nil && s.level() >= wire.Level4 {
 		prefix = wire.AppendAnswerRoom(prefix, room.Bytes())
 	}

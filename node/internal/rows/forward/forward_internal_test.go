@@ -12,6 +12,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/sys/answer"
+	"tidal/node/internal/sys/quota"
 )
 
 // owner serves every request with one value, whose answer takes so many rows of memory besides.
@@ -39,8 +40,8 @@ func newOwner(value []byte) *owner {
 	return &owner{budget: answer.New(answer.Options{}), value: value, level: wire.Level4, calls: 100}
 }
 
-// forward sends a request for table t, whose answer has a claim unless that is nil.
-func (o *owner) forward(t *testing.T, op api.Op, claim *answer.Claim) (*api.Response, error) {
+// forward sends a request for table t, whose answer has a reservation unless that is nil.
+func (o *owner) forward(t *testing.T, op api.Op, reservation *answer.Reservation) (*api.Response, error) {
 	t.Helper()
 	s := NewServer(o, func() uint64 { return o.level })
 	c := Client{Ask: func(ctx context.Context, _ string, m wire.Method, payload []byte) ([]byte, error) {
@@ -60,7 +61,7 @@ func (o *owner) forward(t *testing.T, op api.Op, claim *answer.Claim) (*api.Resp
 		return reply, err
 	}}
 	defer synctest.Wait()
-	return c.Forward(answer.With(t.Context(), claim), "b", &api.Request{Op: op, Table: "t"})
+	return c.Forward(answer.With(t.Context(), reservation), "b", &api.Request{Op: op, Table: "t"})
 }
 
 func TestAnswerLargerThanAFrameArrivesWhole(t *testing.T) {
@@ -91,16 +92,16 @@ func TestLostPartLeavesOutcomeUnknownAndAnswerExpires(t *testing.T) {
 	})
 }
 
-func TestEntryNodeClaimsWhatTheOwnerDidFromLevel4(t *testing.T) {
+func TestEntryNodeReservesWhatTheOwnerDidFromLevel4(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		for _, size := range []int{partBytes / 2, 2 * partBytes} {
 			for level, tells := range map[uint64]bool{wire.Level3: false, wire.Level4: true} {
-				o, claim := newOwner(make([]byte, size)), answer.New(answer.Options{}).Claim("t")
+				o, reservation := newOwner(make([]byte, size)), answer.New(answer.Options{}).Reserve(quota.Holder{Table: "t"})
 				o.rows, o.level = size/16, level
-				_, err := o.forward(t, api.OpQuery, claim)
-				if err != nil || claim.Bytes() < size || (claim.Bytes() == 9*size) != tells {
-					t.Errorf("at level %d, %d bytes have the room %d: %v", level, size, claim.Bytes(), err)
+				_, err := o.forward(t, api.OpQuery, reservation)
+				if err != nil || reservation.Bytes() < size || (reservation.Bytes() == 9*size) != tells {
+					t.Errorf("at level %d, %d bytes have the room %d: %v", level, size, reservation.Bytes(), err)
 				}
 			}
 		}
@@ -113,19 +114,19 @@ func TestForwardedAnswerWaitsForRoomAndAWriteIsNeverRefused(t *testing.T) {
 		// Only the smaller answer is read again.
 		for size, served := range map[int]int{partBytes / 4: 2, 2 * partBytes: 1} {
 			entry := answer.New(answer.Options{})
-			var last *answer.Claim
-			for c := entry.Claim("t"); c.Try(size); c = entry.Claim("t") {
+			var last *answer.Reservation
+			for c := entry.Reserve(quota.Holder{Table: "t"}); c.Try(size); c = entry.Reserve(quota.Holder{Table: "t"}) {
 				last = c
 			}
 			for op, want := range map[api.Op]api.Code{api.OpQuery: api.CodeTooMany, api.OpTxn: api.CodeOutcomeUnknown} {
 				o := newOwner(make([]byte, size))
-				if _, err := o.forward(t, op, entry.Claim("t")); api.CodeOf(err) != want || o.budget.Usage().Bytes != 0 {
+				if _, err := o.forward(t, op, entry.Reserve(quota.Holder{Table: "t"})); api.CodeOf(err) != want || o.budget.Usage().Bytes != 0 {
 					t.Errorf("%s of %d bytes: %v; the owner holds %+v", op, size, err, o.budget.Usage())
 				}
 			}
 			o := newOwner(make([]byte, size-100))
 			time.AfterFunc(time.Second, last.Release)
-			if _, err := o.forward(t, api.OpTxn, entry.Claim("t")); err != nil || o.served != served {
+			if _, err := o.forward(t, api.OpTxn, entry.Reserve(quota.Holder{Table: "t"})); err != nil || o.served != served {
 				t.Errorf("%d bytes: %v, after %d attempts", size, err, o.served)
 			}
 			<-time.After(time.Second) // for the budget's last timer

@@ -28,12 +28,12 @@ type largeAnswers struct {
 
 type keptAnswer struct {
 	pieces [][]byte // of its encoding
-	room   *answer.Claim
+	room   *answer.Reservation
 	expiry *time.Timer
 }
 
 // keep stores an answer with its room, and returns its end.
-func (l *largeAnswers) keep(pieces [][]byte, room *answer.Claim) wire.AnswerPart {
+func (l *largeAnswers) keep(pieces [][]byte, room *answer.Reservation) wire.AnswerPart {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.kept == nil {
@@ -90,9 +90,9 @@ func (c Client) fetch(ctx context.Context, node string, reply []byte, room int) 
 		return nil, err
 	}
 	size := int(min(end.Bytes, 2*history.MaxAnswer))
-	claim := answer.From(ctx)
-	if !claim.Try(max(room, size)) {
-		err = claim.Await(ctx, max(room, size))
+	reservation := answer.From(ctx)
+	if !reservation.Try(max(room, size)) {
+		err = reservation.Await(ctx, max(room, size))
 	}
 	var encoded []byte
 	if err == nil {

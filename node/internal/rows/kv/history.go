@@ -9,6 +9,7 @@ import (
 	"tidal/node/internal/format/history"
 	"tidal/node/internal/rows/watch"
 	"tidal/node/internal/sys/answer"
+	"tidal/node/internal/sys/quota"
 )
 
 // Caller is a client of one history table. Its requests end at the deadline of their context, or after api.Patience.
@@ -18,6 +19,9 @@ type Caller struct {
 
 	etcd bool // the table is that of the client's etcd calls
 }
+
+// Holder returns the caller as a holder of budgets.
+func (c Caller) Holder() quota.Holder { return quota.Holder{Client: c.Principal, Table: c.Table} }
 
 func (c Caller) request(ctx context.Context, op api.Op, arguments []byte) *api.Request {
 	deadline, _ := ctx.Deadline()

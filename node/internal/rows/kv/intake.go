@@ -5,6 +5,7 @@ import (
 	"io"
 
 	"tidal/node/api"
+	"tidal/node/internal/sys/quota"
 )
 
 const (
@@ -51,9 +52,9 @@ func (s *Service) Decode(ctx context.Context, table string, bytes int, decode fu
 	if bytes < LargeBody {
 		return decode()
 	}
-	claim := s.o.Answers.Claim(table)
-	defer claim.Release()
-	if err := claim.AwaitTurn(ctx); err != nil {
+	reservation := s.o.Answers.Reserve(quota.Holder{Table: table})
+	defer reservation.Release()
+	if err := reservation.AwaitTurn(ctx); err != nil {
 		return err
 	}
 	if err := s.AdmitLarge(table, bytes); err != nil {

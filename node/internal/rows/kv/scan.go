@@ -10,6 +10,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/internal/format/history"
 	"tidal/node/internal/sys/answer"
+	"tidal/node/internal/sys/quota"
 )
 
 // Scan holds the options of a history table's scan, besides its range.
@@ -102,9 +103,9 @@ func (s *Service) Count(ctx context.Context, req *api.Request) (*api.Response, i
 
 // readPage reads a page whose rows are not sent on, so that its memory is free for the next.
 func (s *Service) readPage(ctx context.Context, page api.Request) (*api.Response, error) { //nolint:gocritic // Do changes its request
-	claim := s.Answers().Claim(page.Table)
-	defer claim.Release()
-	return s.Do(answer.With(ctx, claim), &page, "")
+	reservation := s.Answers().Reserve(quota.Holder{Client: page.Principal, Table: page.Table})
+	defer reservation.Release()
+	return s.Do(answer.With(ctx, reservation), &page, "")
 }
 
 // revisionOf returns the revision of a version that a client wants to read or to watch from. The history of another

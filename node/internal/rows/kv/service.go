@@ -12,6 +12,7 @@ import (
 	"tidal/node/internal/rows/traffic"
 	"tidal/node/internal/rows/watch"
 	"tidal/node/internal/sys/answer"
+	"tidal/node/internal/sys/quota"
 	"tidal/node/internal/sys/trace"
 )
 
@@ -50,6 +51,8 @@ func IsLimited(err error) bool {
 type Options struct {
 	Node   string // own id
 	Router Router
+	Memory quota.Memory
+	Meter  *quota.Meter // may be nil
 	// Serializable takes the place of Router.Do for a query that accepts an old state. Without it such a query is linearizable.
 	Serializable Deliver
 	// Forwarded is needed only by Serve and Relay.
@@ -243,9 +246,15 @@ func (s *Service) Track(from traffic.Origin, begun time.Time) *traffic.Request {
 // Limits returns the limits of a table's transactions.
 func (s *Service) Limits(table string) history.Limits { return history.LimitsOf(s.o.Limits(table)) }
 
+// Meter returns the count of delays and refusals, which may be nil.
+func (s *Service) Meter() *quota.Meter { return s.o.Meter }
+
+// Memory returns the limit that the budgets follow.
+func (s *Service) Memory() quota.Memory { return s.o.Memory }
+
 // Bodies returns the budget of requests that all front ends share.
 func (s *Service) Bodies() *Budget { return s.bodies }
 
-// Answers returns the budget of answers. A front end puts a claim into the context of each request whose answer may be
-// large, and releases it when the bytes have left. A watch's claim is its watch.Room instead.
+// Answers returns the budget of answers. A front end puts a reservation into the context of each request whose answer may be
+// large, and releases it when the bytes have left. A watch's reservation is its watch.Room instead.
 func (s *Service) Answers() *answer.Budget { return s.o.Answers }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/internal/sys/quota"
 	"tidal/node/internal/sys/trace"
 )
 
@@ -68,7 +69,8 @@ type Event struct {
 // Options configure a Router. Zero values of Patience, Look and MaxWaiting mean the defaults; Replicas, Brake and
 // Observe may be nil.
 type Options struct {
-	Node       string // own id
+	Node       string       // own id
+	Meter      *quota.Meter // may be nil
 	Directory  Directory
 	Local      Local
 	Replicas   Replicas

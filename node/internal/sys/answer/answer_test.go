@@ -17,14 +17,15 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/internal/sys/answer"
+	"tidal/node/internal/sys/quota"
 )
 
 const mib = 1 << 20
 
-// hold returns a claim with room of a size.
-func hold(t *testing.T, b *answer.Budget, table string, bytes int) *answer.Claim {
+// hold returns a reservation with room of a size.
+func hold(t *testing.T, b *answer.Budget, table string, bytes int) *answer.Reservation {
 	t.Helper()
-	c := b.Claim(table)
+	c := b.Reserve(quota.Holder{Table: table})
 	if !c.Try(bytes) {
 		t.Fatalf("table %s gets no room for %d bytes", table, bytes)
 	}
@@ -32,15 +33,15 @@ func hold(t *testing.T, b *answer.Budget, table string, bytes int) *answer.Claim
 }
 
 // fill takes room in pieces of a size, until the table would have to wait.
-func fill(b *answer.Budget, table string, bytes int) (claims []*answer.Claim) {
-	for c := b.Claim(table); c.Try(bytes); c = b.Claim(table) {
-		claims = append(claims, c)
+func fill(b *answer.Budget, table string, bytes int) (reservations []*answer.Reservation) {
+	for c := b.Reserve(quota.Holder{Table: table}); c.Try(bytes); c = b.Reserve(quota.Holder{Table: table}) {
+		reservations = append(reservations, c)
 	}
-	return claims
+	return reservations
 }
 
 // await waits for room in the background, until the test ends. The result tells whether it has come.
-func await(t *testing.T, c *answer.Claim, bytes int) (granted func() bool) {
+func await(t *testing.T, c *answer.Reservation, bytes int) (granted func() bool) {
 	t.Helper()
 	var done atomic.Bool
 	go func() { done.Store(c.Wait(t.Context(), bytes) == nil) }()
@@ -57,8 +58,8 @@ func end(t *testing.T) {
 	t.Cleanup(func() { <-time.After(time.Second) })
 }
 
-// read runs answer.Read with a claim.
-func read(ctx context.Context, c *answer.Claim, f func(answer.Costs) error) error {
+// read runs answer.Read with a reservation.
+func read(ctx context.Context, c *answer.Reservation, f func(answer.Costs) error) error {
 	_, err := answer.Read(answer.With(ctx, c), func(costs answer.Costs) (*struct{}, error) { return &struct{}{}, f(costs) })
 	return err
 }
@@ -73,7 +74,7 @@ func TestEachTableLeavesAsMuchRoomAsItTakes(t *testing.T) {
 	if want := []int{32, 16, 8}; !slices.Equal(got, want) {
 		t.Errorf("the tables hold %v MiB, want %v", got, want)
 	}
-	if !b.Claim("a").Try(answer.FreeBytes) || !b.Claim("a").Try(3*mib) || !b.Claim("a").Try(300*mib) {
+	if !b.Reserve(quota.Holder{Table: "a"}).Try(answer.FreeBytes) || !b.Reserve(quota.Holder{Table: "a"}).Try(3*mib) || !b.Reserve(quota.Holder{Table: "a"}).Try(300*mib) {
 		t.Error("an answer of another class of sizes has to wait")
 	}
 }
@@ -84,8 +85,8 @@ func TestLargeAnswerIsNotOvertakenForEver(t *testing.T) {
 		end(t)
 		b := answer.New(answer.Options{})
 		first := hold(t, b, "a", 160*mib)
-		granted := await(t, b.Claim("b"), 250*mib)
-		if granted() || b.Claim("c").Try(40*mib) {
+		granted := await(t, b.Reserve(quota.Holder{Table: "b"}), 250*mib)
+		if granted() || b.Reserve(quota.Holder{Table: "c"}).Try(40*mib) {
 			t.Error("the budget is exceeded, or a later answer takes the room")
 		}
 		first.Release()
@@ -98,7 +99,7 @@ func TestLargeAnswerIsNotOvertakenForEver(t *testing.T) {
 func TestLargestAnswerLeavesRoomForAnotherTable(t *testing.T) {
 	t.Parallel()
 	b := answer.New(answer.Options{})
-	if !b.Claim("a").Try(256*mib) || b.Claim("a").Try(40*mib) || !b.Claim("b").Try(128*mib) {
+	if !b.Reserve(quota.Holder{Table: "a"}).Try(256*mib) || b.Reserve(quota.Holder{Table: "a"}).Try(40*mib) || !b.Reserve(quota.Holder{Table: "b"}).Try(128*mib) {
 		t.Errorf("the answers hold %d MiB, want 256 of one table and 128 of the other", b.Usage().Bytes/mib)
 	}
 }
@@ -117,7 +118,7 @@ func TestReadWaitsWithoutRowsAndIsRefusedHalfwayToItsDeadline(t *testing.T) {
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), 8*time.Second)
 		defer cancel()
-		c, begun := b.Claim("b"), time.Now()
+		c, begun := b.Reserve(quota.Holder{Table: "b"}), time.Now()
 		err := read(ctx, c, large)
 		if api.CodeOf(err) != api.CodeTooMany || time.Since(begun) != 4*time.Second || !strings.Contains(err.Error(), "table b") {
 			t.Errorf("after %v: %v", time.Since(begun), err)
@@ -170,7 +171,7 @@ func TestOnlyASlowClientInTheWayIsDisconnected(t *testing.T) {
 				conn := &connection{rate: k.rate, closed: make(chan struct{})}
 				c := hold(t, b, "a", 32*mib)
 				fill(b, "a", 32*mib)
-				granted := await(t, b.Claim(k.waiter), 32*mib)
+				granted := await(t, b.Reserve(quota.Holder{Table: k.waiter}), 32*mib)
 				begun := time.Now()
 				err := c.Send(answer.NewClient(conn), conn, make([]byte, 32*mib))
 				c.Release()
@@ -183,7 +184,7 @@ func TestOnlyASlowClientInTheWayIsDisconnected(t *testing.T) {
 }
 
 // scan reads so many rows, each of which takes 10 µs.
-func scan(ctx context.Context, c *answer.Claim, rows int) error {
+func scan(ctx context.Context, c *answer.Reservation, rows int) error {
 	defer c.Release()
 	return read(ctx, c, func(costs answer.Costs) (err error) {
 		for i := 0; i < rows && err == nil; i += 100 {
@@ -205,13 +206,13 @@ func TestScansOfOneTableTakeTurnsWithThoseOfAnother(t *testing.T) {
 			running.Go(func() {
 				ctx, cancel := context.WithTimeout(t.Context(), api.Patience)
 				defer cancel()
-				if err := scan(ctx, b.Claim("busy"), 50_000); err == nil {
+				if err := scan(ctx, b.Reserve(quota.Holder{Table: "busy"}), 50_000); err == nil {
 					succeeded.Add(1)
 				}
 			})
 		}
 		<-time.After(time.Second)
-		err := scan(t.Context(), b.Claim("other"), 5000)
+		err := scan(t.Context(), b.Reserve(quota.Holder{Table: "other"}), 5000)
 		if took := time.Since(begun) - time.Second; err != nil || took > 150*time.Millisecond {
 			t.Errorf("the other table's scan of 50 ms took %v: %v", took, err)
 		}
@@ -223,7 +224,7 @@ func TestScansOfOneTableTakeTurnsWithThoseOfAnother(t *testing.T) {
 	})
 }
 
-func TestRandomClaimsStayWithinTheBudgetAndLeaveNothing(t *testing.T) {
+func TestRandomReservationsStayWithinTheBudgetAndLeaveNothing(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		end(t)
@@ -232,7 +233,7 @@ func TestRandomClaimsStayWithinTheBudgetAndLeaveNothing(t *testing.T) {
 		for seed := range uint64(64) {
 			running.Go(func() {
 				r := rand.New(rand.NewPCG(seed, 0))
-				c := b.Claim(strconv.FormatUint(seed%5, 10))
+				c := b.Reserve(quota.Holder{Table: strconv.FormatUint(seed%5, 10)})
 				for range 50 {
 					ctx, cancel := context.WithTimeout(t.Context(), time.Duration(r.IntN(400))*time.Millisecond)
 					size := 1 << (10 + r.IntN(20))

@@ -5,6 +5,8 @@ import (
 	"runtime"
 	"sync"
 	"time"
+
+	"tidal/node/internal/sys/quota"
 )
 
 // FreeBytes is the size up to which an answer needs no room. It is part of the cost of any request, and so no flood
@@ -16,8 +18,10 @@ const rowBytes = 128
 
 // Options configure a Budget.
 type Options struct {
-	Node string
-	Log  *slog.Logger // may be nil
+	Node   string
+	Memory quota.Memory
+	Meter  *quota.Meter // may be nil
+	Log    *slog.Logger // may be nil
 	// Turns is the number of answers that are read or encoded at a time; 0: one less than the processors, but at least 1.
 	Turns int
 	// NoRoom and NoTurns inject faults for tests: no answer waits for room, or for a turn.
@@ -32,7 +36,7 @@ type Budget struct {
 	// Answers of very different sizes have separate pools, so that none waits for a far larger one.
 	pools    [3]pool
 	turns    turns
-	sweeper  *time.Timer // nil unless claims wait for room
+	sweeper  *time.Timer // nil unless reservations wait for room
 	warnedAt time.Time
 	cuts     int64
 }

@@ -62,8 +62,8 @@ func (k *Client) resume() {
 	k.encoding.Add(-1)
 }
 
-// SendTo marks the answer as waiting for a client, and ends the claim's turn. Call it before each write that may block.
-func (c *Claim) SendTo(k *Client) {
+// SendTo marks the answer as waiting for a client, and ends the reservation's turn. Call it before each write that may block.
+func (c *Reservation) SendTo(k *Client) {
 	c.Rest()
 	if c.Bytes() == 0 || c.client != nil || k == nil {
 		return
@@ -77,7 +77,7 @@ func (c *Claim) SendTo(k *Client) {
 }
 
 // Send writes a part of the answer to a client's connection, in chunks of at most ChunkBytes.
-func (c *Claim) Send(k *Client, conn io.Writer, part []byte) error {
+func (c *Reservation) Send(k *Client, conn io.Writer, part []byte) error {
 	c.SendTo(k)
 	for chunk := range slices.Chunk(part, ChunkBytes) {
 		if _, err := conn.Write(chunk); err != nil {
@@ -88,7 +88,7 @@ func (c *Claim) Send(k *Client, conn io.Writer, part []byte) error {
 	return nil
 }
 
-// watchClientsLocked schedules a sweep if any claim waits for room.
+// watchClientsLocked schedules a sweep if any reservation waits for room.
 func (b *Budget) watchClientsLocked() {
 	for i := range b.pools {
 		if len(b.pools[i].waiting) > 0 && b.sweeper == nil {
@@ -105,7 +105,7 @@ func (b *Budget) sweep() {
 	for i := range b.pools {
 		for _, c := range b.pools[i].inTheWay() {
 			if k := c.client; k != nil && !k.cut && c.overdue(now) {
-				k.cut, clients, table = true, append(clients, k), c.table
+				k.cut, clients, table = true, append(clients, k), c.holder.Table
 			}
 		}
 	}
@@ -126,13 +126,13 @@ func (b *Budget) sweep() {
 	}
 }
 
-func (c *Claim) overdue(now time.Time) bool {
+func (c *Reservation) overdue(now time.Time) bool {
 	// The other answers of a connection can hide that one is not read.
 	return c.client.encoding.Load() == 0 && (now.UnixNano() > c.client.due.Load() || now.Sub(c.sendingAt) > maxSending+grace)
 }
 
 // inTheWay returns the holders whose room the waiters need: those of their own tables, or all if a table starves.
-func (p *pool) inTheWay() (claims []*Claim) {
+func (p *pool) inTheWay() (reservations []*Reservation) {
 	starving := false
 	for _, s := range p.waiting {
 		starving = starving || starves(s)
@@ -140,9 +140,9 @@ func (p *pool) inTheWay() (claims []*Claim) {
 	for _, s := range p.shares {
 		if starving || len(s.queue) > 0 {
 			for c := range s.holders {
-				claims = append(claims, c)
+				reservations = append(reservations, c)
 			}
 		}
 	}
-	return claims
+	return reservations
 }

@@ -1,7 +1,7 @@
 // Package answer shares a node's memory and processors among the answers to clients.
 //
-// A request may be tiny and its answer huge, so admission cannot judge it beforehand. Instead each answer has a Claim.
-// The claim holds room in the node's Budget from the reading of the rows until the bytes have left, and a turn while
+// A request may be tiny and its answer huge, so admission cannot judge it beforehand. Instead each answer has a Reservation.
+// The reservation holds room in the node's Budget from the reading of the rows until the bytes have left, and a turn while
 // much is being read or encoded. An answer that waits for room holds no rows. Meanwhile a Client that does not read is
 // disconnected.
 //

@@ -15,15 +15,15 @@ type pool struct {
 type share struct {
 	table   string
 	used    int
-	holders map[*Claim]struct{}
+	holders map[*Reservation]struct{}
 	queue   []*waiter
 }
 
-// waiter is a claim that waits for room.
+// waiter is a reservation that waits for room.
 type waiter struct {
-	claim   *Claim
-	bytes   int
-	granted chan struct{}
+	reservation *Reservation
+	bytes       int
+	granted     chan struct{}
 }
 
 func newPool(largest, limit int) pool {
@@ -33,7 +33,7 @@ func newPool(largest, limit int) pool {
 func (p *pool) share(table string) *share {
 	s := p.shares[table]
 	if s == nil {
-		s = &share{table: table, holders: map[*Claim]struct{}{}}
+		s = &share{table: table, holders: map[*Reservation]struct{}{}}
 		p.shares[table] = s
 	}
 	return s
@@ -50,7 +50,7 @@ func (p *pool) tidy(s *share) {
 	}
 }
 
-// fits reports whether a claim that holds some bytes here may hold more. A table's answers leave as much free as they
+// fits reports whether a reservation that holds some bytes here may hold more. A table's answers leave as much free as they
 // take, so any number of tables leave room for one more. A table's only answer may take all that is free.
 func (p *pool) fits(s *share, holds, wants int) bool {
 	free := p.limit - p.used + holds - wants
@@ -61,9 +61,9 @@ func (p *pool) fits(s *share, holds, wants int) bool {
 // starves reports whether a table waits although it holds nothing. No later answer may take the room that it needs.
 func starves(s *share) bool { return len(s.queue) > 0 && s.used == 0 }
 
-// hold sets the size of a claim in this pool.
-func (p *pool) hold(c *Claim, bytes int) {
-	s := p.share(c.table)
+// hold sets the size of a reservation in this pool.
+func (p *pool) hold(c *Reservation, bytes int) {
+	s := p.share(c.holder.Table)
 	s.holders[c] = struct{}{}
 	s.used += bytes - c.bytes
 	p.used += bytes - c.bytes
@@ -73,10 +73,10 @@ func (p *pool) hold(c *Claim, bytes int) {
 	c.pool, c.bytes = p, bytes
 }
 
-// drop removes a claim, and passes its room on.
-func (p *pool) drop(c *Claim) {
+// drop removes a reservation, and passes its room on.
+func (p *pool) drop(c *Reservation) {
 	p.hold(c, 0)
-	s := p.shares[c.table]
+	s := p.shares[c.holder.Table]
 	delete(s.holders, c)
 	c.pool = nil
 	p.tidy(s)
@@ -85,7 +85,7 @@ func (p *pool) drop(c *Claim) {
 
 // enqueue adds a waiter to the end of its table's queue, or to the front.
 func (p *pool) enqueue(w *waiter, front bool) {
-	s := p.share(w.claim.table)
+	s := p.share(w.reservation.holder.Table)
 	if len(s.queue) == 0 {
 		p.waiting = append(p.waiting, s)
 	}
@@ -98,7 +98,7 @@ func (p *pool) enqueue(w *waiter, front bool) {
 
 // leave removes a waiter that has given up, unless it got its room meanwhile.
 func (p *pool) leave(w *waiter) {
-	s := p.share(w.claim.table)
+	s := p.share(w.reservation.holder.Table)
 	s.queue = slices.DeleteFunc(s.queue, func(o *waiter) bool { return o == w })
 	p.tidy(s)
 	p.grant()
@@ -121,7 +121,7 @@ func (p *pool) grant() {
 		if len(s.queue) > 0 {
 			p.waiting = append(p.waiting, s)
 		}
-		p.hold(w.claim, w.bytes)
+		p.hold(w.reservation, w.bytes)
 		close(w.granted)
 	}
 }

@@ -24,10 +24,10 @@ type Costs struct {
 	Hold func(bytes, rows int) error
 }
 
-// Read calls read until the claim in ctx has had the room and the turns for a whole answer. Each wait for room or for
+// Read calls read until the reservation in ctx has had the room and the turns for a whole answer. Each wait for room or for
 // the first turn comes between two calls, so a waiting request holds no rows and no view of the database.
 //
-// If a wait is too long, the error is too-many-requests. After any error the claim is empty.
+// If a wait is too long, the error is too-many-requests. After any error the reservation is empty.
 func Read[A any](ctx context.Context, read func(Costs) (*A, error)) (*A, error) {
 	c, tr := From(ctx), trace.From(ctx)
 	tr.Enter(trace.Read)
@@ -69,8 +69,8 @@ func Read[A any](ctx context.Context, read func(Costs) (*A, error)) (*A, error) 
 	}
 }
 
-// grow raises the claim to a size. It takes a little more if it can, so that not every row needs the budget's lock.
-func (c *Claim) grow(bytes int) error {
+// grow raises the reservation to a size. It takes a little more if it can, so that not every row needs the budget's lock.
+func (c *Reservation) grow(bytes int) error {
 	if bytes <= max(c.bytes, FreeBytes) || c.Try(bytes+bytes/16) || c.Try(bytes) {
 		return nil
 	}
@@ -84,7 +84,7 @@ func (b *Budget) withRest(bytes int) int {
 }
 
 // work implements Costs.Work.
-func (c *Claim) work(ctx context.Context, rows int) error {
+func (c *Reservation) work(ctx context.Context, rows int) error {
 	if !c.needsTurn(rows) {
 		return nil
 	}
@@ -96,22 +96,22 @@ func (c *Claim) work(ctx context.Context, rows int) error {
 		return errNoTurn
 	}
 	return refusal("read smaller ranges, and send fewer such requests at a time",
-		"node %s could not read the rows of table %s in time: the request has visited %d", c.budget.o.Node, c.table, c.rows)
+		"node %s could not read the rows of table %s in time: the request has visited %d", c.budget.o.Node, c.holder.Table, c.rows)
 }
 
 // Await is Wait for a request with a deadline. If the wait is too long, the error is too-many-requests.
-func (c *Claim) Await(ctx context.Context, bytes int) error {
+func (c *Reservation) Await(ctx context.Context, bytes int) error {
 	limited, cancel := halfway(ctx)
 	defer cancel()
 	if err := c.Wait(limited, bytes); err != nil {
 		return refusal("retry later, and read large ranges in pages",
-			"node %s has no room for a large answer from table %s: other answers, of this table or of others, are still being sent", c.budget.o.Node, c.table)
+			"node %s has no room for a large answer from table %s: other answers, of this table or of others, are still being sent", c.budget.o.Node, c.holder.Table)
 	}
 	return nil
 }
 
-// AwaitTurn empties the claim, and waits for a turn. If the wait is too long, the error is too-many-requests.
-func (c *Claim) AwaitTurn(ctx context.Context) error {
+// AwaitTurn empties the reservation, and waits for a turn. If the wait is too long, the error is too-many-requests.
+func (c *Reservation) AwaitTurn(ctx context.Context) error {
 	c.Release()
 	limited, cancel := halfway(ctx)
 	defer cancel()
@@ -119,7 +119,7 @@ func (c *Claim) AwaitTurn(ctx context.Context) error {
 		return nil
 	}
 	return refusal("retry later, and send fewer such requests at a time",
-		"node %s is busy with large reads or writes of table %s", c.budget.o.Node, c.table)
+		"node %s is busy with large reads or writes of table %s", c.budget.o.Node, c.holder.Table)
 }
 
 func refusal(hint, format string, args ...any) error {

@@ -36,7 +36,7 @@ type turnQueue struct {
 	lastFresh    bool // the table's last turn went to a fresh answer
 }
 
-// turn is a claim's right to a processor.
+// turn is a reservation's right to a processor.
 type turn struct {
 	granted chan struct{}
 	held    bool
@@ -96,8 +96,8 @@ func (t *turns) end(table string, w *turn) {
 	}
 }
 
-// needsTurn counts work, and reports whether the claim must ask for a turn, or for another one, before it goes on.
-func (c *Claim) needsTurn(rows int) bool {
+// needsTurn counts work, and reports whether the reservation must ask for a turn, or for another one, before it goes on.
+func (c *Reservation) needsTurn(rows int) bool {
 	before := c.rows
 	c.rows += rows
 	switch {
@@ -109,16 +109,16 @@ func (c *Claim) needsTurn(rows int) bool {
 	return c.rows/checkRows != before/checkRows && time.Since(c.turn.since) >= turnTime
 }
 
-// takeTurn ends the claim's turn, if it has one, and waits for the next. Without wait it takes only a turn that is free.
-func (c *Claim) takeTurn(ctx context.Context, wait bool) bool {
+// takeTurn ends the reservation's turn, if it has one, and waits for the next. Without wait it takes only a turn that is free.
+func (c *Reservation) takeTurn(ctx context.Context, wait bool) bool {
 	b, w := c.budget, &turn{granted: make(chan struct{})}
 	end := func() {
 		b.mu.Lock()
 		defer b.mu.Unlock()
-		b.turns.end(c.table, w)
+		b.turns.end(c.holder.Table, w)
 	}
 	b.mu.Lock()
-	b.turns.enqueue(c.table, w, c.begun)
+	b.turns.enqueue(c.holder.Table, w, c.begun)
 	b.turns.grant()
 	b.mu.Unlock()
 	c.Rest()
@@ -143,7 +143,7 @@ func (c *Claim) takeTurn(ctx context.Context, wait bool) bool {
 
 // Encode waits for a turn, if the answer's work so far and so many more bytes need one. The answer exists by then and
 // cannot be refused, so the caller goes on also if ctx ends. It calls Rest before it blocks.
-func (c *Claim) Encode(ctx context.Context, bytes int) {
+func (c *Reservation) Encode(ctx context.Context, bytes int) {
 	if c == nil || !c.needsTurn(1+bytes>>10) {
 		return
 	}
@@ -155,14 +155,14 @@ func (c *Claim) Encode(ctx context.Context, bytes int) {
 	c.takeTurn(ctx, true)
 }
 
-// Rest ends the claim's turn, if it has one.
-func (c *Claim) Rest() {
+// Rest ends the reservation's turn, if it has one.
+func (c *Reservation) Rest() {
 	if c == nil || c.turn == nil {
 		return
 	}
 	c.turn.limit.Stop()
 	c.budget.mu.Lock()
 	defer c.budget.mu.Unlock()
-	c.budget.turns.end(c.table, c.turn)
+	c.budget.turns.end(c.holder.Table, c.turn)
 	c.turn = nil
 }

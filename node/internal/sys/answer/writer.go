@@ -16,9 +16,9 @@ type Writer struct {
 	err  error
 }
 
-// NewWriter returns a writer whose user encodes in the claim's turns. send gets each part, and whether Flush has ended
+// NewWriter returns a writer whose user encodes in the reservation's turns. send gets each part, and whether Flush has ended
 // it.
-func (c *Claim) NewWriter(ctx context.Context, send func(part []byte, last bool) error) *Writer {
+func (c *Reservation) NewWriter(ctx context.Context, send func(part []byte, last bool) error) *Writer {
 	return &Writer{send: func(part []byte, last bool) error {
 		err := send(part, last)
 		if err == nil && !last {

@@ -5,14 +5,15 @@ import (
 	"slices"
 	"time"
 
+	"tidal/node/internal/sys/quota"
 	"tidal/node/internal/sys/trace"
 )
 
-// Claim is one answer's share of a Budget. It has one user at a time, and may be used again after Release. The methods of
-// a nil Claim do nothing and never wait.
-type Claim struct {
+// Reservation is one answer's share of a Budget. It has one user at a time, and may be used again after Release. The methods of
+// a nil Reservation do nothing and never wait.
+type Reservation struct {
 	budget *Budget
-	table  string
+	holder quota.Holder
 
 	// The budget's lock guards the changes of these. Its user may read pool and bytes without it.
 	pool      *pool // nil while it holds no room
@@ -25,32 +26,32 @@ type Claim struct {
 	begun bool  // it has waited before, and so goes ahead of new answers
 }
 
-// Claim returns an empty claim for an answer from a table. The caller must release it.
-func (b *Budget) Claim(table string) *Claim { return &Claim{budget: b, table: table} }
+// Reserve returns an empty reservation for an answer from a table. The caller must release it.
+func (b *Budget) Reserve(h quota.Holder) *Reservation { return &Reservation{budget: b, holder: h} }
 
-type claimKey struct{}
+type reservationKey struct{}
 
-// With returns the context of a request whose answer has a claim.
-func With(ctx context.Context, c *Claim) context.Context {
-	return context.WithValue(ctx, claimKey{}, c)
+// With returns the context of a request whose answer has a reservation.
+func With(ctx context.Context, c *Reservation) context.Context {
+	return context.WithValue(ctx, reservationKey{}, c)
 }
 
-// From returns the claim of a request, or nil.
-func From(ctx context.Context) *Claim {
-	c, _ := ctx.Value(claimKey{}).(*Claim)
+// From returns the reservation of a request, or nil.
+func From(ctx context.Context) *Reservation {
+	c, _ := ctx.Value(reservationKey{}).(*Reservation)
 	return c
 }
 
-// Bytes returns the room that the claim holds.
-func (c *Claim) Bytes() int {
+// Bytes returns the room that the reservation holds.
+func (c *Reservation) Bytes() int {
 	if c == nil {
 		return 0
 	}
 	return c.bytes
 }
 
-// Try sets the claim's room to a size, unless it would have to wait for that. Shrinking always succeeds.
-func (c *Claim) Try(bytes int) bool {
+// Try sets the reservation's room to a size, unless it would have to wait for that. Shrinking always succeeds.
+func (c *Reservation) Try(bytes int) bool {
 	if c == nil || (c.pool == nil && bytes <= FreeBytes) {
 		return true
 	}
@@ -63,7 +64,7 @@ func (c *Claim) Try(bytes int) bool {
 		return true
 	}
 	p, bytes := b.poolFor(bytes)
-	s := p.share(c.table)
+	s := p.share(c.holder.Table)
 	defer p.tidy(s)
 	var fits bool
 	if c.pool == p {
@@ -81,8 +82,8 @@ func (c *Claim) Try(bytes int) bool {
 	return true
 }
 
-// Wait gives back what the claim holds, and waits until it has room of a size. It fails only with the cause of ctx.
-func (c *Claim) Wait(ctx context.Context, bytes int) error {
+// Wait gives back what the reservation holds, and waits until it has room of a size. It fails only with the cause of ctx.
+func (c *Reservation) Wait(ctx context.Context, bytes int) error {
 	if c == nil || bytes <= FreeBytes || c.budget.o.NoRoom {
 		c.Try(bytes)
 		return nil
@@ -112,22 +113,22 @@ func (c *Claim) Wait(ctx context.Context, bytes int) error {
 	return context.Cause(ctx)
 }
 
-// Detach moves the room to a new claim, for an answer that is sent after its producer has gone on. c is empty afterwards.
-func (c *Claim) Detach() *Claim {
+// Detach moves the room to a new reservation, for an answer that is sent after its producer has gone on. c is empty afterwards.
+func (c *Reservation) Detach() *Reservation {
 	if c.Bytes() == 0 {
 		return nil
 	}
 	b := c.budget
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	other := b.Claim(c.table)
+	other := b.Reserve(c.holder)
 	c.pool.hold(other, c.bytes)
 	c.dropRoomLocked()
 	return other
 }
 
-// Release gives back the claim's room and its turn.
-func (c *Claim) Release() {
+// Release gives back the reservation's room and its turn.
+func (c *Reservation) Release() {
 	if c == nil {
 		return
 	}
@@ -141,7 +142,7 @@ func (c *Claim) Release() {
 	c.dropRoomLocked()
 }
 
-func (c *Claim) dropRoomLocked() {
+func (c *Reservation) dropRoomLocked() {
 	if c.pool != nil {
 		c.pool.drop(c)
 	}

@@ -1,0 +1,33 @@
+package quota
+
+import "tidal/node/api"
+
+const (
+	// shareFactor is the multiple of a budget's free part that one holder may hold.
+	shareFactor = 3
+	// reserveDivisor gives the admins' reserve as a part of a budget.
+	reserveDivisor = 8
+)
+
+// Holder is one client at one table. Each holder has its own share of a budget.
+type Holder struct {
+	Client api.Principal
+	Table  string
+}
+
+// Limit returns the size of a budget for a client. An admin may exceed the budget by an eighth.
+func Limit(budget int64, client api.Principal) int64 {
+	if client.Role == api.RoleAdmin {
+		return budget + budget/reserveDivisor
+	}
+	return budget
+}
+
+// Fits reports whether a request gets what it asks for. others is the amount that the holder's other requests hold, and
+// free the amount that would be left of the budget afterwards.
+//
+// A holder may hold three times as much as remains free. Of 256 MiB, the first busy holder gets 192, the second 48, and
+// the third 12. A holder's only request may take all that is free.
+func Fits(others, free int64) bool {
+	return free >= 0 && others <= shareFactor*free
+}
