@@ -97,11 +97,15 @@ func TestRequestsCountAgainstBodyBudget(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newRig(t)
 		conn, release := g.dial(), g.block()
-		g.rows.Bodies().Limit = 5 // a put has 3 bytes
 		first := startPut(t, conn)
+		if g.Bodies() != 3 {
+			t.Errorf("a put of 3 bytes is charged with %d", g.Bodies())
+		}
+		g.rows.Bodies().Limit = 5000
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		requireStatus(t, put(ctx, conn), rpctypes.ErrGRPCRequestTooManyRequests)
+		_, err := pb.NewKVClient(conn).Put(ctx, &pb.PutRequest{Key: []byte("k"), Value: make([]byte, 6000)})
+		requireStatus(t, err, rpctypes.ErrGRPCRequestTooManyRequests)
 		release()
 		must(t, <-first)
 		synctest.Wait()

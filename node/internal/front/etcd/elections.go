@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"tidal/node/internal/format/history"
+	"tidal/node/internal/rows/kv"
 	"tidal/node/internal/rows/watch"
 	"tidal/node/internal/sys/answer"
 )
@@ -68,7 +69,7 @@ func (c *call) leader(ctx context.Context, req *v3electionpb.LeaderRequest) (*v3
 // serveObserve sends the leader of an election, each of its proclamations, and then the next leader.
 func serveObserve(ctx context.Context, c *call) error {
 	var req v3electionpb.LeaderRequest
-	body := c.s.o.Rows.Bodies().For(c.Table)
+	var body kv.Body
 	defer body.Release()
 	err := c.receiveOne(ctx, &req, &body)
 	room := c.s.o.Rows.Answers().Reserve(c.Holder())

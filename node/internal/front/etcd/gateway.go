@@ -29,8 +29,8 @@ const (
 	statusClientLeft = 499
 )
 
-// ServeJSON answers /version and the paths of the JSON gateway. body reads the body of the request to a table, up to a limit.
-func (s *Service) ServeJSON(w http.ResponseWriter, r *http.Request, client *server.EtcdClient, body func(table string, limit int) ([]byte, error)) {
+// ServeJSON answers /version and the paths of the JSON gateway.
+func (s *Service) ServeJSON(w http.ResponseWriter, r *http.Request, client *server.EtcdClient, body server.ReadBody) {
 	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("Cache-Control", "no-store")
 	x := &exchange{httpCall: newHTTPCall(w, r, client), body: body}
@@ -66,13 +66,13 @@ func (s *Service) ServeJSON(w http.ResponseWriter, r *http.Request, client *serv
 type exchange struct {
 	*httpCall
 
-	body    func(table string, limit int) ([]byte, error)
+	body    server.ReadBody
 	call    *call
 	streams bool
 	chunks  bool // the exchange writes the chunks of HTTP/1.1 itself
 
 	requests *json.Decoder // nil until the body is read
-	size     int           // of the body
+	held     *kv.Body      // likewise
 	wrote    bool
 }
 
@@ -101,9 +101,9 @@ func (x *exchange) allows(methods ...string) bool {
 }
 
 // receive returns the next JSON value of the body. An empty body is one empty request.
-func (x *exchange) receive(ctx context.Context, m proto.Message, decoded *kv.Body) error {
+func (x *exchange) receive(ctx context.Context, m proto.Message, _ *kv.Body) error {
 	if x.requests == nil {
-		body, err := x.body(x.call.Table, x.maxBody(m))
+		body, held, err := x.body(x.call.Holder(), x.maxBody(m))
 		if api.CodeOf(err) == api.CodeTooLarge {
 			return rpctypes.ErrGRPCRequestTooLarge
 		} else if err != nil {
@@ -113,19 +113,18 @@ func (x *exchange) receive(ctx context.Context, m proto.Message, decoded *kv.Bod
 			return rpctypes.ErrGRPCTooManyOps
 		}
 		body = bytes.TrimSpace(bytes.TrimPrefix(body, []byte("\ufeff")))
-		x.requests, x.size = json.NewDecoder(bytes.NewReader(body)), len(body)
+		x.requests = json.NewDecoder(bytes.NewReader(body))
+		x.held = held
 		if len(body) == 0 {
 			return nil
 		}
 	}
-	left := x.size - int(x.requests.InputOffset())
-	_, err := retryOnOverload(ctx, nil, func() (proto.Message, error) {
-		return m, x.call.s.o.Rows.Decode(ctx, x.call.Table, left, func() error { return x.decode(m) })
-	})
-	if err != nil {
+	if err := x.held.Decode(ctx, func() error { return x.decode(m) }); err != nil {
 		return err
 	}
-	return decoded.Reserve(proto.Size(m)) // a request that waited for room here would hold its memory all the same
+	size := proto.Size(m)
+	x.call.record.Received(size)
+	return x.held.Grow(ctx, size)
 }
 
 // maxBody returns the size of the largest body. Keys and values are in base64, and each operation has names.

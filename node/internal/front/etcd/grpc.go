@@ -205,7 +205,7 @@ func (c *connection) handle(_ any, stream grpc.ServerStream) error {
 		}
 	}
 	g := &grpcCall{stream: stream, c: c, streams: m.streams}
-	g.messages = messages{in: in, call: &g.call, arriving: c.arriving, codec: c.codec}
+	g.messages = messages{in: in, call: &g.call, arriving: c.arriving, input: c, codec: c.codec}
 	g.call = call{
 		transport: g, s: c.s, receiver: c.client.Receiver(), ending: c.ending, receivers: &c.receivers,
 		requireLeader: slices.Contains(metadata.ValueFromIncomingContext(ctx, rpctypes.MetadataRequireLeaderKey), rpctypes.MetadataHasLeader),

@@ -7,6 +7,8 @@ import (
 	"google.golang.org/grpc/codes"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
+
+	"tidal/node/internal/rows/kv"
 )
 
 const (
@@ -37,7 +39,7 @@ func (c *call) checkHealth(_ context.Context, req *healthpb.HealthCheckRequest) 
 // serveHealth sends the status of a service, and then its changes.
 func serveHealth(ctx context.Context, c *call) error {
 	var req healthpb.HealthCheckRequest
-	body := c.s.o.Rows.Bodies().For(c.Table)
+	var body kv.Body
 	defer body.Release()
 	if err := c.receiveOne(ctx, &req, &body); err != nil {
 		return err

@@ -10,6 +10,7 @@ import (
 
 	"tidal/node/internal/format/history"
 	"tidal/node/internal/rows/kv"
+	"tidal/node/internal/sys/quota"
 )
 
 // renewalsInFlight bounds the renewals of one stream. Each is a log entry, so a client with many leases could not
@@ -72,7 +73,7 @@ func (c *call) leases(ctx context.Context, _ *pb.LeaseLeasesRequest) (*pb.LeaseL
 type renewal struct {
 	id    int64
 	begun time.Time
-	room  kv.Body
+	room  quota.Part
 	done  chan struct{} // closed when answer or err is set
 
 	answer *history.Answer
@@ -94,8 +95,10 @@ func serveKeepAlive(ctx context.Context, c *call) error {
 	for ending := c.ending; requests != nil || len(queue) > 0; {
 		if waits {
 			r := queue[len(queue)-1]
-			waits = len(queue) > 1 && r.room.Reserve(callBytes) != nil
-			if !waits {
+			waits = len(queue) > 1 && !r.room.Try(callBytes)
+			if waits {
+				c.s.o.Rows.Meter().Delayed(quota.Renewals)
+			} else {
 				renewing.Go(func() { c.renew(ctx, r, closing, finished) })
 			}
 		}
@@ -110,7 +113,7 @@ func serveKeepAlive(ctx context.Context, c *call) error {
 		}
 		select {
 		case req := <-more:
-			queue = append(queue, &renewal{id: req.GetID(), begun: time.Now(), room: c.s.renewals.For(c.Table), done: make(chan struct{})})
+			queue = append(queue, &renewal{id: req.GetID(), begun: time.Now(), room: c.s.renewals.For(c.Holder()), done: make(chan struct{})})
 			waits = true
 		case last = <-ended:
 			requests, ending = nil, nil
@@ -151,9 +154,11 @@ func nextToAnswer(queue []*renewal) (_ *renewal, overdue <-chan time.Time) {
 // renew repeats a renewal until closing is closed, and signals its end on finished.
 func (c *call) renew(ctx context.Context, r *renewal, closing <-chan struct{}, finished chan<- struct{}) {
 	defer c.begin()()
-	r.err = c.persist(ctx, closing, func(ctx context.Context) (err error) {
-		r.answer, err = retryOnOverload(ctx, nil, func() (*history.Answer, error) { return c.s.o.Rows.RenewLease(ctx, c.Caller, history.LeaseID(r.id)) })
-		return err
+	r.err = c.persist(ctx, closing, func(ctx context.Context) error {
+		return kv.RetryOnOverload(ctx, closing, func() (err error) {
+			r.answer, err = c.s.o.Rows.RenewLease(ctx, c.Caller, history.LeaseID(r.id))
+			return err
+		})
 	})
 	r.room.Release()
 	close(r.done)

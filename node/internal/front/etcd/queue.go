@@ -13,6 +13,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/internal/format/history"
+	"tidal/node/internal/rows/kv"
 	"tidal/node/internal/rows/watch"
 	"tidal/node/internal/sys/answer"
 )
@@ -51,9 +52,11 @@ func createdAt(key string, revision int64) []history.Compare {
 func (c *call) step(ctx context.Context, t *history.Txn, room *answer.Reservation) (a *history.Answer, err error) {
 	defer c.begin()()
 	defer room.Rest()
-	err = c.tracked(ctx, func(ctx context.Context) (failed error) {
-		a, failed = retryOnOverload(ctx, c.leaving, func() (*history.Answer, error) { return c.s.o.Rows.Txn(answer.With(ctx, room), c.Caller, t) })
-		return failed
+	err = c.tracked(ctx, func(ctx context.Context) error {
+		return kv.RetryOnOverload(ctx, c.leaving, func() (failed error) {
+			a, failed = c.s.o.Rows.Txn(answer.With(ctx, room), c.Caller, t)
+			return failed
+		})
 	})
 	return a, err
 }

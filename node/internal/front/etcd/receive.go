@@ -7,8 +7,10 @@ import (
 	"errors"
 	"io"
 	"iter"
+	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"golang.org/x/sync/semaphore"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/encoding"
 	"google.golang.org/grpc/encoding/gzip"
@@ -24,8 +26,8 @@ import (
 
 const (
 	messageHeader = 5 // bytes: a flag for compression, and the length
-	// maxArriving is the number of a connection's large messages that hold room while they arrive. A slow client thus
-	// holds little of its table's room.
+	// maxArriving is the number of a connection's large messages that hold memory while they arrive. A slow connection
+	// thus holds little of its client's share.
 	maxArriving = 16
 )
 
@@ -43,39 +45,66 @@ type messageReader interface {
 type messages struct {
 	in       messageReader
 	call     *call
-	arriving chan struct{} // a semaphore of maxArriving
+	arriving chan struct{}       // a semaphore of maxArriving
+	waiters  *semaphore.Weighted // see kv.Arrival
+	input    io.Closer           // closing it ends a Read
 	codec    codec
 	header   [messageHeader]byte
 }
 
-// receive leaves a message in the client, except for one window, until the node has room for it.
 func (g *messages) receive(ctx context.Context, m proto.Message, body *kv.Body) error {
 	size, err := g.nextSize(g.call.maxBytes(m))
 	if err != nil {
 		return err
 	}
-	if size <= kv.SmallBody {
-		if err = body.Reserve(size); err != nil {
-			return err
-		}
-		return g.read(ctx, m, size, body)
-	}
-	window := g.call.s.calls.For(g.call.Table)
-	if err = window.Reserve(min(size, callWindow)); err != nil {
+	if *body, err = g.call.s.o.Rows.Receive(kv.Arrival{Holder: g.call.Holder(), Size: size, Waiters: g.waiters}); err != nil {
 		return err
 	}
-	defer window.Release()
-	select {
-	case g.arriving <- struct{}{}:
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-	defer func() { <-g.arriving }()
-	_, err = retryOnOverload(ctx, nil, func() (struct{}, error) { return struct{}{}, body.ReserveWhole(size) })
+	data, err := g.readMessage(ctx, size, body)
+	defer data.Free()
 	if err != nil {
 		return err
 	}
-	return g.read(ctx, m, size, body)
+	g.call.record.Received(size)
+	plain := data
+	if g.compressed() {
+		if plain, err = decompress(ctx, data.Materialize(), g.call.maxBytes(m), body); err != nil {
+			return err
+		}
+	}
+	body.Arrived(ctx, plain.Len())
+	return body.Decode(ctx, func() error { return g.decode(plain, m) })
+}
+
+// readMessage leaves a message in the client, except for one window, until it has its memory. A large message asks for the
+// memory only after its first part has come. The caller frees the result, also after an error.
+func (g *messages) readMessage(ctx context.Context, size int, body *kv.Body) (head mem.BufferSlice, err error) {
+	if size > kv.SmallBody {
+		window := g.call.s.calls.For(g.call.Holder())
+		if !window.Try(min(size, callWindow)) {
+			return nil, g.call.tooManyCalls()
+		}
+		defer window.Release()
+	}
+	if size > kv.LargeBody {
+		select {
+		case g.arriving <- struct{}{}:
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		}
+		defer func() { <-g.arriving }()
+		if head, err = g.read(callWindow / 2); err != nil {
+			return nil, err
+		}
+	}
+	if err = body.Grow(ctx, size); err != nil {
+		return head, err
+	}
+	rest, err := g.read(size - head.Len())
+	if head == nil {
+		return rest, err
+	}
+	return append(head, rest...), err
 }
 
 // nextSize reads the header of the next message. Its errors have the codes and texts of RecvMsg.
@@ -98,27 +127,32 @@ func (g *messages) nextSize(limit int) (int, error) {
 
 func (g *messages) compressed() bool { return g.header[0] != 0 }
 
-func (g *messages) read(ctx context.Context, m proto.Message, size int, body *kv.Body) error {
+// read returns the next bytes of a message. Many messages can share a slow connection, so each has the time that HTTP
+// would give to the largest: 16 minutes.
+func (g *messages) read(size int) (mem.BufferSlice, error) {
+	if size > kv.SmallBody {
+		chunks := time.Duration(max(size, maxMessage) / kv.LargeBody)
+		input := g.input
+		late := time.AfterFunc(chunks*kv.ChunkTimeout, func() { _ = input.Close() }) // it may be closed already
+		defer late.Stop()
+	}
 	data, err := g.in.Read(size)
 	if errors.Is(err, io.EOF) {
-		return readError(io.ErrUnexpectedEOF)
+		return nil, readError(io.ErrUnexpectedEOF)
 	} else if err != nil {
-		return readError(err)
+		return nil, readError(err)
 	}
-	defer data.Free()
-	plain := data
-	if g.compressed() {
-		if plain, err = decompress(ctx, data.Materialize(), g.call.maxBytes(m), body); err != nil {
-			return err
-		}
-	}
+	return data, nil
+}
+
+func (g *messages) decode(plain mem.BufferSlice, m proto.Message) error {
 	if plain.Len() > maxMessage {
 		plain = mem.BufferSlice{mem.SliceBuffer(plain.Materialize())}
 		if left := history.MaxParts; !takeParts(plain[0].ReadOnlyData(), &left, 0) {
 			return rpctypes.ErrGRPCTooManyOps
 		}
 	}
-	if err = g.codec.Unmarshal(plain, m); err != nil {
+	if err := g.codec.Unmarshal(plain, m); err != nil {
 		return status.Errorf(codes.Internal, "grpc: failed to unmarshal the received message: %v", err)
 	}
 	return nil
@@ -161,7 +195,7 @@ func fields(message []byte) iter.Seq2[protowire.Number, []byte] {
 	}
 }
 
-// decompress waits for room for the size that the end of a gzip message states, and takes no other size.
+// decompress charges the size that the end of a gzip message states, and takes no other size.
 func decompress(ctx context.Context, message []byte, limit int, body *kv.Body) (mem.BufferSlice, error) {
 	const sizeField = 4
 	broken := func(cause error) error {
@@ -174,7 +208,7 @@ func decompress(ctx context.Context, message []byte, limit int, body *kv.Body) (
 	if int64(size) > int64(limit) {
 		return nil, status.Errorf(codes.ResourceExhausted, "grpc: received message after decompression larger than max %d", limit)
 	}
-	if _, err := retryOnOverload(ctx, nil, func() (struct{}, error) { return struct{}{}, body.ReserveWhole(int(size)) }); err != nil {
+	if err := body.Grow(ctx, int(size)); err != nil {
 		return nil, err
 	}
 	r, err := encoding.GetCompressor(gzip.Name).Decompress(bytes.NewReader(message))

@@ -75,8 +75,8 @@ func TestCallsBeyondTheirBudgetAreRefused(t *testing.T) {
 		for _, result := range results {
 			counts[status.Code(<-result)]++
 		}
-		if counts[codes.OK] != 5 || counts[codes.ResourceExhausted] != 15 {
-			t.Errorf("one table may have half of 10 calls, but the results are %v", counts)
+		if counts[codes.OK] != 7 || counts[codes.ResourceExhausted] != 13 {
+			t.Errorf("one client may have three quarters of 10 calls, but the results are %v", counts)
 		}
 		must(t, put(t.Context(), conn))
 	})
@@ -100,4 +100,45 @@ func TestCompressedMessagesAreServedUpToTheLimit(t *testing.T) {
 			}
 		}
 	})
+}
+
+// tricklingConn sends some bytes at once, and then one byte in 10 s.
+type tricklingConn struct {
+	net.Conn
+
+	quick int
+}
+
+func (c *tricklingConn) Write(p []byte) (int, error) {
+	n, err := c.Conn.Write(p[:min(len(p), c.quick)])
+	c.quick -= n
+	for ; err == nil && n < len(p); n++ {
+		<-time.After(10 * time.Second)
+		_, err = c.Conn.Write(p[n : n+1])
+	}
+	return n, err
+}
+
+func TestLargeMessageHoldsMemoryOnlyAfterItsFirstPartAndNotForEver(t *testing.T) {
+	t.Parallel()
+	for sent, holds := range map[int]bool{20_000: false, 100_000: true} {
+		synctest.Test(t, func(t *testing.T) {
+			g := newRig(t)
+			conn := g.dial(grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
+				nc, err := g.port.DialContext(ctx)
+				return &tricklingConn{nc, sent}, err
+			}))
+			time.AfterFunc(time.Second, func() {
+				if held := g.Bodies(); (held > 0) != holds {
+					t.Errorf("after %d bytes, the message holds %d", sent, held)
+				}
+			})
+			begun := time.Now()
+			_, err := pb.NewKVClient(conn).Put(t.Context(), &pb.PutRequest{Key: []byte("k"), Value: make([]byte, 1<<20)})
+			<-time.After(time.Minute)
+			if took := time.Since(begun); err == nil || took > 20*time.Minute || g.Bodies() != 0 {
+				t.Errorf("after %v, %d bytes are held: %v", took, g.Bodies(), err)
+			}
+		})
+	}
 }

@@ -4,12 +4,13 @@ import (
 	"testing"
 
 	"tidal/node/api"
+	"tidal/node/internal/rows/kv"
 	"tidal/node/internal/format/history"
 )
 
 func TestClusterIDDependsOnlyOnClusterAndTable(t *testing.T) {
 	var cluster api.ClusterID
-	o := Options{Node: "a", Cluster: func() api.ClusterID { return cluster }}
+	o := Options{Rows: kv.New(kv.Options{}), Node: "a", Cluster: func() api.ClusterID { return cluster }}
 	used := New(o)
 	used.header(history.Header{}) // before the node has joined
 	cluster = api.ClusterID{1}

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"math/rand/v2"
 	"runtime/debug"
 	"sync"
 	"sync/atomic"
@@ -23,7 +22,7 @@ import (
 	"tidal/node/internal/rows/kv"
 	"tidal/node/internal/rows/traffic"
 	"tidal/node/internal/sys/answer"
-	"tidal/node/internal/sys/trace"
+	"tidal/node/internal/sys/quota"
 	"tidal/node/unstable/sleep"
 )
 
@@ -37,19 +36,15 @@ const (
 	// A call that is no stream counts as callBytes, for its goroutine and gRPC's state, and a message that waits for room
 	// as its window. maxCallBytes bounds their sum.
 	callBytes    = 16 << 10
-	maxCallBytes = 512 << 20
+	maxCallBytes = 320 << 20
 	// A stream has several goroutines.
 	streamBytes    = 32 << 10
-	maxStreamBytes = 1 << 30
+	maxStreamBytes = 640 << 20
 	// maxAnonymousBytes lets 4,096 calls of the health service be open.
-	maxAnonymousBytes = 8192 * streamBytes
-	// maxRenewalBytes lets a table have 1,024 renewals in progress. More would not be faster, and their goroutines would
+	maxAnonymousBytes = 4096 * streamBytes * 4 / 3
+	// maxRenewalBytes lets a client have 1,024 renewals in progress. More would not be faster, and their goroutines would
 	// delay the requests of other tables.
-	maxRenewalBytes = 2048 * callBytes
-
-	// Pauses between the attempts of a request that meets overload.
-	firstPause = 10 * time.Millisecond
-	lastPause  = 500 * time.Millisecond
+	maxRenewalBytes = 1024 * callBytes * 4 / 3
 
 	// orderWait is the time for which a request of a stream holds up later ones, so that they are answered in order as by etcd.
 	orderWait = 250 * time.Millisecond
@@ -90,17 +85,18 @@ type Service struct {
 	byPath map[string]*method
 
 	// The budgets are separate, so that a client that leaks streams or floods them does not keep out the calls of its table.
-	calls, streams, renewals, anonymous *kv.Budget
+	calls, streams, renewals, anonymous *quota.Pool
 
 	lastCluster atomic.Pointer[tableCluster]
 }
 
 // New returns a service.
 func New(o Options) *Service {
+	memory := o.Rows.Memory()
 	s := &Service{
 		o: o, member: memberID(o.Node), byName: map[string]*method{}, byPath: map[string]*method{},
-		calls: kv.NewBudget(maxCallBytes), streams: kv.NewBudget(maxStreamBytes), renewals: kv.NewBudget(maxRenewalBytes),
-		anonymous: kv.NewBudget(maxAnonymousBytes),
+		calls: quota.NewPool(memory.Scale(maxCallBytes)), streams: quota.NewPool(memory.Scale(maxStreamBytes)),
+		renewals: quota.NewPool(maxRenewalBytes), anonymous: quota.NewPool(memory.Scale(maxAnonymousBytes)),
 	}
 	for _, m := range methods() {
 		s.byName["/"+m.name] = &m
@@ -113,7 +109,7 @@ func New(o Options) *Service {
 
 // transport carries the messages of one call. One goroutine may receive while another sends.
 type transport interface {
-	// receive charges the next request to body. It returns io.EOF after the last one.
+	// receive reads the next request. The caller releases body, also after an error. It returns io.EOF after the last one.
 	receive(ctx context.Context, m proto.Message, body *kv.Body) error
 	// send empties the reservation of m, which may be nil, once the bytes have left.
 	send(ctx context.Context, m proto.Message, reservation *answer.Reservation) error
@@ -192,9 +188,9 @@ func (s *Service) hasGrants(p api.Principal) bool {
 // execute serves an authorized call. A stream ends with the caller's grant.
 func (c *call) execute(ctx context.Context, m *method, client *server.EtcdClient) error {
 	if !m.lasts() {
-		open := c.s.calls.For(c.Table)
-		if err := open.Reserve(callBytes); err != nil {
-			return err
+		open := c.s.calls.For(c.Holder())
+		if !open.Try(callBytes) {
+			return c.tooManyCalls()
 		}
 		defer open.Release()
 		defer client.Request()()
@@ -203,8 +199,9 @@ func (c *call) execute(ctx context.Context, m *method, client *server.EtcdClient
 	}
 	c.record.Detach()
 	if c.budgeted {
-		open := c.s.streams.For(c.Table)
-		if open.Reserve(streamBytes) != nil {
+		open := c.s.streams.For(c.Holder())
+		if !open.Try(streamBytes) {
+			c.s.o.Rows.Meter().Refused(quota.Streams)
 			return errTooManyStreams
 		}
 		defer open.Release()
@@ -218,17 +215,22 @@ func (c *call) execute(ctx context.Context, m *method, client *server.EtcdClient
 	return err
 }
 
-// executeOpen serves a call that needs no certificate. All such calls share the room of one table.
+// executeOpen serves a call that needs no certificate. All such calls have one share together.
 func (c *call) executeOpen(ctx context.Context, m *method, client *server.EtcdClient) error {
 	if _, err := client.Enter(); err == nil { // or else its connection counts as idle, and may be closed
 		defer client.Exit()
 	}
-	open := c.s.anonymous.For("")
-	if err := open.Reserve(streamBytes); err != nil {
-		return err
+	open := c.s.anonymous.For(quota.Holder{})
+	if !open.Try(streamBytes) {
+		return c.tooManyCalls()
 	}
 	defer open.Release()
 	return m.serve(ctx, c)
+}
+
+func (c *call) tooManyCalls() error {
+	c.s.o.Rows.Meter().Refused(quota.Calls)
+	return &api.Error{Code: api.CodeTooMany, Message: "this client has too many open calls at node " + c.s.o.Node, RetryAfter: time.Second}
 }
 
 // report counts a request for the report of a roll.
@@ -256,7 +258,7 @@ func (c *call) tracked(ctx context.Context, run func(context.Context) error) err
 // persist runs one request of a stream, and repeats it through an outage or overload until stop is closed. The protocol
 // could report its failure only by ending the stream, with all its watches or leases.
 func (c *call) persist(ctx context.Context, stop <-chan struct{}, run func(context.Context) error) error {
-	for pause := firstPause; ; pause = min(2*pause, lastPause) {
+	for pause := kv.FirstPause; ; pause = min(2*pause, kv.LastPause) {
 		err := c.tracked(ctx, run)
 		if !c.outlasts(err) || !sleep.OrWake(ctx, pause, stop) || closed(stop) {
 			return err
@@ -278,13 +280,6 @@ func refusalIn(err error) *api.Error {
 	return refusal
 }
 
-// take receives a request, and counts its bytes.
-func (c *call) take(ctx context.Context, m proto.Message, body *kv.Body) error {
-	err := c.receive(ctx, m, body)
-	c.record.Received(int(body.Held()))
-	return err
-}
-
 // reply sends a response as transport.send does, and counts its bytes.
 func (c *call) reply(ctx context.Context, m proto.Message, reservation *answer.Reservation) error {
 	c.record.Sent(proto.Size(m))
@@ -301,7 +296,7 @@ type message[T any] interface {
 func unary[Q any, P message[Q], R proto.Message](f func(*call, context.Context, P) (R, error)) handler {
 	return func(ctx context.Context, c *call) error {
 		req := P(new(Q))
-		body := c.s.o.Rows.Bodies().For(c.Table)
+		var body kv.Body
 		defer body.Release()
 		if err := c.receiveOne(ctx, req, &body); err != nil {
 			return err
@@ -309,12 +304,12 @@ func unary[Q any, P message[Q], R proto.Message](f func(*call, context.Context, 
 		reservation := c.s.o.Rows.Answers().Reserve(c.Holder())
 		defer reservation.Release()
 		reserving := answer.With(ctx, reservation)
-		resp, err := retryOnOverload(ctx, c.leaving, func() (none R, _ error) {
-			if err := c.s.o.Rows.AdmitLarge(c.Table, int(body.Held())); err != nil { // before f copies the request
-				return none, err
-			}
-			return f(c, reserving, req)
+		var resp R
+		err := kv.RetryOnOverload(ctx, c.leaving, func() (failed error) {
+			resp, failed = f(c, reserving, req)
+			return failed
 		})
+		body.Release() // a slow reader holds no upload permit
 		if err != nil {
 			return err
 		}
@@ -332,7 +327,7 @@ func (c *call) maxBytes(m proto.Message) int {
 
 // receiveOne receives the only request of a call.
 func (c *call) receiveOne(ctx context.Context, req proto.Message, body *kv.Body) error {
-	err := c.take(ctx, req, body)
+	err := c.receive(ctx, req, body)
 	if errors.Is(err, io.EOF) {
 		return status.Error(codes.InvalidArgument, "tidal: the call has no request")
 	}
@@ -343,11 +338,11 @@ func (c *call) receiveOne(ctx context.Context, req proto.Message, body *kv.Body)
 func receiveAll[Q any, P message[Q]](ctx context.Context, c *call) (requests <-chan P, ended <-chan error) {
 	out, end := make(chan P), make(chan error, 1)
 	c.receivers.Go(func() {
-		body := c.s.o.Rows.Bodies().For(c.Table)
+		var body kv.Body
 		defer body.Release()
 		for {
 			req := P(new(Q))
-			if err := c.take(ctx, req, &body); errors.Is(err, io.EOF) {
+			if err := c.receive(ctx, req, &body); errors.Is(err, io.EOF) {
 				end <- nil
 				return
 			} else if err != nil {
@@ -364,32 +359,4 @@ func receiveAll[Q any, P message[Q]](ctx context.Context, c *call) (requests <-c
 		}
 	})
 	return out, end
-}
-
-// retryOnOverload repeats a request that meets overload, until shortly before its deadline. Such a request had no effect,
-// and etcd's clients do not repeat writes themselves.
-//
-// A table's limit can hold a request for as long as its client likes. That wait ends once leaving is closed, or else it
-// would keep a stopping node's port shut for all clients. leaving is nil if no limit applies.
-func retryOnOverload[R any](ctx context.Context, leaving <-chan struct{}, try func() (R, error)) (R, error) {
-	deadline, ok := ctx.Deadline()
-	if !ok {
-		deadline = time.Now().Add(api.Patience)
-	}
-	for pause := firstPause; ; pause = min(2*pause, lastPause) {
-		resp, err := try()
-		e, refused := errors.AsType[*api.Error](err)
-		if !refused || e.Code != api.CodeTooMany || e.RetryAfter == 0 || time.Until(deadline) < 2*pause || (e.Limited && closed(leaving)) {
-			return resp, err
-		}
-		wait, stage := pause/2+rand.N(pause/2), trace.Queue //nolint:gosec // spreads the attempts, not for security
-		var wake <-chan struct{}
-		if e.Limited { // an earlier attempt would only be forwarded in vain
-			wait, stage, wake = wait+e.RetryAfter, trace.Limit, leaving
-		}
-		trace.From(ctx).Enter(stage)
-		if time.Until(deadline) < wait+pause || !sleep.OrWake(ctx, wait, wake) {
-			return resp, err
-		}
-	}
 }

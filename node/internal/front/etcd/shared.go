@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"golang.org/x/sync/semaphore"
 	"google.golang.org/grpc/mem"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
@@ -22,7 +23,7 @@ import (
 
 // ServeCall answers a gRPC call on a connection that net/http serves. grpc.Server.ServeHTTP would read every request
 // ahead, whether the node has room for it or not.
-func (s *Service) ServeCall(w http.ResponseWriter, r *http.Request, client *server.EtcdClient) {
+func (s *Service) ServeCall(w http.ResponseWriter, r *http.Request, client *server.EtcdClient, waiters *semaphore.Weighted) {
 	w.Header().Set("Content-Type", "application/grpc")
 	m, ctx := s.method(r.URL.Path), r.Context()
 	if timeout, given := parseTimeout(r.Header.Get("Grpc-Timeout")); given {
@@ -32,7 +33,7 @@ func (s *Service) ServeCall(w http.ResponseWriter, r *http.Request, client *serv
 	}
 	x := &sharedCall{httpCall: newHTTPCall(w, r, client)}
 	c := &call{transport: x, s: s, ending: client.Leaving()}
-	x.messages = messages{in: requestBody{r}, call: c, arriving: make(chan struct{}, 1), codec: newCodec()}
+	x.messages = messages{in: requestBody{r}, call: c, arriving: make(chan struct{}, 1), waiters: waiters, input: r.Body, codec: newCodec()}
 	result := status.Convert(x.serve(ctx, m, c, client, rpctypes.MetadataRequireLeaderKey))
 	prefix := "" // a call without a response has only headers, and its client may repeat it
 	if x.responded {

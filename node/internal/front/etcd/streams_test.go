@@ -33,7 +33,7 @@ func TestClientThatLeaksStreamsIsRefusedAndKeepsOutNoOther(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const free, share = 4, 5
 		g := newRig(t)
-		g.etcd.LimitStreams(2 * share)
+		g.etcd.LimitStreams(share + 2)
 		leaking := g.dial()
 		leaked, closeLeaked := context.WithCancel(t.Context())
 		defer closeLeaked()
@@ -42,7 +42,7 @@ func TestClientThatLeaksStreamsIsRefusedAndKeepsOutNoOther(t *testing.T) {
 		}
 		err := openWatch(leaked, leaking)
 		if status.Code(err) != codes.ResourceExhausted || !strings.Contains(err.Error(), "too many open watch and keep-alive streams") {
-			t.Fatalf("a stream beyond the table's share: %v", err)
+			t.Fatalf("a stream beyond the client's share: %v", err)
 		}
 		other := g.dial()
 		for range free {
@@ -74,7 +74,7 @@ func TestRenewalsBeyondTheirBudgetWaitAndAreAllAnswered(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const streams, leases, share = 3, 20, 5
 		g := newRig(t)
-		g.etcd.LimitRenewals(2 * share)
+		g.etcd.LimitRenewals(share + 2)
 		var all []pb.Lease_LeaseKeepAliveClient
 		for range streams {
 			all = append(all, g.renewingStream(t))

@@ -43,7 +43,7 @@ func (x *exchange) writeBatch(req *api.Request) error {
 	if bytes.HasPrefix(bytes.TrimLeft(body, " \t\r\n"), []byte("[")) {
 		parse = api.ParseChangeArray
 	}
-	err = x.decode(req.Table, body, func() (failed error) {
+	err = x.decode(func() (failed error) {
 		req.Changes, failed = parse(body, 1)
 		return failed
 	})

@@ -26,7 +26,7 @@ const (
 // Most clients stop sending and close their connection when a response comes early. The others read it only after they have
 // sent all, and would lose it if the node closed the connection.
 func (x *exchange) refuseBody(code api.Code) {
-	x.slot.Release()
+	x.held.Release()
 	switch {
 	case code == api.CodeTooLarge, code == api.CodeTooMany && x.r.ContentLength > cheapDiscard:
 		_ = http.NewResponseController(x.w).EnableFullDuplex() // a lane has read the whole body
@@ -48,11 +48,30 @@ func (x *exchange) discardBody() {
 	if x.r.Body == nil || x.r.ContentLength == 0 || x.bodyRead {
 		return
 	}
-	if len(x.r.Header["Expect"]) > 0 && x.held.Held() == 0 { // the client waits for 100 Continue
+	if len(x.r.Header["Expect"]) > 0 && !x.bodyBegun { // the client waits for 100 Continue
 		return
 	}
 	_ = http.NewResponseController(x.w).SetReadDeadline(time.Now().Add(discardFor))
 	_, _ = io.CopyN(io.Discard, x.input(), maxDiscard) // after an error, net/http closes the connection
+}
+
+// paceDiscard delays the refusal of a large body that refuseBody will drain. The refusal must come in time, so the body is
+// drained also without a turn.
+func (x *exchange) paceDiscard() {
+	bytes := int(x.r.ContentLength)
+	if bytes < 0 { // unknown
+		bytes = api.MaxValue
+	}
+	if bytes < bodyChunk || bytes > cheapDiscard {
+		return
+	}
+	if waiters := x.waiters(); waiters != nil {
+		if !waiters.TryAcquire(1) {
+			return
+		}
+		defer waiters.Release(1)
+	}
+	x.s.awaitDiscardTurn(x.r.Context(), bytes, uploadWait(x.timeout)*3/4)
 }
 
 // awaitDiscardTurn reports whether a body's turn to be drained has come within a time. The waits of a flood end together, and

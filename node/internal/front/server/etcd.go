@@ -13,8 +13,12 @@ import (
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/sync/semaphore"
+
 	"tidal/node/api"
+	"tidal/node/internal/rows/kv"
 	"tidal/node/internal/sys/answer"
+	"tidal/node/internal/sys/quota"
 )
 
 const (
@@ -36,9 +40,9 @@ type Etcd interface {
 	// ended. When ctx ends, it cuts them off.
 	ServeHTTP2(ctx context.Context, nc net.Conn, c *EtcdClient)
 	// ServeCall answers a gRPC call on a shared connection.
-	ServeCall(w http.ResponseWriter, r *http.Request, c *EtcdClient)
+	ServeCall(w http.ResponseWriter, r *http.Request, c *EtcdClient, waiters *semaphore.Weighted)
 	// ServeJSON answers a request of the JSON gateway. body reads the body of the request to a table, up to a limit.
-	ServeJSON(w http.ResponseWriter, r *http.Request, c *EtcdClient, body func(table string, limit int) ([]byte, error))
+	ServeJSON(w http.ResponseWriter, r *http.Request, c *EtcdClient, body ReadBody)
 }
 
 // EtcdClient is the client of an HTTP/2 connection, or of one request to the JSON gateway.
@@ -316,24 +320,27 @@ func (x *exchange) gateway(nc net.Conn) {
 		x.method = x.r.Method
 	}
 	if isGRPC(x.r) {
-		x.s.o.Etcd.ServeCall(gatewayResponse{x.w, x}, x.r, c)
+		x.s.o.Etcd.ServeCall(gatewayResponse{x.w, x}, x.r, c, x.waiters())
 		return
 	}
 	if x.r.ContentLength != 0 {
 		x.expectBody()
 	}
-	x.s.o.Etcd.ServeJSON(gatewayResponse{x.w, x}, x.r, c, func(table string, limit int) ([]byte, error) {
-		x.param = table
-		body, err := x.body(limit, "the request")
+	x.s.o.Etcd.ServeJSON(gatewayResponse{x.w, x}, x.r, c, func(h quota.Holder, limit int) ([]byte, *kv.Body, error) {
+		x.param = h.Table
+		text, err := x.receive(kv.Arrival{Holder: h}, limit, "the request")
 		if err != nil {
 			x.refuseBody(api.CodeOf(err))
-			return nil, err
+			return nil, nil, err
 		}
 		_, _ = io.Copy(io.Discard, x.r.Body) // net/http notices a disconnect only after the end of the body
-		return body, nil
+		return text, &x.held, nil
 	})
 	x.discardAfterAnswer()
 }
+
+// ReadBody reads the body of a request to the gateway, of up to limit bytes. The server releases it.
+type ReadBody func(h quota.Holder, limit int) ([]byte, *kv.Body, error)
 
 // gatewayResponse records the status of a response for the request's event.
 type gatewayResponse struct {

@@ -4,10 +4,8 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"net/url"
-	"os"
 	"runtime/debug"
 	"slices"
 	"strconv"
@@ -32,8 +30,8 @@ const (
 	responseTimeout = 5 * time.Minute
 
 	// bodyTimeout is the time limit for each bodyChunk of a body.
-	bodyTimeout = 30 * time.Second
-	bodyChunk   = 64 << 10
+	bodyTimeout = kv.ChunkTimeout
+	bodyChunk   = kv.LargeBody
 
 	// statusClientLeft marks events of requests without a response, because the client disconnected or
 	// the node stopped. It is never sent.
@@ -60,6 +58,7 @@ type exchange struct {
 	code          api.Code
 	refusal       *api.Error // nil unless the answer is an error
 	object        []byte     // the body, if readJSON has read it
+	bodyBegun     bool       // the node has asked for the request's body
 	bodyRead      bool       // the request's body was read to its end
 	wrote         bool       // the response has begun
 	answersFirst  bool       // the body of a refused request is drained after the response
@@ -68,7 +67,6 @@ type exchange struct {
 
 	record      *traffic.Request    // nil unless the request counts as traffic
 	held        kv.Body             // of the request
-	slot        *kv.Slot            // nil unless the request is large
 	reservation *answer.Reservation // of the response; nil unless that may be large
 	client      *answer.Client      // nil until a reservation needs it
 }
@@ -235,70 +233,4 @@ func (x *exchange) parseTimeout() (time.Duration, error) {
 		}
 	}
 	return d, nil
-}
-
-// body reads the request's body of at most limit bytes into a buffer of its own.
-func (x *exchange) body(limit int, what string) ([]byte, error) {
-	n := x.r.ContentLength
-	if n > int64(limit) {
-		return nil, tooLarge(what, limit)
-	}
-	maximum := limit + 1
-	if n >= 0 {
-		maximum = int(n)
-	}
-	var buf []byte
-	in := x.input()
-	for mark := 0; len(buf) <= limit && len(buf) < maximum; {
-		if len(buf) == cap(buf) {
-			var err error
-			if buf, err = x.grow(buf, maximum); err != nil {
-				return nil, err
-			}
-		}
-		m, err := in.Read(buf[len(buf):cap(buf)])
-		buf = buf[:len(buf)+m]
-		x.record.Received(m)
-		if errors.Is(err, io.EOF) {
-			break
-		}
-		if err != nil {
-			return nil, bodyError(err)
-		}
-		if len(buf)-mark >= bodyChunk {
-			mark = len(buf)
-			x.expectBody()
-		}
-	}
-	if len(buf) > limit {
-		return nil, tooLarge(what, limit)
-	}
-	x.bodyRead = true
-	x.slot.Arrived()
-	return buf, nil
-}
-
-// input returns the reader of the request's body.
-func (x *exchange) input() io.Reader {
-	if n := x.r.ContentLength; n >= 0 && n < kv.LargeBody {
-		return x.r.Body
-	}
-	return x.s.o.Rows.Paced(x.r.Body)
-}
-
-// expectBody sets the read deadline for the next chunk of the body. net/http clears it after the body.
-func (x *exchange) expectBody() {
-	// The call fails only on connections without deadlines.
-	_ = http.NewResponseController(x.w).SetReadDeadline(time.Now().Add(bodyTimeout))
-}
-
-func bodyError(err error) error {
-	if errors.Is(err, os.ErrDeadlineExceeded) {
-		return apierr.BadRequest("the body came too slowly: a client has %s for each %d bytes", bodyTimeout, bodyChunk)
-	}
-	return apierr.BadRequest("the body ended early: it is shorter than announced, or its encoding is broken")
-}
-
-func tooLarge(what string, limit int) error {
-	return &api.Error{Code: api.CodeTooLarge, Message: fmt.Sprintf("%s is too large: the limit is %d bytes", what, limit)}
 }

@@ -20,7 +20,7 @@ func readJSON[T any](x *exchange, limit int, what string) (T, error) {
 	if _, err := x.query(); err != nil {
 		return object, err
 	}
-	body, err := x.body(limit, what)
+	body, err := x.body("", limit, what)
 	if err == nil {
 		err = parseObject(body, &object, what)
 	}

@@ -59,7 +59,7 @@ func (x *exchange) grantLease() error {
 	if err != nil {
 		return err
 	}
-	settings, err := readJSON[api.LeaseSettings](x, bodyStep, "the lease's settings")
+	settings, err := readJSON[api.LeaseSettings](x, kv.SmallBody, "the lease's settings")
 	if err != nil {
 		return err
 	}

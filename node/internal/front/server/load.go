@@ -37,7 +37,7 @@ func (x *exchange) loadRows() error {
 	}
 	var terms []api.LeaseTerm
 	var changes []api.Change
-	err = x.decode(table, body, func() (failed error) {
+	err = x.decode(func() (failed error) {
 		terms, changes, failed = parseLoad(body)
 		return failed
 	})

@@ -61,11 +61,8 @@ func (x *exchange) proxied() error {
 }
 
 func (x *exchange) proxiedBody(table string) ([]byte, error) {
-	if err := x.s.o.Rows.AdmitLarge(table, int(x.r.ContentLength)); err != nil {
-		return nil, err
-	}
 	limit := x.s.o.Rows.Limits(table).Bytes
-	body, err := x.body(max(api.MaxBatch, limit)+proxiedOverhead, "the request")
+	body, err := x.body(table, max(api.MaxBatch, limit)+proxiedOverhead, "the request")
 	if api.CodeOf(err) == api.CodeTooLarge {
 		return nil, tooLarge("the request", limit)
 	}

@@ -73,21 +73,14 @@ func (x *exchange) putRow() error {
 	return x.writeRow(req, lease, ttl)
 }
 
-// writeBody reads the body of a write. An overloaded node refuses a large one before buffering it.
+// writeBody reads the body of a write. It does not buffer a large body for a request that is not allowed.
 func (x *exchange) writeBody(req *api.Request, limit int, what string) ([]byte, error) {
 	if n := x.r.ContentLength; n >= kv.LargeBody && n <= int64(limit) {
-		if err := x.s.o.Rows.Admit(req, int(n)); err != nil {
+		if err := x.s.o.Rows.Check(req); err != nil {
 			return nil, err
 		}
 	}
-	return x.body(limit, what)
-}
-
-// decode parses the body of a request to a table, as kv.Service.Decode does.
-func (x *exchange) decode(table string, body []byte, parse func() error) error {
-	ctx, cancel := x.rowContext()
-	defer cancel()
-	return x.s.o.Rows.Decode(ctx, table, len(body), parse)
+	return x.body(req.Table, limit, what)
 }
 
 // deleteRow answers a DELETE of a row.

@@ -14,6 +14,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/internal/rows/kv"
 	"tidal/node/internal/rows/traffic"
+	"tidal/node/internal/sys/quota"
 	"tidal/node/unstable/clip"
 )
 
@@ -133,7 +134,7 @@ type Server struct {
 	proxy        bool // it is of NewProxy
 	conns        conns
 	open         openLimit
-	bodies       *kv.Budget
+	bodies       *quota.Pool
 	discards     chan struct{} // a semaphore of one, for the turns at discardRate
 	unsent       atomic.Int64  // bytes of the small replies that streams have queued
 	maxUnsent    int64

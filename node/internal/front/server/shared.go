@@ -8,6 +8,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"golang.org/x/sync/semaphore"
 )
 
 // A shared connection speaks HTTP/2 with a client that has offered HTTP/1.1 too. Such a client may send any request,
@@ -47,11 +49,13 @@ func (s *Server) serveShared(ctx context.Context, nc *tls.Conn) {
 	defer goAway()
 	shared, state, closed := &sharedConn{goAway: goAway}, nc.ConnectionState(), make(chan struct{})
 	s.conns.share(nc, shared, &state)
+	// Bodies that wait must never fill the connection's window: the bodies that they wait for would get no bytes.
+	waiters := semaphore.NewWeighted(sharedConnWindow / 2 / sharedRequestWindow)
 	web := &http.Server{
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			shared.requests.Add(1)
 			defer shared.requests.Add(-1)
-			part := &sharedRequest{Conn: nc, control: http.NewResponseController(w), deadline: time.Now().Add(responseTimeout)}
+			part := &sharedRequest{Conn: nc, waiters: waiters, control: http.NewResponseController(w), deadline: time.Now().Add(responseTimeout)}
 			s.conns.addShared(part)
 			defer s.conns.track(part, http.StateClosed)
 			defer part.end()
@@ -110,10 +114,20 @@ func (c *conns) addShared(part *sharedRequest) {
 type sharedRequest struct {
 	net.Conn // the shared one
 
+	waiters *semaphore.Weighted // of the connection
+
 	mu       sync.Mutex
 	control  *http.ResponseController // nil once the handler has returned
 	deadline time.Time                // of writes
 	writing  bool
+}
+
+// waiters returns kv.Arrival.Waiters for the request.
+func (x *exchange) waiters() *semaphore.Weighted {
+	if w, shared := x.w.(sharedResponse); shared {
+		return w.part.waiters
+	}
+	return nil
 }
 
 // NetConn returns the connection under TLS.

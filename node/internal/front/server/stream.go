@@ -187,7 +187,7 @@ type streamCall struct {
 	wire.Call
 
 	record *traffic.Request // nil unless it was large
-	slot   *kv.Slot         // likewise
+	body   kv.Body          // the zero Body unless it was large
 }
 
 // dispatch passes a call to an idle worker, or starts a new one.
@@ -202,7 +202,7 @@ func (st *stream) dispatch(ctx context.Context, c streamCall) {
 		if q, err := wire.DecodeClientRequestHead(c.Payload); err == nil && c.record == nil {
 			c.record = st.track(q.Table, len(c.Payload))
 		}
-		c.slot.Release()
+		c.body.Release()
 		c.record.End(refusal)
 		st.refuse(c.ID, Event{Route: rowPath}, refusal)
 		st.done()

@@ -5,10 +5,13 @@ import (
 	"fmt"
 	"time"
 
+	"golang.org/x/sync/semaphore"
+
 	"tidal/node/api"
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/rows/kv"
 	"tidal/node/internal/rows/traffic"
+	"tidal/node/internal/sys/quota"
 )
 
 // frameHead is the part of a frame that must arrive before the whole gets its memory, so that a length alone causes no large
@@ -18,8 +21,8 @@ const frameHead = bodyChunk / 2
 // pongEvery is well below the 3 s of silence after which the Go client ends a stream.
 const pongEvery = 500 * time.Millisecond
 
-// streamSlotWait is how long a large call may wait for its slot. The stream's later calls and pings wait as long.
-const streamSlotWait = 2 * time.Second
+// streamUploadWait is how long a large call may wait unread. The stream's later calls and pings wait as long.
+const streamUploadWait = 2 * time.Second
 
 // read processes frames until an error, which it returns.
 func (st *stream) read(ctx context.Context) error {
@@ -44,8 +47,7 @@ func (st *stream) read(ctx context.Context) error {
 // readFrame processes the next frame. It skips a call for which the node has no room, and refuses only that call.
 func (st *stream) readFrame(ctx context.Context, header []byte) error {
 	var buf []byte
-	var held kv.Body
-	var slot *kv.Slot
+	var body kv.Body
 	var record *traffic.Request // of a large call, whose arrival is a part of its load
 	_, stated := wire.ParseFrameHeader(header)
 	if stated > frameHead && stated <= streamFrame { // ReadFrameInto refuses a larger one
@@ -57,32 +59,30 @@ func (st *stream) readFrame(ctx context.Context, header []byte) error {
 		if call.request != nil {
 			record = st.track(call.request.Table, size)
 		}
-		held = st.s.bodies.For("client/" + st.principal.Name)
 		var refusal error
-		slot, refusal = st.admitArriving(record.Into(ctx), call, &held, size)
+		body, refusal = st.receiveLarge(record.Into(ctx), call, size)
 		if refusal != nil {
 			return st.skip(ctx, call, record, size, refusal)
 		}
 		buf = make([]byte, size)
 	}
 	kind, payload, err := wire.ReadFrameInto(buf, &frameReader{st: st}, streamFrame)
-	held.Release() // a call charges its value to its table
-	slot.Arrived()
+	if err == nil && kind == wire.FrameCall {
+		var c wire.Call
+		if c, err = wire.DecodeCall(payload); err == nil {
+			st.dispatch(ctx, streamCall{c, record, body})
+			return nil
+		}
+	}
+	body.Release()
+	record.End(nil)
 	switch {
 	case err != nil:
-		slot.Release()
-		record.End(nil)
 		return err
 	case kind == wire.FramePing:
 		return st.pong()
-	case kind != wire.FrameCall:
-		return fmt.Errorf("%w: a frame of kind %d is not allowed on a client's stream", wire.ErrMalformed, kind)
 	}
-	c, err := wire.DecodeCall(payload)
-	if err == nil {
-		st.dispatch(ctx, streamCall{c, record, slot})
-	}
-	return err
+	return fmt.Errorf("%w: a frame of kind %d is not allowed on a client's stream", wire.ErrMalformed, kind)
 }
 
 // track begins the record of a call with so many bytes.
@@ -118,36 +118,41 @@ func (st *stream) peekCall() (call arrivingCall, err error) {
 	return call, nil
 }
 
-// admitArriving reserves the memory of a frame, or returns too-many-requests. Other faults are left to the whole call.
-//
-// A large call waits for a slot only if the stream is otherwise idle. A busy stream reads one body at a time anyway, and a
-// wait would delay its other callers.
-func (st *stream) admitArriving(ctx context.Context, call arrivingCall, held *kv.Body, size int) (slot *kv.Slot, err error) {
-	if call.request != nil && size >= kv.LargeBody {
-		err = st.s.o.Rows.Admit(call.request, size)
-		if err == nil && st.inFlight.Load() == 0 {
-			slot, err = st.awaitSlot(ctx, call, size)
-		}
-		if api.CodeOf(err) == api.CodeTooMany {
-			return nil, err
-		}
+// receiveLarge leaves a frame in its client until it may be read, or returns too-many-requests. Other faults are left to the
+// whole call. The call counts as in progress meanwhile, so that a drain waits for it.
+func (st *stream) receiveLarge(ctx context.Context, call arrivingCall, size int) (kv.Body, error) {
+	a := st.arrival("", size, call.timeout)
+	if call.request != nil && st.s.o.Rows.Check(call.request) == nil {
+		a.Holder.Table = call.request.Table
 	}
-	if err = held.Reserve(size); err != nil {
-		slot.Release()
-		return nil, err
-	}
-	return slot, nil
-}
-
-// awaitSlot leaves a frame in its client until it is its turn. The call counts as in progress, so that a drain waits for it.
-func (st *stream) awaitSlot(ctx context.Context, call arrivingCall, size int) (*kv.Slot, error) {
-	st.inFlight.Add(1)
+	busy := st.inFlight.Add(1) > 1
 	defer st.done()
+	if busy { // a wait would delay the stream's other callers
+		a.Waiters = semaphore.NewWeighted(0)
+	} else {
+		a.MaxWait = min(a.MaxWait, streamUploadWait)
+	}
 	st.s.begin()
 	defer st.s.end()
-	pong := time.AfterFunc(streamSlotWait/2, func() { _ = st.pong() }) // fails only on a closed stream
+	pong := time.AfterFunc(streamUploadWait/2, func() { _ = st.pong() }) // fails only on a closed stream
 	defer pong.Stop()
-	return st.s.o.Rows.AwaitSlot(ctx, call.request.Table, size, min(slotWait(call.timeout), streamSlotWait))
+	return st.receive(ctx, a)
+}
+
+func (st *stream) arrival(table string, size int, timeout time.Duration) kv.Arrival {
+	return kv.Arrival{Holder: quota.Holder{Client: st.principal, Table: table}, Size: size, MaxWait: uploadWait(timeout)}
+}
+
+// receive returns a body with all of its memory.
+func (st *stream) receive(ctx context.Context, a kv.Arrival) (kv.Body, error) {
+	body, err := st.s.o.Rows.Receive(a)
+	if err == nil {
+		err = body.Grow(ctx, a.Size)
+	}
+	if err != nil {
+		body.Release()
+	}
+	return body, err
 }
 
 // frameReader reads one frame with a deadline for each chunk.

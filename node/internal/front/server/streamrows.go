@@ -31,7 +31,7 @@ type rowCall struct {
 
 // answer serves a call and replies to it. A call that is malformed ends the stream.
 func (st *stream) answer(ctx context.Context, c *streamCall) {
-	a := rowCall{st: st, start: time.Now(), event: Event{Route: rowPath, Status: http.StatusOK}, record: c.record}
+	a := rowCall{st: st, start: time.Now(), event: Event{Route: rowPath, Status: http.StatusOK}, record: c.record, held: c.body}
 	st.s.begin()
 	defer func() {
 		st.s.end()
@@ -62,7 +62,6 @@ func (st *stream) answer(ctx context.Context, c *streamCall) {
 		})
 	}
 	a.held.Release()
-	c.slot.Release()
 	a.reservation.Release()
 	st.s.observeRow(a.event)
 }
@@ -118,6 +117,12 @@ func (a *rowCall) serve(ctx context.Context, c *wire.Call) (payload []byte, err 
 	if err = a.admit(q); err != nil {
 		return nil, err
 	}
+	if a.held == (kv.Body{}) { // a small call
+		if a.held, err = a.st.receive(ctx, a.st.arrival(q.Table, len(q.Value), c.Timeout)); err != nil {
+			return nil, err
+		}
+	}
+	a.held.Arrived(ctx, len(q.Value))
 	req := &q.Request
 	if req.Op == api.OpBatch {
 		if err = a.parseBatch(ctx, req); err != nil {
@@ -180,8 +185,7 @@ func (a *rowCall) admit(q *wire.ClientRequest) error {
 		return errExpired()
 	}
 	q.Principal = a.st.principal
-	a.held = a.st.s.bodies.For(q.Table)
-	return a.held.Reserve(len(q.Value))
+	return nil
 }
 
 // parseBatch replaces the lines in a batch's value by their changes.
@@ -191,10 +195,10 @@ func (a *rowCall) parseBatch(ctx context.Context, req *api.Request) (err error) 
 	if err = a.st.s.o.Rows.Check(req); err != nil {
 		return err
 	}
-	if err = a.held.Reserve(api.ParseBytes(lines)); err != nil {
+	if err = a.held.Grow(ctx, api.ParseBytes(lines)); err != nil {
 		return err
 	}
-	return a.st.s.o.Rows.Decode(ctx, req.Table, len(lines), func() (failed error) {
+	return a.held.Decode(ctx, func() (failed error) {
 		req.Changes, failed = api.ParseChanges(lines, 1)
 		return failed
 	})

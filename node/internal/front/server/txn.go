@@ -23,7 +23,7 @@ func (x *exchange) postTxn() error {
 		return err
 	}
 	var t api.Txn
-	err = x.decode(req.Table, body, func() error { return t.UnmarshalJSON(body) })
+	err = x.decode(func() error { return t.UnmarshalJSON(body) })
 	if err != nil {
 		return err
 	}

@@ -2,63 +2,183 @@ package kv
 
 import (
 	"context"
-	"io"
+	"errors"
+	"fmt"
+	"time"
+
+	"golang.org/x/sync/semaphore"
 
 	"tidal/node/api"
 	"tidal/node/internal/sys/quota"
 )
 
 const (
-	// LargeBody is the size from which a request may be refused before it is read, and is decoded in its table's turn.
+	// maxBodies bounds the total bytes of request bodies in memory. Slow clients can hold a body for a long time.
+	maxBodies = 256 << 20
+
+	// SmallBody is the size up to which a body always gets its memory. The shares of connections and calls bound their number.
+	SmallBody = 4 << 10
+	// LargeBody is the size from which a request may be refused before it is read, and is decoded in a time slice. No more of
+	// a body is read before it has waited for an upload permit.
 	LargeBody = 64 << 10
-	// pacedBytes is the amount of a client's input that is read between two waits for the processors.
-	pacedBytes = 256 << 10
+
+	// ChunkTimeout is the time that a client has for each LargeBody bytes.
+	ChunkTimeout = 30 * time.Second
 )
 
-// pacedReader reads a client's input.
-type pacedReader struct {
-	in      io.Reader
-	pace    func()
-	unpaced int
+// newBodies returns the budget of bodies. The largest transaction in JSON, with its copies, fits under any memory limit.
+func newBodies(m quota.Memory) *quota.Pool {
+	return quota.NewPool(max(m.Scale(maxBodies), 7*api.MaxRequestBytes))
 }
 
-// Paced returns a reader of a client's requests that gives way to the node's other work.
-func (s *Service) Paced(in io.Reader) io.Reader {
-	return &pacedReader{in: in, pace: s.o.PaceBody}
+// Arrival describes a body that is still in its client.
+type Arrival struct {
+	Holder quota.Holder // without a table, the request is not about rows
+	Size   int          // -1: unknown
+	// MaxWait bounds each wait for an upload permit. 0 is for a client that repeats no write: its request outlasts overload as
+	// in RetryOnOverload.
+	MaxWait time.Duration
+	// Waiters bounds the bodies of the connection that wait unread, if they would hold up its other requests. A further
+	// body is read at once, and waits in memory.
+	Waiters *semaphore.Weighted
 }
 
-// Read implements io.Reader.
-func (r *pacedReader) Read(p []byte) (int, error) {
-	if r.unpaced >= pacedBytes {
-		r.unpaced = 0
-		r.pace()
+// Body is the memory and the upload permit of one request. A front end calls Grow before each allocation, then Arrived,
+// Decode if there is something to parse, and Release after the answer. The zero Body can only be released.
+type Body struct {
+	s       *Service
+	from    Arrival
+	memory  quota.Part
+	permit  *permit
+	arrived bool
+}
+
+// Receive begins the intake of a body. It refuses a large body that the router would refuse afterwards.
+func (s *Service) Receive(a Arrival) (Body, error) {
+	b := Body{s: s, from: a, memory: s.bodies.For(a.Holder)}
+	if b.isPatient() {
+		return b, nil
 	}
-	n, err := r.in.Read(p)
-	r.unpaced += n
-	return n, err
+	return b, s.admit(a.Holder, a.Size)
 }
 
-// AdmitLarge refuses a large request while its table has too many large writes in progress.
-func (s *Service) AdmitLarge(table string, bytes int) error {
-	if bytes < LargeBody {
+func (b *Body) isPatient() bool { return b.from.MaxWait == 0 }
+
+// admit refuses a large request while its holder has too many large writes in progress.
+func (s *Service) admit(h quota.Holder, bytes int) error {
+	if bytes < LargeBody || h.Table == "" {
 		return nil
 	}
-	return s.o.Router.Admit(api.OpBatch, table, bytes)
+	return s.o.Router.Admit(api.OpBatch, h.Table, bytes)
 }
 
-// Decode calls decode for a request of a size. A large one waits for its table's turn, and may be refused then, so that
-// little is decoded in vain.
-func (s *Service) Decode(ctx context.Context, table string, bytes int, decode func() error) error {
-	if bytes < LargeBody {
-		return decode()
+// Grow charges memory before it is allocated, or returns too-many-requests. The call that makes the body large leaves the
+// rest in the client until the body has an upload permit.
+func (b *Body) Grow(ctx context.Context, bytes int) error {
+	held := b.memory.Held()
+	if held+bytes <= SmallBody || (b.arrived && b.permit != nil) { // bodies that wait must not starve the body at work
+		b.memory.Add(bytes)
+		return nil
 	}
-	reservation := s.o.Answers.Reserve(quota.Holder{Table: table})
+	if b.arrived || held > LargeBody {
+		return b.charge(bytes)
+	}
+	if waiters := b.from.Waiters; waiters != nil {
+		if !waiters.TryAcquire(1) {
+			return b.charge(bytes)
+		}
+		defer waiters.Release(1)
+	}
+	if held+bytes > LargeBody {
+		if err := b.awaitPermit(ctx, max(b.from.Size, held+bytes)); err != nil {
+			return err
+		}
+	}
+	if held > 0 { // bodies that hold memory and wait for more would wait for each other
+		return b.charge(bytes)
+	}
+	return b.attempt(ctx, func() error { return b.charge(bytes) })
+}
+
+func (b *Body) charge(bytes int) error {
+	if b.memory.Try(bytes) {
+		return nil
+	}
+	b.s.o.Meter.Refused(quota.Bodies)
+	return tooMany("this node has too many request bodies in flight: the limit is %d bytes, and three quarters of it for one client at one table", b.s.bodies.Limit)
+}
+
+func (b *Body) awaitPermit(ctx context.Context, size int) (err error) {
+	wait := b.maxWait(ctx)
+	b.permit, err = b.s.uploads.acquire(ctx, b.from.Holder, size, false, wait)
+	switch {
+	case err == nil, errors.Is(err, errSlowSenders):
+		return nil
+	case ctx.Err() != nil:
+		return ctx.Err()
+	}
+	b.s.o.Meter.Refused(quota.Uploads)
+	return tooMany("too many large requests of this client to this table are in progress: this one has waited %v for its turn", wait.Round(time.Millisecond))
+}
+
+// maxWait leaves a patient request a quarter of its time for the work.
+func (b *Body) maxWait(ctx context.Context) time.Duration {
+	if b.isPatient() {
+		return time.Until(patienceOf(ctx)) * 3 / 4
+	}
+	return b.from.MaxWait
+}
+
+func (b *Body) attempt(ctx context.Context, try func() error) error {
+	if b.isPatient() {
+		return RetryOnOverload(ctx, nil, try)
+	}
+	return try()
+}
+
+// Arrived reports that the body is read. A large body without a permit waits for one, because many slow uploads can end
+// together. If that takes too long, the router judges the request.
+func (b *Body) Arrived(ctx context.Context, size int) {
+	b.arrived = true
+	b.from.Size = size
+	if size > LargeBody && !b.permit.beginWork() {
+		b.permit, _ = b.s.uploads.acquire(ctx, b.from.Holder, size, true, b.maxWait(ctx))
+	}
+}
+
+// Decode calls parse. A large body waits for a time slice, and may be refused then, so that little is decoded in vain.
+func (b *Body) Decode(ctx context.Context, parse func() error) error {
+	if b.from.Size < LargeBody {
+		return parse()
+	}
+	return b.attempt(ctx, func() error { return b.s.inTimeSlice(ctx, b.from.Holder, b.from.Size, parse) })
+}
+
+// inTimeSlice decodes or encodes a request of a size.
+func (s *Service) inTimeSlice(ctx context.Context, h quota.Holder, bytes int, work func() error) error {
+	if bytes < LargeBody {
+		return work()
+	}
+	reservation := s.o.Answers.Reserve(h)
 	defer reservation.Release()
 	if err := reservation.AwaitTurn(ctx); err != nil {
 		return err
 	}
-	if err := s.AdmitLarge(table, bytes); err != nil {
+	if err := s.admit(h, bytes); err != nil {
 		return err
 	}
-	return decode()
+	return work()
+}
+
+// Release gives back the memory and the permit. It may be called again.
+func (b *Body) Release() {
+	b.memory.Release()
+	b.permit.release()
+}
+
+func tooMany(format string, args ...any) error {
+	return &api.Error{
+		Code: api.CodeTooMany, Message: fmt.Sprintf(format, args...), RetryAfter: time.Second,
+		Hint: "the request had no effect: retry it later, and send fewer at a time",
+	}
 }

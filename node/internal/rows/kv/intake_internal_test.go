@@ -5,9 +5,11 @@ import (
 	"io"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"tidal/node/api"
 	"tidal/node/internal/sys/answer"
+	"tidal/node/internal/sys/quota"
 )
 
 // refuser is a router that admits no large write to the table "busy".
@@ -31,13 +33,25 @@ func TestPacedReaderGivesWayAfterEachPart(t *testing.T) {
 	}
 }
 
+// decode decodes a body whose size was not announced.
+func decode(t *testing.T, s *Service, table string, size int, parse func() error) error {
+	t.Helper()
+	body, err := s.Receive(Arrival{Holder: quota.Holder{Table: table}, Size: -1, MaxWait: time.Second})
+	if err != nil {
+		t.Error(err)
+	}
+	defer body.Release()
+	body.Arrived(t.Context(), size)
+	return body.Decode(t.Context(), parse)
+}
+
 func TestOnlyLargeRequestsWaitToBeDecoded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := New(Options{Router: refuser{}, Answers: answer.New(answer.Options{Turns: 1})})
 		decoded, resume := make(chan int, 3), make(chan struct{})
 		for _, size := range []int{LargeBody, LargeBody + 1, LargeBody - 1} {
 			go func() {
-				_ = s.Decode(t.Context(), "t", size, func() error { // the channel shows the result
+				_ = decode(t, s, "t", size, func() error { // the channel shows the result
 					decoded <- size
 					<-resume
 					return nil
@@ -57,7 +71,7 @@ func TestLargeRequestThatWouldBeRefusedIsNotDecoded(t *testing.T) {
 	s := New(Options{Router: refuser{}})
 	for size, want := range map[int]api.Code{LargeBody - 1: "", LargeBody: api.CodeTooMany} {
 		decoded := false
-		err := s.Decode(t.Context(), "busy", size, func() error {
+		err := decode(t, s, "busy", size, func() error {
 			decoded = true
 			return nil
 		})

@@ -6,6 +6,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/internal/format/apierr"
 	"tidal/node/internal/format/history"
+	"tidal/node/internal/sys/quota"
 	"tidal/node/internal/sys/trace"
 )
 
@@ -15,7 +16,7 @@ func (s *Service) Proxied(ctx context.Context, req *api.Request, idempotencyKey 
 	if err := s.Check(req); err != nil {
 		return nil, err
 	}
-	if err := s.Decode(ctx, req.Table, len(req.Value), func() error { return s.checkArguments(ctx, req) }); err != nil {
+	if err := s.inTimeSlice(ctx, quota.Holder{Client: req.Principal, Table: req.Table}, len(req.Value), func() error { return s.checkArguments(ctx, req) }); err != nil {
 		return nil, err
 	}
 	return s.route(ctx, req, idempotencyKey)

@@ -93,8 +93,8 @@ type Options struct {
 // Service serves the row requests of one node. It is safe for concurrent use.
 type Service struct {
 	o       Options
-	bodies  *Budget
-	slots   slots
+	bodies  *quota.Pool
+	uploads uploads
 	watches *watch.Hub
 	guards  guards
 }
@@ -134,7 +134,8 @@ func New(o Options) *Service {
 	if o.Report == nil {
 		o.Report = func(Outcome) {}
 	}
-	s := &Service{o: o, bodies: NewBudget(maxBodies)}
+	s := &Service{o: o, bodies: newBodies(o.Memory)}
+	s.uploads = uploads{meter: o.Meter, queues: map[quota.Holder]*uploadQueue{}}
 	s.watches = watch.NewHub(s.poll)
 	return s
 }
@@ -225,15 +226,6 @@ func (s *Service) Check(req *api.Request) error {
 	return err
 }
 
-// Admit returns the error with which Do would refuse the request once it has a body of that size, or nil. It lets a
-// front end refuse a large write before it reads or parses the body.
-func (s *Service) Admit(req *api.Request, bytes int) error {
-	if err := s.Check(req); err != nil {
-		return err
-	}
-	return s.o.Router.Admit(req.Op, req.Table, bytes)
-}
-
 // Report counts a row request. A front end calls it once for each, after its reply, also for those that it refused
 // itself: a roll proves by these counts that no request failed.
 func (s *Service) Report(o Outcome) { s.o.Report(o) }
@@ -253,7 +245,7 @@ func (s *Service) Meter() *quota.Meter { return s.o.Meter }
 func (s *Service) Memory() quota.Memory { return s.o.Memory }
 
 // Bodies returns the budget of requests that all front ends share.
-func (s *Service) Bodies() *Budget { return s.bodies }
+func (s *Service) Bodies() *quota.Pool { return s.bodies }
 
 // Answers returns the budget of answers. A front end puts a reservation into the context of each request whose answer may be
 // large, and releases it when the bytes have left. A watch's reservation is its watch.Room instead.

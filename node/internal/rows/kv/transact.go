@@ -10,6 +10,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/internal/format/history"
 	"tidal/node/internal/format/wire"
+	"tidal/node/internal/sys/quota"
 	"tidal/node/internal/sys/trace"
 )
 
@@ -87,7 +88,7 @@ func (s *Service) transactWithin(ctx context.Context, req *api.Request, t *histo
 	}
 	trace.From(ctx).Describe(api.OpTxn, t.FirstKey())
 	req.Op = api.OpTxn
-	err := s.Decode(ctx, req.Table, t.Size(), func() error {
+	err := s.inTimeSlice(ctx, quota.Holder{Client: req.Principal, Table: req.Table}, t.Size(), func() error {
 		req.Value = history.AppendTxn(nil, t)
 		return nil
 	})

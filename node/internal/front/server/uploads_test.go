@@ -17,9 +17,10 @@ import (
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/front/server"
 	"tidal/node/internal/rows/kv"
+	"tidal/node/internal/sys/quota"
 )
 
-const slotsOfLargestValue = 6
+const permitsOfLargestValue = 6
 
 // stuckTable is a server whose large writes do not end.
 type stuckTable struct {
@@ -51,12 +52,12 @@ func (s stuckTable) put(rest string) *bufio.Reader {
 func TestLargeBodiesStayInTheirClientsUntilEarlierOnesEnd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newStuckTable(t, 20)
-		if held := s.Bodies(); len(s.entered) != slotsOfLargestValue || held > (slotsOfLargestValue+1)*api.MaxValue {
+		if held := s.Bodies(); len(s.entered) != permitsOfLargestValue || held > (permitsOfLargestValue+1)*api.MaxValue {
 			t.Errorf("%d requests are in progress, and %d bytes are read", len(s.entered), held)
 		}
 		s.put(fmt.Sprintf("Transfer-Encoding: chunked\r\n\r\n%x\r\n%s\r\n0\r\n\r\n", api.MaxValue, make([]byte, api.MaxValue)))
 		s.put("Content-Length: 1\r\n\r\nv")
-		if len(s.entered) != slotsOfLargestValue+1 {
+		if len(s.entered) != permitsOfLargestValue+1 {
 			t.Errorf("%d requests are in progress, want only the small one more", len(s.entered))
 		}
 		close(s.block)
@@ -86,7 +87,7 @@ func TestBodyThatStopsHoldsUpTheNextOneOnlyBriefly(t *testing.T) {
 func TestLargeBodyIsRefusedAfterHalfOfItsTime(t *testing.T) {
 	for header, want := range map[string]time.Duration{"": 4 * time.Second, "Tidal-Timeout: 1s\r\n": time.Second / 2} {
 		synctest.Test(t, func(t *testing.T) {
-			s := newStuckTable(t, 2*slotsOfLargestValue)
+			s := newStuckTable(t, 2*permitsOfLargestValue)
 			defer close(s.block)
 			begun := time.Now()
 			r := s.put(header + "Content-Length: 100000\r\n\r\n" + strings.Repeat("v", 100000))
@@ -98,9 +99,9 @@ func TestLargeBodyIsRefusedAfterHalfOfItsTime(t *testing.T) {
 	}
 }
 
-func TestBodiesThatFoundNoSlotAreDrainedInTurn(t *testing.T) {
+func TestBodiesThatFoundNoPermitAreDrainedInTurn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newStuckTable(t, slotsOfLargestValue)
+		s := newStuckTable(t, permitsOfLargestValue)
 		defer close(s.block)
 		begun := time.Now()
 		var readers []*bufio.Reader
@@ -148,19 +149,19 @@ func sendInBackground(t *testing.T, dial func() (net.Conn, *bufio.Reader), calls
 	return s
 }
 
-func TestLargeCallWaitsForASlotOnlyOnAnIdleStream(t *testing.T) {
+func TestLargeCallWaitsUnreadOnlyOnAnIdleStream(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newStuckTable(t, 2*slotsOfLargestValue)
+		s := newStuckTable(t, 2*permitsOfLargestValue)
 		defer close(s.block)
 		large := rowReq(api.OpPut)
 		large.Value = make([]byte, api.MaxValue)
-		sendInBackground(t, s.dial, rowReq(api.OpGet), large)
-		if len(s.entered) != slotsOfLargestValue+2 {
-			t.Errorf("%d requests are in progress, want both calls of a busy stream among them", len(s.entered))
+		sendInBackground(t, s.dial, rowReq(api.OpGet), large, rowReq(api.OpGet))
+		if len(s.entered) != permitsOfLargestValue+2 {
+			t.Errorf("%d requests are in progress, want the small calls of a busy stream among them", len(s.entered))
 		}
 		begun := time.Now()
 		idle := sendInBackground(t, s.dial, large)
-		if inFlight, _ := s.Activity(); inFlight != 2*slotsOfLargestValue+3 {
+		if inFlight, _ := s.Activity(); inFlight != 2*permitsOfLargestValue+4 {
 			t.Errorf("a drain would wait for %d requests, want the waiting call among them", inFlight)
 		}
 		if kind, _, err := wire.ReadFrame(idle.br, wire.MaxFrame); err != nil || kind != wire.FramePong {
@@ -172,14 +173,14 @@ func TestLargeCallWaitsForASlotOnlyOnAnIdleStream(t *testing.T) {
 	})
 }
 
-func TestSlotsOfEndedCallsPassOnAtOnce(t *testing.T) {
+func TestPermitsOfEndedCallsPassOnAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newFixture(t)
 		conn, br := g.many(t, nil)()
 		s, begun := openStream(t, conn, br), time.Now()
 		large := rowReq(api.OpPut)
 		large.Value = make([]byte, api.MaxValue)
-		for range 2 * slotsOfLargestValue {
+		for range 2 * permitsOfLargestValue {
 			if _, e := s.do(large); e != nil || time.Since(begun) > 0 {
 				t.Fatalf("after %v: %v", time.Since(begun), e)
 			}
@@ -220,34 +221,29 @@ func TestStreamsDiscardLargeFramesInTurnAfterTheirRefusals(t *testing.T) {
 // bodyGateway reads the body of a request to table t, and answers 429 if that fails.
 type bodyGateway struct{ server.Etcd }
 
-func (bodyGateway) ServeJSON(w http.ResponseWriter, _ *http.Request, _ *server.EtcdClient, body func(string, int) ([]byte, error)) {
+func (bodyGateway) ServeJSON(w http.ResponseWriter, _ *http.Request, _ *server.EtcdClient, body server.ReadBody) {
 	w.Header().Set("Content-Length", "0")
-	if _, err := body("t", api.MaxBatch); err != nil {
+	if _, _, err := body(quota.Holder{Table: "t"}, api.MaxBatch); err != nil {
 		w.WriteHeader(http.StatusTooManyRequests)
 	}
 }
 
-func TestGatewayWaitsLongForASlotAndDrainsItsRefusedBody(t *testing.T) {
+func TestGatewayDrainsItsRefusedBody(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newFixture(t)
 		rows := kv.New(kv.Options{})
 		g.Server = server.New(server.Options{Node: "a", Rows: rows, Etcd: bodyGateway{}, Log: slog.New(slog.DiscardHandler)})
-		slot, err := rows.AwaitSlot(t.Context(), "t", api.MaxRequestBytes, 0)
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer slot.Release()
-		slot.Arrived()
+		rows.Bodies().Limit = api.MaxValue
 		conn, r := g.serve(t)
 		begun, sent := time.Now(), make(chan error, 1)
 		go func() {
 			_, failed := fmt.Fprintf(conn, "POST /v3/kv/put HTTP/1.1\r\nHost: a\r\nContent-Length: %d\r\n\r\n%s", api.MaxBatch, make([]byte, api.MaxBatch))
 			sent <- failed
 		}()
-		if status, _ := readResponse(t, r); status != http.StatusTooManyRequests || time.Since(begun) != api.Patience {
+		if status, _ := readResponse(t, r); status != http.StatusTooManyRequests || time.Since(begun) > 0 {
 			t.Errorf("%d after %v", status, time.Since(begun))
 		}
-		if err = <-sent; err != nil {
+		if err := <-sent; err != nil {
 			t.Errorf("the rest of the body: %v", err)
 		}
 	})
