@@ -36,10 +36,10 @@ const (
 	// A call that is no stream counts as callBytes, for its goroutine and gRPC's state, and a message that waits for room
 	// as its window. maxCallBytes bounds their sum.
 	callBytes    = 16 << 10
-	maxCallBytes = 320 << 20
+	maxCallBytes = 342 << 20 // a share is 16,000 calls
 	// A stream has several goroutines.
 	streamBytes    = 32 << 10
-	maxStreamBytes = 640 << 20
+	maxStreamBytes = 684 << 20 // a share is 16,000 streams
 	// maxAnonymousBytes lets 4,096 calls of the health service be open.
 	maxAnonymousBytes = 4096 * streamBytes * 4 / 3
 	// maxRenewalBytes lets a client have 1,024 renewals in progress. More would not be faster, and their goroutines would
