@@ -29,16 +29,20 @@ func TestChangedProductFailsATestThatGoHasCached(t *testing.T) {
 	write("cmd/tidal/main.go", "package main\nimport \"tidal/node/deep/node\"\nfunc main() { node.Run() }\n")
 	write("node/deep/node/node.go", "package node\nfunc Run() {}\n")
 	write("e2e/e2e_test.go", `package e2e
-		import ("os/exec"; "testing"; "tidal/harness")
+		import ("os"; "os/exec"; "testing"; "time"; "tidal/harness")
 		func TestProduct(t *testing.T) {
 			binary, err := harness.Build("plain")
 			if err != nil || exec.Command(binary).Run() != nil { t.Fatal("the product is broken", err) }
+			os.Chtimes(binary, time.Time{}, time.Unix(1, 0)) // Go caches no test that has used a new file
 		}`)
 	test := func() (string, error) {
 		return harness.Output(t.Context(), "go", "-C", root, "test", "-vet=off", "./e2e")
 	}
 	if out, err := test(); err != nil {
 		t.Fatal(out, err)
+	}
+	if out, err := test(); !strings.Contains(out, "(cached)") {
+		t.Fatal("Go has not cached the test:", out, err)
 	}
 	write("node/deep/node/node.go", "package node\nfunc Run() { panic(1) }\n")
 	if out, _ := test(); !strings.Contains(out, "the product is broken") {
