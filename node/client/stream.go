@@ -24,7 +24,6 @@ import (
 const (
 	streamPath  = "/v1/stream"
 	streamDial  = 5 * time.Second // timeout for dialling and upgrading
-	streamWrite = 10 * time.Second
 	streamCheck = 250 * time.Millisecond // interval of liveness checks
 	// streamDead is the number of unanswered liveness checks in a row after which a stream with open calls
 	// counts as dead, even if no other node is ready.
@@ -47,7 +46,7 @@ type stream struct {
 	nodes          *chooser  // nil with Options.Once
 	conn           net.Conn
 	br             *bufio.Reader
-	received       atomic.Uint64 // number of frames received
+	received       atomic.Uint64 // number of reads that have returned
 	done           chan struct{} // closed when it has ended
 
 	mu struct {
@@ -164,18 +163,23 @@ func (s *stream) run() {
 	var wg sync.WaitGroup
 	wg.Go(s.watch)
 	wg.Go(s.write)
-	s.end(s.read())
+	s.end(s.dispatch())
 	wg.Wait()
 }
 
-// read dispatches incoming frames until an error occurs.
-func (s *stream) read() error {
+// Read counts each part of a frame as a sign of life, because a large frame takes long on a slow network.
+func (s *stream) Read(p []byte) (int, error) {
+	defer s.received.Add(1)
+	return s.br.Read(p)
+}
+
+// dispatch passes on incoming frames until an error occurs.
+func (s *stream) dispatch() error {
 	for {
-		kind, payload, err := wire.ReadFrame(s.br, maxReply)
+		kind, payload, err := wire.ReadFrame(s, maxReply)
 		if err != nil {
 			return err
 		}
-		s.received.Add(1)
 		switch kind {
 		case wire.FrameReply:
 			reply, err := wire.DecodeReply(payload)
@@ -380,7 +384,7 @@ func (s *stream) push(frame []byte) {
 	}
 }
 
-// write sends queued frames until the stream ends. A write error ends the stream.
+// write sends queued frames until the stream ends. A write error ends the stream, and watch ends a write that is stuck.
 func (s *stream) write() {
 	for {
 		select {
@@ -394,7 +398,7 @@ func (s *stream) write() {
 		s.out.buf = s.out.spare
 		s.out.Unlock()
 		if len(b) > 0 { // the previous write may have taken all frames
-			if err := s.send(b); err != nil {
+			if _, err := s.conn.Write(b); err != nil {
 				s.end(err)
 				return
 			}
@@ -406,12 +410,4 @@ func (s *stream) write() {
 		s.out.spare = b[:0]
 		s.out.Unlock()
 	}
-}
-
-func (s *stream) send(b []byte) error {
-	if err := s.conn.SetWriteDeadline(time.Now().Add(streamWrite)); err != nil {
-		return err
-	}
-	_, err := s.conn.Write(b)
-	return err
 }

@@ -164,8 +164,8 @@ type frameReader struct {
 
 // Read implements io.Reader.
 func (p *frameReader) Read(b []byte) (int, error) {
-	if p.st.br.Buffered() == 0 && (p.pongAt.IsZero() || p.mark >= bodyChunk) {
-		if err := p.beginChunk(); err != nil {
+	if p.st.br.Buffered() == 0 {
+		if err := p.prepareWait(); err != nil {
 			return 0, err
 		}
 	}
@@ -174,10 +174,10 @@ func (p *frameReader) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// beginChunk sets the deadline. While a frame takes long it also sends pongs: the client's pings wait behind the frame,
+// prepareWait sets the deadline of a new chunk. While a frame takes long it also sends pongs: the client's pings wait behind the frame,
 // and it would take a busy node for a dead one.
-func (p *frameReader) beginChunk() error {
-	p.mark = 0
+func (p *frameReader) prepareWait() error {
+	newChunk := p.pongAt.IsZero() || p.mark >= bodyChunk
 	switch now := time.Now(); {
 	case p.pongAt.IsZero():
 		p.pongAt = now.Add(pongEvery)
@@ -187,6 +187,10 @@ func (p *frameReader) beginChunk() error {
 			return err
 		}
 	}
+	if !newChunk {
+		return nil
+	}
+	p.mark = 0
 	return p.st.setReadTimeout(bodyTimeout)
 }
 
