@@ -27,7 +27,6 @@ const (
 )
 
 func TestEveryProtocolServesHonestClientsAndHoldsNothingAfterwards(t *testing.T) {
-	t.Parallel()
 	tier.Bulky(t)
 	for _, scenario := range []struct {
 		name string
