@@ -12,6 +12,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/internal/sys/answer"
 	"tidal/node/internal/sys/quota"
+	"tidal/node/internal/sys/socket"
 )
 
 // Answers returns the state of the budget of answers.
@@ -28,14 +29,27 @@ func clientOf(nc net.Conn) *answer.Client {
 	if nc == nil {
 		return nil
 	}
-	return answer.NewClient(rawConn(nc))
+	return answer.NewClient(answerConn{nc})
+}
+
+// answerConn implements answer.Connection.
+type answerConn struct{ net.Conn }
+
+// Abort spares the other requests of a shared connection.
+func (c answerConn) Abort() { abort(c.Conn) }
+
+func (c answerConn) LimitUnsent() { socket.LimitUnsent(rawConn(c.Conn), 2*answer.ChunkBytes) }
+
+// trackClient makes the response count towards the client's rate of reading.
+func (x *exchange) trackClient() {
+	nc, _ := x.r.Context().Value(connKey{}).(net.Conn)
+	x.client = clientOf(nc)
 }
 
 // send writes a part of the response's body.
 func (x *exchange) send(part []byte) error {
 	if x.client == nil && x.reservation.Bytes() > 0 {
-		nc, _ := x.r.Context().Value(connKey{}).(net.Conn)
-		x.client = clientOf(nc)
+		x.trackClient()
 	}
 	x.record.Sent(len(part))
 	return x.reservation.Send(x.client, timedWriter{x.w}, part)

@@ -19,6 +19,7 @@ type changeWriter struct {
 }
 
 func (x *exchange) newChangeWriter(ctx context.Context) *changeWriter {
+	x.trackClient() // small events can fill the buffers before a large one
 	o := &changeWriter{x: x, sse: x.accepts(eventStream)}
 	o.out = x.reservation.NewWriter(ctx, o.send)
 	h := x.w.Header()
@@ -39,7 +40,7 @@ func (o *changeWriter) send(part []byte, last bool) error {
 	return http.NewResponseController(o.x.w).Flush()
 }
 
-// flush sends what was written and gives back its room. It reports whether all writes have succeeded.
+// flush sends what was written and gives back its memory. It reports whether all writes have succeeded.
 func (o *changeWriter) flush() bool {
 	defer o.x.reservation.Release()
 	return o.out.Flush() == nil

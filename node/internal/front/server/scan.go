@@ -2,6 +2,7 @@ package server
 
 import (
 	"bytes"
+	"encoding/base64"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -106,7 +107,7 @@ func (x *exchange) page(p *api.Page) error {
 		if p.Rows[i].Value == nil {
 			p.Rows[i].Value = []byte{} // "" and not null
 		}
-		size += 2*len(p.Rows[i].Value) + len(p.Rows[i].Key) + rowBytes
+		size += base64.StdEncoding.EncodedLen(len(p.Rows[i].Value)) + len(p.Rows[i].Key) + rowBytes
 		if row := &p.Rows[i]; !utf8.ValidString(row.Key) {
 			row.Key, row.KeyBase64 = "", []byte(row.Key)
 		}

@@ -13,9 +13,10 @@ const (
 	streamQueue = 1 << 20          // queued bytes above which a stream takes no further calls
 	streamSpare = bodyChunk        // largest write buffer that is kept for reuse
 
-	// Small replies need no room in the budget of answers, but a stream can queue a thousand. While all streams
-	// together have more than maxUnsent bytes of them, one that has more than streamUnsent is closed.
-	maxUnsent    = 64 << 20
+	maxUnsent = 64 << 20
+
+	// Small replies have no reservations, but a stream can queue a thousand. Each streamUnsent bytes of them count towards
+	// the client's backlog. The stream is closed if the backlog exceeds the client's share.
 	streamUnsent = 64 << 10
 )
 
@@ -33,25 +34,25 @@ type output struct {
 
 // frames is the output of one write.
 type frames struct {
-	bytes []byte
-	rooms []*answer.Reservation // of the large replies
-	small int64                 // bytes of the others
+	bytes        []byte
+	reservations []*answer.Reservation // of the large replies, and of the backlog
+	small        int64                 // bytes of the small replies
 }
 
-// push queues a frame with its room, which may be nil. If no other goroutine is writing, it writes until the queue is
+// push queues a frame with its reservation, which may be nil. If no other goroutine is writing, it writes until the queue is
 // empty. Its callers serve only this client, so a dedicated writer would just add a context switch.
-func (st *stream) push(frame []byte, room *answer.Reservation) error {
+func (st *stream) push(frame []byte, reservation *answer.Reservation) error {
 	o := &st.out
 	o.Lock()
 	defer o.Unlock()
-	if o.queued.small > streamUnsent && st.s.unsent.Load() > st.s.maxUnsent {
+	if reservation == nil && !st.reserveBacklogLocked(len(frame)) {
 		st.closeLocked()
 	}
 	if o.closed {
-		room.Release()
+		reservation.Release()
 		return errStreamEnded
 	}
-	st.queueLocked(frame, room)
+	st.queueLocked(frame, reservation)
 	if o.writing {
 		return nil // the current writer sends the frame
 	}
@@ -79,12 +80,23 @@ func (st *stream) push(frame []byte, room *answer.Reservation) error {
 	return nil
 }
 
-func (st *stream) queueLocked(frame []byte, room *answer.Reservation) {
+// reserveBacklogLocked reports whether the stream may queue a small reply of a size.
+func (st *stream) reserveBacklogLocked(bytes int) bool {
+	q := &st.out.queued
+	if st.out.closed || q.small%streamUnsent+int64(bytes) < streamUnsent {
+		return true
+	}
+	backlog := st.s.o.Rows.Answers().Backlog(st.principal, streamUnsent)
+	q.reservations = append(q.reservations, backlog)
+	return backlog != nil
+}
+
+func (st *stream) queueLocked(frame []byte, reservation *answer.Reservation) {
 	q := &st.out.queued
 	q.bytes = append(q.bytes, frame...)
-	if room != nil {
-		room.SendTo(st.out.client)
-		q.rooms = append(q.rooms, room)
+	if reservation != nil {
+		reservation.SendTo(st.out.client)
+		q.reservations = append(q.reservations, reservation)
 		return
 	}
 	q.small += int64(len(frame))
@@ -94,8 +106,8 @@ func (st *stream) queueLocked(frame []byte, room *answer.Reservation) {
 // release gives back the memory of frames that were sent or dropped.
 func (st *stream) release(f frames) {
 	st.s.unsent.Add(-f.small)
-	for _, room := range f.rooms {
-		room.Release()
+	for _, reservation := range f.reservations {
+		reservation.Release()
 	}
 }
 

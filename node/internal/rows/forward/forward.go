@@ -39,27 +39,32 @@ func (c Client) send(ctx context.Context, node string, m wire.Method, req *api.R
 	}
 	answered := false
 	for {
-		resp, room, err := c.attempt(ctx, node, m, wire.AppendRequest(prefix, req, time.Now()))
+		resp, memory, err := c.attempt(ctx, node, m, wire.AppendRequest(prefix, req, time.Now()))
 		if resp != nil {
 			return resp, nil
 		}
-		answered = answered || room > 0
+		answered = answered || memory > 0
 		if err == nil {
-			err = answer.From(ctx).Await(ctx, room)
+			err = answer.From(ctx).Await(ctx, memory)
 		}
 		switch {
 		case err == nil: // a write is repeated under its id
 		case answered && req.Op.Writes():
 			return nil, answer.AfterWrite(err)
+		case answered && errors.Is(ctx.Err(), context.DeadlineExceeded): // the owner works, but waits have used up the time
+			return nil, &api.Error{
+				Code: api.CodeTooMany, Message: "the large answer of node " + node + " did not arrive in time",
+				Hint: "retry later, and read large ranges in pages", RetryAfter: time.Second,
+			}
 		default:
 			return nil, err
 		}
 	}
 }
 
-// attempt sends a request once. room is the memory of the owner's answer, or 0 without one. If the request's reservation
-// lacks that room, the answer is dropped, and both other results are nil.
-func (c Client) attempt(ctx context.Context, node string, m wire.Method, request []byte) (_ *api.Response, room int, err error) {
+// attempt sends a request once. memory is the size of the owner's answer, or 0 without one. If the request's reservation
+// lacks that memory, the answer is dropped, and both other results are nil.
+func (c Client) attempt(ctx context.Context, node string, m wire.Method, request []byte) (_ *api.Response, memory int, err error) {
 	reply, err := c.Ask(ctx, node, m, request)
 	if err != nil {
 		return nil, 0, callError(err)
@@ -69,22 +74,22 @@ func (c Client) attempt(ctx context.Context, node string, m wire.Method, request
 		return nil, 0, err
 	}
 	trace.From(ctx).AddRemote(costs.Rows, costs.Times)
-	room, reply, err = wire.CutAnswerRoom(reply)
+	memory, reply, err = wire.CutAnswerRoom(reply)
 	if err != nil {
 		return nil, 0, err
 	}
-	room = max(room, len(reply))
+	memory = max(memory, len(reply))
 	switch {
 	case wire.IsAnswerPart(reply):
-		reply, err = c.fetch(ctx, node, reply, room)
-	case !answer.From(ctx).Try(room):
-		return nil, room, nil
+		reply, err = c.fetch(ctx, node, reply, memory)
+	case !answer.From(ctx).Try(memory):
+		return nil, memory, nil
 	}
 	if err != nil {
-		return nil, room, err
+		return nil, memory, err
 	}
 	resp, err := wire.DecodeResponse(reply)
-	return resp, room, err
+	return resp, memory, err
 }
 
 // callError returns the error of a request whose call has failed.
@@ -116,7 +121,7 @@ type Server struct {
 // NewServer returns a server of rows. level returns the cluster's feature level.
 func NewServer(rows Rows, level func() uint64) *Server { return &Server{rows: rows, level: level} }
 
-// Answer serves wire.MethodForward, MethodRelay, MethodImport and MethodAnswerPart. The reply holds room in the
+// Answer serves wire.MethodForward, MethodRelay, MethodImport and MethodAnswerPart. The reply holds memory in the
 // node's budget until ctx ends.
 func (s *Server) Answer(ctx context.Context, m wire.Method, payload []byte) ([]byte, error) {
 	if m == wire.MethodAnswerPart {
@@ -158,16 +163,16 @@ func (s *Server) Answer(ctx context.Context, m wire.Method, payload []byte) ([]b
 // toldFrom is the duration of a request from which the owner tells the entry node what it has cost.
 const toldFrom = 100 * time.Millisecond
 
-// reply appends a response to prefix, and releases its room when the reply has left.
-func (s *Server) reply(ctx context.Context, prefix []byte, resp *api.Response, room *answer.Reservation) []byte {
-	if room != nil && s.level() >= wire.Level4 {
-		prefix = wire.AppendAnswerRoom(prefix, room.Bytes())
+// reply appends a response to prefix, and releases its memory when the reply has left.
+func (s *Server) reply(ctx context.Context, prefix []byte, resp *api.Response, reservation *answer.Reservation) []byte {
+	if reservation != nil && s.level() >= wire.Level4 {
+		prefix = wire.AppendAnswerRoom(prefix, reservation.Bytes())
 	}
 	if len(resp.Value) > partBytes {
-		return wire.AppendAnswerPart(prefix, s.large.keep(wire.SplitResponse(resp), room))
+		return wire.AppendAnswerPart(prefix, s.large.keep(wire.SplitResponse(resp), reservation))
 	}
-	if room != nil {
-		context.AfterFunc(ctx, room.Release)
+	if reservation != nil {
+		context.AfterFunc(ctx, reservation.Release)
 	}
 	return wire.AppendResponse(prefix, resp)
 }

@@ -56,7 +56,7 @@ func (o *owner) forward(t *testing.T, op api.Op, reservation *answer.Reservation
 			t.Errorf("a reply has %d bytes", len(reply))
 		}
 		if m == wire.MethodForward && o.budget.Usage().Bytes < int64(len(o.value)) {
-			t.Error("the reply holds no room")
+			t.Error("the reply holds no memory")
 		}
 		return reply, err
 	}}
@@ -92,6 +92,25 @@ func TestLostPartLeavesOutcomeUnknownAndAnswerExpires(t *testing.T) {
 	})
 }
 
+func TestReadWhoseTimeEndsDuringTheFetchIsRefused(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := NewServer(newOwner(make([]byte, 2*partBytes)), func() uint64 { return wire.Level4 })
+		c := Client{Ask: func(ctx context.Context, _ string, m wire.Method, payload []byte) ([]byte, error) {
+			if m == wire.MethodAnswerPart {
+				<-ctx.Done()
+				return nil, ctx.Err()
+			}
+			return s.Answer(ctx, m, payload)
+		}}
+		ctx, cancel := context.WithTimeout(t.Context(), api.Patience)
+		defer cancel()
+		if _, err := c.Forward(ctx, "b", &api.Request{Op: api.OpQuery, Table: "t"}); api.CodeOf(err) != api.CodeTooMany {
+			t.Error(err)
+		}
+	})
+}
+
 func TestEntryNodeReservesWhatTheOwnerDidFromLevel4(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -101,14 +120,14 @@ func TestEntryNodeReservesWhatTheOwnerDidFromLevel4(t *testing.T) {
 				o.rows, o.level = size/16, level
 				_, err := o.forward(t, api.OpQuery, reservation)
 				if err != nil || reservation.Bytes() < size || (reservation.Bytes() == 9*size) != tells {
-					t.Errorf("at level %d, %d bytes have the room %d: %v", level, size, reservation.Bytes(), err)
+					t.Errorf("at level %d, %d bytes have the memory %d: %v", level, size, reservation.Bytes(), err)
 				}
 			}
 		}
 	})
 }
 
-func TestForwardedAnswerWaitsForRoomAndAWriteIsNeverRefused(t *testing.T) {
+func TestForwardedAnswerWaitsForMemoryAndAWriteIsNeverRefused(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		// Only the smaller answer is read again.
@@ -137,8 +156,8 @@ func TestForwardedAnswerWaitsForRoomAndAWriteIsNeverRefused(t *testing.T) {
 func FuzzAnswerPart(f *testing.F) {
 	f.Add(wire.AppendAnswerPart(nil, wire.AnswerPart{Bytes: 2}))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if room, rest, err := wire.CutAnswerRoom(b); err == nil && (room < 0 || !bytes.HasSuffix(b, rest)) {
-			t.Errorf("room %d, and then %q", room, rest)
+		if memory, rest, err := wire.CutAnswerRoom(b); err == nil && (memory < 0 || !bytes.HasSuffix(b, rest)) {
+			t.Errorf("memory %d, and then %q", memory, rest)
 		}
 		l := largeAnswers{kept: map[[16]byte]keptAnswer{{}: {[][]byte{[]byte("an"), []byte("swer")}, nil, time.NewTimer(time.Hour)}}}
 		if part, err := l.part(b); err == nil && !bytes.Contains([]byte("answer"), part) {

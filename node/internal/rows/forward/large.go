@@ -27,13 +27,13 @@ type largeAnswers struct {
 }
 
 type keptAnswer struct {
-	pieces [][]byte // of its encoding
-	room   *answer.Reservation
-	expiry *time.Timer
+	pieces      [][]byte // of its encoding
+	reservation *answer.Reservation
+	expiry      *time.Timer
 }
 
-// keep stores an answer with its room, and returns its end.
-func (l *largeAnswers) keep(pieces [][]byte, room *answer.Reservation) wire.AnswerPart {
+// keep stores an answer with its memory, and returns its end.
+func (l *largeAnswers) keep(pieces [][]byte, reservation *answer.Reservation) wire.AnswerPart {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.kept == nil {
@@ -41,7 +41,7 @@ func (l *largeAnswers) keep(pieces [][]byte, room *answer.Reservation) wire.Answ
 	}
 	var id [16]byte
 	_, _ = rand.Read(id[:]) // never fails
-	l.kept[id] = keptAnswer{pieces, room, time.AfterFunc(api.Patience, func() { l.forget(id) })}
+	l.kept[id] = keptAnswer{pieces, reservation, time.AfterFunc(api.Patience, func() { l.forget(id) })}
 	end := wire.AnswerPart{ID: id}
 	for _, piece := range pieces {
 		end.Bytes += uint64(len(piece))
@@ -54,7 +54,7 @@ func (l *largeAnswers) forget(id [16]byte) {
 	defer l.mu.Unlock()
 	if a, ok := l.kept[id]; ok {
 		a.expiry.Stop()
-		a.room.Release()
+		a.reservation.Release()
 		delete(l.kept, id)
 	}
 }
@@ -82,18 +82,15 @@ func (l *largeAnswers) part(payload []byte) ([]byte, error) {
 	return nil, &api.Error{Code: api.CodeNotFound, Message: "the answer has expired"}
 }
 
-// fetch returns the encoded answer that a reply stands for. It waits for room while the owner keeps the answer, which
+// fetch returns the encoded answer that a reply stands for. It waits for memory while the owner keeps the answer, which
 // is too costly to read twice.
-func (c Client) fetch(ctx context.Context, node string, reply []byte, room int) ([]byte, error) {
+func (c Client) fetch(ctx context.Context, node string, reply []byte, memory int) ([]byte, error) {
 	end, err := wire.DecodeAnswerPart(reply)
 	if err != nil {
 		return nil, err
 	}
 	size := int(min(end.Bytes, 2*history.MaxAnswer))
-	reservation := answer.From(ctx)
-	if !reservation.Try(max(room, size)) {
-		err = reservation.Await(ctx, max(room, size))
-	}
+	err = answer.From(ctx).Await(ctx, max(memory, size))
 	var encoded []byte
 	if err == nil {
 		encoded, err = c.fetchParts(ctx, node, end.ID, size)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"log/slog"
 	"math/rand/v2"
 	"net"
 	"slices"
@@ -22,17 +23,17 @@ import (
 
 const mib = 1 << 20
 
-// hold returns a reservation with room of a size.
+// hold returns a reservation with memory of a size.
 func hold(t *testing.T, b *answer.Budget, table string, bytes int) *answer.Reservation {
 	t.Helper()
 	c := b.Reserve(quota.Holder{Table: table})
 	if !c.Try(bytes) {
-		t.Fatalf("table %s gets no room for %d bytes", table, bytes)
+		t.Fatalf("table %s gets no memory for %d bytes", table, bytes)
 	}
 	return c
 }
 
-// fill takes room in pieces of a size, until the table would have to wait.
+// fill takes memory in pieces of a size, until the table would have to wait.
 func fill(b *answer.Budget, table string, bytes int) (reservations []*answer.Reservation) {
 	for c := b.Reserve(quota.Holder{Table: table}); c.Try(bytes); c = b.Reserve(quota.Holder{Table: table}) {
 		reservations = append(reservations, c)
@@ -40,7 +41,7 @@ func fill(b *answer.Budget, table string, bytes int) (reservations []*answer.Res
 	return reservations
 }
 
-// await waits for room in the background, until the test ends. The result tells whether it has come.
+// await waits for memory in the background, until the test ends. The result tells whether it has come.
 func await(t *testing.T, c *answer.Reservation, bytes int) (granted func() bool) {
 	t.Helper()
 	var done atomic.Bool
@@ -64,18 +65,59 @@ func read(ctx context.Context, c *answer.Reservation, f func(answer.Costs) error
 	return err
 }
 
-func TestEachTableLeavesAsMuchRoomAsItTakes(t *testing.T) {
+func TestHolderBorrowsIdleMemoryAndLeavesSomeToOtherClientsOfItsTable(t *testing.T) {
 	t.Parallel()
 	b := answer.New(answer.Options{})
-	var got []int
-	for _, table := range []string{"a", "b", "c"} {
-		got = append(got, len(fill(b, table, mib)))
+	got := make([]int, 3)
+	for i := range got {
+		holder := quota.Holder{Client: api.Principal{Name: strconv.Itoa(i)}, Table: "t"}
+		for b.Reserve(holder).Try(4 * mib) {
+			got[i] += 4
+		}
 	}
-	if want := []int{32, 16, 8}; !slices.Equal(got, want) {
-		t.Errorf("the tables hold %v MiB, want %v", got, want)
+	if want := []int{288, 72, 16}; !slices.Equal(got, want) {
+		t.Errorf("the clients hold %v MiB, want %v", got, want)
 	}
-	if !b.Reserve(quota.Holder{Table: "a"}).Try(answer.FreeBytes) || !b.Reserve(quota.Holder{Table: "a"}).Try(3*mib) || !b.Reserve(quota.Holder{Table: "a"}).Try(300*mib) {
-		t.Error("an answer of another class of sizes has to wait")
+}
+
+func TestSmallAnswersAndAdminsPassAFullBudget(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		end(t)
+		b := answer.New(answer.Options{})
+		hold(t, b, "a", 256*mib)
+		hold(t, b, "b", 128*mib)
+		for _, table := range []string{"a", "c"} {
+			if granted := await(t, b.Reserve(quota.Holder{Table: table}), 3*mib); granted() {
+				t.Errorf("table %s exceeds the budget", table)
+			}
+		}
+		hold(t, b, "a", 2*mib)
+		if !b.Reserve(quota.Holder{Client: api.Principal{Role: api.RoleAdmin}, Table: "a"}).Try(48 * mib) {
+			t.Error("an admin has to wait")
+		}
+	})
+}
+
+func TestSmallestBudgetServesOneLargestAnswerAtATime(t *testing.T) {
+	t.Parallel()
+	b := answer.New(answer.Options{Memory: mib})
+	hold(t, b, "a", 256*mib)
+	hold(t, b, "b", 32*mib)
+	if b.Reserve(quota.Holder{Table: "c"}).Try(3 * mib) {
+		t.Error("the budget does not follow the memory limit")
+	}
+}
+
+func TestBacklogOfOneClientLeavesSomeToAnother(t *testing.T) {
+	t.Parallel()
+	b := answer.New(answer.Options{})
+	held := 0
+	for b.Backlog(api.Principal{Name: "noisy"}, mib) != nil {
+		held++
+	}
+	if held != 36 || b.Backlog(api.Principal{Name: "good"}, mib) == nil {
+		t.Errorf("the first client holds %d MiB, want 36 and some for the second", held)
 	}
 }
 
@@ -86,29 +128,25 @@ func TestLargeAnswerIsNotOvertakenForEver(t *testing.T) {
 		b := answer.New(answer.Options{})
 		first := hold(t, b, "a", 160*mib)
 		granted := await(t, b.Reserve(quota.Holder{Table: "b"}), 250*mib)
-		if granted() || b.Reserve(quota.Holder{Table: "c"}).Try(40*mib) {
-			t.Error("the budget is exceeded, or a later answer takes the room")
+		if granted() || b.Reserve(quota.Holder{Table: "c"}).Try(50*mib) {
+			t.Error("the budget is exceeded, or a later answer takes the memory")
+		}
+		if modest := hold(t, b, "c", 40*mib); modest.Try(50 * mib) {
+			t.Error("a later answer grows into the memory")
 		}
 		first.Release()
 		if !granted() {
-			t.Error("the room is free, and the answer still waits")
+			t.Error("the memory is free, and the answer still waits")
 		}
 	})
-}
-
-func TestLargestAnswerLeavesRoomForAnotherTable(t *testing.T) {
-	t.Parallel()
-	b := answer.New(answer.Options{})
-	if !b.Reserve(quota.Holder{Table: "a"}).Try(256*mib) || b.Reserve(quota.Holder{Table: "a"}).Try(40*mib) || !b.Reserve(quota.Holder{Table: "b"}).Try(128*mib) {
-		t.Errorf("the answers hold %d MiB, want 256 of one table and 128 of the other", b.Usage().Bytes/mib)
-	}
 }
 
 func TestReadWaitsWithoutRowsAndIsRefusedHalfwayToItsDeadline(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		end(t)
-		b := answer.New(answer.Options{Node: "n"})
+		var meter quota.Meter
+		b := answer.New(answer.Options{Node: "n", Meter: &meter})
 		other := hold(t, b, "a", 256*mib)
 		hold(t, b, "c", 100*mib)
 		attempts := 0
@@ -127,56 +165,68 @@ func TestReadWaitsWithoutRowsAndIsRefusedHalfwayToItsDeadline(t *testing.T) {
 		if err = read(ctx, c, large); err != nil || attempts != 3 || c.Bytes() != 128_000_000 {
 			t.Errorf("%v after %d attempts, with %d bytes", err, attempts, c.Bytes())
 		}
+		if delayed, refused := meter.Counts(quota.Answers); delayed != 2 || refused != 1 {
+			t.Errorf("%d delays and %d refusals are counted", delayed, refused)
+		}
 	})
 }
 
-// connection takes a number of bytes each second, until it is closed.
+// connection has a buffer that is read at a rate. Like Linux, it wakes a blocked writer only when much has left.
 type connection struct {
-	rate   int
-	closed chan struct{}
+	rate         int // bytes a second
+	buffer, used int
+	closed       chan struct{}
 }
 
 func (*connection) RemoteAddr() net.Addr { return &net.TCPAddr{} }
 
-func (c *connection) Close() error {
-	close(c.closed)
-	return nil
-}
+func (c *connection) Abort() { close(c.closed) }
+
+func (c *connection) LimitUnsent() { c.buffer = 256 << 10 }
 
 func (c *connection) Write(p []byte) (int, error) {
-	select {
-	case <-time.After(time.Duration(len(p)) * time.Second / time.Duration(c.rate)):
-		return len(p), nil
-	case <-c.closed:
-		return 0, io.ErrClosedPipe
+	if c.used >= c.buffer {
+		select {
+		case <-time.After(time.Duration(c.used) * time.Second / time.Duration(c.rate)):
+			c.used = 0
+		case <-c.closed:
+			return 0, io.ErrClosedPipe
+		}
 	}
+	c.used += len(p)
+	return len(p), nil
 }
 
 func TestOnlyASlowClientInTheWayIsDisconnected(t *testing.T) {
 	t.Parallel()
 	for name, k := range map[string]struct {
 		rate   int
-		waiter string // its table
+		wanted int // by another holder, which holds a little
 		want   bool
 	}{
-		"slow, and its table waits":        {100 << 10, "a", true},
-		"fast enough":                      {2 * mib, "a", false},
-		"slow, and another table has room": {100 << 10, "b", false},
+		"slow and in the way":    {16 << 10, 256 * mib, true},
+		"at the least rate":      {32 << 10, 256 * mib, false},
+		"slow, but nobody waits": {16 << 10, 32 * mib, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				end(t)
-				b := answer.New(answer.Options{})
-				conn := &connection{rate: k.rate, closed: make(chan struct{})}
-				c := hold(t, b, "a", 32*mib)
-				fill(b, "a", 32*mib)
-				granted := await(t, b.Reserve(quota.Holder{Table: k.waiter}), 32*mib)
+				var log strings.Builder
+				b := answer.New(answer.Options{Log: slog.New(slog.NewTextHandler(&log, nil))})
+				conn := &connection{rate: k.rate, buffer: 4 * mib, closed: make(chan struct{})}
+				r := b.Reserve(quota.Holder{Client: api.Principal{Name: "far"}, Table: "a"})
+				r.Try(200 * mib)
+				hold(t, b, "b", mib)
+				granted := await(t, b.Reserve(quota.Holder{Table: "b"}), k.wanted)
 				begun := time.Now()
-				err := c.Send(answer.NewClient(conn), conn, make([]byte, 32*mib))
-				c.Release()
-				if cut := err != nil; cut != k.want || (cut && time.Since(begun) > 3*time.Second) || !granted() {
-					t.Errorf("%v after %v; the waiter has room: %v", err, time.Since(begun), granted())
+				err := r.Send(answer.NewClient(conn), conn, make([]byte, 20*mib))
+				r.Release()
+				if cut := err != nil; cut != k.want || (cut && time.Since(begun) > 11*time.Second) || !granted() {
+					t.Errorf("%v after %v; the waiter has memory: %v", err, time.Since(begun), granted())
+				}
+				if strings.Contains(log.String(), "client=far") != k.want {
+					t.Errorf("the log has %q", &log)
 				}
 			})
 		})
@@ -195,10 +245,11 @@ func scan(ctx context.Context, c *answer.Reservation, rows int) error {
 	})
 }
 
-func TestScansOfOneTableTakeTurnsWithThoseOfAnother(t *testing.T) {
+func TestScansOfOneClientAlternateWithThoseOfAnother(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b := answer.New(answer.Options{Turns: 1})
+		var meter quota.Meter
+		b := answer.New(answer.Options{Turns: 1, Meter: &meter})
 		var succeeded atomic.Int64
 		var running sync.WaitGroup
 		begun := time.Now()
@@ -212,11 +263,14 @@ func TestScansOfOneTableTakeTurnsWithThoseOfAnother(t *testing.T) {
 			})
 		}
 		<-time.After(time.Second)
-		err := scan(t.Context(), b.Reserve(quota.Holder{Table: "other"}), 5000)
+		err := scan(t.Context(), b.Reserve(quota.Holder{Client: api.Principal{Name: "other"}, Table: "busy"}), 5000)
 		if took := time.Since(begun) - time.Second; err != nil || took > 150*time.Millisecond {
-			t.Errorf("the other table's scan of 50 ms took %v: %v", took, err)
+			t.Errorf("the other client's scan of 50 ms took %v: %v", took, err)
 		}
 		running.Wait()
+		if delayed, refused := meter.Counts(quota.Processor); delayed != 200 || int64(refused) != 200-succeeded.Load() {
+			t.Errorf("%d delays and %d refusals are counted", delayed, refused)
+		}
 		// Each takes half a second, and none waits for over 5 s before it begins.
 		if n := succeeded.Load(); n < 8 || n > 14 {
 			t.Errorf("%d scans succeeded in %v", n, time.Since(begun))
@@ -243,7 +297,7 @@ func TestRandomReservationsStayWithinTheBudgetAndLeaveNothing(t *testing.T) {
 					cancel()
 					sent := c.Detach()
 					c.Release()
-					if held := b.Usage().Bytes; held > 576*mib || (err == nil && size > answer.FreeBytes && sent.Bytes() < min(size, 256*mib)) {
+					if held := b.Usage().Bytes; held > 432*mib || (err == nil && size > answer.FreeBytes && sent.Bytes() < min(size, 256*mib)) {
 						t.Errorf("seed %d: an answer of %d bytes has %d of %d", seed, size, sent.Bytes(), held)
 					}
 					<-time.After(time.Duration(r.IntN(20)) * time.Millisecond)

@@ -2,19 +2,31 @@ package answer
 
 import (
 	"log/slog"
+	"math"
 	"runtime"
+	"slices"
 	"sync"
 	"time"
 
+	"tidal/node/api"
 	"tidal/node/internal/sys/quota"
 )
 
-// FreeBytes is the size up to which an answer needs no room. It is part of the cost of any request, and so no flood
+// FreeBytes is the size up to which an answer needs no memory. It is part of the cost of any request, and so no flood
 // delays the answer to a put or a renewal.
 const FreeBytes = 4 << 10
 
 // rowBytes is the memory of a row or a lease in an answer, besides its encoding.
 const rowBytes = 128
+
+const (
+	// budgetBytes is the memory of the answers at the nominal memory limit.
+	budgetBytes = 384 << 20
+	// Answers of up to smallBytes have a reserve besides, so that they never wait for larger ones.
+	smallBytes = 2 << 20
+	// portions divides the budget. The reserve and the streams' backlog have the size of one portion each.
+	portions = 8
+)
 
 // Options configure a Budget.
 type Options struct {
@@ -24,55 +36,61 @@ type Options struct {
 	Log    *slog.Logger // may be nil
 	// Turns is the number of answers that are read or encoded at a time; 0: one less than the processors, but at least 1.
 	Turns int
-	// NoRoom and NoTurns inject faults for tests: no answer waits for room, or for a turn.
+	// NoRoom and NoTurns inject faults for tests: no answer waits for memory, or for a time slice.
 	NoRoom, NoTurns bool
 }
 
-// Budget is the room and the turns of a node's answers. It is safe for concurrent use.
+// Budget is the memory and the time slices of a node's answers. It is safe for concurrent use.
 type Budget struct {
 	o Options
 
-	mu sync.Mutex
-	// Answers of very different sizes have separate pools, so that none waits for a far larger one.
-	pools    [3]pool
-	turns    turns
-	sweeper  *time.Timer // nil unless reservations wait for room
-	warnedAt time.Time
-	cuts     int64
+	mu        sync.Mutex
+	shared    pool // for answers of any size
+	reserve   pool // for small answers that shared does not take at once
+	backlog   pool // see Backlog
+	scheduler scheduler
+	sweeper   *time.Timer // nil unless reservations wait for memory
+	warnedAt  time.Time
+	cuts      int64
 }
 
 // New returns a Budget.
 func New(o Options) *Budget {
-	const mib = 1 << 20
 	if o.Turns == 0 {
 		o.Turns = max(runtime.GOMAXPROCS(0)-1, 1) // one is left to the raft loop
 	}
 	if o.Log == nil {
 		o.Log = slog.New(slog.DiscardHandler)
 	}
+	limit := int(min(o.Memory.Scale(budgetBytes), math.MaxInt/2))
 	return &Budget{
-		o: o,
-		// The largest answer leaves room in its pool for another table.
-		pools: [...]pool{newPool(2*mib, 64*mib), newPool(32*mib, 128*mib), newPool(256*mib, 384*mib)},
-		turns: turns{free: o.Turns, tables: map[string]*turnQueue{}},
+		o: o, shared: newPool(limit), reserve: newPool(limit / portions), backlog: newPool(limit / portions),
+		scheduler: scheduler{free: o.Turns, holders: map[quota.Holder]*runQueue{}},
 	}
 }
 
-// poolFor returns the pool for a size, and the size as that pool counts it.
-func (b *Budget) poolFor(bytes int) (*pool, int) {
-	for i := range b.pools {
-		if p := &b.pools[i]; bytes <= p.largest {
-			return p, bytes
-		}
+// counted returns the memory that an answer of a size reserves. Its cap lets the largest answer fit into any budget, and
+// leaves a third to other holders.
+func (b *Budget) counted(bytes int) int { return min(bytes, b.shared.limit/3*2) }
+
+// Backlog reserves memory for answers of up to FreeBytes that pile up on a client's connection. It returns nil if the
+// client has used up its share.
+func (b *Budget) Backlog(client api.Principal, bytes int) *Reservation {
+	r := b.Reserve(quota.Holder{Client: client})
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if !b.backlog.admits(r, bytes) {
+		b.o.Meter.Refused(quota.Answers)
+		return nil
 	}
-	p := &b.pools[len(b.pools)-1]
-	return p, p.largest
+	b.backlog.hold(r, bytes)
+	return r
 }
 
 // Usage is the state of a Budget.
 type Usage struct {
 	Bytes        int64 // held by answers
-	Waiting      int   // answers that wait for room or for a turn
+	Waiting      int   // answers that wait for memory or for a time slice
 	Disconnected int64 // clients so far that did not read
 }
 
@@ -80,14 +98,11 @@ type Usage struct {
 func (b *Budget) Usage() Usage {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	u := Usage{Disconnected: b.cuts}
-	for i := range b.pools {
-		u.Bytes += int64(b.pools[i].used)
-		for _, s := range b.pools[i].waiting {
-			u.Waiting += len(s.queue)
-		}
+	u := Usage{Bytes: int64(b.shared.used + b.reserve.used), Disconnected: b.cuts}
+	for _, s := range slices.Concat(b.shared.waiting, b.reserve.waiting) {
+		u.Waiting += len(s.queue)
 	}
-	for _, q := range b.turns.order {
+	for _, q := range b.scheduler.order {
 		u.Waiting += len(q.fresh) + len(q.begun)
 	}
 	return u

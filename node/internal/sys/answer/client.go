@@ -2,18 +2,21 @@ package answer
 
 import (
 	"io"
+	"maps"
 	"net"
 	"slices"
 	"sync/atomic"
 	"time"
+
+	"tidal/node/internal/sys/quota"
 )
 
-// While answers wait for room, a client that holds some must keep reading: at minRate, and fast enough to have all of its
-// answers within maxSending. It may fall behind that by grace.
+// While answers wait for memory, a client that holds some must read at minRate. It may fall behind that rate by grace.
+// Buffers on the way make a steady reader take its bytes in bursts, so it may also be ahead, by up to maxCredit.
 const (
-	grace      = 2 * time.Second
-	minRate    = 32 << 10 // bytes a second
-	maxSending = time.Minute
+	grace     = 2 * time.Second
+	minRate   = 32 << 10 // bytes a second
+	maxCredit = 30 * time.Second
 
 	sweepEvery = 250 * time.Millisecond
 	warnEvery  = 10 * time.Second
@@ -22,18 +25,21 @@ const (
 // ChunkBytes is the size of the writes by which Send measures a client's progress.
 const ChunkBytes = 64 << 10
 
-// Connection is the part of a net.Conn that a Client needs. Close must not block, and must make all writes fail.
+// Connection is the way to a Client. Abort must not block, and must make all writes fail.
 type Connection interface {
 	RemoteAddr() net.Addr
-	Close() error
+	Abort()
+	// LimitUnsent keeps the system from buffering much, so that writes follow the pace of the reader.
+	LimitUnsent()
 }
 
 // Client is a connection to which answers are sent. It is safe for concurrent use. A nil Client is never disconnected.
 type Client struct {
 	conn Connection
 
-	held     atomic.Int64 // room of the answers that are being sent to it
-	encoding atomic.Int64 // those among them that wait for a turn
+	sent     atomic.Int64 // bytes so far
+	held     atomic.Int64 // memory of the answers that are being sent to it
+	encoding atomic.Int64 // those among them that wait for a time slice
 	due      atomic.Int64 // Unix nanoseconds by which it must have read more
 	cut      bool         // the budget's lock guards it
 }
@@ -42,71 +48,68 @@ type Client struct {
 func NewClient(conn Connection) *Client { return &Client{conn: conn} }
 
 // Sent counts bytes that the connection has taken.
-func (k *Client) Sent(bytes int) {
-	if k == nil {
+func (c *Client) Sent(bytes int) {
+	if c == nil {
 		return
 	}
-	held := k.held.Load()
-	if held == 0 {
-		return
+	if sent := c.sent.Add(int64(bytes)); sent >= ChunkBytes && sent-int64(bytes) < ChunkBytes {
+		c.conn.LimitUnsent()
 	}
-	rate := max(minRate, held/int64(maxSending/time.Second))
 	now := time.Now()
-	due := max(k.due.Load(), now.Add(-grace).UnixNano()) + int64(bytes)*int64(time.Second)/rate
-	k.due.Store(min(due, now.Add(grace).UnixNano()))
+	due := max(c.due.Load(), now.Add(-grace).UnixNano()) + int64(bytes)*int64(time.Second)/minRate
+	c.due.Store(min(due, now.Add(maxCredit).UnixNano()))
 }
 
 // resume ends a time in which the node, and not the client, has held an answer up.
-func (k *Client) resume() {
-	k.due.Store(max(k.due.Load(), time.Now().Add(sweepEvery).UnixNano()))
-	k.encoding.Add(-1)
+func (c *Client) resume() {
+	c.due.Store(max(c.due.Load(), time.Now().Add(sweepEvery).UnixNano()))
+	c.encoding.Add(-1)
 }
 
-// SendTo marks the answer as waiting for a client, and ends the reservation's turn. Call it before each write that may block.
-func (c *Reservation) SendTo(k *Client) {
-	c.Rest()
-	if c.Bytes() == 0 || c.client != nil || k == nil {
+// SendTo marks the answer as waiting for a client, and ends the reservation's time slice. Call it before each write that may block.
+func (r *Reservation) SendTo(c *Client) {
+	r.Rest()
+	if r.Bytes() == 0 || r.client != nil || c == nil {
 		return
 	}
-	c.budget.mu.Lock()
-	defer c.budget.mu.Unlock()
-	c.client, c.sendingAt = k, time.Now()
-	if k.held.Add(int64(c.bytes)) == int64(c.bytes) {
-		k.due.Store(c.sendingAt.Add(grace).UnixNano())
+	r.budget.mu.Lock()
+	defer r.budget.mu.Unlock()
+	r.client = c
+	if c.held.Add(int64(r.bytes)) == int64(r.bytes) {
+		c.due.Store(max(c.due.Load(), time.Now().Add(grace).UnixNano()))
 	}
 }
 
 // Send writes a part of the answer to a client's connection, in chunks of at most ChunkBytes.
-func (c *Reservation) Send(k *Client, conn io.Writer, part []byte) error {
-	c.SendTo(k)
+func (r *Reservation) Send(c *Client, conn io.Writer, part []byte) error {
+	r.SendTo(c)
 	for chunk := range slices.Chunk(part, ChunkBytes) {
 		if _, err := conn.Write(chunk); err != nil {
 			return err
 		}
-		k.Sent(len(chunk))
+		c.Sent(len(chunk))
 	}
 	return nil
 }
 
-// watchClientsLocked schedules a sweep if any reservation waits for room.
+// watchClientsLocked schedules a sweep if any reservation waits for memory.
 func (b *Budget) watchClientsLocked() {
-	for i := range b.pools {
-		if len(b.pools[i].waiting) > 0 && b.sweeper == nil {
-			b.sweeper = time.AfterFunc(sweepEvery, b.sweep)
-		}
+	if len(b.shared.waiting)+len(b.reserve.waiting) > 0 && b.sweeper == nil {
+		b.sweeper = time.AfterFunc(sweepEvery, b.sweep)
 	}
 }
 
-// sweep disconnects the clients that do not read, if others wait for their room.
+// sweep disconnects the clients that do not read, if others wait for their memory.
 func (b *Budget) sweep() {
 	b.mu.Lock()
 	var clients []*Client
-	table, now := "", time.Now()
-	for i := range b.pools {
-		for _, c := range b.pools[i].inTheWay() {
-			if k := c.client; k != nil && !k.cut && c.overdue(now) {
-				k.cut, clients, table = true, append(clients, k), c.holder.Table
-			}
+	var last quota.Holder
+	now := time.Now()
+	for _, r := range slices.Concat(b.shared.inTheWay(), b.reserve.inTheWay()) {
+		if c := r.client; c != nil && !c.cut && c.overdue(now) {
+			c.cut = true
+			clients = append(clients, c)
+			last = r.holder
 		}
 	}
 	b.cuts += int64(len(clients))
@@ -119,29 +122,23 @@ func (b *Budget) sweep() {
 	b.mu.Unlock()
 	if warn {
 		b.o.Log.Warn("disconnecting a client that does not read its answers, while others wait for their memory",
-			"table", table, "address", clients[len(clients)-1].conn.RemoteAddr().String())
+			"client", last.Client.Name, "table", last.Table, "address", clients[len(clients)-1].conn.RemoteAddr().String())
 	}
-	for _, k := range clients {
-		_ = k.conn.Close() // it may be closed already
+	for _, c := range clients {
+		c.conn.Abort()
 	}
 }
 
-func (c *Reservation) overdue(now time.Time) bool {
-	// The other answers of a connection can hide that one is not read.
-	return c.client.encoding.Load() == 0 && (now.UnixNano() > c.client.due.Load() || now.Sub(c.sendingAt) > maxSending+grace)
+func (c *Client) overdue(now time.Time) bool {
+	return c.encoding.Load() == 0 && now.UnixNano() > c.due.Load()
 }
 
-// inTheWay returns the holders whose room the waiters need: those of their own tables, or all if a table starves.
+// inTheWay returns the reservations whose memory the waiters need: those of the holders that have at least as much as a
+// waiting holder.
 func (p *pool) inTheWay() (reservations []*Reservation) {
-	starving := false
-	for _, s := range p.waiting {
-		starving = starving || starves(s)
-	}
 	for _, s := range p.shares {
-		if starving || len(s.queue) > 0 {
-			for c := range s.holders {
-				reservations = append(reservations, c)
-			}
+		if slices.ContainsFunc(p.waiting, func(waiting *share) bool { return waiting.used <= s.used }) {
+			reservations = slices.AppendSeq(reservations, maps.Keys(s.reservations))
 		}
 	}
 	return reservations

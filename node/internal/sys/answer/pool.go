@@ -1,40 +1,43 @@
 package answer
 
-import "slices"
+import (
+	"slices"
 
-// pool is the room for answers of one class of sizes. The Budget's lock guards it.
+	"tidal/node/internal/sys/quota"
+)
+
+// pool is an amount of memory that holders share. The Budget's lock guards it.
 type pool struct {
-	largest int // size of an answer
 	limit   int
 	used    int
-	shares  map[string]*share // of the tables that hold room or wait for it
-	waiting []*share          // those with a queue, in the order of their turns
+	shares  map[quota.Holder]*share // of the holders that hold memory or wait for it
+	waiting []*share                // those with a queue, in round-robin order
 }
 
-// share is one table's part of a pool.
+// share is one holder's part of a pool.
 type share struct {
-	table   string
-	used    int
-	holders map[*Reservation]struct{}
-	queue   []*waiter
+	holder       quota.Holder
+	used         int
+	reservations map[*Reservation]struct{}
+	queue        []*waiter
 }
 
-// waiter is a reservation that waits for room.
+// waiter is a reservation that waits for memory.
 type waiter struct {
 	reservation *Reservation
 	bytes       int
 	granted     chan struct{}
 }
 
-func newPool(largest, limit int) pool {
-	return pool{largest: largest, limit: limit, shares: map[string]*share{}}
+func newPool(limit int) pool {
+	return pool{limit: limit, shares: map[quota.Holder]*share{}}
 }
 
-func (p *pool) share(table string) *share {
-	s := p.shares[table]
+func (p *pool) share(holder quota.Holder) *share {
+	s := p.shares[holder]
 	if s == nil {
-		s = &share{table: table, holders: map[*Reservation]struct{}{}}
-		p.shares[table] = s
+		s = &share{holder: holder, reservations: map[*Reservation]struct{}{}}
+		p.shares[holder] = s
 	}
 	return s
 }
@@ -45,47 +48,61 @@ func (p *pool) tidy(s *share) {
 		return
 	}
 	p.waiting = slices.DeleteFunc(p.waiting, func(o *share) bool { return o == s })
-	if len(s.holders) == 0 {
-		delete(p.shares, s.table)
+	if len(s.reservations) == 0 {
+		delete(p.shares, s.holder)
 	}
 }
 
-// fits reports whether a reservation that holds some bytes here may hold more. A table's answers leave as much free as they
-// take, so any number of tables leave room for one more. A table's only answer may take all that is free.
-func (p *pool) fits(s *share, holds, wants int) bool {
-	free := p.limit - p.used + holds - wants
-	others := s.used - holds
-	return free >= 0 && (others == 0 || others+wants <= free)
+// fits reports whether a reservation that holds some bytes here may hold more. While another holder starves, a holder
+// gets only one portion, unless the reservation is larger already.
+func (p *pool) fits(s *share, holds, wants int, starving bool) bool {
+	others, portion := s.used-holds, p.limit/portions
+	if starving && holds <= portion && others+wants > portion {
+		return false
+	}
+	free := quota.Limit(int64(p.limit), s.holder.Client) - int64(p.used-holds+wants)
+	return quota.Fits(int64(others), free)
 }
 
-// starves reports whether a table waits although it holds nothing. No later answer may take the room that it needs.
+// admits reports whether a reservation may grow to a size here without waiting.
+func (p *pool) admits(r *Reservation, bytes int) bool {
+	s := p.share(r.holder)
+	defer p.tidy(s)
+	starving := slices.ContainsFunc(p.waiting, starves)
+	if r.pool == p {
+		return p.fits(s, r.bytes, bytes, starving)
+	}
+	return len(s.queue) == 0 && p.fits(s, 0, bytes, starving)
+}
+
+// starves reports whether a holder waits although it holds nothing.
 func starves(s *share) bool { return len(s.queue) > 0 && s.used == 0 }
 
 // hold sets the size of a reservation in this pool.
-func (p *pool) hold(c *Reservation, bytes int) {
-	s := p.share(c.holder.Table)
-	s.holders[c] = struct{}{}
-	s.used += bytes - c.bytes
-	p.used += bytes - c.bytes
-	if c.client != nil {
-		c.client.held.Add(int64(bytes - c.bytes))
+func (p *pool) hold(r *Reservation, bytes int) {
+	s := p.share(r.holder)
+	s.reservations[r] = struct{}{}
+	s.used += bytes - r.bytes
+	p.used += bytes - r.bytes
+	if r.client != nil {
+		r.client.held.Add(int64(bytes - r.bytes))
 	}
-	c.pool, c.bytes = p, bytes
+	r.pool, r.bytes = p, bytes
 }
 
-// drop removes a reservation, and passes its room on.
-func (p *pool) drop(c *Reservation) {
-	p.hold(c, 0)
-	s := p.shares[c.holder.Table]
-	delete(s.holders, c)
-	c.pool = nil
+// drop removes a reservation, and passes its memory on.
+func (p *pool) drop(r *Reservation) {
+	p.hold(r, 0)
+	s := p.shares[r.holder]
+	delete(s.reservations, r)
+	r.pool = nil
 	p.tidy(s)
 	p.grant()
 }
 
-// enqueue adds a waiter to the end of its table's queue, or to the front.
+// enqueue adds a waiter to the end of its holder's queue, or to the front.
 func (p *pool) enqueue(w *waiter, front bool) {
-	s := p.share(w.reservation.holder.Table)
+	s := p.share(w.reservation.holder)
 	if len(s.queue) == 0 {
 		p.waiting = append(p.waiting, s)
 	}
@@ -96,23 +113,22 @@ func (p *pool) enqueue(w *waiter, front bool) {
 	s.queue = slices.Insert(s.queue, at, w)
 }
 
-// leave removes a waiter that has given up, unless it got its room meanwhile.
+// leave removes a waiter that has given up, unless it got its memory meanwhile.
 func (p *pool) leave(w *waiter) {
-	s := p.share(w.reservation.holder.Table)
+	s := p.share(w.reservation.holder)
 	s.queue = slices.DeleteFunc(s.queue, func(o *waiter) bool { return o == w })
 	p.tidy(s)
 	p.grant()
 }
 
-// grant gives room to the first waiter of each table in turn, while any fits.
+// grant gives memory to the first waiter of each holder in rotation, while any fits.
 func (p *pool) grant() {
+	starving := false
 	for i := 0; i < len(p.waiting); {
 		s := p.waiting[i]
 		w := s.queue[0]
-		if !p.fits(s, 0, w.bytes) {
-			if starves(s) {
-				return
-			}
+		if !p.fits(s, 0, w.bytes, starving) {
+			starving = starving || starves(s)
 			i++
 			continue
 		}

@@ -7,13 +7,14 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/internal/sys/quota"
 	"tidal/node/internal/sys/trace"
 )
 
 // The errors with which Costs end an attempt that must wait first.
 var (
-	errNoRoom = errors.New("the answer must wait for room")
-	errNoTurn = errors.New("the answer must wait for a turn")
+	errNoMemory = errors.New("the answer must wait for memory")
+	errNoSlice  = errors.New("the answer must wait for a time slice")
 )
 
 // Costs is told what reading an answer takes. An error of either function must end the reading.
@@ -24,16 +25,16 @@ type Costs struct {
 	Hold func(bytes, rows int) error
 }
 
-// Read calls read until the reservation in ctx has had the room and the turns for a whole answer. Each wait for room or for
-// the first turn comes between two calls, so a waiting request holds no rows and no view of the database.
+// Read calls read until the reservation in ctx has had the memory and the time slices for a whole answer. Each wait for memory or for
+// the first time slice comes between two calls, so a waiting request holds no rows and no view of the database.
 //
 // If a wait is too long, the error is too-many-requests. After any error the reservation is empty.
 func Read[A any](ctx context.Context, read func(Costs) (*A, error)) (*A, error) {
-	c, tr := From(ctx), trace.From(ctx)
+	r, tr := From(ctx), trace.From(ctx)
 	tr.Enter(trace.Read)
 	size, visited := 0, 0
 	defer func() { tr.AddRows(visited) }()
-	if c == nil {
+	if r == nil {
 		count := func(rows int) error {
 			visited += rows
 			return nil
@@ -43,11 +44,11 @@ func Read[A any](ctx context.Context, read func(Costs) (*A, error)) (*A, error) 
 	costs := Costs{
 		Work: func(rows int) error {
 			visited += rows
-			return c.work(ctx, rows)
+			return r.work(ctx, rows)
 		},
 		Hold: func(bytes, rows int) error {
 			size = bytes + rows*rowBytes
-			return c.grow(size)
+			return r.grow(size)
 		},
 	}
 	for {
@@ -55,75 +56,82 @@ func Read[A any](ctx context.Context, read func(Costs) (*A, error)) (*A, error) 
 		whole, err := read(costs)
 		switch {
 		case err == nil:
-			c.Try(size) // gives back what it took in advance
+			r.Try(size) // gives back what it took in advance
 			return whole, nil
-		case errors.Is(err, errNoRoom):
-			err = c.Await(ctx, c.budget.withRest(size))
-		case errors.Is(err, errNoTurn):
-			err = c.AwaitTurn(ctx)
+		case errors.Is(err, errNoMemory):
+			err = r.Await(ctx, r.budget.withRest(size))
+		case errors.Is(err, errNoSlice):
+			err = r.AwaitTurn(ctx)
 		}
 		if err != nil {
-			c.Release()
+			r.Release()
 			return nil, err
 		}
 	}
 }
 
 // grow raises the reservation to a size. It takes a little more if it can, so that not every row needs the budget's lock.
-func (c *Reservation) grow(bytes int) error {
-	if bytes <= max(c.bytes, FreeBytes) || c.Try(bytes+bytes/16) || c.Try(bytes) {
+func (r *Reservation) grow(bytes int) error {
+	if r.budget.counted(bytes) <= max(r.bytes, FreeBytes) || r.Try(bytes+bytes/16) || r.Try(bytes) {
 		return nil
 	}
-	return errNoRoom
+	return errNoMemory
 }
 
-// withRest returns the room to wait for if a part of an answer has a size. Doubling bounds the attempts.
+// withRest returns the memory to wait for if a part of an answer has a size. Doubling bounds the attempts.
+// A large answer takes at least a portion: if many began with less, all would outgrow their memory together.
 func (b *Budget) withRest(bytes int) int {
-	p, _ := b.poolFor(bytes)
-	return min(2*bytes, p.largest)
+	if bytes <= smallBytes {
+		return min(2*bytes, smallBytes)
+	}
+	return max(2*bytes, b.shared.limit/portions)
 }
 
 // work implements Costs.Work.
-func (c *Reservation) work(ctx context.Context, rows int) error {
-	if !c.needsTurn(rows) {
+func (r *Reservation) work(ctx context.Context, rows int) error {
+	if !r.needsSlice(rows) {
 		return nil
 	}
-	waits := c.begun // a new answer waits outside of its reading
-	if ctx.Err() == nil && c.takeTurn(ctx, waits) {
+	waits := r.begun // a new answer waits outside of its reading
+	if ctx.Err() == nil && r.takeSlice(ctx, waits) {
 		return nil
 	}
 	if !waits {
-		return errNoTurn
+		return errNoSlice
 	}
-	return refusal("read smaller ranges, and send fewer such requests at a time",
-		"node %s could not read the rows of table %s in time: the request has visited %d", c.budget.o.Node, c.holder.Table, c.rows)
+	return r.refuse(quota.Processor, "read smaller ranges, and send fewer such requests at a time",
+		fmt.Sprintf("node %s could not read the rows of table %s in time: the request has visited %d", r.budget.o.Node, r.holder.Table, r.rows))
 }
 
-// Await is Wait for a request with a deadline. If the wait is too long, the error is too-many-requests.
-func (c *Reservation) Await(ctx context.Context, bytes int) error {
+// Await is Try and then Wait, for a request with a deadline. If the wait is too long, the error is too-many-requests.
+func (r *Reservation) Await(ctx context.Context, bytes int) error {
+	if r.Try(bytes) {
+		return nil
+	}
 	limited, cancel := halfway(ctx)
 	defer cancel()
-	if err := c.Wait(limited, bytes); err != nil {
-		return refusal("retry later, and read large ranges in pages",
-			"node %s has no room for a large answer from table %s: other answers, of this table or of others, are still being sent", c.budget.o.Node, c.holder.Table)
+	if err := r.Wait(limited, bytes); err != nil {
+		return r.refuse(quota.Answers, "retry later, and read large ranges in pages",
+			fmt.Sprintf("node %s has no memory for a large answer from table %s: other answers are still being sent", r.budget.o.Node, r.holder.Table))
 	}
 	return nil
 }
 
-// AwaitTurn empties the reservation, and waits for a turn. If the wait is too long, the error is too-many-requests.
-func (c *Reservation) AwaitTurn(ctx context.Context) error {
-	c.Release()
+// AwaitTurn empties the reservation, and waits for a time slice. If the wait is too long, the error is too-many-requests.
+func (r *Reservation) AwaitTurn(ctx context.Context) error {
+	r.Release()
 	limited, cancel := halfway(ctx)
 	defer cancel()
-	if ctx.Err() == nil && c.takeTurn(limited, true) {
+	if ctx.Err() == nil && r.takeSlice(limited, true) {
 		return nil
 	}
-	return refusal("retry later, and send fewer such requests at a time",
-		"node %s is busy with large reads or writes of table %s", c.budget.o.Node, c.holder.Table)
+	return r.refuse(quota.Processor, "retry later, and send fewer such requests at a time",
+		fmt.Sprintf("node %s is busy with large reads or writes of table %s", r.budget.o.Node, r.holder.Table))
 }
 
-func refusal(hint, format string, args ...any) error {
-	return &api.Error{Code: api.CodeTooMany, RetryAfter: time.Second, Message: fmt.Sprintf(format, args...), Hint: hint}
+func (r *Reservation) refuse(lacking quota.Budget, hint, message string) error {
+	r.budget.o.Meter.Refused(lacking)
+	return &api.Error{Code: api.CodeTooMany, RetryAfter: time.Second, Message: message, Hint: hint}
 }
 
 // AfterWrite returns the error of a write that was applied, and whose answer has failed with err. A refusal would tell
@@ -133,7 +141,7 @@ func AfterWrite(err error) error {
 }
 
 // halfway returns a context that ends after half of the time that ctx has left. A request that waited to its deadline
-// would get its turn too late, and so would all behind it.
+// would get its time slice too late, and so would all behind it.
 func halfway(ctx context.Context) (context.Context, context.CancelFunc) {
 	left := api.Patience
 	if deadline, ok := ctx.Deadline(); ok {

@@ -2,8 +2,6 @@ package answer
 
 import (
 	"context"
-	"slices"
-	"time"
 
 	"tidal/node/internal/sys/quota"
 	"tidal/node/internal/sys/trace"
@@ -16,135 +14,139 @@ type Reservation struct {
 	holder quota.Holder
 
 	// The budget's lock guards the changes of these. Its user may read pool and bytes without it.
-	pool      *pool // nil while it holds no room
-	bytes     int
-	client    *Client // to which the answer is being sent, or nil
-	sendingAt time.Time
+	pool   *pool // nil while it holds no memory
+	bytes  int
+	client *Client // to which the answer is being sent, or nil
 
-	rows  int   // of work so far
-	turn  *turn // nil unless it has one, or has lost it unawares
-	begun bool  // it has waited before, and so goes ahead of new answers
+	rows  int        // of work so far
+	slice *timeSlice // nil unless it has one, or has lost it unawares
+	begun bool       // it has waited before, and so goes ahead of new answers
 }
 
-// Reserve returns an empty reservation for an answer from a table. The caller must release it.
+// Reserve returns an empty reservation for an answer to a holder. The caller must release it.
 func (b *Budget) Reserve(h quota.Holder) *Reservation { return &Reservation{budget: b, holder: h} }
 
 type reservationKey struct{}
 
 // With returns the context of a request whose answer has a reservation.
-func With(ctx context.Context, c *Reservation) context.Context {
-	return context.WithValue(ctx, reservationKey{}, c)
+func With(ctx context.Context, r *Reservation) context.Context {
+	return context.WithValue(ctx, reservationKey{}, r)
 }
 
 // From returns the reservation of a request, or nil.
 func From(ctx context.Context) *Reservation {
-	c, _ := ctx.Value(reservationKey{}).(*Reservation)
-	return c
+	r, _ := ctx.Value(reservationKey{}).(*Reservation)
+	return r
 }
 
-// Bytes returns the room that the reservation holds.
-func (c *Reservation) Bytes() int {
-	if c == nil {
+// Bytes returns the memory that the reservation holds.
+func (r *Reservation) Bytes() int {
+	if r == nil {
 		return 0
 	}
-	return c.bytes
+	return r.bytes
 }
 
-// Try sets the reservation's room to a size, unless it would have to wait for that. Shrinking always succeeds.
-func (c *Reservation) Try(bytes int) bool {
-	if c == nil || (c.pool == nil && bytes <= FreeBytes) {
+// Try sets the reservation's memory to a size, unless it would have to wait for that. Shrinking always succeeds.
+func (r *Reservation) Try(bytes int) bool {
+	if r == nil || (r.pool == nil && bytes <= FreeBytes) {
 		return true
 	}
-	b := c.budget
+	b := r.budget
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if bytes <= c.bytes {
-		c.pool.hold(c, max(bytes, 1))
-		c.pool.grant()
+	bytes = b.counted(bytes)
+	if bytes <= r.bytes {
+		r.pool.hold(r, max(bytes, 1))
+		r.pool.grant()
 		return true
 	}
-	p, bytes := b.poolFor(bytes)
-	s := p.share(c.holder.Table)
-	defer p.tidy(s)
-	var fits bool
-	if c.pool == p {
-		fits = p.fits(s, c.bytes, bytes)
-	} else {
-		fits = len(s.queue) == 0 && !slices.ContainsFunc(p.waiting, starves) && p.fits(s, 0, bytes)
+	p := &b.shared
+	if !p.admits(r, bytes) && !b.o.NoRoom {
+		p = &b.reserve
+		if bytes > smallBytes || !p.admits(r, bytes) {
+			return false
+		}
 	}
-	if !fits && !b.o.NoRoom {
-		return false
+	if r.pool != p {
+		r.dropMemoryLocked()
 	}
-	if c.pool != p {
-		c.dropRoomLocked()
-	}
-	p.hold(c, bytes)
+	p.hold(r, bytes)
 	return true
 }
 
-// Wait gives back what the reservation holds, and waits until it has room of a size. It fails only with the cause of ctx.
-func (c *Reservation) Wait(ctx context.Context, bytes int) error {
-	if c == nil || bytes <= FreeBytes || c.budget.o.NoRoom {
-		c.Try(bytes)
+// Shrink gives back the memory beyond a size, for an answer of which only the encoding is left.
+func (r *Reservation) Shrink(bytes int) { r.Try(min(bytes, r.Bytes())) }
+
+// Wait gives back what the reservation holds, and waits until it has memory of a size. It fails only with the cause of ctx.
+func (r *Reservation) Wait(ctx context.Context, bytes int) error {
+	if r == nil || bytes <= FreeBytes || r.budget.o.NoRoom {
+		r.Try(bytes)
 		return nil
 	}
 	tr := trace.From(ctx)
 	defer tr.Enter(tr.Enter(trace.Memory))
-	c.Rest()
-	b := c.budget
+	r.Rest()
+	b := r.budget
 	b.mu.Lock()
-	p, bytes := b.poolFor(bytes)
-	w := &waiter{c, bytes, make(chan struct{})}
-	p.enqueue(w, c.pool == p) // an answer that has outgrown its room has had its wait
-	c.dropRoomLocked()
+	p := &b.shared
+	if bytes <= smallBytes {
+		p = &b.reserve
+	}
+	w := &waiter{r, b.counted(bytes), make(chan struct{})}
+	p.enqueue(w, r.pool == p) // an answer that has outgrown its memory has had its wait
+	r.dropMemoryLocked()
 	p.grant()
+	if r.pool == nil {
+		b.o.Meter.Delayed(quota.Answers)
+	}
 	b.watchClientsLocked()
 	b.mu.Unlock()
 	select {
 	case <-w.granted:
-		c.begun = true
+		r.begun = true
 		return nil
 	case <-ctx.Done():
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	p.leave(w)
-	c.dropRoomLocked()
+	r.dropMemoryLocked()
 	return context.Cause(ctx)
 }
 
-// Detach moves the room to a new reservation, for an answer that is sent after its producer has gone on. c is empty afterwards.
-func (c *Reservation) Detach() *Reservation {
-	if c.Bytes() == 0 {
+// Detach moves the memory to a new reservation, for an answer that is sent after its producer has gone on. r is empty afterwards.
+func (r *Reservation) Detach() *Reservation {
+	if r.Bytes() == 0 {
 		return nil
 	}
-	b := c.budget
+	b := r.budget
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	other := b.Reserve(c.holder)
-	c.pool.hold(other, c.bytes)
-	c.dropRoomLocked()
+	other := b.Reserve(r.holder)
+	r.pool.hold(other, r.bytes)
+	r.dropMemoryLocked()
 	return other
 }
 
-// Release gives back the reservation's room and its turn.
-func (c *Reservation) Release() {
-	if c == nil {
+// Release gives back the reservation's memory and its time slice.
+func (r *Reservation) Release() {
+	if r == nil {
 		return
 	}
-	c.Rest()
-	c.rows, c.begun = 0, false
-	if c.pool == nil {
+	r.Rest()
+	r.rows, r.begun = 0, false
+	if r.pool == nil {
 		return
 	}
-	c.budget.mu.Lock()
-	defer c.budget.mu.Unlock()
-	c.dropRoomLocked()
+	r.budget.mu.Lock()
+	defer r.budget.mu.Unlock()
+	r.dropMemoryLocked()
 }
 
-func (c *Reservation) dropRoomLocked() {
-	if c.pool != nil {
-		c.pool.drop(c)
+func (r *Reservation) dropMemoryLocked() {
+	if r.pool != nil {
+		r.pool.drop(r)
 	}
-	c.client = nil
+	r.client = nil
 }

@@ -16,13 +16,13 @@ type Writer struct {
 	err  error
 }
 
-// NewWriter returns a writer whose user encodes in the reservation's turns. send gets each part, and whether Flush has ended
+// NewWriter returns a writer whose user encodes in the reservation's time slices. send gets each part, and whether Flush has ended
 // it.
-func (c *Reservation) NewWriter(ctx context.Context, send func(part []byte, last bool) error) *Writer {
+func (r *Reservation) NewWriter(ctx context.Context, send func(part []byte, last bool) error) *Writer {
 	return &Writer{send: func(part []byte, last bool) error {
 		err := send(part, last)
 		if err == nil && !last {
-			c.Encode(ctx, len(part))
+			r.Encode(ctx, len(part))
 		}
 		return err
 	}}
