@@ -53,6 +53,10 @@ func (c *Client) exchange(ctx context.Context, endpoint string, q call) (*answer
 	limit := int64(maxAnswer)
 	if q.proxied {
 		limit = maxProxiedAnswer
+		if err = reserveAnswer(ctx, resp); err != nil {
+			_ = resp.Body.Close() // the answer is dropped
+			return nil, err
+		}
 	}
 	body, err := io.ReadAll(io.LimitReader(resp.Body, limit))
 	if closeErr := resp.Body.Close(); err == nil {

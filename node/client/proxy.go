@@ -5,13 +5,14 @@ import (
 	"encoding/hex"
 	"fmt"
 	"net/http"
+	"strconv"
 	"time"
 
 	"tidal/node/api"
 	"tidal/node/internal/format/wire"
 )
 
-// maxProxiedAnswer has room for the largest answer of a history table.
+// maxProxiedAnswer suffices for the largest answer of a history table.
 const maxProxiedAnswer = 257 << 20
 
 // renewalHedge is the wait for one node to renew a lease. The proxy does not know the TTL, which may be a few seconds.
@@ -42,6 +43,16 @@ func (c *Client) Proxy(ctx context.Context, req *api.Request) (*api.Response, er
 	}
 	req.Born = a.position()
 	return resp, nil
+}
+
+// reserveAnswer waits for the proxy's memory before the body of a response is read.
+func reserveAnswer(ctx context.Context, resp *http.Response) error {
+	reserve, ok := ctx.Value(wire.ReserverKey{}).(wire.Reserver)
+	if !ok || resp.StatusCode != http.StatusOK {
+		return nil
+	}
+	memory, _ := strconv.Atoi(resp.Header.Get(wire.HeaderAnswerMemory)) // older nodes send none
+	return reserve(ctx, max(memory, int(resp.ContentLength)))
 }
 
 func (c *Client) sendProxied(ctx context.Context, q call, req *api.Request) (*answer, error) {

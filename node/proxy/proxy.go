@@ -17,6 +17,7 @@ import (
 	"tidal/node/internal/front/server"
 	"tidal/node/internal/rows/kv"
 	"tidal/node/internal/sys/answer"
+	"tidal/node/internal/sys/quota"
 )
 
 // name stands where a node has its id.
@@ -92,7 +93,7 @@ func Run(ctx context.Context, o Options) error {
 
 func newRows(cluster *cluster, log *slog.Logger) *kv.Service {
 	return kv.New(kv.Options{
-		Node: name, Router: newRouter(cluster), Answers: answer.New(answer.Options{Node: name, Log: log}),
+		Node: name, Router: newRouter(cluster), Answers: answer.New(answer.Options{Node: name, Memory: quota.ProcessMemory(), Log: log}),
 		TableID: cluster.tableID, ForgetTable: cluster.forget, Access: cluster.accessOf, NewID: newID,
 		Level: func() uint64 { return 0 }, HasHistory: func(string) bool { return true }, // the node checks these three
 		Limits: func(string) api.TableLimits {

@@ -8,6 +8,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/client"
 	"tidal/node/internal/format/history"
+	"tidal/node/internal/format/wire"
 	"tidal/node/internal/rows/kv"
 	"tidal/node/internal/sys/answer"
 	"tidal/node/unstable/sleep"
@@ -40,15 +41,15 @@ func (r *router) Do(ctx context.Context, req *api.Request) (*api.Response, error
 	}
 	ctx, cancel := context.WithDeadline(ctx, req.Deadline)
 	defer cancel()
-	if places := r.placesFor(req); places != nil {
+	if semaphore := r.semaphoreFor(req); semaphore != nil {
 		select {
-		case places <- struct{}{}:
-			defer func() { <-places }()
+		case semaphore <- struct{}{}:
+			defer func() { <-semaphore }()
 		case <-ctx.Done():
 			return nil, ended(ctx, errors.New("earlier requests are still waiting for one"))
 		}
 	}
-	resp, err := r.send(ctx, req)
+	resp, err := r.send(reserving(ctx, req.Op), req)
 	if api.CodeOf(err) == api.CodeTableNotFound {
 		r.cluster.forget(req.Table)
 	}
@@ -58,10 +59,21 @@ func (r *router) Do(ctx context.Context, req *api.Request) (*api.Response, error
 	if err != nil {
 		return nil, ended(ctx, err)
 	}
-	if room := answer.From(ctx); !room.Try(len(resp.Value)) {
-		_ = room.Await(ctx, len(resp.Value)) // the answer is here, so a refusal would save nothing
-	}
 	return resp, nil
+}
+
+// reserving returns a context with which the Go client reserves the memory of an answer before it reads the answer.
+func reserving(ctx context.Context, op api.Op) context.Context {
+	if op == api.OpRenew { // its answer is small, and its attempts run concurrently
+		return ctx
+	}
+	return context.WithValue(ctx, wire.ReserverKey{}, wire.Reserver(func(ctx context.Context, bytes int) error {
+		err := answer.From(ctx).Await(ctx, bytes)
+		if err != nil && op.Writes() {
+			return answer.AfterWrite(err)
+		}
+		return err
+	}))
 }
 
 // send repeats a request that no node has got, unless the nodes keep refusing the proxy.
@@ -82,8 +94,8 @@ func (r *router) send(ctx context.Context, req *api.Request) (*api.Response, err
 	}
 }
 
-// placesFor returns the semaphore of a request, or nil for the one poll by which a table's watches wait.
-func (r *router) placesFor(req *api.Request) chan struct{} {
+// semaphoreFor returns the semaphore of a request, or nil for the one poll by which a table's watches wait.
+func (r *router) semaphoreFor(req *api.Request) chan struct{} {
 	if req.Op == api.OpRenew {
 		return r.renewals
 	}

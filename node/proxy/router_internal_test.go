@@ -1,0 +1,51 @@
+//go:build unix
+
+package proxy
+
+import (
+	"log/slog"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"tidal/cmd/tidal/e2e/inmemory"
+	"tidal/node/api"
+	"tidal/node/client"
+	"tidal/node/internal/sys/answer"
+	"tidal/node/internal/sys/quota"
+)
+
+func TestAnswerIsReadOnlyWithMemory(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const size = 1 << 20
+		port := inmemory.StartNode(t)
+		c, err := client.New(client.Options{Endpoints: []string{port.URL()}, Dial: port.Dial})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer c.Close()
+		if _, _, err = c.PutTable(t.Context(), "t", api.TableSettings{}); err != nil {
+			t.Fatal(err)
+		}
+		if _, err = c.Put(t.Context(), "t", "k", make([]byte, size), client.WriteOptions{}); err != nil {
+			t.Fatal(err)
+		}
+		r := newRouter(newCluster(slog.New(slog.DiscardHandler)))
+		r.cluster.c = c
+		budget := answer.New(answer.Options{})
+		var last *answer.Reservation
+		for hog := budget.Reserve(quota.Holder{}); hog.Try(2 * size); hog = budget.Reserve(quota.Holder{}) {
+			last = hog
+		}
+		reservation := budget.Reserve(quota.Holder{})
+		ctx := answer.With(t.Context(), reservation)
+
+		if _, err = r.Do(ctx, &api.Request{Op: api.OpGet, Table: "t", Key: "k"}); api.CodeOf(err) != api.CodeTooMany {
+			t.Errorf("without memory: %v", err)
+		}
+		time.AfterFunc(time.Second, last.Release)
+		if _, err = r.Do(ctx, &api.Request{Op: api.OpGet, Table: "t", Key: "k"}); err != nil || reservation.Bytes() < size {
+			t.Errorf("with memory: %v, and %d bytes are reserved", err, reservation.Bytes())
+		}
+	})
+}
