@@ -278,6 +278,19 @@ func TestScansOfOneClientAlternateWithThoseOfAnother(t *testing.T) {
 	})
 }
 
+func TestReadThatHasWaitedIsRefusedBeforeItsDeadline(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		b := answer.New(answer.Options{Turns: 1})
+		b.Reserve(quota.Holder{}).Encode(t.Context(), mib) // takes the time slice
+		ctx, cancel := context.WithTimeout(t.Context(), api.Patience)
+		defer cancel()
+		if err := scan(ctx, b.Reserve(quota.Holder{}), 1_000_000); api.CodeOf(err) != api.CodeTooMany || ctx.Err() != nil {
+			t.Errorf("%v; its context: %v", err, ctx.Err())
+		}
+	})
+}
+
 func TestRandomReservationsStayWithinTheBudgetAndLeaveNothing(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

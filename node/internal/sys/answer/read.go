@@ -30,7 +30,8 @@ type Costs struct {
 //
 // If a wait is too long, the error is too-many-requests. After any error the reservation is empty.
 func Read[A any](ctx context.Context, read func(Costs) (*A, error)) (*A, error) {
-	r, tr := From(ctx), trace.From(ctx)
+	r := From(ctx)
+	tr := trace.From(ctx)
 	tr.Enter(trace.Read)
 	size, visited := 0, 0
 	defer func() { tr.AddRows(visited) }()
@@ -51,23 +52,25 @@ func Read[A any](ctx context.Context, read func(Costs) (*A, error)) (*A, error) 
 			return r.grow(size)
 		},
 	}
-	for {
-		size, visited = 0, 0
-		whole, err := read(costs)
-		switch {
-		case err == nil:
-			r.Try(size) // gives back what it took in advance
-			return whole, nil
-		case errors.Is(err, errNoMemory):
-			err = r.Await(ctx, r.budget.withRest(size))
-		case errors.Is(err, errNoSlice):
-			err = r.AwaitTurn(ctx)
-		}
-		if err != nil {
-			r.Release()
-			return nil, err
-		}
+	whole, err := read(costs)
+	switch {
+	case err == nil:
+		r.Try(size) // gives back what it took in advance
+		return whole, nil
+	case errors.Is(err, errNoMemory):
+		err = r.Await(ctx, r.budget.withRest(size))
+	case errors.Is(err, errNoSlice):
+		err = r.AwaitTurn(ctx)
 	}
+	if err != nil {
+		r.Release()
+		return nil, err
+	}
+	visited = 0 // only the last attempt counts
+	// The wait may have left too little time. A node that has forwarded the request must get that refusal before the deadline.
+	limited, cancel := context.WithTimeout(ctx, timeLeft(ctx)*15/16)
+	defer cancel()
+	return Read(limited, read)
 }
 
 // grow raises the reservation to a size. It takes a little more if it can, so that not every row needs the budget's lock.
@@ -143,9 +146,12 @@ func AfterWrite(err error) error {
 // halfway returns a context that ends after half of the time that ctx has left. A request that waited to its deadline
 // would get its time slice too late, and so would all behind it.
 func halfway(ctx context.Context) (context.Context, context.CancelFunc) {
-	left := api.Patience
+	return context.WithTimeout(ctx, timeLeft(ctx)/2)
+}
+
+func timeLeft(ctx context.Context) time.Duration {
 	if deadline, ok := ctx.Deadline(); ok {
-		left = time.Until(deadline)
+		return time.Until(deadline)
 	}
-	return context.WithTimeout(ctx, left/2)
+	return api.Patience
 }
