@@ -33,14 +33,6 @@ func hold(t *testing.T, b *answer.Budget, table string, bytes int) *answer.Reser
 	return c
 }
 
-// fill takes memory in pieces of a size, until the table would have to wait.
-func fill(b *answer.Budget, table string, bytes int) (reservations []*answer.Reservation) {
-	for c := b.Reserve(quota.Holder{Table: table}); c.Try(bytes); c = b.Reserve(quota.Holder{Table: table}) {
-		reservations = append(reservations, c)
-	}
-	return reservations
-}
-
 // await waits for memory in the background, until the test ends. The result tells whether it has come.
 func await(t *testing.T, c *answer.Reservation, bytes int) (granted func() bool) {
 	t.Helper()
