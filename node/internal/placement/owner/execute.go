@@ -139,7 +139,7 @@ func (t *Tables) write(ctx context.Context, r *replica, req *api.Request, does e
 	}
 	defer ended()
 	trace.From(ctx).Enter(trace.Backlog)
-	done, err := t.admitWork(ctx, r, does.wide)
+	done, err := t.admitApply(ctx, r, does.wide)
 	if err != nil {
 		return nil, err
 	}
@@ -150,6 +150,9 @@ func (t *Tables) write(ctx context.Context, r *replica, req *api.Request, does e
 	}
 	return a, err
 }
+
+// writeWait is the longest wait of a write for replication, for disk space, or for a count of its table.
+const writeWait = 2 * time.Second
 
 // limitWait bounds a write's wait for admission, also by half of the time that the request has left. A refusal must arrive
 // in time, or the outcome is unknown to the client.
@@ -162,7 +165,7 @@ func limitWait(ctx context.Context, longest time.Duration) (context.Context, con
 
 // replicate is write for a request that its table has room for.
 func (t *Tables) replicate(ctx context.Context, r *replica, req *api.Request, does effect) (*table.Answer, error) {
-	done, admitted := t.bulk.admit(ctx, &r.overdue, req.Size(), func() (bool, bool) { return t.backlog(r.info.ID) })
+	done, admitted := t.replication.admit(ctx, &r.overdue, req.Size(), func() (bool, bool) { return t.backlog(r.info.ID) })
 	if !admitted {
 		return nil, t.notAdmitted(r)
 	}

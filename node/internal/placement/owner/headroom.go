@@ -19,11 +19,10 @@ import (
 // refuse a committed entry, so the owner proposes one only when the disks of all replicas have room for it.
 
 const (
-	ampleBytes    = 256 << 20              // headroom beyond all claims from which a write is not measured
+	ampleBytes    = 256 << 20              // headroom beyond all reservations from which a write is not measured
 	freeBytes     = 1 << 10                // growth that needs no room: any entry writes about as much
 	leastHeadroom = 256 << 10              // below this, smaller requests would not help for long
 	reportDelay   = 600 * time.Millisecond // from a write until the headroom of all replicas shows it
-	roomWait      = 2 * time.Second        // longest wait of a client's write
 	upkeepWait    = time.Second            // longest wait of a tick or an expiry
 )
 
@@ -44,8 +43,8 @@ func (o *SpaceOptions) level() uint64 {
 	return o.Level()
 }
 
-// claims holds the growth, by node, of the writes that the nodes' headroom does not show yet.
-type claims struct {
+// diskReservations holds the growth, by node, of the writes that the nodes' headroom does not show yet.
+type diskReservations struct {
 	mu sync.Mutex
 	of map[string]int64
 }
@@ -77,8 +76,8 @@ func (all disks) tightest() disk {
 	return least
 }
 
-// take claims bytes on all disks if that leaves each a margin. release ends the claim.
-func (c *claims) take(all disks, bytes, margin int64) (release func(), ok bool) {
+// take reserves bytes on all disks if that leaves each a margin. release ends the reservation.
+func (c *diskReservations) take(all disks, bytes, margin int64) (release func(), ok bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, d := range all {
@@ -94,7 +93,7 @@ func (c *claims) take(all disks, bytes, margin int64) (release func(), ok bool) 
 	}, true
 }
 
-func (c *claims) addLocked(all disks, bytes int64) {
+func (c *diskReservations) addLocked(all disks, bytes int64) {
 	if c.of == nil {
 		c.of = map[string]int64{}
 	}
@@ -103,8 +102,8 @@ func (c *claims) addLocked(all disks, bytes int64) {
 	}
 }
 
-// claimWorst claims the most that a command can write, if the disks have ample room. Healthy disks thus cost no read.
-func (t *Tables) claimWorst(r *replica, c *wire.Command) (release func(), ok bool) {
+// reserveWorst reserves the most that a command can write, if the disks have ample room. Healthy disks thus cost no read.
+func (t *Tables) reserveWorst(r *replica, c *wire.Command) (release func(), ok bool) {
 	if t.o.Space.Headroom == nil || r.history() == nil {
 		return func() {}, true
 	}
@@ -112,18 +111,18 @@ func (t *Tables) claimWorst(r *replica, c *wire.Command) (release func(), ok boo
 	if worst == 0 {
 		return func() {}, true
 	}
-	return t.claims.take(t.disksOf(r), worst, ampleBytes)
+	return t.reserved.take(t.disksOf(r), worst, ampleBytes)
 }
 
-// awaitRoom claims a measured growth, and reports false if the disks have no room for it within some time.
-func (t *Tables) awaitRoom(ctx context.Context, r *replica, growth int64, wait time.Duration) (done func(), ok bool) {
+// awaitSpace reserves a measured growth, and reports false if the disks have no room for it within some time.
+func (t *Tables) awaitSpace(ctx context.Context, r *replica, growth int64, wait time.Duration) (done func(), ok bool) {
 	if growth <= freeBytes {
 		return func() {}, true
 	}
 	ctx, cancel := limitWait(ctx, wait)
 	defer cancel()
 	for {
-		release, taken := t.claims.take(t.disksOf(r), growth, 0)
+		release, taken := t.reserved.take(t.disksOf(r), growth, 0)
 		if taken {
 			return func() { time.AfterFunc(reportDelay, release) }, true
 		}
@@ -133,9 +132,9 @@ func (t *Tables) awaitRoom(ctx context.Context, r *replica, growth int64, wait t
 	}
 }
 
-// claimRoom waits until the replicas' disks have room for the growth of a client's write. Call done after its proposal.
-func (t *Tables) claimRoom(ctx context.Context, r *replica, c *wire.Command) (done func(), err error) {
-	done, ok := t.claimWorst(r, c)
+// reserveSpace waits until the replicas' disks have room for the growth of a client's write. Call done after its proposal.
+func (t *Tables) reserveSpace(ctx context.Context, r *replica, c *wire.Command) (done func(), err error) {
+	done, ok := t.reserveWorst(r, c)
 	if ok {
 		return done, nil
 	}
@@ -143,11 +142,11 @@ func (t *Tables) claimRoom(ctx context.Context, r *replica, c *wire.Command) (do
 	if err != nil {
 		return nil, err
 	}
-	wait := roomWait
+	wait := writeWait
 	if isTooLarge(g, t.disksOf(r).tightest()) {
 		wait = 0
 	}
-	done, ok = t.awaitRoom(ctx, r, g.Bytes, wait)
+	done, ok = t.awaitSpace(ctx, r, g.Bytes, wait)
 	if ok {
 		return done, nil
 	}
@@ -202,13 +201,13 @@ func (t *Tables) proposeUpkeep(ctx context.Context, r *replica, entry []byte) er
 	if err != nil {
 		return err
 	}
-	done, ok := t.claimWorst(r, &c)
+	done, ok := t.reserveWorst(r, &c)
 	switch {
 	case ok:
 	case c.Op == wire.OpExpire:
-		entry, done, err = t.claimExpiry(ctx, r, &c)
+		entry, done, err = t.reserveExpiry(ctx, r, &c)
 	default:
-		done, err = t.claimTick(ctx, r, &c)
+		done, err = t.reserveTick(ctx, r, &c)
 	}
 	if err != nil {
 		return err
@@ -217,21 +216,21 @@ func (t *Tables) proposeUpkeep(ctx context.Context, r *replica, entry []byte) er
 	return t.proposeOwn(ctx, r, entry)
 }
 
-// claimTick only delays a tick: trimming is what makes room.
-func (t *Tables) claimTick(ctx context.Context, r *replica, c *wire.Command) (done func(), err error) {
+// reserveTick only delays a tick: trimming frees space.
+func (t *Tables) reserveTick(ctx context.Context, r *replica, c *wire.Command) (done func(), err error) {
 	g, err := t.growthOf(r, c)
 	if err != nil {
 		return nil, err
 	}
-	done, ok := t.awaitRoom(ctx, r, g.Bytes, upkeepWait)
+	done, ok := t.awaitSpace(ctx, r, g.Bytes, upkeepWait)
 	if !ok {
 		return func() {}, nil
 	}
 	return done, nil
 }
 
-// claimExpiry returns the part of an expiry that fits. The other leases expire late.
-func (t *Tables) claimExpiry(ctx context.Context, r *replica, c *wire.Command) (entry []byte, done func(), err error) {
+// reserveExpiry returns the part of an expiry that fits. The other leases expire late.
+func (t *Tables) reserveExpiry(ctx context.Context, r *replica, c *wire.Command) (entry []byte, done func(), err error) {
 	reader, err := table.OpenHistory(t.o.DB, r.info.ID)
 	if err != nil {
 		return nil, nil, err
@@ -240,7 +239,7 @@ func (t *Tables) claimExpiry(ctx context.Context, r *replica, c *wire.Command) (
 	if err = errors.Join(err, reader.Close()); err != nil {
 		return nil, nil, err
 	}
-	done, ok := t.awaitRoom(ctx, r, growth, upkeepWait)
+	done, ok := t.awaitSpace(ctx, r, growth, upkeepWait)
 	if !ok || entry == nil {
 		return nil, nil, errors.New("the disks have no room for an expiry")
 	}

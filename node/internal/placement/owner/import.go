@@ -14,7 +14,7 @@ import (
 // propose replicates the command of a write, and returns the machine's answer or an *api.Error. An import is an
 // ordinary batch in the log: the owner alone decides its condition.
 func (t *Tables) propose(ctx context.Context, r *replica, c *wire.Command, changes []api.Change) (any, error) {
-	done, err := t.claimRoom(ctx, r, c)
+	done, err := t.reserveSpace(ctx, r, c)
 	if err != nil {
 		return nil, err
 	}

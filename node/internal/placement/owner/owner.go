@@ -83,8 +83,8 @@ type Tables struct {
 	swept       atomic.Int64 // window in which idle histograms were last freed; -1: never
 	budget      *table.Budget
 	meter       meter
-	bulk        bulkWindow
-	claims      claims
+	replication replicationLimiter
+	reserved    diskReservations
 	acquired    notify.Signal // fires when this node becomes the owner of a history table
 	quarantined atomic.Int64  // number of quarantined replicas
 	walking     chan struct{} // see walkPace
@@ -116,7 +116,7 @@ type replica struct {
 	marks     markWaiters
 	usage     usage
 	renewals  renewals
-	work      *workWindow
+	apply     *applyLimiter
 	upkeep    upkeep
 	changed   notify.Signal             // fires when the database shows new changes of rows, and when state changes
 	unfired   bool                      // rows have changed since the last commit; raft loop only
@@ -130,7 +130,7 @@ type replica struct {
 
 	opened        time.Duration // time of Open, on the host's clock
 	clockAdvanced atomic.Int64  // Unix nanoseconds of the last entry from advanceClock
-	overdue       atomic.Int32  // large writes that take too long: see bulkWindow
+	overdue       atomic.Int32  // large writes that take too long: see replicationLimiter
 }
 
 // placement is an immutable record of the nodes that hold a table's replicas.
@@ -152,7 +152,7 @@ func (r *replica) node(id uint64) string { return r.placement.Load().nodes[id] }
 
 // New returns Tables without open replicas.
 func New(o Options) *Tables {
-	t := &Tables{bulk: newBulkWindow(), o: o, created: time.Now(), walking: make(chan struct{}, 1)}
+	t := &Tables{replication: newReplicationLimiter(), o: o, created: time.Now(), walking: make(chan struct{}, 1)}
 	t.swept.Store(-1)
 	t.budget = table.NewBudget(cmp.Or(o.NodeGeneratedBytes, table.NodeGeneratedBytes), cmp.Or(o.NodeKeyedBytes, table.NodeKeyedBytes))
 	t.mu.open, t.mu.histories = map[api.TableID]*replica{}, map[api.TableID]*replica{}
@@ -190,7 +190,7 @@ func (t *Tables) Open(ctx context.Context, info *wire.Table) error {
 	if err != nil {
 		return err
 	}
-	r := &replica{info: *info, id: own.ID, opened: t.o.Host.Clock(), work: newWorkWindow()}
+	r := &replica{info: *info, id: own.ID, opened: t.o.Host.Clock(), apply: newApplyLimiter()}
 	t.configure(r, m)
 	r.table.Store(m)
 	r.placement.Store(newPlacement(info))

@@ -23,7 +23,6 @@ const (
 	ItemBytes = 64
 
 	marginShare    = 20                     // writes go on during a count, up to this part of the limit beyond it
-	countWait      = 2 * time.Second        // longest wait of a write for a count
 	firstCountWait = 250 * time.Millisecond // for which writes wait for a new owner's first count
 	countPause     = 50 * time.Millisecond  // least time between two counts
 	reportPause    = 2 * time.Second        // likewise, if only a report asks
@@ -107,7 +106,7 @@ func (t *Tables) tryAdmit(r *replica, bytes, limit int64, arrived time.Time) (co
 	g := &r.size
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	left := countWait - time.Since(arrived)
+	left := writeWait - time.Since(arrived)
 	switch c := g.countLocked(r.state.Load().Term); {
 	case limit == math.MaxInt64:
 	case c == nil: // a change of the owner must refuse nothing, however long the count takes

@@ -12,22 +12,22 @@ import (
 )
 
 const (
-	windowSlots   = 64              // wide writes of a table in the log, while they prove cheap
-	costlyWeight  = windowSlots / 2 // slots of a wide write otherwise: one is applied while the next is replicated
-	weightKept    = time.Second     // after so long without a wide write, the next one counts as costly
-	lateAfter     = time.Second     // a table whose entries wait for so long takes no further writes
-	workWait      = api.Patience / 2
+	applySlots    = 64             // wide writes of a table in the log, while they prove cheap
+	costlyWeight  = applySlots / 2 // slots of a wide write otherwise: one is applied while the next is replicated
+	weightKept    = time.Second    // after so long without a wide write, the next one counts as costly
+	lateAfter     = time.Second    // a table whose entries wait for so long takes no further writes
+	applyWait     = api.Patience / 2
 	abandonedKept = time.Second // for which a write keeps its slots after its caller has given up
 
 	narrowChanges = 128 // a batch with more changes is wide
 )
 
-// workWindow holds back a table's writes while the raft loop has work left for that table. A write that waits here can
+// applyLimiter holds back a table's writes while the raft loop has work left for that table. A write that waits here can
 // still be refused with a known outcome, and renewals overtake it. In the log it would be applied on every replica,
 // long after its caller has given up.
 //
 // A wide write is one that may visit many rows. Only applying it tells how many, so few are in the log at a time.
-type workWindow struct {
+type applyLimiter struct {
 	head    chan struct{} // capacity 1: the first of the waiting writes
 	slots   *semaphore.Weighted
 	weight  atomic.Int64  // slots that the next wide write takes
@@ -36,8 +36,8 @@ type workWindow struct {
 	decided atomic.Uint64 // wide writes that have ended with a known outcome
 }
 
-func newWorkWindow() *workWindow {
-	w := &workWindow{head: make(chan struct{}, 1), slots: semaphore.NewWeighted(windowSlots)}
+func newApplyLimiter() *applyLimiter {
+	w := &applyLimiter{head: make(chan struct{}, 1), slots: semaphore.NewWeighted(applySlots)}
 	w.weight.Store(costlyWeight)
 	return w
 }
@@ -48,17 +48,17 @@ func (t *Tables) late(r *replica) bool {
 	return since != 0 && t.o.Host.Clock()-since >= lateAfter
 }
 
-// admitWork waits until a write may be proposed, in order of arrival. The caller passes the proposal's error to done.
-func (t *Tables) admitWork(ctx context.Context, r *replica, wide bool) (done func(error), err error) {
+// admitApply waits until a write may be proposed, in order of arrival. The caller passes the proposal's error to done.
+func (t *Tables) admitApply(ctx context.Context, r *replica, wide bool) (done func(error), err error) {
 	if t.o.NoTurns || (!wide && !t.late(r)) {
 		return func(error) {}, nil
 	}
-	decided := r.work.decided.Load()
-	ctx, cancel := limitWait(ctx, workWait)
+	decided := r.apply.decided.Load()
+	ctx, cancel := limitWait(ctx, applyWait)
 	defer cancel()
 	select {
-	case r.work.head <- struct{}{}:
-		defer func() { <-r.work.head }()
+	case r.apply.head <- struct{}{}:
+		defer func() { <-r.apply.head }()
 	case <-ctx.Done():
 		return nil, t.heldBack(r, decided)
 	}
@@ -75,7 +75,7 @@ func (t *Tables) admitWork(ctx context.Context, r *replica, wide bool) (done fun
 
 // takeSlots admits the wide write at the head of the queue.
 func (t *Tables) takeSlots(ctx context.Context, r *replica, decided uint64) (done func(error), err error) {
-	w := r.work
+	w := r.apply
 	if t.o.Host.Clock()-time.Duration(w.endedAt.Load()) > weightKept {
 		w.weight.Store(costlyWeight)
 	}
@@ -108,14 +108,14 @@ func (t *Tables) takeSlots(ctx context.Context, r *replica, decided uint64) (don
 }
 
 // heldBack returns the refusal of a write that has waited in vain. If the table has moved meanwhile, the router tries
-// the next owner. decided is the window's count at the start of the wait.
+// the next owner. decided is the limiter's count at the start of the wait.
 func (t *Tables) heldBack(r *replica, decided uint64) error {
 	switch s := r.state.Load(); {
 	case !s.Leads:
 		return r.staleOwnerError(t.o.Node, s)
-	case r.gauge.Waiting.Load() != 0, r.work.overran.Load():
+	case r.gauge.Waiting.Load() != 0, r.apply.overran.Load():
 		return r.busyError()
-	case r.work.decided.Load() != decided: // the queue moves, but too slowly
+	case r.apply.decided.Load() != decided: // the queue moves, but too slowly
 		return t.notAdmitted(r)
 	}
 	return t.refusal(r, context.DeadlineExceeded) // the writes before it are not committed

@@ -7,9 +7,9 @@ import (
 	"time"
 )
 
-func TestBulkWindowDelaysOrRefusesLargeWrites(t *testing.T) {
+func TestReplicationLimiterDelaysOrRefusesLargeWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newBulkWindow()
+		w := newReplicationLimiter()
 		var stuck, other atomic.Int32
 		var some, needed atomic.Bool
 		behind := func() (bool, bool) { return some.Load(), needed.Load() }
@@ -25,19 +25,19 @@ func TestBulkWindowDelaysOrRefusesLargeWrites(t *testing.T) {
 		some.Store(true)
 		expect("with a slow minority", &other, bulkBytes, true, minorityWait)()
 		needed.Store(true)
-		expect("with a slow quorum", &other, bulkBytes, false, bulkWait)
+		expect("with a slow quorum", &other, bulkBytes, false, writeWait)
 		time.AfterFunc(busyPoll/2, func() { some.Store(false); needed.Store(false) })
 		expect("after the backlog", &other, bulkBytes, true, busyPoll)()
-		time.AfterFunc(time.Second, expect("larger than the window", &other, 2*windowBytes, true, 0))
+		time.AfterFunc(time.Second, expect("larger than the limiter", &other, 2*replicationBytes, true, 0))
 		expect("a small write", &other, bulkBytes-1, true, 0)()
-		unstick := expect("behind a full window", &stuck, windowBytes, true, time.Second)
+		unstick := expect("behind a full window", &stuck, replicationBytes, true, time.Second)
 		<-time.After(time.Second)
 		expect("behind another table's overdue write", &other, bulkBytes, true, time.Second)()
 		expect("behind its own table's", &stuck, bulkBytes, false, 0)
 		unstick()
-		time.AfterFunc(time.Second, expect("after that one's end", &stuck, windowBytes, true, 0))
-		go w.admit(t.Context(), &other, windowBytes, behind)
+		time.AfterFunc(time.Second, expect("after that one's end", &stuck, replicationBytes, true, 0))
+		go w.admit(t.Context(), &other, replicationBytes, behind)
 		synctest.Wait()
-		expect("behind a long queue", &stuck, bulkBytes, false, bulkWait)
+		expect("behind a long queue", &stuck, bulkBytes, false, writeWait)
 	})
 }

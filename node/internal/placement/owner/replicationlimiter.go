@@ -14,36 +14,37 @@ import (
 )
 
 const (
-	bulkBytes    = 32 << 10              // minimum size of a write that needs admission
-	windowBytes  = 6 << 20               // bytes of such writes that a node replicates at a time
-	bulkWait     = 2 * time.Second       // longest wait for admission
-	busyPoll     = 10 * time.Millisecond // between checks of the backlog
-	minorityWait = time.Second           // longest wait for a replica that the quorum does not need
-	bulkOverdue  = 2 * time.Second       // a slower write counts against its table, not the window
+	bulkBytes        = 32 << 10              // minimum size of a write that needs admission
+	replicationBytes = 6 << 20               // bytes of such writes that a node replicates at a time
+	busyPoll         = 10 * time.Millisecond // between checks of the backlog
+	minorityWait     = time.Second           // longest wait for a replica that the quorum does not need
+	bulkOverdue      = 2 * time.Second       // a slower write counts against its table, not the limiter
 )
 
 const backlogHint = "retry later; that node's disk is slow, or many clients are connecting to it"
 
-// bulkWindow bounds the large writes that a node has in replication. A write that waits here can
+// replicationLimiter bounds the large writes that a node has in replication. A write that waits here can
 // still be refused with a known outcome; in the log it can only time out, and it delays the
 // small writes and raft messages behind it.
-type bulkWindow struct{ free *semaphore.Weighted }
+type replicationLimiter struct{ free *semaphore.Weighted }
 
-func newBulkWindow() bulkWindow { return bulkWindow{semaphore.NewWeighted(windowBytes)} }
+func newReplicationLimiter() replicationLimiter {
+	return replicationLimiter{semaphore.NewWeighted(replicationBytes)}
+}
 
 // backlog reports whether the database of any replica of a table is behind, and whether a write depends on one.
 type backlog func() (some, needed bool)
 
-// admit waits for space in the window, in order of arrival, and returns the function that ends the write.
-// overdue counts the table's overdue writes: a stuck table is refused, which leaves the window to the
+// admit waits for space in the limiter, in order of arrival, and returns the function that ends the write.
+// overdue counts the table's overdue writes: a stuck table is refused, which leaves the limiter to the
 // others.
-func (w bulkWindow) admit(ctx context.Context, overdue *atomic.Int32, bytes int, behind backlog) (done func(), ok bool) {
+func (w replicationLimiter) admit(ctx context.Context, overdue *atomic.Int32, bytes int, behind backlog) (done func(), ok bool) {
 	if bytes < bulkBytes {
 		return func() {}, true
 	}
-	ctx, cancel := limitWait(ctx, bulkWait)
+	ctx, cancel := limitWait(ctx, writeWait)
 	defer cancel()
-	n := int64(min(bytes, windowBytes))
+	n := int64(min(bytes, replicationBytes))
 	if w.free.Acquire(ctx, n) != nil {
 		return nil, false
 	}
@@ -92,7 +93,7 @@ func (t *Tables) notAdmitted(r *replica) error {
 		return t.refusal(r, rafthost.ErrSlowDisk)
 	case some:
 		return &api.Error{
-			Code: api.CodeTooMany, RetryAfter: bulkWait, Hint: backlogHint,
+			Code: api.CodeTooMany, RetryAfter: writeWait, Hint: backlogHint,
 			Message: "the database of another replica of table " + r.info.Name + " does not keep up with the writes",
 		}
 	}
