@@ -2,12 +2,14 @@ package owner
 
 import (
 	"context"
+	"sync"
 	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/semaphore"
 
 	"tidal/node/api"
+	"tidal/node/internal/sys/quota"
 	"tidal/node/unstable/sleep"
 )
 
@@ -28,7 +30,7 @@ const (
 //
 // A wide write is one that may visit many rows. Only applying it tells how many, so few are in the log at a time.
 type applyLimiter struct {
-	head    chan struct{} // capacity 1: the first of the waiting writes
+	heads   byRole[chan struct{}] // capacity 1: the first of the waiting writes
 	slots   *semaphore.Weighted
 	weight  atomic.Int64  // slots that the next wide write takes
 	overran atomic.Bool   // the last wide write needed several passes
@@ -37,7 +39,9 @@ type applyLimiter struct {
 }
 
 func newApplyLimiter() *applyLimiter {
-	w := &applyLimiter{head: make(chan struct{}, 1), slots: semaphore.NewWeighted(applySlots)}
+	w := &applyLimiter{slots: semaphore.NewWeighted(applySlots)}
+	w.heads.admins = make(chan struct{}, 1)
+	w.heads.others = make(chan struct{}, 1)
 	w.weight.Store(costlyWeight)
 	return w
 }
@@ -48,17 +52,23 @@ func (t *Tables) late(r *replica) bool {
 	return since != 0 && t.o.Host.Clock()-since >= lateAfter
 }
 
-// admitApply waits until a write may be proposed, in order of arrival. The caller passes the proposal's error to done.
-func (t *Tables) admitApply(ctx context.Context, r *replica, wide bool) (done func(error), err error) {
+// admitApply waits until a write may be proposed, in order of arrival. Admins alternate with the other clients.
+// The caller passes the proposal's error to done.
+func (t *Tables) admitApply(ctx context.Context, r *replica, client api.Principal, wide bool) (done func(error), err error) {
 	if t.o.NoTurns || (!wide && !t.late(r)) {
 		return func(error) {}, nil
 	}
 	decided := r.apply.decided.Load()
 	ctx, cancel := limitWait(ctx, applyWait)
 	defer cancel()
+	head := *r.apply.heads.of(client)
+	countDelay := sync.OnceFunc(func() { t.o.Meter.Delayed(quota.Apply) })
+	if len(head) > 0 || t.late(r) {
+		countDelay()
+	}
 	select {
-	case r.apply.head <- struct{}{}:
-		defer func() { <-r.apply.head }()
+	case head <- struct{}{}:
+		defer func() { <-head }()
 	case <-ctx.Done():
 		return nil, t.heldBack(r, decided)
 	}
@@ -70,21 +80,21 @@ func (t *Tables) admitApply(ctx context.Context, r *replica, wide bool) (done fu
 	if !wide {
 		return func(error) {}, nil
 	}
-	return t.takeSlots(ctx, r, decided)
+	return t.takeSlots(ctx, r, decided, countDelay)
 }
 
 // takeSlots admits the wide write at the head of the queue.
-func (t *Tables) takeSlots(ctx context.Context, r *replica, decided uint64) (done func(error), err error) {
+func (t *Tables) takeSlots(ctx context.Context, r *replica, decided uint64, countDelay func()) (done func(error), err error) {
 	w := r.apply
 	if t.o.Host.Clock()-time.Duration(w.endedAt.Load()) > weightKept {
 		w.weight.Store(costlyWeight)
 	}
 	weight := w.weight.Load()
-	if w.slots.Acquire(ctx, weight) != nil {
+	if !acquire(ctx, w.slots, weight, countDelay) {
 		return nil, t.heldBack(r, decided)
 	}
 	// A short entry can write megabytes, so costly writes give way as large ones do.
-	if w.overran.Load() && !awaitDisks(ctx, func() (bool, bool) { return t.backlog(r.info.ID) }) {
+	if w.overran.Load() && !awaitDisks(ctx, t.o.Meter, func() (bool, bool) { return t.backlog(r.info.ID) }) {
 		w.slots.Release(weight)
 		return nil, t.notAdmitted(r)
 	}
@@ -114,14 +124,15 @@ func (t *Tables) heldBack(r *replica, decided uint64) error {
 	case !s.Leads:
 		return r.staleOwnerError(t.o.Node, s)
 	case r.gauge.Waiting.Load() != 0, r.apply.overran.Load():
-		return r.busyError()
+		return t.busyError(r)
 	case r.apply.decided.Load() != decided: // the queue moves, but too slowly
 		return t.notAdmitted(r)
 	}
 	return t.refusal(r, context.DeadlineExceeded) // the writes before it are not committed
 }
 
-func (r *replica) busyError() error {
+func (t *Tables) busyError(r *replica) error {
+	t.o.Meter.Refused(quota.Apply)
 	return &api.Error{
 		Code: api.CodeTooMany, RetryAfter: time.Second,
 		Message: "table " + r.info.Name + " is busy with writes that compare or change many rows",

@@ -14,6 +14,7 @@ import (
 	"tidal/node/internal/format/history"
 	"tidal/node/internal/format/raftwire"
 	"tidal/node/internal/placement/owner"
+	"tidal/node/internal/sys/quota"
 )
 
 // compareAll returns a write that compares every row with the prefix.
@@ -151,5 +152,28 @@ func TestWideWriteBehindUncommittedWritesIsToldThatTheQuorumIsMissing(t *testing
 			<-time.After(time.Millisecond)
 		}
 		c.code("a write behind them", a.try(api.OpTxn, compareAll("k")), api.CodeNoOwner)
+	})
+}
+
+func TestAdminOvertakesWaitingWideWrites(t *testing.T) {
+	var meter quota.Meter
+	withHistory(t, owner.Options{Meter: &meter}, 0, func(c *testCluster, a *node) {
+		first := a.must(api.OpTxn, txnOf(putOp("k", "v", 0)))
+		a.fill("many/", 2)
+		c.cut(func(_, _ string, m raftwire.RaftMessage) bool { return m.GetType() == pb.MsgApp })
+		var callers sync.WaitGroup
+		defer callers.Wait()
+		for range 20 {
+			callers.Go(func() { a.must(api.OpTxn, compareAll("many/")) })
+		}
+		<-time.After(10 * time.Millisecond)
+		time.AfterFunc(time.Millisecond, func() { c.cut(nil) })
+		req := a.newRequest(api.OpTxn, compareAll("many/"))
+		req.Principal.Role = api.RoleAdmin
+		got, err := a.call(req)
+		c.check(err)
+		if delayed, _ := meter.Counts(quota.Apply); got.Revision > first.Revision+10 || delayed < 10 {
+			t.Errorf("the admin's write came %d revisions later, and %d delays are counted", got.Revision-first.Revision, delayed)
+		}
 	})
 }

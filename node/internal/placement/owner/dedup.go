@@ -6,21 +6,33 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/internal/state/table"
+	"tidal/node/internal/sys/quota"
 )
 
 // clockPause is the minimum interval between entries that advance a table's clock for refused writes.
 const clockPause = time.Second
 
+// dedupReserveRate is the number of admins' deletes and compactions a second that a node adds to full dedup caches. A rate
+// also bounds the caches of other nodes, whose sizes are unknown here: they grow by 8 MiB at most.
+const dedupReserveRate = 90
+
 // checkDedupSpace refuses a new write while the dedup cache is full, for the table or for a node with one
 // of its replicas. A retry of a cached write needs no space and passes.
-func (t *Tables) checkDedupSpace(ctx context.Context, r *replica, req *api.Request) error {
+func (t *Tables) checkDedupSpace(ctx context.Context, r *replica, req *api.Request, does effect) error {
 	if t.dedupFull(r, req.Keyed) == nil || r.table.Load().Knows(req.ID) {
+		return nil
+	}
+	if does.frees && req.Principal.Role == api.RoleAdmin && t.dedupReserve.take(dedupReserveRate, 1) == 0 {
 		return nil
 	}
 	if err := t.advanceClock(ctx, r); err != nil {
 		return t.refusal(r, err)
 	}
-	return t.dedupFull(r, req.Keyed)
+	err := t.dedupFull(r, req.Keyed)
+	if err != nil {
+		t.o.Meter.Refused(quota.Dedup)
+	}
+	return err
 }
 
 // dedupFull returns an error that names the full dedup cache, or nil.

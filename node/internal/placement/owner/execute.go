@@ -11,6 +11,7 @@ import (
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/raft/rafthost"
 	"tidal/node/internal/state/table"
+	"tidal/node/internal/sys/quota"
 	"tidal/node/internal/sys/trace"
 )
 
@@ -130,7 +131,7 @@ func (t *Tables) write(ctx context.Context, r *replica, req *api.Request, does e
 			return nil, t.explainFull(req.Principal, err)
 		}
 	}
-	if err := t.checkDedupSpace(ctx, r, req); err != nil {
+	if err := t.checkDedupSpace(ctx, r, req, does); err != nil {
 		return nil, err
 	}
 	ended, err := t.admitSize(ctx, r, req, does)
@@ -139,7 +140,7 @@ func (t *Tables) write(ctx context.Context, r *replica, req *api.Request, does e
 	}
 	defer ended()
 	trace.From(ctx).Enter(trace.Backlog)
-	done, err := t.admitApply(ctx, r, does.wide)
+	done, err := t.admitApply(ctx, r, req.Principal, does.wide)
 	if err != nil {
 		return nil, err
 	}
@@ -211,17 +212,19 @@ func (t *Tables) refusal(r *replica, err error) error {
 	case errors.Is(err, rafthost.ErrUnknown):
 		return &api.Error{Code: api.CodeOutcomeUnknown, Message: "the write was not committed in time, or the owner lost the table meanwhile: it may still be applied"}
 	case errors.Is(err, rafthost.ErrBusy):
+		t.o.Meter.Refused(quota.Replication)
 		return &api.Error{
 			Code: api.CodeTooMany, Message: "node " + t.o.Node + " has too many pending writes for table " + r.info.Name,
 			RetryAfter: time.Second,
 		}
 	case errors.Is(err, rafthost.ErrSlowDisk):
+		t.o.Meter.Refused(quota.Disk)
 		return &api.Error{
 			Code: api.CodeTooMany, Message: "the database of node " + t.o.Node + ", which owns table " + r.info.Name + ", does not keep up with the writes",
 			Hint: backlogHint, RetryAfter: time.Second,
 		}
 	case errors.Is(err, context.DeadlineExceeded) && t.late(r):
-		return r.busyError()
+		return t.busyError(r)
 	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled):
 		return &api.Error{Code: api.CodeNoOwner, Message: "node " + t.o.Node + " could not reach a quorum of table " + r.info.Name + " in time"}
 	case errors.Is(err, rafthost.ErrStopped):

@@ -12,6 +12,7 @@ import (
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/state/mvcc"
 	"tidal/node/internal/state/table"
+	"tidal/node/internal/sys/quota"
 	"tidal/node/unstable/sleep"
 )
 
@@ -121,11 +122,13 @@ func (t *Tables) awaitSpace(ctx context.Context, r *replica, growth int64, wait 
 	}
 	ctx, cancel := limitWait(ctx, wait)
 	defer cancel()
+	countDelay := sync.OnceFunc(func() { t.o.Meter.Delayed(quota.Disk) })
 	for {
 		release, taken := t.reserved.take(t.disksOf(r), growth, 0)
 		if taken {
 			return func() { time.AfterFunc(reportDelay, release) }, true
 		}
+		countDelay()
 		if !sleep.For(ctx, busyPoll) {
 			return nil, false
 		}
@@ -157,6 +160,7 @@ func (t *Tables) reserveSpace(ctx context.Context, r *replica, c *wire.Command) 
 	if r.table.Load().Knows(c.ID) {
 		return func() {}, nil
 	}
+	t.o.Meter.Refused(quota.Disk)
 	return nil, r.noRoomError(c.Op, g, t.disksOf(r).tightest())
 }
 

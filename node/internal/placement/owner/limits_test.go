@@ -15,6 +15,7 @@ import (
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/placement/owner"
 	"tidal/node/internal/state/mvcc"
+	"tidal/node/internal/sys/quota"
 	"tidal/node/internal/sys/trace"
 )
 
@@ -273,4 +274,57 @@ func changeRow(n *node, model *mvcc.KeyUse, key string, size int) {
 	}
 	model.Bytes = int64(len(key) + size)
 	n.must(api.OpTxn, txnOf(putOp(key, strings.Repeat("v", size), 0)))
+}
+
+func (n *node) tryAsAdmin(op api.Op, value []byte) error {
+	req := n.newRequest(op, value)
+	req.Principal.Role = api.RoleAdmin
+	_, err := n.call(req)
+	return err
+}
+
+func TestAdminsHaveARateOfTheirOwnAndAlwaysCompact(t *testing.T) {
+	var meter quota.Meter
+	withLimits(t, owner.Options{Meter: &meter}, api.TableLimits{Writes: 1}, func(c *testCluster, a *node) {
+		put := txnOf(putOp("k", "v", 0))
+		compact := history.AppendCompact(nil, a.must(api.OpTxn, put).Revision)
+		c.code("a tenant's compaction", a.try(api.OpCompact, compact), api.CodeTooMany)
+		c.check(a.tryAsAdmin(api.OpTxn, put))
+		c.code("an admin's second put", a.tryAsAdmin(api.OpTxn, put), api.CodeTooMany)
+		c.check(a.tryAsAdmin(api.OpCompact, compact))
+		if _, refused := meter.Counts(quota.Rate); refused != 2 {
+			t.Errorf("%d refusals are counted", refused)
+		}
+	})
+}
+
+func TestAdminDeletesAtABoundedRateWhileTheDedupCacheIsFull(t *testing.T) {
+	var meter quota.Meter
+	withHistory(t, owner.Options{GeneratedBytes: 300, Meter: &meter}, 0, func(c *testCluster, a *node) {
+		put, remove := txnOf(putOp("k", "v", 0)), txnOf(history.Op{Delete: &history.Delete{Span: history.Prefix("k")}})
+		for range 4 {
+			a.must(api.OpTxn, put)
+		}
+		c.code("a tenant's delete", a.try(api.OpTxn, remove), api.CodeTooMany)
+		c.code("an admin's put", a.tryAsAdmin(api.OpTxn, put), api.CodeTooMany)
+		deletes := 0
+		for deletes < 500 && a.tryAsAdmin(api.OpTxn, remove) == nil {
+			deletes++
+		}
+		if _, refused := meter.Counts(quota.Dedup); deletes < 90 || deletes == 500 || refused != 3 {
+			t.Errorf("%d deletes passed, and %d refusals are counted", deletes, refused)
+		}
+	})
+}
+
+func TestTableThatLeasesFillNamesThem(t *testing.T) {
+	withLimits(t, owner.Options{}, api.TableLimits{Size: 10 * owner.ItemBytes}, func(c *testCluster, a *node) {
+		var err error
+		for id := history.LeaseID(1); err == nil && id < 100; id++ {
+			err = a.try(api.OpGrant, leaseOf(id, 600))
+		}
+		if e := c.code("the last grant", err, api.CodeTableFull); !strings.Contains(e.Message, "10 leases") || !strings.Contains(e.Hint, "revoke leases") {
+			t.Errorf("%s; %s", e.Message, e.Hint)
+		}
+	})
 }

@@ -77,17 +77,18 @@ type Options struct {
 
 // Tables manages this node's replicas of tables. It is safe for concurrent use.
 type Tables struct {
-	o           Options
-	created     time.Time
-	histograms  atomic.Int32 // histograms in use; limited by maxHistograms
-	swept       atomic.Int64 // window in which idle histograms were last freed; -1: never
-	budget      *table.Budget
-	meter       meter
-	replication replicationLimiter
-	reserved    diskReservations
-	acquired    notify.Signal // fires when this node becomes the owner of a history table
-	quarantined atomic.Int64  // number of quarantined replicas
-	walking     chan struct{} // see walkPace
+	o            Options
+	created      time.Time
+	histograms   atomic.Int32 // histograms in use; limited by maxHistograms
+	swept        atomic.Int64 // window in which idle histograms were last freed; -1: never
+	budget       *table.Budget
+	meter        meter
+	replication  replicationLimiter
+	reserved     diskReservations
+	dedupReserve bucket
+	acquired     notify.Signal // fires when this node becomes the owner of a history table
+	quarantined  atomic.Int64  // number of quarantined replicas
+	walking      chan struct{} // see walkPace
 	// uncounted holds the replicas whose sizes are to be counted.
 	uncounted struct {
 		mu       sync.Mutex
@@ -124,7 +125,7 @@ type replica struct {
 	// quarantined is set while the replica differs from the majority: see Quarantine.
 	quarantined atomic.Bool
 
-	reads, writes bucket
+	reads, writes byRole[bucket]
 	size          sizeGauge
 	sample        atomic.Pointer[changeSample] // nil unless SampleChanges runs
 
@@ -152,7 +153,7 @@ func (r *replica) node(id uint64) string { return r.placement.Load().nodes[id] }
 
 // New returns Tables without open replicas.
 func New(o Options) *Tables {
-	t := &Tables{replication: newReplicationLimiter(), o: o, created: time.Now(), walking: make(chan struct{}, 1)}
+	t := &Tables{replication: newReplicationLimiter(o.Meter), o: o, created: time.Now(), walking: make(chan struct{}, 1)}
 	t.swept.Store(-1)
 	t.budget = table.NewBudget(cmp.Or(o.NodeGeneratedBytes, table.NodeGeneratedBytes), cmp.Or(o.NodeKeyedBytes, table.NodeKeyedBytes))
 	t.mu.open, t.mu.histories = map[api.TableID]*replica{}, map[api.TableID]*replica{}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/internal/sys/quota"
 	"tidal/node/internal/sys/trace"
 )
 
@@ -18,6 +19,16 @@ const (
 
 // longestDebt bounds the time for which one huge request can shut its table's other requests out.
 const longestDebt = 30 * time.Second
+
+// byRole has one T for admins and one for all other clients, so that an admin does not compete with a flood.
+type byRole[T bucket | chan struct{}] struct{ admins, others T }
+
+func (b *byRole[T]) of(client api.Principal) *T {
+	if client.Role == api.RoleAdmin {
+		return &b.admins
+	}
+	return &b.others
+}
 
 // bucket holds the units that a table may spend, up to those of one second. A request's cost is known only after it has
 // run, so the bucket can go into debt.
@@ -62,19 +73,26 @@ func (t *Tables) limitsOf(r *replica) api.TableLimits {
 	return own.Under(t.o.DefaultLimits())
 }
 
-// atRate serves a request unless its table has used up its rate. A throttled renewal would lose a lock, polls serve the
-// watches of all clients, and a load is an operator's restore: these are never limited.
+// isUnlimited reports whether no rate applies to a request. A throttled renewal would lose a lock, polls serve the watches
+// of all clients, a load is an operator's restore, and an admin's compaction frees the table.
+func isUnlimited(req *api.Request) bool {
+	return req.Op == api.OpRenew || req.Op == api.OpPoll || req.Op == api.OpLoad || (req.Op == api.OpCompact && req.Principal.Role == api.RoleAdmin)
+}
+
+// atRate serves a request unless its table has used up its rate. The admins together have that rate for themselves.
 func (t *Tables) atRate(ctx context.Context, r *replica, req *api.Request, serve serveFunc) (*api.Response, error) {
 	limits := t.limitsOf(r)
-	b, rate, kind := &r.reads, limits.Reads, "reads"
+	buckets, rate, kind := &r.reads, limits.Reads, "reads"
 	if req.Op.Writes() {
-		b, rate, kind = &r.writes, limits.Writes, "writes"
+		buckets, rate, kind = &r.writes, limits.Writes, "writes"
 	}
-	if rate == 0 || req.Op == api.OpRenew || req.Op == api.OpPoll || req.Op == api.OpLoad {
+	if rate == 0 || isUnlimited(req) {
 		return serve(ctx, r, req)
 	}
+	b := buckets.of(req.Principal)
 	wait := b.take(rate, 1+req.Size()/unitBytes)
 	if repeated := req.Op.Writes() && r.table.Load().Knows(req.ID); wait > 0 && !repeated {
+		t.o.Meter.Refused(quota.Rate)
 		return nil, &api.Error{
 			Code: api.CodeTooMany, Limited: true, RetryAfter: wait,
 			Message: fmt.Sprintf("table %s is at its limit of %d %s a second", r.info.Name, rate, kind),

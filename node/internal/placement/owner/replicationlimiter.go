@@ -2,6 +2,7 @@ package owner
 
 import (
 	"context"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -10,6 +11,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/internal/disk/store"
 	"tidal/node/internal/raft/rafthost"
+	"tidal/node/internal/sys/quota"
 	"tidal/node/unstable/sleep"
 )
 
@@ -26,10 +28,22 @@ const backlogHint = "retry later; that node's disk is slow, or many clients are 
 // replicationLimiter bounds the large writes that a node has in replication. A write that waits here can
 // still be refused with a known outcome; in the log it can only time out, and it delays the
 // small writes and raft messages behind it.
-type replicationLimiter struct{ free *semaphore.Weighted }
+type replicationLimiter struct {
+	free  *semaphore.Weighted
+	meter *quota.Meter
+}
 
-func newReplicationLimiter() replicationLimiter {
-	return replicationLimiter{semaphore.NewWeighted(replicationBytes)}
+func newReplicationLimiter(meter *quota.Meter) replicationLimiter {
+	return replicationLimiter{semaphore.NewWeighted(replicationBytes), meter}
+}
+
+// acquire takes n units, and reports false if ctx ends first. It calls countDelay before it waits.
+func acquire(ctx context.Context, free *semaphore.Weighted, n int64, countDelay func()) bool {
+	if ctx.Err() == nil && free.TryAcquire(n) {
+		return true
+	}
+	countDelay()
+	return free.Acquire(ctx, n) == nil
 }
 
 // backlog reports whether the database of any replica of a table is behind, and whether a write depends on one.
@@ -45,10 +59,10 @@ func (w replicationLimiter) admit(ctx context.Context, overdue *atomic.Int32, by
 	ctx, cancel := limitWait(ctx, writeWait)
 	defer cancel()
 	n := int64(min(bytes, replicationBytes))
-	if w.free.Acquire(ctx, n) != nil {
+	if !acquire(ctx, w.free, n, func() { w.meter.Delayed(quota.Replication) }) {
 		return nil, false
 	}
-	if overdue.Load() > 0 || !awaitDisks(ctx, behind) {
+	if overdue.Load() > 0 || !awaitDisks(ctx, w.meter, behind) {
 		w.free.Release(n)
 		return nil, false
 	}
@@ -67,11 +81,13 @@ func (w replicationLimiter) admit(ctx context.Context, overdue *atomic.Int32, by
 
 // awaitDisks waits until the replicas' databases have no backlog, and reports false if ctx ends first. Large writes
 // thus do not drive a replica to the point at which it refuses all entries. A slow minority only delays them.
-func awaitDisks(ctx context.Context, behind backlog) bool {
+func awaitDisks(ctx context.Context, meter *quota.Meter, behind backlog) bool {
+	countDelay := sync.OnceFunc(func() { meter.Delayed(quota.Disk) })
 	for begun := time.Now(); ; {
 		if some, needed := behind(); !needed && (!some || time.Since(begun) >= minorityWait) {
 			return true
 		}
+		countDelay()
 		if !sleep.For(ctx, busyPoll) {
 			return false
 		}
@@ -92,6 +108,7 @@ func (t *Tables) notAdmitted(r *replica) error {
 	case t.o.DB.Load() >= store.LoadBusy:
 		return t.refusal(r, rafthost.ErrSlowDisk)
 	case some:
+		t.o.Meter.Refused(quota.Disk)
 		return &api.Error{
 			Code: api.CodeTooMany, RetryAfter: writeWait, Hint: backlogHint,
 			Message: "the database of another replica of table " + r.info.Name + " does not keep up with the writes",

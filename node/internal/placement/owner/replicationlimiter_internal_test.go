@@ -9,7 +9,7 @@ import (
 
 func TestReplicationLimiterDelaysOrRefusesLargeWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newReplicationLimiter()
+		w := newReplicationLimiter(nil)
 		var stuck, other atomic.Int32
 		var some, needed atomic.Bool
 		behind := func() (bool, bool) { return some.Load(), needed.Load() }

@@ -10,6 +10,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/internal/format/history"
 	"tidal/node/internal/state/mvcc"
+	"tidal/node/internal/sys/quota"
 	"tidal/node/internal/sys/trace"
 	"tidal/node/unstable/sleep"
 )
@@ -35,8 +36,8 @@ const (
 
 // sizeCount is the result of one walk.
 type sizeCount struct {
-	rows, history int64 // both count against the limit
-	compacted     int64 // history that waits to be trimmed
+	rows, history, leases int64 // bytes that count against the limit
+	compacted             int64 // history that waits to be trimmed
 
 	term, applied uint64 // at its start
 	ended         int64  // sizeGauge.ended at its start
@@ -44,7 +45,7 @@ type sizeCount struct {
 	took          time.Duration
 }
 
-func (c *sizeCount) used() int64 { return c.rows + c.history }
+func (c *sizeCount) used() int64 { return c.rows + c.history + c.leases }
 
 // room returns the bytes that the table can still take. Compacted history frees its part of the limit at once, and its disk
 // space only after mvcc.TrimDelay. Without a bound of its own, a client that compacts could fill the disk meanwhile.
@@ -89,9 +90,10 @@ func (t *Tables) admitSize(ctx context.Context, r *replica, req *api.Request, do
 		if counted == nil {
 			break
 		}
+		t.o.Meter.Delayed(quota.Disk)
 		trace.From(ctx).Enter(trace.Limit)
 		if !sleep.OrWake(ctx, wait, counted) {
-			return nil, r.countingError()
+			return nil, t.countingError(r)
 		}
 	}
 	return func() {
@@ -128,7 +130,7 @@ func (t *Tables) tryAdmit(r *replica, bytes, limit int64, arrived time.Time) (co
 	case g.admitted-c.ended >= c.room(limit)+limit/marginShare:
 		t.wantCountLocked(r)
 		if left <= 0 {
-			return nil, 0, r.countingError()
+			return nil, 0, t.countingError(r)
 		}
 		return g.counted, left, nil
 	case g.admitted-c.ended >= c.room(limit)/2: // early, so that overwrites need not wait for it
@@ -138,7 +140,8 @@ func (t *Tables) tryAdmit(r *replica, bytes, limit int64, arrived time.Time) (co
 	return nil, 0, nil
 }
 
-func (r *replica) countingError() error {
+func (t *Tables) countingError(r *replica) error {
+	t.o.Meter.Refused(quota.Disk)
 	return &api.Error{
 		Code: api.CodeTooMany, Limited: true, RetryAfter: time.Second,
 		Message: "table " + r.info.Name + " is near its size limit, and is being measured",
@@ -157,6 +160,9 @@ func (t *Tables) fullError(r *replica, c *sizeCount) error {
 	case c.used() < limit:
 		e.Message += fmt.Sprintf(", and %s of compacted history are not freed yet", sizeText(c.compacted))
 		remedy = "wait for up to 2 minutes"
+	case c.leases > max(c.rows, c.history):
+		e.Message += fmt.Sprintf(", their history %s, and its %d leases %s", sizeText(c.history), c.leases/ItemBytes, sizeText(c.leases))
+		remedy = "revoke leases, which `tidal leases list " + name + "` shows"
 	case r.history() != nil && c.rows < c.history:
 		e.Message += ", and their history " + sizeText(c.history)
 		remedy = "discard the history with " + compact
@@ -231,7 +237,7 @@ func (t *Tables) countSize(ctx context.Context, r *replica) {
 	g.mu.Unlock()
 	owned, begun := r.state.Load().Owns, time.Now() // a leader that does not own the table yet lacks entries
 	leases, err := t.walk(ctx, r, 0, c.add)
-	c.rows += leases * ItemBytes
+	c.leases = leases * ItemBytes
 	c.at = time.Now()
 	c.took = c.at.Sub(begun)
 	if err != nil || !owned { // the store reports its own failures
