@@ -10,6 +10,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/internal/format/wire"
+	"tidal/node/internal/sys/quota"
 )
 
 // callee is the accepting side of a call connection.
@@ -17,6 +18,7 @@ type callee struct {
 	*session
 	handler     Handler
 	log         *slog.Logger
+	meter       *quota.Meter
 	inFlight    atomic.Int64
 	work        chan wire.Call // passes a call to an idle worker
 	idleWorkers atomic.Int64   // number of idle workers
@@ -36,6 +38,7 @@ func (c *callee) receive(ctx context.Context, kind wire.FrameKind, payload []byt
 		return err
 	}
 	if n := c.inFlight.Load(); n >= maxCalls+controlCalls || (n >= maxCalls && req.Method.ForClient()) {
+		c.meter.Refused(quota.Admission)
 		busy := &api.Error{
 			Code:       api.CodeTooMany,
 			Message:    "too many calls from this node are in progress",

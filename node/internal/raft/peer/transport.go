@@ -14,6 +14,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/internal/format/wire"
+	"tidal/node/internal/sys/quota"
 )
 
 var (
@@ -42,7 +43,7 @@ const (
 	maxHandshakes      = 64                     // inbound, at once
 	maxQueue           = 16 << 20               // bytes waiting to be written to a connection
 	controlCalls       = 1024                   // allowed beyond maxCalls, unless they are row requests
-	maxCalls           = 4096                   // in flight on an inbound connection
+	maxCalls           = 20 << 10               // in flight on an inbound connection; more than the caller's router admits, which knows the clients
 	refusalLogInterval = time.Minute            // between warnings for the same refusal reason
 	maxLoggedRefusals  = 64                     // reasons tracked for that rate limit
 	defaultInterval    = 100 * time.Millisecond // of heartbeats
@@ -107,6 +108,7 @@ type Options struct {
 
 	Interval time.Duration // of heartbeats; 0: 100 ms
 	Log      *slog.Logger
+	Meter    *quota.Meter // may be nil
 }
 
 // Transport is a node's connections to its peers.

@@ -215,7 +215,7 @@ func TestTooManyCallsAreRefusedButNotLeaseRenewals(t *testing.T) {
 		var mu sync.Mutex
 		refused, well := 0, 0
 		var wg sync.WaitGroup
-		for range 4100 {
+		for range 20_484 {
 			wg.Go(func() {
 				_, err := a.Call(t.Context(), "b", wire.MethodForward, nil)
 				mu.Lock()
@@ -236,7 +236,7 @@ func TestTooManyCallsAreRefusedButNotLeaseRenewals(t *testing.T) {
 		}
 		close(release)
 		wg.Wait()
-		if refused != 4 || well != 4096 {
+		if refused != 4 || well != 20_480 {
 			t.Errorf("%d refused, %d succeeded", refused, well)
 		}
 	})

@@ -11,6 +11,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/internal/sys/pace"
+	"tidal/node/internal/sys/quota"
 )
 
 // Budgets of the requests in progress at a node, in bytes. Each is a second or two of work on a small machine, so an
@@ -22,7 +23,6 @@ const (
 
 	bulkBytes   = 32 << 10 // size from which a write is a large one
 	requestCost = 4 << 10  // a request costs about as much processor time as this many bytes
-	tableShare  = 3        // a table may use this multiple of the budget that is still free
 	largestRead = 2 << 20  // that a budget counts, so that a table with raised limits cannot take all of it
 
 	pacedFrom      = 64 * requestCost // use of a budget from which small requests pass the turnstile
@@ -36,19 +36,22 @@ const (
 	congestedKept = 10 * time.Second       // for Router.Congested; congestion comes in waves
 )
 
+// maxPolls is the number of polls that a node has open at other nodes. Each takes a call of a connection between them.
+const maxPolls = 8 << 10
+
 // admission refuses the requests that a node could not finish in time. Reads, small writes and large writes have
 // separate budgets, so that a flood of one kind does not exclude the others.
 type admission struct {
-	reads, writes, bulk budget
+	reads, writes, bulk *budget
 	bodies              *pace.Turnstile // for reading a part of a large body
 }
 
-// budget counts one kind of requests. Concurrent requests can exceed it slightly.
+// budget counts one kind of requests. The last request can exceed it.
 type budget struct {
 	kind      string
 	turnstile *pace.Turnstile // nil for large writes, which take their turns in Admit
 	limit     int64
-	queued    int       // size of each share.queue
+	meter     *quota.Meter
 	yieldsTo  []*budget // budgets whose congestion lowers the limit
 	closed    atomic.Bool
 	used      atomic.Int64
@@ -56,100 +59,127 @@ type budget struct {
 
 	congestedAt atomic.Pointer[time.Time] // last answer during a congestion
 
-	mu     sync.Mutex
-	tables map[string]*share // of the tables with requests in progress
+	mu       sync.Mutex
+	byHolder map[quota.Holder]int64
+	byTable  map[string]int64
+	queues   map[queueKey]*queue
 }
 
-// share is the part of a budget that one table uses.
-type share struct {
-	users int // tickets that hold it or wait; the budget's lock guards it
-	used  atomic.Int64
-	// queue is a semaphore of the requests that may wait at the turnstile. The others wait here, so that a flood does
-	// not stand before the requests of other tables.
-	queue chan struct{}
+// queue is a semaphore of a table's requests that may wait at the turnstile. The others wait here, so that a flood does
+// not stand before the requests of other tables, or of admins.
+type queue struct {
+	users int // the budget's lock guards it
+	slots chan struct{}
 }
 
-// ticket is one request's share of a budget.
+type queueKey struct {
+	table string
+	admin bool
+}
+
+// ticket is one request's part of a budget.
 type ticket struct {
 	budget *budget
-	name   string // of the table
-	table  *share // nil unless the ticket is held, or waits
+	holder quota.Holder
 	cost   int64
+	held   bool
 }
 
-func newAdmission(brake func() bool) *admission {
-	queued := queuedRounds * perRound * runtime.GOMAXPROCS(0)
+func holderOf(req *api.Request) quota.Holder {
+	return quota.Holder{Client: req.Principal, Table: req.Table}
+}
+
+func newBudget(kind string, limit int64, meter *quota.Meter) *budget {
+	return &budget{kind: kind, limit: limit, meter: meter, byHolder: map[quota.Holder]int64{}, byTable: map[string]int64{}, queues: map[queueKey]*queue{}}
+}
+
+func newAdmission(brake func() bool, meter *quota.Meter) *admission {
 	a := &admission{
 		bodies: pace.NewTurnstile(bodiesPerRound, brake),
-		reads:  budget{kind: "reads", limit: readBudget, queued: queued, turnstile: pace.NewTurnstile(perRound, brake)},
-		writes: budget{kind: "writes", limit: writeBudget, queued: queued, turnstile: pace.NewTurnstile(perRound, brake)},
-		bulk:   budget{kind: "large writes", limit: bulkBudget},
+		reads:  newBudget("reads", readBudget, meter),
+		writes: newBudget("writes", writeBudget, meter),
+		bulk:   newBudget("large writes", bulkBudget, meter),
 	}
-	a.bulk.yieldsTo = []*budget{&a.reads, &a.writes}
+	a.reads.turnstile = pace.NewTurnstile(perRound, brake)
+	a.writes.turnstile = pace.NewTurnstile(perRound, brake)
+	a.bulk.yieldsTo = []*budget{a.reads, a.writes}
 	return a
 }
 
 // ticket returns a ticket that is not held yet.
-func (a *admission) ticket(op api.Op, table string, bytes int) ticket {
-	b := &a.reads
+func (a *admission) ticket(op api.Op, holder quota.Holder, bytes int) ticket {
+	b := a.reads
 	switch {
 	case op.Writes() && bytes >= bulkBytes:
-		b = &a.bulk
+		b = a.bulk
 	case op.Writes():
-		b = &a.writes
+		b = a.writes
 	default:
 		bytes = min(bytes, largestRead)
 	}
-	return ticket{budget: b, name: table, cost: int64(bytes) + requestCost}
+	return ticket{budget: b, holder: holder, cost: int64(bytes) + requestCost}
 }
 
-// join gives the ticket its table's share, until leave.
-func (t *ticket) join() {
+// take holds the ticket, unless its holder or its table has its share. A table counts half: the clients of a stuck table
+// together leave room for other tables, and a single client leaves room in its table. The request's own size does not
+// count, because small requests would starve large ones.
+func (t *ticket) take() bool {
 	b := t.budget
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.tables == nil {
-		b.tables = map[string]*share{}
+	t.held = quota.Fits(max(b.byHolder[t.holder], b.byTable[t.holder.Table]/2), b.free(t.holder.Client)-1)
+	if t.held {
+		b.addLocked(t.holder, t.cost)
 	}
-	t.table = b.tables[t.name]
-	if t.table == nil {
-		t.table = &share{queue: make(chan struct{}, b.queued)}
-		b.tables[t.name] = t.table
-	}
-	t.table.users++
+	return t.held
 }
 
-func (t *ticket) leave() {
-	b := t.budget
+func (b *budget) addLocked(holder quota.Holder, cost int64) {
+	b.used.Add(cost)
+	addTo(b.byHolder, holder, cost)
+	addTo(b.byTable, holder.Table, cost)
+}
+
+func addTo[K comparable](sums map[K]int64, key K, amount int64) {
+	if sum := sums[key] + amount; sum != 0 {
+		sums[key] = sum
+	} else {
+		delete(sums, key)
+	}
+}
+
+// join returns a queue, which exists until its last user calls leave.
+func (b *budget) join(key queueKey) *queue {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	t.table.users--
-	if t.table.users == 0 {
-		delete(b.tables, t.name)
+	q := b.queues[key]
+	if q == nil {
+		q = &queue{slots: make(chan struct{}, queuedRounds*perRound*runtime.GOMAXPROCS(0))}
+		b.queues[key] = q
 	}
-	t.table = nil
+	q.users++
+	return q
 }
 
-// check returns too-many-requests if the budget has no room for the ticket's table. A busy or stuck table leaves room
-// for the others. The request's own size does not count, because small requests would starve large ones.
-func (t *ticket) check(node string) error {
-	b := t.budget
-	if t.table.used.Load() < tableShare*b.free() {
-		return nil
+func (b *budget) leave(key queueKey, q *queue) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	q.users--
+	if q.users == 0 {
+		delete(b.queues, key)
 	}
-	return b.refusal(node)
 }
 
 // free returns the unused bytes of the budget. A congested node admits few large writes: it would parse and forward
 // them only for the owner to refuse most, and they would delay the small requests on the same connection.
-func (b *budget) free() int64 {
+func (b *budget) free(client api.Principal) int64 {
 	switch {
 	case b.closed.Load():
 		return 0
 	case slices.ContainsFunc(b.yieldsTo, (*budget).congested):
 		return congestedBulk - b.used.Load()
 	}
-	return b.limit - b.used.Load()
+	return quota.Limit(b.limit, client) - b.used.Load()
 }
 
 func (b *budget) congested() bool {
@@ -158,6 +188,7 @@ func (b *budget) congested() bool {
 
 // refusal asks the client to wait for the average latency, after which the requests in progress are done.
 func (b *budget) refusal(node string) error {
+	b.meter.Refused(quota.Admission)
 	if b.closed.Load() {
 		return &api.Error{
 			Code:       api.CodeTooMany,
@@ -178,45 +209,45 @@ func (b *budget) refusal(node string) error {
 // hold waits for processor time and takes the share, or returns too-many-requests.
 func (t *ticket) hold(ctx context.Context, node string) error {
 	b := t.budget
-	t.join()
 	crowded := b.turnstile != nil && (b.used.Load() >= pacedFrom || b.turnstile.InUse())
 	if crowded && !t.pass(ctx) {
-		t.leave()
 		return b.refusal(node)
 	}
-	if err := t.check(node); err != nil {
-		t.leave()
-		return err
+	if !t.take() {
+		return b.refusal(node)
 	}
-	t.budget.used.Add(t.cost)
-	t.table.used.Add(t.cost)
 	return nil
 }
 
 // pass waits for the request's turn at the turnstile, and reports false after maxDelay.
 func (t *ticket) pass(ctx context.Context) bool {
+	key := queueKey{t.holder.Table, t.holder.Client.Role == api.RoleAdmin}
+	q := t.budget.join(key)
+	defer t.budget.leave(key, q)
 	end := time.Now().Add(maxDelay)
 	select {
-	case t.table.queue <- struct{}{}:
+	case q.slots <- struct{}{}:
 	default:
+		t.budget.meter.Delayed(quota.Admission)
 		select {
-		case t.table.queue <- struct{}{}:
+		case q.slots <- struct{}{}:
 		case <-time.After(maxDelay):
 			return false
 		case <-ctx.Done():
 			return false
 		}
 	}
-	defer func() { <-t.table.queue }()
+	defer func() { <-q.slots }()
 	return t.budget.turnstile.Pass(ctx, time.Until(end))
 }
 
 // release returns the share, if it is held.
 func (t *ticket) release() {
-	if t.table != nil {
-		t.budget.used.Add(-t.cost)
-		t.table.used.Add(-t.cost)
-		t.leave()
+	if t.held {
+		t.budget.mu.Lock()
+		defer t.budget.mu.Unlock()
+		t.budget.addLocked(t.holder, -t.cost)
+		t.held = false
 	}
 }
 
@@ -242,13 +273,13 @@ func (r *Router) RefuseLargeWrites() { r.entering.bulk.closed.Store(true) }
 // Admit returns the error with which Do would refuse a request of that size, or nil. It lets the server refuse a
 // write before its body is read.
 func (r *Router) Admit(op api.Op, table string, bytes int) error {
-	t := r.entering.ticket(op, table, bytes)
-	t.join()
-	defer t.leave()
-	err := t.check(r.o.Node)
-	if err != nil {
-		r.o.Observe(Event{Op: op, Table: table, Code: api.CodeOf(err)})
+	t := r.entering.ticket(op, quota.Holder{Table: table}, bytes)
+	t.cost = 0 // it only asks
+	if t.take() {
+		return nil
 	}
+	err := t.budget.refusal(r.o.Node)
+	r.o.Observe(Event{Op: op, Table: t.holder.Table, Code: api.CodeOf(err)})
 	return err
 }
 

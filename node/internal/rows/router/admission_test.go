@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/internal/rows/router"
+	"tidal/node/internal/sys/quota"
 )
 
 func largePut() *api.Request {
@@ -115,4 +117,49 @@ func TestRefuseLargeWritesLetsSmallOnesPass(t *testing.T) {
 			t.Errorf("a small write: %v", err)
 		}
 	})
+}
+
+func TestClientsAndTablesLeaveRoomAndAdminsHaveAReserve(t *testing.T) {
+	for name, c := range map[string]struct {
+		owner   string
+		request api.Request
+	}{
+		"in progress":      {"a", *largePut()},
+		"without an owner": {"", *largePut()},
+		"forwarded polls":  {"b", api.Request{Op: api.OpPoll, Table: "t"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				var meter quota.Meter
+				g := newFixture(t, func(o *router.Options) { o.Meter = &meter })
+				g.dir.own(c.owner, 1)
+				g.cluster.answer = func(ctx context.Context, _ call) error { <-ctx.Done(); return nil }
+				flood := func(client string, role api.Role) (held int) {
+					_, before := meter.Counts(quota.Admission)
+					for ; held < 10_000; held++ {
+						req := c.request
+						req.Principal = api.Principal{Name: client, Role: role}
+						go func() { _, _ = g.Do(t.Context(), &req) }()
+						synctest.Wait()
+						if _, refused := meter.Counts(quota.Admission); refused > before {
+							break
+						}
+					}
+					return held
+				}
+				first := flood("first", api.RoleWriter)
+				second := flood("second", api.RoleWriter)
+				third := flood("third", api.RoleWriter)
+				admin := flood("admin", api.RoleAdmin)
+				if second == 0 || second > first/5 || third != 0 || admin == 0 {
+					t.Errorf("the clients of one table hold %d, %d and %d requests, and an admin %d", first, second, third, admin)
+				}
+				<-time.After(time.Minute)
+				if again := flood("first", api.RoleWriter); again != first {
+					t.Errorf("afterwards the first client holds %d, want %d", again, first)
+				}
+				<-time.After(time.Minute)
+			})
+		})
+	}
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/internal/sys/quota"
 	"tidal/node/internal/sys/trace"
 )
 
@@ -41,9 +42,8 @@ type delivery struct {
 	last        *api.Error // error of the last attempt
 	unknown     *api.Error // error of an attempt that may have been applied; only the table's result replaces it
 
-	ticket     ticket      // held until the request ends or waits for an owner
+	ticket     ticket      // of admission, or of Router.waiting once the request has waited
 	roundTimer *time.Timer // starts the next round; nil until the request waits
-	held       int64       // bytes counted as waiting
 	attempts   int
 	waited     time.Duration
 }
@@ -257,9 +257,10 @@ func (d *delivery) wait(ctx context.Context, changed <-chan struct{}) error {
 	}
 	if d.roundTimer == nil {
 		if !d.reserve() {
+			d.r.o.Meter.Refused(quota.Admission)
 			return &api.Error{
 				Code:       api.CodeTooMany,
-				Message:    fmt.Sprintf("too many requests wait for an owner at node %s: the limit is %d bytes", d.r.o.Node, d.r.o.MaxWaiting),
+				Message:    fmt.Sprintf("too many requests wait for an owner at node %s: the clients share %d bytes", d.r.o.Node, d.r.o.MaxWaiting),
 				RetryAfter: retryAfter,
 			}
 		}
@@ -280,19 +281,17 @@ func (d *delivery) wait(ctx context.Context, changed <-chan struct{}) error {
 
 // reserve counts the request as waiting until release.
 func (d *delivery) reserve() bool {
-	n := int64(d.req.Size()) + overhead
-	if d.r.waiting.Add(n) > d.r.o.MaxWaiting {
-		d.r.waiting.Add(-n)
+	waiting := ticket{budget: d.r.waiting, holder: holderOf(d.req), cost: int64(d.req.Size()) + overhead}
+	if !waiting.take() {
 		return false
 	}
-	d.held = n
 	d.ticket.release()
+	d.ticket = waiting
 	return true
 }
 
 func (d *delivery) release() {
 	d.ticket.release()
-	d.r.waiting.Add(-d.held)
 	if d.roundTimer != nil {
 		d.roundTimer.Stop()
 	}

@@ -2,7 +2,6 @@ package router
 
 import (
 	"context"
-	"sync/atomic"
 	"time"
 
 	"tidal/node/api"
@@ -87,7 +86,8 @@ type Options struct {
 // any goroutine; it starts none.
 type Router struct {
 	o         Options
-	waiting   atomic.Int64 // bytes of the requests that wait
+	waiting   *budget // bytes of the requests that wait
+	polls     *budget // number of the polls at other nodes
 	positions positions
 	// Forwarded requests have their own budgets: they have already cost another node work.
 	entering, forwarded *admission
@@ -107,11 +107,14 @@ func New(o Options) *Router {
 	if o.Observe == nil {
 		o.Observe = func(Event) {}
 	}
-	return &Router{o: o, entering: newAdmission(o.Brake), forwarded: newAdmission(o.Brake)}
+	return &Router{
+		o: o, entering: newAdmission(o.Brake, o.Meter), forwarded: newAdmission(o.Brake, o.Meter),
+		waiting: newBudget("requests without an owner", o.MaxWaiting, o.Meter), polls: newBudget("reads of changes", maxPolls, o.Meter),
+	}
 }
 
 // Waiting returns the bytes of the requests that wait for an owner now.
-func (r *Router) Waiting() int64 { return r.waiting.Load() }
+func (r *Router) Waiting() int64 { return r.waiting.used.Load() }
 
 // Do serves a request that entered at this node. It waits for an owner and retries where that is
 // safe, for at most Options.Patience or until req.Deadline. It fills in req.Deadline and req.Born.
@@ -133,19 +136,20 @@ func (r *Router) do(ctx context.Context, req *api.Request, serializable bool) (*
 	}
 	ctx, cancel := context.WithDeadline(ctx, req.Deadline)
 	defer cancel()
-	d := delivery{r: r, req: req, serializable: serializable, clientBorn: req.Born.Index != 0, ticket: r.entering.ticket(req.Op, req.Table, req.Size())}
+	d := delivery{r: r, req: req, serializable: serializable, clientBorn: req.Born.Index != 0, ticket: r.entering.ticket(req.Op, holderOf(req), req.Size())}
 	defer d.release()
 	if req.Op == api.OpPoll { // it mostly waits for changes, so it is neither load nor a client's request
 		return d.run(ctx)
 	}
 	var resp *api.Response
+	admitted := d.ticket.budget
 	err := d.ticket.hold(ctx, r.o.Node)
 	if err == nil {
 		resp, err = d.run(ctx)
 	}
 	took := time.Since(start)
 	if err == nil {
-		d.ticket.budget.observe(took - d.waited)
+		admitted.observe(took - d.waited)
 	}
 	r.o.Observe(Event{
 		Op: req.Op, Table: req.Table, Client: req.Principal.Name, Code: api.CodeOf(err), Limited: err != nil && api.AsError(err).Limited,
@@ -165,7 +169,7 @@ func (r *Router) Serve(ctx context.Context, req *api.Request) (*api.Response, er
 		return r.executeLocal(ctx, route, req)
 	}
 	trace.From(ctx).Enter(trace.Queue)
-	start, t := time.Now(), r.forwarded.ticket(req.Op, req.Table, req.Size())
+	start, t := time.Now(), r.forwarded.ticket(req.Op, holderOf(req), req.Size())
 	if err = t.hold(ctx, r.o.Node); err != nil {
 		return nil, err
 	}
@@ -192,6 +196,13 @@ func (r *Router) Relay(ctx context.Context, req *api.Request) (*api.Response, er
 
 // forward sends the request to its owner.
 func (r *Router) forward(ctx context.Context, owner string, req *api.Request) (*api.Response, error) {
+	if req.Op == api.OpPoll { // admission has counted the other requests
+		t := ticket{budget: r.polls, holder: holderOf(req), cost: 1}
+		if !t.take() {
+			return nil, r.polls.refusal(r.o.Node)
+		}
+		defer t.release()
+	}
 	forwarded := *req
 	forwarded.Hops++
 	trace.From(ctx).Enter(trace.Peer)

@@ -10,14 +10,11 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/internal/format/history"
+	"tidal/node/internal/sys/quota"
 )
 
-const (
-	// maxWatches is the number of watches that one node serves.
-	maxWatches = 250_000
-	// tableShare is the multiple of the unused watches that a table may have, which is at most 200,000.
-	tableShare = 4
-)
+// maxWatches is the number of watches that one node serves. The share of one client is a little over 200,000.
+const maxWatches = 270_000
 
 const (
 	feedBytes     = 8 << 20  // of one feed's ring and unfinished revisions
@@ -47,15 +44,15 @@ type Hub struct {
 	watches    atomic.Int64
 	era        atomic.Uint64 // the number of resets; it changes under mu
 
-	mu      sync.Mutex
-	feeds   map[api.TableID]*feed
-	byTable map[string]int64 // the number of watches
+	mu    sync.Mutex
+	feeds map[api.TableID]*feed
+	held  map[quota.Holder]int64 // the number of watches
 }
 
 // NewHub returns a hub without feeds. A feed runs from a table's first watch until its last stream is closed.
 func NewHub(source Source) *Hub {
 	return &Hub{
-		source: source, feedBytes: feedBytes, maxWatches: maxWatches, byTable: map[string]int64{}, cache: cache{limit: cacheBytes},
+		source: source, feedBytes: feedBytes, maxWatches: maxWatches, held: map[quota.Holder]int64{}, cache: cache{limit: cacheBytes},
 		slots: make(chan struct{}, historyReads), feeds: map[api.TableID]*feed{},
 	}
 }
@@ -75,30 +72,30 @@ func (h *Hub) Reset() {
 	clear(h.feeds)
 }
 
-// admit counts a new watch of a table, or refuses it. Each table leaves room for the others.
-func (h *Hub) admit(table string) error {
+// admit counts a new watch, or refuses it beyond its holder's share.
+func (h *Hub) admit(holder quota.Holder) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	own, all := h.byTable[table], h.watches.Load()
-	if own >= tableShare*(h.maxWatches-all) {
+	own, all := h.held[holder], h.watches.Load()
+	if !quota.Fits(own, quota.Limit(h.maxWatches, holder.Client)-all-1) {
 		return &api.Error{
-			Code: api.CodeTooMany, Message: fmt.Sprintf("this node has too many watches: %d of table %s, and %d in all", own, table, all),
+			Code: api.CodeTooMany, Message: fmt.Sprintf("this node has too many watches: %d of this client on table %s, and %d in all", own, holder.Table, all),
 			Hint: "watch a prefix instead of many keys, or use another node",
 		}
 	}
-	h.byTable[table]++
+	h.held[holder]++
 	h.watches.Add(1)
 	return nil
 }
 
-// dismiss counts watches of a table that have ended.
-func (h *Hub) dismiss(table string, watches int) {
+// dismiss counts watches that have ended.
+func (h *Hub) dismiss(holder quota.Holder, watches int) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.watches.Add(-int64(watches))
-	h.byTable[table] -= int64(watches)
-	if h.byTable[table] == 0 {
-		delete(h.byTable, table)
+	h.held[holder] -= int64(watches)
+	if h.held[holder] == 0 {
+		delete(h.held, holder)
 	}
 }
 

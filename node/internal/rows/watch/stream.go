@@ -8,7 +8,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"tidal/node/api"
 	"tidal/node/internal/format/history"
+	"tidal/node/internal/sys/quota"
 )
 
 // ID identifies a watch in its stream. The caller chooses it, and uses it again only after the watch has ended.
@@ -52,6 +54,8 @@ type Notice struct {
 type Options struct {
 	Table    string
 	Client   string        // the name in its certificate
+	Role     api.Role      // of the client
+	Meter    *quota.Meter  // may be nil
 	Interval time.Duration // of periodic progress; 0: none
 	// Backlog gives progress also to a watch that is catching up, with the revision that it has got to. A client that
 	// takes silence for a lost node would otherwise start the same backlog again and again.
@@ -59,6 +63,10 @@ type Options struct {
 	RequireOwner bool   // the stream ends with a routing error while the table has no owner
 	Current      Source // reads the table's revision for a new watch or for progress; nil: the hub's source
 	Room         Room   // nil: no budget
+}
+
+func (o *Options) holder() quota.Holder {
+	return quota.Holder{Client: api.Principal{Name: o.Client, Role: o.Role}, Table: o.Table}
 }
 
 // queuedOrders is the number of orders that may wait for Next before their sender waits too.
@@ -133,7 +141,7 @@ func (s *Stream) Close() {
 			s.feed.remove(w)
 		}
 		s.hub.leave(s, s.feed)
-		s.hub.dismiss(s.o.Table, len(s.watchers))
+		s.hub.dismiss(s.o.holder(), len(s.watchers))
 		s.feed = nil
 	}
 }
@@ -232,7 +240,8 @@ func (s *Stream) order(ctx context.Context, f func(context.Context)) error {
 
 func (s *Stream) add(ctx context.Context, id ID, spec Watch, now *reading) {
 	s.leaveOutdatedFeed()
-	if err := s.hub.admit(s.o.Table); err != nil {
+	if err := s.hub.admit(s.o.holder()); err != nil {
+		s.o.Meter.Refused(quota.Watches)
 		s.outbox = append(s.outbox, Notice{Kind: Refused, Watch: id, Header: now.Header, Err: err})
 		return
 	}
@@ -261,7 +270,7 @@ func (s *Stream) remove(w *watcher, last Notice) {
 	delete(s.watchers, w.id)
 	delete(s.reporting, w.id)
 	delete(s.future, w.id)
-	s.hub.dismiss(s.o.Table, 1)
+	s.hub.dismiss(s.o.holder(), 1)
 	s.feed.remove(w)
 	last.Watch, last.Header = w.id, s.feed.header()
 	s.outbox = append(s.outbox, last)

@@ -6,12 +6,14 @@ import (
 	"errors"
 	"io"
 	"slices"
+	"strconv"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"tidal/node/api"
 	"tidal/node/internal/format/history"
+	"tidal/node/internal/sys/quota"
 )
 
 // watching runs f in virtual time, with a stream that has watch 1 of the key a.
@@ -226,20 +228,27 @@ func TestWatchBeyondTheLimitIsRefusedAlone(t *testing.T) {
 	})
 }
 
-func TestEachTableLeavesWatchesForOthers(t *testing.T) {
+func TestEachClientLeavesWatchesForOthersAndAdminsHaveAReserve(t *testing.T) {
 	h := NewHub(nil)
-	take := func(table string) (n int) {
-		for h.admit(table) == nil {
+	take := func(o Options) (n int) {
+		for h.admit(o.holder()) == nil {
 			n++
 		}
 		return n
 	}
-	if a, b := take("a"), take("b"); a != 200_000 || b != 40_000 {
-		t.Errorf("the first table gets %d watches, and the second %d", a, b)
+	first := take(Options{Client: "a"})
+	if second := take(Options{Client: "b"}); first != 202_500 || second != 50_625 {
+		t.Errorf("the first client gets %d watches, and the second %d", first, second)
 	}
-	h.dismiss("a", 200_000)
-	if got := take("c"); got != 168_000 {
-		t.Errorf("after the first table's watches have ended, a third gets %d", got)
+	for i := range 20 {
+		take(Options{Client: strconv.Itoa(i)})
+	}
+	if got := take(Options{Role: api.RoleAdmin}); got < 25_000 {
+		t.Errorf("at a full node an admin gets %d", got)
+	}
+	h.dismiss(quota.Holder{Client: api.Principal{Name: "a"}}, first)
+	if got := take(Options{Client: "a"}); got < 130_000 {
+		t.Errorf("after its watches have ended, the first client gets %d", got)
 	}
 }
 
