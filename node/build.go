@@ -83,6 +83,7 @@ func (n *node) build() error {
 		Beat:    func(to string, full bool) *wire.Heartbeat { return n.cluster.Beat(to, full) },
 		Handler: &n.handler, // filled in by buildFront
 		Log:     n.log,
+		Meter:   &n.budgets,
 
 		Snapshot: n.receiveSnapshot, RoundTrip: n.latencies.RoundTrip,
 		Known: func(peer string) []string { return n.cluster.Roster.Addresses(peer) },
@@ -176,7 +177,7 @@ func (n *node) buildFront() {
 		Name: n.o.Config.Cluster.Name, Space: n.space, Certs: n.certs, Stall: n.watchdog.Stall, StallCause: n.stallCause,
 		Connections: n.server.Connections, Requests: n.requests.Report, Renewal: n.registry.Status, Latencies: n.latencies,
 	})
-	usage := keyusage.New(keyusage.Options{Node: self.Node, Tables: n.tables, Named: n.cluster.Metadata.Named, Ask: n.cluster.Peers.Ask})
+	usage := keyusage.New(keyusage.Options{Node: self.Node, Meter: &n.budgets, Tables: n.tables, Named: n.cluster.Metadata.Named, Ask: n.cluster.Peers.Ask})
 	n.cluster.Handle(wire.MethodKeyUsage, usage.Answer)
 	n.handler = peerHandler{cluster: n.cluster, host: n.host, scale: n.scale, nodes: nodes, checker: n.checker, rows: forward.NewServer(n.rows, n.level)}
 	n.meters.Register(metrics.Sources{

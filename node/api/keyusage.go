@@ -21,6 +21,8 @@ type KeyUsage struct {
 	// Total has no name. Used is as in TableUsage, also without a limit.
 	Total KeyFigures `json:"total"`
 	Used  int64      `json:"used_bytes"`
+	// Leases is the number of leases. Each adds 64 bytes to Used.
+	Leases int64 `json:"leases,omitempty"`
 	// Compacted holds the bytes of the history that is compacted, and not freed yet.
 	Compacted int64 `json:"compacted_bytes"`
 	// Prefixes has the MaxUsagePrefixes largest ones, the largest first. A key counts for its longest prefix alone.

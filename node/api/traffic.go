@@ -13,6 +13,8 @@ import (
 type Traffic struct {
 	Clients []ClientTraffic `json:"clients"`
 	Slow    []SlowRequest   `json:"slow_requests"` // the newest first
+	// Connections counts the connections of each client. Each open request of a shared HTTP/2 connection counts too.
+	Connections map[string]int64 `json:"connections,omitempty"`
 }
 
 // ClientTraffic describes the requests of one client to one table. The rates are those of the last 5 to 10 seconds.
@@ -47,7 +49,8 @@ type SlowRequest struct {
 	Table   string    `json:"table"`
 	Op      string    `json:"operation,omitempty"`
 	// Key is the start of the first key that the request names, with the escapes of a Go string.
-	Key      string  `json:"key,omitempty"`
+	Key string `json:"key,omitempty"`
+	// Rows measures work: each stored key that was read or written counts once, and once more for each KiB.
 	Rows     int     `json:"rows_visited"`
 	Received int64   `json:"received_bytes"`
 	Sent     int64   `json:"sent_bytes"`
@@ -87,6 +90,12 @@ func (t *Traffic) Add(node *Traffic) {
 			t.Clients = append(t.Clients, ClientTraffic{Client: c.Client, Table: c.Table})
 		}
 		t.Clients[at].add(c)
+	}
+	for client, count := range node.Connections {
+		if t.Connections == nil {
+			t.Connections = map[string]int64{}
+		}
+		t.Connections[client] += count
 	}
 	t.Slow = append(t.Slow, node.Slow...)
 	slices.SortStableFunc(t.Slow, func(a, b SlowRequest) int { return b.Time.Compare(a.Time) })

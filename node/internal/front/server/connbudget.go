@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net"
@@ -9,11 +10,12 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/internal/sys/quota"
 )
 
 // A connection is pending until its first authorized request, and admitted from then on. Admitted connections may take
-// 7/8 of the budget, and a new connection displaces only pending ones. So health checks and peers, which stay pending,
-// always get in, and connections without a certificate never displace a working client.
+// 7/9 of the budget, or 7/8 with the admins' reserve. A new connection displaces only pending ones. So health checks and
+// peers, which stay pending, always get in, and connections without a certificate never displace a working client.
 type standing uint8
 
 const (
@@ -33,11 +35,23 @@ const (
 
 // connBudget bounds the connections. conns.mu guards it.
 type connBudget struct {
-	limit    int              // 0: none
-	count    [evicted + 1]int // by standing
-	shed     uint64           // connections closed or refused
-	nextScan time.Time        // before it, no admitted connection is worth looking for
+	limit    int // 0: none
+	pending  int64
+	admitted shares
+	shed     uint64          // connections closed or refused
+	scanned  map[holder]bool // holders that have found no idle connection, and need not look before nextScan
+	nextScan time.Time
 	nextLog  time.Time
+}
+
+func (b *connBudget) count(entry *conn, change int64) {
+	switch entry.standing {
+	case pending:
+		b.pending += change
+	case admitted:
+		b.admitted.add(entry.holder, change)
+	case evicted:
+	}
 }
 
 // LimitConnections bounds the open connections. Call it before the server accepts any.
@@ -50,24 +64,37 @@ func (s *Server) ConnectionsShed() uint64 {
 	return s.conns.budget.shed
 }
 
+// byClient counts the admitted connections of one client, or of all if the name is "".
+func (c *conns) byClient(only string) map[string]int64 {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	counts := map[string]int64{}
+	for h, held := range c.budget.admitted.held {
+		if only == "" || h.client.Name == only {
+			counts[h.client.Name] += held
+		}
+	}
+	return counts
+}
+
 // add starts tracking a connection. The caller holds mu, as for forget, setStanding and evict.
 func (c *conns) add(nc net.Conn, entry *conn) {
 	c.forget(nc)
 	c.open[nc] = entry
-	c.budget.count[entry.standing]++
+	c.budget.count(entry, 1)
 }
 
 func (c *conns) forget(nc net.Conn) {
 	if entry := c.open[nc]; entry != nil {
-		c.budget.count[entry.standing]--
+		c.budget.count(entry, -1)
 		delete(c.open, nc)
 	}
 }
 
 func (c *conns) setStanding(entry *conn, to standing) {
-	c.budget.count[entry.standing]--
-	c.budget.count[to]++
+	c.budget.count(entry, -1)
 	entry.standing = to
+	c.budget.count(entry, 1)
 }
 
 // evict marks the matching connections that were inactive for longest, and returns them for closing.
@@ -101,7 +128,7 @@ func (s *Server) trackConn(nc net.Conn, state http.ConnState) {
 	}
 	c.mu.Lock()
 	var victims []net.Conn
-	if c.budget.count[pending]+c.budget.count[admitted] > c.budget.limit {
+	if c.budget.pending+c.budget.admitted.total > int64(c.budget.limit) {
 		// Also one with a request in progress: a client without a certificate can make that last.
 		victims = c.evict(func(entry *conn) bool { return entry.standing == pending && entry != c.open[nc] })
 	}
@@ -119,29 +146,50 @@ func (x *exchange) admitConn(nc net.Conn) error {
 	x.w.Header()["Connection"] = []string{"close"}
 	return &api.Error{
 		Code: api.CodeTooMany, RetryAfter: time.Second,
-		Message: fmt.Sprintf("node %s has as many busy connections as its limit of open files allows", s.o.Node),
-		Hint:    "use fewer connections, or raise the node's limit (LimitNOFILE, ulimit -n)",
+		Message: fmt.Sprintf("node %s has no room for another busy connection of this client", s.o.Node),
+		Hint:    "`tidal clients` shows who holds the connections: use fewer, or raise the node's memory limit and its limit of open files",
 	}
 }
 
 // admit reports whether the connection got a place, now or after a short wait.
 func (s *Server) admit(ctx context.Context, nc net.Conn) bool {
-	if s.tryAdmit(nc) {
+	h := s.holderOf(nc)
+	if s.tryAdmit(nc, h) {
 		return true
 	}
+	s.o.Rows.Meter().Delayed(quota.Connections)
 	select { // after a burst, the connections are idle but not for long enough
 	case <-time.After(2 * minEvictIdle):
-		if s.tryAdmit(nc) {
+		if s.tryAdmit(nc, h) {
 			return true
 		}
 	case <-ctx.Done():
 	}
+	s.o.Rows.Meter().Refused(quota.Connections)
 	s.countShed(1)
 	return false
 }
 
+// holderOf returns the holder of a connection whose client is authenticated.
+func (s *Server) holderOf(nc net.Conn) holder {
+	if part, shared := nc.(*sharedRequest); shared {
+		nc = part.Conn
+	}
+	s.conns.mu.Lock()
+	entry := conn{standing: evicted}
+	if tracked := s.conns.open[nc]; tracked != nil {
+		entry = *tracked
+	}
+	s.conns.mu.Unlock()
+	if entry.standing != pending {
+		return entry.holder
+	}
+	client, _ := s.identify(entry.tls) // the certificate of a node has no role, so nodes are one holder
+	return newHolder(client, entry.tls, nc.RemoteAddr().String())
+}
+
 // tryAdmit reports whether the connection got a place, if necessary that of an idle one.
-func (s *Server) tryAdmit(nc net.Conn) bool {
+func (s *Server) tryAdmit(nc net.Conn, h holder) bool {
 	c, now := &s.conns, time.Now()
 	b := &c.budget
 	var victims []net.Conn
@@ -152,19 +200,24 @@ func (s *Server) tryAdmit(nc net.Conn) bool {
 	if entry == nil || entry.standing != pending {
 		return entry == nil || entry.standing == admitted
 	}
-	if b.limit != 0 && b.count[admitted] >= b.limit*7/8 {
-		if now.Before(b.nextScan) {
-			return false
-		}
-		victims = c.evict(func(other *conn) bool {
-			active, since := other.busy()
-			return other.standing == admitted && !active && now.Sub(since) >= minEvictIdle
-		})
-		if len(victims) == 0 {
+	places := int64(b.limit) * 7 / 9
+	for b.limit != 0 && !b.admitted.fits(h, places) {
+		if !now.Before(b.nextScan) {
+			b.scanned = map[holder]bool{}
 			b.nextScan = now.Add(minEvictIdle / 2)
+		}
+		if b.scanned[h] {
 			return false
 		}
+		ownOnly := b.admitted.held[h] > places/2 // or a leak would close the idle connections of others again and again
+		idle := c.evict(func(other *conn) bool {
+			active, since := other.busy()
+			return other.standing == admitted && !active && now.Sub(since) >= minEvictIdle && (!ownOnly || other.holder == h)
+		})
+		b.scanned[h] = len(idle) == 0
+		victims = append(victims, idle...)
 	}
+	entry.holder = h
 	c.setStanding(entry, admitted)
 	return true
 }
@@ -183,13 +236,15 @@ func (s *Server) countShed(n int) {
 	b, now := &s.conns.budget, time.Now()
 	s.conns.mu.Lock()
 	b.shed += uint64(n)
-	total, due := b.shed, !now.Before(b.nextLog)
-	if due {
-		b.nextLog = now.Add(shedLogInterval)
+	if now.Before(b.nextLog) {
+		s.conns.mu.Unlock()
+		return
 	}
+	b.nextLog = now.Add(shedLogInterval)
+	total := b.shed
+	largest, held := b.admitted.largest()
 	s.conns.mu.Unlock()
-	if due {
-		s.log.Warn("too many client connections: closing the longest idle ones, and refusing new ones if none is idle",
-			"limit", b.limit, "shed", total, "hint", "look for a client that leaks connections, or raise the limit of open files")
-	}
+	s.log.Warn("too many client connections: closing the longest idle ones, and refusing new ones if none is idle",
+		"limit", b.limit, "shed", total, "largest_holder", cmp.Or(largest.host, largest.client.Name), "held", held,
+		"hint", "look for a client that leaks connections, or raise the limits of memory and of open files")
 }

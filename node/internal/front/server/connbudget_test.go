@@ -16,7 +16,7 @@ import (
 	"tidal/node/api"
 )
 
-// budgetFixture is a server that takes 8 connections, and admits 7 of them.
+// budgetFixture is a server that takes 8 connections, and admits 4 of one client.
 type budgetFixture struct {
 	*fixture
 
@@ -35,6 +35,7 @@ func newBudgetFixture(t *testing.T) *budgetFixture {
 	t.Helper()
 	g := newFixture(t)
 	g.health = api.Health{Status: "ok"}
+	g.role = api.RoleWriter
 	g.LimitConnections(8)
 	return &budgetFixture{g, t, g.listen(t, nil)}
 }
@@ -132,7 +133,7 @@ func TestNewClientDisplacesLongestIdleOne(t *testing.T) {
 					all = append(all, c)
 				}
 				for i, c := range all {
-					if got, want := c.closed(), i < 14; got != want {
+					if got, want := c.closed(), i < 17; got != want {
 						t.Errorf("connection %d: closed is %t", i, got)
 					}
 				}
@@ -145,7 +146,7 @@ func TestBusyClientsLeaveRoomForHealthChecks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newBudgetFixture(t)
 		var busy []*budgetClient
-		for range 7 {
+		for range 4 {
 			c := g.connect()
 			_, _ = io.WriteString(c, "PUT "+rowK+" HTTP/1.1\r\nHost: a\r\nContent-Length: 2\r\n\r\nx")
 			busy = append(busy, c)
@@ -167,6 +168,53 @@ func TestBusyClientsLeaveRoomForHealthChecks(t *testing.T) {
 		}
 		if status, body := g.connect().get("/v1/tables"); status != http.StatusOK || g.ConnectionsShed() != 1 {
 			t.Errorf("after the others have left: %d %s; %d shed", status, body, g.ConnectionsShed())
+		}
+	})
+}
+
+// fromHost is a connection with a chosen remote address.
+type fromHost struct {
+	net.Conn
+
+	host byte
+}
+
+func (c fromHost) RemoteAddr() net.Addr { return &net.TCPAddr{IP: net.IPv4(127, 0, 0, c.host)} }
+
+func TestLeakedConnectionsLeaveAShareToOthersAndAReserveToAdmins(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := &budgetFixture{fixture: newFixture(t), t: t}
+		g.LimitConnections(72) // 56 places, and 7 more for admins
+		g.port, g.role = g.listen(t, nil), api.RoleWriter
+		connect := func(host byte) *budgetClient {
+			return g.connect(func(c net.Conn) net.Conn { return fromHost{c, host} })
+		}
+		leak := func(host byte) (held int) {
+			for ; held < 72; held++ {
+				c := connect(host)
+				if status, _ := c.get("/v1/tables"); status != http.StatusOK {
+					break
+				}
+				_, _ = io.WriteString(c, "PUT "+rowK+" HTTP/1.1\r\nHost: a\r\nContent-Length: 2\r\n\r\nx")
+			}
+			return held
+		}
+		idle := connect(9)
+		idle.get(rowK)
+		if held := leak(1); held != 41 || idle.closed() {
+			t.Errorf("the first client holds %d connections; another's idle one is closed: %t", held, idle.closed())
+		}
+		for i, want := range []int{11, 3, 1, 0} {
+			if held := leak(byte(i + 2)); held != want {
+				t.Errorf("client %d holds %d connections, want %d", i+2, held, want)
+			}
+		}
+		g.role = api.RoleAdmin
+		if status, body := connect(1).get("/v1/node/traffic"); !strings.Contains(body, `"connections":{"local":57}`) {
+			t.Errorf("the admin gets %d %s", status, body)
+		}
+		if log := g.log.String(); !strings.Contains(log, "largest_holder=127.0.0.1 held=41") {
+			t.Errorf("the log is %s", log)
 		}
 	})
 }

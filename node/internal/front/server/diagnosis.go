@@ -26,7 +26,7 @@ type Diagnosis interface {
 	// Traffic returns that of one client, or of all if the name is "".
 	Traffic(client string) api.Traffic
 	// KeyUsage may take minutes. Its errors are *api.Error, unless ctx has ended.
-	KeyUsage(ctx context.Context, table string, q api.KeyUsageQuery) (api.KeyUsage, error)
+	KeyUsage(ctx context.Context, client api.Principal, table string, q api.KeyUsageQuery) (api.KeyUsage, error)
 	// RecentLog returns the end of the log, without the keys of rows.
 	RecentLog() string
 	// Configuration returns the value of each key.
@@ -42,7 +42,9 @@ func (x *exchange) traffic() error {
 	if x.confined() {
 		only = x.principal.Name
 	}
-	return x.json(http.StatusOK, x.s.o.Diagnosis.Traffic(only))
+	report := x.s.o.Diagnosis.Traffic(only)
+	report.Connections = x.s.conns.byClient(only)
+	return x.json(http.StatusOK, report)
 }
 
 // keyUsage answers GET /v1/tables/{table}/usage.
@@ -65,7 +67,7 @@ func (x *exchange) keyUsage() error {
 	x.record.Detach()
 	var usage api.KeyUsage
 	err = x.untilDrain(checkTimeout, func(ctx context.Context) (failed error) {
-		usage, failed = x.s.o.Diagnosis.KeyUsage(ctx, name, q)
+		usage, failed = x.s.o.Diagnosis.KeyUsage(ctx, x.principal, name, q)
 		return failed
 	})
 	if err != nil {

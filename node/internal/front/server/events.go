@@ -3,13 +3,13 @@ package server
 import (
 	"context"
 	"encoding/json"
-	"fmt"
 	"net/http"
 	"strconv"
 	"time"
 
 	"tidal/node/api"
 	"tidal/node/internal/format/apierr"
+	"tidal/node/internal/sys/quota"
 	"tidal/node/unstable/clip"
 )
 
@@ -84,14 +84,14 @@ func (x *exchange) events() error {
 	if err != nil {
 		return err
 	}
-	if n := x.s.subscribers.Add(1); n > maxSubscribers && follow != "false" {
-		x.s.subscribers.Add(-1)
-		return &api.Error{
-			Code: api.CodeTooMany, Message: fmt.Sprintf("%d clients follow the events of this node already", maxSubscribers),
-			RetryAfter: time.Second,
+	if follow != "false" {
+		release, ok := x.takePlace(&x.s.conns.subscribers, maxSubscribers)
+		if !ok {
+			x.s.o.Rows.Meter().Refused(quota.Watches)
+			return &api.Error{Code: api.CodeTooMany, Message: "too many clients follow the events of this node already", RetryAfter: time.Second}
 		}
+		defer release()
 	}
-	defer x.s.subscribers.Add(-1)
 	h := x.w.Header()
 	h.Set("Content-Type", "application/x-ndjson")
 	h.Set("Cache-Control", "no-store")

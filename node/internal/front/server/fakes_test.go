@@ -489,7 +489,7 @@ func (*backend) Traffic(string) api.Traffic { return api.Traffic{} }
 func (*backend) RecentLog() string          { return "" }
 func (*backend) Configuration() string      { return "" }
 
-func (b *backend) KeyUsage(ctx context.Context, table string, _ api.KeyUsageQuery) (api.KeyUsage, error) {
+func (b *backend) KeyUsage(ctx context.Context, _ api.Principal, table string, _ api.KeyUsageQuery) (api.KeyUsage, error) {
 	b.await(ctx)
 	return api.KeyUsage{Table: table}, b.err
 }

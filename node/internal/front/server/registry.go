@@ -11,6 +11,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/internal/format/apierr"
+	"tidal/node/internal/sys/quota"
 	"tidal/node/unstable/clip"
 )
 
@@ -68,6 +69,7 @@ func rateLimited(next handler) handler {
 	return func(x *exchange) error {
 		address, _, _ := net.SplitHostPort(x.r.RemoteAddr)
 		if !x.s.open.allow(address, x.start) {
+			x.s.o.Rows.Meter().Refused(quota.Rate)
 			return &api.Error{Code: api.CodeTooMany, Message: "this address sends too many requests for certificates", RetryAfter: time.Second}
 		}
 		return next(x)

@@ -27,6 +27,12 @@ func (x *exchange) getBalance() error {
 	if err != nil {
 		return err
 	}
+	if x.confined() {
+		table := func(t *api.Transfer) string { return t.Table }
+		b.Moves = visible(x, b.Moves, table)
+		b.Plan = visible(x, b.Plan, table)
+		b.Blocked = nil // its sentences name tables
+	}
 	return x.json(http.StatusOK, b)
 }
 

@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"context"
 	"encoding/json"
-	"fmt"
 	"iter"
 	"net/http"
 	"net/url"
@@ -16,6 +15,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/internal/format/apierr"
 	"tidal/node/internal/rows/kv"
+	"tidal/node/internal/sys/quota"
 	"tidal/node/unstable/clip"
 )
 
@@ -59,10 +59,12 @@ func (x *exchange) exportTable() error {
 	if err != nil {
 		return err
 	}
-	defer x.s.exports.Add(-1)
-	if x.s.exports.Add(1) > maxExports {
-		return &api.Error{Code: api.CodeTooMany, Message: fmt.Sprintf("node %s runs %d exports already", x.s.o.Node, maxExports), RetryAfter: time.Second}
+	release, ok := x.takePlace(&x.s.conns.exports, maxExports)
+	if !ok {
+		x.s.o.Rows.Meter().Refused(quota.Exports)
+		return &api.Error{Code: api.CodeTooMany, Message: "node " + x.s.o.Node + " has no room for another export of this client", RetryAfter: time.Second}
 	}
+	defer release()
 	if x.s.draining.Load() {
 		return &api.Error{Code: api.CodeNotReady, Message: "node " + x.s.o.Node + " is stopping", Hint: "ask another node"}
 	}

@@ -48,9 +48,14 @@ func TestExportsKeepToTheirLimits(t *testing.T) {
 		refused("?rate=65535", api.CodeBadRequest)
 		refused("?consistency=stale", api.CodeBadRequest)
 		var exports sync.WaitGroup
-		for range 4 {
+		for i, client := range []string{"reader", "reader", "reader", "reader:backup"} {
+			if i == 3 {
+				if w := g.ask(http.MethodGet, path, "", as("reader")); w.Code != http.StatusTooManyRequests {
+					t.Errorf("an export beyond the client's share: %d", w.Code)
+				}
+			}
 			exports.Go(func() {
-				if w := g.ask(http.MethodGet, path+"?rate=65536", "", as("reader")); !strings.HasSuffix(w.Body.String(), "\n{\"rows\":3}\n") {
+				if w := g.ask(http.MethodGet, path+"?rate=65536", "", as(client)); !strings.HasSuffix(w.Body.String(), "\n{\"rows\":3}\n") {
 					t.Errorf("incomplete export: %.200s", w.Body)
 				}
 			})

@@ -2,6 +2,7 @@ package export
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"iter"
 	"math/rand/v2"
@@ -28,6 +29,7 @@ type cursor struct {
 	at       moment
 	terms    []api.LeaseTerm // not sent yet
 	extended bool
+	client   string
 	next     func() (api.Change, error, bool)
 	stop     func()
 	used     time.Time
@@ -80,7 +82,7 @@ func (cs *cursors) take(id uint64) *cursor {
 }
 
 // keep stores a cursor under a new id, and returns that; 0 if the node has stopped. The ids are random so that those
-// of an earlier start do not match. Beyond maxCursors it evicts the longest idle one, whose peer has most likely died.
+// of an earlier start do not match. Beyond maxCursors it evicts the longest idle cursor of the client that has the most.
 func (cs *cursors) keep(c *cursor) (id uint64, evicted *cursor) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
@@ -91,8 +93,12 @@ func (cs *cursors) keep(c *cursor) (id uint64, evicted *cursor) {
 		cs.idle = map[uint64]*cursor{}
 	}
 	if len(cs.idle) >= maxCursors {
+		held := map[string]int{c.client: 1}
+		for _, o := range cs.idle {
+			held[o.client]++
+		}
 		for other, o := range cs.idle {
-			if evicted == nil || o.used.Before(evicted.used) {
+			if evicted == nil || cmp.Or(held[evicted.client]-held[o.client], o.used.Compare(evicted.used)) < 0 {
 				id, evicted = other, o
 			}
 		}
@@ -166,7 +172,7 @@ func (ex *Exporter) openCursor(ctx context.Context, call wire.ExportCall) (*curs
 		return nil, err
 	}
 	c := newCursor(ctx, snapshot, at)
-	c.extended = call.Extended
+	c.extended, c.client = call.Extended, call.Principal.Name
 	return c, nil
 }
 

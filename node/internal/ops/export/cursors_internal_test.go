@@ -79,3 +79,14 @@ func TestEveryCursorIsReleased(t *testing.T) {
 		expect("after a call that the stop overtook", 0)
 	})
 }
+
+func TestCursorsOfOneClientDisplaceNoneOfAnother(t *testing.T) {
+	var all cursors
+	backup, _ := all.keep(&cursor{client: "backup"})
+	for range 10 * maxCursors {
+		all.keep(&cursor{client: "noisy"})
+	}
+	if all.take(backup) == nil {
+		t.Error("the backup has lost its cursor")
+	}
+}

@@ -96,7 +96,7 @@ func (s *summary) result(leases int64) api.KeyUsage {
 		s.closeLast()
 	}
 	out := api.KeyUsage{
-		Total: s.total, Used: s.total.Bytes + s.total.History + (s.items+leases)*owner.ItemBytes, Compacted: s.compacted,
+		Total: s.total, Used: s.total.Bytes + s.total.History + (s.items+leases)*owner.ItemBytes, Compacted: s.compacted, Leases: leases,
 		Prefixes: s.prefixes.result(), Largest: s.largest.result(), Hottest: s.hottest.result(),
 	}
 	out.Rest, out.OtherPrefixes = s.prefixes.rest, s.prefixes.others

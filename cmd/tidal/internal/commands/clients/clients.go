@@ -17,7 +17,11 @@ import (
 	"tidal/node/api"
 )
 
-const answerTime = 3 * time.Second
+const (
+	answerTime = 3 * time.Second
+	// manyConnections is the number from which a note names the largest holder, who may have no row.
+	manyConnections = 100
+)
 
 // app is the receiver of the commands in this package.
 type app struct{ shell.App }
@@ -31,6 +35,8 @@ func Command(sh shell.App) *cli.Command {
 		UsageText: "tidal clients [--sort COLUMN] [--filter TEXT] [--limit N] [--slow]",
 		Description: "LOAD is the mean number of requests in progress, plus the watches that are behind. Rates and P99 cover the last\n" +
 			"5 to 10 seconds, and REFUSED the time since each node's start. BEHIND is the lag of the slowest watch, in revisions.\n" +
+			"CONNS counts the client's connections, whatever their tables. With --slow, ROWS measures work: each stored key\n" +
+			"that a request reads or writes counts once, and once more for each KiB.\n" +
 			"If a node does not answer, its clients are missing, and the exit code is 10.",
 		Flags: append(shell.ConnectFlags(), shell.OutputFlag(),
 			&cli.StringFlag{Name: "sort", Usage: "sort by `COLUMN`, or by -COLUMN in reverse: " + strings.Join(api.TrafficColumns(), ", "), Value: "-load"},
@@ -126,10 +132,19 @@ func (a *app) writeClients(t *api.Traffic) error {
 		rows = append(rows, []string{
 			cmp.Or(c.Client, "(others)"), shell.OrDash(c.Table), fmt.Sprintf("%.2f", c.Load), fmt.Sprintf("%.1f", c.Requests), fmt.Sprintf("%.1f", c.Writes),
 			shell.ByteSize(int64(c.Received)), shell.ByteSize(int64(c.Sent)), p99, refused,
-			strconv.FormatInt(c.Watches, 10), strconv.FormatInt(c.WatchLag, 10), shell.OrDash(c.Address),
+			strconv.FormatInt(c.Watches, 10), strconv.FormatInt(c.WatchLag, 10), shell.OrDash(c.Address), strconv.FormatInt(t.Connections[c.Client], 10),
 		})
 	}
-	err := a.WriteTable([]string{"CLIENT", "TABLE", "LOAD", "REQ/S", "WRITES/S", "IN/S", "OUT/S", "P99", "REFUSED", "WATCHES", "BEHIND", "ADDRESS"}, rows)
+	err := a.WriteTable([]string{"CLIENT", "TABLE", "LOAD", "REQ/S", "WRITES/S", "IN/S", "OUT/S", "P99", "REFUSED", "WATCHES", "BEHIND", "ADDRESS", "CONNS"}, rows)
+	largest := ""
+	for client, count := range t.Connections {
+		if count > t.Connections[largest] {
+			largest = client
+		}
+	}
+	if count := t.Connections[largest]; count >= manyConnections {
+		a.Notef("client %s holds the most connections: %d", shell.Printable(largest), count)
+	}
 	if len(t.Slow) > 0 {
 		a.Notef("the last slow request was at %s: --slow shows where it waited", shell.TimeText(t.Slow[0].Time))
 	}
