@@ -11,6 +11,7 @@ import (
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/raft/rafthost"
 	"tidal/node/internal/state/table"
+	"tidal/node/internal/sys/quota"
 	"tidal/node/internal/sys/trace"
 )
 
@@ -130,7 +131,7 @@ func (t *Tables) write(ctx context.Context, r *replica, req *api.Request, does e
 			return nil, t.explainFull(req.Principal, err)
 		}
 	}
-	if err := t.checkDedupSpace(ctx, r, req); err != nil {
+	if err := t.checkDedupSpace(ctx, r, req, does); err != nil {
 		return nil, err
 	}
 	ended, err := t.admitSize(ctx, r, req, does)
@@ -139,7 +140,7 @@ func (t *Tables) write(ctx context.Context, r *replica, req *api.Request, does e
 	}
 	defer ended()
 	trace.From(ctx).Enter(trace.Backlog)
-	done, err := t.admitWork(ctx, r, does.wide)
+	done, err := t.admitApply(ctx, r, req.Principal, does.wide)
 	if err != nil {
 		return nil, err
 	}
@@ -150,6 +151,9 @@ func (t *Tables) write(ctx context.Context, r *replica, req *api.Request, does e
 	}
 	return a, err
 }
+
+// writeWait is the longest wait of a write for replication, for disk space, or for a count of its table.
+const writeWait = 2 * time.Second
 
 // limitWait bounds a write's wait for admission, also by half of the time that the request has left. A refusal must arrive
 // in time, or the outcome is unknown to the client.
@@ -162,7 +166,7 @@ func limitWait(ctx context.Context, longest time.Duration) (context.Context, con
 
 // replicate is write for a request that its table has room for.
 func (t *Tables) replicate(ctx context.Context, r *replica, req *api.Request, does effect) (*table.Answer, error) {
-	done, admitted := t.bulk.admit(ctx, &r.overdue, req.Size(), func() (bool, bool) { return t.backlog(r.info.ID) })
+	done, admitted := t.replication.admit(ctx, &r.overdue, req.Size(), func() (bool, bool) { return t.backlog(r.info.ID) })
 	if !admitted {
 		return nil, t.notAdmitted(r)
 	}
@@ -208,17 +212,19 @@ func (t *Tables) refusal(r *replica, err error) error {
 	case errors.Is(err, rafthost.ErrUnknown):
 		return &api.Error{Code: api.CodeOutcomeUnknown, Message: "the write was not committed in time, or the owner lost the table meanwhile: it may still be applied"}
 	case errors.Is(err, rafthost.ErrBusy):
+		t.o.Meter.Refused(quota.Replication)
 		return &api.Error{
 			Code: api.CodeTooMany, Message: "node " + t.o.Node + " has too many pending writes for table " + r.info.Name,
 			RetryAfter: time.Second,
 		}
 	case errors.Is(err, rafthost.ErrSlowDisk):
+		t.o.Meter.Refused(quota.Disk)
 		return &api.Error{
 			Code: api.CodeTooMany, Message: "the database of node " + t.o.Node + ", which owns table " + r.info.Name + ", does not keep up with the writes",
 			Hint: backlogHint, RetryAfter: time.Second,
 		}
 	case errors.Is(err, context.DeadlineExceeded) && t.late(r):
-		return r.busyError()
+		return t.busyError(r)
 	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled):
 		return &api.Error{Code: api.CodeNoOwner, Message: "node " + t.o.Node + " could not reach a quorum of table " + r.info.Name + " in time"}
 	case errors.Is(err, rafthost.ErrStopped):
