@@ -13,7 +13,7 @@ func (n *node) newEtcd(rows *kv.Service, state server.State) *etcd.Service {
 		Node: n.o.Config.Node.ID, Rows: rows, Progress: n.o.Config.Etcd.Progress(), Cluster: n.cluster.ID, Table: n.etcdTable, Log: n.log,
 		Members:   func() []api.Member { return n.cluster.Head().Members },
 		Ready:     func() bool { return state.Health(server.CheckReady).Status == "ok" },
-		AtLimit:   n.overview.IsFull,
+		Used:      n.overview.Used,
 		DiskUsage: func(id api.TableID) (uint64, error) { return n.db.DiskUsage(store.GroupRange(uint64(id))) },
 	})
 }

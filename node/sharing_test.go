@@ -89,6 +89,9 @@ func TestFullTableIsNoSpaceForEtcdUntilACompaction(t *testing.T) {
 		})
 	}
 	awaitAlarms(1)
+	if got, failed := pb.NewMaintenanceClient(conn).Status(ctx, &pb.StatusRequest{}); got.GetDbSize() < int64(api.MinSizeLimit) {
+		t.Errorf("the status of the full table: %v, %v", got, failed)
+	}
 	deleted, err := rows.DeleteRange(ctx, &pb.DeleteRangeRequest{Key: []byte{0}, RangeEnd: []byte{0}})
 	c.must(err)
 	_, err = rows.Compact(ctx, &pb.CompactionRequest{Revision: deleted.GetHeader().GetRevision()})

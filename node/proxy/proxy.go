@@ -70,7 +70,7 @@ func Run(ctx context.Context, o Options) error {
 		Members:   func() []api.Member { return []api.Member{{Node: name, Address: url}} }, // some clients go to the members
 		Ready:     func() bool { return cluster.health(server.CheckReady).Status == "ok" },
 		Table:     func(table string) (etcd.Table, bool) { return cluster.etcdTable(serving, table) },
-		AtLimit:   func(context.Context, api.TableID) bool { return false },
+		Used:      func(context.Context, api.TableID) (uint64, bool) { return 0, false },
 		DiskUsage: func(api.TableID) (uint64, error) { return 0, nil },
 	})
 	s := server.NewProxy(server.ProxyOptions{
@@ -92,8 +92,9 @@ func Run(ctx context.Context, o Options) error {
 }
 
 func newRows(cluster *cluster, log *slog.Logger) *kv.Service {
+	memory := quota.ProcessMemory()
 	return kv.New(kv.Options{
-		Node: name, Router: newRouter(cluster), Answers: answer.New(answer.Options{Node: name, Memory: quota.ProcessMemory(), Log: log}),
+		Node: name, Router: newRouter(cluster), Answers: answer.New(answer.Options{Node: name, Memory: memory, Log: log}), Memory: memory,
 		TableID: cluster.tableID, ForgetTable: cluster.forget, Access: cluster.accessOf, NewID: newID,
 		Level: func() uint64 { return 0 }, HasHistory: func(string) bool { return true }, // the node checks these three
 		Limits: func(string) api.TableLimits {

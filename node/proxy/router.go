@@ -11,6 +11,7 @@ import (
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/rows/kv"
 	"tidal/node/internal/sys/answer"
+	"tidal/node/internal/sys/quota"
 	"tidal/node/unstable/sleep"
 )
 
@@ -126,4 +127,4 @@ func unreachable(cause error) error {
 }
 
 // Admit leaves the decision to the node.
-func (*router) Admit(api.Op, string, int) error { return nil }
+func (*router) Admit(quota.Holder, int) error { return nil }

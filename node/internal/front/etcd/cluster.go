@@ -1,6 +1,7 @@
 package etcd
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -70,6 +71,10 @@ func (c *call) status(ctx context.Context, _ *pb.StatusRequest) (*pb.StatusRespo
 	if err != nil {
 		return nil, fmt.Errorf("measure the replica: %w", err)
 	}
+	if t.SizeLimit > 0 { // alerts divide the size by the quota
+		used, _ := c.s.o.Used(ctx, t.ID)
+		size = cmp.Or(used, size)
+	}
 	size = max(size, leastSize)
 	out := &pb.StatusResponse{
 		Header: h, Version: version, StorageVersion: version, DbSize: int64(size), DbSizeInUse: int64(size),
@@ -93,7 +98,10 @@ func (c *call) status(ctx context.Context, _ *pb.StatusRequest) (*pb.StatusRespo
 // withoutSpace returns the nodes that have the alarm NOSPACE: those with a replica on a full disk, and the owner of a
 // table at its size limit.
 func (c *call) withoutSpace(ctx context.Context, t *Table) []string {
-	if t.SizeLimit > 0 && t.Owner != "" && !slices.Contains(t.Full, t.Owner) && c.s.o.AtLimit(ctx, t.ID) {
+	if t.SizeLimit <= 0 || t.Owner == "" || slices.Contains(t.Full, t.Owner) {
+		return t.Full
+	}
+	if _, full := c.s.o.Used(ctx, t.ID); full {
 		return append(t.Full, t.Owner)
 	}
 	return t.Full

@@ -295,7 +295,7 @@ func TestConnectionBudgetDisplacesIdleConnectionsButNoWatch(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		g := newStartingRig(t)
-		g.LimitConnections(8) // admits 7
+		g.LimitConnections(12) // admits 7 of one client
 		g.OpenHTTP2()
 		g.listen(nil)
 		var watchers []*grpc.ClientConn

@@ -24,6 +24,7 @@ import (
 	"tidal/node/internal/front/server"
 	"tidal/node/internal/rows/kv"
 	"tidal/node/internal/sys/answer"
+	"tidal/node/internal/sys/quota"
 	"tidal/node/unstable/sleep"
 )
 
@@ -67,7 +68,7 @@ func (o *owner) Do(ctx context.Context, req *api.Request) (*api.Response, error)
 	return &api.Response{Value: history.EncodeAnswer(a)}, nil
 }
 
-func (*owner) Admit(api.Op, string, int) error { return nil }
+func (*owner) Admit(quota.Holder, int) error { return nil }
 
 func resultOf(t *history.Txn) history.Result {
 	r := history.Result{Succeeded: true, Results: make([]history.Result, len(t.Then))}
@@ -102,7 +103,7 @@ type rig struct {
 func newStartingRig(t *testing.T) *rig {
 	t.Helper()
 	log := slog.New(slog.DiscardHandler)
-	g := &rig{t: t, Server: server.NewStarting(server.Startup{Node: "a", Log: log}), port: bufconn.Listen(1 << 20), url: "http://a"}
+	g := &rig{t: t, Server: server.NewStarting(server.Startup{Node: "a", Log: log}), port: bufconn.Listen(512 << 10), url: "http://a"}
 	g.owner.handle = func(context.Context, *api.Request) error { return nil }
 	g.rows = kv.New(kv.Options{
 		Node: "a", Router: &g.owner, Level: func() uint64 { return 3 }, NewID: func() api.RequestID { return api.RequestID{1} },
@@ -116,7 +117,7 @@ func newStartingRig(t *testing.T) *rig {
 		Node: "a", Rows: g.rows, Progress: 5 * time.Second, Log: log, Cluster: func() api.ClusterID { return api.ClusterID{1} },
 		Table:     func(string) (etcd.Table, bool) { return etcd.Table{ID: 1, Owner: "a", Term: 2, Full: g.full}, true },
 		Ready:     func() bool { return !g.unready.Load() },
-		AtLimit:   func(context.Context, api.TableID) bool { return false },
+		Used:      func(context.Context, api.TableID) (uint64, bool) { return 0, false },
 		DiskUsage: func(api.TableID) (uint64, error) { return 0, nil },
 		Members: func() []api.Member {
 			return []api.Member{

@@ -70,8 +70,8 @@ type Options struct {
 	Members  func() []api.Member
 	Ready    func() bool // what /readyz reports
 	Table    func(name string) (Table, bool)
-	// AtLimit reports whether a table with a size limit has reached it.
-	AtLimit func(context.Context, api.TableID) bool
+	// Used returns the bytes that count against a table's size limit, or 0 if they are unknown, and whether it is full.
+	Used func(context.Context, api.TableID) (bytes uint64, full bool)
 	// DiskUsage returns the bytes of this node's replica of a table.
 	DiskUsage func(api.TableID) (uint64, error)
 	Log       *slog.Logger
@@ -168,7 +168,7 @@ func (s *Service) serve(ctx context.Context, m *method, c *call, client *server.
 		}
 		c.report(begun, err)
 	}
-	if _, known := status.FromError(err); !known && api.CodeOf(err) == "" && ctx.Err() == nil {
+	if _, known := status.FromError(err); !known && api.CodeOf(err) == "" && ctx.Err() == nil && !errors.Is(err, context.Canceled) {
 		s.o.Log.ErrorContext(ctx, "a request failed", "method", m.name, "error", err)
 	}
 	if err != nil && c.cut() {

@@ -72,6 +72,7 @@ func (x *sharedCall) send(_ context.Context, m proto.Message, reservation *answe
 		return fmt.Errorf("encode the response: %w", err)
 	}
 	binary.BigEndian.PutUint32(frame[1:], uint32(len(frame)-messageHeader))
+	reservation.Shrink(cap(frame))
 	x.responded = true
 	return x.sendPart(frame, true, reservation)
 }

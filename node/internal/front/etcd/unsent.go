@@ -36,6 +36,7 @@ func (u *unsent) encode(m proto.Message, reservation *answer.Reservation, client
 	if err != nil {
 		return nil, fmt.Errorf("encode the response: %w", err)
 	}
+	reservation.Shrink(cap(bytes))
 	e, room := &encoded{unsent: u, bytes: bytes, left: make(chan struct{})}, reservation.Detach()
 	room.SendTo(client)
 	u.mu.Lock()

@@ -2,7 +2,6 @@ package etcd_test
 
 import (
 	"context"
-	"io"
 	"slices"
 	"strings"
 	"testing"
@@ -13,9 +12,10 @@ import (
 	"google.golang.org/grpc"
 
 	"tidal/node/internal/format/history"
+	"tidal/node/internal/sys/quota"
 )
 
-// largeRig answers each range with 30 MiB, of which its table has room for two.
+// largeRig answers each range with 30 MiB.
 func largeRig(t *testing.T) *rig {
 	t.Helper()
 	g := newRig(t)
@@ -65,23 +65,16 @@ func TestClientsThatDoNotReadGiveWayOnBothProtocols(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		g := largeRig(t)
-		post := func() io.ReadCloser {
-			resp, err := g.web.Post("http://a/v3/kv/range", "", strings.NewReader(`{"key":"aw=="}`))
-			must(t, err)
-			return resp.Body
-		}
 		startRange(t.Context(), t, g.dial(grpc.WithStaticStreamWindowSize(64<<10)))
-		unread := post()
-		defer unread.Close()
-		begun := time.Now()
-		read := post()
-		defer read.Close()
-		size, err := io.Copy(io.Discard, read)
-		if took := time.Since(begun); err != nil || size < 40<<20 || took < 2*time.Second || took > 3*time.Second {
-			t.Errorf("%d bytes after %v: %v", size, took, err)
-		}
+		unread, err := g.web.Post("http://a/v3/kv/range", "", strings.NewReader(`{"key":"aw=="}`))
+		must(t, err)
+		defer unread.Body.Close()
+		g.rows.Answers().Reserve(quota.Holder{Table: "x"}).Try(128 << 20)
+		ctx, cancel := context.WithTimeout(t.Context(), 31*time.Second)
+		defer cancel()
+		must(t, g.rows.Answers().Reserve(quota.Holder{Table: "y"}).Wait(ctx, 256<<20))
 		<-time.After(time.Second)
-		if u := g.Answers(); u.Disconnected != 2 || u.Bytes != 0 {
+		if u := g.Answers(); u.Disconnected != 2 {
 			t.Errorf("%+v", u)
 		}
 	})

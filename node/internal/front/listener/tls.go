@@ -45,6 +45,9 @@ func (s *servedConn) Read(p []byte) (int, error) {
 	return n, err
 }
 
+// Unwrap serves socket.LimitUnsent.
+func (s *servedConn) Unwrap() net.Conn { return s.Conn }
+
 // Show implements pki.Shown.
 func (s *servedConn) Show(leaf *x509.Certificate) { s.leaf.Store(leaf) }
 

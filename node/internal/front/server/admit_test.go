@@ -8,11 +8,12 @@ import (
 	"testing/synctest"
 
 	"tidal/node/api"
+	"tidal/node/internal/sys/quota"
 )
 
 // Admit refuses the table "busy".
-func (*backend) Admit(_ api.Op, table string, _ int) error {
-	if table == "busy" {
+func (*backend) Admit(h quota.Holder, _ int) error {
+	if h.Table == "busy" {
 		return &api.Error{Code: api.CodeTooMany, Message: "overloaded"}
 	}
 	return nil

@@ -22,6 +22,7 @@ import (
 	"tidal/node/internal/format/history"
 	"tidal/node/internal/front/server"
 	"tidal/node/internal/rows/kv"
+	"tidal/node/internal/sys/answer"
 )
 
 // polledTable is a router whose only table answers polls. Each event is a revision, from 2 on.
@@ -96,7 +97,8 @@ func newWatchFixture(t *testing.T) *watchFixture {
 	t.Helper()
 	g := &watchFixture{fixture: newFixture(t), table: &polledTable{changed: make(chan struct{})}}
 	g.rows = kv.New(kv.Options{
-		Node: "a", Router: g.table, Level: func() uint64 { return 3 }, Report: func(kv.Outcome) { g.reported.Add(1) },
+		Answers: answer.New(answer.Options{Memory: 1}), // the smallest budget
+		Node:    "a", Router: g.table, Level: func() uint64 { return 3 }, Report: func(kv.Outcome) { g.reported.Add(1) },
 		Access: func(p api.Principal) *api.Access {
 			if kv.IsNode(p) { // the feed's
 				return nil
@@ -270,7 +272,7 @@ func TestWatchThatCannotBeginGetsAStatus(t *testing.T) {
 
 func TestStalledWatchersCostBoundedMemoryAndDelayNoStop(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const size, stalled = 1 << 20, 40
+		const size, stalled = 1 << 20, 100
 		g := newWatchFixture(t)
 		for range stalled {
 			g.open("")
@@ -280,7 +282,7 @@ func TestStalledWatchersCostBoundedMemoryAndDelayNoStop(t *testing.T) {
 			g.table.put("a", strings.Repeat("v", size))
 			synctest.Wait()
 		}
-		if u := g.Answers(); u.Bytes < 30*size || u.Bytes > 32*size || u.Waiting == 0 {
+		if u := g.Answers(); u.Bytes < 78*size || u.Bytes > 92*size || u.Waiting == 0 {
 			t.Errorf("%+v", u)
 		}
 		<-time.After(5 * time.Second)

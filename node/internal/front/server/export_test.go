@@ -4,6 +4,8 @@ import (
 	"maps"
 	"net/http"
 	"slices"
+
+	"tidal/node/api"
 )
 
 // Lines returns every method and path that the server has, as "GET /health".
@@ -30,8 +32,10 @@ func (s *Server) Needs() map[string]string {
 // BoundBodies sets the limit of the body budget.
 func (s *Server) BoundBodies(bytes int64) { s.bodies.Limit = bytes }
 
-// BoundUnsent sets the limit of the small replies that all streams have queued.
-func (s *Server) BoundUnsent(bytes int64) { s.maxUnsent = bytes }
+// TakeBacklog reserves a part of the memory for the small replies that streams have queued.
+func (s *Server) TakeBacklog(client api.Principal, bytes int) {
+	s.o.Rows.Answers().Backlog(client, bytes)
+}
 
 // Kept returns the total capacity of the streams' write buffers.
 func (s *Server) Kept() (bytes int) {

@@ -3,6 +3,7 @@ package server
 import (
 	"context"
 	"net/http"
+	"strconv"
 	"sync"
 	"time"
 
@@ -55,8 +56,13 @@ func (x *exchange) proxied() error {
 		return err
 	}
 	x.w.Header().Set(api.HeaderPosition, committedPosition(req, resp).String())
+	if memory := x.reservation.Bytes(); memory > 0 {
+		x.w.Header().Set(wire.HeaderAnswerMemory, strconv.Itoa(memory))
+	}
 	x.reservation.Encode(x.r.Context(), len(resp.Value))
-	x.write(http.StatusOK, "application/octet-stream", wire.AppendResponse(nil, resp))
+	encoded := wire.AppendResponse(nil, resp)
+	x.reservation.Shrink(cap(encoded))
+	x.write(http.StatusOK, "application/octet-stream", encoded)
 	return nil
 }
 

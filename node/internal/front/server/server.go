@@ -137,7 +137,6 @@ type Server struct {
 	bodies       *quota.Pool
 	discards     chan struct{} // a semaphore of one, for the turns at discardRate
 	unsent       atomic.Int64  // bytes of the small replies that streams have queued
-	maxUnsent    int64
 	nodeHeader   []string
 	cluster      atomic.Pointer[[]string] // see clusterHeader
 	apart        atomic.Bool              // see isApart
@@ -145,8 +144,6 @@ type Server struct {
 	draining     atomic.Bool
 	drainStarted chan struct{} // closed by Draining
 	drainOnce    sync.Once
-	subscribers  atomic.Int64 // clients that follow events
-	exports      atomic.Int64 // in progress
 	inFlight     atomic.Int64
 	started      time.Time    // time of New, with a monotonic reading
 	lastActive   atomic.Int64 // last start or end of a request, in nanoseconds after started
@@ -161,7 +158,6 @@ func New(o Options) *Server {
 
 func newServer(node string, log *slog.Logger) *Server {
 	s := &Server{log: log, nodeHeader: []string{node}, started: time.Now(), drainStarted: make(chan struct{})}
-	s.maxUnsent = maxUnsent
 	s.discards = make(chan struct{}, 1)
 	s.conns.open = map[net.Conn]*conn{}
 	return s

@@ -19,6 +19,7 @@ import (
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/rows/kv"
 	"tidal/node/internal/rows/traffic"
+	"tidal/node/internal/sys/quota"
 )
 
 const (
@@ -194,6 +195,7 @@ type streamCall struct {
 func (st *stream) dispatch(ctx context.Context, c streamCall) {
 	st.touch()
 	if st.inFlight.Add(1) > streamCalls {
+		st.s.o.Rows.Meter().Refused(quota.Calls)
 		refusal := &api.Error{
 			Code:       api.CodeTooMany,
 			Message:    fmt.Sprintf("a stream has at most %d requests under way", streamCalls),

@@ -173,14 +173,14 @@ func TestQueuedRepliesHoldRoomAndStopFurtherCalls(t *testing.T) {
 func TestStreamWithManyUnreadSmallRepliesIsClosedOnlyBeyondTheirLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newFixture(t)
-		g.BoundUnsent(300 << 10)
+		g.role = api.RoleWriter
+		g.TakeBacklog(api.Principal{Name: "other"}, 48<<20-300<<10)
 		g.resp.Value = make([]byte, 4000)
 		dial := g.many(t, nil)
 		for range 2 {
 			conn, br := dial()
 			s := openStream(t, conn, br)
-			for over, i := false, 0; i < 50 && !over; i++ {
-				over = g.Bodies() > 300<<10
+			for i, open := 0, g.Connections(); i < 50 && g.Connections() == open; i++ {
 				s.send(rowReq(api.OpGet), 0)
 				synctest.Wait()
 			}

@@ -13,8 +13,6 @@ const (
 	streamQueue = 1 << 20          // queued bytes above which a stream takes no further calls
 	streamSpare = bodyChunk        // largest write buffer that is kept for reuse
 
-	maxUnsent = 64 << 20
-
 	// Small replies have no reservations, but a stream can queue a thousand. Each streamUnsent bytes of them count towards
 	// the client's backlog. The stream is closed if the backlog exceeds the client's share.
 	streamUnsent = 64 << 10

@@ -124,14 +124,14 @@ func addFull(w *api.Window, x *tableRow) {
 	}
 }
 
-// IsFull reports whether a table's owner has found it at its size limit.
-func (ov *Overview) IsFull(ctx context.Context, id api.TableID) bool {
+// Used returns the bytes that a table's owner has counted against its size limit, or 0, and whether the table is full.
+func (ov *Overview) Used(ctx context.Context, id api.TableID) (bytes uint64, full bool) {
 	for _, report := range ov.recentSample(ctx).nodes {
-		if u := report.usage[id]; u != nil && u.Full {
-			return true
+		if u := report.usage[id]; u != nil && u.Used != nil {
+			return *u.Used, u.Full
 		}
 	}
-	return false
+	return 0, false
 }
 
 // FullestTable returns the highest share of its size limit that a table owned here uses. It is 1 or more if one is full.

@@ -119,6 +119,7 @@ func (s *Service) Watch(c Caller, o watch.Options) (*watch.Stream, error) {
 		return nil, err
 	}
 	o.Table, o.Client = c.Table, c.Principal.Name
+	o.Role, o.Meter = c.Principal.Role, s.o.Meter
 	o.Current = func(ctx context.Context, t watch.Table, p history.Poll) (*history.Answer, error) {
 		return s.pollAs(ctx, c.Principal, t, p) // so that the owner checks the client too
 	}

@@ -69,7 +69,7 @@ func (s *Service) admit(h quota.Holder, bytes int) error {
 	if bytes < LargeBody || h.Table == "" {
 		return nil
 	}
-	return s.o.Router.Admit(api.OpBatch, h.Table, bytes)
+	return s.o.Router.Admit(h, bytes)
 }
 
 // Grow charges memory before it is allocated, or returns too-many-requests. The call that makes the body large leaves the

@@ -15,8 +15,8 @@ import (
 // refuser is a router that admits no large write to the table "busy".
 type refuser struct{ Router }
 
-func (refuser) Admit(_ api.Op, table string, _ int) error {
-	if table == "busy" {
+func (refuser) Admit(h quota.Holder, _ int) error {
+	if h.Table == "busy" {
 		return &api.Error{Code: api.CodeTooMany}
 	}
 	return nil

@@ -19,7 +19,7 @@ import (
 // Router delivers requests to the owners of their tables. The methods are those of router.Router.
 type Router interface {
 	Do(ctx context.Context, req *api.Request) (*api.Response, error)
-	Admit(op api.Op, table string, bytes int) error
+	Admit(h quota.Holder, bytes int) error
 }
 
 // Deliver takes a request to a node that answers it.

@@ -270,16 +270,16 @@ func (r *Router) Congested() bool {
 // RefuseLargeWrites makes the router refuse the large writes of this node's clients from now on.
 func (r *Router) RefuseLargeWrites() { r.entering.bulk.closed.Store(true) }
 
-// Admit returns the error with which Do would refuse a request of that size, or nil. It lets the server refuse a
+// Admit returns the error with which Do would refuse a write of that size, or nil. It lets the server refuse a
 // write before its body is read.
-func (r *Router) Admit(op api.Op, table string, bytes int) error {
-	t := r.entering.ticket(op, quota.Holder{Table: table}, bytes)
+func (r *Router) Admit(h quota.Holder, bytes int) error {
+	t := r.entering.ticket(api.OpBatch, h, bytes)
 	t.cost = 0 // it only asks
 	if t.take() {
 		return nil
 	}
 	err := t.budget.refusal(r.o.Node)
-	r.o.Observe(Event{Op: op, Table: t.holder.Table, Code: api.CodeOf(err)})
+	r.o.Observe(Event{Op: api.OpBatch, Table: h.Table, Client: h.Client.Name, Code: api.CodeOf(err)})
 	return err
 }
 

@@ -59,11 +59,11 @@ func TestStuckTableIsRefusedEarly(t *testing.T) {
 			for i := range 60 {
 				go func() { _, _ = g.Do(t.Context(), largePut()) }()
 				synctest.Wait()
-				if g.Admit(api.OpPut, fmt.Sprint("other", i), 1<<20) == nil {
+				if g.Admit(quota.Holder{Table: fmt.Sprint("other", i)}, 1<<20) == nil {
 					others++
 				}
 			}
-			if err := g.Admit(api.OpBatch, "t", 1<<20); api.CodeOf(err) != want || others < 50 { // names can share a counter
+			if err := g.Admit(quota.Holder{Table: "t"}, 1<<20); api.CodeOf(err) != want || others < 50 { // names can share a counter
 				t.Errorf("owner %q: %v; %d of 60 other tables were admitted", owner, err, others)
 			}
 			<-time.After(time.Minute)

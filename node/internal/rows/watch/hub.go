@@ -35,30 +35,28 @@ type Source func(ctx context.Context, t Table, p history.Poll) (*history.Answer,
 
 // Hub holds a node's feeds. It is safe for concurrent use.
 type Hub struct {
-	source     Source
-	feedBytes  int
-	maxWatches int64
-	slots      chan struct{} // semaphore of historyReads
-	cache      cache
-	shares     atomic.Int64 // the number of feeds, rounded up to a power of two
-	watches    atomic.Int64
-	era        atomic.Uint64 // the number of resets; it changes under mu
+	source    Source
+	feedBytes int
+	slots     chan struct{} // semaphore of historyReads
+	cache     cache
+	shares    atomic.Int64 // the number of feeds, rounded up to a power of two
+	watches   *quota.Pool
+	era       atomic.Uint64 // the number of resets; it changes under mu
 
 	mu    sync.Mutex
 	feeds map[api.TableID]*feed
-	held  map[quota.Holder]int64 // the number of watches
 }
 
 // NewHub returns a hub without feeds. A feed runs from a table's first watch until its last stream is closed.
 func NewHub(source Source) *Hub {
 	return &Hub{
-		source: source, feedBytes: feedBytes, maxWatches: maxWatches, held: map[quota.Holder]int64{}, cache: cache{limit: cacheBytes},
+		source: source, feedBytes: feedBytes, watches: quota.NewPool(maxWatches), cache: cache{limit: cacheBytes},
 		slots: make(chan struct{}, historyReads), feeds: map[api.TableID]*feed{},
 	}
 }
 
 // Watches returns the number of open watches.
-func (h *Hub) Watches() int64 { return h.watches.Load() }
+func (h *Hub) Watches() int64 { return h.watches.Held() }
 
 // Reset ends every watch with Compacted. It must be called before the source answers from another cluster, whose
 // tables may have the same ids. It waits for no poll.
@@ -74,29 +72,20 @@ func (h *Hub) Reset() {
 
 // admit counts a new watch, or refuses it beyond its holder's share.
 func (h *Hub) admit(holder quota.Holder) error {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	own, all := h.held[holder], h.watches.Load()
-	if !quota.Fits(own, quota.Limit(h.maxWatches, holder.Client)-all-1) {
+	part := h.watches.For(holder)
+	if !part.Try(1) {
 		return &api.Error{
-			Code: api.CodeTooMany, Message: fmt.Sprintf("this node has too many watches: %d of this client on table %s, and %d in all", own, holder.Table, all),
+			Code: api.CodeTooMany, Message: fmt.Sprintf("this node has too many watches of this client on table %s, and %d in all", holder.Table, h.Watches()),
 			Hint: "watch a prefix instead of many keys, or use another node",
 		}
 	}
-	h.held[holder]++
-	h.watches.Add(1)
 	return nil
 }
 
 // dismiss counts watches that have ended.
 func (h *Hub) dismiss(holder quota.Holder, watches int) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	h.watches.Add(-int64(watches))
-	h.held[holder] -= int64(watches)
-	if h.held[holder] == 0 {
-		delete(h.held, holder)
-	}
+	part := h.watches.For(holder)
+	part.Add(-watches)
 }
 
 // join adds a stream to the feed of a table. A new feed begins after the header's revision. A header from

@@ -219,7 +219,7 @@ func TestDroppedTableEndsItsStreams(t *testing.T) {
 
 func TestWatchBeyondTheLimitIsRefusedAlone(t *testing.T) {
 	watching(t, Options{}, func(t *testing.T, o *fakeOwner, h *Hub, s *Stream) {
-		h.maxWatches = 1
+		h.watches.Limit = 1
 		must(t, s.Add(t.Context(), 2, Watch{Span: history.Key("a")}))
 		if n := expect(t, s, Refused, 1); api.CodeOf(n.Err) != api.CodeTooMany {
 			t.Errorf("%+v", n)

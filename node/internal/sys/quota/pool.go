@@ -17,7 +17,7 @@ type Pool struct {
 	holders, clients sketch
 }
 
-// NewPool returns a Pool of so many bytes.
+// NewPool returns a Pool of so many bytes, or other units.
 func NewPool(limit int64) *Pool { return &Pool{Limit: limit, seed: maphash.MakeSeed()} }
 
 // Held returns the bytes of all parts.

@@ -15,10 +15,10 @@ type Holder struct {
 	Table  string
 }
 
-// Limit returns the size of a budget for a client. An admin may exceed the budget by an eighth.
+// Limit returns the size of a budget for a client. An admin may exceed the budget by an eighth, rounded up.
 func Limit(budget int64, client api.Principal) int64 {
 	if client.Role == api.RoleAdmin {
-		return budget + budget/reserveDivisor
+		return budget + (budget+reserveDivisor-1)/reserveDivisor
 	}
 	return budget
 }

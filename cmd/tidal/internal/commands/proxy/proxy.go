@@ -60,6 +60,7 @@ func (a *app) run(c *cli.Context) error {
 	if err != nil {
 		return shell.WithCode(shell.ExitConfig, err)
 	}
+	defer a.LimitHeap(c.Context, log)()
 	a.NotifySystemd(c.Context, "READY=1\nSTATUS=connecting to the cluster") // the boot must not wait for a cluster
 	ready := func() { a.NotifySystemd(c.Context, "STATUS=serving") }
 	return shell.WithCode(shell.ExitConfig, proxy.Run(c.Context, proxy.Options{Listener: l, Cluster: cluster, Progress: progress, Ready: ready, Log: log}))

@@ -10,7 +10,6 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/KimMachineGun/automemlimit/memlimit"
 	"github.com/urfave/cli/v2"
 
 	"tidal/cmd/tidal/internal/binaries"
@@ -83,7 +82,7 @@ func (a *app) serve(c *cli.Context, faults func(*node.Options) error) error {
 	stopNow, done := secondSignal()
 	defer done()
 	defer paceGC(a.Env)()
-	defer limitHeap(c.Context, a.Env, memlimit.FromCgroup, log)()
+	defer a.LimitHeap(c.Context, log)()
 	o := node.Options{
 		Config:  conf,
 		Version: a.Version,

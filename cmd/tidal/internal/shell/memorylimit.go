@@ -1,4 +1,4 @@
-package serve
+package shell
 
 import (
 	"context"
@@ -38,8 +38,12 @@ func offHeapBytes() uint64 {
 	return 0
 }
 
-// limitHeap keeps the runtime's memory limit below that of the process's cgroup, until stop is called. It does nothing
-// if GOMEMLIMIT is set. cgroupLimit is memlimit.FromCgroup, which takes the lowest limit of nested groups.
+// LimitHeap keeps the runtime's memory limit below that of the process's cgroup, until stop is called. It does nothing
+// if GOMEMLIMIT is set. The lowest limit of nested groups counts.
+func (a *App) LimitHeap(ctx context.Context, log *slog.Logger) (stop func()) {
+	return limitHeap(ctx, a.Env, memlimit.FromCgroup, log)
+}
+
 func limitHeap(ctx context.Context, env func(string) (string, bool), cgroupLimit memlimit.Provider, log *slog.Logger) (stop func()) {
 	if value, _ := env("GOMEMLIMIT"); value != "" {
 		return func() {}
