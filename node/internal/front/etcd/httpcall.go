@@ -12,11 +12,9 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"tidal/node/internal/front/server"
+	"tidal/node/internal/rows/kv"
 	"tidal/node/internal/sys/answer"
 )
-
-// A client has writeTimeout to read each chunk of a response.
-const writeTimeout = 30 * time.Second
 
 // httpCall is a call that net/http carries, in JSON or in gRPC's frames.
 type httpCall struct {
@@ -68,7 +66,7 @@ func (x *httpCall) Write(chunk []byte) (int, error) {
 
 // expectRead sets the deadline of the next write.
 func (x *httpCall) expectRead() {
-	timeout := writeTimeout
+	timeout := kv.ChunkTimeout
 	if x.hurried.Load() {
 		timeout = closeAfter
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/internal/rows/kv"
 	"tidal/node/internal/sys/answer"
 	"tidal/node/internal/sys/quota"
 	"tidal/node/internal/sys/socket"
@@ -66,10 +67,10 @@ func (t timedWriter) Write(chunk []byte) (int, error) {
 	return t.w.Write(chunk)
 }
 
-// expectRead sets the deadline of the next write: twice bodyTimeout, because net/http may first wait for the rest of the
+// expectRead sets the deadline of the next write: twice kv.ChunkTimeout, because net/http may first wait for the rest of the
 // request's body.
 func expectRead(w http.ResponseWriter) {
-	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(2 * bodyTimeout)) // fails only on connections without deadlines
+	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(2 * kv.ChunkTimeout)) // fails only on connections without deadlines
 }
 
 // largeJSON answers with the JSON document that encode writes. Only a small one gets a Content-Length.

@@ -124,12 +124,12 @@ func (x *exchange) input() io.Reader {
 // expectBody sets the read deadline for the next chunk of the body. net/http clears it after the body.
 func (x *exchange) expectBody() {
 	// The call fails only on connections without deadlines.
-	_ = http.NewResponseController(x.w).SetReadDeadline(time.Now().Add(bodyTimeout))
+	_ = http.NewResponseController(x.w).SetReadDeadline(time.Now().Add(kv.ChunkTimeout))
 }
 
 func bodyError(err error) error {
 	if errors.Is(err, os.ErrDeadlineExceeded) {
-		return apierr.BadRequest("the body came too slowly: a client has %s for each %d bytes", bodyTimeout, bodyChunk)
+		return apierr.BadRequest("the body came too slowly: a client has %s for each %d bytes", kv.ChunkTimeout, bodyChunk)
 	}
 	return apierr.BadRequest("the body ended early: it is shorter than announced, or its encoding is broken")
 }

@@ -18,8 +18,8 @@ const (
 	eventBeat = time.Second
 	// eventTimeout is the time limit for a client to read a line.
 	eventTimeout = 10 * time.Second
-	// maxSubscribers is the maximum number of concurrent event subscribers.
-	maxSubscribers = 64
+	// maxSubscribers is the maximum number of concurrent event subscribers. A client's share is 64.
+	maxSubscribers = 85
 )
 
 // Watch provides table windows and events for monitoring.

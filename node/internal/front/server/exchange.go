@@ -29,9 +29,8 @@ const (
 	// responseTimeout is the time limit of a response that sets no deadlines of its own.
 	responseTimeout = 5 * time.Minute
 
-	// bodyTimeout is the time limit for each bodyChunk of a body.
-	bodyTimeout = kv.ChunkTimeout
-	bodyChunk   = kv.LargeBody
+	// bodyChunk is the part of a body for which a client has kv.ChunkTimeout.
+	bodyChunk = kv.LargeBody
 
 	// statusClientLeft marks events of requests without a response, because the client disconnected or
 	// the node stopped. It is never sent.

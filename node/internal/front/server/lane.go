@@ -12,6 +12,8 @@ import (
 	"os"
 	"sync/atomic"
 	"time"
+
+	"tidal/node/internal/rows/kv"
 )
 
 const (
@@ -173,7 +175,7 @@ func (l *lane) next() step {
 	}
 	whole := head + int(l.req.ContentLength)
 	if len(b) < whole {
-		if b, err = l.fill(whole, bodyTimeout); err != nil {
+		if b, err = l.fill(whole, kv.ChunkTimeout); err != nil {
 			return stepHandBack // net/http reads the body, and the handler reports any error
 		}
 	}

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"golang.org/x/sync/semaphore"
+
+	"tidal/node/internal/rows/kv"
 )
 
 // A shared connection speaks HTTP/2 with a client that has offered HTTP/1.1 too. Such a client may send any request,
@@ -73,7 +75,7 @@ func (s *Server) serveShared(ctx context.Context, nc *tls.Conn) {
 			}
 		},
 		HTTP2: &http.HTTP2Config{
-			MaxConcurrentStreams: sharedRequests, WriteByteTimeout: 2 * bodyTimeout,
+			MaxConcurrentStreams: sharedRequests, WriteByteTimeout: 2 * kv.ChunkTimeout,
 			MaxReceiveBufferPerStream: sharedRequestWindow, MaxReceiveBufferPerConnection: sharedConnWindow,
 		},
 		BaseContext: func(net.Listener) context.Context { return ctx }, Protocols: new(http.Protocols),
@@ -165,7 +167,7 @@ func (p *sharedRequest) applyDeadlineLocked() {
 func (p *sharedRequest) end() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.writing, p.deadline = true, time.Now().Add(bodyTimeout)
+	p.writing, p.deadline = true, time.Now().Add(kv.ChunkTimeout)
 	p.applyDeadlineLocked()
 	p.control = nil
 }

@@ -101,7 +101,7 @@ type arrivingCall struct {
 
 // peekCall waits for the head of the next frame. It leaves the error of a malformed one to the whole frame.
 func (st *stream) peekCall() (call arrivingCall, err error) {
-	if err = st.setReadTimeout(bodyTimeout); err != nil {
+	if err = st.setReadTimeout(kv.ChunkTimeout); err != nil {
 		return call, err
 	}
 	head, err := st.br.Peek(wire.FrameHeader + frameHead)
@@ -191,7 +191,7 @@ func (p *frameReader) prepareWait() error {
 		return nil
 	}
 	p.mark = 0
-	return p.st.setReadTimeout(bodyTimeout)
+	return p.st.setReadTimeout(kv.ChunkTimeout)
 }
 
 func (st *stream) pong() error { return st.push(wire.AppendFrame(nil, wire.FramePong, nil), nil) }

@@ -11,7 +11,6 @@ import (
 const (
 	streamWrite = 30 * time.Second // for each chunk
 	streamQueue = 1 << 20          // queued bytes above which a stream takes no further calls
-	streamSpare = bodyChunk        // largest write buffer that is kept for reuse
 
 	// Small replies have no reservations, but a stream can queue a thousand. Each streamUnsent bytes of them count towards
 	// the client's backlog. The stream is closed if the backlog exceeds the client's share.
@@ -66,7 +65,7 @@ func (st *stream) push(frame []byte, reservation *answer.Reservation) error {
 		err := st.write(next.bytes)
 		st.release(next)
 		o.Lock()
-		if cap(next.bytes) <= streamSpare {
+		if cap(next.bytes) <= bodyChunk {
 			o.spare = next.bytes[:0]
 		}
 		if err != nil {

@@ -20,8 +20,8 @@ import (
 )
 
 const (
-	// maxExports bounds concurrent exports: each pins files and memtables of the database.
-	maxExports = 4
+	// maxExports bounds concurrent exports: each pins files and memtables of the database. A client's share is four.
+	maxExports = 6
 	// exportChunk is the most that an export sends between two pauses, in bytes.
 	exportChunk = 16 << 10
 	// exportBurst bounds the lost time that an export may make up for.
@@ -199,7 +199,7 @@ func (w *pacedWriter) Write(p []byte) (written int, err error) {
 		if err = w.cause(); err != nil {
 			return written, err
 		}
-		_ = w.control.SetWriteDeadline(time.Now().Add(2 * bodyTimeout)) // fails on a connection without deadlines
+		_ = w.control.SetWriteDeadline(time.Now().Add(2 * kv.ChunkTimeout)) // fails on a connection without deadlines
 		if w.x.s.draining.Load() {
 			return written, errNodeStopping
 		}

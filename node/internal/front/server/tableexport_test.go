@@ -48,8 +48,8 @@ func TestExportsKeepToTheirLimits(t *testing.T) {
 		refused("?rate=65535", api.CodeBadRequest)
 		refused("?consistency=stale", api.CodeBadRequest)
 		var exports sync.WaitGroup
-		for i, client := range []string{"reader", "reader", "reader", "reader:backup", "admin"} {
-			if i == 3 {
+		for i, client := range []string{"reader", "reader", "reader", "reader", "reader:backup", "reader:other", "admin"} {
+			if i == 4 {
 				if w := g.ask(http.MethodGet, path, "", as("reader")); w.Code != http.StatusTooManyRequests {
 					t.Errorf("an export beyond the client's share: %d", w.Code)
 				}

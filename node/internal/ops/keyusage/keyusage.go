@@ -18,7 +18,7 @@ import (
 
 const (
 	// maxReports is the number of reports that a node has in progress at a time. Each pins files of the database.
-	maxReports = 4
+	maxReports = 5 // a client's share is four
 	// samplePeriod is the time for which the changes of a table without history are observed.
 	samplePeriod = 2 * time.Second
 )

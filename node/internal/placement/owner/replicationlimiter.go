@@ -16,11 +16,9 @@ import (
 )
 
 const (
-	bulkBytes        = 32 << 10              // minimum size of a write that needs admission
-	replicationBytes = 6 << 20               // bytes of such writes that a node replicates at a time
+	replicationBytes = 6 << 20               // bytes of large writes that a node replicates at a time
 	busyPoll         = 10 * time.Millisecond // between checks of the backlog
 	minorityWait     = time.Second           // longest wait for a replica that the quorum does not need
-	bulkOverdue      = 2 * time.Second       // a slower write counts against its table, not the limiter
 )
 
 const backlogHint = "retry later; that node's disk is slow, or many clients are connecting to it"
@@ -50,10 +48,10 @@ func acquire(ctx context.Context, free *semaphore.Weighted, n int64, countDelay 
 type backlog func() (some, needed bool)
 
 // admit waits for space in the limiter, in order of arrival, and returns the function that ends the write.
-// overdue counts the table's overdue writes: a stuck table is refused, which leaves the limiter to the
+// overdue counts the table's writes that take over writeWait: a stuck table is refused, which leaves the limiter to the
 // others.
 func (w replicationLimiter) admit(ctx context.Context, overdue *atomic.Int32, bytes int, behind backlog) (done func(), ok bool) {
-	if bytes < bulkBytes {
+	if bytes < quota.LargeWrite {
 		return func() {}, true
 	}
 	ctx, cancel := limitWait(ctx, writeWait)
@@ -66,7 +64,7 @@ func (w replicationLimiter) admit(ctx context.Context, overdue *atomic.Int32, by
 		w.free.Release(n)
 		return nil, false
 	}
-	timer := time.AfterFunc(bulkOverdue, func() {
+	timer := time.AfterFunc(writeWait, func() {
 		overdue.Add(1)
 		w.free.Release(n)
 	})

@@ -5,6 +5,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"tidal/node/internal/sys/quota"
 )
 
 func TestReplicationLimiterDelaysOrRefusesLargeWrites(t *testing.T) {
@@ -23,21 +25,21 @@ func TestReplicationLimiterDelaysOrRefusesLargeWrites(t *testing.T) {
 			return done
 		}
 		some.Store(true)
-		expect("with a slow minority", &other, bulkBytes, true, minorityWait)()
+		expect("with a slow minority", &other, quota.LargeWrite, true, minorityWait)()
 		needed.Store(true)
-		expect("with a slow quorum", &other, bulkBytes, false, writeWait)
+		expect("with a slow quorum", &other, quota.LargeWrite, false, writeWait)
 		time.AfterFunc(busyPoll/2, func() { some.Store(false); needed.Store(false) })
-		expect("after the backlog", &other, bulkBytes, true, busyPoll)()
+		expect("after the backlog", &other, quota.LargeWrite, true, busyPoll)()
 		time.AfterFunc(time.Second, expect("larger than the limiter", &other, 2*replicationBytes, true, 0))
-		expect("a small write", &other, bulkBytes-1, true, 0)()
+		expect("a small write", &other, quota.LargeWrite-1, true, 0)()
 		unstick := expect("behind a full window", &stuck, replicationBytes, true, time.Second)
 		<-time.After(time.Second)
-		expect("behind another table's overdue write", &other, bulkBytes, true, time.Second)()
-		expect("behind its own table's", &stuck, bulkBytes, false, 0)
+		expect("behind another table's overdue write", &other, quota.LargeWrite, true, time.Second)()
+		expect("behind its own table's", &stuck, quota.LargeWrite, false, 0)
 		unstick()
 		time.AfterFunc(time.Second, expect("after that one's end", &stuck, replicationBytes, true, 0))
 		go w.admit(t.Context(), &other, replicationBytes, behind)
 		synctest.Wait()
-		expect("behind a long queue", &stuck, bulkBytes, false, writeWait)
+		expect("behind a long queue", &stuck, quota.LargeWrite, false, writeWait)
 	})
 }

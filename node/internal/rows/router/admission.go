@@ -17,13 +17,11 @@ import (
 // Budgets of the requests in progress at a node, in bytes. Each is a second or two of work on a small machine, so an
 // admitted request ends well within api.Patience.
 const (
-	readBudget  = 16 << 20
-	writeBudget = 16 << 20
+	smallBudget = 16 << 20 // of reads, and again of small writes
 	bulkBudget  = 32 << 20
 
-	bulkBytes   = 32 << 10 // size from which a write is a large one
-	requestCost = 4 << 10  // a request costs about as much processor time as this many bytes
-	largestRead = 2 << 20  // that a budget counts, so that a table with raised limits cannot take all of it
+	requestCost = 4 << 10 // a request costs about as much processor time as this many bytes
+	largestRead = 2 << 20 // that a budget counts, so that a table with raised limits cannot take all of it
 
 	pacedFrom      = 64 * requestCost // use of a budget from which small requests pass the turnstile
 	perRound       = 8                // requests that it admits, for each processor
@@ -96,8 +94,8 @@ func newBudget(kind string, limit int64, meter *quota.Meter) *budget {
 func newAdmission(brake func() bool, meter *quota.Meter) *admission {
 	a := &admission{
 		bodies: pace.NewTurnstile(bodiesPerRound, brake),
-		reads:  newBudget("reads", readBudget, meter),
-		writes: newBudget("writes", writeBudget, meter),
+		reads:  newBudget("reads", smallBudget, meter),
+		writes: newBudget("writes", smallBudget, meter),
 		bulk:   newBudget("large writes", bulkBudget, meter),
 	}
 	a.reads.turnstile = pace.NewTurnstile(perRound, brake)
@@ -110,7 +108,7 @@ func newAdmission(brake func() bool, meter *quota.Meter) *admission {
 func (a *admission) ticket(op api.Op, holder quota.Holder, bytes int) ticket {
 	b := a.reads
 	switch {
-	case op.Writes() && bytes >= bulkBytes:
+	case op.Writes() && bytes >= quota.LargeWrite:
 		b = a.bulk
 	case op.Writes():
 		b = a.writes

@@ -9,6 +9,9 @@ const (
 	reserveDivisor = 8
 )
 
+// LargeWrite is the size from which a write counts against the router's and the owner's budgets of large writes.
+const LargeWrite = 32 << 10
+
 // Holder is one client at one table. Each holder has its own share of a budget.
 type Holder struct {
 	Client api.Principal
