@@ -102,7 +102,7 @@ func TestCompressedMessagesAreServedUpToTheLimit(t *testing.T) {
 	})
 }
 
-// tricklingConn sends some bytes at once, and then one byte in 10 s.
+// tricklingConn sends some bytes at once, and then 500 bytes a second, which satisfies the node's pings.
 type tricklingConn struct {
 	net.Conn
 
@@ -112,9 +112,9 @@ type tricklingConn struct {
 func (c *tricklingConn) Write(p []byte) (int, error) {
 	n, err := c.Conn.Write(p[:min(len(p), c.quick)])
 	c.quick -= n
-	for ; err == nil && n < len(p); n++ {
-		<-time.After(10 * time.Second)
-		_, err = c.Conn.Write(p[n : n+1])
+	for ; err == nil && n < len(p); n = min(n+500, len(p)) {
+		<-time.After(time.Second)
+		_, err = c.Conn.Write(p[n:min(n+500, len(p))])
 	}
 	return n, err
 }
