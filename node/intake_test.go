@@ -148,3 +148,14 @@ func (g intakeRig) demandPromptService(move transfer, protocols ...intakeProtoco
 		})
 	}
 }
+
+func TestAbandonedPutsOnASlowStreamDelayNoLaterCall(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		g := startIntakeRig(t)
+		clients := g.connect(intakeProtocol{newCaller: intakeRig.streamCaller}, g.newLink(slowRate), 1)
+		wait := startTransfers(g.patience(underWay), clients, callsOfSlowClient, putLarge)
+		wait()
+		g.must(clients[0].put(g.patience(promptly), "small", nil))
+	})
+}

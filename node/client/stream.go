@@ -23,13 +23,14 @@ import (
 
 const (
 	streamPath  = "/v1/stream"
-	streamDial  = 5 * time.Second // timeout for dialling and upgrading
+	streamDial  = 5 * time.Second        // timeout for dialling and upgrading
 	streamCheck = 250 * time.Millisecond // interval of liveness checks
 	// streamDead is the number of unanswered liveness checks in a row after which a stream with open calls
 	// counts as dead, even if no other node is ready.
-	streamDead = 12
-	streamIdle = 360 // idle checks before a stream is closed; below the node's idle timeout
-	maxReply   = api.MaxValue + 16<<10
+	streamDead   = 12
+	streamIdle   = 360 // idle checks before a stream is closed; below the node's idle timeout
+	streamBuffer = 64 << 10
+	maxReply     = api.MaxValue + 16<<10
 )
 
 var (
@@ -138,7 +139,7 @@ func (c *Client) upgrade(ctx context.Context, conn net.Conn, u *url.URL, cluster
 	if _, err := io.WriteString(conn, request+"\r\n"); err != nil {
 		return nil, err
 	}
-	br := bufio.NewReaderSize(conn, 64<<10)
+	br := bufio.NewReaderSize(conn, streamBuffer)
 	resp, err := http.ReadResponse(br, &http.Request{Method: http.MethodGet})
 	if err != nil {
 		return nil, err
@@ -347,6 +348,7 @@ func (s *stream) call(ctx context.Context, q *wire.ClientRequest) ([]byte, error
 	id := s.mu.last
 	s.mu.pending[id] = reply
 	s.mu.Unlock()
+	began := time.Now()
 	s.push(callFrame(ctx, id, q))
 	select {
 	case r := <-reply:
@@ -354,6 +356,9 @@ func (s *stream) call(ctx context.Context, q *wire.ClientRequest) ([]byte, error
 	case <-ctx.Done():
 	}
 	s.forget(id)
+	if len(q.Value) >= streamBuffer || time.Since(began) >= missedAfter {
+		s.drain() // on a slow network, later calls would wait behind the bytes of abandoned calls
+	}
 	select {
 	case r := <-reply: // the reply raced with the cancellation
 		return r.payload, r.err

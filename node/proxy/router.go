@@ -42,6 +42,20 @@ func (r *router) Do(ctx context.Context, req *api.Request) (*api.Response, error
 	}
 	ctx, cancel := context.WithDeadline(ctx, req.Deadline)
 	defer cancel()
+	for {
+		var lacking int
+		resp, err := r.attempt(reserving(ctx, req.Op, &lacking), req)
+		if err == nil || lacking == 0 {
+			return resp, err
+		}
+		if err = answer.From(ctx).Await(ctx, lacking); err != nil {
+			return nil, err
+		}
+	}
+}
+
+// attempt sends a request once it has passed its semaphore.
+func (r *router) attempt(ctx context.Context, req *api.Request) (*api.Response, error) {
 	if semaphore := r.semaphoreFor(req); semaphore != nil {
 		select {
 		case semaphore <- struct{}{}:
@@ -50,7 +64,7 @@ func (r *router) Do(ctx context.Context, req *api.Request) (*api.Response, error
 			return nil, ended(ctx, errors.New("earlier requests are still waiting for one"))
 		}
 	}
-	resp, err := r.send(reserving(ctx, req.Op), req)
+	resp, err := r.send(ctx, req)
 	if api.CodeOf(err) == api.CodeTableNotFound {
 		r.cluster.forget(req.Table)
 	}
@@ -64,16 +78,20 @@ func (r *router) Do(ctx context.Context, req *api.Request) (*api.Response, error
 }
 
 // reserving returns a context with which the Go client reserves the memory of an answer before it reads the answer.
-func reserving(ctx context.Context, op api.Op) context.Context {
+// A read that finds no memory ends, and sets lacking: a wait here would hold the semaphore and the node's memory.
+func reserving(ctx context.Context, op api.Op, lacking *int) context.Context {
 	if op == api.OpRenew { // its answer is small, and its attempts run concurrently
 		return ctx
 	}
 	return context.WithValue(ctx, wire.ReserverKey{}, wire.Reserver(func(ctx context.Context, bytes int) error {
-		err := answer.From(ctx).Await(ctx, bytes)
-		if err != nil && op.Writes() {
+		if !op.Writes() && !answer.From(ctx).Try(bytes) {
+			*lacking = bytes
+			return errors.New("the answer must wait for memory")
+		}
+		if err := answer.From(ctx).Await(ctx, bytes); err != nil {
 			return answer.AfterWrite(err)
 		}
-		return err
+		return nil
 	}))
 }
 

@@ -43,7 +43,12 @@ func TestAnswerIsReadOnlyWithMemory(t *testing.T) {
 		if _, err = r.Do(ctx, &api.Request{Op: api.OpGet, Table: "t", Key: "k"}); api.CodeOf(err) != api.CodeTooMany {
 			t.Errorf("without memory: %v", err)
 		}
-		time.AfterFunc(time.Second, last.Release)
+		time.AfterFunc(time.Millisecond, func() {
+			if len(r.requests) > 0 || budget.Usage().Waiting != 1 {
+				t.Errorf("%d requests hold the semaphore, and %d wait for memory", len(r.requests), budget.Usage().Waiting)
+			}
+			last.Release()
+		})
 		if _, err = r.Do(ctx, &api.Request{Op: api.OpGet, Table: "t", Key: "k"}); err != nil || reservation.Bytes() < size {
 			t.Errorf("with memory: %v, and %d bytes are reserved", err, reservation.Bytes())
 		}

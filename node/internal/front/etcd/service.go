@@ -306,7 +306,12 @@ func unary[Q any, P message[Q], R proto.Message](f func(*call, context.Context, 
 		reserving := answer.With(ctx, reservation)
 		var resp R
 		err := kv.RetryOnOverload(ctx, c.leaving, func() (failed error) {
-			resp, failed = f(c, reserving, req)
+			if failed = reservation.AwaitLacked(ctx); failed != nil {
+				return failed
+			}
+			if resp, failed = f(c, reserving, req); failed != nil {
+				reservation.Release()
+			}
 			return failed
 		})
 		body.Release() // a slow reader holds no upload permit

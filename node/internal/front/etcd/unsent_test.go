@@ -11,6 +11,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 
+	"tidal/node/api"
 	"tidal/node/internal/format/history"
 	"tidal/node/internal/sys/quota"
 )
@@ -69,7 +70,7 @@ func TestClientsThatDoNotReadGiveWayOnBothProtocols(t *testing.T) {
 		unread, err := g.web.Post("http://a/v3/kv/range", "", strings.NewReader(`{"key":"aw=="}`))
 		must(t, err)
 		defer unread.Body.Close()
-		g.rows.Answers().Reserve(quota.Holder{Table: "x"}).Try(128 << 20)
+		g.rows.Answers().Reserve(quota.Holder{Client: api.Principal{Name: "x"}}).Try(128 << 20)
 		ctx, cancel := context.WithTimeout(t.Context(), 31*time.Second)
 		defer cancel()
 		must(t, g.rows.Answers().Reserve(quota.Holder{Table: "y"}).Wait(ctx, 256<<20))

@@ -82,8 +82,10 @@ func (x *exchange) readUpTo(maximum int) ([]byte, error) {
 // grow enlarges a full buffer, up to maximum bytes. Content-Length alone causes no large allocation.
 func (x *exchange) grow(buf []byte, maximum int) ([]byte, error) {
 	factor := 2
+	if x.held.IsQuick() {
+		factor = 16 // each step copies the buffer
+	}
 	if cap(buf) >= kv.LargeBody {
-		factor = 12 // the client has shown that it sends, and each step copies the buffer
 		// HTTP/2 would end a body whose deadline passes while it waits.
 		_ = http.NewResponseController(x.w).SetReadDeadline(time.Time{})
 		defer x.expectBody()

@@ -228,7 +228,7 @@ func (bodyGateway) ServeJSON(w http.ResponseWriter, _ *http.Request, _ *server.E
 	}
 }
 
-func TestGatewayDrainsItsRefusedBody(t *testing.T) {
+func TestGatewayWaitsForMemoryAndDrainsItsRefusedBody(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newFixture(t)
 		rows := kv.New(kv.Options{})
@@ -240,11 +240,26 @@ func TestGatewayDrainsItsRefusedBody(t *testing.T) {
 			_, failed := fmt.Fprintf(conn, "POST /v3/kv/put HTTP/1.1\r\nHost: a\r\nContent-Length: %d\r\n\r\n%s", api.MaxBatch, make([]byte, api.MaxBatch))
 			sent <- failed
 		}()
-		if status, _ := readResponse(t, r); status != http.StatusTooManyRequests || time.Since(begun) > 0 {
+		if status, _ := readResponse(t, r); status != http.StatusTooManyRequests || time.Since(begun) < api.Patience/2 || time.Since(begun) > api.Patience {
 			t.Errorf("%d after %v", status, time.Since(begun))
 		}
 		if err := <-sent; err != nil {
 			t.Errorf("the rest of the body: %v", err)
+		}
+	})
+}
+
+func TestSlowUploadsHoldLittleMoreThanTheyHaveSent(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const uploads, sent = 100, 200_000
+		s := newStuckTable(t, 0)
+		defer close(s.block)
+		for range uploads {
+			s.put(fmt.Sprintf("Content-Length: %d\r\n\r\n%s", api.MaxValue, make([]byte, sent)))
+		}
+		<-time.After(time.Second)
+		if held := s.Bodies(); held < uploads*sent || held > 2*uploads*sent {
+			t.Errorf("they hold %d bytes", held)
 		}
 	})
 }

@@ -80,7 +80,7 @@ func (b *Body) Grow(ctx context.Context, bytes int) error {
 		b.memory.Add(bytes)
 		return nil
 	}
-	if b.arrived || held > LargeBody {
+	if b.arrived {
 		return b.charge(bytes)
 	}
 	if waiters := b.from.Waiters; waiters != nil {
@@ -89,16 +89,21 @@ func (b *Body) Grow(ctx context.Context, bytes int) error {
 		}
 		defer waiters.Release(1)
 	}
-	if held+bytes > LargeBody {
-		if err := b.awaitPermit(ctx, max(b.from.Size, held+bytes)); err != nil {
+	if held <= LargeBody && held+bytes > LargeBody {
+		if err := b.awaitPermit(ctx, b.expectedSize(held+bytes)); err != nil {
 			return err
 		}
 	}
-	if held > 0 { // bodies that hold memory and wait for more would wait for each other
-		return b.charge(bytes)
+	if held > 0 && b.isPatient() { // bodies that hold memory and wait for more may wait for each other
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, api.Patience)
+		defer cancel()
 	}
 	return b.attempt(ctx, func() error { return b.charge(bytes) })
 }
+
+// IsQuick reports whether the body has an upload permit that has not lapsed. Only such a body should allocate far ahead.
+func (b *Body) IsQuick() bool { return b.permit.isHeld() }
 
 func (b *Body) charge(bytes int) error {
 	if b.memory.Try(bytes) {
@@ -119,6 +124,13 @@ func (b *Body) awaitPermit(ctx context.Context, size int) (err error) {
 	}
 	b.s.o.Meter.Refused(quota.Uploads)
 	return tooMany("too many large requests of this client to this table are in progress: this one has waited %v for its turn", wait.Round(time.Millisecond))
+}
+
+func (b *Body) expectedSize(least int) int {
+	if b.from.Size < 0 {
+		return api.MaxValue
+	}
+	return max(b.from.Size, least)
 }
 
 // maxWait leaves a patient request a quarter of its time for the work.

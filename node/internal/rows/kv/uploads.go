@@ -98,6 +98,15 @@ func (p *permit) term() time.Duration {
 	return mebibytes * arrivalPerMiB
 }
 
+func (p *permit) isHeld() bool {
+	if p == nil {
+		return false
+	}
+	p.uploads.mu.Lock()
+	defer p.uploads.mu.Unlock()
+	return p.queue != nil
+}
+
 // beginWork renews the permit of a body that has arrived. It reports false if the permit has lapsed.
 func (p *permit) beginWork() bool {
 	if p == nil {

@@ -3,6 +3,7 @@ package answer_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"log/slog"
 	"math/rand/v2"
@@ -23,10 +24,15 @@ import (
 
 const mib = 1 << 20
 
+// tenant returns a client at the table of its name.
+func tenant(name string) quota.Holder {
+	return quota.Holder{Client: api.Principal{Name: name}, Table: name}
+}
+
 // hold returns a reservation with memory of a size.
 func hold(t *testing.T, b *answer.Budget, table string, bytes int) *answer.Reservation {
 	t.Helper()
-	c := b.Reserve(quota.Holder{Table: table})
+	c := b.Reserve(tenant(table))
 	if !c.Try(bytes) {
 		t.Fatalf("table %s gets no memory for %d bytes", table, bytes)
 	}
@@ -80,7 +86,7 @@ func TestSmallAnswersAndAdminsPassAFullBudget(t *testing.T) {
 		hold(t, b, "a", 256*mib)
 		hold(t, b, "b", 128*mib)
 		for _, table := range []string{"a", "c"} {
-			if granted := await(t, b.Reserve(quota.Holder{Table: table}), 3*mib); granted() {
+			if granted := await(t, b.Reserve(tenant(table)), 3*mib); granted() {
 				t.Errorf("table %s exceeds the budget", table)
 			}
 		}
@@ -96,7 +102,7 @@ func TestSmallestBudgetServesOneLargestAnswerAtATime(t *testing.T) {
 	b := answer.New(answer.Options{Memory: mib})
 	hold(t, b, "a", 256*mib)
 	hold(t, b, "b", 32*mib)
-	if b.Reserve(quota.Holder{Table: "c"}).Try(3 * mib) {
+	if b.Reserve(tenant("c")).Try(3 * mib) {
 		t.Error("the budget does not follow the memory limit")
 	}
 }
@@ -119,8 +125,8 @@ func TestLargeAnswerIsNotOvertakenForEver(t *testing.T) {
 		end(t)
 		b := answer.New(answer.Options{})
 		first := hold(t, b, "a", 160*mib)
-		granted := await(t, b.Reserve(quota.Holder{Table: "b"}), 250*mib)
-		if granted() || b.Reserve(quota.Holder{Table: "c"}).Try(50*mib) {
+		granted := await(t, b.Reserve(tenant("b")), 250*mib)
+		if granted() || b.Reserve(tenant("c")).Try(50*mib) {
 			t.Error("the budget is exceeded, or a later answer takes the memory")
 		}
 		if modest := hold(t, b, "c", 40*mib); modest.Try(50 * mib) {
@@ -148,7 +154,7 @@ func TestReadWaitsWithoutRowsAndIsRefusedHalfwayToItsDeadline(t *testing.T) {
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), 8*time.Second)
 		defer cancel()
-		c, begun := b.Reserve(quota.Holder{Table: "b"}), time.Now()
+		c, begun := b.Reserve(tenant("b")), time.Now()
 		err := read(ctx, c, large)
 		if api.CodeOf(err) != api.CodeTooMany || time.Since(begun) != 4*time.Second || !strings.Contains(err.Error(), "table b") {
 			t.Errorf("after %v: %v", time.Since(begun), err)
@@ -210,7 +216,7 @@ func TestOnlyASlowClientInTheWayIsDisconnected(t *testing.T) {
 				r := b.Reserve(quota.Holder{Client: api.Principal{Name: "far"}, Table: "a"})
 				r.Try(200 * mib)
 				hold(t, b, "b", mib)
-				granted := await(t, b.Reserve(quota.Holder{Table: "b"}), k.wanted)
+				granted := await(t, b.Reserve(tenant("b")), k.wanted)
 				begun := time.Now()
 				err := r.Send(answer.NewClient(conn), conn, make([]byte, 20*mib))
 				r.Release()
@@ -249,7 +255,7 @@ func TestScansOfOneClientAlternateWithThoseOfAnother(t *testing.T) {
 			running.Go(func() {
 				ctx, cancel := context.WithTimeout(t.Context(), api.Patience)
 				defer cancel()
-				if err := scan(ctx, b.Reserve(quota.Holder{Table: "busy"}), 50_000); err == nil {
+				if err := scan(ctx, b.Reserve(tenant("busy")), 50_000); err == nil {
 					succeeded.Add(1)
 				}
 			})
@@ -313,6 +319,33 @@ func TestRandomReservationsStayWithinTheBudgetAndLeaveNothing(t *testing.T) {
 		running.Wait()
 		if u := b.Usage(); u != (answer.Usage{}) {
 			t.Errorf("%+v is left", u)
+		}
+	})
+}
+
+func TestClientAtManyTablesLeavesMemoryToAnotherClient(t *testing.T) {
+	b := answer.New(answer.Options{})
+	for i := range 100 {
+		b.Reserve(quota.Holder{Table: fmt.Sprint(i)}).Try(8 << 20)
+	}
+	if !b.Reserve(quota.Holder{Client: api.Principal{Name: "other"}}).Try(20 << 20) {
+		t.Errorf("%+v", b.Usage())
+	}
+}
+
+func TestRepeatedRequestFirstWaitsForTheMemoryThatItLacked(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const size = 200 << 20
+		b := answer.New(answer.Options{})
+		other := hold(t, b, "t", size)
+		r := b.Reserve(quota.Holder{})
+		if r.AwaitLacked(t.Context()) != nil || r.Await(t.Context(), size) == nil {
+			t.Fatal("the first attempt must begin, and find no memory")
+		}
+		r.Release()
+		time.AfterFunc(time.Second, other.Release)
+		if err := r.AwaitLacked(t.Context()); err != nil || r.Bytes() != size {
+			t.Errorf("it holds %d bytes: %v", r.Bytes(), err)
 		}
 	})
 }

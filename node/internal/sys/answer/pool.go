@@ -3,6 +3,7 @@ package answer
 import (
 	"slices"
 
+	"tidal/node/api"
 	"tidal/node/internal/sys/quota"
 )
 
@@ -10,6 +11,7 @@ import (
 type pool struct {
 	limit   int
 	used    int
+	clients map[api.Principal]int   // the memory of each client
 	shares  map[quota.Holder]*share // of the holders that hold memory or wait for it
 	waiting []*share                // those with a queue, in round-robin order
 }
@@ -30,7 +32,7 @@ type waiter struct {
 }
 
 func newPool(limit int) pool {
-	return pool{limit: limit, shares: map[quota.Holder]*share{}}
+	return pool{limit: limit, clients: map[api.Principal]int{}, shares: map[quota.Holder]*share{}}
 }
 
 func (p *pool) share(holder quota.Holder) *share {
@@ -61,7 +63,7 @@ func (p *pool) fits(s *share, holds, wants int, starving bool) bool {
 		return false
 	}
 	free := quota.Limit(int64(p.limit), s.holder.Client) - int64(p.used-holds+wants)
-	return quota.Fits(int64(others), free)
+	return quota.Fits(int64(others), free) && quota.FitsClient(int64(p.clients[s.holder.Client]-holds), free)
 }
 
 // admits reports whether a reservation may grow to a size here without waiting.
@@ -84,6 +86,10 @@ func (p *pool) hold(r *Reservation, bytes int) {
 	s.reservations[r] = struct{}{}
 	s.used += bytes - r.bytes
 	p.used += bytes - r.bytes
+	p.clients[r.holder.Client] += bytes - r.bytes
+	if p.clients[r.holder.Client] == 0 {
+		delete(p.clients, r.holder.Client)
+	}
 	if r.client != nil {
 		r.client.held.Add(int64(bytes - r.bytes))
 	}

@@ -114,11 +114,16 @@ func (r *Reservation) Await(ctx context.Context, bytes int) error {
 	limited, cancel := halfway(ctx)
 	defer cancel()
 	if err := r.Wait(limited, bytes); err != nil {
+		r.lacked = bytes
 		return r.refuse(quota.Answers, "retry later, and read large ranges in pages",
 			fmt.Sprintf("node %s has no memory for a large answer from table %s: other answers are still being sent", r.budget.o.Node, r.holder.Table))
 	}
 	return nil
 }
+
+// AwaitLacked comes before each attempt of a request. If an earlier attempt has found no memory, it waits for that memory, so
+// that the answer is not read and dropped again and again.
+func (r *Reservation) AwaitLacked(ctx context.Context) error { return r.Await(ctx, r.lacked) }
 
 // AwaitTurn empties the reservation, and waits for a time slice. If the wait is too long, the error is too-many-requests.
 func (r *Reservation) AwaitTurn(ctx context.Context) error {

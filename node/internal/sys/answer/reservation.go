@@ -21,6 +21,8 @@ type Reservation struct {
 	rows  int        // of work so far
 	slice *timeSlice // nil unless it has one, or has lost it unawares
 	begun bool       // it has waited before, and so goes ahead of new answers
+
+	lacked int // the memory for which Await has last waited in vain; Release keeps it
 }
 
 // Reserve returns an empty reservation for an answer to a holder. The caller must release it.

@@ -5,9 +5,6 @@ import (
 	"sync/atomic"
 )
 
-// tablesPerClient lets a client hold more at all of its tables together than at one: 236 of 256 MiB instead of 192.
-const tablesPerClient = 4
-
 // Pool is a budget without a queue. It takes no lock, because every request passes one.
 type Pool struct {
 	Limit int64
@@ -43,7 +40,7 @@ func (p *Part) Try(bytes int) bool {
 	free := p.limit - p.pool.held.Load()
 	ofHolder := p.pool.holders.count(p.holder) - p.held
 	ofClient := p.pool.clients.count(p.client) - p.held
-	if Fits(ofHolder, free) && Fits(ofClient/tablesPerClient, free) {
+	if Fits(ofHolder, free) && FitsClient(ofClient, free) {
 		return true
 	}
 	p.Add(-bytes)

@@ -34,3 +34,9 @@ func Limit(budget int64, client api.Principal) int64 {
 func Fits(others, free int64) bool {
 	return free >= 0 && others <= shareFactor*free
 }
+
+// FitsClient is Fits for all tables of a client together. The client may hold 236 of 256 MiB, so a flood at one of its tables
+// leaves room for its other tables.
+func FitsClient(others, free int64) bool {
+	return Fits(others/(shareFactor+1), free)
+}
