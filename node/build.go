@@ -158,6 +158,7 @@ func (n *node) buildFront() {
 	memory := quota.ProcessMemory()
 	answers := answer.New(answer.Options{
 		Node: self.Node, Memory: memory, Meter: &n.budgets, Log: n.log, NoRoom: n.o.Faults.NoAnswerBudget, NoTurns: n.o.Faults.NoScanTurns,
+		Revoked: func(h quota.Holder) bool { return n.rows.Authorize(h.Client, h.Table, api.RoleReader) != nil },
 	})
 	n.rows = kv.New(kv.Options{
 		Answers: answers, Memory: memory, Meter: &n.budgets,

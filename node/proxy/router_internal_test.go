@@ -11,6 +11,7 @@ import (
 	"tidal/cmd/tidal/e2e/inmemory"
 	"tidal/node/api"
 	"tidal/node/client"
+	"tidal/node/internal/format/wire"
 	"tidal/node/internal/sys/answer"
 	"tidal/node/internal/sys/quota"
 )
@@ -51,6 +52,18 @@ func TestAnswerIsReadOnlyWithMemory(t *testing.T) {
 		})
 		if _, err = r.Do(ctx, &api.Request{Op: api.OpGet, Table: "t", Key: "k"}); err != nil || reservation.Bytes() < size {
 			t.Errorf("with memory: %v, and %d bytes are reserved", err, reservation.Bytes())
+		}
+	})
+}
+
+func TestAppliedWriteIsNotRefusedForLackOfMemory(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		budget := answer.New(answer.Options{})
+		budget.Reserve(quota.Holder{}).Try(256 << 20)
+		ctx := reserving(answer.With(t.Context(), budget.Reserve(quota.Holder{})), api.OpTxn, new(int))
+		reserve, _ := ctx.Value(wire.ReserverKey{}).(wire.Reserver)
+		if err := reserve(ctx, 256<<20); api.CodeOf(err) != api.CodeOutcomeUnknown {
+			t.Error(err)
 		}
 	})
 }

@@ -263,3 +263,18 @@ func TestSlowUploadsHoldLittleMoreThanTheyHaveSent(t *testing.T) {
 		}
 	})
 }
+
+func TestBodyThatStopsAfterItsBufferHasGrownIsRefused(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		conn, r := newFixture(t).serve(t)
+		_, _ = fmt.Fprintf(conn, "PUT %s HTTP/1.1\r\nHost: a\r\nContent-Length: %d\r\n\r\n", rowK, api.MaxValue)
+		for _, part := range []int{kv.LargeBody, kv.LargeBody, 2*kv.LargeBody - 1, 1} { // the buffer grows within a chunk
+			_, _ = conn.Write(make([]byte, part))
+			<-time.After(time.Second)
+		}
+		_ = conn.SetReadDeadline(time.Now().Add(2 * kv.ChunkTimeout))
+		if status, body := readResponse(t, r); status != http.StatusBadRequest {
+			t.Errorf("%d %s", status, body)
+		}
+	})
+}

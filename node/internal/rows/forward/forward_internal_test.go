@@ -165,3 +165,17 @@ func FuzzAnswerPart(f *testing.F) {
 		}
 	})
 }
+
+func TestForwardedAnswerOfAnAdminUsesTheOwnersReserve(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		o := newOwner(make([]byte, 3<<20))
+		o.budget.Reserve(quota.Holder{Table: "a"}).Try(256 << 20)
+		o.budget.Reserve(quota.Holder{Client: api.Principal{Name: "b"}}).Try(128 << 20)
+		s := NewServer(o, func() uint64 { return o.level })
+		req := &api.Request{Op: api.OpQuery, Table: "t", Principal: api.Principal{Name: "root", Role: api.RoleAdmin}}
+		if _, err := s.Answer(t.Context(), wire.MethodForward, wire.AppendRequest(nil, req, time.Now())); err != nil {
+			t.Error(err)
+		}
+	})
+}

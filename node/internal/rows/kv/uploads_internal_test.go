@@ -199,3 +199,14 @@ func TestRequestWithoutADeadlineOutlastsOverloadButNotALimitOrAStop(t *testing.T
 		})
 	}
 }
+
+func TestBodyThatHoldsMemoryWaitsForMoreOnlyBriefly(t *testing.T) {
+	withIntake(t, func(in intake) {
+		in.s.bodies.Limit = LargeBody
+		body, _ := in.begin(Arrival{Size: LargeBody})
+		begun := time.Now()
+		if err := body.Grow(in.Context(), LargeBody); api.CodeOf(err) != api.CodeTooMany || time.Since(begun) > api.Patience {
+			in.Errorf("after %v: %v", time.Since(begun), err)
+		}
+	})
+}

@@ -203,6 +203,7 @@ func TestOnlyASlowClientInTheWayIsDisconnected(t *testing.T) {
 		want   bool
 	}{
 		"slow and in the way":    {16 << 10, 256 * mib, true},
+		"revoked":                {1 << 20, 256 * mib, true},
 		"at the least rate":      {32 << 10, 256 * mib, false},
 		"slow, but nobody waits": {16 << 10, 32 * mib, false},
 	} {
@@ -211,7 +212,8 @@ func TestOnlyASlowClientInTheWayIsDisconnected(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				end(t)
 				var log strings.Builder
-				b := answer.New(answer.Options{Log: slog.New(slog.NewTextHandler(&log, nil))})
+				revoked := func(quota.Holder) bool { return name == "revoked" }
+				b := answer.New(answer.Options{Revoked: revoked, Log: slog.New(slog.NewTextHandler(&log, nil))})
 				conn := &connection{rate: k.rate, buffer: 4 * mib, closed: make(chan struct{})}
 				r := b.Reserve(quota.Holder{Client: api.Principal{Name: "far"}, Table: "a"})
 				r.Try(200 * mib)
@@ -346,6 +348,24 @@ func TestRepeatedRequestFirstWaitsForTheMemoryThatItLacked(t *testing.T) {
 		time.AfterFunc(time.Second, other.Release)
 		if err := r.AwaitLacked(t.Context()); err != nil || r.Bytes() != size {
 			t.Errorf("it holds %d bytes: %v", r.Bytes(), err)
+		}
+	})
+}
+
+func TestReadingAheadCountsForOnlyHalfAMinute(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		end(t)
+		b := answer.New(answer.Options{})
+		conn := &connection{rate: 1, closed: make(chan struct{})}
+		client := answer.NewClient(conn)
+		client.Sent(100 * mib)
+		r := hold(t, b, "a", 200*mib)
+		defer r.Release()
+		await(t, b.Reserve(quota.Holder{Table: "b"}), 256*mib)
+		begun := time.Now()
+		if err := r.Send(client, conn, make([]byte, mib)); err == nil || time.Since(begun) > 31*time.Second {
+			t.Errorf("%v after %v", err, time.Since(begun))
 		}
 	})
 }

@@ -34,6 +34,8 @@ type Options struct {
 	Memory quota.Memory
 	Meter  *quota.Meter // may be nil
 	Log    *slog.Logger // may be nil
+	// Revoked reports whether a client has lost its right to read a table. It must not block, and may be nil.
+	Revoked func(quota.Holder) bool
 	// Turns is the number of answers that are read or encoded at a time; 0: one less than the processors, but at least 1.
 	Turns int
 	// NoRoom and NoTurns inject faults for tests: no answer waits for memory, or for a time slice.

@@ -99,14 +99,18 @@ func (b *Budget) watchClientsLocked() {
 	}
 }
 
-// sweep disconnects the clients that do not read, if others wait for their memory.
+// sweep disconnects the clients that do not read or may not read, if others wait for their memory.
 func (b *Budget) sweep() {
 	b.mu.Lock()
 	var clients []*Client
 	var last quota.Holder
 	now := time.Now()
 	for _, r := range slices.Concat(b.shared.inTheWay(), b.reserve.inTheWay()) {
-		if c := r.client; c != nil && !c.cut && c.overdue(now) {
+		c := r.client
+		if c == nil || c.cut {
+			continue
+		}
+		if c.overdue(now) || (b.o.Revoked != nil && b.o.Revoked(r.holder)) {
 			c.cut = true
 			clients = append(clients, c)
 			last = r.holder
@@ -121,7 +125,7 @@ func (b *Budget) sweep() {
 	b.watchClientsLocked()
 	b.mu.Unlock()
 	if warn {
-		b.o.Log.Warn("disconnecting a client that does not read its answers, while others wait for their memory",
+		b.o.Log.Warn("disconnecting a client that does not read its answers or has lost its grant, while others wait for their memory",
 			"client", last.Client.Name, "table", last.Table, "address", clients[len(clients)-1].conn.RemoteAddr().String())
 	}
 	for _, c := range clients {
