@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
-	"golang.org/x/sync/semaphore"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/encoding"
 	"google.golang.org/grpc/encoding/gzip"
@@ -45,9 +44,9 @@ type messageReader interface {
 type messages struct {
 	in       messageReader
 	call     *call
-	arriving chan struct{}       // a semaphore of maxArriving
-	waiters  *semaphore.Weighted // see kv.Arrival
-	input    io.Closer           // closing it ends a Read
+	arriving chan struct{} // a semaphore of maxArriving
+	waiters  kv.Waiters
+	input    io.Closer // closing it ends a Read
 	codec    codec
 	header   [messageHeader]byte
 }
@@ -131,9 +130,9 @@ func (g *messages) compressed() bool { return g.header[0] != 0 }
 // would give to the largest: 16 minutes.
 func (g *messages) read(size int) (mem.BufferSlice, error) {
 	if size > kv.SmallBody {
-		chunks := time.Duration(max(size, maxMessage) / kv.LargeBody)
+		chunks := max(size, maxMessage) / kv.LargeBody
 		input := g.input
-		late := time.AfterFunc(chunks*kv.ChunkTimeout, func() { _ = input.Close() }) // it may be closed already
+		late := time.AfterFunc(time.Duration(chunks)*kv.ChunkTimeout, func() { _ = input.Close() }) // it may be closed already
 		defer late.Stop()
 	}
 	data, err := g.in.Read(size)

@@ -4,8 +4,8 @@ import (
 	"testing"
 
 	"tidal/node/api"
-	"tidal/node/internal/rows/kv"
 	"tidal/node/internal/format/history"
+	"tidal/node/internal/rows/kv"
 )
 
 func TestClusterIDDependsOnlyOnClusterAndTable(t *testing.T) {

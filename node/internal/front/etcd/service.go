@@ -305,14 +305,14 @@ func unary[Q any, P message[Q], R proto.Message](f func(*call, context.Context, 
 		defer reservation.Release()
 		reserving := answer.With(ctx, reservation)
 		var resp R
-		err := kv.RetryOnOverload(ctx, c.leaving, func() (failed error) {
-			if failed = reservation.AwaitLacked(ctx); failed != nil {
-				return failed
+		err := kv.RetryOnOverload(ctx, c.leaving, func() (err error) {
+			if err = reservation.AwaitLacked(ctx); err != nil {
+				return err
 			}
-			if resp, failed = f(c, reserving, req); failed != nil {
+			if resp, err = f(c, reserving, req); err != nil {
 				reservation.Release()
 			}
-			return failed
+			return err
 		})
 		body.Release() // a slow reader holds no upload permit
 		if err != nil {

@@ -12,18 +12,18 @@ import (
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
-	"golang.org/x/sync/semaphore"
 	"google.golang.org/grpc/mem"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
 	"tidal/node/internal/front/server"
+	"tidal/node/internal/rows/kv"
 	"tidal/node/internal/sys/answer"
 )
 
 // ServeCall answers a gRPC call on a connection that net/http serves. grpc.Server.ServeHTTP would read every request
 // ahead, whether the node has room for it or not.
-func (s *Service) ServeCall(w http.ResponseWriter, r *http.Request, client *server.EtcdClient, waiters *semaphore.Weighted) {
+func (s *Service) ServeCall(w http.ResponseWriter, r *http.Request, client *server.EtcdClient, waiters kv.Waiters) {
 	w.Header().Set("Content-Type", "application/grpc")
 	m, ctx := s.method(r.URL.Path), r.Context()
 	if timeout, given := parseTimeout(r.Header.Get("Grpc-Timeout")); given {

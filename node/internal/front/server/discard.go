@@ -62,15 +62,10 @@ func (x *exchange) paceDiscard() {
 	if bytes < 0 { // unknown
 		bytes = api.MaxValue
 	}
-	if bytes < bodyChunk || bytes > cheapDiscard {
+	if bytes < bodyChunk || bytes > cheapDiscard || !x.waiters().Enter() {
 		return
 	}
-	if waiters := x.waiters(); waiters != nil {
-		if !waiters.TryAcquire(1) {
-			return
-		}
-		defer waiters.Release(1)
-	}
+	defer x.waiters().Leave()
 	x.s.awaitDiscardTurn(x.r.Context(), bytes, uploadWait(x.timeout)*3/4)
 }
 

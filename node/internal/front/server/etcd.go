@@ -13,8 +13,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"golang.org/x/sync/semaphore"
-
 	"tidal/node/api"
 	"tidal/node/internal/rows/kv"
 	"tidal/node/internal/sys/answer"
@@ -40,7 +38,7 @@ type Etcd interface {
 	// ended. When ctx ends, it cuts them off.
 	ServeHTTP2(ctx context.Context, nc net.Conn, c *EtcdClient)
 	// ServeCall answers a gRPC call on a shared connection.
-	ServeCall(w http.ResponseWriter, r *http.Request, c *EtcdClient, waiters *semaphore.Weighted)
+	ServeCall(w http.ResponseWriter, r *http.Request, c *EtcdClient, waiters kv.Waiters)
 	// ServeJSON answers a request of the JSON gateway. body reads the body of the request to a table, up to a limit.
 	ServeJSON(w http.ResponseWriter, r *http.Request, c *EtcdClient, body ReadBody)
 }

@@ -9,8 +9,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"golang.org/x/sync/semaphore"
-
 	"tidal/node/internal/rows/kv"
 )
 
@@ -52,7 +50,7 @@ func (s *Server) serveShared(ctx context.Context, nc *tls.Conn) {
 	shared, state, closed := &sharedConn{goAway: goAway}, nc.ConnectionState(), make(chan struct{})
 	s.conns.share(nc, shared, &state)
 	// Bodies that wait must never fill the connection's window: the bodies that they wait for would get no bytes.
-	waiters := semaphore.NewWeighted(sharedConnWindow / 2 / sharedRequestWindow)
+	waiters := make(kv.Waiters, sharedConnWindow/2/sharedRequestWindow)
 	web := &http.Server{
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			shared.requests.Add(1)
@@ -116,7 +114,7 @@ func (c *conns) addShared(part *sharedRequest) {
 type sharedRequest struct {
 	net.Conn // the shared one
 
-	waiters *semaphore.Weighted // of the connection
+	waiters kv.Waiters // of the connection
 
 	mu       sync.Mutex
 	control  *http.ResponseController // nil once the handler has returned
@@ -125,7 +123,7 @@ type sharedRequest struct {
 }
 
 // waiters returns kv.Arrival.Waiters for the request.
-func (x *exchange) waiters() *semaphore.Weighted {
+func (x *exchange) waiters() kv.Waiters {
 	if w, shared := x.w.(sharedResponse); shared {
 		return w.part.waiters
 	}

@@ -5,8 +5,6 @@ import (
 	"fmt"
 	"time"
 
-	"golang.org/x/sync/semaphore"
-
 	"tidal/node/api"
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/rows/kv"
@@ -128,7 +126,7 @@ func (st *stream) receiveLarge(ctx context.Context, call arrivingCall, size int)
 	busy := st.inFlight.Add(1) > 1
 	defer st.done()
 	if busy { // a wait would delay the stream's other callers
-		a.Waiters = semaphore.NewWeighted(0)
+		a.Waiters = make(kv.Waiters)
 	} else {
 		a.MaxWait = min(a.MaxWait, streamUploadWait)
 	}

@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"time"
 
-	"golang.org/x/sync/semaphore"
-
 	"tidal/node/api"
 	"tidal/node/internal/sys/quota"
 )
@@ -38,9 +36,28 @@ type Arrival struct {
 	// MaxWait bounds each wait for an upload permit. 0 is for a client that repeats no write: its request outlasts overload as
 	// in RetryOnOverload.
 	MaxWait time.Duration
-	// Waiters bounds the bodies of the connection that wait unread, if they would hold up its other requests. A further
-	// body is read at once, and waits in memory.
-	Waiters *semaphore.Weighted
+	Waiters Waiters // of the connection
+}
+
+// Waiters is a semaphore of a connection's bodies that wait unread, if they would hold up its other requests. A further body
+// is read at once, and waits in memory. Nil means no bound.
+type Waiters chan struct{}
+
+// Enter reports whether a body may wait unread. If so, Leave must follow the wait.
+func (w Waiters) Enter() bool {
+	select {
+	case w <- struct{}{}:
+		return true
+	default:
+		return w == nil
+	}
+}
+
+// Leave ends a wait.
+func (w Waiters) Leave() {
+	if w != nil {
+		<-w
+	}
 }
 
 // Body is the memory and the upload permit of one request. A front end calls Grow before each allocation, then Arrived,
@@ -80,15 +97,10 @@ func (b *Body) Grow(ctx context.Context, bytes int) error {
 		b.memory.Add(bytes)
 		return nil
 	}
-	if b.arrived {
+	if b.arrived || !b.from.Waiters.Enter() {
 		return b.charge(bytes)
 	}
-	if waiters := b.from.Waiters; waiters != nil {
-		if !waiters.TryAcquire(1) {
-			return b.charge(bytes)
-		}
-		defer waiters.Release(1)
-	}
+	defer b.from.Waiters.Leave()
 	if held <= LargeBody && held+bytes > LargeBody {
 		if err := b.awaitPermit(ctx, b.expectedSize(held+bytes)); err != nil {
 			return err

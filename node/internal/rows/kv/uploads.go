@@ -91,11 +91,11 @@ func (p *permit) weight() int64 { return int64(min(p.size, uploadBytes)) }
 
 // term returns the time after which the permit lapses.
 func (p *permit) term() time.Duration {
-	mebibytes := time.Duration(p.size>>20 + 2)
+	mebibytes := p.size>>20 + 2
 	if p.arrived {
-		return mebibytes * workPerMiB
+		return time.Duration(mebibytes) * workPerMiB
 	}
-	return mebibytes * arrivalPerMiB
+	return time.Duration(mebibytes) * arrivalPerMiB
 }
 
 func (p *permit) isHeld() bool {

@@ -9,8 +9,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"golang.org/x/sync/semaphore"
-
 	"tidal/node/api"
 	"tidal/node/internal/sys/quota"
 )
@@ -149,7 +147,7 @@ func TestWaitForAPermitEndsWithACountedRefusalOrWithItsClient(t *testing.T) {
 
 func TestBodyBeyondTheWaitersOfItsConnectionIsReadAtOnce(t *testing.T) {
 	withIntake(t, func(in intake) {
-		a := Arrival{Size: uploadBytes, Waiters: semaphore.NewWeighted(1)}
+		a := Arrival{Size: uploadBytes, Waiters: make(Waiters, 1)}
 		in.begin(a)
 		var waiting sync.WaitGroup
 		defer waiting.Wait()
