@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -160,6 +161,43 @@ func TestClientsAndTablesLeaveRoomAndAdminsHaveAReserve(t *testing.T) {
 				}
 				<-time.After(time.Minute)
 			})
+		})
+	}
+}
+
+func TestOnlyACongestedNodeRefusesALargeWriteThatIsLateForTheNextOwner(t *testing.T) {
+	for _, c := range []struct {
+		small int
+		held  time.Duration
+		first api.Code
+		want  api.Code
+	}{
+		{100, 5 * time.Second, api.CodeStaleOwner, api.CodeTooMany},
+		{100, time.Second, api.CodeStaleOwner, ""},
+		{100, 5 * time.Second, api.CodeOutcomeUnknown, ""},
+		{0, 5 * time.Second, api.CodeStaleOwner, ""},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			g := newFixture(t, nil)
+			g.dir.own("a", 1)
+			g.cluster.answer = func(context.Context, call) error { <-time.After(time.Second); return nil }
+			var small sync.WaitGroup
+			for range c.small {
+				small.Go(func() { _, _ = g.Do(t.Context(), put()) })
+				synctest.Wait()
+			}
+			small.Wait()
+			fail := failOnce(c.first)
+			g.cluster.answer = func(ctx context.Context, k call) error {
+				err := fail(ctx, k)
+				if err != nil {
+					<-time.After(c.held)
+				}
+				return err
+			}
+			if _, err := g.Do(t.Context(), largePut()); api.CodeOf(err) != c.want {
+				t.Errorf("%+v: %v", c, err)
+			}
 		})
 	}
 }

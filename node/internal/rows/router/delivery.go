@@ -180,6 +180,9 @@ func (d *delivery) next(route Route) (target, bool) {
 
 // send makes one attempt.
 func (d *delivery) send(ctx context.Context, route Route, to target) (*api.Response, error) {
+	if d.isTooLate() {
+		return nil, d.r.entering.bulk.refusal(d.r.o.Node)
+	}
 	d.attempts++
 	trace.From(ctx).SetOwner(to.node)
 	var resp *api.Response
@@ -200,6 +203,15 @@ func (d *delivery) send(ctx context.Context, route Route, to target) (*api.Respo
 	}
 	d.r.positions.observe(resp.Committed())
 	return resp, nil
+}
+
+// isTooLate reports whether a congested node should refuse a large write instead of repeating it. After a wait at the former
+// owner, the write could enter the next owner's log so late that its outcome would be unknown.
+func (d *delivery) isTooLate() bool {
+	if d.attempts == 0 || d.unknown != nil || !d.req.Op.Writes() || d.req.Size() < quota.LargeWrite {
+		return false
+	}
+	return time.Until(d.req.Deadline) < d.r.o.Patience/2 && d.r.Congested()
 }
 
 // retryable records a failure and reports whether the request may be retried.
