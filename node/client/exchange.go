@@ -63,7 +63,7 @@ func (c *Client) exchange(ctx context.Context, endpoint string, q call) (*answer
 		err = closeErr
 	}
 	if err != nil {
-		return nil, &transportError{err: fmt.Errorf("the answer broke off: %w", err), sent: true}
+		return nil, &transportError{err: fmt.Errorf("the answer broke off after %d bytes: %w", len(body), err), sent: true}
 	}
 	return &answer{status: resp.StatusCode, header: resp.Header, body: body}, nil
 }

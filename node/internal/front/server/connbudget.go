@@ -1,7 +1,6 @@
 package server
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"net"
@@ -38,8 +37,8 @@ type connBudget struct {
 	limit    int // 0: none
 	pending  int64
 	admitted shares
-	shed     uint64          // connections closed or refused
-	scanned  map[holder]bool // holders that have found no idle connection, and need not look before nextScan
+	shed     uint64                 // connections closed or refused
+	scanned  map[api.Principal]bool // holders that have found no idle connection, and need not look before nextScan
 	nextScan time.Time
 	nextLog  time.Time
 }
@@ -69,9 +68,9 @@ func (c *conns) byClient(only string) map[string]int64 {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	counts := map[string]int64{}
-	for h, held := range c.budget.admitted.held {
-		if only == "" || h.client.Name == only {
-			counts[h.client.Name] += held
+	for client, held := range c.budget.admitted.held {
+		if only == "" || client.Name == only {
+			counts[client.Name] += held
 		}
 	}
 	return counts
@@ -151,7 +150,7 @@ func (x *exchange) admitConn(nc net.Conn) error {
 	}
 }
 
-// admit reports whether the connection got a place, now or after a short wait.
+// admit reports whether the connection is admitted, now or after a short wait.
 func (s *Server) admit(ctx context.Context, nc net.Conn) bool {
 	h := s.holderOf(nc)
 	if s.tryAdmit(nc, h) {
@@ -171,7 +170,7 @@ func (s *Server) admit(ctx context.Context, nc net.Conn) bool {
 }
 
 // holderOf returns the holder of a connection whose client is authenticated.
-func (s *Server) holderOf(nc net.Conn) holder {
+func (s *Server) holderOf(nc net.Conn) api.Principal {
 	if part, shared := nc.(*sharedRequest); shared {
 		nc = part.Conn
 	}
@@ -185,11 +184,11 @@ func (s *Server) holderOf(nc net.Conn) holder {
 		return entry.holder
 	}
 	client, _ := s.identify(entry.tls) // the certificate of a node has no role, so nodes are one holder
-	return newHolder(client, entry.tls, nc.RemoteAddr().String())
+	return client
 }
 
-// tryAdmit reports whether the connection got a place, if necessary that of an idle one.
-func (s *Server) tryAdmit(nc net.Conn, h holder) bool {
+// tryAdmit reports whether the connection is admitted, if necessary instead of an idle connection.
+func (s *Server) tryAdmit(nc net.Conn, h api.Principal) bool {
 	c, now := &s.conns, time.Now()
 	b := &c.budget
 	var victims []net.Conn
@@ -200,16 +199,16 @@ func (s *Server) tryAdmit(nc net.Conn, h holder) bool {
 	if entry == nil || entry.standing != pending {
 		return entry == nil || entry.standing == admitted
 	}
-	places := int64(b.limit) * 7 / 9
-	for b.limit != 0 && !b.admitted.fits(h, places) {
+	limit := int64(b.limit) * 7 / 9
+	for b.limit != 0 && !b.admitted.fits(h, limit) {
 		if !now.Before(b.nextScan) {
-			b.scanned = map[holder]bool{}
+			b.scanned = map[api.Principal]bool{}
 			b.nextScan = now.Add(minEvictIdle / 2)
 		}
 		if b.scanned[h] {
 			return false
 		}
-		ownOnly := b.admitted.held[h] > places/2 // or a leak would close the idle connections of others again and again
+		ownOnly := b.admitted.held[h] > limit/2 // or a leak would close the idle connections of others again and again
 		idle := c.evict(func(other *conn) bool {
 			active, since := other.busy()
 			return other.standing == admitted && !active && now.Sub(since) >= minEvictIdle && (!ownOnly || other.holder == h)
@@ -245,6 +244,6 @@ func (s *Server) countShed(n int) {
 	largest, held := b.admitted.largest()
 	s.conns.mu.Unlock()
 	s.log.Warn("too many client connections: closing the longest idle ones, and refusing new ones if none is idle",
-		"limit", b.limit, "shed", total, "largest_holder", cmp.Or(largest.host, largest.client.Name), "held", held,
+		"limit", b.limit, "shed", total, "largest_holder", largest.Name, "held", held,
 		"hint", "look for a client that leaks connections, or raise the limits of memory and of open files")
 }

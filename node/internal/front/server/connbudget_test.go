@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"strconv"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -172,26 +173,18 @@ func TestBusyClientsLeaveRoomForHealthChecks(t *testing.T) {
 	})
 }
 
-// fromHost is a connection with a chosen remote address.
-type fromHost struct {
-	net.Conn
-
-	host byte
-}
-
-func (c fromHost) RemoteAddr() net.Addr { return &net.TCPAddr{IP: net.IPv4(127, 0, 0, c.host)} }
-
 func TestLeakedConnectionsLeaveAShareToOthersAndAReserveToAdmins(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := &budgetFixture{fixture: newFixture(t), t: t}
 		g.LimitConnections(72) // 56 places, and 7 more for admins
 		g.port, g.role = g.listen(t, nil), api.RoleWriter
-		connect := func(host byte) *budgetClient {
-			return g.connect(func(c net.Conn) net.Conn { return fromHost{c, host} })
+		connect := func(client int) *budgetClient {
+			g.client = "app" + strconv.Itoa(client)
+			return g.connect(func(c net.Conn) net.Conn { return c })
 		}
-		leak := func(host byte) (held int) {
+		leak := func(client int) (held int) {
 			for ; held < 72; held++ {
-				c := connect(host)
+				c := connect(client)
 				if status, _ := c.get("/v1/tables"); status != http.StatusOK {
 					break
 				}
@@ -205,15 +198,15 @@ func TestLeakedConnectionsLeaveAShareToOthersAndAReserveToAdmins(t *testing.T) {
 			t.Errorf("the first client holds %d connections; another's idle one is closed: %t", held, idle.closed())
 		}
 		for i, want := range []int{11, 3, 1, 0} {
-			if held := leak(byte(i + 2)); held != want {
+			if held := leak(i + 2); held != want {
 				t.Errorf("client %d holds %d connections, want %d", i+2, held, want)
 			}
 		}
 		g.role = api.RoleAdmin
-		if status, body := connect(1).get("/v1/node/traffic"); !strings.Contains(body, `"connections":{"local":57}`) {
+		if status, body := connect(1).get("/v1/node/traffic"); !strings.Contains(body, `"connections":{"app1":42,"app2":11,"app3":3,"app4":1}`) {
 			t.Errorf("the admin gets %d %s", status, body)
 		}
-		if log := g.log.String(); !strings.Contains(log, "largest_holder=127.0.0.1 held=41") {
+		if log := g.log.String(); !strings.Contains(log, "largest_holder=app1 held=41") {
 			t.Errorf("the log is %s", log)
 		}
 	})

@@ -8,6 +8,8 @@ import (
 	"net/http"
 	"sync"
 	"time"
+
+	"tidal/node/api"
 )
 
 // IdleTimeout is the time without a request after which a connection is closed.
@@ -35,8 +37,6 @@ type conns struct {
 	mu              sync.Mutex
 	open            map[net.Conn]*conn
 	budget          connBudget
-	exports         shares
-	subscribers     shares         // of the events
 	drainExistingAt time.Time      // last call of DrainExisting; zero: never
 	drainAllAt      time.Time      // last call of Draining; zero: never
 	drainEtcdAt     time.Time      // call of DrainEtcdClients; zero: never
@@ -47,9 +47,9 @@ type conns struct {
 // conn is the state of one client connection.
 type conn struct {
 	standing    standing
-	holder      holder // set at the admission
-	active      bool   // a request is under way
-	used        bool   // at least one request has begun
+	holder      api.Principal // set at the admission
+	active      bool          // a request is under way
+	used        bool          // at least one request has begun
 	accepted    time.Time
 	handshaking bool                 // the TLS handshake is in progress
 	stale       bool                 // the authority changed after the handshake, or the client's certificate is about to expire
@@ -202,7 +202,7 @@ func (c *conns) addStream(nc net.Conn, st *stream, cs *tls.ConnectionState) bool
 	}
 	c.streams.Add(1)
 	st.touch() // or it would count as the longest idle
-	c.add(nc, &conn{standing: admitted, holder: newHolder(st.principal, cs, st.address), accepted: time.Now(), tls: cs, occupant: st})
+	c.add(nc, &conn{standing: admitted, holder: st.principal, accepted: time.Now(), tls: cs, occupant: st})
 	return true
 }
 

@@ -85,12 +85,12 @@ func (x *exchange) events() error {
 		return err
 	}
 	if follow != "false" {
-		release, ok := x.takePlace(&x.s.conns.subscribers, maxSubscribers)
-		if !ok {
+		part := x.s.subscribers.For(quota.Holder{Client: x.principal})
+		if !part.Try(1) {
 			x.s.o.Rows.Meter().Refused(quota.Watches)
 			return &api.Error{Code: api.CodeTooMany, Message: "too many clients follow the events of this node already", RetryAfter: time.Second}
 		}
-		defer release()
+		defer part.Release()
 	}
 	h := x.w.Header()
 	h.Set("Content-Type", "application/x-ndjson")

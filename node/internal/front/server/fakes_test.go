@@ -2,6 +2,7 @@ package server_test
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -322,6 +323,7 @@ type fixture struct {
 		audits []server.Audit
 	}
 	role    api.Role // of a client without TLS, if it is not admin
+	client  string   // of a client with that role
 	noLanes bool     // net/http serves every request
 }
 
@@ -341,7 +343,7 @@ func newFixture(t *testing.T) *fixture {
 		},
 		Identify: func(cs *tls.ConnectionState) (api.Principal, error) {
 			if g.role != api.RoleNone {
-				return api.Principal{Name: "local", Role: g.role}, nil
+				return api.Principal{Name: cmp.Or(g.client, "local"), Role: g.role}, nil
 			}
 			return identify(cs)
 		},

@@ -136,7 +136,9 @@ type Server struct {
 	open         openLimit
 	bodies       *quota.Pool
 	discards     chan struct{} // a semaphore of one, for the turns at discardRate
-	unsent       atomic.Int64  // bytes of the small replies that streams have queued
+	exports      *quota.Pool
+	subscribers  *quota.Pool  // of the events
+	unsent       atomic.Int64 // bytes of the small replies that streams have queued
 	nodeHeader   []string
 	cluster      atomic.Pointer[[]string] // see clusterHeader
 	apart        atomic.Bool              // see isApart
@@ -159,6 +161,8 @@ func New(o Options) *Server {
 func newServer(node string, log *slog.Logger) *Server {
 	s := &Server{log: log, nodeHeader: []string{node}, started: time.Now(), drainStarted: make(chan struct{})}
 	s.discards = make(chan struct{}, 1)
+	s.exports = quota.NewPool(maxExports)
+	s.subscribers = quota.NewPool(maxSubscribers)
 	s.conns.open = map[net.Conn]*conn{}
 	return s
 }

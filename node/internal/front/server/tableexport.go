@@ -59,12 +59,12 @@ func (x *exchange) exportTable() error {
 	if err != nil {
 		return err
 	}
-	release, ok := x.takePlace(&x.s.conns.exports, maxExports)
-	if !ok {
+	part := x.s.exports.For(quota.Holder{Client: x.principal})
+	if !part.Try(1) {
 		x.s.o.Rows.Meter().Refused(quota.Exports)
 		return &api.Error{Code: api.CodeTooMany, Message: "node " + x.s.o.Node + " has no room for another export of this client", RetryAfter: time.Second}
 	}
-	defer release()
+	defer part.Release()
 	if x.s.draining.Load() {
 		return &api.Error{Code: api.CodeNotReady, Message: "node " + x.s.o.Node + " is stopping", Hint: "ask another node"}
 	}
