@@ -72,8 +72,8 @@ func TestCommandsExplainUnusableFiles(t *testing.T) {
 	}
 	g.unchanged("files")
 	for _, file := range bad {
-		if file == "nowhere" || file == "text/x" {
-			continue // it is made at first use, or there cannot be one
+		if file == "nowhere" || file == "empty" || file == "text/x" {
+			continue // it is filled at first use, or there cannot be one
 		}
 		g.env["TIDAL_CONFIG"] = file
 		g.refuses(shell.ExitConfig, file, "status")

@@ -69,8 +69,28 @@ func TestCertsGenNamesKubernetesPods(t *testing.T) {
 func TestCertsGenCreatesSharedCertificate(t *testing.T) {
 	dir := t.TempDir()
 	code, stdout, stderr := certsRun(t, dir, "--cluster", "prod", "--node", "a=node-a.example.com", "--node", "b", "--shared-leaf")
-	if code != 0 || !strings.Contains(stdout, "node          _shared  made") || !strings.Contains(stderr, "next: take bundle.crt and nodes/_shared/tls.* to each node") {
+	if code != 0 || !strings.Contains(stdout, "node          _shared  made") || !strings.Contains(stderr, "all nodes share one key") {
 		t.Errorf("exit %d\n%s%s", code, stdout, stderr)
+	}
+}
+
+func TestCertsGenPrintsCommandsThatSuitItsNodes(t *testing.T) {
+	for _, tt := range []struct{ flags, want string }{
+		{"--wildcard *.db.example.com", "my certs/nodes/_shared/tls.key' c.db.example.com:\n"},
+		{"--wildcard *.db.example.com", "--node-advertise https://new.db.example.com:8433 "},
+		{"--wildcard *.db.example.com --node x=db1.db.example.com", "--cluster-members x=https://db1.db.example.com:8433 "},
+		{"--wildcard *.db.example.com --node a --node b", "--cluster-members a=https://127.0.0.1:8433,b=https://127.0.0.1:8434 "},
+		{"--node a=fd00::1 --name lb.example.com", "nodes/a/tls.key' '[fd00::1]:'\n"},
+		{"--node a --node b --node c --node d --node e --node f", "127.0.0.1:8437 --node-advertise https://127.0.0.1:8438 "},
+	} {
+		dir := filepath.Join(t.TempDir(), "my certs")
+		words := strings.Fields("--cluster prod " + tt.flags)
+		for _, again := range []bool{false, true} {
+			code, _, stderr := certsRun(t, dir, words...)
+			if code != 0 || !strings.Contains(stderr, tt.want) || strings.Contains(stderr, "if it runs already") != again {
+				t.Errorf("%s, again %t: exit %d, want %q in\n%s", tt.flags, again, code, tt.want, stderr)
+			}
+		}
 	}
 }
 

@@ -41,6 +41,11 @@ func guessed(line string) string {
 		{"ctx|login|config use-context|config get-contexts|config current-context|config set-context", "`tidal context` lists, adds and selects clusters"},
 		{"certs list|certs ls|certs show|certs status", "`tidal certs check DIR` lists the certificates with their expiry"},
 		{"roll list|roll ls", "`tidal roll history` lists the rolls"},
+		{"undo|revert", "`tidal rows revert TABLE --to MOMENT` undoes writes, and `tidal backup restore` brings a table back"},
+		{"archive", "`tidal backup run ARCHIVE` keeps an archive of all tables"},
+		{"init|cluster init", "`tidal cluster create NAME ID=HOST …` sets a cluster up over ssh, and `tidal certs gen` prints the steps to do it by hand"},
+		{"rows get --prefix", "`tidal rows list TABLE --prefix PREFIX` reads the rows of a prefix"},
+		{"certs gen --san", "--name adds a name to every node's certificate, and --wildcard '*.DOMAIN' covers all hosts of a domain"},
 		{"roll --check", "`tidal roll --dry-run` shows the steps and checks, and changes nothing"},
 	} {
 		if slices.Contains(strings.Split(g.lines, "|"), strings.TrimPrefix(line, "tidal ")) {

@@ -41,7 +41,7 @@ func ParseRecipients(texts []string) (all Recipients, _ error) {
 		}
 		parsed, err := age.ParseRecipients(strings.NewReader(strings.TrimSpace(text)))
 		if err != nil {
-			return nil, errors.New("it is not a public key such as age1ql3z…")
+			return nil, errors.New("it is not a public key such as age1ql3z…; ssh keys are not taken, and a file of keys goes in as \"$(cat FILE)\"")
 		}
 		all = append(all, parsed...)
 	}
@@ -56,6 +56,9 @@ func ReadIdentities(paths []string) (all Identities, _ error) {
 			return nil, errors.New("it takes the name of a file, not the key")
 		}
 		f, err := os.Open(path)
+		if err != nil && path == "-" {
+			return nil, errors.New("standard input is named /dev/stdin here")
+		}
 		if err != nil {
 			return nil, err
 		}

@@ -99,7 +99,7 @@ func (o Options) credentials(transport http.RoundTripper) (*credentials.Credenti
 	case err != nil:
 		return nil, settingsError("the credentials of the bucket: %w", err)
 	case value.AccessKeyID == "" || value.SecretAccessKey == "":
-		return nil, settingsError("profile %s in %s lacks aws_access_key_id or aws_secret_access_key", profile, file)
+		return nil, settingsError("profile %s in %s lacks aws_access_key_id or aws_secret_access_key, in lower case", profile, file)
 	}
 	return c, nil
 }

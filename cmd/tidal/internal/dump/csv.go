@@ -184,6 +184,7 @@ func otherFormat(head []byte) error {
 			"\\A\\s*(#|//|/\\*|(?s:.*)```)(?s:.*)\\n\\s*[\\[{]\\s*[\"{]", "it has a comment or a Markdown fence before its JSON",
 			"remove the lines that are not JSON",
 		},
+		{`\A(\s*#.*\n)*\s*(---|(- )?[\w.-]+:)\s`, "it is YAML", `convert it to JSON of the form {"KEY":"VALUE"}`},
 		{
 			`\A(/[^\s,;|]*\r?\n|[^\s,;|]+\r?\n.*\n([^\s,;|]+\r?\n|\z))`,
 			"it has only one column, or is the default output of etcdctl get, which does not show where a value ends",

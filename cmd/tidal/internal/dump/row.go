@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 	"time"
 	"unicode/utf8"
@@ -69,6 +70,9 @@ func parseRow(text []byte, number int, parse func([]byte, int) ([]api.Change, er
 	}
 	fields := splitObject(text)
 	if fields == nil {
+		if regexp.MustCompile(`,\s*}\s*$`).Match(text) { // err may blame an earlier number, which is allowed here
+			err = fmt.Errorf("line %d: JSON allows no comma before the closing brace", number)
+		}
 		return Row{}, err
 	}
 	row := Row{Number: number, Text: fields.change()}

@@ -62,8 +62,8 @@ func (a *App) ContextsPath() (string, error) {
 // ReadContexts reads the operator's file. A missing file counts as empty.
 func ReadContexts(path string) (Contexts, error) {
 	text, err := limited.ReadFile(path, config.MaxFile)
-	if errors.Is(err, fs.ErrNotExist) {
-		return Contexts{Version: contextsVersion}, nil
+	if errors.Is(err, fs.ErrNotExist) || (err == nil && strings.TrimSpace(string(text)) == "") {
+		return Contexts{Version: contextsVersion, exists: err == nil}, nil
 	}
 	if err != nil {
 		return Contexts{}, WithHint(WithCode(ExitConfig, fmt.Errorf("read the contexts: %w", err)), "TIDAL_CONFIG names another file")

@@ -3,6 +3,7 @@ package shell
 import (
 	"cmp"
 	"context"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"io"
@@ -185,10 +186,23 @@ func HintOf(err error) string {
 	if e, ok := errors.AsType[*client.ChangedClusterError](err); ok {
 		return changedHint(e)
 	}
-	if errors.Is(err, client.ErrUnreachable) && !errors.Is(err, client.ErrTLS) {
-		return "is a node running there, and is that its address? --endpoint and --cluster name others"
+	if errors.Is(err, client.ErrUnreachable) {
+		return unreachableHint(err)
 	}
 	return ""
+}
+
+func unreachableHint(err error) string {
+	if _, ok := errors.AsType[x509.UnknownAuthorityError](err); ok {
+		return "give the cluster's bundle.crt as --ca, with an admin's --cert and --key; `tidal context add --force` stores them"
+	}
+	switch {
+	case errors.Is(err, client.ErrTLS):
+		return ""
+	case errors.Is(err, context.DeadlineExceeded):
+		return "is a node running there, and is that its address? a large answer on a slow link needs a longer --timeout"
+	}
+	return "is a node running there, and is that its address? --endpoint and --cluster name others"
 }
 
 // commandFor returns a hint that names a command, for errors whose own hint names an HTTP
@@ -209,6 +223,7 @@ func commandFor(code api.Code) string {
 // Report prints err and its hint to stderr.
 func Report(stderr io.Writer, err error) {
 	text := strings.TrimPrefix(err.Error(), "tidal ")
+	text = strings.ReplaceAll(text, "tls: tls: ", "tls: ") // of client.ErrTLS, and of crypto/tls
 	if e, ok := errors.AsType[*api.Error](err); ok && e.Hint != "" {
 		// The hint has a line of its own.
 		bare := *e

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"regexp"
 	"slices"
 	"strings"
 	"text/tabwriter"
@@ -96,6 +97,14 @@ type Notes interface {
 // Notef prints a message to stderr. Write errors are ignored, since they cannot be reported.
 func (a *App) Notef(format string, args ...any) {
 	_, _ = fmt.Fprintln(a.Stderr, CleanLines(fmt.Sprintf(format, args...)))
+}
+
+// Quote returns text as one word of a POSIX shell, with quotes only if it needs them.
+func Quote(text string) string {
+	if regexp.MustCompile(`^[\w./][\w./:=,@-]*$`).MatchString(text) {
+		return text
+	}
+	return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
 }
 
 // CleanLines escapes all control characters except newlines.

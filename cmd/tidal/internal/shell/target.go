@@ -89,7 +89,7 @@ func (a *App) Target(c *cli.Context) (Target, error) {
 		return Target{}, err
 	}
 	if chosen, _ := a.Env("TIDAL_CONFIG"); chosen != "" && !file.exists {
-		return Target{}, WithHint(Usagef("no cluster to talk to: TIDAL_CONFIG names %s, and there is no such file", chosen), "`tidal dev` makes one")
+		return Target{}, WithHint(Usagef("no cluster to talk to: TIDAL_CONFIG names %s, and there is no such file", chosen), "`tidal context add` and `tidal dev` make one")
 	}
 	fromEnv, _ := a.Env("TIDAL_CLUSTER")
 	name := cmp.Or(c.String("cluster"), fromEnv, file.Current)
@@ -147,10 +147,11 @@ func knownClusters(name string, file Contexts) string {
 	if near := config.Nearest(name, known); near != "" {
 		return "did you mean " + near + "?"
 	}
+	add := "`tidal context add " + name + " --endpoint URL --ca FILE --cert FILE --key FILE` adds a running cluster"
 	if len(known) == 0 {
-		return "no cluster is named there yet: `tidal dev` makes one, and --endpoint URL needs none"
+		return add + ", and `tidal dev` starts a cluster to try"
 	}
-	return "it has " + strings.ReplaceAll(FirstFew(known), ";", ",")
+	return "it has " + strings.ReplaceAll(FirstFew(known), ";", ",") + "; " + add
 }
 
 // Files returns the paths of the target's certificates.

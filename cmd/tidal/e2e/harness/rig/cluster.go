@@ -80,7 +80,7 @@ func NewCluster(t *testing.T, o Options) *Cluster {
 		if o.Visitor {
 			spaces++
 		}
-		c.Net = newNetwork(t, spaces)
+		c.Net = NewNetwork(t, spaces)
 	}
 	t.Cleanup(func() { c.end(t) })
 	proxies := 1

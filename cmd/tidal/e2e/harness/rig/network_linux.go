@@ -18,8 +18,8 @@ type Network struct {
 // nodePort is every node's port where each has an address of its own.
 const nodePort = "8433"
 
-// newNetwork makes a network of its own until the test ends. It needs root.
-func newNetwork(t *testing.T, nodes int) *Network {
+// NewNetwork makes a network of its own until the test ends. It needs root.
+func NewNetwork(t *testing.T, nodes int) *Network {
 	t.Helper()
 	NeedRoot(t)
 	Need(t, "ip", "nsenter", "sh")
@@ -60,6 +60,9 @@ func reserveBridge(t *testing.T) (bridge, subnet string) {
 const removeNetwork = `cd /run/netns && for space in "$1"-*; do ip link del "$space"; ip netns del "$space"; done; ip link del "$1"`
 
 func (w *Network) path(node int) string { return "/run/netns/" + w.spaces[node] }
+
+// Address returns the IP address of a node.
+func (w *Network) Address(node int) string { return w.addrs[node] }
 
 // Enter returns the command prefix that enters a node's namespace.
 func (w *Network) Enter(node int) []string { return []string{"nsenter", "--net=" + w.path(node)} }

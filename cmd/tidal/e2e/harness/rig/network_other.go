@@ -11,7 +11,7 @@ type Network struct{ addrs []string }
 
 const nodePort = "8433"
 
-func newNetwork(t *testing.T, _ int) *Network {
+func NewNetwork(t *testing.T, _ int) *Network {
 	t.Helper()
 	t.Skip("needs network namespaces")
 	return nil

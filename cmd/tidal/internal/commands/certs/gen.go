@@ -1,7 +1,6 @@
 package certs
 
 import (
-	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -16,9 +15,11 @@ func (a *app) genCommand() *cli.Command {
 	return &cli.Command{
 		Name:  "gen",
 		Usage: "create an authority, a certificate for each node, and an admin certificate",
-		UsageText: "tidal certs gen --dir DIR --cluster NAME --node ID[=NAME-OR-IP,…] [--node …]\n" +
-			"tidal certs gen --dir DIR --cluster NAME --statefulset S --service SVC --namespace NS --nodes N",
-		Description: "Existing files are kept: a second run only adds the certificates of new nodes and clients.\n" +
+		UsageText: "tidal certs gen --cluster NAME --wildcard '*.DOMAIN' [--node ID[=HOST] …]\n" +
+			"tidal certs gen --cluster NAME --node ID[=NAME-OR-IP,…] [--node …]\n" +
+			"tidal certs gen --cluster NAME --statefulset S --service SVC --namespace NS --nodes N",
+		Description: "Prints the commands that start the cluster. A --node without a name runs on this machine.\n" +
+			"Existing files are kept: a second run only adds the certificates of new nodes and clients.\n" +
 			"A node's certificate is also valid for localhost, 127.0.0.1 and ::1.",
 		Flags:  genFlags(),
 		Action: a.gen,
@@ -27,8 +28,9 @@ func (a *app) genCommand() *cli.Command {
 
 func genFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.StringFlag{Name: "dir", Usage: "`DIR` for the certificates; created if missing"},
+		&cli.StringFlag{Name: "dir", Usage: "`DIR` for the certificates; created if missing", Value: "certs"},
 		&cli.StringFlag{Name: "cluster", Usage: "`NAME` of the cluster, as in the nodes' configuration"},
+		&cli.StringFlag{Name: "wildcard", Usage: "create one certificate for all present and later hosts of a `NAME` such as '*.db.example.com'; its key can impersonate any node"},
 		&cli.StringSliceFlag{Name: "node", Usage: "a node's id, host names and addresses, `ID[=NAME-OR-IP,…]` (may be repeated)"},
 		&cli.StringSliceFlag{Name: "name", Usage: "add `NAME-OR-IP`, such as a load balancer's, to every node's certificate (may be repeated)"},
 		&cli.StringSliceFlag{Name: "client", Usage: "an additional client, `NAME=ROLE`, with role reader, writer or admin (may be repeated)"},
@@ -61,10 +63,13 @@ func (a *app) gen(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+	if plan.SharedLeaf {
+		report.Notes = append(report.Notes, "all nodes share one key: whoever reads it on one host can act as any node, and shutting that host out takes a new key on all hosts")
+	}
 	if err := a.printCerts(report, shell.Format(c)); err != nil || shell.Format(c) == shell.FormatJSON {
 		return err
 	}
-	a.Notef("next: %s", nextStep(c, report))
+	a.noteNextSteps(c, plan, report)
 	return nil
 }
 
@@ -93,11 +98,40 @@ func genPlan(c *cli.Context) (pki.Plan, error) {
 	if err != nil {
 		return plan, err
 	}
+	if c.IsSet("wildcard") {
+		if err = addWildcard(&plan, c.String("wildcard")); err != nil {
+			return plan, err
+		}
+	}
 	for i := range plan.Nodes {
 		plan.Nodes[i].Names = append(slices.Clone(plan.Nodes[i].Names), c.StringSlice("name")...)
 	}
 	plan.Clients, err = parseClients(c.StringSlice("client"))
 	return plan, err
+}
+
+// addWildcard makes a plan's nodes share a certificate that also has a wildcard name.
+func addWildcard(plan *pki.Plan, wildcard string) error {
+	if !strings.HasPrefix(wildcard, "*.") {
+		return shell.WithHint(shell.Usagef("certs gen: the wildcard %q does not begin with *.", wildcard), "write it in quotes, as in --wildcard '*.db.example.com'")
+	}
+	pattern, err := pki.ParseName(wildcard)
+	if err != nil {
+		return err
+	}
+	if len(plan.Nodes) == 0 {
+		plan.Nodes = []pki.Node{{ID: "any"}} // a shared certificate has no node's id
+	}
+	plan.SharedLeaf = true
+	for i, n := range plan.Nodes {
+		others := slices.DeleteFunc(slices.Clone(n.Names), func(text string) bool { // an existing certificate need not list them
+			name, err := pki.ParseName(text)
+			_, domain, _ := strings.Cut(name.DNS, ".")
+			return err == nil && "*."+domain == pattern.DNS
+		})
+		plan.Nodes[i].Names = append(others, wildcard)
+	}
+	return nil
 }
 
 // parseClients reads clients of the form NAME=ROLE.
@@ -128,21 +162,4 @@ func parseNodes(flags []string) ([]pki.Node, error) {
 		nodes = append(nodes, n)
 	}
 	return nodes, nil
-}
-
-// nextStep returns the operator's next steps with the certificates.
-func nextStep(c *cli.Context, r pki.Report) string {
-	if set := c.String("statefulset"); set != "" {
-		return fmt.Sprintf("tidal certs export k8s %s-tls --dir %s --namespace %s | kubectl apply -f -", set, r.Dir, c.String("namespace"))
-	}
-	for _, f := range r.Files {
-		files := pki.NodeFiles(r.Dir, f.Name)
-		switch {
-		case f.Kind == "node" && f.Name == pki.Shared:
-			return fmt.Sprintf("take bundle.crt and nodes/%s/tls.* to each node, then: tidal serve --config tidal.toml --tls-ca %s --tls-cert %s --tls-key %s", f.Name, files.CA, files.Cert, files.Key)
-		case f.Kind == "node":
-			return fmt.Sprintf("take bundle.crt and nodes/ID/tls.* to each node, then for node %s: tidal serve --config tidal.toml --tls-ca %s --tls-cert %s --tls-key %s", f.Name, files.CA, files.Cert, files.Key)
-		}
-	}
-	return "tidal serve --config tidal.toml"
 }

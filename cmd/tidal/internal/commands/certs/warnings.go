@@ -45,7 +45,7 @@ func Warnings(nodes []api.Node, now time.Time) []string {
 		roots = trusts
 	}
 	if len(sharing) > 0 {
-		out = append(out, fmt.Sprintf("shared certificates are in use (nodes %s): their keys can impersonate any node; tidal certs gen without --shared-leaf creates one for each node",
+		out = append(out, fmt.Sprintf("shared certificates are in use (nodes %s): their keys can impersonate any node; tidal certs gen without --wildcard and --shared-leaf creates one for each node",
 			strings.Join(sharing, ", ")))
 	}
 	if differ {

@@ -58,9 +58,18 @@ func (a *app) add(c *cli.Context) error {
 	}
 	a.Notef("context %s is in %s", name, f.path)
 	if current || c.Bool("use") {
-		return a.use(c)
+		if err = a.use(c); err != nil {
+			return err
+		}
+	} else {
+		a.Notef("the current context stays %s; `tidal context use %s` or --cluster %s selects the new one", f.Current, name, name)
 	}
-	a.Notef("the current context stays %s; `tidal context use %s` or --cluster %s selects the new one", f.Current, name, name)
+	if next.Cert == "" && strings.HasPrefix(next.Endpoints[0], "https:") {
+		a.Notef("warning: a node refuses clients without a certificate; repeat this command with --ca, --cert, --key and --force")
+		return nil
+	}
+	a.Notef("next: wait for the nodes, restart them one by one, and watch them:\n"+
+		"  tidal wait ready --cluster %[1]s\n  tidal roll --cluster %[1]s\n  tidal top --cluster %[1]s", name)
 	return nil
 }
 

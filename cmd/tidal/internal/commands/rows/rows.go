@@ -7,6 +7,7 @@ import (
 	"io"
 	"slices"
 	"strconv"
+	"strings"
 	"unicode/utf8"
 
 	"github.com/urfave/cli/v2"
@@ -303,6 +304,9 @@ func (a *app) rowsDelete(c *cli.Context) error {
 	}
 	if err := cl.Delete(c.Context, args[0], args[1], o); err != nil {
 		return fmt.Errorf("delete %s/%s: %w", args[0], args[1], err)
+	}
+	if prefix, _, starred := strings.Cut(args[1], "*"); starred {
+		a.Notef("note: * is no pattern, so only a row with exactly this key is removed; --prefix %s removes the rows that begin so", shell.Quote(prefix))
 	}
 	return nil
 }

@@ -1,0 +1,105 @@
+package certs_test
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"tidal/cmd/tidal/e2e/harness/rig"
+	"tidal/cmd/tidal/e2e/tier"
+)
+
+const (
+	workstation = "workstation"
+	sftpServer  = "/usr/lib/openssh/sftp-server"
+)
+
+// site is a few machines. Each has a network namespace and a home, and resolves the others' names.
+type site struct {
+	dir     string
+	hosts   []string
+	network *rig.Network
+}
+
+func newSite(t *testing.T, hosts ...string) *site {
+	t.Helper()
+	rig.Need(t, "scp", "unshare", sftpServer)
+	s := &site{dir: t.TempDir(), hosts: hosts, network: rig.NewNetwork(t, len(hosts))}
+	files := map[string]string{
+		"tidal": "#!/bin/sh\nexec " + rig.Binary(t) + ` "$@"`,
+		// The real scp, which reaches a host's home without a login.
+		"scp": "#!/bin/sh\nfor target; do :; done\nexec /usr/bin/scp -D \"" + s.dir + `/${target%:}.sftp" "$@"`,
+	}
+	for i, host := range hosts {
+		home := filepath.Join(s.dir, host)
+		if err := os.Mkdir(home, 0o700); err != nil {
+			t.Fatal(err)
+		}
+		files["hosts"] += fmt.Sprintln(s.network.Address(i), host)
+		files[host+".sftp"] = fmt.Sprintf("#!/bin/sh\nexec %s -d %s", sftpServer, home)
+	}
+	for name, text := range files {
+		if err := os.WriteFile(filepath.Join(s.dir, name), []byte(text), 0o700); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return s
+}
+
+// command returns a line of shell on a host.
+func (s *site) command(host, line string) *exec.Cmd {
+	words := s.network.Enter(slices.Index(s.hosts, host))
+	words = append(words, "unshare", "--mount", "sh", "-c", "mount --bind ../hosts /etc/hosts && exec "+line)
+	cmd := exec.Command(words[0], words[1:]...)
+	cmd.Dir = filepath.Join(s.dir, host)
+	cmd.Stdin = strings.NewReader("prod\n") // the answer that the roll asks for
+	cmd.Env = []string{"HOME=" + cmd.Dir, "PATH=" + s.dir + ":" + os.Getenv("PATH")}
+	return cmd
+}
+
+// follow runs a line on the workstation, and then the commands that it prints. It returns all lines with their output.
+func (s *site) follow(t *testing.T, line string) (transcript string) {
+	t.Helper()
+	out, err := s.command(workstation, line).CombinedOutput()
+	transcript = "$ " + line + "\n" + string(out)
+	if err != nil {
+		t.Fatalf("%v\n%s", err, transcript)
+	}
+	_, steps, _ := strings.Cut(string(out), "next: ")
+	host := workstation
+	for printed := range strings.Lines(steps) {
+		words := strings.Fields(printed)
+		switch {
+		case !strings.HasPrefix(printed, "  "):
+		case words[1] == "serve":
+			rig.StartBackground(t, s.command(host, printed))
+		case words[0] == "scp":
+			host = strings.TrimSuffix(words[len(words)-1], ":")
+			fallthrough
+		default:
+			transcript += s.follow(t, strings.TrimSpace(printed))
+		}
+	}
+	return transcript
+}
+
+func TestPrintedCommandsLeadFromAWildcardToARolledClusterWithAFourthHost(t *testing.T) {
+	tier.Long(t)
+	s := newSite(t, workstation, "a.db.example.com", "b.db.example.com", "c.db.example.com", "new.db.example.com")
+	transcript := s.follow(t, "tidal certs gen --cluster prod --wildcard '*.db.example.com'")
+	t.Log(transcript)
+	for _, want := range []string{"all nodes share one key", "$ tidal roll --cluster prod\n", "roll 1 is done", "$ tidal top --cluster prod\n", "LEASE", "LAG"} {
+		if !strings.Contains(transcript, want) {
+			t.Errorf("the output lacks %q", want)
+		}
+	}
+	s.follow(t, "tidal tables create books")
+	rig.Eventually(t, rig.Patience, func() error {
+		return s.command(workstation, "tidal rows put books k v --endpoint https://new.db.example.com:8433").Run()
+	})
+	t.Log(s.follow(t, "tidal status"))
+}
