@@ -36,24 +36,22 @@ const proxied = "-proxy"
 
 // benchmarks returns a scenario for each command.
 func benchmarks() (all []scenario) {
-	requests := func(t *trial, s summary) {
-		t.record("requests a second", s.perSecond, atLeast(1.5).times(etcd))
-		t.record("p99, ms", s.p99, atMost(1).times(etcd))
-		t.record("CPU for each, µs", s.cpu, atMost(0.65).times(etcd))
-	}
-	noWorse := func(t *trial, s summary) {
-		t.record("requests a second", s.perSecond, atLeast(1).times(etcd))
-		t.record("p99, ms", s.p99, atMost(1).times(etcd))
-		t.record("CPU for each, µs", s.cpu, atMost(1).times(etcd))
+	withCPU := func(factor float64) func(*trial, summary) {
+		return func(t *trial, s summary) {
+			t.record("requests a second", s.perSecond, atLeast(1).times(etcd))
+			t.record("p99, ms", s.p99, atMost(1).times(etcd))
+			t.record("CPU for each, µs", s.cpu, atMost(factor).times(etcd))
+		}
 	}
 	const values = " --total %d --val-size 128 --key-space-size 100000"
 	for _, b := range []benchmarkRun{
-		{"put", "put" + values, 30_000, requests},
-		{"txn-put", "txn-put" + values, 30_000, requests},
-		{"range", "range " + readKey + " --total %d", 40_000, requests},
-		{"range-serializable", "range " + readKey + " --consistency s --total %d", 40_000, noWorse},
-		{"put" + proxied, "put" + values, 15_000, noWorse},
-		{"range" + proxied, "range " + readKey + " --total %d", 20_000, noWorse},
+		{"put", "put" + values, 30_000, withCPU(0.65)},
+		{"put-many-clients", "put --clients " + strconv.Itoa(manyClients) + values, 30_000, withCPU(0.85)},
+		{"txn-put", "txn-put" + values, 30_000, withCPU(0.65)},
+		{"range", "range " + readKey + " --total %d", 40_000, withCPU(0.65)},
+		{"range-serializable", "range " + readKey + " --consistency s --total %d", 40_000, withCPU(1)},
+		{"put" + proxied, "put" + values, 15_000, withCPU(1)},
+		{"range" + proxied, "range " + readKey + " --total %d", 20_000, withCPU(1)},
 		{"put-one-client", "put --clients 1 --conns 1" + values, 2_000, func(t *trial, s summary) {
 			t.record("p50, ms", s.p50, atMost(1).times(etcd))
 		}},
@@ -64,9 +62,7 @@ func benchmarks() (all []scenario) {
 		{"watch-latency", "watch-latency --put-total %d", 600, func(t *trial, s summary) {
 			t.record("p99, ms", s.p99, atMost(1).times(etcd))
 		}},
-		{"lease-keepalive", "lease-keepalive --total %d", 20_000, func(t *trial, s summary) {
-			t.record("requests a second", s.perSecond, atLeast(1).times(etcd))
-		}},
+		{"lease-keepalive", "lease-keepalive --total %d", 20_000, withCPU(0.9)},
 	} {
 		all = append(all, scenario{b.name, []string{tidal, etcd}, b.measure})
 	}

@@ -59,6 +59,11 @@ func startEtcd(_ context.Context, t *trial) error {
 		return err
 	}
 	t.addrs = addrs[:nodes]
+	t.webAddrs = addrs[2*nodes:]
+	flags := []string{"--tls-min-version", "TLS1.3", "--log-level", "warn"}
+	if t.scenario == serialScenario {
+		flags = append(flags, "--enable-pprof") // which also samples mutexes, and so costs time
+	}
 	var members []string
 	for i := range nodes {
 		members = append(members, name(i)+"=https://"+addrs[nodes+i])
@@ -66,9 +71,9 @@ func startEtcd(_ context.Context, t *trial) error {
 	for i := 0; i < nodes && err == nil; i++ {
 		member := harness.EtcdMember{
 			Name: name(i), Data: t.path(name(i)), Members: members, TLS: t.nodeFiles(i),
-			ClientURL: "https://" + addrs[i], PeerURL: "https://" + addrs[nodes+i], HTTPURL: "https://" + addrs[2*nodes+i],
+			ClientURL: "https://" + addrs[i], PeerURL: "https://" + addrs[nodes+i], HTTPURL: "https://" + t.webAddrs[i],
 		}
-		err = t.serve(i, t.program("etcd"), append(member.Args(), "--tls-min-version", "TLS1.3", "--log-level", "warn")...)
+		err = t.serve(i, t.program("etcd"), append(member.Args(), flags...)...)
 	}
 	return err
 }

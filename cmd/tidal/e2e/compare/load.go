@@ -11,10 +11,11 @@ import (
 )
 
 const (
-	clients    = 64
-	smallValue = 128  // bytes
-	largeValue = 6144 // bytes: a vector of 1,536 floats
-	timeout    = 10 * time.Second
+	clients     = 64
+	manyClients = 1000
+	smallValue  = 128  // bytes
+	largeValue  = 6144 // bytes: a vector of 1,536 floats
+	timeout     = 10 * time.Second
 )
 
 // load is a number of clients, each with one request at a time.

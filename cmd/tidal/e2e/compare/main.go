@@ -30,7 +30,8 @@ type scenario struct {
 }
 
 func scenarios() []scenario {
-	return append(benchmarks(),
+	return append(slices.Concat(benchmarks(), shapes()),
+		scenario{serialScenario, []string{tidal, etcd}, measureSerial},
 		scenario{"tables", []string{tidal, release, natsJS}, measureTables},
 		scenario{"growth", []string{tidal}, measureGrowth},
 		scenario{"history", []string{tidal}, measureHistory},

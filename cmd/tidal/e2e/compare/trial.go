@@ -30,6 +30,7 @@ type trial struct {
 	folder   string
 	tls      *tls.Config        // of the client admin
 	addrs    []string           // for clients, by node
+	webAddrs []string           // of etcd's HTTP, by node
 	servers  []*harness.Process // of the store
 	cleanups []func()
 }
