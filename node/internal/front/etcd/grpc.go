@@ -20,12 +20,13 @@ import (
 
 	"tidal/node/internal/front/server"
 	"tidal/node/internal/sys/answer"
+	"tidal/node/internal/sys/process"
 )
 
 const (
 	maxCalls       = 4096 // open on a connection; further ones wait in the client
 	maxHeader      = 64 << 10
-	callWorkers    = 8 // goroutines that a connection reuses; growing a new one's stack costs 8 % of a read
+	callWorkers    = 8 // goroutines that a connection reuses
 	prefaceTimeout = 10 * time.Second
 	// freeStreams of a connection need no room, so a client with many streams cannot keep out the ordinary ones. The
 	// limit of connections bounds them.
@@ -195,6 +196,9 @@ func (c *connection) handle(_ any, stream grpc.ServerStream) error {
 	ctx := stream.Context()
 	name, _ := grpc.Method(ctx)
 	m := c.s.method(name)
+	if !m.lasts() {
+		process.GrowStack()
+	}
 	in, ok := grpc.ServerTransportStreamFromContext(ctx).(messageReader)
 	if !ok {
 		return status.Error(codes.Internal, "tidal: it was built with an unsuitable release of grpc-go")

@@ -10,6 +10,7 @@ import (
 
 	"tidal/node/internal/format/history"
 	"tidal/node/internal/rows/kv"
+	"tidal/node/internal/sys/process"
 	"tidal/node/internal/sys/quota"
 )
 
@@ -153,6 +154,7 @@ func nextToAnswer(queue []*renewal) (_ *renewal, overdue <-chan time.Time) {
 
 // renew repeats a renewal until closing is closed, and signals its end on finished.
 func (c *call) renew(ctx context.Context, r *renewal, closing <-chan struct{}, finished chan<- struct{}) {
+	process.GrowStack()
 	defer c.begin()()
 	r.err = c.persist(ctx, closing, func(ctx context.Context) error {
 		return kv.RetryOnOverload(ctx, closing, func() (err error) {

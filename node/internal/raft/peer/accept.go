@@ -181,11 +181,11 @@ func (t *Transport) serve(ctx context.Context, s *session) {
 	case wire.ConnSnapshot:
 		err = t.serveSnapshot(ctx, s)
 	case wire.ConnCall:
-		c := callee{session: s, handler: t.o.Handler, meter: t.o.Meter, log: t.o.Log, work: make(chan wire.Call)}
+		c := callee{session: s, handler: t.o.Handler, meter: t.o.Meter, log: t.o.Log}
 		cctx, cancel := context.WithCancelCause(ctx)
 		err = s.run(ctx, p, func(kind wire.FrameKind, payload []byte) error { return c.receive(cctx, kind, payload) })
 		cancel(err)
-		c.stopWorkers()
+		c.wg.Wait()
 	}
 	level := slog.LevelDebug // the dialling side logs disconnects
 	if errors.Is(err, wire.ErrMalformed) {

@@ -10,25 +10,21 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/internal/format/wire"
+	"tidal/node/internal/sys/process"
 	"tidal/node/internal/sys/quota"
 )
 
 // callee is the accepting side of a call connection.
 type callee struct {
 	*session
-	handler     Handler
-	log         *slog.Logger
-	meter       *quota.Meter
-	inFlight    atomic.Int64
-	work        chan wire.Call // passes a call to an idle worker
-	idleWorkers atomic.Int64   // number of idle workers
-	wg          sync.WaitGroup
+	handler  Handler
+	log      *slog.Logger
+	meter    *quota.Meter
+	inFlight atomic.Int64
+	wg       sync.WaitGroup
 }
 
-// maxIdleWorkers limits the idle goroutines of a connection. Reusing one saves growing a new stack.
-const maxIdleWorkers = 32
-
-// receive dispatches a call frame to a worker. ctx ends with the connection.
+// receive dispatches a call frame to a goroutine. ctx ends with the connection.
 func (c *callee) receive(ctx context.Context, kind wire.FrameKind, payload []byte) error {
 	if kind != wire.FrameCall {
 		return unexpected(kind)
@@ -48,32 +44,12 @@ func (c *callee) receive(ctx context.Context, kind wire.FrameKind, payload []byt
 		return c.queue.push(item{kind: wire.FrameReply, payload: wire.AppendReply(nil, wire.Reply{ID: req.ID, Err: busy})})
 	}
 	c.inFlight.Add(1)
-	select {
-	case c.work <- req:
-	default:
-		c.wg.Go(func() { c.worker(ctx, req) })
-	}
-	return nil
-}
-
-// worker answers one call, and then further calls until enough other workers are idle.
-func (c *callee) worker(ctx context.Context, req wire.Call) {
-	for ok := true; ok; {
+	c.wg.Go(func() {
+		defer c.inFlight.Add(-1)
+		process.GrowStack()
 		c.serve(ctx, req)
-		c.inFlight.Add(-1)
-		if c.idleWorkers.Add(1) > maxIdleWorkers {
-			ok = false
-		} else {
-			req, ok = <-c.work
-		}
-		c.idleWorkers.Add(-1)
-	}
-}
-
-// stopWorkers stops the idle workers and waits for the busy ones.
-func (c *callee) stopWorkers() {
-	close(c.work)
-	c.wg.Wait()
+	})
+	return nil
 }
 
 // serve answers a call. The handler's context ends at the call's timeout, or else once the reply is queued.
