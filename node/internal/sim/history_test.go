@@ -51,6 +51,8 @@ func TestInjectedHistoryDefectsAreDetected(t *testing.T) {
 		{"no clock entry at hand-overs", sim.Options{MVCC: mvcc.NoClockEntries}, 7},
 		{"a short lease waits for a long one", sim.Options{MVCC: mvcc.KeepsFirstDeadline}, 14},
 		{"a restore does not raise the revision", sim.Options{MVCC: mvcc.OpenKeepsRevision}, 4},
+		{"a deleted row stays in the cache", sim.Options{MVCC: mvcc.CacheMissesDelete}, 1},
+		{"the filter lacks a new row", sim.Options{MVCC: mvcc.FilterMissesPut}, 1},
 	} {
 		d.broken.HistoryTable = true
 		var seeds []uint64

@@ -154,6 +154,7 @@ func (n *node) openHistory() (*mvcc.Reader, error) {
 	r, err := table.OpenHistory(n.db, historyTable)
 	if err == nil {
 		r.InjectDefect(n.w.o.MVCC)
+		r.UseCounts(&n.counts)
 	}
 	return r, err
 }

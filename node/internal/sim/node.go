@@ -15,6 +15,7 @@ import (
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/raft/rafthost"
 	"tidal/node/internal/raft/raftlog"
+	"tidal/node/internal/state/mvcc"
 	"tidal/node/internal/state/table"
 )
 
@@ -32,6 +33,8 @@ type node struct {
 	stepper     *rafthost.Stepper // nil: it is down
 	gauges      map[uint64]*rafthost.Gauge
 	machines    map[uint64]*table.Machine
+	heads       *mvcc.Cache
+	counts      mvcc.Counts
 	states      map[uint64]rafthost.State    // as of the last event
 	newest      map[rafthost.Shipment]uint64 // index of the last snapshot sent
 	due         bool                         // a pass is scheduled
@@ -191,6 +194,11 @@ func (n *node) machine(group uint64) (*recorder, error) {
 }
 
 func (n *node) record(group uint64, m *table.Machine) *recorder {
+	if n.heads == nil {
+		n.heads = mvcc.NewCache(512) // so small that it evicts
+		n.heads.Verify = true
+	}
+	m.UseCache(n.heads)
 	m.InjectDefect(n.w.o.Table)
 	m.InjectHistoryDefect(n.w.o.MVCC)
 	r := &recorder{n: n, at: replicaOf{group, n.w.replica(group, n)}, machine: m}

@@ -15,11 +15,19 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/bloom"
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"tidal/node/internal/sys/quota"
 )
 
 // pebbleFormat is pinned rather than pebble's newest, so that a downgraded release can still read the data. It may rise
 // only with the cluster's feature level.
 const pebbleFormat = pebble.FormatWALSyncChunks
+
+// The default size of the block cache, which the memory limit scales.
+const (
+	cacheBytes    = 192 << 20
+	minCacheBytes = 64 << 20
+)
 
 // filterBits is the size of the Bloom filters, in bits per key.
 const filterBits = 10
@@ -36,7 +44,7 @@ type Options struct {
 	FS    vfs.FS       // nil: the real disk
 	Log   *slog.Logger // nil: nothing is logged
 	Fatal func(error)  // called once when the disk can no longer be trusted, mostly with a *DiskError; nil: ignored
-	// CacheBytes bounds the cache of table blocks; 0: 64 MiB. Pebble subtracts the memtables from it.
+	// CacheBytes bounds the cache of table blocks; 0: a part of the memory limit. Pebble subtracts the memtables from it.
 	CacheBytes int64
 	ReadOnly   bool // open an existing database without writing or locking: the caller keeps writers out
 	OpenFiles  int  // bounds the sstables that are kept open; 0: 4096
@@ -112,11 +120,7 @@ func Open(dir string, o Options) (*DB, error) {
 		ev.log = slog.New(slog.DiscardHandler)
 	}
 	ev.disk = &watchedFS{FS: disk, log: ev.log, report: func(e *DiskError) { ev.reportFatal(e) }, hasFatal: o.Fatal != nil, opening: o.Opening, synced: o.Synced}
-	size := o.CacheBytes
-	if size == 0 {
-		size = 64 << 20
-	}
-	cache := pebble.NewCache(size)
+	cache := pebble.NewCache(cmp.Or(o.CacheBytes, max(quota.ProcessMemory().Scale(cacheBytes), minCacheBytes)))
 	defer cache.Unref()
 	po, pace := pebbleOptions(o), &pacer{yield: o.Yield, full: o.Full, noSpace: o.NoSpace, closed: make(chan struct{})}
 	po.Cache, po.FS, po.Logger = cache, bufferedFS{ev.disk}, ev

@@ -21,7 +21,7 @@ func (fs pacedFS) Open(name string, o ...vfs.OpenOption) (vfs.File, error) {
 		return f, err
 	}
 	vfs.RandomReadsOption.Apply(f) // no readahead beyond the chunk
-	return &uncachedFile{File: f, pacer: fs.pacer, chunk: make([]byte, 0, uncachedChunk)}, nil
+	return &uncachedFile{File: f, pacer: fs.pacer, chunk: []byte{}}, nil
 }
 
 // uncachedFile reads a file in chunks. It is not safe for concurrent use, like the read handle that owns it.
@@ -31,10 +31,20 @@ type uncachedFile struct {
 	pacer *pacer
 	chunk []byte // nil once the file has fallen back to ordinary reads
 	start int64  // offset of chunk
+	end   int64  // of the last read
+	// dense is the bytes of the recent reads less the gaps between them. Pebble takes the ascending values of a list for a
+	// scan, even if each is alone in its chunk.
+	dense int64
 }
 
 // ReadAt implements vfs.File.
 func (f *uncachedFile) ReadAt(p []byte, offset int64) (n int, err error) {
+	gap := max(offset-f.end, f.end-offset)
+	f.dense = min(max(f.dense-gap, 0)+int64(len(p)), uncachedChunk)
+	f.end = offset + int64(len(p))
+	if f.dense < uncachedChunk/2 {
+		return f.File.ReadAt(p, offset)
+	}
 	for n < len(p) {
 		at := offset + int64(n)
 		if !f.load(at) {
@@ -53,6 +63,7 @@ func (f *uncachedFile) load(offset int64) bool {
 		return f.chunk != nil
 	}
 	if f.pacer.calm() {
+		f.chunk = slices.Grow(f.chunk[:0], uncachedChunk)
 		f.start = offset - offset%uncachedChunk
 		f.chunk = f.chunk[:readUncached(f.File, f.chunk[:uncachedChunk], f.start)]
 	}

@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"runtime"
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -19,7 +20,7 @@ import (
 const scannedRows, scannedRow = 1000, 6001 // blocks cross the chunks' borders
 
 // openScanned returns a paced database with flushed rows, and a function that scans and verifies them.
-func openScanned(t *testing.T, disk vfs.FS, dir string) (scan func() error) {
+func openScanned(t *testing.T, disk vfs.FS, dir string) (db *store.DB, scan func() error) {
 	t.Helper()
 	db, err := store.Open(dir, store.Options{FS: disk, Paced: true, CacheBytes: 1 << 20})
 	check(t, err)
@@ -32,7 +33,7 @@ func openScanned(t *testing.T, disk vfs.FS, dir string) (scan func() error) {
 	}
 	check(t, b.Commit(false))
 	timeFlush(t, db)
-	return func() error {
+	return db, func() error {
 		var read []byte
 		err := db.Scan([]byte("k"), []byte("l"), func(_, value []byte) error {
 			read = append(read, value...)
@@ -47,7 +48,8 @@ func openScanned(t *testing.T, disk vfs.FS, dir string) (scan func() error) {
 
 // This test uses a file system that has no file descriptors.
 func TestScanWorksWithoutFileDescriptors(t *testing.T) {
-	check(t, openScanned(t, vfs.NewMem(), "db")())
+	_, scan := openScanned(t, vfs.NewMem(), "db")
+	check(t, scan())
 }
 
 // TestScanReportsFailedRead fails a read in the middle of the file, where pebble has switched to sequential reads.
@@ -58,14 +60,15 @@ func TestScanReportsFailedRead(t *testing.T) {
 		}
 		return nil
 	}))
-	if err := openScanned(t, disk, "db")(); !errors.Is(err, unix.EIO) {
+	_, scan := openScanned(t, disk, "db")
+	if err := scan(); !errors.Is(err, unix.EIO) {
 		t.Errorf("the scan returned %v, want the disk's error", err)
 	}
 }
 
 func TestScanLeavesThePageCacheAlone(t *testing.T) {
 	dir := t.TempDir()
-	scan := openScanned(t, vfs.Default, dir)
+	_, scan := openScanned(t, vfs.Default, dir)
 	names, err := filepath.Glob(filepath.Join(dir, "*.sst"))
 	check(t, err)
 	if len(names) != 1 {
@@ -85,5 +88,28 @@ func TestScanLeavesThePageCacheAlone(t *testing.T) {
 	}
 	if cached := int(stat.Cache) * os.Getpagesize(); cached > scannedRows*scannedRow/3 {
 		t.Errorf("a scan of %d bytes left %d in the page cache", scannedRows*scannedRow, cached)
+	}
+}
+
+func TestAscendingReadsWithGapsDoNotReadTheGaps(t *testing.T) {
+	db, _ := openScanned(t, vfs.Default, t.TempDir())
+	runtime.LockOSThread()
+	defer runtime.UnlockOSThread()
+	bytesRead := func() (n int) {
+		text, _ := os.ReadFile("/proc/thread-self/io")
+		if _, err := fmt.Sscanf(string(text), "rchar: %d", &n); err != nil {
+			t.Skipf("needs the kernel's accounting of reads: %v", err)
+		}
+		return n
+	}
+	before := bytesRead()
+	view, err := db.View([]byte("k"), []byte("l"))
+	check(t, err)
+	for i := 0; i < scannedRows; i += 30 {
+		view.Seek(fmt.Appendf(nil, "k%04d", i))
+	}
+	check(t, view.Close())
+	if read := bytesRead() - before; read > scannedRows*scannedRow/3 {
+		t.Errorf("every 30th row took %d bytes of %d", read, scannedRows*scannedRow)
 	}
 }

@@ -56,8 +56,9 @@ func openView(v *View, lo, hi []byte, open func(*pebble.IterOptions) (*pebble.It
 // Seek moves to the first key at or after key, and reports whether there is one.
 func (v *View) Seek(key []byte) bool { return v.moved(v.it.SeekGE(key)) }
 
-// Next goes to the next key, and reports whether there is one.
-func (v *View) Next() bool { return v.moved(v.it.Next()) }
+// Next goes to the next key, and reports whether there is one. A key is its own prefix, and pebble's Next would step over
+// each overwritten version of it.
+func (v *View) Next() bool { return v.moved(v.it.NextPrefix()) }
 
 // Key returns the current key, which is valid until the view moves.
 func (v *View) Key() []byte { return v.it.Key() }
@@ -88,7 +89,16 @@ func (b *Batch) Get(key []byte) (value []byte, found bool, err error) {
 	if err = b.index(); err != nil {
 		return nil, false, err
 	}
-	value, found, err = get(b.b, key)
+	return b.read(b.b, key)
+}
+
+// GetCommitted is Get for a key that the batch has not changed. It spares the batch an index.
+func (b *Batch) GetCommitted(key []byte) (value []byte, found bool, err error) {
+	return b.read(b.db.db, key)
+}
+
+func (b *Batch) read(from pebble.Reader, key []byte) (value []byte, found bool, err error) {
+	value, found, err = get(from, key)
 	if err == nil && !b.spend(len(key)+len(value)) {
 		return nil, false, b.err
 	}

@@ -170,6 +170,7 @@ func (t *Tables) openHistory(r *replica, costs answer.Costs) (*mvcc.Reader, erro
 	reader, err := table.OpenHistory(t.o.DB, r.info.ID)
 	if err == nil {
 		reader.SetCosts(costs.Work, costs.Hold)
+		reader.UseCounts(&t.counts)
 	}
 	return reader, err
 }

@@ -14,6 +14,7 @@ import (
 	"tidal/node/internal/disk/store"
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/raft/rafthost"
+	"tidal/node/internal/state/mvcc"
 	"tidal/node/internal/state/table"
 	"tidal/node/internal/sys/notify"
 	"tidal/node/internal/sys/quota"
@@ -75,6 +76,9 @@ type Options struct {
 	NoTurns bool
 }
 
+// headCacheBytes is the memory for the heads and leases of all history tables.
+const headCacheBytes = 24 << 20
+
 // Tables manages this node's replicas of tables. It is safe for concurrent use.
 type Tables struct {
 	o            Options
@@ -82,6 +86,8 @@ type Tables struct {
 	histograms   atomic.Int32 // histograms in use; limited by maxHistograms
 	swept        atomic.Int64 // window in which idle histograms were last freed; -1: never
 	budget       *table.Budget
+	heads        *mvcc.Cache
+	counts       mvcc.Counts
 	meter        meter
 	replication  replicationLimiter
 	reserved     diskReservations
@@ -155,6 +161,7 @@ func (r *replica) node(id uint64) string { return r.placement.Load().nodes[id] }
 func New(o Options) *Tables {
 	t := &Tables{replication: newReplicationLimiter(o.Meter), o: o, created: time.Now(), walking: make(chan struct{}, 1)}
 	t.swept.Store(-1)
+	t.heads = mvcc.NewCache(int(quota.ProcessMemory().Scale(headCacheBytes)))
 	t.budget = table.NewBudget(cmp.Or(o.NodeGeneratedBytes, table.NodeGeneratedBytes), cmp.Or(o.NodeKeyedBytes, table.NodeKeyedBytes))
 	t.mu.open, t.mu.histories = map[api.TableID]*replica{}, map[api.TableID]*replica{}
 	return t
@@ -223,6 +230,7 @@ func (t *Tables) configure(r *replica, m *table.Machine) {
 		}
 	})
 	m.Bound(t.o.GeneratedBytes, t.o.KeyedBytes)
+	m.UseCache(t.heads)
 	m.InjectDefect(t.o.Defect)
 }
 

@@ -63,8 +63,8 @@ func (w *Writer) deleteBulk(span history.Span) error {
 		}
 		w.b.SetRun(&deletions{keys: newKeys(w.table), rows: rows, at: first, clock: w.state.Clock, ofEvents: ofEvents})
 	}
-	w.b.DeleteRange(w.rowBounds(span))
-	clear(w.heads)
+	lo, hi := w.rowBounds(span)
+	w.records.deleteRange(w.b, lo, hi)
 	return nil
 }
 

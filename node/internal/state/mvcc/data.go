@@ -22,18 +22,13 @@ type source interface {
 	Viewer
 }
 
-// maxCachedHead is the size up to which data.heads holds a head. Only rows from before the switch are larger.
-const maxCachedHead = 2 * maxInline
-
 // data reads the keyspaces of a table.
 type data struct {
 	keys
 
 	src   source
 	state State
-	// heads caches current heads, since a write often follows a compare of its row. A missing row has a nil head. A
-	// Reader has no cache.
-	heads map[string][]byte
+	get   func(key []byte) ([]byte, error) // reads a head or a lease, or returns nil; if it is nil, src is read
 }
 
 // latest is a cursor after all changes.
@@ -123,15 +118,13 @@ func (w *rowWalk) read() (history.Row, error) {
 }
 
 // current returns the stored head of a row, or nil.
-func (d *data) current(key string) ([]byte, error) {
-	stored, cached := d.heads[key]
-	if cached {
-		return stored, nil
+func (d *data) current(key string) ([]byte, error) { return d.readRecord(d.row(key)) }
+
+func (d *data) readRecord(key []byte) ([]byte, error) {
+	if d.get != nil {
+		return d.get(key)
 	}
-	stored, _, err := d.src.Get(d.row(key))
-	if err == nil && d.heads != nil && len(stored) <= maxCachedHead {
-		d.heads[key] = stored
-	}
+	stored, _, err := d.src.Get(key)
 	return stored, err
 }
 

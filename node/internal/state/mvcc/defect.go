@@ -20,4 +20,6 @@ const (
 	NoClockEntries              // no entry advances the clock at a change of owner
 	OpenKeepsRevision           // the end of a load does not raise the revision
 	KeepsFirstDeadline          // an owner that knows the first deadline misses an earlier one of a later entry
+	CacheMissesDelete           // a deleted row or lease stays in the cache
+	FilterMissesPut             // the filter lacks a new row
 )

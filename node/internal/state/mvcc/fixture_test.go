@@ -21,13 +21,17 @@ const tableID api.TableID = 2
 type testTable struct {
 	testing.TB
 
-	db *store.DB
-	w  *mvcc.Writer
+	db     *store.DB
+	w      *mvcc.Writer
+	counts mvcc.Counts
 }
 
 func newTable(tb testing.TB) *testTable {
 	tb.Helper()
 	x := &testTable{TB: tb, w: mvcc.NewWriter(tableID, mvcc.Start(0), func(mvcc.Change) {})}
+	cache := mvcc.NewCache(16 << 10)
+	_, cache.Verify = tb.(*testing.T)
+	x.w.UseCache(cache)
 	var err error
 	x.db, err = store.Open("db", store.Options{FS: vfs.NewMem()})
 	x.check(err)
@@ -81,7 +85,9 @@ func (x *testTable) refuses(c wire.Command, want mvcc.Refusal) {
 
 func (x *testTable) open() (*mvcc.Reader, error) {
 	view, err := x.db.View(store.GroupRange(uint64(tableID)))
-	return mvcc.NewReader(view, tableID, x.w.State()), err
+	r := mvcc.NewReader(view, tableID, x.w.State())
+	r.UseCounts(&x.counts)
+	return r, err
 }
 
 func (x *testTable) query(q history.Range) (history.Result, error) {

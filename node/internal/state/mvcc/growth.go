@@ -23,7 +23,7 @@ const (
 	// maxWideGrowth is that of a command with WideDelete.
 	maxWideGrowth = maxGrowth + 2*MaxBulkBytes
 	// maxRowGrowth is that of a row's delete, without a value from before the switch.
-	maxRowGrowth = changeBytes + (keyCopies+1)*api.MaxKey + maxCachedHead
+	maxRowGrowth = changeBytes + (keyCopies+1)*api.MaxKey + maxRecord
 	// maxKeyGrowth is that of any change of one row. A put that keeps a value from before the switch writes it twice.
 	maxKeyGrowth = maxRowGrowth + 2*api.MaxValue
 )
@@ -137,7 +137,7 @@ func (r *Reader) addOp(g *Growth, op history.Op, left *budget) error {
 		})
 	case op.Put != nil:
 		stored, err := r.current(op.Put.Key)
-		if err != nil || len(stored) <= maxCachedHead {
+		if err != nil || len(stored) <= maxRecord {
 			return err
 		}
 		g.addRow(op.Put.Key, len(stored))
@@ -157,7 +157,7 @@ func (g *Growth) addRow(key string, head int) {
 // leaseGrowth returns the growth of a lease's end. A row from before the switch has no lease, so its heads are short.
 func (r *Reader) leaseGrowth(id history.LeaseID) (g Growth, err error) {
 	err = r.eachAttached(id, func(key string) error {
-		g.addRow(key, maxCachedHead)
+		g.addRow(key, maxRecord)
 		return nil
 	})
 	return g, err

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"math"
+	"slices"
 	"strconv"
 	"time"
 
@@ -42,8 +43,8 @@ func leaseReader(b []byte) *wire.Reader {
 }
 
 func (d *data) findLease(id history.LeaseID) (l lease, found bool, err error) {
-	v, found, err := d.src.Get(d.lease(id))
-	if err != nil || !found {
+	v, err := d.readRecord(d.lease(id))
+	if err != nil || v == nil {
 		return lease{}, false, err
 	}
 	l, err = decodeLease(v)
@@ -104,7 +105,7 @@ func (d *data) eachAttached(id history.LeaseID, f func(key string) error) error 
 func (w *Writer) saveLease(id history.LeaseID, l lease) {
 	w.record = wire.AppendUvarint(append(w.record[:0], leaseFormat), uint64(l.ttl))
 	w.record = wire.AppendUvarint(wire.AppendUvarint(w.record, uint64(l.deadline)), uint64(l.rows))
-	w.b.Set(w.lease(id), wire.AppendBool(w.record, l.own))
+	w.records.set(w.b, w.lease(id), wire.AppendBool(w.record, l.own))
 }
 
 // restart gives a lease its whole TTL from now. A new lease has no deadline yet.
@@ -117,12 +118,13 @@ func (w *Writer) restart(id history.LeaseID, l lease) {
 	w.saveLease(id, l)
 }
 
-// saveRowCounts stores the row counts that replace has changed. The order has no effect on the state.
+// saveRowCounts stores the row counts that replace has changed. A fixed order keeps the simulator's runs equal.
 func (w *Writer) saveRowCounts() error {
 	if len(w.joined) == 0 {
 		return nil
 	}
-	for id, change := range w.joined {
+	for _, id := range slices.Sorted(maps.Keys(w.joined)) {
+		change := w.joined[id]
 		l, found, err := w.findLease(id)
 		if err != nil {
 			return err
@@ -136,7 +138,7 @@ func (w *Writer) saveRowCounts() error {
 			w.saveLease(id, l)
 		}
 	}
-	if len(w.joined) > manyHeads {
+	if len(w.joined) > manyRecords {
 		w.joined = map[history.LeaseID]int64{}
 	}
 	clear(w.joined)
@@ -206,7 +208,7 @@ func (w *Writer) endLease(id history.LeaseID, l lease) error {
 }
 
 func (w *Writer) deleteLease(id history.LeaseID, l lease) {
-	w.b.Delete(w.lease(id))
+	w.records.delete(w.b, w.lease(id))
 	w.b.Delete(w.due(l.deadline, id))
 	w.state.Leases--
 }

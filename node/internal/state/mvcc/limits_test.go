@@ -101,6 +101,7 @@ func TestApplyReadsBoundedBytesOfValues(t *testing.T) {
 	b := x.db.NewBatch() // a row from before the switch has its value in its head
 	b.Set(append(store.GroupKey(uint64(tableID), mvcc.SubRow), "old"...), mvcc.AppendPlain(nil, 3, make([]byte, 1<<20)))
 	x.check(b.Commit(false))
+	x.reopen(nil)
 	x.refuses(txn(slices.Repeat([]history.Op{remove(history.Key("old"))}, 65)...), mvcc.TooManyBytes)
 }
 

@@ -34,26 +34,34 @@ type selection struct {
 }
 
 // readRange reads the rows that a range had before a cursor.
-func (r *Reader) readRange(q *history.Range, at history.Cursor, result *history.Result) error {
+func (r *Reader) readRange(q *history.Range, at history.Cursor, result *history.Result) (err error) {
+	if q.CountOnly {
+		result.Count, err = r.count(q.Span, at)
+		return err
+	}
 	s := selection{r: r, q: q, wanted: math.MaxInt / 4, sorted: q.SortBy != history.FieldKey || q.Descending}
 	s.all = s.sorted && (!q.LimitFirst || q.Created != history.Bounds{} || q.Modified != history.Bounds{})
-	switch {
-	case q.CountOnly:
-		s.wanted, s.all = 0, false
-	case q.Limit > 0 && q.Limit < int64(s.wanted):
+	if q.Limit > 0 && q.Limit < int64(s.wanted) {
 		s.wanted = int(q.Limit) + 1
 	}
-	err := r.each(q.Span, at, func(key, stored []byte) error {
-		if q.Page && !s.sorted && !q.CountOnly && (len(s.rows) >= s.wanted-1 || s.bytes >= api.PageBytes) {
+	rest := history.Span{To: q.Span.To}
+	err = r.each(q.Span, at, func(key, stored []byte) error {
+		if q.Page && !s.sorted && (len(s.rows) >= s.wanted-1 || s.bytes >= api.PageBytes) {
 			result.More = true
 			return store.ErrStop
 		}
-		result.Count++
 		if !s.all && len(s.rows) >= s.wanted {
-			return nil
+			rest.From = string(key)
+			return store.ErrStop
 		}
+		result.Count++
 		return s.add(key, stored)
 	})
+	if err == nil && rest.From != "" {
+		var left int64
+		left, err = r.countRest(rest, at)
+		result.Count += left
+	}
 	if err != nil {
 		return err
 	}
@@ -94,6 +102,9 @@ func (s *selection) add(key, stored []byte) error {
 	s.bytes += len(key)
 	if !s.q.KeysOnly {
 		s.bytes += h.Size
+	}
+	if len(s.rows) == cap(s.rows) {
+		s.rows = slices.Grow(s.rows, len(s.rows)) // append would add only a quarter
 	}
 	s.rows = append(s.rows, candidate{string(key), h})
 	err = s.r.take(s.rows[len(s.rows)-1].size(), 1)
@@ -138,31 +149,47 @@ func (s *selection) truncate(n int) error {
 	return s.r.take(-size, -len(dropped))
 }
 
-// finish reads the values that are still missing. It first checks that they fit into the answer.
-func (s *selection) finish() (rows []history.Row, err error) {
+// finish returns the rows.
+func (s *selection) finish() ([]history.Row, error) {
 	if len(s.rows) == 0 {
 		return nil, nil
 	}
-	missing := 0
-	for i := 0; i < len(s.rows) && !s.q.KeysOnly; i++ {
-		if h := &s.rows[i].head; h.Apart() {
-			missing += h.Size
+	if !s.q.KeysOnly {
+		if err := s.readValues(); err != nil {
+			return nil, err
 		}
 	}
-	if err = s.r.take(missing, 0); err != nil {
-		return nil, err
-	}
-	rows = make([]history.Row, len(s.rows))
-	for i := 0; i < len(rows) && err == nil; i++ {
+	rows := make([]history.Row, len(s.rows))
+	for i := range rows {
 		h := &s.rows[i].head
 		rows[i] = h.row(s.rows[i].key)
-		switch {
-		case s.q.KeysOnly:
-		case h.Apart():
-			rows[i].Value, err = s.r.valueOf(h)
-		default:
+		if !s.q.KeysOnly {
 			rows[i].Value = h.inline
 		}
 	}
-	return rows, err
+	return rows, nil
+}
+
+// readValues reads the values that are stored apart. It first checks that they fit into the answer.
+//
+// Values that lie close together are read in the order of the disk, and others in reverse order: on a seek forwards,
+// pebble first tries the next four keys, which loads their blocks, and then reads ahead.
+func (s *selection) readValues() error {
+	var heads []*Head
+	size := 0
+	for i := range s.rows {
+		if h := &s.rows[i].head; h.Apart() {
+			heads = append(heads, h)
+			size += h.Size
+		}
+	}
+	err := s.r.take(size, 0)
+	slices.SortFunc(heads, func(a, b *Head) int { return cmp.Compare(a.number, b.number) })
+	if n := len(heads); n > 0 && heads[n-1].number-heads[0].number > 2*uint64(n) {
+		slices.Reverse(heads)
+	}
+	for i := 0; i < len(heads) && err == nil; i++ {
+		heads[i].inline, err = s.r.valueOf(heads[i])
+	}
+	return err
 }

@@ -14,7 +14,9 @@ import (
 type Reader struct {
 	data
 
-	view *store.View
+	table  api.TableID
+	view   *store.View
+	counts *Counts // may be nil
 
 	bytes, rows int                         // of the answer so far
 	hold        func(bytes, rows int) error // may be nil
@@ -23,7 +25,7 @@ type Reader struct {
 // NewReader returns a reader of a view that covers all keyspaces of the table and shows the given state. The reader
 // owns the view.
 func NewReader(view *store.View, table api.TableID, s State) *Reader {
-	return &Reader{data: data{keys: newKeys(table), src: view, state: s}, view: view}
+	return &Reader{data: data{keys: newKeys(table), src: view, state: s}, table: table, view: view}
 }
 
 // SetCosts reports the reader's work, and the size of its answer before that grows. An error of either ends the read.

@@ -11,9 +11,6 @@ import (
 	"tidal/node/internal/format/wire"
 )
 
-// manyHeads is a number of rows that one batch of entries rarely exceeds.
-const manyHeads = 1024
-
 // Change is the effect of a command on one row. A put that keeps a value stored apart has no Value.
 type Change struct {
 	api.Change
@@ -28,6 +25,7 @@ type Writer struct {
 
 	table     api.TableID
 	b         *store.Batch
+	records   records
 	n         uint32                    // changes so far in the next revision
 	joined    map[history.LeaseID]int64 // changes of the leases' row counts that are not stored yet
 	record    []byte                    // buffer for values of the database
@@ -46,14 +44,20 @@ func Start(version uint64) State {
 // NewWriter returns the writer of a table with a stored state. It calls onChange for each row that it writes or
 // deletes, except in a load; the value is valid during the call.
 func NewWriter(table api.TableID, s State, onChange func(Change)) *Writer {
-	return &Writer{
-		data:  data{keys: newKeys(table), state: s, heads: map[string][]byte{}},
-		table: table, joined: map[history.LeaseID]int64{}, committed: s.Revision, onChange: onChange,
+	w := &Writer{
+		data:    data{keys: newKeys(table), state: s},
+		records: records{keys: newKeys(table), index: map[string]int{}},
+		table:   table, joined: map[history.LeaseID]int64{}, committed: s.Revision, onChange: onChange,
 	}
+	w.get = func(key []byte) ([]byte, error) { return w.records.get(w.b, key) }
+	return w
 }
 
+// UseCache gives the writer a cache, before its first command.
+func (w *Writer) UseCache(c *Cache) { w.records.cache = c }
+
 // InjectDefect gives the writer a defect, before its first command.
-func (w *Writer) InjectDefect(d Defect) { w.defect = d }
+func (w *Writer) InjectDefect(d Defect) { w.defect, w.records.defect = d, d }
 
 // Closed reports whether the table refuses the commands of clients.
 func (w *Writer) Closed() bool { return w.state.Closed }
@@ -70,16 +74,13 @@ func (w *Writer) Advance(elapsed time.Duration) {
 
 // Committed notifies the writer that all batches passed to it are in the database.
 func (w *Writer) Committed() {
-	if len(w.heads) > manyHeads {
-		w.heads = map[string][]byte{} // a cleared map keeps its capacity, which slows every later clear
-	}
-	clear(w.heads)
+	w.records.committed()
 	w.b, w.src, w.committed = nil, nil, w.state.Revision
 }
 
 // Version returns the revision that wrote a row, or 0 if there is none.
 func (w *Writer) Version(b *store.Batch, key string) (uint64, error) {
-	w.src = b
+	w.b, w.src = b, b
 	stored, err := w.current(key)
 	if err != nil || stored == nil {
 		return 0, err
@@ -285,13 +286,12 @@ func (w *Writer) write(c api.Change, old *previous, h *Head, ttl int64) {
 
 // replace changes the current head of a row, and moves the row between leases. h is nil for a delete.
 func (w *Writer) replace(key string, old *previous, h *Head) {
-	delete(w.heads, key)
 	var to history.LeaseID
 	if h == nil {
-		w.b.Delete(w.row(key))
+		w.records.delete(w.b, w.row(key))
 	} else {
 		w.record, to = appendHead(w.record[:0], h), h.lease
-		w.b.Set(w.row(key), w.record)
+		w.records.set(w.b, w.row(key), w.record)
 	}
 	if old.lease != to && old.lease != 0 {
 		w.detach(old.lease, key)

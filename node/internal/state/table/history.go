@@ -26,9 +26,18 @@ func (m *Machine) InjectHistoryDefect(d mvcc.Defect) {
 	}
 }
 
+// UseCache gives the machine the node's cache of heads, before its first entry.
+func (m *Machine) UseCache(c *mvcc.Cache) {
+	m.cache = c
+	if m.history != nil {
+		m.history.UseCache(c)
+	}
+}
+
 func (m *Machine) newWriter(s mvcc.State) *mvcc.Writer {
 	w := mvcc.NewWriter(m.id, s, m.report)
 	w.InjectDefect(m.historyDefect)
+	w.UseCache(m.cache)
 	return w
 }
 

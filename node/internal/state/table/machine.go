@@ -95,6 +95,7 @@ type Machine struct {
 
 	history   *mvcc.Writer               // nil unless the table has history, which it never loses
 	published atomic.Pointer[mvcc.State] // see History
+	cache     *mvcc.Cache                // may be nil
 
 	onChange      func(Change) // may be nil
 	defect        Defect
