@@ -196,3 +196,19 @@ func TestResizeTakesADrainingNodeLast(t *testing.T) {
 		}
 	}
 }
+
+func TestNoZoneGetsTheMajorityOfTheVoters(t *testing.T) {
+	c := newCluster(t, "a/east", "b/west", "c/far")
+	c.join("d/east", "e/east")
+	c.expect("a0* b0* c0* d0 e0")
+	c.join("f/west")
+	c.expect("a0* b0* c0* d0* e0 f0*")
+	c.down("f", time.Hour)
+	c.expect("a0* b0* c0* d0* e0* f0")
+	if err := c.remove("f"); err != nil {
+		t.Fatal(err)
+	}
+	c.expect("a0* b0* c0* d0 e0")
+
+	newCluster(t, "a/east", "b/west", "c/west", "d/east", "e/east").expect("a0* b0* c0* d0* e0*")
+}

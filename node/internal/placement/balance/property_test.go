@@ -77,7 +77,7 @@ func violation(t *testing.T, seed uint64, defect balance.Defect) string {
 
 // misplaced returns what is wrong with a cluster at rest.
 func misplaced(c *cluster) string {
-	v, voters, zones := c.View, 0, map[string]bool{}
+	v, voters, zones := c.View, 0, map[string]int{}
 	for _, m := range v.Members {
 		if m.Leaving {
 			return "the accepted removal of " + m.Node + " has not finished"
@@ -86,10 +86,14 @@ func misplaced(c *cluster) string {
 			voters++
 		}
 		if v.Live(m.Node) {
-			zones[m.Zone] = true
+			zones[m.Zone]++
 		}
 	}
-	if len(v.Leases) == len(v.Members) && voters != meta.VoterCount(len(v.Members)) {
+	want := meta.VoterCount(len(v.Members))
+	if sizes := slices.Sorted(maps.Values(zones)); len(sizes) == 3 && sizes[1] == 1 { // one zone would have three of five
+		want = 3
+	}
+	if len(v.Leases) == len(v.Members) && voters != want {
 		return fmt.Sprintf("%d members have %d voters", len(v.Members), voters)
 	}
 	for _, t := range v.Tables {

@@ -14,6 +14,9 @@ import (
 // shorter than the repair delay because no data is copied: every member has the metadata.
 const exchangeAfter = time.Minute
 
+// zoneVoters is the number of voters that survive the loss of any of three zones, whatever their sizes.
+const zoneVoters = 3
+
 func (in *Input) deadVoter(m wire.Member) bool {
 	if in.View.OpenRoll() != nil { // the machine may be rebooting
 		return in.downFor(m.Node, in.RepairAfter())
@@ -40,6 +43,13 @@ func (in *Input) voters(s scope) (nodes []string, blocked string) {
 		n, fewest = min(n, meta.VoterCount(len(v.Leases))), 0
 	}
 	nodes = in.elect(candidates, min(max(n, fewest), len(candidates)), s)
+	if s.optional && len(nodes) > zoneVoters && in.dependOnZone(nodes) {
+		// A node that is down must not lower the number of voters.
+		mayShrink := fewest <= zoneVoters || (len(candidates) == len(v.Members) && len(v.Leases) == len(v.Members))
+		if fewer := in.elect(candidates, zoneVoters, s); mayShrink && !in.dependOnZone(fewer) {
+			nodes, fewest = fewer, zoneVoters
+		}
+	}
 	live := len(nodes) - len(slices.DeleteFunc(slices.Clone(nodes), v.Live))
 	if len(nodes) < fewest || live <= len(nodes)/2 {
 		return current, fmt.Sprintf("the metadata needs %d voters, and %d of the staying nodes can vote", max(n, fewest), live)
@@ -47,10 +57,24 @@ func (in *Input) voters(s scope) (nodes []string, blocked string) {
 	return nodes, ""
 }
 
+// dependOnZone reports whether the loss of one zone would leave the voters without a quorum.
+func (in *Input) dependOnZone(voters []string) bool {
+	inZone := map[string]int{}
+	for _, node := range voters {
+		m, _ := in.View.Member(node)
+		inZone[m.Zone]++
+		if m.Zone != "" && 2*inZone[m.Zone] >= len(voters) {
+			return true
+		}
+	}
+	return false
+}
+
 // elect picks n of the candidates. Voters keep their seats, unless optional changes are
 // allowed and another member adds a zone.
 func (in *Input) elect(candidates []wire.Member, n int, s scope) []string {
 	inZone := map[string]int{}
+	candidates = slices.Clone(candidates)
 	var out []string
 	for range n {
 		best := slices.MinFunc(candidates, func(a, b wire.Member) int {
