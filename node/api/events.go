@@ -244,6 +244,9 @@ func (e Event) incarnation() string {
 }
 
 func (e Event) metaLeader() string {
+	if e.To == "" && e.Node != "" { // the node may be cut off from a leader
+		return "node " + e.Node + " knows no leader of the metadata"
+	}
 	if e.To == "" {
 		return "the metadata has no leader"
 	}

@@ -1,6 +1,7 @@
 package events
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"slices"
@@ -46,9 +47,10 @@ func (e *Feed) Emit(x api.Event) {
 	e.log.Info("event", "event_id", id, "kind", string(x.Kind), "text", x.String())
 }
 
-// publish sets an event's node, time and id, and adds it to the feed.
+// publish sets an event's node and id, and its time unless it has one, and adds it to the feed.
 func (e *Feed) publish(x api.Event) (id string) {
-	x.Node, x.Time = e.self.Node, time.Now().UTC()
+	x.Node = e.self.Node
+	x.Time = cmp.Or(x.Time, time.Now()).UTC()
 	e.mu.Lock()
 	x.ID = api.EventID(e.self, e.mu.next)
 	e.mu.next++

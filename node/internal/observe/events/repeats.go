@@ -11,7 +11,8 @@ import (
 )
 
 // Clients decide how often they are refused, so their events could push all others out of the feed, and fill the log. The
-// first event of a kind is published at once. Its repeats are counted, and published as one event after foldPeriod.
+// first event of a kind is published at once. Its repeats are counted, and published as one event after foldPeriod, with the
+// time of the last repeat.
 
 const (
 	foldPeriod = 10 * time.Second
@@ -98,6 +99,7 @@ func (e *Feed) repeats(x *api.Event, audit *server.Audit) bool {
 		return false
 	}
 	f.repeats.Count++
+	f.repeats.Time = time.Now()
 	f.last = audit
 	for _, table := range x.Tables {
 		if len(f.repeats.Tables) < api.MaxEventTables && !slices.Contains(f.repeats.Tables, table) {

@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"tidal/node/api"
@@ -74,4 +75,17 @@ func TestFloodsOfRefusalsHideNoAdminAndFillNoLog(t *testing.T) {
 	if lines := strings.Count(log.String(), "\n"); counted != refusals || lines > 3*kindFolds || drop != "client ann: DELETE /v1/tables/t" {
 		t.Errorf("%d refusals in %d lines, and %q", counted, lines, drop)
 	}
+}
+
+func TestRepeatHasTheTimeOfItsRequest(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		e, _ := loggedFeed()
+		for range 2 {
+			e.Audit(&server.Audit{Client: "ann", Request: "POST /v1/node/drain"})
+			<-time.After(time.Second)
+		}
+		if got := afterFolding(e); got[1].Time.Sub(got[0].Time) != time.Second {
+			t.Errorf("the times are %v and %v", got[0].Time, got[1].Time)
+		}
+	})
 }

@@ -85,7 +85,7 @@ func (a *app) events(c *cli.Context) error {
 		return err
 	}
 	defer q.Client.Close()
-	k := &collector{cl: q.Client, after: map[string]string{}}
+	k := &collector{cl: q.Client, after: map[string]string{}, isFirst: api.FirstReports()}
 	if err = k.findMembers(c.Context); err != nil {
 		return err
 	}
@@ -93,7 +93,11 @@ func (a *app) events(c *cli.Context) error {
 		return a.follow(c, k, &selected)
 	}
 	list, incomplete := k.collect(c.Context)
-	return cmp.Or(a.print(q.Format, selected.apply(list)), incomplete)
+	list = selected.apply(list)
+	if len(list) == 0 {
+		a.Notef("no event matches; a node keeps its last 1,024 events until it restarts, and its log has all of them")
+	}
+	return cmp.Or(a.print(q.Format, list), incomplete)
 }
 
 // follow prints new events until the command is interrupted. It outlasts the restart of any node.

@@ -1,0 +1,39 @@
+package api_test
+
+import (
+	"testing"
+	"time"
+
+	"tidal/node/api"
+)
+
+func TestEventsComeFromTheFirstNodeThatSawThem(t *testing.T) {
+	failover := api.Event{Kind: api.EventOwner, From: "a", To: "b"}
+	ended, leased := api.Event{Kind: api.EventLeaseEnded, Member: "a"}, api.Event{Kind: api.EventLease, Member: "a"}
+	isFirst := api.FirstReports()
+	for i, report := range []struct {
+		second int64
+		node   string
+		event  api.Event
+		want   bool
+	}{
+		{1, "b", failover, true},
+		{1, "c", failover, false},
+		{2, "b", failover, true}, // further tables
+		{5, "c", ended, true},
+		{5, "b", ended, false},
+		{9, "a", api.Event{Kind: api.EventRefused}, true},
+		{40, "a", failover, false},
+		{40, "a", ended, false},
+		{41, "a", leased, false},
+		{41, "b", leased, true},
+		{42, "a", failover, false},
+		{60, "a", failover, true},
+	} {
+		e := report.event
+		e.Node, e.Time = report.node, time.Unix(report.second, 0)
+		if isFirst(e) != report.want {
+			t.Errorf("report %d, %q of node %s: want %v", i, e, e.Node, report.want)
+		}
+	}
+}
