@@ -12,6 +12,9 @@ import (
 // busiestFirst is the default order of clients.
 const busiestFirst = "-load"
 
+// idleShown is the time for which the list keeps a client of a table after its last request.
+const idleShown = time.Minute
+
 func clientColumns() []column {
 	return []column{
 		{id: "client", title: "CLIENT", width: 32},
@@ -33,12 +36,17 @@ func clientColumns() []column {
 func (vs *viewState) clientRows() []api.ClientTraffic {
 	f, _ := api.ParseFilter(vs.clients.filter, api.TrafficColumns()) // typeFilter has validated it
 	t := api.Traffic{Clients: slices.Clone(vs.p.content.traffic.Clients)}
+	t.Clients = slices.DeleteFunc(t.Clients, func(c api.ClientTraffic) bool {
+		return isIdle(&c) && !c.Last.IsZero() && vs.p.Now.Sub(c.Last) > idleShown
+	})
 	if !f.Empty() {
 		t.Clients = slices.DeleteFunc(t.Clients, func(c api.ClientTraffic) bool { return !f.Match(c.Client, c.Field) })
 	}
 	_ = t.Sort(vs.clients.sort) // only its own columns are offered
 	return t.Clients
 }
+
+func isIdle(c *api.ClientTraffic) bool { return c.Requests == 0 && c.Watches == 0 && c.Load == 0 }
 
 func clientKey(c *api.ClientTraffic) string { return c.Client + "/" + c.Table }
 
@@ -98,7 +106,7 @@ func (rd renderer) clientList(w, h int) []string {
 	case rd.clients.filter != "":
 		out = append(out, rd.empty(w, "no client matches the filter; esc clears it"))
 	default:
-		out = append(out, rd.empty(w, "no client has sent a request for rows since the nodes started"))
+		out = append(out, rd.empty(w, "no client has sent a request for rows in the last minute"))
 	}
 	for i := rd.clients.top; i < min(len(rows), rd.clients.top+rd.clients.height); i++ {
 		out = append(out, rd.th.draw(rd.th.row(cols, clientCells(&rows[i]), chosen, widths, i == rd.clients.index), w, false))
@@ -108,7 +116,7 @@ func (rd renderer) clientList(w, h int) []string {
 
 func clientCells(c *api.ClientTraffic) []cell {
 	rest := plain
-	if c.Requests == 0 && c.Watches == 0 && c.Load == 0 {
+	if isIdle(c) {
 		rest = faint
 	}
 	refused, behind := rest, rest

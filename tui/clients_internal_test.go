@@ -4,6 +4,9 @@ import (
 	"errors"
 	"strings"
 	"testing"
+	"time"
+
+	"tidal/node/api"
 )
 
 func TestClientsAreSortedFilteredAndLeadToTheirTable(t *testing.T) {
@@ -30,4 +33,13 @@ func TestClientsSayWhichNodesAreMissing(t *testing.T) {
 	m := screenOf(t, f, "none", true, 80, 24)
 	m.press("6")
 	m.matches(t, "without the clients of c, d: no answer", "crawler")
+}
+
+func TestIdleClientsLeaveTheList(t *testing.T) {
+	f := troubledCluster(3)
+	long := f.p.At.Add(-time.Hour)
+	f.p.content.traffic.Clients = []api.ClientTraffic{{Table: "misspelt", Last: long}, {Table: "watched", Last: long, Watches: 1}, {Table: "recent", Last: f.p.At}}
+	if rows := screenOf(t, f, "none", true, 80, 24).clientRows(); len(rows) != 2 {
+		t.Errorf("%+v", rows)
+	}
 }

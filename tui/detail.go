@@ -389,7 +389,7 @@ func (rd renderer) tableEvents(t *api.Table) []line {
 		if slices.Contains(e.Tables, t.Name) {
 			var l line
 			l.add(faint, "  %s  ", rd.p.clock(e.Time, "15:04:05"))
-			l.add(eventStyle(e), "%s", clean(e.String()))
+			l.add(eventStyle(e), "%s", sentence(e))
 			out = append(out, l)
 		}
 	}

@@ -48,7 +48,6 @@ const (
 	fastInterval    = 150 * time.Millisecond // the faster polling interval
 	downInterval    = 2 * time.Second        // polling interval for an unresponsive node
 	nodesPerStep    = 10                     // the polling interval grows by one step per this many nodes
-	duplicateWindow = 5 * time.Second        // equal events from two nodes within this time are duplicates
 	rollsEvery      = 2 * time.Second        // polling interval for the roll journal
 	eventsHeld      = 1000
 	samples         = 600 // samples kept per series
@@ -67,9 +66,10 @@ type feed struct {
 	tasks    sync.WaitGroup
 	mu       struct {
 		sync.Mutex
-		picture Picture // Locals, Events, Writes and Tables are copy-on-write
-		nodes   map[string]*polledNode
-		primary string // node whose stream supplies the cluster-wide events
+		picture  Picture // Locals, Events, Writes and Tables are copy-on-write
+		nodes    map[string]*polledNode
+		reports  []api.Event // the events of all nodes
+		unmerged bool        // the picture lacks some of the reports
 	}
 }
 
@@ -78,9 +78,7 @@ type polledNode struct {
 	address string
 	stop    context.CancelFunc
 	past    []counts
-	recent  []api.Event // cluster-wide events, buffered in case this node becomes primary
-	lastAt  time.Time   // time of the last event, by the node's clock
-	lastID  string      // id of the last event
+	lastID  string // id of the last event
 }
 
 // counts is a sample of a node's counters.
@@ -103,6 +101,9 @@ func newFeed(src Source, name string, interval time.Duration) *feed {
 func (f *feed) snapshot(now time.Time) Picture {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	if f.mu.unmerged {
+		f.mergeEventsLocked()
+	}
 	p := f.mu.picture
 	p.Now = now
 	return p
@@ -308,6 +309,9 @@ func (f *feed) recordStatus(a answer) {
 	if s.Window == nil {
 		return
 	}
+	if s.MetaLeader != "" && s.Window.States[api.TableNoOwner] == 0 {
+		p.allOwned = p.At
+	}
 	p.Writes = sample(p.Writes, s.Window.Writes)
 	held := make(map[api.TableID]Series, len(p.Tables))
 	if len(p.Tables) < seriesHeld {
@@ -449,7 +453,6 @@ func (f *feed) followEvents(ctx context.Context, node, address string) {
 		}
 		f.mu.Unlock()
 		_ = f.src.Events(ctx, address, last, func(e api.Event) { f.event(node, e) }) // the loop retries
-		f.streamEnded(node)
 		sleep.For(ctx, max(f.interval*2, leastRest))
 	}
 }
@@ -462,59 +465,20 @@ func (f *feed) event(node string, e api.Event) {
 	if x == nil {
 		return
 	}
-	x.lastID, x.lastAt = e.ID, e.Time
-	if f.mu.primary == "" {
-		f.mu.primary = node
-	}
-	switch {
-	case e.Kind == api.EventHeartbeat:
-	case e.Kind.OfNode() || node == f.mu.primary:
-		f.addEvents(e)
-	default:
-		x.recent = append(x.recent[max(0, len(x.recent)-100):], e)
+	x.lastID = e.ID
+	if e.Kind != api.EventHeartbeat {
+		f.mu.reports = append(f.mu.reports, e)
+		f.mu.unmerged = true
 	}
 }
 
-// addEvents stores events in time order, and folds repeated ones.
-func (f *feed) addEvents(list ...api.Event) {
-	all := slices.Concat(f.mu.picture.Events, list)
-	slices.SortStableFunc(all, func(a, b api.Event) int { return a.Time.Compare(b.Time) })
+// mergeEventsLocked derives the picture's events from all reports, because an earlier report can arrive later.
+func (f *feed) mergeEventsLocked() {
+	slices.SortStableFunc(f.mu.reports, func(a, b api.Event) int { return a.Time.Compare(b.Time) })
+	f.mu.reports = f.mu.reports[max(0, len(f.mu.reports)-eventsHeld*len(f.mu.nodes)):]
+	isFirst := api.FirstReports()
+	all := slices.DeleteFunc(slices.Clone(f.mu.reports), func(e api.Event) bool { return !isFirst(e) })
 	all = api.FoldEvents(all)
 	f.mu.picture.Events = all[max(0, len(all)-eventsHeld):]
-}
-
-// streamEnded handles the end of a node's stream. If the node was primary, another takes over from the time of its last
-// event.
-func (f *feed) streamEnded(node string) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if f.mu.primary != node {
-		return
-	}
-	f.mu.primary = ""
-	was := f.mu.nodes[node]
-	best := ""
-	for id, x := range f.mu.nodes {
-		if id != node && !x.lastAt.IsZero() && (best == "" || x.lastAt.After(f.mu.nodes[best].lastAt)) {
-			best = id
-		}
-	}
-	if best == "" {
-		return
-	}
-	f.mu.primary = best
-	for _, e := range f.mu.nodes[best].recent {
-		if (was == nil || e.Time.After(was.lastAt)) && !f.isDuplicate(&e) {
-			f.addEvents(e)
-		}
-	}
-	f.mu.nodes[best].recent = nil
-}
-
-// isDuplicate reports whether another node already reported the event, with a slightly different timestamp.
-func (f *feed) isDuplicate(e *api.Event) bool {
-	return slices.ContainsFunc(f.mu.picture.Events, func(x api.Event) bool {
-		return x.Kind == e.Kind && x.Member == e.Member && x.From == e.From && x.To == e.To && slices.Equal(x.Tables, e.Tables) &&
-			e.Time.Sub(x.Time).Abs() < duplicateWindow
-	})
+	f.mu.unmerged = false
 }

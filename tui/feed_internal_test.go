@@ -218,7 +218,7 @@ func TestOverdueHeartbeatsSpeedUpPolling(t *testing.T) {
 	})
 }
 
-// No cluster event is lost or duplicated when the primary stream changes.
+// No cluster event is lost or duplicated when a stream ends.
 func TestFeedLosesNoEventWhenStreamChanges(t *testing.T) {
 	withFeed(t, func(n *nodes, x *feed) {
 		within(t, 2*time.Second, "the streams", func() bool { return len(x.snapshot(time.Now()).Locals) == 3 })
@@ -230,7 +230,7 @@ func TestFeedLosesNoEventWhenStreamChanges(t *testing.T) {
 			<-time.After(10 * time.Millisecond)
 		}
 		tell("b", api.EventHeartbeat, "")
-		for _, from := range []string{"b", "a", "c"} { // b's stream is primary
+		for _, from := range []string{"b", "a", "c"} {
 			tell(from, api.EventLeaseEnded, "first")
 		}
 		tell("c", api.EventSnapshot, "own")

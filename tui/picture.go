@@ -44,7 +44,8 @@ type Picture struct {
 	RollsAt time.Time    // arrival time of Rolls, or zero
 	Balance *api.Balance // nil unless replicas move or nodes leave
 
-	content content
+	content  content
+	allOwned time.Time // of the last status in which no table lacked an owner, and the metadata had a leader
 
 	// Time by which the polling intervals of Status and Locals exceed the default. Data stays current that much longer.
 	statusSlack, localSlack time.Duration
@@ -75,6 +76,8 @@ type nodeRow struct {
 	symbol          string
 	why             string
 	lease           float64 // seconds until it ends
+	lag             float64 // entries that its slowest replica lacks
+	restarting      bool
 	owned, held     float64
 	meta            string
 	rate, p99       float64
@@ -120,7 +123,11 @@ func (p *Picture) overview() *api.Overview {
 		if !l.At.IsZero() && p.Now.Sub(l.At) < 2*staleAfter+p.localSlack {
 			answer = &l.Status
 		}
-		o.Members = append(o.Members, o.View(m, answer, l.Err))
+		v := o.View(m, answer, l.Err)
+		if !m.Live && !m.Voter && l.At.IsZero() && l.Err == "" {
+			v.State, v.Why = api.MemberJoining, "it has no lease, and has not been asked yet"
+		}
+		o.Members = append(o.Members, v)
 	}
 	return o
 }
@@ -128,7 +135,7 @@ func (p *Picture) overview() *api.Overview {
 func (p *Picture) node(th *theme, v *api.MemberView) nodeRow {
 	m, nan := &v.Member, math.NaN()
 	r := nodeRow{
-		id: clean(m.Node), lease: nan, owned: nan, held: nan, rate: nan, p99: nan, refused: nan, space: nan, cert: nan, up: nan,
+		id: clean(m.Node), lease: nan, lag: nan, owned: nan, held: nan, rate: nan, p99: nan, refused: nan, space: nan, cert: nan, up: nan,
 		cpu: nan, memory: nan, conns: nan, sync: nan, roundTrip: nan,
 		meta: "learner", address: clean(m.Address), member: *m, local: p.Locals[m.Node],
 	}
@@ -140,6 +147,7 @@ func (p *Picture) node(th *theme, v *api.MemberView) nodeRow {
 	}
 	if w := p.Status.Window; w != nil {
 		r.owned, r.held = float64(w.Nodes[m.Node].Owned), float64(w.Nodes[m.Node].Held)
+		r.lag = orNaN(w.Nodes[m.Node].Lag)
 	}
 	if l := m.Lease; l != nil {
 		r.zone, r.version, r.incarnation, r.address = clean(l.Zone), clean(l.Version), clean(l.Incarnation.String()), clean(l.Address)
@@ -195,6 +203,10 @@ func (r *nodeRow) setState(p *Picture, th *theme, v *api.MemberView) {
 	case api.MemberDown:
 		r.style, r.symbol = bad, th.glyph("✗", "x")
 	}
+	r.restarting = p.restarting(v)
+	if r.restarting {
+		r.style, r.symbol = draining, "-"
+	}
 }
 
 // problems returns the cluster's problems, the worst first.
@@ -216,7 +228,7 @@ func (p *Picture) problems() []api.Finding {
 			out = append(out, api.Finding{Severe: true, Node: node, Text: "node " + clean(node) + " refuses " + amount(n) + " requests/s"})
 		}
 	}
-	found := o.Findings()
+	found := p.excusePlanned(o)
 	for i := range found {
 		found[i].Text = clean(found[i].Text)
 		if slices.ContainsFunc(o.Members, func(m api.MemberView) bool { return m.Node == found[i].Node && justJoined(&m, p.Now) }) {
@@ -237,8 +249,11 @@ func (p *Picture) scaling() bool {
 
 // justJoined reports whether a node is a new member that has not become ready yet. Nothing depends on it so far.
 func justJoined(m *api.MemberView, now time.Time) bool {
+	if m.Local == nil {
+		return m.State == api.MemberJoining
+	}
 	starting := m.State == api.MemberJoining || m.State == api.MemberNotReady
-	return starting && !m.Voter && m.Local != nil && m.Local.Held == 0 && !m.Local.Apart() && !m.DiskFull && now.Sub(m.Local.Started) < 30*time.Second
+	return starting && !m.Voter && m.Local.Held == 0 && !m.Local.Apart() && !m.DiskFull && now.Sub(m.Local.Started) < 30*time.Second
 }
 
 func (p *Picture) rollProblem() (api.Finding, bool) {
@@ -276,6 +291,8 @@ func (r *nodeRow) number(name string) float64 {
 	switch name {
 	case "lease":
 		return r.lease
+	case "lag":
+		return r.lag
 	case "owned":
 		return r.owned
 	case "held":
@@ -308,7 +325,7 @@ func (r *nodeRow) number(name string) float64 {
 
 func nodeColumnsSorted() []string {
 	return []string{
-		"name", "state", "lease", "owned", "held", "meta", "requests", "p99", "refused", "cpu", "memory", "sync", "rtt", "connections",
+		"name", "state", "lease", "lag", "owned", "held", "meta", "requests", "p99", "refused", "cpu", "memory", "sync", "rtt", "connections",
 		"disk", "cert", "up", "zone", "version", "incarnation", "address",
 	}
 }

@@ -3,6 +3,7 @@ package tui
 import (
 	"encoding/json"
 	"testing"
+	"time"
 
 	"tidal/node/api"
 )
@@ -37,4 +38,77 @@ func TestFirstLineShowsTheProgressOfARoll(t *testing.T) {
 		Nodes: []api.RollNode{{Node: "a", State: "done"}, {Node: "b", State: "drain"}},
 	}
 	screenOf(t, f, "none", true, 80, 24).matches(t, "roll 4 running 1/3, b: drain")
+}
+
+func TestSmallScreenShowsLeaseAndLag(t *testing.T) {
+	f := healthyCluster()
+	f.p.Status.Window.Nodes["a"] = api.Load{Lag: new(int64(150))}
+	f.p.Status.Members[0].Lease.Version = "0.3.0-dev+1a2b3c4"
+	screenOf(t, f, "none", true, 80, 24).matches(t, "LEASE +LAG", `a +\* serving +[\d.]+s +150 `)
+}
+
+func TestAbsenceIsARestartOnlyWhileTheNodeIsExpectedBack(t *testing.T) {
+	f := healthyCluster()
+	shows := func(patterns ...string) {
+		t.Helper()
+		screenOf(t, f, "none", true, 80, 24).matches(t, patterns...)
+	}
+	stop := func(m *api.Member) {
+		m.Live, m.Lease = false, nil
+		f.p.Locals[m.Node] = Local{Err: "refused"}
+	}
+	s := f.p.Status
+	s.Time, s.Window.Tolerance = f.p.At, &api.Tolerance{AtRisk: 1}
+	stop(&s.Members[1])
+	shows("TROUBLE")
+	f.p.Events = []api.Event{{Time: s.Time, Kind: api.EventLeaseEnded, Member: "b", Why: "given up"}}
+	shows("prod +restarting", "- node b restarts", "b +- restarting")
+	f.p.Events[0].Time = s.Time.Add(-time.Minute)
+	shows("TROUBLE")
+	f.p.Roll = &api.Roll{Status: api.RollRunning, Nodes: []api.RollNode{{Node: "b", State: "stop"}}}
+	shows("prod +rolling", "b +- restarting")
+	f.p.Roll.Status = api.RollPaused
+	shows("TROUBLE")
+	f.p.Roll.Status = api.RollRunning
+	stop(&s.Members[2])
+	shows("TROUBLE", "node b is down", "node c is down")
+}
+
+func TestTableWithoutOwnerIsTroubleOnlyAfterAHandOversTime(t *testing.T) {
+	f := healthyCluster()
+	f.p.Status.Window.States[api.TableNoOwner] = 1
+	for since, want := range map[time.Duration]string{time.Second: "all well", 3 * time.Second: "TROUBLE"} {
+		f.p.allOwned = f.p.At.Add(-since)
+		screenOf(t, f, "none", true, 80, 24).matches(t, want)
+	}
+}
+
+func TestStoppingNodeIsNotJoining(t *testing.T) {
+	if v := new(api.Overview).View(&api.Member{}, &api.LocalStatus{Phase: "drain"}, ""); v.State != api.MemberDraining {
+		t.Error(v.State)
+	}
+}
+
+func TestFindingsOfTheNodesDecideTheVerdict(t *testing.T) {
+	f := healthyCluster()
+	for want, planned := range map[string]bool{"prod +degraded": false, "prod +serving": true} {
+		f.p.Status.Window.Findings = []api.Finding{{Text: "a finding", Planned: planned}}
+		screenOf(t, f, "none", true, 80, 24).matches(t, want, "a finding")
+	}
+}
+
+func TestAdministrativeRequestsAreSentences(t *testing.T) {
+	for request, want := range map[string]string{
+		`POST /v1/nodes/b/restart {"ttl":"30s"}`: "ann asked to restart node b",
+		"POST /v1/node/drain":                    "ann asked to drain node a",
+		"PUT /v1/tables/t?replicas=3":            "ann asked to create table t",
+		"PUT /v1/tables/t/limits {}":             "ann asked to set the limits of table t",
+		"POST /v1/rolls":                         "ann asked to start a roll",
+		"POST /v2":                               "client ann: POST /v2",
+		"":                                       "client ann: other requests",
+	} {
+		if got := sentence(&api.Event{Kind: api.EventAdmin, Node: "a", Client: "ann", Request: request}); got != want {
+			t.Errorf("%s: %s", request, got)
+		}
+	}
 }

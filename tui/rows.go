@@ -13,18 +13,18 @@ func nodeColumns() []column {
 	return []column{
 		{id: "name", title: "NODE", width: 32},
 		{id: "state", title: "STATE", width: 13, rank: 0},
-		{id: "lease", title: "LEASE", width: 6, right: true, rank: 3},
+		{id: "lease", title: "LEASE", width: 6, right: true, rank: 0},
 		{id: "owned", title: "OWNS", width: 6, right: true, rank: 1},
 		{id: "held", title: "HOLDS", width: 6, right: true, rank: 6},
 		{id: "meta", title: "META", width: 7, rank: 3},
 		{id: "requests", title: "REQ/S", width: 6, right: true, rank: 2},
 		{id: "p99", title: "P99", width: 6, right: true, rank: 2},
 		{id: "refused", title: "REFUSED", width: 7, right: true, rank: 2},
-		{id: "cpu", title: "CPU", width: 5, right: true, rank: 2},
-		{id: "memory", title: "MEM", width: 6, right: true, rank: 2},
+		{id: "cpu", title: "CPU", width: 5, right: true, rank: 3},
+		{id: "memory", title: "MEM", width: 6, right: true, rank: 3},
 		{id: "sync", title: "SYNC", width: 5, right: true, rank: 2},
 		{id: "rtt", title: "RTT", width: 5, right: true, rank: 2},
-		{id: "connections", title: "CONNS", width: 5, right: true, rank: 3},
+		{id: "connections", title: "CONNS", width: 5, right: true, rank: 4},
 		{id: "disk", title: "FREE", width: 5, right: true, rank: 5},
 		{id: "cert", title: "CERT", width: 5, right: true, rank: 5},
 		{id: "up", title: "UP", width: 5, right: true, rank: 5},
@@ -32,15 +32,23 @@ func nodeColumns() []column {
 		{id: "version", title: "VERSION", width: 10, rank: 4},
 		{id: "incarnation", title: "INCARNATION", width: 18, rank: 6},
 		{id: "address", title: "ADDRESS", width: 30, rank: 8},
+		{id: "lag", title: "LAG", width: 5, right: true, rank: 0},
 	}
+}
+
+// lagBesideLease orders the columns or cells of a node for the screen. In a pipe the lag comes last.
+func lagBesideLease[T column | cell](all []T) []T {
+	const afterLease = 3
+	last := len(all) - 1
+	return slices.Insert(all[:last], afterLease, all[last])
 }
 
 // nodeList renders the list of nodes.
 func (rd renderer) nodeList(w, h int, fill bool) []string {
-	cols, rows := nodeColumns(), rd.nodeRows()
+	cols, rows := lagBesideLease(nodeColumns()), rd.nodeRows()
 	if versions := rd.versions(); len(versions) > 1 { // an upgrade is under way
 		c := &cols[slices.IndexFunc(cols, func(c column) bool { return c.id == "version" })]
-		c.rank, c.width = 0, len(c.title)
+		c.rank, c.width = 1, len(c.title)
 		for _, v := range versions {
 			c.width = min(max(c.width, width(v)), 24)
 		}
@@ -51,7 +59,7 @@ func (rd renderer) nodeList(w, h int, fill bool) []string {
 		return append(out, rd.empty(w, "no node matches the filter; esc clears it"))
 	}
 	for i := rd.nodes.top; i < min(len(rows), rd.nodes.top+h-1); i++ {
-		l := rd.th.row(cols, nodeCells(&rows[i]), chosen, widths, i == rd.nodes.index)
+		l := rd.th.row(cols, lagBesideLease(nodeCells(&rows[i])), chosen, widths, i == rd.nodes.index)
 		out = append(out, rd.th.draw(l, w, fill))
 	}
 	for _, l := range rd.latest(h - len(out)) {
@@ -81,9 +89,12 @@ func (rd renderer) latest(room int) []line {
 		if len(out) == room {
 			break
 		}
+		if isDetail(&e) {
+			continue
+		}
 		var l line
 		l.add(faint, "  %s  ", rd.p.clock(e.Time, "15:04:05"))
-		l.add(eventStyle(&e), "%s", clean(e.String()))
+		l.add(eventStyle(&e), "%s", sentence(&e))
 		out = append(out, l)
 	}
 	return out
@@ -146,6 +157,7 @@ func nodeCells(r *nodeRow) []cell {
 		{orNone(r.version), rest},
 		{orNone(r.incarnation), rest},
 		{orNone(r.address), faint},
+		lagCell(r.lag, rest),
 	}
 }
 
@@ -158,6 +170,9 @@ func nameStyle(r *nodeRow) style {
 
 // stateText formats a node's state, with the duration if it is stale or down.
 func stateText(r *nodeRow) string {
+	if r.restarting {
+		return "restarting"
+	}
 	if r.state == api.MemberStale && r.member.Silent != nil && !strings.HasPrefix(r.why, "this is") {
 		return "stale " + span(time.Duration(*r.member.Silent)*time.Millisecond)
 	}
@@ -265,10 +280,6 @@ func (rd renderer) tableCells(t *api.Table) []cell {
 	if rd.p.stale() {
 		symbol, st, rest = "?", unsure, faint
 	}
-	lag, lagStyle := worstLag(t), rest
-	if lag >= 1000 {
-		lagStyle = moving
-	}
 	owner := cell{orNone(clean(t.Owner)), rest}
 	if t.State == api.TableUnsure || rd.p.stale() {
 		owner = cell{orNone(clean(t.Owner)) + "?", faint}
@@ -282,7 +293,7 @@ func (rd renderer) tableCells(t *api.Table) []cell {
 		{clean(t.Name), strong},
 		{symbol + " " + string(t.State), st},
 		owner,
-		{amount(lag), lagStyle},
+		lagCell(worstLag(t), rest),
 		{amount(orNaN(t.Writes)), rest},
 		{secondsText(orNaN(t.P99)), rest},
 		{reads, rest},
@@ -314,22 +325,26 @@ func usageTexts(u *api.TableUsage) (reads, rows, size string) {
 	return amount(orNaN(u.Reads)), bound + amount(float64(u.Rows)), size
 }
 
-func orNaN(n *float64) float64 {
+func orNaN[T int64 | float64](n *T) float64 {
 	if n == nil {
 		return math.NaN()
 	}
-	return *n
+	return float64(*n)
 }
 
-// worstLag returns the largest known lag of a table's replicas, or NaN.
-func worstLag(t *api.Table) float64 {
-	lag := math.NaN()
+// worstLag returns the largest lag of a table's replicas, or NaN if a replica's lag is unknown.
+func worstLag(t *api.Table) (lag float64) {
 	for _, r := range t.Replicas {
-		if r.Lag != nil && !(float64(*r.Lag) <= lag) {
-			lag = float64(*r.Lag)
-		}
+		lag = max(lag, orNaN(r.Lag))
 	}
 	return lag
+}
+
+func lagCell(entries float64, st style) cell {
+	if entries >= 1000 {
+		st = moving
+	}
+	return cell{amount(entries), st}
 }
 
 // holders lists the nodes of a table's replicas, marking those that are down, joining or leaving.
@@ -378,7 +393,7 @@ func (rd renderer) eventList(w, h int) []string {
 	for i := rd.events.top; i < min(len(rows), rd.events.top+h-1); i++ {
 		e := &rows[i]
 		cells := []cell{
-			{clean(e.String()), eventStyle(e)},
+			{sentence(e), eventStyle(e)},
 			{rd.p.clock(e.Time, "15:04:05.000"), faint},
 			{string(e.Kind), faint},
 			{clean(e.Node), faint},

@@ -151,7 +151,7 @@ func (vs *viewState) eventRows() []api.Event {
 	}
 	out := make([]api.Event, 0, len(vs.p.Events))
 	for _, e := range slices.Backward(vs.p.Events) {
-		if f.Empty() || f.Match(e.String(), eventField(&e)) {
+		if f.Empty() || f.Match(sentence(&e), eventField(&e)) {
 			out = append(out, e)
 		}
 	}

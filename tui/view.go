@@ -14,6 +14,7 @@ const (
 	tabsHeight            = 12    // minimum height for the tab bar
 	paneWidth             = 150   // minimum width for the detail pane
 	detailWidth           = 52    // width of the detail pane
+	clockWidth            = 100   // minimum width for the clock
 	manyProblems          = 10    // screen lines per additional problem line
 )
 
@@ -31,7 +32,11 @@ func (vs *viewState) layout() layout {
 		return l
 	}
 	if n := len(vs.p.problems()); n > 0 && vs.view != viewProblems {
-		l.problems = min(n, 1+vs.h/manyProblems)
+		room := 1 + vs.h/manyProblems
+		if vs.view == viewNodes && vs.p.Status != nil { // what is under way matters more than the last events
+			room = max(room, (vs.h-len(vs.p.Status.Members))/3)
+		}
+		l.problems = min(n, room)
 	}
 	if vs.h >= tabsHeight {
 		l.tabs = 1
@@ -123,14 +128,24 @@ func (rd renderer) verdict(problems []api.Finding) (style, string) {
 		return alarm, "TROUBLE"
 	case api.Degraded(problems):
 		return moving, "degraded"
+	case rd.p.rolling():
+		return draining, "rolling"
+	case hasKind(problems, "restart"):
+		return draining, "restarting"
 	case rd.p.scaling():
 		return draining, "scaling"
-	case len(problems) == 1 && rd.p.Status.Window != nil && rd.p.Status.Window.Full > 0:
+	case hasKind(problems, "drain"):
+		return draining, "draining"
+	case hasKind(problems, "limit"):
 		return draining, "at a limit"
 	case len(problems) > 0:
-		return draining, "draining"
+		return draining, "serving"
 	}
 	return good, "all well"
+}
+
+func hasKind(problems []api.Finding, kinds ...string) bool {
+	return slices.ContainsFunc(problems, func(f api.Finding) bool { return slices.Contains(kinds, f.Kind) })
 }
 
 // header renders the first line: the cluster's name and health, and the age of the data. The least important parts are
@@ -168,7 +183,7 @@ func (rd renderer) headAge() (front, via, tail line) {
 	}
 	via.add(faint, " via %s", clean(rd.p.Status.Node))
 	tail.add(plain, " %s", rd.ageText())
-	if rd.w >= 60 {
+	if rd.w >= clockWidth {
 		tail.add(faint, "  %s ", rd.p.Now.Format("15:04:05 MST"))
 	}
 	return front, via, tail
@@ -201,13 +216,13 @@ func (rd renderer) headPieces() []line {
 		t.add(moving, " %s%d moving", rd.th.glyph("»", ">"), n)
 	}
 	switch x := w.Tolerance; {
-	case x == nil || x.Failures < 0 || rd.p.stale():
+	case x == nil || x.Failures < 0 || rd.p.stale() || hasKind(w.Findings, "link", "lag"):
 	case x.Failures == 0:
 		piece("can lose", moving, "no node")
 	default:
 		piece("can lose", plain, "%s", counted(x.Failures, "node"))
 	}
-	if w.MaxLag != nil {
+	if w.MaxLag != nil && w.Unknown == 0 {
 		piece("lag", plain, "%s", amount(float64(*w.MaxLag)))
 	}
 	if w.Writes != nil {

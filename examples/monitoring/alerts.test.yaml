@@ -40,6 +40,32 @@ tests:
           - {labels: '{alertname="TidalLockWaiters",job="tidal"}', value: 1}
           - {labels: '{alertname="TidalTableClosed",job="tidal"}', value: 1}
 
+  - name: findings last, beside heavy writes and a release without findings
+    interval: 5m
+    input_series:
+      - {series: 'up{job="tidal"}', values: 1x2020}
+      - {series: 'tidal_backup_success_timestamp_seconds', values: 0+300x2020}
+      - {series: 'tidal_cluster_findings{job="tidal",instance="a",kind="link"}', values: 0x9}
+      - {series: 'tidal_cluster_findings{job="tidal",instance="c",kind="link"}', values: 2x9}
+      - {series: 'tidal_cluster_findings{job="tidal",kind="zone"}', values: 1x9}
+      - {series: 'tidal_cluster_findings{job="tidal",kind="finalize"}', values: 1x2020}
+      - {series: 'tidal_cluster_findings{job="tidal",kind="lag"}', values: 1x9}
+      - {series: 'tidal_cluster_lag_entries{job="tidal"}', values: 5000x9}
+      - {series: 'tidal_cluster_findings{job="tidal-busy",kind="lag"}', values: 0x9}
+      - {series: 'tidal_cluster_lag_entries{job="tidal-busy"}', values: 5000x9}
+      - {series: 'tidal_cluster_lag_entries{job="tidal-old"}', values: 5000x9}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 35m
+        exp_samples:
+          - {labels: '{alertname="TidalLinkBroken",job="tidal"}', value: 1}
+          - {labels: '{alertname="TidalZoneAtRisk",job="tidal"}', value: 1}
+          - {labels: '{alertname="TidalReplicaLag",job="tidal"}', value: 1}
+          - {labels: '{alertname="TidalReplicaLag",job="tidal-old"}', value: 1}
+      - expr: *firing
+        eval_time: 7d5m
+        exp_samples: [{labels: '{alertname="TidalUpgradeNotFinalized",job="tidal"}', value: 1}]
+
   - name: backups stop, or never succeed
     interval: 5m
     input_series:

@@ -26,12 +26,37 @@ groups:
           description: "docs/reference/http-api.md explains the code; `tidal top` shows the recent events."
 
       - alert: TidalReplicaLag
-        expr: max by (job) (tidal_cluster_lag_entries) > 1000
+        # Nodes up to release 0.4.0 report no findings.
+        expr: max by (job) (tidal_cluster_lag_entries) > 1000 unless max by (job) (tidal_cluster_findings{kind="lag"}) == 0
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: "A replica of {{ $labels.job }} is {{ $value }} entries behind"
-          description: "Find it in `tidal top`, and check the disk and network of its node."
+          description: "`tidal status` names the node. Check its disk and its network."
+
+      - alert: TidalLinkBroken
+        expr: max by (job) (tidal_cluster_findings{kind="link"}) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} nodes of {{ $labels.job }} cannot reach a live peer"
+          description: "Restart nothing. `tidal status` names the nodes: check the network and the firewalls between them."
+
+      - alert: TidalZoneAtRisk
+        expr: max by (job) (tidal_cluster_findings{kind="zone"}) > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "The loss of one zone would stop {{ $labels.job }} or one of its tables"
+          description: "`tidal status` names the zone. Bring back or add nodes in the other zones."
+
+      - alert: TidalUpgradeNotFinalized
+        expr: max by (job) (tidal_cluster_findings{kind="finalize"}) > 0
+        for: 7d
+        labels: {severity: warning}
+        annotations:
+          summary: "The upgrade of {{ $labels.job }} has not been finalized for a week"
+          description: "Run `tidal cluster finalize`, unless you will return to the earlier release."
 
       - alert: TidalWatchLag
         expr: tidal_watch_lag_revisions > 10000

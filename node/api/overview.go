@@ -69,6 +69,8 @@ func (o *Overview) memberState(v *MemberView) (MemberState, string) {
 	switch {
 	case v.Retired:
 		return MemberDraining, "it is removed from the cluster, and shuts down"
+	case !v.Live && v.Local != nil && (v.Local.Phase == "drain" || v.Local.Phase == "stop"):
+		return MemberDraining, "it has given up its lease, and shuts down"
 	case v.Local != nil && v.Local.Apart():
 		return MemberNotReady, mainReason(v.Local.Reasons, "")
 	case !v.Live && v.Local != nil:
@@ -173,11 +175,12 @@ func (v *MemberView) FreeSpace() (free float64, low, known bool) {
 
 // Finding is a current or impending fault of a cluster.
 type Finding struct {
-	Severe  bool // requests fail or may be lost; else it is a warning
-	Planned bool // ordered by an operator, so the cluster does not count as degraded
-	Text    string
-	Node    string     // node that it concerns, if any
-	Tables  TableState // state of the tables that it concerns, if any
+	Severe  bool       `json:"severe,omitempty"`  // requests fail or may be lost; else it is a warning
+	Planned bool       `json:"planned,omitempty"` // ordered by an operator, so the cluster does not count as degraded
+	Text    string     `json:"text"`
+	Node    string     `json:"node,omitempty"`   // node that it concerns, if any
+	Tables  TableState `json:"tables,omitempty"` // state of the tables that it concerns, if any
+	Kind    string     `json:"kind,omitempty"`   // may be empty; in Window.Findings: link, lag, zone, two-zones, finalize or rotation
 }
 
 // Findings lists the faults of the cluster, the severe ones first.
@@ -194,7 +197,7 @@ func (o *Overview) Findings() []Finding {
 		add(true, "node %s waits: %s", s.Node, s.Waiting)
 	}
 	if s.MetaLeader == "" {
-		add(true, "the metadata has no leader: no lease is granted, no table is made")
+		out = append(out, Finding{Kind: "no-leader", Severe: true, Text: "the metadata has no leader: no lease is granted, no table is made"})
 	}
 	for i := range o.Members { // first, because a missing node causes the other findings
 		out = append(out, o.Members[i].findings(o.At)...)
@@ -203,6 +206,9 @@ func (o *Overview) Findings() []Finding {
 		out = append(out, Finding{Node: r.Node, Text: fmt.Sprintf("node %s is refused by %s: %s", r.Node, r.By, r.Reason)})
 	}
 	out = slices.Concat(out, s.toleranceFindings(), s.tableFindings(), s.limitFindings())
+	if s.Window != nil {
+		out = append(out, s.Window.Findings...)
+	}
 	slices.SortStableFunc(out, func(a, b Finding) int {
 		switch {
 		case a.Severe == b.Severe:
@@ -223,7 +229,7 @@ func (v *MemberView) findings(now time.Time) []Finding {
 	case MemberJoining, MemberNotReady:
 		out = append(out, Finding{Text: "node " + v.Node + " is not ready: " + v.Why})
 	case MemberDraining:
-		out = append(out, Finding{Planned: true, Text: "node " + v.Node + " drains: " + v.Why})
+		out = append(out, Finding{Kind: "drain", Planned: true, Text: "node " + v.Node + " drains: " + v.Why})
 	case MemberServing:
 	}
 	if v.Local != nil && v.Local.Certificate != nil {
@@ -279,7 +285,7 @@ func (s *Status) toleranceFindings() []Finding {
 		out = append(out, Finding{Severe: true, Text: "full disks have stopped writes to " + nameTables(n, nil)})
 	}
 	if n := s.Window.Tolerance.AtRisk; n > 0 {
-		out = append(out, Finding{Text: "one more node failure stops writes to " + nameTables(n, nil)})
+		out = append(out, Finding{Kind: "at-risk", Text: "one more node failure stops writes to " + nameTables(n, nil)})
 	}
 	return out
 }
@@ -289,7 +295,7 @@ func (s *Status) limitFindings() []Finding {
 	if s.Window == nil || s.Window.Full == 0 {
 		return nil
 	}
-	return []Finding{{Planned: true, Text: "the size limit has stopped puts to " + nameTables(s.Window.Full, s.Window.FullTables)}}
+	return []Finding{{Kind: "limit", Planned: true, Text: "the size limit has stopped puts to " + nameTables(s.Window.Full, s.Window.FullTables)}}
 }
 
 // brokenNames returns the names of some tables in a state.

@@ -84,6 +84,10 @@ type Window struct {
 	FullTables []string `json:"full_tables,omitempty"`
 	// Tolerance is absent without tables, and from nodes of release 0.1.0.
 	Tolerance *Tolerance `json:"tolerance,omitempty"`
+	// Findings are the faults that the states of nodes and tables do not show. They name no table.
+	Findings []Finding `json:"findings,omitempty"`
+	// LagUndecided means that a voter lacks many entries, and that only a request 2 s later can tell whether it stays behind.
+	LagUndecided bool `json:"lag_undecided,omitempty"`
 }
 
 // NamedTables is the number of tables that a finding names.
@@ -101,6 +105,8 @@ type Tolerance struct {
 type Load struct {
 	Owned int `json:"owned"`
 	Held  int `json:"held"` // replicas
+	// Lag is the number of entries that the node's slowest replica lacks; absent if unknown.
+	Lag *int64 `json:"lag,omitempty"`
 }
 
 // SortKey splits Sort into a column and a direction.

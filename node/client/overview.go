@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/unstable/sleep"
 )
 
 // Timeouts of an overview.
@@ -17,6 +18,7 @@ const (
 	betterLimit = 1500 * time.Millisecond // wait for a better status after the first
 	silentGrace = 600 * time.Millisecond  // for the local status of a member without heartbeats
 	localLimit  = time.Second             // for the local statuses of the other members
+	lagWait     = 2 * time.Second         // see api.Window.LagUndecided
 )
 
 // Source provides the data for an overview. *Client implements it.
@@ -34,8 +36,13 @@ func (c *Client) Overview(ctx context.Context, q api.TableQuery) (*api.Overview,
 // Look returns an overview of the cluster. It requests the status from the endpoints, and from the members named in
 // responses, 200 ms apart, until a node in contact with a quorum and the metadata leader responds. Failing that, it
 // uses the best response. Refusals of the responding nodes are kept. It then fetches each member's local status. The query's limit may exceed api.MaxWindow.
+// A query for tables is repeated after 2 s if a lag is undecided.
 func Look(ctx context.Context, src Source, q api.TableQuery) (*api.Overview, error) {
 	s, at, err := bestStatus(ctx, src, q)
+	if err == nil && q.Limit > 0 && s.Window != nil && s.Window.LagUndecided {
+		sleep.For(ctx, lagWait)
+		s, at, err = bestStatus(ctx, src, q)
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -23,6 +23,7 @@ type fakeCluster struct {
 	refusal    api.Refusal   // listed by its two nodes
 	refusedAgo time.Duration // since the last attempt
 	tables     int
+	lagDecided time.Time
 	slow       time.Duration // added to the time of a status
 }
 
@@ -58,6 +59,7 @@ func (t *fakeCluster) Window(ctx context.Context, endpoint string, q api.TableQu
 		s.Refusals = []api.Refusal{t.refusal}
 		s.Refusals[0].Last = s.Time.Add(-t.refusedAgo)
 	}
+	s.Window.LagUndecided = s.Time.Before(t.lagDecided)
 	gone := t.dead + t.frozen + t.apart
 	if strings.Contains(t.apart, endpoint) {
 		s.MetaLeader, gone = "", "abcde"
@@ -200,4 +202,13 @@ func TestRefusalOfAnAdmittedNodeIsNotReported(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestLookWaitsUntilALagIsDecided(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := &fakeCluster{endpoints: []string{"a"}, leader: "a", lagDecided: time.Now().Add(1500 * time.Millisecond)}
+		if o, err := client.Look(t.Context(), c, api.TableQuery{Limit: 1}); err != nil || o.Status.Window.LagUndecided {
+			t.Errorf("%+v, %v", o, err)
+		}
+	})
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/internal/format/wire"
 )
 
 // told returns a node's events from an offset on.
@@ -176,5 +177,24 @@ func TestWindowSortsAndPages(t *testing.T) {
 		if _, err := b.at("b").overview.Window(b.Context(), api.TableQuery{Filter: "weight>3"}, nil); api.CodeOf(err) != api.CodeBadRequest {
 			t.Errorf("an unknown field: %v", err)
 		}
+	})
+}
+
+func TestThirdNodeReportsALinkThatIsBrokenInOneDirection(t *testing.T) {
+	inBubble(t, func(b *harness) {
+		b.up()
+		leader := b.metaLeader()
+		others := slices.DeleteFunc(slices.Clone(b.ids), func(id string) bool { return id == leader })
+		found := func() []api.Finding { return b.at(leader).see().Window.Findings }
+		b.never(5*time.Second, "a finding without a fault", func() bool { return len(found()) > 0 })
+		b.block(func(from, to string, _ wire.Method) bool { return from == others[0] && to == others[1] })
+		b.within(5*time.Second, "the broken link", func() bool { return api.Degraded(found()) })
+		if got := found()[0].Text; got != "a link is broken: node "+others[0]+" cannot reach "+others[1] {
+			t.Error(got)
+		}
+		b.block(func(string, string, wire.Method) bool { return false })
+		b.within(2*time.Second, "the mended link", func() bool { return len(found()) == 0 })
+		b.nodes[others[1]].kill()
+		b.never(8*time.Second, "a broken link to a dead node", func() bool { return len(found()) > 0 })
 	})
 }

@@ -62,6 +62,7 @@ func (c *Cluster) Beat(peer string, full bool) *wire.Heartbeat {
 	if full {
 		c.o.Host.PeerConnected(peer)
 	}
+	c.Peers.connected.set(peer, time.Now(), false)
 	hb := &wire.Heartbeat{
 		Pass: c.o.Host.Synced(), Full: full, Hears: c.Peers.detector.Up(), Age: c.o.Host.Idle(), DiskFull: c.Peers.fullDisks.own.Load(),
 		DedupFullMade: c.o.DedupFull(false), DedupFullKeyed: c.o.DedupFull(true), Quarantined: c.o.Quarantined(),

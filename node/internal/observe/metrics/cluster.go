@@ -15,17 +15,18 @@ type clusterMeters struct {
 	view     func() *meta.View
 	overview *overview.Overview
 
-	tables, lag, atRisk, fullest *prometheus.Desc
-	history                      []historyMeter
+	tables, lag, atRisk, fullest, findings *prometheus.Desc
+	history                                []historyMeter
 }
 
 func newClusterMeters(view func() *meta.View, ov *overview.Overview) *clusterMeters {
 	return &clusterMeters{
 		view: view, overview: ov, history: historyMeters(),
-		tables:  prometheus.NewDesc("tidal_cluster_tables", "Tables of the cluster by state, as this node sees them.", []string{"state"}, nil),
-		lag:     prometheus.NewDesc("tidal_cluster_lag_entries", "Log entries that the slowest live replica is behind its owner.", nil, nil),
-		atRisk:  prometheus.NewDesc("tidal_cluster_tables_at_risk", "Tables that have lost a voter and cannot lose another.", nil, nil),
-		fullest: prometheus.NewDesc("tidal_table_size_limit_ratio", "Highest share of its size limit that a table owned here uses; 1 or more if one refuses puts.", nil, nil),
+		tables:   prometheus.NewDesc("tidal_cluster_tables", "Tables of the cluster by state, as this node sees them.", []string{"state"}, nil),
+		lag:      prometheus.NewDesc("tidal_cluster_lag_entries", "Log entries that the slowest live replica is behind its owner.", nil, nil),
+		atRisk:   prometheus.NewDesc("tidal_cluster_tables_at_risk", "Tables that have lost a voter and cannot lose another.", nil, nil),
+		findings: prometheus.NewDesc("tidal_cluster_findings", "Findings of `tidal status` by kind, as this node sees them.", []string{"kind"}, nil),
+		fullest:  prometheus.NewDesc("tidal_table_size_limit_ratio", "Highest share of its size limit that a table owned here uses; 1 or more if one refuses puts.", nil, nil),
 	}
 }
 
@@ -35,6 +36,7 @@ func (m *clusterMeters) Describe(out chan<- *prometheus.Desc) {
 	out <- m.lag
 	out <- m.atRisk
 	out <- m.fullest
+	out <- m.findings
 	for _, h := range m.history {
 		out <- h.desc
 	}
@@ -53,6 +55,10 @@ func (m *clusterMeters) Collect(out chan<- prometheus.Metric) {
 	}
 	for _, state := range api.TableStates() {
 		out <- prometheus.MustNewConstMetric(m.tables, prometheus.GaugeValue, float64(w.States[state]), string(state))
+	}
+	for _, kind := range overview.FindingKinds() {
+		count := countOf(w.Findings, func(f api.Finding) bool { return f.Kind == kind })
+		out <- prometheus.MustNewConstMetric(m.findings, prometheus.GaugeValue, count, kind)
 	}
 	var lag, atRisk float64
 	if w.MaxLag != nil {

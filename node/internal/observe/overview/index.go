@@ -127,6 +127,10 @@ type tableScan struct {
 	is, was  frontierCursor
 	took     float64 // seconds between the two samples
 	fresh    bool    // a recent sample exists
+
+	canJudge  bool           // the samples are far enough apart, and no learner has become a voter since
+	undecided bool           // see api.Window.LagUndecided
+	vital     map[string]int // the number of tables that the loss of each zone would stop
 }
 
 // nodeScan is a node's state during a tableScan.
@@ -138,20 +142,27 @@ type nodeScan struct {
 	positions cursor
 	p99       map[api.TableID]time.Duration
 	load      api.Load
+	zone      string
+	lag       int64 // of its slowest replica
+	behind    int   // voters that stay behind
 }
 
 func (ov *Overview) newTableScan(in *index, newest, older *sample) *tableScan {
-	l := &tableScan{index: in, replicas: in.replicas, now: make([]nodeScan, len(in.nodes)), fresh: newest != nil}
+	l := &tableScan{index: in, replicas: in.replicas, now: make([]nodeScan, len(in.nodes)), fresh: newest != nil, vital: map[string]int{}}
 	for i := range l.now {
 		n, id := &l.now[i], in.nodes[i]
 		if i < len(in.members) { // nothing is known about former members
 			n.full, n.self = ov.o.Peers.DiskFull(id), id == ov.o.Node
+			n.zone = in.members[i].Zone
 			_, n.leased = in.view.Lease(id)
 			n.heard = n.leased && (id == ov.o.Node || ov.o.Peers.Heard(id))
 		}
 		if newest != nil {
-			s := newest.nodes[id]
+			s, reported := newest.nodes[id]
 			n.positions.rest, n.p99 = s.all, s.p99
+			if reported {
+				n.load.Lag = &n.lag
+			}
 		}
 	}
 	if newest != nil {
@@ -159,6 +170,7 @@ func (ov *Overview) newTableScan(in *index, newest, older *sample) *tableScan {
 	}
 	if older != nil {
 		l.was.rest, l.took = older.highest, newest.at.Sub(older.at).Seconds()
+		l.canJudge = l.took >= rateWindow.Seconds() && newest.view == in.view
 	}
 	return l
 }
@@ -171,6 +183,9 @@ func (l *tableScan) table(x *tableRow, i int) (silent int) {
 	l.replicas = l.replicas[len(all):]
 	l.owner(x, l.owners[i], all)
 	l.tally(x, all)
+	if zone := l.vitalZone(all); zone != "" {
+		l.vital[zone]++
+	}
 	return l.lag(x, all)
 }
 
@@ -225,6 +240,7 @@ func (l *tableScan) lag(x *tableRow, all []indexedReplica) (silent int) {
 		return len(all)
 	}
 	x.frontier = float64(now)
+	before, had := l.was.at(x.table.ID)
 	behind := uint64(0)
 	for _, r := range all {
 		p, here := l.now[r.node].positions.at(x.table.ID)
@@ -234,11 +250,12 @@ func (l *tableScan) lag(x *tableRow, all []indexedReplica) (silent int) {
 		}
 		x.confirmed = x.confirmed || r.node == x.owner
 		behind = max(behind, now-min(now, p.applied))
+		l.judgeLag(r, p.applied, now, before)
 	}
 	if x.confirmed {
 		x.lag = float64(behind)
 	}
-	if before, had := l.was.at(x.table.ID); had && l.took > 0 {
+	if had && l.took > 0 {
 		x.writes = float64(now-min(now, before)) / l.took
 	}
 	if x.owner != noNode && l.now[x.owner].p99 != nil {

@@ -27,6 +27,7 @@ type Peers interface {
 	Heard(node string) bool
 	DiskFull(node string) bool
 	DownText(node string) string
+	Unreached() []string
 }
 
 // Placement has the preferred owners. cluster.Placement implements it.

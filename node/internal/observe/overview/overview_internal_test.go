@@ -38,6 +38,7 @@ func (c *fixed) Draining() bool                           { return false }
 func (c *fixed) Heard(node string) bool                   { return !strings.Contains(c.silent, node) }
 func (c *fixed) DiskFull(node string) bool                { return node == c.full }
 func (c *fixed) DownText(string) string                   { return "" }
+func (c *fixed) Unreached() []string                      { return nil }
 func (c *fixed) Places() (map[api.TableID]string, uint64) { return nil, 1 }
 func (c *fixed) PinnedBy(api.TableID, string) string      { return "" }
 
@@ -144,8 +145,8 @@ func FuzzUsedSizes(f *testing.F) {
 	f.Add(appendUsedSizes(nil, usages{2: {Used: new(uint64(7)), Full: true}, 9: {Used: new(uint64(0))}}))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		all, again := usages{2: {}}, usages{2: {}}
-		err := readUsedSizes(b, all)
-		if failed := readUsedSizes(appendUsedSizes(nil, all), again); failed != nil || !reflect.DeepEqual(again, all) {
+		_, err := readUsedSizes(b, all)
+		if _, failed := readUsedSizes(appendUsedSizes(nil, all), again); failed != nil || !reflect.DeepEqual(again, all) {
 			t.Errorf("%v (%v) is read back as %v: %v", all, err, again, failed)
 		}
 	})
@@ -216,7 +217,7 @@ func manyTables(n int) *fixed {
 // sampleAt returns a sample with every table at the given index.
 func sampleAt(v *meta.View, index uint64) *sample {
 	at := time.Now().Add(time.Hour + time.Duration(index)*sampleInterval) // it stays fresh
-	g := &sample{at: at, nodes: map[string]nodeReport{}}
+	g := &sample{at: at, view: v, nodes: map[string]nodeReport{}}
 	for _, node := range []string{"a", "b", "c"} {
 		s := nodeReport{}
 		for _, t := range v.Tables {
@@ -289,17 +290,19 @@ func TestReportSurvivesRoundTrip(t *testing.T) {
 		usage:    usages{2: {Rows: 7, Bytes: 1 << 40, DiskBytes: new(uint64(1 << 41)), Reads: new(2.5), Used: new(uint64(9)), Full: true}, 1 << 60: {Partial: true}},
 		activity: activities{2: {Revision: 1 << 40, Compacted: 2, Watches: 3, WatchLag: 4, Leases: 5, Locks: 6, Waiters: 7}, 9: {Closed: true}},
 	}
+	s.unreached = "b c"
 	b := appendReport(nil, s)
 	got, err := readReport(append(b, "later"...))
 	if err != nil || !reflect.DeepEqual(got, s) {
 		t.Errorf("%v: %+v", err, got)
 	}
-	last := len(b) - len(appendUsedSizes(nil, s.usage))
+	fourth := len(b) - len(wire.AppendString(nil, s.unreached)) // release 0.4.0 ends here
+	last := fourth - len(appendUsedSizes(nil, s.usage))
 	third := last - len(appendDiskSizes(nil, s.usage))       // release 0.3.0 ends here
 	second := third - len(appendActivities(nil, s.activity)) // 0.2.0 here
 	first := second - len(appendUsages(nil, s.usage))        // and 0.1.0 here
 	for n := range b {
-		if _, err := readReport(b[:n]); (err == nil) != (n == first || n == second || n == third || n == last) {
+		if _, err := readReport(b[:n]); (err == nil) != (n == first || n == second || n == third || n == last || n == fourth) {
 			t.Errorf("cut at %d of %d bytes: %v", n, len(b), err)
 		}
 	}

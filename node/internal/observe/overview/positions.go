@@ -5,6 +5,7 @@ import (
 	"maps"
 	"math"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -14,6 +15,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/placement/owner"
+	"tidal/node/internal/state/meta"
 	"tidal/node/internal/sys/notify"
 	"tidal/node/unstable/sleep"
 )
@@ -38,6 +40,7 @@ type position struct {
 // in it.
 type sample struct {
 	at    time.Time
+	view  *meta.View            // nil except in the newest sample
 	nodes map[string]nodeReport // nil except in the newest sample
 	// highest is the highest commit index of each table, in the order of the tables.
 	highest []frontier
@@ -48,8 +51,9 @@ type nodeReport struct {
 	all []position                    // in the order of the tables
 	p99 map[api.TableID]time.Duration // write latency of owned tables with recent writes
 
-	usage    usages
-	activity activities
+	usage     usages
+	activity  activities
+	unreached string // the peers to which the node cannot connect, separated by spaces
 }
 
 // frontier is the highest commit index that any node reports for a table.
@@ -138,10 +142,10 @@ func (ov *Overview) collect(ctx context.Context) error {
 func (ov *Overview) collectOnce(ctx context.Context) *sample {
 	ctx, cancel := context.WithTimeout(ctx, sampleTimeout)
 	defer cancel()
-	g := &sample{at: time.Now(), nodes: map[string]nodeReport{}}
+	g := &sample{at: time.Now(), view: ov.o.Metadata.View(), nodes: map[string]nodeReport{}}
 	var mu sync.Mutex
 	var all errgroup.Group
-	for _, l := range ov.o.Metadata.View().Leases {
+	for _, l := range g.view.Leases {
 		node := l.Incarnation.Node
 		if node == ov.o.Node || !ov.o.Peers.Heard(node) {
 			continue // a silent node would use up the timeout
@@ -214,6 +218,7 @@ func (ov *Overview) localReport() nodeReport {
 		a.Watches, a.WatchLag = watches, lag
 		s.activity[table] = a
 	})
+	s.unreached = strings.Join(ov.o.Peers.Unreached(), " ")
 	ov.samples.held.Store(int64(len(s.all)))
 	return s
 }
@@ -239,7 +244,8 @@ func appendReport(b []byte, s nodeReport) []byte {
 		last = id
 	}
 	b = appendActivities(appendUsages(b, s.usage), s.activity)
-	return appendUsedSizes(appendDiskSizes(b, s.usage), s.usage)
+	b = appendUsedSizes(appendDiskSizes(b, s.usage), s.usage)
+	return wire.AppendString(b, s.unreached)
 }
 
 // readReport decodes the output of appendReport. It ignores trailing data from later releases.
@@ -268,9 +274,14 @@ func readReport(b []byte) (nodeReport, error) {
 		b, err = readDiskSizes(b, s.usage)
 	}
 	if err == nil {
-		err = readUsedSizes(b, s.usage)
+		b, err = readUsedSizes(b, s.usage)
 	}
-	return s, err
+	if err != nil || len(b) == 0 { // release 0.4.0 sends no more
+		return s, err
+	}
+	r = wire.NewReader(b)
+	s.unreached = r.String("unreached peers", len(b))
+	return s, r.Err()
 }
 
 // cursor iterates over one node's positions in table order.

@@ -87,7 +87,7 @@ func readDiskSizes(b []byte, all usages) (rest []byte, _ error) {
 	return r.Rest(), r.Err()
 }
 
-// appendUsedSizes appends the last section of a node's positions, about its tables with a size limit.
+// appendUsedSizes appends a section of a node's positions, about its tables with a size limit.
 func appendUsedSizes(b []byte, all usages) []byte {
 	ids := slices.DeleteFunc(slices.Sorted(maps.Keys(all)), func(id api.TableID) bool { return all[id].Used == nil })
 	b = wire.AppendUvarint(b, uint64(len(ids)))
@@ -99,9 +99,9 @@ func appendUsedSizes(b []byte, all usages) []byte {
 }
 
 // readUsedSizes adds the section that appendUsedSizes wrote to the usages. Releases up to 0.3.0 send none.
-func readUsedSizes(b []byte, all usages) error {
+func readUsedSizes(b []byte, all usages) (rest []byte, _ error) {
 	if len(b) == 0 {
-		return nil
+		return nil, nil
 	}
 	r := wire.NewReader(b)
 	for range r.Count("limited tables", 3) {
@@ -110,7 +110,7 @@ func readUsedSizes(b []byte, all usages) error {
 			u.Used, u.Full = &bytes, full
 		}
 	}
-	return r.Err()
+	return r.Rest(), r.Err()
 }
 
 // addFull adds a table to the window's full ones, if it is at its size limit.

@@ -178,6 +178,8 @@ func (ov *Overview) takeSnapshot(now time.Time) *snapshot {
 		}
 	}
 	p.window.MaxLag, p.window.Writes = optionalInt(lag), optionalFloat(writes)
+	p.window.Findings = slices.Concat(scan.nodeFindings(positionsOf(newest)), scan.zoneFindings(), unfinished(in.view))
+	p.window.LagUndecided = scan.undecided
 	return p
 }
 
@@ -426,9 +428,13 @@ func optionalFloat(n float64) *float64 {
 }
 
 // Summary counts all tables by state and finds the largest lag. Unlike Window it queries the other
-// nodes at most once, so that a periodic scrape does not keep sampling active.
+// nodes at most twice, so that a periodic scrape does not keep sampling active.
 func (ov *Overview) Summary(ctx context.Context) api.Window {
 	ov.recentSample(ctx)
+	if ov.snapshot(time.Now()).window.LagUndecided {
+		sleep.For(ctx, rateWindow)
+		ov.samples.add(ov.collectOnce(ctx))
+	}
 	return ov.snapshot(time.Now()).window
 }
 

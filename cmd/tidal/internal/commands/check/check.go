@@ -10,6 +10,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/view"
 	"tidal/node/api"
 	"tidal/node/unstable/duration"
 	"tidal/tui"
@@ -82,6 +83,7 @@ func (a *app) check(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+	view.NotePlanned(a.App, &r.Status)
 	var failed []string
 	for _, x := range list {
 		if !x.Holds {

@@ -26,8 +26,8 @@ func Command(sh shell.App) *cli.Command {
 	return &cli.Command{
 		Name:  "status",
 		Usage: "show a cluster's nodes, tables and problems",
-		Description: "If the cluster is degraded, the exit code is 10 and the reasons are listed. Warnings about certificates\n" +
-			"and about tables with one replica go to stderr.",
+		Description: "If the cluster is degraded, the exit code is 10 and the reasons are listed. Warnings go to stderr,\n" +
+			"such as of a certificate that is due, or of an upgrade that is not finalized.",
 		Flags:  append(shell.ConnectFlags(), shell.OutputFlag()),
 		Action: a.status,
 	}
@@ -85,6 +85,7 @@ func (a *app) status(c *cli.Context) error {
 	if names := withOneReplica(r.Tables); len(names) > 0 {
 		a.Notef("warning: the loss of one disk loses the tables that have one replica: %s", shell.FirstFew(names))
 	}
+	view.NotePlanned(a.App, &r.Status)
 	a.noteFullDisks(&r.Status)
 	a.noteFullTables(r.Tables)
 	view.NoteFarTables(a.App, r.Members, r.Tables, func(t api.Table) string { return t.Owner })

@@ -33,7 +33,7 @@ func Command(sh shell.App, fault func() string) *cli.Command {
 	a := &topApp{app{sh}, fault}
 	return &cli.Command{
 		Name:  "top",
-		Usage: "watch a cluster's nodes, tables and events",
+		Usage: "watch each node's lease and lag, the tables and the events",
 		Description: "On a terminal, shows the cluster until you press q; ? lists the keys. If the cluster becomes unreachable,\n" +
 			"the screen keeps the last data and shows its age.\n" +
 			"With --once, with -o json, or without a terminal, prints one snapshot. The exit code is then 10 if the\n" +

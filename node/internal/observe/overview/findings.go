@@ -1,0 +1,125 @@
+package overview
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"tidal/node/api"
+	"tidal/node/internal/state/meta"
+)
+
+// farBehind is the number of entries that a voter may lack of those that were committed rateWindow ago. Newer entries do not
+// count, because heavy writes keep many in flight.
+const farBehind = 1000
+
+// FindingKinds returns the kinds of a window's findings.
+func FindingKinds() []string {
+	return []string{"link", "lag", "zone", "two-zones", "finalize", "rotation"}
+}
+
+// judgeLag counts a replica's lag for its node. now and before are the table's frontiers in the two samples.
+func (l *tableScan) judgeLag(r indexedReplica, applied, now, before uint64) {
+	n := &l.now[r.node]
+	n.lag = max(n.lag, int64(now)-int64(applied))
+	switch {
+	case !r.voter || applied+farBehind >= now:
+	case !l.canJudge:
+		l.undecided = true
+	case applied+farBehind < before:
+		n.behind++
+	}
+}
+
+// nodeFindings reports the broken links between live nodes, and the nodes whose voters stay behind.
+func (l *tableScan) nodeFindings(reports map[string]nodeReport) (out []api.Finding) {
+	for i, m := range l.members {
+		peers := slices.DeleteFunc(strings.Fields(reports[m.Node].unreached), func(peer string) bool {
+			number, known := l.numbers[peer]
+			return !known || !l.now[number].heard // its state shows the fault
+		})
+		if len(peers) > 0 {
+			text := fmt.Sprintf("a link is broken: node %s cannot reach %s", m.Node, strings.Join(peers, ", "))
+			out = append(out, api.Finding{Kind: "link", Node: m.Node, Text: text})
+		}
+		if n := &l.now[i]; n.behind > 0 {
+			text := fmt.Sprintf("node %s is up to %d entries behind in %s", m.Node, n.lag, countTables(n.behind))
+			out = append(out, api.Finding{Kind: "lag", Node: m.Node, Text: text})
+		}
+	}
+	return out
+}
+
+// vitalZone returns a zone whose loss would cost a group its quorum, or "". It ignores a group that survives the loss of no node.
+func (l *tableScan) vitalZone(all []indexedReplica) string {
+	voters, live := 0, 0
+	inZone := map[string]int{}
+	for _, r := range all {
+		if r.voter {
+			voters++
+		}
+		if n := &l.now[r.node]; r.voter && r.current && n.heard {
+			live++
+			inZone[n.zone]++
+		}
+	}
+	spare := live - (voters/2 + 1)
+	for _, r := range all {
+		if zone := l.now[r.node].zone; zone != "" && spare > 0 && inZone[zone] > spare {
+			return zone
+		}
+	}
+	return ""
+}
+
+// zoneFindings reports the zones whose loss would stop the cluster or a table. With two zones no placement avoids that, so
+// the finding counts as planned.
+func (l *tableScan) zoneFindings() (out []api.Finding) {
+	var zones []string
+	var metadata []indexedReplica
+	for i, m := range l.members {
+		metadata = append(metadata, indexedReplica{node: int16(i), voter: m.Voter, current: true})
+		if m.Zone != "" && !slices.Contains(zones, m.Zone) {
+			zones = append(zones, m.Zone)
+		}
+	}
+	if len(zones) < 2 {
+		return nil
+	}
+	for _, zone := range zones {
+		f := api.Finding{Kind: "zone", Text: "the loss of zone " + zone + " would stop "}
+		switch {
+		case zone == l.vitalZone(metadata):
+			f.Text += "the cluster"
+		case l.vital[zone] > 0:
+			f.Text += countTables(l.vital[zone])
+		default:
+			continue
+		}
+		if len(zones) == 2 {
+			f.Kind, f.Planned = "two-zones", true
+			f.Text += "; add a third zone"
+		}
+		out = append(out, f)
+	}
+	return out
+}
+
+// unfinished reports the procedures that an operator has yet to finish.
+func unfinished(v *meta.View) (out []api.Finding) {
+	if r := api.Rotation(v.Rotation); r.Active() {
+		out = append(out, api.Finding{Kind: "rotation", Planned: true, Text: "a rotation of the authority is in phase " + r.Phase})
+	}
+	if v.Possible() > v.Level && v.OpenRoll() == nil {
+		text := fmt.Sprintf("the upgrade to feature level %d waits for `tidal cluster finalize`", v.Possible())
+		out = append(out, api.Finding{Kind: "finalize", Planned: true, Text: text})
+	}
+	return out
+}
+
+func countTables(n int) string {
+	if n == 1 {
+		return "1 table"
+	}
+	return fmt.Sprintf("%d tables", n)
+}

@@ -1,0 +1,61 @@
+package tui
+
+import (
+	"slices"
+	"time"
+
+	"tidal/node/api"
+)
+
+const (
+	restartTime  = 10 * time.Second // for which a node that has shut down in order is expected back, unless a roll waits for it
+	handOverTime = 2 * time.Second  // for which tables may be between two owners
+)
+
+// rolling reports whether an operator is running a roll.
+func (p *Picture) rolling() bool {
+	return p.Roll != nil && p.Roll.Status == api.RollRunning && !resumable(p.Roll)
+}
+
+// restarting reports whether a node is out of service for a planned restart.
+func (p *Picture) restarting(v *api.MemberView) bool {
+	inService := v.State == api.MemberServing || (v.State == api.MemberDraining && v.Live)
+	if p.stale() || inService || v.Leaving {
+		return false
+	}
+	awaited := func(n api.RollNode) bool {
+		return n.Node == v.Node && slices.Contains([]string{"peers-acked", "stop", "started", "joined", "level"}, n.State)
+	}
+	if p.rolling() && slices.ContainsFunc(p.Roll.Nodes, awaited) {
+		return true
+	}
+	last := p.Locals[v.Node].Status
+	return slices.ContainsFunc(p.Events, func(e api.Event) bool {
+		shutDown := (e.Kind == api.EventPhase && e.To == "drain") || (e.Kind == api.EventLeaseEnded && e.Why == "given up")
+		wasBack := last.Started.After(e.Time) && last.Ready && v.State != api.MemberJoining
+		return shutDown && e.Member == v.Node && p.Status.Time.Sub(e.Time) < restartTime && !wasBack
+	})
+}
+
+// excusePlanned returns the findings without the effects of restarts and hand-overs, unless a node has failed.
+func (p *Picture) excusePlanned(o *api.Overview) []api.Finding {
+	var restarts []api.Finding
+	for i := range o.Members {
+		switch v := &o.Members[i]; {
+		case p.restarting(v):
+			restarts = append(restarts, api.Finding{Planned: true, Kind: "restart", Node: v.Node, Text: "node " + v.Node + " restarts"})
+		case v.State != api.MemberServing && v.State != api.MemberDraining:
+			return o.Findings()
+		}
+	}
+	rest := slices.DeleteFunc(o.Findings(), func(f api.Finding) bool {
+		switch {
+		case f.Tables == api.TableNoOwner, f.Kind == "no-leader":
+			return p.At.Sub(p.allOwned) < handOverTime
+		case f.Tables == api.TableDegraded, f.Kind == "at-risk", f.Kind == "zone":
+			return len(restarts) > 0
+		}
+		return slices.ContainsFunc(restarts, func(r api.Finding) bool { return r.Node == f.Node })
+	})
+	return append(rest, restarts...)
+}

@@ -1,0 +1,82 @@
+package tui
+
+import (
+	"cmp"
+	"fmt"
+	"path"
+	"strings"
+
+	"tidal/node/api"
+)
+
+// sentence describes an event, with the purpose of an administrative request in place of its route and body.
+func sentence(e *api.Event) string {
+	purpose := purposeOf(e)
+	if purpose == "" {
+		return clean(e.String())
+	}
+	text := cmp.Or(e.Client, "a client") + " asked to " + purpose
+	if e.Why != "" {
+		text += ", and failed with " + e.Why
+	}
+	if e.Count > 1 {
+		text += fmt.Sprintf(" (%d times)", e.Count)
+	}
+	return clean(text)
+}
+
+// purposeOf returns what an administrative request asks for, or "".
+func purposeOf(e *api.Event) string {
+	words := strings.FieldsFunc(e.Request, func(r rune) bool { return r == ' ' || r == '?' })
+	if e.Kind != api.EventAdmin || len(words) < 2 {
+		return ""
+	}
+	route := strings.Replace(words[1], "/v1/node/", "/v1/nodes/"+e.Node+"/", 1)
+	request := words[0] + strings.TrimPrefix(route, "/v1")
+	segments := append(strings.Split(request, "/"), "", "", "")
+	for _, x := range purposes() {
+		length := strings.Count(x.prefix, "/") + 1
+		if matches, _ := path.Match(x.prefix, path.Join(segments[:length]...)); matches {
+			return strings.NewReplacer("NAME", segments[2], "PART", segments[3]).Replace(x.text)
+		}
+	}
+	return ""
+}
+
+// purpose describes the requests whose method and path begin with a pattern. NAME and PART stand for the second and the
+// third segment of the path.
+type purpose struct{ prefix, text string }
+
+// purposes returns the longer prefixes first.
+func purposes() []purpose {
+	return []purpose{
+		{"POST/tables/*/replicas", "move a replica of table NAME"},
+		{"POST/tables/*/*", "PART table NAME"},
+		{"PUT/tables/*/read-only", "change whether table NAME is read-only"},
+		{"PUT/tables/*/*", "set the PART of table NAME"},
+		{"PUT/tables", "create table NAME"},
+		{"DELETE/tables", "drop table NAME"},
+		{"GET/nodes", "read the PART of node NAME"},
+		{"*/nodes/*/certs", "load certificates on node NAME"},
+		{"*/nodes/*/binary", "prepare a binary on node NAME"},
+		{"*/nodes/*/issuer", "make node NAME an issuer"},
+		{"POST/nodes", "PART node NAME"},
+		{"POST/rolls/*/ask", "interrupt roll NAME"},
+		{"POST/rolls/*/*", "PART roll NAME"},
+		{"POST/rolls", "start a roll"},
+		{"*/access", "change the rights of client NAME"},
+		{"*/cluster/init", "found the cluster"},
+		{"*/cluster/removals", "change which nodes leave"},
+		{"*/cluster", "set the cluster's NAME"},
+		{"*/certs/revoked", "revoke a certificate"},
+		{"*/certs", "change the NAME of the certificates"},
+	}
+}
+
+// isDetail reports whether an event is a step that other events sum up. The lists of nodes and tables omit it.
+func isDetail(e *api.Event) bool {
+	orderOfRoll := e.Kind == api.EventAdmin && strings.Contains(e.Request, `"roll":`)
+	election := e.Kind == api.EventMetaLeader && e.To == ""
+	copied := e.Kind == api.EventSnapshot && e.Why != "failed"
+	return orderOfRoll || election || copied || e.Kind == api.EventPhase || e.Kind == api.EventClaim
+}
