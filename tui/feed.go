@@ -242,7 +242,7 @@ func (f *feed) fetchStatus(ctx context.Context) bool {
 			switch {
 			case a.err != nil:
 				last = a.err
-			case a.status.HearsQuorum():
+			case a.status.HearsQuorum() && a.status.Waiting == "":
 				best, ended = &a, len(endpoints)
 			case best == nil:
 				best, enough = &a, time.After(hedgeAfter)

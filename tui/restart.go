@@ -31,10 +31,14 @@ func (p *Picture) restarting(v *api.MemberView) bool {
 	}
 	last := p.Locals[v.Node].Status
 	return slices.ContainsFunc(p.Events, func(e api.Event) bool {
-		shutDown := (e.Kind == api.EventPhase && e.To == "drain") || (e.Kind == api.EventLeaseEnded && e.Why == "given up")
 		wasBack := last.Started.After(e.Time) && last.Ready && v.State != api.MemberJoining
-		return shutDown && e.Member == v.Node && p.Status.Time.Sub(e.Time) < restartTime && !wasBack
+		return e.Member == v.Node && p.isRecentShutdown(e) && !wasBack
 	})
+}
+
+func (p *Picture) isRecentShutdown(e api.Event) bool {
+	orderly := (e.Kind == api.EventPhase && e.To == "drain") || (e.Kind == api.EventLeaseEnded && e.Why == "given up")
+	return orderly && p.Status.Time.Sub(e.Time) < restartTime
 }
 
 // excusePlanned returns the findings without the effects of restarts and hand-overs, unless a node has failed.
@@ -52,7 +56,9 @@ func (p *Picture) excusePlanned(o *api.Overview) []api.Finding {
 		switch {
 		case f.Tables == api.TableNoOwner, f.Kind == "no-leader":
 			return p.At.Sub(p.allOwned) < handOverTime
-		case f.Tables == api.TableDegraded, f.Kind == "at-risk", f.Kind == "zone":
+		case f.Tables == api.TableDegraded, f.Kind == "at-risk": // the states of tables trail those of nodes
+			return p.rolling() || slices.ContainsFunc(p.Events, p.isRecentShutdown)
+		case f.Kind == "zone":
 			return len(restarts) > 0
 		}
 		return slices.ContainsFunc(restarts, func(r api.Finding) bool { return r.Node == f.Node })

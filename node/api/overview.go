@@ -186,15 +186,12 @@ type Finding struct {
 // Findings lists the faults of the cluster, the severe ones first.
 func (o *Overview) Findings() []Finding {
 	var out []Finding
-	add := func(severe bool, format string, args ...any) {
-		out = append(out, Finding{Severe: severe, Text: fmt.Sprintf(format, args...)})
-	}
 	s := &o.Status
 	switch {
 	case s.ClusterID.IsZero():
-		add(true, "node %s is in no cluster yet: %s", s.Node, s.Waiting)
+		out = append(out, Finding{Severe: true, Node: s.Node, Text: "node " + s.Node + " is in no cluster yet: " + s.Waiting})
 	case s.Waiting != "":
-		add(true, "node %s waits: %s", s.Node, s.Waiting)
+		out = append(out, Finding{Severe: true, Node: s.Node, Text: "node " + s.Node + " waits: " + s.Waiting})
 	}
 	if s.MetaLeader == "" {
 		out = append(out, Finding{Kind: "no-leader", Severe: true, Text: "the metadata has no leader: no lease is granted, no table is made"})
