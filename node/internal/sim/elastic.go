@@ -216,7 +216,7 @@ func (e *elastic) lead() {
 	switch {
 	case c == nil:
 		e.cancelImpossible()
-	case c.Kind == wire.MetaSetVoters && len(c.Nodes) < e.state.View().FewestVoters():
+	case c.Kind == wire.MetaSetVoters && len(c.Nodes) < e.state.View().FewestVoters() && !e.shrinksForZones(c.Nodes):
 		w.check.violation("the metadata voters shrink to %v among the members %v", c.Nodes, e.state.View().Staying())
 	case !w.healed && w.chance(0.3): // the leader is deposed, and its command arrives late
 		w.after(w.between(0, 400*time.Millisecond), func() {
@@ -232,6 +232,16 @@ func (e *elastic) lead() {
 			w.report.Removed += len(c.Nodes)
 		}
 	}
+}
+
+// shrinksForZones reports whether all members are live, and the voters are in three zones.
+func (e *elastic) shrinksForZones(voters []string) bool {
+	v, zones := e.state.View(), map[string]bool{}
+	for _, node := range voters {
+		m, _ := v.Member(node)
+		zones[m.Zone] = true
+	}
+	return len(v.Leases) == len(v.Members) && len(zones) == 3
 }
 
 // cancelImpossible cancels the removals for which the loss of a staying node has left too few
