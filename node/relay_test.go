@@ -15,14 +15,15 @@ import (
 // partition separates two nodes from each other, but not from the rest.
 type partition struct {
 	sync.Mutex
-	cut   [2]string // nodes
-	conns map[net.Conn][2]string
+	cut    [2]string // nodes
+	oneWay bool      // the second node can still connect to the first
+	conns  map[net.Conn][2]string
 }
 
 var errCut = errors.New("the cable is cut")
 
 func (k *partition) between(a, b string) bool {
-	return k.cut == [2]string{a, b} || k.cut == [2]string{b, a}
+	return k.cut == [2]string{a, b} || (!k.oneWay && k.cut == [2]string{b, a})
 }
 
 // dial returns what a node dials with.
@@ -115,5 +116,28 @@ func TestRequestsAreRelayedAroundBrokenLink(t *testing.T) {
 	}
 	if fastest > 2*time.Second {
 		t.Errorf("each write with a read took %v and more", fastest)
+	}
+}
+
+// A firewall lets the owner connect to a node, so that the node hears it, but not the node to the owner.
+func TestRequestsAreRelayedAroundALinkThatIsBlockedOneWay(t *testing.T) {
+	c := newTestCluster(t, "a", "b", "c")
+	k := &partition{conns: map[net.Conn][2]string{}, oneWay: true}
+	c.dial = k.dial
+	next := map[string]string{"a": "b", "b": "c", "c": "a"}
+	for id := range next {
+		c.start(id)
+	}
+	for id := range next {
+		c.ready(id)
+	}
+	if code, body, _ := c.do(http.MethodPut, "a", "/v1/tables/t", []byte(`{"replicas":3}`)); code/100 != 2 {
+		t.Fatalf("create: %d %s", code, body)
+	}
+	var owner string
+	c.await("t has an owner", func() (bool, string) { owner = c.table("a", "t").Owner; return owner != "", "none" })
+	k.sever(next[owner], owner)
+	if code, body, _ := c.do(http.MethodPut, next[owner], "/v1/tables/t/rows/k", []byte("v")); code/100 != 2 {
+		t.Errorf("a write through %s: %d %s", next[owner], code, body)
 	}
 }

@@ -46,7 +46,7 @@ func (ps *Peers) Detour(node string) string {
 }
 
 func (ps *Peers) detour(node string) string {
-	if node == ps.o.Node || ps.up(node) {
+	if node == ps.o.Node || (ps.up(node) && !ps.unreached(node)) {
 		return ""
 	}
 	return ps.detector.Via(node)
