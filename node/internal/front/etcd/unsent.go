@@ -32,7 +32,8 @@ type encoded struct {
 func (u *unsent) encode(m proto.Message, reservation *answer.Reservation, client *answer.Client) (*encoded, error) {
 	defer reservation.Release()
 	// gRPC returns no buffer of up to 1 KiB to its pool.
-	bytes, err := proto.MarshalOptions{}.MarshalAppend(make([]byte, 0, max(proto.Size(m), 1<<10+1)), m)
+	buffer := make([]byte, 0, max(proto.Size(m), 1<<10+1))
+	bytes, err := proto.MarshalOptions{UseCachedSize: true}.MarshalAppend(buffer, m)
 	if err != nil {
 		return nil, fmt.Errorf("encode the response: %w", err)
 	}

@@ -56,9 +56,10 @@ func (c *Cache) get(hash uint64, key []byte) (value []byte, known bool) {
 
 func (c *Cache) put(hash uint64, key string, value []byte) {
 	g := &c.young
-	if g.offsets == nil || cap(g.log)+len(g.offsets)*indexBytes >= (c.limit-c.limit/filterShare)/2 {
+	size := (c.limit - c.limit/filterShare) / 2
+	if g.offsets == nil || len(g.log)+len(key)+len(value)+(len(g.offsets)+1)*indexBytes > size {
 		c.old = c.young
-		c.young = generation{offsets: map[uint64]int{}}
+		c.young = generation{offsets: map[uint64]int{}, log: make([]byte, 0, size)}
 	}
 	g.offsets[hash] = len(g.log)
 	g.log = wire.AppendString(g.log, key)
