@@ -78,6 +78,21 @@ func TestRecoverTakesNewestCopies(t *testing.T) {
 	}
 }
 
+func TestRecoverKeepsTheFeatureLevel(t *testing.T) {
+	t.Parallel()
+	d := dataset{testCluster: newTestCluster(t, "a")}
+	d.options = func(o *node.Options) { o.Levels = api.Levels{Min: 1, Max: 3} }
+	d.start("a")
+	d.ready("a")
+	d.kill("a")
+	p := d.plan("a")
+	_, err := p.Execute(t.Context(), recovery.Options{})
+	p.Close()
+	d.check(err)
+	d.start("a")
+	d.ready("a")
+}
+
 func TestRecoverAfterInterruptions(t *testing.T) {
 	t.Parallel()
 	d := newDataset(t, "a")

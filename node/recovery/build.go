@@ -73,13 +73,15 @@ func (p *Plan) build(ctx context.Context, work string, o Options) error {
 	if err != nil {
 		return err
 	}
+	levels := cmp.Or(o.Levels, node.Levels())
+	levels.Max = max(p.view.Level, p.rights.Level) // the node's own binary may be older than this program
 	ready := make(chan struct{})
 	markReady := sync.OnceFunc(func() { close(ready) })
 	g, ctx := errgroup.WithContext(ctx)
 	running, stop := context.WithCancel(ctx)
 	g.Go(func() error {
 		return node.Run(running, ctx.Done(), node.Options{
-			Config: conf, Version: o.Version, Levels: o.Levels, Predecessor: p.view.Formation.ClusterID, Log: slog.New(slog.DiscardHandler), Dial: socket.dial,
+			Config: conf, Version: o.Version, Levels: levels, Predecessor: p.view.Formation.ClusterID, Log: slog.New(slog.DiscardHandler), Dial: socket.dial,
 			Listen: func(context.Context, string, string) (net.Listener, error) { return socket, nil },
 			Notice: func(n node.Notice) {
 				if n == node.NoticeReady {

@@ -18,13 +18,17 @@ const (
 	progressMaxPause = 15 * time.Second
 )
 
-// Moves prints the work that is left until there is none. It rides out elections and
-// restarts of nodes. The moves continue when it returns early.
+// Moves is Work for moves of replicas, which continue when it returns early.
 func Moves(ctx context.Context, a shell.App, timeout time.Duration, left func(context.Context) (string, error)) error {
+	return shell.WithHint(Work(ctx, a, timeout, left), "moves continue without this command: `tidal cluster balance` shows them")
+}
+
+// Work prints the work that is left until there is none. It rides out elections and restarts of nodes.
+func Work(ctx context.Context, a shell.App, timeout time.Duration, left func(context.Context) (string, error)) error {
 	var printed string
 	var printedAt time.Time
 	var pause time.Duration
-	err := shell.WaitFor(ctx, timeout, MoveInterval, func(ctx context.Context) error {
+	return shell.WaitFor(ctx, timeout, MoveInterval, func(ctx context.Context) error {
 		text, err := left(ctx)
 		switch _, final := errors.AsType[*shell.FinalError](err); {
 		case final || (ctx.Err() != nil && err != nil):
@@ -42,8 +46,4 @@ func Moves(ctx context.Context, a shell.App, timeout time.Duration, left func(co
 		}
 		return errors.New(text)
 	})
-	if err != nil {
-		return shell.WithHint(err, "moves continue without this command: `tidal cluster balance` shows them")
-	}
-	return nil
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"tidal/cmd/tidal/internal/harm"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/cmd/tidal/internal/view"
 	"tidal/node/api"
@@ -67,7 +68,7 @@ func Command(sh shell.App) *cli.Command {
 				UsageText: "tidal access default [none|all] [--yes]",
 				Description: "With none, a new client reaches no table until its first grant. Admins are exempt. The clients that the cluster\n" +
 					"knows of keep every table, by a grant on '*'.\n\n" + unconfirmedHelp,
-				Flags:  flags(&cli.BoolFlag{Name: "yes", Usage: "skip the confirmation of all"}),
+				Flags:  flags(&cli.BoolFlag{Name: "yes", Usage: "skip the confirmation of all, or of none while a node is silent"}),
 				Action: a.accessDefault,
 			},
 		},
@@ -111,7 +112,12 @@ func (a *app) accessGrant(c *cli.Context) error {
 		return shell.WithCode(shell.ExitUsage, err)
 	}
 	return a.changeAccess(c, name, func(cl *client.Client) (api.AccessResult, error) {
-		view.NoteGrant(c.Context, a.App, cl, name, g)
+		harm.WarnOfGrant(c.Context, a.App, cl, name, g)
+		known, _, _ := knownClients(c.Context, cl) // the grant reports a failure
+		reads := func(k knownClient) bool { return k.Client == name && k.lowest == api.RoleReader }
+		if role == api.RoleWriter.String() && slices.ContainsFunc(known, reads) {
+			a.Notef("warning: client %s has a certificate as reader, which this grant lets write", name)
+		}
 		return cl.Grant(c.Context, name, g)
 	})
 }
@@ -129,9 +135,11 @@ func (a *app) accessRevoke(c *cli.Context) error {
 		return shell.WithCode(shell.ExitUsage, err)
 	}
 	return a.changeAccess(c, name, func(cl *client.Client) (api.AccessResult, error) {
-		if r.All || slices.Contains(r.Tables, api.AllTables) {
+		all := r.All || slices.Contains(r.Tables, api.AllTables)
+		if all {
 			view.NoteConfinement(c.Context, a.App, cl, name)
 		}
+		harm.WarnOfRefusals(c.Context, a, cl, func(t api.ClientTraffic) bool { return t.Client == name && (all || slices.Contains(r.Tables, t.Table)) })
 		return cl.RevokeGrants(c.Context, name, r)
 	})
 }
@@ -144,6 +152,7 @@ func (a *app) accessReset(c *cli.Context) error {
 	return a.changeAccess(c, name, func(cl *client.Client) (api.AccessResult, error) {
 		list, failed := cl.Access(c.Context)
 		if list.NoAccess {
+			harm.WarnOfRefusals(c.Context, a, cl, func(t api.ClientTraffic) bool { return t.Client == name })
 			view.NoteConfinement(c.Context, a.App, cl, name)
 		}
 		if failed == nil {
@@ -176,7 +185,7 @@ func (a *app) changeAccess(c *cli.Context, name string, change func(*client.Clie
 func (a *app) printResult(c *cli.Context, cl *client.Client, name string, result *api.AccessResult) error {
 	// These two only add to the notes, and the change is made.
 	list, _ := cl.Access(c.Context)
-	known, _ := knownClients(c.Context, cl)
+	known, _, _ := knownClients(c.Context, cl)
 	if result.Access != nil && len(known) > 0 && !isKnown(known, name) {
 		defer a.noteUnknown(name, known, &list)
 	}

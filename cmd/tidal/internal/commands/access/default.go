@@ -75,11 +75,24 @@ func (a *app) keepKnownClients(c *cli.Context, cl *client.Client) error {
 	if err != nil {
 		return fmt.Errorf("list the grants: %w", err)
 	}
-	known, err := knownClients(c.Context, cl)
+	known, silent, err := knownClients(c.Context, cl)
 	if err != nil {
 		return err
 	}
-	kept := slices.DeleteFunc(withoutGrants(known, list.Clients), isAdmin)
+	open := withoutGrants(known, list.Clients)
+	for _, k := range open {
+		if k.lowest.String() != k.Role {
+			err = fmt.Errorf("the default is unchanged: client %s has certificates as %s and as %s, and a grant has one role", k.Client, k.lowest, k.Role)
+			return shell.WithHint(shell.WithCode(shell.ExitRefused, err), "choose the role with `tidal access grant "+k.Client+"=ROLE --table '*'`")
+		}
+	}
+	if len(silent) > 0 {
+		a.Notef("warning: this closes out the clients that have connected only to nodes that do not answer: %s", shell.FirstFew(silent))
+		if err = a.Confirm(c, "To keep those clients, start the nodes first.", "none"); err != nil {
+			return err
+		}
+	}
+	kept := slices.DeleteFunc(open, isAdmin)
 	for _, k := range kept {
 		all := api.Access{Client: k.Client, Grants: []api.TableGrant{{Table: api.AllTables, Role: k.Role}}, Etcd: api.DefaultEtcdTable}
 		if _, err = cl.PutAccess(c.Context, all); err != nil && api.CodeOf(err) != api.CodePreconditionFailed { // it has just got grants

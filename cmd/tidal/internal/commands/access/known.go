@@ -15,24 +15,26 @@ import (
 type knownClient struct {
 	Client string `json:"client"`
 	Role   string `json:"role"` // the highest of its certificates
+
+	lowest api.Role
 }
 
 // knownClients returns the clients that the cluster knows of, sorted by name. A cluster cannot know of a certificate
-// in files until its first use.
-func knownClients(ctx context.Context, cl *client.Client) ([]knownClient, error) {
+// in files until its first use, nor of the clients of the silent members.
+func knownClients(ctx context.Context, cl *client.Client) (known []knownClient, silent []string, _ error) {
 	overview, err := cl.Overview(ctx, api.TableQuery{})
 	if err != nil {
-		return nil, fmt.Errorf("ask the nodes for their clients: %w", err)
+		return nil, nil, fmt.Errorf("ask the nodes for their clients: %w", err)
 	}
 	registry, err := cl.Registry(ctx)
 	if err != nil && api.CodeOf(err) != api.CodeNotFound { // an older release has none
-		return nil, fmt.Errorf("ask for the enrolled clients: %w", err)
+		return nil, nil, fmt.Errorf("ask for the enrolled clients: %w", err)
 	}
-	roles := map[string]api.Role{}
+	roles := map[string][]api.Role{}
 	note := func(identity string) {
 		if id, err := pki.ParseIdentity(identity); err == nil && id.Node == "" {
 			role, _ := api.ParseRole(id.Role)
-			roles[id.Name] = max(roles[id.Name], role)
+			roles[id.Name] = append(roles[id.Name], role)
 		}
 	}
 	for _, e := range registry.Enrolled {
@@ -40,17 +42,17 @@ func knownClients(ctx context.Context, cl *client.Client) ([]knownClient, error)
 	}
 	for _, m := range overview.Members {
 		if m.Local == nil {
+			silent = append(silent, m.Node)
 			continue
 		}
 		for _, h := range m.Local.Handshakes {
 			note(h.Identity)
 		}
 	}
-	var known []knownClient
 	for _, name := range slices.Sorted(maps.Keys(roles)) {
-		known = append(known, knownClient{name, roles[name].String()})
+		known = append(known, knownClient{name, slices.Max(roles[name]).String(), slices.Min(roles[name])})
 	}
-	return known, nil
+	return known, silent, nil
 }
 
 // withoutGrants returns the known clients that are not in a list.

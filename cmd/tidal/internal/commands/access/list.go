@@ -33,9 +33,12 @@ func (a *app) accessList(c *cli.Context) error {
 	if err != nil {
 		return fmt.Errorf("list the grants: %w", err)
 	}
-	known, err := knownClients(c.Context, o.Client)
+	known, silent, err := knownClients(c.Context, o.Client)
 	if err != nil {
 		return err
+	}
+	if len(silent) > 0 {
+		a.Notef("warning: the list may lack clients of the nodes that do not answer: %s", shell.FirstFew(silent))
 	}
 	all := listing{list, withoutGrants(known, list.Clients)}
 	confined := slices.ContainsFunc(list.Clients, func(x api.Access) bool { return x.Client == list.Caller })

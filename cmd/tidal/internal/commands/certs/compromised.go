@@ -10,6 +10,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"tidal/cmd/tidal/internal/authority"
+	"tidal/cmd/tidal/internal/harm"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
 	"tidal/node/client"
@@ -35,13 +36,16 @@ func (a *app) issuerRevoke(c *cli.Context, dir string) error {
 	if err = refuseLossOfQuorum(ctx, cl, node, d.Registry.CutOff); err != nil {
 		return err
 	}
+	harm.WarnOfStop(ctx, a, cl, node)
 	if err = a.Confirm(c, "The keys of node "+node+" are revoked permanently, and the node is cut off.", node); err != nil {
 		return err
 	}
 	if err = a.evacuate(ctx, cl, dir, node, len(issuers) > 0); err != nil {
 		return err
 	}
-	clients := signedBy(ctx, cl, issuers)
+	clients := clientsWith(ctx, cl, func(h api.Handshake) bool {
+		return slices.ContainsFunc(issuers, func(key string) bool { return certrules.NamesIssuer(h.Issuer, key) })
+	})
 	if err = revokeStolen(ctx, cl, dir, node, slices.Concat(issuers, own)); err != nil {
 		return err
 	}
@@ -51,7 +55,7 @@ func (a *app) issuerRevoke(c *cli.Context, dir string) error {
 	}
 	a.Notef("Next:\n"+
 		"  1. Stop node %[1]s, and erase its data directory and its tls.dir.\n"+
-		"  2. Run `tidal node replace %[1]s`, and `tidal node add %[1]s=HOST`. Without ssh, give the token that the first prints to `tidal join -`.\n"+
+		"  2. Run `tidal node replace %[1]s`, and `tidal node add %[1]s=HOST`. Without ssh, give the output of `tidal certs token node %[1]s` to `tidal join -`.\n"+
 		"     To do without the node instead, run `tidal node remove %[1]s --dead`, which needs as many other nodes as a table has replicas.\n"+
 		"  3. Run `tidal certs rotate --dir %[2]s`, because programs that only read bundle.crt do not see revocations.\n"+
 		"  4. Look through `tidal certs enrolled` for keys that you did not enrol.", node, dir)
@@ -116,13 +120,12 @@ func revokeStolen(ctx context.Context, cl *client.Client, dir, node string, keys
 	return nil
 }
 
-// signedBy returns the clients that the live nodes have seen with a valid certificate from one of the issuer keys.
-func signedBy(ctx context.Context, cl *client.Client, issuers []string) (clients []string) {
+// clientsWith returns the clients that the live nodes have seen with a valid certificate that matches.
+func clientsWith(ctx context.Context, cl *client.Client, matches func(api.Handshake) bool) (clients []string) {
 	nodes, _ := authority.AskMembers(ctx, cl) // the list is only advice
 	for _, n := range nodes {
 		for _, h := range n.Handshakes {
-			named := func(key string) bool { return certrules.NamesIssuer(h.Issuer, key) }
-			if h.OfClient() && h.NotAfter.After(time.Now()) && slices.ContainsFunc(issuers, named) {
+			if h.OfClient() && h.NotAfter.After(time.Now()) && matches(h) {
 				clients = append(clients, certrules.Holder(h.Identity))
 			}
 		}

@@ -9,6 +9,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"tidal/cmd/tidal/internal/authority"
+	"tidal/cmd/tidal/internal/harm"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
 	"tidal/node/unstable/certrules"
@@ -102,10 +103,13 @@ func (a *app) forget(c *cli.Context) error {
 	}
 	if i := slices.IndexFunc(selected, func(e api.Enrolment) bool { return e.Key != "" && api.NodeOf(e.Identity) != "" }); i >= 0 {
 		node := api.NodeOf(selected[i].Identity)
+		harm.WarnOfStop(c.Context, a, cl, node)
+		harm.WarnOfLastIssuer(c.Context, a, cl, node)
 		if err = a.Confirm(c, "The key of node "+node+" is revoked permanently, and the node is cut off.", node); err != nil {
 			return err
 		}
 	}
+	harm.WarnOfRefusals(c.Context, a, cl, func(t api.ClientTraffic) bool { return t.Client == strings.TrimPrefix(args[0], "client/") })
 	lastKey := ""
 	for _, e := range selected {
 		if err = cl.ForgetKey(c.Context, e.ID); err != nil {

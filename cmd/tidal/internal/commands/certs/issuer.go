@@ -6,6 +6,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"tidal/cmd/tidal/internal/authority"
+	"tidal/cmd/tidal/internal/harm"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
 	"tidal/node/client"
@@ -108,6 +109,7 @@ func (a *app) issuerRemove(c *cli.Context) error {
 	if _, err = authority.AutomaticRegistry(c.Context, cl); err != nil {
 		return err
 	}
+	harm.WarnOfLastIssuer(c.Context, a, cl, node)
 	if err = cl.RetireIssuer(c.Context, node); err != nil {
 		return fmt.Errorf("retire the issuer of node %s: %w", node, err)
 	}

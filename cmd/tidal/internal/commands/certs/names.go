@@ -90,6 +90,8 @@ func (a *app) changeNames(changeOf func(names []string) api.NameChange) cli.Acti
 		for _, name := range change.Remove {
 			if !slices.ContainsFunc(r.Enrolled, func(e api.Enrolment) bool { return slices.Contains(e.Names, name) }) {
 				a.Notef("warning: no node has the name %s", name)
+			} else {
+				a.Notef("warning: clients that connect to %s will reject the new certificates", name)
 			}
 		}
 		down, err := authority.ChangeNames(c.Context, cl, change, shell.Timeout(c))

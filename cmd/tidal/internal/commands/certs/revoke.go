@@ -13,6 +13,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"tidal/cmd/tidal/internal/harm"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
 	"tidal/node/client"
@@ -75,7 +76,7 @@ func (a *app) revoke(c *cli.Context) error {
 			return err
 		}
 	}
-	if err = mayRevoke(c, cl, t, serial); err != nil {
+	if err = a.mayRevoke(c, cl, t, serial); err != nil {
 		return err
 	}
 	k := keyRevocation{a: a, cl: cl, target: t, serial: serial, cert: cert, force: c.Bool("force")}
@@ -149,8 +150,8 @@ func inUseError(format string, args ...any) error {
 	return shell.WithHint(shell.WithCode(shell.ExitRefused, fmt.Errorf(format, args...)), "renew it first: tidal certs renew; --force revokes it anyway")
 }
 
-// mayRevoke returns an error if this client or a live node depends on the certificate.
-func mayRevoke(c *cli.Context, cl *client.Client, t shell.Target, serial string) error {
+// mayRevoke returns an error if this client or a live node depends on the certificate. It warns of its other users.
+func (a *app) mayRevoke(c *cli.Context, cl *client.Client, t shell.Target, serial string) error {
 	force := c.Bool("force")
 	if t.Cert != "" {
 		own, err := pki.LoadClient(t.Files(), time.Now())
@@ -170,16 +171,25 @@ func mayRevoke(c *cli.Context, cl *client.Client, t shell.Target, serial string)
 	for _, n := range nodes {
 		switch {
 		case n.Certificates == nil:
+			a.Notef("warning: node %s does not report its certificate: if this is it, the node is cut off", n.Node)
 		case slices.Contains(n.Certificates.Issuers, serial):
 			return issuerError("the certificate of node " + n.Node)
 		case n.Certificates.Serial == serial && !force:
 			return inUseError("node %s is live and uses this certificate: it would lose its peers", n.Node)
-		case keyDigits(serial) != "" && keyDigits(serial) == keyDigits(n.Certificates.Serial) && !force:
+		case sameKey(serial, n.Certificates.Serial) && !force:
 			return inUseError("this is an automatic certificate of node %s, which is live: revoking one revokes its key", n.Node)
+		case sameKey(serial, n.Certificates.Serial):
+			harm.WarnOfStop(c.Context, a, cl, n.Node)
 		}
+	}
+	for _, name := range clientsWith(c.Context, cl, func(h api.Handshake) bool { return sameKey(serial, h.Serial) }) {
+		a.Notef("warning: client %s has connected with this certificate, and is refused if it still uses it", name)
 	}
 	return nil
 }
+
+// sameKey reports whether two serial numbers are equal, or are those of automatic certificates of one key.
+func sameKey(a, b string) bool { return a == b || (keyDigits(a) != "" && keyDigits(a) == keyDigits(b)) }
 
 // issuerError refuses to revoke an authority in use, even with --force: the nodes would reject
 // each other, and a revocation is permanent.

@@ -14,8 +14,8 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"tidal/cmd/tidal/internal/authority"
+	"tidal/cmd/tidal/internal/harm"
 	"tidal/cmd/tidal/internal/shell"
-	"tidal/cmd/tidal/internal/view"
 	"tidal/node/api"
 	"tidal/node/client"
 	"tidal/node/config"
@@ -131,6 +131,10 @@ func (a *app) confine(ctx context.Context, cl *client.Client, identity string, g
 	}
 	list, _ := cl.Access(ctx) // an older release has none, and refuses the grant below
 	existing := slices.IndexFunc(list.Clients, func(x api.Access) bool { return x.Client == id.Name })
+	writes := func(t api.TableGrant) bool { return t.Role == api.RoleWriter.String() }
+	if existing >= 0 && id.Role == api.RoleReader.String() && slices.ContainsFunc(list.Clients[existing].Grants, writes) {
+		a.Notef("warning: client %s has a grant as writer, which holds for this reader too: see `tidal access list %[1]s`", id.Name)
+	}
 	if len(g.Tables) == 0 {
 		if list.NoAccess && existing < 0 {
 			a.Notef("warning: client %s reaches no table until `tidal access grant %[1]s=%s --table NAME`", id.Name, id.Role)
@@ -143,7 +147,7 @@ func (a *app) confine(ctx context.Context, cl *client.Client, identity string, g
 			return err
 		}
 	}
-	view.NoteGrant(ctx, a.App, cl, id.Name, g)
+	harm.WarnOfGrant(ctx, a.App, cl, id.Name, g)
 	result, err := cl.Grant(ctx, id.Name, g)
 	if err != nil {
 		return fmt.Errorf("no token is given out: confine client %s: %w", id.Name, err)
@@ -243,18 +247,23 @@ func membersPort(s *api.Status) string {
 	return cmp.Or(port, strconv.Itoa(config.DefaultPort))
 }
 
-// OfferToken prints a token for a member that may have lost its key, if certificates are automatic.
+// OfferToken says how a member gets a new key, if certificates are automatic. Only a script gets a token, which released
+// scripts read.
 func OfferToken(ctx context.Context, sh shell.App, cl *client.Client, node string) {
 	r, err := cl.Registry(ctx)
 	if err != nil || r.Trust == nil {
 		return
 	}
-	t, err := createToken(ctx, cl, func(s *api.Status, r *api.Registry) (api.TokenOrder, error) { return nodeOrder(node, s, r) })
-	if err != nil {
-		sh.Notef("if node %s has lost its folder of certificates too, it needs `tidal certs token node %s`, which has failed: %v", node, node, err)
+	sh.Notef("if node %[1]s has lost its folder of certificates too, `tidal node add %[1]s=HOST` sets it up again over ssh", node)
+	if shell.IsTerminal(sh.Stdout) {
+		sh.Notef("without ssh, first give the output of `tidal certs token node %s` to `tidal join -` there", node)
 		return
 	}
-	sh.Notef("if node %[1]s has lost its folder of certificates too, `tidal node add %[1]s=HOST` sets it up again over ssh", node)
+	t, err := createToken(ctx, cl, func(s *api.Status, r *api.Registry) (api.TokenOrder, error) { return nodeOrder(node, s, r) })
+	if err != nil {
+		sh.Notef("without ssh, it needs `tidal certs token node %s`, which has failed: %v", node, err)
+		return
+	}
 	sh.Notef("without ssh, first give this token to `tidal join -` there, before %s", shell.TimeText(t.Expires))
 	if authority.IsIssuer(&r, node) {
 		sh.Notef("%s", reinstateAdvice(node))

@@ -243,7 +243,7 @@ func (a *app) showRecoveryPlan(p *recovery.Plan) error {
 	err := a.WriteTable([]string{"TABLE", "NEWEST COPY", "ROWS", "UNCONFIRMED", "MAY BE MISSING"}, rows)
 	a.Notef("%s", strings.Join(append(notes,
 		"Unconfirmed log entries are kept, though their clients may have received an error.",
-		"Tables that are not listed are not recovered.",
+		"Tables that are not listed are not recovered. The feature level stays as it is.",
 		archiverStops, pinnedJobsStop,
 		"Keep "+oldNodes(p)+" from booting: disable the service, or erase the data directory.", secondCluster), "\n"))
 	return err

@@ -46,9 +46,7 @@ func Command(sh shell.App) *cli.Command {
 				Name: "remove", Aliases: []string{"revoke"}, Usage: "end a lease and delete its rows; a missing lease is no error", UsageText: "tidal leases remove TABLE LEASE",
 				Description: "Revoking the lease of a lock's holder passes the lock on at once, while that holder may still be working.",
 				Flags:       shell.RowFlags(),
-				Action: a.leaseAction(a.ConnectToChange, func(c *cli.Context, cl *client.Client, table string, id api.LeaseID) error {
-					return cl.RevokeLease(c.Context, table, id)
-				}),
+				Action:      a.leaseAction(a.ConnectToChange, a.removeLease),
 			},
 			{
 				Name: "locks", Usage: "print the held locks and elections, with their holders", UsageText: "tidal leases locks TABLE",
@@ -145,6 +143,16 @@ func (a *app) renewLease(c *cli.Context, cl *client.Client, table string, id api
 		return a.WriteJSON(l)
 	}
 	return a.leaseTable(l)
+}
+
+func (a *app) removeLease(c *cli.Context, cl *client.Client, table string, id api.LeaseID) error {
+	list, _ := cl.Locks(c.Context, table) // the revocation reports a failure
+	for i := range list.Locks {
+		if l := &list.Locks[i]; l.Holder.Lease == id {
+			a.Notef("warning: this passes the lock %s on, while its holder may still be working", shell.Printable(l.Name))
+		}
+	}
+	return cl.RevokeLease(c.Context, table, id)
 }
 
 func (a *app) leaseTable(leases ...api.TableLease) error {

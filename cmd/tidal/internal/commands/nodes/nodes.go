@@ -12,6 +12,7 @@ import (
 
 	"tidal/cmd/tidal/internal/await"
 	"tidal/cmd/tidal/internal/commands/hosts"
+	"tidal/cmd/tidal/internal/harm"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/cmd/tidal/internal/view"
 	"tidal/node/api"
@@ -38,12 +39,15 @@ func Command(sh shell.App) *cli.Command {
 			{
 				Name:      "drain",
 				Usage:     "hand over a node's tables, and keep it from owning any for a time",
-				UsageText: "tidal node drain NODE [--ttl 10m] [--wait] [--hold]",
+				UsageText: "tidal node drain NODE [--ttl 10m] [--wait | --safe] [--hold]",
 				Description: "A drain is a claim that expires after --ttl; the node then takes tables again. With --hold, the command\n" +
 					"renews the claim until it is interrupted, and then releases it. If the command dies, the claim expires\n" +
-					"after --ttl.",
+					"after --ttl. A drain that fails releases its claim.\n\n" +
+					"--safe admits one node at a time: it waits until no roll is open, all other nodes are ready, and the checks of a roll\n" +
+					"pass. Stop the node before the claim expires. --timeout then defaults to 1h.",
 				Flags: append(shell.ConnectFlags(), shell.OutputFlag(), shell.WaitFlag(false, "the node owns no table"), shell.NoWaitFlag(), timeout,
 					&cli.StringFlag{Name: "ttl", Usage: "`DURATION` of the claim", DefaultText: "10m, or 30s with --hold"},
+					&cli.BoolFlag{Name: "safe", Usage: "return when the node can be stopped without harm"},
 					&cli.BoolFlag{Name: "hold", Usage: "keep the claim until interrupted"}),
 				Action: a.nodeDrain,
 			},
@@ -59,7 +63,7 @@ func Command(sh shell.App) *cli.Command {
 				Usage:     "restart a node in place, with its installed binary and current configuration",
 				UsageText: "tidal node restart NODE [--wait]",
 				Description: "The restart is refused if the new binary fails `tidal serve --check`. The node's port stays open, so no\n" +
-					"client is refused. With --wait, the command returns when the node is ready again.",
+					"client is refused. If a quorum needs the node, the command warns and always waits, because the node may cancel the restart.",
 				Flags:  append(shell.ConnectFlags(), shell.OutputFlag(), shell.WaitFlag(false, "the node is ready again"), shell.NoWaitFlag(), timeout),
 				Action: a.nodeRestart,
 			},
@@ -125,20 +129,22 @@ func (a *app) nodeDrain(c *cli.Context) error {
 	if err != nil {
 		return shell.BadDuration(c, "ttl", "1s to "+api.MaxClaim.String())
 	}
+	if c.Bool("safe") && c.Bool("no-wait") {
+		return shell.Usagef("--safe and --no-wait exclude each other")
+	}
 	node, cl, err := a.openNode(c)
 	if err != nil {
 		return err
 	}
 	defer cl.Close()
 	d := &drain{app: a, cl: cl, node: node, order: o}
-	if err = d.renew(c.Context); err != nil {
-		return fmt.Errorf("drain node %s: %w", node, claimError(err))
-	}
-	a.Notef("node %s hands over its %s; %s", node, shell.Quantity(d.report.Owned, "table"), claimText(d.report.Claim))
-	if shell.Waits(c) || c.Bool("hold") {
-		if err = d.awaitEmpty(c.Context, shell.Timeout(c), ttl); err != nil {
-			return err
+	if err = d.start(c, ttl); err != nil {
+		if kept := d.release(c.Context); kept != nil {
+			a.Notef("warning: %v", kept)
 		}
+		return fmt.Errorf("drain node %s: %w", node, err)
+	}
+	if d.report.Owned == 0 {
 		a.Notef("node %s owns nothing", node)
 	}
 	if c.Bool("hold") {
@@ -159,6 +165,9 @@ func claimError(err error) error {
 	}
 }
 
+// orderTimeout bounds an order that an interrupt does not end.
+const orderTimeout = 10 * time.Second
+
 // drain is a claim that this command holds.
 type drain struct {
 	app    *app
@@ -168,8 +177,45 @@ type drain struct {
 	report api.NodeReport
 }
 
+// start takes the claim, and waits as the flags ask.
+func (d *drain) start(c *cli.Context, ttl time.Duration) error {
+	timeout := shell.Timeout(c)
+	if c.Bool("safe") {
+		if !c.IsSet("timeout") {
+			timeout = safeTimeout
+		}
+		return await.Work(c.Context, d.app.App, timeout, d.admit)
+	}
+	harm.WarnOfStop(c.Context, d.app, d.cl, d.node)
+	if err := d.renew(c.Context); err != nil {
+		return claimError(err)
+	}
+	d.app.Notef("node %s hands over its %s; %s", d.node, shell.Quantity(d.report.Owned, "table"), claimText(d.report.Claim))
+	if !shell.Waits(c) && !c.Bool("hold") {
+		return nil
+	}
+	return d.awaitEmpty(c.Context, timeout, ttl)
+}
+
+// release gives up the claim, if this command has taken it. It works after an interrupt too.
+func (d *drain) release(ctx context.Context) error {
+	if d.order.Epoch == 0 {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), orderTimeout)
+	defer cancel()
+	if _, err := d.cl.UndrainNode(ctx, d.node, d.order); err != nil {
+		return fmt.Errorf("give up the claim on node %s: %w", d.node, err)
+	}
+	d.order.Epoch = 0
+	d.app.Notef("the claim on node %s is given up", d.node)
+	return nil
+}
+
 // renew takes the claim, or renews it with the epoch of the first answer.
 func (d *drain) renew(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), orderTimeout) // release needs the answer's epoch
+	defer cancel()
 	r, err := d.cl.DrainNode(ctx, d.node, d.order)
 	if err != nil {
 		return err
@@ -213,13 +259,7 @@ func (d *drain) hold(ctx context.Context, ttl time.Duration) error {
 				d.app.Notef("tidal: the claim on node %s could not be renewed: %v", d.node, err)
 			}
 		case <-ctx.Done():
-			end, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
-			defer cancel()
-			if _, err := d.cl.UndrainNode(end, d.node, d.order); err != nil {
-				return fmt.Errorf("give up the claim on node %s: %w", d.node, err)
-			}
-			d.app.Notef("the claim on node %s is given up", d.node)
-			return nil
+			return d.release(ctx)
 		}
 	}
 }
@@ -234,7 +274,11 @@ func (a *app) nodeUndrain(c *cli.Context) error {
 	if err != nil {
 		return fmt.Errorf("undrain node %s: %w", node, claimError(err))
 	}
-	a.Notef("node %s takes tables again", node)
+	if r.Draining {
+		a.Notef("warning: node %s has no claim, but still drains: it is stopping, is being removed, or has a full disk", node)
+	} else {
+		a.Notef("node %s takes tables again", node)
+	}
 	return a.printReport(shell.Format(c), r)
 }
 
@@ -244,12 +288,13 @@ func (a *app) nodeRestart(c *cli.Context) error {
 		return err
 	}
 	defer cl.Close()
+	needed := harm.WarnOfStop(c.Context, a, cl, node)
 	r, err := cl.RestartNode(c.Context, node, api.NodeOrder{By: shell.Claimant()})
 	if err != nil {
 		return fmt.Errorf("restart node %s: %w", node, claimError(err))
 	}
 	a.Notef("node %s restarts in place; it is %s", node, r.Incarnation)
-	if !shell.Waits(c) {
+	if !shell.Waits(c) && !needed {
 		return a.printReport(shell.Format(c), r)
 	}
 	if err = awaitNext(c.Context, cl, r, shell.Timeout(c)); err != nil {
@@ -284,10 +329,18 @@ func nodeReport(ctx context.Context, cl *client.Client, node string) (r api.Node
 
 // awaitNext waits until a new incarnation of the node has a lease and is ready.
 func awaitNext(ctx context.Context, cl *client.Client, was api.NodeReport, timeout time.Duration) error {
+	begun := false
 	return shell.WaitFor(ctx, timeout, await.NodeInterval, func(ctx context.Context) error {
 		now, err := memberNamed(ctx, cl, was.Node)
 		if err != nil {
 			return err
+		}
+		if l := now.Local; l != nil && l.Incarnation == was.Incarnation {
+			if begun && l.Phase == "serving" {
+				err = shell.WithCode(shell.ExitNotReady, fmt.Errorf("node %s has cancelled its restart, and keeps serving", was.Node))
+				return &shell.FinalError{Err: shell.WithHint(err, "`tidal events` shows the cause")}
+			}
+			begun = l.Phase == "drain"
 		}
 		if now.Lease == nil || now.Lease.Incarnation == was.Incarnation {
 			return fmt.Errorf("the other nodes do not see a new incarnation of %s yet", was.Node)

@@ -12,6 +12,7 @@ import (
 
 	"tidal/cmd/tidal/internal/authority"
 	"tidal/cmd/tidal/internal/await"
+	"tidal/cmd/tidal/internal/harm"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/cmd/tidal/internal/view"
 	"tidal/node/api"
@@ -58,6 +59,9 @@ func (a *app) nodeRemove(c *cli.Context) error {
 		return fmt.Errorf("ask for the members: %w", err)
 	}
 	nodes := strings.Join(r.Nodes, ", ")
+	if !r.Cancel {
+		harm.WarnOfLastIssuer(c.Context, a, cl, r.Nodes...)
+	}
 	if !r.Cancel && shell.IsTerminal(a.Stdin) { // scripts for release 0.2.0 pass no --yes
 		what := fmt.Sprintf("Cluster %s gives up %s and the data there permanently.", s.Cluster, nodes)
 		if err = a.Confirm(c, what, strings.Join(r.Nodes, " ")); err != nil {

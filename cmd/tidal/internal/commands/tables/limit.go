@@ -7,6 +7,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"tidal/cmd/tidal/internal/harm"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/cmd/tidal/internal/view"
 	"tidal/node/api"
@@ -59,6 +60,9 @@ func (a *app) tablesLimit(c *cli.Context) error {
 		return err
 	}
 	defer cl.Close()
+	if change != (api.LimitsChange{}) {
+		harm.WarnOfLimits(c.Context, a, cl, c.Args().First(), change)
+	}
 	if c.Bool("default") {
 		return a.limitAll(c, cl, change)
 	}

@@ -81,9 +81,14 @@ func (a *app) awaitMove(ctx context.Context, cl *client.Client, table api.Table,
 	name, printed, began := table.Name, "", time.Now()
 	t := time.NewTicker(await.MoveInterval)
 	defer t.Stop()
+	arrives := func(r api.Replica) bool { return r.Node == m.to && !r.Leaving }
 	for !moved(table, m) {
 		progress := progressOf(table, m.to)
 		if time.Since(began) > quickMove {
+			if !slices.ContainsFunc(table.Replicas, arrives) {
+				err := fmt.Errorf("the move of table %s to node %s was given up", name, m.to)
+				return table, shell.WithHint(shell.WithCode(shell.ExitNotReady, err), "`tidal events` shows the cause")
+			}
 			progress += waitOf(ctx, cl, name)
 		}
 		if progress != printed {

@@ -5,8 +5,10 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"tidal/cmd/tidal/internal/harm"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/cmd/tidal/internal/view"
+	"tidal/node/api"
 )
 
 func (a *app) tablesReadOnlyCommand() *cli.Command {
@@ -36,6 +38,7 @@ func (a *app) tablesReadOnly(c *cli.Context) error {
 	}
 	defer cl.Close()
 	if setting == "on" {
+		harm.WarnOfRefusals(c.Context, a, cl, func(t api.ClientTraffic) bool { return t.Table == name && t.Writes > 0 })
 		view.NoteOldBackups(a.App, "0.3.0", "read-only tables")
 	}
 	table, err := cl.SetReadOnly(c.Context, name, setting == "on")

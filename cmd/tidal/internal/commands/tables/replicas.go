@@ -44,6 +44,9 @@ func (a *app) tablesReplicas(c *cli.Context) error {
 		return err
 	}
 	defer cl.Close()
+	if n < api.DefaultReplicas {
+		a.Notef("warning: with %s, table %s loses its quorum when one of its nodes stops", shell.Quantity(n, "replica"), name)
+	}
 	if err = cl.SetReplicas(c.Context, name, n); err != nil {
 		return fmt.Errorf("set the replica count of table %s to %d: %w", name, n, err)
 	}

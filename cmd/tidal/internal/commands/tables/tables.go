@@ -11,6 +11,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"tidal/cmd/tidal/internal/commands/prefer"
+	"tidal/cmd/tidal/internal/harm"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/cmd/tidal/internal/view"
 	"tidal/node/api"
@@ -187,6 +188,7 @@ func (a *app) tablesDrop(c *cli.Context) error {
 		return err
 	}
 	defer cl.Close()
+	harm.WarnOfRefusals(c.Context, a, cl, func(t api.ClientTraffic) bool { return t.Table == name })
 	if err := a.Confirm(c, "This drops table "+name+" with all of its rows.", name); err != nil {
 		return err
 	}

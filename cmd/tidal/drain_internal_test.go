@@ -1,0 +1,97 @@
+//go:build unix
+
+package main
+
+import (
+	"context"
+	"net"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// slowConn delays each answer, so that contenders pass their first checks before any of them has claimed.
+type slowConn struct {
+	net.Conn
+
+	writes atomic.Int64
+}
+
+func (c *slowConn) Write(p []byte) (int, error) {
+	c.writes.Add(1)
+	return c.Conn.Write(p)
+}
+
+func (c *slowConn) Read(p []byte) (int, error) {
+	n, err := c.Conn.Read(p)
+	if err == nil && c.writes.Load() > 2 { // a handshake holds a mutex, which stops virtual time
+		<-time.After(300 * time.Millisecond)
+	}
+	return n, err
+}
+
+func TestThreeSafeDrainsAtOnceKeepTheQuorum(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSite(t)
+		s.work()
+		var admitted atomic.Int64
+		var reboots sync.WaitGroup
+		for id, m := range s.machines {
+			reboots.Go(func() {
+				var said strings.Builder
+				a := s.app(&said)
+				dial := a.Dial
+				a.Dial = func(ctx context.Context, network, address string) (net.Conn, error) {
+					conn, err := dial(ctx, network, address)
+					return &slowConn{Conn: conn}, err
+				}
+				if err := a.runLine(t.Context(), []string{"tidal", "node", "drain", id, "--safe", "--timeout", "5m"}); err != nil {
+					t.Errorf("%v\n%s", err, &said)
+					return
+				}
+				if admitted.Add(1) > 1 {
+					t.Errorf("node %s is admitted beside another node", id)
+				}
+				s.pass(5 * time.Second)
+				m.powerOff()
+				s.pass(15 * time.Second)
+				admitted.Add(-1)
+				s.boot(id)
+			})
+		}
+		reboots.Wait()
+		s.do("wait ready")
+		if n := s.failures.Load(); n > 0 {
+			t.Errorf("%d writes have failed", n)
+		}
+	})
+}
+
+func TestSafeDrainWaitsForARollAndForTheClaimOfADeadCaller(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSite(t)
+		s.expect("node drain z --safe", 1, "no node z")
+		s.startRoll()
+		s.expect("node drain a --safe --timeout 5s", 6, "roll 1 is running")
+		s.do("roll unlock --reason gone --yes")
+		s.do("node drain a --safe --ttl 10s")
+		s.expect("node drain b --safe --timeout 5s", 6, "not ready: a")
+		s.do("node drain b --safe")
+		s.expect("node list", 0, `a +serving .*\nb +draining +serving +0 `)
+	})
+}
+
+func TestDrainThatTimesOutLeavesNoClaim(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSite(t)
+		if said := s.expect("node drain a --wait", 0, "owns nothing"); strings.Contains(said, "warning") {
+			t.Errorf("a safe drain warns:\n%s", said)
+		}
+		s.do("node drain b --wait")
+		s.expect("node drain c --wait --timeout 3s", 6, "a quorum needs node c")
+		s.do("wait ready --node c --timeout 3s")
+	})
+}

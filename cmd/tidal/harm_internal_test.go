@@ -1,0 +1,274 @@
+//go:build unix
+
+package main
+
+import (
+	"os"
+	"os/signal"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"tidal/node/client"
+)
+
+// change is a command line that runs while node c is down, and while the client shop writes.
+type change struct {
+	line         string // LAST stands for the last word of the previous line's output
+	code         int
+	says         string // a regular expression
+	hurts        bool   // writes of shop fail, so says must be a warning
+	proof, shows string // a command line, and a regular expression for the effect in its output
+	undo         string // ends the harm
+}
+
+// walk is a sequence of changes to one cluster.
+type walk struct {
+	prepare func(*site) // while all nodes are up
+	changes []change
+}
+
+const (
+	refusesShop = "warning: this refuses requests of .*client shop on table orders"
+	needsB      = "warning: a quorum needs node b: the metadata would keep 1 of its 3 voters"
+)
+
+func walks() map[string]walk {
+	automatic := func(s *site) { s.do("certs auto on --issuer a --issuer c") }
+	return map[string]walk{
+		"nodes":     {func(*site) {}, nodeChanges()},
+		"tables":    {prepareRows, slices.Concat(rowChanges(), tableChanges())},
+		"access":    {func(s *site) { _, _ = s.connect("audit").Tables(s.Context()) }, accessChanges()},
+		"files":     {func(*site) {}, fileCertChanges()},
+		"automatic": {automatic, automaticCertChanges()},
+		"rolls":     {(*site).startRoll, rollChanges()},
+		"stolen": {automatic, []change{
+			{line: "certs issuer remove b --compromised", code: 7, says: needsB},
+			{line: "certs remove node/b --yes", says: needsB, hurts: true},
+		}},
+	}
+}
+
+func nodeChanges() []change {
+	return []change{
+		{line: "node drain b --safe --timeout 5s", code: 6, says: "not ready: c", proof: "node list", shows: `b +serving`},
+		{line: "node drain c --safe --timeout 5s", code: 6, says: "node c is down"},
+		{line: "node drain b --wait", says: needsB, proof: "node list", shows: `b +draining +serving +0`},
+		{line: "node undrain b", proof: "node list", shows: `b +serving`},
+		{line: "node restart b", code: 7, says: needsB},
+		{line: "node remove b", code: 7, says: "nodes would remain"},
+		{line: "node replace b --yes", code: 7, says: "node b"},
+		{line: "cluster init --members a,b", code: 7, says: "cluster"},
+		{line: "cluster recover --data DIR/a/data --yes", code: 9, says: "stop the node first"},
+		{line: "cluster finalize --yes", says: "nothing to do", proof: "cluster level", shows: "feature level"},
+		{line: "cluster balance off", proof: "cluster balance -o json", shows: `"enabled": false`},
+		{line: "cluster prefer --zone zone-c", code: 6, says: "did not confirm it: c"},
+		{line: "node replace c --yes", proof: "status -o json", shows: `"disk": "0*"`},
+	}
+}
+
+func prepareRows(s *site) {
+	s.do("tables create notes --history 1h")
+	s.do("rows put orders large " + strings.Repeat("x", 100<<10))
+	s.do("rows put notes old value")
+	s.do("backup create DIR/full.gz")
+	s.check(os.WriteFile(filepath.Join(s.dir, "rows"), []byte(`{"key":"loaded","value":"v"}`), 0o600))
+	s.check(os.WriteFile(filepath.Join(s.dir, "txn"), []byte(`{"then":[{"key":"txn","value":"v"}]}`), 0o600))
+}
+
+func rowChanges() []change {
+	const list = "rows list notes"
+	return []change{
+		{line: "rows put notes new v", proof: list, shows: "new"},
+		{line: "rows load notes DIR/rows", proof: list, shows: "loaded"},
+		{line: "rows txn notes DIR/txn", proof: list, shows: "txn"},
+		{line: "rows remove notes old", proof: "rows get notes old", shows: "no row"},
+		{line: "rows revert notes old --to 5s --yes", proof: list, shows: "old"},
+		{line: "leases grant notes --ttl 1h", proof: "leases list notes", shows: "1h0m0s"},
+		{line: "leases renew notes LAST", proof: "leases list notes", shows: "59m5[89]s"},
+		{line: "leases grant orders --ttl 1h", proof: "leases list orders", shows: "1h0m0s"},
+		{line: "leases remove orders LAST", proof: "leases list orders -o json", shows: `"count": 0`},
+		{line: "backup restore DIR/full.gz --table orders", code: 7, says: "orders"},
+		{line: "backup restore DIR/full.gz --table notes --as copy", proof: "rows list copy", shows: "old"},
+		{line: "bench --clients 1 --rate 5 --duration 1s", proof: "tables list", shows: `^TABLE.*\ncopy.*\nnotes.*\norders.*\n$`},
+	}
+}
+
+func tableChanges() []change {
+	const show = "tables show orders -o json"
+	return []change{
+		{line: "tables create new", proof: "rows list new -o json", shows: `"rows"`},
+		{line: "tables handover orders --to c", code: 7, says: "node c"},
+		{line: "tables handover orders --to b", proof: show, shows: `"owner": "b"`},
+		{line: "tables prefer orders --zone zone-c", says: "warning: .*outside their preferred zones", proof: show, shows: "zone-c"},
+		{line: "tables history orders 2h", proof: show, shows: `"history": "2h`},
+		{line: "tables compact orders", code: 7, says: "discards the history"},
+		{line: "tables limit orders --size 64KiB", says: `warning: table orders has \d+ bytes`, hurts: true, undo: "tables limit orders --size none"},
+		{line: "tables limit notes --txn-ops 500", proof: "tables limit notes", shows: "500"},
+		{line: "tables limit notes --txn-ops default", says: "warning: .*large transactions", proof: "tables limit notes", shows: "128"},
+		{line: "tables replicas orders 2", says: "warning: with 2 replicas", proof: "tables show orders", shows: `LAG\n.*\n.*\n$`},
+		{line: "tables move orders --from b --to c", code: 7, says: "no live lease"},
+		{line: "tables read-only orders on", says: refusesShop, hurts: true, undo: "tables read-only orders off"},
+		{line: "tables limit --default --writes 1", code: 6, says: `warning: table orders has \d writes a second`},
+		{line: "tables remove orders --yes", says: refusesShop, hurts: true},
+	}
+}
+
+func accessChanges() []change {
+	const regrant = "access grant shop=writer --table orders"
+	return []change{
+		{line: "access default none", code: 7, says: "warning: this closes out .*: c", proof: "access default", shows: "\nall"},
+		{line: "access grant shop=writer --table other", code: 6, says: refusesShop, hurts: true, undo: regrant},
+		{line: "access grant shop=reader --table orders", code: 6, says: refusesShop, hurts: true, undo: regrant},
+		{line: "access grant audit=writer --table orders", code: 6, says: "warning: client audit has a certificate as reader"},
+		{line: "access revoke shop --table orders", code: 6, says: refusesShop, hurts: true, undo: "access reset shop --yes"},
+		{line: "access default none --yes", code: 6, says: "keep every table", proof: "access list", shows: "warning: the list may lack"},
+		{line: "access reset shop --yes", code: 6, says: refusesShop, hurts: true},
+	}
+}
+
+func fileCertChanges() []change {
+	return []change{
+		{line: "certs reload", code: 1, says: "node c"},
+		{line: "certs rotate", code: 7, says: "node c"},
+		{line: "certs rotate rollback", code: 7, says: "rotation"},
+		{line: "certs revoke DIR/certs/nodes/b/tls.crt", code: 7, says: "node b is live"},
+		{line: "certs revoke DIR/certs/nodes/c/tls.crt --reason lost", says: "warning: node c does not report", proof: "certs revoked", shows: "lost"},
+		{line: "certs renew node/a --cluster x", code: 1, says: "node c is down"},
+		{line: "certs auto on", says: "down.*c", proof: "certs issuer list", shows: `\nb `},
+		{line: "certs revoke DIR/certs/clients/shop/tls.crt", says: "warning: client shop has connected", hurts: true},
+	}
+}
+
+func automaticCertChanges() []change {
+	return []change{
+		{line: "certs names add 192.0.2.77", says: "down.*c", proof: "certs names list", shows: "192.0.2.77"},
+		{line: "certs names remove 192.0.2.77", says: "warning: clients that connect to 192.0.2.77", proof: "certs names list", shows: `a +localhost,192.0.2.1,127.0.0.1,::1\n`},
+		{line: "certs token node b", code: 7, says: "node b is running"},
+		{line: "certs token node d=192.0.2.4:8433", proof: "certs enrolled", shows: "node/d.*token"},
+		{line: "join LAST --config DIR/d.toml --data DIR/d/data", proof: "certs enrolled", shows: "node/d.*enrolled"},
+		{line: "certs token client shop=reader", proof: "certs enrolled", shows: "shop +reader.*token"},
+		{line: "certs enrol LAST --dir DIR/reader", proof: "certs enrolled", shows: "shop +reader.*enrolled"},
+		{line: "access default none --yes", code: 7, says: "client shop has certificates as reader and as writer"},
+		{line: "certs token client shop=writer --table other", says: refusesShop, hurts: true, undo: "access grant shop=writer --table orders"},
+		{line: "certs token client shop=reader", says: "warning: client shop has a grant as writer", proof: "certs enrolled", shows: "shop +reader.*token"},
+		{line: "certs remove shop", says: refusesShop, proof: "certs revoked", shows: "refused"},
+		{line: "certs issuer remove a", says: "warning: no other issuer is live", proof: "certs issuer list", shows: "a +retir"},
+		{line: "certs issuer add b", proof: "certs issuer list", shows: `\nb `},
+	}
+}
+
+func rollChanges() []change {
+	return []change{
+		{line: "roll pause", proof: "roll status", shows: "pause"},
+		{line: "roll --yes", code: 9, says: "ann"},
+		{line: "roll resume --force", code: 8, says: "blocks node b"},
+		{line: "roll abort", proof: "roll history", shows: "aborted"},
+		{line: "roll unlock --reason gone --yes", code: 1, says: "aborted"},
+		{line: "roll --only b --yes", code: 7, says: "would keep 1 of its 3 voters"},
+		{line: "roll rollback --yes", code: 7, says: "previous binary"},
+		{line: "roll stage --binary DIR/config.toml", code: 7, says: "node"},
+	}
+}
+
+func TestChangesRefuseOrWarnOrDoNoHarmWithANodeDown(t *testing.T) {
+	// A roll catches signals, and the runtime must start that work outside virtual time.
+	_, stop := signal.NotifyContext(t.Context(), syscall.SIGPIPE)
+	stop()
+	for name, w := range walks() {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				s := newSite(t)
+				w.prepare(s)
+				s.machines["c"].powerOff()
+				s.pass(8 * time.Second)
+				s.work()
+				s.pass(6 * time.Second) // the nodes measure its rates
+				last := ""
+				for _, c := range w.changes {
+					c.line = strings.ReplaceAll(c.line, "LAST", last)
+					last = lastWord(s.try(&c))
+				}
+			})
+		})
+	}
+}
+
+// try makes a change, judges it, and returns its output.
+func (s *site) try(c *change) string {
+	s.failures.Store(0)
+	said := s.expect(c.line, c.code, c.says)
+	s.pass(time.Second)
+	if c.proof != "" {
+		if _, shown := s.tidal(c.proof); !regexp.MustCompile(c.shows).MatchString(shown) {
+			s.Errorf("after tidal %s, tidal %s lacks %q:\n%s", c.line, c.proof, c.shows, shown)
+		}
+	}
+	s.pass(2 * time.Second) // a write that hangs fails within this time
+	switch hurt := s.failures.Load() > 0; {
+	case hurt != c.hurts:
+		s.Errorf("tidal %s: writes fail: %t, want %t:\n%s", c.line, hurt, c.hurts, said)
+	case hurt && !strings.HasPrefix(c.says, "warning: "):
+		s.Errorf("tidal %s hurts without a warning", c.line)
+	case c.code == 0 && !hurt && c.proof == "":
+		s.Errorf("tidal %s has no proof of its effect", c.line)
+	}
+	if c.undo != "" {
+		s.tidal(c.undo) // the next change sees whether shop works again
+		s.pass(3 * time.Second)
+	}
+	return said
+}
+
+// leavesClustersAlone lists the commands that read a cluster, change only files, or run a server.
+const leavesClustersAlone = `serve, proxy, dev, dev status, dev stop, status, clients, events, top, check, wait ready, wait caught-up, version,
+	tables list, tables show, tables usage, tables check, rows get, rows show, rows list, rows watch, rows log, leases list, leases show, leases locks,
+	access list, node list, cluster level, backup keygen, backup run, backup status, backup create, backup list, backup verify,
+	roll init, roll status, roll watch, roll history, roll show, certs enrolled, certs issuer list, certs names list, certs gen, certs ca init,
+	certs issue node, certs issue client, certs csr, certs sign, certs check, certs bundle show, certs bundle add, certs bundle remove,
+	certs export k8s, certs revoked, certs rotate status, context list, context show, context use, context add, context remove, context reset,
+	config example, config check, config explain, debug bundle, debug identity, debug state, debug log, completion bash, completion zsh, completion fish`
+
+// needsOtherProcesses lists the changes that need ssh, etcd or a child, so they cannot run in virtual time. The tests of the
+// packages provision, etcdmove and lock cover them.
+const needsOtherProcesses = "cluster create, cluster reclaim, node add, etcd import, etcd export, lock"
+
+func TestEveryCommandThatChangesAClusterIsWalked(t *testing.T) {
+	known := regexp.MustCompile(`,\s+`).Split(leavesClustersAlone+", "+needsOtherProcesses, -1)
+	root := (&app{}).root()
+	for _, w := range walks() {
+		for _, c := range w.changes {
+			l, err := parse(root, strings.Fields(c.line))
+			if err != nil {
+				t.Fatal(err)
+			}
+			known = append(known, strings.TrimPrefix(l.called("tidal"), "tidal "))
+		}
+	}
+	eachCommand(func(called string, c *cli.Command) {
+		if c.Action != nil && !c.Hidden && !slices.Contains(known, strings.TrimPrefix(called, "tidal ")) {
+			t.Errorf("%s has no case in walks, and is not in leavesClustersAlone", called)
+		}
+	})
+}
+
+func TestRemovalOfALeaseNamesItsLock(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSite(t)
+		cl := s.connect("shop")
+		lock, err := cl.Lock(t.Context(), "orders", "nightly", client.LockOptions{})
+		s.check(err)
+		defer func() { _ = lock.Unlock(t.Context()) }() // its lease is gone
+		list, err := cl.Locks(t.Context(), "orders")
+		s.check(err)
+		s.expect("leases remove orders "+list.Locks[0].Holder.Lease.String(), 0, "warning: this passes the lock nightly on")
+	})
+}

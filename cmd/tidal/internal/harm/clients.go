@@ -1,0 +1,64 @@
+package harm
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/view"
+	"tidal/node/api"
+	"tidal/node/client"
+)
+
+// idleAfter is the time without a request after which a client does not count as a user of a table.
+const idleAfter = 24 * time.Hour
+
+// Traffic returns the use of each table by each client, and warns of the members that do not answer.
+func Traffic(ctx context.Context, notes shell.Notes, cl *client.Client) []api.ClientTraffic {
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	s, err := cl.Status(ctx)
+	if err != nil {
+		notes.Notef("warning: it is unknown which clients this hurts: %v", err)
+		return nil
+	}
+	ask := func(ctx context.Context, _, address string) (api.Traffic, error) { return cl.Traffic(ctx, address) }
+	var all api.Traffic
+	for _, answer := range view.AskEach(ctx, s.Members, shell.AnswerTime, ask) {
+		if answer.Err != nil {
+			notes.Notef("warning: node %s does not report its clients, which this may hurt", answer.Node)
+		}
+		all.Add(&answer.Value)
+	}
+	return slices.DeleteFunc(all.Clients, func(c api.ClientTraffic) bool {
+		return c.Table == "" || (c.Watches == 0 && time.Since(c.Last) > idleAfter)
+	})
+}
+
+// WarnOfRefusals names the clients whose use of a table a change refuses.
+func WarnOfRefusals(ctx context.Context, notes shell.Notes, cl *client.Client, refuses func(api.ClientTraffic) bool) {
+	var uses []string
+	for _, c := range Traffic(ctx, notes, cl) {
+		if refuses(c) {
+			uses = append(uses, "client "+shell.Printable(c.Client)+" on table "+c.Table)
+		}
+	}
+	slices.Sort(uses)
+	if len(uses) > 0 {
+		notes.Notef("warning: this refuses requests of %s", shell.FirstFew(uses))
+	}
+}
+
+// WarnOfGrant names the backups that a grant stops, and the tables in use that it takes from its client.
+func WarnOfGrant(ctx context.Context, a shell.App, cl *client.Client, name string, g api.AccessGrant) {
+	view.NoteGrant(ctx, a, cl, name, g)
+	list, _ := cl.Access(ctx) // the grant reports a failure
+	confined := slices.ContainsFunc(list.Clients, func(x api.Access) bool { return x.Client == name && !x.HasAllTables() })
+	WarnOfRefusals(ctx, &a, cl, func(c api.ClientTraffic) bool {
+		if slices.Contains(g.Tables, c.Table) || slices.Contains(g.Tables, api.AllTables) {
+			return c.Client == name && c.Writes > 0 && g.Role == api.RoleReader.String()
+		}
+		return c.Client == name && !confined
+	})
+}

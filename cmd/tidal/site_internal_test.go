@@ -1,0 +1,180 @@
+//go:build unix
+
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"log/slog"
+	"net"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"tidal/cmd/tidal/e2e/inmemory"
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/node"
+	"tidal/node/api"
+	"tidal/node/client"
+	"tidal/node/config"
+	"tidal/node/unstable/sleep"
+	"tidal/pki"
+	"tidal/roll"
+)
+
+// site is a cluster of the nodes a, b and c in virtual time. Its client shop writes to the table orders.
+type site struct {
+	*testing.T
+
+	dir      string
+	net      *inmemory.Network
+	machines map[string]*siteMachine
+	failures atomic.Int64 // of the client shop
+}
+
+type siteMachine struct {
+	options  node.Options
+	powerOff func()
+}
+
+// siteMembers returns addresses in memory. For a loopback address, the commands would take the dialer of a port forward.
+func siteMembers() map[string]string {
+	return map[string]string{"a": "https://192.0.2.1:8433", "b": "https://192.0.2.2:8433", "c": "https://192.0.2.3:8433"}
+}
+
+func newSite(t *testing.T) *site {
+	t.Helper()
+	s := &site{T: t, dir: t.TempDir(), net: inmemory.NewNetwork(), machines: map[string]*siteMachine{}}
+	s.do("certs gen --dir DIR/certs --cluster x --client shop=writer --client audit=reader --node a=192.0.2.1 --node b=192.0.2.2 --node c=192.0.2.3")
+	for id := range siteMembers() {
+		s.machines[id] = &siteMachine{options: s.nodeOptions(id)}
+		s.boot(id)
+		t.Cleanup(func() { s.machines[id].powerOff() })
+	}
+	_, err := shell.WriteContext(filepath.Join(s.dir, "config.toml"), "x", s.contextOf("admin"))
+	s.check(err)
+	s.do("wait ready")
+	s.do("tables create orders --history 1h")
+	return s
+}
+
+func (s *site) check(err error) {
+	s.Helper()
+	if err != nil {
+		s.Fatal(err)
+	}
+}
+
+func (s *site) pass(d time.Duration) { sleep.For(s.Context(), d) }
+
+func (s *site) nodeOptions(id string) node.Options {
+	c, files := config.Default(), pki.NodeFiles(filepath.Join(s.dir, "certs"), id)
+	c.Node.ID, c.Node.Data, c.Node.Zone, c.Node.Advertise = id, filepath.Join(s.dir, id, "data"), "zone-"+id, siteMembers()[id]
+	c.Node.Listen = config.HostPort(c.Node.Advertise)
+	c.TLS.CA, c.TLS.Cert, c.TLS.Key = files.CA, files.Cert, files.Key
+	c.Disk = config.Disk{Ballast: "1MiB", Reserve: "16MiB", Cache: "8MiB"}
+	c.Cluster.Name, c.Cluster.Members = "x", siteMembers()
+	return node.Options{
+		Config: c, Version: "test", Log: slog.New(slog.DiscardHandler), Disk: vfs.NewMem(), Dial: s.net.DialFrom("192.0.2.9"),
+		Listen: func(_ context.Context, _, address string) (net.Listener, error) { return s.net.Listen(address), nil },
+	}
+}
+
+func (s *site) boot(id string) {
+	m := s.machines[id]
+	off := make(chan struct{})
+	var running sync.WaitGroup
+	running.Go(func() { _ = node.Run(context.Background(), off, m.options) }) // the clients notice a node that fails
+	m.powerOff = sync.OnceFunc(func() {
+		close(off)
+		running.Wait()
+	})
+}
+
+func (s *site) contextOf(name string) shell.ClusterContext {
+	files, members := pki.ClientFiles(filepath.Join(s.dir, "certs"), name), siteMembers()
+	return shell.ClusterContext{Endpoints: []string{members["a"], members["b"], members["c"]}, CA: files.CA, Cert: files.Cert, Key: files.Key}
+}
+
+func (s *site) connect(name string) *client.Client {
+	sh := s.app(&strings.Builder{})
+	cl, err := sh.TargetAt(s.contextOf(name)).Connect()
+	s.check(err)
+	s.Cleanup(cl.Close)
+	return cl
+}
+
+// work starts the client shop.
+func (s *site) work() {
+	cl := s.connect("shop")
+	var working sync.WaitGroup
+	working.Go(func() {
+		for sleep.For(s.Context(), 250*time.Millisecond) {
+			ctx, cancel := context.WithTimeout(s.Context(), 2*time.Second)
+			_, err := cl.Put(ctx, "orders", "k", []byte("v"), client.WriteOptions{})
+			cancel()
+			if err != nil {
+				s.failures.Add(1)
+			}
+		}
+	})
+	s.Cleanup(working.Wait)
+}
+
+func (s *site) app(out *strings.Builder) *app {
+	variables := map[string]string{"TIDAL_CONFIG": filepath.Join(s.dir, "config.toml")}
+	return &app{shell.App{
+		Stdin: strings.NewReader(""), Stdout: out, Stderr: out, Version: "test", Levels: levels, Dial: s.net.DialFrom("192.0.2.9"),
+		Env: func(name string) (string, bool) { return variables[name], variables[name] != "" },
+	}}
+}
+
+// tidal runs a command line, in which DIR stands for the site's folder. It returns all that the command prints.
+func (s *site) tidal(line string) (code int, said string) {
+	var out strings.Builder
+	err := s.app(&out).runLine(s.Context(), strings.Fields("tidal "+strings.ReplaceAll(line, "DIR", s.dir)))
+	if err != nil {
+		shell.Report(&out, err)
+	}
+	return int(shell.CodeOf(err)), out.String()
+}
+
+// do runs a command line that must succeed.
+func (s *site) do(line string) {
+	s.Helper()
+	s.expect(line, 0, "")
+}
+
+func lastWord(text string) string {
+	words := strings.Fields("- " + text)
+	return words[len(words)-1]
+}
+
+// expect runs a command line that must end with a code, and print a match of a regular expression.
+func (s *site) expect(line string, code int, pattern string) string {
+	s.Helper()
+	got, said := s.tidal(line)
+	if got != code || !regexp.MustCompile(pattern).MatchString(said) {
+		s.Fatalf("tidal %.100s: exit code %d, want %d and %q:\n%s", line, got, code, pattern, said)
+	}
+	return said
+}
+
+// startRoll begins a roll of node b, whose operator then falls silent.
+func (s *site) startRoll() {
+	cluster := roll.Tidal{Client: s.connect("admin")}
+	v, err := cluster.View(s.Context())
+	s.check(err)
+	plan, err := roll.NewPlan(v, roll.Options{Only: []string{"b"}, MaxUnavailable: 1, Stall: 3 * time.Second, Driver: roll.DriverInPlace})
+	s.check(err)
+	data, err := json.Marshal(plan)
+	s.check(err)
+	_, err = cluster.Client.ChangeRoll(s.Context(), api.RollStart, 0, api.RollChange{By: "ann", Data: data})
+	s.check(err)
+}
