@@ -179,6 +179,7 @@ func rollChanges() []change {
 }
 
 func TestChangesRefuseOrWarnOrDoNoHarmWithANodeDown(t *testing.T) {
+	t.Parallel()
 	// A roll catches signals, and the runtime must start that work outside virtual time.
 	_, stop := signal.NotifyContext(t.Context(), syscall.SIGPIPE)
 	stop()
