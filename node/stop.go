@@ -184,8 +184,7 @@ func (n *node) drainForRestart(stop, run context.Context, next restartTarget) bo
 	case n.cluster.Lease.ConfirmWithdrawn(run):
 		n.log.WarnContext(run, "the lease is withdrawn: the restart goes on", "error", err)
 	default:
-		n.log.ErrorContext(run, "restart in place cancelled: the node keeps serving", "error", errors.Join(err, port.Close()))
-		n.resumeServing()
+		n.cancelRestart(run, errors.Join(err, port.Close()))
 		return false
 	}
 	// The process now ends in any case. Install first, so that an exec and a supervisor start the same binary.
@@ -253,13 +252,14 @@ func (n *node) abortRestart(run context.Context, err error) bool {
 		n.restart.failed = fmt.Errorf("%w: %w", ErrPort, err)
 		return true
 	}
-	n.log.ErrorContext(run, "restart in place cancelled: the node keeps serving", "error", err)
-	n.resumeServing()
+	n.cancelRestart(run, err)
 	return false
 }
 
-// resumeServing undoes the drain of a cancelled restart.
-func (n *node) resumeServing() {
+// cancelRestart reports why a restart does not happen, and undoes its drain.
+func (n *node) cancelRestart(run context.Context, cause error) {
+	n.log.ErrorContext(run, "restart in place cancelled: the node keeps serving", "error", cause)
+	n.events.Emit(api.Event{Kind: api.EventAbandoned, Member: n.o.Config.Node.ID, From: "the restart", Why: cause.Error()})
 	n.restart.ordered.Store(nil)
 	n.cluster.Drain.CancelStop()
 	n.enter(ready.Serving)

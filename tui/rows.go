@@ -413,7 +413,7 @@ func eventStyle(e *api.Event) style {
 		return moving
 	case api.EventLease, api.EventUndrained, api.EventNodeJoined, api.EventNodeStaying:
 		return good
-	case api.EventDraining, api.EventClaim, api.EventNodeLeaving, api.EventNodeRemoved:
+	case api.EventDraining, api.EventClaim, api.EventAbandoned, api.EventNodeLeaving, api.EventNodeRemoved:
 		return draining
 	case api.EventSnapshot, api.EventReplicas:
 		return joining

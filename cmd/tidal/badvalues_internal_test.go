@@ -151,7 +151,7 @@ func badValues() map[string][]wrong {
 		"proxy --etcd-progress-interval": each("--etcd-progress-interval", "0s", "soon"),
 		"--dead":                         text, "--cancel": text, "--repair-after": durations("repair-after", "0s", "4s", "721h"),
 		"--issuer": text, "--via": text, "--daemon": text, "--exec": text, "--compromised": text, "--serial-only": text, "join --data": text,
-		"--operator": text, "--yes": text, "--wait": text, "--hold": text, "--ttl": durations("ttl", "0s", "999ms", "25h"),
+		"--operator": text, "--yes": text, "--wait": text, "--hold": text, "--safe": text, "--ttl": durations("ttl", "0s", "999ms", "25h"),
 		"--ssh": each("--ssh", "x", "z=x", "a="), "--zone": each("zone", "x", "z=x", "a=A b"), "--files": text,
 		"cluster prefer --zone": each("--zone", "a b", "east,", "east,east", "a,b,c,d,e,f,g,h,i"), "tables prefer --zone": each("--zone", "a=b"), "--none": text,
 		"--members": each("--members", "a,a", "A,b", "a,,b", ","),

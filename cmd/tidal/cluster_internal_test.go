@@ -102,7 +102,7 @@ func newFakeNode(t *testing.T) *fakeNode {
 			_ = json.NewEncoder(w).Encode(api.Problem{Code: code, Detail: "no"})
 		case strings.HasPrefix(r.URL.Path, "/v1/nodes/a/"):
 			_ = json.NewEncoder(w).Encode(api.NodeReport{
-				Node: "a", Phase: "serving", Draining: true, Incarnation: api.Incarnation{Node: "a", Start: 17},
+				Node: "a", Phase: "serving", Draining: !strings.HasSuffix(r.URL.Path, "/undrain"), Incarnation: api.Incarnation{Node: "a", Start: 17},
 				Claim: &api.Claim{By: "me", Epoch: 3, EndsIn: "10m0s"},
 			})
 		case r.URL.Path == "/cluster/status/local":
@@ -275,6 +275,11 @@ func TestClusterCommandsSendRequestsAndPrintAnswers(t *testing.T) {
 			}
 			if !strings.Contains(stderr, tt.stderr) {
 				t.Errorf("stderr %q\nwant   %q", stderr, tt.stderr)
+			}
+			if strings.HasPrefix(tt.line, "node ") || strings.HasPrefix(tt.line, "tables remove") { // the requests for a warning precede the change
+				for len(n.asked) > 0 && strings.HasPrefix(n.asked[0], "GET ") && !strings.HasPrefix(tt.asks, "GET ") {
+					n.asked = n.asked[1:]
+				}
 			}
 			if got := strings.Join(n.asked, "\n"); got != tt.asks {
 				t.Errorf("asked %q, want %q", got, tt.asks)

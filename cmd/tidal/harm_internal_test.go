@@ -45,7 +45,7 @@ func walks() map[string]walk {
 	return map[string]walk{
 		"nodes":     {func(*site) {}, nodeChanges()},
 		"tables":    {prepareRows, slices.Concat(rowChanges(), tableChanges())},
-		"access":    {func(s *site) { _, _ = s.connect("audit").Tables(s.Context()) }, accessChanges()},
+		"access":    {prepareAccess, accessChanges()},
 		"files":     {func(*site) {}, fileCertChanges()},
 		"automatic": {automatic, automaticCertChanges()},
 		"rolls":     {(*site).startRoll, rollChanges()},
@@ -121,9 +121,19 @@ func tableChanges() []change {
 	}
 }
 
+func prepareAccess(s *site) {
+	_, err := s.connect("audit").Tables(s.Context())
+	s.check(err)
+	s.do("tables create other")
+	s.do("access grant shop=writer --table other")
+	s.do("backup create DIR/grants.gz --exclude orders")
+	s.do("access reset shop --yes")
+}
+
 func accessChanges() []change {
 	const regrant = "access grant shop=writer --table orders"
 	return []change{
+		{line: "backup restore DIR/grants.gz", says: refusesShop, hurts: true, undo: "access reset shop --yes"},
 		{line: "access default none", code: 7, says: "warning: this closes out .*: c", proof: "access default", shows: "\nall"},
 		{line: "access grant shop=writer --table other", code: 6, says: refusesShop, hurts: true, undo: regrant},
 		{line: "access grant shop=reader --table orders", code: 6, says: refusesShop, hurts: true, undo: regrant},

@@ -46,6 +46,7 @@ const (
 	EventAdmin     EventKind = "admin"      // node: Client sent the administrative Request, Count times; Why is the code of a failure
 	EventForbidden EventKind = "forbidden"  // node: Client lacked the rights for Request, Count times
 	EventTableFull EventKind = "table-full" // node: Tables, which it owns, have reached their size limits
+	EventAbandoned EventKind = "abandoned"  // node: the work From at Member was given up; Why is the cause
 )
 
 // EventKinds returns all kinds, in the order of docs/reference/monitoring.md.
@@ -55,14 +56,14 @@ func EventKinds() []EventKind {
 		EventTableCreated, EventTableDropped, EventReplicas,
 		EventMove, EventNodeJoined, EventNodeLeaving, EventNodeStaying, EventNodeRemoved, EventMetaVoters,
 		EventPhase, EventClaim, EventSnapshot, EventRefused, EventFenced, EventNodeRefused, EventCertificateDue,
-		EventAdmin, EventForbidden, EventTableFull,
+		EventAdmin, EventForbidden, EventTableFull, EventAbandoned,
 	}
 }
 
 // OfNode reports whether the kind is reported only by the affected node.
 func (k EventKind) OfNode() bool {
 	switch k {
-	case EventPhase, EventClaim, EventSnapshot, EventRefused, EventFenced, EventNodeRefused, EventCertificateDue, EventAdmin, EventForbidden, EventTableFull:
+	case EventPhase, EventClaim, EventSnapshot, EventRefused, EventFenced, EventNodeRefused, EventCertificateDue, EventAdmin, EventForbidden, EventTableFull, EventAbandoned:
 		return true
 	default:
 		return false
@@ -196,6 +197,8 @@ func (e Event) layoutChange() string {
 	switch e.Kind {
 	case EventMove:
 		return e.tables() + ": replicas moving " + route(e.From, e.To) + because(MoveReason(e.Why).Text())
+	case EventAbandoned:
+		return "node " + e.Member + ": " + e.From + " was given up" + because(e.Why)
 	case EventNodeJoined:
 		return "node " + e.Member + " has joined the cluster"
 	case EventNodeLeaving:

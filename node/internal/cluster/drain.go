@@ -66,6 +66,7 @@ func (dr *Drain) Claim() *api.Claim {
 	claim, changed, over := dr.claims.Evaluate(time.Now(), &dr.draining)
 	if over {
 		dr.o.Log.Warn("the drain claim expired: the node takes tables again")
+		dr.o.Events(api.Event{Kind: api.EventAbandoned, Member: dr.o.Node, From: "the drain", Why: "its claim has expired"})
 	}
 	if changed {
 		dr.changed.Fire()

@@ -62,3 +62,20 @@ func WarnOfGrant(ctx context.Context, a shell.App, cl *client.Client, name strin
 		return c.Client == name && !confined
 	})
 }
+
+// WarnOfRestore names the clients without grants that the grants of a backup, or its default none, close out.
+func WarnOfRestore(ctx context.Context, notes shell.Notes, cl *client.Client, saved []api.Access, noAccess bool) {
+	list, _ := cl.Access(ctx) // the restore reports a failure
+	WarnOfRefusals(ctx, notes, cl, func(c api.ClientTraffic) bool {
+		named := func(x api.Access) bool { return x.Client == c.Client }
+		if c.Client == list.Caller || slices.ContainsFunc(list.Clients, named) {
+			return false
+		}
+		i := slices.IndexFunc(saved, named)
+		if i < 0 {
+			return noAccess
+		}
+		role := saved[i].RoleOn(c.Table)
+		return role == api.RoleNone || (role == api.RoleReader && c.Writes > 0)
+	})
+}

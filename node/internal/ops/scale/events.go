@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"tidal/node/api"
+	"tidal/node/internal/format/wire"
 	"tidal/node/internal/state/meta"
 )
 
@@ -16,6 +17,38 @@ func (c *Controller) emit(was, now *meta.View) {
 	for _, e := range slices.Concat(memberEvents(was, now), moveEvents(was, now)) {
 		c.o.Events(e)
 	}
+	if c.o.Cluster.MemberState(c.o.Node).Leads {
+		for _, e := range abandonedMoves(was, now) {
+			c.o.Events(e)
+		}
+	}
+}
+
+// abandonedMoves returns an event for each replica that is to leave before it has arrived.
+func abandonedMoves(was, now *meta.View) (out []api.Event) {
+	for _, old := range was.Tables {
+		t, exists := now.Table(old.ID)
+		if !exists {
+			continue
+		}
+		_, targets := old.Route()
+		for _, node := range targets {
+			if r, held := t.Replica(node); held && (r.Voter || !r.Leaving) {
+				continue
+			}
+			why := "an operator has changed it"
+			switch m, _ := now.Member(node); {
+			case m.Leaving:
+				why = "the node is being removed"
+			case !now.Live(node):
+				why = "the node is down"
+			case t.Reason == wire.ReasonRepair:
+				why = "the node has too little disk space"
+			}
+			out = append(out, api.Event{Kind: api.EventAbandoned, Member: node, From: "the move of table " + t.Name, Why: why})
+		}
+	}
+	return out
 }
 
 func memberEvents(was, now *meta.View) []api.Event {

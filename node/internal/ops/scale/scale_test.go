@@ -268,3 +268,17 @@ func (b *fixture) locked(f func()) {
 	defer b.mu.Unlock()
 	f()
 }
+
+func TestMoveThatIsGivenUpIsAnEventWithItsCause(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newFixture(t)
+		b.must(wire.MetaCommand{Kind: wire.MetaMoveReplica, Table: b.View().Tables[0].ID, From: "a", To: "d"})
+		b.expire("d")
+		<-time.After(11 * time.Minute)
+		b.locked(func() {
+			if !slices.Contains(b.events, "node d: the move of table t was given up: the node is down") {
+				t.Errorf("events %q", b.events)
+			}
+		})
+	})
+}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"tidal/cmd/tidal/internal/harm"
 	"tidal/cmd/tidal/internal/moment"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
@@ -154,6 +155,9 @@ func (a *app) restore(c *cli.Context, saved *savedCluster, registry registryRest
 	}
 	if all.Defaults.NoAccess {
 		a.Notef("as in the backup, a client without grants will reach no table")
+	}
+	if len(all.Access) > 0 || all.Defaults.NoAccess {
+		harm.WarnOfRestore(c.Context, a, registry.cl, all.Access, all.Defaults.NoAccess)
 	}
 	if c.Bool("dry-run") {
 		return a.rehearse(c, saved, all, registry)
