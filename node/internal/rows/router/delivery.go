@@ -18,6 +18,8 @@ const overhead = 200
 // retryAfter is the Retry-After of a refusal.
 const retryAfter = time.Second
 
+const retryInterval = 250 * time.Millisecond
+
 // target is the presumed owner of a table in one term.
 type target struct {
 	node string
@@ -25,7 +27,7 @@ type target struct {
 	via  string // relay node, if the owner is unreachable from here
 }
 
-// delivery is the retry state of one request. A round lasts Options.Look.
+// delivery is the retry state of one request. A round lasts retryInterval.
 type delivery struct {
 	r            *Router
 	req          *api.Request
@@ -211,7 +213,7 @@ func (d *delivery) isTooLate() bool {
 	if d.attempts == 0 || d.unknown != nil || !d.req.Op.Writes() || d.req.Size() < quota.LargeWrite {
 		return false
 	}
-	return time.Until(d.req.Deadline) < d.r.o.Patience/2 && d.r.Congested()
+	return time.Until(d.req.Deadline) < api.Patience/2 && d.r.Congested()
 }
 
 // retryable records a failure and reports whether the request may be retried.
@@ -276,7 +278,7 @@ func (d *delivery) wait(ctx context.Context, changed <-chan struct{}) error {
 				RetryAfter: retryAfter,
 			}
 		}
-		d.roundTimer = time.NewTimer(d.r.o.Look)
+		d.roundTimer = time.NewTimer(retryInterval)
 	}
 	trace.From(ctx).Enter(trace.NoOwner)
 	start := time.Now()
@@ -285,7 +287,7 @@ func (d *delivery) wait(ctx context.Context, changed <-chan struct{}) error {
 	case <-changed:
 	case <-d.roundTimer.C:
 		d.tried, d.retriedBehind = d.tried[:0], false
-		d.roundTimer.Reset(d.r.o.Look)
+		d.roundTimer.Reset(retryInterval)
 	}
 	d.waited += time.Since(start)
 	return nil

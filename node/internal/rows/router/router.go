@@ -65,8 +65,7 @@ type Event struct {
 	Attempts int           // number of executions and forwards
 }
 
-// Options configure a Router. Zero values of Patience, Look and MaxWaiting mean the defaults; Replicas, Brake and
-// Observe may be nil.
+// Options configure a Router. A MaxWaiting of 0 means the default; Replicas, Brake and Observe may be nil.
 type Options struct {
 	Node       string       // own id
 	Meter      *quota.Meter // may be nil
@@ -74,12 +73,10 @@ type Options struct {
 	Local      Local
 	Replicas   Replicas
 	Remote     Remote
-	Patience   time.Duration // longest wait for an owner; default api.Patience
-	Look       time.Duration // retry interval; default 250 ms
-	MaxWaiting int64         // bytes of waiting requests; default 64 MiB
-	NoPatience bool          // a fault for tests: the first routing error is final
-	Brake      func() bool   // reports that a crowd of requests must leave the processors to other work
-	Observe    func(Event)   // called once for each request that entered here
+	MaxWaiting int64       // bytes of waiting requests; default 64 MiB
+	NoPatience bool        // a fault for tests: the first routing error is final
+	Brake      func() bool // reports that a crowd of requests must leave the processors to other work
+	Observe    func(Event) // called once for each request that entered here
 }
 
 // Router finds the owner of a request's table. Its methods may be called from
@@ -95,12 +92,6 @@ type Router struct {
 
 // New returns a router.
 func New(o Options) *Router {
-	if o.Patience == 0 {
-		o.Patience = api.Patience
-	}
-	if o.Look == 0 {
-		o.Look = 250 * time.Millisecond
-	}
 	if o.MaxWaiting == 0 {
 		o.MaxWaiting = 64 << 20
 	}
@@ -117,7 +108,7 @@ func New(o Options) *Router {
 func (r *Router) Waiting() int64 { return r.waiting.used.Load() }
 
 // Do serves a request that entered at this node. It waits for an owner and retries where that is
-// safe, for at most Options.Patience or until req.Deadline. It fills in req.Deadline and req.Born.
+// safe, for at most api.Patience or until req.Deadline. It fills in req.Deadline and req.Born.
 // A preset Born.Table pins the request to that table id, and a Born.Index from the client is kept.
 // The error is an *api.Error, or ctx's cause if the client disconnected.
 func (r *Router) Do(ctx context.Context, req *api.Request) (*api.Response, error) {
@@ -131,7 +122,7 @@ func (r *Router) DoSerializable(ctx context.Context, req *api.Request) (*api.Res
 
 func (r *Router) do(ctx context.Context, req *api.Request, serializable bool) (*api.Response, error) {
 	start := time.Now()
-	if limit := start.Add(r.o.Patience); req.Deadline.IsZero() || req.Deadline.After(limit) {
+	if limit := start.Add(api.Patience); req.Deadline.IsZero() || req.Deadline.After(limit) {
 		req.Deadline = limit
 	}
 	ctx, cancel := context.WithDeadline(ctx, req.Deadline)
