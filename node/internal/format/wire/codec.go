@@ -133,9 +133,6 @@ func (r *Reader) take(field string, n int) []byte {
 // AppendUvarint appends v as Uvarint reads it.
 func AppendUvarint(dst []byte, v uint64) []byte { return binary.AppendUvarint(dst, v) }
 
-// AppendUint64 appends v as Uint64 reads it.
-func AppendUint64(dst []byte, v uint64) []byte { return binary.BigEndian.AppendUint64(dst, v) }
-
 // AppendBytes appends the length of b as a varint, then b.
 func AppendBytes(dst, b []byte) []byte {
 	return append(binary.AppendUvarint(dst, uint64(len(b))), b...)

@@ -2,6 +2,7 @@ package wire_test
 
 import (
 	"bytes"
+	"encoding/binary"
 	"errors"
 	"math"
 	"runtime"
@@ -17,7 +18,7 @@ func TestReaderDecodesEachType(t *testing.T) {
 	b = append(b, 7)
 	b = wire.AppendBool(b, true)
 	b = wire.AppendBool(b, false)
-	b = wire.AppendUint64(b, 1<<40)
+	b = binary.BigEndian.AppendUint64(b, 1<<40)
 	b = append(b, "0123456789abcdef"...)
 	b = wire.AppendBytes(b, []byte("bytes"))
 	b = wire.AppendString(b, "")

@@ -3,6 +3,7 @@ package table
 import (
 	"fmt"
 	"strings"
+	"time"
 
 	"tidal/node/internal/disk/store"
 	"tidal/node/internal/format/wire"
@@ -13,6 +14,21 @@ func (m *Machine) Execute(b *store.Batch, c *wire.Command) error {
 	_, err := m.execute(b, 1, c)
 	return err
 }
+
+// all calls f for each entry, oldest first.
+func (q *queue) all(f func(queued)) {
+	for i, c := range q.chunks {
+		if i == 0 {
+			c = c[q.head:]
+		}
+		for _, e := range c {
+			f(e)
+		}
+	}
+}
+
+// Clock returns the table's clock: the total time for which the table has had a leader.
+func (m *Machine) Clock() time.Duration { return m.clock }
 
 // Dump returns the in-memory state of the dedup cache.
 func (m *Machine) Dump() string {

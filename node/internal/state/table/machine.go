@@ -248,9 +248,6 @@ func (m *Machine) Committed() {
 	}
 }
 
-// Clock returns the table's clock: the total time for which the table has had a leader.
-func (m *Machine) Clock() time.Duration { return m.clock }
-
 // Bound sets the memory limits of the dedup cache, in bytes. 0 selects MaxGeneratedBytes or MaxKeyedBytes.
 func (m *Machine) Bound(generated, keyed int64) {
 	m.generated.max, m.keyed.max = cmp.Or(generated, MaxGeneratedBytes), cmp.Or(keyed, MaxKeyedBytes)

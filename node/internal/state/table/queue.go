@@ -61,15 +61,3 @@ func (q *queue) pop() {
 	q.chunks[0] = nil
 	q.chunks = q.chunks[1:]
 }
-
-// all calls f for each entry, oldest first.
-func (q *queue) all(f func(queued)) {
-	for i, c := range q.chunks {
-		if i == 0 {
-			c = c[q.head:]
-		}
-		for _, e := range c {
-			f(e)
-		}
-	}
-}
