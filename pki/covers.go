@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 
+	"tidal/node/unstable/certrules"
 	"tidal/node/unstable/clip"
 )
 
@@ -45,7 +46,7 @@ func Covers(c *x509.Certificate, name string) (Coverage, error) {
 	if strings.HasPrefix(n.DNS, "*") {
 		return Coverage{}, usage("give a concrete host name, as in tidal-7"+n.DNS[1:], "name %q is a wildcard, which clients cannot dial", clip.Input(name))
 	}
-	out := Coverage{Name: n.String(), Names: certNames(c)}
+	out := Coverage{Name: n.String(), Names: certrules.NamesOf(c)}
 	for _, have := range out.Names {
 		got, err := ParseName(have)
 		if err != nil || got.String() != strings.ToLower(have) {

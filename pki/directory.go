@@ -89,7 +89,7 @@ func writeSerials(certs []*x509.Certificate, asked map[string]time.Duration) (wr
 	var b bytes.Buffer
 	for _, c := range certs {
 		r := serialRecord{
-			Serial: Serial(c), Subject: c.Subject.CommonName, Names: certNames(c),
+			Serial: Serial(c), Subject: c.Subject.CommonName, Names: certrules.NamesOf(c),
 			NotAfter: c.NotAfter.UTC(), Issuer: hex.EncodeToString(c.AuthorityKeyId), Asked: int64(asked[Serial(c)] / time.Second),
 		}
 		for _, u := range c.URIs {

@@ -280,7 +280,7 @@ func (r *run) issue(l leaf, pub crypto.PublicKey) (*x509.Certificate, error) {
 func (r *run) add(kind, name, state, path string, c *x509.Certificate) {
 	r.report.Files = append(r.report.Files, Result{
 		Kind: kind, Name: name, State: state, Path: r.dir.join(path),
-		NotAfter: c.NotAfter.UTC(), Serial: Serial(c), Names: certNames(c),
+		NotAfter: c.NotAfter.UTC(), Serial: Serial(c), Names: certrules.NamesOf(c),
 	})
 }
 
@@ -533,7 +533,7 @@ func withOverwriteHint(err error) error {
 func uriOf(c *x509.Certificate) string { return uriTexts(c.URIs) }
 
 func missingNames(c *x509.Certificate, names []Name) []string {
-	have := certNames(c)
+	have := certrules.NamesOf(c)
 	var lacks []string
 	for _, n := range names {
 		if !slices.Contains(have, n.String()) {
@@ -541,13 +541,4 @@ func missingNames(c *x509.Certificate, names []Name) []string {
 		}
 	}
 	return lacks
-}
-
-// certNames returns the host names and addresses of a certificate.
-func certNames(c *x509.Certificate) []string {
-	names := slices.Clone(c.DNSNames)
-	for _, ip := range c.IPAddresses {
-		names = append(names, ip.String())
-	}
-	return names
 }

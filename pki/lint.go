@@ -14,6 +14,7 @@ import (
 	"strings"
 	"time"
 
+	"tidal/node/unstable/certrules"
 	"tidal/node/unstable/clip"
 )
 
@@ -219,7 +220,7 @@ func (f *findings) lintLeaf(c *x509.Certificate) {
 	if id.Role != "" && server {
 		f.warn("make it without serverAuth", "a client's certificate that may also serve")
 	}
-	if len(certNames(c)) == 0 && serves {
+	if len(certrules.NamesOf(c)) == 0 && serves {
 		f.fail("name the hosts as subject alternative names", "it names no host: the common name %q is ignored", clip.Input(c.Subject.CommonName))
 	}
 	f.lintNames(c)

@@ -13,6 +13,7 @@ import (
 	"strings"
 	"time"
 
+	"tidal/node/unstable/certrules"
 	"tidal/node/unstable/clip"
 )
 
@@ -241,7 +242,7 @@ func (r *run) signRequest(csr *x509.CertificateRequest, csrPath string, l leaf) 
 			return readErr
 		}
 		c := certs[0]
-		if sameKey(c.PublicKey, csr.PublicKey) && uriOf(c) == l.id.String() && slices.Equal(certNames(c), nameTexts(l.names)) && !Due(c, r.now) {
+		if sameKey(c.PublicKey, csr.PublicKey) && uriOf(c) == l.id.String() && slices.Equal(certrules.NamesOf(c), nameTexts(l.names)) && !Due(c, r.now) {
 			r.add(l.kind(), l.name(), "kept", path, c)
 			return nil
 		}

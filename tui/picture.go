@@ -354,12 +354,12 @@ func sortNodes(rows []nodeRow, by, filter string) ([]nodeRow, error) {
 		case math.IsNaN(a.number(col)) && math.IsNaN(b.number(col)):
 			c = strings.Compare(x.Text, y.Text)
 		default:
-			return orName(api.CompareNumbers(x.Number, y.Number, down), a.id, b.id)
+			return cmp.Or(api.CompareNumbers(x.Number, y.Number, down), strings.Compare(a.id, b.id))
 		}
 		if down {
 			c = -c
 		}
-		return orName(c, a.id, b.id)
+		return cmp.Or(c, strings.Compare(a.id, b.id))
 	})
 	return rows, nil
 }
@@ -369,11 +369,4 @@ func severity(s api.MemberState) int {
 	return slices.Index([]api.MemberState{
 		api.MemberServing, api.MemberDraining, api.MemberJoining, api.MemberNotReady, api.MemberStale, api.MemberDown,
 	}, s)
-}
-
-func orName(c int, a, b string) int {
-	if c != 0 {
-		return c
-	}
-	return strings.Compare(a, b)
 }

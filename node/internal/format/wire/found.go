@@ -15,10 +15,7 @@ type Founding struct {
 // AppendFounding appends f.
 func AppendFounding(dst []byte, f *Founding) []byte {
 	dst = AppendString(append(dst, recordVersion), f.List)
-	dst = AppendUvarint(dst, uint64(len(f.Members)))
-	for _, m := range f.Members {
-		dst = AppendString(dst, m)
-	}
+	dst = appendTexts(dst, f.Members)
 	return dst
 }
 

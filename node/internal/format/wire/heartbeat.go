@@ -72,10 +72,7 @@ func AppendHeartbeat(dst []byte, h *Heartbeat) []byte {
 	for _, t := range h.Gone {
 		dst = AppendUvarint(dst, uint64(t))
 	}
-	dst = AppendUvarint(dst, uint64(len(h.Hears)))
-	for _, n := range h.Hears {
-		dst = AppendString(dst, n)
-	}
+	dst = appendTexts(dst, h.Hears)
 	dst = AppendBool(AppendUvarint(dst, millis(h.Age)), h.DiskFull)
 	dst = AppendUvarint(AppendBool(AppendBool(dst, h.DedupFullMade), h.DedupFullKeyed), uint64(len(h.Quarantined)))
 	for _, t := range h.Quarantined {

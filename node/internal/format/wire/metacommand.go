@@ -247,7 +247,7 @@ func (k MetaKind) hasHistory() bool { return k == MetaCreateHistoryTable || k ==
 func appendTableCommand(dst []byte, c *MetaCommand) []byte {
 	dst = AppendString(dst, c.Name)
 	if c.Kind.CreatesTable() {
-		dst = appendNodes(AppendUvarint(dst, uint64(c.Wanted)), c.Nodes)
+		dst = appendTexts(AppendUvarint(dst, uint64(c.Wanted)), c.Nodes)
 	} else {
 		dst = AppendUvarint(dst, uint64(c.Table))
 	}

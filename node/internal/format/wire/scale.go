@@ -113,12 +113,12 @@ func appendScale(dst []byte, c *MetaCommand) []byte {
 		dst = AppendUvarint(AppendUvarint(dst, c.Layout), uint64(len(c.Placements)))
 		for _, p := range c.Placements {
 			dst = AppendUvarint(AppendUvarint(dst, uint64(p.Table)), uint64(p.Wanted))
-			dst = append(appendNodes(dst, p.Nodes), byte(p.Reason))
+			dst = append(appendTexts(dst, p.Nodes), byte(p.Reason))
 		}
 	case MetaSetVoters, MetaRetireNodes, MetaForgetNodes, MetaKeepNodes:
-		dst = appendNodes(AppendUvarint(dst, c.Layout), c.Nodes)
+		dst = appendTexts(AppendUvarint(dst, c.Layout), c.Nodes)
 	case MetaRemoveNodes:
-		dst = AppendBool(appendNodes(AppendUvarint(dst, c.Layout), c.Nodes), c.Dead)
+		dst = AppendBool(appendTexts(AppendUvarint(dst, c.Layout), c.Nodes), c.Dead)
 	case MetaSetBalancing:
 		dst = appendBalancing(AppendUvarint(dst, c.Layout), &c.Balancing)
 	}
@@ -140,14 +140,6 @@ func readScale(r *Reader, c *MetaCommand) {
 	case MetaSetBalancing:
 		c.Balancing = readBalancing(r)
 	}
-}
-
-func appendNodes(dst []byte, nodes []string) []byte {
-	dst = AppendUvarint(dst, uint64(len(nodes)))
-	for _, n := range nodes {
-		dst = AppendString(dst, n)
-	}
-	return dst
 }
 
 func readNodes(r *Reader) []string {

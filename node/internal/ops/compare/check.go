@@ -18,6 +18,7 @@ import (
 	"tidal/node/internal/raft/peer"
 	"tidal/node/internal/raft/rafthost"
 	"tidal/node/internal/state/meta"
+	"tidal/node/unstable/sleep"
 )
 
 const (
@@ -124,12 +125,7 @@ func (ck *Checker) digests(ctx context.Context, info *wire.Table, idle bool) ([]
 			return nil
 		})
 	}
-	timer := time.NewTimer(markAfter)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-	case <-ctx.Done():
-	}
+	sleep.For(ctx, markAfter)
 	err := ck.mark(ctx, info)
 	if err != nil {
 		// Release the waiting replicas. The cause does not wrap err, which would read as their own failure.

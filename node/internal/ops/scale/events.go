@@ -63,8 +63,8 @@ func memberEvents(was, now *meta.View) []api.Event {
 			out = append(out, api.Event{Kind: api.EventNodeStaying, Member: m.Node})
 		}
 	}
-	if from, to := voters(was), voters(now); from != to {
-		out = append(out, api.Event{Kind: api.EventMetaVoters, From: from, To: to})
+	if from, to := was.MetaVoters(), now.MetaVoters(); !slices.Equal(from, to) {
+		out = append(out, api.Event{Kind: api.EventMetaVoters, From: strings.Join(from, ", "), To: strings.Join(to, ", ")})
 	}
 	for _, m := range was.Members {
 		if _, still := now.Member(m.Node); !still {
@@ -72,16 +72,6 @@ func memberEvents(was, now *meta.View) []api.Event {
 		}
 	}
 	return out
-}
-
-func voters(v *meta.View) string {
-	var nodes []string
-	for _, m := range v.Members {
-		if m.Voter {
-			nodes = append(nodes, m.Node)
-		}
-	}
-	return strings.Join(nodes, ", ")
 }
 
 // moveEvents returns one event for all tables that began to move the same way for one reason.

@@ -18,6 +18,7 @@ import (
 	"tidal/node/internal/state/table"
 	"tidal/node/internal/sys/notify"
 	"tidal/node/internal/sys/quota"
+	"tidal/node/unstable/sleep"
 )
 
 // Reach is the maximum lag, in entries, of the target of a hand-over: the rest is sent while the
@@ -419,10 +420,7 @@ func (t *Tables) HandOver(ctx context.Context, id api.TableID, node string) erro
 	if t.o.Hold > 0 {
 		r.held.Store(true)
 		defer r.held.Store(false)
-		select {
-		case <-time.After(t.o.Hold):
-		case <-ctx.Done():
-		}
+		sleep.For(ctx, t.o.Hold)
 	}
 	return t.o.Host.Transfer(ctx, uint64(id), to)
 }

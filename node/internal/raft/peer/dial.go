@@ -240,7 +240,7 @@ func (t *Transport) CallAddress(ctx context.Context, address string, method wire
 
 // roundTrip sends the only call of a connection and reads its reply.
 func (s *session) roundTrip(frame []byte) (wire.Reply, error) {
-	if err := s.writeAll(wire.AppendFrame(nil, wire.FrameCall, frame)); err != nil {
+	if err := s.writeAll(wire.AppendFrame(nil, wire.FrameCall, frame), writeTimeout); err != nil {
 		return wire.Reply{}, err
 	}
 	kind, payload, err := wire.ReadFrame(s.br, wire.MaxFrame)

@@ -296,10 +296,10 @@ func (s *session) writeQueue(buf []byte) ([]byte, error) {
 
 // writeFrames writes the results of queue.take.
 func (s *session) writeFrames(frames, tail []byte) error {
-	if err := s.writeAll(frames); err != nil {
+	if err := s.writeAll(frames, writeTimeout); err != nil {
 		return err
 	}
-	return s.writeAll(tail)
+	return s.writeAll(tail, writeTimeout)
 }
 
 // checkAlive returns an error if the remote has timed out or its certificate has expired.
@@ -383,10 +383,10 @@ func (b *beats) append(buf []byte) []byte {
 
 // writeAll writes b in chunks with a deadline each, so that a large frame on a slow network does
 // not time out.
-func (s *session) writeAll(b []byte) error {
+func (s *session) writeAll(b []byte, timeout time.Duration) error {
 	for len(b) > 0 {
 		n := min(len(b), writeChunk)
-		if err := s.conn.SetWriteDeadline(time.Now().Add(writeTimeout)); err != nil {
+		if err := s.conn.SetWriteDeadline(time.Now().Add(timeout)); err != nil {
 			return err
 		}
 		if _, err := s.conn.Write(b[:n]); err != nil {

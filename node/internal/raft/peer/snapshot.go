@@ -61,7 +61,7 @@ func (in *Inbound) Close() { in.s.close(errClosed) }
 func (in *Inbound) write(kind wire.FrameKind, payload []byte) error {
 	in.writing.Lock()
 	defer in.writing.Unlock()
-	return in.s.writeAll(wire.AppendFrame(nil, kind, payload))
+	return in.s.writeAll(wire.AppendFrame(nil, kind, payload), writeTimeout)
 }
 
 // keepAlive pings the sender until ctx ends.
@@ -175,7 +175,7 @@ func (o *outbound) send(next func() ([]byte, error), ready func(uint64) error) e
 			return err
 		}
 		frame = wire.AppendFrame(frame[:0], wire.FrameSnapshot, part)
-		if err := o.write(frame); err != nil {
+		if err := o.s.writeAll(frame, o.silence); err != nil {
 			select {
 			case end := <-o.end: // the verdict explains more than the write error
 				return end
@@ -195,21 +195,6 @@ func (o *outbound) send(next func() ([]byte, error), ready func(uint64) error) e
 			return end
 		}
 	}
-}
-
-// write writes a part in chunks with a deadline each.
-func (o *outbound) write(b []byte) error {
-	for len(b) > 0 {
-		n := min(len(b), writeChunk)
-		if err := o.s.conn.SetWriteDeadline(time.Now().Add(o.silence)); err != nil {
-			return err
-		}
-		if _, err := o.s.conn.Write(b[:n]); err != nil {
-			return err
-		}
-		b = b[n:]
-	}
-	return nil
 }
 
 // listen reads the peer's frames until the verdict or a connection error.
