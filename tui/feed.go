@@ -58,7 +58,6 @@ const (
 // feed polls the nodes and stores their responses. It is safe for concurrent use.
 type feed struct {
 	src      Source
-	name     string
 	interval time.Duration
 	wake     chan struct{}
 	refocus  chan struct{} // the focus has changed
@@ -90,7 +89,7 @@ type counts struct {
 }
 
 func newFeed(src Source, name string, interval time.Duration) *feed {
-	f := &feed{src: src, name: name, interval: interval, wake: make(chan struct{}, 1), refocus: make(chan struct{}, 1), changed: func() {}}
+	f := &feed{src: src, interval: interval, wake: make(chan struct{}, 1), refocus: make(chan struct{}, 1), changed: func() {}}
 	f.mu.nodes = map[string]*polledNode{}
 	f.mu.picture = Picture{Cluster: name, Locals: map[string]Local{}, Tables: map[api.TableID]Series{}}
 	f.mu.picture.statusSlack = max(0, interval-DefaultInterval)

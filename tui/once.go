@@ -1,7 +1,6 @@
 package tui
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -22,7 +21,6 @@ type Report struct {
 	Degraded bool       `json:"degraded"`
 
 	picture Picture
-	sort    string
 }
 
 // NodeNow is a member with its local status.
@@ -52,7 +50,7 @@ func Once(ctx context.Context, src Source, o Options) (*Report, error) {
 	}
 	p := Picture{Now: view.At, At: view.At, Cluster: o.Cluster, Status: &view.Status, Locals: map[string]Local{}}
 	p.Balance = balanceOf(ctx, src, p.Status)
-	r := &Report{Status: view.Status, sort: cmp.Or(o.Sort, "name"), Problems: []string{}}
+	r := &Report{Status: view.Status, Problems: []string{}}
 	for i := range view.Members {
 		x := &view.Members[i]
 		l := Local{Err: x.Error, Rate: math.NaN(), Refused: math.NaN(), P99: math.NaN(), CPU: math.NaN()}

@@ -16,8 +16,7 @@ var errFollowed = errors.New("another cluster has taken the place of the client'
 
 // attempts records the failed attempts of a call.
 type attempts struct {
-	positioned  bool // the write has a position
-	writes      bool
+	positioned  bool                 // the write has a position
 	cluster     *identity            // to which a write is bound; nil: none yet
 	stranger    *ChangedClusterError // the last answer of another cluster
 	unsupported int                  // answers of a release that serves no proxy

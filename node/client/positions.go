@@ -86,7 +86,7 @@ func (c *Client) positionFor(ctx context.Context, table string, id api.TableID) 
 // the position of its answer.
 func (c *Client) positioned(ctx context.Context, table string, given api.Position, write func(api.Position, *attempts) (api.Position, error)) error {
 	if given.Index != 0 || c.o.Once {
-		_, err := write(given, &attempts{writes: true, positioned: true})
+		_, err := write(given, &attempts{positioned: true})
 		return err
 	}
 	for {
@@ -94,7 +94,7 @@ func (c *Client) positioned(ctx context.Context, table string, given api.Positio
 		if err != nil {
 			return err
 		}
-		t, asked := &attempts{writes: true, positioned: true, cluster: k.cluster}, time.Now()
+		t, asked := &attempts{positioned: true, cluster: k.cluster}, time.Now()
 		reached, err := write(k.Position, t)
 		if err == nil && reached.Table == k.Table && reached.Index > k.Index {
 			c.positions.set(table, knownPosition{reached, k.cluster, asked})

@@ -73,7 +73,7 @@ func (c *Client) do(ctx context.Context, q call) (*answer, error) {
 	if q.header.Get(api.HeaderIdempotency) != "" {
 		return c.doKeyed(ctx, q)
 	}
-	return c.doAfter(ctx, q, &attempts{writes: q.writes})
+	return c.doAfter(ctx, q, &attempts{})
 }
 
 // doAfter is do, continuing from the earlier attempts in t.

@@ -47,12 +47,11 @@ func (t *Transport) RenewIf(match func(Conn) bool) {
 
 // Conn is a connection between nodes, as Conns lists it.
 type Conn struct {
-	Node string               // at the other end
 	Own  *x509.Certificate    // certificate that this node presented; nil if unknown
 	Peer *tls.ConnectionState // nil in plaintext
 }
 
-func connOf(s *session) Conn { return Conn{Node: s.remote.Incarnation.Node, Own: s.own, Peer: s.state} }
+func connOf(s *session) Conn { return Conn{Own: s.own, Peer: s.state} }
 
 // Conns lists the established TLS connections.
 func (t *Transport) Conns() []Conn {
