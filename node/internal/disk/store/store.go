@@ -256,19 +256,6 @@ func (d *DB) Scan(lo, hi []byte, f func(key, value []byte) error) error {
 	return errors.Join(ferr, it.Close())
 }
 
-// LastKey returns a copy of the last key in [lo, hi), and whether there is one.
-func (d *DB) LastKey(lo, hi []byte) (key []byte, found bool, err error) {
-	it, err := d.db.NewIter(&pebble.IterOptions{LowerBound: lo, UpperBound: hi})
-	if err != nil {
-		return nil, false, fmt.Errorf("scan the database: %w", err)
-	}
-	found = it.Last()
-	if found {
-		key = append([]byte(nil), it.Key()...)
-	}
-	return key, found, it.Close()
-}
-
 // Groups returns the groups that have anything on this disk, in order.
 func (d *DB) Groups() ([]uint64, error) {
 	it, err := d.db.NewIter(&pebble.IterOptions{LowerBound: []byte{spaceGroup}, UpperBound: []byte{spaceGroup + 1}})

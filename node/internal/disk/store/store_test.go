@@ -192,12 +192,6 @@ func TestScanVisitsRangeInOrder(t *testing.T) {
 			t.Errorf("[%s, %s) until %q: %q, %v; want %q, %v", test.lo, test.hi, test.end, s, err, test.want, test.err)
 		}
 	}
-	if k, found, err := db.LastKey([]byte("a"), []byte("d")); string(k) != "c" || !found || err != nil {
-		t.Errorf("the last of [a, d): %q, %t, %v", k, found, err)
-	}
-	if _, found, err := db.LastKey([]byte("x"), []byte("z")); found || err != nil {
-		t.Errorf("the last of nothing: %t, %v", found, err)
-	}
 	b = db.NewBatch()
 	b.DeleteRange([]byte("b"), []byte("c"))
 	check(t, b.Commit(true))
