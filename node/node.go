@@ -319,7 +319,7 @@ func (n *node) lifecycle(ctx, run context.Context, g *errgroup.Group) error {
 		n.join(run, g)
 		n.awaitLease(ctx, run)
 	}
-	if run.Err() == nil && ctx.Err() == nil {
+	if run.Err() == nil && ctx.Err() == nil && n.restart.ordered.Load() == nil {
 		n.enter(ready.Serving)
 		n.server.OpenHTTP2()
 		n.notice(NoticeReady)
@@ -349,9 +349,9 @@ func (n *node) join(run context.Context, g *errgroup.Group) {
 	g.Go(func() error { return n.checker.Run(run) })
 }
 
-// awaitLease waits until the node has its lease, or is told to stop.
+// awaitLease waits until the node has its lease, or is told to stop or restart.
 func (n *node) awaitLease(ctx, run context.Context) {
-	for !n.cluster.Lease.Held() {
+	for !n.cluster.Lease.Held() && n.restart.ordered.Load() == nil {
 		select {
 		case <-n.cluster.Changed():
 		case <-time.After(100 * time.Millisecond): // covers a change between Held and Changed

@@ -34,6 +34,10 @@ type Options struct {
 	// PortInherited means that Listen returns a socket that was open before this process: requests
 	// wait for storage to open, however long that takes.
 	PortInherited bool
+	// PortFixed means that the supervisor owns the socket, so that a restart cannot change its address.
+	PortFixed bool
+	// NextConfig reads and validates the configuration that the next start would use. Optional.
+	NextConfig func() (config.Config, error)
 	// Program is the binary that runs after a restart in place. Nil: this node cannot be restarted in
 	// place.
 	Program Program

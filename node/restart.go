@@ -77,14 +77,17 @@ func (n *node) orderRestart(ctx context.Context, o api.NodeOrder) error {
 			Hint: "stop and start its process",
 		}
 	}
-	if p := n.currentPhase(); p != ready.Serving {
-		return &api.Error{Code: api.CodeNotReady, Message: "the node is in phase " + string(p) + ": it can be restarted in place while it serves", RetryAfter: time.Second}
+	if p := n.currentPhase(); p != ready.Serving && p != ready.Start {
+		return &api.Error{Code: api.CodeNotReady, Message: "the node is in phase " + string(p) + ": it can be restarted in place while it serves or waits for its lease", RetryAfter: time.Second}
 	}
-	if err := n.cluster.Drain.MayOrder(o); err != nil {
+	if err := n.mayOrder(o); err != nil {
 		return err
 	}
 	if err := n.mayKeepPort(); err != nil {
 		return orders.CheckFailed("this node cannot be restarted in place now: ", err)
+	}
+	if err := n.checkNextConfig(ctx); err != nil {
+		return err
 	}
 	p, err := n.o.Program.Check(ctx, o.Binary)
 	if err != nil {
@@ -99,7 +102,7 @@ func (n *node) orderRestart(ctx context.Context, o api.NodeOrder) error {
 			return err
 		}
 	}
-	if err = n.cluster.Drain.MayOrder(o); err != nil {
+	if err = n.mayOrder(o); err != nil {
 		return err
 	}
 	if err = n.restart.order(next); err != nil {
@@ -107,6 +110,14 @@ func (n *node) orderRestart(ctx context.Context, o api.NodeOrder) error {
 	}
 	n.log.InfoContext(ctx, "restart in place ordered", "by", o.By, "roll", o.Roll, "epoch", o.Epoch, "binary", o.Binary)
 	return nil
+}
+
+// mayOrder returns an error if the claims forbid a restart. A roll claims no node that lacks a lease.
+func (n *node) mayOrder(o api.NodeOrder) error {
+	if n.currentPhase() == ready.Start && n.cluster.Drain.Claim() == nil {
+		return nil
+	}
+	return n.cluster.Drain.MayOrder(o)
 }
 
 // mayKeepPort returns an error if the next incarnation could not inherit the port.

@@ -181,6 +181,7 @@ func (n *node) drainForRestart(stop, run context.Context, next restartTarget) bo
 	case stop.Err() != nil:
 		return n.stopInstead(ctx, port, err)
 	case err == nil || run.Err() != nil:
+	case n.drained.IsZero(): // the node has never served, so it cannot resume
 	case n.cluster.Lease.ConfirmWithdrawn(run):
 		n.log.WarnContext(run, "the lease is withdrawn: the restart goes on", "error", err)
 	default:
@@ -247,9 +248,9 @@ func (n *node) shutPort(waits context.Context, port *os.File) {
 }
 
 // abortRestart cancels a restart whose port cannot be kept. It returns true if the lease is already
-// withdrawn, so that the process must exit.
+// withdrawn or the node has never served, so that the process must exit.
 func (n *node) abortRestart(run context.Context, err error) bool {
-	if n.cluster.Lease.Withdrawn() {
+	if n.cluster.Lease.Withdrawn() || n.drained.IsZero() {
 		n.restart.failed = fmt.Errorf("%w: %w", ErrPort, err)
 		return true
 	}

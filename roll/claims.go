@@ -58,13 +58,27 @@ func (r *Runner) renewClaims(ctx context.Context) {
 	r.renewing.Lock()
 	defer r.renewing.Unlock()
 	for _, id := range r.holding() {
+		r.mu.Lock()
+		e := r.mu.entries[id]
+		r.mu.Unlock()
+		if e.state.stopped() && !r.answersAs(ctx, id, e.data.Before) {
+			continue // the next incarnation must not be drained
+		}
 		call, cancel := context.WithTimeout(ctx, 2*renewInterval)
 		_, err := r.Cluster.Drain(call, id, r.identity())
 		cancel()
-		if err != nil && ctx.Err() == nil {
+		if err != nil && ctx.Err() == nil && !e.state.stopped() {
 			r.emit(Event{Event: "note", Node: id, Note: "its claim could not be renewed: " + err.Error()})
 		}
 	}
+}
+
+// answersAs reports whether an incarnation of a node still answers. The wait is short, since it delays the lock's renewal.
+func (r *Runner) answersAs(ctx context.Context, id, incarnation string) bool {
+	ctx, cancel := context.WithTimeout(ctx, renewInterval/2)
+	defer cancel()
+	report, err := r.Cluster.Requests(ctx, id)
+	return err == nil && report.Incarnation.String() == incarnation
 }
 
 // stopRenewing ends the renewal of a node's claim, and waits for a renewal in flight, which could

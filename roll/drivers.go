@@ -35,6 +35,10 @@ func Preset(command string) string {
 	switch command {
 	case "systemd-ssh":
 		return presetSSH
+	case "reboot-ssh":
+		return presetReboot
+	case "patch-ssh":
+		return presetPatch
 	case "fly-machines":
 		return presetFly
 	}
@@ -52,7 +56,11 @@ type Exec struct {
 // Restart implements Driver. The cluster cannot fence an external command, so the claim is
 // renewed first: a node grants that only to the roll's current epoch.
 func (d *Exec) Restart(ctx context.Context, n Node, h Hold) error {
-	line, err := expandCommand(d.Command, n)
+	command := d.Command
+	if command == presetPatch { // the Runner has patched the machine
+		command = presetReboot
+	}
+	line, err := expandCommand(command, n)
 	if err != nil {
 		return err
 	}
@@ -60,7 +68,11 @@ func (d *Exec) Restart(ctx context.Context, n Node, h Hold) error {
 		return err
 	}
 	// A cancelled command could leave the node stopped, so it continues after a takeover.
-	return Shell(context.WithoutCancel(ctx), d.Limit, line, "TIDAL_NODE="+n.ID, "TIDAL_ADDRESS="+n.Address, fmt.Sprintf("TIDAL_ROLL=%d", h.Roll))
+	err = Shell(context.WithoutCancel(ctx), d.Limit, line, "TIDAL_NODE="+n.ID, "TIDAL_ADDRESS="+n.Address, fmt.Sprintf("TIDAL_ROLL=%d", h.Roll))
+	if command == presetReboot {
+		return rebootError(err)
+	}
+	return err
 }
 
 // RenewClaim renews the drain of a live node right before a driver stops it from outside the

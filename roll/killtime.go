@@ -22,10 +22,8 @@ const (
 
 // CheckKillTime checks that the nodes' supervisor allows enough time for a graceful stop.
 func (d *Exec) CheckKillTime(ctx context.Context, nodes []Node) Check {
-	c := Check{Name: "kill-time", Level: OK, Detail: fmt.Sprintf("every node is given at least %s to stop", api.StopMost)}
-	if d.Command != presetSSH {
-		c.Level, c.Detail = Warn, fmt.Sprintf("the command's stop timeout is not known: a node needs up to %s", api.StopMost)
-		return c
+	if !slices.Contains([]string{presetSSH, presetReboot, presetPatch}, d.Command) {
+		return Check{Name: "kill-time", Level: Warn, Detail: fmt.Sprintf("the command's stop timeout is not known: a node needs up to %s", api.StopMost)}
 	}
 	return checkKillTime(ctx, presetSSHStop, nodes)
 }

@@ -125,7 +125,7 @@ type Runner struct {
 	counter  counter
 	earlier  earlier
 	emitting sync.Mutex // held while Say is called
-	renewing sync.Mutex // held during renewals, so that none follows the stop of its node
+	renewing sync.Mutex // held during renewals, so that none follows the undrain of its node
 	mu       struct {
 		sync.Mutex
 		held      map[string]bool // nodes whose claims are to be renewed
@@ -248,6 +248,9 @@ func (r *Runner) finish(ctx context.Context, err error) (*Report, error) {
 		end.Status, end.Why = api.RollPaused, trouble.Why
 		if trouble.Hint == "" {
 			trouble.Hint = "fix the cause, then continue with `tidal roll resume`, or end the roll with `tidal roll abort`"
+		}
+		if r.Plan.Options.Binary != "" && len(r.inProgress(r.remaining())) > 0 {
+			trouble.Hint += ". To go back: `tidal roll abort`, then `tidal roll rollback`; if the node does not start, first rename tidal.previous over its binary"
 		}
 		err = trouble
 	}
@@ -427,7 +430,7 @@ func (r *Runner) emit(e Event) {
 	r.Say(e)
 }
 
-// recordAttempts is the number of attempts to record a state within the plan's stall time.
+// recordAttempts is the number of attempts to record a state within the plan's stall time, or a minute if that is shorter.
 const recordAttempts = 4
 
 // record records a node's state in the journal, and then emits an event. A step is taken only
@@ -458,7 +461,7 @@ func (r *Runner) record(ctx context.Context, node string, s State, d nodeData, t
 
 // recordOnce makes one attempt with a short timeout, so that a retry can avoid a frozen node.
 func (r *Runner) recordOnce(ctx context.Context, c api.RollChange) error {
-	ctx, cancel := context.WithTimeout(ctx, r.Plan.Options.Stall/recordAttempts)
+	ctx, cancel := context.WithTimeout(ctx, min(r.Plan.Options.Stall, time.Minute)/recordAttempts)
 	defer cancel()
 	_, err := r.Journal.ChangeRoll(ctx, api.RollNote, r.Roll.ID, c)
 	return err

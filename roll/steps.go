@@ -84,7 +84,10 @@ func (r *Runner) tryStop(ctx context.Context, id string, batch []string) (entry,
 			return e, r.blameDrain(ctx, id, err)
 		}
 	}
-	// The cluster may have changed during the hook and the drain.
+	if err = r.patch(ctx, at); err != nil {
+		return e, err
+	}
+	// The cluster may have changed during the hook, the drain and the patch.
 	if at, err = r.recheck(ctx, at, batch); err != nil && e.data.Before != "" {
 		return e, r.blameDrain(ctx, id, err)
 	} else if err != nil {
@@ -95,12 +98,7 @@ func (r *Runner) tryStop(ctx context.Context, id string, batch []string) (entry,
 	if err = r.record(ctx, id, StateStop, e.data, ""); err != nil {
 		return e, err
 	}
-	r.stopRenewing(id)
-	err = r.restart(ctx, at, passed, batch, e.data)
-	if err != nil && at.Live() {
-		r.hold(id, true) // it is still claimed
-	}
-	return e, err
+	return e, r.restart(ctx, at, passed, batch, e.data)
 }
 
 // restart calls the driver, and retries failures that certainly had no effect. It repeats
@@ -171,7 +169,7 @@ func (r *Runner) commandFailed(at Node, failed *CommandError) error {
 			Hint: "fix the command, then `tidal roll resume`, which checks the node again and restarts it",
 		}
 	}
-	r.emit(Event{Event: "note", Node: at.ID, Note: "its command failed; checking whether it restarted anyway: " + failed.Error()})
+	r.emit(Event{Event: "note", Node: at.ID, Note: "its command failed; checking whether it restarted anyway: " + failed.Exit()})
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.mu.failed[at.ID] = failed
@@ -340,6 +338,9 @@ func (r *Runner) awaitRestart(ctx context.Context, id string, d *nodeData, resum
 		d.After = n.Incarnation
 		return true, "", nil
 	})
+	if err == nil || !r.answersAs(ctx, id, d.Before) { // otherwise the pause releases the claim
+		r.stopRenewing(id)
+	}
 	if t, ok := errors.AsType[*TroubleError](err); ok {
 		r.mu.Lock()
 		if failed := r.mu.failed[id]; failed != nil {

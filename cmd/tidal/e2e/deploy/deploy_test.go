@@ -52,6 +52,7 @@ func TestServersInZonesConfineTenants(t *testing.T)     { runScene(t, "shared_in
 func TestServersAnswerThroughTheProxyUnit(t *testing.T) { runScene(t, "with_proxy") }
 func TestServersReturnFromTheirArchive(t *testing.T)    { runScene(t, "with_archive") }
 func TestServersSurviveTheDisasterDrills(t *testing.T)  { runScene(t, "disasters") }
+func TestServersPatchAndRebootUnderLoad(t *testing.T)   { runScene(t, "patch_and_reboot") }
 func TestServersUpgradeByPackageUnderLoad(t *testing.T) { runScene(t, "upgrade") }
 
 func TestKubernetesInstallsScalesUpgradesAndRecovers(t *testing.T) {

@@ -67,6 +67,9 @@ func upgrades(t *testing.T, c *rig.Cluster, f *rig.Fleet, b string) []rig.Rolled
 	if out := c.Roll(t, "--yes", "--binary", b); out.Code != 0 || strings.Count(out.String(), "it runs "+versionB+" already") != len(c.Nodes) {
 		t.Errorf("nodes that run it were not left alone: exit %d\n%s", out.Code, out)
 	}
+	if out := c.Roll(t, "rollback", "--dry-run"); out.Code != 0 || !strings.Contains(out.String(), versionA) || c.Local(t, 0).Version != versionB {
+		t.Errorf("rollback --dry-run: exit %d\n%s", out.Code, out)
+	}
 	back := upgraded(t, c, f, versionA, settling(t, "rollback", "--yes", "-o", "json")...)
 	// Upgrade the first node separately, so that the full roll finds it done.
 	one := timedRoll(t, c, f, settling(t, "--yes", "--only", "n1", "-o", "json", "--binary", b)...)
@@ -119,6 +122,7 @@ func noWayBack(t *testing.T, c *rig.Cluster) {
 		}
 		return nil
 	})
+	c.Admin(t, 7, "roll rollback --dry-run", sentence)
 	for i := range c.Nodes {
 		if now := c.Local(t, i).Incarnation; now != was[i] {
 			t.Errorf("%s was restarted: it is %s", was[i], now)

@@ -22,6 +22,8 @@ type Programs struct {
 	Binaries  Binaries // nil if the node cannot restart in place
 	Plaintext bool
 	Log       *slog.Logger
+	// CheckConfig returns an error if the configuration of the next start does not fit the running node.
+	CheckConfig func(context.Context) error
 }
 
 // usable returns an error if this node's binary cannot be replaced remotely.
@@ -51,7 +53,11 @@ func (p Programs) Programs(ctx context.Context) (api.Programs, error) {
 
 // CheckProgram implements server.Programs.
 func (p Programs) CheckProgram(ctx context.Context, sha256 string) (api.Program, error) {
-	if err := p.usable(); err != nil {
+	installed := sha256 == "" && p.Binaries != nil // a restart runs this binary in a plaintext cluster too
+	if err := p.usable(); err != nil && !installed {
+		return api.Program{}, err
+	}
+	if err := p.CheckConfig(ctx); err != nil {
 		return api.Program{}, err
 	}
 	found, err := p.Binaries.Check(ctx, sha256)

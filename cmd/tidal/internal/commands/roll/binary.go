@@ -98,12 +98,23 @@ func (a *app) rollback(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	return w.start(c, nil, func() (*roll.Plan, error) {
+	plan := func() (*roll.Plan, error) {
 		if err := w.findPrevious(c, nodes, &o); err != nil {
 			return nil, err
 		}
 		return w.plan(c.Context, o, nil)
-	})
+	}
+	if !c.Bool("dry-run") {
+		return w.start(c, nil, plan)
+	}
+	p, err := plan()
+	if err != nil {
+		return err
+	}
+	if err = w.preview(c, p); err != nil {
+		return err
+	}
+	return w.cluster.stage(c.Context, p, nil) // without an upload it only checks
 }
 
 // findPrevious stores the binary from before the last upgrade in the options.

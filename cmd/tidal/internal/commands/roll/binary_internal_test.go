@@ -1,7 +1,6 @@
 package roll
 
 import (
-	"bytes"
 	"encoding/json"
 	"net/http"
 	"net/http/httptest"
@@ -9,7 +8,6 @@ import (
 	"strings"
 	"testing"
 
-	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
 	"tidal/node/client"
 	"tidal/roll"
@@ -54,8 +52,8 @@ func (m *machine) serve(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// upgradeTo plans a roll of a machine to version 1.1, and stages it.
-func upgradeTo(t *testing.T, m *machine, o roll.Options) (checks []roll.Check, said string, err error) {
+// upgradeTo plans a roll of a machine to version 1.1, and returns its checks.
+func upgradeTo(t *testing.T, m *machine, o roll.Options) []roll.Check {
 	t.Helper()
 	srv := httptest.NewServer(http.HandlerFunc(m.serve))
 	t.Cleanup(srv.Close)
@@ -64,41 +62,37 @@ func upgradeTo(t *testing.T, m *machine, o roll.Options) (checks []roll.Check, s
 		t.Fatal(err)
 	}
 	t.Cleanup(cl.Close)
-	var talk bytes.Buffer
-	w := &session{cluster: tidalCluster{&roll.Tidal{Client: cl}, &app{shell.App{Stderr: &talk}}}}
+	w := &session{cluster: tidalCluster{&roll.Tidal{Client: cl}, &app{}}}
 	o.Version, o.AllowUnavailable = "1.1", true
 	p, err := w.plan(t.Context(), o, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	err = w.cluster.stage(t.Context(), p, nil)
-	return p.Checks, talk.String(), err
+	return p.Checks
 }
 
-// Installed binaries are checked before any node stops, and an
-// unchecked binary is reported.
-func TestBinariesAreCheckedBeforeAnyNodeStops(t *testing.T) {
-	newer := func() *api.Program {
-		return &api.Program{SHA256: "new", Path: "/bin/tidal", Release: api.Release{Version: "1.1"}}
-	}
+func TestPlanChecksTheFilesWithTheInstalledBinary(t *testing.T) {
+	newer := &api.Program{SHA256: "new", Path: "/bin/tidal", Release: api.Release{Version: "1.1"}}
+	inPlace, manual := roll.Options{Driver: roll.DriverInPlace}, roll.Options{Driver: roll.DriverManual}
 	for _, tc := range []struct {
 		name    string
 		m       machine
+		o       roll.Options
 		checked []string
-		says    string
-		err     string
+		want    roll.Level
 	}{
-		{"it can run the node", machine{installed: newer()}, []string{"new"}, "node a: 1.1 is already present, and passed the check", ""},
-		{"it cannot", machine{installed: newer(), refuses: "node.zoen is not known"}, []string{"new"}, "", "no node was stopped: node a: node.zoen is not known"},
-		{"another was put there", machine{installed: &api.Program{Release: api.Release{Version: "1.2"}, Path: "/bin/tidal"}}, nil, "", "node a: it has 1.2 at /bin/tidal, and 1.1 is wanted"},
-		{"it does not say", machine{silent: true}, nil, "node a: the installed binary was not checked: it takes no binaries", ""},
+		{"valid", machine{installed: newer}, inPlace, []string{"new"}, roll.OK},
+		{"unknown key", machine{installed: newer, refuses: "unknown key node.zoen"}, inPlace, []string{"new"}, roll.Block},
+		{"key of a later release", machine{installed: newer, refuses: "unknown key node.rack"}, manual, []string{"new"}, roll.Warn},
+		{"other data", machine{installed: newer, refuses: "node.data is /dada"}, manual, []string{"new"}, roll.Block},
+		{"upload", machine{installed: newer, refuses: "it is broken"}, roll.Options{Driver: roll.DriverInPlace, Binary: "next"}, []string{"new"}, roll.Warn},
+		{"plaintext", machine{silent: true}, inPlace, []string{""}, roll.OK},
+		{"no binary", machine{}, manual, nil, roll.Warn},
 	} {
-		_, said, err := upgradeTo(t, &tc.m, roll.Options{Driver: roll.DriverInPlace})
-		if !slices.Equal(tc.m.checked, tc.checked) || !strings.Contains(said, tc.says) {
-			t.Errorf("%s: checked %v, printed %q", tc.name, tc.m.checked, said)
-		}
-		if (err == nil) != (tc.err == "") || (err != nil && (!strings.Contains(err.Error(), tc.err) || shell.CodeOf(err) != shell.ExitRefused)) {
-			t.Errorf("%s: %v, want %q", tc.name, err, tc.err)
+		checks := upgradeTo(t, &tc.m, tc.o)
+		c := checks[len(checks)-1]
+		if c.Name != "config" || c.Level != tc.want || !strings.Contains(c.Detail, tc.m.refuses) || !slices.Equal(tc.m.checked, tc.checked) {
+			t.Errorf("%s: checked %v with the result %+v", tc.name, tc.m.checked, c)
 		}
 	}
 }
@@ -108,13 +102,10 @@ func TestBinariesAreCheckedBeforeAnyNodeStops(t *testing.T) {
 func TestMissingBinaryOnlyWarnsForExternalDriver(t *testing.T) {
 	for driver, want := range map[string]roll.Level{roll.DriverInPlace: roll.Block, roll.DriverExec: roll.Warn, roll.DriverManual: roll.Warn} {
 		older := &machine{installed: &api.Program{SHA256: "old", Path: "/bin/tidal", Release: api.Release{Version: "1.0"}}}
-		checks, _, err := upgradeTo(t, older, roll.Options{Driver: driver, Command: "true"})
+		checks := upgradeTo(t, older, roll.Options{Driver: driver, Command: "true"})
 		at := slices.IndexFunc(checks, func(c roll.Check) bool { return c.Name == "binary" })
 		if at < 0 || checks[at].Level != want || !strings.Contains(checks[at].Detail, "node a has 1.0 at /bin/tidal, and 1.1 is wanted") {
 			t.Errorf("%s: %+v, want %s", driver, checks, want)
-		}
-		if driver != roll.DriverInPlace && (err != nil || len(older.checked) > 0) {
-			t.Errorf("%s: checked is %v: %v", driver, older.checked, err)
 		}
 		if kill := slices.ContainsFunc(checks, func(c roll.Check) bool { return c.Name == "kill-time" }); kill != (driver == roll.DriverExec) {
 			t.Errorf("%s: asked for its time to end: %t", driver, kill)

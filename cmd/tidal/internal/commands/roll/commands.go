@@ -26,8 +26,7 @@ func Command(sh shell.App) *cli.Command {
 			"has caught up and has its tables back. On a problem it pauses with exit code 8, and touches no further\n" +
 			"node. The final report shows refused requests and latencies.\n" +
 			"Ctrl-C pauses at the next safe point; a second Ctrl-C exits at once.",
-		Flags: append(rollFlags(), &cli.BoolFlag{Name: "yes", Usage: "skip the confirmation"},
-			&cli.BoolFlag{Name: "dry-run", Usage: "show the steps and checks, and change nothing"},
+		Flags: append(startFlags(),
 			&cli.StringFlag{Name: "out", Usage: "with --dry-run, write the plan to `FILE` too"},
 			&cli.StringFlag{Name: "plan", Usage: "run the plan in `FILE` with its saved flags; refused if the cluster has changed"}),
 		Action: a.start,
@@ -46,12 +45,12 @@ func Command(sh shell.App) *cli.Command {
 			{Name: "pause", Usage: "pause the running roll at the next safe point", Flags: id(), Action: a.pause},
 			{
 				Name: "resume", Usage: "continue a roll that is paused, or whose operator is gone", Action: a.resume,
-				Flags: append(id(), &cli.BoolFlag{Name: "force", Usage: "take the roll over even from an operator that is still running"}),
+				Flags: append(id(), verboseFlag(), &cli.BoolFlag{Name: "force", Usage: "take the roll over even from an operator that is still running"}),
 			},
 			{Name: "abort", Usage: "end a roll: nodes that were not restarted yet take their tables back", Flags: id(), Action: a.abort},
 			{
 				Name: "rollback", Usage: "roll the nodes back to the binary that they ran before the last --binary", Action: a.rollback,
-				Flags: append(rollFlags(), &cli.BoolFlag{Name: "yes", Usage: "skip the confirmation"}),
+				Flags: startFlags(),
 				Description: "Runs a normal roll to the previous binary, which each node has kept. After `tidal cluster finalize` an\n" +
 					"older release cannot read the data, and the rollback is refused before any node stops.",
 			},
@@ -73,6 +72,7 @@ func Command(sh shell.App) *cli.Command {
 type session struct {
 	app      *app
 	format   string
+	brief    bool   // passing checks, routine steps and short waits are not printed
 	title    string // of the cluster, for announce
 	operator string // this process, in the journal
 	defaults shell.RollDefaults

@@ -57,6 +57,7 @@ func (a *app) resume(c *cli.Context) error {
 		}
 		return w.notBegun(err)
 	}
+	w.brief = !c.Bool("verbose")
 	return w.run(c.Context, r, p)
 }
 
@@ -169,6 +170,11 @@ func (w *session) undo(ctx context.Context, r api.Roll) error {
 
 // releaseClaims undrains the unfinished nodes of a roll, and returns those for which that failed.
 func (w *session) releaseClaims(ctx context.Context, r *api.Roll, by string) []string {
+	if w.cluster.claims().expire { // a node that is down must not delay the abort
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, 2*shell.AnswerTime)
+		defer cancel()
+	}
 	var kept []string
 	for _, n := range r.Nodes {
 		if roll.State(n.State) == roll.StateDone {

@@ -1,6 +1,7 @@
 package roll
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -9,6 +10,9 @@ import (
 	"tidal/node/unstable/duration"
 	"tidal/roll"
 )
+
+// rebootStall is the default of --stall for the presets that reboot.
+const rebootStall = "15m"
 
 // rollFlags returns the flags of the commands that make a plan.
 func rollFlags() []cli.Flag {
@@ -24,16 +28,27 @@ func planFlags() []cli.Flag {
 		&cli.BoolFlag{Name: "by-zone", Usage: "with --max-unavailable, restart only nodes of the same zone together"},
 		&cli.IntFlag{Name: "pause-after", Usage: "pause after `N` nodes", DefaultText: "never"},
 		&cli.StringFlag{Name: "settle", Usage: "`DURATION` for which a node must stay ready before the next node", Value: "10s"},
-		&cli.StringFlag{Name: "stall", Usage: "pause after this `DURATION` without progress", Value: "60s"},
+		&cli.StringFlag{Name: "stall", Usage: "pause after this `DURATION` without progress; " + rebootStall + " with reboot-ssh and patch-ssh", Value: "60s"},
 		&cli.Uint64Flag{Name: "max-refusals", Usage: "pause if more than `N` requests were refused"},
 		&cli.BoolFlag{Name: "allow-unavailable", Usage: "also restart nodes that hold the only replica of a table"},
 		&cli.StringFlag{Name: "upgrade-to", Usage: "`VERSION` that every node must run afterwards; nodes that already run it are skipped"},
 		binaryFlag(),
 		&cli.StringFlag{Name: "driver", Usage: "restart `METHOD`: inplace (the node itself), exec (a command), kubernetes (its StatefulSet) or manual (you)", Value: roll.DriverInPlace},
-		&cli.StringFlag{Name: "command", Usage: "shell `COMMAND` that restarts a node, with {node}, {host}, {label} and {address}; or the preset systemd-ssh or fly-machines", DefaultText: "none"},
+		&cli.StringFlag{Name: "command", Usage: "shell `COMMAND` that restarts a node, with {node}, {host}, {label} and {address}; or a preset: systemd-ssh, reboot-ssh, patch-ssh or fly-machines", DefaultText: "none"},
 		&cli.StringFlag{Name: "hook-before", Usage: "shell `COMMAND` to run before each node, with TIDAL_NODE and TIDAL_ROLL set; a failure pauses the roll"},
 		&cli.StringFlag{Name: "hook-after", Usage: "shell `COMMAND` to run after each node"},
 	}
+}
+
+// startFlags returns the flags of the commands that begin a roll.
+func startFlags() []cli.Flag {
+	return append(rollFlags(), verboseFlag(),
+		&cli.BoolFlag{Name: "yes", Usage: "skip the confirmation"},
+		&cli.BoolFlag{Name: "dry-run", Usage: "show the steps and checks, and change nothing"})
+}
+
+func verboseFlag() cli.Flag {
+	return &cli.BoolFlag{Name: "verbose", Usage: "print every check, step and wait"}
 }
 
 func binaryFlag() cli.Flag {
@@ -79,6 +94,9 @@ func optionsOf(c *cli.Context, file shell.RollDefaults) (roll.Options, error) {
 		Command:          roll.Preset(flagOr(c, "command", c.String, file.Command)),
 		HookBefore:       flagOr(c, "hook-before", c.String, file.HookBefore),
 		HookAfter:        flagOr(c, "hook-after", c.String, file.HookAfter),
+	}
+	if o.Command == roll.Preset("reboot-ssh") || o.Command == roll.Preset("patch-ssh") {
+		file.Stall = cmp.Or(file.Stall, rebootStall)
 	}
 	for _, d := range []struct {
 		flag, file string

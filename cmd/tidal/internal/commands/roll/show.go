@@ -22,6 +22,7 @@ import (
 const (
 	watchInterval    = 500 * time.Millisecond // for polling in `tidal roll watch`
 	silenceThreshold = 5 * time.Second        // shorter silence of an operator is not shown; heartbeats come every 2 s
+	briefWait        = 20 * time.Second       // without --verbose, the time without a line after which a wait gets a line
 )
 
 // display prints a line for each event of a roll. On a terminal, the line of a wait is overwritten.
@@ -30,8 +31,9 @@ type display struct {
 
 	terminal bool
 	mu       struct {
-		sync.Mutex      // drivers print from other goroutines
-		line       bool // the last line is to be overwritten
+		sync.Mutex           // drivers print from other goroutines
+		line       bool      // the last line is to be overwritten
+		printed    time.Time // of the last event that has a lasting line
 	}
 }
 
@@ -61,7 +63,22 @@ func (s *display) event(e roll.Event) {
 		_, _ = fmt.Fprint(s.app.Stderr, text) // hangupWatcher handles failures
 		return
 	}
+	if s.brief && s.routineLocked(e) {
+		return
+	}
+	s.mu.printed = e.Time
 	s.app.Notef("%s", text)
+}
+
+// routineLocked reports whether an event is only for --verbose.
+func (s *display) routineLocked(e roll.Event) bool {
+	switch {
+	case e.Event == "wait":
+		return e.Time.Sub(s.mu.printed) < briefWait
+	case e.State == roll.StateOwnersBack: // any other note counts the tables that have not returned
+		return e.Note == "" || strings.HasPrefix(e.Note, "not checked")
+	}
+	return e.Event == "state" && e.State != roll.StateStop && e.State != roll.StateDone
 }
 
 // message prints a line between the events.

@@ -89,3 +89,25 @@ func TestPlanPrintsIncarnationsWithoutExponents(t *testing.T) {
 		}
 	}
 }
+
+func TestBriefOutputKeepsWarningsAndLongWaits(t *testing.T) {
+	var out bytes.Buffer
+	shown := &display{session: &session{app: &app{shell.App{Stderr: &out}}, brief: true}}
+	began := time.Now()
+	for _, state := range roll.States() {
+		shown.event(roll.Event{Event: "state", Time: began, State: state})
+	}
+	shown.event(roll.Event{Event: "state", Time: began, State: roll.StateOwnersBack, Note: "1 table is away"})
+	shown.event(roll.Event{Event: "note", Time: began, Note: "warning"})
+	for wait := 5 * time.Second; wait < time.Minute; wait += 5 * time.Second {
+		shown.event(roll.Event{Event: "wait", Time: began.Add(wait), Note: wait.String()})
+	}
+	var ends []string
+	for line := range strings.Lines(out.String()) {
+		words := strings.Fields(line)
+		ends = append(ends, words[len(words)-1])
+	}
+	if strings.Join(ends, " ") != "stop done away warning 20s 40s" {
+		t.Errorf("printed:\n%s", &out)
+	}
+}

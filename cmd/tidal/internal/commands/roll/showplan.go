@@ -25,7 +25,12 @@ func (w *session) printPlan(p *roll.Plan) error {
 	}
 	var rows [][]string
 	for _, c := range p.Checks {
-		rows = append(rows, []string{c.Name, string(c.Level), c.Detail})
+		if !w.brief || c.Level != roll.OK {
+			rows = append(rows, []string{c.Name, string(c.Level), c.Detail})
+		}
+	}
+	if len(rows) == 0 {
+		return nil
 	}
 	return w.app.WriteTable([]string{"CHECK", "LEVEL", "DETAIL"}, rows)
 }

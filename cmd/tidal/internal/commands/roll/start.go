@@ -44,6 +44,11 @@ func (a *app) plan(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+	return w.preview(c, p)
+}
+
+// preview prints the plan of a dry run, and fails if a check blocks it.
+func (w *session) preview(c *cli.Context, p *roll.Plan) (err error) {
 	if out := c.String("out"); out != "" {
 		var text []byte
 		if text, err = json.MarshalIndent(p, "", "  "); err != nil {
@@ -54,7 +59,7 @@ func (a *app) plan(c *cli.Context) error {
 		}
 	}
 	if w.format == shell.FormatJSON {
-		err = a.WriteJSON(p)
+		err = w.app.WriteJSON(p)
 	} else {
 		err = w.printPlan(p)
 	}
@@ -109,6 +114,7 @@ func (a *app) start(c *cli.Context) error {
 
 // start makes and prints a plan, asks for confirmation, stages the binary and runs the roll.
 func (w *session) start(c *cli.Context, b *roll.Binary, plan func() (*roll.Plan, error)) error {
+	w.brief = !c.Bool("verbose")
 	w.announce()
 	// Report an open roll first: it may be the cause of a blocking check.
 	if last, lastErr := w.journal.Roll(c.Context, 0); lastErr == nil && last.Status.Open() {
@@ -203,6 +209,7 @@ func (w *session) run(ctx context.Context, r api.Roll, p *roll.Plan) error {
 	w.app = gone.watch(w.app)
 	defer gone.end()
 	shown := &display{session: w, terminal: terminal}
+	shown.mu.printed = time.Now()
 	w.app.Notef("roll %d, epoch %d, by %s", r.ID, r.Epoch, r.By)
 	runner := w.runner(r, p, shown.message)
 	runner.Say, runner.Stop, runner.Unheard = shown.event, ctx.Done(), gone.gone

@@ -52,14 +52,14 @@ func (t tidalCluster) plan(ctx context.Context, v *roll.View, o roll.Options, b 
 	for _, check := range checks {
 		p.Checks = append(p.Checks, check(p))
 	}
+	p.Checks = append(p.Checks, t.checkConfig(ctx, p.Pick(v), o))
 	return p, nil
 }
 
 // stage uploads b to the plan's nodes, has them check it, and stores its version in the plan.
-// For --upgrade-to alone, the nodes check their installed binaries.
 func (t tidalCluster) stage(ctx context.Context, p *roll.Plan, b *roll.Binary) error {
 	if p.Options.Binary == "" {
-		return t.checkInstalled(ctx, p)
+		return nil
 	}
 	version := ""
 	err := t.Stage(ctx, p.Rolled(), p.Options.Binary, b, func(s roll.Staged) {
@@ -76,24 +76,8 @@ func (t tidalCluster) stage(ctx context.Context, p *roll.Plan, b *roll.Binary) e
 	return nil
 }
 
-func (t tidalCluster) checkInstalled(ctx context.Context, p *roll.Plan) error {
-	if p.Options.Version == "" || p.Options.Driver != roll.DriverInPlace {
-		return nil
-	}
-	err := t.CheckInstalled(ctx, p.Rolled(), p.Options.Version, func(s roll.Staged) {
-		t.app.Notef("node %s: %s", s.Node, stagedText(s))
-	})
-	if err != nil {
-		return shell.WithCode(shell.ExitRefused, fmt.Errorf("no node was stopped: %w", err))
-	}
-	return nil
-}
-
 func stagedText(s roll.Staged) string {
-	switch {
-	case s.Problem != "":
-		return "the installed binary was not checked: " + s.Problem
-	case s.Sent:
+	if s.Sent {
 		return s.Version + " was sent, and passed the check"
 	}
 	return s.Version + " is already present, and passed the check"

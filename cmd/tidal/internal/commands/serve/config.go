@@ -2,6 +2,7 @@ package serve
 
 import (
 	"fmt"
+	"os"
 
 	"github.com/urfave/cli/v2"
 
@@ -25,15 +26,35 @@ func configFlags() []cli.Flag {
 	return flags
 }
 
-// loadConfig reads a node's configuration without validating it. Errors have exit code 3.
-func (a *app) loadConfig(c *cli.Context) (config.Effective, error) {
-	e, err := a.load(c, config.Sources{
+// sources returns the sources that the command line and the environment name.
+func (a *app) sources(c *cli.Context) config.Sources {
+	return config.Sources{
 		File: c.String("config"),
+		Env:  a.Env,
 		Flag: func(name string) (string, bool) {
 			return c.String(name), c.IsSet(name)
 		},
 		Single: c.Bool("single"),
-	})
+	}
+}
+
+// nextConfig returns node.Options.NextConfig, or nil without a file that can be read twice.
+func nextConfig(s config.Sources) func() (config.Config, error) {
+	if info, err := os.Stat(s.File); err != nil || !info.Mode().IsRegular() {
+		return nil
+	}
+	return func() (config.Config, error) {
+		e, err := config.Load(s)
+		if err != nil {
+			return config.Config{}, err
+		}
+		return e.Config, e.Validate()
+	}
+}
+
+// loadConfig reads a node's configuration without validating it. Errors have exit code 3.
+func (a *app) loadConfig(c *cli.Context) (config.Effective, error) {
+	e, err := a.load(c, a.sources(c))
 	if err != nil || c.Command.Name != "serve" {
 		return e, err
 	}
@@ -68,9 +89,8 @@ func (a *app) checkValues(e *config.Effective) error {
 	return nil
 }
 
-// load reads a configuration from the sources and the environment.
+// load reads a configuration from the sources.
 func (a *app) load(c *cli.Context, s config.Sources) (config.Effective, error) {
-	s.Env = a.Env
 	return shell.Interruptible(c.Context, func() (config.Effective, error) {
 		e, err := config.Load(s)
 		return e, shell.WithHint(shell.WithCode(shell.ExitConfig, err), "`tidal config example` prints a whole file, `tidal serve --help` lists the keys")

@@ -31,7 +31,7 @@ func (a *app) checkConfig(c *cli.Context, checkRolls ContextCheck) error {
 	if shell.IsContexts(args[0]) {
 		return a.checkOperatorFile(c, args[0], checkRolls)
 	}
-	e, err := a.load(c, config.Sources{File: args[0]})
+	e, err := a.load(c, config.Sources{File: args[0], Env: a.Env})
 	if err != nil {
 		return err
 	}

@@ -17,7 +17,7 @@ import (
 )
 
 // After a restart by exec, inheritEnv holds the descriptors of the listener and of the data
-// directory's lock: "pid=7,port=9,lock=10". systemd passes a listener as descriptor 3, and
+// directory's lock: "pid=7,port=9,lock=10,systemd=false". systemd passes a listener as descriptor 3, and
 // sets LISTEN_PID and LISTEN_FDS.
 const (
 	inheritEnv  = "TIDAL_INHERIT"
@@ -51,7 +51,7 @@ func inherit(env func(string) (string, bool)) (inheritance, error) {
 		if err := errors.Join(err1, err2); err != nil {
 			return inheritance{}, fmt.Errorf("%s=%s: %w", inheritEnv, text, err)
 		}
-		return inheritance{port: port, lock: lock}, nil
+		return inheritance{port: port, lock: lock, systemd: given["systemd"] == "true"}, nil
 	}
 	if pid, _ := env(systemdPID); pid != own {
 		return inheritance{}, nil
@@ -145,15 +145,15 @@ func cleanEnviron(environ []string) []string {
 }
 
 // execSelf replaces this process with the program, and passes the listener and the lock to it.
-// It returns only on failure.
-func execSelf(program string, args, environ []string, files *node.RestartError) error {
+// systemd says whether the listener is systemd's. It returns only on failure.
+func execSelf(program string, args, environ []string, files *node.RestartError, systemd bool) error {
 	// A duplicate, unlike the original, survives the exec.
 	port, err1 := syscall.Dup(int(files.Port.Fd()))
 	lock, err2 := syscall.Dup(int(files.Lock.Fd()))
 	if err := errors.Join(err1, err2); err != nil {
 		return fmt.Errorf("keep the port and the lock: %w", err)
 	}
-	environ = append(cleanEnviron(environ), fmt.Sprintf("%s=pid=%d,port=%d,lock=%d", inheritEnv, os.Getpid(), port, lock))
+	environ = append(cleanEnviron(environ), fmt.Sprintf("%s=pid=%d,port=%d,lock=%d,systemd=%t", inheritEnv, os.Getpid(), port, lock, systemd))
 	if err := syscall.Exec(program, args, environ); err != nil { //nolint:gosec // this program, as it was called
 		return fmt.Errorf("run %s: %w", program, err)
 	}

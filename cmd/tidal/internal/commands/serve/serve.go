@@ -50,7 +50,7 @@ func Command(sh shell.App, faults func(*node.Options) error) *cli.Command {
 
 func (a *app) serve(c *cli.Context, faults func(*node.Options) error) error {
 	if _, err := shell.Args(c); err != nil {
-		return err
+		return shell.WithHint(err, "name the configuration file with a flag: tidal serve --config FILE")
 	}
 	log, err := a.Logger(c)
 	if err != nil {
@@ -98,6 +98,8 @@ func (a *app) serve(c *cli.Context, faults func(*node.Options) error) error {
 		Reload:  reload,
 
 		PortInherited: given.port != nil,
+		PortFixed:     given.systemd,
+		NextConfig:    nextConfig(a.sources(c)),
 	}
 	if err = faults(&o); err != nil {
 		return shell.WithCode(shell.ExitConfig, errors.Join(err, given.close()))
@@ -109,7 +111,7 @@ func (a *app) serve(c *cli.Context, faults func(*node.Options) error) error {
 	default:
 	}
 	if next, ok := errors.AsType[*node.RestartError](err); ok {
-		return restartInPlace(c.Context, log, program, next)
+		return restartInPlace(c.Context, log, program, next, given.systemd)
 	}
 	return exitError(err)
 }
@@ -161,13 +163,13 @@ func (a *app) serveConfig(c *cli.Context) (config.Config, api.Levels, error) {
 
 // restartInPlace replaces this process with the node's next incarnation, unless a stop signal
 // has arrived.
-func restartInPlace(ctx context.Context, log *slog.Logger, program string, files *node.RestartError) error {
+func restartInPlace(ctx context.Context, log *slog.Logger, program string, files *node.RestartError, systemd bool) error {
 	if ctx.Err() != nil {
 		return files.Close()
 	}
 	log.InfoContext(ctx, "restarting in place", "program", program)
 	signal.Ignore(syscall.SIGHUP) // it would kill the next incarnation before that installs its handler
-	return errors.Join(execSelf(program, os.Args, os.Environ(), files), files.Close())
+	return errors.Join(execSelf(program, os.Args, os.Environ(), files, systemd), files.Close())
 }
 
 // secondSignal returns a channel that is closed when a second signal asks the

@@ -1,0 +1,87 @@
+package restart_test
+
+import (
+	"errors"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"tidal/cmd/tidal/e2e/harness/rig"
+	"tidal/cmd/tidal/e2e/tier"
+)
+
+// editConfig writes a node's original file with pairs of replacements.
+func editConfig(t *testing.T, c *rig.Cluster, n *rig.Node, pairs ...string) {
+	t.Helper()
+	if err := os.WriteFile(n.Config, []byte(strings.NewReplacer(pairs...).Replace(c.TOML(n))), 0o600); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestFileThatWouldStrandTheNodeRefusesRestartAndRoll(t *testing.T) {
+	t.Parallel()
+	c := rig.NewCluster(t, rig.Options{Direct: true})
+	c.StartAll(t)
+	n, free, taken := c.Nodes[0], rig.FreePorts(t, 1)[0], c.Nodes[1].Listen
+	foreign := filepath.Join(c.Dir, "foreign")
+	rig.GenerateCerts(t, foreign, "test", n.ID+"=127.0.0.1")
+	const listen, advertise = `listen = "`, `advertise = "https://`
+	_, tls, _ := strings.Cut(c.TOML(n), "[tls]")
+	for says, pairs := range map[string][]string{
+		"node.data is":            {c.Data(n.ID), c.Data("typo")},
+		"has its data in":         {c.Data(n.ID), c.Data("n2")},
+		"belongs to node n1":      {`"n1"`, `"n9"`, "n1 =", "n9 ="},
+		"belongs to cluster test": {`"test"`, `"other"`},
+		"tls.ca is":               {c.Certs(), foreign},
+		"its peers use https":     {tls, "", "https:", "http:"},
+		"address already in use":  {listen + n.Listen, listen + taken},
+		"node.advertise leads to": {listen + n.Listen, listen + free},
+		"node.advertise is":       {advertise + n.Listen, advertise + free},
+		"metrics.listen is":       {"[disk]", "[metrics]\n" + listen + taken + "\"\n[disk]"},
+	} {
+		editConfig(t, c, n, pairs...)
+		c.Admin(t, 7, "node restart n1", says)
+	}
+	editConfig(t, c, n, c.Data(n.ID), c.Data("typo"))
+	c.Admin(t, 7, "roll --dry-run --driver manual", "node.data is")
+	editConfig(t, c, n, "[disk]", "[dsik]")
+	c.Admin(t, 7, "roll --yes", "dsik")
+	editConfig(t, c, n, n.Listen, free)
+	c.Admin(t, 0, "roll --dry-run", "every node can start")
+}
+
+func TestNodeThatWaitsInItsStartAcceptsRestart(t *testing.T) {
+	tier.Long(t)
+	t.Parallel()
+	c := rig.NewCluster(t, rig.Options{Direct: true})
+	c.StartAll(t)
+	n := c.Nodes[0]
+	const advertise = `advertise = "https://`
+	wrongPort := []string{advertise + n.Listen, advertise + rig.FreePorts(t, 1)[0]}
+	for _, tc := range []struct {
+		pairs   []string
+		command []string
+	}{
+		{wrongPort, c.AsAdmin("node", "restart", "n1", "--wait")},
+		{wrongPort, c.AsAdmin("roll", "--yes", "--only", "n1", "--settle", "0s")},
+		{[]string{c.Data(n.ID), c.Data("typo")}, c.AsAdminAt(c.Nodes[:1], "node", "restart", "n1")},
+	} {
+		if err := n.Stop(rig.Patience); err != nil {
+			t.Fatal(err)
+		}
+		editConfig(t, c, n, tc.pairs...)
+		n.Start(t, "")
+		rig.Eventually(t, rig.Patience, func() error {
+			a, err := c.Call(0, http.MethodGet, "/health", "", nil)
+			if err == nil && !strings.Contains(string(a.Body), `"start"`) {
+				return errors.New(a.String())
+			}
+			return err
+		})
+		editConfig(t, c, n)
+		c.Exits(t, 0, tc.command)
+		c.Healthy(t, rig.Patience)
+	}
+}

@@ -1,0 +1,58 @@
+package roll
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/api"
+	"tidal/roll"
+)
+
+// checkConfig has each node run the check that precedes its restart in place, with its installed binary.
+func (t tidalCluster) checkConfig(ctx context.Context, nodes []roll.Node, o roll.Options) roll.Check {
+	driverMayUpgrade := o.Driver == roll.DriverKubernetes || (o.Version != "" && o.Driver != roll.DriverInPlace)
+	var wrong, unknown []string
+	for _, n := range nodes {
+		err := t.checkInstalled(ctx, n)
+		if err == nil {
+			continue
+		}
+		text := fmt.Sprintf("node %s: %s", n.ID, strings.Join(strings.Fields(err.Error()), " "))
+		// Staging repeats the check with the uploaded binary, and a later release may know more keys.
+		provisional := o.Binary != "" || (driverMayUpgrade && strings.Contains(text, "unknown key"))
+		if api.CodeOf(err) == api.CodeCheckFailed && !provisional {
+			wrong = append(wrong, text)
+		} else {
+			unknown = append(unknown, text)
+		}
+	}
+	switch {
+	case len(wrong) > 0:
+		return roll.Check{
+			Name: "config", Level: roll.Block, Detail: shell.FirstFew(wrong),
+			Hint: "correct the node's files, or stop and start the node if the change is intended",
+		}
+	case len(unknown) > 0:
+		return roll.Check{Name: "config", Level: roll.Warn, Detail: "not every node is known to start: " + shell.FirstFew(unknown)}
+	}
+	return roll.Check{Name: "config", Level: roll.OK, Detail: "every node can start with its files"}
+}
+
+// checkInstalled returns an error unless a node's installed binary passes the check.
+func (t tidalCluster) checkInstalled(ctx context.Context, n roll.Node) error {
+	if !n.Live() {
+		return errors.New("it does not serve")
+	}
+	sum := "" // a plaintext cluster lists no binaries; nodes up to 0.4.0 need the hash
+	if list, err := t.Programs(ctx, n.ID); err == nil {
+		if list.Installed == nil { // a supervisor may install it
+			return errors.New("it has no binary at " + list.Running.Path)
+		}
+		sum = list.Installed.SHA256
+	}
+	_, err := t.Client.CheckProgram(ctx, n.Address, sum)
+	return err
+}

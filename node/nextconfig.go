@@ -1,0 +1,123 @@
+package node
+
+import (
+	"context"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"slices"
+	"time"
+
+	"tidal/node/api"
+	"tidal/node/config"
+	"tidal/node/internal/certs/renew"
+	"tidal/pki"
+)
+
+// addressTimeout limits the trial of changed addresses.
+const addressTimeout = 3 * time.Second
+
+// checkNextConfig returns an error if the configuration of the next start would take this node out of its cluster.
+func (n *node) checkNextConfig(ctx context.Context) error {
+	if n.o.NextConfig == nil {
+		return nil
+	}
+	next, err := n.o.NextConfig()
+	if err != nil {
+		return nil //nolint:nilerr // Program.Check judges the file: the next binary may know more keys
+	}
+	if err = errors.Join(n.checkIdentity(next), n.checkAddresses(ctx, next)); err != nil {
+		return &api.Error{
+			Code: api.CodeCheckFailed, Message: "the configuration does not fit the running node: " + err.Error(),
+			Hint: "the node keeps running unchanged; correct its file, or stop and start the node if the change is intended",
+		}
+	}
+	return nil
+}
+
+// checkIdentity requires the names, the data and the authority with which the node is a member.
+func (n *node) checkIdentity(next config.Config) error {
+	running := n.o.Config
+	_, missing := os.Stat(next.Node.Data)
+	switch {
+	case !n.cluster.Formed(): // the running configuration may be the mistake
+		return nil
+	case next.Node.ID != running.Node.ID:
+		return fmt.Errorf("node.id is %s, and the data belongs to node %s", next.Node.ID, running.Node.ID)
+	case next.Cluster.Name != running.Cluster.Name:
+		return fmt.Errorf("cluster.name is %s, and the data belongs to cluster %s", next.Cluster.Name, running.Cluster.Name)
+	case missing != nil || n.lock.Moved(next.Node.Data):
+		return fmt.Errorf("node.data is %s, and the node has its data in %s", next.Node.Data, running.Node.Data)
+	case len(n.cluster.View().Members) == 1 || !n.cluster.Lease.Held(): // no peer is known to accept the running certificate
+		return nil
+	case next.Plaintext() != running.Plaintext():
+		return fmt.Errorf("the node would use %s, and its peers use %s", next.Scheme(), running.Scheme())
+	case next.Plaintext() || renew.Enrolled(next.TLSDir()):
+		return nil
+	case renew.Enrolled(running.TLSDir()):
+		return fmt.Errorf("tls.dir is %s, and the node has its certificate in %s", next.TLSDir(), running.TLSDir())
+	}
+	keys, err := pki.LoadServer(certSetup(next).Files, next.Cluster.Name, next.Node.ID, time.Now())
+	if err != nil {
+		return err
+	}
+	trusted := func(root *x509.Certificate) bool { return slices.ContainsFunc(n.keys.Roots(), root.Equal) }
+	if !slices.ContainsFunc(keys.Roots(), trusted) {
+		return fmt.Errorf("tls.ca is %s, which has no root that the node trusts", next.TLS.CA)
+	}
+	return nil
+}
+
+// checkAddresses binds the changed addresses, and dials the advertised address while they are bound.
+func (n *node) checkAddresses(ctx context.Context, next config.Config) error {
+	ctx, cancel := context.WithTimeout(ctx, addressTimeout)
+	defer cancel()
+	running := n.o.Config
+	for _, x := range []struct{ key, running, next string }{
+		{"node.listen", running.Node.Listen, next.Node.Listen},
+		{"metrics.listen", running.Metrics.Listen, next.Metrics.Listen},
+	} {
+		if x.next == x.running || x.next == "" {
+			continue
+		}
+		host, port, _ := net.SplitHostPort(x.next) // the configuration is valid
+		if _, held, _ := net.SplitHostPort(x.running); port == held {
+			port = "0" // the node holds the port itself, so only the host can be tried
+		}
+		l, err := n.o.Listen(ctx, "tcp", net.JoinHostPort(host, port))
+		if err != nil {
+			return fmt.Errorf("%s is %s: %w", x.key, x.next, err)
+		}
+		defer l.Close() //nolint:errcheck // it accepts nothing
+	}
+	if next.Node.Listen == running.Node.Listen && next.Node.Advertise == running.Node.Advertise {
+		return nil
+	}
+	if n.o.PortFixed && (!accepts(next.Node.Listen, running.Node.Listen) || !accepts(running.Node.Listen, next.Node.Listen)) {
+		return fmt.Errorf("node.listen is %s, and the supervisor passes the socket %s", next.Node.Listen, running.Node.Listen)
+	}
+	advertised := config.HostPort(next.Node.Advertise)
+	switch before, after := accepts(running.Node.Listen, advertised), accepts(next.Node.Listen, advertised); {
+	case before && !after:
+		return fmt.Errorf("node.listen is %s, and node.advertise leads to %s", next.Node.Listen, advertised)
+	case after && !before: // the address answers only after the restart
+		return nil
+	}
+	conn, err := n.o.Dial(ctx, "tcp", advertised)
+	if err != nil {
+		return fmt.Errorf("node.advertise is %s: %w", next.Node.Advertise, err)
+	}
+	return conn.Close()
+}
+
+// accepts reports whether a socket that is bound to listen gets the connections to an address of its machine.
+func accepts(listen, address string) bool {
+	bound, boundErr := net.ResolveTCPAddr("tcp", listen)
+	dialled, dialledErr := net.ResolveTCPAddr("tcp", address)
+	if boundErr != nil || dialledErr != nil || bound.Port != dialled.Port {
+		return false
+	}
+	return bound.IP == nil || bound.IP.IsUnspecified() || bound.IP.Equal(dialled.IP)
+}

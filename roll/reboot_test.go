@@ -1,0 +1,101 @@
+package roll_test
+
+import (
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"tidal/roll"
+)
+
+// renewals records the last claim on each incarnation.
+type renewals struct {
+	*fakeCluster
+
+	lastClaim map[int]time.Time
+}
+
+func (c renewals) Drain(ctx context.Context, id string, h roll.Hold) (int, error) {
+	c.mu.Lock()
+	c.lastClaim[c.starts[id]] = time.Now()
+	c.mu.Unlock()
+	return c.fakeCluster.Drain(ctx, id, h)
+}
+
+// Restart stops the node after two minutes, and returns a minute later.
+func (c renewals) Restart(ctx context.Context, n roll.Node, h roll.Hold) error {
+	time.Sleep(2*time.Minute + time.Second/2)
+	defer time.Sleep(time.Minute)
+	return c.fakeCluster.Restart(ctx, n, h)
+}
+
+func TestClaimLastsAsLongAsTheOldIncarnation(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, began := renewals{newFakeCluster(), map[int]time.Time{}}, time.Now()
+		if _, err := c.run(t, roll.Options{Only: []string{"b"}}, func(r *roll.Runner) { r.Cluster, r.Driver = c, c }); err != nil {
+			t.Fatal(err)
+		}
+		if renewed := c.lastClaim[1].Sub(began); renewed < 115*time.Second || len(c.lastClaim) != 1 {
+			t.Errorf("the claim was renewed for %v, on %d incarnations", renewed, len(c.lastClaim))
+		}
+	})
+}
+
+func TestPauseOfAnUpgradeNamesTheWayBack(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newFakeCluster()
+		s.restarts = func(s *fakeCluster, id string) error { s.away[id] = time.Time{}; return nil }
+		_, err := s.run(t, roll.Options{Binary: "new"}, nil)
+		if trouble, ok := errors.AsType[*roll.TroubleError](err); !ok || !strings.Contains(trouble.Hint, "tidal roll rollback") {
+			t.Errorf("%#v", err)
+		}
+	})
+}
+
+func TestMachineRebootsOnlyAfterItsPatchAndFreshChecks(t *testing.T) {
+	for _, tc := range []struct {
+		name, patchExit, rebootExit string
+		peerFails                   bool
+		calls, why                  string
+	}{
+		{"the patch fails", "100", "0", false, "patch ", "was not restarted: the patch: exit status 100"},
+		{"a peer fails during the patch", "0", "0", true, "patch ", "blocks node b"},
+		{"the reboot is refused", "0", "1", false, "patch reboot ", "was not restarted"},
+		{"ssh drops", "0", "255", false, "patch reboot ", "waited for node b to come back"},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			// The only program in the path is an ssh that runs nothing.
+			dir := t.TempDir()
+			t.Setenv("PATH", dir)
+			script := "#!/bin/sh\ncase $* in *reboot) printf 'reboot '; exit " + tc.rebootExit + ";; *) printf 'patch '; exit " + tc.patchExit + `;; esac >>"$0.calls"`
+			if err := os.WriteFile(filepath.Join(dir, "ssh"), []byte(script), 0o700); err != nil {
+				t.Fatal(err)
+			}
+			calls := func() string {
+				text, _ := os.ReadFile(filepath.Join(dir, "ssh.calls")) // missing before the first call
+				return string(text)
+			}
+			synctest.Test(t, func(t *testing.T) {
+				s := newFakeCluster()
+				s.nodeLocked("b").Address = "https://b.invalid:8433"
+				s.views = func(s *fakeCluster) error {
+					if tc.peerFails && calls() != "" {
+						s.nodeLocked("c").Incarnation = ""
+					}
+					return nil
+				}
+				_, err := s.run(t, roll.Options{Only: []string{"b"}}, func(r *roll.Runner) {
+					r.Driver = &roll.Exec{Command: roll.Preset("patch-ssh"), Cluster: s, Limit: time.Minute}
+				})
+				if err == nil || !strings.Contains(err.Error(), tc.why) || calls() != tc.calls {
+					t.Errorf("ran %q: %v", calls(), err)
+				}
+			})
+		})
+	}
+}
