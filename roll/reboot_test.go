@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"tidal/node/unstable/sleep"
 	"tidal/roll"
 )
 
@@ -29,8 +30,8 @@ func (c renewals) Drain(ctx context.Context, id string, h roll.Hold) (int, error
 
 // Restart stops the node after two minutes, and returns a minute later.
 func (c renewals) Restart(ctx context.Context, n roll.Node, h roll.Hold) error {
-	time.Sleep(2*time.Minute + time.Second/2)
-	defer time.Sleep(time.Minute)
+	sleep.For(ctx, 2*time.Minute+time.Second/2)
+	defer sleep.For(ctx, time.Minute)
 	return c.fakeCluster.Restart(ctx, n, h)
 }
 

@@ -39,6 +39,7 @@ func TestPrintedCellsEqualThoseOfTheRelease(t *testing.T) {
 		rig.Eventually(t, rig.Patience, func() error {
 			before := cellsOf(released)
 			today := cellsOf(rig.Binary(t))
+			today = slices.DeleteFunc(today, func(cells []string) bool { return cells[0] == "config" }) // a check that the release lacks
 			if len(before) == 0 || !slices.EqualFunc(today, before, beginsWith) {
 				return fmt.Errorf("tidal %s prints\n%q\nand the release\n%q", line, today, before)
 			}

@@ -65,6 +65,14 @@ func TestRollPausesAtEachFaultAndResumes(t *testing.T) {
 // order finds the roll's order of the nodes.
 func (c *rollTrouble) order(t *testing.T) {
 	t.Helper()
+	rig.Eventually(t, rig.Patience, func() error { // the order depends on the owners
+		for i, n := range c.Nodes {
+			if count := owned(t, c.Cluster, i); count != rig.FleetTables/len(c.Nodes) {
+				return fmt.Errorf("%s owns %d tables", n.ID, count)
+			}
+		}
+		return nil
+	})
 	var p roll.Plan
 	if out := c.Roll(t, "plan", "-o", "json"); out.Code != 0 || json.Unmarshal(out.Stdout, &p) != nil || len(p.Nodes) != len(c.Nodes) {
 		t.Fatalf("plan ended with %d\n%s", out.Code, out)

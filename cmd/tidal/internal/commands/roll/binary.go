@@ -99,7 +99,7 @@ func (a *app) rollback(c *cli.Context) error {
 		return err
 	}
 	plan := func() (*roll.Plan, error) {
-		if err := w.findPrevious(c, nodes, &o); err != nil {
+		if err = w.findPrevious(c, nodes, &o); err != nil {
 			return nil, err
 		}
 		return w.plan(c.Context, o, nil)

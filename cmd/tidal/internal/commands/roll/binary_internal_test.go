@@ -86,6 +86,7 @@ func TestPlanChecksTheFilesWithTheInstalledBinary(t *testing.T) {
 		{"key of a later release", machine{installed: newer, refuses: "unknown key node.rack"}, manual, []string{"new"}, roll.Warn},
 		{"other data", machine{installed: newer, refuses: "node.data is /dada"}, manual, []string{"new"}, roll.Block},
 		{"upload", machine{installed: newer, refuses: "it is broken"}, roll.Options{Driver: roll.DriverInPlace, Binary: "next"}, []string{"new"}, roll.Warn},
+		{"busy", machine{installed: newer, refuses: "the binary did not finish in time"}, inPlace, []string{"new"}, roll.Warn},
 		{"plaintext", machine{silent: true}, inPlace, []string{""}, roll.OK},
 		{"no binary", machine{}, manual, nil, roll.Warn},
 	} {

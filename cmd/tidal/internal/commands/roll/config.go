@@ -20,10 +20,15 @@ func (t tidalCluster) checkConfig(ctx context.Context, nodes []roll.Node, o roll
 		if err == nil {
 			continue
 		}
-		text := fmt.Sprintf("node %s: %s", n.ID, strings.Join(strings.Fields(err.Error()), " "))
+		cause := err.Error()
+		if refused, ok := errors.AsType[*api.Error](err); ok {
+			cause, _, _ = strings.Cut(refused.Message, "\nhint: ") // the check has its own hint
+		}
+		text := fmt.Sprintf("node %s: %s", n.ID, strings.Join(strings.Fields(cause), " "))
 		// Staging repeats the check with the uploaded binary, and a later release may know more keys.
 		provisional := o.Binary != "" || (driverMayUpgrade && strings.Contains(text, "unknown key"))
-		if api.CodeOf(err) == api.CodeCheckFailed && !provisional {
+		busy := strings.Contains(text, "did not finish in time") // released nodes give this cause no code of its own
+		if api.CodeOf(err) == api.CodeCheckFailed && !provisional && !busy {
 			wrong = append(wrong, text)
 		} else {
 			unknown = append(unknown, text)

@@ -2,9 +2,11 @@ package roll
 
 import (
 	"bytes"
+	"context"
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"tidal/cmd/tidal/internal/shell"
@@ -110,4 +112,24 @@ func TestBriefOutputKeepsWarningsAndLongWaits(t *testing.T) {
 	if strings.Join(ends, " ") != "stop done away warning 20s 40s" {
 		t.Errorf("printed:\n%s", &out)
 	}
+}
+
+// silentCluster never answers an undrain.
+type silentCluster struct{ tidalCluster }
+
+func (silentCluster) Undrain(ctx context.Context, _ string, _ roll.Hold) error {
+	<-ctx.Done()
+	return ctx.Err()
+}
+
+func TestAbortDoesNotWaitForANodeThatIsDown(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+		defer cancel()
+		w := &session{app: &app{shell.App{Stderr: &bytes.Buffer{}}}, cluster: silentCluster{}}
+		w.releaseClaims(ctx, &api.Roll{Nodes: []api.RollNode{{Node: "a"}}}, "ann")
+		if ctx.Err() != nil {
+			t.Error("the abort has waited for the node")
+		}
+	})
 }
