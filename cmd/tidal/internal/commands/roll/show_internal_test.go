@@ -2,9 +2,11 @@ package roll
 
 import (
 	"bytes"
+	"context"
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"tidal/cmd/tidal/internal/shell"
@@ -88,4 +90,46 @@ func TestPlanPrintsIncarnationsWithoutExponents(t *testing.T) {
 			t.Errorf("%q is printed as %q, want %q", incarnation, got, want)
 		}
 	}
+}
+
+func TestBriefOutputKeepsWarningsAndLongWaits(t *testing.T) {
+	var out bytes.Buffer
+	shown := &display{session: &session{app: &app{shell.App{Stderr: &out}}, brief: true}}
+	began := time.Now()
+	for _, state := range roll.States() {
+		shown.event(roll.Event{Event: "state", Time: began, State: state})
+	}
+	shown.event(roll.Event{Event: "state", Time: began, State: roll.StateOwnersBack, Note: "1 table is away"})
+	shown.event(roll.Event{Event: "note", Time: began, Note: "warning"})
+	for wait := 5 * time.Second; wait < time.Minute; wait += 5 * time.Second {
+		shown.event(roll.Event{Event: "wait", Time: began.Add(wait), Note: wait.String()})
+	}
+	var ends []string
+	for line := range strings.Lines(out.String()) {
+		words := strings.Fields(line)
+		ends = append(ends, words[len(words)-1])
+	}
+	if strings.Join(ends, " ") != "stop done away warning 20s 40s" {
+		t.Errorf("printed:\n%s", &out)
+	}
+}
+
+// silentCluster never answers an undrain.
+type silentCluster struct{ tidalCluster }
+
+func (silentCluster) Undrain(ctx context.Context, _ string, _ roll.Hold) error {
+	<-ctx.Done()
+	return ctx.Err()
+}
+
+func TestAbortDoesNotWaitForANodeThatIsDown(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+		defer cancel()
+		w := &session{app: &app{shell.App{Stderr: &bytes.Buffer{}}}, cluster: silentCluster{}}
+		w.releaseClaims(ctx, &api.Roll{Nodes: []api.RollNode{{Node: "a"}}}, "ann")
+		if ctx.Err() != nil {
+			t.Error("the abort has waited for the node")
+		}
+	})
 }
