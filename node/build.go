@@ -176,7 +176,7 @@ func (n *node) buildFront() {
 	status := health.New(health.Options{
 		Identity: n.identity, Version: n.o.Version, Started: n.started, Phase: n.currentPhase, Cluster: n.cluster, Tables: n.tables,
 		Name: n.o.Config.Cluster.Name, Space: n.space, Certs: n.certs, Stall: n.watchdog.Stall, StallCause: n.stallCause,
-		Connections: n.server.Connections, Requests: n.requests.Report, Renewal: n.registry.Status, Latencies: n.latencies,
+		Connections: n.server.Connections, Requests: n.requests.Report, Renewal: n.registry.Status, Latencies: n.latencies, Config: n.configStatus,
 	})
 	usage := keyusage.New(keyusage.Options{Node: self.Node, Meter: &n.budgets, Tables: n.tables, Named: n.cluster.Metadata.Named, Ask: n.cluster.Peers.Ask})
 	n.cluster.Handle(wire.MethodKeyUsage, usage.Answer)

@@ -100,7 +100,7 @@ func flagHint(called, name string, known []string) string {
 	if name != "" && strings.ContainsAny(name[:1], "0123456789.") {
 		return "an argument that begins with a dash goes after --, as in `" + called + " … -- -" + name + "`"
 	}
-	near := map[string]string{"context": "cluster", "format": "output", "json": "output", "cacert": "ca", "y": "yes", "force": "yes"}[name]
+	near := map[string]string{"context": "cluster", "format": "output", "json": "output", "cacert": "ca", "y": "yes", "force": "yes", "data-dir": "node-data"}[name]
 	if !slices.Contains(known, near) {
 		near = config.Nearest(name, slices.Sorted(slices.Values(known)))
 	}

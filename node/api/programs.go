@@ -27,7 +27,7 @@ type Programs struct {
 
 // ProgramCheck is the body of POST /v1/node/binary.
 type ProgramCheck struct {
-	SHA256 string `json:"sha256"`
+	SHA256 string `json:"sha256"` // "": the installed binary
 }
 
 // CheckSHA256 returns a bad-request error unless text is a SHA-256 in lower case hex.

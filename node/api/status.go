@@ -99,6 +99,11 @@ type LocalStatus struct {
 	// CertificateLifetime is that of the node's own certificate, from its signing, in seconds.
 	CertificateLifetime int64 `json:"certificate_lifetime_seconds,omitempty"`
 
+	// ConfigChanged are the keys whose values in the configuration file differ from the running values.
+	ConfigChanged []string `json:"config_changed,omitempty"`
+	// ConfigProblem is the reason that the node cannot restart with that file.
+	ConfigProblem string `json:"config_problem,omitempty"`
+
 	// Syncs are those of the write-ahead log; absent without a recent one. RoundTrips are by peer.
 	Syncs      *Latency           `json:"syncs,omitempty"`
 	RoundTrips map[string]Latency `json:"round_trips,omitempty"`

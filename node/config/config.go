@@ -41,7 +41,7 @@ type Disk struct {
 	Ballast string `toml:"ballast"` // size of a file that is deleted when the disk is full
 	Reserve string `toml:"reserve"` // free space below which the node refuses new rows
 
-	// Cache is the size of the database's block cache in memory; "": 64MiB. It is omitted when empty, because older
+	// Cache is the size of the database's block cache in memory; "": the default. It is omitted when empty, because older
 	// releases reject unknown keys.
 	Cache string `toml:"cache,omitempty"`
 }

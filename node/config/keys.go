@@ -66,7 +66,7 @@ func localKeys() []Key {
 			text: func(c *Config) *string { return &c.Disk.Reserve },
 		},
 		{
-			Name: "disk.cache", Form: "SIZE", Doc: "memory for caching the database's blocks; 64MiB by default",
+			Name: "disk.cache", Form: "SIZE", Doc: "memory for caching the database's blocks; by default about a tenth of the memory limit, or 192MiB without a limit",
 			text: func(c *Config) *string { return &c.Disk.Cache },
 		},
 	}

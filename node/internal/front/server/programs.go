@@ -40,7 +40,7 @@ func (x *exchange) checkProgram() error {
 	if err != nil {
 		return err
 	}
-	if err = api.CheckSHA256(c.SHA256); err != nil {
+	if err = api.CheckSHA256(c.SHA256); err != nil && c.SHA256 != "" {
 		return err
 	}
 	p, err := x.s.o.Programs.CheckProgram(x.r.Context(), c.SHA256)

@@ -28,7 +28,7 @@ func TestBinaryRoutesNeedRoleAndReachBackend(t *testing.T) {
 		{method: "PUT", as: "admin", body: "x", status: 400, want: "want 64 digits"},
 		{method: "PUT", as: "admin", query: "?sha256=" + strings.ToUpper(sha), body: "x", status: 400, want: "want 64 digits"},
 		{method: "POST", as: "admin", body: `{"sha256":"../../x"}`, status: 400, want: "want 64 digits"},
-		{method: "POST", as: "admin", status: 400, want: "want 64 digits"},
+		{method: "POST", as: "admin", status: 200},
 		{method: "PUT", as: "writer", query: "?sha256=" + sha, body: "x", status: 403},
 		{method: "GET", as: "reader", status: 403},
 		{method: "POST", body: `{}`, status: 401},

@@ -39,6 +39,8 @@ type Options struct {
 	Connections func() int // of clients
 	Requests    func() api.RequestReport
 	Latencies   *latency.Meters
+	// Config compares the configuration file with the running node.
+	Config func() (changed []string, problem string)
 }
 
 // State reports the node's status and health. It is safe for concurrent use.
@@ -79,6 +81,7 @@ func (s *State) Local(tables bool) api.LocalStatus {
 	out.Connections = s.o.Certs.Connections()
 	out.Handshakes = s.o.Certs.Handshakes(time.Now())
 	out.CertificateLifetime = int64(s.o.Certs.Lifetime() / time.Second)
+	out.ConfigChanged, out.ConfigProblem = s.o.Config()
 	out.Renewal = s.o.Renewal()
 	out.Process = process.Usage(s.o.Connections())
 	out.Syncs, out.RoundTrips = s.o.Latencies.Recent()

@@ -86,6 +86,7 @@ func (a *app) status(c *cli.Context) error {
 		a.Notef("warning: the loss of one disk loses the tables that have one replica: %s", shell.FirstFew(names))
 	}
 	view.NotePlanned(a.App, &r.Status)
+	a.noteConfigs(locals)
 	a.noteFullDisks(&r.Status)
 	a.noteFullTables(r.Tables)
 	view.NoteFarTables(a.App, r.Members, r.Tables, func(t api.Table) string { return t.Owner })
