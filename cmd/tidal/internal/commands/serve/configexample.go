@@ -23,7 +23,7 @@ listen    = "0.0.0.0:8433"                    # clients, other nodes, health and
 [disk]
 # ballast = "auto"                            # a file that holds space for when no other is left: 1 %, at most 1GiB
 # reserve = "auto"                            # free space below which the node takes no more rows: 5 %, from 64MiB to 2GiB
-# cache = "64MiB"                             # memory for the blocks of the database
+# cache = "192MiB"                            # memory for the blocks of the database
 
 [cluster]
 name = "prod"                                 # as in the certificates
