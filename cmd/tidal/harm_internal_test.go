@@ -108,7 +108,13 @@ func tableChanges() []change {
 		{line: "tables handover orders --to c", code: 7, says: "node c"},
 		{line: "tables handover orders --to b", proof: show, shows: `"owner": "b"`},
 		{line: "tables prefer orders --zone zone-c", says: "warning: .*outside their preferred zones", proof: show, shows: "zone-c"},
-		{line: "tables history orders 2h", proof: show, shows: `"history": "2h`},
+		{line: "tables history orders 2h", says: "^cluster x\nTABLE", proof: show, shows: `"history": "2h`},
+		{line: "tables history orders 30m", says: "warning: .*table orders from 2h to 30m", proof: show, shows: `"history": "30m`},
+		{line: "tables history orders manual", says: "^cluster x\nTABLE", proof: show, shows: `"history": "manual`},
+		{line: "tables history orders 1h --keep 2h", says: "warning: .*table orders from manual to 1h", proof: show, shows: `"keep_seconds": 7200`},
+		{line: "tables history orders --keep default", says: "warning: table orders will discard", proof: "tables limit orders", shows: "keep +none"},
+		{line: "tables history --default --keep 2h", code: 6, says: "did not confirm it: c"},
+		{line: "tables history --default --keep 0", code: 6, says: "warning: table notes will discard"},
 		{line: "tables compact orders", code: 7, says: "discards the history"},
 		{line: "tables limit orders --size 64KiB", says: `warning: table orders has \d+ bytes`, hurts: true, undo: "tables limit orders --size none"},
 		{line: "tables limit notes --txn-ops 500", proof: "tables limit notes", shows: "500"},
@@ -137,6 +143,8 @@ func accessChanges() []change {
 		{line: "access default none", code: 7, says: "warning: this closes out .*: c", proof: "access default", shows: "\nall"},
 		{line: "access grant shop=writer --table other", code: 6, says: refusesShop, hurts: true, undo: regrant},
 		{line: "access grant shop=reader --table orders", code: 6, says: refusesShop, hurts: true, undo: regrant},
+		{line: "access grant shop=writer --table orders --etcd", code: 6, says: "^cluster x\nwarning: node c.*\nclient"},
+		{line: "access grant shop=writer --table other --etcd", code: 6, says: "warning: .*etcd calls of client shop from table orders, which it uses, to table other"},
 		{line: "access grant audit=writer --table orders", code: 6, says: "warning: client audit has a certificate as reader"},
 		{line: "access revoke shop --table orders", code: 6, says: refusesShop, hurts: true, undo: "access reset shop --yes"},
 		{line: "access default none --yes", code: 6, says: "keep every table", proof: "access list", shows: "warning: the list may lack"},
@@ -188,6 +196,43 @@ func rollChanges() []change {
 	}
 }
 
+// processChanges need ssh, etcd, a child or a binary, so they cannot run in virtual time. newHostSite defines their variables.
+func processChanges() []change {
+	const (
+		load    = "etcd import --from $OLD_ETCD --yes --table "
+		reclaim = "cluster reclaim x a=$a b=$b --dir DIR/reclaimed"
+	)
+	return []change{
+		{line: "lock orders nightly -- tidal rows put orders job done", proof: "rows get orders job", shows: "done"},
+		{line: "lock orders nightly -- tidal lock orders nightly --no-wait -- true", code: 9, proof: "rows list orders --prefix nightly -o json", shows: `"rows": \[\]`},
+		{line: load + "orders", code: 7, says: "open to clients"},
+		{line: load + "empty", says: "warning: this refuses requests of client shop on table empty", proof: "rows get empty old", shows: "value"},
+		{line: load + "empty --history 30m", says: "warning: .*from 1h to 30m", proof: "tables show empty", shows: "30m"},
+		{line: "etcd export --table orders --to $OLD_ETCD --allow-lower-revision --yes", code: 7, says: "that the table lacks"},
+		{
+			line: "etcd export --table orders --to $NEW_ETCD --allow-lower-revision --yes", says: refusesShop, hurts: true,
+			proof: "etcd import --from $NEW_ETCD --dry-run -o json", shows: `"rows": 2`, undo: "tables read-only orders off",
+		},
+		{line: "roll stage --binary DIR/next", code: 7, says: "node c"},
+		{line: "roll rollback --only b --yes", code: 7, says: "node c is unknown"},
+		{line: "cluster create x a=$a b=$b c=$c --timeout 3s", code: 6, says: "node c"},
+		{line: "cluster create x a=$a b=$b --zone b=west", code: 7, says: "is not in zone west"},
+		{line: "cluster create y b=$b", code: 7, says: "has node b of cluster x"},
+		{line: "cluster create y e=$e", proof: "node list --cluster y", shows: `e +serving`},
+		{line: "node add c=$d", code: 7, says: "does not have its data"},
+		{line: "node add d=$d --zone d=east", proof: "status", shows: `d +serving.*east`},
+		{line: "node add d=$d --zone d=west", code: 7, says: "is not in zone west"},
+		{line: "node add d=$d,db.example.com", proof: "certs names list", shows: `\nd .*db.example.com`},
+		{line: reclaim, code: 7, says: "context x exists", undo: "context remove x"},
+		{line: reclaim + " c=$c d=$d", code: 4, says: "node c"},
+		{line: reclaim + " d=$d", says: "warning: node c is down", proof: "node list --cluster x", shows: `d +serving`},
+		// Binaries change only while every member answers.
+		{line: "node remove c --dead --yes --cluster x", proof: "node list --cluster x", shows: `\nb .*\nd `},
+		{line: "roll rollback --only b --settle 1s --yes --cluster x", proof: "node list --cluster x", shows: `\nb .*release-A`},
+		{line: "roll stage --binary DIR/next --cluster x", proof: "roll --binary DIR/next --only d --settle 1s --yes --cluster x", shows: "node d: .*already"},
+	}
+}
+
 func TestChangesRefuseOrWarnOrDoNoHarmWithANodeDown(t *testing.T) {
 	t.Parallel()
 	// A roll catches signals, and the runtime must start that work outside virtual time.
@@ -196,20 +241,21 @@ func TestChangesRefuseOrWarnOrDoNoHarmWithANodeDown(t *testing.T) {
 	for name, w := range walks() {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			synctest.Test(t, func(t *testing.T) {
-				s := newSite(t)
-				w.prepare(s)
-				s.machines["c"].powerOff()
-				s.pass(8 * time.Second)
-				s.work()
-				s.pass(6 * time.Second) // the nodes measure its rates
-				last := ""
-				for _, c := range w.changes {
-					c.line = strings.ReplaceAll(c.line, "LAST", last)
-					last = lastWord(s.try(&c))
-				}
-			})
+			synctest.Test(t, func(t *testing.T) { newSite(t).walk(w) })
 		})
+	}
+}
+
+func (s *site) walk(w walk) {
+	w.prepare(s)
+	s.machines["c"].powerOff()
+	s.pass(8 * time.Second)
+	s.work()
+	s.pass(6 * time.Second) // the nodes measure its rates
+	last := ""
+	for _, c := range w.changes {
+		c.line = strings.ReplaceAll(c.line, "LAST", last)
+		last = lastWord(s.try(&c))
 	}
 }
 
@@ -248,25 +294,23 @@ const leavesClustersAlone = `serve, proxy, dev, dev status, dev stop, status, cl
 	certs export k8s, certs revoked, certs rotate status, context list, context show, context use, context add, context remove, context reset,
 	config example, config check, config explain, debug bundle, debug identity, debug state, debug log, completion bash, completion zsh, completion fish`
 
-// needsOtherProcesses lists the changes that need ssh, etcd or a child, so they cannot run in virtual time. The tests of the
-// packages provision, etcdmove and lock cover them.
-const needsOtherProcesses = "cluster create, cluster reclaim, node add, etcd import, etcd export, lock"
-
 func TestEveryCommandThatChangesAClusterIsWalked(t *testing.T) {
-	known := regexp.MustCompile(`,\s+`).Split(leavesClustersAlone+", "+needsOtherProcesses, -1)
+	known := regexp.MustCompile(`,\s+`).Split(leavesClustersAlone, -1)
 	root := (&app{}).root()
+	changes := processChanges()
 	for _, w := range walks() {
-		for _, c := range w.changes {
-			l, err := parse(root, strings.Fields(c.line))
-			if err != nil {
-				t.Fatal(err)
-			}
-			known = append(known, strings.TrimPrefix(l.called("tidal"), "tidal "))
+		changes = append(changes, w.changes...)
+	}
+	for _, c := range changes {
+		l, err := parse(root, strings.Fields(c.line))
+		if err != nil {
+			t.Fatal(err)
 		}
+		known = append(known, strings.TrimPrefix(l.called("tidal"), "tidal "))
 	}
 	eachCommand(func(called string, c *cli.Command) {
 		if c.Action != nil && !c.Hidden && !slices.Contains(known, strings.TrimPrefix(called, "tidal ")) {
-			t.Errorf("%s has no case in walks, and is not in leavesClustersAlone", called)
+			t.Errorf("%s has no case in walks or processChanges, and is not in leavesClustersAlone", called)
 		}
 	})
 }
@@ -281,5 +325,30 @@ func TestRemovalOfALeaseNamesItsLock(t *testing.T) {
 		list, err := cl.Locks(t.Context(), "orders")
 		s.check(err)
 		s.expect("leases remove orders "+list.Locks[0].Holder.Lease.String(), 0, "warning: this passes the lock nightly on")
+	})
+}
+
+func TestMoveThatIsGivenUpEndsItsCommand(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSite(t)
+		s.do("cluster balance off")
+		s.do("node drain c --wait")
+		s.do("tables create notes --replicas 2")
+		s.do("node undrain c")
+		s.machines["c"].powerOff() // its lease still admits the move
+		time.AfterFunc(2*time.Second, func() { s.tidal("tables move notes --from c --to b --no-wait") })
+		s.expect("tables move notes --from b --to c --timeout 20s", 6, "to node c was given up")
+	})
+}
+
+func TestPreferWarnsOfAZoneThatTheClusterCannotLose(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSite(t)
+		s.expect("cluster prefer --zone zone-a", 0, "^cluster x\nzone-a\n$")
+		s.machines["c"].powerOff()
+		s.machines["c"].options.Config.Node.Zone = "zone-b"
+		s.boot("c")
+		s.pass(10 * time.Second)
+		s.expect("cluster prefer --zone zone-a", 0, "warning: the loss of zone zone-b would stop the cluster.*\nzone-a\n$")
 	})
 }

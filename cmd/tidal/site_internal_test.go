@@ -28,12 +28,14 @@ import (
 	"tidal/roll"
 )
 
-// site is a cluster of the nodes a, b and c in virtual time. Its client shop writes to the table orders.
+// site is a cluster of the nodes a, b and c. Its client shop writes to the table orders.
 type site struct {
 	*testing.T
 
 	dir      string
-	net      *inmemory.Network
+	members  map[string]string
+	net      *inmemory.Network // nil with real processes
+	run      func(args []string) (code int, said string)
 	machines map[string]*siteMachine
 	failures atomic.Int64 // of the client shop
 }
@@ -48,9 +50,11 @@ func siteMembers() map[string]string {
 	return map[string]string{"a": "https://192.0.2.1:8433", "b": "https://192.0.2.2:8433", "c": "https://192.0.2.3:8433"}
 }
 
+// newSite returns a site in virtual time.
 func newSite(t *testing.T) *site {
 	t.Helper()
-	s := &site{T: t, dir: t.TempDir(), net: inmemory.NewNetwork(), machines: map[string]*siteMachine{}}
+	s := &site{T: t, dir: t.TempDir(), members: siteMembers(), net: inmemory.NewNetwork(), machines: map[string]*siteMachine{}}
+	s.run = s.runInMemory
 	s.do("certs gen --dir DIR/certs --cluster x --client shop=writer --client audit=reader --node a=192.0.2.1 --node b=192.0.2.2 --node c=192.0.2.3")
 	for id := range siteMembers() {
 		s.machines[id] = &siteMachine{options: s.nodeOptions(id)}
@@ -98,7 +102,7 @@ func (s *site) boot(id string) {
 }
 
 func (s *site) contextOf(name string) shell.ClusterContext {
-	files, members := pki.ClientFiles(filepath.Join(s.dir, "certs"), name), siteMembers()
+	files, members := pki.ClientFiles(filepath.Join(s.dir, "certs"), name), s.members
 	return shell.ClusterContext{Endpoints: []string{members["a"], members["b"], members["c"]}, CA: files.CA, Cert: files.Cert, Key: files.Key}
 }
 
@@ -129,16 +133,24 @@ func (s *site) work() {
 
 func (s *site) app(out *strings.Builder) *app {
 	variables := map[string]string{"TIDAL_CONFIG": filepath.Join(s.dir, "config.toml")}
-	return &app{shell.App{
-		Stdin: strings.NewReader(""), Stdout: out, Stderr: out, Version: "test", Levels: levels, Dial: s.net.DialFrom("192.0.2.9"),
+	a := &app{shell.App{
+		Stdin: strings.NewReader(""), Stdout: out, Stderr: out, Version: "test", Levels: levels,
 		Env: func(name string) (string, bool) { return variables[name], variables[name] != "" },
 	}}
+	if s.net != nil {
+		a.Dial = s.net.DialFrom("192.0.2.9")
+	}
+	return a
 }
 
 // tidal runs a command line, in which DIR stands for the site's folder. It returns all that the command prints.
 func (s *site) tidal(line string) (code int, said string) {
+	return s.run(strings.Fields(strings.ReplaceAll(line, "DIR", s.dir)))
+}
+
+func (s *site) runInMemory(args []string) (code int, said string) {
 	var out strings.Builder
-	err := s.app(&out).runLine(s.Context(), strings.Fields("tidal "+strings.ReplaceAll(line, "DIR", s.dir)))
+	err := s.app(&out).runLine(s.Context(), append([]string{"tidal"}, args...))
 	if err != nil {
 		shell.Report(&out, err)
 	}

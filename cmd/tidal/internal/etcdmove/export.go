@@ -14,6 +14,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"golang.org/x/sync/errgroup"
 
+	"tidal/cmd/tidal/internal/harm"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
 )
@@ -45,6 +46,7 @@ func (m *Move) Export(ctx context.Context, o ExportOptions) (Summary, error) {
 	if _, _, err := x.prepare(ctx); err != nil { // a refusal must come before the outage, and before the table is read-only
 		return Summary{}, err
 	}
+	harm.WarnOfRefusals(ctx, m, m.tidal, func(c api.ClientTraffic) bool { return c.Table == m.table && c.Writes > 0 })
 	if err := m.AwaitWriters(ctx, "table "+m.table); err != nil {
 		return Summary{}, err
 	}

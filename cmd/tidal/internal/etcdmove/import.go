@@ -13,6 +13,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"golang.org/x/sync/errgroup"
 
+	"tidal/cmd/tidal/internal/harm"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
 	"tidal/node/unstable/sleep"
@@ -61,7 +62,11 @@ func (m *Move) Import(ctx context.Context, history api.History) (Summary, error)
 
 // closeTable creates and closes the table, and returns its state. It leaves a table open that has exactly etcd's keys.
 func (m *Move) closeTable(ctx context.Context, keys keyspace, revision int64, history api.History) (*tableState, error) {
-	_, err := m.tidal.Table(ctx, m.table)
+	before, err := m.readTable(ctx, nil)
+	if err == nil && !before.Closed && len(before.rows) == 0 {
+		access, _ := m.tidal.Access(ctx) // after a failure the warning also names the importer
+		harm.WarnOfRefusals(ctx, m, m.tidal, func(c api.ClientTraffic) bool { return c.Table == m.table && c.Client != access.Caller })
+	}
 	if api.CodeOf(err) == api.CodeTableNotFound {
 		// It gets its history once it is closed, or an etcd client that reconnects would find it empty.
 		_, _, err = m.tidal.PutTable(ctx, m.table, api.TableSettings{})
@@ -81,7 +86,7 @@ func (m *Move) closeTable(ctx context.Context, keys keyspace, revision int64, hi
 		return nil, err
 	case occupied && (len(keys) == 0 || len(state.rows.differences(keys)) > 0):
 		return nil, refusef(otherTable, "it is open to clients, and has other rows or leases than etcd")
-	case occupied:
+	case occupied && history == "":
 		return state, nil
 	}
 	for key, f := range state.rows {
@@ -89,6 +94,7 @@ func (m *Move) closeTable(ctx context.Context, keys keyspace, revision int64, hi
 			return nil, refusef(otherTable, "it has an unfinished import or restore from elsewhere: row %.100q is newer than etcd", key)
 		}
 	}
+	harm.WarnOfRetention(m, m.table, state.History, history)
 	_, err = m.tidal.SetHistory(ctx, m.table, cmp.Or(history, state.History, defaultHistory))
 	return state, err
 }

@@ -50,12 +50,18 @@ func WarnOfRefusals(ctx context.Context, notes shell.Notes, cl *client.Client, r
 	}
 }
 
-// WarnOfGrant names the backups that a grant stops, and the tables in use that it takes from its client.
+// WarnOfGrant names the backups that a grant stops, and the tables in use that it takes from its client or from its etcd calls.
 func WarnOfGrant(ctx context.Context, a shell.App, cl *client.Client, name string, g api.AccessGrant) {
 	view.NoteGrant(ctx, a, cl, name, g)
 	list, _ := cl.Access(ctx) // the grant reports a failure
-	confined := slices.ContainsFunc(list.Clients, func(x api.Access) bool { return x.Client == name && !x.HasAllTables() })
+	confined, etcdTable := false, api.DefaultEtcdTable
+	if i := slices.IndexFunc(list.Clients, func(x api.Access) bool { return x.Client == name }); i >= 0 {
+		confined, etcdTable = !list.Clients[i].HasAllTables(), list.Clients[i].Etcd
+	}
 	WarnOfRefusals(ctx, &a, cl, func(c api.ClientTraffic) bool {
+		if g.Etcd && c.Client == name && c.Table == etcdTable && c.Table != g.Tables[0] {
+			a.Notef("warning: this redirects the etcd calls of client %s from table %s, which it uses, to table %s", name, c.Table, g.Tables[0])
+		}
 		if slices.Contains(g.Tables, c.Table) || slices.Contains(g.Tables, api.AllTables) {
 			return c.Client == name && c.Writes > 0 && g.Role == api.RoleReader.String()
 		}

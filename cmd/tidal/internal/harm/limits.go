@@ -19,7 +19,7 @@ const (
 func changed(l api.TableLimits, c api.LimitsChange) api.TableLimits {
 	return api.TableLimits{
 		Size: *cmp.Or(c.Size, &l.Size), Writes: *cmp.Or(c.Writes, &l.Writes), Reads: *cmp.Or(c.Reads, &l.Reads),
-		TxnOps: *cmp.Or(c.TxnOps, &l.TxnOps), RequestBytes: *cmp.Or(c.RequestBytes, &l.RequestBytes),
+		TxnOps: *cmp.Or(c.TxnOps, &l.TxnOps), RequestBytes: *cmp.Or(c.RequestBytes, &l.RequestBytes), Keep: *cmp.Or(c.Keep, &l.Keep),
 	}
 }
 
@@ -58,5 +58,17 @@ func WarnOfLimits(ctx context.Context, notes shell.Notes, cl *client.Client, nam
 		if next.TxnOps < t.InForce.TxnOps || next.RequestBytes < t.InForce.RequestBytes {
 			notes.Notef("warning: table %s will refuse large transactions that it takes today", t.Name)
 		}
+		if t.History != "" && next.Keep < t.InForce.Keep {
+			notes.Notef("warning: table %s will discard compacted revisions that it keeps today", t.Name)
+		}
+	}
+}
+
+// WarnOfRetention warns if a table's next retention is shorter than its present retention.
+func WarnOfRetention(notes shell.Notes, table string, present, next api.History) {
+	from, _ := present.Retention() // 0 without history
+	to, _ := next.Retention()
+	if to > 0 && (to < from || present == api.HistoryManual) {
+		notes.Notef("warning: this shortens the history of table %s from %s to %s: watches and reads of older revisions will fail", table, present, next)
 	}
 }

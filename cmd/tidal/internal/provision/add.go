@@ -51,6 +51,9 @@ func Add(ctx context.Context, cl Cluster, t shell.Target, o Options) (Result, er
 		return Result{}, err
 	}
 	ad.topUpIssuers(ctx, nil)
+	if err := ad.addNames(ctx, cl, o.Hosts, ad.dir, ad.automatic); err != nil {
+		return Result{}, err
+	}
 	ad.Notef("`tidal cluster balance` shows the replicas that move to new nodes")
 	return Result{Cluster: ad.status.Cluster, Automatic: ad.automatic, Nodes: o.Hosts.nodes()}, nil
 }

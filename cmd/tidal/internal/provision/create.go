@@ -96,7 +96,7 @@ func (cr *creation) complete(ctx context.Context, timeout time.Duration) (automa
 	if err != nil {
 		return automatic, err
 	}
-	return automatic, cr.addNames(ctx, cl, automatic)
+	return automatic, cr.addNames(ctx, cl, cr.hosts, cr.dir, automatic)
 }
 
 // chooseContext sets the directory and the context. An existing context of that name must be from an earlier run.

@@ -65,14 +65,14 @@ func (all Hosts) checkPermitted(root *x509.Certificate) error {
 }
 
 // addNames gives the running nodes of an earlier run those of their names that they lack.
-func (cr *creation) addNames(ctx context.Context, cl Cluster, automatic bool) error {
+func (j *job) addNames(ctx context.Context, cl Cluster, all Hosts, dir string, automatic bool) error {
 	r, err := authority.ReadRegistry(ctx, cl)
 	if err != nil {
 		return err
 	}
-	for _, h := range cr.hosts {
+	for _, h := range all {
 		if !automatic {
-			if err = cr.refuseMissingNames(h); err != nil {
+			if err = h.refuseMissingNames(dir); err != nil {
 				return err
 			}
 			continue
@@ -88,14 +88,14 @@ func (cr *creation) addNames(ctx context.Context, cl Cluster, automatic bool) er
 		if _, err = authority.ChangeNames(ctx, cl, api.NameChange{Node: h.id, Add: missing}, authority.FollowTimeout); err != nil {
 			return fmt.Errorf("%s: %w", h, err)
 		}
-		cr.progress(h, "is also "+strings.Join(missing, ", "))
+		j.progress(h, "is also "+strings.Join(missing, ", "))
 	}
 	return nil
 }
 
 // refuseMissingNames returns an error if a node's certificate in the directory lacks one of its names.
-func (cr *creation) refuseMissingNames(h *host) error {
-	c, err := pki.ReadCert(pki.NodeFiles(cr.dir, h.id).Cert)
+func (h *host) refuseMissingNames(dir string) error {
+	c, err := pki.ReadCert(pki.NodeFiles(dir, h.id).Cert)
 	if err != nil {
 		return nil //nolint:nilerr // another directory has signed it
 	}

@@ -33,7 +33,7 @@ func (j *job) awaitServing(ctx context.Context, cl Cluster, all []*host, timeout
 		}
 		return err
 	})
-	if err == nil || ctx.Err() != nil {
+	if len(late) == 0 || ctx.Err() != nil {
 		return err
 	}
 	_ = onEach(late, func(h *host) error { // the logs are only a help
@@ -46,7 +46,7 @@ func (j *job) awaitServing(ctx context.Context, cl Cluster, all []*host, timeout
 	return shell.WithHint(err, "all machines and this one must reach each other on TCP port "+Port+"; the nodes keep trying, and the command can be run again")
 }
 
-// notServing returns the hosts whose nodes do not serve, with an error that says why.
+// notServing returns the hosts whose nodes do not serve, with an error that says why. A node in another zone is a final error.
 func notServing(o *api.Overview, all []*host) (late []*host, _ error) {
 	if o.Status.ClusterID.IsZero() {
 		return all, errors.New("the cluster has not formed: " + cmp.Or(o.Status.Waiting, "the nodes are starting"))
@@ -57,6 +57,10 @@ func notServing(o *api.Overview, all []*host) (late []*host, _ error) {
 		reason := "it has not joined"
 		if i >= 0 {
 			v := &o.Members[i]
+			if v.Lease != nil && v.Live && h.zone != "" && v.Lease.Zone != h.zone {
+				err := fmt.Errorf("node %s has run before, and is not in zone %s: set node.zone in its %s, and restart it", h.id, h.zone, configFile)
+				return nil, &shell.FinalError{Err: shell.WithCode(shell.ExitRefused, err)}
+			}
 			if v.Local != nil && (v.State == api.MemberServing || v.State == api.MemberDraining) {
 				continue
 			}

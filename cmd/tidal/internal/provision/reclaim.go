@@ -139,15 +139,16 @@ printf '\n%%s' %s >>"$file"
 sync "$file"`, quote(file), quote(text))
 }
 
-// awaitTrust waits until every live member trusts a root.
+// awaitTrust waits until every live member trusts a root, and warns of the members that were left out.
 func (cr *creation) awaitTrust(ctx context.Context, root *x509.Certificate, timeout time.Duration) error {
 	cl, err := cr.connect(cr.context)
 	if err != nil {
 		return err
 	}
 	defer cl.Close()
-	err = shell.WaitFor(ctx, timeout, readyInterval, func(ctx context.Context) error {
-		all, askErr := authority.AskMembers(ctx, cl)
+	var all []*authority.Member
+	err = shell.WaitFor(ctx, timeout, readyInterval, func(ctx context.Context) (askErr error) {
+		all, askErr = authority.AskMembers(ctx, cl)
 		for _, m := range all {
 			if m.Address != "" && (!m.Answered() || !m.Trusts(pki.Fingerprint(root))) {
 				return fmt.Errorf("node %s does not trust the new root", m.Node)
@@ -155,5 +156,10 @@ func (cr *creation) awaitTrust(ctx context.Context, root *x509.Certificate, time
 		}
 		return askErr
 	})
+	for _, m := range all {
+		if m.Address == "" && !slices.ContainsFunc(cr.hosts, func(h *host) bool { return h.id == m.Node }) {
+			cr.Notef("warning: node %s is down and has not got the new root: repeat this command with its machine, or remove the node", m.Node)
+		}
+	}
 	return shell.WithHint(err, "name all nodes of the cluster; each must run this release")
 }

@@ -220,7 +220,7 @@ func (s *site) Registry(context.Context) (api.Registry, error) {
 				r.Issuers = append(r.Issuers, api.Issuer{Node: m.id, State: api.IssuerActive})
 			}
 			if m.enrolled {
-				r.Enrolled = append(r.Enrolled, api.Enrolment{Identity: "spiffe://prod/node/" + m.id, Key: m.id})
+				r.Enrolled = append(r.Enrolled, api.Enrolment{Identity: "spiffe://prod/node/" + m.id, Key: m.id, Names: []string{"node-" + m.id}})
 			}
 		}
 		return r, nil

@@ -3,7 +3,6 @@ package prefer
 import (
 	"context"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 
@@ -28,19 +27,29 @@ func (a *app) checkZones(ctx context.Context, cl *client.Client, wanted *api.Zon
 		err = shell.WithCode(shell.ExitRefused, fmt.Errorf("preferred zones need feature level %d", neededLevel))
 		return shell.WithHint(err, "upgrade all nodes and run `tidal cluster finalize` (it cannot be undone)")
 	}
-	status, err := cl.Status(ctx)
+	status, err := cl.BestStatus(ctx, api.TableQuery{Limit: 1})
 	if err != nil {
 		return fmt.Errorf("ask for the zones: %w", err)
 	}
-	voters := votersByZone(status.Members)
-	known := slices.DeleteFunc(slices.Sorted(maps.Keys(voters)), func(zone string) bool { return zone == "" })
+	var known []string
+	for _, m := range status.Members {
+		if m.Zone != "" && !slices.Contains(known, m.Zone) {
+			known = append(known, m.Zone)
+		}
+	}
+	slices.Sort(known)
 	for _, zone := range wanted.List() {
 		if !slices.Contains(known, zone) {
 			return unknownZone(zone, known)
 		}
 	}
-	if zone := vitalZone(voters); zone != "" {
-		a.Notef("warning: the loss of zone %s stops the cluster, because the other zones have no majority; that takes three zones", zone)
+	if status.Window == nil {
+		return nil
+	}
+	for _, f := range status.Window.Findings {
+		if f.Kind == "zone" || f.Kind == "two-zones" {
+			a.Notef("warning: %s", f.Text)
+		}
 	}
 	return nil
 }
@@ -51,31 +60,4 @@ func unknownZone(zone string, known []string) error {
 		return shell.WithHint(err, "no node has a zone: set node.zone in each node's configuration, and run `tidal roll`")
 	}
 	return shell.WithHint(err, "the zones are "+strings.Join(known, ", "))
-}
-
-// votersByZone counts the metadata's voters in each zone that has a member.
-func votersByZone(members []api.Member) map[string]int {
-	voters := map[string]int{}
-	for _, m := range members {
-		count := voters[m.Zone]
-		if m.Voter {
-			count++
-		}
-		voters[m.Zone] = count
-	}
-	return voters
-}
-
-// vitalZone returns a zone without which the voters have no majority, or "".
-func vitalZone(voters map[string]int) string {
-	total := 0
-	for _, count := range voters {
-		total += count
-	}
-	for _, zone := range slices.Sorted(maps.Keys(voters)) {
-		if 2*voters[zone] >= total {
-			return zone
-		}
-	}
-	return ""
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"tidal/cmd/tidal/internal/harm"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/cmd/tidal/internal/view"
 	"tidal/node/api"
@@ -62,6 +63,11 @@ func (a *app) tablesHistory(c *cli.Context) error {
 	defer cl.Close()
 	if history != "" {
 		view.NoteFirstHistory(c.Context, a.App, cl)
+		present, _ := cl.Table(c.Context, args[0]) // the change reports a failure
+		harm.WarnOfRetention(a, args[0], present.History, history)
+	}
+	if change.Keep != nil {
+		harm.WarnOfLimits(c.Context, a, cl, args[0], change)
 	}
 	table, err := setHistory(c.Context, cl, args[0], history, change)
 	if err != nil {
@@ -99,6 +105,7 @@ func (a *app) keepAll(c *cli.Context, change api.LimitsChange) error {
 		return err
 	}
 	defer cl.Close()
+	harm.WarnOfLimits(c.Context, a, cl, "", change)
 	return a.limitAll(c, cl, change)
 }
 
