@@ -66,7 +66,9 @@ func TestKeysAreDocumented(t *testing.T) {
 	}
 	var got [][]string
 	for _, row := range cells(readDoc(t, "docs/reference/configuration.md"), "`[a-z]+\\.[a-z_]+`") {
-		got = append(got, row[:4])
+		if len(row) > 4 { // a narrower table has the checks before a restart
+			got = append(got, row[:4])
+		}
 	}
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Error(diff)

@@ -46,7 +46,8 @@ func (c *Cache) get(hash uint64, key []byte) (value []byte, known bool) {
 		r := wire.NewReader(g.log[offset:])
 		// Another key with this hash may have displaced a newer value than the old generation has.
 		known = bytes.Equal(r.Bytes("key", len(g.log)), key)
-		if value = r.Bytes("value", len(g.log)); len(value) == 0 {
+		value = r.Bytes("value", len(g.log))
+		if len(value) == 0 {
 			return nil, known
 		}
 		return value, known
