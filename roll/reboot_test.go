@@ -100,3 +100,38 @@ func TestMachineRebootsOnlyAfterItsPatchAndFreshChecks(t *testing.T) {
 		})
 	}
 }
+
+// onlySSH makes a script named ssh the only program in the path.
+func onlySSH(t *testing.T, script string) {
+	t.Helper()
+	dir := t.TempDir()
+	t.Setenv("PATH", dir)
+	if err := os.WriteFile(filepath.Join(dir, "ssh"), []byte("#!/bin/sh\n"+script), 0o700); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestPatchOutlastsTheLimitOfTheCommand(t *testing.T) {
+	onlySSH(t, "exit 100")
+	synctest.Test(t, func(t *testing.T) {
+		s := newFakeCluster()
+		s.nodeLocked("b").Address = "https://b.invalid:8433"
+		_, err := s.run(t, roll.Options{Only: []string{"b"}}, func(r *roll.Runner) {
+			r.Driver = &roll.Exec{Command: roll.Preset("patch-ssh"), Cluster: s, Limit: 0} // expires at once
+		})
+		if err == nil || !strings.Contains(err.Error(), "the patch: exit status 100") {
+			t.Error(err)
+		}
+	})
+}
+
+func TestEveryPresetForSSHChecksTheStopTimeout(t *testing.T) {
+	onlySSH(t, "echo 5s")
+	for _, preset := range []string{"systemd-ssh", "reboot-ssh", "patch-ssh"} {
+		d := roll.Exec{Command: roll.Preset(preset)}
+		c := d.CheckKillTime(t.Context(), []roll.Node{{ID: "b", Address: "https://b.invalid:8433"}})
+		if c.Level != roll.Block || !strings.Contains(c.Detail, "b after 5s") {
+			t.Errorf("%s: %+v", preset, c)
+		}
+	}
+}

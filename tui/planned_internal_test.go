@@ -112,3 +112,20 @@ func TestAdministrativeRequestsAreSentences(t *testing.T) {
 		}
 	}
 }
+
+func TestExpiredLeaseIsNoRestart(t *testing.T) {
+	f := healthyCluster()
+	s := f.p.Status
+	s.Time = f.p.At
+	s.Members[1].Live, s.Members[1].Lease = false, nil
+	f.p.Locals["b"] = Local{Err: "refused"}
+	f.p.Events = []api.Event{{Time: s.Time, Kind: api.EventLeaseEnded, Member: "b", Why: "expired"}}
+	screenOf(t, f, "none", true, 80, 24).matches(t, "node b is down")
+}
+
+func TestSentenceNamesTheFailureOfARequest(t *testing.T) {
+	e := api.Event{Kind: api.EventAdmin, Client: "ann", Request: "DELETE /v1/tables/t", Why: "forbidden", Count: 2}
+	if got := sentence(&e); got != "ann asked to drop table t, and failed with forbidden (2 times)" {
+		t.Error(got)
+	}
+}

@@ -37,3 +37,20 @@ func TestEventsComeFromTheFirstNodeThatSawThem(t *testing.T) {
 		}
 	}
 }
+
+func TestJoiningNodeDoesNotReportThePast(t *testing.T) {
+	isFirst := api.FirstReports()
+	isFirst(api.Event{Time: time.Unix(1, 0), Node: "a", Kind: api.EventNodeJoined, Member: "d"})
+	if isFirst(api.Event{Time: time.Unix(2, 0), Node: "d", Kind: api.EventOwner, To: "b"}) {
+		t.Error("a report from before the node's first lease counts")
+	}
+}
+
+func TestEventsOfTwoMembersAreDistinct(t *testing.T) {
+	isFirst := api.FirstReports()
+	for node, member := range map[string]string{"a": "d", "b": "e"} {
+		if !isFirst(api.Event{Time: time.Unix(1, 0), Node: node, Kind: api.EventLeaseEnded, Member: member}) {
+			t.Errorf("the end of the lease of %s is lost", member)
+		}
+	}
+}

@@ -94,3 +94,15 @@ func TestUnfinishedProceduresArePlannedFindings(t *testing.T) {
 		t.Errorf("after the upgrade: %q", got)
 	}
 }
+
+func TestFinalizeIsNotSuggestedDuringARoll(t *testing.T) {
+	c := manyTables(1)
+	c.view.Level = 3
+	for i := range c.view.Members {
+		c.view.Members[i].Levels.Max = 4
+	}
+	c.view.Rolls = []*wire.Roll{{Status: api.RollPaused}}
+	if got := c.findings(); got != "" {
+		t.Error(got)
+	}
+}
