@@ -13,6 +13,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/config"
 	"tidal/node/internal/certs/renew"
+	"tidal/node/unstable/certrules"
 	"tidal/pki"
 )
 
@@ -67,6 +68,9 @@ func (n *node) checkIdentity(next config.Config) error {
 	if !slices.ContainsFunc(keys.Roots(), trusted) {
 		return fmt.Errorf("tls.ca is %s, which has no root that the node trusts", next.TLS.CA)
 	}
+	if _, err = keys.Leaf().Verify(x509.VerifyOptions{Roots: certrules.Pool(n.keys.Roots()...), Intermediates: certrules.Pool(keys.Issuers()...)}); err != nil {
+		return fmt.Errorf("tls.cert is %s, which the running bundle does not accept: %w", next.TLS.Cert, err)
+	}
 	return nil
 }
 
@@ -99,6 +103,11 @@ func (n *node) checkAddresses(ctx context.Context, next config.Config) error {
 		return fmt.Errorf("node.listen is %s, and the supervisor passes the socket %s", next.Node.Listen, running.Node.Listen)
 	}
 	advertised := config.HostPort(next.Node.Advertise)
+	for _, m := range n.cluster.View().Members {
+		if m.Node != running.Node.ID && config.HostPort(m.Address) == advertised {
+			return fmt.Errorf("node.advertise is %s, the address of node %s", next.Node.Advertise, m.Node)
+		}
+	}
 	switch before, after := accepts(running.Node.Listen, advertised), accepts(next.Node.Listen, advertised); {
 	case before && !after:
 		return fmt.Errorf("node.listen is %s, and node.advertise leads to %s", next.Node.Listen, advertised)

@@ -215,7 +215,7 @@ func (f *findings) lintLeaf(c *x509.Certificate) {
 		f.fail("nodes need serverAuth and clientAuth", "it may serve and not dial: between nodes it works in one direction only")
 	}
 	if id.Node == AnyNode {
-		f.warn("tidal certs gen without --shared-leaf makes one for each node", "it speaks for every node of cluster %s: its key can impersonate any of them", id.Cluster)
+		f.warn("tidal certs gen without --wildcard and --shared-leaf makes one for each node", "it speaks for every node of cluster %s: its key can impersonate any of them", id.Cluster)
 	}
 	if id.Role != "" && server {
 		f.warn("make it without serverAuth", "a client's certificate that may also serve")

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"os/exec"
+	"regexp"
 	"time"
 
 	"tidal/node/api"
@@ -42,9 +43,11 @@ func (r *Runner) patch(ctx context.Context, n Node) error {
 	return err
 }
 
-// rebootError marks the exit code 1, with which sudo and systemctl refuse. Any other failure may be the reboot itself.
+// rebootError marks the exit code 1, with which sudo and systemctl refuse, and a login that has failed. Any
+// other failure may be the reboot itself.
 func rebootError(err error) error {
-	if ended, ok := errors.AsType[*exec.ExitError](err); ok && ended.ExitCode() == 1 {
+	noLogin := regexp.MustCompile(`ssh: (connect to host|Could not resolve)|Permission denied \(|Host key verification failed`)
+	if ended, ok := errors.AsType[*exec.ExitError](err); ok && (ended.ExitCode() == 1 || noLogin.MatchString(err.Error())) {
 		return &api.Error{Code: api.CodeCheckFailed, Message: err.Error()}
 	}
 	return err

@@ -67,6 +67,7 @@ func TestMachineRebootsOnlyAfterItsPatchAndFreshChecks(t *testing.T) {
 		{"the patch fails", "100", "0", false, "patch ", "was not restarted: the patch: exit status 100"},
 		{"a peer fails during the patch", "0", "0", true, "patch ", "blocks node b"},
 		{"the reboot is refused", "0", "1", false, "patch reboot ", "was not restarted"},
+		{"ssh cannot connect", "0", "$(echo ssh: connect to host b >&2; echo 255)", false, "patch reboot ", "was not restarted"},
 		{"ssh drops", "0", "255", false, "patch reboot ", "waited for node b to come back"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {

@@ -27,7 +27,7 @@ func TestCertsGenCreatesOnlyMissingCertificates(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "certs")
 	line := []string{"--cluster", "prod", "--node", "a=10.0.0.1,Node-A.example.com", "--node", "b", "--name", "lb.example.com", "--client", "app=writer"}
 	code, stdout, stderr := certsRun(t, dir, line...)
-	if code != 0 || !strings.HasPrefix(stdout, "KIND") || !strings.Contains(stderr, "7 made, 0 kept") || !strings.Contains(stderr, "next: ") {
+	if code != 0 || !strings.HasPrefix(stdout, "KIND") || !strings.Contains(stderr, "7 made, 0 kept") {
 		t.Fatalf("exit %d\n%s%s", code, stdout, stderr)
 	}
 	code, stdout, stderr = certsRun(t, dir, line...)

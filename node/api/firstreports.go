@@ -33,6 +33,9 @@ func FirstReports() func(Event) bool {
 		}
 		// Nodes group the tables differently, so one node reports all events of a subject.
 		s := subject{e.Kind, e.Member, e.From, e.To}
+		if e.Kind == EventMetaLeader {
+			s.from = "" // some nodes knew no leader in between
+		}
 		earlier := first[s]
 		if earlier.Node != e.Node && e.Time.Sub(earlier.Time) < sameEventWithin {
 			return false

@@ -29,6 +29,8 @@ func TestEventsComeFromTheFirstNodeThatSawThem(t *testing.T) {
 		{41, "b", leased, true},
 		{42, "a", failover, false},
 		{60, "a", failover, true},
+		{70, "a", api.Event{Kind: api.EventMetaLeader, From: "a", To: "b"}, true},
+		{70, "c", api.Event{Kind: api.EventMetaLeader, To: "b"}, false},
 	} {
 		e := report.event
 		e.Node, e.Time = report.node, time.Unix(report.second, 0)

@@ -73,6 +73,8 @@ func (o *Overview) memberState(v *MemberView) (MemberState, string) {
 		return MemberDraining, "it has given up its lease, and shuts down"
 	case v.Local != nil && v.Local.Apart():
 		return MemberNotReady, mainReason(v.Local.Reasons, "")
+	case !v.Live && v.Local != nil && v.Local.Phase == "serving" && silent > HeartbeatLate:
+		return MemberNotReady, "it has lost its lease, and " + last
 	case !v.Live && v.Local != nil:
 		return MemberJoining, mainReason(v.Local.Reasons, "it answers, and has no lease yet")
 	case !v.Live && silent > HeartbeatLate:

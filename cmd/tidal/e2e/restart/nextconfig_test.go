@@ -27,6 +27,10 @@ func TestFileThatWouldStrandTheNodeRefusesRestartAndRoll(t *testing.T) {
 	n, free, taken := c.Nodes[0], rig.FreePorts(t, 1)[0], c.Nodes[1].Listen
 	foreign := filepath.Join(c.Dir, "foreign")
 	rig.GenerateCerts(t, foreign, "test", n.ID+"=127.0.0.1")
+	both := filepath.Join(c.Dir, "both.crt")
+	if err := rig.Run("sh", "-c", `cat "$1/bundle.crt" "$2/bundle.crt" >"$3"`, "sh", c.Certs(), foreign, both); err != nil {
+		t.Fatal(err)
+	}
 	const listen, advertise = `listen = "`, `advertise = "https://`
 	_, tls, _ := strings.Cut(c.TOML(n), "[tls]")
 	for says, pairs := range map[string][]string{
@@ -35,6 +39,8 @@ func TestFileThatWouldStrandTheNodeRefusesRestartAndRoll(t *testing.T) {
 		"belongs to node n1":      {`"n1"`, `"n9"`, "n1 =", "n9 ="},
 		"belongs to cluster test": {`"test"`, `"other"`},
 		"tls.ca is":               {c.Certs(), foreign},
+		"tls.cert is":             {c.Certs() + "/bundle.crt", both, c.Certs(), foreign},
+		"the address of node n2":  {advertise + n.Listen, advertise + taken, taken, free},
 		"its peers use https":     {tls, "", "https:", "http:"},
 		"address already in use":  {listen + n.Listen, listen + taken},
 		"node.advertise leads to": {listen + n.Listen, listen + free},

@@ -4,7 +4,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"regexp"
 	"slices"
 	"strings"
 	"text/tabwriter"
@@ -12,6 +11,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"tidal/roll"
 	"tidal/tui"
 )
 
@@ -100,12 +100,7 @@ func (a *App) Notef(format string, args ...any) {
 }
 
 // Quote returns text as one word of a POSIX shell, with quotes only if it needs them.
-func Quote(text string) string {
-	if regexp.MustCompile(`^[\w./][\w./:=,@-]*$`).MatchString(text) {
-		return text
-	}
-	return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
-}
+func Quote(text string) string { return roll.Verbatim([]string{text}) }
 
 // CleanLines escapes all control characters except newlines.
 func CleanLines(text string) string {

@@ -21,11 +21,11 @@ func (ov *Overview) watch(ctx context.Context) error {
 	last := observation{view: &meta.View{}, owners: map[api.TableID]directory.Owner{}}
 	t := time.NewTimer(0)
 	defer t.Stop()
-	for first := true; ; first = false {
+	for {
 		change := ov.o.Metadata.Changed()
 		now := observation{view: ov.o.Metadata.View(), owners: ov.o.Directory.Owners(ov.o.Node)}
 		now.leader, now.term = ov.o.Metadata.RaftLeader()
-		ov.emitChanges(&last, &now, first)
+		ov.emitChanges(&last, &now)
 		last = now
 		t.Reset(watchInterval)
 		select {
@@ -52,13 +52,14 @@ type observation struct {
 	unowned map[api.TableID]bool
 }
 
-// emitChanges emits the differences between two observations. Tables in the first observation do not count as created.
-func (ov *Overview) emitChanges(was, now *observation, first bool) {
+// emitChanges emits the differences between two observations. A node without a lease is catching up, so the tables and
+// the leases of others that it learns of are not new.
+func (ov *Overview) emitChanges(was, now *observation) {
 	if was.leader != now.leader {
 		ov.o.Events(api.Event{Kind: api.EventMetaLeader, From: was.leader, To: now.leader, Term: now.term})
 	}
 	ov.emitLeases(was.view, now.view)
-	if !first {
+	if was.view.Live(ov.o.Node) {
 		ov.emitTables(was.view, now.view)
 	}
 	ov.noteCreated(was, now)
@@ -79,6 +80,9 @@ func (ov *Overview) emitLeases(was, now *meta.View) {
 		}
 	}
 	for _, l := range now.Leases {
+		if !was.Live(ov.o.Node) && l.Incarnation.Node != ov.o.Node {
+			continue
+		}
 		old, had := was.Lease(l.Incarnation.Node)
 		had = had && old.Incarnation == l.Incarnation
 		if !had {

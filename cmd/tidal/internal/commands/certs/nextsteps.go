@@ -3,6 +3,8 @@ package certs
 import (
 	"fmt"
 	"net"
+	"os"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -35,6 +37,9 @@ func (a *app) noteNextSteps(c *cli.Context, plan pki.Plan, r pki.Report) {
 		named = []pki.Node{{ID: "a", Names: wildcard}, {ID: "b", Names: wildcard}, {ID: "c", Names: wildcard}}
 		a.Notef("note: the hosts below are examples; for yours, repeat this command with --node ID=HOST for each, or with --node ID for this machine")
 	}
+	if a.noteJoins(named, plan, r) {
+		return
+	}
 	if r.Files[0].State == "kept" {
 		a.Notef("note: the commands below create a cluster; if it runs already, give a new node --cluster-join MEMBER-URL and --node-advertise OWN-URL instead of --cluster-members")
 	}
@@ -47,6 +52,10 @@ func (a *app) noteNextSteps(c *cli.Context, plan pki.Plan, r pki.Report) {
 			members = append(members, node.id+"="+node.url)
 			endpoints = append(endpoints, node.url)
 		}
+	}
+	if slices.ContainsFunc(nodes, func(n newNode) bool { return (n.host == "") != (nodes[0].host == "") }) {
+		a.Notef("warning: other hosts cannot reach a node without a name; repeat this command with --node ID=HOST for each node, and --overwrite")
+		return
 	}
 	join := "--cluster-join " + shell.Quote(strings.Join(endpoints, ",")) + " --node-advertise "
 	for i, node := range nodes {
@@ -63,6 +72,23 @@ func (a *app) noteNextSteps(c *cli.Context, plan pki.Plan, r pki.Report) {
 		later := placeNode(pki.Node{ID: "new", Names: wildcard}, 0, plan, r.Dir)
 		a.Notef("later: a further host needs no new certificate; %s", later.start(r.Cluster, join+later.url))
 	}
+}
+
+// noteJoins prints the steps for the nodes that a run has added to those of an earlier run, and reports whether there are any.
+func (a *app) noteJoins(named []pki.Node, plan pki.Plan, r pki.Report) bool {
+	added := slices.DeleteFunc(slices.Clone(named), func(n pki.Node) bool {
+		return !slices.ContainsFunc(r.Files, func(f pki.Result) bool { return f.Kind == "node" && f.Name == n.ID && f.State == "made" })
+	})
+	all, _ := os.ReadDir(filepath.Join(r.Dir, "nodes")) // the run has written there
+	earlier := len(all) - len(added)
+	if plan.Overwrite || len(added) == 0 || earlier <= 0 {
+		return false
+	}
+	for i, n := range added {
+		node := placeNode(n, earlier+i, plan, r.Dir)
+		a.Notef("next: with the address of a running member, %s", node.start(r.Cluster, "--cluster-join MEMBER-URL --node-advertise "+shell.Quote(node.url)))
+	}
+	return true
 }
 
 // placeNode puts a node on the host of its first name, in which its id replaces a wildcard. Nodes on this machine get

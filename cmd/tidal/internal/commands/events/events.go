@@ -104,6 +104,7 @@ func (a *app) events(c *cli.Context) error {
 func (a *app) follow(c *cli.Context, k *collector, selected *selection) error {
 	for polls, complete := 1, true; ; polls++ {
 		list, incomplete := k.collect(c.Context)
+		joined := slices.ContainsFunc(list, func(e api.Event) bool { return e.Kind == api.EventNodeJoined })
 		if err := a.print(shell.Format(c), selected.apply(list)); err != nil {
 			return err
 		}
@@ -114,7 +115,7 @@ func (a *app) follow(c *cli.Context, k *collector, selected *selection) error {
 			a.Notef("warning: %v", incomplete)
 		}
 		complete = incomplete == nil
-		if polls%membersEvery == 0 {
+		if joined || polls%membersEvery == 0 {
 			_ = k.findMembers(c.Context) // the known members stay
 		}
 	}

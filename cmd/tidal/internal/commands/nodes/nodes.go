@@ -63,7 +63,7 @@ func Command(sh shell.App) *cli.Command {
 				Usage:     "restart a node in place, with its installed binary and current configuration",
 				UsageText: "tidal node restart NODE [--wait]",
 				Description: "The restart is refused if the new binary fails `tidal serve --check`. The node's port stays open, so no\n" +
-					"client is refused. If a quorum needs the node, the command warns and always waits, because the node may cancel the restart.",
+					"client is refused. If a quorum needs the node, the command warns. If the node may then cancel the restart, it waits too.",
 				Flags:  append(shell.ConnectFlags(), shell.OutputFlag(), shell.WaitFlag(false, "the node is ready again"), shell.NoWaitFlag(), timeout),
 				Action: a.nodeRestart,
 			},

@@ -2,10 +2,12 @@ package nodes
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"time"
 
+	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
 	"tidal/node/unstable/sleep"
 	"tidal/roll"
@@ -33,6 +35,9 @@ func (d *drain) admit(ctx context.Context) (string, error) {
 	n, known := v.Node(d.node)
 	if !known {
 		return "", api.NoNode(d.node)
+	}
+	if len(v.Nodes) < api.DefaultReplicas {
+		return "", &shell.FinalError{Err: shell.WithCode(shell.ExitRefused, errors.New("with fewer than 3 nodes no stop is safe"))}
 	}
 	rolls, err := d.cl.Rolls(ctx)
 	if err != nil {

@@ -19,6 +19,7 @@ type machine struct {
 	silent    bool     // it does not say what stands there
 	refuses   string   // what the check of that says; "": it could run the node
 	checked   []string // by hash
+	released  bool     // it needs the hash, as release 0.4.0 does
 }
 
 func (m *machine) serve(w http.ResponseWriter, r *http.Request) {
@@ -42,7 +43,10 @@ func (m *machine) serve(w http.ResponseWriter, r *http.Request) {
 		var c api.ProgramCheck
 		_ = json.NewDecoder(r.Body).Decode(&c) // an empty hash is seen
 		m.checked, answer = append(m.checked, c.SHA256), m.installed
-		if m.refuses != "" {
+		if m.released && c.SHA256 == "" {
+			w.WriteHeader(http.StatusBadRequest)
+			answer = api.Problem{Code: api.CodeBadRequest}
+		} else if m.refuses != "" {
 			w.WriteHeader(http.StatusConflict)
 			answer = api.Problem{Code: api.CodeCheckFailed, Detail: m.refuses}
 		}
@@ -81,12 +85,14 @@ func TestPlanChecksTheFilesWithTheInstalledBinary(t *testing.T) {
 		checked []string
 		want    roll.Level
 	}{
-		{"valid", machine{installed: newer}, inPlace, []string{"new"}, roll.OK},
-		{"unknown key", machine{installed: newer, refuses: "unknown key node.zoen"}, inPlace, []string{"new"}, roll.Block},
-		{"key of a later release", machine{installed: newer, refuses: "unknown key node.rack"}, manual, []string{"new"}, roll.Warn},
-		{"other data", machine{installed: newer, refuses: "node.data is /dada"}, manual, []string{"new"}, roll.Block},
-		{"upload", machine{installed: newer, refuses: "it is broken"}, roll.Options{Driver: roll.DriverInPlace, Binary: "next"}, []string{"new"}, roll.Warn},
-		{"busy", machine{installed: newer, refuses: "the binary did not finish in time"}, inPlace, []string{"new"}, roll.Warn},
+		{"valid", machine{installed: newer}, inPlace, []string{""}, roll.OK},
+		{"unknown key", machine{installed: newer, refuses: "unknown key node.zoen"}, inPlace, []string{""}, roll.Block},
+		{"key of a later release", machine{installed: newer, refuses: "unknown key node.rack"}, manual, []string{""}, roll.Warn},
+		{"other data", machine{installed: newer, refuses: "node.data is /dada"}, manual, []string{""}, roll.Block},
+		{"upload", machine{installed: newer, refuses: "it is broken"}, roll.Options{Driver: roll.DriverInPlace, Binary: "next"}, []string{""}, roll.Warn},
+		{"busy", machine{installed: newer, refuses: "the binary did not finish in time"}, inPlace, []string{""}, roll.Warn},
+		{"release 0.4.0", machine{installed: newer, released: true}, inPlace, []string{"", "new"}, roll.Warn},
+		{"unknown key at 0.4.0", machine{installed: newer, released: true, refuses: "unknown key"}, inPlace, []string{"", "new"}, roll.Block},
 		{"plaintext", machine{silent: true}, inPlace, []string{""}, roll.OK},
 		{"no binary", machine{}, manual, nil, roll.Warn},
 	} {

@@ -51,13 +51,19 @@ func (t tidalCluster) checkInstalled(ctx context.Context, n roll.Node) error {
 	if !n.Live() {
 		return errors.New("it does not serve")
 	}
-	sum := "" // a plaintext cluster lists no binaries; nodes up to 0.4.0 need the hash
-	if list, err := t.Programs(ctx, n.ID); err == nil {
-		if list.Installed == nil { // a supervisor may install it
-			return errors.New("it has no binary at " + list.Running.Path)
-		}
-		sum = list.Installed.SHA256
+	list, _ := t.Programs(ctx, n.ID)                      // a plaintext cluster lists no binaries
+	if list.Running.Path != "" && list.Installed == nil { // a supervisor may install it
+		return errors.New("it has no binary at " + list.Running.Path)
 	}
-	_, err := t.Client.CheckProgram(ctx, n.Address, sum)
-	return err
+	_, err := t.Client.CheckProgram(ctx, n.Address, "")
+	if api.CodeOf(err) != api.CodeBadRequest {
+		return err
+	}
+	// Nodes up to 0.4.0 need the binary's hash, and judge only the file itself.
+	if list.Installed != nil {
+		if _, err = t.Client.CheckProgram(ctx, n.Address, list.Installed.SHA256); err != nil {
+			return err
+		}
+	}
+	return errors.New("its release does not compare its file with its data and addresses")
 }

@@ -11,9 +11,6 @@ import (
 	"tidal/roll"
 )
 
-// rebootStall is the default of --stall for the presets that reboot.
-const rebootStall = "15m"
-
 // rollFlags returns the flags of the commands that make a plan.
 func rollFlags() []cli.Flag {
 	return append(append(shell.ConnectFlags(), shell.OutputFlag()), planFlags()...)
@@ -95,7 +92,7 @@ func optionsOf(c *cli.Context, file shell.RollDefaults) (roll.Options, error) {
 		HookBefore:       flagOr(c, "hook-before", c.String, file.HookBefore),
 		HookAfter:        flagOr(c, "hook-after", c.String, file.HookAfter),
 	}
-	if o.Command == roll.Preset("reboot-ssh") || o.Command == roll.Preset("patch-ssh") {
+	if reboots(o) {
 		file.Stall = cmp.Or(file.Stall, rebootStall)
 	}
 	for _, d := range []struct {

@@ -52,6 +52,9 @@ func (t tidalCluster) plan(ctx context.Context, v *roll.View, o roll.Options, b 
 	for _, check := range checks {
 		p.Checks = append(p.Checks, check(p))
 	}
+	if reboots(o) {
+		p.Checks = append(p.Checks, checkHosts(v, p.Pick(v)))
+	}
 	p.Checks = append(p.Checks, t.checkConfig(ctx, p.Pick(v), o))
 	return p, nil
 }
