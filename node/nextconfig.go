@@ -102,6 +102,12 @@ func (n *node) checkAddresses(ctx context.Context, next config.Config) error {
 	if n.o.PortFixed && (!accepts(next.Node.Listen, running.Node.Listen) || !accepts(running.Node.Listen, next.Node.Listen)) {
 		return fmt.Errorf("node.listen is %s, and the supervisor passes the socket %s", next.Node.Listen, running.Node.Listen)
 	}
+	return n.checkAdvertised(ctx, next)
+}
+
+// checkAdvertised requires that the advertised address leads to this node.
+func (n *node) checkAdvertised(ctx context.Context, next config.Config) error {
+	running := n.o.Config
 	advertised := config.HostPort(next.Node.Advertise)
 	for _, m := range n.cluster.View().Members {
 		if m.Node != running.Node.ID && config.HostPort(m.Address) == advertised {

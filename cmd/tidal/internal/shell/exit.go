@@ -223,7 +223,7 @@ func commandFor(code api.Code) string {
 // Report prints err and its hint to stderr.
 func Report(stderr io.Writer, err error) {
 	text := strings.TrimPrefix(err.Error(), "tidal ")
-	text = strings.ReplaceAll(text, "tls: tls: ", "tls: ") // of client.ErrTLS, and of crypto/tls
+	text = strings.ReplaceAll(text, "tls: tls: ", "tls: ") //nolint:dupword // of client.ErrTLS, and of crypto/tls
 	if e, ok := errors.AsType[*api.Error](err); ok && e.Hint != "" {
 		// The hint has a line of its own.
 		bare := *e

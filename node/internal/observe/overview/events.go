@@ -58,6 +58,7 @@ func (ov *Overview) emitChanges(was, now *observation) {
 	if was.leader != now.leader {
 		ov.o.Events(api.Event{Kind: api.EventMetaLeader, From: was.leader, To: now.leader, Term: now.term})
 	}
+	ov.emitEndedLeases(was.view, now.view)
 	ov.emitLeases(was.view, now.view)
 	if was.view.Live(ov.o.Node) {
 		ov.emitTables(was.view, now.view)
@@ -66,7 +67,7 @@ func (ov *Overview) emitChanges(was, now *observation) {
 	ov.emitOwners(was, now)
 }
 
-func (ov *Overview) emitLeases(was, now *meta.View) {
+func (ov *Overview) emitEndedLeases(was, now *meta.View) {
 	for _, old := range was.Leases {
 		if l, still := now.Lease(old.Incarnation.Node); !still || l.Incarnation != old.Incarnation {
 			e := api.Event{Kind: api.EventLeaseEnded, Member: old.Incarnation.Node, Incarnation: &old.Incarnation, Why: "not renewed"}
@@ -79,6 +80,9 @@ func (ov *Overview) emitLeases(was, now *meta.View) {
 			ov.o.Events(e)
 		}
 	}
+}
+
+func (ov *Overview) emitLeases(was, now *meta.View) {
 	for _, l := range now.Leases {
 		if !was.Live(ov.o.Node) && l.Incarnation.Node != ov.o.Node {
 			continue
