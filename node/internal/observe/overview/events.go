@@ -21,11 +21,11 @@ func (ov *Overview) watch(ctx context.Context) error {
 	last := observation{view: &meta.View{}, owners: map[api.TableID]directory.Owner{}}
 	t := time.NewTimer(0)
 	defer t.Stop()
-	for {
+	for first := true; ; first = false {
 		change := ov.o.Metadata.Changed()
 		now := observation{view: ov.o.Metadata.View(), owners: ov.o.Directory.Owners(ov.o.Node)}
 		now.leader, now.term = ov.o.Metadata.RaftLeader()
-		ov.emitChanges(&last, &now)
+		ov.emitChanges(&last, &now, first)
 		last = now
 		t.Reset(watchInterval)
 		select {
@@ -52,22 +52,20 @@ type observation struct {
 	unowned map[api.TableID]bool
 }
 
-// emitChanges emits the differences between two observations. A node without a lease is catching up, so the tables and
-// the leases of others that it learns of are not new.
-func (ov *Overview) emitChanges(was, now *observation) {
+// emitChanges emits the differences between two observations. Tables in the first observation do not count as created.
+func (ov *Overview) emitChanges(was, now *observation, first bool) {
 	if was.leader != now.leader {
 		ov.o.Events(api.Event{Kind: api.EventMetaLeader, From: was.leader, To: now.leader, Term: now.term})
 	}
-	ov.emitEndedLeases(was.view, now.view)
 	ov.emitLeases(was.view, now.view)
-	if was.view.Live(ov.o.Node) {
+	if !first {
 		ov.emitTables(was.view, now.view)
 	}
 	ov.noteCreated(was, now)
 	ov.emitOwners(was, now)
 }
 
-func (ov *Overview) emitEndedLeases(was, now *meta.View) {
+func (ov *Overview) emitLeases(was, now *meta.View) {
 	for _, old := range was.Leases {
 		if l, still := now.Lease(old.Incarnation.Node); !still || l.Incarnation != old.Incarnation {
 			e := api.Event{Kind: api.EventLeaseEnded, Member: old.Incarnation.Node, Incarnation: &old.Incarnation, Why: "not renewed"}
@@ -80,13 +78,7 @@ func (ov *Overview) emitEndedLeases(was, now *meta.View) {
 			ov.o.Events(e)
 		}
 	}
-}
-
-func (ov *Overview) emitLeases(was, now *meta.View) {
 	for _, l := range now.Leases {
-		if !was.Live(ov.o.Node) && l.Incarnation.Node != ov.o.Node {
-			continue
-		}
 		old, had := was.Lease(l.Incarnation.Node)
 		had = had && old.Incarnation == l.Incarnation
 		if !had {

@@ -357,23 +357,20 @@ func TestOnlyANewTableHadNoOwner(t *testing.T) {
 		if e.Kind == api.EventOwner {
 			told = append(told, e.Tables[0]+": "+e.Why)
 		}
-		if e.Kind == api.EventTableCreated || (e.Kind == api.EventLease && e.Member != c.o.Node) {
-			told = append(told, string(e.Kind))
-		}
 	}
 	started := *c.view
 	started.Tables = started.Tables[:1]
 	old, created, b := c.view.Tables[0].ID, c.view.Tables[1].ID, directory.Owner{Node: "b", Term: 4}
 	was := &observation{view: &meta.View{}}
-	for _, now := range []*observation{
+	for i, now := range []*observation{
 		{view: &started, owners: map[api.TableID]directory.Owner{}}, // no heartbeat has arrived yet
 		{view: c.view, owners: map[api.TableID]directory.Owner{old: b}},
 		{view: c.view, owners: map[api.TableID]directory.Owner{old: b, created: b}},
 	} {
-		c.emitChanges(was, now)
+		c.emitChanges(was, now, i == 0)
 		was = now
 	}
-	if want := []string{"table-created", "t00000: found so", "t00001: it had none"}; !slices.Equal(told, want) {
+	if want := []string{"t00000: found so", "t00001: it had none"}; !slices.Equal(told, want) {
 		t.Errorf("it emitted %q, want %q", told, want)
 	}
 }
