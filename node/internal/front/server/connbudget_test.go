@@ -189,6 +189,7 @@ func TestLeakedConnectionsLeaveAShareToOthersAndAReserveToAdmins(t *testing.T) {
 					break
 				}
 				_, _ = io.WriteString(c, "PUT "+rowK+" HTTP/1.1\r\nHost: a\r\nContent-Length: 2\r\n\r\nx")
+				synctest.Wait() // the server must identify this client before the next one takes the fixture's name
 			}
 			return held
 		}
