@@ -10,6 +10,55 @@ import (
 	"tidal/node/client"
 )
 
+// A program with an enrolled folder sets Credentials instead, which also has the nodes' addresses.
+func ExampleNew() {
+	c, err := client.New(client.Options{Endpoints: []string{nodeURL()}})
+	check(err)
+	defer c.Close()
+	_, created, err := c.PutTable(context.Background(), "invoices", api.TableSettings{History: "1h"})
+	check(err)
+	fmt.Println("the table is new:", created)
+	// Output: the table is new: true
+}
+
+func ExampleClient_Get() {
+	ctx := context.Background()
+	c, done := connect("books")
+	defer done()
+
+	_, err := c.Put(ctx, "books", "moby-dick", []byte("Call me Ishmael."), client.WriteOptions{})
+	check(err)
+	row, err := c.Get(ctx, "books", "moby-dick", client.ReadOptions{})
+	check(err)
+	fmt.Printf("%s\n", row.Value)
+
+	_, err = c.Get(ctx, "books", "emma", client.ReadOptions{})
+	fmt.Println("emma is missing:", api.CodeOf(err) == api.CodeRowNotFound)
+	// Output:
+	// Call me Ishmael.
+	// emma is missing: true
+}
+
+// Rows come in the order of their keys, and the client fetches one page after another.
+func ExampleClient_Rows() {
+	ctx := context.Background()
+	c, done := connect("books")
+	defer done()
+
+	for _, key := range []string{"melville/moby-dick", "austen/persuasion", "austen/emma"} {
+		_, err := c.Put(ctx, "books", key, []byte("in stock"), client.WriteOptions{})
+		check(err)
+	}
+	for row, err := range c.Rows(ctx, "books", client.ScanOptions{Prefix: "austen/"}) {
+		check(err)
+		fmt.Printf("%s is %s\n", row.Key, row.Value)
+	}
+	// Output:
+	// austen/emma is in stock
+	// austen/persuasion is in stock
+}
+
+// A write can require that its row is absent, or still has the version that the writer has seen.
 func ExampleClient_Put() {
 	ctx := context.Background()
 	c, done := connect("books")
