@@ -12,6 +12,8 @@ import (
 	"strings"
 	"testing"
 
+	"tidal/cmd/tidal/e2e/harness/manual"
+	"tidal/cmd/tidal/e2e/harness/rig"
 	"tidal/cmd/tidal/e2e/tier"
 	"tidal/node/unstable/files"
 )
@@ -24,15 +26,24 @@ type page struct {
 	skip          []string // lines that have one of these; they want a terminal, a host name, hours or what the test itself is
 	instead       []string // old and new, in pairs: what is another's on the page
 	pasted        bool     // it starts a cluster of its own, and runs for a user whose current context is another
-	prints        string   // a pattern for its output
+	zsh           bool     // it runs in an interactive zsh instead of bash
+	prints        string   // a pattern for its output, beside the lines that its steps show
 }
 
+const (
+	startDev = "tidal dev --dir ./dev --detach\ntidal tables create orders\n"
+	stopDev  = "tidal dev stop --dir ./dev\n"
+)
+
 func pages() []page {
-	const cluster = "tidal dev --dir ./dev --detach\ntidal tables create orders\n"
-	const stop = "tidal dev stop --dir ./dev\n"
+	return slices.Concat(introductoryPages(), operatorPages(), repairPages())
+}
+
+func introductoryPages() []page {
 	return []page{
 		{name: "README.md", skip: []string{"make "}, pasted: true, prints: `roll 1 is done: 0 of \d{3,} requests were refused`},
-		{name: "docs/start/tutorial.md", pasted: true, prints: `(?s)delete +loans/emma.*my turn.*roll 1 is done: 0 of .*1815`},
+		{name: "docs/start/tutorial.md", pasted: true},
+		{name: "docs/start/tutorial.md", pasted: true, zsh: true},
 		{
 			sections: []string{"Create certificates", "In separate steps", "Expiry", "Renew", "Edit the trust bundle", "Diagnose", "One certificate for each pod"},
 			name:     "docs/reference/certificates.md", before: "tidal certs gen --dir other --cluster other --node x\n",
@@ -43,82 +54,148 @@ func pages() []page {
 				"certs --name node-a.example.com", "certs --name node-a.example.com || test $? = 1",
 			},
 		},
-		{
-			name: "docs/operate/restart.md", sections: []string{"Drain", "Restart one node", "Hand a table over"}, before: cluster, after: stop,
-			skip: []string{"--ttl", "--hold"}, // other ways of the line before
-		},
-		{name: "docs/reference/behaviour.md", sections: []string{"Start"}, before: cluster, after: stop, skip: []string{"tidal serve"}},
+		{name: "docs/reference/behaviour.md", sections: []string{"Start"}, before: startDev, after: stopDev, skip: []string{"tidal serve"}},
 		{
 			name: "docs/reference/data.md", sections: []string{"History tables", "Make a table read-only", "Check that replicas agree"},
-			before: cluster + "tidal tables create books\n", after: stop,
-		},
-		{
-			name: "docs/operate/monitor.md", sections: []string{"Look at a cluster", "In scripts"}, before: cluster, after: stop,
-			instead: []string{"tidal top\n", "tidal top --once\n"},
+			before: startDev + "tidal tables create books\n", after: stopDev,
 		},
 	}
 }
 
-// This test runs the commands of the introductory pages.
-func TestIntroductoryPagesRunAsPrinted(t *testing.T) {
+func operatorPages() []page {
+	const fourNodes = "tidal dev --dir ./dev --detach --nodes 4\ntidal tables create orders\n"
+	return []page{
+		{
+			name: "docs/operate/restart.md", sections: []string{"When a roll pauses", "Restart all nodes", "Drain", "Restart one node", "Hand a table over"},
+			before: startDev + "tidal roll --pause-after 2 --settle 1s --yes || test $? = 8\n", after: stopDev,
+			instead: []string{"tidal roll\n", "tidal roll --settle 1s <<<dev\n"},
+		},
+		{name: "docs/operate/monitor.md", sections: []string{"Look at a cluster", "In scripts"}, before: startDev, after: stopDev},
+		{
+			name: "docs/operate/scale.md", sections: []string{"Add nodes", "Remove nodes"},
+			before: "tidal dev --dir ./dev --detach --nodes 5\n", after: stopDev,
+		},
+		{
+			name: "docs/operate/scale.md", sections: []string{"Move a replica"}, after: stopDev,
+			// Only the move to the node without a replica succeeds. It leaves the replicas on a, b and c.
+			before: fourNodes + "for n in a b c; do tidal tables move orders --from d --to $n || true; done\n",
+		},
+		{
+			name: "docs/operate/scale.md", sections: []string{"Dead nodes"}, after: stopDev,
+			before: fourNodes + `kill -KILL "$(tidal dev status --dir ./dev | awk '$1 == "d" {print $3}')"` + "\n",
+			// The command is refused until the node's lease has expired.
+			instead: []string{"tidal node remove d --dead", "for _ in {1..30}; do tidal node remove d --dead && break; sleep 1; done"},
+		},
+	}
+}
+
+func repairPages() []page {
+	const mistakes = `tidal tables create config --history 1h
+printf '%s\n' '{"key":"app/a","value":"1"}' '{"key":"app/db","value":"pg"}' | tidal rows load config -
+tidal certs issue client deploy=writer
+tidal rows remove config --prefix app/ --endpoint "$NODE" --ca dev/certs/bundle.crt --cert dev/certs/clients/deploy/tls.crt --key dev/certs/clients/deploy/tls.key
+for key in namespaces/shop configmaps/shop/settings; do tidal rows put etcd /registry/$key object; done
+tidal rows remove etcd --prefix /registry/
+`
+	const findNode = `NODE=$(tidal dev status --dir ./dev | awk '$1 == "a" {print $2}')` + "\n"
+	return []page{
+		{
+			name: "docs/repair/undo.md", before: "tidal dev --dir ./dev --detach\n" + findNode + mistakes, after: stopDev,
+			instead: []string{"--to 4-2", "--to 4-2 <<<config", "--to 14:05", "--to 3 <<<etcd"},
+		},
+		{
+			name: "docs/repair/troubleshooting.md", sections: []string{"Troubleshooting", "A node is not ready", "Report a bug"},
+			before: startDev + findNode, after: stopDev,
+			instead: []string{"~/.config/tidal/prod", "dev/certs", "https://node-a.example.com:8433", "$NODE"},
+		},
+		{
+			name: "docs/repair/troubleshooting.md", sections: []string{"Inspect a stopped node"}, before: startDev + stopDev,
+			instead: []string{"/var/lib/tidal/data", "dev/nodes/a/data"},
+		},
+	}
+}
+
+// This test runs the pages that need no more than a cluster of `tidal dev`.
+func TestPagesRunAsPrinted(t *testing.T) {
 	tier.Long(t)
+	for _, p := range pages() {
+		name := p.name
+		if p.zsh {
+			name += " in zsh"
+		}
+		t.Run(name, p.run)
+	}
+}
+
+// endOfStep is a line that the shell prints before the first step and after each step.
+const endOfStep = "END-OF-STEP"
+
+func (p *page) run(t *testing.T) {
+	dir := t.TempDir()
+	program := linkProgram(t, dir)
+	steps := p.steps(t)
+	const mark = "echo; echo " + endOfStep + "\n" // a value is printed without an end of line
+	script := "set -eu\nmake() { test \"$1\" = build; }\n" + p.before + mark
+	for _, step := range steps {
+		script += step.Commands + mark
+	}
+	cmd := p.shell(t)
+	// As in a terminal, a command that reads its input swallows the commands after it.
+	cmd.Stdin = strings.NewReader(script + p.after)
+	cmd.Dir = dir
+	cmd.Env = append(os.Environ(), "HOME="+dir, "TIDAL_CONFIG=", "TIDAL_CLUSTER=", "KUBECONFIG=")
+	if p.pasted {
+		guardOtherClusters(t, dir)
+	}
+	out, err := cmd.CombinedOutput()
+	t.Logf("%s\n%s", script, out)
+	if err != nil || !regexp.MustCompile(p.prints).Match(out) {
+		t.Errorf("the commands of %s: %v; their output must match %q", p.name, err, p.prints)
+	}
+	compareSteps(t, steps, strings.Split(string(out), endOfStep)[1:])
+	stop := exec.CommandContext(t.Context(), program, "dev", "stop", "--dir", filepath.Join(dir, "dev"))
+	if said, stopErr := stop.CombinedOutput(); (stopErr != nil || !strings.Contains(string(said), "nothing runs")) && strings.Contains(script, "tidal dev") {
+		t.Errorf("a cluster was left: %s, %v", said, stopErr)
+	}
+}
+
+// linkProgram makes the command available as bin/tidal in a folder too, and returns its path.
+func linkProgram(t *testing.T, dir string) string {
+	t.Helper()
 	program, err := exec.LookPath("tidal")
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, p := range pages() {
-		t.Run(p.name, func(t *testing.T) {
-			dir := t.TempDir()
-			bin := filepath.Join(dir, "bin")
-			if err := os.MkdirAll(bin, 0o755); err != nil {
-				t.Fatal(err)
-			}
-			if err := os.Symlink(program, filepath.Join(bin, "tidal")); err != nil {
-				t.Fatal(err)
-			}
-			script := "set -eu\nmake() { test \"$1\" = build; }\n" + p.before + p.runShell(t, p.text(t)) + p.after
-			cmd := exec.CommandContext(t.Context(), "bash", "-xc", script)
-			cmd.Dir = dir
-			cmd.Env = append(os.Environ(), "HOME="+dir, "TIDAL_CONFIG=", "TIDAL_CLUSTER=", "KUBECONFIG=")
-			if p.pasted {
-				guardOtherClusters(t, dir)
-			}
-			out, err := cmd.CombinedOutput()
-			t.Logf("%s", out)
-			if err != nil || !regexp.MustCompile(p.prints).Match(out) {
-				t.Errorf("the commands of %s: %v; their output must match %q", p.name, err, p.prints)
-			}
-			stop := exec.CommandContext(t.Context(), program, "dev", "stop", "--dir", filepath.Join(dir, "dev"))
-			if out, err := stop.CombinedOutput(); (err != nil || !strings.Contains(string(out), "nothing runs")) && strings.Contains(script, "tidal dev") {
-				t.Errorf("a cluster was left: %s, %v", out, err)
-			}
-		})
+	bin := filepath.Join(dir, "bin")
+	if err = os.MkdirAll(bin, 0o755); err != nil {
+		t.Fatal(err)
 	}
+	if err = os.Symlink(program, filepath.Join(bin, "tidal")); err != nil {
+		t.Fatal(err)
+	}
+	return program
 }
 
-// The scripts in e2e/deploy run the blocks of sh under the headings that they name.
-func TestScriptsFollowEveryBlockOfTheDeploymentPagesAndDrills(t *testing.T) {
-	for name, script := range map[string]string{
-		"deploy/plan.md": "server", "deploy/servers.md": "server", "deploy/security.md": "server", "repair/disasters.md": "server",
-		"deploy/kubernetes.md": "kubernetes",
-	} {
-		calls := readDoc(t, "cmd/tidal/e2e/deploy/"+script)
-		heading, inBlock := "", false
-		for line := range strings.Lines(readDoc(t, "docs/"+name)) {
-			line = strings.TrimSpace(line)
-			language, isFence := strings.CutPrefix(line, "```")
-			if isFence {
-				inBlock = !inBlock
-			}
-			switch {
-			case !inBlock && strings.HasPrefix(line, "#"):
-				heading = strings.TrimLeft(line, "# ")
-			case !inBlock || !isFence || language == "text":
-			case language != "sh":
-				t.Errorf("%s, %s: mark the block as sh, or as text if it is output", name, heading)
-			case !strings.Contains(calls, "'"+heading+"'"):
-				t.Errorf("%s: the script %s does not follow %q", name, script, heading)
-			}
+// shell returns a shell that reads its commands from its input.
+func (p *page) shell(t *testing.T) *exec.Cmd {
+	t.Helper()
+	if !p.zsh {
+		return exec.CommandContext(t.Context(), "bash")
+	}
+	rig.Need(t, "zsh")
+	// Without its line editor and job control, zsh leaves the terminal of the test alone. It prints no prompt of its own then.
+	return exec.CommandContext(t.Context(), "env", "PS1=", "PS2=", "zsh", "--no-rcs", "--interactive", "--no-zle", "--no-monitor", "--no-prompt-cr")
+}
+
+func compareSteps(t *testing.T, steps []manual.Step, outputs []string) {
+	t.Helper()
+	if len(outputs) <= len(steps) {
+		t.Errorf("only %d of %d steps have ended", max(len(outputs)-1, 0), len(steps))
+		return
+	}
+	for i, step := range steps {
+		if err := step.Compare(outputs[i]); err != nil {
+			t.Error(err)
 		}
 	}
 }
@@ -144,38 +221,50 @@ func guardOtherClusters(t *testing.T, home string) {
 	})
 }
 
-// text returns the page, or its sections without their subsections.
-func (p *page) text(t *testing.T) string {
+// steps returns the steps of the page or of its sections, with the commands that the test runs.
+func (p *page) steps(t *testing.T) []manual.Step {
 	t.Helper()
-	whole := readDoc(t, p.name)
+	text := readDoc(t, p.name)
+	var steps []manual.Step
 	if p.sections == nil {
-		return whole
+		steps = manual.Steps(text)
 	}
-	var b strings.Builder
 	for _, heading := range p.sections {
-		_, section, found := strings.Cut(whole, "# "+heading+"\n")
-		if !found {
-			t.Fatalf("%s has no heading %q", p.name, heading)
+		section, err := manual.Section(text, heading)
+		if err != nil {
+			t.Fatal(err)
 		}
-		section, _, _ = strings.Cut(section, "\n##")
-		b.WriteString(section + "\n")
+		steps = append(steps, section...)
 	}
-	return b.String()
+	mixed := someStepHas(steps, "$ tidal ")
+	for i := range steps {
+		steps[i].Commands = p.typed(steps[i].Commands, mixed)
+	}
+	for pair := range slices.Chunk(p.instead, 2) {
+		if !someStepHas(steps, pair[0]) {
+			t.Fatalf("%s has no %q any more", p.name, pair[0])
+		}
+		for i := range steps {
+			steps[i].Commands = strings.ReplaceAll(steps[i].Commands, pair[0], pair[1])
+		}
+	}
+	return steps
 }
 
-// runShell returns the commands of a page: lines that begin with $ on pages with output, or
-// with tidal on mixed pages.
-func (p *page) runShell(t *testing.T, text string) string {
-	t.Helper()
-	only := strings.Contains(text, "$ tidal ")
+func someStepHas(steps []manual.Step, text string) bool {
+	return slices.ContainsFunc(steps, func(s manual.Step) bool { return strings.Contains(s.Commands, text) })
+}
+
+// typed returns the commands of a block. Where blocks mix commands and output, those are the lines that begin with tidal or $ tidal.
+func (p *page) typed(block string, mixed bool) string {
 	var b strings.Builder
 	goesOn := false
-	for line := range strings.Lines(fenced(text)) {
+	for line := range strings.Lines(block) {
 		command, said := strings.CutPrefix(strings.TrimSpace(line), "$ ")
 		switch {
-		case only && !goesOn && !said && !strings.HasPrefix(command, "tidal "):
+		case mixed && !goesOn && !said && !strings.HasPrefix(command, "tidal "):
 			continue // not typed
-		case only && said && !strings.HasPrefix(command, "tidal "):
+		case mixed && said && !strings.HasPrefix(command, "tidal "):
 			continue // another program's
 		case !goesOn && slices.ContainsFunc(p.skip, func(s string) bool { return strings.Contains(line, s) }):
 			continue
@@ -183,12 +272,5 @@ func (p *page) runShell(t *testing.T, text string) string {
 		goesOn = strings.HasSuffix(command, "\\")
 		b.WriteString(strings.TrimPrefix(line, "$ "))
 	}
-	out := b.String()
-	for pair := range slices.Chunk(p.instead, 2) {
-		if !strings.Contains(out, pair[0]) {
-			t.Errorf("%s has no %q any more", p.name, pair[0])
-		}
-		out = strings.ReplaceAll(out, pair[0], pair[1])
-	}
-	return out
+	return b.String()
 }

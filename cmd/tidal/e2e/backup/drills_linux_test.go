@@ -7,17 +7,19 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"tidal/cmd/tidal/e2e/harness"
+	"tidal/cmd/tidal/e2e/harness/manual"
 	"tidal/cmd/tidal/e2e/harness/rig"
 	"tidal/cmd/tidal/e2e/tier"
 	"tidal/node/client"
 )
 
-// drill runs the commands of docs/reference/data.md on a cluster. The harness stands in for systemd,
+// drill runs the commands of the manual on a cluster. The harness stands in for ssh and systemd,
 // and the page's nodes, paths and addresses are replaced by the test's.
 type drill struct {
 	*rig.Cluster
@@ -31,23 +33,23 @@ func TestDrillsRunAsPrinted(t *testing.T) {
 	for name, run := range map[string]func(d *drill){
 		"one disk": func(d *drill) {
 			d.DestroyDisks(d.t, d.Nodes[2])
-			d.expectText(d.followPage("operate/scale.md", "Replace a disk", 0, 1), "its old data directory can be emptied")
+			d.followPage("operate/scale.md", "Replace a disk")
 		},
 		"two disks": func(d *drill) {
 			d.DestroyDisks(d.t, d.Nodes[1:]...)
 			out, _ := d.shell(d.Nodes[0], "tidal node replace c")
 			d.expectText(out, "keep all data directories")
-			d.follow("Two disks are lost", 0, 2)
+			d.follow("Two disks are lost", 0, 1)
 		},
 		"snapshots": (*drill).snapshots,
 		"everything": func(d *drill) {
-			d.followPage("operate/backup.md", "Create a backup", 0)
+			d.followPage("reference/backups.md", "Create a backup")
 			d.follow("Incremental backups", 0)
 			d.DestroyDisks(d.t, d.Nodes...)
 			d.follow("Everything is lost", 0)
-			d.followPage("operate/backup.md", "Restore", 0)
+			d.followPage("reference/backups.md", "Restore")
 			d.follow("Schedule", 0)
-			out := d.follow("File format", 2)
+			out := d.follow("File format", 0)
 			d.expectText(out, `{"key":"row/00000002"`)
 			d.expectText(d.mustShell(d.Nodes[0], "tidal backup list full.gz -o json"), out[:64])
 		},
@@ -103,51 +105,73 @@ func (d *drill) snapshots() {
 	}
 	d.follow("Several survivors", 0)
 	d.DestroyDisks(d.t, d.Nodes[1:]...)
-	d.follow("Two disks are lost", 2)
+	d.follow("Two disks are lost", 1)
 }
 
 func (d *drill) follow(heading string, blocks ...int) string {
 	return d.followPage("reference/data.md", heading, blocks...)
 }
 
-// followPage runs code blocks under a heading, by their numbers, and returns their output.
-func (d *drill) followPage(name, heading string, blocks ...int) string {
+// followPage runs the steps under a heading, or those with these numbers, and returns their output. It compares the
+// output of each step with the lines that the page shows.
+func (d *drill) followPage(name, heading string, numbers ...int) string {
 	page, err := os.ReadFile("../../../../docs/" + name)
-	_, section, found := strings.Cut(string(page), "# "+heading+"\n")
-	if !found {
-		d.t.Fatalf("the page has no heading %q: %v", heading, err)
+	succeed(d.t, err)
+	steps, err := manual.Section(string(page), heading)
+	succeed(d.t, err)
+	var all strings.Builder
+	for number, step := range steps {
+		if numbers != nil && !slices.Contains(numbers, number) {
+			continue
+		}
+		out := d.runStep(step.Commands)
+		withNamesOfPage := strings.NewReplacer("n1", "a", "n2", "b", "n3", "c").Replace(out)
+		if err = step.Compare(withNamesOfPage); err != nil {
+			d.t.Errorf("%s: %v", name, err)
+		}
+		all.WriteString(out)
 	}
+	return all.String()
+}
+
+// runStep runs each line on the machine that its ssh names, or else on those of the last comment.
+func (d *drill) runStep(commands string) string {
 	machines := map[string][]*rig.Node{"your machine": d.Nodes[:1], "a": d.Nodes[:1], "c": d.Nodes[2:], "b, c": d.Nodes[1:], "a, b, c": d.Nodes}
+	on := machines["your machine"]
 	var out strings.Builder
-	for _, block := range blocks {
-		on := machines["your machine"]
-		for line := range strings.SplitSeq(strings.TrimSpace(strings.Split(section, "```")[2*block+1]), "\n") {
-			if where, ok := strings.CutPrefix(line, "# on "); ok {
-				on = machines[where]
-				if on == nil {
-					d.t.Fatalf("unknown machines %q", where)
-				}
-				continue
+	for line := range strings.SplitSeq(strings.TrimSpace(commands), "\n") {
+		if where, ok := strings.CutPrefix(line, "# on "); ok {
+			on = machines[where]
+			if on == nil {
+				d.t.Fatalf("unknown machines %q", where)
 			}
-			for _, n := range on {
-				out.WriteString(d.mustShell(n, line))
-			}
+			continue
+		}
+		if remote, ok := strings.CutPrefix(line, "ssh -n node-c.example.com sudo "); ok {
+			out.WriteString(d.mustShell(d.Nodes[2], remote))
+			continue
+		}
+		for _, n := range on {
+			out.WriteString(d.mustShell(n, line))
 		}
 	}
 	return out.String()
 }
 
+// mustShell runs a line, and repeats it after the refusals that the pages call temporary. A status may report trouble.
 func (d *drill) mustShell(on *rig.Node, line string) string {
 	var out string
 	var err error
 	rig.Eventually(d.t, time.Minute, func() error {
-		if out, err = d.shell(on, line); strings.Contains(out, "is alive as") { // the page says to repeat the command
+		out, err = d.shell(on, line)
+		if strings.Contains(out, "is alive as") || strings.Contains(out, "too little disk space") {
 			return err
 		}
 		return nil
 	})
 	d.t.Logf("%s$ %s\n%s", on.ID, line, out)
-	if err != nil {
+	reportsTrouble := line == "tidal status" && strings.Contains(out, "tidal: degraded")
+	if err != nil && !reportsTrouble {
 		d.t.Fatal(err)
 	}
 	return out
@@ -166,8 +190,9 @@ func (d *drill) shell(on *rig.Node, line string) (string, error) {
 	line = strings.NewReplacer(
 		"/var/lib/tidal/data", on.ID, "/etc/tidal/tidal.toml", on.ID+".toml", "/mnt/b", "n2", "/mnt/c", "n3", "node-a.example.com:8433", d.Nodes[0].Listen,
 		"--node a --node b --node c", "--node n1 --node n2 --node n3", "replace c", "replace n3 <<<n3", "cluster recover", "cluster recover <<<test",
+		"remove a b c", "remove n1 n2 n3",
 	).Replace(line)
-	if strings.Contains(line, " /") || strings.Contains(line, "systemctl") {
+	if strings.Contains(line, " /") || strings.Contains(line, "systemctl") || strings.Contains(line, "ssh ") {
 		return "", fmt.Errorf("%q would reach outside the test's directory", line)
 	}
 	return d.bash(line)

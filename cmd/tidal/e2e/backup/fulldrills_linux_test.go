@@ -22,15 +22,16 @@ func TestDrillsFreeFullDisks(t *testing.T) {
 		d := newFullDrill(t, 3, 192, 192, 192)
 		d.load("scratch", 4)
 		d.fillDisks("events", "2025-")
-		d.expectText(d.troubleshoot("Disks are full", 0), "the node takes only deletes until it has 80 MiB")
-		d.troubleshoot("Disks are full", 1)
+		d.expectText(d.followPage("repair/troubleshooting.md", "Disks are full"), "until it has 80 MiB")
+		d.mustShell(d.Nodes[0], "tidal tables remove scratch --yes")
+		d.followPage("repair/troubleshooting.md", "Delete rows")
 		d.expectWritable(0)
 	})
 	t.Run("history", func(t *testing.T) {
 		d := newFullDrill(t, 3, 192, 192, 192)
 		d.mustShell(d.Nodes[0], "tidal tables create jobs --history 24h")
 		d.fillDisks("jobs", "done/")
-		d.troubleshoot("Disks are full", 2)
+		d.followPage("repair/troubleshooting.md", "Compact a history table")
 		d.expectWritable(0)
 	})
 	t.Run("new nodes", func(t *testing.T) {
@@ -40,7 +41,7 @@ func TestDrillsFreeFullDisks(t *testing.T) {
 			n.Start(t, "")
 		}
 		d.mustShell(d.Nodes[0], "tidal wait ready --node n4 --node n5 --node n6")
-		d.troubleshoot("Disks are full", 3)
+		d.followPage("repair/troubleshooting.md", "Add space")
 		d.expectWritable(3)
 	})
 	t.Run("snapshot", func(t *testing.T) {
@@ -55,7 +56,7 @@ func TestDrillsFreeFullDisks(t *testing.T) {
 			}
 			return nil
 		})
-		d.troubleshoot("A snapshot does not fit", 0)
+		d.followPage("repair/troubleshooting.md", "A snapshot does not fit")
 		if out := d.mustShell(d.Nodes[0], "tidal tables check orders"); strings.Count(out, " same ") != 3 {
 			t.Errorf("want three equal replicas:\n%s", out)
 		}
@@ -123,29 +124,4 @@ func (d *drill) expectWritable(node int) {
 	if a := d.Must(d.t, node, http.MethodPut, "/v1/tables/events/rows/k", "v", nil); a.Status != http.StatusNoContent {
 		d.t.Errorf("a put afterwards: %s", a)
 	}
-}
-
-// troubleshoot runs a code block under a heading, by its number, and returns the output.
-func (d *drill) troubleshoot(heading string, block int) string {
-	page, err := os.ReadFile("../../../../docs/repair/troubleshooting.md")
-	_, section, found := strings.Cut(string(page), "# "+heading+"\n")
-	if !found {
-		d.t.Fatalf("the page has no heading %q: %v", heading, err)
-	}
-	var all strings.Builder
-	for line := range strings.SplitSeq(strings.TrimSpace(strings.Split(section, "```")[2*block+1]), "\n") {
-		rig.Eventually(d.t, time.Minute, func() error {
-			out, err := d.shell(d.Nodes[0], strings.Replace(line, "remove a b c", "remove n1 n2 n3", 1))
-			if strings.Contains(out, "too little disk space") && err != nil { // the page says so
-				return err
-			}
-			d.t.Logf("$ %s\n%s", line, out)
-			if err != nil && !strings.Contains(out, "tidal: degraded") {
-				d.t.Fatal(err)
-			}
-			all.WriteString(out)
-			return nil
-		})
-	}
-	return all.String()
 }

@@ -36,16 +36,62 @@ refuses() {
 	! out=$("${@:2}" 2>&1) && grep -qE -- "$1" <<<"$out" || fail "want a failure with /$1/ from ${*:2}: $out"
 }
 
-# commands PAGES HEADING...: prints the sh blocks under these headings. PAGES are paths in docs, separated by spaces.
+# commands PAGE HEADING FOLDER: writes the sh blocks under a heading to 01.sh, 02.sh and so on, and the text block that
+# directly follows each to 01.txt. PAGE is a path in docs.
 commands() {
-	local heading pages
-	read -ra pages <<<"$1"
+	awk -v heading="$2" -v folder="$3" '
+		/^```/ && fence { after_commands = (fence == "```sh"); fence = file = ""; next }
+		/^```/ {
+			fence = $0
+			if (wanted && fence == "```sh") file = sprintf("%s/%02d.sh", folder, ++count)
+			if (wanted && fence == "```text" && after_commands) file = sprintf("%s/%02d.txt", folder, count)
+			next
+		}
+		file { print >file }
+		!fence && NF { after_commands = 0 }
+		!fence && sub(/^#+ /, "") { wanted = ($0 == heading) }
+		END { exit !count }' "$top/docs/$1" || fail "$1 has no commands under $2"
+}
+
+squeeze() { awk '{ gsub(/\r/, " ") } NF { $1 = $1; print }' "$1"; }
+
+# shows SHOWN OUTPUT: each line of the first file is a whole line of the second, in that order. An ellipsis stands
+# for any text, and runs of spaces are equal. Package harness/manual does the same in Go.
+shows() {
+	local shown pattern line
+	while IFS= read -r shown <&3; do
+		pattern=$(sed 's/[][\\*?+@!()|]/\\&/g; s/…/*/g' <<<"$shown")
+		while IFS= read -r line <&4; do
+			[[ $line != $pattern ]] || continue 2
+		done
+		echo "the output lacks the line \"$shown\", or has it too early" >&2
+		return 1
+	done 3< <(squeeze "$1") 4< <(squeeze "$2")
+}
+
+# paste_block FILE: gives commands to a shell as its input, so a command that reads the input swallows the rest, as
+# in a terminal. A script defines this again if the shell is elsewhere.
+paste_block() { bash -euo pipefail <"$1"; }
+
+# follow PAGE HEADING...: runs each step under these headings, and compares its output with the lines that the page shows.
+# The script for sed in `instead` first replaces what is another's on the page.
+follow() {
+	local heading steps block copy copier
 	for heading in "${@:2}"; do
-		awk -v heading="$heading" '
-			/^```/ { code = ($0 == "```sh"); next }
-			!code && sub(/^#+ /, "") { wanted = ($0 == heading) }
-			code && wanted { print; found = 1 }
-			END { if (!found) print "echo no commands under: " heading "; exit 1" }' "${pages[@]/#/$top/docs/}"
+		steps=$(mktemp -dp "$work")
+		commands "$1" "$heading" "$steps"
+		sed -i "${instead:-}" "$steps"/*
+		# For a moment after its return, the link to a node can count as broken.
+		sed -i '/^tidal wait ready/{n; s/^tidal status$/& || test $? = 10/}' "$steps"/*.sh
+		for block in "$steps"/*.sh; do
+			step "$1: $heading, step $(basename "$block" .sh)"
+			exec {copy}> >(tee "${block%.sh}.out")
+			copier=$!
+			paste_block "$block" >&"$copy" 2>&1 {copy}>&- # a node that the step leaves running must not hold the pipe
+			exec {copy}>&-
+			wait "$copier"
+			[ ! -e "${block%.sh}.txt" ] || shows "${block%.sh}".{txt,out} || fail "$1: $heading"
+		done
 	done
 }
 
