@@ -17,6 +17,7 @@ const (
 	// Like kube-apiserver, a client compacts at each interval to the revision of the interval before. So at least one
 	// interval of history is retained.
 	compactEvery = 30 * time.Second
+	measureEvery = 5 * time.Second // the disk
 )
 
 // measureHistory loads 20 GB into a history table of a single node, and updates random rows while it is compacted.
@@ -71,8 +72,8 @@ func keepCompacting(ctx context.Context, client etcdClient, folder string) (disk
 			return 0, err
 		}
 		earlier = now.GetHeader().GetRevision()
-		for range compactEvery / window {
-			if !sleep.For(ctx, window) {
+		for range compactEvery / measureEvery {
+			if !sleep.For(ctx, measureEvery) {
 				return 0, ctx.Err()
 			}
 			disk = max(disk, diskUsage(folder))

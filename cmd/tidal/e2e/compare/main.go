@@ -33,7 +33,7 @@ func scenarios() []scenario {
 	return append(slices.Concat(benchmarks(), shapes()),
 		scenario{serialScenario, []string{tidal, etcd}, measureSerial},
 		scenario{"tables", []string{tidal, release, natsJS}, measureTables},
-		scenario{"growth", []string{tidal}, measureGrowth},
+		scenario{"bulk", []string{tidal}, measureBulk},
 		scenario{"history", []string{tidal}, measureHistory},
 		scenario{"kubernetes", []string{tidal, etcd}, measureKubernetes},
 		scenario{"idle", []string{tidal}, measureIdle},

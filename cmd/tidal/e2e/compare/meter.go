@@ -7,15 +7,12 @@ import (
 	"time"
 )
 
-// sample is a request that succeeded.
-type sample struct{ at, took time.Duration }
-
 // meter collects the results of concurrent requests.
 type meter struct {
 	begun time.Time
 
 	mu      sync.Mutex
-	samples []sample
+	samples []time.Duration // the latencies of the requests that succeeded
 	failed  int
 	first   error
 }
@@ -26,7 +23,7 @@ func (m *meter) add(begun time.Time, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if err == nil {
-		m.samples = append(m.samples, sample{begun.Sub(m.begun), took})
+		m.samples = append(m.samples, took)
 	} else {
 		m.failed++
 		if m.first == nil {
@@ -48,7 +45,7 @@ func (m *meter) end() (*measurement, error) {
 
 // measurement is the result of a load.
 type measurement struct {
-	samples []sample
+	samples []time.Duration
 	length  time.Duration
 }
 
@@ -56,25 +53,6 @@ func (m *measurement) perSecond() float64 { return float64(len(m.samples)) / m.l
 
 // latency returns a percentile, in milliseconds.
 func (m *measurement) latency(percent int) float64 {
-	took := make([]time.Duration, len(m.samples))
-	for i, s := range m.samples {
-		took[i] = s.took
-	}
-	slices.Sort(took)
+	took := slices.Sorted(slices.Values(m.samples))
 	return float64(took[(len(took)-1)*percent/100].Microseconds()) / 1000
-}
-
-// windows returns the p99 of the requests that began in each interval of a length.
-func (m *measurement) windows(length time.Duration) (p99s []float64) {
-	parts := make([]measurement, m.length/length+1)
-	for _, s := range m.samples {
-		part := &parts[max(s.at, 0)/length]
-		part.samples = append(part.samples, s)
-	}
-	for _, part := range parts {
-		if len(part.samples) > 0 {
-			p99s = append(p99s, part.latency(99))
-		}
-	}
-	return p99s
 }

@@ -45,7 +45,7 @@ func startTidal(ctx context.Context, t *trial, founders int) (c *tidalCluster, e
 		members = append(members, name(i)+"="+url)
 	}
 	for i := 0; i < founders && err == nil; i++ {
-		err = c.startNode(i, t.addrs[i], "--cluster-members", strings.Join(members, ","))
+		err = c.startNode(i, members)
 	}
 	for i := 0; i < founders && err == nil; i++ {
 		err = c.awaitReady(ctx, i)
@@ -58,9 +58,9 @@ func (c *tidalCluster) close() {
 	c.web.CloseIdleConnections()
 }
 
-func (c *tidalCluster) startNode(i int, addr string, flags ...string) error {
-	node := harness.Node{ID: name(i), Data: c.path(name(i)), Cluster: "compare", URL: "https://" + addr, TLS: c.nodeFiles(i)}
-	return c.serve(i, c.binary, append(node.Args(), flags...)...)
+func (c *tidalCluster) startNode(i int, members []string) error {
+	node := harness.Node{ID: name(i), Data: c.path(name(i)), Cluster: "compare", URL: "https://" + c.addrs[i], TLS: c.nodeFiles(i)}
+	return c.serve(i, c.binary, append(node.Args(), "--cluster-members", strings.Join(members, ","))...)
 }
 
 func (c *tidalCluster) awaitReady(ctx context.Context, node int) error {

@@ -115,18 +115,25 @@ func (c *Cluster) DefaultTables(t *testing.T, n int) (names []string) {
 	return names
 }
 
-// Preload spreads incompressible rows of 1,536 floats over the tables.
+// PreloadedBytes is the size of a row of Preload: 1,536 floats.
+const PreloadedBytes = 6144
+
+// PreloadedPath returns the path of the nth row of Preload.
+func PreloadedPath(tables []string, n int) string {
+	return fmt.Sprintf("/v1/tables/%s/rows/p%09d", tables[n%len(tables)], n)
+}
+
+// Preload spreads incompressible rows over the tables.
 func (c *Cluster) Preload(t *testing.T, tables []string, megabytes int) {
 	t.Helper()
-	const rowBytes = 6144
 	var g errgroup.Group
 	g.SetLimit(64)
-	for i := range megabytes * 1e6 / rowBytes {
+	for i := range megabytes * 1e6 / PreloadedBytes {
 		g.Go(func() error {
-			value := make([]byte, rowBytes)
+			value := make([]byte, PreloadedBytes)
 			rand.Read(value)
 			return Poll(ScalePatience, func() error { // a full write buffer answers 429
-				a, err := c.Call(i%len(c.Founders()), http.MethodPut, fmt.Sprintf("/v1/tables/%s/rows/p%09d", tables[i%len(tables)], i), string(value), nil)
+				a, err := c.Call(i%len(c.Founders()), http.MethodPut, PreloadedPath(tables, i), string(value), nil)
 				if err == nil && a.Status/100 != 2 {
 					err = fmt.Errorf("preload: %s", a)
 				}
