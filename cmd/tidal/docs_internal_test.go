@@ -53,7 +53,13 @@ func TestExitCodesAreDocumented(t *testing.T) {
 }
 
 func TestKeysAreDocumented(t *testing.T) {
-	defaults := map[string]string{"node.advertise": "this node's entry in `cluster.members`"}
+	defaults := map[string]string{ // of the keys that stay empty in the configuration
+		"node.advertise":         "this node's entry in `cluster.members`",
+		"disk.cache":             "[a part of the memory limit](limits.md#memory)",
+		"tls.dir":                "`node.data` with `-tls` appended",
+		"etcd.progress_interval": "`5s`",
+		"log.slow_request":       "`500ms`",
+	}
 	var want [][]string
 	for _, k := range config.Keys() {
 		byDefault := defaults[k.Name]
