@@ -74,6 +74,18 @@ func TestAbsenceIsARestartOnlyWhileTheNodeIsExpectedBack(t *testing.T) {
 	shows("TROUBLE", "node b is down", "node c is down")
 }
 
+func TestShutdownOfALeavingNodeIsNoRestart(t *testing.T) {
+	f := healthyCluster()
+	s := f.p.Status
+	m := &s.Members[1]
+	s.Time, m.Live, m.Lease = f.p.At, false, nil
+	f.p.Locals[m.Node] = Local{Err: "refused"}
+	f.p.Events = []api.Event{{Time: s.Time, Kind: api.EventLeaseEnded, Member: m.Node, Why: "given up"}}
+	screenOf(t, f, "none", true, 80, 24).matches(t, "b +- restarting")
+	m.Leaving = true
+	screenOf(t, f, "none", true, 80, 24).matches(t, `b +\S+ (leaving|down)`)
+}
+
 func TestTableWithoutOwnerIsTroubleOnlyAfterAHandOversTime(t *testing.T) {
 	f := healthyCluster()
 	f.p.Status.Window.States[api.TableNoOwner] = 1

@@ -11,6 +11,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"tidal/node/api"
 )
 
 // slowConn delays each answer, so that contenders pass their first checks before any of them has claimed.
@@ -81,6 +83,16 @@ func TestSafeDrainWaitsForARollAndForTheClaimOfADeadCaller(t *testing.T) {
 		s.expect("node drain b --safe --timeout 5s", 6, "not ready: a")
 		s.do("node drain b --safe")
 		s.expect("node list", 0, `a +serving .*\nb +draining +serving +0 `)
+	})
+}
+
+func TestSafeDrainWaitsForAPausedRoll(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSite(t)
+		s.startRoll()
+		_, err := s.connect("admin").ChangeRoll(t.Context(), api.RollEnd, 1, api.RollChange{Epoch: 1, Status: api.RollPaused})
+		s.check(err)
+		s.expect("node drain a --safe --timeout 10s", 6, "roll 1 is paused")
 	})
 }
 

@@ -212,3 +212,11 @@ func TestNoZoneGetsTheMajorityOfTheVoters(t *testing.T) {
 
 	newCluster(t, "a/east", "b/west", "c/west", "d/east", "e/east").expect("a0* b0* c0* d0* e0*")
 }
+
+func TestVotersShrinkForAZoneOnlyWhileAllNodesAreUp(t *testing.T) {
+	c := newCluster(t, "a/east", "b/west", "c/far", "d/east", "e/east")
+	c.down("e", time.Hour)
+	c.expect("a0* b0* c0* d0* e0*")
+	c.start("e")
+	c.expect("a0* b0* c0* d0 e0")
+}

@@ -1,0 +1,52 @@
+package nodes
+
+import (
+	"encoding/json"
+	"net/http"
+	"net/http/httptest"
+	"testing"
+
+	"tidal/node/api"
+	"tidal/node/client"
+)
+
+// drainedCluster returns the claim on node a of three nodes without tables.
+func drainedCluster(t *testing.T, metaLeader string) *drain {
+	t.Helper()
+	status := api.Status{MetaLeader: metaLeader}
+	report := api.NodeReport{Node: "a", Incarnation: api.Incarnation{Node: "a", Start: 1}, Draining: true, Claim: &api.Claim{By: "ann", Epoch: 1}}
+	var servers []*httptest.Server
+	for _, id := range []string{"a", "b", "c"} {
+		incarnation := api.Incarnation{Node: id, Start: 1}
+		answers := map[string]any{
+			"/cluster/status":       &status,
+			"/cluster/status/local": api.LocalStatus{Node: id, Incarnation: incarnation, Phase: "serving", Ready: true},
+			"/v1/nodes/a/drain":     report,
+		}
+		server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			_ = json.NewEncoder(w).Encode(answers[r.URL.Path]) // admit reports a failure
+		}))
+		address := "http://" + server.Listener.Addr().String()
+		lease := &api.Lease{Incarnation: incarnation, Address: address, Draining: id == "a"}
+		status.Members = append(status.Members, api.Member{Node: id, Address: address, Voter: true, Live: true, Lease: lease})
+		servers = append(servers, server)
+	}
+	for _, server := range servers {
+		server.Start()
+		t.Cleanup(server.Close)
+	}
+	cl, err := client.New(client.Options{Endpoints: []string{servers[0].URL}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(cl.Close)
+	return &drain{cl: cl, node: "a", order: api.NodeOrder{By: "ann", Epoch: 1}, report: report, app: &app{}}
+}
+
+func TestSafeDrainWaitsUntilAnotherNodeLeadsTheMetadata(t *testing.T) {
+	for leader, want := range map[string]string{"a": "node a hands over its tables", "b": ""} {
+		if got, err := drainedCluster(t, leader).admit(t.Context()); got != want || err != nil {
+			t.Errorf("while %s leads, the drain waits for %q (%v), want %q", leader, got, err, want)
+		}
+	}
+}
