@@ -1,6 +1,10 @@
 package node
 
-import "tidal/node/config"
+import (
+	"cmp"
+
+	"tidal/node/config"
+)
 
 // configStatus implements health.Options.Config. Any client may poll it, so it tries no address, and opens the
 // certificates only after a change.
@@ -17,11 +21,9 @@ func (n *node) configStatus() (changed []string, problem string) {
 			changed = append(changed, key.Name)
 		}
 	}
-	if len(changed) == 0 {
-		return nil, ""
-	}
-	if err = n.checkIdentity(next); err == nil {
-		err = checkKeys(next)
+	err = n.checkDisk(next)
+	if err == nil && len(changed) > 0 {
+		err = cmp.Or(n.checkIdentity(next), checkKeys(next))
 	}
 	if err != nil {
 		return changed, err.Error()

@@ -13,6 +13,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/config"
 	"tidal/node/internal/certs/renew"
+	"tidal/node/internal/disk/store"
 	"tidal/node/unstable/certrules"
 	"tidal/pki"
 )
@@ -29,7 +30,7 @@ func (n *node) checkNextConfig(ctx context.Context) error {
 	if err != nil {
 		return nil //nolint:nilerr // Program.Check judges the file: the next binary may know more keys
 	}
-	if err = errors.Join(n.checkIdentity(next), n.checkAddresses(ctx, next)); err != nil {
+	if err = errors.Join(n.checkDisk(next), n.checkIdentity(next), n.checkAddresses(ctx, next)); err != nil {
 		return &api.Error{
 			Code: api.CodeCheckFailed, Message: "the configuration does not fit the running node: " + err.Error(),
 			Hint: "the node keeps running unchanged; correct its file, or stop and start the node if the change is intended",
@@ -38,10 +39,30 @@ func (n *node) checkNextConfig(ctx context.Context) error {
 	return nil
 }
 
-// checkIdentity requires the names, the data and the authority with which the node is a member.
-func (n *node) checkIdentity(next config.Config) error {
+// checkDisk requires the node's open data directory, and room for a changed reserve.
+func (n *node) checkDisk(next config.Config) error {
 	running := n.o.Config
 	_, missing := os.Stat(next.Node.Data)
+	lost := n.cluster.Formed() && (missing != nil || n.lock.Moved(next.Node.Data))
+	if lost && next.Node.Data == running.Node.Data {
+		return fmt.Errorf("the data directory %s has been moved or deleted", running.Node.Data)
+	}
+	if lost {
+		return fmt.Errorf("node.data is %s, and the node has its data in %s", next.Node.Data, running.Node.Data)
+	}
+	if next.Disk.Reserve == running.Disk.Reserve || n.space.Full() {
+		return nil
+	}
+	space, known, _ := store.SpaceOf(n.o.Disk, running.Node.Data) // a node runs without knowing its space
+	if _, reserve := next.Disk.Sizes(space.Total); known && reserve > space.Free {
+		return fmt.Errorf("disk.reserve is %s, more than is free: the disk would count as full", next.Disk.Reserve)
+	}
+	return nil
+}
+
+// checkIdentity requires the names and the authority with which the node is a member.
+func (n *node) checkIdentity(next config.Config) error {
+	running := n.o.Config
 	switch {
 	case !n.cluster.Formed(): // the running configuration may be the mistake
 		return nil
@@ -49,8 +70,6 @@ func (n *node) checkIdentity(next config.Config) error {
 		return fmt.Errorf("node.id is %s, and the data belongs to node %s", next.Node.ID, running.Node.ID)
 	case next.Cluster.Name != running.Cluster.Name:
 		return fmt.Errorf("cluster.name is %s, and the data belongs to cluster %s", next.Cluster.Name, running.Cluster.Name)
-	case missing != nil || n.lock.Moved(next.Node.Data):
-		return fmt.Errorf("node.data is %s, and the node has its data in %s", next.Node.Data, running.Node.Data)
 	case len(n.cluster.View().Members) == 1 || !n.cluster.Lease.Held(): // no peer is known to accept the running certificate
 		return nil
 	case next.Plaintext() != running.Plaintext():
@@ -70,6 +89,11 @@ func (n *node) checkIdentity(next config.Config) error {
 	}
 	if _, err = keys.Leaf().Verify(x509.VerifyOptions{Roots: certrules.Pool(n.keys.Roots()...), Intermediates: certrules.Pool(keys.Issuers()...)}); err != nil {
 		return fmt.Errorf("tls.cert is %s, which the running bundle does not accept: %w", next.TLS.Cert, err)
+	}
+	for _, c := range append(keys.Issuers(), keys.Leaf()) {
+		if n.keys.Refuses(pki.Serial(c), certrules.KeyOf(c)) {
+			return fmt.Errorf("tls.cert is %s, which is revoked", next.TLS.Cert)
+		}
 	}
 	return nil
 }
@@ -109,7 +133,11 @@ func (n *node) checkAddresses(ctx context.Context, next config.Config) error {
 func (n *node) checkAdvertised(ctx context.Context, next config.Config) error {
 	running := n.o.Config
 	advertised := config.HostPort(next.Node.Advertise)
-	for _, m := range n.cluster.View().Members {
+	members := n.cluster.View().Members
+	if len(members) > 1 && isLoopback(advertised) && !isLoopback(config.HostPort(running.Node.Advertise)) {
+		return fmt.Errorf("node.advertise is %s, which other machines cannot reach", next.Node.Advertise)
+	}
+	for _, m := range members {
 		if m.Node != running.Node.ID && config.HostPort(m.Address) == advertised {
 			return fmt.Errorf("node.advertise is %s, the address of node %s", next.Node.Advertise, m.Node)
 		}
@@ -125,6 +153,12 @@ func (n *node) checkAdvertised(ctx context.Context, next config.Config) error {
 		return fmt.Errorf("node.advertise is %s: %w", next.Node.Advertise, err)
 	}
 	return conn.Close()
+}
+
+// isLoopback resolves no names: a machine's own name often has a loopback address there, and another address elsewhere.
+func isLoopback(address string) bool {
+	host, _, _ := net.SplitHostPort(address) // the address is valid
+	return host == "localhost" || net.ParseIP(host).IsLoopback()
 }
 
 // accepts reports whether a socket that is bound to listen gets the connections to an address of its machine.

@@ -43,12 +43,21 @@ func (r *Runner) patch(ctx context.Context, n Node) error {
 	return err
 }
 
-// rebootError marks the exit code 1, with which sudo and systemctl refuse, and a login that has failed. Any
-// other failure may be the reboot itself.
+// rebootError marks the exit code 1, with which sudo and systemctl refuse, and a login that has failed. A session that
+// breaks off is the usual end of a reboot.
 func rebootError(err error) error {
-	noLogin := regexp.MustCompile(`ssh: (connect to host|Could not resolve)|Permission denied \(|Host key verification failed`)
-	if ended, ok := errors.AsType[*exec.ExitError](err); ok && (ended.ExitCode() == 1 || noLogin.MatchString(err.Error())) {
+	ended, ok := errors.AsType[*exec.ExitError](err)
+	if !ok {
+		return err
+	}
+	noLogin := regexp.MustCompile(`ssh: (connect to host|Could not resolve)|Permission denied \(|Host key verification failed|` +
+		`kex_exchange_identification|banner exchange|Connection (closed|reset) by \S+ port`)
+	if ended.ExitCode() == 1 || noLogin.MatchString(err.Error()) {
 		return &api.Error{Code: api.CodeCheckFailed, Message: err.Error()}
+	}
+	brokenOff := regexp.MustCompile(`closed by remote host|Read from remote host|client_loop: send disconnect|Timeout, server \S+ not responding`)
+	if brokenOff.MatchString(err.Error()) {
+		return nil
 	}
 	return err
 }

@@ -68,6 +68,7 @@ func TestMachineRebootsOnlyAfterItsPatchAndFreshChecks(t *testing.T) {
 		{"a peer fails during the patch", "0", "0", true, "patch ", "blocks node b"},
 		{"the reboot is refused", "0", "1", false, "patch reboot ", "was not restarted"},
 		{"ssh cannot connect", "0", "$(echo ssh: connect to host b >&2; echo 255)", false, "patch reboot ", "was not restarted"},
+		{"sshd is busy", "0", "$(echo Connection closed by 192.0.2.2 port 22 >&2; echo 255)", false, "patch reboot ", "was not restarted"},
 		{"ssh drops", "0", "255", false, "patch reboot ", "waited for node b to come back"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
@@ -124,6 +125,14 @@ func TestPatchOutlastsTheLimitOfTheCommand(t *testing.T) {
 			t.Error(err)
 		}
 	})
+}
+
+func TestSessionThatARebootBreaksOffIsNoFailure(t *testing.T) {
+	onlySSH(t, "echo Connection to b closed by remote host. >&2; exit 255")
+	d := roll.Exec{Command: roll.Preset("reboot-ssh"), Limit: time.Minute}
+	if err := d.Restart(t.Context(), roll.Node{ID: "b", Address: "https://b.invalid:8433"}, roll.Hold{}); err != nil {
+		t.Error(err)
+	}
 }
 
 func TestEveryPresetForSSHChecksTheStopTimeout(t *testing.T) {

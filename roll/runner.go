@@ -116,7 +116,7 @@ type Runner struct {
 	Unheard func() error
 	// Canary counts failures for a cluster that counts no requests. It may be nil.
 	Canary *Canary
-	// Safe asks a generic system whether nodes may stop now. It may be nil.
+	// Safe asks the system whether nodes may stop now. It may be nil.
 	Safe func(ctx context.Context, nodes []Node) Check
 	// DrainStops is set if a drain ends the node's process. A resumed roll then restarts a node that
 	// is silent after its drain.

@@ -261,9 +261,9 @@ func (p *Picture) rollProblem() (api.Finding, bool) {
 	case !resumable(r):
 		return api.Finding{}, false
 	case r.Status == api.RollPaused:
-		return api.Finding{Text: fmt.Sprintf("roll %d is paused: %s; tidal roll resume", r.ID, clean(r.Why))}, true
+		return api.Finding{Planned: true, Kind: "pause", Text: fmt.Sprintf("roll %d is paused: %s; tidal roll resume", r.ID, clean(r.Why))}, true
 	default:
-		return api.Finding{Text: fmt.Sprintf("roll %d stands still: %s; tidal roll resume", r.ID, abandonedText(r))}, true
+		return api.Finding{Planned: true, Kind: "pause", Text: fmt.Sprintf("roll %d stands still: %s; tidal roll resume", r.ID, abandonedText(r))}, true
 	}
 }
 

@@ -141,3 +141,18 @@ func TestSentenceNamesTheFailureOfARequest(t *testing.T) {
 		t.Error(got)
 	}
 }
+
+func TestPausedRollIsNotDegraded(t *testing.T) {
+	f := healthyCluster()
+	f.p.Roll = &api.Roll{ID: 4, Status: api.RollPaused, Why: "it was asked to"}
+	screenOf(t, f, "none", true, 80, 24).matches(t, "paused +nodes 3/3", "roll 4 is paused")
+}
+
+func TestRequestsAboutDifferentNodesAreNoRepeats(t *testing.T) {
+	atA := api.Event{Kind: api.EventAdmin, Node: "a", Request: "PUT /v1/node/issuer", Count: 1}
+	atB := atA
+	atB.Node = "b"
+	if folded := api.FoldEvents([]api.Event{atA, atB, atB}); len(folded) != 2 || folded[1].Count != 2 {
+		t.Errorf("%+v", folded)
+	}
+}

@@ -62,6 +62,7 @@ func purposes() []purpose {
 		{"*/nodes/*/issuer", "make node NAME an issuer"},
 		{"POST/nodes", "PART node NAME"},
 		{"POST/rolls/*/ask", "interrupt roll NAME"},
+		{"POST/rolls/*/end", "pause or finish roll NAME"},
 		{"POST/rolls/*/*", "PART roll NAME"},
 		{"POST/rolls", "start a roll"},
 		{"*/access", "change the rights of client NAME"},
@@ -75,7 +76,7 @@ func purposes() []purpose {
 
 // isDetail reports whether an event is a step that other events sum up. The lists of nodes and tables omit it.
 func isDetail(e *api.Event) bool {
-	orderOfRoll := e.Kind == api.EventAdmin && strings.Contains(e.Request, `"roll":`)
+	orderOfRoll := e.Kind == api.EventAdmin && (strings.Contains(e.Request, `"roll":`) || strings.Contains(e.Request, "/binary"))
 	election := e.Kind == api.EventMetaLeader && e.To == ""
 	copied := e.Kind == api.EventSnapshot && e.Why != "failed"
 	return orderOfRoll || election || copied || e.Kind == api.EventPhase || e.Kind == api.EventClaim

@@ -128,6 +128,8 @@ func (rd renderer) verdict(problems []api.Finding) (style, string) {
 		return alarm, "TROUBLE"
 	case api.Degraded(problems):
 		return moving, "degraded"
+	case hasKind(problems, "pause"):
+		return moving, "paused"
 	case rd.p.rolling():
 		return draining, "rolling"
 	case hasKind(problems, "restart"):

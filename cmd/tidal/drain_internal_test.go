@@ -12,7 +12,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"tidal/node"
 	"tidal/node/api"
+	"tidal/node/config"
 )
 
 // slowConn delays each answer, so that contenders pass their first checks before any of them has claimed.
@@ -105,5 +107,40 @@ func TestDrainThatTimesOutLeavesNoClaim(t *testing.T) {
 		s.do("node drain b --wait")
 		s.expect("node drain c --wait --timeout 3s", 6, "a quorum needs node c")
 		s.do("wait ready --node c --timeout 3s")
+	})
+}
+
+func TestHeldSafeDrainEndsWithTheRestartOfItsNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSite(t)
+		ctx, interrupt := context.WithTimeout(t.Context(), 2*time.Minute)
+		defer interrupt()
+		var said strings.Builder
+		ended := make(chan error)
+		go func() {
+			ended <- s.app(&said).runLine(ctx, []string{"tidal", "node", "drain", "a", "--safe", "--hold"})
+		}()
+		s.pass(10 * time.Second)
+		s.machines["a"].powerOff()
+		s.boot("a")
+		if err := <-ended; err != nil || ctx.Err() != nil {
+			t.Errorf("the command has ended with %v, and its interrupt with %v:\n%s", err, ctx.Err(), &said)
+		}
+		s.do("wait ready --node a")
+	})
+}
+
+func TestRestartIsRefusedIfTheNodeWouldAdvertiseLoopback(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSite(t)
+		m := s.machines["a"]
+		next := m.options.Config
+		next.Node.Advertise = "https://localhost:8433"
+		m.options.NextConfig = func() (config.Config, error) { return next, nil }
+		m.options.Program = struct{ node.Program }{} // the refusal precedes its use
+		m.powerOff()
+		s.boot("a")
+		s.do("wait ready")
+		s.expect("roll --dry-run", 7, "other machines cannot reach")
 	})
 }

@@ -352,3 +352,15 @@ func TestPreferWarnsOfAZoneThatTheClusterCannotLose(t *testing.T) {
 		s.expect("cluster prefer --zone zone-a", 0, "warning: the loss of zone zone-b would stop the cluster.*\nzone-a\n$")
 	})
 }
+
+func TestCertsGenLetsALaterHostJoinTheClusterOfAContext(t *testing.T) {
+	s := &site{T: t, dir: t.TempDir()}
+	s.run = s.runInMemory
+	const gen = "certs gen --dir DIR/certs --cluster prod --wildcard *.db.example.com"
+	s.do(gen)
+	s.do("context add prod --endpoint https://a.db.example.com:8433")
+	said := s.expect(gen+" --node a=a.db.example.com --node d=d.db.example.com", 0, "--node-id d .* --cluster-join https://a.db.example.com:8433 ")
+	if strings.Contains(said, "--cluster-members") || strings.Contains(said, "--node-id a") {
+		t.Error(said)
+	}
+}

@@ -115,6 +115,9 @@ func FoldEvents(list []Event) (folded []Event) {
 func (e Event) repeats(earlier *Event) bool {
 	counted := e.Kind == EventRefused || e.Kind == EventForbidden || e.Kind == EventAdmin
 	sameNode := e.Kind != EventRefused || e.Member == earlier.Member
+	if strings.Contains(e.Request, " /v1/node/") { // the request is about the node that gets it
+		sameNode = e.Node == earlier.Node
+	}
 	return counted && sameNode && e.Kind == earlier.Kind && e.Client == earlier.Client && e.Request == earlier.Request &&
 		e.Why == earlier.Why && slices.Equal(e.Tables, earlier.Tables)
 }

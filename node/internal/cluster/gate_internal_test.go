@@ -1,12 +1,14 @@
 package cluster
 
 import (
+	"log/slog"
 	"strings"
 	"testing"
 	"time"
 
 	"tidal/node/api"
 	"tidal/node/internal/format/wire"
+	"tidal/node/internal/raft/rafthost"
 	"tidal/node/internal/state/meta"
 )
 
@@ -82,5 +84,20 @@ func TestGateAdmitsOnlyCurrentDisksOfMembers(t *testing.T) {
 	// A node that has not read the members yet admits unknown nodes.
 	if err := idleCluster(&meta.View{}).Gate.Admit(hello(func(h *wire.Hello) { h.Incarnation.Node = "d" })); err != nil {
 		t.Errorf("before the members are known: %v", err)
+	}
+}
+
+func TestFounderThatIsLateReportsNoPeerOfItsClusterAsRefused(t *testing.T) {
+	var events []api.Event
+	c := New(Options{
+		Node: "a", Name: "prod", Log: slog.New(slog.DiscardHandler), Host: rafthost.NewHost(&rafthost.Stepper{}, 0),
+		Events: func(e api.Event) { events = append(events, e) },
+	})
+	for _, cluster := range []string{"prod", "test"} {
+		remote := wire.Hello{Kind: wire.ConnRaft, Cluster: cluster, ClusterID: api.ClusterID{1}, Incarnation: inc("b", 7)}
+		c.Gate.Refused(remote, api.AsError(c.Gate.Admit(remote)))
+	}
+	if len(events) != 1 || !strings.Contains(events[0].Why, `of cluster "test"`) {
+		t.Errorf("%+v", events)
 	}
 }

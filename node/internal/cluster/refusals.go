@@ -88,6 +88,9 @@ func (r *refusals) list(now time.Time) []api.Refusal {
 
 // Refused records that this node refused a remote or its request.
 func (gt *Gate) Refused(remote wire.Hello, why *api.Error) {
+	if !gt.Formed() && remote.Kind == wire.ConnRaft && remote.Cluster == gt.o.Name {
+		return // the founders learn of their cluster one after the other, so the remote is not at fault
+	}
 	x := api.Refusal{
 		Node: remote.Incarnation.Node, Incarnation: remote.Incarnation, Disk: remote.Disk, By: gt.o.Node,
 		Reason: why.Message, Hint: why.Hint,

@@ -1,6 +1,7 @@
 package restart_test
 
 import (
+	"os"
 	"testing"
 
 	"tidal/cmd/tidal/e2e/harness/rig"
@@ -18,4 +19,9 @@ func TestStatusAndPlanShowTheChangedFileOfAPlaintextNode(t *testing.T) {
 	editConfig(t, c, n, c.Data(n.ID), c.Data("typo"))
 	c.Admin(t, 0, "status", "cannot restart", "node.data is")
 	c.Admin(t, 7, "roll --dry-run --allow-unavailable", "node.data is")
+	editConfig(t, c, n)
+	if err := os.Rename(c.Data(n.ID), c.Data("moved")); err != nil {
+		t.Fatal(err)
+	}
+	c.Admin(t, 0, "status", "cannot restart", "has been moved or deleted")
 }

@@ -45,6 +45,7 @@ func TestFileThatWouldStrandTheNodeRefusesRestartAndRoll(t *testing.T) {
 		"address already in use":  {listen + n.Listen, listen + taken},
 		"node.advertise leads to": {listen + n.Listen, listen + free},
 		"node.advertise is":       {advertise + n.Listen, advertise + free},
+		"would count as full":     {"reserve = ", "reserve = \"900TiB\" #"},
 		"metrics.listen is":       {"[disk]", "[metrics]\n" + listen + taken + "\"\n[disk]"},
 	} {
 		editConfig(t, c, n, pairs...)
@@ -52,10 +53,38 @@ func TestFileThatWouldStrandTheNodeRefusesRestartAndRoll(t *testing.T) {
 	}
 	editConfig(t, c, n, c.Data(n.ID), c.Data("typo"))
 	c.Admin(t, 7, "roll --dry-run --driver manual", "node.data is")
+	c.Admin(t, 7, "node drain n1 --safe", "it would not start again", "node.data is", "is given up")
 	editConfig(t, c, n, "[disk]", "[dsik]")
 	c.Admin(t, 7, "roll --yes", "dsik")
 	editConfig(t, c, n, n.Listen, free)
 	c.Admin(t, 0, "roll --dry-run", "every node can start")
+}
+
+func TestRevokedCertificateInTheFileRefusesRestart(t *testing.T) {
+	t.Parallel()
+	c := rig.NewCluster(t, rig.Options{Direct: true})
+	c.StartAll(t)
+	n, copied := c.Nodes[0], filepath.Join(c.Dir, "copy")
+	if err := rig.Run("cp", "-a", c.Certs(), copied); err != nil {
+		t.Fatal(err)
+	}
+	c.Exits(t, 0, []string{"certs", "renew", "node/n1", "--rekey", "--dir", copied})
+	c.Admin(t, 0, "certs revoke "+filepath.Join(copied, "nodes", "n1", "tls.crt"))
+	editConfig(t, c, n, c.Certs(), copied)
+	c.Admin(t, 7, "node restart n1", "which is revoked")
+}
+
+func TestFileThatBreaksAfterThePlanKeepsItsNodeRunning(t *testing.T) {
+	t.Parallel()
+	c := rig.NewCluster(t, rig.Options{Direct: true})
+	c.StartAll(t)
+	stopped := filepath.Join(c.Dir, "stopped")
+	roll := c.AsAdmin("roll", "--yes", "--only", "n1", "--stall", "5s", "--driver", "exec",
+		"--hook-before", "echo '[dsik]' >>"+c.Nodes[0].Config, "--command", "touch "+stopped)
+	c.Exits(t, 8, roll, "check config blocks node n1", "dsik")
+	if _, err := os.Stat(stopped); err == nil {
+		t.Error("the roll has run its command")
+	}
 }
 
 func TestNodeThatWaitsInItsStartAcceptsRestart(t *testing.T) {

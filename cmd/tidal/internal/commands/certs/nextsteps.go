@@ -33,6 +33,10 @@ func (a *app) noteNextSteps(c *cli.Context, plan pki.Plan, r pki.Report) {
 	}
 	named, _ := parseNodes(c.StringSlice("node")) // the plan was made from them
 	wildcard := []string{c.String("wildcard")}
+	if endpoints := a.knownEndpoints(r.Cluster); plan.SharedLeaf && r.Files[0].State == "kept" && endpoints != "" {
+		a.noteSharedJoins(named, endpoints, plan, r)
+		return
+	}
 	if len(named) == 0 {
 		named = []pki.Node{{ID: "a", Names: wildcard}, {ID: "b", Names: wildcard}, {ID: "c", Names: wildcard}}
 		a.Notef("note: the hosts below are examples; for yours, repeat this command with --node ID=HOST for each, or with --node ID for this machine")
@@ -71,6 +75,24 @@ func (a *app) noteNextSteps(c *cli.Context, plan pki.Plan, r pki.Report) {
 	if c.IsSet("wildcard") && nodes[0].host != "" {
 		later := placeNode(pki.Node{ID: "new", Names: wildcard}, 0, plan, r.Dir)
 		a.Notef("later: a further host needs no new certificate; %s", later.start(r.Cluster, join+later.url))
+	}
+}
+
+// knownEndpoints returns those of the context that has the name of a cluster, separated by commas, or "".
+func (a *app) knownEndpoints(cluster string) string {
+	path, _ := a.ContextsPath() // without contexts, the cluster counts as new
+	file, _ := shell.ReadContexts(path)
+	return strings.Join(file.Clusters[cluster].Endpoints, ",")
+}
+
+// noteSharedJoins prints the steps by which nodes with the shared certificate join a cluster that exists.
+func (a *app) noteSharedJoins(named []pki.Node, endpoints string, plan pki.Plan, r pki.Report) {
+	a.Notef("note: cluster %s has a context, so new nodes join it; name each with --node ID=HOST", r.Cluster)
+	for i, n := range named {
+		node := placeNode(n, strings.Count(endpoints, ",")+1+i, plan, r.Dir)
+		if !strings.Contains(endpoints, node.url) {
+			a.Notef("next: %s", node.start(r.Cluster, "--cluster-join "+shell.Quote(endpoints)+" --node-advertise "+shell.Quote(node.url)))
+		}
 	}
 }
 

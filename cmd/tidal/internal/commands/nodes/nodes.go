@@ -44,7 +44,7 @@ func Command(sh shell.App) *cli.Command {
 					"renews the claim until it is interrupted, and then releases it. If the command dies, the claim expires\n" +
 					"after --ttl. A drain that fails releases its claim.\n\n" +
 					"--safe admits one node at a time: it waits until no roll is open, all other nodes are ready, and the checks of a roll\n" +
-					"pass. Stop the node before the claim expires. --timeout then defaults to 1h.",
+					"pass. It exits with 7 if the node would not start again. Stop the node before the claim expires. --timeout then defaults to 1h.",
 				Flags: append(shell.ConnectFlags(), shell.OutputFlag(), shell.WaitFlag(false, "the node owns no table"), shell.NoWaitFlag(), timeout,
 					&cli.StringFlag{Name: "ttl", Usage: "`DURATION` of the claim", DefaultText: "10m, or 30s with --hold"},
 					&cli.BoolFlag{Name: "safe", Usage: "return when the node can be stopped without harm"},
@@ -148,7 +148,7 @@ func (a *app) nodeDrain(c *cli.Context) error {
 		a.Notef("node %s owns nothing", node)
 	}
 	if c.Bool("hold") {
-		return d.hold(c.Context, ttl)
+		return d.hold(c.Context, ttl, c.Bool("safe"))
 	}
 	return a.printReport(shell.Format(c), d.report)
 }
@@ -184,7 +184,7 @@ func (d *drain) start(c *cli.Context, ttl time.Duration) error {
 		if !c.IsSet("timeout") {
 			timeout = safeTimeout
 		}
-		return await.Work(c.Context, d.app.App, timeout, d.admit)
+		return await.Work(c.Context, d.app.App, timeout, d.contend)
 	}
 	harm.WarnOfStop(c.Context, d.app, d.cl, d.node)
 	if err := d.renew(c.Context); err != nil {
@@ -243,8 +243,10 @@ func (d *drain) awaitEmpty(ctx context.Context, timeout, ttl time.Duration) erro
 	})
 }
 
-// hold renews the claim until the command is interrupted, and then releases it.
-func (d *drain) hold(ctx context.Context, ttl time.Duration) error {
+// hold renews the claim until the command is interrupted, and then releases it. A safe claim also ends with the node's
+// restart, because another node may be admitted then.
+func (d *drain) hold(ctx context.Context, ttl time.Duration, safe bool) error {
+	admitted := d.report.Incarnation
 	d.app.Notef("holding the claim; interrupt this command to give it up")
 	tick := time.NewTicker(ttl / 3)
 	defer tick.Stop()
@@ -252,6 +254,9 @@ func (d *drain) hold(ctx context.Context, ttl time.Duration) error {
 		select {
 		case <-tick.C:
 			switch err := d.renew(ctx); {
+			case safe && d.report.Incarnation != admitted:
+				d.app.Notef("node %s has restarted", d.node)
+				return d.release(ctx)
 			case err == nil || ctx.Err() != nil:
 			case api.CodeOf(err) == api.CodeClaimed:
 				return fmt.Errorf("hold the claim on node %s: %w", d.node, claimError(err))

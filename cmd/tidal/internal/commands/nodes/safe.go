@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"time"
 
+	"tidal/cmd/tidal/internal/harm"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
 	"tidal/node/unstable/sleep"
@@ -15,8 +16,17 @@ import (
 
 const (
 	safeTimeout = time.Hour       // the default: the other machines may reboot first
-	maxBackoff  = 2 * time.Second // before an attempt to claim, so that contenders seldom collide
+	maxBackoff  = 2 * time.Second // between two attempts to claim, so that contenders seldom collide twice
 )
+
+// contend is admit with a random pause after each step that leaves the node without a claim.
+func (d *drain) contend(ctx context.Context) (string, error) {
+	waitsFor, err := d.admit(ctx)
+	if err == nil && d.order.Epoch == 0 {
+		sleep.For(ctx, rand.N(maxBackoff)) //nolint:gosec // no secret
+	}
+	return waitsFor, err
+}
 
 // admit makes one step of `drain --safe`. It returns what the stop waits for, or "" once the node may stop.
 //
@@ -24,10 +34,7 @@ const (
 // sees the drain of the other, and yields. A roll checks after its claim too. The admitted node then keeps all others
 // out: first by its claim, and from its stop by not being ready.
 func (d *drain) admit(ctx context.Context) (string, error) {
-	if d.order.Epoch == 0 {
-		sleep.For(ctx, rand.N(maxBackoff)) //nolint:gosec // no secret
-	}
-	cluster := roll.Tidal{Client: d.cl}
+	cluster := &roll.Tidal{Client: d.cl}
 	v, err := cluster.View(ctx)
 	if err != nil {
 		return "", err
@@ -66,5 +73,18 @@ func (d *drain) admit(ctx context.Context) (string, error) {
 	case !seen || n.Incarnation != d.report.Incarnation.String() || d.report.Owned > 0 || v.MetaLeader == d.node:
 		return "node " + d.node + " hands over its tables", nil
 	}
-	return "", nil
+	return "", d.checkStart(ctx, cluster, n)
+}
+
+// checkStart returns a final error if the node could not start again.
+func (d *drain) checkStart(ctx context.Context, cluster *roll.Tidal, n *roll.Node) error {
+	c := harm.CheckStart(ctx, cluster, []roll.Node{*n}, roll.Options{})
+	if c.Level == roll.Block {
+		err := shell.WithCode(shell.ExitRefused, errors.New("it would not start again: "+c.Detail))
+		return &shell.FinalError{Err: shell.WithHint(err, "correct the node's files, or drain it without --safe if the change is intended")}
+	}
+	if c.Level == roll.Warn {
+		d.app.Notef("warning: %s", c.Detail)
+	}
+	return nil
 }

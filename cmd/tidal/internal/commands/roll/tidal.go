@@ -6,14 +6,20 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/urfave/cli/v2"
 
+	"tidal/cmd/tidal/internal/harm"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
+	"tidal/node/unstable/sleep"
 	"tidal/roll"
 	"tidal/roll/kube"
 )
+
+// recheckPause follows a failed check of a node's files, because each check starts a process there.
+const recheckPause = 2 * time.Second
 
 // tidalCluster is the rolledCluster of tidal nodes.
 type tidalCluster struct {
@@ -55,7 +61,7 @@ func (t tidalCluster) plan(ctx context.Context, v *roll.View, o roll.Options, b 
 	if reboots(o) {
 		p.Checks = append(p.Checks, checkHosts(v, p.Pick(v)))
 	}
-	p.Checks = append(p.Checks, t.checkConfig(ctx, p.Pick(v), o))
+	p.Checks = append(p.Checks, harm.CheckStart(ctx, t.Tidal, p.Pick(v), o))
 	return p, nil
 }
 
@@ -98,6 +104,14 @@ func (t tidalCluster) prepare(r *roll.Runner, tell func(string)) {
 		r.Driver = &roll.Manual{Tell: tell}
 	default:
 		r.Driver = t.Tidal
+		return // the node checks its files itself
+	}
+	r.Safe = func(ctx context.Context, nodes []roll.Node) roll.Check {
+		c := harm.CheckStart(ctx, t.Tidal, nodes, *o)
+		if c.Level == roll.Block {
+			sleep.For(ctx, recheckPause)
+		}
+		return c
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"tidal/cmd/tidal/internal/await"
+	"tidal/cmd/tidal/internal/harm"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
 	"tidal/node/client"
@@ -56,6 +57,7 @@ func (a *app) tablesMove(c *cli.Context) error {
 		return err
 	}
 	defer cl.Close()
+	harm.WarnOfMove(c.Context, a, cl, name, from, to)
 	table, err := cl.MoveReplica(c.Context, name, from, to)
 	if err != nil {
 		return fmt.Errorf("move a replica of table %s: %w", name, err)

@@ -10,6 +10,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"tidal/cmd/tidal/internal/await"
+	"tidal/cmd/tidal/internal/harm"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/cmd/tidal/internal/view"
 	"tidal/node/api"
@@ -47,6 +48,7 @@ func (a *app) tablesReplicas(c *cli.Context) error {
 	if n < api.DefaultReplicas {
 		a.Notef("warning: with %s, table %s loses its quorum when one of its nodes stops", shell.Quantity(n, "replica"), name)
 	}
+	harm.WarnOfCount(c.Context, a, cl, name, n)
 	if err = cl.SetReplicas(c.Context, name, n); err != nil {
 		return fmt.Errorf("set the replica count of table %s to %d: %w", name, n, err)
 	}

@@ -1,4 +1,4 @@
-package roll
+package harm
 
 import (
 	"context"
@@ -11,12 +11,12 @@ import (
 	"tidal/roll"
 )
 
-// checkConfig has each node run the check that precedes its restart in place, with its installed binary.
-func (t tidalCluster) checkConfig(ctx context.Context, nodes []roll.Node, o roll.Options) roll.Check {
+// CheckStart has each node run the check that precedes its restart in place, with its installed binary.
+func CheckStart(ctx context.Context, t *roll.Tidal, nodes []roll.Node, o roll.Options) roll.Check {
 	driverMayUpgrade := o.Driver == roll.DriverKubernetes || (o.Version != "" && o.Driver != roll.DriverInPlace)
 	var wrong, unknown []string
 	for _, n := range nodes {
-		err := t.checkInstalled(ctx, n)
+		err := checkInstalled(ctx, t, n)
 		if err == nil {
 			continue
 		}
@@ -47,7 +47,7 @@ func (t tidalCluster) checkConfig(ctx context.Context, nodes []roll.Node, o roll
 }
 
 // checkInstalled returns an error unless a node's installed binary passes the check.
-func (t tidalCluster) checkInstalled(ctx context.Context, n roll.Node) error {
+func checkInstalled(ctx context.Context, t *roll.Tidal, n roll.Node) error {
 	if !n.Live() {
 		return errors.New("it does not serve")
 	}
