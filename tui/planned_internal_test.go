@@ -74,6 +74,18 @@ func TestAbsenceIsARestartOnlyWhileTheNodeIsExpectedBack(t *testing.T) {
 	shows("TROUBLE", "node b is down", "node c is down")
 }
 
+func TestShutdownOfALeavingNodeIsNoRestart(t *testing.T) {
+	f := healthyCluster()
+	s := f.p.Status
+	m := &s.Members[1]
+	s.Time, m.Live, m.Lease = f.p.At, false, nil
+	f.p.Locals[m.Node] = Local{Err: "refused"}
+	f.p.Events = []api.Event{{Time: s.Time, Kind: api.EventLeaseEnded, Member: m.Node, Why: "given up"}}
+	screenOf(t, f, "none", true, 80, 24).matches(t, "b +- restarting")
+	m.Leaving = true
+	screenOf(t, f, "none", true, 80, 24).matches(t, `b +\S+ (leaving|down)`)
+}
+
 func TestTableWithoutOwnerIsTroubleOnlyAfterAHandOversTime(t *testing.T) {
 	f := healthyCluster()
 	f.p.Status.Window.States[api.TableNoOwner] = 1
@@ -127,5 +139,20 @@ func TestSentenceNamesTheFailureOfARequest(t *testing.T) {
 	e := api.Event{Kind: api.EventAdmin, Client: "ann", Request: "DELETE /v1/tables/t", Why: "forbidden", Count: 2}
 	if got := sentence(&e); got != "ann asked to drop table t, and failed with forbidden (2 times)" {
 		t.Error(got)
+	}
+}
+
+func TestPausedRollIsNotDegraded(t *testing.T) {
+	f := healthyCluster()
+	f.p.Roll = &api.Roll{ID: 4, Status: api.RollPaused, Why: "it was asked to"}
+	screenOf(t, f, "none", true, 80, 24).matches(t, "paused +nodes 3/3", "roll 4 is paused")
+}
+
+func TestRequestsAboutDifferentNodesAreNoRepeats(t *testing.T) {
+	atA := api.Event{Kind: api.EventAdmin, Node: "a", Request: "PUT /v1/node/issuer", Count: 1}
+	atB := atA
+	atB.Node = "b"
+	if folded := api.FoldEvents([]api.Event{atA, atB, atB}); len(folded) != 2 || folded[1].Count != 2 {
+		t.Errorf("%+v", folded)
 	}
 }
