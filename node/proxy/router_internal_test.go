@@ -4,6 +4,7 @@ package proxy
 
 import (
 	"log/slog"
+	"runtime/debug"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -66,4 +67,22 @@ func TestAppliedWriteIsNotRefusedForLackOfMemory(t *testing.T) {
 			t.Error(err)
 		}
 	})
+}
+
+// The limit is that of the whole process, so the test is not parallel.
+func TestBudgetsFollowTheMemoryLimit(t *testing.T) {
+	log := slog.New(slog.DiscardHandler)
+	budgetsUnder := func(limit int64) (bodies, answers int64) {
+		defer debug.SetMemoryLimit(debug.SetMemoryLimit(limit))
+		rows := newRows(newCluster(log), log)
+		for rows.Answers().Reserve(quota.Holder{}).Try(4 << 20) {
+			answers += 4 << 20
+		}
+		return rows.Bodies().Limit, answers
+	}
+	fewBodies, fewAnswers := budgetsUnder(1 << 30)
+	bodies, answers := budgetsUnder(4 << 30)
+	if bodies < 3*fewBodies || answers < 3*fewAnswers {
+		t.Errorf("with four times the memory, bodies get %d bytes instead of %d, and answers %d instead of %d", bodies, fewBodies, answers, fewAnswers)
+	}
 }

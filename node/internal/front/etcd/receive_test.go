@@ -102,6 +102,24 @@ func TestCompressedMessagesAreServedUpToTheLimit(t *testing.T) {
 	})
 }
 
+func TestCompressedMessageHoldsMemoryForItsPlainSize(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const size = 1 << 20
+		g := newRig(t)
+		client := pb.NewKVClient(g.dial(grpc.WithDefaultCallOptions(grpc.UseCompressor("gzip"))))
+		release := g.block()
+		time.AfterFunc(time.Second, func() {
+			defer release()
+			if held := g.rows.Bodies().Held(); held < size {
+				t.Errorf("a value of %d bytes holds only %d", size, held)
+			}
+		})
+		_, err := client.Put(t.Context(), &pb.PutRequest{Key: []byte("k"), Value: make([]byte, size)})
+		must(t, err)
+	})
+}
+
 // tricklingConn sends some bytes at once, and then 500 bytes a second, which satisfies the node's pings.
 type tricklingConn struct {
 	net.Conn
