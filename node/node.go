@@ -189,9 +189,6 @@ func newNode(o *Options) *node {
 	n.watchdog = watchdog.New(o.Limits.StallAfter, o.Limits.StallEnd)
 	n.restart = restart{wanted: make(chan restartTarget, 1), timedOut: make(chan struct{})}
 	n.files = process.DivideDescriptors()
-	if memory := quota.ProcessMemory(); memory != 0 {
-		n.files.Connections = min(n.files.Connections, int(memory.Scale(nominalConnections)))
-	}
 	n.handshakes = listener.NewTurnstile(n.brakeHandshakes)
 	return n
 }

@@ -41,10 +41,6 @@ func (p *port) wait() error {
 	return fmt.Errorf("serve: %w", p.err)
 }
 
-// nominalConnections is the limit of connections in 2 GiB of memory. An etcd client with a watch takes about 100 KiB, so
-// the share of one client is half of the heap.
-const nominalConnections = 16 << 10
-
 // newServer returns the server in its startup state. Clients of an inherited port were
 // promised that it refuses nothing, so they wait without a bound.
 func (n *node) newServer() *server.Server {

@@ -17,6 +17,7 @@ import (
 	"tidal/node/internal/front/server"
 	"tidal/node/internal/rows/kv"
 	"tidal/node/internal/sys/answer"
+	"tidal/node/internal/sys/process"
 	"tidal/node/internal/sys/quota"
 )
 
@@ -76,6 +77,7 @@ func Run(ctx context.Context, o Options) error {
 	s := server.NewProxy(server.ProxyOptions{
 		Name: name, Rows: rows, Tables: cluster, Etcd: front, Health: cluster.health, Identify: cluster.principal, Log: o.Log,
 	})
+	s.LimitConnections(process.DivideDescriptors().Connections)
 	running.Go(func() { cluster.follow(serving, o.Ready, rows.RecheckAccess) })
 	web := s.HTTPServer()
 	web.BaseContext = func(net.Listener) context.Context { return serving }

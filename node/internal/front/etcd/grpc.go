@@ -19,6 +19,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"tidal/node/internal/front/server"
+	"tidal/node/internal/rows/kv"
 	"tidal/node/internal/sys/answer"
 	"tidal/node/internal/sys/process"
 )
@@ -101,7 +102,7 @@ func (s *Service) ServeHTTP2(ctx context.Context, nc net.Conn, client *server.Et
 	)
 	defer context.AfterFunc(ctx, func() {
 		c.stopped.Store(true)
-		_ = c.Close() // it may be closed already
+		c.cutOff()
 	})()
 	var running sync.WaitGroup
 	running.Go(func() { _ = rpc.Serve(&listener{c: c, closed: make(chan struct{})}) }) // fails only after a stop
@@ -144,6 +145,14 @@ func (c *connection) drain() {
 		_ = c.SetWriteDeadline(time.Now().Add(lastWrite)) // both fail only if the client is gone
 		_, _ = c.Conn.Write(c.frames.goAway())
 		c.writing.Unlock()
+	}
+	c.cutOff()
+}
+
+// cutOff closes the connection, and counts the calls that lose their answers for the report of a roll.
+func (c *connection) cutOff() {
+	for range c.unsent.cut() {
+		c.s.o.Rows.Report(kv.Outcome{Cut: true})
 	}
 	_ = c.Close() // it may be closed already
 }
@@ -270,7 +279,7 @@ func (g *grpcCall) sendSmall(ctx context.Context, m proto.Message) (err error) {
 
 // sendWatched returns a channel that is closed when the response has left.
 func (g *grpcCall) sendWatched(m proto.Message, reservation *answer.Reservation) (left <-chan struct{}, _ error) {
-	out, err := g.c.unsent.encode(m, reservation, g.c.client.Receiver())
+	out, err := g.c.unsent.encode(m, !g.streams, reservation, g.c.client.Receiver())
 	if err != nil {
 		return nil, err
 	}

@@ -26,10 +26,11 @@ type encoded struct {
 	unsent *unsent
 	bytes  []byte
 	left   chan struct{} // closed when gRPC has written or dropped the bytes
+	unary  bool          // it is the only response of its call, and has not been counted as cut
 }
 
 // encode encodes a response to a client, and takes over the room of its reservation, which may be nil.
-func (u *unsent) encode(m proto.Message, reservation *answer.Reservation, client *answer.Client) (*encoded, error) {
+func (u *unsent) encode(m proto.Message, unary bool, reservation *answer.Reservation, client *answer.Client) (*encoded, error) {
 	defer reservation.Release()
 	// gRPC returns no buffer of up to 1 KiB to its pool.
 	buffer := make([]byte, 0, max(proto.Size(m), 1<<10+1))
@@ -38,7 +39,7 @@ func (u *unsent) encode(m proto.Message, reservation *answer.Reservation, client
 		return nil, fmt.Errorf("encode the response: %w", err)
 	}
 	reservation.Shrink(cap(bytes))
-	e, room := &encoded{unsent: u, bytes: bytes, left: make(chan struct{})}, reservation.Detach()
+	e, room := &encoded{unsent: u, bytes: bytes, left: make(chan struct{}), unary: unary}, reservation.Detach()
 	room.SendTo(client)
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -47,6 +48,19 @@ func (u *unsent) encode(m proto.Message, reservation *answer.Reservation, client
 	}
 	u.rooms[e] = room
 	return e, nil
+}
+
+// cut returns the number of unary calls whose response has not left. It counts each call once.
+func (u *unsent) cut() (calls int) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	for e := range u.rooms {
+		if e.unary {
+			e.unary = false
+			calls++
+		}
+	}
+	return calls
 }
 
 // releaseAll follows the end of the connection, at which gRPC does not return every buffer.

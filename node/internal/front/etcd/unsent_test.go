@@ -13,6 +13,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/internal/format/history"
+	"tidal/node/internal/rows/kv"
 	"tidal/node/internal/sys/quota"
 )
 
@@ -77,6 +78,20 @@ func TestClientsThatDoNotReadGiveWayOnBothProtocols(t *testing.T) {
 		<-time.After(time.Second)
 		if u := g.Answers(); u.Disconnected != 2 {
 			t.Errorf("%+v", u)
+		}
+	})
+}
+
+func TestResponseThatADrainCutsOffCountsAsCut(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		g := largeRig(t)
+		stream := startRange(t.Context(), t, g.dial(grpc.WithStaticStreamWindowSize(64<<10)))
+		g.DrainEtcdClients()
+		<-time.After(5 * time.Second)
+		cut := slices.DeleteFunc(g.reported(), func(o kv.Outcome) bool { return !o.Cut })
+		if err := stream.RecvMsg(&pb.RangeResponse{}); err == nil || len(cut) != 1 {
+			t.Errorf("the client gets %v, and %d requests count as cut", err, len(cut))
 		}
 	})
 }

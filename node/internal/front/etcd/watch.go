@@ -281,6 +281,8 @@ func (w *watchCall) notify(ctx context.Context, n *watch.Notice) error {
 		resp.Created = true
 	case watch.Refused:
 		resp.WatchId, resp.Created, resp.Canceled = noWatch, true, true
+		_, record := w.track(ctx, time.Now())
+		record.End(refusalIn(n.Err))
 	case watch.Cancelled:
 		resp.Canceled = true
 	case watch.Compacted:

@@ -128,8 +128,16 @@ func (r *Request) End(refusal *api.Error) {
 		one := map[api.Code]uint64{code: 1}
 		f.refused, f.window.Current.refused = addCounts(f.refused, one), addCounts(f.window.Current.refused, one)
 	}
+	warn := code == api.CodeTooMany && now.Sub(f.warned) >= warnEvery
+	if warn {
+		f.warned = now
+	}
 	received, sent := r.received, r.sent
 	r.t.mu.Unlock()
+	if warn {
+		r.t.slow.o.Log.Warn("a budget refuses requests of a client", "client", r.from.Client, "table", r.from.Table, "address", r.from.Address,
+			"error", refusal.Message, "hint", "`tidal clients` shows what each client uses")
+	}
 	if timed && took >= r.t.slow.o.Slow {
 		r.t.slow.add(&api.SlowRequest{
 			Time: now.UTC(), Client: r.from.Client, Address: r.from.Address, Table: r.from.Table, Received: received, Sent: sent,

@@ -18,6 +18,8 @@ const (
 	candidates = 16
 	// slot is half of the longest time that a rate covers.
 	slot = 5 * time.Second
+	// warnEvery is the interval of the log lines about one pair's refusals.
+	warnEvery = time.Minute
 )
 
 // Options configure a Table.
@@ -44,6 +46,7 @@ type figures struct {
 	refused map[api.Code]uint64
 	address string
 	last    time.Time
+	warned  time.Time
 
 	active    int       // requests in progress
 	settledAt time.Time // up to which they are counted in tally.busy

@@ -135,3 +135,16 @@ func TestFloodOfSlowRequestsLeavesRoomForItsVictim(t *testing.T) {
 		}
 	})
 }
+
+func TestLogNamesEachClientThatABudgetRefusesOnceAMinute(t *testing.T) {
+	withTable(t, func(table *traffic.Table, log *strings.Builder) {
+		for range 90 {
+			begin(table, "leak").End(&api.Error{Code: api.CodeTooMany, Message: "too many watches"})
+			begin(table, "throttled").End(&api.Error{Code: api.CodeTooMany, Limited: true})
+			<-time.After(time.Second)
+		}
+		if got := log.String(); strings.Count(got, `client=leak table=t address=10.0.0.1:5 error="too many watches"`) != 2 || strings.Contains(got, "throttled") {
+			t.Error(got)
+		}
+	})
+}

@@ -13,7 +13,7 @@ import (
 	"tidal/node/internal/sys/quota"
 )
 
-// maxWatches is the number of watches that one node serves. The share of one client is a little over 200,000.
+// maxWatches is the number of watches that a node serves at the nominal memory limit. The share of one client is a little over 200,000.
 const maxWatches = 270_000
 
 const (
@@ -50,7 +50,7 @@ type Hub struct {
 // NewHub returns a hub without feeds. A feed runs from a table's first watch until its last stream is closed.
 func NewHub(source Source) *Hub {
 	return &Hub{
-		source: source, feedBytes: feedBytes, watches: quota.NewPool(maxWatches), cache: cache{limit: cacheBytes},
+		source: source, feedBytes: feedBytes, watches: quota.NewPool(quota.ProcessMemory().Scale(maxWatches)), cache: cache{limit: cacheBytes},
 		slots: make(chan struct{}, historyReads), feeds: map[api.TableID]*feed{},
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"runtime/debug"
 	"slices"
 	"strconv"
 	"testing"
@@ -226,6 +227,13 @@ func TestWatchBeyondTheLimitIsRefusedAlone(t *testing.T) {
 		}
 		expect(t, s, Events, o.write([]byte("v"), "a"))
 	})
+}
+
+func TestWatchesFollowTheMemoryLimit(t *testing.T) {
+	defer debug.SetMemoryLimit(debug.SetMemoryLimit(400 << 20))
+	if got := NewHub(nil).watches.Limit; got != maxWatches/4 {
+		t.Errorf("the node serves %d watches", got)
+	}
 }
 
 func TestEachClientLeavesWatchesForOthersAndAdminsHaveAReserve(t *testing.T) {

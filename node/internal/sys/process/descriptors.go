@@ -3,7 +3,13 @@ package process
 import (
 	"math"
 	"syscall"
+
+	"tidal/node/internal/sys/quota"
 )
+
+// nominalConnections is the limit of connections in 2 GiB of memory. An etcd client with a watch takes about 100 KiB, so
+// the share of one client is half of the heap.
+const nominalConnections = 16 << 10
 
 // Descriptors divides the process's limit of open files. What no field takes remains for peers, snapshots, and the
 // files that the database writes.
@@ -14,11 +20,15 @@ type Descriptors struct {
 	Metrics     int // connections to metrics.listen
 }
 
-// DivideDescriptors returns the shares of this process.
+// DivideDescriptors returns the shares of this process. A memory limit bounds its connections too.
 func DivideDescriptors() Descriptors {
 	limit := openFileLimit()
 	database, rest := min(limit/4, 4096), min(limit/4, 1024)
-	return Descriptors{Limit: limit, Database: database, Connections: limit - database - rest, Metrics: min(max(rest/8, 1), 32)}
+	connections := limit - database - rest
+	if memory := quota.ProcessMemory(); memory != 0 {
+		connections = min(connections, int(memory.Scale(nominalConnections)))
+	}
+	return Descriptors{Limit: limit, Database: database, Connections: connections, Metrics: min(max(rest/8, 1), 32)}
 }
 
 // openFileLimit returns RLIMIT_NOFILE, whose soft limit the Go runtime has raised to the hard one.
