@@ -198,3 +198,21 @@ func TestThirdNodeReportsALinkThatIsBrokenInOneDirection(t *testing.T) {
 		b.never(8*time.Second, "a broken link to a dead node", func() bool { return len(found()) > 0 })
 	})
 }
+
+func TestLinkToANewIncarnationGetsTimeToConnect(t *testing.T) {
+	inBubble(t, func(b *harness) {
+		b.up()
+		others := b.others(b.metaLeader())
+		dialer, restarted := b.at(others[0]), others[1]
+		before, _ := dialer.cluster.View().Lease(restarted)
+		b.block(func(from, to string, _ wire.Method) bool { return from == others[0] && to == restarted })
+		b.within(5*time.Second, "the broken link", func() bool { return len(dialer.cluster.Peers.Unreached()) > 0 })
+		b.kill(restarted)
+		b.start(restarted)
+		b.within(10*time.Second, "the next lease", func() bool {
+			lease, live := dialer.cluster.View().Lease(restarted)
+			return live && lease.Incarnation != before.Incarnation
+		})
+		b.within(time.Second, "time for the next dial", func() bool { return len(dialer.cluster.Peers.Unreached()) == 0 })
+	})
+}

@@ -158,7 +158,7 @@ func (d *drill) runStep(commands string) string {
 	return out.String()
 }
 
-// mustShell runs a line, and repeats it after the refusals that the pages call temporary. A status may report trouble.
+// mustShell runs a line, and repeats it after the refusals that the pages call temporary. A status may report a full disk.
 func (d *drill) mustShell(on *rig.Node, line string) string {
 	var out string
 	var err error
@@ -170,7 +170,7 @@ func (d *drill) mustShell(on *rig.Node, line string) string {
 		return nil
 	})
 	d.t.Logf("%s$ %s\n%s", on.ID, line, out)
-	reportsTrouble := line == "tidal status" && strings.Contains(out, "tidal: degraded")
+	reportsTrouble := line == "tidal status" && strings.Contains(out, "takes only deletes")
 	if err != nil && !reportsTrouble {
 		d.t.Fatal(err)
 	}

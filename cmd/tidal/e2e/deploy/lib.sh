@@ -81,8 +81,6 @@ follow() {
 		steps=$(mktemp -dp "$work")
 		commands "$1" "$heading" "$steps"
 		sed -i "${instead:-}" "$steps"/*
-		# For a moment after its return, the link to a node can count as broken.
-		sed -i '/^tidal wait ready/{n; s/^tidal status$/& || test $? = 10/}' "$steps"/*.sh
 		for block in "$steps"/*.sh; do
 			step "$1: $heading, step $(basename "$block" .sh)"
 			exec {copy}> >(tee "${block%.sh}.out")

@@ -37,7 +37,7 @@ func Command(sh shell.App) *cli.Command {
 			Usage:     "copy a running etcd into a table, with its revisions and leases",
 			UsageText: "tidal etcd import --from URL --table NAME [--stop-writers COMMAND | --yes | --dry-run]",
 			Description: "Checks etcd's keys against the limits, copies them, and follows etcd's changes. Stop etcd's writers then,\n" +
-				"and type " + switchWord + ". The command copies the rest, compares all rows, and opens the table at etcd's revision.\n" +
+				"and type " + switchWord + ". The command copies the rest, compares all rows, and opens the table at etcd's revision plus 1.\n" +
 				"Until then the table is closed to clients. etcd is only read. A repeated command continues the copy.",
 			Flags: moveFlags(
 				&cli.StringFlag{Name: "from", Usage: "`URL` of etcd, or several with commas"},

@@ -56,6 +56,7 @@ func (a *app) tablesReplicas(c *cli.Context) error {
 		if err = await.Moves(c.Context, a.App, shell.Timeout(c), func(ctx context.Context) (string, error) { return resizeLeft(ctx, cl, name, n) }); err != nil {
 			return err
 		}
+		a.Notef("table %s has %s", name, shell.Quantity(n, "replica"))
 	}
 	table, err := cl.Table(c.Context, name)
 	if err != nil {
