@@ -41,17 +41,13 @@ type Limiter struct {
 // tally counts requests by their latency, relative to the usual p99.
 type tally struct {
 	requests int
-	slow     int // over 1.25 times
-	verySlow int // over twice
+	slow     int // over 1.5 times, which leaves a margin to the goal of a p99 below twice the usual
 }
 
 func (t *tally) add(took, usual time.Duration) {
 	t.requests++
-	if usual > 0 && took > usual*5/4 {
+	if usual > 0 && took > usual*3/2 {
 		t.slow++
-	}
-	if usual > 0 && took > 2*usual {
-		t.verySlow++
 	}
 }
 
@@ -109,7 +105,7 @@ func (l *Limiter) reserve(now time.Time, bytes int) time.Duration {
 	case l.idleLocked(now):
 		m.rate, m.usual = l.highest, m.baseline.usual(now)
 		if m.usual > 0 {
-			m.rate = l.base()
+			m.rate = l.lowest()
 		}
 		m.adjusted, m.recent = now, tally{}
 	case now.Sub(m.adjusted) >= adjustEvery:
@@ -121,26 +117,20 @@ func (l *Limiter) reserve(now time.Time, bytes int) time.Duration {
 	return delay
 }
 
-// base returns the rate that a copy keeps unless many requests are very slow. The p99 cannot push it lower: at a few
-// hundred requests a second that is a single request, which is often slow without any copy.
-func (l *Limiter) base() int64 { return l.highest * 3 / 4 }
+// lowest returns the rate that a copy always keeps. It restores redundancy, so it has to end however busy the node is:
+// by default 6 GB take about four minutes.
+func (l *Limiter) lowest() int64 { return l.highest * 3 / 8 }
 
-// lowest returns the rate that a copy always keeps. It restores redundancy, so it has to end however busy the node is.
-func (l *Limiter) lowest() int64 { return l.highest / 3 }
-
-// nextRate returns the rate that follows an interval with those requests.
+// nextRate returns the rate that follows an interval with those requests. Requests that a copy slows down wait for a
+// processor rather than for the disk, so their delay follows the rate at once.
 func (l *Limiter) nextRate(rate int64, t tally) int64 {
 	switch {
 	case t.requests == 0:
 		return l.highest
-	case 20*t.verySlow > t.requests:
-		return max(rate-rate/4, l.lowest())
-	case rate < l.base() || 200*t.slow <= t.requests:
-		return min(rate+l.highest/raiseShare, l.highest)
 	case 100*t.slow > t.requests:
-		return max(rate-rate/4, l.base())
+		return max(rate-rate/4, l.lowest())
 	}
-	return rate
+	return min(rate+l.highest/raiseShare, l.highest)
 }
 
 // histogram counts latencies, with more weight on recent ones.

@@ -40,7 +40,7 @@ func TestRateFollowsLatency(t *testing.T) {
 			latency time.Duration
 			want    int
 		}{
-			{3500 * time.Microsecond, 64}, {4 * time.Millisecond, 48}, {7 * time.Millisecond, 21}, {4 * time.Millisecond, 48}, {3 * time.Millisecond, 64},
+			{4 * time.Millisecond, 64}, {5 * time.Millisecond, 24}, {time.Second, 24}, {3 * time.Millisecond, 64},
 		} {
 			if got := copyFor(t, l, step.latency); got != step.want || l.Rate()>>20 != int64(got) {
 				t.Errorf("at a latency of %v: %d MiB a second, limit %d; want %d MiB", step.latency, got, l.Rate(), step.want)
@@ -57,14 +57,14 @@ func TestFullRateWithoutBaseline(t *testing.T) {
 	})
 }
 
-// A copy beside clients begins at the base rate, and leaves it if none asks.
-func TestCopyBesideClientsStartsAtBaseRate(t *testing.T) {
+// A copy beside clients begins at the lowest rate, and leaves it if none asks.
+func TestCopyBesideClientsStartsAtLowestRate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := pace.New(4 << 20)
+		l := pace.New(8 << 20)
 		for range 200 {
 			l.Observe(time.Now(), time.Millisecond)
 		}
-		for i, want := range []int64{3 << 20, 3 << 20, 3 << 20, 4 << 20} {
+		for i, want := range []int64{3 << 20, 3 << 20, 3 << 20, 8 << 20} {
 			if err := l.Wait(t.Context(), 3<<20); err != nil || l.Rate() != want {
 				t.Errorf("after part %d the rate is %d, want %d: %v", i, l.Rate(), want, err)
 			}
@@ -72,26 +72,28 @@ func TestCopyBesideClientsStartsAtBaseRate(t *testing.T) {
 	})
 }
 
-func TestFewOutliersKeepTheBaseRate(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		l := pace.New(0)
-		for range 200 {
-			l.Observe(time.Now(), time.Millisecond)
-		}
-		for i := range 2000 {
-			if err := l.Wait(t.Context(), 256<<10); err != nil {
-				t.Fatal(err)
+func TestRateFallsOnlyIfOverOnePercentOfRequestsAreSlow(t *testing.T) {
+	for slowEvery, want := range map[int]int64{50: 24, 200: 64} {
+		synctest.Test(t, func(t *testing.T) {
+			l := pace.New(0)
+			for range 200 {
+				l.Observe(time.Now(), time.Millisecond)
 			}
-			latency := time.Millisecond
-			if i%30 == 0 {
-				latency = time.Second
+			for i := range 40_000 {
+				if err := l.Wait(t.Context(), 32<<10); err != nil {
+					t.Fatal(err)
+				}
+				latency := time.Millisecond
+				if i%slowEvery == 0 {
+					latency = 2 * time.Millisecond
+				}
+				l.Observe(time.Now(), latency)
 			}
-			l.Observe(time.Now(), latency)
-		}
-		if got := l.Rate() >> 20; got != 48 {
-			t.Errorf("%d MiB a second, want 48", got)
-		}
-	})
+			if got := l.Rate() >> 20; got != want {
+				t.Errorf("%d MiB a second if 1 of %d requests is slow, want %d", got, slowEvery, want)
+			}
+		})
+	}
 }
 
 func TestRateRecoversInSteps(t *testing.T) {
@@ -105,10 +107,10 @@ func TestRateRecoversInSteps(t *testing.T) {
 			if err := l.Wait(t.Context(), 1<<20); err != nil {
 				t.Fatal(err)
 			}
-			l.Observe(time.Now(), 1500*time.Microsecond)
+			l.Observe(time.Now(), time.Millisecond)
 		}
-		if got := l.Rate() >> 20; got < 23 || got > 27 {
-			t.Errorf("%d MiB a second, want one to three steps above 21", got)
+		if got := l.Rate() >> 20; got < 26 || got > 30 {
+			t.Errorf("%d MiB a second, want one to three steps above 24", got)
 		}
 	})
 }
