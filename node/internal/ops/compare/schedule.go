@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"math/rand/v2"
+	"slices"
 	"strconv"
 	"time"
 
@@ -32,8 +33,9 @@ type comparisons struct {
 }
 
 // due returns the owned tables to compare now. Random offsets spread them over the interval. A table
-// without writes since its last match is skipped.
-func (c *comparisons) due(owned map[api.TableID]uint64, now time.Time) []api.TableID {
+// without writes since its last match is skipped. While replicas move, a comparison waits for up to one
+// interval, because the copy uses what the nodes can spare beside their clients.
+func (c *comparisons) due(owned map[api.TableID]uint64, moving bool, now time.Time) []api.TableID {
 	var out []api.TableID
 	for id := range c.tables {
 		if _, still := owned[id]; !still {
@@ -45,7 +47,7 @@ func (c *comparisons) due(owned map[api.TableID]uint64, now time.Time) []api.Tab
 		switch {
 		case !known:
 			t.due = now.Add(rand.N(c.every)) //nolint:gosec // jitter, not security
-		case now.Before(t.due):
+		case now.Before(t.due), moving && now.Before(t.due.Add(c.every)):
 			continue
 		case t.applied == applied:
 			t.due = c.next(now)
@@ -87,7 +89,8 @@ func (ck *Checker) Run(ctx context.Context) error {
 				owned[l.ID] = l.Applied
 			}
 		}
-		for _, id := range c.due(owned, time.Now()) {
+		moving := slices.ContainsFunc(ck.o.Metadata.View().Tables, (*wire.Table).Moving)
+		for _, id := range c.due(owned, moving, time.Now()) {
 			if ctx.Err() == nil {
 				c.done(id, ck.compareTable(ctx, id), time.Now())
 			}

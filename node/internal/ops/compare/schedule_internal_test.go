@@ -27,7 +27,7 @@ func TestComparisonsAreSpreadOverTheHour(t *testing.T) {
 	start := time.Unix(0, 0)
 	limit, times := 0, map[api.TableID]int{}
 	for now := start; now.Before(start.Add(3 * time.Hour)); now = now.Add(time.Minute) {
-		due := c.due(owned, now)
+		due := c.due(owned, false, now)
 		limit = max(limit, len(due))
 		for _, id := range due {
 			times[id]++
@@ -45,13 +45,13 @@ func TestComparisonsAreSpreadOverTheHour(t *testing.T) {
 		t.Errorf("%d of 1000 were due at once", limit)
 	}
 	delete(owned, 2)
-	c.due(owned, start)
+	c.due(owned, false, start)
 	owned[2], owned[3] = 7, 8
-	due := c.due(owned, start.Add(6*time.Hour))
+	due := c.due(owned, false, start.Add(6*time.Hour))
 	if !slices.Contains(due, 3) || slices.Contains(due, 4) || slices.Contains(due, 2) {
 		t.Errorf("after another entry %v are due", due)
 	}
-	if !slices.Contains(c.due(owned, start.Add(8*time.Hour)), 2) {
+	if !slices.Contains(c.due(owned, false, start.Add(8*time.Hour)), 2) {
 		t.Error("a table that was owned again is never due")
 	}
 }
@@ -61,6 +61,53 @@ type oneTable struct{ Metadata }
 
 func (oneTable) View() *meta.View {
 	return &meta.View{Tables: []*wire.Table{{ID: 2, Name: "large", Replicas: []wire.Replica{{Node: "a"}, {Node: "b"}}}}}
+}
+
+// ownedTable is a node that owns table 2.
+type ownedTable struct{ Replicas }
+
+func (ownedTable) All() []owner.Local {
+	local := owner.Local{ID: 2, Applied: 9}
+	local.State.Owns = true
+	return []owner.Local{local}
+}
+
+// tablesOf is metadata with those tables.
+type tablesOf struct {
+	Metadata
+
+	tables []*wire.Table
+}
+
+func (m tablesOf) View() *meta.View { return &meta.View{Tables: m.tables} }
+
+func TestComparisonWaitsAnHourWhileAnotherTableMoves(t *testing.T) {
+	for _, moving := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			tables := []*wire.Table{
+				{ID: 2, Replicas: []wire.Replica{{Node: "a", Voter: true}}},
+				{ID: 3, Replicas: []wire.Replica{{Node: "b", Voter: !moving}}},
+			}
+			ctx, compared := context.WithTimeout(t.Context(), 24*time.Hour)
+			defer compared()
+			call := func(context.Context, string, wire.Method, []byte) ([]byte, error) {
+				compared()
+				return wire.AppendDigest(nil, wire.Digest{Index: 7}), nil
+			}
+			ck := New(Options{
+				Metadata: tablesOf{tables: tables}, Replicas: ownedTable{}, Call: call,
+				Owner: func(string) string { return "a" }, Log: slog.New(slog.DiscardHandler),
+			})
+			began := time.Now()
+			if err := ck.Run(ctx); err != nil {
+				t.Fatal(err)
+			}
+			firstHourEnd := comparePoll + time.Hour
+			if waited := time.Since(began); (waited > firstHourEnd) != moving || waited > firstHourEnd+time.Hour {
+				t.Errorf("moving %t: the first comparison began after %v", moving, waited)
+			}
+		})
+	}
 }
 
 func TestLargeTableIsComparedOrLogsAWarning(t *testing.T) {
