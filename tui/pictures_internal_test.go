@@ -60,7 +60,7 @@ func coordinate(ctx context.Context, src *client.Client, all *sync.WaitGroup) {
 	}
 }
 
-// This test draws the pictures of docs/operate/monitor.md from a real cluster, as
+// This test draws the pictures of the README and the manual from a real cluster, as
 // `make generate` starts it: TIDAL_PICTURES names its directory.
 func TestPicturesAreDrawnFromRealCluster(t *testing.T) {
 	dir := os.Getenv("TIDAL_PICTURES")
@@ -167,6 +167,11 @@ func TestPicturesAreDrawnFromRealCluster(t *testing.T) {
 	m.press("4")
 	watchUntil("1 of 3 nodes done", "to stay ready")
 	shoot("top-roll")
+	m.Update(tea.WindowSizeMsg{Width: 80, Height: 24})
+	m.press("1")
+	shoot("top-nodes-roll")
+	m.Update(tea.WindowSizeMsg{Width: 120, Height: 26})
+	m.press("4")
 	if err = roll.Wait(); err != nil {
 		t.Fatal(err)
 	}

@@ -6,6 +6,7 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -276,7 +277,8 @@ func TestClusterCommandsSendRequestsAndPrintAnswers(t *testing.T) {
 			if !strings.Contains(stderr, tt.stderr) {
 				t.Errorf("stderr %q\nwant   %q", stderr, tt.stderr)
 			}
-			if strings.HasPrefix(tt.line, "node ") || strings.HasPrefix(tt.line, "tables remove") { // the requests for a warning precede the change
+			mayWarn := regexp.MustCompile(`^(node|tables remove|tables move) `).MatchString(tt.line)
+			if mayWarn { // the requests for a warning precede the change
 				for len(n.asked) > 0 && strings.HasPrefix(n.asked[0], "GET ") && !strings.HasPrefix(tt.asks, "GET ") {
 					n.asked = n.asked[1:]
 				}
