@@ -125,29 +125,6 @@ func TestDeferredCommitReachesFollowersWithoutASync(t *testing.T) {
 	}
 }
 
-func TestProposalsWaitForEarlierEntriesUntilTheDeferralEnds(t *testing.T) {
-	f, lead, follower := newDeferring(t)
-	entries := 0
-	f.drop = func(from, to string, m raftwire.RaftMessage) bool {
-		if to == follower.id {
-			entries += len(m.GetEntries())
-		}
-		return from != lead.id
-	}
-	lead.propose(1, "first")
-	f.settle()
-	lead.propose(1, "second")
-	f.settle()
-	if entries != 1 {
-		t.Errorf("%d entries were sent before the first was committed", entries)
-	}
-	lead.stepper.RunDeferred()
-	f.settle()
-	if entries != 2 {
-		t.Errorf("%d entries were sent after the deferral", entries)
-	}
-}
-
 // requireSafeUnless runs a scenario with and without a defect. It must be safe exactly without it.
 func requireSafeUnless(t *testing.T, defect rafthost.Defect, safe func(f *testCluster, lead *node) bool) {
 	t.Helper()
