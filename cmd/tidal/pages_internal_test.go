@@ -25,6 +25,7 @@ type page struct {
 	before, after string   // commands that make what the page takes for given, and that clean up
 	skip          []string // lines that have one of these; they want a terminal, a host name, hours or what the test itself is
 	instead       []string // old and new, in pairs: what is another's on the page
+	ports         []string // of the page, which the test replaces with free ports
 	pasted        bool     // it starts a cluster of its own, and runs for a user whose current context is another
 	zsh           bool     // it runs in an interactive zsh instead of bash
 	prints        string   // a pattern for its output, beside the lines that its steps show
@@ -40,8 +41,16 @@ func pages() []page {
 }
 
 func introductoryPages() []page {
+	readme := page{
+		name: "README.md", sections: []string{"From nothing to a rolled cluster"}, pasted: true, ports: []string{"8433", "8434", "8435"},
+		before: "trap 'test ! -e pids || kill $(cat pids)' EXIT\n", after: "rm pids\nwait\n",
+		prints: `(?s)roll 1 is done: 0 of \d{3,} requests were refused.*LEASE.*LAG`,
+	}
+	readmeInZsh := readme
+	readmeInZsh.zsh = true
 	return []page{
-		{name: "README.md", skip: []string{"make "}, pasted: true, prints: `roll 1 is done: 0 of \d{3,} requests were refused`},
+		readme,
+		readmeInZsh,
 		{name: "docs/start/tutorial.md", pasted: true},
 		{name: "docs/start/tutorial.md", pasted: true, zsh: true},
 		{
@@ -139,6 +148,7 @@ func (p *page) run(t *testing.T) {
 	for _, step := range steps {
 		script += step.Commands + mark
 	}
+	script = p.withFreePorts(t, script)
 	cmd := p.shell(t)
 	// As in a terminal, a command that reads its input swallows the commands after it.
 	cmd.Stdin = strings.NewReader(script + p.after)
@@ -157,6 +167,16 @@ func (p *page) run(t *testing.T) {
 	if said, stopErr := stop.CombinedOutput(); (stopErr != nil || !strings.Contains(string(said), "nothing runs")) && strings.Contains(script, "tidal dev") {
 		t.Errorf("a cluster was left: %s, %v", said, stopErr)
 	}
+}
+
+func (p *page) withFreePorts(t *testing.T, script string) string {
+	t.Helper()
+	var pairs []string
+	for _, port := range p.ports {
+		address := rig.FreePorts(t, 1)[0]
+		pairs = append(pairs, port, strings.TrimPrefix(address, "127.0.0.1:"))
+	}
+	return strings.NewReplacer(pairs...).Replace(script)
 }
 
 // linkProgram makes the command available as bin/tidal in a folder too, and returns its path.
