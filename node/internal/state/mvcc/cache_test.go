@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"tidal/node/api"
+	"tidal/node/internal/disk/store"
 	"tidal/node/internal/format/history"
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/state/mvcc"
@@ -105,6 +106,47 @@ func TestLaterPagesOfAListAreCountedWithoutVisitingTheRest(t *testing.T) {
 		x.check(r.Close())
 		if got.Results[0].Count != page.count || visits > page.mostVisits {
 			t.Errorf("%+v: count %d after %d visits", page, got.Results[0].Count, visits)
+		}
+	}
+}
+
+func TestRowsBesideABulkDeleteAreStillFound(t *testing.T) {
+	t.Parallel()
+	x := newTable(t)
+	x.fill(10, 1, 0)
+	x.reopen(mvcc.NewCache(1 << 20))
+	x.must(txn(put("a", 1, 0)))
+	x.must(txn(put("b", 1, 0))) // the filter now covers the whole table
+	for i := range history.MaxRows/16 + 10 {
+		x.must(txn(put("z"+keyOf(i)+strings.Repeat("l", api.MaxHistoryKey-10), 1, 0)))
+	}
+	bulk := txn(remove(history.Span{From: "z"}))
+	bulk.WideDelete = true
+	x.must(bulk)
+	x.must(txn(put(keyOf(5), 1, 0)))
+	got, err := x.query(history.Range{Span: history.Key(keyOf(5))})
+	if err != nil || len(got.Rows) != 1 || got.Rows[0].Writes != 2 {
+		t.Errorf("after its second write the row is %+v: %v", got.Rows, err)
+	}
+}
+
+func TestTablesDoNotShareTheCountsOfTheirLists(t *testing.T) {
+	t.Parallel()
+	x := newTable(t)
+	var counts mvcc.Counts
+	for table, rows := range map[api.TableID]int{2: 5, 3: 8} {
+		x.w = mvcc.NewWriter(table, mvcc.Start(0), func(mvcc.Change) {})
+		x.fill(rows, 1, 0) // both tables end at the same revision
+		view, err := x.db.View(store.GroupRange(uint64(table)))
+		x.check(err)
+		r := mvcc.NewReader(view, table, x.w.State())
+		r.UseCounts(&counts)
+		q := history.Range{Span: history.Span{From: "k"}, Limit: 1}
+		got, err := r.Query(&history.Txn{Then: []history.Op{{Range: &q}}})
+		x.check(err)
+		x.check(r.Close())
+		if count := got.Results[0].Count; count != int64(rows) {
+			t.Errorf("table %s has the count %d, want %d", table, count, rows)
 		}
 	}
 }
