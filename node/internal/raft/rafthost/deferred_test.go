@@ -63,3 +63,14 @@ func TestLoneWriterAfterABurstWaitsForOneDeferralOnly(t *testing.T) {
 	f.checkReply("the first write", f.settled(first), nil)
 	f.checkReply("the second write", lead.proposeAtOnce("second", 1), nil)
 }
+
+func TestFewWritersStopWaitingSoonAfterABurst(t *testing.T) {
+	f, lead, _ := newDeferring(t)
+	f.checkReply("the burst", lead.proposeAtOnce("burst", 100), nil)
+	for round := range 50 {
+		last := lead.proposeAtOnce("round"+strconv.Itoa(round)+"-", 13)
+		lead.stepper.RunDeferred()
+		f.checkReply("a write after the burst", f.settled(last), nil)
+	}
+	f.checkReply("a write without a deferral", lead.proposeAtOnce("last", 13), nil)
+}

@@ -114,3 +114,22 @@ func TestRateRecoversInSteps(t *testing.T) {
 		}
 	})
 }
+
+func TestRateFallsByAQuarterInASlowSecond(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := pace.New(0)
+		for range 200 {
+			l.Observe(time.Now(), time.Millisecond)
+		}
+		copyFor(t, l, time.Millisecond)
+		for i := 0; i < 200 && l.Rate() == 64<<20; i++ {
+			if err := l.Wait(t.Context(), 1<<20); err != nil {
+				t.Fatal(err)
+			}
+			l.Observe(time.Now(), time.Second)
+		}
+		if got := l.Rate() >> 20; got != 48 {
+			t.Errorf("%d MiB a second, want 48", got)
+		}
+	})
+}
