@@ -106,7 +106,8 @@ func (a *app) enrolOnce(c *cli.Context, folder client.Folder) (client.Credential
 			err = shell.WithHint(err, "the first run needs a token: `tidal certs token client NAME=ROLE` prints one")
 		}
 		if err == nil && held.Unanswered {
-			a.Notef("warning: no node has answered, so the folder is as it was; if the cluster has other addresses, name one with --via")
+			a.Notef("warning: no node has confirmed the key, so the folder is as it was; if the cluster has other addresses, name one with --via; " +
+				"after a recovery or a restore, a key that `tidal certs enrolled` does not list needs a new token")
 		}
 		if errors.Is(err, client.ErrUnreachable) {
 			err = shell.WithHint(err, "if the cluster has other addresses, name one with --via")
