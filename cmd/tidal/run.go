@@ -100,7 +100,7 @@ func (a *app) root() *cli.App {
 		Usage:                     "a replicated key-value store that refuses nothing while it is restarted, rolled, scaled or re-certified",
 		UsageText:                 "tidal COMMAND [flags] [arguments]",
 		HideVersion:               true,
-		HideHelpCommand:           true,
+		HideHelp:                  true, // runLine writes the help
 		DisableSliceFlagSeparator: true,
 		Reader:                    a.Stdin,
 		Writer:                    a.Stdout,
@@ -184,7 +184,7 @@ func prepare(c *cli.Command, under string) {
 		c.UsageText = path
 	}
 	c.Flags = shell.OwnFlagsFirst(c.Flags)
-	c.HideHelpCommand = true
+	c.HideHelp = true
 	c.OnUsageError = func(c *cli.Context, err error, _ bool) error {
 		return flagError(c, err)
 	}

@@ -141,7 +141,11 @@ func (s *site) run(line, stdin string, on cues, code shell.ExitCode, says string
 	s.t.Helper()
 	o := &operator{cues: on}
 	sh := shell.App{Stdin: strings.NewReader(stdin), Stdout: io.Discard, Stderr: o, Env: func(string) (string, bool) { return "", false }}
-	app := &cli.App{Commands: []*cli.Command{etcd.Command(sh)}, ExitErrHandler: func(*cli.Context, error) {}}
+	group := etcd.Command(sh)
+	for _, c := range append([]*cli.Command{group}, group.Subcommands...) {
+		c.HideHelp = true // parallel tests would share the library's flag for help
+	}
+	app := &cli.App{Commands: []*cli.Command{group}, HideHelp: true, ExitErrHandler: func(*cli.Context, error) {}}
 	err := app.RunContext(s.t.Context(), strings.Fields("tidal etcd "+line+" --endpoint "+s.url))
 	if said := fmt.Sprint(o.said.String(), err); shell.CodeOf(err) != code || !strings.Contains(said, says) {
 		s.t.Fatalf("%s: exit code %d, want %d and %q:\n%s", line, shell.CodeOf(err), code, says, said)
