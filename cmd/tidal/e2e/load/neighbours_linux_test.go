@@ -72,7 +72,7 @@ func TestEveryOperationHasCostliestRequestOnEachProtocol(t *testing.T) {
 }
 
 func TestControlNeighboursDetectMissingApplyTurns(t *testing.T) {
-	controlNeighbours(t, "no-apply-turns", "txn-compare-grpc", "the neighbour")
+	controlNeighbours(t, "no-apply-turns", "txn-compare-grpc", "the raft loops stalled")
 }
 
 func TestControlNeighboursDetectMissingAnswerBudget(t *testing.T) {
