@@ -11,6 +11,9 @@ const (
 	fullPercent = 60
 )
 
+// writersDecay is the inverse of the part by which each append lowers the count of writers.
+const writersDecay = 32
+
 // deferredState is a leader's work that waits for a deferral: an announcement of the commit index, and proposals that
 // have arrived while earlier entries are not committed. Over a fast link the commit comes first, and the proposals share
 // one append and one sync on each replica. Over a slow link the deferral ends first, so none waits for two round trips.

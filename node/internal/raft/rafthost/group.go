@@ -220,7 +220,7 @@ func (g *group) propose(now time.Duration) {
 		return
 	}
 	g.spendCredit(size)
-	g.writers = g.writers * 31 / 32
+	g.writers = g.writers * (writersDecay - 1) / writersDecay
 	g.stamped, g.stampedTerm = at, g.state.Term
 	for _, p := range g.queued[:count] {
 		g.appended[p.id] = append(g.appended[p.id], p)
