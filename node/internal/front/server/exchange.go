@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net"
 	"net/http"
 	"net/url"
 	"runtime/debug"
@@ -174,6 +175,10 @@ func (x *exchange) write(status int, contentType string, body []byte) {
 // writeHeader sends the status line and the headers.
 func (x *exchange) writeHeader(status int) {
 	x.heartbeat.stop()
+	if x.s.draining.Load() { // the drain may have begun after the request
+		nc, _ := x.r.Context().Value(connKey{}).(net.Conn)
+		x.announceIfLast(x.s.conns.termsOf(nc, time.Now()), x.rt)
+	}
 	x.status, x.wrote = status, true
 	x.w.WriteHeader(status)
 }

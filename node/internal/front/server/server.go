@@ -270,9 +270,7 @@ func (s *Server) handle(w http.ResponseWriter, r *http.Request) (x *exchange) {
 	link := s.conns.termsOf(nc, x.start)
 	x.expired = link.expired
 	rt, param, key := s.routes.match(r)
-	if link.last || (s.draining.Load() && (!link.exempt || !rt.isRow())) {
-		h["Connection"] = []string{"close"}
-	}
+	x.announceIfLast(link, rt)
 	if s.proxy {
 		if err := screen(r, rt != nil || s.isGateway(r)); err != nil {
 			x.fail(err)
@@ -312,6 +310,13 @@ func (s *Server) handle(w http.ResponseWriter, r *http.Request) (x *exchange) {
 		x.fail(err)
 	}
 	return x
+}
+
+// announceIfLast tells the client if its connection closes after this response.
+func (x *exchange) announceIfLast(link terms, rt *route) {
+	if link.last || (x.s.draining.Load() && (!link.exempt || !rt.isRow())) {
+		x.w.Header()["Connection"] = []string{"close"}
+	}
 }
 
 // execute authorizes a request and runs its handler. unadmitted means that its connection nc has no place yet.

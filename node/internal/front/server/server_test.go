@@ -237,6 +237,20 @@ func TestDrainingAddsConnectionClose(t *testing.T) {
 	}
 }
 
+// A client would send its next request on the connection just as the node closes it.
+func TestResponseClosesConnectionIfDrainBeganDuringRequest(t *testing.T) {
+	g := newFixture(t)
+	g.block, g.entered = make(chan struct{}), make(chan struct{})
+	answered := make(chan http.Header)
+	go func() { answered <- g.ask("PUT", rowK, "v").Result().Header }()
+	<-g.entered
+	g.Draining()
+	close(g.block)
+	if header := <-answered; header.Get("Connection") != "close" {
+		t.Errorf("connection: %q", header.Get("Connection"))
+	}
+}
+
 func TestActivityCountsRequestsButNotPolls(t *testing.T) {
 	g := newFixture(t)
 	n, before := g.Activity()
