@@ -211,6 +211,7 @@ func (n *node) settleConnections(ctx context.Context) {
 	if n.router.Congested() {
 		// Its clients would queue up twice to reconnect, and a large write could outlast endTimeout.
 		n.router.RefuseLargeWrites()
+		n.await(ctx, api.Patience, func(time.Duration) bool { return !n.router.HasLargeWrites() })
 		n.await(ctx, oldConnsTimeout, func(time.Duration) bool { return flushed() })
 		n.server.Draining()
 		return

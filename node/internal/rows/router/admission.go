@@ -268,6 +268,9 @@ func (r *Router) Congested() bool {
 // RefuseLargeWrites makes the router refuse the large writes of this node's clients from now on.
 func (r *Router) RefuseLargeWrites() { r.entering.bulk.closed.Store(true) }
 
+// HasLargeWrites reports whether a large write of this node's clients is in progress.
+func (r *Router) HasLargeWrites() bool { return r.entering.bulk.used.Load() > 0 }
+
 // Admit returns the error with which Do would refuse a write of that size, or nil. It lets the server refuse a
 // write before its body is read.
 func (r *Router) Admit(h quota.Holder, bytes int) error {

@@ -120,6 +120,28 @@ func TestRefuseLargeWritesLetsSmallOnesPass(t *testing.T) {
 	})
 }
 
+func TestLargeWriteIsInProgressUntilItsOwnerAnswers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newFixture(t, nil)
+		g.dir.own("a", 1)
+		answers := make(chan error)
+		g.cluster.answer = func(context.Context, call) error { return <-answers }
+		for _, c := range []struct {
+			req   *api.Request
+			large bool
+		}{{put(), false}, {largePut(), true}} {
+			go func() { _, _ = g.Do(t.Context(), c.req) }()
+			synctest.Wait()
+			waiting := g.HasLargeWrites()
+			answers <- nil
+			synctest.Wait()
+			if waiting != c.large || g.HasLargeWrites() {
+				t.Errorf("a write of %d bytes counts as large: %t while it waits, %t afterwards", c.req.Size(), waiting, g.HasLargeWrites())
+			}
+		}
+	})
+}
+
 func TestClientsAndTablesLeaveRoomAndAdminsHaveAReserve(t *testing.T) {
 	for name, c := range map[string]struct {
 		owner   string
