@@ -42,7 +42,7 @@ func TestClusterSurvivesFivefoldLoadAndARoll(t *testing.T) {
 	flooded := make(chan []floodResult, 1)
 	rate := 1.2 * overloadFactor * capacity // makes up for skipped requests
 	go func() { flooded <- f.openLoop(t.Context(), rate, api.MaxBatch, length) }()
-	f.logProgress(t, capacity, length/2)
+	f.checkRate(t, capacity, length/2)
 	checkPeakMemory(t, c) // a restart resets the peak
 	middle, begun := leadershipOf(t, c), time.Now()
 	out, err := c.Command(t, c.AsAdmin("roll", "--yes", "--settle", "2s", "--max-refusals", "1000000000")...).CombinedOutput()
@@ -68,8 +68,9 @@ func TestClusterSurvivesFivefoldLoadAndARoll(t *testing.T) {
 	f.checkRows(t)
 }
 
-// logProgress logs the answers of each half minute, for a length of time.
-func (f *flood) logProgress(t *testing.T, capacity float64, length time.Duration) {
+// checkRate logs the answers of each half minute, for a length of time, and checks that the load is an overload once
+// all senders have started. During the roll, the senders that wait for a restarting node lower the rate.
+func (f *flood) checkRate(t *testing.T, capacity float64, length time.Duration) {
 	t.Helper()
 	const step = 30 * time.Second
 	results := func() []floodResult {
@@ -77,25 +78,32 @@ func (f *flood) logProgress(t *testing.T, capacity float64, length time.Duration
 		defer f.mu.Unlock()
 		return f.results
 	}
+	var factors []float64
 	for range length / step {
 		first := len(results())
 		<-time.After(step)
 		recent := results()[first:]
-		t.Logf("%.1f times the capacity: %v", float64(len(recent))/capacity/step.Seconds(), f.summary(recent, ""))
+		factor := float64(len(recent)) / capacity / step.Seconds()
+		t.Logf("%.1f times the capacity: %v", factor, f.summary(recent, ""))
+		factors = append(factors, factor)
+	}
+	afterRamp := factors[1+floodRamp/step:]
+	sum := 0.0
+	for _, factor := range afterRamp {
+		sum += factor
+	}
+	if mean := sum / float64(len(afterRamp)); mean < overloadFactor {
+		t.Errorf("the clients sent only %.2f times the capacity", mean)
 	}
 }
 
-// checkAnswers checks that the load was an overload, and that each request succeeded or got 429.
+// checkAnswers checks that each request succeeded or got 429.
 func (f *flood) checkAnswers(t *testing.T, results []floodResult, capacity float64) {
 	t.Helper()
 	for _, k := range floodKinds() {
 		t.Logf("%s: %v", k.name, f.summary(results, k.name))
 	}
-	factor := float64(len(results)) / capacity
-	t.Logf("sent %.2f times the capacity", factor)
-	if factor < overloadFactor {
-		t.Error("the clients did not reach their rate")
-	}
+	t.Logf("sent %.2f times the capacity, with the ramp and the roll", float64(len(results))/capacity)
 	for _, example := range f.examples {
 		t.Errorf("requests failed; the first of its kind: %s", example)
 	}
