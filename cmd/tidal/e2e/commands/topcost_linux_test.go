@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"tidal/cmd/tidal/e2e/harness"
 	"tidal/cmd/tidal/e2e/harness/rig"
 	"tidal/cmd/tidal/e2e/tier"
 )
@@ -12,7 +13,7 @@ import (
 const (
 	topCPU     = 0.02     // of one core, tidal top
 	topNodeCPU = 0.02     // of one core: the extra load on the queried node
-	topMemory  = 40 << 20 // bytes
+	topMemory  = 20 << 20 // bytes, without the pages of the binary: the page cache decides whether 25 or 31 MB are mapped
 	topMeasure = 20 * time.Second
 )
 
@@ -34,13 +35,17 @@ func TestWatchingManyTablesCostsLittle(t *testing.T) {
 		before, begun := rig.ProcessorTimeOf(t, screen), time.Now()
 		watched := nodesFor(t, c, topMeasure)
 		one := (rig.ProcessorTimeOf(t, screen) - before).Seconds() / time.Since(begun).Seconds()
-		t.Logf("tidal top: %.2f %% of a core, %d MB; the nodes use %.4f cores, and used %.4f without it", 100*one, rig.ResidentBytes(t, screen)>>20, watched, alone)
+		t.Logf("tidal top: %.2f %% of a core; the nodes use %.4f cores, and used %.4f without it", 100*one, watched, alone)
 		least = min(least, one)
 		for i := range nodes {
 			nodes[i] = min(nodes[i], watched[i]-alone[i])
 		}
 	}
-	memory := rig.ResidentBytes(t, screen)
+	memory, err := harness.Memory(screen, harness.Anonymous)
+	if err != nil {
+		t.Fatal(err)
+	}
+	tier.Figuref(t, "tidal top takes %.1f MB beside its binary", float64(memory)/(1<<20))
 	if memory > topMemory {
 		t.Errorf("tidal top takes %d MB, want at most %d MB", memory>>20, topMemory>>20)
 	}

@@ -15,6 +15,7 @@ type MemoryField string
 const (
 	Resident     MemoryField = "VmRSS"
 	PeakResident MemoryField = "VmHWM"
+	Anonymous    MemoryField = "RssAnon" // resident, without the pages of the binary
 )
 
 // Memory returns a size of a process in bytes. It fails once the process has exited, and needs Linux.
