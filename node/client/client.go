@@ -37,7 +37,8 @@ type Options struct {
 	Timeout       time.Duration // limit of a call, including retries; default DefaultTimeout
 	// Tunnel keeps the routes that Dial uses, and is closed with the client. It may be nil.
 	Tunnel Tunnel
-	// Conns is the number of idle connections kept to each node; default 64.
+	// Conns is the number of idle connections kept to each node; default 64. With Streams, it also limits the calls that
+	// use HTTP while a stream is slow to open.
 	Conns int
 	// Once disables retries, for benchmarks. Each call makes one attempt, at the endpoints in turn, and writes get no
 	// automatic Idempotency-Key.
@@ -110,7 +111,9 @@ func newClient(o Options, dial dialer) (*Client, error) {
 	if len(o.Endpoints) == 0 {
 		return nil, errors.New("no endpoint is configured")
 	}
-	c := &Client{o: o, dial: dial, renewer: own, positions: positions{tables: map[string]knownPosition{}}}
+	c := &Client{o: o, dial: dial, renewer: own}
+	c.positions.tables = map[string]knownPosition{}
+	c.positions.fetches = map[string]chan struct{}{}
 	if c.o.Timeout <= 0 {
 		c.o.Timeout = DefaultTimeout
 	}

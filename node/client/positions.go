@@ -21,9 +21,10 @@ const (
 // positions has a recent position of each table that the client writes to. A write that carries one is applied once, however
 // late a copy of it arrives.
 type positions struct {
-	mu     sync.Mutex
-	tables map[string]knownPosition
-	swept  time.Time
+	mu      sync.Mutex
+	tables  map[string]knownPosition
+	fetches map[string]chan struct{} // by table; closed when the fetch has ended
+	swept   time.Time
 }
 
 type knownPosition struct {
@@ -54,6 +55,35 @@ func (ps *positions) set(table string, k knownPosition) {
 	ps.tables[table] = k
 }
 
+// beginFetch announces a fetch, which endFetch must end. If another is under way, it returns that fetch's channel instead.
+func (ps *positions) beginFetch(table string) (other <-chan struct{}) {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	other = ps.fetches[table]
+	if other == nil {
+		ps.fetches[table] = make(chan struct{})
+	}
+	return other
+}
+
+func (ps *positions) endFetch(table string) {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	close(ps.fetches[table])
+	delete(ps.fetches, table)
+}
+
+// awaitFetch waits for the fetch of another call. It leaves half of the time, in which this call can fetch a position
+// itself, or learn why there is none.
+func awaitFetch(ctx context.Context, ended <-chan struct{}) {
+	deadline, _ := ctx.Deadline() // every call has one
+	select {
+	case <-ended:
+	case <-time.After(time.Until(deadline) / 2):
+	case <-ctx.Done():
+	}
+}
+
 // fetchPosition returns the zero position if the node has none to give, and the write is to tell why.
 func (c *Client) fetchPosition(ctx context.Context, table string) (knownPosition, error) {
 	k, t := knownPosition{asked: time.Now()}, &attempts{}
@@ -69,17 +99,32 @@ func (c *Client) fetchPosition(ctx context.Context, table string) (knownPosition
 	return k, err
 }
 
-// positionFor returns the position for a write to a table, whose id may be 0 for any.
-func (c *Client) positionFor(ctx context.Context, table string, id api.TableID) (k knownPosition, fetched bool, err error) {
+// storedPosition returns the stored position of a table, and whether a write can use it.
+func (c *Client) storedPosition(table string, id api.TableID) (k knownPosition, usable bool) {
 	k = c.positions.get(table)
-	fetched = !k.isRecent() || k.cluster != c.nodes.cluster.Load() || (id != 0 && id != k.Table)
-	if fetched {
+	return k, k.isRecent() && k.cluster == c.nodes.cluster.Load() && (id == 0 || id == k.Table)
+}
+
+// positionFor returns the position for a write to a table, whose id may be 0 for any. Concurrent writes share one fetch,
+// or each would open a connection for it.
+func (c *Client) positionFor(ctx context.Context, table string, id api.TableID) (k knownPosition, fetched bool, err error) {
+	k, usable := c.storedPosition(table, id)
+	if usable {
+		return k, false, nil
+	}
+	if other := c.positions.beginFetch(table); other != nil {
+		awaitFetch(ctx, other)
+	} else {
+		defer c.positions.endFetch(table)
+	}
+	k, usable = c.storedPosition(table, id)
+	if !usable {
 		k, err = c.fetchPosition(ctx, table)
 	}
 	if id != 0 && id != k.Table {
 		k.Position = api.Position{Table: id} // the node refuses it
 	}
-	return k, fetched, err
+	return k, !usable, err
 }
 
 // positioned runs a write with a position, unless its caller has given one. given may name only the table's id. write returns

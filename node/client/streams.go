@@ -21,6 +21,8 @@ type streams struct {
 	cancel context.CancelCauseFunc
 	wg     sync.WaitGroup
 
+	detours chan struct{} // has an element for each call that uses HTTP because a dial is overdue
+
 	mu struct {
 		sync.Mutex
 		slots  map[string]*streamSlot // by address
@@ -53,7 +55,7 @@ func (p *streamSlot) shouldDial(now time.Time) bool {
 }
 
 func newStreams(c *Client) *streams {
-	ss := &streams{c: c}
+	ss := &streams{c: c, detours: make(chan struct{}, c.o.Conns)}
 	ss.ctx, ss.cancel = context.WithCancelCause(context.Background()) //nolint:forbidigo // streams outlive single calls
 	ss.mu.all, ss.mu.owners = map[*stream]bool{}, map[string]string{}
 	ss.mu.slots = map[string]*streamSlot{}
@@ -86,7 +88,9 @@ func (ss *streams) pick(ctx context.Context, table string) *stream {
 		select {
 		case <-dialled:
 		case <-ss.dialOverdue():
-			return nil
+			if ss.takeDetour(ctx) {
+				return nil
+			}
 		case <-ctx.Done():
 			return nil
 		}
@@ -135,6 +139,19 @@ func (ss *streams) dialOverdue() <-chan time.Time {
 		return nil
 	}
 	return time.After(probeGap)
+}
+
+// takeDetour reports whether a call may use HTTP instead of waiting for a dial. It admits Options.Conns calls at a time:
+// the handshakes of a whole burst would overwhelm a node that is merely slow. If the node is silent, these calls find
+// another, which the waiting calls then dial. ctx must end with the call.
+func (ss *streams) takeDetour(ctx context.Context) bool {
+	select {
+	case ss.detours <- struct{}{}:
+		context.AfterFunc(ctx, func() { <-ss.detours })
+		return true
+	default:
+		return false
+	}
 }
 
 // anyDialLocked returns the completion channel of a dial, and starts one if necessary. It returns nil if all endpoints
