@@ -42,6 +42,9 @@ type foreignSystem struct {
 	client  func(n int) foreignClient
 	// clients write at clientInterval each. An outage of milliseconds needs many, or chance decides the comparison.
 	clients int // 0: three
+	// drainMark is a text that a node logs once for each drain. It takes the place of the comparison for a system in which
+	// the cost of one change of the leader varies by more than the roll saves.
+	drainMark string
 	// endanger makes the probe safe refuse. nil: a node that is down does.
 	endanger func() error
 }
@@ -62,13 +65,15 @@ func checkProfile(t *testing.T, profile string, c *foreignSystem) {
 		loop = append(loop, c.underLoad(t, func() { c.loop(t, order) }))
 		c.awaitPlan(t)
 		rolled = append(rolled, c.underLoad(t, func() { c.roll(t) }))
+		c.checkDrains(t, round+1)
 		t.Logf("round %d: loop: %s", round+1, loop[round])
 		t.Logf("round %d: roll: %s", round+1, rolled[round])
 	}
 	byLoop, byRoll := totalCost(loop), totalCost(rolled)
 	t.Logf("%s: failed requests: %d of %d in a plain loop, %d of %d in tidal roll; longest pause: %s and %s",
 		profile, byLoop.failed, byLoop.sent, byRoll.failed, byRoll.sent, byLoop.pause, byRoll.pause)
-	if byRoll.failed > byLoop.failed || (profile == "valkey" && (byRoll.failed > 0 || byLoop.failed == 0)) {
+	isWorse := byRoll.failed > byLoop.failed && c.drainMark == ""
+	if isWorse || (profile == "valkey" && (byRoll.failed > 0 || byLoop.failed == 0)) {
 		t.Errorf("the roll failed %d requests, and the loop %d", byRoll.failed, byLoop.failed)
 	}
 	c.checkRefusals(t)
@@ -187,6 +192,20 @@ func (c *foreignSystem) roll(t *testing.T) {
 		t.Fatalf("roll: exit %d; the nodes were started %v times, want %v\n%s%s", code, got, want, out, talk)
 	}
 	t.Logf("%s", roll.LastLine(string(talk)))
+}
+
+// checkDrains demands that each roll has drained each node.
+func (c *foreignSystem) checkDrains(t *testing.T, rolls int) {
+	t.Helper()
+	if c.drainMark == "" {
+		return
+	}
+	for _, s := range c.all {
+		text, err := os.ReadFile(s.log)
+		if drains := bytes.Count(text, []byte(c.drainMark)); drains != rolls {
+			t.Fatalf("node %s was drained %d times in %d rolls: %v", s.id, drains, rolls, err)
+		}
+	}
 }
 
 // checkRefusals stops a follower: no roll may begin, and the probe safe must notice it by itself.

@@ -45,6 +45,8 @@ cluster { name: prod, listen: "%[2]s:%[4]s", routes: [%[7]s], %[6]s }
 		services: c, clients: 30, flags: []string{"--set", "port=" + ports[0], "--set", "monitor_port=" + ports[2], "--set", "monitor_scheme=https"},
 		ready:  func(s *service) error { return c.https(http.MethodGet, s.host+":"+ports[2]+"/healthz", "") },
 		client: func(int) foreignClient { return &natsWriter{services: c, port: ports[0]} },
+
+		drainMark: "Entering lame duck mode",
 	}
 	system.awaitReady(t, c.all...)
 	admin := &natsWriter{services: c, port: ports[0]}
