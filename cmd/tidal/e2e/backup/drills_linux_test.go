@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -134,26 +135,17 @@ func (d *drill) followPage(name, heading string, numbers ...int) string {
 	return all.String()
 }
 
-// runStep runs each line on the machine that its ssh names, or else on those of the last comment.
+// runStep runs each line on the machine that its ssh names. The first node stands in for the operator's machine.
 func (d *drill) runStep(commands string) string {
-	machines := map[string][]*rig.Node{"your machine": d.Nodes[:1], "a": d.Nodes[:1], "c": d.Nodes[2:], "b, c": d.Nodes[1:], "a, b, c": d.Nodes}
-	on := machines["your machine"]
+	ssh := regexp.MustCompile(`^ssh (?:-[nt] )?node-([abc])\.example\.com sudo (.*)`)
 	var out strings.Builder
 	for line := range strings.SplitSeq(strings.TrimSpace(commands), "\n") {
-		if where, ok := strings.CutPrefix(line, "# on "); ok {
-			on = machines[where]
-			if on == nil {
-				d.t.Fatalf("unknown machines %q", where)
-			}
-			continue
+		on := d.Nodes[0]
+		if match := ssh.FindStringSubmatch(line); match != nil {
+			on = d.Nodes[strings.Index("abc", match[1])]
+			line = match[2]
 		}
-		if remote, ok := strings.CutPrefix(line, "ssh -n node-c.example.com sudo "); ok {
-			out.WriteString(d.mustShell(d.Nodes[2], remote))
-			continue
-		}
-		for _, n := range on {
-			out.WriteString(d.mustShell(n, line))
-		}
+		out.WriteString(d.mustShell(on, line))
 	}
 	return out.String()
 }
@@ -182,10 +174,11 @@ func (d *drill) shell(on *rig.Node, line string) (string, error) {
 	case strings.HasPrefix(line, "systemctl start"), strings.HasPrefix(line, "systemctl enable --now"):
 		on.Start(d.t, "")
 		return "", nil
-	case strings.HasPrefix(line, "systemctl stop") && on.Running():
+	case strings.HasPrefix(line, "systemctl stop"), strings.HasPrefix(line, "systemctl disable --now"):
+		if !on.Running() {
+			return "", nil
+		}
 		return "", on.Stop(time.Minute)
-	case strings.HasPrefix(line, "systemctl stop"), strings.HasPrefix(line, "systemctl disable"):
-		return "", nil
 	}
 	line = strings.NewReplacer(
 		"/var/lib/tidal/data", on.ID, "/etc/tidal/tidal.toml", on.ID+".toml", "/mnt/b", "n2", "/mnt/c", "n3", "node-a.example.com:8433", d.Nodes[0].Listen,
