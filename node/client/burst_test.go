@@ -3,6 +3,7 @@ package client_test
 import (
 	"bytes"
 	"context"
+	"errors"
 	"net"
 	"strconv"
 	"sync"
@@ -46,16 +47,39 @@ func (s *site) farClient(o client.Options, delay time.Duration) (*client.Client,
 	return c, dials
 }
 
+func (s *site) putBurst(c *client.Client, table string) time.Duration {
+	return burst(func(key string) {
+		if _, err := c.Put(s.Context(), table, key, nil, client.WriteOptions{}); err != nil {
+			s.Error(err)
+		}
+	})
+}
+
+func TestBurstsReadOnePositionForEachTableAndLifetime(t *testing.T) {
+	t.Parallel()
+	inSite(t, []int{1}, func(s *site) {
+		c, _ := s.farClient(client.Options{Streams: true}, 50*time.Millisecond)
+		_, _, err := s.client(client.Options{}, 1).PutTable(s.Context(), "u", api.TableSettings{})
+		s.check(err)
+		for range 2 {
+			var bursts sync.WaitGroup
+			bursts.Go(func() { s.putBurst(c, "t") })
+			bursts.Go(func() { s.putBurst(c, "u") })
+			bursts.Wait()
+			<-time.After(6 * time.Minute)
+		}
+		if reads := s.sentByClients("rows/tidal-position"); reads != 4 {
+			s.Errorf("%d reads of a position", reads)
+		}
+	})
+}
+
 func TestBurstOfFirstWritesOpensFewConnections(t *testing.T) {
 	t.Parallel()
 	for _, delay := range []time.Duration{50 * time.Millisecond, 800 * time.Millisecond} {
 		inSite(t, []int{1}, func(s *site) {
 			c, dials := s.farClient(client.Options{Streams: true, Conns: 4}, delay)
-			burst(func(key string) {
-				if _, err := c.Put(s.Context(), "t", key, nil, client.WriteOptions{}); err != nil {
-					s.Error(err)
-				}
-			})
+			s.putBurst(c, "t")
 			if reads := s.sentByClients("rows/tidal-position"); reads != 1 || dials.Load() > 15 {
 				s.Errorf("with dials of %s: %d reads of a position, and %d connections", delay, reads, dials.Load())
 			}
@@ -79,17 +103,42 @@ func TestBurstLeavesANodeThatOpensNoStream(t *testing.T) {
 	})
 }
 
-func TestCallsInTurnUseHTTPWhileAStreamDoesNotOpen(t *testing.T) {
+func isStream(l *link) bool { return bytes.Contains(l.sent, []byte("/v1/stream")) }
+
+func TestBurstTakesTurnsOverHTTPWhileAStreamDoesNotOpen(t *testing.T) {
 	t.Parallel()
 	inSite(t, []int{1}, func(s *site) {
-		s.silence(func(l *link) bool { return bytes.Contains(l.sent, []byte("/v1/stream")) })
-		c := s.client(client.Options{Streams: true, Conns: 1}, 1)
-		began := time.Now()
-		for range 3 {
-			put(s.T, c, "t")
-		}
-		if took := time.Since(began); took > 2*time.Second {
+		s.silence(isStream)
+		c := s.client(client.Options{Streams: true, Conns: burstSize / 3}, 1)
+		if took := s.putBurst(c, "t"); took > 2*time.Second {
 			s.Errorf("the writes took %s", took)
+		}
+	})
+}
+
+func TestBurstThatIsShortOfTimeDoesNotWaitForItsTurn(t *testing.T) {
+	t.Parallel()
+	inSite(t, []int{1}, func(s *site) {
+		s.silence(isStream)
+		s.putBurst(s.client(client.Options{Streams: true, Conns: 4, Timeout: time.Second}, 1), "t")
+	})
+}
+
+func TestCancelledWriteDoesNotWaitForTheFetchOfAnother(t *testing.T) {
+	t.Parallel()
+	inSite(t, []int{1}, func(s *site) {
+		c, _ := s.farClient(client.Options{}, 800*time.Millisecond)
+		var first sync.WaitGroup
+		defer first.Wait()
+		first.Go(func() { put(s.T, c, "t") })
+		<-time.After(10 * time.Millisecond)
+
+		ctx, cancel := context.WithCancel(s.Context())
+		cancel()
+		began := time.Now()
+		_, err := c.Put(ctx, "t", "k", nil, client.WriteOptions{})
+		if took := time.Since(began); !errors.Is(err, context.Canceled) || took > 100*time.Millisecond {
+			s.Errorf("after %s: %v", took, err)
 		}
 	})
 }
@@ -123,6 +172,28 @@ func TestBurstOfWritesToAMissingTableFailsAtOnce(t *testing.T) {
 		})
 		if took > time.Second {
 			s.Errorf("the writes took %s", took)
+		}
+	})
+}
+
+func TestWritesThatSharedAPositionReachARecreatedTable(t *testing.T) {
+	t.Parallel()
+	inSite(t, []int{1}, func(s *site) {
+		c, _ := s.farClient(client.Options{Streams: true}, 300*time.Millisecond)
+		var change sync.WaitGroup
+		defer change.Wait()
+		change.Go(func() {
+			<-time.After(400 * time.Millisecond) // the position is known, and the stream is not open yet
+			s.recreateTable()
+		})
+		var failed atomic.Int64
+		burst(func(key string) {
+			if _, err := c.Put(s.Context(), "t", key, nil, client.WriteOptions{}); err != nil {
+				failed.Add(1)
+			}
+		})
+		if failed.Load() > 1 { // the write that read the position has seen the table go
+			s.Errorf("%d writes failed", failed.Load())
 		}
 	})
 }

@@ -38,7 +38,7 @@ type Options struct {
 	// Tunnel keeps the routes that Dial uses, and is closed with the client. It may be nil.
 	Tunnel Tunnel
 	// Conns is the number of idle connections kept to each node; default 64. With Streams, it also limits the calls that
-	// use HTTP while a stream is slow to open.
+	// use HTTP while a stream is slow to open, except for those with less than 3 s left.
 	Conns int
 	// Once disables retries, for benchmarks. Each call makes one attempt, at the endpoints in turn, and writes get no
 	// automatic Idempotency-Key.

@@ -92,12 +92,10 @@ func TestPositionsNeverFailAWrite(t *testing.T) {
 			<-time.After(20 * time.Minute) // the table forgets that write
 			put(s.T, c, "t")
 
-			s.check(other.DropTable(s.Context(), "t"))
-			_, _, err := other.PutTable(s.Context(), "t", api.TableSettings{})
-			s.check(err)
+			s.recreateTable()
 			put(s.T, c, "t")
 
-			_, err = other.SetLimits(s.Context(), "t", api.LimitsChange{Reads: new(1)})
+			_, err := other.SetLimits(s.Context(), "t", api.LimitsChange{Reads: new(1)})
 			s.check(err)
 			began := time.Now()
 			for range 10 {
@@ -108,4 +106,27 @@ func TestPositionsNeverFailAWrite(t *testing.T) {
 			}
 		})
 	}
+}
+
+func (s *site) recreateTable() {
+	admin := s.client(client.Options{}, 1)
+	s.check(admin.DropTable(s.Context(), "t"))
+	_, _, err := admin.PutTable(s.Context(), "t", api.TableSettings{})
+	s.check(err)
+}
+
+// The proxy names only the table of a position. A stream carries such a position too, which a header does not.
+func TestWriteForADroppedTableDoesNotReachItsSuccessor(t *testing.T) {
+	t.Parallel()
+	inSite(t, []int{1}, func(s *site) {
+		c := s.client(client.Options{Streams: true}, 1)
+		old, err := c.Put(s.Context(), "t", "k", nil, client.WriteOptions{})
+		s.check(err)
+		s.recreateTable()
+		put(s.T, c, "t")
+		_, err = c.Put(s.Context(), "t", "k", nil, client.WriteOptions{Position: api.Position{Table: old.Table}})
+		if api.CodeOf(err) != api.CodeTableNotFound {
+			s.Errorf("the write ended with %v", err)
+		}
+	})
 }

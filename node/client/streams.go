@@ -11,8 +11,12 @@ import (
 	"tidal/node/internal/format/wire"
 )
 
-// streamPause is the backoff after a failed dial or a broken stream.
-const streamPause = time.Second
+const (
+	// streamPause is the backoff after a failed dial or a broken stream.
+	streamPause = time.Second
+	// detourTime is enough for a call over HTTP to leave a silent node.
+	detourTime = 3 * time.Second
+)
 
 // streams is a client's pool of streams, at most one usable per endpoint, with a cache of table owners.
 type streams struct {
@@ -143,8 +147,11 @@ func (ss *streams) dialOverdue() <-chan time.Time {
 
 // takeDetour reports whether a call may use HTTP instead of waiting for a dial. It admits Options.Conns calls at a time:
 // the handshakes of a whole burst would overwhelm a node that is merely slow. If the node is silent, these calls find
-// another, which the waiting calls then dial. ctx must end with the call.
+// another, which the waiting calls then dial. A call that is short of time is always admitted. ctx must end with the call.
 func (ss *streams) takeDetour(ctx context.Context) bool {
+	if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) < detourTime {
+		return true
+	}
 	select {
 	case ss.detours <- struct{}{}:
 		context.AfterFunc(ctx, func() { <-ss.detours })
