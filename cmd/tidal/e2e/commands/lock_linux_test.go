@@ -41,7 +41,9 @@ func (s *lockShell) isFreed() {
 
 // lockUses returns ordinary uses of a lock on a terminal.
 func lockUses() map[string]func(*lockShell) {
-	const asks = `sh -c 'echo asks-$((1)); read x; echo got-$x; exit 7'`
+	const asks = `sh -c 'echo $$ >pid; echo asks-$((1)); read x; echo got-$x; exit 7'`
+	// The shell reports a job as stopped before all of its processes are, and one that still reads takes the next key.
+	const awaitsStop = `until grep -q ') T ' /proc/$(<pid)/stat; do sleep 0.05; done; echo stops-$((1))`
 	return map[string]func(*lockShell){
 		"prompt": func(s *lockShell) {
 			s.press("$L "+asks+"; echo code-$?\n", "asks-1")
@@ -52,8 +54,8 @@ func lockUses() map[string]func(*lockShell) {
 			s.press("q\n", "rest-q")
 		},
 		"suspended for longer than the lease": func(s *lockShell) {
-			s.press("$L "+asks+"\n", "asks-1")
-			s.press("\x1a", "Stopped")
+			s.press("$L "+asks+"; "+awaitsStop+"\n", "asks-1")
+			s.press("\x1a", "stops-1")
 			s.isHeld()
 			s.press("fg\nyes\n", "got-yes")
 		},
