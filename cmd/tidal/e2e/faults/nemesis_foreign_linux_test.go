@@ -18,7 +18,7 @@ func TestClientsStayWithTheirClusterUnderRandomFaults(t *testing.T) {
 		t.Run(strconv.Itoa(i+1), func(t *testing.T) {
 			k := newMovingNemesis(t)
 			apps := k.startApplications(t, k.newEntrances(t), 0)
-			k.run(t, k.kinds(), func(time.Time) { k.problem(k.yieldToForeignClusters()) }, nemesisFull/2)
+			k.run(t, k.kinds(), func(time.Time) { k.problem(k.yieldToForeignClusters()) }, nemesisFull/2, nemesisStall)
 			apps.finish(t)
 			for founder := range k.foreign {
 				k.problem(k.endForeign(founder))

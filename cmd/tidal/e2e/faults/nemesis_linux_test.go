@@ -32,6 +32,7 @@ const (
 	nemesisFull   = time.Minute            // length of a full run
 	nemesisActs   = 20_000                 // minimum number of answered requests in a full run
 	nemesisSample = 20                     // minimum number of sampled queries that followers answer in a full run
+	nemesisStall  = 15 * time.Minute       // overtime in which even a busy machine reaches those minimums
 	judgeFor      = 30 * time.Second       // time limit for checking one row's history
 	excuseFor     = 2 * time.Second        // a node may still exit for this long after a disk fault
 	lullMin       = 200 * time.Millisecond // between two faults of one kind
@@ -53,7 +54,7 @@ func TestHistoriesStayLinearizableUnderRandomFaults(t *testing.T) {
 			k := newNemesis(t, "settle-after=1s"+[...]string{"", ",sideload-bytes=56"}[i%2])
 			tokens := k.newFence()
 			apps := k.startApplications(t, k.newEntrances(t), 0)
-			k.run(t, k.kinds(), tokens.beside(k.operate), nemesisFull)
+			k.run(t, k.kinds(), tokens.beside(k.operate), nemesisFull, nemesisStall)
 			apps.finish(t)
 			tokens.throughDisasters()
 			k.demand(t)
@@ -82,7 +83,7 @@ func controlNemesis(t *testing.T, faults string, kinds func(*nemesis) [][]fault)
 	for i := range tier.PickLong(t, 1, 5) {
 		t.Run(strconv.Itoa(i+1), func(t *testing.T) {
 			k := newNemesis(t, faults)
-			k.run(t, kinds(k), func(time.Time) {}, nemesisFull/2)
+			k.run(t, kinds(k), func(time.Time) {}, nemesisFull/2, 90*time.Second) // the defect may stop the cluster
 			wrong := k.judge(t, k.rowClients.rows())
 			t.Logf("%s%s", k.report(), strings.Join(wrong, "\n"))
 			if len(wrong) == 0 {
@@ -194,9 +195,9 @@ type lane struct {
 	end    func()
 }
 
-// run injects faults for the given time, and as long again while operate has not returned. It then waits for operate
-// and for the cluster to recover, and reads every row.
-func (k *nemesis) run(t *testing.T, kinds [][]fault, operate func(until time.Time), long time.Duration) {
+// run injects faults for the given time, and as long again while operate has not returned. It goes on for up to maxOvertime
+// while too few requests were answered. It then waits for operate and for the cluster to recover, and reads every row.
+func (k *nemesis) run(t *testing.T, kinds [][]fault, operate func(until time.Time), long, maxOvertime time.Duration) {
 	t.Helper()
 	k.long = long
 	k.rowClients = gather(t, k.Targets(), k.tables)
@@ -217,7 +218,7 @@ func (k *nemesis) run(t *testing.T, kinds [][]fault, operate func(until time.Tim
 			return true
 		}
 		enough := k.hasEnoughAnswers() && k.hasEnoughFollowerAnswers()
-		return overtime < 3*long && !enough // a slow machine takes longer
+		return overtime < maxOvertime && !enough
 	}
 	for ; faulty() || !operated.Load() || slices.ContainsFunc(lanes, active); rig.Pause(20 * time.Millisecond) {
 		k.locked(func() {
