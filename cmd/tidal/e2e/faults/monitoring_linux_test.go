@@ -13,6 +13,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -45,9 +46,7 @@ func TestEachAlertFiresOnItsFault(t *testing.T) {
 	m.checkDashboard()
 
 	m.run("fsfreeze", "--freeze", disk)
-	for range 1200 {
-		c.Must(t, 0, http.MethodPut, "/v1/tables/t0/rows/k", "v", nil)
-	}
+	writePastLagLimit(t, c)
 	m.fires("TidalReplicaLag", "TidalDiskStalled", "TidalNodeNotReady")
 	m.run("fsfreeze", "--unfreeze", disk)
 	m.quiet()
@@ -98,6 +97,23 @@ func TestEachAlertFiresOnItsFault(t *testing.T) {
 			t.Errorf("no fault tests %s", rule[1])
 		}
 	}
+}
+
+// writePastLagLimit writes more entries than a replica may lag. It is quick, because a node with a frozen disk exits after 30 s.
+func writePastLagLimit(t *testing.T, c *rig.Cluster) {
+	t.Helper()
+	var writers sync.WaitGroup
+	for range 24 {
+		writers.Go(func() {
+			for range 50 {
+				if _, err := c.Call(0, http.MethodPut, "/v1/tables/t0/rows/k", "v", nil); err != nil {
+					t.Error(err)
+					return
+				}
+			}
+		})
+	}
+	writers.Wait()
 }
 
 // monitor scrapes nodes and evaluates the alert rules.
