@@ -82,10 +82,11 @@ func (b *Batch) Commit(sync bool) error {
 		how, note = pebble.Sync, b.db.recordManifest(b)
 		b.db.unsynced.Store(false) // clear first: this sync may not cover concurrent commits
 	}
-	b.db.load.wrote(b.b.Len())
+	size := b.b.Len() // pebble takes the data of a large batch away
 	b.db.bulk.count(b.changes)
-	b.db.unflushed.add(b.b.Len(), b.changes)
+	b.db.unflushed.add(size, b.changes)
 	err := b.b.Commit(how)
+	b.db.load.wrote(size) // an earlier sample would miss this batch
 	if err == nil && sync && b.pass != 0 {
 		err = b.db.mark.set(b.pass)
 	}

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -44,6 +45,8 @@ type loaded struct {
 	gate  chan struct{} // closed: flushes go on
 	eased atomic.Int64
 	n     int
+
+	walDelay atomic.Int64 // nanoseconds that the creation of a WAL takes
 }
 
 func newLoaded(t *testing.T) *loaded {
@@ -52,6 +55,9 @@ func newLoaded(t *testing.T) *loaded {
 	fs := errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(func(op errorfs.Op) error {
 		if op.Kind == errorfs.OpCreate && strings.HasSuffix(op.Path, ".sst") {
 			<-l.gate
+		}
+		if op.Kind == errorfs.OpCreate && strings.HasSuffix(op.Path, ".log") {
+			<-time.After(time.Duration(l.walDelay.Load()))
 		}
 		return nil
 	}))
@@ -158,4 +164,22 @@ func TestLoadCountsWritesWhileSamplerIsBlocked(t *testing.T) {
 	if l.log.has("writes stall") {
 		t.Fatal("pebble stalled a write")
 	}
+}
+
+// Pebble queues a large batch beside the memtables, after it has created the next WAL. No further write follows here, so
+// the load stays as the batch's own sample found it.
+func TestLoadShowsALargeBatchWhoseCommitWasSlow(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLoaded(t)
+		defer close(l.gate)
+		l.watch()
+		l.walDelay.Store(int64(time.Second))
+		b := l.db.NewBatch()
+		b.Set([]byte("k"), make([]byte, 48<<20))
+		check(t, b.Commit(false))
+		synctest.Wait()
+		if l.db.Load() == store.LoadLight {
+			t.Error("the load is light, and 48 MiB wait for a flush")
+		}
+	})
 }

@@ -19,7 +19,7 @@ type committed struct {
 
 // applyState is a replica's work between the commit and the applied index.
 type applyState struct {
-	// Invariant: the entries follow log.Applied() without a gap, and the group is dirty unless there are none.
+	// Invariant: the entries follow log.Applied() without a gap, and the group is dirty or deferred unless there are none.
 	unapplied []committed
 	// application is nil unless it is suspended within an entry.
 	application *application
@@ -74,7 +74,8 @@ func (s *Stepper) newApplication(g *group) *application {
 	}
 	a.worker.job = func() error { return s.fill(g, a) }
 	a.batch.SetMeter(func(rows int) error {
-		if !s.turn.spend(rows) {
+		wasOver := s.turn.spend(rows)
+		if !wasOver && !s.waitsForDisk(g) {
 			return nil
 		}
 		return a.worker.suspend()

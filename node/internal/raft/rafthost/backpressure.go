@@ -3,12 +3,13 @@ package rafthost
 import (
 	"encoding/binary"
 	"math"
+	"time"
 
 	pb "go.etcd.io/raft/v3/raftpb"
 )
 
 // backpressure holds the conditions under which a node refuses new entries. Entries already in the log are
-// still committed and applied, and hard states are written.
+// still committed, and hard states are written.
 type backpressure struct {
 	slowDisk  bool            // the database is behind with flushes or compactions
 	diskFull  bool            // the disk is nearly full
@@ -41,6 +42,23 @@ func (p *backpressure) allows(group uint64, size int) bool {
 	p.allowed[group] += size
 	p.allowedTotal += size
 	return true
+}
+
+// maxDiskWait is the longest time after its commit for which a leader's entry waits for the database, because the
+// group's reads and renewals wait with the entry. A follower needs no limit: its reads go to the leader.
+const maxDiskWait = 4 * time.Second
+
+// waitsForDisk reports whether a group's large apply batch waits until the database has caught up. Such a batch can add two
+// memtables to the backlog, which would stop the passes of all groups.
+func (s *Stepper) waitsForDisk(g *group) bool {
+	if !s.pressure.slowDisk || g.vital || g.application == nil {
+		return false
+	}
+	if g.state.Leads && s.now-g.unapplied[0].at >= maxDiskWait {
+		return false
+	}
+	batch := g.application.batch
+	return batch.Len() >= largeBatch || batch.HasRuns()
 }
 
 // maxBacklog limits the bytes of rows that a full disk accepts beyond Options.Spare, because a quorum may wait for them.
@@ -146,7 +164,8 @@ func (s *Stepper) SetDiskFull(full bool) {
 // SetFullPeers sets the peers whose disks are nearly full.
 func (s *Stepper) SetFullPeers(nodes map[string]bool) { s.pressure.fullPeers = nodes }
 
-// Slow sets whether the database is overloaded. Meanwhile the node drops most appends, which leaders resend.
+// Slow sets whether the database is overloaded. Meanwhile the node drops most appends, which leaders resend,
+// and large apply batches wait.
 func (s *Stepper) Slow(slow bool) {
 	s.pressure.slowDisk = slow
 	if !slow {

@@ -63,7 +63,8 @@ func (g *group) expectsWriters() bool {
 // HasDeferred reports whether RunDeferred may have work.
 func (s *Stepper) HasDeferred() bool { return len(s.deferred) > 0 }
 
-// RunDeferred announces the commit indexes that no append has carried, and schedules the deferred proposals.
+// RunDeferred announces the commit indexes that no append has carried, and schedules the deferred proposals and the
+// entries that wait for the database.
 func (s *Stepper) RunDeferred() {
 	for _, g := range s.deferred {
 		g.deferred = false
@@ -71,6 +72,9 @@ func (s *Stepper) RunDeferred() {
 			continue
 		}
 		s.announceCommit(g)
+		if len(g.unapplied) > 0 {
+			s.markActive(g)
+		}
 		if len(g.queued) > 0 {
 			g.overdue = true
 			s.markDirty(g)

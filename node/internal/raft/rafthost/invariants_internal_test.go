@@ -60,7 +60,7 @@ func (s *Stepper) invariantsOf(g *group) map[string]bool {
 		"a group that must tick is awake":          g.awake || (g.state.Lead != 0 && !g.neverQuiesce),
 		"an awake group is listed":                 (!g.awake || g.listed) && listedIf(s.ticking.groups, g.listed),
 		"a log with work is listed":                (!g.needsLogScan() || g.logListed) && listedIf(s.logs, g.logListed),
-		"a group with unapplied entries is dirty":  g.dirty || len(g.unapplied) == 0,
+		"unapplied entries are scheduled":          g.dirty || g.deferred || len(g.unapplied) == 0,
 		"raft knows the applied index":             g.rn.BasicStatus().Applied == applied,
 		"a dirty group is listed":                  listedIf(s.dirty, g.dirty),
 		"a campaigning group is listed":            listedIf(s.campaigns, g.campaign.active),

@@ -74,6 +74,7 @@ type machine struct {
 	visited int               // rows so far, by costly entries
 	visit   func()            // called for each
 	written []byte            // if set, the value that each is given
+	run     store.Run         // if set, each entry adds it to its batch
 }
 
 // Apply implements rafthost.Machine. The data is an id and a text; the answer includes the entry's index.
@@ -90,6 +91,9 @@ func (m *machine) Apply(b *store.Batch, e rafthost.Entry) (id [16]byte, answer a
 	m.last = text
 	if m.fail != nil {
 		m.fail(text)
+	}
+	if m.run != nil {
+		b.SetRun(m.run)
 	}
 	for i := 0; strings.HasPrefix(text, "costly") && i < costlyRows && err == nil; i++ {
 		key := binary.BigEndian.AppendUint64(store.GroupKey(m.group, store.SubPast), uint64(i))

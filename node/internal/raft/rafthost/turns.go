@@ -91,7 +91,7 @@ func (s *Stepper) turnOrder(works []work) []*group {
 	}
 	for _, w := range works {
 		switch g := w.g; {
-		case len(g.unapplied) == 0:
+		case len(g.unapplied) == 0, s.waitsForDisk(g):
 		case g.gauge.Waiting.Load() == 0:
 			fresh = append(fresh, g)
 		case suspended < maxSuspended || g == largest || g.suspendedBytes() < largeBatch:
@@ -108,7 +108,7 @@ func (g *group) suspendedBytes() int {
 	return g.application.batch.Len()
 }
 
-// noteWaiting publishes whether a group has entries left, and schedules it for the next pass if so.
+// noteWaiting publishes whether a group has entries left, and schedules it for a later pass if so.
 func (s *Stepper) noteWaiting(g *group) {
 	if len(g.unapplied) == 0 {
 		g.gauge.Waiting.Store(0)
@@ -116,6 +116,10 @@ func (s *Stepper) noteWaiting(g *group) {
 	}
 	g.gauge.Overruns.Add(1)
 	g.gauge.Waiting.Store(int64(max(g.unapplied[0].at, 1)))
+	if s.waitsForDisk(g) {
+		s.deferWork(g) // a busy loop would take a processor from the flush
+		return
+	}
 	s.markActive(g)
 }
 

@@ -111,7 +111,7 @@ type Gauge struct {
 	// Moved is the time of the last change of Applied, in nanoseconds of Options.Clock; 0: not since the
 	// replica was opened.
 	Moved atomic.Int64
-	// Overruns counts the passes that have left committed entries unapplied, for lack of budget.
+	// Overruns counts the passes that have left committed entries unapplied, for lack of budget or for a slow disk.
 	Overruns atomic.Uint64
 	// Waiting is the time at which the oldest such entry was due, in nanoseconds of Options.Clock; 0: there is none.
 	Waiting atomic.Int64
