@@ -90,6 +90,25 @@ func TestAutomaticTokenEnrolsOneKeyAndLeavesNoSecretBehind(t *testing.T) {
 	}
 }
 
+func TestEnrolWarnsOnlyIfNoNodeConfirmsTheKey(t *testing.T) {
+	tier.Long(t)
+	t.Parallel()
+	const warning = "warning: no node has confirmed the key"
+	c := rig.NewAutomatic(t, "30d")
+	dir := c.Enrol(t, "app")
+	code, out := c.Tidal(t, "certs", "enrol", "--dir", dir)
+	if code != 0 || strings.Contains(out, warning) {
+		t.Errorf("beside running nodes: exit %d\n%s", code, out)
+	}
+	for _, n := range c.RunningNodes() {
+		n.Kill()
+	}
+	code, out = c.Tidal(t, "certs", "enrol", "--dir", dir)
+	if code != 0 || !strings.Contains(out, warning) {
+		t.Errorf("without nodes: exit %d\n%s", code, out)
+	}
+}
+
 func wantText(got, want string) error {
 	if !strings.Contains(got, want) {
 		return fmt.Errorf("want %q in: %s", want, got)
