@@ -204,7 +204,8 @@ func checkTables(v *View, q Question) Check {
 	}
 	if len(lost) > 0 {
 		c.Level, c.Detail = Block, listed("table ", lost, "; ")
-		c.Hint = "bring the replicas back, or wait until they are level: tidal wait caught-up; tidal tables show NAME shows the lags"
+		c.Hint = "bring the replicas back, or wait until they are level: tidal wait caught-up; tidal tables show NAME shows the lags; " +
+			"a table with two replicas needs a third"
 	}
 	return c
 }

@@ -54,8 +54,8 @@ func (a *app) issuerRevoke(c *cli.Context, dir string) error {
 		a.Notef("these clients have connected with a certificate that it signed, and are refused until they renew: %s", strings.Join(clients, ", "))
 	}
 	a.Notef("Next:\n"+
-		"  1. Stop node %[1]s, and erase its data directory and its tls.dir.\n"+
-		"  2. Run `tidal node replace %[1]s`, and `tidal node add %[1]s=HOST`. Without ssh, give the output of `tidal certs token node %[1]s` to `tidal join -`.\n"+
+		"  1. Stop node %[1]s, and run `tidal node replace %[1]s`, which says whether other nodes have all of its tables.\n"+
+		"  2. Erase its data directory and its tls.dir, and run `tidal node add %[1]s=HOST`. Without ssh, give the output of `tidal certs token node %[1]s` to `tidal join -`.\n"+
 		"     To do without the node instead, run `tidal node remove %[1]s --dead`, which needs as many other nodes as a table has replicas.\n"+
 		"  3. Run `tidal certs rotate --dir %[2]s`, because programs that only read bundle.crt do not see revocations.\n"+
 		"  4. Look through `tidal certs enrolled` for keys that you did not enrol.", node, dir)

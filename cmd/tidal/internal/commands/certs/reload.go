@@ -75,7 +75,8 @@ func (a *app) reload(c *cli.Context) error {
 		return err
 	}
 	if len(wrong) > 0 {
-		return shell.WithHint(shell.WithCode(shell.ExitFailed, errors.New(strings.Join(wrong, "\n"))), "the nodes keep their previous certificates; fix the files, which are reloaded every few seconds")
+		return shell.WithHint(shell.WithCode(shell.ExitFailed, errors.New(strings.Join(wrong, "\n"))),
+			"a node with unusable files keeps its previous certificate; each running node reads its files again every few seconds")
 	}
 	return nil
 }
