@@ -63,8 +63,10 @@ type cluster struct {
 	mu            sync.Mutex
 	nodes         []*holder
 	client        *holder
-	stubborn      bool   // the client does not take its new files
-	oldConnection string // the serial of a certificate with which each node has a connection; "": none
+	twin          *holder         // a second instance of the client, which takes no files by itself; nil: none
+	earlier       []api.Handshake // further handshakes that each node lists
+	stubborn      bool            // the client does not take its new files
+	oldConnection string          // the serial of a certificate with which each node has a connection; "": none
 	rotation      api.Rotation
 	trust         *api.SignedTrust
 	publishedAt   time.Time
@@ -105,7 +107,13 @@ func parsePEM(text string) []*x509.Certificate {
 	return authority.ParseCerts(certrules.DecodePEM([]byte(text)))
 }
 
-func (c *cluster) holders() []*holder { return append(slices.Clone(c.nodes), c.client) }
+func (c *cluster) holders() []*holder {
+	all := append(slices.Clone(c.nodes), c.client)
+	if c.twin != nil {
+		all = append(all, c.twin)
+	}
+	return all
+}
 
 // advanceLocked lets the holders take what is due to them.
 func (c *cluster) advanceLocked() {
@@ -128,7 +136,8 @@ func (c *cluster) advanceLocked() {
 func (c *cluster) checkLocked() {
 	for _, h := range c.holders() {
 		for _, other := range c.holders() {
-			if h.root(other) == "" {
+			connect := slices.Contains(c.nodes, h) || slices.Contains(c.nodes, other)
+			if connect && h.root(other) == "" {
 				c.t.Errorf("in phase %q, %s refuses %s", c.rotation.Phase, other.name, h.name)
 			}
 		}
@@ -184,6 +193,14 @@ func (c *cluster) LocalStatus(_ context.Context, address string) (api.LocalStatu
 			Issuer: pki.Fingerprint(n.chain[len(n.chain)-1]),
 		},
 		Handshakes: []api.Handshake{{Identity: clientID, Key: clientID, Root: c.client.root(n), NotAfter: time.Now().Add(life)}},
+	}
+	if c.twin != nil {
+		root := c.twin.root(n)
+		s.Handshakes = append(s.Handshakes, api.Handshake{Identity: clientID, Issuer: root, Root: root, Ago: 1000, NotAfter: time.Now().Add(life)})
+	}
+	for _, h := range c.earlier {
+		h.Ago = time.Since(h.Last).Milliseconds()
+		s.Handshakes = append(s.Handshakes, h)
 	}
 	for _, root := range n.roots {
 		s.Certificates.Roots = append(s.Certificates.Roots, api.Root{Fingerprint: pki.Fingerprint(root)})

@@ -137,14 +137,36 @@ func (r *Rotation) usesNew(ctx context.Context) ([]string, error) {
 	return append(open, obstaclesOf(behind, func(m *authority.Member) string { return r.supplyCertificate(ctx, m) })...), nil
 }
 
-// clientsBehind returns an obstacle for each client whose last handshake was under a root, within the given time.
+// clientsBehind returns an obstacle for each client whose last handshake was under a root, within the given time. If there
+// is none, it returns those of instancesBehind.
 func (r *Rotation) clientsBehind(all []*authority.Member, root string, within time.Duration) (open []string) {
 	for _, h := range api.LastHandshakes(authority.Statuses(all)...) {
 		if h.OfClient() && h.Root == root && h.Age() < within && time.Now().Before(h.NotAfter) {
 			open = append(open, r.oldClient(&h)+", or revoke it")
 		}
 	}
-	return open
+	if len(open) > 0 {
+		return open
+	}
+	return r.instancesBehind(all, root)
+}
+
+// instancesBehind returns an obstacle for each application that has just made a handshake under a root. Its later
+// handshakes may be those of another instance, which has a copy of the same certificate. Enrolled instances have keys of their
+// own. Admins do not count, because this command has just used both of its certificates.
+func (r *Rotation) instancesBehind(all []*authority.Member, root string) (open []string) {
+	quiet := activeClient
+	if r.o.Timeout > 0 {
+		quiet = min(quiet, r.o.Timeout/2) // the wait alone must not pause the rotation
+	}
+	for _, h := range authority.LastHandshakes(all) {
+		isApplication := h.OfClient() && !strings.Contains(h.Identity, "/role/admin/")
+		if isApplication && h.Root == root && h.Age() < quiet && !r.auto.hasKey(h.Key) {
+			open = append(open, fmt.Sprintf("client %s has used two certificates in the last %v: if it has several instances, give each the files from %s",
+				certrules.Holder(h.Identity), quiet, r.o.Dir))
+		}
+	}
+	return slices.Compact(open)
 }
 
 func (r *Rotation) oldClient(h *api.Handshake) string {

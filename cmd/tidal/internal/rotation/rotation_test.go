@@ -116,6 +116,10 @@ func TestRotationWaitsForItsObstacleAndThenContinues(t *testing.T) {
 		"a client keeps its files": {
 			func(c *cluster, blocks bool) { c.stubborn = blocks }, shell.ExitPaused, api.RotateIssue, "connects with its old certificate",
 		},
+		"one of two instances keeps its files": {func(c *cluster, _ bool) {
+			c.twin = &holder{name: "the second instance"}
+			c.twin.load(pki.ClientFiles(c.dir, "app"))
+		}, shell.ExitPaused, api.RotateIssue, "client app has used two certificates"},
 		"an old connection stays open": {func(c *cluster, blocks bool) {
 			c.oldConnection = ""
 			if blocks {
@@ -136,7 +140,35 @@ func TestRotationWaitsForItsObstacleAndThenContinues(t *testing.T) {
 				if err = c.run((*rotation.Rotation).Forward, patience); err != nil {
 					t.Fatal(err)
 				}
+				c.twin = nil // it keeps the bundle with both roots
 				c.expectOnly(c.rotation.New)
+			})
+		})
+	}
+}
+
+func TestRotationWaitsUntilAnApplicationsOldCertificateIsUnused(t *testing.T) {
+	for name, tt := range map[string]struct {
+		identity       string
+		patience, want time.Duration
+	}{
+		"for a minute":              {"spiffe://prod/role/reader/web", timeout, time.Minute},
+		"for half of a short limit": {"spiffe://prod/role/reader/web", 40 * time.Second, 20 * time.Second},
+		"not for an admin":          {"spiffe://prod/role/admin/ada", timeout, 0},
+		"not for a node":            {"spiffe://prod/node/a", timeout, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := newCluster(t, false)
+				begun := time.Now()
+				c.earlier = []api.Handshake{
+					{Identity: tt.identity, Issuer: "old", Root: c.activeRoot(), Last: begun.Add(-time.Second), NotAfter: begun.Add(life)},
+					{Identity: tt.identity, Issuer: "new", Root: "new", Last: begun, NotAfter: begun.Add(life)},
+				}
+				err := c.run((*rotation.Rotation).Forward, tt.patience)
+				if waited := time.Since(begun) - soak; err != nil || (waited-tt.want).Abs() > 2*time.Second {
+					t.Errorf("the rotation has waited for %v, want %v: %v", waited, tt.want, err)
+				}
 			})
 		})
 	}
