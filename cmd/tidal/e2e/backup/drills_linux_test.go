@@ -42,7 +42,8 @@ func TestDrillsRunAsPrinted(t *testing.T) {
 			d.expectText(out, "keep all data directories")
 			d.follow("Two disks are lost", 0, 1)
 		},
-		"snapshots": (*drill).snapshots,
+		"two replicas": (*drill).twoReplicas,
+		"snapshots":    (*drill).snapshots,
 		"everything": func(d *drill) {
 			d.followPage("reference/backups.md", "Create a backup")
 			d.follow("Incremental backups", 0)
@@ -81,6 +82,23 @@ func newDrill(t *testing.T) *drill {
 	d.rows = loadSmallRows(t, cl, "orders", 3)
 	d.mustShell(d.Nodes[0], "tidal tables check orders") // every disk has the rows
 	return d
+}
+
+// twoReplicas loses the disk of the owner of a table that has one further replica.
+func (d *drill) twoReplicas() {
+	const heading = "A table with one or two replicas loses a disk"
+	d.mustShell(d.Nodes[0], "tidal tables replicas orders 2 --wait")
+	d.DestroyDisks(d.t, d.Nodes[2])
+	rig.Eventually(d.t, time.Minute, func() error {
+		out, _ := d.shell(d.Nodes[0], "tidal node replace c")
+		if !strings.Contains(out, "--allow-stale") {
+			return fmt.Errorf("the refusal names no way out: %s", out)
+		}
+		return nil
+	})
+	d.follow(heading, 0)
+	d.followPage("operate/scale.md", "Replace a disk")
+	d.follow(heading, 1)
 }
 
 // snapshots puts back copies of the disks from three moments.
@@ -138,6 +156,7 @@ func (d *drill) followPage(name, heading string, numbers ...int) string {
 // runStep runs each line on the machine that its ssh names. The first node stands in for the operator's machine.
 func (d *drill) runStep(commands string) string {
 	ssh := regexp.MustCompile(`^ssh (?:-[nt] )?node-([abc])\.example\.com sudo (.*)`)
+	commands = strings.ReplaceAll(commands, "&&\n", "&&")
 	var out strings.Builder
 	for line := range strings.SplitSeq(strings.TrimSpace(commands), "\n") {
 		on := d.Nodes[0]

@@ -80,6 +80,10 @@ func (a *app) adviseOnReplacedDisk(ctx context.Context, cl *client.Client, id st
 
 // replaceError adds a hint to a replacement that found no quorum.
 func replaceError(err error) error {
+	if api.CodeOf(err) == api.CodeConflict && strings.Contains(err.Error(), "replaced: table ") {
+		return shell.WithHint(err, "if that disk is lost, save any surviving replica with `tidal backup create FILE --table NAME --allow-stale`; "+
+			"then remove the table, replace the disk, and restore the table")
+	}
 	switch api.CodeOf(err) {
 	case api.CodeNotReady, api.CodeOutcomeUnknown, api.CodeWrongDisk:
 		return shell.WithHint(err, "keep all data directories, and start the nodes that can run; "+api.MajorityLostHint)
