@@ -22,7 +22,7 @@ func (a *app) backupRunCommand() *cli.Command {
 		UsageText: "tidal backup run ARCHIVE --recipient KEY [--keep DURATION] [--dir DIR]",
 		Description: "ARCHIVE is s3://BUCKET/PREFIX or a directory. The command stores a full backup each day, and the changes every 10 s.\n" +
 			"`tidal backup restore --to` takes a history table back to any moment. A table without history is scanned for its\n" +
-			"changes: up to 10 MiB it is at most a minute behind, and a larger one is paced by --rate. The command needs the role reader.\n" +
+			"changes: up to 10 MiB (100 MiB in all) it is at most a minute behind; --rate paces the rest. The command needs the role reader.\n" +
 			"It runs until it is stopped, or until another cluster answers at the endpoints: then the exit code is 7.\n\n" +
 			"With --dir it uses the certificate in DIR instead of a context, and renews one that `tidal certs enrol` has put there.",
 		Flags: append(slices.Concat(shell.ConnectFlags(), bucketFlags()), recipientFlag(), shell.FolderFlag(),
