@@ -111,3 +111,20 @@ func TestBatchWithARunWaitsForTheDatabase(t *testing.T) {
 	f.endDeferral(lead)
 	f.checkReply("the bulk write", bulk, nil)
 }
+
+func TestFollowersLargeBatchContinuesWithoutAMessage(t *testing.T) {
+	f := newTestCluster(t, 1)
+	lead, follower := f.elect(1), f.nodes[1]
+	follower.machines[1].written = make([]byte, 40)
+	f.halfApply(lead, follower)
+	follower.stepper.Slow(true)
+	f.settle()
+	if got := follower.texts(1); len(got) != 0 {
+		t.Fatalf("while it is behind, the follower's database shows %q", got)
+	}
+	follower.stepper.Slow(false)
+	f.endDeferral(follower)
+	if got := follower.texts(1); !slices.Equal(got, []string{"costly"}) {
+		t.Errorf("after it has caught up, the follower's database shows %q", got)
+	}
+}
