@@ -12,6 +12,7 @@ import (
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
 	"tidal/node/client"
+	"tidal/roll"
 )
 
 // NodeInterval is the interval for polling a node.
@@ -19,10 +20,11 @@ const NodeInterval = 100 * time.Millisecond
 
 // Condition is a state that nodes are to reach.
 type Condition struct {
-	Client  *client.Client
-	Name    string                       // as in "not ready"
-	Missing func(*api.MemberView) string // returns why a node fails the condition, or ""
-	Nodes   []string                     // none: every node
+	Client   *client.Client
+	Name     string                       // as in "not ready"
+	Missing  func(*api.MemberView) string // returns why a node fails the condition, or ""
+	Nodes    []string                     // none: every node
+	Replicas bool                         // the nodes' replicas must also have caught up
 }
 
 // Check returns an error that lists the unmet parts of the condition, or nil.
@@ -48,7 +50,7 @@ func (c *Condition) Check(ctx context.Context) error {
 	}
 	for i := range o.Members {
 		v := &o.Members[i]
-		if len(c.Nodes) > 0 && !slices.Contains(c.Nodes, v.Node) {
+		if !c.concerns(v.Node) {
 			continue
 		}
 		if why := c.Missing(v); why != "" {
@@ -58,7 +60,32 @@ func (c *Condition) Check(ctx context.Context) error {
 	if len(missing) > 0 {
 		return fmt.Errorf("not %s: %s", c.Name, strings.Join(missing, "; "))
 	}
+	if c.Replicas {
+		return c.checkReplicas(ctx)
+	}
 	return nil
+}
+
+// checkReplicas demands that the nodes' voters have applied what their owners have committed. A node stays
+// ready when a replica falls behind, so this takes the verdict of a roll.
+func (c *Condition) checkReplicas(ctx context.Context) error {
+	cluster := roll.Tidal{Client: c.Client}
+	v, err := cluster.View(ctx)
+	if err != nil {
+		return err
+	}
+	for _, t := range v.Tables {
+		for _, r := range t.Replicas {
+			if !r.Level && c.concerns(r.Node) {
+				return fmt.Errorf("not %s: node %s: its replica of table %s is behind, or the table has no owner", c.Name, r.Node, t.Name)
+			}
+		}
+	}
+	return nil
+}
+
+func (c *Condition) concerns(node string) bool {
+	return len(c.Nodes) == 0 || slices.Contains(c.Nodes, node)
 }
 
 // LacksReady returns the reasons that a node is not ready, or "".

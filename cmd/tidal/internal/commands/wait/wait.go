@@ -28,23 +28,27 @@ func Command(sh shell.App) *cli.Command {
 			"exit code is 6 and the unmet conditions are listed.",
 		Subcommands: []*cli.Command{
 			{
-				Name:   "ready",
-				Usage:  "wait until nodes can take traffic: /health answers 200",
-				Flags:  flags(),
-				Action: func(c *cli.Context) error { return a.wait(c, "ready", await.LacksReady) },
+				Name:  "ready",
+				Usage: "wait until nodes can take traffic: /health answers 200",
+				Flags: flags(),
+				Action: func(c *cli.Context) error {
+					return a.wait(c, await.Condition{Name: "ready", Missing: await.LacksReady})
+				},
 			},
 			{
 				Name:    "caught-up",
 				Aliases: []string{"level"},
-				Usage:   "wait until all replicas on the nodes have caught up, even on draining nodes",
+				Usage:   "wait until all voting replicas on the nodes have caught up, even on draining nodes",
 				Flags:   flags(),
-				Action:  func(c *cli.Context) error { return a.wait(c, "level", await.NotCaughtUp) },
+				Action: func(c *cli.Context) error {
+					return a.wait(c, await.Condition{Name: "level", Missing: await.NotCaughtUp, Replicas: true})
+				},
 			},
 		},
 	}
 }
 
-func (a *app) wait(c *cli.Context, what string, missing func(*api.MemberView) string) error {
+func (a *app) wait(c *cli.Context, w await.Condition) error {
 	if _, err := shell.Args(c); err != nil {
 		return err
 	}
@@ -59,6 +63,6 @@ func (a *app) wait(c *cli.Context, what string, missing func(*api.MemberView) st
 		return err
 	}
 	defer cl.Close()
-	w := await.Condition{Client: cl, Name: what, Missing: missing, Nodes: wanted}
+	w.Client, w.Nodes = cl, wanted
 	return shell.WaitFor(c.Context, shell.Timeout(c), await.NodeInterval, w.Check)
 }
