@@ -111,7 +111,7 @@ func TestRenewalAndRotationCopyNoFileToNodesAndLockOutNoClient(t *testing.T) {
 	if err := c.AskOnce(c.CopyLeaf(t, "clients/cron", filepath.Dir(cron.CA))); err != nil {
 		t.Fatal(err)
 	}
-	c.Exits(t, 0, append(rotate, "--timeout", "30s"), "client cron has used two certificates in the last 15s", "done: ",
+	c.Exits(t, 0, append(rotate, "--timeout", "30s"), "client cron must not use its former certificate for 15s", "done: ",
 		"were not seen with a new certificate, and need their tls.crt and bundle.crt from "+c.Certs()+": unused\n")
 	c.Nodes[0].Kill()
 	c.Nodes[0].Start(t, "") // its configured files are still those of the old authority

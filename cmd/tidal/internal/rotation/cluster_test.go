@@ -192,7 +192,7 @@ func (c *cluster) LocalStatus(_ context.Context, address string) (api.LocalStatu
 			Identity: "spiffe://prod/node/" + n.name, Serial: pki.Serial(leaf), Key: certrules.KeyOf(leaf), NotBefore: leaf.NotBefore,
 			Issuer: pki.Fingerprint(n.chain[len(n.chain)-1]),
 		},
-		Handshakes: []api.Handshake{{Identity: clientID, Key: clientID, Root: c.client.root(n), NotAfter: time.Now().Add(life)}},
+		Handshakes: []api.Handshake{{Identity: clientID, Key: clientID, Root: c.client.root(n), Last: time.Now(), NotAfter: time.Now().Add(life)}},
 	}
 	if c.twin != nil {
 		root := c.twin.root(n)

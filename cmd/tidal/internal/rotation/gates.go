@@ -130,8 +130,9 @@ func (r *Rotation) usesNew(ctx context.Context) ([]string, error) {
 	}
 	behind := slices.DeleteFunc(slices.Clone(all), func(m *authority.Member) bool { return m.Certificates.Issuer == r.files.NewIssuer })
 	if len(behind) == len(all) && !r.o.Force {
-		if clients := r.clientsBehind(all, r.state.Old, max(r.o.Soak, authority.RecentClient)); len(clients) > 0 {
-			return append(open, clients...), nil
+		open = append(open, r.clientsBehind(all, r.state.Old, max(r.o.Soak, authority.RecentClient))...)
+		if len(open) > 0 { // a silent member may know of further clients
+			return open, nil
 		}
 	}
 	return append(open, obstaclesOf(behind, func(m *authority.Member) string { return r.supplyCertificate(ctx, m) })...), nil
@@ -159,14 +160,25 @@ func (r *Rotation) instancesBehind(all []*authority.Member, root string) (open [
 	if r.o.Timeout > 0 {
 		quiet = min(quiet, r.o.Timeout/2) // the wait alone must not pause the rotation
 	}
+	// A node misses the handshakes while it is down, and a crash loses the last ones.
+	restarted := slices.ContainsFunc(all, func(m *authority.Member) bool { return startedWithin(m, quiet) })
 	for _, h := range authority.LastHandshakes(all) {
 		isApplication := h.OfClient() && !strings.Contains(h.Identity, "/role/admin/")
-		if isApplication && h.Root == root && h.Age() < quiet && !r.auto.hasKey(h.Key) {
-			open = append(open, fmt.Sprintf("client %s has used two certificates in the last %v: if it has several instances, give each the files from %s",
+		if isApplication && h.Root == root && (h.Age() < quiet || restarted) && !r.auto.hasKey(h.Key) {
+			open = append(open, fmt.Sprintf("client %s must not use its former certificate for %v: if it has several instances, give each the files from %s",
 				certrules.Holder(h.Identity), quiet, r.o.Dir))
 		}
 	}
 	return slices.Compact(open)
+}
+
+// startedWithin reports whether a member has run for less than d. A handshake's time and age give the member's own clock.
+func startedWithin(m *authority.Member, d time.Duration) bool {
+	if len(m.Handshakes) == 0 {
+		return false
+	}
+	h := m.Handshakes[0]
+	return h.Last.Add(h.Age()).Sub(m.Started) < d
 }
 
 func (r *Rotation) oldClient(h *api.Handshake) string {
@@ -175,6 +187,8 @@ func (r *Rotation) oldClient(h *api.Handshake) string {
 	}
 	const old = " connects with its old certificate: give it "
 	switch {
+	case r.state.Phase == api.RotateUndo:
+		return "client " + certrules.Holder(h.Identity) + " connects with a certificate of the new authority: give it its files from " + r.o.Dir + " again"
 	case r.lost:
 		return "client " + certrules.Holder(h.Identity) + old + "one from `tidal certs issue client NAME=ROLE --dir " + r.o.Dir + "`, and that bundle.crt, or go on with --force"
 	case r.rekeyState() != "":

@@ -1,6 +1,7 @@
 package rotation
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -14,7 +15,7 @@ func sawBothCertificates(key string) []*authority.Member {
 	end := time.Now().Add(time.Hour)
 	m := &authority.Member{}
 	m.Handshakes = []api.Handshake{
-		{Identity: app, Key: key, Issuer: "old", Root: "old", Ago: 2000, NotAfter: end},
+		{Identity: app, Key: key, Issuer: "old", Root: "old", Last: time.Now(), Ago: 2000, NotAfter: end},
 		{Identity: app, Key: key, Issuer: "new", Root: "new", Ago: 1000, NotAfter: end},
 	}
 	return []*authority.Member{m}
@@ -34,5 +35,28 @@ func TestOtherInstanceIsAnObstacleWithoutATimeout(t *testing.T) {
 	r := &Rotation{}
 	if open := r.clientsBehind(sawBothCertificates("copied"), "old", activeClient); len(open) != 1 {
 		t.Errorf("the obstacles are %q, want one", open)
+	}
+}
+
+func TestWaitForOtherInstancesBeginsAgainWhenANodeStarts(t *testing.T) {
+	nodeClock := time.Now().Add(24 * time.Hour)
+	for uptime, want := range map[time.Duration]int{59 * time.Second: 1, time.Minute: 0} {
+		all := sawBothCertificates("copied")
+		all[0].Handshakes[0].Ago = time.Hour.Milliseconds()
+		crashed := &authority.Member{}
+		crashed.Started = nodeClock.Add(-uptime)
+		crashed.Handshakes = []api.Handshake{{Identity: "spiffe://prod/node/a", Last: nodeClock.Add(-time.Second), Ago: 1000}}
+		all = append(all, crashed)
+		if open := new(Rotation).clientsBehind(all, "old", activeClient); len(open) != want {
+			t.Errorf("%v after the start the obstacles are %q, want %d", uptime, open, want)
+		}
+	}
+}
+
+func TestRollbackNamesClientWithTheNewCertificate(t *testing.T) {
+	r := &Rotation{state: api.Rotation{Phase: api.RotateUndo}}
+	open := r.clientsBehind(sawBothCertificates("copied"), "new", activeClient)
+	if len(open) != 1 || !strings.Contains(open[0], "client app connects with a certificate of the new authority") {
+		t.Errorf("the obstacles are %q", open)
 	}
 }

@@ -119,7 +119,7 @@ func TestRotationWaitsForItsObstacleAndThenContinues(t *testing.T) {
 		"one of two instances keeps its files": {func(c *cluster, _ bool) {
 			c.twin = &holder{name: "the second instance"}
 			c.twin.load(pki.ClientFiles(c.dir, "app"))
-		}, shell.ExitPaused, api.RotateIssue, "client app has used two certificates"},
+		}, shell.ExitPaused, api.RotateIssue, "client app must not use its former certificate"},
 		"an old connection stays open": {func(c *cluster, blocks bool) {
 			c.oldConnection = ""
 			if blocks {
@@ -172,4 +172,22 @@ func TestRotationWaitsUntilAnApplicationsOldCertificateIsUnused(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestRotationDeliversNoCertificateWhileAMemberIsDown(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const patience = 5 * time.Second
+		c := newCluster(t, false)
+		old := c.activeRoot()
+		c.stubborn = true
+		if err := c.run((*rotation.Rotation).Forward, patience); c.rotation.Phase != api.RotateIssue {
+			t.Fatalf("in phase %q: %v", c.rotation.Phase, err)
+		}
+		c.stubborn = false
+		c.nodes[1].down = true
+		err := c.run((*rotation.Rotation).Forward, patience)
+		if a := c.nodes[0]; shell.CodeOf(err) != shell.ExitPaused || a.root(a) != old {
+			t.Errorf("node a has a certificate under %.8s, want %.8s: %v", a.root(a), old, err)
+		}
+	})
 }
