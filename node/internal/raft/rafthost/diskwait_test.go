@@ -128,3 +128,24 @@ func TestFollowersLargeBatchContinuesWithoutAMessage(t *testing.T) {
 		t.Errorf("after it has caught up, the follower's database shows %q", got)
 	}
 }
+
+// Beyond 64 MiB only the largest suspended batch grows.
+func TestLargestBatchThatWaitsDoesNotProlongTheWaitOfALeader(t *testing.T) {
+	f := newTestCluster(t, 1, 2)
+	first, slow := f.elect(1), f.nodes[1]
+	first.stepper.Transfer(2, replica(2, slow.at), f.check)
+	f.settle()
+	slow.machines[1].written = make([]byte, 2<<10)
+	f.halfApply(first, slow)
+	for slow.machines[1].visited < 32<<10 {
+		slow.pass()
+	}
+	slow.stepper.Slow(true)
+	slow.machines[2].written = make([]byte, 40)
+	large := slow.propose(2, "costly")
+	f.settle()
+	f.open("the leader's large write", large)
+	f.now += 4 * time.Second
+	f.endDeferral(slow)
+	f.checkReply("the leader's large write", large, nil)
+}

@@ -85,7 +85,8 @@ func (s *Stepper) turnOrder(works []work) []*group {
 	suspended := 0
 	for _, w := range works {
 		suspended += w.g.suspendedBytes()
-		if largest == nil || w.g.suspendedBytes() > largest.suspendedBytes() {
+		isLarger := largest == nil || w.g.suspendedBytes() > largest.suspendedBytes()
+		if isLarger && !s.waitsForDisk(w.g) {
 			largest = w.g
 		}
 	}
