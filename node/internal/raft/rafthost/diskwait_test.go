@@ -146,6 +146,9 @@ func TestLargestBatchThatWaitsDoesNotProlongTheWaitOfALeader(t *testing.T) {
 	f.settle()
 	f.open("the leader's large write", large)
 	f.now += 4 * time.Second
-	f.endDeferral(slow)
+	for range 100 {
+		slow.stepper.RunDeferred() // on a busy node each pass outlasts the deferral
+		slow.pass()
+	}
 	f.checkReply("the leader's large write", large, nil)
 }
