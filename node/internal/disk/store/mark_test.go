@@ -176,6 +176,7 @@ func TestBackgroundSyncMakesWritesDurable(t *testing.T) {
 		go func() { ended <- db.WatchLoad(ctx, func() {}) }()
 		pass(t, db, 10)
 		<-time.After(time.Minute) // the manifest's length is recorded
+		synctest.Wait()           // a background sync is due at this instant, and must not cover the next writes
 		pass(t, db, 10)
 		b := db.NewBatch()
 		b.Set([]byte("loose"), []byte("end"))
