@@ -225,7 +225,7 @@ func TestAutomaticHoldersCatchUpWithAMissedRotation(t *testing.T) {
 	// The first attempt pauses while it waits for the application, and is rolled back.
 	c.Admin(t, 8, "certs rotate --timeout 3s --dir "+c.Certs(), "paused in phase trust")
 	c.Admin(t, 0, "certs rotate rollback --dir "+c.Certs(), "the old authority is restored")
-	c.Admin(t, 0, "certs rotate --dir "+c.Certs(), "the new root is trusted alone")
+	c.Admin(t, 0, "certs rotate --dir "+c.Certs(), "the new root is trusted alone", "unless they renew by themselves: app\n")
 	rig.AwaitExpiry(t, app, c.TLSDir(issuer), c.TLSDir(plain))
 	c.StartAndAwait(t, issuer, plain)
 	c.MustWriteAs(t, app, issuer)

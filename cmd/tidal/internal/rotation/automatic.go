@@ -188,6 +188,25 @@ func (r *Rotation) notRestarted(all []*authority.Member) (open []string) {
 	return open
 }
 
+// unseenEnrolled returns the names of the enrolled clients with a key whose last known handshake was not under the new root.
+// After the loss of the authority, trustOnlyLostRoot names the clients, because they cannot renew.
+func (r *Rotation) unseenEnrolled(all []*authority.Member) (names []string) {
+	if r.auto == nil || r.lost {
+		return nil
+	}
+	renewed := map[string]bool{}
+	for _, h := range authority.RecentKeys(all, max(r.o.Soak, authority.RecentClient)) {
+		renewed[h.Key] = h.Root == r.state.New
+	}
+	for _, e := range r.auto.registry.Enrolled {
+		if e.Key != "" && api.NodeOf(e.Identity) == "" && !renewed[e.Key] {
+			names = append(names, certrules.Holder(e.Identity))
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
 // awaitClients returns an obstacle until every running client has checked for the record, while that has both roots.
 // No node sees a client's bundle, so only time can tell.
 func (r *Rotation) awaitClients() []string {

@@ -8,8 +8,10 @@ import (
 	"crypto/rand"
 	"crypto/x509"
 	"errors"
+	"io"
 	"os"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -41,6 +43,7 @@ type holder struct {
 	chain []*x509.Certificate // an automatic certificate has only its issuer
 	down  bool
 
+	started  time.Time     // of a node
 	lag      time.Duration // after which it follows a trust record
 	followed uint64        // the number of that record
 }
@@ -65,6 +68,8 @@ type cluster struct {
 	client        *holder
 	twin          *holder         // a second instance of the client, which takes no files by itself; nil: none
 	earlier       []api.Handshake // further handshakes that each node lists
+	enrolled      []api.Enrolment // further entries of the registry
+	output        strings.Builder // the notes of the command
 	stubborn      bool            // the client does not take its new files
 	oldConnection string          // the serial of a certificate with which each node has a connection; "": none
 	rotation      api.Rotation
@@ -97,7 +102,9 @@ func newCluster(t *testing.T, automatic bool) *cluster {
 	return c
 }
 
-func (c *cluster) notes() shell.Notes { return &shell.App{Stderr: c.t.Output()} }
+func (c *cluster) notes() shell.Notes {
+	return &shell.App{Stderr: io.MultiWriter(c.t.Output(), &c.output)}
+}
 
 func (h *holder) load(f pki.Files) {
 	h.roots, h.chain = parsePEM(string(must(os.ReadFile(f.CA)))), parsePEM(string(must(os.ReadFile(f.Cert))))
@@ -194,6 +201,7 @@ func (c *cluster) LocalStatus(_ context.Context, address string) (api.LocalStatu
 		},
 		Handshakes: []api.Handshake{{Identity: clientID, Key: clientID, Root: c.client.root(n), Last: time.Now(), NotAfter: time.Now().Add(life)}},
 	}
+	s.Started = n.started
 	if c.twin != nil {
 		root := c.twin.root(n)
 		s.Handshakes = append(s.Handshakes, api.Handshake{Identity: clientID, Issuer: root, Root: root, Ago: 1000, NotAfter: time.Now().Add(life)})
@@ -238,7 +246,7 @@ func (c *cluster) Registry(context.Context) (api.Registry, error) {
 	if c.trust == nil {
 		return r, nil
 	}
-	r.Enrolled = []api.Enrolment{{Identity: clientID, Key: clientID}}
+	r.Enrolled = append(slices.Clone(c.enrolled), api.Enrolment{Identity: clientID, Key: clientID})
 	for _, issuer := range authority.ParseCerts(must(c.trust.Decode()).Issuers) {
 		node := issuer.Subject.SerialNumber
 		r.Issuers = append(r.Issuers, api.Issuer{Node: node, Key: certrules.KeyOf(issuer), State: api.IssuerActive})

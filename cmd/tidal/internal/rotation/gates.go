@@ -156,12 +156,8 @@ func (r *Rotation) clientsBehind(all []*authority.Member, root string, within ti
 // handshakes may be those of another instance, which has a copy of the same certificate. Enrolled instances have keys of their
 // own. Admins do not count, because this command has just used both of its certificates.
 func (r *Rotation) instancesBehind(all []*authority.Member, root string) (open []string) {
-	quiet := activeClient
-	if r.o.Timeout > 0 {
-		quiet = min(quiet, r.o.Timeout/2) // the wait alone must not pause the rotation
-	}
-	// A node misses the handshakes while it is down, and a crash loses the last ones.
-	restarted := slices.ContainsFunc(all, func(m *authority.Member) bool { return startedWithin(m, quiet) })
+	quiet := r.quietTime()
+	restarted := startedWithin(all, quiet)
 	for _, h := range authority.LastHandshakes(all) {
 		isApplication := h.OfClient() && !strings.Contains(h.Identity, "/role/admin/")
 		if isApplication && h.Root == root && (h.Age() < quiet || restarted) && !r.auto.hasKey(h.Key) {
@@ -172,13 +168,24 @@ func (r *Rotation) instancesBehind(all []*authority.Member, root string) (open [
 	return slices.Compact(open)
 }
 
-// startedWithin reports whether a member has run for less than d. A handshake's time and age give the member's own clock.
-func startedWithin(m *authority.Member, d time.Duration) bool {
-	if len(m.Handshakes) == 0 {
-		return false
+// quietTime returns the time for which the members must have seen no application under the outgoing root.
+func (r *Rotation) quietTime() time.Duration {
+	if r.o.Timeout > 0 {
+		return min(activeClient, r.o.Timeout/2) // the wait alone must not pause the rotation
 	}
-	h := m.Handshakes[0]
-	return h.Last.Add(h.Age()).Sub(m.Started) < d
+	return activeClient
+}
+
+// startedWithin reports whether any member has run for less than d. Such a member has missed the handshakes while it was
+// down, and a crash loses the last ones. A handshake's time and age give the member's own clock.
+func startedWithin(all []*authority.Member, d time.Duration) bool {
+	return slices.ContainsFunc(all, func(m *authority.Member) bool {
+		if len(m.Handshakes) == 0 {
+			return false
+		}
+		h := m.Handshakes[0]
+		return h.Last.Add(h.Age()).Sub(m.Started) < d
+	})
 }
 
 func (r *Rotation) oldClient(h *api.Handshake) string {
@@ -220,6 +227,11 @@ func (r *Rotation) noOldConnection(ctx context.Context) ([]string, error) {
 	}
 	if len(short) == 0 && !r.o.Force {
 		short = r.clientsBehind(all, r.state.Old, activeClient)
+	}
+	if len(short) == 0 && !r.o.Force && startedWithin(all, r.quietTime()) {
+		for _, name := range r.unseenEnrolled(all) {
+			short = append(short, "client "+name+" was not seen with a new certificate, and a node that has just started may have missed its handshakes")
+		}
 	}
 	if len(short) > 0 {
 		return short, nil
@@ -312,8 +324,8 @@ func (r *Rotation) trustsOldAlone(ctx context.Context) ([]string, error) {
 	})
 }
 
-// NoteUnseen names the clients that will be refused unless they get new certificates: those in the directory or known
-// to the nodes that no node has seen under the new root.
+// NoteUnseen names the clients that will be refused unless they get new certificates: those in the directory, enrolled or
+// known to the nodes that no node has seen under the new root.
 func (r *Rotation) NoteUnseen(ctx context.Context) error {
 	all, _, err := r.members(ctx)
 	if err != nil {
@@ -335,6 +347,10 @@ func (r *Rotation) NoteUnseen(ctx context.Context) error {
 			r.o.Notes.Notef("note: node %s runs release %s, which records no handshakes: clients with short connections may go unnoticed", m.Node, m.Version)
 			return nil
 		}
+	}
+	if names := r.unseenEnrolled(all); len(names) > 0 {
+		r.o.Notes.Notef("note: these enrolled clients were not seen with a new certificate, and need `tidal certs enrol` on their folders unless they renew by themselves: %s",
+			strings.Join(names, ", "))
 	}
 	maps.DeleteFunc(unseen, func(_ string, is bool) bool { return !is })
 	if len(unseen) > 0 {
