@@ -3,6 +3,7 @@ package registry
 import (
 	"bytes"
 	"context"
+	"crypto/x509"
 	"fmt"
 	"net/url"
 	"slices"
@@ -25,6 +26,10 @@ func (s *Service) Registry(ctx context.Context) api.Registry {
 	ctx, cancel := context.WithTimeout(ctx, freshTimeout)
 	defer cancel()
 	stale := s.o.Metadata.Fresh(ctx) != nil
+	// Between a recovery and the next upkeep, a command would conclude that the certificates are files.
+	if h, v := s.holder.Load(), s.o.Metadata.View(); !stale && h != nil && !v.Automatic() {
+		stale = s.republish(ctx, v, h.Record()) != nil
+	}
 	v, now := s.o.Metadata.View(), unix(s.o.Folder.Now())
 	out := api.Registry{Stale: stale, Issuers: []api.Issuer{}, Enrolled: []api.Enrolment{}, PrunedUntil: timeOf(v.KeyHistory.PrunedUntil)}
 	for _, m := range v.Members {
@@ -99,6 +104,21 @@ func (s *Service) outdated(r *renew.Record, v *meta.View) bool {
 	}
 	stored, err := renew.Verify(v.Trust.Signed, s.o.Cluster, renew.Among(roots))
 	return err == nil && stored.Number >= r.Number && !bytes.Equal(stored.Signed.Record, r.Signed.Record)
+}
+
+// republish gives the metadata the node's trust record if it has an older one, none, or a forged one. It has none after
+// a recovery and on empty disks.
+func (s *Service) republish(ctx context.Context, v *meta.View, r *renew.Record) error {
+	// A node that has fallen back on files may have the folder of a former authority.
+	if bytes.Equal(r.Signed.Record, v.Trust.Signed.Record) || s.outdated(r, v) || !renew.Among(s.o.Keys.Roots())(r.Signer) {
+		return nil
+	}
+	// After the loss of the authority, the record is signed by a root that this node may not have been given yet.
+	isNew := func(root *x509.Certificate) bool { return pki.Fingerprint(root) == v.Rotation.New }
+	if rotation := api.Rotation(v.Rotation); rotation.Active() && !slices.ContainsFunc(s.o.Keys.Roots(), isNew) {
+		return nil
+	}
+	return s.publish(ctx, r)
 }
 
 // publish stores a verified record, unless there is a newer one.

@@ -107,11 +107,20 @@ func withFixture(t *testing.T, test func(*fixture)) {
 	})
 }
 
+// found gives the node the metadata of a new cluster.
+func (f *fixture) found() {
+	state := must(meta.Load(func(func(_, _ []byte) bool) {}))
+	must(state.Genesis(wire.Formation{ClusterID: api.ClusterID{1}, Level: wire.Level3, Members: []wire.Founder{{Node: "a", Disk: api.DiskID{1}, Address: self}}}))
+	f.meta.mu.Lock()
+	f.meta.state = state
+	f.meta.mu.Unlock()
+	f.propose(wire.MetaCommand{Kind: wire.MetaGrantLease, Lease: wire.Lease{Disk: api.DiskID{1}, Incarnation: api.Incarnation{Node: "a", Start: 1}, Address: self, Levels: wire.Levels()}})
+}
+
 // start founds the cluster, and runs the node's service until the test ends.
 func (f *fixture) start() *pki.Keypair {
-	f.meta = &metadata{state: must(meta.Load(func(func(_, _ []byte) bool) {}))}
-	must(f.meta.state.Genesis(wire.Formation{ClusterID: api.ClusterID{1}, Level: wire.Level3, Members: []wire.Founder{{Node: "a", Disk: api.DiskID{1}, Address: self}}}))
-	f.propose(wire.MetaCommand{Kind: wire.MetaGrantLease, Lease: wire.Lease{Disk: api.DiskID{1}, Incarnation: api.Incarnation{Node: "a", Start: 1}, Address: self, Levels: wire.Levels()}})
+	f.meta = &metadata{}
+	f.found()
 	keys := must(f.setup.Load(f.t.Context()))
 	f.Service = registry.New(registry.Options{
 		Setup: f.setup, Keys: keys, Metadata: f.meta, Leased: func() bool { return true }, Log: slog.New(slog.DiscardHandler),
@@ -359,6 +368,15 @@ func TestNodeDoesNotPublishTheRecordOfAFormerAuthority(t *testing.T) {
 		f.pass(3 * time.Second)
 		if number := f.meta.View().Trust.Number; number != 0 {
 			f.t.Errorf("the metadata has record %d", number)
+		}
+	})
+}
+
+func TestRegistryIsAutomaticRightAfterARecovery(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		f.found()
+		if r := f.Registry(f.t.Context()); r.Trust == nil || len(r.Issuers) != 1 || r.Stale {
+			f.t.Errorf("the registry is %+v", r)
 		}
 	})
 }

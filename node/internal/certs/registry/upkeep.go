@@ -1,7 +1,6 @@
 package registry
 
 import (
-	"bytes"
 	"context"
 	"crypto/x509"
 	"errors"
@@ -10,7 +9,6 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/internal/certs/renew"
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/state/meta"
 	"tidal/node/unstable/certrules"
@@ -68,21 +66,6 @@ func (u *upkeep) step(ctx context.Context) {
 		u.logged = err.Error()
 		u.o.Log.WarnContext(ctx, "the registry of certificates was not updated", "error", err)
 	}
-}
-
-// republish gives the metadata the node's trust record if it has an older one, none, or a forged one. It has none after
-// a recovery and on empty disks.
-func (u *upkeep) republish(ctx context.Context, v *meta.View, r *renew.Record) error {
-	// A node that has fallen back on files may have the folder of a former authority.
-	if bytes.Equal(r.Signed.Record, v.Trust.Signed.Record) || u.outdated(r, v) || !renew.Among(u.o.Keys.Roots())(r.Signer) {
-		return nil
-	}
-	// After the loss of the authority, the record is signed by a root that this node may not have been given yet.
-	isNew := func(root *x509.Certificate) bool { return pki.Fingerprint(root) == v.Rotation.New }
-	if rotation := api.Rotation(v.Rotation); rotation.Active() && !slices.ContainsFunc(u.o.Keys.Roots(), isNew) {
-		return nil
-	}
-	return u.publish(ctx, r)
 }
 
 func (u *upkeep) sweep(ctx context.Context, v *meta.View) error {
