@@ -207,6 +207,18 @@ func (r *Rotation) unseenEnrolled(all []*authority.Member) (names []string) {
 	return slices.Compact(names)
 }
 
+// mayBeForgotten returns an obstacle for each unseen enrolled client, until it has had time to connect to a member that
+// has just started.
+func (r *Rotation) mayBeForgotten(all []*authority.Member) (open []string) {
+	if !startedWithin(all, r.quietTime()) {
+		return nil
+	}
+	for _, name := range r.unseenEnrolled(all) {
+		open = append(open, "client "+name+" was not seen with a new certificate, and a node that has just started may have missed its handshakes")
+	}
+	return open
+}
+
 // awaitClients returns an obstacle until every running client has checked for the record, while that has both roots.
 // No node sees a client's bundle, so only time can tell.
 func (r *Rotation) awaitClients() []string {

@@ -45,12 +45,15 @@ func TestRotationNamesEnrolledClientsWithoutANewCertificate(t *testing.T) {
 
 // A node that crashes forgets its last handshakes, so a client that has not renewed needs time to connect again.
 func TestRotationWaitsForUnseenEnrolledClientsAfterANodeStarts(t *testing.T) {
+	unseen := []api.Enrolment{{Identity: webID, Key: "1"}}
 	for name, tt := range map[string]struct {
 		enrolled []api.Enrolment
+		force    bool
 		waits    bool
 	}{
-		"a client is unseen": {[]api.Enrolment{{Identity: webID, Key: "1"}}, true},
-		"all have renewed":   {nil, false},
+		"a client is unseen": {unseen, false, true},
+		"all have renewed":   {nil, false, false},
+		"not with force":     {unseen, true, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -58,7 +61,8 @@ func TestRotationWaitsForUnseenEnrolledClientsAfterANodeStarts(t *testing.T) {
 				c.enrolled = tt.enrolled
 				lastStart := time.Now().Add(5 * time.Minute) // the two phases that wait for clients take less
 				c.nodes[2].started = lastStart
-				err := c.run((*rotation.Rotation).Forward, timeout)
+				o := rotation.Options{Cluster: c, Dir: c.dir, Notes: c.notes(), Soak: soak, Timeout: timeout, Force: tt.force}
+				_, err := must(rotation.Open(t.Context(), o)).Forward(t.Context())
 				if uptime := time.Since(lastStart); err != nil || (uptime >= time.Minute) != tt.waits {
 					t.Errorf("the rotation has ended %v after the node's last start: %v", uptime, err)
 				}

@@ -228,10 +228,8 @@ func (r *Rotation) noOldConnection(ctx context.Context) ([]string, error) {
 	if len(short) == 0 && !r.o.Force {
 		short = r.clientsBehind(all, r.state.Old, activeClient)
 	}
-	if len(short) == 0 && !r.o.Force && startedWithin(all, r.quietTime()) {
-		for _, name := range r.unseenEnrolled(all) {
-			short = append(short, "client "+name+" was not seen with a new certificate, and a node that has just started may have missed its handshakes")
-		}
+	if len(short) == 0 && !r.o.Force {
+		short = r.mayBeForgotten(all)
 	}
 	if len(short) > 0 {
 		return short, nil

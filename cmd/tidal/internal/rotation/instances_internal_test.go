@@ -60,3 +60,38 @@ func TestRollbackNamesClientWithTheNewCertificate(t *testing.T) {
 		t.Errorf("the obstacles are %q", open)
 	}
 }
+
+func TestEnrolledClientCountsAsRenewedForADay(t *testing.T) {
+	r := &Rotation{state: api.Rotation{Old: "old", New: "new"}, auto: &autoRotation{}}
+	r.auto.registry.Enrolled = []api.Enrolment{{Identity: "spiffe://prod/role/writer/app", Key: "enrolled"}}
+	for age, want := range map[time.Duration]int{24 * time.Hour: 0, 26 * time.Hour: 1} {
+		all := sawBothCertificates("enrolled")
+		all[0].Handshakes[0].Ago = age.Milliseconds() + 1
+		all[0].Handshakes[1].Ago = age.Milliseconds()
+		if names := r.unseenEnrolled(all); len(names) != want {
+			t.Errorf("after %v the unseen clients are %q, want %d", age, names, want)
+		}
+	}
+}
+
+func TestClientOfALostAuthorityIsNotToldToRenew(t *testing.T) {
+	r := &Rotation{lost: true, auto: &autoRotation{}}
+	r.auto.registry.Enrolled = []api.Enrolment{{Identity: "spiffe://prod/role/writer/app", Key: "enrolled"}}
+	if names := r.unseenEnrolled(nil); len(names) != 0 {
+		t.Errorf("the unseen clients are %q", names)
+	}
+}
+
+func TestWaitAfterANodesStartEndsWithinHalfOfTheTimeout(t *testing.T) {
+	r := &Rotation{o: Options{Timeout: 40 * time.Second}, state: api.Rotation{Old: "old", New: "new"}, auto: &autoRotation{}}
+	r.auto.registry.Enrolled = []api.Enrolment{{Identity: "spiffe://prod/role/writer/app", Key: "enrolled"}}
+	for uptime, want := range map[time.Duration]int{19 * time.Second: 1, 20 * time.Second: 0} {
+		now := time.Now()
+		m := &authority.Member{}
+		m.Started = now.Add(-uptime)
+		m.Handshakes = []api.Handshake{{Identity: "spiffe://prod/node/a", Last: now}}
+		if open := r.mayBeForgotten([]*authority.Member{m}); len(open) != want {
+			t.Errorf("%v after the start the obstacles are %q, want %d", uptime, open, want)
+		}
+	}
+}

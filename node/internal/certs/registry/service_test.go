@@ -42,9 +42,10 @@ func must[T any](v T, err error) T {
 
 // metadata is the real state machine without raft.
 type metadata struct {
-	mu            sync.Mutex
-	state         *meta.State
-	reads, writes int
+	mu                sync.Mutex
+	state             *meta.State
+	reads, writes     int
+	readErr, writeErr error
 }
 
 func (m *metadata) View() *meta.View {
@@ -57,13 +58,16 @@ func (m *metadata) Fresh(context.Context) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.reads++
-	return nil
+	return m.readErr
 }
 
 func (m *metadata) Propose(_ context.Context, c *wire.MetaCommand) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.writes++
+	if m.writeErr != nil {
+		return m.writeErr
+	}
 	r, err := m.state.Apply(1, wire.AppendMetaCommand(nil, c))
 	return errors.Join(err, r.Answer.Err())
 }
@@ -85,16 +89,23 @@ type fixture struct {
 	seen  []api.Handshake
 }
 
+// newFixture returns a node with certificates in files, which has not started.
+func newFixture(t *testing.T) *fixture {
+	t.Helper()
+	f := &fixture{t: t, dir: t.TempDir()}
+	must(pki.Gen(t.Context(), f.dir, pki.Plan{Cluster: "prod", Nodes: []pki.Node{{ID: "a"}}}, time.Now()))
+	f.root = must(pki.OpenRoot(f.dir, ""))
+	f.setup = registry.Setup{
+		Node: "a", Cluster: "prod", Files: pki.NodeFiles(f.dir, "a"), Folder: renew.Options{Dir: filepath.Join(f.dir, "tls"), Self: self, Now: f.now},
+	}
+	return f
+}
+
 // withFixture runs a test in a bubble, once the node has its automatic certificate with all its names.
 func withFixture(t *testing.T, test func(*fixture)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		f := &fixture{t: t, dir: t.TempDir()}
-		must(pki.Gen(t.Context(), f.dir, pki.Plan{Cluster: "prod", Nodes: []pki.Node{{ID: "a"}}}, time.Now()))
-		f.root = must(pki.OpenRoot(f.dir, ""))
-		f.setup = registry.Setup{
-			Node: "a", Cluster: "prod", Files: pki.NodeFiles(f.dir, "a"), Folder: renew.Options{Dir: filepath.Join(f.dir, "tls"), Self: self, Now: f.now},
-		}
+		f := newFixture(t)
 		keys := f.start()
 		if err := f.PublishTrust(t.Context(), f.record(5)); err != nil {
 			t.Fatal(err)
@@ -377,6 +388,33 @@ func TestRegistryIsAutomaticRightAfterARecovery(t *testing.T) {
 		f.found()
 		if r := f.Registry(f.t.Context()); r.Trust == nil || len(r.Issuers) != 1 || r.Stale {
 			f.t.Errorf("the registry is %+v", r)
+		}
+	})
+}
+
+func TestRegistryIsStaleWhileTheRecordCannotBeRepublished(t *testing.T) {
+	noQuorum := errors.New("no quorum")
+	for name, tt := range map[string]struct{ readErr, writeErr error }{"read": {readErr: noQuorum}, "write": {writeErr: noQuorum}} {
+		t.Run(name, func(t *testing.T) {
+			withFixture(t, func(f *fixture) {
+				f.found()
+				f.meta.mu.Lock()
+				f.meta.readErr, f.meta.writeErr = tt.readErr, tt.writeErr
+				f.meta.mu.Unlock()
+				if r := f.Registry(f.t.Context()); !r.Stale {
+					f.t.Errorf("the registry is %+v", r)
+				}
+			})
+		})
+	}
+}
+
+func TestRegistryOfAClusterWithFilesHasNoTrustRecord(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t)
+		f.start()
+		if r := f.Registry(t.Context()); r.Trust != nil || r.Stale {
+			t.Errorf("the registry is %+v", r)
 		}
 	})
 }
