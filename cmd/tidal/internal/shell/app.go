@@ -43,6 +43,10 @@ type App struct {
 	Version string                     // of this binary
 	Levels  func() (api.Levels, error) // feature levels of this binary
 	Dial    DialFunc                   // connects to a node; nil: by TCP
+
+	// These are the widths to which output is fitted, or 0 for no limit. FitToTerminal sets them.
+	stdoutWidth int
+	stderrWidth int
 }
 
 // DialFunc opens a connection, as net.Dialer.DialContext does.

@@ -235,11 +235,13 @@ func Report(stderr io.Writer, err error) {
 	}
 	// A misplaced token ends up in the message about that argument.
 	text = shorten(regexp.MustCompile(`tidal1_[\w-]+`).ReplaceAllString(text, "tidal1_…"))
+	text = wrapMessage("tidal: "+CleanLines(text), TerminalWidth(stderr))
+	// A hint often ends in a command, which could not be pasted if it had a line break.
 	if hint := HintOf(err); hint != "" {
-		text += "\nhint: " + shorten(hint)
+		text += "\nhint: " + CleanLines(shorten(hint))
 	}
 	// A failed write to stderr cannot be reported.
-	_, _ = fmt.Fprintf(stderr, "tidal: %s\n", CleanLines(text))
+	_, _ = fmt.Fprintln(stderr, text)
 }
 
 // shorten takes the middle out of a message that quotes too much input.

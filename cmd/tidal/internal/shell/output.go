@@ -18,7 +18,7 @@ import (
 // The output formats.
 const (
 	FormatTable = "table"
-	FormatWide  = "wide"   // only for rows
+	FormatWide  = "wide"   // a table with all columns and whole values
 	FormatLines = "ndjson" // the input of `rows load`
 	FormatJSON  = "json"
 )
@@ -75,18 +75,36 @@ func EscapeJSON(text string) string {
 
 // WriteTable writes aligned columns to stdout. It escapes control characters, since cells may
 // hold text from other users.
-func (a *App) WriteTable(headings []string, rows [][]string) error {
-	w := tabwriter.NewWriter(a.Stdout, 0, 0, 2, ' ', 0)
-	for _, r := range append([][]string{headings}, rows...) {
-		cells := make([]string, 0, len(r))
-		for _, cell := range r {
+//
+// After FitToTerminal, a table that is too wide leaves out the columns whose headings are listed in
+// optional. List the least important column first.
+func (a *App) WriteTable(headings []string, rows [][]string, optional ...string) error {
+	cleanRows := make([][]string, 0, 1+len(rows))
+	for _, row := range append([][]string{headings}, rows...) {
+		cells := make([]string, 0, len(row))
+		for _, cell := range row {
 			cells = append(cells, tui.Clean(cell))
 		}
+		cleanRows = append(cleanRows, cells)
+	}
+	if a.stdoutWidth > 0 {
+		_, err := io.WriteString(a.Stdout, fitTable(cleanRows, optional, a.stdoutWidth))
+		return err
+	}
+	w := tabwriter.NewWriter(a.Stdout, 0, 0, columnGap, ' ', 0)
+	for _, cells := range cleanRows {
 		if _, err := io.WriteString(w, strings.Join(cells, "\t")+"\n"); err != nil {
 			return err
 		}
 	}
 	return w.Flush()
+}
+
+// WriteTextf writes sentences to stdout. Like a table, they are escaped and fitted to the terminal.
+func (a *App) WriteTextf(format string, args ...any) error {
+	text := CleanLines(fmt.Sprintf(format, args...))
+	_, err := io.WriteString(a.Stdout, wrapMessage(text, a.stdoutWidth))
+	return err
 }
 
 // Notes takes the messages of an engine, which prints nothing itself. App implements it.
@@ -96,7 +114,8 @@ type Notes interface {
 
 // Notef prints a message to stderr. Write errors are ignored, since they cannot be reported.
 func (a *App) Notef(format string, args ...any) {
-	_, _ = fmt.Fprintln(a.Stderr, CleanLines(fmt.Sprintf(format, args...)))
+	message := CleanLines(fmt.Sprintf(format, args...))
+	_, _ = fmt.Fprintln(a.Stderr, wrapMessage(message, a.stderrWidth))
 }
 
 // Quote returns text as one word of a POSIX shell, with quotes only if it needs them.

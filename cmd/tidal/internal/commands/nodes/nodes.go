@@ -33,7 +33,7 @@ func Command(sh shell.App) *cli.Command {
 			{
 				Name:   "list",
 				Usage:  "list the nodes with their states and drain claims",
-				Flags:  append(shell.ConnectFlags(), shell.OutputFlag()),
+				Flags:  append(shell.ConnectFlags(), shell.WideOutputFlag()),
 				Action: a.nodeList,
 			},
 			{
@@ -75,6 +75,7 @@ func Command(sh shell.App) *cli.Command {
 }
 
 func (a *app) nodeList(c *cli.Context) error {
+	a.FitToTerminal(c)
 	o, err := a.Open(c)
 	if err != nil {
 		return err
@@ -94,7 +95,8 @@ func (a *app) nodeList(c *cli.Context) error {
 		row := n.Row() // node, state, tables, meta, address, zone, version, incarnation
 		rows = append(rows, []string{row[0], row[1], shell.OrDash(n.Phase), row[2], row[3], claimText(n.Claim), row[4], row[6], row[7], shell.OrDash(n.Why)})
 	}
-	return a.WriteTable([]string{"NODE", "STATE", "PHASE", "TABLES", "META", "CLAIM", "ADDRESS", "VERSION", "INCARNATION", "REASON"}, rows)
+	headings := []string{"NODE", "STATE", "PHASE", "TABLES", "META", "CLAIM", "ADDRESS", "VERSION", "INCARNATION", "REASON"}
+	return a.WriteTable(headings, rows, "INCARNATION", "PHASE", "ADDRESS", "VERSION", "META", "CLAIM")
 }
 
 func claimText(c *api.Claim) string {

@@ -17,7 +17,7 @@ type app struct{ shell.App }
 // Command returns `tidal roll`.
 func Command(sh shell.App) *cli.Command {
 	a := &app{sh}
-	id := func() []cli.Flag { return append(shell.ConnectFlags(), shell.OutputFlag()) }
+	id := func() []cli.Flag { return append(shell.ConnectFlags(), shell.WideOutputFlag()) }
 	return &cli.Command{
 		Name:      "roll",
 		Usage:     "restart or upgrade the nodes one by one, and report the effect on clients",
@@ -85,6 +85,7 @@ func (a *app) openSession(c *cli.Context, args ...string) (*session, error) {
 	if _, err := shell.Args(c, args...); err != nil {
 		return nil, err
 	}
+	a.FitToTerminal(c)
 	t, err := a.Target(c)
 	if err != nil {
 		return nil, err

@@ -13,7 +13,7 @@ import (
 
 // rollFlags returns the flags of the commands that make a plan.
 func rollFlags() []cli.Flag {
-	return append(append(shell.ConnectFlags(), shell.OutputFlag()), planFlags()...)
+	return append(append(shell.ConnectFlags(), shell.WideOutputFlag()), planFlags()...)
 }
 
 // planFlags returns the flags whose values are stored in a plan.

@@ -60,7 +60,7 @@ func (s *display) event(e roll.Event) {
 	s.clearLocked()
 	if s.terminal && e.Event == "wait" {
 		s.mu.line = true
-		_, _ = fmt.Fprint(s.app.Stderr, text) // hangupWatcher handles failures
+		s.app.WriteUnfinishedLine(text)
 		return
 	}
 	if s.brief && s.routineLocked(e) {
@@ -156,7 +156,7 @@ func (w *session) printRolls(list []api.Roll) error {
 			r.Began.Local().Format(time.DateTime), r.Changed.Local().Format(time.DateTime), purposeOf(&r).String(), shell.OrDash(r.Why),
 		})
 	}
-	return w.app.WriteTable([]string{"ROLL", "STATUS", "BY", "EPOCH", "BEGAN", "CHANGED", "WHAT", "WHY"}, rows)
+	return w.app.WriteTable([]string{"ROLL", "STATUS", "BY", "EPOCH", "BEGAN", "CHANGED", "WHAT", "WHY"}, rows, "EPOCH", "CHANGED", "BY", "BEGAN")
 }
 
 // reconcileReport replaces the stored report with that of roll.ReportOf, so that a resumed

@@ -37,7 +37,7 @@ func (w *session) printPlan(p *roll.Plan) error {
 
 // printSection prints a table and an empty line.
 func (w *session) printSection(headings []string, rows [][]string) error {
-	tableErr := w.app.WriteTable(headings, rows)
+	tableErr := w.app.WriteTable(headings, rows, "INCARNATION", "ZONE", "GROUP", "TABLES", "ROLE")
 	_, err := io.WriteString(w.app.Stdout, "\n")
 	return errors.Join(tableErr, err)
 }

@@ -28,7 +28,7 @@ func Command(sh shell.App) *cli.Command {
 		Usage: "show a cluster's nodes, tables and problems",
 		Description: "If the cluster is degraded, the exit code is 10 and the reasons are listed. Warnings go to stderr,\n" +
 			"such as of a certificate that is due, or of an upgrade that is not finalized.",
-		Flags:  append(shell.ConnectFlags(), shell.OutputFlag()),
+		Flags:  append(shell.ConnectFlags(), shell.WideOutputFlag()),
 		Action: a.status,
 	}
 }
@@ -45,6 +45,7 @@ type statusReport struct {
 }
 
 func (a *app) status(c *cli.Context) error {
+	a.FitToTerminal(c)
 	o, err := a.Open(c)
 	if err != nil {
 		return err
@@ -90,7 +91,7 @@ func (a *app) status(c *cli.Context) error {
 	a.noteFullDisks(&r.Status)
 	a.noteFullTables(r.Tables)
 	view.NoteFarTables(a.App, r.Members, r.Tables, func(t api.Table) string { return t.Owner })
-	return shell.WithCode(shell.ExitDegraded, degraded(found))
+	return shell.WithCode(shell.ExitDegraded, degraded(found, &r))
 }
 
 // noteFullTables warns of the tables that are at their size limits.
@@ -129,7 +130,7 @@ func (a *app) printStatus(r *statusReport) error {
 	if r.MetaLeader != "" {
 		metadata = fmt.Sprintf("metadata led by %s in term %d", r.MetaLeader, r.MetaTerm)
 	}
-	if _, err := fmt.Fprintf(a.Stdout, "cluster %s (%s) as node %s sees it: %d of %d nodes serve; %s\n\n",
+	if err := a.WriteTextf("cluster %s (%s) as node %s sees it: %d of %d nodes serve; %s\n\n",
 		r.Cluster, r.ClusterID, r.Node, serve, len(r.Nodes), metadata); err != nil {
 		return err
 	}
@@ -137,7 +138,8 @@ func (a *app) printStatus(r *statusReport) error {
 	for i := range r.Nodes {
 		rows = append(rows, r.Nodes[i].Row())
 	}
-	if err := a.WriteTable([]string{"NODE", "STATE", "TABLES", "META", "ADDRESS", "ZONE", "VERSION", "INCARNATION"}, rows); err != nil {
+	headings := []string{"NODE", "STATE", "TABLES", "META", "ADDRESS", "ZONE", "VERSION", "INCARNATION"}
+	if err := a.WriteTable(headings, rows, "INCARNATION", "ADDRESS", "ZONE"); err != nil {
 		return err
 	}
 	if _, err := io.WriteString(a.Stdout, "\n"); err != nil {
@@ -183,13 +185,13 @@ func (a *app) printRefusals(all []api.Refusal) error {
 		if r.Incarnation.Start == 0 { // its certificate was refused, before it named its incarnation
 			refused = r.Node
 		}
-		if _, err := fmt.Fprintf(a.Stdout, "%s%s by %s, since %s: %s\n", head, refused, r.By, r.Since.Format(time.RFC3339), r.Reason); err != nil {
+		if err := a.WriteTextf("%s%s by %s, since %s: %s\n", head, refused, r.By, r.Since.Format(time.RFC3339), r.Reason); err != nil {
 			return err
 		}
 		if r.Hint == "" {
 			continue
 		}
-		if _, err := fmt.Fprintf(a.Stdout, "  hint: %s\n", r.Hint); err != nil {
+		if err := a.WriteTextf("  hint: %s\n", r.Hint); err != nil {
 			return err
 		}
 	}
@@ -197,7 +199,7 @@ func (a *app) printRefusals(all []api.Refusal) error {
 }
 
 // degraded returns an error that lists the unplanned findings, or nil.
-func degraded(found []api.Finding) error {
+func degraded(found []api.Finding, r *statusReport) error {
 	var reasons []string
 	for _, f := range found {
 		if !f.Planned {
@@ -207,5 +209,26 @@ func degraded(found []api.Finding) error {
 	if len(reasons) == 0 {
 		return nil
 	}
-	return errors.New("degraded: " + shell.FirstFew(reasons))
+	return errors.New(r.verdict() + ": " + shell.FirstFew(reasons))
+}
+
+// verdict tells an outage apart from a fault that the cluster survives, such as one node of three
+// that is down.
+func (r *statusReport) verdict() string {
+	withoutQuorum := 0
+	for _, t := range r.Tables {
+		if t.State == api.TableNoQuorum {
+			withoutQuorum++
+		}
+	}
+	noTableHasQuorum := withoutQuorum > 0 && withoutQuorum == len(r.Tables)
+	anyNodeServes := slices.ContainsFunc(r.Nodes, func(n view.Node) bool { return n.State == api.MemberServing })
+	nothingServes := r.MetaLeader == "" && !anyNodeServes
+	switch {
+	case noTableHasQuorum || nothingServes:
+		return "unavailable"
+	case withoutQuorum > 0:
+		return "partly unavailable"
+	}
+	return "degraded"
 }

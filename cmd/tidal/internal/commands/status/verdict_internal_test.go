@@ -1,0 +1,34 @@
+package status
+
+import (
+	"testing"
+
+	"tidal/cmd/tidal/internal/view"
+	"tidal/node/api"
+)
+
+func TestVerdictTellsAnOutageFromASurvivedFault(t *testing.T) {
+	survives := api.Table{State: api.TableDegraded}
+	stopped := api.Table{State: api.TableNoQuorum}
+	for _, tc := range []struct {
+		node   api.MemberState
+		leader string
+		tables []api.Table
+		want   string
+	}{
+		{api.MemberServing, "a", []api.Table{survives}, "degraded"},
+		{api.MemberServing, "", nil, "degraded"},
+		{api.MemberDraining, "a", nil, "degraded"},
+		{api.MemberServing, "a", []api.Table{survives, stopped}, "partly unavailable"},
+		{api.MemberServing, "a", []api.Table{stopped}, "unavailable"},
+		{api.MemberNotReady, "", nil, "unavailable"},
+	} {
+		report := statusReport{
+			Status: api.Status{MetaLeader: tc.leader, Tables: tc.tables},
+			Nodes:  []view.Node{{State: tc.node}},
+		}
+		if got := report.verdict(); got != tc.want {
+			t.Errorf("the verdict on %+v is %q", tc, got)
+		}
+	}
+}
