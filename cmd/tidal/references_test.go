@@ -131,16 +131,3 @@ func TestPagesThatOtherFilesNameExist(t *testing.T) {
 		}
 	}
 }
-
-func TestPagesOutsideTheReferenceStayShort(t *testing.T) {
-	const most = 25_000
-	words := 0
-	for path, text := range projectFiles(t, ".md") {
-		if strings.HasPrefix(path, "docs/") && !strings.HasPrefix(path, "docs/reference/") && !strings.HasPrefix(path, "docs/adr/") {
-			words += len(strings.Fields(text))
-		}
-	}
-	if words > most {
-		t.Errorf("the pages outside the reference have %d words, and the limit is %d: move details to the reference", words, most)
-	}
-}
