@@ -130,17 +130,21 @@ func (m *model) readOnly(verb string) bool {
 // dialogKey handles a key while a dialog is open.
 func (m *model) dialogKey(name, text string) tea.Cmd {
 	d := m.dialog
+	asksYesOrNo := d.want == ""
+	saidYes := asksYesOrNo && (name == "y" || name == "Y")
+	enteredName := !asksYesOrNo && name == "enter" && d.typed == d.want
 	switch {
-	case name == "esc" || (d.want == "" && (name == "n" || name == "q" || name == "enter")):
-		m.dialog = nil
-		m.notify(false, "nothing was done")
-	case d.want == "" && (name == "y" || name == "Y"), d.want != "" && name == "enter" && d.typed == d.want:
+	case saidYes || enteredName:
 		return m.confirm()
 	case len(d.choices) > 0 && (name == "tab" || name == "right" || name == "down"):
 		d.choice = (d.choice + 1) % len(d.choices)
 	case len(d.choices) > 0 && (name == "shift+tab" || name == "left" || name == "up"):
 		d.choice = (d.choice + len(d.choices) - 1) % len(d.choices)
-	case d.want == "":
+	case asksYesOrNo || name == "esc":
+		// Every other key means no. If such keys were ignored, a stray word such as "deploy" would
+		// open the dialog with its d, and confirm it with its y.
+		m.dialog = nil
+		m.notify(false, "nothing was done")
 	case name == "enter":
 		m.notify(true, "type %s, or press esc", d.want)
 	case name == "backspace":

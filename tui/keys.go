@@ -51,10 +51,26 @@ func (m *model) key(name, text string) tea.Cmd {
 		m.helpKey(name)
 		return nil
 	}
-	if m.moveKey(name) {
+	if m.swallowCommandLine(name, text) || m.moveKey(name) {
 		return nil
 	}
 	return m.viewKey(name)
+}
+
+// swallowCommandLine ignores a colon and the text that follows it, and reports whether it has taken
+// the key. Users of k9s and vi type commands such as ":deploy" out of habit, and the letters must not
+// act as keys. Enter, escape and any other key that is no text end the command.
+func (m *model) swallowCommandLine(name, text string) bool {
+	if name != ":" && !m.inCommandLine {
+		return false
+	}
+	m.inCommandLine = text != "" || name == "backspace"
+	if m.inCommandLine {
+		m.notify(true, "top has no command line: press esc, then ? for the keys")
+	} else {
+		m.notice = notice{}
+	}
+	return true
 }
 
 // moveKey handles cursor keys, and reports whether name is one.

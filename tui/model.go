@@ -35,6 +35,8 @@ type model struct {
 
 	pictures pictureSource
 	copy     func(string) error // writes a clipboard sequence to the terminal
+
+	inCommandLine bool // The user has typed a colon; see swallowCommandLine.
 }
 
 type (
