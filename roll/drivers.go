@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"tidal/node/api"
-	"tidal/node/unstable/sshopts"
 )
 
 // The drivers.
@@ -20,45 +19,28 @@ const (
 	DriverKubernetes = "kubernetes" // its pod is deleted, and the StatefulSet replaces it
 )
 
-// The commands of the presets. presetSSHStop queries systemd's stop timeout. No placeholder
-// reaches the remote shell, and -- keeps ssh from reading a host as an option.
-const (
-	presetSSH     = "ssh " + sshopts.Unattended + " -- {host} sudo systemctl restart tidal"
-	presetSSHStop = "ssh " + sshopts.Unattended + " -- {host} systemctl show --property=TimeoutStopUSec --value tidal"
-	// A machine is reached as ID.vm.APP.internal.
-	presetFly = `curl -fsS --max-time 60 -X POST -H "Authorization: Bearer $FLY_API_TOKEN"` +
-		` "${FLY_API_HOSTNAME:-https://api.machines.dev}"/v1/apps/"$FLY_APP_NAME"/machines/{label}/restart`
-)
-
-// Preset returns the command of a preset. Any other text is returned unchanged.
-func Preset(command string) string {
-	switch command {
-	case "systemd-ssh":
-		return presetSSH
-	case "reboot-ssh":
-		return presetReboot
-	case "patch-ssh":
-		return presetPatch
-	case "fly-machines":
-		return presetFly
-	}
-	return command
-}
-
 // Exec restarts nodes with a shell command. Its placeholders are {node} for the id, {address}
 // for the URL, {host} for the URL's host, and {label} for the host's first label.
 type Exec struct {
 	Command string
 	Cluster Cluster       // renews the claim before the command runs
 	Limit   time.Duration // timeout of the command
+	// Preset is the name of the preset that Command comes from, such as PresetPatch, or "".
+	Preset string
 }
+
+func (d *Exec) is(preset string) bool { return presetName(d.Preset, d.Command) == preset }
+
+func (d *Exec) reboots() bool { return d.is(PresetReboot) || d.is(PresetPatch) }
+
+func (d *Exec) usesSystemd() bool { return d.is(PresetSystemd) || d.reboots() }
 
 // Restart implements Driver. The cluster cannot fence an external command, so the claim is
 // renewed first: a node grants that only to the roll's current epoch.
 func (d *Exec) Restart(ctx context.Context, n Node, h Hold) error {
 	command := d.Command
-	if command == presetPatch { // the Runner has patched the machine
-		command = presetReboot
+	if d.is(PresetPatch) { // the Runner has patched the machine
+		command = rebootCommand
 	}
 	line, err := expandCommand(command, n)
 	if err != nil {
@@ -69,7 +51,7 @@ func (d *Exec) Restart(ctx context.Context, n Node, h Hold) error {
 	}
 	// A cancelled command could leave the node stopped, so it continues after a takeover.
 	err = Shell(context.WithoutCancel(ctx), d.Limit, line, "TIDAL_NODE="+n.ID, "TIDAL_ADDRESS="+n.Address, fmt.Sprintf("TIDAL_ROLL=%d", h.Roll))
-	if command == presetReboot {
+	if d.reboots() {
 		return rebootError(err)
 	}
 	return err

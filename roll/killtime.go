@@ -22,10 +22,10 @@ const (
 
 // CheckKillTime checks that the nodes' supervisor allows enough time for a graceful stop.
 func (d *Exec) CheckKillTime(ctx context.Context, nodes []Node) Check {
-	if !slices.Contains([]string{presetSSH, presetReboot, presetPatch}, d.Command) {
+	if !d.usesSystemd() {
 		return Check{Name: "kill-time", Level: Warn, Detail: fmt.Sprintf("the command's stop timeout is not known: a node needs up to %s", api.StopMost)}
 	}
-	return checkKillTime(ctx, presetSSHStop, nodes)
+	return checkKillTime(ctx, sshAsUser+"systemctl show --property=TimeoutStopUSec --value tidal", nodes)
 }
 
 // checkKillTime queries the stop timeout of each node with a shell command.
@@ -63,15 +63,21 @@ func checkKillTime(ctx context.Context, ask string, nodes []Node) Check {
 }
 
 func killTime(ctx context.Context, ask string, n Node) (time.Duration, error) {
-	line, err := expandCommand(ask, n)
+	answer, err := askMachine(ctx, ask, n)
 	if err != nil {
 		return 0, err
 	}
-	out, err := Process{Argv: []string{"/bin/sh", "-c", line}, Limit: killTimeQueryLimit}.Run(ctx)
+	return timeSpan(answer)
+}
+
+// askMachine runs a query of a node's supervisor, and returns its output also if it fails.
+func askMachine(ctx context.Context, command string, n Node) (string, error) {
+	line, err := expandCommand(command, n)
 	if err != nil {
-		return 0, err
+		return "", err
 	}
-	return timeSpan(strings.TrimSpace(out))
+	output, err := Process{Argv: []string{"/bin/sh", "-c", line}, Limit: killTimeQueryLimit}.Run(ctx)
+	return strings.TrimSpace(output), err
 }
 
 // timeSpan parses a duration of `systemctl show`, such as "1min 30s" or "infinity".

@@ -31,6 +31,10 @@ type Options struct {
 	Binary           string        `json:"binary,omitempty"`  // SHA-256 of the wanted binary; "": the installed one
 	Version          string        `json:"version,omitempty"` // wanted version; "": any
 	Back             bool          `json:"back,omitempty"`    // the roll is a rollback to Binary
+	// Preset is the name of the preset that Command comes from. Read it with PresetName.
+	Preset string `json:"preset,omitempty"`
+	// AllowConfigChange lets the roll restart nodes whose files fail the check config.
+	AllowConfigChange bool `json:"allow_config_change,omitempty"`
 }
 
 // Limit returns the time limit of an operator's command: a driver's, or a hook.

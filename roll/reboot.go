@@ -5,18 +5,19 @@ import (
 	"errors"
 	"os/exec"
 	"regexp"
+	"strings"
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/unstable/sleep"
 	"tidal/node/unstable/sshopts"
 )
 
 // The commands of the presets that reboot. Keep-alives end ssh if the machine goes down without closing the connection.
 const (
-	sshAsRoot    = "ssh " + sshopts.Unattended + " -o ServerAliveInterval=10 -o ServerAliveCountMax=3 -- {host} sudo "
-	presetReboot = sshAsRoot + "systemctl reboot"
-	presetPatch  = patchCommand + " && " + presetReboot
-	patchCommand = sshAsRoot + `"sh -ec 'command -v apt-get >/dev/null || exec dnf -y upgrade; ` +
+	sshAsRoot     = "ssh " + sshopts.Unattended + " -o ServerAliveInterval=10 -o ServerAliveCountMax=3 -- {host} sudo "
+	rebootCommand = sshAsRoot + "systemctl reboot"
+	patchCommand  = sshAsRoot + `"sh -ec 'command -v apt-get >/dev/null || exec dnf -y upgrade; ` +
 		`export DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1; apt-get update -o APT::Update::Error-Mode=any; ` +
 		`apt-get -y -o DPkg::Lock::Timeout=600 -o Dpkg::Options::=--force-confold --with-new-pkgs upgrade'"`
 )
@@ -24,10 +25,10 @@ const (
 // patchLimit is the least time limit of a patch. It is long because an interrupted package manager needs repair.
 const patchLimit = time.Hour
 
-// patch runs the first half of presetPatch. It is apart from the reboot so that the checks are repeated in between.
+// patch runs the first half of PresetPatch. It is apart from the reboot so that the checks are repeated in between.
 func (r *Runner) patch(ctx context.Context, n Node) error {
 	d, ok := r.Driver.(*Exec)
-	if !ok || d.Command != presetPatch {
+	if !ok || !d.is(PresetPatch) {
 		return nil
 	}
 	line, err := expandCommand(patchCommand, n)
@@ -35,12 +36,41 @@ func (r *Runner) patch(ctx context.Context, n Node) error {
 		return err
 	}
 	r.emit(Event{Event: "note", Node: n.ID, Note: "its machine is being patched"})
-	err = Shell(context.WithoutCancel(ctx), max(d.Limit, patchLimit), line)
+	err = r.runPatch(ctx, n.ID, line, max(d.Limit, patchLimit))
 	if failed, ok := errors.AsType[*CommandError](err); ok {
 		failed.Command = "the patch"
 		return notRestarted(n.ID, failed)
 	}
 	return err
+}
+
+// runPatch runs the command of a patch, and repeats it while the package lists are locked.
+//
+// apt's daily job holds that lock for a while, and `apt-get update` then fails at once, because the
+// option DPkg::Lock::Timeout covers only the locks of dpkg. apt exits with 100 for every error, so
+// the lock's path, which is the same in every language, is the only sign of this case.
+func (r *Runner) runPatch(ctx context.Context, node, line string, limit time.Duration) error {
+	const (
+		listsLock     = "/var/lib/apt/lists/lock"
+		retryInterval = 5 * time.Second
+		longestWait   = 10 * time.Minute
+	)
+	giveUpAt := time.Now().Add(longestWait)
+	for {
+		err := Shell(context.WithoutCancel(ctx), limit, line)
+		failure, hasFailed := errors.AsType[*CommandError](err)
+		listsAreLocked := hasFailed && strings.Contains(failure.Output, listsLock)
+		if !listsAreLocked || time.Now().After(giveUpAt) {
+			return err
+		}
+		r.emit(Event{Event: "wait", Node: node, Note: "waiting for another process to release apt's package lists"})
+		if !sleep.For(ctx, retryInterval) {
+			return err
+		}
+		if stop := r.checkStop(ctx); stop != nil {
+			return stop
+		}
+	}
 }
 
 // rebootError marks the exit code 1, with which sudo and systemctl refuse, and a login that has failed. A session that

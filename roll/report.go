@@ -45,6 +45,8 @@ type Report struct {
 	Epoch     uint64              `json:"epoch,omitempty"`  // of the run that wrote the report, which includes earlier runs
 	// Unknown is set if clients were not measured, so that Refused means nothing.
 	Unknown string `json:"unknown,omitempty"`
+	// Caveats say what the counts cannot show, for example because no client sent a request.
+	Caveats []string `json:"caveats,omitempty"`
 }
 
 // noteUnmeasured marks the report of a generic cluster without a canary.

@@ -227,6 +227,7 @@ func (r *Runner) finish(ctx context.Context, err error) (*Report, error) {
 	r.earlier.addTo(report)
 	report.noteUnmeasured()
 	report.noteLongRestarts()
+	report.noteCaveats(&r.Plan.Options)
 	if errors.Is(err, ErrTaken) {
 		report.Status = "taken"
 		return report, err

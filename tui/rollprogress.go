@@ -65,7 +65,7 @@ func (rd renderer) rollDetail(w int) []line {
 	if r.Status == api.RollRunning {
 		return slices.Concat([]line{{}, head}, rd.rollSoFar(r), []line{{}}, nodes)
 	}
-	return slices.Concat([]line{{}, head}, nodes, rd.rollReport(r))
+	return slices.Concat([]line{{}, head}, nodes, rd.rollReport(r, w))
 }
 
 // rollHeadline returns the status of a roll and, while it runs, how far it is.
@@ -154,12 +154,13 @@ func (rd renderer) rollSoFar(r *api.Roll) []line {
 }
 
 // rollReport shows the report of a roll that is paused or over.
-func (rd renderer) rollReport(r *api.Roll) []line {
+func (rd renderer) rollReport(r *api.Roll, w int) []line {
 	var report struct {
 		rollFigures
 
-		Status api.RollStatus `json:"status"`
-		Nodes  []rollFigures  `json:"nodes"`
+		Status  api.RollStatus `json:"status"`
+		Nodes   []rollFigures  `json:"nodes"`
+		Caveats []string       `json:"caveats"`
 	}
 	if json.Unmarshal(r.Report, &report) != nil {
 		return nil
@@ -179,6 +180,13 @@ func (rd renderer) rollReport(r *api.Roll) []line {
 			l.add(unsure, "  not counted: %s", clean(n.Unknown))
 		}
 		out = append(out, l)
+	}
+	for _, caveat := range report.Caveats {
+		for _, part := range wrap(clean(caveat), max(w-2, 1)) {
+			var l line
+			l.add(unsure, "  %s", part)
+			out = append(out, l)
+		}
 	}
 	return out
 }

@@ -1,0 +1,32 @@
+package roll
+
+import (
+	"regexp"
+	"strings"
+	"testing"
+)
+
+func TestReportSaysWhatItsCountIsWorth(t *testing.T) {
+	inPlace := Options{Driver: DriverInPlace}
+	busy := Report{Requests: 1}
+	for _, tc := range []struct {
+		report  Report
+		options Options
+		pattern string
+	}{
+		{busy, inPlace, "^$"},
+		{Report{}, inPlace, "^no client sent a request.*`tidal bench`[^\n]*$"},
+		{Report{Nodes: []NodeReport{{Unknown: neverAnswered}}}, inPlace, "^no request was counted"},
+		{busy, Options{Driver: DriverExec, Preset: PresetReboot}, "^this driver closes.*cannot count refused connections"},
+		{busy, Options{Driver: DriverExec, Preset: PresetSystemd}, "unless tidal.socket.*cannot count refused connections"},
+		{busy, Options{Driver: DriverKubernetes}, "^this driver closes"},
+		{Report{}, Options{Driver: DriverManual}, "^no client.*\nthis driver may close"},
+		{Report{Kind: KindGeneric}, Options{Driver: KindGeneric}, "^$"},
+	} {
+		tc.report.noteCaveats(&tc.options)
+		got := strings.Join(tc.report.Caveats, "\n")
+		if !regexp.MustCompile(tc.pattern).MatchString(got) {
+			t.Errorf("with the driver %s, the caveats are %q, want %q", tc.options.Driver, got, tc.pattern)
+		}
+	}
+}

@@ -1,0 +1,65 @@
+package roll
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+
+	"tidal/node/unstable/sshopts"
+)
+
+// These are the names of the presets, which stand for commands of the driver exec. Plans store them.
+const (
+	PresetSystemd = "systemd-ssh"
+	PresetReboot  = "reboot-ssh"
+	PresetPatch   = "patch-ssh"
+	PresetFly     = "fly-machines"
+)
+
+// In the commands of the presets, no placeholder reaches the remote shell, and -- keeps ssh from
+// reading a host as an option.
+const (
+	sshAsUser      = "ssh " + sshopts.Unattended + " -- {host} "
+	systemdCommand = sshAsUser + "sudo systemctl restart tidal"
+	// A machine is reached as ID.vm.APP.internal.
+	flyCommand = `curl -fsS --max-time 60 -X POST -H "Authorization: Bearer $FLY_API_TOKEN"` +
+		` "${FLY_API_HOSTNAME:-https://api.machines.dev}"/v1/apps/"$FLY_APP_NAME"/machines/{label}/restart`
+)
+
+func commandsByPreset() map[string]string {
+	return map[string]string{
+		PresetSystemd: systemdCommand,
+		PresetReboot:  rebootCommand,
+		PresetPatch:   patchCommand + " && " + rebootCommand,
+		PresetFly:     flyCommand,
+	}
+}
+
+// Preset returns the command of a preset. Any other text is returned unchanged.
+func Preset(command string) string {
+	if text, isPreset := commandsByPreset()[command]; isPreset {
+		return text
+	}
+	return command
+}
+
+// PresetName returns the name of the roll's preset, or "" if it uses none. Unlike the field Preset,
+// it also knows the preset of a plan that an earlier release has saved.
+func (o *Options) PresetName() string { return presetName(o.Preset, o.Command) }
+
+// presetName returns the stored name of a preset. Releases up to 0.5.0 stored only the command, and
+// Go programs may still set only that. Such a command is recognised by the start of its SHA-256, so
+// an old plan keeps its meaning when a preset gets a new command. Never remove a line from the list.
+func presetName(storedName, command string) string {
+	if storedName != "" {
+		return storedName
+	}
+	presetsByHash := map[string]string{
+		"917ed3771d363dff": PresetSystemd, // up to 0.3.0
+		"2cbe99cac5659f2a": PresetSystemd,
+		"9263badab9ca48dd": PresetReboot,
+		"1dc6d39849c6d065": PresetPatch,
+		"1d3b167d0025547d": PresetFly,
+	}
+	hash := sha256.Sum256([]byte(command))
+	return presetsByHash[hex.EncodeToString(hash[:8])]
+}

@@ -1,0 +1,77 @@
+package roll
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"golang.org/x/sync/errgroup"
+)
+
+// CheckUnit checks that systemd would start the nodes again: their unit must exist, and it must be
+// enabled if the preset reboots the machine. It returns no check for a command that uses no systemd.
+func (d *Exec) CheckUnit(ctx context.Context, nodes []Node) []Check {
+	if !d.usesSystemd() {
+		return nil
+	}
+	problems := make([]string, len(nodes))
+	unanswered := make([]string, len(nodes))
+	var queries errgroup.Group
+	queries.SetLimit(queryConcurrency)
+	for i, n := range nodes {
+		queries.Go(func() error {
+			var err error
+			problems[i], err = d.unitProblem(ctx, n)
+			if err != nil {
+				unanswered[i] = n.ID
+			}
+			return nil
+		})
+	}
+	_ = queries.Wait() // The functions return no errors.
+	isEmpty := func(text string) bool { return text == "" }
+	problems = slices.DeleteFunc(problems, isEmpty)
+	unanswered = slices.DeleteFunc(unanswered, isEmpty)
+
+	check := Check{Name: "unit", Level: OK, Detail: "systemd can start every node"}
+	switch {
+	case len(problems) > 0:
+		check.Level = Block
+		check.Detail = "systemd would not start every node again: " + names(problems)
+		check.Hint = "install tidal's units on that machine, and run `sudo systemctl enable tidal` there"
+	case len(unanswered) > 0:
+		// The check kill-time blocks if ssh does not work at all. This may be a key that is limited
+		// to the commands of an earlier release.
+		check.Level = Warn
+		check.Detail = "the state of the unit tidal cannot be read on " + names(unanswered)
+	}
+	return []Check{check}
+}
+
+// unitProblem returns the reason why systemd would not start a node again, or "" if there is none.
+func (d *Exec) unitProblem(ctx context.Context, n Node) (string, error) {
+	// `systemctl show` succeeds for any name, so only this property tells whether the unit exists.
+	loadState, err := askMachine(ctx, sshAsUser+"systemctl show --property=LoadState --value tidal", n)
+	if err != nil {
+		return "", err
+	}
+	if slices.Contains([]string{"not-found", "masked", "bad-setting", "error"}, loadState) {
+		return fmt.Sprintf("the unit tidal of node %s is %s", n.ID, loadState), nil
+	}
+	if !d.reboots() {
+		return "", nil
+	}
+	// An enabled socket is enough, because the first connection of a peer then starts the service.
+	// systemctl prints the state of each unit on a line, and fails if neither is enabled.
+	output, err := askMachine(ctx, sshAsUser+"systemctl is-enabled tidal tidal.socket", n)
+	states := strings.Fields(output)
+	if len(states) == 0 {
+		return "", err
+	}
+	isDisabled := slices.Contains([]string{"disabled", "enabled-runtime", "linked", "linked-runtime"}, states[0])
+	if isDisabled && !slices.Contains(states, "enabled") {
+		return fmt.Sprintf("the unit tidal of node %s is %s, so it does not start at boot", n.ID, states[0]), nil
+	}
+	return "", nil
+}
