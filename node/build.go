@@ -190,7 +190,7 @@ func (n *node) buildFront() {
 		Node: self.Node, Rows: n.rows, State: status, Nodes: nodes, Certs: n.certs, Watch: watch{n.overview, n.events},
 		Tables: n.admin, Revisions: n.admin, Members: n.admin, Rolls: n.admin, Level: n.admin, Scale: n.scale, Access: n.admin, Defaults: n.admin,
 		Registry: n.registry, Restorer: n.registry, Issuer: n.registry, Diagnosis: diagnosis{usage, n}, Audit: n.events.Audit,
-		Programs: orders.Programs{Self: self, Binaries: n.o.Program, CheckConfig: n.checkNextConfig, Plaintext: n.keys == nil, Log: n.log},
+		Programs: orders.Programs{Self: self, Binaries: n.o.Program, CheckConfig: n.checkNextConfig, HasUnknownKey: n.nextConfigHasUnknownKey, Plaintext: n.keys == nil, Log: n.log},
 		TableID:  n.cluster.Metadata.TableID, CheckTable: n.checker.CheckTable, Export: n.exportTable,
 		Identify: n.certs.Principal, Observe: n.meters.Answer, Metrics: n.meters.Handler(), Peer: n.net, Log: n.log,
 		Etcd: n.newEtcd(n.rows, status), ClusterID: n.cluster.ID, Minimal: status.Minimal,

@@ -33,10 +33,21 @@ func (n *node) checkNextConfig(ctx context.Context) error {
 	if err = errors.Join(n.checkDisk(next), n.checkIdentity(next), n.checkAddresses(ctx, next)); err != nil {
 		return &api.Error{
 			Code: api.CodeCheckFailed, Message: "the configuration does not fit the running node: " + err.Error(),
-			Hint: "the node keeps running unchanged; correct its file, or stop and start the node if the change is intended",
+			Cause: api.CauseConfigMismatch,
+			Hint:  "the node keeps running unchanged; correct its file, or stop and start the node if the change is intended",
 		}
 	}
 	return nil
+}
+
+// nextConfigHasUnknownKey reports whether the node's file has a key that this binary does not know.
+func (n *node) nextConfigHasUnknownKey() bool {
+	if n.o.NextConfig == nil {
+		return false
+	}
+	_, err := n.o.NextConfig()
+	problem, isAboutKey := errors.AsType[*config.KeyError](err)
+	return isAboutKey && problem.Unknown
 }
 
 // checkDisk requires the node's open data directory, and room for a changed reserve.

@@ -137,6 +137,8 @@ type Error struct {
 	At Position
 	// Limited means that a limit of the table has refused the request, so the cluster is not at fault. Only nodes learn it.
 	Limited bool
+	// Cause tells apart errors that share a code. It is usually empty.
+	Cause Cause
 }
 
 // NodesHint is the hint of CodeNodeNotFound, for callers of the HTTP API.

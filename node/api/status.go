@@ -153,4 +153,5 @@ type Problem struct {
 	Code   Code   `json:"code"`
 	Hint   string `json:"hint,omitempty"`
 	Owner  string `json:"owner,omitempty"`
+	Cause  Cause  `json:"cause,omitempty"`
 }

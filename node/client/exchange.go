@@ -184,6 +184,7 @@ func refusal(endpoint, method string, a *answer) error {
 		return foreign
 	}
 	e.Code, e.Message, e.Hint, e.Owner = p.Code, p.Detail, p.Hint, p.Owner
+	e.Cause = p.Cause
 	explainOlderRelease(endpoint, e)
 	return e
 }

@@ -37,6 +37,7 @@ func Decode(text []byte, to any, suggest func(key []string) string) []*KeyError 
 			return append(problems, w.problem(u.offset, "%d more keys are unknown", len(w.unknown)-i))
 		}
 		p := w.problem(u.offset, "unknown key %s", clip.Marked(strings.Join(u.key, "."), maxProblem))
+		p.Unknown = true
 		if near := suggest(u.key); near != "" {
 			p.Hint = "did you mean " + near + "?"
 		}

@@ -22,6 +22,8 @@ type KeyError struct {
 	Key  string // the key's name, or a position in the file
 	Text string
 	Hint string
+	// Unknown means that there is no such key. It is misspelt, or it belongs to a later release.
+	Unknown bool
 }
 
 // Error returns "KEY: TEXT (HINT)".

@@ -11,39 +11,105 @@ import (
 	"tidal/roll"
 )
 
+// startFailure is the answer of a node that is not known to start again with its files.
+type startFailure struct {
+	node string
+	err  error
+}
+
 // CheckStart has each node run the check that precedes its restart in place, with its installed binary.
 func CheckStart(ctx context.Context, t *roll.Tidal, nodes []roll.Node, o roll.Options) roll.Check {
-	driverMayUpgrade := o.Driver == roll.DriverKubernetes || (o.Version != "" && o.Driver != roll.DriverInPlace)
-	var wrong, unknown []string
+	var failures []startFailure
 	for _, n := range nodes {
-		err := checkInstalled(ctx, t, n)
-		if err == nil {
-			continue
+		if err := checkInstalled(ctx, t, n); err != nil {
+			failures = append(failures, startFailure{node: n.ID, err: err})
 		}
-		cause := err.Error()
-		if refused, ok := errors.AsType[*api.Error](err); ok {
-			cause, _, _ = strings.Cut(refused.Message, "\nhint: ") // the check has its own hint
-		}
-		text := fmt.Sprintf("node %s: %s", n.ID, strings.Join(strings.Fields(cause), " "))
-		// Staging repeats the check with the uploaded binary, and a later release may know more keys.
-		provisional := o.Binary != "" || (driverMayUpgrade && strings.Contains(text, "unknown key"))
-		busy := strings.Contains(text, "did not finish in time") // released nodes give this cause no code of its own
-		if api.CodeOf(err) == api.CodeCheckFailed && !provisional && !busy {
-			wrong = append(wrong, text)
+	}
+	return judgeStart(failures, o)
+}
+
+// judgeStart blocks a restart after which a node would stay down, and warns if that is uncertain.
+func judgeStart(failures []startFailure, o roll.Options) roll.Check {
+	var blocking, uncertain []string
+	for _, failure := range failures {
+		if failure.blocks(o) {
+			blocking = append(blocking, failure.String())
 		} else {
-			unknown = append(unknown, text)
+			uncertain = append(uncertain, failure.String())
 		}
 	}
 	switch {
-	case len(wrong) > 0:
-		return roll.Check{
-			Name: "config", Level: roll.Block, Detail: shell.FirstFew(wrong),
-			Hint: "correct the node's files, or stop and start the node if the change is intended",
-		}
-	case len(unknown) > 0:
-		return roll.Check{Name: "config", Level: roll.Warn, Detail: "not every node is known to start: " + shell.FirstFew(unknown)}
+	case len(blocking) > 0:
+		return roll.Check{Name: "config", Level: roll.Block, Detail: shell.FirstFew(blocking), Hint: startHint(o.Driver)}
+	case len(uncertain) > 0:
+		return roll.Check{Name: "config", Level: roll.Warn, Detail: "not every node is known to start: " + shell.FirstFew(uncertain)}
 	}
 	return roll.Check{Name: "config", Level: roll.OK, Detail: "every node can start with its files"}
+}
+
+// startHint names the way to make an intended change. The driver is "" outside a roll.
+func startHint(driver string) string {
+	const correct = "correct the node's files. If the change is intended, "
+	switch driver {
+	case "":
+		return correct + "stop and start the node"
+	case roll.DriverInPlace:
+		return correct + "roll with --driver exec or manual, and --allow-config-change"
+	}
+	return correct + "start a roll with --allow-config-change"
+}
+
+func (f startFailure) String() string {
+	text := f.err.Error()
+	if refusal, ok := errors.AsType[*api.Error](f.err); ok {
+		text, _, _ = strings.Cut(refusal.Message, "\nhint: ") // the check has its own hint
+	}
+	return fmt.Sprintf("node %s: %s", f.node, strings.Join(strings.Fields(text), " "))
+}
+
+// blocks reports whether the failure must stop a roll with these options.
+func (f startFailure) blocks(o roll.Options) bool {
+	refusal, isRefusal := errors.AsType[*api.Error](f.err)
+	if !isRefusal || refusal.Code != api.CodeCheckFailed {
+		return false // The node could not be asked.
+	}
+	if o.Binary != "" {
+		return false // The upload repeats the check with the new binary.
+	}
+	if o.AllowConfigChange || operatorMayChangeFiles(o) {
+		return false
+	}
+	switch causeOf(refusal) {
+	case api.CauseCheckTimeout:
+		return false
+	case api.CauseUnknownKey:
+		installsVersion := o.Version != "" && o.Driver != roll.DriverInPlace
+		laterReleaseMayKnowKey := installsVersion || o.Driver == roll.DriverKubernetes
+		return !laterReleaseMayKnowKey
+	default:
+		return true
+	}
+}
+
+// operatorMayChangeFiles reports whether the operator's own command, hook or hand acts before the
+// node starts again. For example, a command may move the data to the path that the new file names.
+func operatorMayChangeFiles(o roll.Options) bool {
+	hasOwnCommand := o.Driver == roll.DriverExec && o.PresetName() == ""
+	return hasOwnCommand || o.Driver == roll.DriverManual || o.HookBefore != ""
+}
+
+// causeOf returns the cause of a failed check. Nodes up to 0.5.0 send none, so their messages are
+// read instead. That is safe, because the wording of a released binary cannot change.
+func causeOf(refusal *api.Error) api.Cause {
+	switch {
+	case refusal.Cause != "":
+		return refusal.Cause
+	case strings.Contains(refusal.Message, "did not finish in time"):
+		return api.CauseCheckTimeout
+	case strings.Contains(refusal.Message, "unknown key"):
+		return api.CauseUnknownKey
+	}
+	return api.CauseCannotStart
 }
 
 // checkInstalled returns an error unless a node's installed binary passes the check.

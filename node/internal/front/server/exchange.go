@@ -145,7 +145,7 @@ func problemOf(e *api.Error) api.Problem {
 	status := api.KindOf(e.Code).Status
 	return api.Problem{
 		Type: "about:blank", Title: http.StatusText(status), Status: status,
-		Detail: e.Message, Code: e.Code, Hint: e.Hint, Owner: e.Owner,
+		Detail: e.Message, Code: e.Code, Hint: e.Hint, Owner: e.Owner, Cause: e.Cause,
 	}
 }
 

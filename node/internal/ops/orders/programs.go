@@ -24,6 +24,8 @@ type Programs struct {
 	Log       *slog.Logger
 	// CheckConfig returns an error if the configuration of the next start does not fit the running node.
 	CheckConfig func(context.Context) error
+	// HasUnknownKey reports whether that configuration has a key that the running binary does not know.
+	HasUnknownKey func() bool
 }
 
 // usable returns an error if this node's binary cannot be replaced remotely.
@@ -62,7 +64,11 @@ func (p Programs) CheckProgram(ctx context.Context, sha256 string) (api.Program,
 	}
 	found, err := p.Binaries.Check(ctx, sha256)
 	if err != nil {
-		return found, CheckFailed("the binary fails its check: ", err)
+		refusal := CheckFailed("the binary fails its check: ", err)
+		if refusal.Cause == api.CauseCannotStart && p.HasUnknownKey() {
+			refusal.Cause = api.CauseUnknownKey
+		}
+		return found, refusal
 	}
 	return found, nil
 }
@@ -82,9 +88,18 @@ func (p Programs) StageProgram(ctx context.Context, sha256 string, content io.Re
 }
 
 // CheckFailed returns the error for a binary that cannot run this node.
-func CheckFailed(text string, err error) error {
+func CheckFailed(text string, err error) *api.Error {
 	if e, ok := errors.AsType[*api.Error](err); ok {
 		return e
 	}
-	return &api.Error{Code: api.CodeCheckFailed, Message: text + err.Error(), Hint: "the node keeps running unchanged; fix the cause and try again"}
+	cause := api.CauseCannotStart
+	if errors.Is(err, context.DeadlineExceeded) {
+		cause = api.CauseCheckTimeout
+	}
+	return &api.Error{
+		Code:    api.CodeCheckFailed,
+		Cause:   cause,
+		Message: text + err.Error(),
+		Hint:    "the node keeps running unchanged; fix the cause and try again",
+	}
 }

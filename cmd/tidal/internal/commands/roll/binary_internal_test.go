@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"tidal/node/api"
 	"tidal/node/client"
@@ -56,8 +57,7 @@ func (m *machine) serve(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// upgradeTo plans a roll of a machine to version 1.1, and returns its checks.
-func upgradeTo(t *testing.T, m *machine, o roll.Options) []roll.Check {
+func clusterOf(t *testing.T, m *machine) tidalCluster {
 	t.Helper()
 	srv := httptest.NewServer(http.HandlerFunc(m.serve))
 	t.Cleanup(srv.Close)
@@ -66,7 +66,13 @@ func upgradeTo(t *testing.T, m *machine, o roll.Options) []roll.Check {
 		t.Fatal(err)
 	}
 	t.Cleanup(cl.Close)
-	w := &session{cluster: tidalCluster{&roll.Tidal{Client: cl}, &app{}}}
+	return tidalCluster{&roll.Tidal{Client: cl}, &app{}}
+}
+
+// upgradeTo plans a roll of a machine to version 1.1, and returns its checks.
+func upgradeTo(t *testing.T, m *machine, o roll.Options) []roll.Check {
+	t.Helper()
+	w := &session{cluster: clusterOf(t, m)}
 	o.Version, o.AllowUnavailable = "1.1", true
 	p, err := w.plan(t.Context(), o, nil)
 	if err != nil {
@@ -88,7 +94,7 @@ func TestPlanChecksTheFilesWithTheInstalledBinary(t *testing.T) {
 		{"valid", machine{installed: newer}, inPlace, []string{""}, roll.OK},
 		{"unknown key", machine{installed: newer, refuses: "unknown key node.zoen"}, inPlace, []string{""}, roll.Block},
 		{"key of a later release", machine{installed: newer, refuses: "unknown key node.rack"}, manual, []string{""}, roll.Warn},
-		{"other data", machine{installed: newer, refuses: "node.data is /dada"}, manual, []string{""}, roll.Block},
+		{"other data", machine{installed: newer, refuses: "node.data is /dada"}, inPlace, []string{""}, roll.Block},
 		{"upload", machine{installed: newer, refuses: "it is broken"}, roll.Options{Driver: roll.DriverInPlace, Binary: "next"}, []string{""}, roll.Warn},
 		{"busy", machine{installed: newer, refuses: "the binary did not finish in time"}, inPlace, []string{""}, roll.Warn},
 		{"release 0.4.0", machine{installed: newer, released: true}, inPlace, []string{"", "new"}, roll.Warn},
@@ -101,6 +107,29 @@ func TestPlanChecksTheFilesWithTheInstalledBinary(t *testing.T) {
 		if c.Name != "config" || c.Level != tc.want || !strings.Contains(c.Detail, tc.m.refuses) || !slices.Equal(tc.m.checked, tc.checked) {
 			t.Errorf("%s: checked %v with the result %+v", tc.name, tc.m.checked, c)
 		}
+	}
+}
+
+func TestHookExcusesWrongFilesOnlyUntilItHasRun(t *testing.T) {
+	m := &machine{installed: &api.Program{}, refuses: "tls.ca is missing"}
+	cluster := clusterOf(t, m)
+	view, err := cluster.View(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	runner := &roll.Runner{
+		Plan:   &roll.Plan{Options: roll.Options{Driver: roll.DriverExec, Preset: roll.PresetReboot, HookBefore: "true"}},
+		Before: hook("true", time.Minute, 1),
+	}
+	cluster.prepare(runner, nil)
+	if check := runner.Safe(t.Context(), view.Nodes); check.Level != roll.Warn {
+		t.Errorf("before the hook, the check is %+v", check)
+	}
+	if err = runner.Before(t.Context(), "a"); err != nil {
+		t.Fatal(err)
+	}
+	if check := runner.Safe(t.Context(), view.Nodes); check.Level != roll.Block {
+		t.Errorf("after the hook, the check is %+v", check)
 	}
 }
 

@@ -100,7 +100,7 @@ func readPair(certPath, keyPath string) (tls.Certificate, error) {
 }
 
 func (g genericCluster) fitOptions(c *cli.Context, o roll.Options) (roll.Options, error) {
-	for _, flag := range []string{"driver", "command", "binary"} {
+	for _, flag := range []string{"driver", "command", "binary", "allow-config-change"} {
 		if c.IsSet(flag) {
 			return o, shell.WithHint(shell.Usagef("%s: --%s is only for tidal clusters", c.Command.HelpName, flag), "the commands of "+g.Config.Name+" are in the operator's file")
 		}

@@ -28,6 +28,7 @@ func planFlags() []cli.Flag {
 		&cli.StringFlag{Name: "stall", Usage: "pause after this `DURATION` without progress; " + rebootStall + " with reboot-ssh and patch-ssh", Value: "60s"},
 		&cli.Uint64Flag{Name: "max-refusals", Usage: "pause if more than `N` requests were refused"},
 		&cli.BoolFlag{Name: "allow-unavailable", Usage: "also restart nodes that hold the only replica of a table"},
+		&cli.BoolFlag{Name: "allow-config-change", Usage: "restart nodes although their files fail the check config, because the change is intended"},
 		&cli.StringFlag{Name: "upgrade-to", Usage: "`VERSION` that every node must run afterwards; nodes that already run it are skipped"},
 		binaryFlag(),
 		&cli.StringFlag{Name: "driver", Usage: "restart `METHOD`: inplace (the node itself), exec (a command), kubernetes (its StatefulSet) or manual (you)", Value: roll.DriverInPlace},
@@ -80,6 +81,7 @@ func optionsOf(c *cli.Context, file shell.RollDefaults) (roll.Options, error) {
 	if c.IsSet("driver") && c.String("driver") != file.Driver {
 		file.Command = "" // it belongs to another driver
 	}
+	commandOrPreset := flagOr(c, "command", c.String, file.Command)
 	o := roll.Options{
 		Only: c.StringSlice("only"), Skip: c.StringSlice("skip"), Version: c.String("upgrade-to"),
 		MaxUnavailable:   flagOr(c, "max-unavailable", c.Int, file.MaxUnavailable),
@@ -88,10 +90,14 @@ func optionsOf(c *cli.Context, file shell.RollDefaults) (roll.Options, error) {
 		MaxRefusals:      flagOr(c, "max-refusals", c.Uint64, file.MaxRefusals),
 		AllowUnavailable: flagOr(c, "allow-unavailable", c.Bool, file.AllowUnavailable),
 		Driver:           flagOr(c, "driver", c.String, file.Driver),
-		Command:          roll.Preset(flagOr(c, "command", c.String, file.Command)),
+		Command:          roll.Preset(commandOrPreset),
 		HookBefore:       flagOr(c, "hook-before", c.String, file.HookBefore),
 		HookAfter:        flagOr(c, "hook-after", c.String, file.HookAfter),
 	}
+	if o.Command != commandOrPreset {
+		o.Preset = commandOrPreset
+	}
+	o.AllowConfigChange = c.Bool("allow-config-change")
 	if reboots(o) {
 		file.Stall = cmp.Or(file.Stall, rebootStall)
 	}

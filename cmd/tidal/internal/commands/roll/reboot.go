@@ -1,8 +1,10 @@
 package roll
 
 import (
+	"context"
 	"fmt"
 	"net"
+	"slices"
 
 	"tidal/node/config"
 	"tidal/roll"
@@ -12,11 +14,12 @@ import (
 const rebootStall = "15m"
 
 func reboots(o roll.Options) bool {
-	return o.Driver == roll.DriverExec && (o.Command == roll.Preset("reboot-ssh") || o.Command == roll.Preset("patch-ssh"))
+	preset := o.PresetName()
+	return o.Driver == roll.DriverExec && (preset == roll.PresetReboot || preset == roll.PresetPatch)
 }
 
-// checkHosts blocks the reboot of a machine that has a second node.
-func checkHosts(v *roll.View, rebooted []roll.Node) roll.Check {
+// checkHosts blocks the reboot of a machine that has a second node, or that runs the roll itself.
+func checkHosts(v *roll.View, rebooted []roll.Node, isOwnHost func(host string) bool) roll.Check {
 	for _, n := range rebooted {
 		for _, other := range v.Nodes {
 			if other.ID != n.ID && hostOf(other.Address) == hostOf(n.Address) {
@@ -27,7 +30,38 @@ func checkHosts(v *roll.View, rebooted []roll.Node) roll.Check {
 			}
 		}
 	}
-	return roll.Check{Name: "hosts", Level: roll.OK, Detail: "no two nodes have the same host"}
+	for _, n := range rebooted {
+		if isOwnHost(hostOf(n.Address)) {
+			return roll.Check{
+				Name:   "hosts",
+				Level:  roll.Block,
+				Detail: fmt.Sprintf("this command runs on the machine of node %s, so the reboot of that node would end the roll", n.ID),
+				Hint:   "run the roll on another machine, or add --skip " + n.ID,
+			}
+		}
+	}
+	return roll.Check{Name: "hosts", Level: roll.OK, Detail: "each node has a host of its own, which is not this machine"}
+}
+
+// isThisMachine reports whether a host leads to one of this machine's network interfaces. A name that
+// cannot be resolved counts as another machine, because it may be known only to ssh.
+func isThisMachine(ctx context.Context, host string) bool {
+	hostAddresses, err := net.DefaultResolver.LookupIP(ctx, "ip", host)
+	if err != nil {
+		return false
+	}
+	// Debian resolves the machine's own name to 127.0.1.1, which no interface lists.
+	if slices.ContainsFunc(hostAddresses, net.IP.IsLoopback) {
+		return true
+	}
+	ownAddresses, err := net.InterfaceAddrs()
+	if err != nil {
+		return false
+	}
+	return slices.ContainsFunc(ownAddresses, func(own net.Addr) bool {
+		network, isIP := own.(*net.IPNet)
+		return isIP && slices.ContainsFunc(hostAddresses, network.IP.Equal)
+	})
 }
 
 func hostOf(address string) string {

@@ -6,14 +6,17 @@ import (
 	"tidal/roll"
 )
 
-func TestRebootOfAMachineWithTwoNodesIsBlocked(t *testing.T) {
+func TestRebootOfASharedMachineOrOfTheOwnMachineIsBlocked(t *testing.T) {
 	for addresses, want := range map[[2]string]roll.Level{
-		{"https://h1:8433", "https://h2:8433"}:               roll.OK,
-		{"https://h1:8433", "https://h1:8434"}:               roll.Block,
+		{"https://192.0.2.1:8433", "https://192.0.2.2:8433"}: roll.OK,
+		{"https://192.0.2.1:8433", "https://127.0.0.1:8433"}: roll.OK,
+		{"https://127.0.0.1:8433", "https://192.0.2.2:8433"}: roll.Block,
+		{"https://192.0.2.1:8433", "https://192.0.2.1:8434"}: roll.Block,
 		{"https://127.0.0.1:8433", "https://127.0.0.2:8433"}: roll.Block,
 	} {
 		v := &roll.View{Nodes: []roll.Node{{ID: "a", Address: addresses[0]}, {ID: "b", Address: addresses[1]}}}
-		if c := checkHosts(v, v.Nodes[:1]); c.Level != want {
+		isOwnHost := func(host string) bool { return isThisMachine(t.Context(), host) }
+		if c := checkHosts(v, v.Nodes[:1], isOwnHost); c.Level != want {
 			t.Errorf("%v: %+v", addresses, c)
 		}
 	}

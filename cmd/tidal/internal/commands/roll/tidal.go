@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -28,7 +29,13 @@ type tidalCluster struct {
 	app *app
 }
 
-func (tidalCluster) fitOptions(_ *cli.Context, o roll.Options) (roll.Options, error) { return o, nil }
+func (tidalCluster) fitOptions(c *cli.Context, o roll.Options) (roll.Options, error) {
+	if o.AllowConfigChange && o.Driver == roll.DriverInPlace {
+		err := shell.Usagef("%s: --allow-config-change needs a driver that stops the node, because a restart in place keeps its data directory and its port", c.Command.HelpName)
+		return o, shell.WithHint(err, "add --driver exec --command systemd-ssh, or --driver manual")
+	}
+	return o, nil
+}
 
 func (t tidalCluster) binaries(*cli.Context) (*roll.Tidal, error) { return t.Tidal, nil }
 
@@ -45,7 +52,7 @@ func (t tidalCluster) plan(ctx context.Context, v *roll.View, o roll.Options, b 
 		checks = append(checks, func(p *roll.Plan) roll.Check { return roll.CheckBinary(p, b, all, problems) })
 	}
 	if o.Driver == roll.DriverExec {
-		d := &roll.Exec{Command: o.Command, Cluster: t.Tidal, Limit: o.Limit()}
+		d := t.execDriver(&o)
 		checks = append(checks, func(p *roll.Plan) roll.Check { return d.CheckKillTime(ctx, p.Pick(v)) })
 	}
 	if o.Driver == roll.DriverKubernetes {
@@ -58,11 +65,19 @@ func (t tidalCluster) plan(ctx context.Context, v *roll.View, o roll.Options, b 
 	for _, check := range checks {
 		p.Checks = append(p.Checks, check(p))
 	}
+	if o.Driver == roll.DriverExec {
+		p.Checks = append(p.Checks, t.execDriver(&o).CheckUnit(ctx, p.Pick(v))...)
+	}
 	if reboots(o) {
-		p.Checks = append(p.Checks, checkHosts(v, p.Pick(v)))
+		isOwnHost := func(host string) bool { return isThisMachine(ctx, host) }
+		p.Checks = append(p.Checks, checkHosts(v, p.Pick(v), isOwnHost))
 	}
 	p.Checks = append(p.Checks, harm.CheckStart(ctx, t.Tidal, p.Pick(v), o))
 	return p, nil
+}
+
+func (t tidalCluster) execDriver(o *roll.Options) *roll.Exec {
+	return &roll.Exec{Command: o.Command, Preset: o.Preset, Cluster: t.Tidal, Limit: o.Limit()}
 }
 
 // stage uploads b to the plan's nodes, has them check it, and stores its version in the plan.
@@ -97,7 +112,7 @@ func (t tidalCluster) prepare(r *roll.Runner, tell func(string)) {
 	t.Binary, r.Running = o.Binary, t.Running
 	switch o.Driver {
 	case roll.DriverExec:
-		r.Driver = &roll.Exec{Command: o.Command, Cluster: t.Tidal, Limit: o.Limit()}
+		r.Driver = t.execDriver(o)
 	case roll.DriverKubernetes:
 		r.Driver = kube.NewDriver(t.Tidal, t.app.Env)
 	case roll.DriverManual:
@@ -106,8 +121,25 @@ func (t tidalCluster) prepare(r *roll.Runner, tell func(string)) {
 		r.Driver = t.Tidal
 		return // the node checks its files itself
 	}
+	t.checkFilesBeforeEachStop(r)
+}
+
+// checkFilesBeforeEachStop repeats the check config for each node. The runner asks before the node's
+// hook and again after it. The hook may deliver the files, so it excuses them only until it has run.
+func (t tidalCluster) checkFilesBeforeEachStop(r *roll.Runner) {
+	var nodesAfterHook sync.Map
+	if runHook := r.Before; runHook != nil {
+		r.Before = func(ctx context.Context, node string) error {
+			nodesAfterHook.Store(node, true)
+			return runHook(ctx, node)
+		}
+	}
 	r.Safe = func(ctx context.Context, nodes []roll.Node) roll.Check {
-		c := harm.CheckStart(ctx, t.Tidal, nodes, *o)
+		options := r.Plan.Options
+		if _, hookHasRun := nodesAfterHook.Load(nodes[0].ID); hookHasRun {
+			options.HookBefore = ""
+		}
+		c := harm.CheckStart(ctx, t.Tidal, nodes, options)
 		if c.Level == roll.Block {
 			sleep.For(ctx, recheckPause)
 		}
@@ -158,6 +190,9 @@ func (t tidalCluster) printReport(r *roll.Report) error {
 		if n.Warning != "" {
 			t.app.Notef("warning: node %s: %s", n.Node, n.Warning)
 		}
+	}
+	for _, caveat := range r.Caveats {
+		t.app.Notef("note: %s", caveat)
 	}
 	t.app.Notef("roll %d is %s: %s", r.Roll, r.Status, reasonsOf(r))
 	return nil

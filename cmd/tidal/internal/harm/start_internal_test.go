@@ -1,0 +1,47 @@
+package harm
+
+import (
+	"errors"
+	"testing"
+
+	"tidal/node/api"
+	"tidal/roll"
+)
+
+func TestFailedStartBlocksOnlyIfNothingCanMendIt(t *testing.T) {
+	refusal := func(cause api.Cause, message string) error {
+		return &api.Error{Code: api.CodeCheckFailed, Cause: cause, Message: message}
+	}
+	movedData := refusal(api.CauseConfigMismatch, "node.data is /volume2")
+	unknownKey := refusal(api.CauseUnknownKey, "in other words")
+	inPlace := roll.Options{Driver: roll.DriverInPlace}
+	preset := roll.Options{Driver: roll.DriverExec, Preset: roll.PresetSystemd}
+	kubernetes := roll.Options{Driver: roll.DriverKubernetes}
+	for _, tc := range []struct {
+		name    string
+		err     error
+		options roll.Options
+		want    roll.Level
+	}{
+		{"a safe drain", movedData, roll.Options{}, roll.Block},
+		{"in place", movedData, inPlace, roll.Block},
+		{"a preset", movedData, preset, roll.Block},
+		{"Kubernetes", movedData, kubernetes, roll.Block},
+		{"an own command", movedData, roll.Options{Driver: roll.DriverExec, Command: "move {node}"}, roll.Warn},
+		{"by hand", movedData, roll.Options{Driver: roll.DriverManual}, roll.Warn},
+		{"before a hook", movedData, roll.Options{Driver: roll.DriverInPlace, HookBefore: "deliver"}, roll.Warn},
+		{"an intended change", movedData, roll.Options{Driver: roll.DriverKubernetes, AllowConfigChange: true}, roll.Warn},
+		{"a misspelt key", unknownKey, preset, roll.Block},
+		{"a key of the next image", unknownKey, kubernetes, roll.Warn},
+		{"a key of the next package", unknownKey, roll.Options{Driver: roll.DriverExec, Preset: roll.PresetPatch, Version: "2"}, roll.Warn},
+		{"a key of the next image, on an old node", refusal("", "unknown key node.rack"), kubernetes, roll.Warn},
+		{"a path that reads like another cause", refusal(api.CauseCannotStart, "/unknown key is missing"), kubernetes, roll.Block},
+		{"a busy machine", refusal(api.CauseCheckTimeout, "in other words"), inPlace, roll.Warn},
+		{"no answer", errors.New("connection refused"), inPlace, roll.Warn},
+	} {
+		check := judgeStart([]startFailure{{node: "a", err: tc.err}}, tc.options)
+		if check.Level != tc.want {
+			t.Errorf("%s: the check is %+v, want %s", tc.name, check, tc.want)
+		}
+	}
+}
