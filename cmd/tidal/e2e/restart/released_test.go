@@ -48,10 +48,28 @@ func TestReleasedDataIsRecorded(t *testing.T) {
 	t.Run("cluster", func(t *testing.T) { recordCluster(t, into) })
 	t.Run("operator", func(t *testing.T) { operatorsFiles(t, into) })
 	t.Run("automatic", func(t *testing.T) { recordAutomatic(t, into) })
+	t.Run("wildcard", func(t *testing.T) { recordWildcard(t, into) })
+	t.Run("recipes", func(t *testing.T) { recordRecipes(t, into) })
+	t.Run("patch plan", func(t *testing.T) { recordPatchPlan(t, into) })
 	t.Run("archive", func(t *testing.T) {
 		recordArchive(t, into)
 		checkArchive(t, filepath.Join(into, "archive.zip"))
 	})
+}
+
+// forEachRecord runs a parallel subtest for each release whose record has a file of this name.
+func forEachRecord(t *testing.T, name string, check func(t *testing.T, path string)) {
+	t.Helper()
+	paths, err := filepath.Glob("../../testdata/released/*/" + name)
+	if err != nil || len(paths) == 0 {
+		t.Fatalf("no release has recorded %s: %v", name, err)
+	}
+	for _, path := range paths {
+		t.Run(filepath.Base(filepath.Dir(path)), func(t *testing.T) {
+			t.Parallel()
+			check(t, path)
+		})
+	}
 }
 
 // recordCluster records backups, and the directories of three members and two removed nodes after a graceful stop, and

@@ -21,13 +21,14 @@ type archived struct {
 }
 
 // recordArchive records an encrypted archive with its key. Its segments have puts, deletes, a row with a TTL, a dropped
-// table, the copy of a new one, and changed settings.
+// table, the copy of a new one, changed settings, and two scans of a table without history.
 func recordArchive(t *testing.T, into string) {
 	t.Helper()
 	c := rig.NewCluster(t, rig.Options{Nodes: 1, Direct: true, Zones: []string{"east"}})
 	c.StartAll(t)
 	administer(t, c,
 		"tables create plain", "rows put plain key value", "tables read-only plain on",
+		"tables create scanned", "rows put scanned kept base", "rows put scanned replaced base", "rows put scanned deleted base",
 		"tables create dropped --history manual", "rows put dropped key value",
 		"tables create app --history 1h", "rows put app kept base", "rows put app replaced base", "rows put app deleted base",
 		"rows put app expiring base --ttl 48h", "tables history app --keep 30d", "tables prefer app --zone east",
@@ -44,6 +45,9 @@ func recordArchive(t *testing.T, into string) {
 	archiver := rig.StartBackground(t, c.Command(t, args...))
 	awaitArchived(t, c, location, "app")
 
+	administer(t, c, "rows put scanned replaced middle", "rows remove scanned deleted", "rows put scanned added middle")
+	awaitScannedRow(t, dir, "scanned", "added")
+
 	var want archived
 	administer(t, c, "rows put app replaced middle", "rows remove app deleted", "rows put app passing middle --ttl 24h")
 	want.Moment = awaitArchived(t, c, location, "app")
@@ -54,6 +58,7 @@ func recordArchive(t *testing.T, into string) {
 	administer(t, c,
 		"rows put app deleted again", "rows put app €/binary \xfe\x02", "tables limit app --writes 6000", "cluster prefer --zone east",
 		"access grant reports --table later --role reader",
+		"rows put scanned replaced end", "rows remove scanned added", "rows put scanned €/binary \xfe\x02",
 	)
 	want.End = chainOf(t, c)
 	if err = archiver.Cmd.Process.Signal(syscall.SIGTERM); err != nil {
@@ -86,6 +91,25 @@ func awaitArchived(t *testing.T, c *rig.Cluster, location, table string) time.Ti
 	return last
 }
 
+// awaitScannedRow waits until the archive in dir has a row of a table without history. Such a table
+// has no log to compare the archive's time with, so it is restored into a second cluster.
+func awaitScannedRow(t *testing.T, dir, table, key string) {
+	t.Helper()
+	scratch := rig.NewCluster(t, rig.Options{Nodes: 1, Direct: true})
+	scratch.StartAll(t)
+	restore := scratch.AsAdmin("backup", "restore", filepath.Join(dir, "archive"),
+		"--identity", filepath.Join(dir, "test.key"), "--table", table)
+	rig.Eventually(t, rig.Patience, func() error {
+		scratch.Exits(t, 0, restore)
+		code, out := scratch.Tidal(t, scratch.AsAdmin("rows", "get", table, key)...)
+		if code == 0 {
+			return nil
+		}
+		scratch.Admin(t, 0, "tables remove "+table+" --yes")
+		return fmt.Errorf("the archive lacks the row: %s", out)
+	})
+}
+
 // logOf returns the revisions of a small history table that has been written.
 func logOf(t *testing.T, c *rig.Cluster, table string) []api.LogRevision {
 	t.Helper()
@@ -100,16 +124,7 @@ func logOf(t *testing.T, c *rig.Cluster, table string) []api.LogRevision {
 // A record's age does not matter: only an archiver prunes, the moment is absolute, and restored leases have their whole TTLs.
 func TestReleasedArchivesRestoreToTheirEndAndToAMoment(t *testing.T) {
 	t.Parallel()
-	records, err := filepath.Glob("../../testdata/released/*/archive.zip")
-	if err != nil || len(records) == 0 {
-		t.Fatalf("%d records: %v", len(records), err)
-	}
-	for _, path := range records {
-		t.Run(filepath.Base(filepath.Dir(path)), func(t *testing.T) {
-			t.Parallel()
-			checkArchive(t, path)
-		})
-	}
+	forEachRecord(t, "archive.zip", checkArchive)
 }
 
 // checkArchive verifies a recorded archive, and restores both of its moments.

@@ -38,24 +38,20 @@ func recordAutomatic(t *testing.T, into string) {
 // expired certificates, and the operator's directory still enrols clients.
 func TestReleasedAutomaticCertificatesRenew(t *testing.T) {
 	t.Parallel()
-	archives, err := filepath.Glob("../../testdata/released/*/automatic.zip")
-	if err != nil || len(archives) == 0 {
-		t.Fatalf("%d archives: %v", len(archives), err)
-	}
-	for _, path := range archives {
-		t.Run(filepath.Base(filepath.Dir(path)), func(t *testing.T) {
-			t.Parallel()
-			c := openAutomatic(t, path)
-			rig.AwaitExpiry(t, filepath.Join(c.Dir, "app")) // waits only just after the recording
-			c.StartAll(t)
-			c.MustWriteAs(t, c.Enrol(t, "newcomer"), c.Nodes...)
-			readAsRecordedClient(t, c)
-		})
-	}
+	forEachRecord(t, "automatic.zip", checkAutomatic)
 }
 
-// openAutomatic returns a cluster with the directories of a record, and starts nothing.
-func openAutomatic(t *testing.T, archive string) *rig.Cluster {
+func checkAutomatic(t *testing.T, path string) {
+	t.Helper()
+	c := openWithRecordedAuthority(t, path)
+	rig.AwaitExpiry(t, filepath.Join(c.Dir, "app")) // waits only just after the recording
+	c.StartAll(t)
+	c.MustWriteAs(t, c.Enrol(t, "newcomer"), c.Nodes...)
+	readAsRecordedClient(t, c)
+}
+
+// openWithRecordedAuthority returns a cluster with the directories of a record, and starts nothing.
+func openWithRecordedAuthority(t *testing.T, archive string) *rig.Cluster {
 	t.Helper()
 	c := rig.NewCluster(t, rig.Options{Direct: true})
 	if err := os.RemoveAll(c.Certs()); err != nil {

@@ -1,0 +1,149 @@
+package restart_test
+
+import (
+	"encoding/json"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+
+	"tidal/cmd/tidal/e2e/harness"
+	"tidal/cmd/tidal/e2e/harness/rig"
+	"tidal/cmd/tidal/internal/commands/roll/profile"
+	"tidal/roll"
+)
+
+// recipeHosts are the hosts of the nodes a, b and c in the recorded recipes.
+var recipeHosts = []string{"127.0.0.1", "127.0.0.2", "127.0.0.3"}
+
+// probeAnswer has what the probes of the recipes look for: two lines each of etcd, NATS and Patroni,
+// and then those of Valkey. The tests of e2e/interop roll the real systems.
+const probeAnswer = `process_start_time_seconds 1700000000
+"etcdserver":"3.6.0"
+"server_id": "NATSSERVERID"
+"version": "2.11.0"
+"postmaster_start_time": "2026-01-01"
+"server_version": 170002
+cluster_state:ok
+role:slave
+master_link_status:up
+run_id:0123456789ab
+valkey_version:9.0.0
+`
+
+// recipePlan is the part of a plan that shows how a release has understood a recipe.
+type recipePlan struct {
+	Options struct {
+		Stall       json.Number `json:"stall"`
+		MaxRefusals uint64      `json:"max_refusals"`
+	} `json:"options"`
+	Nodes    []roll.Planned        `json:"nodes"`
+	Commands []roll.PlannedCommand `json:"commands"`
+	Canary   string                `json:"canary"`
+}
+
+// recordRecipes records the file that `tidal roll init` prints for each profile, and the plan that
+// the release makes from that file.
+func recordRecipes(t *testing.T, into string) {
+	t.Helper()
+	dir := t.TempDir()
+	for _, name := range profile.Names() {
+		recipe, err := exec.Command(rig.Binary(t), "roll", "init", "--profile", name,
+			"--node", "a="+recipeHosts[0], "--node", "b="+recipeHosts[1], "--node", "c="+recipeHosts[2]).Output()
+		if err != nil {
+			t.Fatal(err)
+		}
+		path := filepath.Join(dir, name+".toml")
+		if err = os.WriteFile(path, recipe, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		writeJSON(t, path+".plan", planFromRecipe(t, path))
+	}
+	writeArchive(t, filepath.Join(into, "recipes.zip"), dir)
+}
+
+// Operators keep the files that `tidal roll init` has printed. With such a file, today's command must
+// read the same from the nodes, pass its checks, and plan the same commands as the release did.
+func TestReleasedRecipesGiveTheSamePlans(t *testing.T) {
+	t.Parallel()
+	forEachRecord(t, "recipes.zip", checkRecipes)
+}
+
+func checkRecipes(t *testing.T, path string) {
+	t.Helper()
+	dir := t.TempDir()
+	readArchive(t, path, dir)
+	recipes, err := filepath.Glob(filepath.Join(dir, "*.toml"))
+	if err != nil || len(recipes) == 0 {
+		t.Fatalf("the record has no recipe: %v", err)
+	}
+	for _, recipe := range recipes {
+		var recorded, today recipePlan
+		readJSON(t, recipe+".plan", &recorded)
+		if err = json.Unmarshal(planFromRecipe(t, recipe), &today); err != nil {
+			t.Fatal(err)
+		}
+		if diff := cmp.Diff(recorded, today); diff != "" {
+			t.Errorf("the plan of %s differs (-recorded +today):\n%s", filepath.Base(recipe), diff)
+		}
+	}
+}
+
+// planFromRecipe plans a roll of stand-ins for a recipe's system. Their port differs in each run, so
+// the returned plan has PORT in its place.
+func planFromRecipe(t *testing.T, path string) json.RawMessage {
+	t.Helper()
+	recipe, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	port := serveProbeAnswer(t)
+	recipe = regexp.MustCompile(`port = "\d+"`).ReplaceAll(recipe, []byte(`port = "`+port+`"`))
+	config := filepath.Join(t.TempDir(), "config.toml")
+	if err = os.WriteFile(config, recipe, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	programs := writeStandIns(t, map[string]string{
+		"valkey-cli": "echo '" + probeAnswer + "'",
+		"curl":       "echo 503", // a replica of Patroni answers /leader with this status
+		"etcdctl":    "exit 0",
+		"nats":       "exit 0",
+		"psql":       "exit 0",
+		"ssh":        "exit 0",
+	})
+
+	var messages strings.Builder
+	cmd := exec.Command(rig.Binary(t), "roll", "--dry-run", "-o", "json")
+	cmd.Env = append(harness.Environment(), "TIDAL_CONFIG="+config, "PATH="+programs+":"+os.Getenv("PATH"))
+	cmd.Stderr = &messages
+	plan, err := cmd.Output()
+	if err != nil {
+		t.Fatalf("plan a roll with %s: %v\n%s", filepath.Base(path), err, &messages)
+	}
+	return regexp.MustCompile(`([ :=])`+port+`\b`).ReplaceAll(plan, []byte("${1}PORT"))
+}
+
+// serveProbeAnswer answers every HTTP request at recipeHosts with probeAnswer, and returns the port.
+func serveProbeAnswer(t *testing.T) (port string) {
+	t.Helper()
+	port = strings.TrimPrefix(rig.FreePorts(t, 1)[0], "127.0.0.1:")
+	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		io.WriteString(w, probeAnswer)
+	})}
+	t.Cleanup(func() { server.Close() })
+	for _, host := range recipeHosts {
+		listener, err := net.Listen("tcp", net.JoinHostPort(host, port))
+		if err != nil {
+			t.Fatal(err)
+		}
+		go server.Serve(listener)
+	}
+	return port
+}
