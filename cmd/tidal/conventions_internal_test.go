@@ -78,7 +78,7 @@ func TestSupersededNamesWorkAndStayOutOfHelpAndCompletion(t *testing.T) {
 	})
 }
 
-func TestHelpGroupsNameExistingCommandsAndBeginWithTheDailyOnes(t *testing.T) {
+func TestHelpGroupsNameExistingCommandsAndBeginWithTheMainOnes(t *testing.T) {
 	root := rootCommand((&app{}).root())
 	for called, c := range map[string]*cli.Command{"tidal": root, "tidal certs": find(root.Subcommands, "certs")} {
 		help := said(t, called+" --help", nil)
@@ -95,8 +95,9 @@ func TestHelpGroupsNameExistingCommandsAndBeginWithTheDailyOnes(t *testing.T) {
 			}
 		}
 	}
-	if help := said(t, "tidal --help", nil); strings.Index(help, "\n   rows ") > strings.Index(help, "\n   serve ") {
-		t.Errorf("serve comes before rows:\n%s", help)
+	mainCommandsFirst := regexp.MustCompile(`(?s)\[arguments\]\n\nMAIN COMMANDS:\n   serve .*\n   roll .*\n   certs .*\n   top .*\nTRY`)
+	if help := said(t, "tidal --help", nil); !mainCommandsFirst.MatchString(help) {
+		t.Errorf("the help does not begin with serve, roll, certs and top:\n%s", help)
 	}
 }
 

@@ -1,29 +1,61 @@
 package main
 
 import (
-	"io"
 	"maps"
 	"slices"
-	"strings"
+
+	"github.com/urfave/cli/v2"
 )
 
-// writeExamples ends a help page with the examples of its command. A group without examples of its own shows the first
-// of each of its commands.
-func writeExamples(w io.Writer, called string) error {
-	all := examples()
-	lines := all[called]
-	if lines == nil {
-		for _, name := range slices.Sorted(maps.Keys(all)) {
-			if strings.HasPrefix(name, called+" ") {
-				lines = append(lines, all[name][0])
-			}
+// helpExamples returns the examples on a command's help page. A group without examples of its own
+// shows the first example of each of its commands.
+func helpExamples(called string, c *cli.Command) []string {
+	if own := examples()[called]; own != nil {
+		return own
+	}
+	var lines []string
+	for _, sub := range commonCommandsFirst(called, c) {
+		if ofCommand := helpExamples(called+" "+sub.Name, sub); len(ofCommand) > 0 {
+			lines = append(lines, ofCommand[0])
 		}
 	}
-	if lines == nil {
-		return nil
+	return lines
+}
+
+// commonCommands names the commands of each group that people need most, the most common first.
+func commonCommands() map[string][]string {
+	return map[string][]string{
+		"tidal access":       {"grant", "list"},
+		"tidal backup":       {"create", "run", "status", "restore"},
+		"tidal certs":        {"gen", "check", "issue", "renew", "rotate"},
+		"tidal certs issuer": {"list"},
+		"tidal certs names":  {"list"},
+		"tidal certs token":  {"client"},
+		"tidal cluster":      {"create", "balance", "level", "finalize"},
+		"tidal config":       {"example", "check"},
+		"tidal context":      {"add", "use", "list"},
+		"tidal debug":        {"bundle"},
+		"tidal etcd":         {"import"},
+		"tidal leases":       {"list", "locks"},
+		"tidal node":         {"list", "restart", "add"},
+		"tidal rows":         {"put", "get", "list"},
+		"tidal tables":       {"create", "list", "show"},
+		"tidal wait":         {"ready"},
 	}
-	_, err := io.WriteString(w, "\nEXAMPLES:\n   "+strings.Join(lines, "\n   ")+"\n")
-	return err
+}
+
+// commonCommandsFirst returns the visible commands of a group in the order of their examples.
+func commonCommandsFirst(called string, group *cli.Command) []*cli.Command {
+	common := commonCommands()[called]
+	rank := func(c *cli.Command) int {
+		if i := slices.Index(common, c.Name); i >= 0 {
+			return i
+		}
+		return len(common)
+	}
+	commands := group.VisibleCommands()
+	slices.SortStableFunc(commands, func(a, b *cli.Command) int { return rank(a) - rank(b) })
+	return commands
 }
 
 // examples returns command lines by the full name of their command.
@@ -38,7 +70,7 @@ func examples() map[string][]string {
 func dataExamples() map[string][]string {
 	return map[string][]string{
 		"tidal tables list":      {"tidal tables list", "tidal tables list -o json"},
-		"tidal tables create":    {"tidal tables create books", "tidal tables create scratch --replicas 1", "tidal tables create etcd --history 1h"},
+		"tidal tables create":    {"tidal tables create books --history 1h", "tidal tables create cache", "tidal tables create scratch --replicas 1"},
 		"tidal tables show":      {"tidal tables show books"},
 		"tidal tables move":      {"tidal tables move books --from a --to d"},
 		"tidal tables replicas":  {"tidal tables replicas books 5"},
@@ -142,8 +174,8 @@ func clusterExamples() map[string][]string {
 		"tidal cluster level":    {"tidal cluster level"},
 		"tidal cluster finalize": {"tidal cluster finalize"},
 		"tidal roll": {
-			"tidal roll --dry-run",
 			"tidal roll",
+			"tidal roll --dry-run",
 			"tidal roll --binary ./tidal-new --pause-after 1",
 			"tidal roll --driver exec --command patch-ssh",
 		},
@@ -165,7 +197,7 @@ func setupExamples() map[string][]string {
 	return map[string][]string{
 		"tidal": {
 			"tidal dev --dir ./dev --detach",
-			"tidal rows get sample hello --cluster dev",
+			"tidal roll --cluster dev",
 			"tidal top --cluster dev",
 			"tidal help rows put",
 		},
@@ -185,7 +217,7 @@ func setupExamples() map[string][]string {
 		"tidal config check":   {"tidal config check /etc/tidal/tidal.toml"},
 		"tidal config explain": {"tidal config explain --config /etc/tidal/tidal.toml"},
 		"tidal certs gen":      {"tidal certs gen --cluster prod --wildcard '*.db.example.com'", "tidal certs gen --cluster prod --node a=node-a --node b=node-b --node c=node-c"},
-		"tidal certs issue":    {"tidal certs issue node d=node-d --dir certs", "tidal certs issue client shop=writer --dir certs"},
+		"tidal certs issue":    {"tidal certs issue client shop=writer --dir certs", "tidal certs issue node d=node-d --dir certs"},
 		"tidal certs renew":    {"tidal certs renew --dir certs", "tidal certs renew --cluster prod"},
 		"tidal certs check":    {"tidal certs check", "tidal certs check certs", "tidal certs check --name tidal.example.com", "tidal certs check --server node-a.example.com:8433"},
 		"tidal certs reload":   {"tidal certs reload"},

@@ -1,10 +1,8 @@
 package main
 
 import (
-	"fmt"
 	"slices"
 	"strings"
-	"text/tabwriter"
 
 	"github.com/urfave/cli/v2"
 )
@@ -15,15 +13,16 @@ type commandGroup struct {
 	names string // separated by spaces
 }
 
-// groupsOf returns the groups in the help of a command, the daily ones first. A command that no group names is listed last.
+// groupsOf returns the groups in the help of a command, the main ones first. A command that no group names is listed last.
 func groupsOf(called string) []commandGroup {
 	switch called {
 	case "tidal":
 		return []commandGroup{
+			{"MAIN COMMANDS", "serve roll certs top"},
+			{"TRY IT OUT", "dev bench"},
 			{"DATA", "rows tables leases lock"},
-			{"LOOK AT A CLUSTER", "status top clients events check wait"},
-			{"OPERATE A CLUSTER", "roll node cluster backup access certs"},
-			{"RUN", "dev serve join proxy"},
+			{"LOOK AT A CLUSTER", "status clients events check wait"},
+			{"OPERATE A CLUSTER", "node join cluster backup access"},
 		}
 	case "tidal certs":
 		return []commandGroup{
@@ -35,28 +34,40 @@ func groupsOf(called string) []commandGroup {
 	return nil
 }
 
-// helpOf returns the help of a command, without its examples. It shows no alias: those are superseded names.
+// helpOf returns the help page of a command. It shows no alias: those are superseded names.
 func helpOf(called string, c *cli.Command) string {
-	var b strings.Builder
-	w := tabwriter.NewWriter(&b, 1, 8, 2, ' ', 0)
-	fmt.Fprintf(&b, "NAME:\n   %s - %s\n\nUSAGE:\n%s\n", called, c.Usage, indented(c.UsageText))
+	var sections []string
+	addSection := func(title string, lines []string) {
+		sections = append(sections, title+":\n"+strings.Join(lines, "\n")+"\n")
+	}
+	addSection("NAME", wrapProse(called+" - "+c.Usage))
+	addSection("USAGE", wrapUsage(c.UsageText))
 	if c.Description != "" {
-		fmt.Fprintf(&b, "\nDESCRIPTION:\n%s\n", indented(c.Description))
+		addSection("DESCRIPTION", wrapProse(c.Description))
 	}
-	for _, g := range groupCommands(called, c.VisibleCommands()) {
-		fmt.Fprintf(&b, "\n%s:\n", g.title)
-		for name := range strings.FieldsSeq(g.names) {
-			_, _ = fmt.Fprintf(w, "   %-10s\t%s\n", name, find(c.Subcommands, name).Usage) // a Builder never fails
+	for _, group := range groupCommands(called, c.VisibleCommands()) {
+		var commands []helpEntry
+		for name := range strings.FieldsSeq(group.names) {
+			commands = append(commands, helpEntry{name, find(c.Subcommands, name).Usage})
 		}
-		_ = w.Flush()
+		addSection(group.title, wrapEntries(commands))
 	}
-	b.WriteString("\nOPTIONS:\n")
+
+	var flags []helpEntry
 	for _, f := range c.VisibleFlags() {
-		_, _ = fmt.Fprintf(w, "   %s\n", flagHelp(f))
+		flags = append(flags, flagHelp(f))
 	}
-	_, _ = fmt.Fprint(w, "   --help, -h\tshow help\n")
-	_ = w.Flush()
-	return b.String()
+	flags = append(flags, helpEntry{"--help, -h", "show help"})
+	addSection("OPTIONS", wrapEntries(flags))
+
+	var wrappedExamples []string
+	for _, example := range helpExamples(called, c) {
+		wrappedExamples = append(wrappedExamples, wrapExample(example))
+	}
+	if len(wrappedExamples) > 0 {
+		addSection("EXAMPLES", wrappedExamples)
+	}
+	return strings.Join(sections, "\n")
 }
 
 // groupCommands sorts commands into their groups, and leaves out the empty groups.
@@ -80,16 +91,6 @@ func groupCommands(called string, commands []*cli.Command) []commandGroup {
 	return append(groups, commandGroup{title, strings.Join(left, " ")})
 }
 
-func indented(text string) string {
-	lines := strings.Split(text, "\n")
-	for i, line := range lines {
-		if line != "" {
-			lines[i] = "   " + line
-		}
-	}
-	return strings.Join(lines, "\n")
-}
-
 // rootCommand returns the program as a command.
 func rootCommand(root *cli.App) *cli.Command {
 	return &cli.Command{Name: root.Name, Usage: root.Usage, UsageText: root.UsageText, Subcommands: root.Commands}
@@ -110,11 +111,12 @@ func shownFlagNames(flags []cli.Flag) []string {
 	return names
 }
 
-// flagHelp returns the shown names of a flag with their values, a tab, and its description.
-func flagHelp(f cli.Flag) string {
+// flagHelp returns the shown names of a flag with their values, and its description.
+func flagHelp(f cli.Flag) helpEntry {
 	names, usage, _ := strings.Cut(f.String(), "\t")
 	if len(shownNames(f)) < len(f.Names()) {
 		names, _, _ = strings.Cut(names, ", --")
 	}
-	return names + "\t" + usage
+	names, _, _ = strings.Cut(names, " [ ") // the library prints a repeatable flag twice
+	return helpEntry{name: names, description: strings.TrimSuffix(usage, " (default: false)")}
 }

@@ -2,13 +2,16 @@ package main
 
 import (
 	"bytes"
+	"os/exec"
 	"regexp"
 	"slices"
 	"strings"
 	"testing"
+	"unicode/utf8"
 
 	"github.com/urfave/cli/v2"
 
+	"tidal/cmd/tidal/e2e/harness/rig"
 	"tidal/cmd/tidal/internal/shell"
 )
 
@@ -28,13 +31,78 @@ func TestHelpOfMainCommandsEndsWithValidExamples(t *testing.T) {
 		}
 	}
 	for called, lines := range examples() {
-		if !strings.Contains(said(t, called+" --help", nil), "   "+lines[0]+"\n") {
+		if !strings.Contains(said(t, called+" --help", nil), wrapExample(lines[0])+"\n") {
 			t.Errorf("the help of %s lacks its examples", called)
 		}
 		for _, m := range regexp.MustCompile(`(?m)(?:^|\| )tidal ([^|>\n]*)`).FindAllStringSubmatch(strings.Join(lines, "\n"), -1) {
 			checkShown(t, root, "examples of "+called, m[1])
 		}
 	}
+}
+
+func TestEveryHelpPageFitsEightyColumnsAndLosesNoWord(t *testing.T) {
+	oneLine := func(text string) string { return strings.Join(strings.Fields(text), " ") }
+	check := func(called string, c *cli.Command) {
+		help := said(t, "tidal "+called+" --help", nil)
+		for line := range strings.SplitSeq(help, "\n") {
+			if utf8.RuneCountInString(line) > 80 || strings.Contains(line, "\t") {
+				t.Errorf("this line in the help of tidal %s would wrap:\n%s", called, line)
+			}
+		}
+		texts := []string{c.Usage, c.UsageText, c.Description}
+		for _, f := range c.VisibleFlags() {
+			entry := flagHelp(f)
+			texts = append(texts, entry.name+" "+entry.description)
+		}
+		for _, text := range texts {
+			if !strings.Contains(oneLine(help), oneLine(text)) {
+				t.Errorf("the help of tidal %s lacks %q", called, text)
+			}
+		}
+	}
+	check("", rootCommand((&app{}).root()))
+	eachCommand(check)
+}
+
+func TestWrappedExamplesMeanTheSameToAShell(t *testing.T) {
+	rig.Need(t, "bash")
+	// bash prints a function as it has parsed it, and runs none of its commands.
+	parsed := func(command string) string {
+		script := "example() {\n" + command + "\n}; declare -f example"
+		out, err := exec.CommandContext(t.Context(), "bash", "-c", script).CombinedOutput()
+		if err != nil {
+			t.Fatalf("%s: %v: %s", command, err, out)
+		}
+		return string(out)
+	}
+	commands := []string{`tidal rows put books moby-dick 'Call me Ishmael. Some years ago,  never mind how long' "precisely, having little or no money"`}
+	for _, ofCommand := range examples() {
+		commands = append(commands, ofCommand...)
+	}
+	for _, command := range commands {
+		wrapped := wrapExample(command)
+		if strings.TrimSpace(wrapped) != command && parsed(wrapped) != parsed(command) {
+			t.Errorf("wrapping has changed the command %s:\n%s", command, wrapped)
+		}
+	}
+}
+
+func TestExamplesOfAGroupBeginWithItsMostCommonCommand(t *testing.T) {
+	eachCommand(func(name string, c *cli.Command) {
+		called := "tidal " + name
+		if examples()[called] != nil || len(helpExamples(called, c)) < 2 {
+			return
+		}
+		common := commonCommands()[called]
+		if len(common) == 0 {
+			t.Errorf("commonCommands lacks the group %s", called)
+		}
+		for i, command := range common {
+			if example := helpExamples(called, c)[i]; !strings.HasPrefix(example, called+" "+command) {
+				t.Errorf("example %d of %s is %q, want one of %s", i+1, called, example, command)
+			}
+		}
+	})
 }
 
 func TestConnectionFlagsComeLast(t *testing.T) {

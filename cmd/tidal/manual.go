@@ -78,7 +78,7 @@ func manCommand(c *cli.Command) string {
 // exampleLines returns the examples of a command and of those below it.
 func exampleLines(c *cli.Command, path string, all map[string][]string) []string {
 	lines := all[path]
-	for _, sub := range c.VisibleCommands() {
+	for _, sub := range commonCommandsFirst(path, c) {
 		lines = slices.Concat(lines, exampleLines(sub, path+" "+sub.Name, all))
 	}
 	return lines
@@ -120,8 +120,8 @@ func manDescription(c *cli.Command) string {
 func manOptions(c *cli.Command) string {
 	var b strings.Builder
 	for _, f := range c.VisibleFlags() {
-		names, usage, _ := strings.Cut(flagHelp(f), "\t")
-		fmt.Fprintf(&b, ".TP\n\\fB%s\\fR\n%s\n", roff(names), roff(usage))
+		entry := flagHelp(f)
+		fmt.Fprintf(&b, ".TP\n\\fB%s\\fR\n%s\n", roff(entry.name), roff(entry.description))
 	}
 	return b.String()
 }

@@ -26,9 +26,9 @@ func flagTable(flags []cli.Flag) string {
 	}
 	table := "\n| Flag | Meaning |\n| --- | --- |\n"
 	for _, f := range flags {
-		names, usage, _ := strings.Cut(strings.ReplaceAll(flagHelp(f), "|", `\|`), "\t")
-		names, _, _ = strings.Cut(names, " [ ")
-		table += fmt.Sprintf("| `%s` | %s |\n", names, strings.TrimSuffix(usage, " (default: false)"))
+		entry := flagHelp(f)
+		escape := strings.NewReplacer("|", `\|`).Replace
+		table += fmt.Sprintf("| `%s` | %s |\n", escape(entry.name), escape(entry.description))
 	}
 	return table
 }

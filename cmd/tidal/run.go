@@ -86,10 +86,8 @@ func (a *app) writeHelp(root *cli.App, l *commandLine) error {
 	if len(l.path) > 0 {
 		c = l.path[len(l.path)-1]
 	}
-	if _, err := io.WriteString(a.Stdout, helpOf(called, c)); err != nil {
-		return err
-	}
-	return writeExamples(a.Stdout, called)
+	_, err := io.WriteString(a.Stdout, helpOf(called, c))
+	return err
 }
 
 // root returns the tree of commands.
@@ -97,7 +95,7 @@ func (a *app) root() *cli.App {
 	return &cli.App{
 		Name:                      "tidal",
 		HelpName:                  "tidal",
-		Usage:                     "a replicated key-value store that refuses nothing while it is restarted, rolled, scaled or re-certified",
+		Usage:                     "a replicated key-value store that fails no request while you restart, upgrade or scale it, or replace its certificates",
 		UsageText:                 "tidal COMMAND [flags] [arguments]",
 		HideVersion:               true,
 		HideHelp:                  true, // runLine writes the help

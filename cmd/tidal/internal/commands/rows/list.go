@@ -20,7 +20,7 @@ func (a *app) rowsListCommand() *cli.Command {
 		Description: "Rows are read in pages; each page is a consistent snapshot. -o ndjson prints the input format of `tidal\n" +
 			"rows load`. The table format shortens long values, and -o wide does not. Binary keys and values are\n" +
 			"quoted; in JSON, binary values are base64.\n\n" +
-			"In a history table, --at shows all rows at one moment, and --count prints only their number.\n\n" + shell.MomentsText,
+			"--count prints only the number of rows. In a history table, --at shows all rows at one moment.\n\n" + shell.MomentsText,
 		Flags: append(shell.RowFlags(), shell.ConsistencyFlag(), shell.FormatFlag(shell.FormatTable, shell.FormatWide, shell.FormatJSON, shell.FormatLines),
 			&cli.StringFlag{Name: "prefix", Usage: "only keys that begin with `P`"},
 			&cli.StringFlag{Name: "from", Usage: "only keys from `KEY` on"},

@@ -43,7 +43,8 @@ func Command(sh shell.App) *cli.Command {
 				Name:      "get",
 				Usage:     "print a row's value, byte for byte",
 				UsageText: "tidal rows get TABLE KEY [--at MOMENT] [--expiry] [-o wide|json] [--consistency local]",
-				Description: "-o wide and -o json add the row's version, for --if-match. A binary value is then quoted, or base64 in\n" +
+				Description: "On a terminal, a newline follows a value that does not end with one.\n" +
+					"-o wide and -o json add the row's version, for --if-match. A binary value is then quoted, or base64 in\n" +
 					"JSON. --expiry implies -o wide.\n\n" + shell.MomentsText,
 				Flags:  append(shell.RowFlags(), atFlag(), expiryFlag(), shell.ConsistencyFlag(), shell.FormatFlag(shell.FormatTable, shell.FormatWide, shell.FormatJSON)),
 				Action: a.rowsGet,
@@ -262,13 +263,23 @@ func (a *app) rowsGet(c *cli.Context) error {
 	}
 	switch format {
 	case shell.FormatTable:
-		_, err = a.Stdout.Write(row.Value)
-		return err
+		return a.writeValue(row.Value)
 	case shell.FormatWide:
 		return a.rowTable(&out, shell.Printable(string(row.Value)))
 	}
 	out.setValue(row.Value)
 	return a.WriteJSON(out)
+}
+
+// writeValue prints a value. A file or a pipe gets exactly its bytes. On a terminal it also ends the
+// line, because the next prompt would overwrite the value.
+func (a *app) writeValue(value []byte) error {
+	text := string(value)
+	if shell.IsTerminal(a.Stdout) && !strings.HasSuffix(text, "\n") {
+		text += "\n"
+	}
+	_, err := io.WriteString(a.Stdout, text)
+	return err
 }
 
 func (a *app) rowsHead(c *cli.Context) error {
