@@ -145,7 +145,7 @@ func dataExamples() map[string][]string {
 			"tidal backup restore full.gz hourly.gz",
 			"tidal backup restore full.gz --table books --as books-restored",
 		},
-		"tidal bench": {"tidal bench --duration 30s", "tidal bench --rate 200 --reads 90 --size 4KiB"},
+		"tidal bench": {"tidal bench --duration 30s", "tidal bench --rate 200 --reads 90 --size 4KiB", "tidal bench --verify --rate 200 --duration 5m"},
 	}
 }
 

@@ -32,12 +32,15 @@ func Command(sh shell.App) *cli.Command {
 	return &cli.Command{
 		Name:      "bench",
 		Usage:     "measure a cluster's throughput, latency and failures under load",
-		UsageText: "tidal bench [--clients N] [--reads PERCENT] [--rate N] [--duration DURATION]",
+		UsageText: "tidal bench [--clients N] [--reads PERCENT] [--rate N] [--duration DURATION] [--verify]",
 		Description: "Creates its own tables and drops them at the end. Each client sends one request at a time, to the\n" +
 			"context's nodes in turn. Failed requests are counted by reason, and never retried.\n" +
 			"Without --rate, a client sends its next request as soon as it has an answer. With --rate, requests are\n" +
 			"scheduled at fixed times, and the wait for a free client counts as latency.\n" +
-			"Ctrl-C prints the results so far.",
+			"Ctrl-C prints the results so far.\n\n" +
+			"--verify tests a change such as a roll. Each request then writes a new row, and at the end all rows are\n" +
+			"read back. The exit code is 1 if a write failed or an acknowledged row is lost, and otherwise 0, also\n" +
+			"if Ctrl-C has ended the writes early.",
 		Flags: append(shell.ConnectFlags(), shell.OutputFlag(),
 			&cli.IntFlag{Name: "clients", Usage: "run `N` clients that both write and read", DefaultText: "64"},
 			&cli.Float64Flag{Name: "reads", Usage: "`PERCENT` of the clients' requests that are reads", DefaultText: "0"},
@@ -52,6 +55,7 @@ func Command(sh shell.App) *cli.Command {
 			&cli.StringFlag{Name: "warmup", Usage: "`DURATION` of the load before the measurement", Value: "2s"},
 			&cli.BoolFlag{Name: "direct", Usage: "send each HTTP request to its table's owner, instead of to the nodes in turn"},
 			&cli.BoolFlag{Name: "native", Usage: "use one stream per node, routed to the owners, instead of one HTTP connection per client and node"},
+			&cli.BoolFlag{Name: "verify", Usage: "fail unless every write succeeds and every acknowledged row can be read back"},
 			shell.ConsistencyFlag(),
 		),
 		Action: a.bench,
@@ -72,6 +76,7 @@ type benchPlan struct {
 	Local    bool    `json:"local_reads"`
 	Native   bool    `json:"native"`           // over streams
 	Direct   bool    `json:"direct,omitempty"` // to the owners
+	Verify   bool    `json:"verify,omitempty"`
 
 	length, warmup time.Duration
 }
@@ -87,7 +92,7 @@ func benchPlanOf(c *cli.Context) (benchPlan, error) {
 	p := benchPlan{
 		Writers: c.Int("writers"), Readers: c.Int("readers"), Mixed: c.Int("clients"), Reads: c.Float64("reads"),
 		Tables: c.Int("tables"), Replicas: c.Int("replicas"), Keys: c.Int("keys"), Rate: c.Float64("rate"), Native: c.Bool("native"),
-		Direct: c.Bool("direct"),
+		Direct: c.Bool("direct"), Verify: c.Bool("verify"),
 	}
 	roles := c.IsSet("writers") || c.IsSet("readers")
 	if roles && (c.IsSet("clients") || c.IsSet("reads")) {
@@ -121,7 +126,27 @@ func benchPlanOf(c *cli.Context) (benchPlan, error) {
 	case !within(p.Rate, 0, maxRate) || (c.IsSet("rate") && p.Rate == 0):
 		return p, shell.Usagef("bench: --rate is %g: want requests a second, up to %g", p.Rate, maxRate)
 	}
-	return p, p.parseTextFlags(c)
+	if err := p.parseTextFlags(c); err != nil {
+		return p, err
+	}
+	err := p.fitToVerify(c)
+	return p, err
+}
+
+// fitToVerify refuses the flags that have no meaning with --verify, and clears their defaults.
+func (p *benchPlan) fitToVerify(c *cli.Context) error {
+	if !p.Verify {
+		return nil
+	}
+	for _, flag := range []string{"reads", "readers", "consistency", "keys", "warmup"} {
+		if c.IsSet(flag) {
+			return shell.WithHint(shell.Usagef("bench: --verify does not go with --%s", flag),
+				"with --verify, every request writes a new row and is counted")
+		}
+	}
+	p.Keys = 0
+	p.warmup = 0
+	return nil
 }
 
 // within reports whether least <= x <= most. It is false for NaN.
@@ -173,6 +198,11 @@ func (a *app) bench(c *cli.Context) error {
 	if err == nil {
 		err = a.benchRun(c.Context, b)
 	}
+	if plan.Verify && b.out.Seconds > 0 {
+		// The only error of a measurement is an interrupt, which here just ends the writes.
+		a.Notef("reading the rows back")
+		b.out.Verified, err = b.readBack(context.WithoutCancel(c.Context), control)
+	}
 	err = errors.Join(err, a.benchClean(c.Context, control, b))
 	if b.out.Seconds == 0 {
 		return err // the measurement never started
@@ -181,9 +211,14 @@ func (a *app) bench(c *cli.Context) error {
 		a.Notef("%d requests were due and not sent: every client was busy; raise --clients", b.out.Unsent)
 	}
 	if shell.Format(c) == shell.FormatJSON {
-		return errors.Join(err, a.WriteJSON(b.out))
+		err = errors.Join(err, a.WriteJSON(b.out))
+	} else {
+		err = errors.Join(err, a.writeBench(&b.out))
 	}
-	return errors.Join(err, a.writeBench(&b.out))
+	if b.out.Verified != nil {
+		err = errors.Join(a.reportVerdict(b.out.Verified), err)
+	}
+	return err
 }
 
 // benchTables creates the tables.

@@ -19,6 +19,9 @@ import (
 // once, and would inflate the count of failures.
 const benchBackoff = 50 * time.Millisecond
 
+// keyPrefix is followed by the number of the row in each key.
+const keyPrefix = "k"
+
 // bench is one run of `tidal bench`.
 type bench struct {
 	plan        benchPlan
@@ -26,12 +29,14 @@ type bench struct {
 	tables      []string
 	value       []byte
 	write, read *series
+	ledger      ledger // with --verify
 	out         Result
 }
 
 func newBench(plan benchPlan, cl *client.Client) *bench {
 	b := &bench{plan: plan, cl: cl, value: make([]byte, plan.Size)}
 	_, _ = crand.Read(b.value) // never fails; random bytes do not compress
+	b.ledger.failed = map[int]bool{}
 	b.reset()
 	return b
 }
@@ -44,7 +49,7 @@ func (b *bench) reset() {
 
 // row returns the table and key of row n.
 func (b *bench) row(n int) (table, key string) {
-	return b.tables[n%len(b.tables)], fmt.Sprintf("k%08d", n)
+	return b.tables[n%len(b.tables)], fmt.Sprintf("%s%08d", keyPrefix, n)
 }
 
 // fill writes every row once.
@@ -126,16 +131,8 @@ func (b *bench) work(ctx context.Context, d *schedule, reads float64) {
 		if !more {
 			return
 		}
-		table, key := b.row(rand.IntN(b.plan.Keys)) //nolint:gosec // any row will do
-		var err error
-		s := b.write
-		if reads > 0 && rand.Float64() < reads { //nolint:gosec // the mix is no secret
-			s = b.read
-			_, err = b.cl.Get(ctx, table, key, client.ReadOptions{Local: b.plan.Local})
-		} else {
-			_, err = b.cl.Put(ctx, table, key, b.value, client.WriteOptions{})
-		}
-		if ctx.Err() != nil {
+		s, err := b.send(ctx, reads)
+		if ctx.Err() != nil && !b.plan.Verify {
 			return // a cancelled request is not counted
 		}
 		s.record(time.Since(from), err)
@@ -143,6 +140,22 @@ func (b *bench) work(ctx context.Context, d *schedule, reads float64) {
 			sleep.For(ctx, benchBackoff)
 		}
 	}
+}
+
+// send sends one request, which is a read with the probability reads. It returns the series in which
+// the request counts, also if it has failed.
+func (b *bench) send(ctx context.Context, reads float64) (*series, error) {
+	if b.plan.Verify {
+		return b.write, b.writeNewRow(ctx)
+	}
+	table, key := b.row(rand.IntN(b.plan.Keys)) //nolint:gosec // any row will do
+
+	if reads > 0 && rand.Float64() < reads { //nolint:gosec // the mix is no secret
+		_, err := b.cl.Get(ctx, table, key, client.ReadOptions{Local: b.plan.Local})
+		return b.read, err
+	}
+	_, err := b.cl.Put(ctx, table, key, b.value, client.WriteOptions{})
+	return b.write, err
 }
 
 // schedule assigns start times to requests.

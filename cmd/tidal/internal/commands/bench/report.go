@@ -133,6 +133,8 @@ type Result struct {
 	Write     *benchKind `json:"write,omitempty"`
 	Read      *benchKind `json:"read,omitempty"`
 	Unsent    uint64     `json:"unsent,omitempty"` // with --rate: due, but no client was free
+
+	Verified *verification `json:"verified,omitempty"` // with --verify
 }
 
 // finish fills in the results of a run.
