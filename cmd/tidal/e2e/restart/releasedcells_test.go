@@ -10,11 +10,11 @@ import (
 	"tidal/cmd/tidal/e2e/harness/rig"
 )
 
-// The record of a release has the headings of its tables. This test checks their meaning: release 0.4.0 and this build
+// The record of a release has the headings of its tables. This test checks their meaning: release 0.5.0 and this build
 // describe one cluster, and each line must begin with the same cells. A command is repeated, because a time may pass a second
 // between the two calls.
 func TestPrintedCellsEqualThoseOfTheRelease(t *testing.T) {
-	released := rig.Foreign(t, "tidal-0.4.0")
+	released := rig.Foreign(t, "tidal-0.5.0")
 	t.Parallel()
 	c := rig.NewCluster(t, rig.Options{Direct: true, Zones: []string{"east", "west", "north"}})
 	c.StartAll(t)
@@ -39,7 +39,6 @@ func TestPrintedCellsEqualThoseOfTheRelease(t *testing.T) {
 		rig.Eventually(t, rig.Patience, func() error {
 			before := cellsOf(released)
 			today := cellsOf(rig.Binary(t))
-			today = slices.DeleteFunc(today, func(cells []string) bool { return cells[0] == "config" }) // a check that the release lacks
 			if len(before) == 0 || !slices.EqualFunc(today, before, beginsWith) {
 				return fmt.Errorf("tidal %s prints\n%q\nand the release\n%q", line, today, before)
 			}
