@@ -25,6 +25,9 @@ type ClusterLevel struct {
 	Level    uint64         `json:"level"`    // the cluster's current level
 	Possible uint64         `json:"possible"` // highest level that every member supports
 	Members  []MemberLevels `json:"members"`  // sorted by node id
+	// Initial is the level at which the cluster was created or recovered. A release below that level
+	// has never run in it. The field is absent up to release 0.5.0.
+	Initial uint64 `json:"initial,omitempty"`
 }
 
 // MemberLevels is the range of feature levels that a member supports, running or not.

@@ -32,6 +32,7 @@ func (ad *Admin) Level(ctx context.Context) (api.ClusterLevel, error) {
 	}
 	v := ad.cluster.View()
 	out := api.ClusterLevel{Level: v.Level, Possible: v.Possible(), Members: []api.MemberLevels{}}
+	out.Initial = max(v.Formation.Level, 1)
 	for _, m := range v.Members {
 		x := api.MemberLevels{Node: m.Node}
 		if m.Levels != (api.Levels{}) {

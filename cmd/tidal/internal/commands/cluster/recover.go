@@ -110,8 +110,7 @@ const (
 )
 
 // secondCluster is the reason why the old nodes must stay down.
-const secondCluster = "Old nodes that reach the recovered cluster stop. Those that cannot, or that run release 0.2.0 or older, " +
-	"form their own quorum and acknowledge writes."
+const secondCluster = "Old nodes that do not learn of the recovery form their own quorum and acknowledge writes."
 
 // oldNodes names the nodes that remain in the old cluster. p is nil for a resumed recovery.
 func oldNodes(p *recovery.Plan) string {

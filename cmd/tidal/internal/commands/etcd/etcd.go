@@ -75,7 +75,7 @@ func (a *app) runImport(c *cli.Context) error {
 	if _, err := history.Retention(); err != nil && c.IsSet("history") {
 		return shell.WithCode(shell.ExitUsage, err)
 	}
-	return a.move(c, "from", func(m *etcdmove.Move) (etcdmove.Summary, error) {
+	return a.move(c, "from", func(m *etcdmove.Move, _ *client.Client) (etcdmove.Summary, error) {
 		if c.Bool("dry-run") {
 			return m.Survey(c.Context)
 		}
@@ -84,14 +84,14 @@ func (a *app) runImport(c *cli.Context) error {
 }
 
 func (a *app) runExport(c *cli.Context) error {
-	return a.move(c, "to", func(m *etcdmove.Move) (etcdmove.Summary, error) {
-		view.NoteOldBackups(a.App, "0.3.0", "the read-only table that an export leaves")
+	return a.move(c, "to", func(m *etcdmove.Move, tidal *client.Client) (etcdmove.Summary, error) {
+		view.NoteOldBackups(c.Context, a.App, tidal, view.Release030, "the read-only table that an export leaves")
 		return m.Export(c.Context, etcdmove.ExportOptions{AnyRevision: c.Bool("allow-lower-revision")})
 	})
 }
 
 // move validates the common flags, runs a move and prints its summary. urlFlag names etcd.
-func (a *app) move(c *cli.Context, urlFlag string, run func(*etcdmove.Move) (etcdmove.Summary, error)) error {
+func (a *app) move(c *cli.Context, urlFlag string, run func(*etcdmove.Move, *client.Client) (etcdmove.Summary, error)) error {
 	if _, err := shell.Args(c); err != nil {
 		return err
 	}
@@ -120,7 +120,7 @@ func (a *app) move(c *cli.Context, urlFlag string, run func(*etcdmove.Move) (etc
 		defer tidal.Close()
 		view.NoteFirstHistory(c.Context, a.App, tidal)
 	}
-	summary, err := run(etcdmove.New(operator{a, c}, etcd, tidal, c.String("table")))
+	summary, err := run(etcdmove.New(operator{a, c}, etcd, tidal, c.String("table")), tidal)
 	if err != nil {
 		return err
 	}

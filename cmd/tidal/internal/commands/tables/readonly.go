@@ -39,7 +39,7 @@ func (a *app) tablesReadOnly(c *cli.Context) error {
 	defer cl.Close()
 	if setting == "on" {
 		harm.WarnOfRefusals(c.Context, a, cl, func(t api.ClientTraffic) bool { return t.Table == name && t.Writes > 0 })
-		view.NoteOldBackups(a.App, "0.3.0", "read-only tables")
+		view.NoteOldBackups(c.Context, a.App, cl, view.Release030, "read-only tables")
 	}
 	table, err := cl.SetReadOnly(c.Context, name, setting == "on")
 	if err != nil {
