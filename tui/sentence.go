@@ -33,7 +33,10 @@ func purposeOf(e *api.Event) string {
 	}
 	route := strings.Replace(words[1], "/v1/node/", "/v1/nodes/"+e.Node+"/", 1)
 	request := words[0] + strings.TrimPrefix(route, "/v1")
-	segments := append(strings.Split(request, "/"), "", "", "")
+	if strings.HasPrefix(request, "POST/rolls/") && len(words) > 2 {
+		request += "/" + words[2] // the roll's new status, which older nodes do not add
+	}
+	segments := append(strings.Split(request, "/"), "", "", "", "")
 	for _, x := range purposes() {
 		length := strings.Count(x.prefix, "/") + 1
 		if matches, _ := path.Match(x.prefix, path.Join(segments[:length]...)); matches {
@@ -58,10 +61,14 @@ func purposes() []purpose {
 		{"DELETE/tables", "drop table NAME"},
 		{"GET/nodes", "read the PART of node NAME"},
 		{"*/nodes/*/certs", "load certificates on node NAME"},
+		{"POST/nodes/*/binary", "check a binary on node NAME"},
 		{"*/nodes/*/binary", "prepare a binary on node NAME"},
 		{"*/nodes/*/issuer", "make node NAME an issuer"},
 		{"POST/nodes", "PART node NAME"},
 		{"POST/rolls/*/ask", "interrupt roll NAME"},
+		{"POST/rolls/*/end/(done)", "record roll NAME as done"},
+		{"POST/rolls/*/end/(paused)", "pause roll NAME"},
+		{"POST/rolls/*/end/(aborted)", "abort roll NAME"},
 		{"POST/rolls/*/end", "pause or finish roll NAME"},
 		{"POST/rolls/*/*", "PART roll NAME"},
 		{"POST/rolls", "start a roll"},

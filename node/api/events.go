@@ -147,6 +147,9 @@ func (e Event) String() string {
 	case EventLease:
 		return "node " + e.Member + " is live as " + e.incarnation()
 	case EventLeaseEnded:
+		if e.Why == "given up" {
+			return "node " + e.Member + " has released its lease for an orderly stop"
+		}
 		return "node " + e.Member + " has no lease any more" + because(e.Why)
 	case EventDraining:
 		return "node " + e.Member + " hands over what it owns"

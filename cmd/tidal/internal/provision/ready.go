@@ -27,7 +27,8 @@ func (j *job) awaitServing(ctx context.Context, cl Cluster, all []*host, timeout
 		if err == nil {
 			late, err = notServing(o, all)
 		}
-		if err != nil && err.Error() != told && time.Since(toldAt) > readyReport {
+		isNewObstacle := err != nil && ctx.Err() == nil && err.Error() != told
+		if isNewObstacle && time.Since(toldAt) > readyReport {
 			told, toldAt = err.Error(), time.Now()
 			j.Notef("waiting: %s", told)
 		}

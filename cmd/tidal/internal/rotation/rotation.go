@@ -200,15 +200,15 @@ func (r *Rotation) awaitGate(ctx context.Context, phase string, open func(contex
 			r.o.Notes.Notef("%s: all members are through, after %s", phase, time.Since(begun).Round(time.Millisecond))
 			return nil
 		}
+		if ctx.Err() != nil {
+			return ctx.Err()
+		}
 		if err != nil {
 			left = []string{err.Error()} // may be temporary
 		}
 		if now := strings.Join(left, "; "); now != printed && time.Since(begun) > 2*time.Second {
 			printed = now
 			r.o.Notes.Notef("%s: waiting: %s", phase, now)
-		}
-		if ctx.Err() != nil {
-			return ctx.Err()
 		}
 		if phase == api.RotateSoak && !r.cleanSince.IsZero() {
 			blocked = time.Now()

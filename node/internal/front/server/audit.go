@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"crypto/tls"
 	"encoding/json"
+	"fmt"
 	"net/url"
 	"slices"
 	"strings"
@@ -65,7 +66,7 @@ func (x *exchange) audit() {
 		a.Code = api.CodeOutcomeUnknown
 	}
 	if !lacksRights(x.code) {
-		a.Request = x.method + " " + clip.Marked(x.r.URL.RequestURI(), auditedBytes) + x.auditedBody()
+		a.Request = x.method + " " + clip.Marked(x.r.URL.RequestURI(), auditedBytes) + x.auditedBody() + x.auditedRemark()
 	}
 	x.s.o.Audit(a)
 }
@@ -86,6 +87,21 @@ func (x *exchange) auditedBody() string {
 		return ""
 	}
 	return " " + clip.Marked(text.String(), auditedBytes)
+}
+
+// auditedRemark returns a remark in parentheses for a request whose route would mislead a reader, or "".
+// For example, the check of a binary differs from an upload only in its method.
+func (x *exchange) auditedRemark() string {
+	switch x.method + " " + x.route {
+	case "POST /v1/node/binary":
+		return " (check only)"
+	case "POST /v1/rolls/{roll}/end":
+		var change api.RollChange
+		if json.Unmarshal(x.object, &change) == nil && change.Check(api.RollEnd) == nil {
+			return fmt.Sprintf(" (%s)", change.Status)
+		}
+	}
+	return ""
 }
 
 // AuditRefusal reports an etcd call that has failed, if that is for lack of rights.

@@ -71,6 +71,8 @@ func TestAuditShowsSettingsAndResultsButNoSecrets(t *testing.T) {
 		{"PUT", "/v1/tables/t/limits", `{"writes_per_second":-5}`, ` {"writes_per_second":-5}`, api.CodeBadRequest},
 		{"PUT", "/v1/node/certs", `{"bundle":"secret"}`, "", ""},
 		{"POST", "/v1/rolls", `{"by":"secret"}`, "", ""},
+		{"POST", "/v1/rolls/1/end", `{"epoch":1,"status":"paused","why":"secret"}`, " (paused)", ""},
+		{"POST", "/v1/node/binary", `{"sha256":""}`, ` {"sha256":""} (check only)`, ""},
 	} {
 		got := g.audited("admin", tt.method, tt.path, tt.body)
 		if len(got) != 1 || got[0].Request != tt.method+" "+tt.path+tt.want || got[0].Code != tt.code {

@@ -91,7 +91,11 @@ func (a *app) rotating(do func(*rotateRun, context.Context) error) cli.ActionFun
 		if err != nil {
 			return err
 		}
-		return do(r, c.Context)
+		err = do(r, c.Context)
+		if shell.CodeOf(err) == shell.ExitInterrupted && r.rotation.State().Active() {
+			return shell.WithHint(err, "the rotation is not finished; run the same command again to continue")
+		}
+		return err
 	})
 }
 
