@@ -4,6 +4,8 @@ import (
 	"regexp"
 	"strings"
 	"unicode/utf8"
+
+	"tidal/cmd/tidal/internal/shell"
 )
 
 const (
@@ -18,23 +20,24 @@ const (
 	maxNameWidth = 24
 )
 
-// fillLines joins words into lines of at most width columns. The first line begins with firstPrefix,
-// and the others with laterPrefix. A word is never split.
-func fillLines(words []string, firstPrefix, laterPrefix string, width int) []string {
-	var lines []string
-	line := firstPrefix
-	for i, word := range words {
-		switch {
-		case i == 0:
-			line += word
-		case utf8.RuneCountInString(line+" "+word) <= width:
-			line += " " + word
-		default:
-			lines = append(lines, line)
-			line = laterPrefix + word
-		}
+// fillLines joins parts into lines of at most width columns, and splits no part. The first line begins
+// with firstPrefix, and the others with laterPrefix, which must not be shorter.
+func fillLines(parts []string, firstPrefix, laterPrefix string, width int) []string {
+	if oneLine := firstPrefix + strings.Join(parts, " "); utf8.RuneCountInString(oneLine) <= width {
+		return []string{oneLine}
 	}
-	return append(lines, line)
+	const noBreakSpace = "\u00a0"
+	var words []string
+	for _, part := range parts {
+		words = append(words, strings.ReplaceAll(part, " ", noBreakSpace))
+	}
+	var lines []string
+	prefix := firstPrefix
+	for _, line := range shell.Wrap(strings.Join(words, " "), width-len(laterPrefix)) {
+		lines = append(lines, prefix+strings.ReplaceAll(line, noBreakSpace, " "))
+		prefix = laterPrefix
+	}
+	return lines
 }
 
 // wrapProse wraps a description anew. It keeps empty lines, indented lines, and the line breaks that

@@ -23,8 +23,10 @@ func (a *app) rowsTxnCommand() *cli.Command {
 		Usage:     "change several rows of a history table if conditions hold",
 		UsageText: "tidal rows txn TABLE FILE|-",
 		Description: "The file is a transaction in JSON:\n\n" +
-			`  {"if":   [{"key":"jobs/7","version":"2-1f3"}, {"key":"results/7","exists":false}],` + "\n" +
-			`   "then": [{"key":"jobs/7","delete":true}, {"key":"results/7","value":"done","ttl":"1h"}],` + "\n" +
+			`  {"if":   [{"key":"jobs/7","version":"2-1f3"},` + "\n" +
+			`            {"key":"results/7","exists":false}],` + "\n" +
+			`   "then": [{"key":"jobs/7","delete":true},` + "\n" +
+			`            {"key":"results/7","value":"done","ttl":"1h"}],` + "\n" +
 			`   "else": [{"key":"jobs/7","get":true}]}` + "\n\n" +
 			"A condition has exists, version, created or value. A version may be written as a revision, such as 499.\n" +
 			"A get or a delete may have a prefix instead of a key.\n" +
