@@ -176,7 +176,10 @@ func TestPicturesAreDrawnFromRealCluster(t *testing.T) {
 		t.Fatal(err)
 	}
 	watchUntil("REPORT")
+	m.Update(tea.WindowSizeMsg{Width: 80, Height: 18}) // the README has room for the report, not for the events
+	watchUntil("all well", "3 of 3 nodes done", "all nodes")
 	shoot("top-roll-report")
+	m.Update(tea.WindowSizeMsg{Width: 120, Height: 26})
 	m.press("1")
 	last := dev.Nodes[len(dev.Nodes)-1]
 	defer func() { _ = syscall.Kill(last.PID, syscall.SIGCONT) }() // whatever happens

@@ -41,16 +41,22 @@ func pages() []page {
 }
 
 func introductoryPages() []page {
-	readme := page{
-		name: "README.md", sections: []string{"From nothing to a rolled cluster"}, pasted: true, ports: []string{"8433", "8434", "8435"},
-		before: "trap 'test ! -e pids || kill $(cat pids)' EXIT\n", after: "rm pids\nwait\n",
-		prints: `(?s)roll 1 is done: 0 of \d{3,} requests were refused.*LEASE.*LAG`,
-	}
+	const rollUnderLoadAndTop = `(?s)roll 1 is done: 0 of \d{3,} requests were refused.*LEASE.*LAG`
+	readme := page{name: "README.md", sections: []string{"Quick start"}, pasted: true, prints: rollUnderLoadAndTop}
 	readmeInZsh := readme
 	readmeInZsh.zsh = true
+	byHand := page{
+		name: "docs/start/by-hand.md", pasted: true, ports: []string{"8433", "8434", "8435"},
+		before: "trap 'test ! -e pids || kill $(cat pids)' EXIT\n", after: "rm pids\nwait\n",
+		prints: rollUnderLoadAndTop,
+	}
+	byHandInZsh := byHand
+	byHandInZsh.zsh = true
 	return []page{
 		readme,
 		readmeInZsh,
+		byHand,
+		byHandInZsh,
 		{name: "docs/start/tutorial.md", pasted: true},
 		{name: "docs/start/tutorial.md", pasted: true, zsh: true},
 		{
@@ -133,6 +139,23 @@ func TestPagesRunAsPrinted(t *testing.T) {
 			name += " in zsh"
 		}
 		t.Run(name, p.run)
+	}
+}
+
+// The README's commands for real hosts cannot run here, so they are compared with the printed steps.
+func TestReadmeShowsTheServeCommandThatCertsGenPrints(t *testing.T) {
+	steps, err := manual.Section(readDoc(t, "README.md"), "On real hosts")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Chdir(t.TempDir())
+	gen := strings.ReplaceAll(steps[0].Commands, "'", "")
+	printed := said(t, gen, map[string]string{"TIDAL_CONFIG": "contexts.toml"})
+	serve := strings.ReplaceAll(steps[1].Commands, "\\\n  ", "")
+	for _, want := range []string{serve, "tidal context add prod "} {
+		if !strings.Contains(printed, want) {
+			t.Errorf("the command does not print %q:\n%s", want, printed)
+		}
 	}
 }
 
