@@ -170,14 +170,22 @@ func (n *node) buildFront() {
 	if n.o.frontEnd != nil {
 		n.o.frontEnd(n.rows)
 	}
+	n.trials = orders.NewTrials(orders.TrialOptions{
+		Node: self.Node, Binaries: n.o.Program, Process: n.o.Trials, Log: n.log,
+		View: n.cluster.View, Changed: n.cluster.Changed, Fresh: n.cluster.Metadata.Fresh,
+	})
 	nodes := orders.NewNodes(orders.Options{
 		Self: self, Phase: n.currentPhase, Cluster: n.cluster, Certs: n.certs, Call: n.net.Call, HoldsRoll: n.admin.HoldsRoll, Restart: n.orderRestart,
+		OnTrial: n.trials.OnTrial,
 	})
 	status := health.New(health.Options{
 		Identity: n.identity, Version: n.o.Version, Started: n.started, Phase: n.currentPhase, Cluster: n.cluster, Tables: n.tables,
 		Name: n.o.Config.Cluster.Name, Space: n.space, Certs: n.certs, Stall: n.watchdog.Stall, StallCause: n.stallCause,
 		Connections: n.server.Connections, Requests: n.requests.Report, Renewal: n.registry.Status, Latencies: n.latencies, Config: n.configStatus,
+		OnTrial: n.trials.OnTrial,
 	})
+	n.notReady = status.Reasons
+	finalizer := orders.Finalizer{Levels: n.admin, Nodes: nodes.Nodes, View: n.cluster.View}
 	usage := keyusage.New(keyusage.Options{Node: self.Node, Meter: &n.budgets, Tables: n.tables, Named: n.cluster.Metadata.Named, Ask: n.cluster.Peers.Ask})
 	n.cluster.Handle(wire.MethodKeyUsage, usage.Answer)
 	n.handler = peerHandler{cluster: n.cluster, host: n.host, scale: n.scale, nodes: nodes, checker: n.checker, rows: forward.NewServer(n.rows, n.level)}
@@ -188,7 +196,7 @@ func (n *node) buildFront() {
 	}, n.certs.Collector(), n.registry.Collector(), n.latencies)
 	n.server.Configure(server.Options{
 		Node: self.Node, Rows: n.rows, State: status, Nodes: nodes, Certs: n.certs, Watch: watch{n.overview, n.events},
-		Tables: n.admin, Revisions: n.admin, Members: n.admin, Rolls: n.admin, Level: n.admin, Scale: n.scale, Access: n.admin, Defaults: n.admin,
+		Tables: n.admin, Revisions: n.admin, Members: n.admin, Rolls: n.admin, Level: finalizer, Scale: n.scale, Access: n.admin, Defaults: n.admin,
 		Registry: n.registry, Restorer: n.registry, Issuer: n.registry, Diagnosis: diagnosis{usage, n}, Audit: n.events.Audit,
 		Programs: orders.Programs{Self: self, Binaries: n.o.Program, CheckConfig: n.checkNextConfig, HasUnknownKey: n.nextConfigHasUnknownKey, Plaintext: n.keys == nil, Log: n.log},
 		TableID:  n.cluster.Metadata.TableID, CheckTable: n.checker.CheckTable, Export: n.exportTable,

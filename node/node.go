@@ -31,6 +31,7 @@ import (
 	"tidal/node/internal/ops/admin"
 	"tidal/node/internal/ops/compare"
 	"tidal/node/internal/ops/export"
+	"tidal/node/internal/ops/orders"
 	"tidal/node/internal/ops/scale"
 	"tidal/node/internal/placement/owner"
 	"tidal/node/internal/placement/ready"
@@ -70,6 +71,8 @@ type node struct {
 	files    process.Descriptors
 
 	restart        restart
+	trials         *orders.Trials
+	notReady       func() []api.Reason
 	lock           *datadir.Lock
 	keys           *pki.Keypair // nil in a plaintext cluster
 	db             *store.DB
@@ -117,6 +120,7 @@ type node struct {
 func Run(ctx context.Context, stopNow <-chan struct{}, o Options) error {
 	n := newNode(&o)
 	n.enter(ready.Prepare)
+	defer n.reportTrialProgress(ctx)()
 	start, begun := until(ctx, stopNow)
 	defer begun()
 	defer n.closePort()
@@ -344,6 +348,7 @@ func (n *node) join(run context.Context, g *errgroup.Group) {
 	g.Go(func() error { return n.tables.Maintain(run) })
 	g.Go(func() error { return n.exporter.Run(run) })
 	g.Go(func() error { return n.checker.Run(run) })
+	g.Go(func() error { return n.trials.Run(run) })
 }
 
 // awaitLease waits until the node has its lease, or is told to stop or restart.

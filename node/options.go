@@ -13,6 +13,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/config"
 	"tidal/node/internal/rows/kv"
+	"tidal/node/unstable/trial"
 )
 
 // Options configure a node and connect it to its environment.
@@ -41,6 +42,9 @@ type Options struct {
 	// Program is the binary that runs after a restart in place. Nil: this node cannot be restarted in
 	// place.
 	Program Program
+	// Trials runs a new Program on trial; only tidal's own command sets it. Nil: a restart installs
+	// its binary at once.
+	Trials trial.Process
 	// Notice receives state changes for a supervisor. Optional.
 	Notice func(Notice)
 	// Status receives the reason that the start is delayed. Optional.

@@ -11,6 +11,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/internal/ops/orders"
 	"tidal/node/internal/placement/ready"
+	"tidal/node/unstable/trial"
 )
 
 // ErrPort means that a node withdrew its lease for a restart in place but could not keep its port.
@@ -36,8 +37,9 @@ func (e *RestartError) Close() error { return errors.Join(e.Port.Close(), e.Lock
 
 // restartTarget is the target binary of a restart in place.
 type restartTarget struct {
-	binary  string // its SHA-256; "": the one at the node's path
-	checked string // SHA-256 of the binary that passed the check
+	binary  string      // its SHA-256; "": the one at the node's path
+	checked string      // SHA-256 of the binary that passed the check
+	trial   trial.Terms // zero: the binary is installed before it runs
 }
 
 // restart is the state of a restart in place. stop.go carries the restart out.
@@ -89,11 +91,15 @@ func (n *node) orderRestart(ctx context.Context, o api.NodeOrder) error {
 	if err := n.checkNextConfig(ctx); err != nil {
 		return err
 	}
-	p, err := n.o.Program.Check(ctx, o.Binary)
+	binary, terms := n.trials.Target(o)
+	p, err := n.o.Program.Check(ctx, binary)
 	if err != nil {
 		return orders.CheckFailed("the binary for the restart fails its check: ", err)
 	}
-	next := restartTarget{binary: o.Binary, checked: p.SHA256}
+	next := restartTarget{binary: binary, checked: p.SHA256}
+	if p.Trials { // an earlier release would neither report to the guard nor install itself
+		next.trial = terms
+	}
 	if err = n.o.Program.Prepare(next.binary, next.checked); err != nil {
 		return orders.CheckFailed("the binary for the restart cannot be installed: ", err)
 	}

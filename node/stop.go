@@ -188,8 +188,8 @@ func (n *node) drainForRestart(stop, run context.Context, next restartTarget) bo
 		n.cancelRestart(run, errors.Join(err, port.Close()))
 		return false
 	}
-	// The process now ends in any case. Install first, so that an exec and a supervisor start the same binary.
-	if err = n.o.Program.Install(next.binary); err != nil {
+	// The process now ends in any case. Switch first, so that a supervisor starts the intended binary too.
+	if err = n.trials.Switch(next.binary, next.trial); err != nil {
 		n.log.ErrorContext(run, "binary not installed: restarting with the one at the node's path", "binary", next.binary, "error", err)
 	}
 	waits, ended := context.WithCancel(run)

@@ -72,7 +72,7 @@ func (a *app) versionCommand() *cli.Command {
 			if err != nil {
 				return err
 			}
-			v := api.Release{Version: version(), Go: runtime.Version(), OS: runtime.GOOS, Arch: runtime.GOARCH, Levels: levels}
+			v := api.Release{Version: version(), Go: runtime.Version(), OS: runtime.GOOS, Arch: runtime.GOARCH, Levels: levels, Trials: true}
 			if shell.Format(c) == shell.FormatJSON {
 				return a.WriteJSON(v)
 			}

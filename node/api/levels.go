@@ -49,4 +49,6 @@ type Release struct {
 	OS      string `json:"os"`
 	Arch    string `json:"arch"`
 	Levels  Levels `json:"levels"` // supported feature levels
+	// Trials is set if the binary can run on trial, and can put another on trial. Releases up to 0.5.0 cannot.
+	Trials bool `json:"trials,omitempty"`
 }

@@ -97,6 +97,8 @@ type NodeReport struct {
 	Claim       *Claim      `json:"claim,omitempty"`
 
 	Certificates *Certificates `json:"certificates,omitempty"` // absent in a plaintext cluster
+	// OnTrial is set while the running binary is not confirmed, so that the next start would run the old one.
+	OnTrial bool `json:"on_trial,omitempty"`
 }
 
 // Node is a member as GET /v1/nodes lists it.
@@ -110,6 +112,7 @@ type Node struct {
 	Silent string `json:"silent,omitempty"` // error from a node that has a lease and did not answer
 
 	Certificates *Certificates `json:"certificates,omitempty"`
+	OnTrial      bool          `json:"on_trial,omitempty"` // as in NodeReport
 }
 
 // NodeList is the response of GET /v1/nodes.

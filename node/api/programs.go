@@ -23,6 +23,16 @@ type Programs struct {
 	Installed   *Program    `json:"installed,omitempty"` // binary that a restart or the supervisor would start
 	Previous    *Program    `json:"previous,omitempty"`  // binary that the last installing restart replaced
 	Staged      []Program   `json:"staged"`              // uploaded binaries that are not installed
+	// FailedTrial is the trial that the node's previous process was, if it was one.
+	FailedTrial *FailedTrial `json:"failed_trial,omitempty"`
+}
+
+// FailedTrial describes a new binary whose process ended before a roll had confirmed it.
+type FailedTrial struct {
+	Roll   uint64   `json:"roll"`
+	SHA256 string   `json:"sha256"`
+	Why    string   `json:"why"`
+	Log    []string `json:"log"` // its last lines, or those around the start of a crash report
 }
 
 // ProgramCheck is the body of POST /v1/node/binary.

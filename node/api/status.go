@@ -104,6 +104,9 @@ type LocalStatus struct {
 	// ConfigProblem is the reason that the node cannot restart with that file.
 	ConfigProblem string `json:"config_problem,omitempty"`
 
+	// OnTrial is set while the running binary is not confirmed, so that the next start would run the old one.
+	OnTrial bool `json:"on_trial,omitempty"`
+
 	// Syncs are those of the write-ahead log; absent without a recent one. RoundTrips are by peer.
 	Syncs      *Latency           `json:"syncs,omitempty"`
 	RoundTrips map[string]Latency `json:"round_trips,omitempty"`

@@ -39,6 +39,7 @@ const (
 //	.tidal.sending-RANDOM    an upload in progress
 //	.tidal.next              prepared for the next restart
 //	.tidal.kept              a link to the installed binary; becomes tidal.previous
+//	.tidal.trial-NODE-HASH   the folder of a trial; see Trials
 //
 // A binary is replaced by a rename, so the path always holds a complete file. A symbolic link
 // is replaced, not its target. Nodes that were started by the same path share these files.
@@ -49,6 +50,8 @@ type Store struct {
 	version string
 	levels  api.Levels
 	link    func(from, to string) error // nil: os.Link
+
+	trialBinary string // the path of the running binary if it was started on trial, or ""
 
 	uploading sync.Mutex // held by Stage
 	preparing sync.Mutex // held by Prepare
@@ -142,11 +145,7 @@ func (b *Store) running() (string, error) {
 	if sum != "" {
 		return sum, nil
 	}
-	own := "/proc/self/exe" // works for a deleted file too
-	if _, err := os.Stat(own); err != nil {
-		own = b.path
-	}
-	sum, err := b.hash(own)
+	sum, err := b.hash(b.ownExecutable())
 	if err != nil {
 		return "", fmt.Errorf("hash the running binary: %w", err)
 	}
@@ -156,9 +155,18 @@ func (b *Store) running() (string, error) {
 	return sum, nil
 }
 
+// ownExecutable returns a path of the running binary.
+func (b *Store) ownExecutable() string {
+	const own = "/proc/self/exe" // works for a deleted file too
+	if _, err := os.Stat(own); err != nil {
+		return b.path
+	}
+	return own
+}
+
 // find returns the path of the binary with that hash.
 func (b *Store) find(sum string) (string, error) {
-	for _, path := range []string{b.path, b.previous(), b.staged(sum)} {
+	for _, path := range []string{b.path, b.previous(), b.staged(sum), b.trialBinary} {
 		got, err := b.hash(path)
 		if err != nil {
 			return "", err
@@ -244,7 +252,7 @@ func (b *Store) cachedRelease(sum string) (r api.Release, is bool) {
 
 // release describes the running binary.
 func (b *Store) release() api.Release {
-	return api.Release{Version: b.version, Go: runtime.Version(), OS: runtime.GOOS, Arch: runtime.GOARCH, Levels: b.levels}
+	return api.Release{Version: b.version, Go: runtime.Version(), OS: runtime.GOOS, Arch: runtime.GOARCH, Levels: b.levels, Trials: true}
 }
 
 // List implements node.Program.
@@ -453,10 +461,15 @@ func (b *Store) Install(sum string) error {
 	if sum == "" {
 		return nil
 	}
+	return b.installFrom(b.hidden("next"), sum)
+}
+
+// installFrom renames a prepared binary to the node's path, and keeps the binary that was there.
+func (b *Store) installFrom(next, sum string) error {
 	if at, err := b.hash(b.path); err != nil || at == sum {
 		return err
 	}
-	next, kept := b.hidden("next"), b.hidden("kept")
+	kept := b.hidden("kept")
 	switch got, err := b.hash(next); {
 	case err != nil:
 		return err
@@ -473,7 +486,7 @@ func (b *Store) Install(sum string) error {
 	if err = files.SyncDir(filepath.Dir(b.path)); err != nil {
 		return fmt.Errorf("sync the folder of %s: %w", b.path, err)
 	}
-	return errors.Join(remove(kept), remove(b.staged(sum)))
+	return errors.Join(remove(kept), remove(b.hidden("next")), remove(b.staged(sum)))
 }
 
 // remove removes a file if it exists.

@@ -60,6 +60,9 @@ func AppendReport(dst []byte, p *api.NodeReport) []byte {
 	if c := p.Certificates; c != nil {
 		dst = AppendString(dst, c.Key)
 	}
+	if p.OnTrial {
+		dst = AppendBool(dst, true)
+	}
 	return dst
 }
 
@@ -78,6 +81,9 @@ func DecodeReport(b []byte) (api.NodeReport, error) {
 	p.Certificates = readCertificates(r)
 	if p.Certificates != nil && len(r.Rest()) > 0 { // release 0.2.0 sends no key
 		p.Certificates.Key = r.String("key", maxText)
+	}
+	if len(r.Rest()) > 0 { // only a node on trial sends this field
+		p.OnTrial = r.Byte("on trial") == 1
 	}
 	if err := r.Err(); err != nil {
 		return api.NodeReport{}, fmt.Errorf("report: %w", err)

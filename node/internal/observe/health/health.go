@@ -41,6 +41,8 @@ type Options struct {
 	Latencies   *latency.Meters
 	// Config compares the configuration file with the running node.
 	Config func() (changed []string, problem string)
+	// OnTrial reports whether the running binary waits for a confirmation.
+	OnTrial func() bool
 }
 
 // State reports the node's status and health. It is safe for concurrent use.
@@ -82,6 +84,7 @@ func (s *State) Local(tables bool) api.LocalStatus {
 	out.Handshakes = s.o.Certs.Handshakes(time.Now())
 	out.CertificateLifetime = int64(s.o.Certs.Lifetime() / time.Second)
 	out.ConfigChanged, out.ConfigProblem = s.o.Config()
+	out.OnTrial = s.o.OnTrial()
 	out.Renewal = s.o.Renewal()
 	out.Process = process.Usage(s.o.Connections())
 	out.Syncs, out.RoundTrips = s.o.Latencies.Recent()

@@ -30,6 +30,8 @@ type Options struct {
 	HoldsRoll func(ctx context.Context, roll, epoch uint64) error
 	// Restart requests a restart in place, and does not wait for it.
 	Restart func(context.Context, api.NodeOrder) error
+	// OnTrial reports whether the running binary waits for a confirmation.
+	OnTrial func() bool
 }
 
 // Nodes lists the members and gives them orders. It is safe for concurrent use.
@@ -56,6 +58,7 @@ func (s *Nodes) Nodes(ctx context.Context) ([]api.Node, error) {
 				return nil
 			}
 			x.Phase, x.Claim, x.Certificates = r.Phase, r.Claim, r.Certificates
+			x.OnTrial = r.OnTrial
 			return nil
 		})
 	}
@@ -117,7 +120,7 @@ func (s *Nodes) execute(ctx context.Context, w wire.Order) (api.NodeReport, erro
 	return api.NodeReport{
 		Node: s.o.Self.Node, Incarnation: s.o.Self, Phase: string(s.o.Phase()),
 		Draining: s.o.Cluster.Draining(), Owned: s.o.Cluster.Placement.Owned(), Claim: s.o.Cluster.Drain.Claim(),
-		Certificates: s.o.Certs.Report(),
+		Certificates: s.o.Certs.Report(), OnTrial: s.o.OnTrial(),
 	}, nil
 }
 

@@ -13,6 +13,7 @@ import (
 	"strings"
 	"syscall"
 
+	"tidal/cmd/tidal/internal/binaries"
 	"tidal/node"
 )
 
@@ -140,7 +141,7 @@ func (i *inheritance) close() error {
 func cleanEnviron(environ []string) []string {
 	return slices.DeleteFunc(slices.Clone(environ), func(entry string) bool {
 		name, _, _ := strings.Cut(entry, "=")
-		return name == inheritEnv || name == systemdPID || name == systemdFDs || name == systemdName
+		return slices.Contains([]string{inheritEnv, binaries.TrialEnv, systemdPID, systemdFDs, systemdName}, name)
 	})
 }
 
@@ -153,7 +154,7 @@ func execSelf(program string, args, environ []string, files *node.RestartError, 
 	if err := errors.Join(err1, err2); err != nil {
 		return fmt.Errorf("keep the port and the lock: %w", err)
 	}
-	environ = append(cleanEnviron(environ), fmt.Sprintf("%s=pid=%d,port=%d,lock=%d,systemd=%t", inheritEnv, os.Getpid(), port, lock, systemd))
+	environ = append(environ, fmt.Sprintf("%s=pid=%d,port=%d,lock=%d,systemd=%t", inheritEnv, os.Getpid(), port, lock, systemd))
 	if err := syscall.Exec(program, args, environ); err != nil { //nolint:gosec // this program, as it was called
 		return fmt.Errorf("run %s: %w", program, err)
 	}

@@ -44,11 +44,12 @@ func Command(sh shell.App, faults func(*node.Options) error) *cli.Command {
 			shell.LogFormatFlag(),
 			shell.LogLevelFlag(),
 		),
-		Action: func(c *cli.Context) error { return a.serve(c, faults) },
+		Action: func(c *cli.Context) error { return a.serveInRole(c, faults) },
 	}
 }
 
-func (a *app) serve(c *cli.Context, faults func(*node.Options) error) error {
+// serve runs the node. onTrial is nil unless this binary runs on trial.
+func (a *app) serve(c *cli.Context, faults func(*node.Options) error, onTrial *binaries.Running) error {
 	if _, err := shell.Args(c); err != nil {
 		return shell.WithHint(err, "name the configuration file with a flag: tidal serve --config FILE")
 	}
@@ -67,7 +68,7 @@ func (a *app) serve(c *cli.Context, faults func(*node.Options) error) error {
 	if c.Bool("check") {
 		return shell.WithCode(shell.ExitConfig, node.Check(conf, a.Version, levels))
 	}
-	program, err := ownProgram(os.Args[0])
+	program, err := installedPath(onTrial)
 	if err != nil {
 		return err
 	}
@@ -83,6 +84,8 @@ func (a *app) serve(c *cli.Context, faults func(*node.Options) error) error {
 	defer done()
 	defer paceGC(a.Env)()
 	defer a.LimitHeap(c.Context, log)()
+	store := binaries.New(program, os.Args, cleanEnviron(os.Environ()), a.Version, levels)
+	trials := binaries.NewTrials(store, conf.Node.ID, conf.Node.Data, onTrial)
 	o := node.Options{
 		Config:  conf,
 		Version: a.Version,
@@ -91,8 +94,9 @@ func (a *app) serve(c *cli.Context, faults func(*node.Options) error) error {
 		Listen:  given.listen,
 		Dial:    (&net.Dialer{Timeout: dialTimeout}).DialContext,
 		Lock:    given.lock,
-		Program: binaries.New(program, os.Args, cleanEnviron(os.Environ()), a.Version, levels),
-		Notice:  a.notifier(c.Context),
+		Program: trials,
+		Trials:  trials,
+		Notice:  reportFailedTrial(c.Context, log, trials, a.notifier(c.Context)),
 		Status:  a.statusNotifier(c.Context),
 		Alive:   a.watchdogNotifier(c.Context),
 		Reload:  reload,
@@ -111,7 +115,7 @@ func (a *app) serve(c *cli.Context, faults func(*node.Options) error) error {
 	default:
 	}
 	if next, ok := errors.AsType[*node.RestartError](err); ok {
-		return restartInPlace(c.Context, log, program, next, given.systemd)
+		return restartInPlace(c.Context, log, trials, next, given.systemd)
 	}
 	return exitError(err)
 }
@@ -163,13 +167,16 @@ func (a *app) serveConfig(c *cli.Context) (config.Config, api.Levels, error) {
 
 // restartInPlace replaces this process with the node's next incarnation, unless a stop signal
 // has arrived.
-func restartInPlace(ctx context.Context, log *slog.Logger, program string, files *node.RestartError, systemd bool) error {
+func restartInPlace(ctx context.Context, log *slog.Logger, trials *binaries.Trials, files *node.RestartError, systemd bool) error {
 	if ctx.Err() != nil {
 		return files.Close()
 	}
-	log.InfoContext(ctx, "restarting in place", "program", program)
+	log.InfoContext(ctx, "restarting in place", "program", trials.NextProgram())
 	signal.Ignore(syscall.SIGHUP) // it would kill the next incarnation before that installs its handler
-	return errors.Join(execSelf(program, os.Args, os.Environ(), files, systemd), files.Close())
+	err := trials.Exec(func(program string, more ...string) error {
+		return execSelf(program, os.Args, append(cleanEnviron(os.Environ()), more...), files, systemd)
+	})
+	return shell.WithCode(shell.ExitFailed, errors.Join(err, files.Close())) // so that the supervisor starts the node
 }
 
 // secondSignal returns a channel that is closed when a second signal asks the

@@ -1,0 +1,89 @@
+package serve
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"os"
+	"runtime/debug"
+	"strings"
+	"sync"
+
+	"github.com/urfave/cli/v2"
+
+	"tidal/cmd/tidal/internal/binaries"
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/node"
+)
+
+// serveInRole runs this process as a node, as a node on trial, or as the guard of a trial.
+func (a *app) serveInRole(c *cli.Context, faults func(*node.Options) error) error {
+	if binaries.IsGuard(a.Env) {
+		return binaries.RunGuard(a.Env, a.Stdin)
+	}
+	onTrial, err := binaries.Resume(a.Env)
+	if err != nil {
+		return shell.WithCode(shell.ExitFailed, err)
+	}
+	if onTrial == nil {
+		return a.serve(c, faults, nil)
+	}
+	defer func() {
+		// main recovers a panic of this goroutine, so the runtime would not copy it to the trial's log.
+		if cause := recover(); cause != nil {
+			_, _ = fmt.Fprintf(onTrial, "panic: %v\n%s", cause, debug.Stack()) // this writer never fails
+			panic(cause)                                                       //nolint:forbidigo // main reports it
+		}
+	}()
+	a.Stderr = io.MultiWriter(onTrial, a.Stderr)
+	err = a.serve(c, faults, onTrial)
+	if stopWasAsked := c.Context.Err() != nil; stopWasAsked || onTrial.Ended() {
+		return err
+	}
+	err = failedTrialError(err)
+	shell.Report(onTrial, err)
+	return err
+}
+
+// failedTrialError returns the error for a trial that has ended by itself. Its exit code is 1
+// whatever the cause, because a supervisor would not start the old binary after 0 or 3.
+func failedTrialError(cause error) error {
+	text := "the binary on trial has ended"
+	if cause != nil {
+		text += ": " + cause.Error()
+	}
+	return shell.WithHint(shell.WithCode(shell.ExitFailed, errors.New(text)), "start the node again, which runs the old binary")
+}
+
+// installedPath returns the path at which the supervisor starts this node.
+func installedPath(onTrial *binaries.Running) (string, error) {
+	if onTrial != nil {
+		return onTrial.InstalledPath(), nil
+	}
+	return ownProgram(os.Args[0])
+}
+
+// reportFailedTrial wraps a node's Notice, which may be nil. If the previous process was a failed
+// trial, the first notice logs that. By then the node holds its data directory, which proves that
+// the trial is over.
+func reportFailedTrial(ctx context.Context, log *slog.Logger, trials *binaries.Trials, notice func(node.Notice)) func(node.Notice) {
+	failed := trials.NoteFailure()
+	if failed == nil {
+		return notice
+	}
+	report := sync.OnceFunc(func() {
+		log.WarnContext(ctx, "a new binary has failed its trial: the node runs the installed binary",
+			"roll", failed.Roll, "sha256", failed.SHA256, "why", failed.Why, "log", strings.Join(failed.Log, "\n"))
+		if err := trials.ForgetFailure(); err != nil {
+			log.WarnContext(ctx, "the files of the trial were not removed", "error", err)
+		}
+	})
+	return func(what node.Notice) {
+		report()
+		if notice != nil {
+			notice(what)
+		}
+	}
+}

@@ -1,0 +1,140 @@
+package orders
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"strings"
+	"testing"
+
+	"tidal/node/api"
+	"tidal/node/internal/format/wire"
+	"tidal/node/internal/state/meta"
+	"tidal/node/unstable/trial"
+)
+
+var (
+	oldBinary = strings.Repeat("0", 64)
+	newBinary = strings.Repeat("1", 64)
+	onTrial   = trial.Terms{Roll: 2, SHA256: newBinary, Patience: 1}
+)
+
+// machine is the disk and the process of node a, which runs the new binary.
+type machine struct {
+	Installer
+	trial.Process
+
+	terms     trial.Terms
+	installed string
+}
+
+func (m *machine) Current() trial.Terms { return m.terms }
+func (*machine) End() error             { return nil }
+
+func (m *machine) InstallNow(sum string) error {
+	m.installed = sum
+	return nil
+}
+
+func (*machine) Check(context.Context, string) (api.Program, error) { return api.Program{}, nil }
+
+func (*machine) List(context.Context) (api.Programs, error) {
+	return api.Programs{Running: api.Program{SHA256: newBinary}}, nil
+}
+
+func trialsOf(m *machine, view *meta.View) *Trials {
+	return NewTrials(TrialOptions{
+		Node: "a", Binaries: m, Process: m, Log: slog.New(slog.DiscardHandler),
+		View:  func() *meta.View { return view },
+		Fresh: func(context.Context) error { return nil },
+	})
+}
+
+func upgradeRoll(status api.RollStatus) *wire.Roll {
+	data := fmt.Appendf(nil, `{"trial":{"roll":2,"sha256":%q,"patience":1}}`, newBinary)
+	return &wire.Roll{ID: 2, Status: status, Nodes: []wire.RollNode{{Node: "a", Data: data}}}
+}
+
+func rollbackRoll(skip string) *wire.Roll {
+	plan := fmt.Appendf(nil, `{"options":{"binary":%q,"undoes":2},"nodes":[{"node":"a","skip":%q}]}`, oldBinary, skip)
+	return &wire.Roll{ID: 3, Status: api.RollRunning, Plan: plan}
+}
+
+func TestJournalDecidesWhichBinaryIsInstalled(t *testing.T) {
+	done := upgradeRoll(api.RollDone)
+	goesBack := &wire.Roll{ID: 2, Status: api.RollAborted, Report: []byte(`{"goes_back":true}`)}
+	for name, x := range map[string]struct {
+		changes []*wire.Roll
+		want    string
+	}{
+		"a pause":                   {[]*wire.Roll{upgradeRoll(api.RollPaused)}, oldBinary},
+		"the end":                   {[]*wire.Roll{done}, newBinary},
+		"an abort":                  {[]*wire.Roll{upgradeRoll(api.RollAborted)}, newBinary},
+		"an end for a rollback":     {[]*wire.Roll{goesBack}, oldBinary},
+		"a later roll":              {[]*wire.Roll{goesBack, {ID: 3, Status: api.RollDone}}, newBinary},
+		"the start of a rollback":   {[]*wire.Roll{done, rollbackRoll("")}, oldBinary},
+		"a rollback of other nodes": {[]*wire.Roll{done, rollbackRoll("excluded")}, newBinary},
+		"an aborted rollback":       {[]*wire.Roll{done, rollbackRoll(""), {ID: 3, Status: api.RollAborted}}, newBinary},
+	} {
+		m := &machine{terms: onTrial, installed: oldBinary}
+		view := &meta.View{Rolls: []*wire.Roll{{ID: 1, Status: api.RollDone}}}
+		trials := trialsOf(m, view)
+		for _, change := range x.changes {
+			view.Rolls = append(view.Rolls[:change.ID-1], change)
+			if err := trials.follow(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if m.installed != x.want || trials.OnTrial() != (x.want == oldBinary) {
+			t.Errorf("after %s, %.4s is installed, and the node is on trial: %t", name, m.installed, trials.OnTrial())
+		}
+	}
+}
+
+func TestNodeThatCatchesUpIgnoresARollbackThatHasEnded(t *testing.T) {
+	m := &machine{installed: newBinary}
+	view := &meta.View{Rolls: []*wire.Roll{rollbackRoll("")}}
+	trials := trialsOf(m, view)
+	trials.o.Fresh = func(context.Context) error {
+		view.Rolls[0].Status = api.RollDone
+		return nil
+	}
+	if err := trials.follow(t.Context()); err != nil || m.installed != newBinary {
+		t.Errorf("%.4s is installed: %v", m.installed, err)
+	}
+}
+
+func TestOnlyARollThatAsksForItBeginsATrial(t *testing.T) {
+	view := &meta.View{Rolls: []*wire.Roll{{ID: 1, Nodes: []wire.RollNode{{Node: "a", Data: []byte(`{}`)}}}, upgradeRoll(api.RollRunning)}}
+	for name, x := range map[string]struct {
+		order         api.NodeOrder
+		current, want trial.Terms
+	}{
+		"a roll":                   {order: api.NodeOrder{Roll: 2, Binary: newBinary}, want: onTrial},
+		"an older command's roll":  {order: api.NodeOrder{Roll: 1, Binary: newBinary}},
+		"no roll":                  {order: api.NodeOrder{Binary: newBinary}, current: onTrial},
+		"a plain restart on trial": {current: onTrial, want: onTrial},
+	} {
+		if binary, terms := trialsOf(&machine{terms: x.current}, view).Target(x.order); binary != newBinary || terms != x.want {
+			t.Errorf("%s leads to %.4s with %+v", name, binary, terms)
+		}
+	}
+}
+
+func TestLevelStaysWhileANodeMayStartItsOldBinary(t *testing.T) {
+	for name, x := range map[string]struct {
+		node   api.Node
+		status api.RollStatus
+		want   api.Code
+	}{
+		"on trial":               {api.Node{Phase: "serving", OnTrial: true}, api.RollDone, api.CodeConflict},
+		"down after an abort":    {api.Node{}, api.RollAborted, api.CodeConflict},
+		"up after an abort":      {api.Node{Phase: "serving"}, api.RollAborted, ""},
+		"down after the upgrade": {api.Node{}, api.RollDone, ""},
+	} {
+		x.node.Node = "a"
+		if err := checkNoTrial(&meta.View{Rolls: []*wire.Roll{upgradeRoll(x.status)}}, []api.Node{x.node}); api.CodeOf(err) != x.want {
+			t.Errorf("with a node that is %s: %v", name, err)
+		}
+	}
+}

@@ -1,0 +1,26 @@
+package trial
+
+import "time"
+
+// Terms describe one trial. The zero value stands for no trial.
+type Terms struct {
+	Roll   uint64 `json:"roll"`   // the roll that asked for the trial
+	SHA256 string `json:"sha256"` // of the binary on trial
+	// Patience is the time without progress after which the binary is killed.
+	Patience time.Duration `json:"patience"`
+}
+
+// Process is the operating system's side of trials. Only Progress may be called concurrently
+// with the other methods.
+type Process interface {
+	// Current returns the terms of the trial that this process runs in.
+	Current() Terms
+	// Progress tells the trial's guard that the node is not stuck.
+	Progress()
+	// Begin arranges that the coming restart in place runs a prepared binary on trial.
+	Begin(Terms) error
+	// InstallNow puts a binary at the node's path, without a restart.
+	InstallNow(sha256 string) error
+	// End dismisses the guard of the current trial, if there is one, and removes the trial's files.
+	End() error
+}
