@@ -1,6 +1,6 @@
 // Package roll restarts the nodes of a cluster one after another, and counts the requests that
 // were refused meanwhile. For each node it checks that every quorum survives, drains the node,
-// restarts it, and waits until it has caught up.
+// restarts it, and waits until it has caught up. It keeps watching the nodes that it has finished.
 //
 // The gate is a pure function from a View to named checks. The Runner reaches the cluster
 // through the interface Cluster, and records each step in a Journal before taking it, so that

@@ -35,6 +35,13 @@ type Options struct {
 	Preset string `json:"preset,omitempty"`
 	// AllowConfigChange lets the roll restart nodes whose files fail the check config.
 	AllowConfigChange bool `json:"allow_config_change,omitempty"`
+	// Trial is the time, including Settle, for which the first node must stay up before the second
+	// stops, and the last node before the roll ends.
+	Trial time.Duration `json:"trial,omitempty"`
+	// RollbackOnFailure asks the caller of the Runner to follow a failure with a rollback.
+	RollbackOnFailure bool `json:"rollback_on_failure,omitempty"`
+	// Undoes is the upgrade that a rollback takes back. Its nodes install Binary as soon as it begins.
+	Undoes uint64 `json:"undoes,omitempty"`
 }
 
 // Limit returns the time limit of an operator's command: a driver's, or a hook.

@@ -47,6 +47,13 @@ type Report struct {
 	Unknown string `json:"unknown,omitempty"`
 	// Caveats say what the counts cannot show, for example because no client sent a request.
 	Caveats []string `json:"caveats,omitempty"`
+	// Failed is set if a problem has paused the roll, and not a request or Options.PauseAfter.
+	Failed bool `json:"failed,omitempty"`
+	// FailedNode is the node that has caused that problem after its restart, or "".
+	FailedNode string `json:"failed_node,omitempty"`
+	// GoesBack is set for a finished rollback, and for a roll that was ended to make way for one.
+	// The end of any other roll confirms the binaries that run on trial.
+	GoesBack bool `json:"goes_back,omitempty"`
 }
 
 // noteUnmeasured marks the report of a generic cluster without a canary.

@@ -1,6 +1,7 @@
 package roll
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -14,6 +15,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/unstable/clip"
+	"tidal/node/unstable/trial"
 )
 
 // State is a node's step in a roll. Each step is recorded before it is taken, and can be repeated.
@@ -110,6 +112,8 @@ type Runner struct {
 	Before, After func(ctx context.Context, node string) error
 	// Running returns the hash of a node's running binary, for a plan with Options.Binary.
 	Running func(ctx context.Context, node string) (sha256 string, err error)
+	// Programs lists a node's binaries. If it is set, Options.Binary runs on trial until the roll ends.
+	Programs func(ctx context.Context, node string) (api.Programs, error)
 	// Stop is closed to request a pause at the next safe point.
 	Stop <-chan struct{}
 	// Unheard returns an error once the output of Say is lost, which pauses the roll. It may be nil.
@@ -149,6 +153,8 @@ type entry struct {
 type nodeData struct {
 	Before string `json:"before"`          // incarnation before the restart
 	After  string `json:"after,omitempty"` // incarnation after the restart
+	// Trial asks the node to run the new binary on trial. The node reads it when it gets its order.
+	Trial trial.Terms `json:"trial,omitzero"`
 }
 
 // TroubleError is the reason that a roll paused.
@@ -156,6 +162,9 @@ type TroubleError struct {
 	Node string // "": no particular node
 	Why  string
 	Hint string // advice for the operator
+
+	requested bool // the operator wanted this pause
+	byCrash   bool // a crash of the node explains it
 }
 
 // Error implements error.
@@ -186,7 +195,8 @@ var (
 
 // Run rolls the plan's remaining nodes, and returns a report that includes earlier runs. The
 // error is a *TroubleError for a pause, ErrAborted, ErrTaken, or the cause of ctx's end. In
-// the last case the roll stays open for a takeover.
+// the last case the roll stays open for a takeover. An *api.Error means that the roll is done,
+// but a node has not installed its new binary.
 func (r *Runner) Run(ctx context.Context) (*Report, error) {
 	r.mu.held, r.mu.entries, r.mu.failed = map[string]bool{}, map[string]entry{}, map[string]error{}
 	for _, n := range r.Roll.Nodes {
@@ -207,12 +217,17 @@ func (r *Runner) Run(ctx context.Context) (*Report, error) {
 	g.Go(func() error { r.renewLoop(run, cancel); return nil })
 	g.Go(func() error { r.counter.run(run); return nil })
 	err := r.rollWithCanary(run)
+	err = r.blameTrial(run, err)
 	if errors.Is(context.Cause(run), ErrTaken) {
 		err = ErrTaken
 	}
 	cancel(nil)
 	_ = g.Wait() // the functions return no errors
-	return r.finish(ctx, err)
+	report, err := r.finish(ctx, err)
+	if err != nil {
+		return report, err
+	}
+	return report, r.awaitInstalled(ctx)
 }
 
 // finish builds the report and records the end of the run in the journal.
@@ -247,14 +262,10 @@ func (r *Runner) finish(ctx context.Context, err error) (*Report, error) {
 	}
 	if trouble != nil {
 		end.Status, end.Why = api.RollPaused, trouble.Why
-		if trouble.Hint == "" {
-			trouble.Hint = "fix the cause, then continue with `tidal roll resume`, or end the roll with `tidal roll abort`"
-		}
-		if r.Plan.Options.Binary != "" && len(r.inProgress(r.remaining())) > 0 {
-			trouble.Hint += ". To go back: `tidal roll abort`, then `tidal roll rollback`; if the node does not start, first rename tidal.previous over its binary"
-		}
+		r.explainPause(trouble, report)
 		err = trouble
 	}
+	report.GoesBack = end.Status == api.RollDone && r.Plan.Options.goesBack()
 	report.Status, report.Why = string(end.Status), end.Why
 	data, encodeErr := json.Marshal(report)
 	if encodeErr != nil {
@@ -273,6 +284,22 @@ func (r *Runner) finish(ctx context.Context, err error) (*Report, error) {
 	return report, err
 }
 
+// explainPause completes the hint of a pause, and notes in the report whether it is a failure.
+func (r *Runner) explainPause(trouble *TroubleError, report *Report) {
+	if trouble.Hint == "" {
+		trouble.Hint = "fix the cause, then continue with `tidal roll resume`, or end the roll with `tidal roll abort`"
+	}
+	stopped := r.stoppedNodes()
+	report.Failed = !trouble.requested
+	if slices.Contains(stopped, trouble.Node) {
+		report.FailedNode = trouble.Node
+	}
+	mayWantBack := len(stopped) > 0 && (report.Failed || r.Plan.Options.Binary != "")
+	if way := r.Plan.Options.wayBack(); way != "" && mayWantBack {
+		trouble.Hint += ". " + way
+	}
+}
+
 // notHeld reports whether a journal error means that this runner has lost the roll: its epoch
 // is stale, or the roll has ended or left the history.
 func notHeld(err error) bool {
@@ -289,41 +316,66 @@ func untoldHint(s api.RollStatus) string {
 	return fmt.Sprintf("its lock is free within %s: then %s", api.RollSilence, next)
 }
 
-// rollAll rolls batch after batch.
+// rollAll rolls the remaining nodes, and releases its claims if it cannot.
 func (r *Runner) rollAll(ctx context.Context) error {
+	if err := r.acceptKnownRestarts(ctx); err != nil {
+		return r.giveUp(ctx, err)
+	}
+	if err := r.rollBatches(ctx); err != nil {
+		return r.giveUp(ctx, err)
+	}
+	// The metadata leader goes last, so a new release may not have led before now.
+	if err := r.watchFinished(ctx, r.Plan.Options.trialAfterSettling()); err != nil {
+		return r.giveUp(ctx, err)
+	}
+	r.reportLateRequest()
+	return nil
+}
+
+// rollBatches rolls batch after batch. With a trial period, one node goes ahead alone and is
+// watched, so that a release that soon crashes never takes two nodes down.
+func (r *Runner) rollBatches(ctx context.Context) error {
+	options := &r.Plan.Options
 	done := 0
-	for {
-		rest := r.remaining()
-		if len(rest) == 0 {
-			r.reportLateRequest()
-			return nil
-		}
+	proven := options.Trial == 0 || len(r.stoppedNodes()) > 1
+	for rest := r.remaining(); len(rest) > 0; rest = r.remaining() {
 		if err := r.checkStop(ctx); err != nil {
-			return r.giveUp(ctx, err)
+			return err
 		}
-		most := max(r.Plan.Options.MaxUnavailable, 1)
-		if p := r.Plan.Options.PauseAfter; p > 0 {
-			most = min(most, p-done)
+		most := max(options.MaxUnavailable, 1)
+		if options.PauseAfter > 0 {
+			most = min(most, options.PauseAfter-done)
 		}
 		if most <= 0 {
 			return &TroubleError{
-				Why:  fmt.Sprintf("--pause-after: %s done, %d left", quantity(done, "node"), len(rest)),
-				Hint: "continue with `tidal roll resume`",
+				Why:       fmt.Sprintf("--pause-after: %s done, %d left", quantity(done, "node"), len(rest)),
+				Hint:      "continue with `tidal roll resume`",
+				requested: true,
 			}
+		}
+		if !proven && len(r.finished()) > 0 {
+			if err := r.watchFinished(ctx, options.trialAfterSettling()); err != nil {
+				return err
+			}
+			proven = true
+		}
+		if !proven {
+			most = 1
 		}
 		batch, err := r.nextBatch(ctx, rest, most)
 		if err != nil {
-			return r.giveUp(ctx, err)
+			return err
 		}
 		var g errgroup.Group
 		for _, id := range batch {
-			g.Go(func() error { return r.rollNode(ctx, id, batch) })
+			g.Go(func() error { return r.rollNodeDespiteCrashes(ctx, id, batch) })
 		}
 		if err := g.Wait(); err != nil {
-			return r.giveUp(ctx, err)
+			return err
 		}
 		done += len(batch)
 	}
+	return nil
 }
 
 // reportLateRequest reports a stop request that arrived during the last node.
@@ -360,10 +412,12 @@ func (r *Runner) giveUp(ctx context.Context, err error) error {
 		return &TroubleError{Why: "asked to abort, but a node is still drained: " + kept, Hint: "fix the undrain command, then run `tidal roll abort` again"}
 	case r.mu.ask == api.RollAskAbort:
 		return ErrAborted
-	case r.mu.why != "":
-		return &TroubleError{Why: r.mu.why, Hint: "continue with `tidal roll resume`, or end the roll with `tidal roll abort`"}
 	}
-	return &TroubleError{Why: "asked to pause", Hint: "continue with `tidal roll resume`, or end the roll with `tidal roll abort`"}
+	return &TroubleError{
+		Why:       cmp.Or(r.mu.why, "asked to pause"),
+		Hint:      "continue with `tidal roll resume`, or end the roll with `tidal roll abort`",
+		requested: true,
+	}
 }
 
 // remaining returns the nodes that are left to roll.
@@ -451,7 +505,7 @@ func (r *Runner) record(ctx context.Context, node string, s State, d nodeData, t
 	case notHeld(err):
 		return ErrTaken
 	case err != nil:
-		return &TroubleError{Node: node, Why: fmt.Sprintf("the journal could not record the state %s of node %s: %v", s, node, err)}
+		return &TroubleError{Node: node, Why: fmt.Sprintf("the journal could not record the state %s of node %s: %v", s, node, err), byCrash: true}
 	}
 	r.mu.Lock()
 	r.mu.entries[node] = e

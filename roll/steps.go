@@ -14,9 +14,7 @@ import (
 
 // rollNode takes a node from its current state to done.
 func (r *Runner) rollNode(ctx context.Context, id string, batch []string) error {
-	r.mu.Lock()
-	e := r.mu.entries[id]
-	r.mu.Unlock()
+	e := r.entryOf(id)
 	stopped := e.state.stopped()
 	if e.state == StateStop { // the roll was resumed at this node
 		err := r.awaitRestart(ctx, id, &e.data, true)
@@ -30,9 +28,6 @@ func (r *Runner) rollNode(ctx context.Context, id string, batch []string) error 
 	if !stopped {
 		var err error
 		if e, err = r.stopNode(ctx, id, batch); err != nil {
-			return err
-		}
-		if err = r.awaitRestart(ctx, id, &e.data, false); err != nil {
 			return err
 		}
 	}
@@ -58,7 +53,7 @@ func (r *Runner) stopNode(ctx context.Context, id string, batch []string) (entry
 		}
 		r.emit(Event{Event: "note", Node: id, Note: retry.Error()})
 	}
-	return entry{}, &TroubleError{Node: id, Why: fmt.Sprintf("node %s was not stopped in %d attempts; the last time: %s", id, maxAttempts, retry.why)}
+	return entry{}, &TroubleError{Node: id, Why: fmt.Sprintf("node %s was not stopped in %d attempts; the last time: %s", id, maxAttempts, retry.why), byCrash: true}
 }
 
 // tryStop makes one attempt to check, drain and restart a node.
@@ -72,6 +67,12 @@ func (r *Runner) tryStop(ctx context.Context, id string, batch []string) (entry,
 		return e, r.blameDrain(ctx, id, err)
 	} else if err != nil {
 		return e, err
+	}
+	if r.isBackAlready(ctx, &at) {
+		r.stopRenewing(id)
+		e.data.After = at.Incarnation
+		r.emit(Event{Event: "note", Node: id, Note: "it runs the old binary already, and needs no restart"})
+		return e, r.record(ctx, id, StateStarted, e.data, "it is "+at.Incarnation)
 	}
 	if r.Before != nil {
 		if err = r.Before(ctx, id); err != nil {
@@ -95,6 +96,7 @@ func (r *Runner) tryStop(ctx context.Context, id string, batch []string) (entry,
 	}
 	passed := time.Now()
 	e.state = StateStop
+	e.data.Trial = r.trialTerms()
 	if err = r.record(ctx, id, StateStop, e.data, ""); err != nil {
 		return e, err
 	}
@@ -177,7 +179,8 @@ func (r *Runner) commandFailed(at Node, failed *CommandError) error {
 }
 
 func notRestarted(id string, err error) error {
-	return &TroubleError{Node: id, Why: fmt.Sprintf("node %s was not restarted: %v", id, err)}
+	refused := api.CodeOf(err) == api.CodeCheckFailed || api.CodeOf(err) == api.CodeNotFound
+	return &TroubleError{Node: id, Why: fmt.Sprintf("node %s was not restarted: %v", id, err), byCrash: !refused}
 }
 
 // awaitGate waits until the batch passes the gate, and returns the node from that view. It also
@@ -188,6 +191,9 @@ func (r *Runner) awaitGate(ctx context.Context, id string, batch []string, answe
 	var blocked []Check
 	hidden := false
 	err := r.await(ctx, wait{what: "the checks before node " + id, node: id, interruptible: true}, func(v *View) (bool, string, error) {
+		if err := r.checkNoneRestarted(v); err != nil {
+			return false, "", err
+		}
 		q := r.question(batch)
 		if c := r.Plan.traits().checkRefused(q); c.Level == Block { // the count never falls
 			return false, "", &TroubleError{Node: id, Why: c.Detail, Hint: c.Hint}
@@ -199,6 +205,9 @@ func (r *Runner) awaitGate(ctx context.Context, id string, batch []string, answe
 				return false, "", &unobservedError{how}
 			}
 			return false, how, nil
+		}
+		if err := r.checkFinishedAnswer(v); err != nil {
+			return false, "", err
 		}
 		n, _ := v.Node(id)
 		at, hidden = *n, answered && n.Silent != ""
@@ -215,7 +224,7 @@ func (r *Runner) awaitGate(ctx context.Context, id string, batch []string, answe
 	if t, ok := errors.AsType[*TroubleError](err); ok && t.Hint == "" && len(blocked) > 0 {
 		t.Why = fmt.Sprintf("check %s blocks node %s: %s", blocked[0].Name, id, blocked[0].Detail)
 		t.Hint = blocked[0].Hint + "; then `tidal roll resume`"
-	} else if ok && hidden {
+	} else if ok && hidden && t.Node == id {
 		t.Hint = "check that the node runs and is reachable from here, then `tidal roll resume`. To restart it in this state, `tidal roll abort` and start a new roll"
 	}
 	return at, err
@@ -249,7 +258,7 @@ func (r *Runner) drain(ctx context.Context, id string, d nodeData) error {
 	case code == api.CodeStaleEpoch:
 		return ErrTaken
 	case err != nil && !notYet(err):
-		return &TroubleError{Node: id, Why: fmt.Sprintf("the drain of node %s cannot be claimed: %v", id, err)}
+		return &TroubleError{Node: id, Why: fmt.Sprintf("the drain of node %s cannot be claimed: %v", id, err), byCrash: true}
 	}
 	r.hold(id, true)
 	if err = r.record(ctx, id, StateDrain, d, r.Plan.traits().drainNote(owned)); err != nil {
@@ -365,7 +374,8 @@ func (r *Runner) checkRelease(ctx context.Context, id, version string) error {
 		if sum != want {
 			return &TroubleError{
 				Node: id, Why: fmt.Sprintf("node %s came back with the binary %.12s (%s), and %.12s is wanted", id, sum, version, want),
-				Hint: "the node's log shows the cause; restart it with that binary, then `tidal roll resume`, or `tidal roll abort` and roll again",
+				Hint:    "the node's log shows the cause; restart it with that binary, then `tidal roll resume`, or `tidal roll abort` and roll again",
+				byCrash: true,
 			}
 		}
 	}
@@ -389,7 +399,8 @@ func sameIncarnation(v *View, id string, d nodeData) (*Node, error) {
 	case n.Incarnation != "" && n.Incarnation != d.After:
 		return nil, &TroubleError{
 			Node: id, Why: fmt.Sprintf("node %s does not stay up: it came back as %s, and is %s now", id, d.After, n.Incarnation),
-			Hint: "the node's log shows why it stopped; then `tidal roll resume`",
+			Hint:    "the node's log shows why it stopped; then `tidal roll resume`",
+			byCrash: true,
 		}
 	}
 	return n, nil
@@ -406,7 +417,7 @@ func answering(v *View, id string, d nodeData) (*Node, error) {
 
 // awaitRecovery waits until a restarted node has caught up, has its tables back and has settled.
 func (r *Runner) awaitRecovery(ctx context.Context, id string, d nodeData) error {
-	if d.After == "" { // the previous runner died before recording the new incarnation
+	if d.After == "" { // the new incarnation is not known yet
 		if err := r.awaitRestart(ctx, id, &d, false); err != nil {
 			return err
 		}

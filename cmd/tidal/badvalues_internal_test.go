@@ -176,7 +176,7 @@ func badValues() map[string][]wrong {
 		"roll rollback --only": text, "roll rollback --skip": text, // known wrong only once the nodes have said what they ran before
 		"roll rollback --binary": each("takes no --binary", "text"), "roll rollback --upgrade-to": each("takes no --upgrade-to", "v2"), "--by-zone": text, "--allow-unavailable": text,
 		"--max-unavailable": each("--max-unavailable", "0", "-1"), "--pause-after": each("--pause-after", "-1"), "--max-refusals": text,
-		"--settle": durations("settle"), "--stall": durations("stall", "0s", "999ms"),
+		"--trial": durations("trial"), "--rollback-on-failure": text, "--settle": durations("settle"), "--stall": durations("stall", "0s", "999ms"),
 		"--upgrade-to": text, "--binary": {{value: "nowhere", says: "nowhere", code: shell.ExitConfig}, {value: "certs", says: "certs", code: shell.ExitConfig}},
 		"--driver": each("unknown driver", "ssh", "Exec"), "--command": each("go together", "true"), "--hook-before": text, "--hook-after": text,
 		"--plan": {{value: "nowhere", says: "nowhere", code: shell.ExitConfig}, {value: "text", says: "text is not a plan", code: shell.ExitConfig}}, "--out": text,
@@ -342,6 +342,7 @@ func badTogether() []badLine {
 		{line: "roll --yes --by-zone", says: "--by-zone needs a --max-unavailable"},
 		{line: "roll --yes --driver=manual --command=x", says: "go together"},
 		{line: "roll --yes --driver=exec --command=true --binary=text", says: "--binary goes with --driver inplace", asks: true},
+		{line: "roll --yes --driver=exec --command=true --rollback-on-failure", says: "--rollback-on-failure needs --binary"},
 		{line: "roll stage", says: "--binary is missing"},
 		{line: "tables replicas t 0", says: "want 1 to 7"},
 		{line: "tables replicas t three", says: `N is "three"`},

@@ -214,7 +214,7 @@ func processChanges() []change {
 			proof: "etcd import --from $NEW_ETCD --dry-run -o json", shows: `"rows": 2`, undo: "tables read-only orders off",
 		},
 		{line: "roll stage --binary DIR/next", code: 7, says: "node c"},
-		{line: "roll rollback --only b --yes", code: 7, says: "node c is unknown"},
+		{line: "roll rollback --only b --stall 1s --yes", code: 7, says: "node c is unknown"},
 		{line: "cluster create x a=$a b=$b c=$c --timeout 3s", code: 6, says: "node c"},
 		{line: "cluster create x a=$a b=$b --zone b=west", code: 7, says: "is not in zone west"},
 		{line: "cluster create y b=$b", code: 7, says: "has node b of cluster x"},

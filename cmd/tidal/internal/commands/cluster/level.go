@@ -5,6 +5,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"tidal/cmd/tidal/internal/await"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
 )
@@ -56,6 +57,10 @@ func (a *app) clusterFinalize(c *cli.Context) error {
 	s, err := cl.Status(c.Context)
 	if err != nil {
 		return fmt.Errorf("ask for the status: %w", err)
+	}
+	if err = await.NoTrial(c.Context, cl); err != nil {
+		err = shell.WithCode(shell.ExitRefused, fmt.Errorf("wait for the end of the upgrade: %w", err))
+		return shell.WithHint(err, "the end of the roll confirms the trial: `tidal roll watch` waits for it, and `tidal roll resume` continues a paused roll")
 	}
 	l, err := cl.Level(c.Context)
 	if err != nil {

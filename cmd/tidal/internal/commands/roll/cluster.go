@@ -39,7 +39,7 @@ type executor interface {
 	prepare(r *roll.Runner, tell func(string))
 	// nextStep returns advice for the operator after a finished roll, or "".
 	nextStep(ctx context.Context, p *roll.Plan) string
-	// checkAborted fails if an aborted roll has left a node down, and nothing else would show it.
+	// checkAborted fails if an aborted roll has left a node down or on trial, and nothing else would show it.
 	checkAborted(ctx context.Context, r *api.Roll) error
 	printReport(r *roll.Report) error
 	claims() claimRules

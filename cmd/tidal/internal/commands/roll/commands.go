@@ -3,6 +3,7 @@ package roll
 import (
 	"encoding/json"
 	"fmt"
+	"slices"
 
 	"github.com/urfave/cli/v2"
 
@@ -26,14 +27,14 @@ func Command(sh shell.App) *cli.Command {
 			"has caught up and has its tables back. On a problem it pauses with exit code 8, and touches no further\n" +
 			"node. The final report shows refused requests and latencies.\n" +
 			"Ctrl-C pauses at the next safe point; a second Ctrl-C exits at once.",
-		Flags: append(startFlags(),
+		Flags: append(slices.Concat(startFlags(), upgradeFlags()),
 			&cli.StringFlag{Name: "out", Usage: "with --dry-run, write the plan to `FILE` too"},
 			&cli.StringFlag{Name: "plan", Usage: "run the plan in `FILE` with its saved flags; refused if the cluster has changed"}),
 		Action: a.start,
 		Subcommands: []*cli.Command{
 			{
 				Name: "plan", Hidden: true, Usage: "the same as tidal roll --dry-run",
-				Flags:  append(rollFlags(), &cli.StringFlag{Name: "out", Usage: "write the plan to `FILE` too"}),
+				Flags:  append(slices.Concat(rollFlags(), upgradeFlags()), &cli.StringFlag{Name: "out", Usage: "write the plan to `FILE` too"}),
 				Action: a.plan,
 			},
 			a.initCommand(),
@@ -51,7 +52,8 @@ func Command(sh shell.App) *cli.Command {
 			{
 				Name: "rollback", Usage: "roll the nodes back to the binary that they ran before the last --binary", Action: a.rollback,
 				Flags: startFlags(),
-				Description: "Runs a normal roll to the previous binary, which each node has kept. After `tidal cluster finalize` an\n" +
+				Description: "Rolls to the previous binary, which each node has kept. It also ends a paused roll, and works while nodes\n" +
+					"keep crashing. Refused requests pause it only if --max-refusals is given. After `tidal cluster finalize` an\n" +
 					"older release cannot read the data, and the rollback is refused before any node stops.",
 			},
 			{

@@ -17,6 +17,11 @@ import (
 
 // openRoll opens a session and finds the roll that holds the lock. It fails if there is none.
 func (a *app) openRoll(c *cli.Context, verb string) (*session, api.Roll, error) {
+	return a.openRollIf(c, verb, func(r *api.Roll) bool { return r.Status.Open() })
+}
+
+// openRollIf opens a session and finds the newest roll. It fails unless the verb applies to that roll.
+func (a *app) openRollIf(c *cli.Context, verb string, applies func(*api.Roll) bool) (*session, api.Roll, error) {
 	w, err := a.openSession(c)
 	if err != nil {
 		return nil, api.Roll{}, err
@@ -25,7 +30,7 @@ func (a *app) openRoll(c *cli.Context, verb string) (*session, api.Roll, error) 
 	r, err := w.journal.Roll(c.Context, 0)
 	if err != nil {
 		err = fmt.Errorf("find the roll: %w", err)
-	} else if !r.Status.Open() {
+	} else if !applies(&r) {
 		err = nothingTo(verb, r)
 	}
 	if err != nil {
@@ -40,7 +45,7 @@ func nothingTo(verb string, r api.Roll) error {
 }
 
 func (a *app) resume(c *cli.Context) error {
-	w, r, err := a.openRoll(c, "resume")
+	w, r, err := a.openRollIf(c, "resume", func(r *api.Roll) bool { return r.Status.Open() || owesRollback(r) })
 	if err != nil {
 		return err
 	}
@@ -48,6 +53,10 @@ func (a *app) resume(c *cli.Context) error {
 	p, err := w.resumable(&r)
 	if err != nil {
 		return w.notBegun(err)
+	}
+	w.brief = !c.Bool("verbose")
+	if owesRollback(&r) {
+		return w.goBackAfterFailure(c, lastReport(&r), p.Options)
 	}
 	r, err = w.journal.ChangeRoll(c.Context, api.RollTake, r.ID, api.RollChange{Epoch: r.Epoch, By: w.operator, Force: c.Bool("force")})
 	if err != nil {
@@ -57,8 +66,7 @@ func (a *app) resume(c *cli.Context) error {
 		}
 		return w.notBegun(err)
 	}
-	w.brief = !c.Bool("verbose")
-	return w.run(c.Context, r, p)
+	return w.runOrGoBack(c, r, p)
 }
 
 // resumable returns the plan of a roll that this session can resume. It is called before the
@@ -146,16 +154,12 @@ func (w *session) askToAbort(ctx context.Context, r api.Roll) (api.Roll, error) 
 // roll stays paused if a claim that does not expire cannot be released.
 func (w *session) undo(ctx context.Context, r api.Roll) error {
 	by := w.operator
-	if r.Status == api.RollPaused || r.By != by {
-		taken, err := w.journal.ChangeRoll(ctx, api.RollTake, r.ID, api.RollChange{Epoch: r.Epoch, By: by})
-		if err != nil {
-			return err
-		}
-		r = taken
+	r, err := w.takeOver(ctx, r)
+	if err != nil {
+		return err
 	}
 	kept := strings.Join(w.releaseClaims(ctx, &r, by), ", ")
 	r.Status, r.Why = api.RollAborted, "asked for by "+by
-	var err error
 	if kept != "" && !w.cluster.claims().expire {
 		r.Status, r.Why = api.RollPaused, "asked to abort by "+by+"; still drained: "+kept
 		err = shell.WithHint(shell.WithCode(shell.ExitPaused, fmt.Errorf("the roll is paused; still drained: %s", kept)), "fix the undrain command, then run `tidal roll abort` again")
@@ -166,6 +170,14 @@ func (w *session) undo(ctx context.Context, r api.Roll) error {
 	}
 	_, endErr := w.journal.ChangeRoll(ctx, api.RollEnd, r.ID, api.RollChange{Epoch: r.Epoch, Status: r.Status, Why: r.Why, Data: r.Report})
 	return errors.Join(err, endErr)
+}
+
+// takeOver makes this process the holder of an open roll, unless it is that already.
+func (w *session) takeOver(ctx context.Context, r api.Roll) (api.Roll, error) {
+	if r.Status == api.RollRunning && r.By == w.operator {
+		return r, nil
+	}
+	return w.journal.ChangeRoll(ctx, api.RollTake, r.ID, api.RollChange{Epoch: r.Epoch, By: w.operator})
 }
 
 // releaseClaims undrains the unfinished nodes of a roll, and returns those for which that failed.

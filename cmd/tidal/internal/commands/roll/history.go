@@ -4,18 +4,23 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
+	"tidal/roll"
 )
 
 // purpose is what a roll was for, by the options in its plan.
 type purpose struct {
 	What string `json:"what,omitempty"` // restart, upgrade or rollback; absent if the plan cannot be read
 	To   string `json:"to,omitempty"`   // the wanted version, or the start of the binary's SHA-256
+	// RolledBackBy is the rollback that has taken all nodes of this upgrade back.
+	RolledBackBy uint64 `json:"rolled_back_by,omitempty"`
 }
 
-func purposeOf(r *api.Roll) purpose {
+// purposeOf describes a roll. history has the rolls, with their plans, that may have undone it.
+func purposeOf(r *api.Roll, history ...api.Roll) purpose {
 	p, err := planOf(r)
 	if err != nil {
 		return purpose{}
@@ -24,16 +29,35 @@ func purposeOf(r *api.Roll) purpose {
 	to := cmp.Or(o.Version, fmt.Sprintf("%.12s", o.Binary))
 	switch {
 	case o.Back:
-		return purpose{"rollback", to}
+		return purpose{What: "rollback", To: to}
 	case to != "":
-		return purpose{"upgrade", to}
+		return purpose{What: "upgrade", To: to, RolledBackBy: rolledBackBy(upgrade{p, r.ID}, history)}
 	}
 	return purpose{What: "restart"}
+}
+
+// rolledBackBy returns the finished rollback that has left no node of an upgrade on its binary, or 0.
+func rolledBackBy(undone upgrade, history []api.Roll) uint64 {
+	leftOut := func(n roll.Planned) bool {
+		mayRunIt := n.Binary == undone.Options.Binary || n.Binary == ""
+		return n.Skip != "" && mayRunIt && slices.Contains(undone.Rolled(), n.Node)
+	}
+	for i := range history {
+		r := &history[i]
+		p, err := planOf(r)
+		if err == nil && r.Status == api.RollDone && p.Options.Undoes == undone.id && !slices.ContainsFunc(p.Nodes, leftOut) {
+			return r.ID
+		}
+	}
+	return 0
 }
 
 func (p purpose) String() string {
 	if p.To == "" {
 		return shell.OrDash(p.What)
+	}
+	if p.RolledBackBy != 0 {
+		return p.What + " to " + p.To + ", rolled back"
 	}
 	return p.What + " to " + p.To
 }
@@ -52,7 +76,8 @@ func (w *session) printHistory(ctx context.Context, list []api.Roll) error {
 		if err != nil && api.CodeOf(err) != api.CodeRollNotFound { // a new roll may have pushed it out
 			return fmt.Errorf("read roll %d: %w", list[i].ID, err)
 		}
-		entries[i], list[i].Plan = historyEntry{list[i], purposeOf(&whole)}, whole.Plan
+		entries[i] = historyEntry{list[i], purposeOf(&whole, list[:i]...)} // the newer rolls come first
+		list[i].Plan = whole.Plan
 	}
 	if w.format == shell.FormatJSON {
 		return w.app.WriteJSON(map[string][]historyEntry{"rolls": entries})

@@ -58,7 +58,7 @@ func refusePlanFlags(c *cli.Context) error {
 	if c.String("plan") == "" {
 		return nil
 	}
-	for _, name := range shell.FlagNames(planFlags()) {
+	for _, name := range shell.FlagNames(append(planFlags(), upgradeFlags()...)) {
 		if c.IsSet(name) {
 			return shell.WithHint(shell.Usagef("%s: --%s and --plan: a plan holds the flags that it was made with", c.Command.HelpName, name),
 				"make another plan: tidal roll plan --out FILE")

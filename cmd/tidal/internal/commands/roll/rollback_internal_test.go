@@ -14,20 +14,30 @@ import (
 type rolledBefore struct {
 	rollJournal
 
-	plans []roll.Options
+	plans   []roll.Options
+	aborted uint64 // all other rolls are done
+}
+
+func (j rolledBefore) brief(id uint64) api.Roll {
+	if id == j.aborted {
+		return api.Roll{ID: id, Status: api.RollAborted}
+	}
+	return api.Roll{ID: id, Status: api.RollDone}
 }
 
 func (j rolledBefore) Rolls(context.Context) ([]api.Roll, error) {
 	var out []api.Roll
 	for i := range slices.Backward(j.plans) {
-		out = append(out, api.Roll{ID: uint64(i + 1)})
+		out = append(out, j.brief(uint64(i+1)))
 	}
 	return out, nil
 }
 
 func (j rolledBefore) Roll(_ context.Context, id uint64) (api.Roll, error) {
-	text, err := json.Marshal(roll.Plan{Options: j.plans[id-1]})
-	return api.Roll{ID: id, Plan: text}, err
+	text, err := json.Marshal(roll.Plan{Options: j.plans[id-1], Nodes: []roll.Planned{{Node: "a"}}})
+	r := j.brief(id)
+	r.Plan = text
+	return r, err
 }
 
 // A second rollback continues an incomplete one, and reverses a complete one.
@@ -68,12 +78,53 @@ func TestRollbackFindsPreviousBinaryOnSharedPath(t *testing.T) {
 	}{
 		"an upgrade":             {api.Programs{Running: *newer, Installed: newer, Previous: older}, older},
 		"another went back":      {api.Programs{Running: *newer, Installed: older, Previous: newer}, older},
+		"a trial":                {api.Programs{Running: *newer, Installed: older, Previous: &api.Program{SHA256: "oldest"}}, older},
 		"never upgraded":         {api.Programs{Running: *newer, Installed: newer}, nil},
 		"put back, by hand":      {api.Programs{Running: *newer, Installed: older}, older},
 		"nothing is at its path": {api.Programs{Running: *newer}, nil},
 	} {
-		if got := previousBinary(&x.p); got != x.want {
+		if got := previousBinary(&x.p, "old"); got != x.want {
 			t.Errorf("after %s: %+v, want %+v", name, got, x.want)
+		}
+	}
+}
+
+func TestRollbackNeverLeadsToTheBinaryOfAFailedUpgrade(t *testing.T) {
+	journal := rolledBefore{plans: []roll.Options{{Binary: "new"}, {Binary: "old", Back: true, Undoes: 1}}, aborted: 1}
+	answers := map[string]api.Programs{"a": {Running: api.Program{SHA256: "old"}}}
+	if last, err := (&session{journal: journal}).lastUpgrade(t.Context(), answers); err != nil || last.id != 1 {
+		t.Errorf("it would undo roll %d: %v", last.id, err)
+	}
+}
+
+func TestNodesAreBackOnlyOnTheBinaryFromBeforeTheUpgrade(t *testing.T) {
+	last := upgrade{Plan: &roll.Plan{Options: roll.Options{Binary: "new"}, Nodes: []roll.Planned{{Node: "a", Binary: "old"}}}, id: 1}
+	for running, back := range map[string]bool{"old": true, "installed by hand": false} {
+		answers := map[string]api.Programs{"a": {Running: api.Program{SHA256: running}}}
+		if _, err := optionsToUndo(last, answers, roll.Options{}); (err == nil) != back {
+			t.Errorf("a node runs the binary %q: %v", running, err)
+		}
+	}
+}
+
+// The command may die between the failure of an upgrade and the start of its rollback.
+func TestResumeContinuesWithTheRollbackAfterAFailure(t *testing.T) {
+	const automatic = `{"options":{"rollback_on_failure":true}}`
+	for _, x := range []struct {
+		plan, report string
+		status       api.RollStatus
+		owes         bool
+	}{
+		{automatic, `{"failed":true}`, api.RollPaused, true},
+		{automatic, `{"failed":true}`, api.RollRunning, true},
+		{automatic, `{"failed":true,"goes_back":true}`, api.RollAborted, true},
+		{automatic, `{"failed":true}`, api.RollAborted, false},
+		{automatic, `{}`, api.RollPaused, false},
+		{`{}`, `{"failed":true}`, api.RollPaused, false},
+		{`{"options":{"rollback_on_failure":true,"undoes":1}}`, `{"failed":true}`, api.RollPaused, false},
+	} {
+		if got := owesRollback(&api.Roll{Status: x.status, Plan: []byte(x.plan), Report: []byte(x.report)}); got != x.owes {
+			t.Errorf("%+v: got %t", x, got)
 		}
 	}
 }

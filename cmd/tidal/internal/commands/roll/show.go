@@ -153,7 +153,7 @@ func (w *session) printRolls(list []api.Roll) error {
 		}
 		rows = append(rows, []string{
 			strconv.FormatUint(r.ID, 10), status, r.By, strconv.FormatUint(r.Epoch, 10),
-			r.Began.Local().Format(time.DateTime), r.Changed.Local().Format(time.DateTime), purposeOf(&r).String(), shell.OrDash(r.Why),
+			r.Began.Local().Format(time.DateTime), r.Changed.Local().Format(time.DateTime), purposeOf(&r, list...).String(), shell.OrDash(r.Why),
 		})
 	}
 	return w.app.WriteTable([]string{"ROLL", "STATUS", "BY", "EPOCH", "BEGAN", "CHANGED", "WHAT", "WHY"}, rows, "EPOCH", "CHANGED", "BY", "BEGAN")

@@ -26,6 +26,9 @@ func (w *session) options(c *cli.Context) (roll.Options, *roll.Binary, error) {
 	if o, err = w.cluster.fitOptions(c, o); err != nil {
 		return o, nil, err
 	}
+	if err = readUpgradeFlags(c, &o); err != nil {
+		return o, nil, err
+	}
 	b, err := readBinary(c, &o)
 	return o, b, err
 }
@@ -109,11 +112,11 @@ func (a *app) start(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	return w.start(c, b, func() (*roll.Plan, error) { return w.choosePlan(c, o, b) })
+	return w.start(c, o, b)
 }
 
 // start makes and prints a plan, asks for confirmation, stages the binary and runs the roll.
-func (w *session) start(c *cli.Context, b *roll.Binary, plan func() (*roll.Plan, error)) error {
+func (w *session) start(c *cli.Context, o roll.Options, b *roll.Binary) error {
 	w.brief = !c.Bool("verbose")
 	w.announce()
 	// Report an open roll first: it may be the cause of a blocking check.
@@ -122,38 +125,57 @@ func (w *session) start(c *cli.Context, b *roll.Binary, plan func() (*roll.Plan,
 			Code: api.CodeRollLocked, Message: fmt.Sprintf("roll %d of %s is %s, and only one roll goes on at a time%s", last.ID, last.By, last.Status, w.holderNote(&last)),
 		}))
 	}
-	p, err := plan()
+	p, err := w.choosePlan(c, o, b)
 	if err != nil {
 		return w.notBegun(err)
 	}
-	if w.format != shell.FormatJSON {
-		if err = w.printPlan(p); err != nil {
-			return err
-		}
-	}
-	if err = blocked(p); err != nil {
+	if err = w.showAndCheck(p); err != nil {
 		return w.notBegun(err)
 	}
 	if len(p.Rolled()) == 0 {
 		w.app.Notef("there is nothing to roll")
 		return w.notBegun(nil)
 	}
-	if err = w.app.Confirm(c, fmt.Sprintf("%d of %s of cluster %s will be restarted, at most %d at a time.",
-		len(p.Rolled()), shell.Quantity(len(p.Nodes), "node"), p.Cluster, max(p.Options.MaxUnavailable, 1)), p.Cluster); err != nil {
+	if err = w.confirm(c, p); err != nil {
 		return w.notBegun(err)
 	}
 	if err = w.cluster.stage(c.Context, p, b); err != nil {
 		return w.notBegun(err)
 	}
+	r, err := w.begin(c.Context, p)
+	if err != nil {
+		return w.notBegun(err)
+	}
+	return w.runOrGoBack(c, r, p)
+}
+
+// showAndCheck prints the plan of a roll that is about to begin, and fails if a check blocks it.
+func (w *session) showAndCheck(p *roll.Plan) error {
+	if w.format != shell.FormatJSON {
+		if err := w.printPlan(p); err != nil {
+			return err
+		}
+	}
+	return blocked(p)
+}
+
+func (w *session) confirm(c *cli.Context, p *roll.Plan) error {
+	what := fmt.Sprintf("%d of %s of cluster %s will be restarted, at most %d at a time.",
+		len(p.Rolled()), shell.Quantity(len(p.Nodes), "node"), p.Cluster, max(p.Options.MaxUnavailable, 1))
+	return w.app.Confirm(c, what, p.Cluster)
+}
+
+// begin takes the lock, and stores the plan in the journal.
+func (w *session) begin(ctx context.Context, p *roll.Plan) (api.Roll, error) {
 	data, err := json.Marshal(p)
 	if err != nil {
-		return err
+		return api.Roll{}, err
 	}
-	r, err := w.journal.ChangeRoll(c.Context, api.RollStart, 0, api.RollChange{By: w.operator, Data: data})
+	r, err := w.journal.ChangeRoll(ctx, api.RollStart, 0, api.RollChange{By: w.operator, Data: data})
 	if err != nil {
-		return w.notBegun(lockError(fmt.Errorf("begin the roll: %w", err)))
+		return r, lockError(fmt.Errorf("begin the roll: %w", err))
 	}
-	return w.run(c.Context, r, p)
+	return r, nil
 }
 
 // choosePlan returns the plan of --plan, unless the cluster has changed since. Without the
@@ -202,11 +224,13 @@ func checkSets(saved, now *roll.Plan, path string) error {
 	return nil
 }
 
-// run executes a roll, and prints its events and its report.
-func (w *session) run(ctx context.Context, r api.Roll, p *roll.Plan) error {
+// run executes a roll, and prints its events and its report. The report may be nil.
+func (w *session) run(ctx context.Context, r api.Roll, p *roll.Plan) (*roll.Report, error) {
 	terminal := shell.IsTerminal(w.app.Stderr)
 	gone := &hangupWatcher{}
-	w.app = gone.watch(w.app)
+	unwatched := w.app
+	w.app = gone.watch(unwatched)
+	defer func() { w.app = unwatched }() // a rollback may follow
 	defer gone.end()
 	shown := &display{session: w, terminal: terminal}
 	shown.mu.printed = time.Now()
@@ -220,12 +244,15 @@ func (w *session) run(ctx context.Context, r api.Roll, p *roll.Plan) error {
 		printErr = w.printReport(report)
 	}
 	if err != nil {
-		return rollError(r.ID, err) // also covers a failed output, which pauses the roll
+		return report, rollError(r.ID, err) // also covers a failed output, which pauses the roll
+	}
+	if p.Options.RollbackOnFailure && p.Options.Undoes != 0 {
+		return report, rolledBackError(p.Options.Undoes)
 	}
 	if advice := w.cluster.nextStep(ctx, p); advice != "" {
 		w.app.Notef("%s", advice)
 	}
-	return printErr
+	return report, printErr
 }
 
 // runner returns the runner of a roll. The caller sets Say and Stop.
@@ -253,6 +280,8 @@ func rollError(id uint64, err error) error {
 		return shell.WithHint(fmt.Errorf("roll %d is done: %w", id, err), untold.Hint)
 	case errors.Is(err, roll.ErrAborted):
 		return shell.WithCode(shell.ExitAborted, fmt.Errorf("roll %d: %w", id, err))
+	case api.CodeOf(err) == api.CodeCheckFailed: // a binary was not installed; exit code 7 would say that nothing has changed
+		return shell.WithCode(shell.ExitFailed, fmt.Errorf("roll %d: %w", id, err))
 	case errors.Is(err, roll.ErrTaken):
 		return shell.WithHint(shell.WithCode(shell.ExitLocked, fmt.Errorf("roll %d: %w: this command stops here, and has done nothing since", id, err)), "tidal roll status")
 	}

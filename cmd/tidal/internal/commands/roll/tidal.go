@@ -42,14 +42,15 @@ func (t tidalCluster) binaries(*cli.Context) (*roll.Tidal, error) { return t.Tid
 // checkResume accepts every plan: no other cluster writes to this journal.
 func (tidalCluster) checkResume(uint64, *roll.Plan) error { return nil }
 
-// checkAborted leaves nodes that are down to `tidal status`.
-func (tidalCluster) checkAborted(context.Context, *api.Roll) error { return nil }
-
 func (t tidalCluster) plan(ctx context.Context, v *roll.View, o roll.Options, b *roll.Binary) (*roll.Plan, error) {
 	var checks []func(p *roll.Plan) roll.Check
 	if o.Binary != "" || o.Version != "" {
 		all, problems := t.Ask(ctx, v)
 		checks = append(checks, func(p *roll.Plan) roll.Check { return roll.CheckBinary(p, b, all, problems) })
+		if o.Binary != "" {
+			countTrialsAsOld(v, o.Binary, all)
+			checks = append(checks, func(p *roll.Plan) roll.Check { return checkTrial(p, all) })
+		}
 	}
 	if o.Driver == roll.DriverExec {
 		d := t.execDriver(&o)
@@ -85,18 +86,21 @@ func (t tidalCluster) stage(ctx context.Context, p *roll.Plan, b *roll.Binary) e
 	if p.Options.Binary == "" {
 		return nil
 	}
-	version := ""
+	var release api.Release
 	err := t.Stage(ctx, p.Rolled(), p.Options.Binary, b, func(s roll.Staged) {
-		version = s.Version
+		release = s.Release
 		t.app.Notef("node %s: %s", s.Node, stagedText(s))
 	})
 	if err != nil {
 		return shell.WithCode(shell.ExitRefused, fmt.Errorf("no node was stopped: %w", err))
 	}
-	if want := p.Options.Version; want != "" && want != version {
-		return shell.WithCode(shell.ExitRefused, fmt.Errorf("no node was stopped: the binary is %s, but --upgrade-to is %s", version, want))
+	if want := p.Options.Version; want != "" && want != release.Version {
+		return shell.WithCode(shell.ExitRefused, fmt.Errorf("no node was stopped: the binary is %s, but --upgrade-to is %s", release.Version, want))
 	}
-	p.Options.Version = version
+	if !release.Trials {
+		t.app.Notef("warning: %s cannot run on trial, so each node installs it at once", release.Version)
+	}
+	p.Options.Version = release.Version
 	return nil
 }
 
@@ -110,6 +114,7 @@ func stagedText(s roll.Staged) string {
 func (t tidalCluster) prepare(r *roll.Runner, tell func(string)) {
 	o := &r.Plan.Options
 	t.Binary, r.Running = o.Binary, t.Running
+	r.Programs = t.Programs
 	switch o.Driver {
 	case roll.DriverExec:
 		r.Driver = t.execDriver(o)

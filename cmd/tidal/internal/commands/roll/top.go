@@ -2,7 +2,6 @@ package roll
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"flag"
 	"fmt"
@@ -112,13 +111,9 @@ func (t *TopRoller) Start(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	data, err := json.Marshal(p)
+	r, err := t.w.begin(ctx, p)
 	if err != nil {
 		return "", err
-	}
-	r, err := t.w.journal.ChangeRoll(ctx, api.RollStart, 0, api.RollChange{By: t.w.operator, Data: data})
-	if err != nil {
-		return "", lockError(fmt.Errorf("begin the roll: %w", err))
 	}
 	t.begin(ctx, r, p)
 	return fmt.Sprintf("roll %d has begun", r.ID), nil
@@ -136,6 +131,9 @@ func (t *TopRoller) Resume(ctx context.Context, id, epoch uint64) (string, error
 	}
 	if err = refuseManual(p.Options); err != nil {
 		return "", err
+	}
+	if p.Options.RollbackOnFailure {
+		return "", errors.New("this roll goes back by itself after a failure, which the screen cannot do: use tidal roll resume")
 	}
 	r, err = t.w.journal.ChangeRoll(ctx, api.RollTake, id, api.RollChange{Epoch: epoch, By: t.w.operator})
 	if err != nil {

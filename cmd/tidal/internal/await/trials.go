@@ -1,0 +1,29 @@
+package await
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/client"
+)
+
+// Times of the wait for the trials. Nodes install their binary moments after a roll has ended.
+const (
+	trialsTimeout = 10 * time.Second
+	trialsPoll    = 100 * time.Millisecond
+)
+
+// NoTrial waits briefly until no node that answers runs a binary on trial.
+func NoTrial(ctx context.Context, cl *client.Client) error {
+	return shell.WaitFor(ctx, trialsTimeout, trialsPoll, func(ctx context.Context) error {
+		nodes, err := cl.Nodes(ctx)
+		for i := range nodes {
+			if nodes[i].OnTrial {
+				return fmt.Errorf("node %s is on trial: its next start would run its old binary", nodes[i].Node)
+			}
+		}
+		return err
+	})
+}

@@ -1,0 +1,230 @@
+package roll
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/api"
+	"tidal/node/unstable/clip"
+	"tidal/roll"
+)
+
+// anyRefusals is the default of --max-refusals in a rollback. Crashing nodes refuse requests, and
+// that is no reason to leave them on the binary that crashes.
+const anyRefusals = math.MaxInt32
+
+// rollback returns the upgraded nodes to their previous binary.
+func (a *app) rollback(c *cli.Context) error {
+	for _, name := range []string{"binary", "upgrade-to"} {
+		if c.IsSet(name) {
+			return shell.Usagef("%s takes no --%s: each node has kept its previous binary", c.Command.HelpName, name)
+		}
+	}
+	w, err := a.openSession(c)
+	if err != nil {
+		return err
+	}
+	defer w.journal.Close()
+	o, err := optionsOf(c, w.defaults)
+	if err != nil {
+		return err
+	}
+	if o.Driver != roll.DriverInPlace {
+		return shell.WithHint(shell.Usagef("%s: only nodes that restart in place keep their previous binary, and the driver is %s", c.Command.HelpName, o.Driver),
+			"put the old binary back on every node, and roll with --upgrade-to")
+	}
+	if !c.IsSet("max-refusals") && o.MaxRefusals == 0 {
+		o.MaxRefusals = anyRefusals
+	}
+	way, err := w.newWayBack(c, o)
+	if err != nil {
+		return err
+	}
+	if !c.Bool("dry-run") {
+		w.brief = !c.Bool("verbose")
+		w.announce()
+		return way.take(c.Context, func(p *roll.Plan) error { return w.confirm(c, p) })
+	}
+	p, err := way.plan(c.Context)
+	if err != nil {
+		return err
+	}
+	if err = w.preview(c, p); err != nil {
+		return err
+	}
+	return way.checkTarget(c.Context, p)
+}
+
+// wayBack is a rollback that has not begun. Its steps are retried for up to --stall, because the
+// nodes may be crashing.
+type wayBack struct {
+	*session
+
+	nodes   *roll.Tidal
+	options roll.Options
+	view    *roll.View              // the last one
+	answers map[string]api.Programs // the last answer of each node
+}
+
+func (w *session) newWayBack(c *cli.Context, o roll.Options) (*wayBack, error) {
+	nodes, err := w.cluster.binaries(c)
+	return &wayBack{session: w, nodes: nodes, options: o, answers: map[string]api.Programs{}}, err
+}
+
+// take plans the rollback, ends an open roll, and runs the rollback. The open roll stays as it is
+// if the rollback is refused.
+func (b *wayBack) take(ctx context.Context, confirm func(*roll.Plan) error) error {
+	last, err := b.awaitIdleRoll(ctx)
+	if err != nil {
+		return b.notBegun(err)
+	}
+	p, err := b.plan(ctx)
+	if err != nil {
+		return b.notBegun(err)
+	}
+	if len(p.Rolled()) == 0 {
+		b.app.Notef("no node needs a restart to go back")
+		if before, unreadable := planOf(&last); unreadable == nil && last.Status == api.RollDone && before.Options.Undoes == p.Options.Undoes {
+			return b.notBegun(nil) // the history has this rollback already
+		}
+	} else if err = b.approve(ctx, p, confirm); err != nil {
+		return b.notBegun(err)
+	}
+	if last.Status.Open() {
+		if err = b.endToGoBack(ctx, last); err != nil {
+			return b.notBegun(lockError(fmt.Errorf("end roll %d: %w", last.ID, err)))
+		}
+	}
+	r, err := b.begin(ctx, p)
+	if err != nil {
+		return b.notBegun(err)
+	}
+	_, err = b.run(ctx, r, p)
+	return err
+}
+
+// approve shows the plan, asks the operator, and has the nodes check the binary.
+func (b *wayBack) approve(ctx context.Context, p *roll.Plan, confirm func(*roll.Plan) error) error {
+	if err := b.showAndCheck(p); err != nil {
+		return err
+	}
+	if err := confirm(p); err != nil {
+		return err
+	}
+	return b.checkTarget(ctx, p)
+}
+
+// awaitIdleRoll returns the newest roll, or the zero roll if there is none. If that roll is
+// running, it waits until the operator counts as gone, and fails at the operator's next heartbeat.
+func (b *wayBack) awaitIdleRoll(ctx context.Context) (api.Roll, error) {
+	var last api.Roll
+	var longestSilence time.Duration
+	err := shell.WaitFor(ctx, api.RollSilence+b.options.Stall, retryInterval, func(ctx context.Context) (err error) {
+		last, err = b.journal.Roll(ctx, 0)
+		switch {
+		case api.CodeOf(err) == api.CodeRollNotFound:
+			return nil
+		case err != nil: // the client has retried already
+			return &shell.FinalError{Err: fmt.Errorf("find the last roll: %w", err)}
+		}
+		silence, gone := last.Alone()
+		if last.Status != api.RollRunning || gone || last.By == b.operator {
+			return nil
+		}
+		running := shell.WithCode(shell.ExitLocked, fmt.Errorf("roll %d of %s is running", last.ID, last.By))
+		if silence < longestSilence {
+			return &shell.FinalError{Err: shell.WithHint(running, "stop it with `tidal roll pause`, and repeat this command")}
+		}
+		longestSilence = silence
+		return running
+	})
+	return last, err
+}
+
+// endToGoBack aborts an open roll. Unlike `tidal roll abort`, it confirms no trial.
+func (b *wayBack) endToGoBack(ctx context.Context, r api.Roll) error {
+	why := "ended for a rollback by " + b.operator
+	report := lastReport(&r)
+	if report.Failed {
+		why = report.Why // the history keeps the cause
+	}
+	r, err := b.takeOver(ctx, r)
+	if err != nil {
+		return err
+	}
+	b.releaseClaims(ctx, &r, b.operator) // those that it cannot release expire
+	report.Status = string(api.RollAborted)
+	report.Why = why
+	report.GoesBack = true
+	data, err := json.Marshal(report)
+	if err != nil {
+		return err
+	}
+	end := api.RollChange{Epoch: r.Epoch, Status: api.RollAborted, Why: clip.To(why, api.MaxRollText), Data: data}
+	_, err = b.journal.ChangeRoll(ctx, api.RollEnd, r.ID, end)
+	return err
+}
+
+// lastReport returns the report of a roll's last pause or of its end, also after a takeover. If
+// there is none, the result says so.
+func lastReport(r *api.Roll) *roll.Report {
+	report := &roll.Report{}
+	if json.Unmarshal(r.Report, report) != nil {
+		return &roll.Report{Event: "report", Roll: r.ID, Nodes: []roll.NodeReport{}, Caveats: []string{"nothing was counted: the operator left no report"}}
+	}
+	return report
+}
+
+// owesRollback reports whether a roll with --rollback-on-failure has failed, and its rollback has
+// not begun. r must be the newest roll.
+func owesRollback(r *api.Roll) bool {
+	p, err := planOf(r)
+	if err != nil {
+		return false
+	}
+	report := lastReport(r)
+	isUpgrade := p.Options.Undoes == 0
+	return p.Options.RollbackOnFailure && isUpgrade && report.Failed && (r.Status.Open() || report.GoesBack)
+}
+
+// runOrGoBack runs a roll, and follows a failure with a rollback if the plan asks for that.
+func (w *session) runOrGoBack(c *cli.Context, r api.Roll, p *roll.Plan) error {
+	report, err := w.run(c.Context, r, p)
+	failed := report != nil && report.Failed && !errors.Is(err, roll.ErrTaken)
+	interrupted := c.Context.Err() != nil
+	if !failed || interrupted || !p.Options.RollbackOnFailure || p.Options.Undoes != 0 {
+		return err
+	}
+	return w.goBackAfterFailure(c, report, p.Options)
+}
+
+// goBackAfterFailure rolls a failed upgrade back, with the upgrade's own options.
+func (w *session) goBackAfterFailure(c *cli.Context, failure *roll.Report, o roll.Options) error {
+	w.app.Notef("roll %d has failed, and is rolled back: %s", failure.Roll, failure.Why)
+	o.PauseAfter = 0
+	o.MaxRefusals = anyRefusals
+	way, err := w.newWayBack(c, o)
+	if err != nil {
+		return err
+	}
+	err = way.take(c.Context, func(*roll.Plan) error { return nil })
+	if err == nil || shell.CodeOf(err) == shell.ExitAborted {
+		return cmp.Or(err, rolledBackError(failure.Roll))
+	}
+	// Exit code 7 would say that nothing has changed.
+	return shell.WithCode(shell.ExitPaused, fmt.Errorf("roll %d has failed, and its rollback is not complete: %w", failure.Roll, err))
+}
+
+// rolledBackError is the result of a roll with --rollback-on-failure that has gone back.
+func rolledBackError(upgrade uint64) error {
+	err := fmt.Errorf("roll %d has failed and was rolled back: its nodes run their old binary", upgrade)
+	return shell.WithHint(shell.WithCode(shell.ExitAborted, err), fmt.Sprintf("`tidal roll show %d` has the cause", upgrade))
+}

@@ -1,0 +1,298 @@
+package roll
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"tidal/cmd/tidal/internal/shell"
+	"tidal/node/api"
+	"tidal/node/unstable/sleep"
+	"tidal/roll"
+)
+
+const (
+	// retryInterval is the pause before a rollback asks the nodes again.
+	retryInterval = 250 * time.Millisecond
+	// askTimeout limits one round of questions, so that a node that hangs does not use up --stall.
+	askTimeout = 20 * time.Second
+	// recoveryTime is the wait for a blocking check to pass. After a crash, tables need a few seconds
+	// to get an owner and to catch up.
+	recoveryTime = 5 * time.Second
+)
+
+// upgrade is the roll that a rollback undoes.
+type upgrade struct {
+	*roll.Plan
+
+	id uint64
+}
+
+// plan returns the plan of the rollback.
+func (b *wayBack) plan(ctx context.Context) (*roll.Plan, error) {
+	if err := b.askEveryNode(ctx); err != nil {
+		return nil, err
+	}
+	last, err := b.lastUpgrade(ctx, b.answers)
+	if err != nil {
+		return nil, err
+	}
+	o, err := optionsToUndo(last, b.answers, b.options)
+	if err != nil {
+		return nil, err
+	}
+	if o.Undoes == 0 {
+		b.app.Notef("note: roll %d was a complete rollback, so this one returns to the newer binary %s", last.id, o.Version)
+	}
+	deadline := time.Now().Add(recoveryTime)
+	for {
+		p, err := b.planFromAnswers(o)
+		if err != nil || blocked(p) == nil || time.Now().After(deadline) || !sleep.For(ctx, retryInterval) {
+			return p, err
+		}
+		if err = b.askEveryNode(ctx); err != nil {
+			return nil, err
+		}
+	}
+}
+
+// planFromAnswers makes a plan from the last view and the last answer of each node.
+func (b *wayBack) planFromAnswers(o roll.Options) (*roll.Plan, error) {
+	unstable := false // a node that has just answered is not ready
+	for i := range b.view.Nodes {
+		node := &b.view.Nodes[i]
+		answer, answered := b.answers[node.ID]
+		node.Binary = answer.Running.SHA256
+		unstable = unstable || (answered && !node.Ready())
+	}
+	p, err := roll.NewPlan(b.view, o)
+	if err != nil {
+		return nil, shell.WithCode(shell.ExitUsage, err)
+	}
+	// The start of the rollback is what cures crashing nodes, so they must not prevent it. The
+	// runner repeats these checks before each stop.
+	for i := range p.Checks {
+		if check := &p.Checks[i]; unstable && o.Undoes != 0 && check.Level == roll.Block {
+			check.Level = roll.Warn
+			check.Detail += "; the rollback stops no node until this check passes"
+		}
+	}
+	p.Checks = append(p.Checks, roll.CheckBinary(p, nil, b.answers, nil))
+	return p, nil
+}
+
+// askEveryNode asks for the nodes' binaries until each node has answered once. Nodes that keep
+// crashing may never be up together.
+func (b *wayBack) askEveryNode(ctx context.Context) error {
+	return b.retry(ctx, func() error {
+		round, cancel := context.WithTimeout(ctx, askTimeout)
+		defer cancel()
+		view, err := b.cluster.View(round)
+		if err != nil {
+			return fmt.Errorf("get the state of the cluster: %w", err)
+		}
+		b.view = view
+		answers, problems := b.nodes.Ask(round, view)
+		maps.Copy(b.answers, answers)
+		for _, id := range view.IDs() {
+			if _, answered := b.answers[id]; !answered && !slices.Contains(b.options.Skip, id) {
+				unknown := shell.WithCode(shell.ExitRefused, fmt.Errorf("the previous binary of node %s is unknown: %w", id, problems[id]))
+				return shell.WithHint(unknown, "start the node, or leave it out with --skip; if its binary does not start, replace that with the file beside it that ends in .previous")
+			}
+		}
+		return nil
+	})
+}
+
+// checkTarget has each node of the plan check that it can run the plan's binary.
+func (b *wayBack) checkTarget(ctx context.Context, p *roll.Plan) error {
+	var problems []string
+	hint := ""
+	for _, node := range p.Pick(b.view) {
+		err := b.retry(ctx, func() error {
+			_, err := b.nodes.Client.CheckProgram(ctx, node.Address, p.Options.Binary)
+			return err
+		})
+		if err != nil {
+			problems = append(problems, fmt.Sprintf("node %s: %v", node.ID, err))
+			hint = shell.HintOf(err)
+			continue
+		}
+		b.app.Notef("node %s: %s is already present, and passed the check", node.ID, p.Options.Version)
+	}
+	if len(problems) == 0 {
+		return nil
+	}
+	return shell.WithHint(shell.WithCode(shell.ExitRefused, errors.New("no node was stopped: "+strings.Join(problems, "; "))), hint)
+}
+
+// retry repeats a step for up to --stall, unless a node has refused it.
+func (b *wayBack) retry(ctx context.Context, step func() error) error {
+	refusals := []api.Code{api.CodeConflict, api.CodeCheckFailed, api.CodeNotFound, api.CodeForbidden, api.CodeBadRequest}
+	deadline := time.Now().Add(b.options.Stall)
+	for attempt := 0; ; attempt++ {
+		err := step()
+		if err == nil || slices.Contains(refusals, api.CodeOf(err)) || time.Now().After(deadline) {
+			return err
+		}
+		if attempt == 0 {
+			b.app.Notef("waiting up to %s: %v", b.options.Stall, err)
+		}
+		if !sleep.For(ctx, retryInterval) {
+			return ctx.Err()
+		}
+	}
+}
+
+// optionsToUndo completes the operator's options with the binary from before an upgrade.
+func optionsToUndo(last upgrade, answers map[string]api.Programs, o roll.Options) (roll.Options, error) {
+	target, err := binaryBefore(last, answers)
+	if err != nil {
+		return o, err
+	}
+	o.Binary = target.SHA256
+	o.Version = target.Version
+	o.Back = true
+	o.Undoes = last.id
+	o.Trial = 0
+	if last.Options.Undoes != 0 { // the reversal of a rollback is as risky as the upgrade was
+		o.Undoes = 0
+		o.Trial = defaultTrial(o.Settle)
+	}
+	o.Skip = slices.Clone(o.Skip)
+	for _, id := range slices.Sorted(maps.Keys(answers)) {
+		// Such a node was no part of the upgrade, for example because it has another platform.
+		if running := answers[id].Running.SHA256; running != last.Options.Binary && running != target.SHA256 {
+			o.Skip = append(o.Skip, id)
+		}
+	}
+	return o, nil
+}
+
+// binaryBefore returns the binary that the nodes of an upgrade ran before it.
+func binaryBefore(last upgrade, answers map[string]api.Programs) (api.Program, error) {
+	var target api.Program
+	var kept []string
+	agree := true
+	for _, id := range slices.Sorted(maps.Keys(answers)) {
+		answer := answers[id]
+		if answer.Running.SHA256 != last.Options.Binary {
+			continue
+		}
+		previous := previousBinary(&answer, last.binaryOf(id))
+		if previous == nil {
+			agree = false
+			kept = append(kept, "node "+id+" keeps none")
+			continue
+		}
+		agree = agree && (target.SHA256 == "" || target.SHA256 == previous.SHA256)
+		target = *previous
+		kept = append(kept, fmt.Sprintf("node %s keeps %s (%.12s)", id, previous.Version, previous.SHA256))
+	}
+	switch {
+	case !agree:
+		err := fmt.Errorf("the nodes do not all keep the same previous binary: %s", shell.FirstFew(kept))
+		return target, shell.WithHint(shell.WithCode(shell.ExitRefused, err), "name the binary yourself: tidal roll --binary FILE")
+	case len(kept) == 0:
+		return binaryOfReturnedNodes(last, answers)
+	}
+	return target, nil
+}
+
+// binaryOfReturnedNodes returns the old binary if all nodes of an upgrade are back on it. It fails
+// if a node has got a third binary by other means.
+func binaryOfReturnedNodes(last upgrade, answers map[string]api.Programs) (api.Program, error) {
+	var old api.Program
+	allBack := true
+	for _, id := range last.Rolled() {
+		if answer, answered := answers[id]; answered {
+			old = answer.Running
+			allBack = allBack && old.SHA256 == last.binaryOf(id)
+		}
+	}
+	if !allBack || old.SHA256 == "" {
+		err := fmt.Errorf("there is nothing to roll back: no node runs %s (%.12s), the binary of the last upgrade", last.Options.Version, last.Options.Binary)
+		return old, shell.WithHint(err, "roll to the binary that you want: tidal roll --binary FILE")
+	}
+	return old, nil
+}
+
+// binaryOf returns the SHA-256 of the binary that a node ran before the upgrade, or "".
+func (u upgrade) binaryOf(id string) string {
+	for i := range u.Nodes {
+		if u.Nodes[i].Node == id {
+			return u.Nodes[i].Binary
+		}
+	}
+	return ""
+}
+
+// previousBinary returns the binary that a node ran before, or nil. planned is its hash by the
+// upgrade's plan. That binary is still installed during a trial, and it is installed again if a
+// node that shares the path has rolled back.
+func previousBinary(p *api.Programs, planned string) *api.Program {
+	candidates := []*api.Program{p.Previous, p.Installed}
+	if p.Installed != nil && p.Installed.SHA256 == planned {
+		slices.Reverse(candidates)
+	}
+	for _, candidate := range candidates {
+		if candidate != nil && candidate.SHA256 != p.Running.SHA256 {
+			return candidate
+		}
+	}
+	return nil
+}
+
+// lastUpgrade returns the last roll that changed the binary. Rollbacks are skipped, so that the
+// next one continues them, unless the newest of these rolls is a rollback that can be reversed.
+func (w *session) lastUpgrade(ctx context.Context, answers map[string]api.Programs) (upgrade, error) {
+	history, err := w.journal.Rolls(ctx)
+	if err != nil {
+		return upgrade{}, fmt.Errorf("list the rolls: %w", err)
+	}
+	newest := true
+	for _, brief := range history {
+		r, err := w.journal.Roll(ctx, brief.ID)
+		if api.CodeOf(err) == api.CodeRollNotFound {
+			break
+		}
+		if err != nil {
+			return upgrade{}, fmt.Errorf("read roll %d: %w", brief.ID, err)
+		}
+		p, err := planOf(&r)
+		if err != nil {
+			return upgrade{}, err
+		}
+		if p.Options.Binary == "" {
+			continue
+		}
+		complete := r.Status == api.RollDone && everywhere(answers, p.Options.Binary)
+		if !p.Options.Back || (newest && complete && isReversible(p, history)) {
+			return upgrade{p, r.ID}, nil
+		}
+		newest = false
+	}
+	return upgrade{}, shell.WithHint(shell.WithCode(shell.ExitRefused, errors.New("there is nothing to roll back: no roll in the history changed the binary")),
+		"tidal roll history lists them; roll to the binary that you want: tidal roll --binary FILE")
+}
+
+// isReversible reports whether a second rollback may undo a complete one. It never leads to the
+// binary of an upgrade that did not succeed.
+func isReversible(rollback *roll.Plan, history []api.Roll) bool {
+	upgradeFailed := slices.ContainsFunc(history, func(r api.Roll) bool { return r.ID == rollback.Options.Undoes && r.Status != api.RollDone })
+	return !upgradeFailed && len(rollback.Rolled()) > 0
+}
+
+// everywhere reports whether every node runs the binary with that hash.
+func everywhere(answers map[string]api.Programs, sum string) bool {
+	for _, p := range answers {
+		if p.Running.SHA256 != sum {
+			return false
+		}
+	}
+	return true
+}

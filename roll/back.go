@@ -1,0 +1,56 @@
+package roll
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"tidal/node/unstable/sleep"
+)
+
+// crashRetryPause precedes another attempt of a rollback at a node that has crashed.
+const crashRetryPause = time.Second
+
+// goesBack reports whether the roll removes the binary of an upgrade. Such a roll expects crashes.
+func (o *Options) goesBack() bool { return o.Undoes != 0 }
+
+// wayBack returns the sentence that tells how to undo what the roll has done, or "" for a rollback.
+func (o *Options) wayBack() string {
+	switch {
+	case o.goesBack():
+		return ""
+	case o.Binary != "":
+		return "To go back: `tidal roll rollback`"
+	}
+	return "To go back: `tidal roll abort`, put the former release or configuration back, and roll the restarted nodes again with --only"
+}
+
+// rollNodeDespiteCrashes is rollNode, except that a rollback starts the node anew after a step
+// that a crash may have spoilt. It does so for up to the stall time.
+func (r *Runner) rollNodeDespiteCrashes(ctx context.Context, id string, batch []string) error {
+	deadline := time.Now().Add(r.Plan.Options.Stall)
+	for {
+		err := r.rollNode(ctx, id, batch)
+		trouble, paused := errors.AsType[*TroubleError](err)
+		if !paused || !trouble.byCrash || !r.Plan.Options.goesBack() || time.Now().After(deadline) {
+			return err
+		}
+		r.emit(Event{Event: "note", Node: id, Note: trouble.Why + "; trying again"})
+		if !sleep.For(ctx, crashRetryPause) {
+			return context.Cause(ctx)
+		}
+		r.mu.Lock()
+		r.mu.entries[id] = entry{state: StateCheck} // tryStop records it
+		r.mu.Unlock()
+	}
+}
+
+// isBackAlready reports whether a node needs no restart in a rollback, because its supervisor has
+// started the old binary after a crash.
+func (r *Runner) isBackAlready(ctx context.Context, node *Node) bool {
+	if !r.Plan.Options.goesBack() || r.Programs == nil || !node.Live() {
+		return false
+	}
+	binaries, err := r.programs(ctx, node.ID)
+	return err == nil && binaries.Incarnation.String() == node.Incarnation && binaries.Running.SHA256 == r.Plan.Options.Binary
+}

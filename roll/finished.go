@@ -1,0 +1,158 @@
+package roll
+
+import (
+	"context"
+	"fmt"
+	"time"
+)
+
+// finishedNode is a node that the roll has restarted and found well.
+type finishedNode struct {
+	id   string
+	data nodeData
+}
+
+// finished returns the nodes that are done, in the order of the plan.
+func (r *Runner) finished() []finishedNode {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	var nodes []finishedNode
+	for _, id := range r.Plan.Rolled() {
+		if e := r.mu.entries[id]; e.state == StateDone && e.data.After != "" {
+			nodes = append(nodes, finishedNode{id, e.data})
+		}
+	}
+	return nodes
+}
+
+// checkNoneRestarted fails if a finished node has restarted since. The restart that the roll made
+// is then under suspicion, and must not be repeated on further nodes.
+func (r *Runner) checkNoneRestarted(v *View) error {
+	for _, done := range r.finished() {
+		now, member := v.Node(done.id)
+		if member && now.Incarnation != "" && now.Incarnation != done.data.After {
+			return &TroubleError{
+				Node: done.id,
+				Why:  fmt.Sprintf("node %s has restarted since the roll finished it: it was %s, and is %s now", done.id, done.data.After, now.Incarnation),
+				Hint: "the node's log shows why; if the cause is harmless, continue with `tidal roll resume`",
+			}
+		}
+	}
+	return nil
+}
+
+// checkFinishedAnswer returns an *unobservedError while a finished node does not answer. It may
+// have crashed, which its peers learn only when it is back.
+func (r *Runner) checkFinishedAnswer(v *View) error {
+	for _, done := range r.finished() {
+		if now, member := v.Node(done.id); member && !now.Live() {
+			return &unobservedError{fmt.Sprintf("node %s is down since the roll finished it: %s", done.id, now.why())}
+		}
+	}
+	return nil
+}
+
+// watchFinished requires that the finished nodes stay up for a period. With a period of 0 it
+// takes one look, which a request to pause does not prevent.
+func (r *Runner) watchFinished(ctx context.Context, period time.Duration) error {
+	finished := r.finished()
+	if len(finished) == 0 {
+		return nil
+	}
+	watch := wait{what: "the finished nodes to stay up"}
+	if period > 0 {
+		watch.interruptible = true
+		watch.interval = min(period/10, settleInterval/2)
+		r.emit(Event{Event: "note", Note: fmt.Sprintf("watching the new release on %s for %s more", quantity(len(finished), "node"), period)})
+	}
+	end := time.Now().Add(period)
+	return r.await(ctx, watch, func(v *View) (bool, string, error) {
+		if err := r.checkNoneRestarted(v); err != nil {
+			return false, "", err
+		}
+		if err := r.checkFinishedAnswer(v); err != nil {
+			return false, "", err
+		}
+		for _, done := range finished {
+			if now, member := v.Node(done.id); period > 0 && member && !now.Ready() && !now.Draining {
+				return false, "", &unobservedError{fmt.Sprintf("node %s is not ready: %s", done.id, now.why())}
+			}
+		}
+		left := time.Until(end)
+		return left <= 0, left.Round(time.Second).String() + " to go", nil
+	})
+}
+
+// acceptKnownRestarts begins a run that follows a pause. It accepts the restarts that the operator
+// knows of: those after a pause for a failed node, and graceful ones. A node that has fallen back
+// to its old binary is rolled again. After the death of an operator it accepts nothing.
+func (r *Runner) acceptKnownRestarts(ctx context.Context) error {
+	pause := r.earlier.report
+	if pause == nil || pause.Epoch+1 != r.Roll.Epoch {
+		return nil
+	}
+	for _, id := range r.stoppedNodes() {
+		e := r.entryOf(id)
+		if pause.FailedNode == "" && !r.stoppedGracefully(ctx, id, e.data.After) {
+			continue
+		}
+		if err := r.acceptRestart(ctx, id, e); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (r *Runner) acceptRestart(ctx context.Context, id string, e entry) error {
+	if r.runsTrials() {
+		if binaries, err := r.programs(ctx, id); err == nil && binaries.Running.SHA256 != r.Plan.Options.Binary {
+			return r.record(ctx, id, StateCheck, nodeData{}, "it runs its old binary, and is upgraded again")
+		}
+	}
+	if e.state != StateDone {
+		return nil // awaitRecovery follows it
+	}
+	incarnation := e.data.After
+	err := r.await(ctx, wait{what: "node " + id + " to answer", node: id, interruptible: true}, func(v *View) (bool, string, error) {
+		now, member := v.Node(id)
+		switch {
+		case !member: // the check members reports that
+			return true, "", nil
+		case !now.Live():
+			return false, "", &unobservedError{now.why()}
+		}
+		incarnation = now.Incarnation
+		return true, "", r.checkRelease(ctx, id, now.Version)
+	})
+	if err != nil || incarnation == e.data.After {
+		return err
+	}
+	e.data.After = incarnation
+	return r.record(ctx, id, StateDone, e.data, "it has restarted since, and is "+incarnation)
+}
+
+// stoppedGracefully reports whether an incarnation was the node's previous one, and has passed
+// its counts on. A crash passes nothing on.
+func (r *Runner) stoppedGracefully(ctx context.Context, id, incarnation string) bool {
+	ctx, cancel := context.WithTimeout(ctx, nodeTimeout)
+	defer cancel()
+	counts, err := r.Cluster.Requests(ctx, id)
+	return err == nil && counts.Before != nil && counts.Before.Incarnation.String() == incarnation
+}
+
+// stoppedNodes returns the nodes that the roll has restarted, or is restarting.
+func (r *Runner) stoppedNodes() []string {
+	var ids []string
+	for _, id := range r.Plan.Rolled() {
+		if r.entryOf(id).state.stopped() {
+			ids = append(ids, id)
+		}
+	}
+	return ids
+}
+
+func (r *Runner) entryOf(id string) entry {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.mu.entries[id]
+}

@@ -1,0 +1,112 @@
+package roll
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"tidal/node/api"
+	"tidal/node/unstable/sleep"
+	"tidal/node/unstable/trial"
+)
+
+const (
+	// minTrialPatience is the least time without progress after which a binary on trial is killed.
+	minTrialPatience = 10 * time.Second
+	// supervisorTime is the wait for a node's old binary to answer after a failed trial.
+	supervisorTime = 15 * time.Second
+	// programsTimeout limits one question about a node's binaries. The node may have to hash them.
+	programsTimeout = 10 * time.Second
+)
+
+// runsTrials reports whether the roll asks the nodes to run their new binary on trial. A rollback
+// does not, because a crash would bring back the very binary that it removes.
+func (r *Runner) runsTrials() bool {
+	return r.Programs != nil && r.Plan.Options.Binary != "" && !r.Plan.Options.goesBack()
+}
+
+// trialTerms returns the terms that a node finds in its record of the journal. Its guard gives up
+// after half of the stall time, so that the old binary is back before the roll gives up.
+func (r *Runner) trialTerms() trial.Terms {
+	if !r.runsTrials() {
+		return trial.Terms{}
+	}
+	options := &r.Plan.Options
+	return trial.Terms{Roll: r.Roll.ID, SHA256: options.Binary, Patience: max(options.Stall/2, minTrialPatience)}
+}
+
+// trialAfterSettling returns the part of the trial period that is left when a node is done.
+func (o *Options) trialAfterSettling() time.Duration { return max(o.Trial-o.Settle, 0) }
+
+func (r *Runner) programs(ctx context.Context, id string) (api.Programs, error) {
+	ctx, cancel := context.WithTimeout(ctx, programsTimeout)
+	defer cancel()
+	return r.Programs(ctx, id)
+}
+
+// blameTrial replaces the reason of a pause if a trial has failed, and prints that trial's log. A
+// crash shows in many ways, for example as a refused request or as a node with the wrong binary.
+//
+// The log stays out of the journal, which clients without the role admin can read.
+func (r *Runner) blameTrial(ctx context.Context, err error) error {
+	trouble, paused := errors.AsType[*TroubleError](err)
+	if !paused || trouble.requested || !r.runsTrials() {
+		return err
+	}
+	deadline := time.Now().Add(supervisorTime)
+	for _, id := range r.stoppedNodes() {
+		binaries, silent := r.programs(ctx, id)
+		for silent != nil && time.Now().Before(deadline) && sleep.For(ctx, pollInterval) {
+			binaries, silent = r.programs(ctx, id)
+		}
+		failed := binaries.FailedTrial
+		if failed == nil || failed.Roll != r.Roll.ID {
+			continue
+		}
+		for _, line := range failed.Log {
+			r.emit(Event{Event: "note", Node: id, Note: "log: " + line})
+		}
+		err = &TroubleError{
+			Node: id,
+			Why:  fmt.Sprintf("the new binary failed its trial on node %s: %s; the node runs its old binary again", id, failed.Why),
+			Hint: "`tidal roll resume` tries the new binary again",
+		}
+	}
+	return err
+}
+
+// awaitInstalled waits until each rolled node has the plan's binary at its path. The nodes install
+// it when they see the roll's end in the journal.
+func (r *Runner) awaitInstalled(ctx context.Context) error {
+	if r.Programs == nil || r.Plan.Options.Binary == "" {
+		return nil
+	}
+	deadline := time.Now().Add(r.Plan.Options.Stall)
+	for _, id := range r.Plan.Rolled() {
+		problem := r.installProblem(ctx, id)
+		for problem != "" && time.Now().Before(deadline) && sleep.For(ctx, pollInterval) {
+			problem = r.installProblem(ctx, id)
+		}
+		if problem != "" {
+			return &api.Error{
+				Code:    api.CodeCheckFailed,
+				Message: fmt.Sprintf("all nodes were restarted, but the next start of node %s may run its former binary: %s", id, problem),
+				Hint:    "the node's log shows the cause; then repeat this command, which skips the other nodes",
+			}
+		}
+	}
+	return nil
+}
+
+// installProblem returns "" if the plan's binary is at a node's path, and otherwise the reason.
+func (r *Runner) installProblem(ctx context.Context, id string) string {
+	binaries, err := r.programs(ctx, id)
+	switch {
+	case err != nil:
+		return err.Error()
+	case binaries.Installed == nil || binaries.Installed.SHA256 != r.Plan.Options.Binary:
+		return fmt.Sprintf("%.12s is not installed at %s", r.Plan.Options.Binary, binaries.Running.Path)
+	}
+	return ""
+}
