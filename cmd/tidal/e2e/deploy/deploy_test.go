@@ -55,6 +55,9 @@ func TestServersSurviveTheDisasterDrills(t *testing.T)  { runScene(t, "disasters
 func TestServersPatchAndRebootUnderLoad(t *testing.T)   { runScene(t, "patch_and_reboot") }
 func TestServersUpgradeByPackageUnderLoad(t *testing.T) { runScene(t, "upgrade") }
 
+func TestServersGoBackFromBadBinaries(t *testing.T)         { runScene(t, "bad_binaries") }
+func TestServersGoBackAlthoughTheRollIsKilled(t *testing.T) { runScene(t, "bad_binaries_with_kills") }
+
 func TestKubernetesInstallsScalesUpgradesAndRecovers(t *testing.T) {
 	tier.Long(t)
 	rig.NeedRoot(t)

@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"context"
 	"crypto/rand"
+	"crypto/tls"
 	"errors"
 	"flag"
 	"fmt"
@@ -11,6 +12,7 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -18,6 +20,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"tidal/node/client"
 	"tidal/pki"
 )
 
@@ -25,8 +28,9 @@ func main() {
 	certs := flag.String("certs", "certs", "folder of `tidal certs gen`")
 	journal := flag.String("journal", "acknowledged", "file of the acknowledged rows")
 	crash := flag.Bool("crash", false, "report refused requests without failing")
+	failover := flag.Bool("failover", false, "write with the Go client, which turns to the other nodes")
 	flag.Parse()
-	refused, err := run(*certs, *journal, flag.Args())
+	refused, err := run(*certs, *journal, flag.Args(), *failover)
 	if err == nil && refused > 0 && !*crash {
 		err = errors.New("requests were refused")
 	}
@@ -37,7 +41,7 @@ func main() {
 }
 
 // run writes to the URLs of tables in turn.
-func run(certs, journal string, tables []string) (refused int, err error) {
+func run(certs, journal string, tables []string, failover bool) (refused int, err error) {
 	keys, err := pki.LoadClient(pki.ClientFiles(certs, "admin"), time.Now())
 	if err != nil {
 		return 0, err
@@ -48,7 +52,17 @@ func run(certs, journal string, tables []string) (refused int, err error) {
 	}
 	secure := keys.ClientTLS(time.Minute)
 	dial := freshPorts(len(strings.Fields(string(earlier))))
-	rows, refused := write(&http.Transport{DialContext: dial, TLSClientConfig: secure, DisableKeepAlives: true}, tables)
+	web := &http.Transport{DialContext: dial, TLSClientConfig: secure, DisableKeepAlives: true}
+	put := func(row string) error {
+		_, refusal := call(web, http.MethodPut, row, row)
+		return refusal
+	}
+	if failover {
+		if put, err = putWithFailover(secure, tables); err != nil {
+			return 0, err
+		}
+	}
+	rows, refused := write(put, tables)
 	if len(rows) == 0 {
 		return refused, errors.New("nothing was written")
 	}
@@ -71,7 +85,32 @@ func freshPorts(used int) func(ctx context.Context, network, address string) (ne
 	}
 }
 
-func write(web *http.Transport, tables []string) (rows []string, refused int) {
+// putWithFailover returns a function that writes a row through a client with all endpoints. Each
+// node is the first endpoint of one client, so that every failure of a node meets a client.
+func putWithFailover(secure *tls.Config, tables []string) (func(row string) error, error) {
+	const tablesPath = "/v1/tables/"
+	var endpoints []string
+	for _, table := range tables {
+		endpoint, _, _ := strings.Cut(table, tablesPath)
+		endpoints = append(endpoints, endpoint)
+	}
+	clients := map[string]*client.Client{}
+	for i, first := range endpoints {
+		cl, err := client.New(client.Options{Endpoints: slices.Concat(endpoints[i:], endpoints[:i]), TLS: secure})
+		if err != nil {
+			return nil, err
+		}
+		clients[first] = cl
+	}
+	return func(row string) error {
+		endpoint, path, _ := strings.Cut(row, tablesPath)
+		table, key, _ := strings.Cut(path, "/rows/")
+		_, err := clients[endpoint].Put(context.Background(), table, key, []byte(row), client.WriteOptions{})
+		return err
+	}, nil
+}
+
+func write(put func(row string) error, tables []string) (rows []string, refused int) {
 	stop := make(chan struct{})
 	go func() {
 		bufio.NewScanner(os.Stdin).Scan()
@@ -93,7 +132,7 @@ func write(web *http.Transport, tables []string) (rows []string, refused int) {
 		row := tables[sent%len(tables)] + "/rows/" + rand.Text()
 		all.Go(func() {
 			began := time.Now()
-			_, err := call(web, http.MethodPut, row, row)
+			err := put(row)
 			mu.Lock()
 			defer mu.Unlock()
 			longest = max(longest, time.Since(began))
