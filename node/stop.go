@@ -43,6 +43,9 @@ const (
 
 // serveUntilStop waits for a reason to stop or restart, drains the node, and ends its requests.
 func (n *node) serveUntilStop(ctx, run context.Context) {
+	if run.Err() == nil {
+		n.markRun(run, n.crashes.MarkRunning)
+	}
 	for stops := false; !stops; {
 		select {
 		case <-run.Done():
@@ -60,6 +63,9 @@ func (n *node) serveUntilStop(ctx, run context.Context) {
 		}
 	}
 	n.enter(ready.Stop)
+	if asked := ctx.Err() != nil || run.Err() == nil; asked {
+		n.markRun(run, n.crashes.MarkStopped)
+	}
 	end, cancel := context.WithTimeout(context.WithoutCancel(ctx), n.endBudget())
 	defer cancel()
 	if run.Err() == nil {
@@ -70,6 +76,17 @@ func (n *node) serveUntilStop(ctx, run context.Context) {
 		n.requests.Save(n.restart.shut)
 	}
 	n.saveHandshakes()
+}
+
+// markRun updates the file by which the next run tells a crash from a stop. A node with a full
+// disk must still run, so a failure is only logged.
+func (n *node) markRun(ctx context.Context, mark func() error) {
+	if n.lock.Moved(n.o.Config.Node.Data) {
+		return
+	}
+	if err := mark(); err != nil {
+		n.log.WarnContext(ctx, "the count of crashes may be wrong after the next start", "error", err)
+	}
 }
 
 // drainForStop hands all tables over, and keeps serving until load balancers have left and requests cease.

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"tidal/node/unstable/quorum"
 )
 
 // Level is the severity of a check.
@@ -51,8 +53,8 @@ func Checks(v *View, q Question) []Check {
 
 func tidalChecks(v *View, q Question) []Check {
 	return []Check{
-		checkView(v, q), checkMembers(v, q), checkBudget(v, q), checkClaims(v, q), checkMeta(v, q),
-		checkTables(v, q), checkSingles(v, q), checkOwners(v, q), checkMoves(v, q), checkRefused(q),
+		checkView(v, q), checkMembers(v, q), checkBudget(v, q), checkClaims(v, q), checkMeta(v, q), checkLinks(v, q),
+		checkTables(v, q), checkSingles(v, q), checkOwners(v, q), checkMoves(v, q), checkCrashes(v, q), checkRefused(q),
 	}
 }
 
@@ -150,13 +152,15 @@ func checkClaims(v *View, q Question) Check {
 // checkMeta checks that the metadata keeps its quorum. A healthy cluster that is too small
 // gets its own hint.
 func checkMeta(v *View, q Question) Check {
-	voters, kept := v.voters(q.Nodes)
-	need := quorum(len(voters))
+	metadata := v.metadataGroup()
+	verdict := v.availableNodes().AfterStop(metadata, q.Nodes...)
+	voters := metadata.Voters
+	kept := verdict.Remaining
 	c := Check{Name: "meta-quorum", Level: OK, Detail: fmt.Sprintf("the metadata keeps %d of its %d voters", len(kept), len(voters))}
-	if len(voters) > 0 && len(kept) >= need {
+	if verdict.HasMajority() {
 		return c
 	}
-	c.Level, c.Detail = Block, fmt.Sprintf("the metadata would keep %d of its %d voters (%s) and needs %d", len(kept), len(voters), names(kept), need)
+	c.Level, c.Detail = Block, fmt.Sprintf("the metadata would keep %d of its %d voters (%s) and needs %d", len(kept), len(voters), names(kept), verdict.Needed)
 	c.Hint = "bring the other voters back first: tidal status"
 	var lost []string
 	for i := range v.Nodes {
@@ -182,20 +186,80 @@ func checkMeta(v *View, q Question) Check {
 	return c
 }
 
+// checkLinks checks that the voters that remain reach each other. A broken link between nodes that
+// share no group with the stopping nodes is only a warning, and so are links that are not known.
+func checkLinks(v *View, q Question) Check {
+	available := v.availableNodes()
+	for _, group := range v.groupsOn(q.Nodes) {
+		if broken := available.AfterStop(group, q.Nodes...).Broken; len(broken) > 0 {
+			return Check{
+				Name: "links", Level: Block, Detail: "a link between the remaining voters is broken: " + describeLinks(broken),
+				Hint: "mend the network between these nodes first; a node at either end of the link may be restarted, with --only",
+			}
+		}
+	}
+	var warnings []string
+	others := available.AfterStop(quorum.Group{Voters: v.IDs()}, q.Nodes...)
+	if len(others.Broken) > 0 {
+		warnings = append(warnings, "a link is broken: "+describeLinks(others.Broken))
+	}
+	unprobed := slices.DeleteFunc(others.Remaining, func(id string) bool {
+		n, _ := v.Node(id)
+		return !n.linksUnprobed
+	})
+	if len(unprobed) > 0 {
+		warnings = append(warnings, "nodes of an older release cannot report all broken links, so a new or one-way break may be missed: "+names(unprobed))
+	}
+	if len(warnings) > 0 {
+		return Check{Name: "links", Level: Warn, Detail: strings.Join(warnings, "; ")}
+	}
+	return Check{Name: "links", Level: OK, Detail: "the other nodes reach each other"}
+}
+
+func describeLinks(broken []quorum.Link) string {
+	texts := make([]string, len(broken))
+	for i, link := range broken {
+		texts[i] = link.String()
+	}
+	return names(texts)
+}
+
+// checkCrashes warns if a quorum would depend on a node that keeps crashing. It never blocks,
+// because a roll is the way to replace the binary or the setting that causes the crashes.
+func checkCrashes(v *View, q Question) Check {
+	available := v.availableNodes()
+	steady := v.availableNodes()
+	var crashing []string
+	for i := range v.Nodes {
+		if n := &v.Nodes[i]; n.crashing && !slices.Contains(q.Nodes, n.ID) {
+			crashing = append(crashing, n.ID)
+			delete(steady, n.ID)
+		}
+	}
+	needsCrashingNode := func(group quorum.Group) bool {
+		return available.AfterStop(group, q.Nodes...).HasMajority() && !steady.AfterStop(group, q.Nodes...).HasMajority()
+	}
+	if len(crashing) > 0 && slices.ContainsFunc(v.groupsOn(q.Nodes), needsCrashingNode) {
+		return Check{Name: "crashes", Level: Warn, Detail: "a quorum would depend on nodes that crash repeatedly: " + names(crashing)}
+	}
+	return Check{Name: "crashes", Level: OK, Detail: "no quorum depends on a node that crashes repeatedly"}
+}
+
 // checkTables checks that every table keeps its quorum.
 func checkTables(v *View, q Question) Check {
 	c := Check{Name: "table-quorum", Level: OK}
 	var lost []string
 	held := 0
+	available := v.availableNodes()
 	for i := range v.Tables {
 		t := &v.Tables[i]
 		if !t.on(q.Nodes) || len(t.Replicas) == 1 {
 			continue
 		}
 		held++
-		left, need := v.remainingReplicas(t, q.Nodes), quorum(len(t.Replicas))
-		if len(left) < need {
-			lost = append(lost, fmt.Sprintf("%s would keep %d of %d replicas that are level (%s) and needs %d", t.Name, len(left), len(t.Replicas), names(left), need))
+		if verdict := available.AfterStop(t.group(), q.Nodes...); !verdict.HasMajority() {
+			lost = append(lost, fmt.Sprintf("%s would keep %d of %d replicas that are level (%s) and needs %d",
+				t.Name, len(verdict.Remaining), len(t.Replicas), names(verdict.Remaining), verdict.Needed))
 		}
 	}
 	c.Detail = fmt.Sprintf("each of %d tables keeps its quorum", held)

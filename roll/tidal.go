@@ -24,6 +24,9 @@ const (
 	// quorumTimeout is the wait for a confirmed status, after which the cause of the delay is looked up.
 	quorumTimeout = 6 * time.Second
 
+	// endpointTimeout is the part of that wait after which the metadata leader is asked directly.
+	endpointTimeout = 1500 * time.Millisecond
+
 	// A follower learns the commit index one heartbeat late, so a lagging replica is polled again.
 	catchUpPolls    = 3
 	catchUpInterval = 150 * time.Millisecond
@@ -51,16 +54,18 @@ func (c *Tidal) View(ctx context.Context) (*View, error) {
 	v := membersOf(&s)
 	v.At = at
 	c.remember(v)
+	c.addLinks(ctx, v)
 	ends, held := frontiers{}, c.locals(ctx, v, &s)
 	for n := range catchUpPolls {
 		if n > 0 && !sleep.For(ctx, catchUpInterval) {
 			break
 		}
 		if n > 0 && len(ends) < len(s.Tables) { // a table has just changed its owner
-			if now, again := c.Client.FreshStatus(ctx); again == nil {
+			if now, again := c.confirmedStatus(ctx); again == nil {
 				s.Tables = now.Tables
 			}
 		}
+		adoptOwners(s.Tables, held)
 		ends.note(s.Tables, held)
 		held = c.locals(ctx, v, &s)
 		if ctx.Err() != nil {
@@ -84,9 +89,7 @@ func (c *Tidal) View(ctx context.Context) (*View, error) {
 // freshStatus returns the status as a quorum confirms it. If a degraded cluster gives none, the
 // error lists the findings that `tidal status` shows.
 func (c *Tidal) freshStatus(ctx context.Context) (api.Status, error) {
-	call, cancel := context.WithTimeout(ctx, quorumTimeout)
-	defer cancel()
-	s, err := c.Client.FreshStatus(call)
+	s, err := c.confirmedStatus(ctx)
 	if err == nil {
 		return s, nil
 	}
@@ -104,6 +107,47 @@ func (c *Tidal) freshStatus(ctx context.Context) (api.Status, error) {
 		return c.Client.FreshStatus(ctx)
 	}
 	return s, fmt.Errorf("%s: %w", listed("", causes, "; "), err)
+}
+
+// confirmedStatus asks the endpoints for a status that a quorum confirms. An endpoint that is cut
+// off from the metadata leader cannot give one, so the leader is then asked at its own address.
+func (c *Tidal) confirmedStatus(ctx context.Context) (api.Status, error) {
+	ctx, cancel := context.WithTimeout(ctx, quorumTimeout)
+	defer cancel()
+	var fromLeader *api.Status
+	var detour sync.WaitGroup
+	detour.Go(func() {
+		if !sleep.For(ctx, endpointTimeout) {
+			return
+		}
+		if fromLeader = c.leaderStatus(ctx); fromLeader != nil {
+			cancel()
+		}
+	})
+	s, err := c.Client.FreshStatus(ctx)
+	cancel()
+	detour.Wait()
+	if fromLeader != nil {
+		return *fromLeader, nil
+	}
+	return s, err
+}
+
+// leaderStatus returns a confirmed status from the metadata leader, or nil.
+func (c *Tidal) leaderStatus(ctx context.Context) *api.Status {
+	best, err := c.Client.BestStatus(ctx, api.TableQuery{})
+	if err != nil {
+		return nil
+	}
+	leader, known := membersOf(&best).Node(best.MetaLeader)
+	if !known {
+		return nil
+	}
+	s, err := c.Client.FreshStatusOf(ctx, leader.Address)
+	if err != nil {
+		return nil
+	}
+	return &s
 }
 
 // membersOf returns a view with the members of a status.
@@ -189,10 +233,23 @@ func (c *Tidal) local(ctx context.Context, n *Node, s *api.Status) (map[api.Tabl
 	}
 	held := map[api.TableID]api.LocalTable{}
 	i := slices.IndexFunc(s.Members, func(m api.Member) bool { return m.Node == n.ID })
-	seen := (&api.Overview{Status: *s}).View(&s.Members[i], &l, "") // the verdict of `tidal status`
-	n.Owned, n.Wrong, n.CutOff = 0, notReady(&seen), seen.State == api.MemberStale || l.Apart()
+	// What the endpoint has heard of the node depends on their link, so only the node's own report counts.
+	member := s.Members[i]
+	member.Silent = nil
+	member.DiskFull = false
+	seen := (&api.Overview{Status: *s}).View(&member, &l, "")
+	n.Wrong = notReady(&seen)
+	n.CutOff = l.Apart()
+	n.crashing = l.CrashesRepeatedly()
+	n.unfit = slices.ContainsFunc(l.Reasons, func(r api.Reason) bool {
+		return slices.Contains([]string{"stalled", "disk-full", "meta-behind", "draining", "stopping"}, r.Code)
+	})
+	n.Owned = 0
 	for _, t := range l.Tables {
-		held[t.ID] = t
+		quarantined := func(r api.Reason) bool { return r.Code == "replica-differs" && r.Table == t.Name }
+		if t.Owns || !slices.ContainsFunc(l.Reasons, quarantined) {
+			held[t.ID] = t
+		}
 		if t.Owns {
 			n.Owned++
 		}
@@ -233,6 +290,20 @@ func (c *Tidal) claims(ctx context.Context, v *View) {
 	}
 }
 
+// adoptOwners sets each table's owner from the nodes' own reports. The endpoint does not learn of an
+// owner that it cannot hear. If two nodes claim a table, the later term wins.
+func adoptOwners(tables []api.Table, held map[string]map[api.TableID]api.LocalTable) {
+	for i := range tables {
+		t := &tables[i]
+		for _, r := range t.Replicas {
+			if local := held[r.Node][t.ID]; local.Owns && local.Term >= t.Term {
+				t.Owner = r.Node
+				t.Term = local.Term
+			}
+		}
+	}
+}
+
 // frontiers holds each table's commit index at the first query.
 type frontiers map[api.TableID]uint64
 
@@ -257,7 +328,8 @@ func tableOf(t *api.Table, ends frontiers, held map[string]map[api.TableID]api.L
 			continue
 		}
 		l, ok := held[r.Node][t.ID]
-		out.Replicas = append(out.Replicas, Replica{Node: r.Node, Level: known && ok && l.Applied >= frontier})
+		present := ok && l.Replica == r.ID // after the loss of its disk, the node holds another replica
+		out.Replicas = append(out.Replicas, Replica{Node: r.Node, Level: known && present && l.Applied >= frontier})
 	}
 	return out
 }

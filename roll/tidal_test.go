@@ -32,7 +32,7 @@ func singleNode(t *testing.T, tables func() []api.Table, local []api.LocalTable,
 			}
 			answer = api.Status{Members: []api.Member{m}, Tables: tables()}
 		case "/cluster/status/local":
-			answer = api.LocalStatus{Node: "a", Incarnation: run, Tables: local, Ready: true}
+			answer = api.LocalStatus{Node: "a", Incarnation: run, Tables: local, Ready: true, Links: &api.Links{}}
 		default:
 			answer = api.Health{Status: "ok", Node: "a"}
 		}
@@ -105,21 +105,18 @@ func TestRequestsWorksBeforeFirstView(t *testing.T) {
 	}
 }
 
-// TestViewAgreesWithStatus: a node whose /health is 200 is not ready for a roll if its peers
-// report a fault.
-func TestViewAgreesWithStatus(t *testing.T) {
-	for name, change := range map[string]func(*api.Member){
-		"serving": func(*api.Member) {},
-		"stale":   func(m *api.Member) { m.Silent = new(int64(900)) },
-		"full":    func(m *api.Member) { m.DiskFull = true },
-	} {
-		v, err := singleNode(t, func() []api.Table { return nil }, nil, change).View(t.Context())
-		if err != nil {
-			t.Fatal(err)
-		}
-		if n := v.Nodes[0]; n.Ready() != (name == "serving") || n.CutOff != (name == "stale") {
-			t.Errorf("%s: %+v", name, n)
-		}
+// Otherwise the checks would depend on the endpoint, which may be at one end of a broken link.
+func TestViewTakesANodesStateFromTheNodeItself(t *testing.T) {
+	hearsay := func(m *api.Member) {
+		m.Silent = new(int64(900))
+		m.DiskFull = true
+	}
+	v, err := singleNode(t, func() []api.Table { return nil }, nil, hearsay).View(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	if n := v.Nodes[0]; !n.Ready() || n.CutOff {
+		t.Errorf("%+v", n)
 	}
 }
 

@@ -3,6 +3,8 @@ package roll
 import (
 	"slices"
 	"time"
+
+	"tidal/node/unstable/quorum"
 )
 
 // View is a snapshot of a cluster, from a quorum and from each node.
@@ -49,13 +51,18 @@ type Node struct {
 	Wrong  []string // reasons that it is not ready
 	Claim  string   // holder of its drain claim, other than a roll
 	CutOff bool     // it answers, but its peers cannot reach it or reject it
+
+	unreached     []string // the live peers that it cannot reach
+	linksUnprobed bool     // its release cannot probe links, so unreached may be incomplete
+	unfit         bool     // by its own report it acknowledges no writes, or is about to stop
+	crashing      bool     // it has crashed repeatedly in the last minutes
 }
 
 // Live reports whether the node has a lease and answered.
 func (n *Node) Live() bool { return n.Incarnation != "" && n.Silent == "" }
 
 // available reports whether the node counts for a quorum. A draining node may be about to stop.
-func (n *Node) available() bool { return n.Live() && !n.Draining && !n.CutOff }
+func (n *Node) available() bool { return n.Live() && !n.Draining && !n.CutOff && !n.unfit }
 
 // Ready reports whether the node may be sent traffic.
 func (n *Node) Ready() bool { return n.Live() && len(n.Wrong) == 0 }
@@ -133,32 +140,53 @@ func (v *View) IDs() []string {
 	return ids
 }
 
-// quorum returns the size of a majority.
-func quorum(voters int) int { return voters/2 + 1 }
 
-// voters returns all metadata voters, and those that remain available without the given nodes.
-func (v *View) voters(without []string) (all, kept []string) {
+
+// availableNodes returns the nodes that count for quorums, with their broken links.
+func (v *View) availableNodes() quorum.Nodes {
+	nodes := quorum.Nodes{}
 	for i := range v.Nodes {
-		n := &v.Nodes[i]
-		if !n.MetaVoter {
-			continue
-		}
-		all = append(all, n.ID)
-		if n.available() && !slices.Contains(without, n.ID) {
-			kept = append(kept, n.ID)
+		if n := &v.Nodes[i]; n.available() {
+			nodes[n.ID] = n.unreached
 		}
 	}
-	return all, kept
+	return nodes
 }
 
-// remainingReplicas returns the available nodes with a level replica of the table, except the given nodes.
-func (v *View) remainingReplicas(t *Table, without []string) []string {
-	var out []string
-	for _, r := range t.Replicas {
-		n, known := v.Node(r.Node)
-		if known && n.available() && r.Level && !slices.Contains(without, r.Node) {
-			out = append(out, r.Node)
+// metadataGroup returns the voters of the metadata.
+func (v *View) metadataGroup() quorum.Group {
+	var group quorum.Group
+	for i := range v.Nodes {
+		if v.Nodes[i].MetaVoter {
+			group.Voters = append(group.Voters, v.Nodes[i].ID)
 		}
 	}
-	return out
+	return group
+}
+
+// group returns the voters of the table.
+func (t *Table) group() quorum.Group {
+	var group quorum.Group
+	for _, r := range t.Replicas {
+		group.Voters = append(group.Voters, r.Node)
+		if !r.Level {
+			group.Unusable = append(group.Unusable, r.Node)
+		}
+	}
+	return group
+}
+
+// groupsOn returns the groups in which any of the nodes votes.
+func (v *View) groupsOn(nodes []string) []quorum.Group {
+	var groups []quorum.Group
+	metadata := v.metadataGroup()
+	if slices.ContainsFunc(metadata.Voters, func(id string) bool { return slices.Contains(nodes, id) }) {
+		groups = append(groups, metadata)
+	}
+	for i := range v.Tables {
+		if t := &v.Tables[i]; t.on(nodes) {
+			groups = append(groups, t.group())
+		}
+	}
+	return groups
 }

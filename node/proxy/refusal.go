@@ -50,7 +50,7 @@ func tlsRefusal(causes []*client.EndpointError) *api.Error {
 			continue
 		}
 		failed++
-		if failed == len(causes) || strings.Contains(cause.Error(), "refused this client's certificate") {
+		if failed == len(causes) || errors.Is(cause, client.ErrCertificateRefused) {
 			return &api.Error{
 				Code: api.CodeUnauthorized, Message: "the proxy cannot connect: " + cause.Err.Error(),
 				Hint: "if its certificate is revoked, has expired or is of another cluster, give it a new one",

@@ -2,10 +2,8 @@ package cluster
 
 import (
 	"context"
-	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -230,6 +228,13 @@ func (dr *Drain) requestStop(ctx context.Context) error {
 // quorum. It runs on the metadata leader. The withdrawal is a log entry, so the next request sees
 // it, even under a new leader.
 func (dr *Drain) approveStop(ctx context.Context, inc api.Incarnation) error {
+	if !dr.metadata.leads() {
+		return dr.metadata.notMetaLeader()
+	}
+	// The survey can take a second, so it must not hold up the requests of other nodes.
+	dr.stopRequests.note(inc.Node, time.Now())
+	others, _ := dr.remainingNodes(dr.View(), inc.Node, time.Now())
+	answering := dr.peers.surveyLinks(ctx, others)
 	select {
 	case dr.metadata.exitLock <- struct{}{}:
 		defer func() { <-dr.metadata.exitLock }()
@@ -243,7 +248,14 @@ func (dr *Drain) approveStop(ctx context.Context, inc api.Incarnation) error {
 	dr.stopRequests.note(inc.Node, now)
 	v := dr.View()
 	stays, allStop := dr.remainingNodes(v, inc.Node, now)
-	if why := quorumLoss(v, inc.Node, stays, dr.peers.DiskFull); why != "" && !allStop {
+	maps.DeleteFunc(answering, func(node string, _ []string) bool { return !slices.Contains(stays, node) })
+	facts := stopFacts{node: inc.Node, running: stays, answering: answering}
+	for _, m := range v.Members {
+		if dr.peers.DiskFull(m.Node) {
+			facts.fullDisks = append(facts.fullDisks, m.Node)
+		}
+	}
+	if why := facts.quorumLoss(v); why != "" && !allStop {
 		return &api.Error{Code: api.CodeNotReady, Message: "without node " + inc.Node + " " + why, RetryAfter: stopRetry}
 	}
 	a, err := dr.metadata.proposeAsLeader(ctx, &wire.MetaCommand{Kind: wire.MetaWithdrawLease, ID: newID(), Incarnation: inc})
@@ -256,57 +268,19 @@ func (dr *Drain) approveStop(ctx context.Context, inc api.Incarnation) error {
 
 // remainingNodes returns the other nodes that count for quorums, and whether all of them want to stop. In
 // that case the whole cluster is stopping, and waiting is pointless.
-func (dr *Drain) remainingNodes(v *meta.View, except string, now time.Time) (stays map[string]bool, allStop bool) {
-	stays, allStop = map[string]bool{}, true
+func (dr *Drain) remainingNodes(v *meta.View, except string, now time.Time) (stays []string, allStop bool) {
+	allStop = true
 	for _, l := range v.Leases {
 		n := l.Incarnation.Node
 		asking, gone := dr.stopRequests.status(n, now)
-		if n == except || gone || (n != dr.o.Node && !dr.peers.inContact(n)) {
+		alive := n == dr.o.Node || dr.peers.inContact(n) || dr.peers.running(n)
+		if n == except || gone || !alive {
 			continue
 		}
-		stays[n] = true
+		stays = append(stays, n)
 		allStop = allStop && asking
 	}
 	return stays, allStop
 }
 
-// quorumLoss describes a group that would lose its quorum if a node stopped, or returns "". Groups
-// that can never have a quorum without the node are ignored. A table's write quorum, which excludes
-// full disks, is protected too.
-func quorumLoss(v *meta.View, node string, stays map[string]bool, full func(node string) bool) string {
-	withSpace := maps.Clone(stays)
-	maps.DeleteFunc(withSpace, func(n string, _ bool) bool { return full(n) })
 
-	if why := quorumShortfall(v.MetaVoters(), node, stays); why != "" {
-		return "the metadata would have " + why
-	}
-	for _, t := range v.Tables {
-		voters := meta.Voters(t)
-		if why := quorumShortfall(voters, node, stays); why != "" {
-			return "table " + t.Name + " would have " + why
-		}
-		if why := quorumShortfall(voters, node, withSpace); why != "" && !full(node) {
-			return "table " + t.Name + " would have, with space on the disk, " + why
-		}
-	}
-	return ""
-}
-
-// quorumShortfall describes the quorum that a group would lose without a node, or returns "". A group
-// that has no quorum anyway does not block the stop.
-func quorumShortfall(voters []string, node string, stays map[string]bool) string {
-	quorum := len(voters)/2 + 1
-	if !slices.Contains(voters, node) || len(voters)-1 < quorum {
-		return ""
-	}
-	live := 0
-	for _, n := range voters {
-		if stays[n] {
-			live++
-		}
-	}
-	if live >= quorum || live+1 < quorum {
-		return ""
-	}
-	return fmt.Sprintf("%d of the %d voters that it needs, of %s", live, quorum, strings.Join(voters, ", "))
-}

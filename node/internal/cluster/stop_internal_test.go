@@ -7,6 +7,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/state/meta"
+	"tidal/node/unstable/quorum"
 )
 
 // A node stops without approval only if no group has a quorum with it. Groups that can
@@ -50,19 +51,31 @@ func TestStopNeedsApprovalWhileAGroupHasQuorum(t *testing.T) {
 	}
 }
 
-func TestFullVoterDoesNotCountForWriteQuorum(t *testing.T) {
+func TestStopWaitsOnlyForAQuorumThatItWouldBreak(t *testing.T) {
 	v := &meta.View{Tables: []*wire.Table{{Name: "t"}}}
 	for _, n := range []string{"a", "b", "c"} {
 		v.Members = append(v.Members, wire.Member{Node: n, Voter: true})
 		v.Tables[0].Replicas = append(v.Tables[0].Replicas, wire.Replica{Node: n, Voter: true})
 	}
-	for _, tt := range []struct {
-		full string
-		lost bool // if c goes
-	}{{"", false}, {"a", true}, {"c", false}, {"ab", false}, {"abc", false}} {
-		full := func(n string) bool { return strings.Contains(tt.full, n) }
-		if why := quorumLoss(v, "c", map[string]bool{"a": true, "b": true}, full); (why != "") != tt.lost {
-			t.Errorf("full: %q: c loses %q", tt.full, why)
+	connected := quorum.Nodes{"a": nil, "b": nil}
+	for name, tc := range map[string]struct {
+		running, full string
+		answering     quorum.Nodes
+		want          string
+	}{
+		"all is well":            {"ab", "", connected, ""},
+		"another disk is full":   {"ab", "a", connected, "with space on the disk, 1 of the 2"},
+		"its own disk is full":   {"ab", "c", connected, ""},
+		"puts have stopped":      {"ab", "ab", connected, ""},
+		"all disks are full":     {"ab", "abc", connected, ""},
+		"a link is broken":       {"ab", "", quorum.Nodes{"a": nil, "b": {"a"}}, "node b cannot reach a"},
+		"another is stalled":     {"ab", "", quorum.Nodes{"a": nil}, "1 of the 2"},
+		"the survey has failed":  {"ab", "", nil, "0 of the 2"},
+		"the quorum is gone now": {"", "", nil, ""},
+	} {
+		facts := stopFacts{node: "c", running: strings.Split(tc.running, ""), answering: tc.answering, fullDisks: strings.Split(tc.full, "")}
+		if got := facts.quorumLoss(v); (got == "") != (tc.want == "") || !strings.Contains(got, tc.want) {
+			t.Errorf("%s: got %q, want %q", name, got, tc.want)
 		}
 	}
 }

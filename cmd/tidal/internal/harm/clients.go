@@ -2,6 +2,7 @@ package harm
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"time"
 
@@ -38,43 +39,62 @@ func Traffic(ctx context.Context, notes shell.Notes, cl *client.Client) []api.Cl
 
 // WarnOfRefusals names the clients whose use of a table a change refuses.
 func WarnOfRefusals(ctx context.Context, notes shell.Notes, cl *client.Client, refuses func(api.ClientTraffic) bool) {
+	warn(notes, refusalWarnings(Traffic(ctx, notes, cl), refuses))
+}
+
+func refusalWarnings(traffic []api.ClientTraffic, refuses func(api.ClientTraffic) bool) []string {
 	var uses []string
-	for _, c := range Traffic(ctx, notes, cl) {
+	for _, c := range traffic {
 		if refuses(c) {
 			uses = append(uses, "client "+shell.Printable(c.Client)+" on table "+c.Table)
 		}
 	}
-	slices.Sort(uses)
-	if len(uses) > 0 {
-		notes.Notef("warning: this refuses requests of %s", shell.FirstFew(uses))
+	if len(uses) == 0 {
+		return nil
 	}
+	slices.Sort(uses)
+	return []string{"this refuses requests of " + shell.FirstFew(uses)}
 }
 
 // WarnOfGrant names the backups that a grant stops, and the tables in use that it takes from its client or from its etcd calls.
 func WarnOfGrant(ctx context.Context, a shell.App, cl *client.Client, name string, g api.AccessGrant) {
 	view.NoteGrant(ctx, a, cl, name, g)
 	list, _ := cl.Access(ctx) // the grant reports a failure
-	confined, etcdTable := false, api.DefaultEtcdTable
-	if i := slices.IndexFunc(list.Clients, func(x api.Access) bool { return x.Client == name }); i >= 0 {
-		confined, etcdTable = !list.Clients[i].HasAllTables(), list.Clients[i].Etcd
+	warn(&a, grantWarnings(Traffic(ctx, &a, cl), list.Clients, name, g))
+}
+
+func grantWarnings(traffic []api.ClientTraffic, present []api.Access, name string, g api.AccessGrant) []string {
+	confined := false
+	etcdTable := api.DefaultEtcdTable
+	if i := slices.IndexFunc(present, func(x api.Access) bool { return x.Client == name }); i >= 0 {
+		confined = !present[i].HasAllTables()
+		etcdTable = present[i].Etcd
 	}
-	WarnOfRefusals(ctx, &a, cl, func(c api.ClientTraffic) bool {
-		if g.Etcd && c.Client == name && c.Table == etcdTable && c.Table != g.Tables[0] {
-			a.Notef("warning: this redirects the etcd calls of client %s from table %s, which it uses, to table %s", name, c.Table, g.Tables[0])
-		}
+	own := slices.DeleteFunc(slices.Clone(traffic), func(c api.ClientTraffic) bool { return c.Client != name })
+	var warnings []string
+	redirects := g.Etcd && g.Tables[0] != etcdTable
+	if redirects && slices.ContainsFunc(own, func(c api.ClientTraffic) bool { return c.Table == etcdTable }) {
+		warnings = append(warnings, fmt.Sprintf("this redirects the etcd calls of client %s from table %s, which it uses, to table %s", name, etcdTable, g.Tables[0]))
+	}
+	refuses := func(c api.ClientTraffic) bool {
 		if slices.Contains(g.Tables, c.Table) || slices.Contains(g.Tables, api.AllTables) {
-			return c.Client == name && c.Writes > 0 && g.Role == api.RoleReader.String()
+			return c.Writes > 0 && g.Role == api.RoleReader.String()
 		}
-		return c.Client == name && !confined
-	})
+		return !confined // its first grant takes all other tables from a client
+	}
+	return append(warnings, refusalWarnings(own, refuses)...)
 }
 
 // WarnOfRestore names the clients without grants that the grants of a backup, or its default none, close out.
 func WarnOfRestore(ctx context.Context, notes shell.Notes, cl *client.Client, saved []api.Access, noAccess bool) {
 	list, _ := cl.Access(ctx) // the restore reports a failure
-	WarnOfRefusals(ctx, notes, cl, func(c api.ClientTraffic) bool {
+	warn(notes, restoreWarnings(Traffic(ctx, notes, cl), &list, saved, noAccess))
+}
+
+func restoreWarnings(traffic []api.ClientTraffic, present *api.AccessList, saved []api.Access, noAccess bool) []string {
+	return refusalWarnings(traffic, func(c api.ClientTraffic) bool {
 		named := func(x api.Access) bool { return x.Client == c.Client }
-		if c.Client == list.Caller || slices.ContainsFunc(list.Clients, named) {
+		if c.Client == present.Caller || slices.ContainsFunc(present.Clients, named) {
 			return false
 		}
 		i := slices.IndexFunc(saved, named)

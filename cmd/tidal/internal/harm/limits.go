@@ -3,6 +3,7 @@ package harm
 import (
 	"cmp"
 	"context"
+	"fmt"
 
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/cmd/tidal/internal/view"
@@ -31,44 +32,64 @@ func WarnOfLimits(ctx context.Context, notes shell.Notes, cl *client.Client, nam
 		return
 	}
 	defaults, _ := cl.Defaults(ctx) // an older release has none
-	writes, reads := map[string]float64{}, map[string]float64{}
-	for _, c := range Traffic(ctx, notes, cl) {
+	warn(notes, limitWarnings(s.Tables, Traffic(ctx, notes, cl), defaults.Limits, name, change))
+}
+
+func limitWarnings(tables []api.Table, traffic []api.ClientTraffic, defaults api.TableLimits, name string, change api.LimitsChange) []string {
+	writes := map[string]float64{}
+	reads := map[string]float64{}
+	for _, c := range traffic {
 		writes[c.Table] += max(c.Writes, c.Received/unitBytes)
 		reads[c.Table] += max(c.Requests-c.Writes, c.Sent/unitBytes)
 	}
-	for _, t := range s.Tables {
+	var warnings []string
+	for _, t := range tables {
 		if name != "" && name != t.Name {
 			continue
 		}
-		next := changed(t.Limits, change).Under(defaults.Limits)
+		next := changed(t.Limits, change).Under(defaults)
 		if name == "" {
-			next = t.Limits.Under(changed(defaults.Limits, change))
+			next = t.Limits.Under(changed(defaults, change))
 		}
-		warn := func(unit string, used, was, limit int) {
-			if limit != was && limit > 0 && used > limit {
-				notes.Notef("warning: table %s has %d %s, and its limit of %d will refuse requests", t.Name, used, unit, limit)
-			}
-		}
-		if u := t.Usage; u != nil {
-			used := cmp.Or(u.Used, new(u.Bytes+u.Rows*rowBytes))
-			warn("bytes", int(*used), t.InForce.Size, next.Size)
-		}
-		warn("writes a second", int(writes[t.Name]), t.InForce.Writes, next.Writes)
-		warn("reads a second", int(reads[t.Name]), t.InForce.Reads, next.Reads)
-		if next.TxnOps < t.InForce.TxnOps || next.RequestBytes < t.InForce.RequestBytes {
-			notes.Notef("warning: table %s will refuse large transactions that it takes today", t.Name)
-		}
-		if t.History != "" && next.Keep < t.InForce.Keep {
-			notes.Notef("warning: table %s will discard compacted revisions that it keeps today", t.Name)
+		warnings = append(warnings, tableLimitWarnings(&t, next, int(writes[t.Name]), int(reads[t.Name]))...)
+	}
+	return warnings
+}
+
+// tableLimitWarnings compares a table's next limits with its size, and with its writes and reads a second.
+func tableLimitWarnings(t *api.Table, next api.TableLimits, writes, reads int) []string {
+	var warnings []string
+	compare := func(unit string, used, was, limit int) {
+		isNewLimit := limit != was && limit > 0
+		if isNewLimit && used > limit {
+			warnings = append(warnings, fmt.Sprintf("table %s has %d %s, and its limit of %d will refuse requests", t.Name, used, unit, limit))
 		}
 	}
+	if u := t.Usage; u != nil {
+		used := cmp.Or(u.Used, new(u.Bytes+u.Rows*rowBytes))
+		compare("bytes", int(*used), t.InForce.Size, next.Size)
+	}
+	compare("writes a second", writes, t.InForce.Writes, next.Writes)
+	compare("reads a second", reads, t.InForce.Reads, next.Reads)
+	if next.TxnOps < t.InForce.TxnOps || next.RequestBytes < t.InForce.RequestBytes {
+		warnings = append(warnings, "table "+t.Name+" will refuse large transactions that it takes today")
+	}
+	if t.History != "" && next.Keep < t.InForce.Keep {
+		warnings = append(warnings, "table "+t.Name+" will discard compacted revisions that it keeps today")
+	}
+	return warnings
 }
 
 // WarnOfRetention warns if a table's next retention is shorter than its present retention.
 func WarnOfRetention(notes shell.Notes, table string, present, next api.History) {
+	warn(notes, retentionWarnings(table, present, next))
+}
+
+func retentionWarnings(table string, present, next api.History) []string {
 	from, _ := present.Retention() // 0 without history
 	to, _ := next.Retention()
 	if to > 0 && (to < from || present == api.HistoryManual) {
-		notes.Notef("warning: this shortens the history of table %s from %s to %s: watches and reads of older revisions will fail", table, present, next)
+		return []string{fmt.Sprintf("this shortens the history of table %s from %s to %s: watches and reads of older revisions will fail", table, present, next)}
 	}
+	return nil
 }

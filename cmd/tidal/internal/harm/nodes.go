@@ -2,6 +2,7 @@ package harm
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"time"
 
@@ -12,35 +13,90 @@ import (
 	"tidal/roll"
 )
 
-// patience bounds the requests for a warning. It outlasts a roll's wait for a silent node.
+// patience bounds the requests for a warning. 
 const patience = 5 * time.Second
 
-// WarnOfStop prints what a roll's checks say of the quorums without a node. It reports whether a quorum needs the node.
-func WarnOfStop(ctx context.Context, notes shell.Notes, cl *client.Client, node string) (needed bool) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+// stopPatience bounds the checks of a stop. It outlasts their waits for an endpoint that is cut off
+// and for a silent node.
+const stopPatience = 8 * time.Second
+
+func warn(notes shell.Notes, warnings []string) {
+	for _, text := range warnings {
+		notes.Notef("warning: %s", text)
+	}
+}
+
+// stopChecks runs the checks of a roll for nodes that stop together.
+func stopChecks(ctx context.Context, cl *client.Client, nodes ...string) ([]roll.Check, error) {
+	ctx, cancel := context.WithTimeout(ctx, stopPatience)
 	defer cancel()
 	cluster := roll.Tidal{Client: cl}
 	v, err := cluster.View(ctx)
 	if err != nil {
-		notes.Notef("warning: it is unknown whether a quorum needs node %s: %v", node, err)
-		return false
+		return nil, err
 	}
-	for _, c := range roll.Checks(v, roll.Question{Nodes: []string{node}, AllowUnavailable: true}) {
-		if c.Level != roll.OK && slices.Contains([]string{"meta-quorum", "table-quorum", "table-single"}, c.Name) {
-			notes.Notef("warning: a quorum needs node %s: %s", node, c.Detail)
+	return roll.Checks(v, roll.Question{Nodes: nodes, AllowUnavailable: true}), nil
+}
+
+// OfStop returns the warnings about a stop of a node, and whether a quorum needs the node.
+func OfStop(ctx context.Context, cl *client.Client, node string) (warnings []string, needed bool) {
+	checks, err := stopChecks(ctx, cl, node)
+	if err != nil {
+		return []string{fmt.Sprintf("it is unknown whether a quorum needs node %s: %v", node, err)}, false
+	}
+	return stopWarnings(node, checks)
+}
+
+// stopWarnings turns the checks of a stop into warnings. It names the checks that it leaves out, so
+// that a new check warns without a change here.
+func stopWarnings(node string, checks []roll.Check) (warnings []string, needed bool) {
+	concernOnlyRolls := []string{"view", "members", "budget", "claims", "refused"}
+	concernQuorums := []string{"meta-quorum", "table-quorum", "table-single"}
+	for _, c := range checks {
+		bridgesLink := c.Name == "links" && c.Level == roll.Block
+		switch {
+		case c.Level == roll.OK || slices.Contains(concernOnlyRolls, c.Name):
+		case bridgesLink || slices.Contains(concernQuorums, c.Name):
+			warnings = append(warnings, "a quorum needs node "+node+": "+c.Detail)
 			needed = needed || c.Level == roll.Block
+		default:
+			warnings = append(warnings, c.Detail)
 		}
 	}
+	return warnings, needed
+}
+
+// WarnOfStop prints the warnings of OfStop. It reports whether a quorum needs the node.
+func WarnOfStop(ctx context.Context, notes shell.Notes, cl *client.Client, node string) bool {
+	warnings, needed := OfStop(ctx, cl, node)
+	warn(notes, warnings)
 	return needed
+}
+
+// WarnOfLinks warns of broken links before a change of voters, which may take away the voter that
+// bridges them. The links of leaving nodes do not matter.
+func WarnOfLinks(ctx context.Context, notes shell.Notes, cl *client.Client, leaving ...string) {
+	checks, _ := stopChecks(ctx, cl, leaving...) // the change reports a cluster without a quorum
+	for _, c := range checks {
+		if c.Name == "links" && c.Level != roll.OK {
+			notes.Notef("warning: %s", c.Detail)
+		}
+	}
 }
 
 // WarnOfLastIssuer warns if only the given nodes are live issuers of certificates.
 func WarnOfLastIssuer(ctx context.Context, notes shell.Notes, cl *client.Client, nodes ...string) {
 	r, _ := cl.Registry(ctx) // an older release has no issuers
 	s, _ := cl.Status(ctx)   // the change reports a cluster that does not answer
-	live := slices.DeleteFunc(s.Members, func(m api.Member) bool { return !m.Live || !authority.IsIssuer(&r, m.Node) })
-	stays := func(m api.Member) bool { return !slices.Contains(nodes, m.Node) }
-	if len(live) > 0 && !slices.ContainsFunc(live, stays) {
-		notes.Notef("warning: no other issuer is live: no certificate is renewed until an issuer returns, or until `tidal certs issuer add NODE`")
+	isIssuer := func(node string) bool { return authority.IsIssuer(&r, node) }
+	warn(notes, issuerWarnings(s.Members, isIssuer, nodes))
+}
+
+func issuerWarnings(members []api.Member, isIssuer func(node string) bool, leaving []string) []string {
+	live := slices.DeleteFunc(slices.Clone(members), func(m api.Member) bool { return !m.Live || !isIssuer(m.Node) })
+	stays := func(m api.Member) bool { return !slices.Contains(leaving, m.Node) }
+	if len(live) == 0 || slices.ContainsFunc(live, stays) {
+		return nil
 	}
+	return []string{"no other issuer is live: no certificate is renewed until an issuer returns, or until `tidal certs issuer add NODE`"}
 }

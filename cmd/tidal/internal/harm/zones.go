@@ -29,31 +29,48 @@ func vitalZone(members []api.Member, replicas int) (zone string) {
 	return zone
 }
 
-func warnOfZone(notes shell.Notes, before, after, stopped string) {
-	if before == "" && after != "" {
-		notes.Notef("warning: after this, the loss of zone %s would stop %s", after, stopped)
+// zoneWarnings compares the vital zones before and after a change. A dependence that exists already
+// is a finding of the status, and no harm of the change.
+func zoneWarnings(before, after, stopped string) []string {
+	if before != "" || after == "" {
+		return nil
 	}
+	return []string{"after this, the loss of zone " + after + " would stop " + stopped}
 }
 
 // WarnOfRemoval warns if the members that stay depend on one zone.
 func WarnOfRemoval(notes shell.Notes, members []api.Member, removed []string) {
-	staying := slices.DeleteFunc(slices.Clone(members), func(m api.Member) bool { return slices.Contains(removed, m.Node) })
-	warnOfZone(notes, vitalZone(members, api.DefaultReplicas), vitalZone(staying, api.DefaultReplicas), "the cluster")
+	warn(notes, removalWarnings(members, removed))
 }
 
-// WarnOfCount warns if a table would depend on one zone with so many replicas.
+func removalWarnings(members []api.Member, removed []string) []string {
+	staying := slices.DeleteFunc(slices.Clone(members), func(m api.Member) bool { return slices.Contains(removed, m.Node) })
+	return zoneWarnings(vitalZone(members, api.DefaultReplicas), vitalZone(staying, api.DefaultReplicas), "the cluster")
+}
+
+// WarnOfCount warns if a table would depend on one zone with so many replicas, and of broken links.
 func WarnOfCount(ctx context.Context, notes shell.Notes, cl *client.Client, name string, replicas int) {
 	s, _ := cl.Status(ctx) // the change reports a failure
 	t, _ := cl.Table(ctx, name)
-	warnOfZone(notes, vitalZone(s.Members, len(t.Replicas)), vitalZone(s.Members, replicas), "table "+name)
+	warn(notes, countWarnings(s.Members, &t, replicas))
+	WarnOfLinks(ctx, notes, cl)
 }
 
-// WarnOfMove warns if a table would depend on one zone after the move of a replica.
+func countWarnings(members []api.Member, t *api.Table, replicas int) []string {
+	return zoneWarnings(vitalZone(members, len(t.Replicas)), vitalZone(members, replicas), "table "+t.Name)
+}
+
+// WarnOfMove warns if a table would depend on one zone after the move of a replica, and of broken links.
 func WarnOfMove(ctx context.Context, notes shell.Notes, cl *client.Client, name, from, to string) {
 	s, _ := cl.Status(ctx) // the change reports a failure
 	t, _ := cl.Table(ctx, name)
+	warn(notes, moveWarnings(s.Members, &t, from, to))
+	WarnOfLinks(ctx, notes, cl, from)
+}
+
+func moveWarnings(members []api.Member, t *api.Table, from, to string) []string {
 	var before, after []api.Member
-	for _, m := range s.Members {
+	for _, m := range members {
 		holds := slices.ContainsFunc(t.Replicas, func(r api.Replica) bool { return r.Node == m.Node && r.Voter })
 		if holds {
 			before = append(before, m)
@@ -62,5 +79,5 @@ func WarnOfMove(ctx context.Context, notes shell.Notes, cl *client.Client, name,
 			after = append(after, m)
 		}
 	}
-	warnOfZone(notes, vitalZone(before, len(before)), vitalZone(after, len(after)), "table "+name)
+	return zoneWarnings(vitalZone(before, len(before)), vitalZone(after, len(after)), "table "+t.Name)
 }

@@ -11,6 +11,7 @@ import (
 	"tidal/node/internal/disk/identity"
 	"tidal/node/internal/disk/space"
 	"tidal/node/internal/front/server"
+	"tidal/node/internal/observe/crashes"
 	"tidal/node/internal/observe/latency"
 	"tidal/node/internal/placement/owner"
 	"tidal/node/internal/placement/ready"
@@ -39,6 +40,9 @@ type Options struct {
 	Connections func() int // of clients
 	Requests    func() api.RequestReport
 	Latencies   *latency.Meters
+	Crashes *crashes.History
+	// RecentRefusals counts the row requests that were refused in the last seconds.
+	RecentRefusals func() uint64
 	// Config compares the configuration file with the running node.
 	Config func() (changed []string, problem string)
 	// OnTrial reports whether the running binary waits for a confirmation.
@@ -85,6 +89,8 @@ func (s *State) Local(tables bool) api.LocalStatus {
 	out.CertificateLifetime = int64(s.o.Certs.Lifetime() / time.Second)
 	out.ConfigChanged, out.ConfigProblem = s.o.Config()
 	out.OnTrial = s.o.OnTrial()
+	out.Crashes = s.o.Crashes.Recent(time.Now())
+	out.RecentRefusals = s.o.RecentRefusals()
 	out.Renewal = s.o.Renewal()
 	out.Process = process.Usage(s.o.Connections())
 	out.Syncs, out.RoundTrips = s.o.Latencies.Recent()

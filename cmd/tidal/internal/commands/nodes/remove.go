@@ -62,6 +62,7 @@ func (a *app) nodeRemove(c *cli.Context) error {
 	if !r.Cancel {
 		harm.WarnOfLastIssuer(c.Context, a, cl, r.Nodes...)
 		harm.WarnOfRemoval(a, s.Members, r.Nodes)
+		harm.WarnOfLinks(c.Context, a, cl, r.Nodes...)
 	}
 	if !r.Cancel && shell.IsTerminal(a.Stdin) { // scripts for release 0.2.0 pass no --yes
 		what := fmt.Sprintf("Cluster %s gives up %s and the data there permanently.", s.Cluster, nodes)

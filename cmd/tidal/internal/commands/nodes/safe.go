@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"time"
 
 	"tidal/cmd/tidal/internal/harm"
@@ -59,21 +60,51 @@ func (d *drain) admit(ctx context.Context) (string, error) {
 	if n.Claim == d.order.By {
 		n.Claim = ""
 	}
-	blocked := roll.Blocked(roll.Checks(v, roll.Question{Nodes: []string{d.node}}))
-	// The hand-over itself may block the checks of the tables for a moment, so a claim yields only to another node.
-	if len(blocked) > 0 && (d.order.Epoch == 0 || blocked[0].Name == "budget") {
-		return "a stop is not safe: " + blocked[0].Detail, d.release(ctx)
+	obstacles, warnings := judgeSafeDrain(roll.Checks(v, roll.Question{Nodes: []string{d.node}}))
+	claimed := d.order.Epoch != 0
+	if len(obstacles) > 0 && (!claimed || slices.ContainsFunc(obstacles, outlastsHandOver)) {
+		return "a stop is not safe: " + obstacles[0].Detail, d.release(ctx)
 	}
-	seen := d.order.Epoch != 0 && n.Draining && n.Incarnation == d.report.Incarnation.String()
+	viewShowsClaim := claimed && n.Draining && n.Incarnation == d.report.Incarnation.String()
 	switch err = d.renew(ctx); {
 	case err != nil:
 		return "", claimError(err)
-	case len(blocked) > 0:
-		return "a stop is not safe: " + blocked[0].Detail, nil
-	case !seen || n.Incarnation != d.report.Incarnation.String() || d.report.Owned > 0 || v.MetaLeader == d.node:
+	case len(obstacles) > 0:
+		return "a stop is not safe: " + obstacles[0].Detail, nil
+	case !viewShowsClaim || !hasHandedOver(v, n, &d.report):
 		return "node " + d.node + " hands over its tables", nil
 	}
+	for _, c := range warnings {
+		d.app.Notef("warning: %s", c.Detail)
+	}
 	return "", d.checkStart(ctx, cluster, n)
+}
+
+// judgeSafeDrain divides the checks that did not pass. Crashes of other nodes are only a warning for
+// a roll, which may be what mends them. The stop of this node mends nothing there, so it waits.
+func judgeSafeDrain(checks []roll.Check) (obstacles, warnings []roll.Check) {
+	for _, c := range checks {
+		switch {
+		case c.Level == roll.OK:
+		case c.Level == roll.Block || c.Name == "crashes":
+			obstacles = append(obstacles, c)
+		default:
+			warnings = append(warnings, c)
+		}
+	}
+	return obstacles, warnings
+}
+
+// outlastsHandOver reports whether an obstacle is a reason to give up the claim. The checks of the
+// tables are not, because the hand-over itself may block them for a moment.
+func outlastsHandOver(obstacle roll.Check) bool {
+	return slices.Contains([]string{"budget", "links", "crashes"}, obstacle.Name)
+}
+
+// hasHandedOver reports whether the run of the node that the view shows leads no group any more.
+func hasHandedOver(v *roll.View, n *roll.Node, report *api.NodeReport) bool {
+	sameRun := n.Incarnation == report.Incarnation.String()
+	return sameRun && report.Owned == 0 && v.MetaLeader != n.ID
 }
 
 // checkStart returns a final error if the node could not start again.

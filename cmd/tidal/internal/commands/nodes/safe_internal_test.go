@@ -11,16 +11,17 @@ import (
 )
 
 // drainedCluster returns the claim on node a of three nodes without tables.
-func drainedCluster(t *testing.T, metaLeader string) *drain {
+func drainedCluster(t *testing.T, metaLeader string, owned int) *drain {
 	t.Helper()
 	status := api.Status{MetaLeader: metaLeader}
-	report := api.NodeReport{Node: "a", Incarnation: api.Incarnation{Node: "a", Start: 1}, Draining: true, Claim: &api.Claim{By: "ann", Epoch: 1}}
+	report := api.NodeReport{Node: "a", Incarnation: api.Incarnation{Node: "a", Start: 1}, Draining: true, Owned: owned, Claim: &api.Claim{By: "ann", Epoch: 1}}
+	links := &api.Links{Reached: []string{"a", "b", "c"}}
 	var servers []*httptest.Server
 	for _, id := range []string{"a", "b", "c"} {
 		incarnation := api.Incarnation{Node: id, Start: 1}
 		answers := map[string]any{
 			"/cluster/status":       &status,
-			"/cluster/status/local": api.LocalStatus{Node: id, Incarnation: incarnation, Phase: "serving", Ready: true},
+			"/cluster/status/local": api.LocalStatus{Node: id, Incarnation: incarnation, Phase: "serving", Ready: true, Links: links},
 			"/v1/nodes/a/drain":     report,
 		}
 		server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -43,10 +44,18 @@ func drainedCluster(t *testing.T, metaLeader string) *drain {
 	return &drain{cl: cl, node: "a", order: api.NodeOrder{By: "ann", Epoch: 1}, report: report, app: &app{}}
 }
 
-func TestSafeDrainWaitsUntilAnotherNodeLeadsTheMetadata(t *testing.T) {
-	for leader, want := range map[string]string{"a": "node a hands over its tables", "b": ""} {
-		if got, err := drainedCluster(t, leader).admit(t.Context()); got != want || err != nil {
-			t.Errorf("while %s leads, the drain waits for %q (%v), want %q", leader, got, err, want)
+func TestSafeDrainWaitsUntilTheNodeLeadsNoGroup(t *testing.T) {
+	for _, tc := range []struct {
+		metaLeader string
+		owned      int
+		waitsFor   string
+	}{
+		{"a", 0, "node a hands over its tables"},
+		{"b", 1, "node a hands over its tables"},
+		{"b", 0, ""},
+	} {
+		if got, err := drainedCluster(t, tc.metaLeader, tc.owned).admit(t.Context()); got != tc.waitsFor || err != nil {
+			t.Errorf("%+v: the drain waits for %q (%v)", tc, got, err)
 		}
 	}
 }

@@ -1,0 +1,111 @@
+package cluster
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"tidal/node/api"
+	"tidal/node/internal/format/apierr"
+	"tidal/node/internal/format/wire"
+	"tidal/node/unstable/quorum"
+	"tidal/node/unstable/sleep"
+)
+
+// Both timeouts fit into the 2 s for which a stopping node waits for its approval.
+const (
+	linkProbeTimeout  = 1200 * time.Millisecond // for one call over a link
+	linkSurveyTimeout = 1500 * time.Millisecond // for a peer to probe its own links
+)
+
+// ProbeLinks calls every other member, and returns those that answer.
+//
+// Heartbeats are no substitute. They miss a link that broke a moment ago, and a node still hears a
+// peer that it cannot dial.
+func (ps *Peers) ProbeLinks(ctx context.Context) api.Links {
+	return api.Links{Reached: ps.probe(ctx, func(string) bool { return true })}
+}
+
+// probe calls the selected members at the same time, and returns those that answer, sorted.
+func (ps *Peers) probe(ctx context.Context, selected func(node string) bool) []string {
+	ctx, cancel := context.WithTimeout(ctx, linkProbeTimeout)
+	defer cancel()
+	var mu sync.Mutex
+	var calls sync.WaitGroup
+	reached := []string{}
+	for _, m := range ps.View().Members {
+		connected := m.Node != ps.o.Node && ps.up(m.Node) && !ps.unreached(m.Node)
+		if !connected || !selected(m.Node) {
+			continue
+		}
+		calls.Go(func() {
+			_, err := ps.Ask(ctx, m.Node, wire.MethodLinks, nil)
+			// An older release refuses the method, and that answer proves the link as well.
+			if err == nil || api.CodeOf(err) == api.CodeBadRequest {
+				mu.Lock()
+				defer mu.Unlock()
+				reached = append(reached, m.Node)
+			}
+		})
+	}
+	calls.Wait()
+	slices.Sort(reached)
+	return reached
+}
+
+// answerLinks answers wire.MethodLinks. The payload names the members to probe, and the answer
+// those that were reached, both separated by spaces. A probe is such a call with an empty payload.
+func (ps *Peers) answerLinks(ctx context.Context, payload []byte) ([]byte, error) {
+	asked := time.Now()
+	wanted := strings.Fields(string(payload))
+	reached := ps.probe(ctx, func(node string) bool { return slices.Contains(wanted, node) })
+	// A node whose disk has just begun to hang can answer calls, but acknowledges no write.
+	ps.o.Host.Wake()
+	for ps.o.Host.Idle() > time.Since(asked) {
+		if !sleep.For(ctx, 5*time.Millisecond) {
+			return nil, apierr.NotReady("the raft loop of node %s is stalled", ps.o.Node)
+		}
+	}
+	return []byte(strings.Join(reached, " ")), nil
+}
+
+// surveyLinks has some nodes probe their links to each other. It omits a node that does not answer.
+func (ps *Peers) surveyLinks(ctx context.Context, nodes []string) quorum.Nodes {
+	ctx, cancel := context.WithTimeout(ctx, linkSurveyTimeout)
+	defer cancel()
+	var mu sync.Mutex
+	var calls sync.WaitGroup
+	answers := quorum.Nodes{}
+	for _, node := range nodes {
+		calls.Go(func() {
+			reached, err := ps.reachedBy(ctx, node, nodes)
+			if err != nil {
+				return
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			answers[node] = slices.DeleteFunc(slices.Clone(nodes), func(peer string) bool {
+				return peer == node || slices.Contains(reached, peer)
+			})
+		})
+	}
+	calls.Wait()
+	return answers
+}
+
+// reachedBy returns the peers that a node reaches. A node of release 0.5.0 or earlier cannot probe
+// them, so the peers that it hears must do.
+func (ps *Peers) reachedBy(ctx context.Context, node string, peers []string) ([]string, error) {
+	payload := []byte(strings.Join(peers, " "))
+	if node == ps.o.Node {
+		answer, err := ps.answerLinks(ctx, payload)
+		return strings.Fields(string(answer)), err
+	}
+	answer, err := ps.Ask(ctx, node, wire.MethodLinks, payload)
+	if api.CodeOf(err) == api.CodeBadRequest {
+		return ps.detector.HeardBy(node), nil
+	}
+	return strings.Fields(string(answer)), err
+}

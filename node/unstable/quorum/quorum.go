@@ -1,0 +1,64 @@
+package quorum
+
+import "slices"
+
+// Nodes has an entry for each node whose votes count. A node that is down has none. The entry
+// lists the peers that the node cannot reach.
+type Nodes map[string][]string
+
+// Group is the metadata or a table.
+type Group struct {
+	Voters []string
+	// Unusable are the voters that cannot acknowledge a write of this group although their nodes
+	// run, for example because the replica is behind.
+	Unusable []string
+}
+
+// Majority returns the number of voters that a write needs.
+func (g Group) Majority() int { return len(g.Voters)/2 + 1 }
+
+// Link is one direction between two nodes. Each node dials its own connections, so a firewall can
+// break one direction and leave the other.
+type Link struct{ From, To string }
+
+// String describes the link as broken.
+func (l Link) String() string { return "node " + l.From + " cannot reach " + l.To }
+
+// Verdict is the state of a group after a stop.
+type Verdict struct {
+	Needed    int      // the size of a majority
+	Remaining []string // the voters that still count
+	Broken    []Link   // the broken links between those voters
+}
+
+// HasMajority reports whether enough voters remain, whatever their links.
+func (v Verdict) HasMajority() bool { return len(v.Remaining) >= v.Needed }
+
+// Safe reports whether a majority remains, and all remaining voters reach each other.
+//
+// Raft itself needs less: one voter that reaches a majority. But the present leader may not be that
+// voter, and requests would fail until an election has found it.
+func (v Verdict) Safe() bool { return v.HasMajority() && len(v.Broken) == 0 }
+
+// AfterStop returns the state of a group without the stopping nodes. Their own links do not matter,
+// so a node at one end of a broken link may be restarted to mend it.
+func (nodes Nodes) AfterStop(group Group, stopping ...string) Verdict {
+	verdict := Verdict{Needed: group.Majority()}
+	for _, voter := range group.Voters {
+		_, counts := nodes[voter]
+		excluded := slices.Contains(stopping, voter) || slices.Contains(group.Unusable, voter)
+		// While a disk is replaced, a node has two voters, and the one on the old disk is lost.
+		repeated := slices.Contains(verdict.Remaining, voter)
+		if counts && !excluded && !repeated {
+			verdict.Remaining = append(verdict.Remaining, voter)
+		}
+	}
+	for _, from := range verdict.Remaining {
+		for _, to := range nodes[from] {
+			if slices.Contains(verdict.Remaining, to) {
+				verdict.Broken = append(verdict.Broken, Link{From: from, To: to})
+			}
+		}
+	}
+	return verdict
+}

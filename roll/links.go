@@ -1,0 +1,85 @@
+package roll
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"golang.org/x/sync/errgroup"
+
+	"tidal/node/api"
+	"tidal/node/unstable/sleep"
+)
+
+// addLinks asks each live node which of its peers it reaches. Every node speaks for itself, so the
+// result does not depend on the endpoint that gave the status.
+func (c *Tidal) addLinks(ctx context.Context, v *View) {
+	var live []string
+	for i := range v.Nodes {
+		if v.Nodes[i].Live() {
+			live = append(live, v.Nodes[i].ID)
+		}
+	}
+	var g errgroup.Group
+	g.SetLimit(queryConcurrency)
+	for _, id := range live {
+		n, _ := v.Node(id)
+		g.Go(func() error {
+			err := c.askLinks(ctx, n, live)
+			// On a busy machine one probe can fail although the link works.
+			if err == nil && len(n.unreached) > 0 && sleep.For(ctx, catchUpInterval) {
+				err = c.askLinks(ctx, n, live)
+			}
+			if err != nil && ctx.Err() == nil { // the caller's timeout is not the node's fault
+				n.Silent = err.Error()
+			}
+			return nil
+		})
+	}
+	_ = g.Wait() // the functions return no errors
+}
+
+// askLinks records in a node which of the peers it cannot reach.
+func (c *Tidal) askLinks(ctx context.Context, n *Node, peers []string) error {
+	ctx, cancel := context.WithTimeout(ctx, nodeTimeout)
+	defer cancel()
+	links, err := c.Client.Links(ctx, n.Address)
+	if err != nil {
+		return err
+	}
+	if links != nil {
+		n.unreached = slices.DeleteFunc(slices.Clone(peers), func(peer string) bool {
+			return peer == n.ID || slices.Contains(links.Reached, peer)
+		})
+		return nil
+	}
+	status, err := c.Client.Window(ctx, n.Address, api.TableQuery{})
+	if err != nil {
+		return err
+	}
+	n.linksUnprobed = true
+	n.unreached = unreachedByOldNode(&status, peers)
+	return nil
+}
+
+// unreachedByOldNode reads the broken links of a node of release 0.5.0 or earlier from its own
+// status. All those releases tell which peers are silent. Release 0.5.0 also names the peers that
+// it cannot dial, but only in the text of a finding.
+func unreachedByOldNode(status *api.Status, peers []string) []string {
+	var undialled, unreached []string
+	if status.Window != nil {
+		for _, f := range status.Window.Findings {
+			if f.Kind == "link" && f.Node == status.Node {
+				_, list, _ := strings.Cut(f.Text, " cannot reach ")
+				undialled = strings.Split(list, ", ")
+			}
+		}
+	}
+	for _, m := range status.Members {
+		broken := !status.Hears(&m) || slices.Contains(undialled, m.Node)
+		if broken && slices.Contains(peers, m.Node) {
+			unreached = append(unreached, m.Node)
+		}
+	}
+	return unreached
+}
