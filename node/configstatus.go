@@ -1,13 +1,10 @@
 package node
 
 import (
-	"cmp"
-
 	"tidal/node/config"
 )
 
-// configStatus implements health.Options.Config. Any client may poll it, so it tries no address, and opens the
-// certificates only after a change.
+// configStatus implements health.Options.Config. Any client may poll it, so it tries no address.
 func (n *node) configStatus() (changed []string, problem string) {
 	if n.o.NextConfig == nil {
 		return nil, ""
@@ -23,7 +20,14 @@ func (n *node) configStatus() (changed []string, problem string) {
 	}
 	err = n.checkDisk(next)
 	if err == nil && len(changed) > 0 {
-		err = cmp.Or(n.checkIdentity(next), checkKeys(next))
+		err = n.checkIdentity(next)
+	}
+	// The keys can become unusable although no file's content has changed, for example by chmod 644.
+	// Files that have failed to reload are a finding of their own.
+	certificates := n.certs.Report()
+	reported := len(changed) == 0 && certificates != nil && certificates.Problem != ""
+	if err == nil && !reported {
+		err = checkKeys(next)
 	}
 	if err != nil {
 		return changed, err.Error()

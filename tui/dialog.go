@@ -25,13 +25,16 @@ type dialog struct {
 	recheck func(p *Picture) string
 	do      func(ctx context.Context, choice int) (string, error)
 	then    tea.Cmd // if set, runs instead of do; used to quit
+
+	checking bool // the answer of the StopChecker has not arrived yet
+	confirmedEarly bool // the user has confirmed meanwhile
 }
 
 // askDrain opens the drain dialog for the selected node.
-func (m *model) askDrain() {
+func (m *model) askDrain() tea.Cmd {
 	r := m.target("drained")
 	if r == nil {
-		return
+		return nil
 	}
 	d := m.nodeDialog(r, "drain", "drained")
 	d.text = append(d.text,
@@ -49,6 +52,7 @@ func (m *model) askDrain() {
 		return fmt.Sprintf("node %s drains: %s left", clean(node), counted(report.Owned, "table")), nil
 	}
 	m.dialog = d
+	return m.checkStop(d, node)
 }
 
 // askUndrain opens the undrain dialog for the selected node.
@@ -158,6 +162,11 @@ func (m *model) dialogKey(name, text string) tea.Cmd {
 // confirm runs the dialog's action, unless its target has changed.
 func (m *model) confirm() tea.Cmd {
 	d := m.dialog
+	if d.checking {
+		d.confirmedEarly = true
+		m.notify(false, "checking whether a quorum needs the node…")
+		return nil
+	}
 	m.dialog = nil
 	if d.then != nil {
 		return d.then

@@ -129,7 +129,7 @@ func (m *model) viewKey(name string) tea.Cmd {
 	case "y":
 		m.copySelected()
 	case "d":
-		m.askDrain()
+		return m.askDrain()
 	case "u":
 		m.askUndrain()
 	case "o":

@@ -90,6 +90,8 @@ func (m *model) Update(msg tea.Msg) (tea.Model, tea.Cmd) {
 		cmd = m.keys(msg)
 	case planMsg:
 		m.planned(msg)
+	case stopCheckMsg:
+		cmd = m.stopChecked(msg)
 	case doneMsg:
 		if msg.err != nil {
 			m.notify(true, "%s", clean(msg.err.Error()))

@@ -47,7 +47,7 @@ func (f *feed) pollMoves(ctx context.Context) {
 	}
 }
 
-// moves lists the blocked changes, the nodes that fill or empty, and the largest moves.
+// moves lists the nodes that fill or empty, and the largest moves.
 func (p *Picture) moves() []api.Finding {
 	b := p.Balance
 	if b == nil || p.stale() {
@@ -56,9 +56,6 @@ func (p *Picture) moves() []api.Finding {
 	var out []api.Finding
 	add := func(node, format string, args ...any) {
 		out = append(out, api.Finding{Planned: true, Node: node, Text: clean(fmt.Sprintf(format, args...))})
-	}
-	for _, why := range b.Blocked {
-		add("", "blocked: %s", why)
 	}
 	for _, n := range b.Nodes {
 		if n.Leaving && n.Replicas > 0 {

@@ -19,6 +19,8 @@ type Report struct {
 	Nodes    []NodeNow  `json:"nodes"` // every member, also those that do not answer
 	Problems []string   `json:"problems"`
 	Degraded bool       `json:"degraded"`
+	// Findings are those of `tidal status`. Problems has their texts, and the progress of moves.
+	Findings []api.Finding `json:"findings"`
 
 	picture Picture
 }
@@ -48,9 +50,9 @@ func Once(ctx context.Context, src Source, o Options) (*Report, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := Picture{Now: view.At, At: view.At, Cluster: o.Cluster, Status: &view.Status, Locals: map[string]Local{}}
+	p := Picture{Now: view.At, At: view.At, Cluster: o.Cluster, Status: &view.Status, Roll: view.Roll, Locals: map[string]Local{}}
 	p.Balance = balanceOf(ctx, src, p.Status)
-	r := &Report{Status: view.Status, Problems: []string{}}
+	r := &Report{Status: view.Status, Problems: []string{}, Findings: []api.Finding{}}
 	for i := range view.Members {
 		x := &view.Members[i]
 		l := Local{Err: x.Error, Rate: math.NaN(), Refused: math.NaN(), P99: math.NaN(), CPU: math.NaN()}
@@ -65,6 +67,9 @@ func Once(ctx context.Context, src Source, o Options) (*Report, error) {
 	problems := p.problems()
 	for _, x := range problems {
 		r.Problems = append(r.Problems, x.Text)
+		if x.Kind != "" {
+			r.Findings = append(r.Findings, x)
+		}
 	}
 	r.Degraded, r.picture = api.Degraded(problems), p
 	return r, nil

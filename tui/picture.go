@@ -115,7 +115,7 @@ func (p *Picture) nodes(th *theme) []nodeRow {
 
 // overview combines the cluster status with the fresh local statuses.
 func (p *Picture) overview() *api.Overview {
-	o := &api.Overview{Status: *p.Status, At: p.Now, Age: p.age()}
+	o := &api.Overview{Status: *p.Status, At: p.Now, Age: p.age(), Roll: p.Roll, Balance: p.Balance}
 	for i := range p.Status.Members {
 		m := &p.Status.Members[i]
 		var answer *api.LocalStatus
@@ -127,6 +127,7 @@ func (p *Picture) overview() *api.Overview {
 		if !m.Live && !m.Voter && l.At.IsZero() && l.Err == "" {
 			v.State, v.Why = api.MemberJoining, "it has no lease, and has not been asked yet"
 		}
+		v.Restarting = !p.stale() && (v.Restarting || p.shutDownInOrder(&v))
 		o.Members = append(o.Members, v)
 	}
 	return o
@@ -203,7 +204,7 @@ func (r *nodeRow) setState(p *Picture, th *theme, v *api.MemberView) {
 	case api.MemberDown:
 		r.style, r.symbol = bad, th.glyph("✗", "x")
 	}
-	r.restarting = p.restarting(v)
+	r.restarting = v.Restarting
 	if r.restarting {
 		r.style, r.symbol = draining, "-"
 	}
@@ -222,13 +223,15 @@ func (p *Picture) problems() []api.Finding {
 		out = append(out, api.Finding{Severe: true, Text: fmt.Sprintf("no answer from any node for %s (%d tries): %s", span(p.age()), p.Tries, clean(p.Err))})
 	}
 	o := p.overview()
+	found := p.excuseHandOvers(o)
 	for i := range o.Members {
 		node := o.Members[i].Node
 		if n := p.Locals[node].Refused; o.Members[i].Local != nil && n > 0 {
-			out = append(out, api.Finding{Severe: true, Node: node, Text: "node " + clean(node) + " refuses " + amount(n) + " requests/s"})
+			// The screen polls, so it can replace the node's count of refusals by their present rate.
+			found = slices.DeleteFunc(found, func(f api.Finding) bool { return f.Kind == "requests-refused" && f.Node == node })
+			out = append(out, api.Finding{Kind: "requests-refused", Severe: true, Node: node, Text: "node " + clean(node) + " refuses " + amount(n) + " requests/s"})
 		}
 	}
-	found := p.excusePlanned(o)
 	for i := range found {
 		found[i].Text = clean(found[i].Text)
 		if slices.ContainsFunc(o.Members, func(m api.MemberView) bool { return m.Node == found[i].Node && justJoined(&m, p.Now) }) {
@@ -236,9 +239,6 @@ func (p *Picture) problems() []api.Finding {
 		}
 	}
 	out = append(out, found...)
-	if x, open := p.rollProblem(); open {
-		out = append(out, x)
-	}
 	return append(out, p.moves()...)
 }
 
@@ -256,16 +256,6 @@ func justJoined(m *api.MemberView, now time.Time) bool {
 	return starting && !m.Voter && m.Local.Held == 0 && !m.Local.Apart() && !m.DiskFull && now.Sub(m.Local.Started) < 30*time.Second
 }
 
-func (p *Picture) rollProblem() (api.Finding, bool) {
-	switch r := p.Roll; {
-	case !resumable(r):
-		return api.Finding{}, false
-	case r.Status == api.RollPaused:
-		return api.Finding{Planned: true, Kind: "pause", Text: fmt.Sprintf("roll %d is paused: %s; tidal roll resume", r.ID, clean(r.Why))}, true
-	default:
-		return api.Finding{Planned: true, Kind: "pause", Text: fmt.Sprintf("roll %d stands still: %s; tidal roll resume", r.ID, abandonedText(r))}, true
-	}
-}
 
 // field returns a node's field for filtering and sorting.
 func (r *nodeRow) field(name string) api.Field {

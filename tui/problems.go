@@ -26,14 +26,13 @@ type problemRow struct {
 // problemRows returns the findings, with a row for each broken table.
 func (vs *viewState) problemRows() []problemRow {
 	var out []problemRow
-	roll, _ := vs.p.rollProblem()
 	for _, f := range vs.p.problems() {
 		switch {
 		case f.Tables != "":
 			out = append(out, vs.brokenTables(f)...)
 		case f.Node != "":
 			out = append(out, problemRow{Finding: f, subject: "node " + clean(f.Node), target: viewNode})
-		case f == roll:
+		case f.Kind == "roll-paused", f.Kind == "roll-abandoned":
 			out = append(out, problemRow{Finding: f, subject: "roll", target: viewRolls})
 		default:
 			out = append(out, problemRow{Finding: f, subject: "cluster", target: viewNodes})

@@ -16,6 +16,7 @@ type Options struct {
 	Source   Source
 	Journal  Journal // nil: rolls are not shown
 	Roller   Roller  // nil: no roll can be started
+	Stops StopChecker // nil: the dialog of a drain does not check the quorums
 	Cluster  string  // display name
 	By       string  // operator name recorded in claims
 	Theme    string  // one of Themes

@@ -128,13 +128,13 @@ func (rd renderer) verdict(problems []api.Finding) (style, string) {
 		return alarm, "TROUBLE"
 	case api.Degraded(problems):
 		return moving, "degraded"
-	case hasKind(problems, "pause"):
+	case hasKind(problems, "roll-paused", "roll-abandoned"):
 		return moving, "paused"
 	case rd.p.rolling():
 		return draining, "rolling"
 	case hasKind(problems, "restart"):
 		return draining, "restarting"
-	case rd.p.scaling():
+	case rd.p.scaling(), hasKind(problems, "move-blocked"):
 		return draining, "scaling"
 	case hasKind(problems, "drain"):
 		return draining, "draining"

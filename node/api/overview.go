@@ -3,7 +3,6 @@ package api
 import (
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 )
 
@@ -37,6 +36,8 @@ type Overview struct {
 	At      time.Time     // when the overview was made
 	Age     time.Duration // age of Status at that time
 	Members []MemberView  // as in Status.Members
+	Roll *Roll // the newest roll; nil if there is none, or if it was not read
+	Balance *Balance // nil unless replicas move or nodes leave, or if it was not read
 }
 
 // MemberView is a member with its local status.
@@ -47,6 +48,8 @@ type MemberView struct {
 	Error string       // reason why the node did not answer; "" if it did, or was not asked
 	State MemberState
 	Why   string // reason for the state; "" while the node serves
+	// Restarting means that the node is out of service for a planned restart, and is expected back.
+	Restarting bool
 }
 
 // View combines a member's record with its local status.
@@ -56,6 +59,7 @@ func (o *Overview) View(m *Member, local *LocalStatus, failure string) MemberVie
 	}
 	v := MemberView{Member: *m, Local: local, Error: failure}
 	v.State, v.Why = o.memberState(&v)
+	v.Restarting = o.rollRestarts(&v)
 	return v
 }
 
@@ -175,91 +179,9 @@ func (v *MemberView) FreeSpace() (free float64, low, known bool) {
 	return free, free < lowSpace && s.Available < lowBytes, true
 }
 
-// Finding is a current or impending fault of a cluster.
-type Finding struct {
-	Severe  bool       `json:"severe,omitempty"`  // requests fail or may be lost; else it is a warning
-	Planned bool       `json:"planned,omitempty"` // ordered by an operator, so the cluster does not count as degraded
-	Text    string     `json:"text"`
-	Node    string     `json:"node,omitempty"`   // node that it concerns, if any
-	Tables  TableState `json:"tables,omitempty"` // state of the tables that it concerns, if any
-	Kind    string     `json:"kind,omitempty"`   // may be empty; in Window.Findings: link, lag, zone, two-zones, finalize or rotation
-}
 
-// Findings lists the faults of the cluster, the severe ones first.
-func (o *Overview) Findings() []Finding {
-	var out []Finding
-	s := &o.Status
-	switch {
-	case s.ClusterID.IsZero():
-		out = append(out, Finding{Severe: true, Node: s.Node, Text: "node " + s.Node + " is in no cluster yet: " + s.Waiting})
-	case s.Waiting != "":
-		out = append(out, Finding{Severe: true, Node: s.Node, Text: "node " + s.Node + " waits: " + s.Waiting})
-	}
-	if s.MetaLeader == "" {
-		out = append(out, Finding{Kind: "no-leader", Severe: true, Text: "the metadata has no leader: no lease is granted, no table is made"})
-	}
-	for i := range o.Members { // first, because a missing node causes the other findings
-		out = append(out, o.Members[i].findings(o.At)...)
-	}
-	for _, r := range s.Refusals {
-		out = append(out, Finding{Node: r.Node, Text: fmt.Sprintf("node %s is refused by %s: %s", r.Node, r.By, r.Reason)})
-	}
-	out = slices.Concat(out, s.toleranceFindings(), s.tableFindings(), s.limitFindings())
-	if s.Window != nil {
-		out = append(out, s.Window.Findings...)
-	}
-	slices.SortStableFunc(out, func(a, b Finding) int {
-		switch {
-		case a.Severe == b.Severe:
-			return 0
-		case a.Severe:
-			return -1
-		}
-		return 1
-	})
-	return out
-}
 
-func (v *MemberView) findings(now time.Time) []Finding {
-	var out []Finding
-	switch v.State {
-	case MemberDown, MemberStale:
-		out = append(out, Finding{Severe: v.State == MemberDown, Text: fmt.Sprintf("node %s is %s: %s", v.Node, v.State, v.Why)})
-	case MemberJoining, MemberNotReady:
-		out = append(out, Finding{Text: "node " + v.Node + " is not ready: " + v.Why})
-	case MemberDraining:
-		out = append(out, Finding{Kind: "drain", Planned: true, Text: "node " + v.Node + " drains: " + v.Why})
-	case MemberServing:
-	}
-	if v.Local != nil && v.Local.Certificate != nil {
-		switch left := v.Local.Certificate.Sub(now); {
-		case left <= 0:
-			out = append(out, Finding{Severe: true, Text: "the certificate of node " + v.Node + " has expired"})
-		case left < v.Local.CertificateMargin():
-			out = append(out, Finding{Text: "the certificate of node " + v.Node + " expires in " + roughly(left)})
-		}
-	}
-	if free, low, _ := v.FreeSpace(); low {
-		out = append(out, Finding{Severe: free < lowSpace/2, Text: fmt.Sprintf("the disk of node %s has %.0f %% free", v.Node, 100*free)})
-	}
-	if v.Local != nil && v.Local.Space != nil && len(v.Local.WaitingSnapshots) > 0 {
-		out = append(out, Finding{Text: "node " + v.Node + " " + v.Local.Space.shortage(v.Local.WaitingSnapshots)})
-	}
-	for i := range out {
-		out[i].Node = v.Node
-	}
-	return out
-}
 
-// shortage describes the snapshots that wait for space.
-func (s *Space) shortage(waiting []WaitingSnapshot) string {
-	var names []string
-	for _, w := range waiting[:min(len(waiting), NamedTables)] {
-		names = append(names, w.Table)
-	}
-	return fmt.Sprintf("has no disk space to copy %s: a snapshot needs %d MiB, and %d MiB are free above the reserve",
-		nameTables(len(waiting), names), waiting[0].Bytes>>20, (s.Available-min(s.Available, s.Reserve))>>20)
-}
 
 // roughly writes a duration in its largest unit.
 func roughly(d time.Duration) string {
@@ -274,92 +196,8 @@ func roughly(d time.Duration) string {
 	return fmt.Sprintf("%.1f s", d.Seconds())
 }
 
-// toleranceFindings reports tables that refuse writes for lack of space, or would after one more failure.
-func (s *Status) toleranceFindings() []Finding {
-	if s.Window == nil || s.Window.Tolerance == nil {
-		return nil
-	}
-	var out []Finding
-	if n := s.Window.Tolerance.DiskFull; n > 0 {
-		out = append(out, Finding{Severe: true, Text: "full disks have stopped writes to " + nameTables(n, nil)})
-	}
-	if n := s.Window.Tolerance.AtRisk; n > 0 {
-		out = append(out, Finding{Kind: "at-risk", Text: "one more node failure stops writes to " + nameTables(n, nil)})
-	}
-	return out
-}
 
-// limitFindings reports the tables at their size limits. An operator has set those limits, so the cluster is not degraded.
-func (s *Status) limitFindings() []Finding {
-	if s.Window == nil || s.Window.Full == 0 {
-		return nil
-	}
-	return []Finding{{Kind: "limit", Planned: true, Text: "the size limit has stopped puts to " + nameTables(s.Window.Full, s.Window.FullTables)}}
-}
 
-// brokenNames returns the names of some tables in a state.
-func (s *Status) brokenNames(state TableState) []string {
-	if s.Window.Broken != nil {
-		return s.Window.Broken[state]
-	}
-	var names []string // release 0.1.0 names only the tables of the window
-	for i := range s.Tables {
-		if s.Tables[i].State == state && len(names) < NamedTables {
-			names = append(names, s.Tables[i].Name)
-		}
-	}
-	return names
-}
 
-// tableFindings returns a finding for each broken table state, with example tables.
-func (s *Status) tableFindings() []Finding {
-	if s.Window == nil {
-		return nil
-	}
-	var out []Finding
-	for _, x := range []struct {
-		state  TableState
-		severe bool
-		one    string
-		many   string
-	}{
-		{TableNoQuorum, true, "has no quorum of live replicas", "have no quorum of live replicas"},
-		{TableNoOwner, true, "has no owner", "have no owner"},
-		{TableUnsure, true, "has a silent owner", "have silent owners"},
-		{TableDegraded, false, "has a replica that is not live", "have replicas that are not live"},
-		{TableClosed, false, "is closed to clients until its import or restore has finished", "are closed to clients until their import or restore has finished"},
-	} {
-		n := s.Window.States[x.state]
-		if n == 0 {
-			continue
-		}
-		names := s.brokenNames(x.state)
-		text := nameTables(n, names) + " " + x.many
-		if n == 1 {
-			text = nameTables(n, names) + " " + x.one
-		}
-		out = append(out, Finding{Severe: x.severe, Text: text, Tables: x.state})
-	}
-	return out
-}
 
-// nameTables names the tables whose names are known, and counts the others.
-func nameTables(n int, names []string) string {
-	text, more := strings.Join(names, ", "), n-len(names)
-	switch {
-	case n == 1 && more == 0:
-		return "table " + text
-	case n == 1:
-		return "1 table"
-	case len(names) == 0:
-		return fmt.Sprintf("%d tables", n)
-	case more > 0:
-		return fmt.Sprintf("tables %s and %d more", text, more)
-	}
-	return "tables " + text
-}
 
-// Degraded reports whether there is a finding that no operator has ordered.
-func Degraded(all []Finding) bool {
-	return slices.ContainsFunc(all, func(p Finding) bool { return !p.Planned })
-}

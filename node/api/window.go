@@ -86,6 +86,8 @@ type Window struct {
 	Tolerance *Tolerance `json:"tolerance,omitempty"`
 	// Findings are the faults that the states of nodes and tables do not show. They name no table.
 	Findings []Finding `json:"findings,omitempty"`
+	// Misplaced is absent from nodes up to release 0.5.0.
+	Misplaced *Misplaced `json:"misplaced,omitempty"`
 	// LagUndecided means that a voter lacks many entries, and that only a request 2 s later can tell whether it stays behind.
 	LagUndecided bool `json:"lag_undecided,omitempty"`
 }

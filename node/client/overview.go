@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"errors"
+	"net/http"
 	"slices"
 	"sync"
 	"time"
@@ -19,6 +20,8 @@ const (
 	silentGrace = 600 * time.Millisecond  // for the local status of a member without heartbeats
 	localLimit  = time.Second             // for the local statuses of the other members
 	lagWait     = 2 * time.Second         // see api.Window.LagUndecided
+	rollLimit = 1500 * time.Millisecond // for the newest roll
+	handOverWait = 2 * time.Second // for the end of a hand-over in a roll
 )
 
 // Source provides the data for an overview. *Client implements it.
@@ -36,26 +39,66 @@ func (c *Client) Overview(ctx context.Context, q api.TableQuery) (*api.Overview,
 // Look returns an overview of the cluster. It requests the status from the endpoints, and from the members named in
 // responses, 200 ms apart, until a node in contact with a quorum and the metadata leader responds. Failing that, it
 // uses the best response. Refusals of the responding nodes are kept. It then fetches each member's local status. The query's limit may exceed api.MaxWindow.
-// A query for tables is repeated after 2 s if a lag is undecided.
+//
+// A query for tables asks for the whole picture. It also reads the newest roll if src is a *Client, and it is repeated
+// after 2 s if a lag is undecided. During a roll it is repeated for up to 2 s while the cluster looks degraded, because
+// one look cannot tell a hand-over from a lost owner.
 func Look(ctx context.Context, src Source, q api.TableQuery) (*api.Overview, error) {
-	s, at, err := bestStatus(ctx, src, q)
-	if err == nil && q.Limit > 0 && s.Window != nil && s.Window.LagUndecided {
-		sleep.For(ctx, lagWait)
-		s, at, err = bestStatus(ctx, src, q)
+	o, err := lookOnce(ctx, src, q)
+	for end := time.Now().Add(handOverWait); err == nil && time.Now().Before(end); {
+		if !degradedDuringRoll(o) || !sleep.For(ctx, nextAfter) {
+			break
+		}
+		o, err = lookOnce(ctx, src, q)
 	}
+	return o, err
+}
+
+func degradedDuringRoll(o *api.Overview) bool {
+	if o.Roll == nil {
+		return false
+	}
+	wasRunning := o.Roll.Status == api.RollRunning || o.Roll.Changed.After(o.Status.Time)
+	return wasRunning && api.Degraded(o.Findings())
+}
+
+func lookOnce(ctx context.Context, src Source, q api.TableQuery) (*api.Overview, error) {
+	best, err := bestStatus(ctx, src, q)
 	if err != nil {
 		return nil, err
 	}
+	if w := best.status.Window; q.Limit > 0 && w != nil && w.LagUndecided {
+		sleep.For(ctx, lagWait)
+		if best, err = bestStatus(ctx, src, q); err != nil {
+			return nil, err
+		}
+	}
+	s := &best.status
+	o := &api.Overview{Status: *s}
 	if c, ok := src.(*Client); ok {
 		c.openTunnel(ctx, s.Members)
+		if q.Limit > 0 && s.HearsQuorum() {
+			o.Roll = c.newestRoll(ctx, best.from)
+		}
 	}
 	locals := askMembers(ctx, src, s)
-	now := time.Now()
-	o := &api.Overview{Status: *s, At: now, Age: now.Sub(at)}
+	o.At = time.Now()
+	o.Age = o.At.Sub(best.at)
 	for i := range s.Members {
 		o.Members = append(o.Members, o.View(&s.Members[i], locals[i].status, locals[i].failure))
 	}
 	return o, nil
+}
+
+// newestRoll returns the newest roll, or nil. The read needs a quorum, and an overview must work without one.
+func (c *Client) newestRoll(ctx context.Context, endpoint string) *api.Roll {
+	ctx, cancel := context.WithTimeout(ctx, rollLimit)
+	defer cancel()
+	var r api.Roll
+	if c.callEndpoint(ctx, endpoint, call{method: http.MethodGet, path: "/v1/rolls/" + rollPath(0)}, &r) != nil {
+		return nil
+	}
+	return &r
 }
 
 // moreTables fetches the query's tables beyond the first window.
@@ -86,25 +129,25 @@ type statusAnswer struct {
 // BestStatus returns the status from the best-informed node, with the tables that q selects. Unlike Overview it fetches
 // no local statuses. The limit may exceed api.MaxWindow.
 func (c *Client) BestStatus(ctx context.Context, q api.TableQuery) (api.Status, error) {
-	s, _, err := bestStatus(ctx, c, q)
+	best, err := bestStatus(ctx, c, q)
 	if err != nil {
 		return api.Status{}, err
 	}
-	return *s, nil
+	return best.status, nil
 }
 
-// bestStatus returns the status from the best-informed node, and its arrival time.
-func bestStatus(ctx context.Context, src Source, q api.TableQuery) (*api.Status, time.Time, error) {
+// bestStatus returns the status from the best-informed node.
+func bestStatus(ctx context.Context, src Source, q api.TableQuery) (*statusAnswer, error) {
 	if c, ok := src.(*Client); ok {
 		if err := c.Choose(ctx); err != nil {
-			return nil, time.Time{}, err
+			return nil, err
 		}
 	}
 	first := q
 	first.Limit = min(q.Limit, api.MaxWindow)
 	a, refusals, err := firstStatus(ctx, src, first)
 	if err != nil {
-		return nil, time.Time{}, err
+		return nil, err
 	}
 	a = leaderStatus(ctx, src, first, a)
 	a.status.Refusals = slices.DeleteFunc(a.status.Refusals, func(r api.Refusal) bool { return overcome(&r, &a.status) })
@@ -114,7 +157,7 @@ func bestStatus(ctx context.Context, src Source, q api.TableQuery) (*api.Status,
 			a.status.Refusals = append(a.status.Refusals, r)
 		}
 	}
-	return &a.status, a.at, moreTables(ctx, src, a, q)
+	return a, moreTables(ctx, src, a, q)
 }
 
 // overcome reports whether a refused incarnation has become a member, and is not being refused. Release 0.1.0 lists

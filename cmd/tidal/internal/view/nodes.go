@@ -64,14 +64,3 @@ func MetaRole(voter bool) string {
 	return "learner"
 }
 
-// NotePlanned warns of the findings of a status that do not make the cluster degraded.
-func NotePlanned(a shell.App, s *api.Status) {
-	if s.Window == nil {
-		return
-	}
-	for _, f := range s.Window.Findings {
-		if f.Planned {
-			a.Notef("warning: %s", f.Text)
-		}
-	}
-}

@@ -12,26 +12,29 @@ import (
 // NoteFarTables warns of the tables whose owner is in none of their own zones, or else of the cluster's. ownerOf returns a
 // table's present or coming owner.
 func NoteFarTables(a shell.App, members []api.Member, tables []api.Table, ownerOf func(api.Table) string) {
+	if names, hint := FarTables(members, tables, ownerOf); len(names) > 0 {
+		a.Notef("warning: these tables are owned outside their preferred zones: %s", shell.FirstFew(names))
+		a.Notef("hint: %s", hint)
+	}
+}
+
+// FarTables returns the tables of which NoteFarTables warns, and a hint for the first of them.
+func FarTables(members []api.Member, tables []api.Table, ownerOf func(api.Table) string) (names []string, hint string) {
 	zoneOf := map[string]string{}
 	for _, m := range members {
 		zoneOf[m.Node] = m.Zone
 	}
-	var names []string
-	hint := ""
 	for _, t := range tables {
-		wanted := cmp.Or(t.PreferredZones, t.ZonesInForce).List()
-		if len(wanted) == 0 || ownerOf(t) == "" || slices.Contains(wanted, zoneOf[ownerOf(t)]) {
+		wanted := cmp.Or(t.PreferredZones, t.ZonesInForce)
+		if ownerOf(t) == "" || !wanted.Excludes(zoneOf[ownerOf(t)]) {
 			continue
 		}
 		names = append(names, t.Name)
 		if hint == "" {
-			hint = farTableHint(&t, wanted, members)
+			hint = farTableHint(&t, wanted.List(), members)
 		}
 	}
-	if len(names) > 0 {
-		a.Notef("warning: these tables are owned outside their preferred zones: %s", shell.FirstFew(names))
-		a.Notef("hint: %s", hint)
-	}
+	return names, hint
 }
 
 func farTableHint(t *api.Table, wanted []string, members []api.Member) string {

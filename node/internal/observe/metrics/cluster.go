@@ -14,14 +14,15 @@ import (
 type clusterMeters struct {
 	view     func() *meta.View
 	overview *overview.Overview
+	survey *overview.Survey
 
 	tables, lag, atRisk, fullest, findings *prometheus.Desc
 	history                                []historyMeter
 }
 
-func newClusterMeters(view func() *meta.View, ov *overview.Overview) *clusterMeters {
+func newClusterMeters(view func() *meta.View, ov *overview.Overview, survey *overview.Survey) *clusterMeters {
 	return &clusterMeters{
-		view: view, overview: ov, history: historyMeters(),
+		view: view, overview: ov, survey: survey, history: historyMeters(),
 		tables:   prometheus.NewDesc("tidal_cluster_tables", "Tables of the cluster by state, as this node sees them.", []string{"state"}, nil),
 		lag:      prometheus.NewDesc("tidal_cluster_lag_entries", "Log entries that the slowest live replica is behind its owner.", nil, nil),
 		atRisk:   prometheus.NewDesc("tidal_cluster_tables_at_risk", "Tables that have lost a voter and cannot lose another.", nil, nil),
@@ -56,8 +57,9 @@ func (m *clusterMeters) Collect(out chan<- prometheus.Metric) {
 	for _, state := range api.TableStates() {
 		out <- prometheus.MustNewConstMetric(m.tables, prometheus.GaugeValue, float64(w.States[state]), string(state))
 	}
-	for _, kind := range overview.FindingKinds() {
-		count := countOf(w.Findings, func(f api.Finding) bool { return f.Kind == kind })
+	findings := m.survey.Findings(ctx, &w)
+	for _, kind := range api.FindingKinds() {
+		count := countOf(findings, func(f api.Finding) bool { return f.Kind == kind })
 		out <- prometheus.MustNewConstMetric(m.findings, prometheus.GaugeValue, count, kind)
 	}
 	var lag, atRisk float64

@@ -141,6 +141,7 @@ func (m *Meters) Differ(replicas int) { m.differ.Add(float64(replicas)) }
 type Sources struct {
 	Cluster        *cluster.Cluster
 	Overview       *overview.Overview
+	Survey *overview.Survey
 	Tables         *owner.Tables
 	Server         *server.Server
 	Router         *router.Router
@@ -159,7 +160,7 @@ type Sources struct {
 
 // Register adds the metrics of the sources, and those of parts that define their own. It is called once.
 func (m *Meters) Register(s Sources, own ...prometheus.Collector) {
-	m.registry.MustRegister(newClusterMeters(s.Cluster.View, s.Overview))
+	m.registry.MustRegister(newClusterMeters(s.Cluster.View, s.Overview, s.Survey))
 	m.registry.MustRegister(slices.Concat(
 		own, memberMeters(s.Cluster, s.Reasons), frontMeters(s.Server, s.Router, s.Traffic, s.MaxConnections), raftMeters(s.Host, s.DB, s.Watchdog),
 		snapshotMeters(s.Outbox, s.Receiver, s.SnapshotPace), tableMeters(s.Tables), spaceMeters(s.Space), scaleMeters(s.Cluster.View),

@@ -1,6 +1,7 @@
 package overview
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -13,10 +14,6 @@ import (
 // count, because heavy writes keep many in flight.
 const farBehind = 1000
 
-// FindingKinds returns the kinds of a window's findings.
-func FindingKinds() []string {
-	return []string{"link", "lag", "zone", "two-zones", "finalize", "rotation"}
-}
 
 // judgeLag counts a replica's lag for its node. now and before are the table's frontiers in the two samples.
 func (l *tableScan) judgeLag(r indexedReplica, applied, now, before uint64) {
@@ -103,6 +100,18 @@ func (l *tableScan) zoneFindings() (out []api.Finding) {
 		out = append(out, f)
 	}
 	return out
+}
+
+// addMisplaced counts a table that has one replica, or whose owner is outside its preferred zones.
+func addMisplaced(misplaced *api.Misplaced, x *tableRow) {
+	if x.voters == 1 {
+		misplaced.OneReplica.Add(x.table.Name)
+	}
+	// An owner has a lease, so it is among the members.
+	preferred := cmp.Or(x.table.Zones, x.index.view.Defaults.PreferredZones)
+	if x.owner != noNode && preferred.Excludes(x.index.members[x.owner].Zone) {
+		misplaced.FarOwner.Add(x.table.Name)
+	}
 }
 
 // unfinished reports the procedures that an operator has yet to finish.

@@ -84,8 +84,10 @@ func (ov *Overview) Window(ctx context.Context, q api.TableQuery, visible func(t
 		names = slices.DeleteFunc(slices.Clone(names), func(i int32) bool { return !visible(p.tables[i].table.Name) })
 		w.States, w.Broken = p.statesOf(names)
 		w.Full, w.FullTables = 0, nil
+		w.Misplaced = &api.Misplaced{}
 		for _, i := range names {
 			addFull(&w, &p.tables[i])
+			addMisplaced(w.Misplaced, &p.tables[i])
 		}
 	}
 	w.Total = len(names)
@@ -144,7 +146,7 @@ func (ov *Overview) takeSnapshot(now time.Time) *snapshot {
 	newest, older := ov.samples.pair(now)
 	in := ov.currentIndex()
 	p := &snapshot{at: now, newest: newest, tables: make([]tableRow, len(in.view.Tables))}
-	p.window = api.Window{States: map[api.TableState]int{}, Nodes: map[string]api.Load{}}
+	p.window = api.Window{States: map[api.TableState]int{}, Nodes: map[string]api.Load{}, Misplaced: &api.Misplaced{}}
 	scan := ov.newTableScan(in, newest, older)
 	lag, writes := math.NaN(), math.NaN()
 	for i := range p.tables {
@@ -158,6 +160,7 @@ func (ov *Overview) takeSnapshot(now time.Time) *snapshot {
 		scan.states[x.state.Rank()]++
 		p.addFaults(x)
 		addFull(&p.window, x)
+		addMisplaced(p.window.Misplaced, x)
 		if !math.IsNaN(x.lag) && !(x.lag <= lag) {
 			lag = x.lag
 		}

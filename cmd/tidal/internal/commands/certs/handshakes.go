@@ -9,7 +9,6 @@ import (
 
 	"tidal/cmd/tidal/internal/authority"
 	"tidal/cmd/tidal/internal/shell"
-	"tidal/node/api"
 	"tidal/node/client"
 	"tidal/node/unstable/certrules"
 	"tidal/pki"
@@ -21,7 +20,8 @@ func (a *app) checkHandshakes(ctx context.Context, cl *client.Client, report *ch
 	if err != nil {
 		a.Notef("note: the handshakes cannot be listed: %v", err)
 	}
-	report.Handshakes, report.dueClients = authority.LastHandshakes(all), api.DueClients(time.Now(), authority.RecentClient, authority.Statuses(all)...)
+	report.Handshakes = authority.LastHandshakes(all)
+	report.dueClients = findingTexts("client-cert", authority.Statuses(all))
 	report.Renewals = renewalsOf(all)
 }
 
@@ -48,27 +48,12 @@ func (a *app) printHandshakes(all []authority.Handshake) error {
 }
 
 // dueClientsVerdict returns an error with an exit code if there are due clients.
-func dueClientsVerdict(due []api.Handshake) error {
+func dueClientsVerdict(due []string) error {
 	if len(due) == 0 {
 		return nil
 	}
-	return shell.WithHint(shell.WithCode(shell.ExitDegraded, errors.New(strings.Join(dueClientTexts(due, time.Now()), "\n"))),
+	return shell.WithHint(shell.WithCode(shell.ExitDegraded, errors.New(strings.Join(due, "\n"))),
 		"renew these certificates, and have the clients load them")
 }
 
-// ClientWarnings returns a warning for each client that uses a certificate that is due.
-func ClientWarnings(nodes []*api.LocalStatus, now time.Time) []string {
-	return dueClientTexts(api.DueClients(now, authority.RecentClient, nodes...), now)
-}
 
-func dueClientTexts(due []api.Handshake, now time.Time) []string {
-	var out []string
-	for _, h := range due {
-		what := "is due, and expires in " + leftText(h.NotAfter.Sub(now))
-		if now.After(h.NotAfter) {
-			what = "expired at " + h.NotAfter.Format(time.RFC3339)
-		}
-		out = append(out, "client "+certrules.Holder(h.Identity)+": its certificate "+what)
-	}
-	return out
-}

@@ -67,44 +67,15 @@ func (a *app) printRenewals(all []renewal) error {
 	return a.WriteTable([]string{"NODE", "IS ISSUER", "SIGNED BY", "NEXT RENEWAL"}, rows)
 }
 
-// renewalProblems returns a text for each node that cannot renew, and one if none of the nodes is an issuer.
-func renewalProblems(all []renewal) (out []string) {
-	issuers := 0
-	for _, r := range all {
-		if r.Issuer {
-			issuers++
-		}
-		if r.Problem != "" {
-			out = append(out, "node "+r.Node+": its certificate cannot be renewed: "+r.Problem)
-		}
-		if r.Unsaved != "" {
-			out = append(out, "node "+r.Node+": its renewed certificate is only in memory: "+r.Unsaved)
-		}
-	}
-	if len(all) > 0 && issuers == 0 {
-		out = append(out, "no node that answers is an issuer, so no certificate is renewed: start one, or run `tidal certs issuer add NODE`")
-	}
-	return out
-}
 
 func renewalsVerdict(all []renewal) error {
-	if problems := renewalProblems(all); len(problems) > 0 {
+	var nodes []*api.LocalStatus
+	for _, r := range all {
+		nodes = append(nodes, &api.LocalStatus{Node: r.Node, Renewal: &r.RenewalStatus})
+	}
+	if problems := findingTexts("renewal", nodes); len(problems) > 0 {
 		return shell.WithCode(shell.ExitDegraded, errors.New(strings.Join(problems, "\n")))
 	}
 	return nil
 }
 
-// RenewalWarnings returns the problems of the nodes' automatic certificates.
-func RenewalWarnings(nodes []*api.LocalStatus) []string {
-	var all []renewal
-	for _, n := range nodes {
-		if n.Renewal != nil {
-			all = append(all, renewal{n.Node, *n.Renewal})
-		}
-	}
-	warnings := renewalProblems(all)
-	if len(all) > 1 && all[0].Issuers == 1 {
-		warnings = append(warnings, "the cluster has 1 issuer of certificates, and should have two or more: run `tidal certs issuer add NODE`")
-	}
-	return warnings
-}

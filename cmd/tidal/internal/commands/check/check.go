@@ -45,6 +45,12 @@ type condition struct {
 	Found string `json:"found"`
 }
 
+// checkReport is the output of `tidal check -o json`.
+type checkReport struct {
+	Conditions []condition `json:"conditions"`
+	Findings []api.Finding `json:"findings"`
+}
+
 func (a *app) check(c *cli.Context) error {
 	if _, err := shell.Args(c); err != nil {
 		return err
@@ -72,7 +78,7 @@ func (a *app) check(c *cli.Context) error {
 	}
 	list := conditions(c, r)
 	if shell.Format(c) == shell.FormatJSON {
-		err = a.WriteJSON(map[string][]condition{"conditions": list})
+		err = a.WriteJSON(checkReport{Conditions: list, Findings: r.Findings})
 	} else {
 		rows := make([][]string, 0, len(list))
 		for _, x := range list {
@@ -83,15 +89,16 @@ func (a *app) check(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	view.NotePlanned(a.App, &r.Status)
 	var failed []string
 	for _, x := range list {
 		if !x.Holds {
 			failed = append(failed, x.Name+": "+x.Found)
 		}
 	}
+	reasons := strings.Join(failed, "; ")
+	view.NoteFindings(a.App, r.Findings, reasons)
 	if len(failed) > 0 {
-		return shell.WithCode(shell.ExitDegraded, errors.New("check failed: "+strings.Join(failed, "; ")))
+		return shell.WithCode(shell.ExitDegraded, errors.New("check failed: "+reasons))
 	}
 	return nil
 }
@@ -116,7 +123,7 @@ func conditions(c *cli.Context, r *tui.Report) []condition {
 	}
 	found := "nothing"
 	if r.Degraded {
-		found = strings.Join(r.Problems, "; ")
+		found = strings.Join(view.Degrading(r.Findings), "; ")
 	}
 	return []condition{{"degraded", !r.Degraded, found}}
 }

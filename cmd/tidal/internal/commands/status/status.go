@@ -10,7 +10,6 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"tidal/cmd/tidal/internal/commands/certs"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/cmd/tidal/internal/view"
 	"tidal/node/api"
@@ -38,7 +37,8 @@ type statusReport struct {
 	api.Status
 
 	Nodes    []view.Node `json:"nodes"`
-	Problems []string    `json:"problems"`
+	Problems []string    `json:"problems"` // the texts of Findings
+	Findings []api.Finding `json:"findings"`
 	Degraded bool        `json:"degraded"`
 	// Balance is present while replicas move or nodes leave.
 	Balance *api.Balance `json:"balance,omitempty"`
@@ -55,13 +55,13 @@ func (a *app) status(c *cli.Context) error {
 	if err != nil {
 		return fmt.Errorf("ask for the status: %w", err)
 	}
-	r := statusReport{Status: overview.Status, Nodes: view.Nodes(overview), Problems: []string{}}
-	found := overview.Findings()
-	for _, f := range found {
+	overview.Balance = movesOf(c.Context, o.Client, &overview.Status)
+	r := statusReport{Status: overview.Status, Nodes: view.Nodes(overview), Problems: []string{}, Balance: overview.Balance}
+	r.Findings = append([]api.Finding{}, overview.Findings()...)
+	for _, f := range r.Findings {
 		r.Problems = append(r.Problems, f.Text)
 	}
-	r.Degraded = api.Degraded(found)
-	r.Balance = movesOf(c.Context, o.Client, &overview.Status)
+	r.Degraded = api.Degraded(r.Findings)
 	if o.Format == shell.FormatJSON {
 		err = a.WriteJSON(r)
 	} else {
@@ -70,53 +70,24 @@ func (a *app) status(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	nodes := make([]api.Node, 0, len(r.Nodes))
-	for _, n := range r.Nodes {
-		nodes = append(nodes, n.Node)
+	reasons := shell.FirstFew(view.Degrading(r.Findings))
+	view.NoteFindings(a.App, r.Findings, reasons)
+	a.noteRemedies(&r.Status)
+	if !r.Degraded {
+		return nil
 	}
-	var locals []*api.LocalStatus
-	for i := range overview.Members {
-		if l := overview.Members[i].Local; l != nil {
-			locals = append(locals, l)
-		}
-	}
-	for _, w := range slices.Concat(certs.Warnings(nodes, time.Now()), certs.RenewalWarnings(locals), certs.ClientWarnings(locals, time.Now())) {
-		a.Notef("warning: %s", w)
-	}
-	if names := withOneReplica(r.Tables); len(names) > 0 {
-		a.Notef("warning: the loss of one disk loses the tables that have one replica: %s", shell.FirstFew(names))
-	}
-	view.NotePlanned(a.App, &r.Status)
-	a.noteConfigs(locals)
-	a.noteFullDisks(&r.Status)
-	a.noteFullTables(r.Tables)
-	view.NoteFarTables(a.App, r.Members, r.Tables, func(t api.Table) string { return t.Owner })
-	return shell.WithCode(shell.ExitDegraded, degraded(found, &r))
+	return shell.WithCode(shell.ExitDegraded, errors.New(r.verdict()+": "+reasons))
 }
 
-// noteFullTables warns of the tables that are at their size limits.
-func (a *app) noteFullTables(tables []api.Table) {
-	var names []string
-	for _, t := range tables {
-		if t.Usage != nil && t.Usage.Full {
-			names = append(names, t.Name)
-		}
+// noteRemedies prints the hints for findings that take the list of all tables to work out.
+func (a *app) noteRemedies(s *api.Status) {
+	a.noteFullDisks(s)
+	if s.Window != nil && len(s.Window.FullTables) > 0 {
+		a.Notef("hint: `tidal tables usage %s` shows what fills the table", s.Window.FullTables[0])
 	}
-	if len(names) > 0 {
-		a.Notef("warning: these tables are at their size limits, and refuse puts: %s", shell.FirstFew(names))
-		a.Notef("hint: `tidal tables usage %s` shows what fills the table", names[0])
+	if _, hint := view.FarTables(s.Members, s.Tables, func(t api.Table) string { return t.Owner }); hint != "" {
+		a.Notef("hint: %s", hint)
 	}
-}
-
-// withOneReplica returns the names of the tables that have one complete copy, as all have after a recovery.
-func withOneReplica(tables []api.Table) []string {
-	var names []string
-	for _, t := range tables {
-		if len(slices.DeleteFunc(slices.Clone(t.Replicas), func(r api.Replica) bool { return !r.Voter })) == 1 {
-			names = append(names, t.Name)
-		}
-	}
-	return names
 }
 
 func (a *app) printStatus(r *statusReport) error {
@@ -151,9 +122,6 @@ func (a *app) printStatus(r *statusReport) error {
 	if b := r.Balance; b != nil {
 		if err := view.WriteTransfers(a.App, "MOVING", b.Moves, b.Moving); err != nil {
 			return err
-		}
-		for _, why := range b.Blocked {
-			a.Notef("blocked: %s", why)
 		}
 	}
 	return a.printRefusals(r.Refusals)
@@ -198,19 +166,6 @@ func (a *app) printRefusals(all []api.Refusal) error {
 	return nil
 }
 
-// degraded returns an error that lists the unplanned findings, or nil.
-func degraded(found []api.Finding, r *statusReport) error {
-	var reasons []string
-	for _, f := range found {
-		if !f.Planned {
-			reasons = append(reasons, f.Text)
-		}
-	}
-	if len(reasons) == 0 {
-		return nil
-	}
-	return errors.New(r.verdict() + ": " + shell.FirstFew(reasons))
-}
 
 // verdict tells an outage apart from a fault that the cluster survives, such as one node of three
 // that is down.

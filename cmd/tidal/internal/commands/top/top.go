@@ -1,6 +1,7 @@
 package top
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -12,7 +13,9 @@ import (
 	"golang.org/x/term"
 
 	"tidal/cmd/tidal/internal/commands/roll"
+	"tidal/cmd/tidal/internal/harm"
 	"tidal/cmd/tidal/internal/shell"
+	"tidal/cmd/tidal/internal/view"
 	"tidal/node/client"
 	"tidal/node/unstable/duration"
 	"tidal/tui"
@@ -94,7 +97,17 @@ func (a *topApp) top(c *cli.Context) error {
 	o.In, o.Out, o.Fault = a.Stdin, out, a.fault()
 	r := roll.NewTopRoller(a.App, c, cl, t.Operator())
 	o.Roller = r
+	o.Stops = stopChecker{cl}
 	return errors.Join(topError(tui.Run(ctx, o)), r.Leave(ctx))
+}
+
+// stopChecker gives the dialogs the warnings of `tidal node drain`.
+type stopChecker struct{ cl *client.Client }
+
+// StopWarnings implements tui.StopChecker.
+func (s stopChecker) StopWarnings(ctx context.Context, node string) []string {
+	warnings, _ := harm.OfStop(ctx, s.cl, node)
+	return warnings
 }
 
 // topOptions reads the flags.
@@ -167,7 +180,7 @@ func (a *app) topOnce(c *cli.Context, cl *client.Client, o tui.Options, format s
 		return err
 	}
 	if r.Degraded {
-		return shell.WithCode(shell.ExitDegraded, errors.New("degraded: "+strings.Join(r.Problems, "; ")))
+		return shell.WithCode(shell.ExitDegraded, errors.New("degraded: "+strings.Join(view.Degrading(r.Findings), "; ")))
 	}
 	return nil
 }

@@ -1,0 +1,93 @@
+package api
+
+import (
+	"fmt"
+	"slices"
+)
+
+// Finding is a current or impending fault of a cluster, or work that an operator has yet to finish.
+type Finding struct {
+	Severe  bool       `json:"severe,omitempty"`  // requests fail or may be lost; else it is a warning
+	Planned bool       `json:"planned,omitempty"` // ordered by an operator, or only advice, so the cluster does not count as degraded
+	Text    string     `json:"text"`
+	Node    string     `json:"node,omitempty"`   // node that it concerns, if any
+	Tables  TableState `json:"tables,omitempty"` // state of the tables that it concerns, if any
+	Kind    string     `json:"kind,omitempty"`   // as in the metric tidal_cluster_findings; later releases add kinds
+}
+
+// FindingKinds returns the kinds of findings that this release knows.
+func FindingKinds() []string {
+	return []string{
+		"node-down", "not-ready", "node-refused", "crashes", "link", "lag", "disk-low", "requests-refused", "drain",
+		"no-leader", "table-unavailable", "table-degraded", "table-closed", "at-risk", "disk-full", "limit",
+		"one-replica", "far-owner", "move-blocked", "zone", "two-zones",
+		"restart", "roll-paused", "roll-abandoned", "trial", "finalize", "config-changed", "config-unusable",
+		"node-cert", "client-cert", "cert-files", "shared-key", "roots", "renewal", "issuers", "rotation",
+	}
+}
+
+// Findings lists all that is wrong with the cluster: first what is severe, then what else degrades it,
+// and then the rest. `tidal status`, `tidal check`, `tidal top` and the metrics all show this list, so a
+// new warning belongs here and not into one of them.
+func (o *Overview) Findings() []Finding {
+	s := &o.Status
+	out := s.metadataFindings()
+	for i := range o.Members { // early, because a missing node causes the other findings
+		out = append(out, o.Members[i].findings()...)
+	}
+	for _, r := range s.Refusals {
+		text := fmt.Sprintf("node %s is refused by %s: %s", r.Node, r.By, r.Reason)
+		out = append(out, Finding{Kind: "node-refused", Node: r.Node, Text: text})
+	}
+	out = slices.Concat(out, s.toleranceFindings(), s.tableFindings(), s.limitFindings(), o.rollFindings())
+	if s.Window != nil {
+		out = append(out, s.Window.Findings...)
+	}
+	out = slices.Concat(out, o.placementFindings(), o.certificateFindings())
+	out = o.excuseRestarts(out)
+	slices.SortStableFunc(out, func(a, b Finding) int { return b.urgency() - a.urgency() })
+	return out
+}
+
+func (f *Finding) urgency() int {
+	switch {
+	case f.Severe:
+		return 2
+	case !f.Planned:
+		return 1
+	}
+	return 0
+}
+
+// Degraded reports whether there is a finding that is neither ordered by an operator nor only advice.
+func Degraded(all []Finding) bool {
+	return slices.ContainsFunc(all, func(p Finding) bool { return !p.Planned })
+}
+
+// advice returns a finding that does not degrade the cluster.
+func advice(kind, format string, args ...any) Finding {
+	return Finding{Kind: kind, Planned: true, Text: fmt.Sprintf(format, args...)}
+}
+
+// concerning sets the node of some findings.
+func concerning(node string, findings ...Finding) []Finding {
+	for i := range findings {
+		findings[i].Node = node
+	}
+	return findings
+}
+
+// metadataFindings reports that the node which gave the status has no working metadata.
+func (s *Status) metadataFindings() []Finding {
+	var out []Finding
+	switch {
+	case s.ClusterID.IsZero():
+		out = append(out, Finding{Kind: "not-ready", Severe: true, Node: s.Node, Text: "node " + s.Node + " is in no cluster yet: " + s.Waiting})
+	case s.Waiting != "":
+		out = append(out, Finding{Kind: "not-ready", Severe: true, Node: s.Node, Text: "node " + s.Node + " waits: " + s.Waiting})
+	}
+	if s.MetaLeader == "" {
+		out = append(out, Finding{Kind: "no-leader", Severe: true, Text: "the metadata has no leader: no lease is granted, no table is made"})
+	}
+	return out
+}

@@ -1,0 +1,70 @@
+package api
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// findings returns what is wrong with one node, except for its certificates.
+func (v *MemberView) findings() []Finding {
+	var out []Finding
+	switch v.State {
+	case MemberDown, MemberStale:
+		out = append(out, Finding{Kind: "node-down", Severe: v.State == MemberDown, Text: fmt.Sprintf("node %s is %s: %s", v.Node, v.State, v.Why)})
+	case MemberJoining, MemberNotReady:
+		out = append(out, Finding{Kind: "not-ready", Text: "node " + v.Node + " is not ready: " + v.Why})
+	case MemberDraining:
+		out = append(out, advice("drain", "node %s drains: %s", v.Node, v.Why))
+	case MemberServing:
+	}
+	if v.Local != nil {
+		out = slices.Concat(out, v.processFindings(), v.diskFindings(), v.configFindings())
+	}
+	return concerning(v.Node, out...)
+}
+
+func (v *MemberView) processFindings() []Finding {
+	var out []Finding
+	if v.Local.CrashesRepeatedly() {
+		text := fmt.Sprintf("node %s has crashed %d times in the last %s: its log has the cause", v.Node, v.Local.Crashes, roughly(CrashWindow))
+		out = append(out, Finding{Kind: "crashes", Text: text})
+	}
+	if n := v.Local.RecentRefusals; n > 0 {
+		out = append(out, advice("requests-refused", "node %s has refused %d of its requests in the last seconds: `tidal clients` shows why", v.Node, n))
+	}
+	return out
+}
+
+func (v *MemberView) diskFindings() []Finding {
+	var out []Finding
+	if free, low, _ := v.FreeSpace(); low {
+		text := fmt.Sprintf("the disk of node %s has %.0f %% free", v.Node, 100*free)
+		out = append(out, Finding{Kind: "disk-low", Severe: free < lowSpace/2, Text: text})
+	}
+	if l := v.Local; l.Space != nil && len(l.WaitingSnapshots) > 0 {
+		out = append(out, Finding{Kind: "disk-low", Text: "node " + v.Node + " " + l.Space.shortage(l.WaitingSnapshots)})
+	}
+	return out
+}
+
+func (v *MemberView) configFindings() []Finding {
+	switch l := v.Local; {
+	case l.ConfigProblem != "":
+		return []Finding{advice("config-unusable", "node %s cannot restart with its configuration file: %s", v.Node, l.ConfigProblem)}
+	case len(l.ConfigChanged) > 0:
+		return []Finding{advice("config-changed", "the file of node %s differs from what it runs in %s: `tidal node restart %s` checks and applies it",
+			v.Node, strings.Join(l.ConfigChanged, ", "), v.Node)}
+	}
+	return nil
+}
+
+// shortage describes the snapshots that wait for space.
+func (s *Space) shortage(waiting []WaitingSnapshot) string {
+	var names []string
+	for _, w := range waiting[:min(len(waiting), NamedTables)] {
+		names = append(names, w.Table)
+	}
+	return fmt.Sprintf("has no disk space to copy %s: a snapshot needs %d MiB, and %d MiB are free above the reserve",
+		nameTables(len(waiting), names), waiting[0].Bytes>>20, (s.Available-min(s.Available, s.Reserve))>>20)
+}

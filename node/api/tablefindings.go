@@ -1,0 +1,139 @@
+package api
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+)
+
+// toleranceFindings reports tables that refuse writes for lack of space, or would after one more failure.
+func (s *Status) toleranceFindings() []Finding {
+	if s.Window == nil || s.Window.Tolerance == nil {
+		return nil
+	}
+	var out []Finding
+	if n := s.Window.Tolerance.DiskFull; n > 0 {
+		out = append(out, Finding{Kind: "disk-full", Severe: true, Text: "full disks have stopped writes to " + nameTables(n, nil)})
+	}
+	if n := s.Window.Tolerance.AtRisk; n > 0 {
+		out = append(out, Finding{Kind: "at-risk", Text: "one more node failure stops writes to " + nameTables(n, nil)})
+	}
+	return out
+}
+
+// limitFindings reports the tables at their size limits. An operator has set those limits, so the cluster is not degraded.
+func (s *Status) limitFindings() []Finding {
+	if s.Window == nil || s.Window.Full == 0 {
+		return nil
+	}
+	return []Finding{{Kind: "limit", Planned: true, Text: "the size limit has stopped puts to " + nameTables(s.Window.Full, s.Window.FullTables)}}
+}
+
+// brokenNames returns the names of some tables in a state.
+func (s *Status) brokenNames(state TableState) []string {
+	if s.Window.Broken != nil {
+		return s.Window.Broken[state]
+	}
+	var names []string // release 0.1.0 names only the tables of the window
+	for i := range s.Tables {
+		if s.Tables[i].State == state && len(names) < NamedTables {
+			names = append(names, s.Tables[i].Name)
+		}
+	}
+	return names
+}
+
+// tableFindings returns a finding for each broken table state, with example tables.
+func (s *Status) tableFindings() []Finding {
+	if s.Window == nil {
+		return nil
+	}
+	var out []Finding
+	for _, x := range []struct {
+		state  TableState
+		kind string
+		severe bool
+		one    string
+		many   string
+	}{
+		{TableNoQuorum, "table-unavailable", true, "has no quorum of live replicas", "have no quorum of live replicas"},
+		{TableNoOwner, "table-unavailable", true, "has no owner", "have no owner"},
+		{TableUnsure, "table-unavailable", true, "has a silent owner", "have silent owners"},
+		{TableDegraded, "table-degraded", false, "has a replica that is not live", "have replicas that are not live"},
+		{TableClosed, "table-closed", false, "is closed to clients until its import or restore has finished", "are closed to clients until their import or restore has finished"},
+	} {
+		n := s.Window.States[x.state]
+		if n == 0 {
+			continue
+		}
+		names := s.brokenNames(x.state)
+		text := nameTables(n, names) + " " + x.many
+		if n == 1 {
+			text = nameTables(n, names) + " " + x.one
+		}
+		out = append(out, Finding{Kind: x.kind, Severe: x.severe, Text: text, Tables: x.state})
+	}
+	return out
+}
+
+// nameTables names the tables whose names are known, and counts the others.
+func nameTables(n int, names []string) string {
+	text, more := strings.Join(names, ", "), n-len(names)
+	switch {
+	case n == 1 && more == 0:
+		return "table " + text
+	case n == 1:
+		return "1 table"
+	case len(names) == 0:
+		return fmt.Sprintf("%d tables", n)
+	case more > 0:
+		return fmt.Sprintf("tables %s and %d more", text, more)
+	}
+	return "tables " + text
+}
+
+// placementFindings reports the tables whose replicas or owners are not where they should be.
+func (o *Overview) placementFindings() []Finding {
+	var out []Finding
+	if o.Balance != nil {
+		for _, why := range o.Balance.Blocked {
+			out = append(out, advice("move-blocked", "blocked: %s", why))
+		}
+	}
+	misplaced := o.Status.misplaced()
+	if t := misplaced.OneReplica; t.Count > 0 {
+		out = append(out, advice("one-replica", "the loss of one disk loses the tables that have one replica: %s", t.list()))
+	}
+	if t := misplaced.FarOwner; t.Count > 0 {
+		out = append(out, advice("far-owner", "these tables are owned outside their preferred zones: %s", t.list()))
+	}
+	return out
+}
+
+// misplaced returns the node's count over all tables. Nodes up to release 0.5.0 send none, so the
+// tables of the window must do.
+func (s *Status) misplaced() *Misplaced {
+	if s.Window != nil && s.Window.Misplaced != nil {
+		return s.Window.Misplaced
+	}
+	zoneOf := map[string]string{}
+	for _, m := range s.Members {
+		zoneOf[m.Node] = m.Zone
+	}
+	var out Misplaced
+	for _, t := range s.Tables {
+		voters := 0
+		for _, r := range t.Replicas {
+			if r.Voter {
+				voters++
+			}
+		}
+		if voters == 1 {
+			out.OneReplica.Add(t.Name)
+		}
+		if t.Owner != "" && cmp.Or(t.PreferredZones, t.ZonesInForce).Excludes(zoneOf[t.Owner]) {
+			out.FarOwner.Add(t.Name)
+		}
+	}
+	return &out
+}

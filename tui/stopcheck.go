@@ -1,0 +1,50 @@
+package tui
+
+import (
+	"context"
+
+	tea "github.com/charmbracelet/bubbletea"
+)
+
+// StopChecker tells whether a node may stop now.
+type StopChecker interface {
+	// StopWarnings returns the reasons against a stop, or none if it is safe. It must limit its own
+	// time, and report a failure as a warning.
+	StopWarnings(ctx context.Context, node string) []string
+}
+
+// stopCheckMsg carries the answer of the StopChecker to the dialog that asked.
+type stopCheckMsg struct {
+	dialog   *dialog
+	warnings []string
+}
+
+// checkStop asks in the background whether a node may stop. The dialog does nothing until it knows.
+func (m *model) checkStop(d *dialog, node string) tea.Cmd {
+	if m.o.Stops == nil {
+		return nil
+	}
+	d.checking = true
+	return func() tea.Msg { return stopCheckMsg{d, m.o.Stops.StopWarnings(m.o.ctx, node)} }
+}
+
+// stopChecked shows the warnings in their dialog. A confirmation that came before them does not count.
+func (m *model) stopChecked(msg stopCheckMsg) tea.Cmd {
+	d := msg.dialog
+	if m.dialog != d { // it was closed meanwhile
+		return nil
+	}
+	d.checking = false
+	if len(msg.warnings) == 0 && d.confirmedEarly {
+		return m.confirm()
+	}
+	var lines []string
+	for _, text := range msg.warnings {
+		lines = append(lines, "Warning: "+clean(text)+".")
+	}
+	d.text = append(lines, d.text...) // a small screen shows only the first line
+	if d.confirmedEarly {
+		m.notify(true, "read the warning, and confirm again")
+	}
+	return nil
+}
