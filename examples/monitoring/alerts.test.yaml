@@ -66,6 +66,30 @@ tests:
         eval_time: 7d5m
         exp_samples: [{labels: '{alertname="TidalUpgradeNotFinalized",job="tidal"}', value: 1}]
 
+  - name: findings last for a day, beside a healthy roll of three hours
+    interval: 5m
+    input_series:
+      - {series: 'up{job="tidal"}', values: 1x300}
+      - {series: 'tidal_cluster_findings{job="tidal",kind="crashes"}', values: 1x300}
+      - {series: 'tidal_cluster_findings{job="tidal",kind="roll-paused"}', values: 1x300}
+      - {series: 'tidal_cluster_findings{job="tidal",kind="trial"}', values: 1x300}
+      - {series: 'tidal_cluster_findings{job="tidal",kind="config-unusable"}', values: 1x300}
+      - {series: 'tidal_cluster_findings{job="tidal",kind="node-down"}', values: 1x300}
+      - {series: 'tidal_cluster_findings{job="tidal",kind="drain"}', values: 1x300}
+      - {series: 'tidal_cluster_findings{job="tidal-rolling",kind="restart"}', values: 0x260 1x39}
+      - {series: 'tidal_cluster_findings{job="tidal-rolling",kind="drain"}', values: 0x260 1x39}
+      - {series: 'tidal_cluster_findings{job="tidal-rolling",kind="config-changed"}', values: 0x260 1x39}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 25h
+        exp_samples:
+          - {labels: '{alertname="TidalNodeCrashing",job="tidal"}', value: 1}
+          - {labels: '{alertname="TidalRollStopped",job="tidal"}', value: 1}
+          - {labels: '{alertname="TidalBinaryOnTrial",job="tidal"}', value: 1}
+          - {labels: '{alertname="TidalNodeCannotRestart",job="tidal"}', value: 1}
+          - {labels: '{alertname="TidalFaultPersists",job="tidal"}', value: 1}
+          - {labels: '{alertname="TidalAdvicePending",job="tidal"}', value: 1}
+
   - name: backups stop, or never succeed
     interval: 5m
     input_series:

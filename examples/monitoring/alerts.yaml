@@ -58,6 +58,54 @@ groups:
           summary: "The upgrade of {{ $labels.job }} has not been finalized for a week"
           description: "Run `tidal cluster finalize`, unless you will return to the earlier release."
 
+      - alert: TidalNodeCrashing
+        expr: max by (job) (tidal_cluster_findings{kind="crashes"}) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} nodes of {{ $labels.job }} crash repeatedly"
+          description: "`tidal status` names the nodes, and their logs have the cause. After an upgrade, run `tidal roll rollback`."
+
+      - alert: TidalRollStopped
+        expr: max by (job, kind) (tidal_cluster_findings{kind=~"roll-paused|roll-abandoned"}) > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "A roll of {{ $labels.job }} stands still, and blocks further rolls and safe drains"
+          description: "`tidal roll status` shows why. Run `tidal roll resume`, `tidal roll rollback` or `tidal roll abort`."
+
+      - alert: TidalBinaryOnTrial
+        expr: max by (job) (tidal_cluster_findings{kind="trial"}) > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} nodes of {{ $labels.job }} would return to their previous binary at a reboot"
+          description: "Finish the upgrade, or run `tidal roll rollback`."
+
+      - alert: TidalNodeCannotRestart
+        expr: max by (job) (tidal_cluster_findings{kind="config-unusable"}) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} nodes of {{ $labels.job }} would not start again with their files"
+          description: "`tidal status` names the node and the cause. Correct it before the next reboot."
+
+      # These two rules cover all other kinds of findings. Many of those raise a more specific alert sooner.
+      - alert: TidalFaultPersists
+        expr: max by (job, kind) (tidal_cluster_findings{kind=~"node-down|not-ready|node-refused|disk-low|disk-full|requests-refused|no-leader|table-unavailable|table-degraded|at-risk|limit|move-blocked|cert-files|renewal"}) > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} has had the finding {{ $labels.kind }} for an hour"
+          description: "`tidal status` describes it."
+
+      - alert: TidalAdvicePending
+        expr: max by (job, kind) (tidal_cluster_findings{kind=~"drain|restart|table-closed|one-replica|far-owner|two-zones|config-changed|node-cert|client-cert|shared-key|roots|issuers|rotation"}) > 0
+        for: 1d
+        labels: {severity: info}
+        annotations:
+          summary: "{{ $labels.job }} has had the finding {{ $labels.kind }} for a day"
+          description: "`tidal status` describes it. If it is intended, silence this alert for that kind."
+
       - alert: TidalWatchLag
         expr: tidal_watch_lag_revisions > 10000
         for: 10m

@@ -1,0 +1,85 @@
+package api_test
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"tidal/node/api"
+)
+
+// Each problem of a certificate causes a warning. A node without certificates causes none.
+func TestEachCertificateProblemCausesAWarning(t *testing.T) {
+	now := time.Now()
+	fine := func(node string) api.Node {
+		return api.Node{Member: api.Member{Node: node}, Certificates: &api.Certificates{
+			Identity: "spiffe://prod/node/" + node, Key: node, NotAfter: now.Add(300 * 24 * time.Hour), Roots: []api.Root{{Fingerprint: "1", Subject: "tidal root", NotAfter: now.Add(9000 * time.Hour)}},
+		}}
+	}
+	for _, tt := range []struct {
+		spoil func(c *api.Certificates)
+		say   string
+	}{
+		{func(*api.Certificates) {}, ""},
+		{func(c *api.Certificates) { c.NotAfter = now.Add(-time.Hour) }, "the certificate of node b has expired"},
+		{func(c *api.Certificates) { c.Due = true }, "node b: its certificate is due, and expires in 300 days: tidal certs renew node/b"},
+		{func(c *api.Certificates) { c.Due, c.Roots[0].Subject = true, "Corp Root" }, "renew it at its authority"},
+		{func(c *api.Certificates) { c.Problem = "tls.crt: no" }, "node b: it cannot use its certificate files, and keeps the previous certificates: tls.crt: no"},
+		{func(c *api.Certificates) { c.Roots[0].NotAfter = now.Add(time.Hour) }, "the trusted root tidal root expires at"},
+		{func(c *api.Certificates) { c.Roots[0].NotAfter = now.Add(8000 * time.Hour) }, "`tidal certs rotate` replaces it"},
+		{func(c *api.Certificates) { c.Condemned = true }, "node b: its key is revoked"},
+		{func(c *api.Certificates) { c.Key = "a" }, "nodes a and b have the same key"},
+		{func(c *api.Certificates) { c.Roots[0].Fingerprint = "2" }, "the nodes do not trust the same roots"},
+		{func(c *api.Certificates) { c.Identity = "spiffe://prod/node/*" }, "shared certificates are in use (nodes b)"},
+		{func(c *api.Certificates) { c.Identity, c.NotAfter = "spiffe://prod/node/*", now.Add(-time.Hour) }, "tidal certs renew node/_shared"},
+	} {
+		b := fine("b")
+		tt.spoil(b.Certificates)
+		o := api.Overview{At: now, Status: formedStatus()}
+		for _, n := range []api.Node{fine("a"), {Member: api.Member{Node: "plain"}}, b} {
+			local := &api.LocalStatus{Node: n.Node, Certificates: n.Certificates}
+			if n.Certificates != nil {
+				local.Certificate = &n.Certificates.NotAfter
+			}
+			o.Members = append(o.Members, api.MemberView{Member: n.Member, Local: local})
+		}
+		var got []string
+		for _, f := range o.Findings() {
+			got = append(got, f.Text)
+		}
+		if all := strings.Join(got, "\n"); (tt.say == "") != (all == "") || !strings.Contains(all, tt.say) {
+			t.Errorf("%q, want %q", all, tt.say)
+		}
+	}
+}
+
+func formedStatus() api.Status { return api.Status{ClusterID: api.ClusterID{1}, MetaLeader: "a"} }
+
+func TestOnlyARunningRollExcusesItsNodeAndATrial(t *testing.T) {
+	for name, tc := range map[string]struct {
+		roll             api.Roll
+		step, down, want string
+	}{
+		"the roll waits for b": {api.Roll{Status: api.RollRunning}, "stop", "b", "restart"},
+		"b was done":           {api.Roll{Status: api.RollRunning}, "done", "b", "node-down at-risk"},
+		"c has failed too":     {api.Roll{Status: api.RollRunning}, "stop", "bc", "node-down node-down at-risk"},
+		"paused":               {api.Roll{Status: api.RollPaused}, "stop", "b", "node-down at-risk roll-paused trial"},
+		"abandoned":            {api.Roll{Status: api.RollRunning, Silent: new(int64(20_000))}, "stop", "b", "node-down at-risk roll-abandoned trial"},
+		"aborted":              {api.Roll{Status: api.RollAborted}, "stop", "b", "node-down at-risk trial"},
+	} {
+		o := api.Overview{Status: formedStatus(), Roll: &tc.roll}
+		o.Roll.Nodes = []api.RollNode{{Node: "b", State: tc.step}}
+		o.Status.Window = &api.Window{Tolerance: &api.Tolerance{AtRisk: 1}}
+		o.Members = append(o.Members, o.View(&api.Member{Node: "a", Live: true}, &api.LocalStatus{Ready: true, OnTrial: true}, ""))
+		for _, id := range []string{"b", "c"} {
+			o.Members = append(o.Members, o.View(&api.Member{Node: id, Live: !strings.Contains(tc.down, id)}, nil, ""))
+		}
+		var kinds []string
+		for _, f := range o.Findings() {
+			kinds = append(kinds, f.Kind)
+		}
+		if got := strings.Join(kinds, " "); got != tc.want {
+			t.Errorf("%s: got %q, want %q", name, got, tc.want)
+		}
+	}
+}

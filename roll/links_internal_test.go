@@ -1,0 +1,67 @@
+package roll
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"tidal/node/api"
+)
+
+func TestChecksOfLinksCrashesAndUnfitNodes(t *testing.T) {
+	// The nodes a, b and c vote on the metadata, and the table is on c, d and e.
+	for name, tc := range map[string]struct {
+		stopping string
+		faulty   Node
+		want     string // the checks that do not pass
+	}{
+		"a link of the metadata":  {"a", Node{ID: "b", unreached: []string{"c"}}, "links block"},
+		"a link of a table":       {"c", Node{ID: "e", unreached: []string{"d"}}, "links block"},
+		"a link of another group": {"a", Node{ID: "e", unreached: []string{"d"}}, "links warn"},
+		"a link of a batch":       {"ad", Node{ID: "e", unreached: []string{"c"}}, "links block"},
+		"a link to the node":      {"a", Node{ID: "b", unreached: []string{"a"}}, ""},
+		"an old node stays":       {"a", Node{ID: "b", linksUnprobed: true}, "links warn"},
+		"the last old node stops": {"a", Node{ID: "a", linksUnprobed: true}, ""},
+		"a needed node crashes":   {"a", Node{ID: "b", crashing: true}, "crashes warn"},
+		"another node crashes":    {"a", Node{ID: "e", crashing: true}, ""},
+		"the node itself crashes": {"a", Node{ID: "a", crashing: true}, ""},
+		"a stalled voter":         {"a", Node{ID: "b", unfit: true}, "meta-quorum block"},
+		"a stalled replica":       {"d", Node{ID: "e", unfit: true}, "table-quorum block"},
+	} {
+		v := &View{At: time.Unix(1, 0), Tables: []Table{{Owner: "c", Replicas: []Replica{{"c", true}, {"d", true}, {"e", true}}}}}
+		for _, id := range []string{"a", "b", "c", "d", "e"} {
+			n := Node{ID: id}
+			if id == tc.faulty.ID {
+				n = tc.faulty
+			}
+			n.Incarnation = id + ".1"
+			n.MetaVoter = id <= "c"
+			v.Nodes = append(v.Nodes, n)
+		}
+		var got []string
+		for _, c := range Checks(v, Question{Nodes: strings.Split(tc.stopping, ""), MaxUnavailable: 2}) {
+			if c.Level != OK {
+				got = append(got, c.Name+" "+string(c.Level))
+			}
+		}
+		if strings.Join(got, ", ") != tc.want {
+			t.Errorf("%s: got %q, want %q", name, got, tc.want)
+		}
+	}
+}
+
+func TestOldNodeShowsBrokenLinksInItsStatus(t *testing.T) {
+	heard := new(int64(50))
+	status := api.Status{
+		Node:    "a",
+		Members: []api.Member{{Node: "a"}, {Node: "b", Silent: heard}, {Node: "c", Silent: heard}, {Node: "d", Silent: new(int64(900))}, {Node: "down"}},
+		Window: &api.Window{Findings: []api.Finding{
+			{Kind: "link", Node: "a", Text: "a link is broken: node a cannot reach c, down"},
+			{Kind: "link", Node: "c", Text: "a link is broken: node c cannot reach b"},
+		}},
+	}
+	if got := unreachedByOldNode(&status, []string{"a", "b", "c", "d"}); !slices.Equal(got, []string{"c", "d"}) {
+		t.Errorf("got %q", got)
+	}
+}
