@@ -12,6 +12,7 @@ import (
 	"tidal/node/internal/disk/store"
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/front/server"
+	"tidal/node/internal/observe/crashes"
 	"tidal/node/internal/observe/events"
 	"tidal/node/internal/observe/health"
 	"tidal/node/internal/observe/metrics"
@@ -145,6 +146,7 @@ func (n *node) buildServices() {
 	})
 	n.cluster.Handle(wire.MethodExport, n.exporter.Answer)
 	n.requests = requests.New(n.identity.Incarnation, c.Node.Data, n.log)
+	n.crashes = crashes.Load(c.Node.Data, n.identity.Incarnation.Start, time.Now())
 	n.traffic = traffic.New(traffic.Options{Node: c.Node.ID, Slow: c.Log.Slow(), Log: n.log})
 }
 
@@ -183,16 +185,19 @@ func (n *node) buildFront() {
 		Name: n.o.Config.Cluster.Name, Space: n.space, Certs: n.certs, Stall: n.watchdog.Stall, StallCause: n.stallCause,
 		Connections: n.server.Connections, Requests: n.requests.Report, Renewal: n.registry.Status, Latencies: n.latencies, Config: n.configStatus,
 		OnTrial: n.trials.OnTrial,
+		Crashes: n.crashes, RecentRefusals: n.requests.RecentRefusals,
 	})
 	n.notReady = status.Reasons
 	finalizer := orders.Finalizer{Levels: n.admin, Nodes: nodes.Nodes, View: n.cluster.View}
+	survey := &overview.Survey{Overview: n.overview, Local: status.Local, Roll: n.admin.Roll, Balance: n.scale.Balance}
+	n.cluster.Handle(wire.MethodLocalStatus, survey.AnswerLocalStatus)
 	usage := keyusage.New(keyusage.Options{Node: self.Node, Meter: &n.budgets, Tables: n.tables, Named: n.cluster.Metadata.Named, Ask: n.cluster.Peers.Ask})
 	n.cluster.Handle(wire.MethodKeyUsage, usage.Answer)
 	n.handler = peerHandler{cluster: n.cluster, host: n.host, scale: n.scale, nodes: nodes, checker: n.checker, rows: forward.NewServer(n.rows, n.level)}
 	n.meters.Register(metrics.Sources{
 		Cluster: n.cluster, Overview: n.overview, Tables: n.tables, Server: n.server, Router: n.router, Traffic: n.traffic, Host: n.host,
 		Outbox: n.outbox, Receiver: n.receiver, SnapshotPace: n.pace, DB: n.db, Space: n.space, Watchdog: n.watchdog,
-		Reasons: status.Reasons, MaxConnections: n.files.Connections, Budgets: &n.budgets,
+		Reasons: status.Reasons, MaxConnections: n.files.Connections, Budgets: &n.budgets, Survey: survey,
 	}, n.certs.Collector(), n.registry.Collector(), n.latencies)
 	n.server.Configure(server.Options{
 		Node: self.Node, Rows: n.rows, State: status, Nodes: nodes, Certs: n.certs, Watch: watch{n.overview, n.events},
@@ -201,7 +206,7 @@ func (n *node) buildFront() {
 		Programs: orders.Programs{Self: self, Binaries: n.o.Program, CheckConfig: n.checkNextConfig, HasUnknownKey: n.nextConfigHasUnknownKey, Plaintext: n.keys == nil, Log: n.log},
 		TableID:  n.cluster.Metadata.TableID, CheckTable: n.checker.CheckTable, Export: n.exportTable,
 		Identify: n.certs.Principal, Observe: n.meters.Answer, Metrics: n.meters.Handler(), Peer: n.net, Log: n.log,
-		Etcd: n.newEtcd(n.rows, status), ClusterID: n.cluster.ID, Minimal: status.Minimal,
+		Etcd: n.newEtcd(n.rows, status), ClusterID: n.cluster.ID, Minimal: status.Minimal, ProbeLinks: n.cluster.Peers.ProbeLinks,
 	})
 }
 

@@ -23,6 +23,7 @@ import (
 	"tidal/node/internal/disk/store"
 	"tidal/node/internal/front/listener"
 	"tidal/node/internal/front/server"
+	"tidal/node/internal/observe/crashes"
 	"tidal/node/internal/observe/events"
 	"tidal/node/internal/observe/latency"
 	"tidal/node/internal/observe/logtail"
@@ -98,6 +99,7 @@ type node struct {
 	identity       identity.Identity
 
 	requests  *requests.Counter
+	crashes   *crashes.History
 	traffic   *traffic.Table
 	budgets   quota.Meter
 	latencies *latency.Meters

@@ -140,8 +140,6 @@ func (v *View) IDs() []string {
 	return ids
 }
 
-
-
 // availableNodes returns the nodes that count for quorums, with their broken links.
 func (v *View) availableNodes() quorum.Nodes {
 	nodes := quorum.Nodes{}

@@ -26,7 +26,7 @@ type dialog struct {
 	do      func(ctx context.Context, choice int) (string, error)
 	then    tea.Cmd // if set, runs instead of do; used to quit
 
-	checking bool // the answer of the StopChecker has not arrived yet
+	checking       bool // the answer of the StopChecker has not arrived yet
 	confirmedEarly bool // the user has confirmed meanwhile
 }
 

@@ -256,7 +256,6 @@ func justJoined(m *api.MemberView, now time.Time) bool {
 	return starting && !m.Voter && m.Local.Held == 0 && !m.Local.Apart() && !m.DiskFull && now.Sub(m.Local.Started) < 30*time.Second
 }
 
-
 // field returns a node's field for filtering and sorting.
 func (r *nodeRow) field(name string) api.Field {
 	n := r.number(name)

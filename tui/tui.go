@@ -14,12 +14,12 @@ import (
 // Options configure the screen.
 type Options struct {
 	Source   Source
-	Journal  Journal // nil: rolls are not shown
-	Roller   Roller  // nil: no roll can be started
-	Stops StopChecker // nil: the dialog of a drain does not check the quorums
-	Cluster  string  // display name
-	By       string  // operator name recorded in claims
-	Theme    string  // one of Themes
+	Journal  Journal     // nil: rolls are not shown
+	Roller   Roller      // nil: no roll can be started
+	Stops    StopChecker // nil: the dialog of a drain does not check the quorums
+	Cluster  string      // display name
+	By       string      // operator name recorded in claims
+	Theme    string      // one of Themes
 	ASCII    bool
 	NoColor  bool
 	Tmux     bool // the terminal is inside tmux

@@ -36,8 +36,8 @@ type Overview struct {
 	At      time.Time     // when the overview was made
 	Age     time.Duration // age of Status at that time
 	Members []MemberView  // as in Status.Members
-	Roll *Roll // the newest roll; nil if there is none, or if it was not read
-	Balance *Balance // nil unless replicas move or nodes leave, or if it was not read
+	Roll    *Roll         // the newest roll; nil if there is none, or if it was not read
+	Balance *Balance      // nil unless replicas move or nodes leave, or if it was not read
 }
 
 // MemberView is a member with its local status.
@@ -179,10 +179,6 @@ func (v *MemberView) FreeSpace() (free float64, low, known bool) {
 	return free, free < lowSpace && s.Available < lowBytes, true
 }
 
-
-
-
-
 // roughly writes a duration in its largest unit.
 func roughly(d time.Duration) string {
 	switch {
@@ -195,9 +191,3 @@ func roughly(d time.Duration) string {
 	}
 	return fmt.Sprintf("%.1f s", d.Seconds())
 }
-
-
-
-
-
-

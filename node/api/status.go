@@ -107,6 +107,13 @@ type LocalStatus struct {
 	// OnTrial is set while the running binary is not confirmed, so that the next start would run the old one.
 	OnTrial bool `json:"on_trial,omitempty"`
 
+	// Crashes counts the node's crashes in the last ten minutes. A graceful stop resets it.
+	Crashes int `json:"crashes,omitempty"`
+	// RecentRefusals counts the row requests that the node has refused in the last 5 to 10 seconds.
+	RecentRefusals uint64 `json:"recent_refusals,omitempty"`
+	// Links is absent unless requested.
+	Links *Links `json:"links,omitempty"`
+
 	// Syncs are those of the write-ahead log; absent without a recent one. RoundTrips are by peer.
 	Syncs      *Latency           `json:"syncs,omitempty"`
 	RoundTrips map[string]Latency `json:"round_trips,omitempty"`

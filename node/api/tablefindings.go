@@ -51,7 +51,7 @@ func (s *Status) tableFindings() []Finding {
 	var out []Finding
 	for _, x := range []struct {
 		state  TableState
-		kind string
+		kind   string
 		severe bool
 		one    string
 		many   string

@@ -81,7 +81,8 @@ func (e *timeoutError) Timeout() bool { return true }
 // Temporary implements net.Error.
 func (e *timeoutError) Temporary() bool { return true }
 
-var errCertificateRefused = errors.New("the node refused this client's certificate")
+// ErrCertificateRefused is wrapped, together with ErrTLS, if a node rejects the client's certificate.
+var ErrCertificateRefused = errors.New("the node refused this client's certificate")
 
 // classify wraps TLS failures in ErrTLS and marks them as not sent.
 func (e *transportError) classify() *transportError {
@@ -90,7 +91,7 @@ func (e *transportError) classify() *transportError {
 	case ok && op.Op == "remote error":
 		// The server rejected our certificate. In TLS 1.3 the client sees this only on its first read, but the server
 		// has not read the request.
-		return &transportError{err: fmt.Errorf("%w: %w: %w", ErrTLS, errCertificateRefused, op.Err)}
+		return &transportError{err: fmt.Errorf("%w: %w: %w", ErrTLS, ErrCertificateRefused, op.Err)}
 	case !e.sent && !isNetwork(e.err):
 		return &transportError{err: fmt.Errorf("%w: %w", ErrTLS, e.err)}
 	}

@@ -74,7 +74,7 @@ func (c *Client) hedge(ctx context.Context, q call, interval time.Duration) (*an
 
 func (c *Client) allRefuseCertificate(failures map[string]error) bool {
 	for _, address := range c.nodes.route() {
-		if !errors.Is(failures[address], errCertificateRefused) {
+		if !errors.Is(failures[address], ErrCertificateRefused) {
 			return false
 		}
 	}

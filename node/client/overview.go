@@ -14,14 +14,14 @@ import (
 
 // Timeouts of an overview.
 const (
-	nextAfter   = 200 * time.Millisecond  // delay before a hedged request to the next node
-	statusLimit = 8 * time.Second         // for the status of one node
-	betterLimit = 1500 * time.Millisecond // wait for a better status after the first
-	silentGrace = 600 * time.Millisecond  // for the local status of a member without heartbeats
-	localLimit  = time.Second             // for the local statuses of the other members
-	lagWait     = 2 * time.Second         // see api.Window.LagUndecided
-	rollLimit = 1500 * time.Millisecond // for the newest roll
-	handOverWait = 2 * time.Second // for the end of a hand-over in a roll
+	nextAfter    = 200 * time.Millisecond  // delay before a hedged request to the next node
+	statusLimit  = 8 * time.Second         // for the status of one node
+	betterLimit  = 1500 * time.Millisecond // wait for a better status after the first
+	silentGrace  = 600 * time.Millisecond  // for the local status of a member without heartbeats
+	localLimit   = time.Second             // for the local statuses of the other members
+	lagWait      = 2 * time.Second         // see api.Window.LagUndecided
+	rollLimit    = 1500 * time.Millisecond // for the newest roll
+	handOverWait = 2 * time.Second         // for the end of a hand-over in a roll
 )
 
 // Source provides the data for an overview. *Client implements it.

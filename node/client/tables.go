@@ -132,6 +132,13 @@ func (c *Client) FreshStatus(ctx context.Context) (api.Status, error) {
 	return s, err
 }
 
+// FreshStatusOf is FreshStatus from the node at an endpoint.
+func (c *Client) FreshStatusOf(ctx context.Context, endpoint string) (api.Status, error) {
+	var s api.Status
+	err := c.callEndpoint(ctx, endpoint, call{method: http.MethodGet, path: "/cluster/status?consistency=linearizable"}, &s)
+	return s, err
+}
+
 // StatusOf returns the view of the cluster from the node at an endpoint.
 func (c *Client) StatusOf(ctx context.Context, endpoint string) (api.Status, error) {
 	var s api.Status

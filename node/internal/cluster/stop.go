@@ -282,5 +282,3 @@ func (dr *Drain) remainingNodes(v *meta.View, except string, now time.Time) (sta
 	}
 	return stays, allStop
 }
-
-

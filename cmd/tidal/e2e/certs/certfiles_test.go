@@ -169,7 +169,7 @@ func TestShortLifetimeIsHealthyAndDueClientIsAWarning(t *testing.T) {
 	if err := c.AskOnce(pki.ClientFiles(c.Certs(), "app")); err != nil {
 		t.Fatal(err)
 	}
-	const warning = "client app: its certificate is due, and expires in 2h"
+	const warning = "client app: its certificate is due, and expires in 2 hours"
 	c.Exits(t, 0, c.AsAdmin("status"), warning)
 	c.Exits(t, 10, c.AsAdmin("certs", "check"), warning)
 	metric := `tidal_cert_due_client_not_after_timestamp_seconds{identity="spiffe://test/role/reader/app"}`

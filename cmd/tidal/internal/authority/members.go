@@ -73,9 +73,6 @@ func Statuses(all []*Member) []*api.LocalStatus {
 	return out
 }
 
-// RecentClient is the time for which a client counts as in use after its last handshake. It covers nightly jobs.
-const RecentClient = 25 * time.Hour
-
 // Handshake is a handshake with the node that accepted it.
 type Handshake struct {
 	api.Handshake

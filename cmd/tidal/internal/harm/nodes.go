@@ -13,7 +13,7 @@ import (
 	"tidal/roll"
 )
 
-// patience bounds the requests for a warning. 
+// patience bounds the requests for a warning.
 const patience = 5 * time.Second
 
 // stopPatience bounds the checks of a stop. It outlasts their waits for an endpoint that is cut off

@@ -144,7 +144,7 @@ func (r *Rotation) lockedOutByIssuers(ctx context.Context, all []*authority.Memb
 	if r.auto.registry, err = authority.ReadRegistry(ctx, r.o.Cluster); err != nil { // clients enrol meanwhile
 		return nil, err
 	}
-	within := max(r.o.Soak, authority.RecentClient)
+	within := max(r.o.Soak, certrules.RecentClient)
 	switch {
 	case r.lost:
 		open = r.auto.trustOnlyLostRoot()
@@ -180,7 +180,7 @@ func (r *Rotation) mayLackNewRoot(recent []authority.Handshake) (open []string) 
 
 // notRestarted returns the recent clients that cannot reload, and still have a certificate under the old root.
 func (r *Rotation) notRestarted(all []*authority.Member) (open []string) {
-	for _, h := range authority.RecentKeys(all, max(r.o.Soak, authority.RecentClient)) {
+	for _, h := range authority.RecentKeys(all, max(r.o.Soak, certrules.RecentClient)) {
 		if h.Root == r.state.Old && r.auto.cannotReload(h.Key) {
 			open = append(open, "client "+certrules.Holder(h.Identity)+" last connected with its old certificate: run `tidal certs enrol` on its folder, and restart it")
 		}
@@ -195,7 +195,7 @@ func (r *Rotation) unseenEnrolled(all []*authority.Member) (names []string) {
 		return nil
 	}
 	renewed := map[string]bool{}
-	for _, h := range authority.RecentKeys(all, max(r.o.Soak, authority.RecentClient)) {
+	for _, h := range authority.RecentKeys(all, max(r.o.Soak, certrules.RecentClient)) {
 		renewed[h.Key] = h.Root == r.state.New
 	}
 	for _, e := range r.auto.registry.Enrolled {

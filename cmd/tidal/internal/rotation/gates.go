@@ -130,7 +130,7 @@ func (r *Rotation) usesNew(ctx context.Context) ([]string, error) {
 	}
 	behind := slices.DeleteFunc(slices.Clone(all), func(m *authority.Member) bool { return m.Certificates.Issuer == r.files.NewIssuer })
 	if len(behind) == len(all) && !r.o.Force {
-		open = append(open, r.clientsBehind(all, r.state.Old, max(r.o.Soak, authority.RecentClient))...)
+		open = append(open, r.clientsBehind(all, r.state.Old, max(r.o.Soak, certrules.RecentClient))...)
 		if len(open) > 0 { // a silent member may know of further clients
 			return open, nil
 		}

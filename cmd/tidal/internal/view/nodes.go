@@ -63,4 +63,3 @@ func MetaRole(voter bool) string {
 	}
 	return "learner"
 }
-

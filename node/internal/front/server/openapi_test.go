@@ -93,6 +93,7 @@ func parameters() map[string]object {
 		"separator":            {"in": "query", "description": "The text that ends a part of a key.", "schema": object{"type": "string", "maxLength": api.MaxUsageSeparator, "default": "/"}},
 		"kind":                 {"in": "query", "required": true, "description": "What is profiled.", "schema": object{"type": "string", "enum": []string{"cpu", "heap", "goroutine"}}},
 		"seconds":              number("The length of a profile of the CPU.", 0, 60, 10),
+		"links":                enum("Whether to probe the links to the other members.", "true", "false"),
 		"tables":               enum("Whether to list the replicas.", "true", "false"),
 
 		api.HeaderTimeout:       str("header", "The client's timeout, with its unit, as 1.5s."),

@@ -307,7 +307,7 @@ func stateOperations() map[string]operation {
 			does: "Raises the feature level irreversibly.", takes: []string{api.HeaderTimeout}, body: api.LevelChange{}, empty: true,
 			answers: ok("the level is raised", api.ClusterLevel{}), codes: metadata(api.CodeConflict, api.CodeTooLarge),
 		},
-		"GET /cluster/status/local": {does: "Shows this node alone.", takes: []string{"tables"}, answers: ok("the node", api.LocalStatus{})},
+		"GET /cluster/status/local": {does: "Shows this node alone.", takes: []string{"tables", "links"}, answers: ok("the node", api.LocalStatus{})},
 		"GET /cluster/events": {
 			does: "Streams events, one per line.", takes: []string{"after (event)", "follow"},
 			answers: ok("events, each an Event in JSON", raw("application/x-ndjson")), codes: []api.Code{api.CodeTooMany},

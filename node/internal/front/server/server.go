@@ -104,6 +104,8 @@ type Options struct {
 	ClusterID func() api.ClusterID
 	// Minimal returns the part of State.Local that a client needs to choose a node.
 	Minimal func() api.LocalStatus
+	// ProbeLinks calls the other members, and returns those that answer.
+	ProbeLinks func(ctx context.Context) api.Links
 
 	Programs Programs
 	// TableID resolves a table's name. Its errors are *api.Error.

@@ -54,18 +54,24 @@ func (x *exchange) clusterStatus() error {
 
 // localStatus answers GET /cluster/status/local.
 func (x *exchange) localStatus() error {
-	q, err := x.query("tables")
+	q, err := x.query("tables", "links")
 	if err != nil {
 		return err
 	}
-	tables := q.Get("tables")
-	if tables != "" && tables != "true" && tables != "false" {
-		return apierr.BadRequest("query parameter tables is %q: want true or false", clip.Input(tables))
+	for _, name := range []string{"tables", "links"} {
+		if value := q.Get(name); value != "" && value != "true" && value != "false" {
+			return apierr.BadRequest("query parameter %s is %q: want true or false", name, clip.Input(value))
+		}
 	}
 	if x.r.Header.Get("Prefer") == wire.PreferMinimal && x.s.o.Minimal != nil {
 		return x.json(http.StatusOK, x.s.o.Minimal())
 	}
-	status := x.s.o.State.Local(tables != "false")
+	status := x.s.o.State.Local(q.Get("tables") != "false")
+	if q.Get("links") == "true" {
+		ctx, cancel := x.adminContext()
+		defer cancel()
+		status.Links = new(x.s.o.ProbeLinks(ctx))
+	}
 	status.Tables = visible(x, status.Tables, func(t *api.LocalTable) string { return t.Name })
 	status.Handshakes = ownEntries(x, status.Handshakes, func(h *api.Handshake) string { return h.Identity })
 	status.Connections = ownEntries(x, status.Connections, func(c *api.CertConns) string { return c.Identity })

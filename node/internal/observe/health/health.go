@@ -40,7 +40,7 @@ type Options struct {
 	Connections func() int // of clients
 	Requests    func() api.RequestReport
 	Latencies   *latency.Meters
-	Crashes *crashes.History
+	Crashes     *crashes.History
 	// RecentRefusals counts the row requests that were refused in the last seconds.
 	RecentRefusals func() uint64
 	// Config compares the configuration file with the running node.

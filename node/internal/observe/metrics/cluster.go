@@ -14,7 +14,7 @@ import (
 type clusterMeters struct {
 	view     func() *meta.View
 	overview *overview.Overview
-	survey *overview.Survey
+	survey   *overview.Survey
 
 	tables, lag, atRisk, fullest, findings *prometheus.Desc
 	history                                []historyMeter

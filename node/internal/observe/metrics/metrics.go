@@ -141,7 +141,7 @@ func (m *Meters) Differ(replicas int) { m.differ.Add(float64(replicas)) }
 type Sources struct {
 	Cluster        *cluster.Cluster
 	Overview       *overview.Overview
-	Survey *overview.Survey
+	Survey         *overview.Survey
 	Tables         *owner.Tables
 	Server         *server.Server
 	Router         *router.Router

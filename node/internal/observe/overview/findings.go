@@ -14,7 +14,6 @@ import (
 // count, because heavy writes keep many in flight.
 const farBehind = 1000
 
-
 // judgeLag counts a replica's lag for its node. now and before are the table's frontiers in the two samples.
 func (l *tableScan) judgeLag(r indexedReplica, applied, now, before uint64) {
 	n := &l.now[r.node]

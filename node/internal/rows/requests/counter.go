@@ -132,6 +132,19 @@ func (q *Counter) Report() api.RequestReport {
 	return out
 }
 
+// RecentRefusals returns the number of refusals in the current time slot and the one before.
+func (q *Counter) RecentRefusals() (refused uint64) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.rotateLocked(time.Now().UnixNano() / int64(recentSlot))
+	for slot := max(q.mu.slot-1, 0); slot <= q.mu.slot; slot++ {
+		for _, n := range q.mu.recent[slot%recentSlots].refused {
+			refused += n
+		}
+	}
+	return refused
+}
+
 // savedCounts holds the counts that a run saves for the next one.
 type savedCounts struct {
 	Incarnation api.Incarnation   `json:"incarnation"`

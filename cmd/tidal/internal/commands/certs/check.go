@@ -14,7 +14,6 @@ import (
 
 	"tidal/cmd/tidal/internal/authority"
 	"tidal/cmd/tidal/internal/shell"
-	"tidal/node/api"
 	"tidal/node/client"
 	"tidal/pki"
 )
@@ -115,7 +114,7 @@ type checkReport struct {
 	Findings     []pki.Finding         `json:"findings,omitempty"`
 	Names        []checkedName         `json:"names,omitempty"`
 
-	dueClients []api.Handshake
+	dueClients []string
 	own        *pki.Keypair // with which this command has connected to the nodes; nil without a cluster
 }
 

@@ -55,5 +55,3 @@ func dueClientsVerdict(due []string) error {
 	return shell.WithHint(shell.WithCode(shell.ExitDegraded, errors.New(strings.Join(due, "\n"))),
 		"renew these certificates, and have the clients load them")
 }
-
-

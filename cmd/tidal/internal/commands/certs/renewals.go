@@ -67,7 +67,6 @@ func (a *app) printRenewals(all []renewal) error {
 	return a.WriteTable([]string{"NODE", "IS ISSUER", "SIGNED BY", "NEXT RENEWAL"}, rows)
 }
 
-
 func renewalsVerdict(all []renewal) error {
 	var nodes []*api.LocalStatus
 	for _, r := range all {
@@ -78,4 +77,3 @@ func renewalsVerdict(all []renewal) error {
 	}
 	return nil
 }
-

@@ -47,8 +47,8 @@ type condition struct {
 
 // checkReport is the output of `tidal check -o json`.
 type checkReport struct {
-	Conditions []condition `json:"conditions"`
-	Findings []api.Finding `json:"findings"`
+	Conditions []condition   `json:"conditions"`
+	Findings   []api.Finding `json:"findings"`
 }
 
 func (a *app) check(c *cli.Context) error {

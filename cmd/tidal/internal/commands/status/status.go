@@ -36,10 +36,10 @@ func Command(sh shell.App) *cli.Command {
 type statusReport struct {
 	api.Status
 
-	Nodes    []view.Node `json:"nodes"`
-	Problems []string    `json:"problems"` // the texts of Findings
+	Nodes    []view.Node   `json:"nodes"`
+	Problems []string      `json:"problems"` // the texts of Findings
 	Findings []api.Finding `json:"findings"`
-	Degraded bool        `json:"degraded"`
+	Degraded bool          `json:"degraded"`
 	// Balance is present while replicas move or nodes leave.
 	Balance *api.Balance `json:"balance,omitempty"`
 }
@@ -165,7 +165,6 @@ func (a *app) printRefusals(all []api.Refusal) error {
 	}
 	return nil
 }
-
 
 // verdict tells an outage apart from a fault that the cluster survives, such as one node of three
 // that is down.
