@@ -4,6 +4,8 @@ GO     ?= go
 PREFIX ?= $(HOME)/.local
 # Empty: the version in cmd/tidal/version.go.
 VERSION :=
+# The tier of `make test`: fast, or smoke to add the slow tests.
+TIER := fast
 REVISION := $(shell git describe --always --dirty --exclude '*' 2>/dev/null)
 
 # Go needs a home directory for its caches.
@@ -23,17 +25,21 @@ RUNNER      = $(GO) build -buildvcs=false -o bin/runner ./cmd/tidal/e2e/runner &
 help:
 	@echo 'make build      bin/tidal'
 	@echo 'make install    bin/tidal into ~/.local/bin; PREFIX=/usr/local for all users'
-	@echo 'make demo       three nodes on this machine: write, read, stop, clean up'
-	@echo 'make package    archive, deb, rpm and container image for this machine, in dist'
+	@echo 'make demo       roll three nodes under load, and check that no request fails'
+	@echo 'make package    archive, deb, rpm and image for this machine, in dist'
 	@echo 'make quick      the short tests that a change reaches, without real processes'
-	@echo 'make test       all but the long tests'
-	@echo 'make race       the product's concurrent packages under the race detector; needs git and a C compiler'
+	@echo 'make test       test every package; TIER=smoke adds the slow tests, as CI does'
+	@echo 'make race       the concurrent packages under the race detector; needs git'
+	@echo '                and a C compiler'
 	@echo 'make check      lint, vet, modules and builds'
-	@echo 'make verify     the release check, as root on Debian; PART=NAME runs one part, and RUN=REGEXP some tests'
+	@echo 'make verify     the release check, as root on Debian; PART=NAME runs one part,'
+	@echo '                and RUN=REGEXP some tests'
 	@echo 'make soak       the same at full size'
 	@echo 'make fuzz       each fuzz target for T=1m; F=NAME runs one'
-	@echo 'make figures    tidal beside etcd, NATS and its last release, for N=1 rounds; ARGS go to cmd/tidal/e2e/compare'
-	@echo 'make generate   examples/kubernetes/tidal.yaml from the chart, and the pictures in docs/img; needs helm'
+	@echo 'make figures    tidal beside etcd, NATS and its last release, for N=1 rounds;'
+	@echo '                ARGS go to cmd/tidal/e2e/compare'
+	@echo 'make generate   examples/kubernetes/tidal.yaml from the chart, and the pictures'
+	@echo '                in docs/img; needs helm'
 	@echo 'make clean      remove what the targets made'
 
 build:
@@ -54,12 +60,12 @@ package:
 
 # Tests of whole nodes mostly wait, so more of them run at a time than there are processors.
 quick:
-	@$(RUNNER) test -short -p 4 -parallel 4 ./...
+	@$(RUNNER) fast -short -p 4 -parallel 4 ./...
 
 # Go's cache cannot see what a test's child process reads, so no result comes from it.
 test:
 	$(GO) -C cmd/tidal/e2e/compare test -count 1 -vet=off ./...
-	@$(RUNNER) test -p 4 -parallel 3 -timeout 30m ./...
+	@$(RUNNER) $(TIER) -p 4 -parallel 3 -timeout 30m ./...
 
 race:
 	@$(RUNNER) race

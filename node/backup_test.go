@@ -22,6 +22,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
+	"tidal/cmd/tidal/e2e/tier"
 	"tidal/node"
 	"tidal/node/api"
 	"tidal/node/backup"
@@ -293,6 +294,7 @@ func TestBackupWorksThroughNodeWithoutReplica(t *testing.T) {
 }
 
 func TestStaleBackupNeedsNoQuorum(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	d := newDataset(t, "a", "b", "c")
 	survivor := d.create("t", 0).Owner

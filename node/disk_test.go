@@ -16,6 +16,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
+	"tidal/cmd/tidal/e2e/tier"
 	"tidal/node"
 	"tidal/node/api"
 )
@@ -152,6 +153,7 @@ func TestBallastIsDroppedWhenWriteFindsDiskFull(t *testing.T) {
 // This test blocks an fsync. The node reports the stall and recovers afterwards, or exits if the
 // stall lasts too long.
 func TestStalledDiskIsReportedAndEventuallyFatal(t *testing.T) {
+	tier.Slow(t)
 	t.Run("a stall is reported and counted once", stallDiskTwice)
 	t.Run("an endless stall ends the node", stallDiskForEver)
 }
@@ -234,6 +236,7 @@ func stallDiskForEver(t *testing.T) {
 // This test blocks the database's flushes. The node refuses writes with 429 before its loop would
 // block, keeps serving reads, and recovers with the disk.
 func TestSlowDiskRefusesWritesAndServesReads(t *testing.T) {
+	tier.Slow(t)
 	shut := make(chan struct{})
 	var slow atomic.Bool
 	c := newTestCluster(t, "a")

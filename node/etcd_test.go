@@ -26,6 +26,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"tidal/cmd/tidal/e2e/tier"
 	"tidal/node"
 	"tidal/node/internal/rows/kv"
 	"tidal/pki"
@@ -150,6 +151,7 @@ func TestEtcdCallsReachTheirTable(t *testing.T) {
 }
 
 func TestEtcdWatchOutlastsRenewalAndEndsWithRevocationAndRestart(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := startEtcdNode(t)
 	writer, all := c.dial("writer"), &pb.WatchCreateRequest{RangeEnd: []byte{0}}

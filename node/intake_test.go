@@ -27,6 +27,7 @@ const (
 )
 
 func TestEveryProtocolServesHonestClientsAndHoldsNothingAfterwards(t *testing.T) {
+	tier.Slow(t)
 	tier.Bulky(t)
 	for _, scenario := range []struct {
 		name string

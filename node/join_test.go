@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"tidal/cmd/tidal/e2e/tier"
 	"tidal/node/api"
 	"tidal/node/config"
 )
@@ -173,6 +174,7 @@ func TestJoinAndReplicaMoveRefuseNothing(t *testing.T) {
 // A node with a lost disk is refused with a hint, and gets all its replicas back
 // after the replacement.
 func TestReplacedDiskGetsAllReplicasBack(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := newTestCluster(t, "a", "b", "c")
 	c.up()

@@ -13,6 +13,7 @@ import (
 )
 
 func TestAtLimitsTheLargestTransactionPassesAnyNode(t *testing.T) {
+	tier.Slow(t)
 	tier.Bulky(t)
 	t.Parallel()
 	d, ctx := newDataset(t, "a", "b", "c"), t.Context()
@@ -42,6 +43,7 @@ func TestAtLimitsTheLargestTransactionPassesAnyNode(t *testing.T) {
 }
 
 func TestAtLimitsLongKeysAndSettingsSurviveRecoveryAndRestore(t *testing.T) {
+	tier.Slow(t)
 	tier.Bulky(t)
 	t.Parallel()
 	d, fresh, ctx := newDataset(t, "a"), newDataset(t, "a"), t.Context()

@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
+	"tidal/cmd/tidal/e2e/tier"
 	"tidal/node/api"
 	"tidal/node/client"
 	"tidal/node/internal/format/history"
@@ -268,6 +269,7 @@ func TestNodeEndsTheWaitingPollOfAProxyThatLosesItsGrant(t *testing.T) {
 }
 
 func TestProxyIsNotReadyWhileNoNodeIs(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	d := newDataset(t, "a", "b", "c")
 	p := d.startProxy(client.Options{Endpoints: []string{d.url("a")}})

@@ -65,6 +65,7 @@ func (d dataset) copyTo(other dataset) {
 }
 
 func TestRevisionsOfANameNeverGoBack(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	d, ctx := newDataset(t, "a"), t.Context()
 	d.createHistory("h")

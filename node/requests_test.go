@@ -7,10 +7,12 @@ import (
 	"net/http"
 	"testing"
 
+	"tidal/cmd/tidal/e2e/tier"
 	"tidal/node/api"
 )
 
 func TestNextRunReportsCutRequestAsRefused(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := newTestCluster(t, "a")
 	c.start("a")

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"tidal/cmd/tidal/e2e/tier"
 	"tidal/node"
 	"tidal/node/api"
 )
@@ -191,6 +192,7 @@ func TestRestartInPlaceNeedsARealSocket(t *testing.T) {
 
 // A stop does not wait for a restart in place that a slow client delays.
 func TestStopDoesNotWaitForDelayedRestart(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	for _, when := range []string{"prepare", "install"} {
 		t.Run(when, func(t *testing.T) {

@@ -102,6 +102,7 @@ func TestFullTableIsNoSpaceForEtcdUntilACompaction(t *testing.T) {
 }
 
 func TestLimitsAndDefaultsSurviveRecoveryAndRestoreOfFullTables(t *testing.T) {
+	tier.Slow(t)
 	tier.Bulky(t)
 	t.Parallel()
 	d, fresh, ctx := newDataset(t, "a"), newDataset(t, "a"), t.Context()

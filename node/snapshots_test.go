@@ -11,6 +11,7 @@ import (
 	"strings"
 	"testing"
 
+	"tidal/cmd/tidal/e2e/tier"
 	"tidal/node"
 	"tidal/node/api"
 )
@@ -34,6 +35,7 @@ func (c *testCluster) metric(id, name string) float64 {
 // truncated. In the then idle cluster it becomes level from snapshots alone, and reports their
 // progress.
 func TestFollowerCatchesUpFromSnapshotsAlone(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := newTestCluster(t, "a", "b", "c")
 	// Slow enough that its health is seen while a snapshot is on its way.

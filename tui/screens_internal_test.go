@@ -84,6 +84,7 @@ func golden(t *testing.T, name, got string) {
 // At no size, in no view, does a screen have more lines or cells than the
 // terminal, or panic.
 func TestScreenFitsAnyTerminalSize(t *testing.T) {
+	tier.Slow(t)
 	tier.Bulky(t)
 	widths := []int{0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 20, 40, 80, 120, 200}
 	heights := []int{0, 1, 2, 3, 4, 5, 6, 10, 24, 40}

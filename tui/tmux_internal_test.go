@@ -24,6 +24,7 @@ const inTmux = "TIDAL_TUI_IN_TMUX"
 // This test compares the golden screens, cell by cell, with their rendering by bubbletea in tmux. It tests a
 // subset in the smoke tier.
 func TestTmuxRendersGoldenScreens(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	if os.Getenv(inTmux) != "" {
 		showInTmux(t)

@@ -9,12 +9,14 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"tidal/cmd/tidal/e2e/tier"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/unstable/duration"
 )
 
 // Each flag for a duration treats days as it does the same time in seconds, and names the units if one is missing.
 func TestEveryDurationFlagTakesTheSameUnits(t *testing.T) {
+	tier.Slow(t)
 	g := newBadInputs(t)
 	ended, cancel := context.WithCancel(t.Context())
 	cancel() // a command that takes its flags must not go on to work

@@ -16,6 +16,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"tidal/cmd/tidal/e2e/tier"
 	"tidal/node/client"
 )
 
@@ -234,6 +235,7 @@ func processChanges() []change {
 }
 
 func TestChangesRefuseOrWarnOrDoNoHarmWithANodeDown(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	// A roll catches signals, and the runtime must start that work outside virtual time.
 	_, stop := signal.NotifyContext(t.Context(), syscall.SIGPIPE)

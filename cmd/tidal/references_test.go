@@ -3,6 +3,7 @@ package main_test
 import (
 	"io/fs"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -92,7 +93,14 @@ func TestHelpListsExactlyTheMakeTargets(t *testing.T) {
 	for _, rule := range submatches(`(?m)^([a-z][a-z0-9 -]*):(?:[^=]|$)`, makefile) {
 		targets = append(targets, strings.Fields(rule)...)
 	}
-	listed := append(submatches(`echo ' *make (\S+)`, makefile), "help")
+	help, err := exec.CommandContext(t.Context(), "make", "--silent", "--directory", root, "help").CombinedOutput()
+	if err != nil {
+		t.Fatalf("make help: %v\n%s", err, help)
+	}
+	if targets[0] != "help" {
+		t.Errorf("make without a target runs %s, want help", targets[0])
+	}
+	listed := append(submatches(`(?m)^make (\S+)`, string(help)), "help")
 	for _, target := range slices.Concat(targets, listed) {
 		if !slices.Contains(targets, target) || !slices.Contains(listed, target) {
 			t.Errorf("make %s: is a target: %t; is in the help: %t", target, slices.Contains(targets, target), slices.Contains(listed, target))
@@ -122,7 +130,7 @@ func submatches(pattern, text string) []string {
 
 // Hints, comments and the files that tidal ships name pages by their paths.
 func TestPagesThatOtherFilesNameExist(t *testing.T) {
-	named := regexp.MustCompile(`\bdocs/[a-z0-9/-]+\.md`)
+	named := regexp.MustCompile(`docs/[a-z0-9/-]+\.md`) // A leading \b would make the search take seconds.
 	for path, text := range projectFiles(t, "") {
 		for _, page := range named.FindAllString(text, -1) {
 			if _, err := os.Stat(filepath.Join(root, page)); err != nil {

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"tidal/cmd/tidal/e2e/tier"
 	"tidal/node/api"
 	"tidal/node/client"
 )
@@ -78,6 +79,7 @@ func TestFirstCopyThatArrivesAfterItsKeyIsForgottenIsNotApplied(t *testing.T) {
 }
 
 func TestPositionsNeverFailAWrite(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	for _, streams := range []bool{false, true} {
 		inSite(t, []int{1}, func(s *site) {

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"tidal/cmd/tidal/e2e/tier"
 	"tidal/node/api"
 	"tidal/node/client"
 	"tidal/node/config"
@@ -23,6 +24,7 @@ func (s *site) expectRows(c *client.Client, want int64) {
 }
 
 func TestAnotherClusterAtOneAddressServesNoRequest(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	for _, o := range []client.Options{{}, {Streams: true}, {Follow: true}, {Choose: true}} {
 		for _, ports := range [][]int{{1, 2, 3}, nil} {
@@ -49,6 +51,7 @@ func TestAnotherClusterAtOneAddressServesNoRequest(t *testing.T) {
 }
 
 func TestClientFollowsOnlyASuccessorAndEndsItsWatches(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	for name, c := range map[string]struct {
 		endpoints, next   []int

@@ -17,6 +17,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"tidal/cmd/tidal/e2e/tier"
 	"tidal/node/api"
 	"tidal/roll"
 	"tidal/roll/generic"
@@ -348,6 +349,7 @@ func (o *operator) pauses(t *testing.T, options roll.Options, why string) {
 // After the operator dies in any state, a successor finishes at once, and restarts
 // no node twice.
 func TestSuccessorFinishesRollWithoutSecondRestart(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	for _, at := range roll.States() {
 		t.Run(string(at), func(t *testing.T) {

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"tidal/cmd/tidal/e2e/tier"
 	"tidal/node/api"
 	"tidal/roll"
 	"tidal/roll/generic"
@@ -153,6 +154,7 @@ if [ $(wc -l < ` + asked + `) -le 3 ]; then echo it starts; exit 1; fi; echo 2.0
 // A leader whose probe gets no answer still counts as leader, even if
 // another node claims to lead.
 func TestSilentLeaderStillCountsAsLeader(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	p, s := newFakeCluster(t)
 	hung := filepath.Join(p.dir, "hung")

@@ -3,12 +3,14 @@ package sim_test
 import (
 	"testing"
 
+	"tidal/cmd/tidal/e2e/tier"
 	"tidal/node/internal/placement/balance"
 	"tidal/node/internal/sim"
 )
 
 // This test is TestGuaranteesHoldUnderRandomFaults with nodes that join, leave and die, under the real balancer.
 func TestGuaranteesHoldWhileNodesJoinAndLeave(t *testing.T) {
+	tier.Slow(t)
 	if sum := runSeeds(t, shortElastic, sim.Options{Reshape: true, Elastic: true}); sum.Moves == 0 || sum.Removed == 0 {
 		t.Error("no replica moved or no node was removed in any run")
 	}
@@ -16,6 +18,7 @@ func TestGuaranteesHoldWhileNodesJoinAndLeave(t *testing.T) {
 
 // This test is TestInjectedDefectsAreDetected for the balancer and the metadata.
 func TestElasticDefectsAreDetected(t *testing.T) {
+	tier.Slow(t)
 	passed := map[uint64]bool{}
 	for _, d := range []struct {
 		name   string

@@ -3,6 +3,7 @@ package sim_test
 import (
 	"testing"
 
+	"tidal/cmd/tidal/e2e/tier"
 	"tidal/node/internal/sim"
 	"tidal/node/internal/state/mvcc"
 	"tidal/node/internal/state/table"
@@ -25,6 +26,7 @@ func TestHistorySeedReproducesItsRun(t *testing.T) {
 
 // Changes to the engine change the runs, so each defect has up to 40 seeds. Most are found by the first.
 func TestInjectedHistoryDefectsAreDetected(t *testing.T) {
+	tier.Slow(t)
 	passed := map[uint64]bool{}
 	for _, d := range []struct {
 		name   string

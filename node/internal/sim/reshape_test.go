@@ -3,11 +3,13 @@ package sim_test
 import (
 	"testing"
 
+	"tidal/cmd/tidal/e2e/tier"
 	"tidal/node/internal/raft/rafthost"
 	"tidal/node/internal/sim"
 )
 
 func TestGuaranteesHoldWhileReplicasMove(t *testing.T) {
+	tier.Slow(t)
 	if sum := runSeeds(t, shortReshaping, sim.Options{Reshape: true}); sum.Moves == 0 || sum.Snapshots == 0 || sum.Torn == 0 {
 		t.Error("some kind of event occurred in no run")
 	}

@@ -34,6 +34,7 @@ type archivePlan struct {
 type restoreReport struct{ Tables []backup.Restored }
 
 func TestArchiveRestoresRandomMomentsAndOutlivesAllDisks(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	plan := archivePlan{every: 300 * time.Millisecond, outage: time.Second, moments: 4}
 	if !tier.Is(t, tier.Smoke) {

@@ -128,6 +128,7 @@ func TestArchiveOfTheLastReleaseIsContinued(t *testing.T) {
 }
 
 func TestRehearsalForeseesAMissingRoleAReadOnlyTableAndAPartialBackup(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := rig.NewCluster(t, rig.Options{Nodes: 1, Direct: true})
 	c.StartAll(t)

@@ -37,6 +37,7 @@ func (s *archiveSite) expectAnswer(t *testing.T, code int, says string, args ...
 }
 
 func TestBucketsWorkOrCommandsNameTheCause(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c, m := nodeWithTable(t), newS3Mock(writeOnly())
 	server := httptest.NewServer(m)

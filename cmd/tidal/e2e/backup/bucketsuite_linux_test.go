@@ -139,6 +139,7 @@ func TestStoreInSeaweedFSKeepsTheContract(t *testing.T) {
 }
 
 func TestStoreKeepsTheContractWhenAnswersAreLost(t *testing.T) {
+	tier.Slow(t)
 	synctest.Test(t, func(t *testing.T) {
 		var seen sync.Map
 		m := newS3Mock(nil)
@@ -160,6 +161,7 @@ func TestStoreKeepsTheContractWhenAnswersAreLost(t *testing.T) {
 }
 
 func TestStoreKeepsTheContractWithoutConditionalWrites(t *testing.T) {
+	tier.Slow(t)
 	var rejected atomic.Int32
 	checkStore(t, newS3Mock(func(w http.ResponseWriter, r *http.Request) bool {
 		answered := rejectingConditions(501, "NotImplemented")(w, r)

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"tidal/cmd/tidal/e2e/harness/rig"
+	"tidal/cmd/tidal/e2e/tier"
 	"tidal/node/api"
 	"tidal/node/recovery"
 	"tidal/pki"
@@ -94,6 +95,7 @@ func (k keyspace) continues(state *pb.RangeResponse, lease, seen int64) {
 
 // This test loses all disks and restores a chain of backups, then loses two and recovers the third.
 func TestHistoryTableAndGrantsSurviveRestoreAndRecovery(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := rig.NewCluster(t, rig.Options{Direct: true})
 	c.StartAll(t)

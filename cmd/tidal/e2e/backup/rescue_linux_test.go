@@ -5,11 +5,13 @@ import (
 	"os/exec"
 	"testing"
 
+	"tidal/cmd/tidal/e2e/tier"
 	"tidal/node/api"
 )
 
 // This test runs the backup commands with every form of pipe, and without a temporary directory.
 func TestBackupCommandsWorkThroughPipes(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	d := newDrill(t)
 	for _, step := range []struct{ line, want string }{
@@ -30,6 +32,7 @@ func TestBackupCommandsWorkThroughPipes(t *testing.T) {
 
 // This test backs up into a directory that cannot be synced, and recovers from one that cannot be written.
 func TestBackupAndRecoveryWorkOnRestrictedDirectories(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	plain := ""
 	if os.Geteuid() == 0 {
@@ -62,6 +65,7 @@ func (d *drill) script(line string) string {
 
 // TestPartialBackupIsNamedByEveryCommand loses the only replica of one table.
 func TestPartialBackupIsNamedByEveryCommand(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	d := newDrill(t)
 	cache, _, err := d.ClientOf(t, d.Nodes...).PutTable(t.Context(), "cache", api.TableSettings{Replicas: 1})

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"tidal/cmd/tidal/e2e/harness/rig"
+	"tidal/cmd/tidal/e2e/tier"
 )
 
 func TestNewClusterNeverMentionsOldReleases(t *testing.T) {
@@ -42,6 +43,7 @@ func startUpgradedCluster(t *testing.T) *rig.Cluster {
 }
 
 func TestCommandsSayWhichBackupsTheyStop(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := startUpgradedCluster(t)
 	silent := func(line string) {

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"tidal/cmd/tidal/e2e/harness/rig"
+	"tidal/cmd/tidal/e2e/tier"
 	"tidal/node/api"
 	"tidal/node/client"
 )
@@ -104,6 +105,7 @@ func TestRevertUndoesAMistakeAndSparesLocksAndUnseenChanges(t *testing.T) {
 }
 
 func TestLargeRevertSaysThatItIsNotAtomic(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := rig.NewCluster(t, rig.Options{Nodes: 1, Direct: true})
 	c.StartAll(t)

@@ -25,6 +25,7 @@ import (
 )
 
 func TestAutomaticTokenEnrolsOneKeyAndLeavesNoSecretBehind(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := rig.NewAutomatic(t, "30d")
 	n4, enrolIn := c.Nodes[3], func(name string) []string {

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"tidal/cmd/tidal/e2e/harness/rig"
+	"tidal/cmd/tidal/e2e/tier"
 	"tidal/pki"
 )
 
@@ -27,6 +28,7 @@ func startWithCopies(t *testing.T, c *rig.Cluster) {
 }
 
 func TestRevokedKeyStaysOutAndRetiredSerialLeavesItsKey(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := rig.NewCluster(t, rig.Options{Nodes: 1, Direct: true})
 	c.StartAll(t)
@@ -60,6 +62,7 @@ func TestRevokedKeyStaysOutAndRetiredSerialLeavesItsKey(t *testing.T) {
 }
 
 func TestRevocationBelowLevel3IsRememberedByTheDirectory(t *testing.T) {
+	tier.Slow(t)
 	c := rig.NewCluster(t, rig.Options{Nodes: 1, Direct: true})
 	c.Nodes[0].Program = filepath.Join(t.TempDir(), "tidal")
 	rig.MarkedBinary(t, c.Nodes[0].Program, rig.MarkedVersion, "1-2")
@@ -91,6 +94,7 @@ func TestRotationNeedsTheClustersDirectory(t *testing.T) {
 }
 
 func TestRenewalAndRotationCopyNoFileToNodesAndLockOutNoClient(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := rig.NewCluster(t, rig.Options{Direct: true, LiveTLS: true})
 	startWithCopies(t, c)
@@ -119,6 +123,7 @@ func TestRenewalAndRotationCopyNoFileToNodesAndLockOutNoClient(t *testing.T) {
 }
 
 func TestSoakSeesClientWithShortConnections(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := rig.NewCluster(t, rig.Options{Nodes: 1, Direct: true})
 	c.StartAll(t)
@@ -179,6 +184,7 @@ func TestShortLifetimeIsHealthyAndDueClientIsAWarning(t *testing.T) {
 }
 
 func TestWaitReadyOutlastsExpiredNodeCertificate(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := rig.NewCluster(t, rig.Options{Nodes: 1, Direct: true})
 	c.StartAll(t)

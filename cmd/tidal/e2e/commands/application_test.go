@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"tidal/cmd/tidal/e2e/harness/rig"
+	"tidal/cmd/tidal/e2e/tier"
 	"tidal/node/api"
 	"tidal/node/client"
 )
@@ -83,6 +84,7 @@ func TestCommandsWatchAndChangeAHistoryTable(t *testing.T) {
 }
 
 func TestLockCommandStopsItsCommandWhenTheLockIsLost(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := rig.NewCluster(t, rig.Options{Nodes: 1, Direct: true})
 	c.StartAll(t)

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"tidal/cmd/tidal/e2e/harness/rig"
+	"tidal/cmd/tidal/e2e/tier"
 	"tidal/node/api"
 )
 
@@ -34,6 +35,7 @@ func TestCompactAsksFirstAndCanBeRepeated(t *testing.T) {
 }
 
 func TestDeleteByPrefixSaysWhenItNeedsSeveralRequests(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := rig.NewCluster(t, rig.Options{Nodes: 1, Direct: true})
 	c.StartAll(t)

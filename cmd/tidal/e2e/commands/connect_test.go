@@ -11,6 +11,7 @@ import (
 
 	"tidal/cmd/tidal/e2e/harness"
 	"tidal/cmd/tidal/e2e/harness/rig"
+	"tidal/cmd/tidal/e2e/tier"
 	"tidal/node/api"
 )
 
@@ -38,6 +39,7 @@ func (r *recipes) python(program string) (b *rig.Background, resume func()) {
 }
 
 func TestProgramsOfThePageOnConnectingRunWithBothKindsOfFolder(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	page, err := os.ReadFile("../../../../docs/develop/connect.md")
 	if err != nil {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"tidal/cmd/tidal/e2e/harness/rig"
+	"tidal/cmd/tidal/e2e/tier"
 	"tidal/node/api"
 )
 
@@ -28,6 +29,7 @@ func TestCheckReportsReadOnlyDataDirectory(t *testing.T) {
 // A founder alone is not ready, and the cluster is healthy once it has formed and
 // once a refused node is let in.
 func TestClusterIsHealthyOnceRefusedNodeIsAdmitted(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := rig.NewCluster(t, rig.Options{Direct: true})
 	prints := func(want int, text string, args ...string) {

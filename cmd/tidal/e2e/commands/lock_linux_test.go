@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"tidal/cmd/tidal/e2e/harness/rig"
+	"tidal/cmd/tidal/e2e/tier"
 )
 
 // lockShell is an interactive shell in which $L runs a command under a lock, and $TRY fails while that lock is held.
@@ -153,6 +154,7 @@ func holdLock(t *testing.T, c *rig.Cluster, name string) heldLock {
 }
 
 func TestNoProcessOfACommandRunsWithoutItsLock(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	if _, err := exec.LookPath("setsid"); err != nil {
 		t.Skip(err)

@@ -66,6 +66,7 @@ func scenarios() []scenario {
 }
 
 func TestApplicationRecipesWork(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	tier.Bulky(t)
 	programs := map[string][]string{

@@ -20,6 +20,7 @@ import (
 )
 
 func TestOperatorConfinesLimitsAndAuditsTenants(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := rig.NewAutomatic(t, "24h")
 	as := func(dir string, want int, line, words string) {
@@ -61,6 +62,7 @@ func TestOperatorConfinesLimitsAndAuditsTenants(t *testing.T) {
 }
 
 func TestBundleOutlastsAFrozenNodeAndHoldsNoSecret(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := rig.NewCluster(t, rig.Options{Direct: true, LiveTLS: true})
 	for _, n := range c.Nodes {

@@ -8,11 +8,13 @@ import (
 	"testing"
 
 	"tidal/cmd/tidal/e2e/harness/rig"
+	"tidal/cmd/tidal/e2e/tier"
 )
 
 // TestStartIsCheap limits the work of package initializers, such as those of the libraries for certificates and S3,
 // since scripts call the command in loops. It counts allocations, which do not depend on the machine.
 func TestStartIsCheap(t *testing.T) {
+	tier.Slow(t)
 	const most = 12_500
 	cmd := exec.CommandContext(t.Context(), rig.Binary(t), "certs", "--help")
 	cmd.Env = append(os.Environ(), "GODEBUG=inittrace=1")

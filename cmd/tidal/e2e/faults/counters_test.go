@@ -31,6 +31,7 @@ const (
 // known. Every counter must equal its successful increments, every row must have its last acknowledged
 // version, and the replicas must be identical.
 func TestIncrementsApplyExactlyOnceUnderFaults(t *testing.T) {
+	tier.Slow(t)
 	for i := range tier.Pick(t, 1, 1, 10) {
 		t.Run(strconv.Itoa(i+1), func(t *testing.T) {
 			k := newCounters(t, "")

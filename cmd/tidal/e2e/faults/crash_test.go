@@ -6,12 +6,14 @@ import (
 	"time"
 
 	"tidal/cmd/tidal/e2e/harness/rig"
+	"tidal/cmd/tidal/e2e/tier"
 )
 
 // This test kills and restarts all three nodes at once under load, twice. Acknowledged writes must exist
 // once and refused ones not at all. All replicas must agree on unknown outcomes, and batches must be
 // atomic.
 func TestCrashOfAllNodesKeepsAcknowledgedWrites(t *testing.T) {
+	tier.Slow(t)
 	const rounds = 2
 	c := rig.NewCluster(t, rig.Options{Delay: rig.LinkDelay})
 	c.StartAll(t)

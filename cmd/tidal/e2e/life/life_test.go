@@ -112,6 +112,7 @@ func seeds(t *testing.T) (first, last uint64) {
 }
 
 func TestCertificatesHoldThroughALife(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	first, last := seeds(t)
 	for seed := first; seed <= last; seed++ {
@@ -128,6 +129,12 @@ func TestCertificatesHoldThroughALife(t *testing.T) {
 			})
 		})
 	}
+}
+
+// This is the shortest life, for `make test`. The longer ones begin in the same way.
+func TestClusterIsWholeAfterItsFirstCertificatesHaveExpired(t *testing.T) {
+	t.Parallel()
+	live(t, 1, (*world).checkWhole)
 }
 
 func TestEachStepLeavesTheClusterWhole(t *testing.T) {

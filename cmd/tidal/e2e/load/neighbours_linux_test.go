@@ -59,6 +59,7 @@ func TestSomeCostlyRequestsSpareNeighbours(t *testing.T) {
 }
 
 func TestEveryOperationHasCostliestRequestOnEachProtocol(t *testing.T) {
+	tier.Slow(t)
 	cases := costlyCases()
 	for _, op := range api.Ops() {
 		for _, p := range protocols() {

@@ -10,11 +10,13 @@ import (
 	"time"
 
 	"tidal/cmd/tidal/e2e/harness/rig"
+	"tidal/cmd/tidal/e2e/tier"
 )
 
 // This test signals two of three nodes to stop at once, and restarts each as soon as it exits. The
 // quorum must survive, and no request may be refused.
 func TestSimultaneousStopsKeepTheQuorum(t *testing.T) {
+	tier.Slow(t)
 	c := rig.NewCluster(t, rig.Options{Delay: rig.LinkDelay})
 	c.StartAll(t)
 	tables := c.CreateTables(t, rig.FleetTables)
@@ -66,6 +68,7 @@ func TestSimultaneousStopsKeepTheQuorum(t *testing.T) {
 // TestDrainEndsWithItsOperator kills the command that holds a drain. The node takes its tables back when
 // the claim expires, and not before.
 func TestDrainEndsWithItsOperator(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	const ttl = 3 * time.Second
 	c := rig.NewCluster(t, rig.Options{Faults: rig.QuickReturn})

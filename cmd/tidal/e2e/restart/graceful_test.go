@@ -29,6 +29,7 @@ func TestGracefulRestartsRefuseNothing(t *testing.T) {
 // This test is TestGracefulRestartsRefuseNothing with the first node restarted twice. State left from its previous
 // incarnation must not be attributed to the current one.
 func TestRepeatedRestartOfOneNodeRefusesNothing(t *testing.T) {
+	tier.Slow(t)
 	gracefulRuns(t, gracefulOptions{readBack: true, again: true})
 }
 

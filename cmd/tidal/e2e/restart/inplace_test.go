@@ -25,6 +25,7 @@ const (
 // This test restarts every node in place, and the first one twice. Each writer is pinned to one node,
 // keeps its connection and cannot retry.
 func TestInPlaceRestartsRefuseNothing(t *testing.T) {
+	tier.Slow(t)
 	forEachSize(t, func(t *testing.T, nodes int) {
 		t.Helper()
 		longest := repeat(t, 10, func(t *testing.T) time.Duration {
@@ -136,6 +137,7 @@ func stay(w *rig.Writer, i int, think func() time.Duration) {
 
 // An endless request blocks neither the restart nor new clients.
 func TestSlowClientDoesNotBlockRestartInPlace(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := rig.NewCluster(t, rig.Options{})
 	c.StartAll(t)

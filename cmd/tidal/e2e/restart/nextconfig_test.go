@@ -21,6 +21,7 @@ func editConfig(t *testing.T, c *rig.Cluster, n *rig.Node, pairs ...string) {
 }
 
 func TestFileThatWouldStrandTheNodeRefusesRestartAndRoll(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := rig.NewCluster(t, rig.Options{Direct: true})
 	c.StartAll(t)
@@ -75,6 +76,7 @@ func TestRevokedCertificateInTheFileRefusesRestart(t *testing.T) {
 }
 
 func TestFileThatBreaksAfterThePlanKeepsItsNodeRunning(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := rig.NewCluster(t, rig.Options{Direct: true})
 	c.StartAll(t)

@@ -48,7 +48,7 @@ func TestRollInPlaceRefusesNothing(t *testing.T) {
 // baseline, so it must include flushes and compactions.
 func rollBefore(t *testing.T) time.Duration {
 	t.Helper()
-	return tier.Pick(t, 2*time.Second, 2*time.Second, 10*time.Second)
+	return tier.Pick(t, time.Second, 2*time.Second, 10*time.Second)
 }
 
 // settling adds a short settle time to a roll's arguments. The soak tier keeps the default.

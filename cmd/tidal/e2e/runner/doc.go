@@ -1,6 +1,6 @@
 // Command runner runs tidal's tests for the Makefile, at the top of the checkout.
 //
-//	runner test ARGS…                        `go test ARGS…`, with a line for each package and a list of the skips
+//	runner fast|smoke ARGS…                  `go test ARGS…` at that tier, with a line for each package and a list of the skips
 //	runner race                              the same for every package with goroutines, under the race detector
 //	runner verify [-part NAME] [-run REGEXP] the release check
 //	runner soak [-part NAME] [-run REGEXP]   the same at full size

@@ -14,7 +14,7 @@ import (
 	"tidal/cmd/tidal/e2e/tier"
 )
 
-const usage = "usage: runner test ARGS… | race | verify [-part NAME] [-run REGEXP] | soak [-part NAME] [-run REGEXP]"
+const usage = "usage: runner fast ARGS… | smoke ARGS… | race | verify [-part NAME] [-run REGEXP] | soak [-part NAME] [-run REGEXP]"
 
 // soakLasts is the time for which a pass of the soak tier counts.
 const soakLasts = 12 * time.Hour
@@ -34,8 +34,8 @@ func run(ctx context.Context, args []string) error {
 		return errors.New(usage)
 	}
 	switch args[0] {
-	case "test":
-		return summarize(ctx, os.Stdout, goTest{tier: tier.Smoke, args: append([]string{"-count=1"}, args[1:]...)})
+	case "fast", "smoke":
+		return summarize(ctx, os.Stdout, goTest{tier: tier.Tier(args[0]), args: append([]string{"-count=1"}, args[1:]...)})
 	case "race":
 		return race(ctx)
 	case "verify":

@@ -36,15 +36,17 @@ func (p *project) expectCommand(line string, succeeds bool, phrases ...string) {
 func TestEachCommandRunsItsTierAndExitsWithTheVerdict(t *testing.T) {
 	p := newProject(t, `func TestA(t *testing.T) { t.Error("tier", os.Getenv("TIDAL_TEST"), "short", testing.Short()) }`)
 	t.Setenv(tier.Variable, "soak")
-	p.expectCommand("test ./...", false, "tier smoke short false")
+	p.expectCommand("fast ./...", false, "tier fast short false")
+	p.expectCommand("smoke ./...", false, "tier smoke short false")
 	p.expectCommand("verify -part load", false, "tier release short false", "a Debian package")
 	p.expectCommand("soak -part load", false, "tier soak short false")
 }
 
 func TestSecondMakeTestTakesNothingFromTheCache(t *testing.T) {
+	tier.Slow(t)
 	p := newProject(t, `func TestA(t *testing.T) { ran(t) }`)
 	for call := range 2 {
-		p.expectCommand("test ./...", true)
+		p.expectCommand("fast ./...", true)
 		if !p.hasRun("TestA") {
 			t.Errorf("call %d has not run the test", call+1)
 		}

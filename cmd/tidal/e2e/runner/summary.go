@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"tidal/cmd/tidal/e2e/harness"
+	"tidal/cmd/tidal/e2e/tier"
 )
 
 // summarize runs tests, and prints a line for each package and the output of the failed tests. Then it lists the slowest
@@ -38,7 +39,11 @@ func summarize(ctx context.Context, out io.Writer, g goTest) error {
 	for _, r := range tests[failed] {
 		fmt.Fprintf(out, "  failed: %s %s\n", r.pkg, r.test)
 	}
-	fmt.Fprintf(out, "this took %.0f s, and left %d longer tests to make verify\n", time.Since(begun).Seconds(), len(tests[tooLong]))
+	longerRuns := "make verify"
+	if g.tier == tier.Fast {
+		longerRuns = ".ci/run and make verify"
+	}
+	fmt.Fprintf(out, "this took %.0f s, and left %d longer tests to %s\n", time.Since(begun).Seconds(), len(tests[tooLong]), longerRuns)
 	fmt.Fprintf(out, "%d passed, %d failed, %d skipped\n", len(tests[passed]), len(tests[failed]), len(tests[skipped]))
 	if err == nil && len(tests[passed]) == 0 {
 		return errors.New("no test has run")

@@ -10,9 +10,12 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"tidal/cmd/tidal/e2e/tier"
 )
 
 func TestPassCountsUntilTheProductChanges(t *testing.T) {
+	tier.Slow(t)
 	p := newProject(t, `func TestA(t *testing.T) { ran(t); t.Log("figure: tier", os.Getenv("TIDAL_TEST")+os.Getenv("TIDAL_BIN"), "end") }`)
 	t.Setenv("TIDAL_BIN", "another")
 	v := p.verification("load")
@@ -41,6 +44,7 @@ func TestSkipIsNotRunUntilTheTestPasses(t *testing.T) {
 }
 
 func TestFailureOutlastsARepeatThatPasses(t *testing.T) {
+	tier.Slow(t)
 	p := newProject(t, `
 		func TestFlaky(t *testing.T) { if !marked("luck") { t.Error("no luck") } }
 		func TestGood(t *testing.T) {}`)
@@ -53,6 +57,7 @@ func TestFailureOutlastsARepeatThatPasses(t *testing.T) {
 }
 
 func TestBrokenPackageNeverPasses(t *testing.T) {
+	tier.Slow(t)
 	for name, tc := range map[string]struct{ tests, row, cause string }{
 		"crash": {`
 			func TestGood(t *testing.T) {}
@@ -111,6 +116,7 @@ func TestInterruptionLosesOnlyTheRunningTest(t *testing.T) {
 }
 
 func TestResultDuringAChangeIsNotRecorded(t *testing.T) {
+	tier.Slow(t)
 	for name, change := range map[string]string{
 		"pass, change undone": `os.WriteFile(product+"node.go", []byte("package node\n"), 0o600)`,
 		"failure, new file":   `os.WriteFile(product+"new", nil, 0o600); t.Fail()`,

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"tidal/cmd/tidal/e2e/harness/rig"
+	"tidal/cmd/tidal/e2e/tier"
 )
 
 // reconfigure rewrites the nodes' configuration files from the cluster's current state.
@@ -19,6 +20,7 @@ func reconfigure(t *testing.T, c *rig.Cluster, nodes ...*rig.Node) {
 
 // This test starts a node at a new address that only its own file has, and then all nodes at once.
 func TestClusterSurvivesAddressChanges(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := rig.NewCluster(t, rig.Options{Direct: true})
 	c.StartAll(t)

@@ -88,6 +88,7 @@ func TestFarNodesReadAndRenewWithFewRoundTrips(t *testing.T) {
 }
 
 func TestSerializableReadsSeeTheirNodesWritesThroughHandOvers(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := rig.NewCluster(t, rig.Options{Direct: true})
 	c.StartAll(t)

@@ -15,6 +15,7 @@ import (
 // This test grows a cluster to five nodes and removes two founders under writers that
 // never retry. Then it kills the third: the two joined nodes serve rows and change the metadata.
 func TestClusterOutlivesItsFounders(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := rig.NewCluster(t, rig.Options{Nodes: 5, Joiners: 2, Direct: true, Faults: rig.QuickBalancer})
 	c.StartAll(t)

@@ -5,9 +5,11 @@ import (
 	"testing"
 
 	"tidal/cmd/tidal/e2e/harness/rig"
+	"tidal/cmd/tidal/e2e/tier"
 )
 
 func TestChangesWarnOnlyIfTheyMakeAZoneVital(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := rig.NewCluster(t, rig.Options{Nodes: 5, Direct: true, Zones: []string{"east", "east", "east", "west", "far-off"}})
 	c.StartAll(t)

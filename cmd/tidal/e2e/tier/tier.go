@@ -11,7 +11,8 @@ type Tier string
 
 // The tiers.
 const (
-	Smoke   Tier = "smoke"   // make test: short scenarios, which pass on a busy machine
+	Fast    Tier = "fast"    // make test: the smoke tier without its slow tests
+	Smoke   Tier = "smoke"   // .ci/run and a plain go test: short scenarios, which pass on a busy machine
 	Release Tier = "release" // make verify: every scenario, with few repetitions
 	Soak    Tier = "soak"    // make soak: every scenario at its full size
 )
@@ -28,25 +29,35 @@ const (
 	releaseMargin = 5
 )
 
-// Pick returns the value for the current tier. It fails the test if the variable names no tier.
+// Pick returns the value for the current tier. The fast tier has the sizes of the smoke tier.
+// It fails the test if the variable names no tier.
 func Pick[T any](tb testing.TB, smoke, release, soak T) T {
 	tb.Helper()
 	switch name := os.Getenv(Variable); Tier(name) {
-	case "", Smoke:
+	case "", Fast, Smoke:
 	case Release:
 		return release
 	case Soak:
 		return soak
 	default:
-		tb.Fatalf("%s=%s: want %s, %s or %s", Variable, name, Smoke, Release, Soak)
+		tb.Fatalf("%s=%s: want %s, %s, %s or %s", Variable, name, Fast, Smoke, Release, Soak)
 	}
 	return smoke
 }
 
-// Is reports whether a tier is the current tier.
+// Is reports whether a tier is the current tier. The fast tier counts as the smoke tier.
 func Is(tb testing.TB, tier Tier) bool {
 	tb.Helper()
 	return Pick(tb, Smoke, Release, Soak) == tier
+}
+
+// Slow leaves the test out of `make test`, which a person waits for. CI still runs it for each
+// change. Use it for a test that takes more than about five seconds.
+func Slow(tb testing.TB) {
+	tb.Helper()
+	if Tier(os.Getenv(Variable)) == Fast {
+		tb.Skipf("%s: set %s=%s", TooLong, Variable, Smoke)
+	}
 }
 
 // Long skips the test in the smoke tier.

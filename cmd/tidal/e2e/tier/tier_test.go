@@ -20,7 +20,7 @@ func (v *verdict) Fatalf(string, ...any) { v.failed = true }
 func (v *verdict) Skipf(string, ...any)  { v.skipped = true }
 
 func TestVariableSelectsTheSize(t *testing.T) {
-	for name, want := range map[string]int{"": 1, "smoke": 1, "release": 2, "soak": 3} {
+	for name, want := range map[string]int{"": 1, "fast": 1, "smoke": 1, "release": 2, "soak": 3} {
 		t.Setenv(tier.Variable, name)
 		v := &verdict{TB: t}
 		if got := tier.Pick(v, 1, 2, 3); got != want || v.failed {
@@ -28,6 +28,17 @@ func TestVariableSelectsTheSize(t *testing.T) {
 		}
 		if got := tier.PickLong(v, 2, 3); v.skipped != (want == 1) || (!v.skipped && got != want) {
 			t.Errorf("%q picks %d for a long test; skipped: %t", name, got, v.skipped)
+		}
+	}
+}
+
+func TestSlowTestIsSkippedOnlyInTheFastTier(t *testing.T) {
+	for _, name := range []string{"", "fast", "smoke", "release", "soak"} {
+		t.Setenv(tier.Variable, name)
+		v := &verdict{TB: t}
+		tier.Slow(v)
+		if v.skipped != (name == "fast") {
+			t.Errorf("in the tier %q, a slow test is skipped: %t", name, v.skipped)
 		}
 	}
 }

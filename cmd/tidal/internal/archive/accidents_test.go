@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"tidal/cmd/tidal/e2e/tier"
 	"tidal/cmd/tidal/internal/archive"
 	"tidal/cmd/tidal/internal/bucket"
 	"tidal/node/api"
@@ -93,6 +94,7 @@ func TestTablesThatSnapshotsBringBackOrRenameBeginAnotherRun(t *testing.T) {
 }
 
 func TestWrongClockIsAFaultAndNeverHidesOrDeletesARun(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	for _, c := range []skew{{nodes: 30 * day}, {archiver: 30 * day}, {nodes: -30 * day}, {nodes: 30 * day, archiver: 30 * day}, {nodes: -30 * day, archiver: -30 * day}} {
 		inWorld(t, 1, func(w *world) {
@@ -152,6 +154,7 @@ func TestWriteWithAWrongStampIsInTheMomentsAfterItAndInNoEarlierOne(t *testing.T
 }
 
 func TestLostObjectFailsTheStatusUntilAnotherRunHasBegun(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	for _, kind := range []string{"base.json", "base-", "copy-", "000000002"} {
 		for _, how := range []string{"deleted", "truncated", "cold"} {
@@ -193,6 +196,7 @@ func TestRefusedBasesAndSegmentsAreFaults(t *testing.T) {
 }
 
 func TestTableWithoutAQuorumIsNamedAndComesFromTheLastRunThatHasIt(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	inWorld(t, 3, func(w *world) {
 		w.options.BaseEvery = time.Minute

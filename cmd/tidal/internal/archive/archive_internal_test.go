@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"tidal/cmd/tidal/e2e/tier"
 	"tidal/cmd/tidal/internal/bucket"
 	"tidal/node/api"
 	"tidal/node/client"
@@ -22,6 +23,7 @@ import (
 func only(table string) func(string) bool { return func(name string) bool { return name == table } }
 
 func TestMomentsFollowTablesThatAreCreatedSwitchedDroppedAndCreatedAgain(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	s := newSite(t)
 	s.create("h", "1h")

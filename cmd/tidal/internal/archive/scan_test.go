@@ -34,6 +34,7 @@ func (w *world) cost(f func()) (reads, written int) {
 }
 
 func TestUnchangedTablesAreNotRead(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	inWorld(t, 3, func(w *world) {
 		w.create("plain", api.TableSettings{})
@@ -53,6 +54,7 @@ func TestUnchangedTablesAreNotRead(t *testing.T) {
 }
 
 func TestBusyTableOfTenMebibytesIsAtMostAMinuteBehindAndCostsOnlyItsChanges(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	tier.Bulky(t)
 	inWorld(t, 1, func(w *world) {
@@ -81,6 +83,7 @@ func TestBusyTableOfTenMebibytesIsAtMostAMinuteBehindAndCostsOnlyItsChanges(t *t
 }
 
 func TestLargeTableIsPacedIsNamedAndDelaysNoSmallOne(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	tier.Bulky(t)
 	inWorld(t, 1, func(w *world) {
@@ -115,6 +118,7 @@ func TestLargeTableIsPacedIsNamedAndDelaysNoSmallOne(t *testing.T) {
 
 // The changes fill more than one segment.
 func TestStoppedArchiverStoresTablesThatHaveJustGrownOrAppeared(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	tier.Bulky(t)
 	inWorld(t, 1, func(w *world) {

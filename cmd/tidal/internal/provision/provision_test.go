@@ -13,6 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"tidal/cmd/tidal/e2e/tier"
 	"tidal/cmd/tidal/internal/provision"
 	"tidal/cmd/tidal/internal/shell"
 )
@@ -72,6 +73,7 @@ func atEachMoment(t *testing.T, serving int, prepare, command func(*site) error)
 }
 
 func TestInterruptedCreationContinues(t *testing.T) {
+	tier.Slow(t)
 	atEachMoment(t, 3, func(*site) error { return nil }, func(s *site) error { return s.create(s.t.Output()) })
 }
 

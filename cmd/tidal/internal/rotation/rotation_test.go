@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"tidal/cmd/tidal/e2e/tier"
 	"tidal/cmd/tidal/internal/authority"
 	"tidal/cmd/tidal/internal/rotation"
 	"tidal/cmd/tidal/internal/shell"
@@ -80,6 +81,7 @@ func atEachMoment(t *testing.T, next func(c *cluster, oldRoot string)) {
 }
 
 func TestInterruptedRotationContinuesAndRefusesNobody(t *testing.T) {
+	tier.Slow(t)
 	atEachMoment(t, func(c *cluster, old string) {
 		begun := c.rotation.New
 		if err := c.run((*rotation.Rotation).Forward, timeout); err != nil {
@@ -93,6 +95,7 @@ func TestInterruptedRotationContinuesAndRefusesNobody(t *testing.T) {
 }
 
 func TestInterruptedRotationRollsBackUntilItDropsTheOldRoot(t *testing.T) {
+	tier.Slow(t)
 	atEachMoment(t, func(c *cluster, old string) {
 		possible := c.rotation.Active() && c.rotation.Phase != api.RotateDrop
 		err := c.run((*rotation.Rotation).Rollback, timeout)

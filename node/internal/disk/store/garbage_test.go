@@ -17,6 +17,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"tidal/cmd/tidal/e2e/tier"
 	"tidal/node/internal/disk/store"
 )
 
@@ -174,6 +175,7 @@ func (r *reclaiming) expect(after time.Duration, most int64, group uint64, rows 
 }
 
 func TestSpaceReturnsWithoutFurtherWrites(t *testing.T) {
+	tier.Slow(t)
 	for name, x := range map[string]struct {
 		free func(r *reclaiming)
 		most int64

@@ -17,6 +17,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
 
+	"tidal/cmd/tidal/e2e/tier"
 	"tidal/node/api"
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/state/meta"
@@ -418,6 +419,7 @@ func replicas(v *meta.View) map[uint64]string {
 // After every entry, the stored records reproduce the state in memory. Every command is idempotent, and no
 // id is allocated twice.
 func TestReloadAndRepeatChangeNothing(t *testing.T) {
+	tier.Slow(t)
 	done := map[wire.MetaKind]int{}
 	for seed := range uint64(8) {
 		rnd := rand.New(rand.NewPCG(seed, 2))

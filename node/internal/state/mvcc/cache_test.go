@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"tidal/cmd/tidal/e2e/tier"
 	"tidal/node/api"
 	"tidal/node/internal/disk/store"
 	"tidal/node/internal/format/history"
@@ -41,6 +42,7 @@ func TestCacheAgreesWithTheDatabaseWhileItEvictsAndItsFilterOverflows(t *testing
 }
 
 func TestRowIsNewAfterABulkDelete(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	x := newTable(t)
 	x.reopen(mvcc.NewCache(1 << 20))
@@ -111,6 +113,7 @@ func TestLaterPagesOfAListAreCountedWithoutVisitingTheRest(t *testing.T) {
 }
 
 func TestRowsBesideABulkDeleteAreStillFound(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	x := newTable(t)
 	x.fill(10, 1, 0)

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"tidal/cmd/tidal/e2e/tier"
 	"tidal/node/api"
 	"tidal/node/internal/disk/store"
 	"tidal/node/internal/format/history"
@@ -46,6 +47,7 @@ func TestWideDeleteTakesMoreRowsInOneRevisionAndKeepsTheirPast(t *testing.T) {
 }
 
 func TestBulkDeleteHasEveryEventAndDetachesItsRows(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	x := newTable(t)
 	long := func(i int) string { return keyOf(i) + strings.Repeat("\x00l", api.MaxHistoryKey/2-10) }

@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"tidal/cmd/tidal/e2e/tier"
 )
 
 // late is the maximum delay of the fake's followers.
@@ -47,6 +49,7 @@ func TestCheckerAcceptsCorrectCluster(t *testing.T) {
 
 // The checker detects and names each fault of the fake.
 func TestCheckerNamesEachFault(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	for _, tc := range []struct {
 		name   string
