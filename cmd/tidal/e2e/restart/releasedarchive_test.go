@@ -46,7 +46,8 @@ func recordArchive(t *testing.T, into string) {
 	awaitArchived(t, c, location, "app")
 
 	administer(t, c, "rows put scanned replaced middle", "rows remove scanned deleted", "rows put scanned added middle")
-	awaitScannedRow(t, dir, "scanned", "added")
+	// The subtest gives the second cluster a folder of its own.
+	t.Run("scan", func(t *testing.T) { awaitScannedRow(t, dir, "scanned", "added") })
 
 	var want archived
 	administer(t, c, "rows put app replaced middle", "rows remove app deleted", "rows put app passing middle --ttl 24h")
