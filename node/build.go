@@ -12,7 +12,6 @@ import (
 	"tidal/node/internal/disk/store"
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/front/server"
-	"tidal/node/internal/observe/crashes"
 	"tidal/node/internal/observe/events"
 	"tidal/node/internal/observe/health"
 	"tidal/node/internal/observe/metrics"
@@ -146,7 +145,6 @@ func (n *node) buildServices() {
 	})
 	n.cluster.Handle(wire.MethodExport, n.exporter.Answer)
 	n.requests = requests.New(n.identity.Incarnation, c.Node.Data, n.log)
-	n.crashes = crashes.Load(c.Node.Data, n.identity.Incarnation.Start, time.Now())
 	n.traffic = traffic.New(traffic.Options{Node: c.Node.ID, Slow: c.Log.Slow(), Log: n.log})
 }
 

@@ -179,6 +179,10 @@ func Run(ctx context.Context, stopNow <-chan struct{}, o Options) error {
 		return n.diskError(fatal)
 	default:
 	}
+	// Neither a stop that was cut short nor a refusal to start is a crash.
+	if ctx.Err() != nil || errors.Is(err, ErrSetup) {
+		n.markRun(ctx, n.crashes.MarkStopped)
+	}
 	if err == nil {
 		return n.closeAll()
 	}
@@ -287,6 +291,8 @@ func (n *node) prepare(ctx context.Context) error {
 	}
 	n.log = n.log.With("incarnation", n.identity.Incarnation.String())
 	n.space.SetLog(n.log)
+	n.crashes = crashes.Load(c.Node.Data, n.identity.Incarnation.Start, time.Now())
+	n.markRun(ctx, n.crashes.MarkRunning)
 	return n.build()
 }
 

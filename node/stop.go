@@ -43,9 +43,6 @@ const (
 
 // serveUntilStop waits for a reason to stop or restart, drains the node, and ends its requests.
 func (n *node) serveUntilStop(ctx, run context.Context) {
-	if run.Err() == nil {
-		n.markRun(run, n.crashes.MarkRunning)
-	}
 	for stops := false; !stops; {
 		select {
 		case <-run.Done():
@@ -63,7 +60,7 @@ func (n *node) serveUntilStop(ctx, run context.Context) {
 		}
 	}
 	n.enter(ready.Stop)
-	if asked := ctx.Err() != nil || run.Err() == nil; asked {
+	if run.Err() == nil {
 		n.markRun(run, n.crashes.MarkStopped)
 	}
 	end, cancel := context.WithTimeout(context.WithoutCancel(ctx), n.endBudget())

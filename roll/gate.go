@@ -189,6 +189,9 @@ func checkMeta(v *View, q Question) Check {
 // checkLinks checks that the voters that remain reach each other. A broken link between nodes that
 // share no group with the stopping nodes is only a warning, and so are links that are not known.
 func checkLinks(v *View, q Question) Check {
+	if v.linksSkipped {
+		return Check{Name: "links", Level: Block, Detail: "the links were not probed for this view", Hint: "report this as a bug"}
+	}
 	available := v.availableNodes()
 	for _, group := range v.groupsOn(q.Nodes) {
 		if broken := available.AfterStop(group, q.Nodes...).Broken; len(broken) > 0 {

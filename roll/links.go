@@ -8,12 +8,26 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"tidal/node/api"
+	"tidal/node/unstable/finding"
 	"tidal/node/unstable/sleep"
 )
+
+type skipLinksKey struct{}
+
+// withoutLinkProbes marks the context of a view that judges no stop. The probes take a call for each
+// pair of nodes, which a roll need not pay while it only waits. A context carries the mark because
+// Cluster.View is a released method, which other types wrap.
+func withoutLinkProbes(ctx context.Context) context.Context {
+	return context.WithValue(ctx, skipLinksKey{}, true)
+}
 
 // addLinks asks each live node which of its peers it reaches. Every node speaks for itself, so the
 // result does not depend on the endpoint that gave the status.
 func (c *Tidal) addLinks(ctx context.Context, v *View) {
+	if ctx.Value(skipLinksKey{}) != nil {
+		v.linksSkipped = true
+		return
+	}
 	var live []string
 	for i := range v.Nodes {
 		if v.Nodes[i].Live() {
@@ -69,7 +83,7 @@ func unreachedByOldNode(status *api.Status, peers []string) []string {
 	var undialled, unreached []string
 	if status.Window != nil {
 		for _, f := range status.Window.Findings {
-			if f.Kind == "link" && f.Node == status.Node {
+			if f.Kind == finding.Link && f.Node == status.Node {
 				_, list, _ := strings.Cut(f.Text, " cannot reach ")
 				undialled = strings.Split(list, ", ")
 			}

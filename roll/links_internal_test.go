@@ -65,3 +65,18 @@ func TestOldNodeShowsBrokenLinksInItsStatus(t *testing.T) {
 		t.Errorf("got %q", got)
 	}
 }
+
+func TestCrashingNodeIsRolledFirst(t *testing.T) {
+	v := &View{MetaLeader: "b", Nodes: []Node{{ID: "a", Incarnation: "a.1"}, {ID: "b", Incarnation: "b.9", crashing: true}}}
+	if got := Order(v, v.IDs()); got[0] != "b" {
+		t.Errorf("the order is %v", got)
+	}
+}
+
+func TestViewWithoutProbesApprovesNoStop(t *testing.T) {
+	v := &View{Nodes: []Node{{ID: "a", Incarnation: "a.1"}}}
+	new(Tidal).addLinks(withoutLinkProbes(t.Context()), v)
+	if c := checkLinks(v, Question{}); c.Level != Block {
+		t.Errorf("%+v", c)
+	}
+}

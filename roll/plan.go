@@ -206,8 +206,8 @@ func (p *Plan) Expected() []string {
 	return out
 }
 
-// Order sorts nodes into rolling order: unready nodes first, then by the number of owned
-// tables. The metadata leader comes last, so that leadership moves only once.
+// Order sorts nodes into rolling order: unready nodes first, then those that keep crashing, then by the
+// number of owned tables. The metadata leader comes last, so that leadership moves only once.
 func Order(v *View, ids []string) []string {
 	out := slices.Clone(ids)
 	slices.SortStableFunc(out, func(a, b string) int {
@@ -218,6 +218,7 @@ func Order(v *View, ids []string) []string {
 		}
 		return cmp.Or(
 			compareBool(x.Ready(), y.Ready()),
+			compareBool(y.crashing, x.crashing),
 			compareBool(v.leads(a), v.leads(b)),
 			cmp.Compare(x.Owned, y.Owned),
 			cmp.Compare(a, b),

@@ -18,6 +18,8 @@ type View struct {
 	MetaLeader string // tidal only
 	Nodes      []Node // every member, in the order of their ids
 	Tables     []Table
+
+	linksSkipped bool // see withoutLinkProbes
 }
 
 // The roles of a node. In a tidal cluster they refer to the metadata.

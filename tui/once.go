@@ -11,6 +11,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/client"
+	"tidal/node/unstable/finding"
 )
 
 // Report is a snapshot of the cluster for non-interactive output. Names are not escaped.
@@ -19,7 +20,7 @@ type Report struct {
 	Nodes    []NodeNow  `json:"nodes"` // every member, also those that do not answer
 	Problems []string   `json:"problems"`
 	Degraded bool       `json:"degraded"`
-	// Findings are those of `tidal status`. Problems has their texts, and the progress of moves.
+	// Findings are those of `tidal status`. Problems lacks most of the advice, and adds the progress of moves.
 	Findings []api.Finding `json:"findings"`
 
 	picture Picture
@@ -50,7 +51,7 @@ func Once(ctx context.Context, src Source, o Options) (*Report, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := Picture{Now: view.At, At: view.At, Cluster: o.Cluster, Status: &view.Status, Roll: view.Roll, Locals: map[string]Local{}}
+	p := Picture{Now: view.At, At: view.At, Cluster: o.Cluster, Status: &view.Status, Roll: view.Roll, Locals: map[string]Local{}, once: true}
 	p.Balance = balanceOf(ctx, src, p.Status)
 	r := &Report{Status: view.Status, Problems: []string{}, Findings: []api.Finding{}}
 	for i := range view.Members {
@@ -66,7 +67,10 @@ func Once(ctx context.Context, src Source, o Options) (*Report, error) {
 	}
 	problems := p.problems()
 	for _, x := range problems {
-		r.Problems = append(r.Problems, x.Text)
+		concernsMove := x.Kind == "" || x.Kind == finding.MoveBlocked
+		if concernsMove || finding.IsProblem(x.Kind, x.Planned) {
+			r.Problems = append(r.Problems, x.Text)
+		}
 		if x.Kind != "" {
 			r.Findings = append(r.Findings, x)
 		}
@@ -85,8 +89,8 @@ func (r *Report) Write(w io.Writer) error {
 	ready, all := m.ready()
 	leader := api.Event{Kind: api.EventMetaLeader, To: clean(s.MetaLeader), Term: s.MetaTerm}
 	fmt.Fprintf(&b, "cluster %s (%s) as node %s sees it: %d of %d nodes serve; %s\n", clean(s.Cluster), s.ClusterID, clean(s.Node), ready, all, leader)
-	for _, p := range r.Problems {
-		fmt.Fprintf(&b, "! %s\n", p)
+	for _, p := range r.picture.problems() {
+		fmt.Fprintf(&b, "! %s\n", p.Text)
 	}
 	var rows [][]cell
 	for _, n := range m.nodeRows() {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/unstable/finding"
 )
 
 // staleAfter is the age at which a status is shown as stale, at the default polling interval.
@@ -45,6 +46,7 @@ type Picture struct {
 	Balance *api.Balance // nil unless replicas move or nodes leave
 
 	content  content
+	once     bool      // it is for a script, to which even a planned absence is a loss of redundancy
 	allOwned time.Time // of the last status in which no table lacked an owner, and the metadata had a leader
 
 	// Time by which the polling intervals of Status and Locals exceed the default. Data stays current that much longer.
@@ -127,7 +129,6 @@ func (p *Picture) overview() *api.Overview {
 		if !m.Live && !m.Voter && l.At.IsZero() && l.Err == "" {
 			v.State, v.Why = api.MemberJoining, "it has no lease, and has not been asked yet"
 		}
-		v.Restarting = !p.stale() && (v.Restarting || p.shutDownInOrder(&v))
 		o.Members = append(o.Members, v)
 	}
 	return o
@@ -204,7 +205,7 @@ func (r *nodeRow) setState(p *Picture, th *theme, v *api.MemberView) {
 	case api.MemberDown:
 		r.style, r.symbol = bad, th.glyph("✗", "x")
 	}
-	r.restarting = v.Restarting
+	r.restarting = p.restarting(v)
 	if r.restarting {
 		r.style, r.symbol = draining, "-"
 	}
@@ -223,13 +224,13 @@ func (p *Picture) problems() []api.Finding {
 		out = append(out, api.Finding{Severe: true, Text: fmt.Sprintf("no answer from any node for %s (%d tries): %s", span(p.age()), p.Tries, clean(p.Err))})
 	}
 	o := p.overview()
-	found := p.excuseHandOvers(o)
+	found := p.excusePlanned(o)
 	for i := range o.Members {
 		node := o.Members[i].Node
 		if n := p.Locals[node].Refused; o.Members[i].Local != nil && n > 0 {
 			// The screen polls, so it can replace the node's count of refusals by their present rate.
-			found = slices.DeleteFunc(found, func(f api.Finding) bool { return f.Kind == "requests-refused" && f.Node == node })
-			out = append(out, api.Finding{Kind: "requests-refused", Severe: true, Node: node, Text: "node " + clean(node) + " refuses " + amount(n) + " requests/s"})
+			found = slices.DeleteFunc(found, func(f api.Finding) bool { return f.Kind == finding.RequestsRefused && f.Node == node })
+			out = append(out, api.Finding{Kind: finding.RequestsRefused, Severe: true, Node: node, Text: "node " + clean(node) + " refuses " + amount(n) + " requests/s"})
 		}
 	}
 	for i := range found {

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"tidal/node/api"
+	"tidal/node/unstable/finding"
 )
 
 const (
@@ -32,7 +33,7 @@ func (vs *viewState) problemRows() []problemRow {
 			out = append(out, vs.brokenTables(f)...)
 		case f.Node != "":
 			out = append(out, problemRow{Finding: f, subject: "node " + clean(f.Node), target: viewNode})
-		case f.Kind == "roll-paused", f.Kind == "roll-abandoned":
+		case f.Kind == finding.RollPaused, f.Kind == finding.RollAbandoned:
 			out = append(out, problemRow{Finding: f, subject: "roll", target: viewRolls})
 		default:
 			out = append(out, problemRow{Finding: f, subject: "cluster", target: viewNodes})

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/unstable/finding"
 )
 
 const (
@@ -17,11 +18,17 @@ func (p *Picture) rolling() bool {
 	return p.Roll != nil && p.Roll.Status == api.RollRunning && !resumable(p.Roll)
 }
 
-// shutDownInOrder reports whether a node is out of service after a graceful stop, and is expected back.
-func (p *Picture) shutDownInOrder(v *api.MemberView) bool {
+// restarting reports whether a node is out of service for a planned restart.
+func (p *Picture) restarting(v *api.MemberView) bool {
 	inService := v.State == api.MemberServing || (v.State == api.MemberDraining && v.Live)
-	if inService || v.Leaving {
+	if p.once || p.stale() || inService || v.Leaving {
 		return false
+	}
+	awaited := func(n api.RollNode) bool {
+		return n.Node == v.Node && slices.Contains([]string{"peers-acked", "stop", "started", "joined", "level"}, n.State)
+	}
+	if p.rolling() && slices.ContainsFunc(p.Roll.Nodes, awaited) {
+		return true
 	}
 	last := p.Locals[v.Node].Status
 	return slices.ContainsFunc(p.Events, func(e api.Event) bool {
@@ -35,22 +42,30 @@ func (p *Picture) isRecentShutdown(e api.Event) bool {
 	return orderly && p.Status.Time.Sub(e.Time) < restartTime
 }
 
-// excuseHandOvers returns the findings without those that last only for the moment of a hand-over,
-// unless a node has failed. They would make the screen flicker in every planned change.
-func (p *Picture) excuseHandOvers(o *api.Overview) []api.Finding {
-	failed := func(v api.MemberView) bool {
-		return !v.Restarting && v.State != api.MemberServing && v.State != api.MemberDraining
-	}
-	if slices.ContainsFunc(o.Members, failed) {
+// excusePlanned returns the findings without the effects of restarts and hand-overs, unless a node has failed.
+func (p *Picture) excusePlanned(o *api.Overview) []api.Finding {
+	if p.once {
 		return o.Findings()
 	}
-	return slices.DeleteFunc(o.Findings(), func(f api.Finding) bool {
-		switch {
-		case f.Tables == api.TableNoOwner, f.Kind == "no-leader":
-			return p.At.Sub(p.allOwned) < handOverTime
-		case f.Tables == api.TableDegraded, f.Kind == "at-risk": // the states of tables trail those of nodes
-			return p.rolling() || slices.ContainsFunc(p.Events, p.isRecentShutdown)
+	var restarts []api.Finding
+	for i := range o.Members {
+		switch v := &o.Members[i]; {
+		case p.restarting(v):
+			restarts = append(restarts, api.Finding{Planned: true, Kind: "restart", Node: v.Node, Text: "node " + v.Node + " restarts"})
+		case v.State != api.MemberServing && v.State != api.MemberDraining:
+			return o.Findings()
 		}
-		return false
+	}
+	rest := slices.DeleteFunc(o.Findings(), func(f api.Finding) bool {
+		switch {
+		case f.Tables == api.TableNoOwner, f.Kind == finding.NoLeader:
+			return p.At.Sub(p.allOwned) < handOverTime
+		case f.Tables == api.TableDegraded, f.Kind == finding.AtRisk: // the states of tables trail those of nodes
+			return p.rolling() || slices.ContainsFunc(p.Events, p.isRecentShutdown)
+		case f.Kind == finding.Zone:
+			return len(restarts) > 0
+		}
+		return slices.ContainsFunc(restarts, func(r api.Finding) bool { return r.Node == f.Node })
 	})
+	return append(rest, restarts...)
 }

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"tidal/node/api"
+	"tidal/node/unstable/finding"
 )
 
 // Screen size thresholds.
@@ -128,17 +129,17 @@ func (rd renderer) verdict(problems []api.Finding) (style, string) {
 		return alarm, "TROUBLE"
 	case api.Degraded(problems):
 		return moving, "degraded"
-	case hasKind(problems, "roll-paused", "roll-abandoned"):
+	case hasKind(problems, finding.RollPaused, finding.RollAbandoned):
 		return moving, "paused"
 	case rd.p.rolling():
 		return draining, "rolling"
 	case hasKind(problems, "restart"):
 		return draining, "restarting"
-	case rd.p.scaling(), hasKind(problems, "move-blocked"):
+	case rd.p.scaling(), hasKind(problems, finding.MoveBlocked):
 		return draining, "scaling"
-	case hasKind(problems, "drain"):
+	case hasKind(problems, finding.Drain):
 		return draining, "draining"
-	case hasKind(problems, "limit"):
+	case hasKind(problems, finding.Limit):
 		return draining, "at a limit"
 	case len(problems) > 0:
 		return draining, "serving"
@@ -218,7 +219,7 @@ func (rd renderer) headPieces() []line {
 		t.add(moving, " %s%d moving", rd.th.glyph("»", ">"), n)
 	}
 	switch x := w.Tolerance; {
-	case x == nil || x.Failures < 0 || rd.p.stale() || hasKind(w.Findings, "link", "lag"):
+	case x == nil || x.Failures < 0 || rd.p.stale() || hasKind(w.Findings, finding.Link, finding.Lag):
 	case x.Failures == 0:
 		piece("can lose", moving, "no node")
 	default:

@@ -76,7 +76,7 @@ tests:
       - {series: 'tidal_cluster_findings{job="tidal",kind="config-unusable"}', values: 1x300}
       - {series: 'tidal_cluster_findings{job="tidal",kind="node-down"}', values: 1x300}
       - {series: 'tidal_cluster_findings{job="tidal",kind="drain"}', values: 1x300}
-      - {series: 'tidal_cluster_findings{job="tidal-rolling",kind="restart"}', values: 0x260 1x39}
+      - {series: 'tidal_cluster_findings{job="tidal-rolling",kind="node-down"}', values: 0x260 1x39}
       - {series: 'tidal_cluster_findings{job="tidal-rolling",kind="drain"}', values: 0x260 1x39}
       - {series: 'tidal_cluster_findings{job="tidal-rolling",kind="config-changed"}', values: 0x260 1x39}
     promql_expr_test:

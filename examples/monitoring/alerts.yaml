@@ -92,14 +92,14 @@ groups:
       # These two rules cover all other kinds of findings. Many of those raise a more specific alert sooner.
       - alert: TidalFaultPersists
         expr: max by (job, kind) (tidal_cluster_findings{kind=~"node-down|not-ready|node-refused|disk-low|disk-full|requests-refused|no-leader|table-unavailable|table-degraded|at-risk|limit|move-blocked|cert-files|renewal"}) > 0
-        for: 1h
+        for: 6h
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.job }} has had the finding {{ $labels.kind }} for an hour"
+          summary: "{{ $labels.job }} has had the finding {{ $labels.kind }} for 6 hours"
           description: "`tidal status` describes it."
 
       - alert: TidalAdvicePending
-        expr: max by (job, kind) (tidal_cluster_findings{kind=~"drain|restart|table-closed|one-replica|far-owner|two-zones|config-changed|node-cert|client-cert|shared-key|roots|issuers|rotation"}) > 0
+        expr: max by (job, kind) (tidal_cluster_findings{kind=~"drain|table-closed|one-replica|far-owner|two-zones|config-changed|node-cert|client-cert|shared-key|roots|issuers|rotation"}) > 0
         for: 1d
         labels: {severity: info}
         annotations:

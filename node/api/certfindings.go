@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"tidal/node/unstable/certrules"
+	"tidal/node/unstable/finding"
 )
 
 // certificateFindings reports the certificates, keys and issuers that need an operator's attention.
@@ -40,11 +41,11 @@ func (v *MemberView) expiryFindings(now time.Time) []Finding {
 	}
 	switch left := v.Local.Certificate.Sub(now); {
 	case left <= 0:
-		return []Finding{{Kind: "node-cert", Severe: true, Text: fmt.Sprintf("the certificate of node %s has expired%s", v.Node, remedy)}}
+		return []Finding{{Kind: finding.NodeCert, Severe: true, Text: fmt.Sprintf("the certificate of node %s has expired%s", v.Node, remedy)}}
 	case left < v.Local.CertificateMargin():
-		return []Finding{{Kind: "node-cert", Text: fmt.Sprintf("the certificate of node %s expires in %s%s", v.Node, roughly(left), remedy)}}
+		return []Finding{{Kind: finding.NodeCert, Text: fmt.Sprintf("the certificate of node %s expires in %s%s", v.Node, roughly(left), remedy)}}
 	case details != nil && details.Due:
-		return []Finding{advice("node-cert", "node %s: its certificate is due, and expires in %s%s", v.Node, roughly(left), remedy)}
+		return []Finding{advice(finding.NodeCert, "node %s: its certificate is due, and expires in %s%s", v.Node, roughly(left), remedy)}
 	}
 	return nil
 }
@@ -52,10 +53,10 @@ func (v *MemberView) expiryFindings(now time.Time) []Finding {
 func (c *Certificates) findings(node string) []Finding {
 	var out []Finding
 	if c.Problem != "" {
-		out = append(out, advice("cert-files", "node %s: it cannot use its certificate files, and keeps the previous certificates: %s", node, c.Problem))
+		out = append(out, advice(finding.CertFiles, "node %s: it cannot use its certificate files, and keeps the previous certificates: %s", node, c.Problem))
 	}
 	if c.Condemned {
-		out = append(out, advice("node-cert", "node %s: its key is revoked, and works until the node has another: an automatic certificate gets one by itself, "+
+		out = append(out, advice(finding.NodeCert, "node %s: its key is revoked, and works until the node has another: an automatic certificate gets one by itself, "+
 			"and one in files by `tidal certs renew node/%s --rekey`", node, c.folder()))
 	}
 	return out
@@ -99,12 +100,12 @@ func keyFindings(nodes []*LocalStatus) []Finding {
 		case n.Certificates.isShared():
 			sharing = append(sharing, n.Node)
 		case key != "" && holderOf[key] != "":
-			out = append(out, advice("shared-key", "nodes %s and %s have the same key, so revoking one would cut off both: give one a new key", holderOf[key], n.Node))
+			out = append(out, advice(finding.SharedKey, "nodes %s and %s have the same key, so revoking one would cut off both: give one a new key", holderOf[key], n.Node))
 		}
 		holderOf[key] = n.Node
 	}
 	if len(sharing) > 0 {
-		out = append(out, advice("shared-key", "shared certificates are in use (nodes %s): their keys can impersonate any node; "+
+		out = append(out, advice(finding.SharedKey, "shared certificates are in use (nodes %s): their keys can impersonate any node; "+
 			"tidal certs gen without --wildcard and --shared-leaf creates one for each node", strings.Join(sharing, ", ")))
 	}
 	return out
@@ -119,7 +120,7 @@ func rootFindings(nodes []*LocalStatus, now time.Time) []Finding {
 		for _, root := range n.Certificates.Roots {
 			fingerprints = append(fingerprints, root.Fingerprint)
 			margin := 30 * 24 * time.Hour
-			expiry := advice("roots", "the trusted root %s expires at %s", root.Subject, root.NotAfter.Format(time.RFC3339))
+			expiry := advice(finding.Roots, "the trusted root %s expires at %s", root.Subject, root.NotAfter.Format(time.RFC3339))
 			if madeByTidal(root) {
 				margin = certrules.RootMargin
 				expiry.Text += ": `tidal certs rotate` replaces it"
@@ -132,7 +133,7 @@ func rootFindings(nodes []*LocalStatus, now time.Time) []Finding {
 		bundles[strings.Join(fingerprints, " ")] = true
 	}
 	if len(bundles) > 1 {
-		out = append(out, advice("roots", "the nodes do not trust the same roots: tidal certs reload shows how many each has"))
+		out = append(out, advice(finding.Roots, "the nodes do not trust the same roots: tidal certs reload shows how many each has"))
 	}
 	return out
 }
@@ -143,18 +144,18 @@ func renewalFindings(nodes []*LocalStatus) []Finding {
 	var out []Finding
 	for _, n := range automatic {
 		if why := n.Renewal.Problem; why != "" {
-			out = append(out, concerning(n.Node, advice("renewal", "node %s: its certificate cannot be renewed: %s", n.Node, why))...)
+			out = append(out, concerning(n.Node, advice(finding.Renewal, "node %s: its certificate cannot be renewed: %s", n.Node, why))...)
 		}
 		if why := n.Renewal.Unsaved; why != "" {
-			out = append(out, concerning(n.Node, advice("renewal", "node %s: its renewed certificate is only in memory: %s", n.Node, why))...)
+			out = append(out, concerning(n.Node, advice(finding.Renewal, "node %s: its renewed certificate is only in memory: %s", n.Node, why))...)
 		}
 	}
 	issuerAnswers := slices.ContainsFunc(automatic, func(n *LocalStatus) bool { return n.Renewal.Issuer })
 	if len(automatic) > 0 && !issuerAnswers {
-		out = append(out, advice("renewal", "no node that answers is an issuer, so no certificate is renewed: start one, or run `tidal certs issuer add NODE`"))
+		out = append(out, advice(finding.Renewal, "no node that answers is an issuer, so no certificate is renewed: start one, or run `tidal certs issuer add NODE`"))
 	}
 	if len(automatic) > 1 && automatic[0].Renewal.Issuers == 1 {
-		out = append(out, advice("issuers", "the cluster has 1 issuer of certificates, and should have two or more: run `tidal certs issuer add NODE`"))
+		out = append(out, advice(finding.Issuers, "the cluster has 1 issuer of certificates, and should have two or more: run `tidal certs issuer add NODE`"))
 	}
 	return out
 }
@@ -167,7 +168,7 @@ func clientFindings(nodes []*LocalStatus, now time.Time) []Finding {
 		if now.After(h.NotAfter) {
 			state = "expired at " + h.NotAfter.Format(time.RFC3339)
 		}
-		out = append(out, advice("client-cert", "client %s: its certificate %s", certrules.Holder(h.Identity), state))
+		out = append(out, advice(finding.ClientCert, "client %s: its certificate %s", certrules.Holder(h.Identity), state))
 	}
 	return out
 }

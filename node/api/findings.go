@@ -3,6 +3,8 @@ package api
 import (
 	"fmt"
 	"slices"
+
+	"tidal/node/unstable/finding"
 )
 
 // Finding is a current or impending fault of a cluster, or work that an operator has yet to finish.
@@ -13,17 +15,6 @@ type Finding struct {
 	Node    string     `json:"node,omitempty"`   // node that it concerns, if any
 	Tables  TableState `json:"tables,omitempty"` // state of the tables that it concerns, if any
 	Kind    string     `json:"kind,omitempty"`   // as in the metric tidal_cluster_findings; later releases add kinds
-}
-
-// FindingKinds returns the kinds of findings that this release knows.
-func FindingKinds() []string {
-	return []string{
-		"node-down", "not-ready", "node-refused", "crashes", "link", "lag", "disk-low", "requests-refused", "drain",
-		"no-leader", "table-unavailable", "table-degraded", "table-closed", "at-risk", "disk-full", "limit",
-		"one-replica", "far-owner", "move-blocked", "zone", "two-zones",
-		"restart", "roll-paused", "roll-abandoned", "trial", "finalize", "config-changed", "config-unusable",
-		"node-cert", "client-cert", "cert-files", "shared-key", "roots", "renewal", "issuers", "rotation",
-	}
 }
 
 // Findings lists all that is wrong with the cluster: first what is severe, then what else degrades it,
@@ -37,14 +28,13 @@ func (o *Overview) Findings() []Finding {
 	}
 	for _, r := range s.Refusals {
 		text := fmt.Sprintf("node %s is refused by %s: %s", r.Node, r.By, r.Reason)
-		out = append(out, Finding{Kind: "node-refused", Node: r.Node, Text: text})
+		out = append(out, Finding{Kind: finding.NodeRefused, Node: r.Node, Text: text})
 	}
 	out = slices.Concat(out, s.toleranceFindings(), s.tableFindings(), s.limitFindings(), o.rollFindings())
 	if s.Window != nil {
 		out = append(out, s.Window.Findings...)
 	}
 	out = slices.Concat(out, o.placementFindings(), o.certificateFindings())
-	out = o.excuseRestarts(out)
 	slices.SortStableFunc(out, func(a, b Finding) int { return b.urgency() - a.urgency() })
 	return out
 }
@@ -82,12 +72,12 @@ func (s *Status) metadataFindings() []Finding {
 	var out []Finding
 	switch {
 	case s.ClusterID.IsZero():
-		out = append(out, Finding{Kind: "not-ready", Severe: true, Node: s.Node, Text: "node " + s.Node + " is in no cluster yet: " + s.Waiting})
+		out = append(out, Finding{Kind: finding.NotReady, Severe: true, Node: s.Node, Text: "node " + s.Node + " is in no cluster yet: " + s.Waiting})
 	case s.Waiting != "":
-		out = append(out, Finding{Kind: "not-ready", Severe: true, Node: s.Node, Text: "node " + s.Node + " waits: " + s.Waiting})
+		out = append(out, Finding{Kind: finding.NotReady, Severe: true, Node: s.Node, Text: "node " + s.Node + " waits: " + s.Waiting})
 	}
 	if s.MetaLeader == "" {
-		out = append(out, Finding{Kind: "no-leader", Severe: true, Text: "the metadata has no leader: no lease is granted, no table is made"})
+		out = append(out, Finding{Kind: finding.NoLeader, Severe: true, Text: "the metadata has no leader: no lease is granted, no table is made"})
 	}
 	return out
 }

@@ -55,31 +55,20 @@ func TestEachCertificateProblemCausesAWarning(t *testing.T) {
 
 func formedStatus() api.Status { return api.Status{ClusterID: api.ClusterID{1}, MetaLeader: "a"} }
 
-func TestOnlyARunningRollExcusesItsNodeAndATrial(t *testing.T) {
-	for name, tc := range map[string]struct {
-		roll             api.Roll
-		step, down, want string
-	}{
-		"the roll waits for b": {api.Roll{Status: api.RollRunning}, "stop", "b", "restart"},
-		"b was done":           {api.Roll{Status: api.RollRunning}, "done", "b", "node-down at-risk"},
-		"c has failed too":     {api.Roll{Status: api.RollRunning}, "stop", "bc", "node-down node-down at-risk"},
-		"paused":               {api.Roll{Status: api.RollPaused}, "stop", "b", "node-down at-risk roll-paused trial"},
-		"abandoned":            {api.Roll{Status: api.RollRunning, Silent: new(int64(20_000))}, "stop", "b", "node-down at-risk roll-abandoned trial"},
-		"aborted":              {api.Roll{Status: api.RollAborted}, "stop", "b", "node-down at-risk trial"},
+func TestRollAndTrialAreFindingsOnlyWhileNobodyCarriesThemOn(t *testing.T) {
+	for want, roll := range map[string]api.Roll{
+		"":                     {Status: api.RollRunning, Silent: new(int64(2000))},
+		"roll-abandoned trial": {Status: api.RollRunning, Silent: new(int64(20_000))},
+		"roll-paused trial":    {Status: api.RollPaused},
+		"trial":                {Status: api.RollAborted},
 	} {
-		o := api.Overview{Status: formedStatus(), Roll: &tc.roll}
-		o.Roll.Nodes = []api.RollNode{{Node: "b", State: tc.step}}
-		o.Status.Window = &api.Window{Tolerance: &api.Tolerance{AtRisk: 1}}
-		o.Members = append(o.Members, o.View(&api.Member{Node: "a", Live: true}, &api.LocalStatus{Ready: true, OnTrial: true}, ""))
-		for _, id := range []string{"b", "c"} {
-			o.Members = append(o.Members, o.View(&api.Member{Node: id, Live: !strings.Contains(tc.down, id)}, nil, ""))
-		}
+		o := api.Overview{Status: formedStatus(), Roll: &roll, Members: []api.MemberView{{Local: &api.LocalStatus{OnTrial: true}}}}
 		var kinds []string
 		for _, f := range o.Findings() {
 			kinds = append(kinds, f.Kind)
 		}
-		if got := strings.Join(kinds, " "); got != tc.want {
-			t.Errorf("%s: got %q, want %q", name, got, tc.want)
+		if got := strings.Join(kinds, " "); got != want {
+			t.Errorf("got %q, want %q", got, want)
 		}
 	}
 }

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"tidal/node/unstable/finding"
 )
 
 // findings returns what is wrong with one node, except for its certificates.
@@ -11,11 +13,11 @@ func (v *MemberView) findings() []Finding {
 	var out []Finding
 	switch v.State {
 	case MemberDown, MemberStale:
-		out = append(out, Finding{Kind: "node-down", Severe: v.State == MemberDown, Text: fmt.Sprintf("node %s is %s: %s", v.Node, v.State, v.Why)})
+		out = append(out, Finding{Kind: finding.NodeDown, Severe: v.State == MemberDown, Text: fmt.Sprintf("node %s is %s: %s", v.Node, v.State, v.Why)})
 	case MemberJoining, MemberNotReady:
-		out = append(out, Finding{Kind: "not-ready", Text: "node " + v.Node + " is not ready: " + v.Why})
+		out = append(out, Finding{Kind: finding.NotReady, Text: "node " + v.Node + " is not ready: " + v.Why})
 	case MemberDraining:
-		out = append(out, advice("drain", "node %s drains: %s", v.Node, v.Why))
+		out = append(out, advice(finding.Drain, "node %s drains: %s", v.Node, v.Why))
 	case MemberServing:
 	}
 	if v.Local != nil {
@@ -28,10 +30,10 @@ func (v *MemberView) processFindings() []Finding {
 	var out []Finding
 	if v.Local.CrashesRepeatedly() {
 		text := fmt.Sprintf("node %s has crashed %d times in the last %s: its log has the cause", v.Node, v.Local.Crashes, roughly(CrashWindow))
-		out = append(out, Finding{Kind: "crashes", Text: text})
+		out = append(out, Finding{Kind: finding.Crashes, Text: text})
 	}
 	if n := v.Local.RecentRefusals; n > 0 {
-		out = append(out, advice("requests-refused", "node %s has refused %d of its requests in the last seconds: `tidal clients` shows why", v.Node, n))
+		out = append(out, advice(finding.RequestsRefused, "node %s has refused %d of its requests in the last seconds: `tidal clients` shows why", v.Node, n))
 	}
 	return out
 }
@@ -40,10 +42,10 @@ func (v *MemberView) diskFindings() []Finding {
 	var out []Finding
 	if free, low, _ := v.FreeSpace(); low {
 		text := fmt.Sprintf("the disk of node %s has %.0f %% free", v.Node, 100*free)
-		out = append(out, Finding{Kind: "disk-low", Severe: free < lowSpace/2, Text: text})
+		out = append(out, Finding{Kind: finding.DiskLow, Severe: free < lowSpace/2, Text: text})
 	}
 	if l := v.Local; l.Space != nil && len(l.WaitingSnapshots) > 0 {
-		out = append(out, Finding{Kind: "disk-low", Text: "node " + v.Node + " " + l.Space.shortage(l.WaitingSnapshots)})
+		out = append(out, Finding{Kind: finding.DiskLow, Text: "node " + v.Node + " " + l.Space.shortage(l.WaitingSnapshots)})
 	}
 	return out
 }
@@ -51,9 +53,9 @@ func (v *MemberView) diskFindings() []Finding {
 func (v *MemberView) configFindings() []Finding {
 	switch l := v.Local; {
 	case l.ConfigProblem != "":
-		return []Finding{advice("config-unusable", "node %s cannot restart with its configuration file: %s", v.Node, l.ConfigProblem)}
+		return []Finding{advice(finding.ConfigUnusable, "node %s cannot restart with its configuration file: %s", v.Node, l.ConfigProblem)}
 	case len(l.ConfigChanged) > 0:
-		return []Finding{advice("config-changed", "the file of node %s differs from what it runs in %s: `tidal node restart %s` checks and applies it",
+		return []Finding{advice(finding.ConfigChanged, "the file of node %s differs from what it runs in %s: `tidal node restart %s` checks and applies it",
 			v.Node, strings.Join(l.ConfigChanged, ", "), v.Node)}
 	}
 	return nil

@@ -48,8 +48,6 @@ type MemberView struct {
 	Error string       // reason why the node did not answer; "" if it did, or was not asked
 	State MemberState
 	Why   string // reason for the state; "" while the node serves
-	// Restarting means that the node is out of service for a planned restart, and is expected back.
-	Restarting bool
 }
 
 // View combines a member's record with its local status.
@@ -59,7 +57,6 @@ func (o *Overview) View(m *Member, local *LocalStatus, failure string) MemberVie
 	}
 	v := MemberView{Member: *m, Local: local, Error: failure}
 	v.State, v.Why = o.memberState(&v)
-	v.Restarting = o.rollRestarts(&v)
 	return v
 }
 

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"fmt"
 	"strings"
+
+	"tidal/node/unstable/finding"
 )
 
 // toleranceFindings reports tables that refuse writes for lack of space, or would after one more failure.
@@ -13,10 +15,10 @@ func (s *Status) toleranceFindings() []Finding {
 	}
 	var out []Finding
 	if n := s.Window.Tolerance.DiskFull; n > 0 {
-		out = append(out, Finding{Kind: "disk-full", Severe: true, Text: "full disks have stopped writes to " + nameTables(n, nil)})
+		out = append(out, Finding{Kind: finding.DiskFull, Severe: true, Text: "full disks have stopped writes to " + nameTables(n, nil)})
 	}
 	if n := s.Window.Tolerance.AtRisk; n > 0 {
-		out = append(out, Finding{Kind: "at-risk", Text: "one more node failure stops writes to " + nameTables(n, nil)})
+		out = append(out, Finding{Kind: finding.AtRisk, Text: "one more node failure stops writes to " + nameTables(n, nil)})
 	}
 	return out
 }
@@ -26,7 +28,7 @@ func (s *Status) limitFindings() []Finding {
 	if s.Window == nil || s.Window.Full == 0 {
 		return nil
 	}
-	return []Finding{{Kind: "limit", Planned: true, Text: "the size limit has stopped puts to " + nameTables(s.Window.Full, s.Window.FullTables)}}
+	return []Finding{{Kind: finding.Limit, Planned: true, Text: "the size limit has stopped puts to " + nameTables(s.Window.Full, s.Window.FullTables)}}
 }
 
 // brokenNames returns the names of some tables in a state.
@@ -56,11 +58,11 @@ func (s *Status) tableFindings() []Finding {
 		one    string
 		many   string
 	}{
-		{TableNoQuorum, "table-unavailable", true, "has no quorum of live replicas", "have no quorum of live replicas"},
-		{TableNoOwner, "table-unavailable", true, "has no owner", "have no owner"},
-		{TableUnsure, "table-unavailable", true, "has a silent owner", "have silent owners"},
-		{TableDegraded, "table-degraded", false, "has a replica that is not live", "have replicas that are not live"},
-		{TableClosed, "table-closed", false, "is closed to clients until its import or restore has finished", "are closed to clients until their import or restore has finished"},
+		{TableNoQuorum, finding.TableUnavailable, true, "has no quorum of live replicas", "have no quorum of live replicas"},
+		{TableNoOwner, finding.TableUnavailable, true, "has no owner", "have no owner"},
+		{TableUnsure, finding.TableUnavailable, true, "has a silent owner", "have silent owners"},
+		{TableDegraded, finding.TableDegraded, false, "has a replica that is not live", "have replicas that are not live"},
+		{TableClosed, finding.TableClosed, false, "is closed to clients until its import or restore has finished", "are closed to clients until their import or restore has finished"},
 	} {
 		n := s.Window.States[x.state]
 		if n == 0 {
@@ -97,15 +99,15 @@ func (o *Overview) placementFindings() []Finding {
 	var out []Finding
 	if o.Balance != nil {
 		for _, why := range o.Balance.Blocked {
-			out = append(out, advice("move-blocked", "blocked: %s", why))
+			out = append(out, advice(finding.MoveBlocked, "blocked: %s", why))
 		}
 	}
 	misplaced := o.Status.misplaced()
 	if t := misplaced.OneReplica; t.Count > 0 {
-		out = append(out, advice("one-replica", "the loss of one disk loses the tables that have one replica: %s", t.list()))
+		out = append(out, advice(finding.OneReplica, "the loss of one disk loses the tables that have one replica: %s", t.list()))
 	}
 	if t := misplaced.FarOwner; t.Count > 0 {
-		out = append(out, advice("far-owner", "these tables are owned outside their preferred zones: %s", t.list()))
+		out = append(out, advice(finding.FarOwner, "these tables are owned outside their preferred zones: %s", t.list()))
 	}
 	return out
 }

@@ -14,14 +14,13 @@ import (
 
 // Timeouts of an overview.
 const (
-	nextAfter    = 200 * time.Millisecond  // delay before a hedged request to the next node
-	statusLimit  = 8 * time.Second         // for the status of one node
-	betterLimit  = 1500 * time.Millisecond // wait for a better status after the first
-	silentGrace  = 600 * time.Millisecond  // for the local status of a member without heartbeats
-	localLimit   = time.Second             // for the local statuses of the other members
-	lagWait      = 2 * time.Second         // see api.Window.LagUndecided
-	rollLimit    = 1500 * time.Millisecond // for the newest roll
-	handOverWait = 2 * time.Second         // for the end of a hand-over in a roll
+	nextAfter   = 200 * time.Millisecond  // delay before a hedged request to the next node
+	statusLimit = 8 * time.Second         // for the status of one node
+	betterLimit = 1500 * time.Millisecond // wait for a better status after the first
+	silentGrace = 600 * time.Millisecond  // for the local status of a member without heartbeats
+	localLimit  = time.Second             // for the local statuses of the other members
+	lagWait     = 2 * time.Second         // see api.Window.LagUndecided
+	rollLimit   = 1500 * time.Millisecond // for the newest roll
 )
 
 // Source provides the data for an overview. *Client implements it.
@@ -41,28 +40,8 @@ func (c *Client) Overview(ctx context.Context, q api.TableQuery) (*api.Overview,
 // uses the best response. Refusals of the responding nodes are kept. It then fetches each member's local status. The query's limit may exceed api.MaxWindow.
 //
 // A query for tables asks for the whole picture. It also reads the newest roll if src is a *Client, and it is repeated
-// after 2 s if a lag is undecided. During a roll it is repeated for up to 2 s while the cluster looks degraded, because
-// one look cannot tell a hand-over from a lost owner.
+// after 2 s if a lag is undecided.
 func Look(ctx context.Context, src Source, q api.TableQuery) (*api.Overview, error) {
-	o, err := lookOnce(ctx, src, q)
-	for end := time.Now().Add(handOverWait); err == nil && time.Now().Before(end); {
-		if !degradedDuringRoll(o) || !sleep.For(ctx, nextAfter) {
-			break
-		}
-		o, err = lookOnce(ctx, src, q)
-	}
-	return o, err
-}
-
-func degradedDuringRoll(o *api.Overview) bool {
-	if o.Roll == nil {
-		return false
-	}
-	wasRunning := o.Roll.Status == api.RollRunning || o.Roll.Changed.After(o.Status.Time)
-	return wasRunning && api.Degraded(o.Findings())
-}
-
-func lookOnce(ctx context.Context, src Source, q api.TableQuery) (*api.Overview, error) {
 	best, err := bestStatus(ctx, src, q)
 	if err != nil {
 		return nil, err

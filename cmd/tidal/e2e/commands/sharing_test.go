@@ -51,7 +51,7 @@ func TestOperatorConfinesLimitsAndAuditsTenants(t *testing.T) {
 		t.Errorf("the tenant sees these clients:\n%s", out)
 	}
 	rig.Eventually(t, rig.Patience, func() error {
-		if out := c.Admin(t, 0, "status"); !strings.Contains(out, "refuse puts: own") {
+		if out := c.Admin(t, 0, "status"); !strings.Contains(out, "stopped puts to table own") {
 			return errors.New(out)
 		}
 		return nil

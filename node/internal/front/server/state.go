@@ -63,10 +63,12 @@ func (x *exchange) localStatus() error {
 			return apierr.BadRequest("query parameter %s is %q: want true or false", name, clip.Input(value))
 		}
 	}
+	var status api.LocalStatus
 	if x.r.Header.Get("Prefer") == wire.PreferMinimal && x.s.o.Minimal != nil {
-		return x.json(http.StatusOK, x.s.o.Minimal())
+		status = x.s.o.Minimal()
+	} else {
+		status = x.s.o.State.Local(q.Get("tables") != "false")
 	}
-	status := x.s.o.State.Local(q.Get("tables") != "false")
 	if q.Get("links") == "true" {
 		ctx, cancel := x.adminContext()
 		defer cancel()

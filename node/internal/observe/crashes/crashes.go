@@ -9,10 +9,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2/vfs"
-
 	"tidal/node/api"
-	"tidal/node/internal/disk/store"
 )
 
 const fileVersion = 1
@@ -55,13 +52,14 @@ func recent(crashes []time.Time, now time.Time) []time.Time {
 	return slices.DeleteFunc(slices.Clone(crashes), func(at time.Time) bool { return now.Sub(at).Abs() > api.CrashWindow })
 }
 
-// MarkRunning makes the end of this run count as a crash.
+// MarkRunning makes the end of this run count as a crash. It does not sync, because clients wait for
+// the start in a restart in place. So a power cut within seconds of the start may go uncounted.
 func (h *History) MarkRunning() error {
 	content, err := json.Marshal(h.record)
 	if err != nil {
 		return err
 	}
-	return store.WriteFile(vfs.Default, h.path, content)
+	return os.WriteFile(h.path, content, 0o600) //nolint:forbidigo // the file is no part of the stored state
 }
 
 // MarkStopped records that this run ends because it was asked to.

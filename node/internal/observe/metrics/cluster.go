@@ -8,6 +8,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/internal/observe/overview"
 	"tidal/node/internal/state/meta"
+	"tidal/node/unstable/finding"
 )
 
 // clusterMeters describe the whole cluster as this node sees it, and from the same sample its own history tables.
@@ -58,7 +59,7 @@ func (m *clusterMeters) Collect(out chan<- prometheus.Metric) {
 		out <- prometheus.MustNewConstMetric(m.tables, prometheus.GaugeValue, float64(w.States[state]), string(state))
 	}
 	findings := m.survey.Findings(ctx, &w)
-	for _, kind := range api.FindingKinds() {
+	for _, kind := range finding.Kinds() {
 		count := countOf(findings, func(f api.Finding) bool { return f.Kind == kind })
 		out <- prometheus.MustNewConstMetric(m.findings, prometheus.GaugeValue, count, kind)
 	}

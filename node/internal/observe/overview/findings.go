@@ -8,6 +8,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/internal/state/meta"
+	"tidal/node/unstable/finding"
 )
 
 // farBehind is the number of entries that a voter may lack of those that were committed rateWindow ago. Newer entries do not
@@ -36,11 +37,11 @@ func (l *tableScan) nodeFindings(reports map[string]nodeReport) (out []api.Findi
 		})
 		if len(peers) > 0 {
 			text := fmt.Sprintf("a link is broken: node %s cannot reach %s", m.Node, strings.Join(peers, ", "))
-			out = append(out, api.Finding{Kind: "link", Node: m.Node, Text: text})
+			out = append(out, api.Finding{Kind: finding.Link, Node: m.Node, Text: text})
 		}
 		if n := &l.now[i]; n.behind > 0 {
 			text := fmt.Sprintf("node %s is up to %d entries behind in %s", m.Node, n.lag, countTables(n.behind))
-			out = append(out, api.Finding{Kind: "lag", Node: m.Node, Text: text})
+			out = append(out, api.Finding{Kind: finding.Lag, Node: m.Node, Text: text})
 		}
 	}
 	return out
@@ -83,7 +84,7 @@ func (l *tableScan) zoneFindings() (out []api.Finding) {
 		return nil
 	}
 	for _, zone := range zones {
-		f := api.Finding{Kind: "zone", Text: "the loss of zone " + zone + " would stop "}
+		f := api.Finding{Kind: finding.Zone, Text: "the loss of zone " + zone + " would stop "}
 		switch {
 		case zone == l.vitalZone(metadata):
 			f.Text += "the cluster"
@@ -93,7 +94,7 @@ func (l *tableScan) zoneFindings() (out []api.Finding) {
 			continue
 		}
 		if len(zones) == 2 {
-			f.Kind, f.Planned = "two-zones", true
+			f.Kind, f.Planned = finding.TwoZones, true
 			f.Text += "; add a third zone"
 		}
 		out = append(out, f)
@@ -116,11 +117,11 @@ func addMisplaced(misplaced *api.Misplaced, x *tableRow) {
 // unfinished reports the procedures that an operator has yet to finish.
 func unfinished(v *meta.View) (out []api.Finding) {
 	if r := api.Rotation(v.Rotation); r.Active() {
-		out = append(out, api.Finding{Kind: "rotation", Planned: true, Text: "a rotation of the authority is in phase " + r.Phase})
+		out = append(out, api.Finding{Kind: finding.Rotation, Planned: true, Text: "a rotation of the authority is in phase " + r.Phase})
 	}
 	if v.Possible() > v.Level && v.OpenRoll() == nil {
 		text := fmt.Sprintf("the upgrade to feature level %d waits for `tidal cluster finalize`", v.Possible())
-		out = append(out, api.Finding{Kind: "finalize", Planned: true, Text: text})
+		out = append(out, api.Finding{Kind: finding.Finalize, Planned: true, Text: text})
 	}
 	return out
 }

@@ -11,6 +11,7 @@ import (
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/client"
 	"tidal/node/unstable/certrules"
+	"tidal/node/unstable/finding"
 	"tidal/pki"
 )
 
@@ -21,7 +22,7 @@ func (a *app) checkHandshakes(ctx context.Context, cl *client.Client, report *ch
 		a.Notef("note: the handshakes cannot be listed: %v", err)
 	}
 	report.Handshakes = authority.LastHandshakes(all)
-	report.dueClients = findingTexts("client-cert", authority.Statuses(all))
+	report.dueClients = findingTexts(finding.ClientCert, authority.Statuses(all))
 	report.Renewals = renewalsOf(all)
 }
 

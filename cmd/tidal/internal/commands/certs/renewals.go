@@ -11,6 +11,7 @@ import (
 	"tidal/cmd/tidal/internal/authority"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
+	"tidal/node/unstable/finding"
 	"tidal/pki"
 )
 
@@ -72,7 +73,7 @@ func renewalsVerdict(all []renewal) error {
 	for _, r := range all {
 		nodes = append(nodes, &api.LocalStatus{Node: r.Node, Renewal: &r.RenewalStatus})
 	}
-	if problems := findingTexts("renewal", nodes); len(problems) > 0 {
+	if problems := findingTexts(finding.Renewal, nodes); len(problems) > 0 {
 		return shell.WithCode(shell.ExitDegraded, errors.New(strings.Join(problems, "\n")))
 	}
 	return nil

@@ -14,6 +14,7 @@ import (
 	"tidal/cmd/tidal/internal/view"
 	"tidal/node/api"
 	"tidal/node/client"
+	"tidal/node/unstable/finding"
 )
 
 // app is the receiver of the commands in this package.
@@ -37,7 +38,7 @@ type statusReport struct {
 	api.Status
 
 	Nodes    []view.Node   `json:"nodes"`
-	Problems []string      `json:"problems"` // the texts of Findings
+	Problems []string      `json:"problems"` // the texts of Findings, without most of the advice
 	Findings []api.Finding `json:"findings"`
 	Degraded bool          `json:"degraded"`
 	// Balance is present while replicas move or nodes leave.
@@ -59,7 +60,9 @@ func (a *app) status(c *cli.Context) error {
 	r := statusReport{Status: overview.Status, Nodes: view.Nodes(overview), Problems: []string{}, Balance: overview.Balance}
 	r.Findings = append([]api.Finding{}, overview.Findings()...)
 	for _, f := range r.Findings {
-		r.Problems = append(r.Problems, f.Text)
+		if finding.IsProblem(f.Kind, f.Planned) {
+			r.Problems = append(r.Problems, f.Text)
+		}
 	}
 	r.Degraded = api.Degraded(r.Findings)
 	if o.Format == shell.FormatJSON {
