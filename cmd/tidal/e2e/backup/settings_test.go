@@ -10,6 +10,7 @@ import (
 )
 
 func TestNewClusterNeverMentionsOldReleases(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := rig.NewCluster(t, rig.Options{Nodes: 1, Direct: true})
 	c.StartAll(t)

@@ -4,7 +4,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strings"
 	"syscall"
 	"testing"
 
@@ -21,12 +20,12 @@ type demoRun struct {
 }
 
 // startDemo starts the demo in a process group of its own, as a terminal does, and waits for its roll.
-func startDemo(t *testing.T) demoRun {
+func startDemo(t *testing.T, faults string) demoRun {
 	t.Helper()
+	rig.Need(t, "setsid")
 	dir := filepath.Join(t.TempDir(), "demo")
-	cmd := exec.Command("../../../../.ci/demo", rig.Binary(t), dir)
-	cmd.Env = append(harness.Environment(), "TIDAL_CLUSTER=of-the-user", "TIDAL_CLUSTER_NAME=of-the-user")
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGTERM}
+	cmd := exec.Command("setsid", "../../../../.ci/demo", rig.Binary(t), dir)
+	cmd.Env = append(harness.Environment(), "TIDAL_FAULTS="+faults, "TIDAL_CLUSTER=of-the-user", "TIDAL_CLUSTER_NAME=of-the-user")
 	demo := demoRun{Background: rig.StartBackground(t, cmd), dir: dir}
 	t.Cleanup(func() {
 		if err := syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL); err == nil {
@@ -40,38 +39,40 @@ func startDemo(t *testing.T) demoRun {
 	return demo
 }
 
-// tidal runs a command against the demo's cluster, in which TABLE stands for the writers' first table.
-func (d demoRun) tidal(t *testing.T, line string) {
+// removeFirstRow deletes an acknowledged row behind the writers' back.
+func (d demoRun) removeFirstRow(t *testing.T) {
 	t.Helper()
-	script := `export TIDAL_CONFIG=$(echo "$1"/*/contexts.toml)
+	const script = `export TIDAL_CONFIG="$(echo "$1"/*/contexts.toml)"
 table=$("$0" tables list | grep -o 'bench-[a-z0-9]*-0')
-"$0" ` + strings.ReplaceAll(line, "TABLE", "$table")
+"$0" rows remove "$table" k00000000`
 	cmd := exec.Command("sh", "-ec", script, rig.Binary(t), d.dir)
 	cmd.Env = harness.Environment()
 	if out, err := cmd.CombinedOutput(); err != nil {
-		t.Fatalf("tidal %s: %v\n%s", line, err, out)
+		t.Fatalf("remove a row: %v\n%s", err, out)
 	}
 }
 
 func TestDemoFailsIfARowIsLost(t *testing.T) {
 	tier.Long(t)
-	demo := startDemo(t)
-	demo.tidal(t, "rows remove TABLE k00000000")
+	demo := startDemo(t, "")
+	demo.removeFirstRow(t)
 	demo.Exits(t, 1)
 	demo.Prints(t, "writes failed, and 1 of")
 }
 
-func TestDemoFailsIfAWriteIsRefused(t *testing.T) {
+// With these defects, a table has no owner for a moment in each hand-over, and nodes do not wait for one.
+func TestDemoFailsIfARestartRefusesRequests(t *testing.T) {
 	tier.Long(t)
-	demo := startDemo(t)
-	demo.tidal(t, "tables read-only TABLE on")
-	demo.Exits(t, 1)
-	demo.Prints(t, "writes failed, and 0 of")
+	demo := startDemo(t, "no-patience,handover-hold=200ms")
+	const exitPaused = 8
+	demo.Exits(t, exitPaused)
+	demo.Prints(t, "refused")
+	demo.Prints(t, "The demo has failed")
 }
 
 func TestDemoCleansUpAfterCtrlC(t *testing.T) {
 	tier.Long(t)
-	demo := startDemo(t)
+	demo := startDemo(t, "")
 	demo.Prints(t, "roll 1")
 	if err := syscall.Kill(-demo.Cmd.Process.Pid, syscall.SIGINT); err != nil {
 		t.Fatal(err)

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"tidal/cmd/tidal/e2e/harness/rig"
+	"tidal/cmd/tidal/e2e/tier"
 )
 
 // recordingSSH stands in for ssh, and runs nothing. It notes each patch and reboot in a file, and
@@ -75,6 +76,7 @@ func recordPatchPlan(t *testing.T, into string) {
 // A plan may store the text of a preset's command instead of its name. If a later release took that
 // text for an ordinary command, it would reboot without the checks that follow the patch.
 func TestReleasedPatchPlansAreStillTreatedAsThePreset(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	forEachRecord(t, "patch-plan.zip", checkPatchPlan)
 }

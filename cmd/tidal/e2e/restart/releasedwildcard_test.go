@@ -10,6 +10,7 @@ import (
 
 	"tidal/cmd/tidal/e2e/harness"
 	"tidal/cmd/tidal/e2e/harness/rig"
+	"tidal/cmd/tidal/e2e/tier"
 	"tidal/pki"
 )
 
@@ -25,6 +26,7 @@ func recordWildcard(t *testing.T, into string) {
 }
 
 func TestReleasedWildcardCertificatesRenewAndServe(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	forEachRecord(t, "wildcard.zip", checkWildcard)
 }
