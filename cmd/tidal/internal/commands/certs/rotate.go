@@ -92,7 +92,8 @@ func (a *app) rotating(do func(*rotateRun, context.Context) error) cli.ActionFun
 			return err
 		}
 		err = do(r, c.Context)
-		if shell.CodeOf(err) == shell.ExitInterrupted && r.rotation.State().Active() {
+		state := r.rotation.State()
+		if shell.CodeOf(err) == shell.ExitInterrupted && state.Active() {
 			return shell.WithHint(err, "the rotation is not finished; run the same command again to continue")
 		}
 		return err
