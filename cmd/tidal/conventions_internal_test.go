@@ -36,7 +36,7 @@ func TestFlagsHaveOneNameForEachMeaning(t *testing.T) {
 		var names []string
 		for _, f := range c.VisibleFlags() {
 			names = append(names, shownNames(f)...)
-			if name := f.Names()[0]; regexp.MustCompile(`(ttl|timeout|duration|every)$`).MatchString(name) && !strings.Contains(flagHelp(f), name+" DURATION\t") {
+			if name := f.Names()[0]; regexp.MustCompile(`(ttl|timeout|duration|every)$`).MatchString(name) && !strings.HasSuffix(flagHelp(f).name, name+" DURATION") {
 				t.Errorf("tidal %s: --%s takes no DURATION", called, name)
 			}
 		}
