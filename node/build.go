@@ -175,7 +175,8 @@ func (n *node) buildFront() {
 		View: n.cluster.View, Changed: n.cluster.Changed, Fresh: n.cluster.Metadata.Fresh,
 	})
 	nodes := orders.NewNodes(orders.Options{
-		Self: self, Phase: n.currentPhase, Cluster: n.cluster, Certs: n.certs, Call: n.net.Call, HoldsRoll: n.admin.HoldsRoll, Restart: n.orderRestart,
+		Self: self, Phase: n.currentPhase, Cluster: n.cluster, Certs: n.certs, Call: n.cluster.Peers.CallAroundBrokenLink,
+		HoldsRoll: n.admin.HoldsRoll, Restart: n.orderRestart,
 		OnTrial: n.trials.OnTrial,
 	})
 	status := health.New(health.Options{

@@ -82,7 +82,6 @@ func (c *Tidal) View(ctx context.Context) (*View, error) {
 			break
 		}
 	}
-	c.claims(ctx, v)
 	return v, nil
 }
 
@@ -244,6 +243,10 @@ func (c *Tidal) local(ctx context.Context, n *Node, s *api.Status) (map[api.Tabl
 	n.unfit = slices.ContainsFunc(l.Reasons, func(r api.Reason) bool {
 		return slices.Contains([]string{"stalled", "disk-full", "meta-behind", "draining", "stopping"}, r.Code)
 	})
+	n.Claim = ""
+	if l.Claim != nil && l.Claim.Roll == 0 { // the lock covers the claims of rolls
+		n.Claim = l.Claim.By
+	}
 	n.Owned = 0
 	for _, t := range l.Tables {
 		quarantined := func(r api.Reason) bool { return r.Code == "replica-differs" && r.Table == t.Name }
@@ -272,22 +275,6 @@ func notReady(v *api.MemberView) []string {
 		}
 	}
 	return out
-}
-
-// claims adds the holders of claims to the view. It omits the claims of rolls, which the lock covers.
-func (c *Tidal) claims(ctx context.Context, v *View) {
-	if !slices.ContainsFunc(v.Nodes, func(n Node) bool { return n.Draining }) {
-		return
-	}
-	list, err := c.Client.Nodes(ctx)
-	if err != nil {
-		return // a draining node counts as not ready anyway
-	}
-	for _, x := range list {
-		if n, ok := v.Node(x.Node); ok && x.Claim != nil && x.Claim.Roll == 0 {
-			n.Claim = x.Claim.By
-		}
-	}
 }
 
 // adoptOwners sets each table's owner from the nodes' own reports. The endpoint does not learn of an

@@ -15,7 +15,12 @@ func (v *MemberView) findings() []Finding {
 	case MemberDown, MemberStale:
 		out = append(out, Finding{Kind: finding.NodeDown, Severe: v.State == MemberDown, Text: fmt.Sprintf("node %s is %s: %s", v.Node, v.State, v.Why)})
 	case MemberJoining, MemberNotReady:
-		out = append(out, Finding{Kind: finding.NotReady, Text: "node " + v.Node + " is not ready: " + v.Why})
+		kind := finding.NotReady
+		// A status lists only the refusals in which its own node takes part.
+		if v.Local != nil && v.Local.hasReason("refused") {
+			kind = finding.NodeRefused
+		}
+		out = append(out, Finding{Kind: kind, Text: "node " + v.Node + " is not ready: " + v.Why})
 	case MemberDraining:
 		out = append(out, advice(finding.Drain, "node %s drains: %s", v.Node, v.Why))
 	case MemberServing:

@@ -116,6 +116,8 @@ func (c *Cluster) Call(ctx context.Context, from wire.Hello, method wire.Method,
 		return nil, c.Drain.approveStop(ctx, from.Incarnation)
 	case wire.MethodLinks:
 		return c.Peers.answerLinks(ctx, payload)
+	case wire.MethodRelayOrder:
+		return c.Peers.answerRelayOrder(ctx, payload)
 	case wire.MethodRoster:
 		return c.Metadata.answerRoster(), nil
 	case wire.MethodMetaRead:

@@ -41,6 +41,7 @@ const (
 	MethodKeyUsage                      // what fills a table, from the callee's replica
 	MethodLinks                         // call some members, and name those that answer
 	MethodLocalStatus                   // the callee's api.LocalStatus without its tables, in JSON
+	MethodRelayOrder                    // a node's id and a MethodNode for it, to a node that reaches it
 )
 
 // ForClient reports whether a method carries a client's rows. The others keep the cluster running, and take
