@@ -1,6 +1,10 @@
 package tui
 
-import "testing"
+import (
+	"testing"
+
+	"tidal/node/api"
+)
 
 func TestStrayTextDrainsNoNode(t *testing.T) {
 	for _, tc := range []struct {
@@ -13,7 +17,13 @@ func TestStrayTextDrainsNoNode(t *testing.T) {
 		{[]string{":", "x", "esc", "d", "y"}, 1},
 	} {
 		sent := &orders{}
-		m := screenOf(t, healthyCluster(), "none", true, 80, 24).byName()
+		// With more than one table, the dialog would ask for the node's name instead of y.
+		cluster := healthyCluster()
+		cluster.p.Status.Window.Nodes["a"] = api.Load{Owned: 1}
+		local := cluster.p.Locals["a"]
+		local.Status.Owned = 1
+		cluster.p.Locals["a"] = local
+		m := screenOf(t, cluster, "none", true, 80, 24).byName()
 		m.o.Source = sent
 		for _, key := range tc.keys {
 			run(m, m.press(key))

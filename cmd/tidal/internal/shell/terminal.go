@@ -80,5 +80,5 @@ func (a *App) WriteUnfinishedLine(text string) {
 	if a.stderrWidth > 0 {
 		text = ansi.Truncate(text, a.stderrWidth-1, "…")
 	}
-	_, _ = io.WriteString(a.Stderr, text) // A failed write to stderr cannot be reported.
+	_, _ = a.Stderr.Write([]byte(text)) // A failed write to stderr cannot be reported.
 }
