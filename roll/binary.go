@@ -58,9 +58,6 @@ func platform(content []byte) string {
 
 // Programs returns the binaries of a node.
 func (c *Tidal) Programs(ctx context.Context, node string) (api.Programs, error) {
-	if err := c.discover(ctx); err != nil {
-		return api.Programs{}, err
-	}
 	a, err := c.address(node)
 	if err != nil {
 		return api.Programs{}, err

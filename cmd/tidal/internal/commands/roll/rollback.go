@@ -90,6 +90,9 @@ func (b *wayBack) take(ctx context.Context, confirm func(*roll.Plan) error) erro
 	if err != nil {
 		return b.notBegun(err)
 	}
+	if last.Status.Open() {
+		b.app.Notef("the rollback ends roll %d, which is %s", last.ID, last.Status)
+	}
 	if len(p.Rolled()) == 0 {
 		b.app.Notef("no node needs a restart to go back")
 		if before, unreadable := planOf(&last); unreadable == nil && last.Status == api.RollDone && before.Options.Undoes == p.Options.Undoes {

@@ -128,3 +128,13 @@ func TestResumeContinuesWithTheRollbackAfterAFailure(t *testing.T) {
 		}
 	}
 }
+
+func TestRollbackDoesNotSkipAnUpgradeThatWasInstalledByHand(t *testing.T) {
+	journal := rolledBefore{plans: []roll.Options{{Binary: "second", Version: "v2"}, {Version: "v3"}}}
+	for version, refused := range map[string]bool{"v2": false, "v3": true} {
+		answers := map[string]api.Programs{"a": {Running: api.Program{Release: api.Release{Version: version}}}}
+		if _, err := (&session{journal: journal}).lastUpgrade(t.Context(), answers); (err != nil) != refused {
+			t.Errorf("a node runs %s: %v", version, err)
+		}
+	}
+}

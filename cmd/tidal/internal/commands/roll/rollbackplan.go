@@ -47,6 +47,8 @@ func (b *wayBack) plan(ctx context.Context) (*roll.Plan, error) {
 	}
 	if o.Undoes == 0 {
 		b.app.Notef("note: roll %d was a complete rollback, so this one returns to the newer binary %s", last.id, o.Version)
+	} else {
+		b.app.Notef("going back from %s, the binary of roll %d, to %s", last.Options.Version, last.id, o.Version)
 	}
 	deadline := time.Now().Add(recoveryTime)
 	for {
@@ -255,6 +257,7 @@ func (w *session) lastUpgrade(ctx context.Context, answers map[string]api.Progra
 		return upgrade{}, fmt.Errorf("list the rolls: %w", err)
 	}
 	newest := true
+	var installedByHand []string // the versions of later rolls with --upgrade-to
 	for _, brief := range history {
 		r, err := w.journal.Roll(ctx, brief.ID)
 		if api.CodeOf(err) == api.CodeRollNotFound {
@@ -268,16 +271,30 @@ func (w *session) lastUpgrade(ctx context.Context, answers map[string]api.Progra
 			return upgrade{}, err
 		}
 		if p.Options.Binary == "" {
+			installedByHand = append(installedByHand, p.Options.Version)
 			continue
 		}
 		complete := r.Status == api.RollDone && everywhere(answers, p.Options.Binary)
 		if !p.Options.Back || (newest && complete && isReversible(p, history)) {
-			return upgrade{p, r.ID}, nil
+			return upgrade{p, r.ID}, checkNotSuperseded(p, installedByHand, answers)
 		}
 		newest = false
 	}
 	return upgrade{}, shell.WithHint(shell.WithCode(shell.ExitRefused, errors.New("there is nothing to roll back: no roll in the history changed the binary")),
 		"tidal roll history lists them; roll to the binary that you want: tidal roll --binary FILE")
+}
+
+// checkNotSuperseded fails if a later roll with --upgrade-to has given a node another version.
+// The operator then wants to undo that roll, and a rollback would go back one release too far.
+func checkNotSuperseded(p *roll.Plan, laterVersions []string, answers map[string]api.Programs) error {
+	for _, id := range slices.Sorted(maps.Keys(answers)) {
+		version := answers[id].Running.Version
+		if version != p.Options.Version && slices.Contains(laterVersions, version) {
+			err := fmt.Errorf("node %s got %s by --upgrade-to, which keeps no previous binary", id, version)
+			return shell.WithHint(shell.WithCode(shell.ExitRefused, err), "end an open roll with `tidal roll abort`, then go back with `tidal roll --binary OLD-FILE`")
+		}
+	}
+	return nil
 }
 
 // isReversible reports whether a second rollback may undo a complete one. It never leads to the
