@@ -2,7 +2,9 @@ package node
 
 import (
 	"context"
+	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"tidal/node/api"
@@ -34,12 +36,42 @@ func (n *node) reportTrialProgress(ctx context.Context) (stop func()) {
 				}
 				reasons = n.notReady()
 			}
-			if progress.observe(phase, n.port.step.Load(), reasons) {
+			if progress.observe(phase, n.startPosition(reasons), reasons) {
 				n.o.Trials.Progress()
 			}
 		}
 	}()
 	return cancel
+}
+
+// startPosition returns a text that changes whenever the node opens more of its storage, or a
+// replica that is behind applies an entry or receives more of a snapshot.
+func (n *node) startPosition(reasons []api.Reason) string {
+	var parts []string
+	if step := n.port.step.Load(); step != nil {
+		parts = append(parts, *step)
+	}
+	behind := map[string]bool{}
+	for _, reason := range reasons {
+		switch {
+		case reason.Code != "table-behind":
+		case reason.Table == "": // it counts the tables that are not listed
+			parts = append(parts, reason.Detail)
+		case reason.Snapshot != nil:
+			parts = append(parts, fmt.Sprintf("%s has %g of a snapshot", reason.Table, *reason.Snapshot))
+		default:
+			behind[reason.Table] = true
+		}
+	}
+	if len(behind) > 0 {
+		for _, replica := range n.tables.All() {
+			if behind[replica.Name] {
+				parts = append(parts, fmt.Sprintf("%s is at %d", replica.Name, replica.Applied))
+			}
+		}
+	}
+	slices.Sort(parts)
+	return strings.Join(parts, ", ")
 }
 
 // trialProgress judges whether a node on trial advances.
@@ -48,23 +80,18 @@ type trialProgress struct {
 	wasReady bool
 }
 
-// observe reports whether the node advances. step is the step of its start, or nil. reasons say
+// observe reports whether the node advances. step is the result of startPosition, and reasons say
 // why a node in the phase Serving is not ready.
 //
-// Catching up may take any time. A node that has been ready only has to stay responsive: if it
-// loses its readiness later, the cause may well be the network or another node.
-func (p *trialProgress) observe(phase ready.Phase, step *string, reasons []api.Reason) bool {
-	position := string(phase)
-	if step != nil {
-		position += ": " + *step
-	}
+// A node that has been ready only has to stay responsive: if it loses its readiness later, the
+// cause may well be the network or another node.
+func (p *trialProgress) observe(phase ready.Phase, step string, reasons []api.Reason) bool {
+	position := string(phase) + ": " + step
 	moved := position != p.position
 	p.position = position
 	if phase == ready.Serving && len(reasons) == 0 {
 		p.wasReady = true
 	}
-	waitsWithGoodReason := slices.ContainsFunc(reasons, func(r api.Reason) bool {
-		return r.Code == "table-behind" || r.Code == "draining"
-	})
-	return moved || p.wasReady || waitsWithGoodReason
+	drainedOnPurpose := slices.ContainsFunc(reasons, func(r api.Reason) bool { return r.Code == "draining" })
+	return moved || p.wasReady || drainedOnPurpose
 }

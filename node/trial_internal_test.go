@@ -21,7 +21,8 @@ func TestTrialAdvancesWhileItOpensCatchesUpOrHasBeenReady(t *testing.T) {
 		{ready.Start, "", "", false},
 		{ready.Serving, "", "isolated", true},
 		{ready.Serving, "", "isolated", false},
-		{ready.Serving, "", "table-behind", true},
+		{ready.Serving, "t is at 1", "table-behind", true},
+		{ready.Serving, "t is at 1", "table-behind", false},
 		{ready.Serving, "", "", true},
 		{ready.Serving, "", "isolated", true},
 	} {
@@ -29,7 +30,7 @@ func TestTrialAdvancesWhileItOpensCatchesUpOrHasBeenReady(t *testing.T) {
 		if x.reason != "" {
 			reasons = []api.Reason{{Code: x.reason}}
 		}
-		if got := progress.observe(x.phase, &x.step, reasons); got != x.advances {
+		if got := progress.observe(x.phase, x.step, reasons); got != x.advances {
 			t.Errorf("observation %d, %+v: got %t", i, x, got)
 		}
 	}

@@ -16,6 +16,7 @@ type wait struct {
 	what          string
 	node          string
 	interruptible bool // a stop request may end the wait
+	judgesStop    bool // the wait decides whether nodes may stop, so its views need the links between the nodes
 
 	interval time.Duration // polling interval, at least pollInterval; Runner.Look overrides it
 }
@@ -23,6 +24,9 @@ type wait struct {
 // await polls the cluster until f reports done. f also returns a status text. The wait fails
 // if that text shows no progress for the plan's stall time.
 func (r *Runner) await(ctx context.Context, w wait, f func(v *View) (done bool, status string, err error)) error {
+	if !w.judgesStop {
+		ctx = withoutLinkProbes(ctx)
+	}
 	stall, interval := r.Plan.Options.Stall, r.Look
 	if interval == 0 {
 		interval = max(w.interval, pollInterval)

@@ -439,7 +439,7 @@ func (r *Runner) nextBatch(ctx context.Context, rest []string, most int) ([]stri
 		return begun, nil
 	}
 	var batch []string
-	err := r.await(ctx, wait{what: "a view of the cluster", interruptible: true}, func(v *View) (bool, string, error) {
+	err := r.await(ctx, wait{what: "a view of the cluster", interruptible: true, judgesStop: true}, func(v *View) (bool, string, error) {
 		batch = r.batch(v, rest, most)
 		return true, "", nil
 	})

@@ -190,7 +190,7 @@ func (r *Runner) awaitGate(ctx context.Context, id string, batch []string, answe
 	var at Node
 	var blocked []Check
 	hidden := false
-	err := r.await(ctx, wait{what: "the checks before node " + id, node: id, interruptible: true}, func(v *View) (bool, string, error) {
+	err := r.await(ctx, wait{what: "the checks before node " + id, node: id, interruptible: true, judgesStop: true}, func(v *View) (bool, string, error) {
 		if err := r.checkNoneRestarted(v); err != nil {
 			return false, "", err
 		}

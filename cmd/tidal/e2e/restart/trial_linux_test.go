@@ -3,6 +3,7 @@ package restart_test
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -210,4 +211,35 @@ func TestRollbackCuresNodesThatKeepCrashing(t *testing.T) {
 		}
 	})
 	c.wantEverywhere(t, versionA)
+}
+
+// beginUpgrade starts an upgrade in the background, and returns once a node is on trial.
+func (c trialCluster) beginUpgrade(t *testing.T, period string) {
+	t.Helper()
+	cmd := c.RollCmd(t, "--yes", "--settle", "0s", "--trial", period, "--binary", c.releaseB)
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		cmd.Process.Kill()
+		cmd.Wait()
+	})
+	rig.Eventually(t, rig.ScalePatience, func() error {
+		for i := range c.Nodes {
+			if c.Local(t, i).OnTrial {
+				return nil
+			}
+		}
+		return errors.New("no node is on trial")
+	})
+}
+
+func TestTrialOfARunningRollIsEndedByRollbackAndAwaitedByFinalize(t *testing.T) {
+	c := newTrialCluster(t, false)
+	c.beginUpgrade(t, "1h")
+	c.supervisedRoll(t, "rollback", 0, nil)
+	c.wantEverywhere(t, versionA)
+	c.beginUpgrade(t, "5s")
+	c.Admin(t, 0, "cluster finalize --yes", "waiting for the end of roll", "has feature level 2")
+	c.wantEverywhere(t, versionB)
 }

@@ -17,13 +17,16 @@ const (
 
 // NoTrial waits briefly until no node that answers runs a binary on trial.
 func NoTrial(ctx context.Context, cl *client.Client) error {
-	return shell.WaitFor(ctx, trialsTimeout, trialsPoll, func(ctx context.Context) error {
-		nodes, err := cl.Nodes(ctx)
-		for i := range nodes {
-			if nodes[i].OnTrial {
-				return fmt.Errorf("node %s is on trial: its next start would run its old binary", nodes[i].Node)
-			}
+	return shell.WaitFor(ctx, trialsTimeout, trialsPoll, func(ctx context.Context) error { return CheckNoTrial(ctx, cl) })
+}
+
+// CheckNoTrial returns an error if a node runs a binary on trial now.
+func CheckNoTrial(ctx context.Context, cl *client.Client) error {
+	nodes, err := cl.Nodes(ctx)
+	for i := range nodes {
+		if nodes[i].OnTrial {
+			return fmt.Errorf("node %s is on trial: its next start would run its old binary", nodes[i].Node)
 		}
-		return err
-	})
+	}
+	return err
 }

@@ -78,7 +78,7 @@ func RunGuard(env func(string) (string, bool), reports io.Reader) error {
 	if !awaitSilence(reports, given.Terms.Patience) {
 		return nil
 	}
-	verdict := fmt.Sprintf("it made no progress for %s, and was killed", given.Terms.Patience)
+	verdict := fmt.Sprintf("it made no progress for %s, and was killed (a longer --stall allows a slower start)", given.Terms.Patience)
 	err := os.WriteFile(filepath.Join(given.Folder, verdictFile), []byte(verdict), 0o600)
 	// SIGQUIT makes a Go program print where it is stuck. It also ends the first process of a
 	// container, which ignores a SIGKILL from inside.

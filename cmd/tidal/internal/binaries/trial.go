@@ -20,7 +20,7 @@ import (
 const (
 	termsFile   = "trial.json"
 	logFile     = "trial.log"
-	verdictFile = "trial.verdict" // the reason that the guard has killed the process
+	verdictFile = "trial.verdict" // the reason that the process has ended, unless it has crashed
 )
 
 // installLockPatience limits the wait for another node that installs a binary at the same path.

@@ -1,13 +1,17 @@
 package cluster
 
 import (
+	"context"
 	"fmt"
+	"time"
 
 	"github.com/urfave/cli/v2"
 
 	"tidal/cmd/tidal/internal/await"
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
+	"tidal/node/client"
+	"tidal/node/unstable/sleep"
 )
 
 func (a *app) clusterLevelCommand() *cli.Command {
@@ -58,9 +62,8 @@ func (a *app) clusterFinalize(c *cli.Context) error {
 	if err != nil {
 		return fmt.Errorf("ask for the status: %w", err)
 	}
-	if err = await.NoTrial(c.Context, cl); err != nil {
-		err = shell.WithCode(shell.ExitRefused, fmt.Errorf("wait for the end of the upgrade: %w", err))
-		return shell.WithHint(err, "the end of the roll confirms the trial: `tidal roll watch` waits for it, and `tidal roll resume` continues a paused roll")
+	if err = a.awaitTrials(c.Context, cl); err != nil {
+		return err
 	}
 	l, err := cl.Level(c.Context)
 	if err != nil {
@@ -79,6 +82,34 @@ func (a *app) clusterFinalize(c *cli.Context) error {
 	}
 	a.Notef("cluster %s has feature level %d", s.Cluster, l.Level)
 	return a.printLevel(shell.Format(c), l)
+}
+
+// awaitTrials waits until no node is on trial. The end of a roll confirms the trials, so it waits
+// as long as that roll runs, and fails at once if nobody is running it.
+func (a *app) awaitTrials(ctx context.Context, cl *client.Client) error {
+	onTrial := await.CheckNoTrial(ctx, cl)
+	if onTrial == nil {
+		return nil
+	}
+	for attempt := 0; ; attempt++ {
+		last, err := cl.Roll(ctx, 0)
+		if err != nil {
+			return fmt.Errorf("find the roll: %w", err)
+		}
+		if !last.Status.Open() {
+			return shell.WithHint(shell.WithCode(shell.ExitRefused, await.NoTrial(ctx, cl)), "a completed `tidal roll` confirms the trial, and `tidal roll rollback` ends it")
+		}
+		if _, abandoned := last.Alone(); abandoned || last.Status == api.RollPaused {
+			err = fmt.Errorf("roll %d is not finished, and %w", last.ID, onTrial)
+			return shell.WithHint(shell.WithCode(shell.ExitRefused, err), "finish it with `tidal roll resume`, or go back with `tidal roll rollback`")
+		}
+		if attempt == 0 {
+			a.Notef("waiting for the end of roll %d, because %v", last.ID, onTrial)
+		}
+		if !sleep.For(ctx, time.Second) {
+			return ctx.Err()
+		}
+	}
 }
 
 // nothingToRaise explains why the feature level stays. It fails if only some members support a

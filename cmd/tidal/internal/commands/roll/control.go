@@ -107,7 +107,7 @@ func (a *app) abort(c *cli.Context) error {
 	}
 	defer w.journal.Close()
 	if r.Status == api.RollRunning {
-		if r, err = w.askToAbort(c.Context, r); err != nil {
+		if r, err = w.askToStop(c.Context, r, api.RollAskAbort); err != nil {
 			return err
 		}
 	}
@@ -123,13 +123,13 @@ func (a *app) abort(c *cli.Context) error {
 	return errors.Join(w.printRolls([]api.Roll{r}), w.cluster.checkAborted(c.Context, &r))
 }
 
-// askToAbort requests an abort. It waits until the roll's operator has stopped, or has been
+// askToStop requests a pause or an abort. It waits until the roll's operator has stopped, or has been
 // silent long enough for a takeover.
-func (w *session) askToAbort(ctx context.Context, r api.Roll) (api.Roll, error) {
-	if _, err := w.journal.ChangeRoll(ctx, api.RollAsk, r.ID, api.RollChange{Ask: api.RollAskAbort}); err != nil && api.CodeOf(err) != api.CodeConflict {
-		return r, fmt.Errorf("ask %s to abort: %w", r.By, err)
+func (w *session) askToStop(ctx context.Context, r api.Roll, ask string) (api.Roll, error) {
+	if _, err := w.journal.ChangeRoll(ctx, api.RollAsk, r.ID, api.RollChange{Ask: ask}); err != nil && api.CodeOf(err) != api.CodeConflict {
+		return r, fmt.Errorf("ask %s to %s: %w", r.By, ask, err)
 	}
-	w.app.Notef("%s is asked to abort, and finishes its current node first", r.By)
+	w.app.Notef("%s is asked to %s, and finishes its current node first", r.By, ask)
 	err := shell.WaitFor(ctx, 10*time.Minute, time.Second, func(ctx context.Context) error {
 		now, err := w.journal.Roll(ctx, r.ID)
 		if err != nil {
@@ -145,7 +145,7 @@ func (w *session) askToAbort(ctx context.Context, r api.Roll) (api.Roll, error) 
 			r = taken
 			return nil
 		}
-		return fmt.Errorf("%s has not aborted yet", r.By)
+		return fmt.Errorf("%s has not stopped yet", r.By)
 	})
 	return r, err
 }

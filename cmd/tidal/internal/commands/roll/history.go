@@ -31,7 +31,7 @@ func purposeOf(r *api.Roll, history ...api.Roll) purpose {
 	case o.Back:
 		return purpose{What: "rollback", To: to}
 	case to != "":
-		return purpose{What: "upgrade", To: to, RolledBackBy: rolledBackBy(upgrade{p, r.ID}, history)}
+		return purpose{What: "upgrade", To: to, RolledBackBy: rolledBackBy(upgrade{p, r.ID, r.Nodes}, history)}
 	}
 	return purpose{What: "restart"}
 }

@@ -51,7 +51,7 @@ func (a *app) rollback(c *cli.Context) error {
 	if !c.Bool("dry-run") {
 		w.brief = !c.Bool("verbose")
 		w.announce()
-		return way.take(c.Context, func(p *roll.Plan) error { return w.confirm(c, p) })
+		return way.confirmAndTake(c)
 	}
 	p, err := way.plan(c.Context)
 	if err != nil {
@@ -68,16 +68,40 @@ func (a *app) rollback(c *cli.Context) error {
 type wayBack struct {
 	*session
 
-	nodes   *roll.Tidal
-	options roll.Options
-	view    *roll.View              // the last one
-	answers map[string]api.Programs // the last answer of each node
+	nodes    *roll.Tidal
+	options  roll.Options
+	view     *roll.View              // the last one
+	answers  map[string]api.Programs // the last answer of each node
+	problems map[string]error        // of the nodes that did not answer the last time
 }
 
 func (w *session) newWayBack(c *cli.Context, o roll.Options) (*wayBack, error) {
 	nodes, err := w.cluster.binaries(c)
 	return &wayBack{session: w, nodes: nodes, options: o, answers: map[string]api.Programs{}}, err
 }
+
+// confirmAndTake asks the operator once, and takes the way back. A running upgrade has to pause
+// before there can be a plan, so in that case the question comes first.
+func (b *wayBack) confirmAndTake(c *cli.Context) error {
+	last, err := b.journal.Roll(c.Context, 0)
+	if err != nil && api.CodeOf(err) != api.CodeRollNotFound {
+		return b.notBegun(fmt.Errorf("find the last roll: %w", err))
+	}
+	running, unreadable := planOf(&last)
+	if last.Status != api.RollRunning || unreadable != nil || running.Options.Binary == "" || running.Options.Undoes != 0 {
+		return b.take(c.Context, func(p *roll.Plan) error { return b.confirm(c, p) })
+	}
+	what := fmt.Sprintf("Roll %d of %s will be stopped, and the nodes of cluster %s that it has upgraded will be restarted.", last.ID, last.By, running.Cluster)
+	if err = b.app.Confirm(c, what, running.Cluster); err != nil {
+		return b.notBegun(err)
+	}
+	if _, err = b.askToStop(c.Context, last, api.RollAskPause); err != nil { // an abort would confirm the trials
+		return b.notBegun(err)
+	}
+	return b.take(c.Context, alreadyConfirmed)
+}
+
+func alreadyConfirmed(*roll.Plan) error { return nil }
 
 // take plans the rollback, ends an open roll, and runs the rollback. The open roll stays as it is
 // if the rollback is refused.
@@ -218,7 +242,7 @@ func (w *session) goBackAfterFailure(c *cli.Context, failure *roll.Report, o rol
 	if err != nil {
 		return err
 	}
-	err = way.take(c.Context, func(*roll.Plan) error { return nil })
+	err = way.take(c.Context, alreadyConfirmed)
 	if err == nil || shell.CodeOf(err) == shell.ExitAborted {
 		return cmp.Or(err, rolledBackError(failure.Roll))
 	}

@@ -138,3 +138,15 @@ func TestRollbackDoesNotSkipAnUpgradeThatWasInstalledByHand(t *testing.T) {
 		}
 	}
 }
+
+func TestRollbackWaitsOnlyForNodesThatMayRunTheNewBinary(t *testing.T) {
+	last := upgrade{
+		Plan:    &roll.Plan{Options: roll.Options{Binary: "new"}, Nodes: []roll.Planned{{Node: "stopped"}, {Node: "drained"}, {Node: "waiting"}, {Node: "ahead", Binary: "new"}}},
+		journal: []api.RollNode{{Node: "stopped", State: "stop"}, {Node: "drained", State: "drain"}},
+	}
+	for id, want := range map[string]bool{"stopped": true, "ahead": true, "joined": true, "drained": false, "waiting": false} {
+		if last.reached(id) != want {
+			t.Errorf("node %s: want %t", id, want)
+		}
+	}
+}

@@ -29,15 +29,13 @@ const (
 type upgrade struct {
 	*roll.Plan
 
-	id uint64
+	id      uint64
+	journal []api.RollNode
 }
 
 // plan returns the plan of the rollback.
 func (b *wayBack) plan(ctx context.Context) (*roll.Plan, error) {
-	if err := b.askEveryNode(ctx); err != nil {
-		return nil, err
-	}
-	last, err := b.lastUpgrade(ctx, b.answers)
+	last, err := b.findUpgrade(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -50,25 +48,33 @@ func (b *wayBack) plan(ctx context.Context) (*roll.Plan, error) {
 	} else {
 		b.app.Notef("going back from %s, the binary of roll %d, to %s", last.Options.Version, last.id, o.Version)
 	}
+	for _, id := range b.unanswered() {
+		b.app.Notef("node %s does not answer, and is skipped: the upgrade has not reached it", id)
+		o.Skip = append(o.Skip, id)
+		o.MaxUnavailable++ // it must not use up the budget; the checks of the quorums still count it
+	}
 	deadline := time.Now().Add(recoveryTime)
 	for {
-		p, err := b.planFromAnswers(o)
+		p, err := b.planFromAnswers(last, o)
 		if err != nil || blocked(p) == nil || time.Now().After(deadline) || !sleep.For(ctx, retryInterval) {
 			return p, err
 		}
-		if err = b.askEveryNode(ctx); err != nil {
+		if err = b.retry(ctx, func() error { return b.askNodes(ctx) }); err != nil {
 			return nil, err
 		}
 	}
 }
 
 // planFromAnswers makes a plan from the last view and the last answer of each node.
-func (b *wayBack) planFromAnswers(o roll.Options) (*roll.Plan, error) {
+func (b *wayBack) planFromAnswers(last upgrade, o roll.Options) (*roll.Plan, error) {
 	unstable := false // a node that has just answered is not ready
 	for i := range b.view.Nodes {
 		node := &b.view.Nodes[i]
 		answer, answered := b.answers[node.ID]
 		node.Binary = answer.Running.SHA256
+		if !answered && !last.reached(node.ID) {
+			node.Binary = last.binaryOf(node.ID)
+		}
 		unstable = unstable || (answered && !node.Ready())
 	}
 	p, err := roll.NewPlan(b.view, o)
@@ -87,27 +93,57 @@ func (b *wayBack) planFromAnswers(o roll.Options) (*roll.Plan, error) {
 	return p, nil
 }
 
-// askEveryNode asks for the nodes' binaries until each node has answered once. Nodes that keep
-// crashing may never be up together.
-func (b *wayBack) askEveryNode(ctx context.Context) error {
-	return b.retry(ctx, func() error {
-		round, cancel := context.WithTimeout(ctx, askTimeout)
-		defer cancel()
-		view, err := b.cluster.View(round)
-		if err != nil {
-			return fmt.Errorf("get the state of the cluster: %w", err)
+// findUpgrade returns the upgrade to undo. It asks for the nodes' binaries until each node that
+// the upgrade has reached has answered once, because nodes that keep crashing may never be up together.
+func (b *wayBack) findUpgrade(ctx context.Context) (last upgrade, _ error) {
+	err := b.retry(ctx, func() (err error) {
+		if err = b.askNodes(ctx); err != nil {
+			return err
 		}
-		b.view = view
-		answers, problems := b.nodes.Ask(round, view)
-		maps.Copy(b.answers, answers)
-		for _, id := range view.IDs() {
-			if _, answered := b.answers[id]; !answered && !slices.Contains(b.options.Skip, id) {
-				unknown := shell.WithCode(shell.ExitRefused, fmt.Errorf("the previous binary of node %s is unknown: %w", id, problems[id]))
+		if last, err = b.lastUpgrade(ctx, b.answers); err != nil {
+			return &shell.FinalError{Err: err}
+		}
+		for _, id := range b.unanswered() {
+			if last.reached(id) {
+				unknown := shell.WithCode(shell.ExitRefused, fmt.Errorf("the previous binary of node %s is unknown: %w", id, b.problems[id]))
 				return shell.WithHint(unknown, "start the node, or leave it out with --skip; if its binary does not start, replace that with the file beside it that ends in .previous")
 			}
 		}
 		return nil
 	})
+	return last, err
+}
+
+// askNodes takes a view, and asks each node for its binaries.
+func (b *wayBack) askNodes(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	view, err := b.cluster.View(ctx)
+	if err != nil {
+		return fmt.Errorf("get the state of the cluster: %w", err)
+	}
+	answers, problems := b.nodes.Ask(ctx, view)
+	maps.Copy(b.answers, answers)
+	b.view = view
+	b.problems = problems
+	return nil
+}
+
+// unanswered returns the nodes that have never answered, except those of --skip.
+func (b *wayBack) unanswered() []string {
+	return slices.DeleteFunc(b.view.IDs(), func(id string) bool {
+		_, answered := b.answers[id]
+		return answered || slices.Contains(b.options.Skip, id)
+	})
+}
+
+// reached reports whether a node may run the upgrade's binary. That is so if the roll has stopped
+// it, if it ran that binary before, or if it has joined since.
+func (u upgrade) reached(id string) bool {
+	stopped := slices.ContainsFunc(u.journal, func(record api.RollNode) bool {
+		return record.Node == id && slices.Index(roll.States(), roll.State(record.State)) >= slices.Index(roll.States(), roll.StateStop)
+	})
+	return stopped || u.binaryOf(id) == u.Options.Binary || !slices.Contains(u.Expected(), id)
 }
 
 // checkTarget has each node of the plan check that it can run the plan's binary.
@@ -132,12 +168,15 @@ func (b *wayBack) checkTarget(ctx context.Context, p *roll.Plan) error {
 	return shell.WithHint(shell.WithCode(shell.ExitRefused, errors.New("no node was stopped: "+strings.Join(problems, "; "))), hint)
 }
 
-// retry repeats a step for up to --stall, unless a node has refused it.
+// retry repeats a step for up to --stall, unless a node has refused it or its error is final.
 func (b *wayBack) retry(ctx context.Context, step func() error) error {
 	refusals := []api.Code{api.CodeConflict, api.CodeCheckFailed, api.CodeNotFound, api.CodeForbidden, api.CodeBadRequest}
 	deadline := time.Now().Add(b.options.Stall)
 	for attempt := 0; ; attempt++ {
 		err := step()
+		if final, ok := errors.AsType[*shell.FinalError](err); ok {
+			return final.Err
+		}
 		if err == nil || slices.Contains(refusals, api.CodeOf(err)) || time.Now().After(deadline) {
 			return err
 		}
@@ -276,7 +315,7 @@ func (w *session) lastUpgrade(ctx context.Context, answers map[string]api.Progra
 		}
 		complete := r.Status == api.RollDone && everywhere(answers, p.Options.Binary)
 		if !p.Options.Back || (newest && complete && isReversible(p, history)) {
-			return upgrade{p, r.ID}, checkNotSuperseded(p, installedByHand, answers)
+			return upgrade{p, r.ID, r.Nodes}, checkNotSuperseded(p, installedByHand, answers)
 		}
 		newest = false
 	}

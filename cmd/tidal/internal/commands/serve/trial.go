@@ -39,7 +39,11 @@ func (a *app) serveInRole(c *cli.Context, faults func(*node.Options) error) erro
 	}()
 	a.Stderr = io.MultiWriter(onTrial, a.Stderr)
 	err = a.serve(c, faults, onTrial)
-	if stopWasAsked := c.Context.Err() != nil; stopWasAsked || onTrial.Ended() {
+	if onTrial.Ended() {
+		return err
+	}
+	if c.Context.Err() != nil {
+		onTrial.NoteStop()
 		return err
 	}
 	err = failedTrialError(err)
