@@ -210,6 +210,9 @@ func (r *Runner) awaitGate(ctx context.Context, id string, batch []string, answe
 			return false, "", err
 		}
 		n, _ := v.Node(id)
+		if r.Plan.Options.goesBack() && !n.Live() { // its supervisor is about to start the old binary
+			return false, "", &unobservedError{fmt.Sprintf("node %s is down: %s", id, n.why())}
+		}
 		at, hidden = *n, answered && n.Silent != ""
 		if hidden {
 			return false, "", &unobservedError{fmt.Sprintf("node %s has stopped answering: %s", id, n.Silent)}

@@ -267,9 +267,7 @@ func TestRollbackSurvivesACrashAtEachStepBeforeTheStop(t *testing.T) {
 			if !trial.Withheld(s.roll.Report) {
 				t.Error("the rollback confirms the trials of the nodes that it has skipped")
 			}
-			if state != roll.StateCheck { // there the fake restarts even a node that is down
-				s.wantTouched(t)
-			}
+			s.wantTouched(t)
 		})
 	}
 }
