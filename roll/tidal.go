@@ -119,7 +119,8 @@ func (c *Tidal) confirmedStatus(ctx context.Context) (api.Status, error) {
 		if !sleep.For(ctx, endpointTimeout) {
 			return
 		}
-		if fromLeader = c.leaderStatus(ctx); fromLeader != nil {
+		fromLeader = c.leaderStatus(ctx)
+		if fromLeader != nil {
 			cancel()
 		}
 	})

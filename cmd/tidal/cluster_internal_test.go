@@ -183,7 +183,7 @@ func TestClusterCommandsSendRequestsAndPrintAnswers(t *testing.T) {
 		{line: "node replace b", stdin: "b\n", asks: "POST /v1/nodes/b/replace\nGET /cluster/status?consistency=linearizable\nGET /v1/tables/t/rows?limit=1\nGET /cluster/status\nGET /v1/certs/registry", stderr: `first set cluster.join = [`},
 		{line: "node replace b", stdin: "y\n", code: shell.ExitRefused, stderr: "not confirmed"},
 		{line: "node replace b --yes", asks: "POST /v1/nodes/b/replace\nGET /cluster/status?consistency=linearizable\nGET /v1/tables/t/rows?limit=1\nGET /cluster/status\nGET /v1/certs/registry", stderr: says},
-		{line: "node replace c --yes", asks: "POST /v1/nodes/c/replace", code: shell.ExitRefused, stderr: "node c is alive (conflict)"},
+		{line: "node replace c --yes", asks: "POST /v1/nodes/c/replace\nGET /cluster/status", code: shell.ExitRefused, stderr: "node c is alive (conflict)"},
 		{line: "node replace B", code: shell.ExitUsage, stderr: `"B" is not a node id`},
 
 		{
@@ -258,10 +258,10 @@ func TestClusterCommandsSendRequestsAndPrintAnswers(t *testing.T) {
 		{line: "wait ready --timeout 0s", code: shell.ExitUsage, stderr: "--timeout"},
 		{line: "wait caught-up --node A", code: shell.ExitUsage, stderr: `node id "A"`},
 
-		{line: "status", asks: every + "\n" + local, stdout: "a     serving   1       leader   http://127.0.0.1:"},
-		{line: "status", asks: every + "\n" + local, stdout: "b     draining  0       learner"},
-		{line: "status", asks: every + "\n" + local, stdout: "TABLE", stderr: "loses the tables that have one replica: t\n"},
-		{line: "status -o json", asks: every + "\n" + local, stdout: `"meta_leader": "a"`},
+		{line: "status", asks: every + "\nGET /v1/rolls/last\n" + local, stdout: "a     serving   1       leader   http://127.0.0.1:"},
+		{line: "status", asks: every + "\nGET /v1/rolls/last\n" + local, stdout: "b     draining  0       learner"},
+		{line: "status", asks: every + "\nGET /v1/rolls/last\n" + local, stdout: "TABLE", stderr: "loses the tables that have one replica: t\n"},
+		{line: "status -o json", asks: every + "\nGET /v1/rolls/last\n" + local, stdout: `"meta_leader": "a"`},
 	}
 	for _, tt := range tests {
 		t.Run(tt.line, func(t *testing.T) {

@@ -24,7 +24,9 @@ import (
 // faults must never be refused. The seed fixes the scenario, but not the order of the goroutines.
 func TestStopThatIsCalledSafeIsSafe(t *testing.T) {
 	tier.Slow(t)
-	for seed := range tier.Pick[uint64](t, 5, 200, 2000) {
+	first := tier.Pick[uint64](t, 9, 0, 0) // the short run includes seed 11, on which release 0.5.0 fails
+	for i := range tier.Pick[uint64](t, 4, 200, 2000) {
+		seed := first + i
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				s := drawStopScenario(t, seed)
