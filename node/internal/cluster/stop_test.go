@@ -87,7 +87,7 @@ func TestNodeEndsAfterMissingItsStopApproval(t *testing.T) {
 			x, y := b.at("a").cluster, b.at("b").cluster
 			return x.Peers.Heard("b") && y.Peers.Heard("a") && x.Metadata.Fresh(b.Context()) == nil
 		})
-		b.lose(func(string, wire.Method) bool { return true })
+		b.lose(func(_ string, m wire.Method) bool { return m != wire.MethodLinks }) // the approval needs those answers
 		b.block(func(from, to string, m wire.Method) bool {
 			return (from == "c") != (to == "c") && m != wire.MethodWithdraw
 		})
