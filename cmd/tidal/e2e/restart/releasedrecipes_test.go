@@ -147,3 +147,15 @@ func serveProbeAnswer(t *testing.T) (port string) {
 	}
 	return port
 }
+
+// writeStandIns writes shell scripts into a new folder, for use in PATH.
+func writeStandIns(t *testing.T, scriptsByName map[string]string) (dir string) {
+	t.Helper()
+	dir = t.TempDir()
+	for name, script := range scriptsByName {
+		if err := os.WriteFile(filepath.Join(dir, name), []byte("#!/bin/sh\n"+script+"\n"), 0o700); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return dir
+}
