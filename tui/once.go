@@ -80,7 +80,11 @@ func Once(ctx context.Context, src Source, o Options) (*Report, error) {
 }
 
 // Write writes the report as text, in the columns of the screen.
-func (r *Report) Write(w io.Writer) error {
+func (r *Report) Write(w io.Writer) error { return r.WriteWithin(w, 0) }
+
+// WriteWithin is like Write, but leaves out the least important columns of a table that is wider
+// than maxWidth cells, as the screen does. A maxWidth of 0 keeps all columns.
+func (r *Report) WriteWithin(w io.Writer, maxWidth int) error {
 	th := theme{ascii: true}
 	m := newModel(Options{Cluster: r.picture.Cluster}, th, nil)
 	m.p = r.picture
@@ -97,7 +101,7 @@ func (r *Report) Write(w io.Writer) error {
 		rows = append(rows, nodeCells(&n))
 	}
 	b.WriteByte('\n')
-	writeColumns(&b, nodeColumns(), rows, "requests", "p99", "cpu")
+	writeColumns(&b, nodeColumns(), rows, maxWidth, "requests", "p99", "cpu")
 	rows = nil
 	for i := range s.Tables {
 		rows = append(rows, m.renderer().tableCells(&s.Tables[i]))
@@ -107,7 +111,7 @@ func (r *Report) Write(w io.Writer) error {
 	if slices.ContainsFunc(s.Tables, func(t api.Table) bool { return t.Activity != nil }) {
 		cols = append(cols, activityColumns()...)
 	}
-	writeColumns(&b, cols, rows)
+	writeColumns(&b, cols, rows, maxWidth)
 	if win := s.Window; win != nil && win.Matched > len(s.Tables) {
 		fmt.Fprintf(&b, "and %d more tables; --filter chooses among them\n", win.Matched-len(s.Tables))
 	}
@@ -117,7 +121,7 @@ func (r *Report) Write(w io.Writer) error {
 
 // writeColumns writes a table with columns sized to fit. It omits the charts and the columns in slow, which need more
 // than one sample.
-func writeColumns(b *strings.Builder, cols []column, rows [][]cell, slow ...string) {
+func writeColumns(b *strings.Builder, cols []column, rows [][]cell, maxWidth int, slow ...string) {
 	var kept, widths []int
 	for i, c := range cols {
 		if c.id == "" || slices.Contains(slow, c.id) {
@@ -128,6 +132,16 @@ func writeColumns(b *strings.Builder, cols []column, rows [][]cell, slow ...stri
 			w = max(w, width(r[i].text))
 		}
 		kept, widths = append(kept, i), append(widths, w)
+	}
+	for maxWidth > 0 && len(kept) > 1 && tableWidth(widths) > maxWidth {
+		leastImportant := 0
+		for n, i := range kept {
+			if cols[i].rank >= cols[kept[leastImportant]].rank {
+				leastImportant = n
+			}
+		}
+		kept = slices.Delete(kept, leastImportant, leastImportant+1)
+		widths = slices.Delete(widths, leastImportant, leastImportant+1)
 	}
 	put := func(text func(i int) string) {
 		var l strings.Builder
@@ -141,4 +155,13 @@ func writeColumns(b *strings.Builder, cols []column, rows [][]cell, slow ...stri
 	for _, r := range rows {
 		put(func(i int) string { return r[i].text })
 	}
+}
+
+// tableWidth returns the cells that columns of these widths take, with the gaps between them.
+func tableWidth(widths []int) int {
+	total := gap * (len(widths) - 1)
+	for _, w := range widths {
+		total += w
+	}
+	return total
 }

@@ -165,6 +165,24 @@ func topError(err error) error {
 	return err
 }
 
+// writeSnapshot prints a snapshot as text. It fits a terminal, and has all columns in a pipe.
+func (a *app) writeSnapshot(r *tui.Report) error {
+	width := shell.TerminalWidth(a.Stdout)
+	if width == 0 {
+		return r.Write(a.Stdout)
+	}
+	var text strings.Builder
+	if err := r.WriteWithin(&text, width); err != nil {
+		return err
+	}
+	var lines []string
+	for line := range strings.SplitSeq(text.String(), "\n") {
+		lines = append(lines, shell.Wrap(line, width)...)
+	}
+	_, err := fmt.Fprint(a.Stdout, strings.Join(lines, "\n"))
+	return err
+}
+
 // topOnce prints one snapshot of the cluster.
 func (a *app) topOnce(c *cli.Context, cl *client.Client, o tui.Options, format string) error {
 	r, err := tui.Once(c.Context, cl, o)
@@ -174,7 +192,7 @@ func (a *app) topOnce(c *cli.Context, cl *client.Client, o tui.Options, format s
 	if format == shell.FormatJSON {
 		err = a.WriteJSON(r)
 	} else {
-		err = r.Write(a.Stdout)
+		err = a.writeSnapshot(r)
 	}
 	if err != nil {
 		return err
