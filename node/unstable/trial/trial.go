@@ -15,6 +15,8 @@ type Terms struct {
 type Process interface {
 	// Current returns the terms of the trial that this process runs in.
 	Current() Terms
+	// RunningBinary returns the SHA-256 of the binary of this process.
+	RunningBinary() (string, error)
 	// Progress tells the trial's guard that the node is not stuck.
 	Progress()
 	// Begin arranges that the coming restart in place runs a prepared binary on trial.

@@ -67,6 +67,9 @@ func (t *Trials) Current() trial.Terms {
 	return trial.Terms{}
 }
 
+// RunningBinary implements trial.Process.
+func (t *Trials) RunningBinary() (string, error) { return t.running() }
+
 // Progress implements trial.Process.
 func (t *Trials) Progress() {
 	if current := t.current.Load(); current != nil {

@@ -18,9 +18,8 @@ import (
 // installRetry is the pause after a binary could not be installed.
 const installRetry = 2 * time.Second
 
-// Installer is Binaries that can also install a prepared binary for a restart.
+// Installer installs a prepared binary for a restart.
 type Installer interface {
-	Binaries
 	Install(sha256 string) error
 }
 
@@ -148,11 +147,9 @@ func (t *Trials) follow(ctx context.Context) error {
 	if target == "" {
 		return nil
 	}
-	list, err := t.o.Binaries.List(ctx)
+	// The command has had the target checked. Another check could outlast a process that keeps crashing.
+	running, err := t.o.Process.RunningBinary()
 	if err != nil {
-		return err
-	}
-	if _, err = t.o.Binaries.Check(ctx, target); err != nil {
 		return err
 	}
 	// A node that catches up passes through rollbacks that ended long ago.
@@ -162,7 +159,7 @@ func (t *Trials) follow(ctx context.Context) error {
 	if stillOpen, _ := t.dueRollback(); stillOpen != rollback {
 		return nil
 	}
-	return t.installForRollback(ctx, rollback, target, list.Running.SHA256)
+	return t.installForRollback(ctx, rollback, target, running)
 }
 
 // confirmIfDue installs the running binary if a roll has confirmed it.

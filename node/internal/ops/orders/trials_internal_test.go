@@ -36,11 +36,7 @@ func (m *machine) InstallNow(sum string) error {
 	return nil
 }
 
-func (*machine) Check(context.Context, string) (api.Program, error) { return api.Program{}, nil }
-
-func (*machine) List(context.Context) (api.Programs, error) {
-	return api.Programs{Running: api.Program{SHA256: newBinary}}, nil
-}
+func (*machine) RunningBinary() (string, error) { return newBinary, nil }
 
 func trialsOf(m *machine, view *meta.View) *Trials {
 	return NewTrials(TrialOptions{

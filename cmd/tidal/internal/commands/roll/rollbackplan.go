@@ -46,7 +46,7 @@ func (b *wayBack) plan(ctx context.Context) (*roll.Plan, error) {
 	if o.Undoes == 0 {
 		b.app.Notef("note: roll %d was a complete rollback, so this one returns to the newer binary %s", last.id, o.Version)
 	} else {
-		b.app.Notef("going back from %s, the binary of roll %d, to %s", last.Options.Version, last.id, o.Version)
+		b.app.Notef("going back from %s, the binary of roll %d, to %s (%.12s)", last.Options.Version, last.id, o.Version, o.Binary)
 	}
 	for _, id := range b.unanswered() {
 		b.app.Notef("node %s does not answer, and is skipped: the upgrade has not reached it", id)

@@ -240,7 +240,8 @@ func (w *session) run(ctx context.Context, r api.Roll, p *roll.Plan) (*roll.Repo
 	report, err := runner.Run(context.WithoutCancel(ctx)) // a signal pauses the roll through Stop
 	shown.clear()
 	var printErr error
-	if report != nil {
+	worthShowing := len(p.Rolled()) > 0 || w.format == shell.FormatJSON // a rollback may restart nothing
+	if report != nil && worthShowing {
 		printErr = w.printReport(report)
 	}
 	if err != nil {
