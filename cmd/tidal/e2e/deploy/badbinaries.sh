@@ -14,32 +14,33 @@ roll_to_the_end() {
 }
 
 # roll_with_kills FLAG...: likewise, but kills the command at each step that it reports for the first time, and resumes.
-roll_with_kills() {
-	local -A seen
-	local line event pid code kills=0
-	while :; do
-		{
-			read -r pid
-			while read -r line; do
-				echo "$line"
-				case $line in
-				exit=*) code=${line#exit=} ;;
-				*'"event":"state"'* | *'"status":"paused"'*)
-					event=${line%%\"time\"*}${line#*\"node\":} # the roll, the node and the state
-					event=${event%%,\"note\"*}
-					[ -n "${seen[$event]:-}" ] || on operator kill -9 "$pid" 2>/dev/null || true
-					seen[$event]=1
-					;;
-				esac
-			done
-		} < <(on operator sh -c 'sh -c "echo \$\$; exec tidal roll \"\$@\" -o json" - "$@"; echo exit=$?' - "$@" </dev/null)
-		((code == 137)) || break
-		kills=$((kills + 1))
+# The loop runs on the operator's machine, because a kill from outside would come several steps late.
+roll_with_kills() { on operator bash -c "$(declare -f kill_and_resume)"'; kill_and_resume "$@"' - "$@"; }
+
+kill_and_resume() {
+	local -A killed_at
+	local line step output pid killed code=137
+	while ((code == 137)); do
+		exec {output}< <(exec tidal roll "$@" -o json)
+		pid=$!
+		killed=
+		while read -r line; do
+			step=${line%%\"time\"*}${line#*\"node\":} # the roll, the node and the state
+			step=${step%%,\"note\"*}
+			if [[ ! $killed && ! ${killed_at[$step]} && $line =~ \"event\":\"state\"|\"status\":\"paused\" ]]; then
+				kill -9 "$pid"
+				killed=yes
+				killed_at[$step]=yes
+			fi
+			echo "$line"
+		done <&"$output"
+		exec {output}<&-
+		wait "$pid"
+		code=$?
 		set -- resume --force
 	done
-	echo "the roll was killed $kills times"
-	# 1 means that the last kill came after the end, so that nothing was left to resume.
-	((kills > 0 && (code == 11 || code == 1))) || fail "the roll has exited with $code"
+	echo "the roll was killed ${#killed_at[@]} times, and has exited with $code"
+	((${#killed_at[@]} > 0 && code == 11))
 }
 
 # goes_back BINARY PATTERN FLAG...: under load, the function in `roll_with` takes all nodes back, and shows the cause.

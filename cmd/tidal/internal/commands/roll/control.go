@@ -41,6 +41,11 @@ func (a *app) openRollIf(c *cli.Context, verb string, applies func(*api.Roll) bo
 }
 
 func nothingTo(verb string, r api.Roll) error {
+	// The command may have died just before it could report that the upgrade has failed.
+	p, unreadable := planOf(&r)
+	if verb == "resume" && r.Status == api.RollDone && unreadable == nil && isAutomaticRollback(p) {
+		return rolledBackError(p.Options.Undoes)
+	}
 	return shell.WithHint(shell.WithCode(shell.ExitFailed, fmt.Errorf("there is nothing to %s: roll %d is %s", verb, r.ID, r.Status)), "`tidal roll history` lists the last rolls")
 }
 

@@ -250,6 +250,11 @@ func (w *session) goBackAfterFailure(c *cli.Context, failure *roll.Report, o rol
 	return shell.WithCode(shell.ExitPaused, fmt.Errorf("roll %d has failed, and its rollback is not complete: %w", failure.Roll, err))
 }
 
+// isAutomaticRollback reports whether --rollback-on-failure has made this plan.
+func isAutomaticRollback(p *roll.Plan) bool {
+	return p.Options.RollbackOnFailure && p.Options.Undoes != 0
+}
+
 // rolledBackError is the result of a roll with --rollback-on-failure that has gone back.
 func rolledBackError(upgrade uint64) error {
 	err := fmt.Errorf("roll %d has failed and was rolled back: its nodes run their old binary", upgrade)

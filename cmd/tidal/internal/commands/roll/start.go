@@ -247,7 +247,7 @@ func (w *session) run(ctx context.Context, r api.Roll, p *roll.Plan) (*roll.Repo
 	if err != nil {
 		return report, rollError(r.ID, err) // also covers a failed output, which pauses the roll
 	}
-	if p.Options.RollbackOnFailure && p.Options.Undoes != 0 {
+	if isAutomaticRollback(p) {
 		return report, rolledBackError(p.Options.Undoes)
 	}
 	if advice := w.cluster.nextStep(ctx, p); advice != "" {
