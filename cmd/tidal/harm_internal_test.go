@@ -192,7 +192,7 @@ func rollChanges() []change {
 		{line: "roll abort", proof: "roll history", shows: "aborted"},
 		{line: "roll unlock --reason gone --yes", code: 1, says: "aborted"},
 		{line: "roll --only b --yes", code: 7, says: "would keep 1 of its 3 voters"},
-		{line: "roll rollback --yes", code: 7, says: "previous binary"},
+		{line: "roll rollback --yes", code: 7, says: "nothing to roll back"},
 		{line: "roll stage --binary DIR/config.toml", code: 7, says: "node"},
 	}
 }
@@ -215,7 +215,7 @@ func processChanges() []change {
 			proof: "etcd import --from $NEW_ETCD --dry-run -o json", shows: `"rows": 2`, undo: "tables read-only orders off",
 		},
 		{line: "roll stage --binary DIR/next", code: 7, says: "node c"},
-		{line: "roll rollback --only b --stall 1s --yes", code: 7, says: "node c is unknown"},
+		{line: "roll rollback --only b --yes", code: 7, says: "would keep 1 of its 3 voters"},
 		{line: "cluster create x a=$a b=$b c=$c --timeout 3s", code: 6, says: "node c"},
 		{line: "cluster create x a=$a b=$b --zone b=west", code: 7, says: "is not in zone west"},
 		{line: "cluster create y b=$b", code: 7, says: "has node b of cluster x"},
