@@ -175,7 +175,7 @@ func TestCrashingBinaryReachesOneNodeWheneverTheOperatorDies(t *testing.T) {
 				s.lifetime = map[string]time.Duration{"a": lifetime, "b": lifetime, "c": lifetime}
 				report, err := s.takeOver(t, states)
 				if errors.Is(err, context.Canceled) {
-					time.Sleep(api.DefaultClaim)
+					<-time.After(api.DefaultClaim)
 					clear(s.claimed)
 					report, err = s.takeOver(t, 0)
 				}

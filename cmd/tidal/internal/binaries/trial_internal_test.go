@@ -16,10 +16,10 @@ func TestGuardActsOnlyAfterSilence(t *testing.T) {
 			reports, node := io.Pipe()
 			defer node.Close()
 			go func() {
-				time.Sleep(time.Minute) // the old incarnation is still closing
+				<-time.After(time.Minute) // the old incarnation is still closing
 				for range 10 {
 					node.Write([]byte{'.'})
-					time.Sleep(patience - time.Second)
+					<-time.After(patience - time.Second)
 				}
 				if !hangs {
 					node.Close()
