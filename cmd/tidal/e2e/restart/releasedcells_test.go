@@ -38,13 +38,18 @@ func TestPrintedCellsEqualThoseOfTheRelease(t *testing.T) {
 		}
 		rig.Eventually(t, rig.Patience, func() error {
 			before := cellsOf(released)
-			today := cellsOf(rig.Binary(t))
+			today := slices.DeleteFunc(cellsOf(rig.Binary(t)), isNewCheck)
 			if len(before) == 0 || !slices.EqualFunc(today, before, beginsWith) {
 				return fmt.Errorf("tidal %s prints\n%q\nand the release\n%q", line, today, before)
 			}
 			return nil
 		})
 	}
+}
+
+// isNewCheck reports whether a line is a check of a roll that the release lacks.
+func isNewCheck(cells []string) bool {
+	return cells[0] == "links" || cells[0] == "crashes"
 }
 
 // splitCells returns the lines that have several cells.
