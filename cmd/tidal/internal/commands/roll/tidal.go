@@ -97,7 +97,9 @@ func (t tidalCluster) stage(ctx context.Context, p *roll.Plan, b *roll.Binary) e
 	if want := p.Options.Version; want != "" && want != release.Version {
 		return shell.WithCode(shell.ExitRefused, fmt.Errorf("no node was stopped: the binary is %s, but --upgrade-to is %s", release.Version, want))
 	}
-	if !release.Trials {
+	// A node that knows no trials omits that field, whatever the binary. The plan has warned of such nodes.
+	nodesKnowTrials := slices.ContainsFunc(p.Checks, func(c roll.Check) bool { return c.Name == "trial" && c.Level == roll.OK })
+	if nodesKnowTrials && !release.Trials {
 		t.app.Notef("warning: %s cannot run on trial, so each node installs it at once", release.Version)
 	}
 	p.Options.Version = release.Version
