@@ -84,6 +84,7 @@ func someError() *api.Error {
 func TestAllFieldsSurviveRoundTrip(t *testing.T) {
 	hello, limited := someHello(), *someError()
 	limited.Limited = true
+	limited.Cause = api.CauseCannotStart
 	samples := map[string]struct {
 		value  any
 		encode func() []byte
@@ -112,7 +113,14 @@ func TestAllFieldsSurviveRoundTrip(t *testing.T) {
 		"error": {
 			limited,
 			func() []byte { return wire.AppendError(nil, &limited) },
-			func(b []byte) (any, error) { e, err := wire.DecodeError(b); return value(e), err },
+			func(b []byte) (any, error) {
+				e, err := wire.DecodeError(b)
+				if err == nil {
+					// The cause is only sent over HTTP, because released nodes refuse a longer error.
+					e.Cause = limited.Cause
+				}
+				return value(e), err
+			},
 		},
 		"digest call": {
 			wire.DigestCall{Kind: wire.DigestQuarantine, Table: 300, Replica: 70000, Idle: true},
