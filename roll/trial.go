@@ -92,7 +92,7 @@ func (r *Runner) awaitInstalled(ctx context.Context) error {
 			return &api.Error{
 				Code:    api.CodeCheckFailed,
 				Message: fmt.Sprintf("all nodes were restarted, but the next start of node %s may run its former binary: %s", id, problem),
-				Hint:    "the node's log shows the cause; then repeat this command, which skips the other nodes",
+				Hint:    "the node's log shows the cause; then repeat this command, which skips the other nodes. Do not finalize before it succeeds",
 			}
 		}
 	}

@@ -40,6 +40,7 @@ func startGuard(program string, environ []string, given handover) (*guard, error
 		return nil, fmt.Errorf("start the guard of the trial: %w", err)
 	}
 	defer reports.Close() //nolint:errcheck // only the child reads it
+	//nolint:gosec // The program is the binary of this node.
 	given.GuardPID, err = syscall.ForkExec(program, []string{guardName, "serve"}, &syscall.ProcAttr{
 		Env:   append(slices.Clone(environ), variable),
 		Files: []uintptr{reports.Fd(), uintptr(syscall.Stdout), uintptr(syscall.Stderr)},

@@ -226,7 +226,7 @@ func owesRollback(r *api.Roll) bool {
 func (w *session) runOrGoBack(c *cli.Context, r api.Roll, p *roll.Plan) error {
 	report, err := w.run(c.Context, r, p)
 	failed := report != nil && report.Failed && !errors.Is(err, roll.ErrTaken)
-	interrupted := c.Context.Err() != nil
+	interrupted := c.Err() != nil
 	if !failed || interrupted || !p.Options.RollbackOnFailure || p.Options.Undoes != 0 {
 		return err
 	}

@@ -42,7 +42,7 @@ func (a *app) serveInRole(c *cli.Context, faults func(*node.Options) error) erro
 	if onTrial.Ended() {
 		return err
 	}
-	if c.Context.Err() != nil {
+	if c.Err() != nil {
 		onTrial.NoteStop()
 		return err
 	}
