@@ -175,7 +175,8 @@ func badValues() map[string][]wrong {
 		"--only": {{value: "nowhere", says: "nowhere", asks: true}}, "--skip": {{value: "nowhere", says: "nowhere", asks: true}},
 		"roll rollback --only": text, "roll rollback --skip": text, // known wrong only once the nodes have said what they ran before
 		"roll rollback --binary": each("takes no --binary", "text"), "roll rollback --upgrade-to": each("takes no --upgrade-to", "v2"), "--by-zone": text, "--allow-unavailable": text,
-		"--max-unavailable": each("--max-unavailable", "0", "-1"), "--pause-after": each("--pause-after", "-1"), "--max-refusals": text,
+		"--allow-config-change": text,
+		"--max-unavailable":     each("--max-unavailable", "0", "-1"), "--pause-after": each("--pause-after", "-1"), "--max-refusals": text,
 		"--trial": durations("trial"), "--rollback-on-failure": text, "--settle": durations("settle"), "--stall": durations("stall", "0s", "999ms"),
 		"--upgrade-to": text, "--binary": {{value: "nowhere", says: "nowhere", code: shell.ExitConfig}, {value: "certs", says: "certs", code: shell.ExitConfig}},
 		"--driver": each("unknown driver", "ssh", "Exec"), "--command": each("go together", "true"), "--hook-before": text, "--hook-after": text,
@@ -196,7 +197,7 @@ func badValues() map[string][]wrong {
 		"--interval": durations("interval", "1ms", "2m"), "--read-only": text, "--theme": each("no theme", "pink"), "--ascii": text,
 		"--clients": each("--clients", "-1", "10001"), "--writers": each("--writers", "-1", "10001"), "--readers": each("--readers", "-1", "10001"),
 		"--reads": each("--reads", "-1", "101", "NaN", "Inf"), "--tables": each("--tables", "0", "10001"), "--keys": each("--keys", "0", "1000000001"),
-		"--size": each("--size", "-1", "1.5", "2MiB", "1KBit", "x"), "--rate": each("--rate", "0", "-1", "NaN", "Inf", "1e300"), "--warmup": durations("warmup"), "--native": text, "--direct": text,
+		"--size": each("--size", "-1", "1.5", "2MiB", "1KBit", "x"), "--rate": each("--rate", "0", "-1", "NaN", "Inf", "1e300"), "--warmup": durations("warmup"), "--native": text, "--direct": text, "--verify": text,
 		"--describe": text,
 
 		// a shared cluster

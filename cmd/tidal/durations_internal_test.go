@@ -23,7 +23,7 @@ func TestEveryDurationFlagTakesTheSameUnits(t *testing.T) {
 	try := func(line string) (refused bool, text string) {
 		var out bytes.Buffer
 		ctx := ended
-		if regexp.MustCompile(`--(node-|etcd-|log-|settle|stall)\S*=\d`).MatchString(line) { // these are read after a file
+		if regexp.MustCompile(`--(node-|etcd-|log-|settle|stall|trial)\S*=\d`).MatchString(line) { // these are read after a file
 			ctx = t.Context()
 		}
 		code := run(ctx, strings.Fields(line), strings.NewReader(""), &out, &out, func(name string) (string, bool) { v, ok := g.env[name]; return v, ok })

@@ -8,6 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"tidal/cmd/tidal/e2e/harness/rig"
+	"tidal/cmd/tidal/e2e/tier"
 )
 
 // printedAt80Columns runs a command on a narrow terminal, and returns what it has printed.
@@ -24,6 +25,7 @@ func printedAt80Columns(t *testing.T, c *rig.Cluster, line string) string {
 }
 
 func TestStatusNodeListAndPlanFitATerminalOf80Columns(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := rig.NewCluster(t, rig.Options{})
 	c.StartAll(t)
@@ -48,6 +50,7 @@ func TestStatusNodeListAndPlanFitATerminalOf80Columns(t *testing.T) {
 		}
 	}
 	c.Nodes[2].Kill()
+	c.AwaitDown(t, c.Nodes[2])
 	expectFit("status", "tidal: degraded")
 	expectFit("node list", "REASON")
 }

@@ -53,7 +53,8 @@ func TestFileThatWouldStrandTheNodeRefusesRestartAndRoll(t *testing.T) {
 		c.Admin(t, 7, "node restart n1", says)
 	}
 	editConfig(t, c, n, c.Data(n.ID), c.Data("typo"))
-	c.Admin(t, 7, "roll --dry-run --driver manual", "node.data is")
+	c.Admin(t, 7, "roll --dry-run", "node.data is")
+	c.Admin(t, 0, "roll --dry-run --driver manual", "node.data is")
 	c.Admin(t, 7, "node drain n1 --safe", "it would not start again", "node.data is", "is given up")
 	editConfig(t, c, n, "[disk]", "[dsik]")
 	c.Admin(t, 7, "roll --yes", "dsik")
@@ -81,9 +82,24 @@ func TestFileThatBreaksAfterThePlanKeepsItsNodeRunning(t *testing.T) {
 	c := rig.NewCluster(t, rig.Options{Direct: true})
 	c.StartAll(t)
 	stopped := filepath.Join(c.Dir, "stopped")
-	roll := c.AsAdmin("roll", "--yes", "--only", "n1", "--stall", "5s", "--driver", "exec",
-		"--hook-before", "echo '[dsik]' >>"+c.Nodes[0].Config, "--command", "touch "+stopped)
-	c.Exits(t, 8, roll, "check config blocks node n1", "dsik")
+	// The only program in the roll's path is an ssh that runs nothing.
+	programs := t.TempDir()
+	script := "#!/bin/sh\ncase $* in *restart*) : >" + stopped + ";; *) echo 30s;; esac\n"
+	if err := os.WriteFile(filepath.Join(programs, "ssh"), []byte(script), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	expectRoll := func(code int, phrase string, flags ...string) {
+		t.Helper()
+		cmd := c.RollCmd(t, append(flags, "--yes", "--only", "n1", "--stall", "5s", "--driver", "exec", "--command", "systemd-ssh")...)
+		cmd.Env = append(cmd.Environ(), "PATH="+programs)
+		output, _ := cmd.CombinedOutput()
+		if cmd.ProcessState.ExitCode() != code || !strings.Contains(string(output), phrase) {
+			t.Fatalf("want exit code %d and %q:\n%s", code, phrase, output)
+		}
+	}
+	expectRoll(8, "check config blocks node n1", "--hook-before", "echo '[dsik]' >>"+c.Nodes[0].Config)
+	expectRoll(7, "--allow-config-change", "--dry-run")
+	expectRoll(0, "dsik", "--dry-run", "--allow-config-change")
 	if _, err := os.Stat(stopped); err == nil {
 		t.Error("the roll has run its command")
 	}
