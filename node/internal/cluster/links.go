@@ -62,8 +62,9 @@ func (ps *Peers) answerLinks(ctx context.Context, payload []byte) ([]byte, error
 	wanted := strings.Fields(string(payload))
 	reached := ps.probe(ctx, func(node string) bool { return slices.Contains(wanted, node) })
 	// A node whose disk has just begun to hang can answer calls, but acknowledges no write.
-	ps.o.Host.Wake()
-	for ps.o.Host.Idle() > time.Since(asked) {
+	// So its raft loop must have run after the call arrived.
+	for ps.o.Host.Idle() >= time.Since(asked) {
+		ps.o.Host.Wake()
 		if !sleep.For(ctx, 5*time.Millisecond) {
 			return nil, apierr.NotReady("the raft loop of node %s is stalled", ps.o.Node)
 		}
