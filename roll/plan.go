@@ -136,6 +136,10 @@ func (p *Plan) addChecks(set []string, all []Check) {
 		subject = "nodes "
 	}
 	for _, c := range all {
+		hasWarnedOfLinks := slices.ContainsFunc(p.Checks, func(shown Check) bool { return shown.Name == "links" && shown.Level == Warn })
+		if c.Name == "links" && c.Level == Warn && hasWarnedOfLinks {
+			continue // An upgrade from an old release would repeat this warning for every node.
+		}
 		if c.Level != OK && c.Level != Unknown && !slices.Contains([]string{"budget", "view", "leader"}, c.Name) {
 			c.Detail = subject + strings.Join(set, ", ") + ": " + c.Detail
 			p.Checks = append(p.Checks, c)

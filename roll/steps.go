@@ -549,7 +549,7 @@ func (r *Runner) awaitOwners(ctx context.Context, id string, d nodeData) error {
 	}
 	text := r.Plan.traits().ownersBackNote
 	if away > 0 {
-		text = "the roll goes on, and waits no longer for " + quantity(away, "table") + " to return"
+		text = "the roll goes on, and waits no longer for " + quantity(away, "table") + " to return; other nodes serve them meanwhile"
 	}
 	return r.record(ctx, id, StateOwnersBack, d, text)
 }

@@ -93,8 +93,8 @@ func (r *Report) WriteWithin(w io.Writer, maxWidth int) error {
 	ready, all := m.ready()
 	leader := api.Event{Kind: api.EventMetaLeader, To: clean(s.MetaLeader), Term: s.MetaTerm}
 	fmt.Fprintf(&b, "cluster %s (%s) as node %s sees it: %d of %d nodes serve; %s\n", clean(s.Cluster), s.ClusterID, clean(s.Node), ready, all, leader)
-	for _, p := range r.picture.problems() {
-		fmt.Fprintf(&b, "! %s\n", p.Text)
+	for _, p := range r.Problems {
+		fmt.Fprintf(&b, "! %s\n", p)
 	}
 	var rows [][]cell
 	for _, n := range m.nodeRows() {
@@ -114,6 +114,12 @@ func (r *Report) WriteWithin(w io.Writer, maxWidth int) error {
 	writeColumns(&b, cols, rows, maxWidth)
 	if win := s.Window; win != nil && win.Matched > len(s.Tables) {
 		fmt.Fprintf(&b, "and %d more tables; --filter chooses among them\n", win.Matched-len(s.Tables))
+	}
+	// Advice comes last and without the mark of a problem, because the cluster is healthy despite it.
+	for _, f := range r.Findings {
+		if !slices.Contains(r.Problems, f.Text) {
+			fmt.Fprintf(&b, "\nnote: %s\n", f.Text)
+		}
 	}
 	_, err := io.WriteString(w, b.String())
 	return err

@@ -27,6 +27,12 @@ func (c tableColumn) width() int {
 	return widest
 }
 
+// longestWord returns the width below which the column has to split a word.
+func (c tableColumn) longestWord() int {
+	words := strings.Fields(strings.Join(c, " "))
+	return tableColumn(words).width()
+}
+
 // readableWidth returns the width that the column needs if its sentences take several lines.
 func (c tableColumn) readableWidth() int {
 	hasSentences := slices.ContainsFunc(c[1:], func(cell string) bool { return strings.Contains(cell, " ") })
@@ -46,19 +52,34 @@ func (c tableColumn) isEmpty() bool {
 //
 //  1. It leaves out the optional columns that are empty.
 //  2. It leaves out the other optional columns, in the order in which they are listed.
-//  3. It narrows the widest columns, whose cells then continue on further lines.
+//  3. It narrows columns, whose cells then continue on further lines.
 func fitTable(rows [][]string, optional []string, width int) string {
 	columns := leaveOutColumns(columnsOf(rows), optional, width)
 	widths := widthsOf(columns, tableColumn.width)
+	longestWords := widthsOf(columns, tableColumn.longestWord)
 	for lineWidth(widths) > width && slices.Max(widths) > 1 {
-		widest := slices.Index(widths, slices.Max(widths))
-		widths[widest]--
+		widths[columnToNarrow(widths, longestWords)]--
 	}
 	var text strings.Builder
 	for row := range rows {
 		writeFittedRow(&text, columns, widths, row)
 	}
 	return text.String()
+}
+
+// columnToNarrow returns the widest column that can lose a character without splitting a word, such
+// as the name of a node. If there is none, it returns the widest column.
+func columnToNarrow(widths, longestWords []int) int {
+	candidates := slices.Clone(widths)
+	for i := range candidates {
+		if widths[i] <= longestWords[i] {
+			candidates[i] = 0
+		}
+	}
+	if slices.Max(candidates) == 0 {
+		candidates = widths
+	}
+	return slices.Index(candidates, slices.Max(candidates))
 }
 
 // columnsOf turns rows into columns. A row may have fewer cells than there are headings.

@@ -62,3 +62,11 @@ func TestMessageBreaksBetweenWordsAndNeverInACommand(t *testing.T) {
 		}
 	}
 }
+
+func TestSentencesAreBrokenBeforeANameIsSplit(t *testing.T) {
+	rows := [][]string{{"NODE", "STEP"}, {"production-west-node-1", "restart in place"}}
+	want := "NODE                    STEP\nproduction-west-node-1  restart in\n                        place\n"
+	if got := fitTable(rows, nil, 35); got != want {
+		t.Errorf("the table is\n%swant\n%s", got, want)
+	}
+}

@@ -50,7 +50,7 @@ func WriteTables(a shell.App, tables []api.Table) error {
 			rows[i] = append(rows[i], column.cell(t))
 		}
 	}
-	return a.WriteTable(headings, rows, "TERM", "PLACE", "KEEP", "ZONES", "SIZE-LIMIT", "HISTORY", "SIZE", "REPLICAS")
+	return a.WriteTable(headings, rows, "TERM", "PLACE", "KEEP", "ZONES", "SIZE-LIMIT", "HISTORY", "SIZE", "REPLICAS", "READ-ONLY")
 }
 
 func replicaNodes(t api.Table) string {

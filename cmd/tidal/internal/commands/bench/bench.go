@@ -40,7 +40,7 @@ func Command(sh shell.App) *cli.Command {
 			"Ctrl-C prints the results so far.\n\n" +
 			"--verify tests a change such as a roll. Each request then writes a new row, and at the end all rows are\n" +
 			"read back. The exit code is 1 if a write failed or an acknowledged row is lost, and otherwise 0, also\n" +
-			"if Ctrl-C has ended the writes early.",
+			"if Ctrl-C has ended the writes early. A refused connection counts as a failure, so a reboot fails this test.",
 		Flags: append(shell.ConnectFlags(), shell.OutputFlag(),
 			&cli.IntFlag{Name: "clients", Usage: "run `N` clients that both write and read", DefaultText: "64"},
 			&cli.Float64Flag{Name: "reads", Usage: "`PERCENT` of the clients' requests that are reads", DefaultText: "0"},

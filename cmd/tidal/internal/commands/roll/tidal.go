@@ -187,7 +187,7 @@ func (t tidalCluster) printReport(r *roll.Report) error {
 		rows = append(rows, line(n.Node, n.Requests, n.Refused, n.LongestMS, shut, n.P99Before, n.P99During))
 	}
 	rows = append(rows, line("all", r.Requests, r.Refused, r.LongestMS, "", r.P99Before, r.P99During))
-	if err := t.app.WriteTable([]string{"NODE", "REQUESTS", "REFUSED", "LONGEST", "PORT SHUT", "P99 BEFORE", "P99 DURING"}, rows); err != nil {
+	if err := t.app.WriteTable([]string{"NODE", "REQUESTS", "REFUSED", "LONGEST", "PORT SHUT", "P99 BEFORE", "P99 DURING"}, rows, "P99 BEFORE", "PORT SHUT"); err != nil {
 		return err
 	}
 	for _, n := range r.Nodes {
