@@ -14,11 +14,12 @@ const crashRetryPause = time.Second
 // goesBack reports whether the roll removes the binary of an upgrade. Such a roll expects crashes.
 func (o *Options) goesBack() bool { return o.Undoes != 0 }
 
-// wayBack returns the sentence that tells how to undo what the roll has done, or "" for a rollback.
+// wayBack returns the sentence that tells how to undo what the roll has done. For a rollback it
+// warns that an abort is no way back.
 func (o *Options) wayBack() string {
 	switch {
 	case o.goesBack():
-		return ""
+		return "An abort would keep the newer binary on the nodes that still run it"
 	case o.Binary != "":
 		return "To go back: `tidal roll rollback`"
 	}

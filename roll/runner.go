@@ -295,8 +295,8 @@ func (r *Runner) explainPause(trouble *TroubleError, report *Report) {
 		report.FailedNode = trouble.Node
 	}
 	mayWantBack := len(stopped) > 0 && (report.Failed || r.Plan.Options.Binary != "")
-	if way := r.Plan.Options.wayBack(); way != "" && mayWantBack {
-		trouble.Hint += ". " + way
+	if mayWantBack || r.Plan.Options.goesBack() {
+		trouble.Hint += ". " + r.Plan.Options.wayBack()
 	}
 }
 

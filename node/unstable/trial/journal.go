@@ -17,6 +17,18 @@ func Requested(nodeRecord []byte) Terms {
 	return record.Trial
 }
 
+// Incarnation returns the incarnation as which a node has begun its trial, or "" if its record asks
+// for no trial, or the roll has not seen the node return.
+func Incarnation(nodeRecord []byte) string {
+	var record struct {
+		After string `json:"after"`
+	}
+	if Requested(nodeRecord) == (Terms{}) || json.Unmarshal(nodeRecord, &record) != nil {
+		return ""
+	}
+	return record.After
+}
+
 // Withheld reports whether a roll with this report has ended without confirming the trials,
 // because the operator is going back.
 func Withheld(report []byte) bool {

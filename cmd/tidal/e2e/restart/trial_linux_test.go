@@ -243,3 +243,47 @@ func TestTrialOfARunningRollIsEndedByRollbackAndAwaitedByFinalize(t *testing.T) 
 	c.Admin(t, 0, "cluster finalize --yes", "waiting for the end of roll", "has feature level 2")
 	c.wantEverywhere(t, versionB)
 }
+
+func TestTrialThatCrashesDuringAPauseIsNamedByStatusAndAbort(t *testing.T) {
+	c := newTrialCluster(t, false)
+	first := c.Nodes[c.pauseAfterOneNode(t)]
+	c.Admin(t, 8, "roll resume")
+	first.Kill()
+	first.Start(t, "")
+	c.Healthy(t, rig.Patience)
+	rig.Eventually(t, rig.Patience, func() error {
+		_, output := c.Tidal(t, c.AsAdmin("status")...)
+		if !strings.Contains(output, "node "+first.ID+" has restarted since roll 1") {
+			return errors.New(output)
+		}
+		return nil
+	})
+	c.Admin(t, 0, "roll abort", "has failed its trial on node "+first.ID)
+
+	// A paused restart is no upgrade, so a rollback must not reach past it unasked.
+	c.supervisedRoll(t, "--pause-after 1", 8, nil)
+	c.Admin(t, 9, "roll rollback --yes", "has sent no binary")
+	c.Admin(t, 0, "roll abort")
+	c.supervisedRoll(t, "rollback", 0, nil)
+	c.wantEverywhere(t, versionA)
+}
+
+func TestRollbackWaitsForNodesThatCrashTogether(t *testing.T) {
+	c := newTrialCluster(t, false)
+	c.supervisedRoll(t, "--binary "+c.releaseB, 0, nil)
+	var nextCrash time.Time
+	c.supervisedRoll(t, "rollback", 0, func(*rig.Node) {
+		if time.Now().Before(nextCrash) {
+			return
+		}
+		for _, n := range c.Nodes {
+			if isRelease(fmt.Sprintf("/proc/%d/exe", n.Process.PID()), versionB) {
+				n.Kill()
+			}
+		}
+		const supervisorDelay, lifetime = 2 * time.Second, 8 * time.Second
+		rig.Pause(supervisorDelay)
+		nextCrash = time.Now().Add(lifetime)
+	})
+	c.wantEverywhere(t, versionA)
+}

@@ -12,6 +12,7 @@ import (
 
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
+	"tidal/node/unstable/clip"
 	"tidal/roll"
 )
 
@@ -165,6 +166,9 @@ func (w *session) undo(ctx context.Context, r api.Roll) error {
 	}
 	kept := strings.Join(w.releaseClaims(ctx, &r, by), ", ")
 	r.Status, r.Why = api.RollAborted, "asked for by "+by
+	if pause := lastReport(&r); pause.FailedNode != "" {
+		r.Why = clip.To(r.Why+" after a failure: "+pause.Why, api.MaxRollText)
+	}
 	if kept != "" && !w.cluster.claims().expire {
 		r.Status, r.Why = api.RollPaused, "asked to abort by "+by+"; still drained: "+kept
 		err = shell.WithHint(shell.WithCode(shell.ExitPaused, fmt.Errorf("the roll is paused; still drained: %s", kept)), "fix the undrain command, then run `tidal roll abort` again")

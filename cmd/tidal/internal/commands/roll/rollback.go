@@ -83,12 +83,19 @@ func (w *session) newWayBack(c *cli.Context, o roll.Options) (*wayBack, error) {
 // confirmAndTake asks the operator once, and takes the way back. A running upgrade has to pause
 // before there can be a plan, so in that case the question comes first.
 func (b *wayBack) confirmAndTake(c *cli.Context) error {
-	last, err := b.journal.Roll(c.Context, 0)
-	if err != nil && api.CodeOf(err) != api.CodeRollNotFound {
-		return b.notBegun(fmt.Errorf("find the last roll: %w", err))
+	last, err := b.newestRoll(c.Context)
+	if err != nil {
+		return b.notBegun(err)
 	}
 	running, unreadable := planOf(&last)
-	if last.Status != api.RollRunning || unreadable != nil || running.Options.Binary == "" || running.Options.Undoes != 0 {
+	if last.Status.Open() && unreadable == nil && running.Options.Binary == "" {
+		// The operator may well mean this roll, and would lose an earlier upgrade that works.
+		err = fmt.Errorf("roll %d is %s, and has sent no binary that a rollback could take back", last.ID, last.Status)
+		hint := "end it with `tidal roll abort`; a rollback then undoes the last roll with --binary"
+		return b.notBegun(shell.WithHint(shell.WithCode(shell.ExitLocked, err), hint))
+	}
+	upgradeIsRunning := last.Status == api.RollRunning && unreadable == nil && running.Options.Undoes == 0
+	if !upgradeIsRunning {
 		return b.take(c.Context, func(p *roll.Plan) error { return b.confirm(c, p) })
 	}
 	what := fmt.Sprintf("Roll %d of %s will be stopped, and the nodes of cluster %s that it has upgraded will be restarted.", last.ID, last.By, running.Cluster)
@@ -125,17 +132,48 @@ func (b *wayBack) take(ctx context.Context, confirm func(*roll.Plan) error) erro
 	} else if err = b.approve(ctx, p, confirm); err != nil {
 		return b.notBegun(err)
 	}
-	if last.Status.Open() {
-		if err = b.endToGoBack(ctx, last); err != nil {
-			return b.notBegun(lockError(fmt.Errorf("end roll %d: %w", last.ID, err)))
-		}
-	}
-	r, err := b.begin(ctx, p)
+	var r api.Roll
+	err = b.retry(ctx, func() (err error) {
+		r, err = b.beginAfter(ctx, last.ID, p)
+		return finalUnlessOutage(err)
+	})
 	if err != nil {
 		return b.notBegun(err)
 	}
 	_, err = b.run(ctx, r, p)
 	return err
+}
+
+// beginAfter ends the previous roll if it is open, and begins the rollback. It can be repeated,
+// because a crash may swallow the answer to a step that has taken effect.
+func (b *wayBack) beginAfter(ctx context.Context, previous uint64, p *roll.Plan) (api.Roll, error) {
+	newest, err := b.journal.Roll(ctx, 0)
+	if err != nil {
+		return newest, fmt.Errorf("find the last roll: %w", err)
+	}
+	hasBegun := newest.ID > previous && newest.By == b.operator && newest.Status == api.RollRunning
+	if hasBegun {
+		return newest, nil
+	}
+	if newest.ID == previous && newest.Status.Open() {
+		if err = b.endToGoBack(ctx, newest); err != nil {
+			return newest, lockError(fmt.Errorf("end roll %d: %w", previous, err))
+		}
+	}
+	return b.begin(ctx, p)
+}
+
+// newestRoll returns the newest roll, or the zero roll if there is none.
+func (b *wayBack) newestRoll(ctx context.Context) (api.Roll, error) {
+	var newest api.Roll
+	err := b.retry(ctx, func() (err error) {
+		newest, err = b.journal.Roll(ctx, 0)
+		if err == nil || api.CodeOf(err) == api.CodeRollNotFound {
+			return nil
+		}
+		return finalUnlessOutage(fmt.Errorf("find the last roll: %w", err))
+	})
+	return newest, err
 }
 
 // approve shows the plan, asks the operator, and has the nodes check the binary.
@@ -155,12 +193,8 @@ func (b *wayBack) awaitIdleRoll(ctx context.Context) (api.Roll, error) {
 	var last api.Roll
 	var longestSilence time.Duration
 	err := shell.WaitFor(ctx, api.RollSilence+b.options.Stall, retryInterval, func(ctx context.Context) (err error) {
-		last, err = b.journal.Roll(ctx, 0)
-		switch {
-		case api.CodeOf(err) == api.CodeRollNotFound:
-			return nil
-		case err != nil: // the client has retried already
-			return &shell.FinalError{Err: fmt.Errorf("find the last roll: %w", err)}
+		if last, err = b.newestRoll(ctx); err != nil {
+			return &shell.FinalError{Err: err}
 		}
 		silence, gone := last.Alone()
 		if last.Status != api.RollRunning || gone || last.By == b.operator {

@@ -150,3 +150,27 @@ func TestRollbackWaitsOnlyForNodesThatMayRunTheNewBinary(t *testing.T) {
 		}
 	}
 }
+
+func TestRollbackReachesAnUnfinishedUpgradeBehindAFailedFix(t *testing.T) {
+	plans := []roll.Options{{Binary: "bad"}, {Binary: "fix"}}
+	for _, tc := range []struct {
+		otherNodeRuns string
+		aborted       uint64
+		want          uint64
+	}{
+		{"old", 1, 1},
+		{"old", 2, 2},
+		{"bad", 1, 2},
+		{"fix", 1, 2},
+	} {
+		way := wayBack{session: &session{journal: rolledBefore{plans: plans, aborted: tc.aborted}}}
+		answers := map[string]api.Programs{
+			"a": {Running: api.Program{SHA256: "bad"}},
+			"b": {Running: api.Program{SHA256: tc.otherNodeRuns}},
+		}
+		got, err := way.earlierUnfinishedUpgrade(t.Context(), upgrade{Plan: &roll.Plan{Options: plans[1]}, id: 2}, answers)
+		if err != nil || got.id != tc.want {
+			t.Errorf("%+v: it would undo roll %d: %v", tc, got.id, err)
+		}
+	}
+}

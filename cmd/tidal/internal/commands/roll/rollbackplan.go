@@ -51,8 +51,9 @@ func (b *wayBack) plan(ctx context.Context) (*roll.Plan, error) {
 	for _, id := range b.unanswered() {
 		b.app.Notef("node %s does not answer, and is skipped: the upgrade has not reached it", id)
 		o.Skip = append(o.Skip, id)
-		o.MaxUnavailable++ // it must not use up the budget; the checks of the quorums still count it
 	}
+	// Skipped nodes that are down must not use up the budget. The checks of the quorums still count them.
+	o.MaxUnavailable += max(len(b.view.Nodes)-len(b.answers), 0)
 	deadline := time.Now().Add(recoveryTime)
 	for {
 		p, err := b.planFromAnswers(last, o)
@@ -90,6 +91,9 @@ func (b *wayBack) planFromAnswers(last upgrade, o roll.Options) (*roll.Plan, err
 		}
 	}
 	p.Checks = append(p.Checks, roll.CheckBinary(p, nil, b.answers, nil))
+	if o.Undoes == 0 {
+		p.Checks = append(p.Checks, checkTrial(p, b.answers))
+	}
 	return p, nil
 }
 
@@ -101,12 +105,18 @@ func (b *wayBack) findUpgrade(ctx context.Context) (last upgrade, _ error) {
 			return err
 		}
 		if last, err = b.lastUpgrade(ctx, b.answers); err != nil {
-			return &shell.FinalError{Err: err}
+			return finalUnlessOutage(err)
+		}
+		if !slices.ContainsFunc(b.unanswered(), last.reached) {
+			if last, err = b.earlierUnfinishedUpgrade(ctx, last, b.answers); err != nil {
+				return finalUnlessOutage(err)
+			}
 		}
 		for _, id := range b.unanswered() {
 			if last.reached(id) {
 				unknown := shell.WithCode(shell.ExitRefused, fmt.Errorf("the previous binary of node %s is unknown: %w", id, b.problems[id]))
-				return shell.WithHint(unknown, "start the node, or leave it out with --skip; if its binary does not start, replace that with the file beside it that ends in .previous")
+				return shell.WithHint(unknown, "start the node; if its binary does not start, replace that with the file beside it that ends in .previous. "+
+					"If the quorums can spare a further node, --skip leaves it out")
 			}
 		}
 		return nil
@@ -187,6 +197,16 @@ func (b *wayBack) retry(ctx context.Context, step func() error) error {
 			return ctx.Err()
 		}
 	}
+}
+
+// finalUnlessOutage lets retry repeat only an error that crashing nodes explain.
+func finalUnlessOutage(err error) error {
+	noNodeServes := shell.CodeOf(err) == shell.ExitUnreachable || api.CodeOf(err) == api.CodeNotReady
+	answerIsLost := api.CodeOf(err) == api.CodeOutcomeUnknown || errors.Is(err, context.DeadlineExceeded)
+	if err == nil || noNodeServes || answerIsLost {
+		return err
+	}
+	return &shell.FinalError{Err: err}
 }
 
 // optionsToUndo completes the operator's options with the binary from before an upgrade.
@@ -286,69 +306,4 @@ func previousBinary(p *api.Programs, planned string) *api.Program {
 		}
 	}
 	return nil
-}
-
-// lastUpgrade returns the last roll that changed the binary. Rollbacks are skipped, so that the
-// next one continues them, unless the newest of these rolls is a rollback that can be reversed.
-func (w *session) lastUpgrade(ctx context.Context, answers map[string]api.Programs) (upgrade, error) {
-	history, err := w.journal.Rolls(ctx)
-	if err != nil {
-		return upgrade{}, fmt.Errorf("list the rolls: %w", err)
-	}
-	newest := true
-	var installedByHand []string // the versions of later rolls with --upgrade-to
-	for _, brief := range history {
-		r, err := w.journal.Roll(ctx, brief.ID)
-		if api.CodeOf(err) == api.CodeRollNotFound {
-			break
-		}
-		if err != nil {
-			return upgrade{}, fmt.Errorf("read roll %d: %w", brief.ID, err)
-		}
-		p, err := planOf(&r)
-		if err != nil {
-			return upgrade{}, err
-		}
-		if p.Options.Binary == "" {
-			installedByHand = append(installedByHand, p.Options.Version)
-			continue
-		}
-		complete := r.Status == api.RollDone && everywhere(answers, p.Options.Binary)
-		if !p.Options.Back || (newest && complete && isReversible(p, history)) {
-			return upgrade{p, r.ID, r.Nodes}, checkNotSuperseded(p, installedByHand, answers)
-		}
-		newest = false
-	}
-	return upgrade{}, shell.WithHint(shell.WithCode(shell.ExitRefused, errors.New("there is nothing to roll back: no roll in the history changed the binary")),
-		"tidal roll history lists them; roll to the binary that you want: tidal roll --binary FILE")
-}
-
-// checkNotSuperseded fails if a later roll with --upgrade-to has given a node another version.
-// The operator then wants to undo that roll, and a rollback would go back one release too far.
-func checkNotSuperseded(p *roll.Plan, laterVersions []string, answers map[string]api.Programs) error {
-	for _, id := range slices.Sorted(maps.Keys(answers)) {
-		version := answers[id].Running.Version
-		if version != p.Options.Version && slices.Contains(laterVersions, version) {
-			err := fmt.Errorf("node %s got %s by --upgrade-to, which keeps no previous binary", id, version)
-			return shell.WithHint(shell.WithCode(shell.ExitRefused, err), "end an open roll with `tidal roll abort`, then go back with `tidal roll --binary OLD-FILE`")
-		}
-	}
-	return nil
-}
-
-// isReversible reports whether a second rollback may undo a complete one. It never leads to the
-// binary of an upgrade that did not succeed.
-func isReversible(rollback *roll.Plan, history []api.Roll) bool {
-	upgradeFailed := slices.ContainsFunc(history, func(r api.Roll) bool { return r.ID == rollback.Options.Undoes && r.Status != api.RollDone })
-	return !upgradeFailed && len(rollback.Rolled()) > 0
-}
-
-// everywhere reports whether every node runs the binary with that hash.
-func everywhere(answers map[string]api.Programs, sum string) bool {
-	for _, p := range answers {
-		if p.Running.SHA256 != sum {
-			return false
-		}
-	}
-	return true
 }

@@ -100,6 +100,7 @@ func (t tidalCluster) checkAborted(ctx context.Context, r *api.Roll) error {
 	if err := await.NoTrial(ctx, t.Client); err != nil {
 		return shell.WithHint(shell.WithCode(shell.ExitFailed, err), "the node keeps trying to install its binary, and its log shows the obstacle")
 	}
+	t.warnOfFailedTrials(ctx, r.ID)
 	nodes, err := t.Client.Nodes(ctx)
 	for _, record := range r.Nodes {
 		silent := slices.ContainsFunc(nodes, func(n api.Node) bool { return n.Node == record.Node && n.Phase == "" })
@@ -108,4 +109,21 @@ func (t tidalCluster) checkAborted(ctx context.Context, r *api.Roll) error {
 		}
 	}
 	return err
+}
+
+// warnOfFailedTrials names the nodes on which the binary of an aborted roll has failed. That may have
+// happened unseen during a pause, and the abort has installed the same binary on the other nodes.
+func (t tidalCluster) warnOfFailedTrials(ctx context.Context, id uint64) {
+	view, err := t.View(ctx)
+	if err != nil {
+		t.app.Notef("warning: it is unknown whether the new binary has failed a trial: %v", err)
+		return
+	}
+	answers, _ := t.Ask(ctx, view) // The caller warns of the nodes that do not answer.
+	for _, node := range view.IDs() {
+		failed := answers[node].FailedTrial
+		if failed != nil && failed.Roll == id && anywhere(answers, failed.SHA256) {
+			t.app.Notef("warning: the new binary has failed its trial on node %s (%s), and other nodes keep it: `tidal roll rollback` takes them back", node, failed.Why)
+		}
+	}
 }
