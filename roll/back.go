@@ -47,11 +47,16 @@ func (r *Runner) rollNodeDespiteCrashes(ctx context.Context, id string, batch []
 }
 
 // isBackAlready reports whether a node needs no restart in a rollback, because its supervisor has
-// started the old binary after a crash.
+// started the old binary after a crash. A node that has crashed repeatedly is restarted all the same.
+// That resets its count of crashes, which would otherwise keep the mended cluster degraded.
 func (r *Runner) isBackAlready(ctx context.Context, node *Node) bool {
-	if !r.Plan.Options.goesBack() || r.Programs == nil || !node.Live() {
+	if !r.Plan.Options.goesBack() || r.Programs == nil || !node.Live() || node.crashing {
 		return false
 	}
 	binaries, err := r.programs(ctx, node.ID)
-	return err == nil && binaries.Incarnation.String() == node.Incarnation && binaries.Running.SHA256 == r.Plan.Options.Binary
+	if err != nil || binaries.Incarnation.String() != node.Incarnation {
+		return false
+	}
+	isInstalled := binaries.Installed != nil && binaries.Installed.SHA256 == r.Plan.Options.Binary
+	return isInstalled && binaries.Running.SHA256 == r.Plan.Options.Binary
 }

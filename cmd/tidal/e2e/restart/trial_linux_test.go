@@ -286,4 +286,9 @@ func TestRollbackWaitsForNodesThatCrashTogether(t *testing.T) {
 		nextCrash = time.Now().Add(lifetime)
 	})
 	c.wantEverywhere(t, versionA)
+	for i, n := range c.Nodes {
+		if status := c.Local(t, i); status.CrashesRepeatedly() {
+			t.Errorf("%s still counts as crashing, so the status would advise another rollback", n.ID)
+		}
+	}
 }

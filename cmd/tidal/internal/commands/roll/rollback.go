@@ -126,7 +126,9 @@ func (b *wayBack) take(ctx context.Context, confirm func(*roll.Plan) error) erro
 	}
 	if len(p.Rolled()) == 0 {
 		b.app.Notef("no node needs a restart to go back")
-		if before, unreadable := planOf(&last); unreadable == nil && last.Status == api.RollDone && before.Options.Undoes == p.Options.Undoes {
+		before, unreadable := planOf(&last)
+		repeatsLastRoll := unreadable == nil && last.Status == api.RollDone && before.Options.Undoes == p.Options.Undoes
+		if repeatsLastRoll && len(before.Options.Skip) <= len(p.Options.Skip) {
 			return b.notBegun(nil) // the history has this rollback already
 		}
 	} else if err = b.approve(ctx, p, confirm); err != nil {

@@ -174,3 +174,12 @@ func TestRollbackReachesAnUnfinishedUpgradeBehindAFailedFix(t *testing.T) {
 		}
 	}
 }
+
+func TestReversalOfAnOlderCommandsRollbackRunsOnTrial(t *testing.T) {
+	last := upgrade{Plan: &roll.Plan{Options: roll.Options{Binary: "old", Back: true}}, id: 2}
+	answers := map[string]api.Programs{"a": {Running: api.Program{SHA256: "old"}, Previous: &api.Program{SHA256: "new"}}}
+	o, err := optionsToUndo(last, answers, roll.Options{})
+	if err != nil || o.Undoes != 0 {
+		t.Errorf("the nodes would install the newer binary at once: %+v, %v", o, err)
+	}
+}

@@ -78,6 +78,7 @@ func (b *wayBack) planFromAnswers(last upgrade, o roll.Options) (*roll.Plan, err
 		}
 		unstable = unstable || (answered && !node.Ready())
 	}
+	countTrialsAsOld(b.view, o.Binary, b.answers)
 	p, err := roll.NewPlan(b.view, o)
 	if err != nil {
 		return nil, shell.WithCode(shell.ExitUsage, err)
@@ -220,7 +221,9 @@ func optionsToUndo(last upgrade, answers map[string]api.Programs, o roll.Options
 	o.Back = true
 	o.Undoes = last.id
 	o.Trial = 0
-	if last.Options.Undoes != 0 { // the reversal of a rollback is as risky as the upgrade was
+	// The rollbacks of releases up to 0.5.0 have only Back. A reversal has Back and a trial period.
+	isOldRollback := last.Options.Back && last.Options.Trial == 0
+	if last.Options.Undoes != 0 || isOldRollback { // the reversal of a rollback is as risky as the upgrade was
 		o.Undoes = 0
 		o.Trial = defaultTrial(o.Settle)
 	}
