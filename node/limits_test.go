@@ -99,6 +99,7 @@ func TestAtLimitsLongKeysAndSettingsNeedFeatureLevel4(t *testing.T) {
 }
 
 func TestAtLimitsASnapshotCarriesThePastOfTheLongestKey(t *testing.T) {
+	tier.Slow(t)
 	tier.Bulky(t)
 	t.Parallel()
 	c := newTestCluster(t, "a", "b", "c")

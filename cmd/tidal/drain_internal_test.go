@@ -12,6 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"tidal/cmd/tidal/e2e/tier"
 	"tidal/node"
 	"tidal/node/api"
 	"tidal/node/config"
@@ -38,6 +39,7 @@ func (c *slowConn) Read(p []byte) (int, error) {
 }
 
 func TestThreeSafeDrainsAtOnceKeepTheQuorum(t *testing.T) {
+	tier.Slow(t)
 	synctest.Test(t, func(t *testing.T) {
 		s := newSite(t)
 		s.work()

@@ -40,6 +40,7 @@ func keyedWrites(ctx context.Context, c *client.Client, word string) []func() er
 }
 
 func TestFirstCopyThatArrivesAfterItsKeyIsForgottenIsNotApplied(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	inSite(t, []int{1}, func(s *site) {
 		c := s.client(client.Options{}, 1)

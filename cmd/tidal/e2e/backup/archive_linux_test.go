@@ -213,6 +213,7 @@ func (s *archiveSite) replace(t *testing.T, name string, content []byte) {
 }
 
 func TestArchiveStorageTakesSingleEncryptedBackups(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := rig.NewCluster(t, rig.Options{Nodes: 1, Direct: true})
 	c.StartAll(t)

@@ -80,6 +80,7 @@ func TestBucketsWorkOrCommandsNameTheCause(t *testing.T) {
 }
 
 func TestRemoteLookingPathIsReadButWrittenOnlyOnInsistence(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := nodeWithTable(t)
 	site := &archiveSite{c: c, location: c.Dir + "/vault:archive", key: c.Dir + "/backup.key"}

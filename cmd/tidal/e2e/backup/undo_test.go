@@ -146,6 +146,7 @@ func TestRevertNamesAChangedRowAndCanLeaveItOut(t *testing.T) {
 }
 
 func TestRevertToATimeBeforeTheUpgradePointsToVersions(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := rig.NewCluster(t, rig.Options{Nodes: 1, Direct: true})
 	n := c.Nodes[0]

@@ -179,6 +179,7 @@ func TestSlowClientDoesNotBlockRestartInPlace(t *testing.T) {
 
 // An invalid configuration makes the node refuse a restart, with the cause, and keep running.
 func TestInvalidConfigurationRefusesRestartInPlace(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := rig.NewCluster(t, rig.Options{})
 	c.StartAll(t)

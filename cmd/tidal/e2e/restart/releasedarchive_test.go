@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"tidal/cmd/tidal/e2e/harness/rig"
+	"tidal/cmd/tidal/e2e/tier"
 	"tidal/node/api"
 )
 
@@ -124,6 +125,7 @@ func logOf(t *testing.T, c *rig.Cluster, table string) []api.LogRevision {
 
 // A record's age does not matter: only an archiver prunes, the moment is absolute, and restored leases have their whole TTLs.
 func TestReleasedArchivesRestoreToTheirEndAndToAMoment(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	forEachRecord(t, "archive.zip", checkArchive)
 }

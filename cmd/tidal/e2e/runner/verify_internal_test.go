@@ -91,6 +91,7 @@ func (cancel interrupter) Write(line []byte) (int, error) {
 }
 
 func TestInterruptionLosesOnlyTheRunningTest(t *testing.T) {
+	tier.Slow(t)
 	p := newProject(t, `
 		func TestFirst(t *testing.T) { ran(t) }
 		func TestSecond(t *testing.T) { if !marked("again") { t.Fail() } }
@@ -138,6 +139,7 @@ func TestLogAtTheTopIsNoChange(t *testing.T) {
 }
 
 func TestPassThatIsTooOldIsRepeated(t *testing.T) {
+	tier.Slow(t)
 	p := newProject(t, `func TestA(t *testing.T) {}`)
 	v := p.verification("load")
 	p.expect(v, true)

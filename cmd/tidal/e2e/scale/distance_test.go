@@ -40,6 +40,7 @@ func putAndRead(t *testing.T, c *rig.Cluster, writer, reader int, serializable b
 }
 
 func TestEtcdReadsAtEveryNodeSeeTheWritesBeforeThem(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	c := rig.NewCluster(t, rig.Options{Direct: true})
 	c.StartAll(t)

@@ -27,6 +27,7 @@ func (w *world) expectFault(words string) {
 }
 
 func TestTableThatWentBackIsNotJoinedWithItsFormerHistory(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	for name, c := range map[string]struct {
 		history api.History
@@ -252,6 +253,7 @@ func TestDroppedTableIsListedWithAMomentThatRestoresIt(t *testing.T) {
 }
 
 func TestRunThatCannotBeDeletedSparesNoOtherAndNewestListsOneRun(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	inWorld(t, 1, func(w *world) {
 		w.options.BaseEvery = time.Minute

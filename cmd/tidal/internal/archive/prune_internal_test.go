@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"tidal/cmd/tidal/e2e/tier"
 	"tidal/cmd/tidal/internal/bucket"
 )
 
@@ -94,6 +95,7 @@ func TestPruningDeletesWholeOldRunsAndNeverTheLastGoodOne(t *testing.T) {
 }
 
 func TestOnlyManyCrashesDelayABase(t *testing.T) {
+	tier.Slow(t)
 	t.Parallel()
 	for _, c := range []struct {
 		run   fakeRun

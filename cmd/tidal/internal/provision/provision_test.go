@@ -78,6 +78,7 @@ func TestInterruptedCreationContinues(t *testing.T) {
 }
 
 func TestInterruptedAdditionContinues(t *testing.T) {
+	tier.Slow(t)
 	for kind, automatic := range map[string]bool{"files": false, "automatic": true} {
 		t.Run(kind, func(t *testing.T) {
 			atEachMoment(t, 4, func(s *site) error {

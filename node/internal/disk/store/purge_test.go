@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"tidal/cmd/tidal/e2e/tier"
 	"tidal/node/internal/disk/store"
 )
 
@@ -74,6 +75,7 @@ func (q *queue) turn() int {
 }
 
 func TestHeadOfASteadyQueueSkipsFewKeys(t *testing.T) {
+	tier.Slow(t)
 	withReclaimer(t, func(r *reclaiming) {
 		q := &queue{tb: t, db: r.DB, history: true, random: r.random}
 		most := 0
