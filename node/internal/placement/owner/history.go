@@ -160,7 +160,7 @@ func (t *Tables) writeCall(ctx context.Context, r *replica, req *api.Request, ca
 	switch {
 	case errors.Is(err, table.ErrNoHistory): // the next owner repeats the answer
 		err = &api.Error{Code: api.CodeOutcomeUnknown, Message: "the replica of table " + r.info.Name + " left node " + t.o.Node + " before the write was answered"}
-	case api.CodeOf(err) == api.CodeTooMany:
+	case api.CodeOf(err) == api.CodeTooMany, errors.Is(err, answer.ErrTooLarge):
 		err = answer.AfterWrite(err)
 	}
 	return a, applied.Index, err

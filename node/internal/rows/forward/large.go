@@ -90,7 +90,11 @@ func (c Client) fetch(ctx context.Context, node string, reply []byte, memory int
 		return nil, err
 	}
 	size := int(min(end.Bytes, 2*history.MaxAnswer))
-	err = answer.From(ctx).Await(ctx, max(memory, size))
+	memory = max(memory, size)
+	err = answer.From(ctx).CheckSize(memory) // the owner may have more memory than this node
+	if err == nil {
+		err = answer.From(ctx).Await(ctx, memory)
+	}
 	var encoded []byte
 	if err == nil {
 		encoded, err = c.fetchParts(ctx, node, end.ID, size)

@@ -120,6 +120,7 @@ func (s *Service) Watch(c Caller, o watch.Options) (*watch.Stream, error) {
 	}
 	o.Table, o.Client = c.Table, c.Principal.Name
 	o.Role, o.Meter = c.Principal.Role, s.o.Meter
+	o.MaxRevisionBytes = s.o.Answers.Largest()
 	o.Current = func(ctx context.Context, t watch.Table, p history.Poll) (*history.Answer, error) {
 		return s.pollAs(ctx, c.Principal, t, p) // so that the owner checks the client too
 	}

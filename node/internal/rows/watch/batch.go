@@ -13,7 +13,7 @@ import (
 // noticeBytes is the size of events after which a notice ends with its revision.
 const noticeBytes = 1 << 20
 
-// errTooLarge is the failure of a watch whose events of one revision exceed history.MaxAnswer.
+// errTooLarge is the failure of a watch whose events of one revision exceed Options.MaxRevisionBytes.
 var errTooLarge = errors.New("the revision is too large")
 
 // Room is a stream's part of a budget for memory. Whenever Next returns events, the room holds their size, and the
@@ -108,7 +108,7 @@ func (s *Stream) nextBatch(ctx context.Context, w *watcher, r revisions) (batch,
 func (s *Stream) awaitBatch(ctx context.Context, w *watcher, r revisions, size int) (batch, error) {
 	ctx, cancel := s.untilEnd(ctx)
 	defer cancel()
-	for size <= history.MaxAnswer {
+	for size <= s.o.MaxRevisionBytes {
 		if err := s.reserve(ctx, size); err != nil {
 			return batch{}, errRetry
 		}
@@ -163,7 +163,7 @@ func (s *Stream) fail(w *watcher, revision int64, err error) {
 	case errors.Is(err, errTooLarge):
 		s.remove(w, Notice{Kind: Cancelled, Err: &api.Error{
 			Code: api.CodeTooLarge, Hint: "watch fewer keys, or without previous values",
-			Message: fmt.Sprintf("the events of revision %d are too large: the limit is %d bytes", revision, history.MaxAnswer),
+			Message: fmt.Sprintf("the events of revision %d are too large: the limit is %d bytes", revision, s.o.MaxRevisionBytes),
 		}})
 	default:
 		s.End(err)

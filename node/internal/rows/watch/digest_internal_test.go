@@ -156,6 +156,17 @@ func TestRevisionAboveTheLimitCancelsItsWatchUnread(t *testing.T) {
 	})
 }
 
+func TestSmallMemoryLowersTheLimitOfARevision(t *testing.T) {
+	watching(t, Options{}, func(t *testing.T, o *fakeOwner, h *Hub, _ *Stream) {
+		s := openWith(t, h, Options{MaxRevisionBytes: 8 << 20}, Watch{Span: history.Prefix("big/")})
+		o.change(func() { o.page = 1 })
+		large := o.write(make([]byte, 1<<20), numbered("big/", 9)...)
+		if n := expect(t, s, Cancelled, large); api.CodeOf(n.Err) != api.CodeTooLarge {
+			t.Errorf("the watch ended with %v, want too-large", n.Err)
+		}
+	})
+}
+
 func TestFeedsShrinkWhenTheirNumberGrows(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -63,6 +63,8 @@ type Options struct {
 	RequireOwner bool   // the stream ends with a routing error while the table has no owner
 	Current      Source // reads the table's revision for a new watch or for progress; nil: the hub's source
 	Room         Room   // nil: no budget
+	// MaxRevisionBytes lowers the limit on the events of one revision, which is history.MaxAnswer if this is 0.
+	MaxRevisionBytes int
 }
 
 func (o *Options) holder() quota.Holder {
@@ -108,6 +110,9 @@ type Stream struct {
 func (h *Hub) Open(o Options) *Stream {
 	if o.Current == nil {
 		o.Current = h.source
+	}
+	if o.MaxRevisionBytes == 0 || o.MaxRevisionBytes > history.MaxAnswer {
+		o.MaxRevisionBytes = history.MaxAnswer
 	}
 	if o.Room == nil {
 		o.Room = unlimited{}

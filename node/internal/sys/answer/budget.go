@@ -44,7 +44,8 @@ type Options struct {
 
 // Budget is the memory and the time slices of a node's answers. It is safe for concurrent use.
 type Budget struct {
-	o Options
+	o       Options
+	largest int // see Largest
 
 	mu        sync.Mutex
 	shared    pool // for answers of any size
@@ -68,6 +69,7 @@ func New(o Options) *Budget {
 	return &Budget{
 		o: o, shared: newPool(limit), reserve: newPool(limit / portions), backlog: newPool(limit / portions),
 		scheduler: scheduler{free: o.Turns, holders: map[quota.Holder]*runQueue{}},
+		largest:   largestAnswer(o.Memory),
 	}
 }
 

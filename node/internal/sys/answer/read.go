@@ -49,6 +49,9 @@ func Read[A any](ctx context.Context, read func(Costs) (*A, error)) (*A, error) 
 		},
 		Hold: func(bytes, rows int) error {
 			size = bytes + rows*rowBytes
+			if err := r.CheckSize(size); err != nil {
+				return err
+			}
 			return r.grow(size)
 		},
 	}
@@ -144,7 +147,15 @@ func (r *Reservation) refuse(lacking quota.Budget, hint, message string) error {
 
 // AfterWrite returns the error of a write that was applied, and whose answer has failed with err. A refusal would tell
 // the client that the write had no effect. With this code the router repeats it under its id.
+// An answer that is too large would be so again, so that error keeps its code and says what happened.
 func AfterWrite(err error) error {
+	if errors.Is(err, ErrTooLarge) {
+		return &api.Error{
+			Code:    api.CodeTooLarge,
+			Message: "the transaction was applied, but " + api.AsError(err).Message,
+			Hint:    "do not repeat it; ask for fewer rows or previous values in one transaction",
+		}
+	}
 	return &api.Error{Code: api.CodeOutcomeUnknown, Message: "the write was applied, but its answer is lost: " + api.AsError(err).Message}
 }
 
