@@ -51,6 +51,9 @@ type restart struct {
 	failed   error                         // set if the port could not be kept
 	shut     time.Time                     // time at which port was set
 	timedOut chan struct{}                 // closed when closing has taken too long
+
+	// onlyClientsAreSlow is set once the port is shut and the cluster works on no request any more.
+	onlyClientsAreSlow bool
 }
 
 // order requests a restart. While one is pending, the same order has no effect, and an order for

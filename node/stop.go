@@ -135,7 +135,8 @@ func (n *node) linger(ctx context.Context) {
 	sleep.For(ctx, left)
 }
 
-// gracePeriod keeps serving after a hand-over until requests cease. err is the result of handOver.
+// gracePeriod keeps serving after a hand-over until requests cease, and slow transfers have ended or stalled.
+// err is the result of handOver.
 func (n *node) gracePeriod(ctx context.Context, err error) {
 	if err != nil {
 		n.log.WarnContext(ctx, "drain timed out: stopping although a quorum may be lost", "error", err)
@@ -147,9 +148,12 @@ func (n *node) gracePeriod(ctx context.Context, err error) {
 	grace := time.Now()
 	t := time.NewTicker(20 * time.Millisecond)
 	defer t.Stop()
-	for time.Since(grace) < maxGrace {
+	for {
 		inFlight, last := n.server.Activity()
-		if quiet := time.Since(later(last, grace)); inFlight == 0 && quiet >= graceQuiet {
+		isQuiet := inFlight == 0 && time.Since(later(last, grace)) >= graceQuiet
+		isOver := isQuiet || time.Since(grace) >= maxGrace
+		transfers := n.server.MovingTransfers(grace.Add(maxGrace))
+		if isOver && transfers == 0 {
 			break
 		}
 		select {
@@ -181,6 +185,11 @@ func (n *node) drainForRestart(stop, run context.Context, next restartTarget) bo
 	if err != nil {
 		return n.abortRestart(run, err)
 	}
+	waits, ended := context.WithCancel(run)
+	defer ended()
+	defer context.AfterFunc(stop, ended)()
+	transferDeadline := time.Now().Add(transferLimit)
+	n.awaitRunningTransfers(waits, transferDeadline)
 	ctx, cancel := context.WithTimeout(run, drainBudget)
 	defer cancel()
 	err = n.handOver(ctx, func() error {
@@ -206,10 +215,8 @@ func (n *node) drainForRestart(stop, run context.Context, next restartTarget) bo
 	if err = n.trials.Switch(next.binary, next.trial); err != nil {
 		n.log.ErrorContext(run, "binary not installed: restarting with the one at the node's path", "binary", next.binary, "error", err)
 	}
-	waits, ended := context.WithCancel(run)
-	defer ended()
-	defer context.AfterFunc(stop, ended)()
 	n.settleConnections(waits)
+	n.awaitPauseInTransfers(waits, transferDeadline)
 	if stop.Err() != nil {
 		return n.stopInstead(ctx, port, nil)
 	}
@@ -257,7 +264,7 @@ func (n *node) shutPort(waits context.Context, port *os.File) {
 	n.restart.port, n.restart.shut = port, time.Now()
 	n.server.DrainEtcdClients()
 	time.AfterFunc(closeTimeout, func() { close(n.restart.timedOut) })
-	n.await(waits, endTimeout-lastAnswers, n.server.Quiet)
+	n.restart.onlyClientsAreSlow = n.awaitLastRequests(waits)
 	n.log.InfoContext(waits, "connections ended", "left", n.server.Connections(), "duration", time.Since(n.restart.shut))
 }
 
@@ -323,6 +330,9 @@ func (n *node) endBudget() time.Duration {
 	if n.restart.shut.IsZero() {
 		return closeBudget
 	}
+	if n.restart.onlyClientsAreSlow {
+		return max(time.Until(n.restart.shut.Add(shutGrace)), answerGrace)
+	}
 	return min(closeBudget, time.Until(n.restart.shut.Add(endTimeout)))
 }
 
@@ -334,6 +344,9 @@ func (n *node) endRequests(end, run context.Context, web *http.Server) {
 	if run.Err() == nil {
 		n.shutdownHTTP(end, web)
 		n.cancelRequests(errDone)
+		if n.restart.onlyClientsAreSlow {
+			n.server.CutConnections()
+		}
 		// Write pending responses before closing their connections.
 		n.await(rest, cutAnswerTimeout, func(time.Duration) bool { return !n.server.Answering() })
 	}

@@ -135,9 +135,9 @@ func stay(w *rig.Writer, i int, think func() time.Duration) {
 	}
 }
 
-// An endless request blocks neither the restart nor new clients.
+// A request that makes progress for ever is cut at the limit of 40 s, and delays no other client.
 func TestSlowClientDoesNotBlockRestartInPlace(t *testing.T) {
-	tier.Slow(t)
+	tier.Long(t)
 	t.Parallel()
 	c := rig.NewCluster(t, rig.Options{})
 	c.StartAll(t)
@@ -160,7 +160,7 @@ func TestSlowClientDoesNotBlockRestartInPlace(t *testing.T) {
 	}
 	var asked time.Time // of the request that waited for the restart
 	for i, now, began := 0, was, time.Now(); now == was; i++ {
-		if time.Since(began) > 40*time.Second {
+		if time.Since(began) > 55*time.Second {
 			t.Fatalf("still %s", was)
 		}
 		asked = time.Now()
@@ -171,7 +171,7 @@ func TestSlowClientDoesNotBlockRestartInPlace(t *testing.T) {
 	}
 	// The wait after the cut depends on the disk, so it does not count.
 	held := (<-cut).Sub(asked)
-	tier.Goal(t, "the wait of a newcomer for the slow client", held, api.Patience)
+	tier.Goal(t, "the wait of a newcomer for the slow client", held, time.Second)
 	if !n.Running() || n.Process.PID() != pid {
 		t.Error("the process is another one, or none")
 	}

@@ -87,7 +87,7 @@ func (c *call) observeLeader(ctx context.Context, name []byte, room *answer.Rese
 		return err
 	}
 	send := func(h history.Header, row *history.Row) error {
-		room.SendTo(c.receiver) // it stays, for the later events of a notice
+		room.SendTo(c.client.Receiver()) // it stays, for the later events of a notice
 		return c.reply(ctx, &v3electionpb.LeaderResponse{Header: c.s.header(h), Kv: keyValue(row)}, nil)
 	}
 	w, leader := watch.Watch{Span: queueOf(name), Start: a.Revision + 1}, ""

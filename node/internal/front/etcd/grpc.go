@@ -48,9 +48,9 @@ const (
 	// endStreamsAfter is the time from GOAWAY to the end of the streams. By then the client opens new ones elsewhere.
 	endStreamsAfter = 100 * time.Millisecond
 	// closeAfter is the time without a request or a write after which a connection that drains is closed. A frozen
-	// client must not keep the port shut.
+	// client must not hold up a stop.
 	closeAfter = time.Second
-	lastWrite  = 100 * time.Millisecond
+	lastWrite  = 50 * time.Millisecond
 )
 
 // connection is an HTTP/2 connection. It has a gRPC server of its own, because grpc-go sends GOAWAY only to all
@@ -139,29 +139,41 @@ func (c *connection) drain() {
 			return
 		}
 	}
-	// gRPC names the last stream only once the client has acknowledged the first GOAWAY, or after 5 s. Without that, a
-	// client that was too slow would fail the calls that it has sent meanwhile, instead of sending them elsewhere.
-	if c.writing.TryLock() { // or else the client does not read
-		_ = c.SetWriteDeadline(time.Now().Add(lastWrite)) // both fail only if the client is gone
-		_, _ = c.Conn.Write(c.frames.goAway())
-		c.writing.Unlock()
-	}
 	c.cutOff()
 }
 
 // cutOff closes the connection, and counts the calls that lose their answers for the report of a roll.
 func (c *connection) cutOff() {
+	c.mu.Lock()
+	c.deaf = true
+	goAway := c.frames.goAway()
+	c.mu.Unlock()
+	// gRPC names the last stream only once the client has acknowledged the first GOAWAY, or after 5 s. Without that, a
+	// client that was too slow would fail the calls that it has sent meanwhile, instead of sending them elsewhere.
+	// An unsent answer may be in the middle of a frame, and a held lock means that the client does not read.
+	if !c.unsent.hasUnary() && c.writing.TryLock() {
+		_ = c.SetWriteDeadline(time.Now().Add(lastWrite)) // both fail only if the client is gone
+		_, _ = c.Conn.Write(goAway)
+		defer c.writing.Unlock()
+	}
 	for range c.unsent.cut() {
 		c.s.o.Rows.Report(kv.Outcome{Cut: true})
 	}
 	_ = c.Close() // it may be closed already
 }
 
-// stopReadingIfIdle ends the input of a connection that has been idle for closeAfter, and reports whether it did.
+// stopReadingIfIdle ends the input of a connection that has been idle for long enough, and reports whether it did.
 func (c *connection) stopReadingIfIdle() bool {
+	patience := closeAfter
+	if c.unsent.hasUnary() { // a slow reader takes its answer in bursts
+		patience = server.StalledAfter
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.deaf = c.requests.Load() == 0 && time.Since(c.begun)-time.Duration(c.active.Load()) >= closeAfter
+	silence := time.Since(c.begun) - time.Duration(c.active.Load())
+	if c.requests.Load() == 0 && silence >= patience {
+		c.deaf = true
+	}
 	return c.deaf
 }
 
@@ -220,7 +232,7 @@ func (c *connection) handle(_ any, stream grpc.ServerStream) error {
 	g := &grpcCall{stream: stream, c: c, streams: m.streams}
 	g.messages = messages{in: in, call: &g.call, arriving: c.arriving, input: c, codec: c.codec}
 	g.call = call{
-		transport: g, s: c.s, receiver: c.client.Receiver(), ending: c.ending, receivers: &c.receivers,
+		transport: g, s: c.s, ending: c.ending, receivers: &c.receivers,
 		requireLeader: slices.Contains(metadata.ValueFromIncomingContext(ctx, rpctypes.MetadataRequireLeaderKey), rpctypes.MetadataHasLeader),
 	}
 	if m.lasts() {
@@ -279,7 +291,7 @@ func (g *grpcCall) sendSmall(ctx context.Context, m proto.Message) (err error) {
 
 // sendWatched returns a channel that is closed when the response has left.
 func (g *grpcCall) sendWatched(m proto.Message, reservation *answer.Reservation) (left <-chan struct{}, _ error) {
-	out, err := g.c.unsent.encode(m, !g.streams, reservation, g.c.client.Receiver())
+	out, err := g.c.unsent.encode(m, !g.streams, reservation, g.c.client)
 	if err != nil {
 		return nil, err
 	}

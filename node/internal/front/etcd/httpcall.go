@@ -21,12 +21,14 @@ type httpCall struct {
 	w        http.ResponseWriter
 	r        *http.Request
 	control  *http.ResponseController
-	receiver *answer.Client
+	client   *server.EtcdClient
 	hurried  atomic.Bool
+	lasts    bool             // the call is a stream, or waits for a lock
+	download *server.Transfer // nil unless the call has one answer, which is large
 }
 
 func newHTTPCall(w http.ResponseWriter, r *http.Request, client *server.EtcdClient) *httpCall {
-	return &httpCall{w: w, r: r, control: http.NewResponseController(w), receiver: client.Receiver()}
+	return &httpCall{w: w, r: r, control: http.NewResponseController(w), client: client}
 }
 
 // serve runs a call to its end. leaderHeader is the header by which the client may require a leader.
@@ -38,9 +40,11 @@ func (x *httpCall) serve(ctx context.Context, m *method, c *call, client *server
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	c.receiver, c.receivers = x.receiver, &helpers
+	defer func() { x.download.End() }()
+	x.lasts = m.lasts()
+	c.receivers = &helpers
 	c.requireLeader = x.r.Header.Get(leaderHeader) == rpctypes.MetadataHasLeader
-	if c.ending != nil {
+	if x.lasts && c.ending != nil {
 		helpers.Go(func() { x.hurry(ctx, c.ending) })
 	}
 	return c.s.serve(ctx, m, c, client)
@@ -48,7 +52,10 @@ func (x *httpCall) serve(ctx context.Context, m *method, c *call, client *server
 
 // sendPart sends a part of a message. reservation may be nil.
 func (x *httpCall) sendPart(part []byte, last bool, reservation *answer.Reservation) error {
-	err := reservation.Send(x.receiver, x, part)
+	if !x.lasts && len(part) > answer.FreeBytes && x.download == nil {
+		x.download = x.client.BeginTransfer(server.Download)
+	}
+	err := reservation.Send(x.client.Receiver(), x, part)
 	if err == nil && last {
 		err = x.control.Flush()
 	}

@@ -53,7 +53,7 @@ func (c *call) step(ctx context.Context, t *history.Txn, room *answer.Reservatio
 	defer c.begin()()
 	defer room.Rest()
 	err = c.tracked(ctx, func(ctx context.Context) error {
-		return kv.RetryOnOverload(ctx, c.leaving, func() (failed error) {
+		return kv.RetryOnOverload(ctx, c.client.Leaving(), func() (failed error) {
 			a, failed = c.s.o.Rows.Txn(answer.With(ctx, room), c.Caller, t)
 			return failed
 		})

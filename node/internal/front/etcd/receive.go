@@ -20,6 +20,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/internal/format/history"
+	"tidal/node/internal/front/server"
 	"tidal/node/internal/rows/kv"
 )
 
@@ -84,6 +85,8 @@ func (g *messages) readMessage(ctx context.Context, size int, body *kv.Body) (he
 			return nil, g.call.tooManyCalls()
 		}
 		defer window.Release()
+		upload := g.call.client.BeginTransfer(server.Upload)
+		defer upload.End()
 	}
 	if size > kv.LargeBody {
 		select {

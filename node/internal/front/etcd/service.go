@@ -125,14 +125,12 @@ type call struct {
 	kv.Caller
 
 	s             *Service
-	address       string
+	client        *server.EtcdClient
 	record        *traffic.Request // nil unless the call counts as traffic
-	receiver      *answer.Client
-	requireLeader bool            // the client wants to learn that the table has no owner
-	budgeted      bool            // a stream beyond its connection's freeStreams
-	ending        <-chan struct{} // closed when a stream must end
-	leaving       <-chan struct{} // see server.EtcdClient.Leaving
-	receivers     *sync.WaitGroup // for goroutines that receive: they return only after the call has ended
+	requireLeader bool             // the client wants to learn that the table has no owner
+	budgeted      bool             // a stream beyond its connection's freeStreams
+	ending        <-chan struct{}  // closed when a stream must end
+	receivers     *sync.WaitGroup  // for goroutines that receive: they return only after the call has ended
 }
 
 var errPanic = errors.New("a handler panicked")
@@ -145,6 +143,7 @@ func (s *Service) serve(ctx context.Context, m *method, c *call, client *server.
 			err = statusOf(api.AsError(errPanic), false)
 		}
 	}()
+	c.client = client
 	if m.open {
 		return statusOf(c.executeOpen(ctx, m, client), false)
 	}
@@ -153,7 +152,6 @@ func (s *Service) serve(ctx context.Context, m *method, c *call, client *server.
 	if err == nil {
 		defer client.Exit()
 		c.Caller, err = s.o.Rows.EtcdCaller(principal)
-		c.address, c.leaving = client.Address(), client.Leaving()
 		ctx, c.record = c.track(ctx, begun)
 	}
 	if err == nil {
@@ -244,7 +242,7 @@ func (c *call) report(begun time.Time, err error) {
 
 // track begins the record of a request in the node's traffic. A call that lasts has one for each of its requests.
 func (c *call) track(ctx context.Context, begun time.Time) (context.Context, *traffic.Request) {
-	record := c.s.o.Rows.Track(traffic.Origin{Client: c.Principal.Name, Address: c.address, Table: c.Table}, begun)
+	record := c.s.o.Rows.Track(traffic.Origin{Client: c.Principal.Name, Address: c.client.Address(), Table: c.Table}, begun)
 	return record.Into(ctx), record
 }
 
@@ -305,7 +303,7 @@ func unary[Q any, P message[Q], R proto.Message](f func(*call, context.Context, 
 		defer reservation.Release()
 		reserving := answer.With(ctx, reservation)
 		var resp R
-		err := kv.RetryOnOverload(ctx, c.leaving, func() (err error) {
+		err := kv.RetryOnOverload(ctx, c.client.Leaving(), func() (err error) {
 			if err = reservation.AwaitLacked(ctx); err != nil {
 				return err
 			}

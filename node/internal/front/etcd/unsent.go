@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc/mem"
 	"google.golang.org/protobuf/proto"
 
+	"tidal/node/internal/front/server"
 	"tidal/node/internal/sys/answer"
 )
 
@@ -27,10 +28,12 @@ type encoded struct {
 	bytes  []byte
 	left   chan struct{} // closed when gRPC has written or dropped the bytes
 	unary  bool          // it is the only response of its call, and has not been counted as cut
+
+	download *server.Transfer // nil for the response of a stream
 }
 
 // encode encodes a response to a client, and takes over the room of its reservation, which may be nil.
-func (u *unsent) encode(m proto.Message, unary bool, reservation *answer.Reservation, client *answer.Client) (*encoded, error) {
+func (u *unsent) encode(m proto.Message, unary bool, reservation *answer.Reservation, client *server.EtcdClient) (*encoded, error) {
 	defer reservation.Release()
 	// gRPC returns no buffer of up to 1 KiB to its pool.
 	buffer := make([]byte, 0, max(proto.Size(m), 1<<10+1))
@@ -40,7 +43,10 @@ func (u *unsent) encode(m proto.Message, unary bool, reservation *answer.Reserva
 	}
 	reservation.Shrink(cap(bytes))
 	e, room := &encoded{unsent: u, bytes: bytes, left: make(chan struct{}), unary: unary}, reservation.Detach()
-	room.SendTo(client)
+	room.SendTo(client.Receiver())
+	if unary {
+		e.download = client.BeginTransfer(server.Download)
+	}
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if u.rooms == nil {
@@ -48,6 +54,18 @@ func (u *unsent) encode(m proto.Message, unary bool, reservation *answer.Reserva
 	}
 	u.rooms[e] = room
 	return e, nil
+}
+
+// hasUnary reports whether the response of a unary call has not left yet.
+func (u *unsent) hasUnary() bool {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	for e := range u.rooms {
+		if e.unary {
+			return true
+		}
+	}
+	return false
 }
 
 // cut returns the number of unary calls whose response has not left. It counts each call once.
@@ -67,7 +85,8 @@ func (u *unsent) cut() (calls int) {
 func (u *unsent) releaseAll() {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	for _, room := range u.rooms {
+	for e, room := range u.rooms {
+		e.download.End()
 		room.Release()
 	}
 	clear(u.rooms)
@@ -80,6 +99,7 @@ func (e *encoded) release() {
 	defer u.mu.Unlock()
 	if room, held := u.rooms[e]; held {
 		room.Release()
+		e.download.End()
 		delete(u.rooms, e)
 		close(e.left)
 	}

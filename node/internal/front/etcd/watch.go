@@ -315,7 +315,7 @@ func (w *watchCall) sendEvents(ctx context.Context, h *pb.ResponseHeader, state 
 		size += e.Size()
 		if state.fragment && size > fragmentBytes && len(resp.GetEvents()) > 0 {
 			resp.Fragment = true
-			w.room.SendTo(w.receiver) // it stays, for the events of the later fragments
+			w.room.SendTo(w.client.Receiver()) // it stays, for the events of the later fragments
 			if err := w.reply(ctx, resp, nil); err != nil {
 				return err
 			}

@@ -45,7 +45,7 @@ func (s *servedConn) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// Unwrap serves socket.LimitUnsent.
+// Unwrap serves package socket.
 func (s *servedConn) Unwrap() net.Conn { return s.Conn }
 
 // Show implements pki.Shown.

@@ -52,6 +52,10 @@ func (x *exchange) send(part []byte) error {
 	if x.client == nil && x.reservation.Bytes() > 0 {
 		x.trackClient()
 	}
+	isWatch := x.route == changesPath
+	if !isWatch && len(part) > answer.FreeBytes && x.download == nil {
+		x.download = x.beginTransfer(Download)
+	}
 	x.record.Sent(len(part))
 	return x.reservation.Send(x.client, timedWriter{x.w}, part)
 }

@@ -55,7 +55,14 @@ func (x *exchange) readUpTo(maximum int) ([]byte, error) {
 	x.bodyBegun = true
 	var buf []byte
 	in := x.input()
+	var upload *Transfer
+	defer func() { upload.End() }()
 	for mark := 0; len(buf) < maximum; {
+		// Most bodies are small and arrive in one read, so they are spared the bookkeeping.
+		maySlowDown := len(buf) > 0 || maximum > kv.SmallBody
+		if maySlowDown && upload == nil {
+			upload = x.beginTransfer(Upload)
+		}
 		if len(buf) == cap(buf) {
 			var err error
 			if buf, err = x.grow(buf, maximum); err != nil {
@@ -109,10 +116,11 @@ func (x *exchange) decode(parse func() error) error {
 	return x.held.Decode(ctx, parse)
 }
 
-// release returns the exchange's memory to the budgets.
+// release returns the exchange's memory to the budgets, and ends its transfer.
 func (x *exchange) release() {
 	x.held.Release()
 	x.reservation.Release()
+	x.download.End()
 }
 
 // input returns the reader of the request's body.

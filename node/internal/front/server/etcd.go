@@ -46,6 +46,7 @@ type Etcd interface {
 // EtcdClient is the client of an HTTP/2 connection, or of one request to the JSON gateway.
 type EtcdClient struct {
 	s       *Server
+	conn    net.Conn
 	client  *answer.Client
 	tls     *tls.ConnectionState
 	address string
@@ -58,7 +59,7 @@ type EtcdClient struct {
 }
 
 func (s *Server) newEtcdClient(nc net.Conn, cs *tls.ConnectionState) *EtcdClient {
-	c := &EtcdClient{s: s, client: clientOf(nc), tls: cs, leaving: make(chan struct{}), admit: func() error { return nil }}
+	c := &EtcdClient{s: s, conn: nc, client: clientOf(nc), tls: cs, leaving: make(chan struct{}), admit: func() error { return nil }}
 	if nc != nil {
 		c.address = nc.RemoteAddr().String()
 	}

@@ -69,6 +69,7 @@ type exchange struct {
 	held        kv.Body             // of the request
 	reservation *answer.Reservation // of the response; nil unless that may be large
 	client      *answer.Client      // nil until a reservation needs it
+	download    *Transfer           // nil unless the response is large
 }
 
 // finish turns a panic into an error response, and reports the request to Options.Observe.

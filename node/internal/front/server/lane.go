@@ -316,6 +316,9 @@ func (g *bufferedConn) Read(p []byte) (int, error) {
 	return n, err
 }
 
+// Unwrap serves package socket.
+func (g *bufferedConn) Unwrap() net.Conn { return g.Conn }
+
 // bufferedTLSConn is a bufferedConn that exposes its TLS state.
 type bufferedTLSConn struct {
 	bufferedConn

@@ -147,6 +147,7 @@ type Server struct {
 	apartDue     atomic.Int64             // of the next look, in nanoseconds after started
 	draining     atomic.Bool
 	drainStarted chan struct{} // closed by Draining
+	transfers    transfers
 	drainOnce    sync.Once
 	inFlight     atomic.Int64
 	started      time.Time    // time of New, with a monotonic reading
@@ -166,6 +167,7 @@ func newServer(node string, log *slog.Logger) *Server {
 	s.exports = quota.NewPool(maxExports)
 	s.subscribers = quota.NewPool(maxSubscribers)
 	s.conns.open = map[net.Conn]*conn{}
+	s.transfers.open = map[*Transfer]struct{}{}
 	return s
 }
 

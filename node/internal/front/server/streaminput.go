@@ -63,6 +63,8 @@ func (st *stream) readFrame(ctx context.Context, header []byte) error {
 			return st.skip(ctx, call, record, size, refusal)
 		}
 		buf = make([]byte, size)
+		upload := st.s.transfers.begin(st.conn, Upload)
+		defer upload.End()
 	}
 	kind, payload, err := wire.ReadFrameInto(buf, &frameReader{st: st}, streamFrame)
 	if err == nil && kind == wire.FrameCall {

@@ -110,6 +110,10 @@ func (st *stream) release(f frames) {
 
 // write writes b in chunks with a deadline each.
 func (st *stream) write(b []byte) error {
+	if len(b) > bodyChunk {
+		download := st.s.transfers.begin(st.conn, Download)
+		defer download.End()
+	}
 	for len(b) > 0 {
 		n := min(len(b), bodyChunk)
 		if err := st.conn.SetWriteDeadline(time.Now().Add(streamWrite)); err != nil {

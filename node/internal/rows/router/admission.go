@@ -268,6 +268,12 @@ func (r *Router) Congested() bool {
 // RefuseLargeWrites makes the router refuse the large writes of this node's clients from now on.
 func (r *Router) RefuseLargeWrites() { r.entering.bulk.closed.Store(true) }
 
+// HasRequests reports whether any request of this node's clients is in progress or waits for an owner.
+func (r *Router) HasRequests() bool {
+	smallOnes := r.entering.reads.used.Load() + r.entering.writes.used.Load()
+	return smallOnes > 0 || r.HasLargeWrites() || r.Waiting() > 0
+}
+
 // HasLargeWrites reports whether a large write of this node's clients is in progress.
 func (r *Router) HasLargeWrites() bool { return r.entering.bulk.used.Load() > 0 }
 

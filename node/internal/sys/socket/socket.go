@@ -6,6 +6,7 @@ import (
 	"net"
 	"os"
 	"sync"
+	"sync/atomic"
 	"syscall"
 )
 
@@ -41,12 +42,16 @@ type transfer struct {
 	try  func(fd uintptr) (done bool)
 	rest []byte // the part of the buffer that is not transferred yet
 	err  error  // of the last system call
+
+	bytes atomic.Int64 // transferred so far; it is read without the lock
 }
 
 // Read implements net.Conn.
 func (c *conn) Read(p []byte) (int, error) {
 	if len(p) == 0 || len(p) > maxDirect {
-		return c.TCPConn.Read(p)
+		n, err := c.TCPConn.Read(p)
+		c.in.bytes.Add(int64(n))
+		return n, err
 	}
 	n, err := c.in.run("read", p, c.raw.Read)
 	switch {
@@ -61,7 +66,9 @@ func (c *conn) Read(p []byte) (int, error) {
 // Write implements net.Conn.
 func (c *conn) Write(p []byte) (int, error) {
 	if len(p) == 0 || len(p) > maxDirect {
-		return c.TCPConn.Write(p)
+		n, err := c.TCPConn.Write(p)
+		c.out.bytes.Add(int64(n))
+		return n, err
 	}
 	n, err := c.out.run("write", p, c.raw.Write)
 	if err != nil {
@@ -113,5 +120,6 @@ func (t *transfer) call(f func(fd uintptr, p []byte) (int, error), fd uintptr) {
 	}
 	if t.err == nil {
 		t.rest = t.rest[n:]
+		t.bytes.Add(int64(n))
 	}
 }

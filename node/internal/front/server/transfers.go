@@ -1,0 +1,138 @@
+package server
+
+import (
+	"net"
+	"sync"
+	"time"
+
+	"tidal/node/internal/sys/socket"
+)
+
+// StalledAfter is the time without a byte after which a transfer counts as stalled. Buffers make a
+// steady client move its bytes in bursts: at 32 KiB a second, they come about 2 s apart.
+const StalledAfter = 5 * time.Second
+
+// Direction says which way the bytes of a transfer go.
+type Direction uint8
+
+// The directions, as the client sees them.
+const (
+	Upload Direction = iota
+	Download
+)
+
+// Transfer is the time in which a request's body arrives or its answer leaves. The client and its
+// link decide how long that takes, so a node that stops must tell a slow transfer, which is worth
+// waiting for, from a stalled one, which is not. For example, an upload at 60 KB a second is slow,
+// and the answer to `curl | less` is stalled.
+//
+// A front end only marks the beginning and the end. Progress is read from the byte counts of the
+// connection, and only while the node stops. Watches and exports are no transfers, because their
+// clients resume them at another node.
+type Transfer struct {
+	set       *transfers
+	conn      net.Conn
+	direction Direction
+	begun     time.Time
+
+	// The lock of the set guards these.
+	lastCount    int64
+	lastProgress time.Time // zero until the first look at the connection
+}
+
+// transfers is the set of a server's open transfers.
+type transfers struct {
+	mu   sync.Mutex
+	open map[*Transfer]struct{}
+}
+
+// begin opens a transfer. It returns nil if the connection is unknown.
+func (all *transfers) begin(conn net.Conn, direction Direction) *Transfer {
+	if conn == nil {
+		return nil
+	}
+	t := &Transfer{set: all, conn: conn, direction: direction, begun: time.Now()}
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	all.open[t] = struct{}{}
+	return t
+}
+
+// End closes the transfer. It accepts nil, and may be repeated.
+func (t *Transfer) End() {
+	if t == nil {
+		return
+	}
+	t.set.mu.Lock()
+	defer t.set.mu.Unlock()
+	delete(t.set.open, t)
+}
+
+// checkStalledLocked notes the transfer's progress, and reports whether there was none for
+// StalledAfter. Only its own direction counts, or the node's heartbeats would keep a dead upload alive.
+func (t *Transfer) checkStalledLocked(now time.Time) bool {
+	counts := socket.CountsOf(rawConn(t.conn))
+	count := counts.Received
+	if t.direction == Download {
+		count = counts.Sent
+	}
+	if t.lastProgress.IsZero() || count != t.lastCount {
+		t.lastCount = count
+		t.lastProgress = now
+	}
+	return now.Sub(t.lastProgress) >= StalledAfter
+}
+
+// MovingTransfers counts the transfers that began before a time and have not stalled. The caller
+// must poll it, because a stall is measured from the first call that sees the transfer.
+func (s *Server) MovingTransfers(begunBefore time.Time) int {
+	s.transfers.mu.Lock()
+	defer s.transfers.mu.Unlock()
+	now := time.Now()
+	moving := 0
+	for t := range s.transfers.open {
+		stalled := t.checkStalledLocked(now)
+		if !stalled && t.begun.Before(begunBefore) {
+			moving++
+		}
+	}
+	return moving
+}
+
+// CutStalledTransfers closes the connections of stalled transfers, and returns their clients' addresses.
+// A roll does not count these requests as refused: their clients had stopped working on them.
+func (s *Server) CutStalledTransfers() (addresses []string) {
+	var stalled []net.Conn
+	now := time.Now()
+	s.transfers.mu.Lock()
+	for t := range s.transfers.open {
+		if t.checkStalledLocked(now) {
+			stalled = append(stalled, t.conn)
+			delete(s.transfers.open, t)
+		}
+	}
+	s.transfers.mu.Unlock()
+	for _, conn := range stalled {
+		addresses = append(addresses, conn.RemoteAddr().String())
+		abort(conn)
+	}
+	return addresses
+}
+
+// CutConnections closes the connections of all clients. It skips the closing message of TLS, which
+// would wait for 5 s if a client does not read.
+func (s *Server) CutConnections() {
+	for _, nc := range s.connsWhere(func(*conn) bool { return true }) {
+		_ = rawConn(nc).Close() // it may be closed already
+	}
+}
+
+// BeginTransfer opens a transfer on the client's connection. The caller must end it.
+func (c *EtcdClient) BeginTransfer(direction Direction) *Transfer {
+	return c.s.transfers.begin(c.conn, direction)
+}
+
+func (x *exchange) beginTransfer(direction Direction) *Transfer {
+	nc, _ := x.r.Context().Value(connKey{}).(net.Conn)
+	return x.s.transfers.begin(nc, direction)
+}

@@ -1,0 +1,89 @@
+package node
+
+import (
+	"context"
+	"time"
+
+	"tidal/node/unstable/sleep"
+)
+
+// While the port is shut for a restart in place, all clients of the node wait. So a restart waits
+// for its slow clients before that, in two steps, and hardly at all afterwards:
+//
+//  1. Before the hand-over it waits for the transfers that are under way. The node still serves as usual.
+//  2. Just before it shuts the port, it waits for a moment without a slow transfer. A client that
+//     sends one large request after another has begun the next one by then.
+//  3. With the port shut, it waits beyond shutGrace only for requests that the cluster is working on.
+const (
+	// transferLimit bounds the steps 1 and 2 together. It is enough for the largest value at 40 KB
+	// a second, and leaves time for the restart within the minute after which a roll pauses.
+	transferLimit = 40 * time.Second
+	// slowAfter is the age from which a transfer is slow. A busy node always has younger ones.
+	slowAfter = 250 * time.Millisecond
+	// tailTime lets the last bytes of a slow answer leave the buffers of the system.
+	tailTime = 2 * time.Second
+	// shutGrace and answerGrace together are the time for which a client can keep the port shut.
+	shutGrace = 750 * time.Millisecond
+	// answerGrace is the time for writing an answer that the cluster has just given.
+	answerGrace = 100 * time.Millisecond
+)
+
+// awaitRunningTransfers is step 1.
+func (n *node) awaitRunningTransfers(ctx context.Context, deadline time.Time) {
+	begun := time.Now()
+	haveEnded := func(time.Duration) bool { return n.server.MovingTransfers(begun) == 0 }
+	n.await(ctx, slowAfter, haveEnded)
+	slow := n.server.MovingTransfers(begun)
+	if slow == 0 {
+		return
+	}
+	n.log.InfoContext(ctx, "the restart waits for slow transfers, and the node keeps serving", "transfers", slow, "limit", transferLimit)
+	n.await(ctx, time.Until(deadline), haveEnded)
+	if cut := n.cutStalledTransfers(ctx); cut < slow {
+		sleep.For(ctx, min(tailTime, time.Until(deadline)))
+	}
+}
+
+// awaitPauseInTransfers is step 2. An overloaded node skips it, because all its transfers are slow.
+func (n *node) awaitPauseInTransfers(ctx context.Context, deadline time.Time) {
+	begun := time.Now()
+	n.await(ctx, time.Until(deadline), func(time.Duration) bool {
+		// A transfer from just before this step has not had the time to show that it is slow.
+		begunBefore := later(begun, time.Now().Add(-slowAfter))
+		return n.isOverloaded() || n.server.MovingTransfers(begunBefore) == 0
+	})
+	n.cutStalledTransfers(ctx)
+}
+
+// cutStalledTransfers returns the number of transfers that it has cut. An overloaded node cuts none,
+// because it may be the cause of the silence: it leaves large bodies unread until it has room.
+func (n *node) cutStalledTransfers(ctx context.Context) int {
+	if n.isOverloaded() {
+		return 0
+	}
+	addresses := n.server.CutStalledTransfers()
+	if len(addresses) > 0 {
+		n.log.WarnContext(ctx, "the restart has cut transfers whose clients had stopped sending or reading",
+			"transfers", len(addresses), "first_address", addresses[0])
+	}
+	return len(addresses)
+}
+
+// awaitLastRequests is step 3. It reports whether anything that is left waits only for its client.
+func (n *node) awaitLastRequests(ctx context.Context) (onlyClientsAreSlow bool) {
+	wasOverloaded := false
+	var lastWork time.Time
+	n.await(ctx, endTimeout-lastAnswers, func(silence time.Duration) bool {
+		wasOverloaded = wasOverloaded || n.isOverloaded()
+		onlyClientsAreSlow = !wasOverloaded && !n.router.HasRequests()
+		if !onlyClientsAreSlow {
+			lastWork = time.Now()
+		}
+		graceIsOver := time.Since(n.restart.shut) >= shutGrace && time.Since(lastWork) >= answerGrace
+		return graceIsOver || n.server.Quiet(silence)
+	})
+	return onlyClientsAreSlow
+}
+
+// isOverloaded reports whether requests or handshakes queue up in this node.
+func (n *node) isOverloaded() bool { return n.router.Congested() || n.server.HandshakesQueue() }
