@@ -1,10 +1,8 @@
 package restart_test
 
 import (
-	"crypto/tls"
 	"encoding/json"
 	"fmt"
-	"io"
 	"math/rand/v2"
 	"net/http"
 	"os"
@@ -132,48 +130,6 @@ func stay(w *rig.Writer, i int, think func() time.Duration) {
 		r.Took = time.Since(w.Fleet.Began) - r.At
 		w.Writes = append(w.Writes, r)
 		timer.Reset(think())
-	}
-}
-
-// A request that makes progress for ever is cut at the limit of 40 s, and delays no other client.
-func TestSlowClientDoesNotBlockRestartInPlace(t *testing.T) {
-	tier.Long(t)
-	t.Parallel()
-	c := rig.NewCluster(t, rig.Options{})
-	c.StartAll(t)
-	c.CreateTables(t, 1)
-	n := c.Nodes[0]
-	pid, was := n.Process.PID(), c.Local(t, 0).Incarnation
-	slow, err := tls.Dial("tcp", n.Listen, c.TLS)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() { _ = slow.Close() }()
-	_, err = io.WriteString(slow, "PUT /v1/tables/t0/rows/slow HTTP/1.1\r\nHost: a\r\nContent-Length: 1048576\r\n\r\n")
-	cut := make(chan time.Time, 1)
-	go func() {
-		rig.Drip(slow, "v", time.Minute, err)
-		cut <- time.Now()
-	}()
-	if a := c.Must(t, 0, http.MethodPost, "/v1/node/restart", "", nil); a.Status != http.StatusAccepted {
-		t.Fatalf("restart in place: %s", a)
-	}
-	var asked time.Time // of the request that waited for the restart
-	for i, now, began := 0, was, time.Now(); now == was; i++ {
-		if time.Since(began) > 55*time.Second {
-			t.Fatalf("still %s", was)
-		}
-		asked = time.Now()
-		if a := c.Must(t, 0, http.MethodPut, fmt.Sprintf("/v1/tables/t0/rows/n%d", i), "v", nil); a.Status/100 != 2 {
-			t.Errorf("after %v: %s", time.Since(began), a)
-		}
-		now = c.Local(t, 0).Incarnation
-	}
-	// The wait after the cut depends on the disk, so it does not count.
-	held := (<-cut).Sub(asked)
-	tier.Goal(t, "the wait of a newcomer for the slow client", held, time.Second)
-	if !n.Running() || n.Process.PID() != pid {
-		t.Error("the process is another one, or none")
 	}
 }
 

@@ -322,6 +322,27 @@ func restartBesideALease(t *testing.T, c *rig.Cluster) time.Duration {
 	return time.Duration(report.Before.ShutMillis) * time.Millisecond
 }
 
+// The upload would take 100 s. The restart cuts it after 40 s, and reports that to a roll.
+func TestSlowClientDoesNotBlockRestartInPlace(t *testing.T) {
+	tier.Long(t)
+	c := clusterWithLargeRows(t)
+	scene := newSlowScene(t, c)
+	scene.link.rate = largeValueSize / 100
+	scene.mustFinish(func() error {
+		if scene.upload(largeValueSize) == nil {
+			t.Error("the restart has waited for the whole upload")
+		}
+		return nil
+	})
+	restartBesideALease(t, c)
+	scene.running.Wait()
+	report, err := c.ClientOf(t, c.Nodes...).Requests(t.Context(), c.URLs()[0])
+	scene.must(err)
+	if total := report.Before.Total; len(total.Refused) != 1 {
+		t.Errorf("the node reports %+v, want one request that was cut", total)
+	}
+}
+
 // The upload takes 13 s, which is longer than the delay and the grace period of a stop together.
 func TestGracefulStopLetsASlowUploadFinish(t *testing.T) {
 	tier.Long(t)
