@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/client/internal/chooser"
 )
 
 // errFollowed ends the attempts of a write whose position is of the cluster that the client has just left.
@@ -17,7 +18,7 @@ var errFollowed = errors.New("another cluster has taken the place of the client'
 // attempts records the failed attempts of a call.
 type attempts struct {
 	positioned  bool                 // the write has a position
-	cluster     *identity            // to which a write is bound; nil: none yet
+	cluster     *chooser.Identity    // to which a write is bound; nil: none yet
 	stranger    *ChangedClusterError // the last answer of another cluster
 	unsupported int                  // answers of a release that serves no proxy
 	strangers   []string             // the addresses of such answers
@@ -27,7 +28,7 @@ type attempts struct {
 }
 
 // bind returns the cluster of the next attempt. No other cluster knows the position of a write, or whether it was applied.
-func (t *attempts) bind(current *identity) (*identity, error) {
+func (t *attempts) bind(current *chooser.Identity) (*chooser.Identity, error) {
 	if (t.positioned || t.unknown != nil) && t.cluster != nil && t.cluster != current {
 		return nil, errFollowed
 	}

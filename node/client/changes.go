@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/client/internal/chooser"
 )
 
 const (
@@ -42,7 +43,7 @@ func (c *Client) Watch(ctx context.Context, table string, o WatchOptions) iter.S
 		w := watch{c: c, table: table, o: o}
 		// This call finds a node, or fails like any other.
 		now, err := c.CurrentVersion(ctx, table)
-		w.cluster = c.nodes.cluster.Load()
+		w.cluster = c.nodes.Cluster()
 		if err == nil {
 			if o.After == (api.Version{}) {
 				w.o.After = now
@@ -60,14 +61,14 @@ type watch struct {
 	c       *Client
 	table   string
 	o       WatchOptions
-	cluster *identity // whose versions it has
-	begun   bool      // the first revision is delivered
+	cluster *chooser.Identity // whose versions it has
+	begun   bool              // the first revision is delivered
 }
 
 // run delivers revisions until f returns false, which gives nil, or the watch fails.
 func (w *watch) run(ctx context.Context, f func(api.Revision) bool) error {
 	for pause := retryPause; ; pause = min(2*pause, maxResumePause) {
-		address, opened := w.c.nodes.route()[0], time.Now()
+		address, opened := w.c.nodes.Route()[0], time.Now()
 		err := w.read(ctx, address, f)
 		if err == nil || isDecided(err) {
 			return err
@@ -77,7 +78,7 @@ func (w *watch) run(ctx context.Context, f func(api.Revision) bool) error {
 		}
 		// The node may be stopping, and still answer other calls.
 		if ctx.Err() == nil {
-			w.c.nodes.avoid(address)
+			w.c.nodes.Avoid(address)
 		}
 		if err = w.awaitNode(ctx, pause); err != nil {
 			return err
@@ -94,9 +95,9 @@ func (w *watch) awaitNode(ctx context.Context, pause time.Duration) error {
 			return ctx.Err()
 		}
 		_, err := w.c.CurrentVersion(ctx, w.table)
-		w.cluster = cmp.Or(w.cluster, w.c.nodes.cluster.Load())
-		switch _, refusal := w.c.nodes.outlook(); {
-		case w.cluster != w.c.nodes.cluster.Load():
+		w.cluster = cmp.Or(w.cluster, w.c.nodes.Cluster())
+		switch _, refusal := w.c.nodes.Outlook(); {
+		case w.cluster != w.c.nodes.Cluster():
 			return &api.Error{
 				Code: api.CodeCompacted, Message: "the cluster was recovered or restored, and does not have the changes after " + w.o.After.String(),
 				Hint: "read the rows again, and watch after their version",

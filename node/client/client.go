@@ -4,18 +4,15 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
-	"fmt"
 	"net"
 	"net/http"
-	"net/url"
 	"slices"
-	"strconv"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/client/internal/chooser"
 )
 
 // DefaultTimeout is the default time limit of a whole call.
@@ -73,7 +70,7 @@ type Client struct {
 	endpoints  []string
 	o          Options
 	pool       atomic.Pointer[pool]
-	nodes      *chooser
+	nodes      *chooser.Chooser
 	turns      atomic.Int64 // calls so far, with Options.Once
 	streams    *streams     // nil without Options.Streams
 	positions  positions
@@ -121,7 +118,7 @@ func newClient(o Options, dial dialer) (*Client, error) {
 		c.o.Conns = 64
 	}
 	for _, e := range o.Endpoints {
-		checked, err := checkEndpoint(e)
+		checked, err := chooser.CheckEndpoint(e)
 		if err != nil {
 			return nil, err
 		}
@@ -130,7 +127,7 @@ func newClient(o Options, dial dialer) (*Client, error) {
 	c.pool.Store(c.newPool(0))
 	c.nodes = newChooser(c, fromFolder)
 	if own != nil {
-		own.start(c.nodes.candidates)
+		own.start(c.nodes.Candidates)
 	}
 	if o.Streams {
 		c.streams = newStreams(c)
@@ -189,14 +186,14 @@ func (c *Client) releasePool(p *pool) {
 }
 
 // Endpoints returns the URLs that the client tries.
-func (c *Client) Endpoints() []string { return slices.Clone(c.nodes.route()) }
+func (c *Client) Endpoints() []string { return slices.Clone(c.nodes.Route()) }
 
 // Close closes idle connections, streams and the tunnel. Calls in flight on a stream are interrupted.
 func (c *Client) Close() {
 	if c.streams != nil {
 		c.streams.close()
 	}
-	c.nodes.close()
+	c.nodes.Close()
 	if c.renewer != nil {
 		c.renewer.close()
 	}
@@ -204,23 +201,4 @@ func (c *Client) Close() {
 	if c.o.Tunnel != nil {
 		c.o.Tunnel.Close()
 	}
-}
-
-// portOK reports whether port is valid in a URL; "" is the scheme's default.
-func portOK(port string) bool {
-	n, err := strconv.ParseUint(port, 10, 16)
-	return port == "" || (err == nil && n > 0)
-}
-
-func checkEndpoint(text string) (string, error) {
-	u, err := url.Parse(text)
-	switch {
-	case err != nil:
-		return "", fmt.Errorf("endpoint %q is not a URL: want https://HOST:PORT", text)
-	case u.Scheme != "https" && u.Scheme != "http", u.Hostname() == "", !portOK(u.Port()):
-		return "", fmt.Errorf("endpoint %q: want https://HOST:PORT", text)
-	case strings.Trim(u.Path, "/") != "" || u.RawQuery != "" || u.Fragment != "" || u.User != nil:
-		return "", fmt.Errorf("endpoint %q: want no more than https://HOST:PORT", text)
-	}
-	return u.Scheme + "://" + u.Host, nil
 }

@@ -22,12 +22,12 @@ import (
 
 // sendVerified is send for a call that may go to any node.
 func (c *Client) sendVerified(ctx context.Context, endpoint string, q call) (a *answer, err error) {
-	q.cluster = cmp.Or(q.cluster, c.nodes.cluster.Load())
+	q.cluster = cmp.Or(q.cluster, c.nodes.Cluster())
 	if err = c.verify(ctx, endpoint, &q); err == nil {
 		a, err = c.send(ctx, endpoint, q)
 	}
 	if err != nil && api.CodeOf(err) == "" && ctx.Err() == nil {
-		c.nodes.avoid(endpoint)
+		c.nodes.Avoid(endpoint)
 	}
 	return a, err
 }
@@ -71,7 +71,7 @@ func (c *Client) exchange(ctx context.Context, endpoint string, q call) (*answer
 // open sends a request, and returns its response with the body unread. It returns a *transportError or a *ChangedClusterError,
 // unless the request is invalid.
 func (c *Client) open(ctx context.Context, web *pool, endpoint string, q *call) (*http.Response, error) {
-	beats, sent := c.nodes.state(endpoint).beats, false
+	beats, sent := c.nodes.SendsHeartbeats(endpoint), false
 	ctx, g := c.guard(ctx, endpoint, q, beats)
 	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
 		GotConn: func(httptrace.GotConnInfo) {
@@ -95,11 +95,11 @@ func (c *Client) open(ctx context.Context, web *pool, endpoint string, q *call) 
 		return nil, c.explainFailure(ctx, through, err, sent)
 	}
 	resp.Body = g.body(resp, cmp.Or(q.bodyGap, answerGap))
-	c.nodes.observe(endpoint, resp)
+	c.nodes.Observe(endpoint, resp)
 	if resp.StatusCode == http.StatusMisdirectedRequest && q.cluster != nil {
 		_ = resp.Body.Close()           // the header says all
 		web.http.CloseIdleConnections() // a load balancer may have other nodes
-		c.nodes.avoid(endpoint)
+		c.nodes.Avoid(endpoint)
 		return nil, strangerError(endpoint, q.cluster, resp.Header)
 	}
 	return resp, nil
@@ -122,9 +122,9 @@ func (c *Client) newRequest(ctx context.Context, endpoint string, q *call, beats
 	if !c.o.Once {
 		req.Header[wire.HeaderKeepAlive] = []string{wire.KeepAliveWanted}
 	}
-	q.cluster = cmp.Or(q.cluster, c.nodes.cluster.Load())
+	q.cluster = cmp.Or(q.cluster, c.nodes.Cluster())
 	if q.cluster != nil && !q.anyCluster {
-		req.Header[api.HeaderCluster] = q.cluster.header
+		req.Header[api.HeaderCluster] = q.cluster.Header
 	}
 	return req, nil
 }

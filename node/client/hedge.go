@@ -32,7 +32,7 @@ func (c *Client) hedge(ctx context.Context, q call, interval time.Duration) (*an
 	defer cancel()
 	q.headerTimeout = maxSilence
 	q.idempotent = true
-	addresses, results, next := turn{ch: c.nodes}, make(chan hedgeResult), time.NewTimer(0)
+	addresses, results, next := c.nodes.NewTurn(), make(chan hedgeResult), time.NewTimer(0)
 	defer next.Stop()
 	failure := errors.New("no node has answered")
 	failures := map[string]error{} // the last one of each address
@@ -44,7 +44,7 @@ func (c *Client) hedge(ctx context.Context, q call, interval time.Duration) (*an
 				continue
 			}
 			r := hedgeResult{sent: time.Now()}
-			r.address, _ = addresses.next()
+			r.address, _ = addresses.Next()
 			running.Go(func() {
 				r.answer, r.err = c.sendVerified(ctx, r.address, q)
 				r.deliver(ctx, results)
@@ -54,7 +54,7 @@ func (c *Client) hedge(ctx context.Context, q call, interval time.Duration) (*an
 		case r := <-results:
 			waiting--
 			if r.err == nil && n > 1 {
-				c.nodes.prefer(r.address)
+				c.nodes.Prefer(r.address)
 			}
 			if r.err == nil || isDecided(r.err) {
 				return r.answer, r.sent, r.err
@@ -73,7 +73,7 @@ func (c *Client) hedge(ctx context.Context, q call, interval time.Duration) (*an
 }
 
 func (c *Client) allRefuseCertificate(failures map[string]error) bool {
-	for _, address := range c.nodes.route() {
+	for _, address := range c.nodes.Route() {
 		if !errors.Is(failures[address], ErrCertificateRefused) {
 			return false
 		}

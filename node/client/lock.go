@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/client/internal/chooser"
 )
 
 // DefaultLockTTL is the default time for which a lock outlives a holder that has crashed.
@@ -150,7 +151,7 @@ func (c *Client) Leaders(ctx context.Context, table, name string) iter.Seq2[api.
 
 // queue is the contenders of a lock at one version. A transaction cannot select rows by their age, so it has them all.
 type queue struct {
-	cluster     *identity // whose version it has
+	cluster     *chooser.Identity // whose version it has
 	c           *Client
 	table, name string
 	keysOnly    bool
@@ -170,7 +171,7 @@ func (q *queue) load(ctx context.Context, writes ...api.Operation) error {
 	case result.Results[len(writes)].More:
 		return &api.Error{Code: api.CodeTooLarge, Message: fmt.Sprintf("lock %s has more than %d contenders, or their rows exceed 1 MiB", q.name, api.MaxRows)}
 	}
-	q.cluster = q.c.nodes.cluster.Load()
+	q.cluster = q.c.nodes.Cluster()
 	q.version, q.rows = result.Version, result.Results[len(writes)].Rows
 	slices.SortStableFunc(q.rows, func(a, b api.HistoryRow) int { return cmp.Compare(a.Created.Index, b.Created.Index) })
 	return nil
@@ -180,7 +181,7 @@ func (q *queue) load(ctx context.Context, writes ...api.Operation) error {
 func (q *queue) reload(ctx context.Context) error {
 	for {
 		err := q.load(ctx)
-		if _, refusal := q.c.nodes.outlook(); err == nil || refusal != nil || isDecided(err) || !sleepInTime(ctx, maxResumePause) {
+		if _, refusal := q.c.nodes.Outlook(); err == nil || refusal != nil || isDecided(err) || !sleepInTime(ctx, maxResumePause) {
 			return err
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/client/internal/chooser"
 )
 
 const (
@@ -30,7 +31,7 @@ type positions struct {
 type knownPosition struct {
 	api.Position
 
-	cluster *identity
+	cluster *chooser.Identity
 	asked   time.Time
 }
 
@@ -88,7 +89,7 @@ func awaitFetch(ctx context.Context, ended <-chan struct{}) {
 func (c *Client) fetchPosition(ctx context.Context, table string) (knownPosition, error) {
 	k, t := knownPosition{asked: time.Now()}, &attempts{}
 	a, err := c.doAfter(ctx, call{method: http.MethodGet, path: rowPath(table, positionKey), table: table, idempotent: true, forPosition: true}, t)
-	k.cluster = c.nodes.cluster.Load()
+	k.cluster = c.nodes.Cluster()
 	if err == nil {
 		k.Position = a.position()
 		c.positions.set(table, k)
@@ -102,7 +103,7 @@ func (c *Client) fetchPosition(ctx context.Context, table string) (knownPosition
 // storedPosition returns the stored position of a table, and whether a write can use it.
 func (c *Client) storedPosition(table string, id api.TableID) (k knownPosition, usable bool) {
 	k = c.positions.get(table)
-	return k, k.isRecent() && k.cluster == c.nodes.cluster.Load() && (id == 0 || id == k.Table)
+	return k, k.isRecent() && k.cluster == c.nodes.Cluster() && (id == 0 || id == k.Table)
 }
 
 // positionFor returns the position for a write to a table, whose id may be 0 for any. Concurrent writes share one fetch,

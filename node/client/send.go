@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/client/internal/chooser"
 	"tidal/node/unstable/sleep"
 )
 
@@ -44,10 +45,10 @@ type call struct {
 	timeout       time.Duration // replaces the client's timeout if it is longer, except for repeated refusals
 	headerTimeout time.Duration // limit of the silence before the response; 0: the call's timeout
 
-	position      api.Position // that the caller has given a write with an Idempotency-Key
-	forPosition   bool         // any response with a position is a success
-	cluster       *identity    // nil: the client's
-	anyCluster    bool         // a node of another cluster may answer
+	position      api.Position      // that the caller has given a write with an Idempotency-Key
+	forPosition   bool              // any response with a position is a success
+	cluster       *chooser.Identity // nil: the client's
+	anyCluster    bool              // a node of another cluster may answer
 	newConnection bool
 	bodyGap       time.Duration // between the heartbeats in a response that lasts; 0: it is an ordinary one
 	silences      int           // earlier attempts that got no response
@@ -86,13 +87,13 @@ func (c *Client) doAfter(ctx context.Context, q call, t *attempts) (*answer, err
 	if err := c.Choose(ctx); err != nil {
 		return nil, err
 	}
-	addresses := turn{ch: c.nodes}
+	addresses := c.nodes.NewTurn()
 	for n, failingSince := 0, time.Now(); ; n++ {
 		var err error
-		if q.cluster, err = t.bind(c.nodes.cluster.Load()); err != nil {
+		if q.cluster, err = t.bind(c.nodes.Cluster()); err != nil {
 			return nil, t.final(ctx, err)
 		}
-		address, left := addresses.next()
+		address, left := addresses.Next()
 		q.headerTimeout = attemptTimeout(ctx, q, n, left)
 		q.silences = len(t.silent)
 		trying(address, t.refusal)
@@ -101,15 +102,15 @@ func (c *Client) doAfter(ctx context.Context, q call, t *attempts) (*answer, err
 		if err == nil {
 			c.retries.noteSuccess()
 			if n > 0 {
-				c.nodes.prefer(address)
+				c.nodes.Prefer(address)
 			}
 			return a, nil
 		}
 		wait, again := t.failed(address, q, err)
 		trying(address, t.refusal) // the wait may outlast slowAfter
-		if again && len(addresses.untried()) == 0 {
+		if again && len(addresses.Untried()) == 0 {
 			wait = max(wait, retryPause)
-			again = c.deservesAnotherRound(ctx, &addresses, t)
+			again = c.deservesAnotherRound(ctx, addresses, t)
 		}
 		if time.Since(begun) > DefaultTimeout {
 			failingSince = time.Now() // no refusal takes that long: the work was interrupted
@@ -121,13 +122,13 @@ func (c *Client) doAfter(ctx context.Context, q call, t *attempts) (*answer, err
 }
 
 // deservesAnotherRound reports whether a call goes on that has failed at every address.
-func (c *Client) deservesAnotherRound(ctx context.Context, addresses *turn, t *attempts) bool {
-	if len(t.silent) < len(addresses.tried) { // a node has responded
-		return t.unknown != nil || t.unsupported < len(addresses.tried)
+func (c *Client) deservesAnotherRound(ctx context.Context, addresses *chooser.Turn, t *attempts) bool {
+	if len(t.silent) < addresses.Tried() { // a node has responded
+		return t.unknown != nil || t.unsupported < addresses.Tried()
 	}
-	addresses.awaitOthers(ctx)
-	undecided, refusal := c.nodes.outlook() // first, or a change of the cluster could fall between the two looks
-	if len(addresses.untried()) > 0 || t.cluster != c.nodes.cluster.Load() {
+	addresses.AwaitOthers(ctx)
+	undecided, refusal := c.nodes.Outlook() // first, or a change of the cluster could fall between the two looks
+	if len(addresses.Untried()) > 0 || t.cluster != c.nodes.Cluster() {
 		return true
 	}
 	if refusal != nil {
@@ -135,7 +136,7 @@ func (c *Client) deservesAnotherRound(ctx context.Context, addresses *turn, t *a
 		return false
 	}
 	// A write whose outcome is unknown is retried until the timeout.
-	return (undecided && len(t.strangers) > 0) || t.unknown != nil || t.mayReachAnotherNode(len(addresses.tried))
+	return (undecided && len(t.strangers) > 0) || t.unknown != nil || t.mayReachAnotherNode(addresses.Tried())
 }
 
 // attemptTimeout limits attempt n of a call, from 0, so that one hung node or lost connection cannot use all of its

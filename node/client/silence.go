@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"tidal/node/client/internal/chooser"
 	"tidal/node/internal/format/wire"
 )
 
@@ -50,7 +51,7 @@ func (c *Client) guard(ctx context.Context, address string, q *call, beats bool)
 	ctx, g.cancel = context.WithCancelCause(ctx)
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.timer = time.AfterFunc(min(probeGap, cmp.Or(g.limit, probeGap)), g.check)
+	g.timer = time.AfterFunc(min(chooser.ProbeGap, cmp.Or(g.limit, chooser.ProbeGap)), g.check)
 	return ctx, g
 }
 
@@ -125,7 +126,7 @@ func (g *guard) check() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	quiet := time.Since(g.sign)
-	next := max(g.interval+probeGap-quiet, silencePoll)
+	next := max(g.interval+chooser.ProbeGap-quiet, silencePoll)
 	if !g.apart.IsZero() || g.harmless {
 		next = silencePoll
 	}
@@ -135,7 +136,7 @@ func (g *guard) check() {
 	switch {
 	case g.ended:
 	case g.paused:
-		g.timer.Reset(probeGap)
+		g.timer.Reset(chooser.ProbeGap)
 	case g.limit > 0 && quiet >= g.limit:
 		g.cancel(&timeoutError{g.limit})
 	case g.movable && g.mustLeave(quiet):
@@ -149,19 +150,19 @@ func (g *guard) check() {
 // is: it may yet learn its outcome there.
 func (g *guard) mustLeave(quiet time.Duration) bool {
 	if !g.apart.IsZero() {
-		return g.c.nodes.inquire(g.address, g.apart.Add(-probeGap), true).alternative
+		return g.c.nodes.Inquire(g.address, g.apart.Add(-chooser.ProbeGap), true).Alternative
 	}
-	if g.harmless && quiet >= probeGap {
-		e := g.c.nodes.inquire(g.address, g.sign, true)
-		return e.alternative && quiet >= g.grace/2+e.slack
+	if g.harmless && quiet >= chooser.ProbeGap {
+		e := g.c.nodes.Inquire(g.address, g.sign, true)
+		return e.Alternative && quiet >= g.grace/2+e.Slack
 	}
-	if quiet < g.interval+probeGap {
+	if quiet < g.interval+chooser.ProbeGap {
 		return false
 	}
-	e := g.c.nodes.inquire(g.address, g.sign, g.interval > 0)
-	if !e.alternative {
+	e := g.c.nodes.Inquire(g.address, g.sign, g.interval > 0)
+	if !e.Alternative {
 		return false
 	}
-	missed := g.interval > 0 && quiet >= g.interval+g.grace+e.slack
-	return e.failed || (missed && g.c.retries.take())
+	missed := g.interval > 0 && quiet >= g.interval+g.grace+e.Slack
+	return e.Failed || (missed && g.c.retries.take())
 }

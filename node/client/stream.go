@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/client/internal/chooser"
 	"tidal/node/internal/format/wire"
 )
 
@@ -43,8 +44,8 @@ var (
 // stream is a framed connection to a node that multiplexes calls.
 type stream struct {
 	node, endpoint string
-	cluster        *identity // nil: unknown
-	nodes          *chooser  // nil with Options.Once
+	cluster        *chooser.Identity // nil: unknown
+	nodes          *chooser.Chooser  // nil with Options.Once
 	conn           net.Conn
 	br             *bufio.Reader
 	received       atomic.Uint64 // number of reads that have returned
@@ -78,7 +79,7 @@ func (c *Client) dialStream(ctx context.Context, endpoint string) (*stream, erro
 	if err != nil {
 		return nil, err
 	}
-	q := call{cluster: c.nodes.cluster.Load()}
+	q := call{cluster: c.nodes.Cluster()}
 	if err = c.verify(ctx, endpoint, &q); err != nil {
 		return nil, err
 	}
@@ -97,7 +98,7 @@ func (c *Client) dialStream(ctx context.Context, endpoint string) (*stream, erro
 		return nil, ctx.Err()
 	}
 	s.endpoint = endpoint
-	s.cluster = cmp.Or(q.cluster, c.nodes.cluster.Load())
+	s.cluster = cmp.Or(q.cluster, c.nodes.Cluster())
 	if !c.o.Once {
 		s.nodes = c.nodes
 	}
@@ -115,7 +116,7 @@ func hostPort(u *url.URL) string {
 }
 
 // upgrade performs the TLS handshake and the HTTP upgrade to the stream protocol.
-func (c *Client) upgrade(ctx context.Context, conn net.Conn, u *url.URL, cluster *identity) (*stream, error) {
+func (c *Client) upgrade(ctx context.Context, conn net.Conn, u *url.URL, cluster *chooser.Identity) (*stream, error) {
 	if u.Scheme == "https" {
 		conf := &tls.Config{MinVersion: tls.VersionTLS13}
 		if c.o.TLS != nil {
@@ -134,7 +135,7 @@ func (c *Client) upgrade(ctx context.Context, conn net.Conn, u *url.URL, cluster
 	}
 	request := "GET " + streamPath + " HTTP/1.1\r\nHost: " + u.Host + "\r\nConnection: Upgrade\r\nUpgrade: " + wire.ClientProtocol + "\r\n"
 	if cluster != nil {
-		request += api.HeaderCluster + ": " + cluster.header[0] + "\r\n"
+		request += api.HeaderCluster + ": " + cluster.Header[0] + "\r\n"
 	}
 	if _, err := io.WriteString(conn, request+"\r\n"); err != nil {
 		return nil, err
@@ -153,7 +154,7 @@ func (c *Client) upgrade(ctx context.Context, conn net.Conn, u *url.URL, cluster
 		a := &answer{status: resp.StatusCode, header: resp.Header, body: body}
 		return nil, fmt.Errorf("no stream: %w", refusal(u.Scheme+"://"+u.Host, http.MethodGet, a))
 	}
-	c.nodes.observe(u.Scheme+"://"+u.Host, resp)
+	c.nodes.Observe(u.Scheme+"://"+u.Host, resp)
 	s := &stream{node: resp.Header.Get(api.HeaderNode), conn: conn, br: br, done: make(chan struct{}), wake: make(chan struct{}, 1)}
 	s.mu.pending = map[uint64]chan<- streamReply{}
 	return s, nil
@@ -245,7 +246,7 @@ func (s *stream) watch() {
 			return
 		case <-tick.C:
 		}
-		late := time.Since(last) > streamCheck+probeGap // this process was paused
+		late := time.Since(last) > streamCheck+chooser.ProbeGap // this process was paused
 		last = time.Now()
 		s.mu.Lock()
 		owed, made := len(s.mu.pending), s.mu.last
@@ -285,11 +286,11 @@ func (s *stream) hasCallUpToLocked(last uint64) bool {
 
 // mustLeave is guard.mustLeave for a stream whose calls have waited since a time. Its pongs are its heartbeats.
 func (s *stream) mustLeave(since time.Time, quiet time.Duration) bool {
-	if s.nodes == nil || time.Since(since) < probeGap {
+	if s.nodes == nil || time.Since(since) < chooser.ProbeGap {
 		return false
 	}
-	e := s.nodes.inquire(s.endpoint, since, quiet >= missedAfter)
-	return e.alternative && (e.failed || quiet >= wire.HeartbeatEvery+missedAfter+e.slack)
+	e := s.nodes.Inquire(s.endpoint, since, quiet >= missedAfter)
+	return e.Alternative && (e.Failed || quiet >= wire.HeartbeatEvery+missedAfter+e.Slack)
 }
 
 // end closes the stream and fails the pending calls. Only the first cause is recorded.

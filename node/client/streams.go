@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/client/internal/chooser"
 	"tidal/node/internal/format/wire"
 )
 
@@ -119,7 +120,7 @@ func (ss *streams) choose(table string) (*stream, <-chan struct{}) {
 		}
 	}
 	if owner != "" {
-		if address := ss.c.nodes.addressOf(owner); address != "" && ss.slotLocked(address).shouldDial(now) {
+		if address := ss.c.nodes.AddressOf(owner); address != "" && ss.slotLocked(address).shouldDial(now) {
 			ss.dialLocked(ss.slotLocked(address))
 		}
 	}
@@ -142,7 +143,7 @@ func (ss *streams) dialOverdue() <-chan time.Time {
 	if ss.c.o.Once {
 		return nil
 	}
-	return time.After(probeGap)
+	return time.After(chooser.ProbeGap)
 }
 
 // takeDetour reports whether a call may use HTTP instead of waiting for a dial. It admits Options.Conns calls at a time:
@@ -164,7 +165,7 @@ func (ss *streams) takeDetour(ctx context.Context) bool {
 // anyDialLocked returns the completion channel of a dial, and starts one if necessary. It returns nil if all endpoints
 // are in backoff.
 func (ss *streams) anyDialLocked(now time.Time) <-chan struct{} {
-	for _, address := range ss.c.nodes.route() {
+	for _, address := range ss.c.nodes.Route() {
 		switch p := ss.slotLocked(address); {
 		case p.dialling != nil:
 			return p.dialling
@@ -267,7 +268,7 @@ func (ss *streams) row(ctx context.Context, q *wire.ClientRequest, t *attempts) 
 		if s == nil {
 			return r, false, nil
 		}
-		cluster, err := t.bind(ss.c.nodes.cluster.Load())
+		cluster, err := t.bind(ss.c.nodes.Cluster())
 		if err != nil {
 			return r, true, t.final(ctx, err)
 		}
@@ -299,7 +300,7 @@ func (ss *streams) noteFailure(ctx context.Context, s *stream, table string, err
 	case !answered:
 		ss.setOwner(table, "")
 		if ctx.Err() == nil {
-			ss.c.nodes.avoid(s.endpoint)
+			ss.c.nodes.Avoid(s.endpoint)
 		}
 	}
 }

@@ -1,4 +1,4 @@
-package client
+package chooser
 
 import (
 	"context"
@@ -13,14 +13,39 @@ import (
 	"tidal/node/internal/format/wire"
 )
 
-// chooser decides which node a request goes to, for every kind of call. DESIGN.md has its rules.
-type chooser struct {
-	c *Client
+// Options configure a Chooser.
+type Options struct {
+	Endpoints []string // at least one, each as CheckEndpoint returns it
+	// Probe asks an address for its node's state. With newConnection it must not reuse a
+	// connection, so that a load balancer picks a node anew.
+	Probe func(ctx context.Context, address string, newConnection bool) *Probe
+
+	// These are the client's options of the same names.
+	Once    bool
+	Choose  bool
+	Follow  bool
+	Hints   HintStore
+	Cluster api.ClusterID
+	Changed func(from, to api.ClusterID)
+
+	// These are set only for a client with an enrolled certificate, whose folder lists the members.
+	FromFolder      bool            // Endpoints are those of the folder
+	StoredEndpoints func() []string // returns the folder's current list
+	MembersChanged  func()          // asks for an update of that list; it must not block
+}
+
+// Chooser decides which node a request goes to, for every kind of call.
+//
+// It holds the id of the client's cluster, one state for each address, and the order in which calls
+// try the addresses. Choose sets these before the first call. Afterwards they follow the Chooser's
+// own probes, and what the calls report with Observe, Prefer and Avoid. It is safe for concurrent use.
+type Chooser struct {
+	o Options
 	// ranked means that the endpoints are probed before the first call, and that a ready node is preferred.
 	ranked   bool
 	choosing chan struct{} // semaphore held by Choose
 	chosen   atomic.Bool   // Choose has had an answer
-	cluster  atomic.Pointer[identity]
+	cluster  atomic.Pointer[Identity]
 
 	probing context.Context //nolint:containedctx // bounds the probes, which outlive calls
 	stop    context.CancelFunc
@@ -59,23 +84,27 @@ type nodeState struct {
 	strangeAt time.Time     // of the last of those
 }
 
-func newChooser(c *Client, fromFolder bool) *chooser {
-	ch := &chooser{
-		c: c, ranked: c.o.Choose || c.o.Follow || fromFolder, useMembers: c.o.Follow || fromFolder || (c.o.Choose && c.o.Hints != nil),
-		choosing: make(chan struct{}, 1), order: slices.Clone(c.endpoints), nodes: map[string]*nodeState{},
+// New returns a Chooser, which must be closed.
+func New(o Options) *Chooser {
+	ch := &Chooser{
+		o:          o,
+		ranked:     o.Choose || o.Follow || o.FromFolder,
+		useMembers: o.Follow || o.FromFolder || (o.Choose && o.Hints != nil),
+		choosing:   make(chan struct{}, 1),
+		order:      slices.Clone(o.Endpoints),
+		nodes:      map[string]*nodeState{},
 	}
-	if c.o.Follow && !c.o.Choose { // many clients begin at different nodes
+	if o.Follow && !o.Choose { // many clients begin at different nodes
 		first := rand.IntN(len(ch.order)) //nolint:gosec // no secret
 		ch.order = slices.Concat(ch.order[first:], ch.order[:first])
 	}
-	if !c.o.Cluster.IsZero() {
-		ch.cluster.Store(newIdentity(c.o.Cluster))
-	}
+	ch.adopt(o.Cluster, keepKnown)
 	ch.probing, ch.stop = context.WithCancel(context.Background()) //nolint:forbidigo // it lives as long as the client
 	return ch
 }
 
-func (ch *chooser) close() {
+// Close ends the probes, and waits for them.
+func (ch *Chooser) Close() {
 	ch.mu.Lock()
 	ch.stop()
 	if ch.timer != nil {
@@ -85,47 +114,60 @@ func (ch *chooser) close() {
 	ch.probes.Wait()
 }
 
-func (ch *chooser) stateLocked(address string) *nodeState {
+func (ch *Chooser) stateLocked(address string) *nodeState {
 	if ch.nodes[address] == nil {
 		ch.nodes[address] = &nodeState{}
 	}
 	return ch.nodes[address]
 }
 
-// state returns a copy of an address's state.
-func (ch *chooser) state(address string) nodeState {
+// IsVerified reports whether an address has answered for the client's cluster since it last failed.
+func (ch *Chooser) IsVerified(address string) bool {
 	ch.mu.Lock()
 	defer ch.mu.Unlock()
-	return *ch.stateLocked(address)
+	return ch.stateLocked(address).verified
 }
 
-// route returns the addresses that calls try, in order. The caller must not change them.
-func (ch *chooser) route() []string {
+// SendsHeartbeats reports whether the last answer from an address has promised heartbeats.
+func (ch *Chooser) SendsHeartbeats(address string) bool {
+	ch.mu.Lock()
+	defer ch.mu.Unlock()
+	return ch.stateLocked(address).beats
+}
+
+// Route returns the addresses that calls try, in order. The caller must not change them.
+func (ch *Chooser) Route() []string {
 	ch.mu.Lock()
 	defer ch.mu.Unlock()
 	return ch.order
 }
 
-// turn hands out the addresses for the attempts of one call, in rounds.
-type turn struct {
-	ch    *chooser
+// Turn hands out the addresses for the attempts of one call, in rounds.
+type Turn struct {
+	ch    *Chooser
 	tried []string // in this round
 }
 
-// untried returns the rest of the round.
-func (t *turn) untried() []string {
+// NewTurn begins the first round of a call.
+func (ch *Chooser) NewTurn() *Turn { return &Turn{ch: ch} }
+
+// Tried returns the number of addresses that the round has handed out.
+func (t *Turn) Tried() int { return len(t.tried) }
+
+// Untried returns the rest of the round.
+func (t *Turn) Untried() []string {
 	if len(t.tried) == 0 {
-		return t.ch.route()
+		return t.ch.Route()
 	}
-	return without(t.ch.route(), t.tried...)
+	return without(t.ch.Route(), t.tried...)
 }
 
-// next returns the best address that the round has not tried, and the number of such addresses.
-func (t *turn) next() (address string, left int) {
-	rest := t.untried()
+// Next returns the best address that the round has not tried, and the number of such addresses.
+func (t *Turn) Next() (address string, left int) {
+	rest := t.Untried()
 	if len(rest) == 0 {
 		t.tried = nil
-		rest = t.untried()
+		rest = t.Untried()
 	}
 	t.tried = append(t.tried, rest[0])
 	return rest[0], len(rest)
@@ -135,21 +177,21 @@ func without(addresses []string, some ...string) []string {
 	return slices.DeleteFunc(slices.Clone(addresses), func(address string) bool { return slices.Contains(some, address) })
 }
 
-// prefer makes later calls begin at an address that has answered where another has not.
-func (ch *chooser) prefer(address string) {
+// Prefer makes later calls begin at an address that has answered where another has not.
+func (ch *Chooser) Prefer(address string) {
 	ch.mu.Lock()
 	defer ch.mu.Unlock()
 	ch.preferLocked(address)
 }
 
-func (ch *chooser) preferLocked(address string) {
+func (ch *Chooser) preferLocked(address string) {
 	if slices.Index(ch.order, address) > 0 {
 		ch.order = slices.Insert(without(ch.order, address), 0, address)
 	}
 }
 
-// avoid makes an address that has failed the last one, and looks for better ones.
-func (ch *chooser) avoid(address string) {
+// Avoid makes an address that has failed the last one, and looks for better ones.
+func (ch *Chooser) Avoid(address string) {
 	ch.mu.Lock()
 	defer ch.mu.Unlock()
 	ch.stateLocked(address).verified = false
@@ -159,9 +201,9 @@ func (ch *chooser) avoid(address string) {
 	}
 }
 
-// observe learns from the header of a response. The first endpoint that names a cluster decides which is the client's.
-func (ch *chooser) observe(address string, resp *http.Response) {
-	if ch.c.o.Once || len(resp.Header[api.HeaderNode]) == 0 {
+// Observe learns from the header of a response. The first endpoint that names a cluster decides which is the client's.
+func (ch *Chooser) Observe(address string, resp *http.Response) {
+	if ch.o.Once || len(resp.Header[api.HeaderNode]) == 0 {
 		return
 	}
 	ch.mu.Lock()
@@ -174,38 +216,39 @@ func (ch *chooser) observe(address string, resp *http.Response) {
 		return
 	}
 	var id api.ClusterID
-	if ch.cluster.Load() == nil && slices.Contains(ch.c.endpoints, address) && id.UnmarshalText([]byte(named)) == nil && !id.IsZero() {
-		ch.cluster.Store(newIdentity(id))
+	if ch.cluster.Load() == nil && slices.Contains(ch.o.Endpoints, address) && id.UnmarshalText([]byte(named)) == nil {
+		ch.adopt(id, keepKnown)
 	}
-	if own := ch.cluster.Load(); own != nil && named == own.header[0] {
+	if own := ch.cluster.Load(); own != nil && named == own.Header[0] {
 		n.verified = true
 	} else if resp.Close { // a node of an older release does not check the cluster, and another process may answer next
 		n.verified = false
 	}
 	if ch.timer == nil {
-		ch.scheduleLocked(probeGap)
+		ch.scheduleLocked(ProbeGap)
 	}
 }
 
 // candidatesLocked returns every address at which the cluster may answer.
-func (ch *chooser) candidatesLocked() []string {
-	all := slices.Concat(ch.c.endpoints, ch.members)
-	if ch.c.renewer != nil { // a renewal may have learnt of members
-		all = append(all, ch.c.usable(ch.c.renewer.holder.Endpoints())...)
+func (ch *Chooser) candidatesLocked() []string {
+	all := slices.Concat(ch.o.Endpoints, ch.members)
+	if ch.o.StoredEndpoints != nil { // a renewal may have learnt of members
+		all = append(all, ch.usable(ch.o.StoredEndpoints())...)
 	}
 	slices.Sort(all)
 	return slices.DeleteFunc(slices.Compact(all), func(address string) bool { return ch.stateLocked(address).former })
 }
 
-func (ch *chooser) candidates() []string {
+// Candidates returns every address at which the cluster may answer.
+func (ch *Chooser) Candidates() []string {
 	ch.mu.Lock()
 	defer ch.mu.Unlock()
 	return ch.candidatesLocked()
 }
 
 // learnMembersLocked takes a node's list of members. Only a ready node can tell that a member has left.
-func (ch *chooser) learnMembersLocked(status *api.LocalStatus) {
-	listed := ch.c.usable(status.Members)
+func (ch *Chooser) learnMembersLocked(status *api.LocalStatus) {
+	listed := ch.usable(status.Members)
 	if !status.Ready {
 		listed = slices.DeleteFunc(listed, func(address string) bool { return ch.stateLocked(address).former })
 		listed = append(listed, without(ch.members, listed...)...)
@@ -214,8 +257,8 @@ func (ch *chooser) learnMembersLocked(status *api.LocalStatus) {
 	if len(listed) == 0 || (len(gone) == 0 && len(listed) == len(ch.members)) {
 		return
 	}
-	if ch.c.renewer != nil && ch.members != nil {
-		ch.c.renewer.wake() // so that the next process finds the members in the folder
+	if ch.o.MembersChanged != nil && ch.members != nil {
+		ch.o.MembersChanged() // so that the next process finds the members in the folder
 	}
 	ch.members = listed
 	for _, address := range listed {
@@ -223,7 +266,7 @@ func (ch *chooser) learnMembersLocked(status *api.LocalStatus) {
 	}
 	for _, address := range gone {
 		ch.stateLocked(address).former = true
-		ch.useMembers = ch.useMembers || slices.Contains(ch.c.endpoints, address)
+		ch.useMembers = ch.useMembers || slices.Contains(ch.o.Endpoints, address)
 	}
 	if len(gone) > 0 {
 		ch.probeAllLocked()
@@ -231,9 +274,9 @@ func (ch *chooser) learnMembersLocked(status *api.LocalStatus) {
 }
 
 // reorderLocked brings the order up to date after an address has answered for the cluster.
-func (ch *chooser) reorderLocked(address string) {
+func (ch *Chooser) reorderLocked(address string) {
 	order := slices.Clone(ch.order)
-	if (ch.useMembers || slices.Contains(ch.c.endpoints, address)) && !slices.Contains(order, address) {
+	if (ch.useMembers || slices.Contains(ch.o.Endpoints, address)) && !slices.Contains(order, address) {
 		order = append(order, address)
 	}
 	order = slices.DeleteFunc(order, func(a string) bool { return ch.stateLocked(a).former })
@@ -246,8 +289,8 @@ func (ch *chooser) reorderLocked(address string) {
 	}
 }
 
-// addressOf returns the address at which a node answers. If that is unknown, it returns "" and looks for it.
-func (ch *chooser) addressOf(node string) string {
+// AddressOf returns the address at which a node answers. If that is unknown, it returns "" and looks for it.
+func (ch *Chooser) AddressOf(node string) string {
 	ch.mu.Lock()
 	defer ch.mu.Unlock()
 	for address, n := range ch.nodes {

@@ -1,0 +1,40 @@
+package chooser
+
+import (
+	"fmt"
+	"net/url"
+	"strconv"
+	"strings"
+)
+
+// portOK reports whether port is valid in a URL; "" is the scheme's default.
+func portOK(port string) bool {
+	n, err := strconv.ParseUint(port, 10, 16)
+	return port == "" || (err == nil && n > 0)
+}
+
+// CheckEndpoint returns the URL of a node in the form SCHEME://HOST:PORT, or says what is wrong with it.
+func CheckEndpoint(text string) (string, error) {
+	u, err := url.Parse(text)
+	switch {
+	case err != nil:
+		return "", fmt.Errorf("endpoint %q is not a URL: want https://HOST:PORT", text)
+	case u.Scheme != "https" && u.Scheme != "http", u.Hostname() == "", !portOK(u.Port()):
+		return "", fmt.Errorf("endpoint %q: want https://HOST:PORT", text)
+	case strings.Trim(u.Path, "/") != "" || u.RawQuery != "" || u.Fragment != "" || u.User != nil:
+		return "", fmt.Errorf("endpoint %q: want no more than https://HOST:PORT", text)
+	}
+	return u.Scheme + "://" + u.Host, nil
+}
+
+// usable returns the addresses that have the scheme of the endpoints, so that no hint turns TLS off.
+func (ch *Chooser) usable(addresses []string) []string {
+	scheme, _, _ := strings.Cut(ch.o.Endpoints[0], ":")
+	var out []string
+	for _, m := range addresses {
+		if address, err := CheckEndpoint(m); err == nil && strings.HasPrefix(address, scheme+":") {
+			out = append(out, address)
+		}
+	}
+	return out
+}

@@ -1,0 +1,49 @@
+package chooser
+
+import (
+	"cmp"
+	"time"
+
+	"tidal/node/api"
+)
+
+// Hints are cached facts about a cluster, which speed up the next client.
+type Hints struct {
+	Cluster api.ClusterID        `json:"cluster_id"`
+	Members []string             `json:"members,omitempty"` // advertised addresses
+	Silent  map[string]time.Time `json:"silent,omitempty"`  // unresponsive endpoints, with the time of the failure
+	Former  []FormerCluster      `json:"former,omitempty"`  // the oldest first
+}
+
+// HintStore keeps Hints between clients. Hints may be lost, so it reports no errors.
+type HintStore interface {
+	Load() Hints
+	Save(h Hints)
+}
+
+// FormerCluster is a cluster that the endpoints belonged to. It may only have been down when they changed, so Choose
+// keeps asking its members for 30 days.
+type FormerCluster struct {
+	Cluster api.ClusterID `json:"cluster_id"`
+	Members []string      `json:"members,omitempty"`
+	Left    time.Time     `json:"left"` // time at which the change was seen
+}
+
+// currentHints returns the hints that still hold. An expected cluster id overrides them.
+func currentHints(old Hints, expected api.ClusterID) Hints {
+	h := Hints{Cluster: cmp.Or(expected, old.Cluster), Silent: map[string]time.Time{}}
+	if h.Cluster == old.Cluster {
+		h.Members = old.Members
+	}
+	for e, at := range old.Silent {
+		if time.Since(at).Abs() < silentFor {
+			h.Silent[e] = at
+		}
+	}
+	for _, f := range old.Former {
+		if expected.IsZero() && time.Since(f.Left) < formerFor {
+			h.Former = append(h.Former, f)
+		}
+	}
+	return h
+}

@@ -1,0 +1,40 @@
+package chooser
+
+import (
+	"tidal/node/api"
+)
+
+// Identity is the cluster that a client talks to. A client that follows a successor gets another
+// Identity, so a call can compare pointers to see whether the cluster has changed under it.
+type Identity struct {
+	ID     api.ClusterID
+	Header []string // the value of api.HeaderCluster
+}
+
+// Cluster returns the client's cluster, or nil while that is unknown.
+func (ch *Chooser) Cluster() *Identity { return ch.cluster.Load() }
+
+// adoption says what happens to a cluster id that the client has already.
+type adoption int
+
+const (
+	// keepKnown is for an ordinary answer: the first endpoint that names a cluster decides.
+	keepKnown adoption = iota
+	// replaceKnown is for an id that has passed the checks of a survey, or those for a successor.
+	replaceKnown
+)
+
+// adopt makes a cluster the client's. It is the only place that does so, and ignores the zero id.
+func (ch *Chooser) adopt(id api.ClusterID, policy adoption) {
+	known := ch.cluster.Load()
+	if id.IsZero() || (known != nil && known.ID == id) {
+		return
+	}
+	adopted := &Identity{ID: id, Header: []string{id.String()}}
+	switch policy {
+	case keepKnown:
+		ch.cluster.CompareAndSwap(nil, adopted)
+	case replaceKnown:
+		ch.cluster.Store(adopted)
+	}
+}

@@ -1,0 +1,42 @@
+package chooser
+
+import (
+	"errors"
+	"time"
+
+	"tidal/node/api"
+)
+
+// Ranks of an address by its answer.
+const (
+	rankSilent  = iota // no answer yet
+	rankFailed         // no connection
+	rankRefused        // an error of the API
+	rankApart          // the node is not ready, and cannot forward requests either
+	rankUnready
+	rankReady
+)
+
+// Probe is the answer of one address to a request for its node's state.
+type Probe struct {
+	Address string
+	Began   time.Time
+	Took    time.Duration
+	Status  api.LocalStatus
+	Err     error
+}
+
+func (p *Probe) rank() int {
+	_, refused := errors.AsType[*api.Error](p.Err)
+	switch {
+	case refused:
+		return rankRefused
+	case p.Err != nil:
+		return rankFailed
+	case p.Status.Ready:
+		return rankReady
+	case p.Status.Apart() || p.Status.ClusterID.IsZero():
+		return rankApart
+	}
+	return rankUnready
+}
