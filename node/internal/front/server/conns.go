@@ -299,7 +299,9 @@ func (s *Server) recycleIf(match func(net.Conn, *conn) bool) {
 
 // Tidy closes connections with an expired client certificate, and stale connections that are idle. It recycles those
 // whose certificate is about to expire. A response in progress gets staleResponseTimeout to finish.
+// It also sends the clients of an expelled node away.
 func (s *Server) Tidy(now time.Time) {
+	s.sendClientsAwayIfExpelled()
 	s.conns.leaveIf(certExpired, func(entry *conn) bool { return entry.expired(now) })
 	s.conns.leaveIf(connOutstays, func(entry *conn) bool { return entry.outstays(now) })
 	for _, nc := range s.connsWhere(func(entry *conn) bool { return entry.overdue(now) }) {

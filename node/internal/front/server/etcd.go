@@ -261,7 +261,7 @@ func (s *Server) serveHTTP2(ctx context.Context, nc net.Conn, cs *tls.Connection
 	}
 	defer s.conns.removeStream(nc)
 	in, err := take()
-	if err != nil || !s.awaitHTTP2(ctx, c) || s.o.Etcd == nil {
+	if err != nil || !s.awaitHTTP2(ctx, c) || s.o.Etcd == nil || s.isExpelled() {
 		return
 	}
 	// A client without a certificate stays pending, and learns the cause from its calls.

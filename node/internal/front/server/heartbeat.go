@@ -60,13 +60,18 @@ func (x *exchange) sendHeartbeats(nc net.Conn) {
 	}
 	x.w.Header()[wire.HeaderKeepAlive] = wish
 	x.heartbeat = startHeartbeat(wire.HeartbeatEvery, func() {
-		state := wire.KeepAliveWanted
-		if x.s.isApart() {
-			state = wire.KeepAliveApart
-		}
+		state := x.s.heartbeatState()
 		_ = nc.SetWriteDeadline(time.Now().Add(responseTimeout)) // the response meets any failure too
 		_, _ = io.WriteString(nc, "HTTP/1.1 102 Processing\r\n"+wire.HeaderKeepAlive+": "+state+"\r\n\r\n")
 	})
+}
+
+// heartbeatState returns what a heartbeat or a pong tells the client about this node.
+func (s *Server) heartbeatState() string {
+	if s.isApart() {
+		return wire.KeepAliveApart
+	}
+	return wire.KeepAliveWanted
 }
 
 // isApart reports whether the node is cut off from its cluster.

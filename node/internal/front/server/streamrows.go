@@ -51,6 +51,9 @@ func (st *stream) answer(ctx context.Context, c *streamCall) {
 		st.close()
 	default:
 		refusal = a.refusal(ctx, err)
+		if a.event.Status >= http.StatusInternalServerError && st.s.isApart() {
+			st.goAway() // before the reply, so that a client of any release retries on a new connection
+		}
 		a.record.Sent(len(payload))
 		a.event.Cut = st.reply(c.ID, payload, refusal, a.reservation) != nil && cancelledByNode(ctx)
 	}
