@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"sync"
 	"time"
 
@@ -147,7 +148,14 @@ func (ls *Lease) dialProof(ctx context.Context, l *wire.Lease) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
 	remote, _, err := ls.o.Net.CallAddress(ctx, l.Address, 0, nil)
+	lookup, isLookup := errors.AsType[*net.DNSError](err)
 	switch {
+	case isLookup && !lookup.IsNotFound:
+		return &api.Error{
+			Code:    api.CodeNotReady,
+			Message: fmt.Sprintf("node %s cannot look up the address %s of node %s: %v", ls.o.Node, l.Address, l.Incarnation.Node, lookup),
+			Hint:    "if this lasts, check the nameservers of node " + ls.o.Node,
+		}
 	case err != nil:
 		return &api.Error{
 			Code:    api.CodeNotReady,

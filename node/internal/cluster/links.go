@@ -10,11 +10,13 @@ import (
 	"tidal/node/api"
 	"tidal/node/internal/format/apierr"
 	"tidal/node/internal/format/wire"
+	"tidal/node/unstable/progress"
 	"tidal/node/unstable/quorum"
 	"tidal/node/unstable/sleep"
 )
 
-// Both timeouts fit into the 2 s for which a stopping node waits for its approval.
+// Both timeouts fit into the 2 s for which a stopping node waits for its approval. Outside of
+// a survey, a probe waits longer while it is behind a large reply that is arriving.
 const (
 	linkProbeTimeout  = 1200 * time.Millisecond // for one call over a link
 	linkSurveyTimeout = 1500 * time.Millisecond // for a peer to probe its own links
@@ -30,7 +32,7 @@ func (ps *Peers) ProbeLinks(ctx context.Context) api.Links {
 
 // probe calls the selected members at the same time, and returns those that answer, sorted.
 func (ps *Peers) probe(ctx context.Context, selected func(node string) bool) []string {
-	ctx, cancel := context.WithTimeout(ctx, linkProbeTimeout)
+	ctx, cancel := progress.WithTimeout(ctx, linkProbeTimeout)
 	defer cancel()
 	var mu sync.Mutex
 	var calls sync.WaitGroup

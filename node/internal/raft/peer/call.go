@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"tidal/node/internal/format/wire"
+	"tidal/node/unstable/progress"
 )
 
 // States of a call. The writer moves a queued call to sent, or the caller moves it to dropped.
@@ -19,6 +20,7 @@ const (
 
 // call is one call that waits for its reply.
 type call struct {
+	ctx   context.Context //nolint:containedctx // the caller's, which is told of progress while the call is pending
 	state atomic.Int32
 	done  chan outcome // capacity 1
 }
@@ -56,13 +58,24 @@ type caller struct {
 func newCaller(s *session) *caller {
 	c := &caller{session: s}
 	c.calls.pending = make(map[uint64]*call)
+	s.tap.onSlowFrame = c.noteProgress
 	return c
+}
+
+// noteProgress tells the pending calls that a large reply is arriving: it is their own, or theirs
+// waits behind it.
+func (c *caller) noteProgress() {
+	c.calls.Lock()
+	defer c.calls.Unlock()
+	for _, req := range c.calls.pending {
+		progress.Note(req.ctx)
+	}
 }
 
 // do sends a call and waits for its reply.
 func (c *caller) do(ctx context.Context, method wire.Method, payload []byte) ([]byte, error) {
 	node := c.remote.Incarnation.Node
-	req := &call{done: make(chan outcome, 1)}
+	req := &call{ctx: ctx, done: make(chan outcome, 1)}
 	id, ok := c.add(req)
 	if !ok {
 		return nil, req.abandon(node, c.cause())
@@ -88,7 +101,7 @@ func (c *caller) do(ctx context.Context, method wire.Method, payload []byte) ([]
 // appendCall encodes a call with the remaining time of ctx as its timeout.
 func appendCall(ctx context.Context, id uint64, method wire.Method, payload []byte) []byte {
 	req := wire.Call{ID: id, Method: method, Payload: payload}
-	if deadline, ok := ctx.Deadline(); ok {
+	if deadline, ok := progress.Deadline(ctx); ok {
 		req.Timeout = max(time.Until(deadline), 1)
 	}
 	return wire.AppendCall(make([]byte, 0, len(payload)+16), req)

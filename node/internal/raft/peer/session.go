@@ -16,12 +16,14 @@ import (
 
 	"tidal/node/internal/format/wire"
 	"tidal/node/internal/sys/notify"
+	"tidal/node/unstable/progress"
 )
 
 const (
 	writeChunk    = 256 << 10       // bytes of one write
 	writeTimeout  = 5 * time.Second // of one write
 	readBuffer    = 64 << 10
+	confirmBytes  = 16 << 10 // see confirmReceipt; more than a call of CallAddress, which expects only its reply
 	pingInterval  = time.Second
 	dialSilence   = 3  // ping intervals without a byte after which the dialling side closes
 	acceptSilence = 10 // the same for the accepting side, which only frees resources
@@ -49,13 +51,14 @@ type session struct {
 	// calls, but is not treated as the member with its id, which may still be running.
 	nonMember bool
 
-	trips    roundTrips
-	queue    queue
-	wbuf     []byte        // owned by the holder of the writer role, like the next two fields
-	sent     int           // bytes written since data last arrived
-	received uint64        // tap.bytes when sent was reset
-	done     chan struct{} // closed by close
-	mu       struct {
+	confirmed atomic.Uint64 // tap.bytes at the last ping in either direction
+	trips     roundTrips
+	queue     queue
+	wbuf      []byte        // owned by the holder of the writer role, like the next two fields
+	sent      int           // bytes written since data last arrived
+	received  uint64        // tap.bytes when sent was reset
+	done      chan struct{} // closed by close
+	mu        struct {
 		sync.Mutex
 		err error
 	}
@@ -67,6 +70,10 @@ type tap struct {
 	bytes   atomic.Uint64
 	contact *contact // nil until the remote is admitted
 	started time.Time
+
+	// Only the reading goroutine uses these.
+	onSlowFrame func()    // is called again and again while one frame takes long to arrive; may be nil
+	frameSince  time.Time // first read of the current frame, or the last such call; zero between frames
 }
 
 // Read reads from the connection.
@@ -75,8 +82,20 @@ func (p *tap) Read(b []byte) (int, error) {
 	if n > 0 {
 		p.bytes.Add(uint64(n))
 		p.touch()
+		p.noteFramePart()
 	}
 	return n, err
+}
+
+func (p *tap) noteFramePart() {
+	switch {
+	case p.onSlowFrame == nil:
+	case p.frameSince.IsZero():
+		p.frameSince = time.Now()
+	case time.Since(p.frameSince) >= progress.SlowAfter:
+		p.frameSince = time.Now()
+		p.onSlowFrame()
+	}
 }
 
 func (p *tap) touch() {
@@ -142,12 +161,12 @@ func (s *session) run(ctx context.Context, p timing, read func(wire.FrameKind, [
 	defer stop()
 	var wg sync.WaitGroup
 	wg.Go(func() { s.close(s.write(p)) })
-	s.close(s.read(read))
+	s.close(s.read(p, read))
 	wg.Wait()
 	return s.cause()
 }
 
-func (s *session) read(each func(wire.FrameKind, []byte) error) error {
+func (s *session) read(p timing, each func(wire.FrameKind, []byte) error) error {
 	for {
 		kind, payload, err := wire.ReadFrame(s.br, wire.MaxFrame)
 		if errors.Is(err, io.EOF) {
@@ -156,8 +175,13 @@ func (s *session) read(each func(wire.FrameKind, []byte) error) error {
 		if err != nil {
 			return err
 		}
+		s.tap.frameSince = time.Time{}
 		switch kind {
 		case wire.FramePing:
+			s.confirmed.Store(s.tap.bytes.Load())
+			if p.pings { // the accepting side pings only to say that it is reading, so a slow write may go on
+				_ = s.conn.SetWriteDeadline(time.Now().Add(writeTimeout)) // fails only on a closed connection
+			}
 			// If the queue is full, its frames prove liveness as well as a pong.
 			_ = s.queue.push(item{kind: wire.FramePong})
 		case wire.FramePong:
@@ -275,10 +299,22 @@ func (s *session) write(p timing) error {
 	}
 }
 
-// ping appends or queues a ping, if this side sends pings.
+// confirmReceipt is for the accepting side. On a slow link the other side's pings wait behind its
+// data, so it gets no pongs, and would close the connection. This side therefore reports that data
+// arrives. It sends a ping, because a pong would be taken for the end of a round trip.
+func (s *session) confirmReceipt() {
+	arrived := s.tap.bytes.Load()
+	if arrived >= s.confirmed.Load()+confirmBytes {
+		s.confirmed.Store(arrived)
+		_ = s.queue.push(item{kind: wire.FramePing}) // a full queue makes the ping unnecessary
+	}
+}
+
+// ping appends or queues a ping, if one is due.
 func (s *session) ping(p timing, buf []byte) []byte {
 	switch {
 	case !p.pings:
+		s.confirmReceipt()
 	case p.beat != nil:
 		s.trips.ping()
 		return wire.AppendFrame(buf, wire.FramePing, nil)

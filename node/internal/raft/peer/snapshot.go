@@ -91,6 +91,9 @@ func (t *Transport) serveSnapshot(ctx context.Context, s *session) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	stop := context.AfterFunc(ctx, func() { s.close(context.Cause(ctx)) })
 	in := &Inbound{s: s, silence: t.o.SnapshotSilence}
+	s.tap.onSlowFrame = func() {
+		_ = s.conn.SetReadDeadline(time.Now().Add(in.silence)) // the read reports a closed connection
+	}
 	var wg sync.WaitGroup
 	wg.Go(func() { in.keepAlive(ctx) })
 	wg.Go(func() { // the session may be closed while the snapshot is queued
