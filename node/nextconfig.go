@@ -15,6 +15,7 @@ import (
 	"tidal/node/internal/certs/renew"
 	"tidal/node/internal/disk/store"
 	"tidal/node/unstable/certrules"
+	"tidal/node/unstable/progress"
 	"tidal/pki"
 )
 
@@ -111,7 +112,7 @@ func (n *node) checkIdentity(next config.Config) error {
 
 // checkAddresses binds the changed addresses, and dials the advertised address while they are bound.
 func (n *node) checkAddresses(ctx context.Context, next config.Config) error {
-	ctx, cancel := context.WithTimeout(ctx, addressTimeout)
+	ctx, cancel := progress.WithTimeout(ctx, addressTimeout)
 	defer cancel()
 	running := n.o.Config
 	for _, x := range []struct{ key, running, next string }{

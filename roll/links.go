@@ -9,6 +9,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/unstable/finding"
+	silence "tidal/node/unstable/progress"
 	"tidal/node/unstable/sleep"
 )
 
@@ -55,7 +56,7 @@ func (c *Tidal) addLinks(ctx context.Context, v *View) {
 
 // askLinks records in a node which of the peers it cannot reach.
 func (c *Tidal) askLinks(ctx context.Context, n *Node, peers []string) error {
-	ctx, cancel := context.WithTimeout(ctx, nodeTimeout)
+	ctx, cancel := silence.WithTimeout(ctx, nodeTimeout)
 	defer cancel()
 	links, err := c.Client.Links(ctx, n.Address)
 	if err != nil {

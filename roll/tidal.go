@@ -13,6 +13,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/client"
+	silence "tidal/node/unstable/progress"
 	"tidal/node/unstable/sleep"
 )
 
@@ -111,7 +112,7 @@ func (c *Tidal) freshStatus(ctx context.Context) (api.Status, error) {
 // confirmedStatus asks the endpoints for a status that a quorum confirms. An endpoint that is cut
 // off from the metadata leader cannot give one, so the leader is then asked at its own address.
 func (c *Tidal) confirmedStatus(ctx context.Context) (api.Status, error) {
-	ctx, cancel := context.WithTimeout(ctx, quorumTimeout)
+	ctx, cancel := silence.WithTimeout(ctx, quorumTimeout)
 	defer cancel()
 	var fromLeader *api.Status
 	var detour sync.WaitGroup
@@ -222,7 +223,7 @@ func (c *Tidal) locals(ctx context.Context, v *View, s *api.Status) map[string]m
 }
 
 func (c *Tidal) local(ctx context.Context, n *Node, s *api.Status) (map[api.TableID]api.LocalTable, error) {
-	ctx, cancel := context.WithTimeout(ctx, nodeTimeout)
+	ctx, cancel := silence.WithTimeout(ctx, nodeTimeout)
 	defer cancel()
 	l, err := c.Client.LocalStatus(ctx, n.Address)
 	if err != nil {
@@ -365,7 +366,7 @@ func (c *Tidal) Routes(ctx context.Context, node string) ([]string, error) {
 			continue
 		}
 		g.Go(func() error {
-			call, cancel := context.WithTimeout(ctx, nodeTimeout)
+			call, cancel := silence.WithTimeout(ctx, nodeTimeout)
 			defer cancel()
 			now, err := c.Client.StatusOf(call, m.Lease.Address)
 			mu.Lock()

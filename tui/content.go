@@ -8,6 +8,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/client"
+	"tidal/node/unstable/progress"
 	"tidal/node/unstable/sleep"
 )
 
@@ -112,7 +113,7 @@ func (f *feed) pollContent(ctx context.Context, src rowSource, of focus) {
 		return
 	}
 	for ; ctx.Err() == nil; sleep.For(ctx, max(contentEvery, f.interval)) {
-		call, end := context.WithTimeout(ctx, actionTimeout)
+		call, end := progress.WithTimeout(ctx, actionTimeout)
 		if of.view == viewTable {
 			list, err := src.Locks(call, of.table)
 			update(err, func(c *content) { c.locks = list.Locks })

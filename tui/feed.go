@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/unstable/progress"
 	"tidal/node/unstable/sleep"
 )
 
@@ -181,7 +182,7 @@ func (f *feed) pollRolls(ctx context.Context, j Journal) {
 }
 
 func (f *feed) fetchRolls(ctx context.Context, j Journal) {
-	ctx, cancel := context.WithTimeout(ctx, 2*requestTimeout)
+	ctx, cancel := progress.WithTimeout(ctx, 2*requestTimeout)
 	defer cancel()
 	list, err := j.Rolls(ctx)
 	if err != nil {
@@ -211,12 +212,12 @@ type answer struct {
 // contact to a quorum is used only if no better one follows soon. It reports whether any node responded.
 func (f *feed) fetchStatus(ctx context.Context) bool {
 	endpoints, q := f.endpoints()
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout+hedgeAfter*time.Duration(len(endpoints)))
+	ctx, cancel := progress.WithTimeout(ctx, requestTimeout+hedgeAfter*time.Duration(len(endpoints)))
 	defer cancel()
 	answers := make(chan answer, len(endpoints))
 	begin := func(endpoint string) {
 		f.tasks.Go(func() {
-			call, end := context.WithTimeout(ctx, requestTimeout)
+			call, end := progress.WithTimeout(ctx, requestTimeout)
 			defer end()
 			s, err := f.src.Window(call, endpoint, q)
 			answers <- answer{endpoint, s, err}
@@ -374,7 +375,7 @@ func (f *feed) followNodes(ctx context.Context) {
 func (f *feed) pollNode(ctx context.Context, node, address string) {
 	for ctx.Err() == nil {
 		begun := time.Now()
-		call, end := context.WithTimeout(ctx, requestTimeout)
+		call, end := progress.WithTimeout(ctx, requestTimeout)
 		s, err := f.src.Brief(call, address)
 		end()
 		if ctx.Err() != nil {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/unstable/progress"
 	"tidal/node/unstable/sleep"
 )
 
@@ -27,7 +28,7 @@ func balanceOf(ctx context.Context, src Source, s *api.Status) *api.Balance {
 	if !ok || s == nil || !s.Rescaling() {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, 2*requestTimeout)
+	ctx, cancel := progress.WithTimeout(ctx, 2*requestTimeout)
 	defer cancel()
 	b, err := from.Balance(ctx)
 	if err != nil {

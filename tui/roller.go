@@ -9,6 +9,7 @@ import (
 	tea "github.com/charmbracelet/bubbletea"
 
 	"tidal/node/api"
+	"tidal/node/unstable/progress"
 )
 
 // Roller runs rolls on behalf of the dashboard. The strings that it returns are shown to the user. It must be safe for
@@ -54,7 +55,7 @@ func (m *model) askRoll() tea.Cmd {
 		m.notify(false, "making a plan…")
 		ctx := m.o.ctx
 		return func() tea.Msg {
-			limited, cancel := context.WithTimeout(ctx, actionTimeout)
+			limited, cancel := progress.WithTimeout(ctx, actionTimeout)
 			defer cancel()
 			plan, err := m.o.Roller.Plan(limited)
 			return planMsg{plan, err}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/unstable/progress"
 	"tidal/node/unstable/sleep"
 )
 
@@ -40,7 +41,7 @@ func (f *feed) pollTraffic(ctx context.Context, src trafficSource) {
 
 // fetchTraffic asks all nodes. The error is that of one node that has not answered.
 func (f *feed) fetchTraffic(ctx context.Context, src trafficSource) (sum traffic, failure error) {
-	ctx, cancel := context.WithTimeout(ctx, 2*requestTimeout)
+	ctx, cancel := progress.WithTimeout(ctx, 2*requestTimeout)
 	defer cancel()
 	f.mu.Lock()
 	nodes := maps.Clone(f.mu.nodes)

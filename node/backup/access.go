@@ -7,6 +7,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/client"
+	"tidal/node/unstable/progress"
 )
 
 // accessLine is a line with the grants of one client.
@@ -18,7 +19,7 @@ type accessLine struct {
 func (c *creation) readAccess(ctx context.Context) (api.AccessList, error) {
 	var failed error // stays nil if no node answers, and then no table is read either
 	for _, s := range c.view.listerFirst() {
-		limited, cancel := context.WithTimeout(ctx, api.Patience)
+		limited, cancel := progress.WithTimeout(ctx, api.Patience)
 		list, err := c.cl.AccessAt(limited, s.address)
 		cancel()
 		if api.CodeOf(err) == api.CodeNotFound { // a cluster with a node of an older release has no grants

@@ -9,6 +9,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/client"
+	"tidal/node/unstable/progress"
 )
 
 // marksLevel is the feature level from which a cluster keeps Marks.
@@ -53,7 +54,7 @@ func (c *creation) readMarks(ctx context.Context, defaults api.Defaults) (*Marks
 func (c *creation) readDefaults(ctx context.Context) (api.Defaults, error) {
 	var failed error
 	for _, s := range c.view.answering() {
-		limited, cancel := context.WithTimeout(ctx, api.Patience)
+		limited, cancel := progress.WithTimeout(ctx, api.Patience)
 		body, err := c.cl.Fetch(limited, s.address, "/v1/cluster/defaults")
 		cancel()
 		switch {

@@ -9,6 +9,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/client"
+	"tidal/node/unstable/progress"
 	"tidal/node/unstable/sleep"
 )
 
@@ -50,7 +51,7 @@ func (c *creation) export(ctx context.Context, address string, a attempt) (readi
 // scan begins to read a table page by page, which every release can serve.
 func (c *creation) scan(ctx context.Context, address string, a attempt) (reading, error) {
 	// Only a small page can have the short time limit.
-	limited, cancel := context.WithTimeout(ctx, cmp.Or(a.wait, api.Patience))
+	limited, cancel := progress.WithTimeout(ctx, cmp.Or(a.wait, api.Patience))
 	defer cancel()
 	if _, err := c.cl.PageAt(limited, address, a.table, client.ScanOptions{Limit: 1, Local: a.local}); err != nil {
 		return reading{}, err

@@ -12,6 +12,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/client"
+	"tidal/node/unstable/progress"
 	"tidal/node/unstable/sleep"
 )
 
@@ -166,7 +167,7 @@ func (ss *sources) watch(ctx context.Context, address string, rows *atomic.Int64
 			if rows.Load() != seen || len(ss.answering()) < 2 {
 				continue
 			}
-			limited, end := context.WithTimeout(ctx, stallAfter)
+			limited, end := progress.WithTimeout(ctx, stallAfter)
 			_, err := ss.cl.Brief(limited, address)
 			end()
 			if errors.Is(err, client.ErrUnreachable) && rows.Load() == seen {

@@ -10,6 +10,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/client"
+	"tidal/node/unstable/progress"
 	"tidal/node/unstable/sleep"
 )
 
@@ -39,7 +40,7 @@ func (v *view) load(ctx context.Context) (err error) {
 	began := time.Now()
 	for round := 1; ; round++ {
 		v.probe(ctx, &v.status)
-		limited, cancel := context.WithTimeout(ctx, time.Duration(round)*shortPatience)
+		limited, cancel := progress.WithTimeout(ctx, time.Duration(round)*shortPatience)
 		fresh, err := v.cl.FreshStatus(limited)
 		cancel()
 		if err == nil {
@@ -80,7 +81,7 @@ func (v *view) listerFirst() []source {
 // listAgain adds the tables that have become visible since load, as they do with a new grant.
 func (v *view) listAgain(ctx context.Context) (failed error) {
 	for _, s := range v.listerFirst() {
-		limited, cancel := context.WithTimeout(ctx, api.Patience)
+		limited, cancel := progress.WithTimeout(ctx, api.Patience)
 		status, err := v.cl.StatusOf(limited, s.address)
 		cancel()
 		if err != nil {
@@ -102,7 +103,7 @@ func (v *view) refresh(ctx context.Context) {
 	v.probe(ctx, &v.status)
 	v.await(ctx, shortPatience)
 	for _, s := range v.answering() {
-		limited, cancel := context.WithTimeout(ctx, shortPatience)
+		limited, cancel := progress.WithTimeout(ctx, shortPatience)
 		status, err := v.cl.StatusOf(limited, s.address)
 		cancel()
 		if err != nil || status.ClusterID != v.status.ClusterID {
@@ -204,7 +205,7 @@ func (v *view) newestFirst(ctx context.Context, table string) []source {
 		if v.applied[s.address] != nil {
 			continue
 		}
-		limited, cancel := context.WithTimeout(ctx, shortPatience)
+		limited, cancel := progress.WithTimeout(ctx, shortPatience)
 		local, _ := v.cl.LocalStatus(limited, s.address) // without an answer it comes last
 		cancel()
 		v.applied[s.address] = map[string]uint64{}

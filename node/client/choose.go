@@ -29,7 +29,10 @@ type FormerCluster = chooser.FormerCluster
 // does nothing without Options.Choose, Options.Follow or the endpoints of Options.Credentials, or
 // after a run in which a node responded. It returns a *MixedClustersError, a *ChangedClusterError
 // or the error of ctx.
-func (c *Client) Choose(ctx context.Context) error { return c.nodes.Choose(ctx) }
+func (c *Client) Choose(ctx context.Context) error {
+	c.firstLookups.Do(func() { c.lookUpAhead(ctx) })
+	return c.nodes.Choose(ctx)
+}
 
 func newChooser(c *Client, fromFolder bool) *chooser.Chooser {
 	o := chooser.Options{
@@ -43,6 +46,7 @@ func newChooser(c *Client, fromFolder bool) *chooser.Chooser {
 		Changed:    c.o.Changed,
 		FromFolder: fromFolder,
 	}
+	o.HasSeveralNodes = c.o.Dial == nil && isName(c.endpoints[0])
 	if c.renewer != nil {
 		o.StoredEndpoints = c.renewer.holder.Endpoints
 		o.MembersChanged = c.renewer.wake

@@ -13,9 +13,10 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/client/internal/chooser"
+	"tidal/node/unstable/dialer"
 )
 
-// DefaultTimeout is the default time limit of a whole call.
+// DefaultTimeout is the time without progress after which a call fails, unless Options.Timeout is set.
 const DefaultTimeout = 30 * time.Second
 
 // Options configure a Client.
@@ -31,7 +32,9 @@ type Options struct {
 	// RenewalFailed is notified, possibly from another goroutine, when that certificate cannot be renewed or stored. It
 	// may be nil.
 	RenewalFailed func(error)
-	Timeout       time.Duration // limit of a call, including retries; default DefaultTimeout
+	// Timeout limits a whole call, including its retries. Without it, a call fails after DefaultTimeout,
+	// but that time starts again whenever a slow upload or download advances.
+	Timeout time.Duration
 	// Tunnel keeps the routes that Dial uses, and is closed with the client. It may be nil.
 	Tunnel Tunnel
 	// Conns is the number of idle connections kept to each node; default 64. With Streams, it also limits the calls that
@@ -67,35 +70,36 @@ type Options struct {
 
 // Client is a client of a cluster. It is safe for concurrent use.
 type Client struct {
-	endpoints  []string
-	o          Options
-	pool       atomic.Pointer[pool]
-	nodes      *chooser.Chooser
-	turns      atomic.Int64 // calls so far, with Options.Once
-	streams    *streams     // nil without Options.Streams
-	positions  positions
-	retries    retryBudget
-	slow       sync.Once   // notifies Options.Slow
-	owners     ownerCache  // for Options.Direct
-	sawHistory atomic.Bool // checkExpiry has found a history table
-	dial       dialer
-	renewer    *renewer // nil without Options.Credentials
+	endpoints       []string
+	o               Options
+	pool            atomic.Pointer[pool]
+	nodes           *chooser.Chooser
+	turns           atomic.Int64 // calls so far, with Options.Once
+	streams         *streams     // nil without Options.Streams
+	positions       positions
+	retries         retryBudget
+	slow            sync.Once   // notifies Options.Slow
+	owners          ownerCache  // for Options.Direct
+	sawHistory      atomic.Bool // checkExpiry has found a history table
+	dial            dialFunc
+	names           *dialer.Dialer // knows no name if Options.Dial is set
+	firstLookups    sync.Once
+	hasFixedTimeout bool     // the caller has set Options.Timeout
+	renewer         *renewer // nil without Options.Credentials
 }
 
-// dialer connects to an address of a node.
-type dialer func(ctx context.Context, network, address string) (net.Conn, error)
+// dialFunc connects to an address of a node.
+type dialFunc func(ctx context.Context, network, address string) (net.Conn, error)
 
 // New returns a client. Connections are opened on demand.
-func New(o Options) (*Client, error) {
-	if o.Dial != nil {
-		return newClient(o, o.Dial)
+func New(o Options) (*Client, error) { return newClient(o, new(dialer.Dialer)) }
+
+// newClient connects with names, unless the options have a Dial.
+func newClient(o Options, names *dialer.Dialer) (*Client, error) {
+	dial := o.Dial
+	if dial == nil {
+		dial = names.DialContext
 	}
-	return newClient(o, dialTCP())
-}
-
-func dialTCP() dialer { return (&net.Dialer{Timeout: 3 * time.Second}).DialContext }
-
-func newClient(o Options, dial dialer) (*Client, error) {
 	fromFolder := len(o.Endpoints) == 0
 	var own *renewer
 	if o.Credentials != "" {
@@ -108,7 +112,7 @@ func newClient(o Options, dial dialer) (*Client, error) {
 	if len(o.Endpoints) == 0 {
 		return nil, errors.New("no endpoint is configured")
 	}
-	c := &Client{o: o, dial: dial, renewer: own}
+	c := &Client{o: o, dial: dial, names: names, renewer: own, hasFixedTimeout: o.Timeout > 0}
 	c.positions.tables = map[string]knownPosition{}
 	c.positions.fetches = map[string]chan struct{}{}
 	if c.o.Timeout <= 0 {
@@ -151,7 +155,7 @@ func (c *Client) newHTTPClient(pooled bool) *http.Client {
 		Transport: &http.Transport{
 			DialContext:         c.dial,
 			TLSClientConfig:     c.o.TLS,
-			TLSHandshakeTimeout: 5 * time.Second,
+			TLSHandshakeTimeout: maxSilence,
 			MaxIdleConnsPerHost: c.o.Conns,
 			IdleConnTimeout:     90 * time.Second, // below the server's, so that its close never races with a request
 			DisableKeepAlives:   !pooled,

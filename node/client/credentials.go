@@ -13,6 +13,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/internal/certs/renew"
 	"tidal/node/unstable/certrules"
+	"tidal/node/unstable/dialer"
 	"tidal/node/unstable/sleep"
 )
 
@@ -42,7 +43,7 @@ type Folder struct {
 
 func (f Folder) options() renew.Options {
 	if f.Dial == nil {
-		return folderOptions(f.Dir, dialTCP())
+		return folderOptions(f.Dir, new(dialer.Dialer).DialContext)
 	}
 	return folderOptions(f.Dir, f.Dial)
 }
@@ -94,7 +95,7 @@ func (f Folder) Renew(ctx context.Context) (Credentials, error) {
 	return c, renewalError(err)
 }
 
-func folderOptions(dir string, dial dialer) renew.Options {
+func folderOptions(dir string, dial dialFunc) renew.Options {
 	return renew.Options{Dir: dir, Dial: dial, Now: time.Now}
 }
 
@@ -123,14 +124,14 @@ type renewer struct {
 	nodes  func() []string // the addresses that the client knows
 	woken  chan struct{}   // capacity 1
 	failed func(error)     // may be nil
-	dial   dialer
+	dial   dialFunc
 
 	stop context.CancelFunc
 	done chan struct{}
 }
 
 // newRenewer opens the folder, and completes the options from it.
-func newRenewer(o *Options, dial dialer) (*renewer, error) {
+func newRenewer(o *Options, dial dialFunc) (*renewer, error) {
 	if o.TLS != nil || o.Renewed != nil {
 		return nil, errors.New("the option Credentials excludes TLS and Renewed")
 	}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/unstable/progress"
 )
 
 const (
@@ -46,15 +47,13 @@ func (c *Client) Brief(ctx context.Context, endpoint string) (api.LocalStatus, e
 // retained event if the id is empty or unknown. It runs until ctx ends, the stream ends or a read times out, and never
 // returns nil.
 func (c *Client) Events(ctx context.Context, endpoint, after string, f func(api.Event)) error {
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	silent := time.AfterFunc(eventSilence, func() { cancel(errSilentStream) })
-	defer silent.Stop()
+	limited, cancel := progress.WithTimeout(ctx, eventSilence)
+	defer cancel()
 	path := "/cluster/events"
 	if after != "" {
 		path += "?after=" + url.QueryEscape(after)
 	}
-	body, err := c.openBody(ctx, endpoint, call{path: path})
+	body, err := c.openBody(limited, endpoint, call{path: path})
 	if err != nil {
 		return err
 	}
@@ -62,7 +61,7 @@ func (c *Client) Events(ctx context.Context, endpoint, after string, f func(api.
 	lines := bufio.NewScanner(body)
 	lines.Buffer(nil, maxEvent)
 	for lines.Scan() {
-		silent.Reset(eventSilence)
+		progress.Note(limited)
 		var e api.Event
 		if err := decode(lines.Bytes(), &e); err != nil {
 			return &EndpointError{Endpoint: endpoint, Err: err}
@@ -71,6 +70,9 @@ func (c *Client) Events(ctx context.Context, endpoint, after string, f func(api.
 	}
 	if cause := context.Cause(ctx); cause != nil {
 		return &EndpointError{Endpoint: endpoint, Err: cause}
+	}
+	if limited.Err() != nil {
+		return &EndpointError{Endpoint: endpoint, Err: errSilentStream}
 	}
 	if err := lines.Err(); err != nil {
 		return &EndpointError{Endpoint: endpoint, Err: err}

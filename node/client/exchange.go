@@ -18,6 +18,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/internal/format/wire"
+	"tidal/node/unstable/progress"
 )
 
 // sendVerified is send for a call that may go to any node.
@@ -78,12 +79,16 @@ func (c *Client) open(ctx context.Context, web *pool, endpoint string, q *call) 
 			sent = true
 			g.connected(q.anyCluster)
 		},
-		Got1xxResponse: g.heartbeat,
+		TLSHandshakeStart: g.transfer.advance,
+		Got1xxResponse:    g.heartbeat,
 	})
 	req, err := c.newRequest(ctx, endpoint, q, beats)
 	if err != nil {
 		g.end()
 		return nil, err
+	}
+	if g.uploads {
+		req.Body = uploadBody{ReadCloser: req.Body, g: g}
 	}
 	through := web.http
 	if q.newConnection {
@@ -92,6 +97,7 @@ func (c *Client) open(ctx context.Context, web *pool, endpoint string, q *call) 
 	resp, err := through.Do(req)
 	if err != nil {
 		defer g.end()
+		g.transfer.fail()
 		return nil, c.explainFailure(ctx, through, err, sent)
 	}
 	resp.Body = g.body(resp, cmp.Or(q.bodyGap, answerGap))
@@ -111,9 +117,14 @@ func (c *Client) newRequest(ctx context.Context, endpoint string, q *call, beats
 	if err != nil {
 		return nil, fmt.Errorf("make a request for %s: %w", endpoint, err)
 	}
-	if deadline, ok := ctx.Deadline(); ok && q.bodyGap == 0 {
+	isLarge := len(q.body) >= largeUpload
+	deadline, ok := progress.Deadline(ctx)
+	if isLarge { // the node's time includes the upload, so it gets only a deadline that cannot move
+		deadline, ok = ctx.Deadline()
+	}
+	if ok && q.bodyGap == 0 {
 		left := time.Until(deadline)
-		if q.headerTimeout > 0 && !beats {
+		if q.headerTimeout > 0 && !beats && !isLarge {
 			left = min(left, q.headerTimeout)
 		}
 		req.Header.Set(api.HeaderTimeout, timeoutHeader(left))

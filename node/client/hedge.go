@@ -5,6 +5,8 @@ import (
 	"errors"
 	"sync"
 	"time"
+
+	"tidal/node/unstable/dialer"
 )
 
 // hedgeResult is the end of one attempt of hedge.
@@ -36,6 +38,7 @@ func (c *Client) hedge(ctx context.Context, q call, interval time.Duration) (*an
 	defer next.Stop()
 	failure := errors.New("no node has answered")
 	failures := map[string]error{} // the last one of each address
+	unanswered := map[string]int{} // attempts so far, by address
 	for n, waiting := 0, 0; ; {
 		select {
 		case <-next.C:
@@ -45,8 +48,13 @@ func (c *Client) hedge(ctx context.Context, q call, interval time.Duration) (*an
 			}
 			r := hedgeResult{sent: time.Now()}
 			r.address, _ = addresses.Next()
+			// An address may stand for several nodes, and its idle connections may all lead to one.
+			earlier := unanswered[r.address]
+			unanswered[r.address]++
+			attempt := q
+			attempt.newConnection = earlier > 0 && len(c.nodes.Route()) == 1
 			running.Go(func() {
-				r.answer, r.err = c.sendVerified(ctx, r.address, q)
+				r.answer, r.err = c.sendVerified(dialer.Skipping(ctx, earlier), r.address, attempt)
 				r.deliver(ctx, results)
 			})
 			n++

@@ -9,10 +9,11 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/unstable/progress"
 	"tidal/node/unstable/sleep"
 )
 
-// Timeouts of an overview.
+// Timeouts of an overview. Those of a request measure the time without progress.
 const (
 	nextAfter   = 200 * time.Millisecond  // delay before a hedged request to the next node
 	statusLimit = 8 * time.Second         // for the status of one node
@@ -71,7 +72,7 @@ func Look(ctx context.Context, src Source, q api.TableQuery) (*api.Overview, err
 
 // newestRoll returns the newest roll, or nil. The read needs a quorum, and an overview must work without one.
 func (c *Client) newestRoll(ctx context.Context, endpoint string) *api.Roll {
-	ctx, cancel := context.WithTimeout(ctx, rollLimit)
+	ctx, cancel := progress.WithTimeout(ctx, rollLimit)
 	defer cancel()
 	var r api.Roll
 	if c.callEndpoint(ctx, endpoint, call{method: http.MethodGet, path: "/v1/rolls/" + rollPath(0)}, &r) != nil {
@@ -153,7 +154,7 @@ func leaderStatus(ctx context.Context, src Source, q api.TableQuery, best *statu
 	if knowledge(&best.status) == knowsLeader {
 		for i := range best.status.Members {
 			if m := &best.status.Members[i]; m.Node == best.status.MetaLeader {
-				call, end := context.WithTimeout(ctx, localLimit)
+				call, end := progress.WithTimeout(ctx, localLimit)
 				defer end()
 				if s, err := src.Window(call, addressOf(m), q); err == nil && knowledge(&s) == knowsAll && s.ClusterID == best.status.ClusterID {
 					return &statusAnswer{from: addressOf(m), status: s, at: time.Now()}
@@ -167,7 +168,7 @@ func leaderStatus(ctx context.Context, src Source, q api.TableQuery, best *statu
 // firstStatus returns the first response from a node in contact with the metadata leader, or else the best response.
 // It also returns the refusals of the nodes that responded.
 func firstStatus(ctx context.Context, src Source, q api.TableQuery) (*statusAnswer, []api.Refusal, error) {
-	ctx, cancel := context.WithTimeout(ctx, 2*statusLimit)
+	ctx, cancel := progress.WithTimeout(ctx, 2*statusLimit)
 	defer cancel()
 	var (
 		queue        = slices.Clone(src.Endpoints())
@@ -229,7 +230,7 @@ func better(best, next *statusAnswer) *statusAnswer {
 }
 
 func askStatus(ctx context.Context, src Source, endpoint string, q api.TableQuery, answers chan<- statusAnswer) {
-	call, end := context.WithTimeout(ctx, statusLimit)
+	call, end := progress.WithTimeout(ctx, statusLimit)
 	defer end()
 	s, err := src.Window(call, endpoint, q)
 	select {
@@ -306,13 +307,15 @@ func askMembers(ctx context.Context, src Source, s *api.Status) []localAnswer {
 	began := time.Now()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	limited, end := context.WithTimeout(ctx, localLimit)
-	defer end()
 	out := make([]localAnswer, len(s.Members))
 	var heard, silent sync.WaitGroup
 	for i := range s.Members {
 		if m := &s.Members[i]; s.Hears(m) {
-			heard.Go(func() { out[i] = askMember(limited, src, m, s.ClusterID) })
+			heard.Go(func() {
+				limited, end := progress.WithTimeout(ctx, localLimit)
+				defer end()
+				out[i] = askMember(limited, src, m, s.ClusterID)
+			})
 		} else {
 			silent.Go(func() { out[i] = askMember(ctx, src, m, s.ClusterID) })
 		}

@@ -10,6 +10,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/client/internal/chooser"
+	"tidal/node/unstable/progress"
 )
 
 const (
@@ -77,7 +78,7 @@ func (ps *positions) endFetch(table string) {
 // awaitFetch waits for the fetch of another call. It leaves half of the time, in which this call can fetch a position
 // itself, or learn why there is none.
 func awaitFetch(ctx context.Context, ended <-chan struct{}) {
-	deadline, _ := ctx.Deadline() // every call has one
+	deadline, _ := progress.Deadline(ctx) // every call has one
 	select {
 	case <-ended:
 	case <-time.After(time.Until(deadline) / 2):

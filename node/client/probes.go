@@ -30,13 +30,6 @@ func (c *Client) probe(ctx context.Context, address string, q call) *chooser.Pro
 	return p
 }
 
-// probeForChooser implements chooser.Options.Probe.
-func (c *Client) probeForChooser(ctx context.Context, address string, newConnection bool) *chooser.Probe {
-	q := probeCall()
-	q.newConnection = newConnection
-	return c.probe(ctx, address, q)
-}
-
 // verify probes an address before a request, unless it is known to answer for the cluster. Nodes up to release 0.4.0 do
 // not check the cluster that a request names.
 func (c *Client) verify(ctx context.Context, address string, q *call) error {

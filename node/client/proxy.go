@@ -58,7 +58,7 @@ func reserveAnswer(ctx context.Context, resp *http.Response) error {
 func (c *Client) sendProxied(ctx context.Context, q call, req *api.Request) (*answer, error) {
 	switch {
 	case req.Op == api.OpRenew: // which does no harm if it is repeated
-		limited, cancel := context.WithTimeout(ctx, c.o.Timeout)
+		limited, cancel := c.limitCall(ctx, 0)
 		defer cancel()
 		a, _, err := c.hedge(limited, q, renewalHedge)
 		return a, err

@@ -153,7 +153,7 @@ func expiryHeader(o *WriteOptions) http.Header {
 
 // row sends a row request.
 func (c *Client) row(ctx context.Context, q *wire.ClientRequest, expiry http.Header) (r rowAnswer, err error) {
-	ctx, cancel := context.WithTimeout(ctx, c.o.Timeout)
+	ctx, cancel := c.limitCall(ctx, 0)
 	defer cancel()
 	if !q.Op.Writes() {
 		return c.sendRow(ctx, q, expiry, &attempts{})

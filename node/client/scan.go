@@ -47,7 +47,7 @@ func (c *Client) Page(ctx context.Context, table string, o ScanOptions) (Page, e
 
 // PageAt is Page with one attempt at one endpoint.
 func (c *Client) PageAt(ctx context.Context, endpoint, table string, o ScanOptions) (Page, error) {
-	ctx, cancel := context.WithTimeout(ctx, c.o.Timeout)
+	ctx, cancel := c.limitCall(ctx, 0)
 	defer cancel()
 	a, err := c.send(ctx, endpoint, scanCall(table, o, url.Values{}))
 	if err != nil {

@@ -9,6 +9,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/client/internal/chooser"
+	"tidal/node/unstable/progress"
 	"tidal/node/unstable/sleep"
 )
 
@@ -69,7 +70,7 @@ func (a *answer) position() api.Position {
 
 // do tries the endpoints in turn until a response is final, all are unreachable, or the timeout expires.
 func (c *Client) do(ctx context.Context, q call) (*answer, error) {
-	ctx, cancel := context.WithTimeout(ctx, max(c.o.Timeout, q.timeout))
+	ctx, cancel := c.limitCall(ctx, q.timeout)
 	defer cancel()
 	if q.header.Get(api.HeaderIdempotency) != "" {
 		return c.doKeyed(ctx, q)
@@ -82,7 +83,7 @@ func (c *Client) doAfter(ctx context.Context, q call, t *attempts) (*answer, err
 	if c.o.Once {
 		return c.attempt(ctx, q, t)
 	}
-	trying, stop := c.watchSlow(q)
+	ctx, trying, stop := c.watchSlow(ctx, q)
 	defer stop()
 	if err := c.Choose(ctx); err != nil {
 		return nil, err
@@ -106,6 +107,9 @@ func (c *Client) doAfter(ctx context.Context, q call, t *attempts) (*answer, err
 			}
 			return a, nil
 		}
+		if mayBeCutOff(err) && len(c.nodes.Route()) == 1 {
+			c.currentPool().http.CloseIdleConnections() // a load balancer may have other nodes
+		}
 		wait, again := t.failed(address, q, err)
 		trying(address, t.refusal) // the wait may outlast slowAfter
 		if again && len(addresses.Untried()) == 0 {
@@ -115,7 +119,8 @@ func (c *Client) doAfter(ctx context.Context, q call, t *attempts) (*answer, err
 		if time.Since(begun) > DefaultTimeout {
 			failingSince = time.Now() // no refusal takes that long: the work was interrupted
 		}
-		if !again || time.Since(failingSince) > c.o.Timeout || !sleepInTime(ctx, c.retries.pause(wait)) {
+		keepsFailing := q.timeout > c.o.Timeout && time.Since(failingSince) > c.o.Timeout
+		if !again || keepsFailing || !sleepInTime(ctx, c.retries.pause(wait)) {
 			return nil, t.final(ctx, err)
 		}
 	}
@@ -142,7 +147,7 @@ func (c *Client) deservesAnotherRound(ctx context.Context, addresses *chooser.Tu
 // attemptTimeout limits attempt n of a call, from 0, so that one hung node or lost connection cannot use all of its
 // time. 0 means no separate limit.
 func attemptTimeout(ctx context.Context, q call, n, untried int) time.Duration {
-	deadline, ok := ctx.Deadline()
+	deadline, ok := progress.Deadline(ctx)
 	if !ok || !q.idempotent || q.timeout > 0 {
 		return 0
 	}
@@ -179,7 +184,7 @@ func (c *Client) doJSON(ctx context.Context, q call, body, to any) error {
 
 // callEndpoint makes one attempt at one endpoint and decodes the JSON response.
 func (c *Client) callEndpoint(ctx context.Context, endpoint string, q call, to any) error {
-	ctx, cancel := context.WithTimeout(ctx, max(c.o.Timeout, q.timeout))
+	ctx, cancel := c.limitCall(ctx, q.timeout)
 	defer cancel()
 	a, err := c.send(ctx, endpoint, q)
 	if err != nil {
@@ -205,7 +210,7 @@ func (c *Client) attempt(ctx context.Context, q call, t *attempts) (*answer, err
 
 // sleepInTime waits for d. It returns false if ctx ends, or would end, first.
 func sleepInTime(ctx context.Context, d time.Duration) bool {
-	if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) < d {
+	if deadline, ok := progress.Deadline(ctx); ok && time.Until(deadline) < d {
 		return false
 	}
 	return sleep.For(ctx, d)

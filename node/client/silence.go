@@ -3,6 +3,7 @@ package client
 import (
 	"cmp"
 	"context"
+	"errors"
 	"io"
 	"net/http"
 	"net/textproto"
@@ -24,11 +25,13 @@ const (
 
 // guard ends an attempt that gets no sign of life from its node, so that the call can try another.
 type guard struct {
-	c       *Client
-	address string
-	cancel  context.CancelCauseFunc
-	movable bool          // the request is safe to repeat
-	grace   time.Duration // the delay that a heartbeat may have
+	c        *Client
+	address  string
+	cancel   context.CancelCauseFunc
+	movable  bool          // the request is safe to repeat
+	grace    time.Duration // the delay that a heartbeat may have
+	uploads  bool          // the request has a large body
+	transfer transfer
 
 	mu       sync.Mutex
 	timer    *time.Timer
@@ -45,6 +48,9 @@ type guard struct {
 func (c *Client) guard(ctx context.Context, address string, q *call, beats bool) (context.Context, *guard) {
 	g := &guard{c: c, address: address, movable: q.idempotent && !c.o.Once, grace: missedAfter << min(q.silences/2, 3), sign: time.Now(), limit: q.headerTimeout}
 	g.harmless = true
+	g.uploads = len(q.body) >= largeUpload
+	g.transfer.ctx = ctx
+	g.transfer.began = g.sign
 	if beats {
 		g.interval = wire.HeartbeatEvery
 	}
@@ -67,6 +73,14 @@ func (g *guard) connected(isProbe bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.harmless = isProbe
+	g.transfer.advance()
+}
+
+func (g *guard) uploaded() {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.sign = time.Now()
+	g.transfer.advance()
 }
 
 func (g *guard) heartbeat(_ int, h textproto.MIMEHeader) error {
@@ -77,6 +91,11 @@ func (g *guard) heartbeat(_ int, h textproto.MIMEHeader) error {
 	switch {
 	case h.Get(wire.HeaderKeepAlive) != wire.KeepAliveApart:
 		g.apart = time.Time{}
+		// Buffers on the way hide how much of a body has arrived. But a node ends an upload that
+		// stalls, and limits its own work afterwards, so its heartbeats can stand for progress.
+		if g.uploads {
+			g.transfer.advance()
+		}
 	case g.apart.IsZero():
 		g.apart = g.sign
 		g.timer.Reset(0)
@@ -95,19 +114,31 @@ func (g *guard) body(resp *http.Response, interval time.Duration) io.ReadCloser 
 	if resp.Header.Get(wire.HeaderKeepAlive) == wire.KeepAliveWanted {
 		g.interval = interval
 	}
-	return guardedBody{resp.Body, g}
+	succeeded := resp.StatusCode < http.StatusBadRequest
+	if !succeeded {
+		g.transfer.fail()
+	}
+	return guardedBody{ReadCloser: resp.Body, g: g, succeeded: succeeded}
 }
 
 type guardedBody struct {
 	io.ReadCloser
 
-	g *guard
+	g         *guard
+	succeeded bool // the text of a refusal is no progress
 }
 
 func (b guardedBody) Read(p []byte) (int, error) {
 	b.g.pause(false)
 	defer b.g.pause(true)
-	return b.ReadCloser.Read(p)
+	n, err := b.ReadCloser.Read(p)
+	switch {
+	case err == nil && b.succeeded:
+		b.g.transfer.advance()
+	case err != nil && !errors.Is(err, io.EOF):
+		b.g.transfer.fail()
+	}
+	return n, err
 }
 
 func (b guardedBody) Close() error {
@@ -164,5 +195,8 @@ func (g *guard) mustLeave(quiet time.Duration) bool {
 		return false
 	}
 	missed := g.interval > 0 && quiet >= g.interval+g.grace+e.Slack
+	if g.interval > 0 && g.transfer.isSlow.Load() && !missed {
+		return false // the transfer itself may delay the probes
+	}
 	return e.Failed || (missed && g.c.retries.take())
 }

@@ -18,6 +18,7 @@ import (
 	"tidal/cmd/tidal/e2e/tier"
 	"tidal/node/api"
 	"tidal/node/client"
+	"tidal/node/internal/format/wire"
 )
 
 func TestCallsAndWatchesLeaveASilentOrCutOffNodeOnEveryPath(t *testing.T) {
@@ -199,5 +200,42 @@ func TestCallLeavesAFrozenNodeBehindAReverseProxyThatRotatesRequests(t *testing.
 			}
 			<-time.After(12 * time.Second)
 		}
+	})
+}
+
+func TestIdleClientLeavesACutOffNodeThatItsBalancerHasDropped(t *testing.T) {
+	t.Parallel()
+	for _, streams := range []bool{false, true} {
+		inSite(t, []int{1, 2, 3}, func(s *site) {
+			s.locked(func() { s.down = []string{addressOf(2), addressOf(3)} })
+			c := s.client(client.Options{Streams: streams})
+			put(s.T, c, "t")
+			seen := s.watch(c)
+			s.silence(cutsFirstOff)
+			s.locked(func() { s.down = []string{addressOf(1)} })
+			<-time.After(10 * time.Second)
+			began := time.Now()
+			put(s.T, c, "t")
+			if took := time.Since(began); took > 2*time.Second {
+				s.Errorf("streams %t: the write took %s", streams, took)
+			}
+			s.expectSeen(seen, "k", time.Second)
+		})
+	}
+}
+
+func TestStreamLeavesAnOlderNodeThatFindsNoOwner(t *testing.T) {
+	inBubble(t, func(t *testing.T, w *network) {
+		t.Helper()
+		n := w.streamNode(t, "a", "a")
+		n.row = func(s *served, id uint64, _ *wire.ClientRequest) {
+			if s != n.streams()[0] {
+				s.serve(id, "a")
+				return
+			}
+			s.write(wire.FramePong, nil)
+			s.refuse(id, &api.Error{Code: api.CodeNoOwner, Message: "no quorum"})
+		}
+		put(t, w.streamClient(t, client.Options{}, n), "t")
 	})
 }

@@ -1,8 +1,11 @@
 package client
 
 import (
+	"context"
 	"sync/atomic"
 	"time"
+
+	"tidal/node/unstable/progress"
 )
 
 // slowAfter is the duration of a call at which Options.Slow is notified.
@@ -10,12 +13,13 @@ const slowAfter = 3 * time.Second
 
 // watchSlow notifies Options.Slow if the call is still running after slowAfter. The call passes
 // each attempt to trying, with the last refusal, and runs stop when it ends.
-func (c *Client) watchSlow(q call) (trying func(endpoint string, refusal error), stop func()) {
+func (c *Client) watchSlow(ctx context.Context, q call) (_ context.Context, trying func(endpoint string, refusal error), stop func()) {
 	if c.o.Slow == nil || q.timeout > 0 {
-		return func(string, error) {}, func() {}
+		return ctx, func(string, error) {}, func() {}
 	}
 	var reason atomic.Pointer[string]
 	reason.Store(new("no endpoint has answered yet"))
+	ctx = progress.Observe(ctx, func() { reason.Store(new("the network is slow, but the request is making progress")) })
 	done := make(chan struct{})
 	timer := time.AfterFunc(slowAfter, func() {
 		defer close(done)
@@ -28,7 +32,7 @@ func (c *Client) watchSlow(q call) (trying func(endpoint string, refusal error),
 		}
 		reason.Store(&text)
 	}
-	return trying, func() {
+	return ctx, trying, func() {
 		if !timer.Stop() {
 			<-done
 		}

@@ -20,6 +20,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/client/internal/chooser"
 	"tidal/node/internal/format/wire"
+	"tidal/node/unstable/progress"
 )
 
 const (
@@ -36,7 +37,7 @@ const (
 
 var (
 	errIdle     = errors.New("the stream was idle")
-	errSilent   = errors.New("the node is silent")
+	errSilent   = errors.New("the node is silent, or cut off from its peers")
 	errDraining = errors.New("the node asked its clients to reconnect")
 	errClosed   = errors.New("the client was closed")
 )
@@ -49,12 +50,16 @@ type stream struct {
 	conn           net.Conn
 	br             *bufio.Reader
 	received       atomic.Uint64 // number of reads that have returned
+	frames         atomic.Uint64 // number of whole frames received
+	uploads        atomic.Int64  // pending calls with a large value
+	apart          atomic.Bool   // the last pong says that the node is cut off
+	hidesState     atomic.Bool   // the node's pongs do not say whether it is cut off
 	done           chan struct{} // closed when it has ended
 
 	mu struct {
 		sync.Mutex
 		last     uint64
-		pending  map[uint64]chan<- streamReply
+		pending  map[uint64]pendingCall
 		draining bool      // no new calls are accepted
 		ended    error     // nil while the stream is open
 		broke    time.Time // time of an abnormal end
@@ -66,6 +71,12 @@ type stream struct {
 	wake chan struct{} // wakes the writer; capacity 1
 }
 
+// pendingCall is a call that waits for its reply.
+type pendingCall struct {
+	reply    chan<- streamReply
+	transfer *transfer
+}
+
 type streamReply struct {
 	payload []byte
 	err     error
@@ -73,7 +84,7 @@ type streamReply struct {
 
 // dialStream connects to an endpoint and asks for a stream.
 func (c *Client) dialStream(ctx context.Context, endpoint string) (*stream, error) {
-	ctx, cancel := context.WithTimeout(ctx, streamDial)
+	ctx, cancel := progress.WithTimeout(ctx, streamDial)
 	defer cancel()
 	u, err := url.Parse(endpoint)
 	if err != nil {
@@ -156,7 +167,7 @@ func (c *Client) upgrade(ctx context.Context, conn net.Conn, u *url.URL, cluster
 	}
 	c.nodes.Observe(u.Scheme+"://"+u.Host, resp)
 	s := &stream{node: resp.Header.Get(api.HeaderNode), conn: conn, br: br, done: make(chan struct{}), wake: make(chan struct{}, 1)}
-	s.mu.pending = map[uint64]chan<- streamReply{}
+	s.mu.pending = map[uint64]pendingCall{}
 	return s, nil
 }
 
@@ -182,6 +193,7 @@ func (s *stream) dispatch() error {
 		if err != nil {
 			return err
 		}
+		s.frames.Add(1)
 		switch kind {
 		case wire.FrameReply:
 			reply, err := wire.DecodeReply(payload)
@@ -190,6 +202,7 @@ func (s *stream) dispatch() error {
 			}
 			s.deliver(reply)
 		case wire.FramePong:
+			s.notePong(payload)
 		case wire.FrameRenew:
 			s.drain()
 		default:
@@ -212,7 +225,7 @@ func (s *stream) deliver(r wire.Reply) {
 // its last call.
 func (s *stream) forget(id uint64) chan<- streamReply {
 	s.mu.Lock()
-	to := s.mu.pending[id]
+	to := s.mu.pending[id].reply
 	delete(s.mu.pending, id)
 	over := s.mu.draining && len(s.mu.pending) == 0
 	s.mu.Unlock()
@@ -233,66 +246,6 @@ func (s *stream) drain() {
 	}
 }
 
-// watch ends the stream if the node stops responding while calls are pending, or if the stream stays idle.
-func (s *stream) watch() {
-	tick := time.NewTicker(streamCheck)
-	defer tick.Stop()
-	var heard, calls uint64
-	prompt := time.Now() // the last check that found no call from before the check before it
-	silent, idle, last := 0, 0, time.Now()
-	for {
-		select {
-		case <-s.done:
-			return
-		case <-tick.C:
-		}
-		late := time.Since(last) > streamCheck+chooser.ProbeGap // this process was paused
-		last = time.Now()
-		s.mu.Lock()
-		owed, made := len(s.mu.pending), s.mu.last
-		waits := s.hasCallUpToLocked(calls)
-		s.mu.Unlock()
-		if !waits {
-			prompt = last
-		}
-		idle++
-		if made != calls || owed > 0 {
-			calls, idle = made, 0
-		}
-		now := s.received.Load()
-		silent++
-		if now != heard || owed == 0 || late {
-			heard, silent = now, 0
-		}
-		switch {
-		case idle >= streamIdle:
-			s.end(errIdle)
-		case silent >= streamDead, s.mustLeave(prompt, time.Duration(silent)*streamCheck):
-			s.end(errSilent)
-		case silent > 0:
-			s.push(wire.AppendFrame(nil, wire.FramePing, nil))
-		}
-	}
-}
-
-func (s *stream) hasCallUpToLocked(last uint64) bool {
-	for id := range s.mu.pending {
-		if id <= last {
-			return true
-		}
-	}
-	return false
-}
-
-// mustLeave is guard.mustLeave for a stream whose calls have waited since a time. Its pongs are its heartbeats.
-func (s *stream) mustLeave(since time.Time, quiet time.Duration) bool {
-	if s.nodes == nil || time.Since(since) < chooser.ProbeGap {
-		return false
-	}
-	e := s.nodes.Inquire(s.endpoint, since, quiet >= missedAfter)
-	return e.Alternative && (e.Failed || quiet >= wire.HeartbeatEvery+missedAfter+e.Slack)
-}
-
 // end closes the stream and fails the pending calls. Only the first cause is recorded.
 func (s *stream) end(cause error) {
 	s.mu.Lock()
@@ -304,7 +257,7 @@ func (s *stream) end(cause error) {
 		}
 	}
 	lost := s.mu.pending
-	s.mu.pending = map[uint64]chan<- streamReply{}
+	s.mu.pending = map[uint64]pendingCall{}
 	s.mu.Unlock()
 	if first {
 		close(s.done)
@@ -314,8 +267,8 @@ func (s *stream) end(cause error) {
 		}
 		_ = raw.Close() // it may be closed already
 	}
-	for _, to := range lost {
-		to <- streamReply{err: &transportError{err: cause, sent: true}}
+	for _, pending := range lost {
+		pending.reply <- streamReply{err: &transportError{err: cause, sent: true}}
 	}
 }
 
@@ -335,6 +288,11 @@ func (s *stream) broke() time.Time {
 
 // call sends a request and waits for its reply. It returns a *transportError or the node's error.
 func (s *stream) call(ctx context.Context, q *wire.ClientRequest) ([]byte, error) {
+	if len(q.Value) >= largeUpload {
+		s.uploads.Add(1)
+		defer s.uploads.Add(-1)
+	}
+	attempt := &transfer{ctx: ctx, began: time.Now()}
 	reply := make(chan streamReply, 1)
 	s.mu.Lock()
 	if s.mu.ended != nil || s.mu.draining {
@@ -347,17 +305,19 @@ func (s *stream) call(ctx context.Context, q *wire.ClientRequest) ([]byte, error
 	}
 	s.mu.last++
 	id := s.mu.last
-	s.mu.pending[id] = reply
+	s.mu.pending[id] = pendingCall{reply: reply, transfer: attempt}
 	s.mu.Unlock()
-	began := time.Now()
 	s.push(callFrame(ctx, id, q))
 	select {
 	case r := <-reply:
+		if r.err != nil {
+			attempt.fail()
+		}
 		return r.payload, r.err
 	case <-ctx.Done():
 	}
 	s.forget(id)
-	if len(q.Value) >= streamBuffer || time.Since(began) >= missedAfter {
+	if len(q.Value) >= streamBuffer || time.Since(attempt.began) >= missedAfter {
 		s.drain() // on a slow network, later calls would wait behind the bytes of abandoned calls
 	}
 	select {
@@ -371,7 +331,7 @@ func (s *stream) call(ctx context.Context, q *wire.ClientRequest) ([]byte, error
 // callFrame encodes a call. The node's timeout is slightly below that of ctx, so that its error arrives in time.
 func callFrame(ctx context.Context, id uint64, q *wire.ClientRequest) []byte {
 	c := wire.Call{ID: id, Method: wire.ClientRow}
-	if deadline, ok := ctx.Deadline(); ok {
+	if deadline, ok := progress.Deadline(ctx); ok {
 		c.Timeout = serverTimeout(time.Until(deadline))
 	}
 	b := make([]byte, wire.FrameHeader, wire.FrameHeader+64+len(q.Table)+len(q.Key)+len(q.Idem)+len(q.Value))

@@ -10,6 +10,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/client/internal/chooser"
 	"tidal/node/internal/format/wire"
+	"tidal/node/unstable/progress"
 )
 
 const (
@@ -150,7 +151,7 @@ func (ss *streams) dialOverdue() <-chan time.Time {
 // the handshakes of a whole burst would overwhelm a node that is merely slow. If the node is silent, these calls find
 // another, which the waiting calls then dial. A call that is short of time is always admitted. ctx must end with the call.
 func (ss *streams) takeDetour(ctx context.Context) bool {
-	if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) < detourTime {
+	if deadline, ok := progress.Deadline(ctx); ok && time.Until(deadline) < detourTime {
 		return true
 	}
 	select {
@@ -294,6 +295,9 @@ func (ss *streams) row(ctx context.Context, q *wire.ClientRequest, t *attempts) 
 
 func (ss *streams) noteFailure(ctx context.Context, s *stream, table string, err error) {
 	e, answered := errors.AsType[*api.Error](err)
+	if mayBeCutOff(err) && s.hidesState.Load() && !ss.c.o.Once {
+		s.drain() // behind a load balancer, this refusal is all that an older node tells
+	}
 	switch {
 	case answered && e.Owner != "":
 		ss.setOwner(table, e.Owner)

@@ -154,7 +154,7 @@ func (c *Client) LocalStatus(ctx context.Context, endpoint string) (api.LocalSta
 // Health returns the readiness of the node at an endpoint. An unready node is not an error; the result has the reasons.
 func (c *Client) Health(ctx context.Context, endpoint string) (api.Health, error) {
 	var h api.Health
-	ctx, cancel := context.WithTimeout(ctx, c.o.Timeout)
+	ctx, cancel := c.limitCall(ctx, 0)
 	defer cancel()
 	a, err := c.exchange(ctx, endpoint, call{method: http.MethodGet, path: "/health", anyCluster: true})
 	if err != nil {

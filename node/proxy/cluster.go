@@ -16,6 +16,7 @@ import (
 	"tidal/node/client"
 	"tidal/node/internal/front/etcd"
 	"tidal/node/internal/front/server"
+	"tidal/node/unstable/progress"
 	"tidal/node/unstable/sleep"
 )
 
@@ -126,7 +127,7 @@ func (k *cluster) moveTo(id api.ClusterID) {
 }
 
 func (k *cluster) refreshFrom(ctx context.Context, endpoint string) error {
-	ctx, cancel := context.WithTimeout(ctx, 2*lookupLimit)
+	ctx, cancel := progress.WithTimeout(ctx, 2*lookupLimit)
 	defer cancel()
 	status, err := k.c.Brief(ctx, endpoint)
 	if err != nil {
@@ -234,6 +235,8 @@ func (k *cluster) health(check server.Check) api.Health {
 
 // Table implements server.TableReader.
 func (k *cluster) Table(ctx context.Context, table string) (api.Table, error) {
+	ctx, cancel := progress.WithTimeout(ctx, api.Patience)
+	defer cancel()
 	asked := k.id()
 	t, err := k.c.Table(ctx, table)
 	if api.CodeOf(err) == api.CodeTableNotFound {
@@ -252,6 +255,8 @@ func (k *cluster) Table(ctx context.Context, table string) (api.Table, error) {
 
 // Tables implements server.TableReader.
 func (k *cluster) Tables(ctx context.Context) ([]api.Table, error) {
+	ctx, cancel := progress.WithTimeout(ctx, api.Patience)
+	defer cancel()
 	all, err := k.c.Tables(ctx)
 	if err != nil {
 		return nil, ended(ctx, err)

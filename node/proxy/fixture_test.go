@@ -44,6 +44,7 @@ type fixture struct {
 	readyCalls          atomic.Int64
 
 	// Faults between the proxy and the node:
+	link          *inmemory.SlowLink            // may be nil
 	down          atomic.Bool                   // nothing reaches the node
 	revoked       atomic.Bool                   // the node refuses the proxy's certificate
 	successor     atomic.Pointer[inmemory.Port] // has taken the node's address
@@ -55,8 +56,14 @@ type fixture struct {
 // withProxy runs a test in virtual time.
 func withProxy(t *testing.T, test func(f *fixture)) {
 	t.Helper()
+	withProxyOver(t, nil, test)
+}
+
+// withProxyOver is withProxy with a slow link between the proxy and the node, unless that is nil.
+func withProxyOver(t *testing.T, link *inmemory.SlowLink, test func(f *fixture)) {
+	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		f := &fixture{T: t, proxyPort: inmemory.NewPort("127.0.0.1", 2), release: make(chan struct{})}
+		f := &fixture{T: t, link: link, proxyPort: inmemory.NewPort("127.0.0.1", 2), release: make(chan struct{})}
 		f.startNode()
 		f.create(table)
 		f.startProxy()
@@ -70,8 +77,12 @@ func (f *fixture) startNode() {
 }
 
 func (f *fixture) proxyOptions(l net.Listener) proxy.Options {
+	dial := f.dialWithFaults
+	if f.link != nil {
+		dial = f.link.Over(f.T, dial)
+	}
 	return proxy.Options{
-		Listener: l, Cluster: client.Options{Endpoints: []string{f.nodePort.URL()}, Dial: f.dialWithFaults},
+		Listener: l, Cluster: client.Options{Endpoints: []string{f.nodePort.URL()}, Dial: dial},
 		Progress: time.Second, Ready: func() { f.readyCalls.Add(1) }, Log: slog.New(slog.DiscardHandler),
 	}
 }

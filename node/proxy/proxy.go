@@ -44,7 +44,9 @@ func Run(ctx context.Context, o Options) error {
 	if err != nil {
 		return err
 	}
-	o.Cluster.Follow, o.Cluster.Conns, o.Cluster.Timeout = true, maxRequests+maxRenewals, api.Patience
+	o.Cluster.Follow = true
+	o.Cluster.Conns = maxRequests + maxRenewals
+	o.Cluster.Timeout = 0 // each request has its own limit, which spares a transfer that advances
 	cluster := newCluster(o.Log)
 	rows := newRows(cluster, o.Log)
 	o.Cluster.Changed = func(from, to api.ClusterID) {

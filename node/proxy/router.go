@@ -3,6 +3,7 @@ package proxy
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 	"time"
 
 	"tidal/node/api"
@@ -12,6 +13,7 @@ import (
 	"tidal/node/internal/rows/kv"
 	"tidal/node/internal/sys/answer"
 	"tidal/node/internal/sys/quota"
+	"tidal/node/unstable/progress"
 	"tidal/node/unstable/sleep"
 )
 
@@ -29,18 +31,22 @@ const (
 type router struct {
 	cluster            *cluster
 	requests, renewals chan struct{} // semaphores
+	advances           atomic.Uint64 // counts the progress of all slow transfers
 }
 
 func newRouter(cluster *cluster) *router {
 	return &router{cluster: cluster, requests: make(chan struct{}, maxRequests), renewals: make(chan struct{}, maxRenewals)}
 }
 
-// Do tries the nodes until one answers or the request's time is over.
+// Do tries the nodes until one answers, the caller's deadline has passed, or nothing has advanced
+// for api.Patience.
 func (r *router) Do(ctx context.Context, req *api.Request) (*api.Response, error) {
-	if limit := time.Now().Add(api.Patience); req.Deadline.IsZero() || req.Deadline.After(limit) {
-		req.Deadline = limit
+	if !req.Deadline.IsZero() {
+		var stop context.CancelFunc
+		ctx, stop = context.WithDeadline(ctx, req.Deadline)
+		defer stop()
 	}
-	ctx, cancel := context.WithDeadline(ctx, req.Deadline)
+	ctx, cancel := progress.WithTimeout(ctx, api.Patience)
 	defer cancel()
 	for {
 		var lacking int
@@ -57,14 +63,12 @@ func (r *router) Do(ctx context.Context, req *api.Request) (*api.Response, error
 // attempt sends a request once it has passed its semaphore.
 func (r *router) attempt(ctx context.Context, req *api.Request) (*api.Response, error) {
 	if semaphore := r.semaphoreFor(req); semaphore != nil {
-		select {
-		case semaphore <- struct{}{}:
-			defer func() { <-semaphore }()
-		case <-ctx.Done():
+		if !r.acquire(ctx, semaphore) {
 			return nil, ended(ctx, errors.New("earlier requests are still waiting for one"))
 		}
+		defer func() { <-semaphore }()
 	}
-	resp, err := r.send(ctx, req)
+	resp, err := r.send(progress.Observe(ctx, func() { r.advances.Add(1) }), req)
 	if api.CodeOf(err) == api.CodeTableNotFound {
 		r.cluster.forget(req.Table)
 	}
@@ -75,6 +79,24 @@ func (r *router) attempt(ctx context.Context, req *api.Request) (*api.Response, 
 		return nil, ended(ctx, err)
 	}
 	return resp, nil
+}
+
+// acquire takes a place in a semaphore, and reports false if ctx ends first. The progress of the
+// transfers ahead counts for the request that waits behind them.
+func (r *router) acquire(ctx context.Context, semaphore chan<- struct{}) bool {
+	for {
+		before := r.advances.Load()
+		select {
+		case semaphore <- struct{}{}:
+			return true
+		case <-ctx.Done():
+			return false
+		case <-time.After(api.Patience / 2):
+		}
+		if r.advances.Load() != before {
+			progress.Note(ctx)
+		}
+	}
 }
 
 // reserving returns a context with which the Go client reserves the memory of an answer before it reads the answer.

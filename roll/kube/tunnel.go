@@ -6,10 +6,9 @@ import (
 	"net/url"
 	"slices"
 	"sync"
-	"time"
-)
 
-const dialLimit = 3 * time.Second
+	"tidal/node/unstable/dialer"
+)
 
 // Forwarded reports whether all endpoints may be local ends of a port-forward: TLS on loopback.
 func Forwarded(endpoints []string) bool {
@@ -25,6 +24,7 @@ func loopback(host string) bool { return host == "localhost" || net.ParseIP(host
 // hosts are dialed directly.
 type Tunnel struct {
 	kubectl kubectl
+	dialer  dialer.Dialer
 	running sync.WaitGroup
 
 	mu       sync.Mutex
@@ -58,17 +58,16 @@ func (t *Tunnel) Open(ctx context.Context, urls []string) {
 // DialContext connects to HOST:PORT. The user's own port-forward ends with its pod, as in every
 // roll: a failed connect on loopback therefore goes to another pod, if one is known.
 func (t *Tunnel) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
-	dialer := net.Dialer{Timeout: dialLimit}
 	if f := t.forwardTo(ctx, address); f != nil {
 		if err := f.wait(ctx); err != nil {
 			return nil, &net.OpError{Op: "dial", Net: network, Err: err}
 		}
-		return dialer.DialContext(ctx, network, f.local)
+		return t.dialer.DialContext(ctx, network, f.local)
 	}
-	conn, err := dialer.DialContext(ctx, network, address)
+	conn, err := t.dialer.DialContext(ctx, network, address)
 	if host, _, _ := net.SplitHostPort(address); err != nil && loopback(host) {
 		if f := t.anyForward(); f != nil {
-			return dialer.DialContext(ctx, network, f.local)
+			return t.dialer.DialContext(ctx, network, f.local)
 		}
 	}
 	return conn, err

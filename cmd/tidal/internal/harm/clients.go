@@ -10,6 +10,7 @@ import (
 	"tidal/cmd/tidal/internal/view"
 	"tidal/node/api"
 	"tidal/node/client"
+	"tidal/node/unstable/progress"
 )
 
 // idleAfter is the time without a request after which a client does not count as a user of a table.
@@ -17,7 +18,7 @@ const idleAfter = 24 * time.Hour
 
 // Traffic returns the use of each table by each client, and warns of the members that do not answer.
 func Traffic(ctx context.Context, notes shell.Notes, cl *client.Client) []api.ClientTraffic {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := progress.WithTimeout(ctx, patience)
 	defer cancel()
 	s, err := cl.Status(ctx)
 	if err != nil {

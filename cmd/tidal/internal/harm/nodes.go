@@ -10,6 +10,7 @@ import (
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
 	"tidal/node/client"
+	"tidal/node/unstable/progress"
 	"tidal/roll"
 )
 
@@ -28,7 +29,7 @@ func warn(notes shell.Notes, warnings []string) {
 
 // stopChecks runs the checks of a roll for nodes that stop together.
 func stopChecks(ctx context.Context, cl *client.Client, nodes ...string) ([]roll.Check, error) {
-	ctx, cancel := context.WithTimeout(ctx, stopPatience)
+	ctx, cancel := progress.WithTimeout(ctx, stopPatience)
 	defer cancel()
 	cluster := roll.Tidal{Client: cl}
 	v, err := cluster.View(ctx)

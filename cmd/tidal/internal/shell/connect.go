@@ -60,7 +60,9 @@ func (a *App) ConnectForLong(c *cli.Context) (*client.Client, error) {
 }
 
 // NoteSlow prints the reason for a slow request.
-func (a *App) NoteSlow(reason string) { a.noteSlow(client.DefaultTimeout, reason) }
+func (a *App) NoteSlow(reason string) {
+	a.Notef("still trying, for up to %s without progress: %s", client.DefaultTimeout, reason)
+}
 
 func (a *App) noteSlow(limit time.Duration, reason string) {
 	a.Notef("still trying, for up to %s: %s", limit, reason)
@@ -72,15 +74,18 @@ const requestTimeoutUsage = "time limit of each request, with its retries"
 // RequestTimeoutFlag returns a --timeout that Connect and ConnectToChange apply to each request.
 func RequestTimeoutFlag() cli.Flag { return TimeoutFlag(requestTimeoutUsage, client.DefaultTimeout) }
 
-// requestOptions returns the client options of a command.
+// requestOptions returns the client options of a command. Only a --timeout that the user has given
+// ends a transfer that advances.
 func (a *App) requestOptions(c *cli.Context) client.Options {
-	limit := client.DefaultTimeout
+	o := client.Options{Slow: a.NoteSlow}
 	for _, f := range c.Command.Flags {
-		if f, ok := f.(*cli.StringFlag); ok && strings.HasPrefix(f.Usage, requestTimeoutUsage) {
-			limit = Timeout(c)
+		if f, ok := f.(*cli.StringFlag); ok && strings.HasPrefix(f.Usage, requestTimeoutUsage) && c.IsSet(f.Name) {
+			limit := Timeout(c)
+			o.Timeout = limit
+			o.Slow = func(reason string) { a.noteSlow(limit, reason) }
 		}
 	}
-	return client.Options{Timeout: limit, Slow: func(reason string) { a.noteSlow(limit, reason) }}
+	return o
 }
 
 // ConnectToChange is Connect for a command that changes the cluster. It prints the cluster's

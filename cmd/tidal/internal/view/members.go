@@ -9,6 +9,7 @@ import (
 
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
+	"tidal/node/unstable/progress"
 )
 
 // Answer is the reply of one member.
@@ -18,10 +19,8 @@ type Answer[T any] struct {
 	Err   error
 }
 
-// AskEach asks all members at the same time, and gives each so long to answer. The answers are in the order of the members.
+// AskEach asks all members at the same time, and gives each so long without progress. The answers are in the order of the members.
 func AskEach[T any](ctx context.Context, members []api.Member, limit time.Duration, ask func(ctx context.Context, node, address string) (T, error)) []Answer[T] {
-	ctx, cancel := context.WithTimeout(ctx, limit)
-	defer cancel()
 	answers := make([]Answer[T], len(members))
 	var asking sync.WaitGroup
 	for i, m := range members {
@@ -30,7 +29,9 @@ func AskEach[T any](ctx context.Context, members []api.Member, limit time.Durati
 			address = m.Lease.Address
 		}
 		asking.Go(func() {
-			value, err := ask(ctx, m.Node, address)
+			limited, cancel := progress.WithTimeout(ctx, limit)
+			defer cancel()
+			value, err := ask(limited, m.Node, address)
 			answers[i] = Answer[T]{m.Node, value, err}
 		})
 	}

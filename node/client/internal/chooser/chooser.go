@@ -16,6 +16,8 @@ import (
 // Options configure a Chooser.
 type Options struct {
 	Endpoints []string // at least one, each as CheckEndpoint returns it
+	// HasSeveralNodes means that a single endpoint is worth a probe too: its name may have several addresses.
+	HasSeveralNodes bool
 	// Probe asks an address for its node's state. With newConnection it must not reuse a
 	// connection, so that a load balancer picks a node anew.
 	Probe func(ctx context.Context, address string, newConnection bool) *Probe

@@ -8,6 +8,7 @@ import (
 	"time"
 	"weak"
 
+	"tidal/node/unstable/progress"
 	"tidal/node/unstable/sleep"
 )
 
@@ -84,7 +85,7 @@ func (ch *Chooser) startProbeLocked(address string, routine bool) {
 	n.probedAt = began
 	n.probes = append(n.probes, began)
 	ch.probes.Go(func() {
-		ctx, cancel := context.WithTimeout(ch.probing, probeLimit)
+		ctx, cancel := progress.WithTimeout(ch.probing, probeLimit)
 		defer cancel()
 		ch.Record(ch.o.Probe(ctx, address, !routine))
 		ch.mu.Lock()

@@ -40,3 +40,17 @@ func (p *Probe) rank() int {
 	}
 	return rankUnready
 }
+
+// IsReady reports whether a probe has found a ready node of the client's cluster.
+func (ch *Chooser) IsReady(p *Probe) bool { return ch.rankInCluster(p) == rankReady }
+
+// IsBetter reports whether a probe has found a node that serves the client better than another's.
+func (ch *Chooser) IsBetter(p, than *Probe) bool { return ch.rankInCluster(p) > ch.rankInCluster(than) }
+
+// rankInCluster puts a node of another cluster below all nodes of the client's own.
+func (ch *Chooser) rankInCluster(p *Probe) int {
+	if own := ch.Cluster(); own != nil && p.Err == nil && p.Status.ClusterID != own.ID {
+		return rankRefused
+	}
+	return p.rank()
+}

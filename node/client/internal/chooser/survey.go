@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"tidal/node/api"
+	"tidal/node/unstable/progress"
 )
 
 const (
@@ -63,7 +64,7 @@ func (ch *Chooser) Choose(ctx context.Context) error {
 // hasChoice reports whether a survey could find another node, or has a cluster id to check.
 func (ch *Chooser) hasChoice() bool {
 	knowsOthers := len(ch.o.Endpoints) > 1 || ch.o.Hints != nil || ch.o.StoredEndpoints != nil
-	return knowsOthers || ch.o.Follow || !ch.o.Cluster.IsZero()
+	return knowsOthers || ch.o.HasSeveralNodes || ch.o.Follow || !ch.o.Cluster.IsZero()
 }
 
 // begin takes the result of a survey, and starts the routine probes.
@@ -100,7 +101,7 @@ type survey struct {
 // run probes all endpoints concurrently, and the other members too if no endpoint is ready within 200 ms.
 func (s *survey) run(ctx context.Context) error {
 	defer s.probes.Wait()
-	ctx, cancel := context.WithTimeout(ctx, rescueLimit)
+	ctx, cancel := progress.WithTimeout(ctx, rescueLimit)
 	defer cancel()
 	s.ask(ctx, s.ch.o.Endpoints)
 	soon, limit := time.After(membersAfter), time.After(chooseLimit)

@@ -17,6 +17,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/unstable/certrules"
+	"tidal/node/unstable/progress"
 )
 
 const (
@@ -88,7 +89,7 @@ func keyPath(public []byte) string {
 // askAll asks all endpoints at once: a revoked issuer is cut off, never learns of it, and keeps answering. After an
 // answer for which settled is true, it waits only briefly for the others.
 func (o *Options) askAll(ctx context.Context, endpoints []string, path string, settled func(*answer) bool) []answer {
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	ctx, cancel := progress.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	answers := make([]answer, len(endpoints))
 	var all sync.WaitGroup

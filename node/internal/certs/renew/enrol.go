@@ -16,6 +16,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/unstable/certrules"
+	"tidal/node/unstable/progress"
 	"tidal/node/unstable/sleep"
 )
 
@@ -119,7 +120,7 @@ func (o *Options) redeem(ctx context.Context, t *Token, held, former *holding) e
 
 // pinnedRecord returns an endpoint's trust record, if the token's root or a successor has signed it.
 func (o *Options) pinnedRecord(ctx context.Context, endpoint string, t *Token) (*Record, error) {
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	ctx, cancel := progress.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	body, _, err := o.call(ctx, endpoint, request{method: http.MethodGet, path: "/v1/certs/trust"})
 	if err != nil {
@@ -138,7 +139,7 @@ func (o *Options) pinnedRecord(ctx context.Context, endpoint string, t *Token) (
 
 // sendSecret redeems the token, once the server has proved to be a node under the record.
 func (o *Options) sendSecret(ctx context.Context, endpoint string, r *Record, redemption api.Redemption) error {
-	ctx, cancel := context.WithTimeout(ctx, redeemTimeout)
+	ctx, cancel := progress.WithTimeout(ctx, redeemTimeout)
 	defer cancel()
 	verify := func(server []*x509.Certificate) error {
 		if err := r.verifyNode(server, "", o.Now()); err != nil {

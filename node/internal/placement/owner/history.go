@@ -14,6 +14,7 @@ import (
 	"tidal/node/internal/sys/answer"
 	"tidal/node/internal/sys/notify"
 	"tidal/node/internal/sys/trace"
+	"tidal/node/unstable/progress"
 	"tidal/node/unstable/sleep"
 )
 
@@ -226,7 +227,7 @@ func (r *replica) quietAnswer(from history.Cursor) *history.Answer {
 func (t *Tables) awaitRevision(ctx context.Context, r *replica, revision int64) error {
 	// The polls of quiet tables end on the second, so that they share their wake-ups.
 	end := time.Now().Add(history.PollWait - time.Second + notify.UntilTick(time.Second))
-	if deadline, ok := ctx.Deadline(); ok && deadline.Add(-pollMargin).Before(end) {
+	if deadline, ok := progress.Deadline(ctx); ok && deadline.Add(-pollMargin).Before(end) {
 		end = deadline.Add(-pollMargin)
 	}
 	for {

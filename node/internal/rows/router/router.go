@@ -7,6 +7,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/internal/sys/quota"
 	"tidal/node/internal/sys/trace"
+	"tidal/node/unstable/progress"
 )
 
 // Route is this node's view of a table's owner.
@@ -122,10 +123,7 @@ func (r *Router) DoSerializable(ctx context.Context, req *api.Request) (*api.Res
 
 func (r *Router) do(ctx context.Context, req *api.Request, serializable bool) (*api.Response, error) {
 	start := time.Now()
-	if limit := start.Add(api.Patience); req.Deadline.IsZero() || req.Deadline.After(limit) {
-		req.Deadline = limit
-	}
-	ctx, cancel := context.WithDeadline(ctx, req.Deadline)
+	ctx, cancel := limitRequest(ctx, req, start)
 	defer cancel()
 	d := delivery{r: r, req: req, serializable: serializable, clientBorn: req.Born.Index != 0, ticket: r.entering.ticket(req.Op, holderOf(req), req.Size())}
 	defer d.release()
@@ -147,6 +145,20 @@ func (r *Router) do(ctx context.Context, req *api.Request, serializable bool) (*
 		Took: took, Waited: d.waited, Attempts: d.attempts,
 	})
 	return resp, err
+}
+
+// limitRequest fills in the deadline of a request, and returns its context. A poll may outlast
+// api.Patience while its answer arrives: its feed could only repeat it, and would never get further.
+func limitRequest(ctx context.Context, req *api.Request, start time.Time) (context.Context, context.CancelFunc) {
+	limit := start.Add(api.Patience)
+	isOpenPoll := req.Op == api.OpPoll && req.Deadline.IsZero()
+	if req.Deadline.IsZero() || req.Deadline.After(limit) {
+		req.Deadline = limit
+	}
+	if isOpenPoll {
+		return progress.WithTimeout(ctx, api.Patience)
+	}
+	return context.WithDeadline(ctx, req.Deadline)
 }
 
 // Serve executes a forwarded request, and never forwards it again. If this node is not the owner,

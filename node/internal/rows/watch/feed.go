@@ -9,11 +9,13 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/internal/format/history"
+	"tidal/node/unstable/progress"
 	"tidal/node/unstable/sleep"
 )
 
 const (
 	// pollTimeout ends a feed's poll that has found no owner. A cut-off owner steps down, so its polls fail too.
+	// It does not end a poll whose answer is arriving over a slow link.
 	pollTimeout = history.PollWait + time.Second
 	// confirmTimeout is the further time without an owner after which the streams that require one end.
 	confirmTimeout = 2 * time.Second
@@ -165,7 +167,7 @@ func (f *feed) follow(ctx context.Context) {
 }
 
 func (f *feed) pollWithin(ctx context.Context, p history.Poll, timeout time.Duration) (*history.Answer, error) {
-	limited, cancel := context.WithTimeout(ctx, timeout)
+	limited, cancel := progress.WithTimeout(ctx, timeout)
 	defer cancel()
 	a, err := f.hub.source(limited, f.table, p)
 	if err != nil && limited.Err() != nil && !api.KindOf(api.CodeOf(err)).Route {

@@ -9,6 +9,7 @@ import (
 
 	"tidal/node/api"
 	"tidal/node/client"
+	"tidal/node/unstable/progress"
 )
 
 const (
@@ -47,7 +48,7 @@ func nodeSources() []source {
 
 // collectNode returns the files that a node gives, and an error that names the others.
 func collectNode(ctx context.Context, cl *client.Client, node, address string) (files []file, _ error) {
-	probe, cancel := context.WithTimeout(ctx, probeTime)
+	probe, cancel := progress.WithTimeout(ctx, probeTime)
 	defer cancel()
 	if _, err := cl.Brief(probe, address); errors.Is(err, client.ErrUnreachable) {
 		return nil, err

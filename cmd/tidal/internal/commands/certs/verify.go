@@ -17,6 +17,7 @@ import (
 	"tidal/cmd/tidal/internal/shell"
 	"tidal/node/api"
 	"tidal/node/client"
+	"tidal/node/unstable/dialer"
 	"tidal/pki"
 )
 
@@ -127,7 +128,7 @@ func checkVerify(c *cli.Context) error {
 func examine(ctx context.Context, address, host, node string, pair *pki.Keypair) (pki.Exam, error) {
 	ctx, cancel := context.WithTimeout(ctx, verifyTimeout)
 	defer cancel()
-	conn, err := (&net.Dialer{}).DialContext(ctx, "tcp", address)
+	conn, err := new(dialer.Dialer).DialContext(ctx, "tcp", address)
 	if err != nil {
 		if op, ok := errors.AsType[*net.OpError](err); ok {
 			err = op.Err

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"net"
 	"os"
 	"os/signal"
 	"syscall"
@@ -17,13 +16,13 @@ import (
 	"tidal/node"
 	"tidal/node/api"
 	"tidal/node/config"
+	"tidal/node/unstable/dialer"
 )
 
 // app is the receiver of the commands in this package.
 type app struct{ shell.App }
 
 const (
-	dialTimeout         = 5 * time.Second        // for a peer to accept a connection
 	configSettleTime    = time.Second            // a file that is unchanged for this long counts as complete
 	configRetryInterval = 100 * time.Millisecond // for rereading a younger file
 )
@@ -92,7 +91,7 @@ func (a *app) serve(c *cli.Context, faults func(*node.Options) error, onTrial *b
 		Levels:  levels,
 		Log:     log,
 		Listen:  given.listen,
-		Dial:    (&net.Dialer{Timeout: dialTimeout}).DialContext,
+		Dial:    new(dialer.Dialer).DialContext,
 		Lock:    given.lock,
 		Program: trials,
 		Trials:  trials,

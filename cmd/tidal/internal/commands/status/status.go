@@ -15,6 +15,7 @@ import (
 	"tidal/node/api"
 	"tidal/node/client"
 	"tidal/node/unstable/finding"
+	"tidal/node/unstable/progress"
 )
 
 // app is the receiver of the commands in this package.
@@ -136,7 +137,7 @@ func movesOf(ctx context.Context, cl *client.Client, s *api.Status) *api.Balance
 	if !s.Rescaling() {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, 2*shell.AnswerTime)
+	ctx, cancel := progress.WithTimeout(ctx, 2*shell.AnswerTime)
 	defer cancel()
 	b, err := cl.Balance(ctx)
 	if err != nil {

@@ -1,0 +1,56 @@
+package client
+
+import (
+	"context"
+	"io"
+	"sync/atomic"
+	"time"
+
+	"tidal/node/unstable/progress"
+)
+
+// largeUpload is the size from which a request's body may take long on a slow link.
+const largeUpload = 16 << 10
+
+// limitCall returns the context of a whole call. needed replaces the client's timeout if it is longer.
+// Only a limit that the caller has chosen ends a transfer that advances.
+func (c *Client) limitCall(ctx context.Context, needed time.Duration) (context.Context, context.CancelFunc) {
+	if c.hasFixedTimeout && needed <= c.o.Timeout {
+		return context.WithTimeout(ctx, c.o.Timeout)
+	}
+	return progress.WithTimeout(ctx, max(c.o.Timeout, needed))
+}
+
+// transfer reports the progress of one attempt to the time limits of its caller.
+type transfer struct {
+	ctx    context.Context //nolint:containedctx // a transfer lasts for one attempt, and its readers get no context
+	began  time.Time
+	isSlow atomic.Bool // it has reported progress
+}
+
+func (t *transfer) advance() {
+	if time.Since(t.began) >= progress.SlowAfter {
+		t.isSlow.Store(true)
+		progress.Note(t.ctx)
+	}
+}
+
+// fail reports that the progress so far was in vain.
+func (t *transfer) fail() {
+	if t.isSlow.Swap(false) {
+		progress.NoteLoss(t.ctx)
+	}
+}
+
+// uploadBody is a large body of a request. That the connection takes a further part of it is a sign
+// of life, and the only one behind a reverse proxy.
+type uploadBody struct {
+	io.ReadCloser
+
+	g *guard
+}
+
+func (b uploadBody) Read(p []byte) (int, error) {
+	b.g.uploaded()
+	return b.ReadCloser.Read(p)
+}
