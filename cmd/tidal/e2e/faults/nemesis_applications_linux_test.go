@@ -63,6 +63,7 @@ type applications struct {
 	began   time.Time
 	stop    func() // waits for the calls in progress, and ends the leases
 	unwatch func()
+	calling sync.RWMutex // each call holds it for reading, so its writer makes the applications idle
 }
 
 // startApplications returns once all applications work. Those that can be steered begin at the founder first.
@@ -70,6 +71,10 @@ func (k *nemesis) startApplications(t *testing.T, e *entrances, first int) *appl
 	t.Helper()
 	unpin := e.balancer.Pin(first)
 	defer unpin()
+	if e.haproxy != nil {
+		unpinHAProxy := e.haproxy.Pin(first)
+		defer unpinHAProxy()
+	}
 	after, err := k.ClientOf(t, k.Founders()...).CurrentVersion(t.Context(), appTable)
 	if err != nil {
 		t.Fatal(err)
@@ -117,9 +122,11 @@ func (s *applications) call(ctx context.Context, a *application, id int) {
 			continue
 		}
 		var err error
+		s.calling.RLock()
 		op.began = time.Since(s.began)
 		op.told, err = a.library.call(context.WithoutCancel(ctx), op.key, op.asked)
 		op.ended = time.Since(s.began)
+		s.calling.RUnlock()
 		last = op.told
 		a.locked(func() {
 			if err == nil {

@@ -20,6 +20,7 @@ import (
 // entrances are a `tidal proxy` that was given the founders, and a load balancer of all nodes.
 type entrances struct {
 	balancer *rig.LoadBalancer
+	haproxy  *rig.HAProxy // nil unless the circumstances ask for it
 	proxy    *rig.Background
 	address  string      // of the proxy
 	etcd     etcdLibrary // through the proxy
@@ -28,6 +29,9 @@ type entrances struct {
 func (k *nemesis) newEntrances(t *testing.T) *entrances {
 	t.Helper()
 	e := &entrances{balancer: k.NewLoadBalancer(t), address: rig.FreePorts(t, 1)[0]}
+	if k.circumstances.haproxy {
+		e.haproxy = k.NewHAProxy(t, "../../../../examples/haproxy/haproxy.cfg")
+	}
 	dir := t.TempDir()
 	k.CopyLeaf(t, "clients/"+appClient, dir)
 	args := []string{"proxy", "--listen", e.address, "--dir", dir}
@@ -56,7 +60,10 @@ func (k *nemesis) newEntrances(t *testing.T) *entrances {
 
 // founderURLs returns the founders' endpoints, beginning with one of them.
 func (k *nemesis) founderURLs(first int) []string {
-	urls := k.URLs()[:len(k.Founders())]
+	var urls []string
+	for _, n := range k.Founders() {
+		urls = append(urls, k.Scheme()+n.Address())
+	}
 	return slices.Concat(urls[first:], urls[:first])
 }
 
@@ -81,13 +88,23 @@ func (k *nemesis) newApplications(t *testing.T, e *entrances, first int, table a
 	streams := openClient(t, &client.Options{Endpoints: k.founderURLs(first), TLS: conf, Streams: true})
 	balanced := openClient(t, &client.Options{Endpoints: []string{k.Scheme() + e.balancer.Addr()}, TLS: conf, Dial: e.balancer.Dial})
 	proxied := openClient(t, &client.Options{Endpoints: []string{"http://" + e.address}, Once: true})
-	return []*application{
-		{name: "Go", library: goLibrary{plain, table}},
-		{name: "Go with streams", library: goLibrary{streams, table}},
-		{name: "Go by load balancer", library: goLibrary{balanced, table}},
+	byProxy := []*application{
 		{name: "HTTP by proxy", library: goLibrary{proxied, table}},
 		{name: "etcd by proxy", library: e.etcd},
 	}
+	if k.circumstances.slowLinks {
+		return byProxy
+	}
+	direct := []*application{
+		{name: "Go", library: goLibrary{plain, table}},
+		{name: "Go with streams", library: goLibrary{streams, table}},
+		{name: "Go by load balancer", library: goLibrary{balanced, table}},
+	}
+	if h := e.haproxy; h != nil {
+		cl := openClient(t, &client.Options{Endpoints: []string{k.Scheme() + h.Addr()}, TLS: conf, Dial: h.Dial, Streams: true})
+		direct = append(direct, &application{name: "streams by HAProxy", library: goLibrary{cl, table}})
+	}
+	return slices.Concat(direct, byProxy)
 }
 
 // nodeOfProxy returns the node that a new proxy uses. It writes a large value, and asks the kernel which connection took it.

@@ -102,6 +102,8 @@ type nemesis struct {
 	long       time.Duration // minimum duration of the faults
 	lasted     time.Duration // duration of the clients' requests
 
+	circumstances circumstances
+
 	foreign   []*rig.Cluster // one for the address of each founder, or none
 	clusterID api.ClusterID
 	joined    [nemesisNodes]bool // nodes whose configuration has cluster.join; only procedures use it
@@ -141,10 +143,15 @@ func newNemesis(t *testing.T, faults string) *nemesis {
 // prepareNemesis makes the network, the disks and the certificates, and starts nothing.
 func prepareNemesis(t *testing.T, faults string, spares int) *nemesis {
 	t.Helper()
-	apart := os.Geteuid() == 0
-	o := rig.Options{Nodes: nemesisNodes, Joiners: spares, Apart: apart, Balanced: true, Faults: faults}
+	return prepareNemesisWith(t, rig.Options{Nodes: nemesisNodes, Joiners: spares, Faults: faults})
+}
+
+func prepareNemesisWith(t *testing.T, o rig.Options) *nemesis {
+	t.Helper()
+	o.Apart = os.Geteuid() == 0
+	o.Balanced = true
 	k := &nemesis{t: t, Cluster: rig.NewCluster(t, o), count: map[string]int{}}
-	if apart {
+	if o.Apart {
 		rig.Need(t, "mkfs.ext4", "fsfreeze", "mount", "umount", "strace")
 		for _, n := range k.Nodes {
 			mountDisk(t, k.Cluster, n)

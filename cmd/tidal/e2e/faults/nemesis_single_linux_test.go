@@ -113,7 +113,7 @@ func (k *nemesis) single(t *testing.T, f fault, atOwner bool) {
 	t.Logf("the Go clients use %q", apps.nodesInUse(t))
 	t.Logf("%v (%s): the fault hits %s; the owner is %s", apps.now(), time.Now().Format(time.StampMilli), k.Nodes[victim].ID, k.Nodes[owner].ID)
 	stopTiming := k.timeWrites(t, who[1:])
-	end := f.begin(who)
+	end := k.circumstances.begin(t, e, apps, func() func() { return f.begin(who) })
 	if err := apps.awaitWork(time.Now().Add(appTTL)); err != nil {
 		t.Errorf("during the fault: %v", err)
 	}

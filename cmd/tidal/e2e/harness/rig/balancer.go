@@ -110,9 +110,13 @@ func (*LoadBalancer) Addr() string { return net.JoinHostPort(balancerName, nodeP
 
 // Dial connects as from behind a firewall: every address but the load balancer's is silent.
 func (b *LoadBalancer) Dial(ctx context.Context, network, address string) (net.Conn, error) {
+	return dialOnlyBalancer(ctx, network, address, b.proxy.Addr())
+}
+
+func dialOnlyBalancer(ctx context.Context, network, address, listen string) (net.Conn, error) {
 	dialer := net.Dialer{Timeout: 3 * time.Second}
-	if address == b.Addr() {
-		return dialer.DialContext(ctx, network, b.proxy.Addr())
+	if address == net.JoinHostPort(balancerName, nodePort) {
+		return dialer.DialContext(ctx, network, listen)
 	}
 	sleep.For(ctx, dialer.Timeout)
 	return nil, fmt.Errorf("dial %s: %w", address, context.DeadlineExceeded)

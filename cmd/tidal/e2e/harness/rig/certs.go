@@ -20,6 +20,9 @@ func (c *Cluster) issue(t *testing.T) {
 	var nodes []string
 	for _, n := range c.Nodes {
 		host, _, _ := strings.Cut(n.Listen, ":")
+		if n.Name != "" {
+			host += "," + n.Name
+		}
 		nodes = append(nodes, n.ID+"="+host)
 	}
 	var flags []string

@@ -37,6 +37,7 @@ type Options struct {
 	LiveTLS      bool          // clients take new certificates as their files change
 	Hosts        bool          // with Direct: each node has a loopback address of its own
 	Balanced     bool          // the nodes' certificates are valid for a LoadBalancer
+	Named        bool          // with Apart: the nodes advertise names, which StartNameservers resolves
 	Zones        []string      // of the nodes; connections to a node in FarZone have FarDelay
 }
 
@@ -96,6 +97,9 @@ func NewCluster(t *testing.T, o Options) *Cluster {
 		}
 		if o.Zones != nil {
 			n.zone = o.Zones[i]
+		}
+		if o.Named {
+			n.Name = id + ".tidal.test"
 		}
 		if o.Hosts {
 			n.Listen = strings.Replace(n.Listen, "127.0.0.1", fmt.Sprintf("127.0.0.%d", i+1), 1)

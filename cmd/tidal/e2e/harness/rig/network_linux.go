@@ -114,3 +114,25 @@ func (w *Network) rule(verb string, from, to int) error {
 func (w *Network) blackhole(verb string, node int, direction, address string) error {
 	return Run("ip", "-n", w.spaces[node], "rule", verb, "pref", "5", direction, address, "blackhole")
 }
+
+// SlowDownClients limits the links between the clients and the nodes to 100 KB/s each way. The
+// links between the nodes stay fast.
+func (w *Network) SlowDownClients(t *testing.T) {
+	t.Helper()
+	Need(t, "tc")
+	const limit = " tbf rate 800kbit burst 4kb latency 100ms"
+	lines := []string{"qdisc add dev " + w.bridge + " root" + limit}
+	for _, space := range w.spaces {
+		lines = append(lines,
+			"-n "+space+" qdisc add dev eth0 root handle 1: htb",
+			"-n "+space+" class add dev eth0 parent 1: classid 1:1 htb rate 10mbit",
+			"-n "+space+" qdisc add dev eth0 parent 1:1"+limit,
+			"-n "+space+" filter add dev eth0 parent 1: protocol ip u32 match ip dst "+w.outside+" flowid 1:1",
+		)
+	}
+	for _, line := range lines {
+		if err := Run("tc", strings.Fields(line)...); err != nil {
+			t.Skipf("needs a kernel that shapes traffic: %v", err)
+		}
+	}
+}

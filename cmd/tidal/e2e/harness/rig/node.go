@@ -2,6 +2,7 @@ package rig
 
 import (
 	"fmt"
+	"net"
 	"os"
 	"os/exec"
 	"slices"
@@ -16,6 +17,7 @@ import (
 // Node is one `tidal serve` that a test can start and stop repeatedly on one data directory.
 type Node struct {
 	ID      string
+	Name    string // its host name, with the option Named
 	zone    string
 	Listen  string // where clients dial; the proxy dials it too
 	Config  string // file
@@ -29,10 +31,18 @@ type Node struct {
 	Took    time.Duration    // duration of the last stop
 }
 
+// Address returns the node's port, with its name if it has one.
+func (n *Node) Address() string {
+	if n.Name == "" {
+		return n.Listen
+	}
+	return net.JoinHostPort(n.Name, nodePort)
+}
+
 // reached returns the address that peers dial: its own port if there is no proxy.
 func (n *Node) reached(p *Proxy) string {
 	if p == nil {
-		return n.Listen
+		return n.Address()
 	}
 	return p.Addr()
 }
