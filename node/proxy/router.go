@@ -106,6 +106,12 @@ func reserving(ctx context.Context, op api.Op, lacking *int) context.Context {
 		return ctx
 	}
 	return context.WithValue(ctx, wire.ReserverKey{}, wire.Reserver(func(ctx context.Context, bytes int) error {
+		if err := answer.From(ctx).CheckSize(bytes); err != nil {
+			if op.Writes() {
+				return answer.AfterWrite(err)
+			}
+			return err
+		}
 		if !op.Writes() && !answer.From(ctx).Try(bytes) {
 			*lacking = bytes
 			return errors.New("the answer must wait for memory")

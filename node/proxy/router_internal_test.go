@@ -5,6 +5,7 @@ package proxy
 import (
 	"log/slog"
 	"runtime/debug"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -84,5 +85,18 @@ func TestBudgetsFollowTheMemoryLimit(t *testing.T) {
 	bodies, answers := budgetsUnder(4 << 30)
 	if bodies < 3*fewBodies || answers < 3*fewAnswers {
 		t.Errorf("with four times the memory, bodies get %d bytes instead of %d, and answers %d instead of %d", bodies, fewBodies, answers, fewAnswers)
+	}
+}
+
+func TestAnswerAboveTheMemoryLimitIsRefusedWithoutAWait(t *testing.T) {
+	for _, op := range []api.Op{api.OpQuery, api.OpTxn} {
+		budget := answer.New(answer.Options{Memory: 256 << 20})
+		var lacking int
+		ctx := reserving(answer.With(t.Context(), budget.Reserve(quota.Holder{})), op, &lacking)
+		reserve, _ := ctx.Value(wire.ReserverKey{}).(wire.Reserver)
+		err := reserve(ctx, budget.Largest()+1)
+		if api.CodeOf(err) != api.CodeTooLarge || lacking != 0 || strings.Contains(err.Error(), "was applied") != op.Writes() {
+			t.Errorf("%v: %v, and it waits for %d bytes", op, err, lacking)
+		}
 	}
 }
