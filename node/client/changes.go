@@ -96,7 +96,7 @@ func (w *watch) awaitNode(ctx context.Context, pause time.Duration) error {
 		}
 		_, err := w.c.CurrentVersion(ctx, w.table)
 		w.cluster = cmp.Or(w.cluster, w.c.nodes.Cluster())
-		switch _, refusal := w.c.nodes.Outlook(); {
+		switch _, refusal := w.c.outlook(); {
 		case w.cluster != w.c.nodes.Cluster():
 			return &api.Error{
 				Code: api.CodeCompacted, Message: "the cluster was recovered or restored, and does not have the changes after " + w.o.After.String(),

@@ -2,28 +2,31 @@ package client
 
 import (
 	"context"
+	"errors"
 
+	"tidal/node/api"
 	"tidal/node/client/internal/chooser"
 )
 
-// MixedClustersError reports that the endpoints of a client belong to two clusters. Its fields
-// Endpoints and Clusters name one endpoint of each, and their cluster ids.
-type MixedClustersError = chooser.MixedClustersError
+// MixedClustersError reports that the endpoints of a client belong to two clusters.
+type MixedClustersError struct {
+	Endpoints [2]string
+	Clusters  [2]api.ClusterID
+}
 
-// ChangedClusterError reports that its Endpoint answers for the cluster Got, while the client
-// expects Want. Member, unless it is empty, is an address that still answers for Want.
-type ChangedClusterError = chooser.ChangedClusterError
+// Error names both endpoints with their clusters.
+func (e *MixedClustersError) Error() string { return (*chooser.MixedClustersError)(e).Error() }
 
-// Hints are cached facts about a cluster, which speed up the next client. They can be stored as JSON.
-type Hints = chooser.Hints
+// ChangedClusterError reports that an endpoint answers for another cluster than the client expects.
+type ChangedClusterError struct {
+	Endpoint string
+	Got      api.ClusterID
+	Want     api.ClusterID
+	Member   string // an address that still answers with Want; "" if none was needed to decide
+}
 
-// HintStore keeps Hints between clients, with the methods Load() Hints and Save(Hints). Hints may
-// be lost, so it reports no errors.
-type HintStore = chooser.HintStore
-
-// FormerCluster is a cluster that the endpoints belonged to. It may only have been down when they
-// changed, so Choose keeps asking its members for 30 days.
-type FormerCluster = chooser.FormerCluster
+// Error names the endpoint and both ids.
+func (e *ChangedClusterError) Error() string { return (*chooser.ChangedClusterError)(e).Error() }
 
 // Choose probes the endpoints and orders them, ready nodes first. Calls run it automatically. It
 // does nothing without Options.Choose, Options.Follow or the endpoints of Options.Credentials, or
@@ -31,7 +34,20 @@ type FormerCluster = chooser.FormerCluster
 // or the error of ctx.
 func (c *Client) Choose(ctx context.Context) error {
 	c.firstLookups.Do(func() { c.lookUpAhead(ctx) })
-	return c.nodes.Choose(ctx)
+	err := c.nodes.Choose(ctx)
+	if mixed, ok := errors.AsType[*chooser.MixedClustersError](err); ok {
+		return (*MixedClustersError)(mixed)
+	}
+	if changed, ok := errors.AsType[*chooser.ChangedClusterError](err); ok {
+		return (*ChangedClusterError)(changed)
+	}
+	return err
+}
+
+// outlook is chooser.Chooser.Outlook with the error type of this package.
+func (c *Client) outlook() (undecided bool, refusal *ChangedClusterError) {
+	undecided, successor := c.nodes.Outlook()
+	return undecided, (*ChangedClusterError)(successor)
 }
 
 func newChooser(c *Client, fromFolder bool) *chooser.Chooser {
@@ -41,12 +57,14 @@ func newChooser(c *Client, fromFolder bool) *chooser.Chooser {
 		Once:       c.o.Once,
 		Choose:     c.o.Choose,
 		Follow:     c.o.Follow,
-		Hints:      c.o.Hints,
 		Cluster:    c.o.Cluster,
 		Changed:    c.o.Changed,
 		FromFolder: fromFolder,
 	}
 	o.HasSeveralNodes = c.o.Dial == nil && isName(c.endpoints[0])
+	if c.o.Hints != nil {
+		o.Hints = chooserHints{c.o.Hints}
+	}
 	if c.renewer != nil {
 		o.StoredEndpoints = c.renewer.holder.Endpoints
 		o.MembersChanged = c.renewer.wake

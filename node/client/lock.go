@@ -181,7 +181,7 @@ func (q *queue) load(ctx context.Context, writes ...api.Operation) error {
 func (q *queue) reload(ctx context.Context) error {
 	for {
 		err := q.load(ctx)
-		if _, refusal := q.c.nodes.Outlook(); err == nil || refusal != nil || isDecided(err) || !sleepInTime(ctx, maxResumePause) {
+		if _, refusal := q.c.outlook(); err == nil || refusal != nil || isDecided(err) || !sleepInTime(ctx, maxResumePause) {
 			return err
 		}
 	}

@@ -132,7 +132,7 @@ func (c *Client) deservesAnotherRound(ctx context.Context, addresses *chooser.Tu
 		return t.unknown != nil || t.unsupported < addresses.Tried()
 	}
 	addresses.AwaitOthers(ctx)
-	undecided, refusal := c.nodes.Outlook() // first, or a change of the cluster could fall between the two looks
+	undecided, refusal := c.outlook() // first, or a change of the cluster could fall between the two looks
 	if len(addresses.Untried()) > 0 || t.cluster != c.nodes.Cluster() {
 		return true
 	}

@@ -9,10 +9,10 @@ import (
 
 // Hints are cached facts about a cluster, which speed up the next client.
 type Hints struct {
-	Cluster api.ClusterID        `json:"cluster_id"`
-	Members []string             `json:"members,omitempty"` // advertised addresses
-	Silent  map[string]time.Time `json:"silent,omitempty"`  // unresponsive endpoints, with the time of the failure
-	Former  []FormerCluster      `json:"former,omitempty"`  // the oldest first
+	Cluster api.ClusterID
+	Members []string             // advertised addresses
+	Silent  map[string]time.Time // unresponsive endpoints, with the time of the failure
+	Former  []FormerCluster      // the oldest first
 }
 
 // HintStore keeps Hints between clients. Hints may be lost, so it reports no errors.
@@ -24,9 +24,9 @@ type HintStore interface {
 // FormerCluster is a cluster that the endpoints belonged to. It may only have been down when they changed, so Choose
 // keeps asking its members for 30 days.
 type FormerCluster struct {
-	Cluster api.ClusterID `json:"cluster_id"`
-	Members []string      `json:"members,omitempty"`
-	Left    time.Time     `json:"left"` // time at which the change was seen
+	Cluster api.ClusterID
+	Members []string
+	Left    time.Time // time at which the change was seen
 }
 
 // currentHints returns the hints that still hold. An expected cluster id overrides them.
